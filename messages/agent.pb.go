@@ -4,7 +4,7 @@
 // 	protoc        v3.21.12
 // source: agent.proto
 
-// What crosses machines and sockets.
+// The agent's own API: version, resource usage, actors, traces, images and log level.
 
 package messages
 
@@ -115,11 +115,11 @@ func (*GetUsage) Descriptor() ([]byte, []int) {
 	return file_agent_proto_rawDescGZIP(), []int{0}
 }
 
-// MachineUsage is what is used, by two looks at it.
+// MachineUsage is a node's resource usage, computed from two samples.
 type MachineUsage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Machine       *Rates                 `protobuf:"bytes,1,opt,name=machine,proto3" json:"machine,omitempty"` // whoever uses it
-	Pods          []*PodUsage            `protobuf:"bytes,2,rep,name=pods,proto3" json:"pods,omitempty"`       // of which all running containers are known
+	Machine       *Rates                 `protobuf:"bytes,1,opt,name=machine,proto3" json:"machine,omitempty"` // the whole host, including processes outside pods
+	Pods          []*PodUsage            `protobuf:"bytes,2,rep,name=pods,proto3" json:"pods,omitempty"`       // only pods with measurements for all running containers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -168,13 +168,13 @@ func (x *MachineUsage) GetPods() []*PodUsage {
 	return nil
 }
 
-// PodUsage is one pod's.
+// PodUsage is the resource usage of a pod.
 type PodUsage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Uid           string                 `protobuf:"bytes,1,opt,name=uid,proto3" json:"uid,omitempty"`
-	Time          *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"` // the earliest of its containers'
+	Time          *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"` // the earliest sample time among its containers
 	Window        *durationpb.Duration   `protobuf:"bytes,3,opt,name=window,proto3" json:"window,omitempty"`
-	Containers    []*ContainerUsage      `protobuf:"bytes,4,rep,name=containers,proto3" json:"containers,omitempty"` // by name
+	Containers    []*ContainerUsage      `protobuf:"bytes,4,rep,name=containers,proto3" json:"containers,omitempty"` // sorted by name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -237,7 +237,7 @@ func (x *PodUsage) GetContainers() []*ContainerUsage {
 	return nil
 }
 
-// ContainerUsage is one container's.
+// ContainerUsage is the resource usage of a container.
 type ContainerUsage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -290,7 +290,7 @@ func (x *ContainerUsage) GetRates() *Rates {
 	return nil
 }
 
-// Rates are what is used of CPU, over a window, and of memory at its end.
+// Rates holds the average CPU usage over a window, and the memory usage at its end.
 type Rates struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Nanocores     int64                  `protobuf:"varint,1,opt,name=nanocores,proto3" json:"nanocores,omitempty"`
@@ -396,13 +396,13 @@ func (*GetVersion) Descriptor() ([]byte, []int) {
 	return file_agent_proto_rawDescGZIP(), []int{5}
 }
 
-// Version is what an agent is.
+// Version identifies an agent's build and node.
 type Version struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Troupe        string                 `protobuf:"bytes,1,opt,name=troupe,proto3" json:"troupe,omitempty"`         // the agent's own version
-	Kubernetes    string                 `protobuf:"bytes,2,opt,name=kubernetes,proto3" json:"kubernetes,omitempty"` // the release whose API it speaks
-	Go            string                 `protobuf:"bytes,3,opt,name=go,proto3" json:"go,omitempty"`                 // the compiler
-	Node          string                 `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`             // the name of its machine
+	Kubernetes    string                 `protobuf:"bytes,2,opt,name=kubernetes,proto3" json:"kubernetes,omitempty"` // the Kubernetes release whose API it serves
+	Go            string                 `protobuf:"bytes,3,opt,name=go,proto3" json:"go,omitempty"`                 // the Go version that built it
+	Node          string                 `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`             // the node's name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -468,11 +468,11 @@ func (x *Version) GetNode() string {
 // ListActors is answered by ActorList.
 type ListActors struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// match selects actors by their paths: those that have it in them, or, with *
-	// for any text without a slash and ** for any, those that are like it whole.
+	// match selects the actors whose path contains it. With wildcards it must match the whole
+	// path: * matches any text without a slash, and ** matches any text.
 	Match string `protobuf:"bytes,1,opt,name=match,proto3" json:"match,omitempty"`
-	// hottest, if it is not 0, selects so many of each: those with the longest
-	// waiting messages, those that took longest for one, those restarted most often.
+	// hottest, if positive, selects up to that many top actors by each of four measures: the age
+	// of the oldest queued message, mailbox length, longest handling time, and restarts.
 	Hottest       int64 `protobuf:"varint,2,opt,name=hottest,proto3" json:"hottest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -567,28 +567,28 @@ func (x *ActorList) GetActors() []*Actor {
 	return nil
 }
 
-// Actor is one as it stands.
+// Actor is the current status of an actor.
 type Actor struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Path            string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // control/pods/default.web-1
-	Why             string                 `protobuf:"bytes,2,opt,name=why,proto3" json:"why,omitempty"`   // what it is there for
+	Why             string                 `protobuf:"bytes,2,opt,name=why,proto3" json:"why,omitempty"`   // the actor's purpose
 	State           string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
-	Mailbox         int64                  `protobuf:"varint,4,opt,name=mailbox,proto3" json:"mailbox,omitempty"`   // messages waiting
+	Mailbox         int64                  `protobuf:"varint,4,opt,name=mailbox,proto3" json:"mailbox,omitempty"`   // the number of queued messages
 	Restarts        int64                  `protobuf:"varint,5,opt,name=restarts,proto3" json:"restarts,omitempty"` // since the agent started
 	LastFailure     string                 `protobuf:"bytes,6,opt,name=last_failure,json=lastFailure,proto3" json:"last_failure,omitempty"`
 	LastFailureTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=last_failure_time,json=lastFailureTime,proto3" json:"last_failure_time,omitempty"`
-	LastMessage     string                 `protobuf:"bytes,8,opt,name=last_message,json=lastMessage,proto3" json:"last_message,omitempty"` // the type of the message that it failed at
+	LastMessage     string                 `protobuf:"bytes,8,opt,name=last_message,json=lastMessage,proto3" json:"last_message,omitempty"` // the type of the message that caused the last failure
 	LastStack       string                 `protobuf:"bytes,9,opt,name=last_stack,json=lastStack,proto3" json:"last_stack,omitempty"`
-	Kind            string                 `protobuf:"bytes,10,opt,name=kind,proto3" json:"kind,omitempty"`                                           // its path, with * for the names that were given at run time
-	Oldest          *durationpb.Duration   `protobuf:"bytes,11,opt,name=oldest,proto3" json:"oldest,omitempty"`                                       // how long the first message that waits has waited
-	Handled         int64                  `protobuf:"varint,12,opt,name=handled,proto3" json:"handled,omitempty"`                                    // messages
-	Busy            *durationpb.Duration   `protobuf:"bytes,13,opt,name=busy,proto3" json:"busy,omitempty"`                                           // with all of them
-	Slowest         *durationpb.Duration   `protobuf:"bytes,14,opt,name=slowest,proto3" json:"slowest,omitempty"`                                     // with one of them
-	SlowestMessage  string                 `protobuf:"bytes,15,opt,name=slowest_message,json=slowestMessage,proto3" json:"slowest_message,omitempty"` // the type of that one
-	Handling        string                 `protobuf:"bytes,16,opt,name=handling,proto3" json:"handling,omitempty"`                                   // the type of the message that it is busy with; empty: none
+	Kind            string                 `protobuf:"bytes,10,opt,name=kind,proto3" json:"kind,omitempty"`                                           // its path, with * in place of run-time names
+	Oldest          *durationpb.Duration   `protobuf:"bytes,11,opt,name=oldest,proto3" json:"oldest,omitempty"`                                       // the age of the oldest queued message
+	Handled         int64                  `protobuf:"varint,12,opt,name=handled,proto3" json:"handled,omitempty"`                                    // the number of messages handled
+	Busy            *durationpb.Duration   `protobuf:"bytes,13,opt,name=busy,proto3" json:"busy,omitempty"`                                           // the total handling time
+	Slowest         *durationpb.Duration   `protobuf:"bytes,14,opt,name=slowest,proto3" json:"slowest,omitempty"`                                     // the longest handling time of one message
+	SlowestMessage  string                 `protobuf:"bytes,15,opt,name=slowest_message,json=slowestMessage,proto3" json:"slowest_message,omitempty"` // the type of that message
+	Handling        string                 `protobuf:"bytes,16,opt,name=handling,proto3" json:"handling,omitempty"`                                   // the type of the message being handled; empty if idle
 	HandlingFor     *durationpb.Duration   `protobuf:"bytes,17,opt,name=handling_for,json=handlingFor,proto3" json:"handling_for,omitempty"`
-	Pending         []*ActorPending        `protobuf:"bytes,18,rep,name=pending,proto3" json:"pending,omitempty"`                                     // what it waits for, the oldest first
-	Node            string                 `protobuf:"bytes,19,opt,name=node,proto3" json:"node,omitempty"`                                           // its machine
+	Pending         []*ActorPending        `protobuf:"bytes,18,rep,name=pending,proto3" json:"pending,omitempty"`                                     // oldest first
+	Node            string                 `protobuf:"bytes,19,opt,name=node,proto3" json:"node,omitempty"`                                           // the node that runs the actor
 	Supervision     *ActorSupervision      `protobuf:"bytes,20,opt,name=supervision,proto3" json:"supervision,omitempty"`                             // unset for a root
 	RecentFailures  []*ActorFailure        `protobuf:"bytes,21,rep,name=recent_failures,json=recentFailures,proto3" json:"recent_failures,omitempty"` // the latest first
 	RetryTime       *timestamppb.Timestamp `protobuf:"bytes,22,opt,name=retry_time,json=retryTime,proto3" json:"retry_time,omitempty"`                // set while the actor is suspended
@@ -926,12 +926,12 @@ func (x *ActorFailure) GetMessage() string {
 	return ""
 }
 
-// ActorPending is one thing that an actor waits for.
+// ActorPending is a background task or a timer that an actor is waiting for.
 type ActorPending struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	What          string                 `protobuf:"bytes,1,opt,name=what,proto3" json:"what,omitempty"` // slow work: where in the code it is; a timer: the message that it brings
+	What          string                 `protobuf:"bytes,1,opt,name=what,proto3" json:"what,omitempty"` // a task's location in the code, or a timer's message
 	Since         *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"`
-	Due           *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=due,proto3" json:"due,omitempty"` // of a timer
+	Due           *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=due,proto3" json:"due,omitempty"` // set only for a timer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1032,7 +1032,7 @@ func (x *RestartActor) GetPath() string {
 	return ""
 }
 
-// ActorRestarted says that the actor was told to fail.
+// ActorRestarted confirms that the failure was sent to the actor.
 type ActorRestarted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1069,7 +1069,7 @@ func (*ActorRestarted) Descriptor() ([]byte, []int) {
 	return file_agent_proto_rawDescGZIP(), []int{14}
 }
 
-// ImagePart is the next bytes of an archive.
+// ImagePart is a chunk of an image archive.
 type ImagePart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"` // at most 1 MiB
@@ -1196,7 +1196,7 @@ func (x *ImageList) GetImages() []*Image {
 	return nil
 }
 
-// Image is one that is present.
+// Image is an image in a node's image store.
 type Image struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // sha256:… of its configuration
@@ -1273,11 +1273,11 @@ func (x *Image) GetWarning() string {
 	return ""
 }
 
-// PullImage is answered by PullSteps.
+// PullImage is answered by a stream of PullStep.
 type PullImage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Username      string                 `protobuf:"bytes,2,opt,name=username,proto3" json:"username,omitempty"` // at the registry; empty: nobody in particular
+	Username      string                 `protobuf:"bytes,2,opt,name=username,proto3" json:"username,omitempty"` // for the registry; may be empty
 	Password      string                 `protobuf:"bytes,3,opt,name=password,proto3" json:"password,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1334,14 +1334,15 @@ func (x *PullImage) GetPassword() string {
 	return ""
 }
 
-// PullStep is a moment of a pull. What there is to bring is found out on the way.
+// PullStep is the progress of a pull. The totals, layers and bytes, can grow during the pull.
+// layers_here and bytes_here count what the node already has.
 type PullStep struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Layers        int64                  `protobuf:"varint,1,opt,name=layers,proto3" json:"layers,omitempty"`
 	LayersHere    int64                  `protobuf:"varint,2,opt,name=layers_here,json=layersHere,proto3" json:"layers_here,omitempty"`
 	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	BytesHere     int64                  `protobuf:"varint,4,opt,name=bytes_here,json=bytesHere,proto3" json:"bytes_here,omitempty"`
-	Image         *Image                 `protobuf:"bytes,5,opt,name=image,proto3" json:"image,omitempty"` // in the last one alone
+	Image         *Image                 `protobuf:"bytes,5,opt,name=image,proto3" json:"image,omitempty"` // set only in the last message
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1464,7 +1465,7 @@ func (x *RemoveImage) GetNodeOnly() bool {
 	return false
 }
 
-// ImageRemoved says that it is gone.
+// ImageRemoved confirms a RemoveImage.
 type ImageRemoved struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Warning       string                 `protobuf:"bytes,1,opt,name=warning,proto3" json:"warning,omitempty"`
@@ -1512,7 +1513,7 @@ func (x *ImageRemoved) GetWarning() string {
 // SetLogLevel is answered by LogLevelSet.
 type SetLogLevel struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Level         string                 `protobuf:"bytes,1,opt,name=level,proto3" json:"level,omitempty"` // debug, info, warn or error; empty: as it is
+	Level         string                 `protobuf:"bytes,1,opt,name=level,proto3" json:"level,omitempty"` // debug, info, warn or error; empty: keep the current level
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1554,7 +1555,7 @@ func (x *SetLogLevel) GetLevel() string {
 	return ""
 }
 
-// LogLevelSet says what is logged now, and was before.
+// LogLevelSet holds the current and the previous log level.
 type LogLevelSet struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Level         string                 `protobuf:"bytes,1,opt,name=level,proto3" json:"level,omitempty"`
@@ -1610,8 +1611,8 @@ func (x *LogLevelSet) GetBefore() string {
 // ListSpans is answered by SpanList.
 type ListSpans struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Trace         []byte                 `protobuf:"bytes,1,opt,name=trace,proto3" json:"trace,omitempty"`   // its spans, in the order in which they ended
-	Object        string                 `protobuf:"bytes,2,opt,name=object,proto3" json:"object,omitempty"` // the spans that wrote it, the last one first: "deployments.apps/default/web"
+	Trace         []byte                 `protobuf:"bytes,1,opt,name=trace,proto3" json:"trace,omitempty"`   // a 16-byte trace ID: selects its spans, in order of completion
+	Object        string                 `protobuf:"bytes,2,opt,name=object,proto3" json:"object,omitempty"` // selects the spans that wrote the object, newest first: "deployments.apps/default/web"
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1705,21 +1706,21 @@ func (x *SpanList) GetSpans() []*Span {
 	return nil
 }
 
-// Span is one step of a trace. The ids are those of W3C's Trace Context.
+// Span is one step of a trace. The IDs follow W3C Trace Context.
 type Span struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Trace         []byte                 `protobuf:"bytes,1,opt,name=trace,proto3" json:"trace,omitempty"`
 	Span          []byte                 `protobuf:"bytes,2,opt,name=span,proto3" json:"span,omitempty"`
-	Parent        []byte                 `protobuf:"bytes,3,opt,name=parent,proto3" json:"parent,omitempty"` // empty: none
-	What          string                 `protobuf:"bytes,4,opt,name=what,proto3" json:"what,omitempty"`     // what was done: a request, a message, a piece of work
+	Parent        []byte                 `protobuf:"bytes,3,opt,name=parent,proto3" json:"parent,omitempty"` // empty for a root span
+	What          string                 `protobuf:"bytes,4,opt,name=what,proto3" json:"what,omitempty"`     // the operation: a request, a message or a background task
 	Who           string                 `protobuf:"bytes,5,opt,name=who,proto3" json:"who,omitempty"`       // the actor's path, or "api"
-	Why           string                 `protobuf:"bytes,6,opt,name=why,proto3" json:"why,omitempty"`       // who asked for it, of a request
-	Begin         *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=begin,proto3" json:"begin,omitempty"`   // when it was asked for
-	Waited        *durationpb.Duration   `protobuf:"bytes,8,opt,name=waited,proto3" json:"waited,omitempty"` // of it, in a mailbox
+	Why           string                 `protobuf:"bytes,6,opt,name=why,proto3" json:"why,omitempty"`       // the caller, if the span is a request
+	Begin         *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=begin,proto3" json:"begin,omitempty"`   // when the operation was requested
+	Waited        *durationpb.Duration   `protobuf:"bytes,8,opt,name=waited,proto3" json:"waited,omitempty"` // the part of the span spent in a mailbox
 	End           *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=end,proto3" json:"end,omitempty"`
-	Objects       []string               `protobuf:"bytes,10,rep,name=objects,proto3" json:"objects,omitempty"` // that it wrote
+	Objects       []string               `protobuf:"bytes,10,rep,name=objects,proto3" json:"objects,omitempty"` // the objects that the operation wrote
 	Error         string                 `protobuf:"bytes,11,opt,name=error,proto3" json:"error,omitempty"`
-	Node          string                 `protobuf:"bytes,12,opt,name=node,proto3" json:"node,omitempty"` // the machine
+	Node          string                 `protobuf:"bytes,12,opt,name=node,proto3" json:"node,omitempty"` // the node that recorded the span
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -4,7 +4,7 @@
 // - protoc             v3.21.12
 // source: agent.proto
 
-// What crosses machines and sockets.
+// The agent's own API: version, resource usage, actors, traces, images and log level.
 
 package messages
 
@@ -37,37 +37,38 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Agent answers what only Troupe's own command line and SDK ask, on the same
-// socket as the Kubernetes API. A call with the metadata troupe-node is for the
-// agent of that node: a server passes it on. NOT_FOUND, UNAVAILABLE: there is no
-// such node, or it does not answer.
+// Agent serves Troupe's CLI and SDK, on the same socket as the Kubernetes API. A server
+// forwards a call with the gRPC metadata troupe-node to the agent of that node.
+// NOT_FOUND: the node does not exist. UNAVAILABLE: the node is unreachable.
 type AgentClient interface {
-	// GetUsage says what the machine and its pods use.
+	// GetUsage returns the CPU and memory usage of the node and its pods.
 	GetUsage(ctx context.Context, in *GetUsage, opts ...grpc.CallOption) (*MachineUsage, error)
-	// GetVersion says what the agent is.
+	// GetVersion returns the agent's version.
 	GetVersion(ctx context.Context, in *GetVersion, opts ...grpc.CallOption) (*Version, error)
-	// ListActors shows the trees as they run now.
+	// ListActors lists the actors in the agent's supervision trees.
 	ListActors(ctx context.Context, in *ListActors, opts ...grpc.CallOption) (*ActorList, error)
-	// RestartActor makes one actor fail on purpose; its supervisor restarts it.
-	// NOT_FOUND: no actor stands at that path.
+	// RestartActor injects a failure into an actor, so that its supervisor restarts it.
+	// NOT_FOUND: no actor has that path.
 	RestartActor(ctx context.Context, in *RestartActor, opts ...grpc.CallOption) (*ActorRestarted, error)
-	// ListSpans shows what this agent remembers of traces. INVALID_ARGUMENT: neither
-	// an object nor a trace is named.
+	// ListSpans returns trace spans from this agent's memory.
+	// INVALID_ARGUMENT: the request has neither an object nor a valid trace ID.
 	ListSpans(ctx context.Context, in *ListSpans, opts ...grpc.CallOption) (*SpanList, error)
-	// LoadImage takes an image archive (docker save or OCI layout, tar, also
-	// gzipped) in parts. On a server, its images become cluster images (images.proto).
-	// INVALID_ARGUMENT: not an archive.
+	// LoadImage imports an image archive: a tar file, optionally gzipped, from docker save or in
+	// OCI layout. On a server, its images become cluster images (images.proto).
+	// INVALID_ARGUMENT: the data is not an image archive.
 	LoadImage(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ImagePart, ImageList], error)
-	// ListImages shows what is present on the machine.
+	// ListImages lists the images on the node.
 	ListImages(ctx context.Context, in *ListImages, opts ...grpc.CallOption) (*ImageList, error)
-	// PullImage pulls one from its registry, and says how far it is until the last
-	// message holds the image. NOT_FOUND, PERMISSION_DENIED: the registry's
-	// answer. FAILED_PRECONDITION: it gives none. INVALID_ARGUMENT: no name of an image.
+	// PullImage pulls an image and streams the progress. The last message holds the image.
+	// NOT_FOUND, PERMISSION_DENIED: as reported by the registry.
+	// FAILED_PRECONDITION: the registry is unavailable.
+	// INVALID_ARGUMENT: the image reference is invalid.
 	PullImage(ctx context.Context, in *PullImage, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PullStep], error)
-	// RemoveImage removes one. A server removes a cluster image from all nodes. NOT_FOUND: no such image.
+	// RemoveImage removes an image. A server removes a cluster image from all nodes.
+	// NOT_FOUND: the image does not exist.
 	RemoveImage(ctx context.Context, in *RemoveImage, opts ...grpc.CallOption) (*ImageRemoved, error)
-	// SetLogLevel changes how much the agent logs, until its settings are read again.
-	// INVALID_ARGUMENT: no such level.
+	// SetLogLevel changes the agent's log level until its configuration is reloaded.
+	// INVALID_ARGUMENT: the level is unknown.
 	SetLogLevel(ctx context.Context, in *SetLogLevel, opts ...grpc.CallOption) (*LogLevelSet, error)
 }
 
@@ -195,37 +196,38 @@ func (c *agentClient) SetLogLevel(ctx context.Context, in *SetLogLevel, opts ...
 // All implementations must embed UnimplementedAgentServer
 // for forward compatibility.
 //
-// Agent answers what only Troupe's own command line and SDK ask, on the same
-// socket as the Kubernetes API. A call with the metadata troupe-node is for the
-// agent of that node: a server passes it on. NOT_FOUND, UNAVAILABLE: there is no
-// such node, or it does not answer.
+// Agent serves Troupe's CLI and SDK, on the same socket as the Kubernetes API. A server
+// forwards a call with the gRPC metadata troupe-node to the agent of that node.
+// NOT_FOUND: the node does not exist. UNAVAILABLE: the node is unreachable.
 type AgentServer interface {
-	// GetUsage says what the machine and its pods use.
+	// GetUsage returns the CPU and memory usage of the node and its pods.
 	GetUsage(context.Context, *GetUsage) (*MachineUsage, error)
-	// GetVersion says what the agent is.
+	// GetVersion returns the agent's version.
 	GetVersion(context.Context, *GetVersion) (*Version, error)
-	// ListActors shows the trees as they run now.
+	// ListActors lists the actors in the agent's supervision trees.
 	ListActors(context.Context, *ListActors) (*ActorList, error)
-	// RestartActor makes one actor fail on purpose; its supervisor restarts it.
-	// NOT_FOUND: no actor stands at that path.
+	// RestartActor injects a failure into an actor, so that its supervisor restarts it.
+	// NOT_FOUND: no actor has that path.
 	RestartActor(context.Context, *RestartActor) (*ActorRestarted, error)
-	// ListSpans shows what this agent remembers of traces. INVALID_ARGUMENT: neither
-	// an object nor a trace is named.
+	// ListSpans returns trace spans from this agent's memory.
+	// INVALID_ARGUMENT: the request has neither an object nor a valid trace ID.
 	ListSpans(context.Context, *ListSpans) (*SpanList, error)
-	// LoadImage takes an image archive (docker save or OCI layout, tar, also
-	// gzipped) in parts. On a server, its images become cluster images (images.proto).
-	// INVALID_ARGUMENT: not an archive.
+	// LoadImage imports an image archive: a tar file, optionally gzipped, from docker save or in
+	// OCI layout. On a server, its images become cluster images (images.proto).
+	// INVALID_ARGUMENT: the data is not an image archive.
 	LoadImage(grpc.ClientStreamingServer[ImagePart, ImageList]) error
-	// ListImages shows what is present on the machine.
+	// ListImages lists the images on the node.
 	ListImages(context.Context, *ListImages) (*ImageList, error)
-	// PullImage pulls one from its registry, and says how far it is until the last
-	// message holds the image. NOT_FOUND, PERMISSION_DENIED: the registry's
-	// answer. FAILED_PRECONDITION: it gives none. INVALID_ARGUMENT: no name of an image.
+	// PullImage pulls an image and streams the progress. The last message holds the image.
+	// NOT_FOUND, PERMISSION_DENIED: as reported by the registry.
+	// FAILED_PRECONDITION: the registry is unavailable.
+	// INVALID_ARGUMENT: the image reference is invalid.
 	PullImage(*PullImage, grpc.ServerStreamingServer[PullStep]) error
-	// RemoveImage removes one. A server removes a cluster image from all nodes. NOT_FOUND: no such image.
+	// RemoveImage removes an image. A server removes a cluster image from all nodes.
+	// NOT_FOUND: the image does not exist.
 	RemoveImage(context.Context, *RemoveImage) (*ImageRemoved, error)
-	// SetLogLevel changes how much the agent logs, until its settings are read again.
-	// INVALID_ARGUMENT: no such level.
+	// SetLogLevel changes the agent's log level until its configuration is reloaded.
+	// INVALID_ARGUMENT: the level is unknown.
 	SetLogLevel(context.Context, *SetLogLevel) (*LogLevelSet, error)
 	mustEmbedUnimplementedAgentServer()
 }

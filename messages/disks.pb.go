@@ -4,7 +4,7 @@
 // 	protoc        v3.21.12
 // source: disks.proto
 
-// The data of Troupe's own volumes, machine by machine.
+// The data of Troupe-managed volumes on each node.
 
 package messages
 
@@ -26,14 +26,14 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// CopyMode says what a copy is of.
+// CopyMode selects the consistency of a copy.
 type CopyMode int32
 
 const (
 	CopyMode_COPY_MODE_UNSPECIFIED CopyMode = 0
-	CopyMode_COPY_MODE_ROUGH       CopyMode = 1 // of no single moment: pods go on writing
-	CopyMode_COPY_MODE_PAUSED      CopyMode = 2 // of one moment, for which pods are paused
-	CopyMode_COPY_MODE_FINAL       CopyMode = 3 // of a disk that no pod uses
+	CopyMode_COPY_MODE_ROUGH       CopyMode = 1 // not consistent: pods keep writing
+	CopyMode_COPY_MODE_PAUSED      CopyMode = 2 // point-in-time: pods are paused
+	CopyMode_COPY_MODE_FINAL       CopyMode = 3 // no pod uses the disk
 )
 
 // Enum value maps for CopyMode.
@@ -79,16 +79,16 @@ func (CopyMode) EnumDescriptor() ([]byte, []int) {
 	return file_disks_proto_rawDescGZIP(), []int{0}
 }
 
-// Disk is a folder with a limit.
+// Disk is a directory with a size limit.
 type Disk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Claim string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"` // NAMESPACE/NAME
+	Claim string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"` // NAMESPACE/NAME of the PVC
 	Size  int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
-	Thin  bool                   `protobuf:"varint,4,opt,name=thin,proto3" json:"thin,omitempty"` // no room is reserved for it
+	Thin  bool                   `protobuf:"varint,4,opt,name=thin,proto3" json:"thin,omitempty"` // thinly provisioned: no space is reserved
 	Used  int64                  `protobuf:"varint,5,opt,name=used,proto3" json:"used,omitempty"`
 	Path  string                 `protobuf:"bytes,6,opt,name=path,proto3" json:"path,omitempty"`
-	Live  bool                   `protobuf:"varint,7,opt,name=live,proto3" json:"live,omitempty"` // a pod has had it
+	Live  bool                   `protobuf:"varint,7,opt,name=live,proto3" json:"live,omitempty"` // a pod has used the disk
 	// The number of the last copy that the disk sent or received. Earlier releases leave it unset.
 	// If it is positive in a RemoveDisk request, a disk that has reached it is not removed.
 	Generation    *uint64 `protobuf:"varint,8,opt,name=generation,proto3,oneof" json:"generation,omitempty"`
@@ -198,7 +198,7 @@ func (x *Disk) GetAvailable() int64 {
 	return 0
 }
 
-// DiskList answers ListDisks.
+// DiskList is the response to ListDisks.
 type DiskList struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Disks         []*Disk                `protobuf:"bytes,1,rep,name=disks,proto3" json:"disks,omitempty"`
@@ -246,13 +246,13 @@ func (x *DiskList) GetDisks() []*Disk {
 // CreateTicket is answered by Ticket.
 type CreateTicket struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Holder string                 `protobuf:"bytes,1,opt,name=holder,proto3" json:"holder,omitempty"` // the node that may use it
+	Holder string                 `protobuf:"bytes,1,opt,name=holder,proto3" json:"holder,omitempty"` // the node that may use the ticket
 	// Types that are valid to be assigned to To:
 	//
 	//	*CreateTicket_Disk
 	//	*CreateTicket_Folder
 	To            isCreateTicket_To `protobuf_oneof:"to"`
-	Root          *RepositoryRoot   `protobuf:"bytes,4,opt,name=root,proto3" json:"root,omitempty"` // of the folder
+	Root          *RepositoryRoot   `protobuf:"bytes,4,opt,name=root,proto3" json:"root,omitempty"` // the location that contains folder
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -342,10 +342,11 @@ func (*CreateTicket_Disk) isCreateTicket_To() {}
 
 func (*CreateTicket_Folder) isCreateTicket_To() {}
 
-// Ticket is valid until it has not been used for an hour, or the agent ends.
+// Ticket grants access to a disk or a directory. It expires after an hour without use, or when
+// the issuing agent exits.
 type Ticket struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // that gave it
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // the node that issued it
 	Secret        string                 `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -472,7 +473,7 @@ func (x *CopyDisk) GetMinGeneration() uint64 {
 	return 0
 }
 
-// Repository is where the backups of one claim are.
+// Repository is the location of one PVC's backups, with their encryption key.
 type Repository struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Key   string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -570,11 +571,11 @@ type isRepository_Place interface {
 }
 
 type Repository_Folder struct {
-	Folder string `protobuf:"bytes,2,opt,name=folder,proto3,oneof"` // of the machine that is asked
+	Folder string `protobuf:"bytes,2,opt,name=folder,proto3,oneof"` // a directory on the called node
 }
 
 type Repository_Ticket struct {
-	Ticket *Ticket `protobuf:"bytes,3,opt,name=ticket,proto3,oneof"` // to a folder of another one
+	Ticket *Ticket `protobuf:"bytes,3,opt,name=ticket,proto3,oneof"` // for a directory on another node
 }
 
 type Repository_Bucket struct {
@@ -642,7 +643,7 @@ func (x *RepositoryRoot) GetInitialized() bool {
 	return false
 }
 
-// Bucket is a place in a store that speaks S3.
+// Bucket is a location in an S3-compatible object store.
 type Bucket struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Endpoint      string                 `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"` // HOST[:PORT]
@@ -743,7 +744,7 @@ func (x *Bucket) GetSessionToken() string {
 	return ""
 }
 
-// BackupHook is what a pod wants run around the moment of a backup.
+// BackupHook holds the commands to run in a container before and after its data is captured.
 type BackupHook struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	PodUid        string                 `protobuf:"bytes,1,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
@@ -819,8 +820,8 @@ type BackUpDisk struct {
 	To        *Repository            `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
 	Volume    string                 `protobuf:"bytes,3,opt,name=volume,proto3" json:"volume,omitempty"` // the PersistentVolume's name
 	Scheduled bool                   `protobuf:"varint,4,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
-	// How many backups stay; 0: all. A scheduled one counts and removes only the
-	// scheduled ones of the same volume.
+	// The number of backups to keep; 0 keeps all. A scheduled backup counts and deletes only the
+	// scheduled backups of the same volume.
 	Keep          int32                `protobuf:"varint,5,opt,name=keep,proto3" json:"keep,omitempty"`
 	Hooks         []*BackupHook        `protobuf:"bytes,6,rep,name=hooks,proto3" json:"hooks,omitempty"`
 	LongestPause  *durationpb.Duration `protobuf:"bytes,7,opt,name=longest_pause,json=longestPause,proto3" json:"longest_pause,omitempty"`
@@ -968,11 +969,11 @@ func (x *RestoreDisk) GetBackup() string {
 	return ""
 }
 
-// Transfer is how a copy, a backup or a restore went.
+// Transfer is the result of a copy, a backup or a restore.
 type Transfer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Moment        *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=moment,proto3" json:"moment,omitempty"` // that the data is of
-	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`  // of all files
+	Moment        *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=moment,proto3" json:"moment,omitempty"` // when the data was captured
+	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`  // the total size of the files
 	Sent          int64                  `protobuf:"varint,3,opt,name=sent,proto3" json:"sent,omitempty"`
 	Took          *durationpb.Duration   `protobuf:"bytes,4,opt,name=took,proto3" json:"took,omitempty"`
 	Paused        *durationpb.Duration   `protobuf:"bytes,5,opt,name=paused,proto3" json:"paused,omitempty"`
@@ -1069,13 +1070,13 @@ func (x *Transfer) GetImagesError() string {
 	return ""
 }
 
-// Backup is a volume's data at one moment.
+// Backup is a point-in-time copy of a volume's data or of the cluster state.
 type Backup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Moment        *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=moment,proto3" json:"moment,omitempty"`
-	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"` // of all files
-	Size          int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`   // of the volume
+	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"` // the total size of the files
+	Size          int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`   // the volume's capacity
 	Scheduled     bool                   `protobuf:"varint,5,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
 	ClusterUid    string                 `protobuf:"bytes,6,opt,name=cluster_uid,json=clusterUid,proto3" json:"cluster_uid,omitempty"` // of a state backup: the UID of the kube-system namespace
 	Images        string                 `protobuf:"bytes,7,opt,name=images,proto3" json:"images,omitempty"`                           // of a state backup: the ID of the backup of its cluster images, if any
@@ -1162,7 +1163,7 @@ func (x *Backup) GetImages() string {
 	return ""
 }
 
-// BackupList answers ListBackups.
+// BackupList is the response to ListBackups.
 type BackupList struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Backups       []*Backup              `protobuf:"bytes,1,rep,name=backups,proto3" json:"backups,omitempty"`
@@ -1260,7 +1261,7 @@ func (x *VerifyRepository) GetReadOnly() bool {
 	return false
 }
 
-// RepositoryVerified answers VerifyRepository.
+// RepositoryVerified is the response to VerifyRepository.
 type RepositoryVerified struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Created       bool                   `protobuf:"varint,1,opt,name=created,proto3" json:"created,omitempty"` // the location held no backups
@@ -1439,7 +1440,7 @@ func (x *FetchState) GetBackup() string {
 type RestoreImages struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	From          *Repository            `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
-	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"` // that has the repository's directory; empty for a bucket
+	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"` // the node with the repository's directory; empty for a bucket
 	Backup        string                 `protobuf:"bytes,3,opt,name=backup,proto3" json:"backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1496,7 +1497,7 @@ func (x *RestoreImages) GetBackup() string {
 	return ""
 }
 
-// ImagesRestored answers RestoreImages.
+// ImagesRestored is the response to RestoreImages.
 type ImagesRestored struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Names         []string               `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`

@@ -4,7 +4,7 @@
 // - protoc             v3.21.12
 // source: disks.proto
 
-// The data of Troupe's own volumes, machine by machine.
+// The data of Troupe-managed volumes on each node.
 
 package messages
 
@@ -42,26 +42,28 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Disks is what a machine does with its disks. A disk is one instance of a volume's
-// data; the PersistentVolume says which one counts. Like Agent it is asked of a node
-// by the metadata troupe-node. The lists are for clients, the rest is for the leader.
-// Every call may be repeated.
+// Disks manages a node's disks. A disk is one instance of a volume's data, and the
+// PersistentVolume names the current disk. As with Agent, the metadata troupe-node selects the
+// node. Clients call the List methods; the leader makes the calls that change disks. Every
+// call is safe to retry.
 type DisksClient interface {
-	// ListDisks says which there are, and how full.
+	// ListDisks lists the node's disks and their usage.
 	ListDisks(ctx context.Context, in *emptypb.Empty, opts ...grpc.CallOption) (*DiskList, error)
-	// ListBackups says what a repository has of a claim, the oldest first.
+	// ListBackups lists a PVC's backups in a repository, oldest first.
 	ListBackups(ctx context.Context, in *Repository, opts ...grpc.CallOption) (*BackupList, error)
-	// MakeDisk makes an empty one. RESOURCE_EXHAUSTED: there is no room.
+	// MakeDisk creates an empty disk. RESOURCE_EXHAUSTED: there is not enough free space.
 	MakeDisk(ctx context.Context, in *Disk, opts ...grpc.CallOption) (*Disk, error)
-	// GrowDisk makes one larger. If the answer is smaller, it grows once no pod uses it.
+	// GrowDisk expands a disk. If the returned size is less than requested, the disk grows once no
+	// pod uses it.
 	GrowDisk(ctx context.Context, in *Disk, opts ...grpc.CallOption) (*Disk, error)
-	// TrimDisk gives back the room that is reserved for one and not used.
+	// TrimDisk releases a disk's reserved but unused space.
 	TrimDisk(ctx context.Context, in *Disk, opts ...grpc.CallOption) (*emptypb.Empty, error)
-	// RemoveDisk removes one with its data. A live one stays unless the question says that it is.
+	// RemoveDisk deletes a disk and its data. A live disk is deleted only if the request sets
+	// live.
 	RemoveDisk(ctx context.Context, in *Disk, opts ...grpc.CallOption) (*emptypb.Empty, error)
-	// CreateTicket lets another machine write to a disk or a folder of this one.
+	// CreateTicket authorizes another node to write to a disk or a directory on this node.
 	CreateTicket(ctx context.Context, in *CreateTicket, opts ...grpc.CallOption) (*Ticket, error)
-	// CopyDisk makes a disk of another machine equal to one of this.
+	// CopyDisk makes a disk on another node an exact copy of a local disk.
 	CopyDisk(ctx context.Context, in *CopyDisk, opts ...grpc.CallOption) (*Transfer, error)
 	// BackUpDisk writes a backup and reads it back.
 	BackUpDisk(ctx context.Context, in *BackUpDisk, opts ...grpc.CallOption) (*Transfer, error)
@@ -240,26 +242,28 @@ func (c *disksClient) RestoreImages(ctx context.Context, in *RestoreImages, opts
 // All implementations must embed UnimplementedDisksServer
 // for forward compatibility.
 //
-// Disks is what a machine does with its disks. A disk is one instance of a volume's
-// data; the PersistentVolume says which one counts. Like Agent it is asked of a node
-// by the metadata troupe-node. The lists are for clients, the rest is for the leader.
-// Every call may be repeated.
+// Disks manages a node's disks. A disk is one instance of a volume's data, and the
+// PersistentVolume names the current disk. As with Agent, the metadata troupe-node selects the
+// node. Clients call the List methods; the leader makes the calls that change disks. Every
+// call is safe to retry.
 type DisksServer interface {
-	// ListDisks says which there are, and how full.
+	// ListDisks lists the node's disks and their usage.
 	ListDisks(context.Context, *emptypb.Empty) (*DiskList, error)
-	// ListBackups says what a repository has of a claim, the oldest first.
+	// ListBackups lists a PVC's backups in a repository, oldest first.
 	ListBackups(context.Context, *Repository) (*BackupList, error)
-	// MakeDisk makes an empty one. RESOURCE_EXHAUSTED: there is no room.
+	// MakeDisk creates an empty disk. RESOURCE_EXHAUSTED: there is not enough free space.
 	MakeDisk(context.Context, *Disk) (*Disk, error)
-	// GrowDisk makes one larger. If the answer is smaller, it grows once no pod uses it.
+	// GrowDisk expands a disk. If the returned size is less than requested, the disk grows once no
+	// pod uses it.
 	GrowDisk(context.Context, *Disk) (*Disk, error)
-	// TrimDisk gives back the room that is reserved for one and not used.
+	// TrimDisk releases a disk's reserved but unused space.
 	TrimDisk(context.Context, *Disk) (*emptypb.Empty, error)
-	// RemoveDisk removes one with its data. A live one stays unless the question says that it is.
+	// RemoveDisk deletes a disk and its data. A live disk is deleted only if the request sets
+	// live.
 	RemoveDisk(context.Context, *Disk) (*emptypb.Empty, error)
-	// CreateTicket lets another machine write to a disk or a folder of this one.
+	// CreateTicket authorizes another node to write to a disk or a directory on this node.
 	CreateTicket(context.Context, *CreateTicket) (*Ticket, error)
-	// CopyDisk makes a disk of another machine equal to one of this.
+	// CopyDisk makes a disk on another node an exact copy of a local disk.
 	CopyDisk(context.Context, *CopyDisk) (*Transfer, error)
 	// BackUpDisk writes a backup and reads it back.
 	BackUpDisk(context.Context, *BackUpDisk) (*Transfer, error)

@@ -4,8 +4,8 @@
 // 	protoc        v3.21.12
 // source: envelope.proto
 
-// What machines ask each other over protoactor's remote: short requests and
-// their answers, in one envelope. What is long or large has services of its own.
+// Short requests and responses between nodes, sent over protoactor's remoting. Long-running
+// calls and large transfers have their own gRPC services.
 
 package messages
 
@@ -25,8 +25,8 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// EnvelopeKind says what the body is. One that the receiver does not know is
-// answered by RequestUnanswered, so that an older agent can stand beside a newer.
+// EnvelopeKind is the type of an Envelope's body. A request of an unknown kind gets
+// RequestUnanswered, so that agents of different versions can coexist.
 type EnvelopeKind int32
 
 const (
@@ -36,7 +36,7 @@ const (
 	EnvelopeKind_ENVELOPE_KIND_SYNC_REGISTRY      EnvelopeKind = 3 // a request without body; answered by SEQUENCE_REACHED
 	EnvelopeKind_ENVELOPE_KIND_GET_READ_INDEX     EnvelopeKind = 4 // a request without body; answered by SEQUENCE_REACHED
 	EnvelopeKind_ENVELOPE_KIND_SEQUENCE_REACHED   EnvelopeKind = 5
-	EnvelopeKind_ENVELOPE_KIND_REQUEST_UNANSWERED EnvelopeKind = 6 // the answer to any request
+	EnvelopeKind_ENVELOPE_KIND_REQUEST_UNANSWERED EnvelopeKind = 6 // a possible response to any request
 	EnvelopeKind_ENVELOPE_KIND_SEND_HEARTBEAT     EnvelopeKind = 7 // a request; answered by HEARTBEAT_HEARD
 	EnvelopeKind_ENVELOPE_KIND_HEARTBEAT_HEARD    EnvelopeKind = 8
 )
@@ -157,11 +157,11 @@ type RequestUnanswered_Cause int32
 
 const (
 	RequestUnanswered_CAUSE_UNSPECIFIED     RequestUnanswered_Cause = 0
-	RequestUnanswered_CAUSE_NOT_LEADER      RequestUnanswered_Cause = 1 // leader, if known, is
+	RequestUnanswered_CAUSE_NOT_LEADER      RequestUnanswered_Cause = 1 // the field leader names the leader, if known
 	RequestUnanswered_CAUSE_UNKNOWN_KIND    RequestUnanswered_Cause = 2
 	RequestUnanswered_CAUSE_UNKNOWN_VERSION RequestUnanswered_Cause = 3
 	RequestUnanswered_CAUSE_MALFORMED       RequestUnanswered_Cause = 4
-	RequestUnanswered_CAUSE_BUSY            RequestUnanswered_Cause = 5 // too many requests of this machine wait already
+	RequestUnanswered_CAUSE_BUSY            RequestUnanswered_Cause = 5 // the sender has too many pending requests
 	RequestUnanswered_CAUSE_UNAVAILABLE     RequestUnanswered_Cause = 6
 )
 
@@ -214,23 +214,22 @@ func (RequestUnanswered_Cause) EnumDescriptor() ([]byte, []int) {
 	return file_envelope_proto_rawDescGZIP(), []int{10, 0}
 }
 
-// Envelope is the one message that machines send each other. The actor
-// cluster/link sends requests to cluster/gate of another machine; that one
-// answers to cluster/gate of the machine that the request came from.
+// Envelope is the only message type that nodes exchange over remoting. The actor cluster/link
+// sends a request to cluster/gate on another node, which sends the response to cluster/gate on
+// the requesting node.
 type Envelope struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Version uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // of this protocol: 1
+	Version uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // the protocol version: 1
 	Kind    EnvelopeKind           `protobuf:"varint,2,opt,name=kind,proto3,enum=troupe.v1.EnvelopeKind" json:"kind,omitempty"`
-	// id is the sender's own number of a request; its answer repeats it.
+	// id is chosen by the sender of a request, and repeated in the response.
 	Id uint64 `protobuf:"varint,3,opt,name=id,proto3" json:"id,omitempty"`
-	// epoch is the term that the sender knows of, in answers.
+	// epoch is set in responses, to the latest epoch that the sender knows.
 	Epoch *EnvelopeEpoch `protobuf:"bytes,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Body  []byte         `protobuf:"bytes,5,opt,name=body,proto3" json:"body,omitempty"` // the message that the kind names
-	// node, machine, server and cluster are who the sender is. The receiver's
-	// transport writes them, from the certificate of the connection; what the
-	// sender says is overwritten.
+	Body  []byte         `protobuf:"bytes,5,opt,name=body,proto3" json:"body,omitempty"` // the encoded message; kind gives its type
+	// node, machine (the machine ID), server and cluster identify the sender. The receiver's
+	// transport overwrites them with the values from the connection's certificate.
 	Node          string `protobuf:"bytes,6,opt,name=node,proto3" json:"node,omitempty"`
-	Answer        bool   `protobuf:"varint,7,opt,name=answer,proto3" json:"answer,omitempty"` // to the request of that id
+	Answer        bool   `protobuf:"varint,7,opt,name=answer,proto3" json:"answer,omitempty"` // this is the response to the request with the same id
 	Machine       string `protobuf:"bytes,8,opt,name=machine,proto3" json:"machine,omitempty"`
 	Server        bool   `protobuf:"varint,9,opt,name=server,proto3" json:"server,omitempty"`
 	Cluster       string `protobuf:"bytes,10,opt,name=cluster,proto3" json:"cluster,omitempty"`
@@ -338,7 +337,7 @@ func (x *Envelope) GetCluster() string {
 	return ""
 }
 
-// EnvelopeEpoch orders the terms of leaders (cluster/journal, Epoch).
+// EnvelopeEpoch identifies and orders leadership terms. See Epoch in cluster/journal.
 type EnvelopeEpoch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Incarnation   uint64                 `protobuf:"varint,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
@@ -391,15 +390,15 @@ func (x *EnvelopeEpoch) GetTerm() uint64 {
 	return 0
 }
 
-// CommitChanges asks the leader's registry to write. The same id again gets the
-// same answer for ten minutes. That of a machine which is no server is its own:
-// another's of the same text is another command.
+// CommitChanges is a write request to the leader's registry actor. For ten minutes, a retry
+// with the same id gets the original response. The IDs of a worker node are scoped to that
+// node: the same id from another node is a different command.
 type CommitChanges struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Actor         string                 `protobuf:"bytes,2,opt,name=actor,proto3" json:"actor,omitempty"` // who asks, for agents that do not know author
+	Actor         string                 `protobuf:"bytes,2,opt,name=actor,proto3" json:"actor,omitempty"` // the requester, for older agents that ignore author
 	Changes       []*ObjectChange        `protobuf:"bytes,3,rep,name=changes,proto3" json:"changes,omitempty"`
-	Author        *Author                `protobuf:"bytes,4,opt,name=author,proto3" json:"author,omitempty"` // who asks, for the history
+	Author        *Author                `protobuf:"bytes,4,opt,name=author,proto3" json:"author,omitempty"` // the requester, as recorded in the history
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -547,12 +546,12 @@ func (x *ObjectChange) GetVersion() uint64 {
 	return 0
 }
 
-// ChangesCommitted answers CommitChanges once they are durable, or failed as a
-// whole.
+// ChangesCommitted is the response to CommitChanges. It is sent once the changes are durable,
+// or the whole commit has failed.
 type ChangesCommitted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Failure       *Failure               `protobuf:"bytes,2,opt,name=failure,proto3" json:"failure,omitempty"` // of all of them
+	Failure       *Failure               `protobuf:"bytes,2,opt,name=failure,proto3" json:"failure,omitempty"` // set if the whole commit failed
 	Results       []*ObjectChangeResult  `protobuf:"bytes,3,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -609,7 +608,7 @@ func (x *ChangesCommitted) GetResults() []*ObjectChangeResult {
 	return nil
 }
 
-// ObjectChangeResult is the answer to one change: the object as it now stands.
+// ObjectChangeResult is the result of one change: the resulting object, or a failure.
 type ObjectChangeResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           *ObjectKey             `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -682,8 +681,8 @@ func (x *ObjectChangeResult) GetFailure() *Failure {
 type Failure struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Reason         string                 `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
-	Status         []byte                 `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`                                        // a Kubernetes Status in its protobuf encoding, if it is one
-	OutcomeUnknown bool                   `protobuf:"varint,3,opt,name=outcome_unknown,json=outcomeUnknown,proto3" json:"outcome_unknown,omitempty"` // whether it was written is not known
+	Status         []byte                 `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`                                        // for an API error: the Kubernetes Status in its protobuf encoding
+	OutcomeUnknown bool                   `protobuf:"varint,3,opt,name=outcome_unknown,json=outcomeUnknown,proto3" json:"outcome_unknown,omitempty"` // the write may or may not have been committed
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -739,7 +738,7 @@ func (x *Failure) GetOutcomeUnknown() bool {
 	return false
 }
 
-// SequenceReached says up to where the leader's replica has applied the journal.
+// SequenceReached holds the last journal sequence that the leader's replica has applied.
 type SequenceReached struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Sequence      uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
@@ -784,7 +783,7 @@ func (x *SequenceReached) GetSequence() uint64 {
 	return 0
 }
 
-// SendHeartbeat is a node's heartbeat. That of a healthy node is empty.
+// SendHeartbeat is a node's heartbeat. It is empty if the node is healthy.
 type SendHeartbeat struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Fault         string                 `protobuf:"bytes,1,opt,name=fault,proto3" json:"fault,omitempty"`   // a reason for the Ready condition; the leader ignores unknown ones
@@ -837,12 +836,12 @@ func (x *SendHeartbeat) GetDetail() string {
 	return ""
 }
 
-// HeartbeatHeard is the leader's answer to a machine that lives.
+// HeartbeatHeard is the leader's acknowledgement of a heartbeat.
 type HeartbeatHeard struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Epoch *EnvelopeEpoch         `protobuf:"bytes,1,opt,name=epoch,proto3" json:"epoch,omitempty"` // of the leader
-	// How long, from when the heartbeat was sent, the machine may run what runs
-	// once at most; none: no lease is given.
+	// How long the node may run at-most-once pods, measured from when it sent the heartbeat. Zero
+	// or unset: no lease is granted.
 	Lease         *durationpb.Duration `protobuf:"bytes,2,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -892,12 +891,12 @@ func (x *HeartbeatHeard) GetLease() *durationpb.Duration {
 	return nil
 }
 
-// RequestUnanswered answers a request that nothing was done about.
+// RequestUnanswered reports that a request was not processed.
 type RequestUnanswered struct {
 	state         protoimpl.MessageState  `protogen:"open.v1"`
 	Cause         RequestUnanswered_Cause `protobuf:"varint,1,opt,name=cause,proto3,enum=troupe.v1.RequestUnanswered_Cause" json:"cause,omitempty"`
-	Reason        string                  `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"` // for people
-	Leader        string                  `protobuf:"bytes,3,opt,name=leader,proto3" json:"leader,omitempty"` // its node name
+	Reason        string                  `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"` // human-readable
+	Leader        string                  `protobuf:"bytes,3,opt,name=leader,proto3" json:"leader,omitempty"` // the leader's node name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -4,7 +4,7 @@
 // 	protoc        v3.21.12
 // source: feed.proto
 
-// What a machine without a replica of its own follows: what is wanted of it.
+// Feeds: the watch streams through which worker nodes receive their desired state.
 
 package messages
 
@@ -23,16 +23,16 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// FollowFeed says how far a machine has come. It is answered by FeedParts.
+// FollowFeed holds the position from which a node resumes. The response is a stream of
+// FeedPart.
 type FollowFeed struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	// The epoch and number of the last change up to which the machine knows
-	// everything that it may see.
+	// The epoch and sequence up to which the node's replica is complete.
 	Incarnation uint64 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Term        uint64 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`
 	Sequence    uint64 `protobuf:"varint,4,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	// By which rule what it holds was chosen, as the base said. 0: it holds nothing.
+	// FeedPart.view of the node's last base. 0: the replica is empty.
 	View          uint32 `protobuf:"varint,5,opt,name=view,proto3" json:"view,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -103,27 +103,28 @@ func (x *FollowFeed) GetView() uint32 {
 	return 0
 }
 
-// FeedPart is an update, or the next part of one: an update is taken over as a
-// whole. One without changes is a mark.
+// FeedPart is an update, or one part of a large update. The node applies each update
+// atomically. An update that has no changes and is not a base is a bookmark: it only advances
+// the position.
 type FeedPart struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// changes are FeedChanges, each encoded once for all machines that get it.
+	// changes holds encoded FeedChanges, so that a server encodes each once for all nodes.
 	Changes [][]byte `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
-	// more says that the next part belongs to the same update.
+	// more is set if the update continues in the next part.
 	More bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
-	// base says, in each part, that the update is all that the machine may see: what
-	// it holds and does not find in it is gone.
+	// base is set in every part of a full snapshot. The node deletes the objects that the snapshot
+	// does not contain.
 	Base bool `protobuf:"varint,3,opt,name=base,proto3" json:"base,omitempty"`
-	// after is the sequence that the update builds on, if it is no base.
+	// after is the sequence to which an incremental update applies.
 	After uint64 `protobuf:"varint,4,opt,name=after,proto3" json:"after,omitempty"`
-	// The epoch and number of the change up to which the machine knows everything then.
+	// The epoch and sequence up to which the node's replica is complete after the update.
 	Incarnation uint64 `protobuf:"varint,5,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Term        uint64 `protobuf:"varint,6,opt,name=term,proto3" json:"term,omitempty"`
 	Sequence    uint64 `protobuf:"varint,7,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	// view is by which rule a base was chosen.
+	// view is the version of the rules that selected the objects of a base.
 	View uint32 `protobuf:"varint,8,opt,name=view,proto3" json:"view,omitempty"`
-	// leader is the address of who leads, as this server knows; it is there when it
-	// is another than before. "": this server knows none.
+	// leader is the leader's address, or "" if this server knows no leader. It is set in the first
+	// update, and whenever it changes.
 	Leader        *string `protobuf:"bytes,9,opt,name=leader,proto3,oneof" json:"leader,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -222,19 +223,18 @@ func (x *FeedPart) GetLeader() string {
 	return ""
 }
 
-// FeedChange sets an object, or takes it away if there is no value.
+// FeedChange sets an object, or deletes it if value is unset.
 type FeedChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Key   *ObjectKey             `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// at is the number of the change that brought it to this machine or took it
-	// away; 0 in a base.
+	// at is the sequence at which the object was set or deleted in this node's feed; 0 in a base.
 	At uint64 `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`
-	// sequence is the number of the change that made it what it is: less than at if
-	// it was there before the machine might see it.
+	// sequence is the object's resourceVersion. It is less than at if the object became visible to
+	// the node after its last write.
 	Sequence      uint64   `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	Value         []byte   `protobuf:"bytes,4,opt,name=value,proto3,oneof" json:"value,omitempty"` // as the API server's storage encodes it, never sealed
+	Value         []byte   `protobuf:"bytes,4,opt,name=value,proto3,oneof" json:"value,omitempty"` // in the API server's storage encoding, never encrypted
 	Index         []string `protobuf:"bytes,5,rep,name=index,proto3" json:"index,omitempty"`
-	Trace         []byte   `protobuf:"bytes,6,opt,name=trace,proto3" json:"trace,omitempty"` // as an Author's, of the change at that number
+	Trace         []byte   `protobuf:"bytes,6,opt,name=trace,proto3" json:"trace,omitempty"` // Author.trace of the change whose sequence is at
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -311,8 +311,8 @@ func (x *FeedChange) GetTrace() []byte {
 	return nil
 }
 
-// FeedCheckpoint opens the file in which a machine keeps its feed. FeedParts
-// follow, with secrets sealed.
+// FeedCheckpoint is the header of the file in which a node persists its feed. FeedParts
+// follow, with Secrets encrypted.
 type FeedCheckpoint struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`

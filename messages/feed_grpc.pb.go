@@ -4,7 +4,7 @@
 // - protoc             v3.21.12
 // source: feed.proto
 
-// What a machine without a replica of its own follows: what is wanted of it.
+// Feeds: the watch streams through which worker nodes receive their desired state.
 
 package messages
 
@@ -28,17 +28,17 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Feeds is what every server answers to the machines of the cluster, over
-// mutual TLS: the machine that asks is the one that its certificate names.
+// Feeds is served by every server to the cluster's nodes, over mutual TLS. The client
+// certificate identifies the calling node.
 type FeedsClient interface {
-	// FollowFeed sends what has changed since the machine last heard, or all that
-	// it may see, and from then on every change, until either side ends it. When
-	// there is none, a part without changes says at least every two seconds up to
-	// where the machine knows everything. A second call of a machine ends its first.
-	// PERMISSION_DENIED: it asks for another machine's feed, or was removed, and has
-	// first got a base of nothing. UNAVAILABLE: this server is behind the machine, or
-	// stops; ask another. RESOURCE_EXHAUSTED: the machine took nothing for too long;
-	// ask again.
+	// FollowFeed first sends the changes since the node's position, or a base: a snapshot of all
+	// objects visible to the node. It then streams every change until either side closes the
+	// stream. An idle stream carries a bookmark at least every two seconds.
+	// ABORTED: the same node has opened another feed.
+	// PERMISSION_DENIED: the caller is not the requested node, or was removed from the cluster. A
+	// removed node first receives an empty base.
+	// UNAVAILABLE: this server lags behind the node, or is shutting down; try another server.
+	// RESOURCE_EXHAUSTED: the node stopped reading for too long; reconnect.
 	FollowFeed(ctx context.Context, in *FollowFeed, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FeedPart], error)
 }
 
@@ -73,17 +73,17 @@ type Feeds_FollowFeedClient = grpc.ServerStreamingClient[FeedPart]
 // All implementations must embed UnimplementedFeedsServer
 // for forward compatibility.
 //
-// Feeds is what every server answers to the machines of the cluster, over
-// mutual TLS: the machine that asks is the one that its certificate names.
+// Feeds is served by every server to the cluster's nodes, over mutual TLS. The client
+// certificate identifies the calling node.
 type FeedsServer interface {
-	// FollowFeed sends what has changed since the machine last heard, or all that
-	// it may see, and from then on every change, until either side ends it. When
-	// there is none, a part without changes says at least every two seconds up to
-	// where the machine knows everything. A second call of a machine ends its first.
-	// PERMISSION_DENIED: it asks for another machine's feed, or was removed, and has
-	// first got a base of nothing. UNAVAILABLE: this server is behind the machine, or
-	// stops; ask another. RESOURCE_EXHAUSTED: the machine took nothing for too long;
-	// ask again.
+	// FollowFeed first sends the changes since the node's position, or a base: a snapshot of all
+	// objects visible to the node. It then streams every change until either side closes the
+	// stream. An idle stream carries a bookmark at least every two seconds.
+	// ABORTED: the same node has opened another feed.
+	// PERMISSION_DENIED: the caller is not the requested node, or was removed from the cluster. A
+	// removed node first receives an empty base.
+	// UNAVAILABLE: this server lags behind the node, or is shutting down; try another server.
+	// RESOURCE_EXHAUSTED: the node stopped reading for too long; reconnect.
 	FollowFeed(*FollowFeed, grpc.ServerStreamingServer[FeedPart]) error
 	mustEmbedUnimplementedFeedsServer()
 }

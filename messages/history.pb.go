@@ -4,7 +4,7 @@
 // 	protoc        v3.21.12
 // source: history.proto
 
-// What happened to the cluster's objects, and who asked for it.
+// The history of changes to the cluster's objects, with their authors.
 
 package messages
 
@@ -24,7 +24,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// PastVerb is what became of the object.
+// PastVerb is the type of a change.
 type PastVerb int32
 
 const (
@@ -80,20 +80,19 @@ func (PastVerb) EnumDescriptor() ([]byte, []int) {
 // ListChanges is answered by ChangeList.
 type ListChanges struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of which objects. Without a name: of all in the namespace; without a
-	// namespace, in all of them; without a resource ("pods", "deployments.apps"),
-	// of all kinds.
+	// Selects the objects. An empty name, namespace or resource ("pods", "deployments.apps")
+	// matches all.
 	Key   *ObjectKey             `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Since *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"` // unset: from the beginning
 	Until *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=until,proto3" json:"until,omitempty"` // unset: up to now
-	// How many at most; 0: 500.
+	// The maximum number of changes; 0 means 500.
 	Limit uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Only changes with a lower version: the next page, by ChangeList.before.
+	// Selects changes with a lower version. Pass ChangeList.before to get the next page.
 	Before uint64 `protobuf:"varint,5,opt,name=before,proto3" json:"before,omitempty"`
-	// With the objects as they were before and after each change.
+	// Include the full object before and after each change.
 	Whole bool `protobuf:"varint,6,opt,name=whole,proto3" json:"whole,omitempty"`
-	// What the asked server knows itself. It asks others otherwise, where it does
-	// not know all.
+	// Use only the called server's history. Otherwise a server with an incomplete history queries
+	// the other servers.
 	Own           bool `protobuf:"varint,7,opt,name=own,proto3" json:"own,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -178,16 +177,16 @@ func (x *ListChanges) GetOwn() bool {
 	return false
 }
 
-// ChangeList has the newest change first.
+// ChangeList holds changes, newest first.
 type ChangeList struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Changes []*PastChange          `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
-	// What is not known, in the time that was asked for; the latest first.
+	// The gaps within the requested period, newest first.
 	Gaps   []*HistoryGap          `protobuf:"bytes,2,rep,name=gaps,proto3" json:"gaps,omitempty"`
-	Begins *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=begins,proto3" json:"begins,omitempty"` // the history: nothing older is known
+	Begins *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=begins,proto3" json:"begins,omitempty"` // the start of the retained history
 	// For the next page; 0: there are no older changes.
 	Before        uint64 `protobuf:"varint,4,opt,name=before,proto3" json:"before,omitempty"`
-	Node          string `protobuf:"bytes,5,opt,name=node,proto3" json:"node,omitempty"` // whose history it is
+	Node          string `protobuf:"bytes,5,opt,name=node,proto3" json:"node,omitempty"` // the server whose history was used
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -262,14 +261,13 @@ type PastChange struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Key     *ObjectKey             `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Uid     string                 `protobuf:"bytes,2,opt,name=uid,proto3" json:"uid,omitempty"`
-	Version uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"` // its number, the object's resourceVersion from then on; of several changes in one, made up
+	Version uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"` // the resulting resourceVersion; synthetic if several changes were merged
 	Time    *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3" json:"time,omitempty"`
 	Verb    PastVerb               `protobuf:"varint,5,opt,name=verb,proto3,enum=troupe.v1.PastVerb" json:"verb,omitempty"`
 	Author  *Author                `protobuf:"bytes,6,opt,name=author,proto3" json:"author,omitempty"` // unset: not known
-	// What is another than before, sorted by path. None of a created or deleted object.
+	// The changed fields, sorted by path. Empty for a creation or a deletion.
 	Fields []*FieldChange `protobuf:"bytes,7,rep,name=fields,proto3" json:"fields,omitempty"`
-	// The object as JSON, if ListChanges.whole asked for it; values of Secrets are
-	// left out.
+	// The object as JSON, if ListChanges.whole is set. The values of Secrets are omitted.
 	Old           []byte `protobuf:"bytes,8,opt,name=old,proto3" json:"old,omitempty"` // empty: created
 	New           []byte `protobuf:"bytes,9,opt,name=new,proto3" json:"new,omitempty"` // empty: deleted
 	unknownFields protoimpl.UnknownFields
@@ -369,15 +367,14 @@ func (x *PastChange) GetNew() []byte {
 	return nil
 }
 
-// FieldChange is one field that is another than before.
+// FieldChange is the change of one field.
 type FieldChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Path  string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // spec.template.spec.containers[web].image
-	// As JSON, long ones cut and with "…" at their end. Unset: the field was not
-	// there, or is not any more.
+	// The values as JSON. A long value is truncated and ends in "…". Unset: the field is absent.
 	Old *string `protobuf:"bytes,2,opt,name=old,proto3,oneof" json:"old,omitempty"`
 	New *string `protobuf:"bytes,3,opt,name=new,proto3,oneof" json:"new,omitempty"`
-	// It is a value of a Secret: it changed, and neither old nor new is told.
+	// The field is a value of a Secret, so old and new are omitted.
 	Secret        bool `protobuf:"varint,4,opt,name=secret,proto3" json:"secret,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -441,7 +438,7 @@ func (x *FieldChange) GetSecret() bool {
 	return false
 }
 
-// HistoryGap is a time whose single changes are not known.
+// HistoryGap is a period whose individual changes were not recorded.
 type HistoryGap struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Since         *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"`
@@ -502,10 +499,10 @@ func (x *HistoryGap) GetReason() string {
 	return ""
 }
 
-// ReadPast is answered by PastParts.
+// ReadPast is answered by a stream of PastPart.
 type ReadPast struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Key           *ObjectKey             `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"` // as in ListChanges, but the resource must be there
+	Key           *ObjectKey             `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"` // as in ListChanges, but resource is required
 	Time          *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
 	Own           bool                   `protobuf:"varint,3,opt,name=own,proto3" json:"own,omitempty"` // as in ListChanges
 	unknownFields protoimpl.UnknownFields
@@ -563,12 +560,12 @@ func (x *ReadPast) GetOwn() bool {
 	return false
 }
 
-// PastPart is some of the objects, about 1 MiB.
+// PastPart is a batch of about 1 MiB of objects.
 type PastPart struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Objects []*PastObject          `protobuf:"bytes,1,rep,name=objects,proto3" json:"objects,omitempty"` // sorted by key
-	// With the first part: between that time and now these are not known, so that
-	// objects may be missing.
+	// In the first part: the gaps between the requested time and now. If there are any, objects
+	// may be missing.
 	Gaps          []*HistoryGap `protobuf:"bytes,2,rep,name=gaps,proto3" json:"gaps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -618,12 +615,12 @@ func (x *PastPart) GetGaps() []*HistoryGap {
 	return nil
 }
 
-// PastObject is one object as it was.
+// PastObject is a past version of an object.
 type PastObject struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           *ObjectKey             `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // its resourceVersion, which the encoding leaves out
-	Object        []byte                 `protobuf:"bytes,3,opt,name=object,proto3" json:"object,omitempty"`    // in its Kubernetes protobuf encoding; of a Secret without values
+	Object        []byte                 `protobuf:"bytes,3,opt,name=object,proto3" json:"object,omitempty"`    // in its Kubernetes protobuf encoding; the values of a Secret are omitted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -679,20 +676,19 @@ func (x *PastObject) GetObject() []byte {
 	return nil
 }
 
-// HistoryHead stands in clear before each block of a file of the history
-// (cluster/history), so that only those are read that have what is asked for.
+// HistoryHead is the plaintext header of each block in a history file (cluster/history). It
+// lets a query skip the blocks that cannot match.
 type HistoryHead struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// All changes past after and up to up_to are in the block.
+	// The block has all changes with a sequence in the range (after, up_to].
 	After uint64 `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"`
 	UpTo  uint64 `protobuf:"varint,2,opt,name=up_to,json=upTo,proto3" json:"up_to,omitempty"`
-	// When these two were, in Unix milliseconds.
+	// The times of after and up_to, in Unix milliseconds.
 	Since int64 `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"`
 	Until int64 `protobuf:"varint,4,opt,name=until,proto3" json:"until,omitempty"`
-	// Sorted hashes of the objects, namespaces and kinds that it tells of.
+	// Sorted hashes of the objects, namespaces and resources that occur in the block.
 	Marks []uint32 `protobuf:"fixed32,5,rep,packed,name=marks,proto3" json:"marks,omitempty"`
-	// Why nothing is known, or no single changes are, between the block before and
-	// this one.
+	// The reason why changes between the previous block and this one are missing or merged.
 	Gap           string `protobuf:"bytes,6,opt,name=gap,proto3" json:"gap,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -770,7 +766,7 @@ func (x *HistoryHead) GetGap() string {
 	return ""
 }
 
-// HistoryBlock is what changed, compressed.
+// HistoryBlock is a batch of changes. It is stored compressed.
 type HistoryBlock struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Keys          []*ObjectKey           `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
@@ -834,22 +830,22 @@ func (x *HistoryBlock) GetRecords() []*HistoryRecord {
 // HistoryRecord is one change.
 type HistoryRecord struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Key     uint32                 `protobuf:"varint,1,opt,name=key,proto3" json:"key,omitempty"`           // which of the block's, from 0 on
-	Version int64                  `protobuf:"zigzag64,2,opt,name=version,proto3" json:"version,omitempty"` // its number, less that of the record before, or HistoryHead.after
-	Time    int64                  `protobuf:"zigzag64,3,opt,name=time,proto3" json:"time,omitempty"`       // Unix milliseconds, less those of the record before, or HistoryHead.since
-	Author  uint32                 `protobuf:"varint,4,opt,name=author,proto3" json:"author,omitempty"`     // which of the block's, from 1 on; 0: not known
-	// The object before, with the first change of it in a file. Unset: it was not
-	// there, or the file has it.
+	Key     uint32                 `protobuf:"varint,1,opt,name=key,proto3" json:"key,omitempty"`           // 0-based index into HistoryBlock.keys
+	Version int64                  `protobuf:"zigzag64,2,opt,name=version,proto3" json:"version,omitempty"` // delta from the previous record, or from HistoryHead.after
+	Time    int64                  `protobuf:"zigzag64,3,opt,name=time,proto3" json:"time,omitempty"`       // delta in milliseconds from the previous record, or from HistoryHead.since
+	Author  uint32                 `protobuf:"varint,4,opt,name=author,proto3" json:"author,omitempty"`     // 1-based index into HistoryBlock.authors; 0: unknown
+	// The previous object, stored only with the object's first change in a file, which sets first.
+	// Unset: the object did not exist, or occurs earlier in the file.
 	Old        []byte `protobuf:"bytes,5,opt,name=old,proto3,oneof" json:"old,omitempty"`
 	OldVersion uint64 `protobuf:"varint,6,opt,name=old_version,json=oldVersion,proto3" json:"old_version,omitempty"`
 	First      bool   `protobuf:"varint,7,opt,name=first,proto3" json:"first,omitempty"`
-	// The object after: the first bytes of the one before, then new, then the last
-	// bytes of the one before.
+	// The new object, as a delta: the first head bytes of the previous object, then new, then the
+	// last tail bytes of the previous object.
 	Head          uint32 `protobuf:"varint,8,opt,name=head,proto3" json:"head,omitempty"`
 	Tail          uint32 `protobuf:"varint,9,opt,name=tail,proto3" json:"tail,omitempty"`
 	New           []byte `protobuf:"bytes,10,opt,name=new,proto3" json:"new,omitempty"`
 	Deleted       bool   `protobuf:"varint,11,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	Several       bool   `protobuf:"varint,12,opt,name=several,proto3" json:"several,omitempty"` // changes in one, of which no single one is known
+	Several       bool   `protobuf:"varint,12,opt,name=several,proto3" json:"several,omitempty"` // merges changes that were not recorded individually
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

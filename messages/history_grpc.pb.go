@@ -4,7 +4,7 @@
 // - protoc             v3.21.12
 // source: history.proto
 
-// What happened to the cluster's objects, and who asked for it.
+// The history of changes to the cluster's objects, with their authors.
 
 package messages
 
@@ -29,14 +29,14 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// History is answered by servers, and by a machine that is in no cluster.
+// History is served by servers, including the node of a single-node cluster.
 // ListChanges is authorized per object by RBAC. ReadPast is for cluster administrators.
 type HistoryClient interface {
-	// ListChanges tells what changed about one object or many, deleted ones as
-	// well. UNAVAILABLE: this agent keeps no history; the message says why.
+	// ListChanges lists the changes to one or more objects, including deleted objects.
+	// UNAVAILABLE: this agent keeps no history; the error message gives the reason.
 	ListChanges(ctx context.Context, in *ListChanges, opts ...grpc.CallOption) (*ChangeList, error)
-	// ReadPast sends objects as they were at a time. OUT_OF_RANGE: the history
-	// begins later; the message says when.
+	// ReadPast streams objects as they were at a given time.
+	// OUT_OF_RANGE: the history starts later; the error message gives its start.
 	ReadPast(ctx context.Context, in *ReadPast, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PastPart], error)
 }
 
@@ -81,14 +81,14 @@ type History_ReadPastClient = grpc.ServerStreamingClient[PastPart]
 // All implementations must embed UnimplementedHistoryServer
 // for forward compatibility.
 //
-// History is answered by servers, and by a machine that is in no cluster.
+// History is served by servers, including the node of a single-node cluster.
 // ListChanges is authorized per object by RBAC. ReadPast is for cluster administrators.
 type HistoryServer interface {
-	// ListChanges tells what changed about one object or many, deleted ones as
-	// well. UNAVAILABLE: this agent keeps no history; the message says why.
+	// ListChanges lists the changes to one or more objects, including deleted objects.
+	// UNAVAILABLE: this agent keeps no history; the error message gives the reason.
 	ListChanges(context.Context, *ListChanges) (*ChangeList, error)
-	// ReadPast sends objects as they were at a time. OUT_OF_RANGE: the history
-	// begins later; the message says when.
+	// ReadPast streams objects as they were at a given time.
+	// OUT_OF_RANGE: the history starts later; the error message gives its start.
 	ReadPast(*ReadPast, grpc.ServerStreamingServer[PastPart]) error
 	mustEmbedUnimplementedHistoryServer()
 }

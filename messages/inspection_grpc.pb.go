@@ -29,7 +29,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Inspection is answered by servers. A server queries the nodes itself, and returns
+// Inspection is served by servers. A server queries the nodes itself, and returns
 // only what the user's RBAC roles allow.
 type InspectionClient interface {
 	// FindSpans is Agent.ListSpans over all reachable nodes. Steps that concern only
@@ -72,7 +72,7 @@ func (c *inspectionClient) ListVolumes(ctx context.Context, in *ListVolumes, opt
 // All implementations must embed UnimplementedInspectionServer
 // for forward compatibility.
 //
-// Inspection is answered by servers. A server queries the nodes itself, and returns
+// Inspection is served by servers. A server queries the nodes itself, and returns
 // only what the user's RBAC roles allow.
 type InspectionServer interface {
 	// FindSpans is Agent.ListSpans over all reachable nodes. Steps that concern only

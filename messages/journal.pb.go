@@ -4,8 +4,8 @@
 // 	protoc        v3.21.12
 // source: journal.proto
 
-// What the journal writes: entries of the log, and the frames of a snapshot.
-// Both stand behind a version of their own (cluster/journal, codec.go).
+// The storage formats of the journal, Troupe's Raft datastore: log entries and snapshot
+// frames. Entries and snapshots start with a format version (see cluster/journal).
 
 package messages
 
@@ -86,7 +86,7 @@ func (x *ObjectKey) GetName() string {
 	return ""
 }
 
-// JournalEntry is one batch of the log. The leader proposes it, every server
+// JournalEntry is a batch of changes in the Raft log. The leader proposes it, and every server
 // applies it.
 type JournalEntry struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -98,7 +98,7 @@ type JournalEntry struct {
 	Changes       []*JournalChange       `protobuf:"bytes,6,rep,name=changes,proto3" json:"changes,omitempty"`
 	Commands      []*JournalCommand      `protobuf:"bytes,7,rep,name=commands,proto3" json:"commands,omitempty"`
 	Restore       *JournalRestore        `protobuf:"bytes,8,opt,name=restore,proto3" json:"restore,omitempty"`
-	Authors       []*Author              `protobuf:"bytes,9,rep,name=authors,proto3" json:"authors,omitempty"` // who asked for the changes
+	Authors       []*Author              `protobuf:"bytes,9,rep,name=authors,proto3" json:"authors,omitempty"` // indexed by JournalChange.author
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -196,14 +196,14 @@ func (x *JournalEntry) GetAuthors() []*Author {
 	return nil
 }
 
-// Author is who asked for a change: a user or an actor.
+// Author is the user or actor that requested a change.
 type Author struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	User          string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	Client        string                 `protobuf:"bytes,2,opt,name=client,proto3" json:"client,omitempty"` // what the user's program calls itself
-	Actor         string                 `protobuf:"bytes,3,opt,name=actor,proto3" json:"actor,omitempty"`   // its path
-	Node          string                 `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`     // the machine of the actor, or whose agent the user spoke with
-	Trace         []byte                 `protobuf:"bytes,5,opt,name=trace,proto3" json:"trace,omitempty"`   // of which the change is a part: ids of the trace and of its span; unset: of none
+	Client        string                 `protobuf:"bytes,2,opt,name=client,proto3" json:"client,omitempty"` // the name that the user's client reports
+	Actor         string                 `protobuf:"bytes,3,opt,name=actor,proto3" json:"actor,omitempty"`   // the actor's path
+	Node          string                 `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`     // the actor's node, or the node that received the user's request
+	Trace         []byte                 `protobuf:"bytes,5,opt,name=trace,proto3" json:"trace,omitempty"`   // the trace ID and span ID of the change; empty if it was not traced
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -273,9 +273,8 @@ func (x *Author) GetTrace() []byte {
 	return nil
 }
 
-// JournalRestore is one part of a saved state that is to replace the present
-// one. The parts stand in the log in their order, with nothing between them;
-// with the last one the state changes.
+// JournalRestore is a chunk of a snapshot that is being restored. The chunks are consecutive
+// log entries. Applying the last chunk replaces the cluster state.
 type JournalRestore struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -350,7 +349,7 @@ type JournalChange struct {
 	Key           *ObjectKey             `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3,oneof" json:"value,omitempty"`
 	Index         []string               `protobuf:"bytes,3,rep,name=index,proto3" json:"index,omitempty"`
-	Author        uint32                 `protobuf:"varint,4,opt,name=author,proto3" json:"author,omitempty"` // which of the entry's, from 1 on; 0: not known
+	Author        uint32                 `protobuf:"varint,4,opt,name=author,proto3" json:"author,omitempty"` // 1-based index into JournalEntry.authors; 0: unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -413,7 +412,7 @@ func (x *JournalChange) GetAuthor() uint32 {
 	return 0
 }
 
-// JournalCommand is a command that was carried out, with its answer.
+// JournalCommand records an executed command and its result, to deduplicate retries.
 type JournalCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -466,9 +465,8 @@ func (x *JournalCommand) GetResult() []byte {
 	return nil
 }
 
-// SnapshotFrame is one step of a snapshot: the header, then every object, then
-// for each resource its past, then the commands, then the parts of a restore
-// that is under way, then the end.
+// SnapshotFrame is one frame of a snapshot. The order is: the header, all objects, the watch
+// history of each resource, the commands, the chunks of a restore in progress, and the end.
 type SnapshotFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Frame:
@@ -631,13 +629,13 @@ func (*SnapshotFrame_End) isSnapshotFrame_Frame() {}
 
 func (*SnapshotFrame_Restore) isSnapshotFrame_Frame() {}
 
-// SnapshotHeader opens a snapshot.
+// SnapshotHeader is the first frame of a snapshot.
 type SnapshotHeader struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Incarnation uint64                 `protobuf:"varint,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Sequence    uint64                 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	Time        *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
-	// term is the epoch's of the last entry that was applied.
+	// term is the term in the epoch of the last applied entry.
 	Term          uint64 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -701,7 +699,7 @@ func (x *SnapshotHeader) GetTerm() uint64 {
 	return 0
 }
 
-// SnapshotRecord is an object as one change left it.
+// SnapshotRecord is one version of an object.
 type SnapshotRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           *ObjectKey             `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -770,13 +768,13 @@ func (x *SnapshotRecord) GetIndex() []string {
 	return nil
 }
 
-// SnapshotPast opens the changes of one resource. Those up to floor are
-// forgotten.
+// SnapshotPast starts the watch history of one resource. The changes up to the sequence floor
+// have been compacted.
 type SnapshotPast struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
 	Floor         uint64                 `protobuf:"varint,2,opt,name=floor,proto3" json:"floor,omitempty"`
-	Authors       []*Author              `protobuf:"bytes,3,rep,name=authors,proto3" json:"authors,omitempty"` // of its changes
+	Authors       []*Author              `protobuf:"bytes,3,rep,name=authors,proto3" json:"authors,omitempty"` // indexed by SnapshotChange.author
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -832,20 +830,20 @@ func (x *SnapshotPast) GetAuthors() []*Author {
 	return nil
 }
 
-// SnapshotChange is one change of the resource opened last.
+// SnapshotChange is one change to the resource of the preceding SnapshotPast.
 type SnapshotChange struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	// old is the state before the change, when the change that made it is
-	// forgotten; old_sequence names that state otherwise.
+	// old is the object's previous version, if the change that wrote it has been compacted.
+	// Otherwise old_sequence refers to that change.
 	Old         *SnapshotRecord `protobuf:"bytes,2,opt,name=old,proto3" json:"old,omitempty"`
 	OldSequence uint64          `protobuf:"varint,3,opt,name=old_sequence,json=oldSequence,proto3" json:"old_sequence,omitempty"`
-	// made is the state after the change, when it is no longer the present one.
+	// made is the object's new version, if that has since been superseded.
 	Made *SnapshotRecord `protobuf:"bytes,4,opt,name=made,proto3" json:"made,omitempty"`
-	// current says that the state after the change is the present one, which
-	// stands with the objects. Neither made nor current: deleted.
+	// current is set if the new version is still current, and so is in an object frame. A change
+	// with neither made nor current is a deletion.
 	Current       bool                   `protobuf:"varint,5,opt,name=current,proto3" json:"current,omitempty"`
-	Author        uint32                 `protobuf:"varint,6,opt,name=author,proto3" json:"author,omitempty"` // which of the resource's, from 1 on; 0: not known
+	Author        uint32                 `protobuf:"varint,6,opt,name=author,proto3" json:"author,omitempty"` // 1-based index into SnapshotPast.authors; 0: unknown
 	Time          *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=time,proto3" json:"time,omitempty"`      // unset: not known
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -930,7 +928,7 @@ func (x *SnapshotChange) GetTime() *timestamppb.Timestamp {
 	return nil
 }
 
-// SnapshotCommand is a command that was carried out, and when.
+// SnapshotCommand is a JournalCommand with the time of its execution.
 type SnapshotCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -991,7 +989,7 @@ func (x *SnapshotCommand) GetTime() *timestamppb.Timestamp {
 	return nil
 }
 
-// SnapshotEnd closes a snapshot with the CRC-32C of all that stands before it.
+// SnapshotEnd is the last frame of a snapshot. It has the CRC-32C of all preceding bytes.
 type SnapshotEnd struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Checksum      uint32                 `protobuf:"fixed32,1,opt,name=checksum,proto3" json:"checksum,omitempty"`

@@ -4,7 +4,7 @@
 // 	protoc        v3.21.12
 // source: machines.proto
 
-// How machines and users get into a cluster.
+// Node membership, user credentials and CA rotation.
 
 package messages
 
@@ -25,13 +25,13 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Stage is what comes next, or that nothing does.
+// Stage is the step in progress.
 type Leaving_Stage int32
 
 const (
 	Leaving_STAGE_UNSPECIFIED Leaving_Stage = 0
-	Leaving_STAGE_PODS        Leaving_Stage = 1 // it gets no new pods, and those that it has end
-	Leaving_STAGE_JOURNAL     Leaving_Stage = 2 // its Node object is gone; the journal goes on without it
+	Leaving_STAGE_PODS        Leaving_Stage = 1 // the node is cordoned, and its pods are terminating
+	Leaving_STAGE_JOURNAL     Leaving_Stage = 2 // the Node is deleted, and the server is being removed from Raft
 	Leaving_STAGE_LEFT        Leaving_Stage = 3
 )
 
@@ -82,18 +82,18 @@ func (Leaving_Stage) EnumDescriptor() ([]byte, []int) {
 type Join struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Token   string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
-	Node    string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`       // the name of the Node object to be
-	Address string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"` // where other machines reach this one
+	Node    string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`       // the name of the Node to create
+	Address string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"` // the address at which other nodes reach this node
 	Version string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"` // of the agent
-	// PKCS #10, DER: the machine's key, ECDSA P-256, and proof of it.
+	// A PKCS #10 request in DER, for the node's ECDSA P-256 key.
 	CertificateRequest []byte                 `protobuf:"bytes,5,opt,name=certificate_request,json=certificateRequest,proto3" json:"certificate_request,omitempty"`
-	Now                *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=now,proto3" json:"now,omitempty"`                                                                                 // the machine's clock
+	Now                *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=now,proto3" json:"now,omitempty"`                                                                                 // the node's time, to detect clock skew
 	Labels             map[string]string      `protobuf:"bytes,7,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // of the Node object
 	Taints             []*Taint               `protobuf:"bytes,8,rep,name=taints,proto3" json:"taints,omitempty"`                                                                           // of the Node object
-	Port               uint32                 `protobuf:"varint,9,opt,name=port,proto3" json:"port,omitempty"`                                                                              // of address, where its agent listens by TLS
+	Port               uint32                 `protobuf:"varint,9,opt,name=port,proto3" json:"port,omitempty"`                                                                              // the agent's TLS port at address
 	ProviderId         string                 `protobuf:"bytes,10,opt,name=provider_id,json=providerId,proto3" json:"provider_id,omitempty"`                                                // of the Node object
-	// What the caller sends to each connection at port and at the next one. Empty: the server
-	// does not check them.
+	// The bytes that the caller sends on each connection that it accepts at port and port+1.
+	// Empty: the server does not check that these ports are reachable.
 	Greeting      []byte `protobuf:"bytes,11,opt,name=greeting,proto3" json:"greeting,omitempty"`
 	Wireguard     string `protobuf:"bytes,12,opt,name=wireguard,proto3" json:"wireguard,omitempty"` // the value of the annotation troupe.sh/wireguard
 	unknownFields protoimpl.UnknownFields
@@ -261,7 +261,7 @@ func (x *JoinPrepared) GetWireguard() string {
 	return ""
 }
 
-// Taint is one of a Node object.
+// Taint is a taint of a Node.
 type Taint struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -322,7 +322,7 @@ func (x *Taint) GetEffect() string {
 	return ""
 }
 
-// Joined is what a member must have.
+// Joined holds a new node's certificate and the cluster's settings.
 type Joined struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Certificate []byte                 `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"` // DER
@@ -331,7 +331,7 @@ type Joined struct {
 	PodCidr     string                 `protobuf:"bytes,4,opt,name=pod_cidr,json=podCidr,proto3" json:"pod_cidr,omitempty"`
 	ServiceCidr string                 `protobuf:"bytes,5,opt,name=service_cidr,json=serviceCidr,proto3" json:"service_cidr,omitempty"`
 	Domain      string                 `protobuf:"bytes,6,opt,name=domain,proto3" json:"domain,omitempty"`
-	// Servers alone get these: the file of sealing keys, and the CAs with their keys (PEM).
+	// Only for servers: the keys that encrypt Secrets at rest, and the CAs with their keys (PEM).
 	SealingKeys   []byte `protobuf:"bytes,7,opt,name=sealing_keys,json=sealingKeys,proto3" json:"sealing_keys,omitempty"`
 	CaKey         []byte `protobuf:"bytes,8,opt,name=ca_key,json=caKey,proto3" json:"ca_key,omitempty"`
 	CaState       string `protobuf:"bytes,9,opt,name=ca_state,json=caState,proto3" json:"ca_state,omitempty"` // signed; empty if the CA was never rotated
@@ -448,8 +448,8 @@ func (x *Joined) GetNetwork() []byte {
 	return nil
 }
 
-// Renew is answered by Renewed. The certificate of the connection says for
-// whom, and for which key.
+// Renew is answered by Renewed. The connection's client certificate gives the node and the
+// key.
 type Renew struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -486,7 +486,7 @@ func (*Renew) Descriptor() ([]byte, []int) {
 	return file_machines_proto_rawDescGZIP(), []int{4}
 }
 
-// Renewed is the next certificate.
+// Renewed holds the new certificate.
 type Renewed struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Certificate   []byte                 `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"` // DER
@@ -531,11 +531,11 @@ func (x *Renewed) GetCertificate() []byte {
 	return nil
 }
 
-// Leave is answered by Leavings.
+// Leave is answered by a stream of Leaving.
 type Leave struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"` // also end pods that no controller replaces
+	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"` // also terminate pods that no controller would replace
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -584,11 +584,11 @@ func (x *Leave) GetForce() bool {
 	return false
 }
 
-// Leaving says how far it is, whenever that changes.
+// Leaving is the progress of a Leave. It is sent whenever it changes.
 type Leaving struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Stage         Leaving_Stage          `protobuf:"varint,1,opt,name=stage,proto3,enum=troupe.v1.Leaving_Stage" json:"stage,omitempty"`
-	Pods          []string               `protobuf:"bytes,2,rep,name=pods,proto3" json:"pods,omitempty"` // NAMESPACE/NAME of those that have not ended
+	Pods          []string               `protobuf:"bytes,2,rep,name=pods,proto3" json:"pods,omitempty"` // NAMESPACE/NAME of the pods that have not terminated yet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -641,7 +641,7 @@ func (x *Leaving) GetPods() []string {
 type CreateToken struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"` // server, witness or node
-	Ttl           *durationpb.Duration   `protobuf:"bytes,2,opt,name=ttl,proto3" json:"ttl,omitempty"`   // none: an hour
+	Ttl           *durationpb.Duration   `protobuf:"bytes,2,opt,name=ttl,proto3" json:"ttl,omitempty"`   // default: one hour
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -690,7 +690,7 @@ func (x *CreateToken) GetTtl() *durationpb.Duration {
 	return nil
 }
 
-// TokenCreated is the one time that a token is shown.
+// TokenCreated holds a new join token. Its secret cannot be retrieved again.
 type TokenCreated struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Token         string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
@@ -839,7 +839,7 @@ type TokenState struct {
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Role          string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
 	Expires       *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=expires,proto3" json:"expires,omitempty"`
-	Machine       string                 `protobuf:"bytes,4,opt,name=machine,proto3" json:"machine,omitempty"` // the id of the one that is joining with it; mostly none
+	Machine       string                 `protobuf:"bytes,4,opt,name=machine,proto3" json:"machine,omitempty"` // the machine ID of the node that is joining with it; usually empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -907,7 +907,7 @@ type CreateCredential struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	User               string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
 	Groups             []string               `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"`
-	Ttl                *durationpb.Duration   `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`                                                         // none: a day; at most a year
+	Ttl                *durationpb.Duration   `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`                                                         // default: one day; at most one year
 	CertificateRequest []byte                 `protobuf:"bytes,4,opt,name=certificate_request,json=certificateRequest,proto3" json:"certificate_request,omitempty"` // PKCS #10, DER: the user's key, ECDSA P-256
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
@@ -971,16 +971,16 @@ func (x *CreateCredential) GetCertificateRequest() []byte {
 	return nil
 }
 
-// CredentialCreated is what goes into a user's file, with the key.
+// CredentialCreated holds the content of a credential file, except the private key.
 type CredentialCreated struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Certificate []byte                 `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"`                 // DER
-	Ca          []byte                 `protobuf:"bytes,2,opt,name=ca,proto3" json:"ca,omitempty"`                                   // DER: servers are believed that it signed
+	Ca          []byte                 `protobuf:"bytes,2,opt,name=ca,proto3" json:"ca,omitempty"`                                   // DER: the CA certificate with which to verify servers
 	Cluster     string                 `protobuf:"bytes,3,opt,name=cluster,proto3" json:"cluster,omitempty"`                         // the cluster's name
 	ServerName  string                 `protobuf:"bytes,4,opt,name=server_name,json=serverName,proto3" json:"server_name,omitempty"` // selects a server certificate from that CA (tls-server-name)
 	Expires     *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=expires,proto3" json:"expires,omitempty"`
-	// HOST:PORT of whoever serves users, the first that is to be tried first; of a
-	// cluster none: its members are those.
+	// HOST:PORT of the API endpoints, in order of preference. If it is empty, the client gets the
+	// servers' addresses from ListMembers.
 	Servers       []string `protobuf:"bytes,6,rep,name=servers,proto3" json:"servers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1250,7 +1250,7 @@ func (x *CredentialState) GetCaRetired() bool {
 	return false
 }
 
-// RevokeCredentials is answered by the CredentialList of those that it selects.
+// RevokeCredentials selects the credentials to revoke. The response lists them.
 type RevokeCredentials struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Select:

@@ -4,7 +4,7 @@
 // - protoc             v3.21.12
 // source: machines.proto
 
-// How machines and users get into a cluster.
+// Node membership, user credentials and CA rotation.
 
 package messages
 
@@ -41,38 +41,38 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Cluster is answered by servers alone. UNAVAILABLE, to any call: this server
-// cannot tell now, ask it or another one again.
+// Cluster is served only by servers. Any call can fail with UNAVAILABLE; retry it on the same
+// or another server.
 type ClusterClient interface {
-	// Join makes a machine a member. The caller has no certificate yet and shows a
-	// token. After an answer that was lost the same machine (the same key) gets
-	// it again.
-	// UNAUTHENTICATED: the token is wrong, has expired or was used.
-	// ALREADY_EXISTS: the name is another machine's, or the machine has another
-	// name. FAILED_PRECONDITION: the clocks are apart, or the server cannot reach the
-	// caller. INVALID_ARGUMENT: the rest.
+	// Join adds a node to the cluster. The caller has no certificate yet, and authenticates with a
+	// join token. If the response is lost, the node can retry with the same key.
+	// UNAUTHENTICATED: the token is invalid, expired or already used.
+	// ALREADY_EXISTS: another node has the name, or this node has joined under another name.
+	// FAILED_PRECONDITION: the clock skew is too large, or the server cannot reach the caller.
+	// INVALID_ARGUMENT: any other problem with the request.
 	Join(ctx context.Context, in *Join, opts ...grpc.CallOption) (*Joined, error)
-	// PrepareJoin tells the holder of a token how Join will check the way back to it.
-	// It does not use the token up, and has the errors of Join.
+	// PrepareJoin returns how Join will check that the caller is reachable. It does not consume
+	// the token, and has the same errors as Join.
 	PrepareJoin(ctx context.Context, in *Join, opts ...grpc.CallOption) (*JoinPrepared, error)
-	// Renew gives a machine that shows its certificate the next one, also 90 days
-	// past its end. UNAUTHENTICATED: no certificate, or one too old.
-	// PERMISSION_DENIED: the machine was removed.
+	// Renew issues a new certificate to a worker node. The node authenticates with its current
+	// certificate, which is accepted for up to 90 days after it expires.
+	// UNAUTHENTICATED: the certificate is missing or too old.
+	// PERMISSION_DENIED: the node was removed, or the caller is not a worker node.
 	Renew(ctx context.Context, in *Renew, opts ...grpc.CallOption) (*Renewed, error)
-	// Leave takes a machine out of the cluster in order: it gets no new pods, those
-	// that it has end, each in its grace, then its Node object goes, and a server's
-	// part in the journal. It says how far it is until all of that is done. If the
-	// caller goes away before, the machine stays, without new pods.
-	// Only for system:masters, and for the machine itself; an agent that is no
-	// server passes the call of its own root on. NOT_FOUND: there is no such node.
-	// FAILED_PRECONDITION: it is the last server, or silent, or has pods that
-	// nobody replaces.
+	// Leave cordons a node, terminates its pods gracefully, deletes its Node object and, for a
+	// server, removes it from Raft. It streams the progress. If the caller disconnects during the
+	// drain, the node stays in the cluster, cordoned.
+	// Only for system:masters and the node itself. A worker node forwards a call from its unix
+	// socket to a server.
+	// NOT_FOUND: the node does not exist.
+	// FAILED_PRECONDITION: the node is the last server, is unreachable, or has pods that no
+	// controller would replace.
 	Leave(ctx context.Context, in *Leave, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Leaving], error)
-	// CreateToken makes a join token. Only for system:masters.
+	// CreateToken creates a join token. Only for system:masters.
 	CreateToken(ctx context.Context, in *CreateToken, opts ...grpc.CallOption) (*TokenCreated, error)
-	// ListTokens shows those that can be used. Only for system:masters.
+	// ListTokens lists the valid join tokens. Only for system:masters.
 	ListTokens(ctx context.Context, in *ListTokens, opts ...grpc.CallOption) (*TokenList, error)
-	// CreateCredential certifies a user. Only for system:masters.
+	// CreateCredential issues a client certificate for a user. Only for system:masters.
 	CreateCredential(ctx context.Context, in *CreateCredential, opts ...grpc.CallOption) (*CredentialCreated, error)
 	// ListCredentials lists users' certificates. Only for system:masters.
 	ListCredentials(ctx context.Context, in *ListCredentials, opts ...grpc.CallOption) (*CredentialList, error)
@@ -254,38 +254,38 @@ func (c *clusterClient) GetCAKeys(ctx context.Context, in *GetCAKeys, opts ...gr
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
 //
-// Cluster is answered by servers alone. UNAVAILABLE, to any call: this server
-// cannot tell now, ask it or another one again.
+// Cluster is served only by servers. Any call can fail with UNAVAILABLE; retry it on the same
+// or another server.
 type ClusterServer interface {
-	// Join makes a machine a member. The caller has no certificate yet and shows a
-	// token. After an answer that was lost the same machine (the same key) gets
-	// it again.
-	// UNAUTHENTICATED: the token is wrong, has expired or was used.
-	// ALREADY_EXISTS: the name is another machine's, or the machine has another
-	// name. FAILED_PRECONDITION: the clocks are apart, or the server cannot reach the
-	// caller. INVALID_ARGUMENT: the rest.
+	// Join adds a node to the cluster. The caller has no certificate yet, and authenticates with a
+	// join token. If the response is lost, the node can retry with the same key.
+	// UNAUTHENTICATED: the token is invalid, expired or already used.
+	// ALREADY_EXISTS: another node has the name, or this node has joined under another name.
+	// FAILED_PRECONDITION: the clock skew is too large, or the server cannot reach the caller.
+	// INVALID_ARGUMENT: any other problem with the request.
 	Join(context.Context, *Join) (*Joined, error)
-	// PrepareJoin tells the holder of a token how Join will check the way back to it.
-	// It does not use the token up, and has the errors of Join.
+	// PrepareJoin returns how Join will check that the caller is reachable. It does not consume
+	// the token, and has the same errors as Join.
 	PrepareJoin(context.Context, *Join) (*JoinPrepared, error)
-	// Renew gives a machine that shows its certificate the next one, also 90 days
-	// past its end. UNAUTHENTICATED: no certificate, or one too old.
-	// PERMISSION_DENIED: the machine was removed.
+	// Renew issues a new certificate to a worker node. The node authenticates with its current
+	// certificate, which is accepted for up to 90 days after it expires.
+	// UNAUTHENTICATED: the certificate is missing or too old.
+	// PERMISSION_DENIED: the node was removed, or the caller is not a worker node.
 	Renew(context.Context, *Renew) (*Renewed, error)
-	// Leave takes a machine out of the cluster in order: it gets no new pods, those
-	// that it has end, each in its grace, then its Node object goes, and a server's
-	// part in the journal. It says how far it is until all of that is done. If the
-	// caller goes away before, the machine stays, without new pods.
-	// Only for system:masters, and for the machine itself; an agent that is no
-	// server passes the call of its own root on. NOT_FOUND: there is no such node.
-	// FAILED_PRECONDITION: it is the last server, or silent, or has pods that
-	// nobody replaces.
+	// Leave cordons a node, terminates its pods gracefully, deletes its Node object and, for a
+	// server, removes it from Raft. It streams the progress. If the caller disconnects during the
+	// drain, the node stays in the cluster, cordoned.
+	// Only for system:masters and the node itself. A worker node forwards a call from its unix
+	// socket to a server.
+	// NOT_FOUND: the node does not exist.
+	// FAILED_PRECONDITION: the node is the last server, is unreachable, or has pods that no
+	// controller would replace.
 	Leave(*Leave, grpc.ServerStreamingServer[Leaving]) error
-	// CreateToken makes a join token. Only for system:masters.
+	// CreateToken creates a join token. Only for system:masters.
 	CreateToken(context.Context, *CreateToken) (*TokenCreated, error)
-	// ListTokens shows those that can be used. Only for system:masters.
+	// ListTokens lists the valid join tokens. Only for system:masters.
 	ListTokens(context.Context, *ListTokens) (*TokenList, error)
-	// CreateCredential certifies a user. Only for system:masters.
+	// CreateCredential issues a client certificate for a user. Only for system:masters.
 	CreateCredential(context.Context, *CreateCredential) (*CredentialCreated, error)
 	// ListCredentials lists users' certificates. Only for system:masters.
 	ListCredentials(context.Context, *ListCredentials) (*CredentialList, error)

@@ -4,7 +4,7 @@
 // 	protoc        v3.21.12
 // source: members.proto
 
-// What operators ask of the cluster as a whole.
+// Cluster administration: the member list and state snapshots.
 
 package messages
 
@@ -61,11 +61,11 @@ func (*ListMembers) Descriptor() ([]byte, []int) {
 	return file_members_proto_rawDescGZIP(), []int{0}
 }
 
-// MemberList is sorted by name.
+// MemberList holds the members, sorted by name.
 type MemberList struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"` // its name
-	Leader        string                 `protobuf:"bytes,2,opt,name=leader,proto3" json:"leader,omitempty"`   // the node that leads; empty: none is known
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"` // the cluster's name
+	Leader        string                 `protobuf:"bytes,2,opt,name=leader,proto3" json:"leader,omitempty"`   // the leader's node name; empty if unknown
 	Incarnation   uint64                 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Term          uint64                 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`
 	Members       []*Member              `protobuf:"bytes,5,rep,name=members,proto3" json:"members,omitempty"`
@@ -138,18 +138,18 @@ func (x *MemberList) GetMembers() []*Member {
 	return nil
 }
 
-// Member is one machine.
+// Member is a node of the cluster.
 type Member struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Node    string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	Roles   []string               `protobuf:"bytes,2,rep,name=roles,proto3" json:"roles,omitempty"`     // server, witness, node
-	Address string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"` // where its agent listens by TLS
-	State   string                 `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`     // Ready, NotReady, Unknown (it is silent), and SchedulingDisabled behind a comma
+	Address string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"` // the agent's TLS address
+	State   string                 `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`     // Ready, NotReady or Unknown (unreachable), plus ",SchedulingDisabled" if cordoned
 	Version string                 `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"`
-	Journal string                 `protobuf:"bytes,6,opt,name=journal,proto3" json:"journal,omitempty"` // of servers: voter, or follower until it has kept up
-	// How many entries of the journal are not known to be on its disk.
+	Journal string                 `protobuf:"bytes,6,opt,name=journal,proto3" json:"journal,omitempty"` // a server's Raft role: voter, or follower (non-voting) until it has caught up
+	// The number of journal entries that the server is not known to have persisted.
 	Lag *uint64 `protobuf:"varint,7,opt,name=lag,proto3,oneof" json:"lag,omitempty"`
-	// How long ago the leader heard of it.
+	// The time since the leader's last contact with the member.
 	LastContact   *durationpb.Duration `protobuf:"bytes,8,opt,name=last_contact,json=lastContact,proto3" json:"last_contact,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -241,7 +241,7 @@ func (x *Member) GetLastContact() *durationpb.Duration {
 	return nil
 }
 
-// SaveSnapshot is answered by SnapshotParts.
+// SaveSnapshot is answered by a stream of SnapshotPart.
 type SaveSnapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -278,12 +278,12 @@ func (*SaveSnapshot) Descriptor() ([]byte, []int) {
 	return file_members_proto_rawDescGZIP(), []int{3}
 }
 
-// SnapshotPart is a piece of a snapshot's bytes, at most 1 MiB.
+// SnapshotPart is a chunk of a snapshot, at most 1 MiB.
 type SnapshotPart struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Data  []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
-	// With the first part of what is to be restored: the text of the key file
-	// (seal.key) with which its Secrets were sealed. Empty: the agent has those keys.
+	// In the first part of a restore: the content of the seal.key file that encrypted the
+	// snapshot's Secrets. Empty: the agent already has those keys.
 	SealKeys      []byte `protobuf:"bytes,2,opt,name=seal_keys,json=sealKeys,proto3" json:"seal_keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -333,7 +333,7 @@ func (x *SnapshotPart) GetSealKeys() []byte {
 	return nil
 }
 
-// SnapshotRestored says how things stand afterwards.
+// SnapshotRestored describes the cluster state after a restore.
 type SnapshotRestored struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Incarnation   uint64                 `protobuf:"varint,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`

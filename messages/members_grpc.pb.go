@@ -4,7 +4,7 @@
 // - protoc             v3.21.12
 // source: members.proto
 
-// What operators ask of the cluster as a whole.
+// Cluster administration: the member list and state snapshots.
 
 package messages
 
@@ -30,17 +30,16 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Members is answered by servers, and snapshots also by a machine that is in no
-// cluster. Only for system:masters.
+// Members is served by servers. A single-node cluster serves only the snapshot methods. Only
+// for system:masters.
 type MembersClient interface {
-	// ListMembers shows the cluster's machines and who leads. A server that does
-	// not lead asks the leader; where there is none it says what it knows itself,
-	// which is no lag of others.
+	// ListMembers lists the nodes and names the leader. A follower forwards the call to the
+	// leader. If that fails, it returns its own view, without the lag of other servers.
 	ListMembers(ctx context.Context, in *ListMembers, opts ...grpc.CallOption) (*MemberList, error)
-	// SaveSnapshot sends all of the cluster's state as this server has it.
+	// SaveSnapshot streams a snapshot of the cluster state from this server's replica.
 	SaveSnapshot(ctx context.Context, in *SaveSnapshot, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SnapshotPart], error)
-	// RestoreSnapshot replaces all of the cluster's state by what SaveSnapshot
-	// sent. FAILED_PRECONDITION: this server does not lead; the message says who does.
+	// RestoreSnapshot replaces the cluster state with a snapshot from SaveSnapshot.
+	// FAILED_PRECONDITION: this server is not the leader; the error message names the leader.
 	RestoreSnapshot(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[SnapshotPart, SnapshotRestored], error)
 }
 
@@ -98,17 +97,16 @@ type Members_RestoreSnapshotClient = grpc.ClientStreamingClient[SnapshotPart, Sn
 // All implementations must embed UnimplementedMembersServer
 // for forward compatibility.
 //
-// Members is answered by servers, and snapshots also by a machine that is in no
-// cluster. Only for system:masters.
+// Members is served by servers. A single-node cluster serves only the snapshot methods. Only
+// for system:masters.
 type MembersServer interface {
-	// ListMembers shows the cluster's machines and who leads. A server that does
-	// not lead asks the leader; where there is none it says what it knows itself,
-	// which is no lag of others.
+	// ListMembers lists the nodes and names the leader. A follower forwards the call to the
+	// leader. If that fails, it returns its own view, without the lag of other servers.
 	ListMembers(context.Context, *ListMembers) (*MemberList, error)
-	// SaveSnapshot sends all of the cluster's state as this server has it.
+	// SaveSnapshot streams a snapshot of the cluster state from this server's replica.
 	SaveSnapshot(*SaveSnapshot, grpc.ServerStreamingServer[SnapshotPart]) error
-	// RestoreSnapshot replaces all of the cluster's state by what SaveSnapshot
-	// sent. FAILED_PRECONDITION: this server does not lead; the message says who does.
+	// RestoreSnapshot replaces the cluster state with a snapshot from SaveSnapshot.
+	// FAILED_PRECONDITION: this server is not the leader; the error message names the leader.
 	RestoreSnapshot(grpc.ClientStreamingServer[SnapshotPart, SnapshotRestored]) error
 	mustEmbedUnimplementedMembersServer()
 }

@@ -4,13 +4,12 @@
 // 	protoc        v3.21.12
 // source: objects.proto
 
-// What a client asks of objects, and what an agent answers.
+// The Kubernetes API's operations on objects, over gRPC.
 //
-// Objects, options and refusals travel as Kubernetes' own types in Kubernetes'
-// own protobuf encoding: objects and refusals in its envelope (the bytes
-// "k8s\0", then runtime.Unknown), as in bodies of REST with the content type
-// application/vnd.kubernetes.protobuf; options (k8s.io/apimachinery,
-// metav1.CreateOptions and so on) as bare messages.
+// Objects, options and errors are Kubernetes types in Kubernetes' protobuf encoding. Objects
+// and errors have its envelope (the bytes "k8s\0", then runtime.Unknown), like REST bodies
+// with the content type application/vnd.kubernetes.protobuf. Options, such as
+// metav1.CreateOptions of k8s.io/apimachinery, are bare messages.
 
 package messages
 
@@ -29,13 +28,13 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ObjectPlace says what a request is about.
+// ObjectPlace identifies the object or collection that a request addresses.
 type ObjectPlace struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"` // "" for core
 	Version       string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
 	Kind          string                 `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`               // "Pod"
-	Namespace     string                 `protobuf:"bytes,4,opt,name=namespace,proto3" json:"namespace,omitempty"`     // "" for kinds without, and to read all namespaces
+	Namespace     string                 `protobuf:"bytes,4,opt,name=namespace,proto3" json:"namespace,omitempty"`     // "" for cluster-scoped kinds, and to read all namespaces
 	Name          string                 `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`               // "" for lists, watches and creations
 	Subresource   string                 `protobuf:"bytes,6,opt,name=subresource,proto3" json:"subresource,omitempty"` // "status", "scale", "binding"
 	unknownFields protoimpl.UnknownFields
@@ -114,11 +113,11 @@ func (x *ObjectPlace) GetSubresource() string {
 	return ""
 }
 
-// Object answers with one.
+// Object is a response with one encoded object.
 type Object struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Object        []byte                 `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
-	Warnings      []string               `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"` // for whoever wrote the request
+	Warnings      []string               `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"` // API warnings for the user
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -167,7 +166,7 @@ func (x *Object) GetWarnings() []string {
 	return nil
 }
 
-// RequestRefused is why nothing was done, in the details of a gRPC status.
+// RequestRefused is an API error, in the details of a gRPC status.
 type RequestRefused struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Status        []byte                 `protobuf:"bytes,1,opt,name=status,proto3" json:"status,omitempty"` // metav1.Status
@@ -226,8 +225,8 @@ type CreateObject struct {
 	Place   *ObjectPlace           `protobuf:"bytes,1,opt,name=place,proto3" json:"place,omitempty"`
 	Object  []byte                 `protobuf:"bytes,2,opt,name=object,proto3" json:"object,omitempty"`
 	Options []byte                 `protobuf:"bytes,3,opt,name=options,proto3" json:"options,omitempty"` // metav1.CreateOptions
-	// The same write of the same client again within ten minutes, under the same
-	// id, gets the first one's answer. "": each is its own.
+	// An idempotency key. If the same client repeats the write with the same id within ten
+	// minutes, it gets the original response. "": no deduplication.
 	Id            string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -344,7 +343,7 @@ func (x *GetObject) GetOptions() []byte {
 	return nil
 }
 
-// ListObjects is answered by ListParts.
+// ListObjects is answered by a stream of ListPart.
 type ListObjects struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Place         *ObjectPlace           `protobuf:"bytes,1,opt,name=place,proto3" json:"place,omitempty"`
@@ -397,7 +396,7 @@ func (x *ListObjects) GetOptions() []byte {
 	return nil
 }
 
-// ListPart is the next bytes of a list.
+// ListPart is a chunk of an encoded list.
 type ListPart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`         // at most 1 MiB
@@ -657,7 +656,7 @@ func (x *DeleteObject) GetId() string {
 	return ""
 }
 
-// DeleteObjects is answered by ListParts.
+// DeleteObjects is answered by a stream of ListPart.
 type DeleteObjects struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Place         *ObjectPlace           `protobuf:"bytes,1,opt,name=place,proto3" json:"place,omitempty"`
@@ -718,12 +717,12 @@ func (x *DeleteObjects) GetSelected() []byte {
 	return nil
 }
 
-// WatchObjects begins a watch, and then lets it go on.
+// WatchObjects starts a watch, or grants it more credit.
 type WatchObjects struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Place         *ObjectPlace           `protobuf:"bytes,1,opt,name=place,proto3" json:"place,omitempty"`     // the first message alone has place and options
+	Place         *ObjectPlace           `protobuf:"bytes,1,opt,name=place,proto3" json:"place,omitempty"`     // only the first message has place and options
 	Options       []byte                 `protobuf:"bytes,2,opt,name=options,proto3" json:"options,omitempty"` // metav1.ListOptions
-	More          uint32                 `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`      // events that the client takes beyond those allowed before
+	More          uint32                 `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`      // the number of additional events that the client accepts
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -779,8 +778,8 @@ func (x *WatchObjects) GetMore() uint32 {
 	return 0
 }
 
-// ObjectChanged is one event of a watch. Before all of them comes the header
-// troupe-watching, as soon as the watch is there.
+// ObjectChanged is a watch event. The server sends the header troupe-watching as soon as the
+// watch is established, before any event.
 type ObjectChanged struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Type          string                 `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"` // watch.EventType: "ADDED", "MODIFIED", "DELETED", "BOOKMARK"

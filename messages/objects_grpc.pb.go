@@ -4,13 +4,12 @@
 // - protoc             v3.21.12
 // source: objects.proto
 
-// What a client asks of objects, and what an agent answers.
+// The Kubernetes API's operations on objects, over gRPC.
 //
-// Objects, options and refusals travel as Kubernetes' own types in Kubernetes'
-// own protobuf encoding: objects and refusals in its envelope (the bytes
-// "k8s\0", then runtime.Unknown), as in bodies of REST with the content type
-// application/vnd.kubernetes.protobuf; options (k8s.io/apimachinery,
-// metav1.CreateOptions and so on) as bare messages.
+// Objects, options and errors are Kubernetes types in Kubernetes' protobuf encoding. Objects
+// and errors have its envelope (the bytes "k8s\0", then runtime.Unknown), like REST bodies
+// with the content type application/vnd.kubernetes.protobuf. Options, such as
+// metav1.CreateOptions of k8s.io/apimachinery, are bare messages.
 
 package messages
 
@@ -41,31 +40,29 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Objects are read, written and watched by clients (package sdk) at any agent,
-// on the same socket as the Kubernetes API and by the same handlers. A refusal
-// is a gRPC status with a RequestRefused among its details; an error without
-// one comes from the connection.
+// Objects lets clients (package sdk) read, write and watch objects. It shares its socket and
+// its handlers with the Kubernetes API. An API error is a gRPC status with a RequestRefused in
+// its details; any other error is a transport error.
 type ObjectsClient interface {
-	// CreateObject stores a new object and answers with it as it was stored.
+	// CreateObject creates an object and returns it as stored.
 	CreateObject(ctx context.Context, in *CreateObject, opts ...grpc.CallOption) (*Object, error)
-	// GetObject reads one.
+	// GetObject returns an object.
 	GetObject(ctx context.Context, in *GetObject, opts ...grpc.CallOption) (*Object, error)
-	// ListObjects answers with one list, in parts to be joined.
+	// ListObjects streams one encoded list, in chunks that the client concatenates.
 	ListObjects(ctx context.Context, in *ListObjects, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListPart], error)
-	// UpdateObject replaces an object, or what a sub-resource holds of it.
+	// UpdateObject replaces an object or one of its subresources.
 	UpdateObject(ctx context.Context, in *UpdateObject, opts ...grpc.CallOption) (*Object, error)
 	// PatchObject changes a part of an object; server-side apply also creates it.
 	PatchObject(ctx context.Context, in *PatchObject, opts ...grpc.CallOption) (*Object, error)
-	// DeleteObject begins or completes the end of an object. The answer holds the
-	// object while it ends, and a metav1.Status once it is gone.
+	// DeleteObject deletes an object. The response holds the object if it is still terminating,
+	// and a metav1.Status if it is gone.
 	DeleteObject(ctx context.Context, in *DeleteObject, opts ...grpc.CallOption) (*Object, error)
-	// DeleteObjects does so with all that are selected; the answer is their list.
+	// DeleteObjects deletes the selected objects and returns them as a list.
 	DeleteObjects(ctx context.Context, in *DeleteObjects, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListPart], error)
-	// WatchObjects tells of changes until either side ends it. The client's first
-	// message says of which; each of its messages allows more events. A client
-	// that allows none for half a minute while one waits for it is cut off
-	// (RESOURCE_EXHAUSTED, the refusal's reason is "SlowClient"): it watches again
-	// from the last version that it saw.
+	// WatchObjects streams changes until either side closes the stream. The client's first message
+	// selects the objects, and each message grants credit for more events.
+	// RESOURCE_EXHAUSTED, with the reason "SlowClient": an event has waited 30 seconds for credit.
+	// Watch again from the last resourceVersion received.
 	WatchObjects(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WatchObjects, ObjectChanged], error)
 }
 
@@ -182,31 +179,29 @@ type Objects_WatchObjectsClient = grpc.BidiStreamingClient[WatchObjects, ObjectC
 // All implementations must embed UnimplementedObjectsServer
 // for forward compatibility.
 //
-// Objects are read, written and watched by clients (package sdk) at any agent,
-// on the same socket as the Kubernetes API and by the same handlers. A refusal
-// is a gRPC status with a RequestRefused among its details; an error without
-// one comes from the connection.
+// Objects lets clients (package sdk) read, write and watch objects. It shares its socket and
+// its handlers with the Kubernetes API. An API error is a gRPC status with a RequestRefused in
+// its details; any other error is a transport error.
 type ObjectsServer interface {
-	// CreateObject stores a new object and answers with it as it was stored.
+	// CreateObject creates an object and returns it as stored.
 	CreateObject(context.Context, *CreateObject) (*Object, error)
-	// GetObject reads one.
+	// GetObject returns an object.
 	GetObject(context.Context, *GetObject) (*Object, error)
-	// ListObjects answers with one list, in parts to be joined.
+	// ListObjects streams one encoded list, in chunks that the client concatenates.
 	ListObjects(*ListObjects, grpc.ServerStreamingServer[ListPart]) error
-	// UpdateObject replaces an object, or what a sub-resource holds of it.
+	// UpdateObject replaces an object or one of its subresources.
 	UpdateObject(context.Context, *UpdateObject) (*Object, error)
 	// PatchObject changes a part of an object; server-side apply also creates it.
 	PatchObject(context.Context, *PatchObject) (*Object, error)
-	// DeleteObject begins or completes the end of an object. The answer holds the
-	// object while it ends, and a metav1.Status once it is gone.
+	// DeleteObject deletes an object. The response holds the object if it is still terminating,
+	// and a metav1.Status if it is gone.
 	DeleteObject(context.Context, *DeleteObject) (*Object, error)
-	// DeleteObjects does so with all that are selected; the answer is their list.
+	// DeleteObjects deletes the selected objects and returns them as a list.
 	DeleteObjects(*DeleteObjects, grpc.ServerStreamingServer[ListPart]) error
-	// WatchObjects tells of changes until either side ends it. The client's first
-	// message says of which; each of its messages allows more events. A client
-	// that allows none for half a minute while one waits for it is cut off
-	// (RESOURCE_EXHAUSTED, the refusal's reason is "SlowClient"): it watches again
-	// from the last version that it saw.
+	// WatchObjects streams changes until either side closes the stream. The client's first message
+	// selects the objects, and each message grants credit for more events.
+	// RESOURCE_EXHAUSTED, with the reason "SlowClient": an event has waited 30 seconds for credit.
+	// Watch again from the last resourceVersion received.
 	WatchObjects(grpc.BidiStreamingServer[WatchObjects, ObjectChanged]) error
 	mustEmbedUnimplementedObjectsServer()
 }

@@ -4,7 +4,7 @@
 // 	protoc        v3.21.12
 // source: usage.proto
 
-// What machines and pods have used.
+// The resource usage history of nodes and pods, and the connection rates of Services.
 
 package messages
 
@@ -27,7 +27,7 @@ const (
 // GetUsagePast is answered by UsagePast.
 type GetUsagePast struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	PodUid        string                 `protobuf:"bytes,1,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"` // "": the whole machine, whoever uses it
+	PodUid        string                 `protobuf:"bytes,1,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"` // "": the whole host, including processes outside pods
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -69,14 +69,13 @@ func (x *GetUsagePast) GetPodUid() string {
 	return ""
 }
 
-// UsagePast has a point for each of its times, the oldest first. Older ones stand
-// further apart.
+// UsagePast is a time series in parallel lists, oldest first. Older samples are further apart.
 type UsagePast struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
-	Times     []int64                `protobuf:"varint,1,rep,packed,name=times,proto3" json:"times,omitempty"` // seconds since 1970
+	Times     []int64                `protobuf:"varint,1,rep,packed,name=times,proto3" json:"times,omitempty"` // Unix seconds
 	Nanocores []int64                `protobuf:"varint,2,rep,packed,name=nanocores,proto3" json:"nanocores,omitempty"`
 	Memory    []int64                `protobuf:"varint,3,rep,packed,name=memory,proto3" json:"memory,omitempty"` // working set, bytes
-	// Of a machine: the pods whose memory has grown most lately, most first.
+	// Only for a node: the pods with the largest recent memory growth, largest first.
 	Growing       []*PodGrowth `protobuf:"bytes,4,rep,name=growing,proto3" json:"growing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -140,13 +139,13 @@ func (x *UsagePast) GetGrowing() []*PodGrowth {
 	return nil
 }
 
-// PodGrowth is by how much a pod's memory has grown.
+// PodGrowth is the growth of a pod's memory usage.
 type PodGrowth struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	PodUid        string                 `protobuf:"bytes,1,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
 	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Over          *durationpb.Duration   `protobuf:"bytes,3,opt,name=over,proto3" json:"over,omitempty"`      // in which time
-	Steady        bool                   `protobuf:"varint,4,opt,name=steady,proto3" json:"steady,omitempty"` // all the while, and it still does
+	Over          *durationpb.Duration   `protobuf:"bytes,3,opt,name=over,proto3" json:"over,omitempty"`      // the period of the growth
+	Steady        bool                   `protobuf:"varint,4,opt,name=steady,proto3" json:"steady,omitempty"` // usage grew throughout the period, and is still growing
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -254,11 +253,11 @@ func (x *ListConnections) GetServices() []string {
 	return nil
 }
 
-// ConnectionsList has those services of which somebody asked before: what was
-// opened since then.
+// ConnectionsList holds the connections opened since an earlier request. A Service is omitted
+// the first time that it is requested.
 type ConnectionsList struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Services      []*Connections         `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"` // by name
+	Services      []*Connections         `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"` // sorted by name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -300,12 +299,12 @@ func (x *ConnectionsList) GetServices() []*Connections {
 	return nil
 }
 
-// Connections are those of one service.
+// Connections is the number of new connections to one Service.
 type Connections struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	Opened        uint64                 `protobuf:"varint,2,opt,name=opened,proto3" json:"opened,omitempty"` // of UDP, clients that began to speak
-	Over          *durationpb.Duration   `protobuf:"bytes,3,opt,name=over,proto3" json:"over,omitempty"`      // in which time
+	Opened        uint64                 `protobuf:"varint,2,opt,name=opened,proto3" json:"opened,omitempty"` // for UDP, the number of new flows
+	Over          *durationpb.Duration   `protobuf:"bytes,3,opt,name=over,proto3" json:"over,omitempty"`      // the period in which they were counted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -4,7 +4,7 @@
 // - protoc             v3.21.12
 // source: usage.proto
 
-// What machines and pods have used.
+// The resource usage history of nodes and pods, and the connection rates of Services.
 
 package messages
 
@@ -29,13 +29,13 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Usages tells of the past what an agent remembers, since it started and for a day
-// at most. Like Agent it is asked of a node by the metadata troupe-node.
+// Usages serves the measurements in an agent's memory, which go back to the agent's start or
+// at most one day. As with Agent, the metadata troupe-node selects the node.
 type UsagesClient interface {
-	// GetUsagePast says what the machine, or one of its pods, has used.
+	// GetUsagePast returns the usage history of the node or of one of its pods.
 	GetUsagePast(ctx context.Context, in *GetUsagePast, opts ...grpc.CallOption) (*UsagePast, error)
-	// ListConnections says how many connections are opened to services by way of the
-	// machine: by its pods, by itself, and by who comes to it from outside.
+	// ListConnections counts the new connections to Services through this node: from its pods,
+	// from the host, and from external clients.
 	ListConnections(ctx context.Context, in *ListConnections, opts ...grpc.CallOption) (*ConnectionsList, error)
 }
 
@@ -71,13 +71,13 @@ func (c *usagesClient) ListConnections(ctx context.Context, in *ListConnections,
 // All implementations must embed UnimplementedUsagesServer
 // for forward compatibility.
 //
-// Usages tells of the past what an agent remembers, since it started and for a day
-// at most. Like Agent it is asked of a node by the metadata troupe-node.
+// Usages serves the measurements in an agent's memory, which go back to the agent's start or
+// at most one day. As with Agent, the metadata troupe-node selects the node.
 type UsagesServer interface {
-	// GetUsagePast says what the machine, or one of its pods, has used.
+	// GetUsagePast returns the usage history of the node or of one of its pods.
 	GetUsagePast(context.Context, *GetUsagePast) (*UsagePast, error)
-	// ListConnections says how many connections are opened to services by way of the
-	// machine: by its pods, by itself, and by who comes to it from outside.
+	// ListConnections counts the new connections to Services through this node: from its pods,
+	// from the host, and from external clients.
 	ListConnections(context.Context, *ListConnections) (*ConnectionsList, error)
 	mustEmbedUnimplementedUsagesServer()
 }

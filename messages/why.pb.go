@@ -4,7 +4,7 @@
 // 	protoc        v3.21.12
 // source: why.proto
 
-// What objects wait for.
+// The diagnostics behind "troupe why".
 
 package messages
 
@@ -635,7 +635,7 @@ func (x *GetReason) GetName() string {
 // ListReasons is answered by ReasonList.
 type ListReasons struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"` // "": all, and what stands in none
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"` // "": all namespaces, and cluster-scoped objects
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -681,7 +681,7 @@ func (x *ListReasons) GetNamespace() string {
 type AskActor struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Path      string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	Resource  string                 `protobuf:"bytes,2,opt,name=resource,proto3" json:"resource,omitempty"` // what is meant, of those that it looks after
+	Resource  string                 `protobuf:"bytes,2,opt,name=resource,proto3" json:"resource,omitempty"` // with namespace and name, selects one of the actor's objects
 	Namespace string                 `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Name      string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
 	// The caller authorizes Reason.parts. If unset, the response has no code, severity
@@ -756,11 +756,11 @@ func (x *AskActor) GetTyped() bool {
 	return false
 }
 
-// ReasonList holds the worst ones.
+// ReasonList holds the most severe reasons.
 type ReasonList struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Reasons         []*Reason              `protobuf:"bytes,1,rep,name=reasons,proto3" json:"reasons,omitempty"`
-	More            int64                  `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`                                              // objects that seem to wait and were not asked about
+	More            int64                  `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`                                              // objects that seem to be waiting, but exceed the limit and were not examined
 	Unchecked       int64                  `protobuf:"varint,3,opt,name=unchecked,proto3" json:"unchecked,omitempty"`                                    // Services that seem healthy, whose pods' sockets were not checked
 	UnobservedNodes int64                  `protobuf:"varint,4,opt,name=unobserved_nodes,json=unobservedNodes,proto3" json:"unobserved_nodes,omitempty"` // Ready nodes whose measurements are missing; only for administrators
 	unknownFields   protoimpl.UnknownFields
@@ -836,10 +836,10 @@ type Reason struct {
 	State         ReasonState            `protobuf:"varint,5,opt,name=state,proto3,enum=troupe.v1.ReasonState" json:"state,omitempty"`
 	Since         *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=since,proto3" json:"since,omitempty"`                                 // unset: not known
 	NextTry       *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=next_try,json=nextTry,proto3" json:"next_try,omitempty"`              // unset: none is planned
-	Node          string                 `protobuf:"bytes,8,opt,name=node,proto3" json:"node,omitempty"`                                   // whose agent reported it
+	Node          string                 `protobuf:"bytes,8,opt,name=node,proto3" json:"node,omitempty"`                                   // the node whose agent reported it
 	Actor         string                 `protobuf:"bytes,9,opt,name=actor,proto3" json:"actor,omitempty"`                                 // the path of the actor that reported it, if one did
 	Causes        []*Reason              `protobuf:"bytes,10,rep,name=causes,proto3" json:"causes,omitempty"`                              // what it waits for in turn, the worst first
-	Subject       string                 `protobuf:"bytes,11,opt,name=subject,proto3" json:"subject,omitempty"`                            // as people call it: "pod web-3", "container app"
+	Subject       string                 `protobuf:"bytes,11,opt,name=subject,proto3" json:"subject,omitempty"`                            // the display name: "pod web-3", "container app"
 	Output        []string               `protobuf:"bytes,12,rep,name=output,proto3" json:"output,omitempty"`                              // a failed container's last log lines; requires pods/log
 	Code          string                 `protobuf:"bytes,13,opt,name=code,proto3" json:"code,omitempty"`                                  // for programs, such as "ImagePullFailed"; never contains user data
 	Severity      Severity               `protobuf:"varint,14,opt,name=severity,proto3,enum=troupe.v1.Severity" json:"severity,omitempty"` // at least that of each cause

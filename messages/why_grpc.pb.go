@@ -4,7 +4,7 @@
 // - protoc             v3.21.12
 // source: why.proto
 
-// What objects wait for.
+// The diagnostics behind "troupe why".
 
 package messages
 
@@ -33,21 +33,20 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Why tells what objects wait for, on the same socket as the Kubernetes API. The
-// actor of the object is asked, then those of what that one waits for. GetReason,
-// ListReasons and CheckConnection are authorized per object by RBAC; the other
-// methods are for cluster administrators and servers.
+// Why explains what objects are waiting for, on the same socket as the Kubernetes API. It
+// queries the object's actor, and then the actors of its dependencies. GetReason, ListReasons
+// and CheckConnection are authorized per object by RBAC; the other methods are for cluster
+// administrators and servers.
 type WhyClient interface {
-	// GetReason says what one object waits for. One that waits for nothing has a
-	// reason too, which is DONE. NOT_FOUND: there is no such object.
-	// INVALID_ARGUMENT: no such resource.
+	// GetReason explains one object. If the object waits for nothing, the state is DONE.
+	// NOT_FOUND: the object does not exist. INVALID_ARGUMENT: the resource is unknown.
 	GetReason(ctx context.Context, in *GetReason, opts ...grpc.CallOption) (*Reason, error)
-	// ListReasons says what waits or is stuck, the worst first, without what is
-	// told as a cause of something else.
+	// ListReasons explains the objects that are waiting or stuck, most severe first. An object
+	// that appears as the cause of another is not listed again.
 	ListReasons(ctx context.Context, in *ListReasons, opts ...grpc.CallOption) (*ReasonList, error)
-	// AskActor is what agents ask each other: what an actor of this machine says,
-	// with those here that it names. Causes without a text are yet to be asked.
-	// NOT_FOUND: there is no such actor.
+	// AskActor is called between agents. It queries an actor on this node, and the local actors
+	// that it names as causes. The caller must resolve the causes that have no text.
+	// NOT_FOUND: the actor does not exist.
 	AskActor(ctx context.Context, in *AskActor, opts ...grpc.CallOption) (*Reason, error)
 	// CheckConnection follows a connection from a pod to a Service: DNS, the Service,
 	// its endpoints, NetworkPolicies and the listening socket. It sends no packets.
@@ -132,21 +131,20 @@ func (c *whyClient) ListObservations(ctx context.Context, in *ListObservations, 
 // All implementations must embed UnimplementedWhyServer
 // for forward compatibility.
 //
-// Why tells what objects wait for, on the same socket as the Kubernetes API. The
-// actor of the object is asked, then those of what that one waits for. GetReason,
-// ListReasons and CheckConnection are authorized per object by RBAC; the other
-// methods are for cluster administrators and servers.
+// Why explains what objects are waiting for, on the same socket as the Kubernetes API. It
+// queries the object's actor, and then the actors of its dependencies. GetReason, ListReasons
+// and CheckConnection are authorized per object by RBAC; the other methods are for cluster
+// administrators and servers.
 type WhyServer interface {
-	// GetReason says what one object waits for. One that waits for nothing has a
-	// reason too, which is DONE. NOT_FOUND: there is no such object.
-	// INVALID_ARGUMENT: no such resource.
+	// GetReason explains one object. If the object waits for nothing, the state is DONE.
+	// NOT_FOUND: the object does not exist. INVALID_ARGUMENT: the resource is unknown.
 	GetReason(context.Context, *GetReason) (*Reason, error)
-	// ListReasons says what waits or is stuck, the worst first, without what is
-	// told as a cause of something else.
+	// ListReasons explains the objects that are waiting or stuck, most severe first. An object
+	// that appears as the cause of another is not listed again.
 	ListReasons(context.Context, *ListReasons) (*ReasonList, error)
-	// AskActor is what agents ask each other: what an actor of this machine says,
-	// with those here that it names. Causes without a text are yet to be asked.
-	// NOT_FOUND: there is no such actor.
+	// AskActor is called between agents. It queries an actor on this node, and the local actors
+	// that it names as causes. The caller must resolve the causes that have no text.
+	// NOT_FOUND: the actor does not exist.
 	AskActor(context.Context, *AskActor) (*Reason, error)
 	// CheckConnection follows a connection from a pod to a Service: DNS, the Service,
 	// its endpoints, NetworkPolicies and the listening socket. It sends no packets.
