@@ -2,9 +2,8 @@ package netproxy
 
 import "strings"
 
-// Comment is the comment of a rule of nftables, which stands in its user data as nft
-// writes it: type, length and value, for each thing that is said. What others have
-// written there may be anything; then there is none.
+// Comment extracts the comment from the user data of an nftables rule, which nft writes as
+// type-length-value records. Other programs can store anything there, so malformed data yields "".
 func Comment(data []byte) string {
 	const comment = 0 // NFTNL_UDATA_RULE_COMMENT
 	for len(data) >= 2 {

@@ -7,7 +7,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/policyset"
 )
 
-// Filter is the port to the kernel's NetworkPolicy rules of one IP family, which package policyset computes.
+// Filter manages the kernel's NetworkPolicy rules of one IP family, which package policyset computes.
 type Filter interface {
 	// Change replaces the rules atomically; after an error, nothing has changed. If was is nil,
 	// any existing rules are replaced. If is is nil, they are removed.
@@ -16,7 +16,7 @@ type Filter interface {
 	Watch(changed func()) (stop func(), err error)
 }
 
-// LinkFilter is the port to the pod interfaces that CNI plugins create.
+// LinkFilter inspects and filters the pod interfaces that CNI plugins create.
 type LinkFilter interface {
 	// Inspect finds the link of a sandbox with the given addresses, by family. An error explains why a
 	// [Filter] would miss the pod's traffic. It is [io/fs.ErrNotExist] if the pod's network has been removed.

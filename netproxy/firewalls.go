@@ -6,11 +6,11 @@ import (
 	"net/netip"
 )
 
-// Passage is what the firewalls of a machine must let through.
+// Passage describes the traffic that the host's firewalls must allow.
 type Passage struct {
-	Pods  netip.Prefix // the addresses of all pods of all machines
-	Pods6 netip.Prefix // their IPv6 addresses; invalid unless the cluster is dual-stack
-	DNS   netip.Addr   // that pods ask; may be invalid
+	Pods  netip.Prefix // the cluster's IPv4 pod range
+	Pods6 netip.Prefix // its IPv6 pod range; invalid unless the cluster is dual-stack
+	DNS   netip.Addr   // the cluster DNS address; may be invalid
 	// Ingress are the TCP ports on which the ingress proxy listens.
 	Ingress []uint16
 	// Kubelet is the TCP port of the kubelet API, which pods scrape; 0 if there is none.
@@ -20,29 +20,28 @@ type Passage struct {
 	Mesh uint16
 }
 
-// Barrier is a firewall that keeps pods from what they need.
+// Barrier is a firewall that blocks required traffic, with the reason and a remedy.
 type Barrier struct{ Firewall, Why, Remedy string }
 
 func (b Barrier) String() string { return fmt.Sprintf("%s: %s: %s", b.Firewall, b.Why, b.Remedy) }
 
-// Admission is what came of making room for pods.
+// Admission is the result of adding the allow rules.
 type Admission struct {
-	Made []string  // the firewalls in which room was made just now
-	Left []Barrier // those in which it could not be
-	Mute bool      // one of them changes without a word: look at it again in time
+	Made []string  // the firewalls to which this call added rules
+	Left []Barrier // the firewalls that could not be changed
+	Mute bool      // a firewall sends no change notifications, so the caller must poll
 }
 
-// Firewalls is the port to the firewalls that others have on this machine. What
-// one of them drops is lost, whatever any other rule says: room for pods has to
-// be made within it. Nothing else of them is touched.
+// Firewalls manages Troupe's allow rules in the host's firewalls. A drop in any table is final, whatever
+// other tables accept, so each firewall needs its own allow rules. Its other rules are never changed.
 type Firewalls interface {
-	// Admit makes room where there is none. An error means that it could not look.
+	// Admit adds the missing allow rules. An error means that the firewalls could not be inspected.
 	Admit(ctx context.Context, p Passage) (Admission, error)
-	// Watch calls changed when a firewall may be another, also by Admit, perhaps
-	// more than once. stop ends it.
+	// Watch calls changed at least once when a firewall may have changed, including through Admit, until stop
+	// is called.
 	Watch(changed func()) (stop func(), err error)
 }
 
-// Barred, from the actor firewall to the machine's, are the firewalls that keep pods
-// from what they need, whenever they are others.
+// Barred lists the firewalls that block pod traffic. The firewall actor sends it to the machine actor
+// whenever the list changes.
 type Barred struct{ By []Barrier }

@@ -2,8 +2,8 @@ package netproxy
 
 import "github.com/troupe-sh/troupe/netproxy/ruleset"
 
-// HealthChecks is the port to what answers load balancers outside.
+// HealthChecks serves the healthCheckNodePort of Services to external load balancers.
 type HealthChecks interface {
-	// Set says what is answered for a service, namespace/name, from now on. It does not wait.
+	// Set updates the health check of a Service, given as namespace/name. It does not block.
 	Set(service string, c ruleset.HealthCheck)
 }

@@ -10,8 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// Measured is a table that counts what is done to it. Where kube-proxy has a name
-// for something, it has that one.
+// Measured is a [Table] with Prometheus metrics. Metrics that kube-proxy also has use its names.
 type Measured struct {
 	Table
 	*totals
@@ -32,7 +31,7 @@ var (
 	lastDesc     = prometheus.NewDesc("kubeproxy_sync_proxy_rules_last_timestamp_seconds", "Time of the last change to the Service rules.", nil, nil)
 )
 
-// Measure counts what is done to t.
+// Measure wraps t with metrics.
 func Measure(t Table) *Measured {
 	return (&totals{
 		took: prometheus.NewHistogram(prometheus.HistogramOpts{

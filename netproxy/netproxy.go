@@ -9,27 +9,24 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// ErrDiffers says that the kernel's table is not what a change expects it to
-// be: somebody else has had a hand in it. Nothing was changed. Read it, and
-// change what is there.
+// ErrDiffers means that a change was rejected, because another program has modified the kernel's table.
+// Nothing was applied. Read the table and compute a new change.
 var ErrDiffers = errors.New("the nftables table differs from the expected state")
 
-// Table is the port. Its methods may be called from any goroutine, but one
-// Change at a time.
+// Table is the kernel's Service table of one IP family. Its methods may be called from any goroutine, but
+// calls to Change must not overlap.
 type Table interface {
-	// Read is the table as the kernel has it; rules have tags alone. One that is
-	// not there, or is beyond repair, is empty: the change that fills it makes
-	// it anew.
+	// Read returns the kernel's table. Its rules have tags but no statements. A missing or irreparable table
+	// is returned as empty, and the change that fills it re-creates it.
 	Read(ctx context.Context) (ruleset.Rules, error)
-	// Change makes a change in one step: packets see the table before it or
-	// after it, and an error means before. Flows of the change are not looked at.
+	// Change applies c atomically; after an error, nothing has changed. It ignores c.Flows.
 	Change(ctx context.Context, c ruleset.Change) error
-	// Cut lets go of flows: their next packet is a first one again.
+	// Cut deletes the conntrack entries of flows, so that their next packets pass the rules again.
 	Cut(ctx context.Context, flows []ruleset.Flow) error
-	// Count is how many connections have come to chains since the kernel has them as
-	// they are. Chains that are not there, or do not count, are left out.
+	// Count returns the number of connections that each chain has seen since it was last written. It omits
+	// chains that are missing or have no counter.
 	Count(ctx context.Context, chains []string) (map[string]uint64, error)
-	// Watch calls changed when somebody else has changed the table, perhaps
-	// more than once, and when that may have gone unseen. stop ends it.
+	// Watch calls changed at least once when another program has changed the table, or when notifications were
+	// lost, until stop is called.
 	Watch(changed func()) (stop func(), err error)
 }

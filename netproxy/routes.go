@@ -9,39 +9,37 @@ import (
 // RouteMetric6 is the metric of the IPv6 routes of [Routes]. It is the kernel's default, as 0 is for IPv4.
 const RouteMetric6 = 1024
 
-// Routes is the port to the part of the kernel that leads to the pods of other
-// machines, of which package pathset decides what is in it. Its methods may be
-// called from any goroutine, but one Change at a time. Routes and links of
-// others are never touched.
+// Routes manages the kernel's routes to the pods of other nodes, which package pathset computes. It never
+// changes the routes and links of other programs. Its methods may be called from any goroutine, but calls
+// to Change must not overlap.
 type Routes interface {
 	// HasIPv6 reports whether IPv6 routes can be written at present.
 	HasIPv6() bool
-	// Links are those of this machine that are up and have an address,
-	// without loopback and those of Troupe's own, sorted by name.
+	// Links returns the host's links that are up and have an address, sorted by name. It omits loopback and
+	// Troupe's own links.
 	Links(ctx context.Context) ([]pathset.Link, error)
-	// Read is what there is of ours.
+	// Read returns Troupe's current routes and tunnel.
 	Read(ctx context.Context) (pathset.Paths, error)
-	// Change makes a change. It is not one step: after an error a part of it may
-	// be done. Read, and change what is still to do.
+	// Change applies c. It is not atomic: after an error, call Read and compute a new change.
 	Change(ctx context.Context, c pathset.Change) error
-	// Ask finds out whether packets with addresses of pods get to a machine on the
-	// same link, and back. What routes there are does not matter, and stays.
+	// Ask probes whether packets with pod addresses reach a node on the same link, and return. It neither
+	// depends on nor changes the existing routes.
 	Ask(ctx context.Context, q pathset.Question) (pathset.Answer, error)
-	// Watch calls changed when what Read or Links return may be another, also by
-	// Change, perhaps more than once. stop ends it.
+	// Watch calls changed at least once when the result of Read or Links may have changed, including through
+	// Change, until stop is called.
 	Watch(changed func()) (stop func(), err error)
 }
 
-// Between the actors routes and machine.
+// Messages between the routes actor and the machine actor.
 type (
-	// AskMTU asks routes for PodMTU: the machine's actor has just started.
+	// AskMTU requests a PodMTU. The machine actor sends it when it starts.
 	AskMTU struct{}
 
-	// PodNetwork, from routes to the machine's actor when it is another than the Node
-	// object says, is the value of api.PodNetworkLabel.
+	// PodNetwork is the desired value of api.PodNetworkLabel. The routes actor sends it when the Node has a
+	// different value.
 	PodNetwork struct{ Way string }
 
-	// PodMTU, from routes to the machine's actor whenever it changes, is the largest packet, in bytes, that reaches the pods of every other
-	// machine whole; 0: there is no other machine.
+	// PodMTU is the size of the largest packet that reaches the pods of all other nodes unfragmented, or 0 if
+	// there are no other nodes. The routes actor sends it whenever it changes.
 	PodMTU struct{ Bytes int }
 )

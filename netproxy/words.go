@@ -11,19 +11,17 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// Between the actor proxy and the one of each service.
+// Messages between the proxy actor and its per-Service actors.
 type (
-	// Hello is what a service's actor asks when it starts, also after a restart.
-	// The reply is Work, as soon as there is some.
+	// Hello is sent by a Service's actor when it starts or restarts. The reply is Work, once there is any.
 	Hello struct{}
 
-	// Work is a service and its slices, as they now stand. The reply is Computed
-	// with the same number.
+	// Work holds the current Service and its EndpointSlices. The reply is Computed with the same Number.
 	Work struct {
 		Number  uint64
 		Service *corev1.Service
 		Slices  []*discoveryv1.EndpointSlice
-		Zone    string // of this machine
+		Zone    string // this node's topology zone
 		// Reserved are the endpoints that the Service must not take over, by node. The map is never modified.
 		Reserved map[string]api.Reserved
 		// IngressClaim and IngressNodes decide which ports the ingress keeps. They are never modified.
@@ -31,7 +29,7 @@ type (
 		IngressNodes map[string]ingressnet.Node
 	}
 
-	// Computed answers Work.
+	// Computed is the reply to Work.
 	Computed struct {
 		Number uint64
 		Rules  ruleset.Service // for the IPv4 table
@@ -39,19 +37,19 @@ type (
 	}
 )
 
-// Between who shows services and the actor proxy.
+// Messages for querying the proxy actor's connection counters.
 type (
-	// AskConnections asks how many connections are opened to services, each
-	// namespace/name. The reply is Connections.
+	// AskConnections requests the connection rates of Services, given as namespace/name. The reply is
+	// Connections.
 	AskConnections struct{ Services []string }
 
-	// Connections answers: of each service that is known for long enough.
+	// Connections holds the rate of each requested Service that has been observed for long enough.
 	Connections struct {
 		Of  map[string]Rate
 		Err error
 	}
 
-	// Rate is how many connections have been opened, and in which time.
+	// Rate is the number of connections opened during a period.
 	Rate struct {
 		Opened uint64
 		Over   time.Duration

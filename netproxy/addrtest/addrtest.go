@@ -26,7 +26,7 @@ func Run(t *testing.T, test func(*testing.T, Family)) {
 	}
 }
 
-// Family returns f as the product names it.
+// Family converts f to a [clusternet.Family].
 func (f Family) Family() clusternet.Family { return clusternet.Family(f) }
 
 // Addr translates an IPv4 address, and returns any other unchanged.

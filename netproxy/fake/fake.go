@@ -13,19 +13,19 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// Table is one.
+// Table is an in-memory [netproxy.Table].
 type Table struct {
-	mu       sync.Mutex
-	rules    ruleset.Rules
-	cut      []ruleset.Flow
-	counts   map[string]uint64 // by chain
-	changes  int
-	fail     error
-	watchers map[int]func()
-	issued   int
+	mu          sync.Mutex
+	rules       ruleset.Rules
+	cut         []ruleset.Flow
+	counts      map[string]uint64 // by chain
+	changes     int
+	fail        error
+	watchers    map[int]func()
+	lastWatchID int
 }
 
-// New returns one that is empty.
+// New returns an empty Table.
 func New() *Table {
 	return &Table{rules: ruleset.NewRules(), watchers: map[int]func(){}, counts: map[string]uint64{}}
 }
@@ -67,7 +67,7 @@ func (t *Table) Change(_ context.Context, c ruleset.Change) error {
 	if err := next.Apply(c); err != nil {
 		return fmt.Errorf("%w: %w", netproxy.ErrDiffers, err)
 	}
-	if err := refers(next); err != nil {
+	if err := checkReferences(next); err != nil {
 		return fmt.Errorf("%w: %w", netproxy.ErrDiffers, err)
 	}
 	for name := range c.Chains {
@@ -78,8 +78,8 @@ func (t *Table) Change(_ context.Context, c ruleset.Change) error {
 	return nil
 }
 
-// refers finds what leads to what is not there.
-func refers(r ruleset.Rules) error {
+// checkReferences returns an error if a rule or an element refers to a missing chain or map.
+func checkReferences(r ruleset.Rules) error {
 	chain := func(from any, name string) error {
 		if _, ok := r.Chains[name]; !ok {
 			return fmt.Errorf("%v leads to chain %s, which is not there", from, name)
@@ -149,7 +149,7 @@ func (t *Table) Count(_ context.Context, chains []string) (map[string]uint64, er
 	return all, t.fail
 }
 
-// Connect is a client's connection to a front.
+// Connect simulates a connection to a Service frontend by incrementing its chain's counter.
 func (t *Table) Connect(front ruleset.Key) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -160,8 +160,8 @@ func (t *Table) Connect(front ruleset.Key) {
 func (t *Table) Watch(changed func()) (stop func(), err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.issued++
-	id := t.issued
+	t.lastWatchID++
+	id := t.lastWatchID
 	t.watchers[id] = changed
 	return func() {
 		t.mu.Lock()
@@ -170,42 +170,42 @@ func (t *Table) Watch(changed func()) (stop func(), err error) {
 	}, nil
 }
 
-// Edit is somebody else's change.
+// Edit simulates a change by another program, and notifies the watchers.
 func (t *Table) Edit(edit func(r *ruleset.Rules)) {
 	t.mu.Lock()
 	edit(&t.rules)
-	var told []func()
+	var watchers []func()
 	for _, id := range slices.Sorted(maps.Keys(t.watchers)) {
-		told = append(told, t.watchers[id])
+		watchers = append(watchers, t.watchers[id])
 	}
 	t.mu.Unlock()
-	for _, f := range told {
+	for _, f := range watchers {
 		f()
 	}
 }
 
-// Rules are those that it now has.
+// Rules returns a copy of the current rules.
 func (t *Table) Rules() ruleset.Rules {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return clone(t.rules)
 }
 
-// Changes is how many there were.
+// Changes returns the number of successful calls to Change.
 func (t *Table) Changes() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.changes
 }
 
-// Flows are those that were cut.
+// Flows returns all flows that were passed to Cut.
 func (t *Table) Flows() []ruleset.Flow {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.Clone(t.cut)
 }
 
-// Fail lets every call fail with err, until it is called with nil.
+// Fail makes Read, Change, Cut and Count return err. nil clears the fault.
 func (t *Table) Fail(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/policyset"
 )
 
-// Filter implements [netproxy.Filter]. The zero value holds nothing.
+// Filter implements [netproxy.Filter]. The zero value has no rules.
 type Filter struct {
 	mu      sync.Mutex
 	rules   *policyset.Rules
@@ -41,21 +41,21 @@ func (f *Filter) Watch(changed func()) (stop func(), err error) {
 	return func() { set(nil) }, nil
 }
 
-// Rules are what it holds.
+// Rules returns the current rules.
 func (f *Filter) Rules() *policyset.Rules {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.rules
 }
 
-// Fail has all changes fail from now on; nil ends that.
+// Fail makes Change return err. nil clears the fault.
 func (f *Filter) Fail(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.err = err
 }
 
-// Flush is somebody else who removes it.
+// Flush simulates another program that deletes the rules.
 func (f *Filter) Flush() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -7,25 +7,25 @@ import (
 	"github.com/troupe-sh/troupe/netproxy"
 )
 
-// Firewalls is a netproxy.Firewalls in memory, for tests: one firewall, in which
-// there is room, or not.
+// Firewalls is an in-memory [netproxy.Firewalls] with one firewall, which either has Troupe's allow rules
+// or lacks them.
 type Firewalls struct {
-	mu      sync.Mutex
-	state   netproxy.Admission // Left and Mute
-	room    bool
-	err     error
-	looks   int
-	changed func()
+	mu         sync.Mutex
+	state      netproxy.Admission // Left and Mute
+	allowed    bool
+	err        error
+	admitCalls int
+	changed    func()
 }
 
 // Admit implements [netproxy.Firewalls].
 func (f *Firewalls) Admit(context.Context, netproxy.Passage) (netproxy.Admission, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.looks++
+	f.admitCalls++
 	done := f.state
-	if !f.room && f.err == nil && len(done.Left) == 0 {
-		f.room = true
+	if !f.allowed && f.err == nil && len(done.Left) == 0 {
+		f.allowed = true
 		done.Made = []string{"the firewall"}
 	}
 	return done, f.err
@@ -39,11 +39,11 @@ func (f *Firewalls) Watch(changed func()) (stop func(), err error) {
 	return func() {}, nil
 }
 
-// Load loads the firewall anew: there is no room in it. With a reason none can be
-// made, and with an error it cannot be looked at. One that is mute says nothing.
+// Load simulates a firewall reload, which removes the allow rules. If left or err is set, Admit returns it
+// and cannot add the rules. If mute is set, the watcher is not notified.
 func (f *Firewalls) Load(left []netproxy.Barrier, mute bool, err error) {
 	f.mu.Lock()
-	f.room, f.state, f.err = false, netproxy.Admission{Left: left, Mute: mute}, err
+	f.allowed, f.state, f.err = false, netproxy.Admission{Left: left, Mute: mute}, err
 	changed := f.changed
 	f.mu.Unlock()
 	if changed != nil && !mute {
@@ -51,9 +51,9 @@ func (f *Firewalls) Load(left []netproxy.Barrier, mute bool, err error) {
 	}
 }
 
-// Room tells whether there is some, and how often that was looked at.
+// Room returns whether the firewall has the allow rules, and the number of calls to Admit.
 func (f *Firewalls) Room() (room bool, looks int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.room, f.looks
+	return f.allowed, f.admitCalls
 }

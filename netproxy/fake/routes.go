@@ -11,22 +11,22 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
 
-// Routes is a netproxy.Routes in memory, for tests: it refuses what the kernel
-// refuses, and fails when it is told to.
+// Routes is an in-memory netproxy.Routes. It rejects the changes that the kernel rejects, and supports
+// fault injection.
 type Routes struct {
-	mu       sync.Mutex
-	links    []pathset.Link
-	paths    pathset.Paths
-	fail     error
-	changes  int
-	watchers map[int]func()
-	issued   int
-	answer   pathset.Answer
-	asked    []string
-	noIPv6   bool
+	mu          sync.Mutex
+	links       []pathset.Link
+	paths       pathset.Paths
+	fail        error
+	changes     int
+	watchers    map[int]func()
+	lastWatchID int
+	answer      pathset.Answer
+	asked       []string
+	noIPv6      bool
 }
 
-// NewRoutes returns one of a machine with links.
+// NewRoutes returns empty Routes for a host with the given links.
 func NewRoutes(links ...pathset.Link) *Routes {
 	return &Routes{links: links, paths: pathset.None(), watchers: map[int]func(){}}
 }
@@ -43,7 +43,7 @@ func (r *Routes) SetIPv6(enabled bool) {
 	r.mu.Lock()
 	r.noIPv6 = !enabled
 	r.mu.Unlock()
-	r.tell()
+	r.notify()
 }
 
 // Links implements [netproxy.Routes].
@@ -66,20 +66,20 @@ func (r *Routes) Change(_ context.Context, c pathset.Change) error {
 	err := r.fail
 	if err == nil {
 		next := r.paths.Apply(c)
-		if err = r.refuses(next); err == nil {
+		if err = r.validate(next); err == nil {
 			r.paths = next
 			r.changes++
 		}
 	}
 	r.mu.Unlock()
 	if err == nil && !c.Empty() {
-		r.tell()
+		r.notify()
 	}
 	return err
 }
 
-// refuses says what the kernel would not take.
-func (r *Routes) refuses(p pathset.Paths) error {
+// validate returns an error if the kernel would reject p.
+func (r *Routes) validate(p pathset.Paths) error {
 	if p.Tunnel == nil && len(p.Neighbours)+len(p.Ends) > 0 {
 		return fmt.Errorf("link %s: not found", pathset.TunnelName)
 	}
@@ -102,7 +102,7 @@ func (r *Routes) refuses(p pathset.Paths) error {
 	return nil
 }
 
-// Ask implements [netproxy.Routes]. Everybody answers as Answer said last.
+// Ask implements [netproxy.Routes]. It returns the result set by [Routes.Answer].
 func (r *Routes) Ask(_ context.Context, q pathset.Question) (pathset.Answer, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -110,14 +110,14 @@ func (r *Routes) Ask(_ context.Context, q pathset.Question) (pathset.Answer, err
 	return r.answer, r.fail
 }
 
-// Answer is what the network lets pass from now on.
+// Answer sets the result of all later probes.
 func (r *Routes) Answer(a pathset.Answer) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.answer = a
 }
 
-// Asked are the machines that were asked since the last call.
+// Asked returns the nodes that were probed since the last call.
 func (r *Routes) Asked() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -130,8 +130,8 @@ func (r *Routes) Asked() []string {
 func (r *Routes) Watch(changed func()) (stop func(), err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.issued++
-	id := r.issued
+	r.lastWatchID++
+	id := r.lastWatchID
 	r.watchers[id] = changed
 	return func() {
 		r.mu.Lock()
@@ -140,27 +140,27 @@ func (r *Routes) Watch(changed func()) (stop func(), err error) {
 	}, nil
 }
 
-func (r *Routes) tell() {
+func (r *Routes) notify() {
 	r.mu.Lock()
-	var told []func()
+	var watchers []func()
 	for _, id := range slices.Sorted(maps.Keys(r.watchers)) {
-		told = append(told, r.watchers[id])
+		watchers = append(watchers, r.watchers[id])
 	}
 	r.mu.Unlock()
-	for _, f := range told {
+	for _, f := range watchers {
 		f()
 	}
 }
 
-// Edit is somebody else's change.
+// Edit simulates a change by another program, and notifies the watchers.
 func (r *Routes) Edit(edit func(p *pathset.Paths)) {
 	r.mu.Lock()
 	edit(&r.paths)
 	r.mu.Unlock()
-	r.tell()
+	r.notify()
 }
 
-// SetLinks gives the machine other links; routes over those that are gone go too.
+// SetLinks replaces the host's links, and deletes the routes over removed links.
 func (r *Routes) SetLinks(links ...pathset.Link) {
 	r.mu.Lock()
 	r.links = links
@@ -171,24 +171,24 @@ func (r *Routes) SetLinks(links ...pathset.Link) {
 		}
 	}
 	r.mu.Unlock()
-	r.tell()
+	r.notify()
 }
 
-// Paths are those that there now are.
+// Paths returns a copy of the current paths.
 func (r *Routes) Paths() pathset.Paths {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.paths.Apply(pathset.Change{})
 }
 
-// Changes is how many there were.
+// Changes returns the number of successful calls to Change.
 func (r *Routes) Changes() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.changes
 }
 
-// Fail lets every call fail with err, until it is called with nil.
+// Fail makes Links, Read, Change and Ask return err. nil clears the fault.
 func (r *Routes) Fail(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -28,10 +28,10 @@ var passage = netproxy.Passage{
 	DNS: netip.MustParseAddr("10.98.0.10"), Ingress: []uint16{443}, Kubelet: 10250,
 }
 
-// machine is one with a pod, on a link with a stranger, each a network namespace.
+// machine is a host with one pod and an external host on its link, each in a network namespace.
 type machine struct {
 	t                   *testing.T
-	host, pod, stranger netns.NsHandle
+	host, pod, external netns.NsHandle
 }
 
 func file(ns netns.NsHandle) string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), int(ns)) }
@@ -49,7 +49,7 @@ func sh(t *testing.T, ns netns.NsHandle, script string) string {
 }
 
 func newMachine(t *testing.T) *machine {
-	m := &machine{t: t, host: suite.NewNS(t), pod: suite.NewNS(t), stranger: suite.NewNS(t)}
+	m := &machine{t: t, host: suite.NewNS(t), pod: suite.NewNS(t), external: suite.NewNS(t)}
 	sh(t, m.host, fmt.Sprintf(`
 		ip link set lo up; ip addr add 10.98.0.10/32 dev lo; ip addr add 10.99.0.1/32 dev lo
 		echo 1 >/proc/sys/net/ipv4/ip_forward
@@ -57,19 +57,19 @@ func newMachine(t *testing.T) *machine {
 		ip link add eth0 type veth peer name eth0 netns %s
 		ip link set trp1 up; ip link set eth0 up
 		ip addr add 192.0.2.1/24 dev eth0; ip route add 10.99.0.5 dev trp1 src 10.99.0.1
-		echo 1 >/proc/sys/net/ipv4/conf/trp1/proxy_arp`, file(m.pod), file(m.stranger)))
+		echo 1 >/proc/sys/net/ipv4/conf/trp1/proxy_arp`, file(m.pod), file(m.external)))
 	sh(t, m.pod, "ip link set lo up; ip link set eth0 up; ip addr add 10.99.0.5/32 dev eth0; ip route add 192.0.2.1 dev eth0; ip route add default via 192.0.2.1 dev eth0")
-	sh(t, m.stranger, "ip link set lo up; ip link set eth0 up; ip addr add 192.0.2.2/24 dev eth0; ip route add 10.99.0.0/16 via 192.0.2.1")
+	sh(t, m.external, "ip link set lo up; ip link set eth0 up; ip addr add 192.0.2.2/24 dev eth0; ip route add 10.99.0.0/16 via 192.0.2.1")
 	sh(t, m.host, "ip addr add 2001:db8::1/64 dev eth0 nodad")
-	sh(t, m.stranger, "ip addr add 2001:db8::2/64 dev eth0 nodad")
+	sh(t, m.external, "ip addr add 2001:db8::2/64 dev eth0 nodad")
 	sh(t, m.host, `echo 1 >/proc/sys/net/ipv6/conf/all/forwarding
 		ip addr add fd99::1/64 dev trp1 nodad`)
 	sh(t, m.pod, "ip addr add fd99::5/64 dev eth0 nodad; ip route add default via fd99::1")
-	sh(t, m.stranger, "ip route add fd99::/56 via 2001:db8::1")
+	sh(t, m.external, "ip route add fd99::/56 via 2001:db8::1")
 	for _, at := range []struct {
 		ns   netns.NsHandle
 		port string
-	}{{m.host, ":53"}, {m.host, ":22"}, {m.host, ":443"}, {m.pod, ":80"}, {m.stranger, ":80"}} {
+	}{{m.host, ":53"}, {m.host, ":22"}, {m.host, ":443"}, {m.pod, ":80"}, {m.external, ":80"}} {
 		var l net.Listener
 		err := in(at.ns, func() (err error) { l, err = net.Listen("tcp", at.port); return err })
 		if err != nil {
@@ -79,8 +79,8 @@ func newMachine(t *testing.T) *machine {
 	}
 	// Static neighbours, so that the firewalls need no rules for neighbour discovery.
 	const mac = "ip -brief link show eth0 | awk '{print $3}'"
-	sh(t, m.host, "ip neigh replace 2001:db8::2 dev eth0 lladdr "+sh(t, m.stranger, mac))
-	sh(t, m.stranger, "ip neigh replace 2001:db8::1 dev eth0 lladdr "+sh(t, m.host, mac))
+	sh(t, m.host, "ip neigh replace 2001:db8::2 dev eth0 lladdr "+sh(t, m.external, mac))
+	sh(t, m.external, "ip neigh replace 2001:db8::1 dev eth0 lladdr "+sh(t, m.host, mac))
 	sh(t, m.host, "ip neigh replace fd99::5 dev trp1 lladdr "+sh(t, m.pod, mac))
 	sh(t, m.pod, "ip neigh replace fd99::1 dev eth0 lladdr "+sh(t, m.host, strings.Replace(mac, "eth0", "trp1", 1)))
 	return m
@@ -100,7 +100,7 @@ func in(ns netns.NsHandle, f func() error) error {
 	return <-done
 }
 
-// reaches says why no connection is made.
+// reaches returns an error unless a TCP connection succeeds.
 func reaches(from netns.NsHandle, to string) error {
 	return in(from, func() error {
 		c, err := net.DialTimeout("tcp", to, 300*time.Millisecond)
@@ -111,16 +111,16 @@ func reaches(from netns.NsHandle, to string) error {
 	})
 }
 
-// ways are those that pods need.
-func (m *machine) ways() map[string]error {
+// tryRequiredPaths attempts each connection that the allow rules must permit.
+func (m *machine) tryRequiredPaths() map[string]error {
 	return map[string]error{
 		"from the pod to the outside":         reaches(m.pod, "192.0.2.2:80"),
 		"from the pod to the DNS":             reaches(m.pod, "10.98.0.10:53"),
 		"from the machine to the pod":         reaches(m.host, "10.99.0.5:80"),
-		"from the outside to the ingress":     reaches(m.stranger, "192.0.2.1:443"),
+		"from the outside to the ingress":     reaches(m.external, "192.0.2.1:443"),
 		"from the pod to the outside by IPv6": reaches(m.pod, "[2001:db8::2]:80"),
 		"from the machine to the pod by IPv6": reaches(m.host, "[fd99::5]:80"),
-		"to the ingress by IPv6":              reaches(m.stranger, "[2001:db8::1]:443"),
+		"to the ingress by IPv6":              reaches(m.external, "[2001:db8::1]:443"),
 	}
 }
 
@@ -128,15 +128,15 @@ func (m *machine) admit(f *firewall.Firewalls) netproxy.Admission {
 	m.t.Helper()
 	done, err := f.Admit(m.t.Context(), passage)
 	if err != nil || len(done.Left) > 0 {
-		m.t.Fatalf("%v, left %v", err, done.Left)
+		m.t.Fatalf("Admit: error %v, firewalls still blocking: %v", err, done.Left)
 	}
 	return done
 }
 
-// wall is a firewall of somebody else.
-type wall struct {
-	make, again, show string // scripts; the second loads it anew
-	trusts            bool   // what it lets pods do, it lets them do everything
+// hostFirewall is a firewall that another program manages.
+type hostFirewall struct {
+	load, reload, show string // shell scripts
+	trusts             bool   // it allows either all traffic from pods or none
 }
 
 const docker = `
@@ -154,26 +154,26 @@ table inet filter {
 END`
 
 // dockerWall is Docker's rules for IPv4 and IPv6 in one of the backends of iptables.
-func dockerWall(backend string) wall {
+func dockerWall(backend string) hostFirewall {
 	both := func(script string) string {
 		return fmt.Sprintf(script, "iptables-"+backend) + "\n" + fmt.Sprintf(script, "ip6tables-"+backend)
 	}
-	return wall{make: both(docker), again: both("%[1]s -F; %[1]s -X;" + docker), show: both("%s -S")}
+	return hostFirewall{load: both(docker), reload: both("%[1]s -F; %[1]s -X;" + docker), show: both("%s -S")}
 }
 
 const ip6Table = `
 nft 'add table ip6 six; add chain ip6 six input { type filter hook input priority 0; policy drop; }'`
 
-var walls = map[string]wall{
+var walls = map[string]hostFirewall{
 	"Docker's by iptables-nft":    dockerWall("nft"),
 	"Docker's by iptables-legacy": dockerWall("legacy"),
-	"a ruleset of nftables":       {make: ruleset + ip6Table, again: "nft flush ruleset; " + ruleset + ip6Table, show: "nft -s list ruleset"},
+	"a ruleset of nftables":       {load: ruleset + ip6Table, reload: "nft flush ruleset; " + ruleset + ip6Table, show: "nft -s list ruleset"},
 	"ufw": {
-		// Its files are the machine's: it sees others.
-		make: "ufw --force enable", again: "ufw reload", show: "{ iptables -S; ip6tables -S | grep -v ufw6-user-limit; } | grep -v '^-N'", // ufw fills those chains only on reload
+		// The test runs it on a private copy of the host's /etc/ufw.
+		load: "ufw --force enable", reload: "ufw reload", show: "{ iptables -S; ip6tables -S | grep -v ufw6-user-limit; } | grep -v '^-N'", // ufw fills those chains only on reload
 	},
 	"firewalld": {
-		make: "firewall-cmd --state", again: "firewall-cmd --reload", show: "firewall-cmd --zone=trusted --list-all; firewall-cmd --list-rich-rules", trusts: true,
+		load: "firewall-cmd --state", reload: "firewall-cmd --reload", show: "firewall-cmd --zone=trusted --list-all; firewall-cmd --list-rich-rules", trusts: true,
 	},
 }
 
@@ -181,12 +181,12 @@ var walls = map[string]wall{
 func ownFiles(t *testing.T) string {
 	dir := t.TempDir()
 	if out, err := exec.Command("cp", "-a", "/etc/ufw", filepath.Join(dir, "ufw")).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("copy ufw's configuration: %v: %s", err, out)
 	}
 	return "mount --bind " + dir + "/ufw /etc/ufw; "
 }
 
-func TestPodsPassTheFirewallsOfOthers(t *testing.T) {
+func TestAllowRulesInHostFirewalls(t *testing.T) {
 	for name, w := range walls {
 		t.Run(name, func(t *testing.T) {
 			m := newMachine(t)
@@ -201,11 +201,11 @@ func TestPodsPassTheFirewallsOfOthers(t *testing.T) {
 			case "firewalld":
 				startFirewalld(t, m.host)
 			}
-			run(w.make)
+			run(w.load)
 			before := run(w.show)
-			for way, err := range m.ways() {
+			for way, err := range m.tryRequiredPaths() {
 				if err == nil && strings.HasPrefix(way, "from the pod to the outside") {
-					t.Fatalf("%s is open before", way)
+					t.Fatalf("%s is open before Admit, want it blocked", way)
 				}
 			}
 			f := firewall.New(int(m.host))
@@ -222,17 +222,17 @@ func TestPodsPassTheFirewallsOfOthers(t *testing.T) {
 			defer stop()
 			check := func(when string) {
 				t.Helper()
-				for way, err := range m.ways() {
+				for way, err := range m.tryRequiredPaths() {
 					if err != nil {
 						t.Errorf("%s, %s: %v\n%s", when, way, err, run(w.show))
 					}
 				}
 				for _, pod := range []string{"10.99.0.5:80", "[fd99::5]:80"} {
-					if err := reaches(m.stranger, pod); err == nil {
-						t.Errorf("%s, a stranger reaches the pod at %s", when, pod)
+					if err := reaches(m.external, pod); err == nil {
+						t.Errorf("%s, an external host reaches the pod at %s", when, pod)
 					}
 				}
-				if err := reaches(m.stranger, "[2001:db8::1]:53"); err == nil {
+				if err := reaches(m.external, "[2001:db8::1]:53"); err == nil {
 					t.Errorf("%s, another port is open for IPv6", when)
 				}
 				for _, host := range []string{"192.0.2.1:22", "[2001:db8::1]:22"} {
@@ -252,7 +252,7 @@ func TestPodsPassTheFirewallsOfOthers(t *testing.T) {
 				suite.CheckSavedRuleset(t, m.host)
 			}
 			if again := m.admit(f); len(again.Made) > 0 {
-				t.Errorf("room was made twice: %v", again.Made)
+				t.Errorf("the second Admit added rules again: %v", again.Made)
 			}
 			if seen, err := f.Look(t.Context(), netproxy.Passage{Pods: passage.Pods, Pods6: passage.Pods6, DNS: passage.DNS}); err != nil || len(seen.Made) > 0 {
 				t.Errorf("a check that does not know the ingress's ports misses rules in %v: %v", seen.Made, err)
@@ -260,27 +260,26 @@ func TestPodsPassTheFirewallsOfOthers(t *testing.T) {
 			for len(changed) > 0 {
 				<-changed
 			}
-			run(w.again)
+			run(w.reload)
 			if !mute {
 				<-changed
 			}
 			if done := m.admit(f); len(done.Made) == 0 && !strings.Contains(run(w.show), "troupe-") {
-				t.Error("no room was made after the firewall was loaded anew")
+				t.Error("Admit added no rules after the firewall was reloaded")
 			}
-			check("loaded anew")
+			check("after a reload")
 			if err := f.Remove(t.Context(), passage.Pods, passage.Pods6); err != nil {
 				t.Error(err)
 			}
 			if after := run(w.show); sorted(after) != sorted(before) {
-				t.Errorf("it was\n%s\nand is\n%s", before, after)
+				t.Errorf("Remove did not restore the rules; before:\n%s\nafter:\n%s", before, after)
 			}
 		})
 	}
 }
 
-// TestNoRoomIsLeftWithoutTheirPrograms: tables that others left behind do not keep
-// an agent from being removed.
-func TestNoRoomIsLeftWithoutTheirPrograms(t *testing.T) {
+// Tables left by an uninstalled firewall must not prevent the removal of an agent.
+func TestRemoveSucceedsWithoutFirewallPrograms(t *testing.T) {
 	host := suite.NewNS(t)
 	sh(t, host, "iptables-legacy -S; ip6tables-legacy -S; nft add table inet firewalld")
 	t.Setenv("PATH", t.TempDir())
@@ -289,8 +288,7 @@ func TestNoRoomIsLeftWithoutTheirPrograms(t *testing.T) {
 	}
 }
 
-// sorted are the lines of a text in an order of their own: firewalls write their
-// chains as they like.
+// sorted sorts the lines of text, because firewalls list their chains in no fixed order.
 func sorted(text string) string {
 	lines := strings.Split(text, "\n")
 	slices.Sort(lines)
@@ -316,9 +314,9 @@ func findFirewalld(t *testing.T) string {
 	return filepath.Join(program, "../../lib/firewalld")
 }
 
-// startFirewalld runs it in a namespace until the test ends, with a bus of its own.
+// startFirewalld runs firewalld in a namespace until the test ends, with a private D-Bus.
 func startFirewalld(t *testing.T, ns netns.NsHandle) {
-	dir, err := os.MkdirTemp("", "bus") // the path of a socket is short
+	dir, err := os.MkdirTemp("", "bus") // short enough for a socket path
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,9 +20,9 @@ func isIngressRule(r rule) bool { return strings.HasPrefix(r.tag, ingressPrefix)
 
 // ingressPorts opens the ingress's ports in firewalld's default zone, until its next reload, and
 // closes those that are no longer needed.
-func (f *Firewalls) ingressPorts(ctx context.Context, w work, done *netproxy.Admission) {
+func (f *Firewalls) ingressPorts(ctx context.Context, w operation, done *netproxy.Admission) {
 	const program = "firewall-cmd"
-	if w.look || len(w.passage.Ingress) == 0 && f.noRichRules.Load() {
+	if w.dryRun || len(w.passage.Ingress) == 0 && f.noRichRules.Load() {
 		return
 	}
 	var wanted []string

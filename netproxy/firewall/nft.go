@@ -22,11 +22,11 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// table is one of nftables, as the kernel has it.
+// table is an nftables table, as read from the kernel.
 type table struct {
 	family byte
 	name   string
-	owned  bool // by a program that lets nobody else change it
+	owned  bool // only the process that owns the table can change it
 	chains chains
 }
 
@@ -40,13 +40,14 @@ func (t table) String() string {
 	return "ip " + t.name
 }
 
-// compat tells whether iptables keeps the table, and must be able to read it.
-func (t table) compat(chain string) bool {
+// managedByIptables reports whether a chain belongs to iptables-nft, which must be able to parse its
+// rules.
+func (t table) managedByIptables(chain string) bool {
 	return t.family != unix.NFPROTO_INET && chain == strings.ToUpper(chain) && slices.Contains([]string{"filter", "mangle", "raw", "security"}, t.name)
 }
 
-// ownTables begins the names of Troupe's.
-const ownTables = "troupe"
+// ownTablePrefix starts the names of Troupe's tables.
+const ownTablePrefix = "troupe"
 
 const header = 4 // bytes before a message's attributes
 
@@ -56,10 +57,10 @@ const (
 	owner   = 1 << 1 // NFT_TABLE_F_OWNER
 )
 
-// tables reads those that may refuse what goes to or from pods. It reads what the
-// kernel says itself: the library leaves out of a rule what it does not know, and
-// the rule would seem to be for every packet.
-func tables(conn *netlink.Conn) (all []*table, err error) {
+// readTables returns the active tables of other programs that can filter pod traffic. It decodes netlink
+// directly, because the nftables library omits unknown expressions, which would make a conditional rule
+// look unconditional.
+func readTables(conn *netlink.Conn) (all []*table, err error) {
 	byName := map[string]*table{}
 	key := func(family byte, name string) string { return string(family) + name }
 	err = dump(conn, unix.NFT_MSG_GETTABLE, func(family byte, ad *netlink.AttributeDecoder) {
@@ -74,7 +75,7 @@ func tables(conn *netlink.Conn) (all []*table, err error) {
 			}
 		}
 		t.owned = flags&owner != 0
-		if flags&dormant == 0 && !strings.HasPrefix(t.name, ownTables) {
+		if flags&dormant == 0 && !strings.HasPrefix(t.name, ownTablePrefix) {
 			byName[key(family, t.name)] = t
 			all = append(all, t)
 		}
@@ -102,7 +103,7 @@ func tables(conn *netlink.Conn) (all []*table, err error) {
 	return all, err
 }
 
-// families are those of the tables that filter IP packets.
+// families are the netfilter families whose tables filter IP packets.
 var families = []byte{unix.NFPROTO_IPV4, unix.NFPROTO_IPV6, unix.NFPROTO_INET}
 
 // dump calls f for each object of a kind in the families.
@@ -155,7 +156,7 @@ func readChain(ad *netlink.AttributeDecoder) (table, name string, c chain) {
 		}
 	}
 	if kind == string(nftables.ChainTypeNAT) || !slices.Contains([]hook{input, forward, output}, c.hook) {
-		c.hook = none // such chains refuse nobody without naming him
+		c.hook = none // such chains do not deny traffic by default
 	}
 	return table, name, c
 }
@@ -187,9 +188,9 @@ func readRule(ad *netlink.AttributeDecoder) (table, chain string, r rule) {
 					switch ad.Type() {
 					case unix.NFTA_EXPR_NAME:
 						name = ad.String()
-						r.takes(name)
+						r.decodeExprName(name)
 					case unix.NFTA_EXPR_DATA:
-						nested(ad, func(ad *netlink.AttributeDecoder) { r.detail(name, ad) })
+						nested(ad, func(ad *netlink.AttributeDecoder) { r.decodeExprData(name, ad) })
 					}
 				})
 			})
@@ -198,68 +199,68 @@ func readRule(ad *netlink.AttributeDecoder) (table, chain string, r rule) {
 	return table, chain, r
 }
 
-// takes notes an expression by its name.
-func (r *rule) takes(name string) {
+// decodeExprName updates r for the type of one of its expressions.
+func (r *rule) decodeExprName(name string) {
 	switch name {
-	case "counter", "immediate", "target", "match": // the last three by what they hold
+	case "counter", "immediate", "target", "match": // decodeExprData classifies the last three
 	case "log":
 		r.logs = true
 	case "reject":
-		r.does = refuse
+		r.action = refuse
 	case "queue":
-		r.does = choose
+		r.action = dynamic
 	default:
-		r.asks = true
+		r.conditional = true
 	}
 }
 
-// detail notes what an expression holds.
-func (r *rule) detail(name string, ad *netlink.AttributeDecoder) {
+// decodeExprData updates r for one attribute of an expression.
+func (r *rule) decodeExprData(name string, ad *netlink.AttributeDecoder) {
 	switch {
 	case name == "match" && ad.Type() == unix.NFTA_MATCH_NAME:
-		r.asks = r.asks || ad.String() != "comment"
+		r.conditional = r.conditional || ad.String() != "comment"
 	case name == "target" && ad.Type() == unix.NFTA_TARGET_NAME:
 		switch ad.String() {
 		case "REJECT":
-			r.does = refuse
+			r.action = refuse
 		case "LOG", "NFLOG":
 			r.logs = true
 		case "NFQUEUE":
-			r.does = choose
+			r.action = dynamic
 		}
 	case name == "lookup" && ad.Type() == unix.NFTA_LOOKUP_DREG && ad.Uint32() == unix.NFT_REG_VERDICT:
-		r.does = choose
+		r.action = dynamic
 	case name == "immediate" && ad.Type() == unix.NFTA_IMMEDIATE_DATA:
 		nested(ad, func(ad *netlink.AttributeDecoder) {
 			if ad.Type() == unix.NFTA_DATA_VERDICT {
-				nested(ad, r.verdict)
+				nested(ad, r.decodeVerdict)
 			}
 		})
 	}
 }
 
-func (r *rule) verdict(ad *netlink.AttributeDecoder) {
+func (r *rule) decodeVerdict(ad *netlink.AttributeDecoder) {
 	switch ad.Type() {
 	case unix.NFTA_VERDICT_CHAIN:
 		r.to = ad.String()
 	case unix.NFTA_VERDICT_CODE:
 		switch expr.VerdictKind(ad.Int32()) {
 		case expr.VerdictAccept:
-			r.does = accept
+			r.action = accept
 		case expr.VerdictDrop:
-			r.does = refuse
+			r.action = refuse
 		case expr.VerdictJump:
-			r.does = jump
+			r.action = jump
 		case expr.VerdictGoto:
-			r.does = goTo
+			r.action = goTo
 		case expr.VerdictReturn:
-			r.does = back
+			r.action = returnToCaller
 		}
 	}
 }
 
-// apply changes a base chain of the table, in one step.
-func (t table) apply(conn *nftables.Conn, name string, e edit, wanted []pass) error {
+// apply edits a base chain of the table in one transaction.
+func (t table) apply(conn *nftables.Conn, name string, e edit, wanted []allowRule) error {
 	at := &nftables.Table{Family: nftables.TableFamily(t.family), Name: t.name}
 	c := &nftables.Chain{Table: at, Name: name}
 	for _, i := range e.remove {
@@ -270,16 +271,16 @@ func (t table) apply(conn *nftables.Conn, name string, e edit, wanted []pass) er
 	if e.insert {
 		for _, p := range wanted {
 			r := &nftables.Rule{Table: at, Chain: c, Position: e.before, UserData: userdata.AppendString(nil, userdata.TypeComment, p.tag())}
-			if t.compat(name) {
-				r.Exprs = p.compat()
+			if t.managedByIptables(name) {
+				r.Exprs = p.iptablesExprs()
 			} else {
-				r.Exprs = p.native(t.family)
+				r.Exprs = p.nativeExprs(t.family)
 			}
 			r.Exprs = append(r.Exprs, &expr.Counter{}, &expr.Verdict{Kind: expr.VerdictAccept})
 			if e.before == 0 {
 				conn.AddRule(r)
 			} else {
-				conn.InsertRule(r) // each right before the same one
+				conn.InsertRule(r) // inserting each before the same rule keeps their order
 			}
 		}
 	}
@@ -291,8 +292,8 @@ func (t table) apply(conn *nftables.Conn, name string, e edit, wanted []pass) er
 
 const r1 = unix.NFT_REG_1
 
-// within matches the address at an offset of the IP header.
-func within(at uint32, p netip.Prefix) []expr.Any {
+// matchPrefix matches the address at an offset of the IP header.
+func matchPrefix(at uint32, p netip.Prefix) []expr.Any {
 	if !p.IsValid() {
 		return nil
 	}
@@ -305,22 +306,22 @@ func within(at uint32, p netip.Prefix) []expr.Any {
 	}
 }
 
-// header is what nft and iptables ask for in the same way.
-func (p pass) header() []expr.Any {
+// headerExprs returns the address and protocol matches, which nft and iptables encode identically.
+func (p allowRule) headerExprs() []expr.Any {
 	src, dst := clusternet.Select[uint32](p.family, 12, 8), clusternet.Select[uint32](p.family, 16, 24)
-	all := slices.Concat(within(src, p.from), within(dst, p.to))
+	all := slices.Concat(matchPrefix(src, p.from), matchPrefix(dst, p.to))
 	if p.proto != 0 {
 		all = append(all, &expr.Meta{Key: expr.MetaKeyL4PROTO, Register: r1}, &expr.Cmp{Op: expr.CmpOpEq, Register: r1, Data: []byte{p.proto}})
 	}
 	return all
 }
 
-// native is the pass in nft's own expressions.
-func (p pass) native(family byte) (all []expr.Any) {
+// nativeExprs encodes the matches as native nftables expressions.
+func (p allowRule) nativeExprs(family byte) (all []expr.Any) {
 	if family == unix.NFPROTO_INET && !p.ingress {
 		all = append(all, &expr.Meta{Key: expr.MetaKeyNFPROTO, Register: r1}, &expr.Cmp{Op: expr.CmpOpEq, Register: r1, Data: []byte{clusternet.Select[byte](p.family, unix.NFPROTO_IPV4, unix.NFPROTO_IPV6)}})
 	}
-	all = append(all, p.header()...)
+	all = append(all, p.headerExprs()...)
 	if p.port != 0 {
 		all = append(all,
 			&expr.Payload{DestRegister: r1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
@@ -331,12 +332,12 @@ func (p pass) native(family byte) (all []expr.Any) {
 			&expr.Bitwise{SourceRegister: r1, DestRegister: r1, Len: 4, Mask: native(mask), Xor: native(0)},
 			&expr.Cmp{Op: op, Register: r1, Data: native(value)})
 	}
-	switch p.of {
-	case known:
+	switch p.conn {
+	case connEstablished:
 		has(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED, expr.CmpOpNeq, 0)
-	case translated:
+	case connDNAT:
 		has(expr.CtKeySTATUS, destinationNAT, expr.CmpOpNeq, 0)
-	case served:
+	case connService:
 		has(expr.CtKeyMARK, markMask, expr.CmpOpEq, mark)
 	}
 	return all
@@ -353,9 +354,9 @@ const (
 	xtDNAT        = 1 << 7
 )
 
-// compat is the pass as iptables writes it, who could not read its own table else.
-func (p pass) compat() []expr.Any {
-	all := p.header()
+// iptablesExprs encodes the matches as iptables-nft does. Otherwise iptables could not read its own table.
+func (p allowRule) iptablesExprs() []expr.Any {
+	all := p.headerExprs()
 	ports := [2]uint16{p.port, p.port}
 	every := [2]uint16{0, 1<<16 - 1}
 	switch p.proto {
@@ -369,13 +370,13 @@ func (p pass) compat() []expr.Any {
 		info.MatchFlags, info.StateMask = uint16(xt.ConntrackState), mask
 		all = append(all, &expr.Match{Name: "conntrack", Rev: 3, Info: info})
 	}
-	switch p.of {
-	case known:
+	switch p.conn {
+	case connEstablished:
 		state(xtEstablished | xtRelated)
-	case translated:
+	case connDNAT:
 		state(xtDNAT)
-	case served:
-		info := xt.Unknown(slices.Concat(native(mark), native(markMask), make([]byte, 8))) // the last is whether to invert, and padding
+	case connService:
+		info := xt.Unknown(slices.Concat(native(mark), native(markMask), make([]byte, 8))) // the last 8 bytes are the invert flag and padding
 		all = append(all, &expr.Match{Name: "connmark", Rev: 1, Info: &info})
 	}
 	return all

@@ -16,83 +16,83 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// connection is what a packet's connection has to be.
-type connection uint8
+// connMatch is a condition on a packet's conntrack entry.
+type connMatch uint8
 
 const (
-	anyone     connection = iota
-	known                 // it was let through before
-	translated            // a rule of this machine leads it to a pod
-	served                // it is one to a service
+	connAny         connMatch = iota
+	connEstablished           // established or related
+	connDNAT                  // this node has translated its destination
+	connService               // marked as a connection to a Service
 )
 
-// A connection's mark when it is one to a service: see ruleset.
+// mark and markMask match both conntrack marks of Service connections, ruleset.Plain and ruleset.Masked.
 const (
 	mark     = ruleset.Plain & ruleset.Masked
 	markMask = ^(ruleset.Plain ^ ruleset.Masked) & ruleset.TagMask
 )
 
-// pass admits packets for which all of it is true.
-type pass struct {
+// allowRule accepts the packets that match all of its conditions.
+type allowRule struct {
 	family   clusternet.Family
 	from, to netip.Prefix
 	proto    uint8 // 0: any; TCP and UDP need a port
 	port     uint16
-	of       connection
+	conn     connMatch
 	ingress  bool // it opens a port of the ingress proxy, for IPv4 and IPv6
 	agent    bool // it lets the pod network reach a port that only the running agent knows
 }
 
-// passes returns the rules for a hook of a table that filters the given families.
-func passes(h hook, p netproxy.Passage, families ...clusternet.Family) (all []pass) {
+// allowRules returns the rules for a hook of a table that filters the given families.
+func allowRules(h hook, p netproxy.Passage, families ...clusternet.Family) (all []allowRule) {
 	for _, f := range families {
-		for _, one := range podPasses(h, p, f) {
+		for _, one := range podRules(h, p, f) {
 			one.family = f
 			all = append(all, one)
 		}
 	}
 	if h == input {
 		for _, port := range p.Ingress {
-			all = append(all, pass{proto: ruleset.TCP, port: port, ingress: true})
+			all = append(all, allowRule{proto: ruleset.TCP, port: port, ingress: true})
 		}
 	}
 	return all
 }
 
-// podPasses returns the rules for the pod network of one family. External clients reach a pod only through
+// podRules returns the rules for the pod network of one family. External clients reach a pod only through
 // a Service or a host port, and pods reach only the host's ports that the cluster needs. The rules match
 // addresses and not interfaces, so they also hold for a CNI plugin that allocates from the pod range.
-func podPasses(h hook, p netproxy.Passage, f clusternet.Family) []pass {
+func podRules(h hook, p netproxy.Passage, f clusternet.Family) []allowRule {
 	pods := clusternet.Select(f, p.Pods, p.Pods6)
 	switch {
 	case !pods.IsValid():
 		return nil
 	case h == forward:
-		return []pass{{from: pods}, {to: pods, of: known}, {to: pods, of: translated}, {of: served}}
+		return []allowRule{{from: pods}, {to: pods, conn: connEstablished}, {to: pods, conn: connDNAT}, {conn: connService}}
 	case h == output:
-		return []pass{{to: pods}, {of: served}}
+		return []allowRule{{to: pods}, {conn: connService}}
 	}
-	all := []pass{{from: pods, of: known}, {of: served}, {from: pods, proto: ruleset.TCP, port: pathset.Port}}
+	all := []allowRule{{from: pods, conn: connEstablished}, {conn: connService}, {from: pods, proto: ruleset.TCP, port: pathset.Port}}
 	if f.Has(p.DNS) {
 		dns := netip.PrefixFrom(p.DNS, p.DNS.BitLen())
-		all = append(all, pass{from: pods, to: dns, proto: ruleset.UDP, port: 53}, pass{from: pods, to: dns, proto: ruleset.TCP, port: 53})
+		all = append(all, allowRule{from: pods, to: dns, proto: ruleset.UDP, port: 53}, allowRule{from: pods, to: dns, proto: ruleset.TCP, port: 53})
 	}
 	if p.Kubelet != 0 {
-		all = append(all, pass{from: pods, proto: ruleset.TCP, port: p.Kubelet, agent: true})
+		all = append(all, allowRule{from: pods, proto: ruleset.TCP, port: p.Kubelet, agent: true})
 	}
 	if f == clusternet.IPv6 { // unlike ARP, neighbour discovery passes the firewall
-		return append(all, pass{from: pods, proto: unix.IPPROTO_ICMPV6})
+		return append(all, allowRule{from: pods, proto: unix.IPPROTO_ICMPV6})
 	}
 	if p.Mesh != 0 { // agents connect to each other over IPv4
 		all = append(all,
-			pass{from: pods, proto: ruleset.TCP, port: p.Mesh, agent: true}, pass{from: pods, proto: ruleset.TCP, port: p.Mesh + 1, agent: true},
-			pass{from: pods, proto: ruleset.UDP, port: mesh.ProbePort, agent: true}, pass{from: pods, proto: unix.IPPROTO_ICMP, agent: true})
+			allowRule{from: pods, proto: ruleset.TCP, port: p.Mesh, agent: true}, allowRule{from: pods, proto: ruleset.TCP, port: p.Mesh + 1, agent: true},
+			allowRule{from: pods, proto: ruleset.UDP, port: mesh.ProbePort, agent: true}, allowRule{from: pods, proto: unix.IPPROTO_ICMP, agent: true})
 	}
 	return all
 }
 
-// args are a pass in the words of iptables, without its comment.
-func (p pass) args() string {
+// args returns the rule's matches as iptables arguments.
+func (p allowRule) args() string {
 	var b strings.Builder
 	if p.from.IsValid() {
 		fmt.Fprintf(&b, "-s %v ", p.from)
@@ -110,19 +110,18 @@ func (p pass) args() string {
 	case ruleset.UDP:
 		fmt.Fprintf(&b, "-p udp -m udp --dport %d ", p.port)
 	}
-	switch p.of {
-	case known:
+	switch p.conn {
+	case connEstablished:
 		b.WriteString("-m conntrack --ctstate RELATED,ESTABLISHED ")
-	case translated:
+	case connDNAT:
 		b.WriteString("-m conntrack --ctstate DNAT ")
-	case served:
+	case connService:
 		fmt.Fprintf(&b, "-m connmark --mark %#x/%#x ", mark, markMask)
 	}
 	return b.String()
 }
 
-// prefix begins the comment that each of our rules has. iptables prints it without
-// quotes.
+// prefix starts the comment of each of Troupe's rules. iptables prints such comments without quotes.
 const prefix = "troupe-"
 
 // agentPrefix begins the comments of the rules for the kubelet API and the mesh.
@@ -130,8 +129,8 @@ const agentPrefix = prefix + "kubelet-"
 
 func isAgentRule(r rule) bool { return strings.HasPrefix(r.tag, agentPrefix) }
 
-// tag is the comment by which a pass is known again.
-func (p pass) tag() string {
+// tag returns the comment that identifies the rule in a firewall.
+func (p allowRule) tag() string {
 	sum := sha256.Sum256([]byte(p.args()))
 	if p.agent {
 		return agentPrefix + hex.EncodeToString(sum[:4])
@@ -142,14 +141,14 @@ func (p pass) tag() string {
 	return prefix + hex.EncodeToString(sum[:4])
 }
 
-func tags(all []pass) (out []string) {
+func tags(all []allowRule) (out []string) {
 	for _, p := range all {
 		out = append(out, p.tag())
 	}
 	return out
 }
 
-// tagOf is a comment if it is one of ours.
+// tagOf returns comment if it marks one of Troupe's rules, and "" otherwise.
 func tagOf(comment string) string {
 	if strings.HasPrefix(comment, prefix) {
 		return comment

@@ -13,42 +13,43 @@ import (
 	"github.com/troupe-sh/troupe/netproxy"
 )
 
-// programWait is how long a firewall's own program may take.
-const programWait = 20 * time.Second
+// commandTimeout limits each run of a firewall's CLI.
+const commandTimeout = 20 * time.Second
 
 // run runs a program in the thread's network namespace.
 func run(ctx context.Context, input, name string, args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, programWait)
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	c := exec.CommandContext(ctx, name, args...)
 	c.Stdin = strings.NewReader(input)
-	var out, said strings.Builder
-	c.Stdout, c.Stderr = &out, &said
+	var out, stderr strings.Builder
+	c.Stdout, c.Stderr = &out, &stderr
 	if err := c.Run(); err != nil {
-		return out.String(), fmt.Errorf("%s %s: %w: %s", name, strings.Join(args, " "), err, strings.TrimSpace(said.String()))
+		return out.String(), fmt.Errorf("%s %s: %w: %s", name, strings.Join(args, " "), err, strings.TrimSpace(stderr.String()))
 	}
 	return out.String(), nil
 }
 
-// firewalldTable is where firewalld keeps its rules, which it writes anew when it
-// likes: who is to be let through is told to itself.
+// firewalldTable is firewalld's nftables table. firewalld can rewrite it at any time, so allow rules are
+// added through firewall-cmd.
 const firewalldTable = "firewalld"
 
-// zone adds a pod range to firewalld's trusted zone, or removes it unless the permanent configuration has it.
-func (w work) zone(ctx context.Context, pods string, done *netproxy.Admission) {
+// syncTrustedZone adds a pod range to firewalld's trusted zone, or removes it unless the permanent
+// configuration has it.
+func (w operation) syncTrustedZone(ctx context.Context, pods string, done *netproxy.Admission) {
 	const program, zone = "firewall-cmd", "--zone=trusted"
-	trusts, err := answer(run(ctx, "", program, zone, "--query-source="+pods))
+	trusts, err := queryResult(run(ctx, "", program, zone, "--query-source="+pods))
 	switch {
 	case err != nil && w.remove:
-		return // it does not run, and what it was told for now is forgotten
+		return // firewalld is not running, so its runtime configuration is gone
 	case err != nil:
 	case w.remove && trusts:
-		var forGood bool
-		if forGood, err = answer(run(ctx, "", program, "--permanent", zone, "--query-source="+pods)); err == nil && !forGood {
+		var permanent bool
+		if permanent, err = queryResult(run(ctx, "", program, "--permanent", zone, "--query-source="+pods)); err == nil && !permanent {
 			_, err = run(ctx, "", program, zone, "--remove-source="+pods)
 		}
 	case !w.remove && !trusts:
-		if !w.look {
+		if !w.dryRun {
 			_, err = run(ctx, "", program, zone, "--add-source="+pods)
 		}
 		if name := "zone trusted of firewalld"; err == nil && !slices.Contains(done.Made, name) {
@@ -63,35 +64,35 @@ func (w work) zone(ctx context.Context, pods string, done *netproxy.Admission) {
 	}
 }
 
-// answer is what a query of firewall-cmd says: no is an exit code of 1.
-func answer(_ string, err error) (bool, error) {
+// queryResult interprets the result of a firewall-cmd query, where exit code 1 means no.
+func queryResult(_ string, err error) (bool, error) {
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 1 {
 		return false, nil
 	}
 	return err == nil, err
 }
 
-// legacy looks after the rules of iptables-legacy, which the kernel keeps apart from
-// nftables, and says nothing of when they change. family is "ip" or "ip6".
-func (w work) legacy(ctx context.Context, family string, done *netproxy.Admission) {
+// syncLegacy updates the rules in iptables-legacy. The kernel stores them separately from nftables, and
+// sends no notifications for them. family is "ip" or "ip6".
+func (w operation) syncLegacy(ctx context.Context, family string, done *netproxy.Admission) {
 	names, err := os.ReadFile("/proc/thread-self/net/" + family + "_tables_names")
 	if err != nil || !slices.Contains(strings.Fields(string(names)), "filter") {
-		return // and asking the program would make one
+		return // running iptables would create the table
 	}
 	needed := len(w.wanted(input)) > 0
 	done.Mute = done.Mute || needed
 	program, err := legacyProgram(ctx, family+"tables")
 	if err != nil && !needed {
-		return // nobody could make room there either
+		return // without the program, no rules can have been added
 	}
-	var said string
+	var listing string
 	if err == nil {
-		said, err = run(ctx, "", program, "-w", "-S")
+		listing, err = run(ctx, "", program, "-w", "-S")
 	}
-	c := parse(said)
+	c := parse(listing)
 	var script strings.Builder
 	var made []string
-	w.changes(c, func(name string, e edit, wanted []pass) {
+	w.forEachEdit(c, func(name string, e edit, wanted []allowRule) {
 		for _, i := range slices.Backward(e.remove) {
 			fmt.Fprintf(&script, "-D %s %d\n", name, i+1)
 		}
@@ -102,7 +103,7 @@ func (w work) legacy(ctx context.Context, family string, done *netproxy.Admissio
 			}
 		}
 	})
-	if err == nil && script.Len() > 0 && !w.look {
+	if err == nil && script.Len() > 0 && !w.dryRun {
 		_, err = run(ctx, "*filter\n"+script.String()+"COMMIT\n", program+"-restore", "-w", "--noflush")
 	}
 	if err != nil {
@@ -115,7 +116,7 @@ func (w work) legacy(ctx context.Context, family string, done *netproxy.Admissio
 	done.Made = append(done.Made, made...)
 }
 
-// legacyProgram is the iptables that keeps the kernel's older tables.
+// legacyProgram returns the name of the iptables binary that uses the legacy backend.
 func legacyProgram(ctx context.Context, plain string) (string, error) {
 	named := plain + "-legacy"
 	if _, err := exec.LookPath(named); err == nil {
@@ -129,10 +130,10 @@ func legacyProgram(ctx context.Context, plain string) (string, error) {
 }
 
 // parse reads what "iptables -S" prints.
-func parse(said string) chains {
+func parse(listing string) chains {
 	hooks := map[string]hook{"INPUT": input, "FORWARD": forward, "OUTPUT": output}
 	c := chains{}
-	for line := range strings.Lines(said) {
+	for line := range strings.Lines(listing) {
 		words := strings.Fields(line)
 		if len(words) < 2 {
 			continue
@@ -152,7 +153,7 @@ func parse(said string) chains {
 	return c
 }
 
-// parseRule reads a rule. Words within quotes are a comment's or a prefix for the log.
+// parseRule parses a rule's arguments. It skips quoted text, which is a comment or a log prefix.
 func parseRule(words []string) (r rule) {
 	quoted := false
 	for i := 0; i < len(words); i++ {
@@ -167,16 +168,16 @@ func parseRule(words []string) (r rule) {
 		}
 		switch word {
 		case "-j", "-g":
-			r.does, r.to = target(word, next)
+			r.action, r.to = target(word, next)
 			r.logs = next == "LOG" || next == "NFLOG"
 			i++
 		case "--comment":
 			r.tag = tagOf(next)
 		case "-m":
-			r.asks = r.asks || next != "comment"
+			r.conditional = r.conditional || next != "comment"
 			i++
 		case "-s", "-d", "-i", "-o", "-p", "-f", "!":
-			r.asks = true
+			r.conditional = true
 		}
 	}
 	return r
@@ -189,12 +190,12 @@ func target(how, name string) (verdict, string) {
 	case "DROP", "REJECT":
 		return refuse, ""
 	case "RETURN":
-		return back, ""
+		return returnToCaller, ""
 	case "NFQUEUE", "QUEUE":
-		return choose, ""
+		return dynamic, ""
 	}
 	if how == "-g" {
 		return goTo, name
 	}
-	return jump, name // also to LOG and MARK, which are no chains: they decide nothing
+	return jump, name // targets such as LOG and MARK act like empty chains
 }

@@ -2,125 +2,126 @@ package firewall
 
 import "slices"
 
-// hook is where a chain begins, by nftables' number.
+// hook is the number of the netfilter hook to which a chain is attached.
 type hook int8
 
-// The hooks at which a firewall refuses packets.
+// The hooks at which a firewall filters packets.
 const (
-	none    hook = -1 // others lead to the chain
+	none    hook = -1 // not a base chain at one of these hooks
 	input   hook = 1
 	forward hook = 2
 	output  hook = 3
 )
 
-// verdict is what a rule does with the packets that it is for.
+// verdict is what a rule does with the packets that it matches.
 type verdict uint8
 
 const (
-	nothing verdict = iota
+	noVerdict verdict = iota
 	accept
 	refuse
-	jump   // to another chain, and back
-	goTo   // to another chain, for good
-	back   // to the chain that led here
-	choose // whatever a map says
+	jump           // continue in another chain, then return
+	goTo           // continue in another chain without returning
+	returnToCaller // return to the calling chain
+	dynamic        // decided by a verdict map or a userspace queue
 )
 
-// rule is a rule as far as room for others is concerned.
+// rule holds the properties of a firewall rule that affect where the allow rules go.
 type rule struct {
-	tag    string // ours have one
-	handle uint64
-	asks   bool // it is for some packets only
-	logs   bool
-	does   verdict
-	to     string // the chain of jump and goTo
+	tag         string // set only for Troupe's rules
+	handle      uint64
+	conditional bool // it matches only some packets
+	logs        bool
+	action      verdict
+	to          string // the target chain of jump and goTo
 }
 
 // chain is a chain of a firewall.
 type chain struct {
 	hook  hook
-	drops bool // what no rule decides
+	drops bool // the chain's policy is drop
 	rules []rule
 }
 
-// chains are those of one table, by name.
+// chains holds the chains of one table, by name.
 type chains map[string]chain
 
-// fate is what becomes of a packet that no rule names: nothing is back, as at the
-// chain's end.
-func (c chains) fate(rules []rule) verdict {
+// defaultVerdict returns the verdict for a packet that matches no conditional rule. Reaching the end of
+// the chain counts as returnToCaller.
+func (c chains) defaultVerdict(rules []rule) verdict {
 	for _, r := range rules {
-		if f := c.general(r); f != nothing {
+		if f := c.unconditionalVerdict(r); f != noVerdict {
 			return f
 		}
 	}
-	return back
+	return returnToCaller
 }
 
-// general is what a rule does with every packet; nothing: the next rule has it.
-func (c chains) general(r rule) verdict {
-	if r.asks {
-		return nothing
+// unconditionalVerdict returns r's verdict for a packet that matches no conditional rule, or noVerdict if
+// the packet continues to the next rule.
+func (c chains) unconditionalVerdict(r rule) verdict {
+	if r.conditional {
+		return noVerdict
 	}
-	switch r.does {
+	switch r.action {
 	case jump, goTo:
-		f := c.fate(c[r.to].rules)
-		if f == back && r.does == jump {
-			return nothing
+		f := c.defaultVerdict(c[r.to].rules)
+		if f == returnToCaller && r.action == jump {
+			return noVerdict
 		}
 		return f
 	default:
-		return r.does
+		return r.action
 	}
 }
 
-// decides tells whether a rule may do any of that with a packet.
-func (c chains) decides(r rule, some ...verdict) bool {
-	if r.does == jump || r.does == goTo {
-		return slices.ContainsFunc(c[r.to].rules, func(r rule) bool { return c.decides(r, some...) })
+// canYield reports whether r, or a chain that it calls, has any of the given verdicts.
+func (c chains) canYield(r rule, some ...verdict) bool {
+	if r.action == jump || r.action == goTo {
+		return slices.ContainsFunc(c[r.to].rules, func(r rule) bool { return c.canYield(r, some...) })
 	}
-	return slices.Contains(some, r.does)
+	return slices.Contains(some, r.action)
 }
 
-// tells whether a rule logs packets.
-func (c chains) tells(r rule) bool { return r.logs || slices.ContainsFunc(c[r.to].rules, c.tells) }
+// logs reports whether r, or a chain that it calls, logs packets.
+func (c chains) logs(r rule) bool { return r.logs || slices.ContainsFunc(c[r.to].rules, c.logs) }
 
-// room is the place among the rules of a base chain, without ours, for those that
-// admit somebody: behind all that refuse some packets by name, before the one that
-// refuses all the rest, and before what logs that. needed is false if nobody is
-// refused without being named.
-func (c chains) room(base chain, rules []rule) (at int, needed bool) {
-	at = slices.IndexFunc(rules, func(r rule) bool { return c.general(r) != nothing })
+// insertionPoint returns the index for the allow rules in rules, which are the base chain's rules without
+// Troupe's. They go after the specific deny rules, and before the catch-all deny rule and the rules that
+// log it. needed is false if the chain does not deny by default.
+func (c chains) insertionPoint(base chain, rules []rule) (at int, needed bool) {
+	at = slices.IndexFunc(rules, func(r rule) bool { return c.unconditionalVerdict(r) != noVerdict })
 	switch {
-	case at < 0 && !base.drops, at >= 0 && c.general(rules[at]) == accept, at >= 0 && c.general(rules[at]) == choose:
+	case at < 0 && !base.drops, at >= 0 && c.unconditionalVerdict(rules[at]) == accept, at >= 0 && c.unconditionalVerdict(rules[at]) == dynamic:
 		return 0, false
-	case at >= 0 && c.general(rules[at]) == back && !base.drops: // the policy decides
+	case at >= 0 && c.unconditionalVerdict(rules[at]) == returnToCaller && !base.drops: // the policy decides
 		return 0, false
 	case at < 0:
 		at = len(rules)
 	}
-	for i := at - 1; i >= 0 && !c.decides(rules[i], accept, refuse, choose); i-- {
-		if c.tells(rules[i]) {
+	for i := at - 1; i >= 0 && !c.canYield(rules[i], accept, refuse, dynamic); i-- {
+		if c.logs(rules[i]) {
 			at = i
 		}
 	}
 	return at, true
 }
 
-// edit is what has to be done to a base chain.
+// edit is a change to a base chain.
 type edit struct {
-	remove []int // of all its rules
-	insert bool  // ours,
-	at     int   // before that one of what is then left
+	remove []int // indexes of the rules to delete
+	insert bool  // whether to insert the allow rules
+	at     int   // their index after the deletions; before is the handle of the rule there, or 0 at the end
 	before uint64
 }
 
-// change compares a base chain with what is wanted of it: rules with these tags.
-func (c chains) change(base chain, tags []string) (e edit, ok bool) {
+// planEdit returns the edit that gives a base chain the allow rules with the given tags, or removes them
+// if the chain needs none. ok is false if the chain is up to date.
+func (c chains) planEdit(base chain, tags []string) (e edit, ok bool) {
 	var ours []string
 	var others []rule
-	first := -1 // of ours, among the others
-	whole := true
+	first := -1 // the number of other rules before Troupe's first
+	contiguous := true
 	for i, r := range base.rules {
 		if r.tag == "" {
 			others = append(others, r)
@@ -129,15 +130,15 @@ func (c chains) change(base chain, tags []string) (e edit, ok bool) {
 		if first < 0 {
 			first = len(others)
 		}
-		whole = whole && first == len(others)
+		contiguous = contiguous && first == len(others)
 		ours, e.remove = append(ours, r.tag), append(e.remove, i)
 	}
-	at, needed := c.room(base, others)
+	at, needed := c.insertionPoint(base, others)
 	if !needed || len(tags) == 0 {
 		return e, len(ours) > 0
 	}
-	if whole && slices.Equal(ours, tags) && first <= at &&
-		!slices.ContainsFunc(others[first:at], func(r rule) bool { return c.decides(r, refuse, choose) }) {
+	if contiguous && slices.Equal(ours, tags) && first <= at &&
+		!slices.ContainsFunc(others[first:at], func(r rule) bool { return c.canYield(r, refuse, dynamic) }) {
 		return edit{}, false
 	}
 	e.insert, e.at = true, at

@@ -5,18 +5,18 @@ import (
 	"testing"
 )
 
-func TestWhereRoomIs(t *testing.T) {
+func TestAllowRulePlacement(t *testing.T) {
 	for name, test := range map[string]struct {
 		rules string // of iptables
 		want  string
 	}{
-		"a chain that is open":           {"-P FORWARD ACCEPT\n-A FORWARD -i eth0 -j DROP", "nothing to do"},
-		"a policy":                       {"-P FORWARD DROP\n-A FORWARD -i docker0 -j ACCEPT", "before 1, without []"},
-		"behind what is refused by name": {"-P FORWARD DROP\n-A FORWARD -s 10.0.0.1/32 -j DROP\n-A FORWARD -j LOG --log-prefix \"no way \"", "before 1, without []"},
-		"before what refuses the rest":   {"-P FORWARD ACCEPT\n-A FORWARD -i lo -j ACCEPT\n-A FORWARD -m comment --comment \"-s 1 no\" -j REJECT\n-A FORWARD -i lo -j ACCEPT", "before 1, without []"},
-		"a chain that refuses the rest":  {"-P FORWARD ACCEPT\n-N end\n-A end -i lo -j RETURN\n-A end -j DROP\n-A FORWARD -i lo -j ACCEPT\n-A FORWARD -j end", "before 1, without []"},
-		"all are let through before":     {"-P FORWARD DROP\n-A FORWARD -j ACCEPT\n-A FORWARD -j DROP", "nothing to do"},
-		"a program decides":              {"-P FORWARD DROP\n-A FORWARD -j NFQUEUE --queue-num 1", "nothing to do"},
+		"default accept":               {"-P FORWARD ACCEPT\n-A FORWARD -i eth0 -j DROP", "nothing to do"},
+		"policy drop":                  {"-P FORWARD DROP\n-A FORWARD -i docker0 -j ACCEPT", "before 1, without []"},
+		"after specific deny rules":    {"-P FORWARD DROP\n-A FORWARD -s 10.0.0.1/32 -j DROP\n-A FORWARD -j LOG --log-prefix \"no way \"", "before 1, without []"},
+		"before a catch-all deny":      {"-P FORWARD ACCEPT\n-A FORWARD -i lo -j ACCEPT\n-A FORWARD -m comment --comment \"-s 1 no\" -j REJECT\n-A FORWARD -i lo -j ACCEPT", "before 1, without []"},
+		"catch-all deny in a subchain": {"-P FORWARD ACCEPT\n-N end\n-A end -i lo -j RETURN\n-A end -j DROP\n-A FORWARD -i lo -j ACCEPT\n-A FORWARD -j end", "before 1, without []"},
+		"catch-all accept comes first": {"-P FORWARD DROP\n-A FORWARD -j ACCEPT\n-A FORWARD -j DROP", "nothing to do"},
+		"userspace queue":              {"-P FORWARD DROP\n-A FORWARD -j NFQUEUE --queue-num 1", "nothing to do"},
 		"ufw's order": {`-P FORWARD DROP
 -N before
 -N logs
@@ -26,15 +26,15 @@ func TestWhereRoomIs(t *testing.T) {
 -A FORWARD -j before
 -A FORWARD -j logs
 -A FORWARD -j last`, "before 1, without []"},
-		"it is there":                       {"-P FORWARD DROP\n-A FORWARD -i lo -j DROP\n-A FORWARD -m comment --comment troupe-1 -j ACCEPT\n-A FORWARD -i docker0 -j ACCEPT", "nothing to do"},
-		"it is there, and another is not":   {"-P FORWARD DROP\n-A FORWARD -m comment --comment troupe-2 -j ACCEPT", "before 0, without [0]"},
-		"somebody is refused by name now":   {"-P FORWARD DROP\n-A FORWARD -m comment --comment troupe-1 -j ACCEPT\n-A FORWARD -i lo -j DROP", "before 1, without [0]"},
-		"nobody needs it any more":          {"-P FORWARD ACCEPT\n-A FORWARD -m comment --comment troupe-1 -j ACCEPT", "without [0]"},
-		"a firewall that is loaded halfway": {"-P FORWARD DROP\n-A FORWARD -j gone", "before 1, without []"},
+		"up to date":               {"-P FORWARD DROP\n-A FORWARD -i lo -j DROP\n-A FORWARD -m comment --comment troupe-1 -j ACCEPT\n-A FORWARD -i docker0 -j ACCEPT", "nothing to do"},
+		"outdated allow rule":      {"-P FORWARD DROP\n-A FORWARD -m comment --comment troupe-2 -j ACCEPT", "before 0, without [0]"},
+		"deny rule appended later": {"-P FORWARD DROP\n-A FORWARD -m comment --comment troupe-1 -j ACCEPT\n-A FORWARD -i lo -j DROP", "before 1, without [0]"},
+		"no longer needed":         {"-P FORWARD ACCEPT\n-A FORWARD -m comment --comment troupe-1 -j ACCEPT", "without [0]"},
+		"partly loaded firewall":   {"-P FORWARD DROP\n-A FORWARD -j gone", "before 1, without []"},
 	} {
 		c := parse(test.rules)
 		got := "nothing to do"
-		if e, ok := c.change(c["FORWARD"], []string{"troupe-1"}); ok {
+		if e, ok := c.planEdit(c["FORWARD"], []string{"troupe-1"}); ok {
 			got = fmt.Sprintf("without %v", e.remove)
 			if e.insert {
 				got = fmt.Sprintf("before %d, %s", e.at, got)
@@ -46,13 +46,13 @@ func TestWhereRoomIs(t *testing.T) {
 	}
 }
 
-func TestNoRoomIsWanted(t *testing.T) {
+func TestUnwantedAllowRulesAreRemoved(t *testing.T) {
 	for rules, want := range map[string]string{
 		"-P FORWARD DROP": "[] false",
 		"-P FORWARD DROP\n-A FORWARD -i lo -j DROP\n-A FORWARD -m comment --comment troupe-1 -j ACCEPT": "[1] true",
 	} {
 		c := parse(rules)
-		e, ok := c.change(c["FORWARD"], nil)
+		e, ok := c.planEdit(c["FORWARD"], nil)
 		if got := fmt.Sprint(e.remove, " ", ok); got != want || e.insert {
 			t.Errorf("%s: %+v %v, want %s", rules, e, ok, want)
 		}

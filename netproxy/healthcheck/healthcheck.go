@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	patience = 10 * time.Second // with a client
-	retryMin = 100 * time.Millisecond
-	retryMax = 10 * time.Second // while somebody else has the port
+	clientTimeout = 10 * time.Second
+	retryMin      = 100 * time.Millisecond
+	retryMax      = 10 * time.Second // the backoff limit while the port is in use
 )
 
 // Ports implements netproxy.HealthChecks.
@@ -37,7 +37,7 @@ type port struct {
 	server  *http.Server
 }
 
-// New returns ports of which none is open.
+// New returns Ports with no listeners.
 func New(log *slog.Logger) *Ports { return &Ports{log: log, open: map[string]*port{}} }
 
 // Set implements netproxy.HealthChecks.
@@ -57,7 +57,7 @@ func (all *Ports) Set(service string, c ruleset.HealthCheck) {
 	}
 	p := &port{service: service, number: c.Port}
 	p.local.Store(int64(c.Local))
-	p.server = &http.Server{Addr: ":" + strconv.Itoa(int(c.Port)), Handler: p, ReadTimeout: patience, WriteTimeout: patience}
+	p.server = &http.Server{Addr: ":" + strconv.Itoa(int(c.Port)), Handler: p, ReadTimeout: clientTimeout, WriteTimeout: clientTimeout}
 	all.open[service] = p
 	go p.serve(all.log)
 }
@@ -84,7 +84,7 @@ func (p *port) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
 	namespace, name, _ := strings.Cut(p.service, "/")
-	_ = json.NewEncoder(w).Encode(map[string]any{ // who has gone needs no answer
+	_ = json.NewEncoder(w).Encode(map[string]any{ // fails only if the client has disconnected
 		"service": map[string]string{"namespace": namespace, "name": name}, "localEndpoints": local, "serviceProxyHealthy": true,
 	})
 }

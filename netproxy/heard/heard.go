@@ -10,10 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Follow calls changed when the kernel says on conn what concerns somebody, and
-// when some of it was lost. It starts a goroutine, which stop ends; conn is closed
-// then.
-func Follow(conn *netlink.Conn, concerns func(netlink.Message) bool, changed func()) (stop func()) {
+// Follow calls changed when conn receives a notification for which relevant is true, and when
+// notifications were lost. It runs a goroutine until stop is called, which also closes conn.
+func Follow(conn *netlink.Conn, relevant func(netlink.Message) bool, changed func()) (stop func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -22,13 +21,13 @@ func Follow(conn *netlink.Conn, concerns func(netlink.Message) bool, changed fun
 			if errors.Is(err, os.ErrClosed) || errors.Is(err, unix.EBADF) {
 				return
 			}
-			if err != nil || slices.ContainsFunc(all, concerns) { // after an error: too much came at once
+			if err != nil || slices.ContainsFunc(all, relevant) { // an error means that the receive buffer overflowed
 				changed()
 			}
 		}
 	}()
 	return func() {
-		_ = conn.Close() // a netlink socket has nothing to say when it closes
+		_ = conn.Close() // a netlink socket has no unsent data to lose
 		<-done
 	}
 }

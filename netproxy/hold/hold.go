@@ -35,7 +35,7 @@ const (
 	Discard                // drop the packet, because an identical one is waiting
 )
 
-// Kernel is the port to the kernel's packet queue and connection table.
+// Kernel gives access to the kernel's packet queue and conntrack table.
 type Kernel interface {
 	// Listen calls arrived for each packet that a hold chain queues, from any goroutine.
 	Listen(arrived func(Packet)) (Queue, error)

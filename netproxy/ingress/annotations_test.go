@@ -131,7 +131,7 @@ func TestBackendSettings(t *testing.T) {
 		w := newWorld(t, c.service, annotated(site("a/shop", "shop/"), c.annotation, "proxy-body-size=8M", "proxy-read-timeout=600"))
 		w.flush()
 		if r := w.hosts["shop"].Rules[0]; r.Backends[0].Protocol != c.want || r.MaxBodyBytes != 8<<20 || r.Timeouts.Response != 10*time.Minute {
-			t.Errorf("%s: %+v", c.annotation, r)
+			t.Errorf("%s: unexpected rule %+v", c.annotation, r)
 		}
 	}
 }

@@ -1,5 +1,5 @@
 // Package ingress computes the route table of the built-in ingress from Ingresses, Middlewares, Services,
-// EndpointSlices and Secrets, and defines the port to the proxy that serves the table. It does no I/O.
+// EndpointSlices and Secrets, and defines the interface to the proxy that serves the table. It does no I/O.
 //
 // The packages below it are the table's format (table), the proxy (server), the protocol between
 // agent and proxy (control), the agent's end of that protocol (process), and calls between nodes (peers).
@@ -18,7 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
-// Proxy is the port to this node's proxy process.
+// Proxy controls this node's proxy process.
 type Proxy interface {
 	// Apply opens the update's ports and applies the update. It starts the proxy if necessary,
 	// and replaces a proxy of another release. The error is [ErrNeedsTable] if the proxy lacks
@@ -41,7 +41,7 @@ type Applied struct {
 	InUse     []uint16 // by a host process, now or a moment ago; a later update tries again
 }
 
-// Peers is the port to the other nodes' proxies.
+// Peers calls the other nodes' proxies.
 type Peers interface {
 	// Drain returns nil once all the nodes have drained the pod.
 	Drain(ctx context.Context, nodes []string, uid types.UID, addr netip.Addr) error
@@ -50,7 +50,7 @@ type Peers interface {
 // DrainAttempt is how long the ingress actor works on one step of a [Drain]. It replies within twice that time.
 const DrainAttempt = 2 * time.Second
 
-// Messages between the ingress actor and those who wait for a terminating pod's requests.
+// Messages between the ingress actor and the callers that wait for a terminating pod's requests.
 type (
 	// Drain asks whether the proxies have stopped routing to a pod and have finished their
 	// requests to it. The reply is [Drained].

@@ -84,7 +84,7 @@ func TestOnlyPodAddressesAreExemptFromLoopDetection(t *testing.T) {
 	before := w.flush().LoopID
 	for _, e := range w.backends["a/web:http"].Endpoints {
 		if e.External == (e.Address.Addr().String() == "10.244.1.2") {
-			t.Errorf("%+v", e)
+			t.Errorf("wrong loop detection for endpoint %+v", e)
 		}
 	}
 	if w.put(&corev1.Namespace{ObjectMeta: meta("/kube-system")}); w.flush().LoopID == before {

@@ -120,7 +120,7 @@ func (l *link) nextEndpoint(now time.Time, candidates []netip.AddrPort) netip.Ad
 		turn /= 2
 	}
 	if len(candidates) == 0 {
-		return netip.AddrPort{} // the peer must take the first step
+		return netip.AddrPort{} // the peer must initiate the handshake
 	}
 	return candidates[turn%len(candidates)]
 }

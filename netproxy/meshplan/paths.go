@@ -19,7 +19,7 @@ const (
 // Path is how this node reaches a peer.
 type Path struct {
 	Peer       string
-	Server     bool // the peer is one
+	Server     bool // the peer is a server node
 	Kind       Kind
 	Relay      string           // if Relayed
 	Endpoint   netip.AddrPort   // of the peer, or of the relay

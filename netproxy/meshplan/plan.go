@@ -37,9 +37,9 @@ type Plan struct {
 	links  map[string]*link        // by node
 	byAddr map[netip.Addr]*link    // by mesh address and by link address
 	relays []*link                 // in order of preference
-	guests map[mesh.Key]time.Time  // until when
+	guests map[mesh.Key]time.Time  // the expiry times of joining nodes' keys
 	names  map[string][]netip.Addr // the addresses of endpoints' DNS names
-	hints  []netip.Addr            // at which a server may be
+	hints  []netip.Addr            // addresses at which a server may be reachable
 }
 
 // New returns a plan without peers.
@@ -93,7 +93,7 @@ func (p *Plan) sorted() []*link {
 	return slices.SortedFunc(maps.Values(p.links), func(a, b *link) int { return cmp.Compare(a.Node, b.Node) })
 }
 
-// AddGuest lets a joining node complete a handshake. A guest can send from no address.
+// AddGuest lets a joining node complete a handshake. A guest has no allowed IPs.
 func (p *Plan) AddGuest(now time.Time, key mesh.Key) { p.guests[key] = now.Add(guestTime) }
 
 // DevicePeer is a peer as the WireGuard interface has it.

@@ -123,7 +123,7 @@ func TestTheLossOfLargePacketsIsNoticed(t *testing.T) {
 		t.Helper()
 		s.run(time.Minute, nil)
 		if got := s.home.plan.Paths(s.now)[0].LosesLarge; got != want {
-			t.Errorf("%s: %t", what, got)
+			t.Errorf("%s: unexpected LosesLarge %t", what, got)
 		}
 	}
 	s.a.plan = nil

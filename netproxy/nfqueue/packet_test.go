@@ -22,7 +22,7 @@ func TestParseSYN(t *testing.T) {
 	} {
 		p, ok := parseSYN(1, c.packet)
 		if ok != (c.from != "") || ok && (p.From != netip.MustParseAddrPort(c.from) || p.To != netip.MustParseAddrPort(c.to)) {
-			t.Errorf("%s: %+v, %t", name, p, ok)
+			t.Errorf("%s: parseSYN returned %+v, %t", name, p, ok)
 		}
 		for n := range len(c.packet) - 6 { // up to the TCP flags
 			if _, ok := parseSYN(1, c.packet[:n]); ok {

@@ -20,8 +20,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// apart runs f on a thread in a network namespace of its own.
-func apart(b *testing.B, f func(ns int)) {
+// inNewNamespace runs f on a thread in a new network namespace.
+func inNewNamespace(b *testing.B, f func(ns int)) {
 	b.Helper()
 	done := make(chan struct{})
 	go func() {
@@ -40,8 +40,9 @@ func apart(b *testing.B, f func(ns int)) {
 
 const endpointsEach = 10
 
-// many is a service with ten endpoints; turn is which of the last two it has.
-func many(n, turn int) ruleset.Service {
+// benchService returns Service number n with ten endpoints. turn, 0 or 1, selects the last endpoint's
+// address.
+func benchService(n, turn int) ruleset.Service {
 	p := ruleset.Port{
 		Name: fmt.Sprintf("%012x-default/s%d/tcp/80", n, n), Proto: ruleset.TCP,
 		Fronts: []ruleset.Front{{Addr: ruleset.Addr{10, 96, byte(n >> 8), byte(n)}, Port: 80}},
@@ -61,7 +62,7 @@ func planOf(b *testing.B, services int) *ruleset.Plan {
 	b.Helper()
 	p := ruleset.NewPlan(benchEnv, ruleset.NewRules())
 	for n := range services {
-		if _, _, err := p.Set(fmt.Sprint("default/s", n), many(n, 0)); err != nil {
+		if _, _, err := p.Set(fmt.Sprint("default/s", n), benchService(n, 0)); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -70,18 +71,18 @@ func planOf(b *testing.B, services int) *ruleset.Plan {
 
 func change(b *testing.B, p *ruleset.Plan, turn int) ruleset.Change {
 	b.Helper()
-	c, _, err := p.Set("default/s0", many(0, turn))
+	c, _, err := p.Set("default/s0", benchService(0, turn))
 	if err != nil {
 		b.Fatal(err)
 	}
 	return c
 }
 
-// raw sends a change as bytes that are ready, and reads what the kernel says:
-// the limit of what can be had. It returns the time that this took.
+// raw returns the time that the kernel takes for a pre-encoded change, which is the lower bound for
+// Change.
 func raw(b *testing.B, c ruleset.Change) time.Duration {
 	b.Helper()
-	batch, err := messages(func(conn *nftables.Conn) error { return New(0).encode(conn, c) })
+	batch, err := encodeBatch(func(conn *nftables.Conn) error { return New(0).encode(conn, c) })
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -90,7 +91,7 @@ func raw(b *testing.B, c ruleset.Change) time.Duration {
 		b.Fatal(err)
 	}
 	defer k.Close()
-	if err := buffers(k); err != nil {
+	if err := setBuffers(k); err != nil {
 		b.Fatal(err)
 	}
 	start := time.Now()
@@ -100,32 +101,32 @@ func raw(b *testing.B, c ruleset.Change) time.Duration {
 	return time.Since(start)
 }
 
-// BenchmarkLoad is the first table of so many services.
+// BenchmarkLoad measures writing the initial table.
 func BenchmarkLoad(b *testing.B) {
 	for _, services := range []int{10, 100, 1_000, 10_000} {
 		b.Run(fmt.Sprint(services), func(b *testing.B) {
 			c := planOf(b, services).Repair(ruleset.NewRules())
 			var ours, beside time.Duration
 			for b.Loop() {
-				apart(b, func(ns int) {
+				inNewNamespace(b, func(ns int) {
 					start := time.Now()
 					if err := New(ns).Change(context.Background(), c); err != nil {
 						b.Error(err)
 					}
 					ours += time.Since(start)
 				})
-				apart(b, func(int) { beside += raw(b, c) })
+				inNewNamespace(b, func(int) { beside += raw(b, c) })
 			}
 			report(b, ours, beside)
 		})
 	}
 }
 
-// BenchmarkOneEndpoint is one endpoint in place of another.
+// BenchmarkOneEndpoint measures replacing one endpoint.
 func BenchmarkOneEndpoint(b *testing.B) {
 	for _, services := range []int{10, 100, 1_000, 10_000} {
 		b.Run(fmt.Sprint(services), func(b *testing.B) {
-			apart(b, func(ns int) {
+			inNewNamespace(b, func(ns int) {
 				p := planOf(b, services)
 				table := New(ns)
 				if err := table.Change(context.Background(), p.Repair(ruleset.NewRules())); err != nil {
@@ -156,11 +157,11 @@ func report(b *testing.B, ours, beside time.Duration) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// BenchmarkConnect is a connection through a service, beside one without.
+// BenchmarkConnect compares a connection through a Service with a direct one.
 func BenchmarkConnect(b *testing.B) {
 	for _, services := range []int{10, 10_000} {
 		b.Run(fmt.Sprint(services), func(b *testing.B) {
-			apart(b, func(ns int) {
+			inNewNamespace(b, func(ns int) {
 				lo, err := vnl.LinkByName("lo")
 				if err != nil {
 					b.Error(err)
@@ -191,7 +192,7 @@ func BenchmarkConnect(b *testing.B) {
 					}
 				}()
 				p := planOf(b, services)
-				one := many(0, 0)
+				one := benchService(0, 0)
 				one.Ports[0].Any = []ruleset.Endpoint{{Backend: ruleset.Backend{Addr: ruleset.Addr{127, 0, 0, 1}, Port: 8080}}}
 				if _, _, err := p.Set("default/s0", one); err != nil {
 					b.Error(err)

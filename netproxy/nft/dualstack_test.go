@@ -93,7 +93,7 @@ func TestAddingIPv6LeavesIPv4HostPortsAlone(t *testing.T) {
 		err := nft.NewHostPorts(int(ns)).Lead(p)
 		out, listErr := in(ns, "nft", "-a", "list ruleset ip")
 		if err != nil || listErr != nil {
-			t.Fatalf("%v, %v: %s", err, listErr, out)
+			t.Fatalf("publish and list the host ports: %v, %v: %s", err, listErr, out)
 		}
 		return string(out)
 	}
@@ -122,7 +122,7 @@ func TestAPodSendsOnlyFromItsIPv6Address(t *testing.T) {
 		l.expectServer(l.pods[pod], server+":8080", server, pod) // follows the datagram on the same link
 		out, err := in(l.host, "nft", "list table inet count")
 		if err != nil {
-			t.Fatalf("%v: %s", err, out)
+			t.Fatalf("nft list table: %v: %s", err, out)
 		}
 		return !strings.Contains(string(out), "packets 0 ")
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// clients is how many a map of clients knows at the most.
-const clients = 1 << 16
+// maxAffinityClients is the capacity of a session affinity map.
+const maxAffinityClients = 1 << 16
 
 // chunk is the number of elements in one message. Their attribute is limited to 64 KiB, and the
 // largest element, an IPv6 front with the longest chain name, has 180 bytes.
@@ -47,18 +47,18 @@ func (t *Table) setOf(m ruleset.Map) *nftables.Set {
 
 func (t *Table) storeOf(name string, s ruleset.Store) *nftables.Set {
 	return &nftables.Set{
-		Table: t.table, Name: name, IsMap: true, Dynamic: true, HasTimeout: true, Timeout: s.Timeout, Size: clients,
+		Table: t.table, Name: name, IsMap: true, Dynamic: true, HasTimeout: true, Timeout: s.Timeout, Size: maxAffinityClients,
 		KeyType: t.family.addrType(), DataType: nftables.TypeMark,
 	}
 }
 
-// encode adds a change's messages. What others refer to comes before them and
-// goes after them.
+// encode adds the netlink messages for c. Chains and sets are created before, and deleted after, the rules
+// and elements that refer to them.
 func (t *Table) encode(conn *nftables.Conn, c ruleset.Change) error {
 	table := t.table
 	if e := c.Chains["prerouting"]; e.Was == nil && e.Is != nil {
 		conn.AddTable(table)
-		conn.DelTable(table) // what there is of it cannot be gone on with
+		conn.DelTable(table) // discard any irreparable remains
 		conn.AddTable(table)
 		for _, m := range slices.Sorted(maps.Keys(bases[t.family])) {
 			if err := conn.AddSet(t.setOf(m), nil); err != nil {
@@ -68,7 +68,7 @@ func (t *Table) encode(conn *nftables.Conn, c ruleset.Change) error {
 	}
 	stores, chains := slices.Sorted(maps.Keys(c.Stores)), slices.Sorted(maps.Keys(c.Chains))
 	for _, name := range stores {
-		// One with another timeout has another name.
+		// A store is never updated, because its name includes its timeout.
 		if e := c.Stores[name]; e.Is != nil && e.Was == nil {
 			if err := conn.AddSet(t.storeOf(name, *e.Is), nil); err != nil {
 				return err
@@ -156,7 +156,7 @@ func (t *Table) encodeElements(conn *nftables.Conn, edits map[ruleset.Key]rulese
 	maps := []ruleset.Map{ruleset.Services, ruleset.NodePorts, ruleset.Slots, ruleset.Hairpin}
 	for _, m := range maps {
 		for part := range slices.Chunk(del[m], chunk) {
-			for i := range part { // the key is enough, and a value that was read may be one that cannot be written
+			for i := range part { // the key suffices, and a value that another program wrote may not be encodable
 				part[i] = nftables.SetElement{Key: part[i].Key}
 			}
 			if err := conn.SetDeleteElements(t.setOf(m), part); err != nil {
@@ -185,7 +185,7 @@ func elementOf(k ruleset.Key, v ruleset.Value) nftables.SetElement {
 	return e
 }
 
-// keyOf is a key as the kernel has it: each part begins at a multiple of four.
+// keyOf encodes a key for the kernel, with each field padded to a multiple of four bytes.
 func keyOf(k ruleset.Key) []byte {
 	switch k.Map {
 	case ruleset.Services:

@@ -31,7 +31,7 @@ func NewFilterOf(ns int, f clusternet.Family) *Filter {
 func (f *Filter) Change(_ context.Context, was, is *policyset.Rules) error {
 	return f.transact(func(conn *nftables.Conn) error {
 		if was == nil || is == nil {
-			conn.AddTable(f.table) // so that there is one to remove
+			conn.AddTable(f.table) // so that DelTable succeeds if the table is missing
 			conn.DelTable(f.table)
 		}
 		if is == nil {
@@ -48,13 +48,13 @@ func (f *Filter) Change(_ context.Context, was, is *policyset.Rules) error {
 	})
 }
 
-// isolatedOf is the map that leads from a pod's address to its chain.
+// isolatedOf returns the map from an isolated pod's address to its chain.
 func (f *Filter) isolatedOf(d policyset.Direction) *nftables.Set {
 	return &nftables.Set{Table: f.table, Name: "pods-" + d.String(), IsMap: true, KeyType: f.family.addrType(), DataType: nftables.TypeVerdict}
 }
 
-// selfOf is the set that has the address of each of those pods twice: what a pod sends
-// to itself by a service always passes.
+// selfOf returns the set of (address, address) pairs of isolated pods. Traffic from a pod to itself
+// through a Service is always allowed.
 func (f *Filter) selfOf(d policyset.Direction) *nftables.Set {
 	return &nftables.Set{Table: f.table, Name: "self-" + d.String(), KeyType: concat(f.family.addrType(), f.family.addrType())}
 }
@@ -86,24 +86,24 @@ func (f *Filter) encodeHooks(conn *nftables.Conn) error {
 	return nil
 }
 
-// encodeFilter adds the difference. What others refer to comes before them and goes
-// after them.
+// encodeFilter adds the messages that turn was into is. Chains and sets are created before, and deleted
+// after, the rules and elements that refer to them.
 func (f *Filter) encodeFilter(conn *nftables.Conn, was, is *policyset.Rules) error {
 	var errs []error
 	for name, s := range is.Sets {
-		old, there := was.Sets[name]
-		if !there {
+		old, exists := was.Sets[name]
+		if !exists {
 			errs = append(errs, conn.AddSet(f.peersOf(name, s), nil))
 		}
-		if gone, come := policyset.Difference(old, s); len(gone)+len(come) > 0 {
-			errs = append(errs, exchange(conn, f.peersOf(name, s), members(s, gone), members(s, come)))
+		if removed, added := policyset.Difference(old, s); len(removed)+len(added) > 0 {
+			errs = append(errs, updateElements(conn, f.peersOf(name, s), members(s, removed), members(s, added)))
 		}
 	}
-	come, gone := f.chainsOnlyOf(is, was), f.chainsOnlyOf(was, is)
-	for _, chain := range come {
+	added, removed := f.chainsOnlyOf(is, was), f.chainsOnlyOf(was, is)
+	for _, chain := range added {
 		conn.AddChain(chain)
 	}
-	for _, chain := range come {
+	for _, chain := range added {
 		for _, r := range is.Chains[chain.Name] {
 			conn.AddRule(&nftables.Rule{Table: f.table, Chain: chain, Exprs: f.filterExprs(r)})
 		}
@@ -111,10 +111,10 @@ func (f *Filter) encodeFilter(conn *nftables.Conn, was, is *policyset.Rules) err
 	for _, d := range policyset.Directions {
 		errs = append(errs, f.encodeIsolated(conn, d, was.Isolated[d], is.Isolated[d]))
 	}
-	for _, chain := range gone {
+	for _, chain := range removed {
 		conn.FlushChain(chain)
 	}
-	for _, chain := range gone {
+	for _, chain := range removed {
 		conn.DelChain(chain)
 	}
 	for name, s := range was.Sets {
@@ -135,24 +135,24 @@ func (f *Filter) chainsOnlyOf(one, other *policyset.Rules) (chains []*nftables.C
 }
 
 func (f *Filter) encodeIsolated(conn *nftables.Conn, d policyset.Direction, was, is map[netip.Addr]string) error {
-	var gone, come, selfGone, selfCome []nftables.SetElement
+	var removed, added, selfRemoved, selfAdded []nftables.SetElement
 	for addr, chain := range was {
 		if is[addr] != chain {
-			gone = append(gone, nftables.SetElement{Key: addr.AsSlice()})
+			removed = append(removed, nftables.SetElement{Key: addr.AsSlice()})
 		}
 		if is[addr] == "" {
-			selfGone = append(selfGone, nftables.SetElement{Key: slices.Repeat(addr.AsSlice(), 2)})
+			selfRemoved = append(selfRemoved, nftables.SetElement{Key: slices.Repeat(addr.AsSlice(), 2)})
 		}
 	}
 	for addr, chain := range is {
 		if was[addr] != chain {
-			come = append(come, nftables.SetElement{Key: addr.AsSlice(), VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: chain}})
+			added = append(added, nftables.SetElement{Key: addr.AsSlice(), VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: chain}})
 		}
 		if was[addr] == "" {
-			selfCome = append(selfCome, nftables.SetElement{Key: slices.Repeat(addr.AsSlice(), 2)})
+			selfAdded = append(selfAdded, nftables.SetElement{Key: slices.Repeat(addr.AsSlice(), 2)})
 		}
 	}
-	return errors.Join(exchange(conn, f.isolatedOf(d), gone, come), exchange(conn, f.selfOf(d), selfGone, selfCome))
+	return errors.Join(updateElements(conn, f.isolatedOf(d), removed, added), updateElements(conn, f.selfOf(d), selfRemoved, selfAdded))
 }
 
 func members(of policyset.Set, all []netip.AddrPort) []nftables.SetElement {
@@ -165,13 +165,13 @@ func members(of policyset.Set, all []netip.AddrPort) []nftables.SetElement {
 	return elements
 }
 
-// exchange takes elements out of a set, and puts others in.
-func exchange(conn *nftables.Conn, set *nftables.Set, gone, come []nftables.SetElement) error {
+// updateElements deletes and then adds elements of a set.
+func updateElements(conn *nftables.Conn, set *nftables.Set, removed, added []nftables.SetElement) error {
 	var errs []error
-	for part := range slices.Chunk(gone, chunk) {
+	for part := range slices.Chunk(removed, chunk) {
 		errs = append(errs, conn.SetDeleteElements(set, part))
 	}
-	for part := range slices.Chunk(come, chunk) {
+	for part := range slices.Chunk(added, chunk) {
 		errs = append(errs, conn.SetAddElements(set, part))
 	}
 	return errors.Join(errs...)

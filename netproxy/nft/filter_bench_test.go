@@ -17,9 +17,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/addrtest"
 )
 
-// BenchmarkPolicies changes one of 1,000 policies on 1,000 pods of one machine, from the
-// object to the kernel. Beside it: a round trip on an established connection between two
-// of those pods, as a ratio to one without any policy.
+// BenchmarkPolicies measures changing one of 1,000 policies on a node with 1,000 pods, from the object to
+// the kernel. It also reports the round-trip time of an established connection between two of those pods,
+// relative to that without policies.
 func BenchmarkPolicies(b *testing.B) {
 	const pods = 1000
 	p := newPoliced(b, addrtest.IPv4)
@@ -48,7 +48,8 @@ func BenchmarkPolicies(b *testing.B) {
 	b.ReportMetric(ratio, "established/none")
 }
 
-// roundTrips compares the medians with the rules and without, which take turns.
+// roundTrips returns the ratio of the median round-trip times with and without the rules, measured
+// alternately.
 func (p *policed) roundTrips() float64 {
 	p.servePods()
 	c, err := p.dial(p.pods[residents[1]], "tcp4", residents[0]+":8080")

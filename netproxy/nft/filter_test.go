@@ -66,7 +66,7 @@ func newPoliced(t testing.TB, f addrtest.Family) *policed {
 	return p
 }
 
-// plug lets an address send, and tell what it gets.
+// plug opens UDP sockets at an address, which report the datagrams that they receive to p.arrived.
 func (p *policed) plug(ns netns.NsHandle, ip string) {
 	inside(p.t, ns, func() {
 		for _, port := range append(udpPorts, 0) {
@@ -138,19 +138,19 @@ func (p *policed) send(step int, from, to string, port int32) string {
 	return text
 }
 
-// expect waits for these. What should not have passed is found now, or the next time.
+// expect waits for the given datagrams. Any other datagram fails the test, in this call or the next.
 func (p *policed) expect(want ...string) {
 	p.t.Helper()
-	for late := time.After(patience); len(want) > 0; {
+	for late := time.After(testTimeout); len(want) > 0; {
 		select {
 		case got := <-p.arrived:
 			i := slices.Index(want, got)
 			if i < 0 {
-				p.t.Fatalf("%s has passed\n%s", got, p.listed())
+				p.t.Fatalf("%s arrived, want it dropped\n%s", got, p.listed())
 			}
 			want = slices.Delete(want, i, i+1)
 		case <-late:
-			p.t.Fatalf("%q have not passed\n%s", want, p.listed())
+			p.t.Fatalf("%q did not arrive\n%s", want, p.listed())
 		}
 	}
 }
@@ -163,11 +163,11 @@ func (p *policed) listed() string {
 	return string(out)
 }
 
-// TestPacketsPassAsPoliciesSay changes random policies and labels, and sends from
-// everybody to everybody after each change.
-func TestPacketsPassAsPoliciesSay(t *testing.T) { addrtest.Run(t, packetsPassAsPoliciesSay) }
+// This test changes random policies and labels, and sends between all pairs of addresses after each
+// change.
+func TestFilterMatchesPolicySemantics(t *testing.T) { addrtest.Run(t, filterMatchesPolicySemantics) }
 
-func packetsPassAsPoliciesSay(t *testing.T, f addrtest.Family) {
+func filterMatchesPolicySemantics(t *testing.T, f addrtest.Family) {
 	p := newPoliced(t, f)
 	all := append(slices.Clone(residents), otherPod, outsideIP)
 	verdicts := map[bool]int{}
@@ -199,13 +199,13 @@ func packetsPassAsPoliciesSay(t *testing.T, f addrtest.Family) {
 		p.expect(want...)
 	}
 	if verdicts[false] < verdicts[true]/10 {
-		t.Errorf("too little was to be dropped: %v", verdicts)
+		t.Errorf("the random policies deny too few packets for a useful test: %v", verdicts)
 	}
 }
 
-func TestWhatNoPolicyStops(t *testing.T) { addrtest.Run(t, whatNoPolicyStops) }
+func TestTrafficExemptFromPolicies(t *testing.T) { addrtest.Run(t, trafficExemptFromPolicies) }
 
-func whatNoPolicyStops(t *testing.T, f addrtest.Family) {
+func trafficExemptFromPolicies(t *testing.T, f addrtest.Family) {
 	p := newPoliced(t, f)
 	shut, free := residents[0], residents[2]
 	p.servePods()
@@ -218,11 +218,11 @@ func whatNoPolicyStops(t *testing.T, f addrtest.Family) {
 	p.put(deny)
 	p.write()
 	fmt.Fprint(c, "still!")
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(testTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := bufio.NewReader(c).ReadString('!'); err != nil {
-		t.Errorf("a connection of before: %v", err)
+		t.Errorf("an established connection broke: %v", err)
 	}
 	p.ask(p.host, shut+":8080")
 	p.ask(p.pods[shut], serviceIP+":80")
@@ -241,7 +241,7 @@ func whatNoPolicyStops(t *testing.T, f addrtest.Family) {
 		t.Fatal(err)
 	}
 	fmt.Fprint(c, "to a closed port")
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(testTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNREFUSED) {
@@ -255,7 +255,7 @@ func whatNoPolicyStops(t *testing.T, f addrtest.Family) {
 	}
 }
 
-// allows reads the policies as their documentation does.
+// allows is a reference implementation of the documented NetworkPolicy semantics.
 func (p *policed) allows(way networkingv1.PolicyType, own, other, receiver string, port int32) bool {
 	isolated := false
 	for _, o := range p.objects {

@@ -47,7 +47,7 @@ func bindLinks(s *socket, links []policyset.Link) error {
 	t := linkTable{s.family.table(s.name), s.family == bridge}
 	links = slices.DeleteFunc(slices.Clone(links), func(l policyset.Link) bool { return l.Bridged != t.bridged })
 	err := s.transact(func(conn *nftables.Conn) error {
-		conn.AddTable(t.table) // so that there is one to remove
+		conn.AddTable(t.table) // so that DelTable succeeds if the table is missing
 		conn.DelTable(t.table)
 		if len(links) == 0 {
 			return nil
@@ -77,7 +77,7 @@ func (t linkTable) encode(conn *nftables.Conn, links []policyset.Link) (err erro
 				elements = append(elements, nftables.SetElement{Key: k})
 			}
 		}
-		err = errors.Join(err, conn.AddSet(set, nil), exchange(conn, set, nil, elements))
+		err = errors.Join(err, conn.AddSet(set, nil), updateElements(conn, set, nil, elements))
 	}
 	for _, f := range []family{ipv4, ipv6} {
 		add(t.addresses(f), func(l policyset.Link) []byte {

@@ -183,7 +183,7 @@ func taggedFrame(source, destination netip.Addr, text string) []byte {
 // await reads a pod's socket up to a text, and returns the texts before it.
 func (l *pluginLab) await(n int, text string) (before []string) {
 	l.t.Helper()
-	if err := l.sockets[n].SetDeadline(time.Now().Add(patience / 6)); err != nil {
+	if err := l.sockets[n].SetDeadline(time.Now().Add(testTimeout / 6)); err != nil {
 		l.t.Fatal(err)
 	}
 	for buffer := make([]byte, 100); ; {

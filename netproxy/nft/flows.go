@@ -24,7 +24,7 @@ func (t *Table) Cut(_ context.Context, flows []ruleset.Flow) error {
 		return err
 	}
 	defer handle.Close()
-	f := filter{flows: make(map[ruleset.Flow]bool, len(flows)), local: local}
+	f := flowFilter{flows: make(map[ruleset.Flow]bool, len(flows)), local: local}
 	for _, flow := range flows {
 		if flow.Astray.IsValid() {
 			f.astray = append(f.astray, flow.Astray)
@@ -33,7 +33,7 @@ func (t *Table) Cut(_ context.Context, flows []ruleset.Flow) error {
 		f.flows[flow] = true
 	}
 	_, err = handle.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(t.family.number()), f)
-	// Who ends meanwhile interrupts the reading: what there is no more need not be cut.
+	// A connection that closes during the dump interrupts it, but its entry needs no deletion.
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return fmt.Errorf("delete conntrack entries for %d flows: %w", len(flows), err)
 	}
@@ -65,16 +65,16 @@ func (f family) openConntrack(ns int) (handle *netlink.Handle, local map[ruleset
 	return handle, local, nil
 }
 
-// filter finds the entries of flows.
-type filter struct {
+// flowFilter matches the conntrack entries of flows.
+type flowFilter struct {
 	flows  map[ruleset.Flow]bool
 	astray []netip.Prefix
 	local  map[ruleset.Addr]bool
 }
 
-// MatchConntrackFlow implements [netlink.CustomConntrackFilter]. An entry's
-// reply comes from the backend.
-func (f filter) MatchConntrackFlow(e *netlink.ConntrackFlow) bool {
+// MatchConntrackFlow implements [netlink.CustomConntrackFilter]. The source of an entry's reply direction
+// is the backend.
+func (f flowFilter) MatchConntrackFlow(e *netlink.ConntrackFlow) bool {
 	to, ok := addrOf(e.Forward.DstIP)
 	from, ok2 := addrOf(e.Reverse.SrcIP)
 	if !ok || !ok2 {
@@ -100,8 +100,8 @@ func (f filter) MatchConntrackFlow(e *netlink.ConntrackFlow) bool {
 		{Backend: backend},
 	} {
 		flow.Proto = e.Forward.Protocol
-		// Without an address the destination must be the machine's own, and what
-		// never was a service's must not be taken for it.
+		// A flow with a port but no address matches only the node's own addresses. A flow with neither matches
+		// only connections that the Service rules have translated.
 		if f.flows[flow] && (flow.Addr == to || flow.Port == 0 && isService(e) || flow.Port != 0 && f.local[to]) {
 			return true
 		}

@@ -29,8 +29,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// lab is a machine with pods as package sandbox makes them, somebody outside,
-// and another machine's pods behind one link.
+// lab is a node with pods connected as package sandbox connects them, an external host, and a link to
+// another node's pods.
 type lab struct {
 	t                     testing.TB
 	family                addrtest.Family // into which the lab's methods translate IPv4 addresses
@@ -140,7 +140,7 @@ func (l *lab) sh(ns netns.NsHandle, script string, arg ...any) {
 	}
 }
 
-// join links a namespace's eth0 to the machine.
+// join connects a namespace's eth0 to the host.
 func (l *lab) join(ns netns.NsHandle, link string) {
 	l.t.Helper()
 	l.sh(l.host, "ip link add %s type veth peer name eth0 netns /proc/%d/fd/%d; ip link set %s up", link, os.Getpid(), int(ns), link)
@@ -157,7 +157,7 @@ func (l *lab) change(c ruleset.Change) {
 	}
 }
 
-// set gives a service a front each way, and endpoints on port 8080.
+// set writes a Service with endpoints on port 8080. with adds its frontends.
 func (l *lab) set(name string, with func(*ruleset.Port), endpoints ...string) {
 	l.t.Helper()
 	p := ruleset.Port{Name: "0-" + name, Proto: ruleset.TCP}
@@ -204,8 +204,7 @@ func atNode(port uint16, way ruleset.Way) func(*ruleset.Port) {
 	}
 }
 
-// inside calls f on a thread that is in the namespace: the sockets that it
-// makes belong there.
+// inside calls f on a thread in the namespace, so that f creates its sockets there.
 func inside(t testing.TB, ns netns.NsHandle, f func()) {
 	done := make(chan struct{})
 	go func() {
@@ -220,8 +219,8 @@ func inside(t testing.TB, ns netns.NsHandle, f func()) {
 	<-done
 }
 
-// serve answers connections with the server's address and the client's, and
-// then with whatever comes.
+// serve sends the server's and the client's address on each TCP connection, and then echoes. It answers
+// UDP with the server's address.
 func (l *lab) serve(ns netns.NsHandle, ip string) {
 	l.t.Helper()
 	inside(l.t, ns, func() {
@@ -271,17 +270,17 @@ func (l *lab) servePods() {
 	}
 }
 
-const patience = 3 * time.Minute
+const testTimeout = 3 * time.Minute
 
 func (l *lab) dial(ns netns.NsHandle, network, to string) (c net.Conn, err error) {
-	inside(l.t, ns, func() { c, err = net.DialTimeout(l.network(network), l.family.Text(to), patience) })
+	inside(l.t, ns, func() { c, err = net.DialTimeout(l.network(network), l.family.Text(to), testTimeout) })
 	if err == nil {
 		l.t.Cleanup(func() { c.Close() })
 	}
 	return c, err
 }
 
-// ask connects and says who answered, and who asked as the answerer sees it.
+// ask connects, and returns the server's address and the client address that the server saw.
 func (l *lab) ask(ns netns.NsHandle, to string) (server, client string) {
 	l.t.Helper()
 	c, err := l.dial(ns, "tcp4", to)
@@ -297,7 +296,7 @@ func (l *lab) ask(ns netns.NsHandle, to string) (server, client string) {
 	return server, client
 }
 
-func TestExactlyInTurn(t *testing.T) {
+func TestKernelRoundRobinIsExact(t *testing.T) {
 	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
 		l := newLabOf(t, f, "10.64.0.2", "10.64.0.3", "10.64.0.4", "10.64.0.9")
 		l.servePods()
@@ -309,7 +308,7 @@ func TestExactlyInTurn(t *testing.T) {
 		for range 300 {
 			server, source := l.ask(client, serviceIP+":80")
 			if source != "10.64.0.9" {
-				t.Fatalf("the server sees %s", source)
+				t.Fatalf("the server sees the source %s, want the client pod's IP", source)
 			}
 			got[server]++
 		}
@@ -329,9 +328,7 @@ func TestExactlyInTurn(t *testing.T) {
 	})
 }
 
-// TestWhoSeesWhom: by what address a server sees its client, and that answers
-// find their way.
-func TestWhoSeesWhom(t *testing.T) {
+func TestSourceAddressSeenByBackend(t *testing.T) {
 	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
 		l := newLabOf(t, f, "10.64.0.2", "10.64.0.9")
 		l.servePods()
@@ -369,8 +366,7 @@ func TestWhoSeesWhom(t *testing.T) {
 	})
 }
 
-// TestNobodyThereIsSaidAtOnce, by an answer and not by silence.
-func TestNobodyThereIsSaidAtOnce(t *testing.T) {
+func TestNoEndpointsRejectsImmediately(t *testing.T) {
 	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
 		l := newLabOf(t, f, "10.64.0.9")
 		l.set("none", func(p *ruleset.Port) {
@@ -388,23 +384,23 @@ func TestNobodyThereIsSaidAtOnce(t *testing.T) {
 			from        netns.NsHandle
 			network, to string
 		}{
-			"a pod":                              {pod, "tcp4", serviceIP + ":80"},
-			"a pod, at no service":               {pod, "tcp4", "10.96.77.1:80"},
-			"the machine":                        {l.host, "tcp4", serviceIP + ":80"},
-			"the machine, at no service":         {l.host, "tcp4", "10.96.77.1:80"},
-			"outside, at a node port":            {l.outside, "tcp4", machineIP + ":30080"},
-			"outside, at an external IP":         {l.outside, "tcp4", "203.0.113.9:80"},
-			"outside, at a cluster IP":           {l.outside, "tcp4", serviceIP + ":80"},
-			"a pod, over UDP":                    {pod, "udp4", serviceIP + ":53"},
-			"the machine, over UDP":              {l.host, "udp4", serviceIP + ":53"},
-			"outside, at a node port, over UDP":  {l.outside, "udp4", machineIP + ":30053"},
-			"a pod, at no service, over UDP":     {pod, "udp4", "10.96.77.1:53"},
-			"the machine, at a port of nobody's": {l.host, "tcp4", machineIP + ":30099"},
+			"a pod":                             {pod, "tcp4", serviceIP + ":80"},
+			"a pod, at no service":              {pod, "tcp4", "10.96.77.1:80"},
+			"the machine":                       {l.host, "tcp4", serviceIP + ":80"},
+			"the machine, at no service":        {l.host, "tcp4", "10.96.77.1:80"},
+			"outside, at a node port":           {l.outside, "tcp4", machineIP + ":30080"},
+			"outside, at an external IP":        {l.outside, "tcp4", "203.0.113.9:80"},
+			"outside, at a cluster IP":          {l.outside, "tcp4", serviceIP + ":80"},
+			"a pod, over UDP":                   {pod, "udp4", serviceIP + ":53"},
+			"the machine, over UDP":             {l.host, "udp4", serviceIP + ":53"},
+			"outside, at a node port, over UDP": {l.outside, "udp4", machineIP + ":30053"},
+			"a pod, at no service, over UDP":    {pod, "udp4", "10.96.77.1:53"},
+			"the machine, at a closed port":     {l.host, "tcp4", machineIP + ":30099"},
 		} {
 			t.Run(name, func(t *testing.T) {
 				conn, err := l.dial(c.from, c.network, c.to)
 				if err == nil {
-					if err := conn.SetDeadline(time.Now().Add(patience)); err != nil {
+					if err := conn.SetDeadline(time.Now().Add(testTimeout)); err != nil {
 						t.Fatal(err)
 					}
 					if _, err = conn.Write([]byte("x")); err == nil {
@@ -412,14 +408,14 @@ func TestNobodyThereIsSaidAtOnce(t *testing.T) {
 					}
 				}
 				if !errors.Is(err, syscall.ECONNREFUSED) && !errors.Is(err, syscall.EPERM) {
-					t.Errorf("error %v", err)
+					t.Errorf("got error %v, want ECONNREFUSED or EPERM", err)
 				}
 			})
 		}
 	})
 }
 
-// TestAConnectionOutlivesChanges of others, of its service, and of the table.
+// The changes are to another Service, to the connection's own Service, and to the whole table.
 func TestAConnectionOutlivesChanges(t *testing.T) {
 	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
 		l := newLabOf(t, f, "10.64.0.2", "10.64.0.3", "10.64.0.9")
@@ -447,23 +443,23 @@ func TestAConnectionOutlivesChanges(t *testing.T) {
 			},
 		} {
 			what()
-			if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+			if err := c.SetDeadline(time.Now().Add(testTimeout)); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := fmt.Fprintln(c, "still"); err != nil {
 				t.Fatal(err)
 			}
 			if line, err := r.ReadString('\n'); line != "still\n" {
-				t.Fatalf("%q, %v", line, err)
+				t.Fatalf("the established connection returned %q, %v; want the echo", line, err)
 			}
 		}
 		if server, _ := l.ask(l.pods["10.64.0.9"], serviceIP+":80"); server != "10.64.0.3" {
-			t.Errorf("a new one goes to %s", server)
+			t.Errorf("a new connection went to %s, want 10.64.0.3", server)
 		}
 	})
 }
 
-// TestAUDPFlowFindsItsNewEndpoint although its client goes on with one socket.
+// The client keeps using one socket.
 func TestAUDPFlowFindsItsNewEndpoint(t *testing.T) {
 	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
 		udp := func(p *ruleset.Port) {
@@ -485,8 +481,8 @@ func TestAUDPFlowFindsItsNewEndpoint(t *testing.T) {
 			}
 			clients = append(clients, client{name, c})
 		}
-		// Without a service the node port's flow goes to the machine itself, where
-		// nobody is. The kernel remembers it all the same.
+		// Without a Service, the flow to the node port reaches a closed port of the host. It still gets a
+		// conntrack entry.
 		for _, c := range clients {
 			_, _ = c.conn.Write([]byte("early"))
 		}
@@ -495,7 +491,7 @@ func TestAUDPFlowFindsItsNewEndpoint(t *testing.T) {
 			for _, c := range clients {
 				got := ""
 				buf := make([]byte, 100)
-				for end := time.Now().Add(patience); got != want && time.Now().Before(end); {
+				for end := time.Now().Add(testTimeout); got != want && time.Now().Before(end); {
 					_, _ = c.conn.Write([]byte("x"))
 					if err := c.conn.SetReadDeadline(time.Now().Add(100 * time.Millisecond)); err != nil {
 						t.Fatal(err)
@@ -512,7 +508,7 @@ func TestAUDPFlowFindsItsNewEndpoint(t *testing.T) {
 	})
 }
 
-// TestAClientKeepsItsBackendInTheKernel, and finds another one when it is gone.
+// A client keeps its backend, and gets another when that backend is removed.
 func TestAClientKeepsItsBackendInTheKernel(t *testing.T) {
 	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
 		l := newLabOf(t, f, "10.64.0.2", "10.64.0.3", "10.64.0.4", "10.64.0.9", "10.64.0.8")
@@ -567,7 +563,7 @@ func TestAClientKeepsItsBackendInTheKernel(t *testing.T) {
 	})
 }
 
-// TestOtherTablesAreLeftAlone, also those of the same name in another family.
+// This includes tables with the same name in another family.
 func TestOtherTablesAreLeftAlone(t *testing.T) {
 	l := newLab(t, "10.64.0.2")
 	l.sh(l.host, `nft add table inet troupe
@@ -580,7 +576,7 @@ func TestOtherTablesAreLeftAlone(t *testing.T) {
 		for _, of := range []string{"inet troupe", "ip mine"} {
 			o, err := in(l.host, "sh", "-c", "nft list table "+of)
 			if err != nil {
-				t.Fatalf("%v: %s", err, o)
+				t.Fatalf("nft list table: %v: %s", err, o)
 			}
 			out = append(out, o...)
 		}
@@ -594,17 +590,17 @@ func TestOtherTablesAreLeftAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c := l.plan.Repair(kernel); !c.Empty() {
-		t.Errorf("to repair: %v", c)
+		t.Errorf("the table needs a repair, want none: %v", c)
 	}
 	if d := cmp.Diff(before, list()); d != "" {
 		t.Error(d)
 	}
 }
 
-// TestWhatBeginsWhileTheTableIsGone finds its service once that is repaired, by
-// the socket that it has: TCP sends its first packet again, UDP the next one.
-// What went to the machine itself goes on.
-func TestWhatBeginsWhileTheTableIsGone(t *testing.T) {
+// A connection that starts while the table is missing reaches its Service after the repair, on the same
+// socket: TCP retransmits its SYN, and UDP sends the next datagram. Connections to the host itself are
+// unaffected.
+func TestPendingConnectionsRecoverAfterRepair(t *testing.T) {
 	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
 		for name, script := range map[string]string{
 			"deleted":                 "nft delete table ip troupe",
@@ -616,7 +612,7 @@ func TestWhatBeginsWhileTheTableIsGone(t *testing.T) {
 				l := newLabOf(t, f, "10.64.0.2")
 				l.servePods()
 				l.sh(l.host, "ip addr add %s/32 dev lo", own)
-				// The kernel remembers connections only while some rule needs that.
+				// The kernel tracks connections only while a rule needs conntrack.
 				l.sh(l.host, `nft add table inet mine
 				nft 'add chain inet mine c { type filter hook output priority 0; }'
 				nft add rule inet mine c ct state new accept`)
@@ -644,15 +640,15 @@ func TestWhatBeginsWhileTheTableIsGone(t *testing.T) {
 				if _, err := udp.Write([]byte("x")); err != nil {
 					t.Fatal(err)
 				}
-				if err := udp.SetReadDeadline(time.Now().Add(patience)); err != nil {
+				if err := udp.SetReadDeadline(time.Now().Add(testTimeout)); err != nil {
 					t.Fatal(err)
 				}
 				if n, err := udp.Read(make([]byte, 100)); err != nil || n == 0 {
 					t.Errorf("over UDP: %v", err)
 				}
 				poll := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
-				if n, err := unix.Poll(poll, int(patience.Milliseconds())); err != nil || n == 0 {
-					t.Fatalf("the connection does not come about: %v", err)
+				if n, err := unix.Poll(poll, int(testTimeout.Milliseconds())); err != nil || n == 0 {
+					t.Fatalf("the connection was not established: %v", err)
 				}
 				buf := make([]byte, 100)
 				n, err := unix.Read(fd, buf)
@@ -663,7 +659,7 @@ func TestWhatBeginsWhileTheTableIsGone(t *testing.T) {
 					t.Error(err)
 				}
 				if out, err := in(l.host, "conntrack", "-L", "-d", f.Text(own)); err == nil && !strings.Contains(string(out), "ESTABLISHED") {
-					t.Errorf("a connection to the machine itself is cut: %s", out)
+					t.Errorf("the conntrack entry of a connection to the host was deleted: %s", out)
 				}
 			})
 		}
@@ -693,9 +689,7 @@ func begin(t *testing.T, ns netns.NsHandle, ip string, port int) (fd int) {
 	return fd
 }
 
-// TestWhateverSomebodyPutsIntoTheTable is taken out, and what he breaks is
-// made anew.
-func TestWhateverSomebodyPutsIntoTheTable(t *testing.T) {
+func TestForeignChangesAreRepaired(t *testing.T) {
 	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
 		for name, script := range map[string]string{
 			"a chain":                      "nft add chain ip troupe other; nft add rule ip troupe other accept",
@@ -711,9 +705,9 @@ func TestWhateverSomebodyPutsIntoTheTable(t *testing.T) {
 			"a map of another shape": `nft flush chain ip troupe postrouting
 			nft delete set ip troupe hairpin
 			nft 'add set ip troupe hairpin { type ipv4_addr; }'`,
-			"nothing": "nft delete table ip troupe",
-			"sleep":   "nft 'add table ip troupe { flags dormant; }'",
-			"another table, asleep": `nft delete table ip troupe
+			"deleted": "nft delete table ip troupe",
+			"dormant": "nft 'add table ip troupe { flags dormant; }'",
+			"re-created as dormant": `nft delete table ip troupe
 			nft 'add table ip troupe { flags dormant; }'`,
 		} {
 			t.Run(name, func(t *testing.T) {
@@ -729,8 +723,8 @@ func TestWhateverSomebodyPutsIntoTheTable(t *testing.T) {
 				l.sh(l.host, "%s", script)
 				select {
 				case <-heard:
-				case <-time.After(patience):
-					t.Fatal("not heard")
+				case <-time.After(testTimeout):
+					t.Fatal("Watch did not report the change")
 				}
 				for range 2 { // the second time there must be nothing left to do
 					kernel, err := l.table.Read(context.Background())
@@ -747,7 +741,7 @@ func TestWhateverSomebodyPutsIntoTheTable(t *testing.T) {
 					t.Errorf("still to repair: chains %v, maps %v, elements %v", c.Chains, c.Stores, c.Elements)
 				}
 				if server, _ := l.ask(l.pods["10.64.0.9"], serviceIP+":80"); server != "10.64.0.2" {
-					t.Errorf("answered by %s", server)
+					t.Errorf("answered by %s, want 10.64.0.2", server)
 				}
 			})
 		}

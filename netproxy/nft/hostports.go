@@ -21,7 +21,7 @@ type HostPorts struct {
 	// Log receives the failures that leave the rules intact. Set it before the first call.
 	Log *slog.Logger
 
-	mu     sync.Mutex // what is read must still be so when it is changed
+	mu     sync.Mutex // serializes the read-modify-write updates of the tables
 	tables []*portsTable
 }
 
@@ -39,7 +39,7 @@ type portsTable struct {
 
 var _ container.HostPorts = (*HostPorts)(nil)
 
-// NewHostPorts returns those of a network namespace, as [New] does.
+// NewHostPorts returns the host port rules of a network namespace, given as with [NewOf].
 func NewHostPorts(ns int) *HostPorts {
 	h := &HostPorts{Log: slog.New(slog.DiscardHandler)}
 	for _, f := range []family{ipv4, ipv6} {
@@ -57,7 +57,7 @@ func (h *HostPorts) Lead(pod container.Published) error {
 	defer h.mu.Unlock()
 	for _, t := range h.tables {
 		p := t.family.published(pod)
-		changed, err := t.lead(p)
+		changed, err := t.sync(p)
 		if err != nil {
 			return fmt.Errorf("host ports: table %s %s: %w", t.family, portsName, err)
 		}
@@ -106,17 +106,17 @@ func (f family) published(pod container.Published) container.Published {
 	return p
 }
 
-func (t *portsTable) lead(p container.Published) (changed bool, err error) {
+func (t *portsTable) sync(p container.Published) (changed bool, err error) {
 	conn, err := nftables.New(nftables.WithNetNSFd(t.ns))
 	if err != nil {
 		return false, err
 	}
-	there, err := t.exists(conn)
-	if err != nil || !there && len(p.Ports) == 0 {
+	exists, err := t.exists(conn)
+	if err != nil || !exists && len(p.Ports) == 0 {
 		return false, err
 	}
 	var old []*nftables.Rule
-	if there {
+	if exists {
 		var others bool
 		if old, others, err = t.rulesOf(conn, p.Pod); err != nil {
 			return false, err
@@ -125,11 +125,11 @@ func (t *portsTable) lead(p container.Published) (changed bool, err error) {
 			conn.DelTable(t.table)
 			return true, conn.Flush()
 		}
-		if t.stand(conn, old, p) {
+		if t.upToDate(conn, old, p) {
 			return false, nil
 		}
 	}
-	t.addBase(conn, p, there)
+	t.addBase(conn, p, exists)
 	if len(t.excluded) > 0 {
 		if err := t.addExcluded(conn); err != nil {
 			return false, err
@@ -171,8 +171,8 @@ func (t *portsTable) rulesOf(conn *nftables.Conn, pod string) (own []*nftables.R
 	return own, others, nil
 }
 
-// stand tells whether the rules of a pod are there, and what leads to them.
-func (t *portsTable) stand(conn *nftables.Conn, own []*nftables.Rule, p container.Published) bool {
+// upToDate reports whether the pod's rules and the base rules that lead to them match p.
+func (t *portsTable) upToDate(conn *nftables.Conn, own []*nftables.Rule, p container.Published) bool {
 	want := len(p.Ports)
 	if want > 0 {
 		want++ // the hairpin
@@ -194,7 +194,7 @@ func (t *portsTable) stand(conn *nftables.Conn, own []*nftables.Rule, p containe
 	return true
 }
 
-// portTag tells the rules of a pod: its ID, and a hash of what they do.
+// portTag returns the tag of a pod's rules: the pod's ID and a hash of their content.
 func portTag(p container.Published) string {
 	h := fnv.New64a()
 	fmt.Fprint(h, p.Addr, p.Ports)
@@ -204,5 +204,5 @@ func portTag(p container.Published) string {
 	return fmt.Sprintf("%s %x", p.Pod, h.Sum64())
 }
 
-// baseTag tells the rules that lead to those of pods.
+// baseTag returns the tag of the base rules.
 func baseTag(dns netip.Addr) string { return dns.String() }

@@ -21,8 +21,7 @@ var published = container.Published{
 	Ports: []container.HostPort{{Protocol: "TCP", HostPort: 8080, ContainerPort: 80}},
 }
 
-// An agent goes on with the rules of the one before, which it knows by their
-// comments alone.
+// An agent adopts the previous agent's rules, which it recognizes only by their tags.
 func TestHostPortsOfAnEarlierAgentStay(t *testing.T) {
 	ns := suite.NewNS(t)
 	run := func(command string) string {
@@ -67,22 +66,22 @@ func TestHostPortsOfAnEarlierAgentStay(t *testing.T) {
 	}
 	lead(published)
 	if after := show(); after != before {
-		t.Errorf("it was\n%sand is\n%s", before, after)
+		t.Errorf("the rules changed; before:\n%safter:\n%s", before, after)
 	}
 	other := published
 	other.Pod, other.Addr = "b", netip.MustParseAddr("10.77.0.3")
 	lead(other)
 	lead(container.Published{Pod: "a", DNS: published.DNS})
 	if left := show(); strings.Contains(left, "counter") || !strings.Contains(left, "dnat to 10.77.0.3:80") {
-		t.Errorf("left of b's, without a's:\n%s", left)
+		t.Errorf("want only the rules of pod b, got:\n%s", left)
 	}
 	lead(container.Published{Pod: "b", DNS: published.DNS})
 	if left := show(); left != "" {
-		t.Errorf("left of nothing:\n%s", left)
+		t.Errorf("rules remain after the last pod was removed:\n%s", left)
 	}
 }
 
-func TestHostPortsThatCannotBe(t *testing.T) {
+func TestInvalidHostPortsAreRejected(t *testing.T) {
 	h := nft.NewHostPorts(int(suite.NewNS(t)))
 	for _, port := range []container.HostPort{{Protocol: "ICMP"}, {HostIP: netip.MustParseAddr("::1")}, {HostIP: netip.MustParseAddr("fd00::1")}} {
 		p := published

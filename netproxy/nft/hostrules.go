@@ -21,8 +21,7 @@ import (
 //	chain postrouting          masquerade what came from 127.0.0.0/8 → hairpin
 //	chain hairpin              a rule for each such pod: masquerade what it sends to itself
 //
-// Each rule of a pod carries the pod's ID, so it is found again; the others carry
-// the DNS's address.
+// A pod's rules are tagged with the pod's ID, and the base rules with the cluster DNS address.
 const (
 	portsChain   = "ports"
 	hairpinChain = "hairpin"
@@ -32,12 +31,12 @@ func (t *portsTable) chain(name string) *nftables.Chain {
 	return &nftables.Chain{Table: t.table, Name: name}
 }
 
-// baseRules returns the rules that lead to those of pods.
+// baseRules returns the rules of the base chains, which jump to the pods' rules.
 func (t *portsTable) baseRules(p container.Published) map[ruleset.Hook][][]expr.Any {
 	toNode := t.exprs(ruleset.ToMachine{})
 	except := func(p netip.Prefix) { toNode = append(toNode, t.exprs(ruleset.To{Prefix: p, Not: true})...) }
-	if p.DNS.IsValid() { // it is on lo, and others do not know it as the node's address
-		except(whole(p.DNS))
+	if p.DNS.IsValid() { // it is on lo, but is not a node address to clients
+		except(hostPrefix(p.DNS))
 	}
 	var postrouting [][]expr.Any
 	switch fromLoopback := ipv4.exprs(ruleset.From{Prefix: loopback}); {
@@ -85,7 +84,7 @@ func (t *portsTable) addPorts(conn *nftables.Conn, p container.Published) {
 	}
 	if len(p.Ports) > 0 {
 		t.addRule(conn, hairpinChain, portTag(p),
-			t.exprs(ruleset.From{Prefix: whole(p.Addr)}), t.exprs(ruleset.To{Prefix: whole(p.Addr)}), []expr.Any{&expr.Masq{}})
+			t.exprs(ruleset.From{Prefix: hostPrefix(p.Addr)}), t.exprs(ruleset.To{Prefix: hostPrefix(p.Addr)}), []expr.Any{&expr.Masq{}})
 	}
 }
 
@@ -106,7 +105,7 @@ func (t *portsTable) portRule(pod container.Published, p container.HostPort) []e
 	var to []expr.Any
 	switch {
 	case hasHostIP(p):
-		to = t.exprs(ruleset.To{Prefix: whole(p.HostIP)})
+		to = t.exprs(ruleset.To{Prefix: hostPrefix(p.HostIP)})
 	case !isDNS(p) || t.family != ipv4:
 	case pod.HostResolver:
 		to = t.exprs(ruleset.To{Prefix: loopback, Not: true})
@@ -117,5 +116,5 @@ func (t *portsTable) portRule(pod container.Published, p container.HostPort) []e
 	return slices.Concat(t.exprs(ruleset.Over{Proto: protocols[p.Protocol]}), to, toPort(p.HostPort), t.translate(ruleset.Backend{Addr: addr, Port: p.ContainerPort}))
 }
 
-// whole is the prefix of one address.
-func whole(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+// hostPrefix returns the prefix that contains only a.
+func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }

@@ -141,7 +141,7 @@ func TestNodePortsAtLocalhost(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", backend, err)
 		}
-		_ = c.SetDeadline(time.Now().Add(patience))
+		_ = c.SetDeadline(time.Now().Add(testTimeout))
 		go func() { _, _ = c.Write(payload) }()
 		r, echoed := bufio.NewReader(c), make([]byte, len(payload))
 		greeting, _ := r.ReadString('\n')
@@ -188,7 +188,7 @@ func TestLoopbackServicesStayPrivate(t *testing.T) {
 		}
 	}
 	l.sh(l.host, "nft flush chain ip troupe loopback-prerouting")
-	if !reaches(pod, patience) {
+	if !reaches(pod, testTimeout) {
 		t.Error("the pod's datagram is lost even without the rule, so this test proves nothing")
 	}
 }

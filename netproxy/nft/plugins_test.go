@@ -96,7 +96,7 @@ func TestLoopbackOnABridge(t *testing.T) {
 		t.Error("a pod reaches the host's loopback service")
 	}
 	l.sh(l.host, "nft flush chain ip troupe loopback-prerouting")
-	if !l.responds(client, "127.0.0.1:9000", patience) {
+	if !l.responds(client, "127.0.0.1:9000", testTimeout) {
 		t.Error("the pod's datagram is lost even without the rule, so this test proves nothing")
 	}
 }

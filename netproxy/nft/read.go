@@ -15,31 +15,30 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// Read implements [netproxy.Table]. It reads what the kernel says itself: the
-// library fails at sets of types that it does not know, and anybody may have
-// put one there.
+// Read implements [netproxy.Table]. It decodes netlink directly, because the nftables library fails on
+// sets of unknown types, which another program may have added.
 func (t *Table) Read(context.Context) (ruleset.Rules, error) {
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: t.ns})
 	if err != nil {
 		return ruleset.Rules{}, fmt.Errorf("open nftables: %w", err)
 	}
 	defer conn.Close()
-	if err := buffers(conn); err != nil {
+	if err := setBuffers(conn); err != nil {
 		return ruleset.Rules{}, err
 	}
-	r := reader{family: t.family, conn: conn, rules: ruleset.NewRules(), sound: true}
+	r := reader{family: t.family, conn: conn, rules: ruleset.NewRules(), repairable: true}
 	for _, read := range []func() error{r.tables, r.chains, r.tags, r.sets} {
 		if err := read(); err != nil {
 			return ruleset.Rules{}, fmt.Errorf("read table %s: %w", t.describe(), err)
 		}
 	}
 	for m := range bases[t.family] {
-		r.sound = r.sound && r.bases[m]
+		r.repairable = r.repairable && r.bases[m]
 	}
 	for _, h := range []ruleset.Hook{ruleset.Prerouting, ruleset.Output, ruleset.Postrouting} {
-		r.sound = r.sound && r.rules.Chains[h.String()].Hook == h
+		r.repairable = r.repairable && r.rules.Chains[h.String()].Hook == h
 	}
-	if !r.sound {
+	if !r.repairable {
 		return ruleset.NewRules(), nil
 	}
 	return r.rules, nil
@@ -68,7 +67,7 @@ func (t *Table) Count(_ context.Context, chains []string) (map[string]uint64, er
 	return all, nil
 }
 
-// counter is how many packets a rule's counter has seen; false if it has none.
+// counter returns the packet count of a rule, or false if the rule has no counter.
 func counter(rule []byte) (n uint64, ok bool) {
 	inside := func(ad *netlink.AttributeDecoder, of uint16, f func(*netlink.AttributeDecoder)) {
 		if ad.Type() == of {
@@ -97,14 +96,14 @@ func counter(rule []byte) (n uint64, ok bool) {
 }
 
 type reader struct {
-	family family
-	conn   *netlink.Conn
-	rules  ruleset.Rules
-	bases  map[ruleset.Map]bool // those that are as they must be
-	sound  bool
+	family     family
+	conn       *netlink.Conn
+	rules      ruleset.Rules
+	bases      map[ruleset.Map]bool // the base maps that exist with the expected type
+	repairable bool
 }
 
-// dump asks for all of a kind. Attributes are those of the request.
+// dump returns all objects of a kind that match the attributes.
 func (r *reader) dump(kind int, attributes ...netlink.Attribute) ([]netlink.Message, error) {
 	data, err := netlink.MarshalAttributes(attributes)
 	if err != nil {
@@ -150,7 +149,7 @@ func nested(ad *netlink.AttributeDecoder, f func(*netlink.AttributeDecoder)) {
 
 const header = 4 // bytes before a message's attributes
 
-// tables looks whether the table has been put to sleep.
+// tables marks the table as irreparable if it has a flag, such as dormant.
 func (r *reader) tables() error {
 	all, err := r.dump(unix.NFT_MSG_GETTABLE)
 	if err != nil {
@@ -170,7 +169,7 @@ func (r *reader) tables() error {
 		if err != nil {
 			return err
 		}
-		r.sound = r.sound && (name != TableName || flags == 0)
+		r.repairable = r.repairable && (name != TableName || flags == 0)
 	}
 	return nil
 }
@@ -214,7 +213,7 @@ func (r *reader) chains() error {
 				c.Hook = h
 			}
 		}
-		r.sound = r.sound && (hook < 0 || c.Hook != ruleset.NoHook && c.Hook.String() == name)
+		r.repairable = r.repairable && (hook < 0 || c.Hook != ruleset.NoHook && c.Hook.String() == name)
 		r.rules.Chains[name] = c
 	}
 	return nil
@@ -280,7 +279,7 @@ func (r *reader) sets() error {
 		switch {
 		case err != nil:
 			return err
-		case of != TableName || flags&unix.NFT_SET_ANONYMOUS != 0: // the latter goes with its rule
+		case of != TableName || flags&unix.NFT_SET_ANONYMOUS != 0: // an anonymous set is deleted with its rule
 			continue
 		}
 		base, ok := bases[r.family][ruleset.Map(name)]

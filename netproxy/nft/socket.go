@@ -13,28 +13,28 @@ import (
 	"github.com/troupe-sh/troupe/netproxy"
 )
 
-// Buffers of the sockets: the kernel takes a transaction in one piece, and
-// answers for each message in it. They are limits, not memory that is held.
+// The socket buffers must hold a whole transaction, and a response to each of its messages. The sizes are
+// limits, not allocations.
 const (
 	sendBuffer    = 64 << 20
 	receiveBuffer = 256 << 20
 )
 
-// socket is by which one table is changed.
+// socket is the netlink socket through which one table is changed.
 type socket struct {
 	ns     int
 	family family
 	name   string // of the table
 
 	mu   sync.Mutex
-	conn *netlink.Conn // nil: none is open
-	port uint32        // its number: changes that come from there are ours
+	conn *netlink.Conn // nil while closed
+	port uint32        // the netlink port ID of conn, which identifies its changes in notifications
 }
 
 // describe names the table in errors.
 func (s *socket) describe() string { return s.family.String() + " " + s.name }
 
-// open opens the socket of changes, if it is not. Call with the lock held.
+// open opens the socket unless it is open. The caller must hold s.mu.
 func (s *socket) open() error {
 	if s.conn != nil {
 		return nil
@@ -44,21 +44,21 @@ func (s *socket) open() error {
 		return fmt.Errorf("open nftables: %w", err)
 	}
 	port, err := portOf(conn)
-	if err = errors.Join(err, buffers(conn)); err != nil {
+	if err = errors.Join(err, setBuffers(conn)); err != nil {
 		return fmt.Errorf("open nftables: %w", errors.Join(err, conn.Close()))
 	}
 	s.conn, s.port = conn, port
 	return nil
 }
 
-func buffers(c *netlink.Conn) error {
+func setBuffers(c *netlink.Conn) error {
 	if err := c.SetWriteBuffer(sendBuffer); err != nil {
 		return err
 	}
 	return c.SetReadBuffer(receiveBuffer)
 }
 
-// portOf is the number by which the kernel knows a socket.
+// portOf returns the netlink port ID of a socket.
 func portOf(c *netlink.Conn) (port uint32, err error) {
 	raw, err := c.SyscallConn()
 	if err != nil {
@@ -75,9 +75,9 @@ func portOf(c *netlink.Conn) (port uint32, err error) {
 	return port, errors.Join(err, cerr)
 }
 
-// transact makes in one step what encode adds.
+// transact sends the messages that encode adds as one transaction.
 func (s *socket) transact(encode func(*nftables.Conn) error) error {
-	batch, err := messages(encode)
+	batch, err := encodeBatch(encode)
 	if err != nil {
 		return fmt.Errorf("rules of table %s: %w", s.describe(), err)
 	}
@@ -90,7 +90,7 @@ func (s *socket) transact(encode func(*nftables.Conn) error) error {
 		return err
 	}
 	if err := send(s.conn, batch); err != nil {
-		s.close() // answers that were not read would be taken for those of the next
+		s.close() // unread responses would be mistaken for those of the next transaction
 		for _, differs := range []error{unix.ENOENT, unix.EEXIST, unix.EBUSY, os.ErrNotExist, os.ErrExist} {
 			if errors.Is(err, differs) {
 				return fmt.Errorf("change table %s: %w: %w", s.describe(), netproxy.ErrDiffers, err)
@@ -101,10 +101,9 @@ func (s *socket) transact(encode func(*nftables.Conn) error) error {
 	return nil
 }
 
-// messages are those of a change, as the kernel takes them in one transaction.
-// The library encodes them, but does not send them: it would have every one
-// acknowledged and read them one by one, which takes longer than all the rest.
-func messages(encode func(*nftables.Conn) error) (batch []netlink.Message, err error) {
+// encodeBatch returns the netlink messages of one transaction. The nftables library only encodes them. If
+// it sent them, it would request and read an acknowledgement for each, which would dominate the time.
+func encodeBatch(encode func(*nftables.Conn) error) (batch []netlink.Message, err error) {
 	conn, err := nftables.New(nftables.WithTestDial(func(sent []netlink.Message) ([]netlink.Message, error) {
 		batch = sent
 		return nil, errCaught
@@ -119,24 +118,24 @@ func messages(encode func(*nftables.Conn) error) (batch []netlink.Message, err e
 		return nil, err
 	}
 	if len(batch) < 3 {
-		return nil, nil // nothing differs
+		return nil, nil // only the batch's begin and end markers
 	}
 	for i := range batch {
 		h := &batch[i].Header
 		h.Flags &^= netlink.Acknowledge | netlink.Echo
-		h.Sequence, h.PID = 0, 0 // the socket's own
+		h.Sequence, h.PID = 0, 0 // the socket fills them in
 	}
-	// Between the first and the last message, which hold the transaction
-	// together; errors come by themselves.
+	// Request an acknowledgement only for the last message before the end marker. The kernel reports errors
+	// regardless.
 	batch[len(batch)-2].Header.Flags |= netlink.Acknowledge
 	return batch, nil
 }
 
-// errCaught stops the library: after any other error it would wait for an
-// answer to each message.
+// errCaught aborts the library's Flush. After an error other than ENOBUFS, Flush would wait for a response
+// to each message.
 var errCaught = fmt.Errorf("caught: %w", unix.ENOBUFS)
 
-// send has the kernel make a transaction.
+// send sends a transaction and waits for its result.
 func send(conn *netlink.Conn, batch []netlink.Message) error {
 	if _, err := conn.SendMessages(batch); errors.Is(err, unix.EMSGSIZE) {
 		return fmt.Errorf("%w: if the agent runs in a user namespace, run \"sysctl -w net.core.wmem_max=%d\" on the outer host", err, sendBuffer)
@@ -148,12 +147,12 @@ func send(conn *netlink.Conn, batch []netlink.Message) error {
 }
 
 func (s *socket) close() {
-	_ = s.conn.Close() // a netlink socket has nothing to say when it closes
+	_ = s.conn.Close() // a netlink socket has no unsent data to lose
 	s.conn, s.port = nil, 0
 }
 
-// ours tells whether a change came from this table's own socket.
-func (s *socket) ours(port uint32) bool {
+// isOwnPort reports whether a netlink port ID belongs to this socket.
+func (s *socket) isOwnPort(port uint32) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return port != 0 && port == s.port

@@ -115,7 +115,7 @@ func (f family) exprs(s ruleset.Statement) []expr.Any {
 	case ruleset.Jump:
 		return []expr.Any{&expr.Verdict{Kind: expr.VerdictJump, Chain: s.Chain}}
 	}
-	// The statements are ruleset's, and the tests bring each of them here.
+	// Unreachable: only package ruleset defines statements, and the tests encode each type.
 	panic(fmt.Sprintf("no expression for a %T", s))
 }
 

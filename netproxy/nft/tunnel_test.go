@@ -79,7 +79,7 @@ func (l *lab) reachesTunnelPort(from, to netns.NsHandle, source, target string, 
 	}
 	timeout := 200 * time.Millisecond
 	if expected {
-		timeout = patience
+		timeout = testTimeout
 	}
 	_ = server.SetDeadline(time.Now().Add(timeout))
 	_, err := server.Read(make([]byte, 1))

@@ -10,21 +10,21 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/heard"
 )
 
-// Watch implements [netproxy.Table] and [netproxy.Filter]. It starts a goroutine, which stop ends.
+// Watch implements [netproxy.Table] and [netproxy.Filter]. It runs a goroutine until stop is called.
 func (s *socket) Watch(changed func()) (stop func(), err error) {
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: s.ns})
 	if err != nil {
 		return nil, fmt.Errorf("watch nftables: %w", err)
 	}
-	if err := errors.Join(buffers(conn), conn.JoinGroup(unix.NFNLGRP_NFTABLES)); err != nil {
+	if err := errors.Join(setBuffers(conn), conn.JoinGroup(unix.NFNLGRP_NFTABLES)); err != nil {
 		return nil, fmt.Errorf("watch nftables: %w", errors.Join(err, conn.Close()))
 	}
-	return heard.Follow(conn, s.foreign, changed), nil
+	return heard.Follow(conn, s.isForeignChange, changed), nil
 }
 
-// foreign tells whether a message says that somebody else has changed the
-// table. The first attribute of all that are about one is its name.
-func (s *socket) foreign(m netlink.Message) bool {
+// isForeignChange reports whether m is a change to the table by another program. The first attribute of
+// each message about a table or its content is the table's name.
+func (s *socket) isForeignChange(m netlink.Message) bool {
 	if m.Header.Type>>8 != unix.NFNL_SUBSYS_NFTABLES || m.Header.Type&0xff == unix.NFT_MSG_NEWGEN || len(m.Data) < header || m.Data[0] != s.family.number() {
 		return false
 	}
@@ -32,5 +32,5 @@ func (s *socket) foreign(m netlink.Message) bool {
 	if err != nil || !ad.Next() || ad.Type() != unix.NFTA_TABLE_NAME || ad.String() != s.name {
 		return false
 	}
-	return !s.ours(m.Header.PID)
+	return !s.isOwnPort(m.Header.PID)
 }

@@ -6,31 +6,31 @@ import (
 	"strings"
 )
 
-// Question asks whether packets with addresses of pods get from a machine to
-// another on its link, and back.
+// Question describes a probe: can packets with pod addresses travel to another node on the same link, and
+// back?
 type Question struct {
 	Link string
-	From netip.Addr // the machine's own address in its pod network
+	From netip.Addr // this node's address in its pod CIDR
 	To   Machine
 }
 
-// Answer is what comes of a question.
+// Answer is the result of a probe.
 type Answer uint8
 
-// The answers.
+// The results of a probe.
 const (
-	Silent Answer = iota // the other machine does not answer at all
+	Silent Answer = iota // the other node is unreachable
 	Passed
-	Dropped // it answers to what comes from the machine's own address alone
+	Dropped // the other node responds only to packets with node addresses
 )
 
-// Questions are those that a machine may ask: one for each other on its link, by
-// their names, the next one after its own first. So each is asked by few. A joining
-// node is skipped, because its firewall may still drop the probe.
+// Questions returns a probe for each other node on own's link. They are in name order, rotated to start
+// after own, which spreads the probes over the nodes. A joining node is skipped, because its firewall may
+// still drop the probe.
 func Questions(own Machine, others []Machine, links []Link) (all []Question) {
 	under := underlay(own.Addr, links)
 	for _, m := range others {
-		if under.shares(m.Addr) && m.Addr != own.Addr && !m.Pods.Overlaps(own.Pods) && m.Agent.IsValid() && !m.Joining && !m.Meshed && !own.Meshed {
+		if under.onLink(m.Addr) && m.Addr != own.Addr && !m.Pods.Overlaps(own.Pods) && m.Agent.IsValid() && !m.Joining && !m.Meshed && !own.Meshed {
 			all = append(all, Question{Link: under.link.Name, From: Hop(own.Pods), To: m})
 		}
 	}

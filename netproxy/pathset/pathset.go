@@ -25,11 +25,10 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// The tunnel's numbers. The port is the one that Linux and flannel use, so that
-// firewalls made for Kubernetes let it through; the VNI is another than
-// flannel's, so that both may stand on one machine.
+// The parameters of the VXLAN tunnel. The port is the default of Linux and flannel, so firewalls
+// configured for Kubernetes allow it. The VNI differs from flannel's, so both can run on one host.
 const (
-	TunnelName = "troupe.116" // after the VNI
+	TunnelName = "troupe.116" // named after the VNI
 	VNI        = 116
 	Port       = api.TunnelPort
 
@@ -54,7 +53,7 @@ type Machine struct {
 	Addr6 netip.Addr   // its IPv6 InternalIP; invalid if it has none
 	Pods6 netip.Prefix // its IPv6 pod CIDR; invalid if it has none
 
-	// Tunnelled: its network drops packets that have addresses of pods.
+	// Tunnelled is set if the node's network drops packets with pod addresses.
 	Tunnelled bool
 	Joining   bool           // its agent has not reported yet
 	Agent     netip.AddrPort // where its agent listens; may be invalid
@@ -63,12 +62,12 @@ type Machine struct {
 	MeshMTU int  // as it has announced; 0 if it has not
 }
 
-// Link is one of this machine's network links, up and not of Troupe's own.
+// Link is a host interface that is up and that Troupe did not create.
 type Link struct {
 	Name     string
 	MTU      int            // bytes
-	Prefixes []netip.Prefix // its addresses, with the bits of their networks
-	Default  bool           // the default route leads there
+	Prefixes []netip.Prefix // its addresses, with their prefix lengths
+	Default  bool           // the default route uses it
 }
 
 // MAC is a hardware address.
@@ -78,62 +77,60 @@ func (m MAC) String() string {
 	return fmt.Sprintf("%02x:%02x:%02x:%02x:%02x:%02x", m[0], m[1], m[2], m[3], m[4], m[5])
 }
 
-// EndOf is the hardware address of the tunnel's end on the machine with an IPv4
-// address: locally administered, and the address in its last four bytes.
+// EndOf returns the MAC address of a node's tunnel endpoint: a locally administered prefix, followed by
+// the node's IPv4 address.
 func EndOf(a netip.Addr) MAC {
 	b := a.As4()
 	return MAC{0x0a, 0x59, b[0], b[1], b[2], b[3]}
 }
 
-// Hop is a machine's own address in its pod network, the first.
+// Hop returns a node's own address in its pod CIDR, which is the first host address.
 func Hop(pods netip.Prefix) netip.Addr { return pods.Masked().Addr().Next() }
 
-// Tunnel is this machine's end of it.
+// Tunnel is this node's VXLAN interface.
 type Tunnel struct {
-	Local netip.Addr // what its packets are sent from; invalid: whatever routing says
+	Local netip.Addr // the outer source address; invalid: selected by routing
 	MAC   MAC
-	Own   netip.Addr // its address on the inside: packets that are masqueraded into it come from there
+	Own   netip.Addr // the interface's address, and so the source of packets masqueraded into the tunnel
 	Own6  netip.Addr // the same for IPv6; invalid: IPv6 is disabled on the link
 	MTU   int
 	Up    bool
 }
 
-// Route leads to the pods of a machine.
+// Route is a route to another node's pod CIDR.
 type Route struct {
 	Link string
 	Via  netip.Addr
-	Src  netip.Addr // of what this machine itself sends there
+	Src  netip.Addr // the source address for the host's own traffic
 }
 
-// Paths are what the kernel has, or should have.
+// Paths is the actual or desired routing state of the kernel.
 type Paths struct {
 	Tunnel     *Tunnel // nil: none
 	Routes     map[netip.Prefix]Route
-	Neighbours map[netip.Addr]MAC // of the tunnel: hops to far ends
-	Ends       map[MAC]netip.Addr // of the tunnel: far ends to their machines
+	Neighbours map[netip.Addr]MAC // the tunnel's neighbour entries: next hop to remote endpoint
+	Ends       map[MAC]netip.Addr // the tunnel's FDB entries: remote endpoint to node address
 }
 
-// None are no paths.
+// None returns empty Paths.
 func None() Paths {
 	return Paths{Routes: map[netip.Prefix]Route{}, Neighbours: map[netip.Addr]MAC{}, Ends: map[MAC]netip.Addr{}}
 }
 
-// Desired is what a machine wants.
+// Desired is the desired routing state of a node.
 type Desired struct {
 	Paths Paths
-	// MTU is the largest packet that reaches every other machine whole, in bytes;
-	// 0 if there is none.
+	// MTU is the size in bytes of the largest packet that reaches all other nodes unfragmented; 0 if there are
+	// no other nodes.
 	MTU int
-	// Unreached says of machines why there is no path to them.
+	// Unreached holds the reason for each node that gets no route, by name.
 	Unreached map[string]string
 }
 
-// For are the paths from a machine to others. A machine shares a link with own
-// if its address is in the network of own's address: judged by the addresses of
-// both, both judge alike, and no packet goes one way and its answer another. Whether
-// one of them needs the tunnel all the same, both know from its Node object.
-// Machines say themselves where they are: one that gives another's address takes
-// nothing from that.
+// For computes the paths from own to the other nodes. A node is on the same link if its address is in the
+// subnet of own's address. Both ends decide from the same addresses and the same Tunnelled flags in their
+// Node objects, so routing is symmetric. Nodes report their own addresses, so a node that claims another's
+// address must not displace that node's route.
 func For(own Machine, others []Machine, links []Link) Desired {
 	w := Desired{Paths: None(), Unreached: map[string]string{}}
 	under := underlay(own.Addr, links)
@@ -158,7 +155,7 @@ func For(own Machine, others []Machine, links []Link) Desired {
 		}
 		taken = slices.Insert(taken, at, &others[i])
 		var direct hop
-		if under.shares(m.Addr) && !own.Tunnelled && !m.Tunnelled {
+		if under.onLink(m.Addr) && !own.Tunnelled && !m.Tunnelled {
 			direct = hop{under.link, m.Addr}
 		}
 		w.addRoute(m, m.Pods, Hop(own.Pods), direct)
@@ -227,24 +224,24 @@ func (c claims) find(pods netip.Prefix) (at int, holder *Machine) {
 	return at, nil
 }
 
-// way is how this machine reaches others.
-type way struct {
+// uplink is the interface through which this node reaches other nodes.
+type uplink struct {
 	link    Link
-	addr    netip.Addr   // invalid: the machine's address stands on no link of its own
-	network netip.Prefix // of it
+	addr    netip.Addr   // invalid if no local interface has the node's address
+	network netip.Prefix // the subnet of addr
 }
 
-func (u way) shares(a netip.Addr) bool { return u.addr.IsValid() && u.network.Contains(a) }
+func (u uplink) onLink(a netip.Addr) bool { return u.addr.IsValid() && u.network.Contains(a) }
 
-// underlay is the link that has the machine's address. An address that others
-// translate to the machine's own stands on none: then it is the default route's.
-func underlay(own netip.Addr, links []Link) way {
+// underlay returns the link that has the node's address. Behind NAT no link has it, and the result is the
+// link of the default route.
+func underlay(own netip.Addr, links []Link) uplink {
 	const usual = 1500
-	u := way{link: Link{MTU: usual}}
+	u := uplink{link: Link{MTU: usual}}
 	for _, l := range links {
 		for _, p := range l.Prefixes {
 			if p.Addr() == own {
-				return way{link: l, addr: own, network: p.Masked()}
+				return uplink{link: l, addr: own, network: p.Masked()}
 			}
 		}
 		if l.Default {
@@ -254,45 +251,44 @@ func underlay(own netip.Addr, links []Link) way {
 	return u
 }
 
-// Edit is what becomes of a thing: made, changed or removed.
-type Edit[T any] struct{ Was, Is *T } // nil: not there
+// Edit is the creation, update or deletion of a value.
+type Edit[T any] struct{ Was, Is *T } // nil: absent
 
-// Change leads from one set of paths to another.
+// Change is the difference between two Paths.
 type Change struct {
-	Tunnel     *Edit[Tunnel] // nil: as it is
+	Tunnel     *Edit[Tunnel] // nil: unchanged
 	Routes     map[netip.Prefix]Edit[Route]
 	Neighbours map[netip.Addr]Edit[MAC]
 	Ends       map[MAC]Edit[netip.Addr]
 }
 
-// Empty tells whether nothing changes.
+// Empty reports whether c changes nothing.
 func (c Change) Empty() bool {
 	return c.Tunnel == nil && len(c.Routes) == 0 && len(c.Neighbours) == 0 && len(c.Ends) == 0
 }
 
-// Diff leads from one set of paths to another.
+// Diff returns the change that turns from into to.
 func Diff(from, to Paths) Change {
 	var c Change
-	if !same(from.Tunnel, to.Tunnel) {
+	if !equalTunnels(from.Tunnel, to.Tunnel) {
 		c.Tunnel = &Edit[Tunnel]{from.Tunnel, to.Tunnel}
 	}
 	if c.Remade() {
-		from = bare(from)
+		from = withoutTunnel(from)
 	}
 	c.Routes, c.Neighbours, c.Ends = diff(from.Routes, to.Routes), diff(from.Neighbours, to.Neighbours), diff(from.Ends, to.Ends)
 	return c
 }
 
-// Remade tells whether the tunnel that there was goes, and with it all that
-// stands on it. An end that is sent from another address is made anew: the
-// kernel changes everything else.
+// Remade reports whether c deletes the existing tunnel, and with it the tunnel's routes, neighbours and
+// FDB entries. A new Local address requires re-creating the tunnel; the kernel changes all else in place.
 func (c Change) Remade() bool {
 	e := c.Tunnel
 	return e != nil && e.Was != nil && (e.Is == nil || e.Was.Local != e.Is.Local)
 }
 
-// bare is what is left of paths when their tunnel goes.
-func bare(p Paths) Paths {
+// withoutTunnel returns what remains of p after its tunnel is deleted.
+func withoutTunnel(p Paths) Paths {
 	left := None()
 	for pods, r := range p.Routes {
 		if r.Link != TunnelName {
@@ -302,7 +298,7 @@ func bare(p Paths) Paths {
 	return left
 }
 
-func same(a, b *Tunnel) bool { return a == b || a != nil && b != nil && *a == *b }
+func equalTunnels(a, b *Tunnel) bool { return a == b || a != nil && b != nil && *a == *b }
 
 func diff[K, V comparable](from, to map[K]V) map[K]Edit[V] {
 	edits := map[K]Edit[V]{}
@@ -323,11 +319,11 @@ func diff[K, V comparable](from, to map[K]V) map[K]Edit[V] {
 	return edits
 }
 
-// Apply is p after c.
+// Apply returns a copy of p with c applied.
 func (p Paths) Apply(c Change) Paths {
 	next := Paths{Tunnel: p.Tunnel, Routes: maps.Clone(p.Routes), Neighbours: maps.Clone(p.Neighbours), Ends: maps.Clone(p.Ends)}
 	if c.Remade() {
-		next = bare(p)
+		next = withoutTunnel(p)
 	}
 	if c.Tunnel != nil {
 		next.Tunnel = c.Tunnel.Is
@@ -348,7 +344,7 @@ func apply[K comparable, V any](m map[K]V, edits map[K]Edit[V]) {
 	}
 }
 
-// String is the paths in the words of ip and bridge, sorted.
+// String formats the paths like the ip and bridge commands, sorted.
 func (p Paths) String() string {
 	var b strings.Builder
 	if t := p.Tunnel; t != nil {

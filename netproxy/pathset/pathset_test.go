@@ -59,12 +59,12 @@ fdb 0a:59:c6:33:64:03 dst 198.51.100.3 dev troupe.116
 			others: []pathset.Machine{machine("d", "198.51.100.4", "192.0.2.0/24")}, links: []pathset.Link{eth0},
 			unreached: map[string]string{"d": "its pod CIDR 192.0.2.0/24 includes this node's address 192.0.2.1"},
 		},
-		"a link that has not the machine's address": {
-			// b would judge otherwise: it does not know of that link.
+		"a link without the node's address": {
+			// The other node does not know of eth1, so a direct route would be asymmetric.
 			others: []pathset.Machine{c}, links: []pathset.Link{eth0, link("eth1", 1500, "198.51.100.9/24")}, want: tunnel + toC, mtu: 1450,
 		},
 		"two addresses of one link": {others: []pathset.Machine{b}, links: []pathset.Link{defaulted(link("eth0", 1500, "203.0.113.9/24", "192.0.2.1/24"))}, want: toB, mtu: 1500},
-		"an address that others translate": {
+		"behind NAT": {
 			others: []pathset.Machine{b}, links: []pathset.Link{defaulted(link("eth0", 1400, "172.16.0.2/24"))}, mtu: 1350,
 			want: `link troupe.116 vxlan id 116 local invalid IP dstport 8472 lladdr 0a:59:c0:00:02:01 mtu 1350 up true
 addr 10.64.0.1/32 dev troupe.116
@@ -73,7 +73,7 @@ neigh 10.64.1.1 lladdr 0a:59:c0:00:02:02 dev troupe.116
 fdb 0a:59:c0:00:02:02 dst 192.0.2.2 dev troupe.116
 `,
 		},
-		"who gives another's address cuts nobody off": {
+		"a duplicate address displaces no route": {
 			others: []pathset.Machine{machine("aa", "192.0.2.2", "10.64.9.0/24"), machine("bb", "198.51.100.3", "10.64.8.0/24"), b, c},
 			links:  []pathset.Link{eth0}, mtu: 1450,
 			want: tunnel + toB + toC[:strings.Index(toC, "neigh")] + `route 10.64.8.0/24 via 10.64.8.1 dev troupe.116 src 10.64.0.1
@@ -83,7 +83,7 @@ neigh 10.64.8.1 lladdr 0a:59:c6:33:64:03 dev troupe.116
 fdb 0a:59:c6:33:64:03 dst 198.51.100.3 dev troupe.116
 `,
 		},
-		"what two claim the first has": {
+		"the first node wins a conflict": {
 			others: []pathset.Machine{
 				machine("z", "192.0.2.4", "10.64.1.128/25"),
 				machine("x", "192.0.2.1", "10.64.8.0/24"), machine("w", "192.0.2.5", "10.64.0.0/16"), b,
@@ -114,7 +114,7 @@ fdb 0a:59:c6:33:64:03 dst 198.51.100.3 dev troupe.116
 	}
 }
 
-func TestWhatStandsOnATunnelGoesWithIt(t *testing.T) {
+func TestRecreatingATunnelRewritesItsEntries(t *testing.T) {
 	a := machine("a", "192.0.2.1", "10.64.0.0/24")
 	others := []pathset.Machine{machine("b", "192.0.2.2", "10.64.1.0/24"), machine("c", "198.51.100.3", "10.64.2.0/24")}
 	before := pathset.For(a, others, []pathset.Link{defaulted(link("eth0", 1500, "192.0.2.1/24"))}).Paths
@@ -124,16 +124,16 @@ func TestWhatStandsOnATunnelGoesWithIt(t *testing.T) {
 	moved.Tunnel = &elsewhere
 	c := pathset.Diff(before, moved)
 	if !c.Remade() || len(c.Routes) != 1 || len(c.Neighbours) != 1 || len(c.Ends) != 1 {
-		t.Errorf("another source: %+v", c)
+		t.Errorf("a new source address must re-create the tunnel and its entries, got %+v", c)
 	}
 	if got := before.Apply(c).String(); got != moved.String() {
-		t.Errorf("paths %s", got)
+		t.Errorf("the applied change yields unexpected paths:\n%s", got)
 	}
 	larger := *before.Tunnel
 	larger.MTU = 8950
 	moved.Tunnel = &larger
 	if c := pathset.Diff(before, moved); c.Remade() || len(c.Routes)+len(c.Neighbours)+len(c.Ends) != 0 {
-		t.Errorf("another MTU: %+v", c)
+		t.Errorf("a new MTU must only update the tunnel, got %+v", c)
 	}
 }
 
@@ -148,7 +148,7 @@ func TestATunnelWhereTheNetworkDropsAddressesOfPods(t *testing.T) {
 		}
 		return strings.Join(out, ", ")
 	}
-	// Each pair judges alike, whichever of them it is that needs the tunnel.
+	// Both nodes of a pair select the tunnel if either needs it.
 	for got, want := range map[string]string{
 		ways(a, b, c): "b by troupe.116, c by eth0",
 		ways(b, a, c): "a by troupe.116, c by troupe.116",
@@ -160,11 +160,11 @@ func TestATunnelWhereTheNetworkDropsAddressesOfPods(t *testing.T) {
 	}
 	a.Joining, a.Agent = true, netip.AddrPortFrom(a.Addr, 7420)
 	if q := pathset.Questions(b, []pathset.Machine{a}, []pathset.Link{link("eth0", 1500, "192.0.2.2/24")}); len(q) != 0 {
-		t.Errorf("a joining node is asked: %+v", q)
+		t.Errorf("a joining node is probed: %+v", q)
 	}
 }
 
-func TestEachMachineIsAskedByFew(t *testing.T) {
+func TestProbesAreSpreadOverNodes(t *testing.T) {
 	var all []pathset.Machine
 	for i := range 200 {
 		m := machine(fmt.Sprintf("m%03d", i), fmt.Sprintf("192.0.2.%d", i+1), fmt.Sprintf("10.64.%d.0/24", i))
@@ -177,12 +177,12 @@ func TestEachMachineIsAskedByFew(t *testing.T) {
 		others := slices.Delete(slices.Clone(all), i, i+1)
 		q := pathset.Questions(m, others, []pathset.Link{link("eth0", 1500, m.Addr.String()+"/24")})
 		if len(q) != 199 {
-			t.Fatalf("%s may ask %d", m.Name, len(q))
+			t.Fatalf("%s has %d probes, want 199", m.Name, len(q))
 		}
 		asked[q[0].To.Name]++
 	}
 	if len(asked) != 200 {
-		t.Errorf("only %d are asked first", len(asked))
+		t.Errorf("%d distinct nodes are probed first, want 200", len(asked))
 	}
 }
 

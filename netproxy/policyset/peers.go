@@ -13,13 +13,13 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// query says which pods are in a set.
+// query selects the pods of a [Set].
 type query struct {
 	namespace        string // "": any
 	namespaces, pods labels.Selector
-	port             string // they have one of this name, which is in the set too; "": none
+	port             string // if set, selects pods with this named port, and the members include its number
 	protocol         corev1.Protocol
-	kind             members // without port
+	kind             members // used only if port is empty
 }
 
 func (q query) name() string {
@@ -29,7 +29,7 @@ func (q query) name() string {
 	return nameOf([...]string{podAddresses: "pods", proxyAddresses: "proxies", proxyPorts: "proxy-ports"}[q.kind], fmt.Sprintf("%q %q %v %q %v", q.namespace, q.namespaces, q.namespaces.Empty(), q.pods, q.pods.Empty()))
 }
 
-// peer is what policies ask of a pod. Its address is invalid unless it has one of its own.
+// peer holds the fields of a pod that policies match on. addr is invalid unless the pod has its own IP.
 type peer struct {
 	namespace string
 	labels    labels.Set
@@ -46,17 +46,17 @@ func (p *peer) equal(o *peer) bool {
 	return p == o || p != nil && o != nil && p.addr == o.addr && maps.Equal(p.labels, o.labels)
 }
 
-// group is the answer to a query, kept up to date.
+// group is the incrementally updated result of a query.
 type group struct {
 	query
 	members map[types.UID]netip.AddrPort
-	holders map[netip.AddrPort]int // an address may be given again before its last pod is gone
-	sorted  []netip.AddrPort       // as of the last set; it never changes
-	touched []netip.AddrPort       // since
+	holders map[netip.AddrPort]int // pods per member: an IP can be reused before its previous pod is deleted
+	sorted  []netip.AddrPort       // the members at the last call of set; never modified in place
+	touched []netip.AddrPort       // the members added or removed since then
 }
 
-// see takes how a pod now stands, nil if it is gone, and tells whether that matters.
-func (g *group) see(uid types.UID, p *peer, namespaces map[string]labels.Set) bool {
+// update records a pod's state, nil if it was deleted, and reports whether its membership changed.
+func (g *group) update(uid types.UID, p *peer, namespaces map[string]labels.Set) bool {
 	var is netip.AddrPort
 	if p != nil && p.addr.IsValid() && (g.namespace == "" || g.namespace == p.namespace) && g.pods.Matches(p.labels) && g.namespaces.Matches(namespaces[p.namespace]) {
 		is = g.member(p)
@@ -68,12 +68,12 @@ func (g *group) see(uid types.UID, p *peer, namespaces map[string]labels.Set) bo
 	if g.members[uid] = is; !is.IsValid() {
 		delete(g.members, uid)
 	}
-	g.hold(was, -1)
-	g.hold(is, 1)
+	g.addHolders(was, -1)
+	g.addHolders(is, 1)
 	return true
 }
 
-func (g *group) hold(member netip.AddrPort, more int) {
+func (g *group) addHolders(member netip.AddrPort, more int) {
 	if !member.IsValid() {
 		return
 	}
@@ -101,7 +101,7 @@ func (g *group) member(p *peer) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// set sorts only what has changed, and copies the rest.
+// set returns the current members. It sorts only the changed members, and copies the rest.
 func (g *group) set() Set {
 	if len(g.touched) > 0 {
 		slices.SortFunc(g.touched, netip.AddrPort.Compare)

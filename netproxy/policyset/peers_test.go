@@ -24,7 +24,7 @@ func TestASetHasTheAddressesOfItsPodsEachOnce(t *testing.T) {
 				delete(pods, uid)
 				p = nil
 			}
-			g.see(uid, p, nil)
+			g.update(uid, p, nil)
 		}
 		got, want := g.set().Members, slices.Compact(slices.SortedFunc(maps.Values(pods), netip.AddrPort.Compare))
 		if !slices.Equal(got, want) || !slices.Equal(last, lastWanted) {

@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
-// Resources are what a [Plan] is made of.
+// Resources lists the resources that a [Plan] needs to observe.
 var Resources = []string{api.NetworkPolicies, "namespaces", "nodes", "pods"}
 
 // Scope is the node and the IP family for which a [Plan] computes rules.
@@ -44,46 +44,48 @@ type Plan struct {
 	namespaces map[string]labels.Set
 	uids       map[api.Key]types.UID
 	peers      map[types.UID]*peer
-	own        map[types.UID]*resident
-	groups     map[string]*group // that the last rules have
-	rules      *Rules            // nil: to be made anew
+	local      map[types.UID]*localPod
+	groups     map[string]*group // the groups that the last rules use, by set name
+	rules      *Rules            // cached; nil if they must be recomputed
 
 	proxies   map[string][]types.UID // the peers of each node's ingress proxy
 	proxyCIDR netip.Prefix
 }
 
-// resident is a pod of this machine, for as long as it has its sandbox: that begins
-// before its status says so, and may outlast its object.
-type resident struct {
-	policies []*policy // that select it
-	chains   [2]string // "": to be found out
+// localPod is a pod that has a sandbox on this node. The sandbox exists before the pod's status shows it,
+// and can outlive the Pod object.
+type localPod struct {
+	policies []*policy // the policies that select the pod
+	chains   [2]string // by direction; "" until computed
 }
 
-// NewPlan returns one that knows nothing.
+// NewPlan returns an empty Plan.
 func NewPlan() *Plan {
 	return &Plan{
 		policies: map[string]map[string]*policy{}, namespaces: map[string]labels.Set{}, uids: map[api.Key]types.UID{},
-		peers: map[types.UID]*peer{}, own: map[types.UID]*resident{}, proxies: map[string][]types.UID{},
+		peers: map[types.UID]*peer{}, local: map[types.UID]*localPod{}, proxies: map[string][]types.UID{},
 	}
 }
 
-// Reset forgets all objects; this machine's pods stay.
+// Reset forgets all objects, but keeps the pods that have a sandbox on this node.
 func (p *Plan) Reset() {
 	fresh := NewPlan()
 	fresh.Scope = p.Scope
-	for uid := range p.own {
-		fresh.own[uid], fresh.peers[uid] = &resident{}, p.peers[uid]
+	for uid := range p.local {
+		fresh.local[uid], fresh.peers[uid] = &localPod{}, p.peers[uid]
 	}
 	*p = *fresh
 }
 
-// Any tells whether there is a policy at all.
+// Any reports whether the cluster has a NetworkPolicy.
 func (p *Plan) Any() bool { return len(p.policies) > 0 }
 
-// Selected tells whether a policy isolates this pod of the machine.
-func (p *Plan) Selected(uid types.UID) bool { return p.own[uid] != nil && len(p.own[uid].policies) > 0 }
+// Selected reports whether a policy isolates the given local pod.
+func (p *Plan) Selected(uid types.UID) bool {
+	return p.local[uid] != nil && len(p.local[uid].policies) > 0
+}
 
-// See takes how an object of [Resources] now stands; nil is gone.
+// See records the current state of an object of [Resources]. o is nil if the object was deleted.
 func (p *Plan) See(key api.Key, o api.Object) {
 	switch key.Resource {
 	case api.NetworkPolicies:
@@ -103,33 +105,33 @@ func (p *Plan) See(key api.Key, o api.Object) {
 // Arrive records that a pod has a sandbox on this node. addr is invalid if it has none in the plan's family.
 func (p *Plan) Arrive(pod *corev1.Pod, addr netip.Addr) {
 	if !addr.IsValid() {
-		if p.own[pod.UID] != nil {
+		if p.local[pod.UID] != nil {
 			p.Depart(pod.UID)
 		}
 		return
 	}
-	for uid := range p.own {
-		if uid != pod.UID && p.peers[uid].addr == addr { // word of its end was lost
+	for uid := range p.local {
+		if uid != pod.UID && p.peers[uid].addr == addr { // the Depart of the address's previous pod was missed
 			p.Depart(uid)
 		}
 	}
 	is := peerOf(pod, addr)
 	if known := p.peers[pod.UID]; known != nil && p.uids[api.KeyOf(pod)] == pod.UID {
-		is.labels = known.labels // changes that were seen do not come again
+		is.labels = known.labels // pod may be stale, and the watch does not repeat label changes
 	}
-	if p.own[pod.UID] == nil {
-		p.own[pod.UID] = &resident{}
+	if p.local[pod.UID] == nil {
+		p.local[pod.UID] = &localPod{}
 		delete(p.peers, pod.UID)
 	}
 	p.setPeer(pod.UID, is)
 }
 
-// Depart says that it has none any more.
+// Depart records that a pod no longer has a sandbox on this node.
 func (p *Plan) Depart(uid types.UID) {
 	if p.Selected(uid) {
 		p.rules = nil
 	}
-	delete(p.own, uid)
+	delete(p.local, uid)
 	p.setPeer(uid, nil)
 }
 
@@ -146,12 +148,12 @@ func (p *Plan) seePolicy(key api.Key, np *networkingv1.NetworkPolicy) {
 		delete(p.policies, key.Namespace)
 	}
 	is := in[key.Name]
-	for uid, r := range p.own {
+	for uid, r := range p.local {
 		if i := slices.Index(r.policies, was); i >= 0 {
-			*r, p.rules = resident{policies: slices.Delete(r.policies, i, i+1)}, nil
+			*r, p.rules = localPod{policies: slices.Delete(r.policies, i, i+1)}, nil
 		}
 		if pod := p.peers[uid]; is != nil && pod.namespace == key.Namespace && is.selects.Matches(pod.labels) {
-			*r, p.rules = resident{policies: append(r.policies, is)}, nil
+			*r, p.rules = localPod{policies: append(r.policies, is)}, nil
 		}
 	}
 }
@@ -173,7 +175,7 @@ func (p *Plan) seeNamespace(name string, o api.Object) {
 
 func (p *Plan) seePod(key api.Key, pod *corev1.Pod) {
 	if was, ok := p.uids[key]; ok && (pod == nil || pod.UID != was) {
-		if delete(p.uids, key); p.own[was] == nil {
+		if delete(p.uids, key); p.local[was] == nil {
 			p.setPeer(was, nil)
 		}
 	}
@@ -185,7 +187,7 @@ func (p *Plan) seePod(key api.Key, pod *corev1.Pod) {
 	if p.Family == clusternet.IPv6 {
 		addr = p.Address(addr, api.PeerAddressOf(clusternet.IPv6, pod))
 	}
-	if p.own[pod.UID] != nil {
+	if p.local[pod.UID] != nil {
 		addr = p.peers[pod.UID].addr
 	}
 	p.setPeer(pod.UID, peerOf(pod, addr))
@@ -199,12 +201,12 @@ func (p *Plan) setPeer(uid types.UID, is *peer) {
 		delete(p.peers, uid)
 	}
 	p.regroup(uid, is)
-	r := p.own[uid]
+	r := p.local[uid]
 	if r == nil {
 		return
 	}
 	was := len(r.policies)
-	*r = resident{}
+	*r = localPod{}
 	for _, policy := range p.policies[is.namespace] {
 		if policy.selects.Matches(is.labels) {
 			r.policies = append(r.policies, policy)
@@ -217,14 +219,14 @@ func (p *Plan) setPeer(uid types.UID, is *peer) {
 
 func (p *Plan) regroup(uid types.UID, pod *peer) {
 	for _, g := range p.groups {
-		if g.see(uid, pod, p.namespaces) {
+		if g.update(uid, pod, p.namespaces) {
 			p.rules = nil
 		}
 	}
 }
 
-// Rules are what the filter is to hold: the very same as long as nothing that matters
-// has changed, and nil while the cluster has no policy.
+// Rules returns the desired rules, or nil if the cluster has no policy. It returns the same pointer until
+// a relevant object changes.
 func (p *Plan) Rules() *Rules {
 	if !p.Any() {
 		p.groups = nil
@@ -235,9 +237,9 @@ func (p *Plan) Rules() *Rules {
 	}
 	all := &Rules{Isolated: [2]map[netip.Addr]string{{}, {}}, Chains: map[string][]Rule{}, Sets: map[string]Set{}, ProxyCIDR: p.proxyCIDR}
 	used := map[*policy]bool{}
-	for uid, r := range p.own {
+	for uid, r := range p.local {
 		for _, d := range Directions {
-			if all.Chains[r.chains[d]] == nil && !r.chain(d, all, used) {
+			if all.Chains[r.chains[d]] == nil && !r.addChain(d, all, used) {
 				continue
 			}
 			all.Isolated[d][p.peers[uid].addr] = r.chains[d]
@@ -257,9 +259,9 @@ func (p *Plan) Rules() *Rules {
 	return all
 }
 
-// chain puts the pod's chain into the rules, if it is isolated in that direction. Pods
-// that the same policies select share one.
-func (r *resident) chain(d Direction, all *Rules, used map[*policy]bool) (isolated bool) {
+// addChain adds the pod's chain to all, if the pod is isolated in direction d. Pods that are selected by
+// the same policies share a chain.
+func (r *localPod) addChain(d Direction, all *Rules, used map[*policy]bool) (isolated bool) {
 	var entries []string
 	for _, policy := range r.policies {
 		if policy.entry[d] != "" {
@@ -287,7 +289,7 @@ func (p *Plan) group(name string, q query) *group {
 	}
 	g := &group{query: q, members: map[types.UID]netip.AddrPort{}, holders: map[netip.AddrPort]int{}}
 	for uid, pod := range p.peers {
-		g.see(uid, pod, p.namespaces)
+		g.update(uid, pod, p.namespaces)
 	}
 	return g
 }

@@ -57,7 +57,7 @@ func (p *policy) set(q query) string {
 	return name
 }
 
-// allow is one rule of a policy. No peers are all peers, no ports all ports.
+// allow compiles one rule of a policy. An empty list of peers or ports matches all.
 func (p *policy) allow(d Direction, namespace string, peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) (rules []Rule) {
 	jump := ""
 	if len(ports) > 0 {
@@ -83,7 +83,7 @@ func (p *policy) allow(d Direction, namespace string, peers []networkingv1.Netwo
 	return rules
 }
 
-// ports makes the chain that accepts what goes to one of them.
+// ports adds a chain that accepts traffic to the given ports, and returns its name.
 func (p *policy) ports(ports []networkingv1.NetworkPolicyPort) string {
 	var rules []Rule
 	for _, port := range ports {
@@ -104,7 +104,7 @@ func (p *policy) ports(ports []networkingv1.NetworkPolicyPort) string {
 	return p.chain("ports", rules)
 }
 
-// selector matches all if there is none, and nothing if the API should not have taken it.
+// selector compiles s. A nil selector matches everything, and an invalid one matches nothing.
 func selector(s *metav1.LabelSelector) labels.Selector {
 	compiled, err := metav1.LabelSelectorAsSelector(cmp.Or(s, &metav1.LabelSelector{}))
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"net/netip"
 )
 
-// Direction is that of a connection, as a pod sees it.
+// Direction is the direction of a connection, relative to a pod.
 type Direction uint8
 
 // The directions.
@@ -23,16 +23,16 @@ const (
 	Egress
 )
 
-// Directions are both.
+// Directions lists both directions.
 var Directions = [...]Direction{Ingress, Egress}
 
 func (d Direction) String() string { return [...]string{"ingress", "egress"}[d] }
 
-// Rules are all that the filter holds. They never change once they are made.
+// Rules is the complete content of a filter. It is immutable.
 type Rules struct {
 	// Isolated has, for each direction, the chain of each pod that a policy selects.
 	Isolated [2]map[netip.Addr]string
-	// Chains are named after their rules: one of the same name is the same.
+	// Chains are named by a hash of their rules, so equal names imply equal rules.
 	Chains map[string][]Rule
 	Sets   map[string]Set
 	// ProxyCIDR is the node's pod CIDR while the node runs an ingress proxy. Masquerading into the
@@ -46,24 +46,24 @@ type Rule struct {
 	Peers     string    // a set that has the peer's address
 	Block     Range     // the peer's address is in it
 	Proto     uint8
-	Ports     [2]uint16 // the first and the last of the receiver's
-	Named     string    // a set that has the receiver's address with its port
+	Ports     [2]uint16 // the first and last destination port
+	Named     string    // a set that has the destination address and port
 
-	Jump string // the chain to try then; without it and Drop the packet is accepted
+	Jump string // the chain to jump to; with neither Jump nor Drop, the packet is accepted
 	Drop bool
 }
 
-// Range is of addresses, both included.
+// Range is an inclusive range of addresses.
 type Range struct{ First, Last netip.Addr }
 
-// Set is of pods' addresses, or of their addresses and ports.
+// Set holds pod addresses, optionally with ports.
 type Set struct {
 	WithPorts bool
-	Members   []netip.AddrPort // sorted, each once
+	Members   []netip.AddrPort // sorted and unique
 }
 
-// Difference is what has gone from a set, and what has come.
-func Difference(was, is Set) (gone, come []netip.AddrPort) {
+// Difference returns the members that were removed from and added to a set.
+func Difference(was, is Set) (removed, added []netip.AddrPort) {
 	a, b := was.Members, is.Members
 	if len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) {
 		return nil, nil
@@ -71,20 +71,19 @@ func Difference(was, is Set) (gone, come []netip.AddrPort) {
 	for len(a) > 0 && len(b) > 0 {
 		switch c := a[0].Compare(b[0]); {
 		case c < 0:
-			gone, a = append(gone, a[0]), a[1:]
+			removed, a = append(removed, a[0]), a[1:]
 		case c > 0:
-			come, b = append(come, b[0]), b[1:]
+			added, b = append(added, b[0]), b[1:]
 		default:
 			a, b = a[1:], b[1:]
 		}
 	}
-	return append(gone, a...), append(come, b...)
+	return append(removed, a...), append(added, b...)
 }
 
-// nameOf is a name that says what a chain or a set is for, and that nothing with
-// another content has.
+// nameOf returns the name of a chain or set: a readable prefix and a hash of the content.
 func nameOf(what, content string) string {
-	const longest = 96 // the kernel takes 255 bytes, which elements of maps repeat
+	const longest = 96 // the kernel allows 255 bytes, but every map element repeats the name
 	sum := sha256.Sum256([]byte(what + "\x00" + content))
 	return fmt.Sprintf("%.*s-%x", longest, what, sum[:12])
 }

@@ -16,15 +16,15 @@ import (
 )
 
 const (
-	// askTOS marks the packets of a question, so that a route of their own leads them
-	// and nobody else. Nothing uses it: "maximize reliability" of RFC 1349.
+	// askTOS marks probe packets, so that the probe's temporary route affects no other traffic. It is the
+	// obsolete "maximize reliability" value of RFC 1349.
 	askTOS = 0x04
-	// askWait is enough for a second packet, which TCP sends after a second.
-	askWait = 1500 * time.Millisecond
+	// askTimeout allows for one retransmission of the SYN, which TCP sends after a second.
+	askTimeout = 1500 * time.Millisecond
 )
 
-// Ask implements [netproxy.Routes]. It connects to the other machine's address in
-// its pod network, at a port where nobody listens: being refused is an answer.
+// Ask implements [netproxy.Routes]. It connects to a closed port at the other node's address in the pod
+// network. A refused connection shows that the path works.
 func (r *Routes) Ask(ctx context.Context, q pathset.Question) (pathset.Answer, error) {
 	link, err := r.handle.LinkByName(q.Link)
 	if err != nil {
@@ -50,9 +50,9 @@ func (r *Routes) Ask(ctx context.Context, q pathset.Question) (pathset.Answer, e
 	return pathset.Silent, nil
 }
 
-// reaches tells whether somebody answers, also by refusing.
+// reaches reports whether a TCP connection is either accepted or refused.
 func (r *Routes) reaches(ctx context.Context, from netip.Addr, to netip.AddrPort) bool {
-	d := net.Dialer{Timeout: askWait}
+	d := net.Dialer{Timeout: askTimeout}
 	if from.IsValid() {
 		d.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(from, 0))
 		d.Control = func(_, _ string, c syscall.RawConn) (err error) {
@@ -60,10 +60,10 @@ func (r *Routes) reaches(ctx context.Context, from netip.Addr, to netip.AddrPort
 			return errors.Join(failed, err)
 		}
 	}
-	err := r.within(func() error {
+	err := r.inNamespace(func() error {
 		c, err := d.DialContext(ctx, "tcp4", to.String())
 		if err == nil {
-			_ = c.Close() // nothing was said
+			_ = c.Close() // no data was sent
 		}
 		return err
 	})

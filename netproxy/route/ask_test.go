@@ -9,9 +9,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
 
-// TestANetworkThatDropsWhatComesFromPods is that of a cloud: a machine sends from
-// its own address, or nothing.
-func TestANetworkThatDropsWhatComesFromPods(t *testing.T) {
+// Cloud networks often let a node send only from its own address.
+func TestProbeDetectsDroppedPodAddresses(t *testing.T) {
 	router := newRouter(t)
 	a, b := newHost(t, router, "192.0.2", 1), newHost(t, router, "192.0.2", 2)
 	for _, h := range []*host{a, b} {
@@ -34,27 +33,27 @@ func TestANetworkThatDropsWhatComesFromPods(t *testing.T) {
 			t.Errorf("%s: routes were\n%sand are\n%s", when, before, after)
 		}
 	}
-	meet(t, a, b)
+	syncRoutes(t, a, b)
 	asks("a plain network", pathset.Passed)
 	sh(t, router, `nft 'add table bridge cloud; add chain bridge cloud forward { type filter hook forward priority 0; }; add rule bridge cloud forward ip saddr 10.64.0.0/10 drop'`)
 	asks("a cloud", pathset.Dropped)
 
 	a.Tunnelled = true
-	meet(t, a, b)
+	syncRoutes(t, a, b)
 	check(t, "pod to pod by the tunnel", a.pod, b.podAddr, a.podAddr)
 	check(t, "and the other way", b.pod, a.podAddr, b.podAddr)
 	if p := fullPacket(t, a, b); p != 1450 {
-		t.Errorf("the largest packet has %d bytes", p)
+		t.Errorf("the largest packet has %d bytes, want 1450", p)
 	}
 	asks("a cloud, with a tunnel", pathset.Dropped)
 
 	sh(t, router, "nft delete table bridge cloud")
-	for _, h := range []*host{a, b} { // a strict one drops what does not come by the tunnel
+	for _, h := range []*host{a, b} { // strict rp_filter would drop probes that bypass the tunnel
 		sh(t, h.ns, "echo 2 >/proc/sys/net/ipv4/conf/eth0/rp_filter")
 	}
 	asks("a cloud that lets pods through now", pathset.Passed)
 	a.Tunnelled = false
-	meet(t, a, b)
+	syncRoutes(t, a, b)
 	check(t, "pod to pod without the tunnel", a.pod, b.podAddr, a.podAddr)
 
 	sh(t, b.ns, "ip link set eth0 down")

@@ -23,8 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/suite"
 )
 
-// host is a machine with one pod, made as package sandbox makes them, and with
-// the table of services.
+// host is a node with a Service table and one pod, connected as package sandbox connects it.
 type host struct {
 	pathset.Machine
 	ns, pod netns.NsHandle
@@ -49,7 +48,7 @@ func newRouter(t testing.TB) netns.NsHandle {
 	return ns
 }
 
-// newHost makes machine n on a network of the router, with the address
+// newHost creates node n on a network of the router, with the address
 // NETWORK.n and the pod CIDR 10.64.n.0/24.
 func newHost(t testing.TB, router netns.NsHandle, network string, n int) *host {
 	h := &host{
@@ -83,8 +82,8 @@ func newHost(t testing.TB, router netns.NsHandle, network string, n int) *host {
 	return h
 }
 
-// meet gives each host its paths to the others, and its pod the MTU.
-func meet(t testing.TB, hosts ...*host) {
+// syncRoutes writes each host's routes to the others, and sets its pod's MTU.
+func syncRoutes(t testing.TB, hosts ...*host) {
 	t.Helper()
 	for _, h := range hosts {
 		var others []pathset.Machine
@@ -114,10 +113,9 @@ func (h *host) setMTU(t testing.TB, mtu int) {
 	sh(t, h.ns, "ip link set trp0 mtu %d", mtu)
 }
 
-const patience = 3 * time.Minute
+const testTimeout = 3 * time.Minute
 
-// listen serves on a port in a namespace: who connects is told where he comes
-// from, and gets back what he sends after that.
+// listen starts a TCP server in a namespace, which sends each client its source address and then echoes.
 func listen(t testing.TB, ns netns.NsHandle, at netip.AddrPort) {
 	t.Helper()
 	within(t, ns, func() {
@@ -150,11 +148,11 @@ func call(t testing.TB, ns netns.NsHandle, to netip.AddrPort, size int) (seen ne
 	t.Helper()
 	within(t, ns, func() {
 		var c net.Conn
-		if c, err = net.DialTimeout("tcp", to.String(), patience); err != nil {
+		if c, err = net.DialTimeout("tcp", to.String(), testTimeout); err != nil {
 			return
 		}
 		defer c.Close()
-		c.SetDeadline(time.Now().Add(patience))
+		c.SetDeadline(time.Now().Add(testTimeout))
 		var from [16]byte
 		if _, err = io.ReadFull(c, from[:]); err != nil {
 			return
@@ -178,33 +176,33 @@ func check(t testing.TB, what string, from netns.NsHandle, to, want netip.Addr) 
 	}
 }
 
-func TestPodsOfMachinesOnOneLink(t *testing.T) {
+func TestDirectRoutesOnOneLink(t *testing.T) {
 	router := newRouter(t)
 	a, b := newHost(t, router, "192.0.2", 1), newHost(t, router, "192.0.2", 2)
-	meet(t, a, b)
+	syncRoutes(t, a, b)
 	listen(t, b.pod, netip.MustParseAddrPort("0.0.0.0:80"))
 	listen(t, b.ns, netip.AddrPortFrom(b.Addr, 80))
 	check(t, "pod to pod", a.pod, b.podAddr, a.podAddr)
 	check(t, "machine to pod", a.ns, b.podAddr, pathset.Hop(a.Pods))
 	check(t, "pod to another machine's own address", a.pod, b.Addr, a.Addr)
 	if got := sh(t, a.ns, "ip -br link"); bytes.Contains([]byte(got), []byte(pathset.TunnelName)) {
-		t.Errorf("a tunnel that nobody needs:\n%s", got)
+		t.Errorf("a tunnel exists although all nodes share a link:\n%s", got)
 	}
 	if p := fullPacket(t, a, b); p != 1500 {
-		t.Errorf("the largest packet has %d bytes", p)
+		t.Errorf("the largest packet has %d bytes, want 1500", p)
 	}
 	if _, err := call(t, a.pod, netip.MustParseAddrPort("10.64.2.77:80"), 16); !errors.Is(err, unix.EHOSTUNREACH) {
-		t.Errorf("an address of no pod: %v", err)
+		t.Errorf("unused pod address: got %v, want EHOSTUNREACH", err)
 	}
 	if _, err := call(t, a.pod, netip.MustParseAddrPort("10.64.99.2:80"), 16); !errors.Is(err, unix.EHOSTUNREACH) {
-		t.Errorf("an address of no machine: %v", err)
+		t.Errorf("address in no node's pod CIDR: got %v, want EHOSTUNREACH", err)
 	}
 }
 
-func TestPodsOfMachinesBehindARouter(t *testing.T) {
+func TestTunnelAcrossARouter(t *testing.T) {
 	router := newRouter(t)
 	a, b, c := newHost(t, router, "192.0.2", 1), newHost(t, router, "192.0.2", 2), newHost(t, router, "198.51.100", 3)
-	meet(t, a, b, c)
+	syncRoutes(t, a, b, c)
 	for _, h := range []*host{b, c} {
 		listen(t, h.pod, netip.MustParseAddrPort("0.0.0.0:80"))
 		listen(t, h.ns, netip.AddrPortFrom(h.Addr, 80))
@@ -215,9 +213,9 @@ func TestPodsOfMachinesBehindARouter(t *testing.T) {
 	check(t, "machine to pod behind the router", a.ns, c.podAddr, pathset.Hop(a.Pods))
 	check(t, "pod to another machine's own address behind the router", a.pod, c.Addr, a.Addr)
 	if p := fullPacket(t, a, c); p != 1450 {
-		t.Errorf("the largest packet has %d bytes", p)
+		t.Errorf("the largest packet has %d bytes, want 1450", p)
 	}
-	a.setMTU(t, 1500) // a pod that was made before there was a tunnel
+	a.setMTU(t, 1500) // as for a pod that was created before the tunnel
 	check(t, "a pod with too large an MTU", a.pod, c.podAddr, a.podAddr)
 
 	backend, _ := ruleset.AddrOf(c.podAddr)
@@ -235,8 +233,7 @@ func TestPodsOfMachinesBehindARouter(t *testing.T) {
 	check(t, "from outside by a node port to a pod behind the router", router, a.Addr, pathset.Hop(a.Pods))
 }
 
-// fullPacket sends UDP packets of the size of a's pod's MTU that may not be
-// fragmented to b's pod and returns the largest that arrived, in bytes.
+// fullPacket returns the size of the largest unfragmented UDP packet from a's pod to b's pod.
 func fullPacket(t testing.TB, a, b *host) (largest int) {
 	t.Helper()
 	var server *net.UDPConn
@@ -275,7 +272,7 @@ func fullPacket(t testing.TB, a, b *host) (largest int) {
 				t.Error(err)
 				return
 			}
-			server.SetReadDeadline(time.Now().Add(patience))
+			server.SetReadDeadline(time.Now().Add(testTimeout))
 			n, err := server.Read(make([]byte, 2000))
 			if err != nil {
 				t.Errorf("%d bytes: %v", size, err)

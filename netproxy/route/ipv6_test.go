@@ -88,20 +88,20 @@ func TestIPv6FollowsTheAddressesOfTheHosts(t *testing.T) {
 	serveBothFamilies(t, b.pod)
 	a.enableIPv6(t)
 	b.enableIPv6(t)
-	meet(t, a, b)
+	syncRoutes(t, a, b)
 	checkIPv6(t, a, b, pathset.TunnelName)
 
 	a.addIPv6Address(t, "2001:db8::1/64")
 	b.addIPv6Address(t, "2001:db8::2/128") // as from DHCPv6
-	meet(t, a, b)
+	syncRoutes(t, a, b)
 	checkIPv6(t, a, b, "eth0")
 
 	b.Tunnelled = true
-	meet(t, a, b)
+	syncRoutes(t, a, b)
 	checkIPv6(t, a, b, pathset.TunnelName)
 
 	b.Tunnelled = false
-	meet(t, a, b)
+	syncRoutes(t, a, b)
 	within(t, a.ns, func() {
 		if err := route.Remove(); err != nil {
 			t.Error(err)
@@ -116,14 +116,14 @@ func TestAddingIPv6KeepsTheTunnelsIPv4State(t *testing.T) {
 	router := newRouter(t)
 	a, b := newHost(t, router, "192.0.2", 1), newHost(t, router, "198.51.100", 2)
 	serveBothFamilies(t, b.pod)
-	meet(t, a, b)
+	syncRoutes(t, a, b)
 	state := func() string {
 		return sh(t, a.ns, "ip -4 route; ip -4 neigh show dev %s; bridge fdb show dev %[1]s; ip -o link show %[1]s", pathset.TunnelName)
 	}
 	before := state()
 	a.enableIPv6(t)
 	b.enableIPv6(t)
-	meet(t, a, b)
+	syncRoutes(t, a, b)
 	if after := state(); after != before {
 		t.Errorf("IPv4 state:\n%s\nwas:\n%s", after, before)
 	}
@@ -138,11 +138,11 @@ func TestAddingIPv6KeepsTheTunnelsIPv4State(t *testing.T) {
 		sh(t, a.ns, "%s", damage)
 		select {
 		case <-heard:
-		case <-time.After(patience):
+		case <-time.After(testTimeout):
 			t.Errorf("no notification of %q", damage)
 		}
 		stop()
-		meet(t, a, b)
+		syncRoutes(t, a, b)
 		checkIPv6(t, a, b, pathset.TunnelName)
 	}
 }
@@ -156,7 +156,7 @@ func TestIPv6InATunnelOverASmallMTU(t *testing.T) {
 		sh(t, router, "ip link set %s mtu 1280", h.Name)
 		h.enableIPv6(t)
 	}
-	meet(t, a, b)
+	syncRoutes(t, a, b)
 	checkIPv6(t, a, b, pathset.TunnelName)
 }
 

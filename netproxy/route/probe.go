@@ -81,7 +81,7 @@ func (r *Routes) responds(ctx context.Context, to netip.Addr) (bool, error) {
 	var attempts sync.WaitGroup
 	for i := 0; i < probeAttempts && dialing.Err() == nil; i++ {
 		attempts.Go(func() {
-			errs[i] = r.within(func() (err error) {
+			errs[i] = r.inNamespace(func() (err error) {
 				reached[i], err = connect(dialing, to)
 				return err
 			})
@@ -118,7 +118,7 @@ func connect(ctx context.Context, to netip.Addr) (reached bool, err error) {
 // ones do. Otherwise it returns 0, also for a host that drops ICMP.
 func (r *Routes) lostSize(ctx context.Context, to netip.Addr) (size int) {
 	var c *net.IPConn
-	if r.within(func() (err error) {
+	if r.inNamespace(func() (err error) {
 		c, err = net.DialIP("ip4:icmp", nil, &net.IPAddr{IP: to.AsSlice()})
 		return err
 	}) != nil {

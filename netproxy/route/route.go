@@ -31,12 +31,12 @@ import (
 )
 
 const (
-	// Protocol marks our routes. Those to this machine's own pods have another.
+	// Protocol marks the routes of this package. Routes to local pods have a different number.
 	Protocol = 117
 
-	// loose lets the kernel take a packet whose source it would answer by another
-	// link (Documentation/networking/ip-sysctl.rst, rp_filter).
-	loose = "2"
+	// looseRPFilter accepts a packet even if the route to its source uses another link (rp_filter in
+	// Documentation/networking/ip-sysctl.rst).
+	looseRPFilter = "2"
 )
 
 // Routes implements [netproxy.Routes].
@@ -66,13 +66,13 @@ func OpenFor(ns int, cluster clusternet.Options) (*Routes, error) {
 	return &Routes{ns: ns, handle: h, families: cluster.Families()}, nil
 }
 
-// Close lets go of the kernel. What was written stays.
+// Close closes the netlink handle. The routes stay in the kernel.
 func (r *Routes) Close() { r.handle.Close() }
 
 // HasIPv6 implements [netproxy.Routes]. Disabling IPv6 for all interfaces shows on the loopback interface.
 func (r *Routes) HasIPv6() bool {
 	var disabled []byte
-	return r.dualStack() && r.within(func() (err error) {
+	return r.dualStack() && r.inNamespace(func() (err error) {
 		disabled, err = os.ReadFile("/proc/sys/net/ipv6/conf/lo/disable_ipv6")
 		return err
 	}) == nil && strings.TrimSpace(string(disabled)) == "0"
@@ -83,7 +83,7 @@ func (r *Routes) dualStack() bool { return slices.Contains(r.families, clusterne
 // ofAllFamilies concatenates the results of list for the address families of r.
 func ofAllFamilies[T any](r *Routes, list func(family int) ([]T, error)) (all []T, _ error) {
 	for _, f := range r.families {
-		some, err := whole(func() ([]T, error) { return list(clusternet.Select(f, netlink.FAMILY_V4, netlink.FAMILY_V6)) })
+		some, err := retryDump(func() ([]T, error) { return list(clusternet.Select(f, netlink.FAMILY_V4, netlink.FAMILY_V6)) })
 		if err != nil {
 			return nil, err
 		}
@@ -113,7 +113,7 @@ func (r *Routes) Links(context.Context) ([]pathset.Link, error) {
 		l := links[a.LinkIndex]
 		if l == nil {
 			link, err := r.handle.LinkByIndex(a.LinkIndex)
-			if gone(err) {
+			if isLinkGone(err) {
 				continue
 			}
 			if err != nil {
@@ -136,9 +136,9 @@ func (r *Routes) Links(context.Context) ([]pathset.Link, error) {
 	return out, nil
 }
 
-// defaultLink is the one of the default route; 0 if there is none.
+// defaultLink returns the index of the default route's link, or 0 if there is none.
 func (r *Routes) defaultLink() (index int, err error) {
-	routes, err := whole(func() ([]netlink.Route, error) {
+	routes, err := retryDump(func() ([]netlink.Route, error) {
 		return r.handle.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{}, netlink.RT_FILTER_DST)
 	})
 	if err != nil {
@@ -157,8 +157,8 @@ func (r *Routes) routes(filter *netlink.Route, mask uint64) ([]netlink.Route, er
 	return ofAllFamilies(r, func(family int) ([]netlink.Route, error) { return r.handle.RouteListFiltered(family, filter, mask) })
 }
 
-// whole lists again what changed while it was being listed.
-func whole[T any](list func() ([]T, error)) (all []T, err error) {
+// retryDump repeats a netlink dump that a concurrent change has interrupted.
+func retryDump[T any](list func() ([]T, error)) (all []T, err error) {
 	const tries = 5
 	for range tries {
 		if all, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
@@ -175,7 +175,7 @@ func isPodLink(name string) bool {
 // Read implements [netproxy.Routes].
 func (r *Routes) Read(context.Context) (pathset.Paths, error) {
 	p := pathset.None()
-	link, err := r.link()
+	link, err := r.tunnelLink()
 	if err != nil {
 		return p, err
 	}
@@ -191,12 +191,12 @@ func (r *Routes) Read(context.Context) (pathset.Paths, error) {
 	names := map[int]string{}
 	for _, route := range routes {
 		if route.Dst == nil || route.Priority != metricOf(prefixOf(route.Dst)) || route.Tos != 0 {
-			continue // none that Change makes, and no hindrance to one
+			continue // Change neither creates such a route nor conflicts with it
 		}
 		if _, ok := names[route.LinkIndex]; !ok && route.LinkIndex > 0 {
 			l, err := r.handle.LinkByIndex(route.LinkIndex)
-			if gone(err) {
-				continue // and the route with it
+			if isLinkGone(err) {
+				continue // the route was deleted with its link
 			}
 			if err != nil {
 				return p, fmt.Errorf("read link %d: %w", route.LinkIndex, err)
@@ -212,10 +212,10 @@ func metricOf(to netip.Prefix) int {
 	return clusternet.Select(clusternet.FamilyOf(to.Addr()), 0, netproxy.RouteMetric6)
 }
 
-// link is that of the tunnel; nil if there is none.
-func (r *Routes) link() (netlink.Link, error) {
+// tunnelLink returns the VXLAN link, or nil if it does not exist.
+func (r *Routes) tunnelLink() (netlink.Link, error) {
 	link, err := r.handle.LinkByName(pathset.TunnelName)
-	if gone(err) {
+	if isLinkGone(err) {
 		r.tunnel.Store(0)
 		return nil, nil
 	}
@@ -231,13 +231,13 @@ func (r *Routes) readTunnel(p *pathset.Paths, link netlink.Link) error {
 	p.Tunnel = &pathset.Tunnel{MTU: at.MTU, Up: at.Flags&net.FlagUp != 0, Local: netip.IPv4Unspecified()}
 	copy(p.Tunnel.MAC[:], at.HardwareAddr)
 	if v, ok := link.(*netlink.Vxlan); ok && v.VxlanId == pathset.VNI && v.Port == pathset.Port && !v.Learning && len(v.Group) == 0 {
-		p.Tunnel.Local = addrOf(v.SrcAddr) // else it is made anew: nobody wants an unspecified address
+		p.Tunnel.Local = addrOf(v.SrcAddr) // otherwise Local stays 0.0.0.0, which is never desired, so the link is re-created
 	}
 	addrs, err := r.addresses(link)
 	if err != nil {
 		return err
 	}
-	p.Tunnel.Own, p.Tunnel.Own6 = only(addrs, clusternet.IPv4), only(addrs, clusternet.IPv6)
+	p.Tunnel.Own, p.Tunnel.Own6 = soleAddress(addrs, clusternet.IPv4), soleAddress(addrs, clusternet.IPv6)
 	neighbours, err := ofAllFamilies(r, func(family int) ([]netlink.Neigh, error) { return r.handle.NeighList(at.Index, family) })
 	if err != nil {
 		return err
@@ -247,7 +247,7 @@ func (r *Routes) readTunnel(p *pathset.Paths, link netlink.Link) error {
 			p.Neighbours[addrOf(n.IP)] = macOf(n.HardwareAddr)
 		}
 	}
-	ends, err := whole(func() ([]netlink.Neigh, error) { return r.handle.NeighList(at.Index, unix.AF_BRIDGE) })
+	ends, err := retryDump(func() ([]netlink.Neigh, error) { return r.handle.NeighList(at.Index, unix.AF_BRIDGE) })
 	if err != nil {
 		return err
 	}
@@ -257,8 +257,8 @@ func (r *Routes) readTunnel(p *pathset.Paths, link netlink.Link) error {
 	return nil
 }
 
-// only returns the address of a family, if it is the only one and has no subnet.
-func only(addrs []netlink.Addr, f clusternet.Family) netip.Addr {
+// soleAddress returns the address of a family, if it is the only one and has no subnet.
+func soleAddress(addrs []netlink.Addr, f clusternet.Family) netip.Addr {
 	addrs = slices.DeleteFunc(slices.Clone(addrs), func(a netlink.Addr) bool { return !f.Has(addrOf(a.IP)) })
 	if len(addrs) != 1 || !prefixOf(addrs[0].IPNet).IsSingleIP() {
 		return netip.Addr{}
@@ -268,14 +268,14 @@ func only(addrs []netlink.Addr, f clusternet.Family) netip.Addr {
 
 // Change implements [netproxy.Routes].
 func (r *Routes) Change(_ context.Context, c pathset.Change) error {
-	for pods, e := range c.Routes { // first, so that nothing goes where nobody is any more
+	for pods, e := range c.Routes { // delete first, so that no traffic goes to removed nodes
 		if e.Is == nil {
 			if err := r.handle.RouteDel(&netlink.Route{Dst: ipNet(pods), Protocol: Protocol, Table: unix.RT_TABLE_MAIN}); err != nil && !errors.Is(err, unix.ESRCH) {
 				return fmt.Errorf("remove route to %v: %w", pods, err)
 			}
 		}
 	}
-	if c.Tunnel != nil && c.Tunnel.Is == nil { // not before all that went through it has another way
+	if c.Tunnel != nil && c.Tunnel.Is == nil { // move the routes off the tunnel before deleting it
 		err := r.changeRoutes(c)
 		if failed := r.changeTunnel(c); failed != nil {
 			err = errors.Join(err, fmt.Errorf("link %s: %w", pathset.TunnelName, failed))
@@ -337,13 +337,13 @@ func (r *Routes) lacks(addr netip.Addr) bool {
 }
 
 func (r *Routes) changeTunnel(c pathset.Change) error {
-	link, err := r.link()
+	link, err := r.tunnelLink()
 	if err != nil {
 		return err
 	}
 	is := c.Tunnel.Is
 	if link != nil && (is == nil || c.Tunnel.Was == nil || c.Remade()) {
-		if err := r.handle.LinkDel(link); err != nil && !gone(err) {
+		if err := r.handle.LinkDel(link); err != nil && !isLinkGone(err) {
 			return fmt.Errorf("remove: %w", err)
 		}
 		link = nil
@@ -361,7 +361,7 @@ func (r *Routes) changeTunnel(c pathset.Change) error {
 		if err := r.handle.LinkAdd(v); err != nil {
 			return fmt.Errorf("create a VXLAN link with VNI %d on UDP port %d (the vxlan kernel module is required, and no other link may use the same VNI and port): %w", pathset.VNI, pathset.Port, err)
 		}
-		if link, err = r.link(); err != nil || link == nil {
+		if link, err = r.tunnelLink(); err != nil || link == nil {
 			return errors.Join(err, netlink.LinkNotFoundError{})
 		}
 	}
@@ -422,11 +422,11 @@ func (r *Routes) setAddress(link netlink.Link, addr netip.Addr) error {
 // setSysctls relaxes the tunnel's reverse path filter, and enables or disables IPv6 there. The tunnel
 // needs no link-local address, and trusts no router advertisement.
 func (r *Routes) setSysctls(ipv6 bool) error {
-	sysctls := [][3]string{{"ipv4", "rp_filter", loose}, {"ipv6", "disable_ipv6", "1"}}
+	sysctls := [][3]string{{"ipv4", "rp_filter", looseRPFilter}, {"ipv6", "disable_ipv6", "1"}}
 	if ipv6 {
 		sysctls = append(sysctls[:1], [][3]string{{"ipv6", "addr_gen_mode", "1"}, {"ipv6", "accept_ra", "0"}, {"ipv6", "disable_ipv6", "0"}}...)
 	}
-	return r.within(func() error {
+	return r.inNamespace(func() error {
 		for _, s := range sysctls {
 			if err := os.WriteFile(path.Join("/proc/sys/net", s[0], "conf", pathset.TunnelName, s[1]), []byte(s[2]), 0o644); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return err // a kernel without IPv6 has no such file
@@ -436,8 +436,8 @@ func (r *Routes) setSysctls(ipv6 bool) error {
 	})
 }
 
-// within runs f on a thread in the network namespace.
-func (r *Routes) within(f func() error) error {
+// inNamespace runs f on a thread in the network namespace.
+func (r *Routes) inNamespace(f func() error) error {
 	if r.ns == 0 {
 		return f()
 	}
@@ -459,7 +459,7 @@ func (r *Routes) changeEnds(c pathset.Change, ipv6 bool) error {
 	for mac, e := range c.Ends {
 		end := &netlink.Neigh{LinkIndex: index, Family: unix.AF_BRIDGE, Flags: netlink.NTF_SELF, State: netlink.NUD_PERMANENT, HardwareAddr: mac[:]}
 		if e.Is == nil {
-			end.IP = net.IPv4zero // wherever it leads
+			end.IP = net.IPv4zero // matches any destination
 			if err := r.handle.NeighDel(end); err != nil && !errors.Is(err, unix.ENOENT) {
 				return fmt.Errorf("remove FDB entry %v: %w", mac, err)
 			}
@@ -489,8 +489,8 @@ func (r *Routes) changeEnds(c pathset.Change, ipv6 bool) error {
 	return nil
 }
 
-// Remove removes all that Change made in the network namespace that the process
-// is in. Whoever removes an agent that is dead calls it.
+// Remove deletes everything that Change created in the process's network namespace. It cleans up after an
+// agent that has stopped.
 func Remove() error {
 	r, err := Open(0)
 	if err != nil {
@@ -498,7 +498,7 @@ func Remove() error {
 	}
 	defer r.Close()
 	r.families = []clusternet.Family{clusternet.IPv4, clusternet.IPv6} // a kernel without IPv6 lists no such routes
-	// Of all tables and metrics: whatever has the number is ours.
+	// Every route with the protocol number is Troupe's, whatever its table and metric.
 	routes, err := r.routes(&netlink.Route{Protocol: Protocol}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return fmt.Errorf("list routes: %w", err)
@@ -508,17 +508,17 @@ func Remove() error {
 			return fmt.Errorf("remove route to %v: %w", route.Dst, err)
 		}
 	}
-	link, err := r.link()
+	link, err := r.tunnelLink()
 	if err != nil || link == nil {
 		return err
 	}
-	if err := r.handle.LinkDel(link); err != nil && !gone(err) {
+	if err := r.handle.LinkDel(link); err != nil && !isLinkGone(err) {
 		return fmt.Errorf("remove link %s: %w", pathset.TunnelName, err)
 	}
 	return nil
 }
 
-func gone(err error) bool {
+func isLinkGone(err error) bool {
 	var notFound netlink.LinkNotFoundError
 	return errors.As(err, &notFound) || errors.Is(err, unix.ENODEV)
 }

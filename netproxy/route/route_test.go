@@ -18,10 +18,10 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/suite"
 )
 
-// file is where another process finds a namespace.
+// file returns a path by which another process can open a namespace.
 func file(ns netns.NsHandle) string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), int(ns)) }
 
-// sh runs a script in a namespace and returns what it says.
+// sh runs a script in a namespace and returns its output.
 func sh(t testing.TB, ns netns.NsHandle, script string, arg ...any) string {
 	t.Helper()
 	out, err := exec.Command("nsenter", "--net="+file(ns), "sh", "-ec", fmt.Sprintf(script, arg...)).CombinedOutput()
@@ -44,7 +44,7 @@ func open(t testing.TB, ns netns.NsHandle) *route.Routes {
 func TestSuite(t *testing.T) {
 	suite.RunRoutes(t, func(t *testing.T) suite.RoutesSubject {
 		ns := suite.NewNS(t)
-		// The link of a pod and routes of others are there all the time.
+		// A pod's link and the routes of other programs must survive every test.
 		sh(t, ns, `ip link set lo up
 			ip addr add 10.64.0.1/32 dev lo
 			ip link add eth0 type bridge
@@ -63,7 +63,7 @@ func TestSuite(t *testing.T) {
 		t.Cleanup(func() {
 			sh(t, ns, "ip link del %s 2>/dev/null || true; ip link set eth0 mtu 1500", pathset.TunnelName)
 			if after := others(); after != before {
-				t.Errorf("what is not ours:\n%s\nwas:\n%s", after, before)
+				t.Errorf("the routes and links of other programs changed to:\n%s\nfrom:\n%s", after, before)
 			}
 		})
 		return suite.RoutesSubject{
@@ -88,7 +88,7 @@ func TestSuite(t *testing.T) {
 	})
 }
 
-func TestRemoveLeavesWhatIsNotOurs(t *testing.T) {
+func TestRemoveKeepsForeignRoutes(t *testing.T) {
 	ns := suite.NewNS(t)
 	sh(t, ns, `ip link set lo up
 		ip link add eth0 type bridge
@@ -119,8 +119,8 @@ func TestRemoveLeavesWhatIsNotOurs(t *testing.T) {
 	}
 }
 
-// A machine says itself at which address it is.
-func TestAMachineThatCannotBeReachedHindersNoOther(t *testing.T) {
+// Nodes report their own addresses, so an address can be unusable.
+func TestAFailedRouteBlocksNoOtherRoute(t *testing.T) {
 	ns := suite.NewNS(t)
 	sh(t, ns, `ip link set lo up
 		ip addr add 10.64.0.1/32 dev lo
@@ -134,10 +134,10 @@ func TestAMachineThatCannotBeReachedHindersNoOther(t *testing.T) {
 	}
 	want := pathset.For(pathset.Machine{Name: "self", Addr: netip.MustParseAddr("192.0.2.1"), Pods: netip.MustParsePrefix("10.64.0.0/24")}, others, []pathset.Link{suite.Link}).Paths
 	if err := r.Change(t.Context(), pathset.Diff(pathset.None(), want)); err == nil {
-		t.Error("a route by way of the network's broadcast address was made")
+		t.Error("Change accepted a route via the broadcast address")
 	}
 	if got := strings.Count(sh(t, ns, "ip route"), "proto 117"); got != len(others)-1 {
-		t.Errorf("%d routes to %d machines that can be reached", got, len(others)-1)
+		t.Errorf("got %d routes, want %d", got, len(others)-1)
 	}
 }
 

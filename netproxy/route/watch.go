@@ -12,10 +12,10 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
 
-// receiveBuffer holds what the kernel tells while this machine starts many pods.
+// receiveBuffer holds the burst of notifications when the node starts many pods.
 const receiveBuffer = 4 << 20
 
-// Watch implements [netproxy.Routes]. It starts a goroutine, which stop ends.
+// Watch implements [netproxy.Routes]. It runs a goroutine until stop is called.
 func (r *Routes) Watch(changed func()) (stop func(), err error) {
 	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{NetNS: r.ns})
 	if err != nil {
@@ -32,10 +32,10 @@ func (r *Routes) Watch(changed func()) (stop func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("watch routes: %w", errors.Join(err, conn.Close()))
 	}
-	return heard.Follow(conn, r.concerns, changed), nil
+	return heard.Follow(conn, r.isRelevant, changed), nil
 }
 
-// Sizes of what stands before a message's attributes, in bytes
+// The sizes of the headers before a message's attributes, in bytes
 // (linux/rtnetlink.h, if_addr.h, neighbour.h).
 const (
 	ifinfomsg = 16
@@ -44,10 +44,9 @@ const (
 	ndmsg     = 12
 )
 
-// concerns tells whether a message says that something of what Read or Links
-// return is another. A machine's pods make links and neighbours come and go all
-// the time, which are none of it.
-func (r *Routes) concerns(m netlink.Message) bool {
+// isRelevant reports whether m can affect the result of Read or Links. It ignores the frequent changes to
+// the links and neighbours of local pods.
+func (r *Routes) isRelevant(m netlink.Message) bool {
 	data := m.Data
 	switch m.Header.Type {
 	case unix.RTM_NEWROUTE, unix.RTM_DELROUTE:

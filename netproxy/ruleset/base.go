@@ -9,41 +9,40 @@ import (
 	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
-// The protocols of services, by their numbers.
+// The IP protocol numbers of Service ports.
 const (
 	TCP  = 6
 	UDP  = 17
 	SCTP = 132
 )
 
-// A connection's mark, once a service has it: a tag, and the number of a slot.
-// Routing does not look at it, and who marks connections for himself finds his
-// own marks where there is no tag of these.
+// The conntrack mark of a Service connection consists of a tag and a slot number. It does not affect
+// routing, and other connections keep the marks that other programs give them.
 const (
 	TagMask  uint32 = 0xff000000
 	SlotMask uint32 = 0x00ffffff
 
-	Plain  uint32 = 0x74000000 // the client's address is kept if it can be
-	Masked uint32 = 0x75000000 // the client sees to the backend as the machine itself
+	Plain  uint32 = 0x74000000 // preserve the client's address if possible
+	Masked uint32 = 0x75000000 // masquerade: the backend sees the node's address
 )
 
-// Chains that every port may lead to.
+// The chains that all ports share.
 const (
-	forward = "forward" // to the backend of the mark's slot
-	refuse  = "refuse"  // nobody is there, and the client is told at once
-	discard = "discard" // nobody is there who may answer: another machine may have one
+	forward = "forward" // translates to the backend in the mark's slot
+	refuse  = "refuse"  // rejects the connection, because there is no endpoint
+	discard = "discard" // drops the packet: its source is not allowed, or only other nodes have endpoints
 )
 
 // Env is the node and the IP family that the rules are for. All its addresses are of that family.
 type Env struct {
 	Node        string
 	Family      clusternet.Family
-	ServiceCIDR netip.Prefix // what goes there and is no service is refused
-	ClusterCIDR netip.Prefix // of all pods: they reach each other untranslated
-	// Agents are the ports by which machines reach each other.
+	ServiceCIDR netip.Prefix // traffic to this range that matches no Service is rejected
+	ClusterCIDR netip.Prefix // the pod range, within which traffic is not masqueraded
+	// Agents are the ports on which nodes communicate with each other.
 	Agents []corev1.ServicePort
-	// Public is the machine's address to others. Private, if valid, is its own, to
-	// which they translate the public one (NAT): there arrives what they send.
+	// Public is the address at which other hosts reach the node. Behind NAT, Private is the local address to
+	// which Public is translated; otherwise it is invalid.
 	Public, Private netip.Addr
 	// DNS is where the node's DNS server listens, at the cluster DNS address. If it is invalid,
 	// the table has no rules for DNS and for loopback addresses.
@@ -56,10 +55,9 @@ type Env struct {
 	OtherProxy bool
 }
 
-// fronts are a port's as this machine has them. Not those outside of the cluster by
-// whose port machines reach each other: they may be at an address of a machine,
-// which would be cut off. Nor external addresses in the pod or service range, which
-// belong to others.
+// fronts returns a port's frontends on this node. It omits external frontends on a port of e.Agents, which
+// could cut a node off, and external addresses in the pod or Service range, which belong to other objects.
+// Behind NAT, it repeats the frontends of e.Public at e.Private.
 func (e Env) fronts(port Port) []Front {
 	port.Fronts = slices.DeleteFunc(slices.Clone(port.Fronts), func(f Front) bool {
 		if f.Way == Inside || f.Way == InsideLocal {
@@ -77,7 +75,7 @@ func (e Env) fronts(port Port) []Front {
 	if private, ok := AddrOf(e.Private); ok {
 		for _, f := range port.Fronts {
 			if f.Addr.IP() == e.Public && !slices.Contains(port.UnlessLocal, f.Addr) {
-				port.add([]Addr{private}, int32(f.Port), f.Way)
+				port.addFronts([]Addr{private}, int32(f.Port), f.Way)
 			}
 		}
 	}

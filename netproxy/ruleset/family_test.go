@@ -22,9 +22,9 @@ func TestIPv6(t *testing.T) {
 	family = addrtest.IPv6
 	env = translatedEnv(family)
 	for name, test := range map[string]func(*testing.T){
-		"WhereAPacketEnds": TestWhereAPacketEnds, "ExternalAddressesInTheClustersRanges": TestExternalAddressesInTheClustersRangesAreNotForwarded,
-		"InTurn": TestInTurn, "AClientKeepsItsBackend": TestAClientKeepsItsBackend, "AChangeTouchesItsServiceAlone": TestAChangeTouchesItsServiceAlone,
-		"HeldConnections": TestHeldConnections, "ARestartChangesNothing": TestARestartChangesNothing, "ChangesLeadToWhatIsWanted": TestChangesLeadToWhatIsWanted,
+		"ForwardingFollowsTrafficPolicies": TestForwardingFollowsTrafficPolicies, "ExternalAddressesInTheClustersRanges": TestExternalAddressesInTheClustersRangesAreNotForwarded,
+		"RoundRobin": TestRoundRobin, "AClientKeepsItsBackend": TestAClientKeepsItsBackend, "ChangesAreMinimal": TestChangesAreMinimal,
+		"HeldConnections": TestHeldConnections, "ARestartChangesNothing": TestARestartChangesNothing, "ChangesAddUpToTheDesiredTable": TestChangesAddUpToTheDesiredTable,
 		"PluginNetwork": TestPluginNetwork, "OtherProxy": TestOtherProxy,
 	} {
 		t.Run(name, test)

@@ -7,10 +7,11 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// hint is whose clients an endpoint is meant for, by a service's trafficDistribution.
+// hint records whether an endpoint has topology hints (trafficDistribution) of one level, and whether they
+// name this node or its zone.
 type hint struct{ given, ours bool }
 
-// hintsOf are an endpoint's for nodes, and for zones.
+// hintsOf returns an endpoint's node hint and zone hint.
 func hintsOf(e discoveryv1.Endpoint, node, zone string) [2]hint {
 	h := ptr.Deref(e.Hints, discoveryv1.EndpointHints{})
 	return [2]hint{
@@ -19,8 +20,8 @@ func hintsOf(e discoveryv1.Endpoint, node, zone string) [2]hint {
 	}
 }
 
-// nearest are the endpoints that are meant for this machine, else those for its zone,
-// else all. As with kube-proxy, hints count only if every ready endpoint has them.
+// nearest returns the endpoints hinted for this node, otherwise those for its zone, otherwise all. As in
+// kube-proxy, hints apply only if every ready endpoint has them.
 func nearest(all []candidate) []candidate {
 	for level := range 2 {
 		if slices.ContainsFunc(all, func(c candidate) bool { return c.ready && !c.hints[level].given }) {

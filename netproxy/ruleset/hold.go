@@ -16,7 +16,7 @@ const (
 )
 
 type (
-	// Marked asks whether the packet has a mark.
+	// Marked matches the packet mark.
 	Marked struct{ Mark uint32 }
 	// Queue passes the packet to the agent, which later sends it through the table again. Without
 	// an agent the packet is dropped, and the client repeats it.
@@ -51,7 +51,7 @@ func IsHoldChain(name string) bool { return strings.HasPrefix(name, holdChain) }
 
 func (port Port) holding() bool { return port.Holds && len(port.Any) == 0 }
 
-// holdEntry is the first chain of a way while the port holds connections.
+// holdEntry returns the first chain for w while the port holds connections.
 func (port Port) holdEntry(w Way) string {
 	if w == Balanced || w == BalancedLocal {
 		return sourcesChain + port.Name

@@ -9,7 +9,7 @@ import (
 
 func TestHeldConnections(t *testing.T) {
 	limited := func(s *corev1.Service) { s.Spec.LoadBalancerSourceRanges = []string{"198.51.100.0/24"} }
-	ready, terminating := endpoint("10.64.0.2", env.Node), endpoint("10.64.0.2", env.Node, ending)
+	ready, terminating := endpoint("10.64.0.2", env.Node), endpoint("10.64.0.2", env.Node, terminating)
 	expired := tcp(pod, "10.96.0.20", 80)
 	expired.packetMark = RefuseMark
 	for _, c := range []struct {

@@ -10,33 +10,34 @@ import (
 	"time"
 )
 
-// Plan is the table as it is wanted: what services ask for, with slots given
-// out and quarrels about fronts settled.
+// Plan is the desired state of the table. It allocates slots to the endpoints of Services, and resolves
+// conflicts between Services that claim the same frontend.
 type Plan struct {
-	env      Env
-	base     Rules
-	blocks   blocks
-	services map[string]Service
-	ports    map[string]*place  // by their names
-	claims   map[Key][]claim    // of fronts, the one that counts first
-	found    map[string]block   // of ports that a kernel had, until they are asked for
-	content  map[uint32]Backend // of those
+	env          Env
+	base         Rules
+	blocks       slotAllocator
+	services     map[string]Service
+	ports        map[string]*allocation // by port name
+	claims       map[Key][]claim        // by frontend; the first claim wins
+	kernelBlocks map[string]block       // the blocks found in the kernel, by port, until the port adopts its block
+	kernelSlots  map[uint32]Backend     // the backends found in the kernel, by slot
 }
 
-// place is where a port's endpoints stand.
-type place struct {
+// allocation is the assignment of a port's endpoints to slots.
+type allocation struct {
 	block
-	// order is who is in turn, Any first or last: see layout.
+	// order holds the backends in slot order. any and local are the parts for Port.Any and Port.Local: see
+	// layout.
 	order []Backend
-	any   run
-	local run
-	// filled is how many slots of the block lead somewhere: those past the
-	// order still do, for who had picked one of them just before.
+	any   span
+	local span
+	// filled is the number of slots that have a backend. When order shrinks, the slots beyond it stay filled,
+	// for connections that picked them just before the change.
 	filled int
 }
 
-// run is a part of an order.
-type run struct{ at, n int }
+// span is a range of indexes in allocation.order.
+type span struct{ at, n int }
 
 type claim struct {
 	service string
@@ -44,19 +45,19 @@ type claim struct {
 	chain   string
 }
 
-// Lost says that a service does not get a front that another one has.
+// Lost reports that a Service has lost the conflict over a frontend.
 type Lost struct {
 	Service string
 	Front   Key
-	To      string // the service that has it
+	To      string // the Service that won
 }
 
-// NewPlan is one without services. What the kernel has keeps its slots, so that
-// a plan of the same services leads to the same table.
+// NewPlan returns a Plan without Services. The ports in the kernel's table keep their slots, so that
+// setting the same Services again yields the same table.
 func NewPlan(env Env, kernel Rules) *Plan {
 	p := &Plan{
 		env: env, base: env.base(),
-		services: map[string]Service{}, ports: map[string]*place{}, claims: map[Key][]claim{},
+		services: map[string]Service{}, ports: map[string]*allocation{}, claims: map[Key][]claim{},
 	}
 	used := map[string]block{}
 	for name, c := range kernel.Chains {
@@ -67,17 +68,17 @@ func NewPlan(env Env, kernel Rules) *Plan {
 			}
 		}
 	}
-	p.found = p.blocks.adopt(used)
-	p.content = map[uint32]Backend{}
+	p.kernelBlocks = p.blocks.adopt(used)
+	p.kernelSlots = map[uint32]Backend{}
 	for k, v := range kernel.Elements {
 		if k.Map == Slots {
-			p.content[k.Mark] = v.Backend
+			p.kernelSlots[k.Mark] = v.Backend
 		}
 	}
 	return p
 }
 
-// blockText is a block in a rule's tag.
+// blockText encodes a block as the suffix of a rule's tag.
 func blockText(b block) string { return fmt.Sprintf(" %d/%d", b.base, b.size) }
 
 func blockOf(tag string) (b block, ok bool) {
@@ -89,16 +90,15 @@ func blockOf(tag string) (b block, ok bool) {
 	return b, err == nil && n == 2
 }
 
-// Settle says that every service has been set once: the slots of others are
-// free.
+// Settle frees the kernel's slots that no port has adopted. Call it once every Service has been set.
 func (p *Plan) Settle() {
-	for _, name := range slices.Sorted(maps.Keys(p.found)) {
-		p.blocks.give(p.found[name])
+	for _, name := range slices.Sorted(maps.Keys(p.kernelBlocks)) {
+		p.blocks.release(p.kernelBlocks[name])
 	}
-	p.found, p.content = nil, nil
+	p.kernelBlocks, p.kernelSlots = nil, nil
 }
 
-// Wanted is the whole table.
+// Wanted returns the whole desired table.
 func (p *Plan) Wanted() Rules {
 	all := p.base.clone()
 	for _, s := range p.services {
@@ -112,7 +112,7 @@ func (p *Plan) Wanted() Rules {
 	return all
 }
 
-// Repair leads from what the kernel has to what is wanted.
+// Repair returns the change from the kernel's table to the desired one, with the flows that become stale.
 func (p *Plan) Repair(kernel Rules) Change {
 	wanted := p.Wanted()
 	c := Diff(kernel, wanted)
@@ -146,12 +146,12 @@ func (r Rules) clone() Rules {
 	return Rules{Chains: maps.Clone(r.Chains), Stores: maps.Clone(r.Stores), Elements: maps.Clone(r.Elements)}
 }
 
-// Set takes what a service now asks for; nothing, if it is gone. What is lost is
-// said once, and again only if somebody else gets it. With an error
-// there is a change all the same: a port that gets no slots refuses its clients.
+// Set updates a Service; the zero Service deletes it. A lost frontend is reported once, and again only if
+// the winner changes. The change is valid even after an error: a port that gets no slots rejects
+// connections.
 func (p *Plan) Set(name string, s Service) (Change, []Lost, error) {
 	old := p.services[name]
-	before := p.part(old)
+	before := p.renderService(old)
 	gone := map[string]Port{}
 	for _, port := range old.Ports {
 		gone[port.Name] = port
@@ -162,33 +162,33 @@ func (p *Plan) Set(name string, s Service) (Change, []Lost, error) {
 	for i := range s.Ports {
 		port := &s.Ports[i]
 		port.Fronts = p.env.fronts(*port)
-		if err := p.place(*port); err != nil {
+		if err := p.assignSlots(*port); err != nil {
 			errs = append(errs, fmt.Errorf("port %d of service %s: %w", port.Fronts[0].Port, name, err))
 			port.Any, port.Local = nil, nil
 		}
-		flows = append(flows, stale(gone[port.Name], *port)...)
+		flows = append(flows, staleFlows(gone[port.Name], *port)...)
 		delete(gone, port.Name)
 	}
 	for _, portName := range slices.Sorted(maps.Keys(gone)) {
-		flows = append(flows, stale(gone[portName], Port{})...)
-		p.leave(portName)
+		flows = append(flows, staleFlows(gone[portName], Port{})...)
+		p.releaseSlots(portName)
 	}
 	if len(s.Ports) == 0 {
 		delete(p.services, name)
 	} else {
 		p.services[name] = s
 	}
-	change := Diff(before, p.part(s))
+	change := Diff(before, p.renderService(s))
 	change.Flows = flows
-	return change, p.claim(name, old, s, change.Elements), errors.Join(errs...)
+	return change, p.claimFronts(name, old, s, change.Elements), errors.Join(errs...)
 }
 
-// Service is what a service asked for last.
+// Service returns a Service as the last Set stored it.
 func (p *Plan) Service(name string) Service { return p.services[name] }
 
-// Counting are the chains that count a service's connections.
+// Counting returns the chains that count a Service's connections.
 func (p *Plan) Counting(name string) (chains []string) {
-	part := p.part(p.services[name])
+	part := p.renderService(p.services[name])
 	for _, chain := range slices.Sorted(maps.Keys(part.Chains)) {
 		if slices.ContainsFunc(part.Chains[chain].Rules, func(r Rule) bool { return slices.Contains(r.Do, Statement(Count{})) }) {
 			chains = append(chains, chain)
@@ -197,8 +197,8 @@ func (p *Plan) Counting(name string) (chains []string) {
 	return chains
 }
 
-// part is what the table has of a service, but for its fronts.
-func (p *Plan) part(s Service) Rules {
+// renderService returns a Service's part of the table, without the elements for its frontends.
+func (p *Plan) renderService(s Service) Rules {
 	r := NewRules()
 	for _, port := range s.Ports {
 		p.render(port, r)
@@ -206,8 +206,8 @@ func (p *Plan) part(s Service) Rules {
 	return r
 }
 
-// place gives a port's endpoints their slots.
-func (p *Plan) place(port Port) error {
+// assignSlots assigns slots to a port's endpoints.
+func (p *Plan) assignSlots(port Port) error {
 	at := p.ports[port.Name]
 	if at == nil {
 		at = p.adopt(port.Name)
@@ -218,17 +218,17 @@ func (p *Plan) place(port Port) error {
 	}
 	order, anyone, local := layout(before, port)
 	if len(order) == 0 {
-		p.leave(port.Name)
+		p.releaseSlots(port.Name)
 		return nil
 	}
 	if at == nil || len(order) > int(at.size) {
-		b, err := p.blocks.take(len(order))
+		b, err := p.blocks.allocate(len(order))
 		if err != nil {
-			p.leave(port.Name)
+			p.releaseSlots(port.Name)
 			return err
 		}
-		p.leave(port.Name)
-		at = &place{block: b}
+		p.releaseSlots(port.Name)
+		at = &allocation{block: b}
 	}
 	at.order, at.any, at.local = order, anyone, local
 	at.filled = max(at.filled, len(order))
@@ -236,24 +236,24 @@ func (p *Plan) place(port Port) error {
 	return nil
 }
 
-// leave takes back the slots of a port.
-func (p *Plan) leave(port string) {
+// releaseSlots frees the slots of a port.
+func (p *Plan) releaseSlots(port string) {
 	if at := p.ports[port]; at != nil {
-		p.blocks.give(at.block)
+		p.blocks.release(at.block)
 		delete(p.ports, port)
 	}
 }
 
-// adopt finds a port's place in what the kernel had.
-func (p *Plan) adopt(port string) *place {
-	b, ok := p.found[port]
+// adopt takes over a port's allocation from the kernel's table. It returns nil if there is none.
+func (p *Plan) adopt(port string) *allocation {
+	b, ok := p.kernelBlocks[port]
 	if !ok {
 		return nil
 	}
-	delete(p.found, port)
-	at := &place{block: b}
+	delete(p.kernelBlocks, port)
+	at := &allocation{block: b}
 	for slot := b.base; slot < b.end(); slot++ {
-		backend, ok := p.content[slot]
+		backend, ok := p.kernelSlots[slot]
 		if !ok {
 			break
 		}
@@ -264,24 +264,24 @@ func (p *Plan) adopt(port string) *place {
 	return at
 }
 
-// layout is the order in which a port's endpoints stand, and who of them serve
-// whom. If it may, a backend stays where it was before.
-func layout(before []Backend, port Port) (order []Backend, anyone, local run) {
+// layout returns a port's backends in slot order, and the spans for port.Any and port.Local. If port.Local
+// is empty, backends keep their positions in before where possible.
+func layout(before []Backend, port Port) (order []Backend, anyone, local span) {
 	all := backends(port.Any)
 	if !slices.ContainsFunc(port.Fronts, func(f Front) bool { return f.Way != InsideLocal }) {
-		all = nil // nobody is led to all of them
+		all = nil // no frontend uses port.Any
 	}
 	if len(port.Local) == 0 {
-		return arrange(before, all), run{0, len(all)}, run{}
+		return arrange(before, all), span{0, len(all)}, span{}
 	}
 	order = backends(port.Local)
-	local = run{0, len(order)}
+	local = span{0, len(order)}
 	rest := slices.DeleteFunc(slices.Clone(all), func(b Backend) bool { return slices.Contains(order, b) })
 	if len(all) == 0 || len(rest)+len(order) == len(all) {
-		return append(order, rest...), run{0, len(all)}, local
+		return append(order, rest...), span{0, len(all)}, local
 	}
-	// Those here are ending, those elsewhere are not: nobody has both in turn.
-	return append(order, all...), run{len(order), len(all)}, local
+	// Some local endpoints are not in port.Any, as when they are terminating, so the spans cannot overlap.
+	return append(order, all...), span{len(order), len(all)}, local
 }
 
 func backends(endpoints []Endpoint) []Backend {
@@ -292,8 +292,8 @@ func backends(endpoints []Endpoint) []Backend {
 	return out
 }
 
-// arrange leaves who is wanted still where it stood, and puts the others where
-// room is.
+// arrange orders wanted so that backends keep their indexes in before where possible. The others fill the
+// gaps.
 func arrange(before, wanted []Backend) []Backend {
 	out := make([]Backend, len(wanted))
 	left := make(map[Backend]bool, len(wanted))
@@ -321,17 +321,17 @@ func arrange(before, wanted []Backend) []Backend {
 	return out
 }
 
-// The chains of a port, by what stands before its name.
+// The name prefixes of a port's chains.
 const (
-	anyChain     = "any-" // everyone in turn
-	maskedChain  = "msq-" // the same, as the machine itself
-	localChain   = "loc-" // this machine's in turn
-	outsideChain = "out-" // who may go where, if only this machine's serve who comes from outside
-	sourcesChain = "src-" // the sources that are let in
+	anyChain     = "any-" // round-robin over Port.Any
+	maskedChain  = "msq-" // the same, with masquerading
+	localChain   = "loc-" // round-robin over Port.Local
+	outsideChain = "out-" // externalTrafficPolicy: Local; selects one of the above by the source
+	sourcesChain = "src-" // enforces loadBalancerSourceRanges
 )
 
-// leads is the chain that a way begins with.
-func (port Port) leads(w Way) string {
+// firstChain returns the chain at which connections start for w.
+func (port Port) firstChain(w Way) string {
 	switch {
 	case port.holding():
 		return port.holdEntry(w)
@@ -346,7 +346,7 @@ func (port Port) leads(w Way) string {
 	}[w] + port.Name
 }
 
-// render adds what the table has of a port, but for its fronts.
+// render adds a port's chains and slots, but not the elements for its frontends.
 func (p *Plan) render(port Port, to Rules) {
 	port.renderExternal(to)
 	if port.holding() {
@@ -362,13 +362,13 @@ func (p *Plan) render(port Port, to Rules) {
 	}
 	outsideLocal := used[OutsideLocal] || used[BalancedLocal]
 	if used[Inside] || outsideLocal {
-		at.turn(anyChain, port, at.any, Plain, to)
+		at.renderRoundRobin(anyChain, port, at.any, Plain, to)
 	}
 	if used[Outside] || used[Balanced] || outsideLocal {
-		at.turn(maskedChain, port, at.any, Masked, to)
+		at.renderRoundRobin(maskedChain, port, at.any, Masked, to)
 	}
 	if at.local.n > 0 {
-		at.turn(localChain, port, at.local, Plain, to)
+		at.renderRoundRobin(localChain, port, at.local, Plain, to)
 	}
 	if outsideLocal {
 		rest := discard
@@ -393,11 +393,11 @@ func (p *Plan) render(port Port, to Rules) {
 		}
 		to.Chains[sourcesChain+port.Name] = Chain{Rules: append(rules, rule(Goto{discard}))}
 	}
-	at.slots(port, to)
+	at.renderSlots(port, to)
 }
 
-// turn adds a chain that leads to each of a run of the port's endpoints in turn.
-func (at *place) turn(kind string, port Port, r run, tag uint32, to Rules) {
+// renderRoundRobin adds a chain that balances connections over a span of the port's endpoints.
+func (at *allocation) renderRoundRobin(kind string, port Port, r span, tag uint32, to Rules) {
 	next := Pick{First: tag | (at.base + uint32(r.at)), Of: uint32(r.n)}
 	suffix := blockText(at.block)
 	if port.Affinity == 0 {
@@ -409,8 +409,8 @@ func (at *place) turn(kind string, port Port, r run, tag uint32, to Rules) {
 	to.Chains[kind+port.Name] = Chain{Rules: affinityRules(store, at.order[r.at:r.at+r.n], next.First, tagged(suffix, next))}
 }
 
-// slots adds where the port's slots lead.
-func (at *place) slots(port Port, to Rules) {
+// renderSlots adds the port's elements of the Slots map and the Hairpin set.
+func (at *allocation) renderSlots(port Port, to Rules) {
 	self := map[Backend]bool{}
 	for _, e := range slices.Concat(port.Any, port.Local) {
 		self[e.Backend] = e.Self
@@ -432,8 +432,9 @@ func (at *place) slots(port Port, to Rules) {
 	}
 }
 
-// claim settles who gets which front, and adds to edits what that changes.
-func (p *Plan) claim(name string, old, now Service, edits map[Key]Edit[Value]) (lost []Lost) {
+// claimFronts updates a Service's claims to frontends, and adds the resulting changes to edits. The oldest
+// Service wins a conflict.
+func (p *Plan) claimFronts(name string, old, now Service, edits map[Key]Edit[Value]) (lost []Lost) {
 	wanted := map[Key]claim{}
 	touched := map[Key]bool{}
 	for _, port := range old.Ports {
@@ -479,14 +480,14 @@ func (p *Plan) claim(name string, old, now Service, edits map[Key]Edit[Value]) (
 	return lost
 }
 
-// loses tells whether a service does not get a front because another one has it.
+// loses reports whether service has a claim that loses to the Service named to.
 func loses(claims []claim, service, to string) bool {
 	return len(claims) > 0 && claims[0].service == to && slices.ContainsFunc(claims[1:], func(c claim) bool { return c.service == service })
 }
 
-// stale are the flows of a port that must not go on as it changes: UDP has no
-// end of its own, so a client would send to who is gone for as long as it sends.
-func stale(was, is Port) (flows []Flow) {
+// staleFlows returns the UDP flows whose conntrack entries must be deleted when a port changes. UDP has no
+// close, so an active client would otherwise keep sending to a removed backend.
+func staleFlows(was, is Port) (flows []Flow) {
 	if was.Proto != UDP && is.Proto != UDP {
 		return nil
 	}
@@ -515,7 +516,7 @@ func stale(was, is Port) (flows []Flow) {
 		_, a := before[key]
 		_, b := now[key]
 		if a != b {
-			flows = append(flows, f) // what went there was not for this port, or is no longer
+			flows = append(flows, f) // the frontend was added or removed, so all its flows are stale
 			continue
 		}
 		for _, f.Backend = range gone {

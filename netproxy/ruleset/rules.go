@@ -28,7 +28,7 @@ import (
 	"time"
 )
 
-// Backend is where a connection ends.
+// Backend is the address and port to which a connection is forwarded.
 type Backend struct {
 	Addr Addr
 	Port uint16
@@ -43,17 +43,15 @@ func (b Backend) String() string { return fmt.Sprintf("%v . %d", b.Addr, b.Port)
 // Map names one of the table's maps and sets.
 type Map string
 
-// The maps that there always are. Beside them each port with session affinity
-// has one of its own: see Store.
+// The maps that always exist. Each port with session affinity also has a [Store].
 const (
 	Services  Map = "services"  // address, protocol, port → chain
 	NodePorts Map = "nodeports" // protocol, port → chain
 	Slots     Map = "slots"     // slot → backend
-	Hairpin   Map = "hairpin"   // the marks of slots whose backend is on this machine, with its address
+	Hairpin   Map = "hairpin"   // the mark and address of each slot whose backend may be on this node
 )
 
-// Key is what an element of a map is found by. Fields that the map does not
-// have are zero.
+// Key identifies an element of a map. The fields that the map does not use are zero.
 type Key struct {
 	Map   Map
 	Mark  uint32 // a slot or a mark
@@ -80,7 +78,7 @@ func (k Key) String() string {
 	}
 }
 
-// Value is what a map has for a key.
+// Value is the value of a map element.
 type Value struct {
 	Chain   string  // of Services and NodePorts
 	Backend Backend // of Slots
@@ -101,12 +99,12 @@ func (v Value) text(m Map) string {
 // kernel fills it and forgets what is older than Timeout.
 type Store struct{ Timeout time.Duration }
 
-// Hook is where a chain begins.
+// Hook is the netfilter hook and priority of a base chain.
 type Hook uint8
 
 // The hooks.
 const (
-	NoHook Hook = iota // others lead to the chain
+	NoHook Hook = iota // a regular chain, reached by jump or goto
 	Prerouting
 	Output
 	Postrouting
@@ -134,10 +132,10 @@ type Chain struct {
 	Rules []Rule
 }
 
-// Rule is what happens to a packet, until a statement does not fit. Read back
-// from a kernel it has a tag alone.
+// Rule is a list of statements, evaluated until one does not match. A rule that was read from the kernel
+// has only its Tag.
 type Rule struct {
-	Tag string // tells rules apart that do different things, and has the port's slots
+	Tag string // a hash of Do; a rule that balances a port appends the port's block of slots
 	Do  []Statement
 }
 
@@ -145,19 +143,19 @@ func (c Chain) equal(o Chain) bool {
 	return c.Hook == o.Hook && slices.EqualFunc(c.Rules, o.Rules, func(a, b Rule) bool { return a.Tag == b.Tag })
 }
 
-// Rules are a whole table, or the part of one.
+// Rules is a table, or a part of one.
 type Rules struct {
 	Chains   map[string]Chain
 	Stores   map[string]Store
 	Elements map[Key]Value
 }
 
-// NewRules are none.
+// NewRules returns empty Rules.
 func NewRules() Rules {
 	return Rules{Chains: map[string]Chain{}, Stores: map[string]Store{}, Elements: map[Key]Value{}}
 }
 
-// String is the table in nft's words, sorted.
+// String formats the table in nft-like syntax, sorted.
 func (r Rules) String() string {
 	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(r.Stores)) {
@@ -185,37 +183,36 @@ func (r Rules) String() string {
 	return b.String()
 }
 
-// Edit is what becomes of a thing: made, changed or removed.
-type Edit[T any] struct{ Was, Is *T } // nil: not there
+// Edit is the creation, update or deletion of a value.
+type Edit[T any] struct{ Was, Is *T } // nil: absent
 
-// Change leads from one table to another.
+// Change is the difference between two tables.
 type Change struct {
 	Chains   map[string]Edit[Chain]
 	Stores   map[string]Edit[Store]
 	Elements map[Key]Edit[Value]
-	Flows    []Flow // that have no right to be there afterwards
+	Flows    []Flow // the conntrack entries to delete after the change
 }
 
-// Flow are connections without an end of their own (UDP), by where their first
-// packet went; or, with Astray alone, such as no rule has had.
+// Flow selects conntrack entries: UDP flows by their original destination and backend or, if only Astray
+// is set, connections that no rule has translated.
 type Flow struct {
 	Proto   uint8
-	Addr    Addr    // zero: any of the machine's own
-	Port    uint16  // zero: any, and any address
-	Backend Backend // zero: whatever it was translated to, also nothing
+	Addr    Addr    // zero: any address of the node
+	Port    uint16  // zero: any port at any address
+	Backend Backend // zero: any backend, or untranslated
 
-	// Astray are those to any address of the prefix that were not translated, of
-	// any protocol, but for those to the machine itself. The kernel would not look
-	// at rules again for what their clients send, also once there are some.
+	// Astray selects the untranslated connections of any protocol to this prefix, except to the node's own
+	// addresses. The kernel evaluates NAT rules once per connection, so they would miss rules added later.
 	Astray netip.Prefix
 }
 
-// Empty tells whether nothing changes.
+// Empty reports whether c changes nothing.
 func (c Change) Empty() bool {
 	return len(c.Chains) == 0 && len(c.Stores) == 0 && len(c.Elements) == 0 && len(c.Flows) == 0
 }
 
-// Diff leads from one table to another.
+// Diff returns the change that turns from into to.
 func Diff(from, to Rules) Change {
 	return Change{
 		Chains:   diff(from.Chains, to.Chains, Chain.equal),
@@ -243,7 +240,7 @@ func diff[K comparable, T any](from, to map[K]T, equal func(a, b T) bool) map[K]
 	return edits
 }
 
-// Then is c and after it d.
+// Then returns the combined effect of c followed by d. It can modify the maps of c.
 func (c Change) Then(d Change) Change {
 	return Change{
 		Chains:   then(c.Chains, d.Chains, Chain.equal),
@@ -271,8 +268,8 @@ func then[K comparable, T any](first, second map[K]Edit[T], equal func(a, b T) b
 	return first
 }
 
-// Apply is r after c: what was to be changed must be there, and what is to be
-// made must not.
+// Apply applies c to r in place. It fails if an entry to update or delete is missing, or an entry to
+// create exists.
 func (r Rules) Apply(c Change) error {
 	return cmp.Or(apply(r.Chains, c.Chains, "chain"), apply(r.Stores, c.Stores, "map"), apply(r.Elements, c.Elements, "element"))
 }

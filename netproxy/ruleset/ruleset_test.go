@@ -30,7 +30,7 @@ var env = Env{
 	Agents:      []corev1.ServicePort{{Protocol: corev1.ProtocolTCP, Port: 7420}},
 }
 
-// The machine's own addresses, and who else there is.
+// The node's own addresses, and those of two clients.
 const (
 	machine  = "192.0.2.1"
 	gateway  = "10.64.0.1"
@@ -76,7 +76,7 @@ func endpoint(addr, node string, with ...func(*discoveryv1.EndpointConditions)) 
 
 func unready(c *discoveryv1.EndpointConditions) { c.Ready = new(false) }
 
-func ending(c *discoveryv1.EndpointConditions) {
+func terminating(c *discoveryv1.EndpointConditions) {
 	c.Ready, c.Serving, c.Terminating = new(false), new(true), new(true)
 }
 
@@ -107,7 +107,7 @@ func sticky(s *corev1.Service) {
 
 func udp(s *corev1.Service) { s.Spec.Ports[0].Protocol = corev1.ProtocolUDP }
 
-// planOf is a plan of one service.
+// planOf returns a plan with one Service.
 func planOf(t *testing.T, s *corev1.Service, endpoints ...discoveryv1.Endpoint) *Plan {
 	t.Helper()
 	p := NewPlan(env, NewRules())
@@ -133,8 +133,7 @@ func (p packet) over(proto uint8) packet {
 	return p
 }
 
-// TestWhereAPacketEnds by the policies of its service and who serves it.
-func TestWhereAPacketEnds(t *testing.T) {
+func TestForwardingFollowsTrafficPolicies(t *testing.T) {
 	const here, there = "10.64.0.2", "10.64.1.2"
 	for name, c := range map[string]struct {
 		service   *corev1.Service
@@ -159,13 +158,13 @@ func TestWhereAPacketEnds(t *testing.T) {
 			tcp(pod, "10.96.0.20", 80):  "forwarded to 10.64.0.9:8080 masked",
 			tcp(here, "10.96.0.20", 80): "forwarded to 10.64.0.9:8080",
 		}},
-		"one that is an endpoint by hand": {service("web"), []discoveryv1.Endpoint{endpoint(pod, "")}, map[packet]string{
+		"hairpin without a node name": {service("web"), []discoveryv1.Endpoint{endpoint(pod, "")}, map[packet]string{
 			tcp(pod, "10.96.0.20", 80): "forwarded to 10.64.0.9:8080 masked",
 		}},
 		"an endpoint outside of the cluster": {service("web"), []discoveryv1.Endpoint{endpoint("203.0.113.80", "")}, map[packet]string{
 			tcp(pod, "10.96.0.20", 80): "forwarded to 203.0.113.80:8080 masked",
 		}},
-		"nobody": {service("web", balanced), nil, map[packet]string{
+		"no endpoints": {service("web", balanced), nil, map[packet]string{
 			tcp(pod, "10.96.0.20", 80):                "refused",
 			tcp(machine, "10.96.0.20", 80):            "refused",
 			tcp(outsider, machine, 30080):             "refused",
@@ -182,13 +181,13 @@ func TestWhereAPacketEnds(t *testing.T) {
 		"not ready": {service("web"), []discoveryv1.Endpoint{endpoint(here, "n1", unready)}, map[packet]string{
 			tcp(pod, "10.96.0.20", 80): "refused",
 		}},
-		"one that ends beside one that is ready": {service("web"), []discoveryv1.Endpoint{endpoint(here, "n1", ending), endpoint(there, "n2")}, map[packet]string{
+		"terminating and ready endpoints": {service("web"), []discoveryv1.Endpoint{endpoint(here, "n1", terminating), endpoint(there, "n2")}, map[packet]string{
 			tcp(pod, "10.96.0.20", 80): "forwarded to 10.64.1.2:8080",
 		}},
-		"one that ends and nobody else": {service("web"), []discoveryv1.Endpoint{endpoint(here, "n1", ending), endpoint(there, "n2", unready)}, map[packet]string{
+		"only a terminating endpoint": {service("web"), []discoveryv1.Endpoint{endpoint(here, "n1", terminating), endpoint(there, "n2", unready)}, map[packet]string{
 			tcp(pod, "10.96.0.20", 80): "forwarded to 10.64.0.2:8080",
 		}},
-		"from outside to any": {service("web", balanced), []discoveryv1.Endpoint{endpoint(there, "n2")}, map[packet]string{
+		"external policy Cluster": {service("web", balanced), []discoveryv1.Endpoint{endpoint(there, "n2")}, map[packet]string{
 			tcp(outsider, machine, 30080):    "forwarded to 10.64.1.2:8080 masked",
 			tcp(outsider, machine, 80):       "forwarded to 10.64.1.2:8080 masked",
 			tcp(outsider, "203.0.113.5", 80): "forwarded to 10.64.1.2:8080 masked",
@@ -198,7 +197,7 @@ func TestWhereAPacketEnds(t *testing.T) {
 			tcp(pod, machine, 30080):         "forwarded to 10.64.1.2:8080 masked",
 			tcp(pod, "10.96.0.20", 80):       "forwarded to 10.64.1.2:8080",
 		}},
-		"from outside to here alone": {service("web", balanced, externalLocal), []discoveryv1.Endpoint{endpoint(here, "n1")}, map[packet]string{
+		"external policy Local": {service("web", balanced, externalLocal), []discoveryv1.Endpoint{endpoint(here, "n1")}, map[packet]string{
 			tcp(outsider, machine, 30080):    "forwarded to 10.64.0.2:8080",
 			tcp(outsider, machine, 80):       "forwarded to 10.64.0.2:8080",
 			tcp(outsider, "203.0.113.9", 80): "forwarded to 10.64.0.2:8080",
@@ -206,26 +205,26 @@ func TestWhereAPacketEnds(t *testing.T) {
 			tcp(here, machine, 30080):        "forwarded to 10.64.0.2:8080 masked",
 			tcp(machine, machine, 30080):     "forwarded to 10.64.0.2:8080 masked",
 		}},
-		"from outside to here alone, where nobody is": {service("web", balanced, externalLocal), []discoveryv1.Endpoint{endpoint(there, "n2")}, map[packet]string{
+		"external policy Local, no local endpoint": {service("web", balanced, externalLocal), []discoveryv1.Endpoint{endpoint(there, "n2")}, map[packet]string{
 			tcp(outsider, machine, 30080):    "dropped",
 			tcp(outsider, "203.0.113.5", 80): "dropped",
 			tcp(pod, machine, 30080):         "forwarded to 10.64.1.2:8080",
 			tcp(machine, machine, 30080):     "forwarded to 10.64.1.2:8080 masked",
 			tcp(pod, "10.96.0.20", 80):       "forwarded to 10.64.1.2:8080",
 		}},
-		"from outside to here alone, where one ends": {
+		"external policy Local, terminating endpoint": {
 			service("web", nodePort, externalLocal),
-			[]discoveryv1.Endpoint{endpoint(here, "n1", ending), endpoint(there, "n2")},
+			[]discoveryv1.Endpoint{endpoint(here, "n1", terminating), endpoint(there, "n2")},
 			map[packet]string{
 				tcp(outsider, machine, 30080): "forwarded to 10.64.0.2:8080",
 				tcp(pod, "10.96.0.20", 80):    "forwarded to 10.64.1.2:8080",
 			},
 		},
-		"inside to here alone": {service("web", internalLocal, nodePort), []discoveryv1.Endpoint{endpoint(here, "n1")}, map[packet]string{
+		"internal policy Local": {service("web", internalLocal, nodePort), []discoveryv1.Endpoint{endpoint(here, "n1")}, map[packet]string{
 			tcp(pod, "10.96.0.20", 80):    "forwarded to 10.64.0.2:8080",
 			tcp(outsider, machine, 30080): "forwarded to 10.64.0.2:8080 masked",
 		}},
-		"inside to here alone, where nobody is": {service("web", internalLocal, nodePort), []discoveryv1.Endpoint{endpoint(there, "n2")}, map[packet]string{
+		"internal policy Local, no local endpoint": {service("web", internalLocal, nodePort), []discoveryv1.Endpoint{endpoint(there, "n2")}, map[packet]string{
 			tcp(pod, "10.96.0.20", 80):    "dropped",
 			tcp(outsider, machine, 30080): "forwarded to 10.64.1.2:8080 masked",
 		}},
@@ -242,7 +241,7 @@ func TestWhereAPacketEnds(t *testing.T) {
 		}), []discoveryv1.Endpoint{endpoint(there, "n2")}, map[packet]string{
 			tcp(outsider, "203.0.113.5", 80): "dropped",
 		}},
-		"ports by which machines reach each other": {service("web", balanced, func(s *corev1.Service) {
+		"agent ports": {service("web", balanced, func(s *corev1.Service) {
 			s.Spec.Ports[0].Port = 7420
 		}), []discoveryv1.Endpoint{endpoint(there, "n2")}, map[packet]string{
 			tcp(pod, "10.96.0.20", 7420):       "forwarded to 10.64.1.2:8080",
@@ -286,7 +285,7 @@ func TestWhereAPacketEnds(t *testing.T) {
 	}
 }
 
-// TestBehindNAT: what others send to the machine's public address arrives at its own.
+// Behind NAT, traffic for the node's public address arrives at its private address.
 func TestBehindNAT(t *testing.T) {
 	behind := env
 	behind.Public, behind.Private = netip.MustParseAddr("203.0.113.5"), netip.MustParseAddr(machine)
@@ -317,9 +316,8 @@ func TestExternalAddressesInTheClustersRangesAreNotForwarded(t *testing.T) {
 	}
 }
 
-// TestInTurn: every endpoint gets as many connections as any other, whoever
-// calls, and whatever else is called between.
-func TestInTurn(t *testing.T) {
+// Every endpoint gets the same number of connections, even when interleaved with those to another Service.
+func TestRoundRobin(t *testing.T) {
 	a, b := service("a"), service("b", func(s *corev1.Service) { s.Spec.ClusterIP = "10.96.0.21" })
 	p := planOf(t, a, endpoint("10.64.0.2", "n1"), endpoint("10.64.0.3", "n1"), endpoint("10.64.1.2", "n2"))
 	set(t, p, b, endpoint("10.64.0.4", "n1"), endpoint("10.64.1.4", "n2"))
@@ -338,8 +336,8 @@ func TestInTurn(t *testing.T) {
 	}
 }
 
-// TestAClientKeepsItsBackend until it was silent for the timeout, or the
-// backend is gone; other backends may come and go.
+// A client keeps its backend until the affinity timeout passes without a connection, or the backend is
+// removed. Changes to other backends do not affect it.
 func TestAClientKeepsItsBackend(t *testing.T) {
 	s := service("web", sticky, nodePort)
 	p := planOf(t, s, endpoint("10.64.0.2", "n1"), endpoint("10.64.0.3", "n1"), endpoint("10.64.1.2", "n2"))
@@ -348,7 +346,7 @@ func TestAClientKeepsItsBackend(t *testing.T) {
 	first := k.send(cluster)
 	for range 10 {
 		if got := k.send(cluster); got != first {
-			t.Fatalf("%v, before %v", got, first)
+			t.Fatalf("got %v, want %v as before", got, first)
 		}
 		k.now = k.now.Add(59 * time.Second)
 	}
@@ -368,19 +366,18 @@ func TestAClientKeepsItsBackend(t *testing.T) {
 	k.rules = p.Wanted()
 	next := k.send(cluster)
 	if next.to == first.to || next.verdict != "forwarded" {
-		t.Errorf("once its backend is gone: %v", next)
+		t.Errorf("after its backend was removed: got %v, want another backend", next)
 	}
 	if got := k.send(cluster); got != next {
-		t.Errorf("and then %v, before %v", got, next)
+		t.Errorf("got %v, want the new backend %v", got, next)
 	}
 	k.now = k.now.Add(61 * time.Second)
 	if got := k.send(cluster); got.to == next.to {
-		t.Errorf("after a minute of silence still %v", got)
+		t.Errorf("after the affinity timeout: still %v", got)
 	}
 }
 
-// TestAChangeTouchesItsServiceAlone, and as little as there is to do.
-func TestAChangeTouchesItsServiceAlone(t *testing.T) {
+func TestChangesAreMinimal(t *testing.T) {
 	a, b := service("a"), service("b", func(s *corev1.Service) { s.Spec.ClusterIP = "10.96.0.21" })
 	p := planOf(t, a, endpoint("10.64.0.2", "n1"), endpoint("10.64.1.2", "n2"), endpoint("10.64.1.3", "n2"))
 	set(t, p, b, endpoint("10.64.0.4", "n1"))
@@ -395,11 +392,11 @@ func TestAChangeTouchesItsServiceAlone(t *testing.T) {
 	}
 	for name := range c.Chains {
 		if !strings.HasSuffix(name, "default/a/tcp/80") {
-			t.Errorf("chain %s", name)
+			t.Errorf("chain %s of another Service changed", name)
 		}
 	}
 	if c = set(t, p, a, endpoint("10.64.1.4", "n2"), endpoint("10.64.0.2", "n1"), endpoint("10.64.1.3", "n2"), endpoint("10.64.1.9", "n2")); !c.Empty() {
-		t.Errorf("the same in another order: %v", c)
+		t.Errorf("reordering the endpoints caused a change: %v", c)
 	}
 	c = set(t, p, a)
 	for k := range c.Elements {
@@ -409,9 +406,8 @@ func TestAChangeTouchesItsServiceAlone(t *testing.T) {
 	}
 }
 
-// TestWhoPickedBeforeAChangeStillArrives: between the choice of a slot and the
-// look at it the table may change.
-func TestWhoPickedBeforeAChangeStillArrives(t *testing.T) {
+// The table can change between picking a slot and looking it up.
+func TestVacatedSlotsKeepABackend(t *testing.T) {
 	s := service("web")
 	p := planOf(t, s, endpoint("10.64.1.1", "n2"), endpoint("10.64.1.2", "n2"), endpoint("10.64.1.3", "n2"))
 	before := p.Wanted()
@@ -419,12 +415,12 @@ func TestWhoPickedBeforeAChangeStillArrives(t *testing.T) {
 	after := p.Wanted()
 	for k := range before.Elements {
 		if v := after.Elements[k]; k.Map == Slots && v.Backend.Addr.String() != "10.64.1.2" {
-			t.Errorf("slot %d leads to %v", k.Mark, v.Backend)
+			t.Errorf("slot %d has backend %v, want the remaining endpoint", k.Mark, v.Backend)
 		}
 	}
 }
 
-// TestAnOlderServiceKeepsItsFront, and another one gets it afterwards.
+// The newer Service gets the frontend once the older one is deleted.
 func TestAnOlderServiceKeepsItsFront(t *testing.T) {
 	at := func(name string, since int64) *corev1.Service {
 		return service(name, func(s *corev1.Service) {
@@ -442,27 +438,27 @@ func TestAnOlderServiceKeepsItsFront(t *testing.T) {
 	}
 	for s, addr := range map[*corev1.Service]string{old: "10.64.0.3", young: "10.64.0.2"} {
 		if _, again, err := p.Set("default/"+s.Name, Compute(s, []*discoveryv1.EndpointSlice{slice(s, endpoint(addr, "n1"))}, env.Node, "")); again != nil || err != nil {
-			t.Errorf("once more: %v, error %v", again, err)
+			t.Errorf("a repeated Set reported lost frontends %v, error %v", again, err)
 		}
 	}
 	if e := c.Elements[front]; e.Was == nil || e.Is == nil || !strings.HasSuffix(e.Is.Chain, "/b/tcp/80") {
-		t.Errorf("the front: %v", e)
+		t.Errorf("the frontend did not move to the older Service: %v", e)
 	}
 	ask := tcp(outsider, "203.0.113.9", 80)
 	if got := newKernel(t, p.Wanted()).send(ask).to.Addr.String(); got != "10.64.0.3" {
-		t.Errorf("goes to %v", got)
+		t.Errorf("forwarded to %v, want the older Service's backend", got)
 	}
 	if _, _, err := p.Set("default/b", Service{}); err != nil {
 		t.Fatal(err)
 	}
 	if got := newKernel(t, p.Wanted()).send(ask).to.Addr.String(); got != "10.64.0.2" {
-		t.Errorf("afterwards goes to %v", got)
+		t.Errorf("after the older Service was deleted: forwarded to %v, want 10.64.0.2", got)
 	}
 }
 
-// TestFlowsThatMustEnd of UDP, and where the table was not as wanted all that
-// went to services and was not translated.
-func TestFlowsThatMustEnd(t *testing.T) {
+// UDP flows become stale when their port changes. After a repair, so do all untranslated flows to the
+// Service range.
+func TestStaleFlows(t *testing.T) {
 	s := service("dns", udp, nodePort)
 	ip := Addr{10, 96, 0, 20}
 	one, two := endpoint("10.64.0.2", "n1"), endpoint("10.64.1.2", "n2")
@@ -487,19 +483,19 @@ func TestFlowsThatMustEnd(t *testing.T) {
 	tcp := service("web")
 	set(t, p, tcp, one)
 	if got := set(t, p, tcp, two).Flows; got != nil {
-		t.Errorf("of TCP: %v", got)
+		t.Errorf("a TCP change has stale flows %v, want none", got)
 	}
 	kernel := p.Wanted()
 	if got := p.Repair(kernel).Flows; got != nil {
-		t.Errorf("of a table that is as wanted: %v", got)
+		t.Errorf("an up-to-date table has stale flows %v, want none", got)
 	}
 	kernel.Chains["services"] = Chain{}
 	if got, want := p.Repair(kernel).Flows, []Flow{{Astray: env.ServiceCIDR}}; !slices.Equal(got, want) {
-		t.Errorf("of one without the rules that lead to services: %v, want %v", got, want)
+		t.Errorf("a table without dispatch rules has stale flows %v, want %v", got, want)
 	}
 }
 
-// TestARestartChangesNothing: a plan made of what the kernel has leads to it.
+// A plan that adopts the kernel's table yields the same table.
 func TestARestartChangesNothing(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
@@ -518,14 +514,13 @@ func TestARestartChangesNothing(t *testing.T) {
 		}
 		again.Settle()
 		if c := again.Repair(w.kernel); len(c.Elements)+len(c.Chains)+len(c.Stores) > 0 {
-			t.Fatalf("chains %v, elements %v", c.Chains, c.Elements)
+			t.Fatalf("a restart changes chains %v and elements %v", c.Chains, c.Elements)
 		}
 	}
 }
 
-// TestChangesLeadToWhatIsWanted, one by one or put together, and no slot
-// belongs to two ports.
-func TestChangesLeadToWhatIsWanted(t *testing.T) {
+// Changes yield the desired table whether applied singly or merged, and no slot belongs to two ports.
+func TestChangesAddUpToTheDesiredTable(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -539,7 +534,7 @@ func TestChangesLeadToWhatIsWanted(t *testing.T) {
 		for name, at := range w.plan.ports {
 			for slot := at.base; slot < at.end(); slot++ {
 				if other, ok := whose[slot]; ok {
-					t.Fatalf("slot %d is of %s and %s", slot, name, other)
+					t.Fatalf("slot %d belongs to both %s and %s", slot, name, other)
 				}
 				whose[slot] = name
 			}
@@ -547,8 +542,7 @@ func TestChangesLeadToWhatIsWanted(t *testing.T) {
 	}
 }
 
-// world is a plan with a kernel that follows it, by changes that are put
-// together now and then.
+// world is a plan and a simulated table, to which it applies the plan's changes in random batches.
 type world struct {
 	r       *rand.Rand
 	plan    *Plan
@@ -584,7 +578,7 @@ func (w *world) step(t *testing.T) {
 		case 0:
 			unready(&e.Conditions)
 		case 1:
-			ending(&e.Conditions)
+			terminating(&e.Conditions)
 		}
 		endpoints = append(endpoints, e)
 	}
@@ -613,52 +607,51 @@ func (w *world) flush(t *testing.T) {
 	}
 }
 
-// TestNoMoreSlots: a port that gets none refuses, and gets some once there are.
+// A port without slots rejects connections, and recovers once slots are free.
 func TestNoMoreSlots(t *testing.T) {
 	p := NewPlan(env, NewRules())
-	all, err := p.blocks.take(int(SlotMask))
+	all, err := p.blocks.allocate(int(SlotMask))
 	if err != nil {
 		t.Fatal(err)
 	}
 	s := service("web")
 	computed := Compute(s, []*discoveryv1.EndpointSlice{slice(s, endpoint("10.64.0.2", "n1"))}, env.Node, "")
 	if _, _, err := p.Set("default/web", computed); err == nil || !strings.Contains(err.Error(), "port 80 of service default/web") {
-		t.Errorf("error %v", err)
+		t.Errorf("got error %v, want one that names the port", err)
 	}
 	if got := newKernel(t, p.Wanted()).send(tcp(pod, "10.96.0.20", 80)); got.verdict != "refused" {
-		t.Errorf("without slots %v", got)
+		t.Errorf("without slots: %v, want refused", got)
 	}
-	p.blocks = blocks{}
-	p.blocks.giveRange(all.base, 16)
+	p.blocks = slotAllocator{}
+	p.blocks.releaseRange(all.base, 16)
 	if _, _, err := p.Set("default/web", computed); err != nil {
 		t.Error(err)
 	}
 	if got := newKernel(t, p.Wanted()).send(tcp(pod, "10.96.0.20", 80)); got.verdict != "forwarded" {
-		t.Errorf("with slots %v", got)
+		t.Errorf("with slots: %v, want forwarded", got)
 	}
 }
 
-// TestALargeBlockIsDividedInTheEnd: what a restart finds between two ports is
-// given back in blocks that are larger than most ports need.
-func TestALargeBlockIsDividedInTheEnd(t *testing.T) {
-	var b blocks
+// After a restart, the gaps between adopted blocks are freed as blocks larger than most ports need.
+func TestLargeBlocksAreSplitWhenSlotsRunOut(t *testing.T) {
+	var b slotAllocator
 	b.adopt(map[string]block{"first": {0, 4}, "last": {SlotMask, 1}})
 	given := map[uint32]bool{}
 	for range 1000 {
-		x, err := b.take(3)
+		x, err := b.allocate(3)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if x.size != 4 || x.base%4 != 0 || x.base < 4 || x.end() > SlotMask || given[x.base] {
-			t.Fatalf("block %v after %d", x, len(given))
+			t.Fatalf("invalid or duplicate block %v after %d allocations", x, len(given))
 		}
 		given[x.base] = true
 	}
 }
 
-// TestBlocksThatCannotBeAreNotAdopted: somebody may have written anything.
-func TestBlocksThatCannotBeAreNotAdopted(t *testing.T) {
-	var b blocks
+// Another program may have written arbitrary tags.
+func TestInvalidBlocksAreNotAdopted(t *testing.T) {
+	var b slotAllocator
 	got := b.adopt(map[string]block{
 		"a": {0, 4}, "overlaps": {2, 2}, "crooked": {5, 4}, "no power": {8, 3}, "empty": {8, 0},
 		"b": {16, 8}, "too far": {SlotMask, 2}, "wraps": {1 << 31, 1 << 31},
@@ -667,21 +660,21 @@ func TestBlocksThatCannotBeAreNotAdopted(t *testing.T) {
 		t.Error(d)
 	}
 	seen := map[uint32]bool{}
-	for range 3 { // 4, 8, 24 and on: what lies between is given out too
-		x, err := b.take(4)
+	for range 3 { // the gaps between adopted blocks are allocated too
+		x, err := b.allocate(4)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for s := x.base; s < x.end(); s++ {
 			if seen[s] || s < 4 || s >= 16 && s < 24 {
-				t.Errorf("slot %d twice", s)
+				t.Errorf("slot %d was allocated twice", s)
 			}
 			seen[s] = true
 		}
 	}
 }
 
-// TestGolden holds the table of services of each kind.
+// TestGolden compares the table for each type of Service with a golden file.
 func TestGolden(t *testing.T) {
 	three := []discoveryv1.Endpoint{endpoint("10.64.0.2", "n1"), endpoint("10.64.0.3", "n1"), endpoint("10.64.1.2", "n2")}
 	for name, c := range map[string]struct {
@@ -715,7 +708,7 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// TestChainNamesFit into what the kernel allows, and differ.
+// Chain names stay within the kernel's limit, and remain unique.
 func TestChainNamesFit(t *testing.T) {
 	long := strings.Repeat("n", 63)
 	a := service(long, func(s *corev1.Service) { s.Namespace = long })
@@ -723,15 +716,14 @@ func TestChainNamesFit(t *testing.T) {
 	b.Spec.Ports[0].Port = 81
 	x, y := portName(a, a.Spec.Ports[0]), portName(b, b.Spec.Ports[0])
 	if len(sourcesChain+x) > 127 || x == y {
-		t.Errorf("%s and %s", x, y)
+		t.Errorf("the names %s and %s must differ and fit into 127 bytes", x, y)
 	}
 }
 
-// TestThePodsBehindAService are known, and which of them are leaving.
-func TestThePodsBehindAService(t *testing.T) {
+func TestEndpointsRecordPodAndTermination(t *testing.T) {
 	s := service("web")
 	got := Compute(s, []*discoveryv1.EndpointSlice{
-		slice(s, endpoint("10.64.0.2", "n1", ending)),
+		slice(s, endpoint("10.64.0.2", "n1", terminating)),
 		slice(s, endpoint("10.64.0.2", "n1", unready), endpoint("10.64.0.5", "n1", unready)),
 		{AddressType: discoveryv1.AddressTypeIPv6, Ports: slice(s).Ports, Endpoints: []discoveryv1.Endpoint{endpoint("2001:db8::1", "n1")}},
 	}, env.Node, "")

@@ -19,67 +19,66 @@ import (
 	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
-// Service is what one service asks of the table.
+// Service is the forwarding configuration of a Kubernetes Service.
 type Service struct {
-	Since time.Time // the older one wins what two want
+	Since time.Time // the creation time; the older Service wins a conflict over a frontend
 	Ports []Port
 	Check HealthCheck
 }
 
-// HealthCheck is what load balancers are told of a service.
+// HealthCheck is the state that a Service's health check reports to load balancers.
 type HealthCheck struct {
-	Port  uint16 // where they ask; 0: nowhere
-	Local int    // endpoints on this machine that are ready
+	Port  uint16 // the healthCheckNodePort, or 0
+	Local int    // the number of ready endpoints on this node
 }
 
-// Port is one port of it.
+// Port is one port of a Service.
 type Port struct {
-	Name     string // of its chains, but for what is before
+	Name     string // the name of its chains, without their prefixes
 	Proto    uint8
 	Fronts   []Front
-	Any      []Endpoint    // who serve whoever comes, sorted
-	Local    []Endpoint    // who serve when only this machine's may
-	Affinity time.Duration // how long a client keeps its backend; 0: not at all
+	Any      []Endpoint    // the endpoints for the traffic policy Cluster, sorted
+	Local    []Endpoint    // the endpoints for the traffic policy Local
+	Affinity time.Duration // the session affinity timeout; 0: no affinity
 	Sources  []netip.Prefix
 	Holds    bool // without endpoints, new connections wait: see [Service.Hold]
 	// UnlessLocal are the external IPs that are forwarded only while the node itself does not have them.
 	UnlessLocal []Addr
 }
 
-// Endpoint is a backend that may be in a port's turn.
+// Endpoint is a backend of a port.
 type Endpoint struct {
 	Backend
-	Local bool // it runs on this machine
-	// Self tells whether a client on this machine may be the backend itself: it
-	// runs here, or nobody says where.
+	Local bool // it runs on this node
+	// Self is set if a client on this node can be the backend itself (hairpin traffic): the endpoint is local,
+	// or has no node name.
 	Self bool
-	// Pod is what stands behind it, and Leaving whether that is on its way out:
-	// then it serves because there is nobody else.
+	// Pod is the endpoint's pod, if any. Leaving is set if the endpoint is terminating.
 	Pod     types.UID
 	Leaving bool
 }
 
-// Front is where clients find a port.
+// Front is a frontend: an address and port at which clients reach a Service port.
 type Front struct {
-	Addr Addr // zero: any address of the machine's own
+	Addr Addr // zero: any address of the node
 	Port uint16
 	Way  Way
 }
 
-// Way is how connections to a front are led.
+// Way is how the connections to a frontend are forwarded.
 type Way uint8
 
-// The ways, as the policies of a service's spec ask for them.
+// The values follow from a Service's traffic policies and source ranges.
 const (
-	Inside        Way = iota // to any endpoint
-	InsideLocal              // to this machine's alone
-	Outside                  // to any, as the machine itself
-	OutsideLocal             // to this machine's, untranslated; pods and the machine itself to any
-	Balanced                 // Outside, from the allowed sources alone
-	BalancedLocal            // OutsideLocal, from the allowed sources alone
+	Inside        Way = iota // internalTrafficPolicy: Cluster
+	InsideLocal              // internalTrafficPolicy: Local
+	Outside                  // externalTrafficPolicy: Cluster; masqueraded
+	OutsideLocal             // externalTrafficPolicy: Local; keeps the source, but pods and the host reach any endpoint
+	Balanced                 // Outside, limited to loadBalancerSourceRanges
+	BalancedLocal            // OutsideLocal, limited to loadBalancerSourceRanges
 )
 
-// key is the front's in the table.
+// key returns the frontend's key in the Services or NodePorts map.
 func (f Front) key(proto uint8) Key {
 	if f.Addr == (Addr{}) {
 		return Key{Map: NodePorts, Proto: proto, Port: f.Port}
@@ -87,7 +86,7 @@ func (f Front) key(proto uint8) Key {
 	return Key{Map: Services, Addr: f.Addr, Proto: proto, Port: f.Port}
 }
 
-// Labels by which services and slices say that they are not for us.
+// The labels of the Services and EndpointSlices that the proxy ignores.
 const (
 	proxyNameLabel = "service.kubernetes.io/service-proxy-name"
 	headlessLabel  = corev1.IsHeadlessService
@@ -119,17 +118,17 @@ func ComputeFor(f clusternet.Family, s *corev1.Service, slicesOf []*discoveryv1.
 			continue
 		}
 		p := Port{Name: portName(s, sp), Proto: proto, Affinity: affinity}
-		p.add(ips, sp.Port, pick(insideLocal, InsideLocal, Inside))
-		p.add(addrs(f, s.Spec.ExternalIPs), sp.Port, pick(outsideLocal, OutsideLocal, Outside))
+		p.addFronts(ips, sp.Port, pick(insideLocal, InsideLocal, Inside))
+		p.addFronts(addrs(f, s.Spec.ExternalIPs), sp.Port, pick(outsideLocal, OutsideLocal, Outside))
 		balanced := pick(outsideLocal, OutsideLocal, Outside)
 		if limited {
 			balanced, p.Sources = pick(outsideLocal, BalancedLocal, Balanced), sourcesOf(f, s)
 		}
-		p.add(ingressIPs(f, s, sp), sp.Port, balanced)
+		p.addFronts(ingressIPs(f, s, sp), sp.Port, balanced)
 		if sp.NodePort != 0 {
-			p.add([]Addr{{}}, sp.NodePort, pick(outsideLocal, OutsideLocal, Outside))
+			p.addFronts([]Addr{{}}, sp.NodePort, pick(outsideLocal, OutsideLocal, Outside))
 		}
-		p.serve(endpoints(f, sp, slicesOf, node, zone), insideLocal || outsideLocal)
+		p.selectEndpoints(endpoints(f, sp, slicesOf, node, zone), insideLocal || outsideLocal)
 		out.Ports = append(out.Ports, p)
 		if out.Check.Port = uint16(s.Spec.HealthCheckNodePort); out.Check.Port != 0 && slices.ContainsFunc(p.Local, func(e Endpoint) bool { return !e.Leaving }) {
 			out.Check.Local = max(out.Check.Local, len(p.Local))
@@ -145,8 +144,8 @@ func pick(local bool, if_, else_ Way) Way {
 	return else_
 }
 
-// add adds fronts, each once: the first way counts.
-func (p *Port) add(at []Addr, port int32, way Way) {
+// addFronts adds a frontend for each address. An existing frontend keeps its Way.
+func (p *Port) addFronts(at []Addr, port int32, way Way) {
 	for _, a := range at {
 		f := Front{a, uint16(port), way}
 		if !slices.ContainsFunc(p.Fronts, func(o Front) bool { return o.Addr == f.Addr && o.Port == f.Port }) {
@@ -155,16 +154,16 @@ func (p *Port) add(at []Addr, port int32, way Way) {
 	}
 }
 
-// candidate is an endpoint before it is known who serves.
+// candidate is an endpoint with the conditions and hints that decide whether it gets traffic.
 type candidate struct {
 	Endpoint
 	ready, serving bool
 	hints          [2]hint
 }
 
-// serve chooses who serve: those that are ready, and where there is none of
-// them those that serve still while they end, as in Kubernetes (KEP-1669).
-func (p *Port) serve(all []candidate, local bool) {
+// selectEndpoints sets p.Any and p.Local to the ready endpoints. If there are none, it falls back to those
+// that are serving and terminating (KEP-1669).
+func (p *Port) selectEndpoints(all []candidate, local bool) {
 	p.Any = serving(nearest(all))
 	if local {
 		p.Local = serving(slices.DeleteFunc(slices.Clone(all), func(c candidate) bool { return !c.Local }))
@@ -181,8 +180,7 @@ func serving(all []candidate) (out []Endpoint) {
 	return out
 }
 
-// endpoints are those of a service's port, each once, sorted: this machine's
-// come first.
+// endpoints returns the unique endpoints of a Service port, sorted with local endpoints first.
 func endpoints(f clusternet.Family, sp corev1.ServicePort, slicesOf []*discoveryv1.EndpointSlice, node, zone string) []candidate {
 	byBackend := map[Backend]candidate{}
 	for _, s := range slicesOf {
@@ -229,7 +227,7 @@ func candidateOf(e discoveryv1.Endpoint, node string) (c candidate, ok bool) {
 	if c.Addr, ok = AddrOf(a); !ok {
 		return c, false
 	}
-	// What a slice does not say is so: ready, serving as it is ready, not leaving.
+	// Unset conditions have the API's defaults.
 	c.ready = ptr.Deref(e.Conditions.Ready, true)
 	c.serving = ptr.Deref(e.Conditions.Serving, c.ready)
 	c.Leaving = ptr.Deref(e.Conditions.Terminating, false)
@@ -241,7 +239,7 @@ func candidateOf(e discoveryv1.Endpoint, node string) (c candidate, ok bool) {
 	return c, true
 }
 
-// ProtoOf is the number of a protocol; false: Kubernetes has no such one.
+// ProtoOf returns the IP protocol number of p, or false if p is unknown.
 func ProtoOf(p corev1.Protocol) (uint8, bool) {
 	switch p {
 	case corev1.ProtocolTCP, "":
@@ -262,8 +260,8 @@ func clusterIPs(f clusternet.Family, s *corev1.Service) []Addr {
 	return addrs(f, []string{s.Spec.ClusterIP})
 }
 
-// ingressIPs are where a load balancer has a port; one that does not say which
-// ports it has somewhere has all.
+// ingressIPs returns the load balancer IPs that serve port p. An entry without a port list serves all
+// ports.
 func ingressIPs(f clusternet.Family, s *corev1.Service, p corev1.ServicePort) (out []Addr) {
 	for _, i := range s.Status.LoadBalancer.Ingress {
 		if len(i.Ports) > 0 && !slices.ContainsFunc(i.Ports, func(has corev1.PortStatus) bool { return has.Port == p.Port && has.Protocol == p.Protocol }) {
@@ -307,8 +305,8 @@ func affinityOf(s *corev1.Service) time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-// portName is a name for a port's chains that no other port has: a hash, and
-// after it what people read, as long as the kernel allows.
+// portName returns the unique name of a port's chains: a hash and a readable suffix, truncated to fit the
+// kernel's limit.
 func portName(s *corev1.Service, p corev1.ServicePort) string {
 	const longest = 110 // of 127 bytes
 	full := fmt.Sprintf("%s/%s/%s/%d", s.Namespace, s.Name, strings.ToLower(string(cmp.Or(p.Protocol, corev1.ProtocolTCP))), p.Port)

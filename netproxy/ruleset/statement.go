@@ -8,58 +8,56 @@ import (
 	"strings"
 )
 
-// Statement is one step of a rule: it asks, and ends the rule if the answer is
-// no, or acts. Its text is nft's for an IPv4 table, as far as nft has words for it.
+// Statement is a match or an action in a rule. A failed match ends the rule. String uses nft's syntax for
+// an IPv4 table where possible.
 type Statement interface {
 	fmt.Stringer
 	statement()
 }
 
-// What rules ask.
+// Matches.
 type (
-	// From asks whether the packet comes from a prefix.
+	// From matches the source address.
 	From struct {
 		Prefix netip.Prefix
 		Not    bool
 	}
-	// To asks whether it goes to a prefix.
+	// To matches the destination address.
 	To struct {
 		Prefix netip.Prefix
 		Not    bool
 	}
-	// Meant asks whether the connection's first packet went to a prefix, before
-	// anything was translated.
+	// Meant matches the connection's original destination, before NAT.
 	Meant struct{ Prefix netip.Prefix }
-	// FromMachine asks whether its source is an address of this machine.
+	// FromMachine matches packets from an address of this node.
 	FromMachine struct{ Not bool }
-	// ToMachine asks whether its destination is an address of this machine.
+	// ToMachine matches packets to an address of this node.
 	ToMachine struct{ Not bool }
-	// Over asks for its protocol.
+	// Over matches the transport protocol.
 	Over struct{ Proto uint8 }
-	// Tagged asks whether the connection's mark has a tag.
+	// Tagged matches the tag in the conntrack mark.
 	Tagged struct{ Tag uint32 }
-	// Returns asks whether its slot leads back to where it comes from.
+	// Returns matches hairpin traffic, whose selected backend is its own source.
 	Returns struct{}
 )
 
-// What rules do.
+// Actions.
 type (
-	// Count counts the packet: one of each connection comes to a port's chain.
+	// Count counts packets. Only the first packet of a connection reaches a port's chain.
 	Count struct{}
-	// Dispatch goes to the chain that a map, Services or NodePorts, has for the
-	// packet, if it has one.
+	// Dispatch looks the packet up in the Services or NodePorts map, and goes to the chain found, if any.
 	Dispatch struct{ In Map }
-	// Pick marks the connection with First, First+1, … First+Of-1 in turn.
+	// Pick sets the conntrack mark to First, First+1, … First+Of-1, round-robin.
 	Pick struct{ First, Of uint32 }
 	// Forward translates the destination to the backend of the mark's slot.
 	Forward struct{}
-	// Masquerade translates the source to the machine's own.
+	// Masquerade translates the source to an address of the node.
 	Masquerade struct{}
 	// Reset refuses a TCP connection.
 	Reset struct{}
-	// Unreachable refuses anything, by ICMP.
+	// Unreachable rejects a packet with ICMP port unreachable.
 	Unreachable struct{}
-	// Drop lets the packet vanish.
+	// Drop drops the packet.
 	Drop struct{}
 	// Return ends the chain.
 	Return struct{}
@@ -136,11 +134,11 @@ func text(do []Statement) string {
 	return strings.Join(words, " ")
 }
 
-// version is raised when the same text begins to mean something else to the
-// kernel, so that rules of an older agent are replaced.
+// version is part of every tag. Increment it when a statement's encoding changes but its text does not, so
+// that the rules of an older agent are replaced.
 const version = "1"
 
-// rule is what the statements do, with a tag that tells it from others.
+// rule returns a Rule that is tagged with a hash of its statements.
 func rule(do ...Statement) Rule { return tagged("", do...) }
 
 func tagged(suffix string, do ...Statement) Rule {

@@ -8,15 +8,14 @@ import (
 	"time"
 )
 
-// kernel does with packets what the kernel does with them by a table: a small
-// interpreter of rules, for the first packet of each connection.
+// kernel is a small interpreter of rules, which simulates the first packet of each connection.
 type kernel struct {
 	t     *testing.T
 	rules Rules
-	// local are the machine's addresses.
+	// local holds the node's addresses.
 	local []netip.Addr
 	now   time.Time
-	turn  map[string]uint32 // of each rule that picks, by chain and place
+	turn  map[string]uint32 // the counter of each Pick, by chain and rule index
 	knows map[string]map[Addr]learned
 }
 
@@ -33,11 +32,11 @@ type packet struct {
 	packetMark uint32
 }
 
-// end is what became of a packet.
+// end is the outcome for a packet.
 type end struct {
-	verdict string // forwarded, refused, dropped, passed (as it was)
+	verdict string // forwarded, refused, dropped, held, or passed (no DNAT)
 	to      Backend
-	masked  bool // the backend sees the machine's address
+	masked  bool // masqueraded
 }
 
 func (e end) String() string {
@@ -59,7 +58,7 @@ func newKernel(t *testing.T, rules Rules, local ...string) *kernel {
 	return k
 }
 
-// flight is a packet on its way through the chains.
+// flight is the state of a packet that is traversing the chains.
 type flight struct {
 	packet
 	original netip.Addr
@@ -68,7 +67,7 @@ type flight struct {
 	over     bool
 }
 
-// send is what becomes of the first packet of a connection.
+// send returns the outcome for the first packet of a connection.
 func (k *kernel) send(p packet) end {
 	p.from, p.to = family.Addr(p.from), family.Addr(p.to)
 	f := &flight{packet: p, original: p.to, end: end{verdict: "passed"}}
@@ -99,7 +98,7 @@ func (k *kernel) chain(f *flight, name string) {
 	}
 }
 
-// rule tells whether the chain ends with it.
+// rule evaluates a rule, and reports whether it ends the chain.
 func (k *kernel) rule(f *flight, name string, do []Statement) (done bool) {
 	src, _ := AddrOf(f.from)
 	dst, _ := AddrOf(f.to)
@@ -175,7 +174,7 @@ func (k *kernel) rule(f *flight, name string, do []Statement) (done bool) {
 		case Jump:
 			k.chain(f, s.Chain)
 		default:
-			k.t.Fatalf("rule %s: what is %T?", name, s)
+			k.t.Fatalf("rule %s: unsupported statement %T", name, s)
 		}
 		if f.over {
 			return true

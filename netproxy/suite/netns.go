@@ -26,7 +26,7 @@ func NewNS(t testing.TB) netns.NsHandle {
 		t.Fatalf("a network namespace is needed, and root to make it: %v", err)
 	}
 	if err := netns.Set(old); err != nil {
-		panic(err) // this thread must not go on in the wrong namespace
+		panic(err) // this thread must not keep running in the wrong namespace
 	}
 	t.Cleanup(func() {
 		defer ns.Close()

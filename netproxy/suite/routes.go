@@ -14,21 +14,21 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
 
-// RoutesSubject are routes to test, empty, of a machine with the link Link.
+// RoutesSubject is the implementation under test. It starts without routes, on a host that has [Link].
 type RoutesSubject struct {
 	Routes netproxy.Routes
-	// Somebody else's doing.
+	// These functions simulate changes by another program.
 	RemoveRoute  func(t *testing.T, pods netip.Prefix)
-	LeadRoute    func(t *testing.T, pods netip.Prefix, via netip.Addr) // over Link, as ours
+	LeadRoute    func(t *testing.T, pods netip.Prefix, via netip.Addr) // sets a route over Link, marked as Troupe's
 	RemoveTunnel func(t *testing.T)
 	StopTunnel   func(t *testing.T) // sets its link down
 	RemoveEnd    func(t *testing.T, end pathset.MAC)
-	LeadEnd      func(t *testing.T, end pathset.MAC, to netip.Addr) // elsewhere
+	LeadEnd      func(t *testing.T, end pathset.MAC, to netip.Addr) // sets an FDB entry
 	RemoveHop    func(t *testing.T, hop netip.Addr)
 	SetMTU       func(t *testing.T, mtu int) // of Link
 }
 
-// Link is the link of a subject's machine.
+// Link is the only link of the host under test.
 var Link = pathset.Link{Name: "eth0", MTU: 1500, Prefixes: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24")}, Default: true}
 
 var self = pathset.Machine{Name: "self", Addr: netip.MustParseAddr("192.0.2.1"), Pods: netip.MustParsePrefix("10.64.0.0/24")}
@@ -56,8 +56,8 @@ func RunRoutes(t *testing.T, subject func(t *testing.T) RoutesSubject) {
 		}
 		return p
 	}
-	// mend leads from what there is to what is wanted, and looks whether it is so.
-	mend := func(t *testing.T, s RoutesSubject, want pathset.Paths) {
+	// reconcile applies the difference from the current paths to want, and verifies the result.
+	reconcile := func(t *testing.T, s RoutesSubject, want pathset.Paths) {
 		t.Helper()
 		c := pathset.Diff(read(t, s), want)
 		if err := s.Routes.Change(ctx, c); err != nil {
@@ -94,7 +94,7 @@ func RunRoutes(t *testing.T, subject func(t *testing.T) RoutesSubject) {
 				case ok && r.IntN(2) == 0:
 					delete(there, m.Name)
 				default:
-					if r.IntN(3) == 0 { // it has moved
+					if r.IntN(3) == 0 { // the node's address changes
 						m.Addr = netip.AddrFrom4([4]byte{203, 0, 113, m.Addr.As4()[3]})
 					}
 					there[m.Name] = m
@@ -103,19 +103,19 @@ func RunRoutes(t *testing.T, subject func(t *testing.T) RoutesSubject) {
 				for _, o := range there {
 					others = append(others, o)
 				}
-				mend(t, s, desired(others...))
+				reconcile(t, s, desired(others...))
 			}
-			mend(t, s, desired())
+			reconcile(t, s, desired())
 		},
 		"a tunnel that is sent from elsewhere is made anew": func(t *testing.T, s RoutesSubject) {
-			mend(t, s, desired(near(2), far(2), far(3)))
+			reconcile(t, s, desired(near(2), far(2), far(3)))
 			moved := desired(near(2), far(2), far(3))
 			moved.Tunnel.Local, moved.Tunnel.MTU = netip.Addr{}, 1400
-			mend(t, s, moved)
+			reconcile(t, s, moved)
 		},
 		"what others do is repaired": func(t *testing.T, s RoutesSubject) {
 			want := desired(near(2), near(3), far(2), far(3))
-			mend(t, s, want)
+			reconcile(t, s, want)
 			for what, do := range map[string]func(){
 				"a route gone":                  func() { s.RemoveRoute(t, near(2).Pods) },
 				"a route elsewhere":             func() { s.LeadRoute(t, near(2).Pods, near(3).Addr) },
@@ -132,18 +132,18 @@ func RunRoutes(t *testing.T, subject func(t *testing.T) RoutesSubject) {
 				if pathset.Diff(read(t, s), want).Empty() {
 					t.Errorf("%s: nothing to repair", what)
 				}
-				mend(t, s, want)
+				reconcile(t, s, want)
 			}
 		},
 		"what others do is heard": func(t *testing.T, s RoutesSubject) {
-			mend(t, s, desired(near(2), far(2)))
+			reconcile(t, s, desired(near(2), far(2)))
 			for what, do := range map[string]func(){
 				"a route gone":    func() { s.RemoveRoute(t, near(2).Pods) },
 				"a far end gone":  func() { s.RemoveEnd(t, pathset.EndOf(far(2).Addr)) },
 				"the tunnel gone": func() { s.RemoveTunnel(t) },
 				"a link changed":  func() { s.SetMTU(t, 1400) },
 			} {
-				mend(t, s, desired(near(2), far(2)))
+				reconcile(t, s, desired(near(2), far(2)))
 				heard := make(chan struct{}, 100)
 				stop, err := s.Routes.Watch(func() { heard <- struct{}{} })
 				if err != nil {

@@ -16,15 +16,15 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// Subject is a table to test, empty.
+// Subject is the implementation under test. Its table starts empty.
 type Subject struct {
 	Table netproxy.Table
-	// Somebody else's doing: the table is removed, and an element of the map of
-	// services, an address's TCP port 80, is removed from it or led to the chain.
+	// These functions simulate changes by another program. Remove deletes the table. RemoveOne deletes the
+	// element for TCP port 80 of addr from the services map, and Lead points that element to chain.
 	Remove    func(t *testing.T)
 	RemoveOne func(t *testing.T, addr ruleset.Addr)
 	Lead      func(t *testing.T, addr ruleset.Addr, chain string)
-	// Connect opens a connection to an address's TCP port 80, whatever comes of it.
+	// Connect attempts a connection to TCP port 80 of addr, and ignores the result.
 	Connect func(t *testing.T, addr ruleset.Addr)
 }
 
@@ -76,7 +76,7 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 				t.Fatal(err)
 			}
 			again := ruleset.NewPlan(env, kernel)
-			for name, asked := range w.asked {
+			for name, asked := range w.services {
 				if _, _, err := again.Set(name, asked); err != nil {
 					t.Fatal(err)
 				}
@@ -103,11 +103,11 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 				t.Fatal(err)
 			}
 			delete(before.Elements, ruleset.Key{Map: ruleset.Services, Addr: front(1), Proto: ruleset.TCP, Port: 80})
-			same(t, got, before)
+			checkEqual(t, got, before)
 			if err := s.Table.Change(ctx, p.Repair(got)); err != nil {
 				t.Fatalf("repair: %v", err)
 			}
-			is(t, s.Table, p)
+			checkTable(t, s.Table, p)
 		},
 		"connections are counted": func(t *testing.T, s Subject) {
 			p := ruleset.NewPlan(env, ruleset.NewRules())
@@ -153,7 +153,7 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 				if err := s.Table.Change(ctx, c); err != nil {
 					t.Fatal(err)
 				}
-				is(t, s.Table, p)
+				checkTable(t, s.Table, p)
 			}
 		},
 		"what others do is heard, and what is done here is not": func(t *testing.T, s Subject) {
@@ -195,7 +195,7 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 			if err := s.Table.Change(ctx, p.Repair(ruleset.NewRules())); err != nil {
 				t.Fatal(err)
 			}
-			is(t, s.Table, p)
+			checkTable(t, s.Table, p)
 		},
 	} {
 		t.Run(name, func(t *testing.T) { test(t, subject(t)) })
@@ -211,16 +211,16 @@ func set(t *testing.T, p *ruleset.Plan, name string, s ruleset.Service) ruleset.
 	return c
 }
 
-func is(t *testing.T, table netproxy.Table, p *ruleset.Plan) {
+func checkTable(t *testing.T, table netproxy.Table, p *ruleset.Plan) {
 	t.Helper()
 	got, err := table.Read(context.Background())
 	if err != nil {
 		t.Fatal(err)
 	}
-	same(t, got, p.Wanted())
+	checkEqual(t, got, p.Wanted())
 }
 
-func same(t *testing.T, got, want ruleset.Rules) {
+func checkEqual(t *testing.T, got, want ruleset.Rules) {
 	t.Helper()
 	if d := ruleset.Diff(got, want); !d.Empty() {
 		t.Fatalf("the table is not as wanted: chains %v, elements %v, maps %v", d.Chains, d.Elements, d.Stores)
@@ -229,7 +229,7 @@ func same(t *testing.T, got, want ruleset.Rules) {
 
 func (f fixtures) front(n int) ruleset.Addr { return f.addr(10, 96, 0, byte(10+n)) }
 
-// service is one with n endpoints.
+// service returns a Service with n endpoints.
 func (f fixtures) service(id, n int) ruleset.Service {
 	p := ruleset.Port{
 		Name:  fmt.Sprintf("%012x-default/s%d/tcp/80", id, id),
@@ -243,16 +243,16 @@ func (f fixtures) service(id, n int) ruleset.Service {
 	return ruleset.Service{Ports: []ruleset.Port{p}}
 }
 
-// world is a plan whose services come and go.
+// world applies random Service changes to a plan and a table.
 type world struct {
 	fixtures
-	r     *rand.Rand
-	plan  *ruleset.Plan
-	asked map[string]ruleset.Service
+	r        *rand.Rand
+	plan     *ruleset.Plan
+	services map[string]ruleset.Service
 }
 
 func (f fixtures) newWorld(r *rand.Rand) *world {
-	return &world{fixtures: f, r: r, plan: ruleset.NewPlan(f.env(), ruleset.NewRules()), asked: map[string]ruleset.Service{}}
+	return &world{fixtures: f, r: r, plan: ruleset.NewPlan(f.env(), ruleset.NewRules()), services: map[string]ruleset.Service{}}
 }
 
 func (w *world) begin(t *testing.T, table netproxy.Table) {
@@ -260,7 +260,7 @@ func (w *world) begin(t *testing.T, table netproxy.Table) {
 	if err := table.Change(context.Background(), w.plan.Repair(ruleset.NewRules())); err != nil {
 		t.Fatal(err)
 	}
-	is(t, table, w.plan)
+	checkTable(t, table, w.plan)
 }
 
 func (w *world) step(t *testing.T, table netproxy.Table) {
@@ -286,10 +286,10 @@ func (w *world) step(t *testing.T, table netproxy.Table) {
 		s = ruleset.Service{}
 	}
 	name := fmt.Sprint("default/s", id)
-	w.asked[name] = s
+	w.services[name] = s
 	c := set(t, w.plan, name, s)
 	if err := table.Change(context.Background(), c); err != nil {
 		t.Fatalf("%v\nchains %v\nelements %v", err, c.Chains, c.Elements)
 	}
-	is(t, table, w.plan)
+	checkTable(t, table, w.plan)
 }

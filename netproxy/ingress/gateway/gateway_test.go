@@ -61,7 +61,7 @@ func TestAnotherControllersObjectsAreLeftAlone(t *testing.T) {
 	c.route("HTTPRoute", "shop/r", parent+"rules: [{"+toA+"}]")
 	c.translate()
 	if r := c.result; len(r.Classes)+len(r.Gateways)+len(r.Routes)+len(r.Configs) > 0 {
-		t.Errorf("%+v", r)
+		t.Errorf("another controller's objects were translated: %+v", r)
 	}
 }
 
@@ -165,7 +165,7 @@ func TestAnInvalidEditKeepsTheRequestForAnAddress(t *testing.T) {
 	g.Spec.Addresses[0].Type, g.Spec.Addresses[0].Value = "Hostname", "shop.org"
 	c.wantRules("infra/web")
 	if s := c.config("infra/web").Summary; s.Requested != "10.0.0.200" || len(s.Listeners) > 0 {
-		t.Errorf("%+v", s)
+		t.Errorf("unexpected state after the invalid edit: %+v", s)
 	}
 }
 

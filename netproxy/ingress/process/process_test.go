@@ -106,7 +106,7 @@ func (n *node) table(status int) *table.Update {
 func (n *node) apply(p *process.Proxy, status int) {
 	n.t.Helper()
 	if applied, err := p.Apply(n.t.Context(), n.table(status)); err != nil || !slices.Equal(applied.Listening, []uint16{n.port}) {
-		n.t.Fatalf("%+v, %v", applied, err)
+		n.t.Fatalf("Apply returned %+v, %v", applied, err)
 	}
 }
 
@@ -193,7 +193,7 @@ func TestClientsWaitWhileACrashedProxyRestarts(t *testing.T) {
 	fmt.Fprint(waiting, "GET / HTTP/1.0\r\n\r\n")
 	n.apply(p, http.StatusBadGateway)
 	if response, err := io.ReadAll(waiting); !strings.Contains(string(response), "502") {
-		t.Errorf("%q, %v", response, err)
+		t.Errorf("the waiting client got response %q, error %v", response, err)
 	}
 
 	if err := testutil.CollectAndCompare(p, strings.NewReader(`# HELP troupe_ingress_requests_total Requests to an ingress route, by the class of the response's status.

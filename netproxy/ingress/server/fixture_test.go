@@ -20,10 +20,10 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
-// hang bounds what must happen, on a machine that is busy with everything else.
+// hang is the timeout for expected events. It is generous, because the host may be busy.
 const hang = time.Minute
 
-// proxy is a server on loopback that believes it has the ports 80 and 443.
+// proxy is a server on loopback whose listeners stand for the ports 80 and 443.
 type proxy struct {
 	*server.Server
 	t         testing.TB

@@ -112,7 +112,7 @@ func TestEventStreamsArriveAndDoNotDelayADrain(t *testing.T) {
 			t.Fatal(err)
 		}
 		if line, err := bufio.NewReader(response.Body).ReadString('\n'); line != "data: 1\n" {
-			t.Errorf("%s: %q, %v", url, line, err)
+			t.Errorf("%s: unexpected event line %q, error %v", url, line, err)
 		}
 		p.route(table.Rule{})
 		if err := p.Drain(t.Context(), web.Address.Addr()); err != nil {
@@ -171,7 +171,7 @@ func TestWebSocket(t *testing.T) {
 	p.route(table.Rule{}, echo(t)) // an open socket outlives its endpoint's removal
 	var reply string
 	if err := errors.Join(p.Drain(t.Context(), web.Address.Addr()), websocket.Message.Send(socket, "hello"), websocket.Message.Receive(socket, &reply)); err != nil || reply != "hello" {
-		t.Errorf("%q, %v", reply, err)
+		t.Errorf("unexpected WebSocket reply %q, error %v", reply, err)
 	}
 	expect(t, p.get("http://a/", "Connection: Upgrade", "Upgrade: h2c"), "200 OK", "!Upgrade")
 }
@@ -201,7 +201,7 @@ func TestGRPC(t *testing.T) {
 	}
 	for _, want := range []string{"SERVING", "NOT_SERVING"} {
 		if update, err := stream.Recv(); update.GetStatus().String() != want {
-			t.Fatalf("%v, %v", update, err)
+			t.Fatalf("unexpected gRPC stream update %v, error %v", update, err)
 		}
 		checks.Shutdown()
 	}
@@ -366,7 +366,7 @@ func TestConnectionLimits(t *testing.T) {
 		first, _ := p.connect("")
 		expect(t, p.raw("GET / HTTP/1.0\r\n\r\n"), "!200")
 		if stats := p.Stats(); stats.Connections != 1 || stats.Rejected != 1 {
-			t.Errorf("%+v: %+v", settings, stats)
+			t.Errorf("with settings %+v: unexpected stats %+v", settings, stats)
 		}
 		first.Close()
 		eventually(t, "a connection is accepted again", func() bool { return strings.Contains(p.raw("GET / HTTP/1.0\r\n\r\n"), "200 OK") })

@@ -202,10 +202,10 @@ func TestStatsAndAccessLog(t *testing.T) {
 
 	stats := p.Stats()
 	if len(stats.Routes) != 1 || stats.Unmatched != 1 {
-		t.Fatalf("%+v", stats)
+		t.Fatalf("unexpected stats %+v", stats)
 	}
 	if r := stats.Routes[0]; r.Total.Requests() != 2 || r.Total.Errors() != 1 || r.Recent != r.Total || r.Route != rule.Route {
-		t.Errorf("%+v", r)
+		t.Errorf("unexpected route stats %+v", r)
 	}
 	eventually(t, "the request is logged", func() bool { return p.log.String() != "" })
 	expect(t, p.log.String(), "!quiet", `"uri":"/shop/logged"`, `"status":503`, `"client":"127.0.0.1"`, `"name":"shop"`, "no ready endpoint")
