@@ -91,13 +91,15 @@ func (c chains) logs(r rule) bool { return r.logs || slices.ContainsFunc(c[r.to]
 // log it. needed is false if the chain does not deny by default.
 func (c chains) insertionPoint(base chain, rules []rule) (at int, needed bool) {
 	at = slices.IndexFunc(rules, func(r rule) bool { return c.unconditionalVerdict(r) != noVerdict })
-	switch {
-	case at < 0 && !base.drops, at >= 0 && c.unconditionalVerdict(rules[at]) == accept, at >= 0 && c.unconditionalVerdict(rules[at]) == dynamic:
-		return 0, false
-	case at >= 0 && c.unconditionalVerdict(rules[at]) == returnToCaller && !base.drops: // the policy decides
-		return 0, false
-	case at < 0:
+	catchAll := returnToCaller
+	if at >= 0 {
+		catchAll = c.unconditionalVerdict(rules[at])
+	} else {
 		at = len(rules)
+	}
+	policyAccepts := catchAll == returnToCaller && !base.drops
+	if policyAccepts || catchAll == accept || catchAll == dynamic {
+		return 0, false
 	}
 	for i := at - 1; i >= 0 && !c.canYield(rules[i], accept, refuse, dynamic); i-- {
 		if c.logs(rules[i]) {
@@ -137,8 +139,9 @@ func (c chains) planEdit(base chain, tags []string) (e edit, ok bool) {
 	if !needed || len(tags) == 0 {
 		return e, len(ours) > 0
 	}
-	if contiguous && slices.Equal(ours, tags) && first <= at &&
-		!slices.ContainsFunc(others[first:at], func(r rule) bool { return c.canYield(r, refuse, dynamic) }) {
+	intact := contiguous && slices.Equal(ours, tags)
+	canDeny := func(r rule) bool { return c.canYield(r, refuse, dynamic) }
+	if intact && first <= at && !slices.ContainsFunc(others[first:at], canDeny) {
 		return edit{}, false
 	}
 	e.insert, e.at = true, at

@@ -37,7 +37,9 @@ func parseAuthServer(v string) (*table.AuthServer, error) {
 		return nil, errors.New("its percent-encoding is invalid")
 	}
 	name, _, _ := strings.Cut(host, ":")
-	if addr, err := netip.ParseAddr(name); name == "localhost" || err == nil && (addr.IsPrivate() || !addr.IsGlobalUnicast()) {
+	addr, parseErr := netip.ParseAddr(name)
+	privateIP := parseErr == nil && (addr.IsPrivate() || !addr.IsGlobalUnicast())
+	if name == "localhost" || privateIP {
 		return nil, errors.New("name a Service instead of a private address; it can have an EndpointSlice for an external server")
 	}
 	return &table.AuthServer{TLS: m[1] != "http", Host: host, URI: uri}, nil
@@ -94,6 +96,8 @@ func (t *translation) serviceNamed(host string, secure bool) (api.Key, bool) {
 	}
 	namespace, zone, _ := strings.Cut(domain, ".")
 	key := api.Key{Resource: services, Namespace: namespace, Name: name}
-	// With HTTPS, the other forms are taken for public names, such as example.dev.
-	return key, zone == "svc" || zone == "svc.cluster.local" || (zone == "" || strings.HasPrefix(zone, "svc.")) && !secure
+	// With HTTPS, the ambiguous forms are taken for public names, such as example.dev.
+	clusterName := zone == "svc" || zone == "svc.cluster.local"
+	ambiguous := zone == "" || strings.HasPrefix(zone, "svc.")
+	return key, clusterName || ambiguous && !secure
 }

@@ -62,7 +62,9 @@ func resolveBackend(namespace string, backend networkingv1.IngressBackend, looku
 // BackendPort returns the TCP port of svc that a backend names.
 func BackendPort(svc *corev1.Service, port networkingv1.ServiceBackendPort) (corev1.ServicePort, bool) {
 	for _, p := range svc.Spec.Ports {
-		if p.Protocol == corev1.ProtocolTCP && (port.Name != "" && p.Name == port.Name || port.Name == "" && p.Port == port.Number) {
+		byName := port.Name != "" && p.Name == port.Name
+		byNumber := port.Name == "" && p.Port == port.Number
+		if p.Protocol == corev1.ProtocolTCP && (byName || byNumber) {
 			return p, true
 		}
 	}

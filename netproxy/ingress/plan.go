@@ -185,8 +185,9 @@ func (p *Plan) Flush(reset bool) (u *table.Update, changed bool) {
 	if challenges, ok := p.lookup(ingressapi.Challenges).(*corev1.ConfigMap); ok {
 		u.Challenges = challenges.Data
 	}
-	changed = p.flushAddresses(u) || changed || reset || len(u.Hosts)+len(u.Backends)+len(u.Certificates)+len(u.Chains)+len(u.Passwords) > 0 ||
-		!maps.Equal(u.Challenges, p.challenges)
+	addressesChanged := p.flushAddresses(u)
+	entriesChanged := len(u.Hosts)+len(u.Backends)+len(u.Certificates)+len(u.Chains)+len(u.Passwords) > 0
+	changed = addressesChanged || changed || reset || entriesChanged || !maps.Equal(u.Challenges, p.challenges)
 	p.challenges = u.Challenges
 	return u, changed
 }
@@ -209,7 +210,9 @@ func (p *Plan) addAll(u *table.Update) {
 
 func (p *Plan) flushHost(name string, u *table.Update) {
 	was, is := p.hosts[name], p.buildHost(name)
-	if was == nil && is.Empty() || was != nil && reflect.DeepEqual(was.Host, is.Host) {
+	staysAbsent := was == nil && is.Empty()
+	unchanged := was != nil && reflect.DeepEqual(was.Host, is.Host)
+	if staysAbsent || unchanged {
 		return
 	}
 	u.Hosts = append(u.Hosts, is.Host)

@@ -66,8 +66,12 @@ func (p *Plan) Holder(port uint16, previous string, nodes func() []*corev1.Node)
 		if slices.ContainsFunc(all, func(n *corev1.Node) bool { return n.Name == p.node && ingressnet.NodeOf(n).UsedBy(svc, port) }) {
 			return name
 		}
-		if created := svc.CreationTimestamp.Time; ingressnet.BalancesOnNodes(svc, port, all) &&
-			(claim().Yields(port, key.Namespace) || previous == name || p.index.NoneBefore(created) && p.gateways.noneBefore(created)) {
+		if !ingressnet.BalancesOnNodes(svc, port, all) {
+			continue
+		}
+		created := svc.CreationTimestamp.Time
+		predatesIngress := func() bool { return p.index.NoneBefore(created) && p.gateways.noneBefore(created) }
+		if claim().Yields(port, key.Namespace) || previous == name || predatesIngress() {
 			return name
 		}
 	}

@@ -81,7 +81,8 @@ func (c cluster) permitsEgress(namespace string, to destination, isPeer func(net
 // admits reports whether the policies of the destination's pod admit another namespace.
 func (c cluster) admits(to destination, namespace string) bool {
 	isPeer := func(peer networkingv1.NetworkPolicyPeer) bool {
-		return c.selectsNamespace(peer, namespace) || peer.IPBlock != nil && peer.IPBlock.CIDR == clusternet.Select(to.family, "0.0.0.0/0", "::/0") && len(peer.IPBlock.Except) == 0
+		allAddresses := peer.IPBlock != nil && peer.IPBlock.CIDR == clusternet.Select(to.family, "0.0.0.0/0", "::/0") && len(peer.IPBlock.Except) == 0
+		return c.selectsNamespace(peer, namespace) || allAddresses
 	}
 	isolated, isPeer := false, limitPeers(isPeer)
 	for _, policy := range c.policies(to.pod.Namespace) {

@@ -114,7 +114,9 @@ func (b ruleBuilder) newRule(host string, rank rank) rankedRule {
 	r.Route, r.Match.PlainText = b.route(host), o.httpOnly()
 	redirects := !o.skipHTTPS && !o.httpOnly() && (o.askedForHTTPS || !o.entryPoints.http)
 	// Many namespaces share the host "", so there only the Ingress's own certificate counts.
-	r.RequireHTTPS, r.followsHostTLS = o.forceHTTPS || o.httpsOnly() || redirects && host == "" && b.hostlessTLS, redirects && host != ""
+	redirectsHostless := redirects && host == "" && b.hostlessTLS
+	r.RequireHTTPS = o.forceHTTPS || o.httpsOnly() || redirectsHostless
+	r.followsHostTLS = redirects && host != ""
 	switch {
 	case b.refused: // the rule stays in the table, so that a less specific rule does not get its requests
 		r.Status = http.StatusServiceUnavailable

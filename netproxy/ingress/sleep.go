@@ -26,7 +26,8 @@ func (p *Plan) backend(port servicePort) (*table.Backend, []types.UID) {
 	}
 	i := slices.IndexFunc(svc.Spec.Ports, func(s corev1.ServicePort) bool { return s.Name == port.port })
 	addr, err := netip.ParseAddr(svc.Spec.ClusterIP)
-	if usable := len(endpoints) > 0 && !endpoints[0].Terminating && !sleep.MarkerOf(svc).Stopped(); usable || i < 0 || err != nil {
+	usable := len(endpoints) > 0 && !endpoints[0].Terminating && !sleep.MarkerOf(svc).Stopped()
+	if usable || i < 0 || err != nil {
 		return &table.Backend{Endpoints: endpoints, Tracked: true}, ready
 	}
 	held := table.Endpoint{Address: netip.AddrPortFrom(addr, uint16(svc.Spec.Ports[i].Port)), MinConnect: hold.Timeout}

@@ -76,7 +76,9 @@ func (l *link) overdue() bool { return l.missed > 1 }
 
 // urgent reports whether the link may be about to fail, or to come up for the first time.
 func (l *link) urgent(now time.Time) bool {
-	return l.up && l.overdue() || !l.up && now.Sub(l.created) < downAfter
+	failing := l.up && l.overdue()
+	starting := !l.up && now.Sub(l.created) < downAfter
+	return failing || starting
 }
 
 // dueProbe reports whether to probe the link now, and counts the probe.

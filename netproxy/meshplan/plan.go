@@ -53,7 +53,8 @@ func (p *Plan) Update(now time.Time, self mesh.Peer, peers []mesh.Peer, learned 
 	p.self = self
 	current := map[string]*link{}
 	for _, peer := range peers {
-		if peer.Node == self.Node || !peer.Announced() || peer.PublicKey == self.PublicKey || peer.Pods.Overlaps(self.Pods) {
+		conflictsWithSelf := peer.PublicKey == self.PublicKey || peer.Pods.Overlaps(self.Pods)
+		if peer.Node == self.Node || !peer.Announced() || conflictsWithSelf {
 			continue
 		}
 		l := p.links[peer.Node]
@@ -204,7 +205,8 @@ func (p *Plan) route(now time.Time, l *link) *link {
 		return nil
 	}
 	for _, relay := range p.relays {
-		if relay != l && relay.up && now.Sub(relay.reported) < reportLife && slices.Contains(relay.reaches, mesh.Address(l.Pods)) {
+		reporting := relay.up && now.Sub(relay.reported) < reportLife
+		if relay != l && reporting && slices.Contains(relay.reaches, mesh.Address(l.Pods)) {
 			return relay
 		}
 	}
@@ -240,7 +242,8 @@ func (p *Plan) changes(now time.Time, links []*link, allowed map[*link][]netip.P
 		if !exists || l.dueAttempt(now) {
 			c.Remove, c.Endpoint = exists, l.nextEndpoint(now, p.candidates(l))
 		}
-		if !exists || c.Remove || c.Replace || slices.ContainsFunc(c.Allow, func(prefix netip.Prefix) bool { return !slices.Contains(is.Allowed, prefix) }) {
+		isMissing := func(prefix netip.Prefix) bool { return !slices.Contains(is.Allowed, prefix) }
+		if !exists || c.Remove || c.Replace || slices.ContainsFunc(c.Allow, isMissing) {
 			changes = append(changes, c)
 		}
 	}

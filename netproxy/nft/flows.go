@@ -100,9 +100,14 @@ func (f flowFilter) MatchConntrackFlow(e *netlink.ConntrackFlow) bool {
 		{Backend: backend},
 	} {
 		flow.Proto = e.Forward.Protocol
+		if !f.flows[flow] {
+			continue
+		}
 		// A flow with a port but no address matches only the node's own addresses. A flow with neither matches
 		// only connections that the Service rules have translated.
-		if f.flows[flow] && (flow.Addr == to || flow.Port == 0 && isService(e) || flow.Port != 0 && f.local[to]) {
+		toAnyService := flow.Port == 0 && isService(e)
+		toNodePort := flow.Port != 0 && f.local[to]
+		if flow.Addr == to || toAnyService || toNodePort {
 			return true
 		}
 	}

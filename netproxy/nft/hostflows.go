@@ -44,12 +44,13 @@ func (f staleHostFlows) MatchConntrackFlow(e *netlink.ConntrackFlow) bool {
 	dst, ok := addrOf(e.Forward.DstIP)
 	replier, ok2 := addrOf(e.Reverse.SrcIP)
 	to, backend := dst.IP(), replier.IP()
-	if !ok || !ok2 || isService(e) || !f.local[dst] && !to.IsLoopback() || to == f.is.DNS {
+	toHost := f.local[dst] || to.IsLoopback()
+	if !ok || !ok2 || isService(e) || !toHost || to == f.is.DNS {
 		return false
 	}
 	receives := func(p container.HostPort) bool {
-		return keepsSourcePort(p) && protocols[p.Protocol] == e.Forward.Protocol && p.HostPort == e.Forward.DstPort &&
-			(p.HostIP == to || !hasHostIP(p))
+		samePort := protocols[p.Protocol] == e.Forward.Protocol && p.HostPort == e.Forward.DstPort
+		return keepsSourcePort(p) && samePort && (p.HostIP == to || !hasHostIP(p))
 	}
 	if i := slices.IndexFunc(f.is.Ports, receives); i >= 0 {
 		return backend != f.is.Addr || e.Reverse.SrcPort != f.is.Ports[i].ContainerPort

@@ -99,7 +99,8 @@ func (f family) published(pod container.Published) container.Published {
 	}
 	for _, port := range pod.Ports {
 		port.HostIP = port.HostIP.Unmap()
-		if both := !port.HostIP.IsValid() || port.HostIP == netip.IPv6Unspecified(); p.Addr.IsValid() && (both || f.has(port.HostIP)) {
+		bothFamilies := !port.HostIP.IsValid() || port.HostIP == netip.IPv6Unspecified()
+		if p.Addr.IsValid() && (bothFamilies || f.has(port.HostIP)) {
 			p.Ports = append(p.Ports, port)
 		}
 	}

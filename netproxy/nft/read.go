@@ -213,7 +213,8 @@ func (r *reader) chains() error {
 				c.Hook = h
 			}
 		}
-		r.repairable = r.repairable && (hook < 0 || c.Hook != ruleset.NoHook && c.Hook.String() == name)
+		knownBaseChain := c.Hook != ruleset.NoHook && c.Hook.String() == name
+		r.repairable = r.repairable && (hook < 0 || knownBaseChain)
 		r.rules.Chains[name] = c
 	}
 	return nil

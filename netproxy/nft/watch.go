@@ -25,7 +25,8 @@ func (s *socket) Watch(changed func()) (stop func(), err error) {
 // isForeignChange reports whether m is a change to the table by another program. The first attribute of
 // each message about a table or its content is the table's name.
 func (s *socket) isForeignChange(m netlink.Message) bool {
-	if m.Header.Type>>8 != unix.NFNL_SUBSYS_NFTABLES || m.Header.Type&0xff == unix.NFT_MSG_NEWGEN || len(m.Data) < header || m.Data[0] != s.family.number() {
+	isObjectChange := m.Header.Type>>8 == unix.NFNL_SUBSYS_NFTABLES && m.Header.Type&0xff != unix.NFT_MSG_NEWGEN
+	if !isObjectChange || len(m.Data) < header || m.Data[0] != s.family.number() {
 		return false
 	}
 	ad, err := netlink.NewAttributeDecoder(m.Data[header:])

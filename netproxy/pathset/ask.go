@@ -30,7 +30,10 @@ const (
 func Questions(own Machine, others []Machine, links []Link) (all []Question) {
 	under := underlay(own.Addr, links)
 	for _, m := range others {
-		if under.onLink(m.Addr) && m.Addr != own.Addr && !m.Pods.Overlaps(own.Pods) && m.Agent.IsValid() && !m.Joining && !m.Meshed && !own.Meshed {
+		routable := under.onLink(m.Addr) && m.Addr != own.Addr && !m.Pods.Overlaps(own.Pods)
+		canRespond := m.Agent.IsValid() && !m.Joining
+		usesMesh := m.Meshed || own.Meshed
+		if routable && canRespond && !usesMesh {
 			all = append(all, Question{Link: under.link.Name, From: Hop(own.Pods), To: m})
 		}
 	}

@@ -73,7 +73,9 @@ func hostEnd(path string, addr netip.Addr) (netlink.Link, error) {
 	// An index is unique only within a namespace, so the host's link must also point back to the pod.
 	peer, peerErr := netlink.LinkByIndex(own.Attrs().ParentIndex)
 	id, err := netlink.GetNetNsIdByFd(int(ns))
-	if err != nil || peerErr != nil || peer.Type() != "veth" || peer.Attrs().ParentIndex != own.Attrs().Index || id < 0 || peer.Attrs().NetNsID != id {
+	paired := peerErr == nil && peer.Type() == "veth" && peer.Attrs().ParentIndex == own.Attrs().Index
+	knownNamespace := err == nil && id >= 0
+	if !paired || !knownNamespace || peer.Attrs().NetNsID != id {
 		return nil, errors.New("pod interfaces lead to another network namespace than the host's: " + otherEnforcer)
 	}
 	return peer, nil

@@ -58,7 +58,7 @@ type group struct {
 // update records a pod's state, nil if it was deleted, and reports whether its membership changed.
 func (g *group) update(uid types.UID, p *peer, namespaces map[string]labels.Set) bool {
 	var is netip.AddrPort
-	if p != nil && p.addr.IsValid() && (g.namespace == "" || g.namespace == p.namespace) && g.pods.Matches(p.labels) && g.namespaces.Matches(namespaces[p.namespace]) {
+	if p != nil && p.addr.IsValid() && g.selects(p, namespaces) {
 		is = g.member(p)
 	}
 	was := g.members[uid]
@@ -71,6 +71,11 @@ func (g *group) update(uid types.UID, p *peer, namespaces map[string]labels.Set)
 	g.addHolders(was, -1)
 	g.addHolders(is, 1)
 	return true
+}
+
+func (g *group) selects(p *peer, namespaces map[string]labels.Set) bool {
+	inNamespace := g.namespace == "" || g.namespace == p.namespace
+	return inNamespace && g.pods.Matches(p.labels) && g.namespaces.Matches(namespaces[p.namespace])
 }
 
 func (g *group) addHolders(member netip.AddrPort, more int) {

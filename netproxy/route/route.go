@@ -120,7 +120,8 @@ func (r *Routes) Links(context.Context) ([]pathset.Link, error) {
 				return nil, fmt.Errorf("read link %d: %w", a.LinkIndex, err)
 			}
 			at := link.Attrs()
-			if at.Flags&net.FlagUp == 0 || at.Flags&net.FlagLoopback != 0 || strings.HasPrefix(at.Name, pathset.TunnelPrefix) || isPodLink(at.Name) {
+			createdByTroupe := strings.HasPrefix(at.Name, pathset.TunnelPrefix) || isPodLink(at.Name)
+			if at.Flags&net.FlagUp == 0 || at.Flags&net.FlagLoopback != 0 || createdByTroupe {
 				continue
 			}
 			l = &pathset.Link{Name: at.Name, MTU: at.MTU, Default: at.Index == first}
@@ -318,7 +319,10 @@ func (r *Routes) changeRoutes(c pathset.Change) error {
 			Dst: ipNet(pods), Gw: e.Is.Via.AsSlice(), Src: e.Is.Src.AsSlice(), LinkIndex: links[e.Is.Link], Protocol: Protocol, Priority: metricOf(pods),
 		}
 		// Neither the tunnel nor a link with an address from DHCPv6 has a subnet that contains the next hop.
-		if via := e.Is.Via; via.Is4() && e.Is.Link == pathset.TunnelName || via.Is6() && !via.IsLinkLocalUnicast() {
+		via := e.Is.Via
+		tunnelHop := via.Is4() && e.Is.Link == pathset.TunnelName
+		directIPv6Hop := via.Is6() && !via.IsLinkLocalUnicast()
+		if tunnelHop || directIPv6Hop {
 			route.Flags = int(netlink.FLAG_ONLINK)
 		}
 		if err := r.handle.RouteReplace(route); errors.Is(err, unix.EINVAL) && r.lacks(e.Is.Src) {
@@ -342,7 +346,8 @@ func (r *Routes) changeTunnel(c pathset.Change) error {
 		return err
 	}
 	is := c.Tunnel.Is
-	if link != nil && (is == nil || c.Tunnel.Was == nil || c.Remade()) {
+	obsolete := is == nil || c.Tunnel.Was == nil || c.Remade()
+	if link != nil && obsolete {
 		if err := r.handle.LinkDel(link); err != nil && !isLinkGone(err) {
 			return fmt.Errorf("remove: %w", err)
 		}

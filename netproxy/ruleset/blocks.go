@@ -78,7 +78,10 @@ func (b *slotAllocator) adopt(used map[string]block) map[string]block {
 	adopted := map[string]block{}
 	for _, name := range names {
 		x := used[name]
-		if bits.OnesCount32(x.size) != 1 || x.base%x.size != 0 || x.base < b.next || x.end() > SlotMask+1 || x.end() < x.base {
+		malformed := bits.OnesCount32(x.size) != 1 || x.base%x.size != 0
+		overlaps := x.base < b.next
+		outOfRange := x.end() > SlotMask+1 || x.end() < x.base
+		if malformed || overlaps || outOfRange {
 			continue
 		}
 		b.releaseRange(b.next, x.base)

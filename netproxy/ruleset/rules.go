@@ -259,7 +259,9 @@ func then[K comparable, T any](first, second map[K]Edit[T], equal func(a, b T) b
 		if ok {
 			e.Was = f.Was
 		}
-		if e.Was == nil && e.Is == nil || e.Was != nil && e.Is != nil && equal(*e.Was, *e.Is) {
+		staysAbsent := e.Was == nil && e.Is == nil
+		unchanged := e.Was != nil && e.Is != nil && equal(*e.Was, *e.Is)
+		if staysAbsent || unchanged {
 			delete(first, k)
 			continue
 		}

@@ -173,7 +173,8 @@ func (p *Port) selectEndpoints(all []candidate, local bool) {
 func serving(all []candidate) (out []Endpoint) {
 	ready := slices.ContainsFunc(all, func(c candidate) bool { return c.ready })
 	for _, c := range all {
-		if c.ready || !ready && c.serving && c.Leaving {
+		fallback := !ready && c.serving && c.Leaving
+		if c.ready || fallback {
 			out = append(out, c.Endpoint)
 		}
 	}

@@ -39,7 +39,8 @@ func Underlay(own netip.Addr) (networks []netip.Prefix, mtu int, err error) {
 		if p.Addr() == own || a.Flags&unusable != 0 || a.LinkIndex == loopback {
 			continue
 		}
-		if sameLink && p.Addr().IsGlobalUnicast() || mesh.IsPublic(p.Addr()) && !isOnTunnel(a) {
+		onOwnLink := sameLink && p.Addr().IsGlobalUnicast()
+		if onOwnLink || mesh.IsPublic(p.Addr()) && !isOnTunnel(a) {
 			networks = append(networks, p)
 		}
 	}

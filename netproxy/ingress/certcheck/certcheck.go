@@ -68,7 +68,8 @@ func Summarize(c *table.Certificate) (*Summary, error) {
 	}
 	// A private root can sign a server's certificate directly. A public root never does.
 	public := slices.ContainsFunc(leaf.Extensions, func(e pkix.Extension) bool { return e.Id.String() == timestampsOID })
-	s.lacksIssuer = s.issuerExpiry.IsZero() && (public || len(pair.Certificate) > 1 || strings.Contains(strings.ToLower(s.issuer), "intermediate"))
+	needsIntermediate := public || len(pair.Certificate) > 1 || strings.Contains(strings.ToLower(s.issuer), "intermediate")
+	s.lacksIssuer = s.issuerExpiry.IsZero() && needsIntermediate
 	if !public || strings.Contains(s.issuer, "STAGING") {
 		s.Trust = fmt.Sprintf("is from the CA %.64q, which does not seem to be public, so clients must trust that CA", s.issuer)
 		if s.issuerExpiry.IsZero() {

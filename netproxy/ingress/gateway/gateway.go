@@ -237,7 +237,9 @@ func (t *translation) permits(kind, namespace, targetKind string, target api.Key
 			from = from || f.Group == gatewayapi.Group && f.Kind == kind && f.Namespace == namespace
 		}
 		for _, to := range g.Spec.To {
-			if from && to.Group == "" && to.Kind == targetKind && (to.Name == "" || to.Name == target.Name) {
+			coversKind := to.Group == "" && to.Kind == targetKind
+			coversName := to.Name == "" || to.Name == target.Name
+			if from && coversKind && coversName {
 				return true
 			}
 		}

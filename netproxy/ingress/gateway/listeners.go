@@ -161,7 +161,8 @@ func (l *listener) conflictsWith(other *listener) bool {
 // shadowed reports whether a more specific listener on the port gets all requests for a hostname.
 func (l *listener) shadowed(hostname string) bool {
 	return slices.ContainsFunc(l.gateway.neighbors, func(other *listener) bool {
-		return other.Port == l.Port && other.Hostname != l.Hostname && gatewayapi.Covers(l.Hostname, other.Hostname) && gatewayapi.Covers(other.Hostname, hostname)
+		moreSpecific := other.Port == l.Port && other.Hostname != l.Hostname && gatewayapi.Covers(l.Hostname, other.Hostname)
+		return moreSpecific && gatewayapi.Covers(other.Hostname, hostname)
 	})
 }
 

@@ -55,7 +55,9 @@ func (t *translation) attachTo(g *gateway, ref gatewayapi.ParentRef, r *gatewaya
 	}
 	name := g.Namespace + "/" + g.Name
 	listeners := slices.DeleteFunc(slices.Clone(g.listeners), func(l *listener) bool {
-		return ref.SectionName != "" && ref.SectionName != l.Name || ref.Port != 0 && ref.Port != l.Port
+		otherSection := ref.SectionName != "" && ref.SectionName != l.Name
+		otherPort := ref.Port != 0 && ref.Port != l.Port
+		return otherSection || otherPort
 	})
 	if len(listeners) == 0 {
 		return problemf("NoMatchingParent", "the Gateway %s has no listener with the sectionName and port of the parentRef", name), partial

@@ -117,7 +117,8 @@ func (h *History) Judge(route table.Route, namedHost bool, now time.Time, curren
 		return nil, Sample{}
 	}
 	s := typical(v.failed)
-	if s.Kind == Success || s.Kind == Rejected && (partial || s.Method >= WebSocket) {
+	rejectsOnlySome := s.Kind == Rejected && (partial || s.Method >= WebSocket)
+	if s.Kind == Success || rejectsOnlySome {
 		s.Kind = Declined
 	}
 	return &Finding{

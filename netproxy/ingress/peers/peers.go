@@ -74,7 +74,9 @@ func (l Local) RouteStats(ctx context.Context, namespace, name string) ([]table.
 		return nil, err
 	}
 	return slices.DeleteFunc(stats.Routes, func(r table.RouteStats) bool {
-		return namespace != "" && r.Route.Namespace != namespace || name != "" && r.Route.Name != name
+		otherNamespace := namespace != "" && r.Route.Namespace != namespace
+		otherName := name != "" && r.Route.Name != name
+		return otherNamespace || otherName
 	}), nil
 }
 

@@ -103,7 +103,9 @@ func compilePatterns(expressions []string, anchor pattern.Anchor) (all []*patter
 
 func restrictSources(spec *table.SourceRanges) filter {
 	return func(x *exchange) bool {
-		if contains(spec.Deny, x.client.addr) || len(spec.Allow) > 0 && !x.comesFrom(spec.Allow) || spec.Forwarded && !x.client.forwarded {
+		addressDenied := contains(spec.Deny, x.client.addr) || len(spec.Allow) > 0 && !x.comesFrom(spec.Allow)
+		bypassedProxy := spec.Forwarded && !x.client.forwarded
+		if addressDenied || bypassedProxy {
 			x.refusal = outcome.Denied
 			return x.refuse(cmp.Or(spec.Status, http.StatusForbidden))
 		}

@@ -50,8 +50,8 @@ func (x *exchange) failedForClient(kind outcome.Kind) bool {
 
 // deniedByFilter reports whether a filter has rejected credentials, or a preflight, which never has any.
 func (x *exchange) deniedByFilter() bool {
-	return x.endpoint == nil && (x.status == http.StatusUnauthorized || x.status == http.StatusForbidden) &&
-		(x.r.Header.Get("Authorization") != "" || x.method() == outcome.Preflight)
+	deniedByProxy := x.endpoint == nil && (x.status == http.StatusUnauthorized || x.status == http.StatusForbidden)
+	return deniedByProxy && (x.r.Header.Get("Authorization") != "" || x.method() == outcome.Preflight)
 }
 
 // describeFailure adds a failed request to s. It omits queries, which can hold secrets.

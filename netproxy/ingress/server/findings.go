@@ -118,7 +118,9 @@ func (s *snapshot) judgeRequests(ctx context.Context, r *rule, named bool) *outc
 		return f
 	}
 	f.Backend, f.Endpoint = ref.Name, e.address
-	if f.Failed == f.Total && f.Kind != outcome.Declined && !e.isTemporary() && (f.Kind == outcome.Reset || f.Status == http.StatusBadRequest) {
+	allFailed := f.Failed == f.Total && f.Kind != outcome.Declined
+	suggestsWrongProtocol := f.Kind == outcome.Reset || f.Status == http.StatusBadRequest
+	if allFailed && !e.isTemporary() && suggestsWrongProtocol {
 		if kind := e.protocols(ctx).mismatch(ref.Protocol, f.Kind); kind != outcome.Success {
 			f.Kind, f.Severity = kind, outcome.Error
 		}

@@ -72,7 +72,8 @@ func (a *forwardAuth) filter(x *exchange) bool {
 		return a.fail(x, err)
 	}
 	response, err := a.send(x, request)
-	if err == nil && (response.status/100 == 2 || response.status == http.StatusUnauthorized || a.Relay && response.status/100 == 3) {
+	serverWorks := err == nil && (response.status/100 == 2 || response.status == http.StatusUnauthorized || a.Relay && response.status/100 == 3)
+	if serverWorks {
 		x.rule.history.Forget(outcome.AuthFailed)
 	}
 	switch {

@@ -206,7 +206,8 @@ func (x *exchange) writeHeader(status int) {
 	// net/http hides a Content-Length beside Transfer-Encoding, and Transfer-Encoding on HTTP/1.0, so
 	// a proxy in front may disagree about where such a request ends.
 	uncertainEnd := len(x.r.TransferEncoding) > 0 || !x.r.ProtoAtLeast(1, 1)
-	if x.listener.closed.Load() || uncertainEnd || x.r.ProtoMajor == 1 && x.body != nil && !x.body.complete() {
+	hasHTTP1Body := x.r.ProtoMajor == 1 && x.body != nil
+	if x.listener.closed.Load() || uncertainEnd || hasHTTP1Body && !x.body.complete() {
 		x.w.Header().Set("Connection", "close")
 	}
 	x.record(status)

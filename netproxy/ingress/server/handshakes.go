@@ -68,8 +68,12 @@ func (l *listener) recordRejection(conn net.Conn, state http.ConnState) {
 // With TLS 1.3, OpenSSL can send its alert unencrypted, which then fails to decrypt.
 func rejectsCertificate(err error) bool {
 	var op *net.OpError
-	return errors.As(err, &op) && (op.Op == "remote error" && strings.Contains(op.Err.Error(), "certificate") ||
-		op.Op == "local error" && strings.Contains(op.Err.Error(), "bad record MAC"))
+	if !errors.As(err, &op) {
+		return false
+	}
+	certificateAlert := op.Op == "remote error" && strings.Contains(op.Err.Error(), "certificate")
+	unencryptedAlert := op.Op == "local error" && strings.Contains(op.Err.Error(), "bad record MAC")
+	return certificateAlert || unencryptedAlert
 }
 
 // clearRejections runs for the first request of a TLS connection.

@@ -129,7 +129,8 @@ func (x *exchange) redirectTo(status int, location string) {
 
 // origin omits a port that is 0 or the scheme's default.
 func origin(scheme, host string, port uint16) string {
-	if port == 0 || port == 80 && scheme == "http" || port == 443 && scheme == "https" {
+	isDefaultPort := port == 80 && scheme == "http" || port == 443 && scheme == "https"
+	if port == 0 || isDefaultPort {
 		return scheme + "://" + host
 	}
 	return scheme + "://" + host + ":" + strconv.Itoa(int(port))
