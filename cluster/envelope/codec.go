@@ -24,8 +24,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// kinds are the operations as they are written. One that is not in here is
-// refused, on both sides.
+// kinds maps operations to their wire format. Both the encoder and the decoder reject any other operation.
 var kinds = map[command.Op]messages.ObjectChangeKind{
 	command.Create: messages.ObjectChangeKind_OBJECT_CHANGE_KIND_CREATE,
 	command.Update: messages.ObjectChangeKind_OBJECT_CHANGE_KIND_UPDATE,
@@ -44,8 +43,7 @@ var ops = func() map[messages.ObjectChangeKind]command.Op {
 
 var changesField = (&messages.CommitChanges{}).ProtoReflect().Descriptor().Fields().ByName("changes").Number()
 
-// EncodeCommit encodes a command to the registry. One that is longer than [Max]
-// is the API error 413.
+// EncodeCommit encodes a command to the registry. It returns the API error 413 if the result exceeds [Max].
 func EncodeCommit(c *command.Commit) ([]byte, error) {
 	m := &messages.CommitChanges{Id: c.ID, Actor: cmp.Or(c.Author.Actor, c.Author.User), Author: c.Author.Message()}
 	for _, change := range c.Changes {
@@ -71,8 +69,8 @@ func EncodeCommit(c *command.Commit) ([]byte, error) {
 	return data, nil
 }
 
-// maxChanges is far more than one actor has to say at once. A message of many
-// empty changes takes a hundred times its size when it is decoded.
+// maxChanges is far above the size of any real commit. It bounds memory: a message of many empty changes grows
+// a hundredfold when it is decoded.
 const maxChanges = 10_000
 
 // DecodeCommit is the inverse of [EncodeCommit].
@@ -81,7 +79,7 @@ func DecodeCommit(data []byte) (*command.Commit, error) {
 	for rest := data; len(rest) > 0; {
 		field, _, n := protowire.ConsumeField(rest)
 		if n < 0 {
-			break // the decoder says what is wrong
+			break // Unmarshal reports the error
 		}
 		if rest = rest[n:]; field == changesField {
 			changes++
@@ -105,22 +103,22 @@ func DecodeCommit(data []byte) (*command.Commit, error) {
 		}
 		key := decodeKey(change.GetKey())
 		kind := api.KindFor(key.Resource)
-		if kind == nil && !api.IsCustom(key.Resource) { // whether that is defined the registry says
+		if kind == nil && !api.IsCustom(key.Resource) { // the registry checks that the CRD exists
 			return nil, fmt.Errorf("decode commit %q: change %d: unknown kind %q", c.ID, i, key.Resource)
 		}
-		if err := check(kind, change.Object); err != nil {
+		if err := checkEncoded(kind, change.Object); err != nil {
 			return nil, fmt.Errorf("decode commit %q: change %d: %w", c.ID, i, err)
 		}
 		object, err := decodeObject(key, change.Object, change.GetObjectVersion())
 		if err != nil {
 			return nil, fmt.Errorf("decode commit %q: change %d: %w", c.ID, i, err)
 		}
-		wants := op == command.Create || op == command.Update || op == command.Status
-		asks := op == command.Update && object == nil // what the same command did before
-		if wants != (object != nil) && !asks {
-			return nil, fmt.Errorf("decode commit %q: change %d: object present: %t, expected: %t", c.ID, i, object != nil, wants)
+		needsObject := op == command.Create || op == command.Update || op == command.Status
+		isResultQuery := op == command.Update && object == nil // asks for the result of an earlier attempt
+		if needsObject != (object != nil) && !isResultQuery {
+			return nil, fmt.Errorf("decode commit %q: change %d: object present: %t, expected: %t", c.ID, i, object != nil, needsObject)
 		}
-		if object != nil && !names(key, object, op) {
+		if object != nil && !keyMatches(key, object, op) {
 			return nil, fmt.Errorf("decode commit %q: change %d: object %s does not match key %s", c.ID, i, api.KeyOf(object), key)
 		}
 		c.Changes[i] = command.Change{Op: op, Key: key, Object: object, UID: types.UID(change.GetUid()), Version: change.GetVersion()}
@@ -128,16 +126,15 @@ func DecodeCommit(data []byte) (*command.Commit, error) {
 	return c, nil
 }
 
-// check looks into an encoded object, which is to be one of that kind, for what
-// must not be decoded.
-func check(kind *api.Kind, object []byte) error {
+// checkEncoded rejects an object of the wrong kind, or with an unsafe quantity, before it is decoded.
+func checkEncoded(kind *api.Kind, object []byte) error {
 	if kind == nil {
-		return nil // nothing of a custom resource is read as more than JSON
+		return nil // custom resources are decoded only as plain JSON
 	}
 	var u runtime.Unknown
 	encoded, ok := bytes.CutPrefix(object, []byte("k8s\x00"))
 	if !ok || u.Unmarshal(encoded) != nil {
-		return nil // the decoder says what is wrong
+		return nil // decodeObject reports the error
 	}
 	if is := schema.FromAPIVersionAndKind(u.APIVersion, u.Kind); is != kind.GroupVersionKind {
 		return fmt.Errorf("object is a %s, expected %s", is, kind.GroupVersionKind)
@@ -145,9 +142,9 @@ func check(kind *api.Kind, object []byte) error {
 	return quantity.Protobuf(reflect.TypeOf(kind.New()).Elem(), u.Raw)
 }
 
-// names tells whether key is the object's. Who judges a change looks at the
-// key, and the registry writes the object.
-func names(key api.Key, o api.Object, op command.Op) bool {
+// keyMatches reports whether key identifies o. They must agree, because authorization checks the key and the
+// registry writes the object.
+func keyMatches(key api.Key, o api.Object, op command.Op) bool {
 	own := api.KeyOf(o)
 	if op == command.Create && own.Name == "" {
 		own.Name = key.Name // it has a generateName
@@ -155,8 +152,8 @@ func names(key api.Key, o api.Object, op command.Op) bool {
 	return key == own
 }
 
-// EncodeCommitted encodes the registry's answer. What would be longer than
-// [Max] is left out, and each result says so instead of its object.
+// EncodeCommitted encodes the registry's response. Results that do not fit in [Max] carry an error instead of
+// their object.
 func EncodeCommitted(c *command.Committed) []byte {
 	m := &messages.ChangesCommitted{Id: c.ID, Failure: encodeFailure(c.Err)}
 	size := 0

@@ -16,31 +16,31 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Version is the protocol's. One side that speaks a higher one is told so.
+// Version is the protocol version. A peer that uses a higher version gets an error response.
 const Version = 1
 
-// Max is the longest body in bytes. The transport takes one envelope at a time
-// and more than that in one piece, so nothing that is sent gets lost for its size.
+// Max is the size limit of a body in bytes. The transport sends envelopes one at a time and has a higher
+// limit, so it never drops one for its size.
 const Max = 16 << 20
 
-// Request returns one of that kind; a nil body is an empty one.
+// Request returns a request envelope. A nil body is empty.
 func Request(kind messages.EnvelopeKind, id uint64, body []byte) *messages.Envelope {
 	return &messages.Envelope{Version: Version, Kind: kind, Id: id, Body: body}
 }
 
-// Answer returns the answer to the request of that id.
+// Answer returns the response to the request with that ID.
 func Answer(kind messages.EnvelopeKind, id uint64, body []byte) *messages.Envelope {
 	return &messages.Envelope{Version: Version, Kind: kind, Id: id, Answer: true, Body: body}
 }
 
-// Unanswered returns the answer that says why nothing was done; leader is the
-// node that leads, if that is known.
+// Unanswered returns a response that explains why a request was not handled. leader is the leader's node name,
+// if known.
 func Unanswered(id uint64, cause messages.RequestUnanswered_Cause, reason, leader string) *messages.Envelope {
 	return Answer(messages.EnvelopeKind_ENVELOPE_KIND_REQUEST_UNANSWERED, id,
 		marshal(&messages.RequestUnanswered{Cause: cause, Reason: reason, Leader: leader}))
 }
 
-// Reached returns the answer that names a sequence.
+// Reached returns a response that carries a journal sequence number.
 func Reached(id, sequence uint64) *messages.Envelope {
 	return Answer(messages.EnvelopeKind_ENVELOPE_KIND_SEQUENCE_REACHED, id, marshal(&messages.SequenceReached{Sequence: sequence}))
 }
@@ -60,12 +60,13 @@ func DecodeFault(body []byte) liveness.Fault {
 	return liveness.Fault{Reason: fmt.Sprintf("%.64s", m.GetFault()), Detail: fmt.Sprintf("%.256s", m.GetDetail())}
 }
 
-// EncodeHeard is the body that answers a heartbeat.
+// EncodeHeard returns the body of a heartbeat response.
 func EncodeHeard(h liveness.Heard) []byte {
 	return marshal(&messages.HeartbeatHeard{Epoch: EncodeEpoch(h.Epoch), Lease: durationpb.New(h.Lease)})
 }
 
-// DecodeHeard is the inverse; the number is the asker's own.
+// DecodeHeard is the inverse of [EncodeHeard]. The caller supplies the heartbeat's number, which is not in the
+// body.
 func DecodeHeard(body []byte, number uint64) (liveness.Heard, error) {
 	var m messages.HeartbeatHeard
 	if err := proto.Unmarshal(body, &m); err != nil {
@@ -79,23 +80,22 @@ func DecodeHeard(body []byte, number uint64) (liveness.Heard, error) {
 	return liveness.Heard{Number: number, Epoch: journal.Epoch{Incarnation: e.GetIncarnation(), Term: e.GetTerm()}, Lease: lease}, nil
 }
 
-// Sign writes into e who has sent it. The receiver does, who has seen the
-// sender's certificate.
+// Sign records the sender's identity in e. The receiver calls it after verifying the sender's certificate.
 func Sign(e *messages.Envelope, who pki.Identity) {
 	e.Cluster, e.Node, e.Machine, e.Server = who.Cluster, who.Node, who.Machine, who.Server
 }
 
-// Sender is who has sent e, as Sign wrote it.
+// Sender returns the identity that [Sign] recorded.
 func Sender(e *messages.Envelope) pki.Identity {
 	return pki.Identity{Cluster: e.GetCluster(), Node: e.GetNode(), Machine: e.GetMachine(), Server: e.GetServer()}
 }
 
-// Epoch is the one that e carries.
+// Epoch returns the leader epoch in e.
 func Epoch(e *messages.Envelope) journal.Epoch {
 	return journal.Epoch{Incarnation: e.GetEpoch().GetIncarnation(), Term: e.GetEpoch().GetTerm()}
 }
 
-// EncodeEpoch is how an envelope carries e.
+// EncodeEpoch converts e to its wire format.
 func EncodeEpoch(e journal.Epoch) *messages.EnvelopeEpoch {
 	return &messages.EnvelopeEpoch{Incarnation: e.Incarnation, Term: e.Term}
 }

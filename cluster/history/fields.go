@@ -14,25 +14,24 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// Field is one that is another than before. Old and New are JSON, and empty where the
-// field is not there.
+// Field is a changed field of an object. Old and New are JSON, or empty if the field is absent.
 type Field struct {
 	Path     string // spec.template.spec.containers[web].image
 	Old, New string
-	Secret   bool // Old and New say only that there was a value
+	Secret   bool // Old and New are redacted
 }
 
-// Fields are those that a change of an object changed, sorted by path, but for what
-// only keeps account of changes.
+// Fields returns the fields that an update changed, sorted by path. It omits bookkeeping fields such as
+// resourceVersion.
 func (c *Change) Fields() ([]Field, error) {
 	if c.Old == nil || c.New == nil {
 		return nil, nil
 	}
-	old, err := c.Old.plain()
+	old, err := c.Old.unstructured()
 	if err != nil {
 		return nil, err
 	}
-	new, err := c.New.plain()
+	new, err := c.New.unstructured()
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +41,7 @@ func (c *Change) Fields() ([]Field, error) {
 	return d.found, nil
 }
 
-// decode reads the object. One that could not be read when it was kept has its name.
+// decode returns the object. If it was unreadable when it was recorded, the result has only its name.
 func (o *Object) decode() (api.Object, error) {
 	if len(o.Value) > 0 {
 		return api.Decode(o.Key, o.Value, o.Version)
@@ -50,8 +49,8 @@ func (o *Object) decode() (api.Object, error) {
 	return api.Named(o.Key), nil
 }
 
-// plain is the object as JSON has it, without accounts.
-func (o *Object) plain() (map[string]any, error) {
+// unstructured returns the object as a JSON map, without bookkeeping fields.
+func (o *Object) unstructured() (map[string]any, error) {
 	object, err := o.decode()
 	if err != nil {
 		return nil, err
@@ -61,8 +60,8 @@ func (o *Object) plain() (map[string]any, error) {
 		return nil, fmt.Errorf("%s: %w", o.Key, err)
 	}
 	if meta, ok := m["metadata"].(map[string]any); ok {
-		for _, account := range []string{"managedFields", "resourceVersion", "generation"} {
-			delete(meta, account)
+		for _, field := range []string{"managedFields", "resourceVersion", "generation"} {
+			delete(meta, field)
 		}
 		if all, ok := meta["annotations"].(map[string]any); ok {
 			delete(all, corev1.LastAppliedConfigAnnotation)
@@ -74,7 +73,7 @@ func (o *Object) plain() (map[string]any, error) {
 	return m, nil
 }
 
-// UID is the object's.
+// UID returns the object's UID.
 func (o *Object) UID() (string, error) {
 	object, err := o.decode()
 	if err != nil {
@@ -83,9 +82,9 @@ func (o *Object) UID() (string, error) {
 	return string(object.GetUID()), nil
 }
 
-// JSON is the object without accounts, and without the values of a Secret.
+// JSON encodes the object without bookkeeping fields, and without a Secret's values.
 func (o *Object) JSON() ([]byte, error) {
-	m, err := o.plain()
+	m, err := o.unstructured()
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +101,7 @@ func (o *Object) JSON() ([]byte, error) {
 	return json.Marshal(m)
 }
 
-// hiddenValue is no base64: nobody can write it back.
+// hiddenValue is not valid base64, so it cannot be applied by mistake.
 const hiddenValue = "(not kept)"
 
 type differ struct {
@@ -133,7 +132,7 @@ func (d *differ) values(path string, old, new any) {
 			return
 		}
 	}
-	a, b := text(old), text(new)
+	a, b := compactJSON(old), compactJSON(new)
 	if a == b {
 		return
 	}
@@ -142,20 +141,20 @@ func (d *differ) values(path string, old, new any) {
 		f.Secret = true
 		for _, t := range []*string{&f.Old, &f.New} {
 			if *t != "" {
-				*t = text(hiddenValue)
+				*t = compactJSON(hiddenValue)
 			}
 		}
 	}
 	d.found = append(d.found, f)
 }
 
-// names are the fields by which lists of Kubernetes tell their items apart.
-var names = []string{"name", "type", "mountPath", "containerPort", "port", "key", "uid", "ip"}
+// mergeKeys are the fields that identify the items of Kubernetes' lists.
+var mergeKeys = []string{"name", "type", "mountPath", "containerPort", "port", "key", "uid", "ip"}
 
-// lists compares two lists item by item, if it can be told which are the same.
+// lists compares two lists item by item. It returns false if no merge key identifies their items.
 func (d *differ) lists(path string, old, new []any) bool {
-	for _, name := range names {
-		was, is := byName(old, name), byName(new, name)
+	for _, name := range mergeKeys {
+		was, is := indexByField(old, name), indexByField(new, name)
 		if was == nil || is == nil {
 			continue
 		}
@@ -172,8 +171,8 @@ func (d *differ) lists(path string, old, new []any) bool {
 	return false
 }
 
-// byName are the items by one of their fields; nil if that does not tell them apart.
-func byName(items []any, name string) map[string]any {
+// indexByField indexes items by the named field. It returns nil if the field is missing or not unique.
+func indexByField(items []any, name string) map[string]any {
 	all := map[string]any{}
 	for _, item := range items {
 		m, _ := item.(map[string]any)
@@ -202,8 +201,8 @@ func join(path, key string) string {
 	return path + "." + key
 }
 
-// text is JSON in one line; empty for what is not there.
-func text(v any) string {
+// compactJSON encodes v on one line. It returns "" for nil.
+func compactJSON(v any) string {
 	if v == nil {
 		return ""
 	}

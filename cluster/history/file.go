@@ -23,13 +23,12 @@ import (
 type file struct {
 	number uint64
 	path   string
-	size   int64 // as far as it can be read, and may be
-	// From which change on it tells, and up to which, with their times in Unix
-	// milliseconds.
+	size   int64 // readers stop at this offset
+	// The file covers the versions in (after, upTo]. since and until are their times in Unix milliseconds.
 	after, upTo  uint64
 	since, until int64
 	earliest     int64     // no change is dated earlier; below since if the file begins with a step back
-	written      time.Time // from when its age counts
+	written      time.Time // the start of its retention period
 }
 
 func (f *file) beginWith(head *messages.HistoryHead) {
@@ -38,15 +37,14 @@ func (f *file) beginWith(head *messages.HistoryHead) {
 
 const nameFormat = "%08d.history"
 
-// errDamaged is all that is wrong with a file.
+// errDamaged is wrapped by all errors about a file's content.
 var errDamaged = errors.New("damaged")
 
-// errCutOff is what a crash makes of the block that is being written.
-var errCutOff = fmt.Errorf("%w: truncated", errDamaged)
+// errTruncated reports an incomplete block, as a crash during a write leaves.
+var errTruncated = fmt.Errorf("%w: truncated", errDamaged)
 
-// find returns the files of a directory that can be read, and those that cannot, the
-// oldest first, and the highest number that one has.
-func find(dir string, log *slog.Logger) (files, unread []*file, number uint64, err error) {
+// scanDir returns the readable and the unreadable files in dir, oldest first, and the highest file number.
+func scanDir(dir string, log *slog.Logger) (files, unread []*file, number uint64, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, nil, 0, fmt.Errorf("history: %w", err)
@@ -61,10 +59,10 @@ func find(dir string, log *slog.Logger) (files, unread []*file, number uint64, e
 	if n := len(files); n > 0 {
 		number = files[n-1].number
 	}
-	newest := true // of those with a block: the history goes on where it ends
+	newest := true // among the files with a block; recording resumes at its end
 	for _, f := range slices.Backward(files) {
-		err := f.look(newest)
-		if newest && errors.Is(err, errCutOff) {
+		err := f.readBounds(newest)
+		if newest && errors.Is(err, errTruncated) {
 			log.Info("history: truncated an incomplete block", "file", f.path, "offset", f.size)
 			err = os.Truncate(f.path, f.size)
 		}
@@ -92,14 +90,15 @@ func find(dir string, log *slog.Logger) (files, unread []*file, number uint64, e
 	return files, unread, number, nil
 }
 
-// empty tells whether a file has no more than its first line.
+// empty reports whether the file has at most its header line.
 func (f *file) empty() bool {
 	info, err := os.Stat(f.path)
 	return err == nil && info.Size() <= int64(len(magic))
 }
 
-// look reads where the file begins and ends. Unless all is set, it reads only the first block's head.
-func (f *file) look(all bool) error {
+// readBounds sets the file's range of versions and times. Unless all is set, it reads only the first block's
+// head.
+func (f *file) readBounds(all bool) error {
 	r, err := f.open()
 	if err != nil {
 		return err
@@ -110,7 +109,7 @@ func (f *file) look(all bool) error {
 		return err
 	}
 	f.size = int64(len(magic))
-	b := blocks{r: r, end: info.Size()}
+	b := blockReader{r: r, end: info.Size()}
 	for {
 		head, err := b.next()
 		if errors.Is(err, io.EOF) {
@@ -143,32 +142,32 @@ func (f *file) open() (*os.File, error) {
 	return r, nil
 }
 
-// blocks reads a file's blocks one after another.
-type blocks struct {
+// blockReader reads a file's blocks in order.
+type blockReader struct {
 	r    *os.File
-	at   int64 // behind the block that was read last; 0: none
+	at   int64 // the end offset of the current block; 0 before the first
 	end  int64
-	body int64 // of that block, where it begins
+	body int64 // the offset of the current block's body
 	sum  uint32
 	buf  []byte
 }
 
-// next returns the head of the next block; io.EOF: there is none.
-func (b *blocks) next() (*messages.HistoryHead, error) {
+// next advances to the next block and returns its head, or io.EOF.
+func (b *blockReader) next() (*messages.HistoryHead, error) {
 	b.at = max(b.at, int64(len(magic)))
 	if b.at == b.end {
 		return nil, io.EOF
 	}
 	var prefix [prefixSize]byte
 	if b.at+prefixSize > b.end {
-		return nil, errCutOff
+		return nil, errTruncated
 	}
 	if _, err := b.r.ReadAt(prefix[:], b.at); err != nil {
 		return nil, err
 	}
 	headSize, bodySize := int64(binary.LittleEndian.Uint32(prefix[:])), int64(binary.LittleEndian.Uint32(prefix[4:]))
 	if b.at+prefixSize+headSize+bodySize > b.end {
-		return nil, errCutOff
+		return nil, errTruncated
 	}
 	b.buf = slices.Grow(b.buf[:0], int(headSize))[:headSize]
 	if _, err := b.r.ReadAt(b.buf, b.at+prefixSize); err != nil {
@@ -186,8 +185,8 @@ func (b *blocks) next() (*messages.HistoryHead, error) {
 	return head, nil
 }
 
-// read returns the block whose head was read last.
-func (b *blocks) read() (*messages.HistoryBlock, error) {
+// read decodes the body of the current block.
+func (b *blockReader) read() (*messages.HistoryBlock, error) {
 	packed := make([]byte, b.at-b.body)
 	if _, err := b.r.ReadAt(packed, b.body); err != nil {
 		return nil, err
@@ -208,12 +207,11 @@ func (b *blocks) read() (*messages.HistoryBlock, error) {
 	return block, nil
 }
 
-// bodyMost is far above what a block may have: two objects of the largest size, and
-// what else fits.
-const bodyMost = 64 << 20
+// maxBodySize is far above the largest valid block: a full block plus two objects of the maximum size.
+const maxBodySize = 64 << 20
 
 var decoders = sync.Pool{New: func() any {
-	z, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxMemory(bodyMost))
+	z, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxMemory(maxBodySize))
 	if err != nil {
 		panic(err) // the options are constants
 	}

@@ -30,76 +30,74 @@ import (
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
-// Limits say how much of the past is kept: a file is deleted when the agent has run for Age
-// since writing it, or earlier if the files exceed Bytes.
+// Limits is the retention policy. A file is deleted when the agent has run for Age since writing it, or
+// earlier if the files exceed Bytes.
 type Limits struct {
 	Age   time.Duration
 	Bytes int64
 }
 
-// Options are what a Store works with.
+// Options configure a Store.
 type Options struct {
 	Dir    string
 	Hub    func() *journal.Hub // this server's replica
 	Limits Limits
-	// Settled is closed when the replica shows all that was committed before this
-	// start. Until then it may be behind the files. Nil: it shows that at once.
+	// Settled is closed when the replica has everything that was committed before this start. Until then the
+	// replica may be behind the files. Nil means that it is already up to date.
 	Settled <-chan struct{}
-	// Room says why nothing may be written now: the disk is nearly full. Old files
-	// are removed first. Nil: there is always room.
+	// Room returns an error if the disk is too full to write. The Store then deletes old files before it gives up.
+	// Nil disables the check.
 	Room func() error
 	Log  *slog.Logger
 }
 
-// Store is the history of one server. Any number of goroutines may use it.
+// Store is the history of one server. It is safe for concurrent use.
 type Store struct {
 	o Options
 
-	mu     sync.Mutex
-	files  []*file // the oldest first; the last one is being written if out is there
-	unread []*file // those that cannot be: they take room until their time is over
-	number uint64  // of the newest file that there was, also of one that is not read
-	ages   *wallclock.FileAges
-	out    *os.File
-	seen   map[uint64]struct{} // the objects that out has, by hash
-	hidden hider               // for the Secrets in out
+	mu         sync.Mutex
+	files      []*file // oldest first; out, if set, writes the last one
+	unreadable []*file // kept, and counted towards the size limit, until they expire
+	number     uint64  // the highest file number so far, including unreadable files
+	ages       *wallclock.FileAges
+	out        *os.File
+	seen       map[uint64]struct{} // hashes of the keys already written to out
+	redactor   redactor            // for the Secrets in out
 
-	last    *journal.State // as far as was taken; nil: nothing yet
-	until   int64          // the time of the last change that was taken, in Unix milliseconds
-	pending []*batch       // taken, and not written
-	losing  bool           // and that was logged
+	last     *journal.State // the state up to which changes were collected; nil at first
+	until    int64          // the time of the last collected change, in Unix milliseconds
+	pending  []*batch       // collected but not yet written
+	dropping bool           // changes are being dropped, which has been logged
 }
 
-// batch are changes without a gap between them.
+// batch is a run of consecutive changes.
 type batch struct {
-	after   uint64 // the number up to which the changes are others'
-	since   int64  // when that was, in Unix milliseconds
-	gap     string // why something is not known between what is before and this
-	several bool   // each change stands for an unknown number
+	after   uint64 // the version that precedes the batch
+	since   int64  // the time of that version, in Unix milliseconds
+	gap     string // why changes before this batch are missing, if any are
+	merged  bool   // each change merges an unknown number of changes
 	upTo    uint64
 	until   int64
 	changes []journal.Changed
 	bytes   int
 }
 
-// What is written at once, as long as there is no hurry: the journal remembers
-// several times as much.
+// Pending changes are written when they reach one of these limits. The journal retains several times as much.
 const (
 	blockChanges = 2000
 	blockBytes   = 1 << 20
 	blockAge     = 10 * time.Minute
 )
 
-// Open reads how far the history reaches. Files that are damaged are told of in the
-// log, and are no error.
+// Open scans the existing files. It logs damaged files instead of returning an error.
 func Open(o Options) (*Store, error) {
 	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("history: %w", err)
 	}
 	s := &Store{o: o, ages: wallclock.OpenFileAges(o.Dir, time.Now())}
 	var err error
-	s.files, s.unread, s.number, err = find(o.Dir, o.Log)
-	for _, f := range slices.Concat(s.files, s.unread) {
+	s.files, s.unreadable, s.number, err = scanDir(o.Dir, o.Log)
+	for _, f := range slices.Concat(s.files, s.unreadable) {
 		f.written = time.Now()
 		if info, err := os.Stat(f.path); err == nil {
 			f.written = s.ages.Since(info.ModTime())
@@ -109,7 +107,7 @@ func Open(o Options) (*Store, error) {
 	return s, err
 }
 
-// Limit sets how much is kept from now on.
+// Limit replaces the retention policy and applies it.
 func (s *Store) Limit(l Limits) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -117,7 +115,7 @@ func (s *Store) Limit(l Limits) {
 	s.prune()
 }
 
-// Size is how many bytes the files have.
+// Size returns the total size of the readable files in bytes.
 func (s *Store) Size() (total int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -127,19 +125,19 @@ func (s *Store) Size() (total int64) {
 	return total
 }
 
-// Take notes what has changed since the last time, and writes it when it is worth
-// it. It returns the number of the last change. What cannot be written is given up,
-// with a word in the log and in the history: an agent is worth more than that.
+// Take collects the changes since the last call, writes any block that is due, and returns the last change's
+// version. The history must not bring the agent down, so changes that cannot be written are dropped, logged
+// and recorded as a gap.
 func (s *Store) Take() (upTo uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	upTo = s.o.Hub().Seq()
 	defer func() {
 		if p := recover(); p != nil {
-			s.lose(fmt.Errorf("internal error: %v: %s", p, debug.Stack()))
+			s.dropPending(fmt.Errorf("internal error: %v: %s", p, debug.Stack()))
 		}
 	}()
-	s.take()
+	s.collect()
 	if s.last != nil {
 		upTo = s.last.Seq()
 	}
@@ -150,29 +148,29 @@ func (s *Store) Take() (upTo uint64) {
 			break
 		}
 		if err := s.writeNext(); err != nil {
-			s.lose(err)
+			s.dropPending(err)
 			break
 		}
 	}
 	return upTo
 }
 
-// Close writes what is not written.
+// Close writes the pending changes and closes the current file.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.take()
+	s.collect()
 	for len(s.pending) > 0 && len(s.pending[0].changes) > 0 {
 		if err := s.writeNext(); err != nil {
-			return errors.Join(err, s.finish())
+			return errors.Join(err, s.closeFile())
 		}
 	}
-	return s.finish()
+	return s.closeFile()
 }
 
-// take reads the journal. Call with the lock held.
-func (s *Store) take() {
-	settled := s.settled() // asked first: the replica that is read then shows it
+// collect adds the journal's new changes to s.pending. The caller holds mu.
+func (s *Store) collect() {
+	settled := s.settled() // checked first, so that it holds for the snapshot
 	now := s.o.Hub().Snapshot()
 	switch {
 	case now.Seq() == 0 || now == s.last:
@@ -180,15 +178,15 @@ func (s *Store) take() {
 	case s.last == nil:
 		s.resume(now, settled)
 		return
-	case now.Seq() < s.last.Seq(): // what the agent stands on was replaced by an empty one
+	case now.Seq() < s.last.Seq(): // the replica was replaced by an empty one
 		return
 	}
 	changes, err := now.Since(s.last.Seq())
 	var b *batch
 	if err == nil {
-		b = s.batch()
-	} else { // journal.ErrGone: it has forgotten some
-		b = &batch{after: s.last.Seq(), since: s.until, gap: "the history fell behind the journal", several: true}
+		b = s.openBatch()
+	} else { // journal.ErrGone: some changes were compacted
+		b = &batch{after: s.last.Seq(), since: s.until, gap: "the history fell behind the journal", merged: true}
 		if now.Incarnation() != s.last.Incarnation() {
 			b.gap = "the journal was restored or recovered"
 		}
@@ -199,9 +197,9 @@ func (s *Store) take() {
 	s.last, s.until = now, b.until
 }
 
-// batch is the one that goes on.
-func (s *Store) batch() *batch {
-	if n := len(s.pending); n > 0 && !s.pending[n-1].several {
+// openBatch returns the batch for new changes, and starts one if necessary.
+func (s *Store) openBatch() *batch {
+	if n := len(s.pending); n > 0 && !s.pending[n-1].merged {
 		return s.pending[n-1]
 	}
 	b := &batch{after: s.last.Seq(), since: s.until}
@@ -219,7 +217,7 @@ func (b *batch) add(now *journal.State, changes []journal.Changed) {
 	}
 }
 
-// size is about what a change takes: of its objects both may have to be written.
+// size estimates the bytes that c needs. Both of its objects may have to be written.
 func size(c journal.Changed) (n int) {
 	for _, r := range []*journal.Record{c.Old, c.New} {
 		if r != nil {
@@ -241,8 +239,8 @@ func (s *Store) settled() bool {
 	}
 }
 
-// resume goes on where the files end, or with what the journal remembers. A replica
-// that has settled and does not show what it has shown before is of another journal.
+// resume starts recording where the files end, or else at the journal's oldest retained change. If a settled
+// replica is behind the files, they belong to another journal and are deleted.
 func (s *Store) resume(now *journal.State, settled bool) {
 	b := &batch{after: now.Remembered()}
 	if n := len(s.files); n > 0 {
@@ -257,12 +255,12 @@ func (s *Store) resume(now *journal.State, settled bool) {
 		default:
 			s.o.Log.Warn("history: the files belong to a different journal; starting a new history", "dir", s.o.Dir)
 			for len(s.files) > 0 {
-				s.remove()
+				s.removeOldest()
 			}
 		}
 	}
 	changes, err := now.Since(b.after)
-	if err != nil { // it was asked a moment ago what it remembers
+	if err != nil { // cannot happen: b.after is within the range that now retains
 		panic(fmt.Errorf("history: %w", err))
 	}
 	if b.since == 0 {
@@ -275,8 +273,7 @@ func (s *Store) resume(now *journal.State, settled bool) {
 	s.pending, s.last, s.until = []*batch{b}, now, b.until
 }
 
-// difference are the changes that lead from one state to another, each object's in
-// one, as at the time of the second.
+// difference returns one change for each object that differs between two states, dated at the second state.
 func difference(was, is *journal.State) (changes []journal.Changed) {
 	for r := range is.All() {
 		old, _ := was.Get(r.Key)
@@ -290,7 +287,7 @@ func difference(was, is *journal.State) (changes []journal.Changed) {
 			changes = append(changes, journal.Changed{Old: r, Time: is.Time()})
 		}
 	}
-	for i := range changes { // there were at least as many numbers between the two
+	for i := range changes { // at least this many versions lie between the two states
 		changes[i].Seq = is.Seq() - uint64(len(changes)-1-i)
 	}
 	return changes

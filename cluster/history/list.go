@@ -7,29 +7,29 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// Query says which changes are wanted.
+// Query selects changes.
 type Query struct {
 	Select
 	Since, Until time.Time // zero: from the beginning, up to now
 	Before       uint64    // only changes with a lower version; 0: all
-	Limit        int       // how many at most
+	Limit        int       // the maximum number of changes
 	Filter       Filter    // optional
 }
 
 // Filter reports whether a query includes the change of an object at a time.
 type Filter func(api.Key, time.Time) bool
 
-// List are changes, the latest first.
+// List is the result of a Query, newest change first.
 type List struct {
 	Changes []*Change
-	Gaps    []Gap // in the time that was asked for, the latest first
+	Gaps    []Gap // within the queried time range, newest first
 	Begins  time.Time
-	More    bool // there are older ones
-	// Complete says that nobody can know more of what was asked for.
+	More    bool // older changes match too
+	// Complete means that no other server's history can add to the result.
 	Complete bool
 }
 
-// List returns the changes that a query wants.
+// List returns the changes that match q.
 func (s *Store) List(q Query) (*List, error) {
 	v, err := s.view()
 	if err != nil {
@@ -48,13 +48,13 @@ func (s *Store) List(q Query) (*List, error) {
 		var found []*Change
 		for c, err := range p.changes(q.Select) {
 			if err != nil {
-				l.Gaps = append(l.Gaps, p.unread(err))
+				l.Gaps = append(l.Gaps, p.asGap(err))
 				break
 			}
 			if c.Time.Before(q.Since) || !q.Until.IsZero() && c.Time.After(q.Until) || q.Before != 0 && c.Version >= q.Before || q.Filter != nil && !q.Filter(c.Key, c.Time) {
 				continue
 			}
-			if found = append(found, c); len(found) > 2*q.Limit+1 { // one more than is wanted tells that there are more
+			if found = append(found, c); len(found) > 2*q.Limit+1 { // keep one extra change to detect More
 				found = slices.Delete(found, 0, len(found)-q.Limit-1)
 			}
 		}
@@ -69,6 +69,6 @@ func (s *Store) List(q Query) (*List, error) {
 	if n := len(l.Changes); n > 0 {
 		oldest = l.Changes[n-1]
 	}
-	l.Complete = len(l.Gaps) == 0 && (l.More || v.whole() || !q.Since.Before(l.Begins) || q.Name != "" && oldest != nil && oldest.Old == nil)
+	l.Complete = len(l.Gaps) == 0 && (l.More || v.startsAtOrigin() || !q.Since.Before(l.Begins) || q.Name != "" && oldest != nil && oldest.Old == nil)
 	return l, nil
 }

@@ -17,15 +17,16 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Select says which objects are meant: one; without a name, all of a namespace; then
-// without a namespace, all of a kind; and without a resource, all.
+// Select selects one object. Leaving out Name, then Namespace, then Resource widens it to the resource's
+// objects in a namespace, in all namespaces, and to all objects.
 type Select api.Key
 
 func (s Select) has(k api.Key) bool {
 	return (s.Resource == "" || s.Resource == k.Resource) && (s.Namespace == "" || s.Namespace == k.Namespace) && (s.Name == "" || s.Name == k.Name)
 }
 
-// mark is one that all blocks have which tell of these objects; false: any may.
+// mark returns a hash that is in the head of every block with selected objects. It returns false if any block
+// may have some.
 func (s Select) mark() (uint32, bool) {
 	marks := marksOf(api.Key(s))
 	switch {
@@ -39,53 +40,52 @@ func (s Select) mark() (uint32, bool) {
 	return marks[0], true
 }
 
-// Change is one change as it is remembered.
+// Change is a recorded change of one object.
 type Change struct {
 	Key     api.Key
 	Version uint64
 	Time    time.Time
 	Author  *command.Author // nil: not known
-	Several bool            // it stands for an unknown number of changes
+	Several bool            // it merges an unknown number of changes
 	Old     *Object         // nil: created
 	New     *Object         // nil: deleted
 }
 
-// Object is one as a change left it.
+// Object is one version of an object.
 type Object struct {
 	Key     api.Key
 	Version uint64 // its resourceVersion
-	Value   []byte // api.Encode, of Secrets with marks for values
+	Value   []byte // from api.Encode; a Secret's values are replaced by digests
 }
 
-// Gap is a time of which not all changes are known.
+// Gap is a time range in which changes are missing from the history.
 type Gap struct {
 	Since, Until time.Time
 	Reason       string
-	// Up to change number after all is known, and past upTo again. They are equal if
-	// only single changes are not.
+	// The versions in (after, upTo] are missing. The two are equal if changes were only merged.
 	after, upTo uint64
 }
 
-// view is the history at one moment.
+// view is a snapshot of the history.
 type view struct {
-	files  []file
-	tail   []batch // what is not written
-	hidden hider
-	now    *journal.State // what all of it leads to
+	files    []file
+	tail     []batch // not yet written
+	redactor redactor
+	now      *journal.State // the state after the last change
 }
 
-// ErrNone says that there is no history yet.
+// ErrNone reports that there is no history yet.
 var ErrNone = errors.New("this agent has no history yet: try again in a moment")
 
-// view notes what has changed by now, and returns all there is.
+// view collects the latest changes and returns a snapshot.
 func (s *Store) view() (*view, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.take()
+	s.collect()
 	if s.last == nil {
 		return nil, ErrNone
 	}
-	v := &view{now: s.last, hidden: newHider()}
+	v := &view{now: s.last, redactor: newRedactor()}
 	for _, f := range s.files {
 		v.files = append(v.files, *f)
 	}
@@ -109,62 +109,61 @@ func (v *view) begins() time.Time {
 	return time.UnixMilli(p.since)
 }
 
-// whole tells whether it begins with the journal.
-func (v *view) whole() bool {
+// startsAtOrigin reports whether the history reaches back to the journal's first change.
+func (v *view) startsAtOrigin() bool {
 	if len(v.files) > 0 {
 		return v.files[0].after == 0
 	}
 	return len(v.tail) > 0 && v.tail[0].after == 0
 }
 
-// gap is the one before a block, if there is one. last is where the block before
-// ended.
-func (l *place) gap(head *messages.HistoryHead) (Gap, bool) {
+// advance moves l past a block, and returns the gap before that block, if any.
+func (l *position) advance(head *messages.HistoryHead) (Gap, bool) {
 	before := *l
-	*l = place{head.UpTo, head.Until, true}
+	*l = position{head.UpTo, head.Until, true}
 	switch {
 	case !before.known || head.Gap == "" && head.After <= before.upTo:
 		return Gap{}, false
-	case head.After <= before.upTo: // each object's changes are known as one
+	case head.After <= before.upTo: // each object's changes were merged into one
 		return Gap{Since: time.UnixMilli(head.Since), Until: time.UnixMilli(head.Until), Reason: head.Gap, after: head.After, upTo: head.After}, true
 	}
 	reason := cmp.Or(head.Gap, "a history file is damaged")
 	return Gap{Since: time.UnixMilli(before.until), Until: time.UnixMilli(head.Since), Reason: reason, after: before.upTo, upTo: head.After}, true
 }
 
-// place is how far one has read.
-type place struct {
+// position is the end of the last block that was read.
+type position struct {
 	upTo  uint64
 	until int64
 	known bool
 }
 
-// gaps are those after a time, the earliest first.
+// gaps returns the gaps that end after since, oldest first.
 func (v *view) gaps(since time.Time) (all []Gap) {
-	var at place
+	var at position
 	for i := range v.files {
 		if i+1 < len(v.files) && v.files[i+1].since < since.UnixMilli() {
-			at = place{}
+			at = position{}
 			continue
 		}
 		for head, err := range v.files[i].heads() {
 			if err != nil {
-				break // the block that follows begins later than expected
+				break // the next readable block reveals the gap
 			}
-			if g, ok := at.gap(head); ok && g.Until.After(since) {
+			if g, ok := at.advance(head); ok && g.Until.After(since) {
 				all = append(all, g)
 			}
 		}
 	}
 	for _, b := range v.tail {
-		if g, ok := at.gap(&messages.HistoryHead{After: b.after, Since: b.since, UpTo: b.upTo, Until: b.until, Gap: b.gap}); ok && g.Until.After(since) {
+		if g, ok := at.advance(&messages.HistoryHead{After: b.after, Since: b.since, UpTo: b.upTo, Until: b.until, Gap: b.gap}); ok && g.Until.After(since) {
 			all = append(all, g)
 		}
 	}
 	return all
 }
 
-// heads are those of all blocks that can be read.
+// heads yields the head of each block, up to the first error.
 func (f *file) heads() iter.Seq2[*messages.HistoryHead, error] {
 	return func(yield func(*messages.HistoryHead, error) bool) {
 		r, err := f.open()
@@ -173,7 +172,7 @@ func (f *file) heads() iter.Seq2[*messages.HistoryHead, error] {
 			return
 		}
 		defer r.Close()
-		b := blocks{r: r, end: f.size}
+		b := blockReader{r: r, end: f.size}
 		for {
 			head, err := b.next()
 			if errors.Is(err, io.EOF) || !yield(head, err) || err != nil {
@@ -183,24 +182,23 @@ func (f *file) heads() iter.Seq2[*messages.HistoryHead, error] {
 	}
 }
 
-// changes are those of a file that tell of what is selected, in their order. What
-// follows on a damaged block in it is not known.
+// changes yields the file's changes of the selected objects in order. It stops at a damaged block.
 func (f *file) changes(which Select) iter.Seq2[*Change, error] {
 	return func(yield func(*Change, error) bool) {
 		r, err := f.open()
 		if err != nil {
-			if !errors.Is(err, fs.ErrNotExist) { // it was removed since, as the oldest
+			if !errors.Is(err, fs.ErrNotExist) { // otherwise it was pruned in the meantime
 				yield(nil, err)
 			}
 			return
 		}
 		defer r.Close()
-		b := blocks{r: r, end: f.size}
+		b := blockReader{r: r, end: f.size}
 		mark, marked := which.mark()
 		present := map[api.Key]*Object{}
 		for {
 			head, err := b.next()
-			if errors.Is(err, io.EOF) || errors.Is(err, errCutOff) { // what is missing then shows in where the next block goes on
+			if errors.Is(err, io.EOF) || errors.Is(err, errTruncated) { // the next file's first block reveals the gap
 				return
 			}
 			if err != nil {
@@ -224,8 +222,8 @@ func (f *file) changes(which Select) iter.Seq2[*Change, error] {
 	}
 }
 
-// unpack makes changes of a block's records. present are the objects as the records
-// before have left them.
+// unpack yields the changes in a block. present holds each object's previous version, to which deltas apply,
+// and is updated.
 func unpack(head *messages.HistoryHead, block *messages.HistoryBlock, which Select, present map[api.Key]*Object, yield func(*Change, error) bool) bool {
 	version, at := head.After, head.Since
 	for _, r := range block.Records {
@@ -271,7 +269,7 @@ func unpack(head *messages.HistoryHead, block *messages.HistoryBlock, which Sele
 	return true
 }
 
-// unwritten are the changes that are in no file.
+// unwritten yields the changes that are not yet in a file.
 func (v *view) unwritten(which Select) iter.Seq2[*Change, error] {
 	return func(yield func(*Change, error) bool) {
 		for _, b := range v.tail {
@@ -280,7 +278,7 @@ func (v *view) unwritten(which Select) iter.Seq2[*Change, error] {
 				if !which.has(one.Key) {
 					continue
 				}
-				change := &Change{Key: one.Key, Version: c.Seq, Time: time.UnixMilli(millis(c.Time)), Several: b.several, Old: v.object(c.Old), New: v.object(c.New)}
+				change := &Change{Key: one.Key, Version: c.Seq, Time: time.UnixMilli(millis(c.Time)), Several: b.merged, Old: v.object(c.Old), New: v.object(c.New)}
 				if a, known := c.Author(); known {
 					change.Author = &a
 				}
@@ -292,16 +290,16 @@ func (v *view) unwritten(which Select) iter.Seq2[*Change, error] {
 	}
 }
 
-// object is a record as the history has it.
+// object converts a journal record, and redacts it if it is a Secret.
 func (v *view) object(r *journal.Record) *Object {
 	if r == nil {
 		return nil
 	}
-	value, _ := v.hidden.value(r) // of one that cannot be read the name is known
+	value, _ := v.redactor.value(r) // an unreadable object keeps only its key
 	return &Object{r.Key, r.Seq, value}
 }
 
-// present are the selected objects as they are now.
+// present yields the current versions of the selected objects.
 func (v *view) present(which Select) iter.Seq[*journal.Record] {
 	switch {
 	case which.Resource == "":
@@ -316,7 +314,7 @@ func (v *view) present(which Select) iter.Seq[*journal.Record] {
 	return slices.Values([]*journal.Record{r})
 }
 
-// part is one file, or what is not written.
+// part is one file, or all unwritten changes.
 type part struct {
 	after           uint64 // the version that precedes it
 	since           int64  // the time of that version
@@ -324,7 +322,7 @@ type part struct {
 	changes         func(Select) iter.Seq2[*Change, error]
 }
 
-// parts are all there is, the earliest first.
+// parts returns all parts, oldest first.
 func (v *view) parts() (all []part) {
 	for i := range v.files {
 		f := &v.files[i]
@@ -343,7 +341,7 @@ func (v *view) parts() (all []part) {
 	return all
 }
 
-// unread says that a part of the past could not be read from some place on.
-func (p part) unread(err error) Gap {
+// asGap returns a gap that covers p, for an error in reading p.
+func (p part) asGap(err error) Gap {
 	return Gap{Since: time.UnixMilli(p.since), Until: time.UnixMilli(p.until), Reason: err.Error()}
 }

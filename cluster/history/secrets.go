@@ -12,29 +12,27 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// hider puts marks in the place of what Secrets hold: the same for the same value
-// in one file, so that a change can be told. The key of the marks is in this
-// process alone, and another one for each file.
-type hider struct{ key []byte }
+// redactor replaces a Secret's values with keyed digests. Equal values in one file have equal digests, so
+// changes stay visible. Each file has its own key, which exists only in memory.
+type redactor struct{ key []byte }
 
-func newHider() hider {
-	h := hider{make([]byte, sha256.Size)}
+func newRedactor() redactor {
+	h := redactor{make([]byte, sha256.Size)}
 	rand.Read(h.key) // never fails
 	return h
 }
 
-const markSize = 8 // enough that no two of a file are the same
+const digestSize = 8 // enough to avoid collisions within a file
 
-func (h hider) mark(value []byte) []byte {
+func (h redactor) digest(value []byte) []byte {
 	m := hmac.New(sha256.New, h.key)
 	m.Write(value)
-	return m.Sum(nil)[:markSize]
+	return m.Sum(nil)[:digestSize]
 }
 
-// value is what the history keeps of a record. Annotations of a Secret may hold all
-// of it, as the last applied configuration does, and in forms that only their tools
-// know.
-func (h hider) value(r *journal.Record) ([]byte, error) {
+// value returns the bytes to store for r. A Secret's annotations are redacted too: they can hold its data in
+// any format, as the last applied configuration does.
+func (h redactor) value(r *journal.Record) ([]byte, error) {
 	if r.Key.Resource != api.Secrets {
 		return r.Value, nil
 	}
@@ -48,20 +46,20 @@ func (h hider) value(r *journal.Record) ([]byte, error) {
 	}
 	kept := &corev1.Secret{TypeMeta: s.TypeMeta, ObjectMeta: *s.ObjectMeta.DeepCopy(), Immutable: s.Immutable, Type: s.Type, Data: make(map[string][]byte, len(s.Data))}
 	for k, v := range s.Data {
-		kept.Data[k] = h.mark(v)
+		kept.Data[k] = h.digest(v)
 	}
 	for k, v := range kept.Annotations {
-		kept.Annotations[k] = string(fmt.Appendf(nil, "%x", h.mark([]byte(v))))
+		kept.Annotations[k] = string(fmt.Appendf(nil, "%x", h.digest([]byte(v))))
 	}
 	return api.Encode(kept)
 }
 
-// NotKept is the annotation of a Secret as the history shows it. No object can have
-// one of that name: it cannot be written back by mistake, without its values.
+// NotKept is the annotation on Secrets from the history. It is not a valid annotation name, so a Secret
+// without its values cannot be applied by mistake.
 const NotKept = "the history does not keep values of Secrets"
 
-// shown is a Secret without marks, as clients see it.
-func (o *Object) shown() (*Object, error) {
+// withoutDigests returns a Secret as clients see it, with empty values.
+func (o *Object) withoutDigests() (*Object, error) {
 	object, err := o.decode()
 	if err != nil {
 		return nil, err

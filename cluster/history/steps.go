@@ -10,7 +10,7 @@ import (
 // the first block of a new file, so times never decrease within a file, and its first head shows the step.
 func (b *batch) stepsBack() bool { return len(b.changes) > 0 && millis(b.changes[0].Time) < b.since }
 
-// period is a range of versions, after after and up to upTo, in which the clock was not set back.
+// period is a range of versions, (after, upTo], in which the clock was not set back.
 type period struct{ after, upTo uint64 }
 
 // precedes reports whether a version precedes a moment of p. Its date counts only within p.

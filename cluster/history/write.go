@@ -24,41 +24,41 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// magic opens each file and names its version.
+// magic is the header line of each file, with the format version.
 const magic = "troupe history 1\n"
 
-// Each block begins with four numbers of four bytes: the lengths of head and body,
-// the checksum of these and the head, and that of the body.
+// Each block begins with four uint32s: the head's length, the body's length, a checksum of those lengths and
+// the head, and a checksum of the body.
 const prefixSize = 16
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// A file is closed when it has its share of the room or of the time, so that the
-// oldest can go alone.
+// A file is rotated when it reaches a fraction of the size limit or the retention period, so that pruning can
+// proceed in small steps.
 const (
-	shares    = 1024
-	fileMost  = 1 << 20
-	fileLeast = 64 << 10
-	timeParts = 7
+	filesPerSizeLimit = 1024
+	maxFileSize       = 1 << 20
+	minFileSize       = 64 << 10
+	filesPerRetention = 7
 )
 
-// writeNext writes one block of what waits. Call with the lock held.
+// writeNext writes one block of pending changes. The caller holds mu.
 func (s *Store) writeNext() error {
 	b := s.pending[0]
 	if s.o.Room != nil {
-		if err := s.room(); err != nil {
+		if err := s.freeSpace(); err != nil {
 			return err
 		}
 	}
-	if s.out == nil || s.outgrown() || b.stepsBack() {
-		if err := s.begin(); err != nil {
+	if s.out == nil || s.shouldRotate() || b.stepsBack() {
+		if err := s.rotateFile(); err != nil {
 			return err
 		}
 	}
-	n := b.portion()
-	rest := &batch{after: b.after, since: b.since, several: b.several, upTo: b.upTo, until: b.until, changes: slices.Clone(b.changes[n:])}
+	n := b.nextBlockLen()
+	rest := &batch{after: b.after, since: b.since, merged: b.merged, upTo: b.upTo, until: b.until, changes: slices.Clone(b.changes[n:])}
 	head := &messages.HistoryHead{After: b.after, Since: b.since, Gap: b.gap, UpTo: b.upTo, Until: b.until}
-	if n < len(b.changes) && b.several { // all of them are needed to know where it stands
+	if n < len(b.changes) && b.merged { // merged changes advance the version only when all are written
 		head.UpTo, rest.since = b.after, min(b.since, b.until)
 	} else if n < len(b.changes) {
 		head.UpTo, head.Until = b.changes[n-1].Seq, millis(b.changes[n-1].Time)
@@ -67,13 +67,13 @@ func (s *Store) writeNext() error {
 	for _, c := range rest.changes {
 		rest.bytes += size(c)
 	}
-	if err := s.write(head, b.changes[:n], b.several); err != nil {
-		_ = s.finish()
+	if err := s.write(head, b.changes[:n], b.merged); err != nil {
+		_ = s.closeFile()
 		return fmt.Errorf("write the history: %w", err)
 	}
-	if s.losing {
+	if s.dropping {
 		s.o.Log.Info("history: recording resumed")
-		s.losing = false
+		s.dropping = false
 	}
 	if s.pending[0] = rest; n == len(b.changes) {
 		s.pending = s.pending[1:]
@@ -82,11 +82,11 @@ func (s *Store) writeNext() error {
 	return nil
 }
 
-// portion is how many changes go into one block.
-func (b *batch) portion() int {
+// nextBlockLen returns how many of b's changes go into the next block.
+func (b *batch) nextBlockLen() int {
 	bytes := 0
 	for i, c := range b.changes {
-		if i == blockChanges || bytes > blockBytes || i > 0 && !b.several && (b.stepsBack() || c.Time < b.changes[i-1].Time) {
+		if i == blockChanges || bytes > blockBytes || i > 0 && !b.merged && (b.stepsBack() || c.Time < b.changes[i-1].Time) {
 			return i
 		}
 		bytes += size(c)
@@ -94,25 +94,24 @@ func (b *batch) portion() int {
 	return len(b.changes)
 }
 
-// room removes old files until there is room on the disk, or none is left but the
-// last.
-func (s *Store) room() error {
+// freeSpace deletes old files until the disk has enough free space, or only the newest is left.
+func (s *Store) freeSpace() error {
 	for {
 		err := s.o.Room()
 		if err == nil || len(s.files) < 2 {
 			return err
 		}
-		s.remove()
+		s.removeOldest()
 	}
 }
 
-// lose lets go of what waits.
-func (s *Store) lose(why error) {
-	if !s.losing {
+// dropPending discards the pending changes and records a gap.
+func (s *Store) dropPending(why error) {
+	if !s.dropping {
 		s.o.Log.Warn("history: cannot record changes", "error", why)
 	}
-	s.losing = true
-	_ = s.finish() // what comes next does not follow on what is in it
+	s.dropping = true
+	_ = s.closeFile() // later deltas would not apply to this file's objects
 	if s.pending = nil; s.last == nil {
 		return
 	}
@@ -120,15 +119,15 @@ func (s *Store) lose(why error) {
 	s.pending = []*batch{{after: s.last.Seq(), since: s.until, upTo: s.last.Seq(), until: s.until, gap: reason}}
 }
 
-func (s *Store) outgrown() bool {
+func (s *Store) shouldRotate() bool {
 	f := s.files[len(s.files)-1]
-	return f.size > min(max(s.o.Limits.Bytes/shares, fileLeast), fileMost) ||
-		time.UnixMilli(s.pending[0].until).Sub(time.UnixMilli(f.earliest)) > s.o.Limits.Age/timeParts
+	return f.size > min(max(s.o.Limits.Bytes/filesPerSizeLimit, minFileSize), maxFileSize) ||
+		time.UnixMilli(s.pending[0].until).Sub(time.UnixMilli(f.earliest)) > s.o.Limits.Age/filesPerRetention
 }
 
-// begin opens a new file.
-func (s *Store) begin() error {
-	if err := s.finish(); err != nil {
+// rotateFile closes the current file and opens a new one.
+func (s *Store) rotateFile() error {
+	if err := s.closeFile(); err != nil {
 		return err
 	}
 	s.number++
@@ -140,13 +139,13 @@ func (s *Store) begin() error {
 	if _, err := out.WriteString(magic); err != nil {
 		return errors.Join(fmt.Errorf("write the history: %w", err), out.Close(), os.Remove(f.path))
 	}
-	s.out, s.seen, s.hidden = out, map[uint64]struct{}{}, newHider()
+	s.out, s.seen, s.redactor = out, map[uint64]struct{}{}, newRedactor()
 	s.files = append(s.files, f)
 	return nil
 }
 
-// finish closes the file that is being written. One that got no block goes.
-func (s *Store) finish() error {
+// closeFile closes the current file, and deletes it if it has no block.
+func (s *Store) closeFile() error {
 	if s.out == nil {
 		return nil
 	}
@@ -160,7 +159,7 @@ func (s *Store) finish() error {
 	return err
 }
 
-// write appends a block. It is not synced: the journal is, and remembers it.
+// write appends a block. It does not sync, because the changes can be read from the journal after a crash.
 func (s *Store) write(head *messages.HistoryHead, changes []journal.Changed, several bool) error {
 	f := s.files[len(s.files)-1]
 	packed, err := pack(s.encode(head, changes, several))
@@ -177,7 +176,7 @@ func (s *Store) write(head *messages.HistoryHead, changes []journal.Changed, sev
 	binary.LittleEndian.PutUint32(block[12:], crc32.Checksum(packed, castagnoli))
 	block = append(block, packed...)
 	if _, err := s.out.Write(block); err != nil {
-		return errors.Join(err, s.out.Truncate(f.size)) // a part of a block is as good as damage
+		return errors.Join(err, s.out.Truncate(f.size)) // a partial block would corrupt the file
 	}
 	if f.size == int64(len(magic)) {
 		f.beginWith(head)
@@ -211,7 +210,7 @@ var packers = sync.Pool{New: func() any {
 
 var seed = maphash.MakeSeed()
 
-// encode makes a block of changes, and fills in what the head says of it.
+// encode builds a block from changes, and sets head.Marks.
 func (s *Store) encode(head *messages.HistoryHead, changes []journal.Changed, several bool) *messages.HistoryBlock {
 	b := &messages.HistoryBlock{Records: make([]*messages.HistoryRecord, 0, len(changes))}
 	keys, authors := make(map[api.Key]uint32, len(changes)), map[command.Author]uint32{}
@@ -262,15 +261,15 @@ func (s *Store) encodeValues(r *messages.HistoryRecord, c journal.Changed, objec
 		return
 	}
 	value := s.valueOf(c.New)
-	head := common(old, value)
-	tail := commonEnd(old[head:], value[head:])
+	head := commonPrefixLen(old, value)
+	tail := commonSuffixLen(old[head:], value[head:])
 	r.Head, r.Tail, r.New = uint32(head), uint32(tail), value[head:len(value)-tail]
 }
 
-// valueOf is what is kept of a record. Of one that cannot be read that is nothing;
-// it is shown with its name alone.
+// valueOf returns the bytes to store for r. They are empty for an unreadable object, which is then shown by
+// name only.
 func (s *Store) valueOf(r *journal.Record) []byte {
-	value, err := s.hidden.value(r)
+	value, err := s.redactor.value(r)
 	if err != nil {
 		s.o.Log.Warn("history: cannot decode an object", "object", r.Key.String(), "error", err)
 		return []byte{}
@@ -278,10 +277,10 @@ func (s *Store) valueOf(r *journal.Record) []byte {
 	return value
 }
 
-const stride = 64 // bytes that are compared at once
+const stride = 64 // bytes compared per step
 
-// common is how many bytes a and b begin with both.
-func common(a, b []byte) (n int) {
+// commonPrefixLen returns the length of the common prefix of a and b.
+func commonPrefixLen(a, b []byte) (n int) {
 	most := min(len(a), len(b))
 	for n+stride <= most && string(a[n:n+stride]) == string(b[n:n+stride]) {
 		n += stride
@@ -292,8 +291,8 @@ func common(a, b []byte) (n int) {
 	return n
 }
 
-// commonEnd is how many bytes a and b end with both.
-func commonEnd(a, b []byte) (n int) {
+// commonSuffixLen returns the length of the common suffix of a and b.
+func commonSuffixLen(a, b []byte) (n int) {
 	most := min(len(a), len(b))
 	for n+stride <= most && string(a[len(a)-n-stride:len(a)-n]) == string(b[len(b)-n-stride:len(b)-n]) {
 		n += stride
@@ -304,8 +303,8 @@ func commonEnd(a, b []byte) (n int) {
 	return n
 }
 
-// marksOf are the hashes by which a block is found that tells of an object, of its
-// namespace, or of its kind.
+// marksOf returns hashes of k's resource, of its resource and namespace, and of all of k. A block's head lists
+// them, so that queries can skip the block.
 func marksOf(k api.Key) [3]uint32 {
 	h := fnv.New32a()
 	h.Write([]byte(k.Resource))
@@ -316,28 +315,28 @@ func marksOf(k api.Key) [3]uint32 {
 	return [3]uint32{kind, namespace, h.Sum32()}
 }
 
-// prune removes what is past the limits. Call with the lock held.
+// prune deletes the files that exceed the limits. The caller holds mu.
 func (s *Store) prune() {
 	defer s.saveAges()
 	total := int64(0)
-	for _, f := range slices.Concat(s.unread, s.files) {
+	for _, f := range slices.Concat(s.unreadable, s.files) {
 		total += f.size
 	}
 	expired := func(f *file) bool { return time.Since(f.written) > s.o.Limits.Age }
-	for len(s.unread) > 0 && (total > s.o.Limits.Bytes || expired(s.unread[0])) {
-		total -= s.unread[0].size
-		s.delete(s.unread[0])
-		s.unread = s.unread[1:]
+	for len(s.unreadable) > 0 && (total > s.o.Limits.Bytes || expired(s.unreadable[0])) {
+		total -= s.unreadable[0].size
+		s.delete(s.unreadable[0])
+		s.unreadable = s.unreadable[1:]
 	}
 	for len(s.files) > 1 && (total > s.o.Limits.Bytes || expired(s.files[0])) {
 		total -= s.files[0].size
-		s.remove()
+		s.removeOldest()
 	}
 }
 
 func (s *Store) saveAges() {
 	err := s.ages.Save(time.Now(), func(yield func(string, time.Time) bool) {
-		for _, f := range slices.Concat(s.unread, s.files) {
+		for _, f := range slices.Concat(s.unreadable, s.files) {
 			if !yield(f.path, f.written) {
 				return
 			}
@@ -348,13 +347,13 @@ func (s *Store) saveAges() {
 	}
 }
 
-// remove removes the oldest file.
-func (s *Store) remove() {
+// removeOldest deletes the oldest readable file.
+func (s *Store) removeOldest() {
 	s.delete(s.files[0])
 	s.files = s.files[1:]
 }
 
-// delete removes a file from the disk. Who reads it has it open.
+// delete unlinks a file. Readers that have it open are unaffected.
 func (s *Store) delete(f *file) {
 	if err := os.Remove(f.path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		s.o.Log.Warn("history: cannot remove an old file", "error", err)

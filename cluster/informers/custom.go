@@ -9,14 +9,14 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// customs run the informers of custom resources. client-go's factory has one informer
-// for each Go type, and they all have the same: so each has a factory of its own.
-type customs struct {
+// customFactories has one factory for each custom resource. client-go's factory keeps one informer per Go
+// type, and all custom resources share a type.
+type customFactories struct {
 	mu  sync.Mutex
 	all map[string]informers.SharedInformerFactory // by resource
 }
 
-func (c *customs) of(kind *api.Kind) informers.SharedInformerFactory {
+func (c *customFactories) factoryFor(kind *api.Kind) informers.SharedInformerFactory {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	resource := kind.GroupResource().String()

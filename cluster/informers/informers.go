@@ -35,33 +35,32 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// New returns a factory whose informers read hub. An informer costs nothing before
-// somebody asks for it; it runs from the next Start until that one's channel is
-// closed, with all handlers that it was ever given: who comes and goes takes a
-// factory of his own. The objects are everybody's: copy one before changing it.
+// New returns a factory whose informers read hub. An informer is created on first use. It runs from the next
+// Start until that call's channel is closed, and keeps all its handlers, so a component that restarts needs
+// its own factory. Objects are shared: copy one before changing it.
 func New(hub *journal.Hub) informers.SharedInformerFactory {
 	return &factory{SharedInformerFactory: informers.NewSharedInformerFactory(nil, 0), hub: hub}
 }
 
 type factory struct {
-	informers.SharedInformerFactory // runs them
+	informers.SharedInformerFactory // starts and stops the informers
 	hub                             *journal.Hub
-	reads                           func(*api.Kind) cache.SharedIndexInformer // nil: informers keep what they read
-	customs                         customs
+	newReader                       func(*api.Kind) cache.SharedIndexInformer // set by Listers; nil: real informers are created
+	customs                         customFactories
 }
 
 // InformerFor implements [informers.SharedInformerFactory].
 func (f *factory) InformerFor(o runtime.Object, _ internalinterfaces.NewInformerFunc) cache.SharedIndexInformer {
 	kind := api.KindOf(o)
-	if kind == nil { // a mistake of who was compiled in, and the interface has no error
+	if kind == nil { // a programming error, and the interface cannot return one
 		panic(fmt.Errorf("informer for %T: objects are not stored in this API version", o))
 	}
 	return f.informer(f.SharedInformerFactory, kind)
 }
 
 func (f *factory) informer(runs informers.SharedInformerFactory, kind *api.Kind) cache.SharedIndexInformer {
-	if f.reads != nil {
-		return f.reads(kind)
+	if f.newReader != nil {
+		return f.newReader(kind)
 	}
 	o := kind.New()
 	return runs.InformerFor(o, func(kubernetes.Interface, time.Duration) cache.SharedIndexInformer {
@@ -76,8 +75,8 @@ func (f *factory) informer(runs informers.SharedInformerFactory, kind *api.Kind)
 func (f *factory) ForResource(r schema.GroupVersionResource) (informers.GenericInformer, error) {
 	resource := r.GroupResource().String()
 	kind := f.hub.Snapshot().KindFor(resource)
-	if kind != nil && api.IsCustom(resource) { // whatever the version: who asks so goes by metadata
-		return generic{f.informer(f.customs.of(kind), kind), r.GroupResource()}, nil
+	if kind != nil && api.IsCustom(resource) { // any version will do: these callers use only metadata
+		return generic{f.informer(f.customs.factoryFor(kind), kind), r.GroupResource()}, nil
 	}
 	if kind == nil || kind.Version != r.Version {
 		return nil, fmt.Errorf("informer for %s: objects are not stored in this API version", r)
@@ -98,7 +97,7 @@ func (g generic) Lister() cache.GenericLister {
 	return cache.NewGenericLister(g.informer.GetIndexer(), g.resource)
 }
 
-// The groups ask f for their informers, where the factory within would ask itself.
+// These overrides make each API group get its informers from f instead of the embedded factory.
 
 func (f *factory) Admissionregistration() admissionregistration.Interface {
 	return admissionregistration.New(f, "", nil)

@@ -13,18 +13,17 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Listers returns a factory for code that wants listers alone. They read hub when they
-// are asked, so they are never behind it, nothing runs and nothing is kept. Nobody can
-// be told of changes.
+// Listers returns a factory for code that needs only listers. They read hub on each call, so they never lag
+// behind it and need no goroutine or cache. Event handlers are not supported.
 func Listers(hub *journal.Hub) informers.SharedInformerFactory {
-	return &factory{SharedInformerFactory: informers.NewSharedInformerFactory(nil, 0), hub: hub, reads: func(k *api.Kind) cache.SharedIndexInformer {
+	return &factory{SharedInformerFactory: informers.NewSharedInformerFactory(nil, 0), hub: hub, newReader: func(k *api.Kind) cache.SharedIndexInformer {
 		return &reader{indexer: indexer{hub: hub, kind: k}}
 	}}
 }
 
-// reader is the part of an informer that listers take.
+// reader implements the informer methods that listers use.
 type reader struct {
-	cache.SharedIndexInformer // nil: the rest is not to be called
+	cache.SharedIndexInformer // nil: the other methods must not be called
 	indexer                   indexer
 }
 
@@ -42,9 +41,9 @@ func (r *reader) AddEventHandler(cache.ResourceEventHandler) (cache.ResourceEven
 	return nil, fmt.Errorf("%s can be listed but do not support event handlers", r.indexer.kind.Resource)
 }
 
-// indexer is the part of an index that listers read.
+// indexer implements the read methods of [cache.Indexer] that listers use.
 type indexer struct {
-	cache.Indexer // nil: nobody writes here
+	cache.Indexer // nil: the other methods must not be called
 	hub           *journal.Hub
 	kind          *api.Kind
 }
@@ -66,7 +65,7 @@ func (x indexer) list(namespace string) ([]any, error) {
 func (x indexer) List() []any {
 	all, err := x.list(metav1.NamespaceAll)
 	if err != nil {
-		panic(err) // what the journal holds was decoded when it was written
+		panic(err) // every stored object was decodable when it was written
 	}
 	return all
 }
@@ -102,7 +101,7 @@ func (x indexer) GetByKey(key string) (any, bool, error) {
 	return o, err == nil, err
 }
 
-// Index implements [cache.Indexer] for the one index that there is.
+// Index implements [cache.Indexer], for the namespace index only.
 func (x indexer) Index(name string, like any) ([]any, error) {
 	if name != cache.NamespaceIndex {
 		return nil, errors.New("unknown index " + name)

@@ -10,8 +10,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// ByLabels is an informer of pods whose lister finds those of a namespace by the journal's
-// index of labels, where client-go's looks at each. That list may be ahead of what the informer has told.
+// ByLabels wraps a pod informer so that its namespace lister uses the journal's label index instead of
+// scanning all pods. A list may be ahead of the informer's events.
 func ByLabels(hub *journal.Hub, pods coreinformers.PodInformer) coreinformers.PodInformer {
 	return podInformer{pods, hub}
 }

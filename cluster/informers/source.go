@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// source is one kind of the replica as client-go's reflector reads it.
+// source lists and watches one kind in the replica for client-go's reflector.
 type source struct {
 	hub  *journal.Hub
 	kind *api.Kind
@@ -73,11 +73,11 @@ func (s *source) Watch(o metav1.ListOptions) (watch.Interface, error) {
 	return w, nil
 }
 
-// forward passes on what has changed; false: the watch is over.
+// forward sends the pending changes as watch events. It returns false if the watch has ended.
 func forward(from *journal.Cursor, to chan<- watch.Event, stop <-chan struct{}) bool {
-	const atOnce = 256
+	const batchSize = 256
 	for {
-		changes, _, err := from.Next(atOnce)
+		changes, _, err := from.Next(batchSize)
 		if err != nil {
 			expired := apierrors.NewResourceExpired(err.Error()).Status()
 			if !errors.Is(err, journal.ErrGone) {
@@ -96,7 +96,7 @@ func forward(from *journal.Cursor, to chan<- watch.Event, stop <-chan struct{}) 
 				return false
 			}
 		}
-		if len(changes) < atOnce {
+		if len(changes) < batchSize {
 			return true
 		}
 	}

@@ -25,21 +25,21 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Options are what a machine joins with.
+// Options configure [Join].
 type Options struct {
 	Store      *pki.Store
-	SealPath   string // where a server keeps the sealing keys
+	SealPath   string // where a server stores the encryption keys
 	Token      string
-	Servers    []string // addresses with ports: hints, asked in this order
+	Servers    []string // HOST:PORT, in order of preference; verified against the token
 	Node       string
-	Address    netip.AddrPort // where other machines reach this one's agent
+	Address    netip.AddrPort // where other nodes reach this node's agent
 	Version    string
 	Labels     map[string]string
 	Taints     []*messages.Taint
 	ProviderID string
 
-	// Locate, if set, replaces Address. It gets the address from which this host has reached a server,
-	// and the server then checks the way back.
+	// Locate, if set, replaces Address. It gets the address from which this host has reached a server. The server
+	// then checks that it can connect back.
 	Locate func(source netip.Addr) (netip.AddrPort, error)
 	// Mesh is used with Locate, if the cluster has a WireGuard mesh.
 	Mesh        NodeMesh
@@ -48,18 +48,17 @@ type Options struct {
 	Now func() time.Time // nil: time.Now
 }
 
-// answerWait is how long one server may take for an answer.
-const answerWait = 20 * time.Second
+// requestTimeout limits a request to one server.
+const requestTimeout = 20 * time.Second
 
 // connectParams limit the time that an unreachable server delays the next one.
 var connectParams = grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: 5 * time.Second}
 
-// ErrRefused says that asking again, or another server, is no use.
+// ErrRefused marks a permanent failure: neither a retry nor another server will help.
 var ErrRefused = errors.New("the cluster refused the request")
 
-// Join makes the machine a member: its Store then holds certificate, CA and
-// what else there is to know, and on a server the CA's key. It may be called
-// again after any failure.
+// Join adds this node to a cluster. o.Store then holds the node's certificate, the CA, the cluster's settings
+// and, on a server, the CA's key. It is safe to retry after any failure.
 func Join(ctx context.Context, o Options) error {
 	if o.Now == nil {
 		o.Now = time.Now
@@ -78,18 +77,18 @@ func Join(ctx context.Context, o Options) error {
 	if err != nil {
 		return err
 	}
-	ask := &messages.Join{
+	req := &messages.Join{
 		Token: token.Text(), Node: o.Node, Address: o.Address.Addr().String(), Port: uint32(o.Address.Port()), Version: o.Version, CertificateRequest: request,
 		Labels: o.Labels, Taints: o.Taints, ProviderId: o.ProviderID,
 	}
 	var failed []error
 	foreign := 0
 	for _, server := range nearestFirst(ctx, o.Servers) {
-		joined, err := o.callJoin(ctx, server, token, proto.CloneOf(ask))
+		joined, err := o.callJoin(ctx, server, token, proto.CloneOf(req))
 		if err == nil {
-			return o.keep(joined)
+			return o.save(joined)
 		}
-		err = fmt.Errorf("join at %s: %w", server, refusal(err))
+		err = fmt.Errorf("join at %s: %w", server, fromStatus(err))
 		if errors.Is(err, ErrRefused) || errors.Is(err, ErrHost) {
 			return err
 		}
@@ -104,14 +103,14 @@ func Join(ctx context.Context, o Options) error {
 	return errors.Join(failed...)
 }
 
-func (o Options) callJoin(ctx context.Context, server string, token pki.Token, ask *messages.Join) (*messages.Joined, error) {
+func (o Options) callJoin(ctx context.Context, server string, token pki.Token, req *messages.Join) (*messages.Joined, error) {
 	config := pki.Joining(token.CA, o.Now)
 	config.NextProtos = []string{"h2"}
-	var seen atomic.Pointer[error] // what was wrong with who answers; gRPC would tell its text alone
+	var verifyErr atomic.Pointer[error] // gRPC would keep only this error's text
 	verify := config.VerifyConnection
 	config.VerifyConnection = func(s tls.ConnectionState) error {
 		err := verify(s)
-		seen.Store(&err)
+		verifyErr.Store(&err)
 		return err
 	}
 	client, err := grpc.NewClient("passthrough:///"+server, grpc.WithTransportCredentials(credentials.NewTLS(config)), grpc.WithConnectParams(connectParams), grpc.WithNoProxy())
@@ -119,31 +118,30 @@ func (o Options) callJoin(ctx context.Context, server string, token pki.Token, a
 		return nil, err
 	}
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, answerWait)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	joined, err := o.exchange(ctx, messages.NewClusterClient(client), ask)
-	if was := seen.Load(); err != nil && was != nil && *was != nil {
+	joined, err := o.exchange(ctx, messages.NewClusterClient(client), req)
+	if was := verifyErr.Load(); err != nil && was != nil && *was != nil {
 		err = *was
 	}
 	return joined, err
 }
 
-// exchange prepares the check of the way back, and then joins.
-func (o Options) exchange(ctx context.Context, client messages.ClusterClient, ask *messages.Join) (*messages.Joined, error) {
+// exchange prepares the server's reachability check, and then joins.
+func (o Options) exchange(ctx context.Context, client messages.ClusterClient, req *messages.Join) (*messages.Joined, error) {
 	if o.Locate != nil {
-		stop, err := o.prepare(ctx, client, ask)
+		stop, err := o.prepare(ctx, client, req)
 		if err != nil {
 			return nil, err
 		}
 		defer stop()
 	}
-	ask.Now = timestamppb.New(o.Now())
-	return client.Join(ctx, ask)
+	req.Now = timestamppb.New(o.Now())
+	return client.Join(ctx, req)
 }
 
-// refusal tells what is final from what another server or another time may
-// mend, and leaves gRPC's own words out.
-func refusal(err error) error {
+// fromStatus strips gRPC's prefix from err, and wraps permanent failures in [ErrRefused].
+func fromStatus(err error) error {
 	s, ok := status.FromError(err)
 	if !ok {
 		return err
@@ -155,8 +153,8 @@ func refusal(err error) error {
 	return errors.New(s.Message())
 }
 
-// keep writes what was answered; the machine's certificate is last.
-func (o Options) keep(m *messages.Joined) error {
+// save stores the server's response. It writes the node's certificate last.
+func (o Options) save(m *messages.Joined) error {
 	ca, err := x509.ParseCertificate(m.Ca)
 	if err != nil {
 		return fmt.Errorf("invalid CA in the server's response: %w", err)
@@ -187,14 +185,14 @@ func (o Options) keep(m *messages.Joined) error {
 		}
 	}
 	if len(m.CaKey) > 0 {
-		if err := o.keepCA(m); err != nil {
+		if err := o.saveCA(m); err != nil {
 			return err
 		}
 	}
 	return o.Store.JoinRotated(ca, m.CaState, certificate, cluster)
 }
 
-func (o Options) keepCA(m *messages.Joined) error {
+func (o Options) saveCA(m *messages.Joined) error {
 	if err := seal.Import(o.SealPath, m.SealingKeys); err != nil {
 		return err
 	}

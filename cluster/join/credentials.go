@@ -34,7 +34,7 @@ var ErrRevoked = errors.New("the client certificate has been revoked")
 
 // CreateCredential implements [messages.ClusterServer].
 func (s *Server) CreateCredential(ctx context.Context, m *messages.CreateCredential) (*messages.CredentialCreated, error) {
-	who, err := s.master(ctx)
+	who, err := s.requireAdmin(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -123,14 +123,14 @@ func (s *Server) WatchRevocations(ctx context.Context, changed func()) {
 
 // ListCredentials implements [messages.ClusterServer].
 func (s *Server) ListCredentials(ctx context.Context, _ *messages.ListCredentials) (*messages.CredentialList, error) {
-	if _, err := s.master(ctx); err != nil {
+	if _, err := s.requireAdmin(ctx); err != nil {
 		return nil, err
 	}
 	if err := s.c.Verify(ctx); err != nil {
-		return nil, s.answer("list credentials", "", unavailable(err))
+		return nil, s.toStatus("list credentials", "", unavailable(err))
 	}
 	list, err := s.credentials(s.c.Hub.Snapshot(), func(record) bool { return true })
-	return list, s.answer("list credentials", "", err)
+	return list, s.toStatus("list credentials", "", err)
 }
 
 // credentials describes the selected credentials that have not expired.
@@ -165,12 +165,12 @@ func (s *Server) credentials(replica *journal.State, selected func(record) bool)
 
 // RevokeCredentials implements [messages.ClusterServer].
 func (s *Server) RevokeCredentials(ctx context.Context, m *messages.RevokeCredentials) (*messages.CredentialList, error) {
-	who, err := s.master(ctx)
+	who, err := s.requireAdmin(ctx)
 	if err != nil {
 		return nil, err
 	}
 	// An administrator who revokes their own credential is disconnected halfway.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), answerWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 	defer cancel()
 	var ids []string
 	err = s.retry(ctx, func(replica *journal.State) error {
@@ -196,10 +196,10 @@ func (s *Server) RevokeCredentials(ctx context.Context, m *messages.RevokeCreden
 		return nil
 	})
 	if err != nil {
-		return nil, s.answer("revoke", "", err)
+		return nil, s.toStatus("revoke", "", err)
 	}
 	list, err := s.credentials(s.c.Hub.Snapshot(), func(r record) bool { return slices.Contains(ids, r.ID) })
-	return list, s.answer("revoke", "", err)
+	return list, s.toStatus("revoke", "", err)
 }
 
 // toRevoke returns the records that m selects, stored or not.

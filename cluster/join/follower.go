@@ -127,7 +127,7 @@ func (f Follower) apply(ctx context.Context, latest *pki.CAState) error {
 			return fmt.Errorf("renew this node's certificate: %w", err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerWait)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	replica := f.Hub.Snapshot()
 	if f.mustRepublish(replica) {
@@ -143,7 +143,7 @@ func (f Follower) fetchKeys(ctx context.Context, state *pki.CAState) error {
 	return f.Renewer.onAnyServer(ctx, func(ctx context.Context, server messages.ClusterClient) error {
 		keys, err := server.GetCAKeys(ctx, &messages.GetCAKeys{})
 		if err != nil {
-			return refusal(err)
+			return fromStatus(err)
 		}
 		cas, err := pki.ParseCAs(keys.Pem)
 		if err == nil {
@@ -170,7 +170,7 @@ func (f Follower) report(ctx context.Context, replica *journal.State, p progress
 	}
 	return f.Renewer.onAnyServer(ctx, func(ctx context.Context, server messages.ClusterClient) error {
 		if _, err := server.ReportCA(ctx, &messages.ReportCA{Generation: p.generation, OldTokens: p.oldTokens}); err != nil {
-			return refusal(err)
+			return fromStatus(err)
 		}
 		return nil
 	})

@@ -552,13 +552,13 @@ func TestAServersCertificateNamesWherePodsFindItsAPI(t *testing.T) {
 	w := newWorld(t)
 	other := netip.MustParseAddr("10.96.7.7") // which another service may have left it
 	r := Renewer{Store: w.store, Address: address, API: func() netip.Addr { return other }}
-	if c := w.store.Certificate(); r.names(c) {
+	if c := w.store.Certificate(); r.hasAllSANs(c) {
 		t.Fatalf("it names %v before", c.IPAddresses)
 	}
 	if err := r.Renew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if c := w.store.Certificate(); !r.names(c) || c.VerifyHostname(address.String()) != nil {
+	if c := w.store.Certificate(); !r.hasAllSANs(c) || c.VerifyHostname(address.String()) != nil {
 		t.Errorf("it names %v", c.IPAddresses)
 	}
 }

@@ -25,16 +25,16 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// leaveLook is how often a machine that leaves is looked at.
-const leaveLook = 200 * time.Millisecond
+// leavePollInterval is how often the progress of a leaving node is checked.
+const leavePollInterval = 200 * time.Millisecond
 
 // leaving is one call of Leave.
 type leaving struct {
 	server *Server
 	author command.Author
 	node   api.Key
-	id     string // of its server of the journal; "": none
-	gone   bool   // the caller is a server whose Node is deleted: it asks how far the journal is
+	raftID string // the node's Raft server ID; "" for a worker node
+	gone   bool   // the caller is a server whose Node is deleted, and only awaits its removal from Raft
 	send   func(*messages.Leaving) error
 }
 
@@ -42,37 +42,37 @@ type leaving struct {
 func (s *Server) Leave(m *messages.Leave, to grpc.ServerStreamingServer[messages.Leaving]) error {
 	ctx := to.Context()
 	l := &leaving{server: s, node: api.Key{Resource: "nodes", Name: m.GetNode()}, send: to.Send}
-	if err := l.allowed(ctx); err != nil {
+	if err := l.authorize(ctx); err != nil {
 		return err
 	}
 	if l.gone {
-		if err := l.unseat(ctx); err != nil {
+		if err := l.awaitRaftRemoval(ctx); err != nil {
 			return status.FromContextError(err).Err()
 		}
 		return l.send(&messages.Leaving{Stage: messages.Leaving_STAGE_LEFT})
 	}
 	if err := s.c.Verify(ctx); err != nil {
-		return s.answer("leave", m.GetNode(), unavailable(err))
+		return s.toStatus("leave", m.GetNode(), unavailable(err))
 	}
-	if err := l.fit(m.GetForce()); err != nil {
-		return s.answer("leave", m.GetNode(), err)
+	if err := l.checkCanLeave(m.GetForce()); err != nil {
+		return s.toStatus("leave", m.GetNode(), err)
 	}
 	s.c.Log.Info("a node is leaving", slog.String("node", m.GetNode()), slog.String("asked", cmp.Or(l.author.User, l.author.Actor)))
-	for _, step := range []func(context.Context) error{l.cordon, l.empty, l.delete, l.unseat} {
+	for _, step := range []func(context.Context) error{l.cordon, l.drain, l.deleteNode, l.awaitRaftRemoval} {
 		if err := step(ctx); err != nil {
-			return s.answer("leave", m.GetNode(), err)
+			return s.toStatus("leave", m.GetNode(), err)
 		}
 	}
 	s.c.Log.Info("a node has left", slog.String("node", m.GetNode()))
 	return l.send(&messages.Leaving{Stage: messages.Leaving_STAGE_LEFT})
 }
 
-// allowed judges who calls.
-func (l *leaving) allowed(ctx context.Context) error {
+// authorize admits an administrator, or a node that removes itself, and records the caller in l.
+func (l *leaving) authorize(ctx context.Context) error {
 	s := l.server
-	state, err := connection(ctx)
-	if err != nil { // by the socket
-		who, err := s.master(ctx)
+	state, err := tlsState(ctx)
+	if err != nil { // the unix socket
+		who, err := s.requireAdmin(ctx)
 		l.author = command.Author{User: who.User}
 		return err
 	}
@@ -82,13 +82,13 @@ func (l *leaving) allowed(ctx context.Context) error {
 	}
 	if !who.IsMachine() {
 		l.author = command.Author{User: who.User}
-		_, err := s.master(ctx)
+		_, err := s.requireAdmin(ctx)
 		return err
 	}
 	l.author = authorName(who.Machine)
 	if who.Server && who.Node == l.node.Name {
-		l.id = s.c.Former(who.Machine)
-		if l.gone = l.id != ""; l.gone {
+		l.raftID = s.c.Former(who.Machine)
+		if l.gone = l.raftID != ""; l.gone {
 			return nil
 		}
 	}
@@ -101,9 +101,9 @@ func (l *leaving) allowed(ctx context.Context) error {
 	return nil
 }
 
-// fit says why the machine cannot leave in order.
-func (l *leaving) fit(force bool) error {
-	n, err := l.get()
+// checkCanLeave returns an error if the node cannot leave gracefully. For a server it sets l.raftID.
+func (l *leaving) checkCanLeave(force bool) error {
+	n, err := l.getNode()
 	if err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (l *leaving) fit(force bool) error {
 		if !witness.Is(n) && l.onlyWitnessesRemain(servers) {
 			return status.Errorf(codes.FailedPrecondition, "node %q is the only server that is not a witness: add another first (\"troupe token create --role server\"), or delete the cluster with \"troupe down --purge\" on each node", n.Name)
 		}
-		l.id = n.Annotations[api.JournalAnnotation]
+		l.raftID = n.Annotations[api.JournalAnnotation]
 	}
 	if !slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
 		return c.Type == corev1.NodeReady && c.Status != corev1.ConditionUnknown
@@ -143,7 +143,7 @@ func (l *leaving) fit(force bool) error {
 	if len(bare) > 0 {
 		return status.Errorf(codes.FailedPrecondition, "node %q has pods that no controller would replace: %s; delete them, or use --force to lose them", n.Name, strings.Join(bare, ", "))
 	}
-	return l.keepsData()
+	return l.checkNoVolumes()
 }
 
 // onlyWitnessesRemain reports whether all servers but the leaving one are witnesses.
@@ -158,8 +158,8 @@ func (l *leaving) onlyWitnessesRemain(servers []string) bool {
 	return witnesses == len(servers)-1
 }
 
-// keepsData names the claims whose data would leave with the machine.
-func (l *leaving) keepsData() error {
+// checkNoVolumes returns an error that lists the PVCs whose data is on the node, if any.
+func (l *leaving) checkNoVolumes() error {
 	var claims []string
 	for _, r := range l.server.c.Hub.List(api.Volumes, "") {
 		o, err := r.Object()
@@ -177,8 +177,8 @@ func (l *leaving) keepsData() error {
 	return nil
 }
 
-// get is the machine's Node as the replica shows it; nil if it is gone.
-func (l *leaving) get() (*corev1.Node, error) {
+// getNode returns the Node from the replica, or nil if it is gone.
+func (l *leaving) getNode() (*corev1.Node, error) {
 	r, ok := l.server.c.Hub.Get(l.node)
 	if !ok {
 		return nil, nil
@@ -190,10 +190,10 @@ func (l *leaving) get() (*corev1.Node, error) {
 	return o.(*corev1.Node), nil
 }
 
-// change writes to the Node until nobody else's write came between.
-func (l *leaving) change(ctx context.Context, f func(*corev1.Node) *command.Change) error {
+// changeNode commits the change that f returns, if any, and retries on conflicts.
+func (l *leaving) changeNode(ctx context.Context, f func(*corev1.Node) *command.Change) error {
 	for {
-		n, err := l.get()
+		n, err := l.getNode()
 		if err != nil || n == nil {
 			return err
 		}
@@ -216,7 +216,7 @@ func (l *leaving) change(ctx context.Context, f func(*corev1.Node) *command.Chan
 
 func (l *leaving) wait(ctx context.Context) error {
 	select {
-	case <-time.After(leaveLook):
+	case <-time.After(leavePollInterval):
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
@@ -224,7 +224,7 @@ func (l *leaving) wait(ctx context.Context) error {
 }
 
 func (l *leaving) cordon(ctx context.Context) error {
-	return l.change(ctx, func(n *corev1.Node) *command.Change {
+	return l.changeNode(ctx, func(n *corev1.Node) *command.Change {
 		if n.Spec.Unschedulable {
 			return nil
 		}
@@ -234,10 +234,10 @@ func (l *leaving) cordon(ctx context.Context) error {
 	})
 }
 
-// empty ends the machine's pods, and returns when there are none. Those of daemon
-// sets would be made again at once: they end with the Node.
-func (l *leaving) empty(ctx context.Context) error {
-	var told []string
+// drain deletes the node's pods and waits until they are gone. It skips DaemonSet pods, which would be
+// re-created immediately and are deleted with the Node.
+func (l *leaving) drain(ctx context.Context) error {
+	var reported []string
 	for {
 		var left []string
 		for _, r := range l.server.c.Hub.Index(api.OnNode(l.node.Name), "pods") {
@@ -249,7 +249,7 @@ func (l *leaving) empty(ctx context.Context) error {
 				continue
 			}
 			left = append(left, r.Key.Namespace+"/"+r.Key.Name)
-			if err := l.end(ctx, pod); err != nil {
+			if err := l.deletePod(ctx, pod); err != nil {
 				return err
 			}
 		}
@@ -257,8 +257,8 @@ func (l *leaving) empty(ctx context.Context) error {
 		if len(left) == 0 {
 			return nil
 		}
-		if !slices.Equal(left, told) {
-			told = left
+		if !slices.Equal(left, reported) {
+			reported = left
 			if err := l.send(&messages.Leaving{Stage: messages.Leaving_STAGE_PODS, Pods: left}); err != nil {
 				return err
 			}
@@ -269,27 +269,27 @@ func (l *leaving) empty(ctx context.Context) error {
 	}
 }
 
-// end begins a pod's end, if that has not begun.
-func (l *leaving) end(ctx context.Context, o api.Object) error {
+// deletePod starts a pod's graceful deletion, unless it is already terminating.
+func (l *leaving) deletePod(ctx context.Context, o api.Object) error {
 	if o.GetDeletionTimestamp() != nil {
 		return nil
 	}
 	_, err := l.server.write(ctx, l.author, command.BeginDelete(o, l.server.c.Now()))
 	if apierrors.IsConflict(err) || apierrors.IsNotFound(err) {
-		return nil // it is looked at again
+		return nil // drain checks the pod again
 	}
 	return err
 }
 
-func (l *leaving) delete(ctx context.Context) error {
-	return l.change(ctx, func(*corev1.Node) *command.Change { return &command.Change{Op: command.Delete} })
+func (l *leaving) deleteNode(ctx context.Context) error {
+	return l.changeNode(ctx, func(*corev1.Node) *command.Change { return &command.Change{Op: command.Delete} })
 }
 
-// unseat returns when the journal goes on without the machine, which the control
-// tree sees to. Raft tells a server of its own removal once, and that may be lost:
-// so one that leaves itself asks the others too.
-func (l *leaving) unseat(ctx context.Context) error {
-	if l.id == "" {
+// awaitRaftRemoval waits until the control tree has removed the server from Raft. Raft notifies a server of
+// its own removal only once, and that message can be lost, so a server that removes itself also asks the
+// others.
+func (l *leaving) awaitRaftRemoval(ctx context.Context) error {
+	if l.raftID == "" {
 		return nil
 	}
 	if err := l.send(&messages.Leaving{Stage: messages.Leaving_STAGE_JOURNAL}); err != nil {
@@ -297,7 +297,7 @@ func (l *leaving) unseat(ctx context.Context) error {
 	}
 	c := l.server.c
 	itself := l.node.Name == c.Store.Identity().Node
-	for slices.Contains(c.Servers(), l.id) && !(itself && c.Unseated(ctx)) {
+	for slices.Contains(c.Servers(), l.raftID) && !(itself && c.Unseated(ctx)) {
 		if err := l.wait(ctx); err != nil {
 			return err
 		}

@@ -36,15 +36,15 @@ type NodeMesh interface {
 	Joined(mesh.Topology) error
 }
 
-// prepare asks the server how it checks the way back, and completes ask. The host takes part in that
-// check until stop is called.
-func (o Options) prepare(ctx context.Context, client messages.ClusterClient, ask *messages.Join) (stop func(), err error) {
-	announceErr := o.announce(ask) // it matters only to a cluster with a mesh
+// prepare asks the server how it checks that this node is reachable, and completes req. The host takes part in
+// that check until stop is called.
+func (o Options) prepare(ctx context.Context, client messages.ClusterClient, req *messages.Join) (stop func(), err error) {
+	announceErr := o.announce(req) // it matters only to a cluster with a mesh
 	var server peer.Peer
-	ask.Now = timestamppb.New(o.Now())
-	prepared, err := client.PrepareJoin(ctx, ask, grpc.Peer(&server))
+	req.Now = timestamppb.New(o.Now())
+	prepared, err := client.PrepareJoin(ctx, req, grpc.Peer(&server))
 	if status.Code(err) == codes.FailedPrecondition && announceErr != nil {
-		return nil, errors.Join(announceErr, refusal(err))
+		return nil, errors.Join(announceErr, fromStatus(err))
 	}
 	if err != nil && (status.Code(err) != codes.Unimplemented || server.LocalAddr == nil) { // an earlier release checks nothing
 		return nil, err
@@ -53,19 +53,19 @@ func (o Options) prepare(ctx context.Context, client messages.ClusterClient, ask
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrHost, err)
 	}
-	ask.Address, ask.Port = at.Addr().String(), uint32(at.Port())
+	req.Address, req.Port = at.Addr().String(), uint32(at.Port())
 	if prepared.GetWireguard() == "" {
 		if o.RequireMesh {
 			return nil, fmt.Errorf(`%w with --wireguard, because the cluster does not use WireGuard: run "troupe wireguard on" on a server, and join again with the same token`, ErrHost)
 		}
-		ask.Wireguard, ask.Greeting = "", []byte(rand.Text())
-		return greet(at, ask.Greeting)
+		req.Wireguard, req.Greeting = "", []byte(rand.Text())
+		return greet(at, req.Greeting)
 	}
 	announced, err := mesh.ParseAnnouncement(prepared.Wireguard)
 	if err != nil {
 		return nil, fmt.Errorf("invalid WireGuard announcement in the server's response: %w", err)
 	}
-	if err := o.announce(ask); err != nil { // Locate may have selected another network
+	if err := o.announce(req); err != nil { // Locate may have selected another network
 		return nil, err
 	}
 	if stop, err = o.Mesh.Greet(announced, addrOf(server.Addr)); err != nil {
@@ -74,7 +74,7 @@ func (o Options) prepare(ctx context.Context, client messages.ClusterClient, ask
 	return stop, nil
 }
 
-func (o Options) announce(ask *messages.Join) error {
+func (o Options) announce(req *messages.Join) error {
 	own, err := o.Mesh.Announcement()
 	if err == nil {
 		_, err = mesh.ParseAnnouncement(own.String())
@@ -82,7 +82,7 @@ func (o Options) announce(ask *messages.Join) error {
 	if err != nil {
 		return fmt.Errorf("%w a cluster with WireGuard: %w", ErrHost, err)
 	}
-	ask.Wireguard = own.String()
+	req.Wireguard = own.String()
 	return nil
 }
 

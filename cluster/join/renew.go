@@ -18,30 +18,30 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Renewer keeps a machine's certificate good.
+// Renewer keeps a node's certificate valid.
 type Renewer struct {
 	Store   *pki.Store
-	Address netip.Addr // of this machine
-	// API is where pods find a server's API, which its certificate has to name; nil,
-	// or not valid: at the first address of all services.
+	Address netip.Addr // of this node
+	// API returns the cluster IP of the kubernetes Service, which a server's certificate must include. If API is
+	// nil or its result invalid, the first address of the service CIDR applies.
 	API func() netip.Addr
-	// Servers are the addresses, with ports, that are known at the time.
+	// Servers returns the currently known servers, as HOST:PORT.
 	Servers func() []string
 	Log     *slog.Logger
 	Now     func() time.Time // nil: time.Now
 }
 
 const (
-	renewLook     = time.Minute      // between checks of the certificate
-	stepCheck     = time.Second      // between checks for a step of the clock, which can invalidate the certificate
-	renewAgain    = 30 * time.Second // after a failure, doubling
-	renewAgainMax = 10 * time.Minute
-	expiredAgain  = time.Second // once it has expired: after a few seconds the machine's pods are given up
-	renewJitter   = 0.1         // of a third of the life, so that machines of one age do not come at once
+	renewCheckInterval = time.Minute      // between checks of the certificate
+	stepCheck          = time.Second      // between checks for a step of the clock, which can invalidate the certificate
+	renewRetry         = 30 * time.Second // after a failure, doubling
+	renewRetryMax      = 10 * time.Minute
+	expiredRetry       = time.Second // after expiry, when the node's pods are seconds from eviction
+	renewJitter        = 0.1         // of the last third of the lifetime; spreads the nodes' renewals
 )
 
-// Run renews until ctx ends. It begins at once if the certificate is due, has
-// expired, or is of a future that this machine's clock knows nothing of.
+// Run renews the certificate until ctx ends. It starts immediately if the certificate is due, expired or not
+// yet valid.
 func (r Renewer) Run(ctx context.Context) {
 	if r.Now == nil {
 		r.Now = time.Now
@@ -49,8 +49,8 @@ func (r Renewer) Run(ctx context.Context) {
 	jitter, again := rand.Float64(), time.Duration(0)
 	var warned time.Time
 	for {
-		wait, checked := renewLook, r.Now()
-		if c := r.Store.Certificate(); c != nil && (due(c, r.Now(), jitter) || !r.names(c)) {
+		wait, checked := renewCheckInterval, r.Now()
+		if c := r.Store.Certificate(); c != nil && (due(c, r.Now(), jitter) || !r.hasAllSANs(c)) {
 			err := r.Renew(ctx)
 			switch {
 			case err == nil:
@@ -59,12 +59,12 @@ func (r Renewer) Run(ctx context.Context) {
 			case ctx.Err() != nil:
 				return
 			default:
-				again = min(max(renewAgain, 2*again), renewAgainMax)
+				again = min(max(renewRetry, 2*again), renewRetryMax)
 				wait = again/2 + rand.N(again/2)
 				if checked.After(c.NotAfter) || checked.Before(c.NotBefore) {
-					wait = expiredAgain/2 + rand.N(expiredAgain/2)
+					wait = expiredRetry/2 + rand.N(expiredRetry/2)
 				}
-				if time.Since(warned) >= renewLook {
+				if time.Since(warned) >= renewCheckInterval {
 					warned = time.Now()
 					r.Log.Warn("cannot renew this node's certificate", slog.Time("expires", c.NotAfter), slog.Any("error", err))
 				}
@@ -80,27 +80,27 @@ func (r Renewer) Run(ctx context.Context) {
 	}
 }
 
-// due tells whether a certificate is to be renewed now; jitter is from 0 to 1.
+// due reports whether c should be renewed now. jitter is between 0 and 1.
 func due(c *x509.Certificate, now time.Time, jitter float64) bool {
 	at := pki.Due(c)
 	at = at.Add(time.Duration(jitter * renewJitter * float64(c.NotAfter.Sub(at))))
 	return !now.Before(at) || now.Before(c.NotBefore)
 }
 
-// api is where pods find this server's API, if that is told.
-func (r Renewer) api() (all []netip.Addr) {
+// apiAddresses returns the result of r.API, if it is set and valid.
+func (r Renewer) apiAddresses() (all []netip.Addr) {
 	if r.API != nil && r.API().IsValid() {
 		all = append(all, r.API())
 	}
 	return all
 }
 
-// names reports whether a server's certificate has the API's cluster IP and all extra names.
-func (r Renewer) names(c *x509.Certificate) bool {
+// hasAllSANs reports whether a server's certificate has the API's cluster IP and all extra names.
+func (r Renewer) hasAllSANs(c *x509.Certificate) bool {
 	if !r.Store.Identity().Server {
 		return true
 	}
-	for _, a := range r.api() {
+	for _, a := range r.apiAddresses() {
 		if c.VerifyHostname(a.String()) != nil {
 			return false
 		}
@@ -111,12 +111,12 @@ func (r Renewer) names(c *x509.Certificate) bool {
 // Renew gets a new certificate now. A server issues its own; a worker node asks the servers.
 func (r Renewer) Renew(ctx context.Context) error {
 	if ca := r.Store.Authority(); ca != nil {
-		return r.Store.IssueOwn(ca.CA, append(r.api(), r.Address)...)
+		return r.Store.IssueOwn(ca.CA, append(r.apiAddresses(), r.Address)...)
 	}
 	return r.onAnyServer(ctx, func(ctx context.Context, server messages.ClusterClient) error {
 		m, err := server.Renew(ctx, &messages.Renew{})
 		if err != nil {
-			return refusal(err)
+			return fromStatus(err)
 		}
 		c, err := x509.ParseCertificate(m.Certificate)
 		if err != nil {
@@ -153,7 +153,7 @@ func (r Renewer) onServer(ctx context.Context, server string, call func(context.
 		return err
 	}
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, answerWait)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	return call(ctx, messages.NewClusterClient(client))
 }

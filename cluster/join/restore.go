@@ -13,13 +13,12 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Amend says what to change in a saved state before it takes the place of the
-// one that there is now. Who belongs to the cluster is not for an old state to
-// say: a machine that was removed would be let in again, one that has come since
-// would be sent away, and so would the founder of a cluster that is built anew.
-// So Nodes stay as they are, and get back labels and taints that they have lost;
-// tokens may have been used since, and are left out. Credentials that have been
-// revoked since stay revoked.
+// Amend returns the changes to apply to a snapshot before it replaces the current state.
+//
+// A snapshot must not decide membership: it would readmit removed nodes, and lock out newer nodes and the
+// first server of a rebuilt cluster. So the current Nodes stay, and only regain the labels and taints that
+// they had in the snapshot. Join tokens are dropped, because they may have been used. Revoked credentials stay
+// revoked.
 func Amend(saved, now *journal.State) (changes []journal.Change, err error) {
 	for _, r := range saved.List(api.Secrets, metav1.NamespaceSystem) {
 		if strings.HasPrefix(r.Key.Name, tokenPrefix) {
@@ -39,7 +38,7 @@ func Amend(saved, now *journal.State) (changes []journal.Change, err error) {
 	for _, r := range now.List("nodes", "") {
 		c := journal.Change{Key: r.Key, Value: r.Value, Index: r.Index}
 		if old, ok := saved.Get(r.Key); ok {
-			if c.Value, err = marked(r, old); err != nil {
+			if c.Value, err = mergeLabelsAndTaints(r, old); err != nil {
 				return nil, fmt.Errorf("node %s: %w", r.Key.Name, err)
 			}
 		}
@@ -48,8 +47,8 @@ func Amend(saved, now *journal.State) (changes []journal.Change, err error) {
 	return changes, nil
 }
 
-// marked is a Node with what an operator had marked it with before.
-func marked(now, old *journal.Record) ([]byte, error) {
+// mergeLabelsAndTaints encodes the Node now with the labels and administrator's taints that only old has.
+func mergeLabelsAndTaints(now, old *journal.Record) ([]byte, error) {
 	is, err := now.Object()
 	if err != nil {
 		return nil, err
@@ -65,8 +64,8 @@ func marked(now, old *journal.Record) ([]byte, error) {
 	maps.Copy(labels, node.Labels)
 	node.Labels = labels
 	for _, t := range was.Spec.Taints {
-		fares := strings.HasPrefix(t.Key, "node.kubernetes.io/") // how the machine fared then
-		if !fares && !slices.ContainsFunc(node.Spec.Taints, func(has corev1.Taint) bool { return has.MatchTaint(&t) }) {
+		isSystemTaint := strings.HasPrefix(t.Key, "node.kubernetes.io/") // reflects the node's state at that time
+		if !isSystemTaint && !slices.ContainsFunc(node.Spec.Taints, func(has corev1.Taint) bool { return has.MatchTaint(&t) }) {
 			node.Spec.Taints = append(node.Spec.Taints, t)
 		}
 	}

@@ -28,12 +28,12 @@ func (s *Server) GetCAStatus(ctx context.Context, _ *messages.GetCAStatus) (*mes
 
 // RotateCA implements [messages.ClusterServer].
 func (s *Server) RotateCA(ctx context.Context, m *messages.RotateCA) (*messages.CAStatus, error) {
-	who, err := s.master(ctx)
+	who, err := s.requireAdmin(ctx)
 	if err == nil && (m.Start || m.Restart) {
 		err = s.enableFeature(ctx, features.CARotation, command.Author{User: who.User})
 	}
 	if err != nil {
-		return nil, s.answer("rotate the CA", "", err)
+		return nil, s.toStatus("rotate the CA", "", err)
 	}
 	return s.stepCA(ctx, "rotate the CA", func(state *pki.CAState, progress *messages.CAStatus) (*pki.CAState, error) {
 		switch {
@@ -54,7 +54,7 @@ func (s *Server) RotateCA(ctx context.Context, m *messages.RotateCA) (*messages.
 func (s *Server) FinishCARotation(ctx context.Context, m *messages.FinishCARotation) (*messages.CAStatus, error) {
 	return s.stepCA(ctx, "finish the CA rotation", func(state *pki.CAState, progress *messages.CAStatus) (*pki.CAState, error) {
 		releasePods := m.WithdrawFromPods || progress.OldPods == 0
-		switch client, err := connection(ctx); {
+		switch client, err := tlsState(ctx); {
 		case state.Next != nil:
 			return nil, status.Error(codes.FailedPrecondition, `the new CA does not sign yet: run "troupe ca rotate" first`)
 		case state.Generation == 0:
@@ -77,7 +77,7 @@ func (s *Server) FinishCARotation(ctx context.Context, m *messages.FinishCARotat
 
 // stepCA publishes the state that decide returns, unless that is nil, and returns the status.
 func (s *Server) stepCA(ctx context.Context, what string, decide func(*pki.CAState, *messages.CAStatus) (*pki.CAState, error)) (*messages.CAStatus, error) {
-	who, err := s.master(ctx)
+	who, err := s.requireAdmin(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -98,7 +98,7 @@ func (s *Server) stepCA(ctx context.Context, what string, decide func(*pki.CASta
 		progress, err = s.caStatus(replica, next)
 		return err
 	})
-	return progress, s.answer(what, "", err)
+	return progress, s.toStatus(what, "", err)
 }
 
 // publish writes state, unless the published one has changed since replica.
@@ -202,7 +202,7 @@ func (s *Server) ReportCA(ctx context.Context, m *messages.ReportCA) (*messages.
 	if err != nil {
 		return nil, err
 	}
-	return &messages.CAReported{}, s.answer("report the CA rotation", who.Node, s.report(ctx, who.Node, progress{m.Generation, m.OldTokens}))
+	return &messages.CAReported{}, s.toStatus("report the CA rotation", who.Node, s.report(ctx, who.Node, progress{m.Generation, m.OldTokens}))
 }
 
 func (s *Server) report(ctx context.Context, node string, p progress) error {
@@ -222,13 +222,13 @@ func (s *Server) GetCAKeys(ctx context.Context, _ *messages.GetCAKeys) (*message
 		return nil, status.Errorf(codes.PermissionDenied, "%s is not a server of this cluster", who)
 	}
 	keys, err := s.c.Store.ExportKeys(s.c.Store.Latest(replica))
-	return &messages.CAKeys{Pem: keys}, s.answer("export the CA keys", who.Node, err)
+	return &messages.CAKeys{Pem: keys}, s.toStatus("export the CA keys", who.Node, err)
 }
 
 // member returns the caller if it has the private key of a present node. A certificate alone
 // does not show that, because the holder of the old CA's key can issue one with any content.
 func (s *Server) member(ctx context.Context) (pki.Identity, error) {
-	state, err := connection(ctx)
+	state, err := tlsState(ctx)
 	if err != nil {
 		return pki.Identity{}, err
 	}

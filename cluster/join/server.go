@@ -39,21 +39,20 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Config is what a server answers from.
+// Config configures a Server.
 type Config struct {
 	Store    *pki.Store // with the CA's key
-	SealPath string     // the file of sealing keys, which another server gets
+	SealPath string     // the file of encryption keys, which a joining server receives
 	Hub      *journal.Hub
-	// Commit asks the registry, as storage.Config's does.
+	// Commit sends a command to the registry, like storage.Config.Commit.
 	Commit func(context.Context, *command.Commit) (*command.Committed, error)
-	// Verify returns once Hub shows all that was written before the call.
+	// Verify waits until Hub has every write that was committed before the call.
 	Verify func(context.Context) error
-	// Servers are the ids of the journal's servers.
+	// Servers returns the IDs in the Raft configuration.
 	Servers func() []string
-	// Former is the id in the journal of a machine whose Node was a server's and is
-	// deleted; "" for any other.
+	// Former returns the Raft ID of a server whose Node was deleted, or "" for any other machine ID.
 	Former func(machine string) string
-	// Unseated asks the other servers whether the journal goes on without this one.
+	// Unseated asks the other servers whether this server has been removed from Raft.
 	Unseated func(context.Context) bool
 	// TokenServers returns the addresses for a join token; nil: tokens have none.
 	TokenServers func() []netip.AddrPort
@@ -61,7 +60,7 @@ type Config struct {
 	ClientServers func() []netip.AddrPort
 	// Mesh is the server's part in the WireGuard mesh; nil on a single node.
 	Mesh ServerMesh
-	// Local is who calls without TLS, by the unix socket; the zero value may nothing.
+	// Local is the identity of callers on the unix socket. The zero value has no permissions.
 	Local pki.Identity
 	Log   *slog.Logger
 	Now   func() time.Time // nil: time.Now
@@ -82,13 +81,12 @@ func NewServer(c Config) *Server {
 	return &Server{c: c, recording: lru.New(1024)}
 }
 
-// errToken is all that is said of a token that is not taken: whether it is
-// wrong, has expired or was used would help who guesses.
+// errToken is the only error for a rejected token. Distinguishing wrong, expired and used tokens would help an
+// attacker to guess.
 var errToken = status.Error(codes.Unauthenticated, "the join token is not valid: it is wrong, has expired or was used; create another with \"troupe token create\" on a server")
 
-// TokenAnnotation of a Node object says with which token its machine has
-// joined, so that the machine gets its answer again if that was lost: id, role,
-// proof and expiration of the token.
+// TokenAnnotation records the ID, role, proof and expiry of the token with which a Node joined, so that the
+// node can retry if the response was lost.
 const TokenAnnotation = "troupe.sh/join-token"
 
 const (
@@ -99,14 +97,14 @@ const (
 	providerIDMax = 2048
 )
 
-// request is a Join whose form is right.
+// request is a validated Join message.
 type request struct {
 	token   pki.Token
 	key     *ecdsa.PublicKey
 	machine string
 	address netip.Addr
 	at      netip.AddrPort // the address with the port of the agent
-	node    *corev1.Node   // as it is to be created, without what the token adds
+	node    *corev1.Node   // the Node to create, without the fields that depend on the token
 	clock   time.Time
 
 	greeting     []byte
@@ -177,32 +175,29 @@ func parseJoin(m *messages.Join) (request, error) {
 
 func authorName(machine string) command.Author { return command.Author{Actor: "join/" + machine} }
 
-// Join implements [messages.ClusterServer]. It may be broken off after any
-// step: the same machine that comes again goes on from there, and no other can.
-//
-//	claim the token for the machine's key   an update, by version
-//	create the Node object                  which has the machine's id
-//	remove the token                        by UID
+// Join implements [messages.ClusterServer]. It binds the token to the host's key with a conditional update,
+// creates the Node with the host's machine ID, and deletes the token by UID. If it is interrupted after any
+// step, the same host can resume, and no other can.
 func (s *Server) Join(ctx context.Context, m *messages.Join) (*messages.Joined, error) {
-	if _, err := connection(ctx); err != nil {
+	if _, err := tlsState(ctx); err != nil {
 		return nil, err
 	}
 	r, err := parseJoin(m)
 	if err != nil {
 		return nil, err
 	}
-	const tries = 5 // each is lost to somebody else's write
+	const tries = 5 // only conflicts with other writers are retried
 	for range tries {
 		var role pki.Role
 		role, err = s.admit(ctx, r)
 		if err == nil {
-			return s.joined(ctx, r, role)
+			return s.joinResponse(ctx, r, role)
 		}
 		if !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) && !apierrors.IsAlreadyExists(err) {
 			break
 		}
 	}
-	return nil, s.answer("join", r.node.Name, err)
+	return nil, s.toStatus("join", r.node.Name, err)
 }
 
 // authorize checks the token and the name of a request. node is nil unless the host has its Node
@@ -221,14 +216,14 @@ func (s *Server) authorize(ctx context.Context, r request) (role pki.Role, t *to
 	if t != nil {
 		return t.role, t, node, s.checkToken(r, t, node, name)
 	}
-	role, ok := again(node, r, s.c.Now())
+	role, ok := alreadyJoined(node, r, s.c.Now())
 	if !ok {
 		return "", nil, nil, errToken
 	}
 	return role, nil, node, nil
 }
 
-// checkToken takes the results of nodeOf.
+// checkToken validates r against the stored token t. node and name are the results of nodeOf.
 func (s *Server) checkToken(r request, t *token, node *corev1.Node, name string) error {
 	now := s.c.Now()
 	if !r.token.Proves(t.id, t.role, t.proof) || !now.Before(t.expires) || t.machine != "" && t.machine != r.machine {
@@ -255,16 +250,15 @@ func (s *Server) admit(ctx context.Context, r request) (pki.Role, error) {
 		return role, err
 	}
 	if node == nil {
-		if err := s.checkWayBack(ctx, r); err != nil {
+		if err := s.checkReachable(ctx, r); err != nil {
 			return "", err
 		}
 	}
 	if t.machine == "" {
-		if err := s.claim(ctx, *t, r.machine, r.node.Name); err != nil {
+		if err := s.bindToken(ctx, *t, r.machine, r.node.Name); err != nil {
 			return "", err
 		}
-		// Other tokens than this one may be removed only now that somebody has
-		// shown to have one; what hinders it hinders nothing.
+		// Clean up expired tokens only now that the caller is authenticated. A failure does not block the join.
 		if _, err := s.tokens(ctx, authorName(r.machine)); err != nil {
 			s.c.Log.Debug("remove expired tokens", slog.Any("error", err))
 		}
@@ -276,8 +270,8 @@ func (s *Server) admit(ctx context.Context, r request) (pki.Role, error) {
 	return t.role, s.removeToken(ctx, *t, authorName(r.machine))
 }
 
-// nodeOf returns the Node of the name that is asked for, if there is one, and the name of
-// the one that is this machine, if there is one.
+// nodeOf returns the Node with the requested name, and the name of the Node with the caller's machine ID.
+// Either can be missing.
 func (s *Server) nodeOf(r request) (node *corev1.Node, mine string, err error) {
 	for _, record := range s.c.Hub.List("nodes", "") {
 		o, err := record.Object()
@@ -298,8 +292,8 @@ func (s *Server) nodeOf(r request) (node *corev1.Node, mine string, err error) {
 	return node, mine, nil
 }
 
-// again tells whether the machine has joined with the very token that it shows.
-func again(node *corev1.Node, r request, now time.Time) (pki.Role, bool) {
+// alreadyJoined reports whether the host has joined with this same token, which has not expired.
+func alreadyJoined(node *corev1.Node, r request, now time.Time) (pki.Role, bool) {
 	if node == nil || node.Annotations[pki.MachineAnnotation] != r.machine {
 		return "", false
 	}
@@ -313,7 +307,7 @@ func again(node *corev1.Node, r request, now time.Time) (pki.Role, bool) {
 	return role, ok
 }
 
-// enrol creates the Node, or marks the one that was the machine's before.
+// enrol creates the Node, or updates it if the host already has one.
 func (s *Server) enrol(ctx context.Context, node *corev1.Node, r request, role pki.Role, mark string) error {
 	c := command.Change{Op: command.Create, Key: api.KeyOf(r.node)}
 	want := r.node.DeepCopy()
@@ -353,13 +347,13 @@ func (r request) agentAddress(n *corev1.Node) string {
 	return ""
 }
 
-// Enrol marks the Node object of this server itself, which founded the cluster,
-// perhaps after it had run alone; fresh is created if it is not there. To do it
-// again changes nothing. It is for the founder of a cluster alone: whoever has
-// joined has its Node, and rights for as long as that stands. While nobody leads
-// it is tried again, until ctx ends.
+// Enrol records this server's machine ID and role in its own Node, which may date from a single-node cluster.
+// It creates fresh if there is no Node. It is idempotent, and retries until ctx ends while there is no leader.
+//
+// Only the first server of a cluster may call it. The others get their Node by joining, and must lose their
+// permissions when it is deleted.
 func (s *Server) Enrol(ctx context.Context, fresh *corev1.Node) error {
-	for wait := unknownAgain; ; wait = min(2*wait, unknownAgainMax) {
+	for wait := commitRetry; ; wait = min(2*wait, commitRetryMax) {
 		err := s.tryToEnrol(ctx, fresh)
 		switch {
 		case apierrors.IsConflict(err), apierrors.IsAlreadyExists(err), apierrors.IsNotFound(err):
@@ -393,7 +387,7 @@ func (s *Server) tryToEnrol(ctx context.Context, fresh *corev1.Node) error {
 		}
 		switch machine := node.Annotations[pki.MachineAnnotation]; {
 		case machine == who.Machine:
-			return nil // that takes no leader
+			return nil // already enrolled, so no leader is needed
 		case machine != "" && verified == nil:
 			return fmt.Errorf("node %q belongs to another host (ID %s; this host's is %s): choose another --name, or delete that node first if it is permanently lost", who.Node, machine, who.Machine)
 		}
@@ -410,12 +404,12 @@ func (s *Server) tryToEnrol(ctx context.Context, fresh *corev1.Node) error {
 	return err
 }
 
-// joined is the answer to a member.
-func (s *Server) joined(ctx context.Context, r request, role pki.Role) (*messages.Joined, error) {
+// joinResponse issues an admitted node's certificate and builds the response.
+func (s *Server) joinResponse(ctx context.Context, r request, role pki.Role) (*messages.Joined, error) {
 	ca := s.c.Store.Authority()
 	c, err := ca.Machine(pki.Identity{Node: r.node.Name, Server: role.IsServer()}, r.key, s.c.Now(), r.address)
 	if err != nil {
-		return nil, s.answer("join", r.node.Name, err)
+		return nil, s.toStatus("join", r.node.Name, err)
 	}
 	cluster := s.c.Store.Cluster()
 	m := &messages.Joined{
@@ -424,12 +418,12 @@ func (s *Server) joined(ctx context.Context, r request, role pki.Role) (*message
 	}
 	if cluster.Network != (clusternet.Options{}) {
 		if m.Network, err = json.Marshal(cluster.Network); err != nil {
-			return nil, s.answer("join", r.node.Name, err)
+			return nil, s.toStatus("join", r.node.Name, err)
 		}
 	}
 	if r.announcement != nil {
 		if m.Mesh, err = s.topology(ctx); err != nil {
-			return nil, s.answer("join", r.node.Name, err)
+			return nil, s.toStatus("join", r.node.Name, err)
 		}
 	}
 	if role.IsServer() {
@@ -437,15 +431,15 @@ func (s *Server) joined(ctx context.Context, r request, role pki.Role) (*message
 			m.CaKey, err = s.c.Store.ExportKeys(ca.State)
 		}
 		if err != nil {
-			return nil, s.answer("join", r.node.Name, err)
+			return nil, s.toStatus("join", r.node.Name, err)
 		}
 	}
 	s.c.Log.Info("a node has joined", slog.String("node", r.node.Name), slog.String("machine", r.machine), slog.String("role", string(role)))
 	return m, nil
 }
 
-// connection is the TLS of a call; who comes without has no business here.
-func connection(ctx context.Context) (tls.ConnectionState, error) {
+// tlsState returns the TLS state of a call, or an error if it did not use TLS.
+func tlsState(ctx context.Context) (tls.ConnectionState, error) {
 	if p, ok := peer.FromContext(ctx); ok {
 		if t, ok := p.AuthInfo.(credentials.TLSInfo); ok {
 			return t.State, nil
@@ -454,11 +448,11 @@ func connection(ctx context.Context) (tls.ConnectionState, error) {
 	return tls.ConnectionState{}, status.Error(codes.FailedPrecondition, "this call needs TLS: use the server's port, not its unix socket")
 }
 
-// Renew implements [messages.ClusterServer]. It judges by this server's own
-// replica, so that it works without a leader: what it gives is worth no more
-// than the Node object at whoever judges next.
+// Renew implements [messages.ClusterServer]. It authorizes from the local replica, so it works without a
+// leader. A stale replica is harmless, because the new certificate is checked against its Node when it is
+// used.
 func (s *Server) Renew(ctx context.Context, _ *messages.Renew) (*messages.Renewed, error) {
-	state, err := connection(ctx)
+	state, err := tlsState(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -480,20 +474,20 @@ func (s *Server) Renew(ctx context.Context, _ *messages.Renew) (*messages.Renewe
 	}
 	c, err := s.c.Store.Authority().Renew(who, state.PeerCertificates[0], s.c.Now())
 	if err != nil {
-		return nil, s.answer("renew", who.Node, err)
+		return nil, s.toStatus("renew", who.Node, err)
 	}
 	return &messages.Renewed{Certificate: c.Raw}, nil
 }
 
-// master is who calls, if it is one who may do everything.
-func (s *Server) master(ctx context.Context) (pki.Identity, error) {
+// requireAdmin returns the caller's identity, with an error unless it is a user in system:masters.
+func (s *Server) requireAdmin(ctx context.Context) (pki.Identity, error) {
 	who := s.c.Local
-	if state, err := connection(ctx); err == nil {
+	if state, err := tlsState(ctx); err == nil {
 		if who, err = s.c.Store.Who(state); err != nil {
 			return who, status.Error(codes.Unauthenticated, err.Error())
 		}
 	}
-	// A server has other ways to do the same; what comes from one unasked is refused.
+	// Servers are refused too: they have other ways to do the same.
 	if err := rights.Masters(who); err != nil {
 		return who, status.Error(codes.PermissionDenied, err.Error())
 	}
@@ -502,7 +496,7 @@ func (s *Server) master(ctx context.Context) (pki.Identity, error) {
 
 // CreateToken implements [messages.ClusterServer].
 func (s *Server) CreateToken(ctx context.Context, m *messages.CreateToken) (*messages.TokenCreated, error) {
-	who, err := s.master(ctx)
+	who, err := s.requireAdmin(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -515,7 +509,7 @@ func (s *Server) CreateToken(ctx context.Context, m *messages.CreateToken) (*mes
 	}
 	t, expires, err := s.NewToken(ctx, role, m.Ttl.AsDuration(), command.Author{User: who.User})
 	if err != nil {
-		return nil, s.answer("create a token", "", err)
+		return nil, s.toStatus("create a token", "", err)
 	}
 	s.c.Log.Info("created a join token", slog.String("token", t.String()), slog.String("user", who.User), slog.Time("expires", expires))
 	return &messages.TokenCreated{Token: t.Text(), Expires: timestamppb.New(expires), Warnings: s.exposure()}, nil
@@ -523,13 +517,13 @@ func (s *Server) CreateToken(ctx context.Context, m *messages.CreateToken) (*mes
 
 // ListTokens implements [messages.ClusterServer].
 func (s *Server) ListTokens(ctx context.Context, _ *messages.ListTokens) (*messages.TokenList, error) {
-	who, err := s.master(ctx)
+	who, err := s.requireAdmin(ctx)
 	if err != nil {
 		return nil, err
 	}
 	tokens, err := s.tokens(ctx, command.Author{User: who.User})
 	if err != nil {
-		return nil, s.answer("list the tokens", "", err)
+		return nil, s.toStatus("list the tokens", "", err)
 	}
 	l := &messages.TokenList{}
 	for _, t := range tokens {
@@ -552,8 +546,8 @@ func (s *Server) retry(ctx context.Context, try func(*journal.State) error) (err
 	return err
 }
 
-// answer is an error as the caller may hear it.
-func (s *Server) answer(what, node string, err error) error {
+// toStatus converts err to a gRPC status error, and logs unexpected errors.
+func (s *Server) toStatus(what, node string, err error) error {
 	if _, ok := status.FromError(err); ok {
 		return err
 	}

@@ -22,15 +22,15 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
-// How long a token can be used.
+// The default lifetime of a join token, and its limits.
 const (
 	TokenLife    = time.Hour
 	TokenLifeMin = time.Second
 	TokenLifeMax = 30 * 24 * time.Hour
 )
 
-// A token is a Secret, so it is sealed, listed and deleted as any other; the
-// name is that of kubeadm's tokens. Its data never holds the token itself.
+// A token is stored as a Secret, so it is encrypted, listed and deleted like any other. Its name follows
+// kubeadm's. The Secret never holds the token itself.
 const (
 	tokenPrefix = "bootstrap-token-"
 	tokenType   = corev1.SecretType("troupe.sh/join-token")
@@ -38,11 +38,11 @@ const (
 	dataRole    = "role"
 	dataProof   = "proof"      // pki.Token.Proof
 	dataExpires = "expiration" // RFC 3339
-	dataMachine = "machine"    // the id of the machine that is joining with it: no other can
-	dataNode    = "node"       // the name that it is joining under: no other node comes of it
+	dataMachine = "machine"    // the machine ID to which the token is bound
+	dataNode    = "node"       // the node name to which the token is bound
 )
 
-// token is one as it is stored.
+// token is a stored join token.
 type token struct {
 	id      string
 	role    pki.Role
@@ -57,7 +57,7 @@ func tokenKey(id string) api.Key {
 	return api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: tokenPrefix + id}
 }
 
-// readToken is false for what is no token.
+// readToken parses a token's Secret. It returns false for any other object.
 func readToken(o api.Object) (token, bool) {
 	s, ok := o.(*corev1.Secret)
 	if !ok || s.Type != tokenType {
@@ -72,7 +72,7 @@ func readToken(o api.Object) (token, bool) {
 	}, ok && err == nil && wrong == nil
 }
 
-// findToken returns what the replica has; nil if there is none.
+// findToken returns a token from the replica, or nil if there is none.
 func (s *Server) findToken(id string) (*token, error) {
 	r, ok := s.c.Hub.Get(tokenKey(id))
 	if !ok {
@@ -126,7 +126,7 @@ func (s *Server) NewToken(ctx context.Context, role pki.Role, ttl time.Duration,
 	return t, expires, nil
 }
 
-// tokens are those that can be used, sorted by id. What has expired is removed.
+// tokens returns the unexpired tokens, sorted by ID, and deletes the expired ones.
 func (s *Server) tokens(ctx context.Context, author command.Author) ([]token, error) {
 	if err := s.c.Verify(ctx); err != nil {
 		return nil, unavailable(err)
@@ -155,7 +155,7 @@ func (s *Server) tokens(ctx context.Context, author command.Author) ([]token, er
 	return good, nil
 }
 
-// removeToken ends a token; that somebody else did so already is as good.
+// removeToken deletes a token. It succeeds if the token is already gone.
 func (s *Server) removeToken(ctx context.Context, t token, author command.Author) error {
 	_, err := s.write(ctx, author, command.Change{Op: command.Delete, Key: tokenKey(t.id), UID: t.secret.UID})
 	if err == nil || apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
@@ -164,9 +164,9 @@ func (s *Server) removeToken(ctx context.Context, t token, author command.Author
 	return fmt.Errorf("remove the token %s: %w", t.id, err)
 }
 
-// claim binds a token to the one machine that joins with it, and to its name. Of
-// two that come at once, the version lets one through.
-func (s *Server) claim(ctx context.Context, t token, machine, node string) error {
+// bindToken binds a token to one machine ID and node name. Of two concurrent joins, the resourceVersion check
+// lets only one succeed.
+func (s *Server) bindToken(ctx context.Context, t token, machine, node string) error {
 	secret := t.secret.DeepCopy()
 	secret.Data[dataMachine], secret.Data[dataNode] = []byte(machine), []byte(node)
 	if _, ok := s.c.Hub.Get(tokenKey(t.id)); !ok {
@@ -176,18 +176,18 @@ func (s *Server) claim(ctx context.Context, t token, machine, node string) error
 	return err
 }
 
-// What settles a command whose outcome is unknown.
+// The backoff for repeating a command whose outcome is unknown.
 const (
-	unknownAgain    = 50 * time.Millisecond // before it is asked again, doubling
-	unknownAgainMax = time.Second
+	commitRetry    = 50 * time.Millisecond // doubles after each attempt
+	commitRetryMax = time.Second
 )
 
-// write has one change committed, and says what became of it. An unknown
-// outcome is asked for again under the same id until ctx ends.
+// write commits one change and returns its result. While the outcome is unknown, it retries with the same
+// command ID until ctx ends.
 func (s *Server) write(ctx context.Context, author command.Author, c command.Change) (api.Object, error) {
 	commit := &command.Commit{ID: uuid.NewString(), Author: author, Changes: []command.Change{c}}
 	unknown := false
-	for wait := unknownAgain; ; wait = min(2*wait, unknownAgainMax) {
+	for wait := commitRetry; ; wait = min(2*wait, commitRetryMax) {
 		done, err := s.c.Commit(ctx, commit)
 		if err == nil {
 			err = done.Err
@@ -198,7 +198,7 @@ func (s *Server) write(ctx context.Context, author command.Author, c command.Cha
 			}
 			return done.Results[0].Object, done.Results[0].Err
 		}
-		// Who cannot take the question says nothing of the first time.
+		// A retry that is turned away leaves the first attempt's outcome unknown.
 		unknown = errors.Is(err, journal.ErrUnknownOutcome) ||
 			unknown && (apierrors.IsServiceUnavailable(err) || apierrors.IsTooManyRequests(err))
 		if !unknown {

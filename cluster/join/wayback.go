@@ -41,7 +41,7 @@ type ServerMesh interface {
 
 // PrepareJoin implements [messages.ClusterServer].
 func (s *Server) PrepareJoin(ctx context.Context, m *messages.Join) (*messages.JoinPrepared, error) {
-	if _, err := connection(ctx); err != nil {
+	if _, err := tlsState(ctx); err != nil {
 		return nil, err
 	}
 	r, err := parseJoin(m)
@@ -49,7 +49,7 @@ func (s *Server) PrepareJoin(ctx context.Context, m *messages.Join) (*messages.J
 		return nil, err
 	}
 	if _, _, _, err := s.authorize(ctx, r); err != nil {
-		return nil, s.answer("join", r.node.Name, err)
+		return nil, s.toStatus("join", r.node.Name, err)
 	}
 	if on, err := s.usesMesh(r); !on {
 		return &messages.JoinPrepared{}, err
@@ -80,8 +80,8 @@ func (s *Server) usesMesh(r request) (bool, error) {
 	return true, nil
 }
 
-// checkWayBack returns why this server cannot reach the node.
-func (s *Server) checkWayBack(ctx context.Context, r request) error {
+// checkReachable returns why this server cannot reach the node.
+func (s *Server) checkReachable(ctx context.Context, r request) error {
 	switch on, err := s.usesMesh(r); {
 	case err != nil:
 		return err

@@ -35,7 +35,7 @@ func TestAWitnessJoinsAsAServer(t *testing.T) {
 	}
 	w.srv.c.Servers = func() []string { return servers }
 	mayLeave := func(name string) error {
-		return (&leaving{server: w.srv, node: api.Key{Resource: "nodes", Name: name}}).fit(true)
+		return (&leaving{server: w.srv, node: api.Key{Resource: "nodes", Name: name}}).checkCanLeave(true)
 	}
 	if err := mayLeave("main"); status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "not a witness") {
 		t.Errorf("the last main server leaves: %v", err)

@@ -18,7 +18,7 @@ import (
 // version sends without authentication.
 func ClockOffset(ctx context.Context, s *pki.Store, node, address string, now func() time.Time) (time.Duration, error) {
 	request := &http.Request{Method: http.MethodOptions, URL: &url.URL{Scheme: "https", Host: address, Opaque: "*"}, Header: http.Header{}}
-	transport := &http.Transport{TLSClientConfig: s.ToClock(node), DialContext: (&net.Dialer{Timeout: dialWait}).DialContext, TLSHandshakeTimeout: helloWait, DisableKeepAlives: true}
+	transport := &http.Transport{TLSClientConfig: s.ToClock(node), DialContext: (&net.Dialer{Timeout: dialTimeout}).DialContext, TLSHandshakeTimeout: helloTimeout, DisableKeepAlives: true}
 	sent := now()
 	response, err := transport.RoundTrip(request.WithContext(ctx))
 	if err != nil {

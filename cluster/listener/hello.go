@@ -10,19 +10,19 @@ import (
 	"time"
 )
 
-// hello reads what a client says first, and returns the name that it asks for
-// and the connection with nothing taken from it.
-func hello(c net.Conn) (name string, all net.Conn, err error) {
+// peekServerName reads the TLS ClientHello. It returns the server name (SNI), and a connection that replays
+// the bytes that were read.
+func peekServerName(c net.Conn) (name string, all net.Conn, err error) {
 	var read bytes.Buffer
 	var found *tls.ClientHelloInfo
-	if err := c.SetReadDeadline(time.Now().Add(helloWait)); err != nil {
+	if err := c.SetReadDeadline(time.Now().Add(helloTimeout)); err != nil {
 		return "", nil, err
 	}
-	// The library's own parser, which answers nothing: it cannot write.
-	err = tls.Server(listening{io.TeeReader(c, &read), c}, &tls.Config{
+	// Use crypto/tls as the parser. It cannot respond, because writes fail.
+	err = tls.Server(readOnlyConn{io.TeeReader(c, &read), c}, &tls.Config{
 		GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
 			found = h
-			return nil, errHeard
+			return nil, errHelloRead
 		},
 	}).Handshake()
 	if found == nil {
@@ -31,38 +31,37 @@ func hello(c net.Conn) (name string, all net.Conn, err error) {
 	if err := c.SetReadDeadline(time.Time{}); err != nil {
 		return "", nil, err
 	}
-	return found.ServerName, &replayed{Conn: c, r: io.MultiReader(&read, c)}, nil
+	return found.ServerName, &replayConn{Conn: c, r: io.MultiReader(&read, c)}, nil
 }
 
-var errHeard = errors.New("heard")
+var errHelloRead = errors.New("heard")
 
-// listening is a connection that hears and says nothing.
-type listening struct {
+// readOnlyConn is a connection that reads from r and fails all writes.
+type readOnlyConn struct {
 	r io.Reader
 	net.Conn
 }
 
 // Read implements [net.Conn].
-func (l listening) Read(b []byte) (int, error) { return l.r.Read(b) }
+func (l readOnlyConn) Read(b []byte) (int, error) { return l.r.Read(b) }
 
 // Write implements [net.Conn].
-func (listening) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
+func (readOnlyConn) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
 
-// replayed is a connection whose beginning is read again.
-type replayed struct {
+// replayConn is a connection that first returns the bytes already read from it.
+type replayConn struct {
 	net.Conn
 	r io.Reader
 }
 
 // Read implements [net.Conn].
-func (r *replayed) Read(b []byte) (int, error) { return r.r.Read(b) }
+func (r *replayConn) Read(b []byte) (int, error) { return r.r.Read(b) }
 
-// splice copies between two connections until both ways have ended, and closes
-// them.
+// splice copies between two connections until both directions have ended, and closes them.
 func splice(a, b net.Conn) {
 	var ways sync.WaitGroup
 	one := func(to, from net.Conn) {
-		_, _ = io.Copy(to, from) // either side may end it
+		_, _ = io.Copy(to, from) // either side may disconnect
 		if c, ok := to.(interface{ CloseWrite() error }); ok {
 			_ = c.CloseWrite()
 		} else {

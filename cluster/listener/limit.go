@@ -6,27 +6,26 @@ import (
 	"sync"
 )
 
-// share is how much of a limit one address may take, so that a client who opens
-// connections without end keeps no server from the others.
+// One address may use 1/share of the connection limit, so a single client cannot lock out the other servers.
 const share = 8
 
-// limited takes so many connections at once, an eighth of them from one address.
-// Those beyond end at once.
-type limited struct {
+// limitListener limits concurrent connections, in total and per address. It closes excess connections
+// immediately.
+type limitListener struct {
 	net.Listener
 	limit int
 
-	mu  sync.Mutex
-	all int
-	of  map[netip.Addr]int
+	mu         sync.Mutex
+	total      int
+	perAddress map[netip.Addr]int
 }
 
-func limit(l net.Listener, n int) *limited {
-	return &limited{Listener: l, limit: n, of: map[netip.Addr]int{}}
+func limit(l net.Listener, n int) *limitListener {
+	return &limitListener{Listener: l, limit: n, perAddress: map[netip.Addr]int{}}
 }
 
 // Accept implements [net.Listener].
-func (l *limited) Accept() (net.Conn, error) {
+func (l *limitListener) Accept() (net.Conn, error) {
 	for {
 		c, err := l.Listener.Accept()
 		if err != nil {
@@ -36,41 +35,41 @@ func (l *limited) Accept() (net.Conn, error) {
 		if from.Is6() { // one client can have a whole /64
 			from = netip.PrefixFrom(from.WithZone(""), 64).Masked().Addr()
 		}
-		if l.take(from) {
-			return &counted{Conn: c, done: sync.OnceFunc(func() { l.give(from) })}, nil
+		if l.acquire(from) {
+			return &countedConn{Conn: c, done: sync.OnceFunc(func() { l.release(from) })}, nil
 		}
 		c.Close()
 	}
 }
 
-func (l *limited) take(from netip.Addr) bool {
+func (l *limitListener) acquire(from netip.Addr) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.all >= l.limit || l.of[from] >= max(1, l.limit/share) {
+	if l.total >= l.limit || l.perAddress[from] >= max(1, l.limit/share) {
 		return false
 	}
-	l.all++
-	l.of[from]++
+	l.total++
+	l.perAddress[from]++
 	return true
 }
 
-func (l *limited) give(from netip.Addr) {
+func (l *limitListener) release(from netip.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.all--
-	if l.of[from]--; l.of[from] == 0 {
-		delete(l.of, from)
+	l.total--
+	if l.perAddress[from]--; l.perAddress[from] == 0 {
+		delete(l.perAddress, from)
 	}
 }
 
-// counted is a connection that counts until it is closed.
-type counted struct {
+// countedConn counts towards the limits until it is closed.
+type countedConn struct {
 	net.Conn
 	done func()
 }
 
 // Close implements [net.Conn].
-func (c *counted) Close() error {
+func (c *countedConn) Close() error {
 	defer c.done()
 	return c.Conn.Close()
 }

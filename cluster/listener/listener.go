@@ -23,7 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
-// The protocols (ALPN) of the listener beside HTTP's.
+// journalProtocol is the ALPN protocol of Raft connections.
 const journalProtocol = "troupe-journal"
 
 // MachineName is the name (SNI) with which a client addresses the node itself instead of the API server.
@@ -47,15 +47,15 @@ type Config struct {
 }
 
 const (
-	helloWait = 10 * time.Second
-	dialWait  = 2 * time.Second
+	helloTimeout = 10 * time.Second
+	dialTimeout  = 2 * time.Second
 )
 
 // Listener is an open port.
 type Listener struct {
 	config   Config
 	listener Socket
-	limited  *limited // counts connections across calls of Run
+	limited  *limitListener // counts connections across calls of Run
 	journal  *stream
 	server   atomic.Pointer[http.Server]
 	prepare  *sync.Once // of the server, which the result of Also shares
@@ -65,7 +65,7 @@ type Listener struct {
 func Listen(c Config) (*Listener, error) {
 	var how net.ListenConfig
 	if c.Early {
-		how.Control = early
+		how.Control = freeBind
 	}
 	l, err := how.Listen(context.Background(), "tcp", c.Listen)
 	if err != nil {
@@ -88,8 +88,8 @@ func (l *Listener) Also(address string) (*Listener, error) {
 	return other, err
 }
 
-// early lets a socket have an address before the host has it.
-func early(_, _ string, raw syscall.RawConn) error {
+// freeBind lets a socket bind to an address that the host does not have yet.
+func freeBind(_, _ string, raw syscall.RawConn) error {
 	var err error
 	failed := raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_FREEBIND, 1) })
 	return cmp.Or(failed, err)
@@ -103,7 +103,7 @@ func (l *Listener) Serve(s *http.Server) error { return l.Run(context.Background
 func (l *Listener) Run(ctx context.Context, s *http.Server) error {
 	l.prepare.Do(func() {
 		s.TLSConfig = l.config.Store.Listener("h2", "http/1.1", journalProtocol)
-		s.TLSNextProto = map[string]func(*http.Server, *tls.Conn, http.Handler){journalProtocol: l.journal.take}
+		s.TLSNextProto = map[string]func(*http.Server, *tls.Conn, http.Handler){journalProtocol: l.journal.serveConn}
 		s.Protocols = new(http.Protocols)
 		s.Protocols.SetHTTP1(true)
 		s.Protocols.SetHTTP2(true)
@@ -118,7 +118,7 @@ func (l *Listener) Run(ctx context.Context, s *http.Server) error {
 	defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
 	var served net.Listener = all
 	if l.config.Servers != nil {
-		own := &handed{address: all.Addr(), accepted: make(chan net.Conn), closed: make(chan struct{})}
+		own := &routedListener{address: all.Addr(), accepted: make(chan net.Conn), closed: make(chan struct{})}
 		routing.Go(func() { l.route(all, own) })
 		served = own
 	}
@@ -145,7 +145,7 @@ func (l *Listener) Close() error {
 }
 
 // route passes the connections for this worker node to own, and forwards the others to a server.
-func (l *Listener) route(from net.Listener, own *handed) {
+func (l *Listener) route(from net.Listener, own *routedListener) {
 	defer own.Close()
 	for {
 		c, err := from.Accept()
@@ -154,29 +154,29 @@ func (l *Listener) route(from net.Listener, own *handed) {
 		}
 		if err != nil {
 			l.config.Log.Warn("cannot accept a connection", "error", err)
-			time.Sleep(dialWait / 100)
+			time.Sleep(dialTimeout / 100)
 			continue
 		}
 		go func() {
-			name, all, err := hello(c)
+			name, all, err := peekServerName(c)
 			switch {
 			case err != nil:
 				l.config.Log.Debug("closed a connection that does not use TLS", "peer", c.RemoteAddr(), "error", err)
 				c.Close()
 			case name == MachineName:
-				own.hand(all)
+				own.deliver(all)
 			default:
-				l.pass(all)
+				l.forward(all)
 			}
 		}()
 	}
 }
 
-// pass hands a client's connection on to a server, byte by byte.
-func (l *Listener) pass(c net.Conn) {
+// forward proxies a client's TCP connection to the first reachable server.
+func (l *Listener) forward(c net.Conn) {
 	defer c.Close()
 	for _, address := range l.config.Servers() {
-		server, err := net.DialTimeout("tcp", address, dialWait)
+		server, err := net.DialTimeout("tcp", address, dialTimeout)
 		if err != nil {
 			continue
 		}
@@ -193,16 +193,16 @@ func ToMachine(s *pki.Store, node, protocol string) *tls.Config {
 	return config
 }
 
-type wanted struct{}
+type wantedNodeKey struct{}
 
 // Want returns a context whose requests only the named node can answer, whichever host has its address.
 func Want(ctx context.Context, node string) context.Context {
-	return context.WithValue(ctx, wanted{}, node)
+	return context.WithValue(ctx, wantedNodeKey{}, node)
 }
 
-// Wanted is the node of Want; "" if none was named.
+// Wanted returns the node name that [Want] set, or "".
 func Wanted(ctx context.Context) string {
-	node, _ := ctx.Value(wanted{}).(string)
+	node, _ := ctx.Value(wantedNodeKey{}).(string)
 	return node
 }
 
@@ -222,7 +222,7 @@ func Transport(s *pki.Store, node func(address string) string, http2 bool) *http
 				name = node(address)
 			}
 			config := ToMachine(s, name, protocol)
-			d := tls.Dialer{NetDialer: &net.Dialer{Timeout: dialWait}, Config: config}
+			d := tls.Dialer{NetDialer: &net.Dialer{Timeout: dialTimeout}, Config: config}
 			return d.DialContext(ctx, network, address)
 		},
 		Protocols:         protocols,
@@ -239,12 +239,12 @@ type stream struct {
 	once     sync.Once
 }
 
-// Journal is how the journal's servers reach each other. Only servers get in.
+// Journal returns the transport for Raft. It accepts only servers.
 func (l *Listener) Journal() *stream { return l.journal } //nolint:revive // it is a raftlog.Stream
 
-// take is called with each connection that asks for the journal. The connection
-// ends when it returns.
-func (s *stream) take(_ *http.Server, c *tls.Conn, _ http.Handler) {
+// serveConn authorizes a Raft connection and passes it to Accept. It then blocks, because net/http closes the
+// connection when it returns.
+func (s *stream) serveConn(_ *http.Server, c *tls.Conn, _ http.Handler) {
 	state := c.ConnectionState()
 	defer s.shared.config.Clients.add(&Client{TLS: &state, conn: c})()
 	who, err := s.shared.config.Store.Who(state)
@@ -264,14 +264,14 @@ func (s *stream) take(_ *http.Server, c *tls.Conn, _ http.Handler) {
 	}
 	ended := make(chan struct{})
 	select {
-	case s.accepted <- &taken{Conn: c, authorize: authorize, ended: ended}:
+	case s.accepted <- &peerConn{Conn: c, authorize: authorize, ended: ended}:
 		<-ended
 	case <-s.closed:
 	}
 }
 
-// taken is a connection that signals when it is closed.
-type taken struct {
+// peerConn is a Raft connection that authorizes its peer on every read, and signals when it is closed.
+type peerConn struct {
 	net.Conn
 	authorize func() error // the peer may have been removed meanwhile
 	ended     chan struct{}
@@ -279,7 +279,7 @@ type taken struct {
 }
 
 // Read implements [net.Conn].
-func (t *taken) Read(b []byte) (int, error) {
+func (t *peerConn) Read(b []byte) (int, error) {
 	n, err := t.Conn.Read(b)
 	if refused := t.authorize(); refused != nil {
 		return 0, refused
@@ -288,7 +288,7 @@ func (t *taken) Read(b []byte) (int, error) {
 }
 
 // Close implements [net.Conn].
-func (t *taken) Close() error {
+func (t *peerConn) Close() error {
 	err := t.Conn.Close()
 	t.once.Do(func() { close(t.ended) })
 	return err
@@ -329,15 +329,15 @@ func (s *stream) Dial(address string, timeout time.Duration) (net.Conn, error) {
 	return c, nil
 }
 
-// handed is a listener of connections that route has accepted.
-type handed struct {
+// routedListener is a listener of connections that route has accepted.
+type routedListener struct {
 	address  net.Addr
 	accepted chan net.Conn
 	closed   chan struct{}
 	once     sync.Once
 }
 
-func (h *handed) hand(c net.Conn) {
+func (h *routedListener) deliver(c net.Conn) {
 	select {
 	case h.accepted <- c:
 	case <-h.closed:
@@ -346,7 +346,7 @@ func (h *handed) hand(c net.Conn) {
 }
 
 // Accept implements [net.Listener].
-func (h *handed) Accept() (net.Conn, error) {
+func (h *routedListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-h.accepted:
 		return c, nil
@@ -356,10 +356,10 @@ func (h *handed) Accept() (net.Conn, error) {
 }
 
 // Addr implements [net.Listener].
-func (h *handed) Addr() net.Addr { return h.address }
+func (h *routedListener) Addr() net.Addr { return h.address }
 
 // Close implements [net.Listener].
-func (h *handed) Close() error {
+func (h *routedListener) Close() error {
 	h.once.Do(func() { close(h.closed) })
 	return nil
 }

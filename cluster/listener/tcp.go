@@ -9,7 +9,7 @@ import (
 // ListenTCP opens a plain IPv4 port that accepts up to n concurrent connections, an eighth of
 // them from one address. The host need not have the address yet.
 func ListenTCP(ctx context.Context, at netip.AddrPort, n int) (net.Listener, error) {
-	l, err := (&net.ListenConfig{Control: early}).Listen(ctx, "tcp4", at.String())
+	l, err := (&net.ListenConfig{Control: freeBind}).Listen(ctx, "tcp4", at.String())
 	if err != nil {
 		return nil, err
 	}

@@ -18,57 +18,53 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Every is how often a machine says that it lives. A fifth of it is left to
-// chance, so that machines that start together do not speak together.
+// Every is the heartbeat interval. A fifth of it is jitter, so that nodes that start together do not stay in
+// step.
 const Every = time.Second
 
-// Margin is what a leader waits for after a lease that it has given: the keeper
-// has to end the containers meanwhile.
+// Margin is how long the leader waits after a lease has expired, so that the keeper has time to kill the
+// containers.
 const Margin = 3 * time.Second
 
 type (
-	// Heartbeat says that a machine lives. Its actor heartbeat sends it to the
-	// leader's actor liveness; the answer is Heard with the same number.
+	// Heartbeat reports that a node is alive. The node's heartbeat actor sends it to the leader's liveness actor,
+	// which responds with a Heard of the same number.
 	Heartbeat struct {
 		Node   string
-		Number uint64 // higher than any before from this life of the actor
+		Number uint64 // increases until the heartbeat actor restarts
 		Fault  Fault
-		// Answer is who hears the answer; nil: the sender. Who hands on another
-		// machine's heartbeat names itself here, and sends no request: it would take
-		// word that nobody was there for word of what else it has asked for.
+		// Answer receives the response; nil means the sender. An actor that forwards another node's heartbeat sets it
+		// to itself instead of sending a request. Otherwise it would mistake a dead letter response for the failure of
+		// one of its other requests.
 		Answer *actor.PID
 	}
 
-	// Heard answers Heartbeat.
+	// Heard is the response to a Heartbeat.
 	Heard struct {
 		Number uint64
-		Epoch  journal.Epoch // of the leader that answers
-		Lease  time.Duration // from when the heartbeat was sent; 0: none is given
+		Epoch  journal.Epoch // of the responding leader
+		Lease  time.Duration // counted from when the heartbeat was sent; 0: no lease
 	}
 )
 
-// Patience is how long a cluster waits for what. Zero fields are the defaults.
+// Patience holds the timeouts for node failures. A zero field selects its default.
 type Patience struct {
-	// Silence is how long nothing may be heard of a machine until it counts as
-	// not ready; 0: 4 s.
+	// Silence is how long a node can miss heartbeats before it is no longer ready. The default is 4 s.
 	Silence time.Duration
-	// Unreachable is how long pods without a toleration of their own for the
-	// taint node.kubernetes.io/unreachable stay bound to a machine that has it;
-	// 0: 250 ms. Kubernetes adds a toleration of 300 s to each pod instead.
+	// Unreachable is how long pods stay on a node with the taint node.kubernetes.io/unreachable, unless they have
+	// their own toleration. The default is 250 ms. Kubernetes adds a toleration of 300 s to each pod instead.
 	Unreachable time.Duration
-	// NotReady is the same for node.kubernetes.io/not-ready, of a machine that
-	// says itself that it cannot run pods; 0: 30 s. Such a machine lives, and
-	// what runs there runs on while its container runtime starts again.
+	// NotReady is the same for node.kubernetes.io/not-ready, where the node itself reports that it cannot run
+	// pods. The default is 30 s: the node is alive, and its containers keep running while the runtime restarts.
 	NotReady time.Duration
-	// Hold is how long nothing is replaced after many machines have become silent
-	// at once; 0: 5 min.
+	// Hold is how long no pods are replaced after many nodes have become unreachable together. The default is 5
+	// min.
 	Hold time.Duration
-	// Lease is how long a machine may run at-most-once pods without being heard;
-	// 0: 15 s.
+	// Lease is how long a node may run at-most-once pods without a heartbeat response. The default is 15 s.
 	Lease time.Duration
 }
 
-// Filled is p with its defaults.
+// Filled returns p with defaults for its zero fields.
 func (p Patience) Filled() Patience {
 	p.Silence = cmp.Or(p.Silence, 4*time.Second)
 	p.Unreachable = cmp.Or(p.Unreachable, 250*time.Millisecond)
@@ -78,12 +74,11 @@ func (p Patience) Filled() Patience {
 	return p
 }
 
-// LeaseEnded is the annotation of a Node whose machine can have no lease any
-// more: what may run once at most, and ran there, may run elsewhere. Its value
-// is when that was found, for people.
+// LeaseEnded is the annotation of a Node whose lease has certainly expired, so that its at-most-once pods may
+// start elsewhere. The value, the time when that was determined, is only informational.
 const LeaseEnded = "troupe.sh/lease-ended"
 
-// Fencing tells an operator how to vouch that nothing runs on a silent machine.
+// Fencing tells an administrator how to confirm that nothing runs on an unreachable node.
 func Fencing(node string) phrase.Text {
 	return phrase.Format("once you have confirmed that the node is powered off, run %s", phrase.AdminCommand("troupe taint nodes "+node+" node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"))
 }

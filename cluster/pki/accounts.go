@@ -12,7 +12,7 @@ import (
 // has the same key and a CA rotation replaces it. It does not reveal the CA's key.
 func (c *CA) TokenKey() (*ecdsa.PrivateKey, error) { return c.derive("troupe service account tokens") }
 
-// derive makes a key that follows from the CA's, for one purpose.
+// derive derives a key for one purpose from the CA's key.
 func (c *CA) derive(purpose string) (*ecdsa.PrivateKey, error) {
 	own, ok := c.key.(*ecdsa.PrivateKey)
 	if !ok {
@@ -23,7 +23,7 @@ func (c *CA) derive(purpose string) (*ecdsa.PrivateKey, error) {
 		return nil, err
 	}
 	curve := elliptic.P256()
-	for try := 0; ; try++ { // a number past the curve's order is no key: one of four billion
+	for try := 0; ; try++ { // one candidate in four billion exceeds the curve's order
 		derived, err := hkdf.Key(sha256.New, secret, []byte(c.cluster), fmt.Sprintf("%s %d", purpose, try), curve.Params().BitSize/8)
 		if err != nil {
 			return nil, err

@@ -26,16 +26,16 @@ import (
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
-// CA signs a cluster's certificates. All of its methods may be called at once.
+// CA signs a cluster's certificates. It is safe for concurrent use.
 type CA struct {
 	certificate *x509.Certificate
 	key         crypto.Signer
-	cluster     string // its id
+	cluster     string // the cluster's ID
 
 	proxyClient atomic.Pointer[[]byte] // the result of FrontProxyClient
 }
 
-// NewCA makes the CA of a new cluster with that name, and the cluster's id.
+// NewCA creates the CA of a new cluster with that name, and generates the cluster's ID.
 func NewCA(name string, now time.Time) (*CA, error) {
 	key, err := NewKey()
 	if err != nil {
@@ -88,7 +88,7 @@ func newCA(c *x509.Certificate, key crypto.Signer) (*CA, error) {
 	return &CA{certificate: c, key: key, cluster: t.cluster}, nil
 }
 
-// ParseCA reads what PEM wrote.
+// ParseCA is the inverse of [CA.PEM].
 func ParseCA(text []byte) (*CA, error) {
 	certificates, err := cert.ParseCertsPEM(text)
 	if err != nil {
@@ -105,7 +105,7 @@ func ParseCA(text []byte) (*CA, error) {
 	return newCA(certificates[0], signer)
 }
 
-// PEM is certificate and key: whoever has it is the cluster.
+// PEM encodes the certificate and the private key, which gives full control of the cluster.
 func (c *CA) PEM() ([]byte, error) {
 	key, err := keyutil.MarshalPrivateKeyToPEM(c.key)
 	if err != nil {
@@ -118,46 +118,44 @@ func (c *CA) PEM() ([]byte, error) {
 	return append(certificate, key...), nil
 }
 
-// Certificate is the CA's own.
+// Certificate returns the CA's certificate.
 func (c *CA) Certificate() *x509.Certificate { return c.certificate }
 
-// Cluster is the cluster's id.
+// Cluster returns the cluster's ID.
 func (c *CA) Cluster() string { return c.cluster }
 
-// ServerName is what every server's certificate names, whatever its address: a
-// client that does not know Troupe's identities asks for it by name (in a
-// kubeconfig, tls-server-name).
+// ServerName is a DNS name in every server's certificate. Standard TLS clients use it to verify a server at
+// any address (tls-server-name in a kubeconfig).
 const ServerName = "troupe-server"
 
-// ServiceNames are those by which pods of a cluster with that domain look for the
-// API: its service's, in all the forms that their search paths complete.
+// ServiceNames returns the DNS names of the kubernetes Service, including the short forms that a pod's search
+// path completes.
 func ServiceNames(domain string) []string {
 	const name = "kubernetes.default"
 	return []string{"kubernetes", name, name + ".svc", name + ".svc." + domain}
 }
 
-// Machine certifies a machine for [MachineLife] from now; the cluster and the
-// id follow from CA and key. A server's also names its addresses, for clients
-// that look for one of those; another machine's names none, so that it cannot
-// pass for a server.
+// Machine issues a node certificate that is valid for [MachineLife]. The cluster ID comes from the CA and the
+// machine ID from key. Only a server's certificate includes DNS names and addresses, so a worker node cannot
+// impersonate a server.
 func (c *CA) Machine(i Identity, key crypto.PublicKey, now time.Time, addresses ...netip.Addr) (*x509.Certificate, error) {
-	return c.machine(i, key, now, now.Add(MachineLife), nil, addresses)
+	return c.signNode(i, key, now, now.Add(MachineLife), nil, addresses)
 }
 
 // Renew replaces a worker node's certificate. The new one expires no earlier than the old one:
 // if this server's clock is behind, its correction must not lock the node out.
 func (c *CA) Renew(i Identity, old *x509.Certificate, now time.Time) (*x509.Certificate, error) {
-	return c.machine(i, old.PublicKey, now, now.Add(max(MachineLife, old.NotAfter.Sub(now))), nil, nil)
+	return c.signNode(i, old.PublicKey, now, now.Add(max(MachineLife, old.NotAfter.Sub(now))), nil, nil)
 }
 
-// machine is Machine; a server's certificate has more names.
-func (c *CA) machine(i Identity, key crypto.PublicKey, now, expires time.Time, names []string, addresses []netip.Addr) (*x509.Certificate, error) {
+// signNode is [CA.Machine] with an explicit expiry, and with extra DNS names for a server.
+func (c *CA) signNode(i Identity, key crypto.PublicKey, now, expires time.Time, names []string, addresses []netip.Addr) (*x509.Certificate, error) {
 	public, err := x509.MarshalPKIXPublicKey(key)
 	if err != nil {
 		return nil, err
 	}
 	i.Cluster, i.Machine = c.cluster, MachineID(public)
-	if err := i.check(); err != nil {
+	if err := i.validate(); err != nil {
 		return nil, err
 	}
 	template := &x509.Certificate{
@@ -177,8 +175,8 @@ func (c *CA) machine(i Identity, key crypto.PublicKey, now, expires time.Time, n
 	return c.sign(template, key, now)
 }
 
-// User certifies a user for ttl from now; 0 is [UserLife]. Names that are
-// Kubernetes' for machines are refused.
+// User issues a client certificate that is valid for ttl, or for [UserLife] if ttl is 0. It rejects the names
+// that Kubernetes reserves for nodes.
 func (c *CA) User(name string, groups []string, key crypto.PublicKey, ttl time.Duration, now time.Time) (*x509.Certificate, error) {
 	ttl = cmp.Or(ttl, UserLife)
 	printable := func(s string) bool {
@@ -213,7 +211,7 @@ func (c *CA) sign(template *x509.Certificate, key crypto.PublicKey, now time.Tim
 	return sign(template, c.certificate, key, c.key)
 }
 
-// sign makes a certificate; x509 chooses its serial number by chance.
+// sign creates a certificate. Package x509 picks a random serial number.
 func sign(template, parent *x509.Certificate, key crypto.PublicKey, signer crypto.Signer) (*x509.Certificate, error) {
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, key, signer)
 	if err != nil {
@@ -222,20 +220,19 @@ func sign(template, parent *x509.Certificate, key crypto.PublicKey, signer crypt
 	return x509.ParseCertificate(der)
 }
 
-// NewKey makes a key of the one kind that is taken: ECDSA P-256, which all
-// clients know.
+// NewKey generates an ECDSA P-256 key. All clients support that type, and no other is accepted.
 func NewKey() (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) }
 
-// Request is what asks for a certificate (PKCS #10, DER): the public key, and
-// proof of the other. Who it is for the answerer decides.
+// Request returns a certificate signing request (PKCS #10, DER) that only proves possession of key. The server
+// decides the subject.
 func Request(key crypto.Signer) ([]byte, error) {
 	return x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
 }
 
-const requestMax = 4096 // bytes; a Request has some 200
+const requestMax = 4096 // bytes; a Request has about 200
 
-// ParseRequest returns the key that a request proves to have. Whatever else it
-// asks for is left aside.
+// ParseRequest verifies a certificate signing request and returns its public key. All other fields are
+// ignored.
 func ParseRequest(der []byte) (*ecdsa.PublicKey, error) {
 	if len(der) > requestMax {
 		return nil, fmt.Errorf("the certificate request has %d bytes, at most %d", len(der), requestMax)

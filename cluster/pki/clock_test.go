@@ -45,7 +45,7 @@ func TestCertificatesHealAfterAClockThatWasAhead(t *testing.T) {
 	if err := s.IssueOwn(s.ca, address); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Certificate().Verify(x509.VerifyOptions{Roots: s.held.Load().pool, CurrentTime: begin}); err != nil {
+	if _, err := s.Certificate().Verify(x509.VerifyOptions{Roots: s.enrollment.Load().pool, CurrentTime: begin}); err != nil {
 		t.Errorf("a client rejects the server: %v", err)
 	}
 }

@@ -10,12 +10,12 @@ import (
 	"k8s.io/client-go/util/keyutil"
 )
 
-// FrontProxyName is whom extension servers believe when he says for whom he asks.
+// FrontProxyName is the client name from which extension API servers accept headers that identify a user.
 const FrontProxyName = "front-proxy-client"
 
-// FrontProxy is the certificate, in PEM, of the authority that the API server's own
-// certificate for extension servers comes from. It is another than the CA, which
-// certifies users by whatever name they have. Each server makes the same.
+// FrontProxy returns the certificate, in PEM, of the CA that signs the API server's client certificate for
+// extension API servers. It is separate from the cluster's CA, which can certify a user with any name. Every
+// server derives the same certificate.
 func (c *CA) FrontProxy() ([]byte, error) {
 	ca, err := c.frontProxy()
 	if err != nil {
@@ -38,7 +38,7 @@ func (c *CA) frontProxy() (*CA, error) {
 		BasicConstraintsValid: true,
 		IsCA:                  true,
 	}
-	der, err := x509.CreateCertificate(nil, template, template, key.Public(), key) // without chance the signature is always the same
+	der, err := x509.CreateCertificate(nil, template, template, key.Public(), key) // a nil reader makes the signature deterministic
 	if err != nil {
 		return nil, err
 	}
@@ -46,8 +46,8 @@ func (c *CA) frontProxy() (*CA, error) {
 	return &CA{certificate: own, key: key}, err
 }
 
-// FrontProxyClient makes what the API server shows to extension servers: a certificate
-// and its key, in PEM. Later calls return the same.
+// FrontProxyClient returns the client certificate and key, in PEM, that the API server presents to extension
+// API servers. The first call creates them.
 func (c *CA) FrontProxyClient(now time.Time) ([]byte, error) {
 	if made := c.proxyClient.Load(); made != nil {
 		return *made, nil

@@ -18,31 +18,29 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-// How long things are good for.
+// Certificate lifetimes.
 const (
-	MachineLife = 24 * time.Hour       // of a machine's certificate
-	Renewable   = 90 * 24 * time.Hour  // past its end, for the holder of its key
-	UserLife    = 24 * time.Hour       // of a user's credential, unless asked otherwise
-	UserLifeMax = 365 * 24 * time.Hour // at most
-	Leeway      = 5 * time.Minute      // by which clocks may be apart: certificates begin that much earlier
+	MachineLife = 24 * time.Hour       // of a node's certificate
+	Renewable   = 90 * 24 * time.Hour  // how long after expiry a node can still renew
+	UserLife    = 24 * time.Hour       // the default for a user's credential
+	UserLifeMax = 365 * 24 * time.Hour // the limit for a user's credential
+	Leeway      = 5 * time.Minute      // the tolerated clock skew; certificates are backdated by it
 
 	caLife = 10 * 365 * 24 * time.Hour
 )
 
-// The names that Kubernetes has for machines among users, and the group that
-// may do everything.
+// Kubernetes' user prefix and group for nodes, and its group with all permissions.
 const (
 	NodeUserPrefix = "system:node:"
 	NodesGroup     = "system:nodes"
 	MastersGroup   = "system:masters"
 )
 
-// MachineAnnotation of a Node object is the id of the machine that it stands
-// for. A machine's certificate is worth something while its Node has its id.
+// MachineAnnotation holds a Node's machine ID. A node's certificate is accepted only while its Node has the
+// same ID.
 const MachineAnnotation = "troupe.sh/machine-id"
 
-// Why somebody is not believed; test with errors.Is. The messages around them
-// say what and when.
+// Authentication errors. They are wrapped with details, so use errors.Is.
 var (
 	ErrNoCertificate = errors.New("no client certificate was presented")
 	ErrForeign       = errors.New("the certificate is not signed by this cluster's CA")
@@ -51,23 +49,22 @@ var (
 	ErrRole          = errors.New("the certificate is for another identity")
 )
 
-// Identity is who a certificate says that its holder is: a machine, which has a
-// Machine, or a user, who has a User.
+// Identity is the subject of a certificate: a node if Machine is set, or a user if User is set.
 type Identity struct {
-	Cluster string // the id of the cluster whose CA says so
+	Cluster string // the ID of the issuing cluster
 
-	Node    string // the name of the machine's Node object
-	Machine string // its id: [MachineID] of its key
+	Node    string // the name of the Node object
+	Machine string // the [MachineID] of the node's key
 	Server  bool   // it has the server role
 
 	User   string
 	Groups []string
 }
 
-// IsMachine tells whether it is a machine's.
+// IsMachine reports whether the identity is a node.
 func (i Identity) IsMachine() bool { return i.Machine != "" }
 
-// String names the identity as people know it.
+// String describes the identity for messages.
 func (i Identity) String() string {
 	switch {
 	case i.IsMachine() && i.Server:
@@ -80,12 +77,12 @@ func (i Identity) String() string {
 	return "an anonymous client"
 }
 
-// scheme is that of the URI in a certificate that says what no other field can:
-// in the CA's, troupe://CLUSTER; in a machine's, troupe://CLUSTER/ROLE/NODE/ID.
-// A user's has none: CN is the name and O are the groups, as in Kubernetes.
+// scheme is the scheme of the URI SAN in Troupe's certificates: troupe://CLUSTER for the CA, and
+// troupe://CLUSTER/ROLE/NODE/ID for a node. A user's certificate has no URI: CN is the name and O the groups,
+// as in Kubernetes.
 const scheme = "troupe"
 
-// Names tells whether a URI in a certificate would say that it is a machine's, or a CA's.
+// Names reports whether a URI SAN would mark a certificate as a node's or a CA's.
 func Names(u *url.URL) bool { return u.Scheme == scheme }
 
 const (
@@ -101,8 +98,8 @@ func (i Identity) uri() *url.URL {
 	return &url.URL{Scheme: scheme, Host: i.Cluster, Path: "/" + role + "/" + i.Node + "/" + i.Machine}
 }
 
-// check says what is wrong with the identity of a machine.
-func (i Identity) check() error {
+// validate checks the name and the IDs of a node's identity.
+func (i Identity) validate() error {
 	if why := CheckNodeName(i.Node); why != nil {
 		return why
 	}
@@ -114,7 +111,7 @@ func (i Identity) check() error {
 	return nil
 }
 
-// CheckNodeName says what is wrong with the name of a Node object; nil if nothing.
+// CheckNodeName returns an error if name is not a valid Node name.
 func CheckNodeName(name string) error {
 	if why := validation.IsDNS1123Subdomain(name); len(why) > 0 {
 		return fmt.Errorf("node name %q: %s", name, strings.Join(why, "; "))
@@ -122,7 +119,7 @@ func CheckNodeName(name string) error {
 	return nil
 }
 
-// identify reads a certificate that the cluster's CA is known to have signed.
+// identify returns the identity in a certificate whose signature has been verified.
 func identify(c *x509.Certificate, cluster string) (Identity, error) {
 	if len(c.URIs) == 0 {
 		if c.Subject.CommonName == "" {
@@ -135,21 +132,21 @@ func identify(c *x509.Certificate, cluster string) (Identity, error) {
 	if parts := strings.Split(u.Path, "/"); len(parts) == 4 {
 		i = Identity{Cluster: u.Host, Node: parts[2], Machine: parts[3], Server: parts[1] == roleServer}
 	}
-	if len(c.URIs) > 1 || i.check() != nil || i.Cluster != cluster || *i.uri() != *u {
+	if len(c.URIs) > 1 || i.validate() != nil || i.Cluster != cluster || *i.uri() != *u {
 		return Identity{}, fmt.Errorf("%w: it names %s", ErrForeign, u)
 	}
 	return i, nil
 }
 
-// MachineID is the id of the machine that holds a key, made of the public key
-// (DER, SubjectPublicKeyInfo): who asks under that id must prove to have the key.
+// MachineID derives a node's ID from its public key (DER, SubjectPublicKeyInfo), so that only the holder of
+// the private key can claim the ID.
 func MachineID(publicKey []byte) string {
-	const custom = 8 // the version of UUIDs made in ways of their own (RFC 9562, 5.8)
+	const custom = 8 // the UUID version for custom formats (RFC 9562, 5.8)
 	return uuid.NewHash(sha256.New(), uuid.Nil, publicKey, custom).String()
 }
 
-// Hash is what a cluster's CA is known by: SHA-256 of its public key (DER,
-// SubjectPublicKeyInfo), as kubeadm's --discovery-token-ca-cert-hash is.
+// Hash identifies a CA by the SHA-256 of its public key (DER, SubjectPublicKeyInfo), like kubeadm's
+// --discovery-token-ca-cert-hash.
 func Hash(ca *x509.Certificate) [sha256.Size]byte {
 	return sha256.Sum256(ca.RawSubjectPublicKeyInfo)
 }

@@ -195,7 +195,7 @@ func TestWhoIsNotBelieved(t *testing.T) {
 }
 
 func TestACertificateThatIsKnownCountsForNoMore(t *testing.T) {
-	now, other := time.Now(), founder(t).held.Load()
+	now, other := time.Now(), founder(t).enrollment.Load()
 	ca, err := NewCA(other.trust.cluster, now)
 	if err != nil {
 		t.Fatal(err)
@@ -208,10 +208,10 @@ func TestACertificateThatIsKnownCountsForNoMore(t *testing.T) {
 	}
 	shown := []*x509.Certificate{leaf}
 	for range 2 {
-		_, good := own.valid(shown, x509.ExtKeyUsageClientAuth, now)
-		_, late := own.valid(shown, x509.ExtKeyUsageClientAuth, now.Add(2*time.Hour))
-		_, serving := own.valid(shown, x509.ExtKeyUsageServerAuth, now)
-		_, elsewhere := other.valid(shown, x509.ExtKeyUsageClientAuth, now)
+		_, good := own.verify(shown, x509.ExtKeyUsageClientAuth, now)
+		_, late := own.verify(shown, x509.ExtKeyUsageClientAuth, now.Add(2*time.Hour))
+		_, serving := own.verify(shown, x509.ExtKeyUsageServerAuth, now)
+		_, elsewhere := other.verify(shown, x509.ExtKeyUsageClientAuth, now)
 		if good != nil || !errors.Is(late, ErrExpired) || !errors.Is(serving, ErrForeign) || !errors.Is(elsewhere, ErrForeign) {
 			t.Errorf("now: %v; later: %v; as a server: %v; in another cluster: %v", good, late, serving, elsewhere)
 		}
@@ -548,7 +548,7 @@ func TestNamesThatDoNotAgreeAreRefused(t *testing.T) {
 	// A user's certificate never serves, and a machine's signs nobody.
 	key, _ := NewKey()
 	user, _ := s.ca.User("ada", nil, key.Public(), 0, begin)
-	if _, err := s.held.Load().signed([]*x509.Certificate{user}, x509.ExtKeyUsageServerAuth); !errors.Is(err, ErrForeign) {
+	if _, err := s.enrollment.Load().verifySignature([]*x509.Certificate{user}, x509.ExtKeyUsageServerAuth); !errors.Is(err, ErrForeign) {
 		t.Errorf("a user serves: %v", err)
 	}
 	forged, err := sign(&x509.Certificate{

@@ -57,7 +57,7 @@ func (f *Files) identify(own *x509.Certificate) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", caFile, err)
 	}
-	i, err := t.signed([]*x509.Certificate{own}, x509.ExtKeyUsageServerAuth)
+	i, err := t.verifySignature([]*x509.Certificate{own}, x509.ExtKeyUsageServerAuth)
 	if err != nil {
 		return fmt.Errorf("%s: %w", certificateFile, err)
 	}
@@ -109,7 +109,7 @@ func (f *Files) Reissue(ca *CA, c Cluster, node string) error {
 			return err
 		}
 	}
-	own, err := s.server(ca, Identity{Node: node, Server: true}, c, nil)
+	own, err := s.signServer(ca, Identity{Node: node, Server: true}, c, nil)
 	if err != nil {
 		return err
 	}
@@ -119,5 +119,5 @@ func (f *Files) Reissue(ca *CA, c Cluster, node string) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.keep(state, own, c)
+	return s.save(state, own, c)
 }

@@ -32,7 +32,7 @@ func Published(replica *journal.State) string {
 
 // State is the CA state that this node has adopted; nil if it has not joined.
 func (s *Store) State() *CAState {
-	if h := s.held.Load(); h != nil {
+	if h := s.enrollment.Load(); h != nil {
 		return h.state
 	}
 	return nil
@@ -66,7 +66,7 @@ func (s *Store) Outdated(signed string) bool {
 func (s *Store) Adopt(next *CAState) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	h := s.held.Load()
+	h := s.enrollment.Load()
 	switch {
 	case h == nil:
 		return errNotJoined
@@ -75,7 +75,7 @@ func (s *Store) Adopt(next *CAState) error {
 	case h.identity.Server && s.LacksKeys(next):
 		return errors.New("this server does not have the new CA's key")
 	}
-	if err := s.keep(next, h.certificate.Leaf, h.cluster); err != nil || !h.identity.Server {
+	if err := s.save(next, h.certificate.Leaf, h.cluster); err != nil || !h.identity.Server {
 		return err
 	}
 	return s.dropRetiredKeys(next)

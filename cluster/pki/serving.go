@@ -38,7 +38,7 @@ func (s *CAState) issuerFor(name string) *PublicCA {
 
 // servingCertificate returns this node's certificate, on a server from the CA that the client trusts.
 func (s *Store) servingCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	h := s.held.Load()
+	h := s.enrollment.Load()
 	if h == nil {
 		return nil, errNotJoined
 	}

@@ -26,43 +26,41 @@ import (
 	"github.com/troupe-sh/troupe/internal/checkedjson"
 )
 
-// Store is a machine's own directory: its key, which it has for as long as the
-// directory lives, its certificate, and the CA that it believes. All of its
-// methods may be called at once.
+// Store is the directory with a node's private key, its certificate and the CA that it trusts. The key lasts
+// as long as the directory. A Store is safe for concurrent use.
 type Store struct {
 	dir string
 	key *ecdsa.PrivateKey
 	id  string
 	now func() time.Time
 
-	mu      sync.Mutex // of who writes
-	held    atomic.Pointer[held]
-	keys    atomic.Pointer[keyring] // nil on a worker node
-	refused atomic.Pointer[func(Identity) error]
-	sans    extraSANs
+	mu         sync.Mutex // serializes writes
+	enrollment atomic.Pointer[enrollment]
+	keys       atomic.Pointer[keyring] // nil on a worker node
+	refused    atomic.Pointer[func(Identity) error]
+	sans       extraSANs
 }
 
-// held is what a machine has once it belongs to a cluster.
-type held struct {
+// enrollment is the certificate, trusted CAs and settings of a node that has joined a cluster.
+type enrollment struct {
 	trust
 	identity    Identity
-	certificate tls.Certificate // with the CA's behind it, for who joins
+	certificate tls.Certificate // the chain includes the CA, for joining nodes
 	cluster     Cluster
 	reissued    sync.Map // *PublicCA to *tls.Certificate: the certificate, signed by another CA
 }
 
-// Cluster is what a machine must know of its cluster besides whom to believe.
+// Cluster holds the cluster's settings that every node needs.
 type Cluster struct {
 	Name     string       `json:"name"`
-	Pods     netip.Prefix `json:"pods"`     // addresses of pods
-	Services netip.Prefix `json:"services"` // addresses of services
-	Domain   string       `json:"domain"`   // names of services
+	Pods     netip.Prefix `json:"pods"`     // the pod CIDR
+	Services netip.Prefix `json:"services"` // the service CIDR
+	Domain   string       `json:"domain"`   // the cluster's DNS domain
 
 	Network clusternet.Options `json:"network,omitzero"`
 }
 
-// The files of a Store. The machine's certificate is written last: where it is,
-// the others are.
+// The files of a Store. The node's certificate is written last, so if it exists, the others do.
 const (
 	keyFile         = "machine.key"
 	certificateFile = "machine.crt"
@@ -73,8 +71,8 @@ const (
 
 var errNotJoined = errors.New("this node has not joined a cluster yet")
 
-// Open reads a directory, and makes it with a key of its own if there is none.
-// now is the machine's clock; nil is the real one.
+// Open loads the Store in dir, and creates the directory and a key if they are missing. A nil now means
+// time.Now.
 func Open(dir string, now func() time.Time) (*Store, error) {
 	if now == nil {
 		now = time.Now
@@ -93,7 +91,7 @@ func Open(dir string, now func() time.Time) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("this node's certificate, in %s: %w", dir, err)
 	}
-	s.held.Store(h)
+	s.enrollment.Store(h)
 	return s, nil
 }
 
@@ -158,14 +156,14 @@ func (s *Store) setKey(key *ecdsa.PrivateKey) error {
 	return nil
 }
 
-func (s *Store) load() (*held, error) {
+func (s *Store) load() (*enrollment, error) {
 	certificate, _, err := s.read(certificateFile)
 	if err != nil {
 		return nil, err
 	}
 	state, err := s.readState()
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("%v: it is missing", err) // not ErrNotExist: the first file is there
+		return nil, fmt.Errorf("%v: it is missing", err) // not ErrNotExist, which would mean "not joined"
 	}
 	if err != nil {
 		return nil, err
@@ -177,7 +175,7 @@ func (s *Store) load() (*held, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.hold(state, certificate, c)
+	return s.newEnrollment(state, certificate, c)
 }
 
 func (s *Store) readCluster() (c Cluster, err error) {
@@ -205,13 +203,13 @@ func (s *Store) read(file string) (_ *x509.Certificate, rest []byte, _ error) {
 	return all[0], rest, nil
 }
 
-// hold checks that all belongs together.
-func (s *Store) hold(state *CAState, certificate *x509.Certificate, c Cluster) (*held, error) {
+// newEnrollment verifies that certificate is from a CA of state and is for this node's key.
+func (s *Store) newEnrollment(state *CAState, certificate *x509.Certificate, c Cluster) (*enrollment, error) {
 	t, err := newTrust(state)
 	if err != nil {
 		return nil, err
 	}
-	i, err := t.signed([]*x509.Certificate{certificate}, x509.ExtKeyUsageServerAuth)
+	i, err := t.verifySignature([]*x509.Certificate{certificate}, x509.ExtKeyUsageServerAuth)
 	if err != nil {
 		return nil, err
 	}
@@ -224,31 +222,31 @@ func (s *Store) hold(state *CAState, certificate *x509.Certificate, c Cluster) (
 			issuer = ca
 		}
 	}
-	return &held{trust: t, identity: i, cluster: c, certificate: tls.Certificate{
+	return &enrollment{trust: t, identity: i, cluster: c, certificate: tls.Certificate{
 		Certificate: [][]byte{certificate.Raw, issuer.Certificate.Raw}, PrivateKey: s.key, Leaf: certificate,
 	}}, nil
 }
 
-// Joined tells whether the machine belongs to a cluster.
-func (s *Store) Joined() bool { return s.held.Load() != nil }
+// Joined reports whether the node belongs to a cluster.
+func (s *Store) Joined() bool { return s.enrollment.Load() != nil }
 
-// Machine is the machine's id, which it has before it belongs to a cluster.
+// Machine returns the machine ID, which exists even before the node joins.
 func (s *Store) Machine() string { return s.id }
 
-// Request asks for a certificate for the machine's key.
+// Request returns a certificate signing request for the node's key.
 func (s *Store) Request() ([]byte, error) { return Request(s.key) }
 
-// Identity is who the machine is; of a machine that has not joined, nobody.
+// Identity returns the node's identity, or the zero value if it has not joined.
 func (s *Store) Identity() Identity {
-	if h := s.held.Load(); h != nil {
+	if h := s.enrollment.Load(); h != nil {
 		return h.identity
 	}
 	return Identity{}
 }
 
-// Cluster is the cluster that the machine belongs to.
+// Cluster returns the cluster's settings, or the zero value if the node has not joined.
 func (s *Store) Cluster() Cluster {
-	if h := s.held.Load(); h != nil {
+	if h := s.enrollment.Load(); h != nil {
 		return h.cluster
 	}
 	return Cluster{}
@@ -256,22 +254,22 @@ func (s *Store) Cluster() Cluster {
 
 // CA is the certificate of the CA that signs; nil if this node has not joined.
 func (s *Store) CA() *x509.Certificate {
-	if h := s.held.Load(); h != nil {
+	if h := s.enrollment.Load(); h != nil {
 		return h.ca
 	}
 	return nil
 }
 
-// Certificate is the machine's own; nil of one that has not joined.
+// Certificate returns the node's certificate, or nil if it has not joined.
 func (s *Store) Certificate() *x509.Certificate {
-	if h := s.held.Load(); h != nil {
+	if h := s.enrollment.Load(); h != nil {
 		return h.certificate.Leaf
 	}
 	return nil
 }
 
 func (s *Store) certificate() (*tls.Certificate, error) {
-	h := s.held.Load()
+	h := s.enrollment.Load()
 	if h == nil {
 		return nil, errNotJoined
 	}
@@ -281,7 +279,7 @@ func (s *Store) certificate() (*tls.Certificate, error) {
 // Belongs returns an error unless this node has joined no cluster, or the one that has or
 // had the CA with that hash.
 func (s *Store) Belongs(ca [sha256.Size]byte) error {
-	h := s.held.Load()
+	h := s.enrollment.Load()
 	if h == nil || h.state.knows(ID(ca)) {
 		return nil
 	}
@@ -305,7 +303,7 @@ func (s *Store) JoinRotated(ca *x509.Certificate, signed string, certificate *x5
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.keep(state, certificate, c)
+	return s.save(state, certificate, c)
 }
 
 // Renewed stores a new certificate, which new connections present.
@@ -316,7 +314,7 @@ func (s *Store) Renewed(certificate *x509.Certificate) error {
 // Recertify gives a single node a new certificate after its name, its addresses or the
 // cluster's ranges have changed. Kubeconfigs and tokens stay valid.
 func (s *Store) Recertify(ca *CA, c Cluster, node string, addresses ...netip.Addr) error {
-	own, err := s.server(ca, Identity{Node: node, Server: true}, c, addresses)
+	own, err := s.signServer(ca, Identity{Node: node, Server: true}, c, addresses)
 	if err != nil {
 		return err
 	}
@@ -333,14 +331,14 @@ func (s *Store) replace(certificate *x509.Certificate, c Cluster) error {
 	case state.Previous.Issued(certificate): // this node may have reported that it no longer needs that CA
 		return fmt.Errorf("the new certificate is from CA %s, which is being retired", state.Previous.ID())
 	}
-	return s.keep(state, certificate, c)
+	return s.save(state, certificate, c)
 }
 
 // SetNetwork replaces the network options of the node's cluster.
 func (s *Store) SetNetwork(o clusternet.Options) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	h := s.held.Load()
+	h := s.enrollment.Load()
 	switch {
 	case h == nil:
 		return errNotJoined
@@ -349,16 +347,16 @@ func (s *Store) SetNetwork(o clusternet.Options) error {
 	}
 	c := h.cluster
 	c.Network = o
-	return s.keep(h.state, h.certificate.Leaf, c)
+	return s.save(h.state, h.certificate.Leaf, c)
 }
 
-// keep verifies its arguments and writes what has changed. The caller holds mu.
-func (s *Store) keep(state *CAState, certificate *x509.Certificate, c Cluster) error {
-	next, err := s.hold(state, certificate, c)
+// save verifies its arguments and writes what has changed. The caller holds mu.
+func (s *Store) save(state *CAState, certificate *x509.Certificate, c Cluster) error {
+	next, err := s.newEnrollment(state, certificate, c)
 	if err != nil {
 		return fmt.Errorf("this node's certificate: %w", err)
 	}
-	if was := s.held.Load(); was == nil || was.cluster != c || was.state != state {
+	if was := s.enrollment.Load(); was == nil || was.cluster != c || was.state != state {
 		text, err := checkedjson.Marshal(c)
 		if err != nil {
 			return err
@@ -377,7 +375,7 @@ func (s *Store) keep(state *CAState, certificate *x509.Certificate, c Cluster) e
 	if err := s.write(certificateFile, text); err != nil {
 		return err
 	}
-	s.held.Store(next)
+	s.enrollment.Store(next)
 	return nil
 }
 
@@ -409,13 +407,12 @@ func (s *Store) readState() (*CAState, error) {
 	return state, nil
 }
 
-// Found makes this machine the first server of a new cluster. After a crash it
-// goes on with the CA that was made before; a machine that belongs to a cluster
-// is left as it is.
+// Found makes this node the first server of a new cluster. After a crash it reuses the CA that it had created.
+// It leaves a node that already belongs to a cluster unchanged.
 func (s *Store) Found(sealer *seal.Sealer, c Cluster, node string, addresses ...netip.Addr) (*CA, error) {
 	ca, err := s.OpenCA(sealer)
 	if errors.Is(err, os.ErrNotExist) {
-		if h := s.held.Load(); h != nil {
+		if h := s.enrollment.Load(); h != nil {
 			return nil, fmt.Errorf("%s belongs to a worker node of cluster %q", s.dir, h.cluster.Name)
 		}
 		if ca, err = NewCA(c.Name, s.now()); err == nil {
@@ -425,30 +422,29 @@ func (s *Store) Found(sealer *seal.Sealer, c Cluster, node string, addresses ...
 	if err != nil || s.Joined() {
 		return ca, err
 	}
-	own, err := s.server(ca, Identity{Node: node, Server: true}, c, addresses)
+	own, err := s.signServer(ca, Identity{Node: node, Server: true}, c, addresses)
 	if err != nil {
 		return nil, err
 	}
 	return ca, s.Join(ca.certificate, own, c)
 }
 
-// IssueOwn gives a server a new certificate by its own hand, which needs nobody
-// else: at its start, and when the one before is due.
+// IssueOwn signs a new certificate for this server without contacting another node. It is used at startup and
+// when renewal is due.
 func (s *Store) IssueOwn(ca *CA, addresses ...netip.Addr) error {
 	i := s.Identity()
 	if !i.Server {
 		return fmt.Errorf("%s is not a server: only servers issue their own certificates", i)
 	}
-	own, err := s.server(ca, i, s.Cluster(), addresses)
+	own, err := s.signServer(ca, i, s.Cluster(), addresses)
 	if err != nil {
 		return err
 	}
 	return s.Renewed(own)
 }
 
-// server certifies this machine as a server of a cluster, by its addresses and by
-// where pods find the API.
-func (s *Store) server(ca *CA, i Identity, c Cluster, addresses []netip.Addr) (*x509.Certificate, error) {
+// signServer issues this server's certificate for addresses, the kubernetes Service and the extra SANs.
+func (s *Store) signServer(ca *CA, i Identity, c Cluster, addresses []netip.Addr) (*x509.Certificate, error) {
 	if c.Services.IsValid() {
 		addresses = append(slices.Clone(addresses), c.Services.Masked().Addr().Next())
 	}
@@ -461,10 +457,10 @@ func (s *Store) server(ca *CA, i Identity, c Cluster, addresses []netip.Addr) (*
 		}
 	}
 	now := s.now()
-	return ca.machine(i, s.key.Public(), now, now.Add(MachineLife), names, addresses)
+	return ca.signNode(i, s.key.Public(), now, now.Add(MachineLife), names, addresses)
 }
 
-// write makes or replaces a file, mode 0600.
+// write atomically creates or replaces a file with mode 0600.
 func (s *Store) write(file string, text []byte) error {
 	return atomicfile.WriteSync(s.path(file), text, 0o600)
 }

@@ -9,16 +9,15 @@ import (
 	"time"
 )
 
-// Who says who is at the other end of a connection that [Store.Listener]
-// accepted, by a certificate that is good at the time. It must be asked for
-// every request: connections outlive certificates. With ErrExpired and ErrClock
-// comes the identity, which then is good for nothing but a message.
+// Who authenticates the client of a connection that [Store.Listener] accepted. Call it for every request,
+// because connections outlive certificates. With ErrExpired and ErrClock it also returns the identity, for use
+// in messages only.
 func (s *Store) Who(c tls.ConnectionState) (Identity, error) {
-	h := s.held.Load()
+	h := s.enrollment.Load()
 	if h == nil {
 		return Identity{}, errNotJoined
 	}
-	return h.valid(c.PeerCertificates, x509.ExtKeyUsageClientAuth, s.now())
+	return h.verify(c.PeerCertificates, x509.ExtKeyUsageClientAuth, s.now())
 }
 
 // WhoRenews is Who for a renewal: the certificate may have expired up to
@@ -41,31 +40,30 @@ func (s *Store) WhoRenews(c tls.ConnectionState) (Identity, error) {
 	return i, err
 }
 
-// Listener is for what clients and machines connect to. Who shows no
-// certificate is let in, and so is one that has expired: what either may do
-// [Store.Who] decides, request by request. One of another cluster is refused.
+// Listener returns the TLS configuration for serving users and nodes. The handshake rejects another cluster's
+// certificates, but accepts a missing or expired one: [Store.Who] authenticates each request.
 func (s *Store) Listener(protocols ...string) *tls.Config {
-	c := base()
+	c := baseConfig()
 	c.NextProtos = protocols
 	c.GetCertificate = s.servingCertificate
 	c.ClientAuth = tls.RequestClientCert
-	c.SessionTicketsDisabled = true // what was believed once is not believed again
+	c.SessionTicketsDisabled = true // every connection presents its certificate again
 	c.VerifyConnection = func(state tls.ConnectionState) error {
 		if len(state.PeerCertificates) == 0 {
 			return nil
 		}
-		h := s.held.Load()
+		h := s.enrollment.Load()
 		if h == nil {
 			return errNotJoined
 		}
-		_, err := h.signed(state.PeerCertificates, x509.ExtKeyUsageClientAuth)
+		_, err := h.verifySignature(state.PeerCertificates, x509.ExtKeyUsageClientAuth)
 		return err
 	}
 	return c
 }
 
-// MachineListener lets nobody in but machines with a good certificate that
-// known, if there is one, does not refuse.
+// MachineListener returns a TLS configuration that accepts only nodes with a valid certificate. known, if set,
+// can reject a node.
 func (s *Store) MachineListener(known func(Identity) error, protocols ...string) *tls.Config {
 	c := s.Listener(protocols...)
 	c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return s.certificate() }
@@ -85,8 +83,7 @@ func (s *Store) MachineListener(known func(Identity) error, protocols ...string)
 	return c
 }
 
-// Refuse has this machine connect to nobody any more for whom f gives an error,
-// but for [Store.ToPeer].
+// Refuse blocks new outgoing connections to the nodes for which f returns an error. [Store.ToPeer] is exempt.
 func (s *Store) Refuse(f func(Identity) error) { s.refused.Store(&f) }
 
 func (s *Store) refuse(i Identity) error {
@@ -96,27 +93,26 @@ func (s *Store) refuse(i Identity) error {
 	return nil
 }
 
-// ToServer is for connections to any of the cluster's servers. The machine
-// shows its own certificate.
+// ToServer returns the TLS configuration for connecting to any server with this node's certificate.
 func (s *Store) ToServer(protocols ...string) *tls.Config {
-	return s.dial(func(i Identity) error { return cmp.Or(aServer(i), s.refuse(i)) }, protocols)
+	return s.clientConfig(func(i Identity) error { return cmp.Or(requireServer(i), s.refuse(i)) }, protocols)
 }
 
-// ToPeer is ToServer also for one that is refused: who belongs to the journal
-// the journal decides.
-func (s *Store) ToPeer(protocols ...string) *tls.Config { return s.dial(aServer, protocols) }
+// ToPeer is like [Store.ToServer] but ignores [Store.Refuse], because Raft decides its own membership.
+func (s *Store) ToPeer(protocols ...string) *tls.Config {
+	return s.clientConfig(requireServer, protocols)
+}
 
-func aServer(i Identity) error {
+func requireServer(i Identity) error {
 	if !i.Server {
 		return fmt.Errorf("%w: reached %s, expected a server", ErrRole, i)
 	}
 	return nil
 }
 
-// ToMachine is for connections to the machine with that id, whatever address
-// it is found at.
+// ToMachine returns the TLS configuration for connecting to the node with that machine ID, at any address.
 func (s *Store) ToMachine(id string, protocols ...string) *tls.Config {
-	return s.dial(func(i Identity) error {
+	return s.clientConfig(func(i Identity) error {
 		if i.Machine != id {
 			return fmt.Errorf("%w: reached %s (%s), expected the node with ID %s", ErrRole, i, i.Machine, id)
 		}
@@ -124,21 +120,21 @@ func (s *Store) ToMachine(id string, protocols ...string) *tls.Config {
 	}, protocols)
 }
 
-func (s *Store) dial(wanted func(Identity) error, protocols []string) *tls.Config {
-	c := base()
+func (s *Store) clientConfig(wanted func(Identity) error, protocols []string) *tls.Config {
+	c := baseConfig()
 	c.NextProtos = protocols
 	c.ServerName = ServerName // without a name a server presents its certificate for pods
 	if ca := s.CA(); ca != nil {
 		c.ServerName = ServerNameOf(ca)
 	}
 	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return s.certificate() }
-	c.InsecureSkipVerify = true // names mean nothing here; VerifyConnection decides
+	c.InsecureSkipVerify = true // VerifyConnection checks the identity instead of a host name
 	c.VerifyConnection = func(state tls.ConnectionState) error {
-		h := s.held.Load()
+		h := s.enrollment.Load()
 		if h == nil {
 			return errNotJoined
 		}
-		i, err := h.valid(state.PeerCertificates, x509.ExtKeyUsageServerAuth, s.now())
+		i, err := h.verify(state.PeerCertificates, x509.ExtKeyUsageServerAuth, s.now())
 		if err != nil {
 			return err
 		}
@@ -147,10 +143,9 @@ func (s *Store) dial(wanted func(Identity) error, protocols []string) *tls.Confi
 	return c
 }
 
-// ToNode is [Store.ToMachine] for who knows the machine's Node name alone, from
-// somewhere that it can believe.
+// ToNode is like [Store.ToMachine] for a node name, which must come from a trusted source.
 func (s *Store) ToNode(name string, protocols ...string) *tls.Config {
-	return s.dial(func(i Identity) error {
+	return s.clientConfig(func(i Identity) error {
 		if i.Node != name {
 			return fmt.Errorf("%w: reached %s, expected node %q", ErrRole, i, name)
 		}
@@ -158,8 +153,7 @@ func (s *Store) ToNode(name string, protocols ...string) *tls.Config {
 	}, protocols)
 }
 
-// Due is when a certificate of a machine is to be renewed: after two thirds of
-// its life.
+// Due returns when a node's certificate should be renewed: after two thirds of its lifetime.
 func Due(c *x509.Certificate) time.Time {
 	begin := c.NotBefore.Add(Leeway)
 	return begin.Add(c.NotAfter.Sub(begin) * 2 / 3)

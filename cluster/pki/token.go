@@ -37,7 +37,7 @@ func ParseRole(text string) (Role, error) {
 	return "", fmt.Errorf("role %q: must be %q, %q or %q", text, RoleServer, RoleNode, RoleWitness)
 }
 
-// Token lets one machine join. Its text is one word of letters, digits and
+// Token lets one node join. Its text is one word of letters, digits and
 // underscores, which a double click selects whole:
 //
 //	troupe_ROLE_ID_REST
@@ -48,7 +48,7 @@ func ParseRole(text string) (Role, error) {
 type Token struct {
 	Role   Role
 	ID     string           // of the Secret bootstrap-token-ID
-	Secret [secretSize]byte // proves the token
+	Secret [secretSize]byte // authenticates the joining node
 	CA     [sha256.Size]byte
 
 	servers string // each address in binary form, after a byte with its length
@@ -98,7 +98,7 @@ const (
 
 var letters = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
-// NewToken makes one for the cluster of that CA.
+// NewToken generates a token for the cluster whose CA has that hash.
 func NewToken(r Role, ca [sha256.Size]byte) Token {
 	t := Token{Role: r, CA: ca}
 	id := make([]byte, idSize)
@@ -108,7 +108,7 @@ func NewToken(r Role, ca [sha256.Size]byte) Token {
 	return t
 }
 
-// Text is what a person copies.
+// Text returns the full token, including its secret.
 func (t Token) Text() string {
 	head := t.head()
 	rest := bytes.Join([][]byte{t.Secret[:], t.CA[:], []byte(t.servers)}, nil)
@@ -117,7 +117,7 @@ func (t Token) Text() string {
 
 func (t Token) head() string { return fmt.Sprintf("%s_%s_%s_", tokenPrefix, t.Role, t.ID) }
 
-// String is the token without what must not be seen: for logs.
+// String returns the token without its secret, for logs.
 func (t Token) String() string { return t.head() + "…" }
 
 func sum(head string, rest []byte) []byte {
@@ -148,14 +148,14 @@ func ParseToken(text string) (Token, error) {
 	copy(t.Secret[:], rest)
 	copy(t.CA[:], rest[secretSize:])
 	t = t.WithServers(parseServers(rest[secretSize+sha256.Size : len(rest)-sumSize])...)
-	if t.Text() != strings.TrimSpace(text) { // the sum too, and that there is one text for each token
+	if t.Text() != strings.TrimSpace(text) { // verifies the checksum, and that the encoding is canonical
 		return Token{}, errToken
 	}
 	return t, nil
 }
 
-// Proof is what the servers keep of a token: who has it cannot make the token
-// of it. It is bound to id and role.
+// Proof returns the one-way hash that servers store instead of the token. It covers the role, the ID and the
+// secret.
 func (t Token) Proof(r Role) string {
 	h := sha256.New()
 	fmt.Fprintf(h, "%s %s ", r, t.ID)
@@ -163,7 +163,7 @@ func (t Token) Proof(r Role) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// Proves tells whether the token is the one with that id, role and proof.
+// Proves reports whether t matches a stored ID, role and proof.
 func (t Token) Proves(id string, r Role, proof string) bool {
 	return t.ID == id && t.Role == r && subtle.ConstantTimeCompare([]byte(t.Proof(r)), []byte(proof)) == 1
 }

@@ -19,39 +19,39 @@ type trust struct {
 	ca      *x509.Certificate // the signer's
 	pool    *x509.CertPool
 	cluster string
-	// known are the certificates that it was seen to have signed: each request asks, and
-	// to check a signature takes as long as to store an object.
-	known *lru.Cache
+	// verified caches the certificates with a valid signature. Every request is authenticated, and verifying a
+	// signature costs as much as storing an object.
+	verified *lru.Cache
 }
 
-type use struct {
+type verifiedKey struct {
 	certificate [sha256.Size]byte
 	usage       x509.ExtKeyUsage
 }
 
-const knownMost = 8192 // all machines, and their users
+const verifiedCacheSize = 8192 // enough for all nodes and users
 
 func newTrust(state *CAState) (trust, error) {
 	ca := state.Signer.Certificate
 	if len(ca.URIs) != 1 || ca.URIs[0].Scheme != scheme || ca.URIs[0].Host == "" || !ca.IsCA {
 		return trust{}, errors.New("it is not the certificate of a cluster's CA")
 	}
-	t := trust{state: state, ca: ca, pool: x509.NewCertPool(), cluster: ca.URIs[0].Host, known: lru.New(knownMost)}
+	t := trust{state: state, ca: ca, pool: x509.NewCertPool(), cluster: ca.URIs[0].Host, verified: lru.New(verifiedCacheSize)}
 	for _, trusted := range state.Trusted() {
 		t.pool.AddCert(trusted.Certificate)
 	}
 	return t, nil
 }
 
-// signed tells whom the CA says that the holder of the first certificate is,
-// at whatever time; TLS has seen to it that the holder has its key.
-func (t trust) signed(shown []*x509.Certificate, usage x509.ExtKeyUsage) (Identity, error) {
+// verifySignature returns the identity in the first certificate if a trusted CA signed it, regardless of the
+// current time. TLS has already proved that the peer has the key.
+func (t trust) verifySignature(shown []*x509.Certificate, usage x509.ExtKeyUsage) (Identity, error) {
 	if len(shown) == 0 {
 		return Identity{}, ErrNoCertificate
 	}
 	leaf := shown[0]
-	key := use{sha256.Sum256(leaf.Raw), usage}
-	if _, ok := t.known.Get(key); ok {
+	key := verifiedKey{sha256.Sum256(leaf.Raw), usage}
+	if _, ok := t.verified.Get(key); ok {
 		return identify(leaf, t.cluster)
 	}
 	// A wrong clock can date a certificate outside its CA's validity. That is not a foreign signature.
@@ -68,21 +68,22 @@ func (t trust) signed(shown []*x509.Certificate, usage x509.ExtKeyUsage) (Identi
 	if _, err := undated.Verify(x509.VerifyOptions{Roots: t.pool, CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{usage}}); err != nil {
 		return Identity{}, fmt.Errorf("%w: %w", ErrForeign, err)
 	}
-	t.known.Add(key, nil)
+	t.verified.Add(key, nil)
 	return identify(leaf, t.cluster)
 }
 
-// valid is signed, at now. With ErrExpired and ErrClock comes the identity.
-func (t trust) valid(shown []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) (Identity, error) {
-	i, err := t.signed(shown, usage)
+// verify checks the signature and the validity period. With ErrExpired and ErrClock it also returns the
+// identity.
+func (t trust) verify(shown []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) (Identity, error) {
+	i, err := t.verifySignature(shown, usage)
 	if err != nil {
 		return i, err
 	}
-	return i, within(shown[0], i, now)
+	return i, checkValidity(shown[0], i, now)
 }
 
-// within compares a certificate's time with now.
-func within(c *x509.Certificate, i Identity, now time.Time) error {
+// checkValidity returns an error if now is outside c's validity period.
+func checkValidity(c *x509.Certificate, i Identity, now time.Time) error {
 	switch {
 	case now.Before(c.NotBefore):
 		return fmt.Errorf("%w: the local time is %s, but the certificate of %s is not valid before %s, so the local clock is at least %s behind the clock that issued it: synchronize both clocks (NTP)",
@@ -96,7 +97,7 @@ func within(c *x509.Certificate, i Identity, now time.Time) error {
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// Clocks says whether a clock elsewhere is too far from this machine's.
+// Clocks returns an error if the server's time (here) and a node's (there) differ by more than [Leeway].
 func Clocks(here, there time.Time) error {
 	if apart := here.Sub(there).Abs(); apart > Leeway {
 		return fmt.Errorf("%w: the server's time is %s and the node's is %s, which is %s it: synchronize both clocks (NTP); the limit is %s", ErrClock, stamp(here), stamp(there), wallclock.Describe(there.Sub(here)), Leeway)
@@ -104,15 +105,14 @@ func Clocks(here, there time.Time) error {
 	return nil
 }
 
-func base() *tls.Config { return &tls.Config{MinVersion: tls.VersionTLS13} }
+func baseConfig() *tls.Config { return &tls.Config{MinVersion: tls.VersionTLS13} }
 
-// Joining is for a machine that knows of a cluster nothing but the hash of its
-// CA: it believes a server of that cluster and nobody else. It shows no
-// certificate. now is the machine's clock.
+// Joining returns the TLS configuration for a node that knows only the hash of the cluster's CA. It accepts
+// only that cluster's servers, and presents no certificate.
 func Joining(ca [sha256.Size]byte, now func() time.Time) *tls.Config {
-	c := base()
+	c := baseConfig()
 	c.ServerName = serverNameByID(ID(ca))
-	c.InsecureSkipVerify = true // names mean nothing here; VerifyConnection decides
+	c.InsecureSkipVerify = true // VerifyConnection checks the identity instead of a host name
 	c.VerifyConnection = func(s tls.ConnectionState) error {
 		for _, shown := range s.PeerCertificates {
 			if Hash(shown) != ca {
@@ -122,15 +122,15 @@ func Joining(ca [sha256.Size]byte, now func() time.Time) *tls.Config {
 			if err != nil {
 				return fmt.Errorf("%w: %w", ErrForeign, err)
 			}
-			return t.server(s, now())
+			return t.verifyServer(s, now())
 		}
 		return fmt.Errorf("%w: the CA is not the one that the token names", ErrForeign)
 	}
 	return c
 }
 
-func (t trust) server(s tls.ConnectionState, now time.Time) error {
-	i, err := t.valid(s.PeerCertificates, x509.ExtKeyUsageServerAuth, now)
+func (t trust) verifyServer(s tls.ConnectionState, now time.Time) error {
+	i, err := t.verify(s.PeerCertificates, x509.ExtKeyUsageServerAuth, now)
 	if err == nil && !i.Server {
 		err = fmt.Errorf("%w: reached %s, expected a server", ErrRole, i)
 	}

@@ -26,33 +26,32 @@ import (
 	"github.com/troupe-sh/troupe/internal/checkedjson"
 )
 
-// Servers are the cluster's, those that are and those that were. All methods may
-// be called at once.
+// Servers tracks the cluster's current and removed servers. It is safe for concurrent use.
 type Servers struct {
 	file string
 	log  *slog.Logger
 
-	hub atomic.Pointer[journal.Hub] // that is followed
+	hub atomic.Pointer[journal.Hub] // set by Follow
 
 	mu   sync.RWMutex
-	kept kept
+	list serverList
 }
 
 // Server is a present or former server.
 type Server struct {
 	Node    string `json:"node"`
-	Journal string `json:"journal"` // its id there
+	Journal string `json:"journal"` // the Raft server ID
 	Witness bool   `json:"witness,omitempty"`
 }
 
-// kept is what the file holds.
-type kept struct {
-	Sequence uint64            `json:"sequence"` // at which it was so
+// serverList is the content of the file.
+type serverList struct {
+	Sequence uint64            `json:"sequence"` // of the state that the list was read from
 	Servers  map[string]Server `json:"servers"`
 	Removed  map[string]Server `json:"former"`
 }
 
-// Open reads what file holds, if it is there.
+// Open loads the list from file, which need not exist.
 func Open(file string, log *slog.Logger) (*Servers, error) {
 	s := &Servers{file: file, log: log}
 	text, err := os.ReadFile(file)
@@ -60,7 +59,7 @@ func Open(file string, log *slog.Logger) (*Servers, error) {
 		return s, nil
 	}
 	if err == nil {
-		err = checkedjson.Unmarshal(text, &s.kept)
+		err = checkedjson.Unmarshal(text, &s.list)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the list of servers %s: %w", file, err)
@@ -68,8 +67,7 @@ func Open(file string, log *slog.Logger) (*Servers, error) {
 	return s, nil
 }
 
-// Refuse is an error for a server that is none any more, and for another machine
-// whose name a new one has by now.
+// Refuse returns an error for a removed server, and for a worker node whose name now belongs to another host.
 func (s *Servers) Refuse(who pki.Identity) error {
 	if !who.Server {
 		hub := s.hub.Load()
@@ -83,7 +81,7 @@ func (s *Servers) Refuse(who pki.Identity) error {
 	}
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if was, ok := s.kept.Removed[who.Machine]; ok {
+	if was, ok := s.list.Removed[who.Machine]; ok {
 		return fmt.Errorf("%w: node %q was deleted and is no longer a server: to add it again, run \"troupe down --purge\" on it and join with a new token", rights.ErrRemoved, was.Node)
 	}
 	return nil
@@ -93,21 +91,21 @@ func (s *Servers) Refuse(who pki.Identity) error {
 func (s *Servers) Current() map[string]Server {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return maps.Clone(s.kept.Servers)
+	return maps.Clone(s.list.Servers)
 }
 
 // Sequence returns the journal's sequence number at which [Servers.Current] was recorded.
 func (s *Servers) Sequence() uint64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.kept.Sequence
+	return s.list.Sequence
 }
 
 // HadJournal reports whether a current or removed server has that ID in the journal.
 func (s *Servers) HadJournal(id string) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for _, servers := range []map[string]Server{s.kept.Servers, s.kept.Removed} {
+	for _, servers := range []map[string]Server{s.list.Servers, s.list.Removed} {
 		for _, server := range servers {
 			if server.Journal == id {
 				return true
@@ -117,27 +115,27 @@ func (s *Servers) HadJournal(id string) bool {
 	return false
 }
 
-// Journal is the id that a removed server has in the journal.
+// Journal returns the Raft ID of a removed server, or "".
 func (s *Servers) Journal(machine string) string {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.kept.Removed[machine].Journal
+	return s.list.Removed[machine].Journal
 }
 
-// Follow keeps itself up to date with a replica until ctx ends.
+// Follow updates s from a replica until ctx ends.
 func (s *Servers) Follow(ctx context.Context, hub *journal.Hub) {
 	s.hub.Store(hub)
-	observe.Aspect(ctx, hub, "nodes", idsOf, s.look)
+	observe.Aspect(ctx, hub, "nodes", idsOf, s.update)
 }
 
-// ids are those that a Node names; a server's has both.
+// ids are the machine ID and the Raft ID of a Node. Only a server has both.
 type ids struct{ machine, journal string }
 
 func idsOf(node api.Object) ids {
 	return ids{node.GetAnnotations()[pki.MachineAnnotation], node.GetAnnotations()[api.JournalAnnotation]}
 }
 
-func (s *Servers) look(state *journal.State) {
+func (s *Servers) update(state *journal.State) {
 	servers := map[string]Server{}
 	for _, r := range state.List("nodes", "") {
 		o, err := r.Object()
@@ -149,29 +147,28 @@ func (s *Servers) look(state *journal.State) {
 			servers[has.machine] = Server{o.GetName(), has.journal, witness.Is(o.(*corev1.Node))}
 		}
 	}
-	next, gone := s.kept.next(state.Seq(), servers)
-	if maps.Equal(next.Servers, s.kept.Servers) && maps.Equal(next.Removed, s.kept.Removed) {
+	next, gone := s.list.next(state.Seq(), servers)
+	if maps.Equal(next.Servers, s.list.Servers) && maps.Equal(next.Removed, s.list.Removed) {
 		return
 	}
 	for _, machine := range gone {
 		s.log.Info("a server was removed from the cluster", "peer", next.Removed[machine].Node, "machine", machine)
 	}
 	s.mu.Lock()
-	s.kept = next
+	s.list = next
 	s.mu.Unlock()
 	if err := write(s.file, next); err != nil {
 		s.log.Warn("cannot save the list of servers for the next start", "error", err)
 	}
 }
 
-// next is what is kept when these are the servers, and who has gone. A state that
-// is older, which a replica shows while it starts, teaches nothing, nor does one
-// without any, which a machine sees whose Node was deleted.
-func (k kept) next(sequence uint64, servers map[string]Server) (next kept, gone []string) {
+// next returns the list for the given current servers, and the machine IDs that were just removed. It ignores
+// an older state, which a replica has during startup, and a state without servers, which a deleted node sees.
+func (k serverList) next(sequence uint64, servers map[string]Server) (next serverList, gone []string) {
 	if sequence == 0 || sequence < k.Sequence || len(servers) == 0 {
 		return k, nil
 	}
-	next = kept{Sequence: sequence, Servers: servers, Removed: map[string]Server{}}
+	next = serverList{Sequence: sequence, Servers: servers, Removed: map[string]Server{}}
 	maps.Copy(next.Removed, k.Removed)
 	for machine, was := range k.Servers {
 		if _, ok := servers[machine]; !ok {
@@ -179,13 +176,13 @@ func (k kept) next(sequence uint64, servers map[string]Server) (next kept, gone 
 			gone = append(gone, machine)
 		}
 	}
-	for machine := range servers { // it has come back
+	for machine := range servers { // a removed server can join again
 		delete(next.Removed, machine)
 	}
 	return next, gone
 }
 
-func write(file string, k kept) error {
+func write(file string, k serverList) error {
 	text, err := checkedjson.Marshal(k)
 	if err != nil {
 		return err

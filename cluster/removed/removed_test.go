@@ -27,7 +27,7 @@ func TestWhoIsAServerNoMore(t *testing.T) {
 		}
 		return m
 	}
-	k := kept{Sequence: 10, Servers: all("a", "b"), Removed: all("x")}
+	k := serverList{Sequence: 10, Servers: all("a", "b"), Removed: all("x")}
 	for name, c := range map[string]struct {
 		sequence        uint64
 		now             []string

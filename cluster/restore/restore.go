@@ -23,16 +23,16 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
 )
 
-// Here is what takes over a saved state.
+// Here describes the cluster that restores a snapshot.
 type Here struct {
-	Services netip.Prefix // where its services have their addresses
+	Services netip.Prefix // its service CIDR
 	Network  clusternet.Options
-	Own      *seal.Sealer // its keys
-	Theirs   *seal.Sealer // of who saved the state; nil: they are among its own
+	Own      *seal.Sealer // its encryption keys
+	Theirs   *seal.Sealer // the keys of the cluster that saved the snapshot; nil if Own has them
 }
 
-// Amend says what is to be other than it was saved; it is an argument of
-// raftlog's Restore. What could not be used afterwards is an error.
+// Amend returns the changes that adapt a snapshot to this cluster, for raftlog's Restore. It returns an error
+// if the restored state would be unusable.
 func (h Here) Amend(saved, now *journal.State) ([]journal.Change, error) {
 	if err := errors.Join(features.CheckAgent(saved, "the snapshot"), h.checkAddresses(saved)); err != nil {
 		return nil, err
@@ -41,18 +41,18 @@ func (h Here) Amend(saved, now *journal.State) ([]journal.Change, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, f := range []func(saved, now *journal.State) ([]journal.Change, error){h.secrets, homeless, reprieved} {
+	for _, f := range []func(saved, now *journal.State) ([]journal.Change, error){h.reencryptSecrets, reschedulePods, resetRetention} {
 		more, err := f(saved, now)
 		if err != nil {
 			return nil, err
 		}
-		changes = append(more, changes...) // a token's Secret is removed after it was sealed anew
+		changes = append(more, changes...) // a token's deletion must follow its re-encryption
 	}
 	return changes, nil
 }
 
-// secrets seals with the keys of here what theirs open.
-func (h Here) secrets(saved, _ *journal.State) (changes []journal.Change, err error) {
+// reencryptSecrets encrypts with h.Own the Secrets that only h.Theirs can decrypt.
+func (h Here) reencryptSecrets(saved, _ *journal.State) (changes []journal.Change, err error) {
 	for _, r := range saved.List(api.Secrets, "") {
 		_, err := h.Own.Open(r.Key, r.Value)
 		if err == nil {
@@ -70,10 +70,9 @@ func (h Here) secrets(saved, _ *journal.State) (changes []journal.Change, err er
 	return changes, nil
 }
 
-// homeless lets the pods of machines that are not here be placed anew. They are
-// new pods of the same names: should their machines still run the old ones,
-// those are not taken for them.
-func homeless(saved, now *journal.State) (changes []journal.Change, err error) {
+// reschedulePods unbinds the pods of nodes that are not in this cluster. They keep their names and get new
+// UIDs, so they cannot be confused with old pods that those nodes may still run.
+func reschedulePods(saved, now *journal.State) (changes []journal.Change, err error) {
 	for _, r := range saved.List("pods", "") {
 		o, err := r.Object()
 		if err != nil {
@@ -95,16 +94,16 @@ func homeless(saved, now *journal.State) (changes []journal.Change, err error) {
 	return changes, nil
 }
 
-// reprieved lets the time for which the volumes of deleted claims are kept begin anew: one
-// may have been undeleted since, and have data that is in use.
-func reprieved(saved, _ *journal.State) (changes []journal.Change, err error) {
+// resetRetention restarts the retention period of the volumes of deleted PVCs. Such a volume may have been
+// undeleted since the snapshot, and hold live data.
+func resetRetention(saved, _ *journal.State) (changes []journal.Change, err error) {
 	for _, r := range saved.List(api.Volumes, "") {
 		o, err := r.Object()
 		if err != nil {
 			return nil, err
 		}
 		v := o.(*corev1.PersistentVolume)
-		status, unreadable := persistent.StatusOf(v) // such a one is left alone by its actor too
+		status, unreadable := persistent.StatusOf(v) // the volume's actor also ignores an unreadable status
 		if !persistent.Ours(v) || unreadable != nil || status.Trimmed.IsZero() {
 			continue
 		}

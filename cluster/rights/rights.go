@@ -34,8 +34,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
-// Objects is the replica that the judge sees; [journal.State] and [journal.Hub]
-// are.
+// Objects is the cluster state that authorization reads. [journal.State] and [journal.Hub] implement it.
 type Objects interface {
 	Get(api.Key) (*journal.Record, bool)
 	Index(term, resource string) []*journal.Record
@@ -51,20 +50,18 @@ const (
 // maxProviderID is the limit of a join request too.
 const maxProviderID = 2048
 
-// Shared are the resources whose objects every machine may read.
+// Shared are the resources that every node may read.
 var Shared = []string{nodes, "namespaces", "services", "endpoints", "endpointslices.discovery.k8s.io"}
 
-// ErrNotReady says that this replica is empty, so that nobody can be judged by
-// it yet.
+// ErrNotReady reports that the replica is still empty, so it cannot authorize any node.
 var ErrNotReady = errors.New("this server has not loaded the cluster state yet")
 
-// ErrRemoved says that a machine is no member any more, or of another name.
+// ErrRemoved reports that a certificate's Node was deleted or belongs to another host.
 var ErrRemoved = errors.New("the node is not a member of the cluster")
 
-// Known says whether a machine's certificate is worth anything: whether a Node
-// of its name has its id. It is to be asked for every request. Raft's own stream
-// is the exception: its peers are those of raft's configuration, since replicas
-// come up to date by that stream alone.
+// Known returns an error unless the Node that a certificate names has the certificate's machine ID. Call it
+// for every request. Raft connections are the exception: they follow the Raft configuration, because a replica
+// needs them to catch up.
 func Known(o Objects, who pki.Identity) error {
 	if o.Seq() == 0 {
 		return ErrNotReady
@@ -79,7 +76,7 @@ func Known(o Objects, who pki.Identity) error {
 	return nil
 }
 
-// nodeOf is the Node of a machine. It may be deleted while the machine is judged.
+// nodeOf returns the caller's Node, which can be deleted at any time during authorization.
 func nodeOf(o Objects, who pki.Identity) (*corev1.Node, error) {
 	node, err := get[*corev1.Node](o, api.Key{Resource: nodes, Name: who.Node})
 	if err == nil && node == nil {
@@ -88,7 +85,7 @@ func nodeOf(o Objects, who pki.Identity) (*corev1.Node, error) {
 	return node, err
 }
 
-// get reads an object of a kind; nil if there is none.
+// get returns the object with that key, or nil if there is none.
 func get[T api.Object](o Objects, key api.Key) (none T, err error) {
 	r, ok := o.Get(key)
 	if !ok {
@@ -109,26 +106,25 @@ func decode[T api.Object](r *journal.Record) (none T, err error) {
 	return t, nil
 }
 
-// Write says whether who may have c written: nil; or Forbidden; or, as the
-// registry would say, that the object is gone (NotFound) or is another by now
-// (Conflict); or what stands in the way of judging. What it allows of pods and
-// nodes is still allowed when the registry carries c out, for c must name the
-// UID or version that was judged.
-// annotations are those of features that a node can set on its own Node.
+// Write authorizes a change. It returns nil, Forbidden, the error that prevented a decision, or, like the
+// registry, NotFound or Conflict for an object that was deleted or replaced.
+//
+// A decision on a Pod or Node still holds when the registry applies c, because c must carry the UID or version
+// that was checked. annotations are additional annotations that a node may set on its own Node.
 func Write(o Objects, who pki.Identity, c command.Change, annotations ...string) error {
-	return judge(o, who, c.Key, "write", func() error { return machineWrites(o, who, c, annotations) })
+	return authorize(o, who, c.Key, "write", func() error { return authorizeNodeWrite(o, who, c, annotations) })
 }
 
-// Read says whether who may read the object of that key.
+// Read authorizes reading the object with that key.
 func Read(o Objects, who pki.Identity, key api.Key) error {
-	return judge(o, who, key, "read", func() error { return machineReads(o, who, key) })
+	return authorize(o, who, key, "read", func() error { return authorizeNodeRead(o, who, key) })
 }
 
-func judge(o Objects, who pki.Identity, key api.Key, verb string, machine func() error) error {
+func authorize(o Objects, who pki.Identity, key api.Key, verb string, machine func() error) error {
 	why := error(nil)
 	switch {
 	case !who.IsMachine():
-		why = userMay(who.User, who.Groups)
+		why = requireMasters(who.User, who.Groups)
 	default:
 		if why = Known(o, who); why != nil || who.Server {
 			break
@@ -147,19 +143,19 @@ func judge(o Objects, who pki.Identity, key api.Key, verb string, machine func()
 	return apierrors.NewForbidden(schema.ParseGroupResource(key.Resource), key.Name, fmt.Errorf("%s may not %s %s: %w", who, verb, key, why))
 }
 
-// Masters says why who is not one who may do everything: who may make tokens
-// and credentials.
+// Masters returns an error unless who is a user in system:masters, as creating tokens and credentials
+// requires.
 func Masters(who pki.Identity) error {
 	if who.IsMachine() {
 		return fmt.Errorf("%s may not do that: only users can", who)
 	}
-	if err := userMay(who.User, who.Groups); err != nil {
+	if err := requireMasters(who.User, who.Groups); err != nil {
 		return fmt.Errorf("%s may not do that: %w", who, err)
 	}
 	return nil
 }
 
-func userMay(name string, groups []string) error {
+func requireMasters(name string, groups []string) error {
 	switch {
 	case slices.Contains(groups, pki.MastersGroup):
 		return nil
@@ -169,28 +165,28 @@ func userMay(name string, groups []string) error {
 	return fmt.Errorf("it requires the group %s, regardless of RBAC roles", pki.MastersGroup)
 }
 
-// machineWrites is NodeRestriction for the changes of the node tree; all else
-// is refused.
-func machineWrites(o Objects, who pki.Identity, c command.Change, annotations []string) error {
+// authorizeNodeWrite applies NodeRestriction's rules to the changes that the node tree makes, and denies all
+// others.
+func authorizeNodeWrite(o Objects, who pki.Identity, c command.Change, annotations []string) error {
 	switch {
 	case c.Key.Resource == nodes && c.Key.Name != who.Node:
 		return errors.New("the object belongs to another node")
 	case c.Key.Resource == nodes && c.Op == command.Status:
-		return nodeStatus(o, who, c)
+		return checkNodeStatus(o, who, c)
 	case c.Key.Resource == nodes && c.Op == command.Update:
-		return nodeLabels(o, who, c, annotations)
+		return checkNodeUpdate(o, who, c, annotations)
 	case c.Key.Resource == pods && c.Op == command.Status:
-		return podStatus(o, who, c)
+		return checkPodStatus(o, who, c)
 	case c.Key.Resource == pods && c.Op == command.Delete:
-		return podDelete(o, who, c)
+		return checkPodDelete(o, who, c)
 	case c.Key.Resource == events && (c.Op == command.Create || c.Op == command.Update):
-		return event(o, who, c)
+		return checkEvent(o, who, c)
 	}
 	return errors.New("a node can write only its own Node, the status of its own pods, and events")
 }
 
-// is takes the object of a change, which a machine may have made up as it likes.
-func is[T api.Object](c command.Change) (object T, err error) {
+// objectOf returns the untrusted object in c after checking its type and key.
+func objectOf[T api.Object](c command.Change) (object T, err error) {
 	object, ok := c.Object.(T)
 	switch {
 	case !ok || any(object) == any(*new(T)):
@@ -201,19 +197,19 @@ func is[T api.Object](c command.Change) (object T, err error) {
 	return object, nil
 }
 
-func nodeStatus(o Objects, who pki.Identity, c command.Change) error {
-	if _, err := is[*corev1.Node](c); err != nil {
+func checkNodeStatus(o Objects, who pki.Identity, c command.Change) error {
+	if _, err := objectOf[*corev1.Node](c); err != nil {
 		return err
 	}
 	node, err := nodeOf(o, who)
 	if err != nil {
 		return err
 	}
-	return named(c, node)
+	return checkUID(c, node)
 }
 
-// named says whether a change is bound to the object that is judged.
-func named(c command.Change, o api.Object) error {
+// checkUID returns an error unless c is conditional on o's UID.
+func checkUID(c command.Change, o api.Object) error {
 	switch {
 	case c.UID == "":
 		return errors.New("the change has no UID")
@@ -223,10 +219,10 @@ func named(c command.Change, o api.Object) error {
 	return nil
 }
 
-// nodeLabels lets a machine change its labels, and not those that would bring
-// it pods which it is not meant to have.
-func nodeLabels(o Objects, who pki.Identity, c command.Change, annotations []string) error {
-	want, err := is[*corev1.Node](c)
+// checkNodeUpdate lets a node change its labels, except those that could attract pods that it must not run. It
+// also allows a few annotations and the first provider ID.
+func checkNodeUpdate(o Objects, who pki.Identity, c command.Change, annotations []string) error {
+	want, err := objectOf[*corev1.Node](c)
 	if err != nil {
 		return err
 	}
@@ -234,7 +230,7 @@ func nodeLabels(o Objects, who pki.Identity, c command.Change, annotations []str
 	if err != nil {
 		return err
 	}
-	if err := named(c, node); err != nil {
+	if err := checkUID(c, node); err != nil {
 		return err
 	}
 	if c.Version == 0 {
@@ -253,7 +249,7 @@ func nodeLabels(o Objects, who pki.Identity, c command.Change, annotations []str
 		rest.Spec.ProviderID = ""
 	}
 	if was, ok := node.Annotations[api.AddressAnnotation]; ok && api.AddressOf(want) != "" {
-		rest.Annotations[api.AddressAnnotation] = was // whoever answers there has to prove that it is this machine
+		rest.Annotations[api.AddressAnnotation] = was // safe, because clients verify the node's certificate at that address
 	}
 	for _, name := range append([]string{api.AddressClaimAnnotation, api.ReservedAnnotation, cloudapi.AnnotationAlphaProvidedIPAddr}, annotations...) {
 		if was, ok := node.Annotations[name]; ok {
@@ -268,8 +264,8 @@ func nodeLabels(o Objects, who pki.Identity, c command.Change, annotations []str
 	return nil
 }
 
-// MayLabel says whether a machine may change its Node's labels so. Those of
-// Kubernetes are reserved but for the kubelet's own, as NodeRestriction has it:
+// MayLabel returns an error unless a node may make this change to its own labels. As in NodeRestriction,
+// Kubernetes' labels are reserved, except for the kubelet's:
 // https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/#noderestriction
 func MayLabel(was, is map[string]string) error {
 	for _, key := range slices.Sorted(maps.Keys(labels.Merge(was, is))) {
@@ -279,17 +275,17 @@ func MayLabel(was, is map[string]string) error {
 			continue
 		}
 		prefix, _, found := strings.Cut(key, "/")
-		reserved := found && (under(prefix, "kubernetes.io") || under(prefix, "k8s.io"))
-		if found && under(prefix, corev1.LabelNamespaceNodeRestriction) || reserved && !kubelet.IsKubeletLabel(key) {
+		reserved := found && (inDomain(prefix, "kubernetes.io") || inDomain(prefix, "k8s.io"))
+		if found && inDomain(prefix, corev1.LabelNamespaceNodeRestriction) || reserved && !kubelet.IsKubeletLabel(key) {
 			return fmt.Errorf("a node cannot set the label %s", key)
 		}
 	}
 	return nil
 }
 
-func under(name, domain string) bool { return name == domain || strings.HasSuffix(name, "."+domain) }
+func inDomain(name, domain string) bool { return name == domain || strings.HasSuffix(name, "."+domain) }
 
-// ownPod is the pod of a change, if it is bound to the machine.
+// ownPod returns the pod that c changes, or an error unless it is bound to the caller's node.
 func ownPod(o Objects, who pki.Identity, c command.Change) (*corev1.Pod, error) {
 	pod, err := get[*corev1.Pod](o, c.Key)
 	if err != nil {
@@ -298,7 +294,7 @@ func ownPod(o Objects, who pki.Identity, c command.Change) (*corev1.Pod, error) 
 	if pod == nil {
 		return nil, apierrors.NewNotFound(corev1.Resource(pods), c.Key.Name)
 	}
-	if err := named(c, pod); err != nil {
+	if err := checkUID(c, pod); err != nil {
 		return nil, err
 	}
 	if pod.Spec.NodeName != who.Node {
@@ -307,8 +303,8 @@ func ownPod(o Objects, who pki.Identity, c command.Change) (*corev1.Pod, error) 
 	return pod, nil
 }
 
-func podStatus(o Objects, who pki.Identity, c command.Change) error {
-	want, err := is[*corev1.Pod](c)
+func checkPodStatus(o Objects, who pki.Identity, c command.Change) error {
+	want, err := objectOf[*corev1.Pod](c)
 	if err != nil {
 		return err
 	}
@@ -320,12 +316,12 @@ func podStatus(o Objects, who pki.Identity, c command.Change) error {
 		!equality.Semantic.DeepEqual(want.Status.ExtendedResourceClaimStatus, pod.Status.ExtendedResourceClaimStatus) {
 		return errors.New("a node cannot change resource claims")
 	}
-	return podAddresses(o, who, pod, want.Status)
+	return checkPodIPs(o, who, pod, want.Status)
 }
 
-// podAddresses checks the pod IPs that a node reports, because Services on all nodes forward to them.
+// checkPodIPs checks the pod IPs that a node reports, because Services on all nodes forward to them.
 // CNI plugins can allocate addresses outside the node's pod CIDRs.
-func podAddresses(o Objects, who pki.Identity, pod *corev1.Pod, is corev1.PodStatus) error {
+func checkPodIPs(o Objects, who pki.Identity, pod *corev1.Pod, is corev1.PodStatus) error {
 	node, err := nodeOf(o, who)
 	if err != nil {
 		return err
@@ -354,8 +350,8 @@ func usesCNI(o Objects) bool {
 	return err == nil && network != nil && network.Spec.CNI
 }
 
-// podDelete is the last word on a pod that was told to end.
-func podDelete(o Objects, who pki.Identity, c command.Change) error {
+// checkPodDelete lets a node complete the deletion of its own terminating pod.
+func checkPodDelete(o Objects, who pki.Identity, c command.Change) error {
 	pod, err := ownPod(o, who, c)
 	if err == nil && pod.DeletionTimestamp == nil {
 		err = errors.New("the pod is not being deleted")
@@ -363,10 +359,10 @@ func podDelete(o Objects, who pki.Identity, c command.Change) error {
 	return err
 }
 
-// event lets a machine say what happened on it: to itself, or to a pod that is
-// or was its own, which cannot be known of one that is gone.
-func event(o Objects, who pki.Identity, c command.Change) error {
-	e, err := is[*corev1.Event](c)
+// checkEvent lets a node write Events about itself and its own pods. It also allows Events about deleted pods,
+// whose node is no longer known.
+func checkEvent(o Objects, who pki.Identity, c command.Change) error {
+	e, err := objectOf[*corev1.Event](c)
 	if err != nil {
 		return err
 	}
@@ -398,8 +394,8 @@ func event(o Objects, who pki.Identity, c command.Change) error {
 	return nil
 }
 
-// machineReads is what the node tree needs.
-func machineReads(o Objects, who pki.Identity, key api.Key) error {
+// authorizeNodeRead allows only the reads that the node tree needs.
+func authorizeNodeRead(o Objects, who pki.Identity, key api.Key) error {
 	switch {
 	case slices.Contains(Shared, key.Resource):
 		return nil
@@ -424,7 +420,7 @@ func machineReads(o Objects, who pki.Identity, key api.Key) error {
 	return errors.New("a node can read only Nodes, Services, its own pods and the objects that they refer to")
 }
 
-// UserInfo is who as Kubernetes' machinery knows it; apiserver.Identify gives it.
+// UserInfo converts an identity to a Kubernetes user, for apiserver.Identify.
 func UserInfo(who pki.Identity) user.Info {
 	if who.IsMachine() {
 		return &user.DefaultInfo{

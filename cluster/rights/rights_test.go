@@ -84,7 +84,7 @@ func mounts(secret string) func(*corev1.Pod) {
 	}
 }
 
-func event(name, host string, about corev1.ObjectReference, edit ...func(*corev1.Event)) *corev1.Event {
+func checkEvent(name, host string, about corev1.ObjectReference, edit ...func(*corev1.Event)) *corev1.Event {
 	e := &corev1.Event{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name}, InvolvedObject: about,
 		Source: corev1.EventSource{Component: "troupe", Host: host}, ReportingInstance: host,
@@ -106,7 +106,7 @@ func cluster(t *testing.T) *journal.State {
 		node("n1", id1), node("n2", id2), node("n3", ""),
 		pod("mine", "n1", mounts("a")), pod("other", "n2", mounts("b")), pod("pending", ""),
 		pod("mine-ending", "n1", ending), pod("other-ending", "n2", ending),
-		event("mine", "n1", ofMine), event("other", "n2", ofOther),
+		checkEvent("mine", "n1", ofMine), checkEvent("other", "n2", ofOther),
 		&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "a"}},
 	)
 }
@@ -153,12 +153,12 @@ func TestWhatAMachineMayWrite(t *testing.T) {
 		"its pod's status":              change(command.Status, pod("mine", "")),
 		"its pod's address":             change(command.Status, pod("mine", "", at("10.244.0.7"))),
 		"the end of its pod":            {Op: command.Delete, Key: api.KeyOf(pod("mine-ending", "")), UID: "mine-ending"},
-		"an event of itself":            change(command.Create, event("e", "n1", ofNode)),
-		"an event of its pod":           change(command.Create, event("e", "n1", ofMine)),
-		"an event of a pod that was":    change(command.Create, event("e", "n1", corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "gone", UID: "gone"})),
-		"once more":                     change(command.Update, event("mine", "n1", ofMine)),
-		"an event that expired":         change(command.Update, event("expired", "n1", ofMine)),
-		"an event of its pod's earlier": change(command.Create, event("e", "n1", corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "other", UID: "earlier"})),
+		"an event of itself":            change(command.Create, checkEvent("e", "n1", ofNode)),
+		"an event of its pod":           change(command.Create, checkEvent("e", "n1", ofMine)),
+		"an event of a pod that was":    change(command.Create, checkEvent("e", "n1", corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "gone", UID: "gone"})),
+		"once more":                     change(command.Update, checkEvent("mine", "n1", ofMine)),
+		"an event that expired":         change(command.Update, checkEvent("expired", "n1", ofMine)),
+		"an event of its pod's earlier": change(command.Create, checkEvent("e", "n1", corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "other", UID: "earlier"})),
 	} {
 		if err := rights.Write(s, n1, c, sleep.NodeAnnotation, ingressapi.NodeAnnotation); err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -239,7 +239,7 @@ func TestWhatARootedWorkerMayNotWrite(t *testing.T) {
 		"a pod on another machine":      change(command.Status, pod("mine", "", at("10.244.1.7"))),
 		"a pod nowhere":                 change(command.Status, pod("mine", "", at(strings.Repeat("x", 3<<20)))),
 		"a status under another name":   {Op: command.Status, Key: api.KeyOf(pod("mine", "")), UID: "mine", Object: pod("other", "")},
-		"a status that is an event":     {Op: command.Status, Key: api.KeyOf(pod("mine", "")), UID: "mine", Object: event("mine", "n1", ofMine)},
+		"a status that is an event":     {Op: command.Status, Key: api.KeyOf(pod("mine", "")), UID: "mine", Object: checkEvent("mine", "n1", ofMine)},
 		"a binding":                     change(command.Update, pod("pending", "n1")),
 		"its own pod's spec":            change(command.Update, pod("mine", "n1")),
 		"a pod":                         change(command.Create, pod("new", "n1")),
@@ -247,16 +247,16 @@ func TestWhatARootedWorkerMayNotWrite(t *testing.T) {
 		"another pod's end":             {Op: command.Delete, Key: api.KeyOf(pod("other-ending", "")), UID: "other-ending"},
 		"a pod's end past finalizers":   {Op: command.Purge, Key: api.KeyOf(pod("mine-ending", "")), UID: "mine-ending"},
 		"a pod's end, any UID":          {Op: command.Delete, Key: api.KeyOf(pod("mine-ending", ""))},
-		"an event of another node":      change(command.Create, event("e", "n1", corev1.ObjectReference{Kind: "Node", Name: "n2"})),
-		"an event of another's pod":     change(command.Create, event("e", "n1", ofOther)),
-		"an event in another's name":    change(command.Create, event("e", "n2", ofMine)),
-		"an event of a service":         change(command.Create, event("e", "n1", corev1.ObjectReference{Kind: "Service", Namespace: "default", Name: "x"})),
-		"an event elsewhere":            change(command.Create, event("e", "n1", ofMine, func(e *corev1.Event) { e.Namespace = "kube-system" })),
-		"an event without a name":       change(command.Create, event("", "n1", ofMine)),
-		"an event that stays":           change(command.Create, event("e", "n1", ofMine, func(e *corev1.Event) { e.Finalizers = []string{"x/y"} })),
-		"an event with an owner":        change(command.Create, event("e", "n1", ofMine, func(e *corev1.Event) { e.OwnerReferences = []metav1.OwnerReference{{Name: "x"}} })),
-		"another's event":               change(command.Update, event("other", "n1", ofMine)),
-		"an event's end":                {Op: command.Delete, Key: api.KeyOf(event("other", "", ofMine))},
+		"an event of another node":      change(command.Create, checkEvent("e", "n1", corev1.ObjectReference{Kind: "Node", Name: "n2"})),
+		"an event of another's pod":     change(command.Create, checkEvent("e", "n1", ofOther)),
+		"an event in another's name":    change(command.Create, checkEvent("e", "n2", ofMine)),
+		"an event of a service":         change(command.Create, checkEvent("e", "n1", corev1.ObjectReference{Kind: "Service", Namespace: "default", Name: "x"})),
+		"an event elsewhere":            change(command.Create, checkEvent("e", "n1", ofMine, func(e *corev1.Event) { e.Namespace = "kube-system" })),
+		"an event without a name":       change(command.Create, checkEvent("", "n1", ofMine)),
+		"an event that stays":           change(command.Create, checkEvent("e", "n1", ofMine, func(e *corev1.Event) { e.Finalizers = []string{"x/y"} })),
+		"an event with an owner":        change(command.Create, checkEvent("e", "n1", ofMine, func(e *corev1.Event) { e.OwnerReferences = []metav1.OwnerReference{{Name: "x"}} })),
+		"another's event":               change(command.Update, checkEvent("other", "n1", ofMine)),
+		"an event's end":                {Op: command.Delete, Key: api.KeyOf(checkEvent("other", "", ofMine))},
 		"an operation of none":          {Key: api.KeyOf(pod("mine", "")), UID: "mine", Object: pod("mine", "")},
 	} {
 		err := rights.Write(s, n1, c)

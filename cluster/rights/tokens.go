@@ -10,9 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// Token says whether the machine of that node may have a token of a service account:
-// for a pod that is bound to the machine, and for whom the pod's volumes name; for the
-// API itself, whose audiences are own, if they name nobody.
+// Token authorizes a node's request for a service account token. The token must be bound to a pod on that
+// node, and the pod's volumes must request its audiences. An empty audience in a volume stands for own, the
+// API server's audiences.
 func Token(o Objects, node, namespace string, spec authenticationv1.TokenRequestSpec, own []string) error {
 	ref := spec.BoundObjectRef
 	if ref == nil || ref.APIVersion != "v1" || ref.Kind != "Pod" || ref.Name == "" || ref.UID == "" {
@@ -25,7 +25,7 @@ func Token(o Objects, node, namespace string, spec authenticationv1.TokenRequest
 	if pod == nil || pod.UID != ref.UID || pod.Spec.NodeName != node {
 		return errors.New("the pod is not bound to this node")
 	}
-	asked := driversAsk(o, pod)
+	asked := csiAudiences(o, pod)
 	for _, v := range pod.Spec.Volumes {
 		if v.Projected == nil {
 			continue

@@ -15,8 +15,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Mounts tells the requests by which the machine of a node mounts the volumes of its
-// pods. What those write is for [Mounted] to judge.
+// Mounts reports whether a node needs this request to mount its pods' volumes. [Mounted] checks the content of
+// writes.
 func Mounts(o Objects, node, verb string, key api.Key, subresource string) bool {
 	switch what := verb + " " + key.Resource + "/" + subresource; what {
 	case "get " + nodes + "/", "patch " + nodes + "/status", "get " + api.CSINodes + "/", "update " + api.CSINodes + "/", "delete " + api.CSINodes + "/":
@@ -31,14 +31,15 @@ func Mounts(o Objects, node, verb string, key api.Key, subresource string) bool 
 	case "get " + api.Volumes + "/", "get " + api.Secrets + "/":
 		return slices.ContainsFunc(o.Index(api.OnNode(node), pods), func(r *journal.Record) bool {
 			pod, err := decode[*corev1.Pod](r)
-			return err == nil && slices.Contains(behind(o, pod), key)
+			return err == nil && slices.Contains(mountDependencies(o, pod), key)
 		})
 	}
 	return false
 }
 
-// behind are the volumes of a pod, and the Secrets that a machine needs for it.
-func behind(o Objects, pod *corev1.Pod) []api.Key {
+// mountDependencies returns the keys of a pod's PersistentVolumes, and of the Secrets and ConfigMaps that its
+// node needs.
+func mountDependencies(o Objects, pod *corev1.Pod) []api.Key {
 	keys := podrefs.SourcesOf(pod)
 	for _, v := range volumesOf(o, pod) {
 		keys = append(keys, api.KeyOf(v))
@@ -52,7 +53,8 @@ func behind(o Objects, pod *corev1.Pod) []api.Key {
 	return keys
 }
 
-// volumesOf are those that are bound to a pod's claims; a claim alone may name any.
+// volumesOf returns the PersistentVolumes that are bound to a pod's PVCs. It checks claimRef, because a PVC
+// can name any volume.
 func volumesOf(o Objects, pod *corev1.Pod) (all []*corev1.PersistentVolume) {
 	for _, key := range api.ClaimsOf(pod) {
 		claim, _ := get[*corev1.PersistentVolumeClaim](o, key)
@@ -67,8 +69,8 @@ func volumesOf(o Objects, pod *corev1.Pod) (all []*corev1.PersistentVolume) {
 	return all
 }
 
-// driversAsk are the audiences for which the CSI drivers of a pod want its tokens.
-func driversAsk(o Objects, pod *corev1.Pod) (audiences []string) {
+// csiAudiences returns the token audiences that a pod's CSI drivers request.
+func csiAudiences(o Objects, pod *corev1.Pod) (audiences []string) {
 	var names []string
 	for _, v := range pod.Spec.Volumes {
 		if v.CSI != nil {
@@ -90,8 +92,8 @@ func driversAsk(o Objects, pod *corev1.Pod) (audiences []string) {
 	return audiences
 }
 
-// Mounted says why the machine of a node may not change an object so; was is nil of a
-// new one.
+// Mounted returns an error unless a node may make this change while it mounts volumes. was is nil for a new
+// object.
 func Mounted(node string, was, is api.Object) error {
 	rest := is.DeepCopyObject().(api.Object)
 	switch o := rest.(type) {
@@ -109,7 +111,7 @@ func Mounted(node string, was, is api.Object) error {
 			if err := MayLabel(old.Labels, o.Labels); err != nil {
 				return err
 			}
-			if o.Labels, o.Status.VolumesInUse = old.Labels, old.Status.VolumesInUse; maps.Equal(notOfVolumes(o.Annotations), notOfVolumes(old.Annotations)) {
+			if o.Labels, o.Status.VolumesInUse = old.Labels, old.Status.VolumesInUse; maps.Equal(withoutVolumeAnnotations(o.Annotations), withoutVolumeAnnotations(old.Annotations)) {
 				o.Annotations = old.Annotations
 			}
 		}
@@ -124,7 +126,7 @@ func Mounted(node string, was, is api.Object) error {
 	return nil
 }
 
-func notOfVolumes(annotations map[string]string) map[string]string {
+func withoutVolumeAnnotations(annotations map[string]string) map[string]string {
 	rest := maps.Clone(annotations)
 	delete(rest, api.AttachAnnotation)
 	delete(rest, "csi.volume.kubernetes.io/nodeid")
