@@ -32,7 +32,7 @@ func pod(name, version string) *corev1.Pod {
 
 func key(name string) api.Key { return api.Key{Resource: "pods", Namespace: "default", Name: name} }
 
-func TestACommitArrivesAsItWas(t *testing.T) {
+func TestCommitRoundTrip(t *testing.T) {
 	generated := pod("", "")
 	generated.GenerateName = "web-"
 	want := &command.Commit{ID: "node/pods#1", Author: command.Author{User: "u", Client: "c", Actor: "node/pods", Node: "n"}, Changes: []command.Change{
@@ -56,7 +56,7 @@ func TestACommitArrivesAsItWas(t *testing.T) {
 	}
 }
 
-func TestAnAnswerArrivesWithItsErrors(t *testing.T) {
+func TestCommitResultKeepsItsErrors(t *testing.T) {
 	conflict := apierrors.NewConflict(schema.GroupResource{Resource: "pods"}, "b", errors.New("it moved"))
 	want := &command.Committed{ID: "1", Results: []command.Result{{Object: pod("a", "11")}, {Err: conflict}, {Object: pod("c", "12"), Err: errors.New("odd")}}}
 	got, err := envelope.DecodeCommitted(envelope.EncodeCommitted(want))
@@ -64,7 +64,7 @@ func TestAnAnswerArrivesWithItsErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	if d := cmp.Diff(want.Results[0].Object, got.Results[0].Object); d != "" || got.ID != "1" || got.Err != nil || len(got.Results) != 3 {
-		t.Errorf("%v %s", got, d)
+		t.Errorf("the result changed in a round trip: %v %s", got, d)
 	}
 	if !apierrors.IsConflict(got.Results[1].Err) || got.Results[1].Err.Error() != conflict.Error() {
 		t.Errorf("conflict: %v", got.Results[1].Err)
@@ -89,19 +89,18 @@ func TestAnAnswerArrivesWithItsErrors(t *testing.T) {
 	}
 }
 
-// A write that is repeated through another machine asks, without the object, for
-// what it did.
-func TestACommitMayAskWhatItDidBefore(t *testing.T) {
+// A write that is retried through another node omits the object to ask for its earlier result.
+func TestUpdateWithoutObjectIsAccepted(t *testing.T) {
 	data, err := envelope.EncodeCommit(&command.Commit{ID: "1", Changes: []command.Change{{Op: command.Update, Key: key("a")}}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got, err := envelope.DecodeCommit(data); err != nil || got.Changes[0].Object != nil || got.Changes[0].Key != key("a") {
-		t.Errorf("%+v %v", got, err)
+		t.Errorf("got %+v %v, want an update without an object", got, err)
 	}
 }
 
-func TestWhatIsTooLongIsAnError(t *testing.T) {
+func TestOversizedMessagesAreErrors(t *testing.T) {
 	big := pod("a", "1")
 	big.Annotations = map[string]string{"x": strings.Repeat("x", envelope.Max)}
 	_, err := envelope.EncodeCommit(&command.Commit{ID: "1", Changes: []command.Change{{Op: command.Create, Key: key("a"), Object: big}}})
@@ -111,14 +110,13 @@ func TestWhatIsTooLongIsAnError(t *testing.T) {
 	data := envelope.EncodeCommitted(&command.Committed{ID: "1", Results: []command.Result{{Object: pod("b", "1")}, {Object: big}}})
 	got, err := envelope.DecodeCommitted(data)
 	if err != nil || len(data) > envelope.Max {
-		t.Fatal(len(data), err)
+		t.Fatal("want a decodable result within Max; size and error:", len(data), err)
 	}
 	if got.Results[0].Err != nil || got.Results[1].Err == nil || got.Results[1].Object != nil {
-		t.Errorf("%v", got.Results)
+		t.Errorf("got %v, want only the oversized result to fail", got.Results)
 	}
 }
 
-// What another machine may send, and what is said of it.
 func TestBadCommitsAreErrors(t *testing.T) {
 	object, err := api.Encode(pod("a", ""))
 	if err != nil {
@@ -161,8 +159,8 @@ func TestACommitOfVeryManyChangesIsAnError(t *testing.T) {
 	}
 }
 
-// Decoding it would take hours.
-func TestANumberWithoutEndIsAnError(t *testing.T) {
+// Decoding such a quantity would take hours.
+func TestHugeQuantityIsRejected(t *testing.T) {
 	const harmless = "12345678901"
 	n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "1e23456"}, Status: corev1.NodeStatus{Capacity: corev1.ResourceList{"cpu": resource.MustParse(harmless)}}}
 	data, err := envelope.EncodeCommit(&command.Commit{ID: "1", Changes: []command.Change{{Op: command.Status, Key: api.KeyOf(n), Object: n}}})
@@ -190,7 +188,7 @@ func FuzzDecode(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if c, err := envelope.DecodeCommit(data); err == nil {
 			if _, err := envelope.EncodeCommit(c); err != nil {
-				t.Errorf("decoded, but not to be encoded: %v", err)
+				t.Errorf("cannot encode a decoded commit: %v", err)
 			}
 		}
 		if c, err := envelope.DecodeCommitted(data); err == nil {

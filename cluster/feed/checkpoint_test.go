@@ -23,12 +23,12 @@ import (
 
 var held = journal.Epoch{Incarnation: 1, Term: 2}
 
-// bare decodes nothing: these tests look at bytes.
-func bare(key api.Key, _ []byte, _ uint64) (api.Object, error) {
+// noDecode always fails, because these tests compare only bytes.
+func noDecode(key api.Key, _ []byte, _ uint64) (api.Object, error) {
 	return nil, fmt.Errorf("decode %s: not here", key)
 }
 
-func nothing() replica { return replica{state: journal.NewState(bare)} }
+func emptyReplica() replica { return replica{state: journal.NewState(noDecode)} }
 
 func changed(at uint64, resource, name, value string) journal.Placed {
 	p := journal.Placed{At: at, Seq: at, Change: journal.Change{Key: api.Key{Resource: resource, Namespace: "d", Name: name}}}
@@ -46,22 +46,22 @@ func after(seq, to uint64, changes ...journal.Placed) *update {
 	return &update{after: seq, to: Position{held, to}, changes: changes}
 }
 
-// keeper applies and checkpoints updates as a Remote does.
-type keeper struct {
+// checkpointer applies and checkpoints updates as a Remote does.
+type checkpointer struct {
 	t   *testing.T
 	c   *checkpoint
 	r   replica
 	now time.Time
 }
 
-func keep(t *testing.T) *keeper {
-	return &keeper{
-		t: t, r: nothing(), now: time.Unix(1000, 0),
+func newCheckpointer(t *testing.T) *checkpointer {
+	return &checkpointer{
+		t: t, r: emptyReplica(), now: time.Unix(1000, 0),
 		c: &checkpoint{log: slog.New(slog.NewTextHandler(t.Output(), nil)), path: filepath.Join(t.TempDir(), "dir", "checkpoint"), cluster: "c", node: "n"},
 	}
 }
 
-func (k *keeper) take(u *update) error {
+func (k *checkpointer) apply(u *update) error {
 	k.t.Helper()
 	next, err := k.r.apply(u)
 	if err != nil {
@@ -75,10 +75,10 @@ func (k *keeper) take(u *update) error {
 }
 
 // loaded returns the replica that a restarted agent would load.
-func (k *keeper) loaded() (replica, error) {
+func (k *checkpointer) loaded() (replica, error) {
 	k.t.Helper()
 	c := *k.c
-	r, _, err := c.load(nothing())
+	r, _, err := c.load(emptyReplica())
 	if err == nil {
 		c.closeFile()
 	}
@@ -92,8 +92,8 @@ func contents(s *journal.State) (all string) {
 	return all
 }
 
-func TestWhatBindsAMachineIsKeptBeforeItIsObeyed(t *testing.T) {
-	k := keep(t)
+func TestPodAndEpochChangesAreDurableBeforeTheyApply(t *testing.T) {
+	k := newCheckpointer(t)
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -108,34 +108,34 @@ func TestWhatBindsAMachineIsKeptBeforeItIsObeyed(t *testing.T) {
 		}
 	}
 	must(os.Mkdir(filepath.Dir(k.c.path), 0o700))
-	must(k.take(baseOf(5, of(3, "pods", "a", "1"), of(4, "services", "s", "1"))))
+	must(k.apply(baseOf(5, baseRecord(3, "pods", "a", "1"), baseRecord(4, "services", "s", "1"))))
 	is("a=1@3[i=1] s=1@4[i=1] ", 5)
 
 	whole := k.c.file
-	disk := &spoiled{File: whole.(*os.File)}
+	disk := &faultyFile{File: whole.(*os.File)}
 	k.c.file = disk
-	must(k.take(after(5, 6, changed(6, "services", "s", "2"))))
+	must(k.apply(after(5, 6, changed(6, "services", "s", "2"))))
 	if disk.syncs != 0 {
 		t.Error("services cost a sync")
 	}
-	must(k.take(after(6, 7, changed(7, "pods", "a", ""), changed(7, "pods", "b", "2"))))
+	must(k.apply(after(6, 7, changed(7, "pods", "a", ""), changed(7, "pods", "b", "2"))))
 	if disk.syncs != 1 {
 		t.Errorf("%d syncs for pods", disk.syncs)
 	}
 	is("b=2@7[i=2] s=2@6[i=2] ", 7)
-	must(k.take(after(7, 8)))
-	is("b=2@7[i=2] s=2@6[i=2] ", 7) // a mark so soon is not worth writing
+	must(k.apply(after(7, 8)))
+	is("b=2@7[i=2] s=2@6[i=2] ", 7) // bookmark writes are rate-limited
 	k.now = k.now.Add(bookmarkWriteInterval)
-	must(k.take(after(8, 9)))
+	must(k.apply(after(8, 9)))
 	is("b=2@7[i=2] s=2@6[i=2] ", 9)
 	u := after(9, 9)
 	u.to.Term++
-	must(k.take(u))
+	must(k.apply(u))
 	if r, err := k.loaded(); err != nil || r.at.Term != held.Term+1 || disk.syncs != 2 {
 		t.Errorf("a new epoch: %s, %d syncs, %v", r.at, disk.syncs, err)
 	}
 
-	// The disk is full: what changes nothing in pods may be lost.
+	// On a full disk, changes to anything but pods may be lost.
 	held := held
 	held.Term++
 	then := func(from, to uint64, changes ...journal.Placed) *update {
@@ -144,76 +144,76 @@ func TestWhatBindsAMachineIsKeptBeforeItIsObeyed(t *testing.T) {
 		return u
 	}
 	disk.full = true
-	away := func(do func()) { // nor can a new file be made
+	away := func(do func()) { // also prevents creating a new file
 		t.Helper()
 		must(os.Rename(filepath.Dir(k.c.path), filepath.Dir(k.c.path)+".away"))
 		do()
 		must(os.Rename(filepath.Dir(k.c.path)+".away", filepath.Dir(k.c.path)))
 	}
-	away(func() { must(k.take(then(9, 10, changed(10, "services", "s", "3")))) })
+	away(func() { must(k.apply(then(9, 10, changed(10, "services", "s", "3")))) })
 	is("b=2@7[i=2] s=2@6[i=2] ", 9)
-	// A pod's end must not come undone: the file is void then.
-	away(func() { must(k.take(then(10, 11, changed(11, "pods", "b", "")))) })
+	// A restart must not undo a pod's deletion, so the file is invalidated.
+	away(func() { must(k.apply(then(10, 11, changed(11, "pods", "b", "")))) })
 	if r, err := k.loaded(); !errors.Is(err, errCorrupt) || !strings.Contains(err.Error(), "could not be written") || r.view != 0 {
 		t.Errorf("loaded %q, %v", contents(r.state), err)
 	}
-	must(k.take(then(11, 12, changed(12, "pods", "c", "3")))) // it goes on without
+	must(k.apply(then(11, 12, changed(12, "pods", "c", "3")))) // updates apply without a checkpoint
 	if _, err := k.loaded(); !errors.Is(err, errCorrupt) {
-		t.Errorf("a void file is good again: %v", err)
+		t.Errorf("want the file to stay invalid: %v", err)
 	}
 	k.now = k.now.Add(rewriteRetryInterval)
-	must(k.take(then(12, 13)))
+	must(k.apply(then(12, 13)))
 	is("c=3@12[i=3] s=3@10[i=3] ", 13)
 
-	// A disk that takes nothing at all: what binds is not obeyed.
-	k.c.file = &spoiled{File: k.c.file.(*os.File), full: true, dead: true}
-	if err := k.take(then(13, 14, changed(14, "pods", "c", ""))); err == nil || k.r.at.Seq != 13 {
-		t.Errorf("it obeys what it cannot keep: %v", err)
+	// If the file cannot even be invalidated, pod changes are not applied.
+	k.c.file = &faultyFile{File: k.c.file.(*os.File), full: true, dead: true}
+	if err := k.apply(then(13, 14, changed(14, "pods", "c", ""))); err == nil || k.r.at.Seq != 13 {
+		t.Errorf("applied a pod change that could not be saved: %v", err)
 	}
 }
 
-func of(seq uint64, resource, name, value string) journal.Placed {
+func baseRecord(seq uint64, resource, name, value string) journal.Placed {
 	return journal.Placed{Change: changed(0, resource, name, value).Change, Seq: seq}
 }
 
-// spoiled simulates a file on a full or failing disk.
-type spoiled struct {
+// faultyFile simulates a file on a full or failing disk.
+type faultyFile struct {
 	*os.File
 	full, dead bool
 	syncs      int
 }
 
-func (s *spoiled) Write(p []byte) (int, error) {
+func (s *faultyFile) Write(p []byte) (int, error) {
 	if !s.full {
 		return s.File.Write(p)
 	}
-	n, _ := s.File.Write(p[:len(p)/2]) // a part of it gets there
+	n, _ := s.File.Write(p[:len(p)/2]) // a partial write
 	return n, syscall.ENOSPC
 }
 
-func (s *spoiled) WriteAt(p []byte, off int64) (int, error) {
+func (s *faultyFile) WriteAt(p []byte, off int64) (int, error) {
 	if s.dead {
 		return 0, syscall.EIO
 	}
 	return s.File.WriteAt(p, off)
 }
 
-func (s *spoiled) Sync() error {
+func (s *faultyFile) Sync() error {
 	s.syncs++
 	return s.File.Sync()
 }
 
 func TestTheCheckpointStaysSmall(t *testing.T) {
-	k := keep(t)
+	k := newCheckpointer(t)
 	if err := os.Mkdir(filepath.Dir(k.c.path), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := k.take(baseOf(1)); err != nil {
+	if err := k.apply(baseOf(1)); err != nil {
 		t.Fatal(err)
 	}
 	value := strings.Repeat("v", 64<<10)
 	for seq := uint64(1); seq < 400; seq++ {
-		if err := k.take(after(seq, seq+1, changed(seq+1, "services", "s", value))); err != nil {
+		if err := k.apply(after(seq, seq+1, changed(seq+1, "services", "s", value))); err != nil {
 			t.Fatal(err)
 		}
 		if most := int64(5*minCompactBytes + 1<<20); k.c.size > most {
@@ -221,7 +221,7 @@ func TestTheCheckpointStaysSmall(t *testing.T) {
 		}
 	}
 	k.now = k.now.Add(bookmarkWriteInterval)
-	if err := k.take(after(k.r.at.Seq, k.r.at.Seq+1)); err != nil { // a quiet moment
+	if err := k.apply(after(k.r.at.Seq, k.r.at.Seq+1)); err != nil { // a bookmark
 		t.Fatal(err)
 	}
 	if k.c.size > minCompactBytes {
@@ -232,7 +232,7 @@ func TestTheCheckpointStaysSmall(t *testing.T) {
 		t.Errorf("at %s, want %s (%v)", r.at, k.r.at, err)
 	}
 	if left, err := filepath.Glob(k.c.path + ".new-*"); err != nil || len(left) != 0 {
-		t.Errorf("%v lies about (%v)", left, err)
+		t.Errorf("temporary files remain: %v (%v)", left, err)
 	}
 }
 
@@ -270,22 +270,22 @@ func frames(t testing.TB, all ...proto.Message) []byte {
 
 func samples(t testing.TB) []*messages.FeedPart {
 	return parts(t,
-		baseOf(5, of(3, "pods", "a", "1"), of(4, "services", "big", strings.Repeat("x", maxPartSize)), of(1, "nodes", "n", "1")),
+		baseOf(5, baseRecord(3, "pods", "a", "1"), baseRecord(4, "services", "big", strings.Repeat("x", maxPartSize)), baseRecord(1, "nodes", "n", "1")),
 		after(5, 7, changed(6, "secrets", "s", "1"), changed(6, "pods", "b", "1"), changed(7, "pods", "a", "")),
 		after(7, 9),
 	)
 }
 
-func TestAnUpdateInPartsIsOne(t *testing.T) {
+func TestMultiPartUpdateIsReassembled(t *testing.T) {
 	all := samples(t)
 	if len(all) < 4 {
 		t.Fatalf("%d parts", len(all))
 	}
-	a, r := partAssembler{encrypt: alreadyEncrypted}, nothing()
+	a, r := partAssembler{encrypt: alreadyEncrypted}, emptyReplica()
 	for _, p := range all {
 		u, err := a.add(p)
 		if err != nil || (u == nil) != p.GetMore() {
-			t.Fatal(u, err)
+			t.Fatal("want an update exactly at the last part, got", u, err)
 		}
 		if u == nil {
 			continue
@@ -314,7 +314,7 @@ func FuzzParts(f *testing.F) {
 		f.Add(a, b)
 	}
 	f.Fuzz(func(t *testing.T, one, other []byte) {
-		a, r := partAssembler{encrypt: alreadyEncrypted}, nothing()
+		a, r := partAssembler{encrypt: alreadyEncrypted}, emptyReplica()
 		for _, data := range [][]byte{one, other, other, one} {
 			var p messages.FeedPart
 			if proto.Unmarshal(data, &p) != nil {
@@ -355,16 +355,16 @@ func FuzzCheckpoint(f *testing.F) {
 	f.Add([]byte(checkpointMagic))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		c := checkpoint{cluster: "c", node: "n"}
-		r, err := c.read(bytes.NewReader(data), nothing())
+		r, err := c.read(bytes.NewReader(data), emptyReplica())
 		if c.size > int64(len(data)) || c.baseSize > c.size {
 			t.Fatalf("%d of %d bytes are whole, %d are base", c.size, len(data), c.baseSize)
 		}
 		if err != nil {
 			return
 		}
-		// What is whole says the same again.
+		// The complete prefix loads to the same state.
 		again := checkpoint{cluster: "c", node: "n"}
-		same, err := again.read(io.LimitReader(bytes.NewReader(data), c.size), nothing())
+		same, err := again.read(io.LimitReader(bytes.NewReader(data), c.size), emptyReplica())
 		if err != nil || same.at != r.at || contents(same.state) != contents(r.state) {
 			t.Fatalf("%s, then %s (%v)", r.at, same.at, err)
 		}

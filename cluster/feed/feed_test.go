@@ -60,13 +60,13 @@ func node(name, cidr string) *corev1.Node {
 	return &corev1.Node{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Node"}, ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.NodeSpec{PodCIDR: cidr}}
 }
 
-func TestPodsOfThisMachineAlone(t *testing.T) {
+func TestFeedHasOnlyThisNodesPods(t *testing.T) {
 	w := begin(t)
 	w.write(pod("a", "n1"), pod("b", "n2"), pod("c", ""), pod("d", "n1"))
 	f := feed.FromHub(w.j.Hub(), "n1")
 	pods, seq, err := f.Pods()
 	if err != nil || len(pods) != 2 || pods[0].Name != "a" || pods[1].Name != "d" || pods[0].ResourceVersion == "" {
-		t.Fatalf("%v, %v", pods, err)
+		t.Fatalf("got %v, %v; want pods a and d", pods, err)
 	}
 	woken := 0
 	c := f.Watch(seq, func() { woken++ })
@@ -119,20 +119,20 @@ func TestAMemberWithoutANodeGetsNoPods(t *testing.T) {
 		c = look(step.pods)
 	}
 	defer c.Close()
-	w.remove(node("n2", "")) // is no business of this machine
+	w.remove(node("n2", "")) // does not affect this node
 	w.write(pod("b", "n1"))
 	if changes, _, err := c.Next(10); err != nil || len(changes) != 1 || changes[0].Pod.Name != "b" {
-		t.Errorf("%+v, %v", changes, err)
+		t.Errorf("got %+v, %v; want only the change of pod b", changes, err)
 	}
 }
 
-func TestTheNodeOfThisMachine(t *testing.T) {
+func TestWatchNode(t *testing.T) {
 	w := begin(t)
 	woken := 0
 	n := feed.FromHub(w.j.Hub(), "n1").WatchNode(func() { woken++ })
 	defer n.Close()
 	if _, ok, err := n.Node(); ok || err != nil {
-		t.Errorf("%v, %v", ok, err)
+		t.Errorf("got %v, %v; want no Node yet", ok, err)
 	}
 	for i, cidr := range []string{"10.0.0.0/24", "10.0.1.0/24"} {
 		w.write(node("n1", cidr))
@@ -142,13 +142,13 @@ func TestTheNodeOfThisMachine(t *testing.T) {
 		}
 		for range 2 { // also without having been woken
 			if got, ok, err := n.Node(); err != nil || !ok || got.Spec.PodCIDR != cidr {
-				t.Errorf("%+v, %v, %v", got, ok, err)
+				t.Errorf("got %+v, %v, %v; want the Node with its new pod CIDR", got, ok, err)
 			}
 		}
 	}
 }
 
-func TestWhatAPodRefersTo(t *testing.T) {
+func TestSourcesOfAPod(t *testing.T) {
 	w := begin(t)
 	f := feed.FromHub(w.j.Hub(), "n1")
 	p := pod("a", "n1")
@@ -170,16 +170,16 @@ func TestWhatAPodRefersTo(t *testing.T) {
 	w.write(p, one, secret("default", "pull"), secret("default", "env"), secret("default", "other"), secret("foreign", "none"))
 	before, err := f.Sources(p)
 	if err != nil || len(before.ConfigMaps) != 1 || len(before.Secrets) != 2 {
-		t.Fatalf("%+v, %v", before, err)
+		t.Fatalf("got %+v, %v; want one ConfigMap and two Secrets", before, err)
 	}
 	if s, err := before.Secret("pull"); err != nil || string(s.Data["k"]) != "default" {
-		t.Errorf("%+v, %v", s, err)
+		t.Errorf("got %+v, %v; want the Secret from the pod's namespace", s, err)
 	}
 	if _, err := before.Secret("other"); err == nil || err.Error() != `secret "other" not found` {
-		t.Errorf("what it does not refer to: %v", err)
+		t.Errorf("unreferenced Secret: %v", err)
 	}
 	if _, err := before.ConfigMap("none"); err == nil || err.Error() != `configmap "none" not found` {
-		t.Errorf("what is not there: %v", err)
+		t.Errorf("missing ConfigMap: %v", err)
 	}
 
 	woken := 0
@@ -195,7 +195,7 @@ func TestWhatAPodRefersTo(t *testing.T) {
 	}
 	after, err := f.Sources(p)
 	if err != nil || after.ConfigMaps["one"].Data["k"] != "2" || len(after.Secrets) != 1 || after.Equal(before) || !after.Equal(after) {
-		t.Errorf("%+v, %v", after, err)
+		t.Errorf("got %+v, %v; want the updated ConfigMap and one Secret", after, err)
 	}
 	if before.ConfigMaps["one"].Data["k"] != "1" {
 		t.Error("what was read before has changed")
@@ -206,7 +206,7 @@ func service(namespace, name string) *corev1.Service {
 	return &corev1.Service{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Service"}, ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}}
 }
 
-func TestWhatEveryMachineReads(t *testing.T) {
+func TestSharedResources(t *testing.T) {
 	w := begin(t)
 	w.write(service("default", "b"), service("other", "c"), service("default", "a"), pod("p", "n2"), node("n2", ""))
 	f := feed.FromHub(w.j.Hub(), "n1")
@@ -221,7 +221,7 @@ func TestWhatEveryMachineReads(t *testing.T) {
 	}
 	all, seq, err := f.All("nodes", "services")
 	if err != nil || len(all) != 4 || all[0].GetName() != "n2" || all[3].GetName() != "c" {
-		t.Fatalf("%v, %v", all, err)
+		t.Fatalf("got %v, %v; want one Node and three Services, in order", all, err)
 	}
 	woken := 0
 	c := f.Follow(seq, func() { woken++ }, "services")

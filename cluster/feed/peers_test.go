@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-func TestBasesShareWhatTheySayOfAPodForAsLongAsItHolds(t *testing.T) {
+func TestBasesShareEncodedPeerPods(t *testing.T) {
 	state := journal.NewState(api.Decode)
 	var peers peerPodCache
 	first := peers.acquire(1)
@@ -62,6 +62,6 @@ func TestAPeerPodHasItsIPv6Address(t *testing.T) {
 	}
 	r, _ := state.Get(api.KeyOf(pod))
 	if peer, _, err := encodePeerPod(r); err != nil || !bytes.Contains(peer, []byte("2001:db8::1")) {
-		t.Errorf("%q: %v", peer, err)
+		t.Errorf("want the IPv6 address in the peer pod %q: %v", peer, err)
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 // A node with a full disk keeps applying pod changes, and has them after a restart.
 func TestTheCheckpointHasRoomOnAFullDisk(t *testing.T) {
-	k := keep(t)
+	k := newCheckpointer(t)
 	dir := filepath.Dir(k.c.path)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
@@ -27,7 +27,7 @@ func TestTheCheckpointHasRoomOnAFullDisk(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	if err := k.take(baseOf(1)); err != nil {
+	if err := k.apply(baseOf(1)); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "big"), make([]byte, 16<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
@@ -35,12 +35,12 @@ func TestTheCheckpointHasRoomOnAFullDisk(t *testing.T) {
 	}
 	value := strings.Repeat("x", 1000)
 	for n := uint64(1); n < 1000; n++ {
-		if err := k.take(after(n, n+1, changed(n+1, "pods", fmt.Sprint(n%10), value))); err != nil {
+		if err := k.apply(after(n, n+1, changed(n+1, "pods", fmt.Sprint(n%10), value))); err != nil {
 			t.Fatal(err)
 		}
 		if n == 500 {
 			k.c.closeFile()
-			if _, _, err := k.c.load(nothing()); err != nil {
+			if _, _, err := k.c.load(emptyReplica()); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -121,7 +121,7 @@ type server struct {
 	address string
 	hub     *journal.Hub
 	leader  atomic.Pointer[string]
-	removed atomic.Bool // whoever asks
+	removed atomic.Bool // applies to every caller
 	feed    *feed.Server
 	grpc    *grpc.Server
 	listen  *bufconn.Listener
@@ -133,8 +133,8 @@ type server struct {
 type links struct {
 	mu   sync.Mutex
 	open []net.Conn
-	sent atomic.Int64 // bytes to the machines
-	// reading is held while machines read nothing.
+	sent atomic.Int64 // bytes sent to the nodes
+	// Locking reading blocks the nodes' reads.
 	reading sync.RWMutex
 }
 
@@ -213,8 +213,8 @@ func (s *server) dial(machine string) (*grpc.ClientConn, error) {
 		}))
 }
 
-// machine is a worker node that follows a feed.
-type machine struct {
+// worker is a worker node that follows a feed.
+type worker struct {
 	*feed.Remote
 	t   testing.TB
 	log *lines
@@ -260,7 +260,7 @@ func config(t testing.TB, node, dir string, servers ...*server) (feed.RemoteConf
 	}, log
 }
 
-func follow(t testing.TB, node, dir string, servers ...*server) *machine {
+func follow(t testing.TB, node, dir string, servers ...*server) *worker {
 	t.Helper()
 	c, log := config(t, node, dir, servers...)
 	_, err := os.Stat(filepath.Join(dir, "checkpoint")) // before Open, which may write one at any moment
@@ -277,7 +277,7 @@ func follow(t testing.TB, node, dir string, servers ...*server) *machine {
 			t.Errorf("the checkpoint is of no use: %s", log)
 		}
 	}
-	return &machine{r, t, log}
+	return &worker{r, t, log}
 }
 
 func damaged(t testing.TB) bool { return strings.Contains(t.Name(), "Damaged") }
@@ -287,22 +287,22 @@ func eventually(t testing.TB, what string, f func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); !f(); time.Sleep(2 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatal("it does not come to pass that ", what)
+			t.Fatal("timed out waiting until", what)
 		}
 	}
 }
 
 // reaches waits until m has caught up with h, and checks its replica.
-func (m *machine) reaches(h *history, node string) {
+func (m *worker) reaches(h *history, node string) {
 	m.t.Helper()
 	want := feed.Position{Epoch: h.state.Epoch(), Seq: h.state.Seq()}
 	eventually(m.t, fmt.Sprintf("%s is at %s (it is at %s)", node, want, m.Status().At), func() bool { return m.Status().At == want })
 	m.holds(h, node)
 }
 
-func (m *machine) holds(h *history, node string) {
+func (m *worker) holds(h *history, node string) {
 	m.t.Helper()
-	if got, want := shown(m.t, everything(m.Hub().Snapshot())), shown(m.t, visible(m.t, h.state, node)); got != want {
+	if got, want := formatRecords(m.t, everything(m.Hub().Snapshot())), formatRecords(m.t, visible(m.t, h.state, node)); got != want {
 		m.t.Fatalf("%s holds\n%s\nand may see\n%s", node, got, want)
 	}
 }
@@ -376,14 +376,14 @@ func object(t testing.TB, r *journal.Record) api.Object {
 	return o
 }
 
-// shown formats the objects in full, one per line.
-func shown(t testing.TB, records []*journal.Record) string {
+// formatRecords formats the objects in full, one per line.
+func formatRecords(t testing.TB, records []*journal.Record) string {
 	t.Helper()
 	var b strings.Builder
 	for _, r := range records {
 		o := object(t, r).DeepCopyObject().(api.Object)
 		if p, ok := o.(*corev1.Pod); r.Key.Resource == "nodes" || ok && p.Status.PodIP != "" && p.Annotations == nil {
-			o.SetResourceVersion("") // that of a neighbour may be older than it is
+			o.SetResourceVersion("") // another node's object may have an older version
 		}
 		fmt.Fprintf(&b, "%s %s %v %.500v\n", r.Key, o.GetResourceVersion(), r.Index, strings.ReplaceAll(fmt.Sprint(o), "\n", " "))
 	}
@@ -445,11 +445,11 @@ func (w *watcher) complete() {
 	w.read()
 	now := everything(w.hub.Snapshot())
 	if len(now) != len(w.held) {
-		w.t.Fatalf("%d objects by what was told, and there are %d", len(w.held), len(now))
+		w.t.Fatalf("the events yield %d objects, want %d", len(w.held), len(now))
 	}
 	for _, r := range now {
 		if w.held[r.Key] != r {
-			w.t.Fatalf("%s is not what was told", r.Key)
+			w.t.Fatalf("%s differs from its last event", r.Key)
 		}
 	}
 }
@@ -481,8 +481,8 @@ func slice(name string, addresses ...string) *discoveryv1.EndpointSlice {
 	}
 }
 
-// reading is a pod that refers to secrets and ConfigMaps ("map:" before the name).
-func reading(name, node string, uid int, sources ...string) *corev1.Pod {
+// podWithSources is a pod that refers to secrets and ConfigMaps ("map:" before the name).
+func podWithSources(name, node string, uid int, sources ...string) *corev1.Pod {
 	p := pod(name, node)
 	p.UID = types.UID(fmt.Sprint("uid-", uid))
 	for _, source := range sources {
@@ -497,7 +497,7 @@ func reading(name, node string, uid int, sources ...string) *corev1.Pod {
 	return p
 }
 
-func reporting(name, cidr string, images int) *corev1.Node {
+func nodeWithStatus(name, cidr string, images int) *corev1.Node {
 	n := node(name, cidr)
 	n.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "192.0.2.1"}}
 	for i := range images {
@@ -523,19 +523,19 @@ func keys(w *watcher) (keys []string) {
 	return keys
 }
 
-func (w *watcher) tells(want ...string) {
+func (w *watcher) expectEvents(want ...string) {
 	w.t.Helper()
 	w.complete()
 	if got := keys(w); !slices.Equal(got, want) {
-		w.t.Errorf("it tells of %v, want %v", got, want)
+		w.t.Errorf("got events %v, want %v", got, want)
 	}
 	w.seen = nil
 }
 
-func TestAMachineSeesWhatItsPodsReferTo(t *testing.T) {
+func TestANodeSeesTheSourcesOfItsPods(t *testing.T) {
 	h := newHistory(t)
-	h.set(namespace("default"), reporting("n1", "10.0.1.0/24", 3), reporting("n2", "10.0.2.0/24", 3), service("default", "web"), slice("web-1", "10.0.1.2"),
-		secret("token", "1"), secret("foreign", "1"), configMap("conf", "1"), reading("other", "n2", 1, "foreign"))
+	h.set(namespace("default"), nodeWithStatus("n1", "10.0.1.0/24", 3), nodeWithStatus("n2", "10.0.2.0/24", 3), service("default", "web"), slice("web-1", "10.0.1.2"),
+		secret("token", "1"), secret("foreign", "1"), configMap("conf", "1"), podWithSources("other", "n2", 1, "foreign"))
 	s := h.serve("s1", mark)
 	m := follow(t, "n1", t.TempDir(), s)
 	<-m.Settled()
@@ -546,18 +546,18 @@ func TestAMachineSeesWhatItsPodsReferTo(t *testing.T) {
 		t.Helper()
 		publish(h, s)
 		m.reaches(h, "n1")
-		w.tells(want...)
+		w.expectEvents(want...)
 	}
 
-	h.set(reading("a", "n1", 2, "token", "map:conf", "none"))
+	h.set(podWithSources("a", "n1", 2, "token", "map:conf", "none"))
 	step("+configmaps/conf", "+pods/a", "+secrets/token")
 	pods, _, err := wanted.Pods()
 	if err != nil || len(pods) != 1 {
-		t.Fatal(pods, err)
+		t.Fatal("want one pod, got", pods, err)
 	}
 	before, err := wanted.Sources(pods[0])
 	if err != nil || string(before.Secrets["token"].Data["k"]) != "1" || before.ConfigMaps["conf"] == nil {
-		t.Fatalf("%+v, %v", before, err)
+		t.Fatalf("got %+v, %v; want the pod's Secret and ConfigMap", before, err)
 	}
 	if r, _ := m.Hub().Get(api.KeyOf(secret("token", ""))); bytes.Contains(r.Value, []byte("Secret")) {
 		t.Error("the replica holds a secret in clear")
@@ -565,23 +565,23 @@ func TestAMachineSeesWhatItsPodsReferTo(t *testing.T) {
 	h.set(secret("token", "2"), secret("foreign", "2"), secret("none", "now there"))
 	step("+secrets/token", "+secrets/none")
 	if after, err := wanted.Sources(pods[0]); err != nil || string(after.Secrets["token"].Data["k"]) != "2" || after.Equal(before) {
-		t.Errorf("%+v, %v", after, err)
+		t.Errorf("got %+v, %v; want the updated Secret", after, err)
 	}
-	h.set(reading("b", "n1", 3, "token"), reporting("n2", "10.0.2.0/24", 9), reporting("n1", "10.0.1.0/24", 9))
-	step("+pods/b", "+nodes/n1") // what n2 reports of itself is not for n1
-	h.remove(reading("a", "n1", 2))
+	h.set(podWithSources("b", "n1", 3, "token"), nodeWithStatus("n2", "10.0.2.0/24", 9), nodeWithStatus("n1", "10.0.1.0/24", 9))
+	step("+pods/b", "+nodes/n1") // n1 does not receive n2's status
+	h.remove(podWithSources("a", "n1", 2))
 	step("-configmaps/conf", "-pods/a", "-secrets/none")
-	h.set(reading("c", "n1", 4, "fresh"), secret("fresh", "1"), secret("fresh", "2")) // in one batch, the pod first
+	h.set(podWithSources("c", "n1", 4, "fresh"), secret("fresh", "1"), secret("fresh", "2")) // in one batch, the pod first
 	step("+pods/c", "+secrets/fresh", "+secrets/fresh")
-	h.remove(reading("b", "n1", 3), reading("c", "n1", 4), node("n2", ""), service("default", "web"))
+	h.remove(podWithSources("b", "n1", 3), podWithSources("c", "n1", 4), node("n2", ""), service("default", "web"))
 	step("-pods/b", "-secrets/token", "-pods/c", "-secrets/fresh", "-nodes/n2", "-services/web")
 	h.set(&corev1.Event{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Event"}, ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "e"}})
-	step() // a mark alone
+	step() // only a bookmark
 }
 
-func TestAMachineGetsItsOwnFeedOnly(t *testing.T) {
+func TestANodeGetsOnlyItsOwnFeed(t *testing.T) {
 	h := newHistory(t)
-	h.set(secret("token", "1"), reading("a", "n1", 1, "token"))
+	h.set(secret("token", "1"), podWithSources("a", "n1", 1, "token"))
 	s := h.serve("s1", mark)
 	ask := func(as, of string) error {
 		conn, err := s.dial(as)
@@ -601,7 +601,7 @@ func TestAMachineGetsItsOwnFeedOnly(t *testing.T) {
 	if err := ask("n1", "n1"); err != nil {
 		t.Errorf("its own: %v", err)
 	}
-	if err := ask("", ""); status.Code(err) != codes.PermissionDenied { // a user's certificate names no machine
+	if err := ask("", ""); status.Code(err) != codes.PermissionDenied { // a user's certificate has no node name
 		t.Errorf("a user's: %v", err)
 	}
 	conn, err := grpc.NewClient("passthrough:s1", grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -617,15 +617,15 @@ func TestAMachineGetsItsOwnFeedOnly(t *testing.T) {
 	if status.Code(err) != codes.Unauthenticated {
 		t.Errorf("nobody's: %v", err)
 	}
-	// n2 holds nothing of it.
+	// n2 receives none of n1's objects.
 	m := follow(t, "n2", t.TempDir(), s)
 	m.reaches(h, "n2")
 }
 
-func TestAMachineThatWasRemovedHoldsNothing(t *testing.T) {
+func TestARemovedNodeEmptiesItsReplica(t *testing.T) {
 	h := newHistory(t)
 	n1 := node("n1", "10.0.0.0/24")
-	h.set(n1, secret("token", "1"), reading("a", "n1", 1, "token"))
+	h.set(n1, secret("token", "1"), podWithSources("a", "n1", 1, "token"))
 	s := h.serve("s1", mark)
 	dir := t.TempDir()
 	m := follow(t, "n1", dir, s)
@@ -636,7 +636,7 @@ func TestAMachineThatWasRemovedHoldsNothing(t *testing.T) {
 	eventually(t, "the machine is cut off", func() bool { return strings.Contains(m.log.String(), "node n1 was removed") })
 	h.set(secret("token", "2"))
 	s.hub.Publish(h.state)
-	empty := func(m *machine) {
+	empty := func(m *worker) {
 		t.Helper()
 		eventually(t, "the machine holds nothing", func() bool { return m.Hub().Snapshot().Len() == 0 })
 		eventually(t, "it is told why", func() bool { return strings.Contains(m.log.String(), "its node is gone") })
@@ -653,7 +653,7 @@ func TestASecondClusterCannotRemoveANode(t *testing.T) {
 		return &corev1.Namespace{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Namespace"}, ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem, UID: uid}}
 	}
 	own, second := newHistory(t), newHistory(t)
-	own.set(system("own"), node("n1", "10.0.0.0/24"), reading("a", "n1", 1))
+	own.set(system("own"), node("n1", "10.0.0.0/24"), podWithSources("a", "n1", 1))
 	for second.state.Seq() <= own.state.Seq() {
 		second.set(system("second"))
 	}
@@ -671,9 +671,9 @@ func TestASecondClusterCannotRemoveANode(t *testing.T) {
 	}
 }
 
-func TestAServerThatIsBehindIsNotObeyed(t *testing.T) {
+func TestALaggingServerIsIgnored(t *testing.T) {
 	h := newHistory(t)
-	h.set(reading("a", "n1", 1), reading("b", "n1", 2))
+	h.set(podWithSources("a", "n1", 1), podWithSources("b", "n1", 2))
 	ahead, behind := h.serve("s1", mark), h.serve("s2", mark)
 	c, log := config(t, "n1", t.TempDir(), ahead, behind)
 	both, known := c.Servers, atomic.Bool{}
@@ -688,35 +688,35 @@ func TestAServerThatIsBehindIsNotObeyed(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer r.Close()
-	m := &machine{r, t, log}
+	m := &worker{r, t, log}
 	m.reaches(h, "n1")
 	w := watch(t, m.Hub())
-	h.remove(reading("a", "n1", 1))
+	h.remove(podWithSources("a", "n1", 1))
 	publish(h, ahead)
 	m.reaches(h, "n1")
-	w.tells("-pods/a")
+	w.expectEvents("-pods/a")
 	known.Store(true)
 	ahead.grpc.Stop()
 	eventually(t, "the machine hears that the server is behind", func() bool { return strings.Contains(m.log.String(), "has nothing newer") })
-	w.tells()
+	w.expectEvents()
 	if m.Status().Current {
 		t.Error("it takes a server that is behind for current")
 	}
 	publish(h, behind)
-	h.set(reading("c", "n1", 3))
+	h.set(podWithSources("c", "n1", 3))
 	publish(h, behind)
 	m.reaches(h, "n1")
-	w.tells("+pods/c")
+	w.expectEvents("+pods/c")
 }
 
-func TestARestoredClusterIsObeyedAndTheOldOneIsNot(t *testing.T) {
+func TestANodeFollowsOnlyTheRestoredCluster(t *testing.T) {
 	h := newHistory(t)
-	h.set(reading("a", "n1", 1), service("default", "web"))
+	h.set(podWithSources("a", "n1", 1), service("default", "web"))
 	old := h.state
 	old1, restored := h.serve("s1", mark), h.serve("s2", mark)
 	m := follow(t, "n1", t.TempDir(), old1, restored)
-	h.remove(reading("a", "n1", 1))
-	h.set(reading("b", "n1", 2))
+	h.remove(podWithSources("a", "n1", 1))
+	h.set(podWithSources("b", "n1", 2))
 	publish(h, old1, restored)
 	m.reaches(h, "n1")
 	w := watch(t, m.Hub())
@@ -727,9 +727,9 @@ func TestARestoredClusterIsObeyedAndTheOldOneIsNot(t *testing.T) {
 	eventually(t, "the machine looks for a server", func() bool { return m.Status().At.Incarnation == 2 || !m.Status().Current })
 	old1.grpc.Stop() // until it finds the restored one
 	m.reaches(h, "n1")
-	w.tells("+pods/a", "-pods/b")
+	w.expectEvents("+pods/a", "-pods/b")
 
-	// Now only one that was not restored is there.
+	// Now the only server is one that missed the restore.
 	again := h.serve("s3", mark)
 	again.hub.Publish(last)
 	dir := t.TempDir()
@@ -752,10 +752,10 @@ func TestARestoredClusterIsObeyedAndTheOldOneIsNot(t *testing.T) {
 }
 
 // A deposed leader may send stale updates, so the node itself must reject them.
-func TestAMachineRefusesWhatIsOlder(t *testing.T) {
+func TestANodeRejectsStaleUpdates(t *testing.T) {
 	h := newHistory(t)
-	h.set(reading("a", "n1", 1))
-	liar := &lying{}
+	h.set(podWithSources("a", "n1", 1))
+	liar := &scriptedServer{}
 	listen := bufconn.Listen(64 << 10)
 	g := grpc.NewServer()
 	messages.RegisterFeedsServer(g, liar)
@@ -778,9 +778,9 @@ func TestAMachineRefusesWhatIsOlder(t *testing.T) {
 	}
 	defer r.Close()
 	h.term = 5
-	h.set(reading("b", "n1", 2))
+	h.set(podWithSources("b", "n1", 2))
 	publish(h, s)
-	m := &machine{r, t, log}
+	m := &worker{r, t, log}
 	m.reaches(h, "n1")
 	at := r.Status().At
 	leader := "x"
@@ -806,18 +806,18 @@ func TestAMachineRefusesWhatIsOlder(t *testing.T) {
 		})
 	}
 	lie.Store(false)
-	h.set(reading("c", "n1", 3))
+	h.set(podWithSources("c", "n1", 3))
 	publish(h, s)
 	m.reaches(h, "n1")
 }
 
-type lying struct {
+type scriptedServer struct {
 	messages.UnimplementedFeedsServer
 	part  atomic.Pointer[messages.FeedPart]
 	asked atomic.Int64
 }
 
-func (l *lying) FollowFeed(_ *messages.FollowFeed, stream grpc.ServerStreamingServer[messages.FeedPart]) error {
+func (l *scriptedServer) FollowFeed(_ *messages.FollowFeed, stream grpc.ServerStreamingServer[messages.FeedPart]) error {
 	l.asked.Add(1)
 	if err := stream.Send(l.part.Load()); err != nil {
 		return err
@@ -826,9 +826,9 @@ func (l *lying) FollowFeed(_ *messages.FollowFeed, stream grpc.ServerStreamingSe
 	return nil
 }
 
-func TestAServerWithoutALeaderIsLeft(t *testing.T) {
+func TestANodeFailsOverFromALeaderlessServer(t *testing.T) {
 	h := newHistory(t)
-	h.set(reading("a", "n1", 1))
+	h.set(podWithSources("a", "n1", 1))
 	alone, led := h.serve("s1", mark), h.serve("s2", mark)
 	none := ""
 	alone.leader.Store(&none)
@@ -841,20 +841,20 @@ func TestAServerWithoutALeaderIsLeft(t *testing.T) {
 	eventually(t, "it knows the new leader", func() bool { s := m.Status(); return s.Current && s.Leader == other })
 }
 
-func TestAMachineBeginsWithItsCheckpoint(t *testing.T) {
+func TestANodeStartsFromItsCheckpoint(t *testing.T) {
 	h := newHistory(t)
-	h.set(secret("token", "sesame"), reading("a", "n1", 1, "token"), service("default", "web"))
+	h.set(secret("token", "sesame"), podWithSources("a", "n1", 1, "token"), service("default", "web"))
 	s := h.serve("s1", mark)
 	dir := t.TempDir()
 	m := follow(t, "n1", dir, s)
 	m.reaches(h, "n1")
-	h.set(reading("b", "n1", 2), service("default", "db"), secret("token", "abracadabra"))
+	h.set(podWithSources("b", "n1", 2), service("default", "db"), secret("token", "abracadabra"))
 	h.remove(service("default", "web"))
 	publish(h, s)
 	m.reaches(h, "n1")
 	m.Close()
 
-	check := func(name string) *machine {
+	check := func(name string) *worker {
 		t.Helper()
 		alone := follow(t, "n1", dir)
 		select {
@@ -864,32 +864,32 @@ func TestAMachineBeginsWithItsCheckpoint(t *testing.T) {
 		}
 		alone.holds(h, "n1")
 		if s := alone.Status(); s.Current || s.At.Seq != h.state.Seq() || s.At.Epoch != h.state.Epoch() {
-			t.Errorf("%s: %+v", name, s)
+			t.Errorf("%s: status %+v, want the saved position and not Current", name, s)
 		}
 		return alone
 	}
 	alone := check("without a server")
 	pods, _, err := feed.FromHub(alone.Hub(), "n1").Pods()
 	if err != nil || len(pods) != 2 {
-		t.Fatal(pods, err)
+		t.Fatal("want two pods, got", pods, err)
 	}
 	if got, err := feed.FromHub(alone.Hub(), "n1").Sources(pods[0]); err != nil || string(got.Secrets["token"].Data["k"]) != "abracadabra" {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("got %+v, %v; want the updated Secret", got, err)
 	}
 	alone.Close()
 	for _, name := range []string{"checkpoint", "key"} {
 		info, err := os.Stat(filepath.Join(dir, name))
 		if err != nil || info.Mode().Perm() != 0o600 {
-			t.Errorf("%s: %v, %v", name, info.Mode(), err)
+			t.Errorf("%s: %v, %v; want mode 0600", name, info.Mode(), err)
 		}
 	}
 	data, err := os.ReadFile(filepath.Join(dir, "checkpoint"))
 	if err != nil || bytes.Contains(data, []byte("abracadabra")) || bytes.Contains(data, []byte("sesame")) {
-		t.Errorf("a secret lies on the disk in clear (%v)", err)
+		t.Errorf("the checkpoint has a Secret in plaintext (%v)", err)
 	}
 
-	// It goes on from there: no base, and each change once.
-	h.set(reading("c", "n1", 3))
+	// The node resumes from the checkpoint: it gets no base, and each change once.
+	h.set(podWithSources("c", "n1", 3))
 	publish(h, s)
 	back := follow(t, "n1", dir, s)
 	w := watch(t, back.Hub())
@@ -915,7 +915,7 @@ func TestAMachineBeginsWithItsCheckpoint(t *testing.T) {
 
 func TestADamagedCheckpointWaitsForAServer(t *testing.T) {
 	h := newHistory(t)
-	h.set(secret("token", "sesame"), reading("a", "n1", 1, "token"), service("default", "web"))
+	h.set(secret("token", "sesame"), podWithSources("a", "n1", 1, "token"), service("default", "web"))
 	s := h.serve("s1", mark)
 	made := t.TempDir()
 	m := follow(t, "n1", made, s)
@@ -924,7 +924,7 @@ func TestADamagedCheckpointWaitsForAServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.set(reading("b", "n1", 2))
+	h.set(podWithSources("b", "n1", 2))
 	publish(h, s)
 	m.reaches(h, "n1")
 	m.Close()
@@ -939,7 +939,7 @@ func TestADamagedCheckpointWaitsForAServer(t *testing.T) {
 	}
 	cases := map[string]struct {
 		data []byte
-		of   func(dir string) // what else happens
+		of   func(dir string) // additional damage
 		bad  bool
 	}{
 		"nothing in it":            {data: nil, bad: true},
@@ -980,9 +980,9 @@ func TestADamagedCheckpointWaitsForAServer(t *testing.T) {
 				t.Errorf("settled: %v", settled)
 			}
 			if c.bad && (!strings.Contains(alone.log.String(), "is unusable") || alone.Hub().Snapshot().Len() != 0) {
-				t.Errorf("it says %s", alone.log)
+				t.Errorf("want an empty replica and a warning; log: %s", alone.log)
 			}
-			if _, ok := alone.Hub().Get(api.KeyOf(reading("a", "", 0))); ok != settled {
+			if _, ok := alone.Hub().Get(api.KeyOf(podWithSources("a", "", 0))); ok != settled {
 				t.Error("a pod of the base is gone")
 			}
 			alone.Close()
@@ -1060,7 +1060,7 @@ func randomChanges(h *history, r *rand.Rand, uid *int) (changes []journal.Change
 		case 8:
 			o = &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: fmt.Sprint("policy", n/3)}}
 		case 9, 10:
-			p := reading(fmt.Sprint("peer", n), fmt.Sprint("n", n), -n, "s0")
+			p := podWithSources(fmt.Sprint("peer", n), fmt.Sprint("n", n), -n, "s0")
 			p.Labels, p.Annotations = map[string]string{"app": fmt.Sprint(r.IntN(2))}, map[string]string{"private": fmt.Sprint(r.IntN(9))}
 			p.Status.PodIP = []string{"", "10.1.0.2", "10.1.0.3"}[r.IntN(3)]
 			o = p
@@ -1070,7 +1070,7 @@ func randomChanges(h *history, r *rand.Rand, uid *int) (changes []journal.Change
 			for range r.IntN(3) {
 				sources = append(sources, []string{"s0", "s1", "map:m0", "map:m1"}[r.IntN(4)])
 			}
-			o = reading(fmt.Sprint("p", n), []string{"n1", "n1", "n2", ""}[r.IntN(4)], *uid, sources...)
+			o = podWithSources(fmt.Sprint("p", n), []string{"n1", "n1", "n2", ""}[r.IntN(4)], *uid, sources...)
 		case 3:
 			o = secret(fmt.Sprint("s", n%2), fmt.Sprint(r.IntN(100)))
 		case 4:
@@ -1080,7 +1080,7 @@ func randomChanges(h *history, r *rand.Rand, uid *int) (changes []journal.Change
 		case 6:
 			o = slice(fmt.Sprint("svc", n), fmt.Sprint("10.0.0.", r.IntN(100)))
 		case 7:
-			o = reporting(fmt.Sprint("n", n), fmt.Sprintf("10.0.%d.0/24", r.IntN(3)), r.IntN(3))
+			o = nodeWithStatus(fmt.Sprint("n", n), fmt.Sprintf("10.0.%d.0/24", r.IntN(3)), r.IntN(3))
 		}
 		if r.IntN(3) == 0 {
 			changes = append(changes, journal.Change{Key: api.KeyOf(o)})

@@ -9,12 +9,12 @@ import (
 )
 
 func TestAFailedDirectorySyncInvalidatesTheCheckpoint(t *testing.T) {
-	k := keep(t)
+	k := newCheckpointer(t)
 	k.c.path = filepath.Join(t.TempDir(), "checkpoint")
 	original := syncDir
 	t.Cleanup(func() { syncDir = original })
 	syncDir = func(string) error { return syscall.EIO }
-	if err := k.take(baseOf(5, of(3, "pods", "a", "1"))); err != nil {
+	if err := k.apply(baseOf(5, baseRecord(3, "pods", "a", "1"))); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := k.loaded(); !errors.Is(err, errCorrupt) {
@@ -23,11 +23,11 @@ func TestAFailedDirectorySyncInvalidatesTheCheckpoint(t *testing.T) {
 }
 
 func TestLoadRemovesAnInterruptedRewrite(t *testing.T) {
-	k := keep(t)
+	k := newCheckpointer(t)
 	k.c.path = filepath.Join(t.TempDir(), "checkpoint")
 	defer k.c.closeFile()
 	leftover := k.c.path + ".new-123"
-	if err := errors.Join(k.take(baseOf(5)), os.WriteFile(leftover, nil, 0o600)); err != nil {
+	if err := errors.Join(k.apply(baseOf(5)), os.WriteFile(leftover, nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := k.loaded(); err != nil {

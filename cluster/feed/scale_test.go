@@ -46,7 +46,7 @@ func stream(t testing.TB, s *server, m *messages.FollowFeed) grpc.ServerStreamin
 
 func TestABaseOfTenThousandServices(t *testing.T) {
 	h := newHistory(t)
-	h.set(reading("a", "n1", 1))
+	h.set(podWithSources("a", "n1", 1))
 	h.services(10_000)
 	s := h.serve("s1", time.Second)
 	parts := stream(t, s, &messages.FollowFeed{Node: "n1"})
@@ -85,9 +85,9 @@ func TestABaseOfTenThousandServices(t *testing.T) {
 	}
 }
 
-func TestAMachineThatWasAwayTooLongGetsTheDifference(t *testing.T) {
+func TestANodeBehindCompactionGetsTheDifference(t *testing.T) {
 	h := newHistory(t)
-	h.set(reading("a", "n1", 1), service("default", "web"), service("default", "old"))
+	h.set(podWithSources("a", "n1", 1), service("default", "web"), service("default", "old"))
 	s := h.serve("s1", mark)
 	dir := t.TempDir()
 	m := follow(t, "n1", dir, s)
@@ -99,13 +99,13 @@ func TestAMachineThatWasAwayTooLongGetsTheDifference(t *testing.T) {
 		changes = append(changes, h.change(service("default", "web")))
 	}
 	h.apply(changes...)
-	h.set(reading("a", "n1", 2)) // another of that name
+	h.set(podWithSources("a", "n1", 2)) // re-created with a new UID
 	publish(h, s)
 	c, log := config(t, "n1", dir, s)
 	dial := c.Dial
 	ready := make(chan struct{})
 	c.Dial = func(address string) (*grpc.ClientConn, error) {
-		<-ready // somebody watches
+		<-ready // wait until the watch has started
 		return dial(address)
 	}
 	r, err := feed.Open(c)
@@ -115,13 +115,13 @@ func TestAMachineThatWasAwayTooLongGetsTheDifference(t *testing.T) {
 	defer r.Close()
 	w := watch(t, r.Hub())
 	close(ready)
-	(&machine{r, t, log}).reaches(h, "n1")
-	w.tells("+services/web", "-pods/a", "+pods/a", "-services/old")
+	(&worker{r, t, log}).reaches(h, "n1")
+	w.expectEvents("+services/web", "-pods/a", "+pods/a", "-services/old")
 }
 
-func TestAMachineThatTakesNothingIsCutOff(t *testing.T) {
+func TestANodeThatStopsReadingIsDisconnected(t *testing.T) {
 	h := newHistory(t)
-	h.set(reading("a", "n1", 1))
+	h.set(podWithSources("a", "n1", 1))
 	s := h.serve("s1", mark)
 	stuck := stream(t, s, &messages.FollowFeed{Node: "n2"})
 	if _, err := stuck.Recv(); err != nil {
@@ -129,13 +129,13 @@ func TestAMachineThatTakesNothingIsCutOff(t *testing.T) {
 	}
 	m := follow(t, "n1", t.TempDir(), s)
 	big := strings.Repeat("x", 64<<10)
-	for i := range 100 { // more than may wait, and more than a connection holds
+	for i := range 100 { // overflows the queue and the connection's buffers
 		o := service("default", fmt.Sprint("s", i))
 		o.Annotations = map[string]string{"big": big}
 		h.set(o)
 		publish(h, s)
 	}
-	m.reaches(h, "n1") // nobody waits for n2
+	m.reaches(h, "n1") // n2 does not delay n1
 	eventually(t, "it is cut off", func() bool { return strings.Contains(s.log.String(), "not reading its feed\" node=n2") })
 	for {
 		_, err := stuck.Recv()
@@ -143,16 +143,16 @@ func TestAMachineThatTakesNothingIsCutOff(t *testing.T) {
 			continue
 		}
 		if status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "has not read its feed") {
-			t.Errorf("it is told %v", err)
+			t.Errorf("got %v, want ResourceExhausted", err)
 		}
 		break
 	}
 }
 
 // A slow node catches up from the hub's history and misses nothing.
-func TestASlowMachineMissesNothing(t *testing.T) {
+func TestASlowNodeMissesNothing(t *testing.T) {
 	h := newHistory(t)
-	h.set(reading("a", "n1", 1))
+	h.set(podWithSources("a", "n1", 1))
 	s := h.serve("s1", mark)
 	c, log := config(t, "n1", t.TempDir(), s)
 	c.Silence = time.Minute
@@ -161,7 +161,7 @@ func TestASlowMachineMissesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer r.Close()
-	m := &machine{r, t, log}
+	m := &worker{r, t, log}
 	m.reaches(h, "n1")
 	w := watch(t, r.Hub())
 	s.links.reading.Lock()
@@ -172,8 +172,8 @@ func TestASlowMachineMissesNothing(t *testing.T) {
 		h.set(o)
 		publish(h, s)
 		if i%10 == 0 {
-			h.set(secret("token", fmt.Sprint(i)), reading("b", "n1", 2, "token"))
-			h.remove(reading("b", "n1", 2, "token"))
+			h.set(secret("token", fmt.Sprint(i)), podWithSources("b", "n1", 2, "token"))
+			h.remove(podWithSources("b", "n1", 2, "token"))
 			publish(h, s)
 		}
 	}
@@ -185,11 +185,11 @@ func TestASlowMachineMissesNothing(t *testing.T) {
 	}
 }
 
-func TestTwoHundredMachines(t *testing.T) {
+func TestTwoHundredNodes(t *testing.T) {
 	h := newHistory(t)
 	const machines = 200
 	for i := range machines {
-		h.set(reading(fmt.Sprint("p", i), fmt.Sprint("n", i), i, fmt.Sprint("s", i)), secret(fmt.Sprint("s", i), "1"), reporting(fmt.Sprint("n", i), "10.0.0.0/24", 2))
+		h.set(podWithSources(fmt.Sprint("p", i), fmt.Sprint("n", i), i, fmt.Sprint("s", i)), secret(fmt.Sprint("s", i), "1"), nodeWithStatus(fmt.Sprint("n", i), "10.0.0.0/24", 2))
 	}
 	s := h.serve("s1", time.Second)
 	var streams []grpc.ServerStreamingClient[messages.FeedPart]
@@ -217,7 +217,7 @@ func TestTwoHundredMachines(t *testing.T) {
 		h.set(secret(fmt.Sprint("s", i), "2"))
 		publish(h, s)
 	}
-	h.set(service("default", "web"), reporting("n7", "10.0.0.0/24", 5))
+	h.set(service("default", "web"), nodeWithStatus("n7", "10.0.0.0/24", 5))
 	publish(h, s)
 	for i, parts := range streams {
 		want := 2 // its own secret, and the service
@@ -264,7 +264,7 @@ func BenchmarkFanOut(b *testing.B) {
 			})
 			b.Run("to one", func(b *testing.B) {
 				for b.Loop() {
-					h.set(reading("a", "n1", 1))
+					h.set(podWithSources("a", "n1", 1))
 					reaches(1)
 				}
 			})

@@ -16,8 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// lives are the changes of pods from their creation to their end, 200 at a time.
-func lives(from int) (steps [][]journal.Change) {
+// podLifecycles returns the changes of 200 pods from creation to deletion, grouped by step.
+func podLifecycles(from int) (steps [][]journal.Change) {
 	steps = make([][]journal.Change, 5)
 	start := metav1.NewTime(time.Now().Truncate(time.Second))
 	for i := from; i < from+200; i++ {
@@ -61,7 +61,7 @@ func lives(from int) (steps [][]journal.Change) {
 	return steps
 }
 
-// BenchmarkTake says what one change costs: time, and bytes on the disk.
+// BenchmarkTake measures the time and the disk space per change.
 func BenchmarkTake(b *testing.B) {
 	hub := journal.NewHub(journal.NewState(api.Decode))
 	store, err := history.Open(history.Options{
@@ -74,7 +74,7 @@ func BenchmarkTake(b *testing.B) {
 	changes := 0
 	for b.Loop() {
 		b.StopTimer()
-		for _, step := range lives(changes) {
+		for _, step := range podLifecycles(changes) {
 			s := hub.Snapshot()
 			next, err := s.Apply(1, journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}, Base: s.Seq(), Time: time.Now().UnixNano(), Changes: step})
 			if err != nil {

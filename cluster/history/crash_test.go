@@ -15,8 +15,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// knows fails unless all changes are known, each once.
-func (w *world) knows(changes int) {
+// expectChanges fails unless the history has that many changes and no gap.
+func (w *world) expectChanges(changes int) {
 	w.t.Helper()
 	if l := w.list(history.Query{Select: configMaps, Since: w.truth[0].at}); len(l.Changes) != changes || len(l.Gaps) > 0 {
 		w.t.Errorf("%d changes of %d, gaps %+v", len(l.Changes), changes, l.Gaps)
@@ -30,9 +30,8 @@ func (w *world) close() {
 	}
 }
 
-// After a power cut the replica is behind until a majority of the servers is there,
-// however long that takes.
-func TestAReplicaThatIsBehind(t *testing.T) {
+// After a power failure the replica is behind until there is a quorum, however long that takes.
+func TestFilesAreKeptUntilTheReplicaSettles(t *testing.T) {
 	w := newWorld(t)
 	w.apply(set(configMap("a", "1"), false, nil))
 	behind := w.hub.Snapshot()
@@ -49,19 +48,19 @@ func TestAReplicaThatIsBehind(t *testing.T) {
 	}
 	w.hub = all
 	close(settled)
-	w.knows(2)
+	w.expectChanges(2)
 
-	// This one has settled, and is of another journal.
+	// A settled replica that is still behind belongs to another journal.
 	w.close()
 	w.hub = journal.NewHub(journal.NewState(api.Decode))
 	w.open()
 	w.truth = nil
 	w.apply(set(configMap("b", "1"), false, nil))
-	w.knows(1)
+	w.expectChanges(1)
 }
 
-// A file that a newer agent wrote stays, whatever its place is.
-func TestAFileThatIsNotReadStays(t *testing.T) {
+// A file from a newer agent is kept, wherever it is in the sequence.
+func TestAnUnreadableFileIsKept(t *testing.T) {
 	w := newWorld(t)
 	w.apply(set(configMap("a", "1"), false, nil))
 	w.close()
@@ -74,14 +73,14 @@ func TestAFileThatIsNotReadStays(t *testing.T) {
 		w.open()
 		w.apply(set(configMap("a", fmt.Sprint(i+2)), false, nil))
 		w.close()
-		w.knows(i + 2)
+		w.expectChanges(i + 2)
 	}
 	if b, err := os.ReadFile(newer); err != nil || string(b) != text {
-		t.Errorf("it has %q: %v", b, err)
+		t.Errorf("the file changed to %q: %v", b, err)
 	}
 }
 
-// The newest file was made, and what was written to it did not reach the disk.
+// The newest file was created, but its content never reached the disk.
 func TestTheNewestFileIsEmpty(t *testing.T) {
 	w := newWorld(t)
 	for i := range 3 { // a block each
@@ -99,13 +98,13 @@ func TestTheNewestFileIsEmpty(t *testing.T) {
 	}
 	w.open()
 	w.apply(set(configMap("a", "last"), false, nil))
-	w.knows(4)
+	w.expectChanges(4)
 	w.close()
 	w.open()
-	w.knows(4)
+	w.expectChanges(4)
 }
 
-// A crash leaves a part of a block. The journal has what was in it.
+// A crash leaves a partial block, whose changes are read from the journal again.
 func TestATornBlock(t *testing.T) {
 	for seed := range uint64(20) {
 		w := newWorld(t)
@@ -128,26 +127,25 @@ func TestATornBlock(t *testing.T) {
 			w.open()
 			w.apply(set(configMap("a", fmt.Sprint("later", i)), false, nil))
 			w.close()
-			w.knows(4 + i)
+			w.expectChanges(4 + i)
 		}
 	}
 }
 
-// A disk that takes no more leaves neither an empty file nor a part of a block, and
-// the history tells what is missing.
-func TestAWriteThatFails(t *testing.T) {
+// A failed write leaves neither an empty file nor a partial block, and is reported as a gap.
+func TestAFailedWriteLeavesAGap(t *testing.T) {
 	signal.Ignore(syscall.SIGXFSZ)
 	var was syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_FSIZE, &was); err != nil {
 		t.Fatal(err)
 	}
-	// most is how large a file may become.
-	most := func(bytes uint64) {
+	// limitFileSize sets RLIMIT_FSIZE.
+	limitFileSize := func(bytes uint64) {
 		if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: bytes, Max: was.Max}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	t.Cleanup(func() { most(was.Cur); signal.Reset(syscall.SIGXFSZ) })
+	t.Cleanup(func() { limitFileSize(was.Cur); signal.Reset(syscall.SIGXFSZ) })
 
 	w := newWorld(t)
 	w.apply(set(configMap("a", "kept"), false, nil))
@@ -157,15 +155,15 @@ func TestAWriteThatFails(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	most(uint64(info.Size()) + 10)
+	limitFileSize(uint64(info.Size()) + 10)
 	for i := range 3 { // the first goes into the same file, the others into new ones
 		w.apply(set(configMap("a", fmt.Sprint("lost", i)), false, nil))
 		w.store.Take()
-		most(30)
+		limitFileSize(30)
 	}
-	most(was.Cur)
+	limitFileSize(was.Cur)
 	if left := files(t, w.o.Dir); len(left) != 1 {
-		t.Errorf("left are %q", left)
+		t.Errorf("want one file, got %q", left)
 	}
 	if now, err := os.Stat(kept[0]); err != nil || now.Size() != info.Size() {
 		t.Errorf("the file has %d bytes instead of %d: %v", now.Size(), info.Size(), err)
@@ -180,7 +178,7 @@ func TestAWriteThatFails(t *testing.T) {
 	}
 }
 
-// This machine's clock has jumped by a month.
+// This node's clock has jumped ahead by a month.
 func TestAClockThatIsFarAhead(t *testing.T) {
 	w := newWorld(t)
 	w.now = w.now.Add(-30 * 24 * time.Hour)
@@ -194,5 +192,5 @@ func TestAClockThatIsFarAhead(t *testing.T) {
 	if all := files(t, w.o.Dir); len(all) != 2 {
 		t.Errorf("files %q", all)
 	}
-	w.knows(5)
+	w.expectChanges(5)
 }

@@ -23,8 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// world is a journal whose clock goes on by a second with each entry, and what is
-// true of its past.
+// world is a journal whose clock advances by a second per entry, with a record of every state.
 type world struct {
 	t     *testing.T
 	hub   *journal.Hub
@@ -34,7 +33,7 @@ type world struct {
 	o     history.Options
 }
 
-// moment is how all objects were at a time: their data by key.
+// moment holds each ConfigMap's value at a time, by name.
 type moment struct {
 	at      time.Time
 	objects map[string]string
@@ -50,7 +49,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// open is a new life of the agent.
+// open simulates a start of the agent.
 func (w *world) open() {
 	w.t.Helper()
 	var err error
@@ -66,7 +65,7 @@ func configMap(name, value string) api.Object {
 	}
 }
 
-// set is a change; of an object without data it is the end.
+// set returns a change that stores o, or deletes it if gone is set.
 func set(o api.Object, gone bool, author *command.Author) journal.Change {
 	c := journal.Change{Key: api.KeyOf(o), Author: author}
 	if !gone {
@@ -134,9 +133,8 @@ func (w *world) list(q history.Query) *history.List {
 	return l
 }
 
-// Whatever happens, and however often the agent starts anew or breaks off, the past
-// is what it was.
-func TestThePastIsWhatItWas(t *testing.T) {
+// Past returns each earlier state exactly, across random changes, restarts and crashes.
+func TestPastMatchesEarlierStates(t *testing.T) {
 	for seed := range uint64(20) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 0))
@@ -181,7 +179,7 @@ func TestThePastIsWhatItWas(t *testing.T) {
 					t.Fatalf("%s was changed by %+v", c.Key, c.Author)
 				}
 				if i > 0 && c.Version >= l.Changes[i-1].Version {
-					t.Fatalf("change %d stands behind %d", c.Version, l.Changes[i-1].Version)
+					t.Fatalf("change %d is listed after %d", c.Version, l.Changes[i-1].Version)
 				}
 			}
 		})
@@ -208,13 +206,13 @@ func TestPagesHaveAllChangesOnce(t *testing.T) {
 		before = l.Changes[len(l.Changes)-1].Version
 	}
 	if diff := cmp.Diff(all, paged); diff != "" || len(all) != 50 {
-		t.Error(len(all), diff)
+		t.Error("want the same 50 changes with and without paging:", len(all), diff)
 	}
 }
 
-// The journal forgets while the agent is away. What follows on what is known before
-// and after is told all the same, and the time between is named.
-func TestAGapIsNamed(t *testing.T) {
+// The journal is compacted while the agent is down. Past still returns what the surrounding changes imply, and
+// reports the gap.
+func TestAGapIsReported(t *testing.T) {
 	w := newWorld(t)
 	w.apply(set(configMap("changed", "1"), false, nil), set(configMap("stays", "1"), false, nil), set(configMap("deleted", "1"), false, nil))
 	before := w.now
@@ -227,10 +225,10 @@ func TestAGapIsNamed(t *testing.T) {
 	w.apply(set(configMap("stays", "4"), false, nil))
 	got, gaps := w.past(before)
 	if diff := cmp.Diff(map[string]string{"changed": "1", "stays": "1", "deleted": "1"}, got); diff != "" || len(gaps) != 1 {
-		t.Error(gaps, diff)
+		t.Error("want one gap and the earlier objects:", gaps, diff)
 	}
 	l := w.list(history.Query{Select: configMaps})
-	// The first that is known again came three seconds later.
+	// The first change after the gap came three seconds later.
 	if len(l.Gaps) != 1 || !l.Gaps[0].Since.Equal(before.Add(time.Second)) || !l.Gaps[0].Until.Equal(before.Add(3*time.Second)) {
 		t.Errorf("gaps %+v around %s", l.Gaps, before)
 	}
@@ -239,9 +237,8 @@ func TestAGapIsNamed(t *testing.T) {
 	}
 }
 
-// While the agent runs the journal may forget too soon, or be replaced. Then each
-// object's changes are known as one.
-func TestWhatWasMissedIsToldAsOneChange(t *testing.T) {
+// If the journal is compacted early or replaced while the agent runs, each object's missed changes are merged.
+func TestMissedChangesAreMerged(t *testing.T) {
 	w := newWorld(t)
 	w.apply(set(configMap("a", "1"), false, nil), set(configMap("b", "1"), false, nil))
 	w.store.Take()
@@ -262,12 +259,12 @@ func TestWhatWasMissedIsToldAsOneChange(t *testing.T) {
 		}
 		got, gaps := w.past(first)
 		if diff := cmp.Diff(map[string]string{"a": "1", "b": "1"}, got); diff != "" || len(gaps) != 1 {
-			t.Error(gaps, diff)
+			t.Error("want one gap and the earlier objects:", gaps, diff)
 		}
 	}
 }
 
-func TestNoSecretIsKept(t *testing.T) {
+func TestSecretValuesAreNotStored(t *testing.T) {
 	w := newWorld(t)
 	secret := func(password, user string) journal.Change {
 		return set(&corev1.Secret{
@@ -295,7 +292,7 @@ func TestNoSecretIsKept(t *testing.T) {
 		for _, f := range fields {
 			paths = append(paths, f.Path)
 			if !f.Secret || strings.Contains(f.Old+f.New, planted) {
-				t.Errorf("%+v", f)
+				t.Errorf("the field is not redacted: %+v", f)
 			}
 		}
 		if want := []string{"data.password", "metadata.annotations.a"}; !slices.Equal(paths, want) {
@@ -304,7 +301,7 @@ func TestNoSecretIsKept(t *testing.T) {
 		for _, c := range l.Changes {
 			text, err := c.New.JSON()
 			if err != nil || strings.Contains(string(text), planted) || !strings.Contains(string(text), `"user"`) {
-				t.Errorf("%s, %v", text, err)
+				t.Errorf("got %s, %v; want the Secret's keys without values", text, err)
 			}
 		}
 	}
@@ -323,8 +320,7 @@ func files(t *testing.T, dir string) []string {
 	return all
 }
 
-// A file that ends anywhere, or has any byte changed, costs what stands behind that,
-// and is no reason not to start.
+// A truncated or corrupt file loses only the data after the damage, and does not prevent startup.
 func TestADamagedFile(t *testing.T) {
 	for seed := range uint64(30) {
 		r := rand.New(rand.NewPCG(seed, 0))
@@ -372,7 +368,7 @@ func TestADamagedFile(t *testing.T) {
 	}
 }
 
-func TestTheOldestGoesFirst(t *testing.T) {
+func TestOldestFilesArePrunedFirst(t *testing.T) {
 	w := newWorld(t)
 	w.o.Limits.Bytes = 300 << 10
 	w.open()
@@ -403,7 +399,7 @@ func TestTheOldestGoesFirst(t *testing.T) {
 		t.Errorf("before it begins: %v", err)
 	}
 	if got, _ := w.past(w.now); got["a"] == "" {
-		t.Error("the present is not there")
+		t.Error("the current object is missing")
 	}
 }
 
@@ -426,7 +422,7 @@ func TestADiskThatIsNearlyFull(t *testing.T) {
 	w.apply(set(configMap("a", "lost"), false, nil))
 	w.store.Take()
 	if left := files(t, w.o.Dir); len(left) != 1 {
-		t.Errorf("left are %v", left)
+		t.Errorf("want one file, got %v", left)
 	}
 	full = false
 	w.apply(set(configMap("a", "kept"), false, nil))
@@ -437,7 +433,7 @@ func TestADiskThatIsNearlyFull(t *testing.T) {
 	}
 }
 
-// A Secret that cannot be read, since its key is lost, say, takes nothing else with it.
+// An unreadable Secret, as after the loss of its key, does not affect other objects.
 func TestASecretThatCannotBeRead(t *testing.T) {
 	w := newWorld(t)
 	w.apply(set(configMap("a", "1"), false, nil))
@@ -462,10 +458,10 @@ func TestASecretThatCannotBeRead(t *testing.T) {
 		}
 		for _, c := range l.Changes {
 			if _, err := c.New.UID(); err != nil {
-				t.Errorf("%s: %v", c.Key, err)
+				t.Errorf("read the UID of %s: %v", c.Key, err)
 			}
 			if text, err := c.New.JSON(); err != nil || !strings.Contains(string(text), c.Key.Name) {
-				t.Errorf("%s: %s, %v", c.Key, text, err)
+				t.Errorf("%s: %s, %v; want JSON with the object's name", c.Key, text, err)
 			}
 		}
 		if all, _, err := w.store.Past(history.Select{Resource: api.Secrets}, w.now); err != nil || len(all) != 1 {
@@ -474,8 +470,8 @@ func TestASecretThatCannotBeRead(t *testing.T) {
 	}
 }
 
-// What cannot be read takes room as well, and its time is over like that of others.
-func TestAFileThatIsNotReadGoesWithItsTime(t *testing.T) {
+// An unreadable file uses disk space too, so the retention period applies to it.
+func TestAnUnreadableFileExpires(t *testing.T) {
 	w := newWorld(t)
 	strange := filepath.Join(w.o.Dir, "00000007.history")
 	if err := os.WriteFile(strange, []byte("history of a newer agent, in another form"), 0o600); err != nil {
@@ -485,7 +481,7 @@ func TestAFileThatIsNotReadGoesWithItsTime(t *testing.T) {
 	w.apply(set(configMap("a", "1"), false, nil))
 	w.store.Close()
 	if _, err := os.Stat(strange); err != nil {
-		t.Errorf("it is gone at once: %v", err)
+		t.Errorf("the file was deleted before it expired: %v", err)
 	}
 	old := time.Now().Add(-8 * 24 * time.Hour)
 	if err := os.Chtimes(strange, old, old); err != nil {
@@ -494,6 +490,6 @@ func TestAFileThatIsNotReadGoesWithItsTime(t *testing.T) {
 	w.open()
 	w.store.Limit(w.o.Limits)
 	if _, err := os.Stat(strange); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("it stays: %v", err)
+		t.Errorf("the expired file was not deleted: %v", err)
 	}
 }

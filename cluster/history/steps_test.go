@@ -71,7 +71,7 @@ func TestRetentionIgnoresABootWithTheClockAhead(t *testing.T) {
 	w.now = w.now.Add(40 * day)
 	boot()
 	boot()
-	w.knows(4)
+	w.expectChanges(4)
 
 	date(w.now.Add(-8*day), files(t, w.o.Dir)[:2]...) // the agent has run since
 	boot()

@@ -24,7 +24,7 @@ func TestSelfCheckWithAAAARecords(t *testing.T) {
 		cmd := exec.Command("sh", "-c", `ip link set lo up && exec "$0" -test.run "^$1$" inside`, os.Args[0], t.Name())
 		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
 		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
+			t.Fatalf("the test failed in its network namespace: %v: %s", err, out)
 		}
 		return
 	}

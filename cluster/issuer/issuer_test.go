@@ -214,7 +214,7 @@ func TestSelfCheckAvoidsExcludedAddresses(t *testing.T) {
 		checked := issuer.New(options).Check(t.Context(), certificate.ACME{Resolver: dns.Addr},
 			[]certificate.Challenge{{Host: "a.test", Token: "token"}}, certificate.Cluster{Nodes: []netip.Addr{loopback, netip.AddrFrom16(loopback.As16())}})
 		if checked.Problem == nil || !strings.Contains(checked.Problem.Message, "which a CA cannot reach") {
-			t.Errorf("%+v: %+v", options, checked.Problem)
+			t.Errorf("with options %+v: unexpected result %+v", options, checked.Problem)
 		}
 	}
 }

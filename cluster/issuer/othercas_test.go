@@ -126,7 +126,7 @@ func TestACAWithoutRenewalInformation(t *testing.T) {
 	i := issuer.New(issuer.Options{})
 	account, _ := startScriptedCA(t, script{"/order": {{201, orderIs("pending").body}}})
 	if info, err := i.RenewalInfo(t.Context(), account.ACME, account.CABundle); err != nil || !info.End.IsZero() {
-		t.Errorf("%+v, %v", info, err)
+		t.Errorf("got %+v, %v; want no renewal information and no error", info, err)
 	}
 	if _, err := i.Place(t.Context(), account, []string{"a.test"}, nil, account.CABundle); err != nil {
 		t.Error(err)

@@ -114,11 +114,11 @@ func TestRevokeAUser(t *testing.T) {
 
 func TestACredentialIsRecordedAtFirstUseAndUntilItExpires(t *testing.T) {
 	w := newWorld(t)
-	w.befalls(func(*command.Commit, func() (*command.Committed, error)) (*command.Committed, error) {
+	w.interceptCommits(func(*command.Commit, func() (*command.Committed, error)) (*command.Committed, error) {
 		return nil, unavailable(errors.New("no quorum"))
 	})
 	c := w.credential(t, "ann")
-	w.befalls(nil)
+	w.interceptCommits(nil)
 	w.expectRevoked(t, false, c)
 	key, hub := recordKey(credentialID(c)), w.reg.Journal.Hub()
 	recorded := func(s *journal.State) bool { _, ok := s.Get(key); return ok }

@@ -44,7 +44,7 @@ var (
 	admin   = pki.Identity{User: "root", Groups: []string{pki.MastersGroup}}
 )
 
-// clock is a machine's, which runs and can be set.
+// clock is the real clock with an adjustable offset.
 type clock struct{ ahead atomic.Int64 }
 
 func (c *clock) now() time.Time      { return time.Now().Add(time.Duration(c.ahead.Load())) }
@@ -58,8 +58,8 @@ type world struct {
 	store   *pki.Store
 	address string // where it listens
 
-	mu     sync.Mutex
-	befall func(c *command.Commit, do func() (*command.Committed, error)) (*command.Committed, error) // nil: nothing
+	mu        sync.Mutex
+	intercept func(c *command.Commit, do func() (*command.Committed, error)) (*command.Committed, error) // optional
 }
 
 func newWorld(t *testing.T) *world {
@@ -91,22 +91,22 @@ func newWorld(t *testing.T) *world {
 func (w *world) commit(ctx context.Context, c *command.Commit) (*command.Committed, error) {
 	do := func() (*command.Committed, error) { return w.reg.Commit(ctx, c) }
 	w.mu.Lock()
-	befall := w.befall
+	intercept := w.intercept
 	w.mu.Unlock()
-	if befall == nil {
+	if intercept == nil {
 		return do()
 	}
-	return befall(c, do)
+	return intercept(c, do)
 }
 
-// befalls says what happens to commits from now on.
-func (w *world) befalls(f func(*command.Commit, func() (*command.Committed, error)) (*command.Committed, error)) {
+// interceptCommits passes all later commits through f.
+func (w *world) interceptCommits(f func(*command.Commit, func() (*command.Committed, error)) (*command.Committed, error)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.befall = f
+	w.intercept = f
 }
 
-// serve answers the service on loopback until the test ends.
+// serve runs the service on loopback until the test ends.
 func serve(t *testing.T, s messages.ClusterServer, config *tls.Config) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -120,7 +120,7 @@ func serve(t *testing.T, s messages.ClusterServer, config *tls.Config) string {
 	return l.Addr().String()
 }
 
-// dial calls the service as config shows itself.
+// dial returns a client that authenticates with config.
 func (w *world) dial(t *testing.T, config *tls.Config) messages.ClusterClient {
 	t.Helper()
 	c, err := grpc.NewClient("passthrough:///"+w.address, grpc.WithTransportCredentials(credentials.NewTLS(config)))
@@ -140,7 +140,7 @@ func (w *world) token(t *testing.T, role pki.Role) string {
 	return m.Token
 }
 
-// tokens are the names of those that are stored.
+// tokens returns the names of the stored tokens.
 func (w *world) tokens() (names []string) {
 	for _, r := range w.reg.Journal.Hub().List("secrets", metav1.NamespaceSystem) {
 		names = append(names, r.Key.Name)
@@ -165,8 +165,8 @@ func (w *world) deleteNode(name string) {
 	w.reg.Change(command.Change{Op: command.Delete, Key: api.Key{Resource: "nodes", Name: name}})
 }
 
-// machine is one that wants to join.
-func (w *world) machine(t *testing.T, node, token string) Options {
+// joinOptions returns the options of a new host.
+func (w *world) joinOptions(t *testing.T, node, token string) Options {
 	t.Helper()
 	dir := t.TempDir()
 	store, err := pki.Open(filepath.Join(dir, "pki"), w.clock.now)
@@ -179,10 +179,10 @@ func (w *world) machine(t *testing.T, node, token string) Options {
 	}
 }
 
-// member is one that has.
+// member joins a new worker node.
 func (w *world) member(t *testing.T, node string) Options {
 	t.Helper()
-	o := w.machine(t, node, w.token(t, pki.RoleNode))
+	o := w.joinOptions(t, node, w.token(t, pki.RoleNode))
 	if err := Join(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
@@ -199,7 +199,7 @@ func TestANodeJoins(t *testing.T) {
 	w := newWorld(t)
 	o := w.member(t, "n1")
 	if who := o.Store.Identity(); who.Node != "n1" || who.Server || o.Store.Cluster() != network || who.Cluster != w.store.Identity().Cluster {
-		t.Errorf("it is %+v of %+v", who, o.Store.Cluster())
+		t.Errorf("got %+v in %+v, want worker n1 of the server's cluster", who, o.Store.Cluster())
 	}
 	n := w.node(t, "n1")
 	if n == nil || n.Annotations[pki.MachineAnnotation] != o.Store.Machine() || n.Labels["disk"] != "ssd" || n.Spec.PodCIDR == "" ||
@@ -227,7 +227,7 @@ func TestANodeJoins(t *testing.T) {
 
 func TestAServerJoins(t *testing.T) {
 	w := newWorld(t)
-	o := w.machine(t, "s2", w.token(t, pki.RoleServer))
+	o := w.joinOptions(t, "s2", w.token(t, pki.RoleServer))
 	if err := Join(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
@@ -242,9 +242,9 @@ func TestAServerJoins(t *testing.T) {
 	}
 	_, err = o.Store.OpenCA(sealer)
 	if err != nil || !o.Store.Identity().Server {
-		t.Fatalf("%v, %+v", err, o.Store.Identity())
+		t.Fatalf("got %v, %+v; want a server with the CA's key", err, o.Store.Identity())
 	}
-	w.clock.set(72 * time.Hour) // three days on it is a server by its own hand
+	w.clock.set(72 * time.Hour) // after three days it can still issue its own certificate
 	if err := (Renewer{Store: o.Store, Address: address}).Renew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -256,17 +256,17 @@ func TestAServerJoins(t *testing.T) {
 	}
 }
 
-func TestATokenLetsOneMachineInOnce(t *testing.T) {
+func TestATokenIsSingleUse(t *testing.T) {
 	w := newWorld(t)
 	token := w.token(t, pki.RoleNode)
-	first := w.machine(t, "n1", token)
+	first := w.joinOptions(t, "n1", token)
 	if err := Join(t.Context(), first); err != nil {
 		t.Fatal(err)
 	}
-	if err := Join(t.Context(), w.machine(t, "n2", token)); !refused(err, notValid) {
+	if err := Join(t.Context(), w.joinOptions(t, "n2", token)); !refused(err, notValid) {
 		t.Errorf("another machine: %v", err)
 	}
-	if err := Join(t.Context(), w.machine(t, "n1", token)); !refused(err, notValid) {
+	if err := Join(t.Context(), w.joinOptions(t, "n1", token)); !refused(err, notValid) {
 		t.Errorf("another machine under the first one's name: %v", err)
 	}
 	renamed := first
@@ -287,18 +287,18 @@ func TestATokenLetsOneMachineInOnce(t *testing.T) {
 		t.Errorf("after its node was deleted: %v", err)
 	}
 	if w.node(t, "n2") != nil || w.node(t, "n3") != nil {
-		t.Error("who was refused has a node")
+		t.Error("a refused join created a Node")
 	}
 }
 
-func TestOfManyMachinesWithOneTokenOneJoins(t *testing.T) {
+func TestConcurrentJoinsAdmitOneHost(t *testing.T) {
 	w := newWorld(t)
 	token := w.token(t, pki.RoleNode)
 	const many = 6
 	results := make([]error, many)
 	var wg sync.WaitGroup
 	for i := range many {
-		o := w.machine(t, fmt.Sprintf("n%d", i), token)
+		o := w.joinOptions(t, fmt.Sprintf("n%d", i), token)
 		wg.Go(func() { results[i] = Join(context.Background(), o) })
 	}
 	wg.Wait()
@@ -308,7 +308,7 @@ func TestOfManyMachinesWithOneTokenOneJoins(t *testing.T) {
 		case err == nil:
 			in++
 		case !refused(err, notValid):
-			t.Errorf("n%d: %v", i, err)
+			t.Errorf("n%d: %v, want an invalid token", i, err)
 		}
 		if (w.node(t, fmt.Sprintf("n%d", i)) != nil) != (err == nil) {
 			t.Errorf("n%d: has a node: %v, error %v", i, err != nil, err)
@@ -319,15 +319,14 @@ func TestOfManyMachinesWithOneTokenOneJoins(t *testing.T) {
 	}
 }
 
-// A machine that asks under several names at once gets one node, and one part of
-// the pod network.
-func TestOfManyNamesWithOneTokenOneJoins(t *testing.T) {
+// A host that joins under several names concurrently gets one Node and one pod CIDR.
+func TestConcurrentJoinsAdmitOneName(t *testing.T) {
 	w := newWorld(t)
-	first := w.machine(t, "n1", w.token(t, pki.RoleNode))
+	first := w.joinOptions(t, "n1", w.token(t, pki.RoleNode))
 	second := first
 	second.Node = "n2"
 	claimed := false
-	w.befalls(func(_ *command.Commit, do func() (*command.Committed, error)) (*command.Committed, error) {
+	w.interceptCommits(func(_ *command.Commit, do func() (*command.Committed, error)) (*command.Committed, error) {
 		if claimed {
 			return do()
 		}
@@ -342,20 +341,20 @@ func TestOfManyNamesWithOneTokenOneJoins(t *testing.T) {
 		t.Error(err)
 	}
 	if w.node(t, "n1") == nil || w.node(t, "n2") != nil {
-		t.Errorf("n1: %v, n2: %v", w.node(t, "n1") != nil, w.node(t, "n2") != nil)
+		t.Errorf("want only n1 to exist; n1: %v, n2: %v", w.node(t, "n1") != nil, w.node(t, "n2") != nil)
 	}
 }
 
-// The server ends before or after each of its writes.
-func TestAJoinThatWasBrokenOffGoesOn(t *testing.T) {
+// The server fails before or after each of its writes.
+func TestAnInterruptedJoinResumes(t *testing.T) {
 	broken := errors.New("the server has ended")
 	w := newWorld(t)
 	for _, role := range []pki.Role{pki.RoleNode, pki.RoleServer} {
 		for step := range 6 {
 			token, name := w.token(t, role), fmt.Sprintf("%s%d", role, step)
-			o := w.machine(t, name, token)
+			o := w.joinOptions(t, name, token)
 			seen := 0
-			w.befalls(func(_ *command.Commit, do func() (*command.Committed, error)) (*command.Committed, error) {
+			w.interceptCommits(func(_ *command.Commit, do func() (*command.Committed, error)) (*command.Committed, error) {
 				at := seen
 				seen++
 				switch {
@@ -372,9 +371,9 @@ func TestAJoinThatWasBrokenOffGoesOn(t *testing.T) {
 			if err := Join(t.Context(), o); err == nil {
 				t.Fatalf("step %d: nothing broke", step)
 			}
-			w.befalls(nil)
-			if step > 0 { // the token is claimed
-				if err := Join(t.Context(), w.machine(t, "other", token)); !refused(err, notValid) {
+			w.interceptCommits(nil)
+			if step > 0 { // the token is bound
+				if err := Join(t.Context(), w.joinOptions(t, "other", token)); !refused(err, notValid) {
 					t.Errorf("step %d: another machine: %v", step, err)
 				}
 			}
@@ -388,11 +387,11 @@ func TestAJoinThatWasBrokenOffGoesOn(t *testing.T) {
 	}
 }
 
-func TestAnUnknownOutcomeIsAskedAgainUnderItsID(t *testing.T) {
+func TestAnUnknownOutcomeIsRetriedWithItsID(t *testing.T) {
 	w := newWorld(t)
-	o := w.machine(t, "n1", w.token(t, pki.RoleNode))
+	o := w.joinOptions(t, "n1", w.token(t, pki.RoleNode))
 	asked := map[string]int{}
-	w.befalls(func(c *command.Commit, do func() (*command.Committed, error)) (*command.Committed, error) {
+	w.interceptCommits(func(c *command.Commit, do func() (*command.Committed, error)) (*command.Committed, error) {
 		asked[c.ID]++
 		done, err := do()
 		if asked[c.ID] == 1 {
@@ -408,7 +407,7 @@ func TestAnUnknownOutcomeIsAskedAgainUnderItsID(t *testing.T) {
 	}
 }
 
-func TestWhoDoesNotJoin(t *testing.T) {
+func TestInvalidJoinsAreRefused(t *testing.T) {
 	w, other := newWorld(t), newWorld(t)
 	member := w.member(t, "n1")
 	w.reg.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "made-by-hand"}})
@@ -422,7 +421,7 @@ func TestWhoDoesNotJoin(t *testing.T) {
 	raised := token
 	raised.Role = pki.RoleServer
 	with := func(node, token string, edit func(*Options)) Options {
-		o := w.machine(t, node, token)
+		o := w.joinOptions(t, node, token)
 		edit(&o)
 		return o
 	}
@@ -445,7 +444,7 @@ func TestWhoDoesNotJoin(t *testing.T) {
 		"a taint that is none":   {with("n2", text, func(o *Options) { o.Taints = []*messages.Taint{{Key: "a", Effect: "Never"}} }), "Never"},
 	} {
 		if err := Join(t.Context(), c.o); !refused(err, c.says) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: missing or wrong error: %v", name, err)
 		}
 	}
 	for name, c := range map[string]struct {
@@ -460,11 +459,11 @@ func TestWhoDoesNotJoin(t *testing.T) {
 		"a clock a little too far in front": {with("n2", text, func(o *Options) { o.Now = func() time.Time { return time.Now().Add(time.Hour) } }), "the clocks differ"},
 	} {
 		if err := Join(t.Context(), c.o); err == nil || !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: missing or wrong error: %v", name, err)
 		}
 	}
 	if w.node(t, "n2") != nil {
-		t.Error("somebody got in")
+		t.Error("a refused join created a Node")
 	}
 	w.clock.set(TokenLife + time.Minute)
 	if err := Join(t.Context(), with("n2", text, nothing)); !refused(err, notValid) {
@@ -477,7 +476,7 @@ func TestWhoDoesNotJoin(t *testing.T) {
 	}
 }
 
-func TestAMachineThatWasRemovedJoinsAnew(t *testing.T) {
+func TestARemovedNodeCanRejoin(t *testing.T) {
 	w := newWorld(t)
 	o := w.member(t, "n1")
 	r := Renewer{Store: o.Store, Servers: func() []string { return []string{w.address} }, Log: slog.New(slog.DiscardHandler)}
@@ -496,7 +495,7 @@ func TestAMachineThatWasRemovedJoinsAnew(t *testing.T) {
 	if err := r.Renew(t.Context()); err != nil {
 		t.Errorf("a member again: %v", err)
 	}
-	o.Token = w.token(t, pki.RoleNode) // its Node stands, and it is its own
+	o.Token = w.token(t, pki.RoleNode) // its Node still exists
 	if err := Join(t.Context(), o); err != nil {
 		t.Errorf("a member already: %v", err)
 	}
@@ -532,8 +531,8 @@ func TestRenewal(t *testing.T) {
 		config *tls.Config
 		code   codes.Code
 	}{
-		"nobody":   {show(o.Store, nil, nil), codes.Unauthenticated},
-		"a user":   {show(o.Store, user, key), codes.PermissionDenied},
+		"nobody":   {withCertificate(o.Store, nil, nil), codes.Unauthenticated},
+		"a user":   {withCertificate(o.Store, user, key), codes.PermissionDenied},
 		"a server": {w.store.ToServer("h2"), codes.PermissionDenied},
 	} {
 		if err := w.store.IssueOwn(w.store.Authority().CA, address); err != nil {
@@ -543,14 +542,14 @@ func TestRenewal(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := w.dial(t, c.config).Renew(t.Context(), &messages.Renew{}); status.Code(err) != c.code {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: wrong status code: %v", name, err)
 		}
 	}
 }
 
-func TestAServersCertificateNamesWherePodsFindItsAPI(t *testing.T) {
+func TestAServerCertificateHasTheAPIClusterIP(t *testing.T) {
 	w := newWorld(t)
-	other := netip.MustParseAddr("10.96.7.7") // which another service may have left it
+	other := netip.MustParseAddr("10.96.7.7") // as when another Service has the first address
 	r := Renewer{Store: w.store, Address: address, API: func() netip.Addr { return other }}
 	if c := w.store.Certificate(); r.hasAllSANs(c) {
 		t.Fatalf("it names %v before", c.IPAddresses)
@@ -563,8 +562,8 @@ func TestAServersCertificateNamesWherePodsFindItsAPI(t *testing.T) {
 	}
 }
 
-// show is a client's TLS with that certificate, or none.
-func show(s *pki.Store, c *x509.Certificate, key any) *tls.Config {
+// withCertificate returns a client's TLS configuration that presents c, or no certificate if c is nil.
+func withCertificate(s *pki.Store, c *x509.Certificate, key any) *tls.Config {
 	config := s.ToServer("h2")
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		if c == nil {
@@ -575,7 +574,7 @@ func show(s *pki.Store, c *x509.Certificate, key any) *tls.Config {
 	return config
 }
 
-// user makes a credential as the socket's user does.
+// user creates a credential as a caller on the unix socket.
 func (w *world) user(t *testing.T, name string, groups ...string) (*x509.Certificate, any) {
 	t.Helper()
 	key, err := pki.NewKey()
@@ -592,7 +591,7 @@ func (w *world) user(t *testing.T, name string, groups ...string) (*x509.Certifi
 	}
 	c, err := x509.ParseCertificate(m.Certificate)
 	if err != nil || m.ServerName != pki.ServerName || m.Cluster != "demo" || !m.Expires.AsTime().Equal(c.NotAfter) || c.NotAfter.Sub(w.clock.now()) > pki.UserLife {
-		t.Fatalf("%v, %v", m, err)
+		t.Fatalf("unexpected credential: %v, %v", m, err)
 	}
 	return c, key
 }
@@ -608,11 +607,11 @@ func TestTokensAndCredentialsAreForMasters(t *testing.T) {
 		config *tls.Config
 		code   codes.Code
 	}{
-		"a master":      {show(o.Store, adaCertificate, adaKey), codes.OK},
-		"another user":  {show(o.Store, bobCertificate, bobKey), codes.PermissionDenied},
+		"a master":      {withCertificate(o.Store, adaCertificate, adaKey), codes.OK},
+		"another user":  {withCertificate(o.Store, bobCertificate, bobKey), codes.PermissionDenied},
 		"a node":        {o.Store.ToServer("h2"), codes.PermissionDenied},
 		"a server":      {w.store.ToServer("h2"), codes.PermissionDenied},
-		"nobody at all": {show(o.Store, nil, nil), codes.Unauthenticated},
+		"nobody at all": {withCertificate(o.Store, nil, nil), codes.Unauthenticated},
 	} {
 		client := w.dial(t, c.config)
 		key, _ := pki.NewKey()
@@ -622,23 +621,23 @@ func TestTokensAndCredentialsAreForMasters(t *testing.T) {
 		_, certify := client.CreateCredential(t.Context(), &messages.CreateCredential{User: "eve", CertificateRequest: request})
 		for what, err := range map[string]error{"make a token": make, "list tokens": list, "certify": certify} {
 			if status.Code(err) != c.code {
-				t.Errorf("%s: %s: %v", name, what, err)
+				t.Errorf("%s: %s: wrong status code: %v", name, what, err)
 			}
 		}
 	}
 	if _, err := socket.CreateToken(t.Context(), &messages.CreateToken{Role: "node"}); status.Code(err) != codes.PermissionDenied {
-		t.Errorf("a socket that is nobody's: %v", err)
+		t.Errorf("a socket without an identity: %v", err)
 	}
 	for name, m := range map[string]*messages.CreateToken{
 		"no role": {}, "a role that is none": {Role: "root"}, "for ever": {Role: "node", Ttl: durationpb.New(TokenLifeMax + 1)}, "for no time": {Role: "node", Ttl: durationpb.New(0)},
 	} {
 		if _, err := w.srv.CreateToken(t.Context(), m); status.Code(err) != codes.InvalidArgument {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want InvalidArgument", name, err)
 		}
 	}
 	for name, m := range map[string]*messages.CreateCredential{"no request": {User: "a"}, "no user": {CertificateRequest: goodRequest(t)}, "a machine": {User: "system:node:n1", CertificateRequest: goodRequest(t)}} {
 		if _, err := w.srv.CreateCredential(t.Context(), m); status.Code(err) != codes.InvalidArgument {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want InvalidArgument", name, err)
 		}
 	}
 	if _, err := w.srv.Join(t.Context(), &messages.Join{}); status.Code(err) != codes.FailedPrecondition {
@@ -659,7 +658,7 @@ func goodRequest(t testing.TB) []byte {
 	return der
 }
 
-func TestExpiredTokensGo(t *testing.T) {
+func TestExpiredTokensAreDeleted(t *testing.T) {
 	w := newWorld(t)
 	old := w.token(t, pki.RoleNode)
 	w.clock.set(TokenLife - time.Minute)
@@ -672,7 +671,7 @@ func TestExpiredTokensGo(t *testing.T) {
 	value := string(r.Value)
 	secret := base64.StdEncoding.EncodeToString(parsed.Secret[:])
 	if strings.Contains(value, string(parsed.Secret[:])) || strings.Contains(value, secret) || strings.Contains(value, old[len(old)-84:]) {
-		t.Error("the token lies in its Secret")
+		t.Error("the Secret contains the token")
 	}
 	w.clock.set(TokenLife + time.Minute)
 	l, err := w.srv.ListTokens(t.Context(), &messages.ListTokens{})
@@ -686,17 +685,17 @@ func TestExpiredTokensGo(t *testing.T) {
 	}
 }
 
-func TestAServerMarksItsOwnNode(t *testing.T) {
+func TestAServerEnrolsItsOwnNode(t *testing.T) {
 	w := newWorld(t)
 	fresh := &corev1.Node{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Node"}, ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"zone": "a"}}}
-	w.reg.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "s1", Labels: map[string]string{"of": "old"}}}) // of a year alone
+	w.reg.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "s1", Labels: map[string]string{"of": "old"}}}) // from a single-node cluster
 	for range 2 {
 		if err := w.srv.Enrol(t.Context(), fresh); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if n := w.node(t, "s1"); n.Labels["of"] != "old" || n.Annotations[pki.MachineAnnotation] != w.store.Machine() {
-		t.Errorf("%+v", n.ObjectMeta)
+		t.Errorf("got %+v, want the labels kept and the machine ID set", n.ObjectMeta)
 	}
 	if err := rights.Known(w.reg.Journal.Hub(), w.store.Identity()); err != nil {
 		t.Error(err)
@@ -706,17 +705,17 @@ func TestAServerMarksItsOwnNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := w.node(t, "s1"); n.Labels["zone"] != "a" || n.Annotations[pki.MachineAnnotation] != w.store.Machine() {
-		t.Errorf("%+v", n.ObjectMeta)
+		t.Errorf("got %+v, want the labels kept and the machine ID set", n.ObjectMeta)
 	}
 	w.deleteNode("s1")
 	w.reg.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "s1", Annotations: map[string]string{pki.MachineAnnotation: "x"}}})
 	if err := w.srv.Enrol(t.Context(), fresh); err == nil || !strings.Contains(err.Error(), "another host") {
-		t.Errorf("another's: %v", err)
+		t.Errorf("a Node of another host: %v", err)
 	}
 }
 
 // The leader may be lost at any moment of a start.
-func TestAServerWaitsForALeaderToMarkItsNode(t *testing.T) {
+func TestEnrolWaitsForALeader(t *testing.T) {
 	w := newWorld(t)
 	verify, asked, written := w.srv.c.Verify, 0, 0
 	w.srv.c.Verify = func(ctx context.Context) error {
@@ -725,7 +724,7 @@ func TestAServerWaitsForALeaderToMarkItsNode(t *testing.T) {
 		}
 		return verify(ctx)
 	}
-	w.befalls(func(_ *command.Commit, do func() (*command.Committed, error)) (*command.Committed, error) {
+	w.interceptCommits(func(_ *command.Commit, do func() (*command.Committed, error)) (*command.Committed, error) {
 		if written++; written == 1 {
 			return nil, apierrors.NewServiceUnavailable("no leader")
 		}

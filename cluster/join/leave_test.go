@@ -20,7 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// leave calls as config shows itself, and returns the stages that it heard of.
+// leave calls Leave with the credentials in config, and returns the reported stages.
 func (w *world) leave(t *testing.T, config *tls.Config, m *messages.Leave, heard func(*messages.Leaving)) ([]messages.Leaving_Stage, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -40,7 +40,7 @@ func (w *world) leave(t *testing.T, config *tls.Config, m *messages.Leave, heard
 	return stages, err
 }
 
-// ready makes the node look alive, or silent.
+// ready sets the node's Ready condition.
 func (w *world) ready(t *testing.T, name string, as corev1.ConditionStatus) {
 	t.Helper()
 	n := w.node(t, name).DeepCopy()
@@ -48,8 +48,8 @@ func (w *world) ready(t *testing.T, name string, as corev1.ConditionStatus) {
 	w.reg.Change(command.Change{Op: command.Status, Key: api.KeyOf(n), Object: n, UID: n.UID})
 }
 
-// place makes a pod on a node; a controlled one has an owner.
-func (w *world) place(name, node string, controlled bool) {
+// createPod creates a pod on a node, with an owner if controlled is set.
+func (w *world) createPod(name, node string, controlled bool) {
 	yes := true
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default"},
@@ -61,14 +61,14 @@ func (w *world) place(name, node string, controlled bool) {
 	w.reg.Must(p)
 }
 
-func TestAMachineLeaves(t *testing.T) {
+func TestANodeLeaves(t *testing.T) {
 	w := newWorld(t)
 	servers := []string{"other"}
 	w.srv.c.Servers = func() []string { return servers }
 	o := w.member(t, "n1")
 	w.ready(t, "n1", corev1.ConditionTrue)
-	w.place("a", "n1", true)
-	w.place("elsewhere", "n2", true)
+	w.createPod("a", "n1", true)
+	w.createPod("elsewhere", "n2", true)
 	pod := api.Key{Resource: "pods", Namespace: "default", Name: "a"}
 	stages, err := w.leave(t, o.Store.ToServer("h2"), &messages.Leave{Node: "n1"}, func(l *messages.Leaving) {
 		if l.Stage != messages.Leaving_STAGE_PODS {
@@ -79,19 +79,19 @@ func TestAMachineLeaves(t *testing.T) {
 		}
 		r, ok := w.reg.Journal.Hub().Get(pod)
 		if !ok {
-			t.Fatal("the pod has ended without its machine")
+			t.Fatal("the pod was deleted before its node stopped it")
 		}
 		p, err := r.Object()
 		if err != nil || p.GetDeletionTimestamp() == nil {
-			t.Errorf("the pod is not asked to end: %v, %v", p, err)
+			t.Errorf("the pod is not terminating: %v, %v", p, err)
 		}
-		w.reg.Change(command.Change{Op: command.Delete, Key: pod}) // as its machine does
+		w.reg.Change(command.Change{Op: command.Delete, Key: pod}) // as its node would
 	})
 	if err != nil || !slices.Equal(stages, []messages.Leaving_Stage{messages.Leaving_STAGE_PODS, messages.Leaving_STAGE_LEFT}) {
-		t.Errorf("%v, %v", stages, err)
+		t.Errorf("got %v, %v; want the stages PODS and LEFT", stages, err)
 	}
 	if w.node(t, "n1") != nil {
-		t.Error("its node is there")
+		t.Error("the Node still exists")
 	}
 	if _, ok := w.reg.Journal.Hub().Get(api.Key{Resource: "pods", Namespace: "default", Name: "elsewhere"}); !ok {
 		t.Error("another machine's pod is gone")
@@ -103,13 +103,13 @@ func TestAMachineLeaves(t *testing.T) {
 
 func TestAServerLeavesTheJournal(t *testing.T) {
 	w := newWorld(t)
-	o := w.machine(t, "s2", w.token(t, "server"))
+	o := w.joinOptions(t, "s2", w.token(t, "server"))
 	if err := Join(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
 	w.ready(t, "s2", corev1.ConditionTrue)
 	looks := 0
-	w.srv.c.Servers = func() []string { // it is there for some looks
+	w.srv.c.Servers = func() []string { // the server stays in Raft for a few polls
 		if looks++; w.node(t, "s2") == nil && looks > 4 {
 			return []string{"1"}
 		}
@@ -121,9 +121,9 @@ func TestAServerLeavesTheJournal(t *testing.T) {
 	}
 }
 
-func TestAServerThatNeverHearsOfItsRemovalAsksAnother(t *testing.T) {
+func TestALeavingServerConfirmsRemovalWithAPeer(t *testing.T) {
 	w := newWorld(t)
-	o := w.machine(t, "s2", w.token(t, "server"))
+	o := w.joinOptions(t, "s2", w.token(t, "server"))
 	if err := Join(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
@@ -148,7 +148,7 @@ func TestAServerThatNeverHearsOfItsRemovalAsksAnother(t *testing.T) {
 	}
 }
 
-func TestDaemonsDoNotHoldAMachineBack(t *testing.T) {
+func TestDaemonSetPodsDoNotBlockLeave(t *testing.T) {
 	w := newWorld(t)
 	w.srv.c.Servers = func() []string { return []string{"other"} }
 	o := w.member(t, "n1")
@@ -161,13 +161,13 @@ func TestDaemonsDoNotHoldAMachineBack(t *testing.T) {
 	})
 	stages, err := w.leave(t, o.Store.ToServer("h2"), &messages.Leave{Node: "n1"}, func(*messages.Leaving) {})
 	if err != nil || !slices.Equal(stages, []messages.Leaving_Stage{messages.Leaving_STAGE_LEFT}) {
-		t.Errorf("%v, %v", stages, err)
+		t.Errorf("got %v, %v; want only the stage LEFT", stages, err)
 	}
 }
 
-func TestWhoCannotLeave(t *testing.T) {
+func TestLeaveIsRefused(t *testing.T) {
 	w := newWorld(t)
-	server := w.machine(t, "s2", w.token(t, "server"))
+	server := w.joinOptions(t, "s2", w.token(t, "server"))
 	if err := Join(t.Context(), server); err != nil {
 		t.Fatal(err)
 	}
@@ -177,7 +177,7 @@ func TestWhoCannotLeave(t *testing.T) {
 		w.ready(t, name, corev1.ConditionTrue)
 	}
 	w.ready(t, "n1", corev1.ConditionUnknown)
-	w.place("lonely", "n2", false)
+	w.createPod("lonely", "n2", false)
 	for name, c := range map[string]struct {
 		as   Options
 		node string
@@ -190,12 +190,12 @@ func TestWhoCannotLeave(t *testing.T) {
 		"a bare pod":      {bare, "n2", codes.FailedPrecondition, "default/lonely"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := w.leave(t, c.as.Store.ToServer("h2"), &messages.Leave{Node: c.node}, func(l *messages.Leaving) { t.Errorf("%v", l) })
+			_, err := w.leave(t, c.as.Store.ToServer("h2"), &messages.Leave{Node: c.node}, func(l *messages.Leaving) { t.Errorf("unexpected progress: %v", l) })
 			if status.Code(err) != c.code || !strings.Contains(err.Error(), c.says) {
-				t.Errorf("%v", err)
+				t.Errorf("missing or wrong error: %v", err)
 			}
 			if n := w.node(t, c.node); n == nil || n.Spec.Unschedulable {
-				t.Errorf("it is touched: %v", n)
+				t.Errorf("the Node was cordoned or deleted: %v", n)
 			}
 		})
 	}

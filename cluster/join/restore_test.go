@@ -14,8 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
-// holding is a state with these objects.
-func holding(t *testing.T, objects ...api.Object) *journal.State {
+// stateWith returns a state with these objects.
+func stateWith(t *testing.T, objects ...api.Object) *journal.State {
 	t.Helper()
 	e := journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}}
 	for _, o := range objects {
@@ -32,7 +32,7 @@ func holding(t *testing.T, objects ...api.Object) *journal.State {
 	return s
 }
 
-func TestARestoredStateLetsNobodyInOrOut(t *testing.T) {
+func TestARestoreKeepsMembership(t *testing.T) {
 	node := func(name, machine string, labels map[string]string, taints ...string) *corev1.Node {
 		n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels, Annotations: map[string]string{pki.MachineAnnotation: machine}}}
 		for _, key := range taints {
@@ -43,10 +43,10 @@ func TestARestoredStateLetsNobodyInOrOut(t *testing.T) {
 	secret := func(name string) *corev1.Secret {
 		return &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: name}}
 	}
-	saved := holding(t,
+	saved := stateWith(t,
 		node("rebuilt", "old", map[string]string{"disk": "ssd", "arch": "arm64", serverLabel: ""}, "dedicated", "kept", corev1.TaintNodeUnreachable),
 		node("removed", "removed", nil), secret(tokenPrefix+"used"), secret("password"))
-	now := holding(t, node("rebuilt", "new", map[string]string{"arch": "amd64"}, "kept"), node("joined", "joined", nil), secret(tokenPrefix+"other"))
+	now := stateWith(t, node("rebuilt", "new", map[string]string{"arch": "amd64"}, "kept"), node("joined", "joined", nil), secret(tokenPrefix+"other"))
 	changes, err := Amend(saved, now)
 	if err != nil {
 		t.Fatal(err)

@@ -39,14 +39,14 @@ func (w *world) follow(t *testing.T, oldTokens int, stores ...*pki.Store) {
 	for _, store := range stores {
 		f := w.follower(store, oldTokens)
 		if err := f.apply(t.Context(), store.Latest(f.Hub.Snapshot())); err != nil {
-			t.Fatalf("%s: %v", store.Identity(), err)
+			t.Fatalf("apply the CA state on %s: %v", store.Identity(), err)
 		}
 	}
 }
 
 func (w *world) joinServer(t *testing.T, name string) *pki.Store {
 	t.Helper()
-	o := w.machine(t, name, w.token(t, pki.RoleServer))
+	o := w.joinOptions(t, name, w.token(t, pki.RoleServer))
 	if err := Join(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +134,7 @@ func TestOnlyAPresentServerGetsTheNewKey(t *testing.T) {
 	}
 	for name, c := range map[string]*tls.Config{"a removed server": removed.ToServer("h2"), "a copy of a server's identity": forged, "a worker that claims the server role": worker.ToServer("h2")} {
 		if _, err := w.dial(t, c).GetCAKeys(t.Context(), &messages.GetCAKeys{}); status.Code(err) != codes.PermissionDenied {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want a refusal", name, err)
 		}
 	}
 	if keys := must(w.dial(t, present.ToServer("h2")).GetCAKeys(t.Context(), &messages.GetCAKeys{})); len(must(pki.ParseCAs(keys.Pem))) != 2 {

@@ -21,7 +21,7 @@ func TestAWitnessJoinsAsAServer(t *testing.T) {
 	w := newWorld(t)
 	var servers []string
 	for name, role := range map[string]pki.Role{"main": pki.RoleServer, "third": pki.RoleWitness} {
-		o := w.machine(t, name, w.token(t, role))
+		o := w.joinOptions(t, name, w.token(t, role))
 		if err := Join(t.Context(), o); err != nil {
 			t.Fatal(err)
 		}

@@ -46,7 +46,7 @@ func TestWhoAskedInAnEntryOfAnOlderAgent(t *testing.T) {
 	}
 }
 
-func TestAChangeTellsWhoAskedAndWhen(t *testing.T) {
+func TestAChangeHasItsAuthorAndTime(t *testing.T) {
 	now := time.Unix(1000, 5).UnixNano()
 	e := Entry{Epoch: Epoch{1, 1}, Time: now, Changes: []Change{set(pod("a"), "1"), set(pod("b"), "1")}}
 	e.Changes[0].Author = &command.Author{User: "u"}
@@ -56,7 +56,7 @@ func TestAChangeTellsWhoAskedAndWhen(t *testing.T) {
 	}
 	changes, err := s.Since(0)
 	if err != nil || len(changes) != 2 {
-		t.Fatalf("%v, %v", changes, err)
+		t.Fatalf("unexpected changes: %v, %v", changes, err)
 	}
 	if a, known := changes[0].Author(); !known || a.User != "u" || changes[0].Time != now {
 		t.Errorf("the first: %+v, %t, at %d", a, known, changes[0].Time)

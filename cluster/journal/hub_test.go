@@ -107,7 +107,7 @@ func TestACursorFromTheFutureWaits(t *testing.T) {
 	}
 }
 
-func TestTheSlowAreCutOffAndTheIdleAreNot(t *testing.T) {
+func TestSlowCursorsExpireAndIdleCursorsDoNot(t *testing.T) {
 	h := NewHub(must(t, NewState(decode), set(api.Key{Resource: "nodes", Name: "n"}, "1")))
 	slow, idle := follow(h, 1, "pods"), follow(h, 1, "nodes")
 	for range PastLimit/500 + 1 {
@@ -239,14 +239,14 @@ func BenchmarkPublishTo1000(b *testing.B) {
 		h.Publish(must(b, h.Snapshot(), set(pod("a"), "1")))
 		for _, c := range cursors {
 			if changes, _, err := c.Next(100); err != nil || len(changes) != 1 {
-				b.Fatal(changes, err)
+				b.Fatal("want one change, got", changes, err)
 			}
 		}
 	}
 }
 
 // A reader may call Next without a wake, after a stale message in its mailbox. This is for the race detector.
-func TestAReaderMayComeUncalled(t *testing.T) {
+func TestNextWithoutAWake(t *testing.T) {
 	const changes = 500
 	h := NewHub(NewState(decode))
 	cursor := h.Subscribe(0, func() {}, "pods")
@@ -297,10 +297,10 @@ func TestUntilWaitsForAStateAndNotForAChange(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if err := h.Until(ctx, func(*State) bool { return false }, "pods"); !errors.Is(err, context.Canceled) {
-			t.Errorf("nobody waits any more: %v", err)
+			t.Errorf("with a canceled context: %v", err)
 		}
 		if len(h.parked) > 0 {
-			t.Errorf("somebody is left: %v", h.parked)
+			t.Errorf("cursors are still parked: %v", h.parked)
 		}
 	})
 }

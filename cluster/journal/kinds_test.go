@@ -94,15 +94,15 @@ func TestCustomObjectsAreReadInWhateverOrderTheyCome(t *testing.T) {
 	}
 }
 
-func TestWhatNobodyDefinedHasNoKind(t *testing.T) {
+func TestAnUndefinedResourceHasNoKind(t *testing.T) {
 	s := NewState(api.Decode)
 	if k := s.KindFor("things0.example.com"); k != nil {
-		t.Errorf("%v", k)
+		t.Errorf("unexpected kind: %v", k)
 	}
 	if k := s.KindNamed(schema.GroupKind{Group: "example.com", Kind: "Thing0"}); k != nil {
-		t.Errorf("%v", k)
+		t.Errorf("unexpected kind: %v", k)
 	}
 	if k := s.KindNamed(schema.GroupKind{Group: "apps", Kind: "Deployment"}); k == nil || k != api.KindFor("deployments.apps") {
-		t.Errorf("%v", k)
+		t.Errorf("unexpected kind: %v", k)
 	}
 }

@@ -22,8 +22,8 @@ func written(t *testing.T, o api.Object) Change {
 	return Change{Key: api.KeyOf(o), Value: value}
 }
 
-// those filters records by a predicate on their objects.
-func those(t *testing.T, records []*Record, are func(api.Object) bool) []string {
+// filterRecords filters records by a predicate on their objects.
+func filterRecords(t *testing.T, records []*Record, are func(api.Object) bool) []string {
 	return names(slices.DeleteFunc(records, func(r *Record) bool {
 		o, err := r.Object()
 		if err != nil {
@@ -33,10 +33,10 @@ func those(t *testing.T, records []*Record, are func(api.Object) bool) []string 
 	}))
 }
 
-func TestPodsAndServicesAreFoundAsByALookAtEach(t *testing.T) {
+func TestLabelIndexMatchesAFullScan(t *testing.T) {
 	chance := rand.New(rand.NewPCG(1, 2))
 	one := func(of ...string) string { return of[chance.IntN(len(of))] }
-	some := func() labels.Set { // whose texts begin with each other
+	some := func() labels.Set { // some values are prefixes of others
 		set := labels.Set{}
 		for range chance.IntN(4) {
 			set[one("a", "ab", "b", "a/b")] = one("", "x", "xy")
@@ -67,10 +67,10 @@ func TestPodsAndServicesAreFoundAsByALookAtEach(t *testing.T) {
 		for _, s := range []*State{before, s} {
 			in, set := one("", "n", "nn"), some()
 			has := func(o api.Object) bool { return set.AsSelectorPreValidated().Matches(labels.Set(o.GetLabels())) }
-			if got, want := those(t, s.Labelled(in, set), has), those(t, s.List(pods, in), has); !slices.Equal(got, want) {
+			if got, want := filterRecords(t, s.Labelled(in, set), has), filterRecords(t, s.List(pods, in), has); !slices.Equal(got, want) {
 				t.Fatalf("round %d: the pods of %q with %v are %v, want %v", round, in, set, got, want)
 			}
-			want := those(t, s.List(services, meta.Namespace), func(o api.Object) bool {
+			want := filterRecords(t, s.List(services, meta.Namespace), func(o api.Object) bool {
 				selector := labels.Set(o.(*corev1.Service).Spec.Selector)
 				return len(selector) > 0 && selector.AsSelectorPreValidated().Matches(set)
 			})
@@ -85,7 +85,7 @@ func TestPodsAndServicesAreFoundAsByALookAtEach(t *testing.T) {
 	}
 }
 
-func TestPodsAreLookedForByTheRarestLabel(t *testing.T) {
+func TestPodLookupUsesTheRarestLabel(t *testing.T) {
 	var all []Change
 	for i := range 3000 {
 		all = append(all, written(t, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{

@@ -14,8 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// born decodes a value "uid:…".
-func born(key api.Key, value []byte, seq uint64) (api.Object, error) {
+// decodeUID decodes a value "uid:…".
+func decodeUID(key api.Key, value []byte, seq uint64) (api.Object, error) {
 	uid, _, ok := strings.Cut(string(value), ":")
 	if !ok {
 		return nil, fmt.Errorf("decode %s: %q", key, value)
@@ -33,8 +33,8 @@ func placed(at, seq uint64, resource, name, value string) Placed {
 
 var first = Epoch{Incarnation: 1, Term: 1}
 
-// told returns a cursor's events.
-func told(t *testing.T, c *Cursor, most int) (lines []string) {
+// readEvents returns a cursor's events.
+func readEvents(t *testing.T, c *Cursor, most int) (lines []string) {
 	t.Helper()
 	for {
 		changes, _, err := c.Next(most)
@@ -57,9 +57,9 @@ func told(t *testing.T, c *Cursor, most int) (lines []string) {
 	}
 }
 
-func TestAPartialReplicaTellsWhatComesAndGoes(t *testing.T) {
+func TestAPartialReplicaEmitsWatchEvents(t *testing.T) {
 	for most := 1; most < 5; most++ {
-		base, err := NewState(born).Replace(first, 10, []Placed{
+		base, err := NewState(decodeUID).Replace(first, 10, []Placed{
 			placed(0, 2, "pods", "a", "u1:x"), placed(0, 3, "pods", "b", "u2:x"), placed(0, 9, "secrets", "s", "u3:x"),
 		})
 		if err != nil {
@@ -77,25 +77,25 @@ func TestAPartialReplicaTellsWhatComesAndGoes(t *testing.T) {
 		}
 		is := func(want ...string) {
 			t.Helper()
-			if got := told(t, c, most); !slices.Equal(got, want) {
-				t.Errorf("%d at once: told %q, want %q", most, got, want)
+			if got := readEvents(t, c, most); !slices.Equal(got, want) {
+				t.Errorf("batch size %d: got %q, want %q", most, got, want)
 			}
 		}
 		follow(15,
 			placed(12, 4, "secrets", "old", "u4:x"), placed(12, 5, "secrets", "older", "u5:x"), placed(12, 12, "pods", "c", "u6:x"),
-			placed(13, 3, "pods", "b", "u2:x"), // is held already
+			placed(13, 3, "pods", "b", "u2:x"), // already in the replica
 			placed(14, 0, "pods", "nobody", ""),
 			placed(15, 0, "pods", "a", ""))
 		is("12 +c=u6:x@12", "12 +old=u4:x@4", "12 +older=u5:x@5", "15 -a")
-		follow(20) // a mark
+		follow(20) // a bookmark
 		is()
 		if hub.Seq() != 20 || len(hub.Index("value=u1:x", "pods")) != 0 || len(hub.Index("value=u6:x", "pods")) != 1 {
-			t.Error("it is not where it should be")
+			t.Error("wrong sequence number or indexes after a bookmark")
 		}
 
 		next, err := hub.Snapshot().Replace(Epoch{Incarnation: 2, Term: 1}, 30, []Placed{
 			placed(0, 12, "pods", "c", "u6:x"),  // as before
-			placed(0, 25, "pods", "b", "u9:x"),  // another of that name
+			placed(0, 25, "pods", "b", "u9:x"),  // re-created with a new UID
 			placed(0, 21, "pods", "d", "u10:x"), // new
 			placed(0, 4, "secrets", "old", "u4:y"), placed(0, 7, "secrets", "came", "u11:x"),
 		})
@@ -110,8 +110,8 @@ func TestAPartialReplicaTellsWhatComesAndGoes(t *testing.T) {
 	}
 }
 
-func TestAPartialReplicaRefuses(t *testing.T) {
-	s, err := NewState(born).Replace(first, 10, []Placed{placed(0, 2, "pods", "a", "u1:x")})
+func TestAPartialReplicaRefusesInvalidUpdates(t *testing.T) {
+	s, err := NewState(decodeUID).Replace(first, 10, []Placed{placed(0, 2, "pods", "a", "u1:x")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,7 +142,7 @@ func TestAPartialReplicaRefuses(t *testing.T) {
 		},
 	} {
 		if _, err := try(); !errors.Is(err, ErrRefused) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want ErrRefused", name, err)
 		}
 	}
 	if same, err := s.Replace(first, 10, []Placed{placed(0, 2, "pods", "a", "u1:x")}); err != nil || same.Seq() != 10 {
@@ -151,7 +151,7 @@ func TestAPartialReplicaRefuses(t *testing.T) {
 }
 
 // A watcher that applies the events of Replace ends up with the replacement state.
-func TestReplaceTellsTheDifference(t *testing.T) {
+func TestReplaceEmitsTheDifference(t *testing.T) {
 	for seed := range uint64(200) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		records := func(upTo uint64) (all []Placed) {
@@ -163,7 +163,7 @@ func TestReplaceTellsTheDifference(t *testing.T) {
 			}
 			return all
 		}
-		s, err := NewState(born).Replace(first, 20, records(20))
+		s, err := NewState(decodeUID).Replace(first, 20, records(20))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -199,18 +199,18 @@ func TestReplaceTellsTheDifference(t *testing.T) {
 			}
 		}
 		if len(held) != s.Len() {
-			t.Fatalf("seed %d: %d told, %d there", seed, len(held), s.Len())
+			t.Fatalf("seed %d: the events yield %d objects, want %d", seed, len(held), s.Len())
 		}
 		for key, record := range held {
 			if now, ok := s.Get(key); !ok || now != record {
-				t.Fatalf("seed %d: %s is not what was told", seed, key)
+				t.Fatalf("seed %d: %s differs from its last event", seed, key)
 			}
 		}
 	}
 }
 
-func TestMoreThanIsRememberedIsGone(t *testing.T) {
-	s, err := NewState(born).Replace(first, 1, nil)
+func TestAnOversizedReplaceExpiresWatches(t *testing.T) {
+	s, err := NewState(decodeUID).Replace(first, 1, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -225,7 +225,7 @@ func TestMoreThanIsRememberedIsGone(t *testing.T) {
 	}
 	hub.Publish(s)
 	if _, _, err := c.Next(10); !errors.Is(err, ErrGone) {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want ErrGone", err)
 	}
 	if changes, err := s.Since(s.Seq(), "pods"); err != nil || len(changes) != 0 {
 		t.Errorf("%d changes, %v", len(changes), err)

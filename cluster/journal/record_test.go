@@ -10,7 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-func TestAnOldPodStaysDecodedWhileSomebodyHasIt(t *testing.T) {
+func TestAnOldPodStaysDecodedWhileReferenced(t *testing.T) {
 	decoded := map[string]int{}
 	s := must(t, NewState(func(key api.Key, _ []byte, _ uint64) (api.Object, error) {
 		decoded[key.Name]++
@@ -31,7 +31,7 @@ func TestAnOldPodStaysDecodedWhileSomebodyHasIt(t *testing.T) {
 	}
 }
 
-func TestWhatNobodyAsksForIsDecodedAgain(t *testing.T) {
+func TestUnusedDecodedObjectsAreEvicted(t *testing.T) {
 	decoded := map[string]int{}
 	s := must(t, NewState(func(key api.Key, _ []byte, _ uint64) (api.Object, error) {
 		decoded[key.Name]++

@@ -102,7 +102,7 @@ func TestRestoreTakesItsPartsInOrderOrNotAtAll(t *testing.T) {
 	next := must(apply(s, part("r", 2, 2*third, len(data))))
 	cursor.Publish(next)
 	if r, ok := next.Get(suite.Pod("a")); !ok || string(r.Value) != "saved" || r.Seq != 1 {
-		t.Errorf("a is %v", r)
+		t.Errorf("a is %v, want the saved version", r)
 	}
 	if next.Len() != 1 || next.Incarnation() != 2 || next.Seq() != 3+1_000_000_000 || next.Epoch().Term != epoch.Term {
 		t.Errorf("%d objects, epoch %v, change %d", next.Len(), next.Epoch(), next.Seq())
@@ -132,7 +132,7 @@ func TestReachedWaitsForANumber(t *testing.T) {
 	if err := h.Reached(ctx, 0); err != nil {
 		t.Fatal(err)
 	}
-	// Deleting what is not there takes a number, and is no change to watch.
+	// Deleting a missing object uses a sequence number, but produces no watch event.
 	next, err := h.Snapshot().Apply(1, journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}, Changes: []journal.Change{suite.Delete("a"), suite.Delete("b")}})
 	if err != nil {
 		t.Fatal(err)

@@ -173,7 +173,7 @@ func TestCommandsAreRememberedForTenMinutes(t *testing.T) {
 	}
 	say(time.Minute, "a", "b")
 	say(9*time.Minute, "b", "c")
-	say(3*time.Minute, "d") // a clock that went back: not older than what came before
+	say(3*time.Minute, "d") // the clock went back; d does not expire before earlier commands
 	known("a", "a1m0s")
 	known("b", "b9m0s")
 	say(11*time.Minute + 1)
@@ -205,7 +205,7 @@ func TestCommandsHaveALimit(t *testing.T) {
 	}
 }
 
-func TestThePastHasALimitOfItsOwnForEachResource(t *testing.T) {
+func TestWatchHistoryIsLimitedPerResource(t *testing.T) {
 	node := api.Key{Resource: "nodes", Name: "n1"}
 	s := must(t, NewState(decode), set(node, "1"))
 	for range (PastLimit + 1000) / 100 {
@@ -241,7 +241,7 @@ func TestThePastHasALimitOfItsOwnForEachResource(t *testing.T) {
 	}
 }
 
-func TestThePastOfLargeObjectsIsShorter(t *testing.T) {
+func TestWatchHistoryIsLimitedInBytes(t *testing.T) {
 	value := strings.Repeat("x", 1<<20)
 	s := NewState(decode)
 	for range 100 {
@@ -251,7 +251,7 @@ func TestThePastOfLargeObjectsIsShorter(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 100 { // both forget the same
+	for range 100 { // both must compact the same changes
 		s = must(t, s, set(pod("a"), value))
 		restored = must(t, restored, set(pod("a"), value))
 	}
@@ -333,7 +333,7 @@ func randomEntry(r *rand.Rand, s *State) Entry {
 	return e
 }
 
-func TestASnapshotIsTheState(t *testing.T) {
+func TestSnapshotRoundTrip(t *testing.T) {
 	for seed := range uint64(50) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		s, viaSnapshot, viaLog := NewState(decode), NewState(decode), NewState(decode)
@@ -409,7 +409,7 @@ func TestEntriesHaveAVersionAndALimit(t *testing.T) {
 		t.Errorf("of a newer agent: got %v", err)
 	}
 	if _, err := DecodeEntry(nil); err == nil {
-		t.Error("nothing was decoded without an error")
+		t.Error("an empty entry was decoded without an error")
 	}
 	if _, err := EncodeEntry(Entry{Changes: []Change{{Key: pod("a"), Value: make([]byte, EntryLimit)}}}); err == nil {
 		t.Error("too large an entry was encoded without an error")
@@ -530,12 +530,12 @@ func FuzzDecodeState(f *testing.F) {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(encoded(t, s), encoded(t, again)) {
-			t.Fatal("written again it is something else")
+			t.Fatal("the state changed in a round trip")
 		}
 	})
 }
 
-func TestAStateWithoutItsPast(t *testing.T) {
+func TestWithoutPastKeepsObjects(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 0))
 	s := NewState(decode)
 	for range 200 {

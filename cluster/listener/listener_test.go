@@ -35,7 +35,7 @@ func must[T any](v T, err error) func(testing.TB) T {
 	}
 }
 
-// founded is the first server of a cluster.
+// founded creates the first server of a cluster.
 func founded(t *testing.T) (*pki.Store, *pki.CA) {
 	t.Helper()
 	dir := t.TempDir()
@@ -44,7 +44,7 @@ func founded(t *testing.T) (*pki.Store, *pki.CA) {
 	return store, must(store.Found(sealer, ranges, "s1", local))(t)
 }
 
-// joined is a machine that the CA has certified.
+// joined creates a node with a certificate from ca.
 func joined(t *testing.T, ca *pki.CA, node string, server bool) *pki.Store {
 	t.Helper()
 	store := must(pki.Open(t.TempDir(), nil))(t)
@@ -57,7 +57,7 @@ func joined(t *testing.T, ca *pki.CA, node string, server bool) *pki.Store {
 	return store
 }
 
-// open is a listener whose handler says who it is, and how it was asked.
+// open starts a listener whose handler responds with its node name and the request's protocol.
 func open(t *testing.T, store *pki.Store, servers func() []string) *Listener {
 	t.Helper()
 	e := must(Listen(Config{Listen: "127.0.0.1:0", Store: store, Servers: servers, Limit: 100, Log: quiet}))(t)
@@ -118,15 +118,15 @@ func TestRequestsAndTheJournalOnOnePort(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := <-accepted; got != "hello<nil>" {
-		t.Errorf("the journal heard %q", got)
+		t.Errorf("the journal received %q", got)
 	}
 	if _, err := c.Read(make([]byte, 1)); err == nil {
-		t.Error("a connection that was closed goes on")
+		t.Error("a closed connection is still readable")
 	}
 	c.Close()
 }
 
-func TestTheJournalIsForServersAlone(t *testing.T) {
+func TestOnlyServersReachTheJournal(t *testing.T) {
 	first, ca := founded(t)
 	e := open(t, first, nil)
 	worker := joined(t, ca, "w1", false)
@@ -136,7 +136,7 @@ func TestTheJournalIsForServersAlone(t *testing.T) {
 	}
 	defer c.Close()
 	if _, err := c.Read(make([]byte, 1)); err == nil {
-		t.Error("a machine that is no server is not turned away")
+		t.Error("a worker node was not rejected")
 	}
 	select {
 	case c := <-e.journal.accepted:
@@ -173,19 +173,19 @@ func TestAServerThatWasRemovedIsCutOffFromTheJournal(t *testing.T) {
 	}
 	removed.Store(true)
 	if err := hear(); err == nil || !strings.Contains(err.Error(), "removed") {
-		t.Errorf("heard after its removal: %v", err)
+		t.Errorf("read after the peer's removal: %v", err)
 	}
 	again, err := other.Journal().Dial(e.address(), 10*time.Second)
 	if err != nil {
-		return // as good
+		return // also a rejection
 	}
 	defer again.Close()
 	if _, err := again.Read(make([]byte, 1)); err == nil {
-		t.Error("it is let in again")
+		t.Error("a removed server could reconnect")
 	}
 }
 
-func TestAMachineThatIsNoServerPassesClientsOn(t *testing.T) {
+func TestAWorkerForwardsClientsToAServer(t *testing.T) {
 	first, ca := founded(t)
 	server := open(t, first, nil)
 	worker := joined(t, ca, "w1", false)
@@ -198,15 +198,15 @@ func TestAMachineThatIsNoServerPassesClientsOn(t *testing.T) {
 		t.Errorf("a client: %q, %v", got, err)
 	}
 	if got, err := ask(Transport(first, func(string) string { return "w1" }, false), e.address()); err != nil || got != "w1 HTTP/1.1" {
-		t.Errorf("who asks for the machine itself: %q, %v", got, err)
+		t.Errorf("a request for the node itself: %q, %v", got, err)
 	}
 	if _, err := ask(Transport(first, func(string) string { return "w2" }, false), e.address()); err == nil || !strings.Contains(err.Error(), "w2") {
-		t.Errorf("who takes it for another machine: %v", err)
+		t.Errorf("a request that expects another node: %v", err)
 	}
 	for _, http2 := range []bool{false, true} {
 		r := must(http.NewRequestWithContext(Want(t.Context(), "w2"), http.MethodGet, "https://"+e.address()+"/", nil))(t)
 		if _, err := Transport(first, func(string) string { return "w1" }, http2).RoundTrip(r); err == nil || !strings.Contains(err.Error(), "w2") {
-			t.Errorf("another machine that is said to be there: %v", err)
+			t.Errorf("a request with Want for another node: %v", err)
 		}
 	}
 
@@ -224,14 +224,14 @@ func TestAMachineThatIsNoServerPassesClientsOn(t *testing.T) {
 	if _, err := plain.Read(make([]byte, 64)); err == nil {
 		_, err = plain.Read(make([]byte, 64))
 		if err == nil {
-			t.Error("what is no TLS is answered")
+			t.Error("a plaintext request got a response")
 		}
 	}
 }
 
 func TestOneAddressDoesNotTakeAllConnections(t *testing.T) {
 	store, _ := founded(t)
-	e := open(t, store, nil) // for 100, 12 of them from one address
+	e := open(t, store, nil) // allows 100 connections, 12 per address
 	from := func(host string) net.Conn {
 		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(host)}}
 		c := must(d.Dial("tcp", e.address()))(t)

@@ -37,7 +37,7 @@ func TestOnlyChangedTimeoutsAreValidated(t *testing.T) {
 	for _, value := range []string{"", "30", "soon", "-1m", "4s", "6m"} {
 		invalid := map[string]string{LeaseAnnotation: value}
 		if errs := ValidateTimeouts(nil, invalid); len(errs) != 1 || !strings.Contains(errs[0].Error(), "between 5s and 5m,") {
-			t.Errorf("%q: %v", value, errs)
+			t.Errorf("unexpected validation result for %q: %v", value, errs)
 		}
 		if errs := append(ValidateTimeouts(invalid, invalid), ValidateTimeouts(invalid, nil)...); len(errs) > 0 {
 			t.Errorf("%q is kept or removed: %v", value, errs)

@@ -15,7 +15,7 @@ func TestAServerStartsWithItsClockBeforeItsCA(t *testing.T) {
 	if err := s.IssueOwn(s.ca, address); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := shake(s.Listener(), n.ToServer()); !errors.Is(err, ErrExpired) || !strings.Contains(err.Error(), "at least 39d ahead") {
+	if _, _, err := handshake(s.Listener(), n.ToServer()); !errors.Is(err, ErrExpired) || !strings.Contains(err.Error(), "at least 39d ahead") {
 		t.Errorf("the worker reports: %v", err)
 	}
 	if _, err := s.Who(tls.ConnectionState{PeerCertificates: []*x509.Certificate{n.Certificate()}}); !errors.Is(err, ErrClock) || !strings.Contains(err.Error(), "at least 40d behind") {

@@ -31,12 +31,12 @@ var (
 	network = Cluster{Name: "demo", Pods: netip.MustParsePrefix("10.244.0.0/16"), Services: netip.MustParsePrefix("10.96.0.0/16"), Domain: "cluster.local"}
 )
 
-// clock is a machine's.
+// clock is a node's fake clock.
 type clock struct{ time.Time }
 
 func (c *clock) now() time.Time { return c.Time }
 
-// member is a machine with its directory.
+// member is a node with its directory.
 type member struct {
 	*Store
 	*clock
@@ -63,7 +63,7 @@ func (m *member) reopen(t *testing.T) {
 	}
 }
 
-// founder is a cluster of one server.
+// founder creates the first server of a new cluster.
 func founder(t *testing.T) *member {
 	t.Helper()
 	m := newMember(t)
@@ -74,7 +74,7 @@ func founder(t *testing.T) *member {
 	return m
 }
 
-// joined is another machine of the cluster.
+// joined creates another node of s's cluster.
 func joined(t *testing.T, s *member, i Identity) *member {
 	t.Helper()
 	m := newMember(t)
@@ -88,8 +88,8 @@ func joined(t *testing.T, s *member, i Identity) *member {
 	return m
 }
 
-// shake connects two ends, and returns what each says and what the first learned.
-func shake(server, client *tls.Config) (state tls.ConnectionState, serverErr, clientErr error) {
+// handshake connects a client to a server, and returns the server's TLS state and both errors.
+func handshake(server, client *tls.Config) (state tls.ConnectionState, serverErr, clientErr error) {
 	a, b := net.Pipe()
 	defer a.Close()
 	defer b.Close()
@@ -105,7 +105,7 @@ func shake(server, client *tls.Config) (state tls.ConnectionState, serverErr, cl
 	}()
 	c := tls.Client(b, client)
 	clientErr = c.HandshakeContext(context.Background())
-	if clientErr == nil { // what the other end thinks of the certificate comes with the first byte
+	if clientErr == nil { // in TLS 1.3, a rejected client certificate shows only on the first read
 		_, clientErr = c.Read(make([]byte, 1))
 	}
 	b.Close()
@@ -113,26 +113,26 @@ func shake(server, client *tls.Config) (state tls.ConnectionState, serverErr, cl
 	return s.ConnectionState(), serverErr, clientErr
 }
 
-func TestMachinesBelieveEachOther(t *testing.T) {
+func TestNodesAuthenticateEachOther(t *testing.T) {
 	s := founder(t)
 	n := joined(t, s, Identity{Node: "n1"})
-	state, se, ce := shake(s.Listener("h2"), n.ToServer("h2"))
+	state, se, ce := handshake(s.Listener("h2"), n.ToServer("h2"))
 	if se != nil || ce != nil || state.NegotiatedProtocol != "h2" {
-		t.Fatalf("%v, %v, %q", se, ce, state.NegotiatedProtocol)
+		t.Fatalf("server error %v, client error %v, protocol %q; want h2", se, ce, state.NegotiatedProtocol)
 	}
 	who, err := s.Who(state)
 	if err != nil || who.String() != `node "n1"` || who.Machine != n.Machine() || who.Server || who.Cluster != s.ca.Cluster() || who.User != "" {
-		t.Errorf("%+v, %v", who, err)
+		t.Errorf("got %+v, %v; want worker n1", who, err)
 	}
 	for name, c := range map[string]*tls.Config{"by id": s.ToMachine(n.Machine()), "by name": s.ToNode("n1")} {
-		state, se, ce = shake(n.MachineListener(nil), c)
+		state, se, ce = handshake(n.MachineListener(nil), c)
 		if who, err := n.Who(state); se != nil || ce != nil || err != nil || !who.Server || who.Node != "s1" {
-			t.Errorf("%s: %v, %v, %v, %v", name, se, ce, err, who)
+			t.Errorf("%s: %v, %v, %v, %v; want no errors and server s1", name, se, ce, err, who)
 		}
 	}
 }
 
-func TestWhoIsNotBelieved(t *testing.T) {
+func TestUntrustedPeersAreRejected(t *testing.T) {
 	s, foreign := founder(t), founder(t)
 	n := joined(t, s, Identity{Node: "n1"})
 	late := joined(t, s, Identity{Node: "late"})
@@ -173,7 +173,7 @@ func TestWhoIsNotBelieved(t *testing.T) {
 			return &tls.Certificate{Certificate: [][]byte{c.Certificate[0], s.ca.certificate.Raw}, PrivateKey: c.PrivateKey}, err
 		}}, Joining(hash, s.clock.now), nil, ErrForeign},
 	} {
-		_, se, ce := shake(c.listener, c.dialler)
+		_, se, ce := handshake(c.listener, c.dialler)
 		if se == nil || c.listens != nil && !errors.Is(se, c.listens) {
 			t.Errorf("%s: the listener says %v, want %v", name, se, c.listens)
 		}
@@ -181,20 +181,20 @@ func TestWhoIsNotBelieved(t *testing.T) {
 			t.Errorf("%s: the dialler says %v, want %v", name, ce, c.dials)
 		}
 	}
-	if _, se, ce := shake(s.Listener(), Joining(hash, s.clock.now)); se != nil || ce != nil {
+	if _, se, ce := handshake(s.Listener(), Joining(hash, s.clock.now)); se != nil || ce != nil {
 		t.Errorf("who joins: %v, %v", se, ce)
 	}
-	state, se, ce := shake(s.Listener(), nobody)
+	state, se, ce := handshake(s.Listener(), nobody)
 	if _, err := s.Who(state); se != nil || ce != nil || !errors.Is(err, ErrNoCertificate) {
 		t.Errorf("nobody: %v, %v, %v", se, ce, err)
 	}
-	state, se, ce = shake(s.Listener(), user)
+	state, se, ce = handshake(s.Listener(), user)
 	if who, err := s.Who(state); se != nil || ce != nil || err != nil || who.IsMachine() || who.User != "ada" || !slices.Equal(who.Groups, []string{MastersGroup}) {
 		t.Errorf("a user: %v, %v, %v, %+v", se, ce, err, who)
 	}
 }
 
-func TestACertificateThatIsKnownCountsForNoMore(t *testing.T) {
+func TestACachedCertificateIsStillChecked(t *testing.T) {
 	now, other := time.Now(), founder(t).enrollment.Load()
 	ca, err := NewCA(other.trust.cluster, now)
 	if err != nil {
@@ -218,7 +218,7 @@ func TestACertificateThatIsKnownCountsForNoMore(t *testing.T) {
 	}
 }
 
-func TestWhoIsRefusedIsNotAskedButForTheJournal(t *testing.T) {
+func TestRefuseBlocksAllButRaftConnections(t *testing.T) {
 	s := founder(t)
 	n := joined(t, s, Identity{Node: "n1"})
 	removed := errors.New("removed")
@@ -229,45 +229,45 @@ func TestWhoIsRefusedIsNotAskedButForTheJournal(t *testing.T) {
 		return nil
 	})
 	for name, c := range map[string]*tls.Config{"as a server": n.ToServer(), "by id": n.ToMachine(s.Machine()), "by name": n.ToNode("s1")} {
-		if _, _, err := shake(s.Listener(), c); !errors.Is(err, removed) {
-			t.Errorf("%s: %v", name, err)
+		if _, _, err := handshake(s.Listener(), c); !errors.Is(err, removed) {
+			t.Errorf("%s: got %v, want the error from Refuse", name, err)
 		}
 	}
-	if _, se, ce := shake(s.Listener(), n.ToPeer()); se != nil || ce != nil {
+	if _, se, ce := handshake(s.Listener(), n.ToPeer()); se != nil || ce != nil {
 		t.Errorf("for the journal: %v, %v", se, ce)
 	}
 }
 
-func TestANodeCannotPassForAServerToClientsThatKnowNames(t *testing.T) {
+func TestAWorkerCannotImpersonateAServer(t *testing.T) {
 	s := founder(t)
 	n := joined(t, s, Identity{Node: "n1"})
 	client := &tls.Config{RootCAs: x509.NewCertPool(), Time: s.clock.now, ServerName: ServerName}
 	client.RootCAs.AddCert(s.ca.certificate)
-	if _, se, ce := shake(s.Listener(), client); se != nil || ce != nil {
+	if _, se, ce := handshake(s.Listener(), client); se != nil || ce != nil {
 		t.Errorf("a server: %v, %v", se, ce)
 	}
 	for _, name := range []string{ServerName, "n1", "10.0.0.1"} {
 		client.ServerName = name
-		if _, _, ce := shake(n.Listener(), client); ce == nil {
+		if _, _, ce := handshake(n.Listener(), client); ce == nil {
 			t.Errorf("a node passes for %s", name)
 		}
 	}
 	for _, name := range []string{"10.0.0.1", "10.96.0.1", "kubernetes", "kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local"} {
 		client.ServerName = name
-		if _, se, ce := shake(s.Listener(), client); se != nil || ce != nil {
+		if _, se, ce := handshake(s.Listener(), client); se != nil || ce != nil {
 			t.Errorf("a server as %s: %v, %v", name, se, ce)
 		}
 	}
 }
 
-func TestThreeDaysOn(t *testing.T) {
+func TestExpiredNodeCertificatesCanBeRenewed(t *testing.T) {
 	s := founder(t)
 	n := joined(t, s, Identity{Node: "n1"})
 	for _, m := range []*member{s, n} {
 		m.Time = begin.Add(72 * time.Hour)
 		m.reopen(t)
 	}
-	if _, _, ce := shake(s.Listener(), n.ToServer()); !errors.Is(ce, ErrExpired) {
+	if _, _, ce := handshake(s.Listener(), n.ToServer()); !errors.Is(ce, ErrExpired) {
 		t.Errorf("the server's old certificate: %v", ce)
 	}
 	ca, err := s.OpenCA(s.sealer)
@@ -277,14 +277,14 @@ func TestThreeDaysOn(t *testing.T) {
 	if err := s.IssueOwn(ca, address); err != nil {
 		t.Fatal(err)
 	}
-	state, se, ce := shake(s.Listener(), n.ToServer())
+	state, se, ce := handshake(s.Listener(), n.ToServer())
 	if se != nil || ce != nil {
-		t.Fatalf("the node is not heard: %v, %v", se, ce)
+		t.Fatalf("the handshake with an expired certificate failed: %v, %v", se, ce)
 	}
 	if _, err := s.Who(state); !errors.Is(err, ErrExpired) || !strings.Contains(err.Error(), "2026-01-05T03:04:05Z") || !strings.Contains(err.Error(), "2026-01-03T03:04:05Z") {
 		t.Errorf("who: %v", err)
 	}
-	if _, se, _ := shake(s.MachineListener(nil), n.ToServer()); !errors.Is(se, ErrExpired) {
+	if _, se, _ := handshake(s.MachineListener(nil), n.ToServer()); !errors.Is(se, ErrExpired) {
 		t.Errorf("among machines: %v", se)
 	}
 	who, err := s.WhoRenews(state)
@@ -299,7 +299,7 @@ func TestThreeDaysOn(t *testing.T) {
 	if err := n.Renewed(c); err != nil {
 		t.Fatal(err)
 	}
-	state, _, _ = shake(s.Listener(), dialler)
+	state, _, _ = handshake(s.Listener(), dialler)
 	if who, err := s.Who(state); err != nil || who.Machine != n.Machine() {
 		t.Errorf("renewed: %v, %v", who, err)
 	}
@@ -326,28 +326,28 @@ func TestAUsersCredentialIsNotRenewed(t *testing.T) {
 	}
 }
 
-func TestClocksThatAreApartAreNamed(t *testing.T) {
+func TestClockSkewIsReported(t *testing.T) {
 	s := founder(t)
 	n := joined(t, s, Identity{Node: "n1"})
 	n.Time = begin.Add(-Leeway)
-	if _, se, ce := shake(s.Listener(), n.ToServer()); se != nil || ce != nil {
+	if _, se, ce := handshake(s.Listener(), n.ToServer()); se != nil || ce != nil {
 		t.Errorf("as far as is tolerated: %v, %v", se, ce)
 	}
 	n.Time = begin.Add(-time.Hour)
 	for name, c := range map[string]*tls.Config{"a member": n.ToServer(), "who joins": Joining(Hash(s.ca.certificate), n.clock.now)} {
-		_, _, ce := shake(s.Listener(), c)
+		_, _, ce := handshake(s.Listener(), c)
 		if !errors.Is(ce, ErrClock) || !strings.Contains(ce.Error(), "2026-01-02T02:04:05Z") || !strings.Contains(ce.Error(), "2026-01-02T02:59:05Z") {
-			t.Errorf("%s: %v", name, ce)
+			t.Errorf("%s: got %v, want ErrClock with both times", name, ce)
 		}
 	}
-	s.Time = begin.Add(-time.Hour) // the server's clock was set back: it renews by its own hand
+	s.Time = begin.Add(-time.Hour) // the server's clock was set back, so it reissues its certificate
 	if s.Time.Before(Due(s.Certificate())) && !s.Time.Before(s.Certificate().NotBefore) {
 		t.Error("the certificate of the future counts as good")
 	}
 	if err := s.IssueOwn(s.ca, address); err != nil {
 		t.Fatal(err)
 	}
-	if _, se, ce := shake(s.Listener(), s.ToServer()); se != nil || ce != nil {
+	if _, se, ce := handshake(s.Listener(), s.ToServer()); se != nil || ce != nil {
 		t.Errorf("set back: %v, %v", se, ce)
 	}
 	if err := Clocks(begin, begin.Add(-Leeway)); err != nil {
@@ -358,12 +358,12 @@ func TestClocksThatAreApartAreNamed(t *testing.T) {
 	}
 }
 
-func TestADirectorySurvives(t *testing.T) {
+func TestAStoreSurvivesARestart(t *testing.T) {
 	s := founder(t)
 	was := s.Certificate()
 	s.reopen(t)
 	if !s.Certificate().Equal(was) || s.Cluster() != network || !s.Identity().Server || s.Identity().Node != "s1" || !s.Joined() {
-		t.Errorf("%+v, %+v", s.Identity(), s.Cluster())
+		t.Errorf("the store changed across a restart: %+v, %+v", s.Identity(), s.Cluster())
 	}
 	again, err := s.Found(s.sealer, Cluster{Name: "other"}, "s2", address)
 	if err != nil || !again.certificate.Equal(s.ca.certificate) || s.Cluster().Name != "demo" || s.Identity().Node != "s1" {
@@ -376,15 +376,15 @@ func TestADirectorySurvives(t *testing.T) {
 	for _, f := range files {
 		text, err := os.ReadFile(filepath.Join(s.dir, "pki", f.Name()))
 		if info, _ := f.Info(); err != nil || info.Mode().Perm() != 0o600 {
-			t.Errorf("%s: %v, %v", f.Name(), info.Mode(), err)
+			t.Errorf("%s: %v, %v; want mode 0600", f.Name(), info.Mode(), err)
 		}
 		if f.Name() == caKeyFile && bytes.Contains(text, []byte("PRIVATE")) {
-			t.Error("the CA's key lies in clear")
+			t.Error("the CA's key is stored in plaintext")
 		}
 	}
 }
 
-func TestAFoundationGoesOnAfterACrash(t *testing.T) {
+func TestFoundResumesAfterACrash(t *testing.T) {
 	s := founder(t)
 	for _, file := range []string{certificateFile, caFile, clusterFile} {
 		if err := os.Remove(s.path(file)); err != nil {
@@ -427,20 +427,20 @@ func TestBadDirectoriesAreRefused(t *testing.T) {
 		s, err := Open(filepath.Join(m.dir, "pki"), m.clock.now)
 		if c.says == "" {
 			if err != nil {
-				t.Fatalf("%s: %v", name, err)
+				t.Fatalf("%s: open the store: %v", name, err)
 			}
 			if _, err := s.OpenCA(m.sealer); err == nil || !strings.Contains(err.Error(), "two clusters") {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: missing or wrong error: %v", name, err)
 			}
 			continue
 		}
 		if err == nil || !strings.Contains(err.Error(), c.says) || !strings.Contains(err.Error(), m.dir) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: missing or wrong error: %v", name, err)
 		}
 	}
 }
 
-func TestAMachineOfOneClusterJoinsNoOther(t *testing.T) {
+func TestAMemberCannotJoinAnotherCluster(t *testing.T) {
 	s, other := founder(t), founder(t)
 	n := joined(t, s, Identity{Node: "n1"})
 	c, err := other.ca.Machine(Identity{Node: "n1"}, n.key.Public(), begin)
@@ -465,12 +465,12 @@ func TestAMachineOfOneClusterJoinsNoOther(t *testing.T) {
 			t.Errorf("a blank machine: %s", name)
 		}
 	}
-	if _, _, ce := shake(s.Listener(), blank.ToServer()); ce == nil {
-		t.Error("a blank machine believes somebody")
+	if _, _, ce := handshake(s.Listener(), blank.ToServer()); ce == nil {
+		t.Error("a node that has not joined trusts a server")
 	}
 }
 
-func TestTheCAKeyIsSealedWithTheNewestKey(t *testing.T) {
+func TestTheCAKeyIsEncryptedWithTheNewestKey(t *testing.T) {
 	s := founder(t)
 	file := filepath.Join(s.dir, "seal.key")
 	old, err := os.ReadFile(file)
@@ -491,7 +491,7 @@ func TestTheCAKeyIsSealedWithTheNewestKey(t *testing.T) {
 	}
 }
 
-func TestWhatTheCADoesNotSign(t *testing.T) {
+func TestTheCARejectsInvalidRequests(t *testing.T) {
 	s := founder(t)
 	key := s.key.Public()
 	for name, sign := range map[string]func() (*x509.Certificate, error){
@@ -508,13 +508,13 @@ func TestWhatTheCADoesNotSign(t *testing.T) {
 		"a key that is none":           func() (*x509.Certificate, error) { return s.ca.Machine(Identity{Node: "a"}, "key", begin) },
 	} {
 		if c, err := sign(); err == nil {
-			t.Errorf("%s: %v", name, c.Subject)
+			t.Errorf("%s: issued a certificate for %v, want an error", name, c.Subject)
 		}
 	}
 }
 
-// A certificate that the CA signed, but not as this package does.
-func TestNamesThatDoNotAgreeAreRefused(t *testing.T) {
+// The CA's signature is not enough if the identity in the certificate is malformed.
+func TestMalformedIdentitiesAreRejected(t *testing.T) {
 	s := founder(t)
 	good := s.Identity()
 	parse := func(text string) *url.URL {
@@ -542,10 +542,10 @@ func TestNamesThatDoNotAgreeAreRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		if who, err := s.Who(tls.ConnectionState{PeerCertificates: []*x509.Certificate{c}}); !errors.Is(err, ErrForeign) {
-			t.Errorf("%v: %v, %v", uris, who, err)
+			t.Errorf("%v: %v, %v; want ErrForeign", uris, who, err)
 		}
 	}
-	// A user's certificate never serves, and a machine's signs nobody.
+	// A user's certificate is not valid for serving, and a node's cannot sign others.
 	key, _ := NewKey()
 	user, _ := s.ca.User("ada", nil, key.Public(), 0, begin)
 	if _, err := s.enrollment.Load().verifySignature([]*x509.Certificate{user}, x509.ExtKeyUsageServerAuth); !errors.Is(err, ErrForeign) {
@@ -600,7 +600,7 @@ func badRequests(t testing.TB) map[string][]byte {
 func TestBadRequestsAreRefused(t *testing.T) {
 	for name, der := range badRequests(t) {
 		if _, err := ParseRequest(der); err == nil || !strings.Contains(err.Error(), "certificate request") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: missing or wrong error: %v", name, err)
 		}
 	}
 	key, _ := NewKey()
@@ -636,12 +636,12 @@ func FuzzRequest(f *testing.F) {
 			return
 		}
 		if _, err := ca.Machine(Identity{Node: "n1"}, key, begin); err != nil {
-			t.Errorf("what was taken is not signed: %v", err)
+			t.Errorf("cannot sign an accepted request: %v", err)
 		}
 	})
 }
 
-func TestTheKeyOfTokensFollowsFromTheCA(t *testing.T) {
+func TestTheTokenKeyIsDerivedFromTheCA(t *testing.T) {
 	ca, err := NewCA("c", time.Now())
 	if err != nil {
 		t.Fatal(err)
@@ -670,11 +670,11 @@ func TestTheKeyOfTokensFollowsFromTheCA(t *testing.T) {
 		t.Error("two servers of a cluster have different keys")
 	}
 	if keys[0].Equal(keys[2]) || keys[0].PublicKey.Equal(ca.Certificate().PublicKey) {
-		t.Error("the key is another's")
+		t.Error("the token key equals another cluster's or the CA's key")
 	}
 }
 
-func TestAMachineOfAnotherNameKeepsItsCA(t *testing.T) {
+func TestARenamedNodeKeepsItsCA(t *testing.T) {
 	sealer, err := seal.Load(filepath.Join(t.TempDir(), "seal.key"))
 	if err != nil {
 		t.Fatal(err)
@@ -699,6 +699,6 @@ func TestAMachineOfAnotherNameKeepsItsCA(t *testing.T) {
 		}
 	}
 	if s.Cluster() != renamed || s.Identity().Node != "n2" || !s.CA().Equal(ca.Certificate()) {
-		t.Errorf("%+v of %+v", s.Identity(), s.Cluster())
+		t.Errorf("got %+v of %+v, want n2 in the renamed cluster with the same CA", s.Identity(), s.Cluster())
 	}
 }

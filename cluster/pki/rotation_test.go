@@ -71,7 +71,7 @@ func (r rotating) connect() {
 		{r.server.MachineListener(nil), r.worker.ToNode("s1")},
 		{r.worker.Listener(), r.server.ToNode("w")},
 	} {
-		if _, serverErr, clientErr := shake(pair[0], pair[1]); serverErr != nil || clientErr != nil {
+		if _, serverErr, clientErr := handshake(pair[0], pair[1]); serverErr != nil || clientErr != nil {
 			r.t.Fatalf("generation %d: server: %v; client: %v", r.server.State().Generation, serverErr, clientErr)
 		}
 	}
@@ -110,7 +110,7 @@ func (r rotating) expect(works map[string]*tls.Config, fails map[string]*tls.Con
 	r.t.Helper()
 	for want, clients := range map[bool]map[string]*tls.Config{true: works, false: fails} {
 		for name, c := range clients {
-			_, serverErr, clientErr := shake(r.server.Listener(), c)
+			_, serverErr, clientErr := handshake(r.server.Listener(), c)
 			if err := errors.Join(serverErr, clientErr); (err == nil) != want {
 				r.t.Errorf("generation %d: %s: error %v, want success: %t", r.server.State().Generation, name, err, want)
 			}

@@ -17,7 +17,7 @@ func TestATokenIsOneWord(t *testing.T) {
 		}
 		for _, copied := range []string{text, text + "\n", "  " + text} {
 			if got, err := ParseToken(copied); err != nil || got != token {
-				t.Errorf("%q: %v, %v", copied, got, err)
+				t.Errorf("parse %q: %v, %v; want the original token", copied, got, err)
 			}
 		}
 		if shown := token.String(); strings.Contains(shown, text[len(text)-80:]) || !strings.Contains(shown, token.ID) {
@@ -26,7 +26,7 @@ func TestATokenIsOneWord(t *testing.T) {
 	}
 	one, other := NewToken(RoleNode, [32]byte{}), NewToken(RoleNode, [32]byte{})
 	if one.Text() == other.Text() {
-		t.Error("two are one")
+		t.Error("two new tokens are equal")
 	}
 }
 
@@ -59,18 +59,18 @@ func TestACutOrMistypedTokenIsNoticed(t *testing.T) {
 	}
 	for _, b := range bad {
 		if _, err := ParseToken(b); err == nil {
-			t.Errorf("%q was taken", b)
+			t.Errorf("%q was accepted", b)
 		} else if b != "" && len(b) > 20 && strings.Contains(err.Error(), b[7:20]) {
-			t.Errorf("the error shows it: %v", err)
+			t.Errorf("the error reveals the token: %v", err)
 		}
 	}
 }
 
-func TestAProofIsOfOneTokenAlone(t *testing.T) {
+func TestAProofMatchesOnlyItsToken(t *testing.T) {
 	token := NewToken(RoleNode, [32]byte{})
 	proof := token.Proof(RoleNode)
 	if strings.Contains(token.Text(), proof) || !token.Proves(token.ID, RoleNode, proof) {
-		t.Error("it does not prove itself")
+		t.Error("the token contains its proof, or does not match it")
 	}
 	other := token
 	other.Secret[0] ^= 1

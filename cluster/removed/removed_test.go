@@ -19,7 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/rights"
 )
 
-func TestWhoIsAServerNoMore(t *testing.T) {
+func TestRemovedServersAreTracked(t *testing.T) {
 	all := func(names ...string) map[string]Server {
 		m := map[string]Server{}
 		for _, n := range names {
@@ -39,7 +39,7 @@ func TestWhoIsAServerNoMore(t *testing.T) {
 		"one has come back":           {11, []string{"a", "b", "x"}, nil, nil},
 		"the replica is still behind": {9, nil, []string{"x"}, nil},
 		"the replica is empty":        {0, nil, []string{"x"}, nil},
-		"this machine was removed":    {11, nil, []string{"x"}, nil}, // and is told of nothing any more
+		"this machine was removed":    {11, nil, []string{"x"}, nil}, // its replica is emptied
 	} {
 		t.Run(name, func(t *testing.T) {
 			next, gone := k.next(c.sequence, all(c.now...))
@@ -55,7 +55,7 @@ func TestWhoIsAServerNoMore(t *testing.T) {
 	}
 }
 
-// TestAServerThatIsDeletedIsRefused goes through a hub and over a restart.
+// The test follows a real hub, and includes a restart.
 func TestAServerThatIsDeletedIsRefused(t *testing.T) {
 	state := journal.NewState(api.Decode)
 	apply := func(changes ...journal.Change) *journal.State {
@@ -94,12 +94,12 @@ func TestAServerThatIsDeletedIsRefused(t *testing.T) {
 		t.Helper()
 		synctest.Wait()
 		if err := s.Refuse(m2); errors.Is(err, rights.ErrRemoved) != want || err != nil != want {
-			t.Errorf("%v", err)
+			t.Errorf("unexpected result of Refuse: %v", err)
 		}
 		node := m2
 		node.Server = false
 		if err := s.Refuse(node); err != nil {
-			t.Errorf("a machine that is no server: %v", err)
+			t.Errorf("a worker node: %v", err)
 		}
 	}
 	synctest.Test(t, func(t *testing.T) {
@@ -108,7 +108,7 @@ func TestAServerThatIsDeletedIsRefused(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		go s.Follow(ctx, hub)
 		refused(s, false)
-		hub.Publish(apply(write("m3", "33", ""))) // it was replaced by another of its name
+		hub.Publish(apply(write("m3", "33", ""))) // another host took the name
 		synctest.Wait()
 		for machine, want := range map[string]bool{"3": true, "33": false} {
 			if err := s.Refuse(pki.Identity{Node: "m3", Machine: machine}); errors.Is(err, rights.ErrRemoved) != want {
@@ -120,7 +120,7 @@ func TestAServerThatIsDeletedIsRefused(t *testing.T) {
 		if id := s.Journal("2"); id != "j2" {
 			t.Errorf("in the journal it is %q", id)
 		}
-		hub.Publish(apply(write("m2", "2", ""))) // back, as a machine that is no server
+		hub.Publish(apply(write("m2", "2", ""))) // rejoins as a worker node
 		refused(s, true)
 		stop()
 

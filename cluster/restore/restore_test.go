@@ -27,8 +27,8 @@ func keys(t *testing.T) *seal.Sealer {
 	return s
 }
 
-// holding is a state with these objects, sealed with s.
-func holding(t *testing.T, s *seal.Sealer, objects ...api.Object) *journal.State {
+// stateWith returns a state with these objects, with Secrets encrypted by s.
+func stateWith(t *testing.T, s *seal.Sealer, objects ...api.Object) *journal.State {
 	t.Helper()
 	e := journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}}
 	for _, o := range objects {
@@ -53,21 +53,21 @@ func pod(name, node string, phase corev1.PodPhase) *corev1.Pod {
 	}
 }
 
-func TestASavedStateFitsAnotherMachine(t *testing.T) {
+func TestASnapshotIsAdaptedToAnotherCluster(t *testing.T) {
 	theirs, own := keys(t), keys(t)
 	node := func(name string) *corev1.Node { return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}} }
 	password := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "password"}, Data: map[string][]byte{"a": []byte("b")}}
 	service := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"}, Spec: corev1.ServiceSpec{ClusterIPs: []string{"10.96.0.7"}}}
-	saved := holding(t, theirs, node("gone"), node("here"), password, service,
+	saved := stateWith(t, theirs, node("gone"), node("here"), password, service,
 		pod("stays", "here", corev1.PodRunning), pod("moves", "gone", corev1.PodRunning), pod("done", "gone", corev1.PodSucceeded), pod("waits", "", corev1.PodPending))
-	now := holding(t, own, node("here"))
+	now := stateWith(t, own, node("here"))
 	here := Here{Services: netip.MustParsePrefix("10.96.0.0/20"), Own: own, Theirs: theirs}
 
 	changes, err := here.Amend(saved, now)
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := holding(t, own) // a state that opens with the keys of here
+	got := stateWith(t, own) // decrypts with this cluster's keys
 	for _, resource := range []string{"nodes", "pods", "secrets", "services"} {
 		for _, r := range saved.List(resource, "") {
 			changes = append([]journal.Change{{Key: r.Key, Value: r.Value, Index: r.Index}}, changes...)
@@ -110,7 +110,7 @@ func TestASavedStateFitsAnotherMachine(t *testing.T) {
 		_, err := here.Amend(saved, now)
 		for _, w := range want {
 			if err == nil || !strings.Contains(err.Error(), w) {
-				t.Errorf("%s: %v", why, err)
+				t.Errorf("%s: missing or wrong error: %v", why, err)
 			}
 		}
 	}
@@ -119,11 +119,11 @@ func TestASavedStateFitsAnotherMachine(t *testing.T) {
 	refused("with other addresses of services", Here{Services: netip.MustParsePrefix("10.97.0.0/20"), Own: own, Theirs: theirs}, "default/web", "10.96.0.7", "--service-cidr")
 }
 
-func TestDeletedVolumesAreKeptAnew(t *testing.T) {
+func TestRetentionOfDeletedVolumesRestarts(t *testing.T) {
 	own := keys(t)
 	place := persistent.Place{Node: "here", Disk: "disk-1"}
 	deleted := persistent.With(&corev1.PersistentVolume{ObjectMeta: persistent.Meta("old")}, persistent.Status{Place: place, Trimmed: time.Unix(1000, 0)})
-	changes, err := Here{Own: own}.Amend(holding(t, own, deleted), holding(t, own))
+	changes, err := Here{Own: own}.Amend(stateWith(t, own, deleted), stateWith(t, own))
 	if err != nil || len(changes) != 1 {
 		t.Fatalf("%d changes, %v", len(changes), err)
 	}
@@ -132,7 +132,7 @@ func TestDeletedVolumesAreKeptAnew(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s, err := persistent.StatusOf(o.(*corev1.PersistentVolume)); err != nil || !s.Trimmed.IsZero() || s.Place != place {
-		t.Errorf("%+v, %v", s, err)
+		t.Errorf("got %+v, %v; want the same disk with its retention reset", s, err)
 	}
 }
 
@@ -149,7 +149,7 @@ func TestADualStackSnapshotNeedsItsRanges(t *testing.T) {
 		{}:      "fd77:1::/56 added to --pod-cidr",
 		{Pods6: prefix("fd99::/56"), Services6: options.Services6}: "restore it on a new node",
 	} {
-		_, err := Here{Services: prefix("10.96.0.0/16"), Network: here, Own: own}.Amend(holding(t, own, network, service), holding(t, own))
+		_, err := Here{Services: prefix("10.96.0.0/16"), Network: here, Own: own}.Amend(stateWith(t, own, network, service), stateWith(t, own))
 		if (err == nil) != (want == "") || err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "purge")) {
 			t.Errorf("%+v: got %v, want %q", here, err, want)
 		}

@@ -67,7 +67,7 @@ func pod(name, node string, edit ...func(*corev1.Pod)) *corev1.Pod {
 	return p
 }
 
-func ending(p *corev1.Pod) {
+func terminating(p *corev1.Pod) {
 	p.DeletionTimestamp = &metav1.Time{}
 	p.DeletionGracePeriodSeconds = new(int64)
 }
@@ -84,7 +84,7 @@ func mounts(secret string) func(*corev1.Pod) {
 	}
 }
 
-func checkEvent(name, host string, about corev1.ObjectReference, edit ...func(*corev1.Event)) *corev1.Event {
+func event(name, host string, about corev1.ObjectReference, edit ...func(*corev1.Event)) *corev1.Event {
 	e := &corev1.Event{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name}, InvolvedObject: about,
 		Source: corev1.EventSource{Component: "troupe", Host: host}, ReportingInstance: host,
@@ -105,8 +105,8 @@ func cluster(t *testing.T) *journal.State {
 	return state(t,
 		node("n1", id1), node("n2", id2), node("n3", ""),
 		pod("mine", "n1", mounts("a")), pod("other", "n2", mounts("b")), pod("pending", ""),
-		pod("mine-ending", "n1", ending), pod("other-ending", "n2", ending),
-		checkEvent("mine", "n1", ofMine), checkEvent("other", "n2", ofOther),
+		pod("mine-ending", "n1", terminating), pod("other-ending", "n2", terminating),
+		event("mine", "n1", ofMine), event("other", "n2", ofOther),
 		&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "a"}},
 	)
 }
@@ -115,8 +115,8 @@ func change(op command.Op, o api.Object) command.Change {
 	return command.Change{Op: op, Key: api.KeyOf(o), Object: o, UID: types.UID(o.GetName())}
 }
 
-// stored is a copy of a Node as the replica has it, changed.
-func stored(t *testing.T, s *journal.State, name string, edit func(*corev1.Node)) command.Change {
+// nodeUpdate returns an update that applies edit to the stored Node.
+func nodeUpdate(t *testing.T, s *journal.State, name string, edit func(*corev1.Node)) command.Change {
 	t.Helper()
 	r, ok := s.Get(api.Key{Resource: "nodes", Name: name})
 	if !ok {
@@ -137,36 +137,36 @@ func label(key string) func(*corev1.Node) {
 	return func(n *corev1.Node) { n.Labels[key] = "x" }
 }
 
-func TestWhatAMachineMayWrite(t *testing.T) {
+func TestAllowedNodeWrites(t *testing.T) {
 	s := cluster(t)
 	for name, c := range map[string]command.Change{
 		"its node's status":             change(command.Status, node("n1", "")),
-		"a label of its own":            stored(t, s, "n1", label("disk")),
-		"a label of the kubelet":        stored(t, s, "n1", label(corev1.LabelHostname)),
-		"its first provider ID":         stored(t, s, "n1", func(n *corev1.Node) { n.Spec.ProviderID = "cloud://1" }),
-		"its address for the cloud":     stored(t, s, "n1", func(n *corev1.Node) { n.Annotations["alpha.kubernetes.io/provided-node-ip"] = "10.0.0.9" }),
-		"a label less":                  stored(t, s, "n1", func(n *corev1.Node) { delete(n.Labels, "zone") }),
-		"its address":                   stored(t, s, "n1", func(n *corev1.Node) { n.Annotations[api.AddressAnnotation] = "10.0.0.10:7420" }),
-		"its reserved endpoints":        stored(t, s, "n1", func(n *corev1.Node) { n.Annotations[api.ReservedAnnotation] = "{}" }),
-		"its Service activity":          stored(t, s, "n1", func(n *corev1.Node) { n.Annotations[sleep.NodeAnnotation] = `{"drained":7}` }),
-		"its ingress status":            stored(t, s, "n1", func(n *corev1.Node) { n.Annotations[ingressapi.NodeAnnotation] = `{"ports":[80]}` }),
+		"a label of its own":            nodeUpdate(t, s, "n1", label("disk")),
+		"a label of the kubelet":        nodeUpdate(t, s, "n1", label(corev1.LabelHostname)),
+		"its first provider ID":         nodeUpdate(t, s, "n1", func(n *corev1.Node) { n.Spec.ProviderID = "cloud://1" }),
+		"its address for the cloud":     nodeUpdate(t, s, "n1", func(n *corev1.Node) { n.Annotations["alpha.kubernetes.io/provided-node-ip"] = "10.0.0.9" }),
+		"a label less":                  nodeUpdate(t, s, "n1", func(n *corev1.Node) { delete(n.Labels, "zone") }),
+		"its address":                   nodeUpdate(t, s, "n1", func(n *corev1.Node) { n.Annotations[api.AddressAnnotation] = "10.0.0.10:7420" }),
+		"its reserved endpoints":        nodeUpdate(t, s, "n1", func(n *corev1.Node) { n.Annotations[api.ReservedAnnotation] = "{}" }),
+		"its Service activity":          nodeUpdate(t, s, "n1", func(n *corev1.Node) { n.Annotations[sleep.NodeAnnotation] = `{"drained":7}` }),
+		"its ingress status":            nodeUpdate(t, s, "n1", func(n *corev1.Node) { n.Annotations[ingressapi.NodeAnnotation] = `{"ports":[80]}` }),
 		"its pod's status":              change(command.Status, pod("mine", "")),
 		"its pod's address":             change(command.Status, pod("mine", "", at("10.244.0.7"))),
 		"the end of its pod":            {Op: command.Delete, Key: api.KeyOf(pod("mine-ending", "")), UID: "mine-ending"},
-		"an event of itself":            change(command.Create, checkEvent("e", "n1", ofNode)),
-		"an event of its pod":           change(command.Create, checkEvent("e", "n1", ofMine)),
-		"an event of a pod that was":    change(command.Create, checkEvent("e", "n1", corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "gone", UID: "gone"})),
-		"once more":                     change(command.Update, checkEvent("mine", "n1", ofMine)),
-		"an event that expired":         change(command.Update, checkEvent("expired", "n1", ofMine)),
-		"an event of its pod's earlier": change(command.Create, checkEvent("e", "n1", corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "other", UID: "earlier"})),
+		"an event of itself":            change(command.Create, event("e", "n1", ofNode)),
+		"an event of its pod":           change(command.Create, event("e", "n1", ofMine)),
+		"an event of a pod that was":    change(command.Create, event("e", "n1", corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "gone", UID: "gone"})),
+		"once more":                     change(command.Update, event("mine", "n1", ofMine)),
+		"an event that expired":         change(command.Update, event("expired", "n1", ofMine)),
+		"an event of its pod's earlier": change(command.Create, event("e", "n1", corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "other", UID: "earlier"})),
 	} {
 		if err := rights.Write(s, n1, c, sleep.NodeAnnotation, ingressapi.NodeAnnotation); err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: denied: %v", name, err)
 		}
 	}
 }
 
-// vanishing is a replica in which the machine's node is deleted after so many looks.
+// vanishing is a replica whose Nodes disappear after a number of lookups.
 type vanishing struct {
 	rights.Objects
 	looks int
@@ -181,20 +181,20 @@ func (v *vanishing) Get(key api.Key) (*journal.Record, bool) {
 	return v.Objects.Get(key)
 }
 
-func TestAMachineThatIsRemovedWhileItIsJudged(t *testing.T) {
+func TestANodeDeletedDuringAuthorizationIsForbidden(t *testing.T) {
 	s := cluster(t)
 	for name, c := range map[string]command.Change{
 		"status": change(command.Status, node("n1", "")),
-		"labels": stored(t, s, "n1", label("disk")),
+		"labels": nodeUpdate(t, s, "n1", label("disk")),
 		"pod":    change(command.Status, pod("mine", "", at("10.244.0.7"))),
 	} {
 		if err := rights.Write(&vanishing{s, 1}, n1, c); !apierrors.IsForbidden(err) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: %v; want Forbidden", name, err)
 		}
 	}
 }
 
-func TestWhatARootedWorkerMayNotWrite(t *testing.T) {
+func TestForbiddenNodeWrites(t *testing.T) {
 	s := cluster(t)
 	with := func(c command.Change, edit func(*command.Change)) command.Change { edit(&c); return c }
 	noUID := func(c *command.Change) { c.UID = "" }
@@ -205,28 +205,28 @@ func TestWhatARootedWorkerMayNotWrite(t *testing.T) {
 		"a namespace":           change(command.Create, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "x"}}),
 		"a service":             change(command.Status, &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "x"}}),
 		"another node's status": change(command.Status, node("n2", "")),
-		"another node's labels": stored(t, s, "n2", label("disk")),
+		"another node's labels": nodeUpdate(t, s, "n2", label("disk")),
 		"a node's end":          {Op: command.Delete, Key: api.Key{Resource: "nodes", Name: "n1"}, UID: "n1"},
 		"a new node":            change(command.Create, node("n4", id1)),
 		"its node anew":         change(command.Create, node("n1", id1)),
-		"no taints":             stored(t, s, "n1", func(n *corev1.Node) { n.Spec.Taints = nil }),
-		"another machine id":    stored(t, s, "n1", func(n *corev1.Node) { n.Annotations[pki.MachineAnnotation] = id2 }),
-		"an annotation":         stored(t, s, "n1", func(n *corev1.Node) { n.Annotations["x"] = "y" }),
-		"no address":            stored(t, s, "n1", func(n *corev1.Node) { delete(n.Annotations, api.AddressAnnotation) }),
-		"an address, and more": stored(t, s, "n1", func(n *corev1.Node) {
+		"no taints":             nodeUpdate(t, s, "n1", func(n *corev1.Node) { n.Spec.Taints = nil }),
+		"another machine id":    nodeUpdate(t, s, "n1", func(n *corev1.Node) { n.Annotations[pki.MachineAnnotation] = id2 }),
+		"an annotation":         nodeUpdate(t, s, "n1", func(n *corev1.Node) { n.Annotations["x"] = "y" }),
+		"no address":            nodeUpdate(t, s, "n1", func(n *corev1.Node) { delete(n.Annotations, api.AddressAnnotation) }),
+		"an address, and more": nodeUpdate(t, s, "n1", func(n *corev1.Node) {
 			n.Annotations[api.AddressAnnotation], n.Annotations["x"] = "10.0.0.10:7420", "y"
 		}),
-		"another pod CIDR":              stored(t, s, "n1", func(n *corev1.Node) { n.Spec.PodCIDR = "10.244.1.0/24" }),
-		"a huge provider ID":            stored(t, s, "n1", func(n *corev1.Node) { n.Spec.ProviderID = strings.Repeat("x", 3000) }),
-		"cordon":                        stored(t, s, "n1", func(n *corev1.Node) { n.Spec.Unschedulable = true }),
-		"an owner":                      stored(t, s, "n1", func(n *corev1.Node) { n.OwnerReferences = []metav1.OwnerReference{{Name: "x"}} }),
-		"a finalizer":                   stored(t, s, "n1", func(n *corev1.Node) { n.Finalizers = []string{"x/y"} }),
-		"the label of servers":          stored(t, s, "n1", label("node-role.kubernetes.io/control-plane")),
-		"a label for isolation":         stored(t, s, "n1", label("node-restriction.kubernetes.io/pci")),
-		"one below it":                  stored(t, s, "n1", label("x.node-restriction.kubernetes.io/pci")),
-		"a label of Kubernetes":         stored(t, s, "n1", label("x.k8s.io/y")),
-		"labels whatever the version":   with(stored(t, s, "n1", label("disk")), func(c *command.Change) { c.Version = 0 }),
-		"labels whatever the UID":       with(stored(t, s, "n1", label("disk")), noUID),
+		"another pod CIDR":              nodeUpdate(t, s, "n1", func(n *corev1.Node) { n.Spec.PodCIDR = "10.244.1.0/24" }),
+		"a huge provider ID":            nodeUpdate(t, s, "n1", func(n *corev1.Node) { n.Spec.ProviderID = strings.Repeat("x", 3000) }),
+		"cordon":                        nodeUpdate(t, s, "n1", func(n *corev1.Node) { n.Spec.Unschedulable = true }),
+		"an owner":                      nodeUpdate(t, s, "n1", func(n *corev1.Node) { n.OwnerReferences = []metav1.OwnerReference{{Name: "x"}} }),
+		"a finalizer":                   nodeUpdate(t, s, "n1", func(n *corev1.Node) { n.Finalizers = []string{"x/y"} }),
+		"the label of servers":          nodeUpdate(t, s, "n1", label("node-role.kubernetes.io/control-plane")),
+		"a label for isolation":         nodeUpdate(t, s, "n1", label("node-restriction.kubernetes.io/pci")),
+		"one below it":                  nodeUpdate(t, s, "n1", label("x.node-restriction.kubernetes.io/pci")),
+		"a label of Kubernetes":         nodeUpdate(t, s, "n1", label("x.k8s.io/y")),
+		"labels whatever the version":   with(nodeUpdate(t, s, "n1", label("disk")), func(c *command.Change) { c.Version = 0 }),
+		"labels whatever the UID":       with(nodeUpdate(t, s, "n1", label("disk")), noUID),
 		"a status whatever the UID":     with(change(command.Status, node("n1", "")), noUID),
 		"a node that is a pod":          {Op: command.Status, Key: api.Key{Resource: "nodes", Name: "n1"}, UID: "n1", Object: pod("n1", "")},
 		"a node that is nothing":        {Op: command.Status, Key: api.Key{Resource: "nodes", Name: "n1"}, UID: "n1"},
@@ -239,7 +239,7 @@ func TestWhatARootedWorkerMayNotWrite(t *testing.T) {
 		"a pod on another machine":      change(command.Status, pod("mine", "", at("10.244.1.7"))),
 		"a pod nowhere":                 change(command.Status, pod("mine", "", at(strings.Repeat("x", 3<<20)))),
 		"a status under another name":   {Op: command.Status, Key: api.KeyOf(pod("mine", "")), UID: "mine", Object: pod("other", "")},
-		"a status that is an event":     {Op: command.Status, Key: api.KeyOf(pod("mine", "")), UID: "mine", Object: checkEvent("mine", "n1", ofMine)},
+		"a status that is an event":     {Op: command.Status, Key: api.KeyOf(pod("mine", "")), UID: "mine", Object: event("mine", "n1", ofMine)},
 		"a binding":                     change(command.Update, pod("pending", "n1")),
 		"its own pod's spec":            change(command.Update, pod("mine", "n1")),
 		"a pod":                         change(command.Create, pod("new", "n1")),
@@ -247,27 +247,27 @@ func TestWhatARootedWorkerMayNotWrite(t *testing.T) {
 		"another pod's end":             {Op: command.Delete, Key: api.KeyOf(pod("other-ending", "")), UID: "other-ending"},
 		"a pod's end past finalizers":   {Op: command.Purge, Key: api.KeyOf(pod("mine-ending", "")), UID: "mine-ending"},
 		"a pod's end, any UID":          {Op: command.Delete, Key: api.KeyOf(pod("mine-ending", ""))},
-		"an event of another node":      change(command.Create, checkEvent("e", "n1", corev1.ObjectReference{Kind: "Node", Name: "n2"})),
-		"an event of another's pod":     change(command.Create, checkEvent("e", "n1", ofOther)),
-		"an event in another's name":    change(command.Create, checkEvent("e", "n2", ofMine)),
-		"an event of a service":         change(command.Create, checkEvent("e", "n1", corev1.ObjectReference{Kind: "Service", Namespace: "default", Name: "x"})),
-		"an event elsewhere":            change(command.Create, checkEvent("e", "n1", ofMine, func(e *corev1.Event) { e.Namespace = "kube-system" })),
-		"an event without a name":       change(command.Create, checkEvent("", "n1", ofMine)),
-		"an event that stays":           change(command.Create, checkEvent("e", "n1", ofMine, func(e *corev1.Event) { e.Finalizers = []string{"x/y"} })),
-		"an event with an owner":        change(command.Create, checkEvent("e", "n1", ofMine, func(e *corev1.Event) { e.OwnerReferences = []metav1.OwnerReference{{Name: "x"}} })),
-		"another's event":               change(command.Update, checkEvent("other", "n1", ofMine)),
-		"an event's end":                {Op: command.Delete, Key: api.KeyOf(checkEvent("other", "", ofMine))},
+		"an event of another node":      change(command.Create, event("e", "n1", corev1.ObjectReference{Kind: "Node", Name: "n2"})),
+		"an event of another's pod":     change(command.Create, event("e", "n1", ofOther)),
+		"an event in another's name":    change(command.Create, event("e", "n2", ofMine)),
+		"an event of a service":         change(command.Create, event("e", "n1", corev1.ObjectReference{Kind: "Service", Namespace: "default", Name: "x"})),
+		"an event elsewhere":            change(command.Create, event("e", "n1", ofMine, func(e *corev1.Event) { e.Namespace = "kube-system" })),
+		"an event without a name":       change(command.Create, event("", "n1", ofMine)),
+		"an event that stays":           change(command.Create, event("e", "n1", ofMine, func(e *corev1.Event) { e.Finalizers = []string{"x/y"} })),
+		"an event with an owner":        change(command.Create, event("e", "n1", ofMine, func(e *corev1.Event) { e.OwnerReferences = []metav1.OwnerReference{{Name: "x"}} })),
+		"another's event":               change(command.Update, event("other", "n1", ofMine)),
+		"an event's end":                {Op: command.Delete, Key: api.KeyOf(event("other", "", ofMine))},
 		"an operation of none":          {Key: api.KeyOf(pod("mine", "")), UID: "mine", Object: pod("mine", "")},
 	} {
 		err := rights.Write(s, n1, c)
 		if !apierrors.IsForbidden(err) || !strings.Contains(err.Error(), `node "n1" may not write `+c.Key.String()) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: %v; want Forbidden", name, err)
 		}
 	}
 }
 
-// Whose picture is old hears what the registry would say.
-func TestWhatHasChangedMeanwhile(t *testing.T) {
+// A node with a stale view gets the same error as from the registry.
+func TestStaleWritesGetConflictOrNotFound(t *testing.T) {
 	s := cluster(t)
 	again := change(command.Status, pod("mine", ""))
 	again.UID = "earlier"
@@ -277,14 +277,14 @@ func TestWhatHasChangedMeanwhile(t *testing.T) {
 	if err := rights.Write(s, n1, change(command.Status, pod("gone", ""))); !apierrors.IsNotFound(err) {
 		t.Errorf("a pod that is gone: %v", err)
 	}
-	labels := stored(t, s, "n1", label("disk"))
+	labels := nodeUpdate(t, s, "n1", label("disk"))
 	labels.Version++
 	if err := rights.Write(s, n1, labels); !apierrors.IsConflict(err) {
 		t.Errorf("an old node: %v", err)
 	}
 }
 
-func TestWhatAMachineMayRead(t *testing.T) {
+func TestNodeReadPermissions(t *testing.T) {
 	s := cluster(t)
 	key := func(resource, name string) api.Key {
 		return api.Key{Resource: resource, Namespace: "default", Name: name}
@@ -312,7 +312,7 @@ func TestWhatAMachineMayRead(t *testing.T) {
 	} {
 		err := rights.Read(s, n1, k)
 		if may && err != nil || !may && (!apierrors.IsForbidden(err) || !strings.Contains(err.Error(), "may not read "+k.String())) {
-			t.Errorf("%s: %v", k, err)
+			t.Errorf("%s: wrong decision: %v", k, err)
 		}
 	}
 	for _, resource := range rights.Shared {
@@ -322,7 +322,7 @@ func TestWhatAMachineMayRead(t *testing.T) {
 	}
 }
 
-func TestARemovedMachineHasNoRights(t *testing.T) {
+func TestARemovedNodeHasNoPermissions(t *testing.T) {
 	s := cluster(t)
 	status := change(command.Status, node("n1", ""))
 	for name, who := range map[string]pki.Identity{
@@ -336,22 +336,22 @@ func TestARemovedMachineHasNoRights(t *testing.T) {
 		}
 		for what, err := range map[string]error{"write": rights.Write(s, who, status), "read": rights.Read(s, who, api.Key{Resource: "nodes", Name: "n1"})} {
 			if !apierrors.IsForbidden(err) || !strings.Contains(err.Error(), "not a member of the cluster") {
-				t.Errorf("%s: %s: %v", name, what, err)
+				t.Errorf("%s: %s: %v; want Forbidden", name, what, err)
 			}
 		}
 	}
 	if err := rights.Known(s, pki.Identity{Node: "n3"}); !errors.Is(err, rights.ErrRemoved) {
-		t.Errorf("no machine is a node without one: %v", err)
+		t.Errorf("an empty machine ID: %v", err)
 	}
 	if err := rights.Known(s, n1); err != nil {
 		t.Error(err)
 	}
 	empty := journal.NewState(api.Decode)
 	if err := rights.Known(empty, n1); !errors.Is(err, rights.ErrNotReady) {
-		t.Errorf("nothing is read yet: %v", err)
+		t.Errorf("an empty replica: %v", err)
 	}
 	if err := rights.Write(empty, n1, status); !apierrors.IsServiceUnavailable(err) {
-		t.Errorf("nothing is read yet: %v", err)
+		t.Errorf("an empty replica: %v", err)
 	}
 }
 
@@ -360,13 +360,13 @@ func TestServersAndUsers(t *testing.T) {
 	secret := change(command.Create, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "b"}})
 	for _, who := range []pki.Identity{server, admin} {
 		if err := errors.Join(rights.Write(s, who, secret), rights.Read(s, who, secret.Key)); err != nil {
-			t.Errorf("%s: %v", who, err)
+			t.Errorf("%s: denied: %v", who, err)
 		}
 	}
 	for who, says := range map[*pki.Identity]string{&reader: "regardless of RBAC roles", {}: "client certificate", {User: "x"}: "system:masters"} {
 		for what, err := range map[string]error{"write": rights.Write(s, *who, secret), "read": rights.Read(s, *who, secret.Key)} {
 			if !apierrors.IsForbidden(err) || !strings.Contains(err.Error(), says) {
-				t.Errorf("%s: %s: %v", who, what, err)
+				t.Errorf("%s: %s: %v; want Forbidden", who, what, err)
 			}
 		}
 	}
@@ -385,7 +385,7 @@ func TestUserInfo(t *testing.T) {
 		"system:anonymous": {pki.Identity{}, []string{"system:unauthenticated"}},
 	} {
 		if u := rights.UserInfo(c.who); u.GetName() != name || !slices.Equal(u.GetGroups(), c.groups) {
-			t.Errorf("%s is %s in %v", name, u.GetName(), u.GetGroups())
+			t.Errorf("%s: got user %s with groups %v", name, u.GetName(), u.GetGroups())
 		}
 	}
 	if !slices.Equal(was, reader.Groups) {
@@ -393,7 +393,7 @@ func TestUserInfo(t *testing.T) {
 	}
 	for who, may := range map[*pki.Identity]bool{&admin: true, &reader: false, &n1: false, &server: false, {}: false} {
 		if err := rights.Masters(*who); (err == nil) != may {
-			t.Errorf("%s: %v", who, err)
+			t.Errorf("%s: wrong decision: %v", who, err)
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/rights"
 )
 
-func TestAMachineReachesTheVolumesOfItsPods(t *testing.T) {
+func TestANodeCanAccessTheVolumesOfItsPods(t *testing.T) {
 	var objects []api.Object
 	for _, c := range []struct{ name, node, volume string }{{"mine", "n1", "mine"}, {"other", "n2", "other"}, {"grasping", "n1", "other"}} {
 		secret := func(use string) *corev1.SecretReference {
@@ -63,7 +63,7 @@ func TestAMachineReachesTheVolumesOfItsPods(t *testing.T) {
 	}
 }
 
-func TestAMachineSaysOfVolumesAndNoMore(t *testing.T) {
+func TestMountedAllowsOnlyVolumeFields(t *testing.T) {
 	for name, change := range map[string]func(*corev1.Node){
 		"": func(n *corev1.Node) {
 			n.Labels["example.com/rack"], n.Annotations[api.AttachAnnotation], n.Status.VolumesInUse = "1", "true", []corev1.UniqueVolumeName{"v"}
@@ -76,11 +76,11 @@ func TestAMachineSaysOfVolumesAndNoMore(t *testing.T) {
 		is := node("n1", id1)
 		change(is)
 		if err := rights.Mounted("n1", node("n1", id1), is); (err == nil) != (name == "") {
-			t.Errorf("%q: %v", name, err)
+			t.Errorf("%q: wrong decision: %v", name, err)
 		}
 	}
 	annotated := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{"troupe.sh/backup-to": "other"}}}
 	if rights.Mounted("n1", &corev1.PersistentVolumeClaim{}, annotated) == nil || rights.Mounted("n1", nil, &storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: "n2"}}) == nil {
-		t.Error("it annotates claims, or speaks for another machine")
+		t.Error("a node can annotate a PVC or write another node's CSINode")
 	}
 }

@@ -51,7 +51,7 @@ func (c *timers) run() {
 	}
 }
 
-// The same seed is the same history, and what was acknowledged is never lost.
+// A seed always produces the same history, and no acknowledged write is lost.
 func TestFaultsBySeed(t *testing.T) {
 	run := func(seed uint64) string {
 		clock := &timers{}

@@ -40,8 +40,8 @@ func BenchmarkDisk(b *testing.B) {
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "fsyncs/s")
 }
 
-// BenchmarkChanges is callers that each wait for their own write, behind one
-// proposer that puts what is waiting into the next batch, as the registry does.
+// BenchmarkChanges measures concurrent callers that each wait for their own write. One proposer batches the
+// waiting writes, as the registry does.
 func BenchmarkChanges(b *testing.B) {
 	for _, callers := range []int{1, 16, 64} {
 		b.Run(fmt.Sprint(callers), func(b *testing.B) {

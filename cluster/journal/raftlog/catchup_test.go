@@ -90,7 +90,7 @@ func TestAServerWithAShortenedLogDoesNotElectOneThatIsBehind(t *testing.T) {
 	t.Parallel()
 	c := startRebuildable(t, time.Hour)
 	behind, shortened, complete := c.all()[0], c.all()[1], c.all()[2]
-	c.same()
+	c.awaitConverged()
 	c.kill(behind)
 	end := shortened.disk0().segments[0].end
 	for i := range 10 {
@@ -119,7 +119,7 @@ func TestAServerWithAShortenedLogDoesNotElectOneThatIsBehind(t *testing.T) {
 
 	must(t, c.open(complete, true))
 	c.awaitVote(shortened)
-	c.same()
+	c.awaitConverged()
 	for _, s := range c.all() {
 		for i := range 10 {
 			s.mustShow(t, fmt.Sprint(i), "acknowledged")
@@ -133,7 +133,7 @@ func TestADivergedReplicaIsRebuilt(t *testing.T) {
 	for _, role := range []string{"follower", "leader"} {
 		before := c.leader().Hub().Snapshot()
 		c.write(role, "right")
-		c.same()
+		c.awaitConverged()
 		victim := c.leader()
 		if role == "follower" {
 			victim = c.followers(victim)[0]
@@ -143,7 +143,7 @@ func TestADivergedReplicaIsRebuilt(t *testing.T) {
 		victim.Hub().Publish(wrong)
 		c.write("next", role)
 
-		mustSay(t, await(t, victim.Diverged(), "report of divergence"), "differs from that of a majority")
+		expectError(t, await(t, victim.Diverged(), "report of divergence"), "differs from that of a majority")
 		if !victim.mismatch.Load() {
 			t.Errorf("%s: the mismatch is in no metric", role)
 		}
@@ -163,7 +163,7 @@ func TestRecoveryUsesFilesThatWereSetAside(t *testing.T) {
 	t.Parallel()
 	c := startRebuildable(t, time.Hour)
 	c.write("a", "1")
-	c.same()
+	c.awaitConverged()
 	for _, s := range c.all() {
 		c.kill(s)
 	}

@@ -98,8 +98,8 @@ func (l *link) SetDeadline(t time.Time) error {
 	return l.Conn.SetDeadline(t)
 }
 
-// late is closed when a read or write is to give up.
-func (l *link) late() (<-chan struct{}, func()) {
+// deadlinePassed returns a channel that is closed at the link's deadline.
+func (l *link) deadlinePassed() (<-chan struct{}, func()) {
 	l.mu.Lock()
 	deadline := l.deadline
 	l.mu.Unlock()
@@ -113,7 +113,7 @@ func (l *link) late() (<-chan struct{}, func()) {
 }
 
 func (l *link) wait(from, to string) error {
-	late, cancel := l.late()
+	late, cancel := l.deadlinePassed()
 	defer cancel()
 	gone := make(chan struct{})
 	stop := make(chan struct{})
@@ -155,14 +155,14 @@ func (l *link) Close() error {
 // cluster is some servers in one process.
 type cluster struct {
 	t       testing.TB
-	dir     string // made first, so that it goes after the servers have ended
+	dir     string // created first, so that it is removed after the servers stop
 	network *network
 	log     *slog.Logger
 	change  func(*Options)
 
 	mu      sync.Mutex
 	servers []*server
-	where   map[string]string // by address: name
+	where   map[string]string // server names by address
 }
 
 type server struct {
@@ -174,7 +174,7 @@ type server struct {
 	alive   bool
 }
 
-// newCluster makes the first of a cluster's servers. change may be nil.
+// newCluster returns a cluster without servers. change may be nil.
 func newCluster(t testing.TB, change func(*Options)) *cluster {
 	t.Helper()
 	c := &cluster{
@@ -217,7 +217,7 @@ func (c *cluster) name(address string) string {
 	return c.where[address]
 }
 
-// hosts are the addresses that were given to servers.
+// hosts counts the loopback addresses that were assigned to servers.
 var hosts atomic.Uint32
 
 // server creates a server with its own directory.
@@ -230,11 +230,11 @@ func (c *cluster) server() *server {
 	return s
 }
 
-// options are those that s is opened with, at its address, or a new one.
+// options listens at s's address, or at a new one, and returns the options for opening s.
 func (c *cluster) options(s *server, join bool) Options {
 	c.t.Helper()
 	at := s.address
-	if at == "" { // an address that nobody else takes while the server is down
+	if at == "" { // a unique IP, so that the port stays free while the server is down
 		n := hosts.Add(1)
 		at = fmt.Sprintf("127.100.%d.%d:0", 1+n/250%250, 1+n%250)
 	}
@@ -327,8 +327,8 @@ func (c *cluster) leader() *server {
 	return leader
 }
 
-// led runs f on the leader, and retries if leadership was lost.
-func (c *cluster) led(f func(l *server) error) error {
+// onLeader runs f on the leader, and retries if leadership was lost.
+func (c *cluster) onLeader(f func(l *server) error) error {
 	c.t.Helper()
 	var err error
 	eventually(c.t, "the leader answers", func() bool {
@@ -340,11 +340,11 @@ func (c *cluster) led(f func(l *server) error) error {
 
 // remove and join ask the leader.
 func (c *cluster) remove(id string) error {
-	return c.led(func(l *server) error { return l.RemoveServer(c.t.Context(), id) })
+	return c.onLeader(func(l *server) error { return l.RemoveServer(c.t.Context(), id) })
 }
 
 func (c *cluster) join(id, address string) error {
-	return c.led(func(l *server) error { return l.AddServer(c.t.Context(), id, address) })
+	return c.onLeader(func(l *server) error { return l.AddServer(c.t.Context(), id, address) })
 }
 
 // followers returns the running servers other than leader.
@@ -396,15 +396,15 @@ func (c *cluster) read(whom func() *server) (seq uint64) {
 	return seq
 }
 
-// same waits until all running servers have the leader's state.
-func (c *cluster) same() {
+// awaitConverged waits until all running servers have the leader's state.
+func (c *cluster) awaitConverged() {
 	c.t.Helper()
 	seq := c.read(c.leader)
 	for _, s := range c.all() {
 		if s.Journal == nil || s.isClosed() {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+		ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
 		err := s.Hub().Reached(ctx, seq)
 		cancel()
 		must(c.t, err)
@@ -420,14 +420,14 @@ func (s *server) mustShow(t *testing.T, name, value string) {
 	}
 }
 
-const patience = 3 * time.Minute
+const waitTimeout = 3 * time.Minute
 
 // eventually polls, because Raft uses the real clock.
 func eventually(t testing.TB, what string, is func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !is(); time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); !is(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("not so in time: %s", what)
+			t.Fatalf("timed out waiting for: %s", what)
 		}
 	}
 }
@@ -450,7 +450,7 @@ func TestThreeServersSurviveTheLossOfAnyOne(t *testing.T) {
 		c.leader().mustShow(t, name, "1")
 		c.write(fmt.Sprint("during-", i), "1")
 		must(t, c.open(lost, false))
-		c.same()
+		c.awaitConverged()
 		lost.mustShow(t, fmt.Sprint("during-", i), "1")
 	}
 }
@@ -469,7 +469,7 @@ func TestReadsOnEveryServer(t *testing.T) {
 	l := c.leader()
 	for _, s := range c.followers(l) {
 		if err := s.VerifyLeader(t.Context()); !errors.Is(err, journal.ErrNotLeader) {
-			t.Errorf("%s follows and says %v", s.name, err)
+			t.Errorf("follower %s returned %v, want ErrNotLeader", s.name, err)
 		}
 		await(t, s.Settled(), "settled replica")
 	}
@@ -484,7 +484,7 @@ func TestFiveServersSurviveTheLossOfTwo(t *testing.T) {
 	c.kill(c.leader())
 	c.leader().mustShow(t, "a", "1")
 	c.write("b", "1")
-	c.same()
+	c.awaitConverged()
 }
 
 // watcher reads a server's hub as a client's watch does, through restarts of
@@ -516,7 +516,7 @@ func (w *watcher) read(t *testing.T) {
 }
 
 // All servers are restarted in turn, and one leader dies, while clients write.
-func TestARollingRestartLosesAndDoublesNothing(t *testing.T) {
+func TestARollingRestartKeepsEachWriteOnce(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	c.start(3)
@@ -560,7 +560,7 @@ func TestARollingRestartLosesAndDoublesNothing(t *testing.T) {
 	await(t, l.Settled(), "settled replica")
 	stop()
 	writing.Wait()
-	c.same()
+	c.awaitConverged()
 	for _, w := range watchers {
 		w.read(t)
 		if !slices.Equal(w.seen, watchers[0].seen) {
@@ -595,7 +595,7 @@ func (c *cluster) links(s *server, out, in bool) {
 	}
 }
 
-func TestACutOffLeaderNeitherWritesNorReads(t *testing.T) {
+func TestAPartitionedLeaderNeitherWritesNorReads(t *testing.T) {
 	t.Parallel()
 	for name, cut := range map[string]struct{ out, in bool }{
 		"both ways": {true, true}, "nothing goes out": {true, false}, "nothing comes in": {false, true},
@@ -621,7 +621,7 @@ func TestACutOffLeaderNeitherWritesNorReads(t *testing.T) {
 				t.Error("the old leader has written")
 			}
 			c.links(old, false, false)
-			c.same()
+			c.awaitConverged()
 			old.mustShow(t, "a", "new")
 			if e := old.Hub().Snapshot().Epoch(); !epoch.Before(e) {
 				t.Errorf("epoch %v after %v", e, epoch)
@@ -631,7 +631,7 @@ func TestACutOffLeaderNeitherWritesNorReads(t *testing.T) {
 }
 
 // A re-elected leader cannot write proposals from its earlier term.
-func TestALeaderAgainCannotWriteFromItsEarlierTerm(t *testing.T) {
+func TestAReelectedLeaderRejectsItsEarlierEpoch(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	c.start(3)
@@ -661,7 +661,7 @@ func TestALeaderAgainCannotWriteFromItsEarlierTerm(t *testing.T) {
 		refused = refused || errors.Is(err, journal.ErrRefused)
 		return refused && l.propose(t.Context(), suite.Set("a", "2")) == nil
 	})
-	c.same()
+	c.awaitConverged()
 	for _, s := range c.all() {
 		s.mustShow(t, "a", "2")
 		if e := s.Hub().Snapshot().Epoch(); !before.Before(e) || e != l.Hub().Snapshot().Epoch() {
@@ -670,7 +670,7 @@ func TestALeaderAgainCannotWriteFromItsEarlierTerm(t *testing.T) {
 	}
 }
 
-func TestAServerThatWasAwayForLongGetsASnapshot(t *testing.T) {
+func TestAServerBehindCompactionGetsASnapshot(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, func(o *Options) { o.SnapshotBytes = 200 << 10 })
 	c.start(3)
@@ -694,9 +694,9 @@ func TestAServerThatWasAwayForLongGetsASnapshot(t *testing.T) {
 	})
 	must(t, c.open(away, false))
 	await(t, away.Settled(), "settled replica")
-	c.same()
+	c.awaitConverged()
 	away.mustShow(t, "499", "99-999")
-	// The snapshot holds the past as well.
+	// The snapshot includes the watch history.
 	from := away.Hub().Seq() - 5000
 	changes, _, err := away.Hub().Subscribe(from, func() {}, "pods").Next(10_000)
 	must(t, err)
@@ -718,7 +718,7 @@ func TestAFollowerWhoseDiskFails(t *testing.T) {
 		c.write(fmt.Sprint(i), "x")
 	}
 	broken.disk.lost.Store(false)
-	c.same()
+	c.awaitConverged()
 	broken.mustShow(t, "19", "x")
 }
 
@@ -730,7 +730,7 @@ func (c *cluster) addresses(on *server) map[string]string {
 	return found
 }
 
-func (c *cluster) placed() {
+func (c *cluster) awaitAddresses() {
 	c.t.Helper()
 	eventually(c.t, "the servers are where they are", func() bool {
 		found := c.addresses(c.leader())
@@ -752,7 +752,7 @@ func TestALeaderWithAFullDiskLetsAnotherLead(t *testing.T) {
 	full.disk.full.Store(true)
 	eventually(t, "another server leads", func() bool { return c.leader() != full })
 	c.write("b", "1")
-	c.same()
+	c.awaitConverged()
 	full.mustShow(t, "b", "1")
 }
 
@@ -769,15 +769,15 @@ func TestServersComeBackAtOtherAddresses(t *testing.T) {
 		for _, s := range moving {
 			must(t, c.open(s, false))
 		}
-		c.placed()
+		c.awaitAddresses()
 		c.write("a", "2")
-		c.same()
+		c.awaitConverged()
 	}
 	l := c.leader()
 	move(c.followers(l)[0])
 	move(c.leader())
 	move(c.all()...)
-	// Without a membership the leader is told.
+	// Without Options.Known, AddServer updates the address.
 	c.change = func(o *Options) { o.Known = nil }
 	for _, s := range c.all() {
 		must(t, s.Close())
@@ -788,11 +788,11 @@ func TestServersComeBackAtOtherAddresses(t *testing.T) {
 	s.address = ""
 	must(t, c.open(s, false))
 	c.add(s)
-	c.placed()
-	c.same()
+	c.awaitAddresses()
+	c.awaitConverged()
 }
 
-func TestAJournalThatWasAloneBecomesAClusters(t *testing.T) {
+func TestASingleNodeJournalGrowsToThreeServers(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	first := c.server()
@@ -805,7 +805,7 @@ func TestAJournalThatWasAloneBecomesAClusters(t *testing.T) {
 	if first.ID() != id {
 		t.Errorf("it is %s, and was %s", first.ID(), id)
 	}
-	c.placed()
+	c.awaitAddresses()
 	for range 2 {
 		s := c.server()
 		must(t, c.open(s, true))
@@ -815,12 +815,12 @@ func TestAJournalThatWasAloneBecomesAClusters(t *testing.T) {
 	c.kill(first)
 	c.leader().mustShow(t, "a", "alone")
 	c.write("b", "1")
-	// Alone again it would wait for the others.
+	// Opening it as a single node is refused, because it would never have a quorum.
 	_, err = Open(Options{Dir: first.dir, Decode: suite.Decode, Log: testLog(t)})
-	mustSay(t, err, "3 servers")
+	expectError(t, err, "3 servers")
 }
 
-func mustSay(t *testing.T, err error, what string) {
+func expectError(t *testing.T, err error, what string) {
 	t.Helper()
 	if err == nil || !strings.Contains(err.Error(), what) {
 		t.Errorf("got %v, want %q", err, what)
@@ -835,7 +835,7 @@ func TestDeadServersAreRemoved(t *testing.T) {
 	c.kill(dead)
 	eventually(t, "the dead one is removed", func() bool { return len(c.leader().Servers()) == 3 })
 	c.write("a", "1")
-	// Of three none goes: two would be left, and survive nothing.
+	// None of three servers is removed, because two would tolerate no failure.
 	c.kill(c.followers(c.leader())[0])
 	c.write("a", "2")
 	eventually(t, "the autopilot has judged", func() bool {
@@ -850,36 +850,36 @@ func TestDeadServersAreRemoved(t *testing.T) {
 	if n := len(c.leader().Servers()); n != 3 {
 		t.Errorf("%d servers, want 3", n)
 	}
-	// The removed one is told why it is not let in, and joins again.
+	// The removed server can be added again.
 	must(t, c.open(dead, false))
 	c.add(dead)
-	c.same()
+	c.awaitConverged()
 	dead.mustShow(t, "a", "2")
 }
 
-func TestServersAreJudgedWithTheQuorumInMind(t *testing.T) {
+func TestRemoveServerPreservesQuorum(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	c.start(3)
 	l := c.leader()
 	others := c.followers(l)
-	mustSay(t, c.remove("nobody"), "the servers are")
+	expectError(t, c.remove("nobody"), "the servers are")
 	c.kill(others[0])
-	mustSay(t, c.remove(others[1].ID()), "quorum would be lost")
+	expectError(t, c.remove(others[1].ID()), "quorum would be lost")
 	must(t, c.remove(others[0].ID()))
 	must(t, c.remove(others[1].ID()))
-	mustSay(t, c.remove(l.ID()), "the only voter")
+	expectError(t, c.remove(l.ID()), "the only voter")
 	c.write("a", "1")
 }
 
-func TestAServerIsNotTakenForAnother(t *testing.T) {
+func TestServerIdentityIsVerified(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	c.start(3)
 	follower := c.followers(c.leader())[0]
-	mustSay(t, c.join("", follower.address), "an ID and an address are required")
-	mustSay(t, c.join("other", follower.address), "this is server "+follower.ID())
-	mustSay(t, c.join("other", "127.0.0.1:1"), "cannot connect to it")
+	expectError(t, c.join("", follower.address), "an ID and an address are required")
+	expectError(t, c.join("other", follower.address), "this is server "+follower.ID())
+	expectError(t, c.join("other", "127.0.0.1:1"), "cannot connect to it")
 
 	// A directory that was copied.
 	twin := c.server()
@@ -889,27 +889,27 @@ func TestAServerIsNotTakenForAnother(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(twin.dir, "ballot"), ballot, 0o600))
 	c.change = func(o *Options) { o.HasPeers = true }
 	must(t, c.open(twin, true))
-	mustSay(t, c.join(twin.ID(), twin.address), "two servers have the same ID")
+	expectError(t, c.join(twin.ID(), twin.address), "two servers have the same ID")
 	c.kill(twin)
 
-	// A directory of another cluster, and a server of one that calls itself the same.
+	// A server of another cluster with the same name, and then with another name.
 	other := newCluster(t, func(o *Options) { o.Known = nil })
 	other.start(1)
 	foreign := other.all()[0]
-	mustSay(t, c.join(foreign.ID(), foreign.address), "different histories")
+	expectError(t, c.join(foreign.ID(), foreign.address), "different histories")
 	other.kill(foreign)
 	other.change = func(o *Options) { o.Cluster = "other" }
-	mustSay(t, other.open(foreign, false), `belongs to cluster "test", not "other"`)
+	expectError(t, other.open(foreign, false), `belongs to cluster "test", not "other"`)
 	named := other.server()
 	must(t, other.open(named, true))
-	mustSay(t, c.join(named.ID(), named.address), `belongs to cluster "other"`)
-	// It was to join: it does not make a cluster of its own.
+	expectError(t, c.join(named.ID(), named.address), `belongs to cluster "other"`)
+	// A server that was created to join does not bootstrap its own cluster.
 	other.kill(named)
-	mustSay(t, other.open(named, false), "was never added")
+	expectError(t, other.open(named, false), "was never added")
 }
 
 // A server that reuses a member's address is not mistaken for it, and replaces it on joining.
-func TestAServerInThePlaceOfAnother(t *testing.T) {
+func TestANewServerReplacesTheMemberAtItsAddress(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, func(o *Options) { o.Known = nil })
 	c.start(3)
@@ -924,11 +924,11 @@ func TestAServerInThePlaceOfAnother(t *testing.T) {
 		t.Error("the one that had its address is still there")
 	}
 	c.write("a", "1")
-	c.same()
+	c.awaitConverged()
 }
 
 // Responses from non-voters, or to earlier requests, do not confirm leadership.
-func TestWhatProvesThatALeaderLeads(t *testing.T) {
+func TestOnlyFreshVoterResponsesConfirmLeadership(t *testing.T) {
 	p := newProgressTracker()
 	voters := func() ([]raft.ServerID, error) { return []raft.ServerID{"self", "b", "c"}, nil }
 	proved := func(ticket uint64) bool {
@@ -939,28 +939,28 @@ func TestWhatProvesThatALeaderLeads(t *testing.T) {
 	heartbeat := &raft.AppendEntriesRequest{Term: 7}
 	sent := p.lastReadID()
 	ticket := p.nextReadID()
-	p.recordResponse("b", sent, heartbeat, true) // was on its way
+	p.recordResponse("b", sent, heartbeat, true) // already in flight
 	if proved(ticket) {
-		t.Error("an answer from before the question proves it")
+		t.Error("a response to an earlier request confirmed leadership")
 	}
 	p.recordResponse("d", p.lastReadID(), heartbeat, true)
 	if proved(ticket) {
-		t.Error("a server without a vote proves it")
+		t.Error("a non-voter confirmed leadership")
 	}
 	p.recordResponse("c", p.lastReadID(), &raft.AppendEntriesRequest{Term: 6}, true)
 	if proved(ticket) {
-		t.Error("an answer in an earlier term proves it")
+		t.Error("a response in an earlier term confirmed leadership")
 	}
 	p.recordResponse("b", p.lastReadID(), heartbeat, false)
 	if !proved(ticket) {
-		t.Error("a majority does not prove it")
+		t.Error("a quorum did not confirm leadership")
 	}
 	if proved(p.nextReadID()) {
-		t.Error("the next question is answered already")
+		t.Error("a new read was confirmed without a new response")
 	}
 }
 
-func TestWhoLeadsIsToldInOrder(t *testing.T) {
+func TestWatchLeaderReportsChangesInOrder(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	c.start(3)
@@ -981,7 +981,7 @@ func TestWhoLeadsIsToldInOrder(t *testing.T) {
 		t.Errorf("%s at %s leads, want %s at %s", id, address, next.ID(), next.address)
 	}
 	if err := follower.TransferLeadership(t.Context()); follower != next && !errors.Is(err, journal.ErrNotLeader) {
-		t.Errorf("a follower hands on: %v", err)
+		t.Errorf("transfer on a follower: got %v, want ErrNotLeader", err)
 	}
 }
 
@@ -990,14 +990,14 @@ func TestNothingIsSettledWithoutAMajority(t *testing.T) {
 	c := newCluster(t, nil)
 	c.start(3)
 	c.write("a", "1")
-	c.same()
+	c.awaitConverged()
 	for _, s := range c.all() {
 		c.kill(s)
 	}
 	s := c.all()[0]
 	must(t, c.open(s, false))
 	if !s.Recalled() {
-		t.Error("it recalls nothing")
+		t.Error("the state was not replayed from disk")
 	}
 	s.mustShow(t, "a", "1")
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
@@ -1014,12 +1014,12 @@ func TestNothingIsSettledWithoutAMajority(t *testing.T) {
 	await(t, s.Settled(), "settled replica")
 	s.mustShow(t, "a", "1")
 	c.write("a", "2")
-	c.same()
+	c.awaitConverged()
 	s.mustShow(t, "a", "2")
 }
 
 // Local replay matches what Raft applies later, however old the last snapshot is.
-func TestAServerRecallsWhatItHadApplied(t *testing.T) {
+func TestARestartReplaysAppliedEntries(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, func(o *Options) { o.SnapshotBytes = 4 << 10 })
 	c.start(3)
@@ -1027,7 +1027,7 @@ func TestAServerRecallsWhatItHadApplied(t *testing.T) {
 		for i := range 40 {
 			c.write(fmt.Sprint("k", i%7), fmt.Sprint(round, i, strings.Repeat("x", 100)))
 		}
-		c.same()
+		c.awaitConverged()
 		before := c.all()[0].Hub().Snapshot()
 		for _, s := range c.all() {
 			c.kill(s)
@@ -1039,13 +1039,13 @@ func TestAServerRecallsWhatItHadApplied(t *testing.T) {
 			}
 		}
 		c.write("after", fmt.Sprint(round))
-		c.same()
+		c.awaitConverged()
 	}
-	// A mark that was torn is none.
+	// A torn applied index is ignored.
 	s := c.all()[0]
 	c.kill(s)
 	must(t, os.WriteFile(filepath.Join(s.dir, "applied"), []byte("torn by a cr"), 0o600))
 	must(t, c.open(s, false))
 	await(t, s.Settled(), "settled replica")
-	c.same()
+	c.awaitConverged()
 }

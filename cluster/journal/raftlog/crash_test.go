@@ -52,8 +52,8 @@ func small(dir string, log *slog.Logger) Options {
 	}
 }
 
-// writeUntilKilled is the child: it writes a new object in each entry, with a
-// command of the same name, and says which ones were acknowledged.
+// writeUntilKilled runs in the child process. Each entry has a new object and a command of the same name,
+// which is printed once it is acknowledged.
 func writeUntilKilled(dir string) error {
 	j, err := Open(small(dir, slog.New(slog.DiscardHandler)))
 	if err != nil {
@@ -85,8 +85,7 @@ func writeUntilKilled(dir string) error {
 	}
 }
 
-// A process is killed 200 times while it writes; every write that it said was
-// durable is there, once.
+// A writing process is killed 200 times. Every acknowledged write must exist exactly once.
 func TestNothingAcknowledgedIsLostInACrash(t *testing.T) {
 	dir := t.TempDir()
 	random := rand.New(rand.NewPCG(1, 1))
@@ -126,7 +125,7 @@ func TestNothingAcknowledgedIsLostInACrash(t *testing.T) {
 		if err := child.Process.Kill(); err != nil {
 			t.Fatal(err)
 		}
-		for lines.Scan() { // what it still said before it died
+		for lines.Scan() { // output from before the kill
 			read()
 		}
 		if err := child.Wait(); err == nil || stderr.Len() > 0 {
@@ -168,9 +167,9 @@ func TestNothingAcknowledgedIsLostInACrash(t *testing.T) {
 	t.Logf("%d writes acknowledged", acknowledged)
 }
 
-// written makes a journal of n entries and returns its newest log file and
-// where the records in it end.
-func written(t *testing.T, dir string, n int) (file string, ends []int64) {
+// writeJournal creates a journal of n entries. It returns the newest segment and the end offsets of its
+// records.
+func writeJournal(t *testing.T, dir string, n int) (file string, ends []int64) {
 	t.Helper()
 	j, err := Open(small(dir, testLog(t)))
 	if err != nil {
@@ -213,19 +212,19 @@ func TestATornLastRecordIsDropped(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			file, ends := written(t, dir, 10)
+			file, ends := writeJournal(t, dir, 10)
 			f, err := os.OpenFile(file, os.O_RDWR, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
-			// The last record is taken for one whose write was under way.
+			// Damage the last record as an interrupted write would.
 			if err := errors.Join(tear(f, ends[len(ends)-2], ends[len(ends)-1]), f.Close()); err != nil {
 				t.Fatal(err)
 			}
 			_, err = Open(small(dir, testLog(t)))
-			mustSay(t, err, "is missing or unreadable") // while the marks show that the write had finished
+			expectError(t, err, "is missing or unreadable") // while the marks show that the write had finished
 			markBefore(t, dir, uint64(len(ends)))
-			for range 2 { // what was mended stays so
+			for range 2 { // the repair is durable
 				j, err := Open(small(dir, testLog(t)))
 				if err != nil {
 					t.Fatal(err)
@@ -260,9 +259,9 @@ func markBefore(t *testing.T, dir string, index uint64) {
 	must(t, errors.Join(applied.set(index-1), applied.f.Close()))
 }
 
-func TestADamagedOlderRecordIsNoTornOne(t *testing.T) {
+func TestACorruptOlderRecordIsReported(t *testing.T) {
 	dir := t.TempDir()
-	file, ends := written(t, dir, 10)
+	file, ends := writeJournal(t, dir, 10)
 	f, err := os.OpenFile(file, os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -276,7 +275,7 @@ func TestADamagedOlderRecordIsNoTornOne(t *testing.T) {
 	}
 }
 
-func TestATornVoteIsTheOneBefore(t *testing.T) {
+func TestATornVoteFallsBackToThePreviousSlot(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "ballot")
 	for turn := range uint64(6) {
 		b, err := openStableStore(path, testLog(t))
@@ -307,7 +306,7 @@ func TestATornVoteIsTheOneBefore(t *testing.T) {
 	}
 }
 
-func TestAVoteIsWrittenAsOne(t *testing.T) {
+func TestAVoteIsWrittenAtomically(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "ballot")
 	for term := range uint64(3) {
 		b, err := openStableStore(path, testLog(t))
@@ -329,8 +328,8 @@ func TestAVoteIsWrittenAsOne(t *testing.T) {
 	}
 }
 
-// A bootstrap that was cut short is done again.
-func TestACrashWhileTheJournalIsMade(t *testing.T) {
+// An interrupted bootstrap is repeated.
+func TestACrashDuringBootstrap(t *testing.T) {
 	dir := t.TempDir()
 	b, err := openStableStore(filepath.Join(dir, "ballot"), testLog(t))
 	if err != nil {
@@ -350,7 +349,7 @@ func TestACrashWhileTheJournalIsMade(t *testing.T) {
 }
 
 // The log matches an in-memory list under random writes, failures, deletions at both ends, and restarts.
-func TestTheLogIsAList(t *testing.T) {
+func TestDiskLogMatchesAListModel(t *testing.T) {
 	for seed := range uint64(20) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		dir := t.TempDir()
@@ -378,7 +377,7 @@ func TestTheLogIsAList(t *testing.T) {
 					t.Fatal(err)
 				}
 				l = reopen()
-				// A start that was deleted may be back as far as its file goes.
+				// A deleted prefix can reappear, back to the start of its segment.
 				if first, _ := l.FirstIndex(); len(want) > 0 && first < want[0].Index {
 					if err := l.DeleteRange(first, want[0].Index-1); err != nil {
 						t.Fatal(err)
@@ -441,7 +440,7 @@ func TestTheLogIsAList(t *testing.T) {
 				}
 				if got.Index != w.Index || got.Term != w.Term || got.Type != w.Type || !bytes.Equal(got.Data, w.Data) ||
 					!bytes.Equal(got.Extensions, w.Extensions) || !got.AppendedAt.Equal(w.AppendedAt) {
-					t.Fatalf("seed %d: log %d is another", seed, w.Index)
+					t.Fatalf("seed %d: entry %d differs from what was stored", seed, w.Index)
 				}
 			}
 			for _, index := range []uint64{0, first - 1, last + 1} {
@@ -457,7 +456,7 @@ func TestTheLogIsAList(t *testing.T) {
 }
 
 // Old entries can be read for followers while the log is being compacted.
-func TestReadersBesideACut(t *testing.T) {
+func TestReadsDuringCompaction(t *testing.T) {
 	l, err := openDiskLog(t.TempDir(), 4<<10, 2, testLog(t))
 	if err != nil {
 		t.Fatal(err)

@@ -132,7 +132,7 @@ func TestDamageOfAnyFileLosesNothingSilently(t *testing.T) {
 			if err := Recover(o); readable.Len() == 0 && errors.Is(err, ErrNothingReadable) {
 				continue
 			} else if err != nil {
-				t.Fatalf("%s %s: %v", name, kind, err)
+				t.Fatalf("%s with damage %s: %v", name, kind, err)
 			}
 			if n, err := present(t, o); err != nil || n != readable.Len() {
 				t.Errorf("%s %s: recovered %d of %d readable objects: %v", name, kind, n, readable.Len(), err)
@@ -147,7 +147,7 @@ func TestDamageOfAnyFileLosesNothingSilently(t *testing.T) {
 // A data directory of an earlier release has no watermark.
 func TestAShortenedLogIsRefusedWithoutAWatermark(t *testing.T) {
 	dir := t.TempDir()
-	file, ends := written(t, dir, 10)
+	file, ends := writeJournal(t, dir, 10)
 	must(t, os.Remove(filepath.Join(dir, "watermark")))
 	for _, fault := range []func() error{
 		func() error { return os.Truncate(file, ends[5]) },
@@ -155,12 +155,12 @@ func TestAShortenedLogIsRefusedWithoutAWatermark(t *testing.T) {
 	} {
 		must(t, fault())
 		_, err := Open(small(dir, testLog(t)))
-		mustSay(t, err, "is missing or unreadable")
+		expectError(t, err, "is missing or unreadable")
 	}
 	o := small(t.TempDir(), testLog(t))
 	o.Existed = true
 	_, err := Open(o)
-	mustSay(t, err, "has stored data before")
+	expectError(t, err, "has stored data before")
 }
 
 func TestRecoverySkipsDamageThatASnapshotCovers(t *testing.T) {

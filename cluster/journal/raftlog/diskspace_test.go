@@ -45,7 +45,7 @@ func TestRoom(t *testing.T) {
 		}
 		for _, err := range []error{sets, spares} {
 			if err != nil && !errors.Is(err, journal.ErrNoRoom) {
-				t.Errorf("%s: %v", step.what, err)
+				t.Errorf("%s: unexpected result: %v", step.what, err)
 			}
 		}
 	}

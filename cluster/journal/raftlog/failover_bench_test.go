@@ -16,7 +16,7 @@ func BenchmarkFailover(b *testing.B) {
 	var took []time.Duration
 	for i := range b.N {
 		c.write("before", fmt.Sprint(i))
-		c.same()
+		c.awaitConverged()
 		l := c.leader()
 		others := c.followers(l)
 		begun := time.Now()

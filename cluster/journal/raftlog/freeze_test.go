@@ -30,8 +30,8 @@ func (tcp) Dial(address string, within time.Duration) (net.Conn, error) {
 	return net.DialTimeout("tcp", address, within)
 }
 
-// serveCommands is the child: a server that says its id and address, then reads
-// or writes the object "a" for each line that it is sent.
+// serveCommands runs a server in the child process. It prints its ID and address, and then reads or writes the
+// object "a" for each line of input.
 func serveCommands(dir string) error {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -66,7 +66,7 @@ func serveCommands(dir string) error {
 
 // A leader is paused by SIGSTOP with its followers' responses still in its sockets, and a new leader
 // writes meanwhile. On resuming, it gets a read and a write before it learns of the new term.
-func TestALeaderThatWasFrozen(t *testing.T) {
+func TestAPausedLeaderServesNothingStale(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, func(o *Options) { o.Known = nil })
 	c.start(2)
@@ -104,7 +104,7 @@ func TestALeaderThatWasFrozen(t *testing.T) {
 		old, fresh := fmt.Sprint("old-", round), fmt.Sprint("new-", round)
 		eventually(t, "the child leads", func() bool {
 			for _, s := range c.all() {
-				// To the child: left to themselves, two that lead in turn may do so for ever.
+				// Name the target, or the other two could pass leadership back and forth forever.
 				if s.raft.LeadershipTransferToServer(raft.ServerID(id), raft.ServerAddress(address)).Error() == nil {
 					break
 				}
@@ -114,7 +114,7 @@ func TestALeaderThatWasFrozen(t *testing.T) {
 		})
 		must(t, child.Process.Signal(syscall.SIGSTOP))
 		var reads sync.WaitGroup
-		for _, s := range c.all() { // who asks the one that is frozen gets the next one's answer
+		for _, s := range c.all() { // reads that go to the paused leader fail over to the next
 			reads.Go(func() {
 				if _, err := s.ReadIndex(t.Context()); err != nil {
 					t.Logf("a read through %s: %v", s.name, err)
@@ -132,12 +132,12 @@ func TestALeaderThatWasFrozen(t *testing.T) {
 			t.Errorf("it reads %q, want %q or nothing", got, fresh)
 		}
 		if got := hear(); !strings.HasPrefix(got, "error") {
-			t.Errorf("it says %q of a write from before it was frozen", got)
+			t.Errorf("the deposed leader's write returned %q, want an error", got)
 		}
 		l := c.leader()
 		l.mustShow(t, "a", fresh)
 	}
 	if !followed.Load() {
-		t.Error("nobody who asked the frozen leader was answered by the next")
+		t.Error("no read failed over from the paused leader to the new one")
 	}
 }

@@ -54,7 +54,7 @@ var registers = porcupine.Model{
 	},
 }
 
-// client writes under ids and reads, through any server.
+// client reads and writes through random servers, and retries writes by command ID.
 type client struct {
 	c      *cluster
 	id     int
@@ -62,7 +62,7 @@ type client struct {
 	begun  time.Time
 
 	history []porcupine.Operation
-	unknown int // attempts whose outcome was
+	unknown int // attempts with an unknown outcome
 }
 
 const clientKeys = 3
@@ -93,7 +93,7 @@ func (c *client) run(ctx context.Context) {
 		o.Return = int64(time.Since(c.begun))
 		if !done {
 			if in.write == "" {
-				return // a read that was not answered says nothing
+				return // an unfinished read constrains nothing
 			}
 			o.Return = int64(time.Hour) // it may still happen
 		}
@@ -110,7 +110,7 @@ func (c *client) write(ctx context.Context, s *server, in registerInput, id stri
 	for ctx.Err() == nil {
 		state := s.Hub().Snapshot()
 		if _, ok := state.Command(id); ok {
-			// It shows here, and a read elsewhere must show it too: it was committed.
+			// The command was applied here, so it is committed.
 			return true
 		}
 		err := s.Journal.Propose(ctx, journal.Entry{
@@ -215,5 +215,5 @@ func TestHistoriesAreLinearizable(t *testing.T) {
 	if result := porcupine.CheckOperationsTimeout(registers, history, 5*time.Minute); result != porcupine.Ok {
 		t.Errorf("the history is %s", result)
 	}
-	c.same()
+	c.awaitConverged()
 }

@@ -22,7 +22,7 @@ func TestADiskThatFillsUp(t *testing.T) {
 		SegmentSize: 256 << 10, SnapshotBytes: 1 << 20,
 		Room: Room{Percent: 20, Reserve: 4 << 20},
 	}
-	// An earlier release held room back in a file of its own.
+	// An earlier release reserved space with a separate file.
 	old := filepath.Join(options.Dir, "reserve")
 	if err := errors.Join(os.MkdirAll(options.Dir, 0o700), os.WriteFile(old, make([]byte, 4<<20), 0o600)); err != nil {
 		t.Fatal(err)
@@ -59,7 +59,7 @@ func TestADiskThatFillsUp(t *testing.T) {
 	if err := set(written); !errors.Is(err, journal.ErrNoRoom) {
 		t.Fatalf("full: got %v, want %v", err, journal.ErrNoRoom)
 	}
-	// Far more than is kept for it: the log is compacted on the full disk.
+	// Write far more than the reserve, so that the log is compacted on the full disk.
 	status := journal.Change{Key: suite.Pod("status"), Vital: true}
 	churn := func() {
 		t.Helper()

@@ -20,7 +20,7 @@ import (
 // disk injects disk faults into a journal.
 type disk struct {
 	full  atomic.Bool
-	fails atomic.Int64 // so many writes of the log fail
+	fails atomic.Int64 // how many of the next log writes fail
 	lost  atomic.Bool  // every write fails
 
 	stalled sync.RWMutex // writes wait while it is locked
@@ -123,7 +123,7 @@ func TestADiskThatFailsAltogether(t *testing.T) {
 		await(t, tried, "an attempt to write the term")
 	}
 	if _, ok := j.Hub().Get(suite.Pod("a")); !ok {
-		t.Error("what was known does not show")
+		t.Error("the replica lost an object")
 	}
 	d.lost.Store(false)
 	epoch = await(t, back, "leadership")
@@ -169,12 +169,12 @@ func await[T any](t testing.TB, c <-chan T, what string) T {
 	case v := <-c:
 		return v
 	case <-time.After(time.Minute):
-		t.Fatalf("no %s", what)
+		t.Fatalf("timed out waiting for %s", what)
 		panic("unreachable")
 	}
 }
 
-func TestADirectoryHasOneUser(t *testing.T) {
+func TestTheDirectoryIsLocked(t *testing.T) {
 	dir := t.TempDir()
 	j := openTest(t, dir, &disk{})
 	defer j.Close()
@@ -183,8 +183,7 @@ func TestADirectoryHasOneUser(t *testing.T) {
 	}
 }
 
-// A read that VerifyLeader lets pass sees all that was acknowledged, also in
-// the moments after a start.
+// After VerifyLeader succeeds, a read sees every acknowledged write, even right after a start.
 func TestAReadAfterAStartSeesEverything(t *testing.T) {
 	dir := t.TempDir()
 	for round := range 5 {

@@ -27,7 +27,7 @@ func TestRestoreReplacesTheStateOnAllServers(t *testing.T) {
 		c.write(fmt.Sprint("filler-", i), filler)
 	}
 	c.write("a", "saved")
-	c.same()
+	c.awaitConverged()
 	l := c.leader()
 	var file bytes.Buffer
 	saved, err := c.followers(l)[0].SaveSnapshot(&file)
@@ -37,7 +37,7 @@ func TestRestoreReplacesTheStateOnAllServers(t *testing.T) {
 	}
 	c.write("a", "later")
 	c.write("b", "later")
-	c.same()
+	c.awaitConverged()
 
 	for name, damaged := range map[string][]byte{
 		"cut off": file.Bytes()[:file.Len()-10], "not a snapshot": []byte("a: b\n"), "empty": nil, "cut off in its head": file.Bytes()[:30],
@@ -45,7 +45,7 @@ func TestRestoreReplacesTheStateOnAllServers(t *testing.T) {
 		"head":    bytes.Replace(file.Bytes(), []byte(`"objects":11`), []byte(`"objects":12`), 1),
 	} {
 		if _, err := l.Restore(t.Context(), bytes.NewReader(damaged), amend); err == nil || !strings.Contains(err.Error(), "nothing was changed") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want a refusal that changes nothing", name, err)
 		}
 	}
 	waits := c.server()
@@ -54,7 +54,7 @@ func TestRestoreReplacesTheStateOnAllServers(t *testing.T) {
 		t.Errorf("one that waits to be added restores: %v", err)
 	}
 	c.add(waits)
-	c.same()
+	c.awaitConverged()
 
 	before := l.Hub().Seq()
 	var cursors []*journal.Cursor
@@ -71,7 +71,7 @@ func TestRestoreReplacesTheStateOnAllServers(t *testing.T) {
 			told[s] = append(told[s], now)
 		})
 	}
-	must(t, c.led(func(l *server) error {
+	must(t, c.onLeader(func(l *server) error {
 		old = l.announced().Epoch
 		if old == (journal.Epoch{}) {
 			return journal.ErrNotLeader // it is not announced yet
@@ -87,14 +87,14 @@ func TestRestoreReplacesTheStateOnAllServers(t *testing.T) {
 	heard.Lock()
 	i := slices.Index(told[l], journal.Leadership{Leader: true, Epoch: now})
 	if i < 1 || told[l][i-1].Leader {
-		t.Errorf("heard %v", told[l])
+		t.Errorf("got %v, want a loss of leadership before the new epoch", told[l])
 	}
 	heard.Unlock()
 	err = l.Journal.Propose(t.Context(), journal.Entry{Epoch: old, Base: l.Hub().Seq(), Changes: []journal.Change{suite.Set("a", "stale")}})
 	if err == nil {
 		t.Error("the epoch before still writes")
 	}
-	c.same()
+	c.awaitConverged()
 	for i, s := range c.all() {
 		s.mustShow(t, "a", "saved")
 		s.mustShow(t, "filler-9", filler)
@@ -115,8 +115,8 @@ func TestRestoreReplacesTheStateOnAllServers(t *testing.T) {
 		}
 	}
 	c.write("c", "after")
-	c.same()
-	// It holds through a restart of all, with and without a snapshot of raft's.
+	c.awaitConverged()
+	// The restore survives a restart of all servers, with and without a Raft snapshot.
 	eventually(t, "a snapshot is taken", func() bool {
 		c.write("c", "after") // raft takes none right after a server was promoted
 		return c.leader().raft.Snapshot().Error() == nil
@@ -125,7 +125,7 @@ func TestRestoreReplacesTheStateOnAllServers(t *testing.T) {
 		must(t, s.Close())
 		must(t, c.open(s, false))
 	}
-	c.same()
+	c.awaitConverged()
 	for _, s := range c.all() {
 		s.mustShow(t, "a", "saved")
 		s.mustShow(t, "c", "after")
@@ -137,7 +137,7 @@ func TestRecoveryFromALostQuorum(t *testing.T) {
 	c := newCluster(t, nil)
 	c.start(3)
 	c.write("a", "1")
-	c.same()
+	c.awaitConverged()
 	before := c.leader().Hub().Snapshot()
 	for _, s := range c.all() {
 		c.kill(s)
@@ -145,10 +145,10 @@ func TestRecoveryFromALostQuorum(t *testing.T) {
 	survivor, others := c.all()[1], c.all()[:1]
 	others = append(others, c.all()[2])
 	empty := c.server()
-	mustSay(t, Recover(Options{Dir: empty.dir, Decode: suite.Decode, Log: c.log}), "contains no journal")
+	expectError(t, Recover(Options{Dir: empty.dir, Decode: suite.Decode, Log: c.log}), "contains no journal")
 	must(t, Recover(Options{Dir: survivor.dir, Address: survivor.address, Decode: suite.Decode, Log: c.log}))
 	must(t, c.open(survivor, false))
-	mustSay(t, Recover(Options{Dir: survivor.dir, Decode: suite.Decode, Log: c.log}), "in use by another agent")
+	expectError(t, Recover(Options{Dir: survivor.dir, Decode: suite.Decode, Log: c.log}), "in use by another agent")
 	c.write("b", "1")
 	survivor.mustShow(t, "a", "1")
 	now := survivor.Hub().Snapshot()
@@ -156,7 +156,7 @@ func TestRecoveryFromALostQuorum(t *testing.T) {
 		t.Errorf("epoch %v, change %d after epoch %v, change %d", now.Epoch(), now.Seq(), before.Epoch(), before.Seq())
 	}
 
-	// Those left behind come back, elect one of them, and reach nobody else.
+	// The other two return and elect a leader, but the survivor rejects them.
 	for _, s := range others {
 		must(t, c.open(s, false))
 	}
@@ -170,11 +170,11 @@ func TestRecoveryFromALostQuorum(t *testing.T) {
 		}
 		return false
 	})
-	mustSay(t, left.layer.ping(survivor.ID(), survivor.address), "different histories")
+	expectError(t, left.layer.ping(survivor.ID(), survivor.address), "different histories")
 	must(t, survivor.propose(t.Context(), suite.Set("b", "2")))
 	survivor.mustShow(t, "b", "2")
 	if _, ok := survivor.Hub().Get(suite.Pod("c")); ok {
-		t.Error("what the others wrote shows")
+		t.Error("the survivor has a write from the old cluster")
 	}
 	for _, s := range others {
 		c.kill(s)

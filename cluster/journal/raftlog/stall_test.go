@@ -41,7 +41,7 @@ func TestALeaderWithAStalledDiskResigns(t *testing.T) {
 	}
 	c.write("a", "2")
 	resume()
-	c.same()
+	c.awaitConverged()
 	old.mustShow(t, "a", "2")
 }
 

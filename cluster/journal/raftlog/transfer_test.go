@@ -23,7 +23,7 @@ func TestLeadershipGoesToAWitnessOnlyOnRequest(t *testing.T) {
 	witness.Store(third.ID())
 	for range 3 {
 		c.write("key", "value")
-		c.same()
+		c.awaitConverged()
 		before := c.leader()
 		if err := before.TransferLeadership(t.Context()); err != nil {
 			t.Fatal(err)

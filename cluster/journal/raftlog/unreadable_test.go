@@ -29,7 +29,7 @@ func TestAFollowerSurvivesAnUnreadableLog(t *testing.T) {
 			t.Parallel()
 			c := newCluster(t, nil)
 			c.start(3)
-			c.same()
+			c.awaitConverged()
 			follower := c.followers(c.leader())[0]
 			follower.reopenLog(t, os.O_WRONLY)
 			c.write("a", "1")
@@ -41,7 +41,7 @@ func TestAFollowerSurvivesAnUnreadableLog(t *testing.T) {
 			} else {
 				follower.reopenLog(t, os.O_RDWR)
 			}
-			c.same()
+			c.awaitConverged()
 			follower.mustShow(t, "a", "1")
 			eventually(t, "the follower is healthy", func() bool { return !follower.Stalled() })
 		})

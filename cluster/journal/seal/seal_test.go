@@ -25,12 +25,12 @@ func mustLoad(t *testing.T, path string) *Sealer {
 	return s
 }
 
-func TestWhatIsSealedOpensAfterARestart(t *testing.T) {
+func TestSecretsDecryptAfterARestart(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "keys", "sealing")
 	plain := []byte("the password")
 	sealed := mustLoad(t, path).Seal(secret("a"), plain)
 	if bytes.Contains(sealed, plain[:4]) {
-		t.Error("it shows")
+		t.Error("the ciphertext contains plaintext")
 	}
 	if bytes.Equal(sealed, mustLoad(t, path).Seal(secret("a"), plain)) {
 		t.Error("the same value twice looks the same")
@@ -67,7 +67,7 @@ func TestOtherResourcesPassThrough(t *testing.T) {
 	s := mustLoad(t, filepath.Join(t.TempDir(), "sealing"))
 	key, value := api.Key{Resource: "configmaps", Namespace: "default", Name: "a"}, []byte("plain")
 	if !bytes.Equal(s.Seal(key, value), value) {
-		t.Error("sealed")
+		t.Error("a ConfigMap was encrypted")
 	}
 	if opened, err := s.Open(key, value); err != nil || !bytes.Equal(opened, value) {
 		t.Errorf("opened to %q, %v", opened, err)
@@ -126,7 +126,7 @@ func TestABadKeyFileIsRefused(t *testing.T) {
 	}
 }
 
-func TestAFileOpensUnderItsNameAlone(t *testing.T) {
+func TestAFileDecryptsOnlyUnderItsName(t *testing.T) {
 	s := mustLoad(t, filepath.Join(t.TempDir(), "sealing"))
 	sealed := s.SealFile("ca", []byte("key"))
 	if opened, err := s.OpenFile("ca", sealed); err != nil || string(opened) != "key" || !s.Current(sealed) {
@@ -139,11 +139,11 @@ func TestAFileOpensUnderItsNameAlone(t *testing.T) {
 		t.Error("it opens as an object")
 	}
 	if other := mustLoad(t, filepath.Join(t.TempDir(), "sealing")); other.Current(sealed) {
-		t.Error("another key says that it is its own")
+		t.Error("Current is true for another key")
 	}
 }
 
-func TestKeysGoToAnotherServer(t *testing.T) {
+func TestExportAndImportKeys(t *testing.T) {
 	from, to := filepath.Join(t.TempDir(), "sealing"), filepath.Join(t.TempDir(), "keys", "sealing")
 	sealed := mustLoad(t, from).Seal(secret("a"), []byte("x"))
 	text, err := Export(from)
@@ -164,6 +164,6 @@ func TestKeysGoToAnotherServer(t *testing.T) {
 		t.Errorf("over other keys: %v", err)
 	}
 	if err := Import(filepath.Join(t.TempDir(), "x"), []byte("none\n")); err == nil {
-		t.Error("what is no key file was taken")
+		t.Error("an invalid key file was imported")
 	}
 }
