@@ -7,12 +7,12 @@ import (
 
 // The kinds of identities.
 const (
-	Control = "control" // an actor of the control tree, whichever: it is where the leader is
-	Machine = "machine" // a machine, by its node name
+	Control = "control" // any actor of the control tree; resolves to the leader
+	Machine = "machine" // a node, by name
 )
 
-// lookup finds identities where they are: none is ever placed, so none can live
-// twice. An identity's address is the gate of the machine where it is.
+// lookup resolves an identity to the gate of the node that hosts it. It never activates an actor, so no
+// identity can run twice.
 type lookup struct{ membership *Membership }
 
 // Get implements [cluster.IdentityLookup].
@@ -30,12 +30,12 @@ func (l lookup) Get(i *cluster.ClusterIdentity) *actor.PID {
 	}
 	address := l.membership.address(node)
 	if who, ok := l.membership.connected(address); address == "" || ok && who.Node != node {
-		return nil // or somebody else is found there
+		return nil // unknown, or another node is at that address
 	}
 	return actor.NewPID(address, l.membership.config.Gate)
 }
 
-// RemovePid implements [cluster.IdentityLookup]: nothing is remembered.
+// RemovePid implements [cluster.IdentityLookup]. There is no cache to remove it from.
 func (lookup) RemovePid(*cluster.ClusterIdentity, *actor.PID) {}
 
 // Setup implements [cluster.IdentityLookup].

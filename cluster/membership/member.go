@@ -7,32 +7,32 @@ import (
 	"github.com/asynkron/protoactor-go/cluster"
 )
 
-// Member is a machine as it presents itself. Nothing of it is proved: it tells
-// where to find a machine, and the certificate there who that is.
+// Member is a node's unverified description of itself. It gives the node's addresses; only the certificate
+// presented there proves its identity.
 type Member struct {
-	Node    string // its name
-	Machine string // its id
-	Cluster string // the id of the cluster that it belongs to
+	Node    string // the node name
+	Machine string // the machine ID
+	Cluster string // the cluster's ID
 	Roles   []string
 	Address string // host:port of protoactor's remote
-	TLS     string // host:port for clients and other machines
+	TLS     string // host:port for clients and other nodes
 	Outside string // host:port at which a server in the WireGuard mesh accepts new nodes
 	Version string // of its agent
 }
 
-// Server is the role of machines that keep the journal.
+// Server is the role of the nodes that store the journal.
 const Server = "server"
 
-// Is tells whether m has a role.
+// Is reports whether m has a role.
 func (m Member) Is(role string) bool { return slices.Contains(m.Roles, role) }
 
-// Equal tells whether two say the same.
+// Equal reports whether all fields of m and o are equal.
 func (m Member) Equal(o Member) bool {
 	return m.Node == o.Node && m.Machine == o.Machine && m.Cluster == o.Cluster && slices.Equal(m.Roles, o.Roles) &&
 		m.Address == o.Address && m.TLS == o.TLS && m.Outside == o.Outside && m.Version == o.Version
 }
 
-// Sort orders members by node, then machine.
+// Sort orders members by node name, then machine ID.
 func Sort(members []Member) {
 	slices.SortFunc(members, func(a, b Member) int {
 		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Machine, b.Machine))
@@ -43,13 +43,11 @@ func Sort(members []Member) {
 // have changed.
 type Changed struct{}
 
-// Provider keeps this machine registered, finds the others, and passes them
-// to a [Topology]. Its StartMember returns at once, whatever state the
-// directory behind it is in.
+// Provider keeps this node registered, discovers the others, and passes them to a [Topology]. Its StartMember
+// returns immediately, even if its directory is unavailable.
 type Provider interface {
 	cluster.ClusterProvider
-	// Members are those of the last topology, this machine among them, sorted. A
-	// machine that is registered twice stands there once. A list that was returned
-	// never changes.
+	// Members returns the latest topology, sorted and including this node. A node that is registered twice appears
+	// once. A returned slice is never modified.
 	Members() []Member
 }

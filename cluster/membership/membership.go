@@ -24,80 +24,77 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
-// Config is what a Membership is made of.
+// Config configures a Membership.
 type Config struct {
 	Name   string // of the cluster
-	Listen string // host:port of protoactor's remote on this machine
-	// Advertise is the host:port where others find it; empty: Listen, as it came out.
+	Listen string // host:port of protoactor's remote on this node
+	// Advertise is the host:port that other nodes connect to. The default is the address that Listen was bound to.
 	Advertise string
 	Provider  Provider
-	// Server lets other machines in; it must demand certificates.
+	// Server is the TLS configuration for incoming connections. It must require client certificates.
 	Server *tls.Config
-	// Client is for connections to a member. It must refuse whoever answers there
-	// and is not certified as Member.Node, which is whom this machine wants to
-	// speak to; all else of a member is hearsay, and of one that only has connected
-	// to this machine nothing else but its address is known.
+	// Client returns the TLS configuration for connecting to a member. It must reject a peer whose certificate is
+	// not for Member.Node. The other fields are unverified, and a node that is known only from its incoming
+	// connection has just Node and Address.
 	Client func(Member) *tls.Config
-	// Who is the machine at the other end of a connection. It is asked for every
-	// message, because connections outlive certificates, and must be quick.
+	// Who authenticates the peer of a connection. It is called for every message, because connections outlive
+	// certificates, so it must be fast.
 	Who func(tls.ConnectionState) (pki.Identity, error)
 	// Admit, if set, rejects a node by the address and the Claim that it has reported on its
 	// connection. It is called for every message.
 	Admit func(who pki.Identity, address, claim string) error
 	// Claim distinguishes copies of this node that share an address. Earlier releases send none.
 	Claim string
-	// Gate is the path of the actor that takes envelopes in, the same everywhere.
+	// Gate is the path of the actor that receives envelopes. It is the same on all nodes.
 	Gate string
-	// Leader is the node that leads; empty if not known.
+	// Leader returns the leader's node name, or "" if it is unknown.
 	Leader func() string
-	// Lost is called, if there is one, when the connection to a node breaks or
-	// the node leaves. It must not block.
+	// Lost, if set, is called when the connection to a node breaks or the node leaves. It must not block.
 	Lost func(node string)
 	Log  *slog.Logger
 }
 
-// Membership is this machine's part in a cluster.
+// Membership tracks the cluster's members and this node's connections to them.
 type Membership struct {
-	config  Config
-	system  *actor.ActorSystem
-	cluster *cluster.Cluster
-	own     *actor.PID // this machine's gate
-	events  *eventstream.Subscription
-	wake    chan struct{}
-	done    chan struct{}   // closed by Leave
-	ended   chan struct{}   // by tell
-	up      map[string]bool // the state of connections that was logged last; tell's
-	leave   sync.Once
-	roster  atomic.Pointer[Roster]
-	leaving atomic.Bool // who asks whether this machine is there is refused
+	config    Config
+	system    *actor.ActorSystem
+	cluster   *cluster.Cluster
+	localGate *actor.PID
+	events    *eventstream.Subscription
+	wake      chan struct{}
+	done      chan struct{}   // closed by Leave
+	ended     chan struct{}   // closed when notifyLoop returns
+	up        map[string]bool // the last logged state of each connection; owned by notifyLoop
+	leave     sync.Once
+	roster    atomic.Pointer[Roster]
+	leaving   atomic.Bool // new connections are refused
 
 	mu       sync.Mutex
 	watchers map[int]func([]Member)
 	next     int
 
-	noted   sync.Mutex // never held while anything is called
-	links   []linked   // what became of connections
-	callers map[string]caller
-	spoken  map[string]*spoken // connections to others, by address
+	connMu     sync.Mutex  // guards the fields below; never held during a callback
+	connEvents []connEvent // queued for notifyLoop
+	callers    map[string]caller
+	outbound   map[string]*outboundConn // by address
 }
 
-// caller is a node that is connected to this machine, and where it says that it
-// is itself found: it may not be known to the provider, or be known elsewhere.
+// caller is a node's incoming connection, with the address that the node has reported. The provider may not
+// know the node, or may have another address for it.
 type caller struct {
 	address string
-	stream  *screened
+	stream  *screenedStream
 }
 
-// linked is a connection to a member that was made, or that broke or could not
-// be made.
-type linked struct {
+// connEvent records that an outgoing connection was established, or that it broke or failed.
+type connEvent struct {
 	address string
 	up      bool
 }
 
-// Start joins. From then on system's address is the advertised one, so nothing
-// whose PID travels may have been spawned before. Errors are of the address and
-// of the configuration; a directory that does not answer is none.
+// Start joins the protoactor cluster. It changes system's address to the advertised one, so an actor whose PID
+// is sent to other nodes must be spawned afterwards. An unusable address or configuration is an error; an
+// unavailable directory is not.
 func Start(system *actor.ActorSystem, c Config) (m *Membership, err error) {
 	host, port, err := split(c.Listen)
 	if err != nil {
@@ -105,30 +102,30 @@ func Start(system *actor.ActorSystem, c Config) (m *Membership, err error) {
 	}
 	m = &Membership{
 		config: c, system: system, wake: make(chan struct{}, 1), done: make(chan struct{}), ended: make(chan struct{}),
-		watchers: map[int]func([]Member){}, up: map[string]bool{}, callers: map[string]caller{}, spoken: map[string]*spoken{},
+		watchers: map[int]func([]Member){}, up: map[string]bool{}, callers: map[string]caller{}, outbound: map[string]*outboundConn{},
 	}
 	wire := remote.Configure(host, port, m.transport()...)
-	wire.MaxRetryCount = 1 // it sleeps after each
+	wire.MaxRetryCount = 1 // protoactor sleeps after each attempt
 	m.cluster = cluster.New(system, cluster.Configure(c.Name, c.Provider, lookup{m}, wire))
 	m.cluster.Remote = remote.NewRemote(system, wire)
 	if err := listen(m.cluster.Remote); err != nil {
 		return nil, fmt.Errorf("listen for other nodes on %s: %w: free that port, or choose another", c.Listen, err)
 	}
-	m.own = system.NewLocalPID(c.Gate)
+	m.localGate = system.NewLocalPID(c.Gate)
 	m.cluster.IdentityLookup = m.cluster.Config.IdentityLookup
-	m.events = system.EventStream.Subscribe(m.event)
+	m.events = system.EventStream.Subscribe(m.onEvent)
 	if err := c.Provider.StartMember(m.cluster); err != nil {
 		system.EventStream.Unsubscribe(m.events)
 		stopRemote(m.cluster.Remote, m.config.Log)
 		return nil, err
 	}
-	go m.tell()
+	go m.notifyLoop()
 	return m, nil
 }
 
-// server is the TLS of whoever connects to this machine, until it leaves: the
-// others ask it then whether it really does.
-func (m *Membership) server() *tls.Config {
+// serverTLS returns the TLS configuration for incoming connections. It refuses them once this node is leaving,
+// because other nodes probe it to confirm that it has left.
+func (m *Membership) serverTLS() *tls.Config {
 	c := m.config.Server.Clone()
 	c.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		if m.leaving.Load() {
@@ -139,7 +136,7 @@ func (m *Membership) server() *tls.Config {
 	return c
 }
 
-// listen starts the library's server, which panics where it cannot.
+// listen starts protoactor's server, and turns its panic on failure into an error.
 func listen(r *remote.Remote) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -161,11 +158,11 @@ func split(address string) (host string, port int, err error) {
 	return host, port, nil
 }
 
-// Members are all that are known, this machine among them, sorted by node.
+// Members returns all known members, including this node, sorted by name.
 func (m *Membership) Members() []Member { return m.config.Provider.Members() }
 
-// Watch calls f with the members as they are and whenever they change, one call
-// at a time, until stop is called. f must not call Watch or stop.
+// Watch calls f with the current members and after each change, until stop is called. Calls do not overlap. f
+// must not call Watch or stop.
 func (m *Membership) Watch(f func([]Member)) (stop func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -180,8 +177,8 @@ func (m *Membership) Watch(f func([]Member)) (stop func()) {
 	}
 }
 
-// Servers are the nodes of members with the server role, sorted, without those
-// that are connected and have proved to be none.
+// Servers returns the sorted names of the members with the server role. It omits a connected member whose
+// certificate is not a server's.
 func (m *Membership) Servers() (nodes []string) {
 	for _, member := range m.Roster().Servers() {
 		if who, ok := m.connected(m.address(member.Node)); !ok || who.Server {
@@ -191,22 +188,21 @@ func (m *Membership) Servers() (nodes []string) {
 	return nodes
 }
 
-// Find is where an identity is, by protoactor's cluster: the gate of that
-// machine. Nil if that is not known.
+// Find returns the gate of the node that hosts an identity, or nil if it is unknown.
 func (m *Membership) Find(identity, kind string) *actor.PID { return m.cluster.Get(identity, kind) }
 
-// Gate is where a node takes envelopes in; nil if no such member is known.
+// Gate returns the PID of a node's gate, or nil if the node is unknown.
 func (m *Membership) Gate(node string) *actor.PID { return m.Find(node, Machine) }
 
-// event runs on whoever publishes, under locks of the library: it only notes
-// what has happened.
-func (m *Membership) event(event any) {
+// onEvent only queues work for notifyLoop, because it runs on the publisher's goroutine, under protoactor's
+// locks.
+func (m *Membership) onEvent(event any) {
 	switch e := event.(type) {
 	case Changed:
 	case *remote.EndpointConnectedEvent:
-		m.note(linked{e.Address, true})
+		m.queueConnEvent(connEvent{e.Address, true})
 	case *remote.EndpointTerminatedEvent:
-		m.note(linked{e.Address, false})
+		m.queueConnEvent(connEvent{e.Address, false})
 	default:
 		return
 	}
@@ -216,14 +212,14 @@ func (m *Membership) event(event any) {
 	}
 }
 
-func (m *Membership) note(l linked) {
-	m.noted.Lock()
-	defer m.noted.Unlock()
-	m.links = append(m.links, l)
+func (m *Membership) queueConnEvent(l connEvent) {
+	m.connMu.Lock()
+	defer m.connMu.Unlock()
+	m.connEvents = append(m.connEvents, l)
 }
 
-// tell brings what has happened to watchers until the machine leaves.
-func (m *Membership) tell() {
+// notifyLoop delivers changes to the watchers and to Config.Lost until Leave.
+func (m *Membership) notifyLoop() {
 	defer close(m.ended)
 	last := newRoster(nil)
 	for {
@@ -231,19 +227,19 @@ func (m *Membership) tell() {
 		case <-m.done:
 			return
 		case <-m.wake:
-			last = m.news(last)
+			last = m.notifyChanges(last)
 		}
 	}
 }
 
-// news tells what is new since last, and returns what is so now.
-func (m *Membership) news(last *Roster) *Roster {
-	m.noted.Lock()
-	links := m.links
-	m.links = nil
-	m.noted.Unlock()
+// notifyChanges reports the changes since last, and returns the current roster.
+func (m *Membership) notifyChanges(last *Roster) *Roster {
+	m.connMu.Lock()
+	links := m.connEvents
+	m.connEvents = nil
+	m.connMu.Unlock()
 	now := m.Roster()
-	broken := m.connections(links, now)
+	broken := m.logConnections(links, now)
 	if m.config.Lost != nil {
 		for _, node := range lost(last, now, broken) {
 			m.config.Lost(node)
@@ -260,7 +256,7 @@ func (m *Membership) news(last *Roster) *Roster {
 	if slices.EqualFunc(last.all, now.all, Member.Equal) {
 		return now
 	}
-	m.report(last, now)
+	m.logChanges(last, now)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for id := range m.next {
@@ -271,8 +267,8 @@ func (m *Membership) news(last *Roster) *Roster {
 	return now
 }
 
-// report logs who has come and gone.
-func (m *Membership) report(last, now *Roster) {
+// logChanges logs the members that were added or removed.
+func (m *Membership) logChanges(last, now *Roster) {
 	for _, member := range now.all {
 		if was, _ := last.Named(member.Node); !was.Equal(member) && !slices.ContainsFunc(last.all, member.Equal) {
 			m.config.Log.Info("node added to the member list", "peer", member.Node, "address", member.Address)
@@ -283,27 +279,27 @@ func (m *Membership) report(last, now *Roster) {
 	}
 }
 
-// called notes where a node that has connected says that it is found.
-func (m *Membership) called(node, address string, s *screened) {
-	m.noted.Lock()
-	defer m.noted.Unlock()
+// addCaller records the address that a node has reported on its incoming stream.
+func (m *Membership) addCaller(node, address string, s *screenedStream) {
+	m.connMu.Lock()
+	defer m.connMu.Unlock()
 	m.callers[node] = caller{address, s}
 }
 
-// hungUp forgets what s has said.
-func (m *Membership) hungUp(s *screened) {
-	m.noted.Lock()
-	defer m.noted.Unlock()
+// removeCaller forgets the address that was reported on s.
+func (m *Membership) removeCaller(s *screenedStream) {
+	m.connMu.Lock()
+	defer m.connMu.Unlock()
 	maps.DeleteFunc(m.callers, func(_ string, c caller) bool { return c.stream == s })
 }
 
-// at is the member that is found at an address, or that says so of itself.
-func (m *Membership) at(address string) (Member, bool) {
+// memberAt returns the member with that address, or else a connected node that has reported it.
+func (m *Membership) memberAt(address string) (Member, bool) {
 	if member, ok := m.Roster().foundAt(address); ok {
 		return member, true
 	}
-	m.noted.Lock()
-	defer m.noted.Unlock()
+	m.connMu.Lock()
+	defer m.connMu.Unlock()
 	for node, c := range m.callers {
 		if c.address == address {
 			return Member{Node: node, Address: address}, true
@@ -315,17 +311,17 @@ func (m *Membership) at(address string) (Member, bool) {
 // Caller returns the address for actor messages that a node has reported on its open
 // connection to this one; "" if it has none.
 func (m *Membership) Caller(node string) string {
-	m.noted.Lock()
-	defer m.noted.Unlock()
+	m.connMu.Lock()
+	defer m.connMu.Unlock()
 	return m.callers[node].address
 }
 
-// address is where a node is found: where it says itself, while it is connected.
-// Its certificate has proved who says that.
+// address returns a node's address for actor messages. The address that it has reported on an open connection
+// takes precedence, because that connection is authenticated.
 func (m *Membership) address(node string) string {
-	m.noted.Lock()
+	m.connMu.Lock()
 	c, ok := m.callers[node]
-	m.noted.Unlock()
+	m.connMu.Unlock()
 	if ok {
 		return c.address
 	}
@@ -333,16 +329,16 @@ func (m *Membership) address(node string) string {
 	return member.Address
 }
 
-// connections logs what has become of connections, each change once, and
-// returns the addresses of those that broke.
-func (m *Membership) connections(links []linked, members *Roster) (broken []string) {
+// logConnections logs each change of a connection's state once, and returns the addresses of broken
+// logConnections.
+func (m *Membership) logConnections(links []connEvent, members *Roster) (broken []string) {
 	for _, l := range links {
 		if !l.up {
 			broken = append(broken, l.address)
 		}
 		member, is := members.foundAt(l.address)
 		if was, known := m.up[l.address]; !is || known && was == l.up {
-			continue // an end that everybody expects, or known
+			continue // no longer a member, or already logged
 		}
 		m.up[l.address] = l.up
 		if l.up {
@@ -354,7 +350,7 @@ func (m *Membership) connections(links []linked, members *Roster) (broken []stri
 	return broken
 }
 
-// lost are the nodes that are no longer members, and those whose connections broke.
+// lost returns the nodes that are no longer members or whose connections broke.
 func lost(last, now *Roster, broken []string) (nodes []string) {
 	if now != last {
 		for _, member := range last.all {
@@ -374,8 +370,7 @@ func lost(last, now *Roster, broken []string) (nodes []string) {
 	return slices.Compact(nodes)
 }
 
-// Leave takes this machine out of the cluster and closes its connections. Only
-// the first call does something.
+// Leave deregisters this node and closes its connections. Later calls do nothing.
 func (m *Membership) Leave() (err error) {
 	m.leave.Do(func() {
 		close(m.done)

@@ -2,21 +2,21 @@ package membership
 
 import "slices"
 
-// Roster is the members of one moment. It finds one without a look at all, which is done for
-// each message. Where several give the same name or address, the first counts.
+// Roster is a snapshot of the members, indexed because every message needs a lookup. If several members have
+// the same name or address, the first wins.
 type Roster struct {
 	all     []Member
 	servers []Member
-	// Places in all.
-	named, at, serving map[string]int
+	// Indexes into all.
+	byName, byAddress, byTLSAddress map[string]int
 }
 
 func newRoster(all []Member) *Roster {
-	r := &Roster{all: all, named: make(map[string]int, len(all)), at: make(map[string]int, len(all)), serving: make(map[string]int, len(all))}
+	r := &Roster{all: all, byName: make(map[string]int, len(all)), byAddress: make(map[string]int, len(all)), byTLSAddress: make(map[string]int, len(all))}
 	for i, m := range slices.Backward(all) {
-		r.named[m.Node], r.at[m.Address], r.serving[m.TLS] = i, i, i
+		r.byName[m.Node], r.byAddress[m.Address], r.byTLSAddress[m.TLS] = i, i, i
 	}
-	delete(r.serving, "")
+	delete(r.byTLSAddress, "")
 	for _, m := range all {
 		if m.Is(Server) {
 			r.servers = append(r.servers, m)
@@ -25,7 +25,7 @@ func newRoster(all []Member) *Roster {
 	return r
 }
 
-// Roster is the members as they are now.
+// Roster returns the current roster.
 func (m *Membership) Roster() *Roster {
 	all := m.Members()
 	r := m.roster.Load()
@@ -36,17 +36,17 @@ func (m *Membership) Roster() *Roster {
 	return r
 }
 
-// Servers are those who say that they have that role, sorted by node.
+// Servers returns the members that claim the server role, sorted by name.
 func (r *Roster) Servers() []Member { return r.servers }
 
-// Named is the member of that node.
-func (r *Roster) Named(node string) (Member, bool) { return r.find(r.named, node) }
+// Named returns the member with that node name.
+func (r *Roster) Named(node string) (Member, bool) { return r.find(r.byName, node) }
 
-// Serving is the member that listens there by TLS.
-func (r *Roster) Serving(address string) (Member, bool) { return r.find(r.serving, address) }
+// Serving returns the member with that TLS address.
+func (r *Roster) Serving(address string) (Member, bool) { return r.find(r.byTLSAddress, address) }
 
-// foundAt is the member whose actors are reached there.
-func (r *Roster) foundAt(address string) (Member, bool) { return r.find(r.at, address) }
+// foundAt returns the member with that address for actor messages.
+func (r *Roster) foundAt(address string) (Member, bool) { return r.find(r.byAddress, address) }
 
 func (r *Roster) find(in map[string]int, text string) (Member, bool) {
 	i, ok := in[text]

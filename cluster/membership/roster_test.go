@@ -8,19 +8,19 @@ import (
 func TestTheRosterFollowsTheMembers(t *testing.T) {
 	a := Member{Node: "a", Address: "a:1", TLS: "a:2", Roles: []string{Server}}
 	b, twin := Member{Node: "b", Address: "b:1"}, Member{Node: "b", Address: "c:1", TLS: "a:2"}
-	m, d, _ := answering(a, b, twin)
+	m, d, _ := newMembership(a, b, twin)
 	before := m.Roster()
 	if m.Roster() != before {
-		t.Error("it is made anew for each question")
+		t.Error("the roster was rebuilt without a change")
 	}
 	if got, _ := before.Named("b"); !got.Equal(b) {
-		t.Errorf("b is %+v", got)
+		t.Errorf("got %+v, want the first member named b", got)
 	}
 	if got, _ := before.Serving("a:2"); !got.Equal(a) {
-		t.Errorf("at a's address is %+v", got)
+		t.Errorf("got %+v at a's address, want a", got)
 	}
 	if got, is := before.Serving(""); is {
-		t.Errorf("at no address is %+v", got)
+		t.Errorf("the empty address matches %+v", got)
 	}
 	if got := m.Servers(); !slices.Equal(got, []string{"a"}) {
 		t.Errorf("the servers are %v", got)
@@ -30,6 +30,6 @@ func TestTheRosterFollowsTheMembers(t *testing.T) {
 		t.Errorf("the servers are still %v", got)
 	}
 	if got := lost(before, m.Roster(), []string{"x:1", "d:1"}); !slices.Equal(got, []string{"a", "d"}) {
-		t.Errorf("lost are %v", got)
+		t.Errorf("lost %v, want a and d", got)
 	}
 }

@@ -28,17 +28,16 @@ import (
 )
 
 const (
-	// One envelope goes in one piece (batch), so that the receiver's limit is
-	// never passed by many that are small.
-	batch      = 1
-	pieceMax   = envelope.Max + 1<<20
-	queue      = 1024 // the library's default costs 15 MiB a peer
-	dialWithin = 3 * time.Second
-	showWithin = 10 * time.Second // who connects has to show who he is
-	idleAfter  = 10 * time.Second // then a peer is asked whether it is there
-	goneAfter  = 2 * time.Second  // without an answer to that
-	askedOften = 5 * time.Second  // who asks more often is cut off
-	takesAfter = 10 * time.Second // at the latest a peer takes a message, or says that it listens
+	// Each gRPC message has one envelope, so that a batch cannot exceed the receiver's size limit.
+	batchSize        = 1
+	maxMessageSize   = envelope.Max + 1<<20
+	queueSize        = 1024 // protoactor's default costs 15 MiB per peer
+	dialTimeout      = 3 * time.Second
+	handshakeTimeout = 10 * time.Second // for an incoming connection
+	keepaliveTime    = 10 * time.Second // idle time before a ping
+	keepaliveTimeout = 2 * time.Second  // for the response to a ping
+	minPingInterval  = 5 * time.Second  // a peer that pings more often is disconnected
+	streamTimeout    = 10 * time.Second // for each send, and for the peer's first response
 )
 
 // The leader has two connections with each node, which mostly carry heartbeats.
@@ -50,34 +49,34 @@ const (
 	readBuffer = 1 << 10
 )
 
-// receiveMethod is the one method of the library that is served.
+// receiveMethod is the only gRPC method of protoactor that is served.
 const receiveMethod = "/remote.Remoting/Receive"
 
-// transport are the options of the library's remote.
+// transport returns the options for protoactor's remote.
 func (m *Membership) transport() []remote.ConfigOption {
 	options := []remote.ConfigOption{
-		remote.WithEndpointWriterBatchSize(batch),
-		remote.WithEndpointWriterQueueSize(queue),
-		remote.WithEndpointManagerQueueSize(queue),
+		remote.WithEndpointWriterBatchSize(batchSize),
+		remote.WithEndpointWriterQueueSize(queueSize),
+		remote.WithEndpointManagerQueueSize(queueSize),
 		remote.WithServerOptions(
-			grpc.Creds(credentials.NewTLS(m.server())),
-			grpc.ConnectionTimeout(showWithin),
-			grpc.MaxRecvMsgSize(pieceMax),
+			grpc.Creds(credentials.NewTLS(m.serverTLS())),
+			grpc.ConnectionTimeout(handshakeTimeout),
+			grpc.MaxRecvMsgSize(maxMessageSize),
 			grpc.StaticStreamWindowSize(flowWindow), grpc.StaticConnWindowSize(flowWindow),
 			grpc.ReadBufferSize(readBuffer), grpc.SharedWriteBuffer(true),
-			grpc.KeepaliveParams(keepalive.ServerParameters{Time: idleAfter, Timeout: goneAfter}),
-			grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: askedOften, PermitWithoutStream: true}),
+			grpc.KeepaliveParams(keepalive.ServerParameters{Time: keepaliveTime, Timeout: keepaliveTimeout}),
+			grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: minPingInterval, PermitWithoutStream: true}),
 			grpc.ChainStreamInterceptor(m.screen),
 			grpc.ChainUnaryInterceptor(refuseUnary),
 		),
-		remote.WithDialOptions( // these replace the library's own
-			grpc.WithTransportCredentials(dialing{credentials.NewTLS(&tls.Config{MinVersion: tls.VersionTLS13}), m}),
-			grpc.WithDefaultCallOptions(grpc.MaxCallSendMsgSize(pieceMax)),
+		remote.WithDialOptions( // these replace protoactor's defaults
+			grpc.WithTransportCredentials(memberCredentials{credentials.NewTLS(&tls.Config{MinVersion: tls.VersionTLS13}), m}),
+			grpc.WithDefaultCallOptions(grpc.MaxCallSendMsgSize(maxMessageSize)),
 			grpc.WithStaticStreamWindowSize(flowWindow), grpc.WithStaticConnWindowSize(flowWindow),
 			grpc.WithReadBufferSize(readBuffer), grpc.WithSharedWriteBuffer(true),
-			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: idleAfter, Timeout: goneAfter, PermitWithoutStream: true}),
-			grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: dialWithin}),
-			grpc.WithChainStreamInterceptor(impatiently, m.sendClaim),
+			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveTime, Timeout: keepaliveTimeout, PermitWithoutStream: true}),
+			grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: dialTimeout}),
+			grpc.WithChainStreamInterceptor(withStreamTimeout, m.sendClaim),
 			grpc.WithNoProxy(),
 		),
 	}
@@ -87,53 +86,52 @@ func (m *Membership) transport() []remote.ConfigOption {
 	return options
 }
 
-// impatient is a stream to a machine that has to take what it is sent. The library
-// would wait for ever for one whose connection stands, and keep in memory all that
-// is meant for it.
-type impatient struct {
+// timeoutStream cancels an outgoing stream whose peer stops reading or never responds. Protoactor would wait
+// for as long as the connection is open, and queue all messages for that peer in memory.
+type timeoutStream struct {
 	grpc.ClientStream
-	end   context.CancelFunc
-	heard bool // something of the peer: it need not say more
+	cancel    context.CancelFunc
+	responded bool // after its first response, the peer may stay idle
 }
 
-func impatiently(ctx context.Context, d *grpc.StreamDesc, c *grpc.ClientConn, method string, stream grpc.Streamer, o ...grpc.CallOption) (grpc.ClientStream, error) {
+func withStreamTimeout(ctx context.Context, d *grpc.StreamDesc, c *grpc.ClientConn, method string, stream grpc.Streamer, o ...grpc.CallOption) (grpc.ClientStream, error) {
 	ctx, end := context.WithCancel(ctx)
 	s, err := stream(ctx, d, c, method, o...)
 	if err != nil {
 		end()
 		return nil, err
 	}
-	return &impatient{ClientStream: s, end: end}, nil
+	return &timeoutStream{ClientStream: s, cancel: end}, nil
 }
 
 // SendMsg implements [grpc.ClientStream].
-func (s *impatient) SendMsg(m any) error {
-	defer time.AfterFunc(takesAfter, s.end).Stop()
+func (s *timeoutStream) SendMsg(m any) error {
+	defer time.AfterFunc(streamTimeout, s.cancel).Stop()
 	return s.ClientStream.SendMsg(m)
 }
 
 // RecvMsg implements [grpc.ClientStream].
-func (s *impatient) RecvMsg(m any) error {
-	if !s.heard {
-		defer time.AfterFunc(takesAfter, s.end).Stop()
+func (s *timeoutStream) RecvMsg(m any) error {
+	if !s.responded {
+		defer time.AfterFunc(streamTimeout, s.cancel).Stop()
 	}
 	err := s.ClientStream.RecvMsg(m)
-	s.heard = true
+	s.responded = true
 	if err != nil {
-		s.end()
+		s.cancel()
 	}
 	return err
 }
 
-// dialing is the TLS of connections to members, to each its own.
-type dialing struct {
+// memberCredentials selects the TLS configuration by the member that is dialed.
+type memberCredentials struct {
 	credentials.TransportCredentials
 	membership *Membership
 }
 
 // ClientHandshake implements [credentials.TransportCredentials].
-func (d dialing) ClientHandshake(ctx context.Context, address string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	member, ok := d.membership.at(address)
+func (d memberCredentials) ClientHandshake(ctx context.Context, address string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	member, ok := d.membership.memberAt(address)
 	if !ok {
 		return nil, nil, fmt.Errorf("no member is known at %s", address)
 	}
@@ -141,19 +139,18 @@ func (d dialing) ClientHandshake(ctx context.Context, address string, conn net.C
 	if err != nil {
 		return nil, nil, err
 	}
-	spoken, err := d.membership.answered(address, conn, info)
+	verified, err := d.membership.verifyOutbound(address, conn, info)
 	if err != nil {
 		conn.Close()
 		return nil, nil, err
 	}
-	return spoken, info, nil
+	return verified, info, nil
 }
 
-// answered takes a connection to whoever answers at an address. Not spoken to are
-// one that was removed, for another may have its name by now; one at an address
-// that another member gives, too; and one that stands among the servers and is
-// none: servers are told what clients write.
-func (m *Membership) answered(address string, conn net.Conn, info credentials.AuthInfo) (net.Conn, error) {
+// verifyOutbound checks the peer of a new outgoing connection, and registers the connection. It rejects a
+// removed node, whose name may have been reused, and a node at an address that another member claims. It also
+// rejects a listed server without a server's certificate, because servers receive clients' writes.
+func (m *Membership) verifyOutbound(address string, conn net.Conn, info credentials.AuthInfo) (net.Conn, error) {
 	secured, ok := info.(credentials.TLSInfo)
 	if !ok {
 		return nil, errors.New("the connection does not use TLS")
@@ -162,10 +159,10 @@ func (m *Membership) answered(address string, conn net.Conn, info credentials.Au
 	if err != nil {
 		return nil, err
 	}
-	s := &spoken{Conn: conn, membership: m, address: address, who: who}
-	m.noted.Lock()
-	m.spoken[address] = s // before it is looked who is a member: who becomes one later is compared with it
-	m.noted.Unlock()
+	s := &outboundConn{Conn: conn, membership: m, address: address, who: who}
+	m.connMu.Lock()
+	m.outbound[address] = s // before reading the members, so that later members are checked against it
+	m.connMu.Unlock()
 	for _, member := range m.Members() {
 		switch {
 		case member.Address == address && member.Node != who.Node:
@@ -181,8 +178,8 @@ func (m *Membership) answered(address string, conn net.Conn, info credentials.Au
 	return s, nil
 }
 
-// spoken is a connection to whom its certificate names.
-type spoken struct {
+// outboundConn is an outgoing connection with its peer's verified identity.
+type outboundConn struct {
 	net.Conn
 	membership *Membership
 	address    string
@@ -190,25 +187,25 @@ type spoken struct {
 }
 
 // Close implements [net.Conn].
-func (s *spoken) Close() error {
+func (s *outboundConn) Close() error {
 	s.forget()
 	return s.Conn.Close()
 }
 
-func (s *spoken) forget() {
+func (s *outboundConn) forget() {
 	m := s.membership
-	m.noted.Lock()
-	defer m.noted.Unlock()
-	if m.spoken[s.address] == s {
-		delete(m.spoken, s.address)
+	m.connMu.Lock()
+	defer m.connMu.Unlock()
+	if m.outbound[s.address] == s {
+		delete(m.outbound, s.address)
 	}
 }
 
-// connected is who is connected at an address.
+// connected returns the peer of the outgoing connection to address, if there is one.
 func (m *Membership) connected(address string) (who pki.Identity, ok bool) {
-	m.noted.Lock()
-	defer m.noted.Unlock()
-	s, ok := m.spoken[address]
+	m.connMu.Lock()
+	defer m.connMu.Unlock()
+	s, ok := m.outbound[address]
 	if !ok {
 		return who, false
 	}
@@ -216,19 +213,17 @@ func (m *Membership) connected(address string) (who pki.Identity, ok bool) {
 }
 
 // Clone implements [credentials.TransportCredentials].
-func (d dialing) Clone() credentials.TransportCredentials {
-	return dialing{d.TransportCredentials.Clone(), d.membership}
+func (d memberCredentials) Clone() credentials.TransportCredentials {
+	return memberCredentials{d.TransportCredentials.Clone(), d.membership}
 }
 
-// refuseUnary refuses the library's questions about processes, at which it
-// would panic.
+// refuseUnary rejects protoactor's process diagnostics calls, which would make it panic.
 func refuseUnary(_ context.Context, _ any, info *grpc.UnaryServerInfo, _ grpc.UnaryHandler) (any, error) {
 	return nil, status.Errorf(codes.PermissionDenied, "%s is not served", info.FullMethod)
 }
 
-// screen lets nothing but envelopes to the gate through a stream, and each with
-// its sender from the certificate. A panic in the library ends the
-// stream, and not the process.
+// screen is a stream interceptor that passes only envelopes for the gate, and sets their sender from the
+// peer's certificate. A panic in protoactor ends the stream instead of the process.
 func (m *Membership) screen(server any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) (err error) {
 	if info.FullMethod != receiveMethod {
 		return status.Errorf(codes.PermissionDenied, "%s is not served", info.FullMethod)
@@ -241,8 +236,8 @@ func (m *Membership) screen(server any, stream grpc.ServerStream, info *grpc.Str
 	if !ok {
 		return status.Error(codes.Unauthenticated, "the connection does not use TLS")
 	}
-	s := &screened{ServerStream: stream, membership: m, state: secured.State, claim: receivedClaim(stream.Context()), log: m.config.Log.With("peer", from.Addr.String())}
-	defer m.hungUp(s)
+	s := &screenedStream{ServerStream: stream, membership: m, state: secured.State, claim: receivedClaim(stream.Context()), log: m.config.Log.With("peer", from.Addr.String())}
+	defer m.removeCaller(s)
 	defer func() {
 		if p := recover(); p != nil {
 			s.log.Error("recovered from a panic while handling a message from another node", "error", p, "stack", string(debug.Stack()))
@@ -252,8 +247,8 @@ func (m *Membership) screen(server any, stream grpc.ServerStream, info *grpc.Str
 	return handle(server, s)
 }
 
-// screened is a stream as the library sees it.
-type screened struct {
+// screenedStream filters an incoming stream before protoactor reads it.
+type screenedStream struct {
 	grpc.ServerStream
 	membership *Membership
 	state      tls.ConnectionState
@@ -264,7 +259,7 @@ type screened struct {
 }
 
 // RecvMsg implements [grpc.ServerStream].
-func (s *screened) RecvMsg(m any) error {
+func (s *screenedStream) RecvMsg(m any) error {
 	in, ok := m.(*remote.RemoteMessage)
 	if !ok {
 		return status.Errorf(codes.Internal, "unexpected message type %T", m)
@@ -277,7 +272,7 @@ func (s *screened) RecvMsg(m any) error {
 		if err != nil {
 			return status.Error(codes.Unauthenticated, err.Error())
 		}
-		dropped := screenMessage(in, who, s.membership.own)
+		dropped := screenMessage(in, who, s.membership.localGate)
 		if dropped != nil && !s.warned {
 			s.warned = true // once for each connection
 			s.log.Warn("dropping invalid messages from another node", "node", who.Node, "error", dropped)
@@ -290,7 +285,7 @@ func (s *screened) RecvMsg(m any) error {
 			}
 		}
 		if reported != "" {
-			s.membership.called(who.Node, reported, s)
+			s.membership.addCaller(who.Node, reported, s)
 		}
 		if in.GetMessageType() != nil {
 			return nil
@@ -298,10 +293,11 @@ func (s *screened) RecvMsg(m any) error {
 	}
 }
 
-// envelopeType is the one message that is let through.
+// envelopeType is the only message type that is accepted.
 var envelopeType = string((&messages.Envelope{}).ProtoReflect().Descriptor().FullName())
 
-// screenMessage leaves of in what may pass, nothing maybe, and says what was dropped.
+// screenMessage removes everything from in that is not allowed, which may leave it empty. It returns the
+// reason if it removed anything.
 func screenMessage(in *remote.RemoteMessage, who pki.Identity, gate *actor.PID) (dropped error) {
 	switch t := in.GetMessageType().(type) {
 	case *remote.RemoteMessage_ConnectRequest:
@@ -322,10 +318,9 @@ func screenMessage(in *remote.RemoteMessage, who pki.Identity, gate *actor.PID) 
 	return dropped
 }
 
-// screenBatch makes a batch of what may pass; nil if nothing does. Senders and
-// headers are left behind: who sends is who the certificate names. The target is
-// this machine's own gate, for the library would pass on what names another
-// machine, in this one's name.
+// screenBatch returns a batch of the allowed envelopes, or nil if there are none. It drops senders and
+// headers, because the certificate identifies the sender. It sets the target to the local gate, because
+// protoactor would forward a message for another node with this node's credentials.
 func screenBatch(in *remote.MessageBatch, who pki.Identity, gate *actor.PID) (out *remote.MessageBatch, dropped error) {
 	for _, e := range in.GetEnvelopes() {
 		passed, err := screenEnvelope(in, e, who, gate.GetId())
@@ -341,7 +336,7 @@ func screenBatch(in *remote.MessageBatch, who pki.Identity, gate *actor.PID) (ou
 	return out, dropped
 }
 
-// screenEnvelope returns one message with its sender.
+// screenEnvelope validates one message, and encodes it again with who as its sender.
 func screenEnvelope(in *remote.MessageBatch, e *remote.MessageEnvelope, who pki.Identity, gate string) ([]byte, error) {
 	switch {
 	case int(e.GetTypeId()) >= len(in.GetTypeNames()) || e.GetTypeId() < 0 || in.GetTypeNames()[e.GetTypeId()] != envelopeType:

@@ -25,7 +25,7 @@ import (
 
 const gatePath = "cluster/gate"
 
-// n2 is who sends.
+// n2 is the peer in these tests.
 var n2 = pki.Identity{Cluster: "c", Node: "n2", Machine: "m"}
 
 var own = actor.NewPID("10.0.0.1:7421", gatePath)
@@ -39,8 +39,8 @@ func envelopeBytes(t *testing.T, node string) []byte {
 	return data
 }
 
-// one is a batch with a single message.
-func one(typeName, target string, data []byte, serializer int32) *remote.RemoteMessage {
+// batchOf returns a batch with a single message.
+func batchOf(typeName, target string, data []byte, serializer int32) *remote.RemoteMessage {
 	return &remote.RemoteMessage{MessageType: &remote.RemoteMessage_MessageBatch{MessageBatch: &remote.MessageBatch{
 		TypeNames: []string{typeName}, Targets: []*actor.PID{actor.NewPID("10.0.0.66:7421", target)}, Senders: []*actor.PID{actor.NewPID("10.0.0.66:7421", "evil")},
 		Envelopes: []*remote.MessageEnvelope{{MessageData: data, Sender: 1, SerializerId: serializer, MessageHeader: &remote.MessageHeader{HeaderData: map[string]string{"a": "b"}}}},
@@ -48,7 +48,7 @@ func one(typeName, target string, data []byte, serializer int32) *remote.RemoteM
 }
 
 func TestAnEnvelopeToTheGatePasses(t *testing.T) {
-	in := one(envelopeType, gatePath, envelopeBytes(t, "somebody else"), 0)
+	in := batchOf(envelopeType, gatePath, envelopeBytes(t, "somebody else"), 0)
 	if dropped := screenMessage(in, n2, own); dropped != nil {
 		t.Fatal(dropped)
 	}
@@ -59,20 +59,20 @@ func TestAnEnvelopeToTheGatePasses(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !reflect.DeepEqual(envelope.Sender(&m), n2) || m.Id != 7 || string(m.Body) != "x" {
-		t.Errorf("%v", &m)
+		t.Errorf("got %v, want the same envelope with n2 as its sender", &m)
 	}
 	if b.Senders != nil || e.Sender != 0 || e.MessageHeader != nil || len(b.Targets) != 1 || !b.Targets[0].Equal(own) {
-		t.Errorf("%v", b)
+		t.Errorf("got %v, want no senders or headers, and the local gate as the target", b)
 	}
 }
 
-func TestNothingElseDoes(t *testing.T) {
+func TestOtherMessagesAreDropped(t *testing.T) {
 	good := envelopeBytes(t, "")
 	for says, in := range map[string]*remote.RemoteMessage{
-		"not an envelope":             one("actor.Stop", gatePath, nil, 0),
-		"not addressed to the gate":   one(envelopeType, "control/registry", good, 0),
-		"serializer 1":                one(envelopeType, gatePath, good, 1),
-		"proto":                       one(envelopeType, gatePath, []byte("nonsense"), 0),
+		"not an envelope":             batchOf("actor.Stop", gatePath, nil, 0),
+		"not addressed to the gate":   batchOf(envelopeType, "control/registry", good, 0),
+		"serializer 1":                batchOf(envelopeType, gatePath, good, 1),
+		"proto":                       batchOf(envelopeType, gatePath, []byte("nonsense"), 0),
 		"unsupported connection type": {MessageType: &remote.RemoteMessage_ConnectRequest{ConnectRequest: &remote.ConnectRequest{}}},
 		"Disconnect":                  {MessageType: &remote.RemoteMessage_DisconnectRequest{}},
 		"a <nil>":                     {},
@@ -96,7 +96,7 @@ func TestNothingElseDoes(t *testing.T) {
 	}
 }
 
-func TestTheGoodOfABatchPassesAlone(t *testing.T) {
+func TestOnlyValidEnvelopesOfABatchPass(t *testing.T) {
 	good := envelopeBytes(t, "")
 	in := &remote.RemoteMessage{MessageType: &remote.RemoteMessage_MessageBatch{MessageBatch: &remote.MessageBatch{
 		TypeNames: []string{"actor.PoisonPill", envelopeType}, Targets: []*actor.PID{own},
@@ -107,7 +107,7 @@ func TestTheGoodOfABatchPassesAlone(t *testing.T) {
 	}
 }
 
-// directory says what it is told to.
+// directory is a Provider whose members the test sets.
 type directory struct {
 	Provider
 	members []Member
@@ -115,29 +115,29 @@ type directory struct {
 
 func (d *directory) Members() []Member { return d.members }
 
-// answering is a machine to which n2 answers at an address.
-func answering(members ...Member) (*Membership, *directory, func() (net.Conn, error)) {
+// newMembership returns a Membership, its directory, and a function that connects it to n2 at address "1".
+func newMembership(members ...Member) (*Membership, *directory, func() (net.Conn, error)) {
 	d := &directory{members: members}
-	m := &Membership{spoken: map[string]*spoken{}, config: Config{
+	m := &Membership{outbound: map[string]*outboundConn{}, config: Config{
 		Provider: d, Gate: gatePath, Who: func(tls.ConnectionState) (pki.Identity, error) { return n2, nil },
 	}}
 	return m, d, func() (net.Conn, error) {
 		conn, _ := net.Pipe()
-		return m.answered("1", conn, credentials.TLSInfo{})
+		return m.verifyOutbound("1", conn, credentials.TLSInfo{})
 	}
 }
 
-func TestAConnectedWorkerBecomesNoServer(t *testing.T) {
-	m, d, connect := answering(Member{Node: "n2", Address: "1"})
+func TestAConnectedWorkerCannotClaimTheServerRole(t *testing.T) {
+	m, d, connect := newMembership(Member{Node: "n2", Address: "1"})
 	conn, err := connect()
 	if err != nil {
 		t.Fatal(err)
 	}
-	d.members = []Member{{Node: "n2", Address: "1", Roles: []string{Server}}} // it says so now
+	d.members = []Member{{Node: "n2", Address: "1", Roles: []string{Server}}} // n2 now claims the role
 	if servers := m.Servers(); len(servers) > 0 {
 		t.Errorf("servers: %v", servers)
 	}
-	conn.Close() // who is found there next is asked again
+	conn.Close() // the next connection is verified again
 	if servers := m.Servers(); len(servers) != 1 {
 		t.Errorf("servers after it has gone: %v", servers)
 	}
@@ -146,36 +146,36 @@ func TestAConnectedWorkerBecomesNoServer(t *testing.T) {
 	}
 }
 
-func TestWhoIsFoundAtAnothersAddressIsNotTakenForThat(t *testing.T) {
-	m, d, connect := answering(Member{Node: "n2", Address: "1"})
+func TestANodeAtAnotherNodesAddressIsRejected(t *testing.T) {
+	m, d, connect := newMembership(Member{Node: "n2", Address: "1"})
 	conn, err := connect()
 	if err != nil {
 		t.Fatal(err)
 	}
-	d.members = []Member{{Node: "n2", Address: "1"}, {Node: "n3", Address: "1"}} // says Consul
+	d.members = []Member{{Node: "n2", Address: "1"}, {Node: "n3", Address: "1"}} // as Consul might report
 	if m := (lookup{m}); m.Get(cluster.NewClusterIdentity("n3", Machine)) != nil || m.Get(cluster.NewClusterIdentity("n2", Machine)) == nil {
-		t.Error("what is for n3 goes to n2")
+		t.Error("want n2 to resolve at its address, and n3 not")
 	}
 	conn.Close()
 	if _, err := connect(); err == nil {
-		t.Error("n2 answers where n3 should, and is spoken to")
+		t.Error("connected to n2 at n3's address")
 	}
 }
 
-func TestWhoWasRemovedIsNotSpokenTo(t *testing.T) {
+func TestAConnectionToARemovedNodeIsRejected(t *testing.T) {
 	removed := errors.New("node n2 is another machine")
-	m, _, connect := answering(Member{Node: "n2", Address: "1"})
+	m, _, connect := newMembership(Member{Node: "n2", Address: "1"})
 	m.config.Who = func(tls.ConnectionState) (pki.Identity, error) { return n2, removed }
 	if _, err := connect(); !errors.Is(err, removed) {
 		t.Error(err)
 	}
 }
 
-// stream is to a peer that says so many words, takes nothing, and never hangs up.
+// stream has a peer that sends a number of responses, never reads, and never disconnects.
 type stream struct {
 	grpc.ClientStream
-	ctx   context.Context //nolint:containedctx // as a stream has it
-	words int
+	ctx       context.Context //nolint:containedctx // as a stream has it
+	responses int
 }
 
 func (s *stream) SendMsg(any) error {
@@ -184,16 +184,16 @@ func (s *stream) SendMsg(any) error {
 }
 
 func (s *stream) RecvMsg(m any) error {
-	if s.words--; s.words >= 0 {
+	if s.responses--; s.responses >= 0 {
 		return nil
 	}
 	return s.SendMsg(m)
 }
 
-func TestAPeerThatTakesNothingIsGivenUp(t *testing.T) {
+func TestAStalledStreamTimesOut(t *testing.T) {
 	open := func(t *testing.T, words int) grpc.ClientStream {
-		s, err := impatiently(t.Context(), nil, nil, "", func(ctx context.Context, _ *grpc.StreamDesc, _ *grpc.ClientConn, _ string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
-			return &stream{ctx: ctx, words: words}, nil
+		s, err := withStreamTimeout(t.Context(), nil, nil, "", func(ctx context.Context, _ *grpc.StreamDesc, _ *grpc.ClientConn, _ string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
+			return &stream{ctx: ctx, responses: words}, nil
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -202,7 +202,7 @@ func TestAPeerThatTakesNothingIsGivenUp(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		if err := open(t, 0).RecvMsg(nil); err == nil {
-			t.Error("it never said that it listens")
+			t.Error("the first receive did not time out")
 		}
 		s := open(t, 1)
 		if err := s.RecvMsg(nil); err != nil {
@@ -210,20 +210,20 @@ func TestAPeerThatTakesNothingIsGivenUp(t *testing.T) {
 		}
 		ended := make(chan error, 1)
 		go func() { ended <- s.RecvMsg(nil) }()
-		time.Sleep(time.Hour) // it has nothing to say
+		time.Sleep(time.Hour) // the peer is idle
 		select {
 		case err := <-ended:
-			t.Fatalf("a quiet peer was given up: %v", err)
+			t.Fatalf("an idle stream was closed: %v", err)
 		default:
 		}
 		if err := s.SendMsg(nil); err == nil {
-			t.Error("it took nothing")
+			t.Error("a blocked send did not time out")
 		}
 		<-ended
 	})
 }
 
-func TestWhatIsLost(t *testing.T) {
+func TestLostNodes(t *testing.T) {
 	a, b, c := Member{Node: "a", Address: "1"}, Member{Node: "b", Address: "2"}, Member{Node: "c", Address: "3"}
 	for _, s := range []struct {
 		last, now []Member

@@ -13,18 +13,17 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// answerWait is how long an answer may take before it counts as lost, and the
-// command is asked again under its ID.
-const answerWait = 10 * time.Second
+// responseTimeout is how long to wait for a response before a command is retried with the same ID.
+const responseTimeout = 10 * time.Second
 
-// Asker asks an actor for clients' requests, which are no actors: the registry
-// where this machine leads, else the link to the leader's.
+// Asker sends requests to an actor on behalf of API handlers, which are not actors. To returns the registry on
+// the leader, and otherwise the link to the leader.
 type Asker struct {
 	System *actor.ActorSystem
 	To     func() *actor.PID
 }
 
-// Commit is [Config.Commit].
+// Commit implements [Config.Commit].
 func (a Asker) Commit(ctx context.Context, c *command.Commit) (*command.Committed, error) {
 	answer, err := a.ask(ctx, c)
 	switch {
@@ -36,8 +35,8 @@ func (a Asker) Commit(ctx context.Context, c *command.Commit) (*command.Committe
 	return answer.(*command.Committed), nil
 }
 
-// ReadIndex returns the sequence that a read of the present must have reached,
-// as the leader says. The actor must be a link.
+// ReadIndex asks the leader for the sequence number that a linearizable read must wait for. The actor must be
+// a link.
 func (a Asker) ReadIndex(ctx context.Context) (uint64, error) {
 	answer, err := a.ask(ctx, command.ReadIndex{})
 	if err != nil {
@@ -48,7 +47,7 @@ func (a Asker) ReadIndex(ctx context.Context) (uint64, error) {
 }
 
 func (a Asker) ask(ctx context.Context, m any) (any, error) {
-	wait := answerWait
+	wait := responseTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(deadline))
 	}

@@ -14,19 +14,19 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// broadcast is an object that all watchers of it get: it is converted once, and encoded once
-// for each form in which they want it.
+// broadcast is an object that all its watchers share. It is converted once, and encoded once per requested
+// encoding.
 type broadcast struct {
 	runtime.Object
 	record *journal.Record
 
-	mu    sync.Mutex
-	forms []*form
+	mu        sync.Mutex
+	encodings []*encoding
 }
 
 var _ runtime.CacheableObject = (*broadcast)(nil)
 
-type form struct {
+type encoding struct {
 	id    runtime.Identifier
 	once  sync.Once
 	bytes bytes.Buffer
@@ -38,7 +38,7 @@ func (s *broadcast) GetObject() runtime.Object { return s.DeepCopyObject() }
 
 // CacheEncode implements [runtime.CacheableObject].
 func (s *broadcast) CacheEncode(id runtime.Identifier, encode func(runtime.Object, io.Writer) error, w io.Writer) error {
-	f := s.form(id)
+	f := s.encodingFor(id)
 	f.once.Do(func() { f.err = encode(s.GetObject(), &f.bytes) })
 	if f.err != nil {
 		return f.err
@@ -47,31 +47,32 @@ func (s *broadcast) CacheEncode(id runtime.Identifier, encode func(runtime.Objec
 	return err
 }
 
-func (s *broadcast) form(id runtime.Identifier) *form {
+func (s *broadcast) encodingFor(id runtime.Identifier) *encoding {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, f := range s.forms {
+	for _, f := range s.encodings {
 		if f.id == id {
 			return f
 		}
 	}
-	s.forms = append(s.forms, &form{id: id})
-	return s.forms[len(s.forms)-1]
+	s.encodings = append(s.encodings, &encoding{id: id})
+	return s.encodings[len(s.encodings)-1]
 }
 
-// recent finds those of the last changes, and keeps none alive that nobody watches.
-type recent struct {
+// broadcastCache holds the broadcasts of recent changes. Its weak pointers keep none alive that no watcher
+// uses.
+type broadcastCache struct {
 	mu  sync.Mutex
-	all map[uint16]weak.Pointer[broadcast] // by the end of the change's number
+	all map[uint16]weak.Pointer[broadcast] // by sequence number modulo broadcastCacheSize
 }
 
-const recentMost = 4096
+const broadcastCacheSize = 4096
 
-// share is a record's object for watchers.
-func (s *kindStorage) share(r *journal.Record) (*broadcast, error) {
+// broadcastOf returns the shared object for a record.
+func (s *kindStorage) broadcastOf(r *journal.Record) (*broadcast, error) {
 	s.recent.mu.Lock()
 	defer s.recent.mu.Unlock()
-	slot := uint16(r.Seq % recentMost)
+	slot := uint16(r.Seq % broadcastCacheSize)
 	if found := s.recent.all[slot].Value(); found != nil && found.record == r {
 		return found, nil
 	}
@@ -87,13 +88,13 @@ func (s *kindStorage) share(r *journal.Record) (*broadcast, error) {
 	return made, nil
 }
 
-// shown is like selected, for watchers. Custom resources may take a webhook to convert,
-// and Services, PVCs and Leases are filled in on their way out: those are not shared.
-func (s *kindStorage) shown(r *journal.Record, p *storage.SelectionPredicate) (runtime.Object, bool, error) {
-	if _, plain := s.conversion.(builtIn); !plain || filledIn(r.Key.Resource) {
+// selectedForWatch is like selected, but shares the object among watchers. The exceptions are custom
+// resources, whose conversion may call a webhook, and Services, PVCs and Leases, which are modified on read.
+func (s *kindStorage) selectedForWatch(r *journal.Record, p *storage.SelectionPredicate) (runtime.Object, bool, error) {
+	if _, plain := s.conversion.(builtIn); !plain || modifiedOnRead(r.Key.Resource) {
 		return s.selected(r, p)
 	}
-	o, err := s.share(r)
+	o, err := s.broadcastOf(r)
 	if err != nil {
 		return nil, false, err
 	}

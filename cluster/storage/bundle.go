@@ -12,25 +12,25 @@ import (
 
 type bundlesKey struct{}
 
-// WithBundles says that a watch goes to a client whose events are all encoded alike, as those
-// of a table are not.
+// WithBundles lets a watch batch its events. Use it only if all events are encoded the same way, which is not
+// true for tables.
 func WithBundles(ctx context.Context) context.Context {
 	return context.WithValue(ctx, bundlesKey{}, true)
 }
 
-// bundle is the objects of several events of one type. Kubernetes' handler takes it for one, and
-// has it write itself: to pass each through its channel costs more than to send it.
+// bundle holds the objects of several watch events of one type. Kubernetes' watch handler treats it as one
+// event, and lets it encode itself. Passing each event through the channel would cost more than sending it.
 type bundle struct{ all []*broadcast }
 
 var _ runtime.CacheableObject = (*bundle)(nil)
 
-// bundleMost bounds what is kept for a client that takes nothing.
-const bundleMost = 32
+// maxBundleSize bounds the memory held for a client that does not read.
+const maxBundleSize = 32
 
-var bundles = sync.Pool{New: func() any { return &bundle{all: make([]*broadcast, 0, bundleMost)} }}
+var bundles = sync.Pool{New: func() any { return &bundle{all: make([]*broadcast, 0, maxBundleSize)} }}
 
-// join adds an event to the one before it, if they can go together.
-func join(to *watch.Event, next watch.Event) bool {
+// addToBundle merges next into the preceding event, and reports whether it could.
+func addToBundle(to *watch.Event, next watch.Event) bool {
 	shared, ok := next.Object.(*broadcast)
 	if !ok || to.Type != next.Type {
 		return false
@@ -40,7 +40,7 @@ func join(to *watch.Event, next watch.Event) bool {
 		b.all, to.Object = append(b.all, first), b
 	}
 	b, ok := to.Object.(*bundle)
-	if ok = ok && len(b.all) < bundleMost; ok {
+	if ok = ok && len(b.all) < maxBundleSize; ok {
 		b.all = append(b.all, shared)
 	}
 	return ok
@@ -61,13 +61,13 @@ func (b *bundle) CacheEncode(id runtime.Identifier, encode func(runtime.Object, 
 	return nil
 }
 
-// GetObject implements [runtime.CacheableObject]; it has no single one.
+// GetObject implements [runtime.CacheableObject]. A bundle has no single object, so it returns itself.
 func (b *bundle) GetObject() runtime.Object { return b }
 
 // GetObjectKind implements [runtime.Object].
 func (*bundle) GetObjectKind() schema.ObjectKind { return schema.EmptyObjectKind }
 
-// DeepCopyObject implements [runtime.Object]. What is in it never changes.
+// DeepCopyObject implements [runtime.Object]. The elements are immutable, so they are shared.
 func (b *bundle) DeepCopyObject() runtime.Object {
 	return &bundle{append([]*broadcast(nil), b.all...)}
 }

@@ -26,8 +26,8 @@ import (
 	tokens "k8s.io/kubernetes/pkg/serviceaccount"
 )
 
-// core makes the storages of the core group by hand: Kubernetes' own provider brings
-// its allocators of addresses and ports, which here are the registry's.
+// core builds the storages of the core group. Kubernetes' provider is not used because it brings its own IP
+// and port allocators, and here the registry allocates.
 func (s *Store) core(o options, a Around) (map[string]rest.Storage, error) {
 	var failed error
 	must := func(err error) { failed = cmp.Or(failed, err) }
@@ -35,7 +35,7 @@ func (s *Store) core(o options, a Around) (map[string]rest.Storage, error) {
 	must(err)
 	endpoints, err := endpoint.NewREST(o)
 	must(err)
-	events, err := event.NewREST(o, 0) // the registry lets them go, not the storage
+	events, err := event.NewREST(o, 0) // no TTL: the registry expires Events
 	must(err)
 	limits, err := limitrange.NewREST(o)
 	must(err)
@@ -62,8 +62,8 @@ func (s *Store) core(o options, a Around) (map[string]rest.Storage, error) {
 	if failed != nil {
 		return nil, failed
 	}
-	pods.Pod.DeleteStrategy = once{pods.Pod.DeleteStrategy}
-	services, serviceStatus, _, err := service.NewREST(o, core.IPv4Protocol, s.allocators(), ports{store: s}, endpoints, pods.Pod, nil)
+	pods.Pod.DeleteStrategy = atMostOnceStrategy{pods.Pod.DeleteStrategy}
+	services, serviceStatus, _, err := service.NewREST(o, core.IPv4Protocol, s.allocators(), portAllocator{store: s}, endpoints, pods.Pod, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -23,11 +23,11 @@ import (
 	"github.com/troupe-sh/troupe/api/kubescheme"
 )
 
-// Options is this store for Kubernetes' own server of custom resources.
+// Options returns the storage options for the apiextensions API server, which serves custom resources.
 func (s *Store) Options() generic.RESTOptionsGetter { return options{s} }
 
-// definitions are the storages of what defines custom resources.
-func definitions(o options) (schema.GroupVersion, map[string]rest.Storage, error) {
+// crdStorages returns the storages of CustomResourceDefinitions.
+func crdStorages(o options) (schema.GroupVersion, map[string]rest.Storage, error) {
 	all, err := customresourcedefinition.NewREST(kubescheme.Scheme, o)
 	if err != nil {
 		return schema.GroupVersion{}, nil, fmt.Errorf("storage of %s: %w", apiextensions.GroupName, err)
@@ -38,23 +38,22 @@ func definitions(o options) (schema.GroupVersion, map[string]rest.Storage, error
 	}, nil
 }
 
-// registrations are the storages of what says who serves a part of the API.
-func registrations(o options) map[string]rest.Storage {
+// apiServiceStorages returns the storages of APIServices.
+func apiServiceStorages(o options) map[string]rest.Storage {
 	all := apiservice.NewREST(kubescheme.Scheme, o)
 	return map[string]rest.Storage{"apiservices": all, "apiservices/status": apiservice.NewStatusREST(kubescheme.Scheme, all)}
 }
 
-// customConversion is by the codec that the server of custom resources has put
-// around passing: it converts between versions, fills in defaults and drops what the
-// schema does not have.
+// customConversion uses the codec that the apiextensions API server wraps around passthroughCodec. That codec
+// converts between versions, applies defaults and prunes unknown fields.
 type customConversion struct {
 	resource string
 	codec    runtime.Codec
 }
 
 func (c customConversion) internal(o api.Object, into runtime.Object) error {
-	ticket := passed.put(o.(*api.Custom))
-	defer passed.drop(ticket)
+	ticket := pendingDecodes.put(o.(*api.Custom))
+	defer pendingDecodes.drop(ticket)
 	got, _, err := c.codec.Decode(ticket, nil, into)
 	if err != nil {
 		return storage.NewInternalError(fmt.Errorf("convert %s: %w", api.KeyOf(o), err))
@@ -67,7 +66,7 @@ func (c customConversion) internal(o api.Object, into runtime.Object) error {
 }
 
 func (c customConversion) external(in runtime.Object) (api.Object, error) {
-	w := &taken{}
+	w := &objectWriter{}
 	if err := c.codec.Encode(in, w); err != nil {
 		return nil, storage.NewInternalError(fmt.Errorf("convert an object of %s: %w", c.resource, err))
 	}
@@ -76,23 +75,24 @@ func (c customConversion) external(in runtime.Object) (api.Object, error) {
 	return o, nil
 }
 
-// passing is the innermost of such codecs. Kubernetes' reads and writes JSON there;
-// this one hands over objects as they are: to a writer that takes them, and for a
-// ticket that stands for one.
-type passing struct{}
+// passthroughCodec replaces the innermost JSON codec of custom resources, to avoid serializing them. Encode
+// hands the object to an objectWriter, and Decode takes a ticket that refers to an object in pendingDecodes.
+type passthroughCodec struct{}
 
-// taken is a writer that takes an object instead of bytes.
-type taken struct{ object *unstructured.Unstructured }
+// objectWriter is an [io.Writer] that receives an object instead of bytes.
+type objectWriter struct{ object *unstructured.Unstructured }
 
 // Write implements [io.Writer].
-func (*taken) Write([]byte) (int, error) { return 0, errors.New("this writer accepts only objects") }
+func (*objectWriter) Write([]byte) (int, error) {
+	return 0, errors.New("this writer accepts only objects")
+}
 
 // Identifier implements [runtime.Encoder].
-func (passing) Identifier() runtime.Identifier { return "troupe" }
+func (passthroughCodec) Identifier() runtime.Identifier { return "troupe" }
 
 // Encode implements [runtime.Encoder].
-func (passing) Encode(o runtime.Object, to io.Writer) error {
-	w, ok := to.(*taken)
+func (passthroughCodec) Encode(o runtime.Object, to io.Writer) error {
+	w, ok := to.(*objectWriter)
 	u, is := o.(*unstructured.Unstructured)
 	if !ok || !is {
 		return fmt.Errorf("cannot store a %T", o)
@@ -102,8 +102,8 @@ func (passing) Encode(o runtime.Object, to io.Writer) error {
 }
 
 // Decode implements [runtime.Decoder].
-func (passing) Decode(ticket []byte, _ *schema.GroupVersionKind, into runtime.Object) (runtime.Object, *schema.GroupVersionKind, error) {
-	o := passed.get(ticket)
+func (passthroughCodec) Decode(ticket []byte, _ *schema.GroupVersionKind, into runtime.Object) (runtime.Object, *schema.GroupVersionKind, error) {
+	o := pendingDecodes.get(ticket)
 	u, ok := into.(*unstructured.Unstructured)
 	if o == nil || !ok {
 		return nil, nil, fmt.Errorf("no object to decode into %T", into)
@@ -113,8 +113,8 @@ func (passing) Decode(ticket []byte, _ *schema.GroupVersionKind, into runtime.Ob
 	return u, &gvk, nil
 }
 
-// passed are the objects that are being handed over.
-var passed tickets
+// pendingDecodes holds the objects that are on their way to passthroughCodec.Decode.
+var pendingDecodes tickets
 
 type tickets struct {
 	last atomic.Uint64

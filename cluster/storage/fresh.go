@@ -12,9 +12,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// shared lets all who wait for the proof of leadership share one: whoever comes
-// before it begins is served by it.
-type shared struct {
+// leaderCheck lets concurrent reads share a confirmation of leadership. A read waits for a round that starts
+// after it arrived.
+type leaderCheck struct {
 	do func(context.Context) error
 
 	mu   sync.Mutex
@@ -29,7 +29,7 @@ type round struct {
 
 const roundTimeout = 5 * time.Second
 
-func (s *shared) wait(ctx context.Context) error {
+func (s *leaderCheck) wait(ctx context.Context) error {
 	s.mu.Lock()
 	if s.next == nil {
 		s.next = &round{done: make(chan struct{})}
@@ -48,8 +48,8 @@ func (s *shared) wait(ctx context.Context) error {
 	}
 }
 
-// run makes one round after the other for as long as somebody waits.
-func (s *shared) run() {
+// run performs rounds until no caller is waiting.
+func (s *leaderCheck) run() {
 	for {
 		s.mu.Lock()
 		r := s.next
@@ -66,20 +66,19 @@ func (s *shared) run() {
 	}
 }
 
-// leaderWait is how long a read waits for somebody to lead, as while leadership
-// moves from one server to another.
+// leaderWait is how long a read waits for a leader, as during a leadership transfer.
 const (
 	leaderWait  = 3 * time.Second
-	leaderAgain = 100 * time.Millisecond
+	leaderRetry = 100 * time.Millisecond
 )
 
 // State returns a state that includes every write that completed before the call.
 func (s *Store) State(ctx context.Context) (*journal.State, error) {
-	err := s.fresh.wait(ctx)
+	err := s.leaderCheck.wait(ctx)
 	for late := time.Now().Add(leaderWait); errors.Is(err, journal.ErrNotLeader) && time.Now().Before(late); {
 		select {
-		case <-time.After(leaderAgain):
-			err = s.fresh.wait(ctx)
+		case <-time.After(leaderRetry):
+			err = s.leaderCheck.wait(ctx)
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		}
@@ -87,13 +86,13 @@ func (s *Store) State(ctx context.Context) (*journal.State, error) {
 	if err != nil {
 		return nil, apierrors.NewServiceUnavailable(fmt.Sprintf("cannot read the current state: %v; try again", err))
 	}
-	return s.any()
+	return s.localState()
 }
 
-// any is the state as this machine has it.
-func (s *Store) any() (*journal.State, error) {
+// localState returns this node's replica, which may be stale.
+func (s *Store) localState() (*journal.State, error) {
 	state := s.hub.Snapshot()
-	if state.Seq() == 0 { // no resourceVersion says "from the beginning"
+	if state.Seq() == 0 { // to clients, resourceVersion 0 means "any" and not "from the beginning"
 		return nil, apierrors.NewServiceUnavailable("the cluster is starting and has no data yet; try again")
 	}
 	return state, nil

@@ -10,26 +10,26 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Get is an object as it stands, which is shared: never change it. One that
-// does not exist is a NotFound of Kubernetes.
+// Get returns the current version of an object, or a NotFound error. The object is shared and must not be
+// modified.
 func (s *Store) Get(ctx context.Context, key api.Key) (api.Object, error) {
 	state, err := s.State(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return of(state, key)
+	return getObject(state, key)
 }
 
-// Known is Get as this machine has it, which may be behind.
+// Known is like Get, but reads the local replica, which may be stale.
 func (s *Store) Known(_ context.Context, key api.Key) (api.Object, error) {
-	state, err := s.any()
+	state, err := s.localState()
 	if err != nil {
 		return nil, err
 	}
-	return of(state, key)
+	return getObject(state, key)
 }
 
-func of(state *journal.State, key api.Key) (api.Object, error) {
+func getObject(state *journal.State, key api.Key) (api.Object, error) {
 	record, ok := state.Get(key)
 	if !ok {
 		return nil, apierrors.NewNotFound(schema.ParseGroupResource(key.Resource), key.Name)
@@ -41,8 +41,7 @@ func of(state *journal.State, key api.Key) (api.Object, error) {
 	return o, nil
 }
 
-// List are the objects of a kind in a namespace as they stand, which are shared:
-// never change them.
+// List returns the current objects of a kind in a namespace. They are shared and must not be modified.
 func (s *Store) List(ctx context.Context, kind *api.Kind, namespace string) ([]api.Object, error) {
 	state, err := s.State(ctx)
 	if err != nil {

@@ -38,7 +38,7 @@ func (s *Store) RequireLeader(ctx context.Context) (_ context.Context, release f
 	i.mu.Lock()
 	isolated := i.isolated
 	i.mu.Unlock()
-	if isolated && s.fresh.wait(ctx) != nil {
+	if isolated && s.leaderCheck.wait(ctx) != nil {
 		return nil, nil, errIsolated()
 	}
 	i.mu.Lock()
@@ -70,7 +70,7 @@ func (s *Store) probeLeader(ctx context.Context) {
 			return
 		case <-time.After(leaderProbeInterval):
 		}
-		if s.fresh.wait(ctx) == nil {
+		if s.leaderCheck.wait(ctx) == nil {
 			firstFailure = time.Time{}
 		} else if firstFailure.IsZero() {
 			firstFailure = time.Now()

@@ -18,7 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// nodeNameField is the one field selector with an index of its own.
+// nodeNameField is the only field selector that has an index.
 const nodeNameField = "spec.nodeName"
 
 // GetList implements [storage.Interface].
@@ -28,10 +28,10 @@ func (s *kindStorage) GetList(ctx context.Context, path string, opts storage.Lis
 		return err
 	}
 	prefix := s.root() + "/"
-	state, err := s.was(ctx, namespace, name)
+	state, err := s.pastState(ctx, namespace, name)
 	after := ""
 	if state != nil {
-		opts.Predicate.Limit = 0 // a page of the past would have to be made each time
+		opts.Predicate.Limit = 0 // each page would have to reconstruct the past state
 	} else if err == nil {
 		state, after, err = s.page(ctx, prefix, opts)
 	}
@@ -89,9 +89,8 @@ func (s *kindStorage) GetList(ctx context.Context, path string, opts storage.Lis
 	return s.Versioner().UpdateList(list, state.Seq(), token, remaining)
 }
 
-// position is an object's place in the order of a list, as a client's continue
-// token holds it. No namespace contains a tab, and all of their bytes sort
-// after it; a name, which stands last, may contain anything.
+// position returns an object's sort key, as stored in a continue token. The separator is a tab, which sorts
+// before every byte of a namespace. The name comes last, so it may contain anything.
 func (s *kindStorage) position(k api.Key) string {
 	if s.kind.Namespaced {
 		return k.Namespace + "\t" + k.Name
@@ -99,7 +98,7 @@ func (s *kindStorage) position(k api.Key) string {
 	return k.Name
 }
 
-// page is the state that a list reads, and after which object it goes on.
+// page returns the state to list, and the position after which the list continues.
 func (s *kindStorage) page(ctx context.Context, prefix string, opts storage.ListOptions) (state *journal.State, after string, err error) {
 	seq, after, err := storage.ValidateListOptions(prefix, s.Versioner(), opts)
 	if err != nil {
@@ -107,7 +106,7 @@ func (s *kindStorage) page(ctx context.Context, prefix string, opts storage.List
 	}
 	if after != "" {
 		after = strings.TrimSuffix(strings.TrimPrefix(after, prefix), "\x00")
-		if seq == 0 { // a token for whatever is there now
+		if seq == 0 { // an inconsistent continue token, from expiredPage
 			state, err = s.store.State(ctx)
 			return state, after, err
 		}
@@ -130,8 +129,8 @@ func (s *kindStorage) page(ctx context.Context, prefix string, opts storage.List
 	return nil, "", apierrors.NewResourceExpired(fmt.Sprintf("the list at resource version %d is no longer available; list without a resource version", seq))
 }
 
-// expiredPage says that the rest of a list can be had only as it is now, and
-// gives the token for that.
+// expiredPage returns the error for an expired continue token. It includes a token that continues from the
+// current state.
 func expiredPage(prefix, after string) error {
 	err := apierrors.NewResourceExpired("The provided continue parameter is too old to display a consistent list result. You can start a new list without the continue parameter, or use the continue token in this response to retrieve the remainder of the results. Continuing with the provided token results in an inconsistent list - objects that were created, modified, or deleted between the time the first chunk was returned and now may show up in the list.")
 	if token, e := storage.EncodeContinue(prefix+after+"\x00", prefix, -1); e == nil {
@@ -140,7 +139,7 @@ func expiredPage(prefix, after string) error {
 	return err
 }
 
-// records are those that may match, by the narrowest index there is.
+// records returns the candidates for a list, from the most selective index.
 func (s *kindStorage) records(state *journal.State, namespace, name string, p storage.SelectionPredicate) []*journal.Record {
 	resource := s.kind.GroupResource().String()
 	if name != "" {
@@ -166,12 +165,12 @@ func (s *kindStorage) records(state *journal.State, namespace, name string, p st
 	return state.List(resource, namespace)
 }
 
-// selected is a record's object, if the predicate wants it. Labels are looked
-// at first: they need no conversion.
+// selected returns a record's object in its internal version, and whether p matches it. It checks labels
+// first, because they need no conversion.
 func (s *kindStorage) selected(r *journal.Record, p *storage.SelectionPredicate) (runtime.Object, bool, error) {
 	read := r.Object
 	if p.Empty() {
-		read = r.Peek // to decode it costs less than to send it
+		read = r.Peek // not worth caching: decoding costs less than sending
 	}
 	o, err := read()
 	if err != nil {

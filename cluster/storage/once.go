@@ -11,13 +11,13 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// once is Kubernetes' strategy of deleting pods, but that one which may run on
-// one machine alone is there until its machine says that it has ended: also where
-// it has no grace. Who asks for none himself (--force) takes it upon him.
-type once struct{ rest.RESTDeleteStrategy }
+// atMostOnceStrategy wraps Kubernetes' delete strategy for pods. It keeps an at-most-once pod until its node
+// confirms that it has stopped, even if the pod's grace period is 0. A client that explicitly requests 0
+// (--force) overrides this at its own risk.
+type atMostOnceStrategy struct{ rest.RESTDeleteStrategy }
 
 // CheckGracefulDelete implements [rest.RESTGracefulDeleteStrategy].
-func (o once) CheckGracefulDelete(ctx context.Context, object runtime.Object, options *metav1.DeleteOptions) bool {
+func (o atMostOnceStrategy) CheckGracefulDelete(ctx context.Context, object runtime.Object, options *metav1.DeleteOptions) bool {
 	asked := options != nil && options.GracePeriodSeconds != nil
 	graceful := o.RESTDeleteStrategy.(rest.RESTGracefulDeleteStrategy).CheckGracefulDelete(ctx, object, options)
 	p, ok := object.(*core.Pod)

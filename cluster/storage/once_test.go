@@ -10,7 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-func TestAPodThatRunsOnceIsThereUntilItHasEnded(t *testing.T) {
+func TestAnAtMostOncePodIsDeletedGracefully(t *testing.T) {
 	none := int64(0)
 	for name, test := range map[string]struct {
 		edit  func(*core.Pod)
@@ -33,7 +33,7 @@ func TestAPodThatRunsOnceIsThereUntilItHasEnded(t *testing.T) {
 			test.edit(p)
 		}
 		options := &metav1.DeleteOptions{GracePeriodSeconds: test.asked}
-		if ok := (once{pod.Strategy}).CheckGracefulDelete(t.Context(), p, options); !ok || *options.GracePeriodSeconds != test.want {
+		if ok := (atMostOnceStrategy{pod.Strategy}).CheckGracefulDelete(t.Context(), p, options); !ok || *options.GracePeriodSeconds != test.want {
 			t.Errorf("%s: %d s, want %d", name, *options.GracePeriodSeconds, test.want)
 		}
 	}

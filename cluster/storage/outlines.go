@@ -84,7 +84,7 @@ func (c outlineConversion) external(in runtime.Object) (api.Object, error) {
 		return nil, err
 	}
 	// If the CRD has changed since the update read it, the write fails on its version.
-	current, err := of(c.hub.Snapshot(), api.KeyOf(o))
+	current, err := getObject(c.hub.Snapshot(), api.KeyOf(o))
 	if err != nil {
 		return nil, err
 	}

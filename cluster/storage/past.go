@@ -18,8 +18,8 @@ func At(ctx context.Context, at time.Time) context.Context {
 	return context.WithValue(ctx, pastKey{}, at)
 }
 
-// was is the state that a request reads which asks for the past; nil: it does not.
-func (s *kindStorage) was(ctx context.Context, namespace, name string) (*journal.State, error) {
+// pastState returns the state at the time set by [At], or nil if the request has none.
+func (s *kindStorage) pastState(ctx context.Context, namespace, name string) (*journal.State, error) {
 	at, ok := ctx.Value(pastKey{}).(time.Time)
 	if !ok {
 		return nil, nil

@@ -13,11 +13,10 @@ const (
 	pinMax = 64
 )
 
-// pins hold the states that clients page through, so that all pages of a list
-// show one moment.
+// pins keeps the states that clients are paging through, so that all pages of a list are consistent.
 type pins struct {
 	mu     sync.Mutex
-	states []*pin // the one that was used last is the last
+	states []*pin // least recently used first
 }
 
 type pin struct {
@@ -25,8 +24,8 @@ type pin struct {
 	timer *time.Timer
 }
 
-// hold keeps a state for the client's next page. Who asks again and again does not keep
-// it for longer, or what was deleted would stay with it.
+// hold keeps a state for the client's next page. Holding it again does not extend its lifetime, or a client
+// could keep deleted objects alive indefinitely.
 func (p *pins) hold(s *journal.State) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -49,7 +48,7 @@ func (p *pins) drop(n *pin) {
 	p.states = slices.DeleteFunc(p.states, func(old *pin) bool { return old == n })
 }
 
-// at is the state of that moment, if it is still held.
+// at returns the state with that sequence number, if it is still held.
 func (p *pins) at(seq uint64) (*journal.State, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

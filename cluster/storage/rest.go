@@ -41,24 +41,22 @@ import (
 	"github.com/troupe-sh/troupe/api/troupev1"
 )
 
-// Around is what some of the storages ask besides this store.
+// Around holds the dependencies that some storages have besides the Store.
 type Around struct {
 	Authorizer authorizer.Authorizer
-	Client     kubernetes.Interface // of this very API
-	// Tokens makes those of service accounts, for Audiences unless another is asked
-	// for; nil: there are none.
+	Client     kubernetes.Interface // a loopback client
+	// Tokens issues service account tokens, by default for Audiences. If it is nil, TokenRequests are not served.
 	Tokens    serviceaccount.TokenGenerator
 	Audiences authenticator.Audiences
 }
 
-// provider makes the storages of a group, as Kubernetes' own server does.
+// provider builds the storages of an API group, as in kube-apiserver.
 type provider interface {
 	NewRESTStorage(serverstorage.APIResourceConfigSource, generic.RESTOptionsGetter) (genericapiserver.APIGroupInfo, error)
 }
 
-// Storages are the resources and sub-resources of each group by their path,
-// with Kubernetes' own strategies, each over this store. Those of a pod that
-// lead to its machine (log, exec, attach) are the API server's.
+// Storages returns each group's resources and subresources by path. They use Kubernetes' own strategies on top
+// of this Store. The API server adds the pod subresources that connect to a node (log, exec, attach).
 func (s *Store) Storages(a Around) (map[schema.GroupVersion]map[string]rest.Storage, error) {
 	o := options{s}
 	core, err := s.core(o, a)
@@ -66,12 +64,12 @@ func (s *Store) Storages(a Around) (map[schema.GroupVersion]map[string]rest.Stor
 		return nil, fmt.Errorf("storage of the core group: %w", err)
 	}
 	all := map[schema.GroupVersion]map[string]rest.Storage{corev1.SchemeGroupVersion: core}
-	gv, of, err := definitions(o)
+	gv, crds, err := crdStorages(o)
 	if err != nil {
 		return nil, err
 	}
-	all[gv] = of
-	all[apiregistrationv1.SchemeGroupVersion] = registrations(o)
+	all[gv] = crds
+	all[apiregistrationv1.SchemeGroupVersion] = apiServiceStorages(o)
 	if all[troupev1.GroupVersion], err = troupeStorages(o); err != nil {
 		return nil, err
 	}
@@ -83,7 +81,7 @@ func (s *Store) Storages(a Around) (map[schema.GroupVersion]map[string]rest.Stor
 		certificates.RESTStorageProvider{Authorizer: a.Authorizer},
 		coordination.RESTStorageProvider{},
 		discovery.StorageProvider{},
-		events.RESTStorageProvider{}, // the registry lets them go, not the storage
+		events.RESTStorageProvider{}, // no TTL: the registry expires Events
 		flowcontrol.RESTStorageProvider{},
 		networking.RESTStorageProvider{},
 		node.RESTStorageProvider{},
@@ -103,7 +101,7 @@ func (s *Store) Storages(a Around) (map[schema.GroupVersion]map[string]rest.Stor
 			}
 		}
 	}
-	share(all)
+	shareColumns(all)
 	return all, nil
 }
 
@@ -118,7 +116,7 @@ var served = func() *serverstorage.ResourceConfig {
 // concurrently, so that the deletes share commits.
 const DeleteCollectionWorkers = 16
 
-// options gives Kubernetes' stores this store as their storage.
+// options makes Kubernetes' generic registry stores use a Store as their backend.
 type options struct{ store *Store }
 
 // GetRESTOptions implements [generic.RESTOptionsGetter].
@@ -134,7 +132,7 @@ func (o options) GetRESTOptions(resource schema.GroupResource, _ runtime.Object)
 	config.EncodeVersioner = kind.GroupVersion()
 	config.Codec = legacyscheme.Codecs.LegacyCodec(kind.GroupVersion())
 	if custom {
-		config.Codec = passing{}
+		config.Codec = passthroughCodec{}
 	}
 	return generic.RESTOptions{
 		StorageConfig:           config,

@@ -12,10 +12,10 @@ import (
 	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
-// addresses replaces Kubernetes' allocator of one family's cluster IPs. The registry allocates them
+// ipAllocator replaces Kubernetes' allocator of one family's cluster IPs. The registry allocates them
 // within the write, so a request for any address is passed on, and a specific address is refused here
 // only if no Service can have it. A dry run never reaches the registry, and sees what is free now.
-type addresses struct {
+type ipAllocator struct {
 	store  *Store
 	family clusternet.Family
 	dry    bool
@@ -23,17 +23,17 @@ type addresses struct {
 
 // allocators returns the allocators of the cluster's families.
 func (s *Store) allocators() map[core.IPFamily]ipallocator.Interface {
-	all := map[core.IPFamily]ipallocator.Interface{core.IPv4Protocol: addresses{store: s}}
+	all := map[core.IPFamily]ipallocator.Interface{core.IPv4Protocol: ipAllocator{store: s}}
 	if s.services.Prefix6.IsValid() {
-		all[core.IPv6Protocol] = addresses{store: s, family: clusternet.IPv6}
+		all[core.IPv6Protocol] = ipAllocator{store: s, family: clusternet.IPv6}
 	}
 	return all
 }
 
-var _ ipallocator.Interface = addresses{}
+var _ ipallocator.Interface = ipAllocator{}
 
 // Allocate implements [ipallocator.Interface].
-func (a addresses) Allocate(ip net.IP) error {
+func (a ipAllocator) Allocate(ip net.IP) error {
 	address, _ := netip.AddrFromSlice(ip)
 	address = address.Unmap()
 	if err := a.store.services.Check(address); err != nil {
@@ -46,11 +46,11 @@ func (a addresses) Allocate(ip net.IP) error {
 }
 
 // AllocateNext implements [ipallocator.Interface].
-func (a addresses) AllocateNext() (net.IP, error) {
+func (a ipAllocator) AllocateNext() (net.IP, error) {
 	if !a.dry {
 		return net.ParseIP(clusternet.Select(a.family, api.AnyClusterIP, api.AnyClusterIP6)), nil
 	}
-	address, ok := a.store.services.Of(a.family).Free(0, a.store.held)
+	address, ok := a.store.services.Of(a.family).Free(0, a.store.isAllocated)
 	if !ok {
 		return nil, ipallocator.ErrFull
 	}
@@ -58,62 +58,62 @@ func (a addresses) AllocateNext() (net.IP, error) {
 }
 
 // Has implements [ipallocator.Interface].
-func (a addresses) Has(ip net.IP) bool { return a.store.held(api.AddressTerm(ip.String())) }
+func (a ipAllocator) Has(ip net.IP) bool { return a.store.isAllocated(api.AddressTerm(ip.String())) }
 
-// held tells whether a service has a term, as far as this machine knows.
-func (s *Store) held(term string) bool { return len(s.hub.Index(term, "services")) > 0 }
+// isAllocated reports whether a Service in the local replica has the index term of an IP or node port.
+func (s *Store) isAllocated(term string) bool { return len(s.hub.Index(term, "services")) > 0 }
 
 // CIDR implements [ipallocator.Interface].
-func (a addresses) CIDR() net.IPNet {
+func (a ipAllocator) CIDR() net.IPNet {
 	r := a.store.services.Of(a.family)
 	return net.IPNet{IP: r.Masked().Addr().AsSlice(), Mask: net.CIDRMask(r.Bits(), a.family.Bits())}
 }
 
 // IPFamily implements [ipallocator.Interface].
-func (a addresses) IPFamily() core.IPFamily { return core.IPFamily(a.family.Core()) }
+func (a ipAllocator) IPFamily() core.IPFamily { return core.IPFamily(a.family.Core()) }
 
 // DryRun implements [ipallocator.Interface].
-func (a addresses) DryRun() ipallocator.Interface {
-	return addresses{store: a.store, family: a.family, dry: true}
+func (a ipAllocator) DryRun() ipallocator.Interface {
+	return ipAllocator{store: a.store, family: a.family, dry: true}
 }
 
-// Release implements [ipallocator.Interface]: what no service has any more is free.
-func (addresses) Release(net.IP) error { return nil }
+// Release implements [ipallocator.Interface]. An address is free as soon as no Service has it.
+func (ipAllocator) Release(net.IP) error { return nil }
 
 // ForEach implements [ipallocator.Interface].
-func (addresses) ForEach(func(net.IP)) {}
+func (ipAllocator) ForEach(func(net.IP)) {}
 
 // Destroy implements [ipallocator.Interface].
-func (addresses) Destroy() {}
+func (ipAllocator) Destroy() {}
 
 // EnableMetrics implements [ipallocator.Interface].
-func (addresses) EnableMetrics() {}
+func (ipAllocator) EnableMetrics() {}
 
-// ports is the same for node ports. Kubernetes' own machinery asks Has for a
-// dry run, and makes a number up for what may be any.
-type ports struct{ store *Store }
+// portAllocator is like ipAllocator, for node ports. In a dry run Kubernetes calls Has, and invents a number
+// for an unspecified port.
+type portAllocator struct{ store *Store }
 
-var _ portallocator.Interface = ports{}
+var _ portallocator.Interface = portAllocator{}
 
 // Allocate implements [portallocator.Interface].
-func (p ports) Allocate(port int) error { return p.store.services.NodePorts.Check(port) }
+func (p portAllocator) Allocate(port int) error { return p.store.services.NodePorts.Check(port) }
 
 // AllocateNext implements [portallocator.Interface].
-func (p ports) AllocateNext() (int, error) {
+func (p portAllocator) AllocateNext() (int, error) {
 	return p.store.services.NodePorts.Placeholder(p.store.requests.Add(1)), nil
 }
 
 // Has implements [portallocator.Interface].
-func (p ports) Has(port int) bool { return p.store.held(api.NodePortTerm(int32(port))) }
+func (p portAllocator) Has(port int) bool { return p.store.isAllocated(api.NodePortTerm(int32(port))) }
 
 // Release implements [portallocator.Interface].
-func (ports) Release(int) error { return nil }
+func (portAllocator) Release(int) error { return nil }
 
 // ForEach implements [portallocator.Interface].
-func (ports) ForEach(func(int)) {}
+func (portAllocator) ForEach(func(int)) {}
 
 // Destroy implements [portallocator.Interface].
-func (ports) Destroy() {}
+func (portAllocator) Destroy() {}
 
 // EnableMetrics implements [portallocator.Interface].
-func (ports) EnableMetrics() {}
+func (portAllocator) EnableMetrics() {}

@@ -23,14 +23,14 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// kindStorage is Kubernetes' storage of one kind. Above it objects have their
-// internal version, below it v1; the conversion stands here.
+// kindStorage implements [storage.Interface] for one kind. It converts between the internal version that its
+// callers use and the stored version.
 type kindStorage struct {
 	store *Store
 	kind  *api.Kind
 	new   func() runtime.Object // internal version
 	conversion
-	recent   recent
+	recent   broadcastCache
 	watchers atomic.Int64
 }
 
@@ -39,10 +39,10 @@ var _ storage.Interface = (*kindStorage)(nil)
 // Versioner implements [storage.Interface].
 func (s *kindStorage) Versioner() storage.Versioner { return storage.APIObjectVersioner{} }
 
-// root is the path under which Kubernetes' machinery names the kind's objects.
+// root returns the prefix of the storage paths of the kind's objects.
 func (s *kindStorage) root() string { return "/" + s.kind.GroupResource().String() }
 
-// parse splits such a path.
+// parse splits a storage path into namespace and name.
 func (s *kindStorage) parse(path string) (namespace, name string, err error) {
 	rest, ok := strings.CutPrefix(path, s.root())
 	if !ok || rest != "" && rest[0] != '/' {
@@ -64,10 +64,9 @@ func (s *kindStorage) key(path string) (api.Key, error) {
 	return s.kind.Key(namespace, name), err
 }
 
-// conversion leads from an object as it is stored to one as Kubernetes' machinery
-// works with it, and back.
+// conversion converts between an object's stored (external) and internal versions.
 type conversion interface {
-	// internal may share the parts of o: only its own fields may be set.
+	// internal may leave into sharing memory with o, so callers may set only its top-level fields.
 	internal(o api.Object, into runtime.Object) error
 	external(in runtime.Object) (api.Object, error)
 }
@@ -77,7 +76,7 @@ type builtIn struct{ kind *api.Kind }
 
 func (builtIn) internal(o api.Object, into runtime.Object) error {
 	if budget, ok := o.(*policyv1.PodDisruptionBudget); ok {
-		o = budget.DeepCopy() // its conversion writes into the selector that it reads
+		o = budget.DeepCopy() // its conversion modifies the source's selector
 	}
 	if err := kubescheme.Scheme.Convert(o, into, nil); err != nil {
 		return storage.NewInternalError(fmt.Errorf("convert %s: %w", api.KeyOf(o), err))
@@ -108,8 +107,8 @@ func (s *kindStorage) Create(ctx context.Context, path string, obj, out runtime.
 	if err != nil {
 		return err
 	}
-	// Kubernetes empties the status of a new object, and gives it its defaults when it
-	// is read. Here it is read as it is stored.
+	// Kubernetes clears a new object's status and applies defaults on read. Reads here apply none, so the defaults
+	// must be stored.
 	kubescheme.Scheme.Default(o)
 	created, err := s.store.write(ctx, "create", command.Change{Op: command.Create, Key: key, Object: o})
 	if apierrors.IsAlreadyExists(err) {
@@ -127,7 +126,7 @@ func (s *kindStorage) Get(ctx context.Context, path string, opts storage.GetOpti
 	if err != nil {
 		return err
 	}
-	state, err := s.was(ctx, key.Namespace, key.Name)
+	state, err := s.pastState(ctx, key.Namespace, key.Name)
 	if state == nil && err == nil {
 		state, err = s.notOlder(ctx, opts.ResourceVersion)
 	}
@@ -137,9 +136,9 @@ func (s *kindStorage) Get(ctx context.Context, path string, opts storage.GetOpti
 	record, ok := state.Get(key)
 	if !ok {
 		if r, known := request.RequestInfoFrom(ctx); known && r.Verb == "delete" {
-			// The same request again looks for what the first has deleted.
+			// A retried delete first reads the object that its first attempt has deleted.
 			if first := lookup(key); s.store.carriedOut(ctx, "delete", first) {
-				deleted, err := s.store.ask(ctx, "delete", first)
+				deleted, err := s.store.submit(ctx, "delete", first)
 				if err != nil {
 					return err
 				}
@@ -156,7 +155,7 @@ func (s *kindStorage) Get(ctx context.Context, path string, opts storage.GetOpti
 		return storage.NewCorruptObjError(path, err)
 	}
 	o = s.store.withRenewal(record, o)
-	return s.internal(o.DeepCopyObject().(api.Object), out) // a dry run changes what it gets
+	return s.internal(o.DeepCopyObject().(api.Object), out) // a dry run modifies the result
 }
 
 // Delete implements [storage.Interface].
@@ -167,20 +166,20 @@ func (s *kindStorage) Delete(ctx context.Context, path string, out runtime.Objec
 	if err != nil {
 		return err
 	}
-	for again := s.store.again(); ; {
+	for again := s.store.newRetry(); ; {
 		record, current, err := s.current(path, key)
 		if err != nil {
 			return err
 		}
-		// Whoever stands above decided that the finalizers are done with, and has
-		// not written it: for a Delete the registry would keep the object.
+		// The caller has decided that no finalizers remain, but has not stored that. With command.Delete the registry
+		// would keep the object.
 		change := command.Change{Op: command.Purge, Key: key}
 		switch {
 		case record != nil:
 			if was := written(ctx, key); was != nil && was.GetUID() != uid(current) {
-				return s.internal(was, out) // it was gone when this request came again: this is another one
+				return s.internal(was, out) // a retry: the object was deleted, and this is a newer one of that name
 			}
-			if err := unlessDone(preconditions, current).Check(path, current); err != nil {
+			if err := deletePreconditions(preconditions, current).Check(path, current); err != nil {
 				return err
 			}
 			if err := validate(ctx, current); err != nil {
@@ -215,18 +214,16 @@ func (s *kindStorage) GuaranteedUpdate(ctx context.Context, path string, out run
 	if err != nil {
 		return err
 	}
-	for proved := false; ; proved = true {
-		judged, err := s.update(ctx, path, key, out, ignoreNotFound, preconditions, update)
-		if err == nil || !judged {
+	for caughtUp := false; ; caughtUp = true {
+		rejectedLocally, err := s.update(ctx, path, key, out, ignoreNotFound, preconditions, update)
+		if err == nil || !rejectedLocally {
 			return err
 		}
-		// This machine may be behind, as it is after a start: what is refused must
-		// be refused by the present.
+		// The replica may be stale, as after a start. Catch up, so that only the current state can reject the update.
 		if _, behind := s.store.State(ctx); behind != nil {
 			return behind
 		}
-		// The same request again may fail at what the first has changed: it gets the
-		// first one's answer.
+		// A retry can fail because of its own first attempt. Return that attempt's result.
 		if first := lookup(key); s.store.carriedOut(ctx, "update", first) {
 			written, err := s.store.write(ctx, "update", first)
 			if err != nil {
@@ -234,18 +231,18 @@ func (s *kindStorage) GuaranteedUpdate(ctx context.Context, path string, out run
 			}
 			return s.internal(written, out)
 		}
-		if proved {
+		if caughtUp {
 			return err
 		}
 	}
 }
 
-// update writes what update makes of the object as this machine has it. An error
-// that was judged by that alone is told from one that the registry gave.
+// update applies the update function to the object in the local replica, and commits the result.
+// rejectedLocally means that err is based only on the replica, and not on the registry's response.
 func (s *kindStorage) update(ctx context.Context, path string, key api.Key, out runtime.Object, ignoreNotFound bool,
 	preconditions *storage.Preconditions, update storage.UpdateFunc,
-) (judged bool, err error) {
-	for again := s.store.again(); ; {
+) (rejectedLocally bool, err error) {
+	for again := s.store.newRetry(); ; {
 		record, current, err := s.current(path, key)
 		if err != nil {
 			return false, err
@@ -285,7 +282,8 @@ func (s *kindStorage) update(ctx context.Context, path string, key api.Key, out 
 	}
 }
 
-// current is an object as this machine has it, and a copy of it that may be changed.
+// current returns an object's record from the local replica, and a mutable copy in the internal version. Both
+// are nil if it does not exist.
 func (s *kindStorage) current(path string, key api.Key) (*journal.Record, runtime.Object, error) {
 	record, ok := s.store.hub.Get(key)
 	if !ok {
@@ -306,19 +304,19 @@ func uid(in runtime.Object) (u types.UID) {
 	return u
 }
 
-// retry waits between attempts of a write that met another's.
+// retry paces the attempts of a write after conflicts.
 type retry struct {
 	store *Store
 	seen  uint64
 	tries int
 }
 
-func (s *Store) again() *retry { return &retry{store: s} }
+func (s *Store) newRetry() *retry { return &retry{store: s} }
 
 const behindWait = 10 * time.Millisecond
 
-// wait returns at once, unless the state that was tried is the one that failed
-// already: then this machine is behind the registry.
+// wait returns immediately, unless the same version has failed twice in a row. The replica is then behind the
+// registry, and gets time to catch up.
 func (r *retry) wait(ctx context.Context, tried uint64) error {
 	r.tries++
 	stale := r.tries > 1 && tried == r.seen
@@ -335,14 +333,14 @@ func (r *retry) wait(ctx context.Context, tried uint64) error {
 	return nil
 }
 
-// notOlder is a state that reaches at least to version: "" the present one,
-// "0" any.
+// notOlder returns a state at least as new as a resourceVersion. "" means the most recent state, and "0" any
+// state.
 func (s *kindStorage) notOlder(ctx context.Context, version string) (*journal.State, error) {
 	switch version {
 	case "":
 		return s.store.State(ctx)
 	case "0":
-		return s.store.any()
+		return s.store.localState()
 	}
 	seq, err := strconv.ParseUint(version, 10, 64)
 	if err != nil {
@@ -353,7 +351,7 @@ func (s *kindStorage) notOlder(ctx context.Context, version string) (*journal.St
 
 const reachWait = 3 * time.Second
 
-// reach waits until this machine's state has come to seq.
+// reach waits until the local replica has applied seq.
 func (s *Store) reach(ctx context.Context, seq uint64) (*journal.State, error) {
 	now := s.hub.Snapshot()
 	if now.Seq() >= seq {
@@ -362,7 +360,7 @@ func (s *Store) reach(ctx context.Context, seq uint64) (*journal.State, error) {
 	ctx, cancel := context.WithTimeout(ctx, reachWait)
 	defer cancel()
 	woken := make(chan struct{}, 1)
-	cursor := s.hub.Subscribe(now.Seq(), func() { woken <- struct{}{} }) // past what was seen: nothing between is missed
+	cursor := s.hub.Subscribe(now.Seq(), func() { woken <- struct{}{} }) // from the checked state, so no change is missed
 	defer cursor.Close()
 	for {
 		select {
@@ -387,7 +385,7 @@ func (s *Store) reach(ctx context.Context, seq uint64) (*journal.State, error) {
 
 // ReadinessCheck implements [storage.Interface].
 func (s *kindStorage) ReadinessCheck() error {
-	_, err := s.store.any()
+	_, err := s.store.localState()
 	return err
 }
 
@@ -414,10 +412,10 @@ func (s *kindStorage) EnableResourceSizeEstimation(storage.KeysFunc) error { ret
 // CompactRevision implements [storage.Interface].
 func (s *kindStorage) CompactRevision() int64 { return 0 }
 
-// unlessDone leaves the version out of the preconditions of a deletion that is decided.
-// One without grace is two writes, and actors are quick enough to come between them: the
-// client would hear of a conflict, and its object be gone all the same.
-func unlessDone(p *storage.Preconditions, current runtime.Object) *storage.Preconditions {
+// deletePreconditions drops the resourceVersion precondition once a deletion is final. A deletion without a
+// grace period takes two writes, and an actor can write between them. The client would then get a conflict
+// although its object is deleted.
+func deletePreconditions(p *storage.Preconditions, current runtime.Object) *storage.Preconditions {
 	o, ok := current.(metav1.Object)
 	if p == nil || !ok || o.GetDeletionGracePeriodSeconds() == nil || *o.GetDeletionGracePeriodSeconds() > 0 || len(o.GetFinalizers()) > 0 {
 		return p

@@ -21,52 +21,51 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
-// Config is what a Store works with.
+// Config configures a Store.
 type Config struct {
 	Hub *journal.Hub
-	// Commit asks the registry and waits for its answer. When none comes the
-	// error is [journal.ErrUnknownOutcome].
+	// Commit sends a command to the registry and waits for the response. If none arrives, the error is
+	// [journal.ErrUnknownOutcome].
 	Commit func(context.Context, *command.Commit) (*command.Committed, error)
-	// Verify is [journal.Journal.VerifyLeader]: reads of the present wait for it.
+	// Verify is [journal.Journal.VerifyLeader]. Linearizable reads wait for it.
 	Verify func(context.Context) error
-	// Past returns what the selected objects were at a time, as a state that has these
-	// alone, and warnings. Without a name all of a namespace are meant, and then without
-	// a namespace all of a kind.
+	// Past returns a state with only the selected objects as they were at a time, and warnings. A key without a
+	// name selects a namespace, or all namespaces if that is empty too.
 	Past func(ctx context.Context, which api.Key, at time.Time) (*journal.State, []string, error)
-	// Services is where services get their addresses of.
+	// Services holds the ranges of cluster IPs and node ports.
 	Services api.ServiceRange
 }
 
-// Store serves any number of requests at once.
+// Store is the API server's storage backend. It is safe for concurrent use.
 type Store struct {
-	hub    *journal.Hub
-	commit func(context.Context, *command.Commit) (*command.Committed, error)
-	past   func(context.Context, api.Key, time.Time) (*journal.State, []string, error)
-	fresh  shared
-	pins   pins
+	hub         *journal.Hub
+	commit      func(context.Context, *command.Commit) (*command.Committed, error)
+	past        func(context.Context, api.Key, time.Time) (*journal.State, []string, error)
+	leaderCheck leaderCheck
+	pins        pins
 
 	isolation isolation
 
 	services api.ServiceRange
-	requests atomic.Uint32 // for ports that may be any, each of its own
+	requests atomic.Uint32 // gives each unspecified node port a distinct placeholder
 }
 
-// New makes a store.
+// New returns a Store.
 func New(c Config) *Store {
-	return &Store{hub: c.Hub, commit: c.Commit, past: c.Past, fresh: shared{do: c.Verify}, services: c.Services}
+	return &Store{hub: c.Hub, commit: c.Commit, past: c.Past, leaderCheck: leaderCheck{do: c.Verify}, services: c.Services}
 }
 
-// Hub is this machine's replica.
+// Hub returns this node's replica.
 func (s *Store) Hub() *journal.Hub { return s.hub }
 
 const (
-	unknownAgain    = 50 * time.Millisecond // before an unknown outcome is asked again, doubling
-	unknownAgainMax = time.Second
+	commitRetry    = 50 * time.Millisecond // after an unknown outcome; doubles each time
+	commitRetryMax = time.Second
 )
 
-// write has a change committed, and answers with the object as it left it.
+// write commits a change and returns the resulting object.
 func (s *Store) write(ctx context.Context, verb string, c command.Change) (api.Object, error) {
-	o, err := s.ask(ctx, verb, c)
+	o, err := s.submit(ctx, verb, c)
 	if i := idempotencyOf(ctx); i != nil && err == nil {
 		i.mu.Lock()
 		i.written[nameOf(c)] = append(i.written[nameOf(c)], o)
@@ -75,9 +74,9 @@ func (s *Store) write(ctx context.Context, verb string, c command.Change) (api.O
 	return o, err
 }
 
-// ask is like write, but does not record the write, so the request's next write of the
+// submit is like write, but does not record the write, so the request's next write of the
 // object has the same ID. In a replay it only looks up the first result.
-func (s *Store) ask(ctx context.Context, verb string, c command.Change) (api.Object, error) {
+func (s *Store) submit(ctx context.Context, verb string, c command.Change) (api.Object, error) {
 	id := replayID(ctx)
 	if id == "" {
 		return s.send(ctx, commandID(ctx, verb, c), verb, c)
@@ -95,12 +94,12 @@ func (s *Store) ask(ctx context.Context, verb string, c command.Change) (api.Obj
 func (s *Store) send(ctx context.Context, id, verb string, c command.Change) (api.Object, error) {
 	commit := &command.Commit{ID: id, Author: author(ctx), Changes: []command.Change{c}}
 	unknown, began := false, time.Now()
-	for wait := unknownAgain; ; wait = min(2*wait, unknownAgainMax) {
+	for wait := commitRetry; ; wait = min(2*wait, commitRetryMax) {
 		done, err := s.commit(ctx, commit)
 		if err == nil {
 			err = done.Err
 		}
-		// Who cannot take the question says nothing of the first time.
+		// A retry that is turned away leaves the first attempt's outcome unknown.
 		unknown = errors.Is(err, journal.ErrUnknownOutcome) ||
 			unknown && (apierrors.IsServiceUnavailable(err) || apierrors.IsTooManyRequests(err))
 		if err == nil {
@@ -123,8 +122,7 @@ func (s *Store) send(ctx context.Context, id, verb string, c command.Change) (ap
 	}
 }
 
-// OutcomeUnknown is the type of the one cause in the details of a time-out that
-// leaves open whether the request was carried out.
+// OutcomeUnknown is the cause in a Timeout error for a write that may or may not have been committed.
 const OutcomeUnknown metav1.CauseType = "OutcomeUnknown"
 
 func outcomeUnknown(verb string, key api.Key) error {
@@ -135,8 +133,7 @@ func outcomeUnknown(verb string, key api.Key) error {
 
 type clientKey struct{}
 
-// WithClient notes what the program that a request comes from calls itself, for
-// the history of what it writes.
+// WithClient attaches the client program's name to a request, for the history of its writes.
 func WithClient(ctx context.Context, name string) context.Context {
 	return context.WithValue(ctx, clientKey{}, name)
 }

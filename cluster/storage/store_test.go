@@ -34,7 +34,7 @@ var change = command.Change{
 	Object: &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "a"}},
 }
 
-func TestAnUnknownOutcomeIsAskedForAgainUnderTheSameID(t *testing.T) {
+func TestAnUnknownOutcomeIsRetriedWithTheSameID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ids []string
 		d := New(Config{Commit: func(_ context.Context, c *command.Commit) (*command.Committed, error) {
@@ -52,12 +52,12 @@ func TestAnUnknownOutcomeIsAskedForAgainUnderTheSameID(t *testing.T) {
 			t.Errorf("got %v, %v", o, err)
 		}
 		if len(ids) != 3 || ids[0] == "" || ids[0] != ids[1] || ids[1] != ids[2] {
-			t.Errorf("asked as %v", ids)
+			t.Errorf("command IDs %v, want the same ID three times", ids)
 		}
 	})
 }
 
-func TestAnOutcomeThatStaysUnknownIsSaidToBe(t *testing.T) {
+func TestAnOutcomeThatStaysUnknownIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := New(Config{Commit: func(context.Context, *command.Commit) (*command.Committed, error) {
 			return nil, journal.ErrUnknownOutcome
@@ -75,7 +75,7 @@ func TestAnOutcomeThatStaysUnknownIsSaidToBe(t *testing.T) {
 	})
 }
 
-func TestWhatTheRegistrySaysIsPassedOn(t *testing.T) {
+func TestRegistryErrorsAreReturned(t *testing.T) {
 	refused := apierrors.NewTooManyRequests("too many", 1)
 	answer := &command.Committed{Err: refused}
 	d := New(Config{Commit: func(context.Context, *command.Commit) (*command.Committed, error) { return answer, nil }})
@@ -88,11 +88,11 @@ func TestWhatTheRegistrySaysIsPassedOn(t *testing.T) {
 	}
 }
 
-func TestAWriteThatNeverComesFirstTimesOut(t *testing.T) {
+func TestAWriteThatKeepsConflictingTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		again, tries := (&Store{}).again(), 0
+		again, tries := (&Store{}).newRetry(), 0
 		err := error(nil)
 		for ; err == nil; tries++ {
 			err = again.wait(ctx, 7)
@@ -127,11 +127,11 @@ func TestCommandIDs(t *testing.T) {
 	}
 	first, second := commandID(as("a", ""), "create", change), commandID(as("a", ""), "create", change)
 	if first == second {
-		t.Error("two requests without a key are one")
+		t.Error("two requests without a key have the same ID")
 	}
 	same := commandID(as("a", "k"), "create", change)
 	if commandID(as("a", "k"), "create", change) != same {
-		t.Error("one request is two")
+		t.Error("a repeated request has another ID")
 	}
 	other := change
 	other.Key.Name = "b"
@@ -142,15 +142,15 @@ func TestCommandIDs(t *testing.T) {
 		"another object": commandID(as("a", "k"), "create", other),
 	} {
 		if id == same {
-			t.Errorf("%s gets the same answer", name)
+			t.Errorf("%s has the same ID", name)
 		}
 	}
 }
 
-func TestReadersShareTheProofOfLeadership(t *testing.T) {
+func TestReadersShareALeadershipCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var rounds atomic.Int32
-		s := shared{do: func(context.Context) error {
+		s := leaderCheck{do: func(context.Context) error {
 			rounds.Add(1)
 			time.Sleep(time.Second)
 			return nil
@@ -162,7 +162,7 @@ func TestReadersShareTheProofOfLeadership(t *testing.T) {
 			}
 		}
 		wg.Go(wait)
-		synctest.Wait() // its round has begun: it proves nothing to who comes later
+		synctest.Wait() // its round has started, so later readers cannot share it
 		for range 100 {
 			wg.Go(wait)
 		}
@@ -173,7 +173,7 @@ func TestReadersShareTheProofOfLeadership(t *testing.T) {
 	})
 }
 
-func TestAReadThatCannotBeProvedIsRefused(t *testing.T) {
+func TestAnUnconfirmedReadIsRefused(t *testing.T) {
 	lost := errors.New("not the leader")
 	d := New(Config{Hub: journal.NewHub(journal.NewState(api.Decode)), Verify: func(context.Context) error { return lost }})
 	if _, err := d.Get(t.Context(), change.Key); !apierrors.IsServiceUnavailable(err) {
@@ -244,16 +244,16 @@ func TestPinsAreFewAndShortLived(t *testing.T) {
 		for _, s := range states[:pinMax] {
 			p.hold(s)
 		}
-		p.hold(states[0]) // used again: the youngest now
+		p.hold(states[0]) // now the most recently used
 		p.hold(states[pinMax])
 		if !held(0) || held(1) || !held(2) || !held(pinMax) {
-			t.Error("not the oldest went")
+			t.Error("want only the least recently used pin evicted")
 		}
 		time.Sleep(pinFor - time.Second)
-		p.hold(states[2]) // which keeps it no longer
+		p.hold(states[2]) // does not extend its lifetime
 		synctest.Wait()
 		if !held(0) || !held(2) {
-			t.Error("they went early")
+			t.Error("pins expired early")
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
@@ -263,7 +263,7 @@ func TestPinsAreFewAndShortLived(t *testing.T) {
 	})
 }
 
-func TestARefusalToBeAskedDoesNotMakeAnOutcomeKnown(t *testing.T) {
+func TestARejectedRetryLeavesTheOutcomeUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked := 0
 		d := New(Config{Commit: func(_ context.Context, c *command.Commit) (*command.Committed, error) {
@@ -283,7 +283,7 @@ func TestARefusalToBeAskedDoesNotMakeAnOutcomeKnown(t *testing.T) {
 	})
 }
 
-func TestAQuietWatchHearsNowAndThenHowFarItIs(t *testing.T) {
+func TestAnIdleWatchGetsBookmarks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := model.New(model.Options{Decode: api.Decode})
 		var term journal.Leadership
@@ -316,21 +316,20 @@ func TestAQuietWatchHearsNowAndThenHowFarItIs(t *testing.T) {
 					}
 				default:
 					if wanted {
-						t.Error("heard nothing")
+						t.Error("no bookmark arrived")
 					}
 				}
 			}
 			w.Stop()
 			synctest.Wait()
 			if _, more := <-w.ResultChan(); more {
-				t.Error("the watch goes on")
+				t.Error("the watch is still open after Stop")
 			}
 		}
 	})
 }
 
-// After a start the replica shows less than was acknowledged, until leadership
-// is proved.
+// After a start the replica lacks acknowledged writes until leadership is confirmed.
 func TestAnUpdateIsNotRefusedByAReplicaThatIsBehind(t *testing.T) {
 	state := journal.NewState(api.Decode)
 	for _, value := range []string{"old", "new"} {
@@ -370,6 +369,6 @@ func TestAnUpdateIsNotRefusedByAReplicaThatIsBehind(t *testing.T) {
 	}
 	err := s.GuaranteedUpdate(t.Context(), "/configmaps/default/b", &core.ConfigMap{}, false, nil, update, nil)
 	if !storage.IsNotFound(err) {
-		t.Errorf("what is not there: %v", err)
+		t.Errorf("a missing object: %v", err)
 	}
 }

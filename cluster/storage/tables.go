@@ -11,12 +11,12 @@ import (
 	printerstorage "k8s.io/kubernetes/pkg/printers/storage"
 )
 
-// Columns are those in which kubectl and the dashboard show objects.
+// Columns generates the tables that kubectl and the dashboard show.
 var Columns printers.TableGenerator = sleepingRows{printers.NewTableGenerator().With(printersinternal.AddHandlers)}
 
-// share gives all storages the same columns: each of Kubernetes' comes with a copy for
-// all kinds of its own, which together take 2 MiB.
-func share(all map[schema.GroupVersion]map[string]rest.Storage) {
+// shareColumns makes all storages use [Columns]. Each Kubernetes storage has its own generator for all kinds,
+// and together they take 2 MiB.
+func shareColumns(all map[schema.GroupVersion]map[string]rest.Storage) {
 	for _, group := range all {
 		for _, s := range group {
 			v := reflect.Indirect(reflect.ValueOf(s))

@@ -7,21 +7,21 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Verbatim takes the records of a list, which itself stays without items.
+// Verbatim receives the stored records of a list, whose Items then stay empty.
 type Verbatim struct{ Records []*journal.Record }
 
 type verbatimKey struct{ kind *api.Kind }
 
-// WithVerbatim has a list of that kind left in the result, which is nil where clients do not
-// get what is stored: secrets are sealed, and some kinds are filled in on their way out.
+// WithVerbatim makes a list of that kind put its records in the returned Verbatim. That is nil if clients must
+// not get the stored bytes: Secrets are encrypted, and some kinds are modified on read.
 func WithVerbatim(ctx context.Context, kind *api.Kind) (context.Context, *Verbatim) {
-	if resource := kind.GroupResource().String(); resource == "secrets" || filledIn(resource) {
+	if resource := kind.GroupResource().String(); resource == "secrets" || modifiedOnRead(resource) {
 		return ctx, nil
 	}
 	v := &Verbatim{}
 	return context.WithValue(ctx, verbatimKey{kind}, v), v
 }
 
-func filledIn(resource string) bool {
+func modifiedOnRead(resource string) bool {
 	return resource == "services" || resource == api.Claims || resource == leases
 }

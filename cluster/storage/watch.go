@@ -20,17 +20,17 @@ import (
 )
 
 const (
-	watchBatch    = 256         // changes taken from the hub at once
-	watchBuffer   = 16          // events, or bundles of them, ready for the client
-	bookmarkEvery = time.Minute // how often a client hears how far it is
+	watchBatch    = 256 // changes per read from the hub
+	watchBuffer   = 16  // events, or bundles of them, ready for the client
+	bookmarkEvery = time.Minute
 	bookmarkAhead = 2 * time.Second
-	slowest       = time.Minute // a client that takes no event for so long is cut off
+	sendTimeout   = time.Minute // a client that reads no event for this long is disconnected
 
-	// Where very many watch a kind, each pauses after a change, and then gets
-	// what has come at once: a part costs as much as ten events.
-	crowd     = 100
-	crowdEach = 100 * time.Microsecond
-	crowdMost = 100 * time.Millisecond
+	// When a kind has more than manyWatchers, each pauses after a change and then sends the accumulated events
+	// together. One flush costs as much as ten events.
+	manyWatchers    = 100
+	pausePerWatcher = 100 * time.Microsecond
+	maxWatchPause   = 100 * time.Millisecond
 )
 
 // Watch implements [storage.Interface].
@@ -49,11 +49,11 @@ func (s *kindStorage) Watch(ctx context.Context, path string, opts storage.ListO
 		storage: s, namespace: namespace, name: name, predicate: opts.Predicate,
 		result: make(chan watch.Event, watchBuffer), bundles: ctx.Value(bundlesKey{}) != nil,
 	}
-	var state *journal.State // to show first, if any
-	announce := false        // that all of it was shown
+	var state *journal.State // the source of the initial events, if any
+	announce := false        // whether a bookmark ends the initial events
 	switch {
 	case opts.SendInitialEvents == nil && seq > 0:
-		// A version that never comes is one of another journal: this one was begun anew.
+		// If the version is never reached, it comes from an earlier journal that this one has replaced.
 		_, err = s.store.reach(ctx, seq)
 	case opts.SendInitialEvents == nil:
 		state, err = s.notOlder(ctx, opts.ResourceVersion)
@@ -66,7 +66,7 @@ func (s *kindStorage) Watch(ctx context.Context, path string, opts storage.ListO
 			seq = now.Seq()
 		}
 	}
-	if storage.IsTooLargeResourceVersion(err) && isolationOf(ctx) != nil && s.store.fresh.wait(ctx) != nil {
+	if storage.IsTooLargeResourceVersion(err) && isolationOf(ctx) != nil && s.store.leaderCheck.wait(ctx) != nil {
 		return nil, errIsolated() // the version may exist on the other servers
 	}
 	if err != nil {
@@ -89,9 +89,9 @@ type watcher struct {
 	predicate       storage.SelectionPredicate
 	cursor          *journal.Cursor
 	result          chan watch.Event
-	ctx             context.Context //nolint:containedctx // a watch is a request that goes on
+	ctx             context.Context //nolint:containedctx // a watch is a long-running request
 	cancel          context.CancelFunc
-	bundles         bool // its client takes them
+	bundles         bool // see WithBundles
 	slow            *time.Timer
 }
 
@@ -107,7 +107,7 @@ func (w *watcher) run(state *journal.State, seq uint64, announce bool, woken <-c
 	defer w.cursor.Close()
 	w.storage.watchers.Add(1)
 	defer w.storage.watchers.Add(-1)
-	w.slow = time.NewTimer(slowest)
+	w.slow = time.NewTimer(sendTimeout)
 	defer w.slow.Stop()
 
 	if state != nil {
@@ -154,34 +154,35 @@ func (w *watcher) run(state *journal.State, seq uint64, announce bool, woken <-c
 				return
 			}
 		}
-		if n := w.storage.watchers.Load(); n > crowd {
-			time.Sleep(min(time.Duration(n-crowd)*crowdEach, crowdMost))
+		if n := w.storage.watchers.Load(); n > manyWatchers {
+			time.Sleep(min(time.Duration(n-manyWatchers)*pausePerWatcher, maxWatchPause))
 		}
 	}
 }
 
 var batches = sync.Pool{New: func() any { return new([watchBatch]journal.Changed) }}
 
-// next sends the next changes, and says up to which number there are no others; not ok: the watch is over.
+// next sends a batch of changes, and returns the sequence number that the watch has reached. ok is false if
+// the watch has ended.
 func (w *watcher) next() (upTo uint64, more, ok bool) {
-	room := batches.Get().(*[watchBatch]journal.Changed)
-	changes, upTo, err := w.cursor.AppendNext(room[:0], watchBatch)
+	buffer := batches.Get().(*[watchBatch]journal.Changed)
+	changes, upTo, err := w.cursor.AppendNext(buffer[:0], watchBatch)
 	defer func() {
 		clear(changes)
-		batches.Put(room)
+		batches.Put(buffer)
 	}()
-	var held watch.Event // that the next one may join
+	var pending watch.Event // not sent yet, because the next event may be bundled with it
 	for i := 0; err == nil && i < len(changes); i++ {
 		var event watch.Event
-		if event, err = w.event(changes[i]); event.Object == nil || w.bundles && join(&held, event) {
+		if event, err = w.event(changes[i]); event.Object == nil || w.bundles && addToBundle(&pending, event) {
 			continue
 		}
-		if held.Object != nil && !w.send(held) {
+		if pending.Object != nil && !w.send(pending) {
 			return upTo, false, false
 		}
-		held = event
+		pending = event
 	}
-	if held.Object != nil && !w.send(held) {
+	if pending.Object != nil && !w.send(pending) {
 		return upTo, false, false
 	}
 	if err != nil {
@@ -190,8 +191,8 @@ func (w *watcher) next() (upTo uint64, more, ok bool) {
 	return upTo, len(changes) >= watchBatch, err == nil
 }
 
-// nextBookmark is when the client is told next how far it is: now and then, and
-// just before its time is over.
+// nextBookmark returns the delay until the next bookmark. They are sent periodically, and shortly before the
+// watch times out.
 func (w *watcher) nextBookmark() time.Duration {
 	if end, ok := w.ctx.Deadline(); ok {
 		if left := time.Until(end) - bookmarkAhead; left > 0 && left < bookmarkEvery {
@@ -201,36 +202,37 @@ func (w *watcher) nextBookmark() time.Duration {
 	return bookmarkEvery
 }
 
-// event is what a change means to this client; no object: nothing.
+// event converts a change to this client's watch event. Its Object is nil if the client does not see the
+// change.
 func (w *watcher) event(c journal.Changed) (watch.Event, error) {
 	record := cmp.Or(c.New, c.Old)
 	if w.namespace != "" && record.Key.Namespace != w.namespace || w.name != "" && record.Key.Name != w.name {
 		return watch.Event{}, nil
 	}
 	var was, is runtime.Object
-	var wanted, wants bool
+	var oldMatches, newMatches bool
 	var err error
 	switch {
 	case c.Old == nil:
 	case c.New != nil && w.predicate.Empty():
-		wanted = true // without a look: only the new one is shown
+		oldMatches = true // no need to decode the old object
 	default:
-		if was, wanted, err = w.storage.selected(c.Old, &w.predicate); err != nil {
+		if was, oldMatches, err = w.storage.selected(c.Old, &w.predicate); err != nil {
 			return watch.Event{}, err
 		}
 	}
 	if c.New != nil {
-		if is, wants, err = w.storage.shown(c.New, &w.predicate); err != nil {
+		if is, newMatches, err = w.storage.selectedForWatch(c.New, &w.predicate); err != nil {
 			return watch.Event{}, err
 		}
 	}
 	switch {
-	case wants && wanted:
+	case newMatches && oldMatches:
 		return watch.Event{Type: watch.Modified, Object: is}, nil
-	case wants:
+	case newMatches:
 		return watch.Event{Type: watch.Added, Object: is}, nil
-	case wanted:
-		// As it last was, with the version of the change that took it away.
+	case oldMatches:
+		// Send the last matching state, with the version of the change that removed it.
 		was.(metav1.Object).SetResourceVersion(strconv.FormatUint(c.Seq, 10))
 		return watch.Event{Type: watch.Deleted, Object: was}, nil
 	}
@@ -249,7 +251,7 @@ func (w *watcher) bookmark(seq uint64, initial bool) bool {
 	return w.send(watch.Event{Type: watch.Bookmark, Object: in})
 }
 
-// send gives the client an event; false: it is gone, or too slow.
+// send queues an event for the client. It returns false if the client is gone or too slow.
 func (w *watcher) send(e watch.Event) bool {
 	select {
 	case w.result <- e:
@@ -258,7 +260,7 @@ func (w *watcher) send(e watch.Event) bool {
 		return false
 	default:
 	}
-	w.slow.Reset(slowest)
+	w.slow.Reset(sendTimeout)
 	select {
 	case w.result <- e:
 		return true
