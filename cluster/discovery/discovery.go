@@ -184,7 +184,8 @@ func (p *Provider) refresh() {
 	if p.config.Directory != nil {
 		listed = p.config.Directory.Members() // immutable and never empty, so its first element identifies it
 	}
-	if p.members != nil && len(listed) == len(p.listed) && (len(listed) == 0 || &listed[0] == &p.listed[0]) {
+	sameList := len(listed) == len(p.listed) && (len(listed) == 0 || &listed[0] == &p.listed[0])
+	if p.members != nil && sameList {
 		return
 	}
 	p.listed = listed

@@ -18,7 +18,8 @@ func (c *session) catchUp(ctx context.Context) error {
 	s := c.server
 	for {
 		s.mu.Lock()
-		if c.synced || c.view != nil && s.dispatched.at.Incarnation == c.at.Incarnation && s.dispatched.at.Seq == c.at.Seq {
+		atDispatched := s.dispatched.at.Incarnation == c.at.Incarnation && s.dispatched.at.Seq == c.at.Seq
+		if c.synced || c.view != nil && atDispatched {
 			c.markSynced()
 			s.mu.Unlock()
 			return nil

@@ -190,9 +190,11 @@ func (c *checkpoint) save(before Position, u *update, next replica, now time.Tim
 	updates := c.size - c.baseSize
 	full := updates > max(minCompactBytes, c.baseSize/2)
 	var err error
+	// Compaction prefers to wait for a bookmark, which shows that the feed is idle.
+	compactionDue := full && (bookmark || updates > 4*max(minCompactBytes, c.baseSize/2))
+	retryDue := c.failing && now.Sub(c.lastRewrite) >= rewriteRetryInterval
 	switch {
-	case u.base, full && (bookmark || updates > 4*max(minCompactBytes, c.baseSize/2)), c.failing && now.Sub(c.lastRewrite) >= rewriteRetryInterval:
-		// Compaction prefers to wait for a bookmark, which shows that the feed is idle.
+	case u.base, compactionDue, retryDue:
 		c.lastRewrite, c.lastWrite = now, now
 		err = c.rewrite(next)
 	case c.failing:

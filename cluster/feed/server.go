@@ -129,7 +129,8 @@ func (s *Server) dispatch() uint64 {
 		return s.dispatched.at.Seq
 	}
 	changes, err := state.Since(s.dispatched.state.Seq(), s.selectors.resources...)
-	if err != nil || state.Incarnation() != s.dispatched.state.Incarnation() || togglesPeerPods(state, changes) || s.selectors.invalidate("", changes...) { // compacted, restored, or all views changed
+	compactedOrRestored := err != nil || state.Incarnation() != s.dispatched.state.Incarnation()
+	if compactedOrRestored || togglesPeerPods(state, changes) || s.selectors.invalidate("", changes...) { // all views are outdated
 		for _, c := range s.sessions.byNode {
 			c.resync()
 		}

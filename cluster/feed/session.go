@@ -163,7 +163,8 @@ func (c *session) waitUntilFresh(ctx context.Context) error {
 	const ticks = 40 // two bookmark intervals; the node waits for three
 	for n := 0; ; n++ {
 		at := positionOf(c.server.config.Hub.Snapshot())
-		if at.Compare(c.at) > 0 || at == c.at && (c.replicaVersion == c.version || c.replicaVersion == 0) {
+		viewCompatible := c.replicaVersion == c.version || c.replicaVersion == 0
+		if at.Compare(c.at) > 0 || at == c.at && viewCompatible {
 			return nil
 		}
 		if n == ticks {

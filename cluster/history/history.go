@@ -144,7 +144,8 @@ func (s *Store) Take() (upTo uint64) {
 	for len(s.pending) > 0 {
 		b := s.pending[0]
 		old := len(b.changes) > 0 && time.Since(time.Unix(0, b.changes[0].Time)).Abs() > blockAge
-		if len(s.pending) == 1 && !old && len(b.changes) < blockChanges && b.bytes < blockBytes {
+		full := len(b.changes) >= blockChanges || b.bytes >= blockBytes
+		if len(s.pending) == 1 && !old && !full {
 			break
 		}
 		if err := s.writeNext(); err != nil {

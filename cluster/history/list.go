@@ -16,6 +16,16 @@ type Query struct {
 	Filter       Filter    // optional
 }
 
+// includes reports whether a change of a selected object passes q's other conditions.
+func (q Query) includes(c *Change) bool {
+	afterUntil := !q.Until.IsZero() && c.Time.After(q.Until)
+	versionTooNew := q.Before != 0 && c.Version >= q.Before
+	if c.Time.Before(q.Since) || afterUntil || versionTooNew {
+		return false
+	}
+	return q.Filter == nil || q.Filter(c.Key, c.Time)
+}
+
 // Filter reports whether a query includes the change of an object at a time.
 type Filter func(api.Key, time.Time) bool
 
@@ -51,7 +61,7 @@ func (s *Store) List(q Query) (*List, error) {
 				l.Gaps = append(l.Gaps, p.asGap(err))
 				break
 			}
-			if c.Time.Before(q.Since) || !q.Until.IsZero() && c.Time.After(q.Until) || q.Before != 0 && c.Version >= q.Before || q.Filter != nil && !q.Filter(c.Key, c.Time) {
+			if !q.includes(c) {
 				continue
 			}
 			if found = append(found, c); len(found) > 2*q.Limit+1 { // keep one extra change to detect More
@@ -69,6 +79,8 @@ func (s *Store) List(q Query) (*List, error) {
 	if n := len(l.Changes); n > 0 {
 		oldest = l.Changes[n-1]
 	}
-	l.Complete = len(l.Gaps) == 0 && (l.More || v.startsAtOrigin() || !q.Since.Before(l.Begins) || q.Name != "" && oldest != nil && oldest.Old == nil)
+	reachesCreation := q.Name != "" && oldest != nil && oldest.Old == nil
+	coversRange := v.startsAtOrigin() || !q.Since.Before(l.Begins) || reachesCreation
+	l.Complete = len(l.Gaps) == 0 && (l.More || coversRange)
 	return l, nil
 }

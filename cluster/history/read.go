@@ -22,7 +22,8 @@ import (
 type Select api.Key
 
 func (s Select) has(k api.Key) bool {
-	return (s.Resource == "" || s.Resource == k.Resource) && (s.Namespace == "" || s.Namespace == k.Namespace) && (s.Name == "" || s.Name == k.Name)
+	matches := func(want, got string) bool { return want == "" || want == got }
+	return matches(s.Resource, k.Resource) && matches(s.Namespace, k.Namespace) && matches(s.Name, k.Name)
 }
 
 // mark returns a hash that is in the head of every block with selected objects. It returns false if any block

@@ -86,7 +86,9 @@ func (s *Store) writeNext() error {
 func (b *batch) nextBlockLen() int {
 	bytes := 0
 	for i, c := range b.changes {
-		if i == blockChanges || bytes > blockBytes || i > 0 && !b.merged && (b.stepsBack() || c.Time < b.changes[i-1].Time) {
+		full := i == blockChanges || bytes > blockBytes
+		clockSetBack := i > 0 && (b.stepsBack() || c.Time < b.changes[i-1].Time)
+		if full || clockSetBack && !b.merged {
 			return i
 		}
 		bytes += size(c)
@@ -121,8 +123,9 @@ func (s *Store) dropPending(why error) {
 
 func (s *Store) shouldRotate() bool {
 	f := s.files[len(s.files)-1]
-	return f.size > min(max(s.o.Limits.Bytes/filesPerSizeLimit, minFileSize), maxFileSize) ||
-		time.UnixMilli(s.pending[0].until).Sub(time.UnixMilli(f.earliest)) > s.o.Limits.Age/filesPerRetention
+	sizeLimit := min(max(s.o.Limits.Bytes/filesPerSizeLimit, minFileSize), maxFileSize)
+	span := time.UnixMilli(s.pending[0].until).Sub(time.UnixMilli(f.earliest))
+	return f.size > sizeLimit || span > s.o.Limits.Age/filesPerRetention
 }
 
 // rotateFile closes the current file and opens a new one.

@@ -17,7 +17,9 @@ func LastExpiries(replica *journal.State, minLifetime time.Duration) (map[string
 		}
 	}
 	for _, r := range all {
-		if r.Revoked.IsZero() && r.Issued.After(cutoffs[r.User]) && r.Expires.Sub(r.Issued) > minLifetime && r.Expires.After(last[r.User]) {
+		unrevoked := r.Revoked.IsZero() && r.Issued.After(cutoffs[r.User])
+		longLived := r.Expires.Sub(r.Issued) > minLifetime
+		if unrevoked && longLived && r.Expires.After(last[r.User]) {
 			last[r.User] = r.Expires
 		}
 	}

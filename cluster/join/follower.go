@@ -97,7 +97,11 @@ func (f Follower) hasWork(replica *journal.State) bool {
 		return true
 	}
 	node := findNode(replica, store.Identity().Node)
-	return own.Generation > 0 && node != nil && (progressOf(node) != progress{generation: own.Generation} || f.mustRepublish(replica))
+	if own.Generation == 0 || node == nil {
+		return false
+	}
+	reportedDone := progressOf(node) == progress{generation: own.Generation}
+	return !reportedDone || f.mustRepublish(replica)
 }
 
 // mustRepublish reports whether a user or a restored snapshot has replaced the published state.

@@ -174,8 +174,9 @@ func countOldPods(m *messages.CAStatus, replica *journal.State, state *pki.CASta
 			return err
 		}
 		p := o.(*corev1.Pod)
-		if !slices.ContainsFunc(p.Status.ContainerStatuses, isOld) && !slices.ContainsFunc(p.Status.InitContainerStatuses, isOld) ||
-			!slices.Contains(podrefs.SourcesOf(p), api.Key{Resource: api.ConfigMaps, Namespace: p.Namespace, Name: "kube-root-ca.crt"}) {
+		hasOldContainer := slices.ContainsFunc(p.Status.ContainerStatuses, isOld) || slices.ContainsFunc(p.Status.InitContainerStatuses, isOld)
+		caBundle := api.Key{Resource: api.ConfigMaps, Namespace: p.Namespace, Name: "kube-root-ca.crt"}
+		if !hasOldContainer || !slices.Contains(podrefs.SourcesOf(p), caBundle) {
 			continue
 		}
 		if m.OldPods++; len(m.Examples) < examples {

@@ -226,7 +226,9 @@ func (s *Server) authorize(ctx context.Context, r request) (role pki.Role, t *to
 // checkToken validates r against the stored token t. node and name are the results of nodeOf.
 func (s *Server) checkToken(r request, t *token, node *corev1.Node, name string) error {
 	now := s.c.Now()
-	if !r.token.Proves(t.id, t.role, t.proof) || !now.Before(t.expires) || t.machine != "" && t.machine != r.machine {
+	expired := !now.Before(t.expires)
+	boundToOtherHost := t.machine != "" && t.machine != r.machine
+	if !r.token.Proves(t.id, t.role, t.proof) || expired || boundToOtherHost {
 		return errToken
 	}
 	if err := errors.Join(pki.Clocks(now, r.clock), features.CheckVersion(r.node)); err != nil {

@@ -293,8 +293,10 @@ func (d *decoder) change(m *messages.SnapshotChange) error {
 	} else if m.GetCurrent() {
 		c.New = d.bySeq[c.Seq]
 	}
-	if (c.Old == nil) != (m.GetOld() == nil && m.GetOldSequence() == 0) ||
-		(c.New == nil) != (m.GetMade() == nil && !m.GetCurrent()) || c.Old == nil && c.New == nil {
+	oldMismatch := (c.Old == nil) != (m.GetOld() == nil && m.GetOldSequence() == 0)
+	newMismatch := (c.New == nil) != (m.GetMade() == nil && !m.GetCurrent())
+	empty := c.Old == nil && c.New == nil
+	if oldMismatch || newMismatch || empty {
 		return fmt.Errorf("damaged: change %d refers to a missing object", c.Seq)
 	}
 	d.changes = append(d.changes, c)

@@ -29,11 +29,16 @@ func newRoster(all []Member) *Roster {
 func (m *Membership) Roster() *Roster {
 	all := m.Members()
 	r := m.roster.Load()
-	if r == nil || len(r.all) != len(all) || len(all) > 0 && &r.all[0] != &all[0] {
+	if r == nil || !r.builtFrom(all) {
 		r = newRoster(all)
 		m.roster.Store(r)
 	}
 	return r
+}
+
+// builtFrom reports whether r indexes this very slice. Providers never modify a slice that they have returned.
+func (r *Roster) builtFrom(all []Member) bool {
+	return len(r.all) == len(all) && (len(all) == 0 || &r.all[0] == &all[0])
 }
 
 // Servers returns the members that claim the server role, sorted by name.

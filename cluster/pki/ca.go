@@ -180,7 +180,8 @@ func (c *CA) signNode(i Identity, key crypto.PublicKey, now, expires time.Time, 
 func (c *CA) User(name string, groups []string, key crypto.PublicKey, ttl time.Duration, now time.Time) (*x509.Certificate, error) {
 	ttl = cmp.Or(ttl, UserLife)
 	printable := func(s string) bool {
-		return s != "" && len(s) <= 256 && !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f || r == '\ufffd' })
+		unprintable := func(r rune) bool { return r < ' ' || r == 0x7f || r == '\ufffd' }
+		return s != "" && len(s) <= 256 && !strings.ContainsFunc(s, unprintable)
 	}
 	switch {
 	case !printable(name):

@@ -33,7 +33,8 @@ const verifiedCacheSize = 8192 // enough for all nodes and users
 
 func newTrust(state *CAState) (trust, error) {
 	ca := state.Signer.Certificate
-	if len(ca.URIs) != 1 || ca.URIs[0].Scheme != scheme || ca.URIs[0].Host == "" || !ca.IsCA {
+	hasClusterURI := len(ca.URIs) == 1 && ca.URIs[0].Scheme == scheme && ca.URIs[0].Host != ""
+	if !hasClusterURI || !ca.IsCA {
 		return trust{}, errors.New("it is not the certificate of a cluster's CA")
 	}
 	t := trust{state: state, ca: ca, pool: x509.NewCertPool(), cluster: ca.URIs[0].Host, verified: lru.New(verifiedCacheSize)}

@@ -79,7 +79,9 @@ func reschedulePods(saved, now *journal.State) (changes []journal.Change, err er
 			return nil, err
 		}
 		p := o.(*corev1.Pod)
-		if _, here := now.Get(api.Key{Resource: "nodes", Name: p.Spec.NodeName}); here || p.Spec.NodeName == "" || p.DeletionTimestamp != nil || api.Ended(p.Status.Phase) {
+		_, nodeExists := now.Get(api.Key{Resource: "nodes", Name: p.Spec.NodeName})
+		inactive := p.DeletionTimestamp != nil || api.Ended(p.Status.Phase)
+		if nodeExists || p.Spec.NodeName == "" || inactive {
 			continue
 		}
 		p = p.DeepCopy()

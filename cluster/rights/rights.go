@@ -276,7 +276,8 @@ func MayLabel(was, is map[string]string) error {
 		}
 		prefix, _, found := strings.Cut(key, "/")
 		reserved := found && (inDomain(prefix, "kubernetes.io") || inDomain(prefix, "k8s.io"))
-		if found && inDomain(prefix, corev1.LabelNamespaceNodeRestriction) || reserved && !kubelet.IsKubeletLabel(key) {
+		restricted := found && inDomain(prefix, corev1.LabelNamespaceNodeRestriction)
+		if restricted || reserved && !kubelet.IsKubeletLabel(key) {
 			return fmt.Errorf("a node cannot set the label %s", key)
 		}
 	}

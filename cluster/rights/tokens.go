@@ -15,7 +15,8 @@ import (
 // API server's audiences.
 func Token(o Objects, node, namespace string, spec authenticationv1.TokenRequestSpec, own []string) error {
 	ref := spec.BoundObjectRef
-	if ref == nil || ref.APIVersion != "v1" || ref.Kind != "Pod" || ref.Name == "" || ref.UID == "" {
+	boundToPod := ref != nil && ref.APIVersion == "v1" && ref.Kind == "Pod"
+	if !boundToPod || ref.Name == "" || ref.UID == "" {
 		return errors.New("a node can request only tokens that are bound to a pod by name and UID")
 	}
 	pod, err := get[*corev1.Pod](o, api.Key{Resource: pods, Namespace: namespace, Name: ref.Name})

@@ -32,7 +32,9 @@ func (s *Store) withRenewal(r *journal.Record, o api.Object) api.Object {
 		return o
 	}
 	renewed, _ := lastRenewal(node, time.Now())
-	if stored := lease.Spec.RenewTime; renewed.IsZero() || stored != nil && !renewed.After(stored.Time) && !wallclock.IsFuture(stored.Time, time.Now()) {
+	stored := lease.Spec.RenewTime
+	storedIsCurrent := stored != nil && !renewed.After(stored.Time) && !wallclock.IsFuture(stored.Time, time.Now())
+	if renewed.IsZero() || storedIsCurrent {
 		return o
 	}
 	lease = lease.DeepCopy()

@@ -417,7 +417,12 @@ func (s *kindStorage) CompactRevision() int64 { return 0 }
 // although its object is deleted.
 func deletePreconditions(p *storage.Preconditions, current runtime.Object) *storage.Preconditions {
 	o, ok := current.(metav1.Object)
-	if p == nil || !ok || o.GetDeletionGracePeriodSeconds() == nil || *o.GetDeletionGracePeriodSeconds() > 0 || len(o.GetFinalizers()) > 0 {
+	if p == nil || !ok {
+		return p
+	}
+	grace := o.GetDeletionGracePeriodSeconds()
+	final := grace != nil && *grace <= 0 && len(o.GetFinalizers()) == 0
+	if !final {
 		return p
 	}
 	return &storage.Preconditions{UID: p.UID}

@@ -206,7 +206,9 @@ func (w *watcher) nextBookmark() time.Duration {
 // change.
 func (w *watcher) event(c journal.Changed) (watch.Event, error) {
 	record := cmp.Or(c.New, c.Old)
-	if w.namespace != "" && record.Key.Namespace != w.namespace || w.name != "" && record.Key.Name != w.name {
+	otherNamespace := w.namespace != "" && record.Key.Namespace != w.namespace
+	otherName := w.name != "" && record.Key.Name != w.name
+	if otherNamespace || otherName {
 		return watch.Event{}, nil
 	}
 	var was, is runtime.Object

@@ -112,8 +112,9 @@ func (p *autopilotDelegate) FilterFailedServerRemovals(_ *autopilot.Config, _ *a
 		for _, s := range servers {
 			since, ok := p.deadSince[s.ID]
 			progress, responded := p.journal.followers.get(s.ID, p.journal.leaderTerm.Load())
-			if ok && time.Since(since) >= p.journal.options.DeadTime &&
-				(!responded || time.Since(progress.lastContact) >= p.journal.options.DeadTime) {
+			reportedDead := ok && time.Since(since) >= p.journal.options.DeadTime
+			unreachable := !responded || time.Since(progress.lastContact) >= p.journal.options.DeadTime
+			if reportedDead && unreachable {
 				gone = append(gone, s)
 			}
 		}

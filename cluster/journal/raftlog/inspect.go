@@ -200,7 +200,9 @@ func (i *inspection) catchingUp() bool { return i.ballot.getString(catchUpKey) !
 
 // ballotLost reports whether the ballot is missing, unreadable or an older copy.
 func (i *inspection) ballotLost() bool {
-	return i.ballotCorrupt || i.ballot.generation < i.watermark.Generation || i.readable > 0 && i.ballot.getString(serverKey) == ""
+	olderCopy := i.ballot.generation < i.watermark.Generation
+	missing := i.readable > 0 && i.ballot.getString(serverKey) == ""
+	return i.ballotCorrupt || olderCopy || missing
 }
 
 // damage returns a [*DamageError] if the journal has lost data that cannot be regenerated.

@@ -31,11 +31,14 @@ func (j *Journal) reserveLoop() {
 			failedAt = time.Time{}
 		}
 		low = j.space.isLow()
-		if low && j.leaderTerm.Load() != 0 && j.otherVoters() > 0 && (transferredAt.IsZero() || time.Since(transferredAt) >= lowSpaceTransferInterval) {
+		transferAllowed := transferredAt.IsZero() || time.Since(transferredAt) >= lowSpaceTransferInterval
+		leadsOnLowSpace := low && j.leaderTerm.Load() != 0
+		if leadsOnLowSpace && j.otherVoters() > 0 && transferAllowed {
 			transferredAt = time.Now()
 			j.transferOnLowSpace()
 		}
-		if err != nil || !failedAt.IsZero() && (low || time.Since(failedAt) < reserveRetryInterval) {
+		backingOff := !failedAt.IsZero() && (low || time.Since(failedAt) < reserveRetryInterval)
+		if err != nil || backingOff {
 			continue // Propose reports err to writers
 		}
 		if logged := j.fsm.appliedBytes.Load(); logged-measuredAt >= growth/2 {
