@@ -48,7 +48,7 @@ var APIService = Key{Resource: "services", Namespace: metav1.NamespaceDefault, N
 // DNSService names the cluster DNS address.
 var DNSService = Key{Resource: "services", Namespace: metav1.NamespaceSystem, Name: "kube-dns"}
 
-// API is the address of [APIService], the first.
+// API returns the address of [APIService]: the first of the range.
 func (r ServiceRange) API() netip.Addr { return r.nth(1) }
 
 // DNS is the address of the cluster's DNS server, the tenth. Only [DNSService] gets it.
@@ -89,10 +89,10 @@ func AddressTerm(a string) string {
 	return "clusterip=" + a
 }
 
-// NodePortTerm is the term of a port on every machine.
+// NodePortTerm is the index term of a node port.
 func NodePortTerm(port int32) string { return fmt.Sprintf("nodeport=%d", port) }
 
-// ServiceTerms are the index terms of all that a service has alone.
+// ServiceTerms returns the index terms of a Service's exclusive allocations: its cluster IPs and node ports.
 func ServiceTerms(s *corev1.Service) (terms []string) {
 	for _, a := range clusterIPs(s) {
 		if a != "" && a != corev1.ClusterIPNone {
@@ -118,8 +118,8 @@ func clusterIPs(s *corev1.Service) []string {
 	return all
 }
 
-// OutsideTerms are the index terms of where clients from outside look for a
-// service, which may be where another one wants to be found.
+// OutsideTerms returns the index terms of a Service's load balancer ports and external IPs. Other Services can
+// request the same ones.
 func OutsideTerms(s *corev1.Service) (terms []string) {
 	if s == nil {
 		return nil
@@ -135,8 +135,8 @@ func OutsideTerms(s *corev1.Service) (terms []string) {
 	return terms
 }
 
-// BalancerTerm is the term of a load balancer's port: each has the addresses of
-// the machines.
+// BalancerTerm is the index term of a load balancer's port. It has no address, because load balancers share the
+// nodes' addresses.
 func BalancerTerm(p corev1.ServicePort) string {
 	return fmt.Sprintf("balancer=%s/%d", p.Protocol, p.Port)
 }
@@ -146,7 +146,7 @@ func ExternalTerm(ip string, p corev1.ServicePort) string {
 	return fmt.Sprintf("external=%s/%s/%d", ip, p.Protocol, p.Port)
 }
 
-// nodePorts are a service's, the health check's last.
+// nodePorts returns a Service's node ports, with the health check's last.
 func nodePorts(s *corev1.Service) (ports []int32) {
 	for _, p := range s.Spec.Ports {
 		ports = append(ports, p.NodePort)
@@ -258,19 +258,19 @@ func (r ServiceRange) Reallocate(s, old *corev1.Service, taken func(term string)
 	return nil
 }
 
-// hasNodePorts tells whether each of a service's ports is one of the machines'.
+// hasNodePorts reports whether each port of a Service needs a node port.
 func hasNodePorts(s *corev1.Service) bool {
 	return s.Spec.Type == corev1.ServiceTypeNodePort ||
 		s.Spec.Type == corev1.ServiceTypeLoadBalancer && ptr.Deref(s.Spec.AllocateLoadBalancerNodePorts, true)
 }
 
-// In Kubernetes' words.
+// These errors have Kubernetes' wording.
 var (
 	errAddressTaken = errors.New("provided IP is already allocated")
 	errPortTaken    = errors.New("provided port is already allocated")
 )
 
-// Free is an address that no service has.
+// Free returns an unallocated address.
 func (r ServiceRange) Free(seed uint64, taken func(term string) bool) (netip.Addr, bool) {
 	size := r.size()
 	n, ok := pick(seed, min(max(16, (size+2)/16), 256), size, func(n uint32) bool {
@@ -280,7 +280,7 @@ func (r ServiceRange) Free(seed uint64, taken func(term string) bool) (netip.Add
 	return r.nth(n + 1), ok
 }
 
-// pick is a free number below size, where those below kept are used last.
+// pick returns a free number below size. Numbers below kept are used last.
 func pick(seed uint64, kept, size uint32, free func(n uint32) bool) (uint32, bool) {
 	kept = min(kept, size)
 	first := uint32(seed % uint64(max(size-kept, 1)))

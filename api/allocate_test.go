@@ -16,19 +16,19 @@ import (
 	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
-// pool gives services their addresses and ports, and remembers who has what.
+// pool allocates cluster IPs and node ports to Services, and records their owners.
 type pool struct {
 	api.ServiceRange
-	held  map[string]types.UID
-	asked int // how often, for a term
+	held    map[string]types.UID
+	lookups int // the number of index lookups
 }
 
 func newPool(cidr string) *pool {
 	return &pool{ServiceRange: api.ServiceRange{Prefix: netip.MustParsePrefix(cidr)}, held: map[string]types.UID{}}
 }
 
-func (p *pool) give(s *corev1.Service) error {
-	taken := func(term string) bool { p.asked++; u, ok := p.held[term]; return ok && u != s.UID }
+func (p *pool) allocate(s *corev1.Service) error {
+	taken := func(term string) bool { p.lookups++; u, ok := p.held[term]; return ok && u != s.UID }
 	err := p.Reallocate(s, nil, taken, func(f clusternet.Family, seed uint64) (netip.Addr, bool) { return p.Of(f).Free(seed, taken) })
 	if err == nil {
 		for _, term := range api.ServiceTerms(s) {
@@ -51,20 +51,20 @@ func TestEveryAddressOfARangeIsGivenOnce(t *testing.T) {
 	seen := map[string]int{}
 	for i := range 253 { // 256 without the first, the last and the DNS server's
 		s := anyService(fmt.Sprint("u", i), corev1.ServiceTypeClusterIP)
-		if err := p.give(s); err != nil {
+		if err := p.allocate(s); err != nil {
 			t.Fatalf("service %d: %v", i, err)
 		}
 		a := netip.MustParseAddr(s.Spec.ClusterIP)
 		if was, ok := seen[a.String()]; ok || p.Check(a) != nil || len(s.Spec.ClusterIPs) != 1 || s.Spec.ClusterIPs[0] != a.String() {
 			t.Errorf("%d and %d have %s, %v", was, i, a, p.Check(a))
 		}
-		// The lower sixteenth is kept for those who choose for themselves.
+		// The lowest sixteenth is reserved for explicit requests.
 		if low := a.As4()[3] <= 16; low != (i >= 253-15) {
 			t.Errorf("service %d has %s", i, a)
 		}
 		seen[a.String()] = i
 	}
-	err := p.give(anyService("more", corev1.ServiceTypeClusterIP))
+	err := p.allocate(anyService("more", corev1.ServiceTypeClusterIP))
 	if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "every address of the service range 10.9.8.0/24 is taken; delete unused Services") {
 		t.Errorf("one too many: %v", err)
 	}
@@ -78,7 +78,7 @@ func TestEveryNodePortIsGivenOnce(t *testing.T) {
 	seen := map[int32]bool{}
 	for i := range (api.NodePortLast - api.NodePortFirst + 1) / 2 {
 		s := anyService(fmt.Sprint("u", i), corev1.ServiceTypeNodePort, 1, 2)
-		if err := p.give(s); err != nil {
+		if err := p.allocate(s); err != nil {
 			t.Fatalf("service %d: %v", i, err)
 		}
 		for _, port := range s.Spec.Ports {
@@ -88,26 +88,26 @@ func TestEveryNodePortIsGivenOnce(t *testing.T) {
 			seen[port.NodePort] = true
 		}
 	}
-	p.asked = 0
-	err := p.give(anyService("more", corev1.ServiceTypeNodePort, 1, 2, 3, 4, 5))
-	if all := api.NodePortLast - api.NodePortFirst + 1; p.asked > all+10 {
-		t.Errorf("it asked %d times for %d ports", p.asked, all)
+	p.lookups = 0
+	err := p.allocate(anyService("more", corev1.ServiceTypeNodePort, 1, 2, 3, 4, 5))
+	if all := api.NodePortLast - api.NodePortFirst + 1; p.lookups > all+10 {
+		t.Errorf("%d lookups for %d ports, want about one each", p.lookups, all)
 	}
 	if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "spec.ports[0].nodePort") || !strings.Contains(err.Error(), "every port from 30000 to 32767 is taken; delete unused Services") {
 		t.Errorf("one too many: %v", err)
 	}
 }
 
-func TestWhatIsChosenFollowsFromTheUID(t *testing.T) {
+func TestAllocationIsDeterminedByTheUID(t *testing.T) {
 	for _, uid := range []string{"a", "b"} {
 		one, other := anyService(uid, corev1.ServiceTypeNodePort, 7), anyService(uid, corev1.ServiceTypeNodePort, 9)
 		for _, s := range []*corev1.Service{one, other} {
-			if err := newPool("10.96.0.0/16").give(s); err != nil {
+			if err := newPool("10.96.0.0/16").allocate(s); err != nil {
 				t.Fatal(err)
 			}
 		}
 		if one.Spec.ClusterIP != other.Spec.ClusterIP || one.Spec.Ports[0].NodePort != other.Spec.Ports[0].NodePort {
-			t.Errorf("%s, %d and then %s, %d", one.Spec.ClusterIP, one.Spec.Ports[0].NodePort, other.Spec.ClusterIP, other.Spec.Ports[0].NodePort)
+			t.Errorf("the same UID got %s, %d and then %s, %d", one.Spec.ClusterIP, one.Spec.Ports[0].NodePort, other.Spec.ClusterIP, other.Spec.Ports[0].NodePort)
 		}
 	}
 }
@@ -116,15 +116,15 @@ func TestAllocate(t *testing.T) {
 	p := newPool("10.96.0.0/16")
 	first := anyService("first", corev1.ServiceTypeNodePort, 30001)
 	first.Spec.ClusterIP, first.Spec.ClusterIPs = "10.96.1.1", []string{"10.96.1.1"}
-	if err := p.give(first); err != nil {
+	if err := p.allocate(first); err != nil {
 		t.Fatal(err)
 	}
-	if err := p.give(first); err != nil {
-		t.Errorf("what a service has already: %v", err)
+	if err := p.allocate(first); err != nil {
+		t.Errorf("reallocating a Service's own address and port: %v", err)
 	}
 
 	same := anyService("same", corev1.ServiceTypeNodePort, 5, 5, 6, 30002)
-	if err := p.give(same); err != nil {
+	if err := p.allocate(same); err != nil {
 		t.Fatal(err)
 	}
 	ports := same.Spec.Ports
@@ -134,22 +134,22 @@ func TestAllocate(t *testing.T) {
 
 	unsaid := anyService("unsaid", corev1.ServiceTypeNodePort, 0, 0)
 	unsaid.Spec.ClusterIP = ""
-	if err := p.give(unsaid); err != nil || unsaid.Spec.Ports[0].NodePort == unsaid.Spec.Ports[1].NodePort || unsaid.Spec.Ports[0].NodePort < 30000 || unsaid.Spec.ClusterIP == "" {
-		t.Errorf("nothing said: %v, %+v", err, unsaid.Spec)
+	if err := p.allocate(unsaid); err != nil || unsaid.Spec.Ports[0].NodePort == unsaid.Spec.Ports[1].NodePort || unsaid.Spec.Ports[0].NodePort < 30000 || unsaid.Spec.ClusterIP == "" {
+		t.Errorf("empty fields were not allocated: %v, %+v", err, unsaid.Spec)
 	}
 	for name, s := range map[string]*corev1.Service{
 		"of no machine": anyService("x", corev1.ServiceTypeClusterIP, 0),
 		"unwanted":      anyService("y", corev1.ServiceTypeLoadBalancer, 0),
 	} {
 		s.Spec.AllocateLoadBalancerNodePorts = ptr.To(false)
-		if err := p.give(s); err != nil || s.Spec.Ports[0].NodePort != 0 {
-			t.Errorf("%s: %v, %d", name, err, s.Spec.Ports[0].NodePort)
+		if err := p.allocate(s); err != nil || s.Spec.Ports[0].NodePort != 0 {
+			t.Errorf("%s: error %v, node port %d; want neither", name, err, s.Spec.Ports[0].NodePort)
 		}
 	}
 
 	bad := anyService("bad", corev1.ServiceTypeLoadBalancer, 30001, 30002)
 	bad.Spec.ClusterIP, bad.Spec.ClusterIPs, bad.Spec.HealthCheckNodePort = "10.96.1.1", []string{"10.96.1.1"}, 30001
-	err := p.give(bad)
+	err := p.allocate(bad)
 	for _, want := range []string{
 		"spec.clusterIPs: Invalid value: [\"10.96.1.1\"]: failed to allocate IP 10.96.1.1: provided IP is already allocated",
 		"spec.ports[0].nodePort: Invalid value: 30001: provided port is already allocated",
@@ -163,7 +163,7 @@ func TestAllocate(t *testing.T) {
 
 	none := anyService("none", corev1.ServiceTypeExternalName)
 	none.Spec.ClusterIP = ""
-	if err := p.give(none); err != nil || len(api.ServiceTerms(none)) != 0 {
-		t.Errorf("a name: %v, %v", err, api.ServiceTerms(none))
+	if err := p.allocate(none); err != nil || len(api.ServiceTerms(none)) != 0 {
+		t.Errorf("ExternalName Service: error %v, terms %v; want neither", err, api.ServiceTerms(none))
 	}
 }

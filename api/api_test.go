@@ -54,7 +54,7 @@ func TestEveryKindIsEncodedAndDecodedUnchanged(t *testing.T) {
 		want.SetResourceVersion("12")
 		want.GetObjectKind().SetGroupVersionKind(k.GroupVersionKind)
 		if d := cmp.Diff(want, got); d != "" {
-			t.Errorf("%s: %s", k.Kind, d)
+			t.Errorf("%s changed in the round trip (-want +got): %s", k.Kind, d)
 		}
 		again, err := api.Encode(got)
 		if err != nil {

@@ -1,6 +1,6 @@
 package api
 
-//lint:file-ignore SA1019 Endpoints are deprecated, and what clients of Kubernetes go on using
+//lint:file-ignore SA1019 Endpoints are deprecated, but Kubernetes clients still use them
 
 import (
 	"reflect"
@@ -27,9 +27,9 @@ import (
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 )
 
-// kinds is every built-in kind that Kubernetes stores and serves by default. Those
-// that Troupe's actors act on come first; of the others Kubernetes' own code knows
-// every field, and where nothing acts on them yet, that is said. The group troupe.sh comes last.
+// kinds lists every built-in kind that Kubernetes stores and serves by default. The kinds that Troupe's actors
+// implement come first. The others are handled by Kubernetes' own code, or have a note that nothing acts on them
+// ([Kind.Idle]). The group troupe.sh comes last.
 var kinds = append([]*Kind{
 	ours[corev1.Namespace](corev1.SchemeGroupVersion, "namespaces", cluster),
 	ours[corev1.Node](corev1.SchemeGroupVersion, "nodes", cluster),
@@ -92,15 +92,16 @@ var kinds = append([]*Kind{
 	theirs[resourcev1.ResourceSlice](resourcev1.SchemeGroupVersion, "resourceslices", cluster, "Dynamic Resource Allocation is not implemented"),
 }, troupeKinds()...)
 
-// RuntimeClasses is their resource.
+// RuntimeClasses is the resource name of RuntimeClass objects.
 const RuntimeClasses = "runtimeclasses.node.k8s.io"
 
-// Where objects stand.
+// The scopes of a kind.
 const (
 	cluster    = false
 	namespaced = true
 )
 
+// ours declares a kind that Troupe's actors implement.
 func ours[T any](gv schema.GroupVersion, resource string, in bool) *Kind {
 	name := reflect.TypeFor[T]().Name()
 	return &Kind{
@@ -109,8 +110,9 @@ func ours[T any](gv schema.GroupVersion, resource string, in bool) *Kind {
 	}
 }
 
+// theirs declares a kind that is left to Kubernetes' code. idle is its [Kind.Idle].
 func theirs[T any](gv schema.GroupVersion, resource string, in bool, idle string) *Kind {
 	k := ours[T](gv, resource, in)
-	k.Idle, k.theirs = idle, true
+	k.Idle, k.upstream = idle, true
 	return k
 }

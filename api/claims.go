@@ -7,7 +7,7 @@ import (
 	"k8s.io/component-helpers/storage/ephemeral"
 )
 
-// The resources of storage.
+// The resource names of the storage kinds.
 const (
 	Claims         = "persistentvolumeclaims"
 	Volumes        = "persistentvolumes"
@@ -21,7 +21,7 @@ const (
 // AttachAnnotation is on the Nodes to which Kubernetes' controller attaches volumes.
 const AttachAnnotation = "volumes.kubernetes.io/controller-managed-attach-detach"
 
-// ClaimOf is the name of the claim behind a volume of a pod; empty: there is none.
+// ClaimOf returns the name of the PVC behind a pod's volume, or "" if there is none.
 func ClaimOf(p *corev1.Pod, v *corev1.Volume) string {
 	switch {
 	case v.PersistentVolumeClaim != nil:
@@ -32,7 +32,7 @@ func ClaimOf(p *corev1.Pod, v *corev1.Volume) string {
 	return ""
 }
 
-// ClaimsOf are the claims that a pod names, each once.
+// ClaimsOf returns the PVCs that a pod refers to, without duplicates.
 func ClaimsOf(p *corev1.Pod) (keys []Key) {
 	for i := range p.Spec.Volumes {
 		key := Key{Resource: Claims, Namespace: p.Namespace, Name: ClaimOf(p, &p.Spec.Volumes[i])}
@@ -43,17 +43,17 @@ func ClaimsOf(p *corev1.Pod) (keys []Key) {
 	return keys
 }
 
-// LastingClaimsOf are those of them that the next pod will have too.
+// LastingClaimsOf returns the PVCs that outlive the pod: all but those of generic ephemeral volumes.
 func LastingClaimsOf(p *corev1.Pod) []Key {
 	return slices.DeleteFunc(ClaimsOf(p), func(k Key) bool {
 		return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return v.Ephemeral != nil && ClaimOf(p, &v) == k.Name })
 	})
 }
 
-// Claiming is the term that finds the pods that name a claim.
+// Claiming returns the index term for the pods that refer to a PVC.
 func Claiming(claim Key) string { return "claim=" + claim.Namespace + "/" + claim.Name }
 
-// MakesClaims is the term that finds the pods for which claims are to be made.
+// MakesClaims is the index term for the pods with generic ephemeral volumes.
 const MakesClaims = "volume=ephemeral"
 
 func storageTerms(p *corev1.Pod) (terms []string) {

@@ -12,8 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/serializer/protobuf"
 )
 
-// codec reads envelopes of any shape. The usual one is made and opened here: codec copies
-// each object twice for that.
+// codec decodes any protobuf envelope (runtime.Unknown). It copies each object twice, so this file encodes and
+// decodes the usual form of the envelope directly.
 var codec = func() *protobuf.Serializer {
 	stored := runtime.NewScheme()
 	for _, k := range kinds {
@@ -31,13 +31,12 @@ type message interface {
 }
 
 const (
-	envelopeRoom = 128
-	closing      = "\x1a\x00\x22\x00" // of an envelope: it names no encoding and no type of content
+	envelopePrefixCap = 128
+	envelopeSuffix    = "\x1a\x00\x22\x00" // the empty contentEncoding and contentType fields
 )
 
-// Encode is the object as it is kept and sent: Kubernetes' protobuf encoding
-// of its external version with the usual envelope, without resourceVersion. One of
-// a custom resource or of the group troupe.sh is JSON.
+// Encode returns the stored and transmitted form of o: Kubernetes' protobuf encoding of the external version, in
+// the usual envelope and without resourceVersion. Custom resources and the kinds of troupe.sh are encoded as JSON.
 func Encode(o Object) ([]byte, error) {
 	if c, ok := o.(*Custom); ok {
 		return c.encode()
@@ -54,13 +53,13 @@ func Encode(o Object) ([]byte, error) {
 		o.SetResourceVersion("")
 	}
 	size := o.(message).Size()
-	data := openingOf(k, make([]byte, 0, envelopeRoom))
+	data := appendEnvelopePrefix(k, make([]byte, 0, envelopePrefixCap))
 	data = protowire.AppendVarint(data, uint64(size))
-	data = append(make([]byte, 0, len(data)+size+len(closing)), data...)
+	data = append(make([]byte, 0, len(data)+size+len(envelopeSuffix)), data...)
 	if _, err := o.(message).MarshalToSizedBuffer(data[len(data) : len(data)+size]); err != nil {
 		return nil, fmt.Errorf("encode %s: %w", KeyOf(o), err)
 	}
-	return append(data[:len(data)+size], closing...), nil
+	return append(data[:len(data)+size], envelopeSuffix...), nil
 }
 
 // Decode is the inverse of [Encode] for the object of that key; seq becomes its
@@ -77,8 +76,7 @@ func Decode(key Key, value []byte, seq uint64) (Object, error) {
 	if err := unmarshal(k, value, o); err != nil {
 		return nil, fmt.Errorf("decode %s: %w", key, err)
 	}
-	// A quantity remembers its text when it is first encoded. That is a write, and has to
-	// be over before readers share the object.
+	// A quantity caches its string when it is first encoded. Trigger that write before readers share the object.
 	if m, ok := o.(message); ok {
 		m.Size()
 	}
@@ -87,8 +85,8 @@ func Decode(key Key, value []byte, seq uint64) (Object, error) {
 	return o, nil
 }
 
-// Same tells whether two objects of a built-in kind are stored alike, and have one version. It
-// is far quicker than a comparison by reflection.
+// Same reports whether two objects of a built-in kind have the same encoding and resourceVersion. It is much
+// faster than a comparison by reflection.
 func Same(a, b Object) bool {
 	if _, ok := a.(message); !ok {
 		one, err := Encode(a)
@@ -107,8 +105,8 @@ func unmarshal(k *Kind, value []byte, into Object) error {
 	if k.JSON {
 		return json.Unmarshal(value, into)
 	}
-	if rest, usual := bytes.CutPrefix(value, openingOf(k, make([]byte, 0, envelopeRoom))); usual {
-		if object, n := protowire.ConsumeBytes(rest); n >= 0 && string(rest[n:]) == closing {
+	if rest, usual := bytes.CutPrefix(value, appendEnvelopePrefix(k, make([]byte, 0, envelopePrefixCap))); usual {
+		if object, n := protowire.ConsumeBytes(rest); n >= 0 && string(rest[n:]) == envelopeSuffix {
 			return into.(message).Unmarshal(object)
 		}
 	}
@@ -119,8 +117,8 @@ func unmarshal(k *Kind, value []byte, into Object) error {
 	return err
 }
 
-// openingOf appends what stands in an envelope before the length of its object.
-func openingOf(k *Kind, to []byte) []byte {
+// appendEnvelopePrefix appends the part of an envelope that precedes the object's length.
+func appendEnvelopePrefix(k *Kind, to []byte) []byte {
 	version := k.GroupVersion().String()
 	to = protowire.AppendTag(append(to, Magic...), envelopeType, protowire.BytesType)
 	to = protowire.AppendVarint(to, uint64(2+protowire.SizeBytes(len(version))+protowire.SizeBytes(len(k.Kind))))
@@ -129,10 +127,9 @@ func openingOf(k *Kind, to []byte) []byte {
 	return protowire.AppendTag(to, envelopeObject, protowire.BytesType)
 }
 
-// Shallow is a copy of o that shares everything below its first level, which
-// is enough to set plain fields of its metadata.
+// Shallow returns a shallow copy of o, on which the caller can set scalar metadata fields.
 func Shallow(o Object) Object {
-	if c, ok := o.(*Custom); ok { // whose metadata is a level further down
+	if c, ok := o.(*Custom); ok { // its metadata is a nested map
 		return c.DeepCopyObject().(Object)
 	}
 	c := reflect.New(reflect.TypeOf(o).Elem())

@@ -24,8 +24,8 @@ func protobufKinds() []*api.Kind {
 	return slices.DeleteFunc(slices.Clone(api.Kinds()), func(k *api.Kind) bool { return k.JSON })
 }
 
-// anyObjects has some of each kind, filled by chance.
-func anyObjects(t *testing.T, each func(k *api.Kind, o api.Object, value []byte)) {
+// randomObjects calls each with randomly filled objects of every protobuf kind.
+func randomObjects(t *testing.T, each func(k *api.Kind, o api.Object, value []byte)) {
 	filler := fuzzer.FuzzerFor(metafuzzer.Funcs, rand.NewSource(1), serializer.NewCodecFactory(kubescheme.Scheme)).MaxDepth(8)
 	for _, k := range protobufKinds() {
 		for range 10 {
@@ -40,9 +40,9 @@ func anyObjects(t *testing.T, each func(k *api.Kind, o api.Object, value []byte)
 	}
 }
 
-func TestTheEncodingIsKubernetesOwn(t *testing.T) {
+func TestTheEncodingMatchesKubernetes(t *testing.T) {
 	theirs := protobuf.NewSerializer(kubescheme.Scheme, kubescheme.Scheme)
-	anyObjects(t, func(k *api.Kind, o api.Object, value []byte) {
+	randomObjects(t, func(k *api.Kind, o api.Object, value []byte) {
 		o.SetResourceVersion("")
 		o.GetObjectKind().SetGroupVersionKind(k.GroupVersionKind)
 		if want, err := runtime.Encode(theirs, o); err != nil || !bytes.Equal(value, want) {
@@ -61,7 +61,7 @@ func TestTheEncodingIsKubernetesOwn(t *testing.T) {
 func TestSameSeesADifferenceOfTheSameSize(t *testing.T) {
 	a, b := &corev1.Pod{Spec: corev1.PodSpec{NodeName: "a"}}, &corev1.Pod{Spec: corev1.PodSpec{NodeName: "b"}}
 	if api.Same(a, b) || api.Same(a, &corev1.Pod{}) {
-		t.Error("they count as the same")
+		t.Error("Same is true for different pods")
 	}
 }
 
@@ -73,7 +73,7 @@ func TestLabelsAndSelectorsAreReadWithoutDecoding(t *testing.T) {
 		}
 		return all
 	}
-	anyObjects(t, func(k *api.Kind, o api.Object, value []byte) {
+	randomObjects(t, func(k *api.Kind, o api.Object, value []byte) {
 		if got := read(api.LabelsIn(value)); !maps.Equal(got, o.GetLabels()) {
 			t.Fatalf("%s: the labels are %q, want %q", k.Kind, got, o.GetLabels())
 		}
@@ -86,9 +86,9 @@ func TestLabelsAndSelectorsAreReadWithoutDecoding(t *testing.T) {
 	})
 }
 
-// The race detector is the judge.
-func TestReadersEncodeADecodedObjectSideBySide(t *testing.T) {
-	size := resource.MustParse("64Mi") // whose text a quantity does not keep when it is parsed
+// This test relies on the race detector.
+func TestADecodedObjectCanBeEncodedConcurrently(t *testing.T) {
+	size := resource.MustParse("64Mi") // parsing does not cache this value's string
 	pod := &corev1.Pod{Spec: corev1.PodSpec{Volumes: []corev1.Volume{{VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{SizeLimit: &size}}}}}}
 	value, _ := api.Encode(pod)
 	shared, err := api.Decode(api.KeyOf(pod), value, 1)
@@ -99,7 +99,7 @@ func TestReadersEncodeADecodedObjectSideBySide(t *testing.T) {
 	for range 2 {
 		readers.Go(func() {
 			if again, err := api.Encode(shared); err != nil || !bytes.Equal(again, value) {
-				t.Errorf("%q, %v", again, err)
+				t.Errorf("encoded again as %q, %v; want the original bytes", again, err)
 			}
 		})
 	}

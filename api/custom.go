@@ -13,16 +13,15 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// Definitions is the resource of the objects that define kinds. The name of each is
-// the [Key.Resource] of the objects that it defines.
+// Definitions is the resource name of CustomResourceDefinitions (CRDs). A CRD's name is the [Key.Resource] of its
+// objects.
 const Definitions = "customresourcedefinitions.apiextensions.k8s.io"
 
-// Custom is an object of a custom resource, in the version that its definition
-// stores. What it is says itself: so it can be read before its definition is, and
-// after that is gone.
+// Custom is a custom resource object in its storage version. It is self-describing, so it can be decoded before
+// its CRD is read and after the CRD is deleted.
 type Custom struct {
 	unstructured.Unstructured
-	Resource string // as a [Key] has it
+	Resource string // as in [Key]
 }
 
 // DeepCopyObject implements [runtime.Object].
@@ -30,13 +29,13 @@ func (c *Custom) DeepCopyObject() runtime.Object {
 	return &Custom{*c.DeepCopy(), c.Resource}
 }
 
-// IsCustom tells whether a [Key]'s resource can be a custom one. Whether it is
-// defined, and as what, a state of the journal knows.
+// IsCustom reports whether a [Key]'s resource could be a custom resource. Only the journal's state knows whether
+// its CRD exists.
 func IsCustom(resource string) bool {
 	return strings.Contains(resource, ".") && byResource[resource] == nil
 }
 
-// Named is an object of which nothing but its key is known.
+// Named returns an empty object with the kind, namespace and name of k.
 func Named(k Key) Object {
 	var o Object = &Custom{Resource: k.Resource}
 	if kind := KindFor(k.Resource); kind != nil {
@@ -47,7 +46,7 @@ func Named(k Key) Object {
 	return o
 }
 
-// kind is what the object alone tells of its kind.
+// kind derives the kind from the object, without its CRD.
 func (c *Custom) kind() *Kind {
 	return custom(c.Resource, c.GroupVersionKind(), c.GetNamespace() != "")
 }
@@ -61,7 +60,7 @@ func custom(resource string, gvk schema.GroupVersionKind, in bool) *Kind {
 	}
 }
 
-// Defined is the kind that a definition defines; nil if o is none.
+// Defined returns the kind that the CRD o defines, or nil if o is not a CRD.
 func Defined(o Object) *Kind {
 	d, ok := o.(*apiextensionsv1.CustomResourceDefinition)
 	if !ok {
@@ -80,7 +79,7 @@ func Defined(o Object) *Kind {
 	return k
 }
 
-// encode is the object as JSON, without resourceVersion.
+// encode returns the object as JSON, without resourceVersion.
 func (c *Custom) encode() ([]byte, error) {
 	content := maps.Clone(c.Object)
 	if meta, ok := content["metadata"].(map[string]any); ok {

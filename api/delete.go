@@ -7,15 +7,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// BeginDelete is Kubernetes' rules of deletion. It answers gone when the
-// object is to be removed from the registry now, and otherwise the object as it
-// must be written: with a deletionTimestamp, so that whoever stands in
-// the finalizers, or the machine that runs the pod, finishes the work. An
-// object that is being deleted already, and by no later a time, comes back as
-// it is, the same pointer: there is nothing to write.
+// BeginDelete applies Kubernetes' deletion rules. If gone is true, the object can be removed now. Otherwise
+// updated is the object to write: it has a deletionTimestamp, so that the finalizers' controllers or the pod's
+// node finish the deletion. If o is already terminating and its grace period is not shortened, updated is o itself
+// and there is nothing to write.
 //
-// grace is what the client asks for, in seconds, nil for the object's own; only pods
-// have any. A negative one counts as 1.
+// grace is the requested grace period in seconds, or nil for the object's default. It applies only to pods. A
+// negative value counts as 1.
 func BeginDelete(o Object, grace *int64, now time.Time) (updated Object, gone bool) {
 	if n, ok := o.(*corev1.Namespace); ok {
 		return beginDeleteNamespace(n, now)
@@ -33,7 +31,7 @@ func BeginDelete(o Object, grace *int64, now time.Time) (updated Object, gone bo
 			return o, true
 		}
 		at := metav1.NewTime(now.Add(time.Duration(period) * time.Second).Truncate(time.Second))
-		return deleting(o, at, period, o.GetGeneration() > 0), false
+		return markDeleted(o, at, period, o.GetGeneration() > 0), false
 
 	case wasPeriod == nil || *wasPeriod == 0:
 		return o, finalized // it waits only for its finalizers
@@ -45,17 +43,17 @@ func BeginDelete(o Object, grace *int64, now time.Time) (updated Object, gone bo
 		at := metav1.NewTime(was.Add(time.Duration(period-*wasPeriod) * time.Second))
 		if at.Time.Before(now) {
 			at = metav1.NewTime(now.Truncate(time.Second))
-			period = min(period, 1) // overdue, and still the machine's to finish
+			period = min(period, 1) // overdue, but the node must still finish the deletion
 		}
-		return deleting(o, at, period, false), false
+		return markDeleted(o, at, period, false), false
 	}
 	return o, false
 }
 
 // podGrace is how many seconds a pod may take to stop.
 func podGrace(p *corev1.Pod, grace *int64) int64 {
-	own := grace == nil
-	if own {
+	fromSpec := grace == nil
+	if fromSpec {
 		grace = p.Spec.TerminationGracePeriodSeconds
 	}
 	switch {
@@ -63,14 +61,14 @@ func podGrace(p *corev1.Pod, grace *int64) int64 {
 		return 0
 	case Ended(p.Status.Phase):
 		return 0
-	case *grace < 0, *grace == 0 && own && AtMostOnce(p): // its machine has to say that it has ended
+	case *grace < 0, *grace == 0 && fromSpec && AtMostOnce(p): // the node must confirm that the pod has stopped
 		return 1
 	}
 	return *grace
 }
 
-// deleting is a copy of o that is on its way out.
-func deleting(o Object, at metav1.Time, period int64, bump bool) Object {
+// markDeleted returns a copy of o with a deletion timestamp and grace period.
+func markDeleted(o Object, at metav1.Time, period int64, bump bool) Object {
 	c := o.DeepCopyObject().(Object)
 	c.SetDeletionTimestamp(&at)
 	c.SetDeletionGracePeriodSeconds(&period)
@@ -80,8 +78,7 @@ func deleting(o Object, at metav1.Time, period int64, bump bool) Object {
 	return c
 }
 
-// beginDeleteNamespace makes a namespace Terminating until its finalizers, in
-// spec and metadata, are worked off.
+// beginDeleteNamespace keeps a namespace Terminating until the finalizers in its spec and metadata are removed.
 func beginDeleteNamespace(n *corev1.Namespace, now time.Time) (updated Object, gone bool) {
 	if len(n.Spec.Finalizers) == 0 && len(n.Finalizers) == 0 && n.DeletionTimestamp != nil {
 		return n, true

@@ -7,10 +7,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// Indexes are the terms by which the journal finds an object: [OnNode] for a
-// bound pod, [Claiming] for its claims, [Orphans] for a pod or replica set without a controller, [ServiceTerms] for what a
-// service has alone, [OutsideTerms] for what others may want too, [ReservedTerm] for a node's reserved ports,
-// [OwnedBy] for each of an object's owners.
+// Indexes returns the terms under which the journal indexes o: [OnNode] for a bound pod, [Claiming] for its PVCs,
+// [Orphans] for a pod or ReplicaSet without a controller, [ServiceTerms] for a Service's exclusive allocations,
+// [OutsideTerms] for what other Services can also request, [ReservedTerm] for a node's reserved ports, and
+// [OwnedBy] for each owner.
 func Indexes(o Object) []string {
 	var terms []string
 	switch o := o.(type) {
@@ -42,8 +42,8 @@ func orphan(o Object) []string {
 // OnNode is the term that finds the pods bound to a node.
 func OnNode(name string) string { return "node=" + name }
 
-// Orphans is the term that finds what controllers may adopt in a namespace:
-// pods and replica sets that none has.
+// Orphans is the term that finds a namespace's pods and ReplicaSets that have no controller, and so can be
+// adopted.
 func Orphans(namespace string) string { return "orphan=" + namespace }
 
 // OwnedBy is the term that finds the objects whose ownerReferences name uid.

@@ -8,20 +8,20 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// Kind is what is known of one kind of object.
+// Kind describes a kind of API object.
 type Kind struct {
-	schema.GroupVersionKind        // in which objects are stored
+	schema.GroupVersionKind        // the storage version
 	Resource                string // plural, as in URLs
 	Singular                string
 	Namespaced              bool
 	New                     func() Object // an empty object
 
-	// Idle says what does not come of an object yet; empty: Troupe acts on it.
+	// Idle explains why objects of this kind are stored but have no effect. It is empty if they have one.
 	Idle string
 	// JSON is set for the built-in kinds that have no protobuf encoding: those of troupe.sh.
 	JSON bool
 
-	theirs bool // Kubernetes' own code acts on it, with every field of it
+	upstream bool // left to Kubernetes' own code, which knows every field
 }
 
 // GroupResource is the kind's resource with its group.
@@ -43,11 +43,10 @@ var byType, byResource = func() (map[reflect.Type]*Kind, map[string]*Kind) {
 	return t, r
 }()
 
-// Kinds lists every built-in kind, in a fixed order. Those that a cluster's users have
-// defined a state of its journal knows, as it does what follows.
+// Kinds returns every built-in kind, in a fixed order. For custom resources, use the journal's state.
 func Kinds() []*Kind { return kinds }
 
-// KindOf is the kind of an object; nil if Troupe does not have it.
+// KindOf returns the kind of o, or nil if it is unknown.
 func KindOf(o runtime.Object) *Kind {
 	if c, ok := o.(*Custom); ok {
 		return c.kind()
@@ -58,8 +57,7 @@ func KindOf(o runtime.Object) *Kind {
 // KindFor is the built-in kind of a [Key]'s resource; nil if there is none.
 func KindFor(resource string) *Kind { return byResource[resource] }
 
-// KeyOf names an object. One of a kind that Troupe does not have is a bug of
-// the caller, and panics.
+// KeyOf returns the key of o. It panics if the kind is unknown, which is a bug in the caller.
 func KeyOf(o Object) Key {
 	if c, ok := o.(*Custom); ok {
 		return Key{Resource: c.Resource, Namespace: c.GetNamespace(), Name: c.GetName()}

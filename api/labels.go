@@ -7,7 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// Numbers of fields in Kubernetes' protobuf.
+// Field numbers in Kubernetes' protobuf encoding.
 const (
 	metadataLabels = 11
 	objectSpec     = 2
@@ -16,10 +16,10 @@ const (
 	entryValue     = 2
 )
 
-// Pairs is a map of texts as it stands in a value of [Encode]. Equal maps are equal bytes.
+// Pairs is a string map as encoded by [Encode]. Equal maps have equal bytes.
 type Pairs []byte
 
-// LabelsIn finds an object's labels without decoding it. What cannot be read has none.
+// LabelsIn returns an encoded object's labels without decoding it. A malformed value has no labels.
 func LabelsIn(value []byte) Pairs { return pairsIn(value, objectMetadata, metadataLabels) }
 
 // SelectorIn is [LabelsIn] for the selector of a service.
@@ -31,7 +31,7 @@ func pairsIn(value []byte, part, field protowire.Number) Pairs {
 	from, to := 0, 0
 	for at := 0; at < len(message); {
 		number, _, n := protowire.ConsumeField(message[at:])
-		if n < 0 || number > field { // they come in the order of their numbers
+		if n < 0 || number > field { // fields are encoded in ascending order
 			break
 		}
 		if at += n; number < field {
@@ -42,7 +42,7 @@ func pairsIn(value []byte, part, field protowire.Number) Pairs {
 	return message[from:to]
 }
 
-// All are its keys and their values.
+// All iterates over the keys and values.
 func (p Pairs) All() iter.Seq2[[]byte, []byte] {
 	return func(yield func(key, value []byte) bool) {
 		for rest := []byte(p); len(rest) > 0; {
@@ -60,7 +60,7 @@ func (p Pairs) All() iter.Seq2[[]byte, []byte] {
 	}
 }
 
-// Exact are the labels of which a selector allows one value.
+// Exact returns the labels for which selector requires exactly one value.
 func Exact(selector labels.Selector) map[string]string {
 	all, _ := selector.Requirements()
 	exact := map[string]string{}

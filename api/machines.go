@@ -6,43 +6,39 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Annotations of a Node object by which the machines of a cluster find each
-// other without anybody's help.
+// Node annotations with which nodes find each other without a discovery service.
 const (
-	// AddressAnnotation is where the machine's agent listens by TLS, HOST:PORT.
+	// AddressAnnotation is the HOST:PORT of the agent's TLS listener.
 	AddressAnnotation = "troupe.sh/address"
 	// AddressClaimAnnotation is GENERATION/HOST:PORT for a node that has moved. Servers reject
 	// a copy of the node at any other address.
 	AddressClaimAnnotation = "troupe.sh/address-claim"
-	// JournalAnnotation is the id of the journal's server that a machine with
-	// the server role keeps.
+	// JournalAnnotation is a server node's ID in the journal.
 	JournalAnnotation = "troupe.sh/journal-server"
 )
 
-// PodNetworkLabel of a Node object says how its pods' packets get to the machines on
-// the same link, as the machine itself has found out: PodNetworkTunnel, where the
-// network drops all that does not come from a machine's own address, as clouds do,
-// or PodNetworkDirect. A machine without it has an older agent, which knows of no
-// other way on a link.
+// PodNetworkLabel is the Node label that records how pod traffic reaches nodes on the same link, as detected by
+// the node. It is PodNetworkTunnel if the network drops packets whose source is not a node's address, as clouds
+// do, and otherwise PodNetworkDirect. A node without the label runs an older agent, which always routes directly
+// on a link.
 const (
 	PodNetworkLabel  = "troupe.sh/pod-network"
 	PodNetworkTunnel = "tunnel"
 	PodNetworkDirect = "direct"
 )
 
-// AddressOf is where the agent of a node listens by TLS; "" if that is not known.
+// AddressOf returns the address of the TLS listener of a node's agent, or "" if it is unknown.
 func AddressOf(n *corev1.Node) string { return n.Annotations[AddressAnnotation] }
 
-// TunnelPort is where a machine takes what other machines' pods send to its own.
+// TunnelPort is the UDP port on which a node receives tunnelled pod traffic.
 const TunnelPort = 8472
 
-// AgentPorts are the ports of a machine by which others reach it, if its agent
-// listens at address, as in [AddressAnnotation]: the agent's, that of its actors,
-// and the tunnel's. No service may be found there from outside.
+// AgentPorts returns the ports for traffic between nodes, given a node's [AddressAnnotation]: those of the agent,
+// actor remoting and the tunnel. No Service may be exposed on them.
 func AgentPorts(address string) []corev1.ServicePort {
 	a, err := netip.ParseAddrPort(address)
 	if err != nil {
-		return nil // it is alone
+		return nil // a single-node cluster
 	}
 	return []corev1.ServicePort{
 		{Protocol: corev1.ProtocolTCP, Port: int32(a.Port())},

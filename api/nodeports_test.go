@@ -35,10 +35,10 @@ func TestACustomNodePortRange(t *testing.T) {
 	p := newPool("10.96.0.0/16")
 	p.NodePorts, _ = api.ParsePortRange("80-81")
 	s := anyService("a", corev1.ServiceTypeNodePort, 80, int32(p.NodePorts.Placeholder(500)))
-	if err := p.give(s); err != nil || s.Spec.Ports[0].NodePort != 80 || s.Spec.Ports[1].NodePort != 81 {
-		t.Fatalf("%v, %v", s.Spec.Ports, err)
+	if err := p.allocate(s); err != nil || s.Spec.Ports[0].NodePort != 80 || s.Spec.Ports[1].NodePort != 81 {
+		t.Fatalf("got %v, %v; want node ports 80 and 81", s.Spec.Ports, err)
 	}
-	if err := p.give(anyService("b", corev1.ServiceTypeNodePort, 0)); err == nil || !strings.Contains(err.Error(), "every port from 80 to 81 is taken") {
+	if err := p.allocate(anyService("b", corev1.ServiceTypeNodePort, 0)); err == nil || !strings.Contains(err.Error(), "every port from 80 to 81 is taken") {
 		t.Errorf("a full range: %v", err)
 	}
 	p.NodePorts = api.PortRange{}

@@ -22,8 +22,8 @@ type Object interface {
 	metav1.Object
 }
 
-// VersionOf is the number that the registry gave an object with its last change; 0
-// for one that was never stored.
+// VersionOf returns the resourceVersion of o as a number, or 0 if o was never stored. It panics on a malformed
+// version, which the registry never assigns.
 func VersionOf(o Object) uint64 {
 	text := o.GetResourceVersion()
 	if text == "" {
@@ -39,11 +39,11 @@ func VersionOf(o Object) uint64 {
 // Key names one object of the whole cluster.
 type Key struct {
 	Resource  string // "pods", "replicationcontrollers"; of a named group, "deployments.apps"
-	Namespace string // empty for what stands in no namespace
+	Namespace string // empty for cluster-scoped objects
 	Name      string
 }
 
-// String is the key as people write it: resource/namespace/name.
+// String returns resource/namespace/name, or resource/name for a cluster-scoped object.
 func (k Key) String() string {
 	if k.Namespace == "" {
 		return k.Resource + "/" + k.Name
@@ -56,9 +56,8 @@ func (k Key) Compare(o Key) int {
 	return cmp.Or(cmp.Compare(k.Resource, o.Resource), cmp.Compare(k.Namespace, o.Namespace), cmp.Compare(k.Name, o.Name))
 }
 
-// GeneratedName is a generateName with its suffix, cut to the length that
-// names may have.
+// GeneratedName appends suffix to a generateName, truncating base so that the result fits a DNS label.
 func GeneratedName(base, suffix string) string {
-	const longest = 63 // of a DNS label
+	const longest = 63
 	return base[:min(len(base), longest-len(suffix))] + suffix
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
-// NetworkPolicies is their resource.
+// NetworkPolicies is the resource name of NetworkPolicy objects.
 const NetworkPolicies = "networkpolicies.networking.k8s.io"
 
 // PeerAddress is [PeerAddressOf] for IPv4, which every pod on the pod network has.
@@ -24,7 +24,7 @@ func PeerAddressOf(f clusternet.Family, p *corev1.Pod) netip.Addr {
 	return f.PodIP(&p.Status)
 }
 
-// NamedPorts are those of a pod's containers, then of its sidecars.
+// NamedPorts returns the named ports of a pod's containers, followed by those of its sidecars.
 func NamedPorts(p *corev1.Pod) (ports []corev1.ContainerPort) {
 	add := func(c *corev1.Container) {
 		for _, port := range c.Ports {

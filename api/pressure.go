@@ -1,5 +1,5 @@
 package api
 
-// ReasonEvicted is that of a pod that its machine ended to get room, or for its own limits,
-// and of the event that says so.
+// ReasonEvicted is the status and Event reason of a pod that its node evicted, because of resource pressure or
+// because the pod exceeded its own limits.
 const ReasonEvicted = "Evicted"

@@ -13,14 +13,14 @@ const (
 	Secrets    = "secrets"
 )
 
-// Sources are the ConfigMaps and Secrets that a pod refers to, by their names
-// in its namespace, as far as they exist. They are shared: never change them.
+// Sources holds the existing ConfigMaps and Secrets that a pod refers to, by name. The objects are shared and must
+// not be modified.
 type Sources struct {
 	ConfigMaps map[string]*corev1.ConfigMap
 	Secrets    map[string]*corev1.Secret
 }
 
-// ConfigMap returns one, or says in Kubernetes' words that there is none.
+// ConfigMap returns the named ConfigMap or a NotFound error.
 func (s Sources) ConfigMap(name string) (*corev1.ConfigMap, error) {
 	if m := s.ConfigMaps[name]; m != nil {
 		return m, nil
@@ -28,7 +28,7 @@ func (s Sources) ConfigMap(name string) (*corev1.ConfigMap, error) {
 	return nil, apierrors.NewNotFound(corev1.Resource("configmap"), name)
 }
 
-// Secret returns one, or says in Kubernetes' words that there is none.
+// Secret returns the named Secret or a NotFound error.
 func (s Sources) Secret(name string) (*corev1.Secret, error) {
 	if m := s.Secrets[name]; m != nil {
 		return m, nil

@@ -1,6 +1,6 @@
 package api
 
-//lint:file-ignore SA1019 Endpoints are deprecated, and what clients of Kubernetes go on using
+//lint:file-ignore SA1019 Endpoints are deprecated, but Kubernetes clients still use them
 
 import (
 	"fmt"
@@ -39,9 +39,8 @@ const (
 	onlyIPv4 = "endpoint addresses must be IPv4, because the cluster has no IPv6 ranges"
 )
 
-// rules is every field of the specs of the kinds, by its path. A field that is
-// not here must lead to others that are: a test sees to it, so that a new
-// release of Kubernetes cannot bring one in that is dropped silently.
+// rules has a verdict for every spec field, by path. A field without a rule must have rules for all its subfields.
+// A test enforces this, so that a field from a new Kubernetes release is never ignored silently.
 var rules = map[string]rule{
 	"Deployment.minReadySeconds":         {verdict: acts},
 	"Deployment.paused":                  {verdict: acts},
@@ -82,10 +81,10 @@ var rules = map[string]rule{
 	"Service.internalTrafficPolicy":         {verdict: acts},
 	"Service.ipFamilies":                    {verdict: acts}, // Kubernetes' own rules refuse IPv6 where there is none
 	"Service.ipFamilyPolicy":                {verdict: acts}, // the same
-	"Service.loadBalancerClass":             {verdict: acts}, // who has the class gives the address
+	"Service.loadBalancerClass":             {verdict: acts}, // the class's controller assigns the address
 	"Service.loadBalancerIP":                {ignores, "without --address-pool, a LoadBalancer Service gets the nodes' addresses; set a pool that includes this address, or use externalIPs", nil},
 	"Service.loadBalancerSourceRanges":      {verdict: acts},
-	"Service.ports[].appProtocol":           {verdict: acts}, // for those who read the EndpointSlices
+	"Service.ports[].appProtocol":           {verdict: acts}, // for consumers of EndpointSlices
 	"Service.ports[].name":                  {verdict: acts},
 	"Service.ports[].nodePort":              {verdict: acts},
 	"Service.ports[].port":                  {verdict: acts},
@@ -247,23 +246,23 @@ var rules = map[string]rule{
 	"Pod.volumes[].projected.sources[].serviceAccountToken": {verdict: acts},
 }
 
-// specs are the types that the rules are about, by their kinds: those that Troupe's
-// actors act on, and those that make pods.
+// specs maps a kind to its spec type, for the kinds that rules covers: those that Troupe's actors implement, and
+// makers.
 var specs = func() map[string]reflect.Type {
 	m := map[string]reflect.Type{}
 	for _, k := range kinds {
 		if k.JSON { // clients cannot write these kinds
 			continue
 		}
-		if f, ok := reflect.TypeOf(k.New()).Elem().FieldByName("Spec"); ok && (!k.theirs || makers[k.Kind]) {
+		if f, ok := reflect.TypeOf(k.New()).Elem().FieldByName("Spec"); ok && (!k.upstream || makers[k.Kind]) {
 			m[k.Kind] = f.Type
 		}
 	}
 	return m
 }()
 
-// makers are the kinds whose pods' fields have rules, and no others of theirs:
-// Kubernetes' own controllers act on them.
+// makers are the workload kinds that Kubernetes' own controllers implement. Only their pod templates
+// have rules.
 var makers = map[string]bool{"CronJob": true, "DaemonSet": true, "Job": true, "StatefulSet": true}
 
 // Unsupported reports the fields of o that Troupe does not implement: a warning for
@@ -283,7 +282,7 @@ func UnsupportedWith(network clusternet.Options, o Object) (warnings []string, e
 		}
 	}
 	if _, custom := o.(*Custom); custom {
-		return nil, nil // whoever defined it acts on it
+		return nil, nil // its own controller implements it
 	}
 	if k := KindOf(o); k != nil && specs[k.Kind] != nil {
 		plans()[k.Kind].walk(reflect.ValueOf(o).Elem().FieldByName("Spec"), field.NewPath("spec"), visit)
@@ -299,7 +298,7 @@ func UnsupportedWith(network clusternet.Options, o Object) (warnings []string, e
 		}
 	case *corev1.Endpoints:
 		if !network.DualStack() {
-			errs = endpointsApart(o)
+			errs = rejectIPv6Addresses(o)
 		}
 	case *discoveryv1.EndpointSlice:
 		switch {
@@ -312,8 +311,8 @@ func UnsupportedWith(network clusternet.Options, o Object) (warnings []string, e
 	return warnings, errs
 }
 
-// endpointsApart are the addresses of Endpoints that nothing forwards to.
-func endpointsApart(e *corev1.Endpoints) (errs field.ErrorList) {
+// rejectIPv6Addresses returns an error for each IPv6 address in e.
+func rejectIPv6Addresses(e *corev1.Endpoints) (errs field.ErrorList) {
 	for i, s := range e.Subsets {
 		at := field.NewPath("subsets").Index(i)
 		look := func(at *field.Path, addresses []corev1.EndpointAddress) {
@@ -329,13 +328,13 @@ func endpointsApart(e *corev1.Endpoints) (errs field.ErrorList) {
 	return errs
 }
 
-// plan is how to look through a struct for fields that rules speak of.
+// plan lists the fields of a struct that are unsupported or contain unsupported fields.
 type plan []step
 
 type step struct {
 	index int
-	name  string // in JSON; empty if the field's own stand in its place
-	rule  *rule  // nil: look inside
+	name  string // the JSON name; empty for an inlined struct
+	rule  *rule  // nil: descend with the plan below
 	below plan
 }
 
@@ -347,8 +346,8 @@ var plans = sync.OnceValue(func() map[string]plan {
 	return m
 })
 
-// planOf leaves out what Troupe acts on. Every field that has a rule goes to
-// found, and those that have none, which the test does not let pass.
+// planOf builds the plan for t, omitting supported fields. If found is set, it is called for every field with a
+// rule, and with a nil rule for every leaf without one, which the test rejects.
 func planOf(t reflect.Type, path string, found func(path string, r *rule)) plan {
 	var p plan
 	for i := range t.NumField() {
@@ -378,9 +377,9 @@ func planOf(t reflect.Type, path string, found func(path string, r *rule)) plan 
 		}
 		switch {
 		case inner == specs["Pod"]:
-			s.below = planOf(inner, "Pod", found) // a template's
+			s.below = planOf(inner, "Pod", found) // in a pod template
 		case inner == reflect.TypeFor[corev1.Container](), inner == reflect.TypeFor[corev1.EphemeralContainerCommon]():
-			s.below = planOf(inner, "Pod.containers[]", found) // an init container's, too
+			s.below = planOf(inner, "Pod.containers[]", found) // also for init and ephemeral containers
 		case inner.Kind() == reflect.Struct:
 			s.below = planOf(inner, at, found)
 		case found != nil:
@@ -393,7 +392,7 @@ func planOf(t reflect.Type, path string, found func(path string, r *rule)) plan 
 	return p
 }
 
-// walk calls visit for every field of v that is set and not acted on.
+// walk calls visit for every unsupported field that is set in v.
 func (p plan) walk(v reflect.Value, at *field.Path, visit func(*field.Path, rule)) {
 	switch v.Kind() {
 	case reflect.Pointer:

@@ -27,8 +27,8 @@ var update = flag.Bool("update", false, "regenerate docs/reference/pod-fields.md
 
 const page = "../docs/reference/pod-fields.md"
 
-// The page is the rules, so it is the rules that are changed and the page that follows.
-func TestThePageOfThePodSpecIsTheRules(t *testing.T) {
+// The page is generated: change the rules and run "make docs".
+func TestThePodSpecPageMatchesTheRules(t *testing.T) {
 	want := podspec()
 	if *update {
 		if err := os.WriteFile(page, []byte(want), 0o644); err != nil {
@@ -67,7 +67,7 @@ to pod templates.
 		count := map[verdict]int{}
 		planOf(specs[name], name, func(path string, r *rule) {
 			if !strings.HasPrefix(path, name+".") || r == nil {
-				return // of a template: that table is the pod's
+				return // template fields are in the Pod table
 			}
 			field := strings.TrimPrefix(path, name+".")
 			if rows[field] == "" { // init containers have the rules of containers

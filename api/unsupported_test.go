@@ -76,7 +76,7 @@ func TestUnsupported(t *testing.T) {
 	}
 }
 
-// TestAStopSignalIsNotDropped: Kubernetes has it behind a gate that is closed.
+// Kubernetes disables the feature gate for stopSignal by default.
 func TestAStopSignalIsNotDropped(t *testing.T) {
 	with := func(os *corev1.PodOS, s corev1.Signal) (*corev1.Pod, error) {
 		p := &corev1.PodTemplateSpec{Spec: corev1.PodSpec{OS: os, Containers: []corev1.Container{{
@@ -93,18 +93,17 @@ func TestAStopSignalIsNotDropped(t *testing.T) {
 		t.Errorf("lifecycle %+v", l)
 	}
 	if warnings, errs := api.Unsupported(p); len(warnings)+len(errs) > 0 {
-		t.Errorf("%v %v", warnings, errs)
+		t.Errorf("warnings %v, errors %v; want none", warnings, errs)
 	}
 	if _, err := with(linux, "SIGWHAT"); err == nil {
-		t.Error("a signal that there is not was taken")
+		t.Error("an unknown signal was accepted")
 	}
 	if _, err := with(nil, corev1.SIGUSR1); err == nil {
-		t.Error("it was taken without an operating system")
+		t.Error("a stop signal was accepted without spec.os")
 	}
 }
 
-// TestEphemeralContainersComeLater: neither into a new pod nor a template.
-func TestEphemeralContainersComeLater(t *testing.T) {
+func TestEphemeralContainersAreRejectedInNewPodsAndTemplates(t *testing.T) {
 	p := template.DeepCopy()
 	p.Spec.EphemeralContainers = []corev1.EphemeralContainer{{EphemeralContainerCommon: corev1.EphemeralContainerCommon{
 		Name: "look", Image: "busybox", ImagePullPolicy: corev1.PullIfNotPresent, TerminationMessagePolicy: corev1.TerminationMessageReadFile,

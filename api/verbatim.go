@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// Numbers of fields in Kubernetes' protobuf, the same for all kinds.
+// Field numbers in Kubernetes' protobuf encoding, the same for all kinds.
 const (
 	envelopeType    = 1
 	envelopeObject  = 2
@@ -19,7 +19,7 @@ const (
 	listItems       = 2
 )
 
-// Magic is what an envelope of Kubernetes' protobuf begins with.
+// Magic is the prefix of a Kubernetes protobuf envelope.
 const Magic = "k8s\x00"
 
 // AppendItem appends a value of [Encode] as an item of a list in protobuf, with seq as its
@@ -46,7 +46,7 @@ func AppendItem(list, value []byte, seq uint64) ([]byte, error) {
 	return append(append(list, after...), rest...), nil
 }
 
-// OpenEnvelope cuts the object out of one. Between before and the object stood its length.
+// OpenEnvelope splits an envelope around its object. The results omit [Magic] and the object's length prefix.
 func OpenEnvelope(value []byte) (before, object, after []byte, err error) {
 	if !bytes.HasPrefix(value, []byte(Magic)) {
 		return nil, nil, nil, errors.New("not in the Kubernetes protobuf encoding")
@@ -54,7 +54,7 @@ func OpenEnvelope(value []byte) (before, object, after []byte, err error) {
 	return cutField(value[len(Magic):], envelopeObject)
 }
 
-// cutField finds a field that has a length; before ends with its tag.
+// cutField splits message around a length-delimited field. before ends with the field's tag.
 func cutField(message []byte, wanted protowire.Number) (before, field, after []byte, err error) {
 	for at := 0; ; {
 		number, kind, n := protowire.ConsumeTag(message[at:])

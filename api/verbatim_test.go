@@ -14,10 +14,10 @@ import (
 	"github.com/troupe-sh/troupe/api/kubescheme"
 )
 
-func TestAnItemIsTheObjectWithItsVersion(t *testing.T) {
+func TestAppendItemSetsTheResourceVersion(t *testing.T) {
 	chance := rand.New(rand.NewPCG(1, 2))
 	for _, kind := range protobufKinds() {
-		for length := range 140 { // past where lengths take a second byte
+		for length := range 140 { // includes lengths that need a two-byte varint
 			o, seq := kind.New(), chance.Uint64()>>chance.IntN(64)
 			o.SetName(strings.Repeat("n", length))
 			o.SetLabels(map[string]string{"a": "b"})
@@ -32,7 +32,7 @@ func TestAnItemIsTheObjectWithItsVersion(t *testing.T) {
 				t.Fatalf("%s: %v\n%q, want\n%q", kind.Kind, err, got, want)
 			}
 			if cut := value[:chance.IntN(len(value)-4)]; taken(cut) {
-				t.Fatalf("%s: a part is taken: %q", kind.Kind, cut)
+				t.Fatalf("%s: a truncated value was accepted: %q", kind.Kind, cut)
 			}
 		}
 	}
@@ -52,7 +52,7 @@ func TestAllListsHaveTheirItemsInTheSameField(t *testing.T) {
 		value, _ := api.Encode(kind.New())
 		item, _ := api.AppendItem(nil, value, 1)
 		if err := list.(interface{ Unmarshal([]byte) error }).Unmarshal(item); err != nil || meta.LenList(list) != 1 {
-			t.Errorf("%s: %v, %v", kind.Kind, list, err)
+			t.Errorf("%s: decoded %v, %v; want one item", kind.Kind, list, err)
 		}
 	}
 }

@@ -13,28 +13,28 @@ import (
 	"github.com/troupe-sh/troupe/api/troupev1"
 )
 
-// APIServices is the resource of the objects that say who serves a version of a group.
+// APIServices is the resource name of APIService objects.
 const APIServices = "apiservices.apiregistration.k8s.io"
 
-// precedence is Kubernetes' order of its groups: where two have a resource of the same
-// name, clients that name no group mean that of the first.
+// precedence is Kubernetes' order of API groups. A resource name without a group resolves to the first group that
+// has it.
 var precedence = []string{
 	"", "apps", "events.k8s.io", "authentication.k8s.io", "authorization.k8s.io", "autoscaling", "batch", "certificates.k8s.io",
 	"networking.k8s.io", "policy", "rbac.authorization.k8s.io", "storage.k8s.io", "apiextensions.k8s.io", "admissionregistration.k8s.io",
 	"scheduling.k8s.io", "coordination.k8s.io", "node.k8s.io", "discovery.k8s.io", "resource.k8s.io", "flowcontrol.apiserver.k8s.io",
 }
 
-// The priorities of built-in versions, as in an APIService. Groups of others mostly have
-// some thousands.
+// The priorities of built-in group versions, as in an APIService. Third-party groups typically have a few
+// thousand.
 const (
 	firstGroup      = 18000
-	VersionPriority = 15 // of all: those of a group are in the order of their names
+	VersionPriority = 15 // the same for all, so a group's versions are ordered by name
 )
 
-// GroupPriority is that of a built-in group; 0 if it is none.
+// GroupPriority returns the priority of a built-in group, or 0 for any other group.
 func GroupPriority(group string) int {
 	if group == apiregistration.GroupName {
-		return firstGroup + 2001 // before all that an APIService can ask for
+		return firstGroup + 2001 // above the maximum for an APIService
 	}
 	if group == troupev1.Group {
 		return 900 // after CRDs, which have 1000, so that a new kind takes no resource name from them
@@ -45,8 +45,8 @@ func GroupPriority(group string) int {
 	return 0
 }
 
-// Versions are the versions of groups that Troupe serves itself, those of
-// [Kinds] and of what is not stored, the core group's first.
+// Versions returns the group versions that Troupe serves itself, by descending group priority: those of [Kinds],
+// and those without storage of their own.
 func Versions() []schema.GroupVersion {
 	all := []schema.GroupVersion{authenticationv1.SchemeGroupVersion, authorizationv1.SchemeGroupVersion, autoscalingv1.SchemeGroupVersion, eventsv1.SchemeGroupVersion}
 	for _, k := range kinds {

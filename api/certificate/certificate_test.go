@@ -21,7 +21,7 @@ func TestSettingsAreNormalized(t *testing.T) {
 	s, err := certificate.SettingsOf(certificate.NewSettingsSecret(validSettings))
 	a := s.ACME
 	if err != nil || a.EABKey != "a-b_cw" || a.Resolver != "[fd00::1]:53" || a.DNS.Server != "ns.test:53" || a.NamespaceLimit != 50 || a.DNS.Algorithm != "hmac-sha256" {
-		t.Fatalf("%+v, %v", s, err)
+		t.Fatalf("the settings are not normalized: %+v, %v", s, err)
 	}
 	for host, zone := range map[string]string{"example.org": "example.org", "*.lab.example.org": "lab.example.org", "badexample.org": ""} {
 		if got := a.DNS.Zone(host); got != zone {
@@ -58,7 +58,7 @@ func TestInvalidSettingsNameTheKey(t *testing.T) {
 		values[test[0]] = test[1]
 		_, err := certificate.SettingsOf(certificate.NewSettingsSecret(values))
 		if err == nil || !strings.Contains(err.Error(), test[0]) || strings.Contains(err.Error(), "SECRET") {
-			t.Errorf("%s=%q: %v", test[0], test[1], err)
+			t.Errorf("%s=%q: got %v, want an error that names the key and no secret", test[0], test[1], err)
 		}
 	}
 }

@@ -50,7 +50,7 @@ func TestMappingKeepsAddressesDistinctAndInTheirNodesRange(t *testing.T) {
 		a, b := pick(), pick()
 		node := netip.PrefixFrom(a, bits4+random.IntN(25-bits4)).Masked()
 		if (a == b) != (m.Addr(a) == m.Addr(b)) || !m.Pods6.Contains(m.Addr(a)) || node.Contains(b) != m.Prefix(node).Contains(m.Addr(b)) || !m.Prefix(node).Contains(m.Addr(a)) {
-			t.Fatalf("%v: %v → %v, %v → %v, %v → %v", m, a, m.Addr(a), b, m.Addr(b), node, m.Prefix(node))
+			t.Fatalf("inconsistent mapping %v: %v → %v, %v → %v, %v → %v", m, a, m.Addr(a), b, m.Addr(b), node, m.Prefix(node))
 		}
 	}
 }

@@ -21,28 +21,28 @@ type Op uint8
 const (
 	_      Op = iota
 	Create    // a new object; 409 AlreadyExists if the name is taken
-	Update    // replace all of it; 409 Conflict if Version or UID moved
-	Status    // replace .status alone, whatever else changed meanwhile; UID must match
-	Delete    // remove it from the registry at once (graceful deletion is an Update that sets deletionTimestamp: api.BeginDelete)
-	Purge     // Delete, whatever finalizers the object has: whoever asks has seen to them
+	Update    // replace the whole object; 409 Conflict if Version or UID differs
+	Status    // replace only .status, regardless of other changes; UID must match
+	Delete    // remove the object immediately (graceful deletion is an Update: see api.BeginDelete)
+	Purge     // Delete regardless of finalizers, which the sender has dealt with
 )
 
-// Change is one write. Changes of one Commit succeed or fail each for itself.
+// Change is one write. The changes of a Commit succeed or fail independently.
 type Change struct {
 	Op      Op
 	Key     api.Key    // may leave Name empty in a Create whose object has a generateName
-	Object  api.Object // Create, Update and Status; frozen once sent
+	Object  api.Object // for Create, Update and Status; must not be modified once sent
 	UID     types.UID  // if set, the stored object must have it
 	Version uint64     // if set, the stored object must have this resourceVersion
 }
 
-// Replace is an Update to is, if nobody has written since was was read.
-func Replace(was, is api.Object) Change {
-	return Change{Op: Update, Key: api.KeyOf(was), Object: is, UID: was.GetUID(), Version: api.VersionOf(was)}
+// Replace returns an Update that succeeds only if the object has not changed since old was read.
+func Replace(old, updated api.Object) Change {
+	return Change{Op: Update, Key: api.KeyOf(old), Object: updated, UID: old.GetUID(), Version: api.VersionOf(old)}
 }
 
-// BeginDelete deletes an object as it was read, or begins to: what has to end first
-// is updated and goes later.
+// BeginDelete returns the change that deletes o, provided that o has not changed since it was read. If deletion
+// must wait for a grace period or finalizers, the change is an Update that marks o as terminating.
 func BeginDelete(o api.Object, now time.Time) Change {
 	updated, gone := api.BeginDelete(o, nil, now)
 	if gone {
@@ -51,27 +51,25 @@ func BeginDelete(o api.Object, now time.Time) Change {
 	return Replace(o, updated)
 }
 
-// Commit asks the registry to write. The same ID again gets the same answer
-// for ten minutes.
+// Commit asks the registry to write. Repeating an ID within ten minutes returns the first result.
 type Commit struct {
 	ID      string // unique to this attempt: a client's, or actor path + start + ordinal
-	Author  Author // who asks, for the history
+	Author  Author // recorded in the history
 	Changes []Change
-	// Term is the term of leadership in which this is to be written or not at all;
-	// empty: any. It does not leave the machine.
+	// Term, if set, is the only leadership term in which the commit may be written. It is not sent to other nodes.
 	Term string
 }
 
-// Author is who asked for a change: a user or an actor.
+// Author is the user or actor that requested a change.
 type Author struct {
 	User   string
-	Client string // what the user's program calls itself
-	Actor  string // its path
-	Node   string // the machine of the actor, or whose agent the user spoke with
-	Trace  string // of which the change is a part, as [tracing.Context.Binary]; empty: of none
+	Client string // the name that the user's program reports
+	Actor  string // the actor's path
+	Node   string // the node that runs the actor or received the user's request
+	Trace  string // the change's trace, as [tracing.Context.Binary]; empty if untraced
 }
 
-// Message is a as it crosses machines and stands in the journal.
+// Message returns the form that is sent between nodes and stored in the journal.
 func (a Author) Message() *messages.Author {
 	return &messages.Author{User: a.User, Client: a.Client, Actor: a.Actor, Node: a.Node, Trace: []byte(a.Trace)}
 }
@@ -81,15 +79,14 @@ func AuthorOf(m *messages.Author) Author {
 	return Author{User: m.GetUser(), Client: m.GetClient(), Actor: m.GetActor(), Node: m.GetNode(), Trace: string(m.GetTrace())}
 }
 
-// longestAuthor is far more than a name of Kubernetes has; clients call themselves
-// what they like.
-const longestAuthor = 253
+// maxAuthorLength limits the fields of an Author, because clients can report any name.
+const maxAuthorLength = 253
 
-// Within is a without what is too long to be kept with each change.
+// Within returns a with its fields truncated and sanitized, so that it can be stored with each change.
 func (a Author) Within() Author {
 	for _, text := range []*string{&a.User, &a.Client, &a.Actor, &a.Node} {
-		if len(*text) > longestAuthor {
-			*text = (*text)[:longestAuthor]
+		if len(*text) > maxAuthorLength {
+			*text = (*text)[:maxAuthorLength]
 		}
 		*text = strings.ToValidUTF8(*text, "")
 	}
@@ -97,36 +94,34 @@ func (a Author) Within() Author {
 	return a
 }
 
-// Committed answers a Commit once it is durable, or failed as a whole.
+// Committed is the response to a Commit that is durable or has failed as a whole.
 type Committed struct {
 	ID      string
-	Err     error    // nothing was written (429 too many, 507 no room, 503 not the leader), or journal.ErrUnknownOutcome
+	Err     error    // nothing was written (429 overloaded, 507 out of space, 503 not the leader), or journal.ErrUnknownOutcome
 	Results []Result // when Err is nil: one for each change, in their order
 }
 
-// Result is the answer to one Change: the object as it now stands (for a
-// Delete, as it last stood), or an API status error (k8s.io/apimachinery/pkg/api/errors).
-// The object shares its parts with the one that was handed in, or with the stored one: copy
-// it before changing it.
+// Result is the outcome of one Change: the stored object (for a Delete, its last state), or an API status error
+// (k8s.io/apimachinery/pkg/api/errors). Object shares memory with the submitted or the stored object, so copy it
+// before changing it.
 type Result struct {
 	Object api.Object
 	Err    error
 }
 
-// Sync asks the registry to answer Synced once everything that it took in
-// before has been committed or refused. An actor asks it when it starts, so
-// that its first read sees the writes of its predecessor.
+// Sync asks the registry to respond with Synced once all earlier commits are written or rejected. An actor sends
+// it on start, so that its first read sees the writes that it made before a restart.
 type Sync struct{}
 
 // Synced answers Sync.
 type Synced struct{}
 
-// ReadIndex asks, on a machine that does not lead, for the sequence that a read
-// of the present must have reached. The answer is IndexRead.
+// ReadIndex requests the sequence that the replica of a node other than the leader must reach before it serves a
+// consistent read. The response is IndexRead.
 type ReadIndex struct{}
 
 // IndexRead answers ReadIndex.
 type IndexRead struct {
 	Sequence uint64
-	Err      error // an API status error: no leader could be asked
+	Err      error // an API status error if no leader was reachable
 }

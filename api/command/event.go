@@ -13,14 +13,15 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// Event is the change that records that something happened to an object, for
-// `kubectl describe` and `get events`. What happens again within an hour is
-// counted on the same Event: its name follows from object, reason, message and
-// component, and last is what stands under that name now, or nil. Components have
-// the names that Kubernetes' own have, since tools choose by them; instance is
-// which one of them it was, where Kubernetes says that. The name sorts
-// before those that a pod's machine gives, which begin with the time: within one
-// second clients show Events by name, and a pod is scheduled before it is started.
+// Event returns the change that records a Kubernetes Event about an object. A repetition within an hour increments
+// the count of the existing Event: the name derives from the object, component, kind, reason and message, and last
+// returns the object stored under a key, or nil.
+//
+// component should be the name of the matching Kubernetes component, because tools filter by it. instance is the
+// reportingInstance, where Kubernetes sets one.
+//
+// The name sorts before the names of a node's Events, whose suffix is a timestamp. Clients sort the Events of one
+// second by name, and Scheduled must appear before Started.
 func Event(about api.Object, last func(api.Key) api.Object, component, instance, kind, reason, message string, now time.Time) Change {
 	const longest = 1024 // of a message, as in Kubernetes
 	message = strings.ToValidUTF8(message[:min(len(message), longest)], "")
@@ -47,8 +48,8 @@ func Event(about api.Object, last func(api.Key) api.Object, component, instance,
 	}}
 }
 
-// Combined is one [Event] for many of one reason, in Kubernetes' words: it counts them, and has
-// the message of the last.
+// Combined returns one [Event] for several with the same reason, as Kubernetes aggregates them: it counts all and
+// has the last message.
 func Combined(about api.Object, last func(api.Key) api.Object, component, kind, reason, message string, times int32, now time.Time) Change {
 	const combined = "(combined from similar events): "
 	c := Event(about, last, component, "", kind, reason, combined, now)

@@ -15,22 +15,21 @@ import (
 	"k8s.io/kubernetes/pkg/apis/core/v1/helper"
 )
 
-// Why a pod does not fit, in Kubernetes' words.
+// Kubernetes' messages for a pod that does not fit.
 const (
 	Affinity = "node(s) didn't match Pod's node affinity/selector"
 	Ports    = "node(s) didn't have free ports for the requested pod ports"
 	Taints   = "node(s) had taints that the pod didn't tolerate"
 )
 
-// Demand is what a pod needs of a machine.
+// Demand is the resources and host ports that a pod needs on a node.
 type Demand struct {
 	Requests map[corev1.ResourceName]int64
-	names    []corev1.ResourceName // of these: what lacks is told in this order
+	names    []corev1.ResourceName // the keys of Requests, in the order in which shortages are reported
 	ports    []corev1.ContainerPort
 }
 
-// Of is a pod's demand: the larger of what it asks for and what its machine says
-// that it has, while it is being resized.
+// Of returns a pod's demand. During a resize, that is the larger of the requests in its spec and its status.
 func Of(pod *corev1.Pod) Demand {
 	d := Demand{Requests: map[corev1.ResourceName]int64{corev1.ResourcePods: 1}}
 	for name, q := range resource.PodRequests(pod, resource.PodResourcesOptions{UseStatusResources: true, InPlacePodLevelResourcesVerticalScalingEnabled: true}) {
@@ -58,28 +57,28 @@ func (d *Demand) takePorts(c *corev1.Container) {
 	}
 }
 
-// Equal tells whether one can stand for the other.
+// Equal reports whether both demands have the same requests and host ports.
 func (d Demand) Equal(other Demand) bool {
 	return maps.Equal(d.Requests, other.Requests) && slices.Equal(d.ports, other.ports)
 }
 
-// first are the resources that Kubernetes looks at before all others.
-var first = []corev1.ResourceName{corev1.ResourcePods, corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage}
+// checkedFirst are the resources that Kubernetes checks before all others.
+var checkedFirst = []corev1.ResourceName{corev1.ResourcePods, corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage}
 
 func rank(name corev1.ResourceName) int {
-	if i := slices.Index(first, name); i >= 0 {
+	if i := slices.Index(checkedFirst, name); i >= 0 {
 		return i
 	}
-	return len(first)
+	return len(checkedFirst)
 }
 
-// Used is what pods take of a machine; K tells them apart. Make one with [New].
+// Used tracks the demands of the pods on a node. K identifies a pod. Create one with [New].
 type Used[K comparable] struct {
 	Taken map[corev1.ResourceName]int64
 	pods  map[K]Demand
 }
 
-// New returns what nobody has taken anything of.
+// New returns an empty Used.
 func New[K comparable]() Used[K] {
 	return Used[K]{Taken: map[corev1.ResourceName]int64{}, pods: map[K]Demand{}}
 }
@@ -92,8 +91,7 @@ func (u Used[K]) Add(key K, d Demand) {
 	}
 }
 
-// Change counts a pod by another demand, and tells whether that leaves more of
-// anything.
+// Change replaces a pod's demand, and reports whether that frees some of any resource.
 func (u Used[K]) Change(key K, d Demand) (more bool) {
 	for name, n := range u.pods[key].Requests {
 		more = more || d.Requests[name] < n
@@ -103,7 +101,7 @@ func (u Used[K]) Change(key K, d Demand) (more bool) {
 	return more
 }
 
-// Remove counts it no more.
+// Remove releases a pod's demand.
 func (u Used[K]) Remove(key K) {
 	for name, n := range u.pods[key].Requests {
 		u.Taken[name] -= n
@@ -111,13 +109,13 @@ func (u Used[K]) Remove(key K) {
 	delete(u.pods, key)
 }
 
-// Lack is a resource of which too little is left.
+// Lack describes an insufficient resource.
 type Lack struct {
 	Name                      corev1.ResourceName
 	Requested, Used, Capacity int64
 }
 
-// Lacks are those for a further pod.
+// Lacks returns the resources that are insufficient for an additional pod with demand d.
 func (u Used[K]) Lacks(d Demand, allocatable corev1.ResourceList) (lacks []Lack) {
 	for _, name := range d.names {
 		n := d.Requests[name]
@@ -128,7 +126,7 @@ func (u Used[K]) Lacks(d Demand, allocatable corev1.ResourceList) (lacks []Lack)
 	return lacks
 }
 
-// Occupied tells whether a port of the machine that d asks for is another's.
+// Occupied reports whether one of d's host ports is already in use.
 func (u Used[K]) Occupied(d Demand) bool {
 	return slices.ContainsFunc(d.ports, u.occupied)
 }
@@ -145,7 +143,7 @@ func (u Used[K]) occupied(p corev1.ContainerPort) bool {
 	return false
 }
 
-// Amount is cpu in thousandths, everything else in units.
+// Amount returns q in millicores for CPU, and in whole units for other resources.
 func Amount(name corev1.ResourceName, q apiresource.Quantity) int64 {
 	if name == corev1.ResourceCPU {
 		return q.MilliValue()
@@ -153,6 +151,5 @@ func Amount(name corev1.ResourceName, q apiresource.Quantity) int64 {
 	return q.Value()
 }
 
-// Extended tells whether a resource is one that others bring to a machine, and no part
-// of it that the agent could count.
+// Extended reports whether name is an extended resource, which the agent does not measure itself.
 func Extended(name corev1.ResourceName) bool { return helper.IsExtendedResourceName(name) }

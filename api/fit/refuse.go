@@ -14,11 +14,11 @@ import (
 )
 
 const (
-	outOf = "OutOf" // before the name of a resource
+	outOf = "OutOf" // followed by a resource name
 	os    = "PodOSNotSupported"
 )
 
-// predicates are the other reasons, as the scheduler calls them.
+// Reasons that are named after the scheduler's plugins.
 const (
 	affinity = "NodeAffinity"
 	ports    = "NodePorts"
@@ -34,18 +34,18 @@ const (
 	AppArmor        = "AppArmor"
 )
 
-// Refused tells whether a pod has failed because its machine did not take it.
+// Refused reports whether a pod failed because its node rejected it.
 func Refused(pod *corev1.Pod) bool {
 	reason := pod.Status.Reason
 	return pod.Status.Phase == corev1.PodFailed && pod.Status.StartTime == nil &&
 		(strings.HasPrefix(reason, outOf) || slices.Contains([]string{os, affinity, ports, taints, SysctlForbidden, AppArmor, onWitness}, reason))
 }
 
-// Refusal is why a machine does not take a pod that it was given.
+// Refusal is the reason why a node rejects a pod that is bound to it.
 type Refusal struct{ Reason, Message string }
 
-// Refuse judges as Kubernetes' own agent does, in its words
-// (pkg/kubelet/lifecycle/predicate.go); nil: the machine takes the pod.
+// Refuse runs kubelet's admission checks, with the same messages (pkg/kubelet/lifecycle/predicate.go). It returns
+// nil if the node admits the pod.
 func Refuse[K comparable](pod *corev1.Pod, node *corev1.Node, used Used[K]) *Refusal {
 	if witness.Is(node) {
 		return &Refusal{onWitness, "Node " + node.Name + " is a witness, which runs no pods"}
@@ -56,7 +56,7 @@ func Refuse[K comparable](pod *corev1.Pod, node *corev1.Node, used Used[K]) *Ref
 	d := Of(pod)
 	for _, l := range used.Lacks(d, node.Status.Allocatable) {
 		if _, known := node.Status.Allocatable[l.Name]; !known && Extended(l.Name) {
-			continue // the cluster's as a whole, and nothing that a machine knows of
+			continue // a cluster-level resource, which nodes do not track
 		}
 		return &Refusal{outOf + string(l.Name), fmt.Sprintf("Node didn't have enough resource: %s, requested: %d, used: %d, capacity: %d", l.Name, l.Requested, l.Used, l.Capacity)}
 	}
@@ -66,7 +66,7 @@ func Refuse[K comparable](pod *corev1.Pod, node *corev1.Node, used Used[K]) *Ref
 	if used.Occupied(d) {
 		return predicate(ports, Ports)
 	}
-	if _, found := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), node.Spec.Taints, pod.Spec.Tolerations, drivesAway, false); found {
+	if _, found := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), node.Spec.Taints, pod.Spec.Tolerations, blocksAdmission, false); found {
 		return predicate(taints, Taints)
 	}
 	return nil
@@ -76,8 +76,8 @@ func predicate(name, why string) *Refusal {
 	return &Refusal{name, strings.Join([]string{"Predicate", name, "failed:", why}, " ")}
 }
 
-// drivesAway leaves out what every pod tolerates for a while: that its machine is
-// not ready, or cannot be reached.
-func drivesAway(t *corev1.Taint) bool {
+// blocksAdmission selects NoExecute taints, except not-ready and unreachable, which every pod tolerates for a
+// while.
+func blocksAdmission(t *corev1.Taint) bool {
 	return t.Effect == corev1.TaintEffectNoExecute && t.Key != corev1.TaintNodeNotReady && t.Key != corev1.TaintNodeUnreachable
 }

@@ -11,36 +11,35 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Point is how much was used at a moment.
+// Point is a usage sample.
 type Point struct {
 	At   time.Time
 	Used int64
 }
 
-// Filling is what grows, and will be full if it goes on like that.
+// Filling describes a resource that will be exhausted if its usage keeps growing.
 type Filling struct {
 	In   time.Duration // until it is full
 	Grew int64
-	Over time.Duration // in which it grew by that
+	Over time.Duration // the period over which Grew was measured
 	Left int64
 }
 
-// String says it in words.
+// String describes the forecast for users.
 func (f Filling) String() string {
-	return fmt.Sprintf("full in about %s: grew by %s in %s, %s left", about(f.In), Bytes(f.Grew), about(f.Over), Bytes(f.Left))
+	return fmt.Sprintf("full in about %s: grew by %s in %s, %s left", roughDuration(f.In), Bytes(f.Grew), roughDuration(f.Over), Bytes(f.Left))
 }
 
 const (
-	lately   = 15 * time.Minute // what was before says little of what comes
-	briefly  = 90 * time.Second // less of it says nothing
-	fewest   = 5                // points
-	farthest = 12 * time.Hour
-	slightly = 100 // a hundredth of everything is no growth yet
+	window           = 15 * time.Minute // older samples are ignored
+	minPeriod        = 90 * time.Second // a shorter period shows no trend
+	minPoints        = 5
+	horizon          = 12 * time.Hour
+	minGrowthDivisor = 100 // growth below 1% of the capacity is ignored
 )
 
-// Full tells when something is full of which there is so much, by points in the
-// order of their times; false if it does not grow, or so slowly that much can
-// happen before.
+// Full predicts when usage reaches capacity. points must be sorted by time. It returns false if usage does not
+// grow, or grows too slowly for a useful forecast.
 func Full(points []Point, capacity int64) (Filling, bool) {
 	f, steady := Steady(points)
 	if !steady {
@@ -49,20 +48,19 @@ func Full(points []Point, capacity int64) (Filling, bool) {
 	return f.until(points[len(points)-1].Used, capacity)
 }
 
-// Steady tells by how much something has grown lately, and in which time. What
-// swings, or has grown and stands now, does not grow.
+// Steady returns the recent growth and its period. growing is false if usage fluctuates or has levelled off.
 func Steady(points []Point) (f Filling, growing bool) {
 	if len(points) == 0 {
 		return f, false
 	}
 	last := points[len(points)-1]
-	from := slices.IndexFunc(points, func(p Point) bool { return last.At.Sub(p.At) <= lately })
+	from := slices.IndexFunc(points, func(p Point) bool { return last.At.Sub(p.At) <= window })
 	points = points[from:]
 	f.Over = last.At.Sub(points[0].At)
-	if len(points) < fewest || f.Over < briefly {
+	if len(points) < minPoints || f.Over < minPeriod {
 		return f, false
 	}
-	// The median of all slopes: single jumps do not move it (Theil and Sen).
+	// The Theil-Sen estimator: the median of all slopes is robust against single jumps.
 	var slopes []float64
 	for i, a := range points {
 		for _, b := range points[i+1:] {
@@ -81,24 +79,24 @@ func Steady(points []Point) (f Filling, growing bool) {
 	return f, f.Grew > 0 && before > 0 && now >= before/2
 }
 
-// rate is the growth in a second between two runs of points: older ones stand further apart.
+// rate returns the growth per second between two groups of points. Older points are spaced further apart.
 func rate(from, to []Point) float64 {
-	return (used(to) - used(from)) / max(1, to[len(to)/2].At.Sub(from[len(from)/2].At).Seconds())
+	return (medianUsed(to) - medianUsed(from)) / max(1, to[len(to)/2].At.Sub(from[len(from)/2].At).Seconds())
 }
 
-// until says when what is left is used up, if the growth is worth a word.
+// until sets f.Left and f.In. It returns false if the growth is too small to report.
 func (f Filling) until(used, capacity int64) (Filling, bool) {
 	f.Left = max(0, capacity-used)
 	left := float64(f.Left) / float64(max(1, f.Grew)) * f.Over.Seconds()
-	if f.Grew < capacity/slightly || left > farthest.Seconds() {
+	if f.Grew < capacity/minGrowthDivisor || left > horizon.Seconds() {
 		return f, false
 	}
 	f.In = time.Duration(left * float64(time.Second))
 	return f, true
 }
 
-// Memory is Full for what a machine's agent remembers. A pod that grows steadily
-// counts also where the ups and downs of all else hide it.
+// Memory is [Full] for a node's memory history. A steadily growing pod counts even if other fluctuations hide it
+// in the node's total.
 func Memory(past *messages.UsagePast, capacity int64) (f Filling, growing bool) {
 	times, used := past.GetTimes(), past.GetMemory()
 	points := make([]Point, min(len(times), len(used)))
@@ -116,7 +114,7 @@ func Memory(past *messages.UsagePast, capacity int64) (f Filling, growing bool) 
 	return f, false
 }
 
-func used(points []Point) float64 {
+func medianUsed(points []Point) float64 {
 	all := make([]float64, len(points))
 	for i, p := range points {
 		all[i] = float64(p.Used)
@@ -129,8 +127,8 @@ func median(all []float64) float64 {
 	return all[len(all)/2]
 }
 
-// about is a time as one says it who does not know better.
-func about(d time.Duration) string {
+// roughDuration formats d as an estimate.
+func roughDuration(d time.Duration) string {
 	switch {
 	case d < 90*time.Second:
 		return "a minute"
@@ -142,7 +140,7 @@ func about(d time.Duration) string {
 	return fmt.Sprintf("%d hours", int(d.Round(time.Hour).Hours()))
 }
 
-// Bytes is a number of bytes as people read it.
+// Bytes formats n with a binary unit, such as "1.5 GiB".
 func Bytes(n int64) string {
 	const unit = 1024
 	if n < unit {

@@ -14,7 +14,7 @@ import (
 
 const gi = 1 << 30
 
-// every are points at equal distances, in GiB.
+// every returns n evenly spaced points. used is in GiB.
 func every(d time.Duration, n int, used func(i int) float64) (all []forecast.Point) {
 	at := time.Unix(1_700_000_000, 0)
 	for i := range n {
@@ -49,7 +49,7 @@ func TestFull(t *testing.T) {
 	}
 }
 
-func TestAPodThatGrowsIsSeenOnAMachineThatSwings(t *testing.T) {
+func TestAGrowingPodIsDetectedDespiteNodeFluctuations(t *testing.T) {
 	pod := &messages.PodGrowth{Bytes: gi / 2, Over: durationpb.New(2 * time.Minute)}
 	past := &messages.UsagePast{Growing: []*messages.PodGrowth{pod}}
 	for _, p := range every(5*time.Second, 25, func(i int) float64 { return float64(4 + i%3) }) {
@@ -60,16 +60,16 @@ func TestAPodThatGrowsIsSeenOnAMachineThatSwings(t *testing.T) {
 	}
 	pod.Steady = true
 	if f, growing := forecast.Memory(past, 8*gi); !growing || f.In != 16*time.Minute {
-		t.Errorf("with one that goes on: %v, %s", growing, f)
+		t.Errorf("with a steadily growing pod: growing %v, %s; want full in 16 min", growing, f)
 	}
 }
 
-func TestOlderPointsMayStandFurtherApart(t *testing.T) {
+func TestSteadyAcceptsUnevenlySpacedPoints(t *testing.T) {
 	var points []forecast.Point
 	for ago := int64(512); ago > 0; ago /= 2 {
 		points = append(points, forecast.Point{At: time.Unix(1000-ago, 0), Used: 1000 - ago})
 	}
 	if f, growing := forecast.Steady(points); !growing || f.Grew != 511 {
-		t.Errorf("%v, %+v", growing, f)
+		t.Errorf("growing %v, %+v; want a growth of 511", growing, f)
 	}
 }

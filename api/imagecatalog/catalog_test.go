@@ -65,7 +65,7 @@ func TestEncodingAndLimits(t *testing.T) {
 	}
 	for _, bad := range []string{"{", "[]", `{"images": [{"name": "a", "id": "sha256:x"}]}`} {
 		if _, err := Parse(bad); err == nil || !strings.Contains(err.Error(), "troupe annotate") {
-			t.Errorf("%s: %v", bad, err)
+			t.Errorf("%s: got %v, want an error with a repair command", bad, err)
 		}
 	}
 }

@@ -32,6 +32,6 @@ func TestAnAgentThatLacksTheKindDecodesTheObject(t *testing.T) {
 		t.Fatal(err)
 	}
 	if o, err := api.Decode(api.Key{Resource: "unknown.troupe.sh"}, value, 1); err != nil || api.KindOf(o).Kind != "ClusterImage" {
-		t.Errorf("%v, %v", o, err)
+		t.Errorf("decoded %v, %v; want a ClusterImage", o, err)
 	}
 }

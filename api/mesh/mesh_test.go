@@ -88,6 +88,6 @@ func TestAnOldSnapshotDoesNotRemoveKeys(t *testing.T) {
 	before := mesh.Topology{Phase: troupev1.MeshOn, Peers: []mesh.Peer{{Node: "a", Pods: pods, Meshed: true, Announcement: mesh.Announcement{PublicKey: mesh.Key{1}}}}}
 	restored := mesh.Topology{Phase: troupev1.MeshPreparing, Peers: []mesh.Peer{{Node: "a", Pods: pods}}}.WithKeysOf(before)
 	if !restored.Peers[0].Announced() || !restored.ListensInMesh("a") {
-		t.Errorf("%+v", restored)
+		t.Errorf("the restored topology lost a peer's key or mesh address: %+v", restored)
 	}
 }

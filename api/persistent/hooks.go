@@ -11,17 +11,17 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// The annotations by which a pod names commands around a backup.
+// The pod annotations that define backup hooks.
 const (
 	beforeBackup    = "troupe.sh/before-backup"
 	afterBackup     = "troupe.sh/after-backup"
 	backupContainer = "troupe.sh/backup-container"
 )
 
-// list tells words in JSON from a line for the shell, which may begin with "[ " too.
-var list = regexp.MustCompile(`^\s*\[([^\s[]|\s*"[^"]*"\s*(,|]\s*$))`)
+// jsonArray distinguishes a JSON array from a shell command line, which can also begin with "[ ".
+var jsonArray = regexp.MustCompile(`^\s*\[([^\s[]|\s*"[^"]*"\s*(,|]\s*$))`)
 
-// HookOf is what a pod wants run around a backup; nil: nothing.
+// HookOf returns the commands to run in a pod before and after a backup, or nil if there are none.
 func HookOf(p *corev1.Pod) (h *messages.BackupHook, errs field.ErrorList) {
 	if p.Annotations[beforeBackup] == "" && p.Annotations[afterBackup] == "" || len(p.Spec.Containers) == 0 {
 		return nil, nil
@@ -29,7 +29,7 @@ func HookOf(p *corev1.Pod) (h *messages.BackupHook, errs field.ErrorList) {
 	at := field.NewPath("metadata", "annotations")
 	command := func(key string) (words []string) {
 		text := p.Annotations[key]
-		if text != "" && !list.MatchString(text) {
+		if text != "" && !jsonArray.MatchString(text) {
 			return []string{"sh", "-c", text}
 		}
 		if text != "" && json.Unmarshal([]byte(text), &words) != nil {

@@ -33,7 +33,7 @@ func TestLocations(t *testing.T) {
 	}
 }
 
-func TestCommandsAreLinesOrWords(t *testing.T) {
+func TestHooksAreShellLinesOrJSONArrays(t *testing.T) {
 	for text, want := range map[string]string{
 		`sync`: "sh|-c|sync", `[ -e /a ] && sync`: "sh|-c|[ -e /a ] && sync", `[ "$A" ] && sync`: `sh|-c|[ "$A" ] && sync`,
 		`["a", "b c"]`: "a|b c", `[ "a", "b" ]`: "a|b", `[ "sync" ]`: "sync", `['a', 'b']`: "",
@@ -42,7 +42,7 @@ func TestCommandsAreLinesOrWords(t *testing.T) {
 			ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{"troupe.sh/before-backup": text}}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c"}}},
 		})
 		if got := strings.Join(h.GetBefore(), "|"); got != want || (len(errs) > 0) != (want == "") {
-			t.Errorf("%s: %q, %v", text, got, errs)
+			t.Errorf("%s was parsed as %q, with errors %v", text, got, errs)
 		}
 	}
 }

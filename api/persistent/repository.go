@@ -19,8 +19,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// A repository is a Secret in kube-system, so that who makes claims chooses among
-// places, and cannot name one.
+// A repository is a Secret in kube-system, so that users who create PVCs can choose among backup locations, but
+// cannot define one.
 const (
 	DefaultRepository                   = "default"
 	RepositoryPrefix                    = "troupe-backup-" // of the Secret's name
@@ -117,15 +117,15 @@ func CheckRepositoryName(name string) error {
 	return nil
 }
 
-// NoRepository says that there is none of a name.
+// NoRepository returns the error for a repository that does not exist.
 func NoRepository(name string) error {
 	return fmt.Errorf("backup repository %q does not exist: create it with \"troupe volume repository %s LOCATION\"", name, advice.QuoteUntrusted(name))
 }
 
 var errLocation = errors.New("must be /DIRECTORY, NODE:/DIRECTORY or s3:https://HOST/BUCKET[/PREFIX]")
 
-// RepositoryOf is where the backups of a claim, NAMESPACE/NAME, are; for a folder also
-// on which node.
+// RepositoryOf returns the location of the backups of a PVC, given as NAMESPACE/NAME. For a directory, it also
+// returns the node.
 func RepositoryOf(s *corev1.Secret, claim string) (r *messages.Repository, node string, err error) {
 	value := func(key string) string { return strings.TrimSpace(string(s.Data[key])) }
 	wrong := func(key string, err error) error {

@@ -15,17 +15,17 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// The names by which Troupe's own volumes are known.
+// The names that Troupe's built-in volumes use in API objects.
 const (
 	Provisioner  = "troupe.sh/local"
 	DefaultClass = "local"
-	// Finalizer holds a volume until its disks are gone, and a claim while its disk is made.
+	// Finalizer keeps a PersistentVolume until its disks are deleted, and a PVC while its disk is being created.
 	Finalizer = "troupe.sh/disks"
 	// StatusAnnotation has a volume's [Status], which its actor writes.
 	StatusAnnotation = "troupe.sh/volume"
-	// RequestAnnotation has the [Request] that a volume has not carried out yet.
+	// RequestAnnotation holds a volume's pending [Request].
 	RequestAnnotation = "troupe.sh/request"
-	// RefusedAnnotation names the machines, with commas, that could not make a claim's disk.
+	// RefusedAnnotation is a comma-separated list of the nodes that could not create a PVC's disk.
 	RefusedAnnotation = "troupe.sh/refused-by"
 
 	provisionedByAnnotation = "pv.kubernetes.io/provisioned-by"
@@ -38,30 +38,30 @@ const (
 	BackupToAnnotation     = "troupe.sh/backup-to"
 )
 
-// Place is a disk: one instance of a volume's data. An ID is never used again, so
-// a disk that was left behind cannot be taken for the one that counts.
+// Place identifies a disk: one instance of a volume's data. Disk IDs are never reused, so a stale disk cannot be
+// mistaken for the current one.
 type Place struct {
 	Node string `json:"node"`
 	Disk string `json:"disk"`
-	Path string `json:"path,omitempty"` // once it is made
-	Live bool   `json:"live,omitempty"` // of waste: it goes though a pod has had it
+	Path string `json:"path,omitempty"` // set once the disk exists
+	Live bool   `json:"live,omitempty"` // in Status.Waste: delete the disk even though a pod has used it
 	// Superseded is set for a replaced standby copy, to the generation of its replacement.
 	Superseded uint64 `json:"superseded,omitempty"`
 }
 
-// Status is all that has to be known of a volume.
+// Status is the persistent state of a volume.
 type Status struct {
-	// Place is the disk that counts; it has no ID until a first restore has ended.
+	// Place is the current disk. A volume that is created by a restore has no disk ID until the restore completes.
 	Place
-	Parameters map[string]string `json:"parameters,omitempty"` // of its class when it was made
-	// Labels and Annotations are its claim's, for the time after that.
+	Parameters map[string]string `json:"parameters,omitempty"` // of the StorageClass, when the volume was created
+	// Labels and Annotations are copied from the PVC, so that they outlive it.
 	Labels      map[string]string `json:"labels,omitempty"`
 	Annotations map[string]string `json:"annotations,omitempty"`
 
-	Copy      Place     `json:"copy,omitzero"`   // the warm one
-	Copied    time.Time `json:"copied,omitzero"` // the moment that it is of; zero: it is not whole yet
+	Copy      Place     `json:"copy,omitzero"`   // the standby copy
+	Copied    time.Time `json:"copied,omitzero"` // the point in time of Copy's data; zero while it is incomplete
 	BackedUp  time.Time `json:"backedUp,omitzero"`
-	Scheduled time.Time `json:"scheduled,omitzero"` // when the last backup by schedule ended
+	Scheduled time.Time `json:"scheduled,omitzero"` // when the last scheduled backup finished
 
 	CopyTook    time.Duration `json:"copyTook,omitempty"`   // the duration of the last update of Copy
 	Generation  uint64        `json:"generation,omitempty"` // of Copy: a disk with a lower one was rolled back
@@ -75,12 +75,12 @@ type Status struct {
 	// Rescheduled is when the backup schedule or its repository last changed. No backup was due earlier.
 	Rescheduled time.Time `json:"rescheduled,omitzero"`
 
-	Job     *Job      `json:"job,omitempty"`     // the request under way
-	Outcome *Outcome  `json:"outcome,omitempty"` // of the one before
-	Former  []Place   `json:"former,omitempty"`  // may have what the disk that counts has not: to become released volumes
-	Waste   []Place   `json:"waste,omitempty"`   // to be removed
-	Trouble string    `json:"trouble,omitempty"` // the reason of the event about what keeps failing
-	Trimmed time.Time `json:"trimmed,omitzero"`  // after its release; so its machine was there then
+	Job     *Job      `json:"job,omitempty"`     // the request in progress
+	Outcome *Outcome  `json:"outcome,omitempty"` // of the previous request
+	Former  []Place   `json:"former,omitempty"`  // disks that may hold data that the current one lacks; they become released volumes
+	Waste   []Place   `json:"waste,omitempty"`   // disks to delete
+	Trouble string    `json:"trouble,omitempty"` // the Event reason of a persistent failure
+	Trimmed time.Time `json:"trimmed,omitzero"`  // when the released volume was trimmed, which shows that its node was up
 
 	Retention Retention `json:"retention,omitzero"`
 }
@@ -95,7 +95,7 @@ type Retention struct {
 // FailsOver reports whether automatic failover is active. Only at-most-once pods can then use the volume.
 func (s Status) FailsOver() bool { return s.Fenced || s.Parameters[FailoverAfterParameter] != "" }
 
-// Held tells whether no pod may use the volume now.
+// Held reports whether pods are currently barred from using the volume.
 func (s Status) Held() bool { return s.Disk == "" || s.Job != nil && !s.Job.Stopped.IsZero() }
 
 // Places returns every disk that the volume refers to.
@@ -107,7 +107,7 @@ func (s Status) Places() []Place {
 	return all
 }
 
-// Verb is what can be asked of a volume.
+// Verb is an operation on a volume.
 type Verb string
 
 // The verbs.
@@ -123,17 +123,17 @@ const (
 // Replaces reports whether v gives a volume data that does not derive from its current disk.
 func (v Verb) Replaces() bool { return v == Restore || v == Adopt || v == Import }
 
-// Request is what an operator asks of a volume.
+// Request is an operation that a user has requested on a volume.
 type Request struct {
 	ID         string `json:"id"`
 	Verb       Verb   `json:"verb"`
-	Node       string `json:"node,omitempty"` // to move or restore it to
+	Node       string `json:"node,omitempty"` // the target of a move or restore
 	Disk       string `json:"disk,omitempty"` // on Node, to adopt
 	Repository string `json:"repository,omitempty"`
-	Of         string `json:"of,omitempty"` // NAMESPACE/NAME, whose backup is restored
+	Of         string `json:"of,omitempty"` // NAMESPACE/NAME of the PVC whose backup is restored
 	Backup     string `json:"backup,omitempty"`
 	Keep       int32  `json:"keep,omitempty"`
-	Force      bool   `json:"force,omitempty"` // fail over though the machine answers
+	Force      bool   `json:"force,omitempty"` // fail over even if the node is reachable
 	Upload     Upload `json:"upload,omitzero"` // of an import
 }
 
@@ -149,26 +149,26 @@ type Upload struct {
 	Error    string `json:"error,omitempty"`
 }
 
-// Job is how far a request has come.
+// Job is the progress of a request.
 type Job struct {
 	Request
 	Began   time.Time `json:"began"`
-	Next    Place     `json:"next,omitzero"`    // is to count afterwards
-	Filled  bool      `json:"filled,omitempty"` // as far as that can be done while pods run
-	Stopped time.Time `json:"stopped,omitzero"` // when they were told to end
+	Next    Place     `json:"next,omitzero"`    // becomes the current disk
+	Filled  bool      `json:"filled,omitempty"` // Next has all data that can be copied while pods run
+	Stopped time.Time `json:"stopped,omitzero"` // when the pods were told to stop
 	Figures Figures   `json:"figures,omitzero"`
 	Checked bool      `json:"checked,omitempty"` // whether the current disk exists
 	Missing bool      `json:"missing,omitempty"` // its node does not have it
 }
 
-// Figures are what was measured of a request.
+// Figures are the statistics of a request.
 type Figures struct {
 	Backup string        `json:"backup,omitempty"`
-	Moment time.Time     `json:"moment,omitzero"` // that the data is of
+	Moment time.Time     `json:"moment,omitzero"` // the point in time of the data
 	Bytes  int64         `json:"bytes,omitempty"`
 	Sent   int64         `json:"sent,omitempty"`
 	Took   time.Duration `json:"took,omitempty"`
-	Paused time.Duration `json:"paused,omitempty"` // no pod could write for so long
+	Paused time.Duration `json:"paused,omitempty"` // how long pods could not write
 }
 
 // Outcome is how a request ended.
@@ -178,12 +178,12 @@ type Outcome struct {
 	Figures
 }
 
-// Ours tells a volume that Troupe itself has made.
+// Ours reports whether Troupe provisioned v.
 func Ours(v *corev1.PersistentVolume) bool {
 	return v.Annotations[provisionedByAnnotation] == Provisioner
 }
 
-// StatusOf reads that of one of ours.
+// StatusOf returns the status of a volume that Troupe provisioned.
 func StatusOf(v *corev1.PersistentVolume) (s Status, err error) {
 	if err := json.Unmarshal([]byte(v.Annotations[StatusAnnotation]), &s); err != nil {
 		return Status{}, fmt.Errorf("the annotation %s of volume %s cannot be parsed (%w): restore the value that \"troupe history pv %s\" shows", StatusAnnotation, v.Name, err, v.Name)
@@ -191,7 +191,7 @@ func StatusOf(v *corev1.PersistentVolume) (s Status, err error) {
 	return s, nil
 }
 
-// RequestOf is what a volume is asked; nil: nothing. What cannot be read has no verb.
+// RequestOf returns the pending request of v, or nil. A malformed request is returned with an empty Verb.
 func RequestOf(v *corev1.PersistentVolume) *Request {
 	text, ok := v.Annotations[RequestAnnotation]
 	if !ok {
@@ -204,10 +204,10 @@ func RequestOf(v *corev1.PersistentVolume) *Request {
 	return r
 }
 
-// Ask puts a request into v.
+// Ask sets the pending request of v.
 func Ask(v *corev1.PersistentVolume, r Request) { annotate(v, RequestAnnotation, r) }
 
-// With is v with another status.
+// With returns a copy of v with status s, and with the matching path and node affinity.
 func With(v *corev1.PersistentVolume, s Status) *corev1.PersistentVolume {
 	v = v.DeepCopy()
 	annotate(v, StatusAnnotation, s)
@@ -221,11 +221,11 @@ func With(v *corev1.PersistentVolume, s Status) *corev1.PersistentVolume {
 }
 
 func annotate(v *corev1.PersistentVolume, key string, value any) {
-	text, _ := json.Marshal(value) // texts, numbers and times
+	text, _ := json.Marshal(value) // cannot fail for strings, numbers and times
 	metav1.SetMetaDataAnnotation(&v.ObjectMeta, key, string(text))
 }
 
-// New is the volume for a claim.
+// New returns the PersistentVolume for a PVC.
 func New(name string, claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, s Status) *corev1.PersistentVolume {
 	v := &corev1.PersistentVolume{
 		ObjectMeta: Meta(name),
@@ -235,7 +235,7 @@ func New(name string, claim *corev1.PersistentVolumeClaim, class *storagev1.Stor
 			ClaimRef: &corev1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: claim.Namespace, Name: claim.Name, UID: claim.UID},
 		},
 	}
-	v.Spec.Local = &corev1.LocalVolumeSource{Path: "/nonexistent"} // until its disk is made
+	v.Spec.Local = &corev1.LocalVolumeSource{Path: "/nonexistent"} // until the disk is created
 	return With(v, s)
 }
 
@@ -252,7 +252,7 @@ func IsRetained(pv *corev1.PersistentVolume) bool {
 	return pv.DeletionTimestamp == nil && (pv.Status.Phase == corev1.VolumeReleased || pv.Status.Phase == corev1.VolumeAvailable)
 }
 
-// Meta is that of a new volume of ours.
+// Meta returns the metadata of a new built-in volume.
 func Meta(name string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{
 		Name: name, Annotations: map[string]string{provisionedByAnnotation: Provisioner},
@@ -260,7 +260,7 @@ func Meta(name string) metav1.ObjectMeta {
 	}
 }
 
-// ClaimOf is NAMESPACE/NAME of the claim that a volume has or had.
+// ClaimOf returns NAMESPACE/NAME of the PVC that v is or was bound to.
 func ClaimOf(v *corev1.PersistentVolume) string {
 	if v.Spec.ClaimRef == nil {
 		return ""

@@ -18,27 +18,26 @@ import (
 	"k8s.io/pod-security-admission/policy"
 )
 
-// Cluster is what a verdict depends on beside the request.
+// Cluster provides the namespaces and pods that the checks read.
 type Cluster interface {
 	admission.NamespaceGetter
-	admission.PodLister // is asked when a namespace asks for more than before
+	admission.PodLister // used when a namespace's policy is tightened
 }
 
-// Verdict is what becomes of a request.
+// Verdict is the result of checking a request.
 type Verdict struct {
 	Warnings []string
-	Audit    string // what the namespace wants to be noted; "" if nothing
+	Audit    string // the violations of the namespace's audit level, if any
 	Err      error  // why the request is refused
 }
 
-// Concerns tells whether requests for a resource are judged at all.
+// Concerns reports whether Pod Security applies to the request's resource.
 func Concerns(r api.Attributes) bool {
 	what := r.GetResource().GroupResource()
 	return what == corev1.Resource("namespaces") || rules.PodSpecExtractor.HasPodSpec(what)
 }
 
-// Judge looks at a request for a namespace, a pod or a controller of pods, whose
-// objects are v1.
+// Judge checks a request for a namespace, pod or workload. The request's objects must be in version v1.
 func Judge(ctx context.Context, c Cluster, r api.Attributes) Verdict {
 	a := rules // a copy
 	a.NamespaceGetter, a.PodLister = c, c
@@ -50,25 +49,25 @@ func Judge(ctx context.Context, c Cluster, r api.Attributes) Verdict {
 	return v
 }
 
-// MayCreate says why a controller must not make a pod in its namespace.
+// MayCreate returns an error if the namespace's policy forbids a pod that a controller wants to create.
 func MayCreate(in *corev1.Namespace, p *corev1.Pod) error {
 	name := cmp.Or(p.Name, p.GenerateName)
-	return Judge(context.Background(), alone{in}, &api.AttributesRecord{
+	return Judge(context.Background(), singleNamespace{in}, &api.AttributesRecord{
 		Name: name, Namespace: p.Namespace, Operation: admissionv1.Create, Object: p,
 		Kind: corev1.SchemeGroupVersion.WithKind("Pod"), Resource: corev1.SchemeGroupVersion.WithResource("pods"),
 	}).Err
 }
 
-// alone is a namespace whose pods are not asked for.
-type alone struct{ namespace *corev1.Namespace }
+// singleNamespace is a [Cluster] with one namespace and no pods.
+type singleNamespace struct{ namespace *corev1.Namespace }
 
 // GetNamespace implements [admission.NamespaceGetter].
-func (a alone) GetNamespace(context.Context, string) (*corev1.Namespace, error) {
+func (a singleNamespace) GetNamespace(context.Context, string) (*corev1.Namespace, error) {
 	return a.namespace, nil
 }
 
 // ListPods implements [admission.PodLister].
-func (alone) ListPods(context.Context, string) ([]*corev1.Pod, error) { return nil, nil }
+func (singleNamespace) ListPods(context.Context, string) ([]*corev1.Pod, error) { return nil, nil }
 
 var rules = func() admission.Admission {
 	config, err := load.LoadFromData(nil)
@@ -79,17 +78,17 @@ var rules = func() admission.Admission {
 	if err != nil {
 		panic(fmt.Errorf("checks of Pod Security: %w", err))
 	}
-	a := admission.Admission{Configuration: config, Evaluator: checks, Metrics: unmeasured{}}
+	a := admission.Admission{Configuration: config, Evaluator: checks, Metrics: noMetrics{}}
 	if err := a.CompleteConfiguration(); err != nil {
 		panic(fmt.Errorf("defaults of Pod Security: %w", err))
 	}
 	return a
 }()
 
-// unmeasured counts nothing.
-type unmeasured struct{}
+// noMetrics discards Pod Security's metrics.
+type noMetrics struct{}
 
-func (unmeasured) RecordEvaluation(metrics.Decision, api.LevelVersion, metrics.Mode, api.Attributes) {
+func (noMetrics) RecordEvaluation(metrics.Decision, api.LevelVersion, metrics.Mode, api.Attributes) {
 }
-func (unmeasured) RecordExemption(api.Attributes)   {}
-func (unmeasured) RecordError(bool, api.Attributes) {}
+func (noMetrics) RecordExemption(api.Attributes)   {}
+func (noMetrics) RecordError(bool, api.Attributes) {}

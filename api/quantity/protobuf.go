@@ -12,9 +12,8 @@ import (
 // the wire types of key and value, and lets them extend beyond the entry.
 var errMapEntry = errors.New("a map entry is not valid protobuf")
 
-// Protobuf checks a message that is to be a t. It reads it as Kubernetes' decoder
-// does, which takes numbers that the protobuf library refuses. Where that ends, so
-// does this.
+// Protobuf checks the quantities in an encoded message of type t. It parses like Kubernetes' decoder, which
+// accepts numbers that the protobuf library rejects, and stops where that decoder would fail.
 func Protobuf(t reflect.Type, data []byte) error {
 	for len(data) > 0 {
 		tag, rest, ok := varint(data)
@@ -30,7 +29,7 @@ func Protobuf(t reflect.Type, data []byte) error {
 			if ok {
 				length, rest, ok = varint(rest)
 			}
-		case 3, 4: // a group's begin and end
+		case 3, 4: // start and end of a group
 		case 5:
 			length = 4
 		default:
@@ -48,7 +47,7 @@ func Protobuf(t reflect.Type, data []byte) error {
 			continue
 		}
 		if t == quantity {
-			if number == 1 && endless.Match(value) {
+			if number == 1 && unsafeNumber.Match(value) {
 				return ErrEndless
 			}
 			continue
@@ -62,12 +61,12 @@ func Protobuf(t reflect.Type, data []byte) error {
 	return nil
 }
 
-var known sync.Map // reflect.Type → map[int32]reflect.Type
+var fieldCache sync.Map // reflect.Type → map[int32]reflect.Type
 
-// fieldsOf are the messages within one of type t, by their numbers. Those of a
-// map are entries, whose field 2 is the value.
+// fieldsOf returns the types of t's nested messages by field number. A map is encoded as entries whose field 2 is
+// the value.
 func fieldsOf(t reflect.Type) map[int32]reflect.Type {
-	if fields, ok := known.Load(t); ok {
+	if fields, ok := fieldCache.Load(t); ok {
 		return fields.(map[int32]reflect.Type)
 	}
 	fields := map[int32]reflect.Type{}
@@ -82,7 +81,7 @@ func fieldsOf(t reflect.Type) map[int32]reflect.Type {
 			}
 		}
 	}
-	known.Store(t, fields)
+	fieldCache.Store(t, fields)
 	return fields
 }
 

@@ -18,16 +18,16 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// ErrEndless is a quantity of that kind.
+// ErrEndless reports a quantity that is unsafe to parse.
 var ErrEndless = errors.New("the number has too many digits or too large an exponent")
 
 var (
-	endless  = regexp.MustCompile(`^[+-]?([0-9]*\.?[0-9]*[eE][+-]?[0-9]{4,}$|[0-9.]{300})`)
-	quantity = reflect.TypeFor[resource.Quantity]()
+	unsafeNumber = regexp.MustCompile(`^[+-]?([0-9]*\.?[0-9]*[eE][+-]?[0-9]{4,}$|[0-9.]{300})`)
+	quantity     = reflect.TypeFor[resource.Quantity]()
 )
 
-// Decoder refuses what holds an endless quantity, by the kind that d takes it for.
-// types creates the objects of the kinds that d decodes.
+// Decoder wraps d to reject objects with an unsafe quantity. types creates the objects of the kinds that d
+// decodes.
 func Decoder(d runtime.Decoder, types runtime.ObjectCreater) runtime.Decoder {
 	return decoder{d, types}
 }
@@ -40,7 +40,7 @@ type decoder struct {
 // Decode implements [runtime.Decoder].
 func (d decoder) Decode(data []byte, defaults *schema.GroupVersionKind, into runtime.Object) (runtime.Object, *schema.GroupVersionKind, error) {
 	var raw runtime.Unknown
-	if _, is, err := d.Decoder.Decode(data, defaults, &raw); err == nil { // or the second try says what is wrong
+	if _, is, err := d.Decoder.Decode(data, defaults, &raw); err == nil { // otherwise the final Decode reports the error
 		var types []reflect.Type
 		if into != nil {
 			types = append(types, reflect.TypeOf(into))
@@ -50,7 +50,7 @@ func (d decoder) Decode(data []byte, defaults *schema.GroupVersionKind, into run
 		}
 		check := JSON
 		if bytes.HasPrefix(data, []byte("k8s\x00")) {
-			check = func(t reflect.Type, _ []byte) error { return Protobuf(bare(t), raw.Raw) }
+			check = func(t reflect.Type, _ []byte) error { return Protobuf(deref(t), raw.Raw) }
 		}
 		for _, t := range types {
 			if err := check(t, data); err != nil {
@@ -61,11 +61,10 @@ func (d decoder) Decode(data []byte, defaults *schema.GroupVersionKind, into run
 	return d.Decoder.Decode(data, defaults, into)
 }
 
-// suspicious tells whether an endless one may be in JSON: it has an exponent of
-// four digits, 300 digits, or an escape that may hide them. Every write passes
-// here, for which a regular expression is too slow.
+// suspicious reports whether JSON text could contain an unsafe quantity: it has a four-digit exponent, 300 digits,
+// or an escape that could hide them. It runs on every write, so a regular expression would be too slow.
 func suspicious(text []byte) bool {
-	digits, exponent := 0, -1 // so far; -1: this is none
+	digits, exponent := 0, -1 // counts of digits; exponent is -1 outside an exponent
 	for i, c := range text {
 		switch {
 		case c >= '0' && c <= '9':
@@ -94,13 +93,13 @@ func suspicious(text []byte) bool {
 	return false
 }
 
-// JSON checks text, JSON or YAML, that is to be a t or a patch of one. It expands YAML
-// aliases, so untrusted text must pass yamlsize.Check first.
+// JSON checks the quantities in JSON or YAML text that encodes a t or a patch of one. It expands YAML aliases, so
+// untrusted text must pass yamlsize.Check first.
 func JSON(t reflect.Type, text []byte) error {
 	if !json.Valid(text) {
 		var err error
 		if text, err = yaml.YAMLToJSON(text); err != nil {
-			return nil // the decoder says what is wrong
+			return nil // the decoder reports the error
 		}
 	}
 	if !suspicious(text) {
@@ -114,11 +113,10 @@ func JSON(t reflect.Type, text []byte) error {
 	return nil
 }
 
-// walk reads one value, which is to be a t, as far as quantities can be in it. It
-// sees names that are there twice, as the decoder does. With an error it returns
-// where that is.
+// walk reads one value of type t and checks its quantities. Like the decoder, it visits duplicate keys. path is
+// the location of an error.
 func walk(d *json.Decoder, t reflect.Type) (path string, err error) {
-	if t = bare(t); t == nil {
+	if t = deref(t); t == nil {
 		return "", d.Decode(new(json.RawMessage))
 	}
 	token, err := d.Token()
@@ -126,7 +124,7 @@ func walk(d *json.Decoder, t reflect.Type) (path string, err error) {
 		return "", err
 	}
 	if token != json.Delim('{') && token != json.Delim('[') {
-		if n := strings.TrimSpace(fmt.Sprint(token)); t == quantity && endless.MatchString(n) {
+		if n := strings.TrimSpace(fmt.Sprint(token)); t == quantity && unsafeNumber.MatchString(n) {
 			return "", fmt.Errorf("%.40s: %w", n, ErrEndless)
 		}
 		return "", nil
@@ -140,41 +138,41 @@ func walk(d *json.Decoder, t reflect.Type) (path string, err error) {
 			}
 			name = fmt.Sprint(key)
 		}
-		if path, err := walk(d, within(t, name)); err != nil {
+		if path, err := walk(d, childType(t, name)); err != nil {
 			if token == json.Delim('{') {
 				return "." + name + path, err
 			}
 			return fmt.Sprintf("[%d]%s", i, path), err
 		}
 	}
-	_, err = d.Token() // its end
+	_, err = d.Token() // the closing delimiter
 	return "", err
 }
 
-func bare(t reflect.Type) reflect.Type {
+func deref(t reflect.Type) reflect.Type {
 	for t != nil && t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
 	return t
 }
 
-// within is the type of what a t has under a name, in JSON; nil: it has no such.
-func within(t reflect.Type, name string) reflect.Type {
-	switch t = bare(t); t.Kind() {
+// childType returns the element type of t, or the type of its field with that JSON name, or nil.
+func childType(t reflect.Type, name string) reflect.Type {
+	switch t = deref(t); t.Kind() {
 	case reflect.Map, reflect.Slice, reflect.Array:
 		return t.Elem()
 	case reflect.Struct:
 		for i := range t.NumField() {
 			f := t.Field(i)
 			key, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-			if key == "" && !f.Anonymous { // of an internal type
+			if key == "" && !f.Anonymous { // internal types have no JSON tags
 				key = f.Name
 			}
 			if key == name && key != "" {
 				return f.Type
 			}
 			if key == "" {
-				if inner := within(f.Type, name); inner != nil {
+				if inner := childType(f.Type, name); inner != nil {
 					return inner
 				}
 			}

@@ -17,9 +17,9 @@ import (
 	"github.com/troupe-sh/troupe/api/quantity"
 )
 
-const endless = "1e-2000000000"
+const unsafeNumber = "1e-2000000000"
 
-// What clients send is read as the decoder reads it, whatever they call it.
+// The check must interpret a body as the decoder does, whatever kind the client claims.
 func TestDecoder(t *testing.T) {
 	encoding, _ := runtime.SerializerInfoForMediaType(serializer.NewCodecFactory(kubescheme.Scheme).SupportedMediaTypes(), runtime.ContentTypeYAML) // or JSON
 	d := quantity.Decoder(encoding.Serializer, kubescheme.Scheme)
@@ -28,31 +28,31 @@ func TestDecoder(t *testing.T) {
 	}
 	const at, overhead = "spec.containers[1].resources.limits.cpu", "spec.overhead.cpu"
 	for name, c := range map[string]struct{ body, at string }{
-		"a string":           {pod(`"` + endless + `"`), at},
-		"a number":           {pod(endless), at},
+		"a string":           {pod(`"` + unsafeNumber + `"`), at},
+		"a number":           {pod(unsafeNumber), at},
 		"a large one":        {pod(`"+.5E99999999"`), at},
-		"in space":           {pod(`" ` + endless + ` "`), at},
+		"in space":           {pod(`" ` + unsafeNumber + ` "`), at},
 		"many digits":        {pod(`"0.` + strings.Repeat("1", 400) + `"`), at},
 		"an escape":          {pod(`"1\u0065-2000000000"`), at},
-		"the first of two":   {pod(endless + `, "cpu": "1"`), at},
+		"the first of two":   {pod(unsafeNumber + `, "cpu": "1"`), at},
 		"right":              {pod(`"100m"`), ""},
 		"large, with an end": {pod(`"1e300"`), ""},
-		"YAML":               {"apiVersion: v1\nkind: Pod\nspec:\n  overhead: {cpu: '" + endless + "'}\n", overhead},
-		"YAML in braces":     {`{kind: Pod, apiVersion: v1, spec: {overhead: {cpu: "` + endless + `"}}}`, overhead},
+		"YAML":               {"apiVersion: v1\nkind: Pod\nspec:\n  overhead: {cpu: '" + unsafeNumber + "'}\n", overhead},
+		"YAML in braces":     {`{kind: Pod, apiVersion: v1, spec: {overhead: {cpu: "` + unsafeNumber + `"}}}`, overhead},
 		"a long escape":      {`{kind: Pod, apiVersion: v1, spec: {overhead: {cpu: "1\U00000065-2000000000"}}}`, overhead},
 		"a broken line":      {"{kind: Pod, apiVersion: v1, spec: {overhead: {cpu: \"1e-200\\\n  0000000\"}}}", overhead},
 		"base64":             {`{kind: Pod, apiVersion: v1, spec: {overhead: {cpu: !!binary MWUtMjAwMDAwMDAwMA==}}}`, overhead},
-		"an internal type":   {`{"kind": "Pod", "apiVersion": "__internal", "Spec": {"Overhead": {"cpu": "` + endless + `"}}}`, "Spec.Overhead.cpu"},
-		"another kind":       {`{"kind": "ConfigMap", "apiVersion": "v1", "data": {"a": "` + endless + `"}}`, ""},
+		"an internal type":   {`{"kind": "Pod", "apiVersion": "__internal", "Spec": {"Overhead": {"cpu": "` + unsafeNumber + `"}}}`, "Spec.Overhead.cpu"},
+		"another kind":       {`{"kind": "ConfigMap", "apiVersion": "v1", "data": {"a": "` + unsafeNumber + `"}}`, ""},
 		"deep":               {`{"kind": "Pod", "apiVersion": "v1", "x": ` + strings.Repeat(`{"`+strings.Repeat("n", 290)+`": `, 9_000) + `1e1000` + strings.Repeat("}", 9_001), ""},
 	} {
 		_, _, err := d.Decode([]byte(c.body), nil, nil)
 		if c.at == "" && err != nil || c.at != "" && (!errors.Is(err, quantity.ErrEndless) || !strings.HasPrefix(err.Error(), c.at+": ")) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: unexpected decoding result: %v", name, err)
 		}
 	}
-	// Without a name of its own a body is what the path says, or what is there.
-	unnamed := []byte(`{"spec": {"overhead": {"cpu": "` + endless + `"}}}`)
+	// A body without a kind takes it from the request path or the target object.
+	unnamed := []byte(`{"spec": {"overhead": {"cpu": "` + unsafeNumber + `"}}}`)
 	is := corev1.SchemeGroupVersion.WithKind("Pod")
 	if _, _, err := d.Decode(unnamed, &is, nil); !errors.Is(err, quantity.ErrEndless) {
 		t.Error(err)
@@ -74,14 +74,14 @@ func TestProtobuf(t *testing.T) {
 	if _, _, err := d.Decode(body, nil, nil); err != nil {
 		t.Error(err)
 	}
-	if _, _, err := d.Decode([]byte(strings.Replace(string(body), harmless, endless, 1)), nil, nil); !errors.Is(err, quantity.ErrEndless) {
+	if _, _, err := d.Decode([]byte(strings.Replace(string(body), harmless, unsafeNumber, 1)), nil, nil); !errors.Is(err, quantity.ErrEndless) {
 		t.Error(err)
 	}
 }
 
-// What passes is parsed at once, whatever it is.
+// Any input that passes the check must parse quickly.
 func FuzzJSON(f *testing.F) {
-	for _, s := range []string{"1", endless, " 1e-20000", "1e999", "-0.5Ki", "1e5000", "1.e+0001", strings.Repeat("9", 299) + "e999"} {
+	for _, s := range []string{"1", unsafeNumber, " 1e-20000", "1e999", "-0.5Ki", "1e5000", "1.e+0001", strings.Repeat("9", 299) + "e999"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
@@ -125,7 +125,7 @@ func FuzzProtobuf(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(seed)
-	f.Add([]byte(strings.Replace(string(seed), "1234567890123", endless, 1)))
+	f.Add([]byte(strings.Replace(string(seed), "1234567890123", unsafeNumber, 1)))
 	f.Fuzz(func(_ *testing.T, message []byte) {
 		if quantity.Protobuf(reflect.TypeFor[corev1.Pod](), message) == nil {
 			_ = new(corev1.Pod).Unmarshal(message)

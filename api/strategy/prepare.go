@@ -18,10 +18,9 @@ import (
 	"github.com/troupe-sh/troupe/api/kubescheme"
 )
 
-// Prepare is what a client's create does to an object before it is stored:
-// fields left out are filled in, what a creator may not set is reset, and the
-// whole is checked by Kubernetes' own rules. The result is a new object; UID,
-// creationTimestamp and a generated name are the registry's to give.
+// Prepare treats o like a client's create request: it applies defaults, resets the fields that clients cannot set,
+// and runs Kubernetes' validation. It returns a new object. The registry later assigns the UID, creationTimestamp
+// and generated name.
 func Prepare(o api.Object) (api.Object, error) {
 	k := api.KindOf(o)
 	if k == nil {
@@ -34,7 +33,7 @@ func Prepare(o api.Object) (api.Object, error) {
 	c := o.DeepCopyObject().(api.Object)
 	generate := c.GetName() == "" && c.GetGenerateName() != ""
 	if generate {
-		c.SetName(api.GeneratedName(c.GetGenerateName(), "00000")) // checked like any other
+		c.SetName(api.GeneratedName(c.GetGenerateName(), "00000")) // a placeholder for validation
 	}
 	kubescheme.Scheme.Default(c)
 	in, err := kubescheme.Scheme.UnsafeConvertToVersion(c, runtime.InternalGroupVersioner)
@@ -43,7 +42,7 @@ func Prepare(o api.Object) (api.Object, error) {
 	}
 	ctx := genericapirequest.WithRequestInfo(genericapirequest.WithNamespace(context.Background(), o.GetNamespace()), &genericapirequest.RequestInfo{
 		APIGroup: k.Group, APIVersion: k.Version, Resource: k.Resource, Namespace: o.GetNamespace(),
-	}) // some of the rules ask what the request is about
+	}) // some validations read the RequestInfo
 	strategy.PrepareForCreate(ctx, in)
 	if errs := strategy.Validate(ctx, in); len(errs) > 0 {
 		return nil, apierrors.NewInvalid(k.GroupKind(), cmp.Or(o.GetName(), o.GetGenerateName()), errs)
@@ -79,7 +78,7 @@ func PodFromTemplate(namespace string, t *corev1.PodTemplateSpec, owner *metav1.
 		p.OwnerReferences = []metav1.OwnerReference{*owner}
 		p.Name, p.GenerateName = "", owner.Name+"-"
 		if len(validation.ValidatePodName(p.GenerateName, true)) > 0 {
-			p.GenerateName = owner.Name // one with the dash would be too long, or no name
+			p.GenerateName = owner.Name // the dash would make the name too long or invalid
 		}
 	}
 	kubescheme.Scheme.Default(p)

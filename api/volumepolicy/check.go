@@ -9,7 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 )
 
-// Check is what is wrong with what an object says to Troupe's own volumes.
+// Check validates the settings for built-in volumes on a StorageClass, PVC or pod.
 func Check(object runtime.Object) (errs field.ErrorList) {
 	switch o := object.(type) {
 	case *storagev1.StorageClass:
@@ -27,10 +27,10 @@ func Check(object runtime.Object) (errs field.ErrorList) {
 	return errs
 }
 
-// Largest is the size of the largest volume: that of a file in ext4.
+// Largest is the maximum size of a volume: ext4's file size limit.
 const Largest = 16<<40 - 4096
 
-// Unfit says why a claim can have no volume of ours; empty: it can.
+// Unfit returns why a built-in volume cannot satisfy c, or "" if it can.
 func Unfit(c *corev1.PersistentVolumeClaim) string {
 	switch s := c.Spec; {
 	case s.VolumeMode != nil && *s.VolumeMode == corev1.PersistentVolumeBlock:

@@ -19,16 +19,16 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 )
 
-// Options are what a class, and then a claim, say of a volume.
+// Options are a volume's settings. PVC annotations override StorageClass parameters.
 type Options struct {
-	Thin           bool          // no room is reserved
-	KeepDeleted    time.Duration // after its claim
-	FailOver       bool          // to the warm copy, by itself
+	Thin           bool          // do not reserve disk space
+	KeepDeleted    time.Duration // how long the volume outlives its PVC
+	FailOver       bool          // fail over to the standby copy automatically
 	FailOverAfter  time.Duration
 	MaxCopyAge     time.Duration // for automatic failover; 0: derived from CopySchedule
-	CopySchedule   cron.Schedule // nil: there is no warm copy
+	CopySchedule   cron.Schedule // nil: no standby copy
 	CopyTo         string        // a node; empty: any
-	BackupSchedule cron.Schedule // nil: by request alone
+	BackupSchedule cron.Schedule // nil: only on request
 	BackupTo       string        // a repository
 	BackupKeep     int32
 	LongestPause   time.Duration
@@ -75,7 +75,7 @@ var options = []option{
 	{"longestPause", "troupe.sh/longest-pause", func(o *Options, text string) error { return duration(&o.LongestPause, text) }},
 }
 
-// OptionsOf reads the parameters of a class and the annotations of a claim.
+// OptionsOf parses a StorageClass's parameters and a PVC's annotations.
 func OptionsOf(parameters, annotations map[string]string) (Options, error) {
 	o, errs := readOptions(parameters, annotations)
 	return o, errs.ToAggregate()
@@ -108,7 +108,7 @@ func readOptions(parameters, annotations map[string]string) (o Options, errs fie
 	return o, errs
 }
 
-// OptionsIn are those of a claim's annotations that are options.
+// OptionsIn returns the PVC annotations that set options.
 func OptionsIn(annotations map[string]string) map[string]string {
 	own := map[string]string{}
 	for _, each := range options {

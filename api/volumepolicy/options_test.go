@@ -16,14 +16,14 @@ func TestOptions(t *testing.T) {
 		map[string]string{"keepDeleted": "30d", "backupKeep": "3", "copySchedule": "@hourly"},
 		map[string]string{"troupe.sh/backup-keep": " 14\r\n", "troupe.sh/copy-schedule": "never", "troupe.sh/backup-schedule": "30 2 * * *"})
 	if err != nil || o.KeepDeleted != 30*24*time.Hour || o.BackupKeep != 14 || o.CopySchedule != nil || o.BackupSchedule.Next(time.Unix(0, 0).UTC()).Unix() != 9000 {
-		t.Errorf("%+v, %v", o, err)
+		t.Errorf("unexpected options: %+v, %v", o, err)
 	}
 	for _, wrong := range []string{
 		"thin=maybe", "keepDeleted=7", "keepDeleted=-1h", "backupKeep=0", "backupTo=/srv", "backupSchedule=", "backupSchedule=0 0 30 2 *", "copySchedule=TZ=UTC", "type=gp3",
 	} {
 		key, value, _ := strings.Cut(wrong, "=")
 		if _, err := volumepolicy.OptionsOf(map[string]string{key: value}, nil); err == nil || !strings.Contains(err.Error(), key) {
-			t.Errorf("%s: %v", wrong, err)
+			t.Errorf("%s: got %v, want an error that names the key", wrong, err)
 		}
 	}
 }

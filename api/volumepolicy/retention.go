@@ -12,8 +12,8 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 )
 
-// KeptUntil is when a volume whose claim is gone is removed at the earliest; zero: never
-// by itself. The time begins when its machine is there.
+// KeptUntil returns the earliest time at which the volume of a deleted PVC is removed, or zero if it is never
+// removed automatically. The retention period starts only once the volume's node is reachable.
 func KeptUntil(v *corev1.PersistentVolume, s persistent.Status) time.Time {
 	o, err := OptionsOf(s.Parameters, nil)
 	if err != nil || v.Status.Phase != corev1.VolumeReleased || v.Status.LastPhaseTransitionTime == nil ||

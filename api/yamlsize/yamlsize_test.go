@@ -54,7 +54,7 @@ var documents = map[string]struct {
 func TestCheck(t *testing.T) {
 	for name, d := range documents {
 		if err := yamlsize.Check([]byte(d.text), limit); errors.Is(err, yamlsize.ErrTooLarge) != d.tooLarge || !d.tooLarge && err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Check returned %v", name, err)
 		}
 	}
 	if err := yamlsize.Check([]byte("a: &a [\nb: *a"), limit); err == nil || errors.Is(err, yamlsize.ErrTooLarge) {
