@@ -23,9 +23,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
 
-// admission looks at what Kubernetes' strategies do not: whether the namespace
-// takes new objects, and such pods, whether Troupe acts on every field, and what the
-// rules of the cluster's users say.
+// admission checks what Kubernetes' strategies do not: namespace lifecycle, Pod Security, fields that Troupe does
+// not support, and the admission plugins (quotas, webhooks, policies).
 type admission struct {
 	store      *storage.Store
 	rules      *rules.Chain
@@ -48,10 +47,10 @@ func (admission) Handles(kadmission.Operation) bool { return true }
 
 // Admit implements [kadmission.MutationInterface].
 func (a admission) Admit(ctx context.Context, req kadmission.Attributes, o kadmission.ObjectInterfaces) error {
-	if a.again(ctx, req) {
+	if a.isReplay(ctx, req) {
 		return nil
 	}
-	if entersNamespace(req) && !a.open(req.GetNamespace()) { // the others would say that they miss something there
+	if entersNamespace(req) && !a.namespaceActive(req.GetNamespace()) { // check first, or the plugins would report a missing object in the namespace
 		if _, err := a.mayCreate(ctx, req); err != nil {
 			return err
 		}
@@ -69,10 +68,10 @@ func (a admission) Admit(ctx context.Context, req kadmission.Attributes, o kadmi
 	return nil
 }
 
-// again reports whether req repeats a create that was committed under the same
-// Idempotency-Key. Such a request skips admission, so that quotas do not count it twice.
-// The store then returns the first result and never writes the request's object.
-func (a admission) again(ctx context.Context, req kadmission.Attributes) bool {
+// isReplay reports whether req repeats a create that was committed under the same Idempotency-Key. Such a request
+// skips admission, so that quotas do not count it twice. The store then returns the first result and never writes
+// the request's object.
+func (a admission) isReplay(ctx context.Context, req kadmission.Attributes) bool {
 	o, ok := req.GetObject().(api.Object)
 	kind := api.KindFor(req.GetResource().GroupResource().String())
 	return ok && kind != nil && req.GetOperation() == kadmission.Create && req.GetSubresource() == "" && !req.IsDryRun() &&
@@ -83,8 +82,8 @@ func entersNamespace(req kadmission.Attributes) bool {
 	return req.GetOperation() == kadmission.Create && req.GetNamespace() != "" && req.GetResource().Resource != "namespaces"
 }
 
-// open tells whether a namespace takes objects, as far as this machine knows.
-func (a admission) open(namespace string) bool {
+// namespaceActive reports whether the namespace exists in the local replica and is not terminating.
+func (a admission) namespaceActive(namespace string) bool {
 	record, ok := a.store.Hub().Get(api.Key{Resource: "namespaces", Name: namespace})
 	if !ok {
 		return false
@@ -95,8 +94,8 @@ func (a admission) open(namespace string) bool {
 
 // Validate implements [kadmission.ValidationInterface].
 func (a admission) Validate(ctx context.Context, req kadmission.Attributes, o kadmission.ObjectInterfaces) error {
-	object, err := a.own(ctx, req)
-	if a.again(ctx, req) { // own comes first: it brings a stale replica up to date
+	object, err := a.checkBuiltIn(ctx, req)
+	if a.isReplay(ctx, req) { // checkBuiltIn comes first: it brings a stale replica up to date
 		return nil
 	}
 	if err == nil {
@@ -108,17 +107,18 @@ func (a admission) Validate(ctx context.Context, req kadmission.Attributes, o ka
 	return a.gateFeatures(ctx, req, object) // last, because it records the use of a feature
 }
 
-// validateOwn is [admission.Validate] without the rules of the cluster's users.
-func (a admission) validateOwn(ctx context.Context, req kadmission.Attributes) error {
-	object, err := a.own(ctx, req)
+// validateBuiltIn is [admission.Validate] without the admission plugins.
+func (a admission) validateBuiltIn(ctx context.Context, req kadmission.Attributes) error {
+	object, err := a.checkBuiltIn(ctx, req)
 	if err != nil || object == nil {
 		return err
 	}
 	return a.gateFeatures(ctx, req, object)
 }
 
-// own applies the rules that hold in every cluster. It returns the request's object if that is of a built-in kind.
-func (a admission) own(ctx context.Context, req kadmission.Attributes) (api.Object, error) {
+// checkBuiltIn applies the rules that hold in every cluster. It returns the request's object if that is of a
+// built-in kind.
+func (a admission) checkBuiltIn(ctx context.Context, req kadmission.Attributes) (api.Object, error) {
 	switch req.GetOperation() {
 	case kadmission.Delete:
 		return nil, cmp.Or(mayDelete(req), a.keepLongLease(req), a.checkFeatures(ctx, req), protectRevocation(req))
@@ -129,7 +129,7 @@ func (a admission) own(ctx context.Context, req kadmission.Attributes) (api.Obje
 		return nil, err
 	}
 	kind := api.KindFor(req.GetResource().GroupResource().String())
-	var o api.Object // nil: a sub-resource with nothing to look at, or nothing that is stored
+	var o api.Object // nil for other subresources, and for anything but a stored built-in kind
 	if kind != nil && (req.GetSubresource() == "" || req.GetSubresource() == ephemeralContainers) {
 		o = kind.New()
 		if err := kubescheme.Scheme.Convert(req.GetObject(), o, nil); err != nil {
@@ -151,14 +151,14 @@ func (a admission) own(ctx context.Context, req kadmission.Attributes) (api.Obje
 			a.checkControllerSelector(req))
 	}
 	if err == nil && o != nil {
-		err = a.secure(ctx, req, o, in)
+		err = a.checkPodSecurity(ctx, req, o, in)
 	}
 	warnAboutAnnotations(ctx, req, o)
 	if err != nil || o == nil {
 		return nil, err
 	}
 	if p, ok := o.(*corev1.Pod); ok && req.GetSubresource() == ephemeralContainers {
-		p.Spec = corev1.PodSpec{EphemeralContainers: p.Spec.EphemeralContainers} // the rest was looked at when it came
+		p.Spec = corev1.PodSpec{EphemeralContainers: p.Spec.EphemeralContainers} // the rest was checked at creation
 	}
 	warnings, err := a.validateObject(ctx, req, kind, o)
 	if err != nil {
@@ -173,7 +173,7 @@ func (a admission) own(ctx context.Context, req kadmission.Attributes) (api.Obje
 	return o, nil
 }
 
-// ephemeralContainers is the sub-resource by which they come into a pod.
+// ephemeralContainers is the subresource that adds ephemeral containers to a pod.
 const ephemeralContainers = "ephemeralcontainers"
 
 // undeletable are the namespaces that the cluster itself needs.
@@ -186,19 +186,20 @@ func mayDelete(req kadmission.Attributes) error {
 	return nil
 }
 
-// keepsLease refuses to let a pod off its lease that may have been given a volume for having one.
+// keepsLease forbids turning off at-most-once on a scheduled pod with PVCs: the pod may have been given a volume
+// only because it runs under a lease.
 func keepsLease(req kadmission.Attributes) error {
-	was, _ := req.GetOldObject().(*core.Pod)
-	is, _ := req.GetObject().(*core.Pod)
-	if was == nil || is == nil || was.Spec.NodeName == "" || was.Annotations[api.AtMostOnceAnnotation] != "true" || is.Annotations[api.AtMostOnceAnnotation] == "true" ||
-		!slices.ContainsFunc(was.Spec.Volumes, func(v core.Volume) bool { return v.PersistentVolumeClaim != nil }) {
+	old, _ := req.GetOldObject().(*core.Pod)
+	updated, _ := req.GetObject().(*core.Pod)
+	if old == nil || updated == nil || old.Spec.NodeName == "" || old.Annotations[api.AtMostOnceAnnotation] != "true" || updated.Annotations[api.AtMostOnceAnnotation] == "true" ||
+		!slices.ContainsFunc(old.Spec.Volumes, func(v core.Volume) bool { return v.PersistentVolumeClaim != nil }) {
 		return nil
 	}
 	return kadmission.NewForbidden(req, fmt.Errorf("the annotation %s of a scheduled pod with PVCs must remain \"true\", or the pod could run twice: re-create the pod instead", api.AtMostOnceAnnotation))
 }
 
-// mayCreate says it before the registry would, so that a dry run hears it too.
-// It returns the namespace.
+// mayCreate returns the request's namespace, and an error if it is missing or terminating. The registry checks
+// this too, but a dry run does not reach the registry.
 func (a admission) mayCreate(ctx context.Context, req kadmission.Attributes) (*corev1.Namespace, error) {
 	o, err := a.store.Get(ctx, api.Key{Resource: "namespaces", Name: req.GetNamespace()})
 	if err != nil {

@@ -24,7 +24,7 @@ func amounts(cpu string) corev1.ResourceList {
 	return corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu)}
 }
 
-func TestObjectsAreHeldToTheirNamespacesRules(t *testing.T) {
+func TestAdmissionPluginsDefaultAndValidatePods(t *testing.T) {
 	s := start(t)
 	c := s.Client("")
 	pods := c.CoreV1().Pods("default")
@@ -70,10 +70,10 @@ func TestObjectsAreHeldToTheirNamespacesRules(t *testing.T) {
 	}
 }
 
-// The account is made right after the namespace, and a pod may come between.
-func TestAPodThatIsQuickerThanItsAccountGetsItsToken(t *testing.T) {
+// A pod can be created after its namespace but before the default ServiceAccount.
+func TestAPodWaitsForTheDefaultServiceAccount(t *testing.T) {
 	s := start(t)
-	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "kube-system"}}) // from here on accounts are made
+	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "kube-system"}}) // enables the ServiceAccount plugin
 	type answer struct {
 		pod *corev1.Pod
 		err error
@@ -101,7 +101,7 @@ func TestAPodThatIsQuickerThanItsAccountGetsItsToken(t *testing.T) {
 	}
 }
 
-func TestAPlacedPodWithClaimsKeepsItsLease(t *testing.T) {
+func TestAScheduledPodWithPVCsStaysAtMostOnce(t *testing.T) {
 	pods := start(t).Client("").CoreV1().Pods("default")
 	data := []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
 	for name, c := range map[string]struct {
@@ -113,12 +113,12 @@ func TestAPlacedPodWithClaimsKeepsItsLease(t *testing.T) {
 		p = must[*corev1.Pod](t)(pods.Create(t.Context(), p, none))
 		p.Annotations = nil
 		if _, err := pods.Update(t.Context(), p, metav1.UpdateOptions{}); apierrors.IsForbidden(err) != (name == "refused") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: removing the annotation returned %v", name, err)
 		}
 	}
 }
 
-func TestAQuotaIsKept(t *testing.T) {
+func TestAResourceQuotaIsEnforced(t *testing.T) {
 	s := start(t)
 	c := s.Client("")
 	limit := corev1.ResourceList{corev1.ResourcePods: resource.MustParse("2")}
@@ -162,7 +162,7 @@ func TestDefaultClasses(t *testing.T) {
 	}
 }
 
-func TestPodsOfControllersAreHeldToTheSameRules(t *testing.T) {
+func TestAdmissionAppliesToPodsOfControllers(t *testing.T) {
 	s := apiservertest.StartControl(t, echo{})
 	c := s.Client("")
 	must[*corev1.LimitRange](t)(c.CoreV1().LimitRanges("default").Create(t.Context(), &corev1.LimitRange{
@@ -171,7 +171,7 @@ func TestPodsOfControllersAreHeldToTheSameRules(t *testing.T) {
 	}, none))
 	limit := corev1.ResourceList{corev1.ResourcePods: resource.MustParse("2")}
 	q := must[*corev1.ResourceQuota](t)(c.CoreV1().ResourceQuotas("default").Create(t.Context(), &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "q"}, Spec: corev1.ResourceQuotaSpec{Hard: limit}}, none))
-	// Its controller counts first: a count between admission and commit forgets what was admitted.
+	// Wait for the quota controller: a recount between admission and commit would miss the admitted pod.
 	for deadline := time.Now().Add(time.Minute); len(q.Status.Used) == 0; time.Sleep(50 * time.Millisecond) {
 		if q = must[*corev1.ResourceQuota](t)(c.CoreV1().ResourceQuotas("default").Get(t.Context(), "q", metav1.GetOptions{})); time.Now().After(deadline) {
 			t.Fatalf("the quota is not counted: %+v", q.Status)
@@ -192,7 +192,7 @@ func TestPodsOfControllersAreHeldToTheSameRules(t *testing.T) {
 			break
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("%+v", rc.Status)
+			t.Fatalf("status %+v; want 2 replicas and a failure condition", rc.Status)
 		}
 	}
 	for _, p := range must[*corev1.PodList](t)(c.CoreV1().Pods("default").List(t.Context(), metav1.ListOptions{})).Items {

@@ -43,13 +43,13 @@ import (
 
 var flunders = schema.GroupVersionResource{Group: "wardle.example.com", Version: "v1alpha1", Resource: "flunders"}
 
-// extension is another API server, with one kind. It asks the first, as extension servers
-// do, whom to believe and who may do what.
+// extension is an extension API server with one kind. It delegates authentication and authorization to the main
+// API server.
 type extension struct {
 	who  authenticator.Request
 	may  authorizer.Authorizer
 	port int32
-	ca   []byte // by which it is known as flunders.default.svc
+	ca   []byte // verifies its certificate for flunders.default.svc
 	http *httptest.Server
 
 	client atomic.Pointer[x509.Certificate] // of the last authenticated request
@@ -67,7 +67,7 @@ func extend(t *testing.T, s *apiservertest.Server) *extension {
 		ObjectMeta: metav1.ObjectMeta{Name: "wardle"}, Subjects: account, RoleRef: rbacv1.RoleRef{Kind: "Role", Name: "extension-apiserver-authentication-reader"},
 	}, none))
 	token := must[*authenticationv1.TokenRequest](t)(root.CoreV1().ServiceAccounts("default").CreateToken(t.Context(), "wardle", &authenticationv1.TokenRequest{}, none))
-	c := with(t, s, token.Status.Token)
+	c := tokenClient(t, s, token.Status.Token)
 	e := &extension{}
 	e.trust(t, c)
 
@@ -88,7 +88,7 @@ func extend(t *testing.T, s *apiservertest.Server) *extension {
 	return e
 }
 
-// trust reads what the cluster says to extension servers.
+// trust sets up delegation from the ConfigMap extension-apiserver-authentication.
 func (e *extension) trust(t *testing.T, c kubernetes.Interface) {
 	t.Helper()
 	const namespace, name = "kube-system", "extension-apiserver-authentication"
@@ -178,7 +178,7 @@ func (e *extension) register(gv schema.GroupVersion) *apiregistrationv1.APIServi
 	}
 }
 
-// eventually waits for what other goroutines do.
+// eventually polls is until it returns nil, for up to a minute.
 func eventually(t *testing.T, what string, is func() error) {
 	t.Helper()
 	var last error
@@ -186,11 +186,11 @@ func eventually(t *testing.T, what string, is func() error) {
 		last = is()
 		return last == nil, nil
 	}) != nil {
-		t.Fatalf("%s: %v", what, last)
+		t.Fatalf("timed out waiting for %s: %v", what, last)
 	}
 }
 
-func TestAnotherServerIsAskedForWhatItHas(t *testing.T) {
+func TestRequestsAreProxiedToAnExtensionServer(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
 	e := extend(t, s)
 	registry := must[*clientset.Clientset](t)(clientset.NewForConfig(s.Config())).ApiregistrationV1().APIServices()
@@ -216,7 +216,7 @@ func TestAnotherServerIsAskedForWhatItHas(t *testing.T) {
 	eventually(t, "a list", func() error { _, err := list(jane, flunders); return err })
 	all := must[*unstructured.UnstructuredList](t)(list(jane, flunders))
 	if len(all.Items) != 1 || all.Items[0].GetName() != "for-jane" || all.Items[0].GetAnnotations()["groups"] != "flunderers,system:authenticated" || all.Items[0].GetAnnotations()["extra"] != "map[shoe:[42]]" {
-		t.Errorf("it was asked for: %v", all.Items)
+		t.Errorf("the extension did not see jane's identity: %v", all.Items)
 	}
 	if _, err := list(rest.ImpersonationConfig{UserName: "joe"}, flunders); !apierrors.IsForbidden(err) {
 		t.Errorf("joe gets flunders: %v", err)
@@ -239,11 +239,11 @@ func TestAnotherServerIsAskedForWhatItHas(t *testing.T) {
 		{"get apiservices", `(?s)v1\. +Local +True .*v1.apps +Local +True .*v1alpha1.wardle.example.com +default/flunders +True `},
 	} {
 		if out, failed := kubectl(t, s, "", strings.Fields(step.args)...); failed || !regexp.MustCompile(step.want).MatchString(out) {
-			t.Errorf("%s: %s", step.args, out)
+			t.Errorf("kubectl %s printed: %s", step.args, out)
 		}
 	}
 
-	// Whoever brings metrics.k8s.io has it, for as long as he does.
+	// An APIService for metrics.k8s.io replaces the built-in metrics while it exists.
 	own := schema.GroupVersionResource{Group: "metrics.k8s.io", Version: "v1beta1", Resource: "flunders"}
 	insecure := e.register(own.GroupVersion())
 	insecure.Spec.CABundle, insecure.Spec.InsecureSkipTLSVerify = nil, true
@@ -253,7 +253,7 @@ func TestAnotherServerIsAskedForWhatItHas(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := list(rest.ImpersonationConfig{}, own); !apierrors.IsNotFound(err) {
-		t.Errorf("others' metrics after their end: %v", err)
+		t.Errorf("after deleting the metrics APIService: %v, want NotFound", err)
 	}
 
 	e.http.Close()
@@ -277,10 +277,10 @@ func TestAnotherServerIsAskedForWhatItHas(t *testing.T) {
 	})
 }
 
-// What is served is what APIServices say.
+// Discovery and the APIService objects must agree.
 func TestEachVersionHasItsAPIService(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
-	defined(t, s, crontabs)
+	applyCRD(t, s, crontabs)
 	registry := must[*clientset.Clientset](t)(clientset.NewForConfig(s.Config())).ApiregistrationV1().APIServices()
 	eventually(t, "an APIService for each version", func() error {
 		groups, err := s.Client("").Discovery().ServerGroups()

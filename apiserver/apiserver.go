@@ -40,7 +40,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Streams is a pod's live side: what its machine answers itself.
+// Streams serves the pod subresources that the pod's node handles, as kubelet does.
 type Streams interface {
 	ServeLog(w http.ResponseWriter, r *http.Request, pod *corev1.Pod, o *corev1.PodLogOptions)
 	ServeExec(w http.ResponseWriter, r *http.Request, pod *corev1.Pod, o *corev1.PodExecOptions)
@@ -48,62 +48,60 @@ type Streams interface {
 	ServePortForward(w http.ResponseWriter, r *http.Request, pod *corev1.Pod, o *corev1.PodPortForwardOptions)
 }
 
-// Config is what a Server stands on.
+// Config holds the settings and dependencies of a Server.
 type Config struct {
 	Store   *storage.Store
 	Streams Streams
-	Pods    http.RoundTripper // asks what pods serve; nil: at their addresses
-	// Usage says what nodes and their pods use, by node; one that does not say is
-	// not there.
+	Pods    http.RoundTripper // for proxying to pods; nil: dial them directly
+	// Usage returns the resource usage of nodes and their pods, by node. Nodes that do not respond are omitted.
 	Usage func(ctx context.Context, nodes []string) (map[string]*pod.Usage, error)
-	Ready func() error // why the agent does not serve yet, for /readyz; nil: it does
-	// Identify is for connections by TLS; nil: there are none.
+	Ready func() error // the check behind /readyz; nil: always ready
+	// Identify authenticates TLS connections. It is nil if there is no TLS listener.
 	Identify Identify
-	// Tokens makes and checks those of service accounts; nil: this machine cannot.
+	// Tokens issues and verifies service account tokens. It is nil if this node cannot.
 	Tokens *tokens.Issuer
-	// FrontProxy makes the certificate and key, in PEM, by which other API servers know
-	// this one when it passes requests on; nil: it does not.
+	// FrontProxy returns the client certificate and key, in PEM, for requests to extension API servers. If nil, such
+	// requests are not proxied.
 	FrontProxy func() ([]byte, error)
-	// Local is who speaks through the unix socket; nil: root, who may everything.
+	// Local is the user of requests on the unix socket. The default is root, with all permissions.
 	Local user.Info
-	// MayGet says that who is no administrator may read that object all the same;
-	// nil: nobody may.
+	// MayGet, if set, allows a user to get an object regardless of roles.
 	MayGet  func(who user.Info, key api.Key) bool
 	Version version.Info // for /version
-	// Metrics are what Prometheus reads, by path: for administrators and the group
-	// system:monitoring, and for everybody while PublicMetrics says so.
+	// Metrics are the metrics endpoints, by path. Administrators and the group system:monitoring can read them, and so
+	// can anyone while PublicMetrics is on.
 	Metrics map[string]http.Handler
-	// Spans are where the first steps of traces go; nil: nothing is traced.
+	// Spans records the API server's trace spans. If nil, nothing is traced.
 	Spans *tracing.Recorder
-	// Also are handlers of further paths, by their [http.ServeMux] patterns: behind the
-	// same filters, for whoever may make requests at all.
+	// Also holds additional handlers by [http.ServeMux] pattern. They run behind the same filters, and any
+	// authenticated user can read them.
 	Also map[string]http.Handler
 	// DeletedPods serves the logs of pods that no longer exist.
 	DeletedPods DeletedPods
 	// ExternalIPs restricts the externalIPs of Services.
 	ExternalIPs ExternalIPs
 	Network     clusternet.Options // decides which addresses and plugins have an effect
-	// Audit hears of all requests; nil: there is none.
+	// Audit is the audit log. It can be nil.
 	Audit *auditlog.Log
-	// Done ends what runs beside requests; nil: the process does.
+	// Done stops background work. If nil, that runs until the process exits.
 	Done <-chan struct{}
 	Log  *slog.Logger
 
 	Admission []Admission // of the features
 }
 
-// The limits on what clients may ask.
+// Request limits.
 const (
-	maxReads       = 400              // requests at once, watches and streams not counted; see Limit
-	maxWrites      = 200              // the same, of those that write
-	maxWatches     = 1000             // watches and streams of one user; see LimitWatches
-	maxBody        = 3 << 20          // bytes of a request's body
-	requestTimeout = 60 * time.Second // of anything but watches and streams
-	takeTimeout    = 60 * time.Second // how long a client may leave an answer, or a part of a stream, untaken
-	readTimeout    = 4 * time.Hour    // the same of a log, which people read in a pager; as in Kubernetes
-	watchAtLeast   = 30 * time.Minute // how long a watch without a timeout lasts, up to twice that
-	headerTimeout  = 10 * time.Second
-	idleTimeout    = 2 * time.Minute
+	maxReads        = 400              // concurrent reads, excluding watches and streams; see Limit
+	maxWrites       = 200              // concurrent writes
+	maxWatches      = 1000             // watches and streams of one user; see LimitWatches
+	maxBody         = 3 << 20          // bytes of a request's body
+	requestTimeout  = 60 * time.Second // of anything but watches and streams
+	writeTimeout    = 60 * time.Second // how long a client may block a write of a response or stream
+	logWriteTimeout = 4 * time.Hour    // the same for logs, which people read in a pager; as in Kubernetes
+	watchAtLeast    = 30 * time.Minute // how long a watch without a timeout lasts, up to twice that
+	headerTimeout   = 10 * time.Second
+	idleTimeout     = 2 * time.Minute
 )
 
 // Server answers the REST API.
@@ -114,19 +112,19 @@ type Server struct {
 	container *restful.Container
 	mux       routeMux
 	// equivalent finds a resource under its other groups and versions.
-	equivalent runtime.EquivalentResourceRegistry
-	requests   *requests
-	denials    podDenials
-	directory  *directory
-	custom     *ondemand.Part      // the server of custom resources
-	aggregator *aggregation.Server // of other API servers
-	limiter    limiter
-	open       atomic.Bool // metrics are for everybody
-	authorizer *rights.Judge
-	tokens     authenticator.Request // nil: there is nobody to check them
-	oidc       oidc.Authenticator
-	admission  admission
-	sessions   *sessions.Store
+	equivalent    runtime.EquivalentResourceRegistry
+	requests      *requests
+	denials       podDenials
+	directory     *directory
+	custom        *ondemand.Part      // the server of custom resources
+	aggregator    *aggregation.Server // proxies to extension API servers
+	limiter       limiter
+	metricsPublic atomic.Bool // metrics need no authentication
+	authorizer    *rights.Judge
+	tokens        authenticator.Request // nil if this node cannot verify tokens
+	oidc          oidc.Authenticator
+	admission     admission
+	sessions      *sessions.Store
 }
 
 // New builds the handlers. Nothing runs until a request comes, or Start is called.
@@ -142,7 +140,7 @@ func New(c Config) (*Server, error) {
 	}
 	g.authorizer = g.newAuthorizer()
 	g.container.Router(&router{})
-	g.container.DoNotRecover(true) // our own filter does
+	g.container.DoNotRecover(true) // withRecovery handles panics
 	g.container.ServiceErrorHandler(func(e restful.ServiceError, req *restful.Request, resp *restful.Response) {
 		g.unknown(resp.ResponseWriter, req.Request, e.Code)
 	})
@@ -153,11 +151,11 @@ func New(c Config) (*Server, error) {
 	mux := &g.mux
 	mux.Handle("/api", g.container)
 	mux.Handle("/api/", g.container)
-	mux.Handle("/apis", g.complete(g.reads(g.directory.serve())))
-	mux.Handle("/apis/{$}", g.complete(g.reads(g.directory.serve())))
-	mux.Handle("/apis/{group}", g.complete(g.reads(g.directory.group(unknown))))
-	mux.Handle("/apis/{group}/{$}", g.complete(g.reads(g.directory.group(unknown))))
-	mux.Handle("/apis/", g.passedOn(http.HandlerFunc(g.container.Dispatch))) // which hears of paths that it lacks, too
+	mux.Handle("/apis", g.afterExtensionsReady(g.readOnly(g.directory.serve())))
+	mux.Handle("/apis/{$}", g.afterExtensionsReady(g.readOnly(g.directory.serve())))
+	mux.Handle("/apis/{group}", g.afterExtensionsReady(g.readOnly(g.directory.group(unknown))))
+	mux.Handle("/apis/{group}/{$}", g.afterExtensionsReady(g.readOnly(g.directory.group(unknown))))
+	mux.Handle("/apis/", g.withAggregation(http.HandlerFunc(g.container.Dispatch))) // Dispatch also passes unknown paths to the error handler
 	mux.Handle(serviceaccount.OpenIDConfigPath, g.container)
 	mux.Handle(serviceaccount.JWKSPath, g.container)
 	mux.HandleFunc("GET /version", g.version)
@@ -185,13 +183,13 @@ func New(c Config) (*Server, error) {
 	return g, nil
 }
 
-// Start lets run what has work without requests.
+// Start starts the custom resource server and the aggregator, each as soon as it is needed.
 func (s *Server) Start() {
 	s.custom.Start()
 	s.aggregator.Start()
 }
 
-// Close ends what Start began.
+// Close stops the server's background work.
 func (s *Server) Close() {
 	s.custom.Close()
 	s.aggregator.Close()
@@ -211,7 +209,7 @@ var requestInfos = &request.RequestInfoFactory{
 var longRunning = genericfilters.BasicLongRunningRequestCheck(
 	sets.NewString("watch", "proxy"), sets.NewString("attach", "exec", "log", "portforward", "proxy"))
 
-// filtered puts around h what every request passes, the outermost last.
+// filtered wraps h in the filter chain. The last filter listed runs first.
 func (s *Server) filtered(h http.Handler) http.Handler {
 	if s.authorizer == nil {
 		s.authorizer = s.newAuthorizer()
@@ -228,12 +226,12 @@ func (s *Server) filtered(h http.Handler) http.Handler {
 	h = s.withAuthorization(h)
 	h = s.withLimit(h)
 	h = s.impersonated(h)
-	h = s.audited(h)
+	h = s.withAudit(h)
 	h = s.withAuthentication(h)
 	h = s.withDashboardSessions(h)
 	h = filters.WithWarningRecorder(h)
 	h = withTimeout(h)
-	h = withPatience(h)
+	h = withWriteTimeout(h)
 	h = filters.WithCacheControl(h)
 	h = s.withRecovery(h)
 	h = filters.WithRequestInfo(h, requestInfos)
@@ -246,15 +244,15 @@ func (s *Server) filtered(h http.Handler) http.Handler {
 // the concurrency limits.
 func (s *Server) Handles() http.Handler { return withoutLimits(s.handler) }
 
-// Handler answers REST requests itself and leaves gRPC calls to grpc; nil: there are none.
+// Handler serves REST requests and passes gRPC calls to grpc, which can be nil.
 func (s *Server) Handler(grpc http.Handler) http.Handler {
 	if grpc == nil {
 		return s.handler
 	}
-	calls := withoutImpersonatedPrefix(s.called(s.withAuthentication(s.audited(answered(s.impersonatedCall(s.withCallLimit(brief(grpc))))))))
+	calls := withoutImpersonatedPrefix(s.withCallAuditInfo(s.withAuthentication(s.withAudit(withCallAuditStatus(s.impersonatedCall(s.withCallLimit(withCallReadDeadline(grpc))))))))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if isCall(r) {
-			calls.ServeHTTP(newPatient(w, takeTimeout), r)
+			calls.ServeHTTP(newTimeoutWriter(w, writeTimeout), r)
 			return
 		}
 		s.handler.ServeHTTP(w, r)
@@ -269,8 +267,8 @@ func (s *Server) Server(grpc http.Handler) *http.Server {
 		IdleTimeout:       idleTimeout,
 		ErrorLog:          slog.NewLogLogger(s.config.Log.Handler(), slog.LevelDebug),
 		Protocols:         new(http.Protocols),
-		// A stream's own deadline resets it, for which the connection has to take something.
-		HTTP2: &http.HTTP2Config{WriteByteTimeout: takeTimeout},
+		// A stream's write deadline sends a reset, which cannot be sent if the whole connection is blocked.
+		HTTP2: &http.HTTP2Config{WriteByteTimeout: writeTimeout},
 	}
 	h.Protocols.SetHTTP1(true)
 	h.Protocols.SetUnencryptedHTTP2(true)

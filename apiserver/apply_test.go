@@ -14,7 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// managers are who owns something of an object: "manager operation subresource".
+// managers returns an object's field managers as "manager operation subresource".
 func managers(o metav1.Object) (out []string) {
 	for _, m := range o.GetManagedFields() {
 		out = append(out, strings.TrimSpace(fmt.Sprintf("%s %s %s", m.Manager, m.Operation, m.Subresource)))
@@ -45,7 +45,7 @@ func TestServerSideApply(t *testing.T) {
 		t.Error("the same applied twice made a new version")
 	}
 
-	// Another owner of another field; then of the same one.
+	// A second manager applies a different field, and then conflicting ones.
 	must[*corev1.Pod](t)(apply("two", `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web","annotations":{"note":"two"}}}`, metav1.PatchOptions{}))
 	_, err := apply("two", `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web","labels":{"tier":"back"}},"spec":{"containers":[{"name":"a","image":"redis"}]}}`, metav1.PatchOptions{})
 	var fields []string
@@ -68,12 +68,12 @@ func TestServerSideApply(t *testing.T) {
 	if forced.Spec.Containers[0].Env[0].Value != "1" {
 		t.Error("a list that is merged by name was replaced")
 	}
-	// What one gives up and nobody else owns goes.
+	// A field is removed when its only manager omits it.
 	given := must[*corev1.Pod](t)(apply("one", "apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec: {containers: [{name: a, env: [{name: X, value: '1'}]}]}\n", metav1.PatchOptions{}))
 	if _, there := given.Labels["app"]; there || given.Labels["tier"] != "back" {
 		t.Errorf("labels after the owner of one gave it up: %v", given.Labels)
 	}
-	// An update is an owner too.
+	// An update also takes ownership.
 	given.Labels["tier"] = "middle"
 	must[*corev1.Pod](t)(pods.Update(ctx, given, metav1.UpdateOptions{FieldManager: "editor"}))
 	if _, err := apply("two", `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web","labels":{"tier":"back"}},"spec":{"containers":[{"name":"a","image":"redis"}]}}`, metav1.PatchOptions{}); !apierrors.IsConflict(err) || !strings.Contains(err.Error(), `conflict with "editor"`) {
@@ -98,11 +98,11 @@ func TestServerSideApply(t *testing.T) {
 	} {
 		_, err := apply(q.manager, q.body, metav1.PatchOptions{Force: &yes, FieldValidation: "Strict"})
 		if err == nil || q.want != nil && !q.want(err) || !strings.Contains(err.Error(), q.says) {
-			t.Errorf("%s: %T %v", name, err, err)
+			t.Errorf("%s: unexpected result %T %v", name, err, err)
 		}
 	}
 
-	// Status and scale are applied apart.
+	// The status and scale subresources are applied separately.
 	status := `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web"},"status":{"message":"hello"}}`
 	told := must[*corev1.Pod](t)(pods.Patch(ctx, "web", types.ApplyPatchType, []byte(status), metav1.PatchOptions{FieldManager: "agent", Force: &yes}, "status"))
 	if told.Status.Message != "hello" || !slices.Contains(managers(told), "agent Apply status") {
@@ -137,12 +137,12 @@ func TestServerSideApply(t *testing.T) {
 	}
 }
 
-func TestPatchesThatCannotBeCarriedOut(t *testing.T) {
+func TestInvalidPatchesAreRejected(t *testing.T) {
 	s := start(t)
 	s.Must(configMap("a"))
 	s.Must(pod("p"))
 	many := "[" + strings.Repeat(`{"op":"add","path":"/data/x","value":"1"},`, 10000) + `{"op":"add","path":"/data/x","value":"1"}]`
-	for name, q := range map[string]struct { // with Kubernetes' own codes, but where it calls a client's mistake its own
+	for name, q := range map[string]struct { // the codes are Kubernetes', except where it responds with 500
 		kind types.PatchType
 		path string
 		body string
@@ -168,7 +168,7 @@ func TestPatchesThatCannotBeCarriedOut(t *testing.T) {
 	} {
 		resp, text, status := send(t, s.HTTP(), http.MethodPatch, "/api/v1/namespaces/default/"+q.path, map[string]string{"Content-Type": string(q.kind)}, strings.NewReader(q.body))
 		if resp.StatusCode != q.code || status.Kind != "Status" || !strings.Contains(status.Message, q.says) {
-			t.Errorf("%s: %d %.300s", name, resp.StatusCode, text)
+			t.Errorf("%s: unexpected response %d %.300s", name, resp.StatusCode, text)
 		}
 	}
 	if got := must[*corev1.ConfigMap](t)(s.Client("").CoreV1().ConfigMaps("default").Get(t.Context(), "a", metav1.GetOptions{})); got.Data["a"] != "1" || len(got.Data) != 1 {

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// audited tells the audit log of requests and their answers, if there is one.
-func (s *Server) audited(h http.Handler) http.Handler {
+// withAudit records requests and responses in the audit log, if it is enabled.
+func (s *Server) withAudit(h http.Handler) http.Handler {
 	log := s.config.Audit
 	if log == nil {
 		return h
@@ -27,9 +27,9 @@ func (s *Server) audited(h http.Handler) http.Handler {
 	})
 }
 
-// called makes a call by gRPC a request for its method, POST /troupe.v1.Agent/RestartActor,
-// in the eyes of the audit log. Those about objects are put to REST and seen there.
-func (s *Server) called(h http.Handler) http.Handler {
+// withCallAuditInfo prepares a gRPC call to be audited as a request such as POST /troupe.v1.Agent/RestartActor.
+// Calls of the Objects service are audited by the REST handlers instead.
+func (s *Server) withCallAuditInfo(h http.Handler) http.Handler {
 	request := filters.WithRequestInfo(h, requestInfos)
 	request = filters.WithRequestReceivedTimestamp(request)
 	request = filters.WithAuditInit(request)
@@ -42,8 +42,8 @@ func (s *Server) called(h http.Handler) http.Handler {
 	})
 }
 
-// answered tells the audit log how a call by gRPC ended: for HTTP all of them are 200.
-func answered(h http.Handler) http.Handler {
+// withCallAuditStatus records the status of a failed gRPC call in the audit event, because the HTTP status is 200.
+func withCallAuditStatus(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h.ServeHTTP(w, r)
 		event := audit.AuditContextFrom(r.Context())
@@ -58,7 +58,7 @@ func answered(h http.Handler) http.Handler {
 	})
 }
 
-// httpCode is what REST answers in such a case.
+// httpCode returns the HTTP equivalent of a gRPC code.
 func httpCode(c codes.Code) int32 {
 	switch c {
 	case codes.InvalidArgument, codes.OutOfRange:

@@ -21,7 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-func TestTheAuditLogSaysWhoAskedForWhat(t *testing.T) {
+func TestTheAuditLogRecordsRequestsWithoutSecrets(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	path := filepath.Join(t.TempDir(), "audit.log")
 	stages := []audit.Stage{audit.StageRequestReceived}
@@ -40,9 +40,9 @@ func TestTheAuditLogSaysWhoAskedForWhat(t *testing.T) {
 	if _, err := client.CoreV1().Secrets("default").Patch(ctx, "s", types.MergePatchType, patch, metav1.PatchOptions{}); err == nil {
 		t.Error("the type of a secret was changed")
 	}
-	patch = fmt.Appendf(nil, `{"data":{"k":%q}}`, value) // no base64, as the answer says in full
+	patch = fmt.Appendf(nil, `{"data":{"k":%q}}`, value) // invalid base64, which the error quotes
 	if _, err := client.CoreV1().Secrets("default").Patch(ctx, "s", types.MergePatchType, patch, metav1.PatchOptions{}); err == nil || !strings.Contains(err.Error(), value) {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want an error that quotes the value", err)
 	}
 	must[*corev1.SecretList](t)(client.CoreV1().Secrets("").List(ctx, metav1.ListOptions{}))
 
@@ -50,10 +50,10 @@ func TestTheAuditLogSaysWhoAskedForWhat(t *testing.T) {
 	defer own.Close()
 	must[*corev1.ConfigMap](t)(sdk.For[*corev1.ConfigMap](own).Create(ctx, configMap("by-grpc"), none))
 	if err := own.RestartActor(ctx, "control/nobody"); err == nil {
-		t.Error("nobody was restarted")
+		t.Error("restarting an unknown actor succeeded")
 	}
 	if _, err := own.PullImage(ctx, &messages.PullImage{Name: "nowhere.example/x:1", Username: "u", Password: value}, nil); err == nil {
-		t.Error("an image came from nowhere")
+		t.Error("pulling from an unknown registry succeeded")
 	}
 	s.Audit.Close()
 
@@ -65,10 +65,10 @@ func TestTheAuditLogSaysWhoAskedForWhat(t *testing.T) {
 	for line := range strings.Lines(string(text)) {
 		var e auditv1.Event
 		if err := json.Unmarshal([]byte(line), &e); err != nil {
-			t.Fatalf("%v in %s", err, line)
+			t.Fatalf("invalid audit event: %v in %s", err, line)
 		}
 		if e.User.Username != "root" || e.AuditID == "" || e.Stage != auditv1.StageResponseComplete || e.RequestReceivedTimestamp.IsZero() {
-			t.Errorf("%+v", e)
+			t.Errorf("incomplete audit event: %+v", e)
 		}
 		what := e.RequestURI
 		if e.ObjectRef != nil {

@@ -33,7 +33,7 @@ func (s *Server) withAuthentication(h http.Handler) http.Handler {
 			who, err = s.authenticate(r)
 		}
 		if err != nil {
-			s.audited(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			s.withAudit(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if isCall(r) {
 					refuseCall(w, http.StatusUnauthorized, codes.Unauthenticated, err)
 					return

@@ -12,10 +12,10 @@ import (
 	"k8s.io/apiserver/pkg/authentication/user"
 )
 
-var nobody = &user.DefaultInfo{Name: user.Anonymous, Groups: []string{user.AllUnauthenticated}}
+var anonymousUser = &user.DefaultInfo{Name: user.Anonymous, Groups: []string{user.AllUnauthenticated}}
 
-func TestWhatNobodyInParticularMayAsk(t *testing.T) {
-	g := &Server{requests: newRequests(), config: Config{Local: nobody, Log: slog.New(slog.DiscardHandler)}}
+func TestAnonymousClientsReachOnlyPublicPaths(t *testing.T) {
+	g := &Server{requests: newRequests(), config: Config{Local: anonymousUser, Log: slog.New(slog.DiscardHandler)}}
 	h := g.filtered(http.HandlerFunc(ok))
 	for _, q := range []struct {
 		method, path string
@@ -24,9 +24,9 @@ func TestWhatNobodyInParticularMayAsk(t *testing.T) {
 		{http.MethodGet, "/readyz", http.StatusOK},
 		{http.MethodGet, "/version", http.StatusOK},
 		{http.MethodPost, "/version", http.StatusForbidden},
-		{http.MethodGet, "/openapi/v2", http.StatusForbidden}, // megabytes, to be taken slowly
+		{http.MethodGet, "/openapi/v2", http.StatusForbidden}, // megabytes that a client could read slowly
 		{http.MethodGet, "/apis", http.StatusForbidden},
-		{http.MethodPost, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", http.StatusForbidden}, // a body that never ends
+		{http.MethodPost, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", http.StatusForbidden}, // a client could send an endless body
 		{http.MethodGet, "/api/v1/pods", http.StatusForbidden},
 	} {
 		w := httptest.NewRecorder()
@@ -37,16 +37,16 @@ func TestWhatNobodyInParticularMayAsk(t *testing.T) {
 	}
 }
 
-func TestACallOfNobodyInParticularIsNotWaitedFor(t *testing.T) {
+func TestAnIncompleteAnonymousCallTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ended := make(chan error, 1)
-		g := &Server{requests: newRequests(), config: Config{Local: nobody, Log: slog.New(slog.DiscardHandler)}}
-		dial := listening(t, g.Server(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		g := &Server{requests: newRequests(), config: Config{Local: anonymousUser, Log: slog.New(slog.DiscardHandler)}}
+		dial := serveOnPipes(t, g.Server(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			_, err := io.ReadAll(r.Body)
 			ended <- err
 		})))
 		at := time.Now()
-		f := beginning(t, dial(), "Join")
+		f := sendCallHeaders(t, dial(), "Join")
 		go func() {
 			for err := error(nil); err == nil; {
 				_, err = f.ReadFrame()
@@ -58,7 +58,7 @@ func TestACallOfNobodyInParticularIsNotWaitedFor(t *testing.T) {
 	})
 }
 
-func TestWhoReadsMetrics(t *testing.T) {
+func TestMetricsAuthorization(t *testing.T) {
 	monitor := &user.DefaultInfo{Name: "prometheus", Groups: []string{"system:monitoring", user.AllAuthenticated}}
 	machine := &user.DefaultInfo{Name: "system:node:n1", Groups: []string{user.NodesGroup, user.AllAuthenticated}}
 	for _, q := range []struct {
@@ -68,9 +68,9 @@ func TestWhoReadsMetrics(t *testing.T) {
 	}{
 		{root, "/metrics", http.StatusOK, http.StatusOK},
 		{monitor, "/metrics", http.StatusOK, http.StatusOK},
-		{machine, "/metrics", http.StatusForbidden, http.StatusOK}, // it names everybody's objects
-		{nobody, "/metrics", http.StatusForbidden, http.StatusOK},
-		{nobody, "/metrics/", http.StatusForbidden, http.StatusForbidden},
+		{machine, "/metrics", http.StatusForbidden, http.StatusOK}, // metrics name all users' objects
+		{anonymousUser, "/metrics", http.StatusForbidden, http.StatusOK},
+		{anonymousUser, "/metrics/", http.StatusForbidden, http.StatusForbidden},
 		{monitor, "/api/v1/nodes/n1/proxy/metrics", http.StatusOK, http.StatusOK},
 		{monitor, "/api/v1/nodes/n1:10250/proxy/metrics", http.StatusOK, http.StatusOK},
 		{monitor, "/api/v1/nodes/n1/proxy/pods", http.StatusForbidden, http.StatusForbidden}, // has every pod's environment
@@ -80,8 +80,8 @@ func TestWhoReadsMetrics(t *testing.T) {
 		{monitor, "/apis/example.com/v1/nodes/n1/proxy/metrics", http.StatusForbidden, http.StatusForbidden},
 		{monitor, "/apis/example.com/v1/selfsubjectreviews", http.StatusForbidden, http.StatusForbidden},
 		{machine, "/api/v1/nodes/n1/proxy/metrics", http.StatusForbidden, http.StatusForbidden},
-		{nobody, "/api/v1/nodes/n1/proxy/metrics", http.StatusForbidden, http.StatusForbidden}, // another operator's machine
-		{nobody, "/api/v1/pods", http.StatusForbidden, http.StatusForbidden},
+		{anonymousUser, "/api/v1/nodes/n1/proxy/metrics", http.StatusForbidden, http.StatusForbidden}, // PublicMetrics applies only to this node
+		{anonymousUser, "/api/v1/pods", http.StatusForbidden, http.StatusForbidden},
 		{monitor, "/api/v1/pods", http.StatusForbidden, http.StatusForbidden},
 	} {
 		g := &Server{requests: newRequests(), config: Config{Local: q.who, Metrics: map[string]http.Handler{"/metrics": nil}, Log: slog.New(slog.DiscardHandler)}}

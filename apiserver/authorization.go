@@ -63,16 +63,16 @@ func (creates) GetVerb() string { return "create" }
 func (s *Server) newAuthorizer() *rights.Judge {
 	c := rights.Config{MayGet: s.config.MayGet, Metrics: func(path string) (are, public bool) {
 		_, are = s.config.Metrics[path]
-		return are, s.open.Load()
+		return are, s.metricsPublic.Load()
 	}}
 	if s.config.Store != nil {
-		c.Objects, c.Mounts = s.config.Store.Hub(), s.mounts
+		c.Objects, c.Mounts = s.config.Store.Hub(), s.isVolumeRequest
 	}
 	return rights.New(c)
 }
 
 // PublicMetrics sets whether anonymous clients can read the metrics.
-func (s *Server) PublicMetrics(are bool) { s.open.Store(are) }
+func (s *Server) PublicMetrics(are bool) { s.metricsPublic.Store(are) }
 
 // Everything returns a 403 error unless the request's user is a cluster administrator.
 func (s *Server) Everything(ctx context.Context) *apierrors.StatusError {

@@ -26,7 +26,7 @@ func TestAddingABackupHookNeedsExecPermission(t *testing.T) {
 		patch   = `{"metadata":{"annotations":{%s}}}`
 		binding = `{"metadata":{"name":"NAME","annotations":{%s}},"target":{"name":"n1"}}`
 	)
-	ask := asking(t, s.HTTP())
+	ask := newRequester(t, s.HTTP())
 	for i, c := range []struct {
 		path, body, annotations string
 		needsExec               bool

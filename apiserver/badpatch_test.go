@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 )
 
-// served is what a request is answered, without a socket between.
+// served calls h directly and returns its response.
 func served(h http.Handler, method, path, contentType string, body []byte) (code int, text string) {
 	r := httptest.NewRequest(method, path, bytes.NewReader(body))
 	r.Header.Set("Content-Type", contentType)
@@ -25,8 +25,8 @@ func served(h http.Handler, method, path, contentType string, body []byte) (code
 
 var patchTypes = []types.PatchType{types.JSONPatchType, types.MergePatchType, types.StrategicMergePatchType, types.ApplyYAMLPatchType}
 
-// senseless are patches that Kubernetes' code panics at, or blames itself for.
-var senseless = []struct {
+// malformedPatches make Kubernetes' code panic or respond with 500.
+var malformedPatches = []struct {
 	kind  byte // in patchTypes
 	patch string
 	says  string
@@ -40,15 +40,15 @@ var senseless = []struct {
 	{3, `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"p","creationTimestamp":"2020"}}`, "cannot parse"},
 }
 
-func TestAPatchThatMakesNoSenseIsTheClientsFault(t *testing.T) {
+func TestAMalformedPatchIsABadRequest(t *testing.T) {
 	s := apiservertest.Start(t, echo{})
 	s.Must(pod("p"))
 	h := s.API.Handler(nil)
-	for _, c := range senseless {
+	for _, c := range malformedPatches {
 		for _, dry := range []string{"", "&dryRun=All"} {
 			code, text := served(h, http.MethodPatch, "/api/v1/namespaces/default/pods/p?fieldManager=test"+dry, string(patchTypes[c.kind]), []byte(c.patch))
 			if code != http.StatusBadRequest || !strings.Contains(text, "the patch cannot be applied: ") || !strings.Contains(text, c.says) {
-				t.Errorf("%s: %d %s", c.patch, code, text)
+				t.Errorf("%s: unexpected response %d %s", c.patch, code, text)
 			}
 		}
 	}

@@ -16,8 +16,8 @@ const batchBytes = 32 << 10
 
 var batches = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, batchBytes) }}
 
-// withBatches sends lists and watches in large parts. Go's server sends each 4 KiB by
-// itself, and that costs more than to encode them.
+// withBatches buffers list and watch responses. net/http sends every 4 KiB separately, which costs more than
+// encoding the data.
 func withBatches(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		info, _ := request.RequestInfoFrom(r.Context())
@@ -34,7 +34,7 @@ func withBatches(h http.Handler) http.Handler {
 	})
 }
 
-// batched has no buffer while a watch is silent.
+// batched is a buffered ResponseWriter. It releases its buffer on Flush, so an idle watch holds none.
 type batched struct {
 	http.ResponseWriter
 	batch *bufio.Writer
@@ -56,7 +56,7 @@ func (b *batched) Write(p []byte) (int, error) {
 // Flush implements [http.Flusher].
 func (b *batched) Flush() {
 	b.send()
-	_ = http.NewResponseController(b.ResponseWriter).Flush() // the next write says so
+	_ = http.NewResponseController(b.ResponseWriter).Flush() // the next write reports any error
 }
 
 func (b *batched) send() {

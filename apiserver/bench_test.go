@@ -74,8 +74,8 @@ func BenchmarkList1000Pods(b *testing.B) {
 	}
 }
 
-// From a write's answer until the last of 1,000 watchers has the bytes, over
-// sockets in the same process.
+// Measures the time from a write's response until the last of 1,000 watchers has the event, over sockets in one
+// process.
 func BenchmarkWatchers1000(b *testing.B) {
 	const watchers = 1000
 	s := start(b)

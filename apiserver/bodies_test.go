@@ -72,7 +72,7 @@ func TestBodiesOfEveryType(t *testing.T) {
 }
 
 // Kubernetes' parser takes hours for one such number.
-func TestANumberWithoutEndIsRefused(t *testing.T) {
+func TestAnUnsafeQuantityIsRejected(t *testing.T) {
 	s := start(t)
 	s.Must(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "p", Annotations: map[string]string{"n": "1e-2000000000"}}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c", Image: "i"}}}})
 	const overhead, pods = `{"spec":{"overhead":{"cpu":"1e-2000000000"}}}`, "/api/v1/namespaces/default/pods"
@@ -84,12 +84,12 @@ func TestANumberWithoutEndIsRefused(t *testing.T) {
 		"application/merge-patch+json":           {http.MethodPatch, pods + "/p", overhead, http.StatusBadRequest},
 		"application/strategic-merge-patch+json": {http.MethodPatch, pods + "/p", overhead, http.StatusBadRequest},
 		"application/apply-patch+yaml":           {http.MethodPatch, pods + "/p?fieldManager=m", overhead, http.StatusBadRequest},
-		// Only what comes of it is wrong.
+		// Only the patch's result has an unsafe quantity.
 		"application/json-patch+json": {
 			http.MethodPatch, pods + "/p", `[{"op":"add","path":"/spec/overhead","value":{}},{"op":"copy","from":"/metadata/annotations/n","path":"/spec/overhead/cpu"}]`,
 			http.StatusUnprocessableEntity,
 		},
-		// What everybody may ask, and another kind within.
+		// An endpoint that needs no role, with a body of another kind.
 		"application/yaml": {
 			http.MethodPost, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews",
 			`{"apiVersion":"v1","kind":"Pod","spec":{"overhead":{"cpu":"1e-2000000000"}}}`, http.StatusBadRequest,
@@ -97,12 +97,12 @@ func TestANumberWithoutEndIsRefused(t *testing.T) {
 	} {
 		resp, text, status := send(t, s.HTTP(), q.method, q.path, map[string]string{"Content-Type": contentType}, strings.NewReader(q.body))
 		if resp.StatusCode != q.code || !strings.Contains(status.Message, "overhead.cpu: 1e-2000000000: the number has too many digits or too large an exponent") {
-			t.Errorf("%s: %d %.300s", contentType, resp.StatusCode, text)
+			t.Errorf("%s: unexpected response %d %.300s", contentType, resp.StatusCode, text)
 		}
 	}
 }
 
-// bomb is YAML that grows by its references.
+// bomb returns YAML whose aliases expand exponentially.
 func bomb() string {
 	var b strings.Builder
 	b.WriteString("apiVersion: v1\nkind: ConfigMap\na0: &a0 [x,x,x,x,x,x,x,x,x,x]\n")
@@ -112,7 +112,7 @@ func bomb() string {
 	return b.String()
 }
 
-func TestAnswersOfEveryType(t *testing.T) {
+func TestResponseContentNegotiation(t *testing.T) {
 	s := start(t)
 	c := s.HTTP()
 	s.Must(configMap("a"))
@@ -141,12 +141,12 @@ func TestAnswersOfEveryType(t *testing.T) {
 	} {
 		resp, text, _ := send(t, c, http.MethodGet, q.path, map[string]string{"Accept": q.accept}, nil)
 		if resp.StatusCode != q.code || !strings.HasPrefix(resp.Header.Get("Content-Type"), q.contentType) || !strings.Contains(text, q.has) {
-			t.Errorf("%s: %d %s %.300q", name, resp.StatusCode, resp.Header.Get("Content-Type"), text)
+			t.Errorf("%s: unexpected response %d %s %.300q", name, resp.StatusCode, resp.Header.Get("Content-Type"), text)
 		}
 	}
 }
 
-func TestEveryMistakeAtOnceWithItsField(t *testing.T) {
+func TestValidationReportsEveryInvalidField(t *testing.T) {
 	s := start(t)
 	body := `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"Big","labels":{"-":"x y"},"annotations":{"":"x"}},"spec":{
 		"restartPolicy":"Sometimes","nodeName":"No Node","dnsPolicy":"x",
@@ -158,7 +158,7 @@ func TestEveryMistakeAtOnceWithItsField(t *testing.T) {
 			{"name":"c","image":"x"}]}}`
 	_, text, status := send(t, s.HTTP(), http.MethodPost, "/api/v1/namespaces/default/pods", nil, strings.NewReader(body))
 	if status.Reason != metav1.StatusReasonInvalid {
-		t.Fatalf("%s", text)
+		t.Fatalf("want Invalid, got %s", text)
 	}
 	var got []string
 	for _, c := range status.Details.Causes {
@@ -176,7 +176,7 @@ func TestEveryMistakeAtOnceWithItsField(t *testing.T) {
 	}
 }
 
-func TestFieldsAreValidatedAsAsked(t *testing.T) {
+func TestFieldValidationModes(t *testing.T) {
 	s := start(t)
 	c := s.HTTP()
 	s.Must(configMap("a"))

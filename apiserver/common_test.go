@@ -14,7 +14,7 @@ import (
 
 func start(t testing.TB) *apiservertest.Server { return apiservertest.Start(t, echo{}) }
 
-// echo answers with what it was asked.
+// echo responds with a description of the request.
 type echo struct{}
 
 func (echo) ServeLog(w http.ResponseWriter, _ *http.Request, pod *corev1.Pod, o *corev1.PodLogOptions) {
@@ -29,7 +29,7 @@ func (echo) ServeAttach(w http.ResponseWriter, _ *http.Request, pod *corev1.Pod,
 	fmt.Fprintf(w, "attach to %s/%s\n", pod.Name, o.Container)
 }
 
-// endlessBody is a body that goes on until stop.
+// endlessBody returns a body that yields data until stop is called.
 func endlessBody() (body io.Reader, stop func()) {
 	r, w := io.Pipe()
 	go func() {

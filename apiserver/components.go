@@ -11,8 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
 
-// components are what "get componentstatuses" shows. Scheduler and controllers are no
-// programs here, but actors of whoever leads the journal.
+// components serves componentstatuses. It lists only the journal, because the scheduler and the controllers are
+// actors on its leader, not processes.
 func components(store *storage.Store) rest.Storage {
 	return componentstatus.NewStorage(func() map[string]componentstatus.Server {
 		return map[string]componentstatus.Server{"journal": journalCheck{store}}
@@ -21,7 +21,7 @@ func components(store *storage.Store) rest.Storage {
 
 type journalCheck struct{ store *storage.Store }
 
-// DoServerCheck implements [componentstatus.Server]: to read the present takes a leader.
+// DoServerCheck implements [componentstatus.Server] with a consistent read, which requires a leader.
 func (j journalCheck) DoServerCheck() (probe.Result, string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()

@@ -166,7 +166,7 @@ func (c admissionCase) install(t *testing.T, s *apiservertest.Server) {
 	type object = map[string]any
 	create := func(resource string, o object) {
 		o["metadata"] = object{"name": c.name}
-		if code, text := asking(t, s.HTTP())(http.MethodPost, "/apis/admissionregistration.k8s.io/v1/"+resource, string(must[[]byte](t)(json.Marshal(o)))); code != http.StatusCreated {
+		if code, text := newRequester(t, s.HTTP())(http.MethodPost, "/apis/admissionregistration.k8s.io/v1/"+resource, string(must[[]byte](t)(json.Marshal(o)))); code != http.StatusCreated {
 			t.Fatalf("create %s: %s", resource, text)
 		}
 	}

@@ -29,9 +29,9 @@ func tab(namespace, name string) *unstructured.Unstructured {
 	}}
 }
 
-func TestCustomObjectsOutliveTheAgentAndGoWithOwnerAndNamespace(t *testing.T) {
+func TestCustomResourcesSurviveARestartAndAreGarbageCollected(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
-	defined(t, s, crontabs)
+	applyCRD(t, s, crontabs)
 	client := func() dynamic.NamespaceableResourceInterface {
 		c, err := dynamic.NewForConfig(s.Config())
 		if err != nil {
@@ -56,7 +56,7 @@ func TestCustomObjectsOutliveTheAgentAndGoWithOwnerAndNamespace(t *testing.T) {
 
 	s.Down()
 	s.Up()
-	// The first request after a start waits for what is defined.
+	// The first request after a restart waits until the CRDs are served.
 	all, err := client().List(t.Context(), metav1.ListOptions{})
 	if err != nil || len(all.Items) != 3 {
 		t.Fatalf("after a restart: %v, %v", all, err)
@@ -88,7 +88,7 @@ func TestCustomObjectsOutliveTheAgentAndGoWithOwnerAndNamespace(t *testing.T) {
 	}
 }
 
-// convert is the webhook of hosts: v1 has one host:port, v2 two fields.
+// convert is the conversion webhook of the kind Host: v1 has one host:port field, and v2 has two fields.
 func convert(t *testing.T) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var review apiextensionsv1.ConversionReview
@@ -123,7 +123,7 @@ func TestVersionsAreConvertedByAWebhook(t *testing.T) {
 	t.Cleanup(hook.Close)
 	ca := base64.StdEncoding.EncodeToString(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: hook.Certificate().Raw}))
 	s := apiservertest.StartControl(t, nil)
-	defined(t, s, fmt.Sprintf(`apiVersion: apiextensions.k8s.io/v1
+	applyCRD(t, s, fmt.Sprintf(`apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: hosts.example.com

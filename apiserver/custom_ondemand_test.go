@@ -33,7 +33,7 @@ func expectKubectl(t *testing.T, s *apiservertest.Server, manifest, args, want s
 // The controllers that write a CRD's status see it without its schemas and its last applied configuration.
 func TestCRDControllersLoseNoData(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
-	defined(t, s, crontabs)
+	applyCRD(t, s, crontabs)
 	const crd = "crd/crontabs.stable.example.com"
 	expectKubectl(t, s, "", "get "+crd+" -o jsonpath={.metadata.generation}/{.spec.versions[0].schema.openAPIV3Schema.description}", "^1/CronTab runs")
 	expectKubectl(t, s, "", "get "+crd+" -o jsonpath={.metadata.annotations}", "last-applied-configuration.*CronTab runs")
@@ -54,7 +54,7 @@ func TestCRDControllersLoseNoData(t *testing.T) {
 
 func TestAChangedCRDReplacesItsHandlerAndEndsWatches(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
-	defined(t, s, crontabs)
+	applyCRD(t, s, crontabs)
 	client, err := dynamic.NewForConfig(s.Config())
 	if err != nil {
 		t.Fatal(err)
@@ -89,7 +89,7 @@ func TestAChangedCRDReplacesItsHandlerAndEndsWatches(t *testing.T) {
 
 func TestOpenAPIFollowsCRDs(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
-	defined(t, s, crontabs)
+	applyCRD(t, s, crontabs)
 	get := func(path, accept string, want int) (body []byte, finalURL string) {
 		t.Helper()
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost"+path, http.NoBody)

@@ -56,8 +56,8 @@ metadata: {name: mine, labels: {a: b}}
 spec: {cronSpec: "* * * * 5", replicas: 3}
 `
 
-// defined waits until what a definition defines is served.
-func defined(t *testing.T, s *apiservertest.Server, definition string) {
+// applyCRD applies a CRD and waits until it is established.
+func applyCRD(t *testing.T, s *apiservertest.Server, definition string) {
 	t.Helper()
 	if out, failed := kubectl(t, s, definition, "apply"); failed || !strings.Contains(out, " created") {
 		t.Fatalf("apply a definition: %s", out)
@@ -70,7 +70,7 @@ func defined(t *testing.T, s *apiservertest.Server, definition string) {
 
 func TestKubectlOnCustomResources(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
-	defined(t, s, crontabs)
+	applyCRD(t, s, crontabs)
 	for _, step := range []struct {
 		args     string
 		manifest string
@@ -112,9 +112,9 @@ func TestKubectlOnCustomResources(t *testing.T) {
 	}
 }
 
-// kubectl looks up all kinds before it applies the first object: as with Kubernetes, what
-// stands in one file with its definition comes with the second run.
-func TestADefinitionAndItsObjectInOneFile(t *testing.T) {
+// kubectl resolves all kinds before it applies the first object. As in Kubernetes, a custom resource in the same
+// file as its CRD is created only by the second run.
+func TestACRDAndItsObjectInOneFile(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
 	both := crontabs + "---\n" + crontab
 	out, failed := kubectl(t, s, both, "apply")
@@ -132,13 +132,13 @@ func TestADefinitionAndItsObjectInOneFile(t *testing.T) {
 // Clients read the document of v2 as protobuf to tell how lists are merged.
 func TestOpenAPIV2HasBuiltInAndCustomResources(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
-	defined(t, s, crontabs)
+	applyCRD(t, s, crontabs)
 	client, err := discovery.NewDiscoveryClientForConfig(s.Config())
 	if err != nil {
 		t.Fatal(err)
 	}
 	found := map[string]bool{}
-	for range 1000 { // the document follows the definition
+	for range 1000 { // until the document includes the CRD
 		doc, err := client.OpenAPISchema()
 		if err != nil {
 			t.Fatal(err)

@@ -91,7 +91,7 @@ func (s *Server) serveDeletedLog(w http.ResponseWriter, r *http.Request, namespa
 		query.Set("container", c.Name)
 		r.URL.RawQuery = query.Encode()
 		r.Header.Set(deletedUIDHeader, c.UID)
-		if !relay.pass(w, r, pod.Spec.NodeName, "the log of deleted pod "+name) {
+		if !relay.localOrForward(w, r, pod.Spec.NodeName, "the log of deleted pod "+name) {
 			return nil
 		}
 	}

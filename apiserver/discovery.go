@@ -21,14 +21,14 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// directory is what discovery says: of the core group, and of all others, the built-in
-// ones, those of custom resources and those of other servers.
+// directory serves API discovery: legacy for the core group, and named for all other groups, whether built-in,
+// custom or aggregated.
 type directory struct {
 	codecs        serializer.CodecFactory
 	legacy, named aggregated.ResourceManager
 
 	mu     sync.Mutex
-	tag    string // of the document that groups were read from
+	tag    string // the ETag of the document that groups was built from
 	groups []metav1.APIGroup
 }
 
@@ -36,7 +36,7 @@ func newDirectory(codecs serializer.CodecFactory) *directory {
 	return &directory{codecs: codecs, legacy: aggregated.NewResourceManager("api"), named: aggregated.NewResourceManager("apis")}
 }
 
-// add puts a built-in version into it.
+// add registers a built-in group version.
 func (d *directory) add(gv schema.GroupVersion, resources []apidiscovery.APIResourceDiscovery) {
 	into := d.named
 	if gv.Group == "" {
@@ -46,15 +46,15 @@ func (d *directory) add(gv schema.GroupVersion, resources []apidiscovery.APIReso
 	into.SetGroupVersionPriority(metav1.GroupVersion(gv), api.GroupPriority(gv.Group), api.VersionPriority)
 }
 
-// install serves what is asked for the core group.
+// install serves discovery of the core group at /api.
 func (d *directory) install(into *restful.Container) {
 	addresses := discovery.DefaultAddresses{DefaultAddress: "localhost"}
 	into.Add(aggregated.WrapAggregatedDiscoveryToHandler(
 		discovery.NewLegacyRootAPIHandler(addresses, d.codecs, "/api"), d.legacy, nil).GenerateWebService("/api", metav1.APIVersions{}))
 }
 
-// others takes what other servers within the process have. Each says at first that it has
-// the group of its own objects, which is built in.
+// others returns the manager for the custom resource server and the aggregator. It ignores their initial
+// registration of their own groups, which are built in.
 func (d *directory) others() aggregated.ResourceManager { return others{d.named} }
 
 type others struct{ aggregated.ResourceManager }
@@ -62,8 +62,7 @@ type others struct{ aggregated.ResourceManager }
 // AddGroupVersion implements [aggregated.ResourceManager].
 func (others) AddGroupVersion(string, apidiscovery.APIVersionDiscovery) {}
 
-// serve answers what groups there are: with all their resources, or by name for who does
-// not know of that.
+// serve handles /apis: aggregated discovery, or an APIGroupList for older clients.
 func (d *directory) serve() http.Handler {
 	return aggregated.WrapAggregatedDiscoveryToHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		groups, err := d.list(r)
@@ -75,7 +74,7 @@ func (d *directory) serve() http.Handler {
 	}), d.named, nil)
 }
 
-// group answers which versions one has; who has none of that name is asked otherwise.
+// group handles /apis/{group}. Unknown groups go to otherwise.
 func (d *directory) group(otherwise http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		groups, err := d.list(r)
@@ -93,11 +92,11 @@ func (d *directory) group(otherwise http.Handler) http.Handler {
 	})
 }
 
-// list is made of the document with all resources whenever that has changed.
+// list returns the named groups, which it rebuilds whenever the aggregated discovery document changes.
 func (d *directory) list(r *http.Request) ([]metav1.APIGroup, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	header, document := answerOf(d.named, r, "/apis", http.Header{"Accept": {clientdiscovery.AcceptV2}, "If-None-Match": {d.tag}})
+	header, document := getInProcess(d.named, r, "/apis", http.Header{"Accept": {clientdiscovery.AcceptV2}, "If-None-Match": {d.tag}})
 	if len(document) == 0 {
 		return d.groups, nil
 	}

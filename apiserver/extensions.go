@@ -13,8 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/aggregation"
 )
 
-// unknown answers a request that none of the built-in handlers takes: users may have
-// defined what it is for.
+// unknown handles a request that matches no built-in route. It may be for a custom resource.
 func (s *Server) unknown(w http.ResponseWriter, r *http.Request, code int) {
 	if code != http.StatusNotFound || !strings.HasPrefix(r.URL.Path, "/apis/") {
 		s.refuse(w, r, code)
@@ -29,8 +28,8 @@ func (s *Server) unknown(w http.ResponseWriter, r *http.Request, code int) {
 	})).ServeHTTP(w, r)
 }
 
-// passedOn hands to another API server what that one has, and h the rest.
-func (s *Server) passedOn(h http.Handler) http.Handler {
+// withAggregation proxies requests for aggregated APIs, and passes the rest to h.
+func (s *Server) withAggregation(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		of := s.aggregator.For(versionAt(r.URL.Path))
 		if of == nil {
@@ -51,8 +50,7 @@ func (s *Server) passedOn(h http.Handler) http.Handler {
 	})
 }
 
-// versionAt is the version of a group that a path is about: that of its objects, or of
-// their description. It is empty for any other path.
+// versionAt returns the group version in an /apis or /openapi/v3/apis path, or the zero value.
 func versionAt(path string) schema.GroupVersion {
 	path = strings.TrimPrefix(path, "/openapi/v3")
 	if steps := strings.SplitN(path, "/", 5); len(steps) >= 4 && steps[1] == "apis" {
@@ -61,8 +59,9 @@ func versionAt(path string) schema.GroupVersion {
 	return schema.GroupVersion{}
 }
 
-// complete lets a request wait, after a start, for what is not built in.
-func (s *Server) complete(h http.Handler) http.Handler {
+// afterExtensionsReady delays requests until the custom resource server and the aggregator have started, if they
+// are needed.
+func (s *Server) afterExtensionsReady(h http.Handler) http.Handler {
 	return after(s.custom.Wait, after(s.aggregator.Wait, h))
 }
 
@@ -76,8 +75,8 @@ func after(wait func(context.Context) error, h http.Handler) http.Handler {
 	})
 }
 
-// reads refuses all that would not only read.
-func (s *Server) reads(h http.Handler) http.Handler {
+// readOnly rejects all methods but GET and HEAD.
+func (s *Server) readOnly(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {
 			s.refuse(w, r, http.StatusMethodNotAllowed)
@@ -87,12 +86,12 @@ func (s *Server) reads(h http.Handler) http.Handler {
 	})
 }
 
-// answerOf is what a handler says at a path; nothing, but for headers, unless it is 200.
-func answerOf(h http.Handler, r *http.Request, path string, ask http.Header) (http.Header, []byte) {
+// getInProcess sends a GET for path to h. The returned body is nil unless the status is 200.
+func getInProcess(h http.Handler, r *http.Request, path string, ask http.Header) (http.Header, []byte) {
 	question := r.Clone(r.Context())
 	question.URL.Path, question.URL.RawQuery = path, ""
 	question.Method, question.Header = http.MethodGet, maps.Clone(ask)
-	w := &answer{header: http.Header{}}
+	w := &responseRecorder{header: http.Header{}}
 	h.ServeHTTP(w, question)
 	if w.code != http.StatusOK {
 		return w.header, nil
@@ -100,21 +99,21 @@ func answerOf(h http.Handler, r *http.Request, path string, ask http.Header) (ht
 	return w.header, w.body
 }
 
-// answer keeps what a handler says.
-type answer struct {
+// responseRecorder holds a response in memory.
+type responseRecorder struct {
 	header http.Header
 	code   int
 	body   []byte
 }
 
 // Header implements [http.ResponseWriter].
-func (a *answer) Header() http.Header { return a.header }
+func (a *responseRecorder) Header() http.Header { return a.header }
 
 // WriteHeader implements [http.ResponseWriter].
-func (a *answer) WriteHeader(code int) { a.code = cmp.Or(a.code, code) }
+func (a *responseRecorder) WriteHeader(code int) { a.code = cmp.Or(a.code, code) }
 
 // Write implements [http.ResponseWriter].
-func (a *answer) Write(b []byte) (int, error) {
+func (a *responseRecorder) Write(b []byte) (int, error) {
 	a.WriteHeader(http.StatusOK)
 	a.body = append(a.body, b...)
 	return len(b), nil

@@ -43,7 +43,7 @@ func TestExternalIPsPolicy(t *testing.T) {
 		err := policy.validate(t.Context(), kadmission.NewAttributesRecord(service(c.ips), old, core.Kind("Service").WithVersion("v1"), "default", "web",
 			core.Resource("services").WithVersion("v1"), "", operation, nil, false, nil))
 		if apierrors.ReasonForError(err) != c.want || (err == nil) != (c.want == allowed) {
-			t.Errorf("%+v: %v", c, err)
+			t.Errorf("%+v: admission returned %v", c, err)
 		}
 	}
 }

@@ -39,8 +39,8 @@ func withIdempotencyKey(h http.Handler) http.Handler {
 	})
 }
 
-// withClient names the program that writes as Kubernetes names who manages fields:
-// as it says itself, else by the beginning of its user agent.
+// withClient records the name of the program that writes, chosen like a field manager's: the fieldManager
+// parameter, or else the User-Agent's prefix.
 func withClient(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet {
@@ -52,7 +52,7 @@ func withClient(h http.Handler) http.Handler {
 	})
 }
 
-// pastHeader asks for objects as they were, in RFC 3339.
+// pastHeader requests objects as of a past time, in RFC 3339 format.
 const pastHeader = "Troupe-At"
 
 // withPast serves a request with the header Troupe-At from the history.
@@ -82,14 +82,14 @@ func (s *Server) withPast(h http.Handler) http.Handler {
 	})
 }
 
-// stored tells whether a request is for something of which there can be objects.
+// stored reports whether a request is for a stored built-in kind or a possible custom resource.
 func stored(info *request.RequestInfo) bool {
 	resource := schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}.String()
 	return api.KindFor(resource) != nil || api.IsCustom(resource)
 }
 
-// withTimeout ends what is no watch and no stream after its time: the client's
-// ?timeout= or ours, whichever is shorter.
+// withTimeout limits requests other than watches and streams to requestTimeout, or to the client's ?timeout= if
+// that is shorter.
 func withTimeout(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		info, ok := request.RequestInfoFrom(r.Context())
@@ -104,30 +104,29 @@ func withTimeout(h http.Handler) http.Handler {
 				writeStatus(w, apierrors.NewBadRequest(fmt.Sprintf("invalid timeout specified in the request URL: timeout %q is not a duration such as 30s or 1m", text)).Status())
 				return
 			}
-			if asked > 0 { // 0 is none, and none is ours
+			if asked > 0 { // 0 selects the default
 				timeout = min(timeout, asked)
 			}
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), timeout)
 		defer cancel()
-		// A body that never ends is not waited for; a writer without deadlines is a test's.
+		// Limit the time for reading the body. Only test writers lack deadlines.
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(requestTimeout))
 		h.ServeHTTP(w, r.WithContext(ctx))
 	})
 }
 
-// codecs are Kubernetes', but for quantities that must not be parsed.
+// codecs wraps Kubernetes' codecs to reject quantities that are unsafe to parse.
 type codecs struct{ serializer.CodecFactory }
 
-// DecoderToVersion implements [runtime.NegotiatedSerializer]: what clients send is
-// read by it.
+// DecoderToVersion implements [runtime.NegotiatedSerializer]. Its result decodes request bodies.
 func (c codecs) DecoderToVersion(d runtime.Decoder, v runtime.GroupVersioner) runtime.Decoder {
 	return c.CodecFactory.DecoderToVersion(quantity.Decoder(d, kubescheme.Scheme), v)
 }
 
-// brief bounds how long a gRPC call can take to send its request: briefly for anonymous
-// clients, and as long as a REST body for calls about objects.
-func brief(h http.Handler) http.Handler {
+// withCallReadDeadline bounds how long a gRPC call can take to send its request: briefly for anonymous clients,
+// and as long as a REST body for calls about objects.
+func withCallReadDeadline(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if who, _ := request.UserFrom(r.Context()); nameOf(who) == user.Anonymous {
 			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(headerTimeout))
@@ -156,25 +155,25 @@ func isObjectsCall(r *http.Request) bool {
 	return strings.HasPrefix(r.URL.Path, "/"+messages.Objects_ServiceDesc.ServiceName+"/")
 }
 
-// withRecovery counts each request, and keeps a handler's bug to its own. An answer
-// that has begun is broken off, so that nobody takes it for a whole one.
+// withRecovery records request metrics and confines a handler's panic to its request. A response that has started
+// is aborted, so that the client cannot mistake it for a complete one.
 func (s *Server) withRecovery(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		answer := &begun{ResponseWriter: w}
+		answer := &statusWriter{ResponseWriter: w}
 		answered := s.requests.begin(r)
 		defer func() {
 			p := recover()
-			if p != nil && !answer.has {
+			if p != nil && !answer.started {
 				answer.code = http.StatusInternalServerError
 			}
 			answered(answer.code)
 			switch p {
 			case nil:
 			case http.ErrAbortHandler:
-				panic(p) // the server ends the connection, as it was asked to
+				panic(p) // makes net/http abort the response
 			default:
 				s.config.Log.Error("request panicked", "method", r.Method, "path", r.URL.Path, "error", fmt.Sprint(p), "stack", string(debug.Stack()))
-				if answer.has {
+				if answer.started {
 					panic(http.ErrAbortHandler)
 				}
 				writeStatus(w, apierrors.NewInternalError(fmt.Errorf("%s %s hit a bug in the agent; see the agent's log", r.Method, r.URL.Path)).Status())
@@ -184,43 +183,43 @@ func (s *Server) withRecovery(h http.Handler) http.Handler {
 	})
 }
 
-// begun is an answer that knows whether something of it has been sent.
-type begun struct {
+// statusWriter records whether a response has started, and its status code.
+type statusWriter struct {
 	http.ResponseWriter
-	has  bool
-	code int
+	started bool
+	code    int
 }
 
 // WriteHeader implements [http.ResponseWriter].
-func (b *begun) WriteHeader(code int) {
-	if code >= http.StatusOK && !b.has { // or it announces another
-		b.has, b.code = true, code
+func (b *statusWriter) WriteHeader(code int) {
+	if code >= http.StatusOK && !b.started { // a 1xx status is not final
+		b.started, b.code = true, code
 	}
 	b.ResponseWriter.WriteHeader(code)
 }
 
 // Write implements [http.ResponseWriter].
-func (b *begun) Write(p []byte) (int, error) {
+func (b *statusWriter) Write(p []byte) (int, error) {
 	b.begin()
 	return b.ResponseWriter.Write(p)
 }
 
 // Flush implements [http.Flusher].
-func (b *begun) Flush() {
+func (b *statusWriter) Flush() {
 	b.begin()
-	_ = http.NewResponseController(b.ResponseWriter).Flush() // the client is gone: nobody to tell
+	_ = http.NewResponseController(b.ResponseWriter).Flush() // fails only if the client is gone
 }
 
-func (b *begun) begin() {
-	if !b.has {
-		b.has, b.code = true, http.StatusOK
+func (b *statusWriter) begin() {
+	if !b.started {
+		b.started, b.code = true, http.StatusOK
 	}
 }
 
 // Unwrap is for [http.NewResponseController].
-func (b *begun) Unwrap() http.ResponseWriter { return b.ResponseWriter }
+func (b *statusWriter) Unwrap() http.ResponseWriter { return b.ResponseWriter }
 
-// refuse answers a request for what does not exist here.
+// refuse writes the Status for a request with an unsupported path, method or media type.
 func (s *Server) refuse(w http.ResponseWriter, r *http.Request, code int) {
 	info, err := requestInfos.NewRequestInfo(r)
 	status := metav1.Status{Status: metav1.StatusFailure, Code: int32(code), Reason: metav1.StatusReasonNotFound, Message: "nothing is served at " + r.URL.Path}
@@ -230,7 +229,7 @@ func (s *Server) refuse(w http.ResponseWriter, r *http.Request, code int) {
 		status.Message = fmt.Sprintf("%s is not supported on %s", r.Method, r.URL.Path)
 	case code == http.StatusUnsupportedMediaType:
 		status.Reason = metav1.StatusReasonUnsupportedMediaType
-		status.Message = fmt.Sprintf("%s does not accept the content type %q; %s", r.Method, r.Header.Get("Content-Type"), taken(r.Method))
+		status.Message = fmt.Sprintf("%s does not accept the content type %q; %s", r.Method, r.Header.Get("Content-Type"), supportedTypes(r.Method))
 	case code == http.StatusNotAcceptable:
 		status.Reason = metav1.StatusReasonNotAcceptable
 		status.Message = fmt.Sprintf("%s is not available as %q; set Accept: %s", r.URL.Path, r.Header.Get("Accept"), strings.Join(mediaTypes, " or "))
@@ -247,17 +246,17 @@ func (s *Server) refuse(w http.ResponseWriter, r *http.Request, code int) {
 		if info.APIGroup != "" {
 			gv = info.APIGroup + "/" + gv
 		}
-		status.Message = fmt.Sprintf("Troupe does not have %s (%s); %s", what, gv, listed)
+		status.Message = fmt.Sprintf("Troupe does not have %s (%s); %s", what, gv, resourcesHint)
 	case strings.HasPrefix(r.URL.Path, "/apis/"):
-		status.Message = fmt.Sprintf("Troupe does not have the API group %s; %s", strings.TrimPrefix(r.URL.Path, "/apis/"), listed)
+		status.Message = fmt.Sprintf("Troupe does not have the API group %s; %s", strings.TrimPrefix(r.URL.Path, "/apis/"), resourcesHint)
 	}
 	writeStatus(w, status)
 }
 
 var mediaTypes = []string{runtime.ContentTypeJSON, runtime.ContentTypeYAML, runtime.ContentTypeProtobuf}
 
-// taken says which types of bodies a method takes.
-func taken(method string) string {
+// supportedTypes describes the content types that a method accepts.
+func supportedTypes(method string) string {
 	types := mediaTypes
 	if method == http.MethodPatch {
 		types = []string{string(apitypes.JSONPatchType), string(apitypes.MergePatchType), string(apitypes.StrategicMergePatchType), string(apitypes.ApplyYAMLPatchType)}
@@ -265,14 +264,14 @@ func taken(method string) string {
 	return "supported types: " + strings.Join(types, ", ")
 }
 
-// listed is the next step of who asked for a kind that there is not.
-const listed = `"troupe api-resources" lists the supported resources`
+// resourcesHint is appended to errors about unknown resources.
+const resourcesHint = `"troupe api-resources" lists the supported resources`
 
 func writeStatus(w http.ResponseWriter, s metav1.Status) {
 	s.Kind, s.APIVersion = "Status", "v1"
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(int(s.Code))
-	_ = json.NewEncoder(w).Encode(s) // the client is gone: nobody to tell
+	_ = json.NewEncoder(w).Encode(s) // fails only if the client is gone
 }
 
 func ok(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "ok") }

@@ -36,7 +36,7 @@ func stuck(t *testing.T) (h http.Handler, release func()) {
 	return g.Handler(nil), sync.OnceFunc(func() { close(wait) })
 }
 
-// bugs panics wherever it is asked.
+// bugs is a [Streams] whose methods all panic.
 type bugs struct{}
 
 func (bugs) ServeLog(http.ResponseWriter, *http.Request, *corev1.Pod, *corev1.PodLogOptions) {
@@ -62,25 +62,25 @@ func ask(h http.Handler, path string) (code int, body string, header http.Header
 	return w.Code, string(data), w.Header()
 }
 
-func TestARequestEndsWithItsTime(t *testing.T) {
+func TestARequestHonoursItsTimeout(t *testing.T) {
 	h, release := stuck(t)
 	defer release()
 	code, body, _ := ask(h, "/api/v1/pods?timeout=10ms")
 	if code != http.StatusServiceUnavailable && code != http.StatusGatewayTimeout {
-		t.Errorf("%d %s", code, body)
+		t.Errorf("unexpected response %d %s", code, body)
 	}
 }
 
-func TestABugStaysInItsRequest(t *testing.T) {
+func TestAHandlerPanicReturns500(t *testing.T) {
 	g := &Server{requests: newRequests(), config: Config{Log: slog.New(slog.NewTextHandler(io.Discard, nil))}}
 	h := g.filtered(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("a bug") }))
 	code, body, _ := ask(h, "/api/v1/pods")
 	if code != http.StatusInternalServerError || !strings.Contains(body, "GET /api/v1/pods hit a bug in the agent; see the agent's log") || strings.Contains(body, "a bug\"") {
-		t.Errorf("%d %s", code, body)
+		t.Errorf("unexpected response %d %s", code, body)
 	}
 }
 
-func TestAnAnswerThatABugEndsIsBrokenOff(t *testing.T) {
+func TestAPanicAbortsAStartedResponse(t *testing.T) {
 	g := &Server{requests: newRequests(), config: Config{Log: slog.New(slog.DiscardHandler)}}
 	for name, begin := range map[string]func(http.ResponseWriter) error{
 		"a part":      func(w http.ResponseWriter) error { _, err := io.WriteString(w, "half"); return err },
@@ -103,7 +103,7 @@ func TestAnAnswerThatABugEndsIsBrokenOff(t *testing.T) {
 	}
 }
 
-func TestAPanicAtAPatchIsTheClientsFaultAndLogged(t *testing.T) {
+func TestAPanicInPatchCodeReturns400AndIsLogged(t *testing.T) {
 	var log bytes.Buffer
 	g := &Server{requests: newRequests(), config: Config{Log: slog.New(slog.NewTextHandler(&log, nil))}}
 	h := g.filtered(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
@@ -112,7 +112,7 @@ func TestAPanicAtAPatchIsTheClientsFaultAndLogged(t *testing.T) {
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, httptest.NewRequest(http.MethodPatch, "/api/v1/namespaces/default/pods/p", nil))
 	if w.Code != http.StatusBadRequest {
-		t.Errorf("%d %s", w.Code, w.Body)
+		t.Errorf("unexpected response %d %s", w.Code, w.Body)
 	}
 	if said := log.String(); !strings.Contains(said, "level=WARN") || !strings.Contains(said, "pods/p") || !strings.Contains(said, "index out of range") {
 		t.Errorf("logged: %s", said)

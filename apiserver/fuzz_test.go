@@ -16,7 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 )
 
-// Whatever a patch says, the fault is not the agent's.
+// No patch may cause a server error.
 func FuzzPatches(f *testing.F) {
 	s := apiservertest.Start(f, echo{})
 	s.Must(pod("p"))
@@ -28,7 +28,7 @@ func FuzzPatches(f *testing.F) {
 	f.Add(byte(2), "", []byte(`{"spec":{"containers":[{"name":"main","$patch":"delete"}],"$setElementOrder/containers":[{"name":"x"}],"$retainKeys":["a"],"$deleteFromPrimitiveList/x":[1]}}`))
 	f.Add(byte(3), "", []byte("apiVersion: v1\nkind: Pod\nmetadata: {name: p, managedFields: []}\nspec: {containers: [{name: main, ports: [{containerPort: 1}, {containerPort: 1}]}]}\n"))
 	f.Add(byte(3), "status", []byte("apiVersion: v1\nkind: Pod\nmetadata: {name: p}\nstatus: {conditions: [{type: a}, {type: a}], podIPs: [{ip: x}]}\n"))
-	for _, c := range senseless {
+	for _, c := range malformedPatches {
 		f.Add(c.kind, "", []byte(c.patch))
 	}
 	f.Fuzz(func(t *testing.T, kind byte, sub string, patch []byte) {
@@ -38,7 +38,7 @@ func FuzzPatches(f *testing.F) {
 		}
 		code, text := served(h, http.MethodPatch, path+"?dryRun=All&fieldManager=fuzz", string(kinds[int(kind)%len(kinds)]), patch)
 		if code >= 500 {
-			t.Errorf("%d %s", code, text)
+			t.Errorf("unexpected response %d %s", code, text)
 		}
 	})
 }
@@ -58,11 +58,11 @@ func FuzzSelectors(f *testing.F) {
 			}
 		}
 		if len(version) > 4 {
-			q.Del("resourceVersion") // one that is to come is waited for
+			q.Del("resourceVersion") // the server would wait for a future version
 		}
 		code, text := served(h, http.MethodGet, "/api/v1/pods?"+q.Encode(), "", nil)
 		if code >= 500 && code != http.StatusGatewayTimeout {
-			t.Errorf("%d %s", code, text)
+			t.Errorf("unexpected response %d %s", code, text)
 		}
 	})
 }
@@ -76,7 +76,7 @@ func FuzzContinue(f *testing.F) {
 	f.Fuzz(func(t *testing.T, token string) {
 		code, text := served(h, http.MethodGet, "/api/v1/pods?limit=1&continue="+url.QueryEscape(token), "", nil)
 		if code >= 500 {
-			t.Errorf("%d %s", code, text)
+			t.Errorf("unexpected response %d %s", code, text)
 		}
 	})
 }
@@ -98,12 +98,12 @@ func FuzzPaths(f *testing.F) {
 		}
 		r.RequestURI, r.Body = path, http.NoBody
 		if v := r.URL.Query().Get("resourceVersion"); len(v) > 1 {
-			return // one that is to come is waited for
+			return // the server would wait for a future version
 		}
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, r)
 		if strings.Contains(w.Body.String(), "hit a bug") {
-			t.Errorf("%s %s: %d %s", method, path, w.Code, w.Body)
+			t.Errorf("%s %s: unexpected response %d %s", method, path, w.Code, w.Body)
 		}
 	})
 }
@@ -127,7 +127,7 @@ func FuzzBodies(f *testing.F) {
 		}
 		resp, text, _ := send(t, c, http.MethodPost, "/api/v1/namespaces/default/"+resource+"?dryRun=All", map[string]string{"Content-Type": contentType}, bytes.NewReader(body))
 		if resp.StatusCode >= http.StatusInternalServerError {
-			t.Errorf("%d %s", resp.StatusCode, text)
+			t.Errorf("unexpected response %d %s", resp.StatusCode, text)
 		}
 	})
 }

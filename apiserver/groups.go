@@ -27,7 +27,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/loopback"
 )
 
-// install puts the groups and their discovery into the container.
+// install sets up admission and storage, and registers the API groups and discovery.
 func (s *Server) install() error {
 	own := loopback.Config(s.Handles, root, "troupe-apiserver")
 	client, err := kubernetes.NewForConfig(own)
@@ -44,7 +44,7 @@ func (s *Server) install() error {
 	}
 	s.admission = admission{store: s.config.Store, log: s.config.Log, authorizer: s.authorizer, audiences: s.audiences(), network: s.config.Network, externalIPs: s.config.ExternalIPs}
 	s.admission.features = append([]Admission{{Check: s.checkSessionSecret}}, s.config.Admission...)
-	s.admission.rules = rules.New(rules.Config{Hub: s.config.Store.Hub(), API: own, Authorizer: s.authorizer, Done: s.config.Done, BuiltIn: s.admission.validateOwn})
+	s.admission.rules = rules.New(rules.Config{Hub: s.config.Store.Hub(), API: own, Authorizer: s.authorizer, Done: s.config.Done, BuiltIn: s.admission.validateBuiltIn})
 	storages, err := s.config.Store.Storages(around)
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (s *Server) install() error {
 	return nil
 }
 
-// installGroup puts a group, with all its versions, into the container and the directory.
+// installGroup registers the routes and discovery entries of all versions of a group.
 func (s *Server) installGroup(d *directory, versions map[schema.GroupVersion]map[string]rest.Storage, scheme *runtime.Scheme, factory serializer.CodecFactory,
 	structure managedfields.TypeConverter,
 ) error {
@@ -112,7 +112,7 @@ func (s *Server) installGroup(d *directory, versions map[schema.GroupVersion]map
 	return nil
 }
 
-// installVersion puts one version of a group into the container.
+// installVersion registers the routes of one group version.
 func (s *Server) installVersion(gv schema.GroupVersion, storages map[string]rest.Storage, served map[string][]string, scheme *runtime.Scheme, factory serializer.CodecFactory,
 	structure managedfields.TypeConverter,
 ) ([]apidiscovery.APIResourceDiscovery, error) {

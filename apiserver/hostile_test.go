@@ -33,7 +33,7 @@ func dial(t testing.TB, s *apiservertest.Server) net.Conn {
 // goroutines polls until there are about as many as before.
 func goroutines(t *testing.T, before int) {
 	t.Helper()
-	const some = 10 // that come and go by themselves
+	const some = 10 // allows for background goroutines
 	now := 0
 	for deadline := time.Now().Add(soon); time.Now().Before(deadline); {
 		if now = runtime.NumGoroutine(); now <= before+some {
@@ -44,7 +44,7 @@ func goroutines(t *testing.T, before int) {
 	t.Errorf("%d goroutines, there were %d", now, before)
 }
 
-func TestGarbageOnTheSocketHurtsNobody(t *testing.T) {
+func TestTheServerSurvivesMalformedInput(t *testing.T) {
 	s := start(t)
 	s.Must(configMap("a"))
 	c := s.HTTP()
@@ -82,7 +82,7 @@ func TestGarbageOnTheSocketHurtsNobody(t *testing.T) {
 		_ = conn.SetDeadline(time.Now().Add(soon))
 		_, _ = io.WriteString(conn, bytes) // it may be refused halfway
 		_ = conn.(*net.UnixConn).CloseWrite()
-		answer, _ := io.ReadAll(conn) // until the server lets go
+		answer, _ := io.ReadAll(conn) // until the server closes the connection
 		if i := strings.IndexByte(string(answer), ' '); strings.HasPrefix(string(answer), "HTTP/1.1 ") && answer[i+1] != '4' && answer[i+1] != '5' {
 			t.Errorf("%s was answered %.100q", name, answer)
 		}
@@ -108,11 +108,11 @@ func TestAPatchThatDoublesItselfIsRefused(t *testing.T) {
 	patch.WriteString("]")
 	resp, _, status := send(t, s.HTTP(), http.MethodPatch, maps+"/a", map[string]string{"Content-Type": "application/json-patch+json"}, strings.NewReader(patch.String()))
 	if resp.StatusCode != http.StatusUnprocessableEntity {
-		t.Errorf("%d %s", resp.StatusCode, status.Message)
+		t.Errorf("unexpected response %d %s", resp.StatusCode, status.Message)
 	}
 }
 
-func TestADeepPatchIsHeldToItsSize(t *testing.T) {
+func TestADeepAndLargePatchIsRejected(t *testing.T) {
 	s := start(t)
 	s.Must(configMap("a"))
 	for name, c := range map[string]struct{ levels, size, code int }{
@@ -123,12 +123,12 @@ func TestADeepPatchIsHeldToItsSize(t *testing.T) {
 		patch := `{"data":{"b":"` + strings.Repeat(`\"{`, c.size/3) + `"},"x":` + strings.Repeat(`{"a":`, c.levels) + "1" + strings.Repeat("}", c.levels) + "}"
 		resp, _, status := send(t, s.HTTP(), http.MethodPatch, maps+"/a", map[string]string{"Content-Type": "application/merge-patch+json"}, strings.NewReader(patch))
 		if resp.StatusCode != c.code || c.code >= 400 && !strings.Contains(status.Message, "levels of nesting are too many") {
-			t.Errorf("%s: %d %s", name, resp.StatusCode, status.Message)
+			t.Errorf("%s: unexpected response %d %s", name, resp.StatusCode, status.Message)
 		}
 	}
 }
 
-func TestHeadersWithoutEndAreRefused(t *testing.T) {
+func TestOversizedHeadersAreRejected(t *testing.T) {
 	s := start(t)
 	conn := dial(t, s)
 	_ = conn.SetDeadline(time.Now().Add(soon))
@@ -138,15 +138,14 @@ func TestHeadersWithoutEndAreRefused(t *testing.T) {
 	}
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil || resp.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
-		t.Errorf("%+v, %v", resp, err)
+		t.Errorf("got %+v, %v; want status 431", resp, err)
 	}
 }
 
-// As many objects at once as a client can send: all are written, and what the
-// store refuses meanwhile says that it is to be asked again.
-func TestManyObjectsAtOnce(t *testing.T) {
+// All concurrent creates must succeed eventually, and every rejection must have Retry-After.
+func TestManyConcurrentCreates(t *testing.T) {
 	s := start(t)
-	const objects = 2000 // ten thousand are test/e2e's
+	const objects = 2000 // test/e2e covers 10,000
 	at := time.Now()
 	transport := &http.Transport{DialContext: s.Config().Dial, MaxConnsPerHost: 400, MaxIdleConnsPerHost: 400}
 	t.Cleanup(transport.CloseIdleConnections)
@@ -185,7 +184,7 @@ func TestManyObjectsAtOnce(t *testing.T) {
 					refused++
 					mu.Unlock()
 				default:
-					t.Errorf("%d %s", resp.StatusCode, text)
+					t.Errorf("unexpected response %d %s", resp.StatusCode, text)
 					return
 				}
 			}

@@ -40,7 +40,7 @@ func send(t testing.TB, c *http.Client, method, path string, header map[string]s
 	return resp, string(data), status
 }
 
-func TestWhatIsNotThereIsRefusedByName(t *testing.T) {
+func TestNotFoundNamesTheUnknownResource(t *testing.T) {
 	s := start(t)
 	c := s.HTTP()
 	for path, want := range map[string]string{
@@ -54,7 +54,7 @@ func TestWhatIsNotThereIsRefusedByName(t *testing.T) {
 	} {
 		resp, _, status := send(t, c, http.MethodGet, path, nil, nil)
 		if resp.StatusCode != http.StatusNotFound || status.Kind != "Status" || status.Reason != metav1.StatusReasonNotFound || !strings.HasPrefix(status.Message, want) {
-			t.Errorf("%s: %d %+v", path, resp.StatusCode, status)
+			t.Errorf("%s: want NotFound with an explanation, got %d %+v", path, resp.StatusCode, status)
 		}
 	}
 	resp, _, status := send(t, c, http.MethodPost, "/api/v1/namespaces/default/pods/a", nil, strings.NewReader("{}"))
@@ -63,7 +63,7 @@ func TestWhatIsNotThereIsRefusedByName(t *testing.T) {
 	}
 }
 
-func TestUnknownAndDoubledFieldsAreTold(t *testing.T) {
+func TestUnknownAndDuplicateFieldsAreReported(t *testing.T) {
 	s := start(t)
 	c := s.HTTP()
 	body := `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"%s"},"dota":{"a":"b"},"data":{"a":"1","a":"2"}}`
@@ -77,7 +77,7 @@ func TestUnknownAndDoubledFieldsAreTold(t *testing.T) {
 	}
 }
 
-func TestAFieldThatNothingComesOfIsWarnedOf(t *testing.T) {
+func TestAnIgnoredFieldCausesAWarning(t *testing.T) {
 	s := start(t)
 	body := `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a"},"spec":{"containers":[{"name":"main","image":"x","securityContext":{"windowsOptions":{"runAsUserName":"u"}}}]}}`
 	resp, text, _ := send(t, s.HTTP(), http.MethodPost, "/api/v1/namespaces/default/pods", nil, strings.NewReader(body))
@@ -90,7 +90,7 @@ func TestABodyTooLargeIsRefused(t *testing.T) {
 	s := start(t)
 	resp, text, _ := send(t, s.HTTP(), http.MethodPost, "/api/v1/namespaces/default/configmaps", nil, bytes.NewReader(make([]byte, 4<<20)))
 	if resp.StatusCode != http.StatusRequestEntityTooLarge {
-		t.Errorf("%d %s", resp.StatusCode, text)
+		t.Errorf("unexpected response %d %s", resp.StatusCode, text)
 	}
 	big := configMap("a")
 	big.Data["a"] = strings.Repeat("x", 2<<20)
@@ -101,7 +101,7 @@ func TestABodyTooLargeIsRefused(t *testing.T) {
 	}
 }
 
-func TestTheSameRequestTwiceIsDoneOnce(t *testing.T) {
+func TestAnIdempotencyKeyDeduplicatesCreates(t *testing.T) {
 	s := start(t)
 	c := s.HTTP()
 	for _, name := range []string{`"name":"a"`, `"generateName":"gen-"`} {
@@ -111,7 +111,7 @@ func TestTheSameRequestTwiceIsDoneOnce(t *testing.T) {
 			resp, text, _ := send(t, c, http.MethodPost, "/api/v1/namespaces/default/configmaps", map[string]string{"Idempotency-Key": "k"}, body)
 			var got corev1.ConfigMap
 			if err := json.Unmarshal([]byte(text), &got); err != nil || resp.StatusCode != http.StatusCreated {
-				t.Fatalf("%d %s", resp.StatusCode, text)
+				t.Fatalf("unexpected response %d %s", resp.StatusCode, text)
 			}
 			if turn == 0 {
 				first = got
@@ -126,7 +126,7 @@ func TestTheSameRequestTwiceIsDoneOnce(t *testing.T) {
 	}
 }
 
-func TestADeletionTwiceIsDoneOnce(t *testing.T) {
+func TestAnIdempotencyKeyDeduplicatesDeletes(t *testing.T) {
 	s, ctx := start(t), t.Context()
 	client := s.Client("").CoreV1()
 	scheduled := pod("p")
@@ -134,7 +134,7 @@ func TestADeletionTwiceIsDoneOnce(t *testing.T) {
 	waiting := pod("p")
 	for path, made := range map[string][2]api.Object{
 		maps + "/a":                           {configMap("a"), configMap("a")},
-		"/api/v1/namespaces/default/pods/p":   {waiting, scheduled}, // the one goes at once, the other in its time
+		"/api/v1/namespaces/default/pods/p":   {waiting, scheduled}, // the first is deleted immediately, the second gracefully
 		"/api/v1/namespaces/default/pods/p#2": {scheduled, waiting},
 	} {
 		path, _, _ := strings.Cut(path, "#")
@@ -155,7 +155,7 @@ func TestADeletionTwiceIsDoneOnce(t *testing.T) {
 		if uid := remove(key); uid != first.GetUID() {
 			t.Errorf("%s: deleted %q, it was %q", path, uid, first.GetUID())
 		}
-		if _, there := s.Journal.Hub().Get(api.KeyOf(first)); there { // it ends
+		if _, there := s.Journal.Hub().Get(api.KeyOf(first)); there { // still terminating
 			s.Change(command.Change{Op: command.Purge, Key: api.KeyOf(first)})
 		}
 		if uid := remove(key); uid != first.GetUID() {
@@ -166,7 +166,7 @@ func TestADeletionTwiceIsDoneOnce(t *testing.T) {
 			t.Errorf("%s: the answer to the same once more is about %q", path, uid)
 		}
 		if r, there := s.Journal.Hub().Get(api.KeyOf(second)); !there || must[api.Object](t)(r.Object()).GetDeletionTimestamp() != nil {
-			t.Errorf("%s: what was made since was deleted too", path)
+			t.Errorf("%s: the repeated request deleted a newer object", path)
 		}
 		s.Change(command.Change{Op: command.Purge, Key: api.KeyOf(second)})
 	}
@@ -184,8 +184,8 @@ func TestADeletionTwiceIsDoneOnce(t *testing.T) {
 	}
 }
 
-// What was made stays made, whatever has come of its namespace since.
-func TestACreationTwiceInANamespaceThatEnds(t *testing.T) {
+// A repeated create returns its first result, even if the namespace is now terminating.
+func TestARepeatedCreateSucceedsInATerminatingNamespace(t *testing.T) {
 	s, ctx := start(t), t.Context()
 	client := s.Client("").CoreV1()
 	must[*corev1.Namespace](t)(client.Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "ends"}}, none))
@@ -254,7 +254,7 @@ func TestDiscovery(t *testing.T) {
 	}
 	for _, path := range []string{"/livez", "/readyz", "/healthz"} {
 		if got := get(t, s.HTTP(), path, "*/*", http.StatusOK); got != "ok" {
-			t.Errorf("%s: %s", path, got)
+			t.Errorf("%s returned %s, want ok", path, got)
 		}
 	}
 }
@@ -267,7 +267,7 @@ func TestStreams(t *testing.T) {
 	must[*corev1.Pod](t)(c.CoreV1().Pods("default").Create(t.Context(), p, none))
 	base := "/api/v1/namespaces/default/pods/a/"
 	if _, text, status := send(t, s.HTTP(), http.MethodGet, base+"log?container=main", nil, nil); status.Reason != metav1.StatusReasonBadRequest || status.Message != "pod a does not have a host assigned" {
-		t.Errorf("log of a pod without a machine: %s", text)
+		t.Errorf("log of an unscheduled pod: %s", text)
 	}
 	bind(t, s, c, "a", "n1")
 	for _, q := range []struct{ method, path, want string }{
@@ -282,7 +282,7 @@ func TestStreams(t *testing.T) {
 	} {
 		_, text, _ := send(t, s.HTTP(), q.method, base+q.path, nil, nil)
 		if !strings.Contains(text, q.want) {
-			t.Errorf("%s %s: %s", q.method, q.path, text)
+			t.Errorf("%s %s: unexpected response %s", q.method, q.path, text)
 		}
 	}
 	if _, _, status := send(t, s.HTTP(), http.MethodGet, "/api/v1/namespaces/default/pods/none/log", nil, nil); status.Message != `pods "none" not found` {
@@ -290,13 +290,13 @@ func TestStreams(t *testing.T) {
 	}
 }
 
-// RoundTrip implements [http.RoundTripper]: a pod that answers with what it was asked.
+// RoundTrip implements [http.RoundTripper] as a pod that echoes the method and URL.
 func (echo) RoundTrip(r *http.Request) (*http.Response, error) {
 	body := fmt.Sprintf("%s %s\n", r.Method, r.URL)
 	return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Request: r, Body: io.NopCloser(strings.NewReader(body))}, nil
 }
 
-func TestWhatPodsAndServicesServeIsPassedOn(t *testing.T) {
+func TestPodAndServiceProxy(t *testing.T) {
 	s := start(t)
 	c := s.Client("")
 	p := pod("a")
@@ -306,7 +306,7 @@ func TestWhatPodsAndServicesServeIsPassedOn(t *testing.T) {
 	if _, text, _ := send(t, s.HTTP(), http.MethodGet, base+"pods/a/proxy/", nil, nil); !strings.Contains(text, "pod a has no IP address to proxy to") {
 		t.Errorf("a pod without an address: %s", text)
 	}
-	for _, ip := range []string{"127.0.0.1", "10.244.0.7"} { // the first would be the agent's own machine
+	for _, ip := range []string{"127.0.0.1", "10.244.0.7"} { // the first would reach the agent's own host
 		if _, text, _ := send(t, s.HTTP(), http.MethodGet, base+"pods/a/proxy/", nil, nil); !strings.Contains(text, "pod a has no IP address to proxy to") {
 			t.Errorf("before %s: %s", ip, text)
 		}
@@ -356,7 +356,7 @@ func TestWhatPodsAndServicesServeIsPassedOn(t *testing.T) {
 		{http.MethodGet, "services/pods:80/proxy/x", "GET http://10.244.0.7:8082/x\n"},
 	} {
 		if _, text, _ := send(t, s.HTTP(), q.method, base+q.path, nil, nil); !strings.Contains(text, q.want) {
-			t.Errorf("%s %s: %s", q.method, q.path, text)
+			t.Errorf("%s %s: unexpected response %s", q.method, q.path, text)
 		}
 	}
 }

@@ -31,7 +31,7 @@ func clientAs(h http.Handler, who user.Info) *http.Client {
 // expiringKeys returns a client of a second API server on s's journal. After expire, that server's
 // replica still has every Idempotency-Key but the registry has forgotten them, and before runs
 // ahead of each commit.
-func expiringKeys(t *testing.T, s *apiservertest.Server) (ask asked, expire func(before func())) {
+func expiringKeys(t *testing.T, s *apiservertest.Server) (ask requester, expire func(before func())) {
 	var expired atomic.Pointer[func()]
 	store := storage.New(storage.Config{
 		Hub: s.Journal.Hub(), Verify: func(context.Context) error { return nil },
@@ -44,7 +44,7 @@ func expiringKeys(t *testing.T, s *apiservertest.Server) (ask asked, expire func
 		},
 	})
 	server := must[*apiserver.Server](t)(apiserver.New(apiserver.Config{Store: store, Streams: echo{}, Log: slog.New(slog.DiscardHandler)}))
-	return asking(t, clientAs(server.Handler(nil), administrator)), func(before func()) { expired.Store(&before) }
+	return newRequester(t, clientAs(server.Handler(nil), administrator)), func(before func()) { expired.Store(&before) }
 }
 
 func TestAnExpiredIdempotencyKeyDoesNotBypassAdmission(t *testing.T) {
@@ -94,10 +94,10 @@ func TestAnExpiredIdempotencyKeyDoesNotDeleteANewObject(t *testing.T) {
 func TestADryRunWithAKnownIdempotencyKeyIsAdmitted(t *testing.T) {
 	s := start(t)
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "team", Labels: map[string]string{"pod-security.kubernetes.io/enforce": "baseline"}}})
-	ask := asking(t, s.HTTP())
+	ask := newRequester(t, s.HTTP())
 	ask(http.MethodPost, "/api/v1/namespaces/team/pods", podOf("p", ""), "Idempotency-Key", "k")
 	code, text := ask(http.MethodPost, "/api/v1/namespaces/team/pods?dryRun=All", podOf("p", `,"securityContext":{"privileged":true}`), "Idempotency-Key", "k")
 	if code != http.StatusForbidden {
-		t.Errorf("%d %s", code, text)
+		t.Errorf("unexpected response %d %s", code, text)
 	}
 }

@@ -71,7 +71,7 @@ func (s *Server) impersonatedCall(h http.Handler) http.Handler {
 			who, _ := request.UserFrom(r.Context())
 			h.ServeHTTP(w, r.WithContext(request.WithUser(r.Context(), &byToken{Info: who, impersonated: true})))
 		})
-		refusal := &answer{header: http.Header{}}
+		refusal := &responseRecorder{header: http.Header{}}
 		if impersonation.WithImpersonation(next, s.authorizer, s.codecs).ServeHTTP(refusal, r); !allowed {
 			refuseCall(w, http.StatusForbidden, codes.PermissionDenied, statusMessage(refusal.body))
 		}

@@ -5,7 +5,7 @@ import (
 	"k8s.io/kubernetes/pkg/routes"
 )
 
-// audiences are those that a token for this API is made for.
+// audiences returns the token audiences of this API server.
 func (s *Server) audiences() authenticator.Audiences {
 	if s.config.Tokens == nil {
 		return nil
@@ -13,7 +13,7 @@ func (s *Server) audiences() authenticator.Audiences {
 	return s.config.Tokens.Audiences()
 }
 
-// installIssuer serves what others check tokens by.
+// installIssuer serves the OpenID Connect discovery document and keys for service account tokens.
 func (s *Server) installIssuer() error {
 	if s.config.Tokens == nil {
 		return nil

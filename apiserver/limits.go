@@ -72,8 +72,8 @@ func clientOf(r *http.Request) (c client, exempt bool) {
 	return c, false
 }
 
-// grpcCall is the kind of an open gRPC call, beside [reading], [mutating] and [lasting].
-const grpcCall = lasting + 1
+// grpcCall is the kind of an open gRPC call, beside [reading], [mutating] and [streaming].
+const grpcCall = streaming + 1
 
 // counter names one count of seats in use.
 type counter struct {
@@ -117,9 +117,9 @@ func (l *limiter) check(c client, kind int) error {
 		return fmt.Errorf("too many concurrent read requests for %s: retry later, or raise limits.reads", c.flow)
 	case kind == mutating && byFlow >= writes-byLevel:
 		return fmt.Errorf("too many concurrent write requests for %s: retry later, or raise limits.writes", c.flow)
-	case kind == lasting && byUser >= watches:
+	case kind == streaming && byUser >= watches:
 		return fmt.Errorf("%d watches and streams are open for %s: close some, or raise limits.watches", byUser, c.user)
-	case kind == lasting && byFlow >= 2*watches:
+	case kind == streaming && byFlow >= 2*watches:
 		return fmt.Errorf("%d watches and streams are open for %s: close some, or raise limits.watches", byFlow, c.flow)
 	case kind == grpcCall && byFlow >= reads+writes+2*watches:
 		return fmt.Errorf("%d gRPC calls are open for %s: close some, or raise limits.watches", byFlow, c.flow)

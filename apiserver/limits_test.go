@@ -118,7 +118,7 @@ func TestTheClusterWorksWhileTenantsHoldEverySeat(t *testing.T) {
 			f.open(person("system:node:n2", user.NodesGroup), line, 2, 1)
 			f.open(serviceAccount("kube-system", "csi"), line, 2, 1)
 		}
-		f.open(nobody, "GET /readyz", 2, 1)
+		f.open(anonymousUser, "GET /readyz", 2, 1)
 		f.handler = f.Handles()
 		f.open(serviceAccount("kube-system", "job-controller"), slowWrite, 5, 5)
 	})

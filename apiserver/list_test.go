@@ -13,7 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-func TestPagesShowOneMoment(t *testing.T) {
+func TestPaginatedListsAreConsistent(t *testing.T) {
 	s, ctx := start(t), t.Context()
 	c := s.Client("")
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default-2"}})
@@ -51,7 +51,7 @@ func TestPagesShowOneMoment(t *testing.T) {
 				t.Errorf("page %d says that %d remain, not %d", page, *list.RemainingItemCount, left)
 			}
 			o.Continue = list.Continue
-			// What comes and goes meanwhile is not seen.
+			// Later pages do not show concurrent changes.
 			must[*corev1.ConfigMap](t)(maps.Create(ctx, configMap(fmt.Sprintf("m-%d-late", page)), none))
 			if err := maps.Delete(ctx, fmt.Sprintf("m-%d-late", page), metav1.DeleteOptions{}); err != nil {
 				t.Fatal(err)
@@ -82,7 +82,7 @@ func TestPagesShowOneMoment(t *testing.T) {
 
 	t.Run("a moment that is no longer held is gone, with a token to go on", func(t *testing.T) {
 		first := must[*corev1.ConfigMapList](t)(maps.List(ctx, metav1.ListOptions{Limit: 4}))
-		for i := range 64 { // as many as are held
+		for i := range 64 { // the number of retained snapshots
 			label(t, c, "m-0", fmt.Sprint(i))
 			must[*corev1.ConfigMapList](t)(maps.List(ctx, metav1.ListOptions{Limit: 1}))
 		}
@@ -126,18 +126,18 @@ func TestListsOfAVersion(t *testing.T) {
 	if _, err := list(metav1.ListOptions{ResourceVersion: first.ResourceVersion, ResourceVersionMatch: metav1.ResourceVersionMatchExact}); !apierrors.IsResourceExpired(err) {
 		t.Errorf("exactly a version that is past: %v", err)
 	}
-	// Asked plainly: client-go would ask again and again.
+	// Use plain HTTP, because client-go would retry.
 	if body := get(t, s.HTTP(), "/api/v1/configmaps?resourceVersion=999999", "application/json", http.StatusGatewayTimeout); !strings.Contains(body, "Too large resource version") {
-		t.Errorf("a version to come: %s", body)
+		t.Errorf("future resourceVersion: %s", body)
 	}
 	if _, err := list(metav1.ListOptions{ResourceVersion: "x"}); !apierrors.IsBadRequest(err) && !apierrors.IsInvalid(err) {
-		t.Errorf("no version: %v", err)
+		t.Errorf("invalid resourceVersion: %v", err)
 	}
 	if _, err := list(metav1.ListOptions{Continue: "x"}); !apierrors.IsBadRequest(err) {
-		t.Errorf("no token: %v", err)
+		t.Errorf("invalid continue token: %v", err)
 	}
 	if got := must[*corev1.ConfigMap](t)(maps.Get(ctx, "a", metav1.GetOptions{ResourceVersion: now})); got.Name != "a" {
-		t.Error("a get of a version")
+		t.Error("a get with a resourceVersion returned the wrong object")
 	}
 }
 
@@ -150,7 +150,7 @@ func get(t *testing.T, c *http.Client, path, accept string, code int) string {
 	defer resp.Body.Close()
 	body := string(must[[]byte](t)(io.ReadAll(resp.Body)))
 	if resp.StatusCode != code {
-		t.Errorf("%s: %s %s", path, resp.Status, body)
+		t.Errorf("%s: unexpected response %s %s", path, resp.Status, body)
 	}
 	return body
 }
@@ -178,7 +178,7 @@ func TestTables(t *testing.T) {
 	}
 	for _, accept := range []string{"application/yaml", "application/vnd.kubernetes.protobuf"} {
 		if body := get(t, s.HTTP(), "/api/v1/namespaces/default/pods/a", accept, http.StatusOK); !strings.Contains(body, "busybox") {
-			t.Errorf("%s: %s", accept, body)
+			t.Errorf("as %s, the pod lacks its image: %s", accept, body)
 		}
 	}
 }

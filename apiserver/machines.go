@@ -19,10 +19,10 @@ import (
 	"github.com/troupe-sh/troupe/cluster/rights"
 )
 
-// mayHaveToken says why a machine has not the token that it asks for.
+// mayHaveToken rejects a node's TokenRequest unless [rights.Token] allows it.
 func (a admission) mayHaveToken(ctx context.Context, req kadmission.Attributes) error {
-	node, machine := nodeidentifier.NewDefaultNodeIdentifier().NodeIdentity(req.GetUserInfo())
-	if !machine || req.GetResource().Resource != "serviceaccounts" || req.GetSubresource() != "token" {
+	node, isNode := nodeidentifier.NewDefaultNodeIdentifier().NodeIdentity(req.GetUserInfo())
+	if !isNode || req.GetResource().Resource != "serviceaccounts" || req.GetSubresource() != "token" {
 		return nil
 	}
 	asked := &authenticationv1.TokenRequest{}
@@ -39,43 +39,43 @@ func (a admission) mayHaveToken(ctx context.Context, req kadmission.Attributes) 
 	return nil
 }
 
-// mounts tells the requests by which a machine of the cluster mounts its pods' volumes.
-func (s *Server) mounts(a authorizer.Attributes) bool {
-	node, machine := nodeidentifier.NewDefaultNodeIdentifier().NodeIdentity(a.GetUser())
+// isVolumeRequest reports whether a is a request that a registered node needs to mount its pods' volumes.
+func (s *Server) isVolumeRequest(a authorizer.Attributes) bool {
+	node, isNode := nodeidentifier.NewDefaultNodeIdentifier().NodeIdentity(a.GetUser())
 	hub := s.config.Store.Hub()
-	// A certificate that somebody requested may have the name, but not the id.
-	if !machine || rights.Known(hub, pki.Identity{Node: node, Machine: a.GetUser().GetUID()}) != nil {
+	// A certificate from a CertificateSigningRequest can have a node's name, but not its machine ID.
+	if !isNode || rights.Known(hub, pki.Identity{Node: node, Machine: a.GetUser().GetUID()}) != nil {
 		return false
 	}
 	resource := schema.GroupResource{Group: a.GetAPIGroup(), Resource: a.GetResource()}.String()
 	return rights.Mounts(hub, node, a.GetVerb(), api.Key{Resource: resource, Namespace: a.GetNamespace(), Name: a.GetName()}, a.GetSubresource())
 }
 
-// mayMount says why a machine may not write what it does by such a request.
+// mayMount limits a node's writes to Nodes, CSINodes and PVCs to the changes that [rights.Mounted] allows.
 func mayMount(req kadmission.Attributes) error {
-	node, machine := nodeidentifier.NewDefaultNodeIdentifier().NodeIdentity(req.GetUserInfo())
+	node, isNode := nodeidentifier.NewDefaultNodeIdentifier().NodeIdentity(req.GetUserInfo())
 	resource := req.GetResource().GroupResource().String()
-	if !machine || slices.Contains(req.GetUserInfo().GetGroups(), pki.MastersGroup) || !slices.Contains([]string{"nodes", api.CSINodes, api.Claims}, resource) {
+	if !isNode || slices.Contains(req.GetUserInfo().GetGroups(), pki.MastersGroup) || !slices.Contains([]string{"nodes", api.CSINodes, api.Claims}, resource) {
 		return nil
 	}
-	var was api.Object
-	is := api.KindFor(resource).New()
-	err := kubescheme.Scheme.Convert(req.GetObject(), is, nil)
+	var old api.Object
+	updated := api.KindFor(resource).New()
+	err := kubescheme.Scheme.Convert(req.GetObject(), updated, nil)
 	if err == nil && req.GetOldObject() != nil {
-		was = api.KindFor(resource).New()
-		err = kubescheme.Scheme.Convert(req.GetOldObject(), was, nil)
+		old = api.KindFor(resource).New()
+		err = kubescheme.Scheme.Convert(req.GetOldObject(), old, nil)
 	}
 	if err != nil {
 		return apierrors.NewInternalError(err)
 	}
-	if why := rights.Mounted(node, was, is); why != nil {
+	if why := rights.Mounted(node, old, updated); why != nil {
 		return kadmission.NewForbidden(req, why)
 	}
 	return nil
 }
 
-// mayCertify refuses requests for certificates that name a machine as the cluster's own
-// do: whoever got one would be that machine.
+// mayCertify rejects a CertificateSigningRequest with a node's identity URI, because the certificate's holder
+// could impersonate that node.
 func mayCertify(req kadmission.Attributes) error {
 	r, ok := req.GetObject().(*certificates.CertificateSigningRequest)
 	if !ok {

@@ -27,24 +27,24 @@ const manifestsPage = "../test/results/manifests.md"
 // Every manifest is accepted, or refused with a reason; the page says which.
 // Those that are not refused run in test/e2e.
 func TestManifestsAreAcceptedOrRefusedForAReason(t *testing.T) {
-	compare(t, "Ours", "[`%[1]s`](../manifests/%[1]s)", tried(t, "../test/manifests"))
+	compare(t, "Ours", "[`%[1]s`](../manifests/%[1]s)", applyAll(t, "../test/manifests"))
 }
 
 func TestPublishedManifestsAreAcceptedOrRefusedForAReason(t *testing.T) {
-	compare(t, "Published", "`%s`", tried(t, manifests.Published(t)))
+	compare(t, "Published", "`%s`", applyAll(t, manifests.Published(t)))
 }
 
-// verdict is what became of one manifest.
+// verdict is the result of applying one manifest.
 type verdict struct {
 	file, is string
 	reasons  []string
 }
 
-// tried applies all manifests of a folder, one after the other.
-func tried(t *testing.T, dir string) (all []verdict) {
+// applyAll applies the manifests in dir, one at a time.
+func applyAll(t *testing.T, dir string) (all []verdict) {
 	t.Helper()
 	s := start(t)
-	for _, name := range []string{"cpu-example", "mem-example"} { // that published ones want to be there
+	for _, name := range []string{"cpu-example", "mem-example"} { // published manifests expect these
 		s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}})
 	}
 	for _, file := range manifests.In(t, dir) {
@@ -59,12 +59,12 @@ func tried(t *testing.T, dir string) (all []verdict) {
 			v.is = "warned"
 		}
 		all = append(all, v)
-		remove(t, s) // names come again
+		remove(t, s) // manifests reuse names
 	}
 	return all
 }
 
-// compare looks whether the page says the same below a heading, or makes it.
+// compare checks the table under a heading of manifestsPage, or rewrites it with -update.
 func compare(t *testing.T, heading, name string, all []verdict) {
 	t.Helper()
 	var b strings.Builder
@@ -98,7 +98,7 @@ func compare(t *testing.T, heading, name string, all []verdict) {
 	}
 }
 
-// remove deletes what manifests made, but for namespaces.
+// remove deletes the objects that manifests created, except namespaces.
 func remove(t *testing.T, s *apiservertest.Server) {
 	t.Helper()
 	c, apps := s.Client("").CoreV1(), s.Client("").AppsV1()
@@ -126,7 +126,7 @@ var (
 	warnedOf = regexp.MustCompile(`(?m)^Warning: (.*)$`)
 )
 
-// reasonsOf is what the client was told, but for what was done.
+// reasonsOf extracts the errors and warnings from kubectl's output.
 func reasonsOf(out string) (reasons []string) {
 	seen := map[string]bool{}
 	add := func(r string) {

@@ -25,8 +25,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// metricsScheme knows the kinds of metrics.k8s.io, which are not stored: the
-// answer to a question is made for it.
+// metricsScheme has the kinds of metrics.k8s.io, which are computed for each request and never stored.
 var metricsScheme = func() *runtime.Scheme {
 	s := runtime.NewScheme()
 	metricsinstall.Install(s)
@@ -34,8 +33,7 @@ var metricsScheme = func() *runtime.Scheme {
 	return s
 }()
 
-// installMetrics puts metrics.k8s.io/v1beta1 into the container, as
-// Kubernetes' metrics-server has it, over the pods and nodes that core/v1 has.
+// installMetrics serves metrics.k8s.io/v1beta1 like metrics-server, for the pods and nodes in core.
 func (s *Server) installMetrics(d *directory, core map[string]rest.Storage) error {
 	gv := v1beta1.SchemeGroupVersion
 	codecs := serializer.NewCodecFactory(metricsScheme)
@@ -50,17 +48,16 @@ func (s *Server) installMetrics(d *directory, core map[string]rest.Storage) erro
 		node: nameOfNode, measured: nodeMetrics, row: nodeRow,
 	}
 	return s.installGroup(d, map[schema.GroupVersion]map[string]rest.Storage{gv: {"pods": pods, "nodes": nodes}}, metricsScheme, codecs,
-		managedfields.NewDeducedTypeConverter()) // nothing is kept
+		managedfields.NewDeducedTypeConverter()) // nothing is stored
 }
 
-// reader is where the objects are that something was measured of.
+// reader is the storage of pods or nodes.
 type reader interface {
 	rest.Getter
 	rest.Lister
 }
 
-// metricsOf is one of the two resources: what was measured of each object that
-// a request selects. One of which nothing is known yet is not there.
+// metricsOf serves PodMetrics or NodeMetrics. Objects without a measurement are omitted.
 type metricsOf[M any] struct {
 	server     *Server
 	objects    reader
@@ -69,8 +66,8 @@ type metricsOf[M any] struct {
 	singular   string
 	namespaced bool
 	new, list  func() runtime.Object
-	node       func(runtime.Object) string                // on which an object is
-	measured   func(runtime.Object, *pod.Usage) (M, bool) // by what its node uses
+	node       func(runtime.Object) string                // returns the object's node
+	measured   func(runtime.Object, *pod.Usage) (M, bool) // extracts the object's metrics from its node's usage
 	row        func(*M) (usage corev1.ResourceList, window time.Duration)
 }
 
@@ -105,7 +102,7 @@ func (m *metricsOf[M]) Get(ctx context.Context, name string, o *metav1.GetOption
 	if err != nil {
 		return nil, err
 	}
-	one, ok := m.of(object, usage)
+	one, ok := m.lookup(object, usage)
 	if !ok {
 		return nil, apierrors.NewNotFound(m.resource, name)
 	}
@@ -135,7 +132,7 @@ func (m *metricsOf[M]) List(ctx context.Context, o *internalversion.ListOptions)
 	}
 	var items []M
 	err = meta.EachListItem(objects, func(object runtime.Object) error {
-		if one, ok := m.of(object, usage); ok {
+		if one, ok := m.lookup(object, usage); ok {
 			items = append(items, one)
 		}
 		return nil
@@ -157,8 +154,8 @@ func (m *metricsOf[M]) List(ctx context.Context, o *internalversion.ListOptions)
 	return nil, apierrors.NewInternalError(fmt.Errorf("list of %T", items))
 }
 
-// of is what was measured of an object.
-func (m *metricsOf[M]) of(object runtime.Object, usage map[string]*pod.Usage) (one M, ok bool) {
+// lookup returns the metrics of an object.
+func (m *metricsOf[M]) lookup(object runtime.Object, usage map[string]*pod.Usage) (one M, ok bool) {
 	if on := usage[m.node(object)]; on != nil {
 		return m.measured(object, on)
 	}

@@ -27,8 +27,8 @@ func rates(cpu, memory int64) words.Rates {
 	return words.Rates{CPU: cpu, Memory: memory, At: measuredAt, Window: 15 * time.Second}
 }
 
-// measured stores pods of both kinds of life and lets the machine use something:
-// a and b run and are measured, c runs and is not, d was measured and has ended.
+// measured creates nodes and pods, and sets their usage: a and b are running and measured, c is running but not
+// measured, and d is measured but has terminated.
 func measured(t *testing.T, s *apiservertest.Server) {
 	t.Helper()
 	s.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: apiservertest.Node, Labels: map[string]string{"disk": "ssd"}}})
@@ -72,17 +72,17 @@ func TestMetrics(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(list.Items) != 2 || list.Items[0].Name != "a" || list.Items[1].Name != "b" {
-			t.Fatalf("%s: %+v", content, list.Items)
+			t.Fatalf("%s: got %+v, want pods a and b", content, list.Items)
 		}
 		a := list.Items[0]
 		if got := a.Containers[0].Usage; got.Cpu().String() != "250m" || got.Memory().String() != "1Mi" || a.Containers[0].Name != "c" {
-			t.Errorf("%s: %+v", content, a.Containers)
+			t.Errorf("%s: wrong container usage: %+v", content, a.Containers)
 		}
 		if cpu := a.Containers[1].Usage.Cpu().String(); cpu != "1n" {
-			t.Errorf("%s: %s", content, cpu)
+			t.Errorf("%s: CPU is %s, want 1n", content, cpu)
 		}
 		if !a.Timestamp.Time.Equal(measuredAt) || a.Window.Duration != 15*time.Second || a.Labels["app"] != "a" {
-			t.Errorf("%s: %+v", content, a)
+			t.Errorf("%s: wrong timestamp, window or labels: %+v", content, a)
 		}
 		list, err = of.PodMetricses("").List(ctx, metav1.ListOptions{LabelSelector: "app in (b, c)"})
 		if err != nil || len(list.Items) != 1 || list.Items[0].Name != "b" {
@@ -94,23 +94,23 @@ func TestMetrics(t *testing.T) {
 		}
 		one, err := of.PodMetricses("default").Get(ctx, "b", metav1.GetOptions{})
 		if err != nil || one.Containers[0].Usage.Memory().Value() != 2<<20 {
-			t.Errorf("%s: %+v, %v", content, one, err)
+			t.Errorf("%s: got %+v, %v; want 2Mi of memory", content, one, err)
 		}
 		for _, name := range []string{"c", "d", "none"} {
 			_, err := of.PodMetricses("default").Get(ctx, name, metav1.GetOptions{})
 			if !apierrors.IsNotFound(err) || err.Error() != `pods.metrics.k8s.io "`+name+`" not found` {
-				t.Errorf("%s: %s: %v", content, name, err)
+				t.Errorf("%s: pod %s: %v, want NotFound", content, name, err)
 			}
 		}
 		nodes, err := of.NodeMetricses().List(ctx, metav1.ListOptions{})
 		if err != nil || len(nodes.Items) != 1 || nodes.Items[0].Name != apiservertest.Node {
-			t.Fatalf("%s: %+v, %v", content, nodes, err)
+			t.Fatalf("%s: got %+v, %v; want only the measured node", content, nodes, err)
 		}
 		if n := nodes.Items[0]; n.Usage.Cpu().String() != "1500m" || n.Usage.Memory().String() != "3Gi" || n.Labels["disk"] != "ssd" {
-			t.Errorf("%s: %+v", content, n)
+			t.Errorf("%s: wrong node usage or labels: %+v", content, n)
 		}
 		if _, err := of.NodeMetricses().Get(ctx, "elsewhere", metav1.GetOptions{}); !apierrors.IsNotFound(err) {
-			t.Errorf("%s: of another machine: %v", content, err)
+			t.Errorf("%s: unmeasured node: %v, want NotFound", content, err)
 		}
 	}
 }
@@ -139,14 +139,14 @@ func TestMetricsAsATable(t *testing.T) {
 		}
 		var table metav1.Table
 		if err := json.Unmarshal(b, &table); err != nil || table.Kind != "Table" {
-			t.Fatalf("%s: %v: %s", path, err, b)
+			t.Fatalf("%s is not a Table: %v: %s", path, err, b)
 		}
 		var got [][]any
 		for _, row := range table.Rows {
 			got = append(got, row.Cells)
 		}
 		if d := cmp.Diff(want, got); d != "" {
-			t.Errorf("%s: %s", path, d)
+			t.Errorf("%s: rows (-want +got): %s", path, d)
 		}
 	}
 }

@@ -41,7 +41,7 @@ func TestNames(t *testing.T) {
 	}
 	for _, path := range []string{"/api/v1/namespaces/default/configmaps/a%2Fb", "/api/v1/namespaces/default/configmaps/%2e%2e", "/api/v1/namespaces/A_B/configmaps/x", "/api/v1/namespaces/default/configmaps/%00"} {
 		if resp, text, _ := send(t, s.HTTP(), http.MethodGet, path, nil, nil); resp.StatusCode != http.StatusNotFound && resp.StatusCode != http.StatusBadRequest {
-			t.Errorf("%s: %d %s", path, resp.StatusCode, text)
+			t.Errorf("%s: unexpected response %d %s", path, resp.StatusCode, text)
 		}
 	}
 }
@@ -170,7 +170,7 @@ func TestFieldSelectors(t *testing.T) {
 	} {
 		resp, text, status := send(t, s.HTTP(), http.MethodGet, "/api/v1/namespaces/default/"+path, nil, nil)
 		if resp.StatusCode != http.StatusBadRequest && resp.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(status.Message, says) {
-			t.Errorf("%s: %d %.300s", path, resp.StatusCode, text)
+			t.Errorf("%s: unexpected response %d %.300s", path, resp.StatusCode, text)
 		}
 	}
 }
@@ -210,7 +210,7 @@ func TestCollectionsAreDeletedAsAsked(t *testing.T) {
 	}
 	for _, m := range must[*corev1.ConfigMapList](t)(maps.List(ctx, metav1.ListOptions{})).Items {
 		if m.DeletionTimestamp == nil || m.Finalizers[len(m.Finalizers)-1] != metav1.FinalizerOrphanDependents {
-			t.Errorf("%s: %v %v", m.Name, m.DeletionTimestamp, m.Finalizers)
+			t.Errorf("%s: deletionTimestamp %v, finalizers %v; want it terminating with the orphan finalizer", m.Name, m.DeletionTimestamp, m.Finalizers)
 		}
 	}
 	resp, text, _ := send(t, s.HTTP(), http.MethodDelete, "/api/v1/namespaces/default/configmaps?labelSelector=(", nil, nil)
@@ -224,7 +224,7 @@ func TestCollectionsAreDeletedAsAsked(t *testing.T) {
 	for _, body := range []string{`{"kind":"DeleteOptions","apiVersion":"v1","propagationPolicy":"Sideways"}`, `{"kind":"DeleteOptions","apiVersion":"v1","propagationPolicy":"Orphan","orphanDependents":true}`} {
 		resp, text, _ := send(t, s.HTTP(), http.MethodDelete, "/api/v1/namespaces/default/configmaps/d", nil, strings.NewReader(body))
 		if resp.StatusCode != http.StatusUnprocessableEntity {
-			t.Errorf("%s: %d %s", body, resp.StatusCode, text)
+			t.Errorf("%s: unexpected response %d %s", body, resp.StatusCode, text)
 		}
 	}
 }

@@ -52,7 +52,7 @@ func attachedPod(name, networks string) string {
 // expect sends a request as a user, or as root for "", and checks the response with its warnings.
 func startWithTenant(t *testing.T) (s *apiservertest.Server, expect func(user, method, path, body string, code int, text string) string) {
 	s = apiservertest.StartControl(t, echo{})
-	rbac, ask := s.Client("").RbacV1(), asking(t, s.HTTP())
+	rbac, ask := s.Client("").RbacV1(), newRequester(t, s.HTTP())
 	must[*rbacv1.Role](t)(rbac.Roles("default").Create(t.Context(), &rbacv1.Role{
 		ObjectMeta: metav1.ObjectMeta{Name: "all"}, Rules: []rbacv1.PolicyRule{{Verbs: []string{"*"}, APIGroups: []string{"*"}, Resources: []string{"*"}}},
 	}, none))
@@ -153,7 +153,7 @@ func TestViewersReadTheDefinitionsOfTheirNamespace(t *testing.T) {
 	expect("", http.MethodPost, "/apis/rbac.authorization.k8s.io/v1/clusterroles", string(must[[]byte](t)(yaml.YAMLToJSON([]byte(role)))), http.StatusCreated, "")
 	expect("", http.MethodPost, tenantNetworks, networkDefinition("own", macvlanConfig), http.StatusCreated, "")
 	must[*rbacv1.RoleBinding](t)(s.Client("").RbacV1().RoleBindings("default").Create(t.Context(), bound("ClusterRole", "view", "ann"), none))
-	ask := asking(t, s.HTTP())
+	ask := newRequester(t, s.HTTP())
 	eventually(t, "the role is aggregated", func() error {
 		if code, got := ask(http.MethodGet, tenantNetworks, "", "Impersonate-User", "ann"); code != http.StatusOK || !strings.Contains(got, "macvlan") {
 			return errors.New(got)

@@ -30,7 +30,7 @@ const healthzPath = "/healthz"
 type nodeProxy struct {
 	store   *storage.Store
 	metrics map[string]http.Handler
-	relay   *Relay // to other machines; nil: there are none
+	relay   *Relay // to other nodes; nil in a single-node cluster
 }
 
 // New implements [rest.Storage].
@@ -82,7 +82,7 @@ func (p *nodeProxy) Connect(ctx context.Context, id string, in runtime.Object, a
 		return nil, apierrors.NewBadRequest(fmt.Sprintf("%s: the agent does not serve this kubelet endpoint; it serves %s", path, strings.Join(p.paths(), ", ")))
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if p.relay == nil || p.relay.pass(w, r, name, "endpoint "+path) {
+		if p.relay == nil || p.relay.localOrForward(w, r, name, "endpoint "+path) {
 			page.ServeHTTP(w, r)
 		}
 	}), nil

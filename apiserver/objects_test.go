@@ -124,7 +124,7 @@ func TestObjectsAreCreatedReadChangedAndDeleted(t *testing.T) {
 	}
 }
 
-func TestPodsAreFilledInAndChecked(t *testing.T) {
+func TestPodsAreDefaultedAndValidated(t *testing.T) {
 	s, ctx := start(t), t.Context()
 	pods := s.Client("").CoreV1().Pods("default")
 	p := pod("")
@@ -170,7 +170,7 @@ func TestPodsAreFilledInAndChecked(t *testing.T) {
 	}
 }
 
-func TestStatusAndSpecAreChangedApart(t *testing.T) {
+func TestStatusAndSpecAreUpdatedSeparately(t *testing.T) {
 	s, ctx := start(t), t.Context()
 	pods := s.Client("").CoreV1().Pods("default")
 	p := must[*corev1.Pod](t)(pods.Create(ctx, pod("a"), none))
@@ -362,7 +362,7 @@ func TestDeletion(t *testing.T) {
 			}
 			got := must[*corev1.ConfigMap](t)(maps.Get(ctx, name, metav1.GetOptions{}))
 			if got.DeletionTimestamp == nil || len(got.Finalizers) != 1 || got.Finalizers[0] != finalizer {
-				t.Errorf("%s: %v %v", policy, got.DeletionTimestamp, got.Finalizers)
+				t.Errorf("%s: deletionTimestamp %v, finalizers %v", policy, got.DeletionTimestamp, got.Finalizers)
 			}
 		}
 	})
@@ -412,7 +412,7 @@ func TestNamespaces(t *testing.T) {
 	m.Namespace = "dev"
 	_, err := client.CoreV1().ConfigMaps("dev").Create(ctx, m, none)
 	if !apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause) || !strings.Contains(err.Error(), "because it is being terminated") {
-		t.Errorf("in a namespace that goes: %v", err)
+		t.Errorf("in a terminating namespace: %v", err)
 	}
 	ns.Spec.Finalizers = nil
 	if _, err := client.CoreV1().Namespaces().Finalize(ctx, ns, metav1.UpdateOptions{}); err != nil {
@@ -452,7 +452,7 @@ func TestManyWritersOfOneObjectLoseNothing(t *testing.T) {
 	}
 }
 
-// bind writes a pod's node beside the API, as the scheduler does.
+// bind sets a pod's node as the scheduler does, bypassing the REST API.
 func bind(t testing.TB, s interface {
 	Change(command.Change) api.Object
 }, client kubernetes.Interface, name, node string,
@@ -468,7 +468,7 @@ func TestEviction(t *testing.T) {
 	pods := s.Client("").CoreV1().Pods("default")
 	for _, phase := range []corev1.PodPhase{corev1.PodPending, corev1.PodRunning} {
 		p := pod(strings.ToLower(string(phase)))
-		p.Spec.NodeName = "n1" // or it has no grace
+		p.Spec.NodeName = "n1" // an unscheduled pod has no grace period
 		p.Spec.TerminationGracePeriodSeconds = ptr.To(int64(7))
 		p.Status.Phase = phase
 		s.Must(p)

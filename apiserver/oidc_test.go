@@ -83,7 +83,7 @@ func TestUsersLogInByOIDC(t *testing.T) {
 		}
 	}
 	whoAmI := func(token string) (authenticationv1.UserInfo, error) {
-		review, err := with(t, s, token).AuthenticationV1().SelfSubjectReviews().Create(t.Context(), &authenticationv1.SelfSubjectReview{}, none)
+		review, err := tokenClient(t, s, token).AuthenticationV1().SelfSubjectReviews().Create(t.Context(), &authenticationv1.SelfSubjectReview{}, none)
 		return review.Status.UserInfo, err
 	}
 	valid := p.token(t, map[string]any{})
@@ -103,7 +103,7 @@ func TestUsersLogInByOIDC(t *testing.T) {
 	}
 
 	list := func() error {
-		_, err := with(t, s, valid).CoreV1().ConfigMaps("default").List(t.Context(), metav1.ListOptions{})
+		_, err := tokenClient(t, s, valid).CoreV1().ConfigMaps("default").List(t.Context(), metav1.ListOptions{})
 		return err
 	}
 	if err := list(); !apierrors.IsForbidden(err) {
@@ -129,7 +129,7 @@ func TestUsersLogInByOIDC(t *testing.T) {
 		"without signature": valid[:strings.LastIndex(valid, ".")+1],
 	} {
 		if _, err := whoAmI(token); !apierrors.IsUnauthorized(err) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want Unauthorized", name, err)
 		}
 	}
 

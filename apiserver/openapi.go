@@ -22,16 +22,15 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/ondemand"
 )
 
-// documents describe the API to clients that ask for it: Kubernetes' own, cut
-// down to what is served here, compressed; of v3 there is one for each group,
-// named as Kubernetes names it. make docs writes them. They are sent as they lie
-// here, so they cost no memory.
+// documents holds Kubernetes' OpenAPI documents, reduced to what Troupe serves and compressed. For v3 there is one
+// per group version, named as in Kubernetes. "make docs" generates them. They are served directly from the binary,
+// so they use no heap.
 //
 //go:embed openapi
 var documents embed.FS
 
-// described are the groups that there are documents of, as paths: apis/apps/v1.
-func described() (groups []string) {
+// documentedGroups returns the paths that have an embedded v3 document, such as apis/apps/v1.
+func documentedGroups() (groups []string) {
 	files, err := documents.ReadDir("openapi/v3")
 	if err != nil {
 		panic(fmt.Errorf("embedded OpenAPI documents: %w", err))
@@ -73,7 +72,7 @@ func embeddedV3(group, extension string) compressed {
 
 func inMemory(data []byte) compressed { return func() io.Reader { return bytes.NewReader(data) } }
 
-// places are where the documents of groups stand, as the index of v3 says it.
+// places is the OpenAPI v3 index: the URL of each group version's document.
 type places map[string]place
 
 type place struct {
@@ -82,15 +81,15 @@ type place struct {
 
 func (s *Server) installOpenAPI(mux *routeMux) {
 	hub := s.config.Store.Hub()
-	mux.Handle("GET /openapi/v2", s.complete(&whole{
+	mux.Handle("GET /openapi/v2", s.afterExtensionsReady(&whole{
 		built: document("v2", embedded("v2.json.gz"), embedded("v2.pb.gz")), hub: hub, aggregator: s.aggregator.Handler, log: s.config.Log,
 		merged: ondemand.Cache[http.Handler]{Idle: documentIdle},
 		parts:  ondemand.Cache[[]byte]{Idle: documentIdle},
 	}))
 	places := places{}
-	for _, group := range described() {
+	for _, group := range documentedGroups() {
 		data := embeddedV3(group, ".json.gz")
-		mux.Handle("GET /openapi/v3/"+group, s.passedOn(document("v3", data, embeddedV3(group, ".pb.gz"))))
+		mux.Handle("GET /openapi/v3/"+group, s.withAggregation(document("v3", data, embeddedV3(group, ".pb.gz"))))
 		places[group] = place{v3URL(group, hash(data()))}
 	}
 	custom := &customV3{
@@ -98,13 +97,13 @@ func (s *Server) installOpenAPI(mux *routeMux) {
 		notFound:  http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.refuse(w, r, http.StatusNotFound) }),
 		documents: ondemand.Cache[http.Handler]{Idle: documentIdle},
 	}
-	mux.Handle("/openapi/v3/", s.passedOn(custom))
-	mux.Handle("GET /openapi/v3", s.complete(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	mux.Handle("/openapi/v3/", s.withAggregation(custom))
+	mux.Handle("GET /openapi/v3", s.afterExtensionsReady(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		all := custom.places()
 		maps.Copy(all, places)
 		s.addAggregated(r, all)
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(map[string]any{"paths": all}) // the client is gone: nobody to tell
+		_ = json.NewEncoder(w).Encode(map[string]any{"paths": all}) // fails only if the client is gone
 	})))
 }
 
@@ -117,7 +116,7 @@ func (s *Server) addAggregated(r *http.Request, all places) {
 	var own struct {
 		Paths places `json:"paths"`
 	}
-	if _, body := answerOf(h, r, "/openapi/v3", http.Header{"Accept": {"application/json"}}); json.Unmarshal(body, &own) != nil {
+	if _, body := getInProcess(h, r, "/openapi/v3", http.Header{"Accept": {"application/json"}}); json.Unmarshal(body, &own) != nil {
 		return
 	}
 	for group, at := range own.Paths {
@@ -144,7 +143,7 @@ func hash(r io.Reader) string {
 	return strings.ToUpper(hex.EncodeToString(sum.Sum(nil)[:16]))
 }
 
-// document serves one description in the encoding that the client prefers.
+// document serves an OpenAPI document in the encoding that the client prefers.
 func document(version string, asJSON, asProto compressed) http.Handler {
 	tag := `"` + hash(asJSON()) + `"`
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -176,8 +175,8 @@ func document(version string, asJSON, asProto compressed) http.Handler {
 	})
 }
 
-// lazyConverter knows the structure of a group's kinds, which the tracking of field
-// owners (server-side apply) needs; it is built at the first write to one of them.
+// lazyConverter is a group's TypeConverter for managed fields and server-side apply. It is built on the first
+// write to the group.
 type lazyConverter struct {
 	group     string
 	once      sync.Once
@@ -188,7 +187,7 @@ type lazyConverter struct {
 func (l *lazyConverter) get() (managedfields.TypeConverter, error) {
 	l.once.Do(func() {
 		all := map[string]*spec.Schema{}
-		for _, group := range described() {
+		for _, group := range documentedGroups() {
 			if !strings.HasPrefix(group, "apis/"+l.group+"/") && (l.group != "" || !strings.HasPrefix(group, "api/")) {
 				continue
 			}
@@ -205,7 +204,7 @@ func (l *lazyConverter) get() (managedfields.TypeConverter, error) {
 			if l.err = json.NewDecoder(z).Decode(&doc); l.err != nil {
 				return
 			}
-			maps.Copy(all, doc.Components.Schemas) // what several have is the same in each
+			maps.Copy(all, doc.Components.Schemas) // shared schemas are identical in all documents
 		}
 		l.converter, l.err = managedfields.NewTypeConverter(all, false)
 	})

@@ -41,10 +41,9 @@ import (
 
 var update = flag.Bool("update", false, "write the embedded documents anew")
 
-// The documents are Kubernetes' of the pinned release, without the paths that
-// are not served and the types that nothing refers to then. Of metrics.k8s.io it
-// has none, for others serve that: it is made as they make it.
-func TestOpenAPIIsKubernetesCutToWhatIsServed(t *testing.T) {
+// The documents are those of the pinned Kubernetes release, without unserved paths and unreferenced types.
+// Kubernetes has none for metrics.k8s.io, so that one is generated from the handlers.
+func TestOpenAPIMatchesKubernetesForServedPaths(t *testing.T) {
 	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "k8s.io/kubernetes").Output()
 	if err != nil {
 		t.Fatalf("where is k8s.io/kubernetes: %v", err)
@@ -54,7 +53,7 @@ func TestOpenAPIIsKubernetesCutToWhatIsServed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	issuer, err := tokens.New(key, "cluster.local") // with it service accounts get tokens
+	issuer, err := tokens.New(key, "cluster.local") // enables serviceaccounts/token
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,11 +66,11 @@ func TestOpenAPIIsKubernetesCutToWhatIsServed(t *testing.T) {
 	for _, s := range g.container.RegisteredWebServices() {
 		group := strings.TrimPrefix(s.RootPath(), "/")
 		if group != "api/v1" && strings.Count(group, "/") < 2 {
-			continue // discovery, of all its versions
+			continue // a discovery route
 		}
 		groups[group] = s
 		for _, r := range s.Routes() {
-			// Neither discovery nor the watches of old clients.
+			// Skip discovery and the deprecated watch paths.
 			if at := strings.TrimPrefix(r.Path, s.RootPath()+"/"); at != "" && !strings.HasPrefix(at, "watch/") {
 				served[resourceOf(r.Path)] = true
 			}
@@ -89,7 +88,7 @@ func TestOpenAPIIsKubernetesCutToWhatIsServed(t *testing.T) {
 		var whole []byte
 		switch group {
 		case "apis/" + v1beta1.SchemeGroupVersion.String():
-			whole = made(t, s)
+			whole = buildMetricsDocument(t, s)
 		case "apis/" + troupev1.GroupVersion.String():
 			whole = withTroupeKinds(t, []byte("{}"), false)
 		default:
@@ -126,8 +125,8 @@ func TestOpenAPIIsKubernetesCutToWhatIsServed(t *testing.T) {
 			t.Errorf("%s is not what Kubernetes' documents and the handlers give: make docs", name)
 		}
 	}
-	if got := described(); !*update && len(got) != len(groups) {
-		t.Errorf("described are %v, of %d groups", got, len(groups))
+	if got := documentedGroups(); !*update && len(got) != len(groups) {
+		t.Errorf("there are documents for %v, but %d group versions are served", got, len(groups))
 	}
 }
 
@@ -139,9 +138,8 @@ func published(t *testing.T, file string) []byte {
 	return data
 }
 
-// made is the document of v1beta1 of metrics.k8s.io, of its handlers and of the
-// definitions that are generated from the types.
-func made(t *testing.T, s *restful.WebService) []byte {
+// buildMetricsDocument builds the document of metrics.k8s.io/v1beta1 from its routes and generated definitions.
+func buildMetricsDocument(t *testing.T, s *restful.WebService) []byte {
 	doc, err := builder3.BuildOpenAPISpec([]*restful.WebService{s}, &common.OpenAPIV3Config{
 		Info:                  &spec.Info{},
 		DefaultResponse:       &spec3.Response{ResponseProps: spec3.ResponseProps{Description: "Default Response."}},
@@ -185,7 +183,7 @@ func compress(t *testing.T, data []byte) []byte {
 	return b.Bytes()
 }
 
-// cut keeps the paths of what is served and what they refer to.
+// cut reduces a document to the served paths and the definitions that they refer to.
 func cut(t *testing.T, data []byte, served map[string]bool) []byte {
 	var doc map[string]any
 	if err := json.Unmarshal(data, &doc); err != nil {

@@ -53,7 +53,7 @@ func (d *whole) handler(r *http.Request) (http.Handler, error) {
 	}
 	var aggregated []byte
 	if h := d.aggregator(); h != nil {
-		_, aggregated = answerOf(h, r, "/openapi/v2", http.Header{"Accept": {encoding}})
+		_, aggregated = getInProcess(h, r, "/openapi/v2", http.Header{"Accept": {encoding}})
 	}
 	crds := customresources.AllPublished(d.hub.Snapshot())
 	if len(aggregated) == 0 && len(crds) == 0 {

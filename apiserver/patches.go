@@ -14,15 +14,15 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// patchCode are the packages that carry patches out, and that panic at some.
+// patchCode lists the packages that apply patches. They panic on some inputs.
 var patchCode = []string{"gopkg.in/evanphx/json-patch", "k8s.io/apimachinery/pkg/util/strategicpatch", "k8s.io/apimachinery/third_party/forked/golang/json"}
 
-// boundCopies holds a JSON patch to what a body may have, for all servers of the
-// process: each copy of a value into itself doubles it, and thirty fit in one line.
+// boundCopies limits the data that a JSON patch can copy to maxBody, for the whole process. Copying a value into
+// itself doubles it, and thirty such operations fit in one line.
 var boundCopies = sync.OnceFunc(func() { jsonpatch.AccumulatedCopySizeLimit = maxBody })
 
-// withPatchesRefused makes a patch that cannot be applied the client's fault.
-// Kubernetes' handlers answer 500 with a bare error to some, and panic at others.
+// withPatchesRefused responds with 400 to a patch that cannot be applied. Kubernetes' handlers respond with 500 to
+// some of these, and panic on others.
 func (s *Server) withPatchesRefused(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodPatch {
@@ -32,7 +32,7 @@ func (s *Server) withPatchesRefused(h http.Handler) http.Handler {
 		if strings.Contains(r.Header.Get("Content-Type"), "json") { // not YAML, which is applied in another way
 			r.Body = &patchBody{ReadCloser: r.Body}
 		}
-		answer := &patchAnswer{ResponseWriter: w}
+		answer := &patchWriter{ResponseWriter: w}
 		defer func() {
 			p := recover()
 			text := fmt.Sprint(p) // with the stack, where a handler's goroutine panicked
@@ -46,18 +46,17 @@ func (s *Server) withPatchesRefused(h http.Handler) http.Handler {
 			if p != nil {
 				panic(p)
 			}
-			s.finish(answer)
+			s.finishPatch(answer)
 		}()
 		h.ServeHTTP(answer, r)
 	})
 }
 
-// maxCopied is how much of a patch may be copied: each of its levels is, with all
-// that is below it, and kept. Some thousand levels around one long text would
-// take the memory of the whole machine.
+// maxCopied limits a patch's size times its depth. The patch code keeps a copy of every nesting level with all its
+// content, so a few thousand levels around a long string would exhaust the node's memory.
 const maxCopied = 64 << 20
 
-// patchBody fails when more would be copied of what it reads.
+// patchBody is a request body that fails once the patch exceeds maxCopied.
 type patchBody struct {
 	io.ReadCloser
 	size, depth, deepest int
@@ -92,22 +91,22 @@ func notApplied(why string) metav1.Status {
 	return apierrors.NewBadRequest("the patch cannot be applied: " + why).Status()
 }
 
-// patchAnswer keeps an answer back that says 500.
-type patchAnswer struct {
+// patchWriter holds back a response with status 500.
+type patchWriter struct {
 	http.ResponseWriter
 	failed bool
 	body   bytes.Buffer
 }
 
 // WriteHeader implements [http.ResponseWriter].
-func (p *patchAnswer) WriteHeader(code int) {
+func (p *patchWriter) WriteHeader(code int) {
 	if p.failed = code == http.StatusInternalServerError; !p.failed {
 		p.ResponseWriter.WriteHeader(code)
 	}
 }
 
 // Write implements [http.ResponseWriter].
-func (p *patchAnswer) Write(b []byte) (int, error) {
+func (p *patchWriter) Write(b []byte) (int, error) {
 	if p.failed {
 		return p.body.Write(b)
 	}
@@ -115,11 +114,11 @@ func (p *patchAnswer) Write(b []byte) (int, error) {
 }
 
 // Unwrap is for [http.NewResponseController].
-func (p *patchAnswer) Unwrap() http.ResponseWriter { return p.ResponseWriter }
+func (p *patchWriter) Unwrap() http.ResponseWriter { return p.ResponseWriter }
 
-// finish sends an answer that was kept back: as it is, or if it has no reason,
-// and so comes of a bare error, as the client's fault, in the same encoding.
-func (s *Server) finish(p *patchAnswer) {
+// finishPatch sends a response that was held back. A Status without a reason comes from a plain error, and is
+// replaced by a 400 in the same encoding.
+func (s *Server) finishPatch(p *patchWriter) {
 	if !p.failed {
 		return
 	}
@@ -136,5 +135,5 @@ func (s *Server) finish(p *patchAnswer) {
 	}
 	p.Header().Del("Content-Length")
 	p.ResponseWriter.WriteHeader(code)
-	_, _ = p.ResponseWriter.Write(body) // the client is gone: nobody to tell
+	_, _ = p.ResponseWriter.Write(body) // fails only if the client is gone
 }

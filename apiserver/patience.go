@@ -8,88 +8,86 @@ import (
 	"k8s.io/apiserver/pkg/endpoints/request"
 )
 
-// withPatience gives up on a client that does not take its answer, so that it
-// holds neither a place among the requests nor what it asked for. A stream has
-// time for each part of it.
-func withPatience(h http.Handler) http.Handler {
+// withWriteTimeout disconnects a client that does not read its response, to free its concurrency slot and the
+// response's memory. For a stream, the timeout applies to each write.
+func withWriteTimeout(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		info, ok := request.RequestInfoFrom(r.Context())
 		c := http.NewResponseController(w)
 		if ok && longRunning(r, info) {
-			_ = c.SetWriteDeadline(time.Time{}) // which the request before on this connection had
-			takes := takeTimeout
+			_ = c.SetWriteDeadline(time.Time{}) // clear the deadline of the connection's previous request
+			timeout := writeTimeout
 			if info.Subresource == "log" {
-				takes = readTimeout
+				timeout = logWriteTimeout
 			}
-			w = newPatient(w, takes)
+			w = newTimeoutWriter(w, timeout)
 		} else {
-			_ = c.SetWriteDeadline(time.Now().Add(requestTimeout + takeTimeout))
+			_ = c.SetWriteDeadline(time.Now().Add(requestTimeout + writeTimeout))
 		}
 		h.ServeHTTP(w, r)
 	})
 }
 
-// patient is the answer of a stream, or of a gRPC call. It gets a deadline only when a part has
-// been left untaken: for HTTP/2 one that passes ends the stream, and to set one costs as much as a part.
-type patient struct {
+// timeoutWriter limits each write of a stream or gRPC call. It sets a deadline only after a write has blocked for
+// too long: in HTTP/2 an expired deadline ends even an idle stream, and setting one costs as much as a write.
+type timeoutWriter struct {
 	http.ResponseWriter
 	*http.ResponseController
-	takes time.Duration // how long a part may be left untaken
+	timeout time.Duration // how long a write may block
 
 	mu      sync.Mutex
-	writing bool // at other times the answer may be over, and must not be touched
+	writing bool // outside a write the response may be finished, and must not be touched
 	late    *time.Timer
 }
 
-func newPatient(w http.ResponseWriter, takes time.Duration) *patient {
-	return &patient{ResponseWriter: w, ResponseController: http.NewResponseController(w), takes: takes}
+func newTimeoutWriter(w http.ResponseWriter, timeout time.Duration) *timeoutWriter {
+	return &timeoutWriter{ResponseWriter: w, ResponseController: http.NewResponseController(w), timeout: timeout}
 }
 
 // Write implements [http.ResponseWriter].
-func (p *patient) Write(b []byte) (int, error) {
+func (p *timeoutWriter) Write(b []byte) (int, error) {
 	p.begin()
 	defer p.end()
 	return p.ResponseWriter.Write(b)
 }
 
 // Flush implements [http.Flusher].
-func (p *patient) Flush() {
+func (p *timeoutWriter) Flush() {
 	p.begin()
 	defer p.end()
-	_ = p.ResponseController.Flush() // the next write says so
+	_ = p.ResponseController.Flush() // the next write reports any error
 }
 
-func (p *patient) begin() {
+func (p *timeoutWriter) begin() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.writing = true; p.late == nil {
-		p.late = time.AfterFunc(p.takes, p.giveUp)
+		p.late = time.AfterFunc(p.timeout, p.giveUp)
 	} else {
-		p.late.Reset(p.takes)
+		p.late.Reset(p.timeout)
 	}
 }
 
-func (p *patient) end() {
+func (p *timeoutWriter) end() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.writing = false
 	p.late.Stop()
 }
 
-func (p *patient) giveUp() {
+func (p *timeoutWriter) giveUp() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.writing {
-		_ = p.SetWriteDeadline(time.Now().Add(-time.Second)) // a writer without deadlines is a test's
+		_ = p.SetWriteDeadline(time.Now().Add(-time.Second)) // only test writers lack deadlines
 	}
 }
 
-// CloseNotify is never called by Kubernetes' handlers, which stream only to a
-// writer that has it.
-func (p *patient) CloseNotify() <-chan bool {
+// CloseNotify exists because Kubernetes' handlers stream only to a writer that has it. They never call it.
+func (p *timeoutWriter) CloseNotify() <-chan bool {
 	//lint:ignore SA1019 the interface has no other name
 	return p.ResponseWriter.(http.CloseNotifier).CloseNotify()
 }
 
 // Unwrap is for [http.NewResponseController].
-func (p *patient) Unwrap() http.ResponseWriter { return p.ResponseWriter }
+func (p *timeoutWriter) Unwrap() http.ResponseWriter { return p.ResponseWriter }

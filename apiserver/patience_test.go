@@ -22,8 +22,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// pipes is a listener whose connections end in this process, so that their
-// deadlines follow virtual time.
+// pipes is a listener with in-memory connections, whose deadlines follow virtual time.
 type pipes struct {
 	conns chan net.Conn
 	done  chan struct{}
@@ -40,20 +39,20 @@ func (p pipes) Accept() (net.Conn, error) {
 func (p pipes) Close() error   { return nil }
 func (p pipes) Addr() net.Addr { return &net.UnixAddr{Name: "pipe"} }
 
-// serving lets h answer behind the server's filters, and returns a way to it.
-func serving(t *testing.T, h http.HandlerFunc) (dial func() net.Conn) {
-	return servingBoth(t, h, nil)
+// serveFiltered serves h behind the filter chain, and returns a dialer.
+func serveFiltered(t *testing.T, h http.HandlerFunc) (dial func() net.Conn) {
+	return serveWithGRPC(t, h, nil)
 }
 
-// servingBoth lets calls of gRPC be answered as well.
-func servingBoth(t *testing.T, h http.HandlerFunc, grpc http.Handler) (dial func() net.Conn) {
+// serveWithGRPC is serveFiltered with a gRPC handler.
+func serveWithGRPC(t *testing.T, h http.HandlerFunc, grpc http.Handler) (dial func() net.Conn) {
 	g := &Server{requests: newRequests(), config: Config{Log: slog.New(slog.NewTextHandler(io.Discard, nil))}}
 	g.handler = g.filtered(h)
-	return listening(t, g.Server(grpc))
+	return serveOnPipes(t, g.Server(grpc))
 }
 
-// listening lets a server answer, and returns a way to it.
-func listening(t *testing.T, server *http.Server) (dial func() net.Conn) {
+// serveOnPipes runs server on in-memory connections, and returns a dialer.
+func serveOnPipes(t *testing.T, server *http.Server) (dial func() net.Conn) {
 	p := pipes{make(chan net.Conn), make(chan struct{})}
 	go func() { _ = server.Serve(p) }()
 	t.Cleanup(func() {
@@ -68,16 +67,16 @@ func listening(t *testing.T, server *http.Server) (dial func() net.Conn) {
 	}
 }
 
-func TestAClientThatReadsNothingIsGivenUp(t *testing.T) {
+func TestAnUnreadResponseTimesOut(t *testing.T) {
 	for path, want := range map[string]time.Duration{
-		"/api/v1/pods":                         requestTimeout + takeTimeout,
-		"/api/v1/pods?watch=1":                 takeTimeout,
-		"/api/v1/namespaces/a/pods/web/log":    readTimeout,
-		"/api/v1/namespaces/a/pods/web/attach": takeTimeout,
+		"/api/v1/pods":                         requestTimeout + writeTimeout,
+		"/api/v1/pods?watch=1":                 writeTimeout,
+		"/api/v1/namespaces/a/pods/web/log":    logWriteTimeout,
+		"/api/v1/namespaces/a/pods/web/attach": writeTimeout,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ended := make(chan time.Time, 1)
-			dial := serving(t, func(w http.ResponseWriter, _ *http.Request) {
+			dial := serveFiltered(t, func(w http.ResponseWriter, _ *http.Request) {
 				for err := error(nil); err == nil; {
 					_, err = w.Write(make([]byte, 1000))
 				}
@@ -92,7 +91,7 @@ func TestAClientThatReadsNothingIsGivenUp(t *testing.T) {
 	}
 }
 
-// talkative answers with more than a client takes that takes nothing.
+// talkative sends responses that are too large to be buffered.
 type talkative struct {
 	messages.UnimplementedAgentServer
 }
@@ -109,19 +108,19 @@ func (talkative) PullImage(_ *messages.PullImage, down grpc.ServerStreamingServe
 	}
 }
 
-// calling speaks HTTP/2 as far as a call without a message, with no room for
-// the answer. It returns what it can be heard with.
-func calling(t *testing.T, c net.Conn, method string) *http2.Framer {
+// sendCall sends a gRPC call with an empty message and a flow control window of zero. It returns the framer for
+// reading the response.
+func sendCall(t *testing.T, c net.Conn, method string) *http2.Framer {
 	t.Helper()
-	f := beginning(t, c, method)
+	f := sendCallHeaders(t, c, method)
 	if err := f.WriteData(1, true, make([]byte, 5)); err != nil {
 		t.Error(err)
 	}
 	return f
 }
 
-// beginning is a call that has not said yet what it wants.
-func beginning(t *testing.T, c net.Conn, method string) *http2.Framer {
+// sendCallHeaders starts a gRPC call without sending its message.
+func sendCallHeaders(t *testing.T, c net.Conn, method string) *http2.Framer {
 	t.Helper()
 	f := http2.NewFramer(c, c)
 	var headers bytes.Buffer
@@ -147,14 +146,14 @@ func beginning(t *testing.T, c net.Conn, method string) *http2.Framer {
 	return f
 }
 
-func TestACallThatNobodyTakesTheAnswerOfIsGivenUp(t *testing.T) {
+func TestAnUnreadGRPCResponseTimesOut(t *testing.T) {
 	for _, method := range []string{"ListActors", "PullImage"} {
-		for _, deaf := range []bool{false, true} { // whether not even the connection is read
+		for _, deaf := range []bool{false, true} { // deaf: the client does not even read the connection
 			synctest.Test(t, func(t *testing.T) {
 				server := grpc.NewServer()
 				messages.RegisterAgentServer(server, talkative{})
 				ended := make(chan time.Time, 1)
-				dial := servingBoth(t, nil, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				dial := serveWithGRPC(t, nil, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					server.ServeHTTP(w, r)
 					ended <- time.Now()
 				}))
@@ -162,7 +161,7 @@ func TestACallThatNobodyTakesTheAnswerOfIsGivenUp(t *testing.T) {
 				reset := make(chan struct{})
 				go func() {
 					defer close(reset)
-					f := calling(t, dial(), method)
+					f := sendCall(t, dial(), method)
 					for !deaf {
 						frame, err := f.ReadFrame()
 						if err != nil {
@@ -174,7 +173,7 @@ func TestACallThatNobodyTakesTheAnswerOfIsGivenUp(t *testing.T) {
 						}
 					}
 				}()
-				if took := (<-ended).Sub(at); took > takeTimeout+time.Second {
+				if took := (<-ended).Sub(at); took > writeTimeout+time.Second {
 					t.Errorf("%s (deaf: %t): given up after %s", method, deaf, took)
 				}
 				<-reset
@@ -183,10 +182,10 @@ func TestACallThatNobodyTakesTheAnswerOfIsGivenUp(t *testing.T) {
 	}
 }
 
-func TestAWatchThatIsQuietForHoursGoesOn(t *testing.T) {
+func TestAnIdleWatchStaysOpen(t *testing.T) {
 	for _, proto := range []string{"HTTP/1.1", "HTTP/2.0"} {
 		synctest.Test(t, func(t *testing.T) {
-			dial := serving(t, func(w http.ResponseWriter, r *http.Request) {
+			dial := serveFiltered(t, func(w http.ResponseWriter, r *http.Request) {
 				w.WriteHeader(http.StatusOK)
 				for i := range 3 {
 					fmt.Fprintf(w, "part %d\n", i)
@@ -205,7 +204,7 @@ func TestAWatchThatIsQuietForHoursGoesOn(t *testing.T) {
 			}
 			defer transport.CloseIdleConnections()
 			c := &http.Client{Transport: transport}
-			// One that has a deadline comes before it on the same connection.
+			// A request with a deadline precedes the watch on the same connection.
 			for _, path := range []string{"/version", "/api/v1/pods?watch=1"} {
 				resp, err := c.Get("http://x" + path)
 				if err != nil {
@@ -220,7 +219,7 @@ func TestAWatchThatIsQuietForHoursGoesOn(t *testing.T) {
 				}
 				got, err := io.ReadAll(resp.Body)
 				if err != nil || strings.Count(string(got), "part") != 3 {
-					t.Errorf("%s: %q, %v", proto, got, err)
+					t.Errorf("%s: got %q, %v; want 3 parts", proto, got, err)
 				}
 				_ = resp.Body.Close()
 			}
@@ -228,9 +227,9 @@ func TestAWatchThatIsQuietForHoursGoesOn(t *testing.T) {
 	}
 }
 
-func TestABodyThatNeverComesIsNotWaitedFor(t *testing.T) {
+func TestAnIncompleteRequestTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dial := serving(t, func(w http.ResponseWriter, r *http.Request) {
+		dial := serveFiltered(t, func(w http.ResponseWriter, r *http.Request) {
 			if _, err := io.ReadAll(r.Body); err != nil {
 				http.Error(w, err.Error(), http.StatusBadRequest)
 			}
@@ -244,7 +243,7 @@ func TestABodyThatNeverComesIsNotWaitedFor(t *testing.T) {
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
-		dial := serving(t, func(http.ResponseWriter, *http.Request) { t.Error("half a header was served") })
+		dial := serveFiltered(t, func(http.ResponseWriter, *http.Request) { t.Error("half a header was served") })
 		at := time.Now()
 		c := dial()
 		fmt.Fprint(c, "GET /api/v1/pods HTTP/1.1\r\nHost: x\r\n")

@@ -15,14 +15,14 @@ import (
 	"github.com/troupe-sh/troupe/api/podsecurity"
 )
 
-// secure holds o, which the request writes, to the Pod Security labels of its
-// namespace. in is that namespace, if it is known.
-func (a admission) secure(ctx context.Context, req kadmission.Attributes, o api.Object, in *corev1.Namespace) error {
-	r := judged{req, o}
+// checkPodSecurity checks the request's object o against the Pod Security labels of its namespace. in is that
+// namespace, or nil if it has not been read.
+func (a admission) checkPodSecurity(ctx context.Context, req kadmission.Attributes, o api.Object, in *corev1.Namespace) error {
+	r := podSecurityRequest{req, o}
 	if !podsecurity.Concerns(r) {
 		return nil
 	}
-	v := podsecurity.Judge(ctx, tenants{a, in}, r)
+	v := podsecurity.Judge(ctx, podSecurityCluster{a, in}, r)
 	for _, w := range v.Warnings {
 		warning.AddWarning(ctx, "", w)
 	}
@@ -33,37 +33,37 @@ func (a admission) secure(ctx context.Context, req kadmission.Attributes, o api.
 	return v.Err
 }
 
-// judged is a request as the rules read it: with objects of version 1.
-type judged struct {
+// podSecurityRequest adapts a request for Pod Security, which needs v1 objects.
+type podSecurityRequest struct {
 	kadmission.Attributes
 	object api.Object
 }
 
 // GetOperation implements Pod Security's Attributes.
-func (j judged) GetOperation() admissionv1.Operation {
+func (j podSecurityRequest) GetOperation() admissionv1.Operation {
 	return admissionv1.Operation(j.Attributes.GetOperation())
 }
 
 // GetUserName implements Pod Security's Attributes.
-func (j judged) GetUserName() string { return nameOf(j.GetUserInfo()) }
+func (j podSecurityRequest) GetUserName() string { return nameOf(j.GetUserInfo()) }
 
 // GetObject implements Pod Security's Attributes.
-func (j judged) GetObject() (runtime.Object, error) { return j.object, nil }
+func (j podSecurityRequest) GetObject() (runtime.Object, error) { return j.object, nil }
 
 // GetOldObject implements Pod Security's Attributes.
-func (j judged) GetOldObject() (runtime.Object, error) {
+func (j podSecurityRequest) GetOldObject() (runtime.Object, error) {
 	old := api.KindOf(j.object).New()
 	return old, kubescheme.Scheme.Convert(j.Attributes.GetOldObject(), old, nil)
 }
 
-// tenants are the namespaces and their pods as they stand.
-type tenants struct {
+// podSecurityCluster reads namespaces and pods from the store.
+type podSecurityCluster struct {
 	admission
 	in *corev1.Namespace
 }
 
 // GetNamespace implements [podsecurity.Cluster].
-func (t tenants) GetNamespace(ctx context.Context, name string) (*corev1.Namespace, error) {
+func (t podSecurityCluster) GetNamespace(ctx context.Context, name string) (*corev1.Namespace, error) {
 	if t.in != nil {
 		return t.in, nil
 	}
@@ -75,7 +75,7 @@ func (t tenants) GetNamespace(ctx context.Context, name string) (*corev1.Namespa
 }
 
 // ListPods implements [podsecurity.Cluster].
-func (t tenants) ListPods(ctx context.Context, namespace string) ([]*corev1.Pod, error) {
+func (t podSecurityCluster) ListPods(ctx context.Context, namespace string) ([]*corev1.Pod, error) {
 	all, err := t.store.List(ctx, api.KindFor("pods"), namespace)
 	pods := make([]*corev1.Pod, len(all))
 	for i, o := range all {

@@ -7,11 +7,10 @@ import (
 	"testing"
 )
 
-// asked sends a request with a JSON body, and returns the status with the answer
-// and its warnings.
-type asked func(method, path, body string, header ...string) (code int, text string)
+// requester sends a request with a JSON body, and returns the status code and the body followed by any warnings.
+type requester func(method, path, body string, header ...string) (code int, text string)
 
-func asking(t *testing.T, c *http.Client) asked {
+func newRequester(t *testing.T, c *http.Client) requester {
 	return func(method, path, body string, header ...string) (int, string) {
 		t.Helper()
 		with := map[string]string{"Content-Type": "application/json"}
@@ -29,7 +28,7 @@ func podOf(name, container string) string {
 	return fmt.Sprintf(`{"apiVersion":"v1","kind":"Pod","metadata":{"name":%q},"spec":{"containers":[{"name":"c","image":"x"%s}]}}`, name, container)
 }
 
-func TestPrivilegedPodsAreAllowedUnlessTheirNamespaceAsksForMore(t *testing.T) {
+func TestPodSecurityFollowsNamespaceLabels(t *testing.T) {
 	const (
 		pods       = "/api/v1/namespaces/default/pods"
 		namespace  = "/api/v1/namespaces/default"
@@ -37,7 +36,7 @@ func TestPrivilegedPodsAreAllowedUnlessTheirNamespaceAsksForMore(t *testing.T) {
 		violation  = `violates PodSecurity \"baseline:latest\": privileged (container \"c\" must not set securityContext.privileged=true)`
 	)
 	s := start(t)
-	ask := asking(t, s.HTTP())
+	ask := newRequester(t, s.HTTP())
 	expect := func(what string, wantCode int, want string) func(int, string) {
 		return func(code int, text string) {
 			t.Helper()

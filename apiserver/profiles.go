@@ -5,7 +5,7 @@ import (
 	"net/http/pprof"
 )
 
-// installProfiles serves Go's profiles where Kubernetes does, to who may do everything.
+// installProfiles serves /debug/pprof to cluster administrators.
 func (s *Server) installProfiles(mux *routeMux) {
 	for name, serve := range map[string]http.HandlerFunc{"": pprof.Index, "profile": pprof.Profile, "trace": pprof.Trace} {
 		mux.HandleFunc("GET /debug/pprof/"+name, func(w http.ResponseWriter, r *http.Request) {

@@ -31,14 +31,13 @@ import (
 	"github.com/troupe-sh/troupe/internal/linger"
 )
 
-// proxies are the sub-resources by which a client that reaches the agent alone
-// asks what a pod or a service serves by HTTP. The agent connects itself: every
-// machine has a way to every pod and service.
+// proxies returns the subresources pods/proxy and services/proxy. The agent connects directly, because every node
+// can reach every pod and Service.
 func proxies(d *storage.Store, to http.RoundTripper) map[string]rest.Storage {
 	if to == nil {
 		to = &http.Transport{
 			DialContext:       (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
-			TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // as in Kubernetes: nothing tells who a pod should be
+			TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // as in Kubernetes: a pod has no identity to verify
 			DisableKeepAlives: true,                                  // each request goes to the service's next pod
 		}
 	}
@@ -70,7 +69,7 @@ func proxies(d *storage.Store, to http.RoundTripper) map[string]rest.Storage {
 // first declared port.
 func podHost(pod *corev1.Pod, port string) (string, error) {
 	a, err := netip.ParseAddr(pod.Status.PodIP)
-	if err != nil || !a.IsGlobalUnicast() { // its machine says so, and might mean this one's loopback
+	if err != nil || !a.IsGlobalUnicast() { // the pod's node reports the IP, and could point it at this node's loopback
 		return "", apierrors.NewServiceUnavailable(fmt.Sprintf("pod %s has no IP address to proxy to", pod.Name))
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err == nil && n > 0 {
@@ -89,7 +88,7 @@ func podHost(pod *corev1.Pod, port string) (string, error) {
 	return "", apierrors.NewBadRequest(fmt.Sprintf("pod %s has no port %q: use a number from 1 to 65535 or the name of a container port", pod.Name, port))
 }
 
-// serviceHost is where clients find a port of a service, by its name or number.
+// serviceHost returns the address of a Service's port, given by name or number.
 func serviceHost(ctx context.Context, d *storage.Store, s *corev1.Service, port string) (string, error) {
 	for _, p := range s.Spec.Ports {
 		number := strconv.Itoa(int(p.Port))
@@ -103,8 +102,8 @@ func serviceHost(ctx context.Context, d *storage.Store, s *corev1.Service, port 
 	return "", apierrors.NewBadRequest(fmt.Sprintf("service %s has no port %q: use services/%s:PORT/proxy with the name or number of one of its ports", s.Name, port, s.Name))
 }
 
-// endpointHost is where any ready pod serves a port of a service that has no address.
-// As in Kubernetes, an endpoint that is no pod is not asked.
+// endpointHost returns the address of a random ready pod of a headless Service. As in Kubernetes, endpoints other
+// than pods are ignored.
 func endpointHost(ctx context.Context, d *storage.Store, s *corev1.Service, portName string) (string, error) {
 	all, err := informers.Listers(d.Hub()).Discovery().V1().EndpointSlices().Lister().EndpointSlices(s.Namespace).
 		List(labels.SelectorFromSet(labels.Set{discoveryv1.LabelServiceName: s.Name}))
@@ -133,7 +132,7 @@ func endpointHost(ctx context.Context, d *storage.Store, s *corev1.Service, port
 	return "", apierrors.NewServiceUnavailable(fmt.Sprintf("service %s has no cluster IP and no ready pod", s.Name))
 }
 
-// proxied is one of them.
+// proxied implements a proxy subresource.
 type proxied struct {
 	to      http.RoundTripper
 	options func() runtime.Object

@@ -14,15 +14,13 @@ import (
 	"github.com/troupe-sh/troupe/internal/linger"
 )
 
-// Relay serves the streams of this machine's pods itself and passes those of
-// others on to their machines, as they came.
+// Relay serves the streams of local pods, and forwards requests for other pods to their nodes.
 type Relay struct {
 	Local Streams
-	Node  string // this machine
-	// Address is where another machine's agent listens, HOST:PORT.
+	Node  string // this node's name
+	// Address returns the HOST:PORT of another node's agent.
 	Address func(node string) (string, error)
-	// Transport speaks HTTP/1.1 with other machines, which is what streams are
-	// upgraded from, and shows them what this one is.
+	// Transport authenticates as this node. It must use HTTP/1.1, which streams upgrade from.
 	Transport http.RoundTripper
 	Log       *slog.Logger
 }
@@ -31,48 +29,47 @@ var _ Streams = (*Relay)(nil)
 
 // ServeLog implements [Streams].
 func (s *Relay) ServeLog(w http.ResponseWriter, r *http.Request, pod *corev1.Pod, o *corev1.PodLogOptions) {
-	if s.here(w, r, pod) {
+	if s.localPodOrForward(w, r, pod) {
 		s.Local.ServeLog(w, r, pod, o)
 	}
 }
 
 // ServeExec implements [Streams].
 func (s *Relay) ServeExec(w http.ResponseWriter, r *http.Request, pod *corev1.Pod, o *corev1.PodExecOptions) {
-	if s.here(w, r, pod) {
+	if s.localPodOrForward(w, r, pod) {
 		s.Local.ServeExec(w, r, pod, o)
 	}
 }
 
 // ServeAttach implements [Streams].
 func (s *Relay) ServeAttach(w http.ResponseWriter, r *http.Request, pod *corev1.Pod, o *corev1.PodAttachOptions) {
-	if s.here(w, r, pod) {
+	if s.localPodOrForward(w, r, pod) {
 		s.Local.ServeAttach(w, r, pod, o)
 	}
 }
 
 // ServePortForward implements [Streams].
 func (s *Relay) ServePortForward(w http.ResponseWriter, r *http.Request, pod *corev1.Pod, o *corev1.PodPortForwardOptions) {
-	if s.here(w, r, pod) {
+	if s.localPodOrForward(w, r, pod) {
 		s.Local.ServePortForward(w, r, pod, o)
 	}
 }
 
-// relayed stands on a request that was passed on, by the machine named: it is
-// not passed on again.
-const relayed = "Troupe-Relayed-By"
+// relayedHeader names the node that forwarded a request, and prevents a second hop.
+const relayedHeader = "Troupe-Relayed-By"
 
-// here is pass for a pod's machine.
-func (s *Relay) here(w http.ResponseWriter, r *http.Request, pod *corev1.Pod) bool {
-	return s.pass(w, r, pod.Spec.NodeName, "pod "+pod.Name)
+// localPodOrForward is localOrForward for a pod's node.
+func (s *Relay) localPodOrForward(w http.ResponseWriter, r *http.Request, pod *corev1.Pod) bool {
+	return s.localOrForward(w, r, pod.Spec.NodeName, "pod "+pod.Name)
 }
 
-// pass tells whether node is this machine; if not, the request about what has been
-// answered by that one, or with why it was not.
-func (s *Relay) pass(w http.ResponseWriter, r *http.Request, node, what string) bool {
+// localOrForward reports whether node is this node. If not, it forwards the request or writes an error, in which
+// what names the request's subject.
+func (s *Relay) localOrForward(w http.ResponseWriter, r *http.Request, node, what string) bool {
 	if node == s.Node {
 		return true
 	}
-	if by := r.Header.Get(relayed); by != "" {
+	if by := r.Header.Get(relayedHeader); by != "" {
 		writeStatus(w, apierrors.NewServiceUnavailable(fmt.Sprintf("%s is on node %s, but node %s forwarded the request to node %s: try again", what, node, by, s.Node)).Status())
 		return false
 	}
@@ -84,7 +81,7 @@ func (s *Relay) pass(w http.ResponseWriter, r *http.Request, node, what string) 
 	proxy := &httputil.ReverseProxy{
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.SetURL(&url.URL{Scheme: "https", Host: address})
-			p.Out.Header.Set(relayed, s.Node)
+			p.Out.Header.Set(relayedHeader, s.Node)
 		},
 		Transport:     s.Transport,
 		FlushInterval: -1,

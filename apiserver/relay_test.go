@@ -15,7 +15,7 @@ type roundTrip func(*http.Request) (*http.Response, error)
 
 func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-func TestAStreamIsForThePodsMachineAlone(t *testing.T) {
+func TestAStreamIsRelayedOnlyToThePodsNode(t *testing.T) {
 	asked := ""
 	s := &Relay{
 		Node: "n1", Log: slog.New(slog.DiscardHandler), Address: func(string) (string, error) { return "10.0.0.2:7420", nil },

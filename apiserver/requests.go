@@ -13,8 +13,8 @@ import (
 	"k8s.io/apiserver/pkg/endpoints/request"
 )
 
-// requests counts what clients ask, by the names and labels of kube-apiserver. A
-// label is never what a client wrote into a path, unless it is served there.
+// requests holds the request metrics, with kube-apiserver's names and labels. Only resources that are served
+// become label values, never arbitrary paths.
 type requests struct {
 	served  sets.Set[string] // GROUP/VERSION/RESOURCE, or with /SUBRESOURCE
 	total   *prometheus.CounterVec
@@ -24,23 +24,23 @@ type requests struct {
 	rejected atomic.Int64
 }
 
-// The kinds of requests that are under way.
+// The kinds of requests in flight.
 const (
 	reading = iota
 	mutating
-	lasting
+	streaming
 )
 
 var (
-	asked = []string{"verb", "group", "version", "resource", "subresource", "scope"}
-	// latencies are few: there is a series of each for whatever is asked. Kubernetes'
-	// rules want those of 1, 5 and 30 seconds.
+	requestLabels = []string{"verb", "group", "version", "resource", "subresource", "scope"}
+	// latencies has few buckets, because each adds a series per label set. Kubernetes' monitoring rules need 1, 5 and
+	// 30 seconds.
 	latencies = []float64{0.005, 0.025, 0.1, 0.5, 1, 5, 30}
 	methods   = sets.New("GET", "LIST", "WATCH", "POST", "PUT", "PATCH", "APPLY", "DELETE", "CONNECT")
 
-	runningDesc  = prometheus.NewDesc("apiserver_current_inflight_requests", "Number of requests in flight, excluding watches and streams.", []string{"request_kind"}, nil)
-	rejectedDesc = prometheus.NewDesc("apiserver_request_terminations_total", "Number of requests rejected because of a concurrency limit.", nil, nil)
-	lastingDesc  = prometheus.NewDesc("apiserver_longrunning_requests", "Number of open watches and streams.", nil, nil)
+	runningDesc   = prometheus.NewDesc("apiserver_current_inflight_requests", "Number of requests in flight, excluding watches and streams.", []string{"request_kind"}, nil)
+	rejectedDesc  = prometheus.NewDesc("apiserver_request_terminations_total", "Number of requests rejected because of a concurrency limit.", nil, nil)
+	streamingDesc = prometheus.NewDesc("apiserver_longrunning_requests", "Number of open watches and streams.", nil, nil)
 )
 
 func newRequests() *requests {
@@ -48,12 +48,12 @@ func newRequests() *requests {
 		served: sets.New[string](),
 		total: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "apiserver_request_total", Help: "Number of API requests, by verb, resource and response code.",
-		}, append(asked[:len(asked):len(asked)], "code")),
+		}, append(requestLabels[:len(requestLabels):len(requestLabels)], "code")),
 	}
 	for i, name := range []string{"apiserver_request_duration_seconds", "apiserver_request_sli_duration_seconds"} {
 		q.took[i] = prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: name, Help: "Latency of API requests in seconds, excluding watches and streams.", Buckets: latencies,
-		}, asked)
+		}, requestLabels)
 	}
 	return q
 }
@@ -61,15 +61,14 @@ func newRequests() *requests {
 func kindOf(r *http.Request, info *request.RequestInfo) int {
 	switch {
 	case longRunning(r, info):
-		return lasting
+		return streaming
 	case r.Method == http.MethodGet || r.Method == http.MethodHead:
 		return reading
 	}
 	return mutating
 }
 
-// begin counts a request that comes. answered is to be told the code of its answer;
-// 0: none was written.
+// begin counts a request as in flight. Call answered with the response's status code, or 0 if none was written.
 func (q *requests) begin(r *http.Request) (answered func(code int)) {
 	info, _ := request.RequestInfoFrom(r.Context())
 	kind, came := kindOf(r, info), time.Now()
@@ -77,8 +76,8 @@ func (q *requests) begin(r *http.Request) (answered func(code int)) {
 	return func(code int) {
 		q.running[kind].Add(-1)
 		switch {
-		case code == 0 && kind == lasting:
-			code = http.StatusSwitchingProtocols // its connection was taken over
+		case code == 0 && kind == streaming:
+			code = http.StatusSwitchingProtocols // the connection was hijacked
 		case code == 0:
 			code = http.StatusOK
 		}
@@ -97,11 +96,11 @@ func (q *requests) note(r *http.Request, info *request.RequestInfo, kind, code i
 	if info.Subresource != "" {
 		path += "/" + info.Subresource
 	}
-	// Who is refused could ask for everything there is, to fill the memory.
+	// An unauthorized client must not be able to fill memory with a series for every resource.
 	if q.served.Has(path) && code != http.StatusUnauthorized && code != http.StatusForbidden {
 		labels = []string{verb, info.APIGroup, info.APIVersion, info.Resource, info.Subresource, scope}
 	}
-	if kind != lasting {
+	if kind != streaming {
 		for _, h := range q.took {
 			h.WithLabelValues(labels...).Observe(took.Seconds())
 		}
@@ -123,5 +122,5 @@ func (s *Server) Collect(to chan<- prometheus.Metric) {
 		to <- prometheus.MustNewConstMetric(runningDesc, prometheus.GaugeValue, float64(q.running[kind].Load()), name)
 	}
 	to <- prometheus.MustNewConstMetric(rejectedDesc, prometheus.CounterValue, float64(q.rejected.Load()))
-	to <- prometheus.MustNewConstMetric(lastingDesc, prometheus.GaugeValue, float64(q.running[lasting].Load()))
+	to <- prometheus.MustNewConstMetric(streamingDesc, prometheus.GaugeValue, float64(q.running[streaming].Load()))
 }

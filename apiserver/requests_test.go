@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// read is what a page says now.
+// read returns the body of a successful GET.
 func read(t *testing.T, c *http.Client, path string) string {
 	t.Helper()
 	r, err := c.Get("http://localhost" + path)
@@ -19,7 +19,7 @@ func read(t *testing.T, c *http.Client, path string) string {
 	defer r.Body.Close()
 	b, err := io.ReadAll(r.Body)
 	if err != nil || r.StatusCode != http.StatusOK {
-		t.Fatalf("%s: %s, %v: %s", path, r.Status, err, b)
+		t.Fatalf("GET %s: %s, %v: %s", path, r.Status, err, b)
 	}
 	return string(b)
 }
@@ -45,7 +45,7 @@ func TestRequestsAreCounted(t *testing.T) {
 	ask(http.MethodGet, "/api/v1/namespaces/default/configmaps/a", "")
 	ask(http.MethodGet, "/api/v1/namespaces/default/configmaps", "")
 	ask(http.MethodGet, "/api/v1/configmaps?watch=true&timeoutSeconds=1", "")
-	for i := range 9 { // what a client makes up is no label
+	for i := range 9 { // arbitrary paths and methods must not become labels
 		ask(http.MethodGet, fmt.Sprintf("/api/v1/made-up-%d", i), "")
 		ask(fmt.Sprintf("M%d", i), "/made-up", "")
 	}
@@ -54,7 +54,7 @@ func TestRequestsAreCounted(t *testing.T) {
 		fmt.Sprintf(maps, "201", "resource", "POST"), fmt.Sprintf(maps, "409", "resource", "POST"), fmt.Sprintf(maps, "200", "resource", "GET"),
 		fmt.Sprintf(maps, "200", "namespace", "LIST"), fmt.Sprintf(maps, "200", "cluster", "WATCH"),
 		`apiserver_request_duration_seconds_count{group="",resource="configmaps",scope="resource",subresource="",verb="POST",version="v1"} 2`,
-		`apiserver_current_inflight_requests{request_kind="readOnly"} 1`, // this one
+		`apiserver_current_inflight_requests{request_kind="readOnly"} 1`, // the scrape itself
 		`apiserver_longrunning_requests 0`,
 	}
 	for late := time.Now().Add(time.Minute); ; { // an answer may be read before it is counted
@@ -66,7 +66,7 @@ func TestRequestsAreCounted(t *testing.T) {
 			}
 		}
 		if strings.Contains(page, "made-up") || strings.Contains(page, `"M1"`) {
-			t.Fatal("a label is what a client wrote")
+			t.Fatal("an arbitrary path or method became a label")
 		}
 		if missing == "" {
 			return

@@ -15,9 +15,7 @@ import (
 	"k8s.io/kubernetes/pkg/registry/authorization/subjectaccessreview"
 )
 
-// reviews are what clients ask about themselves and others: who they are, and what
-// they may do, and whose a token is.
-// Nothing of it is stored.
+// reviews returns the authentication and authorization review resources, which are not stored.
 func (s *Server) reviews() map[schema.GroupVersion]map[string]rest.Storage {
 	return map[schema.GroupVersion]map[string]rest.Storage{
 		authenticationv1.SchemeGroupVersion: {

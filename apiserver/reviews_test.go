@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-func TestAClientAsksAboutItself(t *testing.T) {
+func TestSelfSubjectReviews(t *testing.T) {
 	s := start(t)
 	for _, contentType := range []string{runtime.ContentTypeJSON, runtime.ContentTypeProtobuf} {
 		c := s.Client(contentType)

@@ -16,7 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 )
 
-// as is a client of somebody else.
+// as returns a client that impersonates a user.
 func as(t *testing.T, s *apiservertest.Server, name string, groups ...string) *kubernetes.Clientset {
 	t.Helper()
 	c := s.Config()
@@ -32,7 +32,7 @@ func bound(kind, role, user string) *rbacv1.RoleBinding {
 	}
 }
 
-func TestRolesGiveRights(t *testing.T) {
+func TestRolesGrantPermissions(t *testing.T) {
 	s := apiservertest.StartControl(t, echo{})
 	root := s.Client("")
 	must[*rbacv1.Role](t)(root.RbacV1().Roles("default").Create(t.Context(), &rbacv1.Role{
@@ -49,7 +49,7 @@ func TestRolesGiveRights(t *testing.T) {
 	configMap := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "a"}}
 	for name, q := range map[string]struct {
 		do   func() error
-		says string // of a refusal
+		says string // part of the error; empty if allowed
 	}{
 		"what the role lists": {func() error {
 			_, err := ann.CoreV1().ConfigMaps("default").List(t.Context(), metav1.ListOptions{})
@@ -118,7 +118,7 @@ func TestRolesGiveRights(t *testing.T) {
 	}
 }
 
-func TestWhatSomebodyMay(t *testing.T) {
+func TestAccessAndRulesReviews(t *testing.T) {
 	s := apiservertest.StartControl(t, echo{})
 	root := s.Client("")
 	must[*rbacv1.RoleBinding](t)(root.RbacV1().RoleBindings("default").Create(t.Context(), bound("ClusterRole", "system:aggregate-to-view", "ann"), none))
@@ -141,6 +141,6 @@ func TestWhatSomebodyMay(t *testing.T) {
 		Spec: authorizationv1.SelfSubjectRulesReviewSpec{Namespace: "default"},
 	}, none))
 	if !slices.ContainsFunc(rules.Status.ResourceRules, func(r authorizationv1.ResourceRule) bool { return slices.Contains(r.Resources, "services") }) {
-		t.Errorf("all she may: %+v", rules.Status)
+		t.Errorf("ann's rules lack services: %+v", rules.Status)
 	}
 }

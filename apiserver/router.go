@@ -15,15 +15,15 @@ const (
 	longestShape = 1 << 10
 )
 
-// router remembers which route the library chose for requests of one shape: the library
-// tries hundreds for each. All routes are there before the first request.
+// router caches go-restful's route selection by request shape, because go-restful tries hundreds of routes per
+// request. All routes must be registered before the first request.
 type router struct {
 	once   sync.Once
-	words  sets.Set[string] // that stand in the path of any route
+	words  sets.Set[string] // the path segments of all routes
 	chosen *lru.Cache
 }
 
-// shape is all of a request that decides about its route.
+// shape holds the parts of a request that determine its route.
 type shape struct{ method, path, accept, content string }
 
 type chosenRoute struct {

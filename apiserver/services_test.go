@@ -1,6 +1,6 @@
 package apiserver_test
 
-//lint:file-ignore SA1019 Endpoints are deprecated, and what clients of Kubernetes go on using
+//lint:file-ignore SA1019 Endpoints are deprecated, but Kubernetes clients still use them
 
 import (
 	"context"
@@ -67,7 +67,7 @@ func TestServicesGetAddressesAndPorts(t *testing.T) {
 	}
 	external := made(service("external", ofType(corev1.ServiceTypeExternalName), func(s *corev1.ServiceSpec) { s.ExternalName, s.Ports = "example.org", nil }))
 	if external.Spec.ClusterIP != "" || external.Spec.ClusterIPs != nil || external.Spec.IPFamilies != nil {
-		t.Errorf("a name has addresses: %+v", external.Spec)
+		t.Errorf("an ExternalName Service has addresses: %+v", external.Spec)
 	}
 	several := made(service("several", ofType(corev1.ServiceTypeNodePort), func(s *corev1.ServiceSpec) {
 		s.Ports = []corev1.ServicePort{{Name: "a", Port: 80}, {Name: "b", Port: 81, NodePort: 31000}, {Name: "c", Port: 53, Protocol: "TCP"}, {Name: "d", Port: 53, Protocol: "UDP"}}
@@ -85,18 +85,18 @@ func TestServicesGetAddressesAndPorts(t *testing.T) {
 		s.ExternalTrafficPolicy, s.LoadBalancerSourceRanges = corev1.ServiceExternalTrafficPolicyLocal, []string{"10.0.0.0/8"}
 	}))
 	if r := balanced.Spec.LoadBalancerSourceRanges; !slices.Equal(r, []string{"10.0.0.0/8"}) {
-		t.Errorf("for clients of %v", r)
+		t.Errorf("loadBalancerSourceRanges changed to %v", r)
 	}
 	if n := balanced.Spec.HealthCheckNodePort; n < 30000 || n > 32767 || n == balanced.Spec.Ports[0].NodePort {
 		t.Errorf("health check at %d, traffic at %d", n, balanced.Spec.Ports[0].NodePort)
 	}
 	without := made(service("without", ofType(corev1.ServiceTypeLoadBalancer), func(s *corev1.ServiceSpec) { s.AllocateLoadBalancerNodePorts = ptr.To(false) }))
 	if without.Spec.Ports[0].NodePort != 0 {
-		t.Errorf("a port that nobody wants: %d", without.Spec.Ports[0].NodePort)
+		t.Errorf("node port %d was allocated although that is disabled", without.Spec.Ports[0].NodePort)
 	}
 }
 
-func TestServicesThatCannotBeAreRefused(t *testing.T) {
+func TestInvalidServicesAreRejected(t *testing.T) {
 	s, ctx := start(t), t.Context()
 	all := s.Client("").CoreV1().Services("default")
 	before := must[*corev1.Service](t)(all.Create(ctx, service("before", at("10.96.7.7"), nodePort(30001)), none))
@@ -129,7 +129,7 @@ func TestServicesThatCannotBeAreRefused(t *testing.T) {
 	}
 }
 
-func TestAServiceKeepsWhatItHasAndGivesBackWhatItNoLongerNeeds(t *testing.T) {
+func TestAServiceKeepsItsAllocationsAndReleasesUnusedOnes(t *testing.T) {
 	s, ctx := start(t), t.Context()
 	all := s.Client("").CoreV1().Services("default")
 	made := must[*corev1.Service](t)(all.Create(ctx, service("a", ofType(corev1.ServiceTypeNodePort)), none))
@@ -173,7 +173,7 @@ func TestAServiceKeepsWhatItHasAndGivesBackWhatItNoLongerNeeds(t *testing.T) {
 	}
 }
 
-func TestADryRunOfAServiceTakesNothing(t *testing.T) {
+func TestADryRunOfAServiceAllocatesNothing(t *testing.T) {
 	s, ctx := start(t), t.Context()
 	all := s.Client("").CoreV1().Services("default")
 	dry := metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
@@ -195,8 +195,8 @@ func TestADryRunOfAServiceTakesNothing(t *testing.T) {
 	}
 }
 
-// Many at once, in the same batches: no two get the same.
-func TestNoTwoServicesGetTheSame(t *testing.T) {
+// Concurrent creates share commit batches.
+func TestConcurrentServicesGetDistinctAllocations(t *testing.T) {
 	s, ctx := start(t), t.Context()
 	all := s.Client("").CoreV1().Services("default")
 	const n = 60
@@ -229,7 +229,7 @@ func TestNoTwoServicesGetTheSame(t *testing.T) {
 			}
 		}
 	}
-	// Of those who ask for the same by name, one gets it.
+	// Exactly one of the requests for the same address succeeds.
 	won := make(chan bool, n)
 	for i := range n {
 		go func() {
@@ -248,7 +248,7 @@ func TestNoTwoServicesGetTheSame(t *testing.T) {
 	}
 }
 
-func TestEndpointsOfAServiceGoWithIt(t *testing.T) {
+func TestEndpointsAreDeletedWithTheirService(t *testing.T) {
 	s, ctx := start(t), t.Context()
 	c := s.Client("").CoreV1()
 	must[*corev1.Service](t)(c.Services("default").Create(ctx, service("a", func(s *corev1.ServiceSpec) { s.Selector = nil }), none))

@@ -20,7 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
 
-// streams are the sub-resources of a pod that its machine answers.
+// streams returns the pod subresources that the pod's node serves.
 func streams(d *storage.Store, s Streams) map[string]rest.Storage {
 	return map[string]rest.Storage{
 		"pods/log": &stream[core.PodLogOptions, corev1.PodLogOptions]{
@@ -69,8 +69,7 @@ func streams(d *storage.Store, s Streams) map[string]rest.Storage {
 	}
 }
 
-// stream is one of them; In and Out are its options inside and outside of
-// Kubernetes' machinery.
+// stream implements one streaming subresource. In and Out are the internal and v1 types of its options.
 type stream[In, Out any] struct {
 	store   *storage.Store
 	methods []string
@@ -113,7 +112,7 @@ func (s *stream[In, Out]) Connect(ctx context.Context, name string, in runtime.O
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, pod, out) }), nil
 }
 
-// containerOf is the container that a client means.
+// containerOf validates a container name. An empty name selects the pod's only container.
 func containerOf(pod *corev1.Pod, name string) (string, error) {
 	var names, all []string
 	for _, c := range pod.Spec.Containers {

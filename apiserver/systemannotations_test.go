@@ -48,7 +48,7 @@ func TestClientsCannotLoseTheAnnotationsOfKubeSystem(t *testing.T) {
 		"a patch":       func() (*corev1.Namespace, error) { return patch("null") },
 	} {
 		if got, err := write(); err != nil || !reflect.DeepEqual(got.Annotations, stored) {
-			t.Errorf("%s: %v, %v", name, got.Annotations, err)
+			t.Errorf("%s: got %v, %v; want the stored annotations", name, got.Annotations, err)
 		}
 	}
 

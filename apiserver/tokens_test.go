@@ -21,7 +21,7 @@ import (
 
 const account = "system:serviceaccount:default:robot"
 
-// robot is a service account, with a pod of its own on the node n1.
+// robot creates a ServiceAccount and returns its pod on node n1.
 func robot(t *testing.T, s *apiservertest.Server) *corev1.Pod {
 	t.Helper()
 	must[*corev1.ServiceAccount](t)(s.Client("application/json").CoreV1().ServiceAccounts("default").Create(t.Context(),
@@ -40,50 +40,50 @@ func boundTo(p *corev1.Pod, audiences ...string) *authenticationv1.TokenRequest 
 	}}
 }
 
-// with is a client that shows a token.
-func with(t *testing.T, s *apiservertest.Server, token string) *kubernetes.Clientset {
+// tokenClient returns a client that sends a bearer token.
+func tokenClient(t *testing.T, s *apiservertest.Server, token string) *kubernetes.Clientset {
 	t.Helper()
 	c := s.Config()
 	c.BearerToken = token
 	return must[*kubernetes.Clientset](t)(kubernetes.NewForConfig(c))
 }
 
-func TestATokenSaysWhoAsksWhereverItIsSent(t *testing.T) {
+func TestATokenAuthenticatesItsAccountEvenOnTheSocket(t *testing.T) {
 	s := start(t)
 	pod := robot(t, s)
 	root := s.Client("application/json")
 	made := must[*authenticationv1.TokenRequest](t)(root.CoreV1().ServiceAccounts("default").CreateToken(t.Context(), "robot", boundTo(pod), none))
 
-	c := with(t, s, made.Status.Token)
+	c := tokenClient(t, s, made.Status.Token)
 	me := must[*authenticationv1.SelfSubjectReview](t)(c.AuthenticationV1().SelfSubjectReviews().Create(t.Context(), &authenticationv1.SelfSubjectReview{}, none))
 	if u := me.Status.UserInfo; u.Username != account || !slices.Contains(u.Groups, "system:serviceaccounts:default") || !slices.Contains(u.Groups, user.AllAuthenticated) || u.Extra["authentication.kubernetes.io/pod-name"][0] != "p" {
-		t.Errorf("who it is: %+v", u)
+		t.Errorf("unexpected user: %+v", u)
 	}
 	if _, err := c.CoreV1().Secrets("").List(t.Context(), metav1.ListOptions{}); !apierrors.IsForbidden(err) {
-		t.Errorf("by the socket of root it reads all Secrets: %v", err)
+		t.Errorf("listing Secrets with a token on the unix socket: %v, want Forbidden", err)
 	}
 
 	review := &authenticationv1.TokenReview{Spec: authenticationv1.TokenReviewSpec{Token: made.Status.Token}}
 	told := must[*authenticationv1.TokenReview](t)(root.AuthenticationV1().TokenReviews().Create(t.Context(), review, none))
 	if !told.Status.Authenticated || told.Status.User.Username != account {
-		t.Errorf("whose it is: %+v", told.Status)
+		t.Errorf("unexpected TokenReview: %+v", told.Status)
 	}
 	review.Spec.Audiences = []string{"somebody else"}
 	if told = must[*authenticationv1.TokenReview](t)(root.AuthenticationV1().TokenReviews().Create(t.Context(), review, none)); told.Status.Authenticated {
-		t.Errorf("it counts for whom it was not made for: %+v", told.Status)
+		t.Errorf("the token is valid for another audience: %+v", told.Status)
 	}
 
 	if err := root.CoreV1().Pods("default").Delete(t.Context(), "p", *metav1.NewDeleteOptions(0)); err != nil {
 		t.Fatal(err)
 	}
 	for what, token := range map[string]string{"that of a pod that is gone": made.Status.Token, "a wrong one": "x", "one cut short": made.Status.Token[:40]} {
-		if _, err := with(t, s, token).Discovery().ServerVersion(); !apierrors.IsUnauthorized(err) {
+		if _, err := tokenClient(t, s, token).Discovery().ServerVersion(); !apierrors.IsUnauthorized(err) {
 			t.Errorf("%s: %v, want 401", what, err)
 		}
 	}
 }
 
-func TestAMachineHasTokensForItsOwnPodsAlone(t *testing.T) {
+func TestANodeGetsTokensOnlyForItsOwnPods(t *testing.T) {
 	s := start(t)
 	pod := robot(t, s)
 	stranger := pod.DeepCopy()
@@ -110,7 +110,7 @@ func TestAMachineHasTokensForItsOwnPodsAlone(t *testing.T) {
 	}
 }
 
-func TestOthersCanCheckTokens(t *testing.T) {
+func TestIssuerDiscoveryServesTheTokenKeys(t *testing.T) {
 	s := start(t)
 	var about struct {
 		Issuer string `json:"issuer"`
@@ -121,16 +121,16 @@ func TestOthersCanCheckTokens(t *testing.T) {
 		resp := must[*http.Response](t)(s.HTTP().Get("http://localhost" + path))
 		defer resp.Body.Close()
 		if err := json.NewDecoder(resp.Body).Decode(into); err != nil || resp.StatusCode != http.StatusOK {
-			t.Fatalf("%s: %s, %v", path, resp.Status, err)
+			t.Fatalf("GET %s: %s, %v", path, resp.Status, err)
 		}
 	}
 	get("/.well-known/openid-configuration", &about)
 	if about.Issuer != "https://kubernetes.default.svc.cluster.local" || !strings.HasPrefix(about.Keys, about.Issuer) {
-		t.Errorf("%+v", about)
+		t.Errorf("wrong issuer or JWKS URL: %+v", about)
 	}
 	var keys struct{ Keys []struct{ Alg, Kid string } }
 	get(strings.TrimPrefix(about.Keys, about.Issuer), &keys)
 	if len(keys.Keys) != 1 || keys.Keys[0].Alg != "ES256" || keys.Keys[0].Kid == "" {
-		t.Errorf("%+v", keys)
+		t.Errorf("got %+v, want one ES256 key with an ID", keys)
 	}
 }

@@ -12,8 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
-// withTrace makes a write the first step of a trace, or the next one of the trace
-// that the client is at.
+// withTrace records a span for a write. It continues the client's trace or starts a new one.
 func (s *Server) withTrace(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		info, ok := request.RequestInfoFrom(r.Context())
@@ -25,7 +24,7 @@ func (s *Server) withTrace(h http.Handler) http.Handler {
 		own := from.Next()
 		if !sampled {
 			own = s.config.Spans.Begin()
-			if own.Traced() && from.Traced() { // by which the client may ask for it
+			if own.Traced() && from.Traced() { // keep the client's trace ID, so that it can look the trace up
 				own.Trace = from.Trace
 			}
 		}
@@ -42,7 +41,7 @@ func (s *Server) withTrace(h http.Handler) http.Handler {
 	})
 }
 
-// target is what a request is for: an object, or all of a kind.
+// target describes the object or collection of a request.
 func target(info *request.RequestInfo) string {
 	key := api.Key{Resource: schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}.String(), Namespace: info.Namespace, Name: info.Name}
 	text := strings.TrimRight(key.String(), "/")

@@ -20,9 +20,8 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-// What follows from a request is a part of the trace that its client is at, whether
-// it comes by REST or by gRPC.
-func TestAClientsTraceGoesOn(t *testing.T) {
+// A request and its effects join the client's trace, over both REST and gRPC.
+func TestAClientsTraceIsContinued(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
 	c, err := sdk.Dial(s.Socket)
 	if err != nil {
@@ -75,7 +74,7 @@ func TestAClientsTraceGoesOn(t *testing.T) {
 	}
 }
 
-// tracer is what a client's own tracing library does.
+// tracer sets the Traceparent header, as a client's tracing library does.
 type tracer struct {
 	http.RoundTripper
 	header string

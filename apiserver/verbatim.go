@@ -21,8 +21,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
 
-// withVerbatim answers lists in protobuf with the bytes that are stored. Kubernetes' handler
-// still judges the request, and makes the list but for its items.
+// withVerbatim serves protobuf lists from the stored bytes, without decoding them. Kubernetes' handler still
+// validates the request, and encodes the list without its items.
 func withVerbatim(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, found := r.Context(), (*storage.Verbatim)(nil)
@@ -33,7 +33,7 @@ func withVerbatim(h http.Handler) http.Handler {
 			h.ServeHTTP(w, r)
 			return
 		}
-		empty := &withheld{ResponseWriter: w, found: found}
+		empty := &emptyListWriter{ResponseWriter: w, found: found}
 		h.ServeHTTP(empty, r.WithContext(ctx))
 		if !empty.holds {
 			return
@@ -47,7 +47,7 @@ func withVerbatim(h http.Handler) http.Handler {
 	})
 }
 
-// listedAsStored is the kind that a request lists, if it wants the version and form of the journal.
+// listedAsStored returns the kind that r lists if the stored version and encoding can be served, or nil.
 func listedAsStored(r *http.Request) *api.Kind {
 	info, _ := request.RequestInfoFrom(r.Context())
 	accept := r.Header.Get("Accept")
@@ -65,8 +65,8 @@ func listedAsStored(r *http.Request) *api.Kind {
 	return kind
 }
 
-// withheld keeps a list that lacks its items, and lets any other answer pass.
-type withheld struct {
+// emptyListWriter holds back a list that lacks its items, and passes any other response through.
+type emptyListWriter struct {
 	http.ResponseWriter
 	found *storage.Verbatim
 	holds bool
@@ -74,27 +74,27 @@ type withheld struct {
 }
 
 // WriteHeader implements [http.ResponseWriter].
-func (w *withheld) WriteHeader(code int) {
+func (w *emptyListWriter) WriteHeader(code int) {
 	if w.holds = code == http.StatusOK && len(w.found.Records) > 0; !w.holds {
 		w.ResponseWriter.WriteHeader(code)
 	}
 }
 
 // Write implements [http.ResponseWriter].
-func (w *withheld) Write(p []byte) (int, error) {
+func (w *emptyListWriter) Write(p []byte) (int, error) {
 	if w.holds {
 		return w.body.Write(p)
 	}
 	return w.ResponseWriter.Write(p)
 }
 
-// filled is a list with its items.
-type filled struct {
+// verbatimList encodes a list with stored records as its items.
+type verbatimList struct {
 	head, tail []byte
 	records    []*journal.Record
 }
 
-func fill(empty []byte, records []*journal.Record) (*filled, error) {
+func fill(empty []byte, records []*journal.Record) (*verbatimList, error) {
 	before, list, after, err := api.OpenEnvelope(empty)
 	if err != nil {
 		return nil, fmt.Errorf("fill a list: %w", err)
@@ -106,19 +106,18 @@ func fill(empty []byte, records []*journal.Record) (*filled, error) {
 		}
 		size += len(item)
 	}
-	return &filled{head: append(protowire.AppendVarint(bytes.Clone(before), uint64(size)), list...), tail: after, records: records}, nil
+	return &verbatimList{head: append(protowire.AppendVarint(bytes.Clone(before), uint64(size)), list...), tail: after, records: records}, nil
 }
 
 // Identifier implements [runtime.Encoder].
-func (*filled) Identifier() runtime.Identifier { return "verbatim" }
+func (*verbatimList) Identifier() runtime.Identifier { return "verbatim" }
 
-// Encode implements [runtime.Encoder]. What fails here is the client's going away, of
-// which nobody is told.
-func (f *filled) Encode(_ runtime.Object, w io.Writer) error {
-	_, gone := io.WriteString(w, api.Magic) // by itself, which lets what follows be compressed
+// Encode implements [runtime.Encoder]. It ignores write errors, which mean that the client is gone.
+func (f *verbatimList) Encode(_ runtime.Object, w io.Writer) error {
+	_, gone := io.WriteString(w, api.Magic) // a separate write, which lets the rest be compressed
 	part := f.head
 	for i := 0; i < len(f.records) && gone == nil; i++ {
-		part, _ = api.AppendItem(part, f.records[i].Value, f.records[i].Seq) // as it did in fill
+		part, _ = api.AppendItem(part, f.records[i].Value, f.records[i].Seq) // already succeeded in fill
 		if len(part) >= 8*batchBytes {
 			_, gone = w.Write(part)
 			part = part[:0]

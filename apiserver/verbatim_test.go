@@ -13,7 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-func TestListsOfWhatIsStoredAreThoseOfKubernetes(t *testing.T) {
+func TestVerbatimListsMatchKubernetesEncoding(t *testing.T) {
 	s := start(t)
 	for i := range 30 {
 		p := pod(fmt.Sprint("p", i))
@@ -35,7 +35,7 @@ func TestListsOfWhatIsStoredAreThoseOfKubernetes(t *testing.T) {
 		"namespaces/default/pods?fieldSelector=metadata.name%3Dp3", "namespaces", "nodes", "services", "configmaps",
 	} {
 		how, got := get(path, runtime.ContentTypeProtobuf+", */*")
-		wanted, want := get(path, runtime.ContentTypeProtobuf+";q=1") // with a parameter it is left to Kubernetes
+		wanted, want := get(path, runtime.ContentTypeProtobuf+";q=1") // a parameter selects Kubernetes' encoder
 		if how != wanted || !bytes.Equal(got, want) {
 			t.Errorf("%s: %s, %d bytes; want %s, %d bytes", path, how, len(got), wanted, len(want))
 		}

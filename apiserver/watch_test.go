@@ -25,8 +25,8 @@ import (
 
 const soon = 3 * time.Minute
 
-// heard reads n events as "TYPE name@version".
-func heard(t *testing.T, w watch.Interface, n int) []watch.Event {
+// receiveEvents reads n events, or fails the test.
+func receiveEvents(t *testing.T, w watch.Interface, n int) []watch.Event {
 	t.Helper()
 	var events []watch.Event
 	deadline := time.After(soon)
@@ -38,7 +38,7 @@ func heard(t *testing.T, w watch.Interface, n int) []watch.Event {
 			}
 			events = append(events, e)
 		case <-deadline:
-			t.Fatalf("heard only %v of %d", names(events), n)
+			t.Fatalf("received only %v of %d events", names(events), n)
 		}
 	}
 	return events
@@ -59,9 +59,9 @@ func names(events []watch.Event) []string {
 
 func expect(t *testing.T, w watch.Interface, want ...string) []watch.Event {
 	t.Helper()
-	events := heard(t, w, len(want))
+	events := receiveEvents(t, w, len(want))
 	if got := names(events); !slices.Equal(got, want) {
-		t.Errorf("heard %v, want %v", got, want)
+		t.Errorf("received %v, want %v", got, want)
 	}
 	return events
 }
@@ -113,9 +113,9 @@ func TestAWatchShowsEveryChangeOnceAndInOrder(t *testing.T) {
 			if gone := events[3].Object.(*corev1.ConfigMap); gone.Labels["tier"] != "x" || gone.ResourceVersion == changed.ResourceVersion {
 				t.Errorf("deleted as %+v", gone.ObjectMeta)
 			}
-			// From the middle on, again.
+			// Resume from the second event.
 			expect(t, watching(t, c, metav1.ListOptions{ResourceVersion: events[1].Object.(metav1.Object).GetResourceVersion()}), "ADDED b", "DELETED a")
-			// One object alone.
+			// Watch a single object.
 			expect(t, watching(t, c, metav1.ListOptions{ResourceVersion: list.ResourceVersion, FieldSelector: "metadata.name=b"}), "ADDED b")
 			if err := maps.Delete(t.Context(), "b", metav1.DeleteOptions{}); err != nil {
 				t.Fatal(err)
@@ -124,7 +124,7 @@ func TestAWatchShowsEveryChangeOnceAndInOrder(t *testing.T) {
 	}
 }
 
-func TestWhatLeavesASelectorIsDeletedForItsWatcher(t *testing.T) {
+func TestLeavingASelectorSendsADeletedEvent(t *testing.T) {
 	s := start(t)
 	c := s.Client("")
 	made := must[*corev1.ConfigMap](t)(c.CoreV1().ConfigMaps("default").Create(t.Context(), configMap("a"), none))
@@ -193,7 +193,7 @@ func TestWhereAWatchBegins(t *testing.T) {
 	})
 }
 
-// churn makes more changes than are remembered.
+// churn makes more changes than the hub retains for watches.
 func churn(t *testing.T, s *apiservertest.Server) {
 	t.Helper()
 	const remembered = 10000
@@ -204,7 +204,7 @@ func TestAWatchFromTooFarBackIsGone(t *testing.T) {
 	s := start(t)
 	c := s.Client("")
 	made := must[*corev1.ConfigMap](t)(c.CoreV1().ConfigMaps("default").Create(t.Context(), configMap("a"), none))
-	label(t, c, "a", "x") // forgotten as well
+	label(t, c, "a", "x") // this change is dropped too
 	churn(t, s)
 	w := watching(t, c, metav1.ListOptions{ResourceVersion: made.ResourceVersion})
 	events := expect(t, w, "ERROR Expired")
@@ -213,7 +213,7 @@ func TestAWatchFromTooFarBackIsGone(t *testing.T) {
 	}
 }
 
-func TestASlowWatcherIsCutOffAndHoldsNobodyUp(t *testing.T) {
+func TestASlowWatchExpiresWithoutBlockingWrites(t *testing.T) {
 	s := start(t)
 	made := must[*corev1.ConfigMap](t)(s.Client("").CoreV1().ConfigMaps("default").Create(t.Context(), configMap("a"), none))
 	big := configMap("big")
@@ -232,7 +232,7 @@ func TestASlowWatcherIsCutOffAndHoldsNobodyUp(t *testing.T) {
 	}
 }
 
-func TestACrowdOfWatchersHearsEverything(t *testing.T) {
+func TestManyWatchersReceiveAllEvents(t *testing.T) {
 	s := start(t)
 	c := s.Client(runtime.ContentTypeProtobuf)
 	var all []watch.Interface
@@ -243,7 +243,7 @@ func TestACrowdOfWatchersHearsEverything(t *testing.T) {
 		s.Must(configMap(fmt.Sprint("m", i)))
 	}
 	for _, w := range all {
-		for i, e := range heard(t, w, 20) {
+		for i, e := range receiveEvents(t, w, 20) {
 			if name := e.Object.(*corev1.ConfigMap).Name; name != fmt.Sprint("m", i) {
 				t.Fatalf("event %d is of %s", i, name)
 			}
@@ -251,7 +251,7 @@ func TestACrowdOfWatchersHearsEverything(t *testing.T) {
 	}
 }
 
-// Events that wait go out together, but for those of a table, whose first alone has the columns.
+// Queued events are sent in a batch, except for tables, where only the first event has the columns.
 func TestAWatchThatIsBehindGetsEachEventByItself(t *testing.T) {
 	s := start(t)
 	maps := s.Client("").CoreV1().ConfigMaps("default")

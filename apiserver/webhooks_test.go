@@ -17,7 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// hooks answers as a webhook does, by the path that it is asked at.
+// hooks starts a webhook server whose behaviour depends on the request path.
 func hooks(t *testing.T) (url string, ca []byte) {
 	t.Helper()
 	s := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -47,7 +47,7 @@ func hooks(t *testing.T) (url string, ca []byte) {
 	return s.URL, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw})
 }
 
-func TestWebhooksAreAsked(t *testing.T) {
+func TestAdmissionWebhooksAreCalled(t *testing.T) {
 	s := start(t)
 	c := s.Client("")
 	url, ca := hooks(t)
@@ -119,14 +119,14 @@ func TestPoliciesInCEL(t *testing.T) {
 	}, none))
 	maps := s.Client("").CoreV1().ConfigMaps("default")
 	dry := metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) { // a policy counts within a second or so
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) { // a policy takes effect within about a second
 		secret, refused := maps.Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "a"}, Data: map[string]string{"password": "x"}}, dry)
 		open, err := maps.Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "a"}}, dry)
 		if apierrors.IsInvalid(refused) && strings.Contains(refused.Error(), "put it into a Secret") && err == nil && open.Labels["by"] == "policy" {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("%v, %v; %v, %v", secret, refused, open, err)
+			t.Fatalf("the policies had no effect: invalid ConfigMap %v, %v; valid ConfigMap %v, %v", secret, refused, open, err)
 		}
 	}
 }

@@ -9,12 +9,12 @@ import (
 func TestYAMLAliasesCannotExceedTheBodyLimit(t *testing.T) {
 	s := start(t)
 	s.Must(configMap("a"))
-	defined(t, s, crontabs)
+	applyCRD(t, s, crontabs)
 	const (
 		custom = "/apis/stable.example.com/v1/namespaces/default/crontabs"
 		apply  = "application/apply-patch+yaml"
 	)
-	ask := asking(t, s.HTTP())
+	ask := newRequester(t, s.HTTP())
 	large := "x: &x " + strings.Repeat("x", 10_000) + "\nz: [" + strings.Repeat("*x,", 400) + "]\n"
 	for _, c := range []struct{ method, path, contentType string }{
 		{http.MethodPost, maps, "application/yaml"},
@@ -40,8 +40,8 @@ func TestYAMLAliasesCannotExceedTheBodyLimit(t *testing.T) {
 
 func TestSelfReviewsHaveASmallBodyLimit(t *testing.T) {
 	body := `{"spec":{"nonResourceAttributes":{"verb":"get","path":"/` + strings.Repeat("x", 100_000) + `"}}}`
-	code, text := asking(t, start(t).HTTP())(http.MethodPost, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", body)
+	code, text := newRequester(t, start(t).HTTP())(http.MethodPost, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", body)
 	if code != http.StatusRequestEntityTooLarge {
-		t.Errorf("%d %.200s", code, text)
+		t.Errorf("unexpected response %d %.200s", code, text)
 	}
 }

@@ -13,21 +13,19 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// accountWait is for a namespace's service account, which is made right after it.
+// accountWait limits the wait for the default ServiceAccount of a new namespace.
 const accountWait = 10 * time.Second
 
-// accountsAreMade tells whether each namespace gets a service account default and the
-// certificate that its tokens are used with: who makes the namespace kube-system makes
-// them, too.
-func accountsAreMade(s *journal.State) bool {
+// defaultAccountsEnabled reports whether namespaces get a default ServiceAccount and the CA certificate. The
+// control tree that creates them also creates kube-system.
+func defaultAccountsEnabled(s *journal.State) bool {
 	_, ok := s.Get(api.Key{Resource: "namespaces", Name: metav1.NamespaceSystem})
 	return ok
 }
 
-// account waits for the service account of a new pod, if it is its namespace's own. Of
-// a namespace that was just made it is on its way, and no pod starts without a token
-// because it was quick.
-func account(ctx context.Context, hub *journal.Hub, a kadmission.Attributes) {
+// waitForDefaultAccount waits for the default ServiceAccount if a new pod uses it. In a new namespace the account
+// may not exist yet, and the pod must not start without a token.
+func waitForDefaultAccount(ctx context.Context, hub *journal.Hub, a kadmission.Attributes) {
 	pod, ok := a.GetObject().(*core.Pod)
 	if !ok || a.GetOperation() != kadmission.Create || a.GetSubresource() != "" {
 		return
@@ -38,18 +36,18 @@ func account(ctx context.Context, hub *journal.Hub, a kadmission.Attributes) {
 	ctx, cancel := context.WithTimeout(ctx, accountWait)
 	defer cancel()
 	own := api.Key{Resource: "serviceaccounts", Namespace: a.GetNamespace(), Name: serviceaccount.DefaultServiceAccountName}
-	// If it does not come, the plugin says so.
+	// If the account does not appear, the plugin reports it.
 	_ = hub.Until(ctx, func(s *journal.State) bool {
 		_, made := s.Get(own)
-		return made || ends(s, a.GetNamespace())
+		return made || isTerminating(s, a.GetNamespace())
 	}, own.Resource, "namespaces")
 }
 
-// ends tells whether a namespace is being deleted, and gets no new account.
-func ends(s *journal.State, namespace string) bool {
+// isTerminating reports whether a namespace is being deleted, and so gets no new account.
+func isTerminating(s *journal.State, namespace string) bool {
 	r, ok := s.Get(api.Key{Resource: "namespaces", Name: namespace})
 	if !ok {
-		return false // this machine may be behind
+		return false // the replica may be stale
 	}
 	o, err := r.Object()
 	return err == nil && o.GetDeletionTimestamp() != nil

@@ -31,18 +31,18 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Config is what a Chain works with.
+// Config holds the dependencies of a Chain.
 type Config struct {
 	Hub        *journal.Hub
-	API        *rest.Config // of the API that it stands in
+	API        *rest.Config // the API server's loopback client
 	Authorizer authorizer.Authorizer
-	Done       <-chan struct{} // ends what follows changes; nil: the process does
+	Done       <-chan struct{} // stops the informers; nil: they run until the process exits
 	// BuiltIn is the API server's own validation, such as Pod Security. [Chain.Pods] calls it
 	// after mutation and before the validating plugins.
 	BuiltIn func(context.Context, kadmission.Attributes) error
 }
 
-// Chain is the plugins. It serves any number of requests at once.
+// Chain runs the admission plugins. It is safe for concurrent use.
 type Chain struct {
 	config  Config
 	members []*member
@@ -55,33 +55,33 @@ var (
 	_ kadmission.ValidationInterface = (*Chain)(nil)
 )
 
-// member is a part, and its plugin once it was needed.
+// member is a part with its lazily created plugin.
 type member struct {
 	part
 	plugin func() (kadmission.Interface, error)
 }
 
-// New returns the chain. No plugin is made before it is needed.
+// New returns a Chain. Each plugin is created on first use.
 func New(c Config) *Chain {
 	if c.Done == nil {
 		c.Done = make(chan struct{})
 	}
 	chain := &Chain{config: c}
-	follows := sync.OnceValue(func() kinformers.SharedInformerFactory { return informers.New(c.Hub) })
+	sharedInformers := sync.OnceValue(func() kinformers.SharedInformerFactory { return informers.New(c.Hub) })
 	for _, p := range parts {
 		chain.members = append(chain.members, &member{p, sync.OnceValues(func() (kadmission.Interface, error) {
-			if !p.follows {
+			if !p.needsInformers {
 				return chain.start(p, informers.Listers(c.Hub))
 			}
-			plugin, err := chain.start(p, follows())
-			follows().Start(c.Done)
+			plugin, err := chain.start(p, sharedInformers())
+			sharedInformers().Start(c.Done)
 			return plugin, err
 		})})
 	}
 	return chain
 }
 
-// start makes a plugin and gives it all that it wants.
+// start creates and initializes a plugin.
 func (c *Chain) start(p part, objects kinformers.SharedInformerFactory) (kadmission.Interface, error) {
 	client, err := kubernetes.NewForConfig(c.config.API)
 	if err != nil {
@@ -91,12 +91,12 @@ func (c *Chain) start(p part, objects kinformers.SharedInformerFactory) (kadmiss
 	if err != nil {
 		return nil, err
 	}
-	evaluators, err := install.NewQuotaConfigurationForAdmission(objects, counted)
+	evaluators, err := install.NewQuotaConfigurationForAdmission(objects, quotaResources)
 	if err != nil {
 		return nil, err
 	}
 	plugins := kadmission.NewPlugins()
-	p.from(plugins)
+	p.register(plugins)
 	return plugins.InitPlugin(p.name, nil, kadmission.PluginInitializers{
 		initializer.New(client, unstructured, objects, c.config.Authorizer, utilfeature.DefaultFeatureGate,
 			compatibility.DefaultBuildEffectiveVersion(), c.config.Done, restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(client.Discovery()))),
@@ -105,21 +105,21 @@ func (c *Chain) start(p part, objects kinformers.SharedInformerFactory) (kadmiss
 	})
 }
 
-// counted are the resources of which quotas know more than the number.
-var counted = func() *serverstorage.ResourceConfig {
+// quotaResources are the resources for which quotas track more than an object count.
+var quotaResources = func() *serverstorage.ResourceConfig {
 	r := serverstorage.NewResourceConfig()
 	r.EnableVersions(corev1.SchemeGroupVersion)
 	return r
 }()
 
-// concerns tells whether a part has something to say about a resource now.
+// concerns reports whether the plugin applies to a resource in the given state.
 func (p *part) concerns(resource string, now *journal.State) bool {
-	return (len(p.on) == 0 || slices.Contains(p.on, resource)) &&
-		(len(p.by) == 0 || slices.ContainsFunc(p.by, now.Any)) && (p.once == nil || p.once(now))
+	return (len(p.resources) == 0 || slices.Contains(p.resources, resource)) &&
+		(len(p.enabledBy) == 0 || slices.ContainsFunc(p.enabledBy, now.Any)) && (p.enabledIf == nil || p.enabledIf(now))
 }
 
-// awake are the plugins that a request concerns.
-func (c *Chain) awake(ctx context.Context, a kadmission.Attributes, yield func(kadmission.Interface) error) error {
+// forEachPlugin calls yield for each plugin that applies to a request, until one fails.
+func (c *Chain) forEachPlugin(ctx context.Context, a kadmission.Attributes, yield func(kadmission.Interface) error) error {
 	resource, now := a.GetResource().GroupResource().String(), c.config.Hub.Snapshot()
 	for _, m := range c.members {
 		if !m.concerns(resource, now) {
@@ -132,8 +132,8 @@ func (c *Chain) awake(ctx context.Context, a kadmission.Attributes, yield func(k
 		if !plugin.Handles(a.GetOperation()) {
 			continue
 		}
-		if m.waits != nil {
-			m.waits(ctx, c.config.Hub, a)
+		if m.wait != nil {
+			m.wait(ctx, c.config.Hub, a)
 		}
 		if err := yield(plugin); err != nil {
 			return err
@@ -145,12 +145,11 @@ func (c *Chain) awake(ctx context.Context, a kadmission.Attributes, yield func(k
 // Handles implements [kadmission.Interface].
 func (c *Chain) Handles(kadmission.Operation) bool { return true }
 
-// Admit implements [kadmission.MutationInterface]. A webhook may ask to see what
-// others made of the object after it.
+// Admit implements [kadmission.MutationInterface]. It runs the plugins a second time if one requests reinvocation.
 func (c *Chain) Admit(ctx context.Context, a kadmission.Attributes, o kadmission.ObjectInterfaces) error {
 	addWakeProbe(c.config.Hub.Snapshot(), a)
 	admit := func() error {
-		return c.awake(ctx, a, func(p kadmission.Interface) error {
+		return c.forEachPlugin(ctx, a, func(p kadmission.Interface) error {
 			if m, ok := p.(kadmission.MutationInterface); ok {
 				return c.recordCall(ctx, p, a, m.Admit(ctx, a, o))
 			}
@@ -167,7 +166,7 @@ func (c *Chain) Admit(ctx context.Context, a kadmission.Attributes, o kadmission
 
 // Validate implements [kadmission.ValidationInterface].
 func (c *Chain) Validate(ctx context.Context, a kadmission.Attributes, o kadmission.ObjectInterfaces) error {
-	return c.awake(ctx, a, func(p kadmission.Interface) error {
+	return c.forEachPlugin(ctx, a, func(p kadmission.Interface) error {
 		if v, ok := p.(kadmission.ValidationInterface); ok {
 			return c.recordCall(ctx, p, a, v.Validate(ctx, a, o))
 		}

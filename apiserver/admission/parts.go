@@ -27,21 +27,20 @@ import (
 
 // part is one of Kubernetes' admission plugins.
 type part struct {
-	name string
-	from func(*kadmission.Plugins)
-	on   []string // the resources whose requests it looks at; none: all
-	// by are the resources that it goes by: while there is no object of them it has
-	// nothing to say, and is not even made. None: it always has.
-	by []string
-	// once tells more exactly from when on it is needed; nil: by does.
-	once func(*journal.State) bool
-	// waits returns when there is what a request needs, and others are about to make;
-	// at the latest when ctx ends. Nil: there is nothing of the kind.
-	waits func(context.Context, *journal.Hub, kadmission.Attributes)
-	// follows tells one that hears of changes; the others read the replica when asked.
-	follows bool
-	// each tells one to which the pods of a controller are not alike.
-	each bool
+	name      string
+	register  func(*kadmission.Plugins)
+	resources []string // the resources that the plugin checks; empty: all
+	// enabledBy are the resources that configure the plugin. It is neither created nor run until such an object
+	// exists. If empty, the plugin is always enabled.
+	enabledBy []string
+	// enabledIf is an optional further condition for running the plugin.
+	enabledIf func(*journal.State) bool
+	// wait, if set, blocks until controllers have created the objects that a request needs, or the context is done.
+	wait func(context.Context, *journal.Hub, kadmission.Attributes)
+	// needsInformers is set if the plugin watches for changes. The others read the replica on demand.
+	needsInformers bool
+	// perPod is set if the plugin's result can differ between identical pods of one controller.
+	perPod bool
 }
 
 const (
@@ -54,28 +53,28 @@ const (
 	storageClasses     = "storageclasses.storage.k8s.io"
 )
 
-// parts stand in the order of Kubernetes. What it has besides is either the API
-// server's own (namespaces that end, Pod Security) or not meant for Troupe:
+// parts lists the plugins in Kubernetes' order. The API server implements namespace lifecycle and Pod Security
+// itself.
 //
-//   - DefaultTolerationSeconds: how long pods wait for a silent machine is the
-//     cluster's setting, which a toleration on each pod would override.
-//   - TaintNodesByCondition: a machine registers when it can run pods.
+// DefaultTolerationSeconds is omitted because the eviction delay for an unreachable node is a cluster setting,
+// which a toleration on each pod would override. TaintNodesByCondition is omitted because a node registers only
+// when it can run pods.
 var parts = []part{
-	{name: limitranger.PluginName, from: limitranger.Register, by: []string{"limitranges"}},
-	{name: serviceaccount.PluginName, from: serviceaccount.Register, on: []string{"pods"}, once: accountsAreMade, waits: account},
-	{name: priority.PluginName, from: priority.Register, on: []string{"pods", "priorityclasses.scheduling.k8s.io"}},
-	{name: setdefault.PluginName, from: setdefault.Register, on: []string{claims}, by: []string{storageClasses}},
-	{name: storageobjectinuseprotection.PluginName, from: storageobjectinuseprotection.Register, on: []string{claims, "persistentvolumes", "volumeattributesclasses.storage.k8s.io"}},
-	{name: resize.PluginName, from: resize.Register, on: []string{claims}},
-	{name: runtimeclass.PluginName, from: runtimeclass.Register, on: []string{"pods"}},
-	{name: podresize.PluginName, from: podresize.Register, on: []string{"pods"}},
-	{name: approval.PluginName, from: approval.Register, on: []string{requests}},
-	{name: signing.PluginName, from: signing.Register, on: []string{requests}},
-	{name: subjectrestriction.PluginName, from: subjectrestriction.Register, on: []string{requests}},
-	{name: defaultingressclass.PluginName, from: defaultingressclass.Register, on: []string{"ingresses.networking.k8s.io"}, by: []string{"ingressclasses.networking.k8s.io"}},
-	{name: mutating.PluginName, from: mutating.Register, by: []string{mutatingPolicies}, follows: true, each: true},
-	{name: mutatingwebhook.PluginName, from: mutatingwebhook.Register, by: []string{mutatingHooks}, follows: true, each: true},
-	{name: validating.PluginName, from: validating.Register, by: []string{validatingPolicies}, follows: true, each: true},
-	{name: validatingwebhook.PluginName, from: validatingwebhook.Register, by: []string{validatingHooks}, follows: true, each: true},
-	{name: resourcequota.PluginName, from: resourcequota.Register, by: []string{"resourcequotas"}, each: true},
+	{name: limitranger.PluginName, register: limitranger.Register, enabledBy: []string{"limitranges"}},
+	{name: serviceaccount.PluginName, register: serviceaccount.Register, resources: []string{"pods"}, enabledIf: defaultAccountsEnabled, wait: waitForDefaultAccount},
+	{name: priority.PluginName, register: priority.Register, resources: []string{"pods", "priorityclasses.scheduling.k8s.io"}},
+	{name: setdefault.PluginName, register: setdefault.Register, resources: []string{claims}, enabledBy: []string{storageClasses}},
+	{name: storageobjectinuseprotection.PluginName, register: storageobjectinuseprotection.Register, resources: []string{claims, "persistentvolumes", "volumeattributesclasses.storage.k8s.io"}},
+	{name: resize.PluginName, register: resize.Register, resources: []string{claims}},
+	{name: runtimeclass.PluginName, register: runtimeclass.Register, resources: []string{"pods"}},
+	{name: podresize.PluginName, register: podresize.Register, resources: []string{"pods"}},
+	{name: approval.PluginName, register: approval.Register, resources: []string{requests}},
+	{name: signing.PluginName, register: signing.Register, resources: []string{requests}},
+	{name: subjectrestriction.PluginName, register: subjectrestriction.Register, resources: []string{requests}},
+	{name: defaultingressclass.PluginName, register: defaultingressclass.Register, resources: []string{"ingresses.networking.k8s.io"}, enabledBy: []string{"ingressclasses.networking.k8s.io"}},
+	{name: mutating.PluginName, register: mutating.Register, enabledBy: []string{mutatingPolicies}, needsInformers: true, perPod: true},
+	{name: mutatingwebhook.PluginName, register: mutatingwebhook.Register, enabledBy: []string{mutatingHooks}, needsInformers: true, perPod: true},
+	{name: validating.PluginName, register: validating.Register, enabledBy: []string{validatingPolicies}, needsInformers: true, perPod: true},
+	{name: validatingwebhook.PluginName, register: validatingwebhook.Register, enabledBy: []string{validatingHooks}, needsInformers: true, perPod: true},
+	{name: resourcequota.PluginName, register: resourcequota.Register, enabledBy: []string{"resourcequotas"}, perPod: true},
 }

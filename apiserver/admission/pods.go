@@ -22,21 +22,21 @@ import (
 	"github.com/troupe-sh/troupe/api/kubescheme"
 )
 
-// Pods admits the pods that an actor creates, with the same steps as a client's create request.
-// Pods of one owner come from one template, so the first result is reused for all of them
-// unless a webhook, policy or quota could tell them apart.
+// Pods admits the pods that an actor creates, with the same steps as a client's create request. Pods of one owner
+// come from one template, so the first result is reused for all of them unless a webhook, policy or quota could
+// tell them apart.
 //
-// Under a quota one passes at a time, and the actor asks again for the others: a recount
-// forgets what is admitted and not yet written.
+// In a namespace with a quota, only one pod is admitted per call, and the actor retries the others. A recount of
+// the quota's usage would miss pods that are admitted but not yet written.
 func (c *Chain) Pods(ctx context.Context, changes []command.Change) (may, refused []command.Change, why []command.Result) {
 	now := c.config.Hub.Snapshot()
-	each := slices.ContainsFunc(c.members, func(m *member) bool { return m.each && m.concerns("pods", now) })
+	each := slices.ContainsFunc(c.members, func(m *member) bool { return m.perPod && m.concerns("pods", now) })
 	var first struct {
 		like *corev1.Pod
 		is   *corev1.Pod
 		err  error
 	}
-	counted := map[string]bool{} // namespaces with a quota, in which one has had its turn
+	counted := map[string]bool{} // namespaces with a quota in which a pod has been processed
 	for _, change := range changes {
 		pod, ok := change.Object.(*corev1.Pod)
 		if !ok || change.Op != command.Create {
@@ -58,7 +58,7 @@ func (c *Chain) Pods(ctx context.Context, changes []command.Change) (may, refuse
 			refused, why = append(refused, change), append(why, command.Result{Err: first.err})
 			continue
 		}
-		change.Key, change.Object = api.KeyOf(first.is), first.is // which the registry does not change
+		change.Key, change.Object = api.KeyOf(first.is), first.is // safe to share: the registry does not modify it
 		may = append(may, change)
 	}
 	return may, refused, why
@@ -69,7 +69,7 @@ func sameOwner(a, b *corev1.Pod) bool {
 	return of != nil && is != nil && of.UID == is.UID
 }
 
-// objects are the kinds, for plugins that convert them.
+// objects gives plugins the scheme for converting objects.
 var objects = kadmission.NewObjectInterfacesFromScheme(kubescheme.Scheme)
 
 // pod returns the pod to store. It follows Kubernetes' create handler: mutating admission,

@@ -9,7 +9,7 @@ import (
 	evaluators "k8s.io/kubernetes/pkg/quota/v1/evaluator/core"
 )
 
-// quotas tells a plugin what objects count for.
+// quotas passes the quota configuration to the plugins that want it.
 type quotas struct{ quota.Configuration }
 
 // Initialize implements [kadmission.PluginInitializer].
@@ -19,8 +19,8 @@ func (q quotas) Initialize(p kadmission.Interface) {
 	}
 }
 
-// Evaluators implements [quota.Configuration]. That of resource claims is one that
-// follows nothing: no device class stands for an extended resource here.
+// Evaluators implements [quota.Configuration]. The ResourceClaim evaluator needs no informers, because no
+// DeviceClass maps to an extended resource in Troupe.
 func (q quotas) Evaluators() []quota.Evaluator {
 	return append(q.Configuration.Evaluators(), evaluators.NewResourceClaimEvaluator(nil, extendedresourcecache.NewExtendedResourceCache(klog.Background()), nil, nil))
 }

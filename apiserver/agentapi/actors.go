@@ -21,7 +21,7 @@ import (
 
 // ListActors implements [messages.AgentServer].
 func (s *Server) ListActors(_ context.Context, q *messages.ListActors) (*messages.ActorList, error) {
-	like, err := matching(q.GetMatch())
+	like, err := pathMatcher(q.GetMatch())
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
@@ -45,8 +45,8 @@ func (s *Server) ListActors(_ context.Context, q *messages.ListActors) (*message
 	return l, nil
 }
 
-// matching tells which paths a question means.
-func matching(match string) (func(path string) bool, error) {
+// pathMatcher returns a filter for actor paths. match is a substring, or a glob with * and **.
+func pathMatcher(match string) (func(path string) bool, error) {
 	if !strings.Contains(match, "*") {
 		return func(path string) bool { return strings.Contains(path, match) }, nil
 	}
@@ -58,8 +58,8 @@ func matching(match string) (func(path string) bool, error) {
 	return like.MatchString, nil
 }
 
-// hottest are the first n of each order: by the age of what waits, by the slowest
-// message, by restarts. What is nothing is not hot.
+// hottest returns the union of the top n actors by oldest queued message, mailbox length, slowest message and
+// restarts. Zero values do not count.
 func hottest(all []supervise.Status, n int) []supervise.Status {
 	hot := map[string]supervise.Status{}
 	for _, heat := range []func(supervise.Status) int64{

@@ -27,11 +27,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// maxMessage is the largest message taken in: an object, as large as a request
-// of REST may be, and what stands around it.
+// maxMessage limits incoming messages: the largest REST body plus overhead.
 const maxMessage = 4 << 20
 
-// auditedImage says in the audit log what a call about an image was about.
+// auditedImage is the audit annotation that names the images of a call.
 const auditedImage = "troupe.sh/image"
 
 // Trees are the supervision trees of the agent, as [supervise.Running] shows them.
@@ -40,25 +39,25 @@ type Trees interface {
 	Fail(path string) error
 }
 
-// Deps are what the answers come from.
+// Deps holds the dependencies of a Server.
 type Deps struct {
 	Version *messages.Version
-	Trees   func() []Trees // those that run now
+	Trees   func() []Trees // returns the running trees
 	Runtime container.Runtime
 	Catalog Catalog // nil: all images are local to the node
-	// Pull pulls an image, once for all who want it, and tells how far it is.
+	// Pull pulls an image and reports progress to step. Concurrent callers share one pull.
 	Pull func(ctx context.Context, name string, auth container.Auth, step func(container.Step)) (container.Image, error)
-	// Usage is what this machine and its pods use.
+	// Usage returns the resource usage of this node and its pods.
 	Usage func(context.Context) (*pod.Usage, error)
-	// UsagePast is what one of its pods has used, or without a UID the machine.
+	// UsagePast returns the usage history of a local pod, or of the node if the UID is empty.
 	UsagePast func(context.Context, types.UID) (*pod.UsagePast, error)
-	// Connections are how many are opened to services, each namespace/name.
+	// Connections returns the rate of new connections to Services, given as namespace/name.
 	Connections func(ctx context.Context, services []string) (map[string]netproxy.Rate, error)
-	// Spans are what is remembered of traces; nil: nothing.
+	// Spans holds recent trace spans. It can be nil.
 	Spans *tracing.Recorder
-	// Relay brings calls to other nodes' agents; nil where there are none.
+	// Relay forwards calls to other nodes. It is nil in a single-node cluster.
 	Relay *Relay
-	// Allow says why who asks may not call a method; nil: everybody may call all.
+	// Allow returns an error if the caller is not authorized for a method. If nil, all calls are allowed.
 	Allow func(ctx context.Context, method string) error
 	Level *slog.LevelVar // of Log; nil: it cannot be changed
 	Log   *slog.Logger
@@ -114,13 +113,12 @@ func (s *Server) recovered(method string, err *error) {
 	}
 }
 
-// RegisterService implements [grpc.ServiceRegistrar]: another service answers
-// beside this one.
+// RegisterService implements [grpc.ServiceRegistrar].
 func (s *Server) RegisterService(d *grpc.ServiceDesc, impl any) { s.grpc.RegisterService(d, impl) }
 
 // ServeHTTP answers gRPC calls that came in over HTTP/2.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if s.here(w, r) {
+	if s.localOrForward(w, r) {
 		s.grpc.ServeHTTP(w, r)
 	}
 }
@@ -146,9 +144,9 @@ func (s *Server) RestartActor(ctx context.Context, m *messages.RestartActor) (*m
 
 // LoadImage implements [messages.AgentServer].
 func (s *Server) LoadImage(up grpc.ClientStreamingServer[messages.ImagePart, messages.ImageList]) error {
-	loaded, warning, err := s.load(up.Context(), &parts{up: up})
+	loaded, warning, err := s.load(up.Context(), &archiveReader{up: up})
 	if err != nil {
-		return refused("load image", err)
+		return runtimeStatus("load image", err)
 	}
 	answer := withWarning(list(loaded), warning)
 	var names []string
@@ -159,13 +157,13 @@ func (s *Server) LoadImage(up grpc.ClientStreamingServer[messages.ImagePart, mes
 	return up.SendAndClose(answer)
 }
 
-// parts reads an archive from the messages that bring it.
-type parts struct {
+// archiveReader reads an image archive from a gRPC stream.
+type archiveReader struct {
 	up   grpc.ClientStreamingServer[messages.ImagePart, messages.ImageList]
 	rest []byte
 }
 
-func (p *parts) Read(b []byte) (int, error) {
+func (p *archiveReader) Read(b []byte) (int, error) {
 	for len(p.rest) == 0 {
 		m, err := p.up.Recv()
 		if err != nil {
@@ -178,13 +176,13 @@ func (p *parts) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-var _ io.Reader = (*parts)(nil)
+var _ io.Reader = (*archiveReader)(nil)
 
 // ListImages implements [messages.AgentServer].
 func (s *Server) ListImages(ctx context.Context, _ *messages.ListImages) (*messages.ImageList, error) {
 	present, err := s.d.Runtime.Images(ctx)
 	if err != nil {
-		return nil, refused("list images", err)
+		return nil, runtimeStatus("list images", err)
 	}
 	return list(present), nil
 }
@@ -194,7 +192,7 @@ func (s *Server) PullImage(m *messages.PullImage, down grpc.ServerStreamingServe
 	audit.AddAuditAnnotation(down.Context(), auditedImage, m.Name)
 	auth := container.Auth{Username: m.Username, Password: m.Password}
 	pulled, err := s.d.Pull(down.Context(), m.Name, auth, func(now container.Step) {
-		// One that does not arrive ends the call's context, and so the pull.
+		// A failed send cancels the call's context, and with it the pull.
 		_ = down.Send(&messages.PullStep{
 			Layers: int64(now.Layers), LayersHere: int64(now.LayersHere), Bytes: now.Bytes, BytesHere: now.BytesHere,
 		})
@@ -203,11 +201,11 @@ func (s *Server) PullImage(m *messages.PullImage, down grpc.ServerStreamingServe
 		return status.Errorf(codes.NotFound, "%v", err)
 	}
 	if err != nil {
-		return refused(fmt.Sprintf("image %q", m.Name), err)
+		return runtimeStatus(fmt.Sprintf("image %q", m.Name), err)
 	}
 	warning, err := s.pulled(down.Context(), m.Name)
 	if err != nil {
-		return refused(fmt.Sprintf("remove the cluster image %q", m.Name), err)
+		return runtimeStatus(fmt.Sprintf("remove the cluster image %q", m.Name), err)
 	}
 	return down.Send(&messages.PullStep{Image: withWarning(list([]container.Image{pulled}), warning).Images[0]})
 }
@@ -232,7 +230,7 @@ func (s *Server) SetLogLevel(_ context.Context, m *messages.SetLogLevel) (*messa
 		}
 	}
 	if next != before {
-		s.d.Level.Set(min(before, next)) // of the two, the one that more is said at
+		s.d.Level.Set(min(before, next)) // log the change at the more verbose level
 		s.d.Log.Info("log level changed", "from", before, "to", next)
 		s.d.Level.Set(next)
 	}
@@ -257,8 +255,8 @@ func firstName(i *messages.Image) string {
 	return i.Id
 }
 
-// refused is a runtime's error with its code on the wire.
-func refused(what string, err error) error {
+// runtimeStatus converts a container runtime error to a gRPC status.
+func runtimeStatus(what string, err error) error {
 	code := codes.Internal
 	switch {
 	case errors.Is(err, container.ErrNotFound):

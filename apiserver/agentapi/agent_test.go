@@ -174,7 +174,7 @@ type failing struct{ err error }
 
 func (f failing) Read([]byte) (int, error) { return 0, f.err }
 
-func TestNobodyAnswers(t *testing.T) {
+func TestAMissingSocketReturnsErrNoAgent(t *testing.T) {
 	c, err := sdk.Dial(filepath.Join(t.TempDir(), "none.sock"))
 	if err != nil {
 		t.Fatal(err)

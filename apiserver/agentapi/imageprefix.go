@@ -25,7 +25,7 @@ func (s *Server) removeByNameOrPrefix(ctx context.Context, m *messages.RemoveIma
 	}
 	images, err := s.d.Runtime.Images(ctx)
 	if err != nil {
-		return nil, refused("list images", err)
+		return nil, runtimeStatus("list images", err)
 	}
 	switch images = slices.DeleteFunc(images, func(i container.Image) bool { return !strings.HasPrefix(i.ID, "sha256:"+match[1]) }); len(images) {
 	case 0:

@@ -55,16 +55,16 @@ func (s *Server) removeImage(ctx context.Context, m *messages.RemoveImage) (*mes
 	if s.d.Catalog != nil && !m.NodeOnly && !namesNode(ctx) {
 		var err error
 		if withdrawn, result.Warning, err = s.d.Catalog.Withdraw(ctx, m.Name); err != nil {
-			return nil, refused(fmt.Sprintf("remove the cluster image %q (add --node to remove only one node's copy)", m.Name), err)
+			return nil, runtimeStatus(fmt.Sprintf("remove the cluster image %q (add --node to remove only one node's copy)", m.Name), err)
 		}
 	}
 	switch err := s.d.Runtime.RemoveImage(ctx, m.Name); {
 	case err == nil, withdrawn && errors.Is(err, container.ErrNotFound):
 		return result, nil
 	case errors.Is(err, container.ErrNotFound), errors.Is(err, container.ErrInvalid):
-		return nil, refused(fmt.Sprintf("image %q", m.Name), err)
+		return nil, runtimeStatus(fmt.Sprintf("image %q", m.Name), err)
 	default:
-		return nil, refused(fmt.Sprintf("remove image %q", m.Name), err)
+		return nil, runtimeStatus(fmt.Sprintf("remove image %q", m.Name), err)
 	}
 }
 

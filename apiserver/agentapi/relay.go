@@ -18,23 +18,22 @@ import (
 )
 
 const (
-	nodeHeader    = "Troupe-Node"       // for whom a call is
-	relayedHeader = "Troupe-Relayed-By" // who has passed it on; that is not done twice
+	nodeHeader    = "Troupe-Node"       // the target node
+	relayedHeader = "Troupe-Relayed-By" // the node that forwarded the call; prevents a second hop
 )
 
-// Relay is how calls for other nodes' agents get there.
+// Relay configures the forwarding of calls to other nodes' agents.
 type Relay struct {
 	// Address is where another node's agent listens, HOST:PORT.
 	Address func(node string) (string, error)
-	// Transport speaks HTTP/2 with other machines, and shows them what this one is.
+	// Transport uses HTTP/2 and authenticates as this node.
 	Transport http.RoundTripper
-	// Connect is a connection to another node's agent, for whoever closes it.
+	// Connect opens a connection to another node's agent. The caller must close it.
 	Connect func(node string, options ...grpc.DialOption) (*grpc.ClientConn, error)
 }
 
-// here tells whether a call is for this agent; if not it has been answered, by
-// the agent that it is for, or with why that was not possible.
-func (s *Server) here(w http.ResponseWriter, r *http.Request) bool {
+// localOrForward reports whether a call is for this node. If not, it forwards the call or writes an error.
+func (s *Server) localOrForward(w http.ResponseWriter, r *http.Request) bool {
 	node, own := r.Header.Get(nodeHeader), s.d.Version.GetNode()
 	if node == "" || node == own {
 		return true
@@ -64,7 +63,7 @@ func (s *Server) here(w http.ResponseWriter, r *http.Request) bool {
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.SetURL(&url.URL{Scheme: "https", Host: address})
 			p.Out.Header.Set(relayedHeader, own)
-			p.Out.Header.Set("Te", "trailers") // which gRPC asks for, and a proxy takes away
+			p.Out.Header.Set("Te", "trailers") // gRPC requires this hop-by-hop header
 		},
 		// No FlushInterval: streams are flushed anyway, and the headers of an error must end the stream.
 		Transport: s.d.Relay.Transport,

@@ -38,7 +38,7 @@ func listen(t *testing.T, d Deps) string {
 	return l.Addr().String()
 }
 
-// plain is a transport to such agents, at which https stands for none.
+// plain returns a transport that sends https requests without TLS.
 func plain() http.RoundTripper {
 	p := new(http.Protocols)
 	p.SetUnencryptedHTTP2(true)
@@ -93,13 +93,13 @@ func TestCallsForOtherNodes(t *testing.T) {
 	}
 	v, u, err := ask(entry, "b")
 	if err != nil || v.Node != "b" {
-		t.Errorf("another: %v, %v", v, err)
+		t.Errorf("call for another node: %v, %v", v, err)
 	}
 	if d := cmp.Diff(used, DecodeUsage(u)); d != "" {
 		t.Error(d)
 	}
 	if v, _, err := ask(entry, "a"); err != nil || v.Node != "a" {
-		t.Errorf("itself: %v, %v", v, err)
+		t.Errorf("call for the local node: %v, %v", v, err)
 	}
 	for _, c := range []struct {
 		at, node string
@@ -114,7 +114,7 @@ func TestCallsForOtherNodes(t *testing.T) {
 	} {
 		for range 20 { // an early flush of the headers would lose the code only sometimes
 			if _, _, err := ask(c.at, c.node); status.Code(err) != c.want {
-				t.Fatalf("%s: %v", c.node, err)
+				t.Fatalf("call for node %s has the wrong code: %v", c.node, err)
 			}
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// mostWritten are the spans that are told of one object: its last changes.
-const mostWritten = 100
+// maxObjectSpans is how many of an object's latest writes are returned.
+const maxObjectSpans = 100
 
 // ListSpans implements [messages.AgentServer].
 func (s *Server) ListSpans(_ context.Context, q *messages.ListSpans) (*messages.SpanList, error) {
@@ -24,7 +24,7 @@ func (s *Server) ListSpans(_ context.Context, q *messages.ListSpans) (*messages.
 		return nil, status.Errorf(codes.InvalidArgument, "the trace ID is %d bytes, expected 16", len(q.Trace))
 	case q.GetObject() != "":
 		found = s.d.Spans.Wrote(q.Object)
-		found = found[:min(len(found), mostWritten)]
+		found = found[:min(len(found), maxObjectSpans)]
 	default:
 		return nil, status.Error(codes.InvalidArgument, "specify a trace or an object")
 	}

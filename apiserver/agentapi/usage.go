@@ -24,7 +24,7 @@ func (s *Server) GetUsage(ctx context.Context, _ *messages.GetUsage) (*messages.
 	return EncodeUsage(u), nil
 }
 
-// EncodeUsage is a usage as it goes to another machine.
+// EncodeUsage converts u to its wire format.
 func EncodeUsage(u *pod.Usage) *messages.MachineUsage {
 	m := &messages.MachineUsage{Machine: encodeRates(u.Node)}
 	for uid, p := range u.Pods {
@@ -42,7 +42,7 @@ func encodeRates(r pod.Rates) *messages.Rates {
 	return &messages.Rates{Nanocores: r.CPU, Memory: r.Memory, Time: timestamppb.New(r.At), Window: durationpb.New(r.Window)}
 }
 
-// DecodeUsage is what another machine has said.
+// DecodeUsage is the inverse of [EncodeUsage].
 func DecodeUsage(m *messages.MachineUsage) *pod.Usage {
 	u := &pod.Usage{Node: decodeRates(m.GetMachine()), Pods: map[types.UID]pod.PodUsage{}}
 	for _, p := range m.GetPods() {

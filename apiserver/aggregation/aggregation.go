@@ -34,27 +34,26 @@ import (
 	"github.com/troupe-sh/troupe/internal/memfile"
 )
 
-// Config is what a Server stands on.
+// Config holds the dependencies of a Server.
 type Config struct {
 	Hub        *journal.Hub
 	Storage    generic.RESTOptionsGetter
-	Client     *rest.Config // of the API that it is a part of
+	Client     *rest.Config // the API server's loopback client
 	Authorizer authorizer.Authorizer
-	Discovery  aggregated.ResourceManager // learns which groups there are
-	Unknown    http.Handler               // answers a request for what nobody has
-	// Identity is what other servers know this one by: a certificate and its key, in PEM.
-	// Nil: there is nothing, and so this one asks none.
+	Discovery  aggregated.ResourceManager // receives the aggregated groups
+	Unknown    http.Handler               // handles unknown paths
+	// Identity returns the front proxy's client certificate and key in PEM. If nil, the aggregator never starts.
 	Identity func() ([]byte, error)
 	Log      *slog.Logger
 }
 
-// Server passes requests on.
+// Server proxies requests to extension API servers.
 type Server struct {
 	*ondemand.Part
 	hub *journal.Hub
 }
 
-// New returns a Server of which nothing runs.
+// New returns a Server that is not yet started.
 func New(c Config) *Server {
 	return &Server{hub: c.Hub, Part: ondemand.New(ondemand.Config{
 		What: "the API aggregator", Hub: c.Hub, Resource: api.APIServices, Log: c.Log, Begin: c.begin,
@@ -73,13 +72,13 @@ func New(c Config) *Server {
 func service(r *journal.Record) *apiregistrationv1.APIService {
 	o, err := r.Object()
 	if err != nil {
-		return nil // what the journal holds was decoded when it was written
+		return nil // not expected: the record was decoded when it was written
 	}
 	s, _ := o.(*apiregistrationv1.APIService)
 	return s
 }
 
-// For is the APIService by which another server has a version of a group; nil: none has.
+// For returns the APIService that delegates gv to an extension API server, or nil.
 func (s *Server) For(gv schema.GroupVersion) *apiregistrationv1.APIService {
 	if gv.Group == "" || gv.Group == apiregistrationv1.GroupName {
 		return nil
@@ -94,7 +93,7 @@ func (s *Server) For(gv schema.GroupVersion) *apiregistrationv1.APIService {
 	return nil
 }
 
-// Unavailable says why the server behind an APIService cannot be asked; "": it can.
+// Unavailable returns why the server behind an APIService is unavailable, or "" if it is available.
 func Unavailable(of *apiregistrationv1.APIService) string {
 	what := fmt.Sprintf("%s/%s is served by the service %s in namespace %s, which ", of.Spec.Group, of.Spec.Version, of.Spec.Service.Name, of.Spec.Service.Namespace)
 	switch c := helper.GetAPIServiceConditionByType(of, apiregistrationv1.Available); {
@@ -106,12 +105,11 @@ func Unavailable(of *apiregistrationv1.APIService) string {
 	return ""
 }
 
-// listing is the hook of Kubernetes' aggregator after which it knows all servers and their resources.
-const listing = "apiservice-discovery-controller"
+// discoveryHook is the post-start hook after which the aggregator knows all servers and their resources.
+const discoveryHook = "apiservice-discovery-controller"
 
-// begin starts the aggregator with its controllers, which ask the servers what they have,
-// and write into APIServices whether they answer. Each machine that serves the API has
-// them, as in Kubernetes.
+// begin starts the aggregator and its discovery and availability controllers. As in Kubernetes, every API server
+// runs them.
 func (own *Config) begin(ctx context.Context) (http.Handler, error) {
 	server, err := own.build(ctx)
 	if err != nil {
@@ -121,7 +119,7 @@ func (own *Config) begin(ctx context.Context) (http.Handler, error) {
 		return nil, err
 	}
 	server.GenericAPIServer.RunPostStartHooks(ctx)
-	return server.GenericAPIServer.Handler.Director, ondemand.Begun(ctx, server.GenericAPIServer.Handler.NonGoRestfulMux, listing)
+	return server.GenericAPIServer.Handler.Director, ondemand.Begun(ctx, server.GenericAPIServer.Handler.NonGoRestfulMux, discoveryHook)
 }
 
 // identityFile returns the path of a file that has the current [Config.Identity] until ctx ends.
@@ -148,7 +146,7 @@ func (own *Config) build(ctx context.Context) (*apiserver.APIAggregator, error) 
 	c.ExternalAddress = "localhost:443"
 	c.LoopbackClientConfig = own.Client
 	c.EffectiveVersion = compatibility.DefaultBuildEffectiveVersion()
-	c.BuildHandlerChainFunc = func(h http.Handler, _ *genericapiserver.Config) http.Handler { return h } // ours stands before
+	c.BuildHandlerChainFunc = func(h http.Handler, _ *genericapiserver.Config) http.Handler { return h } // Troupe's filters have already run
 	c.RESTOptionsGetter = own.Storage
 	c.MergedResourceConfig = serverstorage.NewResourceConfig()
 	c.MergedResourceConfig.EnableVersions(apiregistrationv1.SchemeGroupVersion)

@@ -55,8 +55,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// TB is what a Server needs of a test: the part of [testing.TB] that an example
-// can offer too.
+// TB is the subset of [testing.TB] that a Server needs. Examples can implement it too.
 type TB interface {
 	Helper()
 	Errorf(format string, args ...any)
@@ -67,14 +66,14 @@ type TB interface {
 	Output() io.Writer
 }
 
-// Server is an API at work.
+// Server is a running test API server.
 type Server struct {
 	Journal *model.Journal
 	Store   *storage.Store
 	API     *apiserver.Server
 	Audit   *auditlog.Log // without a policy, until a test sets one
 	Socket  string        // where it listens
-	Runtime *fake.Runtime // nothing runs there by itself
+	Runtime *fake.Runtime // no node tree starts containers in it
 	CA      *pki.CA       // the cluster's
 	Tokens  *tokens.Issuer
 
@@ -96,7 +95,7 @@ type Server struct {
 	http  *http.Server // at Socket
 }
 
-// Node is the machine that it claims to run on.
+// Node is the node name that the server reports.
 const Node = "n1"
 
 const answerTimeout = time.Minute
@@ -154,7 +153,7 @@ func startControl(t TB, streams apiserver.Streams, run []guests.Guest, options [
 	}
 }
 
-// noStreams is the live side of pods that run nowhere.
+// noStreams rejects all pod streams.
 type noStreams struct{}
 
 func (noStreams) ServeLog(w http.ResponseWriter, _ *http.Request, _ *corev1.Pod, _ *corev1.PodLogOptions) {
@@ -254,7 +253,7 @@ func (s *Server) Up() {
 	s.agent.Lead(actors.ControlDeps{
 		Admit:    s.agent.Admit,
 		Seal:     func(_ api.Key, value []byte) []byte { return value },
-		Patience: liveness.Patience{Silence: 10 * time.Minute}, // its machines say nothing
+		Patience: liveness.Patience{Silence: 10 * time.Minute}, // test nodes send no heartbeats
 		Guests:   s.guests,
 		Signer:   func() *pki.Authority { return pki.InitialAuthority(s.signer()) },
 	})
@@ -282,8 +281,8 @@ func (s *Server) Up() {
 	s.http, _ = s.listen("unix", s.Socket)
 }
 
-// Down ends the agent as a kill does: connections break, and what was under way
-// gets no answer. The journal stays.
+// Down stops the agent as if it were killed: connections break, and requests in flight get no response. The
+// journal is kept.
 func (s *Server) Down() {
 	s.t.Helper()
 	_ = s.http.Close()
@@ -291,7 +290,7 @@ func (s *Server) Down() {
 	s.agent.System.Shutdown()
 }
 
-// Actors are how the control tree's actors fare.
+// Actors returns the status of the control tree's actors.
 func (s *Server) Actors() []supervise.Status {
 	if tree := s.agent.Control(); tree != nil {
 		return tree.Actors()
@@ -299,20 +298,20 @@ func (s *Server) Actors() []supervise.Status {
 	return nil
 }
 
-// Admit asks the rules as a controller does.
+// Admit runs admission on changes, as a controller does.
 func (s *Server) Admit(ctx context.Context, changes []command.Change) (may, refused []command.Change, why []command.Result) {
 	return s.agent.Admit(ctx, changes)
 }
 
-// Measure lets the node and its pods use that.
+// Measure sets the resource usage that the node reports.
 func (s *Server) Measure(u *pod.Usage) { s.usage.Store(u) }
 
-// Commit asks the registry, as an agent does.
+// Commit sends c to the registry actor.
 func (s *Server) Commit(ctx context.Context, c *command.Commit) (*command.Committed, error) {
 	return s.agent.Asker().Commit(ctx, c)
 }
 
-// Must stores a new object beside the API.
+// Must creates an object, bypassing the REST API. It fails the test on error.
 func (s *Server) Must(o api.Object) api.Object {
 	s.t.Helper()
 	prepared, err := strategy.Prepare(o)
@@ -322,7 +321,7 @@ func (s *Server) Must(o api.Object) api.Object {
 	return s.Change(command.Change{Op: command.Create, Key: api.KeyOf(prepared), Object: prepared})
 }
 
-// Change writes beside the API, as an actor does.
+// Change commits c as an actor does, bypassing the REST API.
 func (s *Server) Change(c command.Change) api.Object {
 	s.t.Helper()
 	done, err := s.commit(c)
@@ -358,7 +357,7 @@ func (s *Server) listen(network, address string) (*http.Server, net.Addr) {
 	return server, l.Addr()
 }
 
-// Config leads a client to the socket.
+// Config returns a client configuration for the socket.
 func (s *Server) Config() *rest.Config {
 	return &rest.Config{
 		Host: "http://localhost",
@@ -370,7 +369,7 @@ func (s *Server) Config() *rest.Config {
 	}
 }
 
-// Client speaks JSON or whatever content type is given.
+// Client returns a clientset that uses contentType, or the default if that is empty.
 func (s *Server) Client(contentType string) *kubernetes.Clientset {
 	s.t.Helper()
 	c := s.Config()
@@ -390,7 +389,7 @@ func (s *Server) HTTP() *http.Client {
 	return &http.Client{Transport: transport}
 }
 
-// commit asks until there is an answer: on a busy machine that takes a while.
+// commit retries until the outcome is known, which can take a while on a busy host.
 func (s *Server) commit(changes ...command.Change) (*command.Committed, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), answerTimeout)
 	defer cancel()
@@ -405,7 +404,7 @@ func (s *Server) commit(changes ...command.Change) (*command.Committed, error) {
 	return done, err
 }
 
-// Churn makes n changes of one object, beside the API.
+// Churn creates o and updates it n times, bypassing the REST API.
 func (s *Server) Churn(o *corev1.ConfigMap, n int) {
 	s.t.Helper()
 	s.Must(o)

@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/informers"
 )
 
-func TestAnInformerHasTheReplicasOwnObjects(t *testing.T) {
+func TestAnInformerSharesTheReplicasObjects(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	maps := s.Client("").CoreV1().ConfigMaps("default")
 	create := func(name string) {
@@ -106,6 +106,6 @@ func TestPodsAreListedByLabelsAsClientGoListsThem(t *testing.T) {
 		}
 	}
 	if got := names(ours, labels.Nothing()); got != "" {
-		t.Errorf("nothing is %q", got)
+		t.Errorf("labels.Nothing selects %q", got)
 	}
 }

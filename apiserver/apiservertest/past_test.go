@@ -29,13 +29,13 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// asked puts a time into each request.
-type asked struct {
+// pastTransport adds the header Troupe-At to each request.
+type pastTransport struct {
 	http.RoundTripper
 	at time.Time
 }
 
-func (a asked) RoundTrip(r *http.Request) (*http.Response, error) {
+func (a pastTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Header.Set("Troupe-At", a.at.Format(time.RFC3339Nano))
 	return a.RoundTripper.RoundTrip(r)
@@ -44,7 +44,7 @@ func (a asked) RoundTrip(r *http.Request) (*http.Response, error) {
 func clientAt(t *testing.T, s *apiservertest.Server, at time.Time) *kubernetes.Clientset {
 	t.Helper()
 	c := s.Config()
-	c.Wrap(func(rt http.RoundTripper) http.RoundTripper { return asked{rt, at} })
+	c.Wrap(func(rt http.RoundTripper) http.RoundTripper { return pastTransport{rt, at} })
 	client, err := kubernetes.NewForConfig(c)
 	if err != nil {
 		t.Fatal(err)
@@ -56,8 +56,7 @@ func configMap(name, value string) *corev1.ConfigMap {
 	return &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"app": name}}, Data: map[string]string{"value": value}}
 }
 
-// moment returns a time between what was and what comes, which the history has in
-// milliseconds.
+// moment returns a time that separates earlier from later changes, at the history's resolution of one millisecond.
 func moment() time.Time {
 	now := time.Now()
 	for time.Now().UnixMilli() == now.UnixMilli() {
@@ -66,7 +65,7 @@ func moment() time.Time {
 	return now
 }
 
-func TestClientsReadWhatWas(t *testing.T) {
+func TestClientsReadPastStates(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	ctx := t.Context()
 	now := s.Client("").CoreV1()
@@ -98,7 +97,7 @@ func TestClientsReadWhatWas(t *testing.T) {
 		want    int
 	}{{metav1.ListOptions{}, 2}, {metav1.ListOptions{Limit: 1}, 2}, {metav1.ListOptions{LabelSelector: "app=b"}, 1}, {metav1.ListOptions{FieldSelector: "metadata.name=b"}, 1}} {
 		if l, err := was.ConfigMaps("default").List(ctx, o.options); err != nil || len(l.Items) != o.want || l.Continue != "" {
-			t.Errorf("%+v: %d, %v", o.options, len(l.Items), err)
+			t.Errorf("list with %+v returned %d items, %v", o.options, len(l.Items), err)
 		}
 	}
 	secret, err := was.Secrets("default").Get(ctx, "s", metav1.GetOptions{})
@@ -157,8 +156,8 @@ func server(t *testing.T, node string, hub *journal.Hub, others map[string]messa
 	return messages.NewHistoryClient(conn)
 }
 
-// A server that came later knows less, and one that is none knows nothing.
-func TestWhoKnowsMoreIsAsked(t *testing.T) {
+// A server that joined later has a shorter history, and a worker node has none.
+func TestTheMostCompleteHistoryIsUsed(t *testing.T) {
 	ctx := t.Context()
 	apply := func(s *journal.State, value string, at time.Time) *journal.State {
 		c := configMap("a", value)
@@ -185,25 +184,25 @@ func TestWhoKnowsMoreIsAsked(t *testing.T) {
 	for name, c := range map[string]messages.HistoryClient{"whole": whole, "part": part, "none": none} {
 		l, err := c.ListChanges(ctx, &messages.ListChanges{Key: key})
 		if err != nil || len(l.Changes) != 3 || l.Node != "whole" {
-			t.Errorf("%s: %v, %v", name, l, err)
+			t.Errorf("%s: got %v, %v; want 3 changes from the server whole", name, l, err)
 		}
 		parts, err := c.ReadPast(ctx, &messages.ReadPast{Key: key, Time: timestamppb.New(start.Add(5 * time.Second))})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if p, err := parts.Recv(); err != nil || len(p.Objects) != 1 || !strings.Contains(string(p.Objects[0].Object), "1") {
-			t.Errorf("%s: %v, %v", name, p, err)
+			t.Errorf("%s: got %v, %v; want the first version", name, p, err)
 		}
 	}
 	if l, err := part.ListChanges(ctx, &messages.ListChanges{Key: key, Own: true}); err != nil || len(l.Changes) != 1 {
-		t.Errorf("what it knows itself: %v, %v", l, err)
+		t.Errorf("own history: %v, %v; want 1 change", l, err)
 	}
 	if _, err := alone.ListChanges(ctx, &messages.ListChanges{Key: key}); status.Code(err) != codes.Unavailable {
-		t.Errorf("nobody to ask: %v", err)
+		t.Errorf("without servers: %v, want Unavailable", err)
 	}
 }
 
-func TestWhatCannotBeAsked(t *testing.T) {
+func TestInvalidHistoryQueriesAreRejected(t *testing.T) {
 	s := past.New(past.Config{})
 	for want, key := range map[string]*messages.ObjectKey{
 		"key.resource is empty":          {Name: "a"},

@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/reach"
 )
 
-func TestWhereAServiceIs(t *testing.T) {
+func TestResolveServiceEndpoint(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	ports := []corev1.ServicePort{{Name: "https", Port: 443, TargetPort: intstr.FromInt32(8443)}}
 	s.Must(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "hook"}, Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.7", ClusterIPs: []string{"10.96.0.7"}, Ports: ports}})

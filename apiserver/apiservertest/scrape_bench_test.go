@@ -14,8 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 )
 
-// BenchmarkPages reads the pages of an agent that knows many pods, and says how long
-// they are.
+// BenchmarkPages scrapes an agent with many pods, and reports the size of the responses.
 func BenchmarkPages(b *testing.B) {
 	for _, pods := range []int{1000, 150_000} {
 		s := apiservertest.Start(b, nil)

@@ -24,7 +24,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container/fake"
 )
 
-// read is the answer to a client that takes a type.
+// read gets path with the given Accept header.
 func read(t *testing.T, s *apiservertest.Server, path, accept string) (kind, text string) {
 	t.Helper()
 	q, err := http.NewRequest(http.MethodGet, "http://agent"+path, nil)
@@ -39,24 +39,24 @@ func read(t *testing.T, s *apiservertest.Server, path, accept string) (kind, tex
 	defer r.Body.Close()
 	b, err := io.ReadAll(r.Body)
 	if err != nil || r.StatusCode != http.StatusOK {
-		t.Fatalf("%s: %s, %v: %s", path, r.Status, err, b)
+		t.Fatalf("GET %s: %s, %v: %s", path, r.Status, err, b)
 	}
 	return r.Header.Get("Content-Type"), string(b)
 }
 
-// page is one as Prometheus' own parser has it, by families.
+// page scrapes path and parses the response with Prometheus' parser.
 func page(t *testing.T, s *apiservertest.Server, path string) map[string]*dto.MetricFamily {
 	t.Helper()
 	_, text := read(t, s, path, "text/plain")
 	p := expfmt.NewTextParser(model.LegacyValidation)
 	all, err := p.TextToMetricFamilies(strings.NewReader(text))
 	if err != nil {
-		t.Fatalf("%s: %v\n%s", path, err, text)
+		t.Fatalf("parse %s: %v\n%s", path, err, text)
 	}
 	return all
 }
 
-// value is that of the one series of a family whose labels are as given: "NAME=VALUE".
+// value returns the value of the only series in a family with the given labels, each NAME=VALUE.
 func value(t *testing.T, all map[string]*dto.MetricFamily, family string, labels ...string) float64 {
 	t.Helper()
 	var found []float64
@@ -80,19 +80,18 @@ func value(t *testing.T, all map[string]*dto.MetricFamily, family string, labels
 	return found[0]
 }
 
-func TestTheFormatIsWhatIsAskedFor(t *testing.T) {
+func TestTheMetricsFormatFollowsTheAcceptHeader(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	if kind, text := read(t, s, "/metrics", "text/plain"); !strings.HasPrefix(kind, "text/plain; version=0.0.4") || !strings.Contains(text, "\ngo_goroutines ") {
-		t.Errorf("%s: %s", kind, text)
+		t.Errorf("want the text format, got %s: %s", kind, text)
 	}
 	if kind, text := read(t, s, "/metrics", "application/openmetrics-text; version=1.0.0"); !strings.HasPrefix(kind, "application/openmetrics-text") || !strings.HasSuffix(text, "# EOF\n") {
-		t.Errorf("%s: %s", kind, text)
+		t.Errorf("want OpenMetrics, got %s: %s", kind, text)
 	}
 }
 
-// TestFewSeriesHoweverManyPods: what the agent says of itself is by kind, never by
-// object.
-func TestFewSeriesHoweverManyPods(t *testing.T) {
+// The agent's own metrics are per kind, never per object.
+func TestTheSeriesCountDoesNotGrowWithPods(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	before := series(page(t, s, "/metrics"))
 	const pods = 150_000
@@ -113,7 +112,7 @@ func TestFewSeriesHoweverManyPods(t *testing.T) {
 	}
 }
 
-// fill puts pods into the replica, beside all actors.
+// fill writes pods directly into the replica.
 func fill(t testing.TB, s *apiservertest.Server, pods int, value []byte) {
 	t.Helper()
 	changes := make([]journal.Change, pods)
@@ -141,7 +140,7 @@ func series(all map[string]*dto.MetricFamily) (n int) {
 	return n
 }
 
-// run makes a pod of a running container on the machine of s.
+// run creates a pod with a running container on the node of s.
 func run(t *testing.T, s *apiservertest.Server, name string) *corev1.Pod {
 	t.Helper()
 	s.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: apiservertest.Node}})
@@ -171,7 +170,7 @@ func run(t *testing.T, s *apiservertest.Server, name string) *corev1.Pod {
 	return p
 }
 
-func TestWhatIsUsed(t *testing.T) {
+func TestResourceUsageEndpoints(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	p := run(t, s, "web")
 	for _, path := range []string{"/metrics/cadvisor", "/api/v1/nodes/n1/proxy/metrics/cadvisor", "/api/v1/nodes/n1:10250/proxy/metrics/cadvisor"} {
@@ -196,18 +195,18 @@ func TestWhatIsUsed(t *testing.T) {
 	}
 	if len(sum.Pods) != 1 || sum.Pods[0].PodRef.UID != string(p.UID) || len(sum.Pods[0].Containers) != 1 || *sum.Pods[0].Containers[0].Memory.WorkingSetBytes != 3<<20 ||
 		sum.Node.NodeName != apiservertest.Node || sum.Node.CPU.UsageCoreNanoSeconds == nil {
-		t.Errorf("%s", text)
+		t.Errorf("unexpected summary: %s", text)
 	}
 }
 
-func TestStatesOfObjects(t *testing.T) {
+func TestObjectStateMetrics(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	p := run(t, s, "web")
 	s.Must(&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "key"}, StringData: map[string]string{"k": "hunter2"}, Data: map[string][]byte{"d": []byte("hunter2")}})
 	all := page(t, s, "/metrics/state")
 	for phase, want := range map[string]float64{"Running": 1, "Pending": 0} {
 		if got := value(t, all, "kube_pod_status_phase", "namespace=default", "pod=web", "phase="+phase); got != want {
-			t.Errorf("%s: %v", phase, got)
+			t.Errorf("kube_pod_status_phase for %s is %v", phase, got)
 		}
 	}
 	value(t, all, "kube_pod_info", "pod=web", "node=n1")
@@ -219,7 +218,7 @@ func TestStatesOfObjects(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	fill(t, s, 2000, encoded) // what is long is packed on the way
+	fill(t, s, 2000, encoded) // enough to be compressed in chunks
 	if got := len(page(t, s, "/metrics/state")["kube_pod_info"].GetMetric()); got != 2001 {
 		t.Errorf("%d pods of 2001", got)
 	}
@@ -235,6 +234,6 @@ func TestTargets(t *testing.T) {
 	}
 	want := `[{"targets":["agent"],"labels":{"__meta_troupe_path":"","node":"n1"}},{"targets":["agent"],"labels":{"__meta_troupe_path":"/api/v1/nodes/n2/proxy","node":"n2"}}]` + "\n"
 	if kind, text := read(t, s, "/metrics/targets", "*/*"); kind != "application/json" || text != want {
-		t.Errorf("%s: %s", kind, text)
+		t.Errorf("unexpected targets, as %s: %s", kind, text)
 	}
 }

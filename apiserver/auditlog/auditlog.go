@@ -15,16 +15,16 @@ import (
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 )
 
-// Config is what a Log goes by.
+// Config configures a Log.
 type Config struct {
-	Policy *audit.Policy // nil: nothing is written down
+	Policy *audit.Policy // nil disables the log
 	File   File
 }
 
-// Log is the audit log, or none as long as it has no policy. A nil one never has.
+// Log is the audit log. It is disabled while it has no policy, or if it is nil.
 type Log struct {
 	log *slog.Logger
-	mu  sync.Mutex // held while it changes
+	mu  sync.Mutex // serializes Set
 	now atomic.Pointer[state]
 }
 
@@ -33,11 +33,10 @@ type state struct {
 	file   *file
 }
 
-// New returns a Log that writes nothing yet. What becomes of it is told to log.
+// New returns a disabled Log that reports its own failures to log.
 func New(log *slog.Logger) *Log { return &Log{log: log} }
 
-// Set changes what is written, and where. The error says why that is not possible;
-// then all is as before.
+// Set replaces the configuration. On error, the previous one stays in effect.
 func (l *Log) Set(c Config) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -61,7 +60,7 @@ func (l *Log) Set(c Config) error {
 	return nil
 }
 
-// Close writes what still waits, if the disk takes it soon.
+// Close flushes queued events, waiting only briefly for the disk.
 func (l *Log) Close() { _ = l.Set(Config{}) }
 
 // On tells whether there is a policy.
@@ -75,7 +74,7 @@ func (l *Log) ProcessEvents(events ...*audit.Event) bool {
 	}
 	for _, e := range events {
 		if o := e.ObjectRef; o != nil && e.ResponseStatus != nil && confidential(o.APIGroup, o.Resource, o.Subresource) {
-			// Why a request is wrong may be said in the words of its body.
+			// The error message could quote the request body.
 			e.ResponseStatus = &metav1.Status{Status: e.ResponseStatus.Status, Reason: e.ResponseStatus.Reason, Code: e.ResponseStatus.Code}
 		}
 		s.file.add(e)
@@ -83,8 +82,8 @@ func (l *Log) ProcessEvents(events ...*audit.Event) bool {
 	return true
 }
 
-// EvaluatePolicyRule implements [sink.PolicyRuleEvaluator]. Of requests whose bodies
-// hold secrets it says who and what at most, whatever the policy asks for.
+// EvaluatePolicyRule implements [sink.PolicyRuleEvaluator]. Requests whose bodies hold secrets are capped at the
+// Metadata level, regardless of the policy.
 func (l *Log) EvaluatePolicyRule(a authorizer.Attributes) sink.RequestAuditConfig {
 	s := l.now.Load()
 	if s == nil {

@@ -16,7 +16,7 @@ import (
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 )
 
-// disk takes what its test lets it.
+// disk is a writer that a test can make fail or block.
 type disk struct {
 	bytes.Buffer
 	full    error
@@ -40,7 +40,7 @@ func event(id string) *audit.Event {
 	return &audit.Event{Level: audit.LevelMetadata, Stage: audit.StageResponseComplete, Verb: id}
 }
 
-func TestAFullDiskLosesEventsAndSaysHowMany(t *testing.T) {
+func TestEventsLostToAFullDiskAreCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var said bytes.Buffer
 		d := &disk{full: errors.New("no space left")}
@@ -63,20 +63,20 @@ func TestAFullDiskLosesEventsAndSaysHowMany(t *testing.T) {
 	})
 }
 
-func TestABlockedDiskHoldsNothingUp(t *testing.T) {
+func TestABlockedDiskDoesNotBlockRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var said bytes.Buffer
 		d := &disk{blocked: make(chan struct{})}
 		f := begin(File{Path: "a"}, d, slog.New(slog.NewTextHandler(&said, nil)))
 		large := event("large")
 		large.RequestObject = &runtime.Unknown{Raw: make([]byte, 1<<20)}
-		for i := range 2 * most / eventSize {
+		for i := range 2 * maxQueuedBytes / eventSize {
 			f.add(event("small"))
 			if i%1000 == 0 {
 				f.add(large)
 			}
 		}
-		if waits := f.waiting.Load(); waits > most+2<<20 {
+		if waits := f.waiting.Load(); waits > maxQueuedBytes+2<<20 {
 			t.Errorf("%d bytes wait", waits)
 		}
 		at := time.Now()
@@ -88,7 +88,7 @@ func TestABlockedDiskHoldsNothingUp(t *testing.T) {
 	})
 }
 
-func TestAFullLogIsPutAside(t *testing.T) {
+func TestAFullLogIsRotated(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "new", "audit.log")
 	l := New(slog.New(slog.NewTextHandler(t.Output(), nil)))
 	p := &audit.Policy{Rules: []audit.PolicyRule{{Level: audit.LevelRequest}}}
@@ -103,13 +103,13 @@ func TestAFullLogIsPutAside(t *testing.T) {
 	l.Close()
 	files, err := filepath.Glob(filepath.Dir(path) + "/*")
 	if err != nil || len(files) != 2 {
-		t.Errorf("%v, %v", files, err)
+		t.Errorf("files %v, %v; want the log and one rotated file", files, err)
 	}
 	if i, err := os.Stat(path); err != nil || i.Mode().Perm() != 0o600 {
-		t.Errorf("%v, %v", i, err)
+		t.Errorf("stat returned %v, %v; want mode 0600", i, err)
 	}
 	if l.On() {
-		t.Error("it is on when it is closed")
+		t.Error("the log is still enabled after Close")
 	}
 	if err := l.Set(Config{Policy: p, File: File{Path: filepath.Dir(path)}}); err == nil || l.On() {
 		t.Errorf("a directory as log: %v", err)

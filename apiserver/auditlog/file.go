@@ -19,43 +19,42 @@ import (
 	jsonlog "k8s.io/apiserver/plugin/pkg/audit/log"
 )
 
-// File is where events go, and how long they are kept: a file that is full is put
-// aside under its name with the time.
+// File configures the log file. A full file is rotated to a name with a timestamp.
 type File struct {
 	Path       string
 	MaxSize    int // megabytes
-	MaxAge     int // days that a file put aside is kept; 0: forever
-	MaxBackups int // how many of them are kept; 0: all
+	MaxAge     int // days to keep a rotated file; 0: forever
+	MaxBackups int // rotated files to keep; 0: all
 }
 
 const (
-	most      = 16 << 20 // bytes that wait to be written; what comes then is lost
-	eventSize = 1 << 10  // of an event without what it is about
-	closeWait = 2 * time.Second
-	sayEvery  = time.Minute
+	maxQueuedBytes = 16 << 20 // further events are dropped
+	eventSize      = 1 << 10  // estimate for an event without its bodies
+	closeWait      = 2 * time.Second
+	reportInterval = time.Minute
 )
 
-// file is a File at work, with the queue before it.
+// file is an open log file with its write queue.
 type file struct {
 	File
 	queue   sink.Backend
-	end     chan struct{} // closed: what waits is written, and nothing more comes
+	end     chan struct{} // closed to drain and stop the queue
 	out     io.WriteCloser
-	torn    bool // the last line is not whole
+	torn    bool // the last line is incomplete
 	log     *slog.Logger
 	waiting atomic.Int64
 
-	mu   sync.Mutex
-	lost int
-	why  error
-	said time.Time
+	mu         sync.Mutex
+	lost       int
+	lastErr    error
+	reportedAt time.Time
 }
 
 func open(f File, log *slog.Logger) (*file, error) {
 	if err := os.MkdirAll(filepath.Dir(f.Path), 0o755); err != nil {
 		return nil, fmt.Errorf("audit log: %w", err)
 	}
-	// No waiting: a pipe that nobody reads is an error.
+	// With O_NONBLOCK, a pipe without a reader fails instead of blocking.
 	try, err := os.OpenFile(f.Path, os.O_CREATE|os.O_WRONLY|os.O_APPEND|unix.O_NONBLOCK, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("audit log: %w", err)
@@ -69,13 +68,13 @@ func open(f File, log *slog.Logger) (*file, error) {
 func begin(f File, out io.WriteCloser, log *slog.Logger) *file {
 	w := &file{File: f, end: make(chan struct{}), out: out, log: log}
 	w.queue = buffered.NewBackend(
-		written{jsonlog.NewBackend(w, jsonlog.FormatJson, auditv1.SchemeGroupVersion), w},
-		buffered.BatchConfig{BufferSize: most/eventSize + 1, MaxBatchSize: 1})
+		accountingBackend{jsonlog.NewBackend(w, jsonlog.FormatJson, auditv1.SchemeGroupVersion), w},
+		buffered.BatchConfig{BufferSize: maxQueuedBytes/eventSize + 1, MaxBatchSize: 1})
 	_ = w.queue.Run(w.end) // which never fails
 	return w
 }
 
-// size is about what an event takes while it waits.
+// size estimates the memory of a queued event.
 func size(e *audit.Event) int64 {
 	n := eventSize
 	if e.RequestObject != nil {
@@ -88,22 +87,22 @@ func size(e *audit.Event) int64 {
 }
 
 func (f *file) add(e *audit.Event) {
-	if f.waiting.Load() >= most {
-		f.lose(fmt.Errorf("the write queue is full (%d MiB)", most>>20))
+	if f.waiting.Load() >= maxQueuedBytes {
+		f.lose(fmt.Errorf("the write queue is full (%d MiB)", maxQueuedBytes>>20))
 		return
 	}
 	f.waiting.Add(size(e))
 	f.queue.ProcessEvents(e)
 }
 
-// written takes off what no longer waits.
-type written struct {
+// accountingBackend subtracts processed events from file.waiting.
+type accountingBackend struct {
 	sink.Backend
 	f *file
 }
 
 // ProcessEvents implements [sink.Sink].
-func (w written) ProcessEvents(events ...*audit.Event) bool {
+func (w accountingBackend) ProcessEvents(events ...*audit.Event) bool {
 	done := w.Backend.ProcessEvents(events...)
 	for _, e := range events {
 		w.f.waiting.Add(-size(e))
@@ -125,30 +124,30 @@ func (f *file) Write(line []byte) (int, error) {
 		return len(line), nil
 	}
 	f.torn = false
-	f.say(false)
+	f.reportLost(false)
 	return len(line), nil
 }
 
 func (f *file) lose(why error) {
 	f.mu.Lock()
 	f.lost++
-	f.why = why
+	f.lastErr = why
 	f.mu.Unlock()
-	f.say(false)
+	f.reportLost(false)
 }
 
-// say tells of what was lost, once in a while and at the end.
-func (f *file) say(last bool) {
+// reportLost logs the number of lost events, at most once per reportInterval unless last is set.
+func (f *file) reportLost(last bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.lost == 0 || !last && time.Since(f.said) < sayEvery {
+	if f.lost == 0 || !last && time.Since(f.reportedAt) < reportInterval {
 		return
 	}
-	f.log.Error("audit events lost", "count", f.lost, "file", f.Path, "error", f.why)
-	f.lost, f.said = 0, time.Now()
+	f.log.Error("audit events lost", "count", f.lost, "file", f.Path, "error", f.lastErr)
+	f.lost, f.reportedAt = 0, time.Now()
 }
 
-// close waits a little for what is still to be written.
+// close flushes the queue, waiting at most closeWait.
 func (f *file) close() {
 	close(f.end)
 	done := make(chan struct{})
@@ -164,5 +163,5 @@ func (f *file) close() {
 	case <-time.After(closeWait):
 		f.lose(fmt.Errorf("%d KiB were still unwritten at shutdown", f.waiting.Load()>>10))
 	}
-	f.say(true)
+	f.reportLost(true)
 }

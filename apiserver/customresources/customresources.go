@@ -32,20 +32,20 @@ import (
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
 
-// Config is what a Server stands on.
+// Config holds the dependencies of the custom resource server.
 type Config struct {
 	Hub        *journal.Hub
 	Storage    generic.RESTOptionsGetter
-	Client     *rest.Config // of the API that it is a part of
+	Client     *rest.Config // the API server's loopback client
 	Admit      admission.Interface
 	Authorizer authorizer.Authorizer
 	MaxBody    int64
-	Discovery  aggregated.ResourceManager // learns which groups there are
-	Unknown    http.Handler               // answers a request for what is not defined
+	Discovery  aggregated.ResourceManager // receives the groups of CRDs
+	Unknown    http.Handler               // handles paths that no CRD defines
 	Log        *slog.Logger
 }
 
-// New returns the part that answers requests for custom resources, of which nothing runs.
+// New returns the custom resource server, not yet started.
 func New(c Config) *ondemand.Part {
 	return ondemand.New(ondemand.Config{
 		What: "the custom resource server", Hub: c.Hub, Resource: api.Definitions, Log: c.Log,
@@ -54,14 +54,13 @@ func New(c Config) *ondemand.Part {
 }
 
 const (
-	synced  = "crd-informer-synced"             // a hook that ends the process when it is cancelled
-	listing = "start-apiextensions-controllers" // the hook after which discovery has all that is defined
+	syncedHook    = "crd-informer-synced"             // exits the process if it is cancelled
+	discoveryHook = "start-apiextensions-controllers" // after this hook, discovery lists all CRDs
 )
 
-// begin starts Kubernetes' server with its controllers, which look after the names and
-// conditions of definitions, and delete what a definition leaves behind. Each machine
-// that serves the API has them: they agree, since each write names the version that
-// it is about.
+// begin starts Kubernetes' apiextensions server. Its controllers maintain the names and conditions of CRDs, and
+// delete the objects of a deleted CRD. Every API server runs them, which is safe because each write has a
+// resourceVersion precondition.
 func (c *Config) begin(ctx context.Context) (http.Handler, error) {
 	server, err := c.build()
 	if err != nil {
@@ -77,7 +76,7 @@ func (c *Config) begin(ctx context.Context) (http.Handler, error) {
 		config: c, discovery: server.GenericAPIServer.Handler.Director,
 		handlers: ondemand.Cache[http.Handler]{Idle: handlerIdle},
 	}
-	return rt, ondemand.Begun(ctx, server.GenericAPIServer.Handler.NonGoRestfulMux, listing)
+	return rt, ondemand.Begun(ctx, server.GenericAPIServer.Handler.NonGoRestfulMux, discoveryHook)
 }
 
 // outlines is the transport of Kubernetes' controllers, which need no schemas. The one that
@@ -99,7 +98,7 @@ func (own *Config) build() (*apiextensions.CustomResourceDefinitions, error) {
 	c.LoopbackClientConfig = rest.CopyConfig(own.Client)
 	c.LoopbackClientConfig.Transport = outlines{own.Client.Transport}
 	c.EffectiveVersion = compatibility.DefaultBuildEffectiveVersion()
-	c.BuildHandlerChainFunc = func(h http.Handler, _ *genericapiserver.Config) http.Handler { return h } // ours stands before
+	c.BuildHandlerChainFunc = func(h http.Handler, _ *genericapiserver.Config) http.Handler { return h } // Troupe's filters have already run
 	c.RESTOptionsGetter = own.Storage
 	c.MergedResourceConfig = apiextensions.DefaultAPIResourceConfigSource()
 	c.AdmissionControl = own.Admit
@@ -107,7 +106,7 @@ func (own *Config) build() (*apiextensions.CustomResourceDefinitions, error) {
 	c.MaxRequestBodyBytes = own.MaxBody
 	c.AggregatedDiscoveryGroupManager = own.Discovery
 	c.EnableMetrics, c.EnableProfiling, c.EnableIndex = false, false, false
-	c.DisabledPostStartHooks.Insert(synced)
+	c.DisabledPostStartHooks.Insert(syncedHook)
 	namer := openapinamer.NewDefinitionNamer(apiextensions.Scheme)
 	c.SkipOpenAPIInstallation = true // also disables the controllers that build every CRD's document in advance
 	c.OpenAPIV3Config = genericapiserver.DefaultOpenAPIV3Config(openapi.GetOpenAPIDefinitions, namer)

@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/model"
 )
 
-func TestOnlySeveralMachinesWaitForEachOther(t *testing.T) {
+func TestOnlyASingleNodeSkipsTheDelayAfterANewCRD(t *testing.T) {
 	j := model.New(model.Options{Decode: api.Decode})
 	s := &Config{Hub: j.Hub()}
 	join := func(name string) {
@@ -25,7 +25,7 @@ func TestOnlySeveralMachinesWaitForEachOther(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// early is how much earlier a definition seems to be established.
+	// early returns by how much noPause backdates a CRD.
 	early := func(ago time.Duration) time.Duration {
 		t.Helper()
 		was := time.Now().Add(-ago)
@@ -41,13 +41,13 @@ func TestOnlySeveralMachinesWaitForEachOther(t *testing.T) {
 	}
 	join("n1")
 	if got := early(0); got != pause {
-		t.Errorf("alone: %s", got)
+		t.Errorf("single node: backdated by %s, want the whole pause", got)
 	}
 	if got := early(time.Minute); got != 0 {
-		t.Errorf("alone, and a minute ago: %s", got)
+		t.Errorf("single node, old CRD: backdated by %s, want 0", got)
 	}
 	join("n2")
 	if got := early(0); got != 0 {
-		t.Errorf("beside another machine: %s", got)
+		t.Errorf("two nodes: backdated by %s, want 0", got)
 	}
 }

@@ -15,11 +15,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// actors is the page of a machine's supervision trees, or of what stands below one
-// actor.
+// actors is the page of a node's supervision trees, or of one actor's subtree.
 type actors struct {
 	Node   string
-	Nodes  []string // whose may be looked at
+	Nodes  []string // the nodes that can be selected
 	At     string   // the actor; empty: all trees
 	Above  []cell
 	Self   *messages.Actor
@@ -27,7 +26,7 @@ type actors struct {
 	Search string
 	Open   []string // the families that the user has expanded
 	Totals string
-	Slow   *table // of all machines
+	Slow   *table // the slowest actors of all nodes
 	Table  table
 	Pages  pages
 	Error  string
@@ -41,7 +40,7 @@ const (
 	recently = time.Hour
 )
 
-// What is long for an actor: messages that wait, and time.
+// The mailbox length and the duration from which an actor counts as behind.
 const (
 	longMailbox = 1000
 	longWait    = 5 * time.Second
@@ -78,7 +77,7 @@ func waiting(a *messages.Actor) string {
 	return s
 }
 
-// slowest are the actors of all machines that took longest for one message.
+// slowest lists the actors of all nodes that took longest to handle a message.
 func (p *Page) slowest(ctx context.Context) *table {
 	const most = 8
 	t := table{Caption: "Slowest on all nodes", Columns: []column{
@@ -115,18 +114,18 @@ func mean(a *messages.Actor) string {
 	return took(a.GetBusy().AsDuration() / time.Duration(a.Handled))
 }
 
-// branch is an actor with what stands below it.
+// branch is an actor with its descendants.
 type branch struct {
 	*messages.Actor
 	state    state
 	below    []*branch
-	all      int // actors below, at any depth
+	all      int // the number of descendants
 	worst    level
-	waiting  int64 // messages, its own and theirs
+	waiting  int64 // queued messages, including the descendants'
 	restarts int64
 }
 
-// trees makes branches of actors, which are sorted by nothing in particular.
+// trees builds supervision trees from an unsorted list of actors.
 func trees(actors []*messages.Actor) []*branch {
 	// A supervisor's path is a prefix of its children's, so it sorts before them.
 	actors = slices.SortedFunc(slices.Values(actors), func(a, b *messages.Actor) int { return strings.Compare(a.Path, b.Path) })
@@ -215,7 +214,7 @@ func (p *Page) actors(r *http.Request) (view, error) {
 	if a.At != "" || a.Search != "" {
 		size = pageSize
 	}
-	rows, a.Pages = cutTo(size, "actors", asked, rows)
+	rows, a.Pages = paginateBy(size, "actors", asked, rows)
 	for _, l := range rows {
 		a.Table.Rows = append(a.Table.Rows, l.row(a.Node))
 	}

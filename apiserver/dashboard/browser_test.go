@@ -21,8 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// browser is Chromium with one page, told what to do by the pipe that it has for
-// that. It reaches nothing but this machine's loopback.
+// browser is Chromium with one page, controlled through its DevTools pipe. It can reach only loopback.
 type browser struct {
 	t       *testing.T
 	to      *os.File
@@ -31,7 +30,7 @@ type browser struct {
 	last    int
 }
 
-// answer is what comes out of the pipe: the answer to a call, or an event.
+// answer is a DevTools response or event.
 type answer struct {
 	ID     int             `json:"id"`
 	Method string          `json:"method"`
@@ -73,7 +72,7 @@ func browse(t *testing.T) *browser {
 	return b
 }
 
-// call has the browser do something.
+// call invokes a DevTools method.
 func (b *browser) call(method string, params, result any) {
 	b.t.Helper()
 	b.last++
@@ -115,7 +114,7 @@ func (b *browser) hear(wanted func(answer) bool) answer {
 	}
 }
 
-// open shows a page, and returns when all of it is there.
+// open navigates to url and waits until the page has loaded.
 func (b *browser) open(url string) {
 	b.t.Helper()
 	b.call("Page.navigate", map[string]any{"url": url}, nil)
@@ -124,7 +123,7 @@ func (b *browser) open(url string) {
 
 func quoted(s string) string { q, _ := json.Marshal(s); return string(q) }
 
-// eval is what a script comes to, as text.
+// eval returns the result of a script as text.
 func (b *browser) eval(script string) string {
 	b.t.Helper()
 	var r struct {
@@ -138,12 +137,12 @@ func (b *browser) eval(script string) string {
 	return fmt.Sprint(r.Result.Value)
 }
 
-// until waits for a script to come to true.
+// until waits for a script to evaluate to true.
 func (b *browser) until(script string) {
 	b.t.Helper()
 	for end := time.Now().Add(time.Minute); b.eval("!!("+script+")") != "true"; {
 		if time.Now().After(end) {
-			b.t.Fatalf("never: %s\n%s", script, b.eval("document.body.innerText"))
+			b.t.Fatalf("timed out waiting for %s\n%s", script, b.eval("document.body.innerText"))
 		}
 		b.eval("new Promise(done => setTimeout(done, 50))")
 	}
@@ -163,7 +162,7 @@ func (b *browser) press(key string) {
 	b.call("Input.dispatchKeyEvent", map[string]any{"type": "keyUp", "key": key, "windowsVirtualKeyCode": code}, nil)
 }
 
-// size is that of the window; dark is what its user likes.
+// size sets the viewport and the preferred colour scheme.
 func (b *browser) size(width, height int, dark bool) {
 	b.t.Helper()
 	b.call("Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600}, nil)
@@ -174,8 +173,7 @@ func (b *browser) size(width, height int, dark bool) {
 	b.call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": scheme}}}, nil)
 }
 
-// picture writes what is shown into the folder that PICTURES names, for somebody to
-// look at.
+// picture saves a screenshot in the directory $PICTURES, if that is set.
 func (b *browser) picture(name string) {
 	b.t.Helper()
 	dir := os.Getenv("PICTURES")
@@ -246,8 +244,8 @@ func watchTree(t *testing.T, w *world, b *browser, at string) {
 	}
 }
 
-// TestInABrowser uses the page as people do: by keyboard alone, while it changes,
-// and on a phone. PICTURES=FOLDER keeps pictures of every page.
+// TestInABrowser covers keyboard navigation, live updates and the phone layout. PICTURES=DIR saves a screenshot of
+// every page.
 func TestInABrowser(t *testing.T) {
 	w := busy(t)
 	s := httptest.NewServer(as(admin, w.page))
@@ -310,7 +308,7 @@ func TestInABrowser(t *testing.T) {
 	focus := func() string { return b.eval("document.activeElement.textContent") }
 	b.press("Tab")
 	if f := focus(); f != "Skip to content" {
-		t.Errorf("first comes %q", f)
+		t.Errorf("%q has the first focus, want the skip link", f)
 	}
 	b.press("Enter")
 	b.press("Tab")
@@ -336,13 +334,13 @@ func TestInABrowser(t *testing.T) {
 	for focus() != "payments-0" {
 		b.press("Tab")
 	}
-	w.put(waits(w.pod("default", "about-payments", "n1", nil), "ErrImagePull", "", w.ago(0))) // which comes before it
+	w.put(waits(w.pod("default", "about-payments", "n1", nil), "ErrImagePull", "", w.ago(0))) // sorts before the focused row
 	b.until("document.querySelectorAll('tbody tr').length == 2")
 	if f := focus(); f != "payments-0" {
 		t.Errorf("after the page has changed %q has the focus", f)
 	}
 	if said := b.eval("document.getElementById('said').textContent"); said != "" {
-		t.Errorf("it says %q", said)
+		t.Errorf("unexpected status message %q", said)
 	}
 	s.CloseClientConnections()
 	s.Close()

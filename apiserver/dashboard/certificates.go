@@ -49,7 +49,7 @@ func (p *Page) listCertificates(r *http.Request) view {
 	found := slices.DeleteFunc(p.certificateUses(search.namespace), func(u certificateUse) bool {
 		return !search.labelled(u.by) || len(search.words) > 0 && !matches(search.words, append([]string{u.by.GetNamespace() + "/" + u.by.GetName(), u.secret.Name}, u.hosts...)...)
 	})
-	shown, pages := cut(certificatesPage, asked, found)
+	shown, pages := paginate(certificatesPage, asked, found)
 	var users []api.Object
 	for _, u := range shown {
 		users = append(users, u.by)

@@ -40,7 +40,7 @@ func (p *Page) claimDetails(ctx context.Context, claims []*corev1.PersistentVolu
 	if len(scopes) > 1 && p.Hub.viewer.CanList(api.Claims, "") {
 		scopes = []string{""}
 	}
-	ctx, cancel := context.WithTimeout(ctx, 4*answerWait)
+	ctx, cancel := context.WithTimeout(ctx, 4*nodeTimeout)
 	defer cancel()
 	for _, namespace := range scopes {
 		// After an error the PVCs are listed without their usage and backups.
@@ -68,7 +68,7 @@ func volumeUsage(c *corev1.PersistentVolumeClaim, v *messages.VolumeSummary) cel
 	if v == nil || v.Used == nil || capacity == 0 {
 		return cell{Text: size(capacity), More: "usage unknown"}
 	}
-	return cell{Bar: used(*v.Used, persistent.UsableSize(capacity, *v.Used, v.Available), size(*v.Used)+" of "+size(capacity))}
+	return cell{Bar: usageBar(*v.Used, persistent.UsableSize(capacity, *v.Used, v.Available), size(*v.Used)+" of "+size(capacity))}
 }
 
 func lastBackup(v *messages.VolumeSummary) cell {

@@ -10,12 +10,12 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// ages is what the table of a custom resource has whose definition names no columns.
-var ages = []apiextensionsv1.CustomResourceColumnDefinition{{Name: "Age", Type: "date", JSONPath: ".metadata.creationTimestamp"}}
+// defaultCustomColumns is used if a CRD has no additionalPrinterColumns.
+var defaultCustomColumns = []apiextensionsv1.CustomResourceColumnDefinition{{Name: "Age", Type: "date", JSONPath: ".metadata.creationTimestamp"}}
 
-// customRow is a table of one object with the columns that its definition names.
+// customRow returns a table of one object with the columns of its CRD.
 func (p *Page) customRow(c *api.Custom) (*metav1.Table, error) {
-	named := ages
+	named := defaultCustomColumns
 	if d, ok := p.get(api.Key{Resource: api.Definitions, Name: c.Resource}).(*apiextensionsv1.CustomResourceDefinition); ok {
 		for _, v := range d.Spec.Versions {
 			if v.Name == c.GroupVersionKind().Version && len(v.AdditionalPrinterColumns) > 0 {

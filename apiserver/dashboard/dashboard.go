@@ -37,7 +37,7 @@ type (
 	PodLog     = sources.PodLog
 )
 
-// Page answers below [Path].
+// Page serves the dashboard under [Path].
 type Page struct {
 	Config
 	Hub       replica // hides Config.Hub from the pages; see [Page.forUser]
@@ -52,7 +52,7 @@ var assets embed.FS
 // Handler is [New] with the signature that the agent's configuration takes.
 func Handler(c Config) http.Handler { return New(c) }
 
-// New returns the page. Its templates are read when somebody looks.
+// New returns the dashboard. Its templates are parsed on first use.
 func New(c Config) *Page {
 	files, err := fs.Sub(assets, "assets")
 	if err != nil {
@@ -63,18 +63,18 @@ func New(c Config) *Page {
 	})}
 }
 
-// policy lets a browser load what comes from here, and nothing else: what users
-// named could not run, even if it were no text.
+// policy is the Content-Security-Policy. It allows only the dashboard's own resources, so user-supplied text could
+// not run as a script even if escaping failed.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
-// view is a page before it is drawn.
+// view is a page before it is rendered.
 type view struct {
 	Template string // of its body
 	Title    string
 	Body     any
 }
 
-// missing is what is not there.
+// missing is the error for a page or object that does not exist.
 type missing struct{ error }
 
 // ServeHTTP implements [http.Handler].
@@ -138,7 +138,7 @@ func (p *Page) respond(w http.ResponseWriter, r *http.Request, code int, page []
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.WriteHeader(code)
-	_, _ = w.Write(visible(page)) // the client may have left
+	_, _ = w.Write(replaceControlChars(page)) // the client may have left
 }
 
 func (p *Page) view(r *http.Request, name string) (view, error) {
@@ -170,7 +170,7 @@ func (p *Page) view(r *http.Request, name string) (view, error) {
 	return p.list(r, name)
 }
 
-// frame is what stands around every page.
+// frame is the layout around every page.
 type frame struct {
 	view
 	Menu       []menuGroup
@@ -178,7 +178,7 @@ type frame struct {
 	User       string // empty without a session
 	Find       string // what was searched for
 	Node       string
-	Leader     string // empty: nobody leads
+	Leader     string // empty if there is no leader
 	Time       time.Time
 }
 

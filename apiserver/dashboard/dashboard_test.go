@@ -38,7 +38,7 @@ func shows(t *testing.T, page string, wanted ...string) {
 	}
 }
 
-func TestTheFirstPageSaysWhatIsWrong(t *testing.T) {
+func TestTheOverviewListsProblems(t *testing.T) {
 	w := busy(t)
 	page := w.get("").Body.String()
 	shows(t, page, "5 problems, 2 warnings",
@@ -51,11 +51,11 @@ func TestTheFirstPageSaysWhatIsWrong(t *testing.T) {
 	shows(t, page, "Unschedulable", "report-27", "2 nodes lack memory")
 	w = newWorld(t)
 	w.put(w.node("n1", corev1.ConditionTrue), w.pod("default", "a", "n1", nil))
-	shows(t, w.get("").Body.String(), "Healthy", "unknown") // of what n1 uses
+	shows(t, w.get("").Body.String(), "Healthy", "unknown") // n1's usage is unknown
 }
 
 // The overview lists what "troupe why -A" lists, in the same order, and nothing else.
-func TestTheFirstPageAgreesWithWhy(t *testing.T) {
+func TestTheOverviewAgreesWithWhy(t *testing.T) {
 	w := busy(t)
 	list, err := w.reasons.ListReasons(t.Context(), &messages.ListReasons{})
 	if err != nil || len(list.Reasons) < 4 {
@@ -75,7 +75,7 @@ func TestTheFirstPageAgreesWithWhy(t *testing.T) {
 	}
 }
 
-func TestTheFirstPageCountsWhatWhyReports(t *testing.T) {
+func TestTheOverviewCountsWhatWhyReports(t *testing.T) {
 	const key = "deployments.apps/default/web"
 	for name, c := range map[string]struct {
 		make func(w *world) []api.Object
@@ -161,7 +161,7 @@ func (w *world) crawl(who user.Info) map[string]string {
 		}
 		a := w.getAs(who, path)
 		if pages[path] = a.Body.String(); a.Code != http.StatusOK {
-			w.t.Errorf("%s: %d: %s", path, a.Code, text(pages[path]))
+			w.t.Errorf("link %s returned %d: %s", path, a.Code, text(pages[path]))
 		}
 		for _, match := range hrefs.FindAllStringSubmatch(pages[path], -1) {
 			link := html.UnescapeString(match[1])
@@ -180,7 +180,7 @@ func TestEveryLinkLeadsSomewhere(t *testing.T) {
 	}
 }
 
-func TestWhoMayLook(t *testing.T) {
+func TestTheDashboardIsReadOnlyAndRequiresPermissions(t *testing.T) {
 	w := busy(t)
 	ask := func(who user.Info, method string) *httptest.ResponseRecorder {
 		a := httptest.NewRecorder()
@@ -199,7 +199,7 @@ func TestWhoMayLook(t *testing.T) {
 	}
 }
 
-func TestWhatIsNotThere(t *testing.T) {
+func TestMissingPagesAndObjects(t *testing.T) {
 	w := busy(t)
 	for path, says := range map[string]string{
 		"object?of=pods/default/gone":          "pods/default/gone not found",
@@ -210,7 +210,7 @@ func TestWhatIsNotThere(t *testing.T) {
 		"actors?at=nowhere":                    "actor nowhere does not exist",
 	} {
 		if a := w.get(path); a.Code != http.StatusNotFound || !strings.Contains(a.Body.String(), says) {
-			t.Errorf("%s: %d %s", path, a.Code, a.Body)
+			t.Errorf("%s: unexpected response %d %s", path, a.Code, a.Body)
 		}
 	}
 	shows(t, w.get("pods?q=nobody").Body.String(), "No matching pods.")
@@ -218,13 +218,13 @@ func TestWhatIsNotThere(t *testing.T) {
 	shows(t, w.get("pods?from=99999999999999999999").Body.String(), "web-")
 }
 
-// What users named is text, wherever it stands, and moves nothing around it.
-func TestWhatUsersNamedStaysText(t *testing.T) {
+// User-supplied text must be escaped everywhere, and must not reorder the text around it.
+func TestUserTextIsEscaped(t *testing.T) {
 	const evil = "<script>x()</script>'\"><img src=x onerror=x()>\x1b[2J\u202etxt\x00{{.}}javascript:x()"
 	w := newWorld(t)
 	w.put(w.node("n1", corev1.ConditionTrue))
 	p := waits(w.pod("default", "a", "n1", nil), evil, evil, w.ago(time.Hour))
-	p.Name = evil // no API lets it in; another guard is no reason to have none
+	p.Name = evil // the API rejects this name, but the dashboard must not rely on that
 	p.Labels = map[string]string{evil: evil}
 	p.Annotations = map[string]string{"x": evil}
 	p.Spec.Containers[0].Image = evil
@@ -262,11 +262,11 @@ func TestSecretsAreNotShown(t *testing.T) {
 	shows(t, page, "password", "7 B, not shown")
 }
 
-func TestWhatItWaitsFor(t *testing.T) {
+func TestAnObjectsPageShowsItsReasons(t *testing.T) {
 	w := busy(t)
 	shows(t, w.get("object?of=pods/shop/report-27").Body.String(), "Stuck", "pod report-27", "is not scheduled", "the scheduler", "2 nodes lack memory", "next try in", "object?of=nodes%2Fn3", "is unreachable")
 	if page := w.get("object?of=nodes/n1").Body.String(); strings.Contains(page, "reasons") {
-		t.Errorf("what waits for nothing has reasons: %s", page)
+		t.Errorf("a healthy node has reasons: %s", page)
 	}
 }
 
@@ -282,7 +282,7 @@ func TestHistory(t *testing.T) {
 	w.changed(31*time.Hour, api.Key{Resource: "pods", Namespace: "shop", Name: "made"}, messages.PastVerb_PAST_VERB_CREATED, &messages.Author{Actor: "control/x"})
 	w.changed(32*time.Hour, api.Key{Resource: "pods", Namespace: "shop", Name: "job"}, messages.PastVerb_PAST_VERB_CREATED, &messages.Author{User: "system:serviceaccount:kube-system:job-controller"})
 	if page := w.get("changes").Body.String(); strings.Contains(page, "control/x") || strings.Contains(page, "job-controller") {
-		t.Errorf("what actors do is shown: %s", page)
+		t.Errorf("controllers' changes are shown: %s", page)
 	}
 	shows(t, w.get("object?of=pods/shop/made").Body.String(), "control/x", "created")
 	page = w.get("changes?q=replicas+bob").Body.String()
@@ -299,7 +299,7 @@ func TestTrace(t *testing.T) {
 	shows(t, w.get("trace?of=pods/shop/payments-0").Body.String(), "No trace available")
 	w.span("n1", "x", "y", 7, 7, 0, 0, 1) // its own parent
 	w.span("n1", "x", "z", 8, 9, 0, 0, 1)
-	w.span("n1", "x", "z", 9, 8, 0, 0, 1) // a circle, of somebody who lies
+	w.span("n1", "x", "z", 9, 8, 0, 0, 1) // a cycle
 	shows(t, w.get("trace?of=deployments.apps/default/cart").Body.String(), "</html>")
 }
 
@@ -317,7 +317,7 @@ func TestFilters(t *testing.T) {
 	shows(t, w.get("object?of=services/default/web").Body.String(), "10.96.3.4", "Connections", "1.4/s", "Endpoints", "web-5d9f8c7b6-00000", "Ready", "10.244.1.7")
 }
 
-func TestActorsOfALargeFamilyAreBelowIt(t *testing.T) {
+func TestALargeFamilyIsCollapsed(t *testing.T) {
 	w := busy(t)
 	page := w.get("actors").Body.String()
 	if strings.Contains(page, "default.web-7") {

@@ -58,12 +58,12 @@ func (p *Page) listEvents(r *http.Request) view {
 		return !search.labelled(e) || len(search.words) > 0 && !matches(search.words, e.Namespace+"/"+about.Name, about.Kind, e.Type, e.Reason, p.Hub.eventMessage(e))
 	})
 	newestFirst(events)
-	shown, pages := cut(eventResource, asked, events)
+	shown, pages := paginate(eventResource, asked, events)
 	t := table{Caption: "Events", Empty: noneFound("events in the last hour", asked.Get("q")), Columns: slices.Insert(eventColumns(), 3, column{Name: "Object"})}
 	for _, e := range shown {
 		about := e.InvolvedObject
 		subject := cell{Text: about.Name, More: about.Kind}
-		if key, ok := p.refers(about.APIVersion, about.Kind, about.Namespace, about.Name); ok && key.Name != "" {
+		if key, ok := p.resolveReference(about.APIVersion, about.Kind, about.Namespace, about.Name); ok && key.Name != "" {
 			subject.More = p.kindAndNamespace(key)
 			if p.Hub.viewer.CanRead(key) { // a deleted object still has its history
 				subject.Link = linkTo(key)

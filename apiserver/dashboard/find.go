@@ -17,7 +17,7 @@ type found struct {
 	Names      []cell
 }
 
-const mostFound = 10 // of each kind
+const maxFound = 10 // of each kind
 
 func (p *Page) find(r *http.Request) (view, error) {
 	text := strings.TrimSpace(r.URL.Query().Get("q"))
@@ -33,7 +33,7 @@ func (p *Page) find(r *http.Request) (view, error) {
 			if !matches(search, r.Key.Namespace+"/"+r.Key.Name) {
 				continue
 			}
-			if g.Count++; g.Count <= mostFound {
+			if g.Count++; g.Count <= maxFound {
 				g.Names = append(g.Names, cell{Text: r.Key.Name, Link: linkTo(r.Key), More: r.Key.Namespace})
 			}
 		}

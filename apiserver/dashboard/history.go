@@ -17,46 +17,45 @@ import (
 )
 
 const (
-	mostChanges = 30   // on an object's own page
-	changesRead = 1000 // at a time, of which those are chosen that say something
-	mostReads   = 10   // until there are enough
-	mostFields  = 5    // of one change
+	maxChanges  = 30   // on an object's own page
+	changesRead = 1000 // per request, before filtering
+	maxReads    = 10   // requests to fill one page
+	maxFields   = 5    // of one change
 )
 
-// changes are what happened to objects, the last first.
+// changes is the view of the change history, newest first.
 type changes struct {
 	Table  table
-	Notes  []string // what is not known
+	Notes  []string // where the history begins or has gaps
 	Search string
 	Hint   string
-	All    bool   // also what actors do and report
-	More   string // the older ones
-	Status string // the way to All, or back
+	All    bool   // include controllers' changes and status updates
+	More   string // the cursor for older changes; listChanges turns it into a link
+	Status string // the link that toggles All
 
 	Namespace string // the selected one, which the filter keeps
 }
 
-// changed asks what happened. Changes that only report how something fares are left
-// out, unless all are asked for, and of many objects those that nobody but actors has
-// asked for: there are so many that one would not find the others.
-func (p *Page) changed(ctx context.Context, ask *messages.ListChanges, all bool, search []string, most int) (changes, error) {
-	ctx, cancel := context.WithTimeout(ctx, 4*answerWait)
+// readChanges queries the history. Unless all is set, it omits status updates and, in a list of several objects,
+// controllers' changes, which would drown out the rest.
+func (p *Page) readChanges(ctx context.Context, ask *messages.ListChanges, all bool, search []string, most int) (changes, error) {
+	ctx, cancel := context.WithTimeout(ctx, 4*nodeTimeout)
 	defer cancel()
 	single := ask.Key.GetName() != ""
 	c := changes{All: all, Table: table{Caption: "History", Empty: "No recorded changes.", Columns: []column{{Name: "Time", Class: "nowrap"}, {Name: "Author", Class: "text"}, {Name: "Change", Class: "text"}}}}
 	if !single {
 		c.Table.Columns = slices.Insert(c.Table.Columns, 0, column{Name: "Object"})
 	}
-	for range mostReads {
+	for range maxReads {
 		ask.Limit = changesRead
 		l, err := messages.NewHistoryClient(p.Calls).ListChanges(ctx, ask)
 		if err != nil && ask.Before > 0 && len(c.Table.Rows) > 0 {
-			break // what there is of it, and the way to the rest
+			break // show the rows so far, with a link to the rest
 		}
 		if err != nil {
 			return c, err
 		}
-		p.add(&c, l, single, search, most)
+		p.addChanges(&c, l, single, search, most)
 		if ask.Before, _ = strconv.ParseUint(c.More, 10, 64); ask.Before == 0 || len(c.Table.Rows) == most {
 			break
 		}
@@ -64,23 +63,23 @@ func (p *Page) changed(ctx context.Context, ask *messages.ListChanges, all bool,
 	return c, nil
 }
 
-// add takes those of a list that are wanted, up to a number of them.
-func (p *Page) add(c *changes, l *messages.ChangeList, single bool, search []string, most int) {
+// addChanges appends the matching changes of l to c, up to limit rows.
+func (p *Page) addChanges(c *changes, l *messages.ChangeList, single bool, search []string, limit int) {
 	before := l.Before
 	for _, m := range l.Changes {
-		who, what := author(m.Author), fields(m, c.All)
+		who, what := author(m.Author), changedFields(m, c.All)
 		if !c.All && !single && byController(m) {
 			continue
 		}
 		if len(what) == 0 || !matches(search, m.Key.GetNamespace()+"/"+m.Key.GetName(), m.Key.GetResource(), who, strings.Join(what, " ")) {
 			continue
 		}
-		if len(c.Table.Rows) == most {
+		if len(c.Table.Rows) == limit {
 			before = m.Version + 1
 			break
 		}
-		if n := len(what); n > mostFields {
-			what = append(what[:mostFields], fmt.Sprintf("and %d more", n-mostFields))
+		if n := len(what); n > maxFields {
+			what = append(what[:maxFields], fmt.Sprintf("and %d more", n-maxFields))
 		}
 		row := []cell{timeCell(m.Time.AsTime()), {Text: who}, {Lines: what}}
 		if !single {
@@ -114,7 +113,7 @@ func byController(m *messages.PastChange) bool {
 
 func moment(t time.Time) string { return t.UTC().Format("Jan 2 15:04 UTC") }
 
-// author is who asked for a change, in a few words.
+// author returns a short description of a change's author.
 func author(a *messages.Author) string {
 	who := cmp.Or(a.GetUser(), a.GetActor(), "unknown")
 	if by := a.GetClient(); by != "" && a.GetUser() != "" {
@@ -126,9 +125,9 @@ func author(a *messages.Author) string {
 	return who
 }
 
-// fields are what is another than before, a line for each; none if the change only
-// reports.
-func fields(m *messages.PastChange, all bool) (lines []string) {
+// changedFields returns a line for each changed field. Unless all is set, it omits status, managedFields and
+// generation.
+func changedFields(m *messages.PastChange, all bool) (lines []string) {
 	switch m.Verb {
 	case messages.PastVerb_PAST_VERB_CREATED:
 		return []string{"created"}
@@ -155,13 +154,13 @@ func fields(m *messages.PastChange, all bool) (lines []string) {
 	return lines
 }
 
-// listChanges is the page of what happened to all objects.
+// listChanges builds the history page for all objects.
 func (p *Page) listChanges(r *http.Request) (view, error) {
 	asked := r.URL.Query()
 	s := p.parse(asked.Get("q"))
-	before, _ := strconv.ParseUint(asked.Get("before"), 10, 64) // else the last ones
+	before, _ := strconv.ParseUint(asked.Get("before"), 10, 64) // 0 selects the latest changes
 	all := asked.Get("all") != ""
-	c, err := p.changed(r.Context(), &messages.ListChanges{Key: &messages.ObjectKey{Namespace: s.namespace}, Before: before}, all, s.words, pageSize)
+	c, err := p.readChanges(r.Context(), &messages.ListChanges{Key: &messages.ObjectKey{Namespace: s.namespace}, Before: before}, all, s.words, pageSize)
 	if err != nil {
 		c.Notes = []string{"The history is unavailable: " + status.Convert(err).Message()}
 	}

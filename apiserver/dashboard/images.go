@@ -18,7 +18,7 @@ func (p *Page) listImages(r *http.Request) view {
 	t := table{Caption: "Pushed images", Empty: noneFound("pushed images", asked.Get("q")), Columns: []column{
 		{Name: "Image"}, {Name: "Architecture"}, {Name: "ID"}, {Name: "Size", Class: "number"}, {Name: "In use"}, {Name: "Pushed", Class: "nowrap"},
 	}}
-	ctx, cancel := context.WithTimeout(r.Context(), 4*answerWait)
+	ctx, cancel := context.WithTimeout(r.Context(), 4*nodeTimeout)
 	defer cancel()
 	all, err := messages.NewImagesClient(p.Calls).ListClusterImages(ctx, &messages.ListClusterImages{})
 	if err != nil {
@@ -27,7 +27,7 @@ func (p *Page) listImages(r *http.Request) view {
 	search := words(asked.Get("q"))
 	found := slices.DeleteFunc(all.GetImages(), func(m *messages.ClusterImage) bool { return !matches(search, m.Name, m.Architecture, m.Id) })
 	slices.SortStableFunc(found, by(func(m *messages.ClusterImage) int64 { return -m.Loaded.GetSeconds() }))
-	shown, pages := cut(imagesPage, asked, found)
+	shown, pages := paginate(imagesPage, asked, found)
 	for _, m := range shown {
 		_, id, _ := strings.Cut(m.Id, ":")
 		inUse := "no"

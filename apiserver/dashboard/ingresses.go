@@ -109,9 +109,9 @@ func (p *Page) routeStats(ctx context.Context, namespace, name string) (all []ro
 	if p.RouteStats == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerWait)
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
-	for _, ofNode := range each(p.machinesAlive(), func(node string) ([]routes.RouteStats, error) { return p.RouteStats(ctx, node, namespace, name) }) {
+	for _, ofNode := range queryNodes(p.readyNodes(), func(node string) ([]routes.RouteStats, error) { return p.RouteStats(ctx, node, namespace, name) }) {
 		all = append(all, ofNode...)
 	}
 	return slices.DeleteFunc(all, func(r routes.RouteStats) bool { return r.Route.Kind != "Ingress" || r.Window <= 0 })
@@ -170,7 +170,7 @@ func (p *Page) traffic(ctx context.Context, ing *networkingv1.Ingress) table {
 }
 
 func (r routeTraffic) row(name string) []cell {
-	row := []cell{{Text: name}, {Text: perTime(r.perSecond), More: number(int(r.total)) + " in total"}}
+	row := []cell{{Text: name}, {Text: formatRate(r.perSecond), More: number(int(r.total)) + " in total"}}
 	if r.recent.Requests() == 0 {
 		return append(row, cell{}, cell{}, cell{})
 	}

@@ -201,7 +201,7 @@ func TestAUserOfOneNamespaceSeesNothingElse(t *testing.T) {
 	shows(t, text(pages["logs?of=pods%2Fdefault%2Fweb-5d9f8c7b6-00000"]), "listening")
 	for _, path := range []string{"logs?of=pods/shop/payments-0", "logs?of=pods/shop/gone", "logs?of=pods/shop/never", "object?of=jobs.batch/shop/migrate", "nodes", "actors"} {
 		if a := w.getAs(dev, path); a.Code != http.StatusForbidden {
-			t.Errorf("%s: %d", path, a.Code)
+			t.Errorf("%s: status %d, want 403", path, a.Code)
 		}
 	}
 	shows(t, w.getAs(dev, "events?q=ns:shop").Body.String(), "No matching events")

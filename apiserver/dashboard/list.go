@@ -42,7 +42,7 @@ func (p *Page) list(r *http.Request, resource string) (view, error) {
 	case podResource:
 		return p.listPods(r), nil
 	case nodeResource:
-		return p.listMachines(r), nil
+		return p.listNodes(r), nil
 	case eventResource:
 		return p.listEvents(r), nil
 	case serviceResource:
@@ -69,7 +69,7 @@ func (p *Page) list(r *http.Request, resource string) (view, error) {
 			records = append(records, r)
 		}
 	}
-	shown, pages := cut(resource, asked, records)
+	shown, pages := paginate(resource, asked, records)
 	t, err := p.printed(r.Context(), k, decoded[api.Object](shown))
 	return view{"list", plural(k), list{Search: asked.Get("q"), Hint: "name, ns:NAMESPACE or label=value", Table: t, Pages: pages}}, err
 }
@@ -94,11 +94,11 @@ func (l listing[T]) page(p *Page, r *http.Request, k *api.Kind) view {
 		Caption: plural(k), Empty: noneFound(plural(k), asked.Get("q")),
 		Columns: slices.Concat([]column{{Name: "Name", Sort: "name"}, {Name: "State", Class: "status"}}, l.columns, []column{{Name: "Age", Sort: "age", Class: "number"}}),
 	}
-	ordered(asked, t.Columns, found, map[string]func(a, b T) int{
+	sortRows(asked, t.Columns, found, map[string]func(a, b T) int{
 		"name": by(T.GetName),
 		"age":  func(a, b T) int { return b.GetCreationTimestamp().Compare(a.GetCreationTimestamp().Time) },
 	})
-	shown, pages := cut(cmp.Or(l.name, resource), asked, found)
+	shown, pages := paginate(cmp.Or(l.name, resource), asked, found)
 	states, cells := statesOf(r.Context(), p, shown), l.cells(r.Context(), shown)
 	for i, o := range shown {
 		t.Rows = append(t.Rows, slices.Concat([]cell{nameCell(o), stateCell(states[i])}, cells[i], []cell{{Text: age(o.GetCreationTimestamp().Time)}}))

@@ -40,7 +40,7 @@ func TestLogs(t *testing.T) {
 		paymentsLog + "&container=nobody": "use one of main",
 	} {
 		if a := w.get(path); a.Code != http.StatusNotFound || !strings.Contains(a.Body.String(), want) {
-			t.Errorf("%s: %d %s", path, a.Code, text(a.Body.String()))
+			t.Errorf("%s: unexpected response %d %s", path, a.Code, text(a.Body.String()))
 		}
 	}
 }
@@ -76,7 +76,7 @@ func TestLogLinesStayText(t *testing.T) {
 	for _, path := range []string{paymentsLog, "object?of=pods/shop/payments-0"} {
 		page := w.get(path).Body.String()
 		if !strings.Contains(page, "&lt;script&gt;x()&lt;/script&gt;") || strings.ContainsAny(page, "\x1b\u202e\x00\r") || strings.Contains(page, "<script>x") {
-			t.Errorf("%s: %s", path, page)
+			t.Errorf("%s does not escape the log: %s", path, page)
 		}
 	}
 	shows(t, w.get(paymentsLog).Body.String(), "</time>red ")
@@ -88,7 +88,7 @@ func TestLogsNeedTheirOwnPermission(t *testing.T) {
 	w.changes = nil // the fake history does not authorize
 	for _, path := range []string{paymentsLog, paymentsLog + "&previous=yes", "logs?of=pods/shop/gone"} {
 		if a := w.getAs(reader, path); a.Code != http.StatusForbidden || !strings.Contains(a.Body.String(), "pods/log") {
-			t.Errorf("%s: %d %s", path, a.Code, text(a.Body.String()))
+			t.Errorf("%s: unexpected response %d %s", path, a.Code, text(a.Body.String()))
 		}
 	}
 	for path, page := range w.crawl(reader) {

@@ -17,38 +17,38 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// machine is a node with what runs on it.
-type machine struct {
+// nodeSummary is a node with its state and resource usage.
+type nodeSummary struct {
 	node    *corev1.Node
 	state   state // provisional: see [triage]
 	warning state // about memory
 	pods    int
-	usage   pod.Rates // no window: not known
-	cpu     int64     // billionths of a core that it has
-	memory  int64     // bytes that it has
+	usage   pod.Rates // unknown if Window is 0
+	cpu     int64     // capacity in nanocores
+	memory  int64     // capacity in bytes
 	past    *messages.UsagePast
-	full    *forecast.Filling // of memory; nil: not soon
+	full    *forecast.Filling // nil unless memory is forecast to run out
 }
 
-// fullness is the larger share of what is used.
-func (m machine) fullness() float64 {
+// fullness returns the larger of the CPU and memory utilization.
+func (m nodeSummary) fullness() float64 {
 	if m.usage.Window == 0 || m.cpu == 0 || m.memory == 0 {
 		return 0
 	}
 	return max(float64(m.usage.CPU)/float64(m.cpu), float64(m.usage.Memory)/float64(m.memory))
 }
 
-func (m machine) severity() int { return max(rank(m.state.Level), rank(m.warning.Level)) }
+func (m nodeSummary) severity() int { return max(rank(m.state.Level), rank(m.warning.Level)) }
 
 // withWarning returns the more severe of s and the node's memory warning.
-func (m machine) withWarning(s state) state {
+func (m nodeSummary) withWarning(s state) state {
 	if rank(m.warning.Level) > rank(s.Level) {
 		return m.warning
 	}
 	return s
 }
 
-func (p *Page) machines(ctx context.Context, nodes []*corev1.Node) []machine {
+func (p *Page) summarizeNodes(ctx context.Context, nodes []*corev1.Node) []nodeSummary {
 	var usage map[string]*pod.Usage
 	var asking sync.WaitGroup
 	asking.Go(func() { usage = p.usage(ctx, nodes) })
@@ -58,12 +58,12 @@ func (p *Page) machines(ctx context.Context, nodes []*corev1.Node) []machine {
 			names = append(names, n.Name)
 		}
 	}
-	pasts := each(names, func(node string) (*messages.UsagePast, error) { return p.past(ctx, node, "") })
+	pasts := queryNodes(names, func(node string) (*messages.UsagePast, error) { return p.usageHistory(ctx, node, "") })
 	states := triage(ctx, p, nodes)
 	asking.Wait()
-	all := make([]machine, 0, len(nodes))
+	all := make([]nodeSummary, 0, len(nodes))
 	for i, n := range nodes {
-		m := machine{
+		m := nodeSummary{
 			node: n, state: states[i], pods: len(p.Hub.Index(api.OnNode(n.Name), "pods")),
 			cpu: n.Status.Capacity.Cpu().MilliValue() * 1e6, memory: n.Status.Capacity.Memory().Value(),
 		}
@@ -74,17 +74,17 @@ func (p *Page) machines(ctx context.Context, nodes []*corev1.Node) []machine {
 		if f, ok := forecast.Memory(m.past, m.memory); ok {
 			m.full = &f
 		}
-		m.warning = p.room(m)
+		m.warning = p.memoryState(m)
 		all = append(all, m)
 	}
 	return all
 }
 
-// soon is when a machine whose memory fills up needs somebody at once.
-const soon = 30 * time.Minute
+// criticalTimeToFull is the time to memory exhaustion below which a node needs immediate attention.
+const criticalTimeToFull = 30 * time.Minute
 
 // memoryWarnings returns the nodes that are low on memory or will be soon.
-func memoryWarnings(machines []machine) (all []problem) {
+func memoryWarnings(machines []nodeSummary) (all []problem) {
 	for _, m := range machines {
 		if m.warning.needsAttention() {
 			all = append(all, problem{State: m.warning, Name: m.node.Name, Kind: "Node", Link: linkTo(api.KeyOf(m.node))})
@@ -93,13 +93,13 @@ func memoryWarnings(machines []machine) (all []problem) {
 	return all
 }
 
-// room says how a machine is off for memory, and who takes it.
-func (p *Page) room(m machine) state {
-	b := used(m.usage.Memory, m.memory, "")
+// memoryState returns a node's memory warning, or the zero state.
+func (p *Page) memoryState(m nodeSummary) state {
+	b := usageBar(m.usage.Memory, m.memory, "")
 	switch {
 	case m.full != nil:
-		s := state{Level: poor, Word: "Memory filling up", Why: m.full.String() + p.growing(m)}
-		if m.full.In < soon {
+		s := state{Level: poor, Word: "Memory filling up", Why: m.full.String() + p.growthCause(m)}
+		if m.full.In < criticalTimeToFull {
 			s.Level = bad
 		}
 		return s
@@ -109,8 +109,8 @@ func (p *Page) room(m machine) state {
 	return state{}
 }
 
-// growing names the pod that has most to do with it.
-func (p *Page) growing(m machine) string {
+// growthCause returns a clause that names the pod behind a node's memory growth.
+func (p *Page) growthCause(m nodeSummary) string {
 	for _, g := range m.past.GetGrowing() {
 		if g.Bytes < m.full.Grew/4 && (!g.Steady || g.Bytes < m.memory/100) {
 			continue
@@ -124,7 +124,7 @@ func (p *Page) growing(m machine) string {
 	return "; no pod accounts for much of the growth"
 }
 
-func machineColumns() []column {
+func nodeColumns() []column {
 	return []column{
 		{Name: "Name", Sort: "name"},
 		{Name: "State", Sort: "state", Class: "status"},
@@ -136,8 +136,8 @@ func machineColumns() []column {
 	}
 }
 
-// machineRows returns the rows for [machineColumns].
-func (p *Page) machineRows(ctx context.Context, machines []machine) (rows [][]cell) {
+// nodeRows returns the rows for [nodeColumns].
+func (p *Page) nodeRows(ctx context.Context, machines []nodeSummary) (rows [][]cell) {
 	nodes := make([]*corev1.Node, len(machines))
 	for i, m := range machines {
 		nodes[i] = m.node
@@ -148,16 +148,16 @@ func (p *Page) machineRows(ctx context.Context, machines []machine) (rows [][]ce
 	return rows
 }
 
-func (m machine) row(s state) []cell {
+func (m nodeSummary) row(s state) []cell {
 	cpu, memory := cell{Text: "unknown"}, cell{Text: "unknown"}
 	if m.usage.Window > 0 {
 		cpu = cell{
-			Plot: draw("CPU", m.past.GetTimes(), m.past.GetNanocores(), m.cpu, cores, busyCPU),
-			Bar:  busyCPU(m.usage.CPU, m.cpu, cores(m.usage.CPU)+" of "+cores(m.cpu)),
+			Plot: newPlot("CPU", m.past.GetTimes(), m.past.GetNanocores(), m.cpu, cores, cpuBar),
+			Bar:  cpuBar(m.usage.CPU, m.cpu, cores(m.usage.CPU)+" of "+cores(m.cpu)),
 		}
 		memory = cell{
-			Plot: draw("Memory", m.past.GetTimes(), m.past.GetMemory(), m.memory, size, used),
-			Bar:  used(m.usage.Memory, m.memory, size(m.usage.Memory)+" of "+size(m.memory)),
+			Plot: newPlot("Memory", m.past.GetTimes(), m.past.GetMemory(), m.memory, size, usageBar),
+			Bar:  usageBar(m.usage.Memory, m.memory, size(m.usage.Memory)+" of "+size(m.memory)),
 		}
 	}
 	version := strings.TrimPrefix(m.node.Status.NodeInfo.KubeletVersion, "v")
@@ -171,8 +171,8 @@ func (m machine) row(s state) []cell {
 	}
 }
 
-// listMachines is the page of all of them.
-func (p *Page) listMachines(r *http.Request) view {
+// listNodes builds the Nodes page.
+func (p *Page) listNodes(r *http.Request) view {
 	asked := r.URL.Query()
 	search := words(asked.Get("q"))
 	var nodes []*corev1.Node
@@ -181,24 +181,24 @@ func (p *Page) listMachines(r *http.Request) view {
 			nodes = append(nodes, n)
 		}
 	}
-	machines := p.machines(r.Context(), nodes)
-	t := table{Caption: "Nodes", Columns: machineColumns(), Empty: "No matching nodes."}
-	ordered(asked, t.Columns, machines, map[string]func(a, b machine) int{
-		"name":   by(func(m machine) string { return m.node.Name }),
-		"state":  by(func(m machine) int { return -m.severity() }),
-		"cpu":    by(func(m machine) int64 { return m.usage.CPU }),
-		"memory": by(func(m machine) int64 { return m.usage.Memory }),
-		"pods":   by(func(m machine) int { return m.pods }),
-		"age":    func(a, b machine) int { return b.node.CreationTimestamp.Compare(a.node.CreationTimestamp.Time) },
+	machines := p.summarizeNodes(r.Context(), nodes)
+	t := table{Caption: "Nodes", Columns: nodeColumns(), Empty: "No matching nodes."}
+	sortRows(asked, t.Columns, machines, map[string]func(a, b nodeSummary) int{
+		"name":   by(func(m nodeSummary) string { return m.node.Name }),
+		"state":  by(func(m nodeSummary) int { return -m.severity() }),
+		"cpu":    by(func(m nodeSummary) int64 { return m.usage.CPU }),
+		"memory": by(func(m nodeSummary) int64 { return m.usage.Memory }),
+		"pods":   by(func(m nodeSummary) int { return m.pods }),
+		"age":    func(a, b nodeSummary) int { return b.node.CreationTimestamp.Compare(a.node.CreationTimestamp.Time) },
 	})
-	shown, pages := cut("nodes", asked, machines)
-	t.Rows = p.machineRows(r.Context(), shown)
+	shown, pages := paginate("nodes", asked, machines)
+	t.Rows = p.nodeRows(r.Context(), shown)
 	return view{"list", "Nodes", list{Search: asked.Get("q"), Sort: asked.Get("sort"), Hint: "name or state", Table: t, Pages: pages}}
 }
 
 // describeNode adds a node's system, usage and pods to its page.
 func (p *Page) describeNode(ctx context.Context, v *object, n *corev1.Node) {
-	m, info := p.machines(ctx, []*corev1.Node{n})[0], n.Status.NodeInfo
+	m, info := p.summarizeNodes(ctx, []*corev1.Node{n})[0], n.Status.NodeInfo
 	v.Plots = plots(m.past, m.cpu, m.memory)
 	v.State, v.Warning = m.withWarning(v.State), m.warning.Why
 	for _, a := range n.Status.Addresses {

@@ -58,8 +58,8 @@ func (f *facts) add(name string, cells ...cell) {
 }
 
 const (
-	mostRelated = 50       // of each kind
-	mostSource  = 64 << 10 // bytes
+	maxRelated = 50       // of each kind
+	maxSource  = 64 << 10 // bytes
 )
 
 func (p *Page) object(r *http.Request) (view, error) {
@@ -69,9 +69,9 @@ func (p *Page) object(r *http.Request) (view, error) {
 		return view{}, missing{fmt.Errorf("invalid object reference %q: use KIND/NAMESPACE/NAME, such as pods/default/web", of)}
 	}
 	o, k := p.get(key), p.Hub.KindFor(key.Resource)
-	v := &object{Kind: k.Kind, Namespace: p.reference(api.Key{Resource: "namespaces", Name: key.Namespace}), Name: key.Name, Trace: traced(key)}
+	v := &object{Kind: k.Kind, Namespace: p.reference(api.Key{Resource: "namespaces", Name: key.Namespace}), Name: key.Name, Trace: traceLink(key)}
 	page := view{"object", key.Name + " · " + k.Kind, v}
-	history, err := p.changed(ctx, &messages.ListChanges{Key: &messages.ObjectKey{Resource: key.Resource, Namespace: key.Namespace, Name: key.Name}}, false, nil, mostChanges)
+	history, err := p.readChanges(ctx, &messages.ListChanges{Key: &messages.ObjectKey{Resource: key.Resource, Namespace: key.Namespace, Name: key.Name}}, false, nil, maxChanges)
 	if err != nil {
 		history.Notes = []string{"The history is unavailable: " + status.Convert(err).Message()}
 	}
@@ -141,7 +141,7 @@ func (p *Page) describeMetadata(v *object, o api.Object) {
 	v.Facts.add("Finalizers", cell{Text: strings.Join(o.GetFinalizers(), ", ")})
 }
 
-// conditions are those of any kind that has some, in one form.
+// conditions lists the status conditions of an object of any kind.
 func conditions(o api.Object) table {
 	t := table{Caption: "Conditions", Columns: []column{{Name: "Condition"}, {Name: "Status"}, {Name: "Since", Class: "number"}, {Name: "Reason", Class: "text"}}}
 	add := func(name, status, reason, message string, since time.Time) {
@@ -197,12 +197,12 @@ func (p *Page) owned(ctx context.Context, o api.Object) (all []table) {
 // related returns a table of objects of one kind. Those whose status looks unhealthy come first.
 func (p *Page) related(ctx context.Context, caption string, records []*journal.Record) table {
 	t := table{Caption: caption, Empty: "None.", Columns: []column{{Name: "Name"}, {Name: "State", Class: "status"}, {Name: "Age", Class: "number"}}}
-	if len(records) > mostRelated {
-		t.Caption = fmt.Sprintf("%s (the first %d of %s)", caption, mostRelated, number(len(records)))
+	if len(records) > maxRelated {
+		t.Caption = fmt.Sprintf("%s (the first %d of %s)", caption, maxRelated, number(len(records)))
 	}
 	objects := decoded[api.Object](records)
 	slices.SortStableFunc(objects, by(func(o api.Object) int { return -rank(phaseOf(o).Level) }))
-	objects = objects[:min(len(objects), mostRelated)]
+	objects = objects[:min(len(objects), maxRelated)]
 	if len(objects) > 0 && records[0].Key.Resource == podResource {
 		pods := make([]*corev1.Pod, len(objects))
 		for i, o := range objects {
@@ -221,10 +221,10 @@ func (p *Page) related(ctx context.Context, caption string, records []*journal.R
 	return t
 }
 
-// lastApplied is what kubectl keeps in an object: the object once more.
+// lastApplied is the annotation in which kubectl stores a copy of the object.
 const lastApplied = "kubectl.kubernetes.io/last-applied-configuration"
 
-// source is an object as YAML, of a Secret without what is secret.
+// source returns an object as YAML, with a Secret's values redacted.
 func source(o api.Object) (string, error) {
 	o = o.DeepCopyObject().(api.Object)
 	o.SetManagedFields(nil)
@@ -240,8 +240,8 @@ func source(o api.Object) (string, error) {
 	}
 	o.GetObjectKind().SetGroupVersionKind(api.KindOf(o).GroupVersionKind)
 	b, err := toYAML(o)
-	if len(b) > mostSource {
-		b = append(b[:mostSource], "\n… truncated: \"troupe get -o yaml\" prints the whole object"...)
+	if len(b) > maxSource {
+		b = append(b[:maxSource], "\n… truncated: \"troupe get -o yaml\" prints the whole object"...)
 	}
 	return string(b), err
 }

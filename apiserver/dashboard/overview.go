@@ -68,17 +68,17 @@ func (p *Page) overview(r *http.Request) (view, error) {
 	if !p.restricted() {
 		queries.Go(func() { actorWarnings = p.actorWarnings(ctx) })
 	}
-	machines := p.machines(ctx, nodes)
+	machines := p.summarizeNodes(ctx, nodes)
 	queries.Wait()
 	warnings := append(memoryWarnings(machines), actorWarnings...)
 	slices.SortStableFunc(warnings, by(func(w problem) int { return -rank(w.State.Level) }))
 	o.Warnings, o.Headline = warnings[:min(len(warnings), maxWarnings)], o.headline(len(warnings))
-	slices.SortStableFunc(machines, func(a, b machine) int {
+	slices.SortStableFunc(machines, func(a, b nodeSummary) int {
 		return cmp.Or(cmp.Compare(b.severity(), a.severity()), cmp.Compare(b.fullness(), a.fullness()))
 	})
 	o.Machines = table{
-		Caption: "Nodes", Columns: unsorted(machineColumns()), Empty: "No node has joined yet.",
-		Rows: p.machineRows(ctx, machines[:min(len(machines), maxOverviewNodes)]),
+		Caption: "Nodes", Columns: unsorted(nodeColumns()), Empty: "No node has joined yet.",
+		Rows: p.nodeRows(ctx, machines[:min(len(machines), maxOverviewNodes)]),
 	}
 	return view{"overview", "Overview", o}, nil
 }
@@ -159,8 +159,8 @@ func (p *Page) actorWarnings(ctx context.Context) (all []problem) {
 
 // hot returns the busiest and most often restarted actors of all reachable nodes.
 func (p *Page) hot(ctx context.Context) (all []*messages.Actor) {
-	names := p.machinesAlive()
-	found := each(names, func(node string) ([]*messages.Actor, error) {
+	names := p.readyNodes()
+	found := queryNodes(names, func(node string) ([]*messages.Actor, error) {
 		return p.actorsOn(ctx, node, &messages.ListActors{Hottest: hottest})
 	})
 	for _, node := range names {

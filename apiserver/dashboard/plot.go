@@ -9,12 +9,12 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// plot is how something went over time.
+// plot is a time series chart.
 type plot struct {
 	Caption string
 	Now     string
-	Top     string // what its upper edge is
-	Text    string // the same for who does not see it
+	Top     string // the label of the y axis' maximum
+	Text    string // the text alternative for screen readers
 	Since   time.Time
 	Line    string // the path of an SVG, in a box of plotWidth by plotHeight
 	Level   level
@@ -25,14 +25,13 @@ const (
 	plotHeight = 100
 )
 
-// Area is what is below the line.
+// Area returns the SVG path of the area below the line.
 func (p plot) Area() string {
 	return fmt.Sprintf("%sV%dH0Z", p.Line, plotHeight)
 }
 
-// draw makes a plot of values at times, of which the most that there can be is all;
-// 0: nothing says. It is nil if there is too little to see.
-func draw(caption string, times, values []int64, all int64, words func(int64) string, share func(now, all int64, text string) *bar) *plot {
+// newPlot plots values against times. capacity is 0 if unknown. It returns nil for fewer than three samples.
+func newPlot(caption string, times, values []int64, capacity int64, words func(int64) string, share func(now, capacity int64, text string) *bar) *plot {
 	if len(times) < 3 || len(times) != len(values) {
 		return nil
 	}
@@ -41,8 +40,8 @@ func draw(caption string, times, values []int64, all int64, words func(int64) st
 	for _, v := range values {
 		most = max(most, v)
 	}
-	top := all
-	if all == 0 {
+	top := capacity
+	if capacity == 0 {
 		top = cmp.Or(most+most/5, 1)
 	}
 	top = max(top, most)
@@ -53,19 +52,19 @@ func draw(caption string, times, values []int64, all int64, words func(int64) st
 	}
 	now := values[len(values)-1]
 	p := &plot{Caption: caption, Now: words(now), Top: words(top), Since: time.Unix(first, 0), Line: d.String(), Level: good}
-	if all > 0 {
-		p.Now += " of " + words(all)
-		p.Level = share(now, all, "").Level
+	if capacity > 0 {
+		p.Now += " of " + words(capacity)
+		p.Level = share(now, capacity, "").Level
 	}
 	p.Text = fmt.Sprintf("%s in the last %s: from %s to %s, at most %s", caption, age(p.Since), words(values[0]), words(now), words(most))
 	return p
 }
 
-// plots are those of a past, of a machine with what it has.
+// plots returns the CPU and memory charts of a usage history, given the capacities.
 func plots(past *messages.UsagePast, cpu, memory int64) (all []*plot) {
 	for _, p := range []*plot{
-		draw("CPU", past.GetTimes(), past.GetNanocores(), cpu, cores, busyCPU),
-		draw("Memory", past.GetTimes(), past.GetMemory(), memory, size, used),
+		newPlot("CPU", past.GetTimes(), past.GetNanocores(), cpu, cores, cpuBar),
+		newPlot("Memory", past.GetTimes(), past.GetMemory(), memory, size, usageBar),
 	} {
 		if p != nil {
 			all = append(all, p)

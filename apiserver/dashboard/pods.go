@@ -135,7 +135,7 @@ func (p *Page) listPods(r *http.Request) view {
 		usage = p.measure(ctx, pods)
 	}
 	t := table{Caption: "Pods", Empty: noneFound("pods", asked.Get("q")), Columns: podColumns()}
-	ordered(asked, t.Columns, pods, map[string]func(a, b *corev1.Pod) int{
+	sortRows(asked, t.Columns, pods, map[string]func(a, b *corev1.Pod) int{
 		"name":     by((*corev1.Pod).GetName),
 		"state":    by(func(o *corev1.Pod) int { return -rank(states[o].Level) }),
 		"restarts": by(restarts),
@@ -144,7 +144,7 @@ func (p *Page) listPods(r *http.Request) view {
 		"machine":  by(func(o *corev1.Pod) string { return o.Spec.NodeName }),
 		"age":      func(a, b *corev1.Pod) int { return b.CreationTimestamp.Compare(a.CreationTimestamp.Time) },
 	})
-	shown, pages := cut(podResource, asked, pods)
+	shown, pages := paginate(podResource, asked, pods)
 	t.Rows = p.podRows(ctx, shown)
 	return view{"list", "Pods", list{
 		Search: asked.Get("q"), Sort: asked.Get("sort"), Hint: "name, state, ns:NAMESPACE, on:NODE or label=value", Table: t, Pages: pages,
@@ -160,7 +160,7 @@ func (p *Page) describePod(ctx context.Context, v *object, o *corev1.Pod, why *m
 	v.Facts.add("PVCs", p.references(api.ClaimsOf(o))...)
 	v.Tables = append(v.Tables, p.containers(o, why))
 	if n := p.nodeToQuery(o.Spec.NodeName); n != nil && liveness.IsReady(n) {
-		if past, err := p.past(ctx, n.Name, string(o.UID)); err == nil {
+		if past, err := p.usageHistory(ctx, n.Name, string(o.UID)); err == nil {
 			v.Plots = plots(past, limit(o, corev1.ResourceCPU)*1e6, limit(o, corev1.ResourceMemory)/1000)
 		}
 	}

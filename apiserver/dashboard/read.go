@@ -18,12 +18,11 @@ import (
 )
 
 const (
-	answerWait = 1500 * time.Millisecond // for other machines: what is late is left out
-	mostAsked  = 256                     // machines for one page; of others it says that nothing is known
+	nodeTimeout     = 1500 * time.Millisecond // late responses are omitted
+	maxNodesQueried = 256                     // per page; data from further nodes is shown as unknown
 )
 
-// decoded are the objects of records. One that cannot be read is left out; whoever
-// works with it says so.
+// decoded returns the objects of records. It skips undecodable ones, which their controllers report.
 func decoded[T api.Object](records []*journal.Record) []T {
 	all := make([]T, 0, len(records))
 	for _, r := range records {
@@ -36,7 +35,7 @@ func decoded[T api.Object](records []*journal.Record) []T {
 	return all
 }
 
-// get is an object of the replica; nil if it is not there.
+// get returns an object from the replica, or nil.
 func (p *Page) get(k api.Key) api.Object {
 	r, ok := p.Hub.Get(k)
 	if !ok {
@@ -49,17 +48,17 @@ func (p *Page) get(k api.Key) api.Object {
 	return o
 }
 
-// controller is who has made an object and takes care of it.
+// controller returns the key of the controlling owner of o.
 func (p *Page) controller(o api.Object) (api.Key, bool) {
 	r := metav1.GetControllerOfNoCopy(o)
 	if r == nil {
 		return api.Key{}, false
 	}
-	return p.refers(r.APIVersion, r.Kind, o.GetNamespace(), r.Name)
+	return p.resolveReference(r.APIVersion, r.Kind, o.GetNamespace(), r.Name)
 }
 
-// refers is the key of what a reference means; false if Troupe has no such kind.
-func (p *Page) refers(apiVersion, kind, namespace, name string) (api.Key, bool) {
+// resolveReference returns the key for an object reference, or false if the kind is unknown.
+func (p *Page) resolveReference(apiVersion, kind, namespace, name string) (api.Key, bool) {
 	gv, err := schema.ParseGroupVersion(apiVersion)
 	if err != nil {
 		return api.Key{}, false
@@ -74,28 +73,28 @@ func (p *Page) refers(apiVersion, kind, namespace, name string) (api.Key, bool) 
 	return k.Key(namespace, name), true
 }
 
-// usage is what machines and their pods use, of those that say so in time.
+// usage returns the resource usage of the ready nodes that respond in time.
 func (p *Page) usage(ctx context.Context, nodes []*corev1.Node) map[string]*pod.Usage {
 	var names []string
 	for _, n := range nodes {
-		if liveness.IsReady(n) && len(names) < mostAsked {
+		if liveness.IsReady(n) && len(names) < maxNodesQueried {
 			names = append(names, n.Name)
 		}
 	}
 	if len(names) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerWait)
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 	all, err := p.Usage(ctx, names)
 	if err != nil {
-		return nil // the page says of each that it is not known
+		return nil // the page shows the usage as unknown
 	}
 	return all
 }
 
-// machinesAlive are the names of all that answer, this one first.
-func (p *Page) machinesAlive() []string {
+// readyNodes returns the name of this node, followed by those of the other ready nodes.
+func (p *Page) readyNodes() []string {
 	names := []string{p.Node}
 	for _, n := range p.nodesToQuery() {
 		if liveness.IsReady(n) && n.Name != p.Node {
@@ -105,32 +104,32 @@ func (p *Page) machinesAlive() []string {
 	return names
 }
 
-// on is the context of a call for a node's agent, which this one passes on.
-func on(ctx context.Context, node string) context.Context {
+// onNode returns a context that makes the local agent forward a call to node.
+func onNode(ctx context.Context, node string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "troupe-node", node)
 }
 
-// actorsOn are those actors of a node's agent that are asked for.
+// actorsOn lists the matching actors of a node.
 func (p *Page) actorsOn(ctx context.Context, node string, ask *messages.ListActors) ([]*messages.Actor, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*answerWait)
+	ctx, cancel := context.WithTimeout(ctx, 2*nodeTimeout)
 	defer cancel()
-	l, err := messages.NewAgentClient(p.Calls).ListActors(on(ctx, node), ask)
+	l, err := messages.NewAgentClient(p.Calls).ListActors(onNode(ctx, node), ask)
 	return l.GetActors(), err
 }
 
-// past is what a machine, or one of its pods, has used; nil if it does not say.
-func (p *Page) past(ctx context.Context, node, uid string) (*messages.UsagePast, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerWait)
+// usageHistory returns the usage history of a pod, or of the node if uid is empty.
+func (p *Page) usageHistory(ctx context.Context, node, uid string) (*messages.UsagePast, error) {
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
-	return messages.NewUsagesClient(p.Calls).GetUsagePast(on(ctx, node), &messages.GetUsagePast{PodUid: uid})
+	return messages.NewUsagesClient(p.Calls).GetUsagePast(onNode(ctx, node), &messages.GetUsagePast{PodUid: uid})
 }
 
-// each asks machines at the same time, and returns the answers that came, by name.
-func each[T any](nodes []string, ask func(node string) (T, error)) map[string]T {
+// queryNodes queries nodes concurrently and returns the successful responses by node.
+func queryNodes[T any](nodes []string, ask func(node string) (T, error)) map[string]T {
 	var mu sync.Mutex
 	var asking sync.WaitGroup
 	all := map[string]T{}
-	for _, node := range nodes[:min(len(nodes), mostAsked)] {
+	for _, node := range nodes[:min(len(nodes), maxNodesQueried)] {
 		asking.Go(func() {
 			if answer, err := ask(node); err == nil {
 				mu.Lock()

@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// With 10,000 pods a page is as large as with a few, and making it takes little.
+// A page's size and allocations stay bounded with 10,000 pods.
 func TestTenThousandPods(t *testing.T) {
 	w := newWorld(t)
 	w.put(w.node("n1", corev1.ConditionTrue))
@@ -38,7 +38,7 @@ func TestTenThousandPods(t *testing.T) {
 		"actors": "10\u202f000 actors below", "actors?at=control/pods": "of 10\u202f000", "object?of=deployments.apps/default/web": "9000",
 		"object?of=replicasets.apps/default/web-5d9f8c7b6": "10\u202f000", "object?of=nodes/n1": "10\u202f000",
 	} {
-		shows(t, w.get(path).Body.String(), wanted) // also reads the objects, once for all
+		shows(t, w.get(path).Body.String(), wanted) // also caches the decoded objects
 		var size int
 		taken := testing.AllocsPerRun(1, func() { size = w.get(path).Body.Len() })
 		if size > 100_000 || taken > 100_000 {

@@ -107,8 +107,7 @@ func (p *Page) endpoints(s *corev1.Service) table {
 	return t
 }
 
-// slicesOf are a service's: those that its controller keeps, and others by label
-// where there are none.
+// slicesOf returns the EndpointSlices that s owns. If s has neither those nor a selector, it finds them by label.
 func (p *Page) slicesOf(s *corev1.Service) []*discoveryv1.EndpointSlice {
 	if own := decoded[*discoveryv1.EndpointSlice](p.Hub.Index(api.OwnedBy(s.UID), sliceResource)); len(own) > 0 || len(s.Spec.Selector) > 0 {
 		return own
@@ -137,18 +136,17 @@ func (p *Page) readyEndpoints(s *corev1.Service) string {
 	return fmt.Sprintf("%s of %s ready", number(ready), number(all))
 }
 
-// connections are how many are opened each second to services, by namespace/name:
-// the sum of the machines that say so. Nothing is known of a service before it was
-// asked for twice.
+// connections returns the formatted rate of new connections to each Service, by namespace/name, summed over the
+// nodes that respond. A rate is known only from the second query on.
 func (p *Page) connections(ctx context.Context, services []*corev1.Service) map[string]string {
 	ask := &messages.ListConnections{}
 	for _, s := range services {
 		ask.Services = append(ask.Services, s.Namespace+"/"+s.Name)
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerWait)
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
-	found := each(p.machinesAlive(), func(node string) (*messages.ConnectionsList, error) {
-		return messages.NewUsagesClient(p.Calls).ListConnections(on(ctx, node), ask)
+	found := queryNodes(p.readyNodes(), func(node string) (*messages.ConnectionsList, error) {
+		return messages.NewUsagesClient(p.Calls).ListConnections(onNode(ctx, node), ask)
 	})
 	rates := map[string]float64{}
 	for _, l := range found {
@@ -160,13 +158,13 @@ func (p *Page) connections(ctx context.Context, services []*corev1.Service) map[
 	}
 	words := map[string]string{}
 	for name, n := range rates {
-		words[name] = perTime(n)
+		words[name] = formatRate(n)
 	}
 	return words
 }
 
-// perTime is a rate a second in the unit that suits it.
-func perTime(n float64) string {
+// formatRate formats a rate per second in a suitable unit.
+func formatRate(n float64) string {
 	switch {
 	case n == 0:
 		return "0"

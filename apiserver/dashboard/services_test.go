@@ -13,7 +13,7 @@ func TestRatesUseTheShortestUnitWithAtLeastOneEvent(t *testing.T) {
 		9.95:      "10/s",
 		1234.5:    "1\u202f235/s",
 	} {
-		if got := perTime(perSecond); got != want {
+		if got := formatRate(perSecond); got != want {
 			t.Errorf("perTime(%g) = %q, want %q", perSecond, got, want)
 		}
 	}

@@ -11,18 +11,18 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// table is a list as it is drawn. On a narrow screen each row becomes a block.
+// table is the view of a list. On a narrow screen each row becomes a block.
 type table struct {
 	Caption string
 	Class   string
 	Columns []column
 	Rows    [][]cell // the first cell names the row
-	Empty   string   // what is said instead of no rows
+	Empty   string   // shown if there are no rows
 }
 
 type column struct {
 	Name  string
-	Sort  string // what to ask for to have it sorted by this; empty: it cannot
+	Sort  string // the sort key, which sortRows turns into a link; empty: not sortable
 	Order string // "ascending", "descending", or empty
 	// Class is "number", "nowrap", "status" for a state with its cause, "text" for prose, "action"
 	// for a link that needs no heading, or "minor" for what a narrow screen leaves out.
@@ -91,11 +91,11 @@ type bar struct {
 	Level level
 }
 
-// Width is that of the bar, of 100.
+// Width returns the bar's width in percent.
 func (b bar) Width() string { return strconv.FormatFloat(100*min(1, max(0, b.Share)), 'f', 1, 64) }
 
-// used is a bar for a share of all there is.
-func used(now, all int64, text string) *bar {
+// usageBar returns a utilization bar, or nil if the capacity is unknown.
+func usageBar(now, all int64, text string) *bar {
 	if all <= 0 {
 		return nil
 	}
@@ -109,9 +109,9 @@ func used(now, all int64, text string) *bar {
 	return b
 }
 
-// busyCPU is used for processors: that all of them work is worth a look, and no harm.
-func busyCPU(now, all int64, text string) *bar {
-	b := used(now, all, text)
+// cpuBar is usageBar with milder levels: a saturated CPU deserves a look, but is not a failure.
+func cpuBar(now, all int64, text string) *bar {
+	b := usageBar(now, all, text)
 	switch {
 	case b == nil:
 	case b.Level == bad:
@@ -122,10 +122,10 @@ func busyCPU(now, all int64, text string) *bar {
 	return b
 }
 
-// linkTo is the page of an object.
+// linkTo returns the URL of an object's page.
 func linkTo(k api.Key) string { return query("object", "of", k.String()) }
 
-// parseKey is the key that a link names: what [api.Key.String] made.
+// parseKey is the inverse of [api.Key.String].
 func (p *Page) parseKey(s string) (api.Key, bool) {
 	parts := strings.SplitN(s, "/", 3)
 	k := p.Hub.Snapshot().KindFor(parts[0])
@@ -143,20 +143,20 @@ func (p *Page) parseKey(s string) (api.Key, bool) {
 // pageSize is how many rows a page has.
 const pageSize = 100
 
-// pages leads to the rest of a list.
+// pages holds a list's pagination. Before and Behind link to the previous and next page.
 type pages struct {
 	From, To, Of   int // rows, from 1
 	Before, Behind string
 }
 
-// cut returns the rows that are asked for, and the way to the others.
-func cut[T any](page string, asked url.Values, all []T) ([]T, pages) {
-	return cutTo(pageSize, page, asked, all)
+// paginate returns the requested page of rows, and the links to its neighbours.
+func paginate[T any](page string, asked url.Values, all []T) ([]T, pages) {
+	return paginateBy(pageSize, page, asked, all)
 }
 
-// cutTo is [cut] with another page size.
-func cutTo[T any](pageSize int, page string, asked url.Values, all []T) ([]T, pages) {
-	from, _ := strconv.Atoi(asked.Get("from")) // else the first
+// paginateBy is [paginate] with another page size.
+func paginateBy[T any](pageSize int, page string, asked url.Values, all []T) ([]T, pages) {
+	from, _ := strconv.Atoi(asked.Get("from")) // 0 if missing or invalid
 	from = min(max(0, from), max(0, (len(all)-1)/pageSize*pageSize))
 	to := min(len(all), from+pageSize)
 	p := pages{From: min(from+1, len(all)), To: to, Of: len(all)}
@@ -175,9 +175,9 @@ func cutTo[T any](pageSize int, page string, asked url.Values, all []T) ([]T, pa
 	return all[from:to], p
 }
 
-// ordered sorts by what the address asks for: a column's name, with "-" before it
-// the other way round. It marks that column.
-func ordered[T any](asked url.Values, columns []column, rows []T, by map[string]func(a, b T) int) {
+// sortRows sorts by the query parameter "sort": a column's key, prefixed with "-" for descending order. It marks
+// that column and sets the columns' sort links.
+func sortRows[T any](asked url.Values, columns []column, rows []T, by map[string]func(a, b T) int) {
 	name, back := strings.CutPrefix(asked.Get("sort"), "-")
 	less := by[name]
 	for i := range columns {
@@ -193,7 +193,7 @@ func ordered[T any](asked url.Values, columns []column, rows []T, by map[string]
 			} else {
 				next = "-" + next
 			}
-		} else if strings.Contains(c.Class, "number") { // the most is what one looks for
+		} else if strings.Contains(c.Class, "number") { // numbers sort descending first
 			next = "-" + next
 		}
 		v := url.Values{}
@@ -213,10 +213,10 @@ func ordered[T any](asked url.Values, columns []column, rows []T, by map[string]
 	})
 }
 
-// matches tells whether all words of a search are somewhere in what is said of a row.
-func matches(words []string, said ...string) bool {
+// matches reports whether every search word occurs in one of the texts.
+func matches(words []string, texts ...string) bool {
 	for _, w := range words {
-		if !slices.ContainsFunc(said, func(s string) bool { return strings.Contains(strings.ToLower(s), w) }) {
+		if !slices.ContainsFunc(texts, func(s string) bool { return strings.Contains(strings.ToLower(s), w) }) {
 			return false
 		}
 	}

@@ -16,9 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/api/forecast"
 )
 
-// visible is a page in which no character hides or moves others: those that
-// control something, which a name or a message may contain, are replaced.
-func visible(page []byte) []byte {
+// replaceControlChars replaces control and bidi characters, with which a name or message could hide or reorder
+// text.
+func replaceControlChars(page []byte) []byte {
 	return bytes.Map(func(r rune) rune {
 		if r == '\n' || r == '\t' || !unicode.In(r, unicode.Cc, unicode.Bidi_Control) {
 			return r
@@ -40,7 +40,7 @@ var functions = template.FuncMap{
 	"state":   func(l level, word string) state { return state{Level: l, Word: word} },
 }
 
-// age is how long ago something was, in a word.
+// age formats the time since t, such as "5m".
 func age(t time.Time) string {
 	if t.IsZero() {
 		return ""
@@ -59,7 +59,7 @@ func timeCell(t time.Time) cell {
 
 func size(n int64) string { return forecast.Bytes(n) }
 
-// cores are billionths of a core as people read them.
+// cores formats nanocores as cores.
 func cores(n int64) string {
 	f := float64(n) / 1e9
 	switch {
@@ -73,7 +73,7 @@ func cores(n int64) string {
 	return strconv.FormatFloat(f, 'f', 0, 64)
 }
 
-// number has its digits in groups of three.
+// number formats n with thousands separators.
 func number(n int) string {
 	s := strconv.Itoa(n)
 	for at := len(s) - 3; at > 0 && s[at-1] != '-'; at -= 3 {
@@ -90,7 +90,7 @@ func count(n int, one string) string {
 	return number(n) + " " + one + "s"
 }
 
-// short is a text's first words.
+// short collapses whitespace and truncates s to the given number of characters.
 func short(s string, most int) string {
 	s = strings.Join(strings.Fields(s), " ")
 	if r := []rune(s); len(r) > most {
@@ -99,8 +99,7 @@ func short(s string, most int) string {
 	return s
 }
 
-// query is a relative address with parameters, name after name with its value;
-// those that are empty are left out.
+// query builds a relative URL from name and value pairs, omitting empty values.
 func query(page string, pairs ...string) string {
 	v := url.Values{}
 	for i := 0; i+1 < len(pairs); i += 2 {
@@ -114,7 +113,7 @@ func query(page string, pairs ...string) string {
 	return fmt.Sprintf("%s?%s", page, v.Encode())
 }
 
-// took is a time in the unit that suits it.
+// took formats a duration with a suitable precision.
 func took(d time.Duration) string {
 	switch {
 	case d < time.Millisecond:

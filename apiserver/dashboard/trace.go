@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// trace is the page of a change's way through actors and machines.
+// trace is the page that follows a change through actors and nodes.
 type trace struct {
 	Object string
 	Link   string
@@ -21,38 +21,36 @@ type trace struct {
 	Since  time.Time
 	Took   string
 	Steps  []step
-	Hidden int // steps that have no place
+	Hidden int // steps omitted because of maxSteps
 	Others []cell
 }
 
-// step is a line of it. Its bar has a part that waited in a mailbox, and one that
-// was worked.
+// step is one span of a trace. Its bar shows the time in the mailbox and the processing time.
 type step struct {
 	Depth     int
 	Who, What string
 	Node      string
 	At, Took  string
-	// Of the whole width, which is 100: where it was asked for, how long it waited,
-	// where it began, and how long it took.
+	// The offset and length of the wait, then those of the processing, in percent of the width.
 	From, Waited, Begins, Works string
 	Error                       string
 }
 
-const mostSteps = 200
+const maxSteps = 200
 
-// spans asks all machines what they remember.
+// spans collects the matching spans from the ready nodes, sorted by start time.
 func (p *Page) spans(ctx context.Context, ask *messages.ListSpans) (all []*messages.Span) {
-	names := p.machinesAlive()
-	ctx, cancel := context.WithTimeout(ctx, 2*answerWait)
+	names := p.readyNodes()
+	ctx, cancel := context.WithTimeout(ctx, 2*nodeTimeout)
 	defer cancel()
 	if p.restricted() {
 		names = names[:1] // this agent queries the others
 	}
-	found := each(names, func(node string) (*messages.SpanList, error) {
+	found := queryNodes(names, func(node string) (*messages.SpanList, error) {
 		if p.restricted() {
 			return messages.NewInspectionClient(p.Calls).FindSpans(ctx, ask)
 		}
-		return messages.NewAgentClient(p.Calls).ListSpans(on(ctx, node), ask)
+		return messages.NewAgentClient(p.Calls).ListSpans(onNode(ctx, node), ask)
 	})
 	for _, node := range names {
 		for _, s := range found[node].GetSpans() {
@@ -95,8 +93,8 @@ func (p *Page) trace(r *http.Request) (view, error) {
 	return v, nil
 }
 
-// lastChange is the trace of the last change that was asked for, and not only
-// reported: those follow from it.
+// lastChange returns the trace ID of the latest write. It prefers writes other than status reports, which are only
+// consequences.
 func lastChange(wrote []*messages.Span) []byte {
 	for _, s := range wrote {
 		if !strings.HasPrefix(s.What, "report") {
@@ -109,7 +107,7 @@ func lastChange(wrote []*messages.Span) []byte {
 	return nil
 }
 
-// draw puts each step below the one that it follows from.
+// draw fills t.Steps, with each span below its parent.
 func (t *trace) draw(spans []*messages.Span) {
 	if len(spans) == 0 {
 		return
@@ -135,9 +133,9 @@ func (t *trace) draw(spans []*messages.Span) {
 	var below func(parent string, depth int)
 	below = func(parent string, depth int) {
 		next := after[parent]
-		delete(after, parent) // each once, whatever a span says of its parent
+		delete(after, parent) // guards against cycles
 		for _, s := range next {
-			if len(t.Steps) == mostSteps {
+			if len(t.Steps) == maxSteps {
 				t.Hidden++
 				continue
 			}
@@ -162,5 +160,5 @@ func (t *trace) draw(spans []*messages.Span) {
 	below("", 0)
 }
 
-// traced tells whether a trace may be shown of an object: machines remember some.
-func traced(k api.Key) string { return query("trace", "of", k.String()) }
+// traceLink returns the URL of an object's trace page.
+func traceLink(k api.Key) string { return query("trace", "of", k.String()) }

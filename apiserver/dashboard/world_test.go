@@ -47,7 +47,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// world is what a page of a test shows.
+// world is a fake cluster with a dashboard.
 type world struct {
 	t       testing.TB
 	hub     *journal.Hub
@@ -56,7 +56,7 @@ type world struct {
 	actors  map[string][]*messages.Actor   // by node
 	past    map[string]*messages.UsagePast // by node, or a pod's UID
 	why     map[string]*messages.Reason    // by key
-	changes []*messages.PastChange         // the last first
+	changes []*messages.PastChange         // newest first
 	spans   []*messages.Span
 	volumes []*messages.VolumeSummary
 	logs    map[string]string // by POD/CONTAINER, with "/previous" or "/deleted" appended for those logs
@@ -119,7 +119,7 @@ func newWorld(t testing.TB) *world {
 	return w
 }
 
-// agents are those of all nodes.
+// agents fakes the agents of all nodes.
 type agents struct {
 	messages.UnimplementedAgentServer
 	messages.UnimplementedUsagesServer
@@ -146,7 +146,7 @@ func (a agents) GetUsagePast(ctx context.Context, m *messages.GetUsagePast) (*me
 	return &messages.UsagePast{}, nil
 }
 
-// ListConnections implements [messages.UsagesServer]: each machine has 7 in 10 s.
+// ListConnections implements [messages.UsagesServer]. Each node reports 7 connections in 10 s.
 func (agents) ListConnections(_ context.Context, m *messages.ListConnections) (*messages.ConnectionsList, error) {
 	l := &messages.ConnectionsList{}
 	for _, name := range m.Services {
@@ -251,7 +251,7 @@ func (a agents) ListSpans(ctx context.Context, m *messages.ListSpans) (*messages
 	return l, nil
 }
 
-// changed is a change of the past.
+// changed adds a change to the history.
 func (w *world) changed(ago time.Duration, k api.Key, verb messages.PastVerb, by *messages.Author, fields ...*messages.FieldChange) {
 	w.changes = append(w.changes, &messages.PastChange{
 		Key: &messages.ObjectKey{Resource: k.Resource, Namespace: k.Namespace, Name: k.Name}, Version: uint64(1000 - len(w.changes)),
@@ -259,7 +259,7 @@ func (w *world) changed(ago time.Duration, k api.Key, verb messages.PastVerb, by
 	})
 }
 
-// span is a step; times are in milliseconds.
+// span adds a trace span. Times are in milliseconds.
 func (w *world) span(node, who, what string, id, parent byte, begin, waited, end int, objects ...string) {
 	at := func(ms int) time.Time { return w.now.Add(-time.Minute + time.Duration(ms)*time.Millisecond) }
 	s := &messages.Span{
@@ -272,8 +272,8 @@ func (w *world) span(node, who, what string, id, parent byte, begin, waited, end
 	w.spans = append(w.spans, s)
 }
 
-// went is what somebody used in the last two hours, a point each minute.
-func (w *world) went(who string, cores, gib func(minute float64) float64) *messages.UsagePast {
+// setUsageHistory gives a node or pod two hours of usage, with one sample per minute.
+func (w *world) setUsageHistory(who string, cores, gib func(minute float64) float64) *messages.UsagePast {
 	p := &messages.UsagePast{}
 	for i := range 121 {
 		p.Times = append(p.Times, w.now.Unix()-int64(120-i)*60)
@@ -313,7 +313,7 @@ func (w *world) ago(d time.Duration) metav1.Time { return metav1.NewTime(w.now.A
 
 var admin = &user.DefaultInfo{Name: "ann", Groups: []string{user.SystemPrivilegedGroup}}
 
-// as lets h think that who asks.
+// as serves h with who as the authenticated user.
 func as(who user.Info, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h.ServeHTTP(w, r.WithContext(request.WithUser(r.Context(), who)))
@@ -351,7 +351,7 @@ func rates(cores float64, memory string) pod.Rates {
 	return pod.Rates{CPU: int64(cores * 1e9), Memory: q.Value(), At: time.Now(), Window: 15 * time.Second}
 }
 
-// pod runs on a node, if any, and is ready.
+// pod returns a running, ready pod.
 func (w *world) pod(namespace, name, node string, owner api.Object) *corev1.Pod {
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, Labels: map[string]string{"app": strings.Split(name, "-")[0]}},
@@ -372,7 +372,7 @@ func (w *world) pod(namespace, name, node string, owner api.Object) *corev1.Pod 
 	return p
 }
 
-// waits makes a pod one whose container does not start.
+// waits puts the container of p into the Waiting state.
 func waits(p *corev1.Pod, reason, message string, since metav1.Time) *corev1.Pod {
 	p.Status.Phase = corev1.PodPending
 	p.Status.Conditions[1].Status, p.Status.Conditions[1].LastTransitionTime = corev1.ConditionFalse, since
@@ -381,7 +381,7 @@ func waits(p *corev1.Pod, reason, message string, since metav1.Time) *corev1.Pod
 	return p
 }
 
-// deployment is one with its replica set.
+// deployment returns a Deployment and its ReplicaSet.
 func (w *world) deployment(name string, wanted, available int32) (*appsv1.Deployment, *appsv1.ReplicaSet) {
 	yes := true
 	labels := map[string]string{"app": name}
@@ -394,14 +394,14 @@ func (w *world) deployment(name string, wanted, available int32) (*appsv1.Deploy
 	return d, r
 }
 
-// busy is a cluster of three machines on which some things go wrong.
+// busy returns a three-node cluster with several problems.
 func busy(t testing.TB) *world {
 	w := newWorld(t)
 	w.put(w.node("n1", corev1.ConditionTrue), w.node("n2", corev1.ConditionTrue), w.node("n3", corev1.ConditionUnknown))
 	w.use("n1", 1.3, "3.1Gi")
 	w.use("n2", 0.4, "7.2Gi")
-	w.went("n1", func(m float64) float64 { return 1.2 + math.Sin(m/5)/2 + math.Sin(m*2)/5 }, func(m float64) float64 { return 3 + math.Sin(m/30)/8 })
-	n2 := w.went("n2", func(m float64) float64 { return 0.4 + math.Sin(m/3)/9 }, func(m float64) float64 { return max(3, 3+(m-40)*4.2/80) })
+	w.setUsageHistory("n1", func(m float64) float64 { return 1.2 + math.Sin(m/5)/2 + math.Sin(m*2)/5 }, func(m float64) float64 { return 3 + math.Sin(m/30)/8 })
+	n2 := w.setUsageHistory("n2", func(m float64) float64 { return 0.4 + math.Sin(m/3)/9 }, func(m float64) float64 { return max(3, 3+(m-40)*4.2/80) })
 	w.put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default"}}, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop"}})
 	web, webs := w.deployment("web", 12, 12)
 	cart, carts := w.deployment("cart", 8, 2)
@@ -431,7 +431,7 @@ func busy(t testing.TB) *world {
 		w.logs[p.Key.Name+"/main"] = "listening\n"
 	}
 	n2.Growing = []*messages.PodGrowth{{PodUid: string(crashing.UID), Bytes: 700 << 20}}
-	w.went(string(crashing.UID), func(m float64) float64 { return math.Mod(m, 9) / 20 }, func(m float64) float64 { return math.Mod(m, 9) / 10 })
+	w.setUsageHistory(string(crashing.UID), func(m float64) float64 { return math.Mod(m, 9) / 20 }, func(m float64) float64 { return math.Mod(m, 9) / 10 })
 	ready, n1 := true, "n1"
 	service := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "s-web"}, Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeClusterIP, ClusterIP: "10.96.3.4", Selector: map[string]string{"app": "web"}, Ports: []corev1.ServicePort{{Port: 80, Protocol: corev1.ProtocolTCP}}}}
 	//lint:ignore SA1019 "why" reads the Endpoints that Troupe keeps for every Service

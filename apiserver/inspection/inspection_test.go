@@ -100,6 +100,6 @@ func TestTheHistoryOmitsWhatTheUserCannotRead(t *testing.T) {
 	}}}
 	list, err := h.ListChanges(t.Context(), &messages.ListChanges{})
 	if err != nil || len(list.Changes) != 1 || list.Changes[0].Key.Name != "web" || list.Changes[0].Author.User != "(a ServiceAccount of another namespace)" {
-		t.Errorf("%v, %v", list, err)
+		t.Errorf("got %v, %v; want only web's change, with its author hidden", list, err)
 	}
 }

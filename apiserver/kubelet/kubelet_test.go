@@ -74,7 +74,7 @@ func TestHandler(t *testing.T) {
 		}
 		Handler(pages, byToken).ServeHTTP(w, r)
 		if w.Code != c.want || strings.Contains(w.Body.String(), "page ") != (c.want == 200) {
-			t.Errorf("%+v: %d %s", c, w.Code, w.Body)
+			t.Errorf("%+v: unexpected response %d %s", c, w.Code, w.Body)
 		}
 	}
 }
@@ -191,7 +191,7 @@ func TestAWorkerIsCertifiedOnlyForItsOwnAddress(t *testing.T) {
 		s := newServer(t, map[string]string{"w1": c.reported, "s2": "10.0.0.3"})
 		s.source = c.source
 		if _, err := NewDelegate(s).Certificate(t.Context()); err == nil || !strings.Contains(err.Error(), c.refusal) {
-			t.Errorf("%+v: %v", c, err)
+			t.Errorf("%+v: got %v, want the refusal", c, err)
 		}
 	}
 }

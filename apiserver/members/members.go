@@ -23,7 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// JournalServer is one that keeps the journal, as this one knows it.
+// JournalServer is a Raft member, as seen by this server.
 type JournalServer struct {
 	ID          string
 	Voter       bool
@@ -32,25 +32,23 @@ type JournalServer struct {
 	Lag         uint64        // entries that are not known to be on its disk
 }
 
-// Deps are what the answers come from.
+// Deps holds the dependencies of a Server.
 type Deps struct {
-	Cluster string // its name; empty: this machine is in none, and keeps snapshots alone
+	Cluster string // the cluster's name; empty on a single node, which serves only snapshots
 	Hub     *journal.Hub
 	Epoch   func() journal.Epoch
 	Servers func() []JournalServer
 	// Responding returns the IDs of the servers that respond now, including this one.
 	Responding func() []string
-	// Leads tells whether this server does; only the leader knows how far the
-	// others are.
+	// Leads reports whether this server is the leader. Only the leader knows the other servers' lag.
 	Leads func() bool
-	// Leader is a connection to the server that leads, LeaderName its node.
+	// Leader returns a client for the leader, and LeaderName its node name.
 	Leader     func() (messages.MembersClient, error)
 	LeaderName func() string
 	// Verify returns once Hub shows all that was written before the call.
 	Verify func(context.Context) error
-	// Save writes all of the cluster's state as this server has it. Restore
-	// replaces it, on the leader, and says how many objects there are then; keys
-	// are the text of the file that its Secrets are sealed by, if it came with it.
+	// Save writes a snapshot of this server's state. Restore, on the leader, replaces the state and returns the number
+	// of objects. keys is the content of the key file that encrypts the snapshot's Secrets, if the client sent it.
 	Save    func(io.Writer) error
 	Restore func(ctx context.Context, r io.Reader, keys []byte) (objects int, err error)
 }
@@ -64,8 +62,7 @@ type Server struct {
 // New returns a Server.
 func New(d Deps) *Server { return &Server{d: d} }
 
-// leaderWait is how long the leader may take to answer before this server says
-// what it knows itself.
+// leaderWait is how long to wait for the leader before responding from local state.
 const leaderWait = 2 * time.Second
 
 // ListMembers implements [messages.MembersServer].
@@ -121,7 +118,7 @@ func (s *Server) list() (*messages.MemberList, error) {
 			if server.Leader {
 				l.Leader = n.Name
 			}
-			if leads || server.LastContact == 0 { // of this one itself
+			if leads || server.LastContact == 0 { // LastContact is 0 for this server
 				m.Lag = &server.Lag
 			}
 			if server.LastContact >= 0 {
@@ -138,7 +135,7 @@ func (s *Server) SaveSnapshot(_ *messages.SaveSnapshot, to grpc.ServerStreamingS
 	if err := s.d.Verify(to.Context()); err != nil {
 		return status.Errorf(codes.Unavailable, "save snapshot: %v: run the command on a server that can reach the leader", err)
 	}
-	w := bufio.NewWriterSize(parts{to}, partSize)
+	w := bufio.NewWriterSize(snapshotWriter{to}, partSize)
 	if err := s.d.Save(w); err != nil {
 		return status.Errorf(codes.Internal, "save snapshot: %v", err)
 	}
@@ -147,13 +144,13 @@ func (s *Server) SaveSnapshot(_ *messages.SaveSnapshot, to grpc.ServerStreamingS
 
 const partSize = 256 << 10
 
-// parts sends what is written.
-type parts struct {
+// snapshotWriter writes a snapshot to a gRPC stream.
+type snapshotWriter struct {
 	to grpc.ServerStreamingServer[messages.SnapshotPart]
 }
 
 // Write implements [io.Writer].
-func (p parts) Write(b []byte) (int, error) {
+func (p snapshotWriter) Write(b []byte) (int, error) {
 	for part := range slices.Chunk(b, partSize) {
 		if err := p.to.Send(&messages.SnapshotPart{Data: slices.Clone(part)}); err != nil {
 			return 0, err
@@ -175,7 +172,7 @@ func (s *Server) RestoreSnapshot(from grpc.ClientStreamingServer[messages.Snapsh
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	objects, err := s.d.Restore(from.Context(), &pieces{from: from, rest: first.GetData()}, first.GetSealKeys())
+	objects, err := s.d.Restore(from.Context(), &snapshotReader{from: from, rest: first.GetData()}, first.GetSealKeys())
 	if err != nil {
 		return status.Errorf(codes.InvalidArgument, "restore snapshot: %v", err)
 	}
@@ -183,14 +180,14 @@ func (s *Server) RestoreSnapshot(from grpc.ClientStreamingServer[messages.Snapsh
 	return from.SendAndClose(&messages.SnapshotRestored{Incarnation: now.Incarnation(), Sequence: now.Seq(), Objects: uint64(objects)})
 }
 
-// pieces reads what is sent.
-type pieces struct {
+// snapshotReader reads a snapshot from a gRPC stream.
+type snapshotReader struct {
 	from grpc.ClientStreamingServer[messages.SnapshotPart, messages.SnapshotRestored]
 	rest []byte
 }
 
 // Read implements [io.Reader].
-func (p *pieces) Read(b []byte) (int, error) {
+func (p *snapshotReader) Read(b []byte) (int, error) {
 	for len(p.rest) == 0 {
 		part, err := p.from.Recv()
 		if err != nil {

@@ -20,7 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// leader is one that answers, or does not.
+// leader is a fake client for the leader. Its calls return err.
 type leader struct {
 	messages.MembersClient
 	err error
@@ -59,7 +59,7 @@ func node(name, journal string, ready corev1.ConditionStatus, cordoned bool) *co
 	return n
 }
 
-func TestWhatIsSaidOfMembers(t *testing.T) {
+func TestListMembersOnLeaderAndFollower(t *testing.T) {
 	h := hub(t, node("a", "1", corev1.ConditionTrue, false), node("b", "2", corev1.ConditionFalse, true), node("c", "", corev1.ConditionUnknown, false))
 	leads := true
 	d := Deps{
@@ -79,7 +79,7 @@ func TestWhatIsSaidOfMembers(t *testing.T) {
 			t.Fatal(err)
 		}
 		if prototext.Format(got) != prototext.Format(wanted) {
-			t.Errorf("%s:\n%s", name, prototext.Format(got))
+			t.Errorf("%s: unexpected member list:\n%s", name, prototext.Format(got))
 		}
 	}
 	all := `cluster: "main" leader: "a" incarnation: 1 term: 1
@@ -97,7 +97,7 @@ func TestWhatIsSaidOfMembers(t *testing.T) {
 	want("there is no leader", with(""))
 }
 
-func TestAMachineThatIsAloneSaysThatItIsNotReadyYet(t *testing.T) {
+func TestRestoreIsUnavailableOnAStartingSingleNode(t *testing.T) {
 	s := New(Deps{Leads: func() bool { return false }})
 	if err := s.RestoreSnapshot(nil); status.Code(err) != codes.Unavailable {
 		t.Errorf("restore: %v", err)
@@ -131,6 +131,6 @@ func TestAWitnessIsListedWithItsRole(t *testing.T) {
 		Servers: func() []JournalServer { return []JournalServer{{ID: "1", Voter: true, Leader: true}} },
 	}).ListMembers(t.Context(), &messages.ListMembers{})
 	if err != nil || strings.Join(l.Members[0].Roles, ",") != "server,witness" {
-		t.Errorf("%v, %v", l, err)
+		t.Errorf("got %v, %v; want the roles server and witness", l, err)
 	}
 }

@@ -49,14 +49,14 @@ type Server struct {
 	replica *journal.Hub
 }
 
-// New returns a Server before the handlers of REST. The replica tells what is defined.
+// New returns a Server that forwards to the REST handler. replica is used to recognize custom resources.
 func New(rest http.Handler, replica *journal.Hub) *Server {
 	return &Server{rest: rest, replica: replica}
 }
 
 // CreateObject implements [messages.ObjectsServer].
 func (s *Server) CreateObject(ctx context.Context, m *messages.CreateObject) (*messages.Object, error) {
-	return s.one(call{
+	return s.forwardObject(call{
 		ctx: ctx, method: http.MethodPost, place: m.Place, options: &metav1.CreateOptions{}, encoded: m.Options,
 		body: m.Object, content: runtime.ContentTypeProtobuf, id: m.Id,
 	})
@@ -64,19 +64,19 @@ func (s *Server) CreateObject(ctx context.Context, m *messages.CreateObject) (*m
 
 // GetObject implements [messages.ObjectsServer].
 func (s *Server) GetObject(ctx context.Context, m *messages.GetObject) (*messages.Object, error) {
-	return s.one(call{ctx: ctx, method: http.MethodGet, place: m.Place, options: &metav1.GetOptions{}, encoded: m.Options})
+	return s.forwardObject(call{ctx: ctx, method: http.MethodGet, place: m.Place, options: &metav1.GetOptions{}, encoded: m.Options})
 }
 
 // ListObjects implements [messages.ObjectsServer].
 func (s *Server) ListObjects(m *messages.ListObjects, to grpc.ServerStreamingServer[messages.ListPart]) error {
-	return s.many(call{
+	return s.forwardList(call{
 		ctx: to.Context(), method: http.MethodGet, place: m.Place, options: &metav1.ListOptions{}, encoded: m.Options,
 	}, to)
 }
 
 // UpdateObject implements [messages.ObjectsServer].
 func (s *Server) UpdateObject(ctx context.Context, m *messages.UpdateObject) (*messages.Object, error) {
-	return s.one(call{
+	return s.forwardObject(call{
 		ctx: ctx, method: http.MethodPut, place: m.Place, options: &metav1.UpdateOptions{}, encoded: m.Options,
 		body: m.Object, content: runtime.ContentTypeProtobuf, id: m.Id,
 	})
@@ -84,7 +84,7 @@ func (s *Server) UpdateObject(ctx context.Context, m *messages.UpdateObject) (*m
 
 // PatchObject implements [messages.ObjectsServer].
 func (s *Server) PatchObject(ctx context.Context, m *messages.PatchObject) (*messages.Object, error) {
-	return s.one(call{
+	return s.forwardObject(call{
 		ctx: ctx, method: http.MethodPatch, place: m.Place, options: &metav1.PatchOptions{}, encoded: m.Options,
 		body: m.Patch, content: m.Type, id: m.Id,
 	})
@@ -96,7 +96,7 @@ func (s *Server) DeleteObject(ctx context.Context, m *messages.DeleteObject) (*m
 	if err != nil {
 		return nil, err
 	}
-	return s.one(call{
+	return s.forwardObject(call{
 		ctx: ctx, method: http.MethodDelete, place: m.Place, body: body, content: runtime.ContentTypeProtobuf, id: m.Id,
 	})
 }
@@ -107,14 +107,14 @@ func (s *Server) DeleteObjects(m *messages.DeleteObjects, to grpc.ServerStreamin
 	if err != nil {
 		return err
 	}
-	return s.many(call{
+	return s.forwardList(call{
 		ctx: to.Context(), method: http.MethodDelete, place: m.Place, options: &metav1.ListOptions{}, encoded: m.Selected,
 		body: body, content: runtime.ContentTypeProtobuf,
 		id: strings.Join(metadata.ValueFromIncomingContext(to.Context(), "idempotency-key"), ","),
 	}, to)
 }
 
-// deleteOptions are the body of a DELETE.
+// deleteOptions converts encoded DeleteOptions to the body of a DELETE request.
 func deleteOptions(encoded []byte) ([]byte, error) {
 	o := &metav1.DeleteOptions{}
 	if err := o.Unmarshal(encoded); err != nil {
@@ -126,9 +126,9 @@ func deleteOptions(encoded []byte) ([]byte, error) {
 	return body.Bytes(), err
 }
 
-// call is a request to be put to REST.
+// call is a gRPC call to forward to the REST handlers.
 type call struct {
-	ctx     context.Context //nolint:containedctx // of the one request that this is
+	ctx     context.Context //nolint:containedctx // scoped to one request
 	method  string
 	place   *messages.ObjectPlace
 	options interface{ Unmarshal([]byte) error } // to be read from encoded; they become the query
@@ -139,7 +139,7 @@ type call struct {
 	id      string
 }
 
-// request is the call as a request of REST.
+// request converts the call to a REST request.
 func (c call) request(replica *journal.Hub) (*http.Request, error) {
 	path, err := c.path(replica)
 	if err != nil {
@@ -158,7 +158,7 @@ func (c call) request(replica *journal.Hub) (*http.Request, error) {
 		}
 	}
 	u := &url.URL{Path: path, RawQuery: query.Encode()}
-	from := "@" // as of a unix socket
+	from := "@" // the peer address of a unix socket
 	if p, ok := peer.FromContext(c.ctx); ok {
 		from = p.Addr.String()
 	}
@@ -180,28 +180,28 @@ func (c call) request(replica *journal.Hub) (*http.Request, error) {
 		r.Header.Set("Traceparent", trace[0])
 	}
 	if len(md.Get("user-agent")) > 0 {
-		r.Header.Set("User-Agent", md.Get("user-agent")[0]) // names the manager of fields
+		r.Header.Set("User-Agent", md.Get("user-agent")[0]) // the default field manager
 	}
 	if len(md.Get("troupe-at")) > 0 {
-		r.Header.Set("Troupe-At", md.Get("troupe-at")[0]) // the time that is asked for
+		r.Header.Set("Troupe-At", md.Get("troupe-at")[0]) // for reads of a past state
 	}
 	return r.WithContext(c.ctx), nil
 }
 
-// path is where REST has what the call is about.
+// path returns the call's REST path.
 func (c call) path(replica *journal.Hub) (string, error) {
 	p := c.place
 	gvk := schema.GroupVersionKind{Group: p.GetGroup(), Version: p.GetVersion(), Kind: p.GetKind()}
 	kind := kindOf(gvk)
 	if kind == nil && replica.Snapshot().KindNamed(gvk.GroupKind()) != nil {
-		return "", refused(metav1.Status{
+		return "", statusError(metav1.Status{
 			Status: metav1.StatusFailure, Code: http.StatusNotAcceptable, Reason: metav1.StatusReasonNotAcceptable,
 			Details: &metav1.StatusDetails{Group: gvk.Group, Kind: gvk.Kind},
 			Message: fmt.Sprintf("%s (%s) is a custom resource, in the group troupe.sh or not the storage version, so it has no protobuf encoding; use the REST API, as kubectl and client-go's dynamic client do", gvk.Kind, gvk.GroupVersion()),
 		}, nil)
 	}
 	if kind == nil {
-		return "", refused(metav1.Status{
+		return "", statusError(metav1.Status{
 			Status: metav1.StatusFailure, Code: http.StatusNotFound, Reason: metav1.StatusReasonNotFound,
 			Details: &metav1.StatusDetails{Group: gvk.Group, Kind: gvk.Kind},
 			Message: fmt.Sprintf("Troupe does not have %s (%s); \"troupe api-resources\" lists the supported resources", gvk.Kind, gvk.GroupVersion()),
@@ -246,10 +246,10 @@ func kindOf(gvk schema.GroupVersionKind) *api.Kind {
 	return nil
 }
 
-// one puts a call whose answer is one object.
-func (s *Server) one(c call) (*messages.Object, error) {
+// forwardObject forwards a call that returns one object.
+func (s *Server) forwardObject(c call) (*messages.Object, error) {
 	if c.place.GetName() == "" && c.method != http.MethodPost {
-		// For REST it would be about all objects that there are.
+		// Without a name, the REST request would apply to the whole collection.
 		return nil, badRequest("the %s has no name", c.place.GetKind())
 	}
 	r, err := c.request(s.replica)
@@ -258,14 +258,14 @@ func (s *Server) one(c call) (*messages.Object, error) {
 	}
 	w := &answer{}
 	s.rest.ServeHTTP(w, r)
-	if err := w.refusal(r); err != nil {
+	if err := w.grpcError(r); err != nil {
 		return nil, err
 	}
 	return &messages.Object{Object: w.body, Warnings: w.warnings()}, nil
 }
 
-// many puts a call whose answer is a list.
-func (s *Server) many(c call, to grpc.ServerStreamingServer[messages.ListPart]) error {
+// forwardList forwards a call that returns a list.
+func (s *Server) forwardList(c call, to grpc.ServerStreamingServer[messages.ListPart]) error {
 	if c.place.GetName() != "" {
 		return badRequest("the name %q is not allowed in a request for a collection: request the single object instead", c.place.GetName())
 	}
@@ -273,9 +273,9 @@ func (s *Server) many(c call, to grpc.ServerStreamingServer[messages.ListPart]) 
 	if err != nil {
 		return err
 	}
-	w := &parts{to: to}
+	w := &listWriter{to: to}
 	s.rest.ServeHTTP(w, r)
-	switch err := w.refusal(r); {
+	switch err := w.grpcError(r); {
 	case err != nil:
 		return err
 	case w.failed != nil:
@@ -284,7 +284,7 @@ func (s *Server) many(c call, to grpc.ServerStreamingServer[messages.ListPart]) 
 	return to.Send(&messages.ListPart{Data: w.body, Warnings: w.warnings()})
 }
 
-// answer takes what REST answers.
+// answer records a REST response.
 type answer struct {
 	header http.Header
 	code   int
@@ -313,9 +313,9 @@ func (a *answer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// warnings are those that the answer carries.
+// warnings returns the texts of the Warning headers.
 func (a *answer) warnings() (texts []string) {
-	found, _ := utilnet.ParseWarningHeaders(a.header.Values("Warning")) // our own: they are well formed
+	found, _ := utilnet.ParseWarningHeaders(a.header.Values("Warning")) // this server wrote them, so they are well formed
 	for _, w := range found {
 		texts = append(texts, strings.ToValidUTF8(w.Text, "?"))
 	}
@@ -324,15 +324,15 @@ func (a *answer) warnings() (texts []string) {
 
 var statuses = protobuf.NewSerializer(metav1Scheme(), metav1Scheme())
 
-// metav1Scheme knows Status, and whatever else has no group of its own.
+// metav1Scheme returns a scheme with Status and the other metav1 types.
 func metav1Scheme() *runtime.Scheme {
 	s := runtime.NewScheme()
 	metav1.AddToGroupVersion(s, schema.GroupVersion{Version: "v1"})
 	return s
 }
 
-// refusal is the error that the answer says, if any.
-func (a *answer) refusal(r *http.Request) error {
+// grpcError returns the gRPC error for a failed response, or nil.
+func (a *answer) grpcError(r *http.Request) error {
 	if a.code < http.StatusBadRequest {
 		return nil
 	}
@@ -344,19 +344,19 @@ func (a *answer) refusal(r *http.Request) error {
 	case runtime.ContentTypeJSON:
 		err = json.Unmarshal(a.body, &st)
 	}
-	if err != nil || st.Status != metav1.StatusFailure { // in words, or by a filter that knows none
+	if err != nil || st.Status != metav1.StatusFailure { // the body is not a Status, such as plain text from a filter
 		wait, _ := strconv.Atoi(a.header.Get("Retry-After"))
 		st = apierrors.NewGenericServerResponse(a.code, r.Method, schema.GroupResource{}, "", string(a.body), wait, true).Status()
 	}
-	return refused(st, a.warnings())
+	return statusError(st, a.warnings())
 }
 
 func badRequest(format string, args ...any) error {
-	return refused(apierrors.NewBadRequest(fmt.Sprintf(format, args...)).Status(), nil)
+	return statusError(apierrors.NewBadRequest(fmt.Sprintf(format, args...)).Status(), nil)
 }
 
-// refused is a refusal of Kubernetes as one of gRPC.
-func refused(st metav1.Status, warnings []string) error {
+// statusError converts a Kubernetes Status to a gRPC error.
+func statusError(st metav1.Status, warnings []string) error {
 	st.APIVersion, st.Kind = "v1", "Status"
 	var encoded bytes.Buffer
 	if err := statuses.Encode(&st, &encoded); err != nil {
@@ -400,15 +400,15 @@ func codeOf(st metav1.Status) codes.Code {
 	return codes.Internal
 }
 
-// parts sends on what REST answers as it comes.
-type parts struct {
+// listWriter streams a REST response in messages of partSize.
+type listWriter struct {
 	answer
 	to     grpc.ServerStreamingServer[messages.ListPart]
 	failed error
 }
 
 // Write implements [http.ResponseWriter].
-func (w *parts) Write(p []byte) (int, error) {
+func (w *listWriter) Write(p []byte) (int, error) {
 	written := len(p)
 	w.WriteHeader(http.StatusOK)
 	for w.code < http.StatusBadRequest && w.failed == nil && len(w.body)+len(p) > partSize {

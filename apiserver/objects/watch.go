@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	// slowest is how long an event waits for a client. The storage's own limit is
-	// longer: it cuts off without a word.
-	slowest = 30 * time.Second
-	// allowedMost is how many events a client may allow ahead.
-	allowedMost = 1 << 20
-	// slowClient is the reason of such a cut.
+	// slowClientTimeout is how long an event waits for the client. It is shorter than the storage's own limit, which
+	// closes the watch without an error.
+	slowClientTimeout = 30 * time.Second
+	// maxAllowance is how many events a client can request in advance.
+	maxAllowance = 1 << 20
+	// slowClient is the reason of a watch that is closed after slowClientTimeout.
 	slowClient metav1.StatusReason = "SlowClient"
 )
 
@@ -40,28 +40,28 @@ func (s *Server) WatchObjects(client grpc.BidiStreamingServer[messages.WatchObje
 	if err != nil {
 		return err
 	}
-	w := &watching{client: client, ctx: ctx, cancel: cancel, within: slowest, allowed: newAllowance(first.More)}
+	w := &watchWriter{client: client, ctx: ctx, cancel: cancel, within: slowClientTimeout, allowed: newAllowance(first.More)}
 	go func() { // ends with the call
 		for {
 			m, err := client.Recv()
 			if err != nil {
-				return // it says no more, or is gone: then ctx ends
+				return // the client has stopped sending, or is gone, which cancels ctx
 			}
 			w.allowed.add(m.More)
 		}
 	}()
 	s.rest.ServeHTTP(w, r)
-	if err := w.refusal(r); err != nil {
+	if err := w.grpcError(r); err != nil {
 		return err
 	}
 	return w.failed
 }
 
-// watching takes the stream of a watch of REST apart, and sends its events.
-type watching struct {
+// watchWriter splits a REST watch stream into events and sends them to a gRPC client.
+type watchWriter struct {
 	answer
 	client  grpc.BidiStreamingServer[messages.WatchObjects, messages.ObjectChanged]
-	ctx     context.Context //nolint:containedctx // of the one request that this is
+	ctx     context.Context //nolint:containedctx // scoped to one request
 	cancel  context.CancelFunc
 	allowed *allowance
 	within  time.Duration
@@ -69,7 +69,7 @@ type watching struct {
 }
 
 // WriteHeader implements [http.ResponseWriter].
-func (w *watching) WriteHeader(code int) {
+func (w *watchWriter) WriteHeader(code int) {
 	w.answer.WriteHeader(code)
 	if w.code < http.StatusBadRequest {
 		w.fail(w.client.SendHeader(metadata.Pairs("troupe-watching", "true")))
@@ -77,15 +77,15 @@ func (w *watching) WriteHeader(code int) {
 }
 
 // Flush implements [http.Flusher]: events are never held back.
-func (w *watching) Flush() {}
+func (w *watchWriter) Flush() {}
 
-// CloseNotify is what Kubernetes' filters look for in a writer that can flush.
-// That a client is gone is told by the context.
-func (w *watching) CloseNotify() <-chan bool { return nil }
+// CloseNotify exists because Kubernetes' filters require it of a writer that can flush. The context signals a
+// disconnect.
+func (w *watchWriter) CloseNotify() <-chan bool { return nil }
 
 // Write implements [http.ResponseWriter]. An event is its length in four bytes,
 // then a metav1.WatchEvent.
-func (w *watching) Write(p []byte) (int, error) {
+func (w *watchWriter) Write(p []byte) (int, error) {
 	if w.failed != nil {
 		return len(p), nil // the request is cancelled, and about to end
 	}
@@ -107,15 +107,15 @@ func (w *watching) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// fail ends the watch with the first error there is.
-func (w *watching) fail(err error) {
+// fail records the first error and cancels the watch.
+func (w *watchWriter) fail(err error) {
 	if err != nil && w.failed == nil {
 		w.failed = err
 		w.cancel()
 	}
 }
 
-func (w *watching) send(encoded []byte) error {
+func (w *watchWriter) send(encoded []byte) error {
 	var event metav1.WatchEvent
 	if err := event.Unmarshal(encoded); err != nil {
 		return fmt.Errorf("decode a watch event: %w", err)
@@ -125,11 +125,11 @@ func (w *watching) send(encoded []byte) error {
 		if _, _, err := statuses.Decode(event.Object.Raw, nil, &st); err != nil {
 			return fmt.Errorf("decode the final status of a watch: %w", err)
 		}
-		return refused(st, nil)
+		return statusError(st, nil)
 	}
 	switch err := w.allowed.take(w.ctx, w.within); {
-	case err == errSlow: //nolint:errorlint // it is ours, unwrapped
-		return refused(metav1.Status{
+	case err == errSlow: //nolint:errorlint // take does not wrap it
+		return statusError(metav1.Status{
 			Status: metav1.StatusFailure, Code: http.StatusTooManyRequests, Reason: slowClient,
 			Message: fmt.Sprintf("the watch was closed because the client read no event for %s; watch again from the last resource version received", w.within),
 		}, nil)
@@ -139,7 +139,7 @@ func (w *watching) send(encoded []byte) error {
 	return w.client.Send(&messages.ObjectChanged{Type: event.Type, Object: event.Object.Raw})
 }
 
-// allowance is how many events a client still takes. One goroutine takes of it.
+// allowance is the flow control credit: how many more events the client accepts. Only one goroutine may call take.
 type allowance struct {
 	mu   sync.Mutex
 	left uint32
@@ -147,12 +147,12 @@ type allowance struct {
 }
 
 func newAllowance(n uint32) *allowance {
-	return &allowance{left: min(n, allowedMost), more: make(chan struct{}, 1)}
+	return &allowance{left: min(n, maxAllowance), more: make(chan struct{}, 1)}
 }
 
 func (a *allowance) add(n uint32) {
 	a.mu.Lock()
-	a.left = min(a.left+min(n, allowedMost), allowedMost)
+	a.left = min(a.left+min(n, maxAllowance), maxAllowance)
 	a.mu.Unlock()
 	select {
 	case a.more <- struct{}{}:

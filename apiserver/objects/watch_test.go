@@ -18,7 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// client is the far end of a watch.
+// client is a fake gRPC watch client.
 type client struct {
 	grpc.BidiStreamingServer[messages.WatchObjects, messages.ObjectChanged]
 	ctx  context.Context
@@ -73,7 +73,7 @@ func first(more uint32) *messages.WatchObjects {
 	return &messages.WatchObjects{Place: &messages.ObjectPlace{Version: "v1", Kind: "Pod"}, More: more}
 }
 
-func TestAClientIsSentWhatItAllowsAndCutOffWhenItTakesNoMore(t *testing.T) {
+func TestAWatchFollowsFlowControlAndClosesForASlowClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		c := &client{ctx: ctx, asks: make(chan *messages.WatchObjects)}
@@ -87,13 +87,13 @@ func TestAClientIsSentWhatItAllowsAndCutOffWhenItTakesNoMore(t *testing.T) {
 		}
 		c.asks <- first(2)
 		expect(2)
-		time.Sleep(slowest - time.Second)
+		time.Sleep(slowClientTimeout - time.Second)
 		c.asks <- &messages.WatchObjects{More: 1}
 		expect(3)
-		time.Sleep(slowest - time.Second)
+		time.Sleep(slowClientTimeout - time.Second)
 		c.asks <- &messages.WatchObjects{More: 1}
 		expect(4)
-		time.Sleep(slowest - time.Second)
+		time.Sleep(slowClientTimeout - time.Second)
 		expect(4)
 		time.Sleep(2 * time.Second)
 		err := <-ended
@@ -126,8 +126,10 @@ func TestAnErrorEndsAWatch(t *testing.T) {
 }
 
 // For REST a path without a name is the collection's.
-func TestAnObjectWithoutANameIsNotAll(t *testing.T) {
-	s := New(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { t.Errorf("%s %s", r.Method, r.URL) }), nil)
+func TestAnEmptyNameDoesNotSelectTheCollection(t *testing.T) {
+	s := New(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		t.Errorf("unexpected REST request %s %s", r.Method, r.URL)
+	}), nil)
 	place := &messages.ObjectPlace{Version: "v1", Kind: "Pod", Namespace: "default"}
 	for verb, call := range map[string]func() (*messages.Object, error){
 		"get": func() (*messages.Object, error) { return s.GetObject(t.Context(), &messages.GetObject{Place: place}) },
@@ -142,16 +144,16 @@ func TestAnObjectWithoutANameIsNotAll(t *testing.T) {
 		},
 	} {
 		if _, err := call(); status.Code(err) != codes.InvalidArgument || status.Convert(err).Message() != "the Pod has no name" {
-			t.Errorf("%s: %v", verb, err)
+			t.Errorf("%s: %v, want InvalidArgument", verb, err)
 		}
 	}
 }
 
-func TestMoreThanTheMostIsNotAllowed(t *testing.T) {
+func TestTheAllowanceIsCapped(t *testing.T) {
 	a := newAllowance(1 << 31)
 	a.add(1 << 31)
 	a.add(1 << 31)
-	if a.left != allowedMost {
+	if a.left != maxAllowance {
 		t.Errorf("%d are allowed", a.left)
 	}
 }

@@ -14,38 +14,38 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Config is what a Part is.
+// Config describes a component.
 type Config struct {
-	What     string // it is, for people
+	What     string // the component's name in logs and errors
 	Hub      *journal.Hub
-	Resource string // of the objects that it is for
+	Resource string // Needed is evaluated again when this resource changes
 	Needed   func(*journal.State) bool
-	// Begin starts it, to end with ctx. It returns once all is served that there was.
+	// Begin starts the component, which runs until ctx is done. It returns once all existing objects are served.
 	Begin func(ctx context.Context) (http.Handler, error)
 	Log   *slog.Logger
 }
 
-// Part is one that may be at work.
+// Part is a component that starts on demand.
 type Part struct {
 	config  Config
-	ctx     context.Context //nolint:containedctx // the part's life
+	ctx     context.Context //nolint:containedctx // the component's lifetime
 	cancel  context.CancelFunc
 	mu      sync.Mutex
-	cursor  *journal.Cursor // tells of the first object; nil: it has, or nothing has begun
+	cursor  *journal.Cursor // watches Resource from Start until the component is needed
 	once    sync.Once
-	ready   chan struct{} // closed once handler stands
+	ready   chan struct{} // closed once handler is set
 	handler http.Handler
-	failed  atomic.Pointer[error] // why it does not run, while it is tried again
+	failed  atomic.Pointer[error] // the error of the last failed start
 }
 
-// New returns a part of which nothing runs.
+// New returns a Part that is not yet started.
 func New(c Config) *Part {
 	p := &Part{config: c, ready: make(chan struct{})}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	return p
 }
 
-// Start lets it run as soon as it is needed.
+// Start runs the component as soon as it is needed.
 func (p *Part) Start() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -56,7 +56,7 @@ func (p *Part) Start() {
 	if p.ctx.Err() != nil {
 		return
 	}
-	// Whoever publishes the change waits for this call, so the look at it is another's.
+	// The callback blocks the publisher, so check in another goroutine.
 	p.cursor = p.config.Hub.Subscribe(p.config.Hub.Seq(), func() { go p.Start() }, p.config.Resource)
 	if p.needed() {
 		p.cursor.Close()
@@ -65,7 +65,7 @@ func (p *Part) Start() {
 	}
 }
 
-// Close ends what it started. Requests under way get their answers.
+// Close stops the component. Requests in flight complete.
 func (p *Part) Close() {
 	p.cancel()
 	p.Start()
@@ -73,7 +73,7 @@ func (p *Part) Close() {
 
 func (p *Part) needed() bool { return p.config.Needed(p.config.Hub.Snapshot()) }
 
-// How long it rests before it is tried again.
+// The backoff between failed starts.
 const (
 	restMin = time.Second
 	restMax = time.Minute
@@ -95,7 +95,7 @@ func (p *Part) run() {
 	}
 }
 
-// try begins it; what a failed beginning has left running ends.
+// try starts the component. On failure, it stops whatever the attempt left running.
 func (p *Part) try() error {
 	ctx, cancel := context.WithCancel(p.ctx)
 	h, err := p.config.Begin(ctx)
@@ -112,7 +112,7 @@ func (p *Part) try() error {
 // startWait is how long a request waits for the part to begin.
 const startWait = 10 * time.Second
 
-// Wait returns once what there is for the part is served. At once, if that is nothing.
+// Wait blocks until the component is ready. It returns immediately if the component is not needed.
 func (p *Part) Wait(ctx context.Context) error {
 	select {
 	case <-p.ready:
@@ -136,7 +136,7 @@ func (p *Part) Wait(ctx context.Context) error {
 	}
 }
 
-// Handler is the part's own; nil: it does not run.
+// Handler returns the component's handler, or nil if it has not started.
 func (p *Part) Handler() http.Handler {
 	select {
 	case <-p.ready:
@@ -146,18 +146,17 @@ func (p *Part) Handler() http.Handler {
 	}
 }
 
-const listAgain = 5 * time.Millisecond
+const pollInterval = 5 * time.Millisecond
 
-// Begun waits until one of the hooks of Kubernetes' servers has done what it does at the
-// start. checks answers for their health.
+// Begun waits for a post-start hook of a Kubernetes server to finish. checks serves that server's /healthz.
 func Begun(ctx context.Context, checks http.Handler, hook string) error {
-	tick := time.NewTicker(listAgain)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
-		w := &code{header: http.Header{}}
+		w := &statusRecorder{header: http.Header{}}
 		r, err := http.NewRequestWithContext(ctx, http.MethodGet, "/healthz/poststarthook/"+hook, http.NoBody)
 		if err != nil {
-			panic(err) // a constant
+			panic(err) // the URL is built from constants
 		}
 		checks.ServeHTTP(w, r)
 		if w.code == http.StatusOK {
@@ -171,20 +170,20 @@ func Begun(ctx context.Context, checks http.Handler, hook string) error {
 	}
 }
 
-// code is an answer of which only the code matters.
-type code struct {
+// statusRecorder keeps only the status code of a response.
+type statusRecorder struct {
 	header http.Header
 	code   int
 }
 
 // Header implements [http.ResponseWriter].
-func (c *code) Header() http.Header { return c.header }
+func (c *statusRecorder) Header() http.Header { return c.header }
 
 // WriteHeader implements [http.ResponseWriter].
-func (c *code) WriteHeader(is int) { c.code = is }
+func (c *statusRecorder) WriteHeader(is int) { c.code = is }
 
 // Write implements [http.ResponseWriter].
-func (c *code) Write(b []byte) (int, error) {
+func (c *statusRecorder) Write(b []byte) (int, error) {
 	if c.code == 0 {
 		c.code = http.StatusOK
 	}

@@ -15,15 +15,15 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/model"
 )
 
-func TestAPartThatDoesNotBeginIsTriedAgain(t *testing.T) {
+func TestAFailedStartIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tries := 0
-		var left context.Context // of a try that failed
+		var left context.Context // of a failed start
 		p := New(Config{
 			What: "the part", Hub: model.New(model.Options{Decode: api.Decode}).Hub(), Resource: "pods",
 			Needed: func(*journal.State) bool { return true },
 			Begin: func(ctx context.Context) (http.Handler, error) {
-				if tries++; tries < 5 { // rests of 1, 2, 4 and 8 seconds
+				if tries++; tries < 5 { // backoffs of 1, 2, 4 and 8 seconds
 					left = ctx
 					return nil, errors.New("the port is taken")
 				}
@@ -33,10 +33,10 @@ func TestAPartThatDoesNotBeginIsTriedAgain(t *testing.T) {
 		})
 		p.Start()
 		if err := p.Wait(t.Context()); err == nil || !strings.Contains(err.Error(), "the part has not started yet: the port is taken") {
-			t.Errorf("who waits hears %v", err)
+			t.Errorf("Wait returned %v, want the error of the last start", err)
 		}
 		if left.Err() == nil {
-			t.Error("what a failed try began goes on")
+			t.Error("the context of a failed start was not cancelled")
 		}
 		time.Sleep(6 * time.Second)
 		if err := p.Wait(t.Context()); err != nil || p.Handler() == nil {

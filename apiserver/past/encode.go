@@ -20,8 +20,8 @@ func keyOf(m *messages.ObjectKey) api.Key {
 	return api.Key{Resource: m.GetResource(), Namespace: m.GetNamespace(), Name: m.GetName()}
 }
 
-// selected is what a key means, if it can mean something.
-func selected(m *messages.ObjectKey) (history.Select, error) {
+// selectionOf validates a key and converts it to a history selection.
+func selectionOf(m *messages.ObjectKey) (history.Select, error) {
 	k := keyOf(m)
 	kind := api.KindFor(k.Resource)
 	switch {
@@ -44,12 +44,12 @@ func gaps(all []history.Gap) (out []*messages.HistoryGap) {
 	return out
 }
 
-// encode is a list as an answer. With whole objects it may be shorter than asked for.
+// encode converts l to a response. If whole objects are included, it stops after maxResponseBytes.
 func (s *Server) encode(l *history.List, whole bool) (*messages.ChangeList, error) {
 	out := &messages.ChangeList{Gaps: gaps(l.Gaps), Begins: timestamppb.New(l.Begins), Node: s.c.Node}
 	size, last := 0, uint64(0)
 	for _, c := range l.Changes {
-		if size > wholeMost {
+		if size > maxResponseBytes {
 			l.More = true
 			break
 		}
@@ -59,7 +59,7 @@ func (s *Server) encode(l *history.List, whole bool) (*messages.ChangeList, erro
 			return nil, status.Errorf(codes.Internal, "change %d of %s: %v", c.Version, c.Key, err)
 		}
 		if m.Verb == messages.PastVerb_PAST_VERB_CHANGED && len(m.Fields) == 0 {
-			continue // only accounts of changes changed
+			continue // only bookkeeping metadata changed
 		}
 		size += len(m.Old) + len(m.New)
 		out.Changes = append(out.Changes, m)
@@ -109,7 +109,7 @@ func encodeChange(c *history.Change, whole bool) (*messages.PastChange, error) {
 
 const textMost = 1000 // characters of a field's value
 
-// cut is a text that is not too long; nil for none.
+// cut truncates a field's value. It returns nil for an empty one.
 func cut(text string) *string {
 	if text == "" {
 		return nil

@@ -26,11 +26,11 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Config is what a Server stands on.
+// Config holds the dependencies of a Server.
 type Config struct {
-	Store *history.Store // nil: this machine is no server
+	Store *history.Store // nil on a worker node
 	Node  string
-	// Others are the histories of the other servers, by node; nil: there are none.
+	// Others returns clients for the other servers, by node. It can be nil.
 	Others func() map[string]messages.HistoryClient
 }
 
@@ -44,30 +44,30 @@ type Server struct {
 func New(c Config) *Server { return &Server{c: c} }
 
 const (
-	limit     = 500     // changes, if nobody says how many
-	limitMost = 10_000  // changes
-	wholeMost = 8 << 20 // bytes of objects in one answer
-	partSize  = 1 << 20
-	othersMay = 3 * time.Second // for their answer
+	defaultLimit     = 500     // changes
+	maxLimit         = 10_000  // changes
+	maxResponseBytes = 8 << 20 // of objects
+	partSize         = 1 << 20
+	peerTimeout      = 3 * time.Second // for queries to other servers
 )
 
 // ListChanges implements [messages.HistoryServer].
 func (s *Server) ListChanges(ctx context.Context, m *messages.ListChanges) (*messages.ChangeList, error) {
-	which, err := selected(m.GetKey())
+	which, err := selectionOf(m.GetKey())
 	if err != nil {
 		return nil, err
 	}
-	ask := func(ctx context.Context, c messages.HistoryClient) (*messages.ChangeList, reach, error) {
+	ask := func(ctx context.Context, c messages.HistoryClient) (*messages.ChangeList, coverage, error) {
 		question := proto.CloneOf(m)
 		question.Own = true
 		l, err := c.ListChanges(ctx, question)
-		return l, reach{len(l.GetGaps()), l.GetBegins().AsTime()}, err
+		return l, coverage{len(l.GetGaps()), l.GetBegins().AsTime()}, err
 	}
 	if s.c.Store == nil {
-		l, _, err := most(ctx, s, ask)
+		l, _, err := queryPeers(ctx, s, ask)
 		return l, err
 	}
-	q := history.Query{Select: which, Before: m.GetBefore(), Limit: int(min(cmp.Or(m.GetLimit(), limit), limitMost))}
+	q := history.Query{Select: which, Before: m.GetBefore(), Limit: int(min(cmp.Or(m.GetLimit(), defaultLimit), maxLimit))}
 	q.Filter, _ = ctx.Value(filterKey{}).(history.Filter)
 	if m.GetSince() != nil {
 		q.Since = m.GetSince().AsTime()
@@ -77,10 +77,10 @@ func (s *Server) ListChanges(ctx context.Context, m *messages.ListChanges) (*mes
 	}
 	own, err := s.c.Store.List(q)
 	if err != nil {
-		return nil, failed(err)
+		return nil, grpcError(err)
 	}
 	if !m.GetOwn() && !own.Complete {
-		if l, r, err := most(ctx, s, ask); err == nil && r.more(reach{len(own.Gaps), own.Begins}) {
+		if l, r, err := queryPeers(ctx, s, ask); err == nil && r.exceeds(coverage{len(own.Gaps), own.Begins}) {
 			return l, nil
 		}
 	}
@@ -89,7 +89,7 @@ func (s *Server) ListChanges(ctx context.Context, m *messages.ListChanges) (*mes
 
 // ReadPast implements [messages.HistoryServer].
 func (s *Server) ReadPast(m *messages.ReadPast, to grpc.ServerStreamingServer[messages.PastPart]) error {
-	which, err := selected(m.GetKey())
+	which, err := selectionOf(m.GetKey())
 	switch {
 	case err != nil:
 		return err
@@ -116,14 +116,14 @@ func (s *Server) ReadPast(m *messages.ReadPast, to grpc.ServerStreamingServer[me
 	return to.Send(part)
 }
 
-// past are objects as they were.
+// past holds objects as of a past time.
 type past struct {
 	objects []*history.Object
 	gaps    []history.Gap
 }
 
-// read returns the selected objects as they were, by the server that knows most of
-// that time.
+// read returns the selected objects as of at, from the server with the fewest gaps. If own is set, a server reads
+// only its own history.
 func (s *Server) read(ctx context.Context, which history.Select, at time.Time, own bool) (p past, err error) {
 	err = history.ErrNone
 	if s.c.Store != nil {
@@ -131,20 +131,20 @@ func (s *Server) read(ctx context.Context, which history.Select, at time.Time, o
 			return p, nil
 		}
 		if own {
-			return p, failed(err)
+			return p, grpcError(err)
 		}
 	}
-	other, r, others := most(ctx, s, func(ctx context.Context, c messages.HistoryClient) (past, reach, error) {
+	other, r, others := queryPeers(ctx, s, func(ctx context.Context, c messages.HistoryClient) (past, coverage, error) {
 		p, err := receive(c.ReadPast(ctx, &messages.ReadPast{Key: messageOf(api.Key(which)), Time: timestamppb.New(at), Own: true}))
-		return p, reach{gaps: len(p.gaps)}, err
+		return p, coverage{gaps: len(p.gaps)}, err
 	})
 	switch {
-	case others == nil && (err != nil || r.more(reach{gaps: len(p.gaps)})):
+	case others == nil && (err != nil || r.exceeds(coverage{gaps: len(p.gaps)})):
 		return other, nil
 	case err != nil && s.c.Store == nil:
 		return p, others
 	case err != nil:
-		return p, failed(err)
+		return p, grpcError(err)
 	}
 	return p, nil
 }
@@ -168,21 +168,20 @@ func receive(parts grpc.ServerStreamingClient[messages.PastPart], err error) (p 
 	return p, err
 }
 
-// reach is how much somebody knows.
-type reach struct {
+// coverage describes how complete a server's history is.
+type coverage struct {
 	gaps   int
 	begins time.Time
 }
 
-// more tells whether r is more than what o knows.
-func (r reach) more(o reach) bool {
+// exceeds reports whether r has fewer gaps than o or, with equally many, begins earlier.
+func (r coverage) exceeds(o coverage) bool {
 	return r.gaps < o.gaps || r.gaps == o.gaps && r.begins.Before(o.begins)
 }
 
-// most asks the other servers, all at the same time, and returns what the one says
-// that knows most.
-func most[T any](ctx context.Context, s *Server, ask func(context.Context, messages.HistoryClient) (T, reach, error)) (best T, known reach, err error) {
-	ctx, cancel := context.WithTimeout(ctx, othersMay)
+// queryPeers queries the other servers concurrently and returns the response with the best coverage.
+func queryPeers[T any](ctx context.Context, s *Server, ask func(context.Context, messages.HistoryClient) (T, coverage, error)) (best T, known coverage, err error) {
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 	var asking sync.WaitGroup
 	var mu sync.Mutex
@@ -198,7 +197,7 @@ func most[T any](ctx context.Context, s *Server, ask func(context.Context, messa
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
-			case e == nil && (!found || r.more(known)):
+			case e == nil && (!found || r.exceeds(known)):
 				best, known, found = answer, r, true
 			case e != nil:
 				err = status.Errorf(status.Code(e), "server %s: %s", node, status.Convert(e).Message())
@@ -212,12 +211,12 @@ func most[T any](ctx context.Context, s *Server, ask func(context.Context, messa
 	return best, known, err
 }
 
-// State is a journal's state that has the selected objects as they were, and nothing
-// else: [storage.Config.Past].
+// State returns a journal state with only the selected objects as of at, and warnings about gaps. It implements
+// [storage.Config.Past].
 func (s *Server) State(ctx context.Context, key api.Key, at time.Time) (*journal.State, []string, error) {
 	p, err := s.read(ctx, history.Select(key), at, false)
 	if err != nil {
-		return nil, nil, refused(err)
+		return nil, nil, restError(err)
 	}
 	placed := make([]journal.Placed, len(p.objects))
 	seq := uint64(1)
@@ -240,8 +239,8 @@ func (s *Server) State(ctx context.Context, key api.Key, at time.Time) (*journal
 	return state, warnings, nil
 }
 
-// refused is an error of this service for clients of REST.
-func refused(err error) error {
+// restError converts a gRPC error to an API status error.
+func restError(err error) error {
 	s := status.Convert(err)
 	switch s.Code() {
 	case codes.OutOfRange, codes.InvalidArgument:
@@ -252,8 +251,8 @@ func refused(err error) error {
 	return apierrors.NewServiceUnavailable(s.Message())
 }
 
-// failed is a store's error with its code.
-func failed(err error) error {
+// grpcError converts an error of the history store to a gRPC error.
+func grpcError(err error) error {
 	var early *history.BeforeError
 	switch {
 	case errors.As(err, &early):

@@ -14,16 +14,15 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Services finds them in this machine's replica: at their own addresses, or, of those
-// without one, at a pod's.
+// Services resolves a Service from the local replica: to its cluster IP or, if it is headless, to an endpoint.
 type Services struct {
 	objects informers.SharedInformerFactory
 }
 
-// New returns what finds the services of a cluster.
+// New returns a resolver that reads from hub.
 func New(hub *journal.Hub) Services { return Services{replica.Listers(hub)} }
 
-// ResolveEndpoint implements the interface by which Kubernetes' code asks.
+// ResolveEndpoint implements Kubernetes' ServiceResolver interfaces.
 func (s Services) ResolveEndpoint(namespace, name string, port int32) (*url.URL, error) {
 	services := s.objects.Core().V1().Services().Lister()
 	service, err := services.Services(namespace).Get(name)

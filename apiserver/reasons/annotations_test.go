@@ -19,7 +19,7 @@ func TestAMisplacedAnnotationIsOneProblem(t *testing.T) {
 
 	list, err := serve(t, []string{"*"}, nil, d, set).ListReasons(t.Context(), &messages.ListReasons{Namespace: "team"})
 	if err != nil || len(list.Reasons) != 1 {
-		t.Fatalf("%v, %v", list, err)
+		t.Fatalf("got %v, %v; want one reason", list, err)
 	}
 	if r := list.Reasons[0]; r.Severity != messages.Severity_SEVERITY_WARNING || r.Code != "AnnotationIgnored" || len(r.Notes) != 1 || !strings.Contains(flatten(r), "PersistentVolumeClaim") {
 		t.Error(r)

@@ -14,7 +14,7 @@ import (
 // Explain returns the reasons of several objects, in the order of keys, with the level of detail
 // of [Server.ListReasons]. The user of ctx must be able to read all of the objects.
 func (s *Server) Explain(ctx context.Context, keys []api.Key) ([]*messages.Reason, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
 	defer cancel()
 	q := s.inquire(ctx)
 	defer q.close()

@@ -15,7 +15,7 @@ import (
 )
 
 func (s *Server) explainCluster(ctx context.Context) (*messages.Reason, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
 	defer cancel()
 	q := s.inquire(ctx)
 	defer q.close()

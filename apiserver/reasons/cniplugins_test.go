@@ -56,7 +56,7 @@ func TestAServiceHasANoteWithoutServiceRules(t *testing.T) {
 	}{{"no-service-rules", "10.96.0.5", true}, {"no-service-rules", corev1.ClusterIPNone, false}, {"cni", "10.96.0.5", false}} {
 		r := explainX(t, "services", nil, nodeInMode("n1", "10.244.0.0/24", c.mode), &corev1.Service{ObjectMeta: meta("team", "x"), Spec: corev1.ServiceSpec{ClusterIP: c.clusterIP}})
 		if strings.Contains(fmt.Sprint(r.Notes), "no Service rules on node n1") != c.noted {
-			t.Errorf("%+v: %v", c, r.Notes)
+			t.Errorf("%+v: unexpected notes %v", c, r.Notes)
 		}
 	}
 }
@@ -70,7 +70,7 @@ func TestNextStepsForCNIFailures(t *testing.T) {
 		why.Stuck("NodeNotReady", "is not ready: %s", clusternet.PluginNotReady+"no CNI configuration"): "An administrator must install the network add-on",
 	} {
 		if got := explainX(t, "pods", says, &corev1.Pod{ObjectMeta: meta("team", "x")}).NextStep; !strings.HasPrefix(got, want) {
-			t.Errorf("%s: %q", says.Text, got)
+			t.Errorf("%s: unexpected next step %q", says.Text, got)
 		}
 	}
 }

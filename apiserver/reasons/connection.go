@@ -44,7 +44,7 @@ func (s *Server) CheckConnection(ctx context.Context, m *messages.CheckConnectio
 	if _, err := netip.ParseAddr(m.Host); err == nil {
 		return nil, status.Errorf(codes.InvalidArgument, "%s is an IP address: specify the name of a Service", m.Host)
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
 	defer cancel()
 	c := &connection{inquiry: s.inquire(ctx), request: m}
 	defer c.close()

@@ -109,7 +109,7 @@ func TestCertificatesThatClientsReject(t *testing.T) {
 func TestAChainInTheWrongOrderIsNoKeyMismatch(t *testing.T) {
 	for chain, want := range map[string]string{"il": "wrong order", "i": "does not match"} {
 		if err := ingress.CheckKeyPair(siteSecret(t, chain, -1, 9, siteHost)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", chain, err)
+			t.Errorf("chain %s: CheckKeyPair returned %v", chain, err)
 		}
 	}
 }
@@ -120,7 +120,7 @@ func TestASharedCertificateIsOneProblem(t *testing.T) {
 	report, err := serve(t, nil, nil, siteIngress(siteHost, "cert"), second, siteSecret(t, "li", -9, -1, siteHost)).Problems(t.Context(), nil)
 	found := slices.DeleteFunc(report.Problems, func(p problem.Problem) bool { return p.Object == problem.Cluster })
 	if err != nil || len(found) != 1 || len(found[0].Affected) != 2 {
-		t.Errorf("%+v, %v", found, err)
+		t.Errorf("got %+v, %v; want one problem that affects two objects", found, err)
 	}
 }
 

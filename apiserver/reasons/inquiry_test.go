@@ -122,7 +122,7 @@ func TestADenialDoesNotRevealWhetherAnObjectExists(t *testing.T) {
 	s := serve(t, []string{"*"}, nil, &corev1.Pod{ObjectMeta: meta("other", "payroll")})
 	for _, name := range []string{"payroll", "absent"} {
 		if _, err := s.GetReason(t.Context(), &messages.GetReason{Resource: "pods", Namespace: "other", Name: name}); status.Code(err) != codes.PermissionDenied {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want PermissionDenied", name, err)
 		}
 	}
 }
@@ -148,7 +148,7 @@ func TestWarningsCountUntilTheyAreOutdated(t *testing.T) {
 	} {
 		list, err := serve(t, c.can, nil, append(c.events, set)...).ListReasons(t.Context(), &messages.ListReasons{Namespace: "team"})
 		if err != nil || (len(list.Reasons) == 1 && strings.Contains(flatten(list.Reasons[0]), "no quota")) != c.listed {
-			t.Errorf("%s: %v, %v", c.name, list, err)
+			t.Errorf("%s: unexpected list %v, %v", c.name, list, err)
 		}
 	}
 }
@@ -166,7 +166,7 @@ func TestAnOperatorsObjectsAreListed(t *testing.T) {
 		got += flatten(r) + "\n"
 	}
 	if err != nil || !strings.Contains(got, "db has the condition Ready=False: no primary") || !strings.Contains(got, "pod db-0 is Pending") {
-		t.Errorf("%s%v", got, err)
+		t.Errorf("want db and its pod in the list, got %s%v", got, err)
 	}
 }
 
@@ -182,7 +182,7 @@ func TestThePodsOfOneWorkloadDoNotFillTheList(t *testing.T) {
 	}
 	list, err := serve(t, []string{"*"}, nil, objects...).ListReasons(t.Context(), &messages.ListReasons{})
 	if err != nil || len(list.Reasons) != 1 || list.More != 0 {
-		t.Errorf("%v, %v", list, err)
+		t.Errorf("got %v, %v; want exactly one reason", list, err)
 	}
 }
 

@@ -23,14 +23,14 @@ import (
 )
 
 const (
-	listMost     = 50  // objects that are asked about
-	servicesMost = 200 // Services that seem healthy and are checked all the same
-	listAtOnce   = 8
+	maxListed         = 50  // objects that are explained
+	maxListedServices = 200 // Services that seem healthy and are checked all the same
+	listAtOnce        = 8
 )
 
 // ListReasons implements [messages.WhyServer].
 func (s *Server) ListReasons(ctx context.Context, m *messages.ListReasons) (*messages.ReasonList, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
 	defer cancel()
 	q := s.inquire(ctx)
 	defer q.close()
@@ -47,13 +47,13 @@ func (s *Server) ListReasons(ctx context.Context, m *messages.ListReasons) (*mes
 	if ctx.Err() != nil {
 		return nil, status.Error(codes.DeadlineExceeded, "the objects could not be examined in time: select one namespace or object")
 	}
-	limit := listMost
+	limit := maxListed
 	if slices.Contains(keys, problem.Cluster) { // which is always checked
 		limit++
 	}
-	list := &messages.ReasonList{More: int64(max(len(keys)-limit, 0)), Unchecked: int64(max(len(others)-servicesMost, 0))}
+	list := &messages.ReasonList{More: int64(max(len(keys)-limit, 0)), Unchecked: int64(max(len(others)-maxListedServices, 0))}
 	suspected := min(len(keys), limit)
-	keys = append(keys[:suspected], others[:min(len(others), servicesMost)]...)
+	keys = append(keys[:suspected], others[:min(len(others), maxListedServices)]...)
 	checked := len(keys)
 	if q.withHints = m.Namespace != ""; q.withHints && list.More == 0 {
 		keys = append(keys, q.hintCandidates(m.Namespace, keys)...)
@@ -73,7 +73,7 @@ func (s *Server) ListReasons(ctx context.Context, m *messages.ListReasons) (*mes
 			causes(r, told)
 		}
 		if r.Resource == namespaces && r.State != messages.ReasonState_REASON_STATE_DONE {
-			told[api.Key{Namespace: r.Name}] = true // all that is in it is to go
+			told[api.Key{Namespace: r.Name}] = true // everything in it is being deleted
 		}
 	}
 	for _, r := range all {
@@ -107,13 +107,13 @@ const (
 // apiService has the API servers as its endpoints, so it has no pods to check.
 var apiService = api.Key{Resource: services, Namespace: metav1.NamespaceDefault, Name: "kubernetes"}
 
-// repeats tells whether a service waits for nothing but pods of which others tell.
+// repeats reports whether a Service waits only for pods that other entries already report.
 func repeats(r *messages.Reason, told map[api.Key]bool) bool {
 	return r.Resource == services && len(r.Causes) > 0 &&
 		!slices.ContainsFunc(r.Causes, func(c *messages.Reason) bool { return !told[why.KeyOf(c)] })
 }
 
-// causes notes the objects below r.
+// causes records the objects among the causes of r.
 func causes(r *messages.Reason, told map[api.Key]bool) {
 	for _, c := range r.Causes {
 		if c.Resource != "" && c.Resource != "nodes" { // a node keeps its own row
@@ -209,7 +209,7 @@ func (q *inquiry) fails(o api.Object) bool {
 	return failedCondition(o) != nil || len(q.unservedWebhooks(o)) > 0
 }
 
-// waits tells whether an object seems to wait for something.
+// waits reports whether an object's stored state suggests that it is waiting for something.
 func waits(hub *journal.State, o api.Object) bool {
 	if o.GetDeletionTimestamp() != nil || rolledback.Is(o) {
 		return true
@@ -259,10 +259,10 @@ func lacksReplicas(o api.Object) bool {
 	return false
 }
 
-// served tells whether a service has an endpoint that is ready.
+// served reports whether a Service has a ready endpoint.
 func served(hub *journal.State, s *corev1.Service) bool {
 	record, _ := hub.Get(api.Key{Resource: "endpoints", Namespace: s.Namespace, Name: s.Name})
-	//lint:ignore SA1019 what Troupe keeps for every service
+	//lint:ignore SA1019 Troupe maintains Endpoints for every Service
 	e, ok := reconcile.Object(record).(*corev1.Endpoints)
 	//lint:ignore SA1019 likewise
 	return ok && slices.ContainsFunc(e.Subsets, func(s corev1.EndpointSubset) bool { return len(s.Addresses) > 0 })

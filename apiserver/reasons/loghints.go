@@ -64,7 +64,7 @@ func (q *inquiry) loggedErrors(ctx context.Context, p *corev1.Pod, c *corev1.Con
 	if !completed && !p.Status.ContainerStatuses[i].Ready {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, agentMay)
+	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
 	lines, since := currentErrors(q.deps.Log(ctx, LogQuery{Pod: api.KeyOf(p), Container: c.Name, Lines: searchedLogLines, Timestamps: true}), completed, q.now)
 	if len(lines) == 0 {

@@ -127,7 +127,7 @@ func TestOldWarningsOfARecoveredNode(t *testing.T) {
 			Type: corev1.EventTypeWarning, Reason: reason, Message: "it failed", LastTimestamp: metav1.Now(),
 		}
 		if got := problemSummary(t, serveNodes(t, "n1", nil, workingNode("n1"), event)); got != want {
-			t.Errorf("%s: %q", reason, got)
+			t.Errorf("%s: unexpected problems %q", reason, got)
 		}
 	}
 }
@@ -193,9 +193,9 @@ func TestAWebhookWithoutEndpoints(t *testing.T) {
 func TestAClusterWithoutALeader(t *testing.T) {
 	s := serveNodes(t, "", nil, workingNode("n1"))
 	if r, err := s.GetReason(t.Context(), &messages.GetReason{Name: "cluster"}); err != nil || !strings.Contains(flatten(r), "has no leader") {
-		t.Errorf("%v, %v", r, err)
+		t.Errorf("got %v, %v; want a report of the missing leader", r, err)
 	}
 	if list, err := s.ListReasons(t.Context(), &messages.ListReasons{}); status.Code(err) != codes.FailedPrecondition {
-		t.Errorf("%v, %v", list, err)
+		t.Errorf("got %v, %v; want FailedPrecondition", list, err)
 	}
 }

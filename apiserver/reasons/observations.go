@@ -125,12 +125,12 @@ func (q *inquiry) listObservations(ctx context.Context, node string) (*messages.
 	if n, ok := q.object(api.Key{Resource: "nodes", Name: node}).(*corev1.Node); !ok || liveness.IsUnreachable(n) || q.deps.Agent == nil {
 		return nil, nil
 	}
-	agent, err := q.of(node)
+	agent, err := q.connect(node)
 	lister, ok := agent.(observationLister)
 	if !ok {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, agentMay)
+	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
 	return lister.ListObservations(ctx, &messages.ListObservations{})
 }
@@ -206,7 +206,7 @@ func (q *inquiry) observed(ctx context.Context, key api.Key) (causes []*messages
 			}
 			perCode[o.Reason.Code]++
 			cause := proto.CloneOf(o.Reason)
-			located(cause, nodes[i])
+			setDefaultNode(cause, nodes[i])
 			causes = append(causes, cause)
 		}
 	}

@@ -303,7 +303,7 @@ func (d *diagnosis) readLog(ctx context.Context, query LogQuery) (lines []string
 		return nil
 	}
 	d.logs++
-	ctx, cancel := context.WithTimeout(ctx, agentMay)
+	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
 	for text := range strings.Lines(d.deps.Log(ctx, query)) {
 		if text = logLine(text); text != "" {

@@ -26,21 +26,20 @@ import (
 )
 
 const (
-	patience = 8 * time.Second // for all that one question leads to
-	agentMay = 3 * time.Second // of it, one other machine
+	explainTimeout = 8 * time.Second // for a whole explanation
+	agentTimeout   = 3 * time.Second // for one query to another node
 )
 
-// Deps are whom answers come from.
+// Deps holds the sources of explanations.
 type Deps struct {
-	Node   string // this machine's
+	Node   string // this node's name
 	Hub    func() *journal.Hub
-	Leader func() string // the node whose actors decide; "": none does now
-	// Actor asks one of this machine. The error is supervise.ErrUnknown where there
-	// is none at that path.
+	Leader func() string // returns the leader's node, or "" if there is none
+	// Actor queries a local actor. It returns supervise.ErrUnknown if there is none at path.
 	Actor func(ctx context.Context, path string, about api.Key) (*messages.Reason, error)
-	// Agent connects to that of another node; nil: there are no others.
+	// Agent connects to another node's agent. It is nil in a single-node cluster.
 	Agent func(node string) (Agent, error)
-	// InTurn asks one after another, whatever time that takes, for a simulation.
+	// InTurn makes queries sequential and disables the overall timeout, for simulations.
 	InTurn bool
 	// Explainers are those of the features.
 	Explainers []Explainer
@@ -59,13 +58,13 @@ type Deps struct {
 	ClusterDNS netip.Addr
 }
 
-// Agent is another machine's, for as long as one question takes.
+// Agent is a connection to another node's agent, kept for one explanation.
 type Agent interface {
 	AskActor(context.Context, *messages.AskActor, ...grpc.CallOption) (*messages.Reason, error)
 	io.Closer
 }
 
-// agents are the connections that the answer to one question takes.
+// agents caches the connections of one explanation.
 type agents struct {
 	deps Deps
 	mu   sync.Mutex
@@ -78,7 +77,7 @@ func (a *agents) close() {
 	}
 }
 
-func (a *agents) of(node string) (Agent, error) {
+func (a *agents) connect(node string) (Agent, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.deps.Agent == nil {
@@ -94,16 +93,16 @@ func (a *agents) of(node string) (Agent, error) {
 	return a.open[node], nil
 }
 
-// ask asks an actor, wherever it stands.
+// ask queries an actor on any node.
 func (a *agents) ask(ctx context.Context, q question) (*messages.Reason, error) {
 	if q.node == a.deps.Node {
 		return a.deps.Actor(ctx, q.actor, q.about)
 	}
-	to, err := a.of(q.node)
+	to, err := a.connect(q.node)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, agentMay)
+	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
 	r, err := to.AskActor(ctx, &messages.AskActor{Path: q.actor, Resource: q.about.Resource, Namespace: q.about.Namespace, Name: q.about.Name, Typed: true})
 	switch {
@@ -115,11 +114,11 @@ func (a *agents) ask(ctx context.Context, q question) (*messages.Reason, error) 
 	return r, nil
 }
 
-// Why says what an object waits for.
+// Why explains what an object is waiting for.
 func (d Deps) Why(ctx context.Context, key api.Key) *messages.Reason {
 	if !d.InTurn {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, patience)
+		ctx, cancel = context.WithTimeout(ctx, explainTimeout)
 		defer cancel()
 	}
 	to := &agents{deps: d, open: map[string]Agent{}}
@@ -168,7 +167,7 @@ func (s *Server) GetReason(ctx context.Context, m *messages.GetReason) (*message
 		m.Namespace = ""
 	}
 	key := kind.Key(m.Namespace, m.Name)
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
 	defer cancel()
 	q := s.inquire(ctx)
 	defer q.close()
@@ -194,7 +193,7 @@ func (s *Server) AskActor(ctx context.Context, m *messages.AskActor) (*messages.
 	if err != nil {
 		return nil, status.Error(codes.NotFound, err.Error())
 	}
-	r := said(a, nil, q)
+	r := reasonFrom(a, nil, q)
 	(&agents{deps: s.deps}).walk(ctx, r, true)
 	if !m.Typed {
 		stripTypes(r)

@@ -19,8 +19,8 @@ import (
 
 func key(name string) api.Key { return api.Key{Resource: "pods", Namespace: "default", Name: name} }
 
-// asked answers what a pod waits for, by actors that say what they are given.
-func asked(says map[string]*messages.Reason, agent func(string) (reasons.Agent, error)) string {
+// explainWith explains pod a, given the actors' responses by path.
+func explainWith(says map[string]*messages.Reason, agent func(string) (reasons.Agent, error)) string {
 	d := reasons.Deps{
 		Node: "n1", Leader: func() string { return "n1" }, Agent: agent,
 		Actor: func(_ context.Context, path string, _ api.Key) (*messages.Reason, error) {
@@ -44,7 +44,7 @@ func asked(says map[string]*messages.Reason, agent func(string) (reasons.Agent, 
 
 const own = "control/controllers/pods/default."
 
-func TestWhomIsAsked(t *testing.T) {
+func TestWhyFollowsReferencesBetweenActors(t *testing.T) {
 	away := func(string) (reasons.Agent, error) { return nil, errors.New("no route") }
 	for _, c := range []struct {
 		name string
@@ -67,7 +67,7 @@ func TestWhomIsAsked(t *testing.T) {
 		{"a machine that is away", map[string]*messages.Reason{own + "a": why.On("n2", why.Actor(why.Pods, key("a")))}, "pod a has an unknown status: it is managed on node n2, which is not responding: no route silent"},
 		{"with words that would act on a terminal", map[string]*messages.Reason{own + "a": why.Stuck("Test", "says \x1b[2J\nand %s", "\u202eback")}, `pod a says \x1b[2J and \u202eback stuck`},
 	} {
-		if got := asked(c.says, away); got != c.want {
+		if got := explainWith(c.says, away); got != c.want {
 			t.Errorf("%s: %s\nwant %s", c.name, got, c.want)
 		}
 	}

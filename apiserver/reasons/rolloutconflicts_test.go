@@ -31,7 +31,7 @@ func TestAPodThatConflictsWithItsOwnDeployment(t *testing.T) {
 		s := serve(t, []string{"pods"}, says, replica("web-a", "new", ""), replica("web-b", c.holder, "n1"))
 		r, err := s.GetReason(t.Context(), &messages.GetReason{Resource: "pods", Namespace: "team", Name: "web-a"})
 		if err != nil || r.Code != c.want || strings.Contains(r.Text, "web-b") == (c.failure == "a taint") || (r.NextStep != "") != (c.want == "Unschedulable") {
-			t.Errorf("%+v: %v, %v", c, r, err)
+			t.Errorf("%+v: unexpected reason %v, %v", c, r, err)
 		}
 	}
 }

@@ -47,7 +47,7 @@ func (w *walk) withSleep(ctx context.Context, about api.Key, own *messages.Reaso
 	if answer == nil || err != nil {
 		return own
 	}
-	if answer = said(answer, nil, q); asleep {
+	if answer = reasonFrom(answer, nil, q); asleep {
 		return answer
 	}
 	own.State, own.Code, own.Severity = answer.State, answer.Code, answer.Severity

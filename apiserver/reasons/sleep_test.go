@@ -42,7 +42,7 @@ func TestAWorkloadThatCannotSleepIsListed(t *testing.T) {
 		s := serve(t, []string{"*"}, map[string]*messages.Reason{"web": why.Stuck("Test", "cannot scale to zero")}, c.objects...)
 		list, err := s.ListReasons(t.Context(), &messages.ListReasons{Namespace: "team"})
 		if err != nil || strings.Contains(list.String(), "cannot scale to zero") != c.listed {
-			t.Errorf("%s: %v, %v", c.name, list, err)
+			t.Errorf("%s: unexpected list %v, %v", c.name, list, err)
 		}
 	}
 }

@@ -67,12 +67,12 @@ func (a *agents) sockets(ctx context.Context, p *corev1.Pod) (*messages.SocketLi
 	}
 	running := p.Status.ContainerStatuses[i]
 	id := pod.RuntimeID(p.UID, running.Name, running.ContainerID)
-	ctx, cancel := context.WithTimeout(ctx, agentMay)
+	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
 	if p.Spec.NodeName == a.deps.Node {
 		return a.deps.listSockets(ctx, &messages.ListSockets{Container: id})
 	}
-	agent, err := a.of(p.Spec.NodeName)
+	agent, err := a.connect(p.Spec.NodeName)
 	if err != nil {
 		return nil, err
 	}

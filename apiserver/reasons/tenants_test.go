@@ -76,7 +76,7 @@ func TestExplanationsDoNotDependOnUnreadableObjects(t *testing.T) {
 		"a policy that allows the connection": {nil, []api.Object{allowFrom(networkingv1.NetworkPolicyPeer{PodSelector: &metav1.LabelSelector{}})}},
 	} {
 		if d := cmp.Diff(outputs(c.base...), outputs(append(c.base, c.hidden...)...)); d != "" {
-			t.Errorf("%s:\n%s", name, d)
+			t.Errorf("%s: unreadable objects change the output:\n%s", name, d)
 		}
 	}
 }

@@ -21,39 +21,39 @@ import (
 )
 
 const (
-	depthMost = 12  // answers one after another
-	asksMost  = 200 // for one object
-	atOnce    = 16
+	maxDepth             = 12  // of a chain of causes
+	maxQueries           = 200 // per object
+	maxConcurrentQueries = 16
 )
 
-// walk is what one question leads to.
+// walk resolves a tree of reasons, breadth first. An open reason is a reference to an actor or object that has not
+// been queried yet.
 type walk struct {
 	*agents
-	here bool // only actors of this machine are asked; others are left open
-	seen map[question]bool
-	left int
+	localOnly bool // query only this node's actors, and leave the other reasons open
+	seen      map[question]bool
+	left      int
 }
 
-// question is whom to ask, about what; without an actor it is the object's own.
+// question is a query to an actor about an object. An empty actor means the one that manages the object.
 type question struct {
 	node, actor string
 	about       api.Key
 }
 
-func of(r *messages.Reason) question { return question{r.Node, r.Actor, why.KeyOf(r)} }
+func questionFor(r *messages.Reason) question { return question{r.Node, r.Actor, why.KeyOf(r)} }
 
-// walk asks what is open of root, and what that leads to.
-func (a *agents) walk(ctx context.Context, root *messages.Reason, here bool) {
-	w := &walk{agents: a, here: here, seen: map[question]bool{}, left: asksMost}
+// walk resolves the open reasons in root, and those in the responses.
+func (a *agents) walk(ctx context.Context, root *messages.Reason, localOnly bool) {
+	w := &walk{agents: a, localOnly: localOnly, seen: map[question]bool{}, left: maxQueries}
 	open := w.open([]*messages.Reason{root})
-	for depth := 0; len(open) > 0 && depth < depthMost && ctx.Err() == nil; depth++ {
+	for depth := 0; len(open) > 0 && depth < maxDepth && ctx.Err() == nil; depth++ {
 		w.askAll(ctx, open)
 		open = w.open(open)
 	}
 }
 
-// open finds what is to be asked next, below those that were answered. What was
-// asked already, by whichever way, is not asked again: so no circle is endless.
+// open returns the open reasons to query next. No question is repeated, so cycles terminate.
 func (w *walk) open(answered []*messages.Reason) (open []*messages.Reason) {
 	var look func(r *messages.Reason)
 	look = func(r *messages.Reason) {
@@ -63,10 +63,10 @@ func (w *walk) open(answered []*messages.Reason) (open []*messages.Reason) {
 			}
 			return
 		}
-		if w.here && (r.Actor == "" || r.Node != "" && r.Node != w.deps.Node) {
+		if w.localOnly && (r.Actor == "" || r.Node != "" && r.Node != w.deps.Node) {
 			return
 		}
-		if q := of(r); w.left > 0 && !w.seen[q] {
+		if q := questionFor(r); w.left > 0 && !w.seen[q] {
 			w.seen[q] = true
 			w.left--
 			open = append(open, r)
@@ -78,7 +78,7 @@ func (w *walk) open(answered []*messages.Reason) (open []*messages.Reason) {
 	return open
 }
 
-// askAll fills in what is open, all at the same time.
+// askAll resolves open reasons, concurrently unless Deps.InTurn is set.
 func (w *walk) askAll(ctx context.Context, open []*messages.Reason) {
 	if w.deps.InTurn {
 		for _, r := range open {
@@ -87,15 +87,15 @@ func (w *walk) askAll(ctx context.Context, open []*messages.Reason) {
 		return
 	}
 	var asking errgroup.Group
-	asking.SetLimit(atOnce)
+	asking.SetLimit(maxConcurrentQueries)
 	for _, r := range open {
 		asking.Go(func() error { w.fill(ctx, r); return nil })
 	}
 	_ = asking.Wait() // none returns an error
 }
 
-// fill replaces an open reason by what the one who is asked says. Who it is about
-// stays, unless the answer says otherwise.
+// fill replaces an open reason with the actor's response. It keeps the reason's object unless the response names
+// one.
 func (w *walk) fill(ctx context.Context, r *messages.Reason) {
 	about, causes := why.KeyOf(r), r.Causes
 	answer := w.answer(ctx, r)
@@ -113,9 +113,9 @@ func (w *walk) fill(ctx context.Context, r *messages.Reason) {
 }
 
 func (w *walk) answer(ctx context.Context, r *messages.Reason) *messages.Reason {
-	q := of(r)
+	q := questionFor(r)
 	if q.actor != "" {
-		return w.told(ctx, q)
+		return w.query(ctx, q)
 	}
 	leader := w.deps.Leader()
 	if leader == "" {
@@ -123,28 +123,29 @@ func (w *walk) answer(ctx context.Context, r *messages.Reason) *messages.Reason 
 	}
 	own := question{leader, w.ownActor(q.about), q.about}
 	if a, err := w.agents.ask(ctx, own); !errors.Is(err, supervise.ErrUnknown) {
-		return said(a, err, own)
+		return reasonFrom(a, err, own)
 	}
 	others := question{leader, why.Guests, q.about}
 	if q.about.Resource == "pods" {
 		others.actor = why.Dormant
 	}
 	if a, err := w.agents.ask(ctx, others); a != nil && err == nil {
-		return said(a, nil, others)
+		return reasonFrom(a, nil, others)
 	}
-	return w.told(ctx, question{leader, why.Garbage, q.about})
+	return w.query(ctx, question{leader, why.Garbage, q.about})
 }
 
-func (w *walk) told(ctx context.Context, q question) *messages.Reason {
+func (w *walk) query(ctx context.Context, q question) *messages.Reason {
 	if q.node == "" {
 		q.node = w.deps.Node
 	}
 	a, err := w.agents.ask(ctx, q)
-	return said(a, err, q)
+	return reasonFrom(a, err, q)
 }
 
-// said is an answer with who gave it, or why there is none.
-func said(a *messages.Reason, err error, q question) *messages.Reason {
+// reasonFrom attributes the response a to its actor and node, or returns a reason that explains why there is no
+// response.
+func reasonFrom(a *messages.Reason, err error, q question) *messages.Reason {
 	switch {
 	case errors.Is(err, supervise.ErrUnknown):
 		a = why.Waiting("ActorStarting", "is waiting for its actor%s to start", phrase.Admin(" "+q.actor, ""))
@@ -157,22 +158,22 @@ func said(a *messages.Reason, err error, q question) *messages.Reason {
 		a.Actor = q.actor
 	}
 	restrictUntyped(a)
-	located(a, q.node)
+	setDefaultNode(a, q.node)
 	return a
 }
 
-// located says where those stand whom the answer of a node's actor names.
-func located(r *messages.Reason, node string) {
+// setDefaultNode sets node on the reasons in r that have none, except on open references to objects.
+func setDefaultNode(r *messages.Reason, node string) {
 	if r.Node == "" && (r.Actor != "" || !why.Open(r)) {
 		r.Node = node
 	}
 	for _, c := range r.Causes {
-		located(c, node)
+		setDefaultNode(c, node)
 	}
 }
 
-// ownActor is the path of the actor that the control tree keeps for an object, if
-// it keeps one for each of its kind.
+// ownActor returns the path of the control tree's actor for an object. It exists only for kinds with one actor per
+// object.
 func (w *walk) ownActor(key api.Key) string {
 	for _, e := range w.deps.Explainers {
 		if e.actor != nil && e.actor(key) != "" {

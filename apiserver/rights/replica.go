@@ -13,13 +13,13 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Objects is this machine's replica; [journal.Hub] is.
+// Objects reads this node's replica. [journal.Hub] implements it.
 type Objects interface {
 	Get(api.Key) (*journal.Record, bool)
 	List(resource, namespace string) []*journal.Record
 }
 
-// replica hands Kubernetes' authorizer the very objects that everybody shares.
+// replica gives Kubernetes' RBAC authorizer the replica's shared objects, without copying them.
 type replica struct{ Objects }
 
 var _ interface {

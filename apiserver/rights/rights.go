@@ -18,22 +18,21 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// Monitors is the group of those who read metrics, as in Kubernetes.
+// Monitors is the group that can read metrics, as in Kubernetes.
 const Monitors = "system:monitoring"
 
-// Config is what a Judge goes by.
+// Config configures a Judge.
 type Config struct {
-	Objects Objects // where the roles are; nil: there are none
-	// MayGet says that who has no role for it may read that object all the same;
-	// nil: nobody may.
+	Objects Objects // the source of roles and bindings; nil: there are none
+	// MayGet, if set, allows a user to get an object regardless of roles.
 	MayGet func(who user.Info, key api.Key) bool
-	// Mounts tells the requests by which a machine mounts volumes; nil: there are none.
+	// Mounts, if set, reports whether a node needs a request to mount volumes.
 	Mounts func(authorizer.Attributes) bool
-	// Metrics tells the paths that monitors read, and whether everybody may.
+	// Metrics reports whether path is a metrics endpoint, and whether it is public.
 	Metrics func(path string) (are, public bool)
 }
 
-// Judge answers whether somebody may do something, to requests and reviews alike.
+// Judge is the authorizer for both requests and access reviews.
 type Judge struct {
 	config Config
 	roles  *rbac.RBACAuthorizer
@@ -45,7 +44,7 @@ var (
 	_ authorizer.RuleResolver = (*Judge)(nil)
 )
 
-// New makes a judge. It keeps nothing: what a role says counts with the next request.
+// New returns a Judge. It caches nothing, so a changed role applies to the next request.
 func New(c Config) *Judge {
 	j := &Judge{config: c}
 	if c.Objects != nil {
@@ -60,7 +59,7 @@ func (j *Judge) Authorize(ctx context.Context, a authorizer.Attributes) (authori
 	if isMaster(a.GetUser()) {
 		return authorizer.DecisionAllow, "", nil
 	}
-	if why := j.anyway(a); why != "" {
+	if why := j.allowedWithoutRole(a); why != "" {
 		return authorizer.DecisionAllow, why, nil
 	}
 	if j.roles == nil || a.GetUser() == nil {
@@ -87,13 +86,12 @@ type coreGroup struct{ authorizer.Attributes }
 // GetAPIGroup implements [authorizer.Attributes].
 func (coreGroup) GetAPIGroup() string { return "" }
 
-// public are the paths that Kubernetes, too, answers to anybody.
+// public lists the paths that need no authentication, as in Kubernetes.
 var public = []string{"/healthz", "/livez", "/readyz", "/version"}
 
-// anyway says why somebody may do something without a role. Who has not shown who
-// he is may ask for little that is short: each request has a place among all, for
-// as long as its client takes.
-func (j *Judge) anyway(a authorizer.Attributes) string {
+// allowedWithoutRole returns the reason why a request needs no role, or "" if it needs one. Anonymous clients get
+// only a few short responses, because a request holds a concurrency slot until its client has read the response.
+func (j *Judge) allowedWithoutRole(a authorizer.Attributes) string {
 	who, gets := a.GetUser(), a.GetVerb() == "get"
 	monitor := gets && who != nil && slices.Contains(who.GetGroups(), Monitors)
 	if !a.IsResourceRequest() {
@@ -140,11 +138,11 @@ func IsSelfReview(group, resource string) bool {
 		group == "authorization.k8s.io" && (resource == "selfsubjectaccessreviews" || resource == "selfsubjectrulesreviews")
 }
 
-// wantsToken tells the one request by which a machine creates something here: a token
-// for a pod. Admission says whether the pod is its own.
+// wantsToken reports whether a node requests a service account token. Admission checks that the token is for one
+// of the node's pods.
 func wantsToken(a authorizer.Attributes) bool {
-	_, machine := nodeidentifier.NewDefaultNodeIdentifier().NodeIdentity(a.GetUser())
-	return machine && a.GetVerb() == "create" && a.GetAPIGroup() == "" && a.GetResource() == "serviceaccounts" && a.GetSubresource() == "token"
+	_, isNode := nodeidentifier.NewDefaultNodeIdentifier().NodeIdentity(a.GetUser())
+	return isNode && a.GetVerb() == "create" && a.GetAPIGroup() == "" && a.GetResource() == "serviceaccounts" && a.GetSubresource() == "token"
 }
 
 func when(is bool, why string) string {
@@ -179,11 +177,11 @@ func (j *Judge) Everything(ctx context.Context, who user.Info) *apierrors.Status
 		nameOf(who), user.SystemPrivilegedGroup))
 }
 
-// OfMachine says what to do to root at the socket of a machine that is no server.
+// OfMachine is the advice for a request that is denied on a worker node's socket.
 const OfMachine = "this is a worker node, so its socket has only the node's own permissions: run \"troupe credential create --user NAME --group " +
 	user.SystemPrivilegedGroup + " FILE\" on a server, and then here \"troupe --credential FILE …\""
 
-// IsMachine tells whether a machine asks, or root at its socket.
+// IsMachine reports whether the user is a node, which includes root on a worker node's socket.
 func IsMachine(who user.Info) bool {
 	return who != nil && slices.Contains(who.GetGroups(), user.NodesGroup)
 }
@@ -201,7 +199,7 @@ func nameOf(who user.Info) string {
 	return who.GetName()
 }
 
-// isMaster tells who may do everything, also while there are no roles.
+// isMaster reports whether the user is in system:masters, which needs no roles.
 func isMaster(who user.Info) bool {
 	return who != nil && slices.Contains(who.GetGroups(), user.SystemPrivilegedGroup)
 }

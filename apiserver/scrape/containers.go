@@ -11,11 +11,11 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// measureWait is for the runtime, which reads files and asks nobody.
+// measureWait is the timeout for the runtime's stats, which come from local files.
 const measureWait = 10 * time.Second
 
-// measured gathers what is made of the runtime's counts.
-func (c Config) measured(collect func(all []container.Stats, to chan<- prometheus.Metric)) prometheus.Gatherer {
+// statsGatherer returns a Gatherer for the metrics that collect derives from the runtime's stats.
+func (c Config) statsGatherer(collect func(all []container.Stats, to chan<- prometheus.Metric)) prometheus.Gatherer {
 	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), measureWait)
 		defer cancel()
@@ -29,7 +29,7 @@ func (c Config) measured(collect func(all []container.Stats, to chan<- prometheu
 	})
 }
 
-// collector says what it has when it is asked.
+// collector adapts a function to an unchecked [prometheus.Collector].
 type collector func(to chan<- prometheus.Metric)
 
 // Describe implements [prometheus.Collector].
@@ -38,19 +38,18 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 // Collect implements [prometheus.Collector].
 func (c collector) Collect(to chan<- prometheus.Metric) { c(to) }
 
-// series is one number of what a [container.Stats] has.
+// series is a metric that is read from [container.Stats].
 type series struct {
 	*prometheus.Desc
-	kind prometheus.ValueType
-	of   func(*container.Stats) float64
+	kind  prometheus.ValueType
+	value func(*container.Stats) float64
 }
 
-func (s series) of1(to chan<- prometheus.Metric, one *container.Stats, labels ...string) {
-	to <- prometheus.MustNewConstMetric(s.Desc, s.kind, s.of(one), labels...)
+func (s series) emit(to chan<- prometheus.Metric, one *container.Stats, labels ...string) {
+	to <- prometheus.MustNewConstMetric(s.Desc, s.kind, s.value(one), labels...)
 }
 
-// cadvisorLabels say whose a number is, as kubelet does it. The name is the runtime's
-// for a container.
+// cadvisorLabels are the labels that kubelet uses. "name" is the runtime's container ID.
 var cadvisorLabels = []string{"container", "id", "image", "name", "namespace", "pod"}
 
 func labelsOf(s *container.Stats, more ...string) []string {
@@ -69,8 +68,8 @@ func gauge(name, help string, of func(*container.Stats) float64) series {
 	return series{cadvisor(name, help), prometheus.GaugeValue, of}
 }
 
-// ofGroups are cAdvisor's numbers that every cgroup has.
-var ofGroups = []series{
+// cgroupMetrics are the cAdvisor metrics of every cgroup.
+var cgroupMetrics = []series{
 	counter("container_cpu_usage_seconds_total", "Total CPU time consumed, in seconds.", func(s *container.Stats) float64 { return s.CPU.Seconds() }),
 	counter("container_cpu_user_seconds_total", "CPU time consumed in user mode, in seconds.", func(s *container.Stats) float64 { return s.UserCPU.Seconds() }),
 	counter("container_cpu_system_seconds_total", "CPU time consumed in kernel mode, in seconds.", func(s *container.Stats) float64 { return s.SystemCPU.Seconds() }),
@@ -101,8 +100,8 @@ var (
 	memoryDesc = prometheus.NewDesc("machine_memory_bytes", "Total memory of the node, in bytes.", nil, nil)
 )
 
-// ofDisks and ofLinks are those of each device and interface.
-var ofDisks = []struct {
+// diskMetrics are reported per block device, and linkMetrics per network interface.
+var diskMetrics = []struct {
 	*prometheus.Desc
 	of func(container.DiskCounts) uint64
 }{
@@ -112,7 +111,7 @@ var ofDisks = []struct {
 	{cadvisor("container_fs_writes_bytes_total", "Bytes written to the device.", "device"), func(d container.DiskCounts) uint64 { return d.WrittenBytes }},
 }
 
-var ofLinks = func() (all []linkSeries) {
+var linkMetrics = func() (all []linkSeries) {
 	for what, of := range map[string]func(container.Traffic) uint64{
 		"bytes_total":           func(t container.Traffic) uint64 { return t.Bytes },
 		"packets_total":         func(t container.Traffic) uint64 { return t.Packets },
@@ -131,33 +130,33 @@ type linkSeries struct {
 	of func(container.Link) uint64
 }
 
-// likeCadvisor shows what cAdvisor shows, on the page where kubelet has it.
-func likeCadvisor(all []container.Stats, to chan<- prometheus.Metric) {
+// collectCadvisor emits the metrics of kubelet's /metrics/cadvisor.
+func collectCadvisor(all []container.Stats, to chan<- prometheus.Metric) {
 	put := func(d *prometheus.Desc, kind prometheus.ValueType, n float64, labels ...string) {
 		to <- prometheus.MustNewConstMetric(d, kind, n, labels...)
 	}
 	for i := range all {
 		s := &all[i]
 		labels := labelsOf(s)
-		for _, one := range ofGroups {
-			one.of1(to, s, labels...)
+		for _, one := range cgroupMetrics {
+			one.emit(to, s, labels...)
 		}
 		if !s.StartedAt.IsZero() {
-			startedOf.of1(to, s, labels...)
+			startedOf.emit(to, s, labels...)
 		}
 		if s.CPUQuota > 0 {
-			quotaOf.of1(to, s, labels...)
-			periodOf.of1(to, s, labels...)
+			quotaOf.emit(to, s, labels...)
+			periodOf.emit(to, s, labels...)
 		}
 		put(faultsDesc, prometheus.CounterValue, float64(s.PageFaults), labelsOf(s, "pgfault", "hierarchy")...)
 		put(faultsDesc, prometheus.CounterValue, float64(s.MajorFaults), labelsOf(s, "pgmajfault", "hierarchy")...)
 		for _, d := range s.Disks {
-			for _, one := range ofDisks {
+			for _, one := range diskMetrics {
 				put(one.Desc, prometheus.CounterValue, float64(one.of(d)), labelsOf(s, d.Device)...)
 			}
 		}
 		for _, l := range s.Links {
-			for _, one := range ofLinks {
+			for _, one := range linkMetrics {
 				put(one.Desc, prometheus.CounterValue, float64(one.of(l)), labelsOf(s, l.Name)...)
 			}
 		}

@@ -6,11 +6,11 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// resourceLabels are kubelet's, for the machine, a pod and a container.
+// resourceLabels are kubelet's labels for each scope.
 var resourceLabels = map[string][]string{"node": nil, "pod": {"namespace", "pod"}, "container": {"namespace", "pod", "container"}}
 
-// ofResources are what metrics-server and autoscalers read of each of them.
-var ofResources = func() map[string][]series {
+// resourceMetrics are the metrics that metrics-server and autoscalers read, by scope.
+var resourceMetrics = func() map[string][]series {
 	all := map[string][]series{}
 	for of, labels := range resourceLabels {
 		all[of] = []series{
@@ -35,7 +35,7 @@ var ofResources = func() map[string][]series {
 	return all
 }()
 
-// resources shows what kubelet shows at /metrics/resource.
+// resources emits the metrics of kubelet's /metrics/resource.
 func resources(all []container.Stats, to chan<- prometheus.Metric) {
 	for i := range all {
 		s := &all[i]
@@ -46,8 +46,8 @@ func resources(all []container.Stats, to chan<- prometheus.Metric) {
 		case s.Pod.UID != "":
 			of, labels = "pod", []string{s.Pod.Namespace, s.Pod.Name}
 		}
-		for _, one := range ofResources[of] {
-			one.of1(to, s, labels...)
+		for _, one := range resourceMetrics[of] {
+			one.emit(to, s, labels...)
 		}
 	}
 	to <- prometheus.MustNewConstMetric(scrapedDesc, prometheus.GaugeValue, 0)

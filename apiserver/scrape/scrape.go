@@ -23,40 +23,39 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Config is what the pages are made of.
+// Config holds the sources of the metrics.
 type Config struct {
 	Node    string
-	Own     prometheus.Gatherer // what the agent measures of itself
+	Own     prometheus.Gatherer // the agent's own metrics
 	Probes  prometheus.Gatherer
 	Stats   func(context.Context) ([]container.Stats, error)
 	Usage   func(context.Context) (*pod.Usage, error)
-	Disk    func(context.Context) (container.Disk, error) // that holds images and what containers write
+	Disk    func(context.Context) (container.Disk, error) // the filesystem of images and writable layers
 	Replica func() *journal.Hub
 	Leader  func() string // returns "" if no leader is known; nil on a single node
 	Log     *slog.Logger
 }
 
-// atOnce is how many may read a page at the same time.
-const atOnce = 10
+// maxScrapes limits the concurrent requests to an endpoint.
+const maxScrapes = 10
 
-// New returns the pages by path.
+// New returns the handlers by path.
 func New(c Config) map[string]http.Handler {
 	return map[string]http.Handler{
 		"/metrics":          c.page(c.Own),
-		"/metrics/cadvisor": c.page(c.measured(likeCadvisor)),
+		"/metrics/cadvisor": c.page(c.statsGatherer(collectCadvisor)),
 		"/metrics/probes":   c.page(c.Probes),
-		"/metrics/resource": c.page(c.measured(resources)),
+		"/metrics/resource": c.page(c.statsGatherer(resources)),
 		"/metrics/state":    newStates(c.Replica),
 		"/metrics/targets":  http.HandlerFunc(c.targets),
 		"/stats/summary":    http.HandlerFunc(c.summary),
 	}
 }
 
-// page shows what g gathers, as text or as OpenMetrics. What cannot be gathered is
-// logged, and the rest is there.
+// page serves the metrics of g as text or OpenMetrics. It logs gathering errors and serves the remaining metrics.
 func (c Config) page(g prometheus.Gatherer) http.Handler {
 	return promhttp.HandlerFor(g, promhttp.HandlerOpts{
-		ErrorLog: logger{c.Log}, ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: atOnce, EnableOpenMetrics: true,
+		ErrorLog: logger{c.Log}, ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: maxScrapes, EnableOpenMetrics: true,
 	})
 }
 

@@ -7,21 +7,20 @@ import (
 	"github.com/klauspost/compress/gzip"
 )
 
-// sheet is text that grows line by line. What is full is folded: packed on its own, to
-// a thirtieth. Packed pieces in a row are a packed text, so a client may get them as
-// they are.
+// sheet is a text buffer that compresses its content in chunks, to about a thirtieth. Concatenated gzip members
+// are a valid gzip stream, so the chunks can be sent to a client unchanged.
 type sheet struct {
-	text   []byte
-	folded bytes.Buffer
+	text       []byte
+	compressed bytes.Buffer
 }
 
-const full = 64 << 10
+const chunkSize = 64 << 10
 
-// packer is shared by sheets: it takes more memory than most of them.
+// packer is a gzip writer. Sheets share one, because it needs more memory than most sheets.
 type packer struct{ *gzip.Writer }
 
 func newPacker() *packer {
-	w, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed) // a level that there is
+	w, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed) // the level is valid
 	return &packer{w}
 }
 
@@ -33,26 +32,26 @@ func (p *packer) pack(to io.Writer, text []byte) error {
 	return p.Close()
 }
 
-// fold packs the text if it is long.
-func (s *sheet) fold(p *packer) error {
-	if len(s.text) < full {
+// compressIfFull compresses the pending text once it reaches chunkSize.
+func (s *sheet) compressIfFull(p *packer) error {
+	if len(s.text) < chunkSize {
 		return nil
 	}
-	err := p.pack(&s.folded, s.text)
+	err := p.pack(&s.compressed, s.text)
 	s.text = s.text[:0]
 	return err
 }
 
-// send writes it all, packed or not.
+// send writes the whole content, with gzip if packed is set.
 func (s *sheet) send(to io.Writer, p *packer, packed bool) error {
 	if packed {
-		if _, err := s.folded.WriteTo(to); err != nil {
+		if _, err := s.compressed.WriteTo(to); err != nil {
 			return err
 		}
 		return p.pack(to, s.text)
 	}
-	if s.folded.Len() > 0 {
-		r, err := gzip.NewReader(&s.folded)
+	if s.compressed.Len() > 0 {
+		r, err := gzip.NewReader(&s.compressed)
 		if err != nil {
 			return err
 		}

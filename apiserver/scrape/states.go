@@ -17,34 +17,34 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// states shows each object as kube-state-metrics does, by that program's own code,
-// from this machine's replica. Nothing is kept between two readers.
+// states serves object metrics from the local replica, using the generators of kube-state-metrics. It keeps no
+// metrics between scrapes.
 type states struct {
 	replica func() *journal.Hub
 	kinds   func() []described
-	places  chan struct{} // for those who read at the same time
+	slots   chan struct{} // limits concurrent scrapes
 }
 
-// described is what is said of each object of a resource.
+// described holds the metric families of a resource.
 type described struct {
-	resource string // as the journal has it
+	resource string // as in api.Key
 	families []generator.FamilyGenerator
 }
 
-// readersOfStates are few: the page has thousands of lines for each thousand pods.
-const readersOfStates = 2
+// maxStateScrapes is low, because the response has thousands of lines per thousand pods.
+const maxStateScrapes = 2
 
 func newStates(replica func() *journal.Hub) *states {
-	return &states{replica: replica, kinds: sync.OnceValue(describe), places: make(chan struct{}, readersOfStates)}
+	return &states{replica: replica, kinds: sync.OnceValue(describe), slots: make(chan struct{}, maxStateScrapes)}
 }
 
-// describe is what kube-state-metrics has to say of the kinds that there are.
+// describe collects the metric families that kube-state-metrics has for the built-in kinds.
 func describe() (all []described) {
 	for _, k := range api.Kinds() {
 		b := builder.NewBuilder()
 		b.WithFamilyGeneratorFilter(generator.NewCompositeFamilyGeneratorFilter())
 		if b.WithEnabledResources([]string{k.Resource}) != nil {
-			continue // it says nothing of them
+			continue // kube-state-metrics does not cover this kind
 		}
 		b.WithGenerateStoresFunc(func(families []generator.FamilyGenerator, of any, _ func(clientset.Interface, string, string) cache.ListerWatcher, _ bool, _ int64) []cache.Store {
 			d := described{resource: k.GroupResource().String()}
@@ -53,7 +53,7 @@ func describe() (all []described) {
 					d.families = append(d.families, f)
 				}
 			}
-			if fmt.Sprintf("%T", of) == fmt.Sprintf("%T", k.New()) { // and not one of another group or version
+			if fmt.Sprintf("%T", of) == fmt.Sprintf("%T", k.New()) { // the name could also belong to another group or version
 				all = append(all, d)
 			}
 			return nil
@@ -66,10 +66,10 @@ func describe() (all []described) {
 // ServeHTTP implements [http.Handler].
 func (s *states) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	select {
-	case s.places <- struct{}{}:
-		defer func() { <-s.places }()
+	case s.slots <- struct{}{}:
+		defer func() { <-s.slots }()
 	default:
-		http.Error(w, fmt.Sprintf("%d other clients are already reading this endpoint: try again", readersOfStates), http.StatusServiceUnavailable)
+		http.Error(w, fmt.Sprintf("%d other clients are already reading this endpoint: try again", maxStateScrapes), http.StatusServiceUnavailable)
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
@@ -85,14 +85,13 @@ func (s *states) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			err = sheets[i].send(w, p, packed)
 		}
 		if err != nil {
-			panic(http.ErrAbortHandler) // a part of the page must not pass for all of it
+			panic(http.ErrAbortHandler) // a partial response must not look complete
 		}
 	}
 }
 
-// write writes a sheet for each family, for the format wants all samples of one name
-// together. The objects are looked at once, and not kept: there may be many that nobody
-// else looks at.
+// write returns one sheet per family, because the format requires a metric's samples to be contiguous. Each object
+// is decoded once and not cached, since nothing else may need it.
 func (k described) write(ctx context.Context, p *packer, records []*journal.Record) ([]sheet, error) {
 	sheets := make([]sheet, len(k.families))
 	for i, f := range k.families {
@@ -104,11 +103,11 @@ func (k described) write(ctx context.Context, p *packer, records []*journal.Reco
 		}
 		o, err := r.Peek()
 		if err != nil {
-			continue // whoever acts on it says so
+			continue // the object's controller reports the error
 		}
 		for i := range k.families {
 			sheets[i].text = k.families[i].Generate(o).AppendBytes(sheets[i].text)
-			if err := sheets[i].fold(p); err != nil {
+			if err := sheets[i].compressIfFull(p); err != nil {
 				return nil, err
 			}
 		}
@@ -118,7 +117,7 @@ func (k described) write(ctx context.Context, p *packer, records []*journal.Reco
 
 var escaped = strings.NewReplacer(`\`, `\\`, "\n", `\n`)
 
-// head is a family's, without the types that OpenMetrics alone has.
+// head returns a family's HELP and TYPE lines. Types that exist only in OpenMetrics become gauges.
 func head(f generator.FamilyGenerator) string {
 	kind := f.Type
 	if kind != metric.Counter {

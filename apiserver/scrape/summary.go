@@ -14,8 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// summary answers as kubelet does at /stats/summary. With only_cpu_and_memory=true it
-// says no more.
+// summary serves kubelet's /stats/summary, including its parameter only_cpu_and_memory.
 func (c Config) summary(w http.ResponseWriter, r *http.Request) {
 	s, err := c.summarize(r.Context())
 	if err != nil {
@@ -29,7 +28,7 @@ func (c Config) summary(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(s) // the client is gone: nobody to tell
+	_ = json.NewEncoder(w).Encode(s) // fails only if the client is gone
 }
 
 func (c Config) summarize(ctx context.Context) (*v1alpha1.Summary, error) {
@@ -41,10 +40,10 @@ func (c Config) summarize(ctx context.Context) (*v1alpha1.Summary, error) {
 	}
 	rates, err := c.Usage(ctx)
 	if err != nil {
-		rates = &pod.Usage{} // the agent has just begun: there are counts, and no rates
+		rates = &pod.Usage{} // right after a start there are counters, but no rates yet
 	}
 	s := &v1alpha1.Summary{Pods: []v1alpha1.PodStats{}}
-	pods := map[string]int{} // where each stands
+	pods := map[string]int{} // index in s.Pods by UID
 	for _, one := range all {
 		at := metav1.NewTime(one.At)
 		switch used := rates.Pods[types.UID(one.Pod.UID)]; {
@@ -74,7 +73,7 @@ func (c Config) summarize(ctx context.Context) (*v1alpha1.Summary, error) {
 					cores = c.CPU
 				}
 			}
-			p := &s.Pods[pods[one.Pod.UID]] // which comes before its containers
+			p := &s.Pods[pods[one.Pod.UID]] // a pod precedes its containers
 			started := metav1.NewTime(one.StartedAt)
 			if p.StartTime.IsZero() || started.Before(&p.StartTime) {
 				p.StartTime = started
@@ -92,7 +91,7 @@ func number(n int64) *uint64 {
 	return &u
 }
 
-// cpu has a rate where there is one.
+// cpu returns CPU stats, with the rate if it is known.
 func cpu(s container.Stats, rate int64, known bool) *v1alpha1.CPUStats {
 	c := &v1alpha1.CPUStats{Time: metav1.NewTime(s.At), UsageCoreNanoSeconds: number(int64(s.CPU))}
 	if known {
@@ -115,7 +114,7 @@ func swap(s container.Stats) *v1alpha1.SwapStats {
 	return &v1alpha1.SwapStats{Time: metav1.NewTime(s.At), SwapUsageBytes: &s.Swap}
 }
 
-// network is that of the interface eth0, which every pod has, with all of them.
+// network returns the stats of all interfaces. The default interface is eth0, or else the first.
 func network(s container.Stats) *v1alpha1.NetworkStats {
 	if len(s.Links) == 0 {
 		return nil

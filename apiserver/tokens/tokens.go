@@ -21,10 +21,10 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// Issuer has the cluster's key for tokens.
+// Issuer signs and verifies tokens with the cluster's keys.
 type Issuer struct {
 	serviceaccount.TokenGenerator
-	// Old makes those that a Secret holds (kubernetes.io/service-account-token).
+	// Old generates legacy tokens, which are stored in Secrets of type kubernetes.io/service-account-token.
 	Old  serviceaccount.TokenGenerator
 	name string
 	keys *keyring
@@ -37,32 +37,30 @@ func Issuers(domain string) []string {
 	return []string{issuerName(domain), serviceaccount.LegacyIssuer}
 }
 
-// New returns the issuer of a cluster whose services have that domain.
+// New returns the issuer for a cluster with the given DNS domain.
 func New(key *ecdsa.PrivateKey, domain string) (*Issuer, error) {
 	i := &Issuer{name: issuerName(domain), keys: &keyring{}}
 	i.TokenGenerator, i.Old = generator{i.keys, i.name}, generator{i.keys, serviceaccount.LegacyIssuer}
 	return i, i.SetKeys(key)
 }
 
-// Audiences are what a token for this API is made for.
+// Audiences returns the token audiences of the API server.
 func (i *Issuer) Audiences() authenticator.Audiences { return authenticator.Audiences{i.name} }
 
-// Metadata is what others check tokens by (OpenID Connect discovery).
+// Metadata returns the OpenID Connect discovery data, with which third parties verify tokens.
 func (i *Issuer) Metadata() (serviceaccount.OpenIDMetadataProvider, error) {
 	return serviceaccount.NewOpenIDMetadataProvider(i.name, i.name+serviceaccount.JWKSPath, "", i.keys)
 }
 
-// Objects reads what tokens are bound to.
+// Objects reads the objects that tokens are bound to.
 type Objects func(ctx context.Context, key api.Key) (api.Object, error)
 
-// Authenticator tells who shows a token. At first it looks at the objects as they are
-// on this machine, and only at the present ones before it refuses a good signature:
-// an account or pod may be so new that it is not known here. On old tokens, that a
-// Secret holds, it notes by secrets that they are used. A token that is not a service
-// account's is passed to external.
-func (i *Issuer) Authenticator(here, present Objects, secrets clientcorev1.SecretsGetter, external ...authenticator.Token) (authenticator.Request, error) {
+// Authenticator returns a bearer token authenticator. It looks up bound objects in cached first, and in consistent
+// before it rejects a validly signed token, because a new ServiceAccount or pod may not have reached this node. It
+// records the use of legacy tokens through secrets. A token that is not a service account's is passed to external.
+func (i *Issuer) Authenticator(cached, consistent Objects, secrets clientcorev1.SecretsGetter, external ...authenticator.Token) (authenticator.Request, error) {
 	var all []authenticator.Token
-	for _, objects := range []Objects{here, present} {
+	for _, objects := range []Objects{cached, consistent} {
 		old, err := serviceaccount.NewLegacyValidator(true, objects, secrets)
 		if err != nil {
 			return nil, err
@@ -78,7 +76,7 @@ func (i *Issuer) Authenticator(here, present Objects, secrets clientcorev1.Secre
 	return group.NewAuthenticatedGroupAdder(union.New(bearertoken.New(token), websocket.NewProtocolAuthenticator(token))), nil
 }
 
-// None refuses all tokens, on a machine that has no key to check them.
+// None rejects all tokens. It is for nodes that have no key to verify them.
 var None authenticator.Request = authenticator.RequestFunc(func(r *http.Request) (*authenticator.Response, bool, error) {
 	refuse := authenticator.TokenFunc(func(context.Context, string) (*authenticator.Response, bool, error) {
 		return nil, false, errors.New("a worker node cannot verify tokens: send the request to a server")

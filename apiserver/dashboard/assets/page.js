@@ -1,15 +1,14 @@
-// Every page works without this. With it, pages keep themselves up to date, and
-// lists are filtered while one types.
+// Every page works without this script. It refreshes pages automatically, and filters lists as the user types.
 "use strict";
 
 const defaultInterval = 5000; // ms between refreshes, unless the page has data-interval
 let paused = false;
-let pressed = false; // a click is under way: nothing moves under it
+let pressed = false; // a click is in progress, so the page must not change
 let asking;
 let timer;
 
-// patch makes now what then is, and leaves alone what is the same: the focus, what
-// is selected or opened, and where one has scrolled to.
+// patch updates the node `now` to match `then`. It keeps unchanged nodes, and with them the focus, the selection,
+// open elements and the scroll position.
 function patch(now, then) {
   if (now.isEqualNode(then)) return;
   if (now.nodeType !== Node.ELEMENT_NODE || now.nodeName !== then.nodeName) {

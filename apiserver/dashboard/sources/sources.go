@@ -31,7 +31,7 @@ const (
 // Config holds the dashboard's data sources.
 type Config struct {
 	Hub  *journal.Hub
-	Node string // whose agent this is
+	Node string // this node's name
 	// Leader is the node that leads, empty if that is not known. Nil: this is a
 	// single-node cluster.
 	Leader func() string
@@ -47,7 +47,7 @@ type Config struct {
 	Viewer func(context.Context) *rights.Viewer
 	// Sessions returns nil if browsers cannot sign in on this node.
 	Sessions func() *sessions.Store
-	// Calls brings gRPC calls to this agent, and through it to others.
+	// Calls is a gRPC connection to this agent, which forwards calls to other nodes.
 	Calls grpc.ClientConnInterface
 	Log   *slog.Logger
 }
