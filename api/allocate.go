@@ -182,7 +182,8 @@ func (r ServiceRange) allocateClusterIPs(s *corev1.Service, seed uint64, taken f
 			continue
 		}
 		address, err := netip.ParseAddr(a)
-		if err == nil && (address != r.DNS() || s.Namespace != DNSService.Namespace || s.Name != DNSService.Name) {
+		isDNSService := s.Namespace == DNSService.Namespace && s.Name == DNSService.Name
+		if err == nil && (address != r.DNS() || !isDNSService) {
 			err = r.Check(address)
 		}
 		if err == nil && taken(AddressTerm(a)) {

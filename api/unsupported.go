@@ -418,7 +418,9 @@ func (p plan) walk(v reflect.Value, at *field.Path, visit func(*field.Path, rule
 			s.below.walk(f, under, visit)
 			continue
 		}
-		if f.Kind() == reflect.Slice && f.Len() == 0 || len(s.rule.unless) > 0 && slices.Contains(s.rule.unless, fmt.Sprint(reflect.Indirect(f))) {
+		emptyList := f.Kind() == reflect.Slice && f.Len() == 0
+		sameAsOmitted := len(s.rule.unless) > 0 && slices.Contains(s.rule.unless, fmt.Sprint(reflect.Indirect(f)))
+		if emptyList || sameAsOmitted {
 			continue
 		}
 		if s.rule.verdict == refuses || !isEmpty(f) { // an empty volume source still selects a type

@@ -74,7 +74,8 @@ func (a admission) Admit(ctx context.Context, req kadmission.Attributes, o kadmi
 func (a admission) isReplay(ctx context.Context, req kadmission.Attributes) bool {
 	o, ok := req.GetObject().(api.Object)
 	kind := api.KindFor(req.GetResource().GroupResource().String())
-	return ok && kind != nil && req.GetOperation() == kadmission.Create && req.GetSubresource() == "" && !req.IsDryRun() &&
+	isRealCreate := req.GetOperation() == kadmission.Create && req.GetSubresource() == "" && !req.IsDryRun()
+	return ok && kind != nil && isRealCreate &&
 		a.store.CarriedOut(ctx, o, kind.Key(req.GetNamespace(), req.GetName()))
 }
 
@@ -191,7 +192,11 @@ func mayDelete(req kadmission.Attributes) error {
 func keepsLease(req kadmission.Attributes) error {
 	old, _ := req.GetOldObject().(*core.Pod)
 	updated, _ := req.GetObject().(*core.Pod)
-	if old == nil || updated == nil || old.Spec.NodeName == "" || old.Annotations[api.AtMostOnceAnnotation] != "true" || updated.Annotations[api.AtMostOnceAnnotation] == "true" ||
+	if old == nil || updated == nil || old.Spec.NodeName == "" {
+		return nil
+	}
+	turnsOff := old.Annotations[api.AtMostOnceAnnotation] == "true" && updated.Annotations[api.AtMostOnceAnnotation] != "true"
+	if !turnsOff ||
 		!slices.ContainsFunc(old.Spec.Volumes, func(v core.Volume) bool { return v.PersistentVolumeClaim != nil }) {
 		return nil
 	}

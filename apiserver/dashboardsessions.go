@@ -67,7 +67,8 @@ func isRead(r *http.Request) bool { return r.Method == http.MethodGet || r.Metho
 
 // authorizesItself reports whether the handler of r decides who can use it, also for anonymous clients.
 func (s *Server) authorizesItself(r *http.Request) bool {
-	return s.isLinkRequest(r) || s.isDashboard(r) && (isRead(r) || r.URL.Path == sources.SignInPath || r.URL.Path == sources.SignOutPath)
+	isSessionForm := r.URL.Path == sources.SignInPath || r.URL.Path == sources.SignOutPath
+	return s.isLinkRequest(r) || s.isDashboard(r) && (isRead(r) || isSessionForm)
 }
 
 // ignoresInvalidToken reports whether r is anonymous if its bearer token is invalid, because a proxy in front of

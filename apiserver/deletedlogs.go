@@ -45,7 +45,8 @@ func (s *Server) withDeletedLogs(h http.Handler) http.Handler {
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		info, _ := request.RequestInfoFrom(r.Context())
-		if info == nil || info.Subresource != "log" || info.Resource != "pods" || info.APIGroup != "" || info.Verb != "get" || !r.URL.Query().Has(deletedParameter) {
+		isPodLog := info != nil && info.Subresource == "log" && info.Resource == "pods" && info.APIGroup == ""
+		if !isPodLog || info.Verb != "get" || !r.URL.Query().Has(deletedParameter) {
 			h.ServeHTTP(w, r)
 			return
 		}

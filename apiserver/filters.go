@@ -65,12 +65,13 @@ func (s *Server) withPast(h http.Handler) http.Handler {
 			return
 		}
 		at, err := time.Parse(time.RFC3339, text)
+		unsupportedVerb := info.Verb != "get" && info.Verb != "list"
 		switch {
 		case err != nil:
 			writeStatus(w, apierrors.NewBadRequest(fmt.Sprintf("%s: %q is not a valid time: use the format 2006-01-02T15:04:05Z", pastHeader, text)).Status())
 		case at.After(time.Now()):
 			writeStatus(w, apierrors.NewBadRequest(fmt.Sprintf("%s: %s is in the future", pastHeader, text)).Status())
-		case info.Verb != "get" && info.Verb != "list" || info.Subresource != "" || !stored(info):
+		case unsupportedVerb || info.Subresource != "" || !stored(info):
 			writeStatus(w, apierrors.NewBadRequest(fmt.Sprintf("%s %s: past states support only get and list of stored objects", info.Verb, r.URL.Path)).Status())
 		default:
 			if err := s.authorizePast(r.Context(), info, at); err != nil {

@@ -126,7 +126,8 @@ func (s *Server) finishPatch(p *patchWriter) {
 	object, _, err := s.codecs.UniversalDeserializer().Decode(body, nil, nil)
 	is, ok := object.(*metav1.Status)
 	encoding, known := runtime.SerializerInfoForMediaType(s.codecs.SupportedMediaTypes(), p.Header().Get("Content-Type"))
-	if err == nil && ok && known && is.Reason == metav1.StatusReasonUnknown {
+	isStatus := err == nil && ok
+	if isStatus && known && is.Reason == metav1.StatusReasonUnknown {
 		status := notApplied(is.Message)
 		status.APIVersion, status.Kind = "v1", "Status"
 		if refused, err := runtime.Encode(encoding.Serializer, &status); err == nil {

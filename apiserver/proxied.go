@@ -92,7 +92,9 @@ func podHost(pod *corev1.Pod, port string) (string, error) {
 func serviceHost(ctx context.Context, d *storage.Store, s *corev1.Service, port string) (string, error) {
 	for _, p := range s.Spec.Ports {
 		number := strconv.Itoa(int(p.Port))
-		if p.Protocol == corev1.ProtocolTCP && (port == p.Name || port == number || port == "" && len(s.Spec.Ports) == 1) {
+		isDefault := port == "" && len(s.Spec.Ports) == 1
+		selected := port == p.Name || port == number || isDefault
+		if p.Protocol == corev1.ProtocolTCP && selected {
 			if _, err := netip.ParseAddr(s.Spec.ClusterIP); err != nil {
 				return endpointHost(ctx, d, s, p.Name)
 			}
@@ -115,7 +117,8 @@ func endpointHost(ctx context.Context, d *storage.Store, s *corev1.Service, port
 	for _, slice := range all {
 		at := slices.IndexFunc(slice.Ports, func(p discoveryv1.EndpointPort) bool { return p.Port != nil && ptr.Deref(p.Name, "") == portName })
 		for _, e := range slice.Endpoints {
-			if at >= 0 && ptr.Deref(e.Conditions.Ready, true) && e.TargetRef != nil && e.TargetRef.Kind == "Pod" {
+			isPod := e.TargetRef != nil && e.TargetRef.Kind == "Pod"
+			if at >= 0 && ptr.Deref(e.Conditions.Ready, true) && isPod {
 				ready = append(ready, backend{e.TargetRef.Name, strconv.Itoa(int(*slice.Ports[at].Port))})
 			}
 		}

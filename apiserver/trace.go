@@ -16,7 +16,8 @@ import (
 func (s *Server) withTrace(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		info, ok := request.RequestInfoFrom(r.Context())
-		if s.config.Spans == nil || !ok || !info.IsResourceRequest || r.Method == http.MethodGet || longRunning(r, info) {
+		isWrite := ok && info.IsResourceRequest && r.Method != http.MethodGet
+		if s.config.Spans == nil || !isWrite || longRunning(r, info) {
 			h.ServeHTTP(w, r)
 			return
 		}

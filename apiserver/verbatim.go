@@ -52,7 +52,8 @@ func listedAsStored(r *http.Request) *api.Kind {
 	info, _ := request.RequestInfoFrom(r.Context())
 	accept := r.Header.Get("Accept")
 	first, _, _ := strings.Cut(accept, ",")
-	if info.Verb != "list" || first != runtime.ContentTypeProtobuf || strings.Contains(accept, ";") || r.Header.Get(pastHeader) != "" {
+	plainProtobuf := first == runtime.ContentTypeProtobuf && !strings.Contains(accept, ";")
+	if info.Verb != "list" || !plainProtobuf || r.Header.Get(pastHeader) != "" {
 		return nil
 	}
 	if a := audit.AuditContextFrom(r.Context()); a != nil && a.GetEventLevel() == auditapi.LevelRequestResponse {

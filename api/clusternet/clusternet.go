@@ -46,7 +46,9 @@ func (o Options) Validate(pods4 netip.Prefix) error {
 		return errors.New("the Service range has an IPv6 part, but the pod range has none: add one to --pod-cidr, such as fd77:1::/56")
 	}
 	for _, p := range []netip.Prefix{o.Pods6, o.Services6} {
-		if a := p.Masked().Addr(); !a.Is6() || a.Is4In6() || !routable.Contains(a) && !uniqueLocal.Contains(a) {
+		a := p.Masked().Addr()
+		unicast := routable.Contains(a) || uniqueLocal.Contains(a)
+		if !a.Is6() || a.Is4In6() || !unicast {
 			return fmt.Errorf("%s is not a unicast IPv6 range: use part of %s, or a public range that is routed to the cluster", p, "fd00::/8")
 		}
 	}

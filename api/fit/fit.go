@@ -135,7 +135,8 @@ func (u Used[K]) occupied(p corev1.ContainerPort) bool {
 	anywhere := func(ip string) bool { return ip == "" || ip == "0.0.0.0" }
 	for _, d := range u.pods {
 		for _, o := range d.ports {
-			if o.HostPort == p.HostPort && o.Protocol == p.Protocol && (o.HostIP == p.HostIP || anywhere(o.HostIP) || anywhere(p.HostIP)) {
+			samePort := o.HostPort == p.HostPort && o.Protocol == p.Protocol
+			if samePort && (o.HostIP == p.HostIP || anywhere(o.HostIP) || anywhere(p.HostIP)) {
 				return true
 			}
 		}

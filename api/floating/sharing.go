@@ -79,7 +79,9 @@ func (t Table) ServiceProblem(r Request, lookup func(api.Key) api.Object) Proble
 	joinable := map[string]bool{} // by address
 	for _, a := range t.Allocations {
 		key, isService := a.Owner.Service()
-		if ok, seen := joinable[a.Address.String()]; !isService || !r.Accepts(a.Address) || seen && !ok {
+		canJoin, seen := joinable[a.Address.String()]
+		ruledOut := seen && !canJoin
+		if !isService || !r.Accepts(a.Address) || ruledOut {
 			continue
 		}
 		svc, _ := lookup(key).(*corev1.Service)

@@ -186,7 +186,8 @@ func (x *Index) CheckLimit(ing *networkingv1.Ingress) error {
 	}
 	is := CostOf(ing)
 	excess := total.Plus(was, -1).Plus(is, 1).Excess()
-	if excess == "" || is.Rules <= was.Rules && is.Bytes <= was.Bytes && is.Expressions <= was.Expressions {
+	noIncrease := is.Rules <= was.Rules && is.Bytes <= was.Bytes && is.Expressions <= was.Expressions
+	if excess == "" || noIncrease {
 		return nil
 	}
 	return fmt.Errorf("the Ingresses of the namespace %s would exceed its limit of %s: simplify this Ingress, delete others, or use another namespace", ing.Namespace, excess)

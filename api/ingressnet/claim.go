@@ -76,7 +76,8 @@ func (c Claim) Yields(port uint16, namespace string) bool {
 // Keeps reports whether the ingress keeps a port of a node against the objects of a namespace.
 // A port that the proxy serves is kept also while the claim is missing.
 func (c Claim) Keeps(n Node, port uint16, namespace string) bool {
-	return !n.Disabled && !c.Yields(port, namespace) && (slices.Contains(c.Ports, port) || slices.Contains(n.Serving, port))
+	claimedOrServed := slices.Contains(c.Ports, port) || slices.Contains(n.Serving, port)
+	return !n.Disabled && !c.Yields(port, namespace) && claimedOrServed
 }
 
 // Refusal returns the cause and the next step for an object that cannot have a port.

@@ -34,7 +34,8 @@ func IsExposed(svc *corev1.Service) bool {
 
 // Exposes reports whether svc asks for a TCP port on an address other than its cluster IP.
 func Exposes(svc *corev1.Service, port uint16) bool {
-	return hasNodePort(svc, port) || hasPort(svc, port) && (svc.Spec.Type == corev1.ServiceTypeLoadBalancer || len(svc.Spec.ExternalIPs) > 0)
+	hasExternalAddress := svc.Spec.Type == corev1.ServiceTypeLoadBalancer || len(svc.Spec.ExternalIPs) > 0
+	return hasNodePort(svc, port) || hasPort(svc, port) && hasExternalAddress
 }
 
 // IsExternalIP reports whether addr is one of the externalIPs of svc.

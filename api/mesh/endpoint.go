@@ -28,7 +28,9 @@ func ParseEndpoint(text string, defaultPort uint16) (Endpoint, error) {
 			e.Port = uint16(number)
 		}
 		e.Name = strings.TrimSuffix(name, ".")
-		if hasPort && err != nil || len(validation.IsDNS1123Subdomain(e.Name)) > 0 || strings.Trim(e.Name, "0123456789.") == "" {
+		badPort := hasPort && err != nil
+		numericName := strings.Trim(e.Name, "0123456789.") == ""
+		if badPort || len(validation.IsDNS1123Subdomain(e.Name)) > 0 || numericName {
 			e.Port = 0
 		}
 	}

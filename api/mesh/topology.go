@@ -78,7 +78,8 @@ func (t Topology) MTU() (mtu int) {
 // ListensInMesh reports whether the agent of a node belongs at its mesh address in this phase.
 func (t Topology) ListensInMesh(node string) bool {
 	p, ok := t.Peer(node)
-	return ok && (t.Phase == troupev1.MeshOn || t.Phase == troupev1.MeshPreparing && p.Meshed)
+	alreadyMoved := t.Phase == troupev1.MeshPreparing && p.Meshed
+	return ok && (t.Phase == troupev1.MeshOn || alreadyMoved)
 }
 
 // Waiting returns the nodes that have not completed the phase.
@@ -105,7 +106,10 @@ func (t Topology) completed(p Peer) bool {
 // so that they keep their quorum, and worker nodes follow them.
 func (t Topology) HasTurn(node string) bool {
 	self, _ := t.Peer(node)
-	return !slices.ContainsFunc(t.Peers, func(p Peer) bool { return p.Server && (!self.Server || p.Node < node) && !t.completed(p) })
+	return !slices.ContainsFunc(t.Peers, func(p Peer) bool {
+		goesFirst := p.Server && (!self.Server || p.Node < node)
+		return goesFirst && !t.completed(p)
+	})
 }
 
 // WithKeysOf returns t with the announcements that it lacks from an earlier topology. A restored

@@ -131,9 +131,10 @@ func nodeAffinityTerms(spec *corev1.PodSpec) (terms []corev1.NodeSelectorTerm) {
 func k3sLabelRemedy(key string, values []string) string {
 	const controlPlane = "node-role.kubernetes.io/control-plane"
 	domain, _, _ := strings.Cut(key, "/")
+	isK3sRole := key == "node-role.kubernetes.io/master" || key == "node-role.kubernetes.io/etcd"
 	switch {
 	case key == controlPlane && slices.Contains(values, "true") && !slices.Contains(values, ""),
-		(key == "node-role.kubernetes.io/master" || key == "node-role.kubernetes.io/etcd") && (len(values) == 0 || slices.Contains(values, "true")):
+		isK3sRole && (len(values) == 0 || slices.Contains(values, "true")):
 		return "select servers by " + controlPlane + ` with the value ""`
 	case (key == corev1.LabelInstanceTypeStable || key == corev1.LabelInstanceType) && slices.Contains(values, "k3s"),
 		strings.HasSuffix("."+domain, ".k3s.io"), strings.HasSuffix("."+domain, ".k3s.cattle.io"):

@@ -142,7 +142,13 @@ func RepositoryOf(s *corev1.Secret, claim string) (r *messages.Repository, node 
 		return r, node, nil
 	}
 	u, err := url.Parse(rest)
-	if err != nil || node != "s3" || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "" || strings.Trim(u.Path, "/") == "" {
+	if err != nil || node != "s3" {
+		return nil, "", wrong(Location, errLocation)
+	}
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	namesBucket := u.Host != "" && strings.Trim(u.Path, "/") != ""
+	hasUserOrQuery := u.User != nil || u.RawQuery != ""
+	if !isHTTP || !namesBucket || hasUserOrQuery {
 		return nil, "", wrong(Location, errLocation)
 	}
 	if (value(AccessKey) == "") != (value(SecretKey) == "") {

@@ -36,7 +36,8 @@ func Protobuf(t reflect.Type, data []byte) error {
 			ok = false
 		}
 		ok = ok && length <= uint64(len(rest))
-		if t.Kind() == reflect.Map && message(t.Elem()) != nil && (!ok || tag&7 != 2) {
+		inMapOfMessages := t.Kind() == reflect.Map && message(t.Elem()) != nil
+		if inMapOfMessages && (!ok || tag&7 != 2) {
 			return errMapEntry
 		} else if !ok {
 			return nil

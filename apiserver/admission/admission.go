@@ -114,8 +114,11 @@ var quotaResources = func() *serverstorage.ResourceConfig {
 
 // concerns reports whether the plugin applies to a resource in the given state.
 func (p *part) concerns(resource string, now *journal.State) bool {
-	return (len(p.resources) == 0 || slices.Contains(p.resources, resource)) &&
-		(len(p.enabledBy) == 0 || slices.ContainsFunc(p.enabledBy, now.Any)) && (p.enabledIf == nil || p.enabledIf(now))
+	if len(p.resources) > 0 && !slices.Contains(p.resources, resource) {
+		return false
+	}
+	configured := len(p.enabledBy) == 0 || slices.ContainsFunc(p.enabledBy, now.Any)
+	return configured && (p.enabledIf == nil || p.enabledIf(now))
 }
 
 // forEachPlugin calls yield for each plugin that applies to a request, until one fails.

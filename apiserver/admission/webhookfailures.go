@@ -78,7 +78,9 @@ func (w *webhookFailures) record(resource string, request requestClass, err erro
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	maps.DeleteFunc(w.all, func(id webhookID, f webhookFailure) bool {
-		return now.Sub(f.last) >= lastingMemory || err == nil && id.resource == resource && f.request == request
+		expired := now.Sub(f.last) >= lastingMemory
+		recovered := err == nil && id.resource == resource && f.request == request
+		return expired || recovered
 	})
 	if err == nil {
 		return

@@ -83,7 +83,8 @@ func (s *Service) status(ctx context.Context, q statusRequest) ([]imageStatus, e
 	for _, c := range copies {
 		held[[2]string{c.Name, c.Arch}] = c.Entry
 	}
-	current := s.c.Server && (q.Usage || q.Mark != "") && s.c.Verify(ctx) == nil
+	needsCurrentState := q.Usage || q.Mark != ""
+	current := s.c.Server && needsCurrentState && s.c.Verify(ctx) == nil
 	unused := func(imagecatalog.Entry) bool { return false }
 	if q.Usage && current {
 		if unused, err = s.unused(); err != nil {

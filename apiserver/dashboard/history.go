@@ -135,7 +135,8 @@ func changedFields(m *messages.PastChange, all bool) (lines []string) {
 		return []string{"deleted"}
 	}
 	for _, f := range m.Fields {
-		if !all && (strings.HasPrefix(f.Path, "status") || strings.HasPrefix(f.Path, "metadata.managedFields") || f.Path == "metadata.generation") {
+		isBookkeeping := strings.HasPrefix(f.Path, "status") || strings.HasPrefix(f.Path, "metadata.managedFields") || f.Path == "metadata.generation"
+		if !all && isBookkeeping {
 			continue
 		}
 		line := f.Path + " "

@@ -50,7 +50,9 @@ func hostCells(ing *networkingv1.Ingress) []cell {
 	return limited(ingressapi.Hosts(ing), func(host string) cell {
 		c, wildcard := cell{Text: cmp.Or(host, "*")}, ingressapi.Wildcard(host)
 		if slices.ContainsFunc(certificates, func(cert ingressapi.Certificate) bool {
-			return slices.Contains(cert.Hosts, host) || wildcard != "" && slices.Contains(cert.Hosts, wildcard) || host == "" && len(cert.Hosts) == 0
+			byWildcard := wildcard != "" && slices.Contains(cert.Hosts, wildcard)
+			bothHostless := host == "" && len(cert.Hosts) == 0
+			return slices.Contains(cert.Hosts, host) || byWildcard || bothHostless
 		}) {
 			c.More = "HTTPS"
 		}

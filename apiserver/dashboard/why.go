@@ -65,7 +65,8 @@ func stateOf(o api.Object, r *messages.Reason) state {
 		return phase
 	}
 	s.Why = rootcause.Text(r)
-	if phase.Level == busy && s.Word != unknownWord && (phase.Word != running || s.Level == busy) {
+	wordFitsLevel := phase.Word != running || s.Level == busy
+	if phase.Level == busy && s.Word != unknownWord && wordFitsLevel {
 		s.Word = phase.Word
 	}
 	return s

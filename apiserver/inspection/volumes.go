@@ -32,7 +32,10 @@ func (s *Server) ListVolumes(ctx context.Context, m *messages.ListVolumes) (*mes
 	byDisk := map[string]map[string]*messages.VolumeSummary{} // by node, then by disk ID
 	for _, record := range s.c.Hub.List(api.Volumes, "") {
 		pv, ok := reconcile.Object(record).(*corev1.PersistentVolume)
-		if !ok || !persistent.Ours(pv) || pv.Spec.ClaimRef == nil || m.Namespace != "" && pv.Spec.ClaimRef.Namespace != m.Namespace {
+		if !ok || !persistent.Ours(pv) || pv.Spec.ClaimRef == nil {
+			continue
+		}
+		if m.Namespace != "" && pv.Spec.ClaimRef.Namespace != m.Namespace {
 			continue
 		}
 		status, err := persistent.StatusOf(pv)

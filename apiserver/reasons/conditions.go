@@ -39,8 +39,9 @@ func failedCondition(o api.Object) *metav1.Condition {
 		return nil // a status of another shape
 	}
 	for _, c := range parsed.Status.Conditions {
-		if c.Status == metav1.ConditionFalse && slices.Contains(healthConditions, c.Type) && c.Reason != "ScalingDisabled" ||
-			c.Status == metav1.ConditionTrue && slices.Contains(failureConditions, c.Type) {
+		unhealthy := c.Status == metav1.ConditionFalse && slices.Contains(healthConditions, c.Type) && c.Reason != "ScalingDisabled"
+		hasFailed := c.Status == metav1.ConditionTrue && slices.Contains(failureConditions, c.Type)
+		if unhealthy || hasFailed {
 			return &c
 		}
 	}

@@ -113,5 +113,7 @@ func (ref configRef) covers(field string) bool {
 	if !ok {
 		rest, ok = strings.CutPrefix(field, "binaryData")
 	}
-	return ok && (ref.key == "" || rest == "" || rest == "."+ref.key || rest == "["+ref.key+"]")
+	allKeys := ref.key == "" || rest == ""
+	sameKey := rest == "."+ref.key || rest == "["+ref.key+"]"
+	return ok && (allKeys || sameKey)
 }

@@ -117,7 +117,9 @@ func (q *inquiry) renewedCertificate(ctx context.Context, p *corev1.Pod, contain
 	checked := map[api.Key]bool{}
 	for c, ref := range q.usedConfig(p) {
 		ref.key = corev1.TLSCertKey
-		if c.Name != container.Name || c.State.Running == nil || ref.use != inVolume || checked[ref.source] || len(checked) == maxChangedObjects || !ref.isIn(q.object(ref.source)) {
+		mounted := c.Name == container.Name && c.State.Running != nil && ref.use == inVolume
+		checkedOrAtLimit := checked[ref.source] || len(checked) == maxChangedObjects
+		if !mounted || checkedOrAtLimit || !ref.isIn(q.object(ref.source)) {
 			continue
 		}
 		checked[ref.source] = true

@@ -170,7 +170,9 @@ func (c *connection) checkService(context.Context) *messages.Reason {
 		port := &svc.Spec.Ports[i]
 		number := strconv.Itoa(int(port.Port))
 		names = append(names, number+"/"+string(port.Protocol))
-		if (wanted == number || wanted == port.Name || wanted == "" && len(svc.Spec.Ports) == 1) && (c.port == nil || port.Protocol == corev1.ProtocolTCP) {
+		isDefault := wanted == "" && len(svc.Spec.Ports) == 1
+		selected := wanted == number || wanted == port.Name || isDefault
+		if selected && (c.port == nil || port.Protocol == corev1.ProtocolTCP) {
 			c.port = port
 		}
 		if wanted == port.TargetPort.String() {

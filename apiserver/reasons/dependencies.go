@@ -64,7 +64,8 @@ func (q *inquiry) unreachableDependencies(p *corev1.Pod) (causes []*messages.Rea
 
 // obstacle returns the step of a connection that fails because of the client, or nil.
 func (q *inquiry) obstacle(p *corev1.Pod, d dependency) *messages.Reason {
-	usesHostDNS := p.Spec.DNSConfig == nil && (p.Spec.DNSPolicy == corev1.DNSDefault || p.Spec.DNSPolicy == corev1.DNSClusterFirst && p.Spec.HostNetwork)
+	fallsBackToHost := p.Spec.DNSPolicy == corev1.DNSClusterFirst && p.Spec.HostNetwork
+	usesHostDNS := p.Spec.DNSConfig == nil && (p.Spec.DNSPolicy == corev1.DNSDefault || fallsBackToHost)
 	hasPort := d.Port == 0 || slices.ContainsFunc(d.service.Spec.Ports, func(p corev1.ServicePort) bool { return int(p.Port) == d.Port })
 	if !usesHostDNS && hasPort && len(q.list(networkPolicies, p.Namespace))+len(q.list(networkPolicies, d.service.Namespace)) == 0 {
 		return nil

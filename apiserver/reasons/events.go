@@ -59,7 +59,9 @@ func (q *inquiry) events(o api.Object) (all []*corev1.Event) {
 			continue
 		}
 		_, isNode := o.(*corev1.Node)
-		if about := e.InvolvedObject; about.UID == o.GetUID() || isNode && about.Kind == "Node" && about.Name == o.GetName() {
+		about := e.InvolvedObject
+		sameNode := isNode && about.Kind == "Node" && about.Name == o.GetName()
+		if about.UID == o.GetUID() || sameNode {
 			all = append(all, e)
 		}
 	}
@@ -105,7 +107,8 @@ func isCurrentSkip(warning *corev1.Event, events []*corev1.Event) bool {
 func superseded(warning *corev1.Event, events []*corev1.Event, healthy bool) bool {
 	return slices.ContainsFunc(events, func(e *corev1.Event) bool {
 		order := eventTime(e).Compare(eventTime(warning))
-		return e.Type == corev1.EventTypeNormal && e.Source.Component == warning.Source.Component && (order > 0 || order == 0 && healthy)
+		isLater := order > 0 || order == 0 && healthy
+		return e.Type == corev1.EventTypeNormal && e.Source.Component == warning.Source.Component && isLater
 	})
 }
 

@@ -62,7 +62,9 @@ func (t *traffic) listenerCertificates(p routeParent, hostnames []string) (all [
 	}
 	listeners := parseOnce(t, p.key, decodeGatewaySpec[gatewayapi.GatewaySpec]).Listeners
 	for _, l := range listeners {
-		if l.Protocol != "HTTPS" || p.SectionName != "" && p.SectionName != l.Name || p.Port != 0 && p.Port != l.Port {
+		otherSection := p.SectionName != "" && p.SectionName != l.Name
+		otherPort := p.Port != 0 && p.Port != l.Port
+		if l.Protocol != "HTTPS" || otherSection || otherPort {
 			continue
 		}
 		var secrets []api.Key

@@ -144,7 +144,8 @@ func (q *inquiry) suspects(ctx context.Context, namespace string) (keys, otherSe
 	suspected := q.featureSuspects()
 	for _, k := range hub.Kinds() {
 		resource := k.GroupResource().String()
-		if resource == "events" || !k.Namespaced && namespace != "" && resource != namespaces {
+		outOfScope := !k.Namespaced && namespace != "" && resource != namespaces
+		if resource == "events" || outOfScope {
 			continue
 		}
 		in := namespace
@@ -158,7 +159,8 @@ func (q *inquiry) suspects(ctx context.Context, namespace string) (keys, otherSe
 			if !q.viewer.CanList(resource, record.Key.Namespace) && (resource != namespaces || !q.viewer.CanRead(record.Key)) {
 				continue
 			}
-			if q.settled != nil && q.settled(record) && !warned[record.Key] || q.budget.exhausted(record.Key.Namespace) || ctx.Err() != nil {
+			knownHealthy := q.settled != nil && q.settled(record) && !warned[record.Key]
+			if knownHealthy || q.budget.exhausted(record.Key.Namespace) || ctx.Err() != nil {
 				continue
 			}
 			began := time.Now()
@@ -172,7 +174,8 @@ func (q *inquiry) suspects(ctx context.Context, namespace string) (keys, otherSe
 					represented[group] = true
 				}
 			}
-			if failing && !q.isOutdatedFailure(o) || waits(hub, o) || suspected(o) {
+			stillFailing := failing && !q.isOutdatedFailure(o)
+			if stillFailing || waits(hub, o) || suspected(o) {
 				since := o.GetCreationTimestamp().Time
 				if at := o.GetDeletionTimestamp(); at != nil {
 					since = at.Time

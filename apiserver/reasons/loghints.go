@@ -87,7 +87,8 @@ func currentErrors(log string, completed bool, now time.Time) (lines []string, s
 	for text := range strings.Lines(log) {
 		stamp, text, _ := strings.Cut(text, " ")
 		at, err := time.Parse(time.RFC3339Nano, stamp)
-		if text = logLine(text); err != nil || text == "" || !completed && now.Sub(at) > recently {
+		tooOld := !completed && now.Sub(at) > recently
+		if text = logLine(text); err != nil || text == "" || tooOld {
 			continue
 		}
 		if isLast = isError(text); !isLast {

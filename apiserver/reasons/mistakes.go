@@ -174,7 +174,8 @@ func absolute(c *corev1.Container, file string) string {
 // mountOf returns the innermost mount that contains a file, and its volume, or nil for both.
 func mountOf(p *corev1.Pod, c *corev1.Container, file string) (mount *corev1.VolumeMount, volume *corev1.Volume) {
 	for i, m := range c.VolumeMounts {
-		if v := volumeNamed(p, m.Name); v != nil && strings.HasPrefix(absolute(c, file)+"/", path.Clean(m.MountPath)+"/") && (mount == nil || len(m.MountPath) > len(mount.MountPath)) {
+		isDeeper := mount == nil || len(m.MountPath) > len(mount.MountPath)
+		if v := volumeNamed(p, m.Name); v != nil && strings.HasPrefix(absolute(c, file)+"/", path.Clean(m.MountPath)+"/") && isDeeper {
 			mount, volume = &c.VolumeMounts[i], v
 		}
 	}

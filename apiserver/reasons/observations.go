@@ -193,7 +193,8 @@ func (q *inquiry) observed(ctx context.Context, key api.Key) (causes []*messages
 	nodes, object, perCode := q.observingNodes(key), q.object(key), map[string]int{}
 	for i, n := range q.observationsOnAll(ctx, nodes) {
 		for _, o := range n.about[key] {
-			if o.Uid != "" && object != nil && o.Uid != string(object.GetUID()) || perCode[o.Reason.Code] == reconcile.Named {
+			otherUID := o.Uid != "" && object != nil && o.Uid != string(object.GetUID())
+			if otherUID || perCode[o.Reason.Code] == reconcile.Named {
 				continue
 			}
 			if slices.ContainsFunc(causes, func(c *messages.Reason) bool {

@@ -40,7 +40,8 @@ func lastWrite(o api.Object) time.Time {
 // flagOverdueStart makes it a problem that a pod has stayed unready, although nothing reports a failure.
 func flagOverdueStart(r *messages.Reason, p *corev1.Pod, now time.Time) {
 	isBatch := p.Spec.RestartPolicy != corev1.RestartPolicyAlways
-	if r.State == done || !lacksReplicas(p) || isBatch && p.Status.Phase != corev1.PodPending || needsAttention(finished(r)) {
+	batchStarted := isBatch && p.Status.Phase != corev1.PodPending
+	if r.State == done || !lacksReplicas(p) || batchStarted || needsAttention(finished(r)) {
 		return
 	}
 	progress, timeout := p.CreationTimestamp.Time, stepTimeout
@@ -120,7 +121,8 @@ func flagMissingPods(r *messages.Reason, o api.Object, now time.Time) {
 	default:
 		return
 	}
-	if (r.Code == "Scaling" || r.Code == "ChangePending") && len(r.Causes) == 0 && now.Sub(latest(lastWrite(o), r.Since.AsTime())) > timeout {
+	isChanging := r.Code == "Scaling" || r.Code == "ChangePending"
+	if isChanging && len(r.Causes) == 0 && now.Sub(latest(lastWrite(o), r.Since.AsTime())) > timeout {
 		r.Code = "PodsMissing"
 		why.Append(why.Warn(r), ", and is making no progress")
 	}

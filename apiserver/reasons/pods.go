@@ -88,7 +88,10 @@ func (q *inquiry) failedExit(p *corev1.Pod, c *corev1.ContainerStatus) *corev1.C
 	case !q.isRecent(t.FinishedAt.Time) && !keepsRestarting(c, q.now) || t.Reason == pod.ReasonUnknown || t.Reason == pod.ReasonStatusUnknown: // as after a reboot
 		return nil
 	}
-	if killing := q.killedBecause(p, c.Name, t); strings.Contains(killing, " probe") || killing == failedHook || killing == "" && (t.ExitCode != 0 || mustKeepRunning(p, c.Name)) {
+	killing := q.killedBecause(p, c.Name, t)
+	killedForFailure := strings.Contains(killing, " probe") || killing == failedHook
+	crashed := killing == "" && (t.ExitCode != 0 || mustKeepRunning(p, c.Name))
+	if killedForFailure || crashed {
 		return t
 	}
 	return nil

@@ -65,7 +65,8 @@ func (t *traffic) hostSecrets(host string) (secrets []api.Key) {
 	wildcard := ingressapi.Wildcard(host)
 	for _, ing := range t.ingresses().Claimants(host) {
 		for _, c := range ingressapi.Certificates(ing) {
-			listed := slices.Contains(c.Hosts, host) || slices.Contains(c.Hosts, wildcard) || host == "" && len(c.Hosts) == 0
+			bothHostless := host == "" && len(c.Hosts) == 0
+			listed := slices.Contains(c.Hosts, host) || slices.Contains(c.Hosts, wildcard) || bothHostless
 			if !listed || !t.ingresses().Allows(ing, host) {
 				continue
 			}

@@ -54,8 +54,12 @@ func socketsShowAll(p *corev1.Pod, protocol corev1.Protocol) bool {
 	return protocol != corev1.ProtocolSCTP && p.Spec.RuntimeClassName == nil &&
 		!slices.ContainsFunc(slices.Concat(p.Spec.InitContainers, p.Spec.Containers), func(c corev1.Container) bool {
 			s := c.SecurityContext
-			return s != nil && (s.Privileged != nil && *s.Privileged ||
-				s.Capabilities != nil && (slices.Contains(s.Capabilities.Add, "NET_ADMIN") || slices.Contains(s.Capabilities.Add, "ALL")))
+			if s == nil {
+				return false
+			}
+			privileged := s.Privileged != nil && *s.Privileged
+			netAdmin := s.Capabilities != nil && (slices.Contains(s.Capabilities.Add, "NET_ADMIN") || slices.Contains(s.Capabilities.Add, "ALL"))
+			return privileged || netAdmin
 		})
 }
 

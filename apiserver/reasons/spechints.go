@@ -31,10 +31,11 @@ func unexpandedVariable(c *corev1.Container) *messages.Reason {
 		for _, match := range variableUse.FindAllStringSubmatch(text, -1) {
 			name := match[1] + match[2]
 			defined, exists := position[name]
+			noOtherSource := len(c.EnvFrom) == 0 && !strings.Contains(name, "_SERVICE_") && !strings.Contains(name, "_PORT")
 			switch {
 			case match[1] != "" && exists && defined > at:
 				return why.Waiting("VariableNotExpanded", "gets $(%s) literally in %s, because that variable is defined later: move it up in env", name, where)
-			case match[1] != "" && (!exists || defined == at) && len(c.EnvFrom) == 0 && !strings.Contains(name, "_SERVICE_") && !strings.Contains(name, "_PORT"):
+			case match[1] != "" && (!exists || defined == at) && noOtherSource:
 				return why.Waiting("VariableNotExpanded", "gets $(%s) literally in %s, because only earlier entries of env are expanded: define it there", name, where)
 			case match[2] != "" && exists && !hasShell:
 				return why.Waiting("VariableNotExpanded", "gets $%s literally in %s, because no shell expands it: write $(%s) for an earlier entry of env", name, where, name)

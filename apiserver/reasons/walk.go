@@ -63,7 +63,8 @@ func (w *walk) open(answered []*messages.Reason) (open []*messages.Reason) {
 			}
 			return
 		}
-		if w.localOnly && (r.Actor == "" || r.Node != "" && r.Node != w.deps.Node) {
+		onOtherNode := r.Node != "" && r.Node != w.deps.Node
+		if w.localOnly && (r.Actor == "" || onOtherNode) {
 			return
 		}
 		if q := questionFor(r); w.left > 0 && !w.seen[q] {
@@ -208,7 +209,8 @@ func finish(r *messages.Reason) {
 		r.Severity = max(r.Severity, c.Severity)
 	}
 	slices.SortStableFunc(r.Causes, worstFirst)
-	if len(r.Causes) > 0 && r.Causes[0].Since != nil && (r.Since == nil || r.Code == "PodsNotReady" || r.Code == "NoReadyEndpoints") {
+	inheritsSince := r.Since == nil || r.Code == "PodsNotReady" || r.Code == "NoReadyEndpoints"
+	if len(r.Causes) > 0 && r.Causes[0].Since != nil && inheritsSince {
 		r.Since = r.Causes[0].Since // the owner knows only when its pods were created
 	}
 	if r.State == messages.ReasonState_REASON_STATE_WAITING && slices.ContainsFunc(r.Causes, func(c *messages.Reason) bool { return badness(c) > 1 }) {

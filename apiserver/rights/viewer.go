@@ -175,7 +175,8 @@ func (v *Viewer) Deny(what string) error {
 func (v *Viewer) UserName(name string) string {
 	account, ok := strings.CutPrefix(name, "system:serviceaccount:")
 	namespace, account, _ := strings.Cut(account, ":")
-	if !ok || v.CanList("serviceaccounts", namespace) || namespace == "kube-system" && strings.HasSuffix(account, "-controller") {
+	isController := namespace == "kube-system" && strings.HasSuffix(account, "-controller")
+	if !ok || v.CanList("serviceaccounts", namespace) || isController {
 		return name
 	}
 	return "(a ServiceAccount of another namespace)"
