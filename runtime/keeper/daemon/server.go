@@ -242,7 +242,11 @@ func (s *server) serve(ctx context.Context, conn *receiver) {
 		if len(toSend) > 0 {
 			rights = unix.UnixRights(toSend...)
 		}
-		_, _, err = conn.WriteMsgUnix(append(b, '\n'), rights, nil)
+		b = append(b, '\n')
+		written, _, err := conn.WriteMsgUnix(b, rights, nil)
+		if err == nil && written < len(b) { // sendmsg stops when the socket's buffer is full
+			_, err = conn.Write(b[written:])
+		}
 		keeper.CloseAll(append(toSend, received...))
 		if err != nil {
 			return
