@@ -29,10 +29,6 @@ export TROUPE_TEST_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/troupe
 GO   := GOGC=400 go
 TOOL := $(GO) tool -modfile=tools/go.mod
 
-# A directory of published manifests, which are not part of this repository; see test/results/manifests.md.
-override PUBLISHED_MANIFESTS := $(abspath $(PUBLISHED_MANIFESTS))
-export PUBLISHED_MANIFESTS
-
 # command:package pairs, and those whose command is not there.
 RUN_NEEDS  := containerd:containerd runc:runc nft:nftables ip:iproute2 mkfs.ext4:e2fsprogs
 TEST_NEEDS := $(RUN_NEEDS) busybox:busybox-static gcc:gcc nsenter:util-linux unshare:util-linux dig:bind9-dnsutils musl-gcc:musl-tools chromium:chromium certutil:libnss3-tools curl:curl jq:jq \
@@ -53,15 +49,21 @@ if [ $$# -gt 0 ]; then \
 fi
 endef
 
-.PHONY: all help build deb dist dist-check nfpm up demo down lab bench docs generate clean clean-cache
-.PHONY: unit test gate test-all slowest format portable vet check vulncheck race race-all integration sim e2e e2e-quick e2e-consul
-.PHONY: soak stress faults containerd2 e2e-clients addons programs published gateway-api conformance conformance-quick specs dual-stack storage kernel
-.PHONY: test-packages test-programs firewalld nginx images consul pebble oauth2-proxy previous operator kubectl alerts clients node-image conformance-suite flannel control-plane
+.PHONY: all help build deb dist dist-check nfpm up demo down lab docs generate clean clean-cache
+.PHONY: unit test gate slowest format portable vet check vulncheck race integration sim e2e-quick e2e-consul
+.PHONY: test-packages test-programs firewalld nginx images consul pebble oauth2-proxy previous operator kubectl alerts clients node-image conformance-suite flannel
 
 all: build
 
+EVERYDAY := build demo up down lab unit test check gate docs
+
+# $(call describe,NAMES,FILES) prints the description of each target whose name matches the pattern NAMES.
+describe = sed -nE "s/^($(1)):.*\#\# (.*)/\1\t\2/p" $(2) | awk -F'\t' '{printf "  make %-18s %s\n", $$1, $$2}'
+
 help: ## list the targets
-	@sed -nE 's/^([a-z0-9-]+):.*## (.*)/\1\t\2/p' $(MAKEFILE_LIST) | while IFS=$$'\t' read -r name what; do printf '  make %-18s %s\n' "$$name" "$$what"; done
+	@echo 'Everyday targets:'; for name in $(EVERYDAY); do $(call describe,$$name,Makefile); done
+	@printf '\nReleases, parts of the gate and test programs:\n'; $(call describe,[a-z0-9-]+,Makefile) | grep -v $(EVERYDAY:%=-e '^  make % ')
+	@printf '\nLong suites:\n'; $(call describe,[a-z0-9-]+,test/suites.mk)
 
 build: ## build bin/troupe, the agent bin/trouped, and its helper programs
 	@deploy/prerequisites build
@@ -91,7 +93,7 @@ up: up-prerequisites build ## start the agent in the background and wait until t
 		'  bin/troupe get pods -o wide -w' \
 		'  bin/troupe actors'
 
-demo: demo-prerequisites build demo-images ## start the agent and deploy examples/guestbook
+demo: demo-prerequisites build demo-images ## start the agent, deploy examples/guestbook and show a supervised restart
 	@KUBECONFIG= TROUPE_CREDENTIAL= bin/troupe up --detach $(UP)
 	@deploy/demo
 
@@ -109,13 +111,6 @@ test: test-packages ## unit and privileged tests, the simulation, and the end-to
 
 gate: ## what CI runs: test, check, race and e2e-consul
 	@.ci/run
-
-ALL := gate e2e race-all soak stress faults containerd2 dist-check e2e-clients $(if $(PUBLISHED_MANIFESTS),published) \
-	addons gateway-api conformance specs dual-stack $(if $(CSI),storage) kernel
-test-all: ## the gate and every long suite; continues after a failure (RESUME=1 skips what passed, ALL='stress kernel' selects parts)
-	@test/parts --keep-going test-all $(ALL) || failed=1; \
-	$(if $(PUBLISHED_MANIFESTS),,echo 'NOT RUN: published needs PUBLISHED_MANIFESTS=DIRECTORY; see test/results/manifests.md';) \
-	$(if $(CSI),,echo 'NOT RUN: storage needs CSI=DIRECTORY; see test/results/storage.md';) exit $${failed:-0}
 
 # $(call gotest,NAME) is "go test" with a summary of failures and skips. It records each
 # test's duration in RESULTS. "make check" runs vet. Only the toolchain gets the higher GOGC.
@@ -207,91 +202,6 @@ e2e-quick: test-packages build test-programs ## the end-to-end tests in test/e2e
 e2e-consul: test-packages build images kubectl consul ## node discovery and a five-node cluster on real Consul
 	@$(call roottest,e2e-consul) $(E2E_FLAGS) $(call only,$(MEMBER)/*_test.go test/e2e/cluster/consul_test.go) ./test/e2e/cluster $(MEMBER)
 
-# The other parts of "make test-all".
-
-# The packages that take longest start first.
-E2E_APART := $(addprefix ./test/e2e/,addons clients stress)
-E2E_FIRST := $(addprefix ./test/e2e/,cluster storage install security workloads manifests images network)
-E2E        = $(E2E_FIRST) $(filter-out $(E2E_FIRST) $(E2E_APART),$(filter ./test/e2e/%,$(call dirs,$(call tagged,integration))))
-e2e: test-packages build test-programs consul nfpm ## all end-to-end tests without the tag "long" (RUN=pattern selects tests, PKG=network one package)
-	@$(call roottest,e2e) $(E2E_FLAGS) $(if $(PKG),./test/e2e/$(PKG),$(E2E))
-
-race-all: test-packages build pebble firewalld nginx ## all unit and privileged tests with the race detector
-	@$(RACE) $(call gotest,race-unit) -race -p 3 $(filter-out $(NO_RACE),$(PACKAGES))
-	@$(RACE) $(call roottest,race-integration) -race -p 3 $(call only,$(PRIVILEGED)) $(filter-out $(NO_RACE),$(PRIVILEGED_PACKAGES))
-
-soak: ## 2,000 simulation seeds that are new for each run, every failure point, and 100 seeds with the race detector
-	@from=$$(date +%s)0000; echo "seeds start at $$from"; $(MAKE) --no-print-directory sim SEEDS=2000 POINTS=0 FROM=$$from
-	@$(RACE) $(call gotest,sim-race) -race -count=1 ./test/sim -args -seeds=100 -points=10
-
-LONG = $(filter-out ./test/e2e/faults/%,$(call tagged,integration && long))
-stress: test-packages build images node-image kubectl consul pebble oauth2-proxy previous nfpm ## long fault-injection tests; floods of objects, requests, logs and processes
-	@$(call roottest,long,long) -p 3 $(call only,$(LONG)) $(call dirs,$(LONG))
-	@$(call roottest,stress) -parallel 3 ./test/e2e/stress
-
-faults: test-packages build images consul ## outages, partial failures, clones, and damage to every file of the data directory (SEED=n; CASES=n or FOCUS=text select some)
-	@$(call roottest,faults,long) -timeout 3h -parallel 3 $(if $(FOCUS)$(CASES),-run EveryFault) ./test/e2e/faults \
-		-args -seed=$(or $(SEED),$$(date +%s)) -cases=$(or $(CASES),0) -focus='$(FOCUS)' || failed=1; \
-	grep -o 'seed [0-9]*: [0-9]* cases ran[^\\]*' $(RESULTS)/faults.json || true; exit $${failed:-0}
-
-dist-check: export VERSION := $(or $(VERSION),0.0.1-check)
-dist-check: test-packages images dist ## build a release, install it on hosts with systemd, run arm64 under emulation, and try "go install"
-	$(call install,qemu-aarch64-static:qemu-user-static rpm:rpm)
-	@$(call roottest,dist,dist) $(if $(RUN),,-run '^TestDist') ./test/e2e/install
-
-containerd2: test-packages ## the runtime tests against containerd 2.x instead of the installed containerd
-	@test/cached test/containerd bin/containerd2 '$(BUILD) -o "$$OUT/" tool'
-	@export PATH=$(CURDIR)/bin/containerd2:$$PATH; containerd --version; $(call roottest,containerd2) ./runtime/ctrd
-
-e2e-clients: test-packages build images clients kubectl ## Helm 3, Helm 4 and k9s
-	@$(call roottest,clients) ./test/e2e/clients
-
-published: test-packages build images ## run published example manifests (PUBLISHED_MANIFESTS=directory)
-	@[ -d "$$PUBLISHED_MANIFESTS" ] || { echo 'set PUBLISHED_MANIFESTS to a directory of manifests; see test/results/manifests.md' >&2; exit 1; }
-	@$(call gotest,published-api) ./apiserver ./test/manifests -run 'Published'
-	@$(call roottest,published,published) -run Published ./test/e2e/manifests
-
-addons: test-packages build images consul alerts ## Prometheus with Troupe's alerts and dashboard, then "make programs"
-	@$(call roottest,addons) ./test/e2e/addons
-	@$(MAKE) --no-print-directory programs
-
-FOCUS ?=
-programs: test-packages build images consul clients flannel ## install well-known add-ons and check that they work (FOCUS=pattern selects some)
-	@test/cached test/programs/current bin/programs '$(BUILD_ADDONS)'
-	@test/cached test/programs/certmanager bin/programs '$(BUILD_ADDONS)'
-	@test/cached test/programs/cloudnativepg bin/programs '$(BUILD_ADDONS)'
-	@test/cached test/programs/metricsserver bin/programs '$(BUILD_ADDONS)'
-	@! command -v micromamba >/dev/null || test/cached test/programs/argocd bin/programs ./build
-	@go run ./test/images -programs bin/programs >/dev/null
-	@go run $(ISOLATED) ./test/programs -focus '$(FOCUS)'
-
-gateway-api: test-packages build ## the Gateway API conformance suite (FOCUS=name runs one test)
-	@test/cached test/gatewayapi/suite bin/gateway-api ./build
-	@$(GO) run ./test/images -gateway-api bin/gateway-api >/dev/null
-	@$(call roottest,gateway-api) ./test/gatewayapi -args -focus='$(FOCUS)'
-	@grep -o 'profile GATEWAY-[^\\]*' $(RESULTS)/gateway-api.json
-
-LABELS ?= Conformance
-conformance: test-packages build consul conformance-suite ## Kubernetes' conformance tests; writes test/results/conformance.md (FOCUS=pattern or LABELS='…' selects some)
-	@go run $(ISOLATED) ./test/conformance -others 1 -labels '$(LABELS)' -focus '$(FOCUS)' -page test/results/conformance.md
-
-conformance-quick: test-packages build consul conformance-suite $(if $(FLANNEL),flannel) ## about a hundred short tests from conformance and specs (WIREGUARD=1: on two nodes in a mesh; FLANNEL=1: on three with Flannel)
-	@go run $(ISOLATED) ./test/conformance -quick $(if $(WIREGUARD),-others 1 -wireguard) $(if $(FLANNEL),-others 2 -flannel)
-
-dual-stack: test-packages build consul conformance-suite ## Kubernetes' dual-stack tests; writes test/results/dual-stack.md (FOCUS=pattern selects some)
-	@go run $(ISOLATED) ./test/conformance -dual-stack -focus '$(FOCUS)' -page test/results/dual-stack.md
-
-specs: test-packages build consul conformance-suite ## Kubernetes' tests beyond conformance; writes test/results/e2e.md (FOCUS=pattern selects some)
-	@go run $(ISOLATED) ./test/conformance -more -focus '$(FOCUS)' -page test/results/e2e.md
-
-storage: test-packages build consul conformance-suite ## Kubernetes' storage tests; writes test/results/storage.md (CSI=directory with the hostpath driver's programs)
-	@go run ./test/images -csi '$(or $(CSI),$(error set CSI to a directory with the programs that test/images/csi.go lists))' >/dev/null
-	@go run $(ISOLATED) ./test/conformance -storage $(if $(FOCUS),-focus '$(FOCUS)') -page test/results/storage.md
-
-kernel: build nfpm node-image pebble kubectl ## the deb, the demo, the container image and tests on Debian 13 in QEMU (PART=…, PKG=… and RUN=… select some; see test/kernel)
-	$(call install,mmdebstrap:mmdebstrap qemu-system-x86_64:qemu-system-x86 mkfs.ext4:e2fsprogs)
-	@test/kernel/run
-
 # What the tests run. test/cached builds each program once and links it into bin.
 
 BUILD := $(GO) build -buildvcs=false -ldflags "-s -w"
@@ -353,17 +263,7 @@ lab: build images consul ## start a local three-node cluster with a shell for ea
 	$(call install,$(TEST_NEEDS))
 	@go run ./test/lab/play
 
-control-plane:
-	@test/cached test/bench/controlplane bin/control-plane ./build
-
-bench: build images node-image consul control-plane ## run the benchmarks and compare with baselines: plain containerd, rsync, Kubernetes (needs micromamba), …
-	$(call install,$(TEST_NEEDS) rsync:rsync openssl:openssl wrk:wrk)
-	@$(GO) build -o bin/wireguard-go golang.zx2c4.com/wireguard
-	@go run ./test/bench
-	@go test -tags integration $(ISOLATED) ./netproxy/nft -run '^$$' -bench . -benchtime 2s
-	@go test ./cluster/feed -run '^$$' -bench FanOut
-	@go test -tags integration $(ISOLATED) ./test/member -run '^$$' -bench . -benchtime 20x
-	@go test ./actors/control/scheduler -run '^$$' -bench . -benchtime 5x
+include test/suites.mk
 
 docs: ## regenerate the generated pages in docs/ and the OpenAPI description
 	@go test -count=1 ./actors ./api ./apiserver ./agent/config ./cmd/troupe -run 'Docs|PodSpec|Manifests|OpenAPI|Schema' -args -update
