@@ -13,16 +13,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Write replaces the file at path, or makes it. Whoever reads it, also after this
-// process was killed, finds the old text or the new one; a machine that loses its
-// power may lose both. Nobody else may write it meanwhile. On a full disk the new
-// text goes into the room that the old one has, if it fits.
+// Write creates or replaces the file at path. Readers see the old or the new content, even if this process is
+// killed; a power failure may lose both. There must be no concurrent writer. On a full disk, Write overwrites the
+// file in place if text fits into its allocated blocks.
 func Write(path string, text []byte, mode os.FileMode) error {
 	return orOverwrite(path, text, replace(path, text, mode, func(*os.File) error { return nil }))
 }
 
-// WriteSync is [Write] for what a machine cannot start without: the file is on the
-// disk when it returns. Only while the disk is full may a loss of power take it.
+// WriteSync is a durable [Write], for files that a node needs to start. A power failure can lose the content only
+// if the disk is full.
 func WriteSync(path string, text []byte, mode os.FileMode) error {
 	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, text) {
 		return nil
@@ -34,7 +33,7 @@ func WriteSync(path string, text []byte, mode os.FileMode) error {
 	return orOverwrite(path, text, err)
 }
 
-// replace puts a new file in the place of the one at path.
+// replace writes a temporary file, calls flush on it and renames it to path.
 func replace(path string, text []byte, mode os.FileMode, settle func(*os.File) error) error {
 	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode)
 	if err != nil {
@@ -45,12 +44,12 @@ func replace(path string, text []byte, mode os.FileMode, settle func(*os.File) e
 		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {
-		_ = os.Remove(f.Name()) // the next one writes over it
+		_ = os.Remove(f.Name()) // a leftover is overwritten by the next call
 	}
 	return err
 }
 
-// SyncDir returns when the names in a folder are on the disk.
+// SyncDir makes the entries of a directory durable.
 func SyncDir(name string) error {
 	dir, err := os.Open(name)
 	if err != nil {
@@ -59,8 +58,7 @@ func SyncDir(name string) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// orOverwrite tries the room that the file at path has, where err says that the
-// disk has none.
+// overwriteIfFull overwrites the file in place if err means that the disk is full. Otherwise it returns err.
 func orOverwrite(path string, text []byte, err error) error {
 	if !errors.Is(err, unix.ENOSPC) && !errors.Is(err, unix.EDQUOT) {
 		return err
@@ -75,8 +73,7 @@ func orOverwrite(path string, text []byte, err error) error {
 	return fmt.Errorf("%w; overwriting in place also failed: %w", err, over)
 }
 
-// overwrite puts text into the blocks that a file has. Who reads meanwhile finds
-// blank lines behind it at most.
+// overwrite writes text into the file's allocated blocks. A concurrent reader may see trailing blank lines.
 func overwrite(path string, text []byte) error {
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {

@@ -21,11 +21,11 @@ func Version() string {
 	return b.Main.Version
 }
 
-// Served is the version that clients of Kubernetes' API are told.
+// Served returns the version that is reported to Kubernetes API clients.
 func Served() string { return Kubernetes() + "+troupe" }
 
-// Kubernetes is the release whose API the binary speaks, as the linked
-// modules tell it: k8s.io/api v0.36.3 belongs to v1.36.3.
+// Kubernetes returns the release whose API the binary serves. It is derived from the linked modules: k8s.io/api
+// v0.36.3 belongs to v1.36.3.
 func Kubernetes() string {
 	b, ok := debug.ReadBuildInfo()
 	if !ok {

@@ -15,14 +15,14 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// Config is for clients of Kubernetes' library that ask handler as who. The handler
-// is looked up with each request: clients may be made before it.
+// Config returns a client-go configuration whose requests go to handler, authenticated as identity. The handler is
+// looked up for each request, so clients can be created before it exists.
 func Config(handler func() http.Handler, who user.Info, name string) *rest.Config {
 	return &rest.Config{
 		Host:          "http://localhost",
 		Transport:     transport{handler, who},
 		UserAgent:     name,
-		QPS:           -1, // limits are for who is outside
+		QPS:           -1, // rate limits are only for external clients
 		ContentConfig: rest.ContentConfig{ContentType: runtime.ContentTypeProtobuf, AcceptContentTypes: runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON},
 	}
 }
@@ -50,7 +50,7 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 			case nil:
 				w.WriteHeader(http.StatusOK)
 				to.Close()
-			case http.ErrAbortHandler: // an answer that was broken off
+			case http.ErrAbortHandler: // the handler aborted its response
 				w.WriteHeader(http.StatusInternalServerError)
 				to.CloseWithError(io.ErrUnexpectedEOF)
 			default:
@@ -63,7 +63,7 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	case <-w.begun:
 	case <-ctx.Done():
 		select {
-		case <-w.begun: // both: it has ended
+		case <-w.begun: // the response began too, so return it
 		default:
 			from.CloseWithError(ctx.Err())
 			return nil, ctx.Err()
@@ -75,13 +75,13 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}, nil
 }
 
-// writer takes a handler's answer.
+// writer pipes a handler's response to the client.
 type writer struct {
 	header http.Header
 	body   *io.PipeWriter
 
 	once  sync.Once
-	begun chan struct{} // closed once code and sent stand
+	begun chan struct{} // closed once code and sent are set
 	code  int
 	sent  http.Header
 }
@@ -92,7 +92,7 @@ func (w *writer) Header() http.Header { return w.header }
 // WriteHeader implements [http.ResponseWriter].
 func (w *writer) WriteHeader(code int) {
 	if code < http.StatusOK {
-		return // it announces another
+		return // informational: the final status follows
 	}
 	w.once.Do(func() {
 		w.code, w.sent = code, maps.Clone(w.header)
@@ -106,10 +106,10 @@ func (w *writer) Write(p []byte) (int, error) {
 	return w.body.Write(p)
 }
 
-// Flush implements [http.Flusher]: nothing is kept back.
+// Flush implements [http.Flusher]. It only sends the header, because the body is unbuffered.
 func (w *writer) Flush() { w.WriteHeader(http.StatusOK) }
 
-// body ends the handler when its reader has had enough.
+// body is a response body that cancels the handler's context when it is closed.
 type body struct {
 	*io.PipeReader
 	cancel context.CancelFunc

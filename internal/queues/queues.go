@@ -11,27 +11,27 @@ import (
 	"k8s.io/client-go/util/workqueue"
 )
 
-// Meter hears what happens to queues.
+// Meter receives the events of work queues.
 type Meter interface {
 	Added()
 	Taken()
-	Waited(time.Duration)  // what was taken
-	Handled(time.Duration) // what is done with
+	Waited(time.Duration)  // how long an item was queued
+	Handled(time.Duration) // how long an item was processed
 }
 
 var _ = provide()
 
 func provide() bool {
-	workqueue.SetProvider(provider{}) // the first call is the one that counts
+	workqueue.SetProvider(provider{}) // only the first call takes effect
 	return true
 }
 
 var (
 	making sync.Mutex
-	now    atomic.Pointer[Meter] // that of the queues which are being made
+	now    atomic.Pointer[Meter] // the Meter of the running call of Of
 )
 
-// Of lets m hear of the queues that f makes, if they have names.
+// Of calls f, and attaches m to the named queues that f creates.
 func Of(m Meter, f func()) {
 	making.Lock()
 	defer making.Unlock()
@@ -43,7 +43,7 @@ func Of(m Meter, f func()) {
 // provider implements [workqueue.MetricsProvider].
 type provider struct{}
 
-// unheard is what nobody wants to know.
+// noopMetric discards its values.
 type unheard struct{}
 
 func (unheard) Inc()            {}

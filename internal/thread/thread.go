@@ -8,14 +8,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Apart runs f on an operating system thread that ends with it.
+// Apart runs f on a dedicated OS thread, which exits when f returns.
 func Apart(f func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread()
 		if unix.Gettid() == unix.Getpid() {
-			// The process's first thread never ends, and /proc/<pid>/ns shows
-			// its namespaces: leave it alone. Held here, it is not taken again.
+			// The main thread never exits, and /proc/<pid>/ns shows its namespaces, so f must not run on it. While it is
+			// locked here, the recursive call gets another thread.
 			done <- Apart(f)
 			runtime.UnlockOSThread()
 			return

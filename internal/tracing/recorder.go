@@ -7,14 +7,14 @@ import (
 )
 
 const (
-	kept     = 20000 // spans; a few hundred bytes each
-	perTime  = 20    // traces that begin by themselves, in a second
-	atMost   = 200   // of them at once, after a quiet time
-	fewSpans = 64    // to begin with
+	kept     = 20000 // a few hundred bytes each
+	perTime  = 20    // rate limit of Begin and Spare
+	atMost   = 200   // burst of that limit
+	fewSpans = 64   
 )
 
-// Recorder keeps the last spans of one agent, and hands them to an exporter if
-// there is one. A nil Recorder records nothing.
+// Recorder keeps an agent's most recent spans, and passes each to an optional exporter. A nil Recorder records
+// nothing.
 type Recorder struct {
 	now    func() time.Time
 	export func(Span)
@@ -26,16 +26,16 @@ type Recorder struct {
 	since  time.Time
 }
 
-// New returns a Recorder. export, which may be nil, must not wait.
+// New returns a Recorder. export may be nil, and must not block.
 func New(now func() time.Time, export func(Span)) *Recorder {
 	return &Recorder{now: now, export: export, budget: atMost, since: now(), spans: make([]Span, 0, fewSpans)}
 }
 
-// Begin is the context of the first span of a new trace, if one may begin: when
-// many things happen at once, some of them are traced.
+// Begin starts a trace and returns the context of its first span. Above the rate limit it returns the zero
+// Context, so only a sample is traced under load.
 func (r *Recorder) Begin() Context { return r.begin(1) }
 
-// Spare is Begin for what nobody asked for: it leaves room for what somebody does.
+// Spare is Begin for background work. It leaves half of the burst for clients' requests.
 func (r *Recorder) Spare() Context { return r.begin(atMost / 2) }
 
 func (r *Recorder) begin(least float64) Context {
@@ -53,7 +53,7 @@ func (r *Recorder) begin(least float64) Context {
 	return Begin()
 }
 
-// Add keeps a span that has ended.
+// Add records a finished span.
 func (r *Recorder) Add(s Span) {
 	if r == nil || !s.Traced() {
 		return
@@ -71,7 +71,7 @@ func (r *Recorder) Add(s Span) {
 	}
 }
 
-// Of are the spans of a trace, in the order in which they ended.
+// Of returns the spans of a trace, in the order in which they finished.
 func (r *Recorder) Of(trace [16]byte) (found []Span) {
 	r.each(func(s *Span) {
 		if s.Trace == trace {
@@ -81,7 +81,7 @@ func (r *Recorder) Of(trace [16]byte) (found []Span) {
 	return found
 }
 
-// Wrote are the spans that wrote an object, the last one first.
+// Wrote returns the spans that wrote an object, most recent first.
 func (r *Recorder) Wrote(object string) (found []Span) {
 	r.each(func(s *Span) {
 		if slices.Contains(s.Objects, object) {

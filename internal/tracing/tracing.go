@@ -12,17 +12,16 @@ import (
 	"time"
 )
 
-// Context says in which trace something happens, and because of which span. The
-// zero value: it is not traced. The names are those of W3C's Trace Context.
+// Context identifies a trace and a span in it, as in W3C Trace Context. The zero value means not traced.
 type Context struct {
 	Trace [16]byte
 	Span  [8]byte
 }
 
-// Traced tells whether c is part of a trace.
+// Traced reports whether c is part of a trace.
 func (c Context) Traced() bool { return c.Trace != [16]byte{} }
 
-// Next is the context of a new span because of c.
+// Next returns the context of a new span in c's trace.
 func (c Context) Next() Context {
 	if c.Traced() {
 		fill(c.Span[:])
@@ -30,14 +29,14 @@ func (c Context) Next() Context {
 	return c
 }
 
-// Begin is the context of the first span of a new trace.
+// Begin returns the context of the first span of a new trace.
 func Begin() (c Context) {
 	fill(c.Trace[:])
 	fill(c.Span[:])
 	return c
 }
 
-// fill makes an ID: never zero, which would mean that there is none.
+// randomizeID fills id with a random value other than zero, which means no ID.
 func fill(id []byte) {
 	for i := 0; i < len(id); i += 8 {
 		n := rand.Uint64() | 1
@@ -47,7 +46,7 @@ func fill(id []byte) {
 	}
 }
 
-// Binary is c for messages between machines; "" if it is not traced.
+// Binary encodes c for messages between nodes. It returns "" if c is not traced.
 func (c Context) Binary() string {
 	if !c.Traced() {
 		return ""
@@ -55,7 +54,7 @@ func (c Context) Binary() string {
 	return string(c.Trace[:]) + string(c.Span[:])
 }
 
-// FromBinary is the inverse of [Context.Binary]. What is no context is not traced.
+// FromBinary is the inverse of [Context.Binary]. Invalid input yields the zero Context.
 func FromBinary(text string) (c Context) {
 	if len(text) == len(c.Trace)+len(c.Span) {
 		copy(c.Trace[:], text)
@@ -64,7 +63,7 @@ func FromBinary(text string) (c Context) {
 	return c
 }
 
-// Header is c as the value of a header "traceparent" (https://www.w3.org/TR/trace-context/).
+// Header encodes c as a "traceparent" header (https://www.w3.org/TR/trace-context/).
 func (c Context) Header() string {
 	if !c.Traced() {
 		return ""
@@ -72,8 +71,8 @@ func (c Context) Header() string {
 	return "00-" + hex.EncodeToString(c.Trace[:]) + "-" + hex.EncodeToString(c.Span[:]) + "-01"
 }
 
-// FromHeader reads a header "traceparent". sampled: who sent it records the trace.
-// What is none is ignored, as the standard wants it.
+// FromHeader parses a "traceparent" header. sampled reports whether the sender records the trace. An invalid
+// header is ignored, as the standard requires.
 func FromHeader(text string) (c Context, sampled bool) {
 	parts := strings.Split(text, "-")
 	if len(parts) < 4 || len(parts[0]) != 2 || parts[0] == "ff" || parts[0] == "00" && len(parts) != 4 {
@@ -97,19 +96,19 @@ func FromHeader(text string) (c Context, sampled bool) {
 // Span is one step of a trace.
 type Span struct {
 	Context
-	Parent [8]byte       // zero: none
-	What   string        // what was done: a request, a message, a piece of work
+	Parent [8]byte       // zero for a root span
+	What   string        // the name of the request, message or task
 	Who    string        // the actor's path, or "api"
-	Why    string        // who asked for it, of a request
-	Begin  time.Time     // when it was asked for
-	Waited time.Duration // of it, in a mailbox
+	Why    string        // the user, for an API request
+	Begin  time.Time     // when the work was requested
+	Waited time.Duration // the time spent in a mailbox
 	End    time.Time
-	// Objects that it wrote, as api.Key says them.
+	// Objects are the keys of the objects that the step wrote, formatted as by api.Key.
 	Objects []string
 	Error   string
 }
 
-// Track is where the steps go that follow from what an actor does now.
+// Track is what is needed to record child spans of an actor's current work.
 type Track struct {
 	Context
 	Who   string
@@ -118,10 +117,10 @@ type Track struct {
 
 // Tracked is the context of an actor whose messages are traced.
 type Tracked interface {
-	// Track is that of what the actor does now.
+	// Track returns the Track of the actor's current work.
 	Track() Track
-	// Follow says that what the actor does from now on, with this message, is because
-	// of something else: a change that it was woken for.
+	// Follow attributes the remaining work on the current message to another cause, such as the change that woke the
+	// actor.
 	Follow(Context)
 }
 
@@ -142,7 +141,7 @@ func Of(ctx any) Track {
 
 type contextKey struct{}
 
-// Into is ctx for what is done as a part of a trace.
+// Into returns a copy of ctx that carries c.
 func Into(ctx context.Context, c Context) context.Context {
 	return context.WithValue(ctx, contextKey{}, c)
 }

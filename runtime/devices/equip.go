@@ -38,7 +38,7 @@ func (p *Plugins) equip(ctx context.Context, resource string, s *container.Spec)
 	one := p.plugins[resource]
 	p.mu.Unlock()
 	switch {
-	case !known: // one that is only counted
+	case !known: // an extended resource without a device plugin
 		return nil
 	case one == nil:
 		return errors.New("its device plugin is not running on this node: restart the plugin")
@@ -63,7 +63,7 @@ func (p *Plugins) equip(ctx context.Context, resource string, s *container.Spec)
 			return fmt.Errorf("call PreStartContainer of the device plugin for %v: %w", ids, err)
 		}
 	}
-	for _, m := range needs.GetMounts() { // plugins count on that, since containerd does it for kubelet
+	for _, m := range needs.GetMounts() { // plugins expect missing host paths to be created, as containerd does for kubelet
 		if _, err := os.Stat(m.GetHostPath()); errors.Is(err, fs.ErrNotExist) && filepath.IsAbs(m.GetHostPath()) {
 			if err := os.MkdirAll(m.GetHostPath(), 0o755); err != nil {
 				return err
@@ -73,8 +73,8 @@ func (p *Plugins) equip(ctx context.Context, resource string, s *container.Spec)
 	return nil
 }
 
-// choose grants a container its devices. No lock is held while the plugin is asked
-// which it prefers: of those it gets what is still free then.
+// assign selects and records a container's devices. No lock is held during the call of GetPreferredAllocation, so
+// a preferred device is used only if it is still free afterwards.
 func (p *Plugins) choose(ctx context.Context, one *plugin, resource string, s container.Spec) ([]string, error) {
 	n := int(s.Wants[resource])
 	p.mu.Lock()
@@ -109,8 +109,8 @@ func (p *Plugins) choose(ctx context.Context, one *plugin, resource string, s co
 	return ids[:n], p.ledger.grant(resource, s, ids[:n])
 }
 
-// add puts a plugin's answer into a spec, whose lists others may hold. The container's
-// own variables come last, and so they count.
+// applyAllocation merges a plugin's response into s, without modifying slices that s may share. The container's
+// own environment variables come last, so they take precedence.
 func add(s *container.Spec, r *pluginapi.ContainerAllocateResponse) {
 	for _, name := range slices.Sorted(maps.Keys(r.GetEnvs())) {
 		s.Env = append([]string{name + "=" + r.GetEnvs()[name]}, s.Env...)

@@ -13,17 +13,17 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// ledger is who has which device. It outlives the agent, as containers do.
+// ledger records which container has which devices. It is stored on disk, because containers outlive the agent.
 type ledger struct {
 	file   string
 	grants map[string][]grant // by resource
 }
 
-// grant is what one container has of one resource.
+// grant is one container's allocation of one resource.
 type grant struct {
 	Sandbox   string   `json:"sandbox"`
 	Container string   `json:"container"`
-	Init      bool     `json:"init,omitempty"` // those after it in its pod may have the same
+	Init      bool     `json:"init,omitempty"` // later containers of the pod can reuse the devices
 	Devices   []string `json:"devices"`
 }
 
@@ -43,7 +43,7 @@ func openLedger(file string) (*ledger, error) {
 	return l, nil
 }
 
-// set changes the grants of a resource, if that can be written down.
+// set replaces the grants of a resource. Nothing changes if they cannot be saved.
 func (l *ledger) set(resource string, grants []grant) error {
 	next := maps.Clone(l.grants)
 	next[resource] = grants
@@ -65,8 +65,8 @@ func (l *ledger) know(resource string) error {
 	return l.set(resource, nil)
 }
 
-// open are the healthy devices that a container may have: those that its pod holds for
-// it, and those that nobody has.
+// available returns the healthy devices that a container can use. held are already its own or reusable from its
+// pod's init containers; free are unassigned.
 func (l *ledger) open(resource string, s container.Spec, healthy map[string]bool) (held, free []string) {
 	var own, passed []string
 	taken := map[string]bool{}

@@ -27,10 +27,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// patience is for a plugin's answer: what kubelet gives it before a container's start.
+// callTimeout limits calls to a plugin. It is kubelet's timeout for PreStartContainer.
 const patience = pluginapi.KubeletPreStartContainerRPCTimeoutInSecs * time.Second
 
-// Plugins are those of a machine. It implements [container.Devices].
+// Plugins manages a node's device plugins. It implements [container.Devices].
 type Plugins struct {
 	pluginapi.UnimplementedRegistrationServer
 	log    *slog.Logger
@@ -42,15 +42,15 @@ type Plugins struct {
 	ledger  *ledger
 }
 
-// plugin is one that has registered, and has not gone since.
+// plugin is a registered, connected device plugin.
 type plugin struct {
 	pluginapi.DevicePluginClient
 	conn    *grpc.ClientConn
 	options *pluginapi.DevicePluginOptions
-	healthy map[string]bool // of each device; replaced as a whole, under the mutex of Plugins
+	healthy map[string]bool // by device ID; replaced as a whole, under Plugins.mu
 }
 
-// Open reads from file who has which device.
+// Open loads the device allocations from file.
 func Open(file string, log *slog.Logger) (*Plugins, error) {
 	l, err := openLedger(file)
 	if err != nil {
@@ -59,8 +59,8 @@ func Open(file string, log *slog.Logger) (*Plugins, error) {
 	return &Plugins{log: log, plugins: map[string]*plugin{}, ledger: l}, nil
 }
 
-// Listen lets plugins register in dir. Their sockets there are removed first, by which
-// those of an earlier agent know that they have to do it again.
+// Listen serves plugin registration in dir. It first removes all sockets there, which signals running plugins to
+// register again.
 func (p *Plugins) Listen(dir string) error {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return err
@@ -91,7 +91,7 @@ func (p *Plugins) Listen(dir string) error {
 	return nil
 }
 
-// Close lets all of them go. Containers keep their devices.
+// Close disconnects all plugins. Containers keep their devices.
 func (p *Plugins) Close() {
 	if p.server != nil {
 		p.server.Stop()
@@ -173,8 +173,8 @@ func (p *Plugins) watch(resource string, one *plugin) {
 	}
 }
 
-// Offers are the devices of each resource that a plugin has ever registered here: none
-// while it is away.
+// Offers returns the device counts of every resource that was ever registered on this node. They are zero while
+// the plugin is disconnected.
 func (p *Plugins) Offers() map[string]container.Offer {
 	p.mu.Lock()
 	defer p.mu.Unlock()

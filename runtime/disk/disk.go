@@ -29,25 +29,25 @@ const (
 	recordFile = "disk.json"
 	imageFile  = "image"
 	rootDir    = "root"
-	dataDir    = "root/data" // one below, so that databases find no lost+found
+	dataDir    = "root/data" // a subdirectory, so that databases see no lost+found
 	podsDir    = "pods"
 	transitDir = "transit"
 )
 
-// Record is what is known of a disk.
+// Record is the stored metadata of a disk.
 type Record struct {
 	ID      string `json:"id"`
 	Claim   string `json:"claim"` // NAMESPACE/NAME
 	Size    int64  `json:"size"`
-	Wanted  int64  `json:"wanted,omitempty"` // the size that it gets once no pod uses it
+	Wanted  int64  `json:"wanted,omitempty"` // a pending expansion, applied once no pod uses the disk
 	Used    int64  `json:"used"`
-	Thin    bool   `json:"thin,omitempty"`    // no room is ever reserved for it
-	Trimmed bool   `json:"trimmed,omitempty"` // none is until it is used again
-	Project uint32 `json:"project,omitempty"` // of its quota; 0: it has none
+	Thin    bool   `json:"thin,omitempty"`    // space is never reserved
+	Trimmed bool   `json:"trimmed,omitempty"` // no space is reserved until a pod uses the disk again
+	Project uint32 `json:"project,omitempty"` // the project ID of its quota, or 0
 	Plain   bool   `json:"plain,omitempty"`   // it has neither a quota nor an image, so Size is not enforced
 	// Overhead is the part of Size that the file system of an image needs for itself.
 	Overhead int64 `json:"overhead,omitempty"`
-	// Live says that a pod has had it: no copy or backup is written over it any more.
+	// Live is set once a pod has used the disk. No copy or backup can overwrite it after that.
 	Live bool `json:"live,omitempty"`
 	// Generation is the number of the last copy that the disk sent or received. The sender
 	// records it first, so a copy is ahead of its source only if the source was rolled back.
@@ -62,11 +62,11 @@ func (r Record) Available() *int64 {
 	return new(max(r.Size-r.Overhead-r.Used, 0))
 }
 
-// Dir is where the disks of an agent are.
+// Dir returns the directory that holds an agent's disks.
 func Dir(agentData string) string { return filepath.Join(agentData, "volumes") }
 
-// Records are those in a folder of disks. One that cannot be read is an error and has
-// its ID alone.
+// Records reads the records of the disks in dir. An unreadable record adds to err, and is returned with only its
+// ID.
 func Records(dir string) (all []Record, err error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -91,27 +91,27 @@ func Records(dir string) (all []Record, err error) {
 	return all, err
 }
 
-// disk is one of a Store.
+// disk is the in-memory state of a disk in a Store.
 type disk struct {
 	dir    string
 	record atomic.Pointer[Record]
 
-	mu      sync.Mutex       // over all that changes it, and while its pods are paused
-	job     *job             // nil: there is none
+	mu      sync.Mutex       // held for every change, and while the disk's pods are paused
+	job     *job             // nil if none is running
 	readers map[*reader]bool // see Store.View
 	removed bool
 
 	reservation reservation   // under mu
 	usage       measuredUsage // of a plain disk
 
-	// Of the job that has it.
+	// The state of package mirror between copies. Only the running job accesses it.
 	sent     mirror.Memory
 	received string
 }
 
 func (d *disk) path(name string) string { return filepath.Join(d.dir, name) }
 
-// change writes the record anew.
+// updateRecord applies f to the record and saves it.
 func (d *disk) change(f func(*Record)) error {
 	r := *d.record.Load()
 	f(&r)
@@ -125,16 +125,16 @@ func (d *disk) change(f func(*Record)) error {
 	return err
 }
 
-// limit is how a disk is kept to its size.
+// limit is the mechanism that enforces a disk's size: [image], [project] or [plain].
 type limit interface {
 	create(size int64) error
 	mount() error
 	unmount() error
-	// grow returns errMounted if it cannot while the disk is.
+	// grow returns errMounted if the disk must be unmounted first.
 	grow(size int64) error
-	// used is not known of an image that is not mounted.
+	// used returns the bytes in use, which are unknown for an unmounted image.
 	used() (n int64, known bool)
-	// taken is how much of the machine's file system is the disk's already.
+	// allocated returns the bytes that the disk occupies on the host's file system.
 	taken() int64
 	reserve(size int64) error
 	trim() error
@@ -156,7 +156,7 @@ func (d *disk) limit() limit {
 	return image{d.path(imageFile), d.path(rootDir)}
 }
 
-// now is its record, with what is used at this moment.
+// currentRecord returns the record with up-to-date usage.
 func (d *disk) now() Record {
 	r := *d.record.Load()
 	if n, known := d.limit().used(); known {

@@ -18,12 +18,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// image is ext4 in a file.
+// image is an ext4 file system in a loop-mounted file.
 type image struct{ file, root string }
 
 const (
 	blockSize = 4096
-	// smallest has room for ext4's journal and more.
+	// minSize leaves space for data besides ext4's journal.
 	smallest = 16 << 20
 
 	ioctlResize = 0x40086610 // EXT4_IOC_RESIZE_FS
@@ -34,13 +34,13 @@ func (i image) create(size int64) error {
 	if err := errors.Join(os.WriteFile(i.file, nil, 0o600), os.Truncate(i.file, size)); err != nil {
 		return err
 	}
-	// A new file reads as zeros, so nothing has to be cleared; and a small volume that
-	// grows is not to have the proportions of a floppy disk.
+	// A new file reads as zeros, so nothing has to be cleared. "-T default" avoids the layout for tiny file systems,
+	// which would not suit the volume after an expansion.
 	return e2fs(nil, "mkfs.ext4", "-q", "-F", "-T", "default", "-b", strconv.Itoa(blockSize), "-I", "256", "-m", "0",
 		"-E", "nodiscard,lazy_itable_init=1,lazy_journal_init=1", i.file)
 }
 
-// e2fs runs a program, which keeps a lock that it is given also when the agent dies.
+// e2fs runs a program of e2fsprogs. The program inherits lock, so the lock is held even if the agent dies.
 func e2fs(lock *os.File, program string, args ...string) error {
 	for _, name := range []string{program, "/usr/sbin/" + program, "/sbin/" + program} {
 		if path, err := exec.LookPath(name); err == nil {
@@ -71,8 +71,8 @@ func (i image) mount() error {
 	if err != nil {
 		return fmt.Errorf("attach a loop device for %s: %w", i.file, err)
 	}
-	defer device.Close() // it goes with the last mount
-	// To clear the tables of inodes would punch holes into what is reserved.
+	defer device.Close() // the device detaches itself after the last unmount
+	// noinit_itable: zeroing the inode tables would punch holes into the reserved space.
 	if err := unix.Mount(device.Name(), i.root, "ext4", unix.MS_NODEV, "noinit_itable,errors=remount-ro"); err != nil {
 		return fmt.Errorf("mount %s: %w: check \"dmesg\" for the cause; \"e2fsck %s\" may repair the file system", i.file, err, i.file)
 	}
@@ -85,7 +85,7 @@ func (i image) unmount() error {
 			return fmt.Errorf("unmount %s: %w", i.root, err)
 		}
 	}
-	// With the folder the mount goes from other namespaces too, which have copied it.
+	// Removing the mount point also detaches the mount's copies in other mount namespaces.
 	if err := os.Remove(i.root); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -106,14 +106,14 @@ func (i image) grow(size int64) error {
 		return err
 	}
 	defer lock.Close()
-	for began := time.Now(); unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil; time.Sleep(10 * time.Millisecond) { // the device goes a moment after its mount
+	for began := time.Now(); unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil; time.Sleep(10 * time.Millisecond) { // the loop device detaches shortly after the unmount
 		if time.Since(began) > 5*time.Second {
 			return errMounted
 		}
 	}
 	check := func() error {
 		var exit *exec.ExitError
-		if err := e2fs(lock, "e2fsck", "-f", "-p", i.file); err != nil && (!errors.As(err, &exit) || exit.ExitCode() != 1) { // 1: mended
+		if err := e2fs(lock, "e2fsck", "-f", "-p", i.file); err != nil && (!errors.As(err, &exit) || exit.ExitCode() != 1) { // 1: errors were corrected
 			return fmt.Errorf("%w: %w", errDamaged, err)
 		}
 		return nil
@@ -137,7 +137,7 @@ func (i image) growMounted(size int64) error {
 		return fmt.Errorf("grow %s: %w", device.Name(), err)
 	}
 	blocks := uint64(size / blockSize)
-	if err := ioctl(i.root, ioctlResize, unsafe.Pointer(&blocks)); !errors.Is(err, unix.EPERM) { // it takes CAP_SYS_RESOURCE
+	if err := ioctl(i.root, ioctlResize, unsafe.Pointer(&blocks)); !errors.Is(err, unix.EPERM) { // an online resize needs CAP_SYS_RESOURCE
 		return err
 	}
 	return errMounted
@@ -158,7 +158,7 @@ func (i image) used() (int64, bool) {
 
 func (i image) taken() int64 {
 	var is unix.Stat_t
-	_ = unix.Stat(i.file, &is) // what is not there has nothing
+	_ = unix.Stat(i.file, &is) // a missing file counts as 0
 	return is.Blocks * 512
 }
 
@@ -184,7 +184,7 @@ func (i image) trim() error {
 
 func (i image) remove() error { return i.unmount() }
 
-// ioctl asks the file system of a folder.
+// ioctl performs an ioctl on a directory.
 func ioctl(dir string, request uintptr, argument unsafe.Pointer) error {
 	f, err := os.Open(dir)
 	if err != nil {

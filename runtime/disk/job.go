@@ -13,26 +13,26 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/watchdog"
 )
 
-// Access is what a job does to a disk.
+// Access is how a job uses a disk.
 type Access uint8
 
-// The kinds of it.
+// The kinds of access.
 const (
-	Read     Access = iota // while pods write
-	ReadIdle               // while no pod has it
-	Fill                   // before any pod has had it
+	Read     Access = iota // read while pods may write
+	ReadIdle               // read while no pod uses the disk
+	Fill                   // write to a disk that no pod has ever used
 )
 
-// ErrInterrupted ends a job that another one, or a pod, came between.
+// ErrInterrupted means that another job or a pod interrupted a job.
 var ErrInterrupted = errors.New("interrupted by another operation or by a pod")
 
-// job is the one that a disk has at a time: who comes later knows better.
+// job is a running call of [Store.Work]. A disk has at most one, and a new job cancels the running one.
 type job struct {
 	cancel context.CancelCauseFunc
 	done   chan struct{}
 }
 
-// interrupt returns when the disk has no job. It is not locked meanwhile.
+// interrupt cancels jobs until the disk has none. It requires d.mu, and releases it while waiting.
 func (d *disk) interrupt() {
 	for j := d.job; j != nil; j = d.job {
 		j.cancel(ErrInterrupted)
@@ -42,7 +42,7 @@ func (d *disk) interrupt() {
 	}
 }
 
-// Work is a mounted disk in the hands of a job.
+// Work gives a job access to its mounted disk.
 type Work struct {
 	Record
 	Path     string
@@ -50,14 +50,14 @@ type Work struct {
 	Sent     *mirror.Memory
 	Received *string
 
-	Moment time.Time     // of the pause; without one, when the job began
-	Paused time.Duration // for how long
+	Moment time.Time     // the start of the pause, or of the job if there was no pause
+	Paused time.Duration // how long pods were paused
 
 	store *Store
 	disk  *disk
 }
 
-// Work calls f as the job of a disk.
+// Work mounts a disk and runs f as its job, interrupting any running job.
 func (s *Store) Work(ctx context.Context, id string, a Access, f func(context.Context, *Work) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -124,9 +124,9 @@ func (w *Work) SetGeneration(n uint64) error {
 	return w.disk.change(func(r *Record) { r.Generation = n })
 }
 
-// Pause calls f while no pod that has the disk runs, for so long at most.
+// Pause calls f while the pods that use the disk are frozen. After longest, it thaws them and fails.
 func (w *Work) Pause(ctx context.Context, longest time.Duration, f func(context.Context) error) (err error) {
-	w.store.pause.Lock() // a pod may have two disks
+	w.store.pause.Lock() // one pause at a time, because a pod may use two disks
 	defer w.store.pause.Unlock()
 	if w.store.closed {
 		return ErrInterrupted
@@ -165,7 +165,7 @@ func (w *Work) Pause(ctx context.Context, longest time.Duration, f func(context.
 	}
 	if now, _ := w.groups(); ctx.Err() != nil {
 		err = context.Cause(ctx)
-	} else if !slices.Equal(now, groups) { // a pod has begun or ended
+	} else if !slices.Equal(now, groups) { // a pod has started or stopped
 		err = ErrInterrupted
 	}
 	cancel()
@@ -202,7 +202,7 @@ func (w *Work) groups() (groups []string, err error) {
 	return groups, err
 }
 
-// Close returns when no pod is paused, and none will be. The disks stay as they are.
+// Close waits for a running pause and prevents new ones. Disks stay mounted.
 func (s *Store) Close() {
 	s.pause.Lock()
 	defer s.pause.Unlock()

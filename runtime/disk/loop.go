@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// attach opens the one loop device of a file: by two of them its file system would be
-// mounted twice, and ruined. The device holds the file locked, whoever made it.
+// attach opens the loop device of file, and creates it if there is none. A second device would let the file system
+// be mounted twice, which corrupts it. To prevent that across processes, the device holds a lock on the file.
 func attach(file string) (*os.File, error) {
 	f, err := os.OpenFile(file, os.O_RDWR, 0)
 	if err != nil {
@@ -22,13 +22,13 @@ func attach(file string) (*os.File, error) {
 	for began := time.Now(); time.Since(began) < 30*time.Second; time.Sleep(10 * time.Millisecond) {
 		switch err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); {
 		case err == nil:
-			if device, err := newLoop(f); !errors.Is(err, unix.EBUSY) && !errors.Is(err, unix.ENXIO) { // else another was quicker
+			if device, err := newLoop(f); !errors.Is(err, unix.EBUSY) && !errors.Is(err, unix.ENXIO) { // otherwise another process took the device first
 				return device, err
 			}
 		case !errors.Is(err, unix.EWOULDBLOCK):
 			return nil, err
 		default:
-			if device := loopOf(f); device != nil { // else it is about to go
+			if device := loopOf(f); device != nil { // otherwise the device is being detached
 				return device, nil
 			}
 		}
@@ -53,17 +53,18 @@ func newLoop(f *os.File) (*os.File, error) {
 	if err := unix.IoctlLoopConfigure(int(device.Fd()), &unix.LoopConfig{Fd: uint32(f.Fd()), Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR}}); err != nil {
 		return nil, errors.Join(err, device.Close())
 	}
-	_ = unix.IoctlSetInt(int(device.Fd()), unix.LOOP_SET_DIRECT_IO, 1) // where that cannot be, pages are cached twice
+	_ = unix.IoctlSetInt(int(device.Fd()), unix.LOOP_SET_DIRECT_IO, 1) // without direct I/O, pages are cached twice
 	return device, nil
 }
 
-// loopOf goes by the inode: the path is that of whatever namespace attached it.
+// findLoop opens the loop device that f backs, or returns nil. It compares inodes, because a device's backing path
+// belongs to the mount namespace that attached it.
 func loopOf(f *os.File) *os.File {
 	var own unix.Stat_t
 	if unix.Fstat(int(f.Fd()), &own) != nil {
 		return nil
 	}
-	inUse, _ := filepath.Glob("/sys/block/loop*/loop") // the pattern is right
+	inUse, _ := filepath.Glob("/sys/block/loop*/loop") // fails only for a bad pattern
 	for _, at := range inUse {
 		device, err := openBlockDevice(strings.Split(at, "/")[3], os.O_RDONLY)
 		if err != nil {

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// gauges have kubelet's names, which dashboards and alerts go by.
+// gauges have kubelet's names, which dashboards and alerts query.
 var gauges = []struct {
 	desc  *prometheus.Desc
 	value func(*unix.Statfs_t) uint64
@@ -31,7 +31,7 @@ func (*Store) Describe(to chan<- *prometheus.Desc) {
 	}
 }
 
-// Collect implements [prometheus.Collector], of the disks that pods have.
+// Collect implements [prometheus.Collector]. It reports only disks that pods use.
 func (s *Store) Collect(to chan<- prometheus.Metric) {
 	said := map[string]bool{}
 	for _, d := range s.all() {

@@ -19,7 +19,7 @@ type plain struct {
 
 const (
 	measureWait = 50 * time.Millisecond
-	// measureBackoff times the duration of a measurement passes before the next one, at least.
+	// The time between measurements is at least measureBackoff times the duration of the last one.
 	measureBackoff = 50
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-// User is a pod, and the claim by which it has a disk.
+// User is a pod, and the PVC through which it uses a disk.
 type User struct {
 	Pod              types.UID
 	Namespace, Claim string
@@ -36,7 +36,7 @@ func (s *Store) Fenced(id string) bool {
 	})
 }
 
-// Of is the disk that a pod was given for a claim.
+// Of returns the ID of the disk that a pod uses for a PVC.
 func (s *Store) Of(u User) (id string, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -46,8 +46,7 @@ func (s *Store) Of(u User) (id string, ok bool) {
 	return "", false
 }
 
-// Use mounts a disk for a pod, at [Store.Path]. first is called once for each pod,
-// before that has it.
+// Use mounts a disk for a pod, at [Store.Path]. It calls first before it records the pod as a new user.
 func (s *Store) Use(id string, u User, first func() error) error {
 	defer s.watchReservations()
 	return s.with(id, func(d *disk) error {
@@ -64,7 +63,7 @@ func (s *Store) Use(id string, u User, first func() error) error {
 
 func (s *Store) give(d *disk, u User, first func() error) error {
 	if !d.record.Load().Live {
-		d.interrupt() // a copy that comes too late
+		d.interrupt() // an incoming copy must not overwrite the pod's data
 	}
 	if err := s.mount(d); err != nil {
 		return err
@@ -75,7 +74,7 @@ func (s *Store) give(d *disk, u User, first func() error) error {
 	if err := d.change(func(r *Record) { r.Live, r.Trimmed, r.Claim = true, false, u.Namespace+"/"+u.Claim }); err != nil {
 		return err
 	}
-	if err := s.reserve(d, d.record.Load().Size); err != nil { // better to have the data than not
+	if err := s.reserve(d, d.record.Load().Size); err != nil { // access to the data matters more than the reservation
 		s.log.Warn("cannot reserve the space of a volume; using it without a reservation", "claim", d.record.Load().Claim, "error", err)
 	}
 	if err := first(); err != nil {
@@ -98,7 +97,7 @@ func (s *Store) mount(d *disk) error {
 	return d.limit().mount()
 }
 
-// recover finishes the last copy that a disk got.
+// recover finishes applying the last copy that the disk received.
 func (d *disk) recover() error {
 	t, err := tree.Open(d.path(dataDir))
 	if err != nil {
@@ -112,7 +111,7 @@ func (d *disk) recover() error {
 	return err
 }
 
-// Release takes a pod's disks from it.
+// Release removes a pod from the users of its disks, and unmounts those that become idle.
 func (s *Store) Release(pod types.UID) error {
 	s.mu.Lock()
 	had := maps.Clone(s.pods[pod])
@@ -131,25 +130,25 @@ func (s *Store) Release(pod types.UID) error {
 	return nil
 }
 
-// rest unmounts a disk that nobody has.
+// unmountIfIdle unmounts a disk that no job, reader or pod uses.
 func (s *Store) rest(d *disk) error {
 	if d.job != nil || len(d.readers) > 0 || len(s.podsOf(d)) > 0 {
 		return nil
 	}
 	if now := d.now(); now != *d.record.Load() {
-		_ = d.change(func(r *Record) { r.Used, r.Overhead = now.Used, now.Overhead }) // a figure, which is not to hold up a pod's end
+		_ = d.change(func(r *Record) { r.Used, r.Overhead = now.Used, now.Overhead }) // statistics must not block a pod's termination
 	}
 	return d.limit().unmount()
 }
 
-// Pods are those that have a disk.
+// Pods returns the pods that use any disk.
 func (s *Store) Pods() []types.UID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Sorted(maps.Keys(s.pods))
 }
 
-// Users are those that have one disk.
+// Users returns the pods that use the disk id.
 func (s *Store) Users(id string) []types.UID {
 	return s.podsOf(s.lookup(id))
 }
@@ -167,7 +166,7 @@ func (s *Store) podsOf(d *disk) (pods []types.UID) {
 	return pods
 }
 
-// note says which disk a pod has for a claim; nil: none.
+// setPodDisk records the disk that a pod uses for a PVC. A nil d deletes the entry.
 func (s *Store) note(pod types.UID, claim string, d *disk) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

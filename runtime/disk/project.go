@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// project is a folder under a project quota, which XFS and ext4 have. The numbers and
-// structures are those of quotactl(2) and ioctl_xfs_fsgetxattr(2).
+// project is a directory under an XFS or ext4 project quota. The constants and structures are from quotactl(2) and
+// ioctl_xfs_fsgetxattr(2).
 type project struct {
 	root string
 	id   uint32
@@ -54,7 +54,7 @@ func quotactl(dir string, command uintptr, id uint32, argument unsafe.Pointer) e
 	return nil
 }
 
-// freeProject is one that nobody has; 0 if the file system of dir enforces none.
+// freeProject returns an unused project ID, or 0 if the file system of dir does not enforce project quotas.
 func freeProject(dir string) uint32 {
 	state := struct {
 		version, _ int8
@@ -65,7 +65,7 @@ func freeProject(dir string) uint32 {
 		return 0
 	}
 	for range 100 {
-		id := 1<<30 + rand.Uint32N(1<<30) // far from those that people number by hand
+		id := 1<<30 + rand.Uint32N(1<<30) // far above manually assigned IDs
 		var q quota
 		if err := quotactl(dir, quotaGet, id, unsafe.Pointer(&q)); errors.Is(err, unix.ENOENT) || err == nil && q.kibibytes+q.files == 0 {
 			return id
@@ -110,6 +110,6 @@ func (p project) remove() error {
 func (project) mount() error   { return nil }
 func (project) unmount() error { return nil }
 
-// The kernel keeps no room for a project: the Store gives it to no other disk.
+// The kernel cannot reserve space for a project. Instead, Store.checkFits withholds it from other disks.
 func (project) reserve(int64) error { return nil }
 func (project) trim() error         { return nil }

@@ -24,31 +24,30 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
-// What a Store refuses for, beside [tree.ErrNoRoom].
+// Errors of a Store, which also returns [tree.ErrNoRoom].
 var (
 	ErrNotFound = errors.New("the volume is not on this node")
 	ErrInUse    = errors.New("the volume is in use by a pod")
 )
 
-// Store is the disks of a machine. Each method may be called again after a crash at
-// any point.
+// Store manages a node's disks. Each method can be retried after a crash at any point.
 type Store struct {
 	// Watchdog returns the path of the program that runs package watchdog. Set it before the first pause.
 	Watchdog func() (string, error)
 
 	dir     string
-	cgroups string // under which those of pods stand
+	cgroups string // the parent of the pods' cgroups
 	log     *slog.Logger
 	plain   bool // new disks are plain directories
 
-	pause  sync.Mutex // while pods are; before a disk's own
+	pause  sync.Mutex // held while pods are paused; lock before disk.mu
 	closed bool
 
-	room sync.Mutex // from finding that there is some to taking it; after a disk's own
+	room sync.Mutex // held from checking free space to reserving it; lock after disk.mu
 
-	mu    sync.Mutex // after all others
+	mu    sync.Mutex // lock after all others
 	disks map[string]*disk
-	pods  map[types.UID]map[string]*disk // by the claim's name
+	pods  map[types.UID]map[string]*disk // by pod and PVC name
 
 	watching   bool // a check of the reservations is scheduled; under mu
 	checkEvery time.Duration
@@ -67,7 +66,7 @@ func Open(dir, cgroups string, log *slog.Logger) *Store {
 			err = errors.Join(err, s.findPods(d))
 		}
 	}
-	if len(s.pods) > 0 { // the last agent may have died in a pause
+	if len(s.pods) > 0 { // the previous agent may have died while pods were paused
 		err = errors.Join(err, cgroup.ThawPods(cgroups))
 	}
 	if err != nil {
@@ -76,7 +75,7 @@ func Open(dir, cgroups string, log *slog.Logger) *Store {
 	return s
 }
 
-// Path is the folder that pods see of a disk.
+// Path returns the directory of a disk that pods mount.
 func (s *Store) Path(id string) string { return filepath.Join(s.dir, id, dataDir) }
 
 func (s *Store) all() []*disk {
@@ -91,7 +90,7 @@ func (s *Store) lookup(id string) *disk {
 	return s.disks[id]
 }
 
-// List says how they are now, by ID.
+// List returns the records of all disks with their current usage, sorted by ID.
 func (s *Store) List() (all []Record) {
 	for _, d := range s.all() {
 		all = append(all, d.now())
@@ -100,7 +99,7 @@ func (s *Store) List() (all []Record) {
 	return all
 }
 
-// with calls f with a disk that is locked.
+// withDisk calls f with the disk id while holding its lock.
 func (s *Store) with(id string, f func(*disk) error) error {
 	d := s.lookup(id)
 	err := ErrNotFound
@@ -126,7 +125,7 @@ func checkID(id string) error {
 
 func rounded(size int64) int64 { return (max(size, smallest) + blockSize - 1) / blockSize * blockSize }
 
-// Make makes an empty disk, unless it is there.
+// Make creates an empty disk, unless the disk exists.
 func (s *Store) Make(r Record) (Record, error) {
 	if err := errors.Join(checkID(r.ID), os.MkdirAll(s.dir, 0o700)); err != nil {
 		return r, err
@@ -186,14 +185,14 @@ func (d *disk) reserve(size int64) error {
 	return d.limit().reserve(size)
 }
 
-// fits says why a disk cannot have that size.
+// checkFits returns an error if the host lacks the space to reserve size bytes for d.
 func (s *Store) fits(d *disk, size int64) error {
 	free, spare, err := s.free()
 	need := size - d.limit().taken()
 	if err != nil || need <= 0 || d.record.Load().Thin {
 		return err
 	}
-	free -= spare + spare/5 // so much ends DiskPressure
+	free -= spare + spare/5 // the free space at which DiskPressure clears
 	for _, other := range s.all() {
 		if r := other.record.Load(); other != d && !r.Thin && !r.Trimmed {
 			free -= max(r.Size-other.limit().taken(), 0)
@@ -206,7 +205,7 @@ func (s *Store) fits(d *disk, size int64) error {
 	return nil
 }
 
-// free is what the file system has, and spare what the machine needs of that.
+// freeSpace returns the file system's available bytes, and how many of them must stay free.
 func (s *Store) free() (free, spare int64, err error) {
 	var is unix.Statfs_t
 	if err := unix.Statfs(s.dir, &is); err != nil {
@@ -236,7 +235,7 @@ func (s *Store) reserve(d *disk, size int64) error {
 	return d.reserve(size)
 }
 
-// Grow makes a disk larger: now, or else before it is mounted again.
+// Grow expands a disk: immediately if possible, and otherwise before its next mount.
 func (s *Store) Grow(id string, size int64) (r Record, err error) {
 	size = rounded(size)
 	err = s.with(id, func(d *disk) error {
@@ -269,7 +268,7 @@ func (d *disk) grow() error {
 	return errors.Join(d.reserve(size), d.change(func(r *Record) { r.Size, r.Wanted = size, 0 }))
 }
 
-// Trim gives back the room that a disk does not use, until a pod has it again.
+// Trim returns a disk's unused space to the host, until a pod uses the disk again.
 func (s *Store) Trim(id string) error {
 	return s.with(id, func(d *disk) error {
 		if len(s.podsOf(d)) > 0 {
@@ -309,7 +308,7 @@ func (s *Store) Remove(known Record) error {
 	if stays || err != nil && !errors.Is(err, ErrNotFound) {
 		return err
 	}
-	s.room.Lock() // it may be in the making
+	s.room.Lock() // Make may be creating the disk
 	defer s.room.Unlock()
 	s.mu.Lock()
 	delete(s.disks, id)
@@ -317,7 +316,7 @@ func (s *Store) Remove(known Record) error {
 	return erase(filepath.Join(s.dir, id))
 }
 
-// erase removes a folder that is no disk, or none any more.
+// erase unmounts and deletes the directory of an incomplete or removed disk.
 func erase(dir string) error {
 	if half := (image{root: filepath.Join(dir, rootDir)}); half.mounted() {
 		if err := half.unmount(); err != nil {

@@ -23,21 +23,21 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// Facts are a machine's.
+// Facts describe a host and its resources.
 type Facts struct {
-	Addr          netip.Addr // by which other machines reach this one; invalid if there is none
+	Addr          netip.Addr // at which other nodes reach this one; invalid if there is none
 	Addr6         netip.Addr // invalid if there is none, or the cluster is not dual-stack
 	OS            string     // linux
 	Arch          string     // amd64
-	OSImage       string     // the distribution's name for itself
+	OSImage       string     // PRETTY_NAME in /etc/os-release
 	Kernel        string
 	MachineID     string
 	SystemUUID    string
 	BootID        string
 	CPUs          int64
-	CPUReserved   int64 // thousandths of one, which pods cannot request
+	CPUReserved   int64 // millicores that pods cannot request
 	Memory        int64 // bytes
-	MemoryFree    int64 // bytes that could be given to processes
+	MemoryFree    int64 // available bytes
 	Storage       int64 // bytes of the file system that holds pods
 	StorageFree   int64
 	PIDs, PIDsMax int64
@@ -45,25 +45,23 @@ type Facts struct {
 	HugePages map[int64]int64 // bytes in each pool, by page size
 }
 
-// What is kept free of pods, as Kubernetes' agent does.
+// The resources that are withheld from pods, as with kubelet's default eviction thresholds.
 const (
 	MemoryReserved  = 100 << 20 // bytes
 	StorageReserved = 10        // per cent, see StorageLeast
 )
 
-// StorageLeast is how much of a file system of that many bytes stays free of pods:
-// Kubernetes' 10 %, but of a large one no more than 10 GiB. Below it pods are
-// evicted, long before the journal takes nothing new.
+// StorageLeast returns the eviction threshold in free bytes for a file system of size all: Kubernetes' 10%, but at
+// most 10 GiB. Pods are thus evicted long before the journal rejects writes.
 func StorageLeast(all int64) int64 { return min(all/100*StorageReserved, 10<<30) }
 
-// MemoryLeast is how much of so much memory stays free, PIDsLeast of so many process
-// ids. Below it pods are evicted.
+// MemoryLeast returns the eviction threshold in free bytes for a host with all bytes of memory.
 func MemoryLeast(all int64) int64 { return min(all, MemoryReserved) }
 
-// PIDsLeast is 5 %; see MemoryLeast.
+// PIDsLeast returns the eviction threshold in free process IDs: 5% of all.
 func PIDsLeast(all int64) int64 { return all / 20 }
 
-// Capacity is what the machine has, and what of it pods can have.
+// Capacity returns the Node's capacity and allocatable resources.
 func (f Facts) Capacity() (all, allocatable corev1.ResourceList) {
 	all = corev1.ResourceList{
 		corev1.ResourceCPU:              *resource.NewQuantity(f.CPUs, resource.DecimalSI),
@@ -80,12 +78,12 @@ func (f Facts) Capacity() (all, allocatable corev1.ResourceList) {
 	return all, allocatable
 }
 
-// Host reads them.
+// Host reads the [Facts] of the local host.
 type Host struct {
 	// Cgroup is the parent of all pods. Its limits of memory and processes cap the node's
 	// capacity. So do those of the root cgroup, which has limits in a container.
 	Cgroup string
-	// ExclusiveCores keeps a part of one core from pods' requests, so that one is left to share.
+	// ExclusiveCores withholds part of a core from the allocatable CPU, so that one core always stays shared.
 	ExclusiveCores bool
 	// DualStack makes Facts report an IPv6 address: Advertise6 if that is valid, or else one of the
 	// interface that has the IPv4 address.
@@ -96,14 +94,13 @@ type Host struct {
 
 	dataDir string
 	addr    netip.Addr
-	seen    atomic.Pointer[Facts] // the last ones
+	seen    atomic.Pointer[Facts] // the last result of Facts
 }
 
-// New returns a Host whose pods are kept below dataDir. addr, if valid, is the
-// operator's word on the address.
+// New returns a Host whose pods are stored below dataDir. A valid addr overrides the detected address.
 func New(dataDir string, addr netip.Addr) *Host { return &Host{dataDir: dataDir, addr: addr} }
 
-// Facts reads the machine as it is now.
+// Facts reads the host's current state.
 func (h *Host) Facts(context.Context) (Facts, error) {
 	f := Facts{
 		OS: runtime.GOOS, Arch: runtime.GOARCH, CPUs: int64(runtime.NumCPU()), Addr: h.addr,
@@ -169,8 +166,8 @@ func (h *Host) Addrs() []netip.Addr {
 	}
 }
 
-// Behind is the machine's own address if the operator's word is one that stands on
-// no link, because others translate it (NAT); else invalid.
+// Behind returns the host's private address if the configured address is on no interface, which implies NAT.
+// Otherwise the result is invalid.
 func (h *Host) Behind() (netip.Addr, error) {
 	addrs, err := netlink.AddrList(nil, netlink.FAMILY_V4)
 	if err != nil {
@@ -182,8 +179,7 @@ func (h *Host) Behind() (netip.Addr, error) {
 	return h.address()
 }
 
-// Usage is what the whole machine has used, whoever used it: CPU since it
-// booted, memory now.
+// Usage returns the whole host's CPU time since boot and its current memory usage.
 func (h *Host) Usage(context.Context) (container.Use, error) {
 	use, err := cgroup.Usage("/")
 	if err != nil {
@@ -192,7 +188,7 @@ func (h *Host) Usage(context.Context) (container.Use, error) {
 	return use, nil
 }
 
-// line is the content of a file that may be missing.
+// readTrimmed returns a file's content without surrounding space, or "" if it cannot be read.
 func line(path string) string {
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -220,7 +216,7 @@ func memory() (total, free int64, err error) {
 		if len(fields) < 2 {
 			continue
 		}
-		kib, _ := strconv.ParseInt(fields[1], 10, 64) // what is no number is none of the two
+		kib, _ := strconv.ParseInt(fields[1], 10, 64) // the two lines of interest always parse
 		switch fields[0] {
 		case "MemTotal:":
 			total = kib << 10
@@ -234,7 +230,7 @@ func memory() (total, free int64, err error) {
 	return total, free, nil
 }
 
-// processes counts threads too: the kernel's limit is on both.
+// processes returns the number of process IDs in use and their limit. Both include threads.
 func processes() (now, most int64, err error) {
 	if most, err = strconv.ParseInt(line("/proc/sys/kernel/pid_max"), 10, 64); err != nil {
 		return 0, 0, fmt.Errorf("/proc/sys/kernel/pid_max: %w", err)
@@ -253,8 +249,7 @@ func processes() (now, most int64, err error) {
 	return now, most, nil
 }
 
-// address is the IPv4 address on the link of the default route, or else on the
-// first link that has one.
+// address returns the IPv4 address of the default route's interface, or else of the first interface that has one.
 func (h *Host) address() (netip.Addr, error) {
 	routes, err := netlink.RouteList(nil, netlink.FAMILY_V4)
 	if err != nil {
@@ -288,12 +283,12 @@ func (h *Host) address() (netip.Addr, error) {
 
 const loopback = 1 << 30
 
-// rank orders links: that of the default route, the others by number, none of loopback.
+// rank returns the sort key of a's interface: first comes first, then the others by index, and loopback last.
 func rank(a netlink.Addr, first int) int {
 	switch a.LinkIndex {
 	case first:
 		return 0
-	case 1: // lo is always the first of its network namespace
+	case 1: // lo has index 1 in every network namespace
 		return loopback
 	}
 	return a.LinkIndex

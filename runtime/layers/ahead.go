@@ -27,12 +27,12 @@ import (
 
 const removeWait = time.Minute
 
-// ahead are the layers of one pull. A layer gets its snapshot only when the one below is
-// complete, so it is unpacked into a spare snapshot, and the two swap their folders.
+// ahead unpacks the layers of one pull early. containerd creates a layer's snapshot only when the layer below is
+// complete, so each layer is unpacked into a spare snapshot, and the two directories are swapped later.
 type ahead struct {
 	snapshots snapshots.Snapshotter
 	log       *slog.Logger
-	ctx       context.Context //nolint:containedctx // the pull's: that of a download ends before its layer is unpacked
+	ctx       context.Context //nolint:containedctx // the pull's, because a download's context ends before its layer is unpacked
 	cores     chan struct{}
 	running   sync.WaitGroup
 
@@ -41,7 +41,7 @@ type ahead struct {
 }
 
 type layer struct {
-	done chan struct{} // then the rest is there
+	done chan struct{} // closed once the other fields are set
 	dir  string
 	unpacked
 	err error
@@ -49,9 +49,8 @@ type layer struct {
 
 type aheadKey struct{}
 
-// Ahead has what is pulled with the returned context unpacked early, if the client has a
-// [Store] and a [Differ]. The snapshotter must be overlayfs, and ctx must have a lease,
-// which holds what a crash leaves.
+// Ahead returns a context whose pulls unpack layers early, if the client uses [Store] and [Differ]. The
+// snapshotter must be overlayfs. ctx must have a lease, which owns any snapshots that a crash leaves behind.
 func Ahead(ctx context.Context, s snapshots.Snapshotter, log *slog.Logger) (_ context.Context, end func()) {
 	own, cancel := context.WithCancel(ctx)
 	a := &ahead{snapshots: s, log: log, ctx: own, cores: make(chan struct{}, runtime.GOMAXPROCS(0)), all: map[digest.Digest]*layer{}}
@@ -68,7 +67,7 @@ func aheadOf(ctx context.Context) *ahead {
 	return a
 }
 
-// Stored tells of a layer that need not be downloaded.
+// Stored starts unpacking a layer that is already in the content store.
 func Stored(ctx context.Context, store content.Provider, d ocispec.Descriptor) {
 	a := aheadOf(ctx)
 	if a == nil {
@@ -86,7 +85,7 @@ func Stored(ctx context.Context, store content.Provider, d ocispec.Descriptor) {
 	})
 }
 
-// begin has a spare snapshot filled, and calls over when that is done or given up.
+// begin fills a spare snapshot in the background. It calls onDone when that has finished, failed or was skipped.
 func (a *ahead) begin(d ocispec.Descriptor, over func(), fill func(dir string) (unpacked, error)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -108,7 +107,7 @@ func (a *ahead) begin(d ocispec.Descriptor, over func(), fill func(dir string) (
 		}
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(a.ctx), removeWait)
 		defer cancel()
-		_ = a.snapshots.Remove(ctx, key) // else it goes with the lease
+		_ = a.snapshots.Remove(ctx, key) // otherwise it is collected with the lease
 	})
 }
 
@@ -120,7 +119,7 @@ func (a *ahead) spare(key string) (dir string, err error) {
 	return folder(mounts)
 }
 
-// folder has what a snapshot adds to those below it.
+// swappableDir is writableDir, but rejects a snapshot whose whiteout format differs from that of unpack.
 func folder(mounts []mount.Mount) (string, error) {
 	if len(mounts) == 1 && slices.Contains(mounts[0].Options, "userxattr") {
 		return "", errors.New("the snapshot stores whiteouts in user extended attributes")
@@ -143,7 +142,7 @@ func writableDir(mounts []mount.Mount) (string, error) {
 	return "", errors.New("the snapshot is not a plain overlay")
 }
 
-// take hands a layer out once: an image may have the same one twice.
+// take removes and returns a layer, or nil. An image may list a layer twice, but it can be swapped in only once.
 func (a *ahead) take(d digest.Digest) *layer {
 	if a == nil {
 		return nil
@@ -155,9 +154,9 @@ func (a *ahead) take(d digest.Digest) *layer {
 	return l
 }
 
-// Differ is containerd's, but for layers that are unpacked already. It also flushes each
-// layer to disk: containerd commits the snapshot durably without doing so, and a power
-// failure would leave a committed layer with empty files.
+// Differ wraps containerd's diff service to use the layers that [Ahead] has unpacked. It also flushes each layer
+// to disk: containerd commits the snapshot durably without doing so, and a power failure would leave a committed
+// layer with empty files.
 type Differ struct{ client.DiffService }
 
 // Apply implements [diff.Applier]. Its caller compares the digest with the image's.

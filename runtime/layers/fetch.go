@@ -24,8 +24,8 @@ func ClusterImage(repository string) (manifest digest.Digest, ok bool) {
 	return manifest, err == nil
 }
 
-// Fetch stores a blob of a cluster image. It tries every node that has the blob until one
-// delivers content with the right digest. came receives the number of bytes so far.
+// Fetch stores a blob of a cluster image. It tries every node that has the blob until one delivers content with
+// the right digest. progress receives the number of bytes so far.
 func (p *Peers) Fetch(ctx context.Context, d ocispec.Descriptor, came func(int64)) error {
 	failure := ErrNoCopy
 	for {

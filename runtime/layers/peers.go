@@ -24,8 +24,8 @@ const (
 	route    = "/troupe/layers/"
 	atOnce   = 3
 	askWait  = 2 * time.Second
-	sendWait = 10 * time.Second // for the next byte; for a layer a second more for each slowest
-	slowest  = 2 << 20          // bytes
+	sendWait = 10 * time.Second // for the next byte
+	slowest  = 2 << 20          // the slowest acceptable transfer of a layer
 
 	chunkSize    = 1 << 20
 	chunkTimeout = time.Minute // for a chunk of a cluster image
@@ -40,15 +40,15 @@ type Nodes = map[string]http.RoundTripper
 // Open finds a layer of an image that was pulled from a repository.
 type Open func(ctx context.Context, repository string, wanted func(digest.Digest) bool) (content.ReaderAt, error)
 
-// proof shows that a machine knows a layer's digest, and so was given the manifest by the
-// registry. It tells the digest to nobody, and serves no other machine.
+// proof returns an HMAC that shows that a node knows a layer's digest, and so got the manifest from the registry.
+// It does not reveal the digest, and is valid only for that node.
 func proof(layer digest.Digest, asker string) string {
 	mac := hmac.New(sha256.New, []byte(layer))
 	mac.Write([]byte(asker))
 	return hex.EncodeToString(mac.Sum(nil))
 }
 
-// Serve gives layers to the machines of the cluster, and leaves other requests to next.
+// Serve returns a handler that serves layers to the cluster's nodes, and passes other requests to next.
 func Serve(next http.Handler, machine func(*http.Request) string, open Open) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		name, ours := strings.CutPrefix(r.URL.Path, route)
@@ -66,7 +66,7 @@ func Serve(next http.Handler, machine func(*http.Request) string, open Open) htt
 		}
 		defer blob.Close()
 		if r.Method == http.MethodGet {
-			// Each read is a call to containerd, so they are large. The reader sees what is missing.
+			// Each read is a call to containerd, so the buffer is large. The client detects a truncated response.
 			_, _ = io.CopyBuffer(withDeadline(w, repository, blob.Size()), io.NewSectionReader(blob, 0, blob.Size()), make([]byte, chunkSize))
 		}
 	})
@@ -74,7 +74,7 @@ func Serve(next http.Handler, machine func(*http.Request) string, open Open) htt
 
 func patience(size int64) time.Duration { return sendWait + time.Duration(size/slowest)*time.Second }
 
-// Peers are other machines, for the time of one pull.
+// Peers fetches blobs from other nodes during one pull.
 type Peers struct {
 	machines   map[string]http.RoundTripper
 	self       string
@@ -82,16 +82,16 @@ type Peers struct {
 	store      content.Store
 	log        *slog.Logger
 	turns      chan struct{}
-	failed     sync.Map // machines that are not asked again
+	failed     sync.Map // names of the nodes that are not tried again
 }
 
-// NewPeers has the machine self ask those machines, by name, for layers of a repository.
+// NewPeers returns Peers with which the node self fetches a repository's layers from nodes.
 func NewPeers(self string, machines map[string]http.RoundTripper, repository string, store content.Store, log *slog.Logger) *Peers {
 	return &Peers{self: self, machines: machines, repository: repository, store: store, log: log, turns: make(chan struct{}, atOnce)}
 }
 
-// Bring tells whether a machine had the layer, which is in the store then. No machine is
-// believed: the store takes only what has the digest. came hears how many bytes have.
+// Bring copies a layer from another node into the store, and reports whether it succeeded. Nodes are not trusted:
+// the store verifies the digest. progress receives the number of bytes so far.
 func (p *Peers) Bring(ctx context.Context, d ocispec.Descriptor, came func(int64)) bool {
 	p.turns <- struct{}{}
 	defer func() { <-p.turns }()
@@ -107,7 +107,7 @@ func (p *Peers) Bring(ctx context.Context, d ocispec.Descriptor, came func(int64
 	return err == nil
 }
 
-// nearest is the machine that says first that it has a layer.
+// nearest returns the first node to respond that it has the layer, or "".
 func (p *Peers) nearest(ctx context.Context, d ocispec.Descriptor) string {
 	answers, asked := make(chan string, len(p.machines)), 0
 	for node := range p.machines {
@@ -153,15 +153,15 @@ func (p *Peers) copy(ctx context.Context, node string, d ocispec.Descriptor, cam
 	if answer.StatusCode != http.StatusOK {
 		return fmt.Errorf("unexpected response %s", answer.Status)
 	}
-	ref := "troupe-peer-" + rand.Text() // no download goes on with what is left of this one
+	ref := "troupe-peer-" + rand.Text() // unique, so that no download resumes from this one's partial data
 	body := io.TeeReader(io.LimitReader(answer.Body, d.Size), &arrival{silence: silence, came: came})
 	if err = content.WriteBlob(ctx, p.store, ref, body, d); err != nil {
-		_ = p.store.Abort(ctx, ref) // else it goes with the lease
+		_ = p.store.Abort(ctx, ref) // otherwise it is collected with the lease
 	}
 	return err
 }
 
-// arrival counts what is written to it, and puts a timer off meanwhile.
+// progressCounter reports the bytes written to it, and resets an idle timer with each write.
 type arrival struct {
 	silence *time.Timer
 	came    func(int64)

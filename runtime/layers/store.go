@@ -10,7 +10,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// Store is containerd's, and unpacks the layers that are written to it: see [Ahead].
+// Store wraps containerd's content store to unpack layers while they are written; see [Ahead].
 type Store struct{ content.Store }
 
 // Writer implements [content.Ingester].
@@ -26,7 +26,7 @@ func (s Store) Writer(ctx context.Context, opts ...content.WriterOpt) (content.W
 	if err != nil || a == nil || !images.IsLayerType(wanted.Desc.MediaType) {
 		return w, err
 	}
-	if status, err := w.Status(); err == nil && status.Offset == 0 { // else an earlier pull has brought its beginning
+	if status, err := w.Status(); err == nil && status.Offset == 0 { // a resumed download lacks the start of the layer
 		w = &tee{Writer: w, ahead: a, layer: wanted.Desc}
 	}
 	return w, nil
@@ -36,7 +36,7 @@ type tee struct {
 	content.Writer
 	ahead *ahead
 	layer ocispec.Descriptor
-	pipe  *io.PipeWriter // from the first byte on: most writers wait their turn
+	pipe  *io.PipeWriter // created by the first Write, because most writers are queued at first
 }
 
 // Write implements [content.Writer].
@@ -46,7 +46,7 @@ func (t *tee) Write(p []byte) (int, error) {
 		r, t.pipe = io.Pipe()
 		t.ahead.begin(t.layer, func() { r.Close() }, func(dir string) (unpacked, error) { return unpack(t.ahead.ctx, dir, r) })
 	}
-	_, _ = t.pipe.Write(p) // who has given up takes no more
+	_, _ = t.pipe.Write(p) // fails if unpacking was abandoned
 	n, err := t.Writer.Write(p)
 	if err != nil {
 		t.end(err)
@@ -67,7 +67,7 @@ func (t *tee) Close() error {
 	return t.Writer.Close()
 }
 
-// end counts the first time.
+// end closes the pipe with err. Only the first call has an effect.
 func (t *tee) end(err error) {
 	if t.pipe != nil {
 		t.pipe.CloseWithError(err)

@@ -19,26 +19,26 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// An image's maker is nobody's friend, and this is the agent's memory.
+// These limits protect the agent's memory from untrusted images.
 const (
 	chunk       = 1 << 20
-	headersMost = 64 << 20 // they are kept until a layer's end
+	headersMost = 64 << 20 // tar headers stay in memory until the end of the layer
 	windowMost  = 32 << 20
 )
 
-// unpacked is what was found on the way.
+// unpacked is the result of unpack.
 type unpacked struct {
-	archive   ocispec.Descriptor // of the plain one
+	archive   ocispec.Descriptor // of the uncompressed tar file
 	whiteouts bool
 }
 
-// unpack writes a layer as overlayfs wants it. It refuses one that needs those below:
-// a folder that a layer does not name has its owner and mode from there.
+// unpack extracts a layer into dir in overlayfs format. It rejects a layer that depends on lower layers: a
+// directory that the layer does not list inherits its owner and mode from them.
 func unpack(ctx context.Context, dir string, packed io.Reader) (u unpacked, err error) {
-	if _, err := os.Stat(dir); err != nil { // containerd may see other folders than we do
+	if _, err := os.Stat(dir); err != nil { // containerd may be in another mount namespace
 		return u, err
 	}
-	plain, into := io.Pipe() // it is decompressed while files are written
+	plain, into := io.Pipe() // decompresses while files are written
 	defer plain.Close()
 	go func() {
 		into.CloseWithError(decompress(bufio.NewWriterSize(into, chunk), bufio.NewReaderSize(packed, chunk)))
@@ -67,8 +67,8 @@ func unpack(ctx context.Context, dir string, packed io.Reader) (u unpacked, err 
 	return u, err
 }
 
-// trim leaves of a header what makes the file, and says how large that is. Its texts may
-// be parts of far longer ones.
+// trimHeader drops the fields that extraction does not need, and estimates the memory of the rest. It clones the
+// strings, which may otherwise keep much longer ones alive.
 func trim(h *tar.Header) (size int) {
 	own := func(s string) string {
 		size += len(s) + 64

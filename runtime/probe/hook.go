@@ -18,8 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Hook does what a container wants done after its start or before its end. It
-// takes as long as that takes, or as ctx has. Errors are in Kubernetes' words.
+// Hook runs a postStart or preStop hook. Only ctx limits its duration. The error messages are kubelet's.
 func (p *Prober) Hook(ctx context.Context, t pod.Target, h *corev1.LifecycleHandler) error {
 	failed := func(what string, err error) error {
 		return fmt.Errorf("%s for Container %q in Pod %q failed - error: %w", what, t.Container.Name, pod.Format(t.Pod), err)
@@ -43,12 +42,11 @@ func (p *Prober) Hook(ctx context.Context, t pod.Target, h *corev1.LifecycleHand
 			return failed(fmt.Sprintf("Sleep lifecycle hook (%d)", h.Sleep.Seconds), errors.New("container terminated before sleep hook finished"))
 		}
 	}
-	// Kubernetes takes a tcpSocket here and can do nothing with it either.
+	// As in Kubernetes, the API accepts a tcpSocket hook, but it cannot run.
 	return fmt.Errorf("cannot run handler: invalid handler: %v", h)
 }
 
-// Command runs one in a container, and returns the beginning of what it said. An exit
-// code other than 0 is an error.
+// Command runs a command in a container, and returns the start of its output. A nonzero exit code is an error.
 func (p *Prober) Command(ctx context.Context, id string, words []string) (string, error) {
 	var out output
 	code, err := p.runtime.Exec(ctx, id, container.ExecSpec{Command: words, Stdout: &out, Stderr: &out})
@@ -58,14 +56,14 @@ func (p *Prober) Command(ctx context.Context, id string, words []string) (string
 	return out.String(), err
 }
 
-// hooks is the client of HTTP hooks. It takes any certificate, and any answer.
+// hookClient sends HTTP hooks. It does not verify certificates, and any response counts as success.
 var hooks = &http.Client{
 	Transport:     &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true},
 	CheckRedirect: httpprobe.RedirectChecker(false),
 }
 
-// newRequest is Kubernetes' request. Its client names itself by the version that
-// is linked into Kubernetes' own binaries, and so by none here.
+// newRequest builds the request as kubelet does. It completes the User-Agent, whose version is linked only into
+// Kubernetes' own binaries.
 func newRequest(action *corev1.HTTPGetAction, t pod.Target, purpose string) (*http.Request, error) {
 	r, err := httpprobe.NewRequestForHTTPGetAction(action, t.Container, t.Addr, purpose)
 	if err == nil && r.UserAgent() == "kube-"+purpose+"/." {
@@ -74,7 +72,7 @@ func newRequest(action *corev1.HTTPGetAction, t pod.Target, purpose string) (*ht
 	return r, err
 }
 
-// request asks once, over HTTP too if what should speak HTTPS does not.
+// runHTTPHook sends a hook's request. It falls back to HTTP if an HTTPS request gets a plain HTTP response.
 func request(ctx context.Context, t pod.Target, action *corev1.HTTPGetAction) error {
 	r, err := newRequest(action, t, "lifecycle")
 	if err != nil {
@@ -98,6 +96,6 @@ func do(r *http.Request) error {
 		return err
 	}
 	defer response.Body.Close()
-	_, _ = io.Copy(io.Discard, io.LimitReader(response.Body, outputMax)) // whatever it says
+	_, _ = io.Copy(io.Discard, io.LimitReader(response.Body, outputMax)) // the response is ignored
 	return nil
 }

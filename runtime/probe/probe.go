@@ -28,10 +28,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// tries is how often it is tried to ask before that counts as impossible.
+// tries is the number of attempts for a probe that returns an error instead of a result.
 const tries = 3
 
-// Prober asks. New makes one.
+// Prober runs probes and hooks. Create it with [New].
 type Prober struct {
 	runtime container.Runtime
 	http    *http.Transport
@@ -40,13 +40,13 @@ type Prober struct {
 	exec    execprobe.Prober
 }
 
-// New returns a Prober that runs commands by r.
+// New returns a Prober that runs commands through r.
 func New(r container.Runtime) *Prober {
 	return &Prober{runtime: r, http: newTransport(), tcp: tcpprobe.New(), grpc: grpcprobe.New(), exec: execprobe.New()}
 }
 
-// Probe asks once. It takes the probe's time-out at most, three times that if
-// asking itself fails.
+// Probe runs a probe. If the probe cannot be executed, it makes up to three attempts, each with the probe's
+// timeout.
 func (p *Prober) Probe(ctx context.Context, t pod.Target, spec *corev1.Probe) pod.Answer {
 	var a pod.Answer
 	for range tries {
@@ -81,7 +81,7 @@ func (p *Prober) ask(ctx context.Context, t pod.Target, spec *corev1.Probe, body
 	return kubeprobe.Unknown, "", fmt.Errorf("missing probe handler for %s:%s", pod.Format(t.Pod), t.Container.Name)
 }
 
-// expand replaces $(NAME) by what the container's own definition gives NAME.
+// expand replaces each $(NAME) with the literal value of NAME in env.
 func expand(command []string, env []corev1.EnvVar) []string {
 	values := map[string]string{}
 	for _, e := range env {
@@ -94,7 +94,7 @@ func expand(command []string, env []corev1.EnvVar) []string {
 	return out
 }
 
-// command runs one in the container, and returns what it wrote.
+// runExec runs an exec probe's command in the container, and returns its output.
 func (p *Prober) command(ctx context.Context, t pod.Target, words []string, timeout time.Duration) ([]byte, error) {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -112,11 +112,11 @@ func (p *Prober) command(ctx context.Context, t pod.Target, words []string, time
 	return said, nil
 }
 
-// outputMax is what is kept of it.
+// outputMax is how many bytes of output are kept.
 const outputMax = 10 << 10
 
-// output is the beginning of what a command writes to both of its streams. One
-// that was given up may write still while it is read.
+// output collects the start of a command's stdout and stderr. It needs a lock, because a command that timed out
+// may still be writing.
 type output struct {
 	mu   sync.Mutex
 	said []byte
@@ -137,8 +137,7 @@ func (o *output) String() string {
 	return string(o.said)
 }
 
-// command is what Kubernetes' exec probe wants to be given: of an [exec.Cmd] it
-// uses no more than this.
+// command implements the part of [exec.Cmd] that Kubernetes' exec prober uses.
 type command struct {
 	exec.Cmd
 	run func() ([]byte, error)
@@ -147,7 +146,7 @@ type command struct {
 
 func (c *command) SetStdout(w io.Writer) { c.out = w }
 
-func (c *command) SetStderr(io.Writer) {} // the same
+func (c *command) SetStderr(io.Writer) {} // the prober passes the same writer as for stdout
 
 func (c *command) Start() error {
 	b, err := c.run()

@@ -26,32 +26,31 @@ import (
 	"github.com/troupe-sh/troupe/runtime/volume/health"
 )
 
-// Storage is where the volumes come from that outlive pods.
+// Storage provides the volumes that are backed by Troupe's disks or by external storage.
 type Storage struct {
-	API      clientcorev1.CoreV1Interface // as this machine: the present, not a replica
+	API      clientcorev1.CoreV1Interface // authenticated as this node; reads current state, not a replica
 	Disks    *disk.Store
 	External *external.Volumes
 	Log      *slog.Logger
-	// RunDir has a file UID/CLAIM for each disk that the API has granted since the machine was
-	// switched on. While it was off, the volume may have gone on elsewhere. The file holds the name of
-	// the PersistentVolume.
+	// RunDir has a file UID/CLAIM, containing the PersistentVolume's name, for each disk that the API has granted
+	// since boot. Earlier grants are invalid, because the volume may have failed over while the node was down.
 	RunDir string
-	// Counts tells whether the cluster takes a pod to be on this machine.
+	// Counts reports whether the cluster still considers a pod to be on this node.
 	Counts func(types.UID) bool
 
 	writers sync.Map // by pod UID: []Writer
 	checker health.Checker
 }
 
-// claimWait is how long one try waits for the API, and for pods that are ending.
+// claimWait is how long one attempt waits for the API, and for terminating pods to release the volume.
 const claimWait = 10 * time.Second
 
-// stored tells the volumes that a Storage gives.
+// needsStorage reports whether [Storage] provides v.
 func stored(v corev1.Volume) bool {
 	return v.PersistentVolumeClaim != nil || v.Ephemeral != nil || v.CSI != nil || v.NFS != nil || v.ISCSI != nil
 }
 
-// setup puts into all those of a pod that a container uses.
+// setup mounts the Storage volumes that p's containers use, and adds them to all by name.
 func (s *Storage) setup(ctx context.Context, p *corev1.Pod, all map[string]external.Mount) (errs []error) {
 	var others []corev1.Volume
 	for _, v := range p.Spec.Volumes {
@@ -97,7 +96,7 @@ func uses(p *corev1.Pod, v corev1.Volume) (mounts []corev1.VolumeMount, devices 
 		slices.DeleteFunc(devices, func(d corev1.VolumeDevice) bool { return d.Name != v.Name })
 }
 
-// only is a pod as the mounter is to see it: with these volumes and no others.
+// podForMounter returns a minimal copy of p that has only the given volumes.
 func only(p *corev1.Pod, volumes []corev1.Volume) *corev1.Pod {
 	var c corev1.Container
 	for _, v := range volumes {
@@ -113,7 +112,7 @@ func only(p *corev1.Pod, volumes []corev1.Volume) *corev1.Pod {
 	}
 }
 
-// own mounts a volume if it is one of Troupe's; if not there is no path.
+// mountBuiltIn mounts v if it is a built-in volume. Otherwise it returns an empty path.
 func (s *Storage) own(ctx context.Context, p *corev1.Pod, v corev1.Volume) (path string, err error) {
 	user := disk.User{Pod: p.UID, Namespace: p.Namespace, Claim: api.ClaimOf(p, &v), Fenced: api.AtMostOnce(p)}
 	id, known := s.Disks.Of(user)
@@ -135,7 +134,7 @@ func (s *Storage) own(ctx context.Context, p *corev1.Pod, v corev1.Volume) (path
 	}
 	path = s.Disks.Path(g.disk)
 	err = s.Disks.Use(g.disk, user, func() error {
-		if g.busy() { // since it was looked at
+		if g.busy() { // another pod may have taken the disk since findGrant
 			return errBusy
 		}
 		c := p.Spec.SecurityContext
@@ -150,7 +149,7 @@ func (s *Storage) own(ctx context.Context, p *corev1.Pod, v corev1.Volume) (path
 	return path, err
 }
 
-// volumeName returns the name of the PersistentVolume that [Storage.own] has mounted for v.
+// volumeName returns the name of the PersistentVolume that [Storage.mountBuiltIn] has mounted for v.
 func (s *Storage) volumeName(ctx context.Context, p *corev1.Pod, v corev1.Volume) (string, error) {
 	granted := filepath.Join(s.RunDir, string(p.UID), api.ClaimOf(p, &v))
 	if name, err := os.ReadFile(granted); err != nil || len(name) > 0 {
@@ -165,13 +164,13 @@ func (s *Storage) volumeName(ctx context.Context, p *corev1.Pod, v corev1.Volume
 	return bound.Name, os.WriteFile(granted, []byte(bound.Name), 0o600)
 }
 
-// writable is all that Kubernetes asks of a volume whose group it sets.
+// writable implements the part of [kvolume.Mounter] that is needed to apply fsGroup.
 type writable struct{ kvolume.Mounter }
 
 // GetAttributes implements [kvolume.Mounter].
 func (writable) GetAttributes() kvolume.Attributes { return kvolume.Attributes{Managed: true} }
 
-// grant is the disk that a pod may have, once no other pod is in the way.
+// grant is a disk that a pod can use once busy reports no conflicting pod.
 type grant struct {
 	disk   string
 	volume string // the name of its PersistentVolume
@@ -180,13 +179,14 @@ type grant struct {
 
 var errBusy = errors.New("another pod is still using the volume and must terminate first")
 
-// release takes a pod's volumes from it.
+// release unmounts a pod's volumes and deletes its grants.
 func (s *Storage) release(ctx context.Context, uid types.UID) error {
 	s.writers.Delete(uid)
 	return errors.Join(s.Disks.Release(uid), os.RemoveAll(filepath.Join(s.RunDir, string(uid))), s.External.Unmount(ctx, uid))
 }
 
-// find asks the API for the grant of a claim; it has no disk if the volume is not Troupe's.
+// findGrant looks up the disk of v's PVC in the API, and waits for conflicting pods. The grant has no disk if the
+// volume is not built in.
 func (s *Storage) find(ctx context.Context, p *corev1.Pod, v corev1.Volume) (g grant, err error) {
 	ctx, cancel := context.WithTimeout(ctx, claimWait)
 	defer cancel()
@@ -207,7 +207,7 @@ func (s *Storage) find(ctx context.Context, p *corev1.Pod, v corev1.Volume) (g g
 	case status.FailsOver() && !api.AtMostOnce(p):
 		return g, fmt.Errorf("it uses automatic failover: add the annotation %s: \"true\" to the pod, or let Troupe schedule the pod", api.AtMostOnceAnnotation)
 	}
-	// A machine that is back may still run the pod that this one replaces.
+	// A node that was unreachable may still run the pod that p replaces.
 	alone := slices.Contains(bound.Spec.AccessModes, corev1.ReadWriteOncePod)
 	g = grant{status.Disk, bound.Name, func() bool {
 		return slices.ContainsFunc(s.Disks.Users(status.Disk), func(other types.UID) bool { return other != p.UID && (alone || !s.Counts(other)) })

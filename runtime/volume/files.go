@@ -30,7 +30,7 @@ const (
 	projectedPlugin   = "kubernetes.io~projected"
 )
 
-// plugin is where a volume of files stands; empty: vol is none.
+// plugin returns the plugin directory of a configMap, secret, downwardAPI or projected volume, and otherwise "".
 func plugin(vol corev1.Volume) string {
 	switch {
 	case vol.ConfigMap != nil:
@@ -45,11 +45,10 @@ func plugin(vol corev1.Volume) string {
 	return ""
 }
 
-// Payload is the files of a volume, by their paths in it.
+// Payload holds the files of a volume by relative path.
 type Payload map[string]util.FileProjection
 
-// Files are those of a volume that is made of what its pod refers to or says of
-// itself; nil if vol is of another kind.
+// Files returns the content of a configMap, secret, downwardAPI or projected volume, and nil for other types.
 func Files(p *corev1.Pod, vol corev1.Volume, s api.Sources, m pod.Machine) (Payload, error) {
 	switch {
 	case vol.ConfigMap != nil:
@@ -90,8 +89,7 @@ func secretFiles(s api.Sources, name string, items []corev1.KeyToPath, mode *int
 	return secret.MakePayload(items, m, mode, may)
 }
 
-// projectedFiles puts the files of all sources together; of two with one path
-// the later stays.
+// projectedFiles merges the files of all sources. If two have the same path, the later one wins.
 func projectedFiles(p *corev1.Pod, v *corev1.ProjectedVolumeSource, s api.Sources, m pod.Machine) (Payload, error) {
 	all := Payload{}
 	var errs []error
@@ -120,7 +118,7 @@ func projectedFiles(p *corev1.Pod, v *corev1.ProjectedVolumeSource, s api.Source
 	return all, utilerrors.NewAggregate(errs)
 }
 
-// node is all that downwardapi.CollectData asks of its host.
+// node implements the part of [volume.VolumeHost] that downwardapi.CollectData uses.
 type node struct {
 	volume.VolumeHost
 	allocatable corev1.ResourceList
@@ -129,8 +127,8 @@ type node struct {
 // GetNodeAllocatable implements [volume.VolumeHost].
 func (n node) GetNodeAllocatable() (corev1.ResourceList, error) { return n.allocatable, nil }
 
-// write makes a volume's files what they should be, all at one moment. Those of
-// anything but a ConfigMap stand in memory alone: a Secret may be among them.
+// write replaces a volume's files atomically. All types but configMap are on tmpfs, because they may contain
+// Secrets.
 func (v *Volumes) write(p *corev1.Pod, vol corev1.Volume, path string, files Payload) error {
 	if err := os.MkdirAll(path, 0o750); err != nil {
 		return err
@@ -168,8 +166,7 @@ func (v *Volumes) write(p *corev1.Pod, vol corev1.Volume, path string, files Pay
 	})
 }
 
-// mountTmpfs mounts one whose pages are never swapped out, where the kernel
-// (6.4) has such.
+// mountTmpfs mounts a tmpfs, with noswap if the kernel supports it (Linux 6.4).
 func mountTmpfs(path string) error {
 	err := unix.Mount("tmpfs", path, "tmpfs", 0, "noswap")
 	if errors.Is(err, unix.EINVAL) {
@@ -181,8 +178,8 @@ func mountTmpfs(path string) error {
 	return nil
 }
 
-// clearUnfinished removes what a writer left that died: the next one would
-// stumble over its link, and never look at its directories.
+// clearUnfinished removes the leftovers of an interrupted AtomicWriter. The next writer would fail on the
+// temporary link, and never delete the directories.
 func clearUnfinished(path string) error {
 	current, err := os.Readlink(filepath.Join(path, "..data"))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -202,8 +199,7 @@ func clearUnfinished(path string) error {
 	return nil
 }
 
-// readOnly is all that volume.NewVolumeOwnership asks of a mounter: the pod's
-// group may read these files, and write none.
+// readOnly implements the part of [volume.Mounter] that is needed to give fsGroup read-only access.
 type readOnly struct{ volume.Mounter }
 
 // GetAttributes implements [volume.Mounter].

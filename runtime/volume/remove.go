@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// remove unmounts everything below dir and removes it. Nothing is removed as
-// long as anything is mounted there: it may be the machine's own.
+// remove unmounts everything below dir and deletes it. It deletes no file while any mount remains, because a mount
+// may expose the host's files.
 func remove(dir string) error {
-	if prune(dir, 2) { // plugin and volume
+	if prune(dir, 2) { // the levels are PLUGIN/VOLUME
 		return nil
 	}
 	for {
@@ -37,16 +37,16 @@ func remove(dir string) error {
 	}
 }
 
-// prune removes empty directories and mount points down to a depth, and tells whether dir
-// is gone. Most pods have nothing else, and the table of mounts is as long as there are pods.
-// It removes no file, and enters no mount: rmdir(2) tells of one before it looks at what is in it.
+// prune removes empty directories and mount points down to depth, and reports whether dir is gone. That suffices
+// for most pods, and avoids reading the mount table, which grows with the number of pods. It deletes no file and
+// enters no mount: rmdir(2) reports EBUSY before ENOTEMPTY.
 func prune(dir string, depth int) bool {
 	err := unix.Rmdir(dir)
 	switch {
 	case errors.Is(err, unix.EBUSY) && unix.Unmount(dir, unix.UMOUNT_NOFOLLOW) == nil:
 		err = unix.Rmdir(dir)
 	case errors.Is(err, unix.ENOTEMPTY) && depth > 0:
-		entries, _ := os.ReadDir(dir) // what it has not seen stays
+		entries, _ := os.ReadDir(dir) // after an error, Rmdir fails
 		for _, e := range entries {
 			prune(filepath.Join(dir, e.Name()), depth-1)
 		}

@@ -11,10 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// bind makes what sub leads to inside of root appear at the path at. A
-// container can change its volume at any time, also to symbolic links that
-// lead out of it; so sub is resolved by the kernel, never beyond root, and
-// what was found is bound by its descriptor.
+// bind bind-mounts the subpath sub of root onto at. A container can create symbolic links out of its volume at any
+// time, so the kernel resolves sub confined to root, and the result is mounted by its file descriptor.
 func bind(root, sub, at string) error {
 	fd, err := openBeneath(root, sub)
 	if err != nil {
@@ -24,9 +22,8 @@ func bind(root, sub, at string) error {
 	return bindTo(fd, at)
 }
 
-// bindFile is bind for a volume of files, in which nothing may be made: a
-// directory would stand in the way of the file that comes later. What is not
-// there is an empty directory.
+// bindFile is bind for the volumes of [Files]. It creates nothing in root, where a directory would block a file
+// that is added later. If sub is missing, at becomes an empty directory.
 func bindFile(root, sub, at string) error {
 	base, err := unix.Open(root, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -47,7 +44,7 @@ func bindFile(root, sub, at string) error {
 	return bindTo(fd, at)
 }
 
-// bindTo makes what fd is appear at the path at.
+// bindTo bind-mounts the open file fd onto at.
 func bindTo(fd int, at string) error {
 	var want, have unix.Stat_t
 	if err := unix.Fstat(fd, &want); err != nil {
@@ -78,15 +75,14 @@ func bindTo(fd int, at string) error {
 	if err := unix.Mount(fmt.Sprintf("/proc/self/fd/%d", fd), at, "", unix.MS_BIND, ""); err != nil {
 		return fmt.Errorf("bind to %s: %w", at, err)
 	}
-	// What is unmounted below it later must not be unmounted where it came from.
+	// Later unmounts below at must not propagate to the source.
 	if err := unix.Mount("", at, "", unix.MS_SLAVE, ""); err != nil {
 		return fmt.Errorf("make %s a slave mount: %w", at, err)
 	}
 	return nil
 }
 
-// openBeneath opens sub inside of root and makes the directories that are not
-// there, with root's rights.
+// openBeneath opens sub, confined to root. It creates missing directories with the mode of the directory root.
 func openBeneath(root, sub string) (int, error) {
 	parent, err := unix.Open(root, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -133,7 +129,7 @@ func open(base int, path string) (int, error) {
 			Flags:   unix.O_PATH | unix.O_CLOEXEC,
 			Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS,
 		})
-		// EAGAIN: something was renamed meanwhile, and the kernel cannot be sure.
+		// EAGAIN: a concurrent rename kept the kernel from ruling out an escape.
 		if !errors.Is(err, unix.EAGAIN) && !errors.Is(err, unix.EINTR) {
 			return fd, err
 		}

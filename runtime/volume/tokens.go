@@ -18,21 +18,21 @@ import (
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
-// Tokens asks for the tokens of pods' service accounts.
+// Tokens requests service account tokens for pods.
 type Tokens interface {
-	// Token makes one that is bound to p, and says how long it lives.
+	// Token returns a new token that is bound to p, and its lifetime.
 	Token(ctx context.Context, p *corev1.Pod, source *corev1.ServiceAccountTokenProjection) (token string, life time.Duration, err error)
 	// Old reports whether token is signed by a key that is being retired.
 	Old(token string) bool
 }
 
 const (
-	longest   = 24 * time.Hour // that a token is kept, however long it lives
+	longest   = 24 * time.Hour // a token is renewed by this age, whatever its lifetime
 	soon      = 10 * time.Second
-	againWait = time.Minute // after a refusal, while there is an older token
+	againWait = time.Minute // after a failed renewal
 )
 
-// token is one that a pod has.
+// token is a cached service account token.
 type token struct {
 	text     string
 	renew    time.Time
@@ -44,7 +44,7 @@ func (t token) fresh(now time.Time) bool {
 	return now.Before(t.renew) && wallclock.Step(t.renew, now) == 0
 }
 
-// held are the tokens of pods, by the paths that they are written to.
+// tokenCache holds tokens by pod and file path.
 type held struct {
 	ask    Tokens
 	now    func() time.Time
@@ -54,8 +54,7 @@ type held struct {
 	all map[types.UID]map[string]token
 }
 
-// Again says in how long the files of a pod are to be written anew because its tokens
-// grow old; false: they do not.
+// Again returns the time until Setup must be called again to renew a pod's tokens, or false if it has none.
 func (v *Volumes) Again(uid types.UID) (time.Duration, bool) {
 	h := &v.tokens
 	h.mu.Lock()
@@ -146,12 +145,12 @@ func (h *held) get(ctx context.Context, p *corev1.Pod, path, saved string, sourc
 	return t.text, nil
 }
 
-// tokenFile is the file of a projected token. Where the pod says who runs in it, nobody
-// else reads it.
+// tokenFile returns the file for a projected token. If the pod sets runAsUser or fsGroup, other users cannot read
+// it.
 func tokenFile(p *corev1.Pod, text string, mode *int32) util.FileProjection {
 	f := util.FileProjection{Data: []byte(text), Mode: ptr.Deref(mode, corev1.ProjectedVolumeSourceDefaultMode), FsUser: util.FsUserFrom(p)}
 	if c := p.Spec.SecurityContext; f.FsUser != nil || c != nil && c.FSGroup != nil {
-		f.Mode = 0o600 // the group gets its right with the volume's
+		f.Mode = 0o600 // applying fsGroup adds the group's read permission
 	}
 	return f
 }

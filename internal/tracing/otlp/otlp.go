@@ -23,8 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
-// Exporter sends spans in batches. When the collector is away or slow they are
-// dropped.
+// Exporter sends spans in batches. It drops them if the collector is unavailable or slow.
 type Exporter struct {
 	batches sdktrace.SpanProcessor
 	of      *resource.Resource
@@ -53,7 +52,7 @@ func New(ctx context.Context, endpoint, node, version string, log *slog.Logger) 
 	}, nil
 }
 
-// Export takes a span and does not wait.
+// Export queues a span without blocking.
 func (e *Exporter) Export(s tracing.Span) {
 	attributes := []attribute.KeyValue{attribute.String("troupe.actor", s.Who)}
 	if s.Waited > 0 {
@@ -83,11 +82,11 @@ func contextOf(id [16]byte, span [8]byte) trace.SpanContext {
 	return trace.NewSpanContext(trace.SpanContextConfig{TraceID: id, SpanID: span, TraceFlags: trace.FlagsSampled})
 }
 
-const lastWords = 500 * time.Millisecond // for what is not sent yet when the agent ends
+const lastWords = 500 * time.Millisecond // for sending the queued spans when the agent stops
 
-// Close sends what is left, if the collector takes it at once.
+// Close sends the queued spans, waiting at most flushTimeout.
 func (e *Exporter) Close() {
 	ctx, cancel := context.WithTimeout(context.Background(), lastWords)
 	defer cancel()
-	_ = e.batches.Shutdown(ctx) // what is lost was dropped
+	_ = e.batches.Shutdown(ctx) // unsent spans are dropped
 }

@@ -28,7 +28,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
 )
 
-// Serve carries out the order that in has, and reports to out.
+// Serve executes the [order.Order] that it reads from in, and writes reports to out.
 func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 	hear, say := json.NewDecoder(in), json.NewEncoder(out)
 	var o order.Order
@@ -91,7 +91,7 @@ func do(ctx context.Context, o order.Order, ask func(order.Report) error) (repor
 	return report, nil
 }
 
-// owner is who Kopia says has made the snapshots.
+// owner is the user and host name that Kopia records in snapshots.
 const owner = "troupe"
 
 func open(ctx context.Context, o order.Order) (repo.Repository, error) {
@@ -103,14 +103,14 @@ func open(ctx context.Context, o order.Order) (repo.Repository, error) {
 	config := filepath.Join(o.Private, "kopia.config")
 	writes := o.Verb == order.BackUp || o.Verb == order.Verify && !o.ReadOnly
 	options := &repo.ConnectOptions{ClientOptions: repo.ClientOptions{Hostname: owner, Username: owner, ReadOnly: !writes}}
-	err = repo.Connect(ctx, config, storage, o.Key, options) // without a cache: what is read back comes from there
+	err = repo.Connect(ctx, config, storage, o.Key, options) // no cache, so that reading back verifies the storage
 	if errors.Is(err, repo.ErrRepositoryNotInitialized) && o.Bucket != nil {
 		if _, err := findInBucket(ctx, o, 1); err != nil {
 			return nil, err
 		}
 	}
 	if errors.Is(err, repo.ErrRepositoryNotInitialized) && writes {
-		// Smaller pieces than Kopia's own, since databases change a page here and there.
+		// Smaller chunks than Kopia's default, because databases change scattered pages.
 		fresh := &repo.NewRepositoryOptions{BlockFormat: format.ContentFormat{Hash: "BLAKE3-256-128"}, ObjectFormat: format.ObjectFormat{Splitter: "DYNAMIC-1M-BUZHASH"}}
 		if err = repo.Initialize(ctx, storage, fresh, o.Key); err == nil {
 			err = repo.Connect(ctx, config, storage, o.Key, options)
@@ -151,7 +151,7 @@ func sequence(m *snapshot.Manifest) int64 {
 	return m.StartTime.ToTime().UnixNano()
 }
 
-// snapshots are Troupe's, the oldest first.
+// snapshots returns the snapshots that Troupe created, oldest first.
 func snapshots(ctx context.Context, r repo.Repository) (all []*snapshot.Manifest, err error) {
 	ids, err := snapshot.ListSnapshotManifests(ctx, r, nil, nil)
 	for _, id := range ids {
@@ -168,7 +168,7 @@ func snapshots(ctx context.Context, r repo.Repository) (all []*snapshot.Manifest
 }
 
 func described(m *snapshot.Manifest) order.Backup {
-	size, _ := strconv.ParseInt(m.Tags[sizeTag], 10, 64) // 0: not known
+	size, _ := strconv.ParseInt(m.Tags[sizeTag], 10, 64) // 0 if unknown
 	return order.Backup{
 		ID: fmt.Sprintf("%.12s", m.ID), Volume: m.Tags[volumeTag], Disk: m.Tags[diskTag], Images: m.Tags[imagesTag], Moment: m.StartTime.ToTime(),
 		Bytes: m.Stats.TotalFileSize, Size: size, Scheduled: m.Tags[scheduledTag] == "true",

@@ -14,8 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-// capture stores the files of one moment. Those at rest are read while pods run. The
-// others are put aside on this machine during a pause, and stored afterwards.
+// capture stores a point-in-time copy of a volume. Settled files (see [tree.Entry.Settled]) are read while pods
+// run. The others are copied to a local spool file while the pods are paused, and uploaded afterwards.
 type capture struct {
 	to      repo.RepositoryWriter
 	tree    *tree.Tree
@@ -27,7 +27,7 @@ type capture struct {
 }
 
 func (c *capture) run(ctx context.Context) error {
-	for range 2 { // the second for what came to rest during the first
+	for range 2 { // the second round stores the files that settled during the first
 		if err := c.atRest(ctx); err != nil {
 			return err
 		}
@@ -53,7 +53,7 @@ func (c *capture) run(ctx context.Context) error {
 	})
 }
 
-// scan lists the files anew. Those that have changed have no object.
+// scan rebuilds c.items. Only unchanged files keep their Object.
 func (c *capture) scan(ctx context.Context) error {
 	stored := make(map[tree.Stamp]item, len(c.items))
 	for _, it := range c.items {
@@ -83,7 +83,7 @@ func (c *capture) atRest(ctx context.Context) error {
 		f, err := c.tree.File(it.Entry.Path, os.O_RDONLY)
 		if err == nil {
 			defer f.Close()
-			_, _, _ = tree.Data(f, 0) // for a write that is under way
+			_, _, _ = tree.Data(f, 0) // waits for a write in progress
 			err = tree.Still(f, it.Entry)
 		}
 		if tree.Vanished(err) {
@@ -102,7 +102,7 @@ func (c *capture) store(ctx context.Context, it *item, from io.ReaderAt, offset 
 	return err
 }
 
-// putAside copies the files that are not stored into one, and says where each begins.
+// spoolRemaining copies the files that are not stored yet into spool, and returns their offsets by path.
 func (c *capture) putAside(ctx context.Context, aside *os.File) (map[string]int64, error) {
 	if err := c.scan(ctx); err != nil {
 		return nil, err
@@ -128,7 +128,7 @@ func (c *capture) copy(e tree.Entry, to *os.File, offset int64) error {
 	}
 	defer f.Close()
 	if unix.IoctlFileCloneRange(int(to.Fd()), &unix.FileCloneRange{Src_fd: int64(f.Fd()), Dest_offset: uint64(offset)}) == nil {
-		return nil // XFS shares the blocks, however many
+		return nil // a reflink, as on XFS, copies no data
 	}
 	for start, end := int64(0), int64(0); ; {
 		if start, end, err = tree.Data(f, end); errors.Is(err, io.EOF) {

@@ -27,21 +27,21 @@ import (
 )
 
 const (
-	listingFile = "listing" // items in gob, each folder before what is in it
+	listingFile = "listing" // gob-encoded items, each directory before its contents
 	dataDir     = "data"
 	compressor  = "zstd-fastest"
-	atOnce      = 4 // files
+	atOnce      = 4
 )
 
-// item is a file of a backup. Fields may come, none may change.
+// item is a file of a backup. It is a stored format: fields can be added, but not changed.
 type item struct {
 	Entry  tree.Entry
-	Object string // with its content
+	Object string // the ID of the Kopia object with the content
 
-	fresh bool // it was written by this backup
+	fresh bool // Object was written by this backup
 }
 
-// each calls f with the items that have content, several at once.
+// forEachFile calls f concurrently for the items that have content.
 func each(ctx context.Context, items []item, f func(context.Context, *item) error) error {
 	all, going := errgroup.WithContext(ctx)
 	var next atomic.Int64
@@ -85,7 +85,7 @@ func store(ctx context.Context, w repo.RepositoryWriter, content io.Reader, size
 	return id, n, err
 }
 
-// read gives to the content of an item. What was damaged does not pass its seal.
+// read passes the item's content to consume in chunks. Damaged content fails Kopia's integrity check.
 func (it *item) read(ctx context.Context, r repo.Repository, to func(data []byte, offset int64) error) error {
 	id, err := object.ParseID(it.Object)
 	if err != nil {
@@ -127,7 +127,7 @@ func decodeListing(in io.Reader) (items []item, err error) {
 	for decoder := gob.NewDecoder(bufio.NewReader(in)); ; {
 		var it item
 		switch err := decoder.Decode(&it); {
-		case err == io.EOF: //nolint:errorlint // one that is wrapped is a connection's
+		case err == io.EOF: //nolint:errorlint // a wrapped EOF is a broken connection
 			return items, nil
 		case err != nil:
 			return nil, err
@@ -138,7 +138,7 @@ func decodeListing(in io.Reader) (items []item, err error) {
 	}
 }
 
-// writeRoot writes the listing and the folders, and returns what has them.
+// writeRoot writes the listing and the directory tree, and returns the snapshot's root, which contains both.
 func writeRoot(ctx context.Context, w repo.RepositoryWriter, items []item) (*snapshot.DirEntry, error) {
 	listing, out := io.Pipe()
 	defer listing.Close()
@@ -164,7 +164,8 @@ func writeRoot(ctx context.Context, w repo.RepositoryWriter, items []item) (*sna
 	})
 }
 
-// writeFolders says the items as Kopia does, which keeps only what it finds by them.
+// writeDirs writes the items as Kopia directories and returns the topmost. Kopia garbage-collects objects that no
+// directory refers to.
 func writeFolders(ctx context.Context, w repo.RepositoryWriter, items []item) (last *snapshot.DirEntry, err error) {
 	objects, within := map[string]string{}, map[string][]*snapshot.DirEntry{}
 	for _, it := range items {
@@ -176,7 +177,7 @@ func writeFolders(ctx context.Context, w repo.RepositoryWriter, items []item) (l
 			Name: path.Base(e.Path), Permissions: snapshot.Permissions(e.Mode & 0o777), FileSize: e.Size,
 			ModTime: fs.UTCTimestamp(e.Modified), UserID: e.UID, GroupID: e.GID,
 		}
-		if !utf8.ValidString(last.Name) { // in JSON two such names could become one
+		if !utf8.ValidString(last.Name) { // JSON could encode two such names identically
 			last.Name = strconv.QuoteToASCII(last.Name)
 		}
 		switch e.Type() {

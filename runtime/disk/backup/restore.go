@@ -14,7 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-// restore fills a folder that is empty, or has a part of the same backup.
+// restore extracts a backup into a directory that is empty or holds a partial restore of the same backup.
 func restore(ctx context.Context, r repo.Repository, o order.Order, all []*snapshot.Manifest) (order.Report, error) {
 	i := slices.IndexFunc(all, func(m *snapshot.Manifest) bool { return described(m).ID == o.Backup })
 	if i < 0 {

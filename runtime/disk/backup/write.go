@@ -19,8 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-// backUp adds one to those that there are. It is listed, and older ones go, only once
-// it has been read back.
+// backUp creates a backup. The backup is listed, and older ones expire, only after it has been read back.
 func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snapshot.Manifest, ask func(order.Report) error) (order.Report, error) {
 	t, err := tree.Open(o.Path)
 	if err != nil {
@@ -28,8 +27,8 @@ func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snap
 	}
 	defer t.Close()
 	c := &capture{tree: t, scratch: o.Scratch, ask: ask}
-	if n := len(older); n > 0 && older[n-1].Tags[diskTag] == o.Disk { // stamps are those of one disk
-		c.items, _ = readListing(ctx, r, older[n-1].RootEntry) // without them all files are read
+	if n := len(older); n > 0 && older[n-1].Tags[diskTag] == o.Disk { // stamps are comparable only within one disk
+		c.items, _ = readListing(ctx, r, older[n-1].RootEntry) // after an error, all files are read
 	}
 	var m *snapshot.Manifest
 	var sent atomic.Int64
@@ -50,7 +49,7 @@ func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snap
 		return order.Report{}, err
 	}
 	report := order.Report{Backups: []order.Backup{described(m)}, Sent: sent.Load()}
-	// No error from here on: each further try would push out an older backup.
+	// Do not fail from here on: each retry would expire another older backup.
 	if err := repo.DirectWriteSession(ctx, r.(repo.DirectRepository), repo.WriteSessionOptions{Purpose: "maintenance"}, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
 		return snapshotmaintenance.Run(ctx, w, maintenance.ModeAuto, true, maintenance.SafetyFull)
 	}); err != nil {
@@ -90,7 +89,7 @@ func write(ctx context.Context, c *capture, o order.Order) (*snapshot.Manifest, 
 	return m, nil
 }
 
-// sample is of how many unchanged files a scheduled backup reads one back.
+// A scheduled backup reads back one in sampleOneIn unchanged files.
 const sample = 16
 
 func readBack(ctx context.Context, c *capture, root *snapshot.DirEntry, o order.Order) error {
@@ -105,8 +104,8 @@ func readBack(ctx context.Context, c *capture, root *snapshot.DirEntry, o order.
 	})
 }
 
-// expire leaves so many that the new one makes o.Keep. A schedule touches only its own:
-// a claim that was made anew, empty, does not push out the backups of the old one.
+// expire deletes the oldest backups so that o.Keep remain, including the new one. A scheduled backup deletes only
+// scheduled backups of the same volume, so a re-created, empty PVC does not expire its predecessor's backups.
 func expire(ctx context.Context, w repo.RepositoryWriter, o order.Order, older []*snapshot.Manifest) error {
 	older = slices.DeleteFunc(older, func(m *snapshot.Manifest) bool {
 		return o.Scheduled && (!described(m).Scheduled || m.Tags[volumeTag] != o.Volume)

@@ -20,7 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-// Protocol names what is spoken here: the types below, in gob.
+// Protocol names the wire protocol, which consists of the types below, gob-encoded.
 const Protocol = "troupe-mirror/1"
 
 const (
@@ -28,41 +28,40 @@ const (
 	buffer = 1 << 20
 )
 
-// greeting begins a copy: the version that the sender left last time, if it remembers.
+// greeting is the sender's first message. Version is the result of its previous copy, or "" if unknown.
 type greeting struct {
 	Version string
 	Seed    uint64
 }
 
-// answer is the receiver's to the greeting, and to the end.
+// answer is the receiver's response to the greeting, and to the end of the copy.
 type answer struct {
 	Error   string
 	Version string
-	Files   int // so many follow, if the version is another
+	Files   int // the number of file messages that follow if the versions differ
 }
 
-// file is what the receiver has.
+// file describes a file that the receiver has.
 type file struct {
 	Entry  tree.Entry
-	Blocks map[int64]xxh3.Uint128 // by offset; none for holes
+	Blocks map[int64]xxh3.Uint128 // hashes by offset; holes have none
 }
 
 type op uint8
 
-// Within a pass, whatever gives room back comes first. A pass that was applied in
-// part may be applied again.
+// Within a pass, removals and truncations come first, to free space. A partly applied pass can be applied again.
 const (
 	remove    op = iota + 1
-	create       // and open, at its size, a file with content
-	write        // into a hole of the open file
-	overwrite    // a block of it; without data it becomes a hole
+	create       // also opens a regular file and sets its size
+	write        // fills a hole of the open file
+	overwrite    // replaces a block of the open file; without data, punches a hole
 	finish
 	endPass
-	endRough // the copy is of no single moment
+	endRough // ends a copy that is not point-in-time consistent
 	endWhole
 )
 
-// step is what the sender says. Its data follows it as it is.
+// step is one instruction from the sender. Length bytes of raw data follow it.
 type step struct {
 	Op     op
 	Entry  *tree.Entry
@@ -70,7 +69,7 @@ type step struct {
 	Length int
 }
 
-// blocks calls each with the blocks of a file, up to its size, that are no holes.
+// readBlocks calls each for every block of a file up to e.Size, skipping holes.
 func blocks(ctx context.Context, t *tree.Tree, e tree.Entry, data []byte, each func(offset int64, data []byte) error) error {
 	f, err := t.File(e.Path, os.O_RDONLY)
 	if err != nil {
@@ -91,7 +90,7 @@ func blocks(ctx context.Context, t *tree.Tree, e tree.Entry, data []byte, each f
 			if err != nil && !errors.Is(err, io.EOF) {
 				return err
 			}
-			clear(part[n:]) // it has become shorter
+			clear(part[n:]) // the file has shrunk
 			if err := errors.Join(context.Cause(ctx), each(at, part)); err != nil {
 				return err
 			}

@@ -10,14 +10,14 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-// pass says once what has to change for the receiver to have what the tree has.
+// pass scans the tree once, and emits the steps that bring the receiver up to date.
 type pass struct {
 	tree    *tree.Tree
 	memory  *Memory
 	out     *steps
 	data    []byte
-	touched map[string]bool // by path: to be finished
-	bytes   int64           // of all files
+	touched map[string]bool // the paths that need a finish step
+	bytes   int64           // the total size of all files
 	sent    int64
 }
 
@@ -42,7 +42,7 @@ func (p *pass) run(ctx context.Context) error {
 	return p.out.flush()
 }
 
-// clear takes away what is gone or in the way, and cuts what has become shorter.
+// removeStale removes the files that were deleted or changed their kind, and truncates those that have shrunk.
 func (p *pass) clear(entries []tree.Entry) {
 	has, stays := p.memory.files, make(map[string]bool, len(entries))
 	for _, e := range entries {
@@ -65,7 +65,7 @@ func (p *pass) clear(entries []tree.Entry) {
 	}
 }
 
-// bring makes one file and its content.
+// syncEntry emits the steps that create or update one file.
 func (p *pass) bring(ctx context.Context, e tree.Entry) error {
 	was, there := p.memory.files[e.Path]
 	is := file{e, was.Blocks}
@@ -82,7 +82,7 @@ func (p *pass) bring(ctx context.Context, e tree.Entry) error {
 	if read {
 		is.Blocks = map[int64]xxh3.Uint128{}
 		if err := p.content(ctx, was, is); tree.Vanished(err) {
-			is.Entry.Stamp = tree.Stamp{} // the next pass sees to it
+			is.Entry.Stamp = tree.Stamp{} // the next pass handles the file
 		} else if err != nil {
 			return err
 		}

@@ -19,24 +19,24 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-// What a receiver keeps in its scratch folder.
+// The entries of a receiver's scratch directory.
 const (
-	wholeFile    = "whole"     // the tree is of one moment, once the log is applied
-	incomingDir  = "incoming"  // a file for each pass of a copy that has not ended
-	committedDir = "committed" // the same once it has; each goes when it is applied
+	wholeFile    = "whole"     // marks the tree as consistent, once committedDir is applied
+	incomingDir  = "incoming"  // one file per pass of an incomplete copy
+	committedDir = "committed" // the passes of a complete copy; each is deleted once applied
 )
 
-// Receiver has the copy. Nobody else writes to its tree.
+// Receiver is the destination of a copy. It must be the only writer of Tree.
 type Receiver struct {
 	Tree    *tree.Tree
 	Scratch tree.Scratch
-	// Version is that of the tree, from one copy to the next; empty: not known.
+	// Version identifies the tree's content, or is empty if unknown. The caller keeps it between copies.
 	Version *string
 }
 
 func (r Receiver) path(name string) string { return filepath.Join(r.Scratch.Dir, name) }
 
-// Receive takes one copy, and closes the connection.
+// Receive receives one copy, and closes conn.
 func (r Receiver) Receive(ctx context.Context, conn io.ReadWriteCloser) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -47,7 +47,7 @@ func (r Receiver) Receive(ctx context.Context, conn io.ReadWriteCloser) error {
 		err = r.passes(in)
 	}
 	if err != nil {
-		// To close on unread data would reset the connection, and the reason with it.
+		// Drain the input: closing with unread data would reset the connection and lose the error message.
 		defer time.AfterFunc(5*time.Second, cancel).Stop()
 		_ = out.Encode(answer{Error: err.Error()})
 		_, _ = io.Copy(io.Discard, in)
@@ -109,7 +109,7 @@ func (r Receiver) passes(in *bufio.Reader) error {
 	}
 }
 
-// logged takes all passes before it applies any.
+// receiveAtomically logs all passes to disk before it applies any.
 func (r Receiver) logged(in *bufio.Reader) error {
 	dir := r.path(incomingDir)
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -146,8 +146,7 @@ func (r Receiver) log(in *bufio.Reader, name string) (op, error) {
 	return end, errors.Join(err, f.Close())
 }
 
-// Recover drops a copy that did not end, and applies the rest of one that did. It is
-// to be called before anybody uses the tree.
+// Recover discards an incomplete copy, and finishes applying a complete one. Call it before using the tree.
 func (r Receiver) Recover() error {
 	if err := os.RemoveAll(r.path(incomingDir)); err != nil {
 		return err
@@ -168,7 +167,7 @@ func (r Receiver) Recover() error {
 	return os.Remove(dir)
 }
 
-// replay applies a pass for good: over the next one it would do harm.
+// replay applies a logged pass and durably deletes it. Replaying it after the next pass would corrupt the tree.
 func (r Receiver) replay(name string) error {
 	f, err := os.Open(name)
 	if err != nil {

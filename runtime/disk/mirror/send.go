@@ -12,39 +12,37 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-// Memory is what a sender knows of the receiver from one copy to the next. Without
-// it both read all that they have.
+// Memory caches the receiver's state between copies. Without that state, both sides must read all their files.
 type Memory struct {
 	version string
-	seed    uint64 // of the sums, so that nobody can write blocks that have the same
+	seed    uint64 // of the block hashes; random, so that a pod cannot craft collisions
 	files   map[string]file
 }
 
-// Sender has the tree that counts.
+// Sender is the source of a copy.
 type Sender struct {
 	Tree    *tree.Tree
 	Memory  *Memory
 	Scratch tree.Scratch
-	// Idle says that nobody writes to the tree: one pass is enough.
+	// Idle means that the tree has no writers, so one pass is enough.
 	Idle bool
-	// Pause calls its argument while nobody writes. Without it, and unless the tree is
-	// idle, the copy is of no single moment.
+	// Pause calls its argument while the writers are paused. If it is nil and Idle is false, the copy is not
+	// point-in-time consistent.
 	Pause func(context.Context, func(context.Context) error) error
 
-	Bytes, Sent int64 // of all files, and of the blocks that differed
+	Bytes, Sent int64 // the total size of all files, and of the blocks that were sent
 }
 
-// ErrBroken is a connection that ended too early.
+// ErrBroken means that the connection was lost before the copy was complete.
 var ErrBroken = errors.New("lost the connection to the other node")
 
-// Passes go on, while others write, until one has little to say.
+// While the tree has writers, passes repeat until one sends less than smallPassBytes, at most maxPasses times.
 const (
 	mostPasses = 3
 	little     = 4 << 20
 )
 
-// Send returns when the receiver at the other end has the copy on its disk. It closes
-// the connection.
+// Send returns when the receiver has stored the copy durably. It closes conn.
 func (s *Sender) Send(ctx context.Context, conn io.ReadWriteCloser) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -55,7 +53,7 @@ func (s *Sender) Send(ctx context.Context, conn io.ReadWriteCloser) error {
 	}
 	var last answer
 	heard := make(chan error, 1)
-	go func() { // it may refuse at any time
+	go func() { // the receiver can report an error at any time
 		err := hear(in, &last)
 		heard <- err
 		cancel(err)
@@ -70,7 +68,7 @@ func (s *Sender) Send(ctx context.Context, conn io.ReadWriteCloser) error {
 	return err
 }
 
-// wire tells errors of the connection from those of the files.
+// connWriter wraps errors in [ErrBroken], to distinguish them from file errors.
 type wire struct{ to io.Writer }
 
 // Write implements [io.Writer].
@@ -93,7 +91,7 @@ func hear(in *gob.Decoder, a *answer) error {
 	return fmt.Errorf("the other node reported: %s", a.Error)
 }
 
-// greet finds out what the receiver has.
+// greet performs the handshake, and loads the receiver's file list unless s.Memory is current.
 func (s *Sender) greet(in *gob.Decoder, conn io.Writer) error {
 	m := s.Memory
 	left := m.version

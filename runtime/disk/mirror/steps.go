@@ -14,8 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-// steps writes those of one pass, which can be read without any other. It keeps its
-// first error.
+// stepWriter encodes the steps of one pass as a self-contained gob stream. It keeps its first error.
 type steps struct {
 	to      *bufio.Writer
 	encoder *gob.Encoder
@@ -38,7 +37,7 @@ func (s *steps) say(what step, data []byte) {
 
 func (s *steps) flush() error { return cmp.Or(s.err, s.to.Flush()) }
 
-// readPass calls each with the steps of one pass, its end too, and returns that.
+// readPass calls each for every step of one pass, including the end marker, and returns that marker.
 func readPass(in *bufio.Reader, each func(step, []byte) error) (op, error) {
 	decoder, data := gob.NewDecoder(in), make([]byte, block)
 	for {
@@ -59,7 +58,7 @@ func readPass(in *bufio.Reader, each func(step, []byte) error) (op, error) {
 	}
 }
 
-// applyPass reads one pass and does what it says.
+// applyPass reads one pass and applies it to t.
 func applyPass(in *bufio.Reader, t *tree.Tree) (op, error) {
 	a := &applier{tree: t}
 	end, err := readPass(in, a.apply)

@@ -88,7 +88,7 @@ func (s *Server) transfer(ctx context.Context, id string, a disk.Access, f func(
 // pause calls its argument while the pods of a disk are paused.
 type pause func(func(context.Context) error) error
 
-// run has troupe-backup carry out an order.
+// run executes o in a troupe-backup process.
 func (s *Server) run(ctx context.Context, r *messages.Repository, o order.Order, p pause) (report order.Report, err error) {
 	program, err := s.config.Program()
 	if err := errors.Join(err, os.MkdirAll(s.config.RunDir, 0o700)); err != nil {

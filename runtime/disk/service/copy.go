@@ -63,7 +63,7 @@ func (s *Server) CopyDisk(ctx context.Context, m *messages.CopyDisk) (done *mess
 	return done, said(err)
 }
 
-// connect is a connection to the receiver that a ticket is for.
+// connect opens a mirror connection to the receiver that a ticket grants access to.
 func (s *Server) connect(ctx context.Context, to *messages.Ticket, generation uint64) (io.ReadWriteCloser, error) {
 	transport, err := s.config.To(to.GetNode())
 	if err != nil {
@@ -86,11 +86,11 @@ func (s *Server) connect(ctx context.Context, to *messages.Ticket, generation ui
 	if answer.StatusCode == http.StatusGone {
 		return nil, fmt.Errorf("node %s %w for this transfer: the transfer ticket is no longer valid", to.GetNode(), errAway)
 	}
-	why, _ := io.ReadAll(io.LimitReader(answer.Body, 1024)) // as much as there is
+	why, _ := io.ReadAll(io.LimitReader(answer.Body, 1024)) // a partial message is still useful
 	return nil, fmt.Errorf("node %s: %s", to.GetNode(), strings.TrimSpace(string(why)))
 }
 
-// receiver takes copies into a disk.
+// receiver returns a handler that receives copies into a disk.
 func (s *Server) receiver(id string) http.HandlerFunc {
 	return func(answer http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Upgrade") != mirror.Protocol {
@@ -111,7 +111,7 @@ func (s *Server) receiver(id string) http.HandlerFunc {
 			if err != nil {
 				return err
 			}
-			_, _ = fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", mirror.Protocol) // else reading fails too
+			_, _ = fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", mirror.Protocol) // if this fails, so does Receive
 			if err := (mirror.Receiver{Tree: t, Scratch: w.Scratch, Version: w.Received}).Receive(ctx, conn); err != nil {
 				s.config.Log.Warn("failed to receive a copy of a volume", "claim", w.Claim, "error", err)
 			}

@@ -25,8 +25,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
-// folder serves a repository by WebDAV, below prefix. The machine's own backups come
-// this way too: into a folder Kopia itself syncs nothing.
+// webdavHandler serves the repository in dir by WebDAV, below prefix. Local backups use it too, because Kopia's
+// own file system storage does not fsync.
 func folder(dir string, root *messages.RepositoryRoot, prefix string) (http.Handler, error) {
 	if err := checkMounted(dir, root); err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func folder(dir string, root *messages.RepositoryRoot, prefix string) (http.Hand
 			return
 		}
 		if r.Method == http.MethodPut && room.Room(max(r.ContentLength, 0)) != nil {
-			_, _ = io.Copy(io.Discard, r.Body) // so that the answer is heard
+			_, _ = io.Copy(io.Discard, r.Body) // so that the client reads the response
 			w.WriteHeader(http.StatusInsufficientStorage)
 			return
 		}
@@ -58,10 +58,10 @@ func folder(dir string, root *messages.RepositoryRoot, prefix string) (http.Hand
 	}), nil
 }
 
-// durable has on the disk what it says it has.
+// durable is a WebDAV file system that syncs each file when it is renamed.
 type durable struct{ webdav.Dir }
 
-// Rename implements [webdav.FileSystem]. By it every file gets its name.
+// Rename implements [webdav.FileSystem]. Kopia finishes every upload with a rename.
 func (d durable) Rename(ctx context.Context, from, to string) error {
 	at := func(name string) string { return filepath.Join(string(d.Dir), path.Clean("/"+name)) }
 	f, err := os.Open(at(from))
@@ -77,8 +77,8 @@ func (d durable) Rename(ctx context.Context, from, to string) error {
 	return atomicfile.SyncDir(filepath.Dir(at(to)))
 }
 
-// offer serves a repository's folder on loopback, at a secret URL, until ctx ends. fail
-// hears what is no use trying again: Kopia would, for a long time.
+// serveRepository serves a local or remote repository directory at a secret loopback URL until ctx ends. It passes
+// permanent errors to fail, because Kopia would retry them for a long time.
 func (s *Server) offer(ctx context.Context, r *messages.Repository, fail func(error)) (string, error) {
 	var h http.Handler
 	var err error
@@ -123,7 +123,7 @@ func (s *Server) proxy(ctx context.Context, node string, fail func(error)) (http
 		},
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.SetURL(&url.URL{Scheme: "https", Host: node})
-			r.Out.Host = r.In.Host // which MOVE names in its destination
+			r.Out.Host = r.In.Host // must match the Destination header of a MOVE
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			if dial, ok := errors.AsType[*net.OpError](err); ok && dial.Op == "dial" {
@@ -134,7 +134,7 @@ func (s *Server) proxy(ctx context.Context, node string, fail func(error)) (http
 	}, nil
 }
 
-// watched is an answer to Kopia.
+// statusWatcher is a response to Kopia. It calls fail if the status is a permanent error.
 type watched struct {
 	http.ResponseWriter
 	fail func(error)

@@ -19,11 +19,11 @@ import (
 
 const hookTimeout = 5 * time.Minute
 
-// owed ends the names of files with a hook whose second command is still to be run.
+// pendingHookExt is the extension of files that record a hook whose after command has not run yet.
 const owed = ".hook"
 
-// hooked calls f between the pods' before and after commands. The after commands always run, if
-// necessary in the next agent: a database may be locked until then.
+// withHooks calls f between the pods' before and after commands. The after commands always run, if necessary in
+// the next agent: a database may be locked until then.
 func (s *Server) hooked(ctx context.Context, hooks []*messages.BackupHook, f func() error) error {
 	if len(hooks) == 0 {
 		return f()
@@ -43,13 +43,13 @@ func (s *Server) hooked(ctx context.Context, hooks []*messages.BackupHook, f fun
 	return errors.Join(err, afterErr, os.Remove(note))
 }
 
-// Recover clears away what the last agent left of backups, and begins the commands that
-// it owed. It is called before the first request.
+// Recover deletes the temporary files of interrupted backups, and starts their pending after commands. Call it
+// before the first request.
 func (s *Server) Recover(ctx context.Context) {
 	if err := os.RemoveAll(s.config.Store.StagingDir()); err != nil {
 		s.config.Log.Warn("cannot remove the temporary files of an interrupted backup", "error", err)
 	}
-	left, _ := os.ReadDir(s.config.RunDir) // mostly there is none
+	left, _ := os.ReadDir(s.config.RunDir) // usually it does not exist
 	for _, f := range left {
 		file, h := filepath.Join(s.config.RunDir, f.Name()), &messages.BackupHook{}
 		go func() {
@@ -64,7 +64,7 @@ func (s *Server) Recover(ctx context.Context) {
 	}
 }
 
-// command runs one in the hook's container. One that does not run has nothing to prepare.
+// runHook runs a command in the hook's container. It does nothing if the container is not running.
 func (s *Server) command(ctx context.Context, h *messages.BackupHook, when string, words []string) error {
 	if len(words) == 0 {
 		return nil

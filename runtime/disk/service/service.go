@@ -21,18 +21,18 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-// Config is what a Server works with.
+// Config holds the settings and dependencies of a Server.
 type Config struct {
 	Node    string
 	Store   *disk.Store
-	Runtime container.Runtime      // runs the commands around a backup
-	Program func() (string, error) // where troupe-backup is
-	RunDir  string                 // its own, in memory
+	Runtime container.Runtime      // runs backup hooks
+	Program func() (string, error) // returns the path of troupe-backup
+	RunDir  string                 // a dedicated in-memory directory
 	State   State                  // nil on a worker node
 	Images  Images
 	// Disks calls f with a client for the Server of another node.
 	Disks func(node string, f func(messages.DisksClient) error) error
-	// To leads every request to the agent of another node, by HTTP/1.1.
+	// To returns an HTTP/1.1 transport that sends every request to the agent of node.
 	To  func(node string) (*http.Transport, error)
 	Log *slog.Logger
 }
@@ -43,11 +43,10 @@ type Server struct {
 	config  Config
 	tickets tickets
 	backups namespaceLocks
-	turns   chan struct{} // of backups and restores
+	turns   chan struct{} // a semaphore for backups and restores
 }
 
-// atOnce is how many backups and restores a machine does at a time: schedules tend to
-// name the same hour.
+// maxTransfers limits a node's concurrent backups and restores, because schedules tend to coincide.
 const atOnce = 2
 
 // New returns a Server.
@@ -55,10 +54,10 @@ func New(c Config) *Server {
 	return &Server{config: c, tickets: tickets{all: map[string]*ticket{}}, turns: make(chan struct{}, atOnce)}
 }
 
-// errAway is another machine that does not answer.
+// errUnavailable means that another node cannot be reached or no longer accepts a ticket.
 var errAway = errors.New("is unavailable")
 
-// said gives an error its code. UNAVAILABLE is what may well pass by itself.
+// toStatus converts err to a gRPC status. Errors that are probably transient get the code Unavailable.
 func said(err error) error {
 	code := codes.FailedPrecondition
 	switch {
@@ -116,9 +115,10 @@ func (s *Server) RemoveDisk(ctx context.Context, m *messages.Disk) (*emptypb.Emp
 	return &emptypb.Empty{}, said(s.config.Store.Remove(disk.Record{ID: m.Id, Live: m.Live, Generation: m.GetGeneration()}))
 }
 
-// awaitIdle gives pods a moment to let go of a disk: the leader hears of their end before that.
+// awaitIdle waits briefly for pods to release a disk. The leader learns that a pod has terminated before the pod's
+// disks are released.
 func (s *Server) awaitIdle(ctx context.Context, id string) {
-	_ = wait.PollUntilContextTimeout(ctx, 10*time.Millisecond, 5*time.Second, true, func(context.Context) (bool, error) { // else the store refuses
+	_ = wait.PollUntilContextTimeout(ctx, 10*time.Millisecond, 5*time.Second, true, func(context.Context) (bool, error) { // after a timeout, the store returns ErrInUse
 		return len(s.config.Store.Users(id)) == 0, nil
 	})
 }

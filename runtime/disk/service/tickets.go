@@ -12,12 +12,12 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// ticketPath is where the paths begin that other machines ask for; the secret follows.
+// ticketPath is the URL path prefix of other nodes' requests. The ticket's secret follows it.
 const ticketPath = "/troupe/disks/"
 
 const ticketIdle = time.Hour
 
-// ticket lets one machine reach one disk or folder.
+// ticket grants one node access to one disk or repository directory.
 type ticket struct {
 	holder  string
 	handler http.Handler
@@ -57,8 +57,8 @@ func (all *tickets) find(secret, holder string) http.Handler {
 	return t.handler
 }
 
-// Before answers the requests that come with a ticket, and leaves all others to next.
-// machine says which node a request comes from; empty: from none.
+// Before returns a handler that serves requests with a ticket, and passes all others to next. nodeOf returns the
+// node that sent a request, or "" if the client is not a node.
 func (s *Server) Before(next http.Handler, machine func(*http.Request) string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		rest, ours := strings.CutPrefix(r.URL.Path, ticketPath)

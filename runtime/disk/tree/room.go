@@ -8,16 +8,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrNoRoom says that the machine would keep too little for itself.
+// ErrNoRoom means that an operation would leave the node too little free disk space.
 var ErrNoRoom = errors.New("not enough space")
 
-// Scratch is a folder for data on its way.
+// Scratch is a directory for data in transit.
 type Scratch struct {
 	Dir   string
 	Spare int64 // bytes of its file system that stay free
 }
 
-// Room says why so many more bytes cannot be written there.
+// Room returns [ErrNoRoom] if writing n bytes would leave less than s.Spare free.
 func (s Scratch) Room(n int64) error {
 	var is unix.Statfs_t
 	if err := unix.Statfs(s.Dir, &is); err != nil {
@@ -29,7 +29,7 @@ func (s Scratch) Room(n int64) error {
 	return nil
 }
 
-// Spool is a file there that takes what there is room for.
+// Spool is a file in a Scratch that checks the free space before each write.
 type Spool struct {
 	File *os.File
 	In   Scratch
@@ -43,7 +43,7 @@ func (s Spool) Write(b []byte) (int, error) {
 	return s.File.Write(b)
 }
 
-// Temp is a file there without a name: it goes when it is closed, also by a crash.
+// Temp creates an unlinked file in s.Dir, which disappears when it is closed or the process crashes.
 func (s Scratch) Temp() (*os.File, error) {
 	f, err := os.CreateTemp(s.Dir, "spool")
 	if err != nil {

@@ -14,22 +14,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// MostFiles are listed: the list is in memory, some 400 bytes for each.
+// MostFiles is the maximum number of files in a scan. Each takes about 400 bytes of memory.
 const MostFiles = 5_000_000
 
-// tick is more than the kernel's clock for files lags behind.
+// tick exceeds the lag of the kernel's coarse clock for file timestamps.
 const tick = 25 * time.Millisecond
 
-// Settle gives stamps to the files that have not changed for a moment. It writes out
-// what is in memory: a page that is mapped changes its file's time only when it is
-// written to for the first time after that.
+// Settle makes later scans give a [Stamp] to the files that were last changed before this call. It syncs the file
+// system, because a write through a memory mapping updates the file's time only if the page was clean.
 func (t *Tree) Settle() error {
 	time.Sleep(tick)
 	t.settled = time.Now().Add(-tick).UnixNano()
 	return t.Sync()
 }
 
-// Scan lists everything, each folder before what is in it.
+// Scan lists all entries, each directory before its contents.
 func (t *Tree) Scan(ctx context.Context) ([]Entry, error) {
 	s := &scan{Tree: t, linked: map[uint64]int{}, buffer: make([]byte, attrMax)}
 	err := s.visit(ctx, t.root, ".", ".")
@@ -56,7 +55,7 @@ func (s *scan) visit(ctx context.Context, in *os.File, name, at string) error {
 	}
 	dir, err := s.open(at, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOATIME)
 	if errors.Is(err, unix.EXDEV) {
-		return nil // what is mounted there is no part of the volume
+		return nil // a nested mount is not part of the volume
 	}
 	if err != nil {
 		return err
@@ -87,7 +86,7 @@ func (s *scan) entry(in *os.File, name, at string) (e Entry, err error) {
 	switch e.Type() {
 	case unix.S_IFLNK:
 		n, err := unix.Readlinkat(int(in.Fd()), name, s.buffer)
-		if errors.Is(err, unix.EINVAL) { // it is no link any more
+		if errors.Is(err, unix.EINVAL) { // no longer a symbolic link
 			err = unix.ENOENT
 		}
 		if err != nil {
@@ -108,7 +107,7 @@ func (s *scan) entry(in *os.File, name, at string) (e Entry, err error) {
 	return e, nil
 }
 
-// attrMax is the kernel's limit of an attribute, and of the list of them.
+// attrMax is the kernel's size limit for an extended attribute, and for the list of their names.
 const attrMax = 64 << 10
 
 func attrNames(file string) ([]string, error) {
@@ -120,7 +119,7 @@ func attrNames(file string) ([]string, error) {
 	if n, err = unix.Llistxattr(file, list); err != nil {
 		return nil, err
 	}
-	// A label of SELinux is the machine's, not the file's.
+	// An SELinux label is specific to the host, so it is not copied.
 	return slices.DeleteFunc(strings.Split(string(list[:n]), "\x00"), func(name string) bool { return name == "" || name == "security.selinux" }), nil
 }
 
@@ -141,8 +140,8 @@ func attrs(file string, buffer []byte) (map[string]string, error) {
 	return all, nil
 }
 
-// Data is the next part of a file, from an offset on, that is no hole; io.EOF if there
-// is none. To ask also waits for a write that is under way.
+// Data returns the next range of f, at or after from, that is not a hole, or io.EOF if there is none. As a side
+// effect, it waits for a write in progress.
 func Data(f *os.File, from int64) (start, end int64, err error) {
 	if start, err = f.Seek(from, unix.SEEK_DATA); err == nil {
 		end, err = f.Seek(start, unix.SEEK_HOLE)
@@ -153,8 +152,8 @@ func Data(f *os.File, from int64) (start, end int64, err error) {
 	return start, end, err
 }
 
-// Still tells, once a file has been read, whether it was the one that e has the stamp
-// of: folders may have been swapped meanwhile. If not, it has [Vanished].
+// Still checks that f is the inode in e's stamp, because directories may have been swapped since the scan. If it
+// is not, the error satisfies [Vanished].
 func Still(f *os.File, e Entry) error {
 	var st unix.Stat_t
 	err := unix.Fstat(int(f.Fd()), &st)

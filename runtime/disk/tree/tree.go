@@ -14,10 +14,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Entry is a file of any type. Backups store it: fields may come, none may change.
+// Entry is a file of any type. Backups store it, so fields can be added, but not changed.
 type Entry struct {
 	Path     string // below the root, which is "."
-	Mode     uint32 // with the type
+	Mode     uint32 // includes the file type
 	UID, GID uint32
 	Size     int64 // of a regular file
 	Modified int64 // nanoseconds since 1970
@@ -28,38 +28,38 @@ type Entry struct {
 	Stamp    Stamp
 }
 
-// Stamp changes whenever the content of a file does. The zero value is that of a file
-// that was written so lately that it may change unseen.
+// Stamp changes whenever a file's content does. It is zero for a file that was written so recently that a further
+// change might not be detected.
 type Stamp struct {
 	Inode   uint64
 	Changed int64
 }
 
-// Type is one of the constants S_IF….
+// Type returns the file type, such as unix.S_IFREG.
 func (e Entry) Type() uint32 { return e.Mode & unix.S_IFMT }
 
-// HasContent tells a regular file, under the first of its names.
+// HasContent reports whether e is a regular file, and not a hard link to an earlier entry.
 func (e Entry) HasContent() bool { return e.Type() == unix.S_IFREG && e.SameAs == "" }
 
-// Settled tells whether any change from now on shows in its stamp.
+// Settled reports whether e has a stamp, so that any later change is detected.
 func (e Entry) Settled() bool { return e.Stamp != Stamp{} }
 
-// Unchanged tells whether its content is for sure what it was.
+// Unchanged reports whether the content is certain to be the same as in was.
 func (e Entry) Unchanged(was Entry) bool {
 	return e.Settled() && e.Stamp == was.Stamp && e.Size == was.Size
 }
 
-// SameKind tells whether one can become the other without being removed.
+// SameKind reports whether e can be updated to o without re-creating the file.
 func (e Entry) SameKind(o Entry) bool {
 	return e.Type() == o.Type() && e.Device == o.Device && e.Target == o.Target && e.SameAs == o.SameAs
 }
 
-// Like tells whether they differ in nothing but, perhaps, their content.
+// Like reports whether e and o have the same metadata. Their content may differ.
 func (e Entry) Like(o Entry) bool {
 	return e.SameKind(o) && e.Mode == o.Mode && e.UID == o.UID && e.GID == o.GID && e.Size == o.Size && e.Modified == o.Modified && maps.Equal(e.Attrs, o.Attrs)
 }
 
-// Bytes is the content of them all.
+// Bytes returns the total size of the entries' content.
 func Bytes(entries []Entry) (n int64) {
 	for _, e := range entries {
 		if e.HasContent() {
@@ -69,13 +69,13 @@ func Bytes(entries []Entry) (n int64) {
 	return n
 }
 
-// Tree is an open folder.
+// Tree is an open directory tree.
 type Tree struct {
 	root    *os.File
-	settled int64 // what changed before then has a stamp
+	settled int64 // Unix nanoseconds; files last changed before this get a stamp
 }
 
-// Open opens one.
+// Open opens the tree whose root is dir.
 func Open(dir string) (*Tree, error) {
 	root, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
@@ -84,10 +84,10 @@ func Open(dir string) (*Tree, error) {
 	return &Tree{root: root}, nil
 }
 
-// Close closes it.
+// Close closes the root directory.
 func (t *Tree) Close() error { return t.root.Close() }
 
-// Sync returns when all that was written is on the disk.
+// Sync flushes the tree's file system to disk.
 func (t *Tree) Sync() error { return failed("sync", ".", unix.Syncfs(int(t.root.Fd()))) }
 
 func (t *Tree) open(path string, flags int) (*os.File, error) {
@@ -103,8 +103,7 @@ func (t *Tree) open(path string, flags int) (*os.File, error) {
 	}
 }
 
-// File opens a regular file, and nothing that has taken its place: a device is not
-// even opened.
+// File opens a regular file. It checks the type first, so it never opens a device that has replaced the file.
 func (t *Tree) File(path string, flags int) (*os.File, error) {
 	f, err := t.open(path, unix.O_PATH)
 	if err != nil {
@@ -125,10 +124,10 @@ func (t *Tree) File(path string, flags int) (*os.File, error) {
 	return os.NewFile(uintptr(fd), path), nil
 }
 
-// held is a path to what is open.
+// fdPath returns the /proc path of an open file.
 func held(f *os.File) string { return "/proc/self/fd/" + strconv.Itoa(int(f.Fd())) }
 
-// Vanished tells the errors of a file that is gone, or has become another.
+// Vanished reports whether err means that a file was deleted or replaced.
 func Vanished(err error) bool {
 	return errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP)
 }

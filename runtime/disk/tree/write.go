@@ -13,7 +13,8 @@ import (
 	"github.com/troupe-sh/troupe/internal/volumetar"
 )
 
-// at calls f with a path to a file that leads through no link, but may end in one.
+// withPath calls f with a path to file whose parent was resolved without symbolic links. file itself may be a
+// link.
 func (t *Tree) at(op, file string, f func(path string) error) error {
 	if !filepath.IsLocal(file) || path.Clean(file) != file {
 		return failed(op, file, unix.EINVAL)
@@ -26,7 +27,7 @@ func (t *Tree) at(op, file string, f func(path string) error) error {
 	return failed(op, file, f(held(dir)+"/"+path.Base(file)))
 }
 
-// Remove removes a file with all that is below it, if it is there.
+// Remove removes file recursively, if it exists.
 func (t *Tree) Remove(file string) error {
 	if err := t.at("remove", file, os.RemoveAll); !Vanished(err) {
 		return err
@@ -34,7 +35,7 @@ func (t *Tree) Remove(file string) error {
 	return nil
 }
 
-// Make makes a file, empty and root's alone, unless it is there.
+// Make creates the file for e, empty and accessible only to root, unless it exists.
 func (t *Tree) Make(e Entry) error {
 	err := t.at("make", e.Path, func(file string) error {
 		switch {
@@ -53,8 +54,8 @@ func (t *Tree) Make(e Entry) error {
 	return err
 }
 
-// Finish gives a file its owner, rights, attributes and time, once nothing more is
-// written to it or in it. It is for trees that no pod uses.
+// Finish sets a file's owner, mode, extended attributes and modification time. Call it after the last write to the
+// file or directory, and only on trees that no pod uses.
 func (t *Tree) Finish(e Entry) error {
 	return t.at("finish", e.Path, func(file string) error {
 		var st unix.Stat_t
@@ -64,7 +65,7 @@ func (t *Tree) Finish(e Entry) error {
 		if st.Mode&unix.S_IFMT != e.Type() {
 			return unix.EEXIST // chmod would follow a link
 		}
-		if err := unix.Lchown(file, int(e.UID), int(e.GID)); err != nil { // first: it takes rights away
+		if err := unix.Lchown(file, int(e.UID), int(e.GID)); err != nil { // first, because chown clears setuid bits and capabilities
 			return err
 		}
 		if err := setAttrs(file, e.Attrs); err != nil {
@@ -114,16 +115,16 @@ const page = 4096
 
 var zeros [page]byte
 
-// WriteSparse writes data where a file has a hole, and leaves it one where data has
-// zeros: a copy must not need more room than what it is of.
+// WriteSparse writes data into a hole of f and skips pages of zeros, so that a copy needs no more space than its
+// source.
 func WriteSparse(f *os.File, data []byte, offset int64) error {
 	return volumetar.WriteSparse(f, data, offset)
 }
 
-// Flush has the kernel begin to write a file out, so that [Tree.Sync] finds little to do.
+// Flush starts the writeback of f, which shortens a later [Tree.Sync].
 func Flush(f *os.File) { _ = unix.SyncFileRange(int(f.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE) }
 
-// Dense tells whether there is data, and [WriteSparse] writes all of it.
+// Dense reports whether data is not empty and has no page of zeros, so that [WriteSparse] writes all of it.
 func Dense(data []byte) bool {
 	for part := range slices.Chunk(data, page) {
 		if bytes.Equal(part, zeros[:len(part)]) {

@@ -9,18 +9,18 @@ import (
 	"k8s.io/kubernetes/pkg/volume/util/hostutil"
 )
 
-// What an agent has in kubelet's directory.
+// The entries that an agent creates in the kubelet directory.
 const (
 	PodsDir     = "pods"
 	PluginsDir  = "plugins"
 	RegistryDir = "plugins_registry"
-	OwnerLink   = "troupe" // to its data directory
+	OwnerLink   = "troupe" // a symbolic link to the agent's data directory
 )
 
-// link leads from the data directory to kubelet's, once that is the agent's.
+// link is the symbolic link from the data directory to the kubelet directory that the agent owns.
 const link = "kubelet"
 
-// DirOf is the directory that an agent has taken; empty: none.
+// DirOf returns the kubelet directory that an agent owns, or "".
 func DirOf(dataDir string) string {
 	dir, _ := os.Readlink(filepath.Join(dataDir, link))
 	if owner, _ := os.Readlink(filepath.Join(dir, OwnerLink)); owner != dataDir {
@@ -29,8 +29,8 @@ func DirOf(dataDir string) string {
 	return dir
 }
 
-// take makes a directory the agent's, unless it is a kubelet's or another agent's: each
-// would unmount the other's volumes.
+// acquireDir makes the agent the owner of dir. It fails if a kubelet or another agent uses dir, because each would
+// unmount the other's volumes.
 func take(dir, dataDir string) error {
 	if DirOf(dataDir) != dir {
 		if pods, _ := os.ReadDir(filepath.Join(dataDir, link, PodsDir)); len(pods) > 0 {
@@ -50,10 +50,10 @@ func take(dir, dataDir string) error {
 			return err
 		}
 	}
-	return hostutil.NewHostUtil().MakeRShared(dir) // drivers mount in their containers, for the whole machine
+	return hostutil.NewHostUtil().MakeRShared(dir) // mounts must propagate from the drivers' containers to the host
 }
 
 func relink(target, name string) error {
-	_ = os.Remove(name) // if it stays, the next call says so
+	_ = os.Remove(name) // Symlink fails if this did
 	return os.Symlink(target, name)
 }

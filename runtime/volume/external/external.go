@@ -21,52 +21,52 @@ import (
 )
 
 const (
-	// Command makes trouped the mounter; its [Settings] follow, in JSON.
+	// Command is the argument with which trouped runs as the mounter. The next argument is [Settings] in JSON.
 	Command = "mounter"
-	// Service is what the mounter serves on its standard input.
+	// Service names the RPC service that the mounter serves on its standard input.
 	Service = "Mounter"
 )
 
-// Settings are the mounter's.
+// Settings configure the mounter.
 type Settings struct {
 	Node   string
-	Dir    string // laid out as kubelet's is, since drivers have to see it at the same path
+	Dir    string // the kubelet directory; drivers expect kubelet's layout and paths
 	RunDir string
 }
 
-// API is the socket at which the mounter asks as this machine.
+// API returns the socket through which the mounter calls the API as this node.
 func (s Settings) API() string { return filepath.Join(s.RunDir, "api") }
 
-// Record is the file in which it keeps a pod.
+// Record returns the file in which the mounter stores a pod and its mounts.
 func (s Settings) Record(uid types.UID) string { return filepath.Join(s.RunDir, string(uid)+".json") }
 
-// Mount is a volume of a pod: a folder or a block device.
+// Mount is a mounted volume of a pod: a directory or a block device.
 type Mount struct {
 	Path     string
 	ReadOnly bool
 }
 
-// Config is what Volumes work with.
+// Config holds the settings and dependencies of [Volumes].
 type Config struct {
 	Settings
 	DataDir string       // the agent's
-	API     http.Handler // answers as to this machine
+	API     http.Handler // serves requests with this node's identity
 	Log     *slog.Logger
 }
 
-// Volumes are those of a machine's pods.
+// Volumes manages the external volumes of a node's pods.
 type Volumes struct {
 	config Config
 	life   context.Context
 
 	mu      sync.Mutex
-	mounter *rpc.Client // nil: it was never needed
+	mounter *rpc.Client // nil until first needed
 }
 
-// New starts nothing. What is started later ends with ctx; the mounts stay.
+// New returns Volumes without starting the mounter. The mounter stops when ctx ends, but its mounts remain.
 func New(ctx context.Context, c Config) *Volumes { return &Volumes{config: c, life: ctx} }
 
-// Expect prepares for a pod if it is a CSI driver.
+// Expect starts the mounter if p mounts the plugin registration directory, as a CSI driver does.
 func (v *Volumes) Expect(p *corev1.Pod) error {
 	for _, vol := range p.Spec.Volumes {
 		if vol.HostPath != nil && filepath.Clean(vol.HostPath.Path) == filepath.Join(v.config.Dir, RegistryDir) {
@@ -91,7 +91,7 @@ func (v *Volumes) TakePodsDir() (string, error) {
 	return filepath.EvalSymlinks(v.PodsDir())
 }
 
-// Mount mounts all volumes of p, by their names.
+// Mount mounts all volumes of p, and returns them by name.
 func (v *Volumes) Mount(ctx context.Context, p *corev1.Pod) (map[string]Mount, error) {
 	var mounts map[string]Mount
 	if err := v.call(ctx, "Mount", p, &mounts); err != nil {
@@ -100,14 +100,14 @@ func (v *Volumes) Mount(ctx context.Context, p *corev1.Pod) (map[string]Mount, e
 	return mounts, nil
 }
 
-// Has tells whether a volume of a pod was asked for since the machine was switched on.
+// Has reports whether the mount of a pod's volume has been requested since boot.
 func (v *Volumes) Has(uid types.UID, name string) bool {
 	var r struct{ Pod corev1.Pod }
 	text, err := os.ReadFile(v.config.Record(uid))
 	return err == nil && json.Unmarshal(text, &r) == nil && slices.ContainsFunc(r.Pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == name })
 }
 
-// Unmount takes a pod's volumes down, if it has any.
+// Unmount unmounts a pod's external volumes, if it has any.
 func (v *Volumes) Unmount(ctx context.Context, uid types.UID) error {
 	_, dirErr := os.Stat(filepath.Join(v.config.DataDir, link, PodsDir, string(uid)))
 	if _, err := os.Stat(v.config.Record(uid)); errors.Is(err, fs.ErrNotExist) && errors.Is(dirErr, fs.ErrNotExist) {
@@ -116,9 +116,9 @@ func (v *Volumes) Unmount(ctx context.Context, uid types.UID) error {
 	return v.call(ctx, "Unmount", uid, new(bool))
 }
 
-// Pods are those that have any.
+// Pods returns the pods that have a directory in the kubelet directory.
 func (v *Volumes) Pods() (uids []types.UID) {
-	entries, _ := os.ReadDir(filepath.Join(v.config.DataDir, link, PodsDir)) // mostly there is none
+	entries, _ := os.ReadDir(filepath.Join(v.config.DataDir, link, PodsDir)) // usually it does not exist
 	for _, e := range entries {
 		uids = append(uids, types.UID(e.Name()))
 	}

@@ -20,9 +20,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const againMax = time.Minute // before a mounter that does not stay is started again
+const againMax = time.Minute // for a mounter that keeps exiting
 
-// running is the mounter, which is started if it has never been.
+// ensureMounter returns the mounter's client, and starts the mounter on first use.
 func (v *Volumes) running() (*rpc.Client, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -69,7 +69,7 @@ func (v *Volumes) supervise(wait func() error) {
 	}
 }
 
-// start starts a mounter, and returns what logs for it until it ends.
+// start starts a mounter. wait forwards its log until it exits.
 func (v *Volumes) start() (wait func() error, err error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -77,7 +77,7 @@ func (v *Volumes) start() (wait func() error, err error) {
 	}
 	ours, theirs := os.NewFile(uintptr(pair[0]), "mounter"), os.NewFile(uintptr(pair[1]), "agent")
 	defer theirs.Close()
-	settings, _ := json.Marshal(v.config.Settings)                                // of texts
+	settings, _ := json.Marshal(v.config.Settings)                                // strings always encode
 	c := exec.CommandContext(v.life, "/proc/self/exe", Command, string(settings)) // this version, whatever was installed since
 	c.Args[0], c.Stdin = "troupe-mounter", theirs
 	said, err := c.StderrPipe()

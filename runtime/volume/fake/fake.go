@@ -20,17 +20,17 @@ import (
 	"github.com/troupe-sh/troupe/runtime/volume"
 )
 
-// Volumes are those of a machine's pods.
+// Volumes fakes the volumes of a node's pods.
 type Volumes struct {
 	machine pod.Machine
 
 	mu     sync.Mutex
-	have   map[types.UID]map[string]string // volume/path → what the file says
+	have   map[types.UID]map[string]string // volume/path → content
 	fail   int
 	setups int
 }
 
-// New returns none yet.
+// New returns an empty Volumes.
 func New(m pod.Machine) *Volumes {
 	return &Volumes{machine: m, have: map[types.UID]map[string]string{}}
 }
@@ -42,26 +42,26 @@ func (v *Volumes) Fail(n int) {
 	v.fail = n
 }
 
-// Put leaves volumes of a pod behind.
+// Put simulates the leftover volumes of a pod.
 func (v *Volumes) Put(uid types.UID) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.have[uid] = map[string]string{}
 }
 
-// Files are those of a pod's volumes, by volume/path; nil if it has no volumes here.
+// Files returns the content of a pod's files by volume/path, or nil if its volumes are not set up.
 func (v *Volumes) Files(uid types.UID) map[string]string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return maps.Clone(v.have[uid])
 }
 
-// File is what a file of a pod's volume says; empty if there is none.
+// File returns the content of a file in a pod's volume, or "" if it does not exist.
 func (v *Volumes) File(uid types.UID, volume, path string) string {
 	return v.Files(uid)[volume+"/"+path]
 }
 
-// Setups counts how often volumes were set up.
+// Setups returns the number of calls of Setup.
 func (v *Volumes) Setups() int {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -76,7 +76,7 @@ func (v *Volumes) call() error {
 	return nil
 }
 
-// Setup is volume's.
+// Setup fakes [volume.Volumes.Setup].
 func (v *Volumes) Setup(_ context.Context, p *corev1.Pod, s api.Sources) (map[string][]container.Mount, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -107,7 +107,7 @@ func (v *Volumes) Setup(_ context.Context, p *corev1.Pod, s api.Sources) (map[st
 	return mounts, nil
 }
 
-// Teardown is volume's.
+// Teardown fakes [volume.Volumes.Teardown].
 func (v *Volumes) Teardown(_ context.Context, uid types.UID) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -118,10 +118,10 @@ func (v *Volumes) Teardown(_ context.Context, uid types.UID) error {
 	return nil
 }
 
-// Again is volume's.
+// Again fakes [volume.Volumes.Again].
 func (v *Volumes) Again(types.UID) (time.Duration, bool) { return 0, false }
 
-// Pods is volume's.
+// Pods fakes [volume.Volumes.Pods].
 func (v *Volumes) Pods(context.Context) ([]types.UID, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -29,7 +29,8 @@ type Volume struct {
 	HostPath bool
 	// DataPath is the mount path in a container that has had time to write data, or "".
 	DataPath string
-	// HostDir is on the file system from which the volume takes space as it fills; nil or "": there is none.
+	// HostDir returns a directory on the file system from which the volume takes space as it fills, or "". It may be
+	// nil.
 	HostDir func() string
 }
 

@@ -25,17 +25,16 @@ import (
 )
 
 const (
-	// patience is how long a call waits. The manager goes on after it, and the pod's
-	// worker asks again.
+	// callTimeout is how long a call waits. The volume manager keeps working after it, and the pod worker retries.
 	patience = 10 * time.Second
-	tick     = 100 * time.Millisecond // the manager's own
-	// refreshEvery so often it looks whether a volume has grown, or is to be published anew.
+	tick     = 100 * time.Millisecond // the volume manager's own polling interval
+	// refreshEvery is how often the manager checks whether a volume must be expanded or republished.
 	refreshEvery = 20 * time.Second
 )
 
-// mounter is what the agent calls.
+// mounter is the RPC service that the agent calls.
 type mounter struct {
-	ctx     context.Context // calls have none
+	ctx     context.Context // net/rpc passes no context
 	host    *host
 	pods    *pods
 	manager volumemanager.VolumeManager
@@ -59,7 +58,7 @@ func (m *mounter) Mount(p *corev1.Pod, mounts *map[string]external.Mount) (err e
 		if v.BlockVolumeMapper != nil {
 			(*mounts)[name] = external.Mount{Path: filepath.Join(v.BlockVolumeMapper.GetPodDeviceMapPath()), ReadOnly: v.ReadOnly}
 		} else if v.Mounter != nil {
-			// A hostPath that is not there kubelet leaves to the runtime.
+			// Create a missing hostPath, which kubelet leaves to the container runtime.
 			if _, err := os.Lstat(v.Mounter.GetPath()); errors.Is(err, fs.ErrNotExist) && !strings.HasPrefix(v.Mounter.GetPath(), m.host.GetPodsDir()) {
 				if err := os.MkdirAll(v.Mounter.GetPath(), 0o755); err != nil {
 					return err
@@ -71,7 +70,7 @@ func (m *mounter) Mount(p *corev1.Pod, mounts *map[string]external.Mount) (err e
 	return m.pods.keep(record{p, *mounts})
 }
 
-// Unmount returns when nothing is left of a pod.
+// Unmount returns when a pod's volumes are unmounted and its directory is removed.
 func (m *mounter) Unmount(uid types.UID, done *bool) error {
 	why := m.pods.drop(uid)
 	if why == nil {
@@ -83,7 +82,7 @@ func (m *mounter) Unmount(uid types.UID, done *bool) error {
 	return why
 }
 
-// clear removes a pod's folder, but no file of a volume: the manager takes those away.
+// removePodDir removes a pod's directory once the manager has unmounted its volumes. It never deletes volume data.
 func (m *mounter) clear(uid types.UID) error {
 	dir := m.host.podDir(uid)
 	mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(dir))
@@ -94,7 +93,7 @@ func (m *mounter) clear(uid types.UID) error {
 		return fmt.Errorf("volumes in %s are not unmounted yet: check that their driver is running, and see the agent's log", dir)
 	}
 	var folders []string
-	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error { // what it misses keeps its folder from going
+	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error { // a missed entry makes the removal of its parent fail
 		if err == nil && (e.IsDir() || e.Name() == "vol_data.json") {
 			folders = append(folders, path)
 		}
@@ -108,8 +107,8 @@ func (m *mounter) clear(uid types.UID) error {
 	return nil
 }
 
-// report says in the Node which volumes must not be detached. The manager mounts none
-// of them before.
+// reportVolumesInUse maintains the Node's status.volumesInUse, which keeps volumes from being detached. The
+// manager mounts an attachable volume only after it has been reported.
 func (m *mounter) report() {
 	said := []corev1.UniqueVolumeName{"nothing yet"}
 	wait.UntilWithContext(m.ctx, func(ctx context.Context) {
@@ -117,7 +116,7 @@ func (m *mounter) report() {
 			return
 		}
 		if inUse := m.manager.GetVolumesInUse(); !slices.Equal(inUse, said) {
-			patch, _ := json.Marshal(map[string]any{ // of texts
+			patch, _ := json.Marshal(map[string]any{ // strings always encode
 				"metadata": map[string]any{"annotations": map[string]string{api.AttachAnnotation: "true"}},
 				"status":   map[string]any{"volumesInUse": inUse},
 			})
@@ -138,7 +137,7 @@ func (m *mounter) refresh() {
 	cancel()
 	wait.Until(func() {
 		for _, p := range m.pods.GetPods() {
-			_ = m.manager.WaitForAttachAndMount(now, p) // the one way to have it read a pod's claims again
+			_ = m.manager.WaitForAttachAndMount(now, p) // the only way to make the manager reread a pod's PVCs
 		}
 	}, refreshEvery, m.ctx.Done())
 }

@@ -25,9 +25,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/volume/external"
 )
 
-// host is what the plugins take for kubelet.
+// host takes kubelet's role for the volume plugins.
 type host struct {
-	// Nil: the other methods are for Secrets, ConfigMaps and emptyDir, whose plugins are not here.
+	// Both interfaces are nil. Only the secret, configMap and emptyDir plugins, which are not loaded, would call the
+	// missing methods.
 	volume.VolumeHost
 	volume.KubeletVolumeHost
 
@@ -37,7 +38,7 @@ type host struct {
 	tokens     *token.Manager
 	mounter    mount.Interface
 	events     events
-	registered chan struct{} // there is a CSINode
+	registered chan struct{} // closed once the CSINode exists
 
 	mu   sync.Mutex
 	own  *corev1.Node
@@ -46,8 +47,8 @@ type host struct {
 
 func (h *host) podDir(uid types.UID) string { return filepath.Join(h.GetPodsDir(), string(uid)) }
 
-// node is this machine's, about as it is now: while a volume is attached, the manager asks
-// ten times a second.
+// node returns the local Node, cached for a second: the manager polls it ten times a second while a volume
+// attaches.
 func (h *host) node() (*corev1.Node, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -157,7 +158,7 @@ func (h *host) WaitForCacheSync() error {
 
 // SetKubeletError implements [volume.KubeletVolumeHost].
 func (h *host) SetKubeletError(err error) {
-	if err == nil { // said once
+	if err == nil { // happens only once
 		close(h.registered)
 	}
 }

@@ -37,7 +37,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/volume/external"
 )
 
-// Serve answers the agent at the other end of conn until that is gone.
+// Serve handles the agent's calls on conn until the agent disconnects.
 func Serve(ctx context.Context, s external.Settings, conn io.ReadWriteCloser) error {
 	client, err := kubernetes.NewForConfig(&rest.Config{Host: "http://troupe", QPS: 50, Burst: 100, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", s.API())
@@ -82,7 +82,7 @@ func Serve(ctx context.Context, s external.Settings, conn io.ReadWriteCloser) er
 	return nil
 }
 
-// ending says at once when the agent is gone: the next one starts another mounter.
+// agentConn calls cancel as soon as the agent disconnects, because the next agent starts its own mounter.
 type ending struct {
 	io.ReadWriteCloser
 	end func()

@@ -16,8 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/volume/external"
 )
 
-// pods are those that want volumes. They are kept in files for as long as mounts last:
-// a manager that starts unmounts whatever no pod wants.
+// pods is the set of pods that need volumes. It is stored in files that last as long as the mounts, because a
+// restarted volume manager unmounts every volume that no pod needs.
 type pods struct {
 	settings external.Settings
 
@@ -48,7 +48,7 @@ func openPods(s external.Settings) (*pods, error) {
 	return p, err
 }
 
-// want returns what a pod has been given so far.
+// add records that pod needs its volumes, and returns those that are already mounted.
 func (p *pods) want(pod *corev1.Pod) (map[string]external.Mount, error) {
 	p.mu.Lock()
 	r := p.all[pod.UID]
@@ -111,7 +111,7 @@ func (p *pods) ShouldPodContainersBeTerminating(uid types.UID) bool {
 	return p.ShouldPodRuntimeBeRemoved(uid)
 }
 
-// events keeps the last warning about each pod, of which its worker makes an event.
+// events keeps the last warning about each pod, which the pod worker turns into an Event.
 type events struct{ pods *pods }
 
 // Event implements record.EventRecorder.

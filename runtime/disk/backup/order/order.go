@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-// Verb is what is to be done.
+// Verb is the operation of an [Order].
 type Verb string
 
 // The verbs.
@@ -31,13 +31,13 @@ var (
 	ErrNotWritable = errors.New("it is not writable (add --read-only to use it only for restores)")
 )
 
-// Order is one piece of work. When standard input ends, so does the work.
+// Order is a request to troupe-backup. Closing standard input cancels it.
 type Order struct {
 	Verb    Verb
 	Key     string
-	URL     string           // of a folder, by WebDAV
-	Bucket  *messages.Bucket // instead
-	Private string           // an empty folder in memory
+	URL     string           // of a directory that is served by WebDAV
+	Bucket  *messages.Bucket // the alternative to URL
+	Private string           // an empty in-memory directory for Kopia's configuration
 
 	Root        string   // the prefix of the location in Bucket
 	Initialized bool     // the location must hold backups
@@ -55,19 +55,19 @@ type Order struct {
 	Images              string // of a state backup: the ID of the backup of its cluster images
 }
 
-// Report is a question, which is answered by true, or the last word.
+// Report is the final result, or a Pause or Resume request, which the agent confirms by sending true.
 type Report struct {
-	Pause  bool // are the pods paused?
-	Resume bool // they may go on: were they paused all the while?
+	Pause  bool // pause the pods
+	Resume bool // resume the pods, and confirm that they stayed paused until now
 
 	Warning string
 	Error   string
-	Backups []Backup // all there are, or the one that was written or read
+	Backups []Backup // all backups, or the one that was written or restored
 	Sent    int64
 	Created bool // Verify found an empty location
 }
 
-// Backup is a volume's files at one moment.
+// Backup describes a point-in-time copy of a volume.
 type Backup struct {
 	ID           string
 	Volume, Disk string

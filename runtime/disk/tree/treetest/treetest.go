@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Stir makes so many changes in dir. The names are few, so that one kind of file often
-// takes the place of another; what cannot be done is left undone.
+// Stir attempts that many random changes in dir, and ignores failures. It uses few names, so files are often
+// replaced by files of another type.
 func Stir(r *rand.Rand, dir string, changes int) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -77,7 +77,7 @@ func scribble(r *rand.Rand, f *os.File) {
 	}
 }
 
-// Describe is all that a copy of dir has to have, a line for each file.
+// Describe returns one line per file in dir, with everything that a copy must preserve.
 func Describe(t testing.TB, dir string) string {
 	t.Helper()
 	var all strings.Builder
@@ -106,8 +106,8 @@ func Describe(t testing.TB, dir string) string {
 	return all.String()
 }
 
-// Dir is an empty folder on an ext4 of its own, which is synced without waiting for what
-// other tests write.
+// Dir returns an empty directory on a dedicated ext4 file system, so that syncing it does not wait for other
+// tests' writes.
 func Dir(t testing.TB) string {
 	t.Helper()
 	dir := t.TempDir()
