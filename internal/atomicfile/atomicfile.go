@@ -17,7 +17,7 @@ import (
 // killed; a power failure may lose both. There must be no concurrent writer. On a full disk, Write overwrites the
 // file in place if text fits into its allocated blocks.
 func Write(path string, text []byte, mode os.FileMode) error {
-	return orOverwrite(path, text, replace(path, text, mode, func(*os.File) error { return nil }))
+	return overwriteIfFull(path, text, replace(path, text, mode, func(*os.File) error { return nil }))
 }
 
 // WriteSync is a durable [Write], for files that a node needs to start. A power failure can lose the content only
@@ -30,17 +30,17 @@ func WriteSync(path string, text []byte, mode os.FileMode) error {
 	if err == nil {
 		return SyncDir(filepath.Dir(path))
 	}
-	return orOverwrite(path, text, err)
+	return overwriteIfFull(path, text, err)
 }
 
 // replace writes a temporary file, calls flush on it and renames it to path.
-func replace(path string, text []byte, mode os.FileMode, settle func(*os.File) error) error {
+func replace(path string, text []byte, mode os.FileMode, flush func(*os.File) error) error {
 	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode)
 	if err != nil {
 		return err
 	}
 	_, err = f.Write(text)
-	if err = errors.Join(err, f.Chmod(mode), settle(f), f.Close()); err == nil {
+	if err = errors.Join(err, f.Chmod(mode), flush(f), f.Close()); err == nil {
 		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {
@@ -59,7 +59,7 @@ func SyncDir(name string) error {
 }
 
 // overwriteIfFull overwrites the file in place if err means that the disk is full. Otherwise it returns err.
-func orOverwrite(path string, text []byte, err error) error {
+func overwriteIfFull(path string, text []byte, err error) error {
 	if !errors.Is(err, unix.ENOSPC) && !errors.Is(err, unix.EDQUOT) {
 		return err
 	}
@@ -80,14 +80,14 @@ func overwrite(path string, text []byte) error {
 		return err
 	}
 	defer f.Close()
-	var has unix.Stat_t
-	if err := unix.Fstat(int(f.Fd()), &has); err != nil {
+	var stat unix.Stat_t
+	if err := unix.Fstat(int(f.Fd()), &stat); err != nil {
 		return err
 	}
-	if room := has.Blocks * 512; int64(len(text)) > room {
-		return fmt.Errorf("%s has %d bytes allocated, but %d are needed", path, room, len(text))
+	if allocated := stat.Blocks * 512; int64(len(text)) > allocated {
+		return fmt.Errorf("%s has %d bytes allocated, but %d are needed", path, allocated, len(text))
 	}
-	blank := bytes.Repeat([]byte("\n"), max(int(has.Size)-len(text), 0))
+	blank := bytes.Repeat([]byte("\n"), max(int(stat.Size)-len(text), 0))
 	if _, err := f.WriteAt(append(bytes.Clone(text), blank...), 0); err != nil {
 		return err
 	}

@@ -43,7 +43,7 @@ func onAFullDisk(t *testing.T, write func(path string, text []byte, mode os.File
 		t.Fatal(err)
 	}
 	if info, err := os.Stat(file); err != nil || info.Mode() != 0o640 {
-		t.Errorf("%v, %v", info, err)
+		t.Errorf("Stat = %v, %v; want mode 0640", info, err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "big"), make([]byte, 2<<20), 0o600); !errors.Is(err, unix.ENOSPC) {
 		t.Fatal(err)
@@ -55,11 +55,11 @@ func onAFullDisk(t *testing.T, write func(path string, text []byte, mode os.File
 		holds(text)
 	}
 	if err := write(file, bytes.Repeat([]byte("long "), 2000), 0o640); !errors.Is(err, unix.ENOSPC) {
-		t.Errorf("more than it has room for: %v", err)
+		t.Errorf("content beyond the allocated blocks: got %v, want ENOSPC", err)
 	}
 	holds("short")
 	if err := write(filepath.Join(dir, "another"), []byte("new"), 0o640); !errors.Is(err, unix.ENOSPC) || errors.Is(err, os.ErrNotExist) {
-		t.Errorf("one that is not there yet: %v", err)
+		t.Errorf("new file: got %v, want only ENOSPC", err)
 	}
 	holds("short")
 }

@@ -17,10 +17,10 @@ import (
 
 // Config returns a client-go configuration whose requests go to handler, authenticated as identity. The handler is
 // looked up for each request, so clients can be created before it exists.
-func Config(handler func() http.Handler, who user.Info, name string) *rest.Config {
+func Config(handler func() http.Handler, identity user.Info, name string) *rest.Config {
 	return &rest.Config{
 		Host:          "http://localhost",
-		Transport:     transport{handler, who},
+		Transport:     transport{handler, identity},
 		UserAgent:     name,
 		QPS:           -1, // rate limits are only for external clients
 		ContentConfig: rest.ContentConfig{ContentType: runtime.ContentTypeProtobuf, AcceptContentTypes: runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON},
@@ -28,14 +28,14 @@ func Config(handler func() http.Handler, who user.Info, name string) *rest.Confi
 }
 
 type transport struct {
-	handler func() http.Handler
-	who     user.Info
+	handler  func() http.Handler
+	identity user.Info
 }
 
 // RoundTrip implements [http.RoundTripper].
 func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancel(r.Context())
-	in := r.Clone(request.WithUser(ctx, t.who))
+	in := r.Clone(request.WithUser(ctx, t.identity))
 	in.RequestURI, in.RemoteAddr = r.URL.RequestURI(), "127.0.0.1:0"
 	if in.Body == nil {
 		in.Body = http.NoBody

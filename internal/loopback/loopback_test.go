@@ -24,7 +24,7 @@ func ask(ctx context.Context, t *testing.T, h http.HandlerFunc) (*http.Response,
 	return c.Transport.RoundTrip(r)
 }
 
-func TestAnAnswerIsWhatTheHandlerGives(t *testing.T) {
+func TestRoundTripReturnsTheHandlersResponse(t *testing.T) {
 	resp, err := ask(t.Context(), t, func(w http.ResponseWriter, r *http.Request) {
 		who, _ := request.UserFrom(r.Context())
 		asked, _ := io.ReadAll(r.Body)
@@ -39,11 +39,11 @@ func TestAnAnswerIsWhatTheHandlerGives(t *testing.T) {
 	defer resp.Body.Close()
 	got, err := io.ReadAll(resp.Body)
 	if err != nil || resp.StatusCode != http.StatusTeapot || resp.Header.Get("X") != "y" || string(got) != "me /a?b=c question" {
-		t.Errorf("%d %v %q %v", resp.StatusCode, resp.Header, got, err)
+		t.Errorf("got status %d, header %v, body %q, error %v; want the handler's response", resp.StatusCode, resp.Header, got, err)
 	}
 }
 
-func TestAnAnswerThatIsBrokenOffIsNoWholeOne(t *testing.T) {
+func TestAbortedResponseIsUnexpectedEOF(t *testing.T) {
 	resp, err := ask(t.Context(), t, func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, "half")
 		panic(http.ErrAbortHandler)
@@ -53,11 +53,11 @@ func TestAnAnswerThatIsBrokenOffIsNoWholeOne(t *testing.T) {
 	}
 	defer resp.Body.Close()
 	if got, err := io.ReadAll(resp.Body); string(got) != "half" || !errors.Is(err, io.ErrUnexpectedEOF) {
-		t.Errorf("%q %v", got, err)
+		t.Errorf("read %q, %v; want the partial body and ErrUnexpectedEOF", got, err)
 	}
 }
 
-func TestAHandlerEndsWithItsReader(t *testing.T) {
+func TestClientCancelsTheHandler(t *testing.T) {
 	ended := make(chan struct{})
 	resp, err := ask(t.Context(), t, func(w http.ResponseWriter, r *http.Request) {
 		defer close(ended)
@@ -78,7 +78,7 @@ func TestAHandlerEndsWithItsReader(t *testing.T) {
 		<-r.Context().Done()
 		<-r.Context().Done()
 	}); err != nil && !errors.Is(err, context.Canceled) {
-		t.Errorf("a question that was taken back: %v", err)
+		t.Errorf("canceled request: got %v, want context.Canceled", err)
 	}
 	<-ended
 }

@@ -27,7 +27,7 @@ func TestSettingsAreReadAsWritten(t *testing.T) {
 	}
 }
 
-func TestAProcessThatIsNoAgentIsNotTakenForOne(t *testing.T) {
+func TestPIDIgnoresOtherPrograms(t *testing.T) {
 	d := place.Dirs{Run: filepath.Join(t.TempDir(), "run")}
 	if pid, err := d.PID(); pid != 0 || err != nil {
 		t.Fatalf("PID without a file: %d, %v", pid, err)
@@ -50,9 +50,8 @@ func TestAProcessThatIsNoAgentIsNotTakenForOne(t *testing.T) {
 	}
 }
 
-// TestAProcessIDThatAnotherAgentHasByNow: the file of an agent that was killed
-// may name the process of another one.
-func TestAProcessIDThatAnotherAgentHasByNow(t *testing.T) {
+// The PID file of a killed agent may contain a process ID that another agent has reused.
+func TestPIDIgnoresAReusedProcessID(t *testing.T) {
 	if err := os.WriteFile("/proc/self/comm", []byte("trouped"), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -72,11 +71,11 @@ func TestAProcessIDThatAnotherAgentHasByNow(t *testing.T) {
 		t.Errorf("the file that is held: %d, %v", pid, err)
 	}
 	if pid, err := others.PID(); pid != 0 || err != nil {
-		t.Errorf("the file that nobody holds: %d, %v", pid, err)
+		t.Errorf("unlocked file: PID = %d, %v; want 0", pid, err)
 	}
 }
 
-func TestWhoLooksForAnAgentIsInNoAgentsWay(t *testing.T) {
+func TestTakenDoesNotInterfereWithLock(t *testing.T) {
 	d := place.Dirs{Data: t.TempDir(), Run: t.TempDir()}
 	if taken, err := d.Taken(); taken || err != nil {
 		t.Errorf("no agent: %v, %v", taken, err)
@@ -107,7 +106,7 @@ func TestWhoLooksForAnAgentIsInNoAgentsWay(t *testing.T) {
 			t.Errorf("an agent: %v, %v", taken, err)
 		}
 		if _, err := d.Lock(); !errors.Is(err, place.ErrTaken) {
-			t.Errorf("a second one: %v", err)
+			t.Errorf("second Lock: got %v, want ErrTaken", err)
 		}
 		unlock()
 	}
@@ -117,7 +116,7 @@ func TestWhoLooksForAnAgentIsInNoAgentsWay(t *testing.T) {
 
 // TakePID never removes the file of a concurrently starting agent without returning
 // that agent's process ID.
-func TestTheFileOfAnAgentThatComesUpMeanwhile(t *testing.T) {
+func TestTakePIDSeesAConcurrentlyStartingAgent(t *testing.T) {
 	if err := os.WriteFile("/proc/self/comm", []byte("trouped"), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -148,13 +147,13 @@ func TestTheFileOfAnAgentThatComesUpMeanwhile(t *testing.T) {
 			seen = seen || pid == os.Getpid()
 		}
 		if !seen {
-			t.Fatal("its file was taken away, and nobody saw it")
+			t.Fatal("TakePID removed the file without returning its PID")
 		}
 		forget()
 	}
 }
 
-func TestDirectoriesAreTheAgentsOwn(t *testing.T) {
+func TestResolveRequiresDedicatedDirectories(t *testing.T) {
 	dir := t.TempDir()
 	link := filepath.Join(dir, "link")
 	if err := os.Symlink(dir, link); err != nil {
@@ -187,14 +186,14 @@ func TestDirectoriesAreTheAgentsOwn(t *testing.T) {
 	}
 }
 
-func TestAgentsAreNamedByTheirData(t *testing.T) {
+func TestNameIsUniquePerDataDirectory(t *testing.T) {
 	a, b := place.Dirs{Data: "/var/lib/a"}, place.Dirs{Data: "/var/lib/b"}
 	if own := (place.Dirs{Data: place.DataDir}); own.Name() != "troupe" || a.Name() == b.Name() || a.Name() == own.Name() {
 		t.Errorf("names %s, %s, %s", own.Name(), a.Name(), b.Name())
 	}
 }
 
-func TestADirectoryWithOthersThingsIsRefused(t *testing.T) {
+func TestOwnRejectsUnrelatedFiles(t *testing.T) {
 	dir := t.TempDir()
 	put := func(path string) {
 		t.Helper()
@@ -206,7 +205,7 @@ func TestADirectoryWithOthersThingsIsRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	put("begun/trouped.log") // and nothing else: a start that failed
+	put("begun/trouped.log") // the leftovers of a failed start
 	put("begun/trouped.log.1")
 	put("begun/lock")
 	put("begun/journal/raft.db")
@@ -224,7 +223,7 @@ func TestADirectoryWithOthersThingsIsRefused(t *testing.T) {
 	} {
 		err := d.Own()
 		if holds == "" && err != nil || holds != "" && (err == nil || !strings.Contains(err.Error(), holds) || !strings.Contains(err.Error(), "thesis.txt")) {
-			t.Errorf("%+v: %v", d, err)
+			t.Errorf("Own of %+v: unexpected result %v", d, err)
 		}
 	}
 	for file, own := range map[string]bool{"kept/volumes/pvc-1/image": true, "mounted/volumes/lost+found/1": true, "library/volumes/first.txt": false} {
@@ -245,7 +244,7 @@ func TestADirectoryWithOthersThingsIsRefused(t *testing.T) {
 	if err := known.Write(place.Settings{RunDir: known.Run}); err != nil {
 		t.Fatal(err)
 	}
-	put("begun/note.txt") // later, beside the agent's
+	put("begun/note.txt") // added after the agent's first start
 	put("left/note.txt")
 	if err := known.Own(); err != nil {
 		t.Errorf("an agent that was there before: %v", err)

@@ -12,7 +12,7 @@ import (
 )
 
 // Another user's owner file is rejected, because it selects the directories to delete.
-func TestTheWordOfAnotherUserDoesNotCount(t *testing.T) {
+func TestAnotherUsersOwnerFileIsRejected(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Fatal("run it as root: it gives a file to another user")
 	}

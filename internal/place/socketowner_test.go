@@ -13,7 +13,7 @@ import (
 
 // An agent is found through its socket's owner file, or through the settings in its
 // data directory.
-func TestAnAgentIsFoundByWhatIsSaidOfIt(t *testing.T) {
+func TestFindBySocketOrDirectories(t *testing.T) {
 	dir := t.TempDir()
 	agent := func(name, socket string) place.Dirs {
 		t.Helper()
@@ -40,7 +40,7 @@ func TestAnAgentIsFoundByWhatIsSaidOfIt(t *testing.T) {
 	defer silent.Close()
 
 	for name, c := range map[string]struct {
-		said   place.Dirs
+		given  place.Dirs
 		socket string
 		want   place.Dirs
 		at     string
@@ -50,19 +50,19 @@ func TestAnAgentIsFoundByWhatIsSaidOfIt(t *testing.T) {
 		"by its socket":                      {socket: a.Socket(), want: a, at: a.Socket()},
 		"by a socket elsewhere":              {socket: filepath.Join(dir, "sockets", "b"), want: b, at: filepath.Join(dir, "sockets", "b")},
 		"by another path to it":              {socket: filepath.Join(link, "b"), want: b, at: filepath.Join(link, "b")},
-		"by its data":                        {said: place.Dirs{Data: b.Data}, want: b, at: filepath.Join(dir, "sockets", "b")},
-		"by its run directory":               {said: place.Dirs{Run: a.Run}, want: a, at: a.Socket()},
-		"by all":                             {said: a, socket: a.Socket(), want: a, at: a.Socket()},
-		"an old one by its directories":      {said: old, want: old, at: old.Socket()},
-		"an old one with a socket elsewhere": {said: old, socket: dir + "/x", want: old, at: dir + "/x"},
-		"socket and data of two":             {said: place.Dirs{Data: a.Data}, socket: filepath.Join(dir, "sockets", "b"), wrong: b.Data + ", not " + a.Data},
-		"socket and run directory of two":    {said: place.Dirs{Run: b.Run}, socket: a.Socket(), wrong: a.Run + ", not " + b.Run},
-		"data and run directory of two":      {said: place.Dirs{Data: b.Data, Run: a.Run}, wrong: a.Data + ", not " + b.Data},
-		"a socket that is not its own":       {said: b, socket: dir + "/x", wrong: "listens at " + dir + "/sockets/b, not at " + dir + "/x", unsure: true},
+		"by its data":                        {given: place.Dirs{Data: b.Data}, want: b, at: filepath.Join(dir, "sockets", "b")},
+		"by its run directory":               {given: place.Dirs{Run: a.Run}, want: a, at: a.Socket()},
+		"by all":                             {given: a, socket: a.Socket(), want: a, at: a.Socket()},
+		"an old one by its directories":      {given: old, want: old, at: old.Socket()},
+		"an old one with a socket elsewhere": {given: old, socket: dir + "/x", want: old, at: dir + "/x"},
+		"socket and data of two":             {given: place.Dirs{Data: a.Data}, socket: filepath.Join(dir, "sockets", "b"), wrong: b.Data + ", not " + a.Data},
+		"socket and run directory of two":    {given: place.Dirs{Run: b.Run}, socket: a.Socket(), wrong: a.Run + ", not " + b.Run},
+		"data and run directory of two":      {given: place.Dirs{Data: b.Data, Run: a.Run}, wrong: a.Data + ", not " + b.Data},
+		"a socket that is not its own":       {given: b, socket: dir + "/x", wrong: "listens at " + dir + "/sockets/b, not at " + dir + "/x", unsure: true},
 		"a socket of nobody":                 {socket: dir + "/x", wrong: "cannot determine whether the socket " + dir + "/x belongs to", unsure: true},
-		"a socket of somebody else":          {said: old, socket: dir + "/silent", wrong: "listens at " + dir + "/silent", unsure: true},
+		"a socket of somebody else":          {given: old, socket: dir + "/silent", wrong: "listens at " + dir + "/silent", unsure: true},
 	} {
-		got, at, err := place.Find(c.said, c.socket)
+		got, at, err := place.Find(c.given, c.socket)
 		if c.wrong == "" && (err != nil || got != c.want || at != c.at) {
 			t.Errorf("%s: %+v at %s, %v; want %+v at %s", name, got, at, err, c.want, c.at)
 		}
@@ -75,12 +75,12 @@ func TestAnAgentIsFoundByWhatIsSaidOfIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, known, err := place.At(filepath.Join(dir, "sockets", "b")); got != b || !known || err != nil {
-		t.Errorf("what another left: %+v, %v, %v", got, known, err)
+		t.Errorf("Forget changed another agent's owner file: %+v, %v, %v", got, known, err)
 	}
 	if err := b.Forget(filepath.Join(dir, "sockets", "b")); err != nil {
 		t.Fatal(err)
 	}
 	if left, err := os.ReadDir(filepath.Join(dir, "sockets")); len(left) > 0 || err != nil {
-		t.Errorf("left of an agent that is no more: %v, %v", left, err)
+		t.Errorf("files left after Forget: %v, %v", left, err)
 	}
 }

@@ -27,16 +27,16 @@ func provide() bool {
 }
 
 var (
-	making sync.Mutex
-	now    atomic.Pointer[Meter] // the Meter of the running call of Of
+	creating sync.Mutex
+	current  atomic.Pointer[Meter] // the Meter of the running call of Of
 )
 
 // Of calls f, and attaches m to the named queues that f creates.
 func Of(m Meter, f func()) {
-	making.Lock()
-	defer making.Unlock()
-	now.Store(&m)
-	defer now.Store(nil)
+	creating.Lock()
+	defer creating.Unlock()
+	current.Store(&m)
+	defer current.Store(nil)
 	f()
 }
 
@@ -44,12 +44,12 @@ func Of(m Meter, f func()) {
 type provider struct{}
 
 // noopMetric discards its values.
-type unheard struct{}
+type noopMetric struct{}
 
-func (unheard) Inc()            {}
-func (unheard) Dec()            {}
-func (unheard) Set(float64)     {}
-func (unheard) Observe(float64) {}
+func (noopMetric) Inc()            {}
+func (noopMetric) Dec()            {}
+func (noopMetric) Set(float64)     {}
+func (noopMetric) Observe(float64) {}
 
 type depth struct{ Meter }
 
@@ -61,32 +61,32 @@ type observed func(time.Duration)
 func (o observed) Observe(seconds float64) { o(time.Duration(seconds * float64(time.Second))) }
 
 func (provider) NewDepthMetric(string) workqueue.GaugeMetric {
-	if m := now.Load(); m != nil {
+	if m := current.Load(); m != nil {
 		return depth{*m}
 	}
-	return unheard{}
+	return noopMetric{}
 }
 
 func (provider) NewLatencyMetric(string) workqueue.HistogramMetric {
-	if m := now.Load(); m != nil {
+	if m := current.Load(); m != nil {
 		return observed((*m).Waited)
 	}
-	return unheard{}
+	return noopMetric{}
 }
 
 func (provider) NewWorkDurationMetric(string) workqueue.HistogramMetric {
-	if m := now.Load(); m != nil {
+	if m := current.Load(); m != nil {
 		return observed((*m).Handled)
 	}
-	return unheard{}
+	return noopMetric{}
 }
 
-func (provider) NewAddsMetric(string) workqueue.CounterMetric    { return unheard{} }
-func (provider) NewRetriesMetric(string) workqueue.CounterMetric { return unheard{} }
+func (provider) NewAddsMetric(string) workqueue.CounterMetric    { return noopMetric{} }
+func (provider) NewRetriesMetric(string) workqueue.CounterMetric { return noopMetric{} }
 func (provider) NewUnfinishedWorkSecondsMetric(string) workqueue.SettableGaugeMetric {
-	return unheard{}
+	return noopMetric{}
 }
 
 func (provider) NewLongestRunningProcessorSecondsMetric(string) workqueue.SettableGaugeMetric {
-	return unheard{}
+	return noopMetric{}
 }

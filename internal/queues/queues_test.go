@@ -17,7 +17,7 @@ func (m *meter) Taken()                { m.waiting-- }
 func (m *meter) Waited(time.Duration)  { m.waited++ }
 func (m *meter) Handled(time.Duration) { m.handled++ }
 
-func TestWhoMakesAQueueHearsOfIt(t *testing.T) {
+func TestMeterObservesOnlyItsOwnQueues(t *testing.T) {
 	made := func() workqueue.TypedInterface[string] {
 		return workqueue.NewTypedWithConfig(workqueue.TypedQueueConfig[string]{Name: "jobs"})
 	}
@@ -34,6 +34,6 @@ func TestWhoMakesAQueueHearsOfIt(t *testing.T) {
 		q.Done(item)
 	}
 	if m != (meter{waiting: 1, waited: 1, handled: 1}) {
-		t.Errorf("%+v", m)
+		t.Errorf("meter = %+v, want 1 for each count", m)
 	}
 }

@@ -7,10 +7,10 @@ import (
 )
 
 const (
-	kept     = 20000 // a few hundred bytes each
-	perTime  = 20    // rate limit of Begin and Spare
-	atMost   = 200   // burst of that limit
-	fewSpans = 64   
+	maxSpans        = 20000 // a few hundred bytes each
+	tracesPerSecond = 20    // rate limit of Begin and Spare
+	traceBurst      = 200   // burst of that limit
+	initialSpans    = 64
 )
 
 // Recorder keeps an agent's most recent spans, and passes each to an optional exporter. A nil Recorder records
@@ -28,7 +28,7 @@ type Recorder struct {
 
 // New returns a Recorder. export may be nil, and must not block.
 func New(now func() time.Time, export func(Span)) *Recorder {
-	return &Recorder{now: now, export: export, budget: atMost, since: now(), spans: make([]Span, 0, fewSpans)}
+	return &Recorder{now: now, export: export, budget: traceBurst, since: now(), spans: make([]Span, 0, initialSpans)}
 }
 
 // Begin starts a trace and returns the context of its first span. Above the rate limit it returns the zero
@@ -36,7 +36,7 @@ func New(now func() time.Time, export func(Span)) *Recorder {
 func (r *Recorder) Begin() Context { return r.begin(1) }
 
 // Spare is Begin for background work. It leaves half of the burst for clients' requests.
-func (r *Recorder) Spare() Context { return r.begin(atMost / 2) }
+func (r *Recorder) Spare() Context { return r.begin(traceBurst / 2) }
 
 func (r *Recorder) begin(least float64) Context {
 	if r == nil {
@@ -45,7 +45,7 @@ func (r *Recorder) begin(least float64) Context {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.now()
-	r.budget, r.since = min(atMost, r.budget+now.Sub(r.since).Seconds()*perTime), now
+	r.budget, r.since = min(traceBurst, r.budget+now.Sub(r.since).Seconds()*tracesPerSecond), now
 	if r.budget < least {
 		return Context{}
 	}
@@ -59,11 +59,11 @@ func (r *Recorder) Add(s Span) {
 		return
 	}
 	r.mu.Lock()
-	if len(r.spans) < kept {
+	if len(r.spans) < maxSpans {
 		r.spans = append(r.spans, s)
 	} else {
 		r.spans[r.next] = s
-		r.next = (r.next + 1) % kept
+		r.next = (r.next + 1) % maxSpans
 	}
 	r.mu.Unlock()
 	if r.export != nil {

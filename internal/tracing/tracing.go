@@ -24,20 +24,20 @@ func (c Context) Traced() bool { return c.Trace != [16]byte{} }
 // Next returns the context of a new span in c's trace.
 func (c Context) Next() Context {
 	if c.Traced() {
-		fill(c.Span[:])
+		randomizeID(c.Span[:])
 	}
 	return c
 }
 
 // Begin returns the context of the first span of a new trace.
 func Begin() (c Context) {
-	fill(c.Trace[:])
-	fill(c.Span[:])
+	randomizeID(c.Trace[:])
+	randomizeID(c.Span[:])
 	return c
 }
 
 // randomizeID fills id with a random value other than zero, which means no ID.
-func fill(id []byte) {
+func randomizeID(id []byte) {
 	for i := 0; i < len(id); i += 8 {
 		n := rand.Uint64() | 1
 		for j := range 8 {

@@ -8,13 +8,13 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
-func TestHeadersOfTheStandard(t *testing.T) {
+func TestTraceparentHeaders(t *testing.T) {
 	const header = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 	c, sampled := tracing.FromHeader(header)
 	if !sampled || c.Header() != header || tracing.FromBinary(c.Binary()) != c {
-		t.Errorf("%s, %v", c.Header(), sampled)
+		t.Errorf("the header does not round-trip: got %s, sampled %v", c.Header(), sampled)
 	}
-	// A later version may say more.
+	// A later version may have more fields.
 	if c, sampled := tracing.FromHeader("01-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00-more"); !c.Traced() || sampled {
 		t.Errorf("later version: %v, %v", c, sampled)
 	}
@@ -28,7 +28,7 @@ func TestHeadersOfTheStandard(t *testing.T) {
 		}
 	}
 	if none := (tracing.Context{}); none.Header() != "" || none.Binary() != "" || none.Next().Traced() || tracing.FromBinary("x").Traced() {
-		t.Error("what is not traced has a context")
+		t.Error("an untraced context does not stay zero")
 	}
 }
 

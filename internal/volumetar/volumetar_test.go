@@ -92,7 +92,7 @@ func TestTextACLs(t *testing.T) {
 		var warnings Warnings
 		all, err := readAll(bytes.NewReader(archiveOf(t, tar.Header{Name: "a", PAXRecords: map[string]string{"SCHILY.acl.access": text}})), &warnings)
 		if err != nil || all[0].Attrs[AccessACL] != want || (want == "") != (len(warnings.Lines()) == 1) {
-			t.Errorf("%q: %v, %q, %q", text, err, all[0].Attrs, warnings.Lines())
+			t.Errorf("ACL %q: got error %v, attributes %q, warnings %q", text, err, all[0].Attrs, warnings.Lines())
 		}
 	}
 }

@@ -49,7 +49,7 @@ func TestLoadFirst(t *testing.T) {
 	}
 	l, err := cni.LoadFirst(dir)
 	if err != nil || l.Name != "a" || l.Version != "1.0.0" || !l.Uses("ptp") || l.Uses("bridge") || !l.Declares(cni.PortMappings) || l.Declares("dns") {
-		t.Errorf("%+v, %v", l, err)
+		t.Errorf("LoadFirst = %+v, %v; want network a with ptp and portmap", l, err)
 	}
 	if _, err := cni.Load(dir); err == nil || !strings.Contains(err.Error(), "not a regular file") {
 		t.Errorf("a directory: %v", err)

@@ -20,7 +20,7 @@ import (
 
 const cards = "example.com/card"
 
-// plugin has the cards a to c and a broken one, and prefers the last that it is shown.
+// plugin has the healthy devices a to c and an unhealthy one. It prefers the last available device.
 type plugin struct {
 	pluginapi.UnimplementedDevicePluginServer
 	prepared atomic.Int32
@@ -90,7 +90,7 @@ func (p *plugin) start(t *testing.T, at *devices.Plugins, dir string) (stop func
 	return s.Stop
 }
 
-func TestWhoGetsWhich(t *testing.T) {
+func TestDeviceAssignment(t *testing.T) {
 	dir, theirs := t.TempDir(), &plugin{}
 	p := open(t, dir)
 	gets := func(pod, name string, n int64, want string) {
@@ -121,11 +121,11 @@ func TestWhoGetsWhich(t *testing.T) {
 	must(t, p.Release("p"))
 	gets("r", "one", 2, "=bc")
 	if n := theirs.prepared.Load(); n != 6 {
-		t.Errorf("%d starts were prepared", n)
+		t.Errorf("%d calls of PreStartContainer, want 6", n)
 	}
 }
 
-func TestWhoIsRefused(t *testing.T) {
+func TestInvalidRegistrationsAreRejected(t *testing.T) {
 	p := open(t, t.TempDir())
 	for want, r := range map[string]*pluginapi.RegisterRequest{
 		"use v1beta1":         {Version: "v0", ResourceName: cards, Endpoint: "e"},
@@ -133,7 +133,7 @@ func TestWhoIsRefused(t *testing.T) {
 		"must be a socket in": {Version: pluginapi.Version, ResourceName: cards, Endpoint: "../e"},
 	} {
 		if _, err := p.Register(t.Context(), r); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v: %v", r, err)
+			t.Errorf("Register(%v): wrong error %v", r, err)
 		}
 	}
 }

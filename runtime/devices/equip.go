@@ -35,21 +35,21 @@ func (p *Plugins) Release(sandbox string) error {
 func (p *Plugins) equip(ctx context.Context, resource string, s *container.Spec) error {
 	p.mu.Lock()
 	_, known := p.ledger.grants[resource]
-	one := p.plugins[resource]
+	client := p.plugins[resource]
 	p.mu.Unlock()
 	switch {
 	case !known: // an extended resource without a device plugin
 		return nil
-	case one == nil:
+	case client == nil:
 		return errors.New("its device plugin is not running on this node: restart the plugin")
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	ids, err := p.choose(ctx, one, resource, *s)
+	ids, err := p.assign(ctx, client, resource, *s)
 	if err != nil {
 		return err
 	}
-	answer, err := one.Allocate(ctx, &pluginapi.AllocateRequest{ContainerRequests: []*pluginapi.ContainerAllocateRequest{{DevicesIds: ids}}})
+	answer, err := client.Allocate(ctx, &pluginapi.AllocateRequest{ContainerRequests: []*pluginapi.ContainerAllocateRequest{{DevicesIds: ids}}})
 	if err != nil {
 		return fmt.Errorf("allocate %v from the device plugin: %w", ids, err)
 	}
@@ -57,9 +57,9 @@ func (p *Plugins) equip(ctx context.Context, resource string, s *container.Spec)
 		return fmt.Errorf("allocate %v from the device plugin: empty response", ids)
 	}
 	needs := answer.GetContainerResponses()[0]
-	add(s, needs)
-	if one.options.GetPreStartRequired() {
-		if _, err := one.PreStartContainer(ctx, &pluginapi.PreStartContainerRequest{DevicesIds: ids}); err != nil {
+	applyAllocation(s, needs)
+	if client.options.GetPreStartRequired() {
+		if _, err := client.PreStartContainer(ctx, &pluginapi.PreStartContainerRequest{DevicesIds: ids}); err != nil {
 			return fmt.Errorf("call PreStartContainer of the device plugin for %v: %w", ids, err)
 		}
 	}
@@ -75,14 +75,14 @@ func (p *Plugins) equip(ctx context.Context, resource string, s *container.Spec)
 
 // assign selects and records a container's devices. No lock is held during the call of GetPreferredAllocation, so
 // a preferred device is used only if it is still free afterwards.
-func (p *Plugins) choose(ctx context.Context, one *plugin, resource string, s container.Spec) ([]string, error) {
+func (p *Plugins) assign(ctx context.Context, client *plugin, resource string, s container.Spec) ([]string, error) {
 	n := int(s.Wants[resource])
 	p.mu.Lock()
-	held, free := p.ledger.open(resource, s, one.healthy)
+	held, free := p.ledger.available(resource, s, client.healthy)
 	p.mu.Unlock()
 	var preferred []string
-	if one.options.GetGetPreferredAllocationAvailable() && len(held) < n && n < len(held)+len(free) {
-		answer, err := one.GetPreferredAllocation(ctx, &pluginapi.PreferredAllocationRequest{ContainerRequests: []*pluginapi.ContainerPreferredAllocationRequest{
+	if client.options.GetGetPreferredAllocationAvailable() && len(held) < n && n < len(held)+len(free) {
+		answer, err := client.GetPreferredAllocation(ctx, &pluginapi.PreferredAllocationRequest{ContainerRequests: []*pluginapi.ContainerPreferredAllocationRequest{
 			{AvailableDeviceIDs: slices.Concat(held, free), MustIncludeDeviceIDs: held, AllocationSize: int32(n)},
 		}})
 		if err != nil {
@@ -94,7 +94,7 @@ func (p *Plugins) choose(ctx context.Context, one *plugin, resource string, s co
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	ids, free := p.ledger.open(resource, s, one.healthy)
+	ids, free := p.ledger.available(resource, s, client.healthy)
 	var others []string
 	for _, id := range free {
 		if slices.Contains(preferred, id) {
@@ -111,7 +111,7 @@ func (p *Plugins) choose(ctx context.Context, one *plugin, resource string, s co
 
 // applyAllocation merges a plugin's response into s, without modifying slices that s may share. The container's
 // own environment variables come last, so they take precedence.
-func add(s *container.Spec, r *pluginapi.ContainerAllocateResponse) {
+func applyAllocation(s *container.Spec, r *pluginapi.ContainerAllocateResponse) {
 	for _, name := range slices.Sorted(maps.Keys(r.GetEnvs())) {
 		s.Env = append([]string{name + "=" + r.GetEnvs()[name]}, s.Env...)
 	}

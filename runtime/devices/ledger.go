@@ -27,7 +27,9 @@ type grant struct {
 	Devices   []string `json:"devices"`
 }
 
-func (g grant) of(s container.Spec) bool { return g.Sandbox == s.Sandbox && g.Container == s.Name }
+func (g grant) belongsTo(s container.Spec) bool {
+	return g.Sandbox == s.Sandbox && g.Container == s.Name
+}
 
 func openLedger(file string) (*ledger, error) {
 	var grants map[string][]grant
@@ -58,7 +60,7 @@ func (l *ledger) set(resource string, grants []grant) error {
 	return nil
 }
 
-func (l *ledger) know(resource string) error {
+func (l *ledger) addResource(resource string) error {
 	if _, known := l.grants[resource]; known {
 		return nil
 	}
@@ -67,12 +69,12 @@ func (l *ledger) know(resource string) error {
 
 // available returns the healthy devices that a container can use. held are already its own or reusable from its
 // pod's init containers; free are unassigned.
-func (l *ledger) open(resource string, s container.Spec, healthy map[string]bool) (held, free []string) {
+func (l *ledger) available(resource string, s container.Spec, healthy map[string]bool) (held, free []string) {
 	var own, passed []string
 	taken := map[string]bool{}
 	for _, g := range l.grants[resource] {
 		switch {
-		case g.of(s):
+		case g.belongsTo(s):
 			own = g.Devices
 		case g.Sandbox == s.Sandbox && g.Init:
 			passed = append(passed, g.Devices...)
@@ -96,7 +98,7 @@ func (l *ledger) open(resource string, s container.Spec, healthy map[string]bool
 }
 
 func (l *ledger) grant(resource string, s container.Spec, ids []string) error {
-	others := slices.DeleteFunc(slices.Clone(l.grants[resource]), func(g grant) bool { return g.of(s) })
+	others := slices.DeleteFunc(slices.Clone(l.grants[resource]), func(g grant) bool { return g.belongsTo(s) })
 	return l.set(resource, append(others, grant{s.Sandbox, s.Name, s.Init, ids}))
 }
 

@@ -28,7 +28,7 @@ import (
 )
 
 // callTimeout limits calls to a plugin. It is kubelet's timeout for PreStartContainer.
-const patience = pluginapi.KubeletPreStartContainerRPCTimeoutInSecs * time.Second
+const callTimeout = pluginapi.KubeletPreStartContainerRPCTimeoutInSecs * time.Second
 
 // Plugins manages a node's device plugins. It implements [container.Devices].
 type Plugins struct {
@@ -98,8 +98,8 @@ func (p *Plugins) Close() {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, one := range p.plugins {
-		one.conn.Close()
+	for _, client := range p.plugins {
+		client.conn.Close()
 	}
 	clear(p.plugins)
 }
@@ -115,21 +115,21 @@ func (p *Plugins) Register(ctx context.Context, r *pluginapi.RegisterRequest) (*
 	case !filepath.IsLocal(r.GetEndpoint()):
 		return nil, status.Errorf(codes.InvalidArgument, "endpoint %q of %s: must be a socket in %s", r.GetEndpoint(), resource, pluginapi.DevicePluginPath)
 	}
-	one, err := connect(ctx, filepath.Join(p.dir, r.GetEndpoint()))
+	client, err := connect(ctx, filepath.Join(p.dir, r.GetEndpoint()))
 	if err != nil {
 		return nil, status.Errorf(codes.Unavailable, "endpoint %q of %s: %v: start serving on it before registering", r.GetEndpoint(), resource, err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err := p.ledger.know(resource); err != nil {
-		return nil, errors.Join(err, one.conn.Close())
+	if err := p.ledger.addResource(resource); err != nil {
+		return nil, errors.Join(err, client.conn.Close())
 	}
 	if before := p.plugins[resource]; before != nil {
 		before.conn.Close()
 	}
-	p.plugins[resource] = one
+	p.plugins[resource] = client
 	p.log.Info("device plugin registered", "resource", resource)
-	go p.watch(resource, one)
+	go p.watch(resource, client)
 	return &pluginapi.Empty{}, nil
 }
 
@@ -141,19 +141,19 @@ func connect(ctx context.Context, socket string) (*plugin, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	one := &plugin{DevicePluginClient: pluginapi.NewDevicePluginClient(conn), conn: conn}
-	if one.options, err = one.GetDevicePluginOptions(ctx, &pluginapi.Empty{}, grpc.WaitForReady(true)); err != nil {
+	client := &plugin{DevicePluginClient: pluginapi.NewDevicePluginClient(conn), conn: conn}
+	if client.options, err = client.GetDevicePluginOptions(ctx, &pluginapi.Empty{}, grpc.WaitForReady(true)); err != nil {
 		return nil, errors.Join(fmt.Errorf("get the device plugin's options: %w", err), conn.Close())
 	}
-	return one, nil
+	return client, nil
 }
 
 // watch follows a plugin's devices until its connection ends.
-func (p *Plugins) watch(resource string, one *plugin) {
-	defer one.conn.Close()
-	lists, err := one.ListAndWatch(context.Background(), &pluginapi.Empty{})
+func (p *Plugins) watch(resource string, client *plugin) {
+	defer client.conn.Close()
+	lists, err := client.ListAndWatch(context.Background(), &pluginapi.Empty{})
 	for err == nil {
 		var list *pluginapi.ListAndWatchResponse
 		list, err = lists.Recv()
@@ -162,12 +162,12 @@ func (p *Plugins) watch(resource string, one *plugin) {
 			healthy[d.GetID()] = d.GetHealth() == pluginapi.Healthy
 		}
 		p.mu.Lock()
-		one.healthy = healthy
+		client.healthy = healthy
 		p.mu.Unlock()
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.plugins[resource] == one {
+	if p.plugins[resource] == client {
 		delete(p.plugins, resource)
 		p.log.Warn("device plugin disconnected", "resource", resource, "error", err)
 	}
@@ -181,8 +181,8 @@ func (p *Plugins) Offers() map[string]container.Offer {
 	all := map[string]container.Offer{}
 	for resource := range p.ledger.grants {
 		var o container.Offer
-		if one := p.plugins[resource]; one != nil {
-			for _, healthy := range one.healthy {
+		if client := p.plugins[resource]; client != nil {
+			for _, healthy := range client.healthy {
 				if o.All++; healthy {
 					o.Healthy++
 				}

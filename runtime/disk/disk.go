@@ -112,7 +112,7 @@ type disk struct {
 func (d *disk) path(name string) string { return filepath.Join(d.dir, name) }
 
 // updateRecord applies f to the record and saves it.
-func (d *disk) change(f func(*Record)) error {
+func (d *disk) updateRecord(f func(*Record)) error {
 	r := *d.record.Load()
 	f(&r)
 	text, err := json.Marshal(r)
@@ -135,7 +135,7 @@ type limit interface {
 	// used returns the bytes in use, which are unknown for an unmounted image.
 	used() (n int64, known bool)
 	// allocated returns the bytes that the disk occupies on the host's file system.
-	taken() int64
+	allocated() int64
 	reserve(size int64) error
 	trim() error
 	remove() error
@@ -157,7 +157,7 @@ func (d *disk) limit() limit {
 }
 
 // currentRecord returns the record with up-to-date usage.
-func (d *disk) now() Record {
+func (d *disk) currentRecord() Record {
 	r := *d.record.Load()
 	if n, known := d.limit().used(); known {
 		r.Used = n

@@ -66,7 +66,7 @@ var user = User{Pod: "one", Namespace: "default", Claim: "data"}
 
 func nothing() error { return nil }
 
-// newStore has the disk "a", of 32 MiB.
+// newStore returns a Store with the 32 MiB disk "a".
 func newStore(t *testing.T) *Store {
 	t.Helper()
 	dir := t.TempDir()
@@ -90,7 +90,7 @@ func newStore(t *testing.T) *Store {
 	return s
 }
 
-// fill writes so many MiB, without the capability that lets root pass a quota of ext4.
+// fill writes a file as an unprivileged user, because root can exceed an ext4 quota.
 func fill(s *Store, mebibytes int) error {
 	f, err := os.Create(filepath.Join(s.Path("a"), "file"))
 	if err != nil {
@@ -101,36 +101,36 @@ func fill(s *Store, mebibytes int) error {
 	return errors.Join(c.Run(), f.Close())
 }
 
-func TestADiskHoldsItsSizeAndGrows(t *testing.T) {
+func TestDiskEnforcesItsSizeAndGrows(t *testing.T) {
 	s := newStore(t)
 	must(t, s.Use("a", user, nothing), fill(s, 20))
 	if used := s.List()[0].Used; used>>20 != 20 {
 		t.Errorf("%d bytes are used", used)
 	}
 	if fill(s, 33) == nil {
-		t.Error("it takes more than its size")
+		t.Error("a write beyond the disk's size succeeded")
 	}
 	_, err := s.Grow("a", 80<<20)
 	must(t, err, s.Release(user.Pod), s.Use("a", user, nothing), fill(s, 60))
 	if r := s.List()[0]; r.Size != 80<<20 || fill(s, 81) == nil {
-		t.Errorf("it is %+v, or takes more", r)
+		t.Errorf("record %+v, want an enforced size of 80 MiB", r)
 	}
 }
 
-func TestRoomIsGivenOnce(t *testing.T) {
+func TestSpaceIsNotOvercommitted(t *testing.T) {
 	s := newStore(t)
-	free, _, err := s.free()
+	free, _, err := s.freeSpace()
 	must(t, err)
 	add := func(r Record) error { r.Size = free / 2; _, err := s.Make(r); return err }
 	must(t, add(Record{ID: "b"}), add(Record{ID: "b"}), add(Record{ID: "thin", Thin: true}))
 	_, err = s.Grow("a", free)
 	if made := add(Record{ID: "c"}); !errors.Is(made, tree.ErrNoRoom) || !errors.Is(err, tree.ErrNoRoom) {
-		t.Errorf("one more: %v; a larger one: %v", made, err)
+		t.Errorf("Make: %v; Grow: %v; want ErrNoRoom from both", made, err)
 	}
 	must(t, s.Trim("b"), add(Record{ID: "c"}))
 }
 
-func TestWhatAPodHasHadIsNotReplaced(t *testing.T) {
+func TestLiveDiskIsNotOverwritten(t *testing.T) {
 	s := newStore(t)
 	filling, filled := make(chan struct{}), make(chan error)
 	go func() {
@@ -154,11 +154,11 @@ func TestWhatAPodHasHadIsNotReplaced(t *testing.T) {
 	}
 	must(t, s.Release(user.Pod), s.Remove(Record{ID: "a"}), work(ReadIdle))
 	if work(Fill) == nil || s.Remove(Record{ID: ".."}) == nil || s.Remove(Record{}) == nil {
-		t.Error("it can be written over, or removed with all others")
+		t.Error("Fill of a live disk or Remove of an invalid ID succeeded")
 	}
 }
 
-// A container has the file system, and the machine's own mount of it is gone.
+// A container keeps the file system in use while the host's mount of it is gone.
 func TestTheNextAgentFindsTheSameFileSystem(t *testing.T) {
 	s := newStore(t)
 	must(t, s.Use("a", user, nothing))
@@ -175,7 +175,7 @@ func TestTheNextAgentFindsTheSameFileSystem(t *testing.T) {
 	}
 }
 
-func TestAPodIsPausedAndAlwaysGoesOn(t *testing.T) {
+func TestPausedPodAlwaysResumes(t *testing.T) {
 	s := newStore(t)
 	group, file := cgroup.Path(s.cgroups, "guaranteed", string(user.Pod)), filepath.Join(s.Path("a"), "file")
 	procs := filepath.Join("/sys/fs/cgroup/freezer", group, "cgroup.procs")
@@ -200,7 +200,7 @@ func TestAPodIsPausedAndAlwaysGoesOn(t *testing.T) {
 	}
 	pause := func(longest time.Duration, f func()) error {
 		if !writes(time.Minute) {
-			t.Fatal("it does not go on")
+			t.Fatal("the pod is not running")
 		}
 		return s.Work(t.Context(), "a", Read, func(ctx context.Context, w *Work) error {
 			return w.Pause(ctx, longest, func(context.Context) error { f(); return nil })
@@ -208,13 +208,13 @@ func TestAPodIsPausedAndAlwaysGoesOn(t *testing.T) {
 	}
 	must(t, pause(time.Minute, func() {
 		if writes(200 * time.Millisecond) {
-			t.Error("it writes in the pause")
+			t.Error("the pod wrote while it was paused")
 		}
 	}))
 	if err := pause(100*time.Millisecond, func() { writes(time.Minute) }); err == nil || !strings.Contains(err.Error(), "longest-pause") {
 		t.Errorf("a pause that is too long: %v", err)
 	}
-	must(t, cgroup.Freeze(t.Context(), group)) // and the agent dies
+	must(t, cgroup.Freeze(t.Context(), group)) // as if the agent had died during a pause
 	Open(s.dir, s.cgroups, s.log)
 	s.Watchdog = os.Executable
 	must(t, pause(time.Minute, func() {}))
@@ -247,14 +247,14 @@ func TestSpaceIsReservedAgainAfterFstrim(t *testing.T) {
 	i := s.disks["a"].limit()
 	s.checkEvery = 10 * time.Millisecond
 	must(t, s.Use("a", user, nothing), i.trim()) // the ioctl of fstrim
-	for began := time.Now(); i.taken() < 32<<20; time.Sleep(s.checkEvery) {
+	for began := time.Now(); i.allocated() < 32<<20; time.Sleep(s.checkEvery) {
 		if time.Since(began) > time.Minute {
-			t.Fatalf("%d bytes are reserved after fstrim", i.taken())
+			t.Fatalf("%d bytes are reserved after fstrim", i.allocated())
 		}
 	}
 	must(t, s.Release(user.Pod), s.Trim("a"))
 	s.restoreReservation(s.disks["a"])
-	if taken := i.taken(); taken > 16<<20 {
-		t.Errorf("%d bytes are reserved for a deleted volume", taken)
+	if allocated := i.allocated(); allocated > 16<<20 {
+		t.Errorf("%d bytes are reserved for a deleted volume", allocated)
 	}
 }

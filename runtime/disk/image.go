@@ -24,7 +24,7 @@ type image struct{ file, root string }
 const (
 	blockSize = 4096
 	// minSize leaves space for data besides ext4's journal.
-	smallest = 16 << 20
+	minSize = 16 << 20
 
 	ioctlResize = 0x40086610 // EXT4_IOC_RESIZE_FS
 	ioctlTrim   = 0xc0185879 // FITRIM
@@ -156,7 +156,7 @@ func (i image) used() (int64, bool) {
 	return int64(stat.Blocks-stat.Bfree) * stat.Bsize, mounted
 }
 
-func (i image) taken() int64 {
+func (i image) allocated() int64 {
 	var is unix.Stat_t
 	_ = unix.Stat(i.file, &is) // a missing file counts as 0
 	return is.Blocks * 512

@@ -62,16 +62,16 @@ func (s *Store) Work(ctx context.Context, id string, a Access, f func(context.Co
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var d *disk
-	if err := s.with(id, func(found *disk) error { d = found; return s.begin(d, a, cancel) }); err != nil {
+	if err := s.withDisk(id, func(found *disk) error { d = found; return s.begin(d, a, cancel) }); err != nil {
 		return err
 	}
 	defer s.end(d)
-	_, spare, err := s.free()
+	_, spare, err := s.freeSpace()
 	if err != nil {
 		return err
 	}
 	err = f(ctx, &Work{
-		Record: d.now(), Path: d.path(dataDir), Scratch: tree.Scratch{Dir: d.path(transitDir), Spare: spare},
+		Record: d.currentRecord(), Path: d.path(dataDir), Scratch: tree.Scratch{Dir: d.path(transitDir), Spare: spare},
 		Sent: &d.sent, Received: &d.received, Moment: time.Now(), store: s, disk: d,
 	})
 	if err != nil && ctx.Err() != nil {
@@ -100,7 +100,7 @@ func (s *Store) begin(d *disk, a Access, cancel context.CancelCauseFunc) error {
 		err = d.recover()
 	}
 	if err != nil {
-		return errors.Join(err, s.rest(d))
+		return errors.Join(err, s.unmountIfIdle(d))
 	}
 	d.job = &job{cancel, make(chan struct{})}
 	return nil
@@ -111,7 +111,7 @@ func (s *Store) end(d *disk) {
 	defer d.mu.Unlock()
 	close(d.job.done)
 	d.job = nil
-	if err := s.rest(d); err != nil {
+	if err := s.unmountIfIdle(d); err != nil {
 		s.log.Warn("cannot unmount a volume", "error", err)
 	}
 }
@@ -121,7 +121,7 @@ func (w *Work) SetGeneration(n uint64) error {
 	w.disk.mu.Lock()
 	defer w.disk.mu.Unlock()
 	w.Generation = n
-	return w.disk.change(func(r *Record) { r.Generation = n })
+	return w.disk.updateRecord(func(r *Record) { r.Generation = n })
 }
 
 // Pause calls f while the pods that use the disk are frozen. After longest, it thaws them and fails.

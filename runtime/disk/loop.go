@@ -28,7 +28,7 @@ func attach(file string) (*os.File, error) {
 		case !errors.Is(err, unix.EWOULDBLOCK):
 			return nil, err
 		default:
-			if device := loopOf(f); device != nil { // otherwise the device is being detached
+			if device := findLoop(f); device != nil { // otherwise the device is being detached
 				return device, nil
 			}
 		}
@@ -59,7 +59,7 @@ func newLoop(f *os.File) (*os.File, error) {
 
 // findLoop opens the loop device that f backs, or returns nil. It compares inodes, because a device's backing path
 // belongs to the mount namespace that attached it.
-func loopOf(f *os.File) *os.File {
+func findLoop(f *os.File) *os.File {
 	var own unix.Stat_t
 	if unix.Fstat(int(f.Fd()), &own) != nil {
 		return nil

@@ -33,17 +33,17 @@ func (*Store) Describe(to chan<- *prometheus.Desc) {
 
 // Collect implements [prometheus.Collector]. It reports only disks that pods use.
 func (s *Store) Collect(to chan<- prometheus.Metric) {
-	said := map[string]bool{}
+	reported := map[string]bool{}
 	for _, d := range s.all() {
-		var is unix.Statfs_t
+		var stat unix.Statfs_t
 		claim := d.record.Load().Claim
-		if said[claim] || len(s.podsOf(d)) == 0 || unix.Statfs(d.path(dataDir), &is) != nil {
+		if reported[claim] || len(s.podsOf(d)) == 0 || unix.Statfs(d.path(dataDir), &stat) != nil {
 			continue
 		}
-		said[claim] = true
+		reported[claim] = true
 		namespace, name, _ := strings.Cut(claim, "/")
 		for _, g := range gauges {
-			to <- prometheus.MustNewConstMetric(g.desc, prometheus.GaugeValue, float64(g.value(&is)), namespace, name)
+			to <- prometheus.MustNewConstMetric(g.desc, prometheus.GaugeValue, float64(g.value(&stat)), namespace, name)
 		}
 	}
 }

@@ -79,7 +79,7 @@ func (p plain) used() (int64, bool) {
 	return p.usage.bytes, p.usage.known
 }
 
-func (p plain) taken() int64 {
+func (p plain) allocated() int64 {
 	n, _ := p.used()
 	return n
 }

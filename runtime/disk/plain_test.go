@@ -19,7 +19,7 @@ func TestPlainDiskLifecycle(t *testing.T) {
 	dir, log := t.TempDir(), slog.New(slog.DiscardHandler)
 	s := Open(dir, "unused", log)
 	s.plain = true
-	_, err := s.Make(Record{ID: "a", Size: smallest, Thin: true})
+	_, err := s.Make(Record{ID: "a", Size: minSize, Thin: true})
 	pod, file := User{Pod: "p", Namespace: "default", Claim: "data"}, filepath.Join(s.Path("a"), "file")
 	data := make([]byte, 1<<20)
 	rand.Read(data)
@@ -27,8 +27,8 @@ func TestPlainDiskLifecycle(t *testing.T) {
 
 	s = Open(dir, "unused", log) // the record, not the host, determines the kind of an existing disk
 	s.disks["a"].usage.measure(s.Path("a"))
-	r, err := s.Grow("a", 2*smallest)
-	if check(err); !r.Plain || r.Size != 2*smallest || r.Used>>20 != 1 {
+	r, err := s.Grow("a", 2*minSize)
+	if check(err); !r.Plain || r.Size != 2*minSize || r.Used>>20 != 1 {
 		t.Errorf("got %+v, want a plain disk of twice the size with 1 MiB used", r)
 	}
 	check(s.Remove(r))

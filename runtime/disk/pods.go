@@ -49,19 +49,19 @@ func (s *Store) Of(u User) (id string, ok bool) {
 // Use mounts a disk for a pod, at [Store.Path]. It calls first before it records the pod as a new user.
 func (s *Store) Use(id string, u User, first func() error) error {
 	defer s.watchReservations()
-	return s.with(id, func(d *disk) error {
+	return s.withDisk(id, func(d *disk) error {
 		if _, has := s.Of(u); has {
 			return s.mount(d)
 		}
-		if err := s.give(d, u, first); err != nil {
-			return errors.Join(err, s.rest(d))
+		if err := s.addUser(d, u, first); err != nil {
+			return errors.Join(err, s.unmountIfIdle(d))
 		}
-		s.note(u.Pod, u.Claim, d)
+		s.setPodDisk(u.Pod, u.Claim, d)
 		return nil
 	})
 }
 
-func (s *Store) give(d *disk, u User, first func() error) error {
+func (s *Store) addUser(d *disk, u User, first func() error) error {
 	if !d.record.Load().Live {
 		d.interrupt() // an incoming copy must not overwrite the pod's data
 	}
@@ -71,7 +71,7 @@ func (s *Store) give(d *disk, u User, first func() error) error {
 	if err := d.recover(); err != nil {
 		return err
 	}
-	if err := d.change(func(r *Record) { r.Live, r.Trimmed, r.Claim = true, false, u.Namespace+"/"+u.Claim }); err != nil {
+	if err := d.updateRecord(func(r *Record) { r.Live, r.Trimmed, r.Claim = true, false, u.Namespace+"/"+u.Claim }); err != nil {
 		return err
 	}
 	if err := s.reserve(d, d.record.Load().Size); err != nil { // access to the data matters more than the reservation
@@ -117,12 +117,12 @@ func (s *Store) Release(pod types.UID) error {
 	had := maps.Clone(s.pods[pod])
 	s.mu.Unlock()
 	for claim, d := range had {
-		if err := s.with(d.record.Load().ID, func(d *disk) error {
+		if err := s.withDisk(d.record.Load().ID, func(d *disk) error {
 			if err := errors.Join(os.RemoveAll(d.fencedFile(pod)), os.RemoveAll(filepath.Join(d.path(podsDir), string(pod)))); err != nil {
 				return err
 			}
-			s.note(pod, claim, nil)
-			return s.rest(d)
+			s.setPodDisk(pod, claim, nil)
+			return s.unmountIfIdle(d)
 		}); err != nil {
 			return err
 		}
@@ -131,12 +131,12 @@ func (s *Store) Release(pod types.UID) error {
 }
 
 // unmountIfIdle unmounts a disk that no job, reader or pod uses.
-func (s *Store) rest(d *disk) error {
+func (s *Store) unmountIfIdle(d *disk) error {
 	if d.job != nil || len(d.readers) > 0 || len(s.podsOf(d)) > 0 {
 		return nil
 	}
-	if now := d.now(); now != *d.record.Load() {
-		_ = d.change(func(r *Record) { r.Used, r.Overhead = now.Used, now.Overhead }) // statistics must not block a pod's termination
+	if now := d.currentRecord(); now != *d.record.Load() {
+		_ = d.updateRecord(func(r *Record) { r.Used, r.Overhead = now.Used, now.Overhead }) // statistics must not block a pod's termination
 	}
 	return d.limit().unmount()
 }
@@ -167,7 +167,7 @@ func (s *Store) podsOf(d *disk) (pods []types.UID) {
 }
 
 // setPodDisk records the disk that a pod uses for a PVC. A nil d deletes the entry.
-func (s *Store) note(pod types.UID, claim string, d *disk) {
+func (s *Store) setPodDisk(pod types.UID, claim string, d *disk) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.pods[pod] == nil {
@@ -188,7 +188,7 @@ func (s *Store) findPods(d *disk) error {
 			continue
 		}
 		claim, failed := os.ReadFile(filepath.Join(d.path(podsDir), f.Name()))
-		s.note(types.UID(f.Name()), string(claim), d)
+		s.setPodDisk(types.UID(f.Name()), string(claim), d)
 		err = errors.Join(err, failed)
 	}
 	return err

@@ -36,10 +36,10 @@ const (
 
 // quota is struct if_dqblk.
 type quota struct {
-	kibibytes, _, used  uint64
-	mostFiles, _, files uint64
-	_, _                uint64
-	valid               uint32
+	kibibytes, _, used uint64
+	maxFiles, _, files uint64
+	_, _               uint64
+	valid              uint32
 }
 
 func quotactl(dir string, command uintptr, id uint32, argument unsafe.Pointer) error {
@@ -87,7 +87,7 @@ func (p project) create(size int64) error {
 }
 
 func (p project) grow(size int64) error {
-	q := quota{kibibytes: uint64(size >> 10), mostFiles: uint64(size / bytesPerInode), valid: limitsSet}
+	q := quota{kibibytes: uint64(size >> 10), maxFiles: uint64(size / bytesPerInode), valid: limitsSet}
 	return quotactl(filepath.Dir(p.root), quotaSet, p.id, unsafe.Pointer(&q))
 }
 
@@ -97,7 +97,7 @@ func (p project) used() (int64, bool) {
 	return int64(q.used), err == nil
 }
 
-func (p project) taken() int64 {
+func (p project) allocated() int64 {
 	n, _ := p.used()
 	return n
 }

@@ -7,8 +7,8 @@ const reservationInterval = 10 * time.Second
 
 // reservation is the state of a disk's last check.
 type reservation struct {
-	taken  int64 // after space was last reserved; less than the size on a file system that compresses
-	failed bool
+	allocated int64 // after space was last reserved; less than the size on a file system that compresses
+	failed    bool
 }
 
 // watchReservations keeps the space of images reserved for as long as pods use disks. fstrim,
@@ -40,7 +40,7 @@ func (s *Store) restoreReservation(d *disk) {
 	if r.Thin || r.Plain || r.Project != 0 || len(s.podsOf(d)) == 0 {
 		return
 	}
-	if taken := d.limit().taken(); taken >= r.Size || taken == d.reservation.taken {
+	if allocated := d.limit().allocated(); allocated >= r.Size || allocated == d.reservation.allocated {
 		return
 	}
 	if err := s.reserve(d, r.Size); err != nil {
@@ -50,7 +50,7 @@ func (s *Store) restoreReservation(d *disk) {
 		d.reservation = reservation{failed: true}
 		return
 	}
-	d.reservation = reservation{taken: d.limit().taken()}
+	d.reservation = reservation{allocated: d.limit().allocated()}
 }
 
 // GrowsIn returns the directory in which writes to a disk need free space, or "" if all its space is reserved.
@@ -59,7 +59,7 @@ func (s *Store) GrowsIn(id string) string {
 	if d == nil {
 		return ""
 	}
-	if i, ok := d.limit().(image); ok && i.taken() >= d.record.Load().Size {
+	if i, ok := d.limit().(image); ok && i.allocated() >= d.record.Load().Size {
 		return ""
 	}
 	return s.dir

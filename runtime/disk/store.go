@@ -43,7 +43,7 @@ type Store struct {
 	pause  sync.Mutex // held while pods are paused; lock before disk.mu
 	closed bool
 
-	room sync.Mutex // held from checking free space to reserving it; lock after disk.mu
+	spaceMu sync.Mutex // held from checking free space to reserving it; lock after disk.mu
 
 	mu    sync.Mutex // lock after all others
 	disks map[string]*disk
@@ -93,14 +93,14 @@ func (s *Store) lookup(id string) *disk {
 // List returns the records of all disks with their current usage, sorted by ID.
 func (s *Store) List() (all []Record) {
 	for _, d := range s.all() {
-		all = append(all, d.now())
+		all = append(all, d.currentRecord())
 	}
 	slices.SortFunc(all, func(a, b Record) int { return strings.Compare(a.ID, b.ID) })
 	return all
 }
 
 // withDisk calls f with the disk id while holding its lock.
-func (s *Store) with(id string, f func(*disk) error) error {
+func (s *Store) withDisk(id string, f func(*disk) error) error {
 	d := s.lookup(id)
 	err := ErrNotFound
 	if d != nil {
@@ -123,18 +123,18 @@ func checkID(id string) error {
 	return nil
 }
 
-func rounded(size int64) int64 { return (max(size, smallest) + blockSize - 1) / blockSize * blockSize }
+func rounded(size int64) int64 { return (max(size, minSize) + blockSize - 1) / blockSize * blockSize }
 
 // Make creates an empty disk, unless the disk exists.
 func (s *Store) Make(r Record) (Record, error) {
 	if err := errors.Join(checkID(r.ID), os.MkdirAll(s.dir, 0o700)); err != nil {
 		return r, err
 	}
-	s.room.Lock()
-	defer s.room.Unlock()
+	s.spaceMu.Lock()
+	defer s.spaceMu.Unlock()
 	d := s.lookup(r.ID)
 	if d != nil {
-		return d.now(), nil
+		return d.currentRecord(), nil
 	}
 	r.Size, r.Project, r.Plain = rounded(r.Size), 0, s.plain
 	if !r.Plain {
@@ -145,7 +145,7 @@ func (s *Store) Make(r Record) (Record, error) {
 	if _, err := os.Lstat(d.path(recordFile)); !errors.Is(err, fs.ErrNotExist) {
 		return r, fmt.Errorf("%s exists but is unreadable: repair it, or remove its directory", d.path(recordFile))
 	}
-	if err := errors.Join(erase(d.dir), s.fits(d, r.Size)); err != nil {
+	if err := errors.Join(erase(d.dir), s.checkFits(d, r.Size)); err != nil {
 		return r, err
 	}
 	if err := d.create(); err != nil {
@@ -175,7 +175,7 @@ func (d *disk) create() error {
 	if err := errors.Join(os.Mkdir(data, 0o700), os.Chmod(data, 0o777), atomicfile.SyncDir(data), l.unmount(), atomicfile.SyncDir(filepath.Dir(d.dir))); err != nil {
 		return err
 	}
-	return d.change(func(*Record) {})
+	return d.updateRecord(func(*Record) {})
 }
 
 func (d *disk) reserve(size int64) error {
@@ -186,16 +186,16 @@ func (d *disk) reserve(size int64) error {
 }
 
 // checkFits returns an error if the host lacks the space to reserve size bytes for d.
-func (s *Store) fits(d *disk, size int64) error {
-	free, spare, err := s.free()
-	need := size - d.limit().taken()
+func (s *Store) checkFits(d *disk, size int64) error {
+	free, spare, err := s.freeSpace()
+	need := size - d.limit().allocated()
 	if err != nil || need <= 0 || d.record.Load().Thin {
 		return err
 	}
 	free -= spare + spare/5 // the free space at which DiskPressure clears
 	for _, other := range s.all() {
 		if r := other.record.Load(); other != d && !r.Thin && !r.Trimmed {
-			free -= max(r.Size-other.limit().taken(), 0)
+			free -= max(r.Size-other.limit().allocated(), 0)
 		}
 	}
 	if need > free {
@@ -206,12 +206,12 @@ func (s *Store) fits(d *disk, size int64) error {
 }
 
 // freeSpace returns the file system's available bytes, and how many of them must stay free.
-func (s *Store) free() (free, spare int64, err error) {
-	var is unix.Statfs_t
-	if err := unix.Statfs(s.dir, &is); err != nil {
+func (s *Store) freeSpace() (free, spare int64, err error) {
+	var stat unix.Statfs_t
+	if err := unix.Statfs(s.dir, &stat); err != nil {
 		return 0, 0, fmt.Errorf("stat %s: %w", s.dir, err)
 	}
-	return int64(is.Bavail) * is.Bsize, host.StorageLeast(int64(is.Blocks) * is.Bsize), nil
+	return int64(stat.Bavail) * stat.Bsize, host.StorageLeast(int64(stat.Blocks) * stat.Bsize), nil
 }
 
 // StagingDir is for temporary files that are too large for memory. No disk can have its name.
@@ -219,7 +219,7 @@ func (s *Store) StagingDir() string { return filepath.Join(s.dir, "_staging") }
 
 // HasRoom fails if writing size bytes to StagingDir would put the node under disk pressure.
 func (s *Store) HasRoom(size int64) error {
-	_, spare, err := s.free()
+	_, spare, err := s.freeSpace()
 	if err != nil {
 		return err
 	}
@@ -227,9 +227,9 @@ func (s *Store) HasRoom(size int64) error {
 }
 
 func (s *Store) reserve(d *disk, size int64) error {
-	s.room.Lock()
-	defer s.room.Unlock()
-	if err := s.fits(d, size); err != nil {
+	s.spaceMu.Lock()
+	defer s.spaceMu.Unlock()
+	if err := s.checkFits(d, size); err != nil {
 		return err
 	}
 	return d.reserve(size)
@@ -238,15 +238,15 @@ func (s *Store) reserve(d *disk, size int64) error {
 // Grow expands a disk: immediately if possible, and otherwise before its next mount.
 func (s *Store) Grow(id string, size int64) (r Record, err error) {
 	size = rounded(size)
-	err = s.with(id, func(d *disk) error {
-		defer func() { r = d.now() }()
+	err = s.withDisk(id, func(d *disk) error {
+		defer func() { r = d.currentRecord() }()
 		if size <= d.record.Load().Size {
 			return nil
 		}
 		if err := s.reserve(d, size); err != nil {
 			return err
 		}
-		if err := d.change(func(r *Record) { r.Wanted = size }); err != nil {
+		if err := d.updateRecord(func(r *Record) { r.Wanted = size }); err != nil {
 			return err
 		}
 		return d.grow()
@@ -265,19 +265,19 @@ func (d *disk) grow() error {
 	case err != nil:
 		return err
 	}
-	return errors.Join(d.reserve(size), d.change(func(r *Record) { r.Size, r.Wanted = size, 0 }))
+	return errors.Join(d.reserve(size), d.updateRecord(func(r *Record) { r.Size, r.Wanted = size, 0 }))
 }
 
 // Trim returns a disk's unused space to the host, until a pod uses the disk again.
 func (s *Store) Trim(id string) error {
-	return s.with(id, func(d *disk) error {
+	return s.withDisk(id, func(d *disk) error {
 		if len(s.podsOf(d)) > 0 {
 			return ErrInUse
 		}
 		if err := d.limit().mount(); err != nil {
 			return err
 		}
-		return errors.Join(d.limit().trim(), d.change(func(r *Record) { r.Trimmed = true }), s.rest(d))
+		return errors.Join(d.limit().trim(), d.updateRecord(func(r *Record) { r.Trimmed = true }), s.unmountIfIdle(d))
 	})
 }
 
@@ -288,7 +288,7 @@ func (s *Store) Remove(known Record) error {
 	if err := checkID(id); err != nil {
 		return err
 	}
-	err := s.with(id, func(d *disk) error {
+	err := s.withDisk(id, func(d *disk) error {
 		r := d.record.Load()
 		if stays = r.Live && !known.Live || known.Generation > 0 && r.Generation >= known.Generation; stays {
 			return nil
@@ -308,8 +308,8 @@ func (s *Store) Remove(known Record) error {
 	if stays || err != nil && !errors.Is(err, ErrNotFound) {
 		return err
 	}
-	s.room.Lock() // Make may be creating the disk
-	defer s.room.Unlock()
+	s.spaceMu.Lock() // Make may be creating the disk
+	defer s.spaceMu.Unlock()
 	s.mu.Lock()
 	delete(s.disks, id)
 	s.mu.Unlock()

@@ -18,7 +18,7 @@ func (s *Store) View(ctx context.Context, id string, f func(ctx context.Context,
 	defer cancel(nil)
 	r := &reader{cancel}
 	var d *disk
-	if err := s.with(id, func(found *disk) error { d = found; return s.addReader(d, r) }); err != nil {
+	if err := s.withDisk(id, func(found *disk) error { d = found; return s.addReader(d, r) }); err != nil {
 		return err
 	}
 	defer s.removeReader(d, r)
@@ -35,7 +35,7 @@ func (s *Store) addReader(d *disk, r *reader) error {
 		err = d.recover()
 	}
 	if err != nil {
-		return errors.Join(err, s.rest(d))
+		return errors.Join(err, s.unmountIfIdle(d))
 	}
 	if d.readers == nil {
 		d.readers = map[*reader]bool{}
@@ -50,7 +50,7 @@ func (s *Store) removeReader(d *disk, r *reader) {
 	if delete(d.readers, r); d.removed {
 		return
 	}
-	if err := s.rest(d); err != nil {
+	if err := s.unmountIfIdle(d); err != nil {
 		s.log.Warn("cannot unmount a volume", "error", err)
 	}
 }

@@ -15,7 +15,7 @@ import (
 
 func TestViewOutlastsJobsButNotRemoval(t *testing.T) {
 	s := Open(treetest.Dir(t), cgroupParent, slog.Default())
-	_, err := s.Make(Record{ID: "a", Size: smallest, Thin: true})
+	_, err := s.Make(Record{ID: "a", Size: minSize, Thin: true})
 	must(t, err)
 	err = s.View(t.Context(), "a", func(ctx context.Context, dir string) error {
 		must(t, s.Work(ctx, "a", Read, func(_ context.Context, w *Work) error { return os.WriteFile(filepath.Join(w.Path, "file"), nil, 0o600) }))

@@ -105,9 +105,9 @@ func (h *Host) Facts(context.Context) (Facts, error) {
 	f := Facts{
 		OS: runtime.GOOS, Arch: runtime.GOARCH, CPUs: int64(runtime.NumCPU()), Addr: h.addr,
 		OSImage:    osImage(),
-		MachineID:  line("/etc/machine-id"),
-		SystemUUID: cmp.Or(line("/sys/class/dmi/id/product_uuid"), line("/etc/machine-id")),
-		BootID:     line("/proc/sys/kernel/random/boot_id"),
+		MachineID:  readTrimmed("/etc/machine-id"),
+		SystemUUID: cmp.Or(readTrimmed("/sys/class/dmi/id/product_uuid"), readTrimmed("/etc/machine-id")),
+		BootID:     readTrimmed("/proc/sys/kernel/random/boot_id"),
 	}
 	if h.ExclusiveCores {
 		f.CPUReserved = 100
@@ -189,7 +189,7 @@ func (h *Host) Usage(context.Context) (container.Use, error) {
 }
 
 // readTrimmed returns a file's content without surrounding space, or "" if it cannot be read.
-func line(path string) string {
+func readTrimmed(path string) string {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return ""
@@ -198,7 +198,7 @@ func line(path string) string {
 }
 
 func osImage() string {
-	for l := range strings.Lines(line("/etc/os-release")) {
+	for l := range strings.Lines(readTrimmed("/etc/os-release")) {
 		if v, ok := strings.CutPrefix(strings.TrimSpace(l), "PRETTY_NAME="); ok {
 			return strings.Trim(v, `"`)
 		}
@@ -231,22 +231,22 @@ func memory() (total, free int64, err error) {
 }
 
 // processes returns the number of process IDs in use and their limit. Both include threads.
-func processes() (now, most int64, err error) {
-	if most, err = strconv.ParseInt(line("/proc/sys/kernel/pid_max"), 10, 64); err != nil {
+func processes() (used, limit int64, err error) {
+	if limit, err = strconv.ParseInt(readTrimmed("/proc/sys/kernel/pid_max"), 10, 64); err != nil {
 		return 0, 0, fmt.Errorf("/proc/sys/kernel/pid_max: %w", err)
 	}
-	if threads, err := strconv.ParseInt(line("/proc/sys/kernel/threads-max"), 10, 64); err == nil {
-		most = min(most, threads)
+	if threads, err := strconv.ParseInt(readTrimmed("/proc/sys/kernel/threads-max"), 10, 64); err == nil {
+		limit = min(limit, threads)
 	}
-	fields := strings.Fields(line("/proc/loadavg"))
+	fields := strings.Fields(readTrimmed("/proc/loadavg"))
 	if len(fields) < 4 {
 		return 0, 0, fmt.Errorf("/proc/loadavg: %q", fields)
 	}
 	_, all, _ := strings.Cut(fields[3], "/")
-	if now, err = strconv.ParseInt(all, 10, 64); err != nil {
+	if used, err = strconv.ParseInt(all, 10, 64); err != nil {
 		return 0, 0, fmt.Errorf("/proc/loadavg: %w", err)
 	}
-	return now, most, nil
+	return used, limit, nil
 }
 
 // address returns the IPv4 address of the default route's interface, or else of the first interface that has one.

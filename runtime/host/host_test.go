@@ -7,11 +7,11 @@ import (
 	"testing"
 )
 
-func TestFactsOfThisMachine(t *testing.T) {
+func TestFactsOfThisHost(t *testing.T) {
 	want := netip.MustParseAddr("192.0.2.7")
 	h := New(t.TempDir(), want)
 	if a := h.Addrs(); len(a) > 0 {
-		t.Errorf("addresses %v of a machine that nobody looked at", a)
+		t.Errorf("addresses %v before the first call of Facts, want none", a)
 	}
 	f, err := h.Facts(t.Context())
 	if err != nil {
@@ -24,19 +24,19 @@ func TestFactsOfThisMachine(t *testing.T) {
 		t.Errorf("address %v, want the operator's %v", f.Addr, want)
 	}
 	if f.OS != "linux" || f.Arch == "" || f.Kernel == "" || f.OSImage == "" || f.BootID == "" {
-		t.Errorf("what it is: %+v", f)
+		t.Errorf("incomplete system information: %+v", f)
 	}
 	if f.CPUs < 1 || f.MemoryFree <= 0 || f.MemoryFree > f.Memory || f.StorageFree > f.Storage || f.PIDs < 1 || f.PIDs > f.PIDsMax {
-		t.Errorf("what it has: %+v", f)
+		t.Errorf("implausible resources: %+v", f)
 	}
 	if f, err = New(t.TempDir(), netip.Addr{}).Facts(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if f.Addr.IsLoopback() {
-		t.Errorf("address %v: nobody else reaches that", f.Addr)
+		t.Errorf("address %v, want no loopback address", f.Addr)
 	}
 	if _, err := New(filepath.Join(t.TempDir(), "missing"), want).Facts(t.Context()); err == nil {
-		t.Error("a data directory that is not there is no error")
+		t.Error("want an error for a missing data directory")
 	}
 }
 
@@ -46,7 +46,7 @@ func TestBehindNAT(t *testing.T) {
 		t.Fatal(err)
 	}
 	for said, want := range map[netip.Addr]netip.Addr{
-		netip.MustParseAddr("203.0.113.7"): f.Addr, // on no link
+		netip.MustParseAddr("203.0.113.7"): f.Addr, // not on any interface
 		netip.MustParseAddr("127.0.0.1"):   {},
 		{}:                                 {},
 	} {
@@ -56,11 +56,11 @@ func TestBehindNAT(t *testing.T) {
 	}
 }
 
-func TestWhatStaysFree(t *testing.T) {
+func TestStorageEvictionThreshold(t *testing.T) {
 	const gib = 1 << 30
 	for all, want := range map[int64]int64{0: 0, 50 * gib: 5 * gib, 150 * gib: 10 * gib, 4000 * gib: 10 * gib} {
-		if got := StorageLeast(all); got/gib != want/gib && got/gib != want/gib-1 { // per cent are rounded down
-			t.Errorf("of %d GiB: %d", all/gib, got/gib)
+		if got := StorageLeast(all); got/gib != want/gib && got/gib != want/gib-1 { // the percentage is rounded down
+			t.Errorf("wrong threshold for %d GiB: %d GiB", all/gib, got/gib)
 		}
 	}
 }

@@ -21,7 +21,7 @@ func hugePages() map[int64]int64 {
 		if _, err := fmt.Sscanf(e.Name(), "hugepages-%dkB", &kib); err != nil {
 			continue
 		}
-		if pages, err := strconv.ParseInt(line(filepath.Join(hugePagesDir, e.Name(), "nr_hugepages")), 10, 64); err == nil {
+		if pages, err := strconv.ParseInt(readTrimmed(filepath.Join(hugePagesDir, e.Name(), "nr_hugepages")), 10, 64); err == nil {
 			pools[kib<<10] = pages * (kib << 10)
 		}
 	}

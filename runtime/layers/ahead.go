@@ -86,11 +86,11 @@ func Stored(ctx context.Context, store content.Provider, d ocispec.Descriptor) {
 }
 
 // begin fills a spare snapshot in the background. It calls onDone when that has finished, failed or was skipped.
-func (a *ahead) begin(d ocispec.Descriptor, over func(), fill func(dir string) (unpacked, error)) {
+func (a *ahead) begin(d ocispec.Descriptor, onDone func(), fill func(dir string) (unpacked, error)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.all[d.Digest] != nil || a.ctx.Err() != nil {
-		over()
+		onDone()
 		return
 	}
 	l := &layer{done: make(chan struct{})}
@@ -100,7 +100,7 @@ func (a *ahead) begin(d ocispec.Descriptor, over func(), fill func(dir string) (
 		if l.dir, l.err = a.spare(key); l.err == nil {
 			l.unpacked, l.err = fill(l.dir)
 		}
-		over()
+		onDone()
 		close(l.done)
 		if l.err == nil {
 			<-a.ctx.Done()
@@ -116,11 +116,11 @@ func (a *ahead) spare(key string) (dir string, err error) {
 	if err != nil {
 		return "", err
 	}
-	return folder(mounts)
+	return swappableDir(mounts)
 }
 
 // swappableDir is writableDir, but rejects a snapshot whose whiteout format differs from that of unpack.
-func folder(mounts []mount.Mount) (string, error) {
+func swappableDir(mounts []mount.Mount) (string, error) {
 	if len(mounts) == 1 && slices.Contains(mounts[0].Options, "userxattr") {
 		return "", errors.New("the snapshot stores whiteouts in user extended attributes")
 	}
@@ -175,7 +175,7 @@ func (s *Differ) Apply(ctx context.Context, d ocispec.Descriptor, mounts []mount
 func (s *Differ) apply(ctx context.Context, d ocispec.Descriptor, mounts []mount.Mount, opts ...diff.ApplyOpt) (ocispec.Descriptor, error) {
 	a := aheadOf(ctx)
 	if l := a.take(d.Digest); l != nil {
-		err := l.into(mounts)
+		err := l.swapInto(mounts)
 		if err == nil {
 			return l.archive, nil
 		}
@@ -184,9 +184,9 @@ func (s *Differ) apply(ctx context.Context, d ocispec.Descriptor, mounts []mount
 	return s.DiffService.Apply(ctx, d, mounts, opts...)
 }
 
-func (l *layer) into(mounts []mount.Mount) error {
+func (l *layer) swapInto(mounts []mount.Mount) error {
 	<-l.done
-	dir, err := folder(mounts)
+	dir, err := swappableDir(mounts)
 	if err := errors.Join(l.err, err); err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ func ClusterImage(repository string) (manifest digest.Digest, ok bool) {
 
 // Fetch stores a blob of a cluster image. It tries every node that has the blob until one delivers content with
 // the right digest. progress receives the number of bytes so far.
-func (p *Peers) Fetch(ctx context.Context, d ocispec.Descriptor, came func(int64)) error {
+func (p *Peers) Fetch(ctx context.Context, d ocispec.Descriptor, progress func(int64)) error {
 	failure := ErrNoCopy
 	for {
 		node := p.nearest(ctx, d)
@@ -36,7 +36,7 @@ func (p *Peers) Fetch(ctx context.Context, d ocispec.Descriptor, came func(int64
 		if node == "" {
 			return failure
 		}
-		err := p.copy(ctx, node, d, came)
+		err := p.copy(ctx, node, d, progress)
 		if err == nil {
 			return nil
 		}
@@ -59,14 +59,14 @@ func withDeadline(w http.ResponseWriter, repository string, size int64) io.Write
 	if _, ok := ClusterImage(repository); ok {
 		return progressWriter{w}
 	}
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(patience(size)))
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(transferTimeout(size)))
 	return struct{ io.Writer }{w} // without ReadFrom, which would ignore the caller's buffer
 }
 
 // timeouts returns how long to wait for a node's response, and for a whole blob of that size.
 func (p *Peers) timeouts(size int64) (response, transfer time.Duration) {
 	if _, ok := ClusterImage(p.repository); ok {
-		return sendWait, chunkTimeout * time.Duration(1+size/chunkSize)
+		return idleTimeout, chunkTimeout * time.Duration(1+size/chunkSize)
 	}
-	return askWait, patience(size)
+	return lookupTimeout, transferTimeout(size)
 }

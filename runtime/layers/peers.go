@@ -21,11 +21,11 @@ import (
 )
 
 const (
-	route    = "/troupe/layers/"
-	atOnce   = 3
-	askWait  = 2 * time.Second
-	sendWait = 10 * time.Second // for the next byte
-	slowest  = 2 << 20          // the slowest acceptable transfer of a layer
+	route             = "/troupe/layers/"
+	maxTransfers      = 3
+	lookupTimeout     = 2 * time.Second
+	idleTimeout       = 10 * time.Second // for the next byte
+	minBytesPerSecond = 2 << 20          // the slowest acceptable transfer of a layer
 
 	chunkSize    = 1 << 20
 	chunkTimeout = time.Minute // for a chunk of a cluster image
@@ -42,23 +42,23 @@ type Open func(ctx context.Context, repository string, wanted func(digest.Digest
 
 // proof returns an HMAC that shows that a node knows a layer's digest, and so got the manifest from the registry.
 // It does not reveal the digest, and is valid only for that node.
-func proof(layer digest.Digest, asker string) string {
+func proof(layer digest.Digest, node string) string {
 	mac := hmac.New(sha256.New, []byte(layer))
-	mac.Write([]byte(asker))
+	mac.Write([]byte(node))
 	return hex.EncodeToString(mac.Sum(nil))
 }
 
 // Serve returns a handler that serves layers to the cluster's nodes, and passes other requests to next.
-func Serve(next http.Handler, machine func(*http.Request) string, open Open) http.Handler {
+func Serve(next http.Handler, nodeOf func(*http.Request) string, open Open) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		name, ours := strings.CutPrefix(r.URL.Path, route)
-		if !ours || machine(r) == "" {
+		if !ours || nodeOf(r) == "" {
 			next.ServeHTTP(w, r)
 			return
 		}
-		asker, repository := machine(r), r.URL.Query().Get("repository")
+		client, repository := nodeOf(r), r.URL.Query().Get("repository")
 		blob, err := open(r.Context(), repository, func(layer digest.Digest) bool {
-			return hmac.Equal([]byte(name), []byte(proof(layer, asker)))
+			return hmac.Equal([]byte(name), []byte(proof(layer, client)))
 		})
 		if err != nil {
 			http.NotFound(w, r)
@@ -72,34 +72,36 @@ func Serve(next http.Handler, machine func(*http.Request) string, open Open) htt
 	})
 }
 
-func patience(size int64) time.Duration { return sendWait + time.Duration(size/slowest)*time.Second }
+func transferTimeout(size int64) time.Duration {
+	return idleTimeout + time.Duration(size/minBytesPerSecond)*time.Second
+}
 
 // Peers fetches blobs from other nodes during one pull.
 type Peers struct {
-	machines   map[string]http.RoundTripper
+	nodes      map[string]http.RoundTripper
 	self       string
 	repository string
 	store      content.Store
 	log        *slog.Logger
-	turns      chan struct{}
+	slots      chan struct{}
 	failed     sync.Map // names of the nodes that are not tried again
 }
 
 // NewPeers returns Peers with which the node self fetches a repository's layers from nodes.
-func NewPeers(self string, machines map[string]http.RoundTripper, repository string, store content.Store, log *slog.Logger) *Peers {
-	return &Peers{self: self, machines: machines, repository: repository, store: store, log: log, turns: make(chan struct{}, atOnce)}
+func NewPeers(self string, nodes map[string]http.RoundTripper, repository string, store content.Store, log *slog.Logger) *Peers {
+	return &Peers{self: self, nodes: nodes, repository: repository, store: store, log: log, slots: make(chan struct{}, maxTransfers)}
 }
 
 // Bring copies a layer from another node into the store, and reports whether it succeeded. Nodes are not trusted:
 // the store verifies the digest. progress receives the number of bytes so far.
-func (p *Peers) Bring(ctx context.Context, d ocispec.Descriptor, came func(int64)) bool {
-	p.turns <- struct{}{}
-	defer func() { <-p.turns }()
+func (p *Peers) Bring(ctx context.Context, d ocispec.Descriptor, progress func(int64)) bool {
+	p.slots <- struct{}{}
+	defer func() { <-p.slots }()
 	node := p.nearest(ctx, d)
 	if node == "" {
 		return false
 	}
-	err := p.copy(ctx, node, d, came)
+	err := p.copy(ctx, node, d, progress)
 	if err != nil && ctx.Err() == nil {
 		p.failed.Store(node, true)
 		p.log.Warn("cannot fetch a layer from another node; falling back to the registry", "peer", node, "layer", d.Digest, "error", err)
@@ -109,8 +111,8 @@ func (p *Peers) Bring(ctx context.Context, d ocispec.Descriptor, came func(int64
 
 // nearest returns the first node to respond that it has the layer, or "".
 func (p *Peers) nearest(ctx context.Context, d ocispec.Descriptor) string {
-	answers, asked := make(chan string, len(p.machines)), 0
-	for node := range p.machines {
+	answers, asked := make(chan string, len(p.nodes)), 0
+	for node := range p.nodes {
 		if _, failed := p.failed.Load(node); !failed {
 			asked++
 			go func() { answers <- p.ifHas(ctx, node, d) }()
@@ -128,7 +130,7 @@ func (p *Peers) ifHas(ctx context.Context, node string, d ocispec.Descriptor) st
 	timeout, _ := p.timeouts(d.Size)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	answer, err := p.ask(ctx, http.MethodHead, node, d)
+	answer, err := p.request(ctx, http.MethodHead, node, d)
 	if err != nil {
 		p.failed.Store(node, true)
 		return ""
@@ -139,13 +141,13 @@ func (p *Peers) ifHas(ctx context.Context, node string, d ocispec.Descriptor) st
 	return node
 }
 
-func (p *Peers) copy(ctx context.Context, node string, d ocispec.Descriptor, came func(int64)) error {
+func (p *Peers) copy(ctx context.Context, node string, d ocispec.Descriptor, progress func(int64)) error {
 	_, timeout := p.timeouts(d.Size)
 	within, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	silence := time.AfterFunc(sendWait, cancel)
-	defer silence.Stop()
-	answer, err := p.ask(within, http.MethodGet, node, d)
+	idle := time.AfterFunc(idleTimeout, cancel)
+	defer idle.Stop()
+	answer, err := p.request(within, http.MethodGet, node, d)
 	if err != nil {
 		return err
 	}
@@ -154,7 +156,7 @@ func (p *Peers) copy(ctx context.Context, node string, d ocispec.Descriptor, cam
 		return fmt.Errorf("unexpected response %s", answer.Status)
 	}
 	ref := "troupe-peer-" + rand.Text() // unique, so that no download resumes from this one's partial data
-	body := io.TeeReader(io.LimitReader(answer.Body, d.Size), &arrival{silence: silence, came: came})
+	body := io.TeeReader(io.LimitReader(answer.Body, d.Size), &progressCounter{idle: idle, progress: progress})
 	if err = content.WriteBlob(ctx, p.store, ref, body, d); err != nil {
 		_ = p.store.Abort(ctx, ref) // otherwise it is collected with the lease
 	}
@@ -162,25 +164,25 @@ func (p *Peers) copy(ctx context.Context, node string, d ocispec.Descriptor, cam
 }
 
 // progressCounter reports the bytes written to it, and resets an idle timer with each write.
-type arrival struct {
-	silence *time.Timer
-	came    func(int64)
-	bytes   int64
+type progressCounter struct {
+	idle     *time.Timer
+	progress func(int64)
+	bytes    int64
 }
 
 // Write implements [io.Writer].
-func (a *arrival) Write(p []byte) (int, error) {
-	a.silence.Reset(sendWait)
+func (a *progressCounter) Write(p []byte) (int, error) {
+	a.idle.Reset(idleTimeout)
 	a.bytes += int64(len(p))
-	a.came(a.bytes)
+	a.progress(a.bytes)
 	return len(p), nil
 }
 
-func (p *Peers) ask(ctx context.Context, method, node string, d ocispec.Descriptor) (*http.Response, error) {
+func (p *Peers) request(ctx context.Context, method, node string, d ocispec.Descriptor) (*http.Response, error) {
 	at := url.URL{Scheme: "https", Host: node, Path: route + proof(d.Digest, p.self), RawQuery: url.Values{"repository": {p.repository}}.Encode()}
 	r, err := http.NewRequestWithContext(ctx, method, at.String(), nil)
 	if err != nil {
 		return nil, err
 	}
-	return p.machines[node].RoundTrip(r)
+	return p.nodes[node].RoundTrip(r)
 }

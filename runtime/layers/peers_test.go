@@ -22,7 +22,7 @@ type blob struct{ *strings.Reader }
 
 func (blob) Close() error { return nil }
 
-func TestWhoGetsALayer(t *testing.T) {
+func TestServeRequiresTheNodesOwnProof(t *testing.T) {
 	layer := digest.FromString("files")
 	open := func(_ context.Context, _ string, wanted func(digest.Digest) bool) (content.ReaderAt, error) {
 		if !wanted(layer) {
@@ -37,12 +37,12 @@ func TestWhoGetsALayer(t *testing.T) {
 		w := httptest.NewRecorder()
 		Serve(http.NotFoundHandler(), func(*http.Request) string { return c.asker }, open).ServeHTTP(w, httptest.NewRequest(http.MethodGet, route+proof(layer, c.proofOf), nil))
 		if (w.Body.String() == "files") != c.gets {
-			t.Errorf("%+v: %s", c, w.Body)
+			t.Errorf("%+v: unexpected body %s", c, w.Body)
 		}
 	}
 }
 
-// frozen is a machine that begins to send, and stands still.
+// frozen is a node that starts a response and then stalls.
 type frozen struct{}
 
 func (frozen) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -55,7 +55,7 @@ func (frozen) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Body: body}, nil
 }
 
-func TestAMachineThatFallsSilentIsNotWaitedFor(t *testing.T) {
+func TestStalledPeerTimesOut(t *testing.T) {
 	store, err := local.NewStore(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -63,8 +63,8 @@ func TestAMachineThatFallsSilentIsNotWaitedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		peers := NewPeers("m1", map[string]http.RoundTripper{"m2": frozen{}}, "large", store, slog.New(slog.DiscardHandler))
 		from, came := time.Now(), int64(0)
-		if peers.Bring(t.Context(), ocispec.Descriptor{Digest: digest.FromString("large"), Size: 2 << 30}, func(n int64) { came = n }) || time.Since(from) != sendWait || came != 5 {
-			t.Errorf("after %s and %d bytes", time.Since(from), came)
+		if peers.Bring(t.Context(), ocispec.Descriptor{Digest: digest.FromString("large"), Size: 2 << 30}, func(n int64) { came = n }) || time.Since(from) != idleTimeout || came != 5 {
+			t.Errorf("Bring returned after %s and %d bytes, want a failure after idleTimeout and 5 bytes", time.Since(from), came)
 		}
 	})
 }

@@ -21,9 +21,9 @@ import (
 
 // These limits protect the agent's memory from untrusted images.
 const (
-	chunk       = 1 << 20
-	headersMost = 64 << 20 // tar headers stay in memory until the end of the layer
-	windowMost  = 32 << 20
+	chunk          = 1 << 20
+	maxHeaderBytes = 64 << 20 // tar headers stay in memory until the end of the layer
+	maxWindow      = 32 << 20
 )
 
 // unpacked is the result of unpack.
@@ -45,17 +45,17 @@ func unpack(ctx context.Context, dir string, packed io.Reader) (u unpacked, err 
 	}()
 	sum := digest.Canonical.Digester()
 	summed := io.TeeReader(bufio.NewReaderSize(plain, chunk), sum.Hash())
-	folders, kept := map[string]bool{"/": true}, 0
+	dirs, kept := map[string]bool{"/": true}, 0
 	_, err = archive.Apply(ctx, dir, summed, archive.WithConvertWhiteout(archive.OverlayConvertWhiteout), archive.WithFilter(func(h *tar.Header) (bool, error) {
-		if kept += trim(h); kept > headersMost {
+		if kept += trimHeader(h); kept > maxHeaderBytes {
 			return false, errors.New("the layer has too many entries")
 		}
 		name := path.Clean("/" + h.Name)
-		if !folders[path.Dir(name)] || folders[name] && h.Typeflag != tar.TypeDir {
+		if !dirs[path.Dir(name)] || dirs[name] && h.Typeflag != tar.TypeDir {
 			return false, fmt.Errorf("%q depends on the layers below", name)
 		}
 		if h.Typeflag == tar.TypeDir {
-			folders[name] = true
+			dirs[name] = true
 		}
 		u.whiteouts = u.whiteouts || strings.HasPrefix(path.Base(name), ".wh.")
 		return true, nil
@@ -69,7 +69,7 @@ func unpack(ctx context.Context, dir string, packed io.Reader) (u unpacked, err 
 
 // trimHeader drops the fields that extraction does not need, and estimates the memory of the rest. It clones the
 // strings, which may otherwise keep much longer ones alive.
-func trim(h *tar.Header) (size int) {
+func trimHeader(h *tar.Header) (size int) {
 	own := func(s string) string {
 		size += len(s) + 64
 		return strings.Clone(s)
@@ -86,7 +86,7 @@ func trim(h *tar.Header) (size int) {
 }
 
 func decompress(to *bufio.Writer, from *bufio.Reader) error {
-	plain, err := decompressed(from, windowMost)
+	plain, err := decompressed(from, maxWindow)
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ func tarOf(t *testing.T, h tar.Header, times int) []byte {
 	return append(bytes.Repeat(plain.Bytes(), times), make([]byte, 10240)...)
 }
 
-func TestAllPackingsGiveTheSame(t *testing.T) {
+func TestUnpackSupportsEveryCompression(t *testing.T) {
 	gzipped := func(plain []byte) []byte {
 		var packed bytes.Buffer
 		w := gzip.NewWriter(&packed)
@@ -44,10 +44,10 @@ func TestAllPackingsGiveTheSame(t *testing.T) {
 		dir := t.TempDir()
 		u, err := unpack(t.Context(), dir, bytes.NewReader(packed))
 		if _, missing := os.Stat(filepath.Join(dir, "file")); err != nil || missing != nil || u.archive.Digest != digest.FromBytes(plain) {
-			t.Errorf("%s: %v, %v, %+v", name, err, missing, u)
+			t.Errorf("%s: unpack error %v, stat error %v, result %+v", name, err, missing, u)
 		}
 		if _, err := unpack(t.Context(), t.TempDir(), bytes.NewReader(packed[:30])); err == nil {
-			t.Errorf("%s: a part is taken", name)
+			t.Errorf("%s: a truncated layer is accepted", name)
 		}
 	}
 }

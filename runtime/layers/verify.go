@@ -11,7 +11,7 @@ import (
 )
 
 // verifyWindowMost is the largest window that the program zstd accepts by default.
-const verifyWindowMost = 128 << 20
+const maxVerifyWindow = 128 << 20
 
 // ErrWrongContent means that a layer is not the tar file that an image's configuration lists.
 var ErrWrongContent = errors.New("its content does not match the image's configuration")
@@ -24,7 +24,7 @@ func Verify(layer *bufio.Reader, diffID digest.Digest) error {
 	if err := diffID.Validate(); err != nil {
 		return fmt.Errorf("%w: %w", ErrWrongContent, err)
 	}
-	plain, err := decompressed(layer, verifyWindowMost)
+	plain, err := decompressed(layer, maxVerifyWindow)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrWrongContent, err)
 	}

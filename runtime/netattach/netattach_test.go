@@ -108,7 +108,7 @@ func TestTheAnnotationIsIgnoredWithoutTroupesCRD(t *testing.T) {
 	for _, get := range []netattach.Lookup{lookup(""), func(api.Key) api.Object { return nil }} {
 		for _, text := range []string{"own", "[invalid"} {
 			if got, err := netattach.Resolve(pod(text), get); got != nil || err != nil {
-				t.Errorf("%s: %v, %v", text, got, err)
+				t.Errorf("%s: got %v, %v; want the annotation ignored", text, got, err)
 			}
 		}
 	}
@@ -130,7 +130,7 @@ func TestValidate(t *testing.T) {
 	} {
 		errs := netattach.Validate(&definition("net", "lan", c.config, map[string]string{c.key: c.value}).Unstructured)
 		if (len(errs) == 0) != (c.want == "") || len(errs) > 0 && !strings.Contains(errs[0].Error(), c.want) {
-			t.Errorf("%+v: %v", c, errs)
+			t.Errorf("%+v: got errors %v", c, errs)
 		}
 	}
 }

@@ -20,12 +20,12 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// Environment is a container's environment, and the same by name. When part of
-// it cannot be told, err says why of the first, and the rest is there.
+// Environment returns a container's environment as a list and by name. If some variables cannot be resolved, it
+// returns the others and the first error.
 func Environment(p *corev1.Pod, c *corev1.Container, in Setting) (env []string, values map[string]string, err error) {
 	values = map[string]string{}
 	for _, from := range c.EnvFrom {
-		all, e := everything(from, in.Sources)
+		all, e := resolveEnvFrom(from, in.Sources)
 		err = cmp.Or(err, e)
 		for key, value := range all {
 			values[from.Prefix+key] = value
@@ -37,8 +37,8 @@ func Environment(p *corev1.Pod, c *corev1.Container, in Setting) (env []string, 
 	for _, v := range c.Env {
 		value, e := expansion.Expand(v.Value, expansion.MappingFuncFor(values, links)), error(nil)
 		if v.Value == "" && v.ValueFrom != nil {
-			var told bool
-			if value, told, e = variable(p, c, v.ValueFrom, in); !told || e != nil {
+			var found bool
+			if value, found, e = resolveValueFrom(p, c, v.ValueFrom, in); !found || e != nil {
 				err = cmp.Or(err, e)
 				continue
 			}
@@ -55,7 +55,7 @@ func Environment(p *corev1.Pod, c *corev1.Container, in Setting) (env []string, 
 		}
 		env = append(env, "HOSTNAME="+host)
 	}
-	for _, name := range slices.Sorted(maps.Keys(links)) { // what is declared goes before them
+	for _, name := range slices.Sorted(maps.Keys(links)) { // declared variables take precedence
 		if _, declared := values[name]; !declared {
 			names = append(names, name)
 			values[name] = links[name]
@@ -67,16 +67,16 @@ func Environment(p *corev1.Pod, c *corev1.Container, in Setting) (env []string, 
 	return env, values, err
 }
 
-// serviceLinks are the variables that tell of services as they are now: of the
-// pod's namespace unless it wants none, and of the API's own in any case.
+// serviceLinks returns the environment variables for the kubernetes Service and, unless enableServiceLinks is
+// false, for the Services in the pod's namespace.
 func serviceLinks(p *corev1.Pod, m Machine) (map[string]string, error) {
 	var linked []*corev1.Service
-	everywhere, err := m.services(corev1.NamespaceDefault)
+	inDefault, err := m.services(corev1.NamespaceDefault)
 	if err != nil {
 		return nil, err
 	}
-	if at := slices.IndexFunc(everywhere, func(s *corev1.Service) bool { return s.Name == "kubernetes" }); at >= 0 {
-		linked = append(linked, everywhere[at])
+	if at := slices.IndexFunc(inDefault, func(s *corev1.Service) bool { return s.Name == "kubernetes" }); at >= 0 {
+		linked = append(linked, inDefault[at])
 	}
 	if p.Spec.EnableServiceLinks == nil || *p.Spec.EnableServiceLinks {
 		own, err := m.services(p.Namespace)
@@ -92,9 +92,9 @@ func serviceLinks(p *corev1.Pod, m Machine) (map[string]string, error) {
 	return links, nil
 }
 
-// everything is what an envFrom brings. Any key can be a variable's name, by
-// Kubernetes' relaxed rule.
-func everything(from corev1.EnvFromSource, s api.Sources) (map[string]string, error) {
+// resolveEnvFrom returns the variables of an envFrom source. Kubernetes' relaxed validation allows any key as a
+// name.
+func resolveEnvFrom(from corev1.EnvFromSource, s api.Sources) (map[string]string, error) {
 	switch {
 	case from.ConfigMapRef != nil:
 		m, err := s.ConfigMap(from.ConfigMapRef.Name)
@@ -116,7 +116,7 @@ func everything(from corev1.EnvFromSource, s api.Sources) (map[string]string, er
 	return nil, nil
 }
 
-// unlessOptional is err, or nil if what is not there may be missing.
+// unlessOptional returns err, or nil if it is NotFound for an optional reference.
 func unlessOptional(err error, optional *bool) error {
 	if optional != nil && *optional && apierrors.IsNotFound(err) {
 		return nil
@@ -124,15 +124,14 @@ func unlessOptional(err error, optional *bool) error {
 	return err
 }
 
-// variable is the value that a variable has from elsewhere; false if it has
-// none and may have none.
-func variable(p *corev1.Pod, c *corev1.Container, from *corev1.EnvVarSource, in Setting) (value string, ok bool, err error) {
+// resolveValueFrom resolves a valueFrom. If an optional source or key is missing, ok is false and err is nil.
+func resolveValueFrom(p *corev1.Pod, c *corev1.Container, from *corev1.EnvVarSource, in Setting) (value string, ok bool, err error) {
 	switch {
 	case from.FieldRef != nil:
 		value, err = Field(p, from.FieldRef, in.Machine, in.Addr, in.Addr6)
 		return value, err == nil, err
 	case from.ResourceFieldRef != nil:
-		value, err = bound(p, c, from.ResourceFieldRef, in.Machine)
+		value, err = resourceField(p, c, from.ResourceFieldRef, in.Machine)
 		return value, err == nil, err
 	case from.ConfigMapKeyRef != nil:
 		ref := from.ConfigMapKeyRef
@@ -161,24 +160,24 @@ func unknownKey(known bool, optional *bool, key, kind, namespace, name string) e
 	return fmt.Errorf("couldn't find key %s in %s %s/%s", key, kind, namespace, name)
 }
 
-// bound is a request or limit of a container: c, unless ref names another. What
-// has no limit is bound by the pod's, else by what the machine has to give.
-func bound(p *corev1.Pod, c *corev1.Container, ref *corev1.ResourceFieldSelector, m Machine) (string, error) {
-	most := m.Allocatable.DeepCopy()
+// resourceField resolves a resourceFieldRef for c, or for the container that ref names. A missing limit defaults
+// to the pod's limit, or else to the node's allocatable amount.
+func resourceField(p *corev1.Pod, c *corev1.Container, ref *corev1.ResourceFieldSelector, m Machine) (string, error) {
+	defaults := m.Allocatable.DeepCopy()
 	for name, limit := range podLimits(p) {
-		if _, known := most[name]; known && !limit.IsZero() {
-			most[name] = limit
+		if _, known := defaults[name]; known && !limit.IsZero() {
+			defaults[name] = limit
 		}
 	}
 	if ref.ContainerName != "" {
-		return resource.ExtractResourceValueByContainerNameAndNodeAllocatable(ref, p, ref.ContainerName, most)
+		return resource.ExtractResourceValueByContainerNameAndNodeAllocatable(ref, p, ref.ContainerName, defaults)
 	}
 	limited := c.DeepCopy()
-	resource.MergeContainerResourceLimits(limited, most)
+	resource.MergeContainerResourceLimits(limited, defaults)
 	return resource.ExtractContainerResourceValue(ref, limited)
 }
 
-// podLimits are those of a pod as a whole.
+// podLimits returns the pod-level limits.
 func podLimits(p *corev1.Pod) corev1.ResourceList {
 	if !helper.IsPodLevelLimitsSet(p) {
 		return nil
@@ -223,8 +222,7 @@ func Field(p *corev1.Pod, f *corev1.ObjectFieldSelector, m Machine, addrs ...net
 	return fieldpath.ExtractFieldPathAsString(p, name)
 }
 
-// Follows tells whether a pod has volumes whose files follow what the pod
-// refers to, or what it says of itself.
+// Follows reports whether a pod has volumes that must be updated when a ConfigMap, a Secret or the pod changes.
 func Follows(p *corev1.Pod) bool {
 	return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
 		return v.ConfigMap != nil || v.Secret != nil || v.DownwardAPI != nil || v.Projected != nil

@@ -46,7 +46,7 @@ func ofResource(container, name, divisor string) *corev1.EnvVarSource {
 	}}
 }
 
-func TestAnEnvironmentIsMadeOfWhatThePodRefersTo(t *testing.T) {
+func TestEnvironmentResolvesReferences(t *testing.T) {
 	in := pod.Setting{
 		Machine: pod.Machine{Name: "n1", Allocatable: corev1.ResourceList{
 			corev1.ResourceCPU: resource.MustParse("8"), corev1.ResourceMemory: resource.MustParse("16Gi"),
@@ -162,7 +162,7 @@ func TestAnEnvironmentIsMadeOfWhatThePodRefersTo(t *testing.T) {
 	}
 }
 
-func TestServicesAreVariables(t *testing.T) {
+func TestServiceLinkVariables(t *testing.T) {
 	service := func(namespace, name, ip string, ports ...corev1.ServicePort) *corev1.Service {
 		return &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}, Spec: corev1.ServiceSpec{ClusterIP: ip, Ports: ports}}
 	}
@@ -213,6 +213,6 @@ func TestServicesAreVariables(t *testing.T) {
 	m.Services = func(string) ([]*corev1.Service, error) { return nil, errors.New("the replica cannot be read") }
 	p := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c"}}}}
 	if _, err := pod.ContainerSpec(p, &p.Spec.Containers[0], pod.Setting{Machine: m}, 0); err == nil {
-		t.Error("services that cannot be read are no services")
+		t.Error("want an error if Services cannot be listed")
 	}
 }

@@ -13,15 +13,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// Keyring is what a machine shows registries on behalf of every pod. The nil
-// one holds nothing.
+// Keyring holds a node's image registry credentials, which apply to every pod. A nil Keyring is empty.
 type Keyring struct {
 	ring credentialprovider.BasicDockerKeyring
 }
 
-// ParseKeyring reads what docker's config.json holds. It is wrong as a whole if
-// a registry of it has no name and password there: an image would be missing
-// later, and nobody know why.
+// ParseKeyring parses a Docker config.json. It rejects the whole file if a registry lacks a username or password,
+// because a later pull would otherwise fail with no obvious cause.
 func ParseKeyring(config []byte) (*Keyring, error) {
 	var c credentialprovider.DockerConfigJSON
 	if err := json.Unmarshal(config, &c); err != nil {
@@ -41,17 +39,17 @@ func ParseKeyring(config []byte) (*Keyring, error) {
 	return k, nil
 }
 
-// Credentials are what a pod's secrets, and then the machine's keys, hold for an
-// image, the most specific of each first; the zero Auth alone if they hold
-// nothing. Secrets of other types count for nothing.
-func Credentials(image string, held []*corev1.Secret, keys *Keyring) ([]container.Auth, error) {
-	nobody := []container.Auth{{}}
+// Credentials returns the credentials to try for an image: those of pullSecrets, then the node's keys, each with
+// the most specific first. If none match, it returns one zero Auth. It ignores Secrets that are not Docker
+// configurations.
+func Credentials(image string, pullSecrets []*corev1.Secret, keys *Keyring) ([]container.Auth, error) {
+	anonymous := []container.Auth{{}}
 	repository, _, _, err := parsers.ParseImageName(image)
 	if err != nil {
-		return nobody, nil // the runtime says what is wrong with it
+		return anonymous, nil // the runtime reports the invalid name
 	}
 	var copies []corev1.Secret
-	for _, s := range held {
+	for _, s := range pullSecrets {
 		copies = append(copies, *s)
 	}
 	machine := &credentialprovider.BasicDockerKeyring{}
@@ -60,11 +58,11 @@ func Credentials(image string, held []*corev1.Secret, keys *Keyring) ([]containe
 	}
 	keyring, err := secrets.MakeDockerKeyring(copies, machine)
 	if err != nil {
-		return nobody, fmt.Errorf("read the pod's imagePullSecrets: %w", err)
+		return anonymous, fmt.Errorf("read the pod's imagePullSecrets: %w", err)
 	}
 	found, ok := keyring.Lookup(repository)
 	if !ok {
-		return nobody, nil
+		return anonymous, nil
 	}
 	var all []container.Auth
 	for _, f := range found {

@@ -11,7 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-func TestSecretsGoBeforeTheMachinesKeys(t *testing.T) {
+func TestPullSecretsPrecedeNodeCredentials(t *testing.T) {
 	// bWFjaGluZTpt is machine:m
 	keys, err := pod.ParseKeyring([]byte(`{"auths": {"a.test": {"auth": "bWFjaGluZTpt"}, "https://a.test/team/": {"username": "team", "password": "t"}, "https://index.docker.io/v1/": {"username": "hub", "password": "h"}}, "credsStore": "x"}`))
 	if err != nil {
@@ -43,12 +43,12 @@ func TestSecretsGoBeforeTheMachinesKeys(t *testing.T) {
 	} {
 		got, err := pod.Credentials(c.image, c.secrets, c.keys)
 		if err != nil || !slices.Equal(got, c.want) {
-			t.Errorf("%s: %v, %v", c.name, got, err)
+			t.Errorf("%s: unexpected credentials %v, error %v", c.name, got, err)
 		}
 	}
 }
 
-func TestAFileOfKeysIsWrongAsAWhole(t *testing.T) {
+func TestParseKeyringRejectsInvalidFiles(t *testing.T) {
 	for text, want := range map[string]string{
 		``:                                     "not a valid Docker config.json",
 		`[1]`:                                  "not a valid Docker config.json",
@@ -56,7 +56,7 @@ func TestAFileOfKeysIsWrongAsAWhole(t *testing.T) {
 		`{"auths": {"a.test": {}, "b.test": {"username": "b"}, "c.test": {"auth": "YTpi"}}}`: `no username and password for ["a.test" "b.test"]`,
 	} {
 		if _, err := pod.ParseKeyring([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", text, err)
+			t.Errorf("ParseKeyring(%s): wrong error %v", text, err)
 		}
 	}
 }

@@ -1,16 +1,15 @@
 package pod
 
-// Between eviction and images, when the disk is nearly full.
+// Messages between the eviction and images actors, under disk pressure.
 type (
-	// CollectImages has all images go that no container uses. The reply is
-	// ImagesCollected.
+	// CollectImages requests the removal of all unused images. The reply is ImagesCollected.
 	CollectImages struct{}
 
-	// ImagesCollected says that those which may go have gone.
+	// ImagesCollected reports that all removable images were removed.
 	ImagesCollected struct{}
 )
 
-// Files is how many bytes of the disk a pod's volumes and logs take.
+// Files is the disk usage of a pod's volumes and logs, in bytes.
 type Files struct {
 	All     int64
 	Volumes map[string]int64 // by name

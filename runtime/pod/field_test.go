@@ -11,7 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-func TestAnEnvironmentSpeaksOfItsPod(t *testing.T) {
+func TestDownwardAPIEnvironment(t *testing.T) {
 	from := func(name, field string) corev1.EnvVar {
 		return corev1.EnvVar{Name: name, ValueFrom: &corev1.EnvVarSource{FieldRef: &corev1.ObjectFieldSelector{APIVersion: "v1", FieldPath: field}}}
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// What a pod's environment asks of the pod is text, or an error that names it.
+// A downward API field path yields either a value or a non-empty error.
 func FuzzFieldPaths(f *testing.F) {
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "n", Labels: map[string]string{"a": "b", "x/y": "z"}, Annotations: map[string]string{"a": "b"}}}
 	for _, path := range []string{"metadata.name", "metadata.labels['x/y']", "metadata.annotations['a']", "metadata.labels", "status.podIPs", "spec.nodeName", "metadata.labels['", "metadata.labels['a']['b']", "status.hostIP", "metadata.uid"} {

@@ -12,20 +12,20 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// ProbeKind is what a probe is for, as Kubernetes' messages call it.
+// ProbeKind is the purpose of a probe, spelled as in Kubernetes' events.
 type ProbeKind string
 
-// The kinds, in the order in which they matter to a container that starts.
+// The kinds of probes.
 const (
 	Startup   ProbeKind = "Startup"
 	Liveness  ProbeKind = "Liveness"
 	Readiness ProbeKind = "Readiness"
 )
 
-// ProbeKinds are all of them.
+// ProbeKinds lists all kinds, in the order in which they apply to a starting container.
 var ProbeKinds = []ProbeKind{Startup, Liveness, Readiness}
 
-// ProbeOf is a container's probe of a kind; nil: it has none.
+// ProbeOf returns a container's probe of that kind, or nil.
 func ProbeOf(c *corev1.Container, kind ProbeKind) *corev1.Probe {
 	switch kind {
 	case Startup:
@@ -37,35 +37,35 @@ func ProbeOf(c *corev1.Container, kind ProbeKind) *corev1.Probe {
 	}
 }
 
-// Target is a running container that is asked something.
+// Target is the running container that a probe or hook applies to.
 type Target struct {
-	ID        string // the runtime's
-	Addr      string // of its pod, as the status has it
+	ID        string // the runtime's container ID
+	Addr      string // the pod's IP
 	Pod       *corev1.Pod
 	Container *corev1.Container
 }
 
-// Answer is what became of asking.
+// Answer is the result of one probe.
 type Answer struct {
 	Outcome Outcome
-	Output  string // what it said, or why it failed
+	Output  string // the probe's output, or why it failed
 	Body    string // the start of a failed HTTP response; not for Events
-	Err     error  // it could not be asked at all: the outcome counts for nothing
+	Err     error  // the probe could not run, so Outcome is meaningless
 }
 
-// Outcome is one, in Kubernetes' words.
+// Outcome is a probe's result, with kubelet's values.
 type Outcome string
 
 // The outcomes.
 const (
 	Passed  Outcome = "success"
-	Warned  Outcome = "warning" // passed, and people should know something
+	Warned  Outcome = "warning" // passed with a warning
 	Failed  Outcome = "failure"
 	Unknown Outcome = "unknown"
 )
 
-// Unhealthy is why a container whose probe failed is killed, and within which
-// grace: the probe's own goes before the pod's.
+// Unhealthy returns the message and the grace period for killing a container that failed a probe. The probe's own
+// grace period overrides the pod's, unless the pod is being deleted.
 func Unhealthy(p *corev1.Pod, c *corev1.Container, kind ProbeKind) (why string, grace time.Duration) {
 	what, then := "Container", ""
 	switch {
@@ -82,9 +82,8 @@ func Unhealthy(p *corev1.Pod, c *corev1.Container, kind ProbeKind) (why string, 
 	return why, grace
 }
 
-// RestartsUnhealthy tells whether a container that was killed because of a
-// probe runs again, whatever its exit code. Rules about exit codes say nothing
-// of it.
+// RestartsUnhealthy reports whether a container is restarted after it was killed for failing a probe. Its exit
+// code and restartPolicyRules do not matter.
 func RestartsUnhealthy(p *corev1.Pod, c *corev1.Container) bool {
 	if c.RestartPolicy != nil {
 		return *c.RestartPolicy != corev1.ContainerRestartPolicyNever
@@ -92,7 +91,8 @@ func RestartsUnhealthy(p *corev1.Pod, c *corev1.Container) bool {
 	return p.Spec.RestartPolicy != corev1.RestartPolicyNever
 }
 
-// AddrOf is where a pod with the sandbox address addr is reached on machine m.
+// AddrOf returns a pod's IP: that of node m with hostNetwork, or else the sandbox's addr, or else the one in its
+// status.
 func AddrOf(p *corev1.Pod, m Machine, addr netip.Addr) string {
 	if addrs := m.addrs(); p.Spec.HostNetwork && len(addrs) > 0 {
 		addr = addrs[0]
@@ -111,7 +111,7 @@ func FailedEarly(p *corev1.Pod) bool {
 // MinGrace is the time after its stop signal for a container that has no grace period left, as in kubelet.
 const MinGrace = 2 * time.Second
 
-// Grace is how long a pod's containers have from their signal to their end.
+// Grace returns a pod's termination grace period.
 func Grace(p *corev1.Pod) time.Duration {
 	seconds := ptr.Deref(p.Spec.TerminationGracePeriodSeconds, corev1.DefaultTerminationGracePeriodSeconds)
 	return time.Duration(seconds) * time.Second

@@ -8,15 +8,14 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// longestID is what containerd takes.
-const longestID = 76
+// maxIDLength is containerd's limit.
+const maxIDLength = 76
 
-// ContainerID is the name that the runtime knows a container by: the same for
-// the same pod, container and attempt, so that what was begun before a crash is
-// found after it.
+// ContainerID returns a container's ID in the runtime. It is deterministic, so a container that was created before
+// a crash is found afterwards.
 func ContainerID(uid types.UID, name string, attempt uint32) string {
 	id := fmt.Sprintf("%s.%s.%d", uid, name, attempt)
-	if len(id) <= longestID && !strings.Contains(id, "--") {
+	if len(id) <= maxIDLength && !strings.Contains(id, "--") {
 		return id
 	}
 	h := fnv.New64a()
@@ -24,7 +23,7 @@ func ContainerID(uid types.UID, name string, attempt uint32) string {
 	return fmt.Sprintf("%s.%016x.%d", uid, h.Sum64(), attempt)
 }
 
-// UIDOf is the pod of a container or sandbox, by its ID.
+// UIDOf returns the pod UID in a container or sandbox ID.
 func UIDOf(id string) types.UID {
 	uid, _, _ := strings.Cut(id, ".")
 	return types.UID(uid)

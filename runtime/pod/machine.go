@@ -14,29 +14,29 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// Machine is what the rules have to know of the machine that a pod runs on.
+// Machine describes the node that a pod runs on.
 type Machine struct {
 	Name          string
 	Addrs         func() []netip.Addr  // the Node's current InternalIPs, at most one per family and IPv4 first; nil: none
-	Memory        int64                // bytes: OOM scores are shares of it
-	Allocatable   corev1.ResourceList  // of the Node: the limits of what has none
+	Memory        int64                // bytes; OOM scores are relative to it
+	Allocatable   corev1.ResourceList  // the downward API's default for missing limits
 	LogDir        string               // DATA/logs/pods
-	ClusterDomain string               // that the names of services end in
-	ClusterDNS    netip.Addr           // answers for it; invalid: nobody does
-	PIDs          int64                // the limit of a pod; 0: none
-	DNS           func() container.DNS // its own resolvers, as they are now; nil: none
+	ClusterDomain string               // the suffix of Services' DNS names
+	ClusterDNS    netip.Addr           // invalid if there is no cluster DNS
+	PIDs          int64                // the PID limit of each pod; 0 for none
+	DNS           func() container.DNS // the host's current resolver configuration; may be nil
 
-	// Services are those of a namespace, as they are now; nil: none.
+	// Services returns the current Services of a namespace. It may be nil.
 	Services func(namespace string) ([]*corev1.Service, error)
-	// Shared are the objects of resources that every machine may read; nil: none.
+	// Shared lists resources that every node may read, such as RuntimeClasses. It may be nil.
 	Shared func(resources ...string) ([]api.Object, uint64, error)
-	// DevicePlugins is the folder where they register; empty: kubelet's.
+	// DevicePlugins is the directory in which device plugins register. Empty means kubelet's.
 	DevicePlugins string
 	PodResources  string // the directory of the pod-resources API's socket; empty: kubelet's
 	Confinement   Confinement
 }
 
-// handler is that of a RuntimeClass.
+// handler returns the handler of a RuntimeClass.
 func (m Machine) handler(class string) (string, error) {
 	if m.Shared != nil {
 		all, _, err := m.Shared(api.RuntimeClasses)
@@ -52,8 +52,8 @@ func (m Machine) handler(class string) (string, error) {
 	return "", fmt.Errorf("RuntimeClass %q not found: create it, or re-create the pod without runtimeClassName", class)
 }
 
-// HostPath is where a path that a pod mounts is on this machine: the same, but for
-// kubelet's directories for device plugins and the pod-resources API, which manifests name.
+// HostPath returns the location of a hostPath on this node. It redirects only kubelet's directories for device
+// plugins and the pod-resources API, which manifests hard-code.
 func (m Machine) HostPath(asked string) string {
 	if rest, ok := strings.CutPrefix(path.Clean(asked)+"/", pluginapi.DevicePluginPath); ok && m.DevicePlugins != "" {
 		return path.Join(m.DevicePlugins, rest)
@@ -85,5 +85,5 @@ func (m Machine) services(namespace string) ([]*corev1.Service, error) {
 	return m.Services(namespace)
 }
 
-// LogDirOf is where a pod's logs are, below Machine.LogDir.
+// LogDirOf returns the name of a pod's directory in Machine.LogDir.
 func LogDirOf(p *corev1.Pod) string { return p.Namespace + "_" + p.Name + "_" + string(p.UID) }

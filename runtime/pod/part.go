@@ -2,26 +2,25 @@ package pod
 
 import corev1 "k8s.io/api/core/v1"
 
-// Role is what a container is to its pod.
+// Role is the type of a container in its pod.
 type Role uint8
 
 // The roles.
 const (
-	Main      Role = iota // what the pod is for
-	Init                  // runs to its end before what comes after it begins
+	Main      Role = iota // an app container, in spec.containers
+	Init                  // runs to completion before the next container starts
 	Sidecar               // an init container that runs as long as the pod does
-	Ephemeral             // was put into the running pod to look into it; runs once, and nothing waits for it
+	Ephemeral             // added to a running pod for debugging; runs once, and nothing waits for it
 )
 
 // Part is one container of a pod.
 type Part struct {
 	*corev1.Container
 	Role   Role
-	Target string // of an ephemeral one: the container whose processes it sees; empty: its own
+	Target string // an ephemeral container's targetContainerName, or ""
 }
 
-// Parts are a pod's containers, in the order in which they begin. Ephemeral
-// ones, which come last, wait for nobody.
+// Parts returns a pod's containers in start order. Ephemeral containers are listed last, but wait for no other.
 func Parts(p *corev1.Pod) []Part {
 	all := make([]Part, 0, len(p.Spec.InitContainers)+len(p.Spec.Containers)+len(p.Spec.EphemeralContainers))
 	for i := range p.Spec.InitContainers {

@@ -6,31 +6,31 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// UsagePast is what a machine or a pod has used since somebody looks, oldest first.
+// UsagePast is the recorded usage history of a node or pod, oldest first.
 type UsagePast struct {
 	Points []UsagePoint
-	// Growing are a machine's pods whose memory has grown most lately; a few.
+	// Growing lists the few pods of a node whose memory usage has recently grown the most.
 	Growing []Growth
 }
 
-// UsagePoint is what was used at a moment.
+// UsagePoint is one sample of usage.
 type UsagePoint struct {
 	At     time.Time
-	CPU    int64 // billionths of a core
+	CPU    int64 // nanocores
 	Memory int64 // bytes
 }
 
-// Growth is by how much a pod's memory has grown, and in which time.
+// Growth is the increase in a pod's memory usage over a period.
 type Growth struct {
 	Pod    types.UID
 	By     int64
 	Over   time.Duration
-	Steady bool // all the while, and it still does
+	Steady bool // the growth was continuous, and is ongoing
 }
 
-// Between who shows usage and the actor that measures it.
+// Messages to the usage actor.
 type (
-	// AskUsagePast asks for the past of a pod, or without one of the machine. The
-	// reply is a *UsagePast; without points if nothing is known.
+	// AskUsagePast requests the usage history of a pod, or of the node if Pod is empty. The reply is a *UsagePast,
+	// which has no points if nothing is known.
 	AskUsagePast struct{ Pod types.UID }
 )

@@ -9,29 +9,28 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 )
 
-// Pending is why a machine does not give a pod what it now asks for. It goes on
-// with what it had.
+// Pending is why a node has not granted a pod's resize. The pod keeps its previous resources.
 type Pending struct {
 	Reason     string // Infeasible or Deferred
 	Message    string
-	Generation int64 // of the pod that asked
+	Generation int64 // the pod's generation that requested the resize
 }
 
 // resizable are the resources that may change while a container runs.
 var resizable = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory}
 
-// Grant is what a container has of its machine's CPU and memory.
+// Grant is the CPU and memory that are allocated to a container.
 type Grant struct {
 	Requests corev1.ResourceList `json:"requests,omitempty"`
 	Limits   corev1.ResourceList `json:"limits,omitempty"`
-	Pod      corev1.ResourceList `json:"pod,omitempty"` // the pod's limits, where it has none of its own
+	Pod      corev1.ResourceList `json:"pod,omitempty"` // the pod-level limits, where the container has none
 }
 
-// GrantOf is what a container is to have.
+// GrantOf returns the Grant that p's spec requests for c.
 func GrantOf(p *corev1.Pod, c *corev1.Container) Grant {
-	g := Grant{Requests: only(c.Resources.Requests), Limits: only(c.Resources.Limits)}
+	g := Grant{Requests: resizableOnly(c.Resources.Requests), Limits: resizableOnly(c.Resources.Limits)}
 	if p.Spec.Resources != nil {
-		g.Pod = only(p.Spec.Resources.Limits)
+		g.Pod = resizableOnly(p.Spec.Resources.Limits)
 		for name := range g.Limits {
 			delete(g.Pod, name)
 		}
@@ -39,7 +38,7 @@ func GrantOf(p *corev1.Pod, c *corev1.Container) Grant {
 	return g
 }
 
-func only(list corev1.ResourceList) corev1.ResourceList {
+func resizableOnly(list corev1.ResourceList) corev1.ResourceList {
 	out := corev1.ResourceList{}
 	for _, name := range resizable {
 		if q, ok := list[name]; ok {
@@ -49,7 +48,7 @@ func only(list corev1.ResourceList) corev1.ResourceList {
 	return out
 }
 
-// String is how it is kept with the container.
+// String encodes g as JSON, to be stored with the container.
 func (g Grant) String() string {
 	b, err := json.Marshal(g)
 	if err != nil {
@@ -58,16 +57,16 @@ func (g Grant) String() string {
 	return string(b)
 }
 
-// ParseGrant reads what String wrote; false: a container of an older agent has none.
+// ParseGrant is the inverse of [Grant.String]. ok is false for an older agent's container, which has no Grant.
 func ParseGrant(text string) (g Grant, ok bool) {
 	err := json.Unmarshal([]byte(text), &g)
 	return g, err == nil
 }
 
-// Equal tells whether both are the same, however they are written.
+// Equal reports whether the quantities are equal, whatever their notation.
 func (g Grant) Equal(other Grant) bool { return equality.Semantic.DeepEqual(g, other) }
 
-// In is a container's resources, with what it has of those that may change.
+// In returns a copy of r with its CPU and memory replaced by those of g.
 func (g Grant) In(r corev1.ResourceRequirements) *corev1.ResourceRequirements {
 	r = *r.DeepCopy()
 	for _, of := range []struct {
@@ -89,12 +88,11 @@ func (g Grant) In(r corev1.ResourceRequirements) *corev1.ResourceRequirements {
 	return &r
 }
 
-// Restarts tells whether a container has to start again to come from g to another
-// grant, by its resizePolicy.
+// Restarts reports whether c's resizePolicy requires a restart to change from g to another Grant.
 func (g Grant) Restarts(c *corev1.Container, to Grant) bool {
 	return slices.ContainsFunc(c.ResizePolicy, func(p corev1.ContainerResizePolicy) bool {
 		return p.RestartPolicy == corev1.RestartContainer && slices.ContainsFunc([][2]corev1.ResourceList{
-			{g.Requests, to.Requests}, {limits(g), limits(to)},
+			{g.Requests, to.Requests}, {effectiveLimits(g), effectiveLimits(to)},
 		}, func(l [2]corev1.ResourceList) bool {
 			was, is := l[0][p.ResourceName], l[1][p.ResourceName]
 			return was.Cmp(is) != 0
@@ -102,16 +100,15 @@ func (g Grant) Restarts(c *corev1.Container, to Grant) bool {
 	})
 }
 
-// limits are those that hold, whoever has them.
-func limits(g Grant) corev1.ResourceList {
+// effectiveLimits merges the container's limits with the pod-level ones.
+func effectiveLimits(g Grant) corev1.ResourceList {
 	all := corev1.ResourceList{}
 	maps.Copy(all, g.Limits.DeepCopy())
 	maps.Copy(all, g.Pod)
 	return all
 }
 
-// WithResources is a pod with the resources that its containers and itself have in
-// another spec: p itself if they are the same.
+// WithResources returns p with the pod-level and container resources of from. It copies p only if they differ.
 func WithResources(p *corev1.Pod, from *corev1.PodSpec) *corev1.Pod {
 	out := p
 	change := func() *corev1.PodSpec {
@@ -136,8 +133,7 @@ func WithResources(p *corev1.Pod, from *corev1.PodSpec) *corev1.Pod {
 	return out
 }
 
-// Allocated is a pod with the resources that its machine was last known to have
-// given it: p itself if that is what it asks for.
+// Allocated returns p with the resources that its status reports as allocated, or p itself if they match its spec.
 func Allocated(p *corev1.Pod) *corev1.Pod {
 	spec := corev1.PodSpec{Resources: p.Spec.Resources, Containers: slices.Clone(p.Spec.Containers), InitContainers: slices.Clone(p.Spec.InitContainers)}
 	if r := p.Status.Resources; r != nil && spec.Resources != nil && !equality.Semantic.DeepEqual(p.Status.AllocatedResources, spec.Resources.Requests) {
@@ -151,7 +147,7 @@ func Allocated(p *corev1.Pod) *corev1.Pod {
 			c := &of.containers[i]
 			at := slices.IndexFunc(of.statuses, func(s corev1.ContainerStatus) bool { return s.Name == c.Name })
 			if at < 0 || of.statuses[at].Resources == nil || equality.Semantic.DeepEqual(of.statuses[at].AllocatedResources, c.Resources.Requests) {
-				continue // limits take nothing of the machine: whoever has what he requests has them
+				continue // limits need no capacity, so they count as granted if the requests are
 			}
 			c.Resources.Requests, c.Resources.Limits = of.statuses[at].AllocatedResources, of.statuses[at].Resources.Limits
 		}

@@ -22,12 +22,12 @@ const (
 
 func qosOf(p *corev1.Pod) corev1.PodQOSClass { return v1qos.GetPodQOS(p) }
 
-// cpuShares are CPU requests as a cgroup's weight; none is the least.
+// cpuShares converts a CPU request to cgroup shares. No request gives the minimum.
 func cpuShares(milli int64) uint64 {
 	return uint64(min(max(milli*sharesPerCPU/1000, sharesMin), sharesMax))
 }
 
-// cpuQuota is a CPU limit as microseconds for each period.
+// cpuQuota converts a CPU limit to microseconds per period.
 func cpuQuota(milli int64) int64 {
 	if milli == 0 {
 		return 0
@@ -35,8 +35,8 @@ func cpuQuota(milli int64) int64 {
 	return max(milli*quotaPeriod/1000, quotaMin)
 }
 
-// Limits are the settings of a pod's own cgroup: sums, as far as every
-// container declares a limit.
+// Limits returns the settings of a pod's cgroup. CPU or memory is limited only if the pod or every container sets
+// that limit.
 func Limits(p *corev1.Pod, m Machine) container.Resources {
 	cpuLimited, memoryLimited := true, true
 	requests := resource.PodRequests(p, resource.PodResourcesOptions{})
@@ -66,7 +66,7 @@ func Limits(p *corev1.Pod, m Machine) container.Resources {
 	return r
 }
 
-// ContainerResources are the settings of a container's cgroup and process.
+// ContainerResources returns the settings of a container's cgroup and process.
 func ContainerResources(p *corev1.Pod, c *corev1.Container, m Machine) container.Resources {
 	cpu, memory := c.Resources.Limits.Cpu(), c.Resources.Limits.Memory()
 	if resource.IsPodLevelResourcesSet(p) {
@@ -97,7 +97,7 @@ func ContainerResources(p *corev1.Pod, c *corev1.Container, m Machine) container
 	return r
 }
 
-// hugePages are limits by page size in the kernel's spelling: 2MB, 1GB.
+// hugePages returns the huge page amounts by page size, in the kernel's spelling: 2MB, 1GB.
 func hugePages(list corev1.ResourceList) map[string]int64 {
 	var pages map[string]int64
 	for name, q := range list {
@@ -113,7 +113,7 @@ func hugePages(list corev1.ResourceList) map[string]int64 {
 	return pages
 }
 
-// extended are the resources of a list that may be devices.
+// extended returns the extended resources in list, which device plugins may provide.
 func extended(list corev1.ResourceList) map[string]int64 {
 	var all map[string]int64
 	for name, q := range list {

@@ -20,7 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// SandboxSpec is what a pod's containers will share on machine m.
+// SandboxSpec returns the specification of p's sandbox on node m.
 func SandboxSpec(p *corev1.Pod, m Machine) (container.SandboxSpec, error) {
 	s := container.SandboxSpec{
 		ID:          string(p.UID),
@@ -69,14 +69,14 @@ func SandboxSpec(p *corev1.Pod, m Machine) (container.SandboxSpec, error) {
 	return s, nil
 }
 
-// Of is how the runtime remembers whose a container is.
+// Of returns the pod's identity, which the runtime stores with its containers.
 func Of(p *corev1.Pod) container.Pod {
 	return container.Pod{Namespace: p.Namespace, Name: p.Name, UID: string(p.UID)}
 }
 
 const (
-	longestHostname       = 63 // of a label in DNS
-	longestKernelHostname = 64 // what Linux takes
+	longestHostname       = 63 // the limit of a DNS label
+	longestKernelHostname = 64 // Linux's limit
 )
 
 func hostname(p *corev1.Pod) string {
@@ -92,7 +92,7 @@ func hostname(p *corev1.Pod) string {
 	return strings.TrimRight(p.Name[:longestHostname], "-.")
 }
 
-// domain is what stands behind the host name of a pod that is in a subdomain.
+// domain returns the DNS domain of a pod with a subdomain, or "".
 func domain(p *corev1.Pod, m Machine) string {
 	if p.Spec.Subdomain == "" || p.Spec.HostnameOverride != nil {
 		return ""
@@ -100,7 +100,7 @@ func domain(p *corev1.Pod, m Machine) string {
 	return p.Spec.Subdomain + "." + p.Namespace + ".svc." + m.ClusterDomain
 }
 
-// kernelHostname is what the pod's processes see as their host's name.
+// kernelHostname returns the hostname that the pod's processes see.
 func kernelHostname(p *corev1.Pod, m Machine) string {
 	if d := domain(p, m); d != "" && p.Spec.SetHostnameAsFQDN != nil && *p.Spec.SetHostnameAsFQDN {
 		return hostname(p) + "." + d
@@ -133,20 +133,19 @@ func hostPorts(p *corev1.Pod) ([]container.HostPort, error) {
 	return ports, nil
 }
 
-// Setting is what a container of a pod is made in.
+// Setting holds the inputs for creating a container, other than the pod itself.
 type Setting struct {
 	Machine Machine
 	Addr    netip.Addr  // of the pod
 	Addr6   netip.Addr  // invalid unless the pod has an IPv6 address
-	Sources api.Sources // what the pod refers to
+	Sources api.Sources // the pod's ConfigMaps and Secrets
 	Image   container.Image
 	Mounts  []container.Mount
 }
 
-// ContainerSpec is one container of a pod, made for the runtime. The error is
-// what Kubernetes calls a CreateContainerConfigError.
+// ContainerSpec returns the runtime specification of a container. An error is a CreateContainerConfigError.
 func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint32) (container.Spec, error) {
-	security, err := confinement(p, c, in.Image, in.Machine.Confinement)
+	security, err := effectiveSecurity(p, c, in.Image, in.Machine.Confinement)
 	if err != nil {
 		return container.Spec{}, err
 	}
@@ -161,7 +160,7 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 		}
 		return out
 	}
-	mounts, devices := apart(in.Mounts)
+	mounts, devices := splitDevices(in.Mounts)
 	return container.Spec{
 		ID:                     ContainerID(p.UID, c.Name, attempt),
 		Sandbox:                string(p.UID),
@@ -192,8 +191,8 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 	}, nil
 }
 
-// apart tells folders from block volumes.
-func apart(all []container.Mount) (mounts []container.Mount, devices []container.Device) {
+// splitDevices separates file system mounts from raw block volumes.
+func splitDevices(all []container.Mount) (mounts []container.Mount, devices []container.Device) {
 	for _, m := range all {
 		switch {
 		case !m.Device:
@@ -207,18 +206,18 @@ func apart(all []container.Mount) (mounts []container.Mount, devices []container
 	return mounts, devices
 }
 
-// stopSignal is what a container asks to be stopped with; 0: what its image says.
+// stopSignal returns a container's lifecycle.stopSignal, or 0 for the image's default.
 func stopSignal(c *corev1.Container) syscall.Signal {
 	if c.Lifecycle == nil || c.Lifecycle.StopSignal == nil {
 		return 0
 	}
-	s, _ := signal.ParseSignal(string(*c.Lifecycle.StopSignal)) // the API takes no name that is none
+	s, _ := signal.ParseSignal(string(*c.Lifecycle.StopSignal)) // the API has validated the name
 	return s
 }
 
-// SignalName is a signal in the API's words, SIGTERM for none.
+// SignalName returns the API's name for a signal, and SIGTERM for 0.
 func SignalName(s syscall.Signal) corev1.Signal {
-	first := "" // some have two: SIGABRT and SIGIOT
+	first := "" // some signals have two names, such as SIGABRT and SIGIOT
 	for name, known := range signal.SignalMap {
 		if known == cmp.Or(s, syscall.SIGTERM) && (first == "" || name < first) {
 			first = name
@@ -227,13 +226,12 @@ func SignalName(s syscall.Signal) corev1.Signal {
 	return corev1.Signal("SIG" + first)
 }
 
-// LogPath is where a container's attempt logs to.
+// LogPath returns the log file of a container's attempt.
 func LogPath(p *corev1.Pod, name string, m Machine, attempt uint32) string {
 	return path.Join(m.LogDir, LogDirOf(p), name, strconv.FormatUint(uint64(attempt), 10)+".log")
 }
 
-// Hash tells whether a container still is what the pod asks for: its name and
-// image, which are all that can change of it.
+// Hash identifies a container's name and image. If it changes, the container must be replaced.
 func Hash(c *corev1.Container) string {
 	b, err := json.Marshal(map[string]string{"name": c.Name, "image": c.Image})
 	if err != nil {
@@ -244,10 +242,10 @@ func Hash(c *corev1.Container) string {
 	return strconv.FormatUint(uint64(h.Sum32()), 16)
 }
 
-// confinement is a container's security context with its pod's.
-func confinement(p *corev1.Pod, c *corev1.Container, image container.Image, node Confinement) (container.Security, error) {
+// effectiveSecurity merges a container's security context with its pod's.
+func effectiveSecurity(p *corev1.Pod, c *corev1.Container, image container.Image, node Confinement) (container.Security, error) {
 	sc := securitycontext.DetermineEffectiveSecurityContext(p, c)
-	if err := nonRoot(p, c, sc, image.User); err != nil {
+	if err := checkNonRoot(p, c, sc, image.User); err != nil {
 		return container.Security{}, err
 	}
 	s := container.Security{
@@ -302,9 +300,8 @@ func seccomp(p *corev1.Pod, c *corev1.Container, privileged bool, node Confineme
 	return string(profile.Type)
 }
 
-// nonRoot refuses a container that would be root against its pod's will, in
-// the words of Kubernetes.
-func nonRoot(p *corev1.Pod, c *corev1.Container, sc *corev1.SecurityContext, user string) error {
+// checkNonRoot enforces runAsNonRoot, with kubelet's error messages.
+func checkNonRoot(p *corev1.Pod, c *corev1.Container, sc *corev1.SecurityContext, user string) error {
 	if sc.RunAsNonRoot == nil || !*sc.RunAsNonRoot {
 		return nil
 	}
@@ -326,5 +323,5 @@ func nonRoot(p *corev1.Pod, c *corev1.Container, sc *corev1.SecurityContext, use
 	return nil
 }
 
-// Format is a pod as Kubernetes writes it in messages.
+// Format returns NAME_NAMESPACE(UID), as in kubelet's messages.
 func Format(p *corev1.Pod) string { return p.Name + "_" + p.Namespace + "(" + string(p.UID) + ")" }

@@ -27,14 +27,14 @@ func list(pairs ...string) corev1.ResourceList {
 }
 
 func TestContainerIDs(t *testing.T) {
-	valid := regexp.MustCompile(`^[A-Za-z0-9]+(?:[._-][A-Za-z0-9]+)*$`) // what containerd takes
+	valid := regexp.MustCompile(`^[A-Za-z0-9]+(?:[._-][A-Za-z0-9]+)*$`) // containerd's rule for IDs
 	seen := map[string]bool{}
 	const uid types.UID = "0f0e0d0c-0b0a-4908-8706-050403020100"
 	for _, name := range []string{"c", "a--b", "a-b", strings.Repeat("x", 63), strings.Repeat("x", 62) + "y"} {
 		for _, attempt := range []uint32{0, 1, 4294967295} {
 			id := ContainerID(uid, name, attempt)
 			if len(id) > 76 || !valid.MatchString(id) || seen[id] || UIDOf(id) != uid {
-				t.Errorf("%s %d: %s", name, attempt, id)
+				t.Errorf("container %s, attempt %d: invalid or duplicate ID %s", name, attempt, id)
 			}
 			seen[id] = true
 		}
@@ -78,7 +78,7 @@ func TestResources(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := of("", "a", "b")
+			p := newPod("", "a", "b")
 			for i := range p.Spec.Containers {
 				r := corev1.ResourceRequirements{Requests: c.requests.DeepCopy(), Limits: c.limits.DeepCopy()}
 				if r.Requests == nil && r.Limits != nil {
@@ -95,10 +95,10 @@ func TestResources(t *testing.T) {
 		})
 	}
 	t.Run("one container without a limit leaves the pod without", func(t *testing.T) {
-		p := of("", "a", "b")
+		p := newPod("", "a", "b")
 		p.Spec.Containers[0].Resources.Limits = list("cpu", "1", "memory", "1Gi")
 		if r := Limits(p, m); r.CPUQuota != 0 || r.Memory != 0 {
-			t.Errorf("%+v", r)
+			t.Errorf("got %+v, want no CPU or memory limit", r)
 		}
 	})
 	t.Run("cpu", func(t *testing.T) {
@@ -115,7 +115,7 @@ func TestSandboxSpec(t *testing.T) {
 	two := "2"
 	own := container.DNS{Servers: []string{"192.0.2.53"}, Searches: []string{"example"}, Options: []string{"ndots:1", "edns0"}}
 	m := Machine{PIDs: 4096, Name: "n1", DNS: func() container.DNS { return own }, ClusterDomain: "cluster.local"}
-	p := of("", "a")
+	p := newPod("", "a")
 	p.Name = strings.Repeat("n", 62) + "-long"
 	p.Spec.ShareProcessNamespace = &yes
 	p.Spec.HostAliases = []corev1.HostAlias{{IP: "192.0.2.9", Hostnames: []string{"x", "y"}}}
@@ -218,14 +218,14 @@ func TestDNS(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := Machine{Name: "n1", DNS: func() container.DNS { return own }, ClusterDomain: "c.test", ClusterDNS: netip.MustParseAddr("10.96.0.10")}
-			p := of("", "a")
+			p := newPod("", "a")
 			p.Spec.DNSPolicy, p.Spec.HostNetwork, p.Spec.DNSConfig = c.policy, c.host, c.config
 			got, omitted := DNS(p, m)
 			if d := cmp.Diff(c.want, got, cmpopts.EquateEmpty()); d != "" {
 				t.Error(d)
 			}
 			if strings.Join(omitted, "\n") != c.omitted {
-				t.Errorf("said %q", omitted)
+				t.Errorf("unexpected warnings %q", omitted)
 			}
 			if s, err := SandboxSpec(p, m); err != nil || !cmp.Equal(s.DNS, got) {
 				t.Errorf("the sandbox has %+v, %v", s.DNS, err)
@@ -263,7 +263,7 @@ func TestSecurity(t *testing.T) {
 		{name: "not root, and asks for root", pod: &corev1.PodSecurityContext{RunAsNonRoot: &yes}, own: &corev1.SecurityContext{RunAsUser: &root}, err: `container's runAsUser breaks non-root policy (pod: "web_default(u1)", container: a)`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := of("", "a")
+			p := newPod("", "a")
 			p.Spec.SecurityContext, p.Spec.Containers[0].SecurityContext = c.pod, c.own
 			spec, err := ContainerSpec(p, &p.Spec.Containers[0], Setting{Image: container.Image{User: c.image}}, 0)
 			if fmt.Sprint(err) != c.err && (err != nil || c.err != "") {
@@ -276,19 +276,18 @@ func TestSecurity(t *testing.T) {
 	}
 }
 
-func TestHashFollowsTheImageAlone(t *testing.T) {
+func TestHashChangesWithImageButNotEnvironment(t *testing.T) {
 	a := corev1.Container{Name: "c", Image: "app:1"}
 	b := a
 	b.Env = []corev1.EnvVar{{Name: "X", Value: "1"}}
 	c := a
 	c.Image = "app:2"
 	if Hash(&a) != Hash(&b) || Hash(&a) == Hash(&c) {
-		t.Errorf("%s %s %s", Hash(&a), Hash(&b), Hash(&c))
+		t.Errorf("hashes %s %s %s, want only the third to differ", Hash(&a), Hash(&b), Hash(&c))
 	}
 }
 
-// TestSignalsHaveTheNamesOfTheAPI, there and back.
-func TestSignalsHaveTheNamesOfTheAPI(t *testing.T) {
+func TestSignalNamesRoundTrip(t *testing.T) {
 	for s := syscall.Signal(1); s <= 64; s++ {
 		if s == 32 || s == 33 { // the C library's own
 			continue
@@ -306,7 +305,7 @@ func TestSignalsHaveTheNamesOfTheAPI(t *testing.T) {
 	}
 	for _, c := range []corev1.Container{{}, {Lifecycle: &corev1.Lifecycle{}}} {
 		if got := stopSignal(&c); got != 0 {
-			t.Errorf("one that asks for nothing is stopped with %d", got)
+			t.Errorf("without stopSignal: got %d, want 0", got)
 		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// Reasons of container states and conditions, in Kubernetes' words.
+// Kubernetes' reasons for container states and pod conditions.
 const (
 	ReasonCreating      = "ContainerCreating"
 	ReasonInitializing  = "PodInitializing" // ContainerCreating of a pod with init containers
@@ -25,8 +25,8 @@ const (
 	ReasonError         = "Error"
 	ReasonOOMKilled     = "OOMKilled"
 	ReasonStartError    = "StartError"
-	ReasonUnknown       = "Unknown"                // it ended while nobody looked: the machine rebooted
-	ReasonStatusUnknown = "ContainerStatusUnknown" // it was removed
+	ReasonUnknown       = "Unknown"                // the exit was not observed, because the node rebooted
+	ReasonStatusUnknown = "ContainerStatusUnknown" // the container was removed
 
 	reasonPodCompleted   = "PodCompleted"
 	reasonPodFailed      = "PodFailed"
@@ -35,14 +35,14 @@ const (
 	reasonGates          = "ReadinessGatesNotReady"
 )
 
-// Exit codes of containers whose own is not known.
+// The exit codes that are reported when the real one is unknown.
 const (
 	ExitLost      = 137 // the container is gone
-	ExitUnknown   = 255 // the machine rebooted
+	ExitUnknown   = 255 // the node rebooted
 	ExitUnstarted = 128 // its command could not be run
 )
 
-// Time is a moment as the API keeps it: to the second.
+// Time truncates t to the API's precision of one second.
 func Time(t time.Time) metav1.Time {
 	if t.IsZero() {
 		return metav1.Time{}
@@ -50,7 +50,7 @@ func Time(t time.Time) metav1.Time {
 	return metav1.NewTime(t.Truncate(time.Second))
 }
 
-// Terminated is how a container ended, with what it had to say.
+// Terminated returns the state of an exited container with its termination message.
 func Terminated(c container.Container, message string) *corev1.ContainerStateTerminated {
 	t := &corev1.ContainerStateTerminated{
 		ExitCode:    int32(c.ExitCode),
@@ -71,7 +71,7 @@ func Terminated(c container.Container, message string) *corev1.ContainerStateTer
 	return t
 }
 
-// Lost is the end of a container that somebody removed.
+// Lost returns the state of a container that has disappeared from the runtime.
 func Lost(id string, started time.Time) *corev1.ContainerStateTerminated {
 	return &corev1.ContainerStateTerminated{
 		ExitCode:    ExitLost,
@@ -82,7 +82,7 @@ func Lost(id string, started time.Time) *corev1.ContainerStateTerminated {
 	}
 }
 
-// Unstarted is the end of a container whose command could not be run.
+// Unstarted returns the state of a container whose command could not be run.
 func Unstarted(id string, at time.Time, err error) *corev1.ContainerStateTerminated {
 	return &corev1.ContainerStateTerminated{
 		ExitCode:    ExitUnstarted,
@@ -94,7 +94,7 @@ func Unstarted(id string, at time.Time, err error) *corev1.ContainerStateTermina
 	}
 }
 
-// FullID is a container's ID with the runtime's name.
+// FullID prefixes a container ID with the runtime's name.
 func FullID(id string) string {
 	if id == "" {
 		return ""
@@ -102,8 +102,8 @@ func FullID(id string) string {
 	return "containerd://" + id
 }
 
-// Completed is the end of an init container that the runtime knows nothing of
-// any more: what comes after it has begun, so it has done its work.
+// Completed returns the state of an init container that is gone from the runtime, but must have succeeded because
+// a later container has started.
 func Completed() *corev1.ContainerStateTerminated {
 	return &corev1.ContainerStateTerminated{
 		Reason:  ReasonCompleted,
@@ -111,9 +111,8 @@ func Completed() *corev1.ContainerStateTerminated {
 	}
 }
 
-// Restarts tells whether a container that ended with code runs again. An init
-// container that has done its work does not, nor ever an ephemeral one, whatever
-// the pod's policy.
+// Restarts reports whether a container that exited with code is restarted. Successful init containers and
+// ephemeral containers never are, whatever the pod's policy.
 func Restarts(p *corev1.Pod, c *corev1.Container, code int32) bool {
 	switch role := PartOf(p, c.Name).Role; {
 	case code == 0 && role == Init, role == Ephemeral:
@@ -122,14 +121,13 @@ func Restarts(p *corev1.Pod, c *corev1.Container, code int32) bool {
 	return podutil.ContainerShouldRestart(*c, p.Spec, code)
 }
 
-// RestartsAll tells whether its whole pod starts again then.
+// RestartsAll reports whether code matches a RestartAllContainers rule of c.
 func RestartsAll(c *corev1.Container, code int32) bool {
 	rule, ok := podutil.FindMatchingContainerRestartRule(*c, code)
 	return ok && rule.Action == corev1.ContainerRestartRuleActionRestartAllContainers
 }
 
-// ContainerStatus is the status of a container of p before anything is known of
-// it but what the registry has.
+// ContainerStatus returns a container's initial waiting status, with the restart count and last state of old.
 func ContainerStatus(p *corev1.Pod, c *corev1.Container, old *corev1.ContainerStatus) corev1.ContainerStatus {
 	reason := ReasonCreating
 	if len(p.Spec.InitContainers) > 0 {
@@ -140,7 +138,7 @@ func ContainerStatus(p *corev1.Pod, c *corev1.Container, old *corev1.ContainerSt
 		Image: c.Image,
 		State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: reason}},
 	}
-	if PartOf(p, c.Name).Role != Ephemeral { // nobody asks those
+	if PartOf(p, c.Name).Role != Ephemeral { // started is not set for ephemeral containers
 		s.Started = new(false)
 	}
 	for _, v := range c.VolumeMounts {
@@ -157,33 +155,33 @@ func ContainerStatus(p *corev1.Pod, c *corev1.Container, old *corev1.ContainerSt
 	return s
 }
 
-// Facts are what a pod's status follows from.
+// Facts are the inputs of [Status].
 type Facts struct {
 	Pod        *corev1.Pod
-	Old        *corev1.PodStatus // as last reported, or as the registry has it
+	Old        *corev1.PodStatus // the last reported status, or else the stored one
 	Machine    Machine
 	Sandbox    *container.Sandbox
 	Containers map[string]corev1.ContainerStatus
-	Begun      bool                  // its main containers have had their turn in this sandbox
-	Held       bool                  // something of it may run still: it has not come to its end yet
-	Ending     bool                  // nothing is started any more
-	Ended      bool                  // nothing runs any more nor ever will
-	Failure    Failure               // why it has failed, whatever its containers say
-	Heals      bool                  // one that a probe ended runs again, whatever its exit code says
-	Resizes    []corev1.PodCondition // how far it is with coming to other resources
+	Begun      bool                  // initialization has finished in this sandbox
+	Held       bool                  // containers may still be running, so the phase must not become terminal
+	Ending     bool                  // the pod is terminating, so no container is started
+	Ended      bool                  // all containers have stopped for good
+	Failure    Failure               // fails the pod, whatever the state of its containers
+	Heals      bool                  // a container that failed a probe will restart, whatever its exit code
+	Resizes    []corev1.PodCondition // the conditions of a pending or running resize
 	Now        time.Time
 }
 
 // Failure is why a pod as a whole has failed.
 type Failure struct{ Reason, Message string }
 
-// DeadlineExceeded is the failure of a pod that ran longer than it may.
+// DeadlineExceeded is the failure of a pod that exceeded its activeDeadlineSeconds.
 var DeadlineExceeded = Failure{"DeadlineExceeded", "Pod was active on the node longer than the specified deadline"}
 
-// Status is a pod's status, by the rules of Kubernetes' own agent.
+// Status computes a pod's status by kubelet's rules.
 func Status(f Facts) *corev1.PodStatus {
 	p, old := f.Pod, f.Old
-	if api.Ended(old.Phase) && old.StartTime == nil { // it was over before it began
+	if api.Ended(old.Phase) && old.StartTime == nil { // the pod terminated without ever starting
 		s := old.DeepCopy()
 		s.ObservedGeneration = max(p.Generation, old.ObservedGeneration)
 		return s
@@ -203,13 +201,13 @@ func Status(f Facts) *corev1.PodStatus {
 	if r := p.Spec.Resources; r != nil {
 		s.Resources, s.AllocatedResources = r, r.Requests
 		if old.Resources != nil && slices.ContainsFunc(f.Resizes, func(c corev1.PodCondition) bool { return c.Type == corev1.PodResizeInProgress }) {
-			s.Resources = old.Resources // until all of it is set
+			s.Resources = old.Resources // until the resize is complete
 		}
 	}
 	if s.StartTime == nil {
 		s.StartTime = new(Time(f.Now))
 	}
-	addresses(s, f)
+	setAddresses(s, f)
 	s.Phase = phase(f, s)
 	if f.Heals && !f.Ending && api.Ended(s.Phase) {
 		s.Phase = corev1.PodRunning
@@ -222,7 +220,7 @@ func Status(f Facts) *corev1.PodStatus {
 	}
 	for _, before := range []corev1.PodPhase{old.Phase, p.Status.Phase} {
 		if api.Ended(before) {
-			s.Phase = before // a pod never leaves the end
+			s.Phase = before // a terminal phase is final
 		}
 	}
 	switch {
@@ -235,7 +233,7 @@ func Status(f Facts) *corev1.PodStatus {
 	return s
 }
 
-func addresses(s *corev1.PodStatus, f Facts) {
+func setAddresses(s *corev1.PodStatus, f Facts) {
 	for i, a := range f.Machine.addrs() {
 		if i == 0 {
 			s.HostIP = a.String()
@@ -251,9 +249,8 @@ func addresses(s *corev1.PodStatus, f Facts) {
 	}
 }
 
-// containerStatuses are those of the main containers. Once the pod has ended
-// none of those that had their turn is left open: what nobody can tell counts as
-// a failure.
+// containerStatuses returns the statuses of the app containers. Once an initialized pod has stopped, containers
+// without a terminated state are reported as lost, which is a failure.
 func containerStatuses(f Facts) []corev1.ContainerStatus {
 	all := statusesOf(f, Main)
 	if !f.Ended || !initialized(f) {
@@ -267,7 +264,7 @@ func containerStatuses(f Facts) []corev1.ContainerStatus {
 	return all
 }
 
-// statusesOf are those of one role, sorted by name.
+// statusesOf returns the statuses of the containers with a role, sorted by name.
 func statusesOf(f Facts, role Role) []corev1.ContainerStatus {
 	var all []corev1.ContainerStatus
 	for _, name := range slices.Sorted(maps.Keys(f.Containers)) {
@@ -278,8 +275,8 @@ func statusesOf(f Facts, role Role) []corev1.ContainerStatus {
 	return all
 }
 
-// initStatuses are in the pod's order. Once it has ended none is left open up
-// to the last that has ever begun.
+// initStatuses returns the statuses of the init containers in spec order. Once the pod has stopped, those without
+// a terminated state are reported as lost, from the first up to the last that ever started.
 func initStatuses(f Facts) []corev1.ContainerStatus {
 	var all []corev1.ContainerStatus
 	for i := range f.Pod.Spec.InitContainers {
@@ -291,7 +288,7 @@ func initStatuses(f Facts) []corev1.ContainerStatus {
 		return all
 	}
 	for i, begun := len(all)-1, false; i >= 0; i-- {
-		begun = begun || i == 0 || moved(all[i])
+		begun = begun || i == 0 || everStarted(all[i])
 		if begun && all[i].State.Terminated == nil {
 			all[i] = lost(all[i])
 		}
@@ -305,31 +302,31 @@ func lost(c corev1.ContainerStatus) corev1.ContainerStatus {
 	return c
 }
 
-// moved tells whether a container has ever done more than wait.
-func moved(c corev1.ContainerStatus) bool {
+// everStarted reports whether a container has ever left the waiting state.
+func everStarted(c corev1.ContainerStatus) bool {
 	return c.State.Waiting == nil || c.LastTerminationState.Terminated != nil
 }
 
-// initialized tells whether the main containers have ever had their turn.
+// initialized reports whether the pod has ever completed its initialization.
 func initialized(f Facts) bool {
 	inits := f.Pod.Spec.InitContainers
 	for i := range f.Pod.Spec.Containers {
-		if c, ok := f.Containers[f.Pod.Spec.Containers[i].Name]; ok && moved(c) {
+		if c, ok := f.Containers[f.Pod.Spec.Containers[i].Name]; ok && everStarted(c) {
 			return true
 		}
 	}
-	return len(inits) == 0 || passed(f.Pod, f.Containers[inits[len(inits)-1].Name])
+	return len(inits) == 0 || initDone(f.Pod, f.Containers[inits[len(inits)-1].Name])
 }
 
-// passed tells whether what comes after an init container may begin.
-func passed(p *corev1.Pod, c corev1.ContainerStatus) bool {
+// initDone reports whether an init container has succeeded, or a sidecar has started, so that the next can start.
+func initDone(p *corev1.Pod, c corev1.ContainerStatus) bool {
 	if PartOf(p, c.Name).Role == Sidecar {
 		return c.Started != nil && *c.Started
 	}
 	return c.State.Terminated != nil && c.State.Terminated.ExitCode == 0
 }
 
-// phase is where a pod stands.
+// phase derives the pod's phase from its containers' statuses.
 func phase(f Facts, s *corev1.PodStatus) corev1.PodPhase {
 	p := f.Pod
 	var unknown, running, waiting, stopped, final, succeeded, pending, failed int
@@ -342,12 +339,12 @@ func phase(f Facts, s *corev1.PodStatus) corev1.PodPhase {
 			unknown++
 		case sidecar && s.State.Running != nil:
 			running++
-			if !f.Begun && !passed(p, s) {
+			if !f.Begun && !initDone(p, s) {
 				pending++
 			}
 		case sidecar && end == nil:
 			waiting++
-		case sidecar: // one that has ended says nothing about the pod
+		case sidecar: // an exited sidecar does not affect the phase
 		case s.State.Running != nil || end == nil:
 			pending++
 		case end.ExitCode != 0 && !Restarts(p, c, end.ExitCode):
@@ -398,7 +395,7 @@ func phase(f Facts, s *corev1.PodStatus) corev1.PodPhase {
 	return corev1.PodFailed
 }
 
-// conditions are those of others first, then this machine's own.
+// conditions returns the conditions that other components set, followed by those that the node owns.
 func conditions(f Facts, s *corev1.PodStatus) []corev1.PodCondition {
 	var all []corev1.PodCondition
 	for _, c := range f.Pod.Status.Conditions {
@@ -420,10 +417,10 @@ func conditions(f Facts, s *corev1.PodStatus) []corev1.PodCondition {
 	ready := containers
 	ready.Type = corev1.PodReady
 	if ready.Status == corev1.ConditionTrue {
-		ready = gates(f.Pod, all, ready)
+		ready = applyReadinessGates(f.Pod, all, ready)
 	}
 	own := []corev1.PodCondition{
-		{Type: corev1.PodReadyToStartContainers, Status: truth(f.Sandbox != nil && f.Sandbox.Ready)},
+		{Type: corev1.PodReadyToStartContainers, Status: conditionStatus(f.Sandbox != nil && f.Sandbox.Ready)},
 		initializedCondition(f, s), ready, containers,
 		{Type: corev1.PodScheduled, Status: corev1.ConditionTrue},
 	}
@@ -443,15 +440,15 @@ func conditions(f Facts, s *corev1.PodStatus) []corev1.PodCondition {
 	return all
 }
 
-func truth(b bool) corev1.ConditionStatus {
+func conditionStatus(b bool) corev1.ConditionStatus {
 	if b {
 		return corev1.ConditionTrue
 	}
 	return corev1.ConditionFalse
 }
 
-// initializedCondition tells whether the init containers are done. It stays
-// true when they run again in another sandbox.
+// initializedCondition returns the Initialized condition. It stays true when the init containers run again in a
+// new sandbox.
 func initializedCondition(f Facts, s *corev1.PodStatus) corev1.PodCondition {
 	c := corev1.PodCondition{Type: corev1.PodInitialized, Status: corev1.ConditionTrue}
 	var unknown, incomplete []string
@@ -460,7 +457,7 @@ func initializedCondition(f Facts, s *corev1.PodStatus) corev1.PodCondition {
 		switch {
 		case !ok:
 			unknown = append(unknown, spec.Name)
-		case !passed(f.Pod, status):
+		case !initDone(f.Pod, status):
 			incomplete = append(incomplete, spec.Name)
 		}
 	}
@@ -472,7 +469,7 @@ func initializedCondition(f Facts, s *corev1.PodStatus) corev1.PodCondition {
 	if before != nil && before.Status == corev1.ConditionTrue || slices.ContainsFunc(s.ContainerStatuses, begun) {
 		return c
 	}
-	if message := lacking(unknown, "incomplete", incomplete); message != "" {
+	if message := conditionMessage(unknown, "incomplete", incomplete); message != "" {
 		c.Status, c.Reason, c.Message = corev1.ConditionFalse, reasonNotInitialized, message
 	}
 	return c
@@ -480,8 +477,8 @@ func initializedCondition(f Facts, s *corev1.PodStatus) corev1.PodCondition {
 
 func begun(c corev1.ContainerStatus) bool { return c.State.Running != nil || c.State.Terminated != nil }
 
-// lacking names the containers that a condition waits for.
-func lacking(unknown []string, what string, others []string) string {
+// conditionMessage lists the containers that a condition waits for.
+func conditionMessage(unknown []string, what string, others []string) string {
 	var parts []string
 	if len(unknown) > 0 {
 		parts = append(parts, fmt.Sprintf("containers with unknown status: %s", unknown))
@@ -508,7 +505,7 @@ func containersReady(p *corev1.Pod, s *corev1.PodStatus) corev1.PodCondition {
 			unready = append(unready, part.Name)
 		}
 	}
-	message := lacking(unknown, "unready", unready)
+	message := conditionMessage(unknown, "unready", unready)
 	switch {
 	case s.Phase == corev1.PodSucceeded && len(unknown) == 0:
 		c.Reason = reasonPodCompleted
@@ -522,7 +519,7 @@ func containersReady(p *corev1.Pod, s *corev1.PodStatus) corev1.PodCondition {
 	return c
 }
 
-func gates(p *corev1.Pod, others []corev1.PodCondition, ready corev1.PodCondition) corev1.PodCondition {
+func applyReadinessGates(p *corev1.Pod, others []corev1.PodCondition, ready corev1.PodCondition) corev1.PodCondition {
 	var parts []string
 	for _, g := range p.Spec.ReadinessGates {
 		_, c := podutil.GetPodConditionFromList(others, g.ConditionType)

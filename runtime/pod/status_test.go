@@ -32,7 +32,7 @@ func backingOff(name string, code int32) corev1.ContainerStatus {
 	return s
 }
 
-func of(policy corev1.RestartPolicy, names ...string) *corev1.Pod {
+func newPod(policy corev1.RestartPolicy, names ...string) *corev1.Pod {
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1", Generation: 3},
 		Spec:       corev1.PodSpec{RestartPolicy: policy},
@@ -80,7 +80,7 @@ func TestPhase(t *testing.T) {
 		{"deleted before it began", always, []corev1.ContainerStatus{waiting("a"), waiting("b")}, true, true, corev1.PodFailed},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := of(c.policy, "a", "b")
+			p := newPod(c.policy, "a", "b")
 			s := Status(Facts{Pod: p, Old: &p.Status, Containers: statuses(c.containers...), Ending: c.ending, Ended: c.ended, Now: noon})
 			if s.Phase != c.want {
 				t.Errorf("phase %s, want %s", s.Phase, c.want)
@@ -88,18 +88,18 @@ func TestPhase(t *testing.T) {
 			if c.ended {
 				for _, cs := range s.ContainerStatuses {
 					if cs.State.Terminated == nil || cs.Ready {
-						t.Errorf("container %s is left open: %+v", cs.Name, cs.State)
+						t.Errorf("container %s is ready or not terminated: %+v", cs.Name, cs.State)
 					}
 				}
 			}
 		})
 	}
 	t.Run("a pod never leaves its end", func(t *testing.T) {
-		p := of(always, "a")
+		p := newPod(always, "a")
 		p.Status = corev1.PodStatus{Phase: corev1.PodFailed, Reason: "Evicted", Message: "why"}
 		s := Status(Facts{Pod: p, Old: &p.Status, Containers: statuses(running("a")), Now: noon})
 		if s.Phase != corev1.PodFailed || s.Reason != "Evicted" || s.Message != "why" {
-			t.Errorf("%s %s %s", s.Phase, s.Reason, s.Message)
+			t.Errorf("got %s %s %s, want the evicted status unchanged", s.Phase, s.Reason, s.Message)
 		}
 	})
 }
@@ -146,7 +146,7 @@ func TestConditions(t *testing.T) {
 		{"a gate is open", "", []corev1.ContainerStatus{running("a"), running("b")}, true, corev1.ConditionTrue, "Sandbox True Init True Ready True Containers True Scheduled True "},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := of(c.policy, "a", "b")
+			p := newPod(c.policy, "a", "b")
 			p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionTrue, LastTransitionTime: earlier}}
 			if c.gate != "" {
 				p.Spec.ReadinessGates = []corev1.PodReadinessGate{{ConditionType: "example.com/gate"}}
@@ -174,7 +174,7 @@ func TestConditions(t *testing.T) {
 				}
 				want := Time(noon)
 				if k.Type == corev1.PodScheduled {
-					want = earlier // its status is as it was
+					want = earlier // its status is unchanged
 				}
 				if !k.LastTransitionTime.Equal(&want) {
 					t.Errorf("%s changed at %v, want %v", k.Type, k.LastTransitionTime, want)
@@ -187,8 +187,8 @@ func TestConditions(t *testing.T) {
 	}
 }
 
-func TestTransitionTimesMoveWithTheStatusAlone(t *testing.T) {
-	p := of("", "a")
+func TestTransitionTimeChangesOnlyWithStatus(t *testing.T) {
+	p := newPod("", "a")
 	first := Status(Facts{Pod: p, Old: &p.Status, Containers: statuses(waiting("a")), Now: noon})
 	second := Status(Facts{Pod: p, Old: first, Containers: statuses(waiting("a")), Now: noon.Add(time.Minute)})
 	third := Status(Facts{Pod: p, Old: second, Containers: statuses(running("a")), Now: noon.Add(2 * time.Minute)})
@@ -202,7 +202,7 @@ func TestTransitionTimesMoveWithTheStatusAlone(t *testing.T) {
 	}
 	start := noon.Truncate(time.Second)
 	if !at(first).Equal(start) || !at(second).Equal(start) || !at(third).Equal(start.Add(2*time.Minute)) {
-		t.Errorf("%v %v %v", at(first), at(second), at(third))
+		t.Errorf("transition times %v %v %v, want only the third to change", at(first), at(second), at(third))
 	}
 	if !third.StartTime.Time.Equal(start) {
 		t.Errorf("start time %v", third.StartTime)
@@ -212,10 +212,10 @@ func TestTransitionTimesMoveWithTheStatusAlone(t *testing.T) {
 func TestAddresses(t *testing.T) {
 	addrs := []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")}
 	m := Machine{Addrs: func() []netip.Addr { return addrs }}
-	p := of("", "a")
+	p := newPod("", "a")
 	s := Status(Facts{Pod: p, Old: &p.Status, Machine: m, Sandbox: &container.Sandbox{Addr: netip.MustParseAddr("10.0.0.5")}, Now: noon})
 	if s.PodIP != "10.0.0.5" || len(s.PodIPs) != 1 || s.HostIP != "192.0.2.1" || len(s.HostIPs) != 2 {
-		t.Errorf("%+v", s)
+		t.Errorf("wrong pod or host IPs: %+v", s)
 	}
 	if s = Status(Facts{Pod: p, Old: s, Machine: m, Now: noon}); s.PodIP != "10.0.0.5" {
 		t.Errorf("a pod without its sandbox had %q", s.PodIP)
@@ -224,13 +224,13 @@ func TestAddresses(t *testing.T) {
 	if s = Status(Facts{Pod: p, Old: &p.Status, Machine: m, Sandbox: &container.Sandbox{}, Now: noon}); s.PodIP != "192.0.2.1" {
 		t.Errorf("a pod of the host network has %q", s.PodIP)
 	}
-	addrs = addrs[1:] // the machine has moved
+	addrs = addrs[1:] // the node's address has changed
 	if s = Status(Facts{Pod: p, Old: s, Machine: m, Sandbox: &container.Sandbox{}, Now: noon}); s.HostIP != "192.0.2.2" || s.PodIP != s.HostIP || len(s.HostIPs) != 1 {
 		t.Errorf("at its new address: %+v", s)
 	}
 }
 
-func TestEnds(t *testing.T) {
+func TestTerminatedStates(t *testing.T) {
 	c := container.Container{ID: "c1", ExitKnown: true, StartedAt: noon, FinishedAt: noon.Add(time.Minute)}
 	for want, change := range map[string]func(*container.Container){
 		"0 Completed":   func(*container.Container) {},
@@ -242,14 +242,14 @@ func TestEnds(t *testing.T) {
 		change(&v)
 		got := Terminated(v, "m")
 		if s := join(got); s != want || got.Message != "m" || got.ContainerID != "containerd://c1" || !got.FinishedAt.Time.Equal(noon.Truncate(time.Second).Add(time.Minute)) {
-			t.Errorf("%s: %+v", want, got)
+			t.Errorf("want %s, got %+v", want, got)
 		}
 	}
 	if got := Lost("c1", noon); join(got) != "137 ContainerStatusUnknown" || got.ContainerID != "containerd://c1" {
-		t.Errorf("%+v", got)
+		t.Errorf("wrong terminated state %+v", got)
 	}
 	if got := Unstarted("c1", noon, errors.New("no such file")); join(got) != "128 StartError" || got.Message != "no such file" {
-		t.Errorf("%+v", got)
+		t.Errorf("wrong terminated state %+v", got)
 	}
 }
 

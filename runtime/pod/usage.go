@@ -6,40 +6,40 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// Usage is what a machine and its pods use, by two looks at them. It is shared
-// by all who asked: nobody changes it.
+// Usage is the resource usage of a node and its pods, computed from two samples. It is shared, so do not modify
+// it.
 type Usage struct {
-	Node Rates // of the whole machine, whoever uses it
+	Node Rates // the whole host, including processes outside pods
 	Pods map[types.UID]PodUsage
 }
 
-// PodUsage is one pod's: all of its running containers, or it is not there.
+// PodUsage is the usage of a pod. It exists only if it covers all running containers.
 type PodUsage struct {
-	Containers []ContainerUsage // by name
-	At         time.Time        // the earliest of theirs
+	Containers []ContainerUsage // sorted by name
+	At         time.Time        // the earliest of the containers' times
 	Window     time.Duration
 }
 
-// ContainerUsage is one container's.
+// ContainerUsage is the usage of one container.
 type ContainerUsage struct {
 	Name string
 	Rates
 }
 
-// Rates are what is used of CPU, over a window, and of memory at its end.
+// Rates are the average CPU usage over Window, and the memory usage at its end.
 type Rates struct {
-	CPU    int64 // billionths of a core
+	CPU    int64 // nanocores
 	Memory int64 // working set, bytes
 	At     time.Time
 	Window time.Duration // 0: not known yet
 }
 
-// Between who shows usage and the actor that measures it.
+// Messages of the usage actor.
 type (
-	// AskUsage asks for what is used now. The reply is UsageOf.
+	// AskUsage requests the current usage. The reply is UsageOf.
 	AskUsage struct{}
 
-	// UsageOf answers; Usage is nil if Err is not.
+	// UsageOf is the reply to AskUsage. Usage is nil if Err is set.
 	UsageOf struct {
 		Usage *Usage
 		Err   error

@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// MountError is what is wrong with how one container mounts its pod's volumes.
+// MountError is a problem with a volume mount of one container.
 type MountError struct {
 	Container, Path string
 	Err             error
@@ -26,10 +26,10 @@ func (e *MountError) Error() string {
 	return fmt.Sprintf("mount %s of container %q: %v", e.Path, e.Container, e.Err)
 }
 
-// Unwrap is the cause.
+// Unwrap returns the cause.
 func (e *MountError) Unwrap() error { return e.Err }
 
-// Found is what this machine holds of one pod.
+// Found is a pod's sandbox and containers as they exist in the runtime.
 type Found struct {
 	Sandbox    *container.Sandbox // nil: none
 	Containers []container.Container
@@ -38,33 +38,33 @@ type Found struct {
 // Ending is the saved progress of a pod's termination. After a restart, a container that is in
 // Hooked but not in Signaled runs its preStop hook again.
 type Ending struct {
-	Left     time.Duration // until they are killed
-	Hooked   []string      // whose hook before the end has begun
-	Signaled []string      // who have had their signal
+	Left     time.Duration // the remaining grace period
+	Hooked   []string      // the containers whose preStop hook has started
+	Signaled []string      // the containers that were sent their stop signal
 }
 
-// Between workers and a pod's worker.
+// Messages between a pod worker and its parent, the workers actor.
 type (
-	// Hello is what a child asks its parent when it starts, also after a
-	// restart. The reply is Keep, or Run to a container's worker.
+	// Hello is a child's request to its parent at every start or restart. The reply is Keep for a pod worker, and Run
+	// for a container worker.
 	Hello struct {
 		Instance uint64 // distinguishes a pod worker from its instances before a restart
 	}
 
-	// Keep gives a pod's worker the pod and what is there of it already.
+	// Keep gives a pod worker its pod and the pod's existing runtime state.
 	Keep struct {
 		Instance uint64 // from the Hello that this replies to
 
 		Pod     *corev1.Pod
-		Gone    bool // the registry has no such pod any more: see Desired
+		Gone    bool // see Desired
 		Found   Found
 		Sources api.Sources
-		Pending *Pending // as with Desired
+		Pending *Pending // see Desired
 	}
 
-	// Desired is the pod as the registry now has it, with what it refers to. Gone:
-	// it has none any more; what is left of it here has to end at once. Pending: it
-	// asks for more than the machine gives it, and Pod has what that is.
+	// Desired is the pod's current object, with its ConfigMaps and Secrets. Gone means that the object was deleted, so
+	// the pod must stop immediately. Pending is set if the node has not granted a resize; Pod then has the allocated
+	// resources.
 	Desired struct {
 		Pod     *corev1.Pod
 		Gone    bool
@@ -72,12 +72,11 @@ type (
 		Pending *Pending
 	}
 
-	// Look is what the machine was seen to hold of the pod. It may be old when
-	// it arrives: who believes otherwise asks the runtime.
+	// Look is an observation of the pod's runtime state. It may be stale, so a worker whose own state differs queries
+	// the runtime.
 	Look struct{ Found Found }
 
-	// Report is a pod's status as its worker sees it. The reply is Written once
-	// this one or a later one is in the registry.
+	// Report is a pod worker's status update. The reply is Written, once this report or a later one is stored.
 	Report struct {
 		UID      types.UID
 		Status   *corev1.PodStatus
@@ -85,186 +84,178 @@ type (
 		Networks string // see [NetworkStatus]
 	}
 
-	// Written says that the registry has the report of that number.
+	// Written confirms that the Report with that number is stored.
 	Written struct{ Number uint64 }
 
-	// Ended says that nothing of the pod is left on this machine but its
-	// object.
+	// Ended reports that the pod has been cleaned up on this node, and only its object remains.
 	Ended struct{ UID types.UID }
 
-	// Note is something that people should know of a pod: it becomes an Event.
+	// Note is recorded as an Event of the pod.
 	Note struct {
 		Type      string // Normal, Warning
 		Reason    string
 		Message   string
-		Container string // empty: of the pod as a whole
+		Container string // empty for the pod as a whole
 		Pod       *corev1.Pod
 		At        time.Time
 	}
 )
 
-// Between a pod's worker and a container's.
+// Messages between a pod worker and its container workers.
 type (
-	// Run gives a container's worker what to run and what is there already.
+	// Run gives a container worker its container and that container's existing state.
 	Run struct {
 		Pod     *corev1.Pod
 		Name    string
-		Found   []container.Container   // of this name
-		Old     *corev1.ContainerStatus // as the registry has it
+		Found   []container.Container   // the runtime's containers with this name
+		Old     *corev1.ContainerStatus // the stored status
 		Sources api.Sources
-		Done    bool // it is an init container that has done its work in this sandbox
+		Done    bool // an init container that has already completed in this sandbox
 
 		Checkpoint ContainerCheckpoint // zero if there is none
 	}
 
-	// Revise is a changed pod, or what it refers to has changed.
+	// Revise reports a change of the pod, or of its ConfigMaps or Secrets.
 	Revise struct {
 		Pod     *corev1.Pod
 		Sources api.Sources
 	}
 
-	// Enter says that the sandbox is there and volumes are mounted: containers
-	// may be made. Its number is higher than that of any Enter or Leave before; it
-	// comes again when Err was wrong with the container's mounts, and as often as
-	// they were looked at since.
+	// Enter lets the worker create its container: the sandbox exists and volumes are mounted. Number exceeds that of
+	// any earlier Enter or Leave. After an Enter with Err, it is repeated each time the mounts are retried.
 	Enter struct {
 		Number uint64
 		Addr   netip.Addr // of the pod
 		Addr6  netip.Addr // an Enter is repeated when a running pod gets it
 		Mounts []container.Mount
-		Err    error // it cannot be made with such mounts
+		Err    error // the container's mounts failed, so it cannot be created
 	}
 
-	// Leave says that the sandbox has to be made anew: the container must end
-	// within Grace, and an init container runs again in the next. The answer is
-	// a ContainerReport with this number as Left.
+	// Leave announces that the sandbox must be re-created. The container must stop within Grace, and an init container
+	// runs again in the new sandbox. The reply is a ContainerReport with Left set to Number.
 	Leave struct {
 		Number uint64
 		Grace  time.Duration
-		Again  bool // it runs again whatever its policy says, also if it has ended
+		Again  bool // restart the container whatever its policy, even if it has already exited
 	}
 
-	// Stop ends the container for good after Grace at the latest; nothing is
-	// started any more. Again with a shorter grace shortens it.
+	// Stop terminates the container for good, within Grace. A further Stop can shorten the grace period.
 	Stop struct {
 		Grace    time.Duration
-		Hooked   bool // its hook before the end has begun already, in an agent's or a worker's earlier life
-		Signaled bool // it has had its signal already, in the same way
+		Hooked   bool // the preStop hook was started before the agent or worker restarted
+		Signaled bool // the stop signal was sent before such a restart
 		SkipHook bool // its preStop hook is not started
 	}
 
 	// Seen is Look for one container.
 	Seen struct{ Found []container.Container }
 
-	// ContainerReport is a container as its worker sees it.
+	// ContainerReport is a container worker's update to its pod worker.
 	ContainerReport struct {
 		Status   corev1.ContainerStatus
-		Over     bool   // it has ended and by its policy will not run again
-		Lost     uint64 // the sandbox of the Enter of this number is not there
-		Left     uint64 // nothing of it runs since the Leave of this number
-		All      bool   // it has ended so that all containers have to start again; until a Leave
-		Stopped  bool   // nothing of it runs nor ever will
-		Hooked   bool   // its hook has begun for Stop
-		Signaled bool   // it has had the signal of Stop, or needs none
+		Over     bool   // the container has exited, and its policy allows no restart
+		Lost     uint64 // the number of an Enter whose sandbox is missing
+		Left     uint64 // the number of the Leave for which the container has stopped
+		All      bool   // its exit requires all containers to restart; set until a Leave
+		Stopped  bool   // it has stopped for good
+		Hooked   bool   // the preStop hook for Stop has started
+		Signaled bool   // the signal for Stop was sent, or is not needed
 
-		ID      string    // of the container that the status is of
-		Since   time.Time // it runs since then
-		Adopted bool      // it ran before its worker did
-		Ending  bool      // it is being ended, for whatever reason
-		Heals   bool      // a probe ended it, and it runs again whatever its exit code says
+		ID      string    // the runtime's ID of the container in Status
+		Since   time.Time // when it started
+		Adopted bool      // it was already running when the worker started
+		Ending  bool      // it is being stopped, for any reason
+		Heals   bool      // it was killed for failing a probe, and restarts whatever its exit code
 
-		Grant *Grant // what it has of the machine; nil: it does not run
-		Hitch string // why it does not get what it is to have
+		Grant *Grant // its current resources; nil unless it is running
+		Hitch string // why a resize cannot be applied
 	}
 
-	// Health is what a probe of the container has come to.
+	// Health is a probe's verdict on the container.
 	Health struct {
-		ID      string // of the container that was asked
+		ID      string // the container that was probed
 		Kind    ProbeKind
 		Healthy bool
 	}
 )
 
-// Between a pod's worker and a probe.
+// Messages from a pod worker to a probe actor.
 type (
-	// Examine lets a probe ask a container from now on, instead of whatever it
-	// asked before. What it comes to is told as Health.
+	// Examine starts probing a container, replacing any earlier target. Verdicts are reported as Health.
 	Examine struct {
 		Kind    ProbeKind
 		Target  Target
-		Since   time.Time // it runs since then
-		Adopted bool      // it ran before its worker did: there is no hurry
+		Since   time.Time // when the container started
+		Adopted bool      // it was running before its worker started, so the first probe is not urgent
 	}
 
-	// Rest lets it ask nothing.
+	// Rest stops probing.
 	Rest struct{}
 )
 
-// With the actor proxy.
+// Messages of the proxy actor.
 type (
-	// Withdraw asks for word once no rule of this machine's services leads to a
-	// pod any more; where nobody else serves, those that lead to it because of
-	// that do not count. The reply is Withdrawn, at once if no service has the pod.
+	// Withdraw waits until none of this node's Service rules routes to a pod, except as a fallback for a Service with
+	// no other endpoint. The reply is Withdrawn, immediately if the pod backs no Service.
 	Withdraw struct{ UID types.UID }
 
-	// Withdrawn answers Withdraw.
+	// Withdrawn is the reply to Withdraw.
 	Withdrawn struct{ UID types.UID }
 )
 
-// With the actor policies.
+// Messages of the policies actor.
 type (
-	// Isolate asks for word once the network policies that select a pod are in force
-	// for the address of its sandbox. The reply is Isolated.
+	// Isolate waits until the NetworkPolicies that select a pod are enforced for its sandbox's addresses. The reply is
+	// Isolated.
 	Isolate struct {
 		Pod   *corev1.Pod
 		Addr  netip.Addr
 		Addr6 netip.Addr // invalid unless the sandbox has an IPv6 address
 	}
 
-	// Isolated answers Isolate. With Err they are not: ask again.
+	// Isolated is the reply to Isolate. If Err is set, the policies are not enforced and the sender must retry.
 	Isolated struct {
 		Addr  netip.Addr
 		Addr6 netip.Addr
 		Err   error
 	}
 
-	// Release says that a pod's sandbox is gone.
+	// Release reports that a pod's sandbox was removed.
 	Release struct{ UID types.UID }
 )
 
-// With the actor images.
+// Messages of the images actor.
 type (
-	// FindImage asks for an image of a pod by its policy. Whoever asks for
-	// another one no longer wants the one before. The reply is ImageFound, after
-	// ImagePulling if a registry is asked; and again when an image that was not to
-	// be had has come by other ways.
+	// FindImage requests a pod's image according to its pull policy, and replaces the sender's previous request. The
+	// reply is ImageFound, preceded by ImagePulling if a pull is needed. ImageFound is sent again if an unavailable
+	// image later arrives by other means.
 	FindImage struct {
 		Name   string
 		Policy corev1.PullPolicy
 		Pod    *corev1.Pod
 	}
 
-	// PullImage asks for an image to be pulled, whatever is here. The replies are
-	// ImagePulling, ImageStep now and then, and ImageFound.
+	// PullImage pulls an image even if it is present. The replies are ImagePulling, periodic ImageSteps, and
+	// ImageFound.
 	PullImage struct {
 		Name string
 		Auth container.Auth
 	}
 
-	// ImagePulling says that a registry is asked, or will be in its turn.
+	// ImagePulling reports that a pull has started or is queued.
 	ImagePulling struct {
 		Name    string
-		Lacking []string // imagePullSecrets that there are none of
+		Lacking []string // the imagePullSecrets that do not exist
 	}
 
-	// ImageStep is how far the pull is.
+	// ImageStep reports the progress of a pull.
 	ImageStep struct {
 		Name string
 		Step container.Step
 	}
 
-	// ImageFound answers FindImage. Asked: by its registry, in so long; else by
-	// what is here. Err is container.ErrNotFound when it is not there.
+	// ImageFound is the final reply to FindImage and PullImage. Asked is set for the result of a pull, whose duration
+	// is Took, and unset for a local lookup. Err is container.ErrNotFound if the image does not exist.
 	ImageFound struct {
 		Name  string
 		Image container.Image
@@ -273,40 +264,39 @@ type (
 		Err   error
 	}
 
-	// ImagesLoaded tells images that some have come, by an import.
+	// ImagesLoaded notifies the images actor that images were imported.
 	ImagesLoaded struct{}
 )
 
-// With the actor volumes.
+// Messages of the volumes actor.
 type (
-	// Mount asks for a pod's volumes; again, for files that are as its sources
-	// now are. The reply is Mounted.
+	// Mount sets up a pod's volumes. Repeating it updates their files from Sources. The reply is Mounted.
 	Mount struct {
 		Pod     *corev1.Pod
 		Sources api.Sources
 	}
 
-	// Mounted answers Mount: the mounts of each container by its name. A
-	// MountError in Err concerns that container alone.
+	// Mounted is the reply to Mount, with the mounts by container name. A MountError in Err affects only its
+	// container.
 	Mounted struct {
 		UID    types.UID
 		Mounts map[string][]container.Mount
 		Err    error
 	}
 
-	// Unmount asks to take down what a pod had mounted. The reply is Unmounted.
+	// Unmount tears down a pod's volumes. The reply is Unmounted.
 	Unmount struct{ UID types.UID }
 
-	// Unmounted answers Unmount.
+	// Unmounted is the reply to Unmount.
 	Unmounted struct {
 		UID types.UID
 		Err error
 	}
 
-	// Volumes asks who has any. The reply is VolumesOf.
+	// Volumes requests the pods that have volumes on this node. The reply is VolumesOf.
 	Volumes struct{}
 
-	// VolumesOf answers Volumes.
+	// VolumesOf is the reply to Volumes.
 	VolumesOf struct {
 		UIDs []types.UID
 		Err  error

@@ -30,14 +30,14 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Limits of Kubernetes.
+// Kubernetes' limits for termination messages.
 const (
 	messageMax = 4096
 	tailLines  = 80
 	tailMax    = 2048
 )
 
-// Dir is where they are: DATA/pods/UID/grace, DATA/pods/UID/checkpoints and DATA/logs/pods.
+// Dir manages DATA/pods/UID/grace, DATA/pods/UID/checkpoints and DATA/logs/pods.
 type Dir struct {
 	pods, logs string
 	log        *slog.Logger
@@ -45,16 +45,15 @@ type Dir struct {
 	checkpointMu sync.Mutex // orders a failed worker's last write before its successor's read
 }
 
-// New returns the files below the data directory.
+// New returns the Dir of an agent's data directory.
 func New(dataDir string, log *slog.Logger) *Dir {
 	return &Dir{pods: filepath.Join(dataDir, "pods"), logs: LogDir(dataDir), log: log}
 }
 
-// LogDir is where pods log to: a pod.Machine's LogDir.
+// LogDir returns the directory of pod logs, for pod.Machine.LogDir.
 func LogDir(dataDir string) string { return filepath.Join(dataDir, "logs", "pods") }
 
-// grace is what the file holds. The clock is the machine's monotonic one, which
-// means nothing after a reboot.
+// grace is the content of a pod's grace file. End counts from boot, so it is invalid after a reboot.
 type grace struct {
 	Boot     string        `json:"boot"`
 	End      time.Duration `json:"end"`
@@ -64,7 +63,7 @@ type grace struct {
 
 func (d *Dir) graceFile(uid types.UID) string { return filepath.Join(d.pods, string(uid), "grace") }
 
-// SaveEnding records how far a pod's containers have come with ending.
+// SaveEnding stores the progress of a pod's termination.
 func (d *Dir) SaveEnding(_ context.Context, uid types.UID, end pod.Ending) error {
 	boot, now, err := clock()
 	if err != nil {
@@ -81,8 +80,7 @@ func (d *Dir) SaveEnding(_ context.Context, uid types.UID, end pod.Ending) error
 	return atomicfile.Write(file, b, 0o640)
 }
 
-// Ending is what was recorded, with what is left of the grace now; false if
-// there is no record of this boot.
+// Ending returns the stored progress with the remaining grace period, or false if none was saved since boot.
 func (d *Dir) Ending(_ context.Context, uid types.UID) (pod.Ending, bool, error) {
 	b, err := os.ReadFile(d.graceFile(uid))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -102,7 +100,7 @@ func (d *Dir) Ending(_ context.Context, uid types.UID) (pod.Ending, bool, error)
 	return pod.Ending{Left: max(g.End-now, 0), Hooked: g.Hooked, Signaled: g.Signaled}, true, nil
 }
 
-// clock is this boot's name, and the time since it began.
+// clock returns the boot ID and the time since boot.
 func clock() (string, time.Duration, error) {
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
@@ -115,7 +113,7 @@ func clock() (string, time.Duration, error) {
 	return strings.TrimSpace(string(boot)), time.Duration(t.Nano()), nil
 }
 
-// Pods lists whose records or logs are there.
+// Pods returns the pods that have records or logs.
 func (d *Dir) Pods(context.Context) ([]types.UID, error) {
 	logging, err := logs.Pods(d.logs)
 	if err != nil {
@@ -160,11 +158,11 @@ func (d *Dir) RemoveLog(_ context.Context, path string) error {
 	return errors.Join(d.unlinkLog(path), logs.Remove(path))
 }
 
-// TerminationMessage is what a container that ended had to say: its message
-// file, or by its policy the end of its log if it failed without one.
+// TerminationMessage returns the content of an exited container's message file. With FallbackToLogsOnError, a
+// failed container without a message gets the end of its log.
 func (d *Dir) TerminationMessage(ctx context.Context, c container.Container, policy corev1.TerminationMessagePolicy) string {
 	if c.TerminationMessagePath != "" {
-		b, err := head(c.TerminationMessagePath)
+		b, err := readMessageFile(c.TerminationMessagePath)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			d.log.Warn("cannot read a termination message", slog.String("container", c.ID), slog.Any("error", err))
 		}
@@ -186,9 +184,9 @@ func (d *Dir) TerminationMessage(ctx context.Context, c container.Container, pol
 	return string(bytes.ToValidUTF8(tail[max(len(tail)-tailMax, 0):], []byte("\uFFFD")))
 }
 
-// head reads the beginning of a file that a container writes: never through
-// something that it is not, and never more than the limit.
-func head(path string) ([]byte, error) {
+// readMessageFile reads up to messageMax bytes. A container controls the file, so symbolic links are not followed
+// and only a regular file is read.
+func readMessageFile(path string) ([]byte, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, err

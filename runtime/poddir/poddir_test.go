@@ -42,7 +42,7 @@ func TestGraceOutlivesTheAgent(t *testing.T) {
 		t.Errorf("%+v, %v, %v; was %+v, nearly an hour ago", end, ok, err, was)
 	}
 
-	// A record of another boot counts for nothing.
+	// A record from another boot is ignored.
 	file := filepath.Join(data, "pods", string(uid), "grace")
 	put(t, file, `{"boot":"another","end":1}`)
 	if _, ok, err := poddir.New(data, slog.Default()).Ending(t.Context(), uid); ok || err != nil {
@@ -83,7 +83,7 @@ func TestPodsAndRemove(t *testing.T) {
 		t.Errorf("the empty directory is still there: %v", err)
 	}
 	if _, err := os.Stat(filepath.Join(data, "pods", "u3", "volumes", "x")); err != nil {
-		t.Errorf("what others keep was touched: %v", err)
+		t.Errorf("Remove deleted a volume's file: %v", err)
 	}
 	for _, uid := range []types.UID{"", "../x"} {
 		if err := d.Remove(t.Context(), uid); err == nil {
@@ -111,7 +111,7 @@ func TestTerminationMessage(t *testing.T) {
 		t.Errorf("without a file: %q", got)
 	}
 	if got := d.TerminationMessage(t.Context(), done, fallback); got != "" {
-		t.Errorf("a container that succeeded speaks by its log: %q", got)
+		t.Errorf("a successful container has the message %q, want none", got)
 	}
 	got := d.TerminationMessage(t.Context(), failed, fallback)
 	if !strings.HasSuffix(got, "no such file\n") || len(got) != 2048 {

@@ -14,8 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Used is how many bytes of the disk a pod's volumes and logs take. What is
-// mounted there does not count: an image, a part of a volume, or of the machine.
+// Used returns the disk usage of a pod's volumes and logs. It excludes mounts, such as images, subPaths and host
+// paths.
 func (d *Dir) Used(ctx context.Context, uid types.UID) (pod.Files, error) {
 	f := pod.Files{Volumes: map[string]int64{}, Logs: map[string]int64{}}
 	dirs, err := logs.Of(d.logs, string(uid))
@@ -33,8 +33,8 @@ func (d *Dir) Used(ctx context.Context, uid types.UID) (pod.Files, error) {
 	return f, errors.Join(errs...)
 }
 
-// walk tells of all that is below dir, by the first parts of its path; of a file that
-// has several names once. What cannot be looked at hides nothing else.
+// walk calls found for each file below dir on the same mount, with its path split into at most four parts. A file
+// with hard links counts once. An unreadable entry does not stop the walk.
 func walk(ctx context.Context, dir string, found func(path []string, size int64)) error {
 	top, err := stat(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -46,29 +46,29 @@ func walk(ctx context.Context, dir string, found func(path []string, size int64)
 	var failed error
 	linked := map[uint64]bool{}
 	err = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
-		var is unix.Statx_t
+		var info unix.Statx_t
 		if err == nil {
-			is, err = stat(path)
+			info, err = stat(path)
 		}
 		switch {
-		case errors.Is(err, fs.ErrNotExist): // it goes while it is looked at
+		case errors.Is(err, fs.ErrNotExist): // deleted during the walk
 		case err != nil:
 			failed = err
-		case is.Mnt_id != top.Mnt_id && e.IsDir():
+		case info.Mnt_id != top.Mnt_id && e.IsDir():
 			return fs.SkipDir
-		case is.Mnt_id == top.Mnt_id && !linked[is.Ino]:
-			if is.Nlink > 1 && !e.IsDir() {
-				linked[is.Ino] = true
+		case info.Mnt_id == top.Mnt_id && !linked[info.Ino]:
+			if info.Nlink > 1 && !e.IsDir() {
+				linked[info.Ino] = true
 			}
-			found(strings.SplitN(strings.TrimPrefix(path[len(dir):], "/"), "/", 4), int64(is.Blocks)*512)
+			found(strings.SplitN(strings.TrimPrefix(path[len(dir):], "/"), "/", 4), int64(info.Blocks)*512)
 		}
 		return ctx.Err()
 	})
 	return errors.Join(err, failed)
 }
 
-// stat also says which mount a file is on: the device may be the same.
-func stat(path string) (is unix.Statx_t, err error) {
-	err = unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW|unix.AT_NO_AUTOMOUNT, unix.STATX_BLOCKS|unix.STATX_INO|unix.STATX_NLINK|unix.STATX_MNT_ID, &is)
-	return is, err
+// stat includes the mount ID, because a bind mount can have the same device as its parent.
+func stat(path string) (info unix.Statx_t, err error) {
+	err = unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW|unix.AT_NO_AUTOMOUNT, unix.STATX_BLOCKS|unix.STATX_INO|unix.STATX_NLINK|unix.STATX_MNT_ID, &info)
+	return info, err
 }

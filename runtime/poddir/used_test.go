@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-func TestWhatAPodUses(t *testing.T) {
+func TestPodDiskUsage(t *testing.T) {
 	data := t.TempDir()
 	d := New(data, slog.New(slog.DiscardHandler))
 	write := func(size int, path ...string) {

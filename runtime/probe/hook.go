@@ -25,12 +25,12 @@ func (p *Prober) Hook(ctx context.Context, t pod.Target, h *corev1.LifecycleHand
 	}
 	switch {
 	case h.Exec != nil:
-		if said, err := p.Command(ctx, t.ID, h.Exec.Command); err != nil {
-			return fmt.Errorf("%w, message: %q", failed(fmt.Sprintf("Exec lifecycle hook (%v)", h.Exec.Command), err), said)
+		if text, err := p.Command(ctx, t.ID, h.Exec.Command); err != nil {
+			return fmt.Errorf("%w, message: %q", failed(fmt.Sprintf("Exec lifecycle hook (%v)", h.Exec.Command), err), text)
 		}
 		return nil
 	case h.HTTPGet != nil:
-		if err := request(ctx, t, h.HTTPGet); err != nil {
+		if err := runHTTPHook(ctx, t, h.HTTPGet); err != nil {
 			return failed(fmt.Sprintf("HTTP lifecycle hook (%s)", h.HTTPGet.Path), err)
 		}
 		return nil
@@ -57,7 +57,7 @@ func (p *Prober) Command(ctx context.Context, id string, words []string) (string
 }
 
 // hookClient sends HTTP hooks. It does not verify certificates, and any response counts as success.
-var hooks = &http.Client{
+var hookClient = &http.Client{
 	Transport:     &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true},
 	CheckRedirect: httpprobe.RedirectChecker(false),
 }
@@ -73,25 +73,25 @@ func newRequest(action *corev1.HTTPGetAction, t pod.Target, purpose string) (*ht
 }
 
 // runHTTPHook sends a hook's request. It falls back to HTTP if an HTTPS request gets a plain HTTP response.
-func request(ctx context.Context, t pod.Target, action *corev1.HTTPGetAction) error {
+func runHTTPHook(ctx context.Context, t pod.Target, action *corev1.HTTPGetAction) error {
 	r, err := newRequest(action, t, "lifecycle")
 	if err != nil {
 		return err
 	}
-	err = do(r.WithContext(ctx))
+	err = sendHook(r.WithContext(ctx))
 	if err != nil && strings.Contains(err.Error(), "server gave HTTP response to HTTPS client") {
 		plain := r.Clone(ctx)
 		plain.URL.Scheme = "http"
 		plain.Header.Del("Authorization")
-		if do(plain) == nil {
+		if sendHook(plain) == nil {
 			return nil
 		}
 	}
 	return err
 }
 
-func do(r *http.Request) error {
-	response, err := hooks.Do(r)
+func sendHook(r *http.Request) error {
+	response, err := hookClient.Do(r)
 	if err != nil {
 		return err
 	}

@@ -51,7 +51,7 @@ func (p *Prober) Probe(ctx context.Context, t pod.Target, spec *corev1.Probe) po
 	var a pod.Answer
 	for range tries {
 		var body strings.Builder
-		result, output, err := p.ask(ctx, t, spec, &body)
+		result, output, err := p.attempt(ctx, t, spec, &body)
 		a = pod.Answer{Outcome: pod.Outcome(result), Output: output, Body: body.String(), Err: err}
 		if err == nil || ctx.Err() != nil {
 			break
@@ -60,12 +60,12 @@ func (p *Prober) Probe(ctx context.Context, t pod.Target, spec *corev1.Probe) po
 	return a
 }
 
-func (p *Prober) ask(ctx context.Context, t pod.Target, spec *corev1.Probe, body io.Writer) (kubeprobe.Result, string, error) {
+func (p *Prober) attempt(ctx context.Context, t pod.Target, spec *corev1.Probe, body io.Writer) (kubeprobe.Result, string, error) {
 	timeout := time.Duration(spec.TimeoutSeconds) * time.Second
 	switch {
 	case spec.Exec != nil:
 		return p.exec.Probe(&command{run: func() ([]byte, error) {
-			return p.command(ctx, t, expand(spec.Exec.Command, t.Container.Env), timeout)
+			return p.runExec(ctx, t, expand(spec.Exec.Command, t.Container.Env), timeout)
 		}})
 	case spec.HTTPGet != nil:
 		return p.httpGet(ctx, t, spec.HTTPGet, timeout, body)
@@ -95,21 +95,21 @@ func expand(command []string, env []corev1.EnvVar) []string {
 }
 
 // runExec runs an exec probe's command in the container, and returns its output.
-func (p *Prober) command(ctx context.Context, t pod.Target, words []string, timeout time.Duration) ([]byte, error) {
+func (p *Prober) runExec(ctx context.Context, t pod.Target, words []string, timeout time.Duration) ([]byte, error) {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var out output
 	code, err := p.runtime.Exec(limited, t.ID, container.ExecSpec{Command: words, Stdout: &out, Stderr: &out})
-	said := []byte(out.String())
+	text := []byte(out.String())
 	switch {
 	case errors.Is(limited.Err(), context.DeadlineExceeded) && err != nil:
-		return said, fmt.Errorf("%w: %q timed out after %s", criclient.ErrCommandTimedOut, strings.Join(words, " "), timeout)
+		return text, fmt.Errorf("%w: %q timed out after %s", criclient.ErrCommandTimedOut, strings.Join(words, " "), timeout)
 	case err != nil:
-		return said, err
+		return text, err
 	case code != 0:
-		return said, exec.CodeExitError{Err: fmt.Errorf("command terminated with exit code %d", code), Code: code}
+		return text, exec.CodeExitError{Err: fmt.Errorf("command terminated with exit code %d", code), Code: code}
 	}
-	return said, nil
+	return text, nil
 }
 
 // outputMax is how many bytes of output are kept.
@@ -119,14 +119,14 @@ const outputMax = 10 << 10
 // may still be writing.
 type output struct {
 	mu   sync.Mutex
-	said []byte
+	data []byte
 }
 
 // Write implements [io.Writer].
 func (o *output) Write(b []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.said = append(o.said, b[:min(len(b), outputMax-len(o.said))]...)
+	o.data = append(o.data, b[:min(len(b), outputMax-len(o.data))]...)
 	return len(b), nil
 }
 
@@ -134,7 +134,7 @@ func (o *output) Write(b []byte) (int, error) {
 func (o *output) String() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return string(o.said)
+	return string(o.data)
 }
 
 // command implements the part of [exec.Cmd] that Kubernetes' exec prober uses.

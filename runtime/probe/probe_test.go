@@ -140,7 +140,7 @@ func TestGRPC(t *testing.T) {
 	expect(t, "nobody", ask(t, New(nil), to, at(nil)), pod.Failed, "failed to connect service")
 }
 
-// commands is a runtime that can do no more than run commands.
+// commands is a runtime that implements only Exec.
 type commands struct {
 	container.Runtime
 	calls int
@@ -208,9 +208,8 @@ func TestExec(t *testing.T) {
 	}
 }
 
-// TestACommandThatIsGivenUpAndWritesOn: its streams may be copied still when
-// its time is over.
-func TestACommandThatIsGivenUpAndWritesOn(t *testing.T) {
+// A command's output may still be copied after its timeout.
+func TestCommandWritesAfterItsTimeout(t *testing.T) {
 	var writing sync.WaitGroup
 	defer writing.Wait()
 	r := &commands{exec: func(ctx context.Context, e container.ExecSpec) (int, error) {
@@ -232,17 +231,17 @@ func TestACommandThatIsGivenUpAndWritesOn(t *testing.T) {
 		return 0, context.DeadlineExceeded
 	}}
 	p := New(r)
-	if out, err := p.command(t.Context(), target(nil), []string{"yes"}, time.Minute); err == nil || !strings.HasPrefix(string(out), "x") {
-		t.Errorf("%q, %v", out, err)
+	if out, err := p.runExec(t.Context(), target(nil), []string{"yes"}, time.Minute); err == nil || !strings.HasPrefix(string(out), "x") {
+		t.Errorf("got %q, %v; want partial output and an error", out, err)
 	}
 	if err := hook(t, r, target(nil), corev1.LifecycleHandler{Exec: &corev1.ExecAction{Command: []string{"yes"}}}); !strings.Contains(err, "deadline exceeded") {
 		t.Error(err)
 	}
 }
 
-func TestNothingToAsk(t *testing.T) {
+func TestProbeWithoutHandlerIsAnError(t *testing.T) {
 	if a := ask(t, New(nil), target(nil), corev1.ProbeHandler{}); a.Err == nil || a.Outcome != pod.Unknown {
-		t.Errorf("%+v", a)
+		t.Errorf("got %+v, want Unknown with an error", a)
 	}
 }
 
@@ -258,7 +257,7 @@ func TestHooks(t *testing.T) {
 	asked := make(chan string, 10)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		asked <- r.URL.Path + " " + r.Header.Get("Authorization") + " " + r.UserAgent()
-		w.WriteHeader(http.StatusInternalServerError) // any answer is one
+		w.WriteHeader(http.StatusInternalServerError) // any response counts as success
 	}))
 	defer server.Close()
 	to := target(server.Listener.Addr())
@@ -301,7 +300,7 @@ func TestHooks(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := New(nil).Hook(ended, to, &corev1.LifecycleHandler{Sleep: &corev1.SleepAction{Seconds: 3600}}); err == nil {
-		t.Error("it slept on")
+		t.Error("want an error from a canceled sleep hook")
 	}
 	if err := hook(t, nil, to, corev1.LifecycleHandler{TCPSocket: &corev1.TCPSocketAction{}}); !strings.Contains(err, "invalid handler") {
 		t.Error(err)

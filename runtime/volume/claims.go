@@ -46,7 +46,7 @@ type Storage struct {
 const claimWait = 10 * time.Second
 
 // needsStorage reports whether [Storage] provides v.
-func stored(v corev1.Volume) bool {
+func needsStorage(v corev1.Volume) bool {
 	return v.PersistentVolumeClaim != nil || v.Ephemeral != nil || v.CSI != nil || v.NFS != nil || v.ISCSI != nil
 }
 
@@ -54,10 +54,10 @@ func stored(v corev1.Volume) bool {
 func (s *Storage) setup(ctx context.Context, p *corev1.Pod, all map[string]external.Mount) (errs []error) {
 	var others []corev1.Volume
 	for _, v := range p.Spec.Volumes {
-		if mounts, devices := uses(p, v); !stored(v) || len(mounts)+len(devices) == 0 {
+		if mounts, devices := uses(p, v); !needsStorage(v) || len(mounts)+len(devices) == 0 {
 			continue
 		}
-		path, err := s.own(ctx, p, v)
+		path, err := s.mountBuiltIn(ctx, p, v)
 		switch {
 		case err != nil:
 			errs = append(errs, setupFailed(v, err))
@@ -70,7 +70,7 @@ func (s *Storage) setup(ctx context.Context, p *corev1.Pod, all map[string]exter
 	if len(others) == 0 || len(errs) > 0 {
 		return errs
 	}
-	mounts, err := s.External.Mount(ctx, only(p, others))
+	mounts, err := s.External.Mount(ctx, podForMounter(p, others))
 	if err != nil {
 		return []error{err}
 	}
@@ -97,7 +97,7 @@ func uses(p *corev1.Pod, v corev1.Volume) (mounts []corev1.VolumeMount, devices 
 }
 
 // podForMounter returns a minimal copy of p that has only the given volumes.
-func only(p *corev1.Pod, volumes []corev1.Volume) *corev1.Pod {
+func podForMounter(p *corev1.Pod, volumes []corev1.Volume) *corev1.Pod {
 	var c corev1.Container
 	for _, v := range volumes {
 		mounts, devices := uses(p, v)
@@ -113,7 +113,7 @@ func only(p *corev1.Pod, volumes []corev1.Volume) *corev1.Pod {
 }
 
 // mountBuiltIn mounts v if it is a built-in volume. Otherwise it returns an empty path.
-func (s *Storage) own(ctx context.Context, p *corev1.Pod, v corev1.Volume) (path string, err error) {
+func (s *Storage) mountBuiltIn(ctx context.Context, p *corev1.Pod, v corev1.Volume) (path string, err error) {
 	user := disk.User{Pod: p.UID, Namespace: p.Namespace, Claim: api.ClaimOf(p, &v), Fenced: api.AtMostOnce(p)}
 	id, known := s.Disks.Of(user)
 	if !known && (user.Claim == "" || s.External.Has(p.UID, v.Name)) {
@@ -122,7 +122,7 @@ func (s *Storage) own(ctx context.Context, p *corev1.Pod, v corev1.Volume) (path
 	granted := filepath.Join(s.RunDir, string(p.UID), user.Claim)
 	g := grant{disk: id, busy: func() bool { return false }}
 	if _, err := os.Stat(granted); err != nil || !known {
-		if g, err = s.find(ctx, p, v); g.disk == "" || err != nil {
+		if g, err = s.findGrant(ctx, p, v); g.disk == "" || err != nil {
 			return "", err
 		}
 		if known && g.disk != id {
@@ -187,7 +187,7 @@ func (s *Storage) release(ctx context.Context, uid types.UID) error {
 
 // findGrant looks up the disk of v's PVC in the API, and waits for conflicting pods. The grant has no disk if the
 // volume is not built in.
-func (s *Storage) find(ctx context.Context, p *corev1.Pod, v corev1.Volume) (g grant, err error) {
+func (s *Storage) findGrant(ctx context.Context, p *corev1.Pod, v corev1.Volume) (g grant, err error) {
 	ctx, cancel := context.WithTimeout(ctx, claimWait)
 	defer cancel()
 	bound, err := s.volumeOf(ctx, p, v)
@@ -208,9 +208,9 @@ func (s *Storage) find(ctx context.Context, p *corev1.Pod, v corev1.Volume) (g g
 		return g, fmt.Errorf("it uses automatic failover: add the annotation %s: \"true\" to the pod, or let Troupe schedule the pod", api.AtMostOnceAnnotation)
 	}
 	// A node that was unreachable may still run the pod that p replaces.
-	alone := slices.Contains(bound.Spec.AccessModes, corev1.ReadWriteOncePod)
+	exclusive := slices.Contains(bound.Spec.AccessModes, corev1.ReadWriteOncePod)
 	g = grant{status.Disk, bound.Name, func() bool {
-		return slices.ContainsFunc(s.Disks.Users(status.Disk), func(other types.UID) bool { return other != p.UID && (alone || !s.Counts(other)) })
+		return slices.ContainsFunc(s.Disks.Users(status.Disk), func(other types.UID) bool { return other != p.UID && (exclusive || !s.Counts(other)) })
 	}}
 	if wait.PollUntilContextCancel(ctx, 50*time.Millisecond, true, func(context.Context) (bool, error) { return !g.busy(), nil }) != nil {
 		return g, errBusy

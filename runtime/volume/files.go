@@ -66,27 +66,27 @@ func Files(p *corev1.Pod, vol corev1.Volume, s api.Sources, m pod.Machine) (Payl
 }
 
 func configMapFiles(s api.Sources, name string, items []corev1.KeyToPath, mode *int32, optional *bool) (Payload, error) {
-	may := optional != nil && *optional
+	isOptional := optional != nil && *optional
 	m, err := s.ConfigMap(name)
-	if may && apierrors.IsNotFound(err) {
+	if isOptional && apierrors.IsNotFound(err) {
 		m, err = &corev1.ConfigMap{}, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	return configmap.MakePayload(items, m, mode, may)
+	return configmap.MakePayload(items, m, mode, isOptional)
 }
 
 func secretFiles(s api.Sources, name string, items []corev1.KeyToPath, mode *int32, optional *bool) (Payload, error) {
-	may := optional != nil && *optional
+	isOptional := optional != nil && *optional
 	m, err := s.Secret(name)
-	if may && apierrors.IsNotFound(err) {
+	if isOptional && apierrors.IsNotFound(err) {
 		m, err = &corev1.Secret{}, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	return secret.MakePayload(items, m, mode, may)
+	return secret.MakePayload(items, m, mode, isOptional)
 }
 
 // projectedFiles merges the files of all sources. If two have the same path, the later one wins.

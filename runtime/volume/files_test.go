@@ -38,7 +38,7 @@ func field(path, field string) corev1.DownwardAPIVolumeFile {
 	return corev1.DownwardAPIVolumeFile{Path: path, FieldRef: &corev1.ObjectFieldSelector{APIVersion: "v1", FieldPath: field}}
 }
 
-// these are sources: name, key, value, and so on.
+// configMaps builds sources from triples of name, key and value.
 func configMaps(s ...string) api.Sources {
 	all := api.Sources{ConfigMaps: map[string]*corev1.ConfigMap{}, Secrets: map[string]*corev1.Secret{}}
 	for c := range slices.Chunk(s, 3) {
@@ -72,7 +72,7 @@ func put(t *testing.T, v *Volumes, p *corev1.Pod, s api.Sources) string {
 	return filepath.Join(v.dir, string(p.UID), "volumes", plugin(vol), vol.Name)
 }
 
-// tree is what people see of a volume: paths with modes and what the files say.
+// tree describes a volume's visible files: their paths, modes and content.
 func tree(t *testing.T, dir string) string {
 	t.Helper()
 	var out []string
@@ -113,7 +113,7 @@ func want(t *testing.T, dir, files string) {
 	}
 }
 
-// version is the directory that the volume's files stand in by now.
+// version returns the directory that currently holds the volume's files.
 func version(t *testing.T, dir string) string {
 	t.Helper()
 	to, err := os.Readlink(filepath.Join(dir, "..data"))
@@ -132,7 +132,7 @@ func inMemory(t *testing.T, dir string) bool {
 	return fs.Type == unix.TMPFS_MAGIC
 }
 
-func TestAConfigMapsFilesFollowIt(t *testing.T) {
+func TestConfigMapVolumeIsUpdated(t *testing.T) {
 	v, _ := volumes(t)
 	p := aPod([]corev1.Volume{configMapVolume("v", "game", 0o644)}, corev1.VolumeMount{Name: "v", MountPath: "/etc/game"})
 	s := configMaps("game", "lives", "3", "game", "color", "purple")
@@ -152,7 +152,7 @@ func TestAConfigMapsFilesFollowIt(t *testing.T) {
 	was := version(t, dir)
 	put(t, v, p, s)
 	if version(t, dir) != was {
-		t.Error("nothing has changed, and it was written anew")
+		t.Error("an unchanged volume was rewritten")
 	}
 	put(t, v, p, configMaps("game", "lives", "4", "game", "new", "1"))
 	want(t, dir, "lives 0644 4, new 0644 1")
@@ -161,7 +161,7 @@ func TestAConfigMapsFilesFollowIt(t *testing.T) {
 	}
 }
 
-func TestWhichFilesAndWithWhichModes(t *testing.T) {
+func TestConfigMapItemsAndModes(t *testing.T) {
 	v, _ := volumes(t)
 	p := aPod([]corev1.Volume{configMapVolume("v", "game", 0o400,
 		corev1.KeyToPath{Key: "lives", Path: "conf/lives.txt"}, corev1.KeyToPath{Key: "color", Path: "color", Mode: as[int32](0o511)})})
@@ -169,7 +169,7 @@ func TestWhichFilesAndWithWhichModes(t *testing.T) {
 	dir := put(t, v, p, s)
 	want(t, dir, "color 0511 purple, conf/lives.txt 0400 3")
 	if inMemory(t, dir) {
-		t.Error("it takes memory")
+		t.Error("a configMap volume is on tmpfs")
 	}
 	delete(s.ConfigMaps["game"].Data, "color")
 	if _, err := v.Setup(t.Context(), p, s); err == nil || err.Error() != `MountVolume.SetUp failed for volume "v" : configmap references non-existent config key: color` {
@@ -181,19 +181,19 @@ func TestWhichFilesAndWithWhichModes(t *testing.T) {
 	want(t, dir, "conf/lives.txt 0400 3")
 }
 
-func TestASecretStandsInMemoryAlone(t *testing.T) {
+func TestSecretVolumeIsOnlyInMemory(t *testing.T) {
 	v, root := volumes(t)
 	p := aPod([]corev1.Volume{secretVolume("v", "key", 0o400)}, corev1.VolumeMount{Name: "v", MountPath: "/key"})
 	s := secrets("key", "password", "very secret")
 	dir := put(t, v, p, s)
 	want(t, dir, "password 0400 very secret")
 	if !inMemory(t, dir) {
-		t.Error("it stands on disk")
+		t.Error("the volume is not on tmpfs")
 	}
 	put(t, v, p, secrets("key", "password", "more secret"))
 	want(t, dir, "password 0400 more secret")
 
-	// What is on disk is what is left when the machine is switched off.
+	// Unmounting the tmpfs reveals what would survive a power-off.
 	if err := unix.Unmount(dir, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -209,7 +209,7 @@ func TestASecretStandsInMemoryAlone(t *testing.T) {
 	put(t, v, p, s)
 	want(t, dir, "password 0400 very secret")
 	if !inMemory(t, dir) {
-		t.Error("after a reboot it stands on disk")
+		t.Error("the volume is not on tmpfs after a reboot")
 	}
 	if err := v.Teardown(t.Context(), p.UID); err != nil {
 		t.Fatal(err)
@@ -219,7 +219,7 @@ func TestASecretStandsInMemoryAlone(t *testing.T) {
 	}
 }
 
-func TestWhatAPodSaysOfItselfInFiles(t *testing.T) {
+func TestDownwardAPIVolume(t *testing.T) {
 	v, _ := volumes(t)
 	v.machine.Allocatable = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("8"), corev1.ResourceMemory: resource.MustParse("16Gi")}
 	bounds := func(path, resourceName, divisor string) corev1.DownwardAPIVolumeFile {
@@ -241,7 +241,7 @@ func TestWhatAPodSaysOfItselfInFiles(t *testing.T) {
 	dir := put(t, v, p, api.Sources{})
 	want(t, dir, `cpu 0644 250, labels 0644 app="web"`+"\n"+`tier="front", memory 0644 16, name 0444 p, one/annotation 0644 1`)
 	if !inMemory(t, dir) {
-		t.Error("it stands on disk")
+		t.Error("the volume is not on tmpfs")
 	}
 	p.Labels, p.Annotations = map[string]string{"app": "other"}, nil
 	put(t, v, p, api.Sources{})
@@ -265,14 +265,14 @@ func TestProjected(t *testing.T) {
 	dir := put(t, v, p, s)
 	want(t, dir, "game/lives 0440 3, name 0440 p, password 0400 secret")
 	if !inMemory(t, dir) {
-		t.Error("a Secret's data stands on disk")
+		t.Error("a projected Secret is not on tmpfs")
 	}
 	s.ConfigMaps["none"] = &corev1.ConfigMap{Data: map[string]string{"appeared": "1"}}
 	put(t, v, p, s)
 	want(t, dir, "appeared 0440 1, game/lives 0440 3, name 0440 p, password 0400 secret")
 }
 
-func TestWhatFilesLack(t *testing.T) {
+func TestMissingSourcesFailSetup(t *testing.T) {
 	v, root := volumes(t)
 	bundle := corev1.VolumeProjection{ClusterTrustBundle: &corev1.ClusterTrustBundleProjection{Path: "ca"}}
 	for want, vol := range map[string]corev1.Volume{
@@ -300,7 +300,7 @@ func TestWhatFilesLack(t *testing.T) {
 	want(t, filepath.Join(v.dir, "u1/volumes/kubernetes.io~configmap/x"), "lives 0644 3")
 }
 
-func TestFilesOfAGroup(t *testing.T) {
+func TestFSGroupOwnsSecretFiles(t *testing.T) {
 	v, _ := volumes(t)
 	p := aPod([]corev1.Volume{secretVolume("v", "key", 0o400)})
 	p.Spec.SecurityContext = &corev1.PodSecurityContext{FSGroup: as[int64](4711)}
@@ -313,12 +313,12 @@ func TestFilesOfAGroup(t *testing.T) {
 			}
 		}
 		if m, _ := mode(t, dir); m != os.ModeDir|os.ModeSetgid|0o777 {
-			t.Errorf("%s: %v", dir, m)
+			t.Errorf("%s has mode %v, want setgid and 0777", dir, m)
 		}
 	}
 }
 
-func TestOneFileOfAVolume(t *testing.T) {
+func TestConfigMapSubPath(t *testing.T) {
 	v, _ := volumes(t)
 	p := aPod([]corev1.Volume{configMapVolume("v", "game", 0o644)}, corev1.VolumeMount{Name: "v", MountPath: "/etc/lives", SubPath: "lives"})
 	at := func(s api.Sources) string {
@@ -344,7 +344,7 @@ func TestOneFileOfAVolume(t *testing.T) {
 	}
 	path = at(configMaps("game", "lives", "3"))
 	read(path, "3")
-	// A container has it mounted: it keeps what it has, the next one sees the new.
+	// A running container keeps the old content, and the next container sees the new.
 	inside := filepath.Join(v.dir, "inside")
 	if err := errors.Join(os.WriteFile(inside, nil, 0o600), unix.Mount(path, inside, "", unix.MS_BIND, "")); err != nil {
 		t.Fatal(err)
@@ -359,7 +359,7 @@ func TestOneFileOfAVolume(t *testing.T) {
 	want(t, filepath.Join(v.dir, "u1/volumes/kubernetes.io~configmap/v"), "other 0644 x")
 }
 
-func TestAVolumeThatOthersAreMountedIn(t *testing.T) {
+func TestNestedMountPointSurvivesUpdates(t *testing.T) {
 	v, _ := volumes(t)
 	p := aPod([]corev1.Volume{configMapVolume("v", "game", 0o644), empty("e", corev1.EmptyDirVolumeSource{})},
 		corev1.VolumeMount{Name: "v", MountPath: "/etc/game"}, corev1.VolumeMount{Name: "e", MountPath: "/etc/game/scores"})
@@ -371,7 +371,7 @@ func TestAVolumeThatOthersAreMountedIn(t *testing.T) {
 	want(t, dir, "lives 0644 4")
 }
 
-func TestWhatADeadWriterLeftIsNoHindrance(t *testing.T) {
+func TestInterruptedWriteIsCleanedUp(t *testing.T) {
 	v, _ := volumes(t)
 	p := aPod([]corev1.Volume{secretVolume("v", "key", 0o400)})
 	dir := put(t, v, p, secrets("key", "a", "1"))

@@ -10,7 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-func TestAnImageIsTheRuntimesToMount(t *testing.T) {
+func TestImageVolumeIsLeftToTheRuntime(t *testing.T) {
 	v, _ := volumes(t)
 	p := aPod([]corev1.Volume{{Name: "tools", VolumeSource: corev1.VolumeSource{Image: &corev1.ImageVolumeSource{Reference: "tools:1"}}}},
 		corev1.VolumeMount{Name: "tools", MountPath: "/all"},

@@ -79,7 +79,7 @@ func (v *Volumes) publishable(ctx context.Context, p *corev1.Pod, paths map[stri
 		if !v.managed(p, vol.Name, path) {
 			continue
 		}
-		if !stored(vol) {
+		if !needsStorage(vol) {
 			volumes[filepath.Join(filepath.Base(filepath.Dir(path)), vol.Name)] = path
 		} else if name, err := v.Storage.volumeName(ctx, p, vol); err == nil {
 			volumes[filepath.Join(localPlugin, name)] = path

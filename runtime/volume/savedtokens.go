@@ -34,7 +34,7 @@ func (v *Volumes) savedToken(p *corev1.Pod, vol corev1.Volume, source int) strin
 }
 
 // save ignores errors: a full disk must not keep a new token from its pod, and the next renewal tries again.
-func (h *held) save(path, token string) {
+func (h *tokenCache) save(path, token string) {
 	if h.cipher == nil || os.MkdirAll(filepath.Dir(path), 0o750) != nil ||
 		atomicfile.Write(path, h.cipher.SealFile(savedTokenName, []byte(token)), 0o600) != nil {
 		return
@@ -47,7 +47,7 @@ func (h *held) save(path, token string) {
 }
 
 // load returns "" if the copy is missing or damaged.
-func (h *held) load(path string) string {
+func (h *tokenCache) load(path string) string {
 	sealed, err := os.ReadFile(path)
 	if err != nil || h.cipher == nil {
 		return ""

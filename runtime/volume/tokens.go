@@ -27,9 +27,9 @@ type Tokens interface {
 }
 
 const (
-	longest   = 24 * time.Hour // a token is renewed by this age, whatever its lifetime
-	soon      = 10 * time.Second
-	againWait = time.Minute // after a failed renewal
+	maxTokenAge     = 24 * time.Hour // a token is renewed by this age, whatever its lifetime
+	renewJitter     = 10 * time.Second
+	renewRetryDelay = time.Minute // after a failed renewal
 )
 
 // token is a cached service account token.
@@ -45,8 +45,8 @@ func (t token) fresh(now time.Time) bool {
 }
 
 // tokenCache holds tokens by pod and file path.
-type held struct {
-	ask    Tokens
+type tokenCache struct {
+	issuer Tokens
 	now    func() time.Time
 	cipher Cipher // nil: tokens are not saved
 
@@ -83,9 +83,9 @@ func (v *Volumes) OldTokens() (n int) {
 	return n
 }
 
-func (h *held) isOld(token string) bool { return h.ask != nil && h.ask.Old(token) }
+func (h *tokenCache) isOld(token string) bool { return h.issuer != nil && h.issuer.Old(token) }
 
-func (h *held) keep(uid types.UID, path string, t token) {
+func (h *tokenCache) keep(uid types.UID, path string, t token) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.all[uid] == nil {
@@ -94,7 +94,7 @@ func (h *held) keep(uid types.UID, path string, t token) {
 	h.all[uid][path] = t
 }
 
-func (h *held) forget(uid types.UID) {
+func (h *tokenCache) forget(uid types.UID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.all, uid)
@@ -103,7 +103,7 @@ func (h *held) forget(uid types.UID) {
 // get returns p's token for the file at path, and renews it after four fifths of its lifetime.
 // A restarted agent takes over the token in the file and renews it soon. After a boot the file
 // is gone: if the API is unavailable then, get returns the token that was saved on disk.
-func (h *held) get(ctx context.Context, p *corev1.Pod, path, saved string, source *corev1.ServiceAccountTokenProjection) (string, error) {
+func (h *tokenCache) get(ctx context.Context, p *corev1.Pod, path, saved string, source *corev1.ServiceAccountTokenProjection) (string, error) {
 	h.mu.Lock()
 	t, has := h.all[p.UID][path]
 	h.mu.Unlock()
@@ -113,22 +113,22 @@ func (h *held) get(ctx context.Context, p *corev1.Pod, path, saved string, sourc
 			return "", err
 		}
 		if has = len(text) > 0; has {
-			t = token{text: string(text), renew: h.now().Add(rand.N(soon))}
+			t = token{text: string(text), renew: h.now().Add(rand.N(renewJitter))}
 			h.keep(p.UID, path, t)
 		}
 	}
 	if has && t.fresh(h.now()) && !h.isOld(t.text) {
 		return t.text, nil
 	}
-	if h.ask == nil {
+	if h.issuer == nil {
 		return "", errors.New("this node cannot request service account tokens")
 	}
-	text, life, err := h.ask.Token(ctx, p, source)
+	text, life, err := h.issuer.Token(ctx, p, source)
 	switch {
 	case err == nil && h.isOld(text): // that server has not switched to the new key yet
 		t = token{text: text, renew: h.now()}
 	case err == nil:
-		t = token{text: text, renew: h.now().Add(min(life*4/5, longest) - rand.N(soon))}
+		t = token{text: text, renew: h.now().Add(min(life*4/5, maxTokenAge) - rand.N(renewJitter))}
 		h.save(saved, text)
 	case !has:
 		if text = h.load(saved); text == "" {
@@ -137,9 +137,9 @@ func (h *held) get(ctx context.Context, p *corev1.Pod, path, saved string, sourc
 		t = token{text: text, restored: true}
 		fallthrough
 	case t.restored:
-		t.renew = h.now().Add(soon/2 + rand.N(soon/2))
+		t.renew = h.now().Add(renewJitter/2 + rand.N(renewJitter/2))
 	default:
-		t.renew = h.now().Add(againWait/2 + rand.N(againWait/2))
+		t.renew = h.now().Add(renewRetryDelay/2 + rand.N(renewRetryDelay/2))
 	}
 	h.keep(p.UID, path, t)
 	return t.text, nil

@@ -21,7 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/wallclock/clocktest"
 )
 
-// mint numbers the tokens that it makes; each lives for an hour.
+// mint issues numbered tokens that are valid for an hour.
 type mint struct {
 	made int
 	err  error
@@ -43,11 +43,11 @@ func (m *mint) Token(_ context.Context, p *corev1.Pod, s *corev1.ServiceAccountT
 func TestATokenIsRenewedBeforeItExpires(t *testing.T) {
 	v, _ := volumes(t)
 	m, now := &mint{}, time.Now()
-	v.tokens.ask, v.tokens.now = m, func() time.Time { return now }
+	v.tokens.issuer, v.tokens.now = m, func() time.Time { return now }
 	p := aPod([]corev1.Volume{projected(corev1.VolumeProjection{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token", Audience: "bank"}})})
 	setup := func() string { return put(t, v, p, api.Sources{}) }
 	if _, ages := v.Again(p.UID); ages {
-		t.Error("a pod without tokens grows old")
+		t.Error("a renewal is scheduled for a pod without tokens")
 	}
 	setup()
 	dir := setup()
@@ -61,35 +61,35 @@ func TestATokenIsRenewedBeforeItExpires(t *testing.T) {
 	want(t, dir, "token 0440 p bank 2")
 
 	now, m.err = now.Add(50*time.Minute), errors.New("nobody leads")
-	setup() // the one before is good for ten minutes more
+	setup() // the previous token is valid for ten more minutes
 	want(t, dir, "token 0440 p bank 2")
 	if wait, _ := v.Again(p.UID); wait > time.Minute {
-		t.Errorf("after a refusal it is asked for in %s", wait)
+		t.Errorf("a failed renewal is retried in %s, want at most a minute", wait)
 	}
 
-	again := New(filepath.Dir(v.dir), v.machine, m) // an agent that starts while nobody can be asked
+	again := New(filepath.Dir(v.dir), v.machine, m) // the agent restarts while the API is unavailable
 	if _, err := again.Setup(t.Context(), p, api.Sources{}); err != nil {
-		t.Errorf("a pod that runs has a token: %v", err)
+		t.Errorf("Setup does not reuse the existing token: %v", err)
 	}
 	want(t, dir, "token 0440 p bank 2")
-	if wait, ages := again.Again(p.UID); !ages || wait > soon {
-		t.Errorf("after a start it is asked for in %s, %v", wait, ages)
+	if wait, ages := again.Again(p.UID); !ages || wait > renewJitter {
+		t.Errorf("after a restart, Again = %s, %v; want a prompt renewal", wait, ages)
 	}
 	if err := v.Teardown(t.Context(), p.UID); err != nil {
 		t.Fatal(err)
 	}
 	if _, ages := v.Again(p.UID); ages {
-		t.Error("what a pod had that is gone grows old")
+		t.Error("a renewal is scheduled after Teardown")
 	}
 	if _, err := v.Setup(t.Context(), p, api.Sources{}); err == nil {
-		t.Error("a new pod begins without its token")
+		t.Error("Setup of a new pod succeeded without its token")
 	}
 }
 
 func TestATokenOfAnOldKeyIsReplaced(t *testing.T) {
 	v, _ := volumes(t)
 	m := &mint{}
-	v.tokens.ask = m
+	v.tokens.issuer = m
 	p := aPod([]corev1.Volume{projected(corev1.VolumeProjection{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token"}})})
 	dir := put(t, v, p, api.Sources{})
 	m.old = []string{"p  1", "p  2"} // the second comes from a server that is behind
@@ -104,9 +104,9 @@ func TestATokenOfAnOldKeyIsReplaced(t *testing.T) {
 	}
 }
 
-func TestNobodyElseInAPodReadsAToken(t *testing.T) {
+func TestTokenIsPrivateToRunAsUser(t *testing.T) {
 	v, _ := volumes(t)
-	v.tokens.ask = &mint{}
+	v.tokens.issuer = &mint{}
 	p := aPod([]corev1.Volume{projected(corev1.VolumeProjection{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token"}})})
 	p.Spec.SecurityContext = &corev1.PodSecurityContext{RunAsUser: ptr.To(int64(1000))}
 	want(t, put(t, v, p, api.Sources{}), "token 0600 p  1")
@@ -115,7 +115,7 @@ func TestNobodyElseInAPodReadsAToken(t *testing.T) {
 func TestATokenIsRenewedAfterAClockStep(t *testing.T) {
 	v, _ := volumes(t)
 	var clock clocktest.Clock
-	v.tokens.ask, v.tokens.now = &mint{}, clock.Now
+	v.tokens.issuer, v.tokens.now = &mint{}, clock.Now
 	p := aPod([]corev1.Volume{projected(corev1.VolumeProjection{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token"}})})
 	for i, step := range []time.Duration{0, 3 * time.Hour, -3 * time.Hour} {
 		clock.Step(step)
@@ -131,7 +131,7 @@ func TestASavedTokenIsUsedAfterABootWithoutTheAPI(t *testing.T) {
 		t.Fatal(err)
 	}
 	m, now := &mint{}, time.Now()
-	v.tokens.ask, v.tokens.now = m, func() time.Time { return now }
+	v.tokens.issuer, v.tokens.now = m, func() time.Time { return now }
 	v.SaveTokens(cipher)
 	p := aPod([]corev1.Volume{projected(corev1.VolumeProjection{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token", Audience: "bank"}})})
 	dir := put(t, v, p, api.Sources{})
@@ -152,7 +152,7 @@ func TestASavedTokenIsUsedAfterABootWithoutTheAPI(t *testing.T) {
 	m.err = errors.New("no quorum")
 	for range 2 {
 		want(t, put(t, v, p, api.Sources{}), "token 0440 p bank 2")
-		now = now.Add(soon)
+		now = now.Add(renewJitter)
 	}
 	m.err = nil
 	want(t, put(t, v, p, api.Sources{}), "token 0440 p bank 3")

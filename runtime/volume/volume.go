@@ -42,23 +42,22 @@ import (
 	"github.com/troupe-sh/troupe/runtime/volume/external"
 )
 
-// ErrUnsupported is a kind of volume, or a setting of one, that Troupe does not
-// know yet.
+// ErrUnsupported means that Troupe does not support a volume type or setting.
 var ErrUnsupported = errors.New("not supported")
 
-// Volumes of the pods of a machine.
+// Volumes manages the volumes of a node's pods.
 type Volumes struct {
-	Storage *Storage // nil: there is none
+	Storage *Storage // may be nil
 
 	dir     string // DATA/pods
 	machine pod.Machine
-	tokens  held
+	tokens  tokenCache
 	view    kubeletView
 }
 
-// New keeps volumes of pods on machine m under dataDir. Without tokens no pod gets any.
+// New returns the Volumes of node m, stored under dataDir. If t is nil, no service account token can be requested.
 func New(dataDir string, m pod.Machine, t Tokens) *Volumes {
-	return &Volumes{dir: filepath.Join(dataDir, "pods"), machine: m, tokens: held{ask: t, now: time.Now, all: map[types.UID]map[string]token{}}}
+	return &Volumes{dir: filepath.Join(dataDir, "pods"), machine: m, tokens: tokenCache{issuer: t, now: time.Now, all: map[types.UID]map[string]token{}}}
 }
 
 const (
@@ -68,15 +67,13 @@ const (
 	subpathsDir    = "volume-subpaths"
 )
 
-// ours are the directories of a pod that this package makes.
-var ours = []string{volumesDir, pluginsDir, subpathsDir}
+// ownedDirs are the subdirectories of a pod's directory that this package creates.
+var ownedDirs = []string{volumesDir, pluginsDir, subpathsDir}
 
-// Setup makes what p's volumes need, where it is not there yet, and returns
-// the mounts of each container by its name. What a container has changed of
-// its volumes stays; files that are made of s become what s now says. The error
-// joins those of all volumes: one does not keep another from being set up. What
-// is wrong with the mounts of one container is a [pod.MountError], and the others
-// have theirs.
+// Setup creates whatever p's volumes still need, and returns the mounts by container name. It keeps data that
+// containers have written, and updates the files that are derived from s. One volume's failure does not stop the
+// others; the errors are joined. A problem with one container's mounts is a [pod.MountError], and the other
+// containers' mounts are still returned.
 func (v *Volumes) Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (map[string][]container.Mount, error) {
 	if err := checkOwners(p); err != nil {
 		return nil, err
@@ -109,7 +106,7 @@ func (v *Volumes) Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (map[
 	return mounts, errors.Join(errs...)
 }
 
-// setupAll makes the volumes of a pod, and says by their names where they are.
+// setupAll sets up a pod's volumes, and returns their locations by name.
 func (v *Volumes) setupAll(ctx context.Context, p *corev1.Pod, s api.Sources) (map[string]external.Mount, error) {
 	paths := map[string]external.Mount{}
 	var errs []error
@@ -121,7 +118,7 @@ func (v *Volumes) setupAll(ctx context.Context, p *corev1.Pod, s api.Sources) (m
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		if stored(vol) && v.Storage != nil {
+		if needsStorage(vol) && v.Storage != nil {
 			continue
 		}
 		path, err := v.setup(ctx, p, vol, s)
@@ -133,7 +130,7 @@ func (v *Volumes) setupAll(ctx context.Context, p *corev1.Pod, s api.Sources) (m
 	return paths, errors.Join(errs...)
 }
 
-// setupFailed is in kubelet's words.
+// setupFailed wraps err in kubelet's message.
 func setupFailed(vol corev1.Volume, err error) error {
 	return fmt.Errorf("MountVolume.SetUp failed for volume %q : %w", vol.Name, err)
 }
@@ -146,7 +143,7 @@ func containers(p *corev1.Pod) []corev1.Container {
 	return all
 }
 
-// setup makes one volume and says where it is.
+// setup sets up one volume and returns its path.
 func (v *Volumes) setup(ctx context.Context, p *corev1.Pod, vol corev1.Volume, s api.Sources) (string, error) {
 	switch {
 	case vol.EmptyDir != nil:
@@ -173,17 +170,17 @@ func (v *Volumes) setup(ctx context.Context, p *corev1.Pod, vol corev1.Volume, s
 	return path, v.write(p, vol, path, files)
 }
 
-// emptyDir makes a directory that the pod's containers may all write to. It
-// is given its rights once: they are the containers' to change.
+// emptyDir creates a directory that all of the pod's containers can write to. It sets the permissions only once,
+// because containers may change them.
 func (v *Volumes) emptyDir(p *corev1.Pod, vol corev1.Volume, path string) error {
 	plugin := filepath.Join(v.dir, string(p.UID), pluginsDir, emptyDirPlugin, vol.Name)
 	ready := filepath.Join(plugin, "ready")
-	made, err := exists(path)
+	initialized, err := exists(path)
 	if err != nil {
 		return err
 	}
-	if made {
-		if made, err = exists(ready); err != nil {
+	if initialized {
+		if initialized, err = exists(ready); err != nil {
 			return err
 		}
 	}
@@ -200,13 +197,13 @@ func (v *Volumes) emptyDir(p *corev1.Pod, vol corev1.Volume, path string) error 
 			return err
 		}
 		if !mounted {
-			made = false // of the last boot
+			initialized = false // any ready file is from before a reboot
 			if err := unix.Mount(fsType, path, fsType, 0, options); err != nil {
 				return fmt.Errorf("mount %s on %s: %w", fsType, path, err)
 			}
 		}
 	}
-	if made {
+	if initialized {
 		return nil
 	}
 	mode := uint32(0o777)
@@ -242,8 +239,7 @@ func emptyDirFileSystem(p *corev1.Pod, e *corev1.EmptyDirVolumeSource) (fsType, 
 	return "", "", fmt.Errorf("medium %q is %w; use \"\", Memory or HugePages", e.Medium, ErrUnsupported)
 }
 
-// tmpfsOptions bound the memory that a volume can take: by its own limit, else
-// by the pod's, which is charged for it.
+// tmpfsOptions limits a tmpfs to the lower of its sizeLimit and the pod's memory limit, against which it counts.
 func tmpfsOptions(p *corev1.Pod, e *corev1.EmptyDirVolumeSource) string {
 	size := int64(0)
 	if e.SizeLimit != nil {
@@ -267,7 +263,7 @@ func tmpfsOptions(p *corev1.Pod, e *corev1.EmptyDirVolumeSource) string {
 	return "size=" + strconv.FormatInt(size, 10)
 }
 
-// hostPath checks, and makes where the type says so, a path of the machine.
+// hostPath checks the type of a hostPath volume, and creates a missing path if the type allows that.
 func hostPath(h *corev1.HostPathVolumeSource) error {
 	want := ptr.Deref(h.Type, corev1.HostPathUnset)
 	st, err := os.Stat(h.Path)
@@ -316,7 +312,7 @@ func hostPath(h *corev1.HostPathVolumeSource) error {
 	return nil
 }
 
-// mount is the ith of container c.
+// mount converts c.VolumeMounts[i] to a runtime mount, and binds its subPath.
 func (v *Volumes) mount(p *corev1.Pod, c corev1.Container, i int, paths map[string]external.Mount, s api.Sources) (container.Mount, error) {
 	m := c.VolumeMounts[i]
 	from, ok := paths[m.Name]
@@ -324,7 +320,7 @@ func (v *Volumes) mount(p *corev1.Pod, c corev1.Container, i int, paths map[stri
 	if !ok {
 		return out, fmt.Errorf("the pod has no volume %q", m.Name)
 	}
-	// Files that follow their sources are nobody else's to change.
+	// Volumes whose files the agent maintains are always read-only.
 	files := slices.ContainsFunc(p.Spec.Volumes, func(vol corev1.Volume) bool {
 		return vol.Name == m.Name && plugin(vol) != ""
 	})
@@ -356,11 +352,11 @@ func (v *Volumes) mount(p *corev1.Pod, c corev1.Container, i int, paths map[stri
 		return out, nil
 	}
 	at := filepath.Join(v.dir, string(p.UID), subpathsDir, m.Name, c.Name, strconv.Itoa(i))
-	how := bind
+	bindSubPath := bind
 	if files {
-		how = bindFile
+		bindSubPath = bindFile
 	}
-	if err := how(out.HostPath, sub, at); err != nil {
+	if err := bindSubPath(out.HostPath, sub, at); err != nil {
 		return out, fmt.Errorf("subPath %q of volume %q: %w", sub, m.Name, err)
 	}
 	out.HostPath = at
@@ -374,7 +370,7 @@ func (v *Volumes) managed(p *corev1.Pod, name, path string) bool {
 	return !hostPath && (strings.HasPrefix(path, filepath.Join(v.dir, string(p.UID))+"/") || strings.HasPrefix(path, disk.Dir(filepath.Dir(v.dir))+"/"))
 }
 
-// subPath is the part of the volume that m wants; empty: all of it.
+// subPath returns m's expanded and validated subPath, or "" for the whole volume.
 func (v *Volumes) subPath(p *corev1.Pod, c corev1.Container, m corev1.VolumeMount, s api.Sources) (string, error) {
 	sub := m.SubPath
 	if m.SubPathExpr != "" {
@@ -415,7 +411,7 @@ func (v *Volumes) Teardown(ctx context.Context, uid types.UID) error {
 	if err := v.withdraw(uid); err != nil {
 		return err
 	}
-	if err := v.removeOwn(ctx, uid); err != nil || v.Storage == nil { // first: parts of the others are bound there
+	if err := v.removeOwn(ctx, uid); err != nil || v.Storage == nil { // first, because it unmounts the subPaths of Storage volumes
 		return err
 	}
 	return v.Storage.release(ctx, uid)
@@ -429,7 +425,7 @@ func (v *Volumes) removeOwn(ctx context.Context, uid types.UID) error {
 	if err != nil {
 		return err
 	}
-	for _, sub := range ours {
+	for _, sub := range ownedDirs {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -443,7 +439,7 @@ func (v *Volumes) removeOwn(ctx context.Context, uid types.UID) error {
 	return nil
 }
 
-// Pods lists who has volumes here.
+// Pods returns the pods that have volumes on this node.
 func (v *Volumes) Pods(context.Context) ([]types.UID, error) {
 	entries, err := os.ReadDir(v.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -452,9 +448,9 @@ func (v *Volumes) Pods(context.Context) ([]types.UID, error) {
 	var uids []types.UID
 	for _, e := range entries {
 		if e.Type().IsRegular() {
-			continue // somebody put it there
+			continue // a stray file
 		}
-		for _, sub := range ours {
+		for _, sub := range ownedDirs {
 			has, err := exists(filepath.Join(v.dir, e.Name(), sub))
 			if err != nil {
 				return nil, err

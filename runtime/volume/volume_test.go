@@ -24,7 +24,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// volumes under a directory of the test's own, with nothing mounted there when it ends.
+// volumes returns Volumes in a temporary directory, and unmounts everything there when the test ends.
 func volumes(t *testing.T) (*Volumes, string) {
 	t.Helper()
 	if os.Getuid() != 0 {
@@ -115,7 +115,7 @@ func TestEmptyDir(t *testing.T) {
 		t.Errorf("memory: %+v, %v", fs, err)
 	}
 
-	// What the containers did with it stays: a database's rights and data.
+	// Another Setup keeps the permissions and data that containers have changed.
 	if err := os.Chmod(disk, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -126,7 +126,7 @@ func TestEmptyDir(t *testing.T) {
 	}
 	setup(t, v, p)
 	if m, _ := mode(t, disk); m.Perm() != 0o700 {
-		t.Errorf("rights given anew: %v", m)
+		t.Errorf("the permissions were reset to %v", m)
 	}
 	for _, path := range []string{disk, memory} {
 		if _, err := os.Stat(filepath.Join(path, "data")); err != nil {
@@ -134,7 +134,7 @@ func TestEmptyDir(t *testing.T) {
 		}
 	}
 
-	// After a reboot memory is empty, with its rights.
+	// After a reboot, the new tmpfs gets its permissions again.
 	if err := unix.Unmount(memory, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -164,7 +164,7 @@ func TestEmptyDir(t *testing.T) {
 	}
 }
 
-func TestTeardownLeavesWhatIsOfOthers(t *testing.T) {
+func TestTeardownKeepsUnrelatedFiles(t *testing.T) {
 	v, dir := volumes(t)
 	setup(t, v, aPod([]corev1.Volume{empty("d", corev1.EmptyDirVolumeSource{})}))
 	hosts := filepath.Join(dir, "pods/u1/etc-hosts")
@@ -261,7 +261,7 @@ func TestHostPath(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBe(t *testing.T) {
+func TestInvalidVolumesAndMountsAreRejected(t *testing.T) {
 	v, _ := volumes(t)
 	bad, enabled := corev1.MountPropagationMode("Some"), corev1.RecursiveReadOnlyEnabled
 	disk := []corev1.Volume{empty("d", corev1.EmptyDirVolumeSource{})}
@@ -282,8 +282,7 @@ func TestWhatCannotBe(t *testing.T) {
 	}
 }
 
-// TestWhatIsWrongWithOneContainersMounts leaves the others theirs.
-func TestWhatIsWrongWithOneContainersMounts(t *testing.T) {
+func TestMountErrorAffectsOnlyItsContainer(t *testing.T) {
 	v, _ := volumes(t)
 	p := aPod([]corev1.Volume{empty("d", corev1.EmptyDirVolumeSource{})}, corev1.VolumeMount{Name: "d", MountPath: "/x"})
 	bad := corev1.VolumeMount{Name: "d", MountPath: "/y", SubPath: "/absolute"}
@@ -291,14 +290,14 @@ func TestWhatIsWrongWithOneContainersMounts(t *testing.T) {
 	mounts, err := v.Setup(t.Context(), p, api.Sources{})
 	own := (*pod.MountError)(nil)
 	if !errors.As(err, &own) || own.Container != "bad" || own.Path != "/y" {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want a MountError for /y of container bad", err)
 	}
 	if len(mounts["c"]) != 1 || len(mounts["bad"]) != 0 {
 		t.Errorf("mounts %v", mounts)
 	}
 }
 
-func TestAFileAmongThePodsIsNone(t *testing.T) {
+func TestPodsIgnoresStrayFiles(t *testing.T) {
 	v, dir := volumes(t)
 	setup(t, v, aPod([]corev1.Volume{empty("d", corev1.EmptyDirVolumeSource{})}))
 	if err := os.WriteFile(filepath.Join(dir, "pods", "stray"), nil, 0o600); err != nil {
@@ -309,7 +308,7 @@ func TestAFileAmongThePodsIsNone(t *testing.T) {
 	}
 }
 
-func TestASubPathOfWhatThePodSaysOfItself(t *testing.T) {
+func TestSubPathExprWithDownwardAPI(t *testing.T) {
 	v, dir := volumes(t)
 	p := aPod([]corev1.Volume{host("h", dir, "")}, corev1.VolumeMount{Name: "h", MountPath: "/x", SubPathExpr: "$(TIER)/$(HOST)/$(IP)"})
 	p.Labels = map[string]string{"tier": "front"}
@@ -383,7 +382,7 @@ func TestSubPath(t *testing.T) {
 	if err != nil || len(after) != len(before) || len(after) != 4 {
 		t.Errorf("mounts %d then %d, %v", len(before), len(after), err)
 	}
-	// Something else stands there now.
+	// Replacing the file makes Setup bind it again.
 	if err := errors.Join(os.Rename(filepath.Join(real, "conf"), filepath.Join(real, "old")), os.WriteFile(filepath.Join(real, "conf"), []byte("new"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
@@ -418,7 +417,7 @@ func TestSubPathStaysInside(t *testing.T) {
 	for _, sub := range []string{"absolute", "absolute/new", "up", "up/new/er", "in/deep", "inner/deep/x", "loop", "dangling", "dangling/x"} {
 		_, err := v.Setup(t.Context(), aPod([]corev1.Volume{host("h", real, "")}, corev1.VolumeMount{Name: "h", MountPath: "/x", SubPath: sub}), api.Sources{})
 		if err == nil || !strings.HasPrefix(err.Error(), `mount /x of container "c": subPath "`+sub+`" of volume "h": `) {
-			t.Errorf("%s: %v", sub, err)
+			t.Errorf("%s: got %v, want a subPath error", sub, err)
 		}
 	}
 	if made, err := os.ReadDir(secret); err != nil || len(made) > 0 {

@@ -25,8 +25,8 @@ import (
 
 // Exporter sends spans in batches. It drops them if the collector is unavailable or slow.
 type Exporter struct {
-	batches sdktrace.SpanProcessor
-	of      *resource.Resource
+	batches  sdktrace.SpanProcessor
+	resource *resource.Resource
 }
 
 // warnEvery is the shortest time between two warnings about failed exports.
@@ -47,7 +47,7 @@ func New(ctx context.Context, endpoint, node, version string, log *slog.Logger) 
 	}))
 	return &Exporter{
 		batches: sdktrace.NewBatchSpanProcessor(client),
-		of: resource.NewSchemaless(
+		resource: resource.NewSchemaless(
 			semconv.ServiceName("troupe"), semconv.ServiceVersion(version), semconv.ServiceInstanceID(node), semconv.HostName(node)),
 	}, nil
 }
@@ -66,7 +66,7 @@ func (e *Exporter) Export(s tracing.Span) {
 	}
 	stub := tracetest.SpanStub{
 		Name: s.What, SpanContext: contextOf(s.Trace, s.Span), SpanKind: trace.SpanKindInternal,
-		StartTime: s.Begin, EndTime: s.End, Attributes: attributes, Resource: e.of,
+		StartTime: s.Begin, EndTime: s.End, Attributes: attributes, Resource: e.resource,
 		InstrumentationScope: instrumentation.Scope{Name: "github.com/troupe-sh/troupe"},
 	}
 	if s.Parent != [8]byte{} {
@@ -82,11 +82,11 @@ func contextOf(id [16]byte, span [8]byte) trace.SpanContext {
 	return trace.NewSpanContext(trace.SpanContextConfig{TraceID: id, SpanID: span, TraceFlags: trace.FlagsSampled})
 }
 
-const lastWords = 500 * time.Millisecond // for sending the queued spans when the agent stops
+const flushTimeout = 500 * time.Millisecond // for sending the queued spans when the agent stops
 
 // Close sends the queued spans, waiting at most flushTimeout.
 func (e *Exporter) Close() {
-	ctx, cancel := context.WithTimeout(context.Background(), lastWords)
+	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
 	defer cancel()
 	_ = e.batches.Shutdown(ctx) // unsent spans are dropped
 }

@@ -63,7 +63,7 @@ func TestACollectorGetsSpans(t *testing.T) {
 	}
 	if span.Name != "pod.Keep" || string(span.TraceId) != string(first.Trace[:]) || string(span.ParentSpanId) != string(first.Span[:]) ||
 		span.EndTimeUnixNano-span.StartTimeUnixNano != uint64(time.Second) || span.Status.Message != "no room" {
-		t.Errorf("%v", span)
+		t.Errorf("the collector's span differs from the exported one: %v", span)
 	}
 	for key, want := range map[string]string{
 		"service.name": "troupe", "host.name": "n1", "troupe.actor": "node/pods", "troupe.mailbox.us": "1000", "user.name": "ann",

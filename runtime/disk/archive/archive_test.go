@@ -190,6 +190,6 @@ func TestFilesThatVanishDuringAnExport(t *testing.T) {
 	must(t, os.Remove(from+"/a"), Write(t.Context(), &archive, source, entries, &warnings))
 	_, err := extract(t, to, &archive, true)
 	if got := scan(t, to); err != nil || len(got) != 3 || got[1].Size != 4 || got[2].SameAs != "b" || len(warnings.Lines()) != 1 {
-		t.Errorf("%v, %+v, %q", err, got, warnings.Lines())
+		t.Errorf("got error %v, entries %+v, warnings %q; want b, its link c and one warning", err, got, warnings.Lines())
 	}
 }

@@ -30,9 +30,9 @@ import (
 
 // Serve executes the [order.Order] that it reads from in, and writes reports to out.
 func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
-	hear, say := json.NewDecoder(in), json.NewEncoder(out)
+	decoder, encoder := json.NewDecoder(in), json.NewEncoder(out)
 	var o order.Order
-	if err := hear.Decode(&o); err != nil {
+	if err := decoder.Decode(&o); err != nil {
 		return fmt.Errorf("read the request: %w", err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -40,12 +40,12 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 	answers := make(chan struct{}, 1)
 	go func() {
 		defer cancel()
-		for yes := false; hear.Decode(&yes) == nil && yes; {
+		for yes := false; decoder.Decode(&yes) == nil && yes; {
 			answers <- struct{}{}
 		}
 	}()
-	report, err := do(ctx, o, func(question order.Report) error {
-		if err := say.Encode(question); err != nil {
+	report, err := execute(ctx, o, func(question order.Report) error {
+		if err := encoder.Encode(question); err != nil {
 			return err
 		}
 		select {
@@ -58,10 +58,10 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err != nil {
 		report = order.Report{Error: err.Error()}
 	}
-	return say.Encode(report)
+	return encoder.Encode(report)
 }
 
-func do(ctx context.Context, o order.Order, ask func(order.Report) error) (report order.Report, err error) {
+func execute(ctx context.Context, o order.Order, ask func(order.Report) error) (report order.Report, err error) {
 	if o.Verb == order.Verify {
 		return verify(ctx, o)
 	}
@@ -86,7 +86,7 @@ func do(ctx context.Context, o order.Order, ask func(order.Report) error) (repor
 		return restore(ctx, r, o, all)
 	}
 	for _, m := range all {
-		report.Backups = append(report.Backups, described(m))
+		report.Backups = append(report.Backups, backupOf(m))
 	}
 	return report, nil
 }
@@ -167,7 +167,7 @@ func snapshots(ctx context.Context, r repo.Repository) (all []*snapshot.Manifest
 	return all, err
 }
 
-func described(m *snapshot.Manifest) order.Backup {
+func backupOf(m *snapshot.Manifest) order.Backup {
 	size, _ := strconv.ParseInt(m.Tags[sizeTag], 10, 64) // 0 if unknown
 	return order.Backup{
 		ID: fmt.Sprintf("%.12s", m.ID), Volume: m.Tags[volumeTag], Disk: m.Tags[diskTag], Images: m.Tags[imagesTag], Moment: m.StartTime.ToTime(),

@@ -35,40 +35,40 @@ func must(t *testing.T, errs ...error) {
 	}
 }
 
-// shelf is a volume and its repository, which is opened once: to try a key takes long.
-type shelf struct {
+// fixture is a volume and its repository, which is opened only once because key derivation is slow.
+type fixture struct {
 	t *testing.T
 	order.Order
 	repo repo.Repository
 	ask  func(order.Report) error
 }
 
-func newShelf(t *testing.T, o order.Order) *shelf {
+func newFixture(t *testing.T, o order.Order) *fixture {
 	t.Helper()
 	o.Verb, o.Key, o.Private, o.Scratch, o.Disk, o.Volume = order.BackUp, "key", t.TempDir(), tree.Scratch{Dir: t.TempDir()}, "disk", "one"
 	r, err := open(t.Context(), o)
 	must(t, err)
-	return &shelf{t, o, r, func(order.Report) error { return nil }}
+	return &fixture{t, o, r, func(order.Report) error { return nil }}
 }
 
-func inFolder(t *testing.T, dir string) string {
+func serveDir(t *testing.T, dir string) string {
 	server := httptest.NewServer(&webdav.Handler{FileSystem: webdav.Dir(dir), LockSystem: webdav.NewMemLS()})
 	t.Cleanup(server.Close)
 	return server.URL
 }
 
-func (s *shelf) backUp() (order.Report, error) {
+func (s *fixture) backUp() (order.Report, error) {
 	all, err := snapshots(s.t.Context(), s.repo)
 	must(s.t, err)
 	return backUp(s.t.Context(), s.repo, s.Order, all, s.ask)
 }
 
-// restored describes all backups that there are.
-func (s *shelf) restored() (trees []string) {
+// restored restores every backup, and returns a description of each.
+func (s *fixture) restored() (trees []string) {
 	all, err := snapshots(s.t.Context(), s.repo)
 	must(s.t, err)
 	for _, m := range all {
-		o := order.Order{Path: treetest.Dir(s.t), Backup: described(m).ID}
+		o := order.Order{Path: treetest.Dir(s.t), Backup: backupOf(m).ID}
 		for range 2 { // as after a crash
 			_, err := restore(s.t.Context(), s.repo, o, all)
 			must(s.t, err)
@@ -78,17 +78,17 @@ func (s *shelf) restored() (trees []string) {
 	return trees
 }
 
-func TestABackupIsOfOneMoment(t *testing.T) {
+func TestBackupIsPointInTime(t *testing.T) {
 	buckets := s3mem.New()
 	must(t, buckets.CreateBucket("backups"))
 	server := httptest.NewServer(gofakes3.New(buckets).Server())
 	defer server.Close()
-	s := newShelf(t, order.Order{Path: t.TempDir(), Keep: 3, Bucket: &messages.Bucket{
+	s := newFixture(t, order.Order{Path: t.TempDir(), Keep: 3, Bucket: &messages.Bucket{
 		Endpoint: server.Listener.Addr().String(), Plain: true, Name: "backups", Prefix: "default/data/", Region: "here", AccessKey: "a", SecretKey: "b",
 	}})
 	var moments []string
 	r := rand.New(rand.NewPCG(5, 6))
-	s.ask = func(q order.Report) error { // pods write until they are paused, and as soon as they are not
+	s.ask = func(q order.Report) error { // pods write right before the pause and right after it
 		if treetest.Stir(r, s.Path, 30); q.Pause {
 			moments = append(moments, treetest.Describe(t, s.Path))
 		}
@@ -98,7 +98,7 @@ func TestABackupIsOfOneMoment(t *testing.T) {
 		_, err := s.backUp()
 		must(t, err)
 	}
-	// What Kopia removes in the course of days, at once.
+	// Force the garbage collection that Kopia normally spreads over days.
 	ctx, w, err := s.repo.(repo.DirectRepository).NewDirectWriter(t.Context(), repo.WriteSessionOptions{})
 	must(t, err)
 	must(t, snapshotmaintenance.Run(ctx, w, maintenance.ModeFull, true, maintenance.SafetyNone), w.Flush(ctx), s.repo.Refresh(ctx))
@@ -107,8 +107,8 @@ func TestABackupIsOfOneMoment(t *testing.T) {
 	}
 }
 
-func TestAScheduleRemovesOnlyItsOwn(t *testing.T) {
-	s := newShelf(t, order.Order{Path: treetest.Dir(t), URL: inFolder(t, treetest.Dir(t))})
+func TestScheduleExpiresOnlyItsOwnBackups(t *testing.T) {
+	s := newFixture(t, order.Order{Path: treetest.Dir(t), URL: serveDir(t, treetest.Dir(t))})
 	for i, step := range []struct {
 		volume     string
 		scheduled  bool
@@ -123,27 +123,27 @@ func TestAScheduleRemovesOnlyItsOwn(t *testing.T) {
 	}
 }
 
-func TestWhatIsStoredIsSmallSealedAndChecked(t *testing.T) {
+func TestBackupIsDeduplicatedEncryptedAndVerified(t *testing.T) {
 	dir := t.TempDir()
-	s := newShelf(t, order.Order{Path: treetest.Dir(t), URL: inFolder(t, dir), Keep: 1})
+	s := newFixture(t, order.Order{Path: treetest.Dir(t), URL: serveDir(t, dir), Keep: 1})
 	noise := make([]byte, 1<<20)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(noise)
 	for name, content := range map[string][]byte{"noise": noise, "again": noise, "salaries": bytes.Repeat([]byte("salaries "), 100_000)} {
 		must(t, os.WriteFile(filepath.Join(s.Path, name), content, 0o600))
 	}
 	first, err := s.backUp()
-	if must(t, err); first.Sent < 1<<20 || first.Sent > 2<<20+100_000 { // both may be read at the same time
+	if must(t, err); first.Sent < 1<<20 || first.Sent > 2<<20+100_000 { // the two identical files may be uploaded concurrently
 		t.Errorf("%d bytes are stored", first.Sent)
 	}
 	must(t, os.WriteFile(filepath.Join(s.Path, "once more"), noise, 0o600))
 	second, err := s.backUp()
 	if must(t, err); second.Sent > 100_000 {
-		t.Errorf("%d bytes are stored of what was there", second.Sent)
+		t.Errorf("uploaded %d bytes for duplicate content", second.Sent)
 	}
 	must(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		content, _ := os.ReadFile(path)
 		if bytes.Contains(content, []byte("salaries")) || bytes.Contains(content, noise[:32]) {
-			t.Errorf("%s is not sealed", path)
+			t.Errorf("%s is not encrypted", path)
 		}
 		if len(content) < 100_000 {
 			return err
@@ -154,15 +154,15 @@ func TestWhatIsStoredIsSmallSealedAndChecked(t *testing.T) {
 		return os.WriteFile(path, content, 0o600)
 	}))
 	if _, err := s.backUp(); err == nil || !strings.Contains(err.Error(), "cannot be read back") {
-		t.Errorf("of a damaged repository: %v", err)
+		t.Errorf("damaged repository: got %v, want a read-back error", err)
 	}
-	if all, err := snapshots(t.Context(), s.repo); err != nil || len(all) != 1 || described(all[0]).ID != second.Backups[0].ID {
+	if all, err := snapshots(t.Context(), s.repo); err != nil || len(all) != 1 || backupOf(all[0]).ID != second.Backups[0].ID {
 		t.Errorf("a backup that failed has changed the list: %v, %v", all, err)
 	}
 }
 
 func TestBackupsKeepTheirOrderAfterAClockJump(t *testing.T) {
-	s := newShelf(t, order.Order{Path: t.TempDir(), Keep: 2, URL: inFolder(t, t.TempDir())})
+	s := newFixture(t, order.Order{Path: t.TempDir(), Keep: 2, URL: serveDir(t, t.TempDir())})
 	_, err := s.backUp()
 	must(t, err)
 	all, err := snapshots(t.Context(), s.repo)

@@ -28,28 +28,28 @@ type capture struct {
 
 func (c *capture) run(ctx context.Context) error {
 	for range 2 { // the second round stores the files that settled during the first
-		if err := c.atRest(ctx); err != nil {
+		if err := c.storeSettled(ctx); err != nil {
 			return err
 		}
 	}
-	aside, err := c.scratch.Temp()
+	spool, err := c.scratch.Temp()
 	if err != nil {
 		return err
 	}
-	defer aside.Close()
+	defer spool.Close()
 	if err := c.ask(order.Report{Pause: true}); err != nil {
 		return err
 	}
 	c.moment = time.Now()
-	offsets, err := c.putAside(ctx, aside)
+	offsets, err := c.spoolRemaining(ctx, spool)
 	if err := errors.Join(err, c.ask(order.Report{Resume: true})); err != nil {
 		return err
 	}
-	return each(ctx, c.items, func(ctx context.Context, it *item) error {
+	return forEachFile(ctx, c.items, func(ctx context.Context, it *item) error {
 		if it.Object != "" {
 			return nil
 		}
-		return c.store(ctx, it, aside, offsets[it.Entry.Path])
+		return c.store(ctx, it, spool, offsets[it.Entry.Path])
 	})
 }
 
@@ -72,11 +72,11 @@ func (c *capture) scan(ctx context.Context) error {
 	return err
 }
 
-func (c *capture) atRest(ctx context.Context) error {
+func (c *capture) storeSettled(ctx context.Context) error {
 	if err := errors.Join(c.tree.Settle(), c.scan(ctx)); err != nil {
 		return err
 	}
-	return each(ctx, c.items, func(ctx context.Context, it *item) error {
+	return forEachFile(ctx, c.items, func(ctx context.Context, it *item) error {
 		if it.Object != "" || !it.Entry.Settled() {
 			return nil
 		}
@@ -103,7 +103,7 @@ func (c *capture) store(ctx context.Context, it *item, from io.ReaderAt, offset 
 }
 
 // spoolRemaining copies the files that are not stored yet into spool, and returns their offsets by path.
-func (c *capture) putAside(ctx context.Context, aside *os.File) (map[string]int64, error) {
+func (c *capture) spoolRemaining(ctx context.Context, spool *os.File) (map[string]int64, error) {
 	if err := c.scan(ctx); err != nil {
 		return nil, err
 	}
@@ -113,12 +113,12 @@ func (c *capture) putAside(ctx context.Context, aside *os.File) (map[string]int6
 		if !it.Entry.HasContent() || it.Object != "" {
 			continue
 		}
-		if err := c.copy(it.Entry, aside, end); err != nil {
+		if err := c.copy(it.Entry, spool, end); err != nil {
 			return nil, err
 		}
 		offsets[it.Entry.Path], end = end, end+(it.Entry.Size+page-1)/page*page
 	}
-	return offsets, aside.Truncate(end)
+	return offsets, spool.Truncate(end)
 }
 
 func (c *capture) copy(e tree.Entry, to *os.File, offset int64) error {

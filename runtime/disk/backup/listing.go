@@ -27,10 +27,10 @@ import (
 )
 
 const (
-	listingFile = "listing" // gob-encoded items, each directory before its contents
-	dataDir     = "data"
-	compressor  = "zstd-fastest"
-	atOnce      = 4
+	listingFile     = "listing" // gob-encoded items, each directory before its contents
+	dataDir         = "data"
+	compressor      = "zstd-fastest"
+	concurrentFiles = 4
 )
 
 // item is a file of a backup. It is a stored format: fields can be added, but not changed.
@@ -42,17 +42,17 @@ type item struct {
 }
 
 // forEachFile calls f concurrently for the items that have content.
-func each(ctx context.Context, items []item, f func(context.Context, *item) error) error {
-	all, going := errgroup.WithContext(ctx)
+func forEachFile(ctx context.Context, items []item, f func(context.Context, *item) error) error {
+	all, groupCtx := errgroup.WithContext(ctx)
 	var next atomic.Int64
-	for range atOnce { // a goroutine for each small file would spend much of its time growing its stack
+	for range concurrentFiles { // a goroutine for each small file would spend much of its time growing its stack
 		all.Go(func() error {
-			for i := next.Add(1) - 1; i < int64(len(items)) && going.Err() == nil; i = next.Add(1) - 1 {
+			for i := next.Add(1) - 1; i < int64(len(items)) && groupCtx.Err() == nil; i = next.Add(1) - 1 {
 				it := &items[i]
 				if !it.Entry.HasContent() {
 					continue
 				}
-				if err := f(going, it); err != nil {
+				if err := f(groupCtx, it); err != nil {
 					return fmt.Errorf("file %q: %w", it.Entry.Path, err)
 				}
 			}
@@ -86,7 +86,7 @@ func store(ctx context.Context, w repo.RepositoryWriter, content io.Reader, size
 }
 
 // read passes the item's content to consume in chunks. Damaged content fails Kopia's integrity check.
-func (it *item) read(ctx context.Context, r repo.Repository, to func(data []byte, offset int64) error) error {
+func (it *item) read(ctx context.Context, r repo.Repository, consume func(data []byte, offset int64) error) error {
 	id, err := object.ParseID(it.Object)
 	if err != nil {
 		return err
@@ -103,7 +103,7 @@ func (it *item) read(ctx context.Context, r repo.Repository, to func(data []byte
 		if _, err := io.ReadFull(in, part); err != nil {
 			return err
 		}
-		if err := errors.Join(to(part, at), ctx.Err()); err != nil {
+		if err := errors.Join(consume(part, at), ctx.Err()); err != nil {
 			return err
 		}
 	}
@@ -153,20 +153,20 @@ func writeRoot(ctx context.Context, w repo.RepositoryWriter, items []item) (*sna
 	if err != nil {
 		return nil, err
 	}
-	data, err := writeFolders(ctx, w, items)
+	data, err := writeDirs(ctx, w, items)
 	if err != nil {
 		return nil, err
 	}
 	data.Name = dataDir
 	root := &snapshot.DirEntry{Name: "volume", Permissions: 0o700, ModTime: data.ModTime}
-	return root, writeFolder(ctx, w, root, []*snapshot.DirEntry{
+	return root, writeDir(ctx, w, root, []*snapshot.DirEntry{
 		data, {Name: listingFile, Type: snapshot.EntryTypeFile, Permissions: 0o600, FileSize: size, ModTime: data.ModTime, ObjectID: id},
 	})
 }
 
 // writeDirs writes the items as Kopia directories and returns the topmost. Kopia garbage-collects objects that no
 // directory refers to.
-func writeFolders(ctx context.Context, w repo.RepositoryWriter, items []item) (last *snapshot.DirEntry, err error) {
+func writeDirs(ctx context.Context, w repo.RepositoryWriter, items []item) (last *snapshot.DirEntry, err error) {
 	objects, within := map[string]string{}, map[string][]*snapshot.DirEntry{}
 	for _, it := range items {
 		objects[it.Entry.Path] = it.Object + objects[it.Entry.SameAs]
@@ -188,7 +188,7 @@ func writeFolders(ctx context.Context, w repo.RepositoryWriter, items []item) (l
 			last.Type = snapshot.EntryTypeSymlink
 			last.ObjectID, last.FileSize, err = store(ctx, w, strings.NewReader(e.Target), 0)
 		case unix.S_IFDIR:
-			err = writeFolder(ctx, w, last, within[e.Path])
+			err = writeDir(ctx, w, last, within[e.Path])
 			delete(within, e.Path)
 		default:
 			continue
@@ -201,7 +201,7 @@ func writeFolders(ctx context.Context, w repo.RepositoryWriter, items []item) (l
 	return last, nil
 }
 
-func writeFolder(ctx context.Context, w repo.RepositoryWriter, folder *snapshot.DirEntry, within []*snapshot.DirEntry) (err error) {
+func writeDir(ctx context.Context, w repo.RepositoryWriter, folder *snapshot.DirEntry, within []*snapshot.DirEntry) (err error) {
 	var b snapshotfs.DirManifestBuilder
 	for _, e := range within {
 		b.AddEntry(e)

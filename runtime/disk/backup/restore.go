@@ -16,7 +16,7 @@ import (
 
 // restore extracts a backup into a directory that is empty or holds a partial restore of the same backup.
 func restore(ctx context.Context, r repo.Repository, o order.Order, all []*snapshot.Manifest) (order.Report, error) {
-	i := slices.IndexFunc(all, func(m *snapshot.Manifest) bool { return described(m).ID == o.Backup })
+	i := slices.IndexFunc(all, func(m *snapshot.Manifest) bool { return backupOf(m).ID == o.Backup })
 	if i < 0 {
 		return order.Report{}, fmt.Errorf("backup %q not found: run \"troupe volume backups\" to list the backups", o.Backup)
 	}
@@ -27,7 +27,7 @@ func restore(ctx context.Context, r repo.Repository, o order.Order, all []*snaps
 	if err != nil {
 		return order.Report{}, fmt.Errorf("restore backup %s: %w", o.Backup, err)
 	}
-	b := described(all[i])
+	b := backupOf(all[i])
 	return order.Report{Backups: []order.Backup{b}, Sent: b.Bytes}, nil
 }
 
@@ -42,7 +42,7 @@ func fill(ctx context.Context, r repo.Repository, dir string, items []item) erro
 			return err
 		}
 	}
-	if err := each(ctx, items, func(ctx context.Context, it *item) error {
+	if err := forEachFile(ctx, items, func(ctx context.Context, it *item) error {
 		f, err := t.File(it.Entry.Path, os.O_WRONLY)
 		if err != nil {
 			return err

@@ -45,14 +45,14 @@ func TestReadAhead(t *testing.T) {
 		maxRequests, maxBytes float64 // relative to what was requested
 	}{
 		"all files of a pack take few requests":    {"p1", 1, 0.05, 1.2},
-		"a sample fetches little more than itself": {"p1", sample, 1, 1.2},
+		"a sample fetches little more than itself": {"p1", sampleOneIn, 1, 1.2},
 		"other blobs are not read ahead":           {"xn1", 1, 1, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			pack, random := newCountedPack(), rand.New(rand.NewPCG(1, 2))
 			s, offsets := newBufferedStorage(pack), make(chan int64)
 			var readers sync.WaitGroup
-			for range atOnce {
+			for range concurrentFiles {
 				readers.Go(func() {
 					var out buffer
 					for at := range offsets {

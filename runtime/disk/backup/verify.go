@@ -59,7 +59,7 @@ func verify(ctx context.Context, o order.Order) (report order.Report, err error)
 	defer func() { _ = r.Close(ctx) }() // nothing is buffered
 	all, err := snapshots(ctx, r)
 	for _, m := range all {
-		report.Backups = append(report.Backups, described(m))
+		report.Backups = append(report.Backups, backupOf(m))
 	}
 	return report, err
 }

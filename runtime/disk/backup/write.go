@@ -48,7 +48,7 @@ func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snap
 	}); err != nil {
 		return order.Report{}, err
 	}
-	report := order.Report{Backups: []order.Backup{described(m)}, Sent: sent.Load()}
+	report := order.Report{Backups: []order.Backup{backupOf(m)}, Sent: sent.Load()}
 	// Do not fail from here on: each retry would expire another older backup.
 	if err := repo.DirectWriteSession(ctx, r.(repo.DirectRepository), repo.WriteSessionOptions{Purpose: "maintenance"}, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
 		return snapshotmaintenance.Run(ctx, w, maintenance.ModeAuto, true, maintenance.SafetyFull)
@@ -90,14 +90,14 @@ func write(ctx context.Context, c *capture, o order.Order) (*snapshot.Manifest, 
 }
 
 // A scheduled backup reads back one in sampleOneIn unchanged files.
-const sample = 16
+const sampleOneIn = 16
 
 func readBack(ctx context.Context, c *capture, root *snapshot.DirEntry, o order.Order) error {
 	if _, err := readListing(ctx, c.to, root); err != nil {
 		return err
 	}
-	return each(ctx, c.items, func(ctx context.Context, it *item) error {
-		if o.Scheduled && !it.fresh && rand.N(sample) != 0 {
+	return forEachFile(ctx, c.items, func(ctx context.Context, it *item) error {
+		if o.Scheduled && !it.fresh && rand.N(sampleOneIn) != 0 {
 			return nil
 		}
 		return it.read(ctx, c.to, func([]byte, int64) error { return nil })
@@ -108,7 +108,7 @@ func readBack(ctx context.Context, c *capture, root *snapshot.DirEntry, o order.
 // scheduled backups of the same volume, so a re-created, empty PVC does not expire its predecessor's backups.
 func expire(ctx context.Context, w repo.RepositoryWriter, o order.Order, older []*snapshot.Manifest) error {
 	older = slices.DeleteFunc(older, func(m *snapshot.Manifest) bool {
-		return o.Scheduled && (!described(m).Scheduled || m.Tags[volumeTag] != o.Volume)
+		return o.Scheduled && (!backupOf(m).Scheduled || m.Tags[volumeTag] != o.Volume)
 	})
 	for ; o.Keep > 0 && len(older) >= o.Keep; older = older[1:] {
 		if err := w.DeleteManifest(ctx, older[0].ID); err != nil {

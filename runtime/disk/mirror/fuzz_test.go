@@ -64,25 +64,25 @@ func FuzzReceive(f *testing.F) {
 		f.Add(stream, false)
 		f.Add(stream, true)
 	}
-	end := encoded(f, step{Op: endWhole})
+	end := encoded(f, step{Op: endConsistent})
 	for _, path := range []string{"dir/new", "file", "../new", "to-dir/secret", "to-file"} {
 		e := ownEntry(path, unix.S_IFREG|0o644)
 		pass := encoded(f, step{Op: create, Entry: e}, step{Op: write, Length: 8}, step{Op: overwrite}, step{Op: finish, Entry: e}, step{Op: endPass})
 		add(pass, end)
 		add(pass) // the connection breaks
-		add(encoded(f, step{Op: remove, Entry: e}, step{Op: endWhole}))
+		add(encoded(f, step{Op: remove, Entry: e}, step{Op: endConsistent}))
 	}
-	add(encoded(f, step{Op: write, Length: 8}, step{Op: endWhole})) // no file is open
+	add(encoded(f, step{Op: write, Length: 8}, step{Op: endConsistent})) // no file is open
 	add(encoded(f, step{Op: write, Length: 1 << 40}))
 	add(encoded(f, step{Op: write, Length: -1}))
 	add(encoded(f, step{Op: create}))
-	add(encoded(f, step{Op: endRough}))
+	add(encoded(f, step{Op: endInconsistent}))
 	add(hugeMessage)
 	f.Fuzz(func(t *testing.T, stream []byte, consistent bool) {
 		root, dir := openConfined(t)
 		r := Receiver{Tree: root, Scratch: tree.Scratch{Dir: treetest.MemoryDir(t)}, Version: new("")}
 		if consistent {
-			if err := os.WriteFile(r.path(wholeFile), nil, 0o600); err != nil {
+			if err := os.WriteFile(r.path(consistentFile), nil, 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}

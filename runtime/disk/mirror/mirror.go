@@ -57,8 +57,8 @@ const (
 	overwrite    // replaces a block of the open file; without data, punches a hole
 	finish
 	endPass
-	endRough // ends a copy that is not point-in-time consistent
-	endWhole
+	endInconsistent // ends a copy that is not point-in-time consistent
+	endConsistent
 )
 
 // step is one instruction from the sender. Length bytes of raw data follow it.
@@ -70,7 +70,7 @@ type step struct {
 }
 
 // readBlocks calls each for every block of a file up to e.Size, skipping holes.
-func blocks(ctx context.Context, t *tree.Tree, e tree.Entry, data []byte, each func(offset int64, data []byte) error) error {
+func readBlocks(ctx context.Context, t *tree.Tree, e tree.Entry, data []byte, each func(offset int64, data []byte) error) error {
 	f, err := t.File(e.Path, os.O_RDONLY)
 	if err != nil {
 		return err

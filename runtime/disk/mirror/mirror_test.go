@@ -51,7 +51,7 @@ func newPair(t *testing.T) *pair {
 	return p
 }
 
-// copy makes one over a connection that breaks after so many bytes.
+// copy runs a copy over a connection that breaks after that many bytes.
 func (p *pair) copy(bytes int64) error {
 	near, far := net.Pipe()
 	received := make(chan error)
@@ -77,7 +77,7 @@ func (p *pair) has(want string) {
 }
 
 // Files change during all passes but the paused one, and connections break.
-func TestACopyIsAlwaysOfOneMoment(t *testing.T) {
+func TestCopyIsAlwaysConsistent(t *testing.T) {
 	p, r := newPair(t), rand.New(rand.NewPCG(1, 2))
 	must(t, p.copy(unbroken))
 	whole, broke := treetest.Describe(t, p.from), 0
@@ -111,7 +111,7 @@ func TestACopyIsAlwaysOfOneMoment(t *testing.T) {
 	}
 }
 
-func TestAPassThatWasCutShortIsAppliedAgain(t *testing.T) {
+func TestInterruptedPassCanBeReplayed(t *testing.T) {
 	p, r := newPair(t), rand.New(rand.NewPCG(3, 4))
 	must(t, p.copy(unbroken))
 	for range 300 {
@@ -126,7 +126,7 @@ func TestAPassThatWasCutShortIsAppliedAgain(t *testing.T) {
 	}
 }
 
-func TestOnlyWhatDiffersIsSent(t *testing.T) {
+func TestOnlyChangedBlocksAreSent(t *testing.T) {
 	p := newPair(t)
 	f, err := os.Create(filepath.Join(p.from, "table"))
 	must(t, err)
@@ -137,7 +137,7 @@ func TestOnlyWhatDiffersIsSent(t *testing.T) {
 	must(t, err, p.copy(unbroken))
 	defer func() { must(t, unix.Munmap(mapped)) }()
 	for round := range 4 {
-		if round == 3 { // an agent has started anew
+		if round == 3 { // simulate an agent restart
 			*p.sender.Memory = Memory{}
 		}
 		mapped[1<<20]++ // the same page, again and again
@@ -151,7 +151,7 @@ func TestOnlyWhatDiffersIsSent(t *testing.T) {
 	}
 }
 
-func TestTheReceiverSaysWhyItRefuses(t *testing.T) {
+func TestReceiverErrorReachesTheSender(t *testing.T) {
 	p := newPair(t)
 	must(t, p.copy(unbroken))
 	whole := treetest.Describe(t, p.from)

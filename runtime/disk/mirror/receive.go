@@ -21,9 +21,9 @@ import (
 
 // The entries of a receiver's scratch directory.
 const (
-	wholeFile    = "whole"     // marks the tree as consistent, once committedDir is applied
-	incomingDir  = "incoming"  // one file per pass of an incomplete copy
-	committedDir = "committed" // the passes of a complete copy; each is deleted once applied
+	consistentFile = "whole"     // marks the tree as consistent, once committedDir is applied
+	incomingDir    = "incoming"  // one file per pass of an incomplete copy
+	committedDir   = "committed" // the passes of a complete copy; each is deleted once applied
 )
 
 // Receiver is the destination of a copy. It must be the only writer of Tree.
@@ -76,7 +76,7 @@ func (r Receiver) greet(ctx context.Context, in *bufio.Reader, out *gob.Encoder)
 			continue
 		}
 		files[i].Blocks = map[int64]xxh3.Uint128{}
-		if err := blocks(ctx, r.Tree, e, data, func(offset int64, data []byte) error {
+		if err := readBlocks(ctx, r.Tree, e, data, func(offset int64, data []byte) error {
 			files[i].Blocks[offset] = xxh3.Hash128Seed(data, g.Seed)
 			return nil
 		}); err != nil {
@@ -91,8 +91,8 @@ func (r Receiver) greet(ctx context.Context, in *bufio.Reader, out *gob.Encoder)
 }
 
 func (r Receiver) passes(in *bufio.Reader) error {
-	if _, err := os.Stat(r.path(wholeFile)); !errors.Is(err, fs.ErrNotExist) {
-		return r.logged(in)
+	if _, err := os.Stat(r.path(consistentFile)); !errors.Is(err, fs.ErrNotExist) {
+		return r.receiveAtomically(in)
 	}
 	for {
 		end, err := applyPass(in, r.Tree)
@@ -102,15 +102,15 @@ func (r Receiver) passes(in *bufio.Reader) error {
 		if end == endPass {
 			continue
 		}
-		if err := r.Tree.Sync(); err != nil || end == endRough {
+		if err := r.Tree.Sync(); err != nil || end == endInconsistent {
 			return err
 		}
-		return atomicfile.WriteSync(r.path(wholeFile), nil, 0o600)
+		return atomicfile.WriteSync(r.path(consistentFile), nil, 0o600)
 	}
 }
 
 // receiveAtomically logs all passes to disk before it applies any.
-func (r Receiver) logged(in *bufio.Reader) error {
+func (r Receiver) receiveAtomically(in *bufio.Reader) error {
 	dir := r.path(incomingDir)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
@@ -119,9 +119,9 @@ func (r Receiver) logged(in *bufio.Reader) error {
 		switch end, err := r.log(in, filepath.Join(dir, fmt.Sprintf("%04d", n))); {
 		case err != nil:
 			return err
-		case end == endRough:
+		case end == endInconsistent:
 			return errors.New("refusing to replace a consistent copy with an inconsistent one")
-		case end == endWhole:
+		case end == endConsistent:
 			if err := atomicfile.SyncDir(dir); err != nil {
 				return err
 			}
@@ -138,8 +138,8 @@ func (r Receiver) log(in *bufio.Reader, name string) (op, error) {
 	if err != nil {
 		return 0, err
 	}
-	out := newSteps(tree.Spool{File: f, In: r.Scratch})
-	end, err := readPass(in, func(s step, data []byte) error { out.say(s, data); return out.err })
+	out := newStepWriter(tree.Spool{File: f, In: r.Scratch})
+	end, err := readPass(in, func(s step, data []byte) error { out.emit(s, data); return out.err })
 	if err == nil {
 		err = errors.Join(out.flush(), f.Sync())
 	}

@@ -38,8 +38,8 @@ var ErrBroken = errors.New("lost the connection to the other node")
 
 // While the tree has writers, passes repeat until one sends less than smallPassBytes, at most maxPasses times.
 const (
-	mostPasses = 3
-	little     = 4 << 20
+	maxPasses      = 3
+	smallPassBytes = 4 << 20
 )
 
 // Send returns when the receiver has stored the copy durably. It closes conn.
@@ -52,15 +52,15 @@ func (s *Sender) Send(ctx context.Context, conn io.ReadWriteCloser) error {
 		return err
 	}
 	var last answer
-	heard := make(chan error, 1)
+	result := make(chan error, 1)
 	go func() { // the receiver can report an error at any time
-		err := hear(in, &last)
-		heard <- err
+		err := readAnswer(in, &last)
+		result <- err
 		cancel(err)
 	}()
-	err := s.passes(ctx, wire{conn})
+	err := s.passes(ctx, connWriter{conn})
 	if err == nil || errors.Is(err, ErrBroken) {
-		err = <-heard
+		err = <-result
 	}
 	if err == nil {
 		s.Memory.version = last.Version
@@ -69,10 +69,10 @@ func (s *Sender) Send(ctx context.Context, conn io.ReadWriteCloser) error {
 }
 
 // connWriter wraps errors in [ErrBroken], to distinguish them from file errors.
-type wire struct{ to io.Writer }
+type connWriter struct{ to io.Writer }
 
 // Write implements [io.Writer].
-func (w wire) Write(b []byte) (int, error) {
+func (w connWriter) Write(b []byte) (int, error) {
 	n, err := w.to.Write(b)
 	return n, broken(err)
 }
@@ -84,7 +84,7 @@ func broken(err error) error {
 	return fmt.Errorf("%w: %w", ErrBroken, err)
 }
 
-func hear(in *gob.Decoder, a *answer) error {
+func readAnswer(in *gob.Decoder, a *answer) error {
 	if err := in.Decode(a); err != nil || a.Error == "" {
 		return broken(err)
 	}
@@ -98,11 +98,11 @@ func (s *Sender) greet(in *gob.Decoder, conn io.Writer) error {
 	if m.version = ""; left == "" {
 		m.seed = rand.Uint64()
 	}
-	if err := gob.NewEncoder(wire{conn}).Encode(greeting{left, m.seed}); err != nil {
+	if err := gob.NewEncoder(connWriter{conn}).Encode(greeting{left, m.seed}); err != nil {
 		return err
 	}
 	var a answer
-	if err := hear(in, &a); err != nil || left != "" && a.Version == left {
+	if err := readAnswer(in, &a); err != nil || left != "" && a.Version == left {
 		return err
 	}
 	m.files = map[string]file{}
@@ -118,7 +118,7 @@ func (s *Sender) greet(in *gob.Decoder, conn io.Writer) error {
 }
 
 func (s *Sender) passes(ctx context.Context, to io.Writer) error {
-	for range mostPasses {
+	for range maxPasses {
 		before := s.Sent
 		if err := s.Tree.Settle(); err != nil {
 			return err
@@ -126,33 +126,33 @@ func (s *Sender) passes(ctx context.Context, to io.Writer) error {
 		if err := s.pass(ctx, to); err != nil {
 			return err
 		}
-		if s.Idle || s.Sent-before < little {
+		if s.Idle || s.Sent-before < smallPassBytes {
 			break
 		}
 	}
-	end := endWhole
+	end := endConsistent
 	switch {
 	case s.Idle:
 	case s.Pause == nil:
-		end = endRough
+		end = endInconsistent
 	default:
-		if err := s.paused(ctx, to); err != nil {
+		if err := s.pausedPass(ctx, to); err != nil {
 			return err
 		}
 	}
-	out := newSteps(to)
-	out.say(step{Op: end}, nil)
+	out := newStepWriter(to)
+	out.emit(step{Op: end}, nil)
 	return out.flush()
 }
 
 func (s *Sender) pass(ctx context.Context, to io.Writer) error {
-	p := &pass{tree: s.Tree, memory: s.Memory, out: newSteps(to)}
+	p := &pass{tree: s.Tree, memory: s.Memory, out: newStepWriter(to)}
 	err := p.run(ctx)
 	s.Bytes, s.Sent = p.bytes, s.Sent+p.sent
 	return err
 }
 
-func (s *Sender) paused(ctx context.Context, to io.Writer) error {
+func (s *Sender) pausedPass(ctx context.Context, to io.Writer) error {
 	f, err := s.Scratch.Temp()
 	if err != nil {
 		return err

@@ -15,18 +15,18 @@ import (
 )
 
 // stepWriter encodes the steps of one pass as a self-contained gob stream. It keeps its first error.
-type steps struct {
+type stepWriter struct {
 	to      *bufio.Writer
 	encoder *gob.Encoder
 	err     error
 }
 
-func newSteps(w io.Writer) *steps {
+func newStepWriter(w io.Writer) *stepWriter {
 	to := bufio.NewWriterSize(w, buffer)
-	return &steps{to: to, encoder: gob.NewEncoder(to)}
+	return &stepWriter{to: to, encoder: gob.NewEncoder(to)}
 }
 
-func (s *steps) say(what step, data []byte) {
+func (s *stepWriter) emit(what step, data []byte) {
 	if what.Length = len(data); s.err == nil {
 		s.err = s.encoder.Encode(what)
 	}
@@ -35,7 +35,7 @@ func (s *steps) say(what step, data []byte) {
 	}
 }
 
-func (s *steps) flush() error { return cmp.Or(s.err, s.to.Flush()) }
+func (s *stepWriter) flush() error { return cmp.Or(s.err, s.to.Flush()) }
 
 // readPass calls each for every step of one pass, including the end marker, and returns that marker.
 func readPass(in *bufio.Reader, each func(step, []byte) error) (op, error) {
@@ -46,7 +46,7 @@ func readPass(in *bufio.Reader, each func(step, []byte) error) (op, error) {
 			return 0, err
 		}
 		named := s.Op == remove || s.Op == create || s.Op == finish
-		if s.Op < remove || s.Op > endWhole || s.Length < 0 || s.Length > block || named != (s.Entry != nil) {
+		if s.Op < remove || s.Op > endConsistent || s.Length < 0 || s.Length > block || named != (s.Entry != nil) {
 			return 0, fmt.Errorf("step %d is not part of protocol %s", s.Op, Protocol)
 		}
 		if _, err := io.ReadFull(in, data[:s.Length]); err != nil {

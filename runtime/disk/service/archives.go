@@ -32,7 +32,7 @@ type importStream = grpc.BidiStreamingServer[volumedata.ImportPart, volumedata.I
 // archiveStatus returns err as a gRPC status. It avoids Unavailable, which tells the caller that
 // this node is down.
 func archiveStatus(err error) error {
-	s := status.Convert(said(err))
+	s := status.Convert(toStatus(err))
 	if s.Code() == codes.Unavailable {
 		return status.Error(codes.Aborted, s.Message())
 	}

@@ -21,10 +21,10 @@ import (
 // ListBackups implements [messages.DisksServer].
 func (s *Server) ListBackups(ctx context.Context, r *messages.Repository) (*messages.BackupList, error) {
 	if _, err := os.Stat(r.GetFolder()); r.GetFolder() != "" && errors.Is(err, os.ErrNotExist) {
-		return &messages.BackupList{}, said(checkMounted(r.GetFolder(), r.GetRoot()))
+		return &messages.BackupList{}, toStatus(checkMounted(r.GetFolder(), r.GetRoot()))
 	}
 	report, err := s.run(ctx, r, order.Order{Verb: order.List}, nil)
-	return &messages.BackupList{Backups: backupsOf(report)}, said(err)
+	return &messages.BackupList{Backups: backupsOf(report)}, toStatus(err)
 }
 
 func backupsOf(report order.Report) (all []*messages.Backup) {
@@ -42,7 +42,7 @@ func backupsOf(report order.Report) (all []*messages.Backup) {
 func (s *Server) BackUpDisk(ctx context.Context, m *messages.BackUpDisk) (*messages.Transfer, error) {
 	unlock, err := s.backups.lock(ctx, s.namespaceOf(m.Disk))
 	if err != nil {
-		return nil, said(err)
+		return nil, toStatus(err)
 	}
 	defer unlock()
 	return s.transfer(ctx, m.Disk, disk.Read, func(ctx context.Context, w *disk.Work) (order.Report, error) {
@@ -50,7 +50,7 @@ func (s *Server) BackUpDisk(ctx context.Context, m *messages.BackUpDisk) (*messa
 			Verb: order.BackUp, Path: w.Path, Scratch: w.Scratch,
 			Claim: w.Claim, Volume: m.Volume, Disk: w.ID, Size: w.Size, Scheduled: m.Scheduled, Keep: int(m.Keep),
 		}, func(f func(context.Context) error) error {
-			return s.hooked(ctx, m.Hooks, func() error { return w.Pause(ctx, m.LongestPause.AsDuration(), f) })
+			return s.withHooks(ctx, m.Hooks, func() error { return w.Pause(ctx, m.LongestPause.AsDuration(), f) })
 		})
 	})
 }
@@ -64,10 +64,10 @@ func (s *Server) RestoreDisk(ctx context.Context, m *messages.RestoreDisk) (*mes
 
 func (s *Server) transfer(ctx context.Context, id string, a disk.Access, f func(context.Context, *disk.Work) (order.Report, error)) (done *messages.Transfer, err error) {
 	select {
-	case s.turns <- struct{}{}:
-		defer func() { <-s.turns }()
+	case s.slots <- struct{}{}:
+		defer func() { <-s.slots }()
 	case <-ctx.Done():
-		return nil, said(ctx.Err())
+		return nil, toStatus(ctx.Err())
 	}
 	began := time.Now()
 	err = s.config.Store.Work(ctx, id, a, func(ctx context.Context, w *disk.Work) error {
@@ -82,7 +82,7 @@ func (s *Server) transfer(ctx context.Context, id string, a disk.Access, f func(
 		}
 		return err
 	})
-	return done, said(err)
+	return done, toStatus(err)
 }
 
 // pause calls its argument while the pods of a disk are paused.
@@ -102,37 +102,37 @@ func (s *Server) run(ctx context.Context, r *messages.Repository, o order.Order,
 	defer cancel(nil)
 	o.Root, o.Initialized = r.GetRoot().GetPath(), r.GetRoot().GetInitialized()
 	if o.Key, o.Bucket = r.GetKey(), r.GetBucket(); o.Bucket == nil {
-		if o.URL, err = s.offer(ctx, r, cancel); err != nil {
+		if o.URL, err = s.serveRepository(ctx, r, cancel); err != nil {
 			return report, err
 		}
 	}
-	var complaint bytes.Buffer
+	var stderr bytes.Buffer
 	c := exec.CommandContext(ctx, program, "serve")
-	c.Stderr = &complaint
+	c.Stderr = &stderr
 	in, inErr := c.StdinPipe()
 	out, outErr := c.StdoutPipe()
 	if err := errors.Join(inErr, outErr, c.Start()); err != nil {
 		return report, err
 	}
-	report, err = converse(json.NewEncoder(in), json.NewDecoder(out), o, p, cancel)
+	report, err = runProtocol(json.NewEncoder(in), json.NewDecoder(out), o, p, cancel)
 	cancel(err)
-	ended := c.Wait()
+	exitErr := c.Wait()
 	switch cause := context.Cause(ctx); {
 	case err == nil:
 		return report, nil
-	case errors.Is(cause, errSilent):
-		return report, fmt.Errorf("%w (%w): %.500s", errSilent, ended, complaint.String())
+	case errors.Is(cause, errNoResult):
+		return report, fmt.Errorf("%w (%w): %.500s", errNoResult, exitErr, stderr.String())
 	default:
 		return report, cause
 	}
 }
 
-var errSilent = errors.New("troupe-backup exited without reporting a result")
+var errNoResult = errors.New("troupe-backup exited without reporting a result")
 
-func converse(say *json.Encoder, hear *json.Decoder, o order.Order, p pause, fail func(error)) (report order.Report, err error) {
+func runProtocol(encoder *json.Encoder, decoder *json.Decoder, o order.Order, p pause, fail func(error)) (report order.Report, err error) {
 	exchange := func(word any) error {
-		if report = (order.Report{}); say.Encode(word) != nil || hear.Decode(&report) != nil {
-			return errSilent
+		if report = (order.Report{}); encoder.Encode(word) != nil || decoder.Decode(&report) != nil {
+			return errNoResult
 		}
 		if report.Error != "" {
 			return errors.New(report.Error)

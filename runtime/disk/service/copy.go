@@ -60,7 +60,7 @@ func (s *Server) CopyDisk(ctx context.Context, m *messages.CopyDisk) (done *mess
 		}
 		return err
 	})
-	return done, said(err)
+	return done, toStatus(err)
 }
 
 // connect opens a mirror connection to the receiver that a ticket grants access to.
@@ -77,14 +77,14 @@ func (s *Server) connect(ctx context.Context, to *messages.Ticket, generation ui
 	r.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {mirror.Protocol}, generationHeader: {strconv.FormatUint(generation, 10)}}
 	answer, err := transport.RoundTrip(r)
 	if err != nil {
-		return nil, fmt.Errorf("node %s %w: %w", to.GetNode(), errAway, err)
+		return nil, fmt.Errorf("node %s %w: %w", to.GetNode(), errUnavailable, err)
 	}
 	if conn, ok := answer.Body.(io.ReadWriteCloser); ok {
 		return conn, nil
 	}
 	defer answer.Body.Close()
 	if answer.StatusCode == http.StatusGone {
-		return nil, fmt.Errorf("node %s %w for this transfer: the transfer ticket is no longer valid", to.GetNode(), errAway)
+		return nil, fmt.Errorf("node %s %w for this transfer: the transfer ticket is no longer valid", to.GetNode(), errUnavailable)
 	}
 	why, _ := io.ReadAll(io.LimitReader(answer.Body, 1024)) // a partial message is still useful
 	return nil, fmt.Errorf("node %s: %s", to.GetNode(), strings.TrimSpace(string(why)))

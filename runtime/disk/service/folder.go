@@ -27,18 +27,18 @@ import (
 
 // webdavHandler serves the repository in dir by WebDAV, below prefix. Local backups use it too, because Kopia's
 // own file system storage does not fsync.
-func folder(dir string, root *messages.RepositoryRoot, prefix string) (http.Handler, error) {
+func webdavHandler(dir string, root *messages.RepositoryRoot, prefix string) (http.Handler, error) {
 	if err := checkMounted(dir, root); err != nil {
 		return nil, err
 	}
-	var is unix.Statfs_t
+	var stat unix.Statfs_t
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open the repository directory: %w", err)
 	}
-	if err := unix.Statfs(dir, &is); err != nil {
+	if err := unix.Statfs(dir, &stat); err != nil {
 		return nil, fmt.Errorf("stat %s: %w", dir, err)
 	}
-	room := tree.Scratch{Dir: dir, Spare: host.StorageLeast(int64(is.Blocks) * is.Bsize)}
+	room := tree.Scratch{Dir: dir, Spare: host.StorageLeast(int64(stat.Blocks) * stat.Bsize)}
 	files := &webdav.Handler{Prefix: prefix, FileSystem: durable{webdav.Dir(dir)}, LockSystem: webdav.NewMemLS()}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == "COPY" { // Kopia does not use it, and it would bypass the free space check
@@ -79,7 +79,7 @@ func (d durable) Rename(ctx context.Context, from, to string) error {
 
 // serveRepository serves a local or remote repository directory at a secret loopback URL until ctx ends. It passes
 // permanent errors to fail, because Kopia would retry them for a long time.
-func (s *Server) offer(ctx context.Context, r *messages.Repository, fail func(error)) (string, error) {
+func (s *Server) serveRepository(ctx context.Context, r *messages.Repository, fail func(error)) (string, error) {
 	var h http.Handler
 	var err error
 	prefix := "/" + rand.Text()
@@ -87,7 +87,7 @@ func (s *Server) offer(ctx context.Context, r *messages.Repository, fail func(er
 		prefix = ticketPath + t.Secret
 		h, err = s.proxy(ctx, t.Node, fail)
 	} else {
-		h, err = folder(r.GetFolder(), r.GetRoot(), prefix)
+		h, err = webdavHandler(r.GetFolder(), r.GetRoot(), prefix)
 	}
 	if err != nil {
 		return "", err
@@ -101,7 +101,7 @@ func (s *Server) offer(ctx context.Context, r *messages.Repository, fail func(er
 			http.NotFound(w, r)
 			return
 		}
-		h.ServeHTTP(watched{w, fail}, r)
+		h.ServeHTTP(statusWatcher{w, fail}, r)
 	})}
 	context.AfterFunc(ctx, func() { _ = server.Close() })
 	go func() { fail(server.Serve(l)) }()
@@ -127,7 +127,7 @@ func (s *Server) proxy(ctx context.Context, node string, fail func(error)) (http
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			if dial, ok := errors.AsType[*net.OpError](err); ok && dial.Op == "dial" {
-				fail(fmt.Errorf("node %s %w: %w", node, errAway, err))
+				fail(fmt.Errorf("node %s %w: %w", node, errUnavailable, err))
 			}
 			w.WriteHeader(http.StatusBadGateway)
 		},
@@ -135,18 +135,18 @@ func (s *Server) proxy(ctx context.Context, node string, fail func(error)) (http
 }
 
 // statusWatcher is a response to Kopia. It calls fail if the status is a permanent error.
-type watched struct {
+type statusWatcher struct {
 	http.ResponseWriter
 	fail func(error)
 }
 
 // WriteHeader implements [http.ResponseWriter].
-func (w watched) WriteHeader(code int) {
+func (w statusWatcher) WriteHeader(code int) {
 	switch code {
 	case http.StatusInsufficientStorage:
 		w.fail(fmt.Errorf("%w in the repository directory: free space there, or back up to another repository", tree.ErrNoRoom))
 	case http.StatusGone:
-		w.fail(fmt.Errorf("the repository's node %w for this transfer: the transfer ticket is no longer valid", errAway))
+		w.fail(fmt.Errorf("the repository's node %w for this transfer: the transfer ticket is no longer valid", errUnavailable))
 	}
 	w.ResponseWriter.WriteHeader(code)
 }

@@ -20,23 +20,23 @@ import (
 const hookTimeout = 5 * time.Minute
 
 // pendingHookExt is the extension of files that record a hook whose after command has not run yet.
-const owed = ".hook"
+const pendingHookExt = ".hook"
 
 // withHooks calls f between the pods' before and after commands. The after commands always run, if necessary in
 // the next agent: a database may be locked until then.
-func (s *Server) hooked(ctx context.Context, hooks []*messages.BackupHook, f func() error) error {
+func (s *Server) withHooks(ctx context.Context, hooks []*messages.BackupHook, f func() error) error {
 	if len(hooks) == 0 {
 		return f()
 	}
-	h, note := hooks[0], filepath.Join(s.config.RunDir, rand.Text()+owed)
+	h, note := hooks[0], filepath.Join(s.config.RunDir, rand.Text()+pendingHookExt)
 	text, err := proto.Marshal(h)
 	if err := errors.Join(err, os.WriteFile(note, text, 0o600)); err != nil {
 		return err
 	}
-	if err = s.command(ctx, h, "before", h.Before); err == nil {
-		err = s.hooked(ctx, hooks[1:], f)
+	if err = s.runHook(ctx, h, "before", h.Before); err == nil {
+		err = s.withHooks(ctx, hooks[1:], f)
 	}
-	afterErr := s.command(context.WithoutCancel(ctx), h, "after", h.After)
+	afterErr := s.runHook(context.WithoutCancel(ctx), h, "after", h.After)
 	if afterErr != nil && s.config.Store.Closed() { // the agent is stopping, so the next one must run it
 		return errors.Join(err, afterErr)
 	}
@@ -54,8 +54,8 @@ func (s *Server) Recover(ctx context.Context) {
 		file, h := filepath.Join(s.config.RunDir, f.Name()), &messages.BackupHook{}
 		go func() {
 			var err error
-			if text, _ := os.ReadFile(file); filepath.Ext(file) == owed && proto.Unmarshal(text, h) == nil {
-				err = s.command(ctx, h, "after", h.After)
+			if text, _ := os.ReadFile(file); filepath.Ext(file) == pendingHookExt && proto.Unmarshal(text, h) == nil {
+				err = s.runHook(ctx, h, "after", h.After)
 			}
 			if err := errors.Join(err, os.RemoveAll(file)); err != nil {
 				s.config.Log.Warn("cannot run the after-backup hook of an interrupted backup", "error", err)
@@ -65,7 +65,7 @@ func (s *Server) Recover(ctx context.Context) {
 }
 
 // runHook runs a command in the hook's container. It does nothing if the container is not running.
-func (s *Server) command(ctx context.Context, h *messages.BackupHook, when string, words []string) error {
+func (s *Server) runHook(ctx context.Context, h *messages.BackupHook, when string, words []string) error {
 	if len(words) == 0 {
 		return nil
 	}

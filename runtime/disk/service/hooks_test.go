@@ -23,7 +23,7 @@ func TestAStoppingAgentLeavesAFailedAfterHookToTheNext(t *testing.T) {
 		if stopping {
 			s.config.Store.Close()
 		}
-		err := s.hooked(t.Context(), []*messages.BackupHook{{After: []string{"unlock"}}}, func() error { return nil })
+		err := s.withHooks(t.Context(), []*messages.BackupHook{{After: []string{"unlock"}}}, func() error { return nil })
 		if pending, _ := os.ReadDir(s.config.RunDir); err == nil || len(pending) != want {
 			t.Errorf("stopping %t: %d pending hooks, want %d; error %v", stopping, len(pending), want, err)
 		}

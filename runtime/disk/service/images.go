@@ -78,7 +78,7 @@ func fingerprint(entries []imagecatalog.Entry) string {
 // RestoreImages implements [messages.DisksServer].
 func (s *Server) RestoreImages(ctx context.Context, m *messages.RestoreImages) (*messages.ImagesRestored, error) {
 	if s.config.State == nil {
-		return nil, said(errors.New("only a server node can restore cluster images"))
+		return nil, toStatus(errors.New("only a server node can restore cluster images"))
 	}
 	if m.From.GetFolder() != "" && m.Node != s.config.Node {
 		if err := s.config.Disks(m.Node, func(c messages.DisksClient) error {
@@ -86,19 +86,19 @@ func (s *Server) RestoreImages(ctx context.Context, m *messages.RestoreImages) (
 			m.From.Place = &messages.Repository_Ticket{Ticket: ticket}
 			return err
 		}); err != nil {
-			return nil, said(fmt.Errorf("open the repository on node %s: %w", m.Node, err))
+			return nil, toStatus(fmt.Errorf("open the repository on node %s: %w", m.Node, err))
 		}
 	}
 	listed, err := s.run(ctx, m.From, order.Order{Verb: order.List}, nil)
 	if err != nil {
-		return nil, said(err)
+		return nil, toStatus(err)
 	}
 	i := slices.IndexFunc(listed.Backups, func(b order.Backup) bool { return b.ID == m.Backup })
 	if i < 0 {
-		return nil, said(fmt.Errorf("the repository has no image backup %q", m.Backup))
+		return nil, toStatus(fmt.Errorf("the repository has no image backup %q", m.Backup))
 	}
 	restored := &messages.ImagesRestored{}
-	return restored, said(staged(s.config.Store.StagingDir(), func(dir string) error {
+	return restored, toStatus(staged(s.config.Store.StagingDir(), func(dir string) error {
 		if err := s.config.Store.HasRoom(listed.Backups[i].Bytes); err != nil {
 			return err
 		}

@@ -49,20 +49,20 @@ func (s *Server) VerifyRepository(ctx context.Context, m *messages.VerifyReposit
 	o.Path = strings.Trim(strings.TrimPrefix(r.GetFolder()+r.GetBucket().GetPrefix(), root.GetPath()), "/")
 	if dir := r.GetFolder(); dir != "" {
 		if o.Found, err = findRepositories(root); err != nil {
-			return nil, said(err)
+			return nil, toStatus(err)
 		}
 		if m.ReadOnly && len(o.Found) == 0 {
-			return nil, said(order.ErrEmpty)
+			return nil, toStatus(order.ErrEmpty)
 		}
 		if !m.ReadOnly {
 			if err := probeDirectory(dir); err != nil {
-				return nil, said(fmt.Errorf("%w: %w", order.ErrNotWritable, err))
+				return nil, toStatus(fmt.Errorf("%w: %w", order.ErrNotWritable, err))
 			}
 		}
 		r = &messages.Repository{Key: r.Key, Place: &messages.Repository_Folder{Folder: root.GetPath()}}
 	}
 	report, err := s.run(ctx, r, o, nil)
-	return &messages.RepositoryVerified{Created: report.Created, StateBackups: backupsOf(report)}, said(err)
+	return &messages.RepositoryVerified{Created: report.Created, StateBackups: backupsOf(report)}, toStatus(err)
 }
 
 // probeDirectory creates dir, writes a file to its disk, reads it back and deletes it.

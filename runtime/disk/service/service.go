@@ -43,22 +43,22 @@ type Server struct {
 	config  Config
 	tickets tickets
 	backups namespaceLocks
-	turns   chan struct{} // a semaphore for backups and restores
+	slots   chan struct{} // a semaphore for backups and restores
 }
 
 // maxTransfers limits a node's concurrent backups and restores, because schedules tend to coincide.
-const atOnce = 2
+const maxTransfers = 2
 
 // New returns a Server.
 func New(c Config) *Server {
-	return &Server{config: c, tickets: tickets{all: map[string]*ticket{}}, turns: make(chan struct{}, atOnce)}
+	return &Server{config: c, tickets: tickets{all: map[string]*ticket{}}, slots: make(chan struct{}, maxTransfers)}
 }
 
 // errUnavailable means that another node cannot be reached or no longer accepts a ticket.
-var errAway = errors.New("is unavailable")
+var errUnavailable = errors.New("is unavailable")
 
 // toStatus converts err to a gRPC status. Errors that are probably transient get the code Unavailable.
-func said(err error) error {
+func toStatus(err error) error {
 	code := codes.FailedPrecondition
 	switch {
 	case err == nil:
@@ -69,7 +69,7 @@ func said(err error) error {
 		code = codes.DataLoss
 	case errors.Is(err, disk.ErrNotFound):
 		code = codes.NotFound
-	case errors.Is(err, disk.ErrInUse), errors.Is(err, disk.ErrInterrupted), errors.Is(err, mirror.ErrBroken), errors.Is(err, errAway), errors.Is(err, context.Canceled):
+	case errors.Is(err, disk.ErrInUse), errors.Is(err, disk.ErrInterrupted), errors.Is(err, mirror.ErrBroken), errors.Is(err, errUnavailable), errors.Is(err, context.Canceled):
 		code = codes.Unavailable
 	}
 	return status.Error(code, err.Error())
@@ -94,25 +94,25 @@ func (s *Server) ListDisks(context.Context, *emptypb.Empty) (*messages.DiskList,
 // MakeDisk implements [messages.DisksServer].
 func (s *Server) MakeDisk(_ context.Context, m *messages.Disk) (*messages.Disk, error) {
 	r, err := s.config.Store.Make(disk.Record{ID: m.Id, Claim: m.Claim, Size: m.Size, Thin: m.Thin})
-	return s.disk(r), said(err)
+	return s.disk(r), toStatus(err)
 }
 
 // GrowDisk implements [messages.DisksServer].
 func (s *Server) GrowDisk(_ context.Context, m *messages.Disk) (*messages.Disk, error) {
 	r, err := s.config.Store.Grow(m.Id, m.Size)
-	return s.disk(r), said(err)
+	return s.disk(r), toStatus(err)
 }
 
 // TrimDisk implements [messages.DisksServer].
 func (s *Server) TrimDisk(ctx context.Context, m *messages.Disk) (*emptypb.Empty, error) {
 	s.awaitIdle(ctx, m.Id)
-	return &emptypb.Empty{}, said(s.config.Store.Trim(m.Id))
+	return &emptypb.Empty{}, toStatus(s.config.Store.Trim(m.Id))
 }
 
 // RemoveDisk implements [messages.DisksServer].
 func (s *Server) RemoveDisk(ctx context.Context, m *messages.Disk) (*emptypb.Empty, error) {
 	s.awaitIdle(ctx, m.Id)
-	return &emptypb.Empty{}, said(s.config.Store.Remove(disk.Record{ID: m.Id, Live: m.Live, Generation: m.GetGeneration()}))
+	return &emptypb.Empty{}, toStatus(s.config.Store.Remove(disk.Record{ID: m.Id, Live: m.Live, Generation: m.GetGeneration()}))
 }
 
 // awaitIdle waits briefly for pods to release a disk. The leader learns that a pod has terminated before the pod's

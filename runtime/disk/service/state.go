@@ -33,7 +33,7 @@ type State interface {
 // BackUpState implements [messages.DisksServer].
 func (s *Server) BackUpState(ctx context.Context, m *messages.BackUpState) (done *messages.Transfer, err error) {
 	if s.config.State == nil {
-		return nil, said(errors.New("only a server node can back up the cluster state"))
+		return nil, toStatus(errors.New("only a server node can back up the cluster state"))
 	}
 	err = staged(s.config.RunDir, func(dir string) error {
 		if err := s.saveState(ctx, dir); err != nil {
@@ -55,7 +55,7 @@ func (s *Server) BackUpState(ctx context.Context, m *messages.BackUpState) (done
 		}
 		return err
 	})
-	return done, said(err)
+	return done, toStatus(err)
 }
 
 func (s *Server) saveState(ctx context.Context, dir string) error {
@@ -72,7 +72,7 @@ func (s *Server) saveState(ctx context.Context, dir string) error {
 
 // FetchState implements [messages.DisksServer].
 func (s *Server) FetchState(m *messages.FetchState, to grpc.ServerStreamingServer[messages.SnapshotPart]) error {
-	return said(staged(s.config.RunDir, func(dir string) error {
+	return toStatus(staged(s.config.RunDir, func(dir string) error {
 		if _, err := s.run(to.Context(), m.From, order.Order{Verb: order.Restore, Path: dir, Backup: m.Backup}, nil); err != nil {
 			return err
 		}

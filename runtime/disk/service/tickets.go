@@ -35,8 +35,8 @@ func (s *Server) CreateTicket(_ context.Context, m *messages.CreateTicket) (*mes
 	t := &ticket{holder: m.Holder, used: time.Now(), handler: s.receiver(m.GetDisk())}
 	if m.GetFolder() != "" {
 		var err error
-		if t.handler, err = folder(m.GetFolder(), m.GetRoot(), ticketPath+secret); err != nil {
-			return nil, said(err)
+		if t.handler, err = webdavHandler(m.GetFolder(), m.GetRoot(), ticketPath+secret); err != nil {
+			return nil, toStatus(err)
 		}
 	}
 	s.tickets.mu.Lock()
@@ -59,7 +59,7 @@ func (all *tickets) find(secret, holder string) http.Handler {
 
 // Before returns a handler that serves requests with a ticket, and passes all others to next. nodeOf returns the
 // node that sent a request, or "" if the client is not a node.
-func (s *Server) Before(next http.Handler, machine func(*http.Request) string) http.Handler {
+func (s *Server) Before(next http.Handler, nodeOf func(*http.Request) string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		rest, ours := strings.CutPrefix(r.URL.Path, ticketPath)
 		if !ours {
@@ -67,7 +67,7 @@ func (s *Server) Before(next http.Handler, machine func(*http.Request) string) h
 			return
 		}
 		secret, _, _ := strings.Cut(rest, "/")
-		if h := s.tickets.find(secret, machine(r)); h != nil {
+		if h := s.tickets.find(secret, nodeOf(r)); h != nil {
 			h.ServeHTTP(w, r)
 			return
 		}

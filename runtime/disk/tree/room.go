@@ -19,11 +19,11 @@ type Scratch struct {
 
 // Room returns [ErrNoRoom] if writing n bytes would leave less than s.Spare free.
 func (s Scratch) Room(n int64) error {
-	var is unix.Statfs_t
-	if err := unix.Statfs(s.Dir, &is); err != nil {
-		return failed("stat", s.Dir, err)
+	var stat unix.Statfs_t
+	if err := unix.Statfs(s.Dir, &stat); err != nil {
+		return pathError("stat", s.Dir, err)
 	}
-	if int64(is.Bavail)*is.Bsize-n < s.Spare {
+	if int64(stat.Bavail)*stat.Bsize-n < s.Spare {
 		return fmt.Errorf("%w in %s to stage the changes being transferred: free disk space there", ErrNoRoom, s.Dir)
 	}
 	return nil

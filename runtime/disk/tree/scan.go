@@ -77,11 +77,11 @@ func (s *scan) visit(ctx context.Context, in *os.File, name, at string) error {
 func (s *scan) entry(in *os.File, name, at string) (e Entry, err error) {
 	var st unix.Stat_t
 	if err := unix.Fstatat(int(in.Fd()), name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
-		return e, failed("stat", at, err)
+		return e, pathError("stat", at, err)
 	}
 	e = Entry{Path: at, Mode: st.Mode, UID: st.Uid, GID: st.Gid, Modified: st.Mtim.Nano(), Device: st.Rdev}
-	if e.Attrs, err = attrs(held(in)+"/"+name, s.buffer); err != nil {
-		return e, failed("read the attributes of", at, err)
+	if e.Attrs, err = attrs(fdPath(in)+"/"+name, s.buffer); err != nil {
+		return e, pathError("read the attributes of", at, err)
 	}
 	switch e.Type() {
 	case unix.S_IFLNK:
@@ -90,7 +90,7 @@ func (s *scan) entry(in *os.File, name, at string) (e Entry, err error) {
 			err = unix.ENOENT
 		}
 		if err != nil {
-			return e, failed("read", at, err)
+			return e, pathError("read", at, err)
 		}
 		e.Target = string(s.buffer[:n])
 	case unix.S_IFREG:
@@ -160,5 +160,5 @@ func Still(f *os.File, e Entry) error {
 	if err == nil && e.Settled() && st.Ino != e.Stamp.Inode {
 		err = unix.ENOENT
 	}
-	return failed("read", e.Path, err)
+	return pathError("read", e.Path, err)
 }

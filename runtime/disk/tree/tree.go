@@ -88,7 +88,7 @@ func Open(dir string) (*Tree, error) {
 func (t *Tree) Close() error { return t.root.Close() }
 
 // Sync flushes the tree's file system to disk.
-func (t *Tree) Sync() error { return failed("sync", ".", unix.Syncfs(int(t.root.Fd()))) }
+func (t *Tree) Sync() error { return pathError("sync", ".", unix.Syncfs(int(t.root.Fd()))) }
 
 func (t *Tree) open(path string, flags int) (*os.File, error) {
 	how := &unix.OpenHow{Flags: uint64(flags | unix.O_CLOEXEC), Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS | unix.RESOLVE_NO_XDEV}
@@ -98,7 +98,7 @@ func (t *Tree) open(path string, flags int) (*os.File, error) {
 			return os.NewFile(uintptr(fd), path), nil
 		}
 		if !errors.Is(err, unix.EINTR) {
-			return nil, failed("open", path, err)
+			return nil, pathError("open", path, err)
 		}
 	}
 }
@@ -110,29 +110,29 @@ func (t *Tree) File(path string, flags int) (*os.File, error) {
 		return nil, err
 	}
 	defer f.Close()
-	is, err := f.Stat()
+	info, err := f.Stat()
 	if err != nil {
 		return nil, err
 	}
-	if !is.Mode().IsRegular() {
-		return nil, failed("open", path, unix.ENOENT)
+	if !info.Mode().IsRegular() {
+		return nil, pathError("open", path, unix.ENOENT)
 	}
-	fd, err := unix.Open(held(f), flags|unix.O_CLOEXEC|unix.O_NOATIME|unix.O_NONBLOCK, 0)
+	fd, err := unix.Open(fdPath(f), flags|unix.O_CLOEXEC|unix.O_NOATIME|unix.O_NONBLOCK, 0)
 	if err != nil {
-		return nil, failed("open", path, err)
+		return nil, pathError("open", path, err)
 	}
 	return os.NewFile(uintptr(fd), path), nil
 }
 
 // fdPath returns the /proc path of an open file.
-func held(f *os.File) string { return "/proc/self/fd/" + strconv.Itoa(int(f.Fd())) }
+func fdPath(f *os.File) string { return "/proc/self/fd/" + strconv.Itoa(int(f.Fd())) }
 
 // Vanished reports whether err means that a file was deleted or replaced.
 func Vanished(err error) bool {
 	return errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP)
 }
 
-func failed(op, path string, err error) error {
+func pathError(op, path string, err error) error {
 	if err == nil {
 		return nil
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
 )
 
-func TestNoPathLeadsOut(t *testing.T) {
+func TestNoPathEscapesTheTree(t *testing.T) {
 	in, out := t.TempDir(), t.TempDir()
 	secret := filepath.Join(out, "secret")
 	root, err := tree.Open(in)

@@ -15,21 +15,21 @@ import (
 
 // withPath calls f with a path to file whose parent was resolved without symbolic links. file itself may be a
 // link.
-func (t *Tree) at(op, file string, f func(path string) error) error {
+func (t *Tree) withPath(op, file string, f func(path string) error) error {
 	if !filepath.IsLocal(file) || path.Clean(file) != file {
-		return failed(op, file, unix.EINVAL)
+		return pathError(op, file, unix.EINVAL)
 	}
 	dir, err := t.open(path.Dir(file), unix.O_PATH|unix.O_DIRECTORY)
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
-	return failed(op, file, f(held(dir)+"/"+path.Base(file)))
+	return pathError(op, file, f(fdPath(dir)+"/"+path.Base(file)))
 }
 
 // Remove removes file recursively, if it exists.
 func (t *Tree) Remove(file string) error {
-	if err := t.at("remove", file, os.RemoveAll); !Vanished(err) {
+	if err := t.withPath("remove", file, os.RemoveAll); !Vanished(err) {
 		return err
 	}
 	return nil
@@ -37,10 +37,10 @@ func (t *Tree) Remove(file string) error {
 
 // Make creates the file for e, empty and accessible only to root, unless it exists.
 func (t *Tree) Make(e Entry) error {
-	err := t.at("make", e.Path, func(file string) error {
+	err := t.withPath("make", e.Path, func(file string) error {
 		switch {
 		case e.SameAs != "":
-			return t.at("link to", e.SameAs, func(first string) error { return unix.Link(first, file) })
+			return t.withPath("link to", e.SameAs, func(first string) error { return unix.Link(first, file) })
 		case e.Type() == unix.S_IFDIR:
 			return unix.Mkdir(file, 0o700)
 		case e.Type() == unix.S_IFLNK:
@@ -57,7 +57,7 @@ func (t *Tree) Make(e Entry) error {
 // Finish sets a file's owner, mode, extended attributes and modification time. Call it after the last write to the
 // file or directory, and only on trees that no pod uses.
 func (t *Tree) Finish(e Entry) error {
-	return t.at("finish", e.Path, func(file string) error {
+	return t.withPath("finish", e.Path, func(file string) error {
 		var st unix.Stat_t
 		if err := unix.Lstat(file, &st); err != nil {
 			return err
@@ -82,7 +82,7 @@ func (t *Tree) Finish(e Entry) error {
 
 // SetModified sets a file's modification time, in nanoseconds since 1970.
 func (t *Tree) SetModified(file string, modified int64) error {
-	return t.at("set the time of", file, func(file string) error { return setModified(file, modified) })
+	return t.withPath("set the time of", file, func(file string) error { return setModified(file, modified) })
 }
 
 func setModified(file string, modified int64) error {
@@ -93,7 +93,7 @@ func setModified(file string, modified int64) error {
 // Stat returns the mode and the modification time of a file. It does not follow a symbolic link.
 func (t *Tree) Stat(file string) (Entry, error) {
 	var st unix.Stat_t
-	err := t.at("stat", file, func(file string) error { return unix.Lstat(file, &st) })
+	err := t.withPath("stat", file, func(file string) error { return unix.Lstat(file, &st) })
 	return Entry{Path: file, Mode: st.Mode, Modified: st.Mtim.Nano()}, err
 }
 

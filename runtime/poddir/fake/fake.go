@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Dir is the directory of a machine's pods.
+// Dir fakes poddir.Dir.
 type Dir struct {
 	now     func() time.Time
 	message func(containerID string) string
@@ -33,7 +33,7 @@ type ending struct {
 	at time.Time
 }
 
-// New returns an empty one. message is what a container has left as its last word.
+// New returns an empty Dir. message supplies a container's termination message.
 func New(now func() time.Time, message func(containerID string) string) *Dir {
 	return &Dir{
 		now: now, message: message, ends: map[types.UID]ending{}, logs: map[types.UID]map[string]bool{},
@@ -41,7 +41,7 @@ func New(now func() time.Time, message func(containerID string) string) *Dir {
 	}
 }
 
-// PutLog leaves a log of a pod behind.
+// PutLog simulates a leftover log file of a pod.
 func (d *Dir) PutLog(uid types.UID, path string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -51,7 +51,7 @@ func (d *Dir) PutLog(uid types.UID, path string) {
 	d.logs[uid][path] = true
 }
 
-// Reboot makes every record one of an earlier boot, which counts for nothing.
+// Reboot discards the termination records and checkpoints, which a reboot invalidates.
 func (d *Dir) Reboot() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -59,14 +59,14 @@ func (d *Dir) Reboot() {
 	clear(d.checkpoints)
 }
 
-// Removed are the logs that were removed one by one.
+// Removed returns the paths that were passed to RemoveLog.
 func (d *Dir) Removed() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Clone(d.removed)
 }
 
-// SaveEnding is poddir's.
+// SaveEnding stores the progress of a pod's termination.
 func (d *Dir) SaveEnding(_ context.Context, uid types.UID, end pod.Ending) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -74,7 +74,7 @@ func (d *Dir) SaveEnding(_ context.Context, uid types.UID, end pod.Ending) error
 	return nil
 }
 
-// Ending is poddir's.
+// Ending returns the stored progress, with the remaining grace period.
 func (d *Dir) Ending(_ context.Context, uid types.UID) (pod.Ending, bool, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -83,7 +83,7 @@ func (d *Dir) Ending(_ context.Context, uid types.UID) (pod.Ending, bool, error)
 	return end.Ending, ok, nil
 }
 
-// Pods is poddir's.
+// Pods returns the pods that have records or logs.
 func (d *Dir) Pods(context.Context) ([]types.UID, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -100,7 +100,7 @@ func (d *Dir) Pods(context.Context) ([]types.UID, error) {
 	return slices.Sorted(maps.Keys(all)), nil
 }
 
-// Remove is poddir's.
+// Remove deletes a pod's records and logs.
 func (d *Dir) Remove(_ context.Context, uid types.UID) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -110,10 +110,10 @@ func (d *Dir) Remove(_ context.Context, uid types.UID) error {
 	return nil
 }
 
-// Used is poddir's: pods write little.
+// Used reports a small, constant disk usage.
 func (d *Dir) Used(context.Context, types.UID) (pod.Files, error) { return pod.Files{All: 4096}, nil }
 
-// RemoveLog is poddir's.
+// RemoveLog deletes a log, and records its path for Removed.
 func (d *Dir) RemoveLog(_ context.Context, path string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -126,7 +126,7 @@ func (d *Dir) RemoveLog(_ context.Context, path string) error {
 	return nil
 }
 
-// TerminationMessage is poddir's.
+// TerminationMessage calls the function that was passed to New.
 func (d *Dir) TerminationMessage(_ context.Context, c container.Container, _ corev1.TerminationMessagePolicy) string {
 	return d.message(c.ID)
 }

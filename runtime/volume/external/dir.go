@@ -31,7 +31,7 @@ func DirOf(dataDir string) string {
 
 // acquireDir makes the agent the owner of dir. It fails if a kubelet or another agent uses dir, because each would
 // unmount the other's volumes.
-func take(dir, dataDir string) error {
+func acquireDir(dir, dataDir string) error {
 	if DirOf(dataDir) != dir {
 		if pods, _ := os.ReadDir(filepath.Join(dataDir, link, PodsDir)); len(pods) > 0 {
 			return fmt.Errorf("kubeletDir is now %s, but pods have volumes in %s: change it back, or drain the node first", dir, DirOf(dataDir))

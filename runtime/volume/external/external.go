@@ -70,7 +70,7 @@ func New(ctx context.Context, c Config) *Volumes { return &Volumes{config: c, li
 func (v *Volumes) Expect(p *corev1.Pod) error {
 	for _, vol := range p.Spec.Volumes {
 		if vol.HostPath != nil && filepath.Clean(vol.HostPath.Path) == filepath.Join(v.config.Dir, RegistryDir) {
-			_, err := v.running()
+			_, err := v.ensureMounter()
 			return err
 		}
 	}
@@ -85,7 +85,7 @@ func (v *Volumes) PodsDir() string { return filepath.Join(v.config.Dir, PodsDir)
 func (v *Volumes) TakePodsDir() (string, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if err := take(v.config.Dir, v.config.DataDir); err != nil {
+	if err := acquireDir(v.config.Dir, v.config.DataDir); err != nil {
 		return "", err
 	}
 	return filepath.EvalSymlinks(v.PodsDir())
@@ -125,15 +125,15 @@ func (v *Volumes) Pods() (uids []types.UID) {
 	return uids
 }
 
-func (v *Volumes) call(ctx context.Context, method string, question, answer any) error {
-	mounter, err := v.running()
+func (v *Volumes) call(ctx context.Context, method string, args, reply any) error {
+	mounter, err := v.ensureMounter()
 	if err != nil {
 		return err
 	}
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case c := <-mounter.Go(Service+"."+method, question, answer, nil).Done:
+	case c := <-mounter.Go(Service+"."+method, args, reply, nil).Done:
 		if c.Error != nil && !errors.As(c.Error, new(rpc.ServerError)) {
 			return fmt.Errorf("the mounter exited (see the agent's log for the cause): %w", c.Error)
 		}

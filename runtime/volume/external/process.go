@@ -20,17 +20,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const againMax = time.Minute // for a mounter that keeps exiting
+const maxRestartDelay = time.Minute // for a mounter that keeps exiting
 
 // ensureMounter returns the mounter's client, and starts the mounter on first use.
-func (v *Volumes) running() (*rpc.Client, error) {
+func (v *Volumes) ensureMounter() (*rpc.Client, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.mounter != nil {
 		return v.mounter, nil
 	}
 	c := v.config
-	if err := errors.Join(take(c.Dir, c.DataDir), os.MkdirAll(c.RunDir, 0o700), os.RemoveAll(c.Settings.API())); err != nil {
+	if err := errors.Join(acquireDir(c.Dir, c.DataDir), os.MkdirAll(c.RunDir, 0o700), os.RemoveAll(c.Settings.API())); err != nil {
 		return nil, err
 	}
 	l, err := new(net.ListenConfig).Listen(v.life, "unix", c.Settings.API())
@@ -51,7 +51,7 @@ func (v *Volumes) running() (*rpc.Client, error) {
 func (v *Volumes) supervise(wait func() error) {
 	for pause := time.Duration(0); ; {
 		began, ended := time.Now(), wait()
-		if pause = min(max(2*pause, time.Second), againMax); time.Since(began) > againMax {
+		if pause = min(max(2*pause, time.Second), maxRestartDelay); time.Since(began) > maxRestartDelay {
 			pause = time.Second
 		}
 		select {
@@ -80,19 +80,19 @@ func (v *Volumes) start() (wait func() error, err error) {
 	settings, _ := json.Marshal(v.config.Settings)                                // strings always encode
 	c := exec.CommandContext(v.life, "/proc/self/exe", Command, string(settings)) // this version, whatever was installed since
 	c.Args[0], c.Stdin = "troupe-mounter", theirs
-	said, err := c.StderrPipe()
+	stderr, err := c.StderrPipe()
 	if err := errors.Join(err, c.Start()); err != nil {
 		return nil, fmt.Errorf("start the mounter: %w", errors.Join(err, ours.Close()))
 	}
 	v.mounter = jsonrpc.NewClient(ours)
 	return func() error {
-		v.log(said)
+		v.log(stderr)
 		return errors.Join(c.Wait(), ours.Close())
 	}, nil
 }
 
-func (v *Volumes) log(said io.Reader) {
-	for lines := bufio.NewReader(said); ; {
+func (v *Volumes) log(stderr io.Reader) {
+	for lines := bufio.NewReader(stderr); ; {
 		line, err := lines.ReadString('\n')
 		if err != nil {
 			return

@@ -26,8 +26,8 @@ import (
 
 const (
 	// callTimeout is how long a call waits. The volume manager keeps working after it, and the pod worker retries.
-	patience = 10 * time.Second
-	tick     = 100 * time.Millisecond // the volume manager's own polling interval
+	callTimeout = 10 * time.Second
+	tick        = 100 * time.Millisecond // the volume manager's own polling interval
 	// refreshEvery is how often the manager checks whether a volume must be expanded or republished.
 	refreshEvery = 20 * time.Second
 )
@@ -42,14 +42,14 @@ type mounter struct {
 
 // Mount returns when all volumes of a pod are mounted.
 func (m *mounter) Mount(p *corev1.Pod, mounts *map[string]external.Mount) (err error) {
-	if *mounts, err = m.pods.want(p); err != nil || len(*mounts) == len(p.Spec.Volumes) {
+	if *mounts, err = m.pods.add(p); err != nil || len(*mounts) == len(p.Spec.Volumes) {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(m.ctx, patience)
+	ctx, cancel := context.WithTimeout(m.ctx, callTimeout)
 	defer cancel()
 	if err := m.manager.WaitForAttachAndMount(ctx, p); err != nil {
-		if said := m.pods.complaint(p.UID); said != "" {
-			return errors.New(said)
+		if warning := m.pods.lastWarning(p.UID); warning != "" {
+			return errors.New(warning)
 		}
 		return fmt.Errorf("unable to attach or mount volumes: %w", err)
 	}
@@ -67,15 +67,15 @@ func (m *mounter) Mount(p *corev1.Pod, mounts *map[string]external.Mount) (err e
 			(*mounts)[name] = external.Mount{Path: v.Mounter.GetPath(), ReadOnly: v.Mounter.GetAttributes().ReadOnly}
 		}
 	}
-	return m.pods.keep(record{p, *mounts})
+	return m.pods.save(record{p, *mounts})
 }
 
 // Unmount returns when a pod's volumes are unmounted and its directory is removed.
 func (m *mounter) Unmount(uid types.UID, done *bool) error {
 	why := m.pods.drop(uid)
 	if why == nil {
-		*done = wait.PollUntilContextTimeout(m.ctx, tick, patience, false, func(context.Context) (bool, error) {
-			why = m.clear(uid)
+		*done = wait.PollUntilContextTimeout(m.ctx, tick, callTimeout, false, func(context.Context) (bool, error) {
+			why = m.removePodDir(uid)
 			return why == nil, nil
 		}) == nil
 	}
@@ -83,7 +83,7 @@ func (m *mounter) Unmount(uid types.UID, done *bool) error {
 }
 
 // removePodDir removes a pod's directory once the manager has unmounted its volumes. It never deletes volume data.
-func (m *mounter) clear(uid types.UID) error {
+func (m *mounter) removePodDir(uid types.UID) error {
 	dir := m.host.podDir(uid)
 	mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(dir))
 	if err != nil {
@@ -109,26 +109,26 @@ func (m *mounter) clear(uid types.UID) error {
 
 // reportVolumesInUse maintains the Node's status.volumesInUse, which keeps volumes from being detached. The
 // manager mounts an attachable volume only after it has been reported.
-func (m *mounter) report() {
-	said := []corev1.UniqueVolumeName{"nothing yet"}
+func (m *mounter) reportVolumesInUse() {
+	reported := []corev1.UniqueVolumeName{"nothing yet"}
 	wait.UntilWithContext(m.ctx, func(ctx context.Context) {
 		if !m.manager.ReconcilerStatesHasBeenSynced() {
 			return
 		}
-		if inUse := m.manager.GetVolumesInUse(); !slices.Equal(inUse, said) {
+		if inUse := m.manager.GetVolumesInUse(); !slices.Equal(inUse, reported) {
 			patch, _ := json.Marshal(map[string]any{ // strings always encode
 				"metadata": map[string]any{"annotations": map[string]string{api.AttachAnnotation: "true"}},
 				"status":   map[string]any{"volumesInUse": inUse},
 			})
 			if _, err := m.host.client.CoreV1().Nodes().PatchStatus(ctx, m.host.Node, patch); err != nil {
 				klog.ErrorS(err, "cannot report the volumes in use")
-				said = []corev1.UniqueVolumeName{"not known"}
+				reported = []corev1.UniqueVolumeName{"not known"}
 				time.Sleep(2 * time.Second)
 				return
 			}
-			said = inUse
+			reported = inUse
 		}
-		m.manager.MarkVolumesAsReportedInUse(said)
+		m.manager.MarkVolumesAsReportedInUse(reported)
 	}, tick)
 }
 

@@ -40,9 +40,9 @@ type host struct {
 	events     events
 	registered chan struct{} // closed once the CSINode exists
 
-	mu   sync.Mutex
-	own  *corev1.Node
-	read time.Time
+	mu         sync.Mutex
+	cachedNode *corev1.Node
+	cachedAt   time.Time
 }
 
 func (h *host) podDir(uid types.UID) string { return filepath.Join(h.GetPodsDir(), string(uid)) }
@@ -52,16 +52,16 @@ func (h *host) podDir(uid types.UID) string { return filepath.Join(h.GetPodsDir(
 func (h *host) node() (*corev1.Node, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if time.Since(h.read) < time.Second {
-		return h.own, nil
+	if time.Since(h.cachedAt) < time.Second {
+		return h.cachedNode, nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	n, err := h.client.CoreV1().Nodes().Get(ctx, h.Node, metav1.GetOptions{})
 	if err != nil {
 		return &corev1.Node{}, err
 	}
-	h.own, h.read = n, time.Now()
+	h.cachedNode, h.cachedAt = n, time.Now()
 	return n, nil
 }
 

@@ -71,28 +71,28 @@ func Serve(ctx context.Context, s external.Settings, conn io.ReadWriteCloser) er
 	m := &mounter{ctx: ctx, host: h, pods: pods, manager: manager}
 	go manager.Run(ctx, known)
 	go func() { <-h.registered; drivers.Run(ctx, known, ctx.Done()) }()
-	go m.report()
+	go m.reportVolumesInUse()
 	go m.refresh()
 	server := rpc.NewServer()
 	if err := server.RegisterName(external.Service, m); err != nil {
 		return err
 	}
-	go server.ServeCodec(jsonrpc.NewServerCodec(ending{conn, cancel}))
+	go server.ServeCodec(jsonrpc.NewServerCodec(agentConn{conn, cancel}))
 	<-ctx.Done()
 	return nil
 }
 
 // agentConn calls cancel as soon as the agent disconnects, because the next agent starts its own mounter.
-type ending struct {
+type agentConn struct {
 	io.ReadWriteCloser
-	end func()
+	cancel func()
 }
 
 // Read implements [io.Reader].
-func (e ending) Read(b []byte) (int, error) {
+func (e agentConn) Read(b []byte) (int, error) {
 	n, err := e.ReadWriteCloser.Read(b)
 	if err != nil {
-		e.end()
+		e.cancel()
 	}
 	return n, err
 }

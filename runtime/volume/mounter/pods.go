@@ -21,9 +21,9 @@ import (
 type pods struct {
 	settings external.Settings
 
-	mu         sync.Mutex
-	all        map[types.UID]record
-	complaints map[types.UID]string
+	mu       sync.Mutex
+	all      map[types.UID]record
+	warnings map[types.UID]string
 }
 
 type record struct {
@@ -32,7 +32,7 @@ type record struct {
 }
 
 func openPods(s external.Settings) (*pods, error) {
-	p := &pods{settings: s, all: map[types.UID]record{}, complaints: map[types.UID]string{}}
+	p := &pods{settings: s, all: map[types.UID]record{}, warnings: map[types.UID]string{}}
 	files, err := os.ReadDir(s.RunDir)
 	for _, f := range files {
 		if filepath.Ext(f.Name()) != ".json" {
@@ -49,14 +49,14 @@ func openPods(s external.Settings) (*pods, error) {
 }
 
 // add records that pod needs its volumes, and returns those that are already mounted.
-func (p *pods) want(pod *corev1.Pod) (map[string]external.Mount, error) {
+func (p *pods) add(pod *corev1.Pod) (map[string]external.Mount, error) {
 	p.mu.Lock()
 	r := p.all[pod.UID]
 	p.mu.Unlock()
-	return r.Mounts, errors.Join(os.MkdirAll(filepath.Join(p.settings.Dir, external.PodsDir, string(pod.UID)), 0o750), p.keep(record{pod, r.Mounts}))
+	return r.Mounts, errors.Join(os.MkdirAll(filepath.Join(p.settings.Dir, external.PodsDir, string(pod.UID)), 0o750), p.save(record{pod, r.Mounts}))
 }
 
-func (p *pods) keep(r record) error {
+func (p *pods) save(r record) error {
 	text, err := json.Marshal(r)
 	if err != nil {
 		return err
@@ -71,14 +71,14 @@ func (p *pods) drop(uid types.UID) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.all, uid)
-	delete(p.complaints, uid)
+	delete(p.warnings, uid)
 	return os.RemoveAll(p.settings.Record(uid))
 }
 
-func (p *pods) complaint(uid types.UID) string {
+func (p *pods) lastWarning(uid types.UID) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.complaints[uid]
+	return p.warnings[uid]
 }
 
 // GetPodByUID implements volumemanager.PodManager.
@@ -119,7 +119,7 @@ func (e events) Event(about runtime.Object, kind, _, message string) {
 	e.pods.mu.Lock()
 	defer e.pods.mu.Unlock()
 	if p, ok := about.(*corev1.Pod); ok && kind == corev1.EventTypeWarning && e.pods.all[p.UID].Pod != nil {
-		e.pods.complaints[p.UID] = message
+		e.pods.warnings[p.UID] = message
 	}
 }
 
