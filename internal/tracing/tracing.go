@@ -75,7 +75,9 @@ func (c Context) Header() string {
 // header is ignored, as the standard requires.
 func FromHeader(text string) (c Context, sampled bool) {
 	parts := strings.Split(text, "-")
-	if len(parts) < 4 || len(parts[0]) != 2 || parts[0] == "ff" || parts[0] == "00" && len(parts) != 4 {
+	validVersion := len(parts[0]) == 2 && parts[0] != "ff"
+	tooManyFields := parts[0] == "00" && len(parts) > 4 // later versions may add fields
+	if len(parts) < 4 || !validVersion || tooManyFields {
 		return Context{}, false
 	}
 	var version, flags [1]byte

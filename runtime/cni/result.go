@@ -28,7 +28,9 @@ func parseResult(raw types.Result, name string) (r Result, _ error) {
 		}
 	}
 	for _, ip := range result.IPs {
-		if i := ip.Interface; i != nil && *i >= 0 && (*i >= len(result.Interfaces) || result.Interfaces[*i].Name != name) {
+		i := ip.Interface
+		hasIndex := i != nil && *i >= 0
+		if hasIndex && (*i >= len(result.Interfaces) || result.Interfaces[*i].Name != name) {
 			continue
 		}
 		if addr, ok := netip.AddrFromSlice(ip.Address.IP); ok {

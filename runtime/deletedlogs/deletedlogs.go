@@ -126,7 +126,8 @@ func (a *Archive) Expire() {
 	defer a.mu.Unlock()
 	for len(a.entries) > 0 && !a.closed {
 		oldest := a.entries[0]
-		if len(a.entries) <= maxPods && a.bytes <= a.config.MaxBytes && time.Since(oldest.deleted) < a.config.MaxAge && !a.diskIsLow() {
+		fits := len(a.entries) <= maxPods && a.bytes <= a.config.MaxBytes
+		if fits && time.Since(oldest.deleted) < a.config.MaxAge && !a.diskIsLow() {
 			break
 		}
 		if err := os.RemoveAll(filepath.Join(a.config.Dir, oldest.name)); err != nil {
@@ -189,7 +190,8 @@ type Container struct{ Namespace, Pod, UID, Name string }
 // if there is no such log.
 func (a *Archive) Find(c Container, previous bool) (string, error) {
 	pod := c.Namespace + "_" + c.Pod + "_" + c.UID
-	if logs.UID(pod) == "" || strings.Contains(pod+c.Name, "/") || c.Name == "" || strings.HasPrefix(c.Name, ".") {
+	unsafePath := strings.Contains(pod+c.Name, "/") || strings.HasPrefix(c.Name, ".")
+	if logs.UID(pod) == "" || c.Name == "" || unsafePath {
 		return "", fmt.Errorf("container %q of pod %q: %w", c.Name, pod, fs.ErrNotExist)
 	}
 	for _, root := range []string{a.config.LiveDir, a.config.Dir} { // in the direction of the rename

@@ -37,7 +37,8 @@ func (s *Store) restoreReservation(d *disk) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	r := d.record.Load()
-	if r.Thin || r.Plain || r.Project != 0 || len(s.podsOf(d)) == 0 {
+	isImage := !r.Plain && r.Project == 0
+	if r.Thin || !isImage || len(s.podsOf(d)) == 0 {
 		return
 	}
 	if allocated := d.limit().allocated(); allocated >= r.Size || allocated == d.reservation.allocated {

@@ -290,7 +290,9 @@ func (s *Store) Remove(known Record) error {
 	}
 	err := s.withDisk(id, func(d *disk) error {
 		r := d.record.Load()
-		if stays = r.Live && !known.Live || known.Generation > 0 && r.Generation >= known.Generation; stays {
+		becameLive := r.Live && !known.Live
+		reachedGeneration := known.Generation > 0 && r.Generation >= known.Generation
+		if stays = becameLive || reachedGeneration; stays {
 			return nil
 		}
 		if d.interrupt(); len(s.podsOf(d)) > 0 {

@@ -274,7 +274,8 @@ func (h *Host) address() (netip.Addr, error) {
 	for _, a := range addrs {
 		addr, ok := netip.AddrFromSlice(a.IP.To4())
 		isPlugins := h.PluginRange.Contains(addr) && a.LinkIndex != first
-		if ok && addr.IsGlobalUnicast() && rank(a, first) < loopback && !isOwnInterface(a.Label) && !isPlugins {
+		onHostInterface := rank(a, first) < loopback && !isOwnInterface(a.Label) && !isPlugins
+		if ok && addr.IsGlobalUnicast() && onHostInterface {
 			return addr, nil
 		}
 	}

@@ -50,8 +50,10 @@ func selectIPv6(addrs []netlink.Addr, ipv4, last netip.Addr) netip.Addr {
 	}
 	var static, dynamic []netip.Addr
 	for _, a := range addrs {
-		switch addr := prefixOf(a.IPNet).Addr(); {
-		case a.LinkIndex != addrs[at].LinkIndex || !addr.Is6() || !addr.IsGlobalUnicast() || a.Flags&unstable != 0:
+		addr := prefixOf(a.IPNet).Addr()
+		stableGlobal := addr.Is6() && addr.IsGlobalUnicast() && a.Flags&unstable == 0
+		switch {
+		case a.LinkIndex != addrs[at].LinkIndex || !stableGlobal:
 		case addr == last:
 			return addr
 		case a.Flags&unix.IFA_F_PERMANENT != 0:

@@ -97,7 +97,9 @@ func networks(family int) ([]Network, error) {
 		for i, a := range subnets {
 			subnets[i].Uplink = a.Uplink || to.Bits() <= 0 && a.Interface == name
 		}
-		if r.Type != unix.RTN_UNICAST || r.Protocol == sandboxProtocol || r.Protocol == podRouteProtocol || isOwnInterface(name) || to.Bits() < shortestNetwork {
+		isOwn := r.Protocol == sandboxProtocol || r.Protocol == podRouteProtocol || isOwnInterface(name)
+		isDefault := to.Bits() < shortestNetwork
+		if r.Type != unix.RTN_UNICAST || isOwn || isDefault {
 			return true
 		}
 		if !slices.ContainsFunc(subnets, func(a Network) bool { return a.Prefix.Masked() == to }) {

@@ -59,7 +59,9 @@ func (r *Reservations) Scan(ctx context.Context) (api.Reserved, error) {
 	var out api.Reserved
 	for _, a := range links {
 		// Temporary addresses change often, and accept no connections that anyone depends on.
-		if addr := prefixOf(a.IPNet).Addr(); r.external(addr) && !isFloating(a) && (addr.Is4() || a.Flags&unix.IFA_F_TEMPORARY == 0) {
+		addr := prefixOf(a.IPNet).Addr()
+		temporary := !addr.Is4() && a.Flags&unix.IFA_F_TEMPORARY != 0
+		if r.external(addr) && !isFloating(a) && !temporary {
 			out.Addresses = append(out.Addresses, addr)
 		}
 	}
@@ -99,7 +101,8 @@ func isFloating(a netlink.Addr) bool {
 
 // external reports whether a Service could claim addr.
 func (r *Reservations) external(addr netip.Addr) bool {
-	return (addr.Is4() || r.dualStack()) && addr.IsGlobalUnicast() && r.Ranges.Containing(addr.String()) == ""
+	familyEnabled := addr.Is4() || r.dualStack()
+	return familyEnabled && addr.IsGlobalUnicast() && r.Ranges.Containing(addr.String()) == ""
 }
 
 // reachable keeps the endpoints that a Service could take over, and sorts them by port.

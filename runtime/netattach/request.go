@@ -109,7 +109,9 @@ func (r request) validate() error {
 			return fmt.Errorf("%.64q is not an IP address such as 192.0.2.7/24", ip)
 		}
 	}
-	if mac, err := net.ParseMAC(r.MAC); r.MAC != "" && (err != nil || len(mac) != 6 || mac[0]&1 != 0) {
+	mac, err := net.ParseMAC(r.MAC)
+	isUnicast := err == nil && len(mac) == 6 && mac[0]&1 == 0
+	if r.MAC != "" && !isUnicast {
 		return fmt.Errorf("%.64q is not a unicast MAC address such as 02:00:00:00:00:07", r.MAC)
 	}
 	return nil

@@ -170,7 +170,8 @@ func (d *Dir) TerminationMessage(ctx context.Context, c container.Container, pol
 			return string(bytes.ToValidUTF8(b, []byte("\uFFFD")))
 		}
 	}
-	if policy != corev1.TerminationMessageFallbackToLogsOnError || c.ExitKnown && c.ExitCode == 0 && !c.OOMKilled || c.LogPath == "" {
+	succeeded := c.ExitKnown && c.ExitCode == 0 && !c.OOMKilled
+	if policy != corev1.TerminationMessageFallbackToLogsOnError || succeeded || c.LogPath == "" {
 		return ""
 	}
 	var b bytes.Buffer

@@ -48,7 +48,9 @@ func (s *Storage) recordWriters(p *corev1.Pod, mounts map[string]external.Mount)
 	}
 	for _, v := range p.Spec.Volumes {
 		claim, m := api.ClaimOf(p, &v), mounts[v.Name]
-		if claim == "" && v.HostPath == nil || m.Path == "" || m.ReadOnly {
+		isClaimOrHostPath := claim != "" || v.HostPath != nil
+		mountedWritable := m.Path != "" && !m.ReadOnly
+		if !isClaimOrHostPath || !mountedWritable {
 			continue
 		}
 		w := Writer{Pod: api.KeyOf(p), UID: p.UID, claim: claim, path: m.Path, users: writingUsers(p, v.Name), since: since}

@@ -75,7 +75,9 @@ func (s *bufferedStorage) ConnectionInfo() blob.ConnectionInfo {
 
 // GetBlob implements [blob.Storage].
 func (s *bufferedStorage) GetBlob(ctx context.Context, id blob.ID, offset, length int64, out blob.OutputBuffer) error {
-	if offset >= 0 && length > 0 && length <= smallRead && strings.HasPrefix(string(id), string(content.PackBlobIDPrefixRegular)) {
+	isSmall := offset >= 0 && length > 0 && length <= smallRead
+	isPack := strings.HasPrefix(string(id), string(content.PackBlobIDPrefixRegular))
+	if isSmall && isPack {
 		data, err := s.readAhead(ctx, blockID{id, offset / blockSize}, length)
 		if err != nil {
 			return err

@@ -47,7 +47,8 @@ func (p *pass) removeStale(entries []tree.Entry) {
 	has, stays := p.memory.files, make(map[string]bool, len(entries))
 	for _, e := range entries {
 		was, ok := has[e.Path]
-		stays[e.Path] = ok && e.SameKind(was.Entry) && (e.SameAs == "" || stays[e.SameAs])
+		linkTargetStays := e.SameAs == "" || stays[e.SameAs]
+		stays[e.Path] = ok && e.SameKind(was.Entry) && linkTargetStays
 	}
 	for at := range has {
 		if stays[at] {

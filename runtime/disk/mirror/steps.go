@@ -45,8 +45,10 @@ func readPass(in *bufio.Reader, each func(step, []byte) error) (op, error) {
 		if err := decoder.Decode(&s); err != nil {
 			return 0, err
 		}
-		named := s.Op == remove || s.Op == create || s.Op == finish
-		if s.Op < remove || s.Op > endConsistent || s.Length < 0 || s.Length > block || named != (s.Entry != nil) {
+		needsEntry := s.Op == remove || s.Op == create || s.Op == finish
+		validOp := s.Op >= remove && s.Op <= endConsistent
+		validLength := s.Length >= 0 && s.Length <= block
+		if !validOp || !validLength || needsEntry != (s.Entry != nil) {
 			return 0, fmt.Errorf("step %d is not part of protocol %s", s.Op, Protocol)
 		}
 		if _, err := io.ReadFull(in, data[:s.Length]); err != nil {

@@ -80,7 +80,9 @@ func (a Archives) ImportDisk(stream importStream) error {
 			x.Check = func() error { return w.Scratch.Room(0) }
 		}
 		err = x.Extract(ctx, newUpload(ctx, stream))
-		if stat := (unix.Statfs_t{}); errors.Is(err, unix.ENOSPC) && unix.Statfs(w.Path, &stat) == nil && stat.Files > 0 && stat.Ffree == 0 {
+		var stat unix.Statfs_t
+		outOfInodes := errors.Is(err, unix.ENOSPC) && unix.Statfs(w.Path, &stat) == nil && stat.Files > 0 && stat.Ffree == 0
+		if outOfInodes {
 			return fmt.Errorf("the volume's %dMi hold at most %d files: raise the PVC's storage request in proportion, and import again", w.Size>>20, stat.Files)
 		}
 		if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {

@@ -37,8 +37,10 @@ func acquireDir(dir, dataDir string) error {
 			return fmt.Errorf("kubeletDir is now %s, but pods have volumes in %s: change it back, or drain the node first", dir, DirOf(dataDir))
 		}
 		owner, _ := os.Readlink(filepath.Join(dir, OwnerLink))
-		_, configured := os.Stat(filepath.Join(dir, "cpu_manager_state")) // every kubelet writes it
-		if pods, _ := os.ReadDir(filepath.Join(dir, PodsDir)); owner != dataDir && (owner != "" || len(pods) > 0 || configured == nil) {
+		_, stateErr := os.Stat(filepath.Join(dir, "cpu_manager_state")) // every kubelet writes it
+		pods, _ := os.ReadDir(filepath.Join(dir, PodsDir))
+		inUse := owner != "" || len(pods) > 0 || stateErr == nil
+		if owner != dataDir && inUse {
 			return fmt.Errorf("%s belongs to a kubelet or another agent: choose a separate directory with --kubelet-dir", dir)
 		}
 		if err := errors.Join(os.MkdirAll(dir, 0o750), relink(dataDir, filepath.Join(dir, OwnerLink)), relink(dir, filepath.Join(dataDir, link))); err != nil {

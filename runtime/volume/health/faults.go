@@ -90,6 +90,7 @@ var localFileSystems = []uint32{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, uni
 // deniesWrites reports whether it is certain that none of users can write to the root directory.
 // The group's write bit counts for everyone: an image can add groups, and the bit is also the mask of an ACL.
 func (s sample) deniesWrites(users []int64) bool {
-	return len(users) > 0 && s.root.Mode&0o022 == 0 && slices.Contains(localFileSystems, uint32(s.fs.Type)) &&
-		!slices.Contains(users, 0) && !slices.Contains(users, int64(s.root.Uid))
+	onlyOwnerWrites := s.root.Mode&0o022 == 0 && slices.Contains(localFileSystems, uint32(s.fs.Type))
+	hasRootOrOwner := slices.Contains(users, 0) || slices.Contains(users, int64(s.root.Uid))
+	return len(users) > 0 && onlyOwnerWrites && !hasRootOrOwner
 }
