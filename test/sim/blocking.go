@@ -31,7 +31,7 @@ func (w *World) Block(d time.Duration) bool {
 	return resumed
 }
 
-// call runs a background call of the agent with life l, and then done.
+// call runs f as a background call of the agent process l, and then calls done.
 func (w *World) call(l *life, f, done func()) {
 	if w.blocking == nil {
 		f()

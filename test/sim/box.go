@@ -10,9 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 )
 
-// box is a mailbox that handles one message a step, so that anything may happen
-// between two messages of an actor.
-type box struct {
+// stepMailbox handles one message per simulation step, so that any event can occur between two messages of an
+// actor.
+type stepMailbox struct {
 	host         *Host
 	life         *life
 	invoker      actor.MessageInvoker
@@ -22,10 +22,10 @@ type box struct {
 	scheduled    bool
 }
 
-func (h *Host) mailbox() actor.Mailbox { return &box{host: h, life: h.life} }
+func (h *Host) mailbox() actor.Mailbox { return &stepMailbox{host: h, life: h.life} }
 
 // PostUserMessage implements [actor.Mailbox].
-func (b *box) PostUserMessage(message any) {
+func (b *stepMailbox) PostUserMessage(message any) {
 	if b.host.discards != nil && b.host.discards(b.actor.Self().Id) {
 		return
 	}
@@ -38,24 +38,24 @@ func (b *box) PostUserMessage(message any) {
 }
 
 // PostSystemMessage implements [actor.Mailbox].
-func (b *box) PostSystemMessage(message any) {
+func (b *stepMailbox) PostSystemMessage(message any) {
 	b.system = append(b.system, message)
 	b.schedule()
 }
 
 // RegisterHandlers implements [actor.Mailbox]. The world is the dispatcher.
-func (b *box) RegisterHandlers(invoker actor.MessageInvoker, _ actor.Dispatcher) {
+func (b *stepMailbox) RegisterHandlers(invoker actor.MessageInvoker, _ actor.Dispatcher) {
 	b.invoker = invoker
 	b.actor = invoker.(interface{ Self() *actor.PID })
 }
 
 // Start implements [actor.Mailbox].
-func (b *box) Start() {}
+func (b *stepMailbox) Start() {}
 
 // UserMessageCount implements [actor.Mailbox].
-func (b *box) UserMessageCount() int { return len(b.user) }
+func (b *stepMailbox) UserMessageCount() int { return len(b.user) }
 
-func (b *box) schedule() {
+func (b *stepMailbox) schedule() {
 	if b.scheduled || len(b.system) == 0 && (b.suspended || len(b.user) == 0) {
 		return
 	}
@@ -64,8 +64,8 @@ func (b *box) schedule() {
 	w.after(w.delay(50*time.Microsecond, 5*time.Millisecond, min(time.Second, w.Stall)), b.life, b.step)
 }
 
-// step handles one message, those of the library first.
-func (b *box) step() {
+// step handles one message. System messages have priority.
+func (b *stepMailbox) step() {
 	b.scheduled = false
 	defer b.schedule()
 	for len(b.system) > 0 {
@@ -100,7 +100,7 @@ func payload(message any) any {
 	return mailbox.Peek(message)
 }
 
-func (b *box) invoke(message any, handle func(any)) {
+func (b *stepMailbox) invoke(message any, handle func(any)) {
 	b.host.world.Note("%s: %s ← %T", b.host.Name, b.actor.Self().GetId(), payload(message))
 	defer func() {
 		if r := recover(); r != nil {

@@ -22,18 +22,18 @@ func TestClockSteps(t *testing.T) {
 	const day = 24 * time.Hour
 	steps := []time.Duration{3 * time.Hour, -3 * time.Hour, 400 * day, -40 * day}
 	Run(t, func(w *World) {
-		f := newFive(w)
+		f := newFiveNodes(w)
 		for _, m := range f.members {
 			m.host.Clock = Clock{Steppable: true}
 		}
 		f.start()
-		d := newFiend(f)
+		d := newClusterInjector(f)
 		for range 12 {
 			switch w.Rand().IntN(6) {
 			case 0, 1:
-				d.any().host.StepClock(pick(w, steps))
+				d.randomNode().host.StepClock(pick(w, steps))
 			case 2:
-				pick(w, []func(){d.depose, d.crash, d.isolate})()
+				pick(w, []func(){d.forceElection, d.crash, d.isolate})()
 			default:
 				f.act(f.user)
 			}
@@ -42,12 +42,12 @@ func TestClockSteps(t *testing.T) {
 		for _, m := range f.members {
 			m.host.StepClock(-m.host.Clock.stepped)
 		}
-		d.rest()
-		f.user.rest()
+		d.quiesce()
+		f.user.quiesce()
 		f.settle()
 
 		w.Wire.Loss = 0
-		m, step, starts, calm := d.any(), pick(w, steps), f.audit.starts, !f.user.restless() && f.unwell() == 0
+		m, step, starts, calm := d.randomNode(), pick(w, steps), f.audit.starts, !f.user.expectsChurn() && f.countUnhealthy() == 0
 		m.host.StepClock(step)
 		w.Run(mailbox.StepCheck + 3*time.Second)
 		r, err := m.agent.Why(context.Background(), why.Clock, api.Key{})

@@ -21,9 +21,9 @@ func TestIsolatedLeader(t *testing.T) {
 		if *oneSeed == 0 && w.Seed()%4 != 0 {
 			return
 		}
-		f := newFive(w)
-		f.patience.Hold, f.group.stable = 5*time.Minute, true
-		w.Stall, w.Wire.Loss, f.user.once = 300*time.Millisecond, 0, true
+		f := newFiveNodes(w)
+		f.timeouts.Hold, f.group.stable = 5*time.Minute, true
+		w.Stall, w.Wire.Loss, f.user.atMostOnce = 300*time.Millisecond, 0, true
 		f.start()
 		f.user.createController()
 		w.Run(20 * time.Second)
@@ -33,7 +33,7 @@ func TestIsolatedLeader(t *testing.T) {
 			return fault == "everywhere" || fault == "inbound" && to == leader || fault == "outbound" && from == leader
 		}
 		if w.Until(90*time.Second, func() bool {
-			return fault != "everywhere" && slices.ContainsFunc(f.members, func(m *member) bool { return m.name != leader && !m.lease.runs() })
+			return fault != "everywhere" && slices.ContainsFunc(f.members, func(m *member) bool { return m.name != leader && !m.lease.valid() })
 		}) {
 			w.Failf("%s: a healthy node lost its lease", fault)
 		}
@@ -47,7 +47,7 @@ func TestIsolatedLeader(t *testing.T) {
 			w.Failf("%s: %d elections", fault, elections)
 		}
 		w.Wire.Drop = nil
-		f.user.rest()
+		f.user.quiesce()
 		f.settle()
 	})
 }
@@ -57,7 +57,7 @@ func (s *server) transfers() *heartbeats.Leadership {
 	others := func(all []*server) []*server { return slices.DeleteFunc(all, func(o *server) bool { return o == s }) }
 	return &heartbeats.Leadership{
 		Responding: func() (ids []string) {
-			for _, o := range others(s.friends()) {
+			for _, o := range others(s.connected()) {
 				ids = append(ids, o.host.Who.Machine)
 			}
 			return ids
@@ -67,8 +67,8 @@ func (s *server) transfers() *heartbeats.Leadership {
 				return errors.New("no voter can take over")
 			}
 			next := pick(s.group.w, others(s.writers()))
-			s.depose()
-			next.depose()
+			s.stepDown()
+			next.stepDown()
 			s.group.elect(next)
 			return nil
 		},

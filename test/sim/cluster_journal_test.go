@@ -10,44 +10,42 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// group is a journal of several servers, as raft would have it: what a majority
-// holds stands, terms rise, and who was cut off believes for a while that it
-// still leads. Elections and replication are modelled; every state comes from
-// the journal's own state machine.
-type group struct {
-	w       *World
-	servers []*server
-	log     []*journal.State // after each committed entry; the first is empty
-	truth   *journal.Hub     // shows the last of them
-	term    uint64
-	leader  *server   // of term; nil: it has none, or has lost it
-	begun   int       // the length of the log when term began
-	pending []pending // proposed in term, and held by no majority
-	full    bool
-	stable  bool // no proposal causes an election
+// raftGroup models a journal that Raft replicates: an entry commits once a majority has it, terms increase, and a
+// partitioned leader takes a while to step down. Elections and replication are modelled, but every state comes
+// from the journal's real state machine.
+type raftGroup struct {
+	w         *World
+	servers   []*server
+	log       []*journal.State // the state after each committed entry; the first is empty
+	committed *journal.Hub     // publishes the latest committed state
+	term      uint64
+	leader    *server   // nil if the current term has no leader
+	begun     int       // the length of the log when term began
+	pending   []pending // proposed in the current term, but not replicated to a majority
+	full      bool
+	stable    bool // no proposal causes an election
 }
 
-// pending is an entry that may yet come to stand: in the next term, if its
-// leader's servers had it.
+// pending is an uncommitted entry. It commits in the next term if the new leader has it.
 type pending struct {
 	term  uint64
 	entry journal.Entry
 }
 
-// server is one of them, as its own machine sees it.
+// server is one node's view of the raftGroup.
 type server struct {
-	group    *group
-	host     *Host
-	held     int // of the log, on its disk
-	shown    int // of the log, in its hub
-	hub      *journal.Hub
-	open     bool
-	leads    bool // or believes it
-	term     uint64
-	contact  time.Duration // when it last heard of a leader, or as one of its majority
-	follows  *server       // whom it heard of last
-	patience time.Duration // drawn anew each time
-	heard    []func(journal.Leadership)
+	group       *raftGroup
+	host        *Host
+	stored      int // the last log index on its disk
+	applied     int // the last log index in its hub
+	hub         *journal.Hub
+	open        bool
+	leads       bool // also true for a stale leader
+	term        uint64
+	contact     time.Duration // the last contact with a leader or, for a leader, with a quorum
+	follows     *server       // the leader that contacted it last
+	jitter      time.Duration // added to the election and lease timeouts
+	subscribers []func(journal.Leadership)
 
 	diskFault *diskFault
 }
@@ -58,13 +56,13 @@ const (
 	raftEvery    = 150 * time.Millisecond
 	raftLease    = 500 * time.Millisecond
 	raftElection = time.Second
-	loseShare    = 0.01 // of the proposals that cost their leader its term
-	regainShare  = 0.01 // of those before which it loses leadership and has it back
+	loseShare    = 0.01 // the fraction of proposals during which the leader loses leadership
+	regainShare  = 0.01 // the fraction before which it loses and regains leadership
 )
 
-func newGroup(w *World, hosts ...*Host) *group {
+func newRaftGroup(w *World, hosts ...*Host) *raftGroup {
 	first := journal.NewState(api.Decode)
-	g := &group{w: w, log: []*journal.State{first}, truth: journal.NewHub(first)}
+	g := &raftGroup{w: w, log: []*journal.State{first}, committed: journal.NewHub(first)}
 	for _, h := range hosts {
 		g.servers = append(g.servers, &server{group: g, host: h, hub: journal.NewHub(first)})
 	}
@@ -72,15 +70,15 @@ func newGroup(w *World, hosts ...*Host) *group {
 	return g
 }
 
-func (g *group) tick() {
+func (g *raftGroup) tick() {
 	g.w.AfterFunc(raftEvery, g.tick)
 	if l := g.leader; l != nil && l.open && !l.host.frozen() {
-		if l.majority() {
+		if l.hasQuorum() {
 			l.contact = g.w.now
 		}
 		for _, s := range g.servers {
 			if s != l && s.open && !s.host.frozen() && l.host.reaches(s.host) {
-				s.hears(l)
+				s.receiveHeartbeat(l)
 			}
 		}
 	}
@@ -88,49 +86,49 @@ func (g *group) tick() {
 		silent := g.w.now - s.contact
 		switch {
 		case !s.open || s.host.frozen():
-		case s.resigns(), s.leads && (s != g.leader && g.leader != nil && g.leader.host.reaches(s.host) || silent > raftLease+s.patience):
-			s.depose()
-		case !s.leads && silent > raftElection+s.patience:
-			s.stand()
+		case s.resigns(), s.leads && (s != g.leader && g.leader != nil && g.leader.host.reaches(s.host) || silent > raftLease+s.jitter):
+			s.stepDown()
+		case !s.leads && silent > raftElection+s.jitter:
+			s.campaign()
 		}
 	}
 }
 
-// hears takes a leader's word: it is there, and so is what it has committed.
-func (s *server) hears(l *server) {
+// receiveHeartbeat records contact with the leader l and replicates the committed log.
+func (s *server) receiveHeartbeat(l *server) {
 	g := s.group
 	s.contact, s.follows = g.w.now, l
 	if s.leads && s != l {
-		s.depose()
+		s.stepDown()
 	}
-	s.hold(len(g.log) - 1)
+	s.store(len(g.log) - 1)
 }
 
-// hold has the log up to there on disk, and shows it in a while.
-func (s *server) hold(upTo int) {
+// store persists the log up to index upTo, and applies it after a delay.
+func (s *server) store(upTo int) {
 	if s.diskFault != nil {
 		return
 	}
-	s.held = max(s.held, upTo)
-	if s.shown >= s.held {
+	s.stored = max(s.stored, upTo)
+	if s.applied >= s.stored {
 		return
 	}
 	g := s.group
-	g.w.after(g.w.delay(2*time.Millisecond, 50*time.Millisecond, 2*time.Second), s.host.life, func() { s.show(upTo) })
+	g.w.after(g.w.delay(2*time.Millisecond, 50*time.Millisecond, 2*time.Second), s.host.life, func() { s.apply(upTo) })
 }
 
-func (s *server) show(upTo int) {
-	if upTo > s.shown {
-		s.shown = upTo
+func (s *server) apply(upTo int) {
+	if upTo > s.applied {
+		s.applied = upTo
 		s.hub.Publish(s.group.log[upTo])
 	}
 }
 
-// majority tells whether enough servers answer.
-func (s *server) majority() bool { return len(s.friends())*2 > len(s.group.servers) }
+// hasQuorum reports whether s is connected to a majority of the servers.
+func (s *server) hasQuorum() bool { return len(s.connected())*2 > len(s.group.servers) }
 
-// friends are those whom it reaches and who reach it, itself among them.
-func (s *server) friends() (all []*server) {
+// connected returns s and the running servers that it has two-way connectivity with.
+func (s *server) connected() (all []*server) {
 	for _, o := range s.group.servers {
 		if o == s || o.open && !o.host.frozen() && s.host.reaches(o.host) && o.host.reaches(s.host) {
 			all = append(all, o)
@@ -139,15 +137,15 @@ func (s *server) friends() (all []*server) {
 	return all
 }
 
-// stand asks the others for their votes. Who hears of a leader gives none, as a
-// rule: an operator may have moved leadership.
-func (s *server) stand() {
+// campaign starts an election. A server with recent leader contact usually denies its vote; the exception models a
+// leadership transfer.
+func (s *server) campaign() {
 	g := s.group
-	s.patience = g.w.between(0, raftElection)
+	s.jitter = g.w.between(0, raftElection)
 	s.contact, s.follows = g.w.now, nil
 	votes := 0
 	for _, o := range s.writers() {
-		if o.held <= s.held && (o == s || g.w.now-o.contact >= raftElection || g.w.Rand().IntN(8) == 0) {
+		if o.stored <= s.stored && (o == s || g.w.now-o.contact >= raftElection || g.w.Rand().IntN(8) == 0) {
 			votes++
 		}
 	}
@@ -156,23 +154,23 @@ func (s *server) stand() {
 	}
 }
 
-func (g *group) elect(s *server) {
-	g.inherit()
+func (g *raftGroup) elect(s *server) {
+	g.resolvePending()
 	g.term++
 	g.leader, g.begun = s, len(g.log)
 	s.leads, s.term, s.contact, s.follows = true, g.term, g.w.now, s
-	s.held = len(g.log) - 1
-	s.show(s.held)
+	s.stored = len(g.log) - 1
+	s.apply(s.stored)
 	g.w.Note("%s leads in term %d", s.host.Name, s.term)
 	s.announce()
 }
 
-// inherit decides which of the last term's entries the next leader has.
-func (g *group) inherit() {
+// resolvePending commits a random prefix of the previous term's pending entries, and drops the rest.
+func (g *raftGroup) resolvePending() {
 	for _, p := range g.pending {
 		if g.w.Rand().IntN(2) == 0 {
 			g.w.Note("an entry of term %d is lost", p.term)
-			break // and so is what was built on it
+			break // all later entries are lost too
 		}
 		if err := g.commit(p.term, p.entry); err != nil {
 			g.w.Note("an entry of term %d is refused: %v", p.term, err)
@@ -181,29 +179,29 @@ func (g *group) inherit() {
 	g.pending = nil
 }
 
-// commit lets an entry stand.
-func (g *group) commit(term uint64, e journal.Entry) error {
+// commit applies an entry and publishes the new state.
+func (g *raftGroup) commit(term uint64, e journal.Entry) error {
 	head := g.log[len(g.log)-1]
 	next, err := head.Apply(term, e)
 	if err != nil {
 		return err
 	}
 	if own := (journal.Epoch{Incarnation: head.Incarnation(), Term: term}); e.Epoch != own || term < head.Epoch().Term {
-		g.w.Failf("an entry of epoch %v stands in term %d, after one of epoch %v", e.Epoch, term, head.Epoch())
+		g.w.Failf("an entry of epoch %v was committed in term %d, after one of epoch %v", e.Epoch, term, head.Epoch())
 	}
 	g.log = append(g.log, next)
-	g.truth.Publish(next)
+	g.committed.Publish(next)
 	return nil
 }
 
-// depose ends what a server takes for its term.
-func (s *server) depose() {
+// stepDown ends the leadership of s, even if it is stale.
+func (s *server) stepDown() {
 	if !s.leads {
 		return
 	}
 	g := s.group
 	g.w.Note("%s leads no more in term %d", s.host.Name, s.term)
-	s.leads, s.patience = false, g.w.between(0, raftElection)
+	s.leads, s.jitter = false, g.w.between(0, raftElection)
 	if g.leader == s {
 		g.leader = nil
 	}
@@ -212,7 +210,7 @@ func (s *server) depose() {
 
 func (s *server) announce() {
 	now := s.leadership()
-	for _, f := range slices.Clone(s.heard) {
+	for _, f := range slices.Clone(s.subscribers) {
 		f(now)
 	}
 }
@@ -224,22 +222,22 @@ func (s *server) leadership() journal.Leadership {
 	return journal.Leadership{Leader: true, Epoch: journal.Epoch{Incarnation: s.hub.Snapshot().Incarnation(), Term: s.term}}
 }
 
-// start opens a server on what it has on disk.
+// start opens the server at its last applied state.
 func (s *server) start() {
-	s.open, s.contact, s.follows, s.patience = true, s.group.w.now, nil, s.group.w.between(0, raftElection)
-	s.hub = journal.NewHub(s.group.log[s.shown])
+	s.open, s.contact, s.follows, s.jitter = true, s.group.w.now, nil, s.group.w.between(0, raftElection)
+	s.hub = journal.NewHub(s.group.log[s.applied])
 }
 
-// crash ends it; nobody is told.
+// crash stops the server without notifying its subscribers.
 func (s *server) crash() {
-	s.open, s.leads, s.heard = false, false, nil
+	s.open, s.leads, s.subscribers = false, false, nil
 	if s.group.leader == s {
 		s.group.leader = nil
 	}
 }
 
-// knows is who leads, as far as it knows.
-func (s *server) knows() *server {
+// knownLeader returns the server that s considers the leader, or nil.
+func (s *server) knownLeader() *server {
 	if s.leads {
 		return s
 	}
@@ -266,29 +264,29 @@ func (s *server) Propose(_ context.Context, e journal.Entry) error {
 		return err
 	}
 	if g.leader == s && s.diskFault == nil && s.writersHaveQuorum() && g.w.Rand().Float64() < regainShare && !g.stable {
-		s.depose()
+		s.stepDown()
 		g.elect(s)
 	}
 	lost := g.w.Rand().Float64() < loseShare && !g.stable
 	switch {
-	case g.leader != s, s.diskFault != nil: // it writes to itself alone
+	case g.leader != s, s.diskFault != nil: // the entry is not replicated
 	case !s.writersHaveQuorum(), lost && g.w.Rand().IntN(2) == 0:
 		g.pending = append(g.pending, pending{s.term, e})
 	default:
 		if err := g.commit(s.term, e); err != nil {
 			return err
 		}
-		for _, o := range s.friends() {
-			o.hold(len(g.log) - 1)
+		for _, o := range s.connected() {
+			o.store(len(g.log) - 1)
 		}
-		s.show(len(g.log) - 1)
+		s.apply(len(g.log) - 1)
 		if !lost {
 			return nil
 		}
 	}
 	g.w.Note("%s does not know what became of an entry", s.host.Name)
 	if lost {
-		s.depose()
+		s.stepDown()
 	}
 	return journal.ErrUnknownOutcome
 }
@@ -298,7 +296,7 @@ func (s *server) Hub() *journal.Hub { return s.hub }
 
 // Leadership implements [journal.Journal].
 func (s *server) Leadership(f func(journal.Leadership)) {
-	s.heard = append(s.heard, f)
+	s.subscribers = append(s.subscribers, f)
 	f(s.leadership())
 }
 
@@ -307,7 +305,7 @@ func (s *server) Barrier(ctx context.Context) error { return s.VerifyLeader(ctx)
 
 // VerifyLeader implements [journal.Journal].
 func (s *server) VerifyLeader(context.Context) error {
-	if !s.leads || s.group.leader != s || !s.majority() {
+	if !s.leads || s.group.leader != s || !s.hasQuorum() {
 		return journal.ErrNotLeader
 	}
 	return nil
@@ -315,7 +313,7 @@ func (s *server) VerifyLeader(context.Context) error {
 
 // ReadIndex implements [journal.Journal].
 func (s *server) ReadIndex(ctx context.Context) (uint64, error) {
-	l := s.knows()
+	l := s.knownLeader()
 	if l == nil || l != s && !(l.open && s.host.reaches(l.host) && l.host.reaches(s.host)) {
 		return 0, fmt.Errorf("%w: no leader is known", journal.ErrNotLeader)
 	}

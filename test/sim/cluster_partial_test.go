@@ -22,10 +22,10 @@ func TestPartialFailure(t *testing.T) {
 		if *oneSeed == 0 && w.Seed()%4 != 0 {
 			return
 		}
-		f := newFive(w)
-		f.patience.NotReady = 8 * time.Second
+		f := newFiveNodes(w)
+		f.timeouts.NotReady = 8 * time.Second
 		f.start()
-		w.Stall, f.user.once = 300*time.Millisecond, true
+		w.Stall, f.user.atMostOnce = 300*time.Millisecond, true
 		f.user.createController()
 		w.Run(5 * time.Second)
 		m, fault := pick(w, f.members), pick(w, partialFaults)
@@ -37,12 +37,12 @@ func TestPartialFailure(t *testing.T) {
 		}) {
 			w.Failf("%s is not fenced as %s", m.name, fault.reason)
 		}
-		if m.lease.runs() {
+		if m.lease.valid() {
 			w.Failf("%s is fenced but has a lease", m.name)
 		}
 		w.Run(w.between(0, 10*time.Second))
 		heal()
-		f.user.rest()
+		f.user.quiesce()
 		f.settle()
 	})
 }
@@ -56,7 +56,9 @@ var partialFaults = []struct {
 	{liveness.UnreachableFromLeader, (*member).dropInbound},
 }
 
-func (d *fiend) failPartially() { d.later(pick(d.w, partialFaults).inject(d.any())) }
+func (d *clusterInjector) failPartially() {
+	d.healLater(pick(d.w, partialFaults).inject(d.randomNode()))
+}
 
 // diskFault stops a node's replica and the changes to its containers.
 type diskFault struct {
@@ -107,7 +109,7 @@ func (m *member) health() heartbeat.Health {
 
 // writers returns the servers in contact with s that can store an entry or a vote.
 func (s *server) writers() []*server {
-	return slices.DeleteFunc(s.friends(), func(o *server) bool { return o.diskFault != nil })
+	return slices.DeleteFunc(s.connected(), func(o *server) bool { return o.diskFault != nil })
 }
 
 func (s *server) writersHaveQuorum() bool { return len(s.writers())*2 > len(s.group.servers) }

@@ -22,9 +22,9 @@ func TestSiteOutage(t *testing.T) {
 		if *oneSeed == 0 && w.Seed()%8 != 0 {
 			return
 		}
-		f := newFive(w)
+		f := newFiveNodes(w)
 		f.group.stable = true
-		w.Stall, w.Wire.Loss, f.user.once = 300*time.Millisecond, 0, w.Rand().IntN(3) > 0
+		w.Stall, w.Wire.Loss, f.user.atMostOnce = 300*time.Millisecond, 0, w.Rand().IntN(3) > 0
 		f.start()
 		site := []string{pick(w, f.members[:3]).name, "n4"}
 		f.announceSites(site)
@@ -35,11 +35,11 @@ func TestSiteOutage(t *testing.T) {
 
 		changeLeader := func() {
 			if l := f.group.leader; l != nil && w.Rand().IntN(2) == 0 {
-				l.depose()
+				l.stepDown()
 			}
 		}
 		hasLapsed := func() bool {
-			return slices.ContainsFunc(f.members, func(m *member) bool { return !m.lease.runs() })
+			return slices.ContainsFunc(f.members, func(m *member) bool { return !m.lease.valid() })
 		}
 		pods := f.hub().List("pods", "")
 		f.cutSite(site, true)
@@ -62,23 +62,23 @@ func TestSiteOutage(t *testing.T) {
 		hasEnded := func() bool {
 			return f.user.get(api.Key{Resource: "nodes", Name: "n4"}).GetAnnotations()[liveness.LeaseEnded] != ""
 		}
-		if !w.Until(4*time.Minute, hasEnded) || f.member("n4").lease.runs() {
-			w.Failf("the leader has ended the lease of n4: %t; it is valid on the node: %t", hasEnded(), f.member("n4").lease.runs())
+		if !w.Until(4*time.Minute, hasEnded) || f.member("n4").lease.valid() {
+			w.Failf("the leader has ended the lease of n4: %t; it is valid on the node: %t", hasEnded(), f.member("n4").lease.valid())
 		}
 		w.Run(20 * time.Second)
 		f.cutSite(site, false)
 		f.updateNode("n4", func(n *corev1.Node) { delete(n.Annotations, liveness.LeaseAnnotation) })
-		f.user.rest()
+		f.user.quiesce()
 		f.settle()
 	})
 }
 
-func (f *five) updateNode(name string, change func(*corev1.Node)) {
+func (f *fiveNodes) updateNode(name string, change func(*corev1.Node)) {
 	f.user.update(api.Key{Resource: "nodes", Name: name}, func(o api.Object) { change(o.(*corev1.Node)) }, func(*desired) {})
 }
 
 // announceSites writes what the nodes of two sites publish in a mesh.
-func (f *five) announceSites(site []string) {
+func (f *fiveNodes) announceSites(site []string) {
 	f.w.Run(5 * time.Second)
 	for _, m := range f.members {
 		a := mesh.Announcement{PublicKey: mesh.Key{1}, Port: 51820, MTU: 1420}
@@ -94,7 +94,7 @@ func (f *five) announceSites(site []string) {
 	}
 }
 
-func (f *five) cutSite(site []string, cut bool) {
+func (f *fiveNodes) cutSite(site []string, cut bool) {
 	for _, inside := range site {
 		for _, m := range f.members {
 			if !slices.Contains(site, m.name) {

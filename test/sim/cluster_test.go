@@ -25,20 +25,19 @@ import (
 	"github.com/troupe-sh/troupe/cluster/rights"
 )
 
-// TestCluster is five machines, three of them servers of the journal, each with
-// all the trees of a real agent. The network between them loses, doubles and
-// delays, and is cut, also one way; leaders change; agents crash at any step and
-// whole machines die; clocks differ. When the devil is done, everything has to be
-// as the user wants it.
+// TestCluster runs five nodes, three of them servers, each with all the trees of a real agent. The network drops,
+// duplicates and delays messages, and is partitioned, sometimes in one direction. Leaders change, agents crash at
+// any step, nodes lose power, and clocks are skewed. After the last fault, the cluster must converge to the
+// desired state.
 func TestCluster(t *testing.T) {
 	Run(t, func(w *World) {
-		f := newFive(w)
+		f := newFiveNodes(w)
 		f.start()
-		u, d := f.user, newFiend(f)
-		// In some worlds everything is about what runs once at most.
+		u, d := f.user, newClusterInjector(f)
+		// Some seeds focus on at-most-once pods and their leases.
 		d.slow = w.Rand().IntN(4) == 0
-		u.once = d.slow
-		w.Run(w.between(0, 4*time.Second)) // some begin before the cluster is ready
+		u.atMostOnce = d.slow
+		w.Run(w.between(0, 4*time.Second)) // some seeds start before the cluster is ready
 		for range 8 + w.Rand().IntN(12) {
 			if w.Rand().IntN(2) == 0 {
 				f.act(u)
@@ -51,64 +50,64 @@ func TestCluster(t *testing.T) {
 				w.Run(pause)
 			}
 		}
-		d.rest()
-		u.rest()
+		d.quiesce()
+		u.quiesce()
 		f.settle()
 	})
 }
 
-// five are the machines of a cluster.
-type five struct {
+// fiveNodes is a cluster of three server nodes and two worker nodes.
+type fiveNodes struct {
 	*cluster
-	group   *group
+	group   *raftGroup
 	members []*member
-	joined  bool // all machines have their Nodes
+	joined  bool // all Node objects exist
 }
 
-// member is a machine of a cluster.
+// member is one node of fiveNodes.
 type member struct {
 	*machine
-	five    *five
-	server  *server // of the journal; nil: it is none
-	replica replica // of one that is none
+	five    *fiveNodes
+	server  *server // nil on a worker node
+	replica replica // used only on a worker node
 
 	firewalled bool // inbound connections are dropped
 }
 
-func newFive(w *World) *five {
+func newFiveNodes(w *World) *fiveNodes {
 	w.Wire = Wire{Min: 100 * time.Microsecond, Max: 20 * time.Millisecond, Loss: 0.005, Double: 0.005}
-	w.Stall = 5 * time.Second // as long as raft waits for an answer
-	f := &five{cluster: newCluster(w)}
-	f.patience = liveness.Patience{Hold: 20 * time.Second}
+	w.Stall = 5 * time.Second // Raft's timeout for a response
+	f := &fiveNodes{cluster: newCluster(w)}
+	f.timeouts = liveness.Patience{Hold: 20 * time.Second}
 	var hosts []*Host
 	for i := range 5 {
 		m := &member{machine: newMachine(f.cluster, fmt.Sprintf("n%d", i+1), netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)})), five: f}
 		m.host.Clock = Clock{Ahead: w.between(-90*time.Second, 90*time.Second), Fast: w.Rand().Float64()*0.01 - 0.005}
 		m.host.Who = pki.Identity{Cluster: "five", Node: m.name, Machine: "machine-" + m.name, Server: i < 3}
-		m.slay = m.kill
+		m.killAgent = m.kill
 		m.replica.state = journal.NewState(api.Decode)
 		f.members = append(f.members, m)
 		if i < 3 {
 			hosts = append(hosts, m.host)
 		}
 	}
-	f.group = newGroup(w, hosts...)
+	f.group = newRaftGroup(w, hosts...)
 	for i, s := range f.group.servers {
 		f.members[i].server = s
 	}
-	f.hub = func() *journal.Hub { return f.group.truth }
-	f.api = f.front
+	f.hub = func() *journal.Hub { return f.group.committed }
+	f.api = f.pickServer
 	f.user = newUser(f.cluster)
 	f.user.images = []string{"app:1", "app:1", "app:1", "deaf:1", "slow:1"}
 	return f
 }
 
-func (f *five) member(name string) *member {
+func (f *fiveNodes) member(name string) *member {
 	return f.members[slices.IndexFunc(f.members, func(m *member) bool { return m.name == name })]
 }
 
-// front is a server whose agent takes commits.
-func (f *five) front() *machine {
+// pickServer returns a random server that accepts commits, or nil.
+func (f *fiveNodes) pickServer() *machine {
 	var up []*machine
 	for _, m := range f.members {
 		if m.server != nil && m.host.Up() && m.agent != nil && (f.joined || m.agent.Leads()) {
@@ -121,8 +120,8 @@ func (f *five) front() *machine {
 	return pick(f.w, up)
 }
 
-// start starts all agents, and waits until the machines have joined.
-func (f *five) start() {
+// start starts all agents and waits until the nodes have joined.
+func (f *fiveNodes) start() {
 	for _, m := range f.members {
 		m.start()
 	}
@@ -137,11 +136,11 @@ func (f *five) start() {
 	}
 	f.joined = f.w.Until(time.Minute, func() bool { return len(f.hub().List("nodes", "")) == len(f.members) })
 	if !f.joined {
-		f.w.Failf("the machines have not joined: %v", sorted(f.user.pending))
+		f.w.Failf("the nodes have not joined: %v", sorted(f.user.pending))
 	}
 }
 
-// join makes the machine's Node, as a server does for one that comes with a token.
+// join creates the Node object, as a server does for a node with a join token.
 func (m *member) join() {
 	n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: m.name, Annotations: map[string]string{pki.MachineAnnotation: "machine-" + m.name}}}
 	if m.server != nil {
@@ -158,18 +157,18 @@ func (m *member) start() {
 	m.boot()
 	if m.server != nil {
 		m.server.start()
-		m.assemble(m.server, m.own, m.leader)
+		m.assemble(m.server, m.localHub, m.leader)
 		m.lead(m.server.transfers())
 	} else {
 		m.replica.open()
-		m.assemble(nil, m.own, m.leader)
+		m.assemble(nil, m.localHub, m.leader)
 		m.pull()
 	}
 	err := m.agent.StartBetween(actors.BetweenDeps{
 		Gate:    func(node string) *actor.PID { return actor.NewPID(node, actors.GatePath) },
 		Servers: func() []string { return []string{"n1", "n2", "n3"} },
 		Reached: func(_ context.Context, seq uint64) error {
-			if m.own().Seq() < seq { // who waits asks again
+			if m.localHub().Seq() < seq { // the caller retries
 				return errors.New("the replica is behind")
 			}
 			return nil
@@ -179,47 +178,47 @@ func (m *member) start() {
 		m.w.Failf("%v", err)
 	}
 	m.startClient()
-	m.settleIn()
+	m.startNodeWhenSynced()
 }
 
-// settleIn starts the node tree once the replica shows what was committed before.
-func (m *member) settleIn() {
-	shows := m.replica.settled
+// startNodeWhenSynced starts the node tree once the local replica has caught up.
+func (m *member) startNodeWhenSynced() {
+	shows := m.replica.synced
 	if m.server != nil {
 		seq, err := m.server.ReadIndex(context.Background())
-		shows = err == nil && m.own().Seq() >= seq && seq > 0
+		shows = err == nil && m.localHub().Seq() >= seq && seq > 0
 	}
 	if !shows {
-		m.w.after(100*time.Millisecond, m.host.life, m.settleIn)
+		m.w.after(100*time.Millisecond, m.host.life, m.startNodeWhenSynced)
 		return
 	}
-	d := actors.MachineDeps{Feed: feed.FromHub(m.own(), m.name), Health: m.health}
+	d := actors.MachineDeps{Feed: feed.FromHub(m.localHub(), m.name), Health: m.health}
 	if m.server != nil {
 		d.Annotations = map[string]string{api.JournalAnnotation: "machine-" + m.name}
 	}
 	m.startNode(d)
 }
 
-// own is the machine's replica.
-func (m *member) own() *journal.Hub {
+// localHub returns the node's replica.
+func (m *member) localHub() *journal.Hub {
 	if m.server != nil {
 		return m.server.hub
 	}
 	return m.replica.hub
 }
 
-// leader is who leads, as far as the machine knows.
+// leader returns the name of the leader as this node knows it, or "".
 func (m *member) leader() string {
 	if m.server == nil {
 		return m.replica.leader
 	}
-	if l := m.server.knows(); l != nil {
+	if l := m.server.knownLeader(); l != nil {
 		return l.host.Name
 	}
 	return ""
 }
 
-// kill ends the agent as SIGKILL does.
+// kill simulates a SIGKILL of the agent.
 func (m *member) kill() {
 	m.host.Crash()
 	if m.server != nil {
@@ -228,35 +227,34 @@ func (m *member) kill() {
 	m.agent = nil
 }
 
-// lostTo tells the machine's link that its connection to another broke.
-func (m *member) lostTo(node string) {
+// reportDisconnect notifies the link actor that its connection to node broke.
+func (m *member) reportDisconnect(node string) {
 	if m.host.Up() {
 		m.host.Send(actors.LinkPath, link.Lost{Node: node})
 	}
 }
 
-// replica is what a machine that is no server sees of the journal. Which server
-// it follows, and when, is modelled; what it makes of a state is the journal's.
+// replica is a worker node's copy of the journal. The choice of server and the timing are modelled; the journal's
+// real code applies each state.
 type replica struct {
-	state   *journal.State // on its disk
-	settled bool
-	hub     *journal.Hub
-	from    *server
-	heard   time.Duration // when that server last knew a leader
-	leader  string
+	state       *journal.State // persisted on disk
+	synced      bool
+	hub         *journal.Hub
+	from        *server
+	lastContact time.Duration // when from last delivered a state while it knew a leader
+	leader      string
 }
 
-const feedSilence = 4 * time.Second
+const feedTimeout = 4 * time.Second
 
 func (r *replica) open() { r.hub, r.from, r.leader = journal.NewHub(r.state), nil, "" }
 
-// pull takes what the server that is followed has, and follows another when that
-// one is silent.
+// pull periodically copies the state from a server, and picks a server again after feedTimeout without contact.
 func (m *member) pull() {
 	m.w.after(m.w.delay(100*time.Millisecond, time.Second, 5*time.Second)+20*time.Millisecond, m.host.life, m.pull)
 	r := &m.replica
-	if r.from == nil || m.w.now-r.heard > feedSilence {
-		r.from, r.heard = pick(m.w, m.five.group.servers), m.w.now
+	if r.from == nil || m.w.now-r.lastContact > feedTimeout {
+		r.from, r.lastContact = pick(m.w, m.five.group.servers), m.w.now
 	}
 	s := r.from
 	if m.diskFault != nil || s.diskFault != nil && !s.leads {
@@ -265,11 +263,11 @@ func (m *member) pull() {
 	if !s.open || s.host.frozen() || !s.host.reaches(m.host) && !m.firewalled || !m.host.reaches(s.host) {
 		return
 	}
-	l, now := s.knows(), s.hub.Snapshot()
+	l, now := s.knownLeader(), s.hub.Snapshot()
 	if l == nil || before(now, r.state) {
 		return
 	}
-	r.leader, r.heard = l.host.Name, m.w.now
+	r.leader, r.lastContact = l.host.Name, m.w.now
 	if now.Seq() == r.state.Seq() && now.Epoch() == r.state.Epoch() {
 		return
 	}
@@ -277,16 +275,16 @@ func (m *member) pull() {
 	if err != nil {
 		m.w.Failf("%s follows %s: %w", m.name, s.host.Name, err)
 	}
-	r.state, r.settled = next, true
+	r.state, r.synced = next, true
 	r.hub.Publish(next)
 }
 
-// before tells whether a is an earlier state than b.
+// before reports whether a is an earlier state than b.
 func before(a, b *journal.State) bool {
 	return a.Seq() < b.Seq() || a.Seq() == b.Seq() && a.Epoch().Before(b.Epoch())
 }
 
-// visible is what a machine gets to see.
+// visible returns the objects in a node's feed.
 func visible(s *journal.State, node string) (all []journal.Placed) {
 	see := func(r *journal.Record) {
 		all = append(all, journal.Placed{Change: journal.Change{Key: r.Key, Value: r.Value, Index: r.Index}, Seq: r.Seq})
@@ -313,13 +311,13 @@ func visible(s *journal.State, node string) (all []journal.Placed) {
 	return all
 }
 
-// settle waits until all is as the user wants it, and stays so.
-func (f *five) settle() {
-	// Else three heartbeats in a row are lost by chance in one seed of many thousands,
-	// and the machine is not ready for a moment, as it should be.
+// settle waits until the cluster has converged, and checks that it stays so.
+func (f *fiveNodes) settle() {
+	// Disable message loss. Otherwise one seed in many thousands loses three heartbeats in a row, and the node
+	// correctly becomes NotReady for a moment.
 	defer func(loss float64) { f.w.Wire.Loss = loss }(f.w.Wire.Loss)
 	f.w.Wire.Loss = 0
-	f.w.Run(11 * time.Second) // whoever has lost an answer has asked again
+	f.w.Run(11 * time.Second) // requests whose responses were lost have been retried by then
 	unsettled := func() error {
 		f.deleteStrandedPods()
 		return f.unsettled()
@@ -334,7 +332,7 @@ func (f *five) settle() {
 	})
 }
 
-func (f *five) unsettled() error {
+func (f *fiveNodes) unsettled() error {
 	leaders := 0
 	for _, m := range f.members {
 		switch {
@@ -347,18 +345,18 @@ func (f *five) unsettled() error {
 		case m.agent.Leads():
 			leaders++
 		}
-		if err := errors.Join(m.namesUnsettled(), m.misrouted()); err != nil {
+		if err := errors.Join(m.checkDNS(), m.checkServiceRules()); err != nil {
 			return fmt.Errorf("%s: %w", m.name, err)
 		}
 	}
 	if leaders != 1 {
-		return fmt.Errorf("%d machines lead", leaders)
+		return fmt.Errorf("%d nodes are leaders, want 1", leaders)
 	}
-	return errors.Join(f.user.unsettled(), f.unfounded(), f.audit.unsettled())
+	return errors.Join(f.user.unsettled(), f.checkSystemNamespaces(), f.audit.unsettled())
 }
 
-// act lets the user do one thing.
-func (f *five) act(u *user) {
+// act performs one random user action.
+func (f *fiveNodes) act(u *user) {
 	switch f.w.Rand().IntN(16) {
 	case 0, 1, 2:
 		u.createController()
@@ -379,6 +377,6 @@ func (f *five) act(u *user) {
 	case 14:
 		u.rescale()
 	case 15:
-		u.note()
+		u.writeConfigMap()
 	}
 }

@@ -160,7 +160,7 @@ func (o observedProbes) Hook(ctx context.Context, t pod.Target, h *corev1.Lifecy
 }
 
 // allowStop tells the auditor that the agent has a reason to stop a container.
-func (r *replay) allowStop(id string) { r.probes.unwell[id] = true }
+func (r *replay) allowStop(id string) { r.probes.unhealthy[id] = true }
 
 type observedTable struct {
 	netproxy.Table

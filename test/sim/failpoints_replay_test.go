@@ -55,7 +55,9 @@ func (r *replay) run(w *World) {
 	r.user = newUser(r.cluster)
 	r.observeContainers()
 	// No script needs the default RBAC roles, whose creation would take half of each run.
-	r.host.discards = func(path string) bool { return path == "control/controllers/initial" && r.unfounded() == nil }
+	r.host.discards = func(path string) bool {
+		return path == "control/controllers/initial" && r.checkSystemNamespaces() == nil
+	}
 	r.start()
 	r.watch()
 	r.perform(action{func(*replay) {}, noObjects})
@@ -102,7 +104,7 @@ func (r *replay) await(want string, n int) string {
 		case got != previous || len(r.user.pending) > 0 || !r.host.Up():
 			err = fmt.Errorf("still changing: %s", got)
 		default:
-			err = errors.Join(r.unfounded(), r.audit.unsettled(), r.namesUnsettled(), r.misrouted())
+			err = errors.Join(r.checkSystemNamespaces(), r.audit.unsettled(), r.checkDNS(), r.checkServiceRules())
 		}
 		if err == nil {
 			return got
@@ -139,16 +141,16 @@ func (r *replay) summarize(o api.Object) string {
 	case *corev1.Pod:
 		return r.summarizePod(o)
 	case *appsv1.Deployment:
-		return fmt.Sprintf("deployment revision %s: %s", o.Annotations[revision], says(o))
+		return fmt.Sprintf("deployment revision %s: %s", o.Annotations[revision], traceSummary(o))
 	case *appsv1.ReplicaSet:
-		return fmt.Sprintf("replicaset revision %s: %s", o.Annotations[revision], says(o))
+		return fmt.Sprintf("replicaset revision %s: %s", o.Annotations[revision], traceSummary(o))
 	case *corev1.ReplicationController:
-		return fmt.Sprintf("rc %s, %d ready", says(o), o.Status.ReadyReplicas)
+		return fmt.Sprintf("rc %s, %d ready", traceSummary(o), o.Status.ReadyReplicas)
 	case *discoveryv1.EndpointSlice:
 		var backends []string
 		for _, e := range o.Endpoints {
 			app := "deleted"
-			if p := r.audit.wanted(e.TargetRef.UID); p != nil {
+			if p := r.audit.podByUID(e.TargetRef.UID); p != nil {
 				app = p.Labels["app"]
 			}
 			for _, port := range o.Ports {

@@ -23,7 +23,7 @@ func scripts() []script {
 func podLifeScript() script {
 	const image = "registry.example/app:1"
 	p, c := scriptPod("web", image, corev1.RestartPolicyAlways)
-	p.Spec.InitContainers = []corev1.Container{initial("init", "prep:1"), sidecar("side", "app:1")}
+	p.Spec.InitContainers = []corev1.Container{newContainer("init", "prep:1"), sidecar("side", "app:1")}
 	c.Lifecycle = &corev1.Lifecycle{PostStart: hook(postStartPath), PreStop: hook(preStopPath)}
 	c.StartupProbe, c.ReadinessProbe = httpProbe("/startup"), httpProbe("/ready")
 	push := func(r *replay) { r.runtime.Offer(image, fake.Offer{Behaviour: images["deaf:1"]}) }
@@ -137,8 +137,8 @@ func restartAllScript() script {
 		Action:    corev1.ContainerRestartRuleActionRestartAllContainers,
 		ExitCodes: &corev1.ContainerRestartRuleOnExitCodes{Operator: corev1.ContainerRestartRuleOnExitCodesOpIn, Values: []int32{exitCode}},
 	}}
-	p.Spec.Containers = append(p.Spec.Containers, initial("peer", "app:1"))
-	p.Spec.InitContainers = []corev1.Container{initial("init", "prep:1")}
+	p.Spec.Containers = append(p.Spec.Containers, newContainer("peer", "app:1"))
+	p.Spec.InitContainers = []corev1.Container{newContainer("init", "prep:1")}
 	exit := func(r *replay) {
 		r.allowStop(r.containerID(p, "peer", 0))
 		r.allowStop(r.containerID(p, "peer", 1))
@@ -156,10 +156,10 @@ func restartAllScript() script {
 
 func lostSandboxScript() script {
 	p, _ := scriptPod("web", "deaf:1", corev1.RestartPolicyAlways)
-	p.Spec.InitContainers = []corev1.Container{initial("init", "prep:1")}
+	p.Spec.InitContainers = []corev1.Container{newContainer("init", "prep:1")}
 	breakSandbox := func(r *replay) {
 		uid := r.user.get(api.KeyOf(p)).GetUID()
-		r.audit.broke(uid)
+		r.audit.sandboxBroken(uid)
 		r.runtime.BreakSandbox(string(uid))
 		r.runtime.Disconnect()
 		r.runtime.Reconnect() // makes the agent list the sandboxes
@@ -221,7 +221,7 @@ func serviceScript() script {
 func scriptPod(name, image string, policy corev1.RestartPolicy) (*corev1.Pod, *corev1.Container) {
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, Labels: map[string]string{"app": name}},
-		Spec:       corev1.PodSpec{RestartPolicy: policy, TerminationGracePeriodSeconds: new(int64(12)), Containers: []corev1.Container{initial("c", image)}},
+		Spec:       corev1.PodSpec{RestartPolicy: policy, TerminationGracePeriodSeconds: new(int64(12)), Containers: []corev1.Container{newContainer("c", image)}},
 	}
 	return p, &p.Spec.Containers[0]
 }

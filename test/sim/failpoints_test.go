@@ -38,7 +38,7 @@ func TestFailurePoints(t *testing.T) {
 			sample, failures := samplePoints(t, seed, len(points)), 0
 			for _, i := range sample {
 				disturbed := &replay{script: s, point: &points[i], undisturbed: undisturbed}
-				if _, err := once(seed, disturbed.run); err != nil {
+				if _, err := runSeed(seed, disturbed.run); err != nil {
 					if failures++; failures <= failuresMax || testing.Verbose() {
 						t.Errorf("%s: %v\n\n    go test ./test/sim -run '^%s$' -seed %d -point %d -trace", points[i], err, t.Name(), seed, i)
 					}
@@ -114,7 +114,7 @@ func (l *stepLog) failurePoints() (points []failurePoint) {
 
 // recordSteps fills r.steps from now on.
 func (r *replay) recordSteps() {
-	r.host.beforeMessage = func(b *box) {
+	r.host.beforeMessage = func(b *stepMailbox) {
 		if victim := b.actor.Self().Id; canFail(victim) {
 			r.steps.messages = append(r.steps.messages, failurePoint{step: r.w.steps + 1, victim: victim, what: fmt.Sprintf("%s handles %T", victim, payload(b.user[0]))})
 		}
@@ -124,7 +124,7 @@ func (r *replay) recordSteps() {
 	}
 	seq := r.audit.seq
 	r.w.Check(func() error {
-		if r.audit.busy(seq) {
+		if r.audit.changedSince(seq) {
 			r.lastChange = r.audit.last + " changes"
 		}
 		seq = r.audit.seq
@@ -155,7 +155,7 @@ const agentDowntime = time.Second
 // armFailure injects r.point's failure when the world reaches its step.
 func (r *replay) armFailure() {
 	p := r.point
-	r.host.beforeMessage = func(b *box) {
+	r.host.beforeMessage = func(b *stepMailbox) {
 		if p.before && r.w.steps+1 == p.step {
 			if got := b.actor.Self().Id; got != p.victim {
 				r.w.Failf("the replay diverged: the step belongs to %s", got)

@@ -20,23 +20,22 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// TestAThousandMachinesOnOneLeader lets that many send heartbeats, all of which
-// began at one moment, as after a power cut. The leader holds none for silent
-// and gives each its lease, and they soon come one after the other.
-func TestAThousandMachinesOnOneLeader(t *testing.T) {
-	if report := try(t.Name(), max(*oneSeed, 1), thousandMachines, false); report != "" {
+// TestLeaderHandlesHeartbeatsOfAThousandNodes starts all nodes simultaneously, as after a power failure. The
+// leader must mark none unreachable and renew every lease, and the heartbeats must soon spread out.
+func TestLeaderHandlesHeartbeatsOfAThousandNodes(t *testing.T) {
+	if report := try(t.Name(), max(*oneSeed, 1), thousandNodes, false); report != "" {
 		t.Error(report)
 	}
 }
 
-func thousandMachines(w *World) {
+func thousandNodes(w *World) {
 	const (
 		many   = 1000
 		lasts  = 2 * time.Minute
 		moment = 10 * time.Millisecond
-		beats  = int(lasts/time.Second) * 9 / 10 // of each, at least
+		beats  = int(lasts/time.Second) * 9 / 10 // the minimum per node
 	)
-	w.Wire.Loss, w.Stall = 0, 20*time.Millisecond // else one step in a thousand is long, and the leader has a thousand a second
+	w.Wire.Loss, w.Stall = 0, 20*time.Millisecond // one step in a thousand stalls, and the leader takes a thousand per second
 	leader, machines := w.Host("leader"), w.Host("machines")
 	verified := 0
 	start(w, leader, supervise.Leaf("registry", "", func() actor.Actor {
@@ -58,7 +57,7 @@ func thousandMachines(w *World) {
 	})))
 	w.Run(time.Second)
 
-	began, arrived := w.now, map[time.Duration]int{} // in each moment
+	began, arrived := w.now, map[time.Duration]int{} // heartbeats per interval of length moment
 	leases := make([]countedLease, many)
 	var all []supervise.Node
 	for i := range many {
@@ -76,7 +75,7 @@ func thousandMachines(w *World) {
 	w.Run(lasts)
 
 	for at, n := range arrived {
-		most := many / 10 // a second after they began they are a fifth of a second apart
+		most := many / 10 // after one second they are spread over 200 ms
 		if at*moment > time.Minute {
 			most = many / 30
 		}
@@ -90,7 +89,7 @@ func thousandMachines(w *World) {
 		}
 	}
 	if most := int(lasts / (25 * time.Millisecond)); verified > most {
-		w.Failf("the leader proved %d times that it leads, in %s", verified, lasts)
+		w.Failf("the leader verified its leadership %d times in %s", verified, lasts)
 	}
 }
 
@@ -103,7 +102,7 @@ func (l *countedLease) Extend(context.Context, time.Time, time.Duration) error {
 	return nil
 }
 
-// readyNodes is a state of so many machines that are ready.
+// readyNodes returns a state with n Ready nodes.
 func readyNodes(w *World, n int) *journal.State {
 	s := journal.NewState(api.Decode)
 	e := journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}}

@@ -19,21 +19,21 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Host is one simulated machine. Its agent can crash and boot again; what the
-// agent kept in files or in a runtime is for fakes to keep.
+// Host is a simulated machine whose agent can crash and restart. Fakes must hold the state that outlives the
+// agent, such as files and containers.
 type Host struct {
 	Name   string
-	System *actor.ActorSystem                 // of the agent that runs; a new one after Boot
+	System *actor.ActorSystem                 // of the running agent; Boot replaces it
 	Failed func(supervise.Status)             // nil, or called when an actor panics
-	Lost   func(event *actor.DeadLetterEvent) // nil, or called when a message reaches nobody
-	Log    *slog.Logger                       // of its trees; nil: none
-	Clock  Clock                              // of its agents, whatever the world's says
-	Who    pki.Identity                       // of its certificate, which others see
+	Lost   func(event *actor.DeadLetterEvent) // nil, or called for each dead letter
+	Log    *slog.Logger                       // for the supervision trees; may be nil
+	Clock  Clock                              // the skew relative to the world's clock
+	Who    pki.Identity                       // the identity that peers see in its certificate
 
 	world *World
 	life  *life
 
-	beforeMessage func(*box)             // nil, or called before an actor takes the next message from its mailbox
+	beforeMessage func(*stepMailbox)     // nil, or called before an actor takes the next message from its mailbox
 	discards      func(path string) bool // nil, or selects actors that receive no messages
 	afterCall     func()                 // nil, or called when a background call returns
 	urgent        bool                   // messages are posted to the front of their mailboxes
@@ -41,30 +41,30 @@ type Host struct {
 
 // Clock is how a host's clock differs from the world's.
 type Clock struct {
-	Ahead time.Duration // at the beginning
-	Fast  float64       // how much faster it goes: 0.01 is 36 s an hour
+	Ahead time.Duration // the initial offset
+	Fast  float64       // the drift: 0.01 gains 36 s per hour
 
 	// Steppable gives its readings a monotonic part, which [Host.StepClock] needs. Set it before the agent starts.
 	Steppable bool
 	stepped   time.Duration
 }
 
-// life lasts from a boot to the next crash.
+// life is one agent process, from its start to its crash.
 type life struct {
-	ended  bool
-	frozen time.Duration // until then nothing happens
-	held   uint32        // what waits for that
-	fuse   int           // steps until it crashes; 0: it does not
-	blow   func()        // what the crash is
+	ended    bool
+	frozen   time.Duration // the process is paused until then
+	deferred uint32        // counts the events that pauses have deferred
+	crashIn  int           // steps until the injected crash; 0: none is scheduled
+	crash    func()        // performs that crash
 }
 
-// burns counts a step that is about to happen, and crashes instead with the last.
-func (l *life) burns() bool {
-	if l.fuse == 0 {
+// crashIfDue counts down one step. At zero it crashes the process and returns true, and the step must not run.
+func (l *life) crashIfDue() bool {
+	if l.crashIn == 0 {
 		return false
 	}
-	if l.fuse--; l.fuse == 0 {
-		l.blow()
+	if l.crashIn--; l.crashIn == 0 {
+		l.crash()
 		return true
 	}
 	return false
@@ -72,7 +72,7 @@ func (l *life) burns() bool {
 
 func (l *life) over() bool { return l != nil && l.ended }
 
-// Host returns the machine of that name, booted when it is new.
+// Host returns the host with that name, creating and booting it if necessary.
 func (w *World) Host(name string) *Host {
 	if h := w.hosts[name]; h != nil {
 		return h
@@ -83,17 +83,16 @@ func (w *World) Host(name string) *Host {
 	return h
 }
 
-// Up tells whether the agent runs.
+// Up reports whether the agent is running.
 func (h *Host) Up() bool { return !h.life.over() }
 
-// Crash ends the agent as SIGKILL does: nobody hears of it, and nothing that
-// was in flight is ever finished.
+// Crash simulates a SIGKILL of the agent: no peer is notified, and work in flight never finishes.
 func (h *Host) Crash() {
 	h.world.Note("%s crashes", h.Name)
 	h.life.ended = true
 }
 
-// Freeze stops the agent for a while as SIGSTOP does.
+// Freeze pauses the agent for d, like SIGSTOP.
 func (h *Host) Freeze(d time.Duration) {
 	h.world.Note("%s freezes for %s", h.Name, d)
 	h.life.frozen = h.world.now + d
@@ -101,24 +100,24 @@ func (h *Host) Freeze(d time.Duration) {
 
 func (h *Host) frozen() bool { return h.life.frozen > h.world.now }
 
-// reaches tells whether messages get from here to o.
+// reaches reports whether messages from h can reach o.
 func (h *Host) reaches(o *Host) bool { return h == o || h.world.Joined(h.Name, o.Name) }
 
-// Fuse lets the agent end by crash instead of its step number n from now on,
-// whatever that is: a message, the deed of some work, or its result.
-func (h *Host) Fuse(n int, crash func()) { h.life.fuse, h.life.blow = n, crash }
+// Fuse calls crash in place of the agent's nth step from now. A step can be a message, a background call or the
+// delivery of its result.
+func (h *Host) Fuse(n int, crash func()) { h.life.crashIn, h.life.crash = n, crash }
 
-// Now is the time of day by the host's own clock.
+// Now returns the time on the host's clock.
 func (h *Host) Now() time.Time {
 	return h.Clock.read(h.world.Now().Add(h.Clock.Ahead + time.Duration(float64(h.world.now)*h.Clock.Fast)))
 }
 
-// wait is how long the world waits while the host's clock goes on by d.
-func (h *Host) wait(d time.Duration) time.Duration {
+// worldDuration converts a duration on the host's clock to the world's clock.
+func (h *Host) worldDuration(d time.Duration) time.Duration {
 	return time.Duration(float64(d) / (1 + h.Clock.Fast))
 }
 
-// Boot starts an agent without actors; an agent that runs crashes first.
+// Boot starts an agent without actors. It crashes a running agent first.
 func (h *Host) Boot() {
 	if h.life != nil && !h.life.ended {
 		h.Crash()
@@ -128,7 +127,7 @@ func (h *Host) Boot() {
 	h.System = newSystem(h)
 }
 
-// Start starts a tree on the host. Its Stop would wait for ever: use BeginStop.
+// Start starts a supervision tree on the host. Stop it with BeginStop, because Stop would block forever.
 func (h *Host) Start(tree supervise.Node, fell func(error)) (*supervise.Running, error) {
 	o := h.Trees()
 	o.Log = h.Log
@@ -141,11 +140,11 @@ func (h *Host) Start(tree supervise.Node, fell func(error)) (*supervise.Running,
 	return supervise.Start(h.System, tree, o)
 }
 
-// Trees is how trees run on the host.
+// Trees returns the options that run a supervision tree on the host.
 func (h *Host) Trees() supervise.Options {
 	return supervise.Options{
 		Now:     h.Now,
-		After:   func(d time.Duration, f func()) { h.world.after(h.wait(d), h.life, f) },
+		After:   func(d time.Duration, f func()) { h.world.after(h.worldDuration(d), h.life, f) },
 		Mailbox: h.mailbox,
 		Failed: func(s supervise.Status) {
 			h.world.Note("%s: %s failed at %s: %s", h.Name, s.Path, s.LastMessage, s.LastFailure)
@@ -161,10 +160,10 @@ func (h *Host) Send(path string, message any) {
 	h.System.Root.Send(h.System.NewLocalPID(path), message)
 }
 
-// Kernel gives the actors of the agent that runs time, work and chance.
+// Kernel provides the running agent's actors with virtual time, background calls and seeded UIDs.
 func (h *Host) Kernel() mailbox.Kernel { return mailbox.On(driver{h, h.world, h.life}) }
 
-// driver lets work end with the agent that started it.
+// driver ties timers and background calls to the agent process that started them.
 type driver struct {
 	host  *Host
 	world *World
@@ -174,11 +173,11 @@ type driver struct {
 func (d driver) Now() time.Time { return d.host.Now() }
 
 func (d driver) AfterFunc(after time.Duration, f func()) func() {
-	return d.world.after(d.host.wait(after), d.life, f)
+	return d.world.after(d.host.worldDuration(after), d.life, f)
 }
 
-// Go runs f as one step and gives its result a while later. Between the two the
-// agent may crash, and what f did is done all the same.
+// Go runs f in one step and delivers its result in a later one. If the agent crashes in between, the effects of f
+// remain.
 func (d driver) Go(f, then func()) {
 	w := d.world
 	w.after(w.delay(100*time.Microsecond, 5*time.Millisecond, time.Second), d.life, func() {
@@ -193,7 +192,7 @@ func (d driver) Go(f, then func()) {
 
 func (d driver) NewUID() types.UID { return d.world.NewUID() }
 
-// template lends its configuration to all systems; making one costs 5 ms.
+// template is copied for every actor system, because creating one takes 5 ms.
 var template = sync.OnceValue(func() *actor.ActorSystem { return supervise.NewSystem(nil) })
 
 // newSystem is actor.NewActorSystem with a small process table, a name instead
@@ -227,7 +226,7 @@ func newSystem(h *Host) *actor.ActorSystem {
 	return &s
 }
 
-// deadLetter answers for those who are gone, as the library does.
+// deadLetter responds on behalf of a missing actor, as protoactor does.
 func (h *Host) deadLetter(s *actor.ActorSystem, d *actor.DeadLetterEvent) {
 	h.world.Note("%s: nobody at %s for %T", h.Name, d.PID.GetId(), d.Message)
 	if d.Sender != nil {
@@ -246,7 +245,7 @@ func (h *Host) deadLetter(s *actor.ActorSystem, d *actor.DeadLetterEvent) {
 	}
 }
 
-// wire is the way to an actor of another host: in time, and at most once.
+// wire delivers messages to an actor on another host, subject to partitions and the faults in [Wire].
 type wire struct {
 	from *Host
 	to   *actor.PID
@@ -259,21 +258,21 @@ func (p *wire) deliver(message any, send func(to *Host, pid *actor.PID)) {
 		return
 	}
 	to := w.hosts[address]
-	for range 1 + w.twice() {
+	for range 1 + w.duplicates() {
 		w.after(w.between(w.Wire.Min, w.Wire.Max), to.life, func() { send(to, actor.NewPID(address, p.to.Id)) })
 	}
 }
 
-// twice is 1 for a message that comes twice.
-func (w *World) twice() int {
+// duplicates returns how many extra copies of a message to deliver: 0 or 1.
+func (w *World) duplicates() int {
 	if w.Wire.Double > 0 && w.rand.Float64() < w.Wire.Double {
 		return 1
 	}
 	return 0
 }
 
-// bare is pid without the process that it has found on the host it comes from.
-func bare(pid *actor.PID) *actor.PID {
+// copyPID returns pid without the process that it has cached on the sending host.
+func copyPID(pid *actor.PID) *actor.PID {
 	if pid == nil {
 		return nil
 	}
@@ -283,13 +282,13 @@ func bare(pid *actor.PID) *actor.PID {
 // SendUserMessage implements [actor.Process].
 func (p *wire) SendUserMessage(_ *actor.PID, message any) {
 	_, m, sender := actor.UnwrapEnvelope(message)
-	if e, ok := m.(*messages.Envelope); ok { // it bears who its sender is, by the certificate
+	if e, ok := m.(*messages.Envelope); ok { // add the identity from the sender's certificate
 		e = proto.Clone(e).(*messages.Envelope)
 		envelope.Sign(e, p.from.Who)
 		m = e
 	}
 	p.deliver(m, func(to *Host, pid *actor.PID) {
-		to.System.Root.Send(pid, &actor.MessageEnvelope{Message: m, Sender: bare(sender)})
+		to.System.Root.Send(pid, &actor.MessageEnvelope{Message: m, Sender: copyPID(sender)})
 	})
 }
 
@@ -297,11 +296,11 @@ func (p *wire) SendUserMessage(_ *actor.PID, message any) {
 func (p *wire) SendSystemMessage(_ *actor.PID, message any) {
 	switch m := message.(type) {
 	case *actor.Watch:
-		message = &actor.Watch{Watcher: bare(m.Watcher)}
+		message = &actor.Watch{Watcher: copyPID(m.Watcher)}
 	case *actor.Unwatch:
-		message = &actor.Unwatch{Watcher: bare(m.Watcher)}
+		message = &actor.Unwatch{Watcher: copyPID(m.Watcher)}
 	case *actor.Terminated:
-		message = &actor.Terminated{Who: bare(m.Who), Why: m.Why}
+		message = &actor.Terminated{Who: copyPID(m.Who), Why: m.Why}
 	}
 	p.deliver(message, func(to *Host, pid *actor.PID) {
 		process, _ := to.System.ProcessRegistry.Get(pid)

@@ -23,20 +23,20 @@ func TestOutagesSpareImmovablePods(t *testing.T) {
 		if *oneSeed == 0 && w.Seed()%4 != 0 {
 			return
 		}
-		f := newFive(w)
+		f := newFiveNodes(w)
 		f.start()
-		f.reach(f.unsettled)
+		f.converge(f.unsettled)
 		f.createImmovablePods()
-		f.reach(f.unsettled)
+		f.converge(f.unsettled)
 		before := f.runningContainers()
-		d := newFiend(f)
+		d := newClusterInjector(f)
 		d.down++ // no node loses power
 		for range 3 + w.Rand().IntN(4) {
 			d.slow = w.Rand().IntN(2) == 0
 			d.act()
 			w.Run(w.between(time.Second, 15*time.Second))
 		}
-		d.rest()
+		d.quiesce()
 		f.settle()
 		if after := f.runningContainers(); !maps.Equal(before, after) {
 			w.Failf("containers before the outages: %v, and after them: %v", before, after)
@@ -44,7 +44,7 @@ func TestOutagesSpareImmovablePods(t *testing.T) {
 	})
 }
 
-func (f *five) createImmovablePods() {
+func (f *fiveNodes) createImmovablePods() {
 	spec := func() corev1.PodSpec {
 		return corev1.PodSpec{Containers: []corev1.Container{{Name: "c", Image: "app:1"}}}
 	}
@@ -70,7 +70,7 @@ func (f *five) createImmovablePods() {
 }
 
 // runningContainers maps the IDs of the running containers to their pods' names.
-func (f *five) runningContainers() map[string]string {
+func (f *fiveNodes) runningContainers() map[string]string {
 	running := map[string]string{}
 	for _, c := range f.audit.containers() {
 		if c.State == container.Running {
@@ -82,7 +82,7 @@ func (f *five) runningContainers() map[string]string {
 
 // deleteStrandedPods force deletes the bare pods and those of Recreate Deployments on nodes that
 // never return, as an administrator must. All other pods have to leave such a node without help.
-func (f *five) deleteStrandedPods() {
+func (f *fiveNodes) deleteStrandedPods() {
 	for _, m := range slices.DeleteFunc(slices.Clone(f.members), func(m *member) bool { return !m.lost }) {
 		for _, record := range f.hub().Index(api.OnNode(m.name), "pods") {
 			p := f.audit.object(record).(*corev1.Pod)

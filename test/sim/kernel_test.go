@@ -74,17 +74,17 @@ func (e *echo) Receive(ctx actor.Context) {
 	}
 }
 
-var often = supervise.Budget{Restarts: 100, Within: time.Second}
+var generousBudget = supervise.Budget{Restarts: 100, Within: time.Second}
 
 func start(w *World, h *Host, leaves ...supervise.Node) *supervise.Running {
-	r, err := h.Start(supervise.Group("node", supervise.OneForOne, often, leaves...), func(err error) { w.Failf("fell: %v", err) })
+	r, err := h.Start(supervise.Group("node", supervise.OneForOne, generousBudget, leaves...), func(err error) { w.Failf("the tree exceeded its restart limit: %v", err) })
 	if err != nil {
 		w.Failf("%v", err)
 	}
 	return r
 }
 
-// threeHosts is a scenario with everything that the kernel has.
+// threeHosts is a scenario that uses every feature of the simulator.
 func threeHosts(w *World) {
 	a, b, c := w.Host("a"), w.Host("b"), w.Host("c")
 	echoes := func() *supervise.Running {
@@ -109,7 +109,7 @@ func threeHosts(w *World) {
 		w.Failf("the echo never panicked")
 	}
 	w.Cut("a", "b", true)
-	w.Run(20 * time.Second) // what was under way arrives
+	w.Run(20 * time.Second) // deliver the messages in flight
 	expectMore("cut off", b, 5*time.Second, false)
 	expectMore("beside the cut", c, 5*time.Second, true)
 	w.Cut("a", "b", false)
@@ -149,7 +149,7 @@ func TestKernel(t *testing.T) { Run(t, threeHosts) }
 func BenchmarkStep(b *testing.B) {
 	steps := 0
 	for seed := uint64(1); steps < b.N; seed++ {
-		w, err := once(seed, threeHosts)
+		w, err := runSeed(seed, threeHosts)
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -157,10 +157,10 @@ func BenchmarkStep(b *testing.B) {
 	}
 }
 
-func TestOneSeedIsOneTrace(t *testing.T) {
+func TestSameSeedGivesSameTrace(t *testing.T) {
 	seen := map[uint64]bool{}
 	for seed := range uint64(20) {
-		first, err := once(seed, threeHosts)
+		first, err := runSeed(seed, threeHosts)
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
@@ -168,7 +168,7 @@ func TestOneSeedIsOneTrace(t *testing.T) {
 			t.Fatalf("seed %d: only %d steps", seed, first.Steps())
 		}
 		for range 3 {
-			if again, _ := once(seed, threeHosts); again.Digest() != first.Digest() || again.Steps() != first.Steps() {
+			if again, _ := runSeed(seed, threeHosts); again.Digest() != first.Digest() || again.Steps() != first.Steps() {
 				t.Fatalf("seed %d: two runs differ", seed)
 			}
 		}
@@ -184,7 +184,7 @@ func TestDeathwatchOnAndBetweenHosts(t *testing.T) {
 		w.Wire.Loss = 0
 		a, b := w.Host("a"), w.Host("b")
 		ended := map[string]*int{"a": new(int), "b": new(int)}
-		running := start(w, a, supervise.Family("pods", "", often, func() actor.Actor {
+		running := start(w, a, supervise.Family("pods", "", generousBudget, func() actor.Actor {
 			return actor.ReceiveFunc(func(ctx actor.Context) {
 				switch ctx.Message().(type) {
 				case *actor.Started:
@@ -197,12 +197,12 @@ func TestDeathwatchOnAndBetweenHosts(t *testing.T) {
 				}
 			})
 		}))
-		w.Run(10 * time.Second) // who watches what does not exist yet sees its end
+		w.Run(10 * time.Second) // watching an actor before it exists would yield Terminated
 		for _, h := range []*Host{a, b} {
 			watcher := func() actor.Actor {
 				return &caller{work: h.Kernel().New(), peer: actor.NewPID("a", "node/pods/x"), got: new(int), ended: ended[h.Name]}
 			}
-			if _, err := h.Start(supervise.Group("watch", supervise.OneForOne, often, supervise.Leaf("watcher", "", watcher)), nil); err != nil {
+			if _, err := h.Start(supervise.Group("watch", supervise.OneForOne, generousBudget, supervise.Leaf("watcher", "", watcher)), nil); err != nil {
 				w.Failf("%v", err)
 			}
 		}
@@ -212,16 +212,16 @@ func TestDeathwatchOnAndBetweenHosts(t *testing.T) {
 		}
 		w.Run(10 * time.Second)
 		if *ended["a"]+*ended["b"] != 0 || restarts(running, "node/pods/x") != 1 {
-			w.Failf("a restart was taken for an end")
+			w.Failf("want one restart and no Terminated message")
 		}
 		a.Send("node/pods", bang{})
 		if !w.Until(10*time.Second, func() bool { return *ended["a"] == 1 && *ended["b"] == 1 }) {
-			w.Failf("ends seen: %d and %d, want 1 and 1", *ended["a"], *ended["b"])
+			w.Failf("Terminated messages: %d and %d, want 1 and 1", *ended["a"], *ended["b"])
 		}
 	})
 }
 
-func TestLossAndDelayAreThoseOfTheWire(t *testing.T) {
+func TestWireDropsAndDelaysMessages(t *testing.T) {
 	w := New(1)
 	w.Wire = Wire{Min: time.Second, Max: 2 * time.Second, Loss: 0.25}
 	a, b := w.Host("a"), w.Host("b")
@@ -247,7 +247,7 @@ func TestLossAndDelayAreThoseOfTheWire(t *testing.T) {
 	}
 }
 
-func TestNothingOfACrashedAgentGoesOn(t *testing.T) {
+func TestCrashStopsActorsAndBackgroundWork(t *testing.T) {
 	Run(t, func(w *World) {
 		h := w.Host("a")
 		crashed := false
@@ -257,12 +257,12 @@ func TestNothingOfACrashedAgentGoesOn(t *testing.T) {
 				switch ctx.Message().(type) {
 				case *actor.Started, tick:
 					if crashed {
-						w.Failf("an actor lives on")
+						w.Failf("an actor received a message after the crash")
 					}
 					work.After(ctx, time.Millisecond, tick{})
 					work.Go(ctx, func(context.Context) any {
 						if crashed {
-							w.Failf("work goes on")
+							w.Failf("background work ran after the crash")
 						}
 						return nil
 					})
@@ -313,7 +313,7 @@ func TestDeadLettersAreAnswered(t *testing.T) {
 	}
 }
 
-func TestWorldIsRandomButItsTimeIsNot(t *testing.T) {
+func TestEventsRunInTimeOrderWithRandomTies(t *testing.T) {
 	w := New(3)
 	var order []int
 	for i := range 50 {
@@ -324,7 +324,7 @@ func TestWorldIsRandomButItsTimeIsNot(t *testing.T) {
 	}
 	w.Run(time.Millisecond)
 	if slices.IsSorted(order) || len(order) != 50 {
-		t.Errorf("what happens at one instant comes in the order %v", order)
+		t.Errorf("simultaneous events ran in the order %v, want 50 in random order", order)
 	}
 	var last time.Time
 	for range 1000 {
@@ -385,7 +385,7 @@ func TestFailuresAreReported(t *testing.T) {
 	}
 }
 
-func TestTraceKeepsItsEnd(t *testing.T) {
+func TestTraceKeepsRecentLines(t *testing.T) {
 	w := New(1)
 	for i := range 10_000 {
 		w.Note("%d", i)

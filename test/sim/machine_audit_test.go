@@ -23,73 +23,72 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// madeBy is the annotation that counts what a command made.
-const madeBy = "sim/made-by"
+// createdBy is the annotation with the ID of the command that created an object.
+const createdBy = "sim/made-by"
 
-// auditor sees every change of the journal and everything that the runtime
-// does, and says when something is not as it must always be.
+// auditor observes every journal change and runtime operation, and checks the invariants.
 type auditor struct {
 	c *cluster
 
-	hub      *journal.Hub
-	cursor   *journal.Cursor
-	seq      uint64
-	objects  map[api.Key]*journal.Record
-	pods     map[types.UID]api.Key // of those that are there
-	history  map[uint64]api.Key    // what each change was of
-	made     map[string]int        // objects, by the command that made them
-	refusals map[string]bool
-	asked    map[types.UID][]asked       // replicas of controllers, as they changed
-	forced   map[types.UID]bool          // pods that were deleted without grace
-	silent   map[string]time.Duration    // machines that were given up, when that was last so
-	written  map[types.UID]bool          // off, with their machines: these say no more of them
-	failed   map[types.UID]time.Duration // when a deployment had fewer pods that serve, the last time
+	hub           *journal.Hub
+	cursor        *journal.Cursor
+	seq           uint64
+	objects       map[api.Key]*journal.Record
+	pods          map[types.UID]api.Key // the existing pods
+	history       map[uint64]api.Key    // the changed object, by sequence
+	created       map[string]int        // the number of objects created, by command ID
+	refusals      map[string]bool
+	podLimits     map[types.UID][]podLimit    // each controller's history of pod limits
+	forced        map[types.UID]bool          // force-deleted pods
+	unreachableAt map[string]time.Duration    // when each node was last seen tainted as unreachable
+	nodeLost      map[types.UID]bool          // pods marked NodeLost, whose nodes no longer update their status
+	failed        map[types.UID]time.Duration // when a Deployment last lost available pods without scaling
 
-	dirty   bool // the runtime did something
-	starts  int
-	broken  map[types.UID]time.Time // sandboxes, by the devil
-	foreign map[string]bool         // what he made
-	bereft  map[types.UID]bool      // pods of which he removed a container
-	boxed   map[types.UID]time.Time // when their sandboxes were made, the last time
-	sides   map[string]bool         // sidecars that have run there
-	wrong   error
-	last    string // change that was seen
+	dirty         bool // a runtime has changed since the last check
+	starts        int
+	broken        map[types.UID]time.Time // when a fault broke each pod's sandbox
+	strays        map[string]bool         // IDs of injected stray containers and sandboxes
+	lostContainer map[types.UID]bool      // pods from which a fault removed a container
+	sandboxAt     map[types.UID]time.Time // when each pod's sandbox was last created
+	sidecars      map[string]bool         // sidecars that have run in the current sandbox
+	violation     error
+	last          string // the key of the last changed object
 }
 
-// asked is what a controller was asked for, until it was asked for something else.
-type asked struct {
-	until    time.Duration // 0: still
+// podLimit is the number of pods that a controller was allowed during some period.
+type podLimit struct {
+	until    time.Duration // 0: still current
 	replicas int32
 }
 
 func newAuditor(c *cluster) *auditor {
 	a := &auditor{
 		c: c, objects: map[api.Key]*journal.Record{}, pods: map[types.UID]api.Key{}, history: map[uint64]api.Key{},
-		made: map[string]int{}, refusals: map[string]bool{}, asked: map[types.UID][]asked{}, forced: map[types.UID]bool{}, silent: map[string]time.Duration{}, written: map[types.UID]bool{}, failed: map[types.UID]time.Duration{},
-		broken: map[types.UID]time.Time{}, foreign: map[string]bool{},
-		bereft: map[types.UID]bool{}, boxed: map[types.UID]time.Time{}, sides: map[string]bool{},
+		created: map[string]int{}, refusals: map[string]bool{}, podLimits: map[types.UID][]podLimit{}, forced: map[types.UID]bool{}, unreachableAt: map[string]time.Duration{}, nodeLost: map[types.UID]bool{}, failed: map[types.UID]time.Duration{},
+		broken: map[types.UID]time.Time{}, strays: map[string]bool{},
+		lostContainer: map[types.UID]bool{}, sandboxAt: map[types.UID]time.Time{}, sidecars: map[string]bool{},
 	}
 	return a
 }
 
-// step looks at what has happened since the last one.
+// step checks the changes since its last call.
 func (a *auditor) step() error {
-	if a.wrong != nil {
-		return a.wrong
+	if a.violation != nil {
+		return a.violation
 	}
 	if err := a.read(); err != nil {
 		return err
 	}
 	if a.dirty {
 		a.dirty = false
-		return a.look()
+		return a.checkRuntimes()
 	}
 	return nil
 }
 
 func (a *auditor) fail(format string, args ...any) {
-	if a.wrong == nil {
-		a.wrong = fmt.Errorf(format, args...)
+	if a.violation == nil {
+		a.violation = fmt.Errorf(format, args...)
 	}
 }
 
@@ -109,15 +108,15 @@ func (a *auditor) version(o api.Object) uint64 {
 	return v
 }
 
-// killed is called when the agent's memory is gone.
+// killed catches up with the journal when the agent is killed.
 func (a *auditor) killed() {
 	if err := a.read(); err != nil {
 		a.fail("%w", err)
 	}
 }
 
-// read reads the journal as a watcher that goes on wherever it was, in
-// whatever the agent's restart left.
+// read consumes new journal changes like a watch client, and resumes from its last sequence after an agent
+// restart.
 func (a *auditor) read() error {
 	hub := a.c.hub()
 	if hub == a.hub && hub.Seq() == a.seq {
@@ -136,7 +135,7 @@ func (a *auditor) read() error {
 			return err
 		}
 		for _, c := range changes {
-			if err := a.take(c); err != nil {
+			if err := a.checkChange(c); err != nil {
 				return fmt.Errorf("change %d: %w", c.Seq, err)
 			}
 		}
@@ -150,8 +149,8 @@ func (a *auditor) read() error {
 	}
 }
 
-// take checks one change against what was there before.
-func (a *auditor) take(c journal.Changed) error {
+// checkChange checks one change against the previous state.
+func (a *auditor) checkChange(c journal.Changed) error {
 	r := c.New
 	if r == nil {
 		r = c.Old
@@ -179,7 +178,7 @@ func (a *auditor) take(c journal.Changed) error {
 	} else {
 		a.objects[key] = c.New
 		after = a.object(c.New)
-		a.c.w.Note("%d: %s %s", c.Seq, key, says(after))
+		a.c.w.Note("%d: %s %s", c.Seq, key, traceSummary(after))
 	}
 	if key.Resource != "events" && key.Resource != "nodes" {
 		a.last = key.String()
@@ -188,9 +187,9 @@ func (a *auditor) take(c journal.Changed) error {
 		return fmt.Errorf("%s changed its UID", key)
 	}
 	if before == nil {
-		id := after.GetAnnotations()[madeBy]
+		id := after.GetAnnotations()[createdBy]
 		if id != "" && metav1.GetControllerOf(after) == nil {
-			if a.made[id]++; a.made[id] > 1 {
+			if a.created[id]++; a.created[id] > 1 {
 				return fmt.Errorf("%s: command %s made it twice", key, id)
 			}
 			if a.refusals[id] {
@@ -200,23 +199,23 @@ func (a *auditor) take(c journal.Changed) error {
 	}
 	switch key.Resource {
 	case "nodes":
-		a.away(before, after)
+		a.recordUnreachable(before, after)
 	case "pods":
-		a.away(a.node(before), a.node(after))
-		return a.pod(key, before, after)
+		a.recordUnreachable(a.node(before), a.node(after))
+		return a.checkPod(key, before, after)
 	case "services":
-		return a.alone(after)
+		return a.checkServiceAllocation(after)
 	case "replicationcontrollers", deployments:
-		a.controller(before, after)
+		a.recordPodLimit(before, after)
 	case replicaSets:
-		a.controller(before, after)
-		return a.rolled(key, c.Old, c.New)
+		a.recordPodLimit(before, after)
+		return a.checkRolloutLimits(key, c.Old, c.New)
 	}
 	return nil
 }
 
-// alone finds out whether a service has an address or a port that another has.
-func (a *auditor) alone(o api.Object) error {
+// checkServiceAllocation checks that a Service's cluster IP and node ports are allocated and unique.
+func (a *auditor) checkServiceAllocation(o api.Object) error {
 	if o == nil {
 		return nil
 	}
@@ -227,14 +226,14 @@ func (a *auditor) alone(o api.Object) error {
 	}
 	for _, term := range terms {
 		if all := a.hub.Index(term, "services"); len(all) > 1 {
-			return fmt.Errorf("%s is of %s and of %s", term, all[0].Key, all[1].Key)
+			return fmt.Errorf("%s is allocated to both %s and %s", term, all[0].Key, all[1].Key)
 		}
 	}
 	return nil
 }
 
-// says is what a trace shows of an object.
-func says(o api.Object) string {
+// traceSummary describes an object for the trace.
+func traceSummary(o api.Object) string {
 	switch o := o.(type) {
 	case *corev1.Pod:
 		s := fmt.Sprintf("%s on %q %s", o.UID, o.Spec.NodeName, o.Status.Phase)
@@ -264,29 +263,29 @@ func says(o api.Object) string {
 	return ""
 }
 
-// pod checks a change of a pod.
-func (a *auditor) pod(key api.Key, old, now api.Object) error {
+// checkPod checks a change of a pod.
+func (a *auditor) checkPod(key api.Key, old, now api.Object) error {
 	before, _ := old.(*corev1.Pod)
 	after, _ := now.(*corev1.Pod)
 	if after == nil {
 		delete(a.pods, before.UID)
-		if a.c.of(before) != nil && !a.forced[before.UID] && a.runs(before.UID) && !a.givenUp(before) {
+		if a.c.nodeOf(before) != nil && !a.forced[before.UID] && a.runs(before.UID) && !a.mayRunOnLostNode(before) {
 			return fmt.Errorf("%s is gone while it runs", key)
 		}
 		return nil
 	}
 	a.pods[after.UID] = key
-	if terminal(after) && a.runs(after.UID) && !a.givenUp(after) {
+	if terminal(after) && a.runs(after.UID) && !a.mayRunOnLostNode(after) {
 		return fmt.Errorf("%s is %s while it runs", key, after.Status.Phase)
 	}
 	if after.Status.Reason == api.ReasonNodeLost {
-		a.written[after.UID] = true
+		a.nodeLost[after.UID] = true
 	}
-	if err := a.answered(after); err != nil {
+	if err := a.checkProbesPassed(after); err != nil {
 		return fmt.Errorf("%s: %w", key, err)
 	}
 	if before == nil {
-		return a.bounded(after)
+		return a.checkPodLimit(after)
 	}
 	switch {
 	case before.Spec.NodeName != "" && before.Spec.NodeName != after.Spec.NodeName:
@@ -305,34 +304,33 @@ func (a *auditor) pod(key api.Key, old, now api.Object) error {
 	return nil
 }
 
-// answered checks that nothing is ready, or has started, that did not say so.
-func (a *auditor) answered(p *corev1.Pod) error {
+// checkProbesPassed checks that a container is ready or started only after the corresponding probe has passed.
+func (a *auditor) checkProbesPassed(p *corev1.Pod) error {
 	for _, c := range pod.Parts(p) {
 		for _, s := range statuses(p) {
 			if s.Name != c.Name {
 				continue
 			}
 			id := pod.RuntimeID(p.UID, s.Name, s.ContainerID)
-			if c.ReadinessProbe != nil && s.Ready && !a.c.asked(p).passed[id+"/ready"] {
-				return fmt.Errorf("container %s is ready and was never asked", s.ContainerID)
+			if c.ReadinessProbe != nil && s.Ready && !a.c.probesOf(p).passed[id+"/ready"] {
+				return fmt.Errorf("container %s is ready without a passed readiness probe", s.ContainerID)
 			}
-			if c.StartupProbe != nil && s.Started != nil && *s.Started && !a.c.asked(p).passed[id+"/startup"] {
-				return fmt.Errorf("container %s has started and was never asked", s.ContainerID)
+			if c.StartupProbe != nil && s.Started != nil && *s.Started && !a.c.probesOf(p).passed[id+"/startup"] {
+				return fmt.Errorf("container %s has started without a passed startup probe", s.ContainerID)
 			}
 		}
 	}
 	return nil
 }
 
-// givenUp tells whether a pod's end was written without its machine, which is
-// silent, or has just come back: there it may still run, unless it runs once at
-// most.
-func (a *auditor) givenUp(p *corev1.Pod) bool {
-	at, ever := a.silent[p.Spec.NodeName]
+// mayRunOnLostNode reports whether p's node is or recently was unreachable. The control plane can then terminate
+// or delete p while it still runs, unless it is an at-most-once pod.
+func (a *auditor) mayRunOnLostNode(p *corev1.Pod) bool {
+	at, ever := a.unreachableAt[p.Spec.NodeName]
 	return ever && a.c.w.now-at < stale && !api.AtMostOnce(p)
 }
 
-// node is the Node of a pod; nil if there is none.
+// node returns a pod's Node, or nil.
 func (a *auditor) node(o api.Object) api.Object {
 	p, ok := o.(*corev1.Pod)
 	if !ok {
@@ -345,13 +343,13 @@ func (a *auditor) node(o api.Object) api.Object {
 	return a.object(r)
 }
 
-// away notes which machines are given up, before and after a change.
-func (a *auditor) away(objects ...api.Object) {
+// recordUnreachable records which of the Nodes have the unreachable NoExecute taint.
+func (a *auditor) recordUnreachable(objects ...api.Object) {
 	for _, o := range objects {
 		if n, ok := o.(*corev1.Node); ok && slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
 			return t.Key == corev1.TaintNodeUnreachable && t.Effect == corev1.TaintEffectNoExecute
 		}) {
-			a.silent[n.Name] = a.c.w.now
+			a.unreachableAt[n.Name] = a.c.w.now
 		}
 	}
 }
@@ -360,33 +358,33 @@ func statuses(p *corev1.Pod) []corev1.ContainerStatus {
 	return slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses, p.Status.EphemeralContainerStatuses)
 }
 
-// runs tells whether a container of the pod runs that the devil has not made.
+// runs reports whether the pod has a running container, ignoring injected strays.
 func (a *auditor) runs(uid types.UID) bool {
 	return slices.ContainsFunc(a.containers(), func(c container.Container) bool {
-		return c.Pod.UID == string(uid) && c.State == container.Running && !a.foreign[c.ID]
+		return c.Pod.UID == string(uid) && c.State == container.Running && !a.strays[c.ID]
 	})
 }
 
-// inFlight is how old a decision may be when it takes effect.
-const inFlight = 2 * time.Minute
+// maxDecisionAge is how old a decision may be when it takes effect.
+const maxDecisionAge = 2 * time.Minute
 
-func (a *auditor) controller(old, now api.Object) {
+func (a *auditor) recordPodLimit(old, now api.Object) {
 	if now == nil {
 		return
 	}
-	n := mayHave(now)
-	if old != nil && mayHave(old) == n {
+	n := maxPods(now)
+	if old != nil && maxPods(old) == n {
 		return
 	}
-	all := a.asked[now.GetUID()]
+	all := a.podLimits[now.GetUID()]
 	if len(all) > 0 {
 		all[len(all)-1].until = a.c.w.now
 	}
-	a.asked[now.GetUID()] = append(all, asked{replicas: n})
+	a.podLimits[now.GetUID()] = append(all, podLimit{replicas: n})
 }
 
-// mayHave is how many pods an object may have.
-func mayHave(o api.Object) int32 {
+// maxPods returns how many pods a controller may have, including surge.
+func maxPods(o api.Object) int32 {
 	switch o := o.(type) {
 	case *corev1.ReplicationController:
 		return *o.Spec.Replicas
@@ -394,35 +392,34 @@ func mayHave(o api.Object) int32 {
 		return *o.Spec.Replicas
 	}
 	d := o.(*appsv1.Deployment)
-	surge, _ := spread(d)
+	surge, _ := rolloutLimits(d)
 	return *d.Spec.Replicas + surge
 }
 
-// most is how many pods the object with a UID may have, by what it was asked for
-// lately.
-func (a *auditor) most(uid types.UID) (most int32) {
-	for _, q := range a.asked[uid] {
-		if q.until == 0 || a.c.w.now-q.until < inFlight {
+// recentPodLimit returns a controller's highest pod limit within maxDecisionAge.
+func (a *auditor) recentPodLimit(uid types.UID) (most int32) {
+	for _, q := range a.podLimits[uid] {
+		if q.until == 0 || a.c.w.now-q.until < maxDecisionAge {
 			most = max(most, q.replicas)
 		}
 	}
 	return most
 }
 
-// bounded checks that a controller has not made more pods than it was asked for.
-func (a *auditor) bounded(p *corev1.Pod) error {
+// checkPodLimit checks that p's controller has not created too many pods.
+func (a *auditor) checkPodLimit(p *corev1.Pod) error {
 	owner := metav1.GetControllerOf(p)
 	if owner == nil {
 		return nil
 	}
-	most := a.most(owner.UID)
+	most := a.recentPodLimit(owner.UID)
 	selector := labels.SelectorFromSet(p.Labels)
 	active := int32(0)
 	for _, key := range a.pods {
 		other := a.object(a.objects[key]).(*corev1.Pod)
 		o := metav1.GetControllerOf(other)
 		if o != nil && o.UID == owner.UID && !terminal(other) && other.DeletionTimestamp == nil &&
-			selector.Matches(labels.Set(other.Labels)) && other.Labels["was"] == "" && other.Annotations[madeBy] == "" {
+			selector.Matches(labels.Set(other.Labels)) && other.Labels["was"] == "" && other.Annotations[createdBy] == "" {
 			active++
 		}
 	}
@@ -432,7 +429,7 @@ func (a *auditor) bounded(p *corev1.Pod) error {
 	return nil
 }
 
-// acknowledged checks that what the user was told is so.
+// acknowledged checks that an acknowledged change is in the journal.
 func (a *auditor) acknowledged(c command.Change, o api.Object) {
 	if err := a.read(); err != nil {
 		a.fail("%w", err)
@@ -446,15 +443,15 @@ func (a *auditor) acknowledged(c command.Change, o api.Object) {
 	if a.history[v] != c.Key {
 		a.fail("%s was acknowledged as change %d, which is of %q", c.Key, v, a.history[v])
 	}
-	if id := o.GetAnnotations()[madeBy]; c.Op == command.Create && a.made[id] != 1 {
-		a.fail("%s: command %s was acknowledged and made %d objects", c.Key, id, a.made[id])
+	if id := o.GetAnnotations()[createdBy]; c.Op == command.Create && a.created[id] != 1 {
+		a.fail("%s: command %s was acknowledged and made %d objects", c.Key, id, a.created[id])
 	}
 }
 
-// refused remembers that a command has made nothing, and never may.
+// refused records a rejected command, which must never create an object.
 func (a *auditor) refused(id string) {
 	a.refusals[id] = true
-	if a.made[id] > 0 {
+	if a.created[id] > 0 {
 		a.fail("command %s was refused and made something", id)
 	}
 }
@@ -477,12 +474,12 @@ func (a *auditor) sandboxes() (all []container.Sandbox) {
 	return all
 }
 
-// look checks what the runtimes hold.
-func (a *auditor) look() error {
+// checkRuntimes checks that no pod, container, sandbox or pod IP is duplicated.
+func (a *auditor) checkRuntimes() error {
 	at := map[string]*machine{}
 	for _, m := range a.c.machines {
 		for _, c := range m.runtime.All() {
-			if c.State != container.Running || a.foreign[c.ID] {
+			if c.State != container.Running || a.strays[c.ID] {
 				continue
 			}
 			if other := at[c.Pod.UID]; other != nil && other != m {
@@ -493,12 +490,12 @@ func (a *auditor) look() error {
 	}
 	running := map[string]string{}
 	for _, c := range a.containers() {
-		if c.State != container.Running || a.foreign[c.ID] {
+		if c.State != container.Running || a.strays[c.ID] {
 			continue
 		}
 		who := c.Pod.UID + " " + c.Name
 		if other := running[who]; other != "" {
-			return fmt.Errorf("two containers of one run: %s and %s", other, c.ID)
+			return fmt.Errorf("two instances of one container are running: %s and %s", other, c.ID)
 		}
 		running[who] = c.ID
 	}
@@ -508,7 +505,7 @@ func (a *auditor) look() error {
 			return fmt.Errorf("sandboxes %s and %s have the address %s", other, s.ID, s.Addr)
 		}
 		addrs[s.Addr.String()] = s.ID
-		if a.foreign[s.ID] {
+		if a.strays[s.ID] {
 			continue
 		}
 		if other := boxes[s.Pod.UID]; other != "" {
@@ -519,14 +516,14 @@ func (a *auditor) look() error {
 	return nil
 }
 
-// started counts a container that the agent starts, and checks that it is its turn.
+// started counts a container start, and checks that it is allowed and in the right order.
 func (a *auditor) started(c container.Container, lease bool) {
 	a.starts++
 	a.dirty = true
 	uid := types.UID(c.Pod.UID)
-	p := a.wanted(uid)
+	p := a.podByUID(uid)
 	if lease && !a.forced[uid] && (p == nil || terminal(p)) {
-		a.fail("%s starts, and its pod was given up", c.ID)
+		a.fail("%s starts although its at-most-once pod is deleted or terminal", c.ID)
 	}
 	if p == nil {
 		return
@@ -535,31 +532,31 @@ func (a *auditor) started(c container.Container, lease bool) {
 		if c.Attempt > 0 {
 			a.fail("%s runs again, and is ephemeral", c.ID)
 		}
-		return // whatever the others do
+		return // ephemeral containers have no start order
 	}
 	for _, part := range pod.Parts(p) {
 		if part.Name == c.Name {
-			if part.Role == pod.Init && a.done(uid, c.Name) {
-				a.fail("%s runs again, and has done its work", c.ID)
+			if part.Role == pod.Init && a.initSucceeded(uid, c.Name) {
+				a.fail("%s runs again after it has succeeded", c.ID)
 			}
-			a.sides[string(uid)+" "+c.Name] = part.Role == pod.Sidecar
+			a.sidecars[string(uid)+" "+c.Name] = part.Role == pod.Sidecar
 			return
 		}
-		if part.Role == pod.Init && !a.done(uid, part.Name) && !a.bereft[uid] || part.Role == pod.Sidecar && !a.sides[string(uid)+" "+part.Name] {
+		if part.Role == pod.Init && !a.initSucceeded(uid, part.Name) && !a.lostContainer[uid] || part.Role == pod.Sidecar && !a.sidecars[string(uid)+" "+part.Name] {
 			a.fail("%s starts before %s is done", c.ID, part.Name)
 		}
 	}
 }
 
-// done tells whether an init container has done its work in the sandbox that is there.
-func (a *auditor) done(uid types.UID, name string) bool {
+// initSucceeded reports whether an init container has succeeded in the pod's current sandbox.
+func (a *auditor) initSucceeded(uid types.UID, name string) bool {
 	return slices.ContainsFunc(a.containers(), func(c container.Container) bool {
-		return c.Pod.UID == string(uid) && c.Name == name && c.State == container.Exited && c.ExitKnown && c.ExitCode == 0 && !c.StartedAt.Before(a.boxed[uid])
+		return c.Pod.UID == string(uid) && c.Name == name && c.State == container.Exited && c.ExitKnown && c.ExitCode == 0 && !c.StartedAt.Before(a.sandboxAt[uid])
 	})
 }
 
-// wanted is the pod of a UID; nil if there is none.
-func (a *auditor) wanted(uid types.UID) *corev1.Pod {
+// podByUID returns the pod, or nil if it does not exist.
+func (a *auditor) podByUID(uid types.UID) *corev1.Pod {
 	if err := a.read(); err != nil {
 		a.fail("%w", err)
 		return nil
@@ -571,39 +568,39 @@ func (a *auditor) wanted(uid types.UID) *corev1.Pod {
 	return a.object(a.objects[key]).(*corev1.Pod)
 }
 
-// remakes notes that a sandbox is made, at what its machine takes for now: what
-// was done in another is undone.
-func (a *auditor) remakes(id string, now time.Time) {
+// sandboxCreated resets the progress of a pod's init containers and sidecars, unless the sandbox is already ready.
+// now is on the node's clock.
+func (a *auditor) sandboxCreated(id string, now time.Time) {
 	a.dirty = true
 	for _, s := range a.sandboxes() {
 		if s.ID == id && s.Ready {
 			return
 		}
 	}
-	a.boxed[types.UID(id)] = now
-	for who := range a.sides {
+	a.sandboxAt[types.UID(id)] = now
+	for who := range a.sidecars {
 		if strings.HasPrefix(who, id+" ") {
-			delete(a.sides, who)
+			delete(a.sidecars, who)
 		}
 	}
 }
 
-// broke notes that the devil spoiled a pod's sandbox: what runs in it may be ended.
-func (a *auditor) broke(uid types.UID) { a.broken[uid] = a.c.w.Now() }
+// sandboxBroken records that a fault broke a pod's sandbox, which allows the agent to stop its containers.
+func (a *auditor) sandboxBroken(uid types.UID) { a.broken[uid] = a.c.w.Now() }
 
-// ends checks that the agent has a reason to end what runs.
-func (a *auditor) ends(how string, which func(container.Container) bool) {
+// checkStop checks that the agent has a reason to stop the selected running containers.
+func (a *auditor) checkStop(how string, which func(container.Container) bool) {
 	for _, c := range a.containers() {
 		if c.State == container.Running && which(c) {
-			if err := a.mayEnd(c); err != nil {
+			if err := a.checkStopReason(c); err != nil {
 				a.fail("%s: %w", how, err)
 			}
 		}
 	}
 }
 
-// warned checks that a container that is asked to end had its hook before.
-func (a *auditor) warned(id string) {
+// checkPreStop checks that a container's preStop hook began before its stop signal.
+func (a *auditor) checkPreStop(id string) {
 	uid, name := pod.UIDOf(id), strings.Split(id, ".")[1]
 	key, ok := a.pods[uid]
 	if !ok {
@@ -611,60 +608,61 @@ func (a *auditor) warned(id string) {
 	}
 	p := a.object(a.objects[key]).(*corev1.Pod)
 	for _, c := range p.Spec.Containers {
-		if l := c.Lifecycle; c.Name == name && l != nil && l.PreStop != nil && !a.c.asked(p).hooked[id+"/before"] &&
-			!slices.Contains(a.c.of(p).hooked(uid), name) { // its agent died with it on its way
+		if l := c.Lifecycle; c.Name == name && l != nil && l.PreStop != nil && !a.c.probesOf(p).hooked[id+"/before"] &&
+			!slices.Contains(a.c.nodeOf(p).recordedPreStops(uid), name) { // the agent can crash between recording and calling the hook
 			a.fail("%s of %s gets its signal before its hook", id, key)
 		}
 	}
 }
 
-func (a *auditor) mayEnd(c container.Container) error {
+func (a *auditor) checkStopReason(c container.Container) error {
 	uid := types.UID(c.Pod.UID)
-	if a.foreign[c.ID] || a.foreign[c.Sandbox] {
+	if a.strays[c.ID] || a.strays[c.Sandbox] {
 		return nil
 	}
 	if at, broken := a.broken[uid]; broken && !c.StartedAt.After(at) {
 		return nil
 	}
-	p := a.wanted(uid)
-	if p == nil || p.DeletionTimestamp != nil || a.expired(p) || a.written[uid] {
+	p := a.podByUID(uid)
+	if p == nil || p.DeletionTimestamp != nil || a.expired(p) || a.nodeLost[uid] {
 		return nil
 	}
 	if part := pod.PartOf(p, c.Name); part.Container != nil && c.Hash != pod.Hash(part.Container) {
-		return nil // it is not what the pod has now
+		return nil // the container's spec has changed
 	}
 	role := pod.PartOf(p, c.Name).Role
-	if a.c.asked(p).unwell[c.ID] || (role == pod.Sidecar || role == pod.Ephemeral) && (a.bereft[uid] || a.spent(p)) {
+	if a.c.probesOf(p).unhealthy[c.ID] || (role == pod.Sidecar || role == pod.Ephemeral) && (a.lostContainer[uid] || a.finished(p)) {
 		return nil
 	}
-	return fmt.Errorf("container %s of %s runs and is wanted", c.ID, api.KeyOf(p))
+	return fmt.Errorf("container %s of %s is stopped without a reason", c.ID, api.KeyOf(p))
 }
 
-// expired tells whether a pod has been active for as long as it may be.
+// expired reports whether a pod may have exceeded activeDeadlineSeconds.
 func (a *auditor) expired(p *corev1.Pod) bool {
 	if p.Spec.ActiveDeadlineSeconds != nil && a.c.machines[0].host.Clock.Steppable {
 		return true // its start time can come from a wrong clock
 	}
 	d, since := p.Spec.ActiveDeadlineSeconds, p.Status.StartTime
 	if d != nil && since == nil && len(a.c.machines) > 1 {
-		return true // its machine has not been able to say when it began
+		return true // its node could not report the start time
 	}
-	return d != nil && since != nil && a.c.of(p).host.Now().Sub(since.Time) >= time.Duration(*d)*time.Second
+	return d != nil && since != nil && a.c.nodeOf(p).host.Now().Sub(since.Time) >= time.Duration(*d)*time.Second
 }
 
-// spent tells whether all that a pod is for has ended, or never can begin.
-func (a *auditor) spent(p *corev1.Pod) bool {
+// finished reports whether all main containers have exited permanently, or an init container has failed
+// permanently.
+func (a *auditor) finished(p *corev1.Pod) bool {
 	last := map[string]container.Container{}
 	for _, c := range a.containers() {
-		if c.Pod.UID == string(p.UID) && !a.foreign[c.ID] && (last[c.Name].ID == "" || c.Attempt > last[c.Name].Attempt) {
+		if c.Pod.UID == string(p.UID) && !a.strays[c.ID] && (last[c.Name].ID == "" || c.Attempt > last[c.Name].Attempt) {
 			last[c.Name] = c
 		}
 	}
 	for _, part := range pod.Parts(p) {
 		c := last[part.Name]
-		over := c.State != container.Running && c.ID != "" && !pod.Restarts(p, part.Container, code(c))
+		over := c.State != container.Running && c.ID != "" && !pod.Restarts(p, part.Container, exitCodeOf(c))
 		switch {
-		case part.Role == pod.Init && over && code(c) != 0:
+		case part.Role == pod.Init && over && exitCodeOf(c) != 0:
 			return true
 		case part.Role == pod.Main && !over:
 			return false
@@ -673,8 +671,8 @@ func (a *auditor) spent(p *corev1.Pod) bool {
 	return true
 }
 
-// code is what a container's end counts as.
-func code(c container.Container) int32 {
+// exitCodeOf returns the exit code that the restart policy sees.
+func exitCodeOf(c container.Container) int32 {
 	switch {
 	case c.State == container.Created:
 		return pod.ExitUnstarted
@@ -684,8 +682,8 @@ func code(c container.Container) int32 {
 	return int32(c.ExitCode)
 }
 
-// busy tells whether anything but machines and events has changed since seq.
-func (a *auditor) busy(seq uint64) bool {
+// changedSince reports whether any object other than a Node or an Event has changed since seq.
+func (a *auditor) changedSince(seq uint64) bool {
 	for s := seq + 1; s <= a.seq; s++ {
 		if r := a.history[s].Resource; r != "events" && r != "nodes" && r != "" {
 			a.last = a.history[s].String()
@@ -695,7 +693,7 @@ func (a *auditor) busy(seq uint64) bool {
 	return false
 }
 
-// unsettled says what does not fit together yet.
+// unsettled returns an error until the API objects and the nodes' state agree.
 func (a *auditor) unsettled() error {
 	for key, r := range a.objects {
 		if now, ok := a.c.hub().Get(key); !ok || now.Seq != r.Seq {
@@ -705,15 +703,15 @@ func (a *auditor) unsettled() error {
 	cidrs := map[string]string{}
 	boxes := map[types.UID]container.Sandbox{}
 	for _, s := range a.sandboxes() {
-		if a.foreign[s.ID] {
-			return fmt.Errorf("sandbox %s is there, which nobody wants", s.ID)
+		if a.strays[s.ID] {
+			return fmt.Errorf("stray sandbox %s was not removed", s.ID)
 		}
 		boxes[types.UID(s.Pod.UID)] = s
 	}
 	byPod := map[types.UID][]container.Container{}
 	for _, c := range a.containers() {
-		if a.foreign[c.ID] {
-			return fmt.Errorf("container %s is there, which nobody wants", c.ID)
+		if a.strays[c.ID] {
+			return fmt.Errorf("stray container %s was not removed", c.ID)
 		}
 		byPod[types.UID(c.Pod.UID)] = append(byPod[types.UID(c.Pod.UID)], c)
 	}
@@ -737,18 +735,18 @@ func (a *auditor) unsettled() error {
 				return fmt.Errorf("%s is still being deleted: %v", key, o.GetFinalizers())
 			}
 			if set, ok := o.(*appsv1.ReplicaSet); ok {
-				if err := a.miscounted(set); err != nil {
+				if err := a.checkReplicaSetStatus(set); err != nil {
 					return fmt.Errorf("%s: %w", key, err)
 				}
 			}
 		}
 	}
-	return a.leftovers(boxes, byPod)
+	return a.checkLeaks(boxes, byPod)
 }
 
-// miscounted says what of a replica set's status is not so yet, once no pod
-// changes any more: an old one's too, whose last word no deployment waits for.
-func (a *auditor) miscounted(set *appsv1.ReplicaSet) error {
+// checkReplicaSetStatus compares a ReplicaSet's status with its pods. It also covers old ReplicaSets, whose final
+// status no Deployment waits for.
+func (a *auditor) checkReplicaSetStatus(set *appsv1.ReplicaSet) error {
 	active := int32(0)
 	for _, key := range a.pods {
 		if p := a.object(a.objects[key]).(*corev1.Pod); metav1.IsControlledBy(p, set) && !terminal(p) {
@@ -766,8 +764,8 @@ func (a *auditor) miscounted(set *appsv1.ReplicaSet) error {
 	return nil
 }
 
-// leftovers are of pods that are not there any more.
-func (a *auditor) leftovers(boxes map[types.UID]container.Sandbox, byPod map[types.UID][]container.Container) error {
+// checkLeaks finds sandboxes, containers, volumes and files of deleted pods.
+func (a *auditor) checkLeaks(boxes map[types.UID]container.Sandbox, byPod map[types.UID][]container.Container) error {
 	left := map[string][]types.UID{"sandbox": slices.Collect(maps.Keys(boxes)), "container": slices.Collect(maps.Keys(byPod))}
 	for _, m := range a.c.machines {
 		if !m.lost {
@@ -779,7 +777,7 @@ func (a *auditor) leftovers(boxes map[types.UID]container.Sandbox, byPod map[typ
 	for what, uids := range left {
 		for _, uid := range uids {
 			if _, ok := a.pods[uid]; !ok {
-				return fmt.Errorf("a %s of %s is left, whom nobody wants", what, uid)
+				return fmt.Errorf("a %s of the deleted pod %s has leaked", what, uid)
 			}
 		}
 	}
@@ -791,15 +789,15 @@ func (a *auditor) podUnsettled(p *corev1.Pod, box container.Sandbox, boxed bool,
 	case p.DeletionTimestamp != nil:
 		return fmt.Errorf("it is still being deleted")
 	case p.Spec.NodeName == "":
-		return fmt.Errorf("it is not placed")
-	case terminal(p) && a.c.of(p).lost:
+		return fmt.Errorf("the pod is not scheduled")
+	case terminal(p) && a.c.nodeOf(p).lost:
 		return nil
 	case terminal(p):
-		if boxed || len(all) > 0 || a.c.of(p).volumes.Files(p.UID) != nil {
+		if boxed || len(all) > 0 || a.c.nodeOf(p).volumes.Files(p.UID) != nil {
 			return fmt.Errorf("it has ended, and %d containers are left", len(all))
 		}
 		for _, c := range p.Status.Conditions {
-			if !a.written[p.UID] && c.Type == corev1.PodReadyToStartContainers && c.Status == corev1.ConditionTrue {
+			if !a.nodeLost[p.UID] && c.Type == corev1.PodReadyToStartContainers && c.Status == corev1.ConditionTrue {
 				return fmt.Errorf("it has ended, and its status still has a sandbox")
 			}
 		}
@@ -809,7 +807,7 @@ func (a *auditor) podUnsettled(p *corev1.Pod, box container.Sandbox, boxed bool,
 	case p.Status.PodIP != box.Addr.String():
 		return fmt.Errorf("its address is %s, its sandbox's %s", p.Status.PodIP, box.Addr)
 	}
-	if err := a.configuration(p, all); err != nil {
+	if err := a.checkConfiguration(p, all); err != nil {
 		return err
 	}
 	for _, st := range statuses(p) {
@@ -820,10 +818,10 @@ func (a *auditor) podUnsettled(p *corev1.Pod, box container.Sandbox, boxed bool,
 	return nil
 }
 
-// configuration checks that a pod's files are as what they are made of now is,
-// and that what runs has the environment that it was to have.
-func (a *auditor) configuration(p *corev1.Pod, all []container.Container) error {
-	files := a.c.of(p).volumes.Files(p.UID)
+// checkConfiguration checks that a pod's volume files match their current sources, and that its containers have
+// the expected environment.
+func (a *auditor) checkConfiguration(p *corev1.Pod, all []container.Container) error {
+	files := a.c.nodeOf(p).volumes.Files(p.UID)
 	for _, vol := range p.Spec.Volumes {
 		want, path := p.Labels["app"], "app"
 		if vol.ConfigMap != nil {
@@ -838,7 +836,7 @@ func (a *auditor) configuration(p *corev1.Pod, all []container.Container) error 
 		}
 	}
 	for _, c := range all {
-		spec, _ := a.c.of(p).runtime.Spec(c.ID)
+		spec, _ := a.c.nodeOf(p).runtime.Spec(c.ID)
 		wants := slices.ContainsFunc(p.Spec.Containers, func(w corev1.Container) bool { return w.Name == c.Name && len(w.Env) > 0 })
 		if has := slices.ContainsFunc(spec.Env, func(v string) bool { return strings.HasPrefix(v, "V=") && v != "V=" }); has != wants {
 			return fmt.Errorf("container %s has the environment %q", c.ID, spec.Env)
@@ -847,8 +845,7 @@ func (a *auditor) configuration(p *corev1.Pod, all []container.Container) error 
 	return nil
 }
 
-// settledContainer tells whether a status is what the runtime says, and what
-// has to run does.
+// settledContainer reports whether a container's status matches the runtime, and the container runs if it should.
 func settledContainer(p *corev1.Pod, st corev1.ContainerStatus, all []container.Container) bool {
 	id := pod.ContainerID(p.UID, st.Name, uint32(st.RestartCount))
 	running := slices.ContainsFunc(all, func(c container.Container) bool { return c.ID == id && c.State == container.Running })
@@ -863,11 +860,11 @@ func settledContainer(p *corev1.Pod, st corev1.ContainerStatus, all []container.
 	if running != (st.State.Running != nil) || ready != st.Ready {
 		return false
 	}
-	if part.Role == pod.Main && runs(part.Image) && !running && !hopeless(p) &&
+	if part.Role == pod.Main && keepsRunning(part.Image) && !running && !hasFailingInit(p) &&
 		(p.Spec.RestartPolicy == corev1.RestartPolicyAlways || st.State.Terminated == nil) {
 		return false
 	}
-	if image, _ := container.ImageName(part.Image); running && runs(part.Image) && st.Image != image { // it is about to end
+	if image, _ := container.ImageName(part.Image); running && keepsRunning(part.Image) && st.Image != image { // it is about to be replaced
 		return false
 	}
 	return !running || st.ContainerID == pod.FullID(pod.HexID(id))

@@ -12,12 +12,12 @@ import (
 	"github.com/troupe-sh/troupe/dns/zone"
 )
 
-// namesUnsettled compares what the machine's DNS says with what the journal has.
-func (m *machine) namesUnsettled() error {
+// checkDNS compares the node's DNS zone with one built from the journal.
+func (m *machine) checkDNS() error {
 	if m.names.Zone() == nil {
 		return fmt.Errorf("the machine's DNS has no zone")
 	}
-	// The zone's own tests say what is right; here it is about what it is made of.
+	// Package zone tests the records. This checks only that the zone has the right inputs.
 	fresh := zone.New(zone.Options{Domain: m.self.ClusterDomain, Server: m.self.ClusterDNS, Own: ownRanges}).Edit()
 	type question struct {
 		name  string

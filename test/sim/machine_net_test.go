@@ -20,87 +20,87 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// tablePortal is the kernel's table as one life of the agent reaches it.
-type tablePortal struct {
+// faultyTable wraps the nftables table for one agent process, with fault injection.
+type faultyTable struct {
 	table *netfake.Table
 	m     *machine
 	life  *life
 }
 
-var _ netproxy.Table = (*tablePortal)(nil)
+var _ netproxy.Table = (*faultyTable)(nil)
 
-func newTablePortal(m *machine) *tablePortal { return &tablePortal{m.table, m, m.host.life} }
+func newFaultyTable(m *machine) *faultyTable { return &faultyTable{m.table, m, m.host.life} }
 
 // Read implements [netproxy.Table].
-func (p *tablePortal) Read(ctx context.Context) (r ruleset.Rules, err error) {
+func (p *faultyTable) Read(ctx context.Context) (r ruleset.Rules, err error) {
 	err = p.m.call("Read table", p.life, func() (err error) { r, err = p.table.Read(ctx); return err })
 	return r, err
 }
 
 // Change implements [netproxy.Table].
-func (p *tablePortal) Change(ctx context.Context, c ruleset.Change) error {
+func (p *faultyTable) Change(ctx context.Context, c ruleset.Change) error {
 	return p.m.call("Change table", p.life, func() error { return p.table.Change(ctx, c) })
 }
 
 // Count implements [netproxy.Table].
-func (p *tablePortal) Count(ctx context.Context, chains []string) (n map[string]uint64, err error) {
+func (p *faultyTable) Count(ctx context.Context, chains []string) (n map[string]uint64, err error) {
 	err = p.m.call("Count connections", p.life, func() (err error) { n, err = p.table.Count(ctx, chains); return err })
 	return n, err
 }
 
 // Cut implements [netproxy.Table].
-func (p *tablePortal) Cut(ctx context.Context, flows []ruleset.Flow) error {
+func (p *faultyTable) Cut(ctx context.Context, flows []ruleset.Flow) error {
 	return p.m.call("Cut flows", p.life, func() error { return p.table.Cut(ctx, flows) })
 }
 
-// Watch implements [netproxy.Table]. Word takes its time.
-func (p *tablePortal) Watch(changed func()) (stop func(), err error) {
+// Watch implements [netproxy.Table]. Notifications are delayed.
+func (p *faultyTable) Watch(changed func()) (stop func(), err error) {
 	return p.m.watchKernel(p.table.Watch, p.life, changed)
 }
 
-// routesPortal are the kernel's routes as one life of the agent reaches them.
-type routesPortal struct {
+// faultyRoutes wraps the kernel's routes for one agent process, with fault injection.
+type faultyRoutes struct {
 	routes *netfake.Routes
 	m      *machine
 	life   *life
 }
 
-var _ netproxy.Routes = (*routesPortal)(nil)
+var _ netproxy.Routes = (*faultyRoutes)(nil)
 
-func newRoutesPortal(m *machine) *routesPortal { return &routesPortal{m.routes, m, m.host.life} }
+func newFaultyRoutes(m *machine) *faultyRoutes { return &faultyRoutes{m.routes, m, m.host.life} }
 
 // HasIPv6 implements [netproxy.Routes].
-func (p *routesPortal) HasIPv6() bool { return p.routes.HasIPv6() }
+func (p *faultyRoutes) HasIPv6() bool { return p.routes.HasIPv6() }
 
 // Links implements [netproxy.Routes].
-func (p *routesPortal) Links(ctx context.Context) (links []pathset.Link, err error) {
+func (p *faultyRoutes) Links(ctx context.Context) (links []pathset.Link, err error) {
 	err = p.m.call("Read links", p.life, func() (err error) { links, err = p.routes.Links(ctx); return err })
 	return links, err
 }
 
 // Read implements [netproxy.Routes].
-func (p *routesPortal) Read(ctx context.Context) (paths pathset.Paths, err error) {
+func (p *faultyRoutes) Read(ctx context.Context) (paths pathset.Paths, err error) {
 	err = p.m.call("Read routes", p.life, func() (err error) { paths, err = p.routes.Read(ctx); return err })
 	return paths, err
 }
 
 // Change implements [netproxy.Routes].
-func (p *routesPortal) Change(ctx context.Context, c pathset.Change) error {
+func (p *faultyRoutes) Change(ctx context.Context, c pathset.Change) error {
 	return p.m.call("Change routes", p.life, func() error { return p.routes.Change(ctx, c) })
 }
 
 // Ask implements [netproxy.Routes].
-func (p *routesPortal) Ask(ctx context.Context, q pathset.Question) (a pathset.Answer, err error) {
+func (p *faultyRoutes) Ask(ctx context.Context, q pathset.Question) (a pathset.Answer, err error) {
 	err = p.m.call("Ask a neighbour", p.life, func() (err error) { a, err = p.routes.Ask(ctx, q); return err })
 	return a, err
 }
 
-// Watch implements [netproxy.Routes]. Word takes its time.
-func (p *routesPortal) Watch(changed func()) (stop func(), err error) {
+// Watch implements [netproxy.Routes]. Notifications are delayed.
+func (p *faultyRoutes) Watch(changed func()) (stop func(), err error) {
 	return p.m.watchKernel(p.routes.Watch, p.life, changed)
 }
 
-// watchKernel lets word of the kernel take its time, and not outlive the agent.
+// watchKernel delays kernel notifications, and drops them after the agent has crashed.
 func (m *machine) watchKernel(watch func(func()) (func(), error), life *life, changed func()) (stop func(), err error) {
 	over := false
 	end, err := watch(func() {
@@ -116,8 +116,8 @@ func (m *machine) watchKernel(watch func(func()) (func(), error), life *life, ch
 	}, err
 }
 
-// editTable is what people do to tables that are not theirs.
-func (d *devil) editTable() {
+// editTable simulates another program damaging the nftables table.
+func (d *nodeInjector) editTable() {
 	n := d.w.Rand().IntN(3)
 	d.w.Note("devil: edit the table, %d", n)
 	d.m.table.Edit(func(r *ruleset.Rules) {
@@ -132,8 +132,8 @@ func (d *devil) editTable() {
 	})
 }
 
-// serve makes a service, removes it, or writes its endpoints by hand.
-func (u *user) serve() {
+// changeManualService creates or deletes a Service without a selector, or changes its EndpointSlice.
+func (u *user) changeManualService() {
 	name := fmt.Sprintf("hand%d", u.w.Rand().IntN(4))
 	kind := u.w.Rand().IntN(4)
 	service := api.Key{Resource: "services", Namespace: "default", Name: name}
@@ -168,7 +168,7 @@ func (u *user) serve() {
 				Ports: []discoveryv1.EndpointPort{{Name: new(""), Port: new(int32(8080)), Protocol: &tcp}},
 			}
 		}
-		object.SetAnnotations(map[string]string{madeBy: id})
+		object.SetAnnotations(map[string]string{createdBy: id})
 		prepared, err := strategy.Prepare(object)
 		if err != nil {
 			u.w.Failf("%v", err)
@@ -177,7 +177,7 @@ func (u *user) serve() {
 	}})
 }
 
-// endpoints are some of the pods that there are.
+// endpoints returns endpoints for a random subset of the pods.
 func (u *user) endpoints() (out []discoveryv1.Endpoint) {
 	for _, r := range u.c.hub().List("pods", "default") {
 		p := u.c.audit.object(r).(*corev1.Pod)
@@ -193,8 +193,8 @@ func (u *user) endpoints() (out []discoveryv1.Endpoint) {
 	return out
 }
 
-// misrouted compares where the kernel forwards with what the objects ask for.
-func (m *machine) misrouted() error {
+// checkServiceRules compares the kernel's rules with the Services and EndpointSlices.
+func (m *machine) checkServiceRules() error {
 	var slicesOf []*discoveryv1.EndpointSlice
 	for _, r := range m.hub().List("endpointslices.discovery.k8s.io", "") {
 		slicesOf = append(slicesOf, m.audit.object(r).(*discoveryv1.EndpointSlice))

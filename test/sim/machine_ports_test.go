@@ -20,45 +20,44 @@ import (
 	volumefake "github.com/troupe-sh/troupe/runtime/volume/fake"
 )
 
-// describe is what the rules know of a machine.
+// describe returns the node properties that package pod needs.
 func describe(name string, addr netip.Addr) pod.Machine {
 	return pod.Machine{Name: name, Addrs: func() []netip.Addr { return []netip.Addr{addr} }, Memory: 16 << 30, LogDir: "/logs", ClusterDomain: "cluster.local", ClusterDNS: netip.MustParseAddr("10.96.0.10")}
 }
 
-// images are what the machine has, by what their containers do.
+// images maps the preloaded images to the behaviour of their containers.
 var images = map[string]fake.Behaviour{
-	"app:1":  {},
-	"deaf:1": {IgnoreTERM: true},
-	"slow:1": {TermAfter: 3 * time.Second},
-	"prep:1": {Exits: true, ExitAfter: 1500 * time.Millisecond},
-	"done:1": {Exits: true, ExitAfter: 4 * time.Second, Message: "done"},
-	"fail:1": {Exits: true, ExitAfter: 2 * time.Second, ExitCode: 3},
-	"oom:1":  {Exits: true, ExitAfter: 5 * time.Second, OOM: true},
-	"bad:1":  {FailStart: fmt.Errorf("exec: no such file: %w", container.ErrInvalid)},
-	sick:     {},
+	"app:1":        {},
+	"deaf:1":       {IgnoreTERM: true},
+	"slow:1":       {TermAfter: 3 * time.Second},
+	"prep:1":       {Exits: true, ExitAfter: 1500 * time.Millisecond},
+	"done:1":       {Exits: true, ExitAfter: 4 * time.Second, Message: "done"},
+	"fail:1":       {Exits: true, ExitAfter: 2 * time.Second, ExitCode: 3},
+	"oom:1":        {Exits: true, ExitAfter: 5 * time.Second, OOM: true},
+	"bad:1":        {FailStart: fmt.Errorf("exec: no such file: %w", container.ErrInvalid)},
+	unhealthyImage: {},
 }
 
-// sick is an image whose containers say after a while that they are not well.
-// They are asked.
+// Containers of unhealthyImage fail their liveness probes after unhealthyAfter.
 const (
-	sick    = "sick:1"
-	sickens = 6 * time.Second
+	unhealthyImage = "sick:1"
+	unhealthyAfter = 6 * time.Second
 )
 
-// faults are the shares of calls that fail, before their deed or after it.
+// faults holds the fractions of calls that fail before and after taking effect.
 type faults struct{ before, after float64 }
 
 var errBroken = errors.New("input/output error")
 
-// call is one call of a port by the agent: done, perhaps, and answered, perhaps.
-// A dead agent's calls do nothing.
+// call runs a port call with fault injection: it can fail before or after do. Calls of a crashed agent have no
+// effect.
 func (m *machine) call(what string, life *life, do func() error) error {
 	if life.over() {
 		return context.Canceled
 	}
 	if m.killAt > 0 {
 		if m.killAt--; m.killAt == 0 {
-			return m.die(what, do)
+			return m.crashDuringCall(what, do)
 		}
 	}
 	if err := m.diskError(what); err != nil {
@@ -78,44 +77,46 @@ func (m *machine) call(what string, life *life, do func() error) error {
 	return err
 }
 
-// die ends the agent before a call has done its deed, or after it.
-func (m *machine) die(what string, do func() error) error {
+// crashDuringCall kills the agent either before or after the call takes effect.
+func (m *machine) crashDuringCall(what string, do func() error) error {
 	if m.w.Rand().IntN(2) == 0 {
 		m.w.Note("%s, and then dies: %v", what, do())
 	} else {
 		m.w.Note("dies before %s", what)
 	}
-	m.slay()
+	m.killAgent()
 	m.died()
 	return context.Canceled
 }
 
-// portal is the runtime as one life of the agent reaches it.
-type portal struct {
+// faultyRuntime wraps the container runtime for one agent process, with fault injection and auditing.
+type faultyRuntime struct {
 	container.Runtime
 	m    *machine
 	life *life
 }
 
-func newPortal(m *machine) *portal { return &portal{Runtime: m.runtime, m: m, life: m.host.life} }
+func newFaultyRuntime(m *machine) *faultyRuntime {
+	return &faultyRuntime{Runtime: m.runtime, m: m, life: m.host.life}
+}
 
-func (p *portal) call(what string, do func() error) error { return p.m.call(what, p.life, do) }
+func (p *faultyRuntime) call(what string, do func() error) error { return p.m.call(what, p.life, do) }
 
 // Version implements [container.Runtime].
-func (p *portal) Version(ctx context.Context) (v string, err error) {
+func (p *faultyRuntime) Version(ctx context.Context) (v string, err error) {
 	err = p.call("Version", func() (err error) { v, err = p.Runtime.Version(ctx); return err })
 	return v, err
 }
 
 // Configure implements [container.Runtime].
-func (p *portal) Configure(ctx context.Context, n container.Network) error {
+func (p *faultyRuntime) Configure(ctx context.Context, n container.Network) error {
 	return p.call("Configure", func() error { return p.Runtime.Configure(ctx, n) })
 }
 
 // RunSandbox implements [container.Runtime].
-func (p *portal) RunSandbox(ctx context.Context, s container.SandboxSpec) (box container.Sandbox, err error) {
+func (p *faultyRuntime) RunSandbox(ctx context.Context, s container.SandboxSpec) (box container.Sandbox, err error) {
 	err = p.call("RunSandbox "+s.ID, func() (err error) {
-		p.m.audit.remakes(s.ID, p.m.host.Now())
+		p.m.audit.sandboxCreated(s.ID, p.m.host.Now())
 		box, err = p.Runtime.RunSandbox(ctx, s)
 		return err
 	})
@@ -123,21 +124,21 @@ func (p *portal) RunSandbox(ctx context.Context, s container.SandboxSpec) (box c
 }
 
 // RemoveSandbox implements [container.Runtime].
-func (p *portal) RemoveSandbox(ctx context.Context, id string) error {
+func (p *faultyRuntime) RemoveSandbox(ctx context.Context, id string) error {
 	return p.call("RemoveSandbox "+id, func() error {
-		p.m.audit.ends("RemoveSandbox", func(c container.Container) bool { return c.Sandbox == id })
+		p.m.audit.checkStop("RemoveSandbox", func(c container.Container) bool { return c.Sandbox == id })
 		return p.Runtime.RemoveSandbox(ctx, id)
 	})
 }
 
 // Sandboxes implements [container.Runtime].
-func (p *portal) Sandboxes(ctx context.Context) (all []container.Sandbox, err error) {
+func (p *faultyRuntime) Sandboxes(ctx context.Context) (all []container.Sandbox, err error) {
 	err = p.call("Sandboxes", func() (err error) { all, err = p.Runtime.Sandboxes(ctx); return err })
 	return all, err
 }
 
 // Create implements [container.Runtime].
-func (p *portal) Create(ctx context.Context, s container.Spec) error {
+func (p *faultyRuntime) Create(ctx context.Context, s container.Spec) error {
 	return p.call("Create "+s.ID, func() error {
 		err := p.Runtime.Create(ctx, s)
 		if err == nil {
@@ -148,11 +149,11 @@ func (p *portal) Create(ctx context.Context, s container.Spec) error {
 }
 
 // Start implements [container.Runtime].
-func (p *portal) Start(ctx context.Context, id string) error {
+func (p *faultyRuntime) Start(ctx context.Context, id string) error {
 	return p.call("Start "+id, func() error {
 		before, _ := p.Runtime.Container(ctx, id)
 		spec, _ := p.m.runtime.Spec(id)
-		if spec.Lease && !p.m.lease.runs() {
+		if spec.Lease && !p.m.lease.valid() {
 			return fmt.Errorf("start %s: %w: this machine has no lease", id, container.ErrBusy)
 		}
 		err := p.Runtime.Start(ctx, id)
@@ -164,74 +165,74 @@ func (p *portal) Start(ctx context.Context, id string) error {
 }
 
 // Signal implements [container.Runtime].
-func (p *portal) Signal(ctx context.Context, id string, sig syscall.Signal) error {
+func (p *faultyRuntime) Signal(ctx context.Context, id string, sig syscall.Signal) error {
 	return p.call(fmt.Sprintf("Signal %s %d", id, sig), func() error {
-		p.m.audit.ends("Signal", func(c container.Container) bool { return c.ID == id })
+		p.m.audit.checkStop("Signal", func(c container.Container) bool { return c.ID == id })
 		if sig == syscall.SIGTERM {
-			p.m.audit.warned(id)
+			p.m.audit.checkPreStop(id)
 		}
 		return p.Runtime.Signal(ctx, id, sig)
 	})
 }
 
 // Remove implements [container.Runtime].
-func (p *portal) Remove(ctx context.Context, id string) error {
+func (p *faultyRuntime) Remove(ctx context.Context, id string) error {
 	return p.call("Remove "+id, func() error {
-		p.m.audit.ends("Remove", func(c container.Container) bool { return c.ID == id })
+		p.m.audit.checkStop("Remove", func(c container.Container) bool { return c.ID == id })
 		return p.Runtime.Remove(ctx, id)
 	})
 }
 
 // Container implements [container.Runtime].
-func (p *portal) Container(ctx context.Context, id string) (c container.Container, err error) {
+func (p *faultyRuntime) Container(ctx context.Context, id string) (c container.Container, err error) {
 	err = p.call("Container "+id, func() (err error) { c, err = p.Runtime.Container(ctx, id); return err })
 	return c, err
 }
 
 // Containers implements [container.Runtime].
-func (p *portal) Containers(ctx context.Context) (all []container.Container, err error) {
+func (p *faultyRuntime) Containers(ctx context.Context) (all []container.Container, err error) {
 	err = p.call("Containers", func() (err error) { all, err = p.Runtime.Containers(ctx); return err })
 	return all, err
 }
 
 // Usage implements container.Runtime.
-func (p *portal) Usage(ctx context.Context) (all []container.Usage, err error) {
+func (p *faultyRuntime) Usage(ctx context.Context) (all []container.Usage, err error) {
 	err = p.call("measure containers", func() error { all, err = p.Runtime.Usage(ctx); return err })
 	return all, err
 }
 
 // Image implements [container.Runtime].
-func (p *portal) Image(ctx context.Context, name string) (i container.Image, err error) {
+func (p *faultyRuntime) Image(ctx context.Context, name string) (i container.Image, err error) {
 	err = p.call("Image "+name, func() (err error) { i, err = p.Runtime.Image(ctx, name); return err })
 	return i, err
 }
 
 // Images implements [container.Runtime].
-func (p *portal) Images(ctx context.Context) (all []container.Image, err error) {
+func (p *faultyRuntime) Images(ctx context.Context) (all []container.Image, err error) {
 	err = p.call("Images", func() (err error) { all, err = p.Runtime.Images(ctx); return err })
 	return all, err
 }
 
 // ImageDisk implements [container.Runtime].
-func (p *portal) ImageDisk(ctx context.Context) (d container.Disk, err error) {
+func (p *faultyRuntime) ImageDisk(ctx context.Context) (d container.Disk, err error) {
 	err = p.call("ImageDisk", func() (err error) { d, err = p.Runtime.ImageDisk(ctx); return err })
 	return d, err
 }
 
 // Pull implements [container.Runtime].
-func (p *portal) Pull(ctx context.Context, name string, auth container.Auth, progress *container.Progress) (i container.Image, err error) {
+func (p *faultyRuntime) Pull(ctx context.Context, name string, auth container.Auth, progress *container.Progress) (i container.Image, err error) {
 	err = p.call("Pull "+name, func() (err error) { i, err = p.Runtime.Pull(ctx, name, auth, progress); return err })
 	return i, err
 }
 
 // RemoveImage implements [container.Runtime].
-func (p *portal) RemoveImage(ctx context.Context, name string) error {
+func (p *faultyRuntime) RemoveImage(ctx context.Context, name string) error {
 	return p.call("RemoveImage "+name, func() error { return p.Runtime.RemoveImage(ctx, name) })
 }
 
-// Subscribe implements [container.Runtime]. Events take their time, in order;
-// while the devil drops them they are lost, and some come twice.
-func (p *portal) Subscribe(f func(container.Event)) (stop func()) {
+// Subscribe implements [container.Runtime]. Events are delayed but stay in order. Some are duplicated, and
+// dropEvents can drop them.
+func (p *faultyRuntime) Subscribe(f func(container.Event)) (stop func()) {
 	w, last := p.m.w, time.Duration(0)
 	over := false
 	deliver := func(e container.Event) {
@@ -241,7 +242,7 @@ func (p *portal) Subscribe(f func(container.Event)) (stop func()) {
 				f(e)
 			}
 		})
-		last++ // nothing of one instant overtakes
+		last++ // events at the same instant would be reordered
 	}
 	end := p.Runtime.Subscribe(func(e container.Event) {
 		if p.life.over() || p.m.dropping && e.Kind != container.Gap {
@@ -258,7 +259,7 @@ func (p *portal) Subscribe(f func(container.Event)) (stop func()) {
 	}
 }
 
-// disk is the machine's, as its agent reaches it.
+// disk wraps the node's pod directories with fault injection.
 type disk struct {
 	*dirfake.Dir
 	m *machine
@@ -310,13 +311,13 @@ func (d *disk) RemoveLog(ctx context.Context, path string) error {
 	return d.call("remove log "+path, func() error { return d.Dir.RemoveLog(ctx, path) })
 }
 
-// hooked are a pod's containers whose hook before the end was written down as begun.
-func (m *machine) hooked(uid types.UID) []string {
+// recordedPreStops returns the pod's containers whose preStop hooks are recorded on disk as started.
+func (m *machine) recordedPreStops(uid types.UID) []string {
 	end, _, _ := m.disk.Dir.Ending(context.Background(), uid) // cannot fail
 	return end.Hooked
 }
 
-// volumes are the machine's, as its agent reaches them.
+// volumes wraps the node's volumes with fault injection.
 type volumes struct {
 	*volumefake.Volumes
 	m *machine
@@ -335,12 +336,12 @@ func (v *volumes) Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (moun
 	return mounts, nil
 }
 
-// Teardown implements volumes.Port. What runs must not lose what it has mounted.
+// Teardown implements volumes.Port. It fails the test if the pod has a running container.
 func (v *volumes) Teardown(ctx context.Context, uid types.UID) error {
 	return v.call("take down volumes "+string(uid), func() error {
 		for _, c := range v.m.audit.containers() {
-			if c.Pod.UID == string(uid) && c.State == container.Running && !v.m.audit.foreign[c.ID] {
-				v.m.w.Failf("the volumes of %s go while its container %s runs", uid, c.ID)
+			if c.Pod.UID == string(uid) && c.State == container.Running && !v.m.audit.strays[c.ID] {
+				v.m.w.Failf("the volumes of %s are torn down while its container %s runs", uid, c.ID)
 			}
 		}
 		return v.Volumes.Teardown(ctx, uid)
@@ -353,56 +354,55 @@ func (v *volumes) Pods(ctx context.Context) (uids []types.UID, err error) {
 	return uids, err
 }
 
-// memoryProbes is a probe.Port that looks at what the runtime has. While calls
-// fail, some of those asked fail too.
+// memoryProbes implements probe.Port from the fake runtime's state. While call faults are injected, some probes
+// also time out.
 type memoryProbes struct {
-	m      *machine
-	passed map[string]bool  // what the agent ever heard answered well, by the container's ID and the path
-	failed map[string]int32 // and how often in a row it has not
-	unwell map[string]bool  // those that may be ended for it
-	hooked map[string]bool  // hooks that were begun, by the container's ID and the path
+	m         *machine
+	passed    map[string]bool  // probes that the agent has seen pass, by container ID and path
+	failed    map[string]int32 // consecutive failures, by the same key
+	unhealthy map[string]bool  // containers that the agent may stop because a probe or hook failed
+	hooked    map[string]bool  // started hooks, by container ID and path
 }
 
 func newMemoryProbes(m *machine) *memoryProbes {
-	return &memoryProbes{m: m, passed: map[string]bool{}, failed: map[string]int32{}, unwell: map[string]bool{}, hooked: map[string]bool{}}
+	return &memoryProbes{m: m, passed: map[string]bool{}, failed: map[string]int32{}, unhealthy: map[string]bool{}, hooked: map[string]bool{}}
 }
 
-// wellAfter is how long a container needs before it answers what it is asked for.
-var wellAfter = map[string]time.Duration{"/startup": time.Second, "/live": 0, "/ready": 2 * time.Second}
+// healthyAfter is how long a container must run before each probe passes.
+var healthyAfter = map[string]time.Duration{"/startup": time.Second, "/live": 0, "/ready": 2 * time.Second}
 
 // Probe implements probe.Port.
 func (p *memoryProbes) Probe(_ context.Context, t pod.Target, spec *corev1.Probe) pod.Answer {
 	path := spec.HTTPGet.Path
 	a := pod.Answer{Outcome: pod.Unknown}
 	a.Err = p.m.call("probe "+t.ID+path, p.m.runtimeLife, func() error {
-		a.Outcome, a.Output = p.look(t, path)
+		a.Outcome, a.Output = p.evaluate(t, path)
 		return nil
 	})
 	switch {
-	case a.Err != nil: // an answer that is lost is none, neither to the agent nor here
+	case a.Err != nil: // a lost result counts neither for the agent nor here
 	case a.Outcome == pod.Passed:
 		p.passed[t.ID+path], p.failed[t.ID+path] = true, 0
 	default:
 		if p.failed[t.ID+path]++; path != "/ready" && p.failed[t.ID+path] >= spec.FailureThreshold {
-			p.unwell[t.ID] = true
+			p.unhealthy[t.ID] = true
 		}
 	}
 	return a
 }
 
-// Hook implements containerworker.Hooks. What it does takes no time here: that
-// its answer does is the world's doing.
+// Hook implements containerworker.Hooks. It returns immediately; the world delays the result.
 func (p *memoryProbes) Hook(_ context.Context, t pod.Target, h *corev1.LifecycleHandler) error {
 	path := h.HTTPGet.Path
 	p.hooked[t.ID+path] = true
 	err := p.m.call("hook "+t.ID+path, p.m.runtimeLife, func() error { return nil })
 	if err != nil && path == "/after" {
-		p.unwell[t.ID] = true
+		p.unhealthy[t.ID] = true
 	}
 	return err
 }
 
-func (p *memoryProbes) look(t pod.Target, path string) (pod.Outcome, string) {
+func (p *memoryProbes) evaluate(t pod.Target, path string) (pod.Outcome, string) {
 	if p.m.w.Rand().Float64() < p.m.faults.before {
 		return pod.Failed, "timed out"
 	}
@@ -411,7 +411,7 @@ func (p *memoryProbes) look(t pod.Target, path string) (pod.Outcome, string) {
 			continue
 		}
 		switch ran := p.m.host.Now().Sub(c.StartedAt); {
-		case ran < wellAfter[path], c.Image == sick && path == "/live" && ran > sickens:
+		case ran < healthyAfter[path], c.Image == unhealthyImage && path == "/live" && ran > unhealthyAfter:
 			return pod.Failed, "HTTP probe failed with statuscode: 500"
 		}
 		return pod.Passed, "ok"
@@ -419,7 +419,7 @@ func (p *memoryProbes) look(t pod.Target, path string) (pod.Outcome, string) {
 	return pod.Failed, "connection refused"
 }
 
-// facts are the machine's.
+// facts reports a node's capacity and usage.
 type facts struct{ m *machine }
 
 // Facts implements machine.Host.

@@ -23,11 +23,10 @@ const (
 	replicaSets = "replicasets.apps"
 )
 
-// TestRollouts is a machine whose user has deployments alone, and is left in
-// peace for long enough that they get somewhere.
+// TestRollouts runs only Deployments on a single node, with few enough faults that rollouts make progress.
 func TestRollouts(t *testing.T) {
 	Run(t, func(w *World) {
-		wholeMachine(w, func(u *user, d *devil) {
+		runSingleNode(w, func(u *user, d *nodeInjector) {
 			switch w.Rand().IntN(10) {
 			case 0:
 				d.act()
@@ -48,15 +47,14 @@ func TestRollouts(t *testing.T) {
 	})
 }
 
-// rollable are images whose containers run on, and some that never do: a
-// rollout to them stops at its budget.
-func (u *user) rollable() string {
+// rolloutImage picks an image. One of them cannot start, which stalls a rollout at maxSurge and maxUnavailable.
+func (u *user) rolloutImage() string {
 	return pick(u.w, []string{"app:1", "app:1", "deaf:1", "slow:1", "slow:1", "bad:1"})
 }
 
 func (u *user) createDeployment() {
 	name := fmt.Sprintf("dep%d", u.w.Rand().IntN(2))
-	n, image, surge := int32(u.w.Rand().IntN(5)), u.rollable(), u.w.Rand().IntN(3)
+	n, image, surge := int32(u.w.Rand().IntN(5)), u.rolloutImage(), u.w.Rand().IntN(3)
 	least := 0
 	if surge == 0 {
 		least = 1
@@ -79,22 +77,22 @@ func (u *user) createDeployment() {
 }
 
 // redeploy changes one of the user's deployments.
-func (u *user) redeploy(change func(*appsv1.Deployment), told func(*desired)) {
+func (u *user) redeploy(change func(*appsv1.Deployment), onSuccess func(*desired)) {
 	if keys := u.keys(deployments); len(keys) > 0 {
-		u.deploy(pick(u.w, keys), change, told)
+		u.deploy(pick(u.w, keys), change, onSuccess)
 	}
 }
 
-func (u *user) deploy(key api.Key, change func(*appsv1.Deployment), told func(*desired)) {
+func (u *user) deploy(key api.Key, change func(*appsv1.Deployment), onSuccess func(*desired)) {
 	u.update(key, func(o api.Object) {
 		d := o.(*appsv1.Deployment)
 		change(d)
 		d.Generation++
-	}, told)
+	}, onSuccess)
 }
 
 func (u *user) rollOut() {
-	image := u.rollable()
+	image := u.rolloutImage()
 	u.redeploy(func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].Image = image }, func(want *desired) { want.image = image })
 }
 
@@ -107,12 +105,11 @@ func (u *user) pauseOrResume() {
 	u.redeploy(func(d *appsv1.Deployment) { d.Spec.Paused = !d.Spec.Paused }, func(*desired) {})
 }
 
-// settleDeployments resumes what is paused, and gives what cannot run an image
-// that does.
+// settleDeployments resumes paused Deployments and replaces images that cannot run.
 func (u *user) settleDeployments() {
 	for _, key := range u.keys(deployments) {
 		image := u.wants[key].image
-		if !runs(image) {
+		if !keepsRunning(image) {
 			image = "app:1"
 		}
 		u.deploy(key, func(d *appsv1.Deployment) {
@@ -122,8 +119,8 @@ func (u *user) settleDeployments() {
 	}
 }
 
-// deploymentUnlike says what of a rollout is not done.
-func (u *user) deploymentUnlike(key api.Key, want *desired, d *appsv1.Deployment) error {
+// checkDeployment returns an error until the rollout is complete.
+func (u *user) checkDeployment(key api.Key, want *desired, d *appsv1.Deployment) error {
 	if *d.Spec.Replicas != want.replicas || d.Spec.Template.Spec.Containers[0].Image != want.image || d.Spec.Paused {
 		return fmt.Errorf("%s asks for %d pods of %s, the user for %d of %s", key, *d.Spec.Replicas, d.Spec.Template.Spec.Containers[0].Image, want.replicas, want.image)
 	}
@@ -140,7 +137,7 @@ func (u *user) deploymentUnlike(key api.Key, want *desired, d *appsv1.Deployment
 		if image := p.Spec.Containers[0].Image; image != want.image {
 			return fmt.Errorf("pod %s of %s has still the image %s", p.Name, key, image)
 		}
-		if err := unready(p); err != nil {
+		if err := checkReady(p); err != nil {
 			return err
 		}
 		active++
@@ -151,7 +148,7 @@ func (u *user) deploymentUnlike(key api.Key, want *desired, d *appsv1.Deployment
 		return fmt.Errorf("%s has %d active pods, the user wants %d", key, active, want.replicas)
 	case s.ObservedGeneration != d.Generation, s.Replicas != active, s.UpdatedReplicas != active, s.AvailableReplicas != active, s.UnavailableReplicas != 0:
 		return fmt.Errorf("%s says %+v with %d active pods", key, s, active)
-	case s.TerminatingReplicas == nil, *s.TerminatingReplicas != 0: // they have gone: see the auditor
+	case s.TerminatingReplicas == nil, *s.TerminatingReplicas != 0: // the auditor checks that no terminating pod is left
 		return fmt.Errorf("%s counts pods as terminating that are not there", key)
 	case !slices.ContainsFunc(s.Conditions, func(c appsv1.DeploymentCondition) bool { return c.Reason == "NewReplicaSetAvailable" }):
 		return fmt.Errorf("%s is not done: %+v", key, s.Conditions)
@@ -161,7 +158,7 @@ func (u *user) deploymentUnlike(key api.Key, want *desired, d *appsv1.Deployment
 	return nil
 }
 
-// setsOf are a deployment's replica sets, as the auditor knows them.
+// setsOf returns a Deployment's ReplicaSets.
 func (a *auditor) setsOf(d *appsv1.Deployment) (sets []*appsv1.ReplicaSet) {
 	for key, record := range a.objects {
 		if key.Resource != replicaSets || key.Namespace != d.Namespace {
@@ -174,7 +171,7 @@ func (a *auditor) setsOf(d *appsv1.Deployment) (sets []*appsv1.ReplicaSet) {
 	return sets
 }
 
-// deploymentOf is who has a replica set; nil if nobody has.
+// deploymentOf returns the Deployment that controls set, or nil.
 func (a *auditor) deploymentOf(set *appsv1.ReplicaSet) *appsv1.Deployment {
 	owner := metav1.GetControllerOf(set)
 	if owner == nil {
@@ -188,27 +185,26 @@ func (a *auditor) deploymentOf(set *appsv1.ReplicaSet) *appsv1.Deployment {
 	return a.object(record).(*appsv1.Deployment)
 }
 
-// spread is what maxSurge and maxUnavailable come to.
-func spread(d *appsv1.Deployment) (surge, unavailable int32) {
+// rolloutLimits returns the effective maxSurge and maxUnavailable.
+func rolloutLimits(d *appsv1.Deployment) (surge, unavailable int32) {
 	if r := d.Spec.Strategy.RollingUpdate; r != nil {
 		return r.MaxSurge.IntVal, min(r.MaxUnavailable.IntVal, *d.Spec.Replicas)
 	}
 	return 0, *d.Spec.Replicas
 }
 
-// stale is how old what a deployment's actor decided may be when it is written:
-// a lost answer is asked for again after ten seconds.
+// stale is how old a Deployment actor's decision may be when it is committed. A request whose response is lost is
+// retried after ten seconds.
 const stale = 15 * time.Second
 
-// serving is how many pods of a replica set are available and to stay.
+// serving returns how many of a ReplicaSet's pods are available and not being scaled down.
 func serving(set *appsv1.ReplicaSet) int32 {
 	return min(set.Status.AvailableReplicas, *set.Spec.Replicas)
 }
 
-// rolled checks a change of a replica set against the budget of its deployment:
-// it never grows beyond the surge, and never shrinks so that fewer pods serve
-// than have to. What was decided may be a while old.
-func (a *auditor) rolled(key api.Key, old, now *journal.Record) error {
+// checkRolloutLimits checks that scaling a ReplicaSet respects its Deployment's maxSurge and maxUnavailable. It
+// tolerates slightly stale decisions.
+func (a *auditor) checkRolloutLimits(key api.Key, old, now *journal.Record) error {
 	if now == nil {
 		return nil
 	}
@@ -229,14 +225,14 @@ func (a *auditor) rolled(key api.Key, old, now *journal.Record) error {
 	if *was.Spec.Replicas == *is.Spec.Replicas && serving(is) < serving(was) {
 		a.failed[d.UID] = a.c.w.now
 	}
-	if most := a.most(d.UID); *is.Spec.Replicas > *was.Spec.Replicas && total > most {
+	if most := a.recentPodLimit(d.UID); *is.Spec.Replicas > *was.Spec.Replicas && total > most {
 		return fmt.Errorf("%s grew to %d pods, which makes %d, and %d are allowed at most", key, *is.Spec.Replicas, total, most)
 	}
-	_, unavailable := spread(d)
+	_, unavailable := rolloutLimits(d)
 	at, ever := a.failed[d.UID]
 	switch {
 	case *is.Spec.Replicas >= *was.Spec.Replicas, !metav1.IsControlledBy(was, d), ever && a.c.w.now-at < stale:
-	case was.Annotations["deployment.kubernetes.io/desired-replicas"] != strconv.Itoa(int(*d.Spec.Replicas)): // the user's doing
+	case was.Annotations["deployment.kubernetes.io/desired-replicas"] != strconv.Itoa(int(*d.Spec.Replicas)): // the user scaled the Deployment
 	case after < min(after-serving(is)+serving(was), *d.Spec.Replicas-unavailable):
 		return fmt.Errorf("%s shrank from %d to %d pods, and %d of %d serve", key, *was.Spec.Replicas, *is.Spec.Replicas, after, *d.Spec.Replicas)
 	}

@@ -30,14 +30,13 @@ import (
 	volumefake "github.com/troupe-sh/troupe/runtime/volume/fake"
 )
 
-// TestMachine is one whole machine: both trees on the journal's model and the
-// fake runtime. A user changes what is wanted, a devil breaks what he can, and
-// when both are done everything has to be as the user wants it. What must hold
-// at every step is in the auditor.
+// TestMachine runs a single node's control and node trees on the journal model and the fake runtime. A user
+// changes objects while faults are injected. Afterwards the node must converge to the desired state. The auditor
+// checks the invariants at every step.
 func TestMachine(t *testing.T) {
 	const orphanedReplicaSetSeed = 17984287681028 // an orphaned ReplicaSet is still backing off at the final check
 	Run(t, func(w *World) {
-		wholeMachine(w, func(u *user, d *devil) {
+		runSingleNode(w, func(u *user, d *nodeInjector) {
 			if w.Rand().IntN(2) == 0 {
 				u.act()
 			} else {
@@ -48,10 +47,10 @@ func TestMachine(t *testing.T) {
 }
 
 const (
-	nodeName     = "n1"
-	podRange     = "10.244.0.0/16"
-	serviceRange = "10.96.0.0/16"
-	healing      = 30 * time.Minute // until all is as wanted, at the latest
+	nodeName           = "n1"
+	podRange           = "10.244.0.0/16"
+	serviceRange       = "10.96.0.0/16"
+	convergenceTimeout = 30 * time.Minute
 )
 
 // newSingleNode returns a single-node cluster whose agent has not started.
@@ -70,40 +69,40 @@ func newSingleNode(w *World, journalFaults model.Faults) *machine {
 		After:  func(d time.Duration, f func()) { w.AfterFunc(d, f) },
 		Faults: journalFaults,
 	})
-	m.journal, m.slay = m.model, m.kill
+	m.journal, m.killAgent = m.model, m.kill
 	return m
 }
 
-func wholeMachine(w *World, act func(*user, *devil), prepare ...func(*machine)) {
+func runSingleNode(w *World, act func(*user, *nodeInjector), prepare ...func(*machine)) {
 	m := newSingleNode(w, model.Faults{Lose: 0.01, NoRoom: 0.01, Away: 2 * time.Second})
 	for _, f := range prepare {
 		f(m)
 	}
 	m.start()
 	m.watch()
-	u, d := newUser(m.cluster), newDevil(m)
+	u, d := newUser(m.cluster), newNodeInjector(m)
 	m.user = u
-	w.Run(w.between(0, 2*time.Second)) // some begin before the machine is ready
+	w.Run(w.between(0, 2*time.Second)) // some seeds start before the node is ready
 	for range 15 + w.Rand().IntN(25) {
 		act(u, d)
 		w.Run(w.delay(500*time.Millisecond, 5*time.Second, 40*time.Second))
 	}
-	d.rest()
-	u.rest()
-	const quiet = 70 * time.Second // the machine is looked over twice
+	d.quiesce()
+	u.quiesce()
+	const quiet = 70 * time.Second // covers two of the node's periodic resyncs
 	m.settle(quiet, m.unsettled, func() []*supervise.Running { return m.agent.Running() })
 }
 
-// cluster is what one user has: a machine, or several.
+// cluster is one or more nodes with their user and auditor.
 type cluster struct {
 	w        *World
 	machines []*machine
-	hub      func() *journal.Hub  // shows what is committed
-	api      func() *machine      // that takes the user's commits; nil: none is up
-	answers  map[string]func(any) // to the user's commits, by ID
+	hub      func() *journal.Hub  // returns the committed state
+	api      func() *machine      // returns a node that accepts commits, or nil
+	answers  map[string]func(any) // response handlers, by commit ID
 	audit    *auditor
 	user     *user
-	patience liveness.Patience
+	timeouts liveness.Patience
 }
 
 func newCluster(w *World) *cluster {
@@ -112,7 +111,7 @@ func newCluster(w *World) *cluster {
 	return c
 }
 
-// named is the machine of that name; nil if there is only its Node.
+// named returns the machine with that name, or nil if none is simulated.
 func (c *cluster) named(name string) *machine {
 	for _, m := range c.machines {
 		if m.name == name {
@@ -122,40 +121,40 @@ func (c *cluster) named(name string) *machine {
 	return nil
 }
 
-// of is the machine that a pod is bound to; nil if it is bound to none.
-func (c *cluster) of(p *corev1.Pod) *machine { return c.named(p.Spec.NodeName) }
+// nodeOf returns the machine that p is bound to, or nil.
+func (c *cluster) nodeOf(p *corev1.Pod) *machine { return c.named(p.Spec.NodeName) }
 
-// asked is what came of a pod's probes and hooks.
-func (c *cluster) asked(p *corev1.Pod) *memoryProbes {
-	if m := c.of(p); m != nil {
+// probesOf returns the probe and hook results on p's node.
+func (c *cluster) probesOf(p *corev1.Pod) *memoryProbes {
+	if m := c.nodeOf(p); m != nil {
 		return m.probes
 	}
 	return &memoryProbes{}
 }
 
-// machine is what there is beside World: what survives the agent, and the agent.
+// machine is a simulated node: its agent, and the state that outlives the agent.
 type machine struct {
 	*cluster
-	name    string
-	self    pod.Machine
-	host    *Host
-	log     *slog.Logger
-	runtime *fake.Runtime
-	table   *netfake.Table
-	routes  *netfake.Routes
-	packets *packets // nil: the scenario has no connections
-	disk    *disk
-	volumes *volumes
-	probes  *memoryProbes
-	wonder  *wonder // that the user's client asked last
-	names   *dnsfake.Server
-	boots   int
-	lease   lease
-	lost    bool // it never comes back
-	journal journal.Journal
-	model   *model.Journal // the same, of a machine that is alone
-	slay    func()         // ends the agent as SIGKILL does
-	faults  faults
+	name      string
+	self      pod.Machine
+	host      *Host
+	log       *slog.Logger
+	runtime   *fake.Runtime
+	table     *netfake.Table
+	routes    *netfake.Routes
+	packets   *packets // nil: the scenario has no connections
+	disk      *disk
+	volumes   *volumes
+	probes    *memoryProbes
+	query     *wonder // the client's latest query
+	names     *dnsfake.Server
+	boots     int
+	lease     lease
+	lost      bool // permanently powered off
+	journal   journal.Journal
+	model     *model.Journal // the same as journal, in a single-node cluster
+	killAgent func()         // simulates a SIGKILL of the agent
+	faults    faults
 
 	adjustDeps func(*actors.MachineDeps) // nil, or called before each start of the node tree
 
@@ -163,11 +162,11 @@ type machine struct {
 
 	publishing *publishing // nil: no ingress proxy, certificates or floating addresses
 
-	agent       *agent.Agent // nil while none runs
-	runtimeLife *life        // of the calls that it makes
+	agent       *agent.Agent // nil while the agent is down
+	runtimeLife *life        // the process that port calls belong to
 	dropping    bool         // runtime events are lost
-	killAt      int          // the agent dies amid the call so far ahead; 0: in none
-	died        func()       // then this is called
+	killAt      int          // port calls until the agent is killed; 0: never
+	died        func()       // called after that kill
 }
 
 func newMachine(c *cluster, name string, addr netip.Addr) *machine {
@@ -195,48 +194,50 @@ func (m *machine) start() {
 	m.startNode(actors.MachineDeps{Feed: feed.FromHub(m.hub(), m.name)})
 }
 
-const onPurpose = "failure injected on request"
+const injectedFailure = "failure injected on request"
 
-// boot makes room for another agent.
+// boot prepares the host for a new agent.
 func (m *machine) boot() {
 	if !m.host.Up() {
 		m.host.Boot()
 	}
 	m.host.Failed = func(s supervise.Status) {
-		if s.LastFailure != onPurpose {
+		if s.LastFailure != injectedFailure {
 			m.w.Failf("%s: %s panicked at %s: %s\n%s", m.name, s.Path, s.LastMessage, s.LastFailure, s.LastStack)
 		}
 	}
 	m.runtimeLife = m.host.life
 }
 
-// assemble makes an agent of which nothing runs yet.
+// assemble creates the agent without starting it.
 func (m *machine) assemble(j journal.Journal, replica func() *journal.Hub, leader func() string) {
 	c := agent.Config{
 		Shared: actors.Shared{
 			System: m.host.System, Node: m.name, Kernel: m.host.Kernel(), Log: m.log,
 			Network: actors.Network{Pods: netip.MustParsePrefix(podRange), Services: api.ServiceRange{Prefix: netip.MustParsePrefix(serviceRange)}, Domain: m.self.ClusterDomain},
 		},
-		Replica: replica, Leader: leader, Trees: m.host.Trees(), Fell: m.fell, Stepped: true, Ask: m.ask,
+		Replica: replica, Leader: leader, Trees: m.host.Trees(), Fell: m.treeFailed, Stepped: true, Ask: m.ask,
 		Features: append(m.publishing.features(), m.scaleToZero()),
 	}
 	if j != nil {
-		c.Journal = heard{j, m, m.host.life}
+		c.Journal = agentJournal{j, m, m.host.life}
 	}
 	m.agent = agent.New(c)
 }
 
-func (m *machine) fell(tree string, err error) { m.w.Failf("the %s tree fell: %v", tree, err) }
+func (m *machine) treeFailed(tree string, err error) {
+	m.w.Failf("the %s tree exceeded its restart limit: %v", tree, err)
+}
 
-// heard is a journal of which a dead agent hears nothing any more.
-type heard struct {
+// agentJournal stops leadership notifications once the agent has crashed.
+type agentJournal struct {
 	journal.Journal
 	m    *machine
 	life *life
 }
 
 // Leadership implements [journal.Journal].
-func (j heard) Leadership(f func(journal.Leadership)) {
+func (j agentJournal) Leadership(f func(journal.Leadership)) {
 	j.Journal.Leadership(func(l journal.Leadership) {
 		if j.life.over() {
 			return
@@ -246,17 +247,17 @@ func (j heard) Leadership(f func(journal.Leadership)) {
 	})
 }
 
-// lead runs the control tree whenever the machine leads.
+// lead runs the control tree whenever the node is the leader.
 func (m *machine) lead(l *heartbeats.Leadership) {
-	awake := int(m.w.Seed() % 3) // 0: all, in so small a world
-	m.agent.Lead(actors.ControlDeps{Seal: func(_ api.Key, value []byte) []byte { return value }, Patience: m.patience, Awake: awake, Leadership: l})
+	awake := int(m.w.Seed() % 3) // with so few objects, 0 keeps all actors awake
+	m.agent.Lead(actors.ControlDeps{Seal: func(_ api.Key, value []byte) []byte { return value }, Patience: m.timeouts, Awake: awake, Leadership: l})
 }
 
-// startNode starts the node tree on what the machine has.
+// startNode starts the node tree on the node's fakes.
 func (m *machine) startNode(d actors.MachineDeps) {
 	m.names = &dnsfake.Server{}
-	d.Lease, d.Runtime, d.Volumes, d.Probes, d.Disk, d.Host = &m.lease, newPortal(m), m.volumes, m.probes, m.disk, facts{m}
-	d.Table, d.Routes, d.Firewalls, d.DNS = newTablePortal(m), newRoutesPortal(m), &netfake.Firewalls{}, m.names
+	d.Lease, d.Runtime, d.Volumes, d.Probes, d.Disk, d.Host = &m.lease, newFaultyRuntime(m), m.volumes, m.probes, m.disk, facts{m}
+	d.Table, d.Routes, d.Firewalls, d.DNS = newFaultyTable(m), newFaultyRoutes(m), &netfake.Firewalls{}, m.names
 	d.Filter = &netfake.Filter{}
 	m.compareClocks(&d)
 	d.Machine, d.Version, d.Backoff = m.self, "v1.36.3+troupe.test", 500*time.Millisecond
@@ -268,20 +269,20 @@ func (m *machine) startNode(d actors.MachineDeps) {
 	}
 }
 
-// lease is until when the machine may run at-most-once pods. A keeper, whom
-// nothing ends but the machine's own end, ends their containers with it.
+// lease is the node's permission to run at-most-once pods. It models the keeper, which outlives the agent and
+// kills those pods' containers when the lease expires.
 type lease struct {
 	machine *machine
 	until   time.Duration // by the world's clock
 	stop    func()
 }
 
-func (l *lease) runs() bool { return l.machine.w.now < l.until }
+func (l *lease) valid() bool { return l.machine.w.now < l.until }
 
 // Extend implements heartbeat.Lease.
 func (l *lease) Extend(_ context.Context, sent time.Time, d time.Duration) error {
 	m := l.machine
-	until := m.w.now + m.host.wait(sent.Add(d).Sub(m.host.Now()))
+	until := m.w.now + m.host.worldDuration(sent.Add(d).Sub(m.host.Now()))
 	if until <= l.until {
 		return nil
 	}
@@ -289,12 +290,12 @@ func (l *lease) Extend(_ context.Context, sent time.Time, d time.Duration) error
 	if l.stop != nil {
 		l.stop()
 	}
-	l.stop = m.w.AfterFunc(until-m.w.now+m.w.between(0, 300*time.Millisecond), l.end)
+	l.stop = m.w.AfterFunc(until-m.w.now+m.w.between(0, 300*time.Millisecond), l.expire)
 	return nil
 }
 
-// end kills what needs the lease.
-func (l *lease) end() {
+// expire kills the containers that need the lease.
+func (l *lease) expire() {
 	for _, c := range l.machine.runtime.All() {
 		if spec, _ := l.machine.runtime.Spec(c.ID); spec.Lease && c.State == container.Running {
 			l.machine.w.Note("%s: the lease is over for %s", l.machine.name, c.ID)
@@ -303,15 +304,15 @@ func (l *lease) end() {
 	}
 }
 
-// void is the lease's end with the machine's.
-func (l *lease) void() {
+// reset discards the lease at a reboot.
+func (l *lease) reset() {
 	if l.stop != nil {
 		l.stop()
 	}
 	l.until, l.stop = 0, nil
 }
 
-// kill ends the agent as SIGKILL does: what it had in memory is gone.
+// kill simulates a SIGKILL of the agent, which loses its in-memory state.
 func (m *machine) kill() {
 	m.host.Crash()
 	m.audit.killed()
@@ -323,20 +324,20 @@ func (m *machine) kill() {
 	m.agent = nil
 }
 
-// reboot is the machine's; an agent that runs dies with it.
+// reboot simulates a host reboot, which kills the agent.
 func (m *machine) reboot() {
 	m.w.Note("reboot")
 	if m.host.Up() {
-		m.slay()
+		m.killAgent()
 	}
-	m.lease.void()
+	m.lease.reset()
 	m.boots++
-	m.table, m.routes = netfake.New(), netfake.NewRoutes() // the kernel's memory is another
+	m.table, m.routes = netfake.New(), netfake.NewRoutes() // kernel state is lost
 	m.runtime.Reboot()
 	m.disk.Reboot()
 }
 
-// watch makes the auditor look after every step.
+// watch runs the auditor after every step.
 func (m *machine) watch() {
 	m.w.Check(func() error {
 		m.step()
@@ -344,38 +345,38 @@ func (m *machine) watch() {
 	})
 }
 
-// step goes on with what the agent could not wait for.
+// step advances the agent's operations that cannot block in a simulation.
 func (m *machine) step() {
 	if m.agent != nil && m.host.Up() {
 		m.agent.Step()
 	}
 }
 
-// unwell counts the containers that run although a probe or a hook has spoken for their end.
-func (c *cluster) unwell() (n int) {
+// countUnhealthy counts the containers that still run after a failed probe or hook.
+func (c *cluster) countUnhealthy() (n int) {
 	for _, has := range c.audit.containers() {
-		if has.State == container.Running && slices.ContainsFunc(c.machines, func(m *machine) bool { return m.probes.unwell[has.ID] }) {
+		if has.State == container.Running && slices.ContainsFunc(c.machines, func(m *machine) bool { return m.probes.unhealthy[has.ID] }) {
 			n++
 		}
 	}
 	return n
 }
 
-// settle waits until all is as the user wants it, and stays so while it is quiet.
+// settle waits for convergence, and checks that the cluster stays converged for the duration quiet.
 func (c *cluster) settle(quiet time.Duration, unsettled func() error, trees func() []*supervise.Running) {
-	c.reach(unsettled)
-	calm := !c.user.restless()
+	c.converge(unsettled)
+	calm := !c.user.expectsChurn()
 	seq, starts := c.hub().Seq(), c.audit.starts
-	unwell := c.unwell()
+	unwell := c.countUnhealthy()
 	c.w.Run(quiet)
 	if !calm {
-		c.reach(unsettled)
-	} else if c.audit.starts != starts && c.unwell() < unwell {
-		c.settle(quiet, unsettled, trees) // one was in its grace period: the quiet begins now
+		c.converge(unsettled)
+	} else if c.audit.starts != starts && c.countUnhealthy() < unwell {
+		c.settle(quiet, unsettled, trees) // an unhealthy container was in its grace period, so start over
 	} else if err := unsettled(); err != nil {
-		c.w.Failf("it did not stay as wanted: %w", err)
-	} else if c.audit.starts != starts || c.audit.busy(seq) {
-		c.w.Failf("no rest: %d changes and %d starts in %s of quiet: %s", c.hub().Seq()-seq, c.audit.starts-starts, quiet, c.audit.last)
+		c.w.Failf("the cluster did not stay converged: %w", err)
+	} else if c.audit.starts != starts || c.audit.changedSince(seq) {
+		c.w.Failf("not stable: %d changes and %d starts in %s without faults: %s", c.hub().Seq()-seq, c.audit.starts-starts, quiet, c.audit.last)
 	}
 	idle := func() error {
 		for _, r := range trees() {
@@ -394,12 +395,12 @@ func (c *cluster) settle(quiet time.Duration, unsettled func() error, trees func
 }
 
 func (m *machine) unsettled() error {
-	return errors.Join(m.user.unsettled(), m.unfounded(), m.audit.unsettled(), m.namesUnsettled(), m.misrouted(), m.publishing.unsettled())
+	return errors.Join(m.user.unsettled(), m.checkSystemNamespaces(), m.audit.unsettled(), m.checkDNS(), m.checkServiceRules(), m.publishing.unsettled())
 }
 
-// unfounded says which namespace that every cluster has is missing. Of the
-// user's own doing nothing may depend on it.
-func (c *cluster) unfounded() error {
+// checkSystemNamespaces checks that the built-in namespaces exist, which the checks of the user's objects might
+// not cover.
+func (c *cluster) checkSystemNamespaces() error {
 	for _, name := range []string{"default", "kube-node-lease", "kube-public", "kube-system"} {
 		if _, ok := c.hub().Get(api.Key{Resource: "namespaces", Name: name}); !ok {
 			return fmt.Errorf("there is no namespace %s", name)
@@ -408,18 +409,18 @@ func (c *cluster) unfounded() error {
 	return nil
 }
 
-// reach waits until all is as the user wants it.
-func (c *cluster) reach(unsettled func() error) {
+// converge runs until unsettled returns nil, and fails after convergenceTimeout.
+func (c *cluster) converge(unsettled func() error) {
 	const between = time.Second
 	var err error
-	limit := healing
+	limit := convergenceTimeout
 	for next := c.w.now; ; next = c.w.now + between {
 		c.w.Run(next - c.w.now)
 		if err = unsettled(); err == nil {
 			return
 		}
 		if limit -= between; limit < 0 {
-			c.w.Failf("%s after the last fault: %w", healing, err)
+			c.w.Failf("%s after the last fault: %w", convergenceTimeout, err)
 		}
 	}
 }

@@ -29,30 +29,30 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// user wants things, and remembers what he was told.
+// user makes random API requests, and tracks the state that the responses promise.
 type user struct {
-	c       *cluster
-	w       *World
-	ids     int
-	pending map[string]bool // what an answer is awaited about
-	wants   map[api.Key]*desired
-	images  []string // of what he makes; nil: any
-	once    bool     // all that he makes runs once at most
-	missing []string // images that nobody has loaded yet
-	loaded  map[string]bool
-	cordon  bool
-	emptied map[string]int // namespaces, how often they were deleted
+	c          *cluster
+	w          *World
+	ids        int
+	pending    map[string]bool // keys of the objects with a request in flight
+	wants      map[api.Key]*desired
+	images     []string // the images to pick from; nil: all
+	atMostOnce bool     // create only at-most-once pods
+	missing    []string // images that are in use but not loaded yet
+	loaded     map[string]bool
+	cordon     bool
+	emptied    map[string]int // how often each namespace was deleted
 }
 
-// desired is what the user was told about one object.
+// desired is the expected state of one object, according to acknowledged requests.
 type desired struct {
-	uid      string
-	gone     bool
-	any      bool // others may do with it what they like by now
-	image    string
-	policy   corev1.RestartPolicy
-	replicas int32
-	value    string
+	uid       string
+	gone      bool
+	unchecked bool // a controller may have changed or deleted it
+	image     string
+	policy    corev1.RestartPolicy
+	replicas  int32
+	value     string
 }
 
 func newUser(c *cluster) *user {
@@ -61,17 +61,17 @@ func newUser(c *cluster) *user {
 
 func pick[T any](w *World, all []T) T { return all[w.Rand().IntN(len(all))] }
 
-// request is one thing that the user wants done.
+// request is one user operation, including its retries.
 type request struct {
 	about string
-	// build makes the changes from what there is; none: it is pointless by now.
+	// build computes the changes from the current state. It returns none if the request is obsolete.
 	build func(id string) []command.Change
-	// told hears of success.
-	told func(results []command.Result)
-	left int // attempts
+	// onSuccess may be nil.
+	onSuccess func(results []command.Result)
+	left      int // remaining attempts
 }
 
-// do carries out a request unless another about the same is under way.
+// do starts a request, unless one for the same object is in flight.
 func (u *user) do(r request) {
 	if u.pending[r.about] {
 		return
@@ -93,28 +93,28 @@ func (u *user) attempt(r request) {
 	}
 	r.left--
 	u.w.Note("user: %s %s", id, r.about)
-	u.ask(&command.Commit{ID: id, Author: command.Author{User: "user"}, Changes: changes}, r)
+	u.send(&command.Commit{ID: id, Author: command.Author{User: "user"}, Changes: changes}, r)
 }
 
-// ask sends a commit, and again under its ID until the answer is certain.
-func (u *user) ask(c *command.Commit, r request) {
-	again := u.w.AfterFunc(3*time.Second, func() { u.ask(c, r) })
+// send sends a commit, and retries it with the same ID until the outcome is known.
+func (u *user) send(c *command.Commit, r request) {
+	again := u.w.AfterFunc(3*time.Second, func() { u.send(c, r) })
 	u.c.answers[c.ID] = func(m any) {
 		a := m.(*command.Committed)
-		away := len(u.c.machines) > 1 && apierrors.IsServiceUnavailable(a.Err) // an earlier asking may have been heard
+		away := len(u.c.machines) > 1 && apierrors.IsServiceUnavailable(a.Err) // an earlier attempt may have been committed
 		if away || errors.Is(a.Err, journal.ErrUnknownOutcome) {
-			return // asked again in a while
+			return // the timer retries
 		}
 		again()
 		delete(u.c.answers, c.ID)
-		u.answered(c, a, r)
+		u.handleResponse(c, a, r)
 	}
 	if m := u.c.api(); m != nil {
 		m.host.Send("user/client", ask{c})
 	}
 }
 
-func (u *user) answered(c *command.Commit, a *command.Committed, r request) {
+func (u *user) handleResponse(c *command.Commit, a *command.Committed, r request) {
 	if a.Err != nil {
 		u.c.audit.refused(c.ID)
 		u.w.AfterFunc(time.Second, func() { u.attempt(r) })
@@ -137,29 +137,29 @@ func (u *user) answered(c *command.Commit, a *command.Committed, r request) {
 		u.done(r)
 		return
 	}
-	if r.told != nil {
-		r.told(a.Results)
+	if r.onSuccess != nil {
+		r.onSuccess(a.Results)
 	}
 	u.done(r)
 }
 
-// ask is what the user's client is sent.
+// ask makes the client actor send a commit.
 type ask struct{ commit *command.Commit }
 
-// startClient starts what carries the user's commits to the registry.
+// startClient starts the actor that forwards the user's commits to the registry.
 func (m *machine) startClient() {
 	registry := m.agent.Registry
-	_, err := m.host.Start(supervise.Group("user", supervise.OneForOne, often, supervise.Leaf("client", "", func() actor.Actor {
+	_, err := m.host.Start(supervise.Group("user", supervise.OneForOne, generousBudget, supervise.Leaf("client", "", func() actor.Actor {
 		return actor.ReceiveFunc(func(ctx actor.Context) {
 			switch msg := ctx.Message().(type) {
 			case ask:
 				ctx.Request(registry(), msg.commit)
 			case *wonder:
-				m.wonder = msg
+				m.query = msg
 				ctx.Request(msg.about, msg.message)
 			case why.Told:
-				if m.wonder != nil {
-					m.wonder.answer = msg
+				if m.query != nil {
+					m.query.answer = msg
 				}
 			case *command.Committed:
 				if answer := m.answers[msg.ID]; answer != nil {
@@ -167,7 +167,7 @@ func (m *machine) startClient() {
 				}
 			}
 		})
-	})), func(err error) { m.fell("user", err) })
+	})), func(err error) { m.treeFailed("user", err) })
 	if err != nil {
 		m.w.Failf("%v", err)
 	}
@@ -181,7 +181,7 @@ func (u *user) get(key api.Key) api.Object {
 	return u.c.audit.object(record)
 }
 
-// act does one thing.
+// act performs one random action.
 func (u *user) act() {
 	switch u.w.Rand().IntN(40) {
 	case 0, 1, 2:
@@ -197,7 +197,7 @@ func (u *user) act() {
 	case 12:
 		u.relabel()
 	case 13:
-		u.adoptable()
+		u.makeAdoptable()
 	case 14:
 		u.setUnschedulable(!u.cordon)
 	case 15:
@@ -205,18 +205,18 @@ func (u *user) act() {
 	case 16:
 		u.deleteNamespace()
 	case 17:
-		u.load()
-		u.wonder()
+		u.loadImage()
+		u.queryWhy()
 	case 18:
-		u.note()
+		u.writeConfigMap()
 	case 19:
-		u.otherNode()
+		u.toggleExtraNode()
 	case 20:
-		u.note()
+		u.writeConfigMap()
 	case 21:
-		u.forget()
+		u.deleteConfigMap()
 	case 22, 23:
-		u.reimage()
+		u.changeImage()
 	case 24, 25:
 		u.debug()
 	case 26, 27:
@@ -234,7 +234,7 @@ func (u *user) act() {
 	case 37:
 		u.deleteController(deployments)
 	case 38, 39:
-		u.serve()
+		u.changeManualService()
 	}
 }
 
@@ -242,7 +242,7 @@ func (u *user) image() string {
 	if u.images != nil {
 		return pick(u.w, u.images)
 	}
-	names := []string{"app:1", "app:1", "app:1", "deaf:1", "slow:1", "done:1", "fail:1", "oom:1", "bad:1", sick}
+	names := []string{"app:1", "app:1", "app:1", "deaf:1", "slow:1", "done:1", "fail:1", "oom:1", "bad:1", unhealthyImage}
 	if u.w.Rand().IntN(8) == 0 {
 		name := fmt.Sprintf("late:%d", u.w.Rand().IntN(3))
 		if !u.loaded[name] && !slices.Contains(u.missing, name) {
@@ -261,7 +261,7 @@ func (u *user) namespace() string {
 	return pick(u.w, append(all, "default", "default", "default"))
 }
 
-// keys are the objects of a resource that the user made and has not deleted.
+// keys returns the objects of a resource that the user has created and not deleted.
 func (u *user) keys(resource string) (keys []api.Key) {
 	for _, key := range slices.SortedFunc(maps.Keys(u.wants), api.Key.Compare) {
 		if key.Resource == resource && !u.wants[key].gone {
@@ -271,7 +271,7 @@ func (u *user) keys(resource string) (keys []api.Key) {
 	return keys
 }
 
-// create makes an object with the request's ID on it, so that it can be counted.
+// create creates an object annotated with the request's ID, so that the auditor can detect duplicates.
 func (u *user) create(object api.Object, want desired) {
 	key := api.KeyOf(object)
 	if was := u.wants[key]; was != nil && !was.gone {
@@ -281,7 +281,7 @@ func (u *user) create(object api.Object, want desired) {
 	u.do(request{about: key.String(), build: func(id string) []command.Change {
 		emptied = u.emptied[key.Namespace]
 		object := object.DeepCopyObject().(api.Object)
-		annotations := map[string]string{madeBy: id}
+		annotations := map[string]string{createdBy: id}
 		maps.Copy(annotations, object.GetAnnotations())
 		object.SetAnnotations(annotations)
 		prepared, err := strategy.Prepare(object)
@@ -289,15 +289,15 @@ func (u *user) create(object api.Object, want desired) {
 			u.w.Failf("%v", err)
 		}
 		return []command.Change{{Op: command.Create, Key: key, Object: prepared}}
-	}, told: func(results []command.Result) {
+	}, onSuccess: func(results []command.Result) {
 		want.uid = string(results[0].Object.GetUID())
-		want.any = emptied != u.emptied[key.Namespace] // its namespace was deleted before this was heard
+		want.unchecked = emptied != u.emptied[key.Namespace] // its namespace was deleted before the response arrived
 		u.wants[key] = &want
 	}})
 }
 
-// update changes an object that is as the user knows it.
-func (u *user) update(key api.Key, change func(api.Object), told func(*desired)) {
+// update changes an object, with its UID and resource version as preconditions.
+func (u *user) update(key api.Key, change func(api.Object), onSuccess func(*desired)) {
 	u.do(request{about: key.String(), build: func(id string) []command.Change {
 		was := u.get(key)
 		if was == nil {
@@ -306,15 +306,15 @@ func (u *user) update(key api.Key, change func(api.Object), told func(*desired))
 		object := was.DeepCopyObject().(api.Object)
 		change(object)
 		return []command.Change{{Op: command.Update, Key: key, Object: object, UID: was.GetUID(), Version: u.c.audit.version(was)}}
-	}, told: func([]command.Result) {
+	}, onSuccess: func([]command.Result) {
 		if want := u.wants[key]; want != nil {
-			told(want)
+			onSuccess(want)
 		}
 	}})
 }
 
 // remove begins the deletion of an object, as the API server does.
-func (u *user) remove(key api.Key, grace *int64, change func(api.Object), told func()) {
+func (u *user) remove(key api.Key, grace *int64, change func(api.Object), onSuccess func()) {
 	u.do(request{about: key.String(), build: func(string) []command.Change {
 		was := u.get(key)
 		if was == nil {
@@ -328,18 +328,18 @@ func (u *user) remove(key api.Key, grace *int64, change func(api.Object), told f
 			c.Op, c.Object = command.Delete, nil
 		}
 		return []command.Change{c}
-	}, told: func([]command.Result) {
+	}, onSuccess: func([]command.Result) {
 		if want := u.wants[key]; want != nil {
 			want.gone = true
 		}
-		told()
+		onSuccess()
 	}})
 }
 
 func (u *user) template(name, image string, policy corev1.RestartPolicy) corev1.PodTemplateSpec {
 	grace := 1 + int64(u.w.Rand().IntN(12))
 	c := corev1.Container{Name: "c", Image: image, ImagePullPolicy: pick(u.w, []corev1.PullPolicy{corev1.PullIfNotPresent, corev1.PullIfNotPresent, corev1.PullAlways})}
-	u.probed(&c)
+	u.addProbes(&c)
 	hooks := u.w.Rand().IntN(8)
 	if hooks < 4 {
 		c.Lifecycle = &corev1.Lifecycle{}
@@ -358,7 +358,7 @@ func (u *user) template(name, image string, policy corev1.RestartPolicy) corev1.
 		},
 	}
 	u.configure(&t.Spec)
-	if u.once || len(u.c.machines) > 1 && u.w.Rand().IntN(2) == 0 {
+	if u.atMostOnce || len(u.c.machines) > 1 && u.w.Rand().IntN(2) == 0 {
 		t.Annotations = map[string]string{api.AtMostOnceAnnotation: "true"}
 	}
 	return t
@@ -368,8 +368,8 @@ func hook(path string) *corev1.LifecycleHandler {
 	return &corev1.LifecycleHandler{HTTPGet: &corev1.HTTPGetAction{Path: path, Port: intstr.FromInt32(80)}}
 }
 
-// probed lets some containers be asked how they are.
-func (u *user) probed(c *corev1.Container) {
+// addProbes adds a random set of probes to c.
+func (u *user) addProbes(c *corev1.Container) {
 	often := int32(1 + u.w.Rand().IntN(4))
 	probe := func(path string) *corev1.Probe {
 		return &corev1.Probe{
@@ -384,13 +384,13 @@ func (u *user) probed(c *corev1.Container) {
 	if u.w.Rand().IntN(3) == 0 {
 		c.ReadinessProbe = probe("/ready")
 	}
-	if c.Image == sick || u.w.Rand().IntN(3) == 0 {
+	if c.Image == unhealthyImage || u.w.Rand().IntN(3) == 0 {
 		c.LivenessProbe = probe("/live")
 	}
 }
 
-// configure lets a pod take what a ConfigMap says, into a file or its
-// environment. Perhaps there is no such ConfigMap yet.
+// configure sometimes makes a pod use a ConfigMap in a volume or an environment variable. The ConfigMap need not
+// exist yet.
 func (u *user) configure(p *corev1.PodSpec) {
 	which := corev1.LocalObjectReference{Name: u.configMap()}
 	if u.w.Rand().IntN(4) == 0 {
@@ -415,7 +415,7 @@ func (u *user) createController() {
 	n, image := int32(u.w.Rand().IntN(5)), u.image()
 	t := u.template(name, image, corev1.RestartPolicyAlways)
 	if u.w.Rand().IntN(4) == 0 {
-		t.Spec.InitContainers = []corev1.Container{initial("init", "prep:1"), sidecar("first", "app:1")}
+		t.Spec.InitContainers = []corev1.Container{newContainer("init", "prep:1"), sidecar("first", "app:1")}
 	}
 	u.create(&corev1.ReplicationController{
 		ObjectMeta: metav1.ObjectMeta{Namespace: u.namespace(), Name: name},
@@ -433,7 +433,7 @@ func (u *user) createPod() {
 		t.Spec.Containers = append(t.Spec.Containers, side)
 	}
 	for i := range u.w.Rand().IntN(4) {
-		c := initial(fmt.Sprintf("init%d", i), pick(u.w, []string{"prep:1", "prep:1", "prep:1", "done:1", "fail:1"}))
+		c := newContainer(fmt.Sprintf("init%d", i), pick(u.w, []string{"prep:1", "prep:1", "prep:1", "done:1", "fail:1"}))
 		if u.w.Rand().IntN(3) == 0 {
 			c = sidecar(fmt.Sprintf("side%d", i), pick(u.w, []string{"app:1", "slow:1", "deaf:1", "fail:1"}))
 		}
@@ -449,19 +449,18 @@ func (u *user) createPod() {
 	}, desired{image: image, policy: policy})
 }
 
-func initial(name, image string) corev1.Container {
+func newContainer(name, image string) corev1.Container {
 	return corev1.Container{Name: name, Image: image, ImagePullPolicy: corev1.PullIfNotPresent}
 }
 
 func sidecar(name, image string) corev1.Container {
-	c, always := initial(name, image), corev1.ContainerRestartPolicyAlways
+	c, always := newContainer(name, image), corev1.ContainerRestartPolicyAlways
 	c.RestartPolicy = &always
 	return c
 }
 
-// hopeless tells whether a pod has an init container that cannot do its work,
-// or a sidecar that ends again and again.
-func hopeless(p *corev1.Pod) bool {
+// hasFailingInit reports whether a pod has an init container or a sidecar that always fails.
+func hasFailingInit(p *corev1.Pod) bool {
 	return slices.ContainsFunc(p.Spec.InitContainers, func(c corev1.Container) bool { return c.Image == "fail:1" })
 }
 
@@ -491,7 +490,7 @@ func (u *user) deleteController(resource string) {
 	}, func() {})
 }
 
-// deletePod deletes any pod, be it the user's or a controller's.
+// deletePod deletes a random pod, with or without a controller.
 func (u *user) deletePod() {
 	all := u.c.hub().List("pods", "")
 	if len(all) == 0 {
@@ -514,7 +513,7 @@ func (u *user) deletePod() {
 	u.remove(key, grace, func(api.Object) {}, func() {})
 }
 
-// debug looks into a pod with an ephemeral container.
+// debug adds an ephemeral container to a pod.
 func (u *user) debug() {
 	all := u.c.hub().List("pods", "")
 	if len(all) == 0 {
@@ -534,7 +533,7 @@ func (u *user) debug() {
 	}, func(*desired) {})
 }
 
-// relabel takes a pod away from its controller, or gives it back.
+// relabel moves a pod out of its controller's selector, or back into it.
 func (u *user) relabel() {
 	var keys []api.Key
 	for _, record := range u.c.hub().List("pods", "") {
@@ -552,21 +551,21 @@ func (u *user) relabel() {
 		} else {
 			l["app"], l["was"] = "free", l["app"]
 		}
-	}, func(want *desired) { want.any = true })
+	}, func(want *desired) { want.unchecked = true })
 }
 
-// adoptable gives a bare pod the labels that a controller looks for.
-func (u *user) adoptable() {
+// makeAdoptable labels a bare pod to match a controller's selector.
+func (u *user) makeAdoptable() {
 	if keys := u.keys("pods"); len(keys) > 0 {
 		name := fmt.Sprintf("rc%d", u.w.Rand().IntN(3))
 		key := pick(u.w, keys)
-		u.wants[key].any = true
+		u.wants[key].unchecked = true
 		u.update(key, func(o api.Object) { o.SetLabels(map[string]string{"app": name}) }, func(*desired) {})
 	}
 }
 
-// reimage gives a pod's container another image.
-func (u *user) reimage() {
+// changeImage changes the image of a pod's first container.
+func (u *user) changeImage() {
 	keys := u.keys("pods")
 	if len(keys) == 0 {
 		return
@@ -605,8 +604,8 @@ func (u *user) deleteNamespace() {
 	})
 }
 
-// load brings an image that was missing: by an import, or to its registry.
-func (u *user) load() {
+// loadImage imports a missing image or pushes it to its registry.
+func (u *user) loadImage() {
 	m := u.c.api()
 	if len(u.missing) == 0 || m == nil {
 		return
@@ -617,15 +616,15 @@ func (u *user) load() {
 	if u.w.Rand().IntN(2) == 0 {
 		u.w.Note("user: push %s", name)
 		m.runtime.Offer(name, fake.Offer{})
-		return // whoever waits for it tries again
+		return // the node retries the pull
 	}
 	u.w.Note("user: load %s", name)
 	m.runtime.AddImage(name, fake.Behaviour{})
 	m.host.Send(actors.ImagesPath, pod.ImagesLoaded{})
 }
 
-// note writes something that nobody but the user changes.
-func (u *user) note() {
+// writeConfigMap creates or updates a ConfigMap, which only the user changes.
+func (u *user) writeConfigMap() {
 	key := api.Key{Resource: api.ConfigMaps, Namespace: u.namespace(), Name: u.configMap()}
 	value := fmt.Sprint(u.w.Rand().IntN(1000))
 	if want := u.wants[key]; want == nil || want.gone {
@@ -639,16 +638,15 @@ func (u *user) createConfigMap(key api.Key, value string) {
 	u.create(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}, Data: map[string]string{"v": value}}, desired{value: value})
 }
 
-// forget deletes a ConfigMap, whoever needs it.
-func (u *user) forget() {
+// deleteConfigMap deletes a ConfigMap, even if it is in use.
+func (u *user) deleteConfigMap() {
 	if keys := u.keys(api.ConfigMaps); len(keys) > 0 {
 		u.remove(pick(u.w, keys), nil, func(api.Object) {}, func() {})
 	}
 }
 
-// provide makes the ConfigMaps that pods and controllers refer to, and that are
-// not there.
-func (u *user) provide() {
+// createMissingConfigMaps creates the ConfigMaps that pods and pod templates refer to.
+func (u *user) createMissingConfigMaps() {
 	missing := map[api.Key]bool{}
 	for _, resource := range []string{"pods", "replicationcontrollers", deployments} {
 		for _, record := range u.c.hub().List(resource, "") {
@@ -673,8 +671,8 @@ func (u *user) provide() {
 	}
 }
 
-// otherNode makes a Node that no machine stands behind, for its part of the pod range.
-func (u *user) otherNode() {
+// toggleExtraNode creates or deletes a Node without an agent, to exercise pod CIDR allocation.
+func (u *user) toggleExtraNode() {
 	name := fmt.Sprintf("other%d", u.w.Rand().IntN(3))
 	key := api.Key{Resource: "nodes", Name: name}
 	if want := u.wants[key]; want != nil && !want.gone {
@@ -684,18 +682,18 @@ func (u *user) otherNode() {
 	u.create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.NodeSpec{Unschedulable: true}}, desired{})
 }
 
-// rest makes what the user wants possible.
-func (u *user) rest() {
+// quiesce removes the obstacles to convergence: missing images and ConfigMaps, stalled rollouts and the cordon.
+func (u *user) quiesce() {
 	for len(u.missing) > 0 {
-		u.load()
+		u.loadImage()
 	}
-	u.w.Until(healing, func() bool { return len(u.pending) == 0 })
-	u.provide()
+	u.w.Until(convergenceTimeout, func() bool { return len(u.pending) == 0 })
+	u.createMissingConfigMaps()
 	u.settleDeployments()
 	u.setUnschedulable(false)
 }
 
-// createService makes one for the pods of a controller, which may not be there.
+// createService creates a Service for the pods of a controller, which need not exist.
 func (u *user) createService() {
 	u.create(&corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Namespace: u.namespace(), Name: fmt.Sprintf("svc%d", u.w.Rand().IntN(3))},
@@ -710,7 +708,7 @@ func (u *user) anyController() map[string]string {
 	return map[string]string{"app": fmt.Sprintf("rc%d", u.w.Rand().IntN(3))}
 }
 
-// changeService deletes a service, or gives it other pods.
+// changeService deletes a Service or changes its selector.
 func (u *user) changeService() {
 	keys := u.keys("services")
 	if len(keys) == 0 {
@@ -724,12 +722,11 @@ func (u *user) changeService() {
 	u.update(pick(u.w, keys), func(o api.Object) { o.(*corev1.Service).Spec.Selector = selector }, func(*desired) {})
 }
 
-// restless tells whether something ends again and again, or is still to come to
-// its only end.
-func (u *user) restless() bool {
+// expectsChurn reports whether a container is crash-looping or has yet to exit.
+func (u *user) expectsChurn() bool {
 	for _, record := range u.c.hub().List("pods", "") {
 		p := u.c.audit.object(record).(*corev1.Pod)
-		if runs(p.Spec.Containers[0].Image) && !hopeless(p) && p.Spec.ActiveDeadlineSeconds == nil && !looking(p) && !leaving(p) || terminal(p) {
+		if keepsRunning(p.Spec.Containers[0].Image) && !hasFailingInit(p) && p.Spec.ActiveDeadlineSeconds == nil && !hasUnsettledEphemeral(p) && !mayBeFinishing(p) || terminal(p) {
 			continue
 		}
 		return true
@@ -737,53 +734,53 @@ func (u *user) restless() bool {
 	return false
 }
 
-// leaving tells whether a pod may be on its way to its end.
-func leaving(p *corev1.Pod) bool {
+// mayBeFinishing reports whether a pod may be about to reach a terminal phase.
+func mayBeFinishing(p *corev1.Pod) bool {
 	return p.Spec.RestartPolicy != corev1.RestartPolicyAlways && slices.ContainsFunc(p.Status.ContainerStatuses, exited)
 }
 
-// looking tells whether an ephemeral container of a pod has yet to begin, perhaps
-// once its target is there again, or to end.
-func looking(p *corev1.Pod) bool {
+// hasUnsettledEphemeral reports whether an ephemeral container has yet to exit or to start, possibly waiting for
+// its target.
+func hasUnsettledEphemeral(p *corev1.Pod) bool {
 	return slices.ContainsFunc(p.Spec.EphemeralContainers, func(e corev1.EphemeralContainer) bool {
 		i := slices.IndexFunc(p.Status.EphemeralContainerStatuses, func(s corev1.ContainerStatus) bool { return s.Name == e.Name })
-		return i < 0 || p.Status.EphemeralContainerStatuses[i].State.Waiting != nil || p.Status.EphemeralContainerStatuses[i].State.Running != nil && !runs(e.Image)
+		return i < 0 || p.Status.EphemeralContainerStatuses[i].State.Waiting != nil || p.Status.EphemeralContainerStatuses[i].State.Running != nil && !keepsRunning(e.Image)
 	})
 }
 
-// runs tells whether the containers of an image go on until they are told to end.
-func runs(image string) bool {
+// keepsRunning reports whether an image's containers run until they are stopped.
+func keepsRunning(image string) bool {
 	b, present := images[image]
-	return !present || !b.Exits && b.FailStart == nil && image != sick
+	return !present || !b.Exits && b.FailStart == nil && image != unhealthyImage
 }
 
 func terminal(p *corev1.Pod) bool {
 	return p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed
 }
 
-// unsettled says what is not yet as the user wants it.
+// unsettled returns an error until all objects are in their desired state.
 func (u *user) unsettled() error {
 	if len(u.pending) > 0 {
 		return fmt.Errorf("unanswered: %v", sorted(u.pending))
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(u.wants), api.Key.Compare) {
-		if err := u.unlike(key, u.wants[key]); err != nil {
+		if err := u.checkObject(key, u.wants[key]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (u *user) unlike(key api.Key, want *desired) error {
+func (u *user) checkObject(key api.Key, want *desired) error {
 	object := u.get(key)
 	same := object != nil && string(object.GetUID()) == want.uid
 	switch {
 	case want.gone && same:
-		return fmt.Errorf("%s was deleted and is there", key)
-	case want.gone || want.any:
+		return fmt.Errorf("%s was deleted but still exists", key)
+	case want.gone || want.unchecked:
 		return nil
 	case !same:
-		return fmt.Errorf("%s is wanted and not there", key)
+		return fmt.Errorf("%s was created but does not exist", key)
 	}
 	switch o := object.(type) {
 	case *corev1.ConfigMap:
@@ -791,11 +788,11 @@ func (u *user) unlike(key api.Key, want *desired) error {
 			return fmt.Errorf("%s says %q, the user wrote %q", key, o.Data["v"], want.value)
 		}
 	case *corev1.ReplicationController:
-		return u.controllerUnlike(key, want, o)
+		return u.checkController(key, want, o)
 	case *corev1.Service:
-		return u.serviceUnlike(key, o)
+		return u.checkService(key, o)
 	case *appsv1.Deployment:
-		return u.deploymentUnlike(key, want, o)
+		return u.checkDeployment(key, want, o)
 	case *corev1.Pod:
 		if o.Spec.ActiveDeadlineSeconds != nil {
 			if !terminal(o) {
@@ -803,31 +800,31 @@ func (u *user) unlike(key api.Key, want *desired) error {
 			}
 			return nil
 		}
-		if hopeless(o) || u.c.audit.written[o.UID] {
+		if hasFailingInit(o) || u.c.audit.nodeLost[o.UID] {
 			return nil
 		}
 		if terminal(o) && want.policy != corev1.RestartPolicyAlways {
 			return nil
 		}
-		if !runs(want.image) && want.policy != corev1.RestartPolicyAlways && want.image == "done:1" && len(o.Spec.Containers) == 1 {
+		if !keepsRunning(want.image) && want.policy != corev1.RestartPolicyAlways && want.image == "done:1" && len(o.Spec.Containers) == 1 {
 			return fmt.Errorf("%s should have ended, it is %s", key, o.Status.Phase)
 		}
-		if want.image == sick && len(o.Spec.Containers) == 1 {
+		if want.image == unhealthyImage && len(o.Spec.Containers) == 1 {
 			switch s := o.Status.ContainerStatuses; {
 			case want.policy == corev1.RestartPolicyNever:
-				return fmt.Errorf("%s is sick and was not ended", key)
+				return fmt.Errorf("%s fails its liveness probe but was not stopped", key)
 			case len(s) == 0 || s[0].RestartCount == 0:
-				return fmt.Errorf("%s is sick and was not restarted", key)
+				return fmt.Errorf("%s fails its liveness probe but was not restarted", key)
 			}
 		}
-		if runs(want.image) && !(want.policy != corev1.RestartPolicyAlways && slices.ContainsFunc(o.Status.ContainerStatuses, exited)) {
-			return unready(o)
+		if keepsRunning(want.image) && !(want.policy != corev1.RestartPolicyAlways && slices.ContainsFunc(o.Status.ContainerStatuses, exited)) {
+			return checkReady(o)
 		}
 	}
 	return nil
 }
 
-func (u *user) controllerUnlike(key api.Key, want *desired, rc *corev1.ReplicationController) error {
+func (u *user) checkController(key api.Key, want *desired, rc *corev1.ReplicationController) error {
 	if *rc.Spec.Replicas != want.replicas {
 		return fmt.Errorf("%s asks for %d pods, the user for %d", key, *rc.Spec.Replicas, want.replicas)
 	}
@@ -839,13 +836,13 @@ func (u *user) controllerUnlike(key api.Key, want *desired, rc *corev1.Replicati
 			continue
 		}
 		active++
-		if unready(p) == nil {
+		if checkReady(p) == nil {
 			ready++
 		}
-		if p.Spec.RestartPolicy != corev1.RestartPolicyAlways || !runs(p.Spec.Containers[0].Image) || hopeless(p) {
+		if p.Spec.RestartPolicy != corev1.RestartPolicyAlways || !keepsRunning(p.Spec.Containers[0].Image) || hasFailingInit(p) {
 			continue
 		}
-		if err := unready(p); err != nil {
+		if err := checkReady(p); err != nil {
 			return err
 		}
 	}
@@ -858,12 +855,12 @@ func (u *user) controllerUnlike(key api.Key, want *desired, rc *corev1.Replicati
 	return nil
 }
 
-// serviceUnlike compares what the world is told of a service with the pods.
-func (u *user) serviceUnlike(key api.Key, svc *corev1.Service) error {
+// checkService compares a Service's Endpoints and EndpointSlices with the ready pods.
+func (u *user) checkService(key api.Key, svc *corev1.Service) error {
 	var ready, listed, sliced []string
 	for _, record := range u.c.hub().List("pods", key.Namespace) {
 		p := u.c.audit.object(record).(*corev1.Pod)
-		if p.Labels["app"] == svc.Spec.Selector["app"] && p.DeletionTimestamp == nil && unready(p) == nil {
+		if p.Labels["app"] == svc.Spec.Selector["app"] && p.DeletionTimestamp == nil && checkReady(p) == nil {
 			ready = append(ready, p.Status.PodIP)
 		}
 	}
@@ -898,8 +895,8 @@ func (u *user) serviceUnlike(key api.Key, svc *corev1.Service) error {
 
 func exited(c corev1.ContainerStatus) bool { return c.State.Terminated != nil }
 
-// unready says that a pod does not run, all of it.
-func unready(p *corev1.Pod) error {
+// checkReady returns an error unless the pod is Running and Ready.
+func checkReady(p *corev1.Pod) error {
 	ready := p.Status.Phase == corev1.PodRunning && slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
 		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
 	})

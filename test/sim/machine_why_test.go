@@ -11,14 +11,14 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// wonder is a question of the user's client to an actor.
+// wonder makes the client actor send a "why" query to another actor.
 type wonder struct {
 	about   *actor.PID
 	message any
-	answer  any // nil: there is none yet
+	answer  any // nil until the response arrives
 }
 
-// ask asks an actor of the machine, and lets the world go on meanwhile.
+// ask queries an actor, and runs the world until the response arrives, the agent crashes or wait has passed.
 func (m *machine) ask(to *actor.PID, message any, wait time.Duration) (any, error) {
 	w, life := &wonder{about: to, message: message}, m.host.life
 	m.host.Send("user/client", w)
@@ -29,9 +29,8 @@ func (m *machine) ask(to *actor.PID, message any, wait time.Duration) (any, erro
 	return w.answer, nil
 }
 
-// wonder asks what some object waits for. Whatever befalls the machines meanwhile,
-// there is an answer, and no actor meets a bug over it.
-func (u *user) wonder() {
+// queryWhy runs "troupe why" on a random object. Under any fault, it must get an explanation that reports no bug.
+func (u *user) queryWhy() {
 	m := u.c.api()
 	if m == nil {
 		return

@@ -35,7 +35,7 @@ func TestPublishing(t *testing.T) {
 			return
 		}
 		p := &publishing{}
-		wholeMachine(w, func(u *user, d *devil) {
+		runSingleNode(w, func(u *user, d *nodeInjector) {
 			pick(w, []func(){u.act, u.createService, u.createController, u.changeIngress, u.changeIngress, u.changeIngress, d.act, d.act, d.act, p.crashProxy})()
 		}, func(m *machine) { p.m, m.publishing = m, p })
 	})
@@ -64,13 +64,13 @@ func (u *user) changeIngress() {
 			return nil
 		}
 		object := ing.DeepCopy()
-		object.Annotations = map[string]string{madeBy: id}
+		object.Annotations = map[string]string{createdBy: id}
 		return []command.Change{{Op: command.Create, Key: key, Object: object}}
 	}})
 }
 
-// publishing is a node's proxy and floating addresses, which outlive its agent. Its methods
-// control, node and unsettled do nothing if it is nil.
+// publishing is a node's proxy and floating addresses, which outlive its agent. Its methods features and unsettled
+// accept a nil receiver.
 type publishing struct {
 	m     *machine
 	table *routeTable // nil while no proxy runs
@@ -105,11 +105,11 @@ func (p *publishing) features() agent.Features {
 	if p == nil {
 		return agent.Features{{Control: builtin.Ingress(nodeingress.Deps{}).Control}}
 	}
-	port := publishingPortal{p, p.m.host.life}
+	port := faultyProxy{p, p.m.host.life}
 	return agent.Features{
 		builtin.Ingress(nodeingress.Deps{Proxy: port}),
 		builtin.HTTPS(issuer.New(issuer.Options{})),
-		builtin.FloatingAddresses(addresses.Host{Prober: emptySubnet{}, APIPort: 7420}, func(netip.Addr) nodeaddresses.Network { return arpPortal{port} }, "192.0.2.200-192.0.2.203"),
+		builtin.FloatingAddresses(addresses.Host{Prober: emptySubnet{}, APIPort: 7420}, func(netip.Addr) nodeaddresses.Network { return faultyARP{port} }, "192.0.2.200-192.0.2.203"),
 	}
 }
 
@@ -155,13 +155,13 @@ func (p *publishing) unsettled() error {
 	return nil
 }
 
-// publishingPortal implements [ingress.Proxy] for one life of the agent.
-type publishingPortal struct {
+// faultyProxy implements [ingress.Proxy] for one agent process.
+type faultyProxy struct {
 	*publishing
 	life *life
 }
 
-func (p publishingPortal) Apply(_ context.Context, u *table.Update) (applied ingress.Applied, err error) {
+func (p faultyProxy) Apply(_ context.Context, u *table.Update) (applied ingress.Applied, err error) {
 	err = p.m.call("Apply routes", p.life, func() error {
 		if p.table == nil && !u.Reset {
 			return ingress.ErrNeedsTable
@@ -175,15 +175,15 @@ func (p publishingPortal) Apply(_ context.Context, u *table.Update) (applied ing
 	return applied, err
 }
 
-func (p publishingPortal) Stop(context.Context) error {
+func (p faultyProxy) Stop(context.Context) error {
 	return p.m.call("Stop the proxy", p.life, func() error { p.table = nil; return nil })
 }
 
-func (p publishingPortal) Drain(context.Context, netip.Addr) error {
+func (p faultyProxy) Drain(context.Context, netip.Addr) error {
 	return p.m.call("Drain requests", p.life, func() error { return nil })
 }
 
-func (p publishingPortal) Watch(lost func()) (stop func()) {
+func (p faultyProxy) Watch(lost func()) (stop func()) {
 	watching := true
 	p.lost = func() {
 		if watching && !p.life.over() {
@@ -193,12 +193,12 @@ func (p publishingPortal) Watch(lost func()) (stop func()) {
 	return func() { watching = false }
 }
 
-// arpPortal is the network of a node that no other node competes with.
-type arpPortal struct{ publishingPortal }
+// faultyARP is the network of a node that no other node competes with.
+type faultyARP struct{ faultyProxy }
 
-func (p arpPortal) Held(context.Context) ([]netip.Addr, error) { return slices.Clone(p.held), nil }
+func (p faultyARP) Held(context.Context) ([]netip.Addr, error) { return slices.Clone(p.held), nil }
 
-func (p arpPortal) Hold(_ context.Context, grants []floating.Grant) error {
+func (p faultyARP) Hold(_ context.Context, grants []floating.Grant) error {
 	return p.m.call("Hold addresses", p.life, func() error {
 		p.held = nil
 		for _, g := range grants {
@@ -208,11 +208,11 @@ func (p arpPortal) Hold(_ context.Context, grants []floating.Grant) error {
 	})
 }
 
-func (arpPortal) Announce(context.Context, []floating.Claim) error { return nil }
+func (faultyARP) Announce(context.Context, []floating.Claim) error { return nil }
 
-func (arpPortal) Watch(func()) (stop func()) { return func() {} }
+func (faultyARP) Watch(func()) (stop func()) { return func() {} }
 
-func (arpPortal) Claims() []floating.Claim { return nil }
+func (faultyARP) Claims() []floating.Claim { return nil }
 
 // emptySubnet implements [addresses.Prober] for a subnet without other hosts.
 type emptySubnet struct{}

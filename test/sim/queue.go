@@ -2,13 +2,13 @@ package sim
 
 import "time"
 
-// event is something that will happen.
+// event is a scheduled simulation step.
 type event struct {
 	at   time.Duration
-	tie  uint32 // chance, among events of one instant
+	tie  uint32 // orders simultaneous events randomly
 	age  uint64
-	life *life  // it happens only while this lasts
-	run  func() // nil: called off, or done
+	life *life  // the event is dropped if this process has crashed
+	run  func() // nil once cancelled or run
 }
 
 func (e *event) before(f *event) bool {

@@ -56,11 +56,11 @@ const (
 	twiceEach   = 16
 )
 
-// try runs one seed and returns what is wrong with it.
+// try runs one seed and returns a failure report, or "".
 func try(name string, seed uint64, scenario func(*World), twice bool) (report string) {
-	w, err := once(seed, scenario)
+	w, err := runSeed(seed, scenario)
 	if err == nil && twice {
-		again, _ := once(seed, scenario)
+		again, _ := runSeed(seed, scenario)
 		if w.Digest() != again.Digest() {
 			err = fmt.Errorf("two runs differ: %d and %d steps, trace %x and %x", w.Steps(), again.Steps(), w.Digest(), again.Digest())
 		}
@@ -72,14 +72,14 @@ func try(name string, seed uint64, scenario func(*World), twice bool) (report st
 		seed, w.now, err, name, seed, strings.Join(w.Recent(), ""))
 }
 
-func once(seed uint64, scenario func(*World)) (w *World, err error) {
+func runSeed(seed uint64, scenario func(*World)) (w *World, err error) {
 	w = New(seed)
-	w.loud = *allTrace && *oneSeed != 0
+	w.verbose = *allTrace && *oneSeed != 0
 	defer func() {
-		if r := recover(); r != nil && w.wrong == nil {
-			w.wrong = fmt.Errorf("panic: %v\n%s", r, debug.Stack())
+		if r := recover(); r != nil && w.failure == nil {
+			w.failure = fmt.Errorf("panic: %v\n%s", r, debug.Stack())
 		}
-		err = w.wrong
+		err = w.failure
 	}()
 	scenario(w)
 	return w, nil

@@ -42,16 +42,16 @@ func TestSleep(t *testing.T) {
 		if *oneSeed == 0 && w.Seed()%4 != 0 {
 			return
 		}
-		f := newFive(w)
-		s := &sleeper{five: f, unreachableAt: map[string]time.Duration{}, stopped: map[types.UID]bool{}}
+		f := newFiveNodes(w)
+		s := &sleeper{fiveNodes: f, unreachableAt: map[string]time.Duration{}, stopped: map[types.UID]bool{}}
 		for _, m := range f.members {
 			m.packets = &packets{m: m.machine, s: s}
 		}
 		f.start()
 		w.Check(s.observe)
 		s.deploy()
-		f.reach(s.notAsleep)
-		d := newFiend(f)
+		f.converge(s.notAsleep)
+		d := newClusterInjector(f)
 		for range 4 + w.Rand().IntN(4) {
 			if w.Rand().IntN(2) == 0 {
 				d.act()
@@ -64,11 +64,11 @@ func TestSleep(t *testing.T) {
 			w.Until(3*sleepAfter, func() bool { return s.phase != sleep.Awake })
 			w.Run(w.delay(200*time.Millisecond, time.Second, 4*time.Second))
 		}
-		d.rest()
-		f.reach(s.notAsleep)
+		d.quiesce()
+		f.converge(s.notAsleep)
 		served := s.served
 		pick(w, slices.DeleteFunc(slices.Clone(f.members), func(m *member) bool { return m.lost })).packets.connect()
-		f.reach(s.notAsleep)
+		f.converge(s.notAsleep)
 		if s.served != served+1 {
 			w.Failf("a connection after the last fault was not served")
 		}
@@ -77,7 +77,7 @@ func TestSleep(t *testing.T) {
 
 // sleeper is the workload, as the journal shows it, and its clients.
 type sleeper struct {
-	*five
+	*fiveNodes
 	address       netip.AddrPort
 	seq           uint64
 	phase         sleep.Phase
@@ -102,7 +102,7 @@ type client struct {
 
 func (s *sleeper) deploy() {
 	labels := map[string]string{"app": "sleeper"}
-	s.reach(func() error {
+	s.converge(func() error {
 		if s.user.get(sleeperServiceKey) == nil {
 			s.user.create(&corev1.Service{
 				ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "sleeper"},

@@ -14,29 +14,27 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 )
 
-// TestSupervision lets actors of a tree fail at every place where one can, and
-// their families start and stop them meanwhile. Whatever happens, there is one
-// living instance of each actor at most, the tree is whole when it is quiet,
-// and nothing of it is left when it has stopped or fallen.
+// TestSupervision makes actors panic at every point of their lifecycle while families start and stop them. Each
+// actor must have at most one live instance, the tree must be complete after the last fault, and no actor may
+// outlive a tree that has stopped or exceeded its restart limit.
 func TestSupervision(t *testing.T) { Run(t, supervision) }
 
-// stage is where the instances of all actors are known.
-type stage struct {
-	w     *World
-	h     *Host
-	alive map[string]*mortal // by path
-	wild  bool               // whether they fail
+// instanceTracker records the live instance of each actor.
+type instanceTracker struct {
+	w      *World
+	h      *Host
+	alive  map[string]*flakyActor // by path
+	faulty bool                   // whether actors panic at random
 }
 
-// mortal is an actor that fails by chance. A family keeps the children that it
-// is told to want.
-type mortal struct {
-	stage  *stage
-	family bool
-	work   mailbox.Work
-	over   bool
-	broken bool // it panicked
-	wanted map[string]bool
+// flakyActor panics at random. As a family, it maintains the children that want messages name.
+type flakyActor struct {
+	tracker *instanceTracker
+	family  bool
+	work    mailbox.Work
+	over    bool
+	broken  bool // it panicked
+	wanted  map[string]bool
 }
 
 type (
@@ -45,81 +43,81 @@ type (
 	probe  struct{ path string }
 )
 
-func (s *stage) producer(family bool) actor.Producer {
+func (s *instanceTracker) producer(family bool) actor.Producer {
 	return func() actor.Actor {
-		s.perhaps(30, "the producer panics")
-		return &mortal{stage: s, family: family, work: s.h.Kernel().New(), wanted: map[string]bool{}}
+		s.maybePanic(30, "the producer panics")
+		return &flakyActor{tracker: s, family: family, work: s.h.Kernel().New(), wanted: map[string]bool{}}
 	}
 }
 
-// perhaps panics once in a while.
-func (s *stage) perhaps(oneIn int, what string) {
-	if s.wild && s.w.Rand().IntN(oneIn) == 0 {
+// maybePanic panics with a probability of 1/oneIn while faults are enabled.
+func (s *instanceTracker) maybePanic(oneIn int, what string) {
+	if s.faulty && s.w.Rand().IntN(oneIn) == 0 {
 		panic(what)
 	}
 }
 
-func (m *mortal) Receive(ctx actor.Context) {
-	s, path := m.stage, ctx.Self().GetId()
+func (m *flakyActor) Receive(ctx actor.Context) {
+	s, path := m.tracker, ctx.Self().GetId()
 	perhaps := func(oneIn int, what string) {
 		m.broken = true
-		s.perhaps(oneIn, what)
+		s.maybePanic(oneIn, what)
 		m.broken = false
 	}
 	switch ctx.Message().(type) {
 	case *actor.Restarting, *actor.Stopping, *actor.Stopped:
 	default:
 		if m.broken && !m.over {
-			s.w.Failf("%s panicked and hears %T", path, ctx.Message())
+			s.w.Failf("%s received %T after its panic", path, ctx.Message())
 		}
 	}
 	switch msg := ctx.Message().(type) {
 	case *actor.Started:
 		if other := s.alive[path]; other != nil {
-			s.w.Failf("%s lives twice", path)
+			s.w.Failf("%s has two live instances", path)
 		}
 		s.alive[path] = m
 		perhaps(20, "Started panics")
 		m.work.After(ctx, s.w.between(0, time.Second), tick{})
 	case tick:
-		m.live(path)
+		m.checkAlive(path)
 		m.work.After(ctx, s.w.between(0, time.Second), tick{})
 		m.work.Go(ctx, func(context.Context) any {
-			s.perhaps(60, "work panics")
+			s.maybePanic(60, "work panics")
 			return bang{}
 		})
 		perhaps(40, "tick panics")
 	case bang:
-		m.live(path)
+		m.checkAlive(path)
 	case want:
 		m.wanted[msg.child] = true
-		m.keep(ctx)
+		m.reconcileChildren(ctx)
 	case unwant:
 		delete(m.wanted, msg.child)
-		m.keep(ctx)
+		m.reconcileChildren(ctx)
 	case *actor.Terminated:
-		m.keep(ctx)
+		m.reconcileChildren(ctx)
 		perhaps(20, "Terminated panics")
 	case probe:
-		m.live(path)
+		m.checkAlive(path)
 		if msg.path != path {
 			s.w.Failf("%s got the probe of %s", path, msg.path)
 		}
 		ctx.Respond(pong{1})
 	case *actor.Restarting:
 		s.end(m, path)
-		s.perhaps(5, "Restarting panics")
+		s.maybePanic(5, "Restarting panics")
 	case *actor.Stopping:
 		m.over = true
 		m.work.Cancel()
-		s.perhaps(5, "Stopping panics")
+		s.maybePanic(5, "Stopping panics")
 	case *actor.Stopped:
 		s.end(m, path)
-		s.perhaps(5, "Stopped panics")
+		s.maybePanic(5, "Stopped panics")
 	}
 }
 
-func (s *stage) end(m *mortal, path string) {
+func (s *instanceTracker) end(m *flakyActor, path string) {
 	m.over = true
 	m.work.Cancel()
 	if s.alive[path] == m {
@@ -127,14 +125,14 @@ func (s *stage) end(m *mortal, path string) {
 	}
 }
 
-func (m *mortal) live(path string) {
-	if m.over || m.stage.alive[path] != m {
-		m.stage.w.Failf("a dead instance of %s heard something", path)
+func (m *flakyActor) checkAlive(path string) {
+	if m.over || m.tracker.alive[path] != m {
+		m.tracker.w.Failf("a dead instance of %s received a message", path)
 	}
 }
 
-// keep makes the children fit what is wanted.
-func (m *mortal) keep(ctx actor.Context) {
+// reconcileChildren starts and stops children to match m.wanted.
+func (m *flakyActor) reconcileChildren(ctx actor.Context) {
 	if !m.family || m.over {
 		return
 	}
@@ -145,9 +143,9 @@ func (m *mortal) keep(ctx actor.Context) {
 	for _, name := range sorted(m.wanted) {
 		if present[name] == nil {
 			deep := name == "deep"
-			n := supervise.Leaf(name, "", m.stage.producer(false))
+			n := supervise.Leaf(name, "", m.tracker.producer(false))
 			if deep {
-				n = supervise.Family(name, "", often, m.stage.producer(true))
+				n = supervise.Family(name, "", generousBudget, m.tracker.producer(true))
 			}
 			if _, err := supervise.Spawn(ctx, n); err != nil {
 				panic(err)
@@ -171,7 +169,7 @@ func sorted[V any](m map[string]V) (keys []string) {
 
 func supervision(w *World) {
 	h := w.Host("a")
-	s := &stage{w: w, h: h, alive: map[string]*mortal{}, wild: true}
+	s := &instanceTracker{w: w, h: h, alive: map[string]*flakyActor{}, faulty: true}
 	fallen := false
 	few := supervise.Budget{Restarts: 2, Within: 2 * time.Second}
 	running, err := h.Start(supervise.Group("control", supervise.RestForOne, supervise.Budget{Restarts: w.Rand().IntN(40), Within: time.Minute},
@@ -185,7 +183,7 @@ func supervision(w *World) {
 		w.Failf("%v", err)
 	}
 
-	// Chaos for a while.
+	// Inject faults for ten seconds.
 	families := []string{"control/pods", "control/edge/proxy", "control/pods/deep"}
 	children := []string{"x", "y", "z", "deep"}
 	for end := w.Now().Add(10 * time.Second); w.Now().Before(end) && !fallen; {
@@ -205,27 +203,27 @@ func supervision(w *World) {
 			}
 		}
 	}
-	s.wild = false
+	s.faulty = false
 	w.Run(20 * time.Second)
 	if !fallen {
-		s.whole(running)
+		s.checkComplete(running)
 		running.BeginStop()
 	}
 	if !w.Until(time.Minute, func() bool { return isClosed(running.Done()) }) {
-		w.Failf("stopped or fallen, it is still there: %+v", states(running))
+		w.Failf("the tree has not terminated: %+v", states(running))
 	}
 	w.Run(10 * time.Second)
 	if len(s.alive) != 0 {
-		w.Failf("they outlive their tree: %v", sorted(s.alive))
+		w.Failf("actors outlive their tree: %v", sorted(s.alive))
 	}
 }
 
-// whole checks that every actor of the list lives and hears, and no other.
-func (s *stage) whole(running *supervise.Running) {
+// checkComplete checks that exactly the listed actors are alive, and that they respond.
+func (s *instanceTracker) checkComplete(running *supervise.Running) {
 	answers, asked := 0, 0
 	for _, a := range running.Actors() {
 		if a.State != supervise.Active || a.Mailbox > 50 { // they tick, and may stall
-			s.w.Failf("quiet, but %+v", a)
+			s.w.Failf("actor is inactive or backlogged after the last fault: %+v", a)
 		}
 		if s.alive[a.Path] != nil {
 			asked++
@@ -233,13 +231,13 @@ func (s *stage) whole(running *supervise.Running) {
 	}
 	for _, path := range []string{"control/registry", "control/pods", "control/edge/dns", "control/edge/proxy"} {
 		if s.alive[path] == nil {
-			s.w.Failf("%s does not live", path)
+			s.w.Failf("%s has no live instance", path)
 		}
 	}
 	if asked != len(s.alive) || asked+2 != len(running.Actors()) { // two groups
 		s.w.Failf("%d of %d actors are listed, the list has %v", asked, len(s.alive), states(running))
 	}
-	if _, err := s.h.Start(supervise.Group("asker", supervise.OneForOne, often, supervise.Leaf("x", "", func() actor.Actor {
+	if _, err := s.h.Start(supervise.Group("asker", supervise.OneForOne, generousBudget, supervise.Leaf("x", "", func() actor.Actor {
 		return actor.ReceiveFunc(func(ctx actor.Context) {
 			switch ctx.Message().(type) {
 			case *actor.Started:

@@ -1,10 +1,9 @@
-// Package sim runs whole agents, several if need be, in one goroutine and in
-// virtual time. One seed decides every order, delay and loss, so that one seed
-// is one trace, and a failure is one line to repeat it by.
+// Package sim is a deterministic simulator. It runs one or more agents in a single goroutine and in virtual time.
+// A seed determines every ordering, delay and message loss, so a failure can be replayed from its seed.
 //
-// The kernel is here: World is time and chance, Host a machine whose actors run
-// on them, Run the loop over seeds. Scenarios stand beside it: machine_test.go
-// has one machine, cluster_test.go several; kernel_test.go shows the smallest.
+// [World] provides time and randomness, a [Host] runs actors, and [Run] loops over seeds. The scenarios are in the
+// test files: machine_test.go has a single node, cluster_test.go has five, and kernel_test.go has the smallest
+// examples.
 package sim
 
 import (
@@ -21,47 +20,46 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// Beginning is when every world begins.
+// Beginning is the virtual time at which every world starts.
 var Beginning = time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// StepsMax ends a world that never comes to rest.
+// StepsMax is the number of steps at which a scenario fails, to catch livelocks.
 const StepsMax = 5_000_000
 
-// World is a seeded schedule of everything that happens on its hosts. Nothing
-// of it may be used outside the goroutine that made it.
+// World is a seeded scheduler for all events on its hosts. Use it only from the goroutine that created it.
 type World struct {
-	Wire  Wire          // between hosts
-	Stall time.Duration // the longest that a step or a piece of work takes, which is rare
+	Wire  Wire          // the network between hosts
+	Stall time.Duration // the upper bound of the rare long delay of a step or a background call
 
-	seed  uint64
-	rand  *rand.Rand
-	now   time.Duration // since Beginning
-	queue queue
-	age   uint64
-	steps int
-	check []func() error
-	wrong error // what Failf or an invariant said first
-	hosts map[string]*Host
-	cut   map[[2]string]bool
+	seed    uint64
+	rand    *rand.Rand
+	now     time.Duration // since Beginning
+	queue   queue
+	age     uint64
+	steps   int
+	check   []func() error
+	failure error // the first error from Failf or an invariant
+	hosts   map[string]*Host
+	cut     map[[2]string]bool
 
 	blocking *blocking // nil unless AllowBlocking was called
 
-	digest hash.Hash64
-	recent []string
-	loud   bool // the trace goes to standard error too
+	digest  hash.Hash64
+	recent  []string
+	verbose bool // also print the trace to standard error
 }
 
-// Wire is what befalls messages between hosts.
+// Wire configures the network faults between hosts.
 type Wire struct {
 	// Drop selects actors' messages to lose. Unlike [World.Cut], it does not affect Raft or feeds.
 	Drop func(from, to string) bool
 
-	Min, Max time.Duration // how long one takes
-	Loss     float64       // the share that is lost, from 0 to 1
-	Double   float64       // the share that comes twice
+	Min, Max time.Duration // the range of latencies
+	Loss     float64       // the fraction of messages dropped, from 0 to 1
+	Double   float64       // the fraction duplicated
 }
 
-// New returns a world in which seed decides.
+// New returns a world whose randomness derives from seed.
 func New(seed uint64) *World {
 	return &World{
 		Wire: Wire{Min: 100 * time.Microsecond, Max: 20 * time.Millisecond, Loss: 0.02}, Stall: 15 * time.Second,
@@ -70,20 +68,20 @@ func New(seed uint64) *World {
 	}
 }
 
-// Seed is what the world was made with.
+// Seed returns the seed passed to [New].
 func (w *World) Seed() uint64 { return w.seed }
 
-// Rand is the world's only chance. Fakes draw from it too.
+// Rand returns the world's only source of randomness, which fakes must use too.
 func (w *World) Rand() *rand.Rand { return w.rand }
 
-// Now is the virtual time of day.
+// Now returns the virtual time.
 func (w *World) Now() time.Time { return Beginning.Add(w.now) }
 
-// Steps is how much has happened.
+// Steps returns the number of events that have run.
 func (w *World) Steps() int { return w.steps }
 
-// AfterFunc calls f once d has passed, unless stop is called before. It goes on
-// when hosts crash: what an agent sets goes by its Kernel.
+// AfterFunc calls f after d, unless stop is called first. The timer survives host crashes; an agent's timers use
+// [Host.Kernel] instead.
 func (w *World) AfterFunc(d time.Duration, f func()) (stop func()) { return w.after(d, nil, f) }
 
 // NewUID is a random UUID of version 4.
@@ -95,24 +93,24 @@ func (w *World) NewUID() types.UID {
 	return types.UID(u.String())
 }
 
-// Check calls invariant after every step; an error is the end of the world.
+// Check calls invariant after every step. An error fails the scenario.
 func (w *World) Check(invariant func() error) { w.check = append(w.check, invariant) }
 
 // Note adds a line to the trace.
 func (w *World) Note(format string, args ...any) { w.trace(fmt.Sprintf(format, args...)) }
 
-// Digest stands for all of the trace.
+// Digest returns a hash of the whole trace.
 func (w *World) Digest() uint64 { return w.digest.Sum64() }
 
-// Recent is the end of the trace.
+// Recent returns the last lines of the trace.
 func (w *World) Recent() []string { return w.recent[max(0, len(w.recent)-recentMax):] }
 
 const recentMax = 200
 
 func (w *World) trace(line string) {
 	line = fmt.Sprintf("%12s %s\n", w.now, line)
-	_, _ = io.WriteString(w.digest, line) // a hash takes everything
-	if w.loud {
+	_, _ = io.WriteString(w.digest, line) // writing to a hash cannot fail
+	if w.verbose {
 		_, _ = io.WriteString(os.Stderr, line)
 	}
 	if len(w.recent) >= 2*recentMax {
@@ -121,11 +119,10 @@ func (w *World) trace(line string) {
 	w.recent = append(w.recent, line)
 }
 
-// Failf ends the world: the seed has shown an error. An actor or a fake may
-// call it too.
+// Failf fails and aborts the scenario. Actors and fakes may call it too.
 func (w *World) Failf(format string, args ...any) {
-	if w.wrong == nil {
-		w.wrong = fmt.Errorf(format, args...)
+	if w.failure == nil {
+		w.failure = fmt.Errorf(format, args...)
 	}
 	panic(ended{})
 }
@@ -136,7 +133,7 @@ type ended struct{}
 // Run lets d of virtual time pass.
 func (w *World) Run(d time.Duration) { w.Until(d, func() bool { return false }) }
 
-// Until lets time pass until done, or until limit has passed: then it returns false.
+// Until runs the world until done returns true. It returns false if limit passes first.
 func (w *World) Until(limit time.Duration, done func() bool) bool {
 	for end := w.now + max(limit, 0); ; {
 		if done() {
@@ -148,17 +145,17 @@ func (w *World) Until(limit time.Duration, done func() bool) bool {
 			return done()
 		}
 		w.queue.pop()
-		if next.run == nil || next.life.over() || w.hold(next) {
+		if next.run == nil || next.life.over() || w.deferIfFrozen(next) {
 			continue
 		}
 		w.now = next.at
 		run := next.run
 		next.run = nil
-		if l := next.life; l == nil || !l.burns() {
+		if l := next.life; l == nil || !l.crashIfDue() {
 			run()
 		}
-		if w.wrong != nil {
-			panic(ended{}) // said in an actor, whose supervisor saw a failure like any other
+		if w.failure != nil {
+			panic(ended{}) // an actor called Failf, and its supervisor recovered that panic
 		}
 		if w.steps++; w.steps >= StepsMax {
 			w.Failf("%d steps and no rest", w.steps)
@@ -171,49 +168,48 @@ func (w *World) Until(limit time.Duration, done func() bool) bool {
 	}
 }
 
-// Cut drops all messages between two hosts from now on, or no longer.
+// Cut creates or heals a two-way partition between two hosts.
 func (w *World) Cut(a, b string, cut bool) {
 	w.CutOff(a, b, cut)
 	w.CutOff(b, a, cut)
 }
 
-// CutOff drops all messages from one host to another, and none of those that
-// come back.
+// CutOff creates or heals a one-way partition.
 func (w *World) CutOff(from, to string, cut bool) {
 	w.Note("cut %s→%s %t", from, to, cut)
 	w.cut[[2]string{from, to}] = cut
 }
 
-// Joined tells whether messages get from one host to another.
+// Joined reports whether messages from one host can reach another.
 func (w *World) Joined(from, to string) bool { return !w.cut[[2]string{from, to}] }
 
-// hold puts off what would happen on a host that is frozen; it keeps its order.
-func (w *World) hold(e *event) bool {
+// deferIfFrozen requeues an event of a frozen host for when it resumes, preserving the order of such events.
+func (w *World) deferIfFrozen(e *event) bool {
 	l := e.life
 	if l == nil || l.frozen <= e.at {
 		return false
 	}
-	l.held++
-	e.at, e.tie = l.frozen, l.held
+	l.deferred++
+	e.at, e.tie = l.frozen, l.deferred
 	w.queue.push(e)
 	return true
 }
 
-// after queues run, for one life of a host or, with nil, whatever happens to hosts.
+// after schedules run. Unless l is nil, a crash of that process cancels it.
 func (w *World) after(d time.Duration, l *life, run func()) (stop func()) {
 	w.age++
-	// Among events of one instant chance decides, not age: nobody may rely on that order.
+	// Simultaneous events run in random order, so that no code can rely on their order.
 	e := &event{at: w.now + max(d, 0), tie: w.rand.Uint32(), age: w.age, life: l, run: run}
 	w.queue.push(e)
 	return func() { e.run = nil }
 }
 
-// Delays, drawn from chance: short ones as a rule, now and then a long one, for
-// a stall is what brings out what nobody thought of.
-func (w *World) delay(usual, rare, never time.Duration) time.Duration {
+// delay returns a random delay of at most usual. To expose races, the limit is rare in about 5% of the calls and
+// extreme in 0.1%.
+func (w *World) delay(usual, rare, extreme time.Duration) time.Duration {
 	switch n := w.rand.IntN(1000); {
 	case n == 0:
-		return w.between(time.Microsecond, never)
+		return w.between(time.Microsecond, extreme)
 	case n < 50:
 		return w.between(time.Microsecond, rare)
 	default:

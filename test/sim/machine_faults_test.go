@@ -13,32 +13,36 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// devil breaks things, each in a way from which the machine has to recover.
-type devil struct {
-	m     *machine
-	w     *World
-	fails map[string]time.Duration // when a supervisor's child was last made to panic
-	ids   int
-	gone  bool // containerd is
+// nodeInjector injects faults from which a single node must recover. Its trace lines start with "devil:".
+type nodeInjector struct {
+	m           *machine
+	w           *World
+	lastPanic   map[string]time.Duration // the last injected panic, by actor path
+	ids         int
+	runtimeDown bool // containerd is unavailable
 }
 
-func newDevil(m *machine) *devil { return &devil{m: m, w: m.w, fails: map[string]time.Duration{}} }
+func newNodeInjector(m *machine) *nodeInjector {
+	return &nodeInjector{m: m, w: m.w, lastPanic: map[string]time.Duration{}}
+}
 
-// act does one thing; what stands there twice happens twice as often.
-func (d *devil) act() {
+// act injects one random fault. Repeated entries have more weight.
+func (d *nodeInjector) act() {
 	pick(d.w, []func(){
-		d.endContainer, d.endContainer, d.endContainer,
-		d.removeContainer, d.breakSandbox, d.foreign, d.spoil, d.spoil,
-		d.panicSomewhere, d.panicSomewhere, d.panicSomewhere, d.panicSomewhere,
+		d.killContainer, d.killContainer, d.killContainer,
+		d.removeContainer, d.breakSandbox, d.createStray, d.failCalls, d.failCalls,
+		d.panicActor, d.panicActor, d.panicActor, d.panicActor,
 		d.killAgent, d.killAgent, d.reboot,
-		d.disconnect, d.dropEvents, d.depose, d.fillDisk, d.killInCall, d.editTable,
+		d.disconnect, d.dropEvents, d.loseLeadership, d.fillDisk, d.killInCall, d.editTable,
 	})()
 }
 
-// later ends a plague.
-func (d *devil) later(end func()) { d.w.AfterFunc(d.w.between(time.Millisecond, 15*time.Second), end) }
+// healLater schedules the end of a fault.
+func (d *nodeInjector) healLater(end func()) {
+	d.w.AfterFunc(d.w.between(time.Millisecond, 15*time.Second), end)
+}
 
-func (d *devil) running() (all []container.Container) {
+func (d *nodeInjector) running() (all []container.Container) {
 	for _, c := range d.m.audit.containers() {
 		if c.State == container.Running {
 			all = append(all, c)
@@ -47,7 +51,7 @@ func (d *devil) running() (all []container.Container) {
 	return all
 }
 
-func (d *devil) endContainer() {
+func (d *nodeInjector) killContainer() {
 	if all := d.running(); len(all) > 0 {
 		c := pick(d.w, all)
 		d.w.Note("devil: end %s", c.ID)
@@ -59,37 +63,37 @@ func (d *devil) endContainer() {
 	}
 }
 
-func (d *devil) removeContainer() {
+func (d *nodeInjector) removeContainer() {
 	if all := d.m.audit.containers(); len(all) > 0 {
 		c := pick(d.w, all)
 		d.w.Note("devil: remove %s", c.ID)
-		d.m.audit.bereft[types.UID(c.Pod.UID)] = true
+		d.m.audit.lostContainer[types.UID(c.Pod.UID)] = true
 		d.m.runtime.RemoveBehind(c.ID)
 	}
 }
 
-func (d *devil) breakSandbox() {
+func (d *nodeInjector) breakSandbox() {
 	all := d.m.audit.sandboxes()
 	if len(all) == 0 {
 		return
 	}
 	s := pick(d.w, all)
-	d.m.audit.broke(types.UID(s.Pod.UID))
-	if d.w.Rand().IntN(2) == 0 || d.gone {
+	d.m.audit.sandboxBroken(types.UID(s.Pod.UID))
+	if d.w.Rand().IntN(2) == 0 || d.runtimeDown {
 		d.w.Note("devil: break sandbox %s", s.ID)
 		d.m.runtime.BreakSandbox(s.ID)
 		return
 	}
 	d.w.Note("devil: remove sandbox %s", s.ID)
-	d.m.audit.bereft[types.UID(s.Pod.UID)] = true
+	d.m.audit.lostContainer[types.UID(s.Pod.UID)] = true
 	if err := d.m.runtime.RemoveSandbox(context.Background(), s.ID); err != nil {
 		d.w.Failf("%v", err)
 	}
 }
 
-// foreign leaves something that no pod wants.
-func (d *devil) foreign() {
-	if d.gone {
+// createStray creates a sandbox, a container or files that no pod specifies.
+func (d *nodeInjector) createStray() {
+	if d.runtimeDown {
 		return
 	}
 	d.ids++
@@ -101,9 +105,9 @@ func (d *devil) foreign() {
 		if len(all) > 0 {
 			owner = pick(d.w, all).Pod
 			id = fmt.Sprintf("%s.stray%d", owner.UID, d.ids)
-			d.m.audit.foreign[id] = true
+			d.m.audit.strays[id] = true
 		}
-	case 1: // in a pod's sandbox
+	case 1: // an extra container in a pod's sandbox
 		if len(all) > 0 {
 			s := pick(d.w, all)
 			id, owner, name = s.ID, s.Pod, "x"
@@ -116,12 +120,12 @@ func (d *devil) foreign() {
 	}
 	if name == "c" {
 		if _, err := d.m.runtime.RunSandbox(ctx, container.SandboxSpec{ID: id, Pod: owner}); err != nil {
-			return // the network is not there yet
+			return // the network is not configured yet
 		}
 	}
 	c := container.Spec{ID: fmt.Sprintf("%s.%s.%d", owner.UID, name, 100+d.ids), Sandbox: id, Pod: owner, Name: name, Image: "deaf:1"}
 	d.w.Note("devil: make %s in %s", c.ID, id)
-	d.m.audit.foreign[c.ID] = true
+	d.m.audit.strays[c.ID] = true
 	if err := d.m.runtime.Create(ctx, c); err != nil {
 		return // a broken sandbox
 	}
@@ -130,17 +134,16 @@ func (d *devil) foreign() {
 	}
 }
 
-// spoil makes a share of the runtime's and the disk's calls fail.
-func (d *devil) spoil() {
+// failCalls makes a fraction of the node's port calls fail.
+func (d *nodeInjector) failCalls() {
 	f := faults{before: d.w.Rand().Float64() * 0.5, after: d.w.Rand().Float64() * 0.5}
 	d.w.Note("devil: calls fail %.2f", f)
 	d.m.faults = f
-	d.later(func() { d.m.faults = faults{} })
+	d.healLater(func() { d.m.faults = faults{} })
 }
 
-// panicSomewhere makes an actor panic, but never so often that a supervisor may
-// give up: what it does then is supervise's own test.
-func (d *devil) panicSomewhere() {
+// panicActor makes a random actor panic, but stays below the restart limits, which package supervise tests itself.
+func (d *nodeInjector) panicActor() {
 	if !d.m.host.Up() {
 		return
 	}
@@ -155,7 +158,7 @@ func (d *devil) panicSomewhere() {
 			if parent == "" {
 				continue
 			}
-			if at, ok := d.fails[a.Path]; !ok || d.w.now-at > 3*time.Minute {
+			if at, ok := d.lastPanic[a.Path]; !ok || d.w.now-at > 3*time.Minute {
 				all = append(all, a.Path)
 			}
 		}
@@ -164,7 +167,7 @@ func (d *devil) panicSomewhere() {
 		return
 	}
 	path := pick(d.w, all)
-	d.fails[path] = d.w.now
+	d.lastPanic[path] = d.w.now
 	r := node
 	if strings.HasPrefix(path, "control/") {
 		r = control
@@ -175,63 +178,63 @@ func (d *devil) panicSomewhere() {
 	}
 }
 
-func (d *devil) killAgent() { d.end(d.m.kill) }
+func (d *nodeInjector) killAgent() { d.restartAgent(d.m.kill) }
 
-func (d *devil) reboot() { d.end(d.m.reboot) }
+func (d *nodeInjector) reboot() { d.restartAgent(d.m.reboot) }
 
-// end ends the agent by how, and starts it again in a while.
-func (d *devil) end(how func()) {
+// restartAgent stops the agent by calling how, and starts it after a delay.
+func (d *nodeInjector) restartAgent(how func()) {
 	if !d.m.host.Up() {
 		return
 	}
 	how()
-	d.later(d.m.start)
+	d.healLater(d.m.start)
 }
 
-// killInCall ends the agent amid one of its next calls of the runtime.
-func (d *devil) killInCall() {
+// killInCall kills the agent during one of its next port calls.
+func (d *nodeInjector) killInCall() {
 	if !d.m.host.Up() || d.m.killAt > 0 {
 		return
 	}
 	d.m.killAt = 1 + d.w.Rand().IntN(12)
-	d.m.died = func() { d.later(d.m.start) }
+	d.m.died = func() { d.healLater(d.m.start) }
 }
 
-func (d *devil) disconnect() {
-	if d.gone {
+func (d *nodeInjector) disconnect() {
+	if d.runtimeDown {
 		return
 	}
-	d.gone = true
+	d.runtimeDown = true
 	d.w.Note("devil: containerd is gone")
 	d.m.runtime.Disconnect()
-	d.later(d.connect)
+	d.healLater(d.connect)
 }
 
-func (d *devil) connect() {
-	if d.gone {
-		d.gone = false
+func (d *nodeInjector) connect() {
+	if d.runtimeDown {
+		d.runtimeDown = false
 		d.w.Note("devil: containerd is back")
 		d.m.runtime.Reconnect()
 	}
 }
 
-// dropEvents loses what the runtime tells, until it says so.
-func (d *devil) dropEvents() {
-	if d.m.dropping || d.gone {
+// dropEvents drops runtime events for a while, and then reports the gap.
+func (d *nodeInjector) dropEvents() {
+	if d.m.dropping || d.runtimeDown {
 		return
 	}
 	d.w.Note("devil: events are lost")
 	d.m.dropping = true
-	d.later(func() {
+	d.healLater(func() {
 		d.m.dropping = false
-		if !d.gone {
+		if !d.runtimeDown {
 			d.m.runtime.Disconnect()
-			d.m.runtime.Reconnect() // with a Gap
+			d.m.runtime.Reconnect() // emits a Gap event
 		}
 	})
 }
 
-func (d *devil) depose() {
+func (d *nodeInjector) loseLeadership() {
 	d.w.Note("devil: depose")
 	if d.w.Rand().IntN(2) == 0 {
 		d.m.model.Depose()
@@ -240,21 +243,21 @@ func (d *devil) depose() {
 	d.m.model.Lose(model.Fate(d.w.Rand().IntN(3)))
 }
 
-func (d *devil) fillDisk() {
+func (d *nodeInjector) fillDisk() {
 	d.w.Note("devil: the disk is full")
 	d.m.model.SetFull(true)
-	d.later(func() { d.m.model.SetFull(false) })
+	d.healLater(func() { d.m.model.SetFull(false) })
 }
 
-// rest ends every plague.
-func (d *devil) rest() {
+// quiesce ends all faults.
+func (d *nodeInjector) quiesce() {
 	d.m.killAt = 0
-	d.w.Run(16 * time.Second) // they end by themselves
+	d.w.Run(16 * time.Second) // longer than any delay of healLater
 	d.connect()
 	d.m.model.SetFull(false)
 	d.m.model.SetFaults(model.Faults{})
 	d.w.Note("devil: rests")
 	if !d.m.host.Up() || d.m.dropping || d.m.faults != (faults{}) {
-		d.w.Failf("the devil does not rest")
+		d.w.Failf("a fault is still active after quiesce")
 	}
 }
