@@ -14,17 +14,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// endWait is how long processes may take that clean up after a shim.
-const endWait = 10 * time.Second
+// shimCleanupTimeout bounds the wait for processes that clean up after a shim.
+const shimCleanupTimeout = 10 * time.Second
 
-// remove ends the host: the agent's own purge, then a look whether it left
-// anything. What it left fails the test, and is removed all the same.
+// remove purges the host with "troupe down". Anything left behind fails the test, and is then removed by force.
 func (h *Host) remove() {
 	h.t.Helper()
 	if h.t.Failed() {
 		h.Dump()
 	}
-	ctx, cancel := within(commandTimeout)
+	ctx, cancel := withTimeout(commandTimeout)
 	defer cancel()
 	if _, err := os.Stat(h.ns); err == nil {
 		c := h.TroupeCommand(ctx, append([]string{"down", "--purge", "--delete-volumes", "--grace", "1s"}, h.dirFlags()...)...)
@@ -35,15 +34,16 @@ func (h *Host) remove() {
 	if left := h.Left(); len(left) > 0 {
 		h.t.Errorf("purge left behind on %s:\n  %s", h.Name, strings.Join(left, "\n  "))
 	}
-	h.force()
+	h.forceRemove()
 	h.slots.setRunning(h.ID, false)
 }
 
-// Left is what there is of the host's agent beside the lab's own.
+// Left lists the agent's remaining processes, mounts, cgroups, directories and network state. It omits what the
+// lab itself created.
 func (h *Host) Left() []string {
 	var left []string
 	processes := h.processes()
-	for end := time.Now().Add(endWait); slices.ContainsFunc(processes, process.cleans) && time.Now().Before(end); processes = h.processes() {
+	for end := time.Now().Add(shimCleanupTimeout); slices.ContainsFunc(processes, process.isShimCleanup) && time.Now().Before(end); processes = h.processes() {
 		time.Sleep(50 * time.Millisecond)
 	}
 	for _, p := range processes {
@@ -62,7 +62,7 @@ func (h *Host) Left() []string {
 			left = append(left, "directory "+dir)
 		}
 	}
-	ctx, cancel := within(commandTimeout)
+	ctx, cancel := withTimeout(commandTimeout)
 	defer cancel()
 	for what, args := range map[string][]string{
 		"table":   {"nft", "list", "tables"},
@@ -75,7 +75,7 @@ func (h *Host) Left() []string {
 			left = append(left, err.Error())
 		}
 		for line := range strings.Lines(out) {
-			if strings.Contains(line, "eth0") { // the lab's: the host's place on a switch
+			if strings.Contains(line, "eth0") { // the lab's link to the switch
 				continue
 			}
 			left = append(left, what+" "+strings.TrimSpace(line))
@@ -95,7 +95,7 @@ func (h *Host) Left() []string {
 	return left
 }
 
-// process is one that belongs to a host.
+// process is a process that belongs to a host.
 type process struct {
 	pid  int
 	argv string
@@ -103,14 +103,14 @@ type process struct {
 
 func (p process) String() string { return fmt.Sprintf("%d %s", p.pid, p.argv) }
 
-// cleans tells whether containerd started it to clean up after a shim. It ends by
-// itself, and nobody waits for it.
-func (p process) cleans() bool {
+// isShimCleanup reports whether containerd started p to clean up after a shim. Such a process exits by itself, and
+// the purge does not wait for it.
+func (p process) isShimCleanup() bool {
 	return strings.HasSuffix(p.argv, " delete") || strings.Contains(p.argv, " delete --force ")
 }
 
-// processes are those whose arguments name the host's directory or namespace,
-// or that stand in its cgroup.
+// processes returns the processes that are in the host's cgroup, or whose arguments name its directory or
+// containerd namespace.
 func (h *Host) processes() []process {
 	inCgroup := map[int]bool{}
 	for _, dir := range cgroups(h.Cgroup) {
@@ -140,8 +140,8 @@ func (h *Host) processes() []process {
 	return out
 }
 
-// force removes what a purge that failed has left.
-func (h *Host) force() {
+// forceRemove removes what a failed purge has left.
+func (h *Host) forceRemove() {
 	for _, p := range h.processes() {
 		_ = unix.Kill(p.pid, unix.SIGKILL)
 	}
@@ -164,7 +164,7 @@ func (h *Host) force() {
 	removeDir(h.t, h.Dir)
 }
 
-// Dump writes to the test's log how things stand on the host.
+// Dump logs the host's objects, events and actors, and the end of the agent's log.
 func (h *Host) Dump() {
 	h.t.Helper()
 	for _, args := range [][]string{
@@ -172,8 +172,8 @@ func (h *Host) Dump() {
 		{"get", "events", "-A"},
 		{"actors"},
 	} {
-		out, said, _ := h.TryTroupe("", args...)
-		h.t.Logf("%s: troupe %s:\n%s%s", h.Name, strings.Join(args, " "), out, said)
+		out, stderr, _ := h.TryTroupe("", args...)
+		h.t.Logf("%s: troupe %s:\n%s%s", h.Name, strings.Join(args, " "), out, stderr)
 	}
 	if b, err := os.ReadFile(filepath.Join(h.Data, "trouped.log")); err == nil {
 		lines := strings.Split(strings.TrimSpace(string(b)), "\n")
@@ -227,13 +227,13 @@ func pids(dir string) []int {
 	return out
 }
 
-// removeDir unmounts what stands in dir, then removes it.
+// removeDir unmounts everything below dir, then removes it.
 func removeDir(t TB, dir string) {
 	t.Helper()
 	for _, m := range slices.Backward(mounts(dir)) {
 		if err := unix.Unmount(m, unix.MNT_DETACH); err != nil {
 			t.Errorf("unmount %s: %v", m, err)
-			return // what is behind it is not ours to remove
+			return // do not delete files through the mount
 		}
 	}
 	if len(mounts(dir)) > 0 {
@@ -245,7 +245,7 @@ func removeDir(t TB, dir string) {
 	}
 }
 
-// Processes are those of the host with that name.
+// Processes returns the PIDs of the host's processes with that program name.
 func (h *Host) Processes(name string) []int {
 	var out []int
 	for _, p := range h.processes() {

@@ -8,34 +8,33 @@ import (
 	"strings"
 )
 
-// ClusterName is that of every lab's cluster.
+// ClusterName is the name of every lab cluster.
 const ClusterName = "lab"
 
-// Cluster is several hosts that are one cluster.
+// Cluster is a set of hosts that form one Troupe cluster.
 type Cluster struct {
 	t          TB
 	Net        *Switch
 	Consul     *Consul     // nil: nodes find each other without one
-	Containerd *Containerd // that its machines share; nil: each runs its own
+	Containerd *Containerd // shared by the hosts; nil: each runs its own
 	Hosts      []*Host     // m1, m2, …
 	Settings   string      // [Options.Settings] of the hosts that are created from now on
 	flags      []string
 }
 
-// StartCluster brings up a cluster: servers first, then machines that are none.
-// All agents have the flags.
-func StartCluster(t TB, servers, others int, flags ...string) *Cluster {
+// StartCluster starts the server nodes and then the worker nodes, passing flags to every agent.
+func StartCluster(t TB, servers, workers int, flags ...string) *Cluster {
 	t.Helper()
 	c := NewCluster(t, flags...)
-	c.Start(servers, others)
+	c.Start(servers, workers)
 	return c
 }
 
-// Start brings up the machines of a cluster that has none yet.
-func (c *Cluster) Start(servers, others int) {
+// Start creates and starts the server and worker nodes of an empty cluster.
+func (c *Cluster) Start(servers, workers int) {
 	t := c.t
 	t.Helper()
-	for i := range servers + others {
+	for i := range servers + workers {
 		role := "server"
 		if i >= servers {
 			role = "node"
@@ -46,19 +45,18 @@ func (c *Cluster) Start(servers, others int) {
 		}
 		h.Up()
 		c.Hosts = append(c.Hosts, h)
-		if i > 0 && i < servers { // "up --join" has waited for that
+		if i > 0 && i < servers { // "up --join" waits until the server is a voter
 			if m := MembersOf(t, h); m.votes() != i+1 {
 				t.Fatalf("%s is up, and not all servers vote: %+v", h.Name, m)
 			}
 		}
 	}
 	if servers > 1 {
-		Eventually(t, patience, "all servers vote", func() error { return c.Voters(c.Hosts[0], servers) })
+		Eventually(t, waitTimeout, "all servers vote", func() error { return c.Voters(c.Hosts[0], servers) })
 	}
 }
 
-// NewCluster is one without hosts yet: a switch, Consul and containerd. All agents
-// have the flags.
+// NewCluster starts a switch, Consul and containerd, but no hosts. Every agent will get flags.
 func NewCluster(t TB, flags ...string) *Cluster {
 	t.Helper()
 	return NewClusterWithoutConsul(t, flags...).WithConsul()
@@ -79,7 +77,7 @@ func NewClusterWithoutConsul(t TB, flags ...string) *Cluster {
 	return &Cluster{t: t, Net: NewSwitch(t), Containerd: StartContainerd(t), flags: flags}
 }
 
-// For is the cluster for another test, a part of the one that made it.
+// For returns a copy of c that reports to the subtest t.
 func (c *Cluster) For(t TB) *Cluster {
 	part := *c
 	part.t, part.Hosts = t, nil
@@ -89,8 +87,8 @@ func (c *Cluster) For(t TB) *Cluster {
 	return &part
 }
 
-// Host is one on the cluster's switch that is not up yet, and would begin the
-// cluster.
+// Host creates a host on the cluster's switch without starting its agent. Unless it is passed to [Cluster.Invite],
+// it bootstraps a new cluster.
 func (c *Cluster) Host(name string) *Host {
 	c.t.Helper()
 	h := NewHost(c.t, Options{Name: name, Switch: c.Net, Containerd: c.Containerd, Hostname: c.Containerd == nil, Settings: c.Settings})
@@ -101,13 +99,13 @@ func (c *Cluster) Host(name string) *Host {
 	return h
 }
 
-// Invite gives a host a token of the first one.
+// Invite gives h a join token created on the first host.
 func (c *Cluster) Invite(h *Host, role string) {
 	c.t.Helper()
 	h.Options.Flags = append(h.Options.Flags, "--join", strings.TrimSpace(c.Hosts[0].Troupe("token", "create", "--role", role)))
 }
 
-// Members are a cluster's machines as one of its servers says.
+// Members is the output of "troupe members".
 type Members struct {
 	Cluster, Leader string
 	Members         []struct {
@@ -125,21 +123,21 @@ func (m Members) votes() (n int) {
 	return n
 }
 
-// MembersOf asks a host; the zero Members if it does not say.
+// MembersOf runs "troupe members" on h. It returns the zero value if the command fails.
 func MembersOf(t TB, h *Host) Members {
 	t.Helper()
-	out, said, code := h.TryTroupe("", "members", "-o", "json")
+	out, stderr, code := h.TryTroupe("", "members", "-o", "json")
 	if code != 0 {
 		return Members{}
 	}
 	var list struct{ Items []Members }
 	if err := json.Unmarshal([]byte(out), &list); err != nil || len(list.Items) != 1 {
-		t.Fatalf("members of %s: %v: %s%s", h.Name, err, out, said)
+		t.Fatalf("members of %s: %v: %s%s", h.Name, err, out, stderr)
 	}
 	return list.Items[0]
 }
 
-// Voters is nil once so many servers vote and all machines are Ready.
+// Voters returns nil if the host at reports a leader, want voters and only Ready nodes.
 func (c *Cluster) Voters(at *Host, want int) error {
 	m := MembersOf(c.t, at)
 	for _, member := range m.Members {
@@ -154,11 +152,11 @@ func (c *Cluster) Voters(at *Host, want int) error {
 	return nil
 }
 
-// Leader is the host that leads.
+// Leader waits until the host at reports a leader, and returns the leader's host.
 func (c *Cluster) Leader(at *Host) *Host {
 	c.t.Helper()
 	var leader *Host
-	Eventually(c.t, patience, "somebody leads", func() error {
+	Eventually(c.t, waitTimeout, "somebody leads", func() error {
 		name := MembersOf(c.t, at).Leader
 		i := slices.IndexFunc(c.Hosts, func(h *Host) bool { return h.Name == name })
 		if i < 0 {

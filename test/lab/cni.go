@@ -60,15 +60,15 @@ func (h *Host) separateCNIDirs(dir string) error {
 		if err := unix.Mount("overlay", view, "overlay", 0, fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s", parent, upper, work)); err != nil {
 			return fmt.Errorf("mount an overlay of %s: %w", parent, err)
 		}
-		h.seen[parent] = view
+		h.overrides[parent] = view
 	}
 	for _, path := range []string{"/run/flannel", "/run/netns"} {
-		h.seen[path] = filepath.Join(dir, path)
-		if err := makeDirs(path, h.seen[path]); err != nil {
+		h.overrides[path] = filepath.Join(dir, path)
+		if err := makeDirs(path, h.overrides[path]); err != nil {
 			return err
 		}
 	}
-	return os.CopyFS(filepath.Join(h.seen["/opt"], "cni", "bin"), os.DirFS(referencePlugins))
+	return os.CopyFS(filepath.Join(h.overrides["/opt"], "cni", "bin"), os.DirFS(referencePlugins))
 }
 
 func makeDirs(dirs ...string) error {
@@ -88,7 +88,7 @@ func (h *Host) removeCNINetwork() {
 	}
 	h.Down("--grace", "1s")
 	// host-local keeps a file for each address. The pattern is valid.
-	if leaked, _ := filepath.Glob(filepath.Join(h.seen["/var/lib"], "cni/networks/*/[0-9a-f]*[.:]*")); len(leaked) > 0 {
+	if leaked, _ := filepath.Glob(filepath.Join(h.overrides["/var/lib"], "cni/networks/*/[0-9a-f]*[.:]*")); len(leaked) > 0 {
 		h.t.Errorf("addresses on %s were not released: %v", h.Name, leaked)
 	}
 	for _, kind := range []string{"vxlan", "bridge"} {

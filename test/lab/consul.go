@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Consul is a Consul server of one on a switch.
+// Consul is a single Consul server on a switch.
 type Consul struct {
 	t       TB
 	s       *Switch
@@ -31,7 +31,7 @@ type Consul struct {
 
 const consulPort = 8500
 
-// StartConsul runs one until the test ends.
+// StartConsul runs a Consul server until the test ends.
 func (s *Switch) StartConsul() *Consul {
 	s.t.Helper()
 	c := s.newConsul()
@@ -69,7 +69,7 @@ func ConsulProgram(t TB) string {
 	return p
 }
 
-// Start runs it, also again after Kill, and returns when it has a leader.
+// Start starts or restarts Consul, and waits until it has a leader.
 func (c *Consul) Start() {
 	c.t.Helper()
 	log, err := os.OpenFile(filepath.Join(c.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
@@ -81,7 +81,7 @@ func (c *Consul) Start() {
 		"-bind="+c.addr.String(), "-client="+c.addr.String(), "-log-level=warn", "-hcl=disable_update_check = true")
 	c.process.Args = append(c.process.Args, c.args...)
 	c.process.Stdout, c.process.Stderr = log, log
-	c.process.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // a Ctrl-C is not for it
+	c.process.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // shield it from Ctrl-C
 	if err := c.process.Start(); err != nil {
 		c.t.Fatalf("consul: %v", err)
 	}
@@ -91,7 +91,7 @@ func (c *Consul) Start() {
 		_ = c.process.Wait()
 		close(ended)
 	}()
-	Eventually(c.t, patience, "consul has a leader", func() error {
+	Eventually(c.t, waitTimeout, "consul has a leader", func() error {
 		select {
 		case <-ended:
 			b, _ := os.ReadFile(log.Name())
@@ -110,7 +110,7 @@ func (c *Consul) Start() {
 	})
 }
 
-// Kill ends it with SIGKILL.
+// Kill stops Consul with SIGKILL.
 func (c *Consul) Kill() {
 	c.t.Helper()
 	_ = c.process.Process.Signal(unix.SIGCONT)
@@ -121,7 +121,7 @@ func (c *Consul) Kill() {
 	c.process = nil
 }
 
-// Wipe removes all that it knew; it is not running.
+// Wipe deletes Consul's data. Consul must not be running.
 func (c *Consul) Wipe() {
 	c.t.Helper()
 	if err := os.RemoveAll(filepath.Join(c.dir, "data")); err != nil {
@@ -129,10 +129,10 @@ func (c *Consul) Wipe() {
 	}
 }
 
-// Freeze stops it with SIGSTOP, Thaw lets it go on.
+// Freeze pauses Consul with SIGSTOP.
 func (c *Consul) Freeze() { c.signal(unix.SIGSTOP) }
 
-// Thaw ends Freeze.
+// Thaw resumes Consul after Freeze.
 func (c *Consul) Thaw() { c.signal(unix.SIGCONT) }
 
 func (c *Consul) signal(s unix.Signal) {

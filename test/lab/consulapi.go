@@ -47,7 +47,7 @@ func (c *Consul) WaitForMembers(t TB, hosts ...*Host) (members []ConsulMember) {
 	type entry struct {
 		Service struct{ Meta map[string]string }
 	}
-	Eventually(t, patience, "Consul lists the nodes", func() error {
+	Eventually(t, waitTimeout, "Consul lists the nodes", func() error {
 		var entries []entry
 		if err := c.Call(http.MethodGet, "/v1/health/service/troupe-"+ClusterName+"?passing", nil, &entries); err != nil {
 			return err

@@ -62,7 +62,7 @@ func (c *SecureConsul) IssueCertificates(t TB) {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca)
 	c.client = c.s.http()
-	c.client.Timeout = patience // writes are slow on a busy host
+	c.client.Timeout = waitTimeout // writes are slow on a busy host
 	c.client.Transport.(*http.Transport).TLSClientConfig = &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{own}, ServerName: ConsulServerName}
 }
 
@@ -70,7 +70,7 @@ func (c *SecureConsul) IssueCertificates(t TB) {
 func (c *SecureConsul) NewToken(t TB, rules string) string {
 	t.Helper()
 	var token struct{ SecretID string }
-	Eventually(t, patience, "Consul creates a token", func() error { // ACLs are initialized after the election
+	Eventually(t, waitTimeout, "Consul creates a token", func() error { // ACLs are initialized after the election
 		var policy struct{ ID string }
 		if err := c.Call(http.MethodPut, "/v1/acl/policy", map[string]string{"Name": uuid.NewString(), "Rules": rules}, &policy); err != nil {
 			return err

@@ -36,7 +36,7 @@ func StartEngine(t TB) *Engine {
 	e.mustCtr("images", "import", built(t, "node-image", "node-image.tar"))
 	t.Cleanup(func() {
 		e.mustCtr("images", "remove", "--sync", nodeImage)
-		Eventually(t, patience, "the engine's namespace is empty", func() error {
+		Eventually(t, waitTimeout, "the engine's namespace is empty", func() error {
 			_, err := e.containerd.ctr("namespaces", "remove", e.namespace)
 			return errors.Join(err, cgroup.Remove(e.namespace))
 		})
@@ -219,7 +219,7 @@ func (c *Container) Stop(signal unix.Signal) int {
 // Wait returns the container's exit code.
 func (c *Container) Wait() int {
 	c.engine.t.Helper()
-	Eventually(c.engine.t, patience, "the container exits", func() error {
+	Eventually(c.engine.t, waitTimeout, "the container exits", func() error {
 		if c.running() {
 			return errors.New("it is running")
 		}

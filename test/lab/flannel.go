@@ -26,17 +26,17 @@ func InstallFlannel(t TB, hosts []*Host) {
 	first := hosts[0].For(t)
 	first.TroupeIn(manifest, "apply", "-f", "-")
 	for _, h := range hosts {
-		Eventually(t, patience, "flanneld has a subnet on "+h.Name, func() error {
-			_, err := os.Stat(filepath.Join(h.seen["/run/flannel"], "subnet.env"))
+		Eventually(t, waitTimeout, "flanneld has a subnet on "+h.Name, func() error {
+			_, err := os.Stat(filepath.Join(h.overrides["/run/flannel"], "subnet.env"))
 			if err != nil {
-				out, said, _ := first.TryTroupe("", "logs", "-n", "kube-flannel", "-l", "app=flannel", "--all-containers")
-				return fmt.Errorf("%w\n%s%s", err, out, said)
+				out, stderr, _ := first.TryTroupe("", "logs", "-n", "kube-flannel", "-l", "app=flannel", "--all-containers")
+				return fmt.Errorf("%w\n%s%s", err, out, stderr)
 			}
 			return nil
 		})
 	}
-	first.Troupe("rollout", "status", "daemonset/kube-flannel-ds", "-n", "kube-flannel", "--timeout", patience.String())
-	first.Troupe("wait", "nodes", "--all", "--for", "condition=Ready", "--timeout", patience.String())
+	first.Troupe("rollout", "status", "daemonset/kube-flannel-ds", "-n", "kube-flannel", "--timeout", waitTimeout.String())
+	first.Troupe("wait", "nodes", "--all", "--for", "condition=Ready", "--timeout", waitTimeout.String())
 }
 
 // flannelManifest returns the manifest in the module from which flanneld is built.

@@ -29,8 +29,8 @@ import (
 )
 
 const (
-	commandTimeout = 4 * time.Minute // ends a command of a test that hangs
-	patience       = 3 * time.Minute // for what must happen, on a machine that is busy with everything else
+	commandTimeout = 4 * time.Minute // for commands that hang
+	waitTimeout    = 3 * time.Minute // for expected conditions, even on a heavily loaded machine
 )
 
 // SlowFailureDetection is [Options.Settings] for tests that are not about node failure:
@@ -40,49 +40,49 @@ const SlowFailureDetection = "failure: {silence: 2m}"
 // SlowElections is [SlowFailureDetection] with which a leader that is only busy also stays the leader.
 const SlowElections = "failure: {silence: 2m, election: 2s}"
 
-// Options of a host.
+// Options configures a host.
 type Options struct {
-	Name       string      // of the node; empty: made up
+	Name       string      // the node name; generated if empty
 	Containerd *Containerd // shared; nil: the agent runs its own
-	Flags      []string    // further ones of "troupe up"
+	Flags      []string    // extra flags for "troupe up"
 	Settings   string      // further lines of the agent's configuration file
 	Programs   string      // the directory with troupe and the agent's programs; empty: bin
-	Restart    bool        // by the keeper, of an agent that is killed; else Up does it
-	DataDir    string      // if not the host's own
-	Switch     *Switch     // that it is on, as Addr; nil: it has lo alone
-	Hostname   bool        // its name is its host name, also for its pods if it runs its own containerd
+	Restart    bool        // the keeper restarts a killed agent; otherwise the test calls Up
+	DataDir    string      // overrides the default data directory
+	Switch     *Switch     // the switch to connect to; nil: loopback only
+	Hostname   bool        // use Name as the hostname, which pods see too if the agent runs its own containerd
 	Env        []string    // further environment variables of its commands and its agent
 	Umask      int         // of its commands and its agent; 0: the test's
 	Unnamed    bool        // Up omits --name
-	Resolvers  []string    // of the host, instead of the machine's own; it runs its own containerd then
+	Resolvers  []string    // nameservers for its resolv.conf; the agent must run its own containerd
 }
 
-// Host is one machine of the lab.
+// Host is an isolated environment for one agent.
 type Host struct {
 	t         TB
 	Options   Options
 	Name      string
 	Namespace string // the default namespace of CLI commands
-	Dir       string // everything that is the host's own stands below
+	Dir       string // the parent of all the host's files
 	Data      string
 	Run       string
 	Socket    string
 	Addr      netip.Addr // on its switch
 	Addr6     netip.Addr // invalid unless its switch has IPv6
-	Cgroup    string     // under which its pods' stand
+	Cgroup    string     // the parent cgroup of its pods
 	ID        string     // its containerd namespace
 	ns        string     // its network namespace, pinned
 	slots     *reservation
-	seen      map[string]string // files of the machine → what stands in their place on the host
+	overrides map[string]string // path on the real machine → the file mounted over it for this host
 }
 
-// NewHost makes a host without an agent. It goes when the test ends, and the
-// test fails if something of it stays.
+// NewHost creates a host without starting an agent. The host is removed when the test ends, and any leak fails the
+// test.
 func NewHost(t TB, o Options) *Host {
 	t.Helper()
-	needs(t)
+	checkPrerequisites(t)
 	id := envtest.UniqueName()
-	h := &Host{t: t, Options: o, Name: o.Name, Namespace: metav1.NamespaceDefault, Dir: shortDir(t), ID: id, Cgroup: id, seen: map[string]string{}}
+	h := &Host{t: t, Options: o, Name: o.Name, Namespace: metav1.NamespaceDefault, Dir: shortDir(t), ID: id, Cgroup: id, overrides: map[string]string{}}
 	h.slots = admit(t, 1)
 	if h.Name == "" {
 		h.Name = id
@@ -109,27 +109,26 @@ func NewHost(t TB, o Options) *Host {
 	return h
 }
 
-// bootID is the file that tells boots apart.
+// bootID is the file with the kernel's boot ID.
 const bootID = "/proc/sys/kernel/random/boot_id"
 
-// replace lets the host see text in a file of the machine, from the next
-// command on.
-func (h *Host) replace(file, text string) {
+// overrideFile makes the host's later commands see text as the content of file.
+func (h *Host) overrideFile(file, text string) {
 	h.t.Helper()
 	own := filepath.Join(h.Dir, filepath.Base(file))
 	if err := os.WriteFile(own, []byte(text), 0o444); err != nil {
 		h.t.Fatalf("%v", err)
 	}
-	h.seen[file] = own
+	h.overrides[file] = own
 }
 
-// SetResolvers changes the resolvers of a host that has its own.
+// SetResolvers changes the nameservers of a host created with [Options.Resolvers].
 func (h *Host) SetResolvers(servers ...string) {
 	h.t.Helper()
-	h.replace("/etc/resolv.conf", "nameserver "+strings.Join(servers, "\nnameserver ")+"\n")
+	h.overrideFile("/etc/resolv.conf", "nameserver "+strings.Join(servers, "\nnameserver ")+"\n")
 }
 
-// Start makes a host and brings its agent up.
+// Start creates a host and starts its agent.
 func Start(t TB, o Options) *Host {
 	t.Helper()
 	h := NewHost(t, o)
@@ -137,7 +136,7 @@ func Start(t TB, o Options) *Host {
 	return h
 }
 
-// For is the host for another test, a part of the one that made it.
+// For returns a copy of h that reports to the subtest t.
 func (h *Host) For(t TB) *Host {
 	part := *h
 	part.t = t
@@ -170,7 +169,7 @@ func (h *Host) In(f func() error) error { return inNetwork(h.ns, f) }
 // InPod is In for the network namespace of one of the host's pods.
 func (h *Host) InPod(uid types.UID) func(func() error) error {
 	path := filepath.Join(h.Run, "netns", string(uid), "net")
-	if len(h.seen) > 0 { // the agent has a mount namespace of its own
+	if len(h.overrides) > 0 { // the agent has a mount namespace of its own
 		path = fmt.Sprintf("/proc/%d/root%s", h.PID(), path)
 	}
 	return func(f func() error) error { return inNetwork(path, f) }
@@ -191,7 +190,7 @@ func (h *Host) Freeze() {
 	h.t.Helper()
 	h.signal(unix.SIGSTOP)
 	pid := h.PID()
-	Promptly(h.t, patience, "the agent of "+h.Name+" has stopped", func() error {
+	Promptly(h.t, waitTimeout, "the agent of "+h.Name+" has stopped", func() error {
 		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", pid))
 		for _, thread := range threads {
 			// A thread that waits for the disk stops before it returns from the kernel.
@@ -203,7 +202,7 @@ func (h *Host) Freeze() {
 	})
 }
 
-// Thaw ends Freeze.
+// Thaw resumes the agent after Freeze.
 func (h *Host) Thaw() { h.signal(unix.SIGCONT) }
 
 func (h *Host) signal(s unix.Signal) {
@@ -213,7 +212,7 @@ func (h *Host) signal(s unix.Signal) {
 	}
 }
 
-// HTTP is a client that asks from the host.
+// HTTP returns a client that connects from the host.
 func (h *Host) HTTP() *http.Client {
 	return &http.Client{
 		Timeout:   10 * time.Second,
@@ -221,15 +220,15 @@ func (h *Host) HTTP() *http.Client {
 	}
 }
 
-// Command is a command on the host.
+// Command returns a command that runs in the host's namespaces.
 func (h *Host) Command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	line := []string{"--net=" + h.ns, "--"}
 	if h.Options.Hostname {
 		line = append(line, "unshare", "--uts", "--", "sh", "-ec", `hostname "$0"; exec "$@"`, h.Name)
 	}
-	if len(h.seen) > 0 { // by this command and what it starts, by nobody else
+	if len(h.overrides) > 0 { // visible only to this command and its children
 		script := `exec "$@"`
-		for file, own := range h.seen {
+		for file, own := range h.overrides {
 			script = fmt.Sprintf("mount --bind %s %s; %s", own, file, script)
 		}
 		line = append(line, "unshare", "--mount", "--", "sh", "-ec", script, "sh")
@@ -246,7 +245,7 @@ func (h *Host) Command(ctx context.Context, name string, args ...string) *exec.C
 // Exec runs a command on the host and returns what it printed.
 func (h *Host) Exec(name string, args ...string) string {
 	h.t.Helper()
-	ctx, cancel := within(commandTimeout)
+	ctx, cancel := withTimeout(commandTimeout)
 	defer cancel()
 	out, err := output(h.Command(ctx, name, args...))
 	if err != nil {
@@ -258,12 +257,12 @@ func (h *Host) Exec(name string, args ...string) string {
 // KubeletDir is where CSI drivers register on the host.
 func (h *Host) KubeletDir() string { return filepath.Join(h.Dir, "kubelet") }
 
-// dirFlags lead a command to the host's agent.
+// dirFlags returns the flags that select the host's data and run directories.
 func (h *Host) dirFlags() []string {
 	return []string{"--data-dir", h.Data, "--run-dir", h.Run}
 }
 
-// TroupeCommand is the command line on the host, to be started by the caller.
+// TroupeCommand returns an unstarted troupe command for the host.
 func (h *Host) TroupeCommand(ctx context.Context, args ...string) *exec.Cmd {
 	h.t.Helper()
 	troupe := program(h.t, "troupe")
@@ -276,8 +275,8 @@ func (h *Host) TroupeCommand(ctx context.Context, args ...string) *exec.Cmd {
 	return c
 }
 
-// Shell is a script that opens a shell on the host: programs are found in bin
-// first, and those of Troupe and Kubernetes talk to the host's agent.
+// Shell returns a script that opens a shell on the host, with bin first on the PATH, and with troupe and kubectl
+// configured for the host's agent.
 func (h *Host) Shell(bin string) string {
 	h.t.Helper()
 	file := filepath.Join(h.Dir, "kubeconfig")
@@ -289,11 +288,10 @@ exec nsenter --net=%s -- "${SHELL:-sh}" "$@"
 `, h.LogDir(), h.Socket, file, bin, h.ns)
 }
 
-// TryTroupe runs the command line on the host: what it printed, what it said
-// on standard error and its exit code.
-func (h *Host) TryTroupe(stdin string, args ...string) (out, said string, code int) {
+// TryTroupe runs the CLI on the host, and returns its standard output, standard error and exit code.
+func (h *Host) TryTroupe(stdin string, args ...string) (out, stderr string, code int) {
 	h.t.Helper()
-	ctx, cancel := within(commandTimeout)
+	ctx, cancel := withTimeout(commandTimeout)
 	defer cancel()
 	c := h.TroupeCommand(ctx, args...)
 	var o, e strings.Builder
@@ -302,32 +300,32 @@ func (h *Host) TryTroupe(stdin string, args ...string) (out, said string, code i
 	return o.String(), e.String(), exitCode(err)
 }
 
-// Troupe runs the command line on the host and returns what it printed.
+// Troupe runs the CLI on the host and returns its output. An error fails the test.
 func (h *Host) Troupe(args ...string) string {
 	h.t.Helper()
 	return h.TroupeIn("", args...)
 }
 
-// TroupeIn is Troupe with something on standard input.
+// TroupeIn is Troupe with standard input.
 func (h *Host) TroupeIn(stdin string, args ...string) string {
 	h.t.Helper()
-	out, said, code := h.TryTroupe(stdin, args...)
+	out, stderr, code := h.TryTroupe(stdin, args...)
 	if code != 0 {
-		h.t.Fatalf("troupe %s on %s: exit code %d: %s%s", strings.Join(args, " "), h.Name, code, out, said)
+		h.t.Fatalf("troupe %s on %s: exit code %d: %s%s", strings.Join(args, " "), h.Name, code, out, stderr)
 	}
 	return out
 }
 
-// Up starts the agent, also again, and returns when the node is Ready.
+// Up starts or restarts the agent, and waits until the node is Ready.
 func (h *Host) Up() {
 	h.t.Helper()
-	if out, said, code := h.TryUp(); code != 0 {
-		h.t.Fatalf("troupe up on %s: exit code %d: %s%s", h.Name, code, out, said)
+	if out, stderr, code := h.TryUp(); code != 0 {
+		h.t.Fatalf("troupe up on %s: exit code %d: %s%s", h.Name, code, out, stderr)
 	}
 }
 
-// TryUp is Up that may fail, with further flags.
-func (h *Host) TryUp(flags ...string) (out, said string, code int) {
+// TryUp is like Up, but takes extra flags and returns the result instead of failing the test.
+func (h *Host) TryUp(flags ...string) (out, stderr string, code int) {
 	h.t.Helper()
 	return h.TryTroupe("", slices.Concat([]string{"up", "--detach"}, h.UpFlags(), flags)...)
 }
@@ -336,8 +334,8 @@ func (h *Host) TryUp(flags ...string) (out, said string, code int) {
 func (h *Host) UpFlags() []string {
 	h.t.Helper()
 	h.slots.setRunning(h.ID, true)
-	// However full this machine's disk is, the images of the tests stay. A test that
-	// is about that has a file of its own: the last one counts.
+	// Disable image GC, so that test images survive on a nearly full disk. A test of image GC passes its own
+	// --config, and the last one wins.
 	settings := filepath.Join(h.Dir, "lab.yaml")
 	if err := os.WriteFile(settings, []byte("imageGC: {highPercent: 100}\n"+h.Options.Settings), 0o600); err != nil {
 		h.t.Fatalf("%v", err)
@@ -361,7 +359,7 @@ func (h *Host) Down(flags ...string) {
 	h.Troupe(append(append([]string{"down"}, h.dirFlags()...), flags...)...)
 }
 
-// PID is the agent's process.
+// PID returns the agent's process ID.
 func (h *Host) PID() int {
 	h.t.Helper()
 	b, err := os.ReadFile(filepath.Join(h.Run, "troupe.pid"))
@@ -375,30 +373,29 @@ func (h *Host) PID() int {
 	return pid
 }
 
-// Kill ends the agent with SIGKILL and returns when it is gone.
+// Kill sends SIGKILL to the agent and waits for it to exit.
 func (h *Host) Kill() {
 	h.t.Helper()
 	kill(h.t, h.PID())
 }
 
-// End ends the agent with SIGTERM, as a service manager does, and returns when
-// it is gone. Its containers go on.
+// End sends SIGTERM to the agent, as a service manager does, and waits for it to exit. Containers keep running.
 func (h *Host) End() {
 	h.t.Helper()
-	end(h.t, h.PID(), unix.SIGTERM)
+	signalAndWait(h.t, h.PID(), unix.SIGTERM)
 }
 
 func kill(t TB, pid int) {
 	t.Helper()
-	end(t, pid, unix.SIGKILL)
+	signalAndWait(t, pid, unix.SIGKILL)
 }
 
-func end(t TB, pid int, by unix.Signal) {
+func signalAndWait(t TB, pid int, by unix.Signal) {
 	t.Helper()
 	if err := unix.Kill(pid, by); err != nil {
 		t.Fatalf("%s for process %d: %v", unix.SignalName(by), pid, err)
 	}
-	Eventually(t, patience, fmt.Sprintf("process %d is gone", pid), func() error {
+	Eventually(t, waitTimeout, fmt.Sprintf("process %d is gone", pid), func() error {
 		if b, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)); err == nil && len(b) > 0 {
 			return fmt.Errorf("it is there: %s", strings.ReplaceAll(string(b), "\x00", " "))
 		}
@@ -406,7 +403,7 @@ func end(t TB, pid int, by unix.Signal) {
 	})
 }
 
-// LoadImages gives the agent images.
+// LoadImages imports the named test images.
 func (h *Host) LoadImages(names ...string) {
 	h.t.Helper()
 	args := []string{"image", "load"}
@@ -416,7 +413,7 @@ func (h *Host) LoadImages(names ...string) {
 	h.Troupe(args...)
 }
 
-// Config leads a client to the agent.
+// Config returns a client configuration for the agent's unix socket.
 func (h *Host) Config() *rest.Config {
 	return &rest.Config{
 		Host: "http://troupe",
@@ -428,7 +425,7 @@ func (h *Host) Config() *rest.Config {
 	}
 }
 
-// Client is Kubernetes' own client of the agent.
+// Client returns a client-go clientset for the agent.
 func (h *Host) Client() *kubernetes.Clientset {
 	h.t.Helper()
 	c, err := kubernetes.NewForConfig(h.Config())
@@ -448,9 +445,9 @@ func (h *Host) Ctr(args ...string) string {
 	return out
 }
 
-// TryCtr is Ctr that may fail.
+// TryCtr is like Ctr, but returns an error instead of failing the test.
 func (h *Host) TryCtr(args ...string) (string, error) {
-	ctx, cancel := within(commandTimeout)
+	ctx, cancel := withTimeout(commandTimeout)
 	defer cancel()
 	return output(exec.CommandContext(ctx, "ctr", append([]string{"--address", h.containerd(), "--namespace", h.ID}, args...)...))
 }
@@ -472,7 +469,7 @@ func (h *Host) containerd() string {
 	return s.Containerd
 }
 
-// KillContainerd ends the agent's own containerd with SIGKILL.
+// KillContainerd sends SIGKILL to the agent's own containerd.
 func (h *Host) KillContainerd() {
 	h.t.Helper()
 	for _, pid := range h.Processes("containerd") {
@@ -482,17 +479,15 @@ func (h *Host) KillContainerd() {
 	h.t.Fatalf("%s runs no containerd of its own", h.Name)
 }
 
-// Reboot does to the host what switching it off and on does: every process
-// ends at once, what stands in memory is gone, and the next boot has an id of
-// its own. The agent is not started. A host that reboots runs its own
-// containerd, which sees the mounts of the agent that starts it.
+// Reboot simulates a power cycle: it kills every process, discards volatile state and changes the boot ID. It does
+// not start the agent. The host must run its own containerd, so that containerd sees the agent's mounts.
 func (h *Host) Reboot() {
 	h.t.Helper()
 	for all := h.processes(); len(all) > 0; all = h.processes() {
 		for _, p := range all {
 			_ = unix.Kill(p.pid, unix.SIGKILL)
 		}
-		_ = cgroup.ThawPods(h.Cgroup) // or they would not die
+		_ = cgroup.ThawPods(h.Cgroup) // frozen processes would not exit
 	}
 	for _, m := range slices.Backward(mounts(h.Dir)) {
 		if m == h.ns || m == h.Options.DataDir {
@@ -509,7 +504,7 @@ func (h *Host) Reboot() {
 		h.t.Fatalf("%v", err)
 	}
 	for _, c := range slices.Backward(cgroups(h.Cgroup)) {
-		Eventually(h.t, patience, "cgroup "+c+" goes", func() error { return unix.Rmdir(c) }) // when what was killed has left it
+		Eventually(h.t, waitTimeout, "cgroup "+c+" goes", func() error { return unix.Rmdir(c) }) // succeeds once the killed processes have exited
 	}
 	if err := unix.Unmount(h.ns, unix.MNT_DETACH); err != nil {
 		h.t.Fatalf("%v", err)
@@ -522,5 +517,5 @@ func (h *Host) Reboot() {
 			h.t.Fatalf("connect %s to the switch: %v", h.Name, err)
 		}
 	}
-	h.replace(bootID, uuid.NewString()+"\n")
+	h.overrideFile(bootID, uuid.NewString()+"\n")
 }

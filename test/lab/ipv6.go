@@ -56,7 +56,7 @@ func (s *Switch) configureIPv6(h *Host) error {
 	if err != nil {
 		return err
 	}
-	if err := address(eth0, netip.PrefixFrom(h.Addr6, s.Prefix6.Bits())); err != nil || !s.routed {
+	if err := addAddress(eth0, netip.PrefixFrom(h.Addr6, s.Prefix6.Bits())); err != nil || !s.routed {
 		return err
 	}
 	return netlink.RouteAdd(&netlink.Route{LinkIndex: eth0.Attrs().Index, Gw: s.Addr6().AsSlice()})

@@ -12,5 +12,5 @@ func (h *Host) LogDir() string { return filepath.Join(h.Dir, "log") }
 // kernel's pool stays as it is, so pods cannot allocate them.
 func (h *Host) SetHugePages(pages int) {
 	h.t.Helper()
-	h.replace("/sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages", strconv.Itoa(pages)+"\n")
+	h.overrideFile("/sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages", strconv.Itoa(pages)+"\n")
 }

@@ -1,7 +1,6 @@
-// Package lab is hosts on one machine, for tests and benchmarks on real
-// containers: each host is a network namespace with directories, a cgroup and a
-// containerd namespace of its own, in which an agent runs as it does on a
-// machine. It needs root. What it cannot clean up, it reports as a failure.
+// Package lab runs several hosts on one machine, for tests and benchmarks with real containers. Each host runs a
+// real agent with its own network namespace, directories, cgroup and containerd namespace. The package needs root,
+// and reports leaks as test failures.
 package lab
 
 import (
@@ -22,8 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/envtest"
 )
 
-// TB is what a lab needs of a test: the part of [testing.TB] that a benchmark
-// without one can offer too.
+// TB is the subset of [testing.TB] that the lab needs. Programs other than tests can implement it.
 type TB interface {
 	Helper()
 	Logf(format string, args ...any)
@@ -33,7 +31,7 @@ type TB interface {
 	Cleanup(f func())
 }
 
-// Root is the top of the repository.
+// Root returns the repository's root directory.
 func Root() (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {
@@ -49,7 +47,7 @@ func Root() (string, error) {
 	}
 }
 
-// built is the path of a file in bin, which target of make puts there.
+// built returns the path of a file in bin. If the file is missing, it fails the test and names the make target.
 func built(t TB, target string, path ...string) string {
 	t.Helper()
 	root, err := Root()
@@ -69,7 +67,7 @@ func program(t TB, name string) string {
 	return built(t, "build", name)
 }
 
-// Client is the path of a program of others that talks to an agent.
+// Client returns the path of a third-party client program.
 func Client(t TB, name string) string {
 	t.Helper()
 	return built(t, "clients", "clients", name)
@@ -90,8 +88,8 @@ func Image(t TB, name string) string {
 	return built(t, "images", "images", name+".tar")
 }
 
-// needs fails the test where it cannot run.
-func needs(t TB) {
+// checkPrerequisites fails the test without root, isolation or the required programs.
+func checkPrerequisites(t TB) {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Fatalf("tests on real containers need root: network namespaces, mounts, cgroups")
@@ -106,7 +104,7 @@ func needs(t TB) {
 	}
 }
 
-// shortDir is a directory with a short path: those of unix sockets are limited.
+// shortDir creates a temporary directory whose path is short enough for unix sockets.
 func shortDir(t TB) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "lab")
@@ -116,7 +114,7 @@ func shortDir(t TB) string {
 	return dir
 }
 
-// Containerd is a containerd of the lab, for hosts to share.
+// Containerd is a containerd daemon that hosts can share.
 type Containerd struct {
 	t       TB
 	dir     string
@@ -125,11 +123,11 @@ type Containerd struct {
 	ended   chan struct{}
 }
 
-// StartContainerd runs one until the test ends. Its pods with hostNetwork have no network; a test
-// that needs theirs must let the agent run its own containerd.
+// StartContainerd runs containerd until the test ends. Its hostNetwork pods have no connectivity; a test that
+// needs it must let the agent run its own containerd.
 func StartContainerd(t TB) *Containerd {
 	t.Helper()
-	needs(t)
+	checkPrerequisites(t)
 	Admit(t, 1)
 	c := &Containerd{t: t, dir: shortDir(t)}
 	c.Address = filepath.Join(c.dir, "c.sock")
@@ -150,7 +148,7 @@ disabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"
 	return c
 }
 
-// Start runs it, also again after Kill, and returns when it answers.
+// Start starts or restarts containerd, and waits until it responds.
 func (c *Containerd) Start() {
 	c.t.Helper()
 	log, err := os.OpenFile(filepath.Join(c.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
@@ -160,7 +158,7 @@ func (c *Containerd) Start() {
 	defer log.Close()
 	c.process = exec.Command("containerd", "--config", filepath.Join(c.dir, "config.toml"))
 	c.process.Stdout, c.process.Stderr = log, log
-	// A Ctrl-C is not for it. Pods with hostNetwork inherit its network namespace, which must not be the machine's.
+	// Shield it from Ctrl-C. Pods with hostNetwork inherit its network namespace, which must not be the machine's.
 	c.process.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Cloneflags: syscall.CLONE_NEWNET}
 	if err := c.process.Start(); err != nil {
 		c.t.Fatalf("containerd: %v", err)
@@ -171,13 +169,13 @@ func (c *Containerd) Start() {
 		_ = c.process.Wait()
 		close(ended)
 	}()
-	Eventually(c.t, patience, "containerd answers", func() error {
+	Eventually(c.t, waitTimeout, "containerd answers", func() error {
 		_, err := c.ctr("version")
 		return err
 	})
 }
 
-// Kill ends it with SIGKILL; what it started goes on.
+// Kill stops containerd with SIGKILL. Containers keep running.
 func (c *Containerd) Kill() {
 	c.t.Helper()
 	if err := c.process.Process.Kill(); err != nil {
@@ -190,7 +188,7 @@ func (c *Containerd) ctr(args ...string) (string, error) {
 	return output(exec.Command("ctr", append([]string{"--address", c.Address}, args...)...))
 }
 
-// remove stops it and checks that no host left anything in it.
+// remove checks that no host leaked a namespace, and stops containerd.
 func (c *Containerd) remove() {
 	c.t.Helper()
 	if left, err := c.ctr("namespace", "ls", "-q"); err != nil {
@@ -211,8 +209,7 @@ func (c *Containerd) remove() {
 	removeDir(c.t, c.dir)
 }
 
-// output runs a command and returns what it printed; the error holds what it
-// said.
+// output runs a command and returns its standard output. An error includes both output streams.
 func output(c *exec.Cmd) (string, error) {
 	var out, errOut bytes.Buffer
 	c.Stdout, c.Stderr = &out, &errOut
@@ -222,7 +219,7 @@ func output(c *exec.Cmd) (string, error) {
 	return out.String(), nil
 }
 
-// exitCode is the code with which a command ended, -1 if it did not.
+// exitCode returns a command's exit code, or -1 if it did not exit normally.
 func exitCode(err error) int {
 	if err == nil {
 		return 0
@@ -234,7 +231,7 @@ func exitCode(err error) int {
 	return -1
 }
 
-// within is a context for one command.
-func within(d time.Duration) (context.Context, context.CancelFunc) {
+// withTimeout returns a context for one command.
+func withTimeout(d time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), d)
 }

@@ -6,9 +6,8 @@ import (
 	"slices"
 )
 
-// Outside runs f where there is no test: what is logged goes to w, Fatalf ends f,
-// and what was to be cleaned up is when f has ended. It says whether all went
-// well.
+// Outside runs f with a [TB] outside "go test". Logs go to w, Fatalf aborts f, and the cleanups run afterwards. It
+// reports whether there was no failure.
 func Outside(w io.Writer, f func(TB)) bool {
 	o := &outside{w: w}
 	o.guarded(func() { f(o) })
@@ -25,7 +24,7 @@ type outside struct {
 	failed   bool
 }
 
-// fatal unwinds to guarded.
+// fatal is the panic value of Fatalf, which guarded recovers.
 type fatal struct{}
 
 func (o *outside) Helper()                           {}

@@ -8,12 +8,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Unplug is Reboot by which volumes also lose all that was not synced. Those that are
-// folders with a quota keep it: their file system is the lab's own.
+// Unplug is like Reboot, but volumes on loop devices also lose their unsynced data. Volumes that are directories
+// with a quota keep it, because they share the lab's file system.
 func (h *Host) Unplug() {
 	h.t.Helper()
 	const loopMajor = 7
-	roots, _ := filepath.Glob(filepath.Join(h.Data, "volumes/*/root")) // the pattern is right
+	roots, _ := filepath.Glob(filepath.Join(h.Data, "volumes/*/root")) // the pattern is valid
 	var images []*os.File
 	for _, root := range roots {
 		var own, around unix.Stat_t
@@ -33,6 +33,6 @@ func (h *Host) Unplug() {
 		}
 	}
 	for _, root := range roots {
-		_ = os.Remove(root) // with it go the mounts that other hosts' namespaces have copied
+		_ = os.Remove(root) // also detaches the copies of the mount in other hosts' namespaces
 	}
 }

@@ -13,9 +13,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container/suite"
 )
 
-// StartRegistry runs an image registry in the host's network namespace until
-// the test ends. certsDir tells an agent that it is called name: over HTTPS with
-// a CA of its own, or over plain HTTP.
+// StartRegistry runs an image registry in the host's network namespace until the test ends. It writes a hosts.toml
+// below certsDir that maps name to the registry. scheme is "http", or "https" with a private CA.
 func (h *Host) StartRegistry(certsDir, name, scheme string) *suite.Registry {
 	h.t.Helper()
 	return h.startRegistry(certsDir, name, scheme, "127.0.0.1")
@@ -62,7 +61,7 @@ func (h *Host) startRegistry(certsDir, name, scheme, address string) *suite.Regi
 	return r
 }
 
-// ImageOf is the image in an archive.
+// ImageOf loads the named test image from its archive.
 func ImageOf(t TB, name string) v1.Image {
 	t.Helper()
 	image, err := tarball.ImageFromPath(Image(t, name), nil)

@@ -18,26 +18,25 @@ import (
 	"github.com/troupe-sh/troupe/internal/thread"
 )
 
-// Switch is a link that hosts share: a bridge in a network namespace of its
-// own, from which nothing leads to the machine or out of it.
+// Switch is a network that hosts share: a bridge in its own network namespace, with no route to the real machine
+// or beyond.
 type Switch struct {
 	t       TB
 	dir     string
 	ns      string
-	Prefix  netip.Prefix      // the addresses on it
+	Prefix  netip.Prefix      // its IPv4 subnet
 	Prefix6 netip.Prefix      // invalid until [Switch.EnableIPv6]
-	last    netip.Addr        // that was given out
-	ports   map[string]string // of hosts, by ID
+	last    netip.Addr        // the last allocated address
+	ports   map[string]string // bridge port names, by host ID
 	routed  bool              // the hosts' default route leads to the switch's own address
 }
 
 const bridge = "switch"
 
-// chains are the hooks of a bridge that packets between its ports, and to and
-// from itself, pass.
+// chains are the nftables hooks for packets through, to and from the bridge.
 var chains = []string{"forward", "input", "output"}
 
-// NewSwitch makes a switch. It goes when the test ends, after its hosts.
+// NewSwitch creates a switch. It is removed when the test ends, after its hosts.
 func NewSwitch(t TB) *Switch {
 	t.Helper()
 	return newSwitch(t, netip.MustParsePrefix("192.168.77.0/24"))
@@ -45,7 +44,7 @@ func NewSwitch(t TB) *Switch {
 
 func newSwitch(t TB, prefix netip.Prefix) *Switch {
 	t.Helper()
-	needs(t)
+	checkPrerequisites(t)
 	s := &Switch{t: t, dir: shortDir(t), Prefix: prefix, ports: map[string]string{}}
 	s.ns, s.last = filepath.Join(s.dir, "netns"), s.Prefix.Addr()
 	t.Cleanup(func() { removeDir(t, s.dir) })
@@ -58,7 +57,7 @@ func newSwitch(t TB, prefix netip.Prefix) *Switch {
 		if err := netlink.LinkAdd(b); err != nil {
 			return err
 		}
-		if err := address(b, netip.PrefixFrom(own, s.Prefix.Bits())); err != nil {
+		if err := addAddress(b, netip.PrefixFrom(own, s.Prefix.Bits())); err != nil {
 			return err
 		}
 		return netlink.LinkSetUp(b)
@@ -73,7 +72,7 @@ func newSwitch(t TB, prefix netip.Prefix) *Switch {
 	return s
 }
 
-func address(l netlink.Link, p netip.Prefix) error {
+func addAddress(l netlink.Link, p netip.Prefix) error {
 	a, err := netlink.ParseAddr(p.String())
 	if err != nil {
 		return err
@@ -84,7 +83,7 @@ func address(l netlink.Link, p netip.Prefix) error {
 	return netlink.AddrAdd(l, a)
 }
 
-// Next is an address on the switch that nobody has.
+// Next allocates an unused address in the switch's subnet.
 func (s *Switch) Next() netip.Addr {
 	s.last = s.last.Next()
 	return s.last
@@ -93,12 +92,12 @@ func (s *Switch) Next() netip.Addr {
 // Addr is the switch's own address, on which Consul servers listen.
 func (s *Switch) Addr() netip.Addr { return s.Prefix.Addr().Next() }
 
-// Command is a command in the switch's own network namespace.
+// Command returns a command that runs in the switch's network namespace.
 func (s *Switch) Command(name string, args ...string) *exec.Cmd {
 	return exec.Command("nsenter", append([]string{"--net=" + s.ns, "--", name}, args...)...)
 }
 
-// http is a client that asks from the switch.
+// http returns a client that connects from the switch.
 func (s *Switch) http() *http.Client {
 	return &http.Client{Timeout: time.Second, Transport: &http.Transport{
 		DisableKeepAlives: true,
@@ -113,7 +112,7 @@ func (s *Switch) http() *http.Client {
 	}}
 }
 
-// nft runs a command of nft there.
+// nft runs an nft command in the switch's network namespace.
 func (s *Switch) nft(command string) {
 	s.t.Helper()
 	if _, err := output(s.Command("nft", command)); err != nil {
@@ -121,7 +120,7 @@ func (s *Switch) nft(command string) {
 	}
 }
 
-// plug connects a host: its eth0 gets the address.
+// plug connects h to the switch, with h.Addr on its eth0.
 func (s *Switch) plug(h *Host) error {
 	port := fmt.Sprintf("p%d", len(s.ports)+1)
 	if old, ok := s.ports[h.ID]; ok {
@@ -134,14 +133,14 @@ func (s *Switch) plug(h *Host) error {
 			return err
 		}
 		defer host.Close()
-		if old, err := netlink.LinkByName(port); err == nil { // of before a reboot
+		if old, err := netlink.LinkByName(port); err == nil { // left over from before a reboot
 			if err := netlink.LinkDel(old); err != nil {
 				return err
 			}
 		}
-		card := append([]byte{2, 0}, h.Addr.AsSlice()...) // as a real one, the same after a reboot
+		mac := append([]byte{2, 0}, h.Addr.AsSlice()...) // stable across reboots, like a real NIC's
 		veth := &netlink.Veth{
-			LinkAttrs: netlink.LinkAttrs{Name: port}, PeerName: "eth0", PeerHardwareAddr: card, PeerNamespace: netlink.NsFd(host),
+			LinkAttrs: netlink.LinkAttrs{Name: port}, PeerName: "eth0", PeerHardwareAddr: mac, PeerNamespace: netlink.NsFd(host),
 		}
 		if err := netlink.LinkAdd(veth); err != nil {
 			return err
@@ -161,7 +160,7 @@ func (s *Switch) plug(h *Host) error {
 			if err != nil {
 				return err
 			}
-			if err := address(eth0, netip.PrefixFrom(h.Addr, s.Prefix.Bits())); err != nil {
+			if err := addAddress(eth0, netip.PrefixFrom(h.Addr, s.Prefix.Bits())); err != nil {
 				return err
 			}
 			if err := netlink.LinkSetUp(eth0); err != nil {
@@ -175,8 +174,7 @@ func (s *Switch) plug(h *Host) error {
 	})
 }
 
-// Move gives a host another address, as a DHCP server may. Its agent is not
-// running.
+// Move gives a host a new address, as a DHCP server might. Its agent must not be running.
 func (s *Switch) Move(h *Host) {
 	s.t.Helper()
 	old := h.Addr
@@ -198,14 +196,14 @@ func (s *Switch) Move(h *Host) {
 		if err := netlink.AddrDel(eth0, was); err != nil {
 			return err
 		}
-		return address(eth0, netip.PrefixFrom(h.Addr, s.Prefix.Bits()))
+		return addAddress(eth0, netip.PrefixFrom(h.Addr, s.Prefix.Bits()))
 	})
 	if err != nil {
 		s.t.Fatalf("another address for %s: %v", h.Name, err)
 	}
 }
 
-// Cut takes hosts off the switch, all at once: nothing gets to them or from them.
+// Cut disconnects the hosts simultaneously.
 func (s *Switch) Cut(hosts ...*Host) {
 	s.t.Helper()
 	var lines bytes.Buffer
@@ -219,7 +217,7 @@ func (s *Switch) Cut(hosts ...*Host) {
 	}
 }
 
-// Heal puts everything back: cuts, drops and slow ports.
+// Heal undoes Cut, Drop, Confine and Slow.
 func (s *Switch) Heal() {
 	s.t.Helper()
 	for _, port := range s.ports {
@@ -231,7 +229,7 @@ func (s *Switch) Heal() {
 	}
 }
 
-// Drop loses what one host sends to another. The other way it goes on.
+// Drop drops the packets from one host to another, in that direction only.
 func (s *Switch) Drop(from, to *Host) {
 	s.t.Helper()
 	s.nft(fmt.Sprintf("add rule bridge lab forward ip saddr %s ip daddr %s drop", from.Addr, to.Addr))
@@ -240,8 +238,8 @@ func (s *Switch) Drop(from, to *Host) {
 	}
 }
 
-// Confine drops what does not come from an address of the switch's own, as the
-// networks of clouds do: all that pods send without a tunnel.
+// Confine drops packets whose source is outside the switch's subnet, as cloud networks do. This blocks pod traffic
+// that is not tunnelled.
 func (s *Switch) Confine() {
 	s.t.Helper()
 	s.nft(fmt.Sprintf("add rule bridge lab forward ip saddr != %s drop", s.Prefix))
@@ -250,7 +248,7 @@ func (s *Switch) Confine() {
 	}
 }
 
-// Slow lets a host receive no more than so many kilobits in a second.
+// Slow limits the traffic to h, in kilobits per second.
 func (s *Switch) Slow(h *Host, kilobits int) {
 	s.t.Helper()
 	if _, err := output(s.Command("tc", "qdisc", "replace", "dev", s.ports[h.ID], "root", "tbf", "rate", fmt.Sprintf("%dkbit", kilobits), "burst", "16kb", "latency", "400ms")); err != nil {
@@ -258,7 +256,7 @@ func (s *Switch) Slow(h *Host, kilobits int) {
 	}
 }
 
-// Sent is how much a host has sent over the switch since it was connected.
+// Sent returns the traffic that h has sent since it was connected.
 func (s *Switch) Sent(h *Host) (bytes, packets uint64) {
 	s.t.Helper()
 	err := inNetwork(s.ns, func() error {

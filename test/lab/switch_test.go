@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// reaches says why b does not reach a.
+// reaches returns an error unless b can connect to a.
 func reaches(b, a *Host) error {
 	var l net.Listener
 	if err := a.In(func() (err error) {
@@ -30,18 +30,18 @@ func reaches(b, a *Host) error {
 	return c.Close()
 }
 
-func TestASwitch(t *testing.T) {
+func TestSwitchInjectsAndHealsFaults(t *testing.T) {
 	s := NewSwitch(t)
 	a, b, c := NewHost(t, Options{Switch: s}), NewHost(t, Options{Switch: s}), NewHost(t, Options{Switch: s})
 	whole := func(when string) {
 		t.Helper()
 		for _, pair := range [][2]*Host{{a, b}, {b, a}, {a, c}, {c, b}} {
-			Eventually(t, patience, when, func() error { return reaches(pair[0], pair[1]) }) // a port that was plugged in takes a moment
+			Eventually(t, waitTimeout, when, func() error { return reaches(pair[0], pair[1]) }) // a reconnected port takes a moment to forward
 		}
 	}
 	whole("at first")
 	s.Cut(c)
-	Eventually(t, patience, "with another one cut off", func() error { return errors.Join(reaches(a, b), reaches(b, a)) })
+	Eventually(t, waitTimeout, "with another one cut off", func() error { return errors.Join(reaches(a, b), reaches(b, a)) })
 	if reaches(a, c) == nil || reaches(c, a) == nil {
 		t.Error("the host that is cut off is reached, or reaches another")
 	}
@@ -49,7 +49,7 @@ func TestASwitch(t *testing.T) {
 	whole("healed")
 	s.Drop(a, b)
 	if reaches(a, b) == nil {
-		t.Error("what is dropped arrives")
+		t.Error("a connection succeeded despite Drop")
 	}
 	s.Heal()
 	s.Slow(b, 64)

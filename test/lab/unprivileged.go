@@ -45,7 +45,7 @@ exit`
 // whose subdirectory bin was mounted from outside, with nosuid and nodev.
 func StartUnprivileged(t TB, images ...string) *Host {
 	t.Helper()
-	needs(t)
+	checkPrerequisites(t)
 	must := func(errs ...error) {
 		t.Helper()
 		if err := errors.Join(errs...); err != nil {

@@ -7,30 +7,29 @@ import (
 	"strings"
 )
 
-// kit is what actors are made of.
+// kit is the directory of the actors' building blocks.
 const kit = "actors/kit"
 
-// shared are the packages below actors that are no actor kinds: the kit, and
-// what kinds have in common.
+// shared lists the packages below actors that hold common code rather than an actor kind.
 var shared = []string{kit, "actors/control/replicas", "actors/control/controltest", "actors/node/nodetest"}
 
-// machinery are those that make actors: they may do what actors must not.
-var machinery = []string{
+// actorInfrastructure lists the packages that run actors, and are exempt from the rules for actors.
+var actorInfrastructure = []string{
 	"actors/kit/supervise", "actors/kit/mailbox", "actors/kit/actortest", "actors/control/controltest", "actors/node/nodetest",
 }
 
-// actorPackages are those whose actors keep the rules of actors.
+// actorPackages returns the packages that the rules for actors apply to.
 func (s Source) actorPackages() (out []*pkg) {
 	for _, p := range s.packages {
-		if p.under("actors") && !p.under(machinery...) {
+		if p.under("actors") && !p.under(actorInfrastructure...) {
 			out = append(out, p)
 		}
 	}
 	return out
 }
 
-// receives tells whether the package has an actor of its own.
-func (p *pkg) receives() bool {
+// hasActor reports whether the package declares a Receive method.
+func (p *pkg) hasActor() bool {
 	for _, f := range p.code() {
 		for _, d := range f.ast.Decls {
 			if fn, ok := d.(*ast.FuncDecl); ok && fn.Recv != nil && fn.Name.Name == "Receive" {
@@ -73,40 +72,40 @@ func onMessage(s *ast.TypeSwitchStmt) bool {
 	return found
 }
 
-// cases are the types that a switch names, as they are written.
-func cases(s *ast.TypeSwitchStmt) (names []string, other bool) {
+// cases returns the types in a switch's cases as source text, and whether it has a default.
+func cases(s *ast.TypeSwitchStmt) (names []string, hasDefault bool) {
 	for _, stmt := range s.Body.List {
 		clause := stmt.(*ast.CaseClause)
-		other = other || clause.List == nil
+		hasDefault = hasDefault || clause.List == nil
 		for _, e := range clause.List {
-			names = append(names, written(e))
+			names = append(names, exprText(e))
 		}
 	}
-	return names, other
+	return names, hasDefault
 }
 
-func written(e ast.Expr) string {
+func exprText(e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.StarExpr:
-		return "*" + written(e.X)
+		return "*" + exprText(e.X)
 	case *ast.SelectorExpr:
-		return written(e.X) + "." + e.Sel.Name
+		return exprText(e.X) + "." + e.Sel.Name
 	case *ast.Ident:
 		return e.Name
 	case *ast.IndexExpr:
-		return written(e.X)
+		return exprText(e.X)
 	}
 	return "?"
 }
 
-// contractKeys are the lines of an actor package's comment.
+// contractKeys are the required headings in an actor's package comment.
 var contractKeys = []string{"Supervisor", "Accepts", "Emits", "On restart"}
 
-// contracts compares what an actor package says that it accepts with what its
-// switches on messages name: exported types, but those of the library.
-func contracts(s Source) (wrong []string) {
+// checkContracts checks that each actor's package comment has all contractKeys, and that Accepts matches the types
+// in its message switches.
+func checkContracts(s Source) (violations []string) {
 	for _, p := range s.actorPackages() {
-		if !p.receives() {
+		if !p.hasActor() {
 			continue
 		}
 		doc, where := "", p.dir
@@ -115,54 +114,53 @@ func contracts(s Source) (wrong []string) {
 				doc, where = f.ast.Doc.Text(), s.at(f.ast.Doc)
 			}
 		}
-		lines := contract(doc)
+		lines := parseContract(doc)
 		for _, key := range contractKeys {
 			if lines[key] == "" {
-				wrong = append(wrong, fmt.Sprintf("%s: the package comment has no line %q", where, key))
+				violations = append(violations, fmt.Sprintf("%s: the package comment has no line %q", where, key))
 			}
 		}
 		if lines["Accepts"] == "" {
 			continue
 		}
-		says := strings.Fields(lines["Accepts"])
-		if says[0] == "nothing" {
-			says = nil
+		documented := strings.Fields(lines["Accepts"])
+		if documented[0] == "nothing" {
+			documented = nil
 		}
-		var does []string
+		var handled []string
 		p.switches(func(_ *file, _ *ast.FuncDecl, sw *ast.TypeSwitchStmt) {
 			names, _ := cases(sw)
 			for _, name := range names {
-				if accepted(name) {
-					does = append(does, name)
+				if belongsInAccepts(name) {
+					handled = append(handled, name)
 				}
 			}
 		})
-		for _, list := range []*[]string{&says, &does} {
+		for _, list := range []*[]string{&documented, &handled} {
 			slices.Sort(*list)
 			*list = slices.Compact(*list)
 		}
-		if !slices.Equal(says, does) {
-			wrong = append(wrong, fmt.Sprintf("%s: accepts %v by its comment, %v by its code", where, says, does))
+		if !slices.Equal(documented, handled) {
+			violations = append(violations, fmt.Sprintf("%s: accepts %v by its comment, %v by its code", where, documented, handled))
 		}
 	}
-	return wrong
+	return violations
 }
 
-// accepted tells whether a type belongs into Accepts.
-func accepted(name string) bool {
+// belongsInAccepts reports whether Accepts must list a message type.
+func belongsInAccepts(name string) bool {
 	bare := strings.TrimPrefix(name, "*")
 	qualifier, base, qualified := strings.Cut(bare, ".")
 	if !qualified {
 		base = qualifier
-	} else if qualifier == "actor" || qualifier == "follow" { // what the library and the kit tell it
+	} else if qualifier == "actor" || qualifier == "follow" { // messages from protoactor and the kit
 		return false
 	}
 	return ast.IsExported(base)
 }
 
-// contract reads the lines of a package comment that begin with a key; a line
-// that does not goes on with the one before.
-func contract(doc string) map[string]string {
+// parseContract returns the text under each of contractKeys, including continuation lines.
+func parseContract(doc string) map[string]string {
 	lines := map[string]string{}
 	last := ""
 	for line := range strings.Lines(doc) {
@@ -183,30 +181,30 @@ func contract(doc string) map[string]string {
 	return lines
 }
 
-// unknowns finds a Receive that drops what it does not know.
-func unknowns(s Source) (wrong []string) {
+// checkDefaultCases finds Receive methods that silently drop unknown messages.
+func checkDefaultCases(s Source) (violations []string) {
 	for _, p := range s.actorPackages() {
 		p.switches(func(_ *file, fn *ast.FuncDecl, sw *ast.TypeSwitchStmt) {
-			if _, other := cases(sw); fn.Name.Name == "Receive" && !other {
-				wrong = append(wrong, s.at(sw)+": has no default, so it drops unknown messages in silence")
+			if _, hasDefault := cases(sw); fn.Name.Name == "Receive" && !hasDefault {
+				violations = append(violations, s.at(sw)+": has no default, so it drops unknown messages in silence")
 			}
 		})
 	}
-	return wrong
+	return violations
 }
 
-// cancels finds actors whose work in flight outlives them.
-func cancels(s Source) (wrong []string) {
+// checkWorkCancelled finds actors whose background work outlives them.
+func checkWorkCancelled(s Source) (violations []string) {
 	for _, p := range s.actorPackages() {
-		if !p.receives() {
+		if !p.hasActor() {
 			continue
 		}
 		var makes ast.Node
 		for _, f := range p.code() {
 			ast.Inspect(f.ast, func(n ast.Node) bool {
-				// Kernel.New(), however the Kernel is called
+				// Match New() on any name that ends in "kernel".
 				if call, ok := n.(*ast.CallExpr); ok && len(call.Args) == 0 {
-					if sel, ok := call.Fun.(*ast.SelectorExpr); ok && sel.Sel.Name == "New" && strings.HasSuffix(strings.ToLower(written(sel.X)), "kernel") {
+					if sel, ok := call.Fun.(*ast.SelectorExpr); ok && sel.Sel.Name == "New" && strings.HasSuffix(strings.ToLower(exprText(sel.X)), "kernel") {
 						makes = n
 					}
 				}
@@ -222,31 +220,30 @@ func cancels(s Source) (wrong []string) {
 				for _, stmt := range sw.Body.List {
 					clause := stmt.(*ast.CaseClause)
 					for _, e := range clause.List {
-						found = found || written(e) == message && len(clause.Body) > 0
+						found = found || exprText(e) == message && len(clause.Body) > 0
 					}
 				}
 			})
 			if !found {
-				wrong = append(wrong, fmt.Sprintf("%s: makes Work, but does nothing (Cancel) at %s", s.at(makes), message))
+				violations = append(violations, fmt.Sprintf("%s: makes Work, but does nothing (Cancel) at %s", s.at(makes), message))
 			}
 		}
 	}
-	return wrong
+	return violations
 }
 
-// impure is what actors reach by mailbox.Work or not at all, by import path.
+// impure lists, by import path, the functions that actors must replace with mailbox.Work.
 var impure = map[string][]string{
 	"time":    {"Now", "Sleep", "After", "AfterFunc", "NewTimer", "NewTicker", "Tick", "Since", "Until"},
 	"runtime": {"Gosched"},
 	"github.com/asynkron/protoactor-go/actor": {"NewFuture"},
 }
 
-// unreachable are packages that an actor has no business with; its ports have.
-var unreachable = []string{"math/rand", "math/rand/v2", "crypto/rand", "os", "os/exec", "net", "net/http", "syscall"}
+// portOnlyPackages may be used by an actor's ports, but not by the actor.
+var portOnlyPackages = []string{"math/rand", "math/rand/v2", "crypto/rand", "os", "os/exec", "net", "net/http", "syscall"}
 
-// blocking are methods of the library that wait, look at the clock, or make
-// actors that nobody supervises.
-var blocking = map[string]string{
+// forbiddenMethods maps the protoactor methods that actors must not call to the reason.
+var forbiddenMethods = map[string]string{
 	"RequestFuture": "an actor waits for nobody: Request, and handle the answer as a message",
 	"StopFuture":    "an actor waits for nobody: Stop, and handle *actor.Terminated",
 	"PoisonFuture":  "an actor waits for nobody: Poison, and handle *actor.Terminated",
@@ -258,36 +255,36 @@ var blocking = map[string]string{
 	"SpawnPrefix":       "nobody supervises it: use supervise.Spawn",
 }
 
-// purity finds what actors must not do.
-func purity(s Source) (wrong []string) {
+// checkDeterminism finds actors that use I/O, clocks, randomness, goroutines or forbiddenMethods.
+func checkDeterminism(s Source) (violations []string) {
 	for _, p := range s.actorPackages() {
 		for _, f := range p.code() {
-			for _, use := range s.uses(f, unreachable) {
-				wrong = append(wrong, use+" is not for actors: a port does that")
+			for _, use := range s.uses(f, portOnlyPackages) {
+				violations = append(violations, use+" is not for actors: a port does that")
 			}
 			ast.Inspect(f.ast, func(n ast.Node) bool {
 				if target, name := f.selected(n); slices.Contains(impure[target], name) {
-					wrong = append(wrong, fmt.Sprintf("%s: %s is not for actors: use mailbox.Work", s.at(n), written(n.(ast.Expr))))
+					violations = append(violations, fmt.Sprintf("%s: %s is not for actors: use mailbox.Work", s.at(n), exprText(n.(ast.Expr))))
 				}
 				switch n := n.(type) {
 				case *ast.GoStmt:
-					wrong = append(wrong, s.at(n)+": an actor starts no goroutine: use mailbox.Work's Go")
+					violations = append(violations, s.at(n)+": an actor starts no goroutine: use mailbox.Work's Go")
 				case *ast.CallExpr:
 					sel, ok := n.Fun.(*ast.SelectorExpr)
 					if !ok {
 						break
 					}
-					why, bad := blocking[sel.Sel.Name]
+					why, bad := forbiddenMethods[sel.Sel.Name]
 					if target, _ := f.selected(sel); sel.Sel.Name == "Spawn" && target != Module+"/actors/kit/supervise" {
-						why, bad = blocking["SpawnNamed"], true
+						why, bad = forbiddenMethods["SpawnNamed"], true
 					}
 					if bad {
-						wrong = append(wrong, fmt.Sprintf("%s: %s: %s", s.at(n), sel.Sel.Name, why))
+						violations = append(violations, fmt.Sprintf("%s: %s: %s", s.at(n), sel.Sel.Name, why))
 					}
 				}
 				return true
 			})
 		}
 	}
-	return wrong
+	return violations
 }

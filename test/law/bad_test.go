@@ -8,7 +8,7 @@ import (
 	"testing/fstest"
 )
 
-// sources makes a module of these files.
+// sources loads the files as a module.
 func sources(t *testing.T, files map[string]string) Source {
 	t.Helper()
 	fsys := fstest.MapFS{}
@@ -31,7 +31,7 @@ const contractDoc = `// Package pods keeps pods.
 //	On restart  looks again
 `
 
-// actorFile is an actor that keeps every law, with parts to be replaced.
+// actorFile is an actor that passes every rule. Tests replace parts of it.
 const actorFile = contractDoc + `package pods
 
 import (
@@ -65,7 +65,7 @@ func (p *pods) Receive(ctx actor.Context) {
 }
 `
 
-// edited is the good actor with a part of it replaced.
+// edited returns actorFile with one replacement.
 func edited(t *testing.T, was, is string) map[string]string {
 	t.Helper()
 	if !strings.Contains(actorFile, was) {
@@ -100,7 +100,7 @@ func body(dir, clause, code string) map[string]string {
 	return map[string]string{dir + "/x.go": "// Package " + clause + " is.\npackage " + clause + "\n" + code}
 }
 
-func TestEachLawFindsWhatBreaksIt(t *testing.T) {
+func TestEachRuleDetectsViolations(t *testing.T) {
 	us := Module + "/"
 	for name, broken := range map[string]struct {
 		law   string
@@ -181,8 +181,8 @@ func TestEachLawFindsWhatBreaksIt(t *testing.T) {
 			s := sources(t, broken.files)
 			for _, l := range Laws {
 				if l.Name == broken.law {
-					if wrong := l.Check(s); len(wrong) != 1 && name != "work that is not cancelled" || !strings.Contains(strings.Join(wrong, "\n"), broken.says) {
-						t.Errorf("%s: found %q, want one that says %q", l.Name, wrong, broken.says)
+					if violations := l.Check(s); len(violations) != 1 && name != "work that is not cancelled" || !strings.Contains(strings.Join(violations, "\n"), broken.says) {
+						t.Errorf("%s: found %q, want one that says %q", l.Name, violations, broken.says)
 					}
 				}
 			}
@@ -190,7 +190,7 @@ func TestEachLawFindsWhatBreaksIt(t *testing.T) {
 	}
 }
 
-func TestGoodSourcesBreakNoLaw(t *testing.T) {
+func TestValidSourcesPassAllRules(t *testing.T) {
 	s := sources(t, map[string]string{
 		"actors/control/pods/pods.go":      actorFile,
 		"actors/control/pods/pods_test.go": "package pods\n\nimport \"time\"\n\nfunc f() { go time.Sleep(1) }\n",
@@ -209,8 +209,8 @@ func TestGoodSourcesBreakNoLaw(t *testing.T) {
 		"cluster/journal/raftlog/x.go":     "// Package raftlog is.\npackage raftlog\n\nimport _ \"github.com/hashicorp/raft\"\n",
 	})
 	for _, l := range Laws {
-		if wrong := l.Check(s); len(wrong) != 0 {
-			t.Errorf("%s: %q", l.Name, wrong)
+		if violations := l.Check(s); len(violations) != 0 {
+			t.Errorf("%s: %q", l.Name, violations)
 		}
 	}
 }
@@ -225,6 +225,6 @@ func TestLoadFindsTheModule(t *testing.T) {
 		t.Errorf("packages %q, want %q", dirs, want)
 	}
 	if _, err := Load(fstest.MapFS{"a/x.go": &fstest.MapFile{Data: []byte("package ???")}}); err == nil {
-		t.Error("source that does not parse is taken")
+		t.Error("Load accepted source with a syntax error")
 	}
 }

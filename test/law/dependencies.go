@@ -24,17 +24,17 @@ var assemblyUsers = []string{
 }
 
 // wholeAgent finds the other packages that depend on assemblies.
-func wholeAgent(s Source) (wrong []string) {
+func wholeAgent(s Source) (violations []string) {
 	graph := s.importGraph()
 	for _, p := range s.packages {
 		if slices.Contains(assemblyUsers, p.dir) {
 			continue
 		}
 		if chain := graph.chain(p.files, func(target string) bool { return slices.Contains(assemblies, target) }); chain != "" {
-			wrong = append(wrong, fmt.Sprintf("%s links every actor (%s): move the test to the directory of controltest, nodetest or apiservertest", p.dir, chain))
+			violations = append(violations, fmt.Sprintf("%s links every actor (%s): move the test to the directory of controltest, nodetest or apiservertest", p.dir, chain))
 		}
 	}
-	return wrong
+	return violations
 }
 
 // publicPackages are imported by other modules, whose "go mod tidy" also downloads the
@@ -42,7 +42,7 @@ func wholeAgent(s Source) (wrong []string) {
 var publicPackages = []string{Module + "/sdk", Module + "/messages"}
 
 // publicTests finds tests of publicPackages that import the rest of the module.
-func publicTests(s Source) (wrong []string) {
+func publicTests(s Source) (violations []string) {
 	for _, p := range s.packages {
 		for _, f := range p.files {
 			if !f.test || !within(Module+"/"+p.dir, publicPackages...) {
@@ -50,12 +50,12 @@ func publicTests(s Source) (wrong []string) {
 			}
 			for _, target := range importsOf([]*file{f}) {
 				if within(target, Module) && !within(target, publicPackages...) {
-					wrong = append(wrong, fmt.Sprintf("%s imports %s: move the test to test/sdk", f.path, target))
+					violations = append(violations, fmt.Sprintf("%s imports %s: move the test to test/sdk", f.path, target))
 				}
 			}
 		}
 	}
-	return wrong
+	return violations
 }
 
 // dashboardUsers are the only packages whose code or tests can depend on the dashboard.
@@ -63,17 +63,17 @@ func publicTests(s Source) (wrong []string) {
 var dashboardUsers = []string{"apiserver", "apiserver/dashboard", "cmd/troupe", "cmd/trouped", "agent/daemon"}
 
 // dashboardImports finds the other packages that depend on the dashboard.
-func dashboardImports(s Source) (wrong []string) {
+func dashboardImports(s Source) (violations []string) {
 	graph := s.importGraph()
 	for _, p := range s.packages {
 		if slices.Contains(dashboardUsers, p.dir) {
 			continue
 		}
 		if chain := graph.chain(p.files, func(target string) bool { return target == Module+"/apiserver/dashboard" }); chain != "" {
-			wrong = append(wrong, fmt.Sprintf("%s links the dashboard (%s): import apiserver/dashboard/sources instead", p.dir, chain))
+			violations = append(violations, fmt.Sprintf("%s links the dashboard (%s): import apiserver/dashboard/sources instead", p.dir, chain))
 		}
 	}
-	return wrong
+	return violations
 }
 
 // kubernetesLibraries is the code of Kubernetes' components, as opposed to its API types.
@@ -120,7 +120,7 @@ var dependencyLimits = []struct {
 }
 
 // heavyLibraries finds violations of dependencyLimits.
-func heavyLibraries(s Source) (wrong []string) {
+func heavyLibraries(s Source) (violations []string) {
 	graph := s.importGraph()
 	for _, limit := range dependencyLimits {
 		for _, p := range s.packages {
@@ -132,11 +132,11 @@ func heavyLibraries(s Source) (wrong []string) {
 				files = p.files
 			}
 			if chain := graph.chain(files, func(target string) bool { return target != limit.except && within(target, limit.forbidden...) }); chain != "" {
-				wrong = append(wrong, fmt.Sprintf("%s depends on a large library (%s): move the code that needs it to another package", p.dir, chain))
+				violations = append(violations, fmt.Sprintf("%s depends on a large library (%s): move the code that needs it to another package", p.dir, chain))
 			}
 		}
 	}
-	return wrong
+	return violations
 }
 
 func (p *pkg) matches(pattern string) bool {

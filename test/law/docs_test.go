@@ -12,10 +12,10 @@ import (
 var (
 	link = regexp.MustCompile(`\]\(([\w./-]*)(?:#([^)]*))?\)`)
 	code = regexp.MustCompile("(?s)```go\n.*?```|`[^`\n]*`")
-	// named is a path of this repository in a text.
-	named = regexp.MustCompile("`((?:actors|agent|api|apiserver|cluster|cmd|deploy|dns|docs|examples|messages|netproxy|runtime|sdk|test)/[\\w./-]+)`")
-	// others look like one: actors, and a file below an agent's data directory.
-	others = map[string]bool{"cluster/link": true, "cluster/gate": true, "api/ca.crt": true}
+	// repoPath matches a repository path in backticks.
+	repoPath = regexp.MustCompile("`((?:actors|agent|api|apiserver|cluster|cmd|deploy|dns|docs|examples|messages|netproxy|runtime|sdk|test)/[\\w./-]+)`")
+	// notRepoPaths match repoPath, but are actor paths or files in the data directory.
+	notRepoPaths = map[string]bool{"cluster/link": true, "cluster/gate": true, "api/ca.crt": true}
 )
 
 var notInAnchor = regexp.MustCompile(`^#+ |[^\w -]`)
@@ -31,8 +31,8 @@ func hasHeading(page, anchor string) bool {
 	return false
 }
 
-// TestWhatTheDocsNameIsThere holds the manual's links and paths against the tree.
-func TestWhatTheDocsNameIsThere(t *testing.T) {
+// TestDocsLinksAndPathsExist checks the manual's links and paths against the repository.
+func TestDocsLinksAndPathsExist(t *testing.T) {
 	root := "../.."
 	pages, err := filepath.Glob(root + "/docs/*.md")
 	if err != nil {
@@ -65,8 +65,8 @@ func TestWhatTheDocsNameIsThere(t *testing.T) {
 				t.Errorf("%s links to %s#%s, which is not a heading", strings.TrimPrefix(page, root+"/"), m[1], m[2])
 			}
 		}
-		for _, m := range named.FindAllStringSubmatch(string(text), -1) {
-			if !others[m[1]] {
+		for _, m := range repoPath.FindAllStringSubmatch(string(text), -1) {
+			if !notRepoPaths[m[1]] {
 				missing(m[1], filepath.Join(root, m[1]))
 			}
 		}

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// layers stand from the bottom to the top: a package imports its own and lower
-// ones, and of its own height only what stands under the same roof.
+// layers lists the top-level directories from the lowest layer to the highest. A package may import from lower
+// layers and from its own top-level directory.
 var layers = [][]string{
 	{"messages", "deploy"},
 	{"internal"},
@@ -20,9 +20,9 @@ var layers = [][]string{
 	{"cmd", "test"},
 }
 
-func height(dir string) (layer int, roof string) {
-	for i, roofs := range layers {
-		for _, r := range roofs {
+func layerOf(dir string) (layer int, topDir string) {
+	for i, topDirs := range layers {
+		for _, r := range topDirs {
 			if within(dir, r) {
 				return i, r
 			}
@@ -36,10 +36,10 @@ var adapters = []string{
 	"cluster/journal/raftlog", "cluster/consul", "cluster/issuer", "cluster/webhook", "runtime/ctrd", "netproxy/arp", "netproxy/firewall", "netproxy/healthcheck", "netproxy/ingress/peers", "netproxy/ingress/process", "netproxy/ingress/server", "netproxy/nfqueue", "netproxy/nft", "netproxy/podlink", "netproxy/route", "netproxy/wireguard", "dns/server",
 }
 
-// shownPorts are those that an adapter under another roof may stand behind.
-var shownPorts = []string{"runtime/container"} // its host ports are rules of netproxy's
+// crossDirectoryPorts may be imported by adapters in another top-level directory of the same layer.
+var crossDirectoryPorts = []string{"runtime/container"} // netproxy implements its host ports
 
-// clients import nothing of the module but these: they must work from outside.
+// clients maps packages that must work outside the agent to the only packages of this module that they may import.
 var clients = map[string][]string{
 	"sdk":               {"sdk", "messages", "api/persistent"},
 	"api/persistent":    {"messages", "internal/advice"},
@@ -52,32 +52,32 @@ var clients = map[string][]string{
 	"cmd/containerd-shim-troupe-v2": {"runtime/shim"},
 }
 
-// directions finds imports of the module's own packages that point up or aside.
-func directions(s Source) (wrong []string) {
+// checkLayers finds imports within the module that violate the layering.
+func checkLayers(s Source) (violations []string) {
 	for _, p := range s.packages {
-		layer, roof := height(p.dir)
+		layer, topDir := layerOf(p.dir)
 		for _, f := range p.code() {
 			for _, i := range f.ast.Imports {
-				dir, ok := own(strings.Trim(i.Path.Value, `"`))
+				dir, ok := moduleDir(strings.Trim(i.Path.Value, `"`))
 				if !ok {
 					continue
 				}
-				if why := forbidden(p, layer, roof, dir); why != "" {
-					wrong = append(wrong, fmt.Sprintf("%s: %s imports %s: %s", s.at(i), p.dir, dir, why))
+				if why := forbidden(p, layer, topDir, dir); why != "" {
+					violations = append(violations, fmt.Sprintf("%s: %s imports %s: %s", s.at(i), p.dir, dir, why))
 				}
 			}
 		}
 	}
-	return wrong
+	return violations
 }
 
-func forbidden(p *pkg, layer int, roof, dir string) string {
+func forbidden(p *pkg, layer int, topDir, dir string) string {
 	for client, allowed := range clients {
 		if p.under(client) && !within(dir, allowed...) {
 			return fmt.Sprintf("%s knows only %s", client, strings.Join(allowed, ", "))
 		}
 	}
-	target, targetRoof := height(dir)
+	target, targetTopDir := layerOf(dir)
 	imported := &pkg{dir: dir}
 	switch {
 	case p.under("test"):
@@ -91,11 +91,11 @@ func forbidden(p *pkg, layer int, roof, dir string) string {
 	case imported.under("sdk") && !p.under("cmd", "examples", "sdk"):
 		return "the SDK is for clients"
 	case p.forTests() && (dir == "agent" || dir == "agent/builtin"):
-		return "" // it assembles what they test
+		return "" // test helpers use the agent to assemble the actors under test
 	case target > layer && !imported.under("sdk"):
 		return "imports point down"
-	case target == layer && targetRoof != roof && !(within(p.dir, adapters...) && slices.Contains(shownPorts, dir)):
-		return fmt.Sprintf("%s and %s do not know each other", roof, targetRoof)
+	case target == layer && targetTopDir != topDir && !(within(p.dir, adapters...) && slices.Contains(crossDirectoryPorts, dir)):
+		return fmt.Sprintf("%s and %s do not know each other", topDir, targetTopDir)
 	case within(dir, adapters...) && !p.under("cmd") && !strings.HasPrefix(p.dir, "agent/") && !p.forTests() && !sameAdapter(p.dir, dir):
 		return "an adapter is only for commands and the packages below agent: use its port"
 	case isKind(p.dir) && isKind(dir) && p.dir != dir:
@@ -114,14 +114,14 @@ func sameAdapter(a, b string) bool {
 	return slices.ContainsFunc(adapters, func(d string) bool { return within(a, d) && within(b, d) })
 }
 
-// isKind tells whether a directory is one actor kind's.
+// isKind reports whether dir is the package of an actor kind.
 func isKind(dir string) bool {
 	return within(dir, "actors") && dir != "actors" && !within(dir, shared...)
 }
 
-// foreigners are libraries that only some of our packages may know; a longer
-// path is decided before a shorter one.
-var foreigners = []struct {
+// restrictedLibraries lists third-party libraries and the packages that may import them. The first match applies,
+// so longer paths come first.
+var restrictedLibraries = []struct {
 	library string
 	known   []string
 }{
@@ -138,7 +138,7 @@ var foreigners = []struct {
 	{"github.com/hashicorp/raft", []string{"cluster/journal/raftlog", "cluster/membership"}},
 	{"github.com/hashicorp/raft-boltdb", []string{"cluster/journal/raftlog"}},
 	{"github.com/hashicorp/consul", []string{"cluster/consul"}},
-	// troupe down --purge cleans up after an agent that is gone, and troupe doctor tries what one needs.
+	// "troupe down --purge" cleans up without an agent, and "troupe doctor" tests the agent's prerequisites.
 	{"github.com/containerd/containerd", []string{"runtime", "cmd/internal/teardown", "agent/doctor"}},
 	{"github.com/florianl/go-nfqueue", []string{"netproxy/nfqueue"}},
 	{"github.com/google/nftables", []string{"netproxy", "agent/doctor"}},
@@ -149,48 +149,47 @@ var foreigners = []struct {
 	{"github.com/vishvananda/netlink", []string{"runtime", "netproxy", "agent/doctor"}},
 }
 
-// foreign finds libraries where they must not be. Tests use what they like,
-// except what nobody may.
-func foreign(s Source) (wrong []string) {
+// checkLibraries enforces restrictedLibraries. Tests are exempt, except for libraries that no package may import.
+func checkLibraries(s Source) (violations []string) {
 	for _, p := range s.packages {
 		for _, f := range p.files {
 			for _, i := range f.ast.Imports {
 				target := strings.Trim(i.Path.Value, `"`)
-				for _, l := range foreigners {
+				for _, l := range restrictedLibraries {
 					if !within(target, l.library) && !within(target, l.library+"/v2") {
 						continue
 					}
 					inTest := (f.test || p.forTests()) && l.known != nil
 					if !inTest && !p.under(l.known...) {
-						wrong = append(wrong, fmt.Sprintf("%s: %s imports %s, which is known to %v alone", s.at(i), p.dir, target, l.known))
+						violations = append(violations, fmt.Sprintf("%s: %s imports %s, which is known to %v alone", s.at(i), p.dir, target, l.known))
 					}
 					break
 				}
 			}
 		}
 	}
-	return wrong
+	return violations
 }
 
-// purePackages read and decide; they reach nothing.
+// purePackages must do no I/O.
 var purePackages = []string{"api", "messages", "netproxy/meshplan", "netproxy/ruleset", "netproxy/policyset", "dns/zone", "runtime/pod", "cluster/rights"}
 
-var reaching = []string{"os", "os/exec", "os/signal", "net", "net/http", "syscall", "golang.org/x/sys/unix", "log"}
+var ioPackages = []string{"os", "os/exec", "os/signal", "net", "net/http", "syscall", "golang.org/x/sys/unix", "log"}
 
-// words are what such packages have to offer that does nothing.
-var words = map[string][]string{
+// harmlessPrefixes match the constants and types of I/O packages that pure code may use.
+var harmlessPrefixes = map[string][]string{
 	"net/http": {"Status", "Method", "Header"},
 	"syscall":  {"SIG", "Signal"},
 }
 
-// uses finds what a file uses of packages, but their words.
+// uses returns f's references to packages, except those that match harmlessPrefixes.
 func (s Source) uses(f *file, packages []string) (found []string) {
 	ast.Inspect(f.ast, func(n ast.Node) bool {
 		target, name := f.selected(n)
 		if !slices.Contains(packages, target) {
 			return true
 		}
-		if !slices.ContainsFunc(words[target], func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
+		if !slices.ContainsFunc(harmlessPrefixes[target], func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
 			found = append(found, fmt.Sprintf("%s: %s.%s", s.at(n), target, name))
 		}
 		return true
@@ -198,17 +197,17 @@ func (s Source) uses(f *file, packages []string) (found []string) {
 	return found
 }
 
-// pure finds I/O in pure packages, and in the file of an actor that decides.
-func pure(s Source) (wrong []string) {
+// checkNoIO finds I/O in purePackages and in the actors' state.go files.
+func checkNoIO(s Source) (violations []string) {
 	for _, p := range s.packages {
 		for _, f := range p.code() {
 			if f.generated || !p.under(purePackages...) && !(p.under("actors") && strings.HasSuffix(f.path, "/state.go")) {
 				continue
 			}
-			for _, use := range s.uses(f, reaching) {
-				wrong = append(wrong, use+" in what only decides")
+			for _, use := range s.uses(f, ioPackages) {
+				violations = append(violations, use+" in what only decides")
 			}
 		}
 	}
-	return wrong
+	return violations
 }

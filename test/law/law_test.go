@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestModule holds the module to every law.
+// TestModule checks the module against every rule.
 func TestModule(t *testing.T) {
 	s, err := Load(os.DirFS("../.."))
 	if err != nil {
@@ -13,8 +13,8 @@ func TestModule(t *testing.T) {
 	}
 	for _, l := range Laws {
 		t.Run(l.Name, func(t *testing.T) {
-			for _, wrong := range l.Check(s) {
-				t.Error(wrong)
+			for _, violation := range l.Check(s) {
+				t.Error(violation)
 			}
 		})
 	}

@@ -8,10 +8,9 @@ import (
 	"strings"
 )
 
-// panics finds panics in ports and adapters: what fails there is an error that
-// an actor understands, or its own panic. One that has no other way says so on
-// its line or the one before.
-func panics(s Source) (wrong []string) {
+// checkPanics finds panics in ports and adapters, which must return errors and let the actor decide whether to
+// panic. An unavoidable panic needs a comment on its line or the line before.
+func checkPanics(s Source) (violations []string) {
 	for _, p := range s.packages {
 		if !p.under("runtime", "cluster", "netproxy", "dns") || p.forTests() {
 			continue
@@ -20,9 +19,9 @@ func panics(s Source) (wrong []string) {
 			if f.generated {
 				continue
 			}
-			said := map[int]bool{} // lines that a comment ends on
+			commented := map[int]bool{} // lines that a comment ends on
 			for _, group := range f.ast.Comments {
-				said[s.set.Position(group.End()).Line] = true
+				commented[s.set.Position(group.End()).Line] = true
 			}
 			ast.Inspect(f.ast, func(n ast.Node) bool {
 				call, ok := n.(*ast.CallExpr)
@@ -30,18 +29,18 @@ func panics(s Source) (wrong []string) {
 					return true
 				}
 				line := s.set.Position(call.Pos()).Line
-				if id, ok := call.Fun.(*ast.Ident); ok && id.Name == "panic" && !said[line] && !said[line-1] {
-					wrong = append(wrong, s.at(n)+": panics: return an error, or say why there is no other way")
+				if id, ok := call.Fun.(*ast.Ident); ok && id.Name == "panic" && !commented[line] && !commented[line-1] {
+					violations = append(violations, s.at(n)+": panics: return an error, or say why there is no other way")
 				}
 				return true
 			})
 		}
 	}
-	return wrong
+	return violations
 }
 
-// exits finds ends of the process outside commands.
-func exits(s Source) (wrong []string) {
+// checkExits finds os.Exit and log.Fatal outside main packages.
+func checkExits(s Source) (violations []string) {
 	for _, p := range s.packages {
 		for _, f := range p.files {
 			if f.ast.Name.Name == "main" || f.generated {
@@ -49,19 +48,19 @@ func exits(s Source) (wrong []string) {
 			}
 			ast.Inspect(f.ast, func(n ast.Node) bool {
 				target, name := f.selected(n)
-				// A test's TestMain has no other way.
+				// TestMain needs os.Exit.
 				if target == "os" && name == "Exit" && !f.test || target == "log" && strings.HasPrefix(name, "Fatal") {
-					wrong = append(wrong, fmt.Sprintf("%s: %s.%s outside a command: return an error", s.at(n), target, name))
+					violations = append(violations, fmt.Sprintf("%s: %s.%s outside a command: return an error", s.at(n), target, name))
 				}
 				return true
 			})
 		}
 	}
-	return wrong
+	return violations
 }
 
-// comments wants one comment for each package, in one file, that says which it is.
-func comments(s Source) (wrong []string) {
+// checkPackageComments requires exactly one comment per package, starting with its name.
+func checkPackageComments(s Source) (violations []string) {
 	for _, p := range s.packages {
 		files := p.code()
 		if len(files) == 0 {
@@ -75,41 +74,41 @@ func comments(s Source) (wrong []string) {
 			found = append(found, f.path)
 			text, want := f.ast.Doc.Text(), "Package "+f.ast.Name.Name+" "
 			if f.ast.Name.Name == "main" {
-				// As the go command's own: Command gofmt, or Gofmt.
+				// Accept both Go conventions: "Command gofmt" and "Gofmt".
 				want = "Command " + path.Base(p.dir) + " "
 				text = strings.Replace(text, strings.ToUpper(want[8:9])+want[9:], want, 1)
 			}
 			if !strings.HasPrefix(text, want) {
-				wrong = append(wrong, fmt.Sprintf("%s: the package comment does not begin with %q", s.at(f.ast.Doc), want))
+				violations = append(violations, fmt.Sprintf("%s: the package comment does not begin with %q", s.at(f.ast.Doc), want))
 			}
 		}
 		if len(found) != 1 {
-			wrong = append(wrong, fmt.Sprintf("%s: has %d package comments %v, want one", p.dir, len(found), found))
+			violations = append(violations, fmt.Sprintf("%s: has %d package comments %v, want one", p.dir, len(found), found))
 		}
 	}
-	return wrong
+	return violations
 }
 
-// documents wants a comment on everything exported.
-func documents(s Source) (wrong []string) {
+// checkExportedComments requires a comment on every exported name.
+func checkExportedComments(s Source) (violations []string) {
 	for _, p := range s.packages {
 		for _, f := range p.code() {
 			if f.generated || f.ast.Name.Name == "main" {
 				continue
 			}
 			for _, d := range f.ast.Decls {
-				wrong = append(wrong, s.undocumented(d)...)
+				violations = append(violations, s.undocumented(d)...)
 			}
 		}
 	}
-	return wrong
+	return violations
 }
 
-func (s Source) undocumented(d ast.Decl) (wrong []string) {
-	complain := func(n ast.Node, name string) { wrong = append(wrong, s.at(n)+": "+name+" has no comment") }
+func (s Source) undocumented(d ast.Decl) (violations []string) {
+	complain := func(n ast.Node, name string) { violations = append(violations, s.at(n)+": "+name+" has no comment") }
 	switch d := d.(type) {
 	case *ast.FuncDecl:
-		// Methods that everybody knows, and those of types that nobody sees.
+		// Skip well-known methods and those of unexported types.
 		if d.Recv != nil && (d.Name.Name == "String" || d.Name.Name == "Error" || !ast.IsExported(receiver(d))) {
 			return nil
 		}
@@ -135,9 +134,9 @@ func (s Source) undocumented(d ast.Decl) (wrong []string) {
 			}
 		}
 	}
-	return wrong
+	return violations
 }
 
 func receiver(d *ast.FuncDecl) string {
-	return strings.TrimPrefix(written(d.Recv.List[0].Type), "*")
+	return strings.TrimPrefix(exprText(d.Recv.List[0].Type), "*")
 }

@@ -9,7 +9,7 @@ import (
 var quotedCode = regexp.MustCompile(`^"[A-Z][A-Za-z0-9]+"$`)
 
 // reasonCodes finds a reason whose first argument is a format, which compiles if the next is a string.
-func reasonCodes(s Source) (wrong []string) {
+func reasonCodes(s Source) (violations []string) {
 	for _, p := range s.packages {
 		for _, f := range p.files {
 			for n := range ast.Preorder(f.ast) {
@@ -20,10 +20,10 @@ func reasonCodes(s Source) (wrong []string) {
 				target, name := f.selected(call.Fun)
 				code, ok := call.Args[0].(*ast.BasicLit)
 				if ok && target == Module+"/actors/kit/why" && slices.Contains([]string{"Waiting", "Stuck", "Silent"}, name) && !quotedCode.MatchString(code.Value) {
-					wrong = append(wrong, s.at(call)+": the first argument must be a code in UpperCamelCase")
+					violations = append(violations, s.at(call)+": the first argument must be a code in UpperCamelCase")
 				}
 			}
 		}
 	}
-	return wrong
+	return violations
 }

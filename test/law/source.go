@@ -1,6 +1,5 @@
-// Package law holds the rules of docs/internals/code.md and docs/internals/decisions.md as code:
-// each reads the module's source and says where it is broken. The tests run all
-// of them on the module, and each of them on small sources that break it.
+// Package law enforces the rules of docs/internals/code.md and docs/internals/decisions.md by static analysis.
+// Its tests run every rule on the module, and on small examples that violate it.
 package law
 
 import (
@@ -15,28 +14,28 @@ import (
 	"strings"
 )
 
-// Module is where the module's packages begin.
+// Module is the module's import path.
 const Module = "github.com/troupe-sh/troupe"
 
 // Law is one rule.
 type Law struct {
 	Name  string
-	Check func(Source) []string // what is wrong, each with its place
+	Check func(Source) []string // returns the violations, each with its position
 }
 
-// Laws are all of them.
+// Laws lists all rules.
 var Laws = []Law{
-	{"an actor's contract is that of its Receive", contracts},
-	{"an actor handles or logs every message", unknowns},
-	{"work ends with its actor", cancels},
-	{"actors use no clock, goroutine, dice or future", purity},
-	{"imports point down", directions},
-	{"foreign libraries stay behind our own packages", foreign},
-	{"pure packages do no I/O", pure},
-	{"ports and adapters return errors", panics},
-	{"only commands end the process", exits},
-	{"each package has one comment", comments},
-	{"what is exported is documented", documents},
+	{"an actor's contract is that of its Receive", checkContracts},
+	{"an actor handles or logs every message", checkDefaultCases},
+	{"work ends with its actor", checkWorkCancelled},
+	{"actors use no clock, goroutine, dice or future", checkDeterminism},
+	{"imports point down", checkLayers},
+	{"foreign libraries stay behind our own packages", checkLibraries},
+	{"pure packages do no I/O", checkNoIO},
+	{"ports and adapters return errors", checkPanics},
+	{"only commands end the process", checkExits},
+	{"each package has one comment", checkPackageComments},
+	{"what is exported is documented", checkExportedComments},
 	{"few test binaries link every actor", wholeAgent},
 	{"widely used packages avoid large libraries", heavyLibraries},
 	{"few packages link the dashboard", dashboardImports},
@@ -45,7 +44,7 @@ var Laws = []Law{
 	{"tests of public packages import no server code", publicTests},
 }
 
-// Source is the module as it is written.
+// Source is the module's parsed source code.
 type Source struct {
 	set      *token.FileSet
 	packages []*pkg // by directory
@@ -64,8 +63,7 @@ type file struct {
 	imports   map[string]string // import path by local name
 }
 
-// Load parses all Go files below the root of fsys, but other modules in it and
-// what the go command leaves out too.
+// Load parses all Go files in fsys. It skips nested modules and the directories that the go command ignores.
 func Load(fsys fs.FS) (Source, error) {
 	s := Source{set: token.NewFileSet()}
 	byDir := map[string]*pkg{}
@@ -129,7 +127,7 @@ func (s Source) parse(fsys fs.FS, p string) (*file, error) {
 	return f, nil
 }
 
-// localName guesses the name of an imported package, as its users spell it.
+// localName guesses a package's name from its import path.
 func localName(target string) string {
 	name := path.Base(target)
 	if len(name) > 1 && name[0] == 'v' && strings.Trim(name[1:], "0123456789") == "" {
@@ -138,39 +136,39 @@ func localName(target string) string {
 	return name
 }
 
-// at is where a node stands.
+// at returns the position of n as file:line.
 func (s Source) at(n ast.Node) string {
 	p := s.set.Position(n.Pos())
 	return fmt.Sprintf("%s:%d", p.Filename, p.Line)
 }
 
-// code is the package's files that end up in a binary.
+// code returns the package's non-test files.
 func (p *pkg) code() []*file {
 	return slices.DeleteFunc(slices.Clone(p.files), func(f *file) bool { return f.test })
 }
 
-// under tells whether the package stands in one of these directories.
+// under reports whether the package is in or below one of dirs.
 func (p *pkg) under(dirs ...string) bool { return within(p.dir, dirs...) }
 
 func within(dir string, dirs ...string) bool {
 	return slices.ContainsFunc(dirs, func(d string) bool { return dir == d || strings.HasPrefix(dir, d+"/") })
 }
 
-// forTests tells whether the package is there for tests alone.
+// forTests reports whether the package exists only for tests.
 func (p *pkg) forTests() bool {
 	base := path.Base(p.dir)
 	return p.under("test") || strings.HasSuffix(base, "test") || base == "suite" || base == "fake" || base == "model"
 }
 
-// own is an import path as a directory of the module, if it is one.
-func own(target string) (dir string, ok bool) {
+// moduleDir converts an import path to a directory, if it belongs to this module.
+func moduleDir(target string) (dir string, ok bool) {
 	if target == Module {
 		return ".", true
 	}
 	return strings.CutPrefix(target, Module+"/")
 }
 
-// selected is the import path and name of an expression like time.Now.
+// selected returns the import path and name of an expression such as time.Now.
 func (f *file) selected(n ast.Node) (target, name string) {
 	s, ok := n.(*ast.SelectorExpr)
 	if !ok {
