@@ -17,7 +17,7 @@ func awaitQueries(ctx context.Context, engine *promql.Engine, db *tsdb.DB, inter
 	for lines.Scan() {
 		w := &watcher{engine: engine, db: db, found: found{Panels: []query{{Of: "no result", Expr: lines.Text()}}}}
 		for {
-			hasResult, err := w.look(ctx) // fails once ctx has expired
+			hasResult, err := w.retryQueries(ctx) // fails once ctx has expired
 			if err != nil {
 				return err
 			}

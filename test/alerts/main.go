@@ -1,8 +1,8 @@
-// Command alerts reads a running cluster as a Prometheus server would: by its
-// own discovery, scraping, storage, queries and rules, of a configuration that is used as
-// it stands. It says what the rules and a dashboard find there.
+// Command alerts monitors a running cluster with Prometheus' own discovery, scraping, storage and rule engine. It
+// changes only the scrape intervals and timeouts of the given configuration. It prints which queries of the rules
+// and of a dashboard return data, and which alerts fire.
 //
-// It is a module of its own, so that the agent has nothing to do with what it needs.
+// It is a separate module, to keep Prometheus out of the agent's dependencies.
 package main
 
 import (
@@ -29,10 +29,10 @@ import (
 	"github.com/prometheus/prometheus/tsdb"
 )
 
-// Found is what the program prints.
+// found is the program's JSON output.
 type found struct {
 	Panels []query  // of the dashboard
-	Alerts []query  // each name that a rule asks for
+	Alerts []query  // the selectors in the alerting rules
 	Firing []string // the alerts that fire
 }
 
@@ -81,7 +81,7 @@ func run(file, board, fires string, interval, wait time.Duration, await bool) (*
 		return nil, err
 	}
 	defer db.Close()
-	stop, err := scrapes(ctx, c, db, log)
+	stop, err := startScraping(ctx, c, db, log)
 	if err != nil {
 		return nil, err
 	}
@@ -117,15 +117,15 @@ func run(file, board, fires string, interval, wait time.Duration, await bool) (*
 			return &w.found, nil
 		case <-time.After(interval):
 		}
-		whole, err := w.look(ctx)
+		allFound, err := w.retryQueries(ctx)
 		if err != nil && ctx.Err() == nil {
 			return nil, err
 		}
-		// Time passes for the rules alone: what has to last for minutes is taken to.
+		// Also evaluate the rules at future times, to skip their "for" durations.
 		now := time.Now()
 		for _, g := range groups {
 			g.Eval(ctx, now)
-			for _, later := range holds(g.AlertingRules()) {
+			for _, later := range holdDurations(g.AlertingRules()) {
 				g.Eval(ctx, now.Add(later))
 			}
 		}
@@ -135,14 +135,14 @@ func run(file, board, fires string, interval, wait time.Duration, await bool) (*
 				w.found.Firing = append(w.found.Firing, a.Name())
 			}
 		}
-		if whole && (fires == "" || slices.Contains(w.found.Firing, fires)) {
+		if allFound && (fires == "" || slices.Contains(w.found.Firing, fires)) {
 			return &w.found, nil
 		}
 	}
 }
 
-// holds are how long the alerts of a group have to last.
-func holds(all []*rules.AlertingRule) (after []time.Duration) {
+// holdDurations returns the distinct "for" durations of the rules, in ascending order.
+func holdDurations(all []*rules.AlertingRule) (after []time.Duration) {
 	for _, a := range all {
 		after = append(after, a.HoldDuration())
 	}
@@ -152,7 +152,7 @@ func holds(all []*rules.AlertingRule) (after []time.Duration) {
 
 var intervals = regexp.MustCompile(`(?m)^(\s*scrape_(?:interval|timeout):).*$`)
 
-// load reads a configuration as a server does, with another interval.
+// load reads a Prometheus configuration, with its scrape intervals and timeouts set to interval.
 func load(file string, interval time.Duration, log *slog.Logger) (*config.Config, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -166,8 +166,8 @@ func load(file string, interval time.Duration, log *slog.Logger) (*config.Config
 	return config.LoadFile(quick, false, log)
 }
 
-// scrapes reads all targets into db until it is stopped.
-func scrapes(ctx context.Context, c *config.Config, db *tsdb.DB, log *slog.Logger) (stop func(), err error) {
+// startScraping starts to scrape all targets into db.
+func startScraping(ctx context.Context, c *config.Config, db *tsdb.DB, log *slog.Logger) (stop func(), err error) {
 	r := prometheus.NewRegistry()
 	sd, err := discovery.CreateAndRegisterSDMetrics(r)
 	if err != nil {
@@ -201,16 +201,16 @@ func scrapes(ctx context.Context, c *config.Config, db *tsdb.DB, log *slog.Logge
 	return func() { reads.Stop(); <-done }, nil
 }
 
-// watcher remembers of each query how many series it has found at most.
+// watcher records the number of series in each query's first non-empty result.
 type watcher struct {
 	engine *promql.Engine
 	db     *tsdb.DB
 	found  found
 }
 
-// look asks again what has found nothing yet; whole says that there is no such query.
-func (w *watcher) look(ctx context.Context) (whole bool, err error) {
-	whole = true
+// retryQueries repeats the queries that have had no result, and reports whether all now have one.
+func (w *watcher) retryQueries(ctx context.Context) (allFound bool, err error) {
+	allFound = true
 	for _, all := range [][]query{w.found.Panels, w.found.Alerts} {
 		for i := range all {
 			if all[i].Series > 0 {
@@ -228,14 +228,14 @@ func (w *watcher) look(ctx context.Context) (whole bool, err error) {
 				all[i].Series = len(v)
 			}
 			q.Close()
-			whole = whole && all[i].Series > 0
+			allFound = allFound && all[i].Series > 0
 		}
 	}
-	return whole, nil
+	return allFound, nil
 }
 
-// selectors are the series that an expression is about. Of answers with errors there
-// need not be any.
+// selectors returns the series selectors in e. It drops matchers on the label "code", because there may have been
+// no error responses.
 func selectors(e parser.Expr) (all []string) {
 	parser.Inspect(e, func(n parser.Node, _ []parser.Node) error {
 		if s, ok := n.(*parser.VectorSelector); ok {
@@ -248,10 +248,10 @@ func selectors(e parser.Expr) (all []string) {
 	return slices.Compact(all)
 }
 
-// variables are Grafana's, with values that it could give them.
+// variables matches Grafana's template variables.
 var variables = regexp.MustCompile(`\$__rate_interval|\$[a-z]+`)
 
-// panelsOf are the queries of a dashboard.
+// panelsOf returns a dashboard's queries, with plausible values for the variables.
 func panelsOf(file string) (all []query, err error) {
 	if file == "" {
 		return nil, nil

@@ -21,9 +21,9 @@ func handled(tree *supervise.Running) (n float64) {
 	return n
 }
 
-// watching says what it costs that actors are supervised, measured and traced: of the
-// time in which the registry writes, by the messages that it handles for that.
-func watching(b *bench, writes, messages float64) {
+// supervisionOverhead measures the cost per message of supervision, metrics and tracing, and reports it as a share
+// of the registry's throughput. writes is per second, and messages is per write.
+func supervisionOverhead(b *bench, writes, messages float64) {
 	system := supervise.NewSystem(nil)
 	defer system.Shutdown()
 	done := make(chan struct{})
@@ -54,6 +54,6 @@ func watching(b *bench, writes, messages float64) {
 	share := messages * (ours - raw).Seconds() * writes * 100
 	b.add(figure{
 		what: "watching over the registry's actor, of its throughput", ours: fmt.Sprintf("%.1f %%", share),
-		beside: fmt.Sprintf("%.1f messages a write, %s each, raw %s", messages, ours, raw), limit: "≤ 2 %", missed: share > 2,
+		baseline: fmt.Sprintf("%.1f messages a write, %s each, raw %s", messages, ours, raw), limit: "≤ 2 %", missed: share > 2,
 	})
 }

@@ -70,7 +70,7 @@ func (c addressBench) moves(what string, leads bool, limit time.Duration, distur
 		go func() {
 			defer listener.Close()
 			for {
-				if host, err := listener.Next(floatingAddress, from.Add(patience)); err != nil || host != holder.Addr {
+				if host, err := listener.Next(floatingAddress, from.Add(waitTimeout)); err != nil || host != holder.Addr {
 					took = append(took, time.Since(from))
 					moved <- err
 					return
@@ -83,13 +83,13 @@ func (c addressBench) moves(what string, leads bool, limit time.Duration, distur
 		restore(holder)
 	}
 	worst := percentile(took, 100)
-	c.b.add(figure{what: what + " → address moved, p50", ours: noisy(took)})
+	c.b.add(figure{what: what + " → address moved, p50", ours: formatMedian(took)})
 	c.b.add(figure{what: what + " → address moved, worst", ours: round(worst), limit: "≤ " + limit.String(), missed: worst > limit})
 }
 
 // settle waits for a healthy cluster, and moves the address to the leader or to a follower.
 func (c addressBench) settle(leads bool) *lab.Host {
-	lab.Eventually(c.b, patience, "all servers vote", func() error { return c.Voters(c.Hosts[0], 3) })
+	lab.Eventually(c.b, waitTimeout, "all servers vote", func() error { return c.Voters(c.Hosts[0], 3) })
 	leader := c.Leader(c.Hosts[0])
 	holder := c.Hosts[slices.IndexFunc(c.Hosts, func(h *lab.Host) bool { return (h == leader) == leads })]
 	leader.Troupe("rollout", "status", "daemonset", "web", "--timeout=3m")

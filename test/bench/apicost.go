@@ -58,7 +58,7 @@ func apiCost(b *bench) {
 	ours := measureCosts(b, config, []int{h.PID()}, func(name string) func() { return b.profile(h, name, "profile?seconds=5") })
 	h.Kill()
 	k, pids := startAPIServer(b)
-	lab.Eventually(b, patience, "the default namespace exists", func() error {
+	lab.Eventually(b, waitTimeout, "the default namespace exists", func() error {
 		_, err := k.client.CoreV1().Namespaces().Get(context.Background(), "default", metav1.GetOptions{})
 		return err
 	})
@@ -83,14 +83,14 @@ func measureCosts(b *bench, config *rest.Config, pids []int, profile func(name s
 			costs[i] = append(costs[i], o.run(s, round))
 		}
 		profiled()
-		b.Logf("%s: %s", o.what, noisy(costs[i])) // the table comes only at the end
+		b.Logf("%s: %s", o.what, formatMedian(costs[i])) // the table comes only at the end
 	}
 	return costs
 }
 
 // write returns the cost of one of costWrites concurrent writes, whose objects have new names in each round.
 func (s *apiServer) write(round int, do func(ctx context.Context, name string) error) time.Duration {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 5*waitTimeout)
 	defer cancel()
 	used := cpuMeter(s.b, s.pids)
 	s.b.must(each(costWrites, func(n int) error { return do(ctx, fmt.Sprintf("o%d-%d", round, n)) }))
@@ -128,7 +128,7 @@ func (s *apiServer) deliverSingly(int) time.Duration { return s.deliver(singleEv
 
 // deliver returns the cost of one event for one watcher, without the cost of the write itself.
 func (s *apiServer) deliver(bursts, size int) time.Duration {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 5*waitTimeout)
 	defer cancel()
 	watches := watchPods(ctx, s.b, s.client)
 	time.Sleep(afterwork)

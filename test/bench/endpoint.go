@@ -15,11 +15,11 @@ import (
 
 const (
 	endpoints    = 20
-	lookInterval = 200 * time.Microsecond
+	pollInterval = 200 * time.Microsecond
 )
 
-// endpoint measures how long it takes, from the moment that a client sees a pod
-// Ready, until its service leads to it. (freshNames measures names.)
+// endpoint measures the time from when a client sees a pod Ready until its Service forwards to it. dnsPropagation
+// covers DNS.
 func endpoint(b *bench) {
 	h := lab.Start(b, lab.Options{Containerd: lab.StartContainerd(b)})
 	h.LoadImages("troupe-test")
@@ -30,15 +30,15 @@ func endpoint(b *bench) {
 		took = append(took, p.endpoint(address))
 		p.clear()
 	}
-	b.within("pod Ready → service forwards to it, p50", took, 5*time.Millisecond)
+	b.addWithLimit("pod Ready → service forwards to it, p50", took, 5*time.Millisecond)
 }
 
-// within adds a figure that has to stay below a limit of its own.
-func (b *bench) within(what string, ours []time.Duration, limit time.Duration) {
-	b.add(figure{what: what, ours: noisy(ours), limit: "≤ " + limit.String(), missed: percentile(ours, 50) > limit})
+// addWithLimit adds a figure whose median must not exceed an absolute limit.
+func (b *bench) addWithLimit(what string, ours []time.Duration, limit time.Duration) {
+	b.add(figure{what: what, ours: formatMedian(ours), limit: "≤ " + limit.String(), missed: percentile(ours, 50) > limit})
 }
 
-// service makes a service of all pods and returns where it is.
+// service creates the Service "endpoint" and returns its address.
 func (p *podBench) service() string {
 	s, err := p.client.CoreV1().Services("default").Create(context.Background(), &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: "endpoint"},
@@ -51,14 +51,14 @@ func (p *podBench) service() string {
 	return net.JoinHostPort(s.Spec.ClusterIP, "80")
 }
 
-// endpoint makes a pod and returns how long after it was Ready the service at
-// address led to it.
+// endpoint creates a pod, and returns the time from its readiness until the Service at address accepts a
+// connection.
 func (p *podBench) endpoint(address string) time.Duration {
-	until, stop := p.watching()
+	until, stop := p.startWatch()
 	defer stop()
 	p.n++
 	name := "p" + strconv.Itoa(p.n)
-	connects := p.when(func() bool {
+	connects := p.pollInHost(func() bool {
 		c, err := net.DialTimeout("tcp", address, time.Second)
 		if err == nil {
 			c.Close()
@@ -75,7 +75,7 @@ func (p *podBench) endpoint(address string) time.Duration {
 	return max(0, (<-connects).Sub(at))
 }
 
-// serving is a pod that is Ready when it listens.
+// serving returns the spec of a pod that is Ready once it listens.
 func serving() corev1.PodSpec {
 	s := spec()
 	s.Containers[0].Args = []string{"serve"}
@@ -86,12 +86,13 @@ func serving() corev1.PodSpec {
 	return s
 }
 
-// when looks from the host until f is so, and gives the moment.
-func (p *podBench) when(f func() bool) <-chan time.Time {
+// pollInHost polls f in the host's network namespace, and sends the time at which f succeeds or the poll times
+// out.
+func (p *podBench) pollInHost(f func() bool) <-chan time.Time {
 	out := make(chan time.Time, 1)
 	go func() {
 		err := p.h.In(func() error {
-			for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(lookInterval) {
+			for deadline := time.Now().Add(waitTimeout); time.Now().Before(deadline); time.Sleep(pollInterval) {
 				if f() {
 					break
 				}

@@ -11,18 +11,18 @@ import (
 )
 
 const (
-	steps  = 5
-	flat   = 1.25             // × what the first step cost
-	atRest = 21 * time.Second // until an agent has let go of what it decoded
+	steps       = 5
+	maxGrowth   = 1.25             // relative to the cost at the first step
+	cacheExpiry = 21 * time.Second // until an agent has released its decoded objects
 )
 
-// curve is what each step of growth costs.
+// curve compares the costs at each size with those at the first.
 type curve struct {
 	b     *bench
 	h     *lab.Host
 	first map[string][]time.Duration
 	heap  int64 // after the last step
-	each  int64 // of a pod of the first
+	each  int64 // heap per pod at the first step
 }
 
 func newCurve(b *bench, h *lab.Host) *curve {
@@ -33,7 +33,7 @@ func (c *curve) time(size, what string, took []time.Duration) {
 	if c.first[what] == nil {
 		c.first[what] = took
 	}
-	c.b.ratio(size+": "+what, took, "at first", c.first[what], flat)
+	c.b.ratio(size+": "+what, took, "at first", c.first[what], maxGrowth)
 }
 
 func (c *curve) memory(size string, pods int64) {
@@ -45,12 +45,12 @@ func (c *curve) memory(size string, pods int64) {
 	r := float64(each) / float64(c.each)
 	c.b.add(figure{
 		what: size + ": heap for each new pod", ours: fmt.Sprintf("%.1f KiB", float64(each)/1024),
-		beside: fmt.Sprintf("resident in all %d MiB", residentOf(c.b, c.h.PID(), "VmRSS")>>20), ratio: fmt.Sprintf("%.2f", r), limit: fmt.Sprintf("≤ %.2f ×", flat), missed: r > flat,
+		baseline: fmt.Sprintf("resident in all %d MiB", residentOf(c.b, c.h.PID(), "VmRSS")>>20), ratio: fmt.Sprintf("%.2f", r), limit: fmt.Sprintf("≤ %.2f ×", maxGrowth), missed: r > maxGrowth,
 	})
 }
 
-// crowded fills one machine with 500 real pods.
-func crowded(b *bench) {
+// nodeGrowth fills one node with 500 real pods, in steps.
+func nodeGrowth(b *bench) {
 	const step, single = 100, 10
 	c := lab.StartContainerd(b)
 	r := newRaw(b, c)
@@ -58,14 +58,14 @@ func crowded(b *bench) {
 	h := lab.Start(b, lab.Options{Containerd: c, Flags: []string{"--max-pods=500", "--node-cidr-mask-size=23"}})
 	h.LoadImages("troupe-test")
 	p := newPodBench(b, h)
-	p.one(1)
+	p.timeStarts(1)
 	costs := newCurve(b, h)
 	for i := 1; i <= steps; i++ {
 		name, size := fmt.Sprint("d", i), fmt.Sprint(i*step, " pods")
 		_, err := p.client.AppsV1().Deployments("default").Create(context.Background(), deployment(name, step-single, spec()), metav1.CreateOptions{})
 		b.must(err)
 		h.Troupe("rollout", "status", "deployment", name, "--timeout=2m")
-		time.Sleep(2 * time.Second) // the kernel has work left
+		time.Sleep(2 * time.Second) // let the kernel finish its deferred work
 		profiled := b.profile(h, "crowded", "profile?seconds=3")
 		var took []time.Duration
 		for range single {
@@ -74,7 +74,7 @@ func crowded(b *bench) {
 		}
 		profiled()
 		costs.time(size, "one more, created → Ready", took)
-		b.shown(size+": the same beside containerd", percentile(took, 50), percentile(r.one(single), 50))
+		b.addWithoutLimit(size+": the same beside containerd", percentile(took, 50), percentile(r.timeStarts(single), 50))
 		costs.memory(size, step)
 	}
 }

@@ -176,7 +176,7 @@ func (c *hollowCluster) perNode(what string, cost time.Duration) {
 	f := figure{what: what, ours: cost.Round(time.Microsecond).String()}
 	if first, ok := c.first[what]; ok {
 		r := float64(cost) / float64(first)
-		f.beside, f.ratio, f.limit, f.missed = "at first "+first.Round(time.Microsecond).String(), fmt.Sprintf("%.2f", r), fmt.Sprintf("≤ %.2f ×", flat), r > flat
+		f.baseline, f.ratio, f.limit, f.missed = "at first "+first.Round(time.Microsecond).String(), fmt.Sprintf("%.2f", r), fmt.Sprintf("≤ %.2f ×", maxGrowth), r > maxGrowth
 	} else {
 		c.first[what] = cost
 	}
@@ -185,13 +185,13 @@ func (c *hollowCluster) perNode(what string, cost time.Duration) {
 
 // until is like lab.Eventually, but polls rarely, because a poll costs the servers CPU time.
 func (c *hollowCluster) until(what string, f func() error) {
-	for deadline := time.Now().Add(patience); ; time.Sleep(hollowPoll) {
+	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(hollowPoll) {
 		err := f()
 		if err == nil {
 			return
 		}
 		if time.Now().After(deadline) {
-			c.b.Fatalf("%d hollow nodes: %s: not within %s: %v", c.nodes, what, patience, err)
+			c.b.Fatalf("%d hollow nodes: %s: not within %s: %v", c.nodes, what, waitTimeout, err)
 		}
 	}
 }
@@ -295,7 +295,7 @@ func (c *hollowCluster) propagate() {
 		took := c.await("every node has changed its rules", from, rulesTime)
 		median, last = append(median, percentile(took, 50)), append(last, slices.Max(took))
 	}
-	c.add(figure{what: "endpoint change → rules of the last node", ours: noisy(last), beside: "median node " + noisy(median)})
+	c.add(figure{what: "endpoint change → rules of the last node", ours: formatMedian(last), baseline: "median node " + formatMedian(median)})
 }
 
 // failOver kills the leader. The cluster has recovered when the new leader has granted every
@@ -309,13 +309,13 @@ func (c *hollowCluster) failOver() {
 	defer c.profile(survivors[0], "failover-a")()
 	defer c.profile(survivors[1], "failover-b")()
 	took := c.await("every node has a new lease", from, leaseTime)
-	c.add(figure{what: "leader killed → the last node has a new lease", ours: round(slices.Max(took)), beside: "median node " + round(percentile(took, 50))})
+	c.add(figure{what: "leader killed → the last node has a new lease", ours: round(slices.Max(took)), baseline: "median node " + round(percentile(took, 50))})
 	c.perNode("CPU of both other servers for that, per node", used()/time.Duration(c.nodes))
 	old.Up()
 	c.findLeader(survivors[0])
 	c.until("all servers vote and all nodes are Ready", func() error { return c.Voters(c.leader, 3) })
 	n := c.notReadyEvents()
-	c.add(figure{what: "nodes wrongly marked NotReady so far", ours: strconv.Itoa(n), beside: fmt.Sprintf("%d before the leader was killed", before), limit: "0", missed: n > 0})
+	c.add(figure{what: "nodes wrongly marked NotReady so far", ours: strconv.Itoa(n), baseline: fmt.Sprintf("%d before the leader was killed", before), limit: "0", missed: n > 0})
 }
 
 // notReadyEvents counts the hollow nodes that were ever marked NotReady for lack of heartbeats.

@@ -21,8 +21,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// images pulls over a link of a certain speed, beside containerd by hand and beside what
-// network and disk give: the slower of a plain download and of tar, which writes the same files.
+// images measures pulls over a rate-limited link. One baseline is ctr. The other is the limit of network and disk:
+// the slower of a plain download and of extracting the same files with tar.
 func images(b *bench) {
 	link, c := lab.NewSwitch(b), lab.StartContainerd(b)
 	far := lab.NewHost(b, lab.Options{Switch: link})
@@ -33,7 +33,7 @@ func images(b *bench) {
 	b.must(err)
 	registry := strings.Split(string(hosts), `"`)[1]
 	address := strings.TrimPrefix(registry, "http://")
-	b.must(os.Rename(filepath.Join(certs, "far.test"), filepath.Join(certs, address))) // an older ctr does not read that file
+	b.must(os.Rename(filepath.Join(certs, "far.test"), filepath.Join(certs, address))) // older versions of ctr ignore hosts.toml
 	name := address + "/go:1"
 	h := lab.Start(b, lab.Options{Containerd: c, Switch: link, Flags: []string{"--certs-dir", certs}})
 	timed := func(all *[]time.Duration, f func()) {
@@ -74,7 +74,7 @@ func download(b *bench, h *lab.Host, registry string, image v1.Image) {
 	defer os.Remove(f.Name())
 	defer f.Close()
 	client := h.HTTP()
-	client.Timeout = patience
+	client.Timeout = waitTimeout
 	for _, layer := range manifest.Layers {
 		answer, err := client.Get(registry + "/v2/go/blobs/" + layer.Digest.String())
 		b.must(err)
@@ -95,7 +95,7 @@ func untar(b *bench, dir string, archives [][]byte) {
 	}
 }
 
-// toolchain is an image of Go's own files: some large programs and many small texts.
+// toolchain builds an image of GOROOT, which has a few large binaries and many small text files.
 func toolchain(b *bench) (image v1.Image, archives [][]byte) {
 	root, err := exec.CommandContext(context.Background(), "go", "env", "GOROOT").Output()
 	b.must(err)

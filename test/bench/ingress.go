@@ -85,7 +85,7 @@ func (b *ingressBench) awaitRoute(client *http.Client, host string) {
 	request, err := http.NewRequest(http.MethodGet, fmt.Sprintf("http://%s/", b.host.Addr), nil)
 	b.must(err)
 	request.Host = host
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(lookInterval) {
+	for deadline := time.Now().Add(waitTimeout); time.Now().Before(deadline); time.Sleep(pollInterval) {
 		if response, err := client.Do(request); err == nil {
 			_, _ = io.Copy(io.Discard, response.Body)
 			if response.Body.Close(); response.StatusCode == http.StatusOK {
@@ -119,7 +119,7 @@ func ingressRoutes(base *bench) {
 	b := newIngressBench(base, "nginx")
 	b.startBackend()
 	b.addRoutes(0, someRoutes, true)
-	client := &http.Client{Transport: &http.Transport{DialContext: b.host.Dial}, Timeout: patience}
+	client := &http.Client{Transport: &http.Transport{DialContext: b.host.Dial}, Timeout: waitTimeout}
 	defer client.CloseIdleConnections()
 	for i := range 10 * someRoutes {
 		b.awaitRoute(client, siteHost(i%someRoutes))
@@ -140,6 +140,6 @@ func ingressRoutes(base *bench) {
 		b.awaitRoute(client, siteHost(i))
 		took = append(took, time.Since(from))
 	}
-	b.within(fmt.Sprintf("an Ingress is created among %d → first response", manyRoutes), took, 30*time.Millisecond)
+	b.addWithLimit(fmt.Sprintf("an Ingress is created among %d → first response", manyRoutes), took, 30*time.Millisecond)
 	b.add(figure{what: fmt.Sprintf("ingress proxy with %d routes, resident", manyRoutes), ours: fmt.Sprintf("%d MiB", residentOf(base, proxy, "VmRSS")>>20)})
 }

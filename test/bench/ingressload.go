@@ -71,8 +71,8 @@ func ingressLoad(base *bench) {
 				b.ratio(what+"p99 latency", p99["Troupe"], "Traefik", p99["Traefik"], 1)
 			}
 			b.add(figure{
-				what: what + "CPU per request", ours: noisy(perRequest["Troupe"]), beside: "nginx " + noisy(perRequest["nginx"]),
-				ratio: fmt.Sprintf("%.2f", float64(middle(perRequest["Troupe"]))/float64(middle(perRequest["nginx"]))),
+				what: what + "CPU per request", ours: formatMedian(perRequest["Troupe"]), baseline: "nginx " + formatMedian(perRequest["nginx"]),
+				ratio: fmt.Sprintf("%.2f", float64(medianOf(perRequest["Troupe"]))/float64(medianOf(perRequest["nginx"]))),
 			})
 		}
 	}
@@ -158,7 +158,7 @@ tls: {stores: {default: {defaultCertificate: {certFile: %[2]s/tls.crt, keyFile: 
 }
 
 func (b *ingressBench) awaitContender(c contender) contender {
-	lab.Eventually(b, patience, c.name+" serves", func() error {
+	lab.Eventually(b, waitTimeout, c.name+" serves", func() error {
 		_, err := e2e.Get(b.host, fmt.Sprintf("http://%s:%d/", b.host.Addr, c.ports["http"]))
 		return err
 	})

@@ -67,7 +67,7 @@ func startNodeInUse(base *bench) *lab.Host {
 	b.host.Troupe("expose", "deployment", "site", "--port=80", "--target-port=8080")
 	b.must(b.addRoute("site", siteHost(0), true))
 	b.host.Troupe("rollout", "status", "deployment", "site", "--timeout=5m")
-	client := &http.Client{Transport: &http.Transport{DialContext: b.host.Dial}, Timeout: patience}
+	client := &http.Client{Transport: &http.Transport{DialContext: b.host.Dial}, Timeout: waitTimeout}
 	defer client.CloseIdleConnections()
 	for range requestsInUse {
 		b.awaitRoute(client, siteHost(0))

@@ -21,8 +21,8 @@ import (
 // programs, which the benchmarks then do not build.
 const prebuiltKubernetes = "TROUPE_BENCH_KUBERNETES"
 
-// rival is Kubernetes itself, on a host of the lab.
-type rival struct {
+// upstream is upstream Kubernetes, running on a lab host.
+type upstream struct {
 	*lab.Host
 	config *rest.Config
 	client *kubernetes.Clientset
@@ -46,7 +46,7 @@ func installedKubernetes(b *bench) string {
 }
 
 // startAPIServer starts kube-apiserver and etcd, and returns their process IDs too.
-func startAPIServer(b *bench) (rival, []int) {
+func startAPIServer(b *bench) (upstream, []int) {
 	k := startKubernetes(b, builtKubernetes(b), "api")
 	return k, pidsOf(findPrograms(b, k.Host, 1, "kube-apiserver", "etcd"))
 }
@@ -54,7 +54,7 @@ func startAPIServer(b *bench) (rival, []int) {
 // startControlPlane starts a control plane without nodes, and returns once its startup work is done.
 func startControlPlane(b *bench) []program {
 	k := startKubernetes(b, installedKubernetes(b), "control-plane")
-	lab.Eventually(b, patience, "the controllers and the scheduler run", func() error {
+	lab.Eventually(b, waitTimeout, "the controllers and the scheduler run", func() error {
 		_, err := k.client.CoreV1().ServiceAccounts("default").Get(context.Background(), "default", metav1.GetOptions{})
 		if err == nil {
 			_, err = k.client.CoordinationV1().Leases("kube-system").Get(context.Background(), "kube-scheduler", metav1.GetOptions{})
@@ -82,7 +82,7 @@ func builtKubernetes(b *bench) string {
 }
 
 // startKubernetes runs the script kubernetes/run on a new host. args are the script's last arguments.
-func startKubernetes(b *bench, programs string, args ...string) rival {
+func startKubernetes(b *bench, programs string, args ...string) upstream {
 	h := lab.NewHost(b, lab.Options{})
 	h.Exec("sh", "-ec", "ip link add eth0 type veth peer name eth0p; ip addr add 192.0.2.1/24 dev eth0; ip link set eth0p up; ip link set eth0 up; ip route add default dev eth0")
 	b.must(cgroup.Make("/"+h.Cgroup, runtime.Resources{}))
@@ -91,23 +91,23 @@ func startKubernetes(b *bench, programs string, args ...string) rival {
 	c.Args = append(c.Args, args...)
 	c.Stderr = os.Stderr
 	b.must(c.Start())
-	r := rival{Host: h, config: &rest.Config{Host: "https://127.0.0.1:6443", BearerToken: "bench", Dial: h.Dial, QPS: -1, TLSClientConfig: rest.TLSClientConfig{Insecure: true}}}
+	r := upstream{Host: h, config: &rest.Config{Host: "https://127.0.0.1:6443", BearerToken: "bench", Dial: h.Dial, QPS: -1, TLSClientConfig: rest.TLSClientConfig{Insecure: true}}}
 	r.stop = func() {
 		cancel()
 		_ = c.Wait()
-		lab.Eventually(b, patience, "Kubernetes has ended", func() error { return cgroup.Remove("/" + h.Cgroup) })
+		lab.Eventually(b, waitTimeout, "Kubernetes has ended", func() error { return cgroup.Remove("/" + h.Cgroup) })
 	}
 	b.Cleanup(r.stop)
 	var err error
 	r.client, err = kubernetes.NewForConfig(r.config)
 	b.must(err)
-	lab.Eventually(b, patience, "Kubernetes is ready", func() error { return r.client.RESTClient().Get().AbsPath("/readyz").Do(ctx).Error() })
+	lab.Eventually(b, waitTimeout, "Kubernetes is ready", func() error { return r.client.RESTClient().Get().AbsPath("/readyz").Do(ctx).Error() })
 	return r
 }
 
 // besideKubernetes adds a figure that must stay below limit × that of Kubernetes, unless limit is 0.
 func (b *bench) besideKubernetes(what, format string, ours, theirs, limit float64) {
-	b.add(figure{what: what, ours: fmt.Sprintf(format, ours), beside: "Kubernetes " + fmt.Sprintf(format, theirs)}.withRatio(ours/theirs, limit))
+	b.add(figure{what: what, ours: fmt.Sprintf(format, ours), baseline: "Kubernetes " + fmt.Sprintf(format, theirs)}.withRatio(ours/theirs, limit))
 }
 
 // post creates an object that is written in YAML.
@@ -115,8 +115,9 @@ func (b *bench) post(c *kubernetes.Clientset, path, manifest string) {
 	b.must(c.RESTClient().Post().AbsPath(path).SetHeader("Content-Type", "application/yaml").Body([]byte(manifest)).Do(context.Background()).Error())
 }
 
-// serveMetrics leads the API to metrics-server, to which it shows no certificate here.
-func (r rival) serveMetrics(b *bench) {
+// serveMetrics registers metrics-server as an APIService. It allows anonymous access, because kube-apiserver has
+// no client certificate for it here.
+func (r upstream) serveMetrics(b *bench) {
 	b.post(r.client, "/api/v1/namespaces/default/services", "metadata: {name: metrics}\nspec: {type: ExternalName, externalName: localhost}")
 	b.post(r.client, "/apis/rbac.authorization.k8s.io/v1/clusterroles", `metadata: {name: metrics}
 rules: [{verbs: [get, list], apiGroups: [metrics.k8s.io], resources: [pods]}, {verbs: [get], nonResourceURLs: ["*"]}]`)

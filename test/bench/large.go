@@ -18,15 +18,15 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// What each step adds, in three parts.
+// The objects that each step adds. The applications are created in three batches.
 const (
 	stepMachines     = 1000
 	stepApplications = 300
 	podsEach         = 100
 )
 
-// leader is a real one whose machines are objects alone: they neither follow a feed nor say
-// that they live. What they would write, the bench does.
+// leader is a real leader whose nodes exist only as Node objects, without feeds or heartbeats. The benchmark
+// writes the status that they would report.
 type leader struct {
 	b    *bench
 	h    *lab.Host
@@ -34,15 +34,15 @@ type leader struct {
 	step int
 }
 
-// large fills it with 5,000 machines and 150,000 pods, of deployments that have a service each,
-// all in one namespace. A Job and a StatefulSet run throughout.
-func large(b *bench) {
+// clusterGrowth grows a cluster to 5,000 nodes and 150,000 pods. The pods belong to Deployments with one Service
+// each, all in one namespace. A Job and a StatefulSet run throughout.
+func clusterGrowth(b *bench) {
 	h := lab.NewHost(b, lab.Options{Containerd: lab.StartContainerd(b)})
 	file := filepath.Join(h.Dir, "large.yaml")
 	b.must(os.WriteFile(file, []byte("podCIDR: 10.128.0.0/10\nfailure: {silence: 10m}\n"), 0o600))
 	up := func() {
-		if _, said, code := h.TryUp("--config", file); code != 0 {
-			b.Fatalf("%s", said)
+		if _, stderr, code := h.TryUp("--config", file); code != 0 {
+			b.Fatalf("%s", stderr)
 		}
 	}
 	up()
@@ -58,13 +58,13 @@ func large(b *bench) {
 	for l.step = 1; l.step <= steps; l.step++ {
 		size := fmt.Sprintf("%d machines, %d pods", l.step*stepMachines, l.step*stepApplications*podsEach)
 		b.must(each(stepMachines, func(n int) error {
-			_, err := c.CoreV1().Nodes().Create(context.Background(), simulated(l.machine(n)), metav1.CreateOptions{})
+			_, err := c.CoreV1().Nodes().Create(context.Background(), fakeNode(l.machine(n)), metav1.CreateOptions{})
 			return err
 		}))
 		b.settle(h)
 		costs.time(size, "CPU to make and place a pod", l.cost("large", stepApplications/3*podsEach, l.grow))
 		l.complete(size)
-		time.Sleep(atRest)
+		time.Sleep(cacheExpiry)
 		costs.memory(size, stepApplications*podsEach)
 		costs.time(size, "CPU when a pod is Ready", l.cost("ready", podsEach, l.ready))
 		costs.time(size, "CPU to replace a pod", l.cost("replaced", podsEach, l.replace))
@@ -81,7 +81,7 @@ func large(b *bench) {
 	answers := time.Since(from)
 	profiled := b.profile(h, "restart", "profile?seconds=8")
 	b.settle(h)
-	b.add(figure{what: "killed and started, until it is up", ours: round(answers), beside: "at rest after " + round(time.Since(from))})
+	b.add(figure{what: "killed and started, until it is up", ours: round(answers), baseline: "at rest after " + round(time.Since(from))})
 	b.add(figure{what: "most memory for that", ours: fmt.Sprintf("%d MiB", residentOf(b, h.PID(), "VmHWM")>>20)})
 	profiled()
 }
@@ -99,7 +99,7 @@ func (l *leader) startGuests() {
 	job.Spec.Template.Spec.RestartPolicy = corev1.RestartPolicyNever
 	_, err = l.c.BatchV1().Jobs(namespace).Create(ctx, job, metav1.CreateOptions{})
 	l.b.must(err)
-	lab.Eventually(l.b, patience, "the Job and the StatefulSet have a pod each", func() error {
+	lab.Eventually(l.b, waitTimeout, "the Job and the StatefulSet have a pod each", func() error {
 		pods, err := l.c.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{})
 		if err == nil && len(pods.Items) != 2 {
 			return fmt.Errorf("there are %d pods", len(pods.Items))
@@ -108,7 +108,8 @@ func (l *leader) startGuests() {
 	})
 }
 
-// cost is the agent's CPU for one of the n changes of each part, with all that follows from it.
+// cost runs three batches of n changes. For each batch it returns the agent's CPU time per change, including the
+// resulting reconciliation.
 func (l *leader) cost(profile string, n time.Duration, do func(part int)) (took []time.Duration) {
 	defer l.b.profile(l.h, profile, "profile?seconds=4")()
 	agent := []int{l.h.PID()}
@@ -151,23 +152,23 @@ func (l *leader) grow(part int) {
 	}))
 }
 
-// apart is so long that no two changes are looked at together.
-const apart = 10 * time.Millisecond
+// changeInterval is long enough that the agent does not batch two changes.
+const changeInterval = 10 * time.Millisecond
 
-// singly does something to each pod of an application.
-func (l *leader) singly(part int, do func(n int, p *corev1.Pod) error) {
+// forEachPod calls do for each pod of the batch's first application, pausing in between.
+func (l *leader) forEachPod(part int, do func(n int, p *corev1.Pod) error) {
 	pods := l.pods(metav1.ListOptions{LabelSelector: "app=" + l.application(part, 0)}).Items
 	if len(pods) != podsEach {
 		l.b.Fatalf("%s has %d pods", l.application(part, 0), len(pods))
 	}
 	for n := range pods {
 		l.b.must(do(n, &pods[n]))
-		time.Sleep(apart)
+		time.Sleep(changeInterval)
 	}
 }
 
 func (l *leader) ready(part int) {
-	l.singly(part, func(n int, p *corev1.Pod) error {
+	l.forEachPod(part, func(n int, p *corev1.Pod) error {
 		p.Status.Phase, p.Status.PodIP = corev1.PodRunning, fmt.Sprintf("10.%d.%d.%d", 180+l.step, part, n+1)
 		p.Status.Conditions = append(p.Status.Conditions, corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionTrue})
 		_, err := l.c.CoreV1().Pods("default").UpdateStatus(context.Background(), p, metav1.UpdateOptions{})
@@ -176,7 +177,7 @@ func (l *leader) ready(part int) {
 }
 
 func (l *leader) replace(part int) {
-	l.singly(part, func(_ int, p *corev1.Pod) error {
+	l.forEachPod(part, func(_ int, p *corev1.Pod) error {
 		return l.c.CoreV1().Pods("default").Delete(context.Background(), p.Name, *metav1.NewDeleteOptions(0))
 	})
 }
@@ -185,14 +186,14 @@ func (l *leader) report(part int) {
 	for n := range podsEach {
 		_, err := l.c.CoreV1().Nodes().PatchStatus(context.Background(), l.machine(n), fmt.Appendf(nil, `{"status":{"nodeInfo":{"bootID":"%d"}}}`, part))
 		l.b.must(err)
-		time.Sleep(apart)
+		time.Sleep(changeInterval)
 	}
 }
 
-func simulated(name string) *corev1.Node {
-	room := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("8"), corev1.ResourceMemory: resource.MustParse("32Gi"), corev1.ResourcePods: resource.MustParse("110")}
+func fakeNode(name string) *corev1.Node {
+	capacity := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("8"), corev1.ResourceMemory: resource.MustParse("32Gi"), corev1.ResourcePods: resource.MustParse("110")}
 	return &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelHostname: name}},
-		Status:     corev1.NodeStatus{Capacity: room, Allocatable: room, Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}},
+		Status:     corev1.NodeStatus{Capacity: capacity, Allocatable: capacity, Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}},
 	}
 }

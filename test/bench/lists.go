@@ -23,31 +23,31 @@ import (
 const (
 	listedPods = 50_000
 	watchers   = 1000
-	watched    = 500 // pods that come while they watch
+	watched    = 500 // pods created during the watches
 )
 
-// served is how an API fared with many pods.
-type served struct {
+// listResults holds the measurements of one API server.
+type listResults struct {
 	create, list, watch []time.Duration
 	memory              int64
 }
 
-// lists measures the API with many pods, which nobody places, beside kube-apiserver with
-// etcd. Both are asked by TLS and in protobuf, and clients decode no list and no event.
+// lists measures the API with many unscheduled pods, against kube-apiserver with etcd. Both are called with TLS
+// and protobuf, and the clients do not decode lists or events.
 func lists(b *bench) {
 	h := lab.Start(b, lab.Options{Containerd: lab.StartContainerd(b), Switch: lab.NewSwitch(b)})
 	config, err := clientcmd.RESTConfigFromKubeConfig([]byte(h.Troupe("kubeconfig")))
 	b.must(err)
 	config.Dial, config.QPS = h.Dial, -1
-	ours := serve(b, config, []int{h.PID()}, func(name string) func() { return b.profile(h, name, "profile?seconds=3") })
+	ours := measureLists(b, config, []int{h.PID()}, func(name string) func() { return b.profile(h, name, "profile?seconds=3") })
 	b.profile(h, "lists-heap", "heap?gc=1")()
 	h.Kill()
 	k, pids := startAPIServer(b)
 	b.post(k.client, "/api/v1/namespaces/default/serviceaccounts", "metadata: {name: default}")
-	theirs := serve(b, k.config, pids, func(string) func() { return func() {} })
+	theirs := measureLists(b, k.config, pids, func(string) func() { return func() {} })
 	compare := func(what string, ours, theirs []time.Duration) figure {
 		times := percentile(theirs, 50).Seconds() / percentile(ours, 50).Seconds()
-		return figure{what: what, ours: noisy(ours), beside: "Kubernetes " + noisy(theirs), ratio: fmt.Sprintf("%.2f", times), limit: "≥ 5 × as fast", missed: times < 5}
+		return figure{what: what, ours: formatMedian(ours), baseline: "Kubernetes " + formatMedian(theirs), ratio: fmt.Sprintf("%.2f", times), limit: "≥ 5 × as fast", missed: times < 5}
 	}
 	withoutLimit := func(f figure) figure { // the client limits these rates
 		f.limit, f.missed = "", false
@@ -57,17 +57,17 @@ func lists(b *bench) {
 	b.add(compare("a list of 50,000 pods", ours.list, theirs.list))
 	b.add(withoutLimit(compare("500 more reach 1,000 watchers", ours.watch, theirs.watch)))
 	b.add(figure{
-		what: "most memory for that", ours: fmt.Sprintf("%d MiB", ours.memory>>20), beside: fmt.Sprintf("Kubernetes %d MiB", theirs.memory>>20),
+		what: "most memory for that", ours: fmt.Sprintf("%d MiB", ours.memory>>20), baseline: fmt.Sprintf("Kubernetes %d MiB", theirs.memory>>20),
 		ratio: fmt.Sprintf("%.2f", float64(ours.memory)/float64(theirs.memory)),
 	})
 }
 
-func serve(b *bench, config *rest.Config, processes []int, profile func(name string) (wait func())) (s served) {
+func measureLists(b *bench, config *rest.Config, processes []int, profile func(name string) (wait func())) (s listResults) {
 	config.ContentType = runtime.ContentTypeProtobuf
 	config.DisableCompression = true
 	c, err := kubernetes.NewForConfig(config)
 	b.must(err)
-	ctx, cancel := context.WithTimeout(context.Background(), 10*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 10*waitTimeout)
 	defer cancel()
 	created := profile("creates")
 	for range 5 {
@@ -81,7 +81,7 @@ func serve(b *bench, config *rest.Config, processes []int, profile func(name str
 		from := time.Now()
 		body, err := c.CoreV1().RESTClient().Get().Resource("pods").Stream(ctx)
 		b.must(err)
-		_, err = io.CopyBuffer(struct{ io.Writer }{io.Discard}, body, make([]byte, 1<<20)) // else the client is the slower one
+		_, err = io.CopyBuffer(struct{ io.Writer }{io.Discard}, body, make([]byte, 1<<20)) // a large buffer keeps the client from being the bottleneck
 		b.must(err)
 		s.list = append(s.list, time.Since(from))
 	}

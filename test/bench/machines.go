@@ -16,24 +16,23 @@ import (
 )
 
 const (
-	losses    = 20 // of each kind
-	idleFor   = 60 * time.Second
-	lookAgain = 10 * time.Millisecond
+	repetitions         = 20 // per measurement
+	idleFor             = 60 * time.Second
+	clusterPollInterval = 10 * time.Millisecond
 )
 
-// machines measures what happens in a cluster of three servers and two more
-// machines when one comes, falls silent or leads no longer, and what five idle
-// ones say to each other.
+// machines measures idle traffic, joins, node failures and leader failover on three server nodes and two worker
+// nodes.
 func machines(b *bench) {
 	c := &machineBench{b: b, Cluster: lab.StartCluster(b, 3, 2)}
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
 	}
 	c.idle()
-	c.times("agent started with a token → its node is Ready", c.join, 0)
-	c.times("agent of a node killed → NotReady", c.silence, 0)
-	c.times("machine cut off → its pods replaced and Ready", c.replacement, 8*time.Second)
-	c.times("leader killed → the next write is acknowledged", c.leadership, 2*time.Second)
+	c.repeat("agent started with a token → its node is Ready", c.join, 0)
+	c.repeat("agent of a node killed → NotReady", c.failureDetection, 0)
+	c.repeat("machine cut off → its pods replaced and Ready", c.replacement, 8*time.Second)
+	c.repeat("leader killed → the next write is acknowledged", c.leaderFailover, 2*time.Second)
 }
 
 type machineBench struct {
@@ -42,15 +41,15 @@ type machineBench struct {
 	n int
 }
 
-// times measures some times, and adds p50 and the worst, which has to stay below
-// a limit if there is one.
-func (c *machineBench) times(what string, f func() time.Duration, limit time.Duration) {
+// repeat runs f several times, and adds the median and the maximum. The maximum must not exceed limit, unless that
+// is 0.
+func (c *machineBench) repeat(what string, f func() time.Duration, limit time.Duration) {
 	var took []time.Duration
-	for range losses {
+	for range repetitions {
 		c.n++
 		took = append(took, f())
 	}
-	c.b.add(figure{what: what + ", p50", ours: noisy(took)})
+	c.b.add(figure{what: what + ", p50", ours: formatMedian(took)})
 	worst := figure{what: what + ", worst", ours: round(percentile(took, 100))}
 	if limit > 0 {
 		worst.limit, worst.missed = "≤ "+limit.String(), percentile(took, 100) > limit
@@ -58,20 +57,20 @@ func (c *machineBench) times(what string, f func() time.Duration, limit time.Dur
 	c.b.add(worst)
 }
 
-// until asks again and again until f is true, and returns when that was.
+// until polls f, and returns the time at which it succeeds.
 func (c *machineBench) until(what string, f func() error) time.Time {
-	for late := time.Now().Add(patience); ; time.Sleep(lookAgain) {
+	for late := time.Now().Add(waitTimeout); ; time.Sleep(clusterPollInterval) {
 		err := f()
 		if err == nil {
 			return time.Now()
 		}
 		if time.Now().After(late) {
-			c.b.Fatalf("%s: not within %s: %v", what, patience, err)
+			c.b.Fatalf("%s: not within %s: %v", what, waitTimeout, err)
 		}
 	}
 }
 
-// server is a client of a server that is not h.
+// server returns a client for a server other than h.
 func (c *machineBench) server(h *lab.Host) *kubernetes.Clientset {
 	if c.Hosts[0] == h {
 		return c.Hosts[1].Client()
@@ -79,8 +78,8 @@ func (c *machineBench) server(h *lab.Host) *kubernetes.Clientset {
 	return c.Hosts[0].Client()
 }
 
-// is returns nil when the node's Ready condition is that.
-func (c *machineBench) is(name string, want corev1.ConditionStatus) func() error {
+// readyIs returns a check that the node's Ready condition has the status want.
+func (c *machineBench) readyIs(name string, want corev1.ConditionStatus) func() error {
 	client := c.server(nil)
 	return func() error {
 		n, err := client.CoreV1().Nodes().Get(context.Background(), name, metav1.GetOptions{})
@@ -102,7 +101,7 @@ func (c *machineBench) join() time.Duration {
 	from := time.Now()
 	up := make(chan bool)
 	go func() { up <- lab.Outside(os.Stderr, func(t lab.TB) { h.For(t).Up() }) }()
-	took := c.until(h.Name+" is Ready", c.is(h.Name, corev1.ConditionTrue)).Sub(from)
+	took := c.until(h.Name+" is Ready", c.readyIs(h.Name, corev1.ConditionTrue)).Sub(from)
 	if !<-up {
 		c.b.Fatalf("%s did not come up", h.Name)
 	}
@@ -110,17 +109,17 @@ func (c *machineBench) join() time.Duration {
 	return took
 }
 
-func (c *machineBench) silence() time.Duration {
+func (c *machineBench) failureDetection() time.Duration {
 	h := c.Hosts[3+c.n%2]
 	from := time.Now()
 	h.Kill()
-	took := c.until(h.Name+" is silent", c.is(h.Name, corev1.ConditionUnknown)).Sub(from)
+	took := c.until(h.Name+" is silent", c.readyIs(h.Name, corev1.ConditionUnknown)).Sub(from)
 	h.Up()
-	c.until(h.Name+" is Ready", c.is(h.Name, corev1.ConditionTrue))
+	c.until(h.Name+" is Ready", c.readyIs(h.Name, corev1.ConditionTrue))
 	return took
 }
 
-// replacement cuts a machine off that has two pods.
+// replacement disconnects a node with two pods, and returns the time until their replacements are Ready.
 func (c *machineBench) replacement() time.Duration {
 	h, ctx, client := c.Hosts[3+c.n%2], context.Background(), c.server(nil)
 	for _, other := range c.Hosts {
@@ -165,7 +164,7 @@ func (c *machineBench) replacement() time.Duration {
 	c.Net.Cut(h)
 	took := c.until("pods elsewhere", on(false)).Sub(from)
 	c.Net.Heal()
-	c.until(h.Name+" is Ready", c.is(h.Name, corev1.ConditionTrue))
+	c.until(h.Name+" is Ready", c.readyIs(h.Name, corev1.ConditionTrue))
 	now := metav1.DeletePropagationForeground
 	c.b.must(client.CoreV1().ReplicationControllers("default").Delete(ctx, name, metav1.DeleteOptions{PropagationPolicy: &now}))
 	c.until(name+" is gone", func() error {
@@ -190,7 +189,7 @@ func (c *machineBench) cordon(client *kubernetes.Clientset, node string, off boo
 	})
 }
 
-func (c *machineBench) leadership() time.Duration {
+func (c *machineBench) leaderFailover() time.Duration {
 	leader := c.Leader(c.Hosts[c.n%3])
 	client := c.server(leader)
 	from := time.Now()
@@ -202,14 +201,14 @@ func (c *machineBench) leadership() time.Duration {
 		return err
 	}).Sub(from)
 	leader.Up()
-	lab.Eventually(c.b, patience, "three vote again", func() error { return c.Voters(leader, 3) })
+	lab.Eventually(c.b, waitTimeout, "three vote again", func() error { return c.Voters(leader, 3) })
 	return took
 }
 
-// idle measures what five machines without work send, and what their agents cost.
+// idle measures the traffic, CPU and memory of five idle nodes.
 func (c *machineBench) idle() {
-	lab.Eventually(c.b, patience, "all are Ready", func() error { return c.Voters(c.Hosts[0], 3) })
-	time.Sleep(5 * time.Second) // what starting has set off ends
+	lab.Eventually(c.b, waitTimeout, "all are Ready", func() error { return c.Voters(c.Hosts[0], 3) })
+	time.Sleep(5 * time.Second) // let the startup work finish
 	var pids []int
 	var sent, packets uint64
 	for _, h := range c.Hosts {

@@ -60,7 +60,7 @@ type measure struct {
 	f    func(*bench)
 }
 
-// measures are all that is measured, in the order of the table.
+// measures lists all benchmarks, in the order of the output.
 var measures = []measure{
 	{"pods", pods},
 	{"dual-stack pod start", dualStackPods},
@@ -74,8 +74,8 @@ var measures = []measure{
 	{"container start", containerStart},
 	{"endpoint", endpoint},
 	{"writes", writes},
-	{"names", names},
-	{"endpoints", freshNames},
+	{"names", dnsThroughput},
+	{"endpoints", dnsPropagation},
 	{"node in use", nodeInUse},
 	{"memory of pods", podMemory},
 	{"machines", machines},
@@ -95,8 +95,8 @@ var measures = []measure{
 	{"lists", lists},
 	{"api cost", apiCost},
 	{"hollow nodes", hollowNodes},
-	{"growth of a machine", crowded},
-	{"growth of a cluster", large},
+	{"growth of a machine", nodeGrowth},
+	{"growth of a cluster", clusterGrowth},
 }
 
 // selectMeasures returns the benchmark whose name equals text, or else those whose names contain it.
@@ -120,8 +120,8 @@ func selectMeasures(all []measure, text string) ([]measure, error) {
 
 // figure is one line of the table.
 type figure struct {
-	what, ours, beside, ratio, limit string
-	missed                           bool
+	what, ours, baseline, ratio, limit string
+	missed                             bool
 }
 
 // withRatio sets the figure's ratio to its baseline, and its upper limit unless that is 0.
@@ -135,7 +135,7 @@ func (f figure) withRatio(ratio, limit float64) figure {
 
 // bench collects figures.
 type bench struct {
-	lab.TB   // of the measure that runs
+	lab.TB   // of the running benchmark
 	profiles string
 	figures  []figure
 }
@@ -164,12 +164,12 @@ func (b *bench) run(ctx context.Context, all []measure) bool {
 // ratio adds a figure whose median must stay below limit × the baseline's, unless limit is 0.
 func (b *bench) ratio(what string, ours []time.Duration, name string, beside []time.Duration, limit float64) {
 	r := float64(percentile(ours, 50)) / float64(percentile(beside, 50))
-	b.add(figure{what: what, ours: noisy(ours), beside: name + " " + noisy(beside)}.withRatio(r, limit))
+	b.add(figure{what: what, ours: formatMedian(ours), baseline: name + " " + formatMedian(beside)}.withRatio(r, limit))
 }
 
-// shown adds a figure that has no limit.
-func (b *bench) shown(what string, ours, beside time.Duration) {
-	b.figures = append(b.figures, figure{what: what, ours: round(ours), beside: "raw " + round(beside), ratio: fmt.Sprintf("%.2f", float64(ours)/float64(beside))})
+// addWithoutLimit adds a figure and its baseline, for information only.
+func (b *bench) addWithoutLimit(what string, ours, beside time.Duration) {
+	b.figures = append(b.figures, figure{what: what, ours: round(ours), baseline: "raw " + round(beside), ratio: fmt.Sprintf("%.2f", float64(ours)/float64(beside))})
 }
 
 func (b *bench) add(f figure) { b.figures = append(b.figures, f) }
@@ -185,7 +185,7 @@ func (b *bench) print() {
 		case f.limit != "":
 			verdict = "reached"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", f.what, f.ours, f.beside, f.ratio, f.limit, verdict)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", f.what, f.ours, f.baseline, f.ratio, f.limit, verdict)
 	}
 	w.Flush()
 }
@@ -197,14 +197,14 @@ func round(d time.Duration) string {
 	return d.Round(100 * time.Microsecond).String()
 }
 
-// percentile of durations, by rank.
+// percentile returns the pth percentile, without interpolation.
 func percentile(all []time.Duration, p int) time.Duration {
 	all = slices.Sorted(slices.Values(all))
 	return all[min(len(all)-1, len(all)*p/100)]
 }
 
-// noisy is the median, to three digits, and half of the range in which the middle half lies.
-func noisy(all []time.Duration) string {
+// formatMedian formats the median to three digits, with half the interquartile range as a percentage.
+func formatMedian(all []time.Duration) string {
 	median, unit := percentile(all, 50), time.Duration(1)
 	for median/unit >= 1000 {
 		unit *= 10

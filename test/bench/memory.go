@@ -71,7 +71,7 @@ func podMemory(b *bench) {
 	_, idleNode := nodeFootprint(b, h)
 
 	add := func(what string, ours, beside footprint) {
-		b.add(figure{what: what, ours: ours.String(), beside: "no pods: " + beside.String()})
+		b.add(figure{what: what, ours: ours.String(), baseline: "no pods: " + beside.String()})
 	}
 	add(fmt.Sprintf("%d pods, just Ready: PSS of the node", idlePods), fullNode, emptyNode)
 	for i, name := range nodePrograms {

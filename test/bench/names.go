@@ -25,16 +25,15 @@ import (
 )
 
 const (
-	namedServices = 10_000
-	askers        = 32     // at once, each with a socket of its own
-	questions     = 10_000 // of a round
-	rounds        = 24     // of each server, in turn: what else the machine does comes and goes
+	namedServices   = 10_000
+	dnsClients      = 32     // concurrent, each with its own socket
+	queriesPerRound = 10_000 // over all clients
+	rounds          = 24     // the servers alternate, to even out background load
 )
 
-// names asks the machine's DNS for services; a server of the same library that
-// does nothing but look the same answers up in a map; and CoreDNS, which has
-// them from a file. The first two run in this process, and so does who asks.
-func names(b *bench) {
+// dnsThroughput compares Service lookups in Troupe's DNS server with two baselines: the same DNS library backed by
+// a map, and CoreDNS with a zone file. The clients and the first two servers run in this process.
+func dnsThroughput(b *bench) {
 	e := zone.New(zone.Options{Domain: "cluster.local", Server: netip.MustParseAddr("10.96.0.10")}).Edit()
 	e.Namespace("default")
 	answers := make(map[string]dns.RR, namedServices)
@@ -55,39 +54,38 @@ func names(b *bench) {
 	servers := []string{b.ownServer(e.Done(1)), b.bareServer(answers), b.coreDNS(answers)}
 	rates, took := make([][]float64, len(servers)), make([][]time.Duration, len(servers))
 	for round := range rounds {
-		for i := range servers { // each is the first as often as the last
+		for i := range servers { // each server goes first as often as last
 			at := (round + i) % len(servers)
 			if round%2 == 1 {
 				at = len(servers) - 1 - at
 			}
-			rate, each := b.askAll(servers[at], asked)
+			rate, each := b.queryConcurrently(servers[at], asked)
 			rates[at], took[at] = append(rates[at], rate), append(took[at], percentile(each, 99))
 		}
 	}
-	beside := func(at int) float64 { // of each round, for they differ
+	beside := func(at int) float64 { // compares within each round, because the load varies between rounds
 		var ratios []float64
 		for round, rate := range rates[at] {
 			ratios = append(ratios, rates[0][round]/rate)
 		}
-		return middle(ratios)
+		return medianOf(ratios)
 	}
 	const least = 0.9
-	o, ratio := fmt.Sprintf("%.0f/s", middle(rates[0])), beside(1)
+	o, ratio := fmt.Sprintf("%.0f/s", medianOf(rates[0])), beside(1)
 	b.add(figure{
-		what: fmt.Sprintf("DNS answers, %d services", namedServices), ours: o, beside: fmt.Sprintf("bare library %.0f/s", middle(rates[1])),
+		what: fmt.Sprintf("DNS answers, %d services", namedServices), ours: o, baseline: fmt.Sprintf("bare library %.0f/s", medianOf(rates[1])),
 		ratio: fmt.Sprintf("%.2f", ratio), limit: fmt.Sprintf("≥ %.1f × bare", least), missed: ratio < least,
 	})
-	b.shown(fmt.Sprintf("the same, p99 of %d askers", askers), middle(took[0]), middle(took[1]))
-	b.add(figure{what: "the same beside CoreDNS", ours: o, beside: fmt.Sprintf("%.0f/s", middle(rates[2])), ratio: fmt.Sprintf("%.2f", beside(2))})
+	b.addWithoutLimit(fmt.Sprintf("the same, p99 of %d askers", dnsClients), medianOf(took[0]), medianOf(took[1]))
+	b.add(figure{what: "the same beside CoreDNS", ours: o, baseline: fmt.Sprintf("%.0f/s", medianOf(rates[2])), ratio: fmt.Sprintf("%.2f", beside(2))})
 	b.add(figure{
-		what: "p99, of CoreDNS in a process of its own", ours: round(middle(took[0])), beside: round(middle(took[2])),
-		ratio: fmt.Sprintf("%.2f", float64(middle(took[0]))/float64(middle(took[2]))),
+		what: "p99, of CoreDNS in a process of its own", ours: round(medianOf(took[0])), baseline: round(medianOf(took[2])),
+		ratio: fmt.Sprintf("%.2f", float64(medianOf(took[0]))/float64(medianOf(took[2]))),
 	})
 }
 
-// freshNames measures how long after an endpoint was sent to the agent the
-// machine's DNS answers with it.
-func freshNames(b *bench) {
+// dnsPropagation measures the time from creating an EndpointSlice until the node's DNS server returns its address.
+func dnsPropagation(b *bench) {
 	const (
 		headless = "fresh"
 		many     = 50
@@ -118,7 +116,7 @@ func freshNames(b *bench) {
 		b.must(err)
 		for answered := 0; answered <= i; {
 			q := new(dns.Msg).SetQuestion(headless+".default.svc.cluster.local.", dns.TypeA)
-			b.must(conn.WriteMsg(q.SetEdns0(1232, false))) // which all of them fit into
+			b.must(conn.WriteMsg(q.SetEdns0(1232, false))) // large enough for all records
 			m, err := conn.ReadMsg()
 			b.must(err)
 			answered = len(m.Answer)
@@ -135,11 +133,11 @@ func freshNames(b *bench) {
 	})
 }
 
-func middle[T float64 | time.Duration](all []T) T {
+func medianOf[T float64 | time.Duration](all []T) T {
 	return slices.Sorted(slices.Values(all))[len(all)/2]
 }
 
-// ownServer is the machine's DNS on loopback.
+// ownServer starts Troupe's DNS server on loopback, and returns its address.
 func (b *bench) ownServer(z *zone.Zone) string {
 	p, err := net.ListenPacket("udp4", "127.0.0.1:0")
 	b.must(err)
@@ -157,7 +155,7 @@ func (b *bench) ownServer(z *zone.Zone) string {
 	return addr.String()
 }
 
-// bareServer is the library with a map.
+// bareServer starts a minimal DNS server that responds from a map.
 func (b *bench) bareServer(answers map[string]dns.RR) string {
 	p, err := net.ListenPacket("udp4", "127.0.0.1:0")
 	b.must(err)
@@ -179,8 +177,8 @@ func (b *bench) coreDNS(answers map[string]dns.RR) string {
 	b.must(err)
 	program := filepath.Join(root, ".cache", "coredns")
 	build := exec.Command("go", "build", "-C", filepath.Join(root, "test", "bench", "coredns"), "-ldflags=-s -w", "-o", program, ".")
-	if said, err := build.CombinedOutput(); err != nil {
-		b.Fatalf("build CoreDNS: %v: %s", err, said)
+	if output, err := build.CombinedOutput(); err != nil {
+		b.Fatalf("build CoreDNS: %v: %s", err, output)
 	}
 	dir, err := os.MkdirTemp("", "coredns")
 	b.must(err)
@@ -206,10 +204,9 @@ func (b *bench) coreDNS(answers map[string]dns.RR) string {
 	return addr.String()
 }
 
-// askAll asks in as many places at once as there are askers. What is not
-// answered fails the measurement.
-func (b *bench) askAll(addr string, asked [][]byte) (rate float64, took []time.Duration) {
-	// A server that does not listen yet refuses.
+// queryConcurrently runs one round with dnsClients clients. An unanswered query fails the benchmark.
+func (b *bench) queryConcurrently(addr string, asked [][]byte) (rate float64, took []time.Duration) {
+	// Wait until the server listens.
 	for end := time.Now().Add(10 * time.Second); ; time.Sleep(10 * time.Millisecond) {
 		_, _, err := new(dns.Client).Exchange(new(dns.Msg).SetQuestion("service-0.default.svc.cluster.local.", dns.TypeA), addr)
 		if err == nil {
@@ -219,12 +216,12 @@ func (b *bench) askAll(addr string, asked [][]byte) (rate float64, took []time.D
 			b.must(err)
 		}
 	}
-	each := make([][]time.Duration, askers)
-	failed := make([]error, askers)
+	each := make([][]time.Duration, dnsClients)
+	failed := make([]error, dnsClients)
 	var all sync.WaitGroup
 	began := time.Now()
-	for n := range askers {
-		all.Go(func() { each[n], failed[n] = askMany(addr, asked, n) })
+	for n := range dnsClients {
+		all.Go(func() { each[n], failed[n] = querySequentially(addr, asked, n) })
 	}
 	all.Wait()
 	spent := time.Since(began)
@@ -235,17 +232,17 @@ func (b *bench) askAll(addr string, asked [][]byte) (rate float64, took []time.D
 	return float64(len(took)) / spent.Seconds(), took
 }
 
-// askMany asks one question after the other.
-func askMany(addr string, asked [][]byte, n int) (took []time.Duration, err error) {
+// querySequentially sends the queries of client n.
+func querySequentially(addr string, asked [][]byte, n int) (took []time.Duration, err error) {
 	c, err := net.Dial("udp4", addr)
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
 	answer := make([]byte, dns.MinMsgSize)
-	for i := range questions / askers {
+	for i := range queriesPerRound / dnsClients {
 		began := time.Now()
-		if _, err := c.Write(asked[(n+i*askers)%len(asked)]); err != nil {
+		if _, err := c.Write(asked[(n+i*dnsClients)%len(asked)]); err != nil {
 			return nil, err
 		}
 		if err := c.SetReadDeadline(began.Add(10 * time.Second)); err != nil {

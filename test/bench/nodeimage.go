@@ -20,7 +20,7 @@ func containerStart(b *bench) {
 		from := time.Now()
 		c := engine.Create(lab.ContainerOptions{Hostname: "node", Volume: fmt.Sprint("data", i)})
 		c.Start()
-		lab.Promptly(b, patience, "the node is Ready", func() error {
+		lab.Promptly(b, waitTimeout, "the node is Ready", func() error {
 			if !strings.Contains(c.Log(), " is Ready after ") {
 				return errors.New("the container has not reported it")
 			}
@@ -30,7 +30,7 @@ func containerStart(b *bench) {
 		c.Remove()
 	}
 	b.add(figure{
-		what: "container start → Ready node, p50 of 5", ours: noisy(took),
+		what: "container start → Ready node, p50 of 5", ours: formatMedian(took),
 		limit: "≤ " + containerStartLimit.String(), missed: percentile(took, 50) > containerStartLimit,
 	})
 }

@@ -23,12 +23,12 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// What is measured how often.
+// Sample counts, and the timeout of all waits.
 const (
-	sequential = 40
-	restarts   = 21
-	few        = 3
-	patience   = 2 * time.Minute
+	sequential  = 40
+	restarts    = 21
+	batchSize   = 3
+	waitTimeout = 2 * time.Minute
 )
 
 // The limits of a pod's start, as multiples of bare containerd.
@@ -37,34 +37,34 @@ const (
 	dualStackPodStartLimit = 1.15
 )
 
-// pods measures what becomes of pods, beside raw containers.
+// pods measures pod starts, restarts and replacements against bare containerd.
 func pods(b *bench) {
 	p, r, _ := startPodBench(b)
 	var ours, beside, filtered []time.Duration
-	for range sequential { // in turns: what else the machine does comes and goes
-		ours, beside = append(ours, p.one(1)...), append(beside, r.one(1)...)
-		filtered = append(filtered, r.one(1, seccomp.WithDefaultProfile())...)
+	for range sequential { // alternate, to even out background load
+		ours, beside = append(ours, p.timeStarts(1)...), append(beside, r.timeStarts(1)...)
+		filtered = append(filtered, r.timeStarts(1, seccomp.WithDefaultProfile())...)
 	}
 	b.ratio("one pod, created → Ready", ours, "raw", beside, podStartLimit)
-	b.shown("the same beside a container with a seccomp filter, as pods have", percentile(ours, 50), percentile(filtered, 50))
-	b.shown("one pod, created → Ready, p99", percentile(ours, 99), percentile(beside, 99))
+	b.addWithoutLimit("the same beside a container with a seccomp filter, as pods have", percentile(ours, 50), percentile(filtered, 50))
+	b.addWithoutLimit("one pod, created → Ready, p99", percentile(ours, 99), percentile(beside, 99))
 	inTurn := func(what string, ours, raw func(int) []time.Duration, limit float64) {
 		var took, beside []time.Duration
-		for range restarts / few {
-			took, beside = append(took, ours(few)...), append(beside, raw(few)...)
+		for range restarts / batchSize {
+			took, beside = append(took, ours(batchSize)...), append(beside, raw(batchSize)...)
 		}
 		b.ratio(what, took, "raw", beside, limit)
 	}
-	inTurn("container killed → running", p.again, r.again, 0.8)
-	inTurn("pod deleted → replacement Ready", p.replaced, func(n int) []time.Duration { return r.one(n) }, 1.5)
+	inTurn("container killed → running", p.timeRestarts, r.timeRestarts, 0.8)
+	inTurn("pod deleted → replacement Ready", p.timeReplacements, func(n int) []time.Duration { return r.timeStarts(n) }, 1.5)
 	var all, together []time.Duration
 	for range 3 {
 		profiled := b.profile(p.h, "pods", "profile?seconds=3")
-		all, together = append(all, p.many(100)), append(together, r.many(100, 100))
+		all, together = append(all, p.timeBatch(100)), append(together, r.timeBatch(100, 100))
 		profiled()
 	}
-	if serial := r.many(100, 1); serial < percentile(together, 50) {
-		together = []time.Duration{serial, r.many(100, 1), r.many(100, 1)}
+	if serial := r.timeBatch(100, 1); serial < percentile(together, 50) {
+		together = []time.Duration{serial, r.timeBatch(100, 1), r.timeBatch(100, 1)}
 	}
 	b.ratio("100 pods at once", all, "raw", together, podStartLimit)
 }
@@ -77,7 +77,7 @@ func dualStackPods(b *bench) {
 	}
 	var ours, beside []time.Duration
 	for range sequential {
-		ours, beside = append(ours, p.one(1)...), append(beside, r.one(1)...)
+		ours, beside = append(ours, p.timeStarts(1)...), append(beside, r.timeStarts(1)...)
 	}
 	b.ratio("one dual-stack pod, created → Ready", ours, "raw", beside, dualStackPodStartLimit)
 }
@@ -91,12 +91,12 @@ func startPodBench(b *bench, flags ...string) (_ *podBench, _ *raw, first *corev
 	h.LoadImages("troupe-test")
 	p := newPodBench(b, h)
 	first, _ = p.create()
-	r.one(1)
+	r.timeStarts(1)
 	p.clear()
 	return p, r, first
 }
 
-// pause comes before what is timed by itself: the one before is cleared away by then.
+// pause lets the previous operation's cleanup finish before a measurement.
 func pause() { time.Sleep(200 * time.Millisecond) }
 
 // podBench watches the pods of a host.
@@ -129,14 +129,15 @@ func ready(p *corev1.Pod) bool {
 	})
 }
 
-// watching starts a watch from now and returns what waits until f has seen enough.
-func (p *podBench) watching() (until func(what string, f func(*corev1.Pod, bool) bool) time.Time, stop func()) {
+// startWatch watches pods from now on. until blocks until f returns true for an event, and returns that time. f's
+// second argument reports a deletion.
+func (p *podBench) startWatch() (until func(what string, f func(*corev1.Pod, bool) bool) time.Time, stop func()) {
 	l, err := p.api.List(context.Background(), metav1.ListOptions{})
 	p.b.must(err)
 	w, err := p.api.Watch(context.Background(), metav1.ListOptions{ResourceVersion: l.ResourceVersion})
 	p.b.must(err)
 	return func(what string, f func(*corev1.Pod, bool) bool) time.Time {
-		late := time.After(patience)
+		late := time.After(waitTimeout)
 		for {
 			select {
 			case e, ok := <-w.ResultChan():
@@ -147,15 +148,15 @@ func (p *podBench) watching() (until func(what string, f func(*corev1.Pod, bool)
 					return time.Now()
 				}
 			case <-late:
-				p.b.Fatalf("%s: not within %s", what, patience)
+				p.b.Fatalf("%s: not within %s", what, waitTimeout)
 			}
 		}
 	}, w.Stop
 }
 
-// create makes a pod and returns it when it is Ready, with how long that took.
+// create creates a pod, waits until it is Ready, and returns it with the time taken.
 func (p *podBench) create() (*corev1.Pod, time.Duration) {
-	until, stop := p.watching()
+	until, stop := p.startWatch()
 	defer stop()
 	p.n++
 	name := "p" + strconv.Itoa(p.n)
@@ -174,7 +175,7 @@ func (p *podBench) create() (*corev1.Pod, time.Duration) {
 // clear removes all pods.
 func (p *podBench) clear() {
 	p.b.must(p.api.DeleteCollection(context.Background(), metav1.DeleteOptions{GracePeriodSeconds: ptr.To[int64](0)}, metav1.ListOptions{}))
-	lab.Eventually(p.b, patience, "no container is left", func() error {
+	lab.Eventually(p.b, waitTimeout, "no container is left", func() error {
 		if out := p.h.Ctr("containers", "ls", "-q"); strings.TrimSpace(out) != "" {
 			return fmt.Errorf("%d are", len(strings.Fields(out)))
 		}
@@ -182,7 +183,7 @@ func (p *podBench) clear() {
 	})
 }
 
-func (p *podBench) one(n int) []time.Duration {
+func (p *podBench) timeStarts(n int) []time.Duration {
 	var took []time.Duration
 	for range n {
 		_, d := p.create()
@@ -192,10 +193,9 @@ func (p *podBench) one(n int) []time.Duration {
 	return took
 }
 
-// controller makes a ReplicationController of n pods and returns how long it
-// takes until all are Ready.
+// controller creates a ReplicationController with n replicas, and returns the time until all are Ready.
 func (p *podBench) controller(n int) time.Duration {
-	until, stop := p.watching()
+	until, stop := p.startWatch()
 	defer stop()
 	from := time.Now()
 	_, err := p.client.CoreV1().ReplicationControllers("default").Create(context.Background(), &corev1.ReplicationController{
@@ -218,7 +218,7 @@ func (p *podBench) controller(n int) time.Duration {
 func (p *podBench) removeController() {
 	orphan := metav1.DeletePropagationOrphan
 	p.b.must(p.client.CoreV1().ReplicationControllers("default").Delete(context.Background(), "many", metav1.DeleteOptions{PropagationPolicy: &orphan}))
-	lab.Eventually(p.b, patience, "the controller is gone", func() error {
+	lab.Eventually(p.b, waitTimeout, "the controller is gone", func() error {
 		l, err := p.client.CoreV1().ReplicationControllers("default").List(context.Background(), metav1.ListOptions{})
 		if err == nil && len(l.Items) > 0 {
 			err = fmt.Errorf("it is there")
@@ -228,19 +228,19 @@ func (p *podBench) removeController() {
 	p.clear()
 }
 
-func (p *podBench) many(n int) time.Duration {
+func (p *podBench) timeBatch(n int) time.Duration {
 	took := p.controller(n)
 	p.removeController()
 	return took
 }
 
-// again kills the container of n pods, each once: the second time would back off.
-func (p *podBench) again(n int) []time.Duration {
+// timeRestarts kills the containers of n pods. It kills each only once, because a second restart would back off.
+func (p *podBench) timeRestarts(n int) []time.Duration {
 	var took []time.Duration
 	for range n {
 		made, _ := p.create()
 		pid := p.pid(made)
-		until, stop := p.watching()
+		until, stop := p.startWatch()
 		pause()
 		from := time.Now()
 		p.b.must(syscall.Kill(pid, syscall.SIGKILL))
@@ -254,7 +254,7 @@ func (p *podBench) again(n int) []time.Duration {
 	return took
 }
 
-// pid is the process of a pod's container.
+// pid returns the process ID of a pod's first container.
 func (p *podBench) pid(o *corev1.Pod) int {
 	id := pod.RuntimeID(o.UID, o.Status.ContainerStatuses[0].Name, o.Status.ContainerStatuses[0].ContainerID)
 	for line := range strings.Lines(p.h.Ctr("tasks", "ls")) {
@@ -268,15 +268,15 @@ func (p *podBench) pid(o *corev1.Pod) int {
 	return 0
 }
 
-// replaced deletes a controller's only pod n times.
-func (p *podBench) replaced(n int) []time.Duration {
+// timeReplacements deletes a controller's only pod n times.
+func (p *podBench) timeReplacements(n int) []time.Duration {
 	p.controller(1)
 	var took []time.Duration
 	for range n {
 		l, err := p.api.List(context.Background(), metav1.ListOptions{LabelSelector: "app=many"})
 		p.b.must(err)
 		old := l.Items[slices.IndexFunc(l.Items, func(o corev1.Pod) bool { return ready(&o) })]
-		until, stop := p.watching()
+		until, stop := p.startWatch()
 		pause()
 		from := time.Now()
 		p.b.must(p.api.Delete(context.Background(), old.Name, metav1.DeleteOptions{}))
@@ -296,8 +296,8 @@ func (p *podBench) replaced(n int) []time.Duration {
 	return took
 }
 
-// startToReady measures from the agent's start on an empty machine to the
-// first pod, whose image containerd has already.
+// startToReady measures the time from starting a new node until its first pod is Ready. The image is already in
+// containerd.
 func startToReady(b *bench) {
 	c := lab.StartContainerd(b)
 	var took []time.Duration
@@ -316,7 +316,7 @@ func startToReady(b *bench) {
 		client, err := kubernetes.NewForConfig(h.Config())
 		b.must(err)
 		api := client.CoreV1().Pods("default")
-		for late := time.Now().Add(patience); ; time.Sleep(2 * time.Millisecond) {
+		for late := time.Now().Add(waitTimeout); ; time.Sleep(2 * time.Millisecond) {
 			_, err := api.Create(context.Background(), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "first"}, Spec: spec()}, metav1.CreateOptions{})
 			if err == nil {
 				break
@@ -325,7 +325,7 @@ func startToReady(b *bench) {
 				b.Fatalf("no pod is taken: %v", err)
 			}
 		}
-		lab.Promptly(b, patience, "the first pod is Ready", func() error {
+		lab.Promptly(b, waitTimeout, "the first pod is Ready", func() error {
 			o, err := api.Get(context.Background(), "first", metav1.GetOptions{})
 			if err == nil && !ready(o) {
 				err = fmt.Errorf("phase %s", o.Status.Phase)
@@ -336,10 +336,10 @@ func startToReady(b *bench) {
 		<-up
 	}
 	d := percentile(took, 50)
-	b.add(figure{what: "process start → first pod Ready, p50 of 5", ours: noisy(took), limit: "≤ 0.6s", missed: d > 600*time.Millisecond})
+	b.add(figure{what: "process start → first pod Ready, p50 of 5", ours: formatMedian(took), limit: "≤ 0.6s", missed: d > 600*time.Millisecond})
 }
 
-// cpu is what the processes have used so far.
+// cpu returns the total CPU time of the processes.
 func cpu(b *bench, pids []int) time.Duration {
 	var all time.Duration
 	for _, pid := range pids {
@@ -355,7 +355,7 @@ func cpu(b *bench, pids []int) time.Duration {
 	return all
 }
 
-// residentOf is the memory of a process that is in use, of the kind that the kernel names so.
+// residentOf returns a memory field of /proc/PID/status, such as VmRSS, in bytes.
 func residentOf(b *bench, pid int, kind string) int64 {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	b.must(err)

@@ -16,8 +16,8 @@ import (
 
 const manyPolicies = 1000
 
-// policies measures from the request that changes one until a packet passes that it kept out.
-// All of them select the same pod.
+// policies measures the time from a NetworkPolicy update until a previously blocked packet passes. All policies
+// select the same pod.
 func policies(b *bench) {
 	h := lab.Start(b, lab.Options{Containerd: lab.StartContainerd(b)})
 	h.LoadImages("troupe-test")
@@ -27,17 +27,17 @@ func policies(b *bench) {
 	h.Troupe("label", "pod", server.Name, "app=server")
 	ctx, api := context.Background(), p.client.NetworkingV1().NetworkPolicies("default")
 	b.must(each(manyPolicies, func(i int) error {
-		_, err := api.Create(ctx, opening(i, 1+i), metav1.CreateOptions{})
+		_, err := api.Create(ctx, allowPortPolicy(i, 1+i), metav1.CreateOptions{})
 		return err
 	}))
 	b.settle(h)
 	var took []time.Duration
 	for i := range 21 {
 		port := 2000 + i
-		arrives := knock(b, h.InPod(client.UID), h.InPod(server.UID), &net.UDPAddr{IP: net.ParseIP(server.Status.PodIP), Port: port})
+		arrives := firstArrival(b, h.InPod(client.UID), h.InPod(server.UID), &net.UDPAddr{IP: net.ParseIP(server.Status.PodIP), Port: port})
 		pause()
 		from := time.Now()
-		_, err := api.Update(ctx, opening(0, port), metav1.UpdateOptions{})
+		_, err := api.Update(ctx, allowPortPolicy(0, port), metav1.UpdateOptions{})
 		b.must(err)
 		at := <-arrives
 		if at.Before(from) {
@@ -45,10 +45,10 @@ func policies(b *bench) {
 		}
 		took = append(took, at.Sub(from))
 	}
-	b.within(fmt.Sprintf("one of %d policies is changed → a packet passes", manyPolicies), took, 50*time.Millisecond)
+	b.addWithLimit(fmt.Sprintf("one of %d policies is changed → a packet passes", manyPolicies), took, 50*time.Millisecond)
 }
 
-func opening(number, port int) *networkingv1.NetworkPolicy {
+func allowPortPolicy(number, port int) *networkingv1.NetworkPolicy {
 	return &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint("p", number)}, Spec: networkingv1.NetworkPolicySpec{
 		PodSelector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "server"}},
 		Ingress: []networkingv1.NetworkPolicyIngressRule{{
@@ -58,13 +58,14 @@ func opening(number, port int) *networkingv1.NetworkPolicy {
 	}}
 }
 
-// knock sends packets until one arrives, and gives the moment; zero: none did.
-func knock(b *bench, from, to func(func() error) error, address *net.UDPAddr) <-chan time.Time {
+// firstArrival sends UDP packets until one arrives. The channel yields that time, or the zero time after a
+// timeout.
+func firstArrival(b *bench, from, to func(func() error) error, address *net.UDPAddr) <-chan time.Time {
 	var sender, receiver *net.UDPConn
 	b.must(to(func() (err error) { receiver, err = net.ListenUDP("udp4", address); return err }))
 	b.must(from(func() (err error) { sender, err = net.DialUDP("udp4", nil, address); return err }))
 	go func() {
-		for err := error(nil); err == nil; time.Sleep(lookInterval) { // until it is closed
+		for err := error(nil); err == nil; time.Sleep(pollInterval) { // until sender is closed
 			_, err = sender.Write([]byte{0})
 		}
 	}()
@@ -72,7 +73,7 @@ func knock(b *bench, from, to func(func() error) error, address *net.UDPAddr) <-
 	go func() {
 		defer receiver.Close()
 		defer sender.Close()
-		_ = receiver.SetReadDeadline(time.Now().Add(patience)) // it is open
+		_ = receiver.SetReadDeadline(time.Now().Add(waitTimeout)) // cannot fail on an open socket
 		if _, err := receiver.Read(make([]byte, 1)); err == nil {
 			arrived <- time.Now()
 		}

@@ -10,18 +10,18 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-func debugged(h *lab.Host, query string) ([]byte, error) {
+func fetchProfile(h *lab.Host, query string) ([]byte, error) {
 	return h.Client().RESTClient().Get().RequestURI("/debug/pprof/" + query).DoRaw(context.Background())
 }
 
-// profile keeps one of the agent from now on, if that is wanted.
+// profile starts to save a pprof profile of the agent, if -profiles is set.
 func (b *bench) profile(h *lab.Host, name, query string) (wait func()) {
 	if b.profiles == "" {
 		return func() {}
 	}
 	done := make(chan error, 1)
 	go func() {
-		raw, err := debugged(h, query)
+		raw, err := fetchProfile(h, query)
 		if err == nil {
 			err = os.WriteFile(filepath.Join(b.profiles, name+".pprof"), raw, 0o644)
 		}
@@ -30,11 +30,11 @@ func (b *bench) profile(h *lab.Host, name, query string) (wait func()) {
 	return func() { b.must(<-done) }
 }
 
-// heap is what the agent holds after a collection, in bytes.
+// heap returns the agent's live heap in bytes.
 func (b *bench) heap(h *lab.Host) int64 {
-	_, err := debugged(h, "heap?gc=1") // pools are empty after the second
+	_, err := fetchProfile(h, "heap?gc=1") // it takes two collections to empty a sync.Pool
 	b.must(err)
-	raw, err := debugged(h, "heap?gc=1&debug=1")
+	raw, err := fetchProfile(h, "heap?gc=1&debug=1")
 	b.must(err)
 	n, err := strconv.ParseInt(string(regexp.MustCompile(`HeapAlloc = (\d+)`).FindSubmatch(raw)[1]), 10, 64)
 	b.must(err)

@@ -16,8 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// raw is containerd driven by hand: what the same containers cost with nobody
-// above them.
+// raw calls containerd directly, as the baseline without an orchestrator.
 type raw struct {
 	b      *bench
 	ctx    context.Context
@@ -48,13 +47,13 @@ func (b *bench) must(err error) {
 	}
 }
 
-// container is one that runs.
+// container is a running container.
 type container struct {
 	containerd.Container
 	containerd.Task
 }
 
-// start makes a container and runs it.
+// start creates and starts a container.
 func (r *raw) start(name string, more ...oci.SpecOpts) (container, error) {
 	c, err := r.client.NewContainer(r.ctx, name,
 		containerd.WithNewSnapshot(name, r.image),
@@ -86,8 +85,8 @@ func (r *raw) remove(c container) error {
 	return c.Container.Delete(r.ctx, containerd.WithSnapshotCleanup)
 }
 
-// one is how long each of n containers takes to start, one after the other.
-func (r *raw) one(n int, more ...oci.SpecOpts) []time.Duration {
+// timeStarts starts n containers sequentially, and returns the time for each.
+func (r *raw) timeStarts(n int, more ...oci.SpecOpts) []time.Duration {
 	var took []time.Duration
 	for range n {
 		pause()
@@ -100,8 +99,8 @@ func (r *raw) one(n int, more ...oci.SpecOpts) []time.Duration {
 	return took
 }
 
-// many is how long n containers take to start, so many at a time.
-func (r *raw) many(n, atOnce int) time.Duration {
+// timeBatch returns the total time to start n containers, atOnce at a time.
+func (r *raw) timeBatch(n, atOnce int) time.Duration {
 	all := make([]container, n)
 	var g errgroup.Group
 	g.SetLimit(atOnce)
@@ -122,8 +121,8 @@ func (r *raw) many(n, atOnce int) time.Duration {
 	return took
 }
 
-// again is how long a container that was killed takes to run again.
-func (r *raw) again(n int) []time.Duration {
+// timeRestarts kills a container n times, and returns the time for each restart.
+func (r *raw) timeRestarts(n int) []time.Duration {
 	c, err := r.start(r.name())
 	r.b.must(err)
 	var took []time.Duration
@@ -144,7 +143,7 @@ func (r *raw) again(n int) []time.Duration {
 	return took
 }
 
-// close leaves nothing in containerd.
+// close removes the images and the namespace from containerd.
 func (r *raw) close() {
 	images, err := r.client.ListImages(r.ctx)
 	r.b.must(err)

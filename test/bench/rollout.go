@@ -20,8 +20,8 @@ func deployment(name string, replicas int32, spec corev1.PodSpec) *appsv1.Deploy
 	}}
 }
 
-// rollout replaces 50 pods, five more at a time and none fewer, whose probes wait a second.
-// On paper that is ten waves of a second each.
+// rollout replaces 50 pods with maxSurge 5, maxUnavailable 0 and a readiness delay of one second. The theoretical
+// minimum is ten waves of one second each.
 func rollout(b *bench) {
 	const replicas, surge = 50, 5
 	h := lab.Start(b, lab.Options{Containerd: lab.StartContainerd(b)})
@@ -35,7 +35,7 @@ func rollout(b *bench) {
 	var took []time.Duration
 	for round := range 3 {
 		h.Troupe("rollout", "status", "deployment", "web", "--timeout=2m")
-		until, stop := p.watching()
+		until, stop := p.startWatch()
 		d.Spec.Template.Labels["round"] = strconv.Itoa(round)
 		from, fresh := time.Now(), map[string]bool{}
 		_, err := p.client.AppsV1().Deployments("default").Update(context.Background(), d, metav1.UpdateOptions{})

@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// Its pod uses all the CPU that its limit allows: with twice the limit, the load doubles.
+// The pod uses all the CPU that its limit allows, so doubling the limit doubles the load.
 const (
 	scaled = `metadata: {name: %[1]s}
 spec:
@@ -35,28 +35,28 @@ spec:
 `
 )
 
-// scaling measures how soon a load that doubles gets a second pod.
+// scaling measures how soon a HorizontalPodAutoscaler requests a second pod after the load doubles.
 func scaling(b *bench) {
 	k := startKubernetes(b, builtKubernetes(b), "node", lab.Image(b, "troupe-test"))
 	k.serveMetrics(b)
-	theirs := doubled(b, k.client)
+	theirs := timeScaleUps(b, k.client)
 	k.stop()
 	h := lab.Start(b, lab.Options{Name: "localhost", Containerd: lab.StartContainerd(b)})
 	h.LoadImages("troupe-test")
-	ours := doubled(b, h.Client())
+	ours := timeScaleUps(b, h.Client())
 	span := func(all []time.Duration) string {
 		return fmt.Sprintf("%.1f to %.1fs", slices.Min(all).Seconds(), slices.Max(all).Seconds())
 	}
 	b.add(figure{
-		what: "load doubles → scaled, 3 tries", ours: span(ours), beside: "Kubernetes " + span(theirs),
+		what: "load doubles → scaled, 3 tries", ours: span(ours), baseline: "Kubernetes " + span(theirs),
 		ratio: fmt.Sprintf("%.2f", slices.Max(ours).Seconds()/slices.Max(theirs).Seconds()), limit: "≤ 15s", missed: slices.Max(ours) > 15*time.Second,
 	})
 }
 
-func doubled(b *bench, c *kubernetes.Clientset) (took []time.Duration) {
+func timeScaleUps(b *bench, c *kubernetes.Clientset) (took []time.Duration) {
 	ctx, names := context.Background(), []string{"one", "two", "three"}
 	wants := func(name string, pods int32) {
-		lab.Promptly(b, 2*patience, fmt.Sprintf("%d pods of %s are wanted", pods, name), func() error {
+		lab.Promptly(b, 2*waitTimeout, fmt.Sprintf("%d pods of %s are wanted", pods, name), func() error {
 			time.Sleep(50 * time.Millisecond)
 			a, err := c.AutoscalingV2().HorizontalPodAutoscalers("default").Get(ctx, name, metav1.GetOptions{})
 			if err == nil && a.Status.DesiredReplicas != pods {
@@ -73,7 +73,7 @@ func doubled(b *bench, c *kubernetes.Clientset) (took []time.Duration) {
 		wants(name, 1)
 		pods, err := c.CoreV1().Pods("default").List(ctx, metav1.ListOptions{LabelSelector: "app=" + name})
 		b.must(err)
-		time.Sleep(time.Duration(round) * 7 * time.Second) // at another moment between two looks, of 5 s or of 15
+		time.Sleep(time.Duration(round) * 7 * time.Second) // vary the phase within the autoscalers' periods of 5 s and 15 s
 		from := time.Now()
 		_, err = c.CoreV1().Pods("default").Patch(ctx, pods.Items[0].Name, types.StrategicMergePatchType,
 			[]byte(`{"spec": {"containers": [{"name": "c", "resources": {"limits": {"cpu": "200m"}}}]}}`), metav1.PatchOptions{}, "resize")

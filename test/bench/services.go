@@ -18,8 +18,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// services measures from one pod to another, by a Service's address and by the pod's own.
-// The server only echoes, so that little else hides the difference.
+// services compares pod-to-pod latency through a cluster IP and through the pod IP. The server only echoes, so
+// that its work does not hide the difference.
 func services(b *bench) {
 	servicesIn(b, clusternet.IPv4, nil, "services", 1.03)
 	servicesIn(b, clusternet.IPv6, e2e.DualStackFlags(), "IPv6 services", 1.05)
@@ -71,10 +71,10 @@ func servicesIn(b *bench, family clusternet.Family, flags []string, what string,
 		b.ratio(fmt.Sprintf("a connection and its first answer, %d %s", n, what), connect[0], "direct", connect[1], limit)
 		b.ratio(fmt.Sprintf("a round trip on it, %d %s", n, what), trip[0], "direct", trip[1], limit)
 	}
-	h.Kill() // it would tell each service that its pod has gone
+	h.Kill() // a graceful stop would update the endpoints of every Service
 }
 
-// each calls f for all numbers below n, by all callers.
+// each calls f for 0 to n-1, with a concurrency of callers.
 func each(n int, f func(i int) error) error {
 	var all errgroup.Group
 	all.SetLimit(callers)
@@ -84,9 +84,9 @@ func each(n int, f func(i int) error) error {
 	return all.Wait()
 }
 
-// settle waits until the agent has little left to do.
+// settle waits until the agent uses at most 10% of a core.
 func (b *bench) settle(h *lab.Host) {
-	lab.Eventually(b, patience, "the agent rests", func() error {
+	lab.Eventually(b, waitTimeout, "the agent rests", func() error {
 		before := cpu(b, []int{h.PID()})
 		time.Sleep(500 * time.Millisecond)
 		if used := cpu(b, []int{h.PID()}) - before; used > 50*time.Millisecond {
@@ -114,7 +114,7 @@ func echo(l net.Listener) {
 func exchange(address string) (connect, trip time.Duration, err error) {
 	const trips = 10
 	from, one := time.Now(), make([]byte, 1)
-	c, err := net.DialTimeout("tcp", address, patience)
+	c, err := net.DialTimeout("tcp", address, waitTimeout)
 	if err != nil {
 		return 0, 0, err
 	}

@@ -48,7 +48,7 @@ func (b *bench) deploySleepy(c *kubernetes.Clientset, name string) {
 
 // waitAsleep returns once a Service sleeps and its pods are gone.
 func (b *bench) waitAsleep(c *kubernetes.Clientset, name string) (svc *corev1.Service) {
-	lab.Eventually(b, patience, name+" sleeps", func() (err error) {
+	lab.Eventually(b, waitTimeout, name+" sleeps", func() (err error) {
 		if svc, err = c.CoreV1().Services("default").Get(context.Background(), name, metav1.GetOptions{}); err != nil {
 			return err
 		}
@@ -90,7 +90,7 @@ func wake(b *bench) {
 	}
 	extra := percentile(woken, 50) - percentile(plain, 50)
 	b.add(figure{
-		what: "first response of a sleeping Deployment", ours: noisy(woken), beside: "pod created → Ready " + noisy(plain),
+		what: "first response of a sleeping Deployment", ours: formatMedian(woken), baseline: "pod created → Ready " + formatMedian(plain),
 		limit: "≤ that + 50ms", missed: extra > 50*time.Millisecond,
 	})
 
@@ -119,7 +119,7 @@ func wake(b *bench) {
 
 // startServing returns how long a pod takes from its creation until it listens and is Ready.
 func (p *podBench) startServing() time.Duration {
-	until, stop := p.watching()
+	until, stop := p.startWatch()
 	defer stop()
 	pause()
 	from := time.Now()
@@ -166,10 +166,10 @@ func (b *bench) measureIdle(h *lab.Host, name string) (c idleCost) {
 func (b *bench) addIdleCost(what string, c, empty idleCost) {
 	added := c.anonymous - empty.anonymous
 	b.add(figure{
-		what: what + ": added anonymous memory", ours: fmt.Sprintf("%d MiB", added>>20), beside: fmt.Sprintf("added live heap %d MiB", (c.heap-empty.heap)>>20),
+		what: what + ": added anonymous memory", ours: fmt.Sprintf("%d MiB", added>>20), baseline: fmt.Sprintf("added live heap %d MiB", (c.heap-empty.heap)>>20),
 	})
 	b.add(figure{
-		what: what + ": of a core", ours: fmt.Sprintf("%.2f %%", c.percent), beside: fmt.Sprintf("no app %.2f %%", empty.percent),
+		what: what + ": of a core", ours: fmt.Sprintf("%.2f %%", c.percent), baseline: fmt.Sprintf("no app %.2f %%", empty.percent),
 	})
 }
 

@@ -57,7 +57,7 @@ func starvation(b *bench) {
 	plain := starve(b)
 	what := fmt.Sprintf("%d busy processes and 4 busy pods for %s: ", busyProcesses, starveFor)
 	count := func(name string, ours, plain int) {
-		b.add(figure{what: what + name, ours: strconv.Itoa(ours), beside: "without priority " + strconv.Itoa(plain), limit: "0", missed: ours > 0})
+		b.add(figure{what: what + name, ours: strconv.Itoa(ours), baseline: "without priority " + strconv.Itoa(plain), limit: "0", missed: ours > 0})
 	}
 	count("elections", ours.elections, plain.elections)
 	count("nodes marked unreachable", ours.lostNodes, plain.lostNodes)
@@ -65,7 +65,7 @@ func starvation(b *bench) {
 		took, beside := percentile(ours.writes, p), percentile(plain.writes, p)
 		b.add(figure{
 			what: fmt.Sprintf("%sa write, p%d", what, p), ours: round(took),
-			beside: "without priority " + round(beside), ratio: fmt.Sprintf("%.2f", float64(took)/float64(beside)),
+			baseline: "without priority " + round(beside), ratio: fmt.Sprintf("%.2f", float64(took)/float64(beside)),
 		})
 	}
 }
@@ -88,7 +88,7 @@ func starve(parent *bench) (s starved) {
 		defer stop()
 		for end := time.Now().Add(starveFor); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 			began := time.Now()
-			lab.Eventually(b, patience, "a write succeeds", func() error {
+			lab.Eventually(b, waitTimeout, "a write succeeds", func() error {
 				_, err := client.CoreV1().ConfigMaps("default").Create(context.Background(),
 					&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{GenerateName: "write-"}}, metav1.CreateOptions{})
 				return err

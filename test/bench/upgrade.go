@@ -45,8 +45,8 @@ func upgrade(b *bench) {
 			h.Install(releases[(2*round+2)%len(releases)])
 			h.End()
 			lab.Promptly(b, limit, h.Name+" is ready", func() error {
-				if _, said, code := h.TryTroupe("", "get", "--raw", "/readyz"); code != 0 {
-					return errors.New(said)
+				if _, stderr, code := h.TryTroupe("", "get", "--raw", "/readyz"); code != 0 {
+					return errors.New(stderr)
 				}
 				return nil
 			})
@@ -55,7 +55,7 @@ func upgrade(b *bench) {
 	}
 	median := percentile(ours, 50)
 	b.add(figure{
-		what: "troupe upgrade of four nodes", ours: noisy(ours), beside: "install.sh and a restart on each " + noisy(byHand),
+		what: "troupe upgrade of four nodes", ours: formatMedian(ours), baseline: "install.sh and a restart on each " + formatMedian(byHand),
 		ratio: fmt.Sprintf("%.2f", float64(median)/float64(percentile(byHand, 50))), limit: "≤ " + limit.String(), missed: median > limit,
 	})
 }

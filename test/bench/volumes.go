@@ -101,7 +101,7 @@ func volumes(d dataset) func(*bench) {
 			output := h.Troupe(append([]string{"volume"}, step.args...)...)
 			ours := transfer{time.Since(from), cpuWithChildren(b, agents...) - before}
 			speed := raw.wall.Seconds() / ours.wall.Seconds()
-			b.add(figure{what: d.name + ": " + step.what, ours: d.describe(ours), beside: "rsync " + d.describe(raw), ratio: fmt.Sprintf("%.2f", speed)})
+			b.add(figure{what: d.name + ": " + step.what, ours: d.describe(ours), baseline: "rsync " + d.describe(raw), ratio: fmt.Sprintf("%.2f", speed)})
 			if m := regexp.MustCompile(`(paused|stop) \w+ (\S+)`).FindStringSubmatch(output); m != nil {
 				b.add(figure{what: "  its pod: " + m[1], ours: m[2]})
 			}
@@ -113,11 +113,11 @@ func volumes(d dataset) func(*bench) {
 func rsync(b *bench, from, to *lab.Host, dir string) (best transfer) {
 	config, into, url := filepath.Join(to.Dir, "rsyncd.conf"), filepath.Join(to.Dir, "rsync"), "rsync://"+to.Addr.String()+"/to/"
 	b.must(os.WriteFile(config, []byte("[to]\nuid = 0\ngid = 0\nread only = no\npath = "+to.Dir+"\n"), 0o600))
-	ctx, cancel := context.WithTimeout(context.Background(), 4*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 4*waitTimeout)
 	daemon := to.Command(ctx, "rsync", "--daemon", "--no-detach", "--dparam=reverselookup=no", "--config", config)
 	b.must(daemon.Start())
 	defer func() { cancel(); _ = daemon.Wait() }()
-	lab.Eventually(b, patience, "rsync listens", func() error { return from.Command(ctx, "rsync", url).Run() })
+	lab.Eventually(b, waitTimeout, "rsync listens", func() error { return from.Command(ctx, "rsync", url).Run() })
 	parents := []int{os.Getpid(), daemon.Process.Pid} // of the client and of the receiver
 	for i := range 3 {
 		unix.Sync()

@@ -41,7 +41,7 @@ func problemChecks(b *bench) {
 			h.Troupe("rollout", "status", "deployment", name, "--timeout=5m")
 		}
 	}
-	time.Sleep(atRest)
+	time.Sleep(cacheExpiry)
 
 	var listener net.Listener
 	b.must(h.In(func() (err error) { listener, err = net.Listen("tcp", "127.0.0.1:0"); return err }))
@@ -64,7 +64,7 @@ func problemChecks(b *bench) {
 	}
 	b.add(figure{
 		what: fmt.Sprintf("agent with %d healthy workloads and a destination: of a core", watchedWorkloads),
-		ours: fmt.Sprintf("%.2f %%", with), beside: fmt.Sprintf("without a destination %.2f %%", without),
+		ours: fmt.Sprintf("%.2f %%", with), baseline: fmt.Sprintf("without a destination %.2f %%", without),
 		ratio: fmt.Sprintf("%+.2f %%", with-without), limit: fmt.Sprintf("< +%.0f %%", watchingLimit), missed: with-without >= watchingLimit,
 	})
 }

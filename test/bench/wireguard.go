@@ -55,7 +55,7 @@ func wireGuard(b *bench) {
 	rate := func(all []time.Duration) float64 { return tunnelBytes * 8 / 1e6 / percentile(all, 50).Seconds() }
 	ratio := rate(ours) / rate(beside)
 	b.add(figure{
-		what: "TCP between pods over WireGuard", ours: fmt.Sprintf("%.0f Mbit/s", rate(ours)), beside: fmt.Sprintf("tunnel between hosts %.0f Mbit/s", rate(beside)),
+		what: "TCP between pods over WireGuard", ours: fmt.Sprintf("%.0f Mbit/s", rate(ours)), baseline: fmt.Sprintf("tunnel between hosts %.0f Mbit/s", rate(beside)),
 		ratio: fmt.Sprintf("%.2f", ratio), limit: fmt.Sprintf("≥ %.2f ×", tunnelRatio), missed: ratio < tunnelRatio,
 	})
 
@@ -68,7 +68,7 @@ func wireGuard(b *bench) {
 		var gaps []time.Duration
 		for range failoverRuns {
 			internet.Heal()
-			lab.Eventually(b, patience, "the relay is in use", func() error {
+			lab.Eventually(b, waitTimeout, "the relay is in use", func() error {
 				if status := vps.Troupe("wireguard", "status"); !strings.Contains(status, "via relay") || strings.Contains(status, "via vps") || strings.Contains(status, "down") {
 					return fmt.Errorf("%s", status)
 				}
@@ -132,12 +132,12 @@ func (b *bench) transfer(from, to socketEnd) time.Duration {
 	var sender net.Conn
 	b.must(to.in(func() (err error) { l, err = net.Listen("tcp", to.addr+":0"); return err }))
 	defer l.Close()
-	b.must(from.in(func() (err error) { sender, err = net.DialTimeout("tcp", l.Addr().String(), patience); return err }))
+	b.must(from.in(func() (err error) { sender, err = net.DialTimeout("tcp", l.Addr().String(), waitTimeout); return err }))
 	defer sender.Close()
 	receiver, err := l.Accept()
 	b.must(err)
 	defer receiver.Close()
-	b.must(receiver.SetDeadline(time.Now().Add(patience)))
+	b.must(receiver.SetDeadline(time.Now().Add(waitTimeout)))
 	began, block := time.Now(), make([]byte, 1<<20)
 	go func() {
 		for range tunnelBytes / len(block) {
@@ -160,7 +160,7 @@ func (b *bench) awaitDatagram(from, to socketEnd) {
 		b.must(end.in(func() (err error) { sockets[i], err = net.ListenPacket("udp", end.addr+":0"); return err }))
 		defer sockets[i].Close()
 	}
-	for i, deadline := 0, time.Now().Add(patience); i < len(sockets); {
+	for i, deadline := 0, time.Now().Add(waitTimeout); i < len(sockets); {
 		_, _ = sockets[i].WriteTo([]byte{0}, sockets[1-i].LocalAddr()) // fails while there is no route
 		b.must(sockets[1-i].SetReadDeadline(time.Now().Add(20 * time.Millisecond)))
 		if _, _, err := sockets[1-i].ReadFrom(make([]byte, 1)); err == nil {

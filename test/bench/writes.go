@@ -32,50 +32,50 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// How writes are measured.
+// The concurrency and duration of a write measurement.
 const (
 	callers   = 16
 	writeTime = 3 * time.Second
 )
 
-// writes measures durable writes beside what the disk can do.
+// writes measures durable writes against the disk's fsync rate.
 func writes(b *bench) {
 	syncs := fsyncRate(b)
 	ours, cpu, messages := registryRate(b, false)
-	watching(b, ours, messages)
+	supervisionOverhead(b, ours, messages)
 	b.add(figure{
 		what: fmt.Sprintf("durable writes, %d callers, by the registry", callers), ours: fmt.Sprintf("%.0f/s", ours),
-		beside: fmt.Sprintf("fsync %.0f/s", syncs), ratio: fmt.Sprintf("%.2f", ours/syncs), limit: "≥ 10000/s", missed: ours < 10_000,
+		baseline: fmt.Sprintf("fsync %.0f/s", syncs), ratio: fmt.Sprintf("%.2f", ours/syncs), limit: "≥ 10000/s", missed: ours < 10_000,
 	})
-	_, remembered, _ := registryRate(b, true)
-	for range 2 { // of several runs the best counts: what else runs only adds to them
+	_, withHistory, _ := registryRate(b, true)
+	for range 2 { // take the minimum, because background load only adds to it
 		_, again, _ := registryRate(b, false)
 		cpu = min(cpu, again)
 		_, again, _ = registryRate(b, true)
-		remembered = min(remembered, again)
+		withHistory = min(withHistory, again)
 	}
 	b.add(figure{
-		what: "CPU of a durable write with its history", ours: remembered.String(), beside: "without " + cpu.String(),
-		ratio: fmt.Sprintf("%.2f", float64(remembered)/float64(cpu)), limit: "≤ 1.10 × without", missed: float64(remembered) > 1.1*float64(cpu),
+		what: "CPU of a durable write with its history", ours: withHistory.String(), baseline: "without " + cpu.String(),
+		ratio: fmt.Sprintf("%.2f", float64(withHistory)/float64(cpu)), limit: "≤ 1.10 × without", missed: float64(withHistory) > 1.1*float64(cpu),
 	})
 	roots, users := clientRates(b)
-	root, user := middle(roots), middle(users)
+	root, user := medianOf(roots), medianOf(users)
 	b.add(figure{
 		what: fmt.Sprintf("durable writes, %d callers, over REST", callers), ours: rates(roots),
-		beside: fmt.Sprintf("registry %.0f/s", ours), ratio: fmt.Sprintf("%.2f", root/ours),
+		baseline: fmt.Sprintf("registry %.0f/s", ours), ratio: fmt.Sprintf("%.2f", root/ours),
 	})
 	b.add(figure{
-		what: "the same by a user with a role", ours: rates(users), beside: fmt.Sprintf("root %.0f/s", root),
+		what: "the same by a user with a role", ours: rates(users), baseline: fmt.Sprintf("root %.0f/s", root),
 		ratio: fmt.Sprintf("%.2f", user/root), limit: "≥ 0.90 × root", missed: user < 0.9*root,
 	})
 }
 
-// rates is the median of a few, and half of their range.
+// rates formats the median, with half the range as a percentage.
 func rates(all []float64) string {
-	return fmt.Sprintf("%.0f/s ±%.0f%%", middle(all), 50*(slices.Max(all)-slices.Min(all))/middle(all))
+	return fmt.Sprintf("%.0f/s ±%.0f%%", medianOf(all), 50*(slices.Max(all)-slices.Min(all))/medianOf(all))
 }
 
-// fsyncRate is how often a second the disk makes 4 KiB durable.
+// fsyncRate returns the disk's synced 4 KiB writes per second.
 func fsyncRate(b *bench) float64 {
 	dir, err := os.MkdirTemp("", "fsync")
 	b.must(err)
@@ -94,7 +94,7 @@ func fsyncRate(b *bench) float64 {
 	return float64(n) / time.Since(from).Seconds()
 }
 
-// rate is how often a second the callers together get f done.
+// rate calls f concurrently for writeTime, and returns the calls per second.
 func rate(b *bench, f func(caller, n int) error) float64 {
 	var done atomic.Int64
 	var failed atomic.Pointer[error]
@@ -118,10 +118,9 @@ func rate(b *bench, f func(caller, n int) error) float64 {
 	return float64(done.Load()) / time.Since(from).Seconds()
 }
 
-// registryRate asks a registry on a journal on disk, as the API server does, and says
-// what CPU and how many messages each write took, with a history being written or
-// without.
-func registryRate(b *bench, remembered bool) (perSecond float64, cpu time.Duration, messages float64) {
+// registryRate commits directly to a registry actor with a journal on disk, as the API server does. It returns the
+// write rate, and the CPU time and actor messages per write.
+func registryRate(b *bench, withHistory bool) (perSecond float64, cpu time.Duration, messages float64) {
 	dir, err := os.MkdirTemp("", "journal")
 	b.must(err)
 	defer os.RemoveAll(dir)
@@ -141,7 +140,7 @@ func registryRate(b *bench, remembered bool) (perSecond float64, cpu time.Durati
 		Journal: j, Epoch: term.Epoch, Seal: func(_ api.Key, value []byte) []byte { return value },
 		PodCIDR: netip.MustParsePrefix("10.244.0.0/16"), Services: api.ServiceRange{Prefix: netip.MustParsePrefix("10.96.0.0/16")}, Kernel: mailbox.Real(),
 	}))}
-	if remembered {
+	if withHistory {
 		past, err := history.Open(history.Options{Dir: filepath.Join(dir, "history"), Hub: j.Hub, Limits: history.Limits{Age: time.Hour, Bytes: 1 << 30}, Log: log})
 		b.must(err)
 		defer past.Close()
@@ -168,10 +167,10 @@ func registryRate(b *bench, remembered bool) (perSecond float64, cpu time.Durati
 		}
 		return done.Results[0].Err
 	}
-	lab.Eventually(b, patience, "the registry takes writes", func() error {
+	lab.Eventually(b, waitTimeout, "the registry takes writes", func() error {
 		return create(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceDefault}})
 	})
-	before, from := used(b), time.Now()
+	before, from := ownCPU(b), time.Now()
 	perSecond = rate(b, func(caller, n int) error {
 		return create(&corev1.ConfigMap{
 			ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceDefault, Name: fmt.Sprintf("c%d-%d", caller, n)},
@@ -179,18 +178,17 @@ func registryRate(b *bench, remembered bool) (perSecond float64, cpu time.Durati
 		})
 	})
 	written := perSecond * time.Since(from).Seconds()
-	return perSecond, time.Duration(float64(used(b)-before) / written).Round(100 * time.Nanosecond), handled(tree) / written
+	return perSecond, time.Duration(float64(ownCPU(b)-before) / written).Round(100 * time.Nanosecond), handled(tree) / written
 }
 
-// used is the CPU time that this process has taken.
-func used(b *bench) time.Duration {
+// ownCPU returns the CPU time of this process.
+func ownCPU(b *bench) time.Duration {
 	var u unix.Rusage
 	b.must(unix.Getrusage(unix.RUSAGE_SELF, &u))
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// clientRates asks an agent with Kubernetes' own client: as root, who may do everything,
-// and as a user whose rights are looked up.
+// clientRates measures writes through client-go: as root, and as a user who is authorized by RBAC.
 func clientRates(b *bench) (root, user []float64) {
 	h := lab.Start(b, lab.Options{Containerd: lab.StartContainerd(b)})
 	h.Troupe("create", "rolebinding", "bench", "--clusterrole=edit", "--user=bench")

@@ -15,10 +15,10 @@ func startCluster(t lab.TB, o options) *lab.Cluster {
 		cluster.Net.EnableIPv6()
 	}
 	if o.flannel {
-		cluster.StartWithCNI(o.servers, o.others)
+		cluster.StartWithCNI(o.servers, o.workers)
 		lab.InstallFlannel(t, cluster.Hosts)
 	} else {
-		cluster.Start(o.servers, o.others)
+		cluster.Start(o.servers, o.workers)
 	}
 	if o.wireGuard {
 		cluster.Hosts[0].Troupe("wireguard", "on")

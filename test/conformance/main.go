@@ -19,22 +19,22 @@ import (
 
 // options are the flags.
 type options struct {
-	servers, others int
-	labels          string
-	focus, skip     string
-	procs           int
-	time            time.Duration
-	page, head      string
-	keep            string
-	wireGuard       bool
-	flannel         bool
-	dualStack       bool
+	servers, workers int
+	labels           string
+	focus, skip      string
+	procs            int
+	time             time.Duration
+	page, head       string
+	reportDir        string
+	wireGuard        bool
+	flannel          bool
+	dualStack        bool
 }
 
 func main() {
 	o := options{head: conformanceHead}
 	flag.IntVar(&o.servers, "servers", 1, "number of server nodes")
-	flag.IntVar(&o.others, "others", 0, "number of worker nodes")
+	flag.IntVar(&o.workers, "others", 0, "number of worker nodes")
 	flag.StringVar(&o.labels, "labels", "Conformance", "Ginkgo label filter")
 	flag.StringVar(&o.focus, "focus", "", "run only tests whose names match this pattern")
 	flag.BoolFunc("quick", "run a selection of short tests from every area", func(string) error {
@@ -43,15 +43,15 @@ func main() {
 	})
 	flag.StringVar(&o.skip, "skip", "", "skip tests whose names match this pattern")
 	flag.BoolFunc("more", "run the tests beyond conformance, on three nodes", func(string) error {
-		o.labels, o.skip, o.head, o.others = moreLabels, moreSkip, moreHead, 2
+		o.labels, o.skip, o.head, o.workers = moreLabels, moreSkip, moreHead, 2
 		return nil
 	})
 	flag.BoolFunc("storage", "run the storage tests, with the CSI hostpath driver", func(string) error {
-		o.labels, o.focus, o.skip, o.head, o.others = storageLabels, storageFocus, storageSkip, storageHead, 1
+		o.labels, o.focus, o.skip, o.head, o.workers = storageLabels, storageFocus, storageSkip, storageHead, 1
 		return nil
 	})
 	flag.BoolFunc("dual-stack", "run the dual-stack tests, on two nodes with IPv6", func(string) error {
-		o.labels, o.head, o.others, o.dualStack = dualStackLabels, dualStackHead, 1, true
+		o.labels, o.head, o.workers, o.dualStack = dualStackLabels, dualStackHead, 1, true
 		return nil
 	})
 	flag.BoolVar(&o.flannel, "flannel", false, "use Flannel as the pod network")
@@ -59,9 +59,9 @@ func main() {
 	flag.IntVar(&o.procs, "procs", 6, "number of tests to run in parallel")
 	flag.DurationVar(&o.time, "time", 90*time.Minute, "timeout for the whole run")
 	flag.StringVar(&o.page, "page", "", "Markdown file to update; the rows of tests that did not run are kept")
-	flag.StringVar(&o.keep, "reports", "", "directory for Ginkgo's report and log, and the agents' logs")
+	flag.StringVar(&o.reportDir, "reports", "", "directory for Ginkgo's report and log, and the agents' logs")
 	flag.Parse()
-	// Who interrupts it gets what ran so far, and the machines go.
+	// On an interrupt, report the results so far and remove the nodes.
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer cancel()
 	if !lab.Outside(os.Stderr, func(t lab.TB) { run(ctx, t, o) }) {
@@ -74,12 +74,12 @@ func run(ctx context.Context, t lab.TB, o options) {
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
-	if o.keep == "" {
-		if o.keep, err = os.MkdirTemp("", "conformance"); err != nil {
+	if o.reportDir == "" {
+		if o.reportDir, err = os.MkdirTemp("", "conformance"); err != nil {
 			t.Fatalf("%v", err)
 		}
-		t.Cleanup(func() { _ = os.RemoveAll(o.keep) })
-	} else if err := os.MkdirAll(o.keep, 0o755); err != nil {
+		t.Cleanup(func() { _ = os.RemoveAll(o.reportDir) })
+	} else if err := os.MkdirAll(o.reportDir, 0o755); err != nil {
 		t.Fatalf("%v", err)
 	}
 	bin := filepath.Join(root, "bin", "conformance")
@@ -93,10 +93,10 @@ func run(ctx context.Context, t lab.TB, o options) {
 			"e2e-nonewprivs", "e2e-pause", "e2e-sample-apiserver", "e2e-etcd")
 	}
 	host := cluster.Hosts[0]
-	for _, h := range cluster.Hosts { // some specs want zones
+	for _, h := range cluster.Hosts { // some specs need zones
 		host.Troupe("label", "node", h.Name, "topology.kubernetes.io/zone="+h.Name)
 	}
-	host.TroupeIn(forgetfulClass, "replace", "--force", "-f", "-")
+	host.TroupeIn(noRetentionClass, "replace", "--force", "-f", "-")
 	if o.head == storageHead {
 		prepareStorage(t, cluster)
 	}
@@ -109,10 +109,10 @@ func run(ctx context.Context, t lab.TB, o options) {
 		t.Fatalf("%v", err)
 	}
 
-	// Serial specs have the cluster for themselves: ginkgo runs them last.
+	// Ginkgo runs serial specs last, one at a time.
 	args := []string{
 		"--procs=" + strconv.Itoa(o.procs), "--timeout=" + o.time.String(), "--keep-going", "--silence-skips", "--no-color",
-		"--json-report=report.json", "--output-dir=" + o.keep, "--label-filter=" + o.labels,
+		"--json-report=report.json", "--output-dir=" + o.reportDir, "--label-filter=" + o.labels,
 	}
 	for flag, value := range map[string]string{"focus": o.focus, "skip": o.skip} {
 		if value != "" {
@@ -122,7 +122,7 @@ func run(ctx context.Context, t lab.TB, o options) {
 	args = append(args, filepath.Join(bin, "e2e.test"), "--", "--kubeconfig="+credential, "--kubectl-path="+kubectl,
 		"--provider=skeleton", "--allowed-not-ready-nodes=-1", "--num-nodes="+strconv.Itoa(len(cluster.Hosts)),
 		"--kubelet-root-dir="+cluster.Hosts[len(cluster.Hosts)-1].KubeletDir(), "--disable-log-dump", "--dump-logs-on-failure=false")
-	log, err := os.Create(filepath.Join(o.keep, "log"))
+	log, err := os.Create(filepath.Join(o.reportDir, "log"))
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
@@ -130,16 +130,16 @@ func run(ctx context.Context, t lab.TB, o options) {
 	ctx, cancel := context.WithTimeout(ctx, o.time+5*time.Minute)
 	defer cancel()
 	c := host.Command(ctx, filepath.Join(bin, "ginkgo"), args...)
-	c.Cancel, c.WaitDelay = func() error { return c.Process.Signal(os.Interrupt) }, time.Minute // it ends its specs
+	c.Cancel, c.WaitDelay = func() error { return c.Process.Signal(os.Interrupt) }, time.Minute // lets Ginkgo stop its specs
 	c.Stdout, c.Stderr = log, log
 	c.Env = append(c.Environ(), "TMPDIR="+host.Dir) // specs leave temporary files behind
 	ended := c.Run()                                // specs that failed are in the report
-	results, all, err := read(filepath.Join(o.keep, "report.json"))
+	results, all, err := read(filepath.Join(o.reportDir, "report.json"))
 	if err != nil || len(results) == 0 {
 		text, _ := os.ReadFile(log.Name())
 		t.Fatalf("no specs ran (%v, %v):\n%s", ended, err, text[max(0, len(text)-4000):])
 	}
-	reportAgentErrors(t, cluster.Hosts, o.keep)
+	reportAgentErrors(t, cluster.Hosts, o.reportDir)
 	fmt.Print(summary(results))
 	if o.page != "" {
 		if err := write(filepath.Join(root, o.page), o.head, results); err != nil {

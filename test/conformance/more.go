@@ -1,6 +1,6 @@
 package main
 
-// The specs beyond conformance, as moreHead tells of them.
+// The tests beyond conformance, which moreHead describes.
 const (
 	moreLabels = "!Conformance && !Slow && !Disruptive && !Flaky && Feature: isSubsetOf NetworkPolicy"
 	moreSkip   = `In-tree|CSI|PersistentVolumes|PVC? Protection|Dynamic Provisioning|Flexvolumes|\[sig-storage\].*\[Serial\]|when PVC has|` +

@@ -2,7 +2,7 @@ package main
 
 import "strings"
 
-// quick are specs from every part that take seconds; "make conformance-quick" runs them.
+// quick matches short conformance tests from every area, for "make conformance-quick".
 var quick = strings.Join([]string{
 	`AdmissionWebhook .*should (mutate|deny|honor)`,
 	`ConfigMap should be consumable from pods in volume`,
@@ -27,7 +27,7 @@ var quick = strings.Join([]string{
 	`works for CRD`,
 }, "|")
 
-// quickMore are such ones beyond conformance.
+// quickMore matches short tests beyond conformance.
 var quickMore = strings.Join([]string{
 	`Delete Grace Period`,
 	`Netpol .*allow ingress access on one named port`,

@@ -13,13 +13,13 @@ import (
 	"strings"
 )
 
-// result is what became of one spec.
+// result is the outcome of one spec.
 type result struct {
 	name    string
 	passed  bool
-	skipped bool   // by itself
+	skipped bool   // the spec skipped itself
 	message string // why it failed
-	why     string // as the page says it
+	why     string // the reason shown on the results page
 }
 
 // read parses Ginkgo's report. It returns the results of the tests that were selected, and the
@@ -62,7 +62,7 @@ func read(file string) (results []result, all []string, err error) {
 
 var sig = regexp.MustCompile(`^\[sig-([a-z-]+)\] `)
 
-// areaOf is the group of people who look after that part of Kubernetes.
+// areaOf returns the SIG in a test's name, or "other".
 func areaOf(name string) string {
 	if m := sig.FindStringSubmatch(name); m != nil {
 		return m[1]
@@ -114,13 +114,13 @@ The four tests of dynamic resource allocation cover only its API. Troupe stores 
 	failedMark = "fails"
 )
 
-// line finds a spec in the page's table: its name, mark and reason.
+// line matches a row of the results table: name, result and reason.
 var line = regexp.MustCompile("(?m)^\\| `(.*)` \\| (" + passedMark + "|" + failedMark + ") \\| (.*) \\|$")
 
-// cell is a text that can stand in a table.
+// cell makes text safe for a Markdown table cell.
 var cell = strings.NewReplacer("`", "'", "|", "/", "\n", " ").Replace
 
-// write brings the page up to date with results.
+// write merges results into the page, and keeps the rows of tests that did not run.
 func write(page, head string, results []result) error {
 	all := map[string]result{}
 	old, err := os.ReadFile(page)

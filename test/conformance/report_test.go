@@ -13,7 +13,7 @@ const report = `[{"SpecReports": [
  {"LeafNodeType": "It", "State": "passed", "ContainerHierarchyTexts": ["[sig-node] Pods"], "LeafNodeText": "should start"},
  {"LeafNodeType": "It", "State": "failed", "ContainerHierarchyTexts": ["[sig-apps] Job"], "LeafNodeText": "should end", "Failure": {"Message": "it ran on"}}]}]`
 
-func TestThePageKeepsWhatDidNotRunAgain(t *testing.T) {
+func TestPartialRunKeepsOtherResults(t *testing.T) {
 	file, page := filepath.Join(t.TempDir(), "report.json"), filepath.Join(t.TempDir(), "page.md")
 	results := func(text string) []result {
 		t.Helper()

@@ -9,7 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// The specs of storage, as storageHead tells of them.
+// The storage tests, which storageHead describes.
 const (
 	storageLabels = "!Conformance && !Slow && !Serial && !Disruptive && !Flaky && Feature: isSubsetOf {VolumeSnapshotDataSource, VolumeAttributesClass}"
 	storageFocus  = `Driver: csi-hostpath|CSI Mock|PVC? Protection`
@@ -28,13 +28,13 @@ omits tests that need SELinux, kubelet metrics or a shell on the node. A test th
 `
 )
 
-// driverImages are named as the programs that CSI's folder has.
+// driverImages have the same names as the programs in the directory of "make storage CSI=DIRECTORY".
 var driverImages = []string{
 	"hostpathplugin", "csi-attacher", "csi-node-driver-registrar", "csi-provisioner", "csi-resizer", "csi-snapshotter", "livenessprobe", "snapshot-controller",
 }
 
-// Specs wait for a volume to go with its claim.
-const forgetfulClass = `apiVersion: storage.k8s.io/v1
+// noRetentionClass deletes a volume together with its PVC, as the specs expect.
+const noRetentionClass = `apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata: {name: local, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}
 provisioner: troupe.sh/local
@@ -46,8 +46,8 @@ parameters: {keepDeleted: "0", thin: "true"}
 // driverData is where the driver's manifest keeps its volumes.
 const driverData = "/var/lib/csi-hostpath-data"
 
-// prepareStorage has all pods run on the second machine: the specs know one kubelet
-// directory, and the lab's machines share their files.
+// prepareStorage makes all pods run on the second node, because the specs support only one kubelet directory and
+// the lab's nodes share a file system.
 func prepareStorage(t lab.TB, c *lab.Cluster) {
 	if _, err := os.Stat(driverData); os.IsNotExist(err) {
 		t.Cleanup(func() { _ = os.RemoveAll(driverData) })

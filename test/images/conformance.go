@@ -27,7 +27,7 @@ func conformance(dir string) []image {
 			name: "e2e-" + name, tags: []string{registry + name + ":1.8"}, base: "e2e-agnhost",
 			files: map[string]string{
 				"data.json": `{"image": "` + name + `.jpg"}`, name + ".jpg": name,
-				"etc/os-release": "NAME=\"Alpine Linux\"\n", // a file deep in it, which a test of image volumes reads
+				"etc/os-release": "NAME=\"Alpine Linux\"\n", // a test of image volumes reads this file
 			},
 			config: v1.Config{Env: []string{searchPath}, Entrypoint: []string{"/agnhost"}, Cmd: []string{"test-webserver"}},
 		}
@@ -53,7 +53,7 @@ func conformance(dir string) []image {
 		},
 		{
 			name: "e2e-agnhost", tags: []string{registry + "agnhost:2.63.0", registry + "agnhost:2.55"}, base: "e2e-tools",
-			// The certificate is for its ports with TLS; probes ask for the file, too.
+			// agnhost serves TLS with the certificate, and some probes request the file.
 			built: map[string]string{"agnhost": program("agnhost"), "localhost.crt": program("localhost.crt"), "localhost.key": program("localhost.key")},
 			links: map[string]string{"agnhost-2": "agnhost"}, dirs: []string{"uploads"},
 			config: v1.Config{Env: []string{searchPath}, Entrypoint: []string{"/agnhost"}, Cmd: []string{"pause"}},

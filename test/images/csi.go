@@ -6,8 +6,8 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// hostpathDriver is the CSI hostpath driver with its sidecars, of their programs in a
-// folder, under the names that Kubernetes' tests ask for.
+// hostpathDriver returns the images of the CSI hostpath driver and its sidecars, with the programs in dir and the
+// tags that Kubernetes' tests use.
 func hostpathDriver(dir string) []image {
 	of := func(program, version string) image {
 		return image{

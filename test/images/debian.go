@@ -18,15 +18,14 @@ import (
 	"sync"
 )
 
-// left out of the images: what no program reads.
-var left = []string{"usr/share/doc/", "usr/share/man/", "usr/share/locale/", "usr/share/lintian/", "usr/share/info/", "usr/share/bash-completion/", "usr/share/bug/", "usr/lib/systemd/", "usr/share/menu/", "usr/share/common-licenses/", "etc/init.d/", "etc/default/", "etc/logrotate.d/"}
+// excludedPaths are omitted from the images, because no program reads them.
+var excludedPaths = []string{"usr/share/doc/", "usr/share/man/", "usr/share/locale/", "usr/share/lintian/", "usr/share/info/", "usr/share/bash-completion/", "usr/share/bug/", "usr/lib/systemd/", "usr/share/menu/", "usr/share/common-licenses/", "etc/init.d/", "etc/default/", "etc/logrotate.d/"}
 
 // optionalPlugins are left out too. They are unused, and load libraries that are very large
 // or that their packages only recommend.
 var optionalPlugins = []string{"q_atm.so", "llvmjit.so"}
 
-// debian returns the files of the packages with the libraries that their
-// programs need and that are not in below.
+// debian returns the packages' files, plus the libraries that they need and that the lower layers in below lack.
 func debian(cache string, packages []string, below tree) (tree, error) {
 	debs, err := fetch(cache, packages)
 	if err != nil {
@@ -36,7 +35,7 @@ func debian(cache string, packages []string, below tree) (tree, error) {
 	for _, deb := range debs {
 		name, _, _ := strings.Cut(filepath.Base(deb), "_")
 		into := pool
-		if among(packages, name) {
+		if matchesAny(packages, name) {
 			into = out
 		}
 		if err := unpack(deb, into); err != nil {
@@ -46,12 +45,12 @@ func debian(cache string, packages []string, below tree) (tree, error) {
 	return out, addLibraries(out, below, pool)
 }
 
-// isPattern is about a package whose name has its version in it, like perl-modules-*:
-// it is one that the others depend on.
+// isPattern reports whether name is a glob. A glob such as perl-modules-* selects a dependency of the other
+// packages whose name contains a version.
 func isPattern(name string) bool { return strings.Contains(name, "*") }
 
-// among tells whether the packages name that one.
-func among(packages []string, name string) bool {
+// matchesAny reports whether name matches one of the package names or patterns.
+func matchesAny(packages []string, name string) bool {
 	return slices.ContainsFunc(packages, func(p string) bool {
 		is, _ := path.Match(p, name)
 		return is
@@ -74,7 +73,7 @@ func fetch(cache string, packages []string) ([]string, error) {
 		_, updateErr := exec.Command("apt-get", "-qq", "update").Output()
 		if err := download(dir, packages); err != nil {
 			if updateErr != nil {
-				err = errors.Join(err, command(updateErr, "apt-get", []string{"update"}))
+				err = errors.Join(err, commandError(updateErr, "apt-get", []string{"update"}))
 			}
 			return nil, err
 		}
@@ -91,11 +90,11 @@ func download(dir string, packages []string) error {
 	}, slices.DeleteFunc(slices.Clone(packages), isPattern)...)
 	all, err := exec.Command("apt-cache", args...).Output()
 	if err != nil {
-		return command(err, "apt-cache", args)
+		return commandError(err, "apt-cache", args)
 	}
 	wanted := slices.DeleteFunc(slices.Clone(packages), isPattern)
 	for s := bufio.NewScanner(bytes.NewReader(all)); s.Scan(); {
-		if n := s.Text(); (strings.HasPrefix(n, "lib") || strings.HasPrefix(n, "zlib") || among(packages, n)) && !slices.Contains(wanted, n) {
+		if n := s.Text(); (strings.HasPrefix(n, "lib") || strings.HasPrefix(n, "zlib") || matchesAny(packages, n)) && !slices.Contains(wanted, n) {
 			wanted = append(wanted, n)
 		}
 	}
@@ -109,10 +108,10 @@ func download(dir string, packages []string) error {
 	defer os.RemoveAll(part)
 	get := exec.Command("apt-get", append([]string{"-qq", "-o", "APT::Sandbox::User=root", "download"}, wanted...)...)
 	get.Dir = part
-	var said bytes.Buffer
-	get.Stderr = &said
+	var stderr bytes.Buffer
+	get.Stderr = &stderr
 	if err := get.Run(); err != nil {
-		return fmt.Errorf("apt-get download %s: %w: %scheck apt's sources and the network", strings.Join(packages, " "), err, said.String())
+		return fmt.Errorf("apt-get download %s: %w: %scheck apt's sources and the network", strings.Join(packages, " "), err, stderr.String())
 	}
 	if err := os.Rename(part, dir); err != nil && !errors.Is(err, os.ErrExist) { // another checkout was faster
 		return err
@@ -120,7 +119,7 @@ func download(dir string, packages []string) error {
 	return nil
 }
 
-func command(err error, name string, args []string) error {
+func commandError(err error, name string, args []string) error {
 	var exit *exec.ExitError
 	if errors.As(err, &exit) {
 		err = fmt.Errorf("%w: %s", err, bytes.TrimSpace(exit.Stderr))
@@ -128,12 +127,11 @@ func command(err error, name string, args []string) error {
 	return fmt.Errorf("%s %s: %w", name, strings.Join(args, " "), err)
 }
 
-// unpack adds a package's files to t, where Debian's images have them: /bin
-// and its like are links into /usr.
+// unpack adds a package's files to t in Debian's merged-/usr layout, where /bin, /sbin and /lib are symlinks.
 func unpack(deb string, t tree) error {
 	b, err := exec.Command("dpkg-deb", "--fsys-tarfile", deb).Output()
 	if err != nil {
-		return command(err, "dpkg-deb", []string{deb})
+		return commandError(err, "dpkg-deb", []string{deb})
 	}
 	r := tar.NewReader(bytes.NewReader(b))
 	for {
@@ -145,7 +143,7 @@ func unpack(deb string, t tree) error {
 			return err
 		}
 		name := inUsr(h.Name)
-		if name == "" || slices.Contains(optionalPlugins, path.Base(name)) || slices.ContainsFunc(left, func(l string) bool { return strings.HasPrefix(name+"/", l) }) {
+		if name == "" || slices.Contains(optionalPlugins, path.Base(name)) || slices.ContainsFunc(excludedPaths, func(l string) bool { return strings.HasPrefix(name+"/", l) }) {
 			continue
 		}
 		e := entry{mode: h.Mode & 0o7777}
@@ -167,20 +165,20 @@ func unpack(deb string, t tree) error {
 	}
 }
 
-// inUsr is a path without its leading slash, in the merged layout.
+// inUsr returns a path in the merged-/usr layout, without its leading slash.
 func inUsr(name string) string {
 	name = strings.TrimPrefix(path.Clean("/"+name), "/")
 	first, _, _ := strings.Cut(name, "/")
 	if slices.Contains([]string{"bin", "sbin", "lib", "lib64"}, first) {
 		if first == name {
-			return "" // itself is a link
+			return "" // the directory itself is a symlink
 		}
 		return "usr/" + name
 	}
 	return name
 }
 
-// addLibraries adds to t from pool what the programs in t load.
+// addLibraries copies the shared libraries that t's programs need from pool to t, unless below has them.
 func addLibraries(t, below, pool tree) error {
 	var todo []string
 	for name, e := range t {
@@ -194,7 +192,7 @@ func addLibraries(t, below, pool tree) error {
 		todo = todo[1:]
 		f, err := elf.NewFile(bytes.NewReader(t[name].body))
 		if err != nil {
-			continue // no program
+			continue // not an ELF file
 		}
 		needs, err := f.ImportedLibraries()
 		if err != nil {
@@ -217,7 +215,7 @@ func addLibraries(t, below, pool tree) error {
 			if lib == "" {
 				return fmt.Errorf("%s needs %s, which no package that it depends on has", name, need)
 			}
-			for { // a link, its target, …
+			for { // follow the chain of symlinks
 				e := pool[lib]
 				t[lib] = e
 				if e.link == "" {

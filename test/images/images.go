@@ -8,17 +8,17 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// image is one archive that is built. Its layers are those of base, then its own.
+// image is the recipe for one archive: the layers of base, plus one of its own.
 type image struct {
 	name     string            // of the archive
-	tags     []string          // what manifests call it
+	tags     []string          // the names that manifests use
 	base     string            // another image
-	packages []string          // of Debian, or patterns of such: their files, and the libraries that their programs load
+	packages []string          // Debian packages or patterns; required libraries are added
 	busybox  bool              // Debian's busybox-static with a link for each applet
 	programs map[string]string // path → Go package of this module
 	built    map[string]string // path → program or file in the folder that -conformance or -programs names
-	setuid   bool              // those programs run as their owner, root
-	dirs     []string          // empty directories; those named tmp for everybody
+	setuid   bool              // the files in built are setuid root
+	dirs     []string          // empty directories; those named tmp are world-writable
 	files    map[string]string // path → text; executable if it starts with #!
 	links    map[string]string // path → target, or an absolute pattern that matches one of the image's own paths
 	config   v1.Config
@@ -26,7 +26,7 @@ type image struct {
 
 const searchPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// images are all that tests, examples and manifests use, each after its base.
+// images lists the images for tests, examples and manifests, each after its base.
 var images = withExamples(testImages, "nginx:stable", "redis:7", "postgres:15", "guestbook:1")
 
 // withExamples adds the archive example-NAME with the image troupe.example/NAME:TAG for each
@@ -136,7 +136,7 @@ var testImages = []image{
 		name: "dnsutils",
 		tags: []string{"dnsutils:latest", "dnsutils:1"},
 		base: "debian",
-		// getent asks with glibc's resolver, dig and nslookup with their own.
+		// getent uses glibc's resolver; dig and nslookup use their own.
 		packages: []string{"bind9-dnsutils", "bind9-libs", "libc-bin"},
 		config:   v1.Config{Env: []string{searchPath}, Cmd: []string{"bash"}},
 	},
@@ -197,7 +197,7 @@ var testImages = []image{
 	},
 }
 
-// standIn is troupe-test under another name: a server on a port, or vish/stress.
+// standIn returns troupe-test under other tags: an HTTP server or, if port is 0, a substitute for vish/stress.
 func standIn(name string, port int, text string, tags ...string) image {
 	i := image{name: name, tags: tags, base: "troupe-test", config: v1.Config{Env: []string{searchPath}}}
 	if port == 0 {
@@ -210,8 +210,7 @@ func standIn(name string, port int, text string, tags ...string) image {
 	return i
 }
 
-// redisFollower is redis that follows the one of a service, for published
-// guestbooks, whose images know it by name.
+// redisFollower returns a Redis replica of the Service leader. The published guestbook images hard-code that name.
 func redisFollower(name, leader, tag string) image {
 	env := strings.ToUpper(strings.ReplaceAll(leader, "-", "_")) + "_SERVICE_HOST"
 	return image{
@@ -224,8 +223,8 @@ func redisFollower(name, leader, tag string) image {
 	}
 }
 
-// guestbook is our guestbook's web server for published ones, whose images know
-// the services of redis by name.
+// guestbook returns our frontend as a substitute for a published one, which hard-codes the names of the Redis
+// Services.
 func guestbook(name, leader, followers string, tags ...string) image {
 	return image{
 		name: name, tags: tags, base: "guestbook",
@@ -270,7 +269,7 @@ fi
 run "$@" -h '*' -k /tmp
 `
 
-// printenv is left out of Debian's busybox.
+// printenv replaces the applet that Debian's BusyBox lacks.
 const printenv = `#!/bin/sh
 [ $# -gt 0 ] || exec env
 code=0
@@ -281,7 +280,7 @@ done
 exit $code
 `
 
-// with is a copy of files with one more.
+// with returns a copy of files with one more entry.
 func with(files map[string]string, path, text string) map[string]string {
 	files = maps.Clone(files)
 	files[path] = text

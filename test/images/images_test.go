@@ -12,11 +12,11 @@ import (
 	"github.com/google/go-containerregistry/pkg/name"
 )
 
-func TestTheTableIsSound(t *testing.T) {
+func TestRecipesAreOrderedAndTagsAreUnique(t *testing.T) {
 	var built, tags []string
 	for _, i := range images {
 		if i.base != "" && !slices.Contains(built, i.base) {
-			t.Errorf("%s stands before its base %s", i.name, i.base)
+			t.Errorf("%s is listed before its base %s", i.name, i.base)
 		}
 		built = append(built, i.name)
 		for _, tag := range i.tags {
@@ -96,7 +96,7 @@ func TestExamplesUseImagesWithNamesOfTheirOwn(t *testing.T) {
 	}
 }
 
-func TestTheSameTreeIsTheSameLayer(t *testing.T) {
+func TestLayersAreReproducible(t *testing.T) {
 	tr := tree{
 		"b/c":    {mode: 0o644, body: []byte("text")},
 		"a":      {mode: 0o777, link: "b/c"},

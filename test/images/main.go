@@ -166,7 +166,7 @@ func compile(source string) ([]byte, error) {
 	}
 	defer os.RemoveAll(dir)
 	bin := filepath.Join(dir, "program")
-	if host, _, _ := strings.Cut(source, "/"); !strings.Contains(host, ".") { // a folder of ours
+	if host, _, _ := strings.Cut(source, "/"); !strings.Contains(host, ".") { // a directory of this module
 		source = "github.com/troupe-sh/troupe/" + source
 	}
 	c := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w -buildid=", "-o", bin, source)
@@ -247,8 +247,8 @@ func (b *builder) build(i image, file string) error {
 	return os.Rename(partial, file)
 }
 
-// save writes what docker save would. (The library's own writer puts the tags
-// in an order of chance.)
+// save writes img in the format of "docker save". The library's writer is not reproducible, because it orders the
+// tags randomly.
 func save(file string, img v1.Image, tags []string) error {
 	config, err := img.RawConfigFile()
 	if err != nil {
@@ -393,7 +393,7 @@ func (b *builder) busybox(t tree) error {
 	}
 	applets, err := exec.Command(bin, "--list").Output()
 	if err != nil {
-		return command(err, bin, []string{"--list"})
+		return commandError(err, bin, []string{"--list"})
 	}
 	for _, a := range strings.Fields(string(applets)) {
 		if a != "busybox" {
@@ -403,7 +403,7 @@ func (b *builder) busybox(t tree) error {
 	return nil
 }
 
-// tree is a layer: path without leading slash → what stands there.
+// tree is the content of a layer, by path without the leading slash.
 type tree map[string]entry
 
 // entry is a directory, a link or a file.
@@ -431,7 +431,7 @@ func (t tree) resolve(target string) (string, error) {
 	return matches[0], nil
 }
 
-// tar is the layer as an archive that is the same for the same tree.
+// tar returns the layer as a reproducible archive.
 func (t tree) tar() ([]byte, error) {
 	full := tree{}
 	for p, e := range t {

@@ -6,8 +6,8 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// wellKnown are the images of test/programs, of the programs in a folder. Each has the
-// name that its manifest asks for, and its program where its Dockerfile puts it.
+// wellKnown returns the images for test/programs, with the programs in dir. Each has the tag from its upstream
+// manifest and the program path from its upstream Dockerfile.
 func wellKnown(dir string) []image {
 	of := func(name, program, path, user, tag string) image {
 		return image{

@@ -12,7 +12,7 @@ import (
 // Variable is the environment variable that names the directory of published examples.
 const Variable = "PUBLISHED_MANIFESTS"
 
-// Published is that folder. A test that needs it is skipped where there is none.
+// Published returns the directory that [Variable] names. It skips the test if there are no manifests.
 func Published(t testing.TB) string {
 	t.Helper()
 	dir := os.Getenv(Variable)
@@ -25,7 +25,7 @@ func Published(t testing.TB) string {
 	return dir
 }
 
-// In lists the manifests of a folder.
+// In lists the manifests in dir.
 func In(t testing.TB, dir string) []string {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, "*.[yj]*"))

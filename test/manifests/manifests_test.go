@@ -14,9 +14,9 @@ import (
 	"github.com/troupe-sh/troupe/test/manifests"
 )
 
-// What people use is in manifests of our own too: every field of the published
-// ones, and every value of those fields that offer a choice.
-func TestEveryFieldThatIsPublishedIsShown(t *testing.T) {
+// Our manifests must cover every field that the published examples use, and every value that they use in
+// enumFields.
+func TestEveryPublishedFieldIsCovered(t *testing.T) {
 	published, ours := fields(t, manifests.Published(t)), fields(t, ".")
 	for field, file := range published {
 		if ours[field] == "" {
@@ -25,7 +25,7 @@ func TestEveryFieldThatIsPublishedIsShown(t *testing.T) {
 	}
 }
 
-// An editor that mends the file would leave nothing to try.
+// Guards against an editor removing the byte order mark or the CRLF line endings.
 func TestOneManifestIsFromWindows(t *testing.T) {
 	data, err := os.ReadFile("form-windows.yaml")
 	if err != nil {
@@ -37,14 +37,14 @@ func TestOneManifestIsFromWindows(t *testing.T) {
 }
 
 var (
-	// choices are fields whose value says what they do.
-	choices = []string{"type", "operator", "effect", "protocol", "restartPolicy", "imagePullPolicy", "dnsPolicy", "sessionAffinity", "fieldPath", "apiVersion"}
-	// free are maps whose keys are anybody's.
-	free = []string{"labels", "annotations", "matchLabels", "nodeSelector", "data", "hard"}
+	// enumFields are the fields whose value selects a behaviour.
+	enumFields = []string{"type", "operator", "effect", "protocol", "restartPolicy", "imagePullPolicy", "dnsPolicy", "sessionAffinity", "fieldPath", "apiVersion"}
+	// freeFormMaps are the maps with user-defined keys.
+	freeFormMaps = []string{"labels", "annotations", "matchLabels", "nodeSelector", "data", "hard"}
 )
 
-// fields are the paths of all fields in the manifests of a folder, each with a
-// file that has it. Below a template they are those of a Pod.
+// fields maps the path of each field in dir's manifests to a file that uses it. Fields of a template count as
+// fields of a Pod.
 func fields(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	found := map[string]string{}
@@ -66,12 +66,12 @@ func fields(t *testing.T, dir string) map[string]string {
 	return found
 }
 
-// walk tells every path that ends in v, the value of the field name at path.
+// walk calls found with the path of every leaf in v, which is the value of the field name at path.
 func walk(path, name string, v any, found func(path string)) {
 	switch v := v.(type) {
 	case map[string]any:
 		_, byLabels := v["matchLabels"]
-		if len(v) == 0 || slices.Contains(free, name) || name == "selector" && !byLabels {
+		if len(v) == 0 || slices.Contains(freeFormMaps, name) || name == "selector" && !byLabels {
 			found(path)
 			return
 		}
@@ -87,7 +87,7 @@ func walk(path, name string, v any, found func(path string)) {
 			walk(path+"[]", name, value, found)
 		}
 	default:
-		if slices.Contains(choices, name) {
+		if slices.Contains(enumFields, name) {
 			path += fmt.Sprintf(" = %v", v)
 		}
 		found(path)

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// autoscaler scales the deployment of its name by a metric, down as soon as up.
+// autoscaler is a HorizontalPodAutoscaler for the Deployment of the same name, without a scale-down delay.
 const autoscaler = `
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
@@ -23,12 +23,12 @@ spec:
 const (
 	customMetric = `{type: Object, object: {metric: {name: orders}, describedObject: {apiVersion: v1, kind: Service, name: custom},
     target: {type: AverageValue, averageValue: 10}}}`
-	// The adapter always says 42 for this one, which makes three pods.
+	// The adapter always reports 42 for this metric, which results in three replicas.
 	externalMetric = `{type: External, external: {metric: {name: my-external-metric, selector: {matchLabels: {foo: bar}}},
     target: {type: AverageValue, averageValue: 14}}}`
 )
 
-// adapter sees the sample adapter of custom-metrics-apiserver drive autoscalers, through
+// adapter checks that the sample adapter of custom-metrics-apiserver drives autoscalers through
 // custom.metrics.k8s.io and external.metrics.k8s.io.
 func adapter(s site) {
 	manifest, err := os.ReadFile(s.module("current", "sigs.k8s.io/custom-metrics-apiserver").file("test-adapter-deploy/testing-adapter.yaml"))
@@ -47,7 +47,7 @@ func adapter(s site) {
 	for _, replicas := range []int{4, 2} {
 		s.eventually("the adapter takes a value", func() error {
 			return client.Post().RequestURI(orders).SetHeader("Content-Type", "application/json").
-				Body([]byte(strconv.Itoa(10 * replicas))).Timeout(patience).Do(context.Background()).Error()
+				Body([]byte(strconv.Itoa(10 * replicas))).Timeout(waitTimeout).Do(context.Background()).Error()
 		})
 		s.await("deployment/custom", "{.status.readyReplicas}", strconv.Itoa(replicas))
 	}

@@ -105,6 +105,6 @@ func argoCD(s site) {
 	s.Troupe("scale", "deployment/from-git", "--replicas=0", "-n", "shop")
 	expect("the manual change is reverted", "{.spec.replicas}", "2", "deployment/from-git", "-n", "shop")
 
-	s.Troupe("delete", "application/shop", "-n", "argocd", "--timeout", patience.String())
+	s.Troupe("delete", "application/shop", "-n", "argocd", "--timeout", waitTimeout.String())
 	expect("the Deployment is deleted", "{.metadata.name}", "", "deployment/from-git", "-n", "shop")
 }

@@ -12,7 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// certificates are a CA that signs itself and a certificate that it signs.
+// certificates declares a self-signed CA and a certificate that it issues.
 const certificates = `
 apiVersion: cert-manager.io/v1
 kind: ClusterIssuer
@@ -35,38 +35,38 @@ metadata: {name: shop}
 spec: {dnsNames: [shop.test], secretName: shop, issuerRef: {name: ca}}
 `
 
-// forNobody passes the schema; only the webhook knows that it needs a name.
-const forNobody = `
+// certificateWithoutSubject passes schema validation, so only the webhook can reject it.
+const certificateWithoutSubject = `
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata: {name: nobody}
 spec: {secretName: nobody, issuerRef: {name: ca}}
 `
 
-// certManager sees cert-manager issue a certificate, and again when it is lost.
+// certManager checks that cert-manager issues a certificate, and reissues it after its Secret is deleted.
 func certManager(s site) {
-	// The chart's job that waits for the webhook is a further program; the same is done here.
+	// The chart's Job that waits for the webhook would need another image, so wait here instead.
 	s.install("cert-manager", certManagerChart(s), "startupapicheck.enabled=false")
 	s.eventually("the webhook takes certificates", func() error {
-		if _, said, code := s.TryTroupe(certificates, "apply", "-f", "-"); code != 0 {
-			return errors.New(said)
+		if _, stderr, code := s.TryTroupe(certificates, "apply", "-f", "-"); code != 0 {
+			return errors.New(stderr)
 		}
 		return nil
 	})
-	if out, said, _ := s.TryTroupe(forNobody, "apply", "-f", "-"); !strings.Contains(said, `"webhook.cert-manager.io" denied`) {
-		s.t.Errorf("the webhook does not refuse a certificate for nobody: %s%s", out, said)
+	if out, stderr, _ := s.TryTroupe(certificateWithoutSubject, "apply", "-f", "-"); !strings.Contains(stderr, `"webhook.cert-manager.io" denied`) {
+		s.t.Errorf("the webhook does not refuse a certificate for nobody: %s%s", out, stderr)
 	}
 
 	s.await("certificate/shop", `{.status.conditions[?(@.type=="Ready")].status}`, "True")
-	first := issued(s)
+	first := awaitCertificate(s)
 	s.Troupe("delete", "secret", "shop")
-	if issued(s).Equal(first) {
+	if awaitCertificate(s).Equal(first) {
 		s.t.Errorf("the certificate is the same after its secret was deleted")
 	}
 }
 
-// issued waits for a certificate that fits its key, its name and the CA.
-func issued(s site) (leaf *x509.Certificate) {
+// awaitCertificate waits for a certificate that matches its key, its DNS name and the CA.
+func awaitCertificate(s site) (leaf *x509.Certificate) {
 	secrets := s.Client().CoreV1().Secrets("default")
 	ca, err := secrets.Get(context.Background(), "ca", metav1.GetOptions{})
 	s.must(err)
@@ -88,8 +88,8 @@ func issued(s site) (leaf *x509.Certificate) {
 	return leaf
 }
 
-// certManagerChart packs the chart from its parts, as cert-manager's Makefile does for a
-// release: the definitions go among the templates.
+// certManagerChart packages the chart as cert-manager's Makefile does for a release, with the CRDs among the
+// templates.
 func certManagerChart(s site) string {
 	m := s.module("certmanager", "github.com/cert-manager/cert-manager")
 	dir := filepath.Join(s.Dir, "cert-manager")

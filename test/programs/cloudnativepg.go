@@ -124,7 +124,7 @@ func (d database) awaitFailover(from string) {
 		var cluster struct {
 			Status struct{ CurrentPrimary string }
 		}
-		body, err := client.Get().RequestURI("/apis/postgresql.cnpg.io/v1/namespaces/default/clusters/db").Timeout(patience).DoRaw(context.Background())
+		body, err := client.Get().RequestURI("/apis/postgresql.cnpg.io/v1/namespaces/default/clusters/db").Timeout(waitTimeout).DoRaw(context.Background())
 		if err = cmp.Or(err, json.Unmarshal(body, &cluster)); err == nil && cluster.Status.CurrentPrimary == from {
 			err = fmt.Errorf("the primary is still %s", from)
 		}

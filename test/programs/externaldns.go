@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// nameServer is BIND with one zone that anybody may change. It asks no other server.
+// nameServer runs BIND without recursion, with one zone that accepts unauthenticated updates.
 const nameServer = `
 apiVersion: v1
 kind: ConfigMap
@@ -41,7 +41,7 @@ spec:
   ports: [{port: 53}]
 `
 
-// published has no address of its own, so its name is to stand for those of its pods.
+// published is a headless Service, so its DNS name must resolve to the pod IPs.
 const published = `
 apiVersion: v1
 kind: Service
@@ -54,7 +54,7 @@ spec:
   ports: [{port: 8080}]
 `
 
-// externalDNS sees external-dns keep a name in BIND equal to the pods of a service.
+// externalDNS checks that external-dns keeps a record in BIND in sync with a Service's pods.
 func externalDNS(s site) {
 	s.apply(nameServer)
 	s.await("pod/bind", `{.status.conditions[?(@.type=="Ready")].status}`, "True")

@@ -39,7 +39,7 @@ func flannel(s site) {
 	n := podNetwork{site: s, client: lab.NewHost(s.t, lab.Options{Switch: s.Options.Switch})}
 	n.createPods() // they wait for the network
 	lab.InstallFlannel(s.t, s.hosts)
-	s.Troupe("wait", "pods", "--all", "--for", "condition=Ready", "--timeout", patience.String())
+	s.Troupe("wait", "pods", "--all", "--for", "condition=Ready", "--timeout", waitTimeout.String())
 
 	for _, h := range s.hosts {
 		ranges := strings.Fields(s.field("{.spec.podCIDRs[*]}", "node/"+h.Name))

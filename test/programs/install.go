@@ -10,16 +10,16 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// module is a Go module of others, as downloaded.
+// module is a downloaded third-party Go module.
 type module struct{ Dir, Version string }
 
-// module finds the version from which a folder beside this file builds, so that
-// manifests and programs cannot drift apart.
-func (s site) module(folder, path string) (m module) {
+// module downloads the version of path that the go.mod in test/programs/<dir> requires, so that the manifests
+// match the built programs.
+func (s site) module(dir, path string) (m module) {
 	root, err := lab.Root()
 	s.must(err)
 	c := exec.Command("go", "mod", "download", "-json", path)
-	c.Dir, c.Stderr = filepath.Join(root, "test", "programs", folder), os.Stderr
+	c.Dir, c.Stderr = filepath.Join(root, "test", "programs", dir), os.Stderr
 	out, err := c.Output()
 	if err != nil {
 		s.t.Fatalf("download %s: %v: %s", path, err, out)
@@ -32,7 +32,7 @@ func (m module) file(name string) string { return filepath.Join(m.Dir, name) }
 
 // install installs a chart into a namespace of the release's name, and waits for it.
 func (s site) install(release, chart, values string) {
-	s.helm("install", release, chart, "--namespace", release, "--create-namespace", "--wait", "--timeout", patience.String(), "--set", values)
+	s.helm("install", release, chart, "--namespace", release, "--create-namespace", "--wait", "--timeout", waitTimeout.String(), "--set", values)
 }
 
 func (s site) helm(args ...string) {
@@ -42,11 +42,11 @@ func (s site) helm(args ...string) {
 func (s site) apply(manifest string) { s.TroupeIn(manifest, "apply", "-f", "-") }
 
 func (s site) rolledOut(namespace, workload string) {
-	s.Troupe("rollout", "status", workload, "-n", namespace, "--timeout", patience.String())
+	s.Troupe("rollout", "status", workload, "-n", namespace, "--timeout", waitTimeout.String())
 }
 
-// web runs something for a program to act on: a deployment and a service of that name.
-// Its pods answer with their names, and at /env with the ConfigMap of that name.
+// web creates a Deployment and a Service for an add-on to act on. The pods respond with their names, and at /env
+// with their environment, which includes the ConfigMap of the same name.
 func (s site) web(name string, replicas int) {
 	s.apply(fmt.Sprintf(`
 apiVersion: apps/v1

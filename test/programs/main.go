@@ -15,14 +15,14 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// program is one that is tried.
+// program is an add-on under test.
 type program struct {
 	name   string
 	images []string // of test/images
 	try    func(site)
 }
 
-// programs are installed one after another and stay, as in a cluster that is used.
+// programs are installed in order and stay installed, as in a real cluster.
 var programs = []program{
 	{"kube-state-metrics", []string{"kube-state-metrics"}, stateMetrics},
 	{"rsyslog", []string{"rsyslog"}, rsyslog},
@@ -38,13 +38,13 @@ var programs = []program{
 	{"metrics-adapter", []string{"metrics-adapter"}, adapter},
 }
 
-// disruptive programs are tried with failing nodes.
+// disruptive programs are tested with node failures.
 var disruptive = []program{{"cloudnative-pg", []string{"cloudnative-pg", "cloudnative-pg-postgres"}, cloudNativePG}}
 
 // networks provide the pod network, so each needs a cluster of its own.
 var networks = []program{{"flannel", nil, flannel}}
 
-// layouts are the clusters on which programs are tried. Commands go to the first node.
+// layouts are the clusters on which programs are tested. Commands go to the first node.
 var layouts = []struct {
 	name     string
 	programs []program
@@ -56,8 +56,8 @@ var layouts = []struct {
 	{"three", programs, func(t lab.TB) []*lab.Host {
 		c := lab.NewCluster(t)
 		c.Settings = lab.SlowFailureDetection
-		c.Containerd = nil // with one of its own, a machine's network is that of its pods in it too
-		c.Start(2, 1)      // one that leads, one that follows, one that is no server
+		c.Containerd = nil // hostNetwork pods need a containerd in their host's network namespace
+		c.Start(2, 1)      // a leader, a follower and a worker node
 		return c.Hosts
 	}},
 	{"failing", disruptive, func(t lab.TB) []*lab.Host {
@@ -75,11 +75,11 @@ func main() {
 	flag.TextVar(focus, "focus", focus, "run only checks whose names, such as three/reloader, match this `pattern`")
 	logs := flag.String("logs", "", "directory for the pods' logs")
 	flag.Parse()
-	// Who interrupts it gets what ran so far, and the machines go.
+	// On an interrupt, report the results so far and remove the nodes.
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer cancel()
 
-	wanted, passed, sound := 0, 0, true
+	wanted, passed, clustersOK := 0, 0, true
 	for _, l := range layouts {
 		var chosen []program
 		for _, p := range l.programs {
@@ -95,7 +95,7 @@ func main() {
 		if len(chosen) == 0 || ctx.Err() != nil {
 			continue
 		}
-		sound = lab.Outside(os.Stderr, func(t lab.TB) {
+		clustersOK = lab.Outside(os.Stderr, func(t lab.TB) {
 			s := newSite(t, l.name, l.start(t), ctx.Err)
 			for _, p := range chosen {
 				if ctx.Err() == nil && s.passes(p) {
@@ -105,10 +105,10 @@ func main() {
 			if *logs != "" {
 				s.keepLogs(*logs)
 			}
-		}) && sound
+		}) && clustersOK
 	}
 	fmt.Printf("%d passed, %d failed\n", passed, wanted-passed)
-	if !sound || passed == 0 || passed < wanted {
+	if !clustersOK || passed == 0 || passed < wanted {
 		os.Exit(1)
 	}
 }

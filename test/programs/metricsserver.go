@@ -18,7 +18,7 @@ func metricsServer(s site) {
 
 	s.await(resourceMetrics, available, "True")
 	topAndAutoscaling(s, "measured")
-	s.page("metrics-server has served the requests", "/api/v1/namespaces/metrics-server/services/https:metrics-server:https/proxy/metrics",
+	s.awaitResponse("metrics-server has served the requests", "/api/v1/namespaces/metrics-server/services/https:metrics-server:https/proxy/metrics",
 		has(`metrics_server_storage_points{type="node"} `+fmt.Sprint(len(s.hosts)), "metrics_server_api_metric_freshness_seconds_count"))
 
 	s.Troupe("scale", "deployment/metrics-server", "-n", "metrics-server", "--replicas=0")
@@ -32,16 +32,16 @@ func topAndAutoscaling(s site, deployment string) {
 	s.await("deployment/"+deployment, "{.status.readyReplicas}", "5")
 	top := func(resource, want string) {
 		s.eventually("top "+resource, func() error {
-			out, said, _ := s.TryTroupe("", "top", resource)
+			out, stderr, _ := s.TryTroupe("", "top", resource)
 			if err := has(want)([]byte(out)); err != nil {
-				return fmt.Errorf("%w %s", err, said)
+				return fmt.Errorf("%w %s", err, stderr)
 			}
 			return nil
 		})
 	}
 	top("pods", deployment+"-")
 	for _, h := range s.hosts {
-		s.page("a node has metrics", "/apis/metrics.k8s.io/v1beta1/nodes/"+h.Name, has(`"cpu":`))
+		s.awaitResponse("a node has metrics", "/apis/metrics.k8s.io/v1beta1/nodes/"+h.Name, has(`"cpu":`))
 		top("nodes", h.Name)
 	}
 	s.Troupe("delete", "hpa,deployment,service", deployment)

@@ -236,9 +236,9 @@ func (n podNetwork) fromPod(pod string, addr netip.Addr, port uint16) request {
 
 func (n podNetwork) inPod(pod string, command ...string) request {
 	return request{fmt.Sprintf("%q in pod %s", strings.Join(command, " "), pod), func() (string, error) {
-		out, said, code := n.TryTroupe("", append([]string{"exec", pod, "--"}, command...)...)
+		out, stderr, code := n.TryTroupe("", append([]string{"exec", pod, "--"}, command...)...)
 		if code != 0 {
-			return "", fmt.Errorf("exit code %d: %s", code, said)
+			return "", fmt.Errorf("exit code %d: %s", code, stderr)
 		}
 		return out, nil
 	}}

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// monitoring is a Prometheus that scrapes the operator itself, found by its service.
+// monitoring declares a Prometheus that discovers and scrapes the operator through its Service.
 const monitoring = `
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
@@ -25,7 +25,7 @@ spec:
   podMonitorSelector: {}
 `
 
-// podMonitor comes later, so it reaches Prometheus by a volume that changes while it runs.
+// podMonitor is applied later, so it reaches the running Prometheus through a volume update.
 const podMonitor = `
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
@@ -35,12 +35,12 @@ spec:
   podMetricsEndpoints: [{port: web, interval: 5s}]
 `
 
-// prometheusOperator sees the operator run a Prometheus that finds and scrapes targets.
+// prometheusOperator checks that the operator runs a Prometheus that discovers and scrapes targets.
 func prometheusOperator(s site) {
 	m := s.module("current", "github.com/prometheus-operator/prometheus-operator")
-	s.Troupe("apply", "--server-side", "-f", m.file("bundle.yaml")) // too large for an annotation
+	s.Troupe("apply", "--server-side", "-f", m.file("bundle.yaml")) // too large for the last-applied annotation
 	s.rolledOut("default", "deployment/prometheus-operator")
-	s.Troupe("wait", "customresourcedefinitions", "--all", "--for", "condition=Established", "--timeout", patience.String())
+	s.Troupe("wait", "customresourcedefinitions", "--all", "--for", "condition=Established", "--timeout", waitTimeout.String())
 	for _, name := range []string{"service-account", "cluster-role", "cluster-role-binding"} {
 		s.Troupe("apply", "-f", m.file("example/rbac/prometheus/prometheus-"+name+".yaml"))
 	}
@@ -51,9 +51,9 @@ func prometheusOperator(s site) {
 	s.apply(monitoring)
 	s.await("prometheus/main", "{.status.availableReplicas}", "1")
 	operator := s.field("{.items[0].status.podIP}", "pods", "-l", "app.kubernetes.io/name=prometheus-operator")
-	s.page("the operator is scraped", query(`prometheus_operator_spec_replicas{name="main"} == 1`), has(`"instance":"`+operator+`:8080"`))
+	s.awaitResponse("the operator is scraped", query(`prometheus_operator_spec_replicas{name="main"} == 1`), has(`"instance":"`+operator+`:8080"`))
 	s.apply(podMonitor)
-	s.page("a later target is scraped", query(`up{job="default/later"} == 1`), has(`"pod":"prometheus-main-0"`))
+	s.awaitResponse("a later target is scraped", query(`up{job="default/later"} == 1`), has(`"pod":"prometheus-main-0"`))
 }
 
 // nodeScraper is a Prometheus with the permissions and the API server, node and cAdvisor jobs
@@ -119,9 +119,9 @@ spec:
 // prometheusNodes checks that Prometheus discovers and scrapes every API server and node.
 func prometheusNodes(s site) {
 	s.apply(nodeScraper)
-	s.Troupe("wait", "pod/scraper", "--for", "condition=Ready", "--timeout", patience.String())
+	s.Troupe("wait", "pod/scraper", "--for", "condition=Ready", "--timeout", waitTimeout.String())
 	holds := func(query string) {
-		s.page(query, proxy("default", "scraper", "web", "/api/v1/query?query="+url.QueryEscape(query)), has(`"value":[`))
+		s.awaitResponse(query, proxy("default", "scraper", "web", "/api/v1/query?query="+url.QueryEscape(query)), has(`"value":[`))
 	}
 	servers := len(strings.Fields(s.field("{.items[*].endpoints[*].addresses[0]}", "endpointslices", "-l", "kubernetes.io/service-name=kubernetes")))
 	holds(fmt.Sprintf(`sum(up{job="apiservers"}) == %d`, servers))

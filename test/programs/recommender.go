@@ -8,8 +8,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// hungry holds memory, asks for none, and is to get a recommendation.
-const hungry = `
+// memoryHog is a Deployment that uses memory without requesting any, and its VerticalPodAutoscaler.
+const memoryHog = `
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: hungry}
@@ -29,17 +29,17 @@ spec:
   updatePolicy: {updateMode: "Off"}
 `
 
-// recommender sees VerticalPodAutoscaler's recommender learn what a pod uses from
-// the agents' own metrics.
+// recommender checks that the VerticalPodAutoscaler recommender learns a pod's usage from the agents' built-in
+// metrics.
 func recommender(s site) {
-	held := resource.MustParse("400Mi") // well above the 250Mi that it recommends without any figures
+	held := resource.MustParse("400Mi") // well above the 250Mi that it recommends without metrics
 	m := s.module("current", "k8s.io/autoscaler/vertical-pod-autoscaler")
 	s.Troupe("apply", "-f", m.file("deploy/vpa-v1-crd-gen.yaml"), "-f", m.file("deploy/vpa-rbac.yaml"), "-f", m.file("deploy/recommender-deployment.yaml"))
 	s.rolledOut("kube-system", "deployment/vpa-recommender")
-	s.apply(fmt.Sprintf(hungry, s.hosts[len(s.hosts)-1].Name, &held))
+	s.apply(fmt.Sprintf(memoryHog, s.hosts[len(s.hosts)-1].Name, &held))
 	s.rolledOut("default", "deployment/hungry")
 
-	s.page("what the pod holds is recommended", "/apis/autoscaling.k8s.io/v1/namespaces/default/verticalpodautoscalers/hungry", func(body []byte) error {
+	s.awaitResponse("what the pod holds is recommended", "/apis/autoscaling.k8s.io/v1/namespaces/default/verticalpodautoscalers/hungry", func(body []byte) error {
 		var vpa struct {
 			Status struct {
 				Recommendation struct {

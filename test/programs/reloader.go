@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// reloader sees Reloader replace pods whose ConfigMap has changed: nothing else
-// changes the environment of a deployment's pods.
+// reloader checks that Reloader replaces pods whose ConfigMap has changed. Only new pods can have the new
+// environment.
 func reloader(s site) {
 	m := s.module("current", "github.com/stakater/Reloader")
 	s.install("reloader", m.file("deployments/kubernetes/chart/reloader"), "image.tag="+m.Version)
@@ -15,8 +15,8 @@ func reloader(s site) {
 	s.Troupe("create", "configmap", "reloaded", "--from-literal", "SEASON=winter")
 	s.web("reloaded", len(s.hosts))
 	s.Troupe("annotate", "deployment", "reloaded", "reloader.stakater.com/auto=true")
-	s.page("the pods have the first value", env, has("SEASON=winter"))
-	// It is ready before it watches, and what changes until then is no change to it.
+	s.awaitResponse("the pods have the first value", env, has("SEASON=winter"))
+	// Reloader is Ready before its watch starts and misses earlier changes, so repeat the change.
 	before, changes := s.field("{.spec.template}", "deployment/reloaded"), 0
 	s.eventually("a change is noticed", func() error {
 		changes++
@@ -26,6 +26,6 @@ func reloader(s site) {
 		}
 		return nil
 	})
-	s.page("the pods have the second value", env, has("SEASON=spring"))
+	s.awaitResponse("the pods have the second value", env, has("SEASON=spring"))
 	s.rolledOut("default", "deployment/reloaded")
 }

@@ -101,7 +101,7 @@ func rsyslog(s site) {
 	s.await("pod/log-collector", `{.status.conditions[?(@.type=="Ready")].status}`, "True")
 	start := func(name, node string) {
 		s.apply(fmt.Sprintf(loggedPod, name, node))
-		s.Troupe("wait", "pod/"+name, "-n", "logged", "--for=condition=Ready", "--timeout", patience.String())
+		s.Troupe("wait", "pod/"+name, "-n", "logged", "--for=condition=Ready", "--timeout", waitTimeout.String())
 	}
 	for _, h := range s.hosts {
 		start("early-"+h.Name, h.Name)

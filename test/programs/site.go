@@ -9,9 +9,9 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// site is the machines on which programs are tried.
+// site is the cluster on which programs are tested.
 type site struct {
-	*lab.Host   // to which commands go
+	*lab.Host   // the node that receives commands
 	t           lab.TB
 	layout      string
 	hosts       []*lab.Host
@@ -27,7 +27,7 @@ func newSite(t lab.TB, layout string, hosts []*lab.Host, interrupted func() erro
 	return s
 }
 
-// passes tries a program and prints the outcome. One that fails does not end the others.
+// passes tests a program and prints the outcome. A failure does not stop the other programs' tests.
 func (s site) passes(p program) bool {
 	ok := lab.Outside(os.Stderr, func(t lab.TB) {
 		s.t, s.Host = t, s.For(t)
@@ -57,14 +57,14 @@ func (s site) load(images ...string) {
 	}
 }
 
-// keepLogs writes a file for each pod.
+// keepLogs saves each pod's logs to a file.
 func (s site) keepLogs(dir string) {
 	dir = filepath.Join(dir, s.layout)
 	s.must(os.MkdirAll(dir, 0o755))
 	for pod := range strings.FieldsSeq(s.field("{range .items[*]}{.metadata.namespace}.{.metadata.name} {end}", "pods", "-A")) {
 		namespace, name, _ := strings.Cut(pod, ".")
-		out, said, _ := s.TryTroupe("", "logs", name, "-n", namespace, "--all-containers")
-		s.must(os.WriteFile(filepath.Join(dir, pod), []byte(out+said), 0o644))
+		out, stderr, _ := s.TryTroupe("", "logs", name, "-n", namespace, "--all-containers")
+		s.must(os.WriteFile(filepath.Join(dir, pod), []byte(out+stderr), 0o644))
 	}
 }
 

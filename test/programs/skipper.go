@@ -22,27 +22,27 @@ spec:
       - {path: /, pathType: Prefix, backend: {service: {name: routed, port: {number: 80}}}}
 `
 
-// skipper sees Skipper forward from every machine to every pod, while there is an Ingress.
+// skipper checks that Skipper on every node forwards to every pod, until the Ingress is deleted.
 func skipper(s site) {
 	s.Troupe("label", "nodes", "--all", "kubernetes.io/role=worker") // which its manifest selects
-	// One object is of a kind that Kubernetes has dropped. As there, the others are applied.
-	_, said, _ := s.TryTroupe("", "apply", "-f", s.module("current", "github.com/zalando/skipper").file("docs/kubernetes/deploy/daemonset"))
-	if !strings.Contains(said, "PodSecurityPolicy") {
-		s.t.Fatalf("its PodSecurityPolicy is not refused: %s", said)
+	// Kubernetes has removed PodSecurityPolicy. As with kubectl, the other objects are still applied.
+	_, stderr, _ := s.TryTroupe("", "apply", "-f", s.module("current", "github.com/zalando/skipper").file("docs/kubernetes/deploy/daemonset"))
+	if !strings.Contains(stderr, "PodSecurityPolicy") {
+		s.t.Fatalf("its PodSecurityPolicy is not refused: %s", stderr)
 	}
 	s.rolledOut("kube-system", "daemonset/skipper-ingress")
 
 	s.web("routed", 3)
 	s.apply(ingress)
 	for _, h := range s.hosts {
-		silent := strings.Fields(s.field("{.items[*].metadata.name}", "pods", "-l", "app=routed"))
+		unseen := strings.Fields(s.field("{.items[*].metadata.name}", "pods", "-l", "app=routed"))
 		s.eventually("every pod answers by way of "+h.Name, func() error {
-			body, err := routed(s, h, http.StatusOK)
+			body, err := getThroughSkipper(s, h, http.StatusOK)
 			if err != nil {
 				return err
 			}
-			if silent = slices.DeleteFunc(silent, func(pod string) bool { return strings.Contains(body, "host: "+pod) }); len(silent) > 0 {
-				return fmt.Errorf("not %v", silent)
+			if unseen = slices.DeleteFunc(unseen, func(pod string) bool { return strings.Contains(body, "host: "+pod) }); len(unseen) > 0 {
+				return fmt.Errorf("not %v", unseen)
 			}
 			return nil
 		})
@@ -50,14 +50,14 @@ func skipper(s site) {
 	s.Troupe("delete", "ingress", "routed")
 	for _, h := range s.hosts {
 		s.eventually("the route is gone on "+h.Name, func() error {
-			_, err := routed(s, h, http.StatusNotFound)
+			_, err := getThroughSkipper(s, h, http.StatusNotFound)
 			return err
 		})
 	}
 }
 
-// routed asks a machine's Skipper for the Ingress's host.
-func routed(s site, at *lab.Host, status int) (string, error) {
+// getThroughSkipper requests the Ingress's host from one node's Skipper, and expects status.
+func getThroughSkipper(s site, at *lab.Host, status int) (string, error) {
 	request, err := http.NewRequest(http.MethodGet, fmt.Sprintf("http://%s:9999/", at.Addr), nil)
 	s.must(err)
 	request.Host = "routed.test"

@@ -1,5 +1,5 @@
-// Command csi-driver is the least that a CSI driver is on a machine: it registers, and
-// mounts folders of /volumes from within its container. Its argument is kubelet's directory.
+// Command csi-driver is a minimal CSI node plugin. It registers itself, and bind-mounts subdirectories of its
+// container's /volumes. Its argument is the kubelet directory.
 package main
 
 import (
@@ -21,7 +21,7 @@ const name = "folders.troupe.test"
 
 func main() {
 	socket := filepath.Join(os.Args[1], "plugins_registry", "folders.sock")
-	_ = os.Remove(socket) // of an earlier life
+	_ = os.Remove(socket) // left by a previous run
 	l, err := net.Listen("unix", socket)
 	if err != nil {
 		log.Fatal(err)
@@ -58,7 +58,8 @@ func (driver) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilitiesReque
 	return &csi.NodeGetCapabilitiesResponse{}, nil
 }
 
-// NodePublishVolume implements [csi.NodeServer]. What it was told is in the volume's file "told".
+// NodePublishVolume implements [csi.NodeServer]. It writes the request's secrets and contexts to the file "told"
+// in the volume.
 func (driver) NodePublishVolume(_ context.Context, r *csi.NodePublishVolumeRequest) (*csi.NodePublishVolumeResponse, error) {
 	dir, told := filepath.Join("/volumes", r.VolumeId), fmt.Appendln(nil, r.Secrets, r.PublishContext, r.VolumeContext)
 	err := errors.Join(os.MkdirAll(dir, 0o777), os.MkdirAll(r.TargetPath, 0o750), os.WriteFile(filepath.Join(dir, "told"), told, 0o644))
@@ -71,7 +72,7 @@ func (driver) NodePublishVolume(_ context.Context, r *csi.NodePublishVolumeReque
 // NodeUnpublishVolume implements [csi.NodeServer].
 func (driver) NodeUnpublishVolume(_ context.Context, r *csi.NodeUnpublishVolumeRequest) (*csi.NodeUnpublishVolumeResponse, error) {
 	fmt.Println("unpublished:", r.VolumeId)
-	_ = unix.Unmount(r.TargetPath, 0) // if it stays, so does the folder
+	_ = unix.Unmount(r.TargetPath, 0) // if it stays mounted, Remove fails below
 	if err := os.Remove(r.TargetPath); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}

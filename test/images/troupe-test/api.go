@@ -13,10 +13,10 @@ import (
 	"time"
 )
 
-// account is where a program in a pod finds whom to believe and who it is.
+// account is the directory with the pod's ServiceAccount token and the cluster's CA.
 const account = "/var/run/secrets/kubernetes.io/serviceaccount"
 
-// api asks the cluster's API for a path, as programs in pods do.
+// api gets a path from the API server with the pod's in-cluster credentials.
 func api(args []string) error {
 	if len(args) == 1 {
 		args = append(args, filepath.Join(account, "ca.crt"))

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// latency asks a URL for a while, with a millisecond between, and then prints when each
-// request began and how long it took, in nanoseconds.
+// latency requests a URL for a given duration, pausing 1 ms between requests. It then prints each request's start
+// time and latency in nanoseconds.
 func latency(args []string) error {
 	if len(args) != 2 {
 		return errors.New("give a URL and a duration")

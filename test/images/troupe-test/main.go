@@ -1,5 +1,5 @@
-// Command troupe-test is what the containers of the tests run: a server that
-// tells who asks, and every way of behaving badly.
+// Command troupe-test is the workload of test containers. Its subcommands include an echo server, clients, and
+// various kinds of misbehaviour.
 package main
 
 import (
@@ -23,7 +23,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// verbs are the ways to behave.
+// verbs are the subcommands.
 var verbs = map[string]func(args []string) error{
 	"api":     api,
 	"serve":   serve,
@@ -35,12 +35,12 @@ var verbs = map[string]func(args []string) error{
 	"count":   count,
 	"latency": latency,
 	"check":   check,
-	"sicken":  sicken,
+	"sicken":  failLiveness,
 	"resolve": resolve,
 	"webhook": webhook,
 }
 
-// programs are verbs by the name of the program that a manifest calls.
+// programs maps the executable names in published manifests to subcommands.
 var programs = map[string]string{"stress": "stress", "server": "sicken"}
 
 func main() {
@@ -78,7 +78,7 @@ func resolve(args []string) error {
 	return nil
 }
 
-// serve answers HTTP and UDP with who asked and who answers, until SIGTERM.
+// serve responds to HTTP and UDP requests with its hostname and the client's address, until SIGTERM.
 func serve(args []string) error {
 	f := flag.NewFlagSet("serve", flag.ExitOnError)
 	port := f.Int("port", 8080, "HTTP `port`")
@@ -99,9 +99,9 @@ func serve(args []string) error {
 	if err != nil {
 		return err
 	}
-	var healthy sync.Map // path → status code that it answers instead of 200
+	var statusOverrides sync.Map // path → status code to return instead of 200
 	http.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		if code, ok := healthy.Load(r.URL.Path); ok {
+		if code, ok := statusOverrides.Load(r.URL.Path); ok {
 			w.WriteHeader(code.(int))
 		}
 		if *text != "" {
@@ -119,7 +119,7 @@ func serve(args []string) error {
 	})
 	http.HandleFunc("/set", func(_ http.ResponseWriter, r *http.Request) {
 		code, _ := strconv.Atoi(r.FormValue("code"))
-		healthy.Store(r.FormValue("path"), code)
+		statusOverrides.Store(r.FormValue("path"), code)
 	})
 	failed := make(chan error, 2)
 	server := &http.Server{Addr: ":" + strconv.Itoa(*port)}
@@ -140,12 +140,11 @@ func serve(args []string) error {
 	}
 }
 
-// drainWait is how long requests under way are given when a server ends.
+// drainWait is how long a shutdown waits for requests in flight.
 const drainWait = 5 * time.Second
 
-// sicken answers /healthz as Kubernetes' example does: well for 10 seconds, and
-// then with 500.
-func sicken([]string) error {
+// failLiveness mimics Kubernetes' liveness example: /healthz returns 200 for 10 seconds, and then 500.
+func failLiveness([]string) error {
 	started := time.Now()
 	http.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) {
 		if ran := time.Since(started); ran > 10*time.Second {
@@ -175,7 +174,7 @@ func echo(port int, host string) error {
 	}
 }
 
-// exit ends with a code.
+// exit exits with the given code.
 func exit(args []string) error {
 	f := flag.NewFlagSet("exit", flag.ExitOnError)
 	after := f.Duration("after", 0, "wait before")
@@ -198,7 +197,7 @@ func exit(args []string) error {
 	return nil
 }
 
-// crash dies by a signal of its own.
+// crash sends itself SIGKILL.
 func crash(args []string) error {
 	f := flag.NewFlagSet("crash", flag.ExitOnError)
 	after := f.Duration("after", 0, "wait before")
@@ -208,7 +207,7 @@ func crash(args []string) error {
 	return syscall.Kill(os.Getpid(), syscall.SIGKILL)
 }
 
-// memory takes memory until it has the amount, and keeps it.
+// memory allocates and holds the given amount of memory.
 func memory(args []string) error {
 	if len(args) != 1 {
 		return fmt.Errorf("give one amount, such as 200Mi")
@@ -217,28 +216,27 @@ func memory(args []string) error {
 	if err != nil {
 		return err
 	}
-	take(total.Value(), 1<<20, 0)
-	return stay()
+	allocate(total.Value(), 1<<20, 0)
+	return sleepForever()
 }
 
-// stay stays for ever, also where nothing else runs: Go takes select {} for a
-// deadlock then.
-func stay() error {
+// sleepForever blocks. Without other goroutines, Go would report select {} as a deadlock.
+func sleepForever() error {
 	for {
 		time.Sleep(time.Hour)
 	}
 }
 
-var taken [][]byte
+var allocated [][]byte
 
-// take allocates and touches memory in steps.
-func take(total, step int64, pause time.Duration) {
+// allocate allocates and touches memory in steps.
+func allocate(total, step int64, pause time.Duration) {
 	for n := int64(0); n < total; n += step {
 		b := make([]byte, min(step, total-n))
 		for i := 0; i < len(b); i += 4096 {
 			b[i] = 1
 		}
-		taken = append(taken, b)
+		allocated = append(allocated, b)
 		time.Sleep(pause)
 	}
 	fmt.Printf("took %d bytes\n", total)
@@ -262,15 +260,15 @@ func stress(args []string) error {
 	}
 	for range *cpus {
 		go func() {
-			for x := 1.0; x != 0; x = math.Sqrt(x) { // never 0: burns for ever
+			for x := 1.0; x != 0; x = math.Sqrt(x) { // x is never 0, so this burns CPU forever
 			}
 		}()
 	}
-	take(amount.Value(), max(1, size.Value()), *pause)
-	return stay()
+	allocate(amount.Value(), max(1, size.Value()), *pause)
+	return sleepForever()
 }
 
-// signals prints every signal, and ends with SIGTERM unless told to ignore it.
+// signals prints every signal, and exits on SIGTERM unless -ignore-term is set.
 func signals(args []string) error {
 	f := flag.NewFlagSet("signals", flag.ExitOnError)
 	ignore := f.Bool("ignore-term", false, "go on after SIGTERM")
@@ -281,7 +279,7 @@ func signals(args []string) error {
 	fmt.Println("waiting")
 	for s := range c {
 		if s == syscall.SIGURG {
-			continue // the Go runtime's own
+			continue // used by the Go runtime
 		}
 		fmt.Printf("got %s\n", s)
 		if s == syscall.SIGTERM && !*ignore {
@@ -323,7 +321,7 @@ func count(args []string) error {
 	return nil
 }
 
-// check asks a URL and ends with 0 if it answers 200: for use in exec.
+// check prints the response from a URL, and fails unless the status is 200. Tests run it through exec.
 func check(args []string) error {
 	if len(args) != 1 {
 		return fmt.Errorf("give one URL")

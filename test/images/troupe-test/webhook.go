@@ -8,9 +8,8 @@ import (
 	"path/filepath"
 )
 
-// webhook answers an API server that asks whether an object may be written, by the path
-// that it is asked at: /label gives it a label, /refuse says no, /sleep says nothing. Its
-// certificate is that of a Secret.
+// webhook is an admission webhook: /label adds a label, /refuse denies the request, and /sleep never responds. It
+// reads its certificate from a mounted Secret.
 func webhook(args []string) error {
 	f := flag.NewFlagSet("webhook", flag.ExitOnError)
 	port := f.Int("port", 8443, "HTTPS `port`")
