@@ -72,7 +72,8 @@ func hollowNodes(b *bench) {
 	var sizes []int
 	for text := range strings.SplitSeq(*hollowSizes, ",") {
 		n, err := strconv.Atoi(text)
-		if err != nil || n < 1 || len(sizes) > 0 && n <= sizes[len(sizes)-1] {
+		outOfOrder := len(sizes) > 0 && n <= sizes[len(sizes)-1]
+		if err != nil || n < 1 || outOfOrder {
 			b.Fatalf("-hollow-nodes %s: expected ascending positive numbers, such as 200,1000", *hollowSizes)
 		}
 		sizes = append(sizes, n)

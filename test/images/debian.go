@@ -94,7 +94,9 @@ func download(dir string, packages []string) error {
 	}
 	wanted := slices.DeleteFunc(slices.Clone(packages), isPattern)
 	for s := bufio.NewScanner(bytes.NewReader(all)); s.Scan(); {
-		if n := s.Text(); (strings.HasPrefix(n, "lib") || strings.HasPrefix(n, "zlib") || matchesAny(packages, n)) && !slices.Contains(wanted, n) {
+		n := s.Text()
+		isLibrary := strings.HasPrefix(n, "lib") || strings.HasPrefix(n, "zlib")
+		if (isLibrary || matchesAny(packages, n)) && !slices.Contains(wanted, n) {
 			wanted = append(wanted, n)
 		}
 	}
@@ -246,7 +248,8 @@ func (t tree) library(name string) string {
 	}
 	var found string
 	for p := range t {
-		if path.Base(p) == name && strings.HasPrefix(p, "usr/lib") && strings.Count(p, "/") <= 3 && (found == "" || p < found) {
+		matches := path.Base(p) == name && strings.HasPrefix(p, "usr/lib") && strings.Count(p, "/") <= 3
+		if matches && (found == "" || p < found) {
 			found = p
 		}
 	}

@@ -22,7 +22,9 @@ func (h *Host) Unplug() {
 			continue
 		}
 		defer f.Close()
-		if unix.Fstat(int(f.Fd()), &own) == nil && unix.Stat(h.Data, &around) == nil && own.Dev != around.Dev && unix.Major(own.Dev) == loopMajor {
+		statOK := unix.Fstat(int(f.Fd()), &own) == nil && unix.Stat(h.Data, &around) == nil
+		onOwnLoopDevice := own.Dev != around.Dev && unix.Major(own.Dev) == loopMajor
+		if statOK && onOwnLoopDevice {
 			images = append(images, f)
 		}
 	}

@@ -79,6 +79,8 @@ func forbidden(p *pkg, layer int, topDir, dir string) string {
 	}
 	target, targetTopDir := layerOf(dir)
 	imported := &pkg{dir: dir}
+	implementsPort := within(p.dir, adapters...) && slices.Contains(crossDirectoryPorts, dir)
+	mayUseAdapters := p.under("cmd") || strings.HasPrefix(p.dir, "agent/") || p.forTests()
 	switch {
 	case p.under("test"):
 		return ""
@@ -94,9 +96,9 @@ func forbidden(p *pkg, layer int, topDir, dir string) string {
 		return "" // test helpers use the agent to assemble the actors under test
 	case target > layer && !imported.under("sdk"):
 		return "imports point down"
-	case target == layer && targetTopDir != topDir && !(within(p.dir, adapters...) && slices.Contains(crossDirectoryPorts, dir)):
+	case target == layer && targetTopDir != topDir && !implementsPort:
 		return fmt.Sprintf("%s and %s do not know each other", topDir, targetTopDir)
-	case within(dir, adapters...) && !p.under("cmd") && !strings.HasPrefix(p.dir, "agent/") && !p.forTests() && !sameAdapter(p.dir, dir):
+	case within(dir, adapters...) && !mayUseAdapters && !sameAdapter(p.dir, dir):
 		return "an adapter is only for commands and the packages below agent: use its port"
 	case isKind(p.dir) && isKind(dir) && p.dir != dir:
 		return "actor kinds meet in messages and api"
@@ -201,7 +203,9 @@ func (s Source) uses(f *file, packages []string) (found []string) {
 func checkNoIO(s Source) (violations []string) {
 	for _, p := range s.packages {
 		for _, f := range p.code() {
-			if f.generated || !p.under(purePackages...) && !(p.under("actors") && strings.HasSuffix(f.path, "/state.go")) {
+			isActorState := p.under("actors") && strings.HasSuffix(f.path, "/state.go")
+			mustBePure := p.under(purePackages...) || isActorState
+			if f.generated || !mustBePure {
 				continue
 			}
 			for _, use := range s.uses(f, ioPackages) {

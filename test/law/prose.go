@@ -29,7 +29,8 @@ func checkPanics(s Source) (violations []string) {
 					return true
 				}
 				line := s.set.Position(call.Pos()).Line
-				if id, ok := call.Fun.(*ast.Ident); ok && id.Name == "panic" && !commented[line] && !commented[line-1] {
+				explained := commented[line] || commented[line-1]
+				if id, ok := call.Fun.(*ast.Ident); ok && id.Name == "panic" && !explained {
 					violations = append(violations, s.at(n)+": panics: return an error, or say why there is no other way")
 				}
 				return true
@@ -49,7 +50,9 @@ func checkExits(s Source) (violations []string) {
 			ast.Inspect(f.ast, func(n ast.Node) bool {
 				target, name := f.selected(n)
 				// TestMain needs os.Exit.
-				if target == "os" && name == "Exit" && !f.test || target == "log" && strings.HasPrefix(name, "Fatal") {
+				callsExit := target == "os" && name == "Exit" && !f.test
+				callsFatal := target == "log" && strings.HasPrefix(name, "Fatal")
+				if callsExit || callsFatal {
 					violations = append(violations, fmt.Sprintf("%s: %s.%s outside a command: return an error", s.at(n), target, name))
 				}
 				return true
@@ -109,7 +112,8 @@ func (s Source) undocumented(d ast.Decl) (violations []string) {
 	switch d := d.(type) {
 	case *ast.FuncDecl:
 		// Skip well-known methods and those of unexported types.
-		if d.Recv != nil && (d.Name.Name == "String" || d.Name.Name == "Error" || !ast.IsExported(receiver(d))) {
+		wellKnown := d.Name.Name == "String" || d.Name.Name == "Error"
+		if d.Recv != nil && (wellKnown || !ast.IsExported(receiver(d))) {
 			return nil
 		}
 		if d.Name.IsExported() && d.Doc == nil {

@@ -19,7 +19,8 @@ func reasonCodes(s Source) (violations []string) {
 				}
 				target, name := f.selected(call.Fun)
 				code, ok := call.Args[0].(*ast.BasicLit)
-				if ok && target == Module+"/actors/kit/why" && slices.Contains([]string{"Waiting", "Stuck", "Silent"}, name) && !quotedCode.MatchString(code.Value) {
+				createsReason := target == Module+"/actors/kit/why" && slices.Contains([]string{"Waiting", "Stuck", "Silent"}, name)
+				if ok && createsReason && !quotedCode.MatchString(code.Value) {
 					violations = append(violations, s.at(call)+": the first argument must be a code in UpperCamelCase")
 				}
 			}

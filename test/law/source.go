@@ -77,7 +77,9 @@ func Load(fsys fs.FS) (Source, error) {
 			}
 			base := path.Base(p)
 			_, err := fs.Stat(fsys, path.Join(p, "go.mod"))
-			if err == nil || base == "testdata" || base == "vendor" || base[0] == '.' || base[0] == '_' {
+			isModule := err == nil
+			ignoredByGo := base == "testdata" || base == "vendor" || base[0] == '.' || base[0] == '_'
+			if isModule || ignoredByGo {
 				return fs.SkipDir
 			}
 			return nil

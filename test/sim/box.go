@@ -56,7 +56,8 @@ func (b *stepMailbox) Start() {}
 func (b *stepMailbox) UserMessageCount() int { return len(b.user) }
 
 func (b *stepMailbox) schedule() {
-	if b.scheduled || len(b.system) == 0 && (b.suspended || len(b.user) == 0) {
+	idle := len(b.system) == 0 && (b.suspended || len(b.user) == 0)
+	if b.scheduled || idle {
 		return
 	}
 	b.scheduled = true

@@ -253,7 +253,8 @@ type wire struct {
 
 func (p *wire) deliver(message any, send func(to *Host, pid *actor.PID)) {
 	w, address := p.from.world, p.to.Address
-	if w.cut[[2]string{p.from.Name, address}] || w.Wire.Drop != nil && w.Wire.Drop(p.from.Name, address) || w.rand.Float64() < w.Wire.Loss {
+	blocked := w.cut[[2]string{p.from.Name, address}] || w.Wire.Drop != nil && w.Wire.Drop(p.from.Name, address)
+	if blocked || w.rand.Float64() < w.Wire.Loss {
 		w.Note("lost %T %s→%s", message, p.from.Name, address)
 		return
 	}
