@@ -249,7 +249,7 @@ func (j agentJournal) Leadership(f func(journal.Leadership)) {
 
 // lead runs the control tree whenever the node is the leader.
 func (m *machine) lead(l *heartbeats.Leadership) {
-	awake := int(m.w.Seed() % 3) // with so few objects, 0 keeps all actors awake
+	awake := int(m.w.Seed() % 3) // idle pods that keep an actor; 0: the default, which here means all
 	m.agent.Lead(actors.ControlDeps{Seal: func(_ api.Key, value []byte) []byte { return value }, Patience: m.timeouts, Awake: awake, Leadership: l})
 }
 
