@@ -45,6 +45,7 @@ func TestASavedServiceTableIsReplaced(t *testing.T) {
 		}
 		l.set("web", sticky, old)
 		l.expectServer(l.pods[client], serviceIP+":80", old, client)
+		l.sh(l.host, "nft list ruleset | nft -c -f -") // fails if a listed client's backend differs from the kernel's
 		load := l.saveRuleset()
 		l.set("web", sticky, current)
 		load()

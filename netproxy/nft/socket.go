@@ -121,6 +121,9 @@ func encodeBatch(encode func(*nftables.Conn) error) (batch []netlink.Message, er
 		return nil, nil // only the batch's begin and end markers
 	}
 	for i := range batch {
+		if err := declareValueByteOrder(&batch[i]); err != nil {
+			return nil, err
+		}
 		h := &batch[i].Header
 		h.Flags &^= netlink.Acknowledge | netlink.Echo
 		h.Sequence, h.PID = 0, 0 // the socket fills them in
