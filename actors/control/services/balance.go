@@ -18,9 +18,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// balance is where a load balancer is reached: at its addresses, by the ports that
-// no other one and no host process has there. While waits, an older one is about to take a port that
-// nobody has. A status that belongs to another controller is returned unchanged.
+// balancerStatus returns the load balancer's addresses, with the ports that no other load balancer or host process
+// uses there. waits means that an older load balancer is about to take a free port. A status that belongs to
+// another controller is returned unchanged.
 func (s *state) balance(svc *corev1.Service) (status corev1.LoadBalancerStatus, lost []wrong, waits bool) {
 	if svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		return status, nil, false
@@ -37,7 +37,7 @@ func (s *state) balance(svc *corev1.Service) (status corev1.LoadBalancerStatus, 
 		return status, lost, false
 	}
 	at := s.addresses(svc)
-	if len(at) == 0 { // for a moment, perhaps: its ports stay its own
+	if len(at) == 0 { // possibly transient, so the Service keeps its ports
 		for _, record := range s.hub.List("nodes", "") {
 			for _, a := range ingressapi.BalancerAddresses(reconcile.Object(record).(*corev1.Node)) {
 				if slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, func(i corev1.LoadBalancerIngress) bool { return i.IP == a }) {
@@ -108,9 +108,8 @@ func (s *state) addresses(svc *corev1.Service) (found []string) {
 	return found
 }
 
-// taken says why a load balancer cannot have a port: machines reach each other by
-// it, or another one has it. If both have it, because they took it at the same
-// time, the older keeps it.
+// portConflict returns why a load balancer cannot have a port: the agents or another load balancer use it. If two
+// took the port concurrently, the older keeps it.
 func (s *state) taken(svc *corev1.Service, p corev1.ServicePort) *wrong {
 	term := api.BalancerTerm(p)
 	if s.agentPorts()[term] {
@@ -127,7 +126,7 @@ func agentPortTaken(p corev1.ServicePort) wrong {
 	return wrong{portTaken, phrase.Format("port %d/%s is not exposed externally: the nodes use it to communicate with each other; give the Service another port", p.Port, p.Protocol)}
 }
 
-// yields tells whether an older load balancer can take a port that nobody has.
+// yields reports whether svc must leave a free port to an older load balancer.
 func (s *state) yields(svc *corev1.Service, p corev1.ServicePort) bool {
 	term := api.BalancerTerm(p)
 	return !holds(svc, term) && s.rival(svc, term, func(o *corev1.Service) bool {
@@ -139,7 +138,7 @@ func (s *state) yields(svc *corev1.Service, p corev1.ServicePort) bool {
 	}).Name != ""
 }
 
-// holds tells whether a load balancer has a port at the machines, by its term.
+// holds reports whether a load balancer's status has the port with the given index term.
 func holds(svc *corev1.Service, term string) bool { return slices.Contains(held(svc), term) }
 
 func held(svc *corev1.Service) (terms []string) {
@@ -156,7 +155,7 @@ func held(svc *corev1.Service) (terms []string) {
 	return terms
 }
 
-// agentPorts are the terms of those by which machines reach each other.
+// agentPorts returns the index terms of the ports on which nodes communicate.
 func (s *state) agentPorts() map[string]bool {
 	all := map[string]bool{}
 	for _, record := range s.hub.List("nodes", "") {
@@ -167,8 +166,8 @@ func (s *state) agentPorts() map[string]bool {
 	return all
 }
 
-// external are the ports at the service's external addresses that lead nowhere:
-// machines reach each other by them, or an older service has them already.
+// externalIPConflicts returns the ports of the Service's external IPs that are not forwarded, because the agents
+// or an older Service use them.
 func (s *state) external(svc *corev1.Service) (lost []wrong) {
 	if len(svc.Spec.ExternalIPs) == 0 {
 		return nil
@@ -189,7 +188,7 @@ func (s *state) external(svc *corev1.Service) (lost []wrong) {
 	return lost
 }
 
-// rival is another service with a term that svc has too, and that wins.
+// rival returns another Service that has the index term and satisfies wins, or the zero key.
 func (s *state) rival(svc *corev1.Service, term string, wins func(*corev1.Service) bool) api.Key {
 	for _, record := range s.hub.Index(term, "services") {
 		if other := reconcile.Object(record).(*corev1.Service); other.UID != svc.UID && wins(other) {
@@ -199,7 +198,7 @@ func (s *state) rival(svc *corev1.Service, term string, wins func(*corev1.Servic
 	return api.Key{}
 }
 
-// precedes tells whether a gets what a and b want.
+// precedes reports whether a wins a conflict with b: by age, then by name.
 func precedes(a, b *corev1.Service) bool {
 	return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.Namespace+"/"+a.Name, b.Namespace+"/"+b.Name)) < 0
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// BenchmarkDecide is a look of a service's actor at a namespace with so many
-// pods, of which it has so many, when all is written already but one pod.
+// BenchmarkDecide measures one reconciliation in which a single pod has changed, for several sizes of namespace
+// and Service.
 func BenchmarkDecide(b *testing.B) {
 	for _, n := range []struct{ endpoints, pods int }{{10, 1000}, {100, 1000}, {1000, 1000}, {10, 10000}} {
 		b.Run(fmt.Sprintf("%d of %d", n.endpoints, n.pods), func(b *testing.B) {

@@ -22,12 +22,10 @@ import (
 	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
-// addressesMax is how many addresses Endpoints have at most, as in Kubernetes;
-// the slices have them all.
+// addressesMax limits the addresses in an Endpoints object, as in Kubernetes. EndpointSlices list all.
 const addressesMax = 1000
 
-// endpointsOf is what the Endpoints of a service with a selector have to be;
-// was is what they are, or nil.
+// endpointsOf returns the desired Endpoints of a Service with a selector. was is the current object, or nil.
 func endpointsOf(svc *corev1.Service, was *corev1.Endpoints, pods []*corev1.Pod) *corev1.Endpoints {
 	e := &corev1.Endpoints{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Endpoints"}, ObjectMeta: metav1.ObjectMeta{Namespace: svc.Namespace, Name: svc.Name}}
 	if was != nil {
@@ -42,7 +40,7 @@ func endpointsOf(svc *corev1.Service, was *corev1.Endpoints, pods []*corev1.Pod)
 		e.Labels[corev1.IsHeadlessService] = ""
 	}
 	e.Labels[endpointsManagedBy] = byEndpoints
-	e.OwnerReferences = owned(svc) // so that they go with it, whoever deletes it
+	e.OwnerReferences = owned(svc) // for garbage collection
 	e.Subsets = subsets(svc, pods)
 	delete(e.Annotations, corev1.EndpointsOverCapacity)
 	if truncate(e.Subsets) {
@@ -52,7 +50,7 @@ func endpointsOf(svc *corev1.Service, was *corev1.Endpoints, pods []*corev1.Pod)
 	return e
 }
 
-// owned says that the service owns an object.
+// ownerReferences returns the references for an object that svc controls.
 func owned(svc *corev1.Service) []metav1.OwnerReference {
 	return []metav1.OwnerReference{*metav1.NewControllerRef(svc, corev1.SchemeGroupVersion.WithKind("Service"))}
 }
@@ -70,8 +68,7 @@ func podIP(f clusternet.Family, p *corev1.Pod) string {
 	return ""
 }
 
-// subsets are the endpoints as the older of the two kinds has them: ready
-// ones, and those that are not, by ports.
+// subsets groups the pods' ready and unready addresses by ports, for an Endpoints object.
 func subsets(svc *corev1.Service, pods []*corev1.Pod) (all []corev1.EndpointSubset) {
 	for _, p := range pods {
 		ip := podIP(clusternet.ServiceFamilies(svc)[0], p) // Endpoints have only the primary family
@@ -91,7 +88,7 @@ func subsets(svc *corev1.Service, pods []*corev1.Pod) (all []corev1.EndpointSubs
 		var ports []corev1.EndpointPort
 		for i := range svc.Spec.Ports {
 			port := &svc.Spec.Ports[i]
-			if number, err := endpointslice.FindPort(p, port); err == nil { // else it has no such port; see portsMissing
+			if number, err := endpointslice.FindPort(p, port); err == nil { // otherwise the pod lacks the port; see portsMissing
 				ports = append(ports, corev1.EndpointPort{Name: port.Name, Port: int32(number), Protocol: port.Protocol, AppProtocol: port.AppProtocol})
 			}
 		}
@@ -103,7 +100,7 @@ func subsets(svc *corev1.Service, pods []*corev1.Pod) (all []corev1.EndpointSubs
 		}
 		addAddress(&all[len(all)-1], address, svc, p)
 	}
-	if len(all) == 1 { // as nearly always; to repack takes a millisecond for a hundred
+	if len(all) == 1 { // the usual case; repacking takes a millisecond per hundred addresses
 		return kubeendpoints.SortSubsets(all)
 	}
 	return kubeendpoints.RepackSubsets(all)
@@ -118,8 +115,7 @@ func addAddress(to *corev1.EndpointSubset, address corev1.EndpointAddress, svc *
 	}
 }
 
-// truncate cuts subsets to the number of addresses that they may have, those
-// that are not ready first.
+// truncate limits the subsets to addressesMax addresses, dropping unready ones first.
 func truncate(all []corev1.EndpointSubset) (cut bool) {
 	left := addressesMax
 	take := func(a []corev1.EndpointAddress) []corev1.EndpointAddress {
@@ -146,7 +142,7 @@ type groupKey struct {
 	ports  endpointsutil.PortMapKey
 }
 
-// group are the endpoints that have the same family and ports.
+// group holds the endpoints that have the same family and ports.
 type group struct {
 	family    discoveryv1.AddressType
 	ports     []discoveryv1.EndpointPort
@@ -187,9 +183,9 @@ func (s *state) groupsOf(f clusternet.Family, svc *corev1.Service, pods []*corev
 			if err == nil {
 				ports = append(ports, discoveryv1.EndpointPort{Name: ptr.To(port.Name), Port: ptr.To(int32(number)), Protocol: ptr.To(port.Protocol), AppProtocol: port.AppProtocol})
 			}
-			numbers = append(strconv.AppendInt(numbers, int64(number), 10), ' ') // 0: it has none
+			numbers = append(strconv.AppendInt(numbers, int64(number), 10), ' ') // 0: the pod lacks the port
 		}
-		if len(ports) == 0 && len(svc.Spec.Ports) > 0 && !headless(svc) { // of those the names need no port
+		if len(ports) == 0 && len(svc.Spec.Ports) > 0 && !headless(svc) { // a headless Service's DNS records need no port
 			continue
 		}
 		g := same[string(numbers)]
@@ -230,13 +226,13 @@ func add(all map[groupKey]*group, f clusternet.Family, ports []discoveryv1.Endpo
 	all[key].endpoints = append(all[key].endpoints, endpoints...)
 }
 
-// mirrors tells whether Endpoints that others wrote are to become slices.
+// shouldMirror reports whether user-managed Endpoints are mirrored to EndpointSlices.
 func mirrors(e *corev1.Endpoints) bool {
 	_, elects := e.Annotations["control-plane.alpha.kubernetes.io/leader"]
 	return e.Labels[discoveryv1.LabelSkipMirror] != "true" && !elects
 }
 
-// mirror are the endpoints that others wrote.
+// mirror converts user-managed Endpoints to groups.
 func mirror(e *corev1.Endpoints) map[groupKey]*group {
 	all := map[groupKey]*group{}
 	for _, subset := range e.Subsets {

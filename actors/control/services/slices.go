@@ -21,7 +21,7 @@ import (
 // sliceMax is how many endpoints a slice has at most, as in Kubernetes.
 const sliceMax = 100
 
-// newSlice is an empty slice of a service with a selector.
+// newSlice returns an empty EndpointSlice for a Service with a selector.
 func newSlice(svc *corev1.Service) *discoveryv1.EndpointSlice {
 	s := blank(svc, bySlices)
 	s.OwnerReferences = owned(svc)
@@ -32,8 +32,7 @@ func newSlice(svc *corev1.Service) *discoveryv1.EndpointSlice {
 	return s
 }
 
-// mirrorSlice is an empty slice of what Endpoints say that others wrote. They
-// own it, and so it goes with them.
+// mirrorSlice returns an empty EndpointSlice for user-managed Endpoints, which own it.
 func mirrorSlice(svc *corev1.Service, e *corev1.Endpoints) *discoveryv1.EndpointSlice {
 	s := blank(svc, byMirror)
 	s.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(e, corev1.SchemeGroupVersion.WithKind("Endpoints"))}
@@ -52,7 +51,7 @@ func blank(svc *corev1.Service, managedBy string) *discoveryv1.EndpointSlice {
 	}
 }
 
-// labels adds those that a slice has of its owner, but for what it says itself.
+// inheritLabels copies the owner's labels to s, except those that the controller manages.
 func labels(s *discoveryv1.EndpointSlice, of map[string]string) {
 	for k, v := range of {
 		if _, own := s.Labels[k]; !own && k != corev1.IsHeadlessService && k != endpointsManagedBy {
@@ -61,10 +60,10 @@ func labels(s *discoveryv1.EndpointSlice, of map[string]string) {
 	}
 }
 
-// spread puts the wanted endpoints into slices: each stays in the one that it
-// is in, new ones go where something changes anyway or where there is room, and
-// what is left makes new slices. Those without endpoints go; but one stays, so
-// that a service without endpoints can be told from one that nobody looked at.
+// reconcileSlices distributes the desired endpoints over EndpointSlices. An existing endpoint stays in its slice.
+// New endpoints go to slices that change anyway, then to slices with free capacity, then to new slices. Empty
+// slices are deleted, except for a placeholder that distinguishes a Service without endpoints from one that has
+// not been reconciled.
 func spread(have []*discoveryv1.EndpointSlice, want map[groupKey]*group, blank func() *discoveryv1.EndpointSlice) (changes []command.Change) {
 	if len(want) == 0 {
 		want = map[groupKey]*group{}
@@ -72,7 +71,7 @@ func spread(have []*discoveryv1.EndpointSlice, want map[groupKey]*group, blank f
 	}
 	of := map[groupKey][]*discoveryv1.EndpointSlice{}
 	for _, s := range have {
-		key := groupKey{s.AddressType, endpointsutil.NewPortMapKey(slices.Clone(s.Ports))} // which it sorts
+		key := groupKey{s.AddressType, endpointsutil.NewPortMapKey(slices.Clone(s.Ports))} // NewPortMapKey sorts its argument
 		if want[key] == nil {
 			changes = append(changes, remove([]*discoveryv1.EndpointSlice{s})...)
 			continue
@@ -86,7 +85,7 @@ func spread(have []*discoveryv1.EndpointSlice, want map[groupKey]*group, blank f
 	return changes
 }
 
-// fill is the same for endpoints with the same ports.
+// reconcileGroup does the work of reconcileSlices for one group.
 func fill(have []*discoveryv1.EndpointSlice, want *group, blank func() *discoveryv1.EndpointSlice) (changes []command.Change) {
 	left := make(map[string]discoveryv1.Endpoint, len(want.endpoints))
 	for _, e := range want.endpoints {
@@ -109,7 +108,7 @@ func fill(have []*discoveryv1.EndpointSlice, want *group, blank func() *discover
 	for _, e := range want.endpoints {
 		if _, ok := left[identity(e)]; ok {
 			fresh = append(fresh, e)
-			delete(left, identity(e)) // once, should it be there twice
+			delete(left, identity(e)) // skips duplicates
 		}
 	}
 	for _, changed := range []bool{true, false} {
@@ -142,7 +141,7 @@ func fill(have []*discoveryv1.EndpointSlice, want *group, blank func() *discover
 	return changes
 }
 
-// identity is the same for the same endpoint in another condition.
+// identity returns a key for an endpoint that does not depend on its conditions.
 func identity(e discoveryv1.Endpoint) string {
 	id := strings.Join(e.Addresses, ",")
 	if e.TargetRef != nil {

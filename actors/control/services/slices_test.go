@@ -16,8 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
-// Whatever comes and goes: each endpoint is in one slice, none is too full, an
-// endpoint that stays does not move, and what is as wanted is not written.
+// After any changes, each endpoint is in one slice, no slice is too large, remaining endpoints do not move, and
+// unchanged slices are not written.
 func TestSpread(t *testing.T) {
 	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "s", UID: "u"}}
 	ports := [][]discoveryv1.EndpointPort{{}, {{Name: ptr.To(""), Port: ptr.To(int32(80)), Protocol: ptr.To(corev1.ProtocolTCP)}}}

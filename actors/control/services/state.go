@@ -39,11 +39,11 @@ import (
 )
 
 const (
-	// Who says what in events, by Kubernetes' names.
+	// Event sources, named as in Kubernetes.
 	balancer   = "service-controller"
 	endpointer = "endpoint-slice-controller"
 
-	// In Kubernetes' words: who looks after what.
+	// Values of the managed-by labels, as in Kubernetes.
 	byEndpoints = "endpoint-controller"
 	bySlices    = "endpointslice-controller.k8s.io"
 	byMirror    = "endpointslicemirroring-controller.k8s.io"
@@ -51,14 +51,13 @@ const (
 	endpointsManagedBy = "endpoints.kubernetes.io/managed-by"
 
 	endpointSlices = "endpointslices.discovery.k8s.io"
-	commitMax      = 100 // slices in one commit, which have 100 endpoints each
+	commitMax      = 100 // changes in one commit; a slice has up to 100 endpoints
 
-	// podsWait is how long a service may be without pods before that is an event:
-	// it is usual to make it first.
+	// podsWait delays the NoPods Event, because a Service is usually created before its pods.
 	podsWait = 10 * time.Second
 )
 
-// Also are the resources, beside services, whose changes [Route] looks at.
+// Also returns the resources other than Services whose changes [Route] handles.
 func Also() []string { return []string{"pods", "endpoints", endpointSlices, "nodes", api.ConfigMaps} }
 
 // Config holds the cluster's settings.
@@ -75,9 +74,8 @@ func New(hub *journal.Hub, key api.Key, c Config) func(mailbox.Work) reconcile.D
 	}
 }
 
-// Route tells which services a change concerns: of a pod's namespace alone,
-// and of those whose selector matches it before or after, if anything changed
-// that an endpoint shows.
+// Route maps a change to the Services that it affects. A pod affects those that select it before or after the
+// change, and only if its endpoint has changed.
 func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 	return func(c journal.Changed) (keys []api.Key) {
 		if key := cmp.Or(c.New, c.Old).Key; key == floating.Key {
@@ -96,7 +94,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 				return nil
 			}
 			keys = selecting(hub, c.Old, c.New)
-		case *corev1.Service: // others may get what it had, or lose what it has
+		case *corev1.Service: // other Services may gain or lose a contested port
 			a, _ := was.(*corev1.Service)
 			b, _ := is.(*corev1.Service)
 			before, after := contested(a), contested(b)
@@ -121,7 +119,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 		case *corev1.Node:
 			a, _ := was.(*corev1.Node)
 			b, _ := is.(*corev1.Node)
-			if a == nil || b == nil || liveness.IsUnreachable(a) != liveness.IsUnreachable(b) || a.Labels[corev1.LabelTopologyZone] != b.Labels[corev1.LabelTopologyZone] { // its pods serve no more, again, or elsewhere
+			if a == nil || b == nil || liveness.IsUnreachable(a) != liveness.IsUnreachable(b) || a.Labels[corev1.LabelTopologyZone] != b.Labels[corev1.LabelTopologyZone] {
 				keys = selecting(hub, hub.Index(api.OnNode(one.Name), "pods")...)
 			}
 			reserves := reservedText(a) != reservedText(b) || ingressChanged(hub, a, b)
@@ -147,7 +145,7 @@ func reservedText(n *corev1.Node) string {
 	return n.Annotations[api.ReservedAnnotation]
 }
 
-// selecting are the services that select one of the pods; nil is none.
+// selecting returns the Services that select any of the pods. It skips nil records.
 func selecting(hub *journal.Hub, pods ...*journal.Record) (keys []api.Key) {
 	for _, record := range pods {
 		pod, ok := reconcile.Object(record).(*corev1.Pod)
@@ -163,8 +161,7 @@ func selecting(hub *journal.Hub, pods ...*journal.Record) (keys []api.Key) {
 	return keys
 }
 
-// selects tells whether a service's selector matches a pod. No selector
-// matches none.
+// selects reports whether a Service's selector matches a pod. An empty selector matches nothing.
 func selects(s *corev1.Service, p *corev1.Pod) bool {
 	if len(s.Spec.Selector) == 0 || s.Spec.Type == corev1.ServiceTypeExternalName {
 		return false
@@ -172,15 +169,14 @@ func selects(s *corev1.Service, p *corev1.Pod) bool {
 	return kubelabels.ValidatedSetSelector(s.Spec.Selector).Matches(kubelabels.Set(p.Labels))
 }
 
-// sameEndpoint tells whether two states of a pod are the same to every service.
+// sameEndpoint reports whether two versions of a pod yield the same endpoints in every Service.
 func sameEndpoint(a, b *corev1.Pod) bool {
 	return a.UID == b.UID && a.Status.PodIP == b.Status.PodIP && slices.Equal(a.Status.PodIPs, b.Status.PodIPs) && a.Status.Phase == b.Status.Phase &&
 		(a.DeletionTimestamp == nil) == (b.DeletionTimestamp == nil) && endpointsutil.IsPodReady(a) == endpointsutil.IsPodReady(b) &&
 		a.Spec.NodeName == b.Spec.NodeName && maps.Equal(a.Labels, b.Labels)
 }
 
-// reachableAt are the addresses of a machine at which those outside reach it now:
-// none while it is not ready.
+// reachableAt returns a node's load balancer addresses, or none while it is not ready.
 func reachableAt(n *corev1.Node) []string {
 	if n == nil || !liveness.InService(n) {
 		return nil
@@ -188,19 +184,19 @@ func reachableAt(n *corev1.Node) []string {
 	return ingressapi.BalancerAddresses(n)
 }
 
-// state is what one service's actor knows beside the hub.
+// state is the decider of one Service.
 type state struct {
 	hub    *journal.Hub
 	key    api.Key
 	config Config
-	said   map[wrong]bool // what the service's events say already
-	alone  time.Time      // since when it selects nobody; zero if it does
+	said   map[wrong]bool // the problems that already have an Event
+	alone  time.Time      // zero while the Service selects a pod
 }
 
-// portTaken is the reason of what concerns addresses outside.
+// portTaken is the Event reason for a conflict over an external port.
 const portTaken = "PortTaken"
 
-// wrong is what a service's owner has to know.
+// problem is a warning for the Service's owner.
 type wrong struct {
 	reason  string
 	message phrase.Text
@@ -251,7 +247,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		}
 		changes = append(changes, spread(own, s.groups(svc, pods), func() *discoveryv1.EndpointSlice { return newSlice(svc) })...)
 	}
-	if svc.DeletionTimestamp != nil || reconcile.Closing(s.hub, s.key.Namespace) { // what is left goes with the service, or the namespace
+	if svc.DeletionTimestamp != nil || reconcile.Closing(s.hub, s.key.Namespace) { // existing objects are deleted with the Service or the namespace
 		changes = slices.DeleteFunc(changes, func(c command.Change) bool { return c.Op == command.Create })
 	}
 	changes = changes[:min(len(changes), commitMax)]
@@ -276,8 +272,7 @@ func ownedSlices(hub *journal.Hub, namespace string, owner types.UID, managedBy 
 	return all
 }
 
-// pods are those that the service selects, that have not finished and whose
-// machine has not been deleted.
+// pods returns the selected pods, except those that are terminal or whose Node was deleted.
 func (s *state) pods(svc *corev1.Service) (pods []*corev1.Pod) {
 	hub := s.hub.Snapshot()
 	for _, record := range hub.Labelled(svc.Namespace, svc.Spec.Selector) {
@@ -289,14 +284,14 @@ func (s *state) pods(svc *corev1.Service) (pods []*corev1.Pod) {
 	return pods
 }
 
-// lost tells whether a machine has been taken out of the cluster. One that is
-// alone makes its Node object anew at once, and nobody could serve instead of it.
+// nodeRemoved reports whether a node was removed from the cluster. That is never so in a single-node cluster,
+// which re-creates its Node immediately and has no other node to serve the traffic.
 func lost(hub *journal.State, node string) bool {
 	_, there := hub.Get(api.Key{Resource: "nodes", Name: node})
 	return node != "" && !there && hub.Any("nodes")
 }
 
-// lonely is how long to wait until it is strange that there are no pods.
+// noPodsDelay returns the time until a lack of pods is reported.
 func (s *state) lonely(pods []*corev1.Pod, now time.Time) time.Duration {
 	switch {
 	case len(pods) > 0:
@@ -308,8 +303,8 @@ func (s *state) lonely(pods []*corev1.Pod, now time.Time) time.Duration {
 	return max(0, podsWait-now.Sub(s.alone))
 }
 
-// meant tells whether somebody makes pods that the service selects, or has made
-// some: there may be none because none are wanted, or because all have finished.
+// hasWorkload reports whether the selector matches a pod template or a pod, or the Service can sleep. A lack of
+// pods then means that the workload is scaled to zero or has finished.
 func (s *state) meant(svc *corev1.Service) bool {
 	hub, in := s.hub.Snapshot(), svc.Namespace
 	all := slices.Concat(hub.Labelled(in, svc.Spec.Selector), hub.List("replicasets.apps", in), hub.List("replicationcontrollers", in))
@@ -329,7 +324,7 @@ func (s *state) meant(svc *corev1.Service) bool {
 	})
 }
 
-// portsMissing are the target ports by name that no pod has.
+// portsMissing returns a problem for each named target port that no pod has.
 func portsMissing(svc *corev1.Service, pods []*corev1.Pod) (all []wrong) {
 	for i := range svc.Spec.Ports {
 		port := &svc.Spec.Ports[i]
@@ -344,7 +339,7 @@ func portsMissing(svc *corev1.Service, pods []*corev1.Pod) (all []wrong) {
 	return all
 }
 
-// cycle says how a name leads back to itself; empty if it does not.
+// cycle describes a loop of ExternalName Services. The text is empty if there is none.
 func (s *state) cycle(svc *corev1.Service) phrase.Text {
 	way := []api.Key{api.KeyOf(svc)}
 	for at := svc; ; {
@@ -364,7 +359,7 @@ func (s *state) cycle(svc *corev1.Service) phrase.Text {
 	}
 }
 
-// warn writes an event about each thing that is wrong, when it comes up.
+// warn returns an Event for each new problem.
 func (s *state) warn(svc *corev1.Service, all []wrong, now time.Time) (changes []command.Change) {
 	is := map[wrong]bool{}
 	for _, w := range all {

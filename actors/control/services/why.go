@@ -32,9 +32,9 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	}
 	r := s.backends(svc)
 	var code string
-	var all []phrase.Text // what its events say too
+	var all []phrase.Text // the same problems as in the Events
 	for _, w := range slices.SortedFunc(maps.Keys(s.said), func(a, b wrong) int { return strings.Compare(a.message.String(), b.message.String()) }) {
-		if w.reason != "NoPods" { // told already
+		if w.reason != "NoPods" { // covered by r
 			all, code = append(all, w.message), cmp.Or(code, w.reason)
 		}
 	}
@@ -78,7 +78,7 @@ func (s *state) backends(svc *corev1.Service) *messages.Reason {
 	return why.Since(why.Done("routes to %s: %s", why.Count(ready, "pod"), reconcile.OfPods(ready, len(pods))), since, time.Time{})
 }
 
-// sliced tells whether somebody has written an EndpointSlice for it by hand.
+// hasEndpointSlice reports whether any EndpointSlice is labeled for the Service.
 func (s *state) sliced() bool {
 	return slices.ContainsFunc(s.hub.List(endpointSlices, s.key.Namespace), func(r *journal.Record) bool {
 		return reconcile.Object(r).GetLabels()[discoveryv1.LabelServiceName] == s.key.Name

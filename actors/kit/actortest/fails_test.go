@@ -52,7 +52,7 @@ var bad = map[string]func(*testing.T){
 	},
 }
 
-// TestBadCase is the other process of TestKitFailsBadTests; by itself it runs nothing.
+// TestBadCase is the subprocess of TestKitFailsBadTests, and does nothing otherwise.
 func TestBadCase(t *testing.T) {
 	if run := bad[os.Getenv(badCase)]; run != nil {
 		run(t)

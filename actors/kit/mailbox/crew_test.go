@@ -8,7 +8,7 @@ import (
 
 func TestJobsOfACrewDoNotWaitForEachOther(t *testing.T) {
 	c := NewCrew()
-	for range 3 { // the later rounds find some idle
+	for range 3 { // later rounds reuse idle goroutines
 		var begun, done sync.WaitGroup
 		begun.Add(3 * maxIdle)
 		done.Add(3 * maxIdle)
@@ -20,7 +20,7 @@ func TestJobsOfACrewDoNotWaitForEachOther(t *testing.T) {
 			})
 		}
 		done.Wait()
-		for c.idle.Load() != maxIdle { // the others end
+		for c.idle.Load() != maxIdle { // the others exit
 			runtime.Gosched()
 		}
 	}

@@ -125,7 +125,7 @@ func TestCancelledMessageIsNotHeardEvenOutOfTheMailbox(t *testing.T) {
 			one := w.After(ctx, time.Second, "one")
 			w.After(ctx, time.Second, "other")
 			w.Go(ctx, func(context.Context) any { return "done" })
-			time.Sleep(2 * time.Second) // all of them lie in the mailbox now
+			time.Sleep(2 * time.Second) // all messages are now in the mailbox
 			one()
 			one()
 		})

@@ -77,7 +77,7 @@ func TestTriesOfALongFaultBecomeRare(t *testing.T) {
 		}
 		before := *tries
 		k.Advance(10 * time.Minute)
-		if more := *tries - before; more < 19 || more > 21 { // every half a minute
+		if more := *tries - before; more < 19 || more > 21 { // every 30 s
 			t.Errorf("tried %d times in the ten minutes after it", more)
 		}
 		*room = true

@@ -15,12 +15,12 @@ import (
 
 // Messages for the slow actor.
 type (
-	sleep   time.Duration // be busy for so long
-	pending struct{}      // wait for something slow, and for a timer
+	sleep   time.Duration // block for this long
+	pending struct{}      // start a slow background call and a timer
 	late    struct{}
 )
 
-// slow is an actor that breaks the rule of never being slow.
+// slow returns an actor that blocks in Receive.
 func slow() actor.Actor {
 	work := mailbox.Real().New()
 	return actor.ReceiveFunc(func(ctx actor.Context) {

@@ -46,7 +46,7 @@ func (j *journal) take() []string {
 	return out
 }
 
-// scripted writes its life to the journal and does what it is told.
+// scripted returns an actor that records its lifecycle in the journal and executes the test's commands.
 func (j *journal) scripted(name string) actor.Producer {
 	return func() actor.Actor {
 		return actor.ReceiveFunc(func(ctx actor.Context) {
@@ -673,7 +673,7 @@ func TestABrokenInstanceHearsNothingMore(t *testing.T) {
 				}
 				if ctx.Message() == "go" {
 					ctx.Stop(ctx.Children()[0])
-					time.Sleep(time.Second) // until its end waits in the mailbox
+					time.Sleep(time.Second) // until its termination is queued in the mailbox
 					broken = true
 					panic("boom")
 				}
@@ -693,7 +693,7 @@ func TestTwoFailuresPastTheBudgetEscalateOnce(t *testing.T) {
 	failing := func() actor.Actor {
 		return actor.ReceiveFunc(func(ctx actor.Context) {
 			if ctx.Message() == "go" {
-				time.Sleep(time.Second) // of the bubble's time: the other one has begun as well
+				time.Sleep(time.Second) // virtual time; the other has started as well
 				panic("boom")
 			}
 		})

@@ -16,10 +16,10 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
-// What the actors of this test tell each other.
+// The messages of this test's actors.
 type (
 	changed struct{ by tracing.Context } // something changed, which is traced
-	fetch   struct{ _ []string }         // which cannot be compared
+	fetch   struct{ _ []string }         // not comparable
 	fetched struct{}
 	idle    struct{}
 )

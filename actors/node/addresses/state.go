@@ -191,7 +191,7 @@ func (s *state) next(now time.Time) (at time.Time) {
 	return at
 }
 
-// updated takes the outcome of an update.
+// updated handles the outcome of an update.
 func (s *state) updated(err error, now time.Time) {
 	if err != nil && s.err == nil {
 		s.firstError = now

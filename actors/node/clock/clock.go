@@ -30,7 +30,7 @@ type Peers interface {
 	Offset(ctx context.Context, node string) (time.Duration, error)
 }
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	Kernel mailbox.Kernel
 	Log    *slog.Logger

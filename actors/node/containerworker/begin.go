@@ -11,7 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// run begins with what there is.
+// run initializes the worker from the existing containers and the last reported status.
 func (s *state) run(m pod.Run, now time.Time) []effect {
 	if s.phase != idle {
 		return s.catchUp(m, now)
@@ -30,7 +30,7 @@ func (s *state) run(m pod.Run, now time.Time) []effect {
 		return s.done(m.Old)
 	}
 	if len(found) == 0 || m.Old != nil && int64(found[0].Attempt) < int64(m.Old.RestartCount) {
-		return s.anew(m.Old) // the one that was told of last has been removed
+		return s.anew(m.Old) // the last reported container has been removed
 	}
 	return s.adopt(found, m.Old, m.Checkpoint, now)
 }
@@ -48,7 +48,7 @@ func (s *state) catchUp(m pod.Run, now time.Time) []effect {
 	return todo
 }
 
-// adopt begins with the newest of the containers that the runtime has.
+// adopt takes over the newest of the existing containers.
 func (s *state) adopt(found []container.Container, old *corev1.ContainerStatus, saved pod.ContainerCheckpoint, now time.Time) []effect {
 	s.fact, s.attempt = found[0], found[0].Attempt
 	s.restarts.streak = int(s.attempt)
@@ -71,7 +71,7 @@ func (s *state) adopt(found []container.Container, old *corev1.ContainerStatus, 
 		s.turned(waiting)
 		return append(append(todo, report{}), s.ask()...)
 	default:
-		s.turned(checking) // its message has to be read
+		s.turned(checking) // to read its termination message
 		return append(todo, inspect{s.id()})
 	}
 }
@@ -99,8 +99,7 @@ func ofSame(t *corev1.ContainerStateTerminated, id string) bool {
 	return t != nil && t.ContainerID == pod.FullID(id)
 }
 
-// done begins with an init container that has done its work, and was removed
-// since.
+// resumeCompleted initializes the worker for an init container that has succeeded and was then removed.
 func (s *state) done(old *corev1.ContainerStatus) []effect {
 	if old != nil {
 		s.status, s.attempt = *old.DeepCopy(), uint32(old.RestartCount)
@@ -112,8 +111,8 @@ func (s *state) done(old *corev1.ContainerStatus) []effect {
 	return s.rest()
 }
 
-// anew begins with no container in the runtime: the first one, or the one
-// after a container that somebody removed.
+// resumeWithoutContainer initializes the worker when there is nothing to adopt: no container was created yet, or
+// the last was removed.
 func (s *state) anew(old *corev1.ContainerStatus) []effect {
 	if old != nil && old.ContainerID != "" {
 		s.status.ContainerID, s.status.ImageID = old.ContainerID, old.ImageID

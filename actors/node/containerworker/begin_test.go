@@ -29,7 +29,7 @@ func TestWhatItBeginsWith(t *testing.T) {
 		found  []container.Container
 		old    *corev1.ContainerStatus
 		todo   string
-		after  string // what is done once the runtime was asked
+		after  string // the effects after the inspection
 		shows  string
 	}{
 		{"nothing", always, nil, nil, "report, find app:1, wait 10s unanswered", "", "#0 ContainerCreating"},

@@ -14,28 +14,26 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	Kernel  mailbox.Kernel
 	Log     *slog.Logger
 	Runtime container.Runtime
 	Disk    Disk
 	Hooks   Hooks
-	Images  func() *actor.PID // the actor images
+	Images  func() *actor.PID // the images actor
 	Machine pod.Machine
 	Backoff time.Duration // before the second restart; doubles up to 5 minutes. 0: 10 s
 }
 
-// Hooks does what containers want done after their start and before their end.
-// runtime/probe implements it.
+// Hooks runs postStart and preStop hooks. runtime/probe implements it.
 type Hooks interface {
 	Hook(ctx context.Context, t pod.Target, h *corev1.LifecycleHandler) error
 }
 
-// Disk is what containers leave in files. runtime/poddir implements it.
+// Disk stores the containers' files. runtime/poddir implements it.
 type Disk interface {
-	// TerminationMessage is what a container that ended had to say, by its
-	// terminationMessagePolicy. What cannot be read is no message.
+	// TerminationMessage returns an exited container's message according to policy, or "" if it cannot be read.
 	TerminationMessage(ctx context.Context, c container.Container, policy corev1.TerminationMessagePolicy) string
 	// RemoveLog removes an attempt's log with its rotated parts.
 	RemoveLog(ctx context.Context, path string) error

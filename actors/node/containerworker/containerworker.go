@@ -22,7 +22,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// New returns what spawns a container's worker.
+// New returns the producer of container workers.
 func New(c Config) actor.Producer {
 	c.Backoff = cmp.Or(c.Backoff, backoffBase)
 	return func() actor.Actor {
@@ -35,20 +35,20 @@ type worker struct {
 	work   mailbox.Work
 	state  state
 	traced stage
-	since  time.Time          // it is there
-	next   try                // the one that is set
-	hook   context.CancelFunc // of the last one
+	since  time.Time          // when lastStage was entered
+	next   try               
+	hook   context.CancelFunc // cancels the latest hook
 
 	writeAhead writeAhead
 }
 
-// try is when the worker goes on by itself, in a turn.
+// scheduledRetry is the time of the retry timer that was set in an epoch.
 type try struct {
 	turn uint64
 	at   time.Time
 }
 
-// What the worker tells itself. IDs and turns unmask what is late.
+// Results of asynchronous calls, and timers. A message with an outdated ID or epoch is ignored.
 type (
 	launched struct {
 		id      string
@@ -59,8 +59,8 @@ type (
 	inspected struct {
 		id      string
 		fact    container.Container
-		message string // that it left when it ended
-		last    string // the last line that it wrote before it failed
+		message string // the termination message
+		last    string // the last line of output of a failed container
 		err     error
 	}
 	signaled struct {
@@ -142,7 +142,7 @@ func (w *worker) Receive(ctx actor.Context) {
 	}
 }
 
-// apply carries out what the state machine decided.
+// apply executes the state machine's effects.
 func (w *worker) apply(ctx actor.Context, todo []effect) {
 	w.trace(ctx)
 	w.saveCheckpoint(ctx)
@@ -169,7 +169,7 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 			})
 		case launch:
 			w.afterCheckpoint(ctx, func(ctx actor.Context) {
-				w.giveUp() // what the one before had, which has ended
+				w.giveUp() // of the previous container, which has exited
 				w.work.Go(ctx, func(c context.Context) any { return makeContainer(c, runtime, e.spec) })
 			})
 		case inspect:
@@ -190,7 +190,7 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 		case signal:
 			w.sendSignal(ctx, e)
 		case clean:
-			// What is left behind here is found and removed by the next look.
+			// The next resync retries after a failure.
 			w.work.Go(ctx, func(c context.Context) any {
 				if err := errors.Join(runtime.Remove(c, e.id), removeLog(c, disk, e.log)); err != nil {
 					w.config.Log.Warn("failed to remove an old container", slog.String("container", e.id), slog.Any("error", err))
@@ -206,7 +206,7 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 	}
 }
 
-// trace tells those who debug where the container now stands.
+// logStage records and logs a change of the container's stage.
 func (w *worker) trace(ctx actor.Context) {
 	if now := w.state.stage(); now != w.traced {
 		w.traced, w.since = now, w.work.Now()
@@ -214,14 +214,14 @@ func (w *worker) trace(ctx actor.Context) {
 	}
 }
 
-// giveUp ends the hook that is under way, if one is.
+// cancelHook cancels the running hook, if any.
 func (w *worker) giveUp() {
 	if w.hook != nil {
 		w.hook()
 	}
 }
 
-// makeContainer creates and starts a container, and says how far it got.
+// createAndStart creates and starts a container. The result shows which step failed.
 func makeContainer(ctx context.Context, r container.Runtime, s container.Spec) launched {
 	m := launched{id: s.ID}
 	if m.err = r.Create(ctx, s); m.err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// effect is something to do.
+// effect is an action that the state machine returns for the actor to execute.
 type effect interface{ effect() }
 
 type (

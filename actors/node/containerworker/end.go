@@ -14,52 +14,52 @@ import (
 )
 
 const (
-	recheck   = 2 * time.Second // after a kill that nothing was heard of
-	lastGrace = 2 * time.Second // what is left after a hook, at the least
+	recheck   = 2 * time.Second // between SIGKILL and the inspection that verifies it
+	lastGrace = 2 * time.Second // the minimum grace period after a preStop hook
 )
 
-// goal is what is wanted of the container.
+// goal is the container's desired state.
 type goal uint8
 
 const (
-	keep  goal = iota // to run, by its policy
-	heal              // to end, since a probe or hook failed, then to run again by its policy
-	renew             // to end, then to run by its changed definition
-	leave             // to end, then to run in another sandbox
-	stop              // to end for good
+	keep  goal = iota // run according to the restart policy
+	heal              // stop because a probe or hook failed, then apply the restart policy
+	renew             // stop, then restart with the changed spec
+	leave             // stop, then restart in a new sandbox
+	stop              // stop permanently
 )
 
 func (g goal) String() string { return [...]string{"keep", "heal", "renew", "leave", "stop"}[g] }
 
-// endPhase is how far a container that is to end has come with it.
+// terminationPhase is the progress of stopping a container.
 type endPhase uint8
 
 const (
-	unasked     endPhase = iota // nothing has been done about its end
-	preStopping                 // its hook before the end is under way: it has had no signal yet
-	unsignaled                  // it is to have its signal, perhaps again
-	signaling                   // the signal is on its way
-	notified                    // it is known to have had it
+	unasked     endPhase = iota // termination has not begun
+	preStopping                 // the preStop hook is running; no signal was sent yet
+	unsignaled                  // the stop signal must be sent, possibly again
+	signaling                   // the signal is being sent
+	notified                    // the signal was delivered
 )
 
 func (p endPhase) String() string {
 	return [...]string{"unasked", "in its hook", "unsignaled", "signaling", "notified"}[p]
 }
 
-// ending is how the container that runs is brought to its end.
+// termination tracks the stopping of a running container.
 type ending struct {
 	goal   goal
 	phase  endPhase
-	again  bool   // it leaves, and runs again whatever its policy says
-	hooked bool   // its hook before the end has begun
-	why    string // it has to end
+	again  bool   // restart in the next sandbox regardless of the restart policy
+	hooked bool   // the preStop hook has started
+	why    string // the message of the Killing Event
 	killAt time.Time
-	turn   uint64                        // of killAt: timers of an earlier one mean nothing
-	armed  uint64                        // the turn whose timer is set
-	mishap *corev1.ContainerStateWaiting // its hook failed after its start, and it ends for that
+	turn   uint64                        // incremented when killAt changes, to invalidate timers
+	armed  uint64                        // the epoch whose timer is set
+	mishap *corev1.ContainerStateWaiting // set if a failed postStart hook is the cause
 }
 
-// kill changes when the container is killed.
+// setDeadline changes when the container is killed.
 func (e *ending) kill(at time.Time) {
 	e.killAt = at
 	e.turn++
@@ -76,10 +76,10 @@ func (e *ending) resumeBeforeSignal(left time.Duration) time.Duration {
 	return lastGrace
 }
 
-// overdue tells whether it should have been killed by now.
+// overdue reports whether the grace period has expired.
 func (e *ending) overdue(now time.Time) bool { return !e.killAt.IsZero() && !now.Before(e.killAt) }
 
-// stop ends the container for good.
+// stop terminates the container permanently.
 func (s *state) stop(m pod.Stop, now time.Time) []effect {
 	if s.phase == idle {
 		return []effect{report{}}
@@ -95,7 +95,7 @@ func (s *state) stop(m pod.Stop, now time.Time) []effect {
 	return s.quit(stop, m.Grace, now, fmt.Sprintf("Stopping container %s", s.spec.Name))
 }
 
-// leave ends the container, to run in another sandbox.
+// leave stops the container so that it can restart in a new sandbox.
 func (s *state) leave(m pod.Leave, now time.Time) []effect {
 	if s.phase == idle || s.ending.goal == stop {
 		return []effect{report{}}
@@ -105,12 +105,12 @@ func (s *state) leave(m pod.Leave, now time.Time) []effect {
 	s.restarts.all = s.restarts.all && !m.Again
 	if s.phase == ended && (s.ending.again || s.role == pod.Init && completed(s.status.State.Terminated)) {
 		s.ending.goal = leave
-		return s.restart() // when it is its turn in the next sandbox
+		return s.restart() // waits for pod.Enter for the next sandbox
 	}
 	return s.quit(leave, m.Grace, now, fmt.Sprintf("Stopping container %s", s.spec.Name))
 }
 
-// quit ends the container by grace at the latest.
+// terminate stops the container within the grace period. It never extends an earlier deadline.
 func (s *state) quit(g goal, grace time.Duration, now time.Time, why string) []effect {
 	s.ending.goal, s.ending.why = g, why
 	if !s.phase.live() {
@@ -120,7 +120,7 @@ func (s *state) quit(g goal, grace time.Duration, now time.Time, why string) []e
 		s.ending.kill(at)
 	}
 	if !s.phase.up() {
-		return nil // as soon as it is known how it stands
+		return nil // continues once the container's state is known
 	}
 	todo := s.signal(now)
 	if s.ending.phase == notified {
@@ -129,12 +129,12 @@ func (s *state) quit(g goal, grace time.Duration, now time.Time, why string) []e
 	return todo
 }
 
-// quitted is an end of what does not run.
+// terminateNotRunning completes the termination of a container that is not running.
 func (s *state) quitted() []effect {
 	if s.ending.goal == stop && s.phase != ended {
 		last := s.status.LastTerminationState.Terminated
 		if s.status.State.Waiting != nil && last != nil && last.ContainerID == s.status.ContainerID {
-			s.status.State = corev1.ContainerState{Terminated: last} // it waited for nothing any more
+			s.status.State = corev1.ContainerState{Terminated: last} // no restart will follow
 			s.status.LastTerminationState = corev1.ContainerState{}
 		}
 		return s.rest()
@@ -142,8 +142,7 @@ func (s *state) quitted() []effect {
 	return []effect{report{}}
 }
 
-// signal asks the container to end, after its hook if it has one, and sees to it
-// that it does.
+// signal sets the SIGKILL timer, and runs the preStop hook or, after that, sends the stop signal.
 func (s *state) signal(now time.Time) []effect {
 	left := s.ending.killAt.Sub(now)
 	if left <= 0 {
@@ -165,7 +164,7 @@ func (s *state) signal(now time.Time) []effect {
 	return append(todo, signal{s.id(), cmp.Or(s.fact.StopSignal, syscall.SIGTERM)})
 }
 
-// killing tells people, once.
+// killingEvent returns the Killing Event, once per termination.
 func (s *state) killing() []effect {
 	if s.ending.phase != unasked {
 		return nil
@@ -173,7 +172,7 @@ func (s *state) killing() []effect {
 	return []effect{note{corev1.EventTypeNormal, "Killing", s.ending.why}}
 }
 
-// kill ends it now, and looks whether it did.
+// kill sends SIGKILL and schedules an inspection.
 func (s *state) kill() []effect {
 	todo := append(s.killing(), signal{s.id(), syscall.SIGKILL}, s.lookIn(recheck))
 	s.ending.phase = max(s.ending.phase, signaling)
@@ -185,12 +184,12 @@ func (s *state) killDue(turn uint64) []effect {
 	case turn != s.ending.turn || !s.phase.up():
 		return nil
 	case s.ending.phase == preStopping:
-		return s.preStopped(nil, s.ending.killAt) // it has had its time
+		return s.preStopped(nil, s.ending.killAt) // the hook has timed out
 	}
 	return s.kill()
 }
 
-// signaled hears whether a signal arrived.
+// signaled handles the result of sending a signal.
 func (s *state) signaled(m signaled) []effect {
 	if !s.phase.up() || m.id != s.id() {
 		return nil

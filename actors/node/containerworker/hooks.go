@@ -8,7 +8,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// hooked takes what became of the hook under way.
+// hookFinished handles the result of the running hook.
 func (s *state) hooked(m hooked, now time.Time) []effect {
 	switch {
 	case m.turn != s.hooks || !s.phase.up():
@@ -21,8 +21,7 @@ func (s *state) hooked(m hooked, now time.Time) []effect {
 	return nil
 }
 
-// postStart begins the hook after the start. Until it is through the container
-// does not count as running.
+// postStart starts the postStart hook. The container is not reported as running until it finishes.
 func (s *state) postStart() []effect {
 	s.phase, s.start.hookInterrupted = starting, false
 	s.explain(pod.ReasonCreating, "")
@@ -38,15 +37,15 @@ func postStartError(message string) *corev1.ContainerStateWaiting {
 	return &corev1.ContainerStateWaiting{Reason: "PostStartHookError", Message: message}
 }
 
-// postStarted shows that the container runs, and ends it if its hook failed.
+// postStartFinished reports the container as running, and stops it if the hook failed.
 func (s *state) postStarted(err error, now time.Time) []effect {
 	s.phase = running
 	s.runs()
-	if err == nil || s.ending.goal != keep { // it ends already, and the hook perhaps with it
+	if err == nil || s.ending.goal != keep { // termination may be what made the hook fail
 		return append(append([]effect{report{}}, s.changed(now)...), s.resize(now)...)
 	}
 	s.ending.mishap = postStartError(err.Error())
-	// What it says may be secret: it does not go into an event.
+	// The error can contain secrets, so the Event omits it.
 	todo := []effect{note{corev1.EventTypeWarning, "FailedPostStartHook", "PostStartHook failed"}, report{}}
 	return append(todo, s.quit(heal, pod.Grace(s.pod), now, "FailedPostStartHook")...)
 }
@@ -61,7 +60,7 @@ func (s *state) preStop(handler *corev1.LifecycleHandler) []effect {
 	return []effect{hook{handler, s.hooks}, report{}}
 }
 
-// preStopped sends the signal that the hook before the end has put off.
+// preStopFinished sends the stop signal after the preStop hook.
 func (s *state) preStopped(err error, now time.Time) []effect {
 	s.ending.phase = unsignaled
 	var todo []effect
@@ -74,7 +73,7 @@ func (s *state) preStopped(err error, now time.Time) []effect {
 	return append(todo, s.signal(now)...)
 }
 
-// target is the container that runs.
+// target identifies the running container for a hook.
 func (s *state) target() pod.Target {
 	return pod.Target{ID: s.id(), Addr: pod.AddrOf(s.pod, s.machine, s.sandbox.addr), Pod: s.pod, Container: s.spec}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// withHooks is a pod whose container has both.
+// withHooks returns a pod whose container has postStart and preStop hooks.
 func withHooks() *corev1.Pod {
 	p := object("")
 	p.Spec.Containers[0].Lifecycle = &corev1.Lifecycle{PostStart: &corev1.LifecycleHandler{}, PreStop: &corev1.LifecycleHandler{}}
@@ -61,8 +61,6 @@ func TestAHookAfterTheStart(t *testing.T) {
 	expect(t, "late", s.hooked(hooked{turn: 1, err: errors.New("no")}, noon), "")
 }
 
-// TestAHookAfterAStartWhoseAnswerIsLost: the container runs all the same, and so
-// does its hook.
 func TestAHookAfterAStartWhoseAnswerIsLost(t *testing.T) {
 	s := fresh()
 	s.run(pod.Run{Pod: withHooks(), Name: "c"}, noon)
@@ -75,8 +73,7 @@ func TestAHookAfterAStartWhoseAnswerIsLost(t *testing.T) {
 	}
 }
 
-// TestAHookThatFailsWhileItsContainerIsStopped, perhaps because it is, changes
-// nothing about that.
+// The termination may be what made the hook fail.
 func TestAHookThatFailsWhileItsContainerIsStopped(t *testing.T) {
 	s := launchedWithHooks(t)
 	s.spec.Lifecycle.PreStop = nil
@@ -92,8 +89,7 @@ func TestAHookThatFailsWhileItsContainerIsStopped(t *testing.T) {
 	}
 }
 
-// TestAHookAfterARestart: until it is through, the status shows an end after
-// which the container would not run again.
+// Until the hook finishes, the status must not suggest that the previous exit was final.
 func TestAHookAfterARestart(t *testing.T) {
 	s := fresh()
 	p := withProbes(corev1.RestartPolicyOnFailure)

@@ -12,47 +12,45 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-const overdue = 10 * time.Second // an answer of images that takes longer was lost with it
+const overdue = 10 * time.Second // after this, a request to the images actor is presumed lost
 
-// imagePhase is where a container stands with its images.
+// imagePhase is the availability of a container's images.
 type imagePhase uint8
 
 const (
-	lacking imagePhase = iota // one is not known to be here, and nobody is asked
-	asked                     // the actor images is to say whether it is
-	present                   // all are here
-	pulled                    // and a registry brought the container's own for this attempt
+	lacking imagePhase = iota // an image may be missing, and no request is pending
+	asked                     // waiting for the images actor
+	present                   // all images are on the node
+	pulled                    // like present, and the container's own image was pulled for this attempt
 )
 
 func (p imagePhase) String() string {
 	return [...]string{"lacking", "asked", "present", "pulled"}[p]
 }
 
-// images are those that a container needs: first the ones that it mounts as
-// volumes, one after another, and its own at last.
+// images tracks the images that a container needs. They are requested one at a time: image volumes first, then the
+// container's own.
 type images struct {
 	phase    imagePhase
-	question uint64          // the turn in which it was asked
-	mounted  map[string]bool // those of volumes that are here, by their names there
-	own      container.Image // once all are here
-	pulling  time.Time       // since a registry is asked; zero: none is
-	failures int             // times that one was not to be had
-	wrong    string          // why it was not the last time
+	question uint64          // the epoch of the pending request
+	mounted  map[string]bool // the image volumes that are present, by reference
+	own      container.Image // set once all images are present
+	pulling  time.Time       // when the current pull began; zero if there is none
+	failures int             // failed pulls
+	wrong    string          // of the last failed pull
 }
 
-// here tells whether nothing is lacking.
+// allPresent reports whether all images are on the node.
 func (i *images) here() bool { return i.phase >= present }
 
-// want is an image that a container needs: its own, or one that it mounts as a
-// volume.
+// neededImage is the container's own image or that of an image volume.
 type want struct {
 	image   string
 	policy  corev1.PullPolicy
 	carried bool
 }
 
-// note tells people of it: of a volume's as of something of the pod, which
-// others may mount too.
+// note returns an Event about the image. That of a volume is about the pod, because containers can share it.
 func (w want) note(kind, reason, message string) effect {
 	if w.carried {
 		return podNote{kind, reason, message}
@@ -60,7 +58,7 @@ func (w want) note(kind, reason, message string) effect {
 	return note{kind, reason, message}
 }
 
-// volumes are the images that the container mounts, in the pod's order.
+// imageVolumes returns the images that the container mounts, in spec order.
 func (s *state) volumes() []want {
 	mounted := map[string]bool{}
 	for _, m := range s.spec.VolumeMounts {
@@ -75,8 +73,8 @@ func (s *state) volumes() []want {
 	return all
 }
 
-// want is the image that is lacking, or its own if none is. After a restart it is
-// none until the pod is known again: answers to questions of before may come first.
+// nextImage returns the first missing image volume, or else the container's own image. It returns zero before
+// pod.Run, when replies to a previous instance can arrive.
 func (s *state) want() want {
 	if s.spec == nil {
 		return want{}
@@ -89,7 +87,7 @@ func (s *state) want() want {
 	return want{s.spec.Image, s.spec.ImagePullPolicy, false}
 }
 
-// ask asks for the image that is lacking, or goes on if none is.
+// ensureImages requests the next missing image, or tries to start the container if all are present.
 func (s *state) ask() []effect {
 	if s.images.here() {
 		return s.try()
@@ -103,8 +101,7 @@ func (s *state) ask() []effect {
 	return []effect{find{want.image, want.policy}, wait{overdue, unanswered{s.turn}}}
 }
 
-// unanswered: images has said nothing for long. Ask again, also while it pulls:
-// it may have forgotten.
+// imageRequestTimedOut repeats the request, even during a pull, because the images actor may have restarted.
 func (s *state) unanswered(turn uint64) []effect {
 	if s.phase != waiting || s.images.phase != asked || turn != s.images.question {
 		return nil
@@ -112,7 +109,7 @@ func (s *state) unanswered(turn uint64) []effect {
 	return s.ask()
 }
 
-// misnamed waits for another name: the API allows to change it.
+// invalidImageName reports the error, and waits for an update of the pod's image.
 func (s *state) misnamed(want want, err error) []effect {
 	message := fmt.Sprintf("Failed to apply default image tag %q: %v", want.image, err)
 	s.images.phase = lacking
@@ -125,7 +122,7 @@ func (s *state) misnamed(want want, err error) []effect {
 	}
 }
 
-// pulls hears that images asks the registry.
+// pullStarted records the Events for the start of a pull.
 func (s *state) pulls(m pod.ImagePulling, now time.Time) []effect {
 	want := s.want()
 	if s.phase != waiting || s.images.here() || m.Name != want.image {
@@ -140,7 +137,7 @@ func (s *state) pulls(m pod.ImagePulling, now time.Time) []effect {
 	return todo
 }
 
-// found takes what images says: an answer, or later that the image has come.
+// imageFound handles the images actor's reply, or its later notice that a missing image has appeared.
 func (s *state) found(m pod.ImageFound, now time.Time) []effect {
 	want := s.want()
 	if s.phase != waiting || s.images.here() || m.Name != want.image || m.Err != nil && s.images.phase != asked {
@@ -172,7 +169,7 @@ func (s *state) found(m pod.ImageFound, now time.Time) []effect {
 	}
 }
 
-// came goes on with an image that is here, waited for so long.
+// imageReady continues once an image is present. waited includes the time in the pull queue.
 func (s *state) came(want want, m pod.ImageFound, waited time.Duration) []effect {
 	s.turned(waiting)
 	var todo []effect
@@ -191,8 +188,8 @@ func (s *state) came(want want, m pod.ImageFound, waited time.Duration) []effect
 	return append(todo, s.try()...)
 }
 
-// carry takes an image that is to be mounted. The failures that are counted are
-// its own image's too, and go on.
+// volumeImageReady records an image volume as present. It keeps the failure count, which all of the container's
+// images share.
 func (s *state) carry(m pod.ImageFound) []effect {
 	if s.images.mounted == nil {
 		s.images.mounted = map[string]bool{}
@@ -206,8 +203,7 @@ func (s *state) carry(m pod.ImageFound) []effect {
 
 const loadAdvice = "; without a registry, an administrator can load it with: troupe image load FILE"
 
-// unpulled backs off from a pull that failed. Should the image come by other
-// ways meanwhile, images tells of it.
+// pullFailed backs off after a failed pull. The images actor sends a notice if the image appears meanwhile.
 func (s *state) unpulled(want want, m pod.ImageFound) []effect {
 	s.images.failures++
 	why := m.Err.Error()
@@ -230,7 +226,7 @@ func (s *state) unpulled(want want, m pod.ImageFound) []effect {
 	}
 }
 
-// renewed wants those images again for another attempt whose policy does.
+// resetImages prepares the next attempt: images with the pull policy Always are requested again.
 func (s *state) renewed() {
 	if s.images.phase == pulled {
 		s.images.phase = present

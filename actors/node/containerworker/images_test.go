@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// asking is a state that has asked for its image, with its sandbox there.
+// awaitingImage returns a state that has a sandbox and has requested its image.
 func asking(t *testing.T, policy corev1.PullPolicy) *state {
 	t.Helper()
 	p := object("")
@@ -131,7 +131,7 @@ func here(name string) pod.ImageFound {
 	return pod.ImageFound{Name: name, Image: container.Image{ID: "sha256:" + name}}
 }
 
-// The images of volumes come first, and are waited for in the container's name.
+// Image volumes are requested first, and the container's status shows the wait.
 func TestImagesThatItMounts(t *testing.T) {
 	p := object(corev1.RestartPolicyAlways)
 	p.Spec.Volumes = []corev1.Volume{
@@ -166,14 +166,14 @@ func TestImagesThatItMounts(t *testing.T) {
 	s.found(here("app:1"), noon)
 	expect(t, "its own comes", s.found(here("app:1"), noon), "launch u1.c.0")
 
-	// Somebody removed one of them in between.
+	// One of the images was removed meanwhile.
 	s.launched(launched{id: s.id(), err: container.ErrNotFound}, noon)
 	if got := s.want(); got.image != "tools:1" {
 		t.Errorf("asks for %+v", got)
 	}
 }
 
-// What was asked for before a restart may be answered before the pod is known again.
+// A reply to a previous instance can arrive before pod.Run.
 func TestAnImageForWhoKnowsNoPodYet(t *testing.T) {
 	s := &state{}
 	if todo := s.found(pod.ImageFound{Name: "app:1"}, noon); todo != nil {

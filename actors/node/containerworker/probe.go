@@ -6,7 +6,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// health takes what a probe has come to.
+// probeResult applies the verdict of a probe.
 func (s *state) health(m pod.Health, now time.Time) []effect {
 	if !s.phase.up() || m.ID != s.id() || pod.ProbeOf(s.spec, m.Kind) == nil {
 		return nil
@@ -28,8 +28,7 @@ func (s *state) health(m pod.Health, now time.Time) []effect {
 	return []effect{report{}}
 }
 
-// restartUnhealthy ends a container whose liveness or startup probe failed.
-// Whether it runs again is decided when it has ended: see restart.go.
+// restartUnhealthy stops a container whose liveness or startup probe failed. exited decides whether it restarts.
 func (s *state) restartUnhealthy(kind pod.ProbeKind, now time.Time) []effect {
 	why, grace := pod.Unhealthy(s.pod, s.spec, kind)
 	return append([]effect{report{}}, s.quit(heal, grace, now, why)...)

@@ -11,7 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// probed is a state whose first container runs and is asked everything.
+// probed returns a state whose first container is running and has all three probes.
 func probed(t *testing.T, policy corev1.RestartPolicy) *state {
 	t.Helper()
 	s := fresh()
@@ -35,7 +35,7 @@ func health(kind pod.ProbeKind, healthy bool) pod.Health {
 	return pod.Health{ID: "u1.c.0", Kind: kind, Healthy: healthy}
 }
 
-// fares is whether the container has started and is ready.
+// readiness formats the container's started and ready flags.
 func fares(s *state) string {
 	c := s.view().Status
 	return fmt.Sprintf("%t %t", *c.Started, c.Ready)
@@ -95,7 +95,7 @@ func TestWhatAProbeEnds(t *testing.T) {
 	t.Run("by a policy of its own, with rules about exit codes", func(t *testing.T) {
 		for _, c := range []struct {
 			policy corev1.ContainerRestartPolicy
-			codes  []int32 // with which it is to run again
+			codes  []int32 // the exit codes that cause a restart
 			todo   string
 			heals  bool
 		}{

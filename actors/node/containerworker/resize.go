@@ -13,23 +13,23 @@ import (
 )
 
 const (
-	resizeAgain    = 5 * time.Second // after a change of resources that failed; doubles
+	resizeAgain    = 5 * time.Second // exponential backoff after a failed resize
 	resizeAgainMax = 2 * time.Minute
 )
 
-// resizing is how a container that runs comes to other CPU and memory.
+// resizing tracks the in-place resize of a running container.
 type resizing struct {
-	grant    pod.Grant // what it has
-	busy     bool      // the runtime is at it
-	failures int       // times in a row that it could not be changed
-	turn     uint64    // of the last failure: only its timer counts
-	hitch    string    // why it could not the last time
+	grant    pod.Grant // the actual resources
+	busy     bool      // an update is in flight
+	failures int       // consecutive
+	turn     uint64    // invalidates earlier retry timers
+	hitch    string    // of the last update
 }
 
-// granted takes what the container that there is was made with, or came to since.
+// loadGrant reads the existing container's actual resources.
 func (s *state) granted(old *corev1.ContainerStatus) {
 	g, ok := pod.ParseGrant(s.fact.Grant)
-	if !ok { // made by an older agent
+	if !ok { // created by an older agent
 		c := *s.spec
 		if old != nil && old.Resources != nil && old.ContainerID == pod.FullID(s.fact.ID) {
 			c.Resources = *old.Resources
@@ -39,8 +39,7 @@ func (s *state) granted(old *corev1.ContainerStatus) {
 	s.resizing = resizing{grant: g, turn: s.resizing.turn}
 }
 
-// resize gives a container that runs what its pod now has for it, once the pod's
-// own limits leave room for that.
+// resize applies the pod's current resources to a running container, once the pod's cgroup allows for them.
 func (s *state) resize(now time.Time) []effect {
 	if s.spec == nil || s.phase != running || s.ending.goal != keep || s.sandbox.entered == 0 || s.resizing.busy {
 		return nil
@@ -56,7 +55,7 @@ func (s *state) resize(now time.Time) []effect {
 	return []effect{update{s.id(), pod.ContainerResources(s.pod, s.spec, s.machine), want}}
 }
 
-// resized takes what became of it.
+// resized handles the result of an update.
 func (s *state) resized(m resized, now time.Time) []effect {
 	if s.spec == nil || m.id != s.id() || !s.resizing.busy {
 		return nil
@@ -76,7 +75,7 @@ func (s *state) resized(m resized, now time.Time) []effect {
 	return append([]effect{report{}}, s.resize(now)...) // its pod may have changed again
 }
 
-// resizeDue tries again what failed.
+// resizeDue retries a failed update.
 func (s *state) resizeDue(turn uint64, now time.Time) []effect {
 	if turn != s.resizing.turn {
 		return nil
@@ -84,7 +83,8 @@ func (s *state) resizeDue(turn uint64, now time.Time) []effect {
 	return s.resize(now)
 }
 
-// allot shows what the container has: what is to be, where none runs.
+// setResources fills in the status's resources: the actual ones of a running container, and otherwise the desired
+// ones.
 func (s *state) allot(status *corev1.ContainerStatus) {
 	status.AllocatedResources = s.spec.Resources.Requests.DeepCopy()
 	status.Resources = s.spec.Resources.DeepCopy()

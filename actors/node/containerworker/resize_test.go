@@ -13,8 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// with is a pod whose container asks for so much memory, which it may not change
-// without a restart if so said.
+// podWithMemory returns a pod whose container has the given memory and resize policy.
 func with(memory string, policy corev1.ResourceResizeRestartPolicy) *corev1.Pod {
 	p := object(corev1.RestartPolicyNever)
 	list := corev1.ResourceList{corev1.ResourceMemory: resource.MustParse(memory)}
@@ -23,10 +22,10 @@ func with(memory string, policy corev1.ResourceResizeRestartPolicy) *corev1.Pod 
 	return p
 }
 
-// has is the memory that the status says.
+// reportedMemory returns the memory limit in the status.
 func has(s *state) string { return s.view().Status.Resources.Limits.Memory().String() }
 
-// runsWith is a container that runs with so much memory, found by a worker that is new.
+// runsWith returns a state that has adopted a running container with the given memory.
 func runsWith(t *testing.T, memory string, now *corev1.Pod) *state {
 	t.Helper()
 	s, was := fresh(), with(memory, corev1.NotRequired)
@@ -97,7 +96,7 @@ func TestResourcesForWhichItStartsAgain(t *testing.T) {
 	}
 }
 
-// TestAChangeThatAnAgentDiedIn: what the container has is kept with it.
+// The actual resources are stored with the container.
 func TestAChangeThatAnAgentDiedIn(t *testing.T) {
 	s := runsWith(t, "64Mi", with("96Mi", corev1.NotRequired))
 	if has(s) != "64Mi" {

@@ -12,24 +12,24 @@ import (
 const (
 	backoffBase  = 10 * time.Second
 	backoffMax   = 5 * time.Minute
-	backoffReset = 10 * time.Minute // of running
-	lived        = time.Second      // what is removed after so long was not in a loop
+	backoffReset = 10 * time.Minute // a container that runs this long resets its back-off
+	lived        = time.Second      // a container that is removed after running this long restarts without a back-off
 )
 
-// restarts is what matters to the next one.
+// restarts holds the inputs for the next restart.
 type restarts struct {
 	streak int  // restarts in a row
-	all    bool // it waits until all of its pod start again
-	heals  bool // a probe ended it, and it runs again whatever its exit code says
+	all    bool // waiting for a restart of all the pod's containers
+	heals  bool // stopped by a probe, and restarts regardless of its exit code
 
 	decided bool // the checkpoint shows that the adopted container's successor was about to start
 }
 
-// exited takes the end of a container, and decides what follows. first is what
-// to show before the back-off, if not its exit.
+// exited handles a container's exit, and decides whether and when it restarts. first, if not nil, is the waiting
+// state to report before CrashLoopBackOff.
 func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, first *corev1.ContainerStateWaiting) []effect {
 	ran, ago := s.ran(t, now)
-	if t.FinishedAt.IsZero() { // nobody knows when; people are told when it was noticed
+	if t.FinishedAt.IsZero() { // unknown, so report when the exit was noticed
 		t.FinishedAt = pod.Time(now)
 	}
 	was := s.ending
@@ -53,11 +53,11 @@ func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, first 
 		if was.mishap == nil {
 			s.restarts.heals = pod.RestartsUnhealthy(s.pod, s.spec)
 			again = again || s.restarts.heals
-			ago = max(ago, ran) // as in Kubernetes, its back-off is from the end of the one before
+			ago = max(ago, ran) // as in Kubernetes, the back-off counts from the previous container's exit
 		}
 	case leave:
 		if s.sandbox.entered <= s.sandbox.left {
-			s.ending.goal = leave // until it is in the next
+			s.ending.goal = leave // until it enters the next sandbox
 		}
 		if again || was.again || s.role == pod.Init && completed(t) {
 			return s.restart()
@@ -73,8 +73,7 @@ func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, first 
 	return s.backOff(t, ran, ago, first)
 }
 
-// ran is how long a container that ended has run, and how long ago it ended if
-// that was before anybody looked.
+// runDuration returns how long an exited container ran and, if it exited unobserved, how long ago.
 func (s *state) ran(t *corev1.ContainerStateTerminated, now time.Time) (ran, ago time.Duration) {
 	switch {
 	case t.Reason == pod.ReasonStartError:
@@ -89,7 +88,7 @@ func (s *state) ran(t *corev1.ContainerStateTerminated, now time.Time) (ran, ago
 	return t.FinishedAt.Sub(t.StartedAt.Time), ago
 }
 
-// rest leaves the container as it ended.
+// finish reports the container's final state. No restart follows.
 func (s *state) rest() []effect {
 	s.turned(ended)
 	return []effect{report{}}
@@ -105,14 +104,14 @@ func (s *state) nextAttempt() []effect {
 	return s.ask()
 }
 
-// backOff makes the next attempt after a while that is longer each time.
+// backOff schedules the next attempt with exponential back-off.
 func (s *state) backOff(t *corev1.ContainerStateTerminated, ran, ago time.Duration, first *corev1.ContainerStateWaiting) []effect {
 	if ran >= backoffReset || t.Reason == pod.ReasonUnknown {
 		s.restarts.streak = 0
 	}
 	whole := s.delay(s.restarts.streak)
 	if t.Reason == pod.ReasonStatusUnknown && ran >= lived {
-		whole = 0 // somebody removed it: that is no crash
+		whole = 0 // an external removal is not a crash
 	}
 	s.restarts.streak++
 	delay := whole - max(ago, 0)
@@ -149,7 +148,7 @@ func (s *state) delay(n int) time.Duration {
 	return min(s.backoff<<min(n-1, 20), max(backoffMax, s.backoff))
 }
 
-// retry ends a wait: for a moment, or a back-off.
+// retry handles the timer of a back-off or of a transient failure.
 func (s *state) retry(turn uint64) []effect {
 	if turn != s.turn {
 		return nil

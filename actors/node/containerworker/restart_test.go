@@ -10,7 +10,6 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// TestAnotherImageInItsBackoff is another container, and has not failed yet.
 func TestAnotherImageInItsBackoff(t *testing.T) {
 	s := started(t, "")
 	s.restarts.streak = 3
@@ -45,8 +44,7 @@ func TestDelays(t *testing.T) {
 	}
 }
 
-// TestWhetherItRunsAgain is the container's own rules, its own policy and the
-// pod's, in this order.
+// The container's restart rules take precedence over its restart policy, and that over the pod's.
 func TestWhetherItRunsAgain(t *testing.T) {
 	const always, never, onFailure = corev1.RestartPolicyAlways, corev1.RestartPolicyNever, corev1.RestartPolicyOnFailure
 	rule := func(op corev1.ContainerRestartRuleOnExitCodesOperator, codes ...int32) corev1.ContainerRestartRule {
@@ -92,7 +90,7 @@ func TestWhetherItRunsAgain(t *testing.T) {
 	}
 }
 
-// TestAnEphemeralContainerRunsOnce, whatever the pod's policy and however it ends.
+// Neither the pod's restart policy nor the exit code matters.
 func TestAnEphemeralContainerRunsOnce(t *testing.T) {
 	p := object(corev1.RestartPolicyAlways)
 	p.Spec.EphemeralContainers = []corev1.EphemeralContainer{{EphemeralContainerCommon: corev1.EphemeralContainerCommon(p.Spec.Containers[0])}}

@@ -9,8 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// define takes the container's definition from the pod as it now is; false if
-// the pod has no such container.
+// setSpec stores the pod and the container's spec. It returns false if the pod has no such container.
 func (s *state) define(p *corev1.Pod, name string) bool {
 	s.pod = p
 	part := pod.PartOf(p, name)
@@ -21,9 +20,8 @@ func (s *state) define(p *corev1.Pod, name string) bool {
 	return true
 }
 
-// revise takes a changed pod. A container of another definition ends, and runs
-// again by the new one whatever its policy. What the pod refers to matters when
-// the container is made.
+// revise handles a pod update. A container whose spec has changed restarts regardless of the restart policy.
+// Referenced objects take effect when a container is created.
 func (s *state) revise(m pod.Revise, now time.Time) []effect {
 	if s.phase == idle || s.spec == nil {
 		return nil
@@ -40,7 +38,7 @@ func (s *state) revise(m pod.Revise, now time.Time) []effect {
 	return s.revised(other, now)
 }
 
-// revised goes on with a changed definition; other: it has another image.
+// applySpec acts on an updated spec.
 func (s *state) revised(other bool, now time.Time) []effect {
 	if other && !s.phase.live() && s.phase != ended {
 		return s.replaceImage()
@@ -49,23 +47,23 @@ func (s *state) revised(other bool, now time.Time) []effect {
 		return s.try()
 	}
 	if other && s.phase.up() {
-		s.images.phase = lacking // whatever it is ended for, the next one is of the new image
+		s.images.phase = lacking // the next attempt needs the new image, whatever causes the restart
 	}
 	return append(s.changed(now), s.resize(now)...)
 }
 
-// replaceImage goes on with another image where nothing runs.
+// replaceImage switches a container that is not running to a new image.
 func (s *state) replaceImage() []effect {
 	if s.phase == backingOff {
 		s.attempt++
-		s.restarts.streak = 0 // what is wrong with the old one is not known of the new
+		s.restarts.streak = 0 // the new image does not inherit the back-off
 	}
 	s.images.phase, s.images.failures, s.start.failures = lacking, 0, 0
 	s.turned(waiting)
 	return s.ask()
 }
 
-// changed ends a container whose definition is no longer the pod's.
+// restartIfChanged stops a running container that no longer matches its spec.
 func (s *state) changed(now time.Time) []effect {
 	if !s.phase.up() || s.ending.goal != keep || s.role == pod.Init || s.fact.Hash == "" || s.fact.Hash == pod.Hash(s.spec) {
 		return nil

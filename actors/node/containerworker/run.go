@@ -9,14 +9,14 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// watch is what is known of a container that runs.
+// watch holds observations of the running container.
 type watch struct {
-	since time.Time // it runs since then, if it was started in this actor's life
-	looks uint64    // looks at the runtime that were put off: only the last counts
-	last  string    // the last line of the one that failed before it
+	since time.Time // when this worker instance started it; zero if it was adopted
+	looks uint64    // counts scheduled inspections; only the latest runs
+	last  string    // the last line of output of the previous container, if it failed
 }
 
-// happened hears from the runtime that something became of a container.
+// runtimeEvent handles the container's exit or removal.
 func (s *state) happened(e container.Event) []effect {
 	if s.spec == nil || e.ContainerID != s.id() || e.Kind != container.ContainerExited && e.Kind != container.Removed {
 		return nil
@@ -30,8 +30,7 @@ func (s *state) happened(e container.Event) []effect {
 	return nil
 }
 
-// seen compares what the machine was seen to hold with what is believed, and
-// removes what does not belong.
+// resync compares the state with a listing of the runtime, and removes all but the last two attempts.
 func (s *state) seen(found []container.Container) []effect {
 	if s.spec == nil || s.phase == idle {
 		return nil
@@ -53,7 +52,7 @@ func (s *state) seen(found []container.Container) []effect {
 	return todo
 }
 
-// lookIn asks the runtime in a while how the container stands.
+// inspectAfter schedules an inspection of the container.
 func (s *state) lookIn(d time.Duration) effect {
 	s.watch.looks++
 	return wait{d, look{s.watch.looks}}
@@ -66,7 +65,7 @@ func (s *state) look(turn uint64) []effect {
 	return []effect{inspect{s.id()}}
 }
 
-// inspected takes how the runtime says that the container stands.
+// inspected handles the container's state as the runtime reports it.
 func (s *state) inspected(m inspected, now time.Time) []effect {
 	if s.spec == nil || m.id != s.id() || s.phase != checking && !s.phase.up() {
 		return nil
@@ -93,7 +92,7 @@ func (s *state) inspected(m inspected, now time.Time) []effect {
 	return nil
 }
 
-// neverRan goes by what starting the container answered: it did not help.
+// neverRan handles the error of a start, once an inspection has confirmed that the container did not run.
 func (s *state) neverRan(now time.Time) []effect {
 	err := s.start.unsure
 	s.start.unsure = nil

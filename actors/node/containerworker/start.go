@@ -11,23 +11,23 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// start is what is known of making the container.
+// start tracks the creation and start of the container.
 type start struct {
-	failures int    // times in a row that it could not be made
-	unset    bool   // what it is made of cannot be told: another pod, or other sources, may help
-	made     string // the container that people know was made
-	unsure   error  // what starting it answered, when it may run all the same
-	over     bool   // its end was heard of before its start was
+	failures int    // consecutive failures to create it
+	unset    bool   // its configuration cannot be built; an update of the pod or its sources may fix that
+	made     string // the ID of the last container with a Created Event
+	unsure   error  // the error of a start that may nevertheless have succeeded
+	over     bool   // the exit event arrived before the result of the start
 
 	hookInterrupted bool // the adopted container's postStart hook has to run again
 }
 
-// try makes the container once nothing is missing.
+// tryStart creates and starts the container if all preconditions hold.
 func (s *state) try() []effect {
 	if s.phase != waiting || s.sandbox.entered == 0 || !s.images.here() || s.ending.goal != keep || s.restarts.all {
 		return nil
 	}
-	if s.sandbox.barred != nil { // whoever says so says when it is another way
+	if s.sandbox.barred != nil { // the pod worker repeats pod.Enter when that changes
 		s.explain("CreateContainerConfigError", s.sandbox.barred.Error())
 		return []effect{note{corev1.EventTypeWarning, "Failed", fmt.Sprintf("Error: %v", s.sandbox.barred)}, report{}}
 	}
@@ -44,7 +44,7 @@ func (s *state) try() []effect {
 	return []effect{launch{spec}}
 }
 
-// unmade backs off from a container that cannot be made.
+// createFailed backs off after a failure to create the container.
 func (s *state) unmade(reason string, err error) []effect {
 	s.start.failures++
 	s.turned(waiting)
@@ -56,7 +56,7 @@ func (s *state) unmade(reason string, err error) []effect {
 	}
 }
 
-// launched says how far a container got.
+// launched handles the result of createAndStart.
 func (s *state) launched(m launched, now time.Time) []effect {
 	if s.phase != making || m.id != s.id() {
 		return nil
@@ -66,7 +66,7 @@ func (s *state) launched(m launched, now time.Time) []effect {
 		todo = s.created()
 	}
 	if m.created && m.err != nil && !errors.Is(m.err, container.ErrInvalid) {
-		// Only the answer may be lost, or it has run and ended already.
+		// The response may have been lost, or the container may have exited already.
 		s.turned(checking)
 		s.start.unsure = m.err
 		return append(todo, inspect{s.id()})
@@ -86,14 +86,14 @@ func (s *state) launched(m launched, now time.Time) []effect {
 		return []effect{s.stall(retry{s.turn})}
 	case errors.Is(m.err, container.ErrNotReady):
 		return s.homeless()
-	case errors.Is(m.err, container.ErrNotFound): // somebody removed an image meanwhile
+	case errors.Is(m.err, container.ErrNotFound): // an image was removed meanwhile
 		s.images.phase, s.images.mounted = lacking, nil
 		return []effect{s.stall(retry{s.turn})}
 	}
 	return s.unmade("CreateContainerError", m.err)
 }
 
-// created tells people, once, and makes room: the last two attempts are kept.
+// created records the Events for a new container, once, and keeps only the last two attempts.
 func (s *state) created() []effect {
 	if s.start.made == s.id() {
 		return nil
@@ -117,7 +117,7 @@ func (s *state) cleaned(attempt uint32) effect {
 	}
 }
 
-// unstarted ends an attempt whose container was made and cannot be started.
+// startFailed ends an attempt whose container was created but cannot start.
 func (s *state) unstarted(err error, now time.Time) []effect {
 	own := s.images.own
 	s.fact = container.Container{ID: s.id(), Attempt: s.attempt, Image: s.spec.Image, ImageID: own.ID, ImageRef: own.Ref(s.spec.Image)}
@@ -128,9 +128,9 @@ func (s *state) unstarted(err error, now time.Time) []effect {
 	return append(todo, s.exited(pod.Unstarted(s.id(), now, err), now, first)...)
 }
 
-// started takes a container that was made.
+// started handles a container that has started, and may have exited already.
 func (s *state) started(c container.Container, now time.Time) []effect {
-	fresh := s.phase == making || s.start.unsure != nil // else it was started in an earlier life
+	fresh := s.phase == making || s.start.unsure != nil // otherwise a previous instance started it
 	s.start.unsure = nil
 	var todo []effect
 	if fresh {

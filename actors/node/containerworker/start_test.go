@@ -52,7 +52,7 @@ func TestAContainerIsMadeOnceWhatItIsMadeOfIsThere(t *testing.T) {
 	}
 }
 
-// TestMountsThatAreWrong: whoever says so says when they are right.
+// The pod worker repeats pod.Enter when the error is resolved.
 func TestMountsThatAreWrong(t *testing.T) {
 	s := fresh()
 	s.run(pod.Run{Pod: object(""), Name: "c"}, noon)
@@ -68,7 +68,6 @@ func TestMountsThatAreWrong(t *testing.T) {
 	expect(t, "twice", s.enter(pod.Enter{Number: 1}), "")
 }
 
-// TestNoStartIsTriedInALoop, whatever the runtime answers to it.
 func TestNoStartIsTriedInALoop(t *testing.T) {
 	for name, c := range map[string]struct {
 		created bool

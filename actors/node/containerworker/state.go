@@ -13,37 +13,36 @@ import (
 )
 
 const (
-	soon    = 500 * time.Millisecond // after "not yet", and while the runtime does not answer; doubles
+	soon    = 500 * time.Millisecond // exponential backoff while the runtime is busy or unavailable
 	soonMax = 5 * time.Second
 )
 
-// phase is where the container stands.
+// phase is the container's lifecycle state.
 type phase uint8
 
 const (
-	idle       phase = iota // nothing is known yet
-	checking                // asks the runtime how one stands that may run
-	waiting                 // shall run, and lacks its images, its sandbox, what it refers to, or a moment
-	making                  // is being created and started
-	starting                // runs, and does not count as running before its hook after the start is through
-	running                 // runs, as far as anybody heard
-	backingOff              // has ended, and runs again later
-	ended                   // has ended and will not run again
+	idle       phase = iota // waiting for pod.Run
+	checking                // inspecting a container that may be running
+	waiting                 // for images, the sandbox, referenced objects or a retry
+	making                  // being created and started
+	starting                // running its postStart hook; not yet reported as running
+	running                 // as last observed
+	backingOff              // exited, and restarts later
+	ended                   // exited, and will not restart
 )
 
 func (p phase) String() string {
 	return [...]string{"idle", "checking", "waiting", "making", "starting", "running", "backing off", "ended"}[p]
 }
 
-// up tells whether the container runs, as far as anybody heard.
+// isRunning reports whether the container was running when last observed.
 func (p phase) up() bool { return p == starting || p == running }
 
-// live tells whether something may run.
+// mayBeRunning also includes the phases in which the container's state is unknown.
 func (p phase) live() bool { return p == checking || p == making || p.up() }
 
-// state is a container's worker's whole memory. Its methods read no clock and
-// do no I/O; they return what must happen next. This is its life, with the file
-// that tells of each way:
+// state is the container worker's state machine. Its methods read no clock and do no I/O; they return effects for
+// the worker to execute. The transitions are:
 //
 //	from         to           when
 //	idle         running      one of the agent's earlier life runs             begin.go
@@ -66,28 +65,26 @@ func (p phase) live() bool { return p == checking || p == making || p.up() }
 //	ended        waiting      an init container is to run in the next sandbox  end.go
 //	not live     ended        it is told to stop                               end.go
 //
-// What brings it from running to its end is in end.go; who wants that, in
-// probe.go (a probe failed), hooks.go (the hook after its start failed),
-// revise.go (its definition changed), resize.go (it gets other resources, and
-// wants to start again for them) and end.go (it has to stop, or to leave its
-// sandbox). checkpoint.go defines what survives a restart of the worker.
+// end.go stops a running container. The causes are in probe.go (a failed probe), hooks.go (a failed postStart
+// hook), revise.go (a changed spec), resize.go (a resize that requires a restart) and end.go (pod termination or a
+// new sandbox). checkpoint.go defines what survives a restart of the worker.
 type state struct {
 	machine pod.Machine
 	backoff time.Duration // before the second restart
 
 	pod     *corev1.Pod
-	sources api.Sources // what the pod refers to
+	sources api.Sources // the objects that the pod references
 	spec    *corev1.Container
 	role    pod.Role
 
 	phase   phase
-	turn    uint64              // of the phase: timers of an earlier one mean nothing
-	attempt uint32              // of the container that there is, or that is made next
+	turn    uint64              // incremented to invalidate pending timers, as on each phase change
+	attempt uint32              // of the current container, or of the next to be created
 	fact    container.Container // of attempt, as last seen
 	status  corev1.ContainerStatus
-	next    *corev1.ContainerStateWaiting // what it shows in a moment
-	stalls  int                           // times in a row that it had to wait for a moment
-	hooks   uint64                        // begun: answers of an earlier one mean nothing
+	next    *corev1.ContainerStateWaiting // the back-off state to report after showFailureFor
+	stalls  int                           // consecutive transient failures
+	hooks   uint64                        // counts started hooks; results of earlier ones are ignored
 
 	legacyIDs []string // container IDs that an earlier release reported; see exportStatus
 
@@ -100,7 +97,7 @@ type state struct {
 	resizing resizing
 }
 
-// stage is where a container stands, in the words of its parts.
+// stage combines the phase with its sub-states, for the debug log.
 type stage struct {
 	phase  phase
 	images imagePhase
@@ -112,7 +109,7 @@ func (s *state) stage() stage {
 	return stage{s.phase, s.images.phase, s.ending.goal, s.ending.phase}
 }
 
-// String is the phase, with what else matters in it.
+// String returns the phase and the sub-states that are relevant to it.
 func (s stage) String() string {
 	text := s.phase.String()
 	if s.phase == waiting {
@@ -127,7 +124,7 @@ func (s stage) String() string {
 	return text
 }
 
-// turned begins a new phase: timers of the last one are void.
+// setPhase changes the phase and invalidates its pending timers.
 func (s *state) turned(p phase) {
 	s.phase = p
 	s.turn++
@@ -136,18 +133,18 @@ func (s *state) turned(p phase) {
 
 func (s *state) id() string { return pod.ContainerID(s.pod.UID, s.spec.Name, s.attempt) }
 
-// stall goes on in a moment, which is longer each time.
+// retryRuntime schedules message m with the backoff for transient failures.
 func (s *state) stall(m any) effect {
 	s.stalls++
 	return wait{mailbox.Pause(s.stalls, soon, soonMax), m}
 }
 
-// passing tells whether an error is of the runtime as a whole, or of a moment.
+// isTransient reports whether err means that the runtime is unavailable or busy.
 func passing(err error) bool {
 	return errors.Is(err, container.ErrGone) || errors.Is(err, container.ErrBusy)
 }
 
-// view is what the pod's worker is told.
+// buildReport returns the report for the pod worker.
 func (s *state) view() pod.ContainerReport {
 	live, stopping := s.phase.live(), s.ending.goal == stop
 	r := pod.ContainerReport{

@@ -28,7 +28,7 @@ func object(policy corev1.RestartPolicy) *corev1.Pod {
 
 func fresh() *state { return &state{backoff: backoffBase} }
 
-// fact is a container of an attempt as the runtime has it.
+// fact returns the runtime's record of an attempt's container.
 func fact(attempt uint32, st container.State, change ...func(*container.Container)) container.Container {
 	p := object("")
 	c := container.Container{
@@ -44,7 +44,7 @@ func fact(attempt uint32, st container.State, change ...func(*container.Containe
 	return c
 }
 
-// line is what is to be done, notes left out.
+// line formats effects for comparison, without Events.
 func line(todo []effect) string {
 	var parts []string
 	for _, e := range todo {
@@ -90,7 +90,7 @@ func expect(t *testing.T, what string, todo []effect, want string) {
 	}
 }
 
-// shows is the status in a line.
+// statusLine formats the container's status.
 func shows(s *state) string {
 	c := s.view().Status
 	out := fmt.Sprintf("#%d", c.RestartCount)
@@ -123,7 +123,7 @@ func started(t *testing.T, policy corev1.RestartPolicy) *state {
 	return s
 }
 
-// TestStages is a whole life, as those who debug read it.
+// TestStages checks the debug log's stages over a container's whole lifecycle.
 func TestStages(t *testing.T) {
 	s := fresh()
 	var got []string

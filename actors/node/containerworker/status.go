@@ -10,9 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-const shown = 2 * time.Second // how long a failure stands before the back-off it causes
+const shown = 2 * time.Second // before the status changes to the resulting back-off
 
-// identify shows which container the status is of.
+// setIdentity sets the status fields that identify the current container.
 func (s *state) identify() {
 	s.status.ContainerID = pod.FullID(s.fact.ID)
 	s.status.RestartCount = int32(s.fact.Attempt)
@@ -20,29 +20,29 @@ func (s *state) identify() {
 		s.status.Image = name
 	}
 	s.status.ImageID = s.fact.ImageRef
-	if s.fact.StopSignal != 0 { // else it could not be started
+	if s.fact.StopSignal != 0 { // zero if it failed to start
 		name := pod.SignalName(s.fact.StopSignal)
 		s.status.StopSignal = &name
 	}
-	s.status.Resources = &corev1.ResourceRequirements{} // from now on view tells them
+	s.status.Resources = &corev1.ResourceRequirements{} // buildReport fills them in from now on
 }
 
-// runs shows that the container does.
+// markRunning sets the status to Running.
 func (s *state) runs() {
 	s.restarts.heals = false
 	s.status.State = corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: pod.Time(s.fact.StartedAt)}}
 	s.fit()
 }
 
-// unfit shows a container that does not run.
+// markNotStarted clears the status's started and ready flags.
 func (s *state) unfit() { s.set(false, false) }
 
-// fit shows one that runs and was not asked anything yet: without a probe to
-// say otherwise, it has started and is ready.
+// resetReadiness sets the flags of a container that has not been probed yet. Without probes, it is started and
+// ready.
 func (s *state) fit() { s.set(s.spec.StartupProbe == nil, s.spec.ReadinessProbe == nil) }
 
-// set shows whether the container has started, and whether it is ready: an
-// init container is when it has done its work, and an ephemeral one is neither.
+// setReadiness sets the started and ready flags. An init container is ready once it has succeeded. An ephemeral
+// container has neither flag.
 func (s *state) set(started, ready bool) {
 	if s.role == pod.Ephemeral {
 		return
@@ -55,8 +55,7 @@ func (s *state) set(started, ready bool) {
 
 func completed(t *corev1.ContainerStateTerminated) bool { return t != nil && t.ExitCode == 0 }
 
-// remember shows what was last known of a container that ran on while its
-// worker did not, until its probes say otherwise.
+// restoreReadiness keeps an adopted container's last reported flags until its probes have results.
 func (s *state) remember(old *corev1.ContainerStatus) {
 	if s.role == pod.Ephemeral || !s.wasRunning(old) {
 		return
@@ -70,21 +69,21 @@ func (s *state) wasRunning(old *corev1.ContainerStatus) bool {
 	return old != nil && old.ContainerID == s.status.ContainerID && old.State.Running != nil
 }
 
-// outlive keeps the end that is shown as that of the container before.
+// saveLastTermination copies a Terminated state to lastState.
 func (s *state) outlive() {
 	if t := s.status.State.Terminated; t != nil {
 		s.status.LastTerminationState.Terminated = t
 	}
 }
 
-// explain says what the container waits for.
+// markWaiting sets the status to Waiting.
 func (s *state) explain(reason, message string) {
 	s.outlive()
 	s.status.State = corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: reason, Message: message}}
 	s.unfit()
 }
 
-// settled shows the back-off that a failure caused.
+// showBackOff replaces a reported failure with the back-off that it caused.
 func (s *state) settled(turn uint64) []effect {
 	if turn != s.turn || s.next == nil {
 		return nil

@@ -38,7 +38,7 @@ func (w *worker) Why(api.Key) *messages.Reason {
 	return why.Of("container "+s.spec.Name, why.Since(r, w.since, next))
 }
 
-// reason is what the container waits for; nil: for its pod, which knows more.
+// reason explains the container's state. It returns nil if the container waits for its pod.
 func (s *state) reason() *messages.Reason {
 	shown := ""
 	if w := s.status.State.Waiting; w != nil {
@@ -83,7 +83,7 @@ func pullFailure(message string) phrase.Text {
 	return phrase.Plain(message)
 }
 
-// crashed tells of a container that ended, and starts again after a while.
+// backOffReason explains a container that has exited and waits for its restart.
 func (s *state) crashed() *messages.Reason {
 	t := s.status.State.Terminated
 	if t == nil {
@@ -115,8 +115,8 @@ func (s *state) over() *messages.Reason {
 
 const lineMost = 200 // characters
 
-// lastLine is what a container that failed said last: what it left, or the end of
-// its log. Who asks why it fails wants to see it.
+// lastLine returns the last line of a failed container's termination message, or else of its log, for `troupe
+// why`.
 func lastLine(ctx context.Context, d Disk, c container.Container, left string) string {
 	if c.ExitKnown && c.ExitCode == 0 && !c.OOMKilled {
 		return ""

@@ -29,13 +29,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	Kernel   mailbox.Kernel
 	Log      *slog.Logger
 	Registry func() *actor.PID
-	Images   func() *actor.PID // the actor images
-	Pods     func() *actor.PID // the actor pods, which writes events
+	Images   func() *actor.PID // the images actor
+	Pods     func() *actor.PID // the pods actor, which writes Events
 	Feed     Feed
 	Runtime  container.Runtime
 	Host     Host
@@ -43,22 +43,22 @@ type Config struct {
 	Evicted  func(*corev1.Pod) // counts evictions; may be nil
 }
 
-// Feed tells which pods are this machine's. cluster/feed has it.
+// Feed lists this node's pods. cluster/feed implements it.
 type Feed interface {
 	Pods() ([]*corev1.Pod, uint64, error)
 }
 
-// Host tells how much is left. runtime/host implements it.
+// Host reports the free resources. runtime/host implements it.
 type Host interface {
 	Facts(ctx context.Context) (host.Facts, error)
 }
 
-// Disk tells what a pod's files take. runtime/poddir implements it.
+// Disk measures a pod's files. runtime/poddir implements it.
 type Disk interface {
 	Used(ctx context.Context, uid types.UID) (pod.Files, error)
 }
 
-// New returns what spawns the actor.
+// New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		work := c.Kernel.New()
@@ -71,19 +71,19 @@ type eviction struct {
 	work   mailbox.Work
 	writer *writer.Writer
 	state  state
-	again  context.CancelFunc // of the next look
+	again  context.CancelFunc // cancels the timer of the next check
 }
 
-// What the actor tells itself.
+// The actor's internal messages.
 type (
-	due    struct{} // it is time to look
+	due    struct{} // the next check is due
 	looked struct {
 		facts host.Facts
 		err   error
 	}
 	measured struct {
 		what  corev1.ResourceName
-		whole bool // all pods were
+		whole bool // all pods were measured
 		used  map[types.UID]use
 		err   error
 	}
@@ -132,7 +132,7 @@ func (e *eviction) later(ctx actor.Context, d time.Duration) {
 }
 
 func (e *eviction) looked(ctx actor.Context, m looked) {
-	if m.err != nil { // the actor machine tells of it
+	if m.err != nil { // the machine actor reports the error
 		e.later(ctx, lookEvery)
 		return
 	}

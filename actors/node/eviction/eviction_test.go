@@ -24,12 +24,12 @@ import (
 
 const gib = 1 << 30
 
-// world is a disk of 100 GiB and who uses it.
+// world is a 100 GiB disk with the pods that use it.
 type world struct {
 	*actortest.Kit
 	mu     sync.Mutex
 	free   int64
-	images int64 // that go when they are told to
+	images int64 // bytes that garbage collection frees
 	pods   []*corev1.Pod
 	used   map[types.UID]int64
 	said   []string
@@ -66,7 +66,7 @@ func (w *world) add(name string, used int64) {
 	w.pods, w.used[p.UID] = append(w.pods, p), used
 }
 
-// heard is what the others were told since the last call.
+// heard returns the messages to other actors since the last call.
 func (w *world) heard() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -11,13 +11,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// limited tells whether a pod says how much of the disk it may have.
+// hasStorageLimit reports whether a pod has an ephemeral storage limit or an emptyDir size limit.
 func limited(p *corev1.Pod) bool {
 	return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return sizeLimit(v) != nil }) ||
 		slices.ContainsFunc(pod.Parts(p), func(c pod.Part) bool { return !c.Resources.Limits.StorageEphemeral().IsZero() })
 }
 
-// sizeLimit is nil unless the volume is on the disk and has one: in memory the kernel holds it.
+// sizeLimit returns the limit of a disk-backed emptyDir, or nil. The kernel enforces that of a tmpfs.
 func sizeLimit(v corev1.Volume) *resource.Quantity {
 	if e := v.EmptyDir; e != nil && e.Medium == corev1.StorageMediumDefault && e.SizeLimit != nil && e.SizeLimit.Sign() > 0 {
 		return e.SizeLimit
@@ -25,7 +25,7 @@ func sizeLimit(v corev1.Volume) *resource.Quantity {
 	return nil
 }
 
-// excess says in Kubernetes' words which of those limits a pod is past; "": none.
+// exceededLimit returns kubelet's message for a storage limit that the pod exceeds, or "".
 func excess(p *corev1.Pod, u use) string {
 	for _, v := range p.Spec.Volumes {
 		if limit := sizeLimit(v); limit != nil && u.files.Volumes[v.Name] > limit.Value() {

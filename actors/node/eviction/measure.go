@@ -11,14 +11,14 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// use is what a pod has of one resource.
+// podUsage is a pod's usage of one resource.
 type use struct {
 	all        int64
-	containers map[string]int64 // of those that run
+	containers map[string]int64 // running containers, by name
 	files      pod.Files        // on the disk
 }
 
-// measure runs off the mailbox. A pod that cannot be measured hides no other.
+// measure runs outside the actor. A failure for one pod does not affect the others.
 func (c Config) measure(ctx context.Context, what corev1.ResourceName, pods []*corev1.Pod) (map[types.UID]use, error) {
 	if what != disk {
 		return c.count(ctx, what)
@@ -51,7 +51,7 @@ func (c Config) measure(ctx context.Context, what corev1.ResourceName, pods []*c
 	return used, errors.Join(errs...)
 }
 
-// count reads what the kernel counts.
+// readStats returns the pods' memory or PID usage.
 func (c Config) count(ctx context.Context, what corev1.ResourceName) (map[types.UID]use, error) {
 	all, err := c.Runtime.Stats(ctx)
 	used := map[types.UID]use{}

@@ -18,61 +18,59 @@ import (
 )
 
 const (
-	lookEvery      = 10 * time.Second       // as Kubernetes' agent does
-	lookOften      = 100 * time.Millisecond // when little is left
-	memoryRate     = 1 << 30                // bytes that may go in a second
+	lookEvery      = 10 * time.Second       // as kubelet does
+	lookOften      = 100 * time.Millisecond // near a threshold
+	memoryRate     = 1 << 30                // the assumed peak allocation, in bytes per second
 	processRate    = 2000
 	systemPriority = 2_000_000_000   // of system-cluster-critical
 	collectEvery   = 5 * time.Minute // while the disk stays full
-	// collecting is how long images may take to go before pods do.
+	// imageGCTimeout is how long evictions wait for image garbage collection.
 	collecting = 30 * time.Second
-	// leaving is how long the next pod is spared while an evicted one still has something,
-	// settling how long after that: the machine was looked at before the pods were.
+	// releaseTimeout is how long the next eviction waits for the last victim to release its resources. settleDelay is
+	// added, because the node is measured before the pods.
 	leaving  = 30 * time.Second
 	settling = time.Second
-	// worth is the part of what lacks that a pod must use to be evicted: its end
-	// would free nothing, and all pods of a machine together are not the cause then.
+	// A pod is evicted only if it uses more than the shortfall divided by minShareDivisor. Evicting a smaller pod
+	// would not help, and if all are that small, pods are not the cause.
 	worth = 100
 )
 
-// What may run short.
+// The monitored resources.
 const (
 	memory    = corev1.ResourceMemory
 	processes = corev1.ResourceName("pids")
 	disk      = corev1.ResourceEphemeralStorage
 )
 
-// supply is how one of them stands.
+// supply is the state of one resource.
 type supply struct {
 	free, least int64
 	measuring   bool
-	measured    time.Time // when that last began
-	evicted     types.UID // who was last, for it
-	at          time.Time // and when
-	seen        time.Time // when that one still had some
+	measured    time.Time // when the last measurement began
+	evicted     types.UID // the last victim
+	at          time.Time // when it was evicted
+	seen        time.Time // when it was last seen using the resource
 }
 
 func (s *supply) short() bool { return s.free < s.least }
 
-// lasts is how long it is enough if so much goes each second, within the pauses between looks.
+// timeToThreshold returns how long the resource lasts at rate per second, clamped to the check intervals.
 func (s *supply) lasts(rate int64) time.Duration {
 	return max(time.Duration(min((s.free-s.least)*1000/rate, lookEvery.Milliseconds()))*time.Millisecond, lookOften)
 }
 
-// state is what the actor knows of the machine. Its methods read no clock and do no
-// I/O.
+// state decides on evictions. Its methods read no clock and do no I/O.
 type state struct {
 	supplies  map[corev1.ResourceName]*supply
-	collected time.Time // when images were last told to go
-	asked     bool      // and the answer is awaited
+	collected time.Time // when image garbage collection was last requested
+	asked     bool      // that request is pending
 }
 
 func newState() state {
 	return state{supplies: map[corev1.ResourceName]*supply{memory: {}, processes: {}, disk: {}}}
 }
 
-// looked takes how the machine stands, and says when to look again: before what is
-// left can be gone.
+// observe records the free resources, and returns a delay for the next check in which they cannot run out.
 func (s *state) looked(f host.Facts) time.Duration {
 	m, p, d := s.supplies[memory], s.supplies[processes], s.supplies[disk]
 	m.free, m.least = f.MemoryFree, host.MemoryLeast(f.Memory)
@@ -81,7 +79,7 @@ func (s *state) looked(f host.Facts) time.Duration {
 	return min(m.lasts(memoryRate), p.lasts(processRate))
 }
 
-// collect tells whether images are to go now.
+// startImageGC reports whether to request image garbage collection now, and records the request.
 func (s *state) collect(now time.Time) bool {
 	if !s.supplies[disk].short() || now.Sub(s.collected) < collectEvery {
 		return false
@@ -90,16 +88,17 @@ func (s *state) collect(now time.Time) bool {
 	return true
 }
 
-// pressed tells whether pods have to go for it. For the disk, images have their time first.
+// needsEviction reports whether pods must be evicted for a resource. Disk pressure first waits for image garbage
+// collection.
 func (s *state) pressed(what corev1.ResourceName, now time.Time) bool {
 	return s.supplies[what].short() && (what != disk || !s.asked || now.Sub(s.collected) >= collecting)
 }
 
-// suspects are the pods whose use of something is to be measured now.
+// podsToMeasure returns the pods whose usage of a resource must be measured now.
 func (s *state) suspects(what corev1.ResourceName, pods []*corev1.Pod, now time.Time) []*corev1.Pod {
 	of := s.supplies[what]
 	switch {
-	case of.measuring || what == disk && now.Sub(of.measured) < lookEvery: // all files are looked through
+	case of.measuring || what == disk && now.Sub(of.measured) < lookEvery: // measuring the disk walks all files
 		return nil
 	case s.pressed(what, now):
 	case what == disk:
@@ -115,8 +114,8 @@ func (s *state) suspects(what corev1.ResourceName, pods []*corev1.Pod, now time.
 
 func lives(p *corev1.Pod) bool { return p.DeletionTimestamp == nil && !api.Ended(p.Status.Phase) }
 
-// judge returns the pods that are evicted, as they end: all that are past a limit of
-// their own, or else one for the machine's sake.
+// selectVictims returns the pods to evict, with their final status: all that exceed their own limits, or else one
+// to relieve node pressure.
 func (s *state) judge(m measured, pods []*corev1.Pod, now time.Time) (victims []*corev1.Pod) {
 	what, used := m.what, m.used
 	pods = slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool { return !lives(p) })
@@ -137,16 +136,16 @@ func (s *state) judge(m measured, pods []*corev1.Pod, now time.Time) (victims []
 	}
 	of.evicted, of.at, of.seen = p.UID, now, now
 	p = evicted(p, of.why(what, p, used[p.UID]), now)
-	p.Status.Conditions = append(p.Status.Conditions, corev1.PodCondition{ // it is not to blame, which a Job may ask
+	p.Status.Conditions = append(p.Status.Conditions, corev1.PodCondition{ // for a Job's podFailurePolicy
 		Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonTerminationByKubelet,
 		Message: p.Status.Message, LastTransitionTime: metav1.NewTime(now.Truncate(time.Second)),
 	})
 	return []*corev1.Pod{p}
 }
 
-// choose picks the pod to be evicted, in Kubernetes' order: those that use more than
-// they asked for, then by priority, then who uses most beyond that; the system's own
-// last. It is nil if no pod is worth it, or what the last one had is still to come.
+// choose picks a victim in kubelet's order: pods above their requests first, then by priority, then by the excess.
+// System-critical pods come last. It returns nil if no pod uses enough, or the last victim is still releasing
+// resources.
 func (s *supply) choose(what corev1.ResourceName, pods []*corev1.Pod, used map[types.UID]use, now time.Time) *corev1.Pod {
 	least := (s.least - s.free) / worth
 	if used[s.evicted].all > least && now.Sub(s.at) < leaving {
@@ -174,7 +173,7 @@ func one(so bool) int64 {
 	return 0
 }
 
-// why says it in Kubernetes' words.
+// evictionMessage returns kubelet's message for a node-pressure eviction.
 func (s *supply) why(what corev1.ResourceName, p *corev1.Pod, u use) string {
 	size := func(n int64) string {
 		if what == processes {
@@ -194,7 +193,7 @@ func (s *supply) why(what corev1.ResourceName, p *corev1.Pod, u use) string {
 	return text
 }
 
-// evicted is the pod as it ends.
+// evicted returns a copy of p with the status of an evicted pod.
 func evicted(p *corev1.Pod, why string, now time.Time) *corev1.Pod {
 	p = p.DeepCopy()
 	st := &p.Status

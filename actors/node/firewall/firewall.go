@@ -27,13 +27,13 @@ import (
 	"github.com/troupe-sh/troupe/netproxy"
 )
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	Kernel    mailbox.Kernel
 	Log       *slog.Logger
 	Firewalls netproxy.Firewalls // nil: there are none
 	Passage   netproxy.Passage
-	Machine   func() *actor.PID // the machine's actor
+	Machine   func() *actor.PID // the machine actor
 	Feed      Feed              // nil: there is no ingress
 }
 
@@ -42,7 +42,7 @@ type Feed interface {
 	WatchNode(wake func()) feed.NodeWatch
 }
 
-// New returns what spawns the actor.
+// New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor { return &firewall{config: c, work: c.Kernel.New()} }
 }
@@ -53,13 +53,13 @@ type firewall struct {
 	state   state
 	unwatch func()
 	node    feed.NodeWatch
-	blind   bool // they could not be looked at last time
+	blind   bool // the last sync failed
 }
 
-// What the actor tells itself.
+// The actor's internal messages.
 type (
-	touched     struct{}             // a firewall may be another
-	look        struct{ number int } // it is time to look
+	touched     struct{}             // a firewall may have changed
+	look        struct{ number int } // a sync is due
 	nodeChanged struct{}
 	admitted    struct {
 		done netproxy.Admission
@@ -96,7 +96,7 @@ func (f *firewall) Receive(ctx actor.Context) {
 	}
 }
 
-// begin listens before it looks, so that nothing falls between.
+// begin starts watching before the first sync, so that no change is missed.
 func (f *firewall) begin(ctx actor.Context) {
 	if f.config.Firewalls == nil {
 		return
@@ -140,7 +140,7 @@ func (f *firewall) readPorts(ctx actor.Context) bool {
 	return !slices.Equal(before.Ingress, f.config.Passage.Ingress) || before.Kubelet != f.config.Passage.Kubelet || before.Mesh != f.config.Passage.Mesh
 }
 
-// reach logs when firewalls cannot be looked at, and when they can be again.
+// logFailure logs the first of consecutive failures.
 func (f *firewall) reach(err error) {
 	if err != nil && !f.blind {
 		f.config.Log.Error("failed to add allow rules for pods to the host firewalls", slog.Any("error", err))
@@ -148,7 +148,7 @@ func (f *firewall) reach(err error) {
 	f.blind = err != nil
 }
 
-// apply carries out what the state machine decided.
+// apply executes the state machine's effects.
 func (f *firewall) apply(ctx actor.Context, todo []effect) {
 	c := f.config
 	for _, e := range todo {

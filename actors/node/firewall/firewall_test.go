@@ -43,7 +43,7 @@ func TestRoomIsMadeAgainWhenAFirewallIsLoadedAnew(t *testing.T) {
 		}
 		for _, mute := range []bool{false, true} {
 			f.Load(nil, mute, nil)
-			if mute { // that it is, it says when it is looked at
+			if mute { // only a sync reveals that the firewall sends no notifications
 				k.Crash()
 				f.Load(nil, mute, nil)
 			}

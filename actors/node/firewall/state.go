@@ -9,26 +9,25 @@ import (
 
 // The delays of the state machine.
 const (
-	settleFor = 500 * time.Millisecond // after a change, until it is looked at: there may be more
+	settleFor = 500 * time.Millisecond // between a change and the sync, because more changes may follow
 	retryMin  = time.Second
-	retryMax  = time.Minute      // between two tries of what fails
-	muteEvery = 15 * time.Second // at a firewall that does not say when it changes
+	retryMax  = time.Minute     
+	muteEvery = 15 * time.Second // for a firewall without change notifications
 
-	patience = 2 // failures in a row of which people are not told: a firewall may be starting, or be changed at that moment
+	patience = 2 // consecutive failures that are not reported, because a firewall may be starting or reloading
 )
 
-// state is the actor's whole memory. Its methods read no clock and do no I/O;
-// they return what must happen next.
+// state is the actor's state machine. Its methods read no clock and do no I/O; they return effects to execute.
 type state struct {
-	busy    bool // they are being looked at
-	stale   bool // and have changed since that began
-	waiting int  // the number of the look that is due; 0: none
+	busy    bool // a sync is running
+	stale   bool // a firewall has changed since the last sync began
+	waiting int  // the number of the scheduled sync; 0: none
 	number  int
-	fails   int // times in a row
+	fails   int // consecutive
 	barred  []netproxy.Barrier
 }
 
-// effect is something to do.
+// effect is an action that the state machine returns for the actor to execute.
 type effect interface{ effect() }
 
 type (
@@ -51,7 +50,7 @@ func (s *state) begin() []effect {
 	return []effect{admit{}}
 }
 
-// touched: a firewall may be another.
+// touched schedules a sync after a firewall may have changed.
 func (s *state) touched() []effect {
 	if s.busy || s.stale {
 		s.stale = true
@@ -75,7 +74,7 @@ func (s *state) later(d time.Duration) []effect {
 	return []effect{wait{d, look{s.number}}}
 }
 
-// look: it is time to do so, unless another look has taken its place.
+// syncDue starts a sync, unless a later timer has replaced m.
 func (s *state) look(m look) []effect {
 	if m.number != s.waiting {
 		return nil
@@ -84,7 +83,7 @@ func (s *state) look(m look) []effect {
 	return []effect{admit{}}
 }
 
-// admitted takes what came of a look.
+// admitted handles the result of a sync.
 func (s *state) admitted(m admitted) (todo []effect) {
 	s.busy = false
 	if len(m.done.Made) > 0 {
@@ -96,7 +95,7 @@ func (s *state) admitted(m admitted) (todo []effect) {
 	}
 	if m.err != nil || len(m.done.Left) > 0 {
 		s.fails++
-		s.stale = false // a firewall that changes all the time is no reason to hurry
+		s.stale = false // changes so far do not shorten the backoff
 		return append(todo, s.later(min(retryMin<<min(s.fails-1, 10), retryMax))...)
 	}
 	s.fails = 0

@@ -21,13 +21,13 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	Kernel mailbox.Kernel
 	Log    *slog.Logger
-	Node   string            // this machine's name
+	Node   string            // this node's name
 	Leader func() *actor.PID // where heartbeats go
-	// Registry is who tells when this machine knows all that was written before.
+	// Registry confirms that this node's replica has all earlier writes.
 	Registry func() *actor.PID
 	Lease    Lease
 	// Local receives the node's fault. It is nil on a single node, which reports none.
@@ -36,15 +36,13 @@ type Config struct {
 	Health func() Health
 }
 
-// Lease keeps until when this machine may run at-most-once pods.
-// runtime/keeper implements it.
+// Lease stores the deadline until which this node may run at-most-once pods. runtime/keeper implements it.
 type Lease interface {
-	// Extend says that it may until d after sent, a reading of this process's
-	// clock. It never shortens.
+	// Extend moves the deadline to d after sent, a reading of this process's clock. It never shortens the lease.
 	Extend(ctx context.Context, sent time.Time, d time.Duration) error
 }
 
-// New returns what spawns the actor.
+// New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor { return &heartbeat{config: c, work: c.Kernel.New()} }
 }
@@ -54,18 +52,17 @@ type heartbeat struct {
 	work    mailbox.Work
 	state   state
 	faults  detector
-	failing bool // the keeper did not take the last lease
+	failing bool // the last Extend failed
 }
 
-// What the actor tells itself.
+// The actor's internal messages.
 type (
-	beat     struct{} // it is time for one
+	beat     struct{} // a heartbeat is due
 	caughtUp struct{ grant }
 	extended struct{ err error }
 )
 
-// stopping is how long those that are to stop get to hear of it before a lease
-// begins under which they might start.
+// leaseDelay lets the workers of evicted pods learn of the eviction before a new lease would allow them to start.
 const stopping = time.Second
 
 // Receive implements [actor.Actor].

@@ -9,20 +9,19 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
-// memory is how long an answer is waited for. A lease that comes later is
-// nearly over.
+// responseTimeout is how long a heartbeat waits for its response. A later lease would be nearly expired.
 const memory = 10 * time.Second
 
-// state is the actor's whole memory. Its methods read no clock and do no I/O.
+// state tracks heartbeats and the lease. Its methods read no clock and do no I/O.
 type state struct {
 	number uint64
-	sent   map[uint64]time.Time // heartbeats without an answer
-	epoch  journal.Epoch        // the highest that answered
-	until  time.Time            // the lease runs
-	next   grant                // waits for word that this machine knows what was decided before
+	sent   map[uint64]time.Time // heartbeats without a response
+	epoch  journal.Epoch        // the highest in any response
+	until  time.Time            // when the lease expires
+	next   grant                // waits for the replica to catch up
 }
 
-// grant is a lease, from when its heartbeat was sent.
+// grant is a lease, which counts from when its heartbeat was sent.
 type grant struct {
 	sent  time.Time
 	lease time.Duration
@@ -30,8 +29,8 @@ type grant struct {
 
 func (g grant) until() time.Time { return g.sent.Add(g.lease) }
 
-// begin numbers heartbeats from a number that no earlier life is likely to have
-// come to: chance is a UID.
+// begin derives the first heartbeat number from a random UID, so that a previous instance is unlikely to have used
+// it.
 func (s *state) begin(chance string) {
 	s.number, s.sent = hash(chance), map[uint64]time.Time{}
 }
@@ -39,7 +38,7 @@ func (s *state) begin(chance string) {
 func hash(chance string) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(chance))
-	return h.Sum64() >> 1 // room to count
+	return h.Sum64() >> 1 // avoids overflow when counting up
 }
 
 // send returns the number of the heartbeat that is sent now.
@@ -54,14 +53,14 @@ func (s *state) send(now time.Time) uint64 {
 	return s.number
 }
 
-// pause is how long until the next: a second, of which a fifth is left to chance.
+// nextInterval returns the time until the next heartbeat, with 10% jitter in each direction.
 func (s *state) pause(chance string) time.Duration {
 	const play = liveness.Every / 5
 	return liveness.Every - play/2 + time.Duration(hash(chance)%uint64(play))
 }
 
-// heard tells whether an answer brings a lease, and when its heartbeat was sent.
-// An answer of a leader that another has followed brings none.
+// handleResponse reports whether a response grants a lease, and when its heartbeat was sent. A superseded leader
+// grants none.
 func (s *state) heard(m liveness.Heard) (sent time.Time, ok bool) {
 	sent, ok = s.sent[m.Number]
 	delete(s.sent, m.Number)
@@ -76,9 +75,9 @@ func older(a, b journal.Epoch) bool {
 	return cmp.Or(cmp.Compare(a.Incarnation, b.Incarnation), cmp.Compare(a.Term, b.Term)) < 0
 }
 
-// take tells whether a lease may be used at once. Where none runs, this machine
-// may have been given up meanwhile and not know it: then its pods run elsewhere,
-// and it has to hear of that first. One lease waits for that, until it is over.
+// acceptGrant reports whether a lease can be used immediately. If the previous lease has expired, the node's pods
+// may have been replaced elsewhere, so its replica must catch up first. One grant waits for that, until it
+// expires.
 func (s *state) take(g grant, now time.Time) bool {
 	if now.Before(s.until) {
 		s.begins(g)
@@ -90,8 +89,7 @@ func (s *state) take(g grant, now time.Time) bool {
 	return false
 }
 
-// synced is the lease that waits, if it still runs: all that was written before
-// it was given is known here.
+// synced returns the waiting grant, unless it has expired. The replica now has all writes that preceded it.
 func (s *state) synced(now time.Time) (g grant, ok bool) { return s.next, now.Before(s.next.until()) }
 
 func (s *state) begins(g grant) {

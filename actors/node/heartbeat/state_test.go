@@ -58,7 +58,7 @@ func TestAFirstLeaseWaitsUntilTheMachineKnowsWhatWasDecided(t *testing.T) {
 		t.Error("a lease is taken at once")
 	}
 	g, ok := s.synced(at(2))
-	if !ok || g != lease(0) { // the second may be younger than what is known now
+	if !ok || g != lease(0) { // the second grant may be newer than the replica
 		t.Errorf("then %v, %t begins", g, ok)
 	}
 	s.begins(g)

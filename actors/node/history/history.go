@@ -18,24 +18,24 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Store takes over what has changed. cluster/history implements it.
+// Store records changes. cluster/history implements it.
 type Store interface {
-	// Take returns the number of the last change that it has seen.
+	// Take records the new changes, and returns the sequence number of the last.
 	Take() uint64
 }
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	Kernel mailbox.Kernel
 	Hub    *journal.Hub
 	Store  Store
 }
 
-// pause is between a change and its being taken over. The journal remembers the last
-// 10,000 changes of a kind, which a cluster at its limits makes in half a second.
+// batchDelay is the time between a change and its recording. The journal retains the last 10,000 changes of a
+// kind, which a cluster at its limits makes in half a second.
 const pause = 200 * time.Millisecond
 
-// New returns what spawns the actor.
+// New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor { return &history{config: c, work: c.Kernel.New()} }
 }
@@ -44,10 +44,10 @@ type history struct {
 	config Config
 	work   mailbox.Work
 	cursor *journal.Cursor
-	busy   bool // from a change on until it is taken over
+	busy   bool // from a change until it is recorded
 }
 
-// What the actor tells itself.
+// The actor's internal messages.
 type (
 	changed struct{}
 	due     struct{}
@@ -65,7 +65,7 @@ func (h *history) Receive(ctx actor.Context) {
 		h.busy = false
 		h.await(ctx, m.upTo)
 	case changed:
-		if !h.busy { // else a cursor says it that is closed
+		if !h.busy { // otherwise the notification is from a closed cursor
 			h.busy = true
 			h.work.After(ctx, pause, due{})
 		}
@@ -77,7 +77,7 @@ func (h *history) Receive(ctx actor.Context) {
 	}
 }
 
-// await has the hub say when there are changes past seq.
+// await subscribes to the changes after seq.
 func (h *history) await(ctx actor.Context, seq uint64) {
 	h.close()
 	self, root := ctx.Self(), ctx.ActorSystem().Root

@@ -47,7 +47,7 @@ type Config struct {
 	Feed       follow.Feed
 	Runtime    container.Runtime
 	Port       Port
-	Images     func() *actor.PID // the actor images
+	Images     func() *actor.PID // the images actor
 	LowPercent func() int        // the disk usage at which image garbage collection stops
 }
 

@@ -12,10 +12,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// GC says when images are removed that no container uses. The zero GC is
-// Kubernetes' own.
+// GC configures the garbage collection of unused images. The zero value means kubelet's defaults.
 type GC struct {
-	High, Low int // percent of the disk that is full: from High on, until it is Low. High 100: never
+	High, Low int // disk usage in percent at which collection starts and stops; High 100 turns it off
 	MinAge    time.Duration
 }
 
@@ -41,10 +40,10 @@ func (g GC) orDefault() GC {
 	return g
 }
 
-// surveyEvery is how often the machine is looked at, beside when an image came.
+// surveyEvery is the interval of garbage collection checks. A new image also triggers one.
 const surveyEvery = 5 * time.Minute
 
-// survey is what there is on the machine.
+// survey is the input of a garbage collection check.
 type survey struct {
 	disk       container.Disk
 	images     []container.Image
@@ -84,15 +83,15 @@ func surveyed(ctx context.Context, r container.Runtime) survey {
 	return s
 }
 
-// collection is what is to be removed.
+// collection lists the images to remove.
 type collection struct {
 	ids   []string
-	bytes int64 // of them
-	lacks int64 // more should go, and may not
+	bytes int64 // their total size
+	lacks int64 // bytes that should also be freed, but cannot be
 }
 
-// choose picks what is to be removed: of what nobody uses or wants, the least
-// recently used, until the disk is no fuller than it may be.
+// selectGarbage picks unused, unrequested images, least recently used first, until disk usage falls to the low
+// threshold.
 func (s *state) choose(v survey, now time.Time) collection {
 	used := map[string]bool{}
 	for _, c := range v.containers {
@@ -135,12 +134,12 @@ func (s *state) choose(v survey, now time.Time) collection {
 		c.lacks -= i.Size
 	}
 	if len(s.needy) > 0 {
-		c.lacks = 0 // it was not known
+		c.lacks = 0 // there is no target under disk pressure
 	}
 	return c
 }
 
-// wanted tells whether somebody asks for an image now.
+// isRequested reports whether a request for the image is pending.
 func (s *state) wanted(i container.Image) bool {
 	for name := range s.images {
 		full, err := container.ImageName(name)
@@ -151,7 +150,7 @@ func (s *state) wanted(i container.Image) bool {
 	return false
 }
 
-// collect removes them. One that cannot be removed does not keep the others.
+// removeImages removes the images, and continues after a failure.
 func collect(ctx context.Context, r container.Runtime, ids []string) error {
 	var errs []error
 	for _, id := range ids {

@@ -25,26 +25,26 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	Kernel  mailbox.Kernel
 	Log     *slog.Logger
 	Runtime container.Runtime
 	Feed    Feed
 	Cluster Cluster             // nil: there are no cluster images
-	Copies  func() *actor.PID   // the actor imagecopies; needed only with Cluster
-	GC      func() GC           // as it is now; nil: Kubernetes' own
-	Keys    func() *pod.Keyring // what the machine shows registries now; nil: nothing
+	Copies  func() *actor.PID   // the imagecopies actor; needed only with Cluster
+	GC      func() GC           // the current settings; nil: kubelet's defaults
+	Keys    func() *pod.Keyring // the node's current registry credentials; nil: none
 
 	Providers Providers // nil: there are no credential provider plugins
 }
 
-// Feed is where a pod's secrets are read. cluster/feed has it.
+// Feed provides a pod's image pull secrets. cluster/feed implements it.
 type Feed interface {
 	Sources(p *corev1.Pod) (api.Sources, error)
 }
 
-// New returns what spawns the actor.
+// New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		return &images{config: c, work: c.Kernel.New(), state: newState(c.gc()), pulls: map[uint64]context.CancelFunc{}, lookups: map[uint64]context.CancelFunc{}}
@@ -55,12 +55,12 @@ type images struct {
 	config Config
 	work   mailbox.Work
 	state  state
-	pulls  map[uint64]context.CancelFunc // those that run
+	pulls  map[uint64]context.CancelFunc // the running pulls, by number
 
 	lookups map[uint64]context.CancelFunc // of credentials, by the number of the pull
 }
 
-// What the actor tells itself.
+// The actor's internal messages.
 type (
 	looked struct {
 		name   string
@@ -130,7 +130,7 @@ func (i *images) Receive(ctx actor.Context) {
 	}
 }
 
-// asker is a container that needs an image, with what its pod may show a registry.
+// podRequest builds a container's request, with its pod's registry credentials.
 func (i *images) asker(who *actor.PID, m pod.FindImage) *asker {
 	a := &asker{who: who, name: m.Name, namespace: m.Pod.Namespace, policy: m.Policy}
 	var secrets []*corev1.Secret
@@ -152,8 +152,7 @@ func (i *images) asker(who *actor.PID, m pod.FindImage) *asker {
 	return a
 }
 
-// insister is somebody who has an image pulled by hand. Who shows nothing of
-// his own shows what the machine has.
+// manualRequest builds the request for a manual pull. Without credentials of its own, it uses the node's.
 func (i *images) insister(who *actor.PID, m pod.PullImage) *asker {
 	a := &asker{who: who, name: m.Name, insists: true, auths: []container.Auth{m.Auth}}
 	if m.Auth == (container.Auth{}) {
@@ -170,7 +169,7 @@ func (i *images) keys() *pod.Keyring {
 	return i.config.Keys()
 }
 
-// apply carries out what the state machine decided.
+// apply executes the state machine's effects.
 func (i *images) apply(ctx actor.Context, todo []effect) {
 	runtime, cluster := i.config.Runtime, i.config.Cluster
 	for _, e := range todo {

@@ -23,7 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// shelf is a feed with secrets.
+// secretFeed is a feed with Secrets.
 type shelf map[string]*corev1.Secret
 
 func (s shelf) Sources(*corev1.Pod) (api.Sources, error) { return api.Sources{Secrets: s}, nil }
@@ -35,7 +35,7 @@ func run(t *testing.T, body func(k *actortest.Kit, r *fake.Runtime)) {
 	runWith(t, nil, body)
 }
 
-// runWith runs the actor of a machine that has keys of its own.
+// runWith runs the actor on a node that has its own registry credentials.
 func runWith(t *testing.T, keys func() *pod.Keyring, body func(k *actortest.Kit, r *fake.Runtime)) {
 	t.Helper()
 	r := fake.New(fake.Options{})
@@ -58,7 +58,7 @@ func runWith(t *testing.T, keys func() *pod.Keyring, body func(k *actortest.Kit,
 	})
 }
 
-// find is a question by a policy, IfNotPresent if none is given, of a pod with secrets.
+// find returns the request of a pod with pull secrets. The default policy is IfNotPresent.
 func find(name string, policy corev1.PullPolicy, secrets ...string) pod.FindImage {
 	p := &corev1.Pod{}
 	for _, s := range secrets {
@@ -70,7 +70,7 @@ func find(name string, policy corev1.PullPolicy, secrets ...string) pod.FindImag
 	return pod.FindImage{Name: name, Policy: policy, Pod: p}
 }
 
-// heard is what a played actor was told, in words.
+// heard formats the messages that a fake actor has received.
 func heard(k *actortest.Kit, path string) string {
 	var out []string
 	for _, m := range k.Messages(path) {
@@ -196,7 +196,7 @@ func TestTheMachinesKeysAreEverybodys(t *testing.T) {
 		k.TellFrom("asker", find("app:1", ""))
 		expect(t, k, "asker", "present")
 		k.TellFrom("third", find("app:1", corev1.PullAlways, "wrong"))
-		expect(t, k, "third", "pulling, pulled in 0s") // when a secret of its own was not taken
+		expect(t, k, "third", "pulling, pulled in 0s") // after its own secret was rejected
 		k.TellFrom("third", pod.PullImage{Name: "other:1", Auth: container.Auth{Username: "bob", Password: "b"}})
 		expect(t, k, "third", "pulling, pulled in 0s")
 		keys = nil
@@ -312,7 +312,7 @@ func TestAbsentUntilItComes(t *testing.T) {
 		expect(t, k, "asker", "not found")
 		expect(t, k, "other", "pulling, unreachable")
 		expect(t, k, "third", "pulling, unreachable")
-		k.Tell(pod.ImagesLoaded{}) // of others
+		k.Tell(pod.ImagesLoaded{}) // other images
 		for _, who := range []string{"asker", "other", "third"} {
 			expect(t, k, who, "")
 		}
@@ -357,7 +357,7 @@ func TestAPullThatIsWatched(t *testing.T) {
 		r.Offer("none:1", fake.Offer{})
 		k.TellFrom("third", find("none:1", ""))
 		expect(t, k, "third", "pulling, pulled in 0s")
-		expect(t, k, "other", "") // it has had its answer
+		expect(t, k, "other", "") // its request is complete
 	})
 }
 
@@ -389,7 +389,7 @@ func TestARestartForgetsWhoWaits(t *testing.T) {
 	})
 }
 
-// here are the names of the images on the machine.
+// presentImages returns the names of the images on the node.
 func here(t *testing.T, r *fake.Runtime) string {
 	t.Helper()
 	all, err := r.Images(context.Background())
@@ -429,7 +429,7 @@ func TestAFullDiskCostsTheImagesThatNobodyUses(t *testing.T) {
 		if got := here(t, r); got != "middle:1 new:1 oldest:1 used:1 wanted:1" {
 			t.Errorf("below the threshold: %s", got)
 		}
-		r.SetDisk(container.Disk{Size: 100 * mib, Free: 15 * mib}) // 85 % full: five have to go
+		r.SetDisk(container.Disk{Size: 100 * mib, Free: 15 * mib}) // 85% full: five must be removed
 		r.AddImage("another:1", fake.Behaviour{})
 		k.Tell(pod.ImagesLoaded{})
 		if got := here(t, r); got != "another:1 new:1 used:1 wanted:1" {
@@ -472,9 +472,9 @@ func TestNoMoreIsRemovedThanHasToBe(t *testing.T) {
 			r.AddImage(image, fake.Behaviour{})
 			k.Advance(time.Second)
 		}
-		k.TellFrom("asker", find("b:1", "")) // the first that came is used last
+		k.TellFrom("asker", find("b:1", "")) // the oldest image is now the most recently used
 		k.Advance(3 * time.Minute)
-		r.SetDisk(container.Disk{Size: 20 * mib, Free: 2 * mib}) // two have to go
+		r.SetDisk(container.Disk{Size: 20 * mib, Free: 2 * mib}) // two must be removed
 		r.Inject(fake.Fault{Method: "RemoveImage", Err: container.ErrBusy})
 		k.Tell(pod.ImagesLoaded{})
 		if got := here(t, r); got != "a:1 b:1" {

@@ -17,35 +17,35 @@ import (
 )
 
 const (
-	pullsMax  = 4                      // images at once
-	stepEvery = 250 * time.Millisecond // between two words on a pull's progress
+	pullsMax  = 4                      // concurrent pulls
+	stepEvery = 250 * time.Millisecond // between progress reports
 )
 
-// stage is where someone who asked stands.
+// stage is the progress of a request.
 type stage uint8
 
 const (
-	looking stage = iota // the runtime is being asked what is here
+	looking stage = iota // the image is being looked up in the runtime
 	pulling              // waits for a pull
-	told                 // that it is not to be had, and hears of it should it come all the same
+	told                 // the requester got an error, and is notified if the image appears
 )
 
-// asker is one who wants an image.
+// request is one actor's request for an image.
 type asker struct {
 	who       *actor.PID
 	name      string
 	namespace string // of the pod; empty for a manual pull
 	policy    corev1.PullPolicy
-	insists   bool             // that it is pulled now, and wants to hear how far that is
-	repairs   bool             // insists on an image that is present: a pod's pull would not repair it
+	insists   bool             // always pulls, and gets progress reports
+	repairs   bool             // a manual pull of an image that is present; a pod's pull would not repair it
 	auths     []container.Auth // to be tried in turn
-	lacking   []string         // secrets that there are none of
-	wrong     error            // about secrets
+	lacking   []string         // image pull secrets that do not exist
+	wrong     error            // from parsing the secrets
 	stage     stage
 	source    imagecatalog.Source // as of the last lookup; zero for a manual pull
 }
 
-// key tells whether two askers may share a pull.
+// key is equal for requests that can share a pull.
 func (a *asker) key() string {
 	switch {
 	case a.source.Name != "":
@@ -64,19 +64,19 @@ func (a *asker) credentials() string {
 	return strings.Join(all, ",")
 }
 
-// image is a name that somebody asked for.
+// image holds the requests for one image name.
 type image struct {
-	asking bool // the runtime is being asked
-	again  bool // and has to be asked once more: an image came meanwhile
+	asking bool // a lookup is in flight
+	again  bool // another lookup must follow, because its result may be outdated
 	askers map[string]*asker
-	pulls  []*pull // by what they may show; one runs at a time, the others then find most of it here
+	pulls  []*pull // one per key; they run one at a time, so later ones reuse the layers
 }
 
-// pull is one that runs or waits for its turn.
+// pull is a running or queued image pull.
 type pull struct {
 	number    uint64
 	name      string
-	namespace string // of the first asker
+	namespace string // of the first request
 	key       string
 	auths     []container.Auth
 	entry     imagecatalog.Entry // set for a cluster image
@@ -89,32 +89,31 @@ type pull struct {
 	providerErr error // is reported if the pull fails
 }
 
-// state is what the actor knows: who waits for what. What is here the runtime
-// knows.
+// state tracks requests and pulls. Only the runtime knows which images are present.
 type state struct {
 	images  map[string]*image
-	askers  map[string]*asker // each wants one image
-	queue   []*pull           // those not running, in their order
+	askers  map[string]*asker // by the requester's PID
+	queue   []*pull           // the waiting pulls, in order
 	running int
-	last    uint64 // number of a pull
+	last    uint64 // the number of the latest pull
 	ticking bool
 
 	gc        GC
 	used      map[string]time.Time // when an image was last seen in use, by ID
 	surveying bool
-	anew      bool         // the machine has to be looked at once more: an image came meanwhile
-	needy     []*actor.PID // who need all room that images can give, and wait for it
+	anew      bool         // another garbage collection check must follow the running one
+	needy     []*actor.PID // actors that wait for the removal of all unused images
 }
 
 func newState(gc GC) state {
 	return state{images: map[string]*image{}, askers: map[string]*asker{}, gc: gc.orDefault(), used: map[string]time.Time{}}
 }
 
-// effect is something to do.
+// effect is an action that the state machine returns for the actor to execute.
 type effect interface{ effect() }
 
 type (
-	look  struct{ name string } // ask the runtime
+	look  struct{ name string } // look the image up in the runtime
 	start struct{ pull *pull }
 	stop  struct{ number uint64 }
 	tell  struct {
@@ -123,8 +122,8 @@ type (
 	}
 	watch   struct{ who *actor.PID }
 	unwatch struct{ who *actor.PID }
-	again   struct{ after time.Duration } // to say how far pulls are
-	inspect struct{}                      // look at the machine, whether images have to go
+	again   struct{ after time.Duration } // schedule the next progress report
+	inspect struct{}                      // check whether garbage collection is needed
 	remove  struct{ collection }
 
 	resolve       struct{ pull *pull } // query the credential providers
@@ -144,12 +143,12 @@ func (remove) effect()  {}
 func (resolve) effect()       {}
 func (stopResolving) effect() {}
 
-// find takes a request. It replaces an earlier one of the same asker.
+// find handles a request. It replaces an earlier request from the same actor.
 func (s *state) find(a *asker) []effect {
 	var todo []effect
 	if old := s.askers[a.who.String()]; old != nil {
 		if old.stage == pulling && old.name == a.name && old.insists == a.insists && old.credentials() == a.credentials() {
-			return nil // asked again because a pull takes its time
+			return nil // a retry during a long pull
 		}
 		todo = s.leave(old)
 		s.tidy(old.name)
@@ -163,7 +162,7 @@ func (s *state) find(a *asker) []effect {
 	return append(append(todo, watch{a.who}), s.look(a.name)...)
 }
 
-// look asks the runtime, once for all who wait.
+// startLookup queries the runtime, once for all waiting requests.
 func (s *state) look(name string) []effect {
 	n := s.images[name]
 	if n.asking {
@@ -183,7 +182,7 @@ func (s *state) loaded() []effect {
 	return append(todo, s.inspect()...)
 }
 
-// inspect has the machine looked at, whether images have to go.
+// checkGC starts a garbage collection check.
 func (s *state) inspect() []effect {
 	if s.surveying {
 		s.anew = true
@@ -193,7 +192,7 @@ func (s *state) inspect() []effect {
 	return []effect{inspect{}}
 }
 
-// surveyed takes what there is.
+// surveyed removes images if the survey calls for it.
 func (s *state) surveyed(v survey, now time.Time) []effect {
 	if v.err == nil {
 		if c := s.choose(v, now); len(c.ids) > 0 || c.lacks > 0 {
@@ -203,7 +202,7 @@ func (s *state) surveyed(v survey, now time.Time) []effect {
 	return s.collected()
 }
 
-// collected ends a look at the machine.
+// collected completes a garbage collection check.
 func (s *state) collected() []effect {
 	s.surveying = false
 	if s.anew {
@@ -218,13 +217,13 @@ func (s *state) collected() []effect {
 	return todo
 }
 
-// collect has all go that may, for who.
+// collect removes all eligible images, and then notifies who.
 func (s *state) collect(who *actor.PID) []effect {
 	s.needy = append(s.needy, who)
 	return s.inspect()
 }
 
-// looked takes what the runtime has of a name.
+// lookupDone handles the result of a lookup.
 func (s *state) looked(m looked, now time.Time) []effect {
 	n := s.images[m.name]
 	if n == nil {
@@ -302,7 +301,7 @@ func (a *asker) hasOneOf(fingerprints []string) bool {
 	})
 }
 
-// judge decides for one who asked, now that it is known what is here.
+// replyOrPull replies to a request or queues a pull, depending on the result of the lookup.
 func (s *state) judge(a *asker, m looked, now time.Time) []effect {
 	switch {
 	case !a.insists && m.err == nil && usable(a, m.image):
@@ -345,7 +344,7 @@ func (s *state) judge(a *asker, m looked, now time.Time) []effect {
 	return todo
 }
 
-// begin starts the pulls whose turn it is.
+// startPulls starts the queued pulls that have a free slot.
 func (s *state) begin(now time.Time) []effect {
 	var todo []effect
 	s.queue = slices.DeleteFunc(s.queue, func(p *pull) bool {
@@ -375,7 +374,7 @@ func (s *state) hasSlot(namespace string) bool {
 	return s.running < 2*pullsMax
 }
 
-// pulled takes how a pull ended.
+// pulled handles the result of a pull.
 func (s *state) pulled(m pulled, now time.Time) []effect {
 	n := s.images[m.name]
 	if n == nil {
@@ -383,7 +382,7 @@ func (s *state) pulled(m pulled, now time.Time) []effect {
 	}
 	i := slices.IndexFunc(n.pulls, func(p *pull) bool { return p.number == m.number && p.running })
 	if i < 0 {
-		return nil // nobody wanted it any more
+		return nil // the pull was cancelled
 	}
 	p := n.pulls[i]
 	n.pulls = slices.Delete(n.pulls, i, i+1)
@@ -413,16 +412,16 @@ func (s *state) pulled(m pulled, now time.Time) []effect {
 	return append(todo, s.begin(now)...)
 }
 
-// answer is the last that an asker hears.
+// complete sends the final reply to a request, and removes the request.
 func (s *state) answer(a *asker, reply pod.ImageFound, now time.Time) []effect {
 	if reply.Err == nil {
-		s.used[reply.Image.ID] = now // by the container that is made of it now
+		s.used[reply.Image.ID] = now // a container is about to use it
 	}
-	a.stage = told // it holds no pull
+	a.stage = told // so that removeRequest cancels no pull
 	return append([]effect{tell{a.who, reply}}, s.leave(a)...)
 }
 
-// leave forgets an asker, and ends a pull that was for it alone.
+// removeRequest drops a request, and cancels a pull that no other request needs.
 func (s *state) leave(a *asker) []effect {
 	n, key := s.images[a.name], a.who.String()
 	delete(n.askers, key)
@@ -459,7 +458,7 @@ func (s *state) abandon(a *asker) (todo []effect) {
 	return todo
 }
 
-// gone hears that an asker is no more.
+// requesterStopped drops the request of an actor that has terminated.
 func (s *state) gone(who *actor.PID, now time.Time) []effect {
 	a := s.askers[who.String()]
 	if a == nil {
@@ -470,14 +469,14 @@ func (s *state) gone(who *actor.PID, now time.Time) []effect {
 	return append(todo, s.begin(now)...)
 }
 
-// tidy forgets a name that nobody asks for.
+// forgetIfUnused drops an image name without requests.
 func (s *state) tidy(name string) {
 	if n := s.images[name]; n != nil && len(n.askers) == 0 && !n.asking {
 		delete(s.images, name)
 	}
 }
 
-// step tells those who want to know how far their pulls are.
+// reportProgress sends the progress of manual pulls to their requesters.
 func (s *state) step() []effect {
 	s.ticking = false
 	var todo []effect

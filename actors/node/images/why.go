@@ -9,7 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Why implements [why.Teller], about an image that somebody waits for.
+// Why implements [why.Teller] for a requested image.
 func (i *images) Why(about api.Key) *messages.Reason {
 	return why.Of("image "+about.Name, i.state.reason(about.Name))
 }

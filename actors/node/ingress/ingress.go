@@ -33,7 +33,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	Kernel   mailbox.Kernel
 	Log      *slog.Logger
@@ -235,7 +235,7 @@ func (a *ingressActor) nodes() []*corev1.Node {
 	return reconcile.Objects[*corev1.Node](a.config.Hub.List(nodes, ""))
 }
 
-// run carries out what the state machine decided.
+// run executes the state machine's effects.
 func (a *ingressActor) run(ctx actor.Context, todo []effect) {
 	proxy, peers := a.config.Proxy, a.config.Peers
 	for _, e := range todo {

@@ -34,7 +34,7 @@ const (
 	stable = time.Minute
 )
 
-// state is the actor's memory. Its methods read no clock and do no I/O.
+// state is the actor's state machine. Its methods read no clock and do no I/O.
 type state struct {
 	node     string
 	disabled bool
@@ -72,7 +72,7 @@ type reportState struct {
 	failures int
 }
 
-// effect is something to do.
+// effect is an action that the state machine returns for the actor to execute.
 type effect interface{ effect() }
 
 type (
@@ -159,7 +159,7 @@ func (s *state) sync() []effect {
 	return []effect{applyUpdate{update}}
 }
 
-// applied takes the result of an update, or of stopping the proxy.
+// applied handles the result of an update, or of stopping the proxy.
 func (s *state) applied(m applied, now time.Time) (todo []effect) {
 	p := &s.proxy
 	p.applying = false

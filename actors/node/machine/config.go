@@ -18,13 +18,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	Kernel   mailbox.Kernel
 	Log      *slog.Logger
-	Node     string // this machine's name
+	Node     string // this node's name
 	Registry func() *actor.PID
-	Routes   func() *actor.PID // tells the MTU of pods
+	Routes   func() *actor.PID // the routes actor, which reports the pods' MTU
 	Feed     Feed
 	Runtime  container.Runtime
 	Host     Host
@@ -38,15 +38,15 @@ type Config struct {
 	// KubeletPort returns the port of the kubelet API, or 0 while it is not served. It may be nil.
 	KubeletPort func() int32
 
-	Labels      map[string]string  // further ones of the Node object
-	Annotations map[string]string  // the same
-	Joined      bool               // to a cluster, which made the Node object: where there is none, the machine was removed
+	Labels      map[string]string  // additional labels of the Node
+	Annotations map[string]string  // additional annotations
+	Joined      bool               // the cluster created the Node, so a missing Node means that this node was removed
 	Taints      []corev1.Taint     // of a Node object that does not exist yet
 	MaxPods     int64              // 0: 110
 	Version     string             // Troupe's own, reported as the kubelet's
 	Gates       []features.Feature // of the optional features
 	MeshAddress netip.Addr         // if valid, the first InternalIP; the host's own address is then the second
-	ClusterCIDR netip.Prefix       // addresses of all pods of all machines
+	ClusterCIDR netip.Prefix       // the pod addresses of all nodes
 	ServiceCIDR netip.Prefix       // may be invalid
 	DNS         netip.Addr         // of the cluster's DNS; may be invalid
 	Network     clusternet.Options
@@ -55,12 +55,12 @@ type Config struct {
 	Registration Registration
 }
 
-// Feed tells what is wanted of the machine. cluster/feed implements it.
+// Feed watches this node's Node object. cluster/feed implements it.
 type Feed interface {
 	WatchNode(wake func()) feed.NodeWatch
 }
 
-// Host tells what the machine is. runtime/host implements it.
+// Host describes the host and its resources. runtime/host implements it.
 type Host interface {
 	Facts(ctx context.Context) (host.Facts, error)
 }

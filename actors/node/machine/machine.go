@@ -36,7 +36,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
-// New returns what spawns the actor.
+// New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		work := c.Kernel.New()
@@ -54,9 +54,9 @@ type machine struct {
 	checking    bool
 	deferred    bool      // a recheckFault is pending
 	polling     bool      // a pollPlugin is pending
-	listing     bool      // the runtime is asked for its images
+	listing     bool      // the runtime's images are being listed
 	reported    time.Time // when the status was last written
-	removed     bool      // from its cluster, and that was said
+	removed     bool      // the node's removal from its cluster has been logged
 	registering bool      // the pending commit writes the Registration
 	compared    bool      // the Node has been checked for settings that it cannot take
 
@@ -64,11 +64,11 @@ type machine struct {
 	repeated     time.Time // when lasting warnings were last repeated
 }
 
-// What the actor tells itself.
+// The actor's internal messages.
 type (
 	woken   struct{} // the Node object may have changed
-	alone   struct{} // nobody may lead
-	check   struct{} // it is time to look
+	alone   struct{} // the wait for a leader has timed out
+	check   struct{} // the periodic check is due
 	checked struct {
 		facts   host.Facts
 		err     error // of facts
@@ -136,7 +136,7 @@ func (m *machine) Receive(ctx actor.Context) {
 	case checked:
 		m.checked(ctx, msg)
 	case listed:
-		if m.listing = false; msg.err == nil { // else the last ones stand
+		if m.listing = false; msg.err == nil { // otherwise keep the previous list
 			m.state.images, m.state.listed = largest(msg.images), true
 			m.look(ctx)
 		}
@@ -151,7 +151,7 @@ func (m *machine) Receive(ctx actor.Context) {
 			m.watch.Close()
 			m.unsubscribe()
 		}
-	case *actor.DeadLetterResponse: // who else did not hear is asked again in time
+	case *actor.DeadLetterResponse: // requests to other actors are retried anyway
 		m.writer.Unheard(ctx, msg)
 	default:
 		supervise.Unknown(ctx)
@@ -160,11 +160,11 @@ func (m *machine) Receive(ctx actor.Context) {
 
 func (m *machine) begin(ctx actor.Context) {
 	if m.watch != nil {
-		return // it has begun
+		return // already started
 	}
 	self, root := ctx.Self(), ctx.ActorSystem().Root
 	m.unsubscribe = m.config.Runtime.Subscribe(func(e container.Event) {
-		if e.Kind == container.Gap { // it was away, or is back
+		if e.Kind == container.Gap { // the runtime has disconnected or reconnected
 			root.Send(self, e)
 		}
 	})
@@ -179,7 +179,7 @@ func (m *machine) follow(ctx actor.Context) {
 	m.watch = m.config.Feed.WatchNode(func() { root.Send(self, woken{}) })
 }
 
-// patience is how long the runtime may take to say that it is there.
+// checkTimeout limits a check of the host and the runtime.
 const patience = 4 * time.Second
 
 func (m *machine) check(ctx actor.Context) {
@@ -217,7 +217,7 @@ func (m *machine) checked(ctx actor.Context, c checked) {
 	if c.err != nil && m.state.factsErr == nil {
 		m.config.Log.Warn("failed to read host information", slog.Any("error", c.err))
 	}
-	if c.err == nil { // else the last ones stand, and the next check tries again
+	if c.err == nil { // otherwise keep the previous facts until the next check
 		m.state.facts, m.state.checked = c.facts, true
 	}
 	m.state.factsErr, m.state.devices = c.err, c.devices
@@ -235,12 +235,12 @@ func (m *machine) checked(ctx actor.Context, c checked) {
 	}
 	if c.down == nil && m.state.runtimeErr != nil {
 		m.config.Log.Info("container runtime is responding again")
-		m.state.configured = false // it may be another one
+		m.state.configured = false // the runtime may have restarted
 	}
 	m.state.runtime, m.state.runtimeErr = c.runtime, c.down
 	m.state.refused, m.state.registerTried = false, false
 	m.state.ipv6Refused, m.state.recheck = false, m.config.Network.CNI || m.config.CNIChain
-	if runtime := m.config.Runtime; c.down == nil && !m.listing { // by itself: it may wait for a pull
+	if runtime := m.config.Runtime; c.down == nil && !m.listing { // a separate call, because a pull can block it
 		m.listing = true
 		m.work.Go(ctx, func(c context.Context) any {
 			images, err := runtime.Images(c)
@@ -272,10 +272,10 @@ func (m *machine) configured(ctx actor.Context, c configured) {
 	m.report(ctx)
 }
 
-// look compares the Node object with the machine.
+// reconcile configures the runtime's network from the Node, and updates the Node.
 func (m *machine) look(ctx actor.Context) {
 	if m.watch == nil {
-		return // a message of an earlier life: it has not begun
+		return // not started yet; the message was for a previous instance
 	}
 	node := m.node(ctx)
 	if n, ok := m.state.configure(node); ok {
@@ -285,7 +285,7 @@ func (m *machine) look(ctx actor.Context) {
 	m.report(ctx)
 }
 
-// node is the Node object as it stands; nil if there is none.
+// node returns the current Node, or nil.
 func (m *machine) node(ctx actor.Context) *corev1.Node {
 	node, ok, err := m.watch.Node()
 	if errors.Is(err, journal.ErrGone) {
@@ -302,7 +302,7 @@ func (m *machine) node(ctx actor.Context) *corev1.Node {
 	return node
 }
 
-// report writes what the registry does not know yet.
+// report writes the next pending change of the Node.
 func (m *machine) report(ctx actor.Context) {
 	if !m.state.checked || m.writer.Busy() || m.deferReport(ctx) {
 		return
@@ -378,10 +378,10 @@ func (m *machine) report(ctx actor.Context) {
 	m.reportWarnings(ctx, now)
 }
 
-// component is what tools know a machine's agent by in events.
+// component is the Event source that tools expect from a node's agent.
 const component = "kubelet"
 
-// event tells people something of the machine.
+// event returns the change that creates an Event about the Node.
 func (m *machine) event(kind, reason, message string, now time.Time) command.Change {
 	at := metav1.NewTime(now.Truncate(time.Second))
 	e := &corev1.Event{
@@ -401,7 +401,7 @@ func (m *machine) event(kind, reason, message string, now time.Time) command.Cha
 	return command.Change{Op: command.Create, Key: api.KeyOf(e), Object: e}
 }
 
-// retry is how long a refused report rests.
+// retryDelay follows a rejected report.
 const retry = time.Second
 
 func (m *machine) committed(ctx actor.Context, c *command.Committed) {

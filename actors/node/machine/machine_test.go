@@ -33,7 +33,7 @@ import (
 // world is a registry of one Node object, with its feed, and a host.
 type world struct {
 	*actortest.Kit
-	mu      sync.Mutex // the registry and the actor's work run side by side
+	mu      sync.Mutex // the registry and the actor's background calls run concurrently
 	runtime *fake.Runtime
 	facts   host.Facts
 	blind   error // of Facts
@@ -57,7 +57,7 @@ type world struct {
 	configure func(container.Network) error // called before the runtime's Configure, under mu; may be nil
 }
 
-// set changes what the world is.
+// set calls change under the lock.
 func (w *world) set(change func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -172,7 +172,7 @@ func run(t *testing.T, body func(w *world)) {
 	runAs(t, newWorld(), false, body)
 }
 
-// runAs runs it as one that has joined a cluster, or is alone.
+// runAs runs the actor as a member of a cluster, or as a single node.
 func runAs(t *testing.T, w *world, joined bool, body func(w *world)) {
 	t.Helper()
 	var kit *actortest.Kit
@@ -397,7 +397,7 @@ func TestNothingChangesNothingIsWritten(t *testing.T) {
 		if got := w.written(); len(got) != 1 || w.node.Status.Conditions[1].Reason != "KubeletHasDiskPressure" {
 			t.Errorf("writes %v, conditions %+v", got, w.node.Status.Conditions)
 		}
-		for _, free := range []struct { // of 100 GiB; what is just enough does not end it
+		for _, free := range []struct { // of 100 GiB; barely enough space does not clear the condition
 			gib  int64
 			want string
 		}{{11, "True"}, {12, "False"}, {11, "False"}} {
@@ -426,7 +426,7 @@ func TestTheRuntimeGoes(t *testing.T) {
 			t.Errorf("%+v", c)
 		}
 		w.runtime.Reconnect()
-		w.Advance(0) // heard of at once
+		w.Advance(0) // noticed immediately
 		if ready(w.node) != "True" || w.runtime.Calls("Configure") != 2 {
 			t.Errorf("Ready is %s, configured %d times", ready(w.node), w.runtime.Calls("Configure"))
 		}
@@ -456,7 +456,7 @@ func TestWhatOthersDoToTheNode(t *testing.T) {
 		w.written()
 		n := w.node.DeepCopy()
 		delete(n.Labels, corev1.LabelArchStable)
-		delete(n.Labels, "beta.kubernetes.io/arch") // as one that an older version wrote
+		delete(n.Labels, "beta.kubernetes.io/arch") // as an older release wrote it
 		n.Labels["theirs"] = "yes"
 		n.Spec.Unschedulable = true
 		w.store(n)
@@ -465,7 +465,7 @@ func TestWhatOthersDoToTheNode(t *testing.T) {
 		if w.node.Labels[corev1.LabelArchStable] != "arm64" || w.node.Labels["beta.kubernetes.io/arch"] != "arm64" || w.node.Labels["theirs"] != "yes" || !w.node.Spec.Unschedulable {
 			t.Errorf("%+v", w.node)
 		}
-		w.node = nil // somebody deleted it
+		w.node = nil // the Node is deleted
 		w.wake()
 		w.Advance(0)
 		if w.node == nil || ready(w.node) != "True" {

@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
-// wanted returns the network that the runtime should have; false while the Node has no pod CIDR.
+// desiredNetwork returns the network that the runtime should have; false while the Node has no pod CIDR.
 func (s *state) wanted(n *corev1.Node) (container.Network, bool) {
 	if n == nil {
 		return container.Network{}, false

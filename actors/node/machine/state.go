@@ -30,30 +30,29 @@ const (
 
 	podsMax = 110
 
-	// Of so many images, and of so many names of each, the Node tells, as with Kubernetes.
+	// Limits on status.images and on the names of each image, as in kubelet.
 	imagesMax = 50
 	namesMax  = 5
 )
 
-// state is what the actor knows of its machine. Its methods read no clock and
-// do no I/O.
+// state holds the node's observed state. Its methods read no clock and do no I/O.
 type state struct {
 	config     Config
 	facts      host.Facts
 	devices    map[string]container.Offer // by resource
 	images     []corev1.ContainerImage
 	listed     bool   // images are known
-	factsErr   error  // they could not be read again
-	runtime    string // its version, as last heard
-	runtimeErr error  // it does not answer
+	factsErr   error  // of the last attempt to read facts
+	runtime    string // the runtime's version
+	runtimeErr error  // set while the runtime is not responding
 	checked    bool   // facts are known
-	mtu        int    // of pods, as the routes to other machines need it; 0: of the machine's default route
-	podNetwork string // the label's value, if it is to be another
+	mtu        int    // for pods, as the routes to other nodes require; 0: that of the default route
+	podNetwork string // a new value for [api.PodNetworkLabel], until it is written
 	network    container.Network
 	networkErr error
-	configured bool // the runtime has network
-	configures bool // and is being told
-	refused    bool // telling it failed; the next check tries again
+	configured bool // the runtime has accepted network
+	configures bool // a call of Configure is in flight
+	refused    bool // the last call failed; the next check retries
 	recheck    bool // the CNI configuration can have disappeared, so the runtime is configured again
 
 	ipv6Err     error  // why the runtime has refused the IPv6 ranges
@@ -67,7 +66,7 @@ type state struct {
 	labelsApplied bool // the Node has had the labels of the Registration since the start
 	registerTried bool // the Registration has been written, or refused, since the last check
 
-	shuttingDown bool // the host is
+	shuttingDown bool // the host is shutting down
 
 	kubeletPort int32 // 0: the kubelet API is not served
 
@@ -75,17 +74,16 @@ type state struct {
 	warnings []host.Warning // for which no Event has been written yet
 }
 
-// labels are those that every machine has, and the operator's. now are the Node
-// object's.
+// labels returns the standard and the configured labels, given the Node's current labels.
 func (s *state) labels(now map[string]string) map[string]string {
 	if now[api.PodNetworkLabel] == s.podNetwork {
-		s.podNetwork = "" // it is written: who removes it has it found out again
+		s.podNetwork = "" // written; removing the label triggers detection again
 	}
 	l := map[string]string{
 		corev1.LabelHostname:   s.config.Node,
 		corev1.LabelOSStable:   s.facts.OS,
 		corev1.LabelArchStable: s.facts.Arch,
-		kubelet.LabelOS:        s.facts.OS, // many published manifests select by the old ones
+		kubelet.LabelOS:        s.facts.OS, // many published manifests select by the beta labels
 		kubelet.LabelArch:      s.facts.Arch,
 		api.PodNetworkLabel:    cmp.Or(s.podNetwork, now[api.PodNetworkLabel], api.PodNetworkDirect),
 	}
@@ -96,7 +94,7 @@ func (s *state) labels(now map[string]string) map[string]string {
 	return l
 }
 
-// fresh is a Node object that does not exist yet.
+// newNode returns the Node to register.
 func (s *state) fresh(now time.Time) *corev1.Node {
 	n := &corev1.Node{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Node"},
@@ -127,8 +125,7 @@ func (s *state) reserve(n *corev1.Node) *corev1.Node {
 	return n
 }
 
-// labeled is n with the labels and annotations that it lacks, or nil if it has
-// them.
+// labeled returns a copy of n with its missing labels and annotations, or nil if none is missing.
 func (s *state) labeled(n *corev1.Node) *corev1.Node {
 	labels := s.labels(n.Labels)
 	if has(n.Labels, labels) && has(n.Annotations, s.config.Annotations) {
@@ -148,7 +145,7 @@ func has(all, some map[string]string) bool {
 	return true
 }
 
-// with is all with some put into it.
+// mergeInto copies some into all, which may be nil, and returns the result.
 func with(all, some map[string]string) map[string]string {
 	if all == nil && len(some) > 0 {
 		all = map[string]string{}
@@ -157,11 +154,11 @@ func with(all, some map[string]string) map[string]string {
 	return all
 }
 
-// status is the machine's, on top of what its Node object has.
+// status returns n's status, updated with the observed state.
 func (s *state) status(n *corev1.Node, now time.Time) corev1.NodeStatus {
 	st := *n.Status.DeepCopy()
 	st.Capacity, st.Allocatable = s.capacity(n)
-	for name, all := range n.Status.Capacity { // what others say that it has
+	for name, all := range n.Status.Capacity { // keep the extended resources that clients have advertised
 		if fit.Extended(name) {
 			st.Capacity[name], st.Allocatable[name] = all, all
 		}
@@ -203,7 +200,7 @@ func (s *state) declaredFeatures(n *corev1.Node) []string {
 	return slices.DeleteFunc(declared, func(f string) bool { return !slices.Contains(n.Status.DeclaredFeatures, f) })
 }
 
-// largest are the images that the Node tells of: the scheduler prefers who need not pull them.
+// largest returns the images for status.images. The scheduler prefers nodes that have a pod's images.
 func largest(images []container.Image) (told []corev1.ContainerImage) {
 	slices.SortStableFunc(images, func(a, b container.Image) int { return cmp.Compare(b.Size, a.Size) })
 	for _, i := range images[:min(len(images), imagesMax)] {
@@ -216,7 +213,7 @@ func largest(images []container.Image) (told []corev1.ContainerImage) {
 func (s *state) capacity(n *corev1.Node) (all, allocatable corev1.ResourceList) {
 	pods := cmp.Or(s.config.MaxPods, podsMax)
 	if part, err := netip.ParsePrefix(n.Spec.PodCIDR); err == nil && part.Addr().Is4() && pods > podsMax {
-		pods = min(pods, 1<<(32-part.Bits())-3) // the first, the last, and the machine's own
+		pods = min(pods, 1<<(32-part.Bits())-3) // without the network, broadcast and gateway addresses
 	}
 	all, allocatable = s.facts.Capacity()
 	all[corev1.ResourcePods] = *resource.NewQuantity(pods, resource.DecimalSI)
@@ -224,12 +221,12 @@ func (s *state) capacity(n *corev1.Node) (all, allocatable corev1.ResourceList) 
 	return all, allocatable
 }
 
-// conditions are the machine's, in Kubernetes' order and words: Ready is last.
+// conditions returns the node conditions with kubelet's order and wording. Ready is last.
 func (s *state) conditions(n *corev1.Node) []corev1.NodeCondition {
 	f := s.facts
 	pressure := func(t corev1.NodeConditionType, free, least int64, bad, good [2]string) corev1.NodeCondition {
 		if slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Type == t && c.Status == corev1.ConditionTrue }) {
-			least += least / 5 // or it would come and go
+			least += least / 5 // hysteresis
 		}
 		if free < least {
 			return corev1.NodeCondition{Type: t, Status: corev1.ConditionTrue, Reason: bad[0], Message: bad[1]}
@@ -257,7 +254,7 @@ func (s *state) conditions(n *corev1.Node) []corev1.NodeCondition {
 	}
 }
 
-// unready says why no pod could run here.
+// notReadyReasons returns why the node cannot run pods.
 func (s *state) unready(n *corev1.Node) []string {
 	why := slices.Clone(s.health.Blockers)
 	if s.shuttingDown {
@@ -282,7 +279,7 @@ func (s *state) unready(n *corev1.Node) []string {
 	return why
 }
 
-// set puts c into st; its transition time moves only with its status.
+// setCondition puts c into st. The transition time changes only with the condition's status.
 func set(st *corev1.NodeStatus, c corev1.NodeCondition, now time.Time) {
 	at := metav1.NewTime(now.Truncate(time.Second))
 	c.LastHeartbeatTime, c.LastTransitionTime = at, at
@@ -297,12 +294,12 @@ func set(st *corev1.NodeStatus, c corev1.NodeCondition, now time.Time) {
 	st.Conditions[i] = c
 }
 
-// worth tells whether after says something that before does not.
+// statusChanged reports whether two statuses differ in more than heartbeat times.
 func worth(before, after corev1.NodeStatus) bool {
 	return !equality.Semantic.DeepEqual(silent(before), silent(after))
 }
 
-// silent is a status without what changes by time alone.
+// withoutHeartbeats returns a copy of s without heartbeat times.
 func silent(s corev1.NodeStatus) corev1.NodeStatus {
 	s = *s.DeepCopy()
 	for i := range s.Conditions {
@@ -311,7 +308,7 @@ func silent(s corev1.NodeStatus) corev1.NodeStatus {
 	return s
 }
 
-// turned are the conditions that have become true, or have ceased to be.
+// transitions returns the conditions that have changed to or from True.
 func turned(before, after corev1.NodeStatus) (now []corev1.NodeCondition) {
 	for _, c := range after.Conditions {
 		was := slices.ContainsFunc(before.Conditions, func(b corev1.NodeCondition) bool {

@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
-// cpus sets what a pod asks for.
+// cpus sets a pod's CPU request.
 func cpus(n string) func(*corev1.Pod) {
 	return func(p *corev1.Pod) {
 		p.Spec.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(n)}
@@ -49,7 +49,7 @@ func TestAMachineRefusesWhatItHasNot(t *testing.T) {
 		if got := w.Reasons("default", "big"); len(got) != 1 || got[0] != "OutOfcpu×1" {
 			t.Errorf("events: %v", got)
 		}
-		w.ChangeHost(func(h *host.Facts) { h.CPUs = 4 }) // the machine has shrunk, and what it ran it runs on
+		w.ChangeHost(func(h *host.Facts) { h.CPUs = 4 }) // running pods stay when the node shrinks
 		w.RestartAgent()
 		w.Advance(time.Minute)
 		says("after a restart")

@@ -21,8 +21,7 @@ var (
 	seeds = flag.Uint64("seeds", 20, "how many seeds to run")
 )
 
-// TestAnythingMayHappen does random things to a machine and its pods. When
-// peace returns, what is wanted is what is, and nothing else.
+// After random faults and changes, the node must converge on the desired state and leave nothing else.
 func TestAnythingMayHappen(t *testing.T) {
 	first, last := uint64(1), *seeds
 	if *seed != 0 {

@@ -20,7 +20,7 @@ func configMap(namespace, name string, data map[string]string) *corev1.ConfigMap
 
 func lives(n string) map[string]string { return map[string]string{"lives": n} }
 
-// setLives changes the ConfigMap game, or makes it.
+// setLives creates or updates the ConfigMap "game".
 func setLives(w *nodetest.World, data map[string]string) {
 	w.T.Helper()
 	key := api.Key{Resource: api.ConfigMaps, Namespace: "default", Name: "game"}
@@ -55,7 +55,7 @@ func volumeOfLabels(p *corev1.Pod) {
 	}})
 }
 
-// message is that of the last event with the reason about a pod.
+// message returns the message of a pod's last Event with the reason.
 func message(w *nodetest.World, pod, reason string) string {
 	said := ""
 	for _, e := range controltest.List[*corev1.Event](w.World, "events", "default") {
@@ -66,7 +66,7 @@ func message(w *nodetest.World, pod, reason string) string {
 	return said
 }
 
-// env is the environment of a container, without what every one has of the API.
+// env returns a container's environment, without the variables of the kubernetes Service.
 func env(w *nodetest.World, p *corev1.Pod, attempt uint32) []string {
 	spec, _ := w.Runtime.Spec(id(p, attempt))
 	return slices.DeleteFunc(slices.Clone(spec.Env), func(v string) bool { return strings.HasPrefix(v, "KUBERNETES_") })
@@ -92,7 +92,7 @@ func TestAnEnvironmentWaitsForWhatItIsMadeOf(t *testing.T) {
 		if got := env(w, p, 0); !slices.Equal(got, []string{"HOSTNAME=web", "LIVES=3"}) {
 			t.Errorf("environment %q", got)
 		}
-		// What runs keeps it; what is made later has the new one.
+		// A running container keeps the old value, and a later one gets the new.
 		setLives(w, lives("4"))
 		w.Advance(time.Minute)
 		w.Want("web", "Running, c#0 running ready")
@@ -130,7 +130,7 @@ func TestFilesFollowWhatTheyAreMadeOf(t *testing.T) {
 			t.Errorf("event: %s", got)
 		}
 		w.Advance(10 * time.Second)
-		setLives(w, lives("3")) // which the next retry is far from
+		setLives(w, lives("3")) // long before the next retry
 		w.Want("web", "Running, c#0 running ready")
 		file := func(path, want string) {
 			t.Helper()
@@ -158,7 +158,7 @@ func TestFilesFollowWhatTheyAreMadeOf(t *testing.T) {
 	})
 }
 
-// TestAnUpdateThatFailsIsTriedAgain: what was there stays until then.
+// The old files stay until the retry succeeds.
 func TestAnUpdateThatFailsIsTriedAgain(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		setLives(w, lives("3"))

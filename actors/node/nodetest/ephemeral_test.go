@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container/fake"
 )
 
-// looker puts an ephemeral container into a pod, as the API's sub-resource does.
+// addEphemeral adds an ephemeral container to a pod, as the API's subresource does.
 func looker(w *nodetest.World, pod string, change ...func(*corev1.EphemeralContainer)) {
 	w.T.Helper()
 	w.UpdatePod(pod, func(p *corev1.Pod) {
@@ -34,7 +34,7 @@ func at(target string) func(*corev1.EphemeralContainer) {
 	return func(e *corev1.EphemeralContainer) { e.TargetContainerName = target }
 }
 
-// seen is what a pod's status says of its ephemeral containers.
+// ephemeralStatus formats the statuses of a pod's ephemeral containers.
 func seen(p *corev1.Pod) string {
 	var all []string
 	for _, c := range p.Status.EphemeralContainerStatuses {
@@ -108,7 +108,7 @@ func TestEphemeralContainers(t *testing.T) {
 				wantSeen(w, "web", "look#0 runs")
 			}
 			w.DeletePod("web", -1)
-			// Nobody waits for them, so that sidecars are asked at the same time.
+			// Sidecars do not wait for ephemeral containers, so both are signaled together.
 			for _, name := range []string{"look", "side"} {
 				if got := w.Runtime.Signals(idOf(p, name, 0)); !slices.Equal(got, term) {
 					t.Errorf("signals %v of %s", got, name)
@@ -170,7 +170,7 @@ func TestEphemeralContainers(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			w.Runtime.AddImage("look:1", fake.Behaviour{})
 			p := w.Make(nodetest.Pod("web"))
-			w.Runtime.Exit(id(p, 0), 1) // runs again at once
+			w.Runtime.Exit(id(p, 0), 1) // restarts immediately
 			w.Runtime.Exit(id(p, 0), 1)
 			w.Advance(0)
 			w.Runtime.Exit(id(p, 1), 1) // in 10 s

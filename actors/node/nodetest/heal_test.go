@@ -63,7 +63,7 @@ func TestARestartedAgentAdopts(t *testing.T) {
 				t.Errorf("events of %s: %s", name, got)
 			}
 		}
-		// The deleted one goes on with its grace, and is not signalled again.
+		// The deleted pod continues its grace period, and is not signaled again.
 		w.Want("going", "Running, c#0 running ready")
 		if got := w.Runtime.Signals(id(going, 0)); !slices.Equal(got, []syscall.Signal{syscall.SIGTERM}) {
 			t.Errorf("signals %v", got)
@@ -72,7 +72,7 @@ func TestARestartedAgentAdopts(t *testing.T) {
 		w.Want("going", "Running, c#0 running ready")
 		w.Advance(time.Second)
 		w.Want("going", "gone")
-		// late and the second try of crashed are all that was made.
+		// Only "late" and the second attempt of "crashed" were created.
 		if c, s, b := w.Runtime.Calls("Create")-creates, w.Runtime.Calls("Start")-starts, w.Runtime.Calls("RunSandbox")-sandboxes; c != 2 || s != 2 || b != 1 {
 			t.Errorf("made %d containers, started %d, made %d sandboxes", c, s, b)
 		}
@@ -152,7 +152,7 @@ func TestWhatIsTakenIsMadeAgain(t *testing.T) {
 		w.Advance(0)
 		w.Want("web", "Running, c#1 running ready (137 ContainerStatusUnknown)")
 
-		// A sandbox whose namespaces somebody unmounted makes no event: the sweep finds it.
+		// Unmounting a sandbox's namespaces causes no event, so the relist must find it.
 		w.Runtime.BreakSandbox(string(p.UID))
 		w.Advance(31 * time.Second)
 		w.Want("web", "Running, c#2 running ready (0 Completed)")
@@ -160,7 +160,7 @@ func TestWhatIsTakenIsMadeAgain(t *testing.T) {
 			t.Errorf("PodReadyToStartContainers is %s", got)
 		}
 
-		// One that is removed with all its containers is heard of at once.
+		// The removal of a sandbox with its containers is noticed immediately.
 		if err := w.Runtime.RemoveSandbox(t.Context(), string(p.UID)); err != nil {
 			t.Fatal(err)
 		}
@@ -214,11 +214,11 @@ func TestWhatNobodyWantsIsRemoved(t *testing.T) {
 			}
 			w.Want("web", "Running, c#0 running ready")
 		}
-		put() // behind the agent's back
+		put() // while the agent runs
 		w.Advance(31 * time.Second)
 		check()
 		w.StopAgent()
-		put() // while it was away
+		put() // while the agent is down
 		w.StartAgent()
 		w.Advance(31 * time.Second)
 		check()
@@ -299,7 +299,7 @@ func TestEveryActorIsRestarted(t *testing.T) {
 				t.Errorf("after a failure of %s, signals %v", path, got)
 			}
 		}
-		// They work: an image that comes is heard of, a container that ends runs again.
+		// The restarted actors notice a new image and restart an exited container.
 		w.Runtime.AddImage("late:1", fake.Behaviour{})
 		w.Advance(11 * time.Second)
 		w.Want("waiting", "Running, c#0 running ready")
@@ -313,8 +313,7 @@ func TestEveryActorIsRestarted(t *testing.T) {
 	})
 }
 
-// TestAnyCallMayFail lets each call of the runtime that a pod needs fail once,
-// before its work and after it, and then finishes all the same.
+// Each runtime call fails once, before or after taking effect, and the pod's lifecycle still completes.
 func TestAnyCallMayFail(t *testing.T) {
 	for _, method := range []string{"RunSandbox", "Image", "Create", "Start", "Container", "Signal", "RemoveSandbox", "Containers", "Sandboxes", "Version", "Configure"} {
 		for _, done := range []bool{false, true} {
@@ -393,7 +392,7 @@ func TestDoubleAndForeignMessagesChangeNothing(t *testing.T) {
 	})
 }
 
-// All servers are away, the machine starts, and brings up what it ran.
+// A node that starts while all servers are down runs its previous pods.
 func TestAnAgentThatStartsWithoutALeader(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		p := w.Make(nodetest.Pod("web"))

@@ -33,7 +33,7 @@ func hooked(path ...string) func(*corev1.Pod) {
 	}
 }
 
-// lasting is a hook that takes d, unless it is given up.
+// lasting returns a hook that takes d, unless it is cancelled.
 func lasting(d time.Duration, err error) func(context.Context, pod.Target, *corev1.LifecycleHandler) error {
 	return func(ctx context.Context, _ pod.Target, _ *corev1.LifecycleHandler) error {
 		select {

@@ -18,8 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// after gives a pod init containers, each of an image NAME:1; those whose
-// names begin with side are sidecars.
+// withInitContainers adds init containers with the images NAME:1. Names that begin with "side" are sidecars.
 func after(names ...string) func(*corev1.Pod) {
 	return func(p *corev1.Pod) {
 		for _, name := range names {
@@ -33,8 +32,7 @@ func after(names ...string) func(*corev1.Pod) {
 	}
 }
 
-// steps are what its init containers and its main ones show, and whether it is
-// said to be initialized.
+// steps formats the statuses of a pod's init and main containers, and its Initialized condition.
 func steps(p *corev1.Pod) string {
 	if p == nil {
 		return "gone"
@@ -102,7 +100,7 @@ func TestInitContainersRunOneAfterAnother(t *testing.T) {
 		if got := w.Events("web"); got != "Created=3 Pulled=3 Started=3" {
 			t.Errorf("events: %s", got)
 		}
-		// What they did is done, whatever becomes of the others.
+		// Init containers do not run again when a main container restarts.
 		w.Runtime.Exit(id(p, 0), 1)
 		w.Runtime.RemoveBehind(idOf(p, "a", 0))
 		w.RestartAgent()
@@ -153,8 +151,7 @@ func TestAnInitContainerFails(t *testing.T) {
 	}
 }
 
-// TestAnAgentAmidInitContainersAdopts: what is done is not done again, what
-// runs goes on.
+// Completed init containers do not run again, and the running one continues.
 func TestAnAgentAmidInitContainersAdopts(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		setups(w, "a", "b")
@@ -242,7 +239,7 @@ func TestInANewSandboxInitContainersRunAgain(t *testing.T) {
 			setups(w, "a", "b")
 			p := w.Make(nodetest.Pod("web", after("a", "b")))
 			w.Advance(5 * time.Second)
-			w.Runtime.BreakSandbox(string(p.UID)) // amid the first
+			w.Runtime.BreakSandbox(string(p.UID)) // during the first init container
 			w.Advance(31 * time.Second)
 			w.Advance(time.Minute)
 			wantSteps(w, "web", "Running, a#1 0 Completed ready, b#0 0 Completed ready, c#0 runs ready, True")
@@ -302,7 +299,7 @@ func TestSidecars(t *testing.T) {
 			w.Advance(time.Second)
 			w.Runtime.Exit(id(p, 0), 0)
 			w.Advance(time.Second)
-			// The last first.
+			// Sidecars stop in reverse order.
 			if one, two := w.Runtime.Signals(idOf(p, "side1", 0)), w.Runtime.Signals(idOf(p, "side2", 0)); len(one) != 0 || len(two) != 1 {
 				t.Errorf("signals %v, %v", one, two)
 			}

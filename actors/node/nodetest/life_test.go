@@ -71,7 +71,7 @@ func TestRestartsWithBackoff(t *testing.T) {
 		p := w.Make(nodetest.Pod("web"))
 		ip := w.Pod("web").Status.PodIP
 		attempt := uint32(0)
-		// The first at once, then 10 s doubling to 5 minutes.
+		// The first restart is immediate. The back-off then doubles from 10 s to 5 minutes.
 		for _, delay := range []time.Duration{0, 10 * time.Second, 20 * time.Second, 40 * time.Second, 80 * time.Second, 160 * time.Second, 300 * time.Second, 300 * time.Second} {
 			w.Advance(time.Second)
 			w.Runtime.Exit(id(p, attempt), 3)
@@ -94,12 +94,12 @@ func TestRestartsWithBackoff(t *testing.T) {
 		if now := w.Pod("web"); now.UID != p.UID || now.Status.PodIP != ip {
 			t.Errorf("UID %s and address %s, want %s and %s", now.UID, now.Status.PodIP, p.UID, ip)
 		}
-		// 10 minutes of running begin anew.
+		// Running for 10 minutes resets the back-off.
 		w.Advance(10 * time.Minute)
 		w.Runtime.Exit(id(p, attempt), 0)
 		w.Advance(0)
 		w.Want("web", fmt.Sprintf("Running, c#%d running ready (0 Completed)", attempt+1))
-		// Of the ended ones the last is kept.
+		// Only the last exited container is kept.
 		if all := w.Containers(); len(all) != 2 || all[0].Attempt != attempt || all[1].Attempt != attempt+1 {
 			t.Errorf("containers: %+v", all)
 		}
@@ -169,7 +169,7 @@ func TestPolicies(t *testing.T) {
 				if end.Message != "that was it" || end.FinishedAt.Sub(end.StartedAt.Time) != time.Second {
 					t.Errorf("end: %+v", end)
 				}
-				// What has ended for good holds nothing but its logs.
+				// A terminal pod keeps only its logs.
 				if over := strings.HasPrefix(c.want, "S") || strings.HasPrefix(c.want, "F"); over != (len(w.Containers()) == 0) {
 					t.Errorf("containers: %v", w.Containers())
 				}

@@ -27,7 +27,7 @@ func TestAContainerKnowsTheServicesThatThereAreWhenItIsMade(t *testing.T) {
 			},
 		})
 		w.Advance(time.Minute)
-		w.Want("web", "Running, c#0 running ready") // it is no reason to run again
+		w.Want("web", "Running, c#0 running ready") // that causes no restart
 		w.Runtime.Exit(id(p, 0), 1)
 		w.Advance(0)
 		w.Want("web", "Running, c#1 running ready (1 Error)")

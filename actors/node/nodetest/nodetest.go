@@ -39,13 +39,13 @@ import (
 	volumefake "github.com/troupe-sh/troupe/runtime/volume/fake"
 )
 
-// Node is the machine's name, Image an image that it has.
+// Node is the node's name, and Image is present on it.
 const (
 	Node  = "n1"
 	Image = "docker.io/library/app:1"
 )
 
-// World is a machine at work.
+// World is a running single-node cluster.
 type World struct {
 	*controltest.World
 	Runtime *fake.Runtime
@@ -57,19 +57,18 @@ type World struct {
 	Lease   Lease
 	Probes  *Probes
 	Host    host.Facts
-	host    sync.Mutex // held while the machine changes: the agent looks at it
+	host    sync.Mutex // guards Host, which the agent reads
 	DNS     dnsfake.Server
 
-	Leaderless atomic.Bool // the machine's registry is nobody
-	Unwoken    atomic.Bool // the machine hears of no change of its Node object
+	Leaderless atomic.Bool // drops the node's requests to the registry
+	Unwoken    atomic.Bool // suppresses notifications about the Node object
 
-	agent *agent.Agent // of which the node tree runs
+	agent *agent.Agent // runs the node tree
 	gate  *actor.PID
 	lives int
 }
 
-// Run starts both trees inside a time bubble, waits until the machine is Ready,
-// and hands it to body.
+// Run starts both trees in a synctest bubble, waits until the node is Ready, and calls body.
 func Run(t *testing.T, body func(w *World)) {
 	t.Helper()
 	controltest.Run(t, func(c *controltest.World) {
@@ -90,11 +89,11 @@ func Run(t *testing.T, body func(w *World)) {
 		body(w)
 		w.StopAgent()
 		w.System.Root.Stop(w.gate)
-		w.Advance(2 * time.Second) // the library counts dead letters for a second
+		w.Advance(2 * time.Second) // protoactor throttles dead letters for a second
 	})
 }
 
-// StartAgent starts the node tree, as a new agent on what the last one left.
+// StartAgent starts a new node tree, which adopts what the previous agent left.
 func (w *World) StartAgent() {
 	w.T.Helper()
 	w.lives++
@@ -112,7 +111,7 @@ func (w *World) StartAgent() {
 	w.Advance(0)
 }
 
-// wanted is the machine's feed.
+// nodeFeed is a feed that honors World.Unwoken.
 type wanted struct {
 	feed.Feed
 	world *World
@@ -127,12 +126,11 @@ func (f wanted) WatchNode(wake func()) feed.NodeWatch {
 	})
 }
 
-// machineID is what stands in the machine's certificate.
+// machineID is the ID in the node's certificate.
 const machineID = "6c6f1f3c-0000-8000-8000-000000000001"
 
-// judge stands between the node tree and the registry, as the storage of a server
-// does for machines that are none: all that the tree writes must be its right.
-// The Node object is made for it when it joins.
+// authorize forwards the node tree's requests to the registry, and fails the test on a write that is forbidden to
+// a worker node. Creating the Node is exempt, because a join does that.
 func (w *World) judge(ctx actor.Context) {
 	if w.Leaderless.Load() {
 		return
@@ -171,7 +169,7 @@ func (w *World) machine() pod.Machine {
 	}
 }
 
-// liveness is where the machine's heartbeats go, nil while it is silent.
+// liveness returns the recipient of heartbeats, or nil while the node is unreachable.
 func (w *World) liveness() *actor.PID {
 	if w.Silent(Node) {
 		return nil
@@ -179,7 +177,7 @@ func (w *World) liveness() *actor.PID {
 	return w.System.NewLocalPID(actors.LivenessPath)
 }
 
-// Lease keeps what the machine was given last.
+// Lease records the node's latest lease.
 type Lease struct {
 	mu    sync.Mutex
 	until time.Time
@@ -195,33 +193,33 @@ func (l *Lease) Extend(_ context.Context, sent time.Time, d time.Duration) error
 	return nil
 }
 
-// Left is what is left of it.
+// Left returns the time until the lease expires.
 func (l *Lease) Left() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return time.Until(l.until)
 }
 
-// StopAgent stops it; what runs goes on.
+// StopAgent stops the node tree. Containers keep running.
 func (w *World) StopAgent() {
 	w.agent.Stop()
 	w.Advance(0)
 }
 
-// gather is longer than the registry waits for writes to come together.
+// batchWindow is longer than the registry waits to batch writes.
 const gather = 150 * time.Microsecond
 
-// Advance lets d of virtual time pass, and what little it takes until all is quiet.
+// Advance lets d of virtual time pass, and then waits until the actors are idle.
 func (w *World) Advance(d time.Duration) { w.World.Advance(d + gather) }
 
-// RestartAgent is both.
+// RestartAgent stops and starts the node tree.
 func (w *World) RestartAgent() {
 	w.T.Helper()
 	w.StopAgent()
 	w.StartAgent()
 }
 
-// Why is what an object waits for, as the actors of both trees say.
+// Why returns both trees' explanation of an object's state.
 func (w *World) Why(key api.Key) string { return w.World.Why(key, w.agent) }
 
 // Crash makes the actor at path panic.
@@ -246,12 +244,12 @@ func (w *World) Actors() []string {
 	return paths
 }
 
-// Path is where a pod's worker stands.
+// Path returns the actor path of a pod's worker.
 func Path(p *corev1.Pod) string {
 	return "node/pods/" + p.Namespace + "." + p.Name + "." + string(p.UID)[:8]
 }
 
-// Pod is one of a container c of Image, changed by edit.
+// Pod returns a pod with one container, "c", that runs Image, after applying edit.
 func Pod(name string, edit ...func(*corev1.Pod)) *corev1.Pod {
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name},
@@ -277,12 +275,12 @@ func Grace(d time.Duration) func(*corev1.Pod) {
 	return func(p *corev1.Pod) { p.Spec.TerminationGracePeriodSeconds = &seconds }
 }
 
-// Finalizer sets one.
+// Finalizer sets the pod's only finalizer.
 func Finalizer(name string) func(*corev1.Pod) {
 	return func(p *corev1.Pod) { p.Finalizers = []string{name} }
 }
 
-// Make creates a pod and waits until all is quiet.
+// Make creates a pod and waits until the actors are idle.
 func (w *World) Make(p *corev1.Pod) *corev1.Pod {
 	w.T.Helper()
 	o := w.Create(p).(*corev1.Pod)
@@ -299,7 +297,7 @@ func (w *World) Pod(name string) *corev1.Pod {
 	return nil
 }
 
-// DeletePod begins its deletion, within grace if that is not negative.
+// DeletePod deletes a pod gracefully. A negative grace means the pod's own grace period.
 func (w *World) DeletePod(name string, grace time.Duration) {
 	w.T.Helper()
 	p := w.Pod(name)
@@ -329,26 +327,25 @@ func (w *World) UpdatePod(name string, change func(*corev1.Pod)) {
 	w.Advance(0)
 }
 
-// RemoveFinalizers lets a pod go, as the API server does with an update that takes
-// the last one.
+// RemoveFinalizers removes all finalizers, so that a pending deletion completes.
 func (w *World) RemoveFinalizers(p *corev1.Pod) {
 	w.T.Helper()
 	w.UpdatePod(p.Name, func(p *corev1.Pod) { p.Finalizers = nil })
 }
 
-// Send sends the actor at path a message, and waits until all is quiet.
+// Send sends a message to the actor at path, and waits until the actors are idle.
 func (w *World) Send(path string, message any) {
 	w.System.Root.Send(w.System.NewLocalPID(path), message)
 	w.Advance(0)
 }
 
-// ImagesLoaded says that an import has happened.
+// ImagesLoaded notifies the images actor of an import.
 func (w *World) ImagesLoaded() {
 	w.System.Root.Send(w.System.NewLocalPID(actors.ImagesPath), pod.ImagesLoaded{})
 	w.Advance(0)
 }
 
-// State is a pod's phase and its containers: Running, c#1 running ready (3 Error).
+// State formats a pod's phase and containers, as in "Running, c#1 running ready (3 Error)".
 func State(p *corev1.Pod) string {
 	if p == nil {
 		return "gone"
@@ -375,7 +372,7 @@ func State(p *corev1.Pod) string {
 	return strings.Join(parts, ", ")
 }
 
-// Want fails the test unless the pod's State is so.
+// Want fails the test unless the pod's State equals state.
 func (w *World) Want(name, state string) {
 	w.T.Helper()
 	if got := State(w.Pod(name)); got != state {
@@ -399,13 +396,13 @@ func (w *World) Events(name string) string {
 	return strings.Join(parts, " ")
 }
 
-// Containers are the runtime's, by ID; none while it is away.
+// Containers lists the runtime's containers by ID; none while it is down.
 func (w *World) Containers() []container.Container { return insist(w.Runtime.Containers) }
 
-// Sandboxes are the runtime's; none while it is away.
+// Sandboxes lists the runtime's sandboxes; none while it is down.
 func (w *World) Sandboxes() []container.Sandbox { return insist(w.Runtime.Sandboxes) }
 
-// insist takes the faults that were meant for others.
+// listWithRetry retries list, which can hit faults that were injected for the agent.
 func insist[T any](list func(context.Context) ([]T, error)) []T {
 	for range 10 {
 		if all, err := list(context.Background()); err == nil {
@@ -415,7 +412,7 @@ func insist[T any](list func(context.Context) ([]T, error)) []T {
 	return nil
 }
 
-// ChangeHost changes the machine under a running agent.
+// ChangeHost changes the host's facts while the agent runs.
 func (w *World) ChangeHost(change func(*host.Facts)) {
 	w.host.Lock()
 	defer w.host.Unlock()
@@ -451,7 +448,7 @@ func (f facts) Usage(context.Context) (container.Use, error) {
 	return container.Use{At: time.Now()}, nil
 }
 
-// Probes is an actors.Probes that answers what a test says.
+// Probes is a scriptable actors.Probes.
 type Probes struct {
 	mu     sync.Mutex
 	answer func(pod.Target, *corev1.Probe) pod.Answer
@@ -460,14 +457,14 @@ type Probes struct {
 	hooks  []string
 }
 
-// OnHook lets f do what hooks say; until then all are done at once.
+// OnHook makes f run the hooks. By default they succeed immediately.
 func (p *Probes) OnHook(f func(context.Context, pod.Target, *corev1.LifecycleHandler) error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.hook = f
 }
 
-// Hooks are the containers that had one done since the last call, with its path.
+// Hooks returns the hooks that ran since the last call, each as container ID, path and address.
 func (p *Probes) Hooks() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -488,15 +485,14 @@ func (p *Probes) Hook(ctx context.Context, t pod.Target, h *corev1.LifecycleHand
 	return hook(ctx, t, h)
 }
 
-// Answer lets f answer; until then everything is well.
+// Answer makes f decide the probes' results. By default they pass.
 func (p *Probes) Answer(f func(pod.Target, *corev1.Probe) pod.Answer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.answer = f
 }
 
-// Asked are the containers that were asked since the last call, with the path
-// that they were asked for.
+// Asked returns the probes that ran since the last call, each as container ID, path and address.
 func (p *Probes) Asked() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -19,7 +19,7 @@ import (
 
 func guarded(p *corev1.Pod) { p.Labels = map[string]string{"guarded": "yes"} }
 
-// guard makes a policy that lets nobody reach those that are guarded.
+// guard creates a NetworkPolicy that denies all ingress to the guarded pods.
 func guard(w *nodetest.World) api.Key {
 	np := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "guard"}, Spec: networkingv1.NetworkPolicySpec{
 		PodSelector: metav1.LabelSelector{MatchLabels: map[string]string{"guarded": "yes"}}, PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress},

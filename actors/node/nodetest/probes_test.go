@@ -19,7 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// probe asks the container c for a path, each 10 s.
+// probe returns an HTTP probe of path, with a period of 10 s.
 func probe(path string, edit ...func(*corev1.Probe)) *corev1.Probe {
 	p := &corev1.Probe{ProbeHandler: corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Path: path, Port: intstr.FromInt32(80)}}}
 	for _, e := range edit {
@@ -106,13 +106,13 @@ func TestReadinessComesAndGoes(t *testing.T) {
 		}
 		h.set("/ready")
 		w.Advance(20 * time.Second)
-		w.Want("web", "Running, c#0 running ready") // twice is not three times
+		w.Want("web", "Running, c#0 running ready") // two failures are below the threshold
 		w.Advance(10 * time.Second)
 		w.Want("web", "Running, c#0 running")
 		h.set()
 		w.Advance(10 * time.Second)
 
-		// Another container has to answer for itself.
+		// A new container must pass the probe itself.
 		h.set("/ready")
 		w.Runtime.Exit(id(p, 0), 1)
 		w.Advance(time.Second)
@@ -128,7 +128,7 @@ func TestLiveness(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		policy  corev1.RestartPolicy
-		probe   *int64        // its grace
+		probe   *int64        // the probe's grace period
 		dies    time.Duration // when, after the signal
 		becomes string
 		killing string
@@ -221,7 +221,7 @@ func TestStartup(t *testing.T) {
 		if s := w.Pod("web").Status.ContainerStatuses[0]; !*s.Started || s.Ready {
 			t.Errorf("status %+v", s)
 		}
-		h.set("/start") // which is not asked any more
+		h.set("/start") // the startup probe no longer runs
 		w.Advance(5 * time.Minute)
 		w.Want("web", "Running, c#0 running ready")
 	})
@@ -241,8 +241,7 @@ func TestStartup(t *testing.T) {
 	})
 }
 
-// TestProbesOfWhatIsDeleted: whether it is ready is still asked, since others
-// may send it work; nothing kills it before its time.
+// Readiness is still probed, because the pod may get traffic. No probe kills it before its grace period ends.
 func TestProbesOfWhatIsDeleted(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Runtime.AddImage("deaf:1", fake.Behaviour{IgnoreTERM: true})
@@ -274,8 +273,7 @@ func TestProbesOfWhatIsDeleted(t *testing.T) {
 	})
 }
 
-// TestReadyPodsStayReadyWhenTheAgentRestarts, until a probe says otherwise; and
-// so for every actor on the way.
+// Readiness changes only with a probe's result, whichever actor restarts.
 func TestReadyPodsStayReadyWhenTheAgentRestarts(t *testing.T) {
 	often := func(p *corev1.Probe) { p.PeriodSeconds = 5 }
 	all := probed(probe("/start", often), probe("/live", often), probe("/ready", often))
@@ -330,8 +328,7 @@ func TestReadyPodsStayReadyWhenTheAgentRestarts(t *testing.T) {
 	}
 }
 
-// TestAStartThatNobodyHeardOf: a worker that fails at the moment in which its
-// container has started is told again.
+// The worker fails just as its container has started.
 func TestAStartThatNobodyHeardOf(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		h := ask(w, "/start")

@@ -41,8 +41,7 @@ func endpoints(name string, addrs ...string) *discoveryv1.EndpointSlice {
 	return s
 }
 
-// dnsAnswer compares what the machine's DNS says now with a list of words, "" for a
-// name that does not exist.
+// dnsAnswer compares the node's DNS response with want, which is "" for a name that does not exist.
 func dnsAnswer(t *testing.T, w *nodetest.World, name string, qtype uint16, want string) {
 	t.Helper()
 	a, own := w.DNS.Zone().Lookup(name, qtype)
@@ -151,7 +150,7 @@ func TestWhenItHasFallenBehindItReadsEverythingAgain(t *testing.T) {
 			t.Errorf("%d followers were closed", b.closed)
 		}
 		zone := d.Zone()
-		first() // a word of the first one, that comes late
+		first() // a late notification from the first watch
 		k.Advance(0)
 		if d.Zone() != zone {
 			t.Error("it listens to a follower that it has left")

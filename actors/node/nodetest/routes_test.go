@@ -16,7 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
 
-// other is another machine, as it would have reported itself.
+// addNode registers another node.
 func other(w *nodetest.World, name, addr, pods string) {
 	w.T.Helper()
 	w.Create(&corev1.Node{
@@ -102,7 +102,7 @@ func TestRoutesAreRepaired(t *testing.T) {
 			w.Routes.Edit(edit)
 			wantRoutes(w, when, want)
 		}
-		// Nobody hears what is done while there is no agent.
+		// Changes while the agent is down cause no notification.
 		w.StopAgent()
 		w.Routes.Edit(func(p *pathset.Paths) { *p = pathset.None() })
 		w.StartAgent()

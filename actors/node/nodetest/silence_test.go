@@ -17,7 +17,7 @@ func TestAMachineThatIsBackStopsWhatWasGivenUp(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Make(nodetest.Pod("bare"))
 		w.Want("bare", "Running, c#0 running ready")
-		giveUp(w, "bare") // the machine was cut off, and its agent runs all the time
+		giveUp(w, "bare") // the node was partitioned, and its agent kept running
 		w.Advance(10 * time.Second)
 		p := w.Pod("bare")
 		if p.Status.Phase != corev1.PodFailed || p.Status.Reason != api.ReasonNodeLost {
@@ -38,7 +38,7 @@ func TestAMachineThatIsBackStopsWhatWasGivenUp(t *testing.T) {
 	})
 }
 
-// giveUp is what the control plane does to a bare pod of a machine that is silent.
+// giveUp fails a bare pod, as the control plane does on an unreachable node.
 func giveUp(w *nodetest.World, name string) {
 	w.T.Helper()
 	p := w.Pod(name).DeepCopy()
@@ -115,7 +115,7 @@ func TestAMachineHasALeaseWhileItIsHeard(t *testing.T) {
 		if left := w.Lease.Left(); left > 0 {
 			t.Errorf("after its end %v are left", left)
 		}
-		controltest.Update(w.World, node(nodetest.Node), func(*corev1.Node) {}) // nobody is heard by that
+		controltest.Update(w.World, node(nodetest.Node), func(*corev1.Node) {}) // an update of the Node is not a heartbeat
 		w.Speak(nodetest.Node)
 		w.Advance(10 * time.Second)
 		if left := w.Lease.Left(); left < 13*time.Second {

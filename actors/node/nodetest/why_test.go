@@ -20,8 +20,7 @@ import (
 
 func podKey(name string) api.Key { return api.Key{Resource: "pods", Namespace: "default", Name: name} }
 
-// expectWhy fails the test unless what an object waits for is so, line by line; … stands
-// for any text.
+// expectWhy compares an object's explanation with want, line by line; … matches any text.
 func expectWhy(w *nodetest.World, key api.Key, want ...string) {
 	w.T.Helper()
 	got := w.Why(key)

@@ -18,7 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container/fake"
 )
 
-// slice is what leads to pods by hand.
+// slice returns a manually managed EndpointSlice for the pods.
 func slice(pods ...*corev1.Pod) *discoveryv1.EndpointSlice {
 	tcp := corev1.ProtocolTCP
 	s := &discoveryv1.EndpointSlice{
@@ -35,7 +35,7 @@ func slice(pods ...*corev1.Pod) *discoveryv1.EndpointSlice {
 	return s
 }
 
-// serve makes a service of two pods, a and b.
+// serve creates a Service with two pods, a and b.
 func serve(w *nodetest.World) (a, b *corev1.Pod) {
 	w.T.Helper()
 	w.Make(nodetest.Pod("a", nodetest.Grace(30*time.Second)))
@@ -53,7 +53,7 @@ func serve(w *nodetest.World) (a, b *corev1.Pod) {
 	return a, b
 }
 
-// leads tells whether a rule leads to the pod.
+// routesTo reports whether a rule routes to the pod.
 func leads(w *nodetest.World, p *corev1.Pod) bool {
 	for k, v := range w.Table.Rules().Elements {
 		if k.Map == ruleset.Slots && v.Backend.Addr.String() == p.Status.PodIP {
@@ -63,7 +63,7 @@ func leads(w *nodetest.World, p *corev1.Pod) bool {
 	return false
 }
 
-// running tells whether the pod's container has not been told to stop.
+// running reports whether the pod's container has not been told to stop.
 func running(w *nodetest.World, p *corev1.Pod) bool {
 	w.T.Helper()
 	all, err := w.Runtime.Containers(w.T.Context())
@@ -103,7 +103,7 @@ func TestAPodGetsItsSignalOnceNoServiceLeadsToIt(t *testing.T) {
 	})
 }
 
-// TestAPodDoesNotWaitForServicesForEver: two seconds are enough for those who can.
+// The limit is two seconds.
 func TestAPodDoesNotWaitForServicesForEver(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		a, _ := serve(w)
@@ -120,7 +120,7 @@ func TestAPodDoesNotWaitForServicesForEver(t *testing.T) {
 	})
 }
 
-// TestAPodOfNoServiceDoesNotWait, nor does one that has no time.
+// Neither does a pod without a grace period.
 func TestAPodOfNoServiceDoesNotWait(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		a, _ := serve(w)
@@ -136,7 +136,7 @@ func TestAPodOfNoServiceDoesNotWait(t *testing.T) {
 	})
 }
 
-// TestItsGraceBeginsWithItsSignal, and is not shortened by the wait.
+// The wait for the withdrawal does not shorten it.
 func TestItsGraceBeginsWithItsSignal(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Runtime.AddImage("deaf:1", fake.Behaviour{IgnoreTERM: true})
@@ -161,8 +161,7 @@ func TestItsGraceBeginsWithItsSignal(t *testing.T) {
 	})
 }
 
-// TestAnAgentThatDiesMeanwhile: its successor lets the pod wait again, and one
-// that had its signal does not.
+// The next agent waits again, unless the pod was already signaled.
 func TestAnAgentThatDiesMeanwhile(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		a, b := serve(w)
@@ -179,7 +178,6 @@ func TestAnAgentThatDiesMeanwhile(t *testing.T) {
 	})
 }
 
-// TestWhileTheProxyIsDown a pod waits, and no longer than two seconds.
 func TestWhileTheProxyIsDown(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		a, b := serve(w)
@@ -197,8 +195,7 @@ func TestWhileTheProxyIsDown(t *testing.T) {
 	})
 }
 
-// TestAServicesPodEndsWithoutALostConnection: its readiness, endpoints, rules
-// and signal follow each other without anybody's help.
+// Readiness, endpoints, rules and the stop signal follow each other automatically.
 func TestAServicesPodEndsWithoutALostConnection(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		labelled := func(p *corev1.Pod) { p.Labels = map[string]string{"app": "web"} }

@@ -12,23 +12,22 @@ import (
 	"github.com/troupe-sh/troupe/api/fit"
 )
 
-// ran tells whether a pod has begun on its machine already, or will never.
+// skipsAdmission reports whether a pod has already started, or never will.
 func ran(p *corev1.Pod) bool {
 	return p.Status.StartTime != nil || api.Ended(p.Status.Phase) || p.DeletionTimestamp != nil
 }
 
-// uses tells whether a pod takes something of the machine. One that the registry
-// has no more does not: the scheduler has given away what it had.
+// usesResources reports whether a pod counts against the node's resources. A pod that is gone from the API does
+// not, because the scheduler has reassigned its share.
 func (e *entry) uses() bool {
 	return e.judged && e.refused == nil && !e.gone && !e.ended && !api.Ended(e.pod.Status.Phase)
 }
 
-// judge decides about the pods that are new here, whoever placed them: the
-// oldest first, each by what those before it leave. What has run here once stays,
-// whatever became of the machine.
+// admit runs node admission for new pods, oldest first, regardless of what bound them. A pod that has run here
+// stays admitted, even if the node has changed.
 func (s *state) judge() (todo []effect) {
 	if !s.survey.done || s.node == nil || len(s.node.Status.Allocatable) == 0 {
-		return nil // who runs here, or what there is, is not known yet
+		return nil // the running pods or the allocatable resources are not known yet
 	}
 	var fresh []*entry
 	for _, e := range s.entries {
@@ -62,7 +61,7 @@ func (s *state) judge() (todo []effect) {
 	return todo
 }
 
-// noded takes the machine's Node object: those who wait for it are answered.
+// nodeChanged stores the Node, and admits the pods that were waiting for it.
 func (s *state) noded(node *corev1.Node) []effect {
 	readdressed := s.readdress(node)
 	s.node = node
@@ -79,7 +78,7 @@ func (s *state) noded(node *corev1.Node) []effect {
 	return todo
 }
 
-// rejected is the status of a pod that the machine refused.
+// rejected returns the status of a pod that failed admission.
 func (e *entry) rejected() *corev1.PodStatus {
 	status := e.pod.Status.DeepCopy()
 	status.Phase, status.Reason, status.Message = corev1.PodFailed, e.refused.Reason, "Pod was rejected: "+e.refused.Message

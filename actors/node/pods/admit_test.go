@@ -17,21 +17,21 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// machine is one with so many CPUs, and room for all else.
+// nodeWithCPUs returns a Node with the given CPUs and plenty of all other resources.
 func machine(cpus string) *corev1.Node {
 	return &corev1.Node{Status: corev1.NodeStatus{Allocatable: corev1.ResourceList{
 		corev1.ResourceCPU: resource.MustParse(cpus), corev1.ResourcePods: resource.MustParse("110"),
 	}}}
 }
 
-// roomy is the state of a machine that takes every pod.
+// largeNodeState returns the state of a node that admits every pod.
 func roomy() state {
 	s := newState("n1")
 	s.node = machine("900")
 	return s
 }
 
-// asks is a pod for so many CPUs, made at that second.
+// podRequesting returns a pod that requests cpus and was created at the given second.
 func asks(name, cpus string, second int64) *corev1.Pod {
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, UID: types.UID(name), ResourceVersion: "1", CreationTimestamp: metav1.Unix(second, 0)},
@@ -39,7 +39,7 @@ func asks(name, cpus string, second int64) *corev1.Pod {
 	}
 }
 
-// told is who was told to run, and who that he was refused.
+// admissions returns the names of the admitted and the rejected pods.
 func told(todo []effect) (run, refused []string) {
 	for _, e := range todo {
 		if e, ok := e.(tell); ok {
@@ -55,7 +55,7 @@ func told(todo []effect) (run, refused []string) {
 
 func TestManyPodsAtOnceGetNoMoreThanThereIs(t *testing.T) {
 	s := newState("n1")
-	ran := asks("z-ran", "3", 9) // more than it would get today
+	ran := asks("z-ran", "3", 9) // more than would be admitted now
 	ran.Status.StartTime = &metav1.Time{Time: time.Unix(1, 0)}
 	all := []change{{Change: feed.Change{Pod: ran}}}
 	for _, p := range []*corev1.Pod{asks("c", "1", 1), asks("b", "2", 2), asks("a", "1", 3), asks("begun", "1", 4), asks("d", "0", 5)} {
@@ -84,7 +84,7 @@ func TestManyPodsAtOnceGetNoMoreThanThereIs(t *testing.T) {
 		t.Errorf("written: %+v", written)
 	}
 
-	// What a pod that is gone had is the next one's.
+	// A removed pod's resources are available to the next.
 	s.changed(change{Change: feed.Change{Pod: ran, Gone: true}})
 	s.changed(change{Change: feed.Change{Pod: asks("next", "3", 6)}})
 	s.changed(change{Change: feed.Change{Pod: asks("late", "1", 7)}})

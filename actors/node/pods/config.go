@@ -14,25 +14,25 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	Kernel   mailbox.Kernel
 	Log      *slog.Logger
-	Node     string // this machine's name
+	Node     string // this node's name
 	Registry func() *actor.PID
-	Volumes  func() *actor.PID // the actor volumes
+	Volumes  func() *actor.PID // the volumes actor
 	Feed     feed.Feed
 	Runtime  container.Runtime
 	Disk     Disk
 	Worker   actor.Producer // podworker.New(…)
-	Sweep    time.Duration  // how often to look for what nobody wants. 0: 30 s
+	Sweep    time.Duration  // the interval of relists, which find orphans; 0: 30 s
 
 	Confinement pod.Confinement
 }
 
-// Disk is what pods leave in files. runtime/poddir implements it.
+// Disk stores the pods' files. runtime/poddir implements it.
 type Disk interface {
-	// Pods lists whose records or logs are there.
+	// Pods lists the pods that have records or logs.
 	Pods(ctx context.Context) ([]types.UID, error)
 	// Remove removes a pod's record and logs.
 	Remove(ctx context.Context, uid types.UID) error

@@ -7,7 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// effect is something to do.
+// effect is an action that the state machine returns for the actor to execute.
 type effect interface{ effect() }
 
 type (

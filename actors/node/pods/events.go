@@ -14,18 +14,18 @@ import (
 )
 
 const (
-	eventsMax   = 1024      // remembered; the oldest is forgotten beyond
-	eventWindow = time.Hour // the same within it counts up
-	component   = "kubelet" // as tools know who runs pods
+	eventsMax   = 1024      // cached Events; the oldest is dropped first
+	eventWindow = time.Hour // a repetition within this time increments the count
+	component   = "kubelet" // the Event source that tools expect
 )
 
-// about tells equal events.
+// eventKey identifies repetitions of an Event.
 type about struct {
 	uid                              types.UID
 	container, kind, reason, message string
 }
 
-// event is one that was or will be written.
+// event is a stored or pending Event.
 type event struct {
 	about       about
 	name        string // of the Event object
@@ -37,17 +37,16 @@ type event struct {
 	dirty       bool
 }
 
-// events counts what is said of pods.
+// events aggregates the Events about pods.
 type events struct {
 	node  string
 	known map[about]*event
-	order []about // as they came
+	order []about // oldest first
 	dirty []*event
 }
 
-// add takes a note; suffix makes the name of a new Event unique. As in
-// Kubernetes the names sort by time: clients list them so, and an Event's own
-// times tell seconds only.
+// add records a note. suffix makes a new Event's name unique. As in Kubernetes, names sort by time, because
+// clients list Events by name and their timestamps have only seconds.
 func (e *events) add(n pod.Note, suffix string) {
 	a := about{n.Pod.UID, n.Container, n.Type, n.Reason, n.Message}
 	v := e.known[a]
@@ -82,7 +81,7 @@ func (e *events) add(n pod.Note, suffix string) {
 	}
 }
 
-// touch has v written. Of more than can be remembered the oldest is not.
+// markDirty queues v for writing. A full queue drops its oldest Event.
 func (e *events) touch(v *event) {
 	if v.dirty {
 		return
@@ -94,7 +93,7 @@ func (e *events) touch(v *event) {
 	}
 }
 
-// take returns at most n of those to write.
+// take dequeues up to n Events.
 func (e *events) take(n int) []*event {
 	n = min(n, len(e.dirty))
 	taken := e.dirty[:n:n]
@@ -105,7 +104,7 @@ func (e *events) take(n int) []*event {
 	return taken
 }
 
-// change writes v as it now stands.
+// change returns the write that creates or updates v.
 func (e *events) change(v *event) command.Change {
 	o := &corev1.Event{
 		TypeMeta:            metav1.TypeMeta{APIVersion: "v1", Kind: "Event"},

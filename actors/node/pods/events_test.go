@@ -27,7 +27,7 @@ func said(uid types.UID, reason string, at time.Time) pod.Note {
 	}
 }
 
-// at is the name of an Event of web, but for its suffix.
+// at returns the name of an Event about "web", without its suffix.
 func at(t time.Time) string { return fmt.Sprintf("web.%016x", t.UnixNano()) }
 
 func TestEventsOfOneSecondAreListedInTheirOrder(t *testing.T) {
@@ -84,7 +84,7 @@ func TestEventsCountUp(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 
-	// One that has expired in the registry begins anew.
+	// An Event that has expired in the registry is re-created.
 	add(said("u1", "Created", noon.Add(101*time.Minute)), "7")
 	changes := s.batch()
 	s.answered(changes, []command.Result{{Err: apierrors.NewNotFound(schema.GroupResource{Resource: "events"}, "web.6")}}, nil)
@@ -92,7 +92,7 @@ func TestEventsCountUp(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 
-	// One that is refused is forgotten, and a commit that fails is repeated.
+	// A rejected Event is dropped, and a failed commit is retried.
 	add(said("u1", "Killing", noon.Add(102*time.Minute)), "8")
 	changes = s.batch()
 	s.answered(changes, nil, apierrors.NewInternalError(fmt.Errorf("no room")))
@@ -126,7 +126,7 @@ func TestReportsCoalesce(t *testing.T) {
 	if len(changes) != 1 || changes[0].Op != command.Status || changes[0].UID != "u1" || changes[0].Object.(*corev1.Pod).Status.Phase != corev1.PodRunning {
 		t.Fatalf("%+v", changes)
 	}
-	// While that is under way a later one comes, and it fails: the later one counts.
+	// A newer report arrives during the commit, which fails. The newer report wins.
 	s.reported(pod.Report{UID: "u1", Number: 3, Status: &corev1.PodStatus{Phase: corev1.PodFailed}})
 	s.answered(changes, nil, apierrors.NewInternalError(fmt.Errorf("no room")))
 	changes = s.batch()

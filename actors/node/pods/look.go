@@ -10,16 +10,16 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// survey is how the machine is looked over, for what it holds of all pods.
+// listing tracks the relists of the node's containers, sandboxes and pod directories.
 type survey struct {
-	done     bool // once at least
+	done     bool // at least one has succeeded
 	running  bool
-	again    bool               // once more after this one
-	failures int                // in a row
-	clearing map[types.UID]bool // pods that nobody wants, and whose remains are being removed
+	again    bool               // another must follow the running one
+	failures int                // consecutive
+	clearing map[types.UID]bool // orphans whose resources are being removed
 }
 
-// look looks the machine over.
+// relist starts a listing, or queues one if a listing is running.
 func (s *state) look() []effect {
 	if s.survey.running {
 		s.survey.again = true
@@ -29,8 +29,7 @@ func (s *state) look() []effect {
 	return []effect{list{}}
 }
 
-// seen takes what the machine holds: everybody hears of his own, and what
-// nobody wants is removed.
+// relisted sends each worker its part of a listing, and cleans up orphans.
 func (s *state) seen(m listed) []effect {
 	s.survey.running = false
 	if m.err != nil {
@@ -64,7 +63,7 @@ func (s *state) seen(m listed) []effect {
 	}
 	for uid := range found {
 		if e := s.entries[uid]; e != nil {
-			e.judged = true // in an earlier life
+			e.judged = true // admitted before a restart
 		}
 	}
 	todo := append(s.judge(), s.regrant()...)
@@ -82,10 +81,10 @@ func (s *state) seen(m listed) []effect {
 			f = *found[uid]
 		}
 		switch {
-		case !e.judged: // its worker has to wait
+		case !e.judged: // waiting for admission
 		case e.suspended: // its next instance would start from this list, which is outdated by then
 		case e.phase == early:
-			e.phase = asking // the next look is for it
+			e.phase = asking // gets the next listing
 		case e.phase == asking:
 			todo = append(todo, s.keep(e, f)...)
 		case e.phase == kept:
@@ -118,20 +117,20 @@ func (s *state) unwanted(uid types.UID, f *pod.Found, strays []string) []effect 
 	return []effect{c}
 }
 
-// cleared: what nobody wanted is gone; what it had mounted can follow.
+// cleared unmounts an orphan's volumes once its other resources are removed.
 func (s *state) cleared(m cleared) []effect {
 	delete(s.survey.clearing, m.uid)
 	if m.err != nil || m.uid == "" || s.entries[m.uid] != nil {
-		return nil // what is left is seen by the next look
+		return nil // the next relist finds any leftovers
 	}
 	delete(s.orphans, m.uid)
 	return append(s.startPostponed(), unmount{m.uid})
 }
 
-// volumesOf takes who has volumes.
+// unmountOrphans unmounts the volumes of unknown pods.
 func (s *state) volumesOf(m pod.VolumesOf) []effect {
 	if !s.survey.done {
-		return nil // asked in this actor's earlier life; who is wanted is not known yet
+		return nil // a reply to a previous instance; the node's pods are not known yet
 	}
 	var todo []effect
 	for _, uid := range m.UIDs {

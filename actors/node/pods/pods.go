@@ -34,7 +34,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// New returns what spawns the actor. Spawn it as a supervise.Family.
+// New returns the actor's producer. Spawn it as a supervise.Family.
 func New(c Config) actor.Producer {
 	c.Sweep = cmp.Or(c.Sweep, sweepEvery)
 	return func() actor.Actor {
@@ -60,16 +60,16 @@ type workers struct {
 	unsubscribe func()
 	children    map[types.UID]*actor.PID
 	uids        map[string]types.UID // by the child's PID
-	unreachable bool                 // the runtime did not answer last time
+	unreachable bool                 // the last listing failed
 }
 
-// What the actor tells itself.
+// The actor's internal messages.
 type (
-	renoded    struct{} // the machine's Node object may have changed
-	sweep      struct{} // it is time to look the machine over
+	renoded    struct{} // the Node may have changed
+	sweep      struct{} // the periodic relist is due
 	lookAgain  struct{}
 	flushAgain struct{}
-	alone      struct{} // nobody may lead
+	alone      struct{} // the wait for a leader has timed out
 	listed     struct {
 		containers []container.Container
 		sandboxes  []container.Sandbox
@@ -149,7 +149,7 @@ func (w *workers) Receive(ctx actor.Context) {
 		w.ended(ctx, m.Who)
 	case *actor.Stopping, *actor.Restarting:
 		w.close()
-	case *actor.DeadLetterResponse: // who else did not hear is asked again in time
+	case *actor.DeadLetterResponse: // requests to other actors are retried anyway
 		w.writer.Unheard(ctx, m)
 	default:
 		supervise.Unknown(ctx)
@@ -168,7 +168,7 @@ func (w *workers) close() {
 	}
 }
 
-// begin listens to the runtime before it looks, so that nothing falls between.
+// begin subscribes to runtime events before the first listing, so that no change is missed.
 func (w *workers) begin(ctx actor.Context) {
 	if w.begun {
 		return
@@ -182,12 +182,11 @@ func (w *workers) begin(ctx actor.Context) {
 	w.apply(ctx, append(w.state.look(), wait{w.config.Sweep, sweep{}}))
 }
 
-// look reads the machine's Node object, which says what there is for pods. It is
-// done before pods are judged: one may have been placed here for what the object says
-// since a moment.
+// readNode reads the Node for its allocatable resources. It must precede admission, because a pod may have been
+// scheduled on the basis of a very recent update.
 func (w *workers) look(ctx actor.Context) {
 	if w.node == nil {
-		return // a message of an earlier life: it has not begun
+		return // not started yet; the message was for a previous instance
 	}
 	node, ok, err := w.node.Node()
 	if errors.Is(err, journal.ErrGone) {
@@ -204,7 +203,7 @@ func (w *workers) look(ctx actor.Context) {
 	}
 }
 
-// follow reads the feed from its present on.
+// follow lists and watches the node's pods.
 func (w *workers) follow(wake func()) (follow.Source[feed.Change], func(actor.Context)) {
 	pods, seq, err := w.config.Feed.Pods()
 	if err != nil {
@@ -219,7 +218,7 @@ func (w *workers) follow(wake func()) (follow.Source[feed.Change], func(actor.Co
 	}
 }
 
-// change is c with what its pod refers to.
+// change adds the objects that the pod references to c.
 func (w *workers) change(c feed.Change) change {
 	if c.Gone {
 		return change{Change: c}
@@ -255,7 +254,7 @@ func (w *workers) sender(ctx actor.Context) types.UID {
 	return w.uids[ctx.Sender().Id]
 }
 
-// reach logs when the runtime stops answering, and when it answers again.
+// logAvailability logs when the runtime stops responding, and when it recovers.
 func (w *workers) reach(err error) {
 	switch {
 	case err != nil && !w.unreachable:
@@ -266,7 +265,7 @@ func (w *workers) reach(err error) {
 	w.unreachable = err != nil
 }
 
-// apply carries out what the state machine decided.
+// apply executes the state machine's effects.
 func (w *workers) apply(ctx actor.Context, todo []effect) {
 	for _, e := range todo {
 		switch e := e.(type) {
@@ -302,8 +301,7 @@ func (w *workers) spawn(ctx actor.Context, uid types.UID, name string) {
 	if err != nil {
 		panic(fmt.Errorf("start the worker of pod %s: %w", name, err))
 	}
-	// A parent is told of its children's ends without watching them; one that
-	// watches them too is told twice, the second time perhaps in its next life.
+	// A parent gets Terminated without watching. A watch would deliver a duplicate, possibly after a restart.
 	w.children[uid], w.uids[pid.Id] = pid, uid
 }
 
@@ -343,7 +341,7 @@ func (w *workers) signal(ctx actor.Context, e signal) {
 	})
 }
 
-// tidy removes what nobody wants: containers, then sandboxes, then files.
+// removeOrphan removes containers, then sandboxes, then files.
 func (w *workers) tidy(ctx actor.Context, e tidy) {
 	runtime, disk := w.config.Runtime, w.config.Disk
 	w.config.Log.Info("removing orphaned pod resources", slog.String("pod", string(e.uid)),
@@ -367,7 +365,7 @@ func (w *workers) tidy(ctx actor.Context, e tidy) {
 	})
 }
 
-// flush writes what there is, unless the last commit is still on its way.
+// flush commits the pending writes, unless a commit is in flight.
 func (w *workers) flush(ctx actor.Context) {
 	if w.writer.Busy() || !w.state.pending() {
 		return

@@ -15,8 +15,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// grant decides what a pod that is new here, or has changed, has of the machine:
-// what it asks for, or what it had while there is no room for more.
+// allocate gives a new or changed pod its requested resources. While a resize does not fit, the pod keeps those in
+// had.
 func (s *state) grant(e *entry, had *corev1.PodSpec) {
 	was := e.pending
 	e.granted, e.pending = e.pod, nil
@@ -31,12 +31,12 @@ func (s *state) grant(e *entry, had *corev1.PodSpec) {
 		return
 	}
 	if was != nil && was.Generation == e.pending.Generation && was.Reason == e.pending.Reason {
-		e.pending.Message = was.Message // it is no news who else has how much
+		e.pending.Message = was.Message // other pods' usage must not cause status updates
 	}
 	s.deferred[e.pod.UID] = true
 }
 
-// lacks is why a pod cannot have what it asks for beyond what it has; nil: it can.
+// checkResize returns why a pod's resize does not fit the node, or nil if it does.
 func (s *state) lacks(e *entry) *pod.Pending {
 	if s.node == nil || !s.survey.done {
 		return &pod.Pending{Reason: corev1.PodReasonDeferred, Message: "The node has not determined its available resources yet", Generation: e.pod.Generation}
@@ -62,11 +62,11 @@ func (s *state) lacks(e *entry) *pod.Pending {
 	return nil
 }
 
-// demand is what a pod takes of the machine, whatever else it asks for.
+// demand returns a pod's allocated resources, without any pending resize.
 func (e *entry) demand() fit.Demand { return fit.Of(&corev1.Pod{Spec: e.granted.Spec}) }
 
-// regrant looks again at those that wait for room, in kubelet's order: by priority,
-// guaranteed ones first, then who asked first.
+// retryResizes retries pending resizes in kubelet's order: by priority, Guaranteed pods first, then the oldest
+// request.
 func (s *state) regrant() []effect {
 	if len(s.deferred) == 0 {
 		return nil

@@ -10,7 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// heard is what the worker of a pod last heard: its CPUs, and why not more.
+// heard formats the last allocation sent to a pod's worker: its CPUs, and why a resize is pending.
 func heard(todo []effect, uid types.UID) string {
 	out := ""
 	for _, e := range todo {
@@ -45,7 +45,7 @@ func TestWhoGetsMoreOfAMachine(t *testing.T) {
 		{"a", "3", "3", ""},
 		{"b", "4", "2 Deferred: Node didn't have enough resource: cpu, requested: 4000, used: 3000, capacity: 6000", ""},
 		{"a", "7", "3 Infeasible: Node didn't have enough capacity: cpu, requested: 7000, capacity: 6000", ""},
-		{"a", "1", "1", "4"}, // and b has its room
+		{"a", "1", "1", "4"}, // which frees capacity for b
 	} {
 		todo := asked(step.pod, step.cpus)
 		other := map[string]types.UID{"a": "b", "b": "a"}[step.pod]
@@ -60,7 +60,7 @@ func TestWhoGetsMoreOfAMachine(t *testing.T) {
 
 func newly(p *corev1.Pod) change { return change{Change: feed.Change{Pod: p}} }
 
-// TestAnAgentThatDiedWhileAPodWaitedForRoom: it goes on with what it had.
+// The pod keeps its previous allocation.
 func TestAnAgentThatDiedWhileAPodWaitedForRoom(t *testing.T) {
 	p, had := asks("a", "7", 1), asks("a", "2", 1).Spec.Containers[0].Resources
 	p.Status.StartTime = &p.CreationTimestamp

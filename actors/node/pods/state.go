@@ -15,25 +15,24 @@ const (
 	sweepEvery = 30 * time.Second
 	batchMax   = 500 // changes in a commit
 
-	// After a look that had no answer, and a commit that was refused; both double.
+	// Exponential backoff after a failed listing, and after a rejected commit.
 	again, againMax     = 500 * time.Millisecond, 10 * time.Second
 	refused, refusedMax = time.Second, 10 * time.Second
 )
 
-// state is what the workers' parent remembers. Its methods read no clock and
-// do no I/O; they return what must happen next.
+// state is the actor's state machine. Its methods read no clock and do no I/O; they return effects to execute.
 type state struct {
 	entries  map[types.UID]*entry
-	readers  map[api.Key]map[types.UID]bool // entries by what their pods refer to
-	node     *corev1.Node                   // the machine's; nil: not known yet
-	deferred map[types.UID]bool             // entries that wait for room to have more
-	asked    uint64                         // how often one has asked for other resources
-	dirty    []types.UID                    // entries with something to write, as they came
+	readers  map[api.Key]map[types.UID]bool // the pods that reference each object
+	node     *corev1.Node                   // nil: not known yet
+	deferred map[types.UID]bool             // pods with a pending resize
+	asked    uint64                         // counts spec changes, to order resizes
+	dirty    []types.UID                    // pods with pending writes, oldest first
 	events   events
 	survey   survey
 	orphans  map[types.UID]*orphan // that have had their stop signals
 	flight   []origin              // of the changes of the commit in flight
-	refusals int                   // commits in a row of which something was refused
+	refusals int                   // consecutive commits with a rejected change
 
 	predecessors map[types.UID]*entry // deleted or evicted, and still stopping
 
@@ -41,8 +40,8 @@ type state struct {
 	shutdown    hostShutdown
 }
 
-// phase is where a pod's worker stands. It may start again at any time, and asks
-// anew then. What is new here has its answer at once: nothing can be there of it.
+// phase is the state of the handshake with a pod's worker, which repeats it after each restart. A new pod needs no
+// listing, because it has nothing to adopt.
 //
 //	from      to        when
 //	starting  asking    it has said hello
@@ -53,37 +52,37 @@ type state struct {
 type phase uint8
 
 const (
-	starting phase = iota // it has not said hello
-	early                 // it waits for Keep, and the look under way may have missed what it did in an earlier life
-	asking                // it waits for Keep
-	kept                  // it has had it
-	leaving               // it is being stopped
+	starting phase = iota // waiting for its Hello
+	early                 // waits for Keep; the running listing may miss what its previous instance created
+	asking                // waits for Keep
+	kept                  // was sent Keep
+	leaving               // is being stopped
 )
 
 func (p phase) String() string {
 	return [...]string{"starting", "early", "asking", "kept", "leaving"}[p]
 }
 
-// asks tells whether the worker waits for Keep.
+// awaitsKeep reports whether the worker waits for Keep.
 func (e *entry) asks() bool { return e.phase == early || e.phase == asking }
 
-// entry is one pod of this machine.
+// entry tracks one pod of this node.
 type entry struct {
 	pod     *corev1.Pod
-	granted *corev1.Pod  // the same, with the resources that the machine gives it
-	pending *pod.Pending // why those are not what it asks for; nil: they are
-	asked   uint64       // when it last asked for others: a number that grows
-	sources api.Sources  // what it refers to
-	gone    bool         // the registry has it no more
+	granted *corev1.Pod  // pod, with its allocated resources
+	pending *pod.Pending // why those differ from the spec; nil if they do not
+	asked   uint64       // state.resizeSeq at its last spec change
+	sources api.Sources  // the objects that it references
+	gone    bool         // removed from the API
 	failing bool         // it is Failed, and its worker is stopping its containers
-	judged  bool         // whether the machine takes it has been decided
-	refused *fit.Refusal // it does not
-	fresh   bool         // it came after the machine was looked over: nothing can be there of it
+	judged  bool         // admitted or rejected
+	refused *fit.Refusal // nil unless rejected
+	fresh   bool         // arrived after the first listing, so it has nothing to adopt
 
 	worker string
 	phase  phase
-	life   uint64 // of its worker: each has reports and numbers of its own
-	ended  bool   // nothing is left of it here
+	life   uint64 // counts the worker's starts; each numbers its reports from 1
+	ended  bool   // its resources on the node are removed
 
 	instance uint64 // from the worker's latest pod.Hello
 

@@ -36,7 +36,7 @@ func TestAWorkerIsNotToldOfALookThatBeganBeforeItAsked(t *testing.T) {
 	if kept(s.hello("u1", 1)) == nil {
 		t.Fatal("a new pod's worker is told nothing")
 	}
-	s.look() // and while it is under way, the worker makes a container and is restarted
+	s.look() // during this listing, the worker creates a container and restarts
 	if k := kept(s.hello("u1", 2)); k != nil {
 		t.Fatalf("told %+v before a look", k)
 	}
@@ -124,7 +124,7 @@ func TestAWorkerIsNotToldOfReportsOfItsPredecessor(t *testing.T) {
 
 func TestVolumesStayUntilItIsKnownWhoIsWanted(t *testing.T) {
 	s := roomy()
-	answer := pod.VolumesOf{UIDs: []types.UID{"u1"}} // to the question of an instance that is no more
+	answer := pod.VolumesOf{UIDs: []types.UID{"u1"}} // a reply to a previous instance
 	if todo := s.volumesOf(answer); len(todo) != 0 {
 		t.Errorf("at once: %v", todo)
 	}
@@ -166,7 +166,7 @@ func TestAPodHearsOfWhatItRefersTo(t *testing.T) {
 	if len(todo) != 1 || !todo[0].(tell).message.(pod.Desired).Sources.Equal(version("3")) {
 		t.Errorf("it has changed: %v", todo)
 	}
-	// Listed anew, the pod is as it was, and the Secret is not.
+	// In a new list, the pod is unchanged but the Secret differs.
 	if todo := s.bound([]change{{feed.Change{Pod: refers("a", "u1")}, version("4")}}); len(todo) != 1 || !todo[0].(tell).message.(pod.Desired).Sources.Equal(version("4")) {
 		t.Errorf("after a list: %v", todo)
 	}
@@ -181,7 +181,7 @@ func TestAPodHearsOfWhatItRefersTo(t *testing.T) {
 	}
 }
 
-// TestAWorkerThatEndsWhileItWaits: the next one is answered when it asks itself.
+// The next worker gets Keep only after its own Hello.
 func TestAWorkerThatEndsWhileItWaits(t *testing.T) {
 	s := newState("n1")
 	s.changed(change{Change: feed.Change{Pod: &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1", ResourceVersion: "1"}}}})
@@ -195,7 +195,6 @@ func TestAWorkerThatEndsWhileItWaits(t *testing.T) {
 	}
 }
 
-// TestWhatFailsIsTriedLessAndLess, until it works.
 func TestWhatFailsIsTriedLessAndLess(t *testing.T) {
 	s := roomy()
 	waits := func(todo []effect) time.Duration { return todo[len(todo)-1].(wait).delay }

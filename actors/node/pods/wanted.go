@@ -13,13 +13,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// change is one of the feed's about a pod, with what the pod refers to.
+// change is a watch event for a pod, with the objects that the pod references.
 type change struct {
 	feed.Change
 	sources api.Sources
 }
 
-// bound takes all pods of this machine; those that it does not name are gone.
+// replaceAll applies a full list of the node's pods. Pods that it omits are gone.
 func (s *state) bound(all []change) []effect {
 	var todo []effect
 	here := map[types.UID]bool{}
@@ -72,9 +72,9 @@ func (s *state) update(c change, listed bool) []effect {
 	s.grant(e, &had.Spec)
 	if !c.Gone {
 		e.sources = c.sources
-		s.refers(e) // also to what an ephemeral container brought
+		s.refers(e) // an ephemeral container can add references
 	}
-	if !e.judged && (e.gone || ran(e.pod)) { // its worker has nothing to wait for
+	if !e.judged && (e.gone || ran(e.pod)) { // no admission is needed
 		e.judged = true
 		return s.answer(e)
 	}
@@ -82,7 +82,7 @@ func (s *state) update(c change, listed bool) []effect {
 		return s.answer(e)
 	}
 	if e.phase < kept {
-		return s.regrant() // Keep will tell
+		return s.regrant() // Keep will carry the change
 	}
 	todo := append([]effect{tell{uid, e.desired()}}, s.regrant()...)
 	if e.ended {
@@ -95,7 +95,7 @@ func (e *entry) desired() pod.Desired {
 	return pod.Desired{Pod: e.granted, Gone: e.gone, Sources: e.sources, Pending: e.pending}
 }
 
-// refers remembers what e's pod refers to.
+// indexSources records the objects that e's pod references.
 func (s *state) refers(e *entry) {
 	for _, key := range podrefs.SourcesOf(e.pod) {
 		if s.readers[key] == nil {
@@ -105,7 +105,7 @@ func (s *state) refers(e *entry) {
 	}
 }
 
-// forget is the end of an entry.
+// forget removes an entry.
 func (s *state) forget(e *entry) {
 	for _, key := range podrefs.SourcesOf(e.pod) {
 		if delete(s.readers[key], e.pod.UID); len(s.readers[key]) == 0 {
@@ -116,7 +116,7 @@ func (s *state) forget(e *entry) {
 	delete(s.entries, e.pod.UID)
 }
 
-// readersOf are the pods here that refer to a source.
+// readersOf returns the pods that reference an object.
 func (s *state) readersOf(key api.Key) []*corev1.Pod {
 	var pods []*corev1.Pod
 	for _, uid := range slices.Sorted(maps.Keys(s.readers[key])) {
@@ -125,7 +125,7 @@ func (s *state) readersOf(key api.Key) []*corev1.Pod {
 	return pods
 }
 
-// sourced takes what a pod refers to, as it now stands.
+// sourcesChanged forwards a change of the objects that a pod references.
 func (s *state) sourced(uid types.UID, sources api.Sources) []effect {
 	e := s.entries[uid]
 	if e == nil || e.gone || e.sources.Equal(sources) {
@@ -133,7 +133,7 @@ func (s *state) sourced(uid types.UID, sources api.Sources) []effect {
 	}
 	e.sources = sources
 	if e.phase < kept || e.pod.DeletionTimestamp != nil {
-		return nil // Keep will tell, or there is nobody left to use it
+		return nil // Keep will carry the change, or the pod is terminating
 	}
 	return []effect{tell{uid, e.desired()}}
 }

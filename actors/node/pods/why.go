@@ -8,13 +8,13 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Why implements [why.Teller], about a pod of this machine. Its worker knows it.
+// Why implements [why.Teller] for a pod of this node, usually by referring to its worker.
 func (w *workers) Why(about api.Key) *messages.Reason {
 	if since := w.writer.Waits(); !w.begun {
 		return why.Since(why.Waiting("NodeStarting", "is waiting for its node to reach the leader"), since, time.Time{})
 	}
 	var e *entry
-	for _, other := range w.state.entries { // one of that name may be on its way out, and another be there
+	for _, other := range w.state.entries { // a deleted pod can share the name with its replacement
 		if api.KeyOf(other.pod) == about && (e == nil || e.gone && (!other.gone || other.pod.UID < e.pod.UID)) {
 			e = other
 		}

@@ -11,12 +11,12 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// workerName is what a pod's worker is called.
+// workerName returns the actor name of a pod's worker.
 func workerName(p *corev1.Pod) string {
 	return p.Namespace + "." + p.Name + "." + string(p.UID)[:min(len(p.UID), 8)]
 }
 
-// hello is a worker's: it has started, or started again.
+// hello handles the start or restart of a worker.
 func (s *state) hello(uid types.UID, instance uint64) []effect {
 	e := s.entries[uid]
 	if e == nil || e.phase == leaving {
@@ -26,18 +26,18 @@ func (s *state) hello(uid types.UID, instance uint64) []effect {
 	s.indexPredecessor(e)
 	e.instance = instance
 	e.life++
-	e.status, e.number = nil, 0 // it reports anew
+	e.status, e.number = nil, 0 // the worker reports again
 	if e.phase = asking; s.survey.done && s.survey.running {
 		e.phase = early
 	}
 	if !s.survey.done {
-		return nil // the first look is under way
+		return nil // the first listing is running
 	}
 	return append(s.judge(), s.answer(e)...)
 }
 
-// answer lets a worker begin that asks, if its pod may run here. Nothing can be
-// there of one that is new.
+// initWorker sends Keep to a waiting worker once admission has decided. Unless the pod is new, a listing comes
+// first.
 func (s *state) answer(e *entry) []effect {
 	switch {
 	case !e.asks() || !e.judged:
@@ -64,7 +64,7 @@ func (s *state) keep(e *entry, found pod.Found) []effect {
 	return append([]effect{tell{e.pod.UID, keep}}, s.touch(e.pod.UID)...)
 }
 
-// happened passes on what the runtime saw.
+// runtimeEvent forwards an event to its pod's worker, or triggers a relist.
 func (s *state) happened(e container.Event) []effect {
 	if e.Kind == container.Gap {
 		if !s.survey.done && !s.survey.running {
@@ -82,7 +82,7 @@ func (s *state) happened(e container.Event) []effect {
 	return []effect{tell{uid, e}}
 }
 
-// ended: nothing is left of a pod here but its object.
+// cleanedUp handles a worker's report that its pod's resources are removed.
 func (s *state) ended(uid types.UID) []effect {
 	e := s.entries[uid]
 	if e == nil {
@@ -94,8 +94,8 @@ func (s *state) ended(uid types.UID) []effect {
 	return slices.Concat(s.regrant(), s.bury(uid), s.startPostponed())
 }
 
-// bury deletes the object of a pod that has ended, or its worker once the
-// object is deleted. With finalizers the registry keeps it until those are gone.
+// finalize deletes a terminating Pod after its cleanup, and stops its worker once the Pod is gone. The registry
+// keeps a Pod until its finalizers are removed.
 func (s *state) bury(uid types.UID) []effect {
 	e := s.entries[uid]
 	switch {
@@ -111,7 +111,7 @@ func (s *state) bury(uid types.UID) []effect {
 	return nil
 }
 
-// stopped: a worker is no more.
+// workerStopped forgets a pod that is gone, and otherwise spawns a new worker.
 func (s *state) stopped(uid types.UID) []effect {
 	e := s.entries[uid]
 	if e == nil {

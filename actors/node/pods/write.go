@@ -18,19 +18,19 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// origin is what a change in flight came from.
+// origin identifies the source of a change in flight.
 type origin struct {
 	uid    types.UID
-	number uint64 // a status
+	number uint64 // of a status report; otherwise 0
 	life   uint64 // of the worker that reported it
 	event  *event
 }
 
-// reported takes a pod's status.
+// reported queues a pod's status for writing.
 func (s *state) reported(r pod.Report) []effect {
 	e := s.entries[r.UID]
 	if e == nil || e.phase < kept {
-		return nil // or it is of a worker that was restarted since
+		return nil // unknown pod, or the worker has restarted since
 	}
 	e.status, e.number, e.networks = r.Status, r.Number, r.Networks
 	e.lastReport = r.Status
@@ -45,17 +45,16 @@ func (s *state) touch(uid types.UID) []effect {
 	return []effect{flush{}}
 }
 
-// linger is how long an event waits for a status to go with. One that follows it at once
-// would else wait until the event is written.
+// linger is how long an Event waits to share a commit with a status, which would otherwise queue behind it.
 const linger = 5 * time.Millisecond
 
-// noted takes what people should know.
+// recordEvent queues an Event for writing.
 func (s *state) noted(n pod.Note, suffix string) []effect {
 	s.events.add(n, suffix)
 	return []effect{wait{linger, flushAgain{}}}
 }
 
-// batch is what is to be written next.
+// batch dequeues the changes for the next commit.
 func (s *state) batch() []command.Change {
 	var changes []command.Change
 	s.flight = nil
@@ -78,7 +77,7 @@ func (s *state) batch() []command.Change {
 			add(command.Change{Op: command.Status, Key: api.KeyOf(e.pod), UID: uid, Object: statusOf(e)}, origin{uid: uid, number: e.number, life: e.life})
 			e.status, e.number = nil, 0
 		}
-		if e.ended && e.remove && e.pod.DeletionTimestamp != nil { // it may have ended otherwise, and stays
+		if e.ended && e.remove && e.pod.DeletionTimestamp != nil { // a terminal pod stays until it is deleted
 			e.remove = false
 			add(command.Change{Op: command.Delete, Key: api.KeyOf(e.pod), UID: uid}, origin{uid: uid})
 		}
@@ -101,7 +100,7 @@ func statusOf(e *entry) *corev1.Pod {
 	return p
 }
 
-// answered takes what became of a batch.
+// committed handles the result of a commit.
 func (s *state) answered(changes []command.Change, results []command.Result, err error) []effect {
 	flight := s.flight
 	s.flight = nil
@@ -122,8 +121,7 @@ func (s *state) answered(changes []command.Change, results []command.Result, err
 		case o.event != nil:
 			s.wrote(o.event, results[i])
 		case o.number > 0:
-			// A pod that is not there any more, or a status that is refused,
-			// cannot be written any better.
+			// A retry would not help if the pod is gone or the status was rejected.
 			if e := s.entries[o.uid]; e != nil && e.listening() && e.life == o.life {
 				todo = append(todo, tell{o.uid, pod.Written{Number: o.number}})
 			}
@@ -139,19 +137,19 @@ func (s *state) answered(changes []command.Change, results []command.Result, err
 	return todo
 }
 
-// postpone writes again later.
+// postpone schedules the next commit with backoff.
 func (s *state) postpone() effect {
 	s.refusals++
 	return wait{mailbox.Pause(s.refusals, refused, refusedMax), flushAgain{}}
 }
 
-// noRoom tells whether a change was refused for a disk that is nearly full.
+// isDiskFull reports whether a change was rejected because a disk is nearly full.
 func noRoom(err error) bool {
 	s := apierrors.APIStatus(nil)
 	return errors.As(err, &s) && s.Status().Code == http.StatusInsufficientStorage
 }
 
-// restore takes back what was not written.
+// requeue queues a failed change again.
 func (s *state) restore(c command.Change, o origin) {
 	if o.event != nil {
 		s.events.touch(o.event)
@@ -164,14 +162,13 @@ func (s *state) restore(c command.Change, o origin) {
 	switch {
 	case c.Op == command.Delete:
 		e.remove = true
-	case e.number == 0 && e.life == o.life: // else there is a later one
+	case e.number == 0 && e.life == o.life: // otherwise a newer status supersedes it
 		e.status, e.number = &c.Object.(*corev1.Pod).Status, o.number
 	}
 	s.touch(o.uid)
 }
 
-// wrote takes what became of an event. One that has expired meanwhile begins
-// anew; one that is refused is forgotten.
+// eventWritten handles the result for an Event. An expired Event is re-created, and a rejected one is dropped.
 func (s *state) wrote(v *event, r command.Result) {
 	switch {
 	case r.Err == nil:
@@ -183,5 +180,5 @@ func (s *state) wrote(v *event, r command.Result) {
 	}
 }
 
-// pending tells whether there is something to write.
+// pending reports whether there is something to write.
 func (s *state) pending() bool { return cmp.Or(len(s.dirty), len(s.events.dirty)) > 0 }

@@ -113,7 +113,7 @@ func TestAPodThatWaitsForRoom(t *testing.T) {
 	}
 }
 
-// TestAnAgentThatDiedInAResize: containers wait for the pod's limits again.
+// Containers wait for the pod's cgroup again.
 func TestAnAgentThatDiedInAResize(t *testing.T) {
 	was, is := sized(1, "100m", "100m"), sized(2, "300m", "100m")
 	for _, name := range []string{"a", "b"} {

@@ -72,8 +72,7 @@ func TestARuntimeThatDoesNotAnswer(t *testing.T) {
 	}
 }
 
-// TestWhatMustRunAgainIsNotTakenForDone: containers of init containers are
-// removed before the next sandbox.
+// Otherwise they would count as completed in the new sandbox.
 func TestWhatMustRunAgainIsNotTakenForDone(t *testing.T) {
 	s := scene(recreating, "init a done", "init b runs", "init x", "main c waits", "look e done")
 	s.children["b"].report.Status.RestartCount = 2

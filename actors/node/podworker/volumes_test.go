@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// TestThePodsAddressIsKnownWhileVolumesWait: a subPathExpr may need it.
+// A subPathExpr may need the pod IP.
 func TestThePodsAddressIsKnownWhileVolumesWait(t *testing.T) {
 	p := twoContainers()
 	s := state{
@@ -114,7 +114,7 @@ func errOf(todo []effect, name string) error {
 	return nil
 }
 
-// TestAnEphemeralContainerWaitsForItsMounts, which are asked for when it comes.
+// The mounts are requested when the container is added.
 func TestAnEphemeralContainerWaitsForItsMounts(t *testing.T) {
 	s := scene(active, "main c started")
 	s.volumes.mounted = true

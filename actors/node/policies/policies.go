@@ -207,7 +207,7 @@ func (p *policies) listed(ctx actor.Context, m listed) {
 	p.apply(ctx, p.state.listed(m, pods))
 }
 
-// apply carries out what the state machine decided.
+// apply executes the state machine's effects.
 func (p *policies) apply(ctx actor.Context, todo []effect) {
 	c := p.config
 	for _, e := range todo {
@@ -237,7 +237,7 @@ func (p *policies) apply(ctx actor.Context, todo []effect) {
 	}
 }
 
-// write changes each table that differs, even if another fails. It runs off the mailbox.
+// write changes each table that differs, even if another fails. It runs outside the actor.
 func (c Config) write(ctx context.Context, w write) (err error) {
 	for f, filter := range c.filters() {
 		if w.replace || w.was.tables[f] != w.is.tables[f] {

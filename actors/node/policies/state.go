@@ -23,7 +23,7 @@ const (
 	retryMax = 10 * time.Second
 )
 
-// state is the actor's whole memory. Its methods read no clock and do no I/O.
+// state is the actor's state machine. Its methods read no clock and do no I/O.
 type state struct {
 	plans    []*policyset.Plan // by family
 	links    links             // nil on the built-in network
@@ -31,7 +31,7 @@ type state struct {
 	held     rules             // by the kernel
 	foreign  bool              // another program, or an earlier actor, may have changed the kernel's rules
 	busy     bool              // with the runtime, the kernel, or a pause
-	failures int               // in a row
+	failures int               // consecutive
 	waiting  []question        // for the next write
 	writing  []question        // for the current write
 }

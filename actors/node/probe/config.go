@@ -9,14 +9,14 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	Kernel mailbox.Kernel
 	Port   Port
 }
 
-// Port asks containers. runtime/probe implements it.
+// Port executes probes. runtime/probe implements it.
 type Port interface {
-	// Probe asks once, and answers within the probe's time-out.
+	// Probe runs one attempt, and returns within the probe's timeout.
 	Probe(ctx context.Context, t pod.Target, p *corev1.Probe) pod.Answer
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// New returns what spawns a probe.
+// New returns the producer of probe actors.
 func New(c Config) actor.Producer {
 	return func() actor.Actor { return &probe{config: c, work: c.Kernel.New()} }
 }
@@ -28,7 +28,7 @@ type probe struct {
 	asking context.CancelFunc
 }
 
-// What the probe tells itself. Turns unmask what is late.
+// The actor's internal messages. Those with an outdated epoch are ignored.
 type (
 	due      struct{ turn uint64 }
 	answered struct {
@@ -57,7 +57,7 @@ func (p *probe) Receive(ctx actor.Context) {
 	}
 }
 
-// apply carries out what the state machine decided.
+// apply executes the state machine's effects.
 func (p *probe) apply(ctx actor.Context, todo []effect) {
 	for _, e := range todo {
 		switch e := e.(type) {

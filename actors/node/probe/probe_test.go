@@ -14,13 +14,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// port answers by a function, and takes a while for it.
+// port is a scripted Port with a delay.
 type port struct {
 	mu     sync.Mutex
 	takes  time.Duration
 	answer pod.Answer
 	asked  int
-	ended  int // questions that were given up
+	ended  int // cancelled attempts
 }
 
 func (p *port) set(takes time.Duration, a pod.Answer) {
@@ -61,7 +61,7 @@ func run(t *testing.T, body func(k *actortest.Kit, p *port)) {
 	})
 }
 
-// health is what the parent heard of it; notes are left out.
+// health returns the verdicts that the parent has received.
 func health(k *actortest.Kit) (all []bool) {
 	for _, m := range k.Messages("") {
 		if h, ok := m.(pod.Health); ok {
@@ -130,7 +130,7 @@ func TestARestartAsksTheParent(t *testing.T) {
 	})
 }
 
-// examineNow is of a container that starts now.
+// examineNow returns the pod.Examine for a container that starts now.
 func examineNow(kind pod.ProbeKind) pod.Examine {
 	m := examine(kind)
 	m.Since = time.Now()

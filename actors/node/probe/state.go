@@ -10,33 +10,32 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// state is a probe's whole memory. Its methods read no clock and do no I/O;
-// they return what must happen next.
+// state is a probe's state machine. Its methods read no clock and do no I/O; they return effects to execute.
 type state struct {
 	kind   pod.ProbeKind
 	target pod.Target
-	spec   *corev1.Probe // nil: there is nothing to ask
-	next   time.Time     // when it is, or was last, due
-	free   bool          // the next failure counts for nothing
-	soon   time.Duration // until it is asked again before its time; 0: it is not
-	early  bool          // the question under way is such a one
-	turn   uint64        // timers and answers of an earlier one mean nothing
+	spec   *corev1.Probe // nil while the probe is stopped
+	next   time.Time     // when the next or current regular attempt is due
+	free   bool          // the next result is ignored if it is a failure
+	soon   time.Duration // before the next early attempt; 0: there is none
+	early  bool          // the current attempt is an extra one, ahead of the period
+	turn   uint64        // incremented to invalidate pending timers and results
 
 	last pod.Outcome // Passed or Failed
-	run  int32       // times in a row
+	run  int32       // consecutive results equal to last
 
-	said    string    // the last answer that was no good; "": there was none since the last good one
-	failing time.Time // since when
+	said    string    // the output of the last failure; empty after a success
+	failing time.Time // when the failures began
 	body    string    // of the last failed HTTP response
 
 	startingUntil time.Time // failures before it are part of a normal start; zero after a success
 }
 
-// effect is something to do.
+// effect is an action that the state machine returns for the actor to execute.
 type effect interface{ effect() }
 
 type (
-	forget struct{} // the question under way
+	forget struct{} // cancels the running attempt
 	ask    struct{ turn uint64 }
 	wait   struct {
 		delay time.Duration
@@ -52,7 +51,7 @@ func (wait) effect()   {}
 func (tell) effect()   {}
 func (note) effect()   {}
 
-// examine begins to ask a container, unless that is under way.
+// start begins probing a container, and discards any earlier results.
 func (s *state) examine(m pod.Examine, now time.Time) []effect {
 	spec := pod.ProbeOf(m.Target.Container, m.Kind)
 	if spec == nil {
@@ -63,13 +62,13 @@ func (s *state) examine(m pod.Examine, now time.Time) []effect {
 	first, period := seconds(spec.InitialDelaySeconds), seconds(spec.PeriodSeconds)
 	switch m.Kind {
 	case pod.Liveness:
-		first = max(first, period) // what starts needs a moment, and nobody waits for this
+		first = max(first, period) // gives the app time to start; nothing waits for this probe
 	case pod.Readiness:
 		if spec.Exec == nil && spec.SuccessThreshold == 1 && !m.Adopted {
 			s.soon = soonest
 		}
 	case pod.Startup:
-		s.free = true // asked at once; still all of its periods are there to start in
+		s.free = true // the immediate first attempt must not shorten the time allowed for startup
 	}
 	delay := max(first-max(now.Sub(m.Since), 0), 0)
 	if m.Adopted && delay == 0 {
@@ -80,21 +79,20 @@ func (s *state) examine(m pod.Examine, now time.Time) []effect {
 	return append(todo, s.wait(now))
 }
 
-// soonest is when a container that was not ready at first is asked again. The pauses grow
-// by half until its period is over. Commands cost too much for that.
+// firstEarlyDelay precedes the first early retry of a new container's readiness probe. The delay grows by half
+// until the first period ends. Exec probes are too expensive for this.
 const soonest = 20 * time.Millisecond
 
 func seconds(n int32) time.Duration { return time.Duration(n) * time.Second }
 
-// share is a part of a period, another one for each name: the probes of all
-// containers that an agent adopts do not ask at once.
+// jitter returns a fraction of period that depends on name, to spread the probes of adopted containers.
 func share(name string, period time.Duration) time.Duration {
 	h := fnv.New32a()
 	h.Write([]byte(name))
 	return time.Duration(float64(period) * float64(h.Sum32()) / (1 << 32))
 }
 
-// rest ends the asking.
+// stop ends probing.
 func (s *state) rest() []effect {
 	s.turn++
 	s.spec, s.last, s.run, s.free = nil, "", 0, false
@@ -108,7 +106,7 @@ func (s *state) wait(now time.Time) effect {
 	return wait{max(s.next.Sub(now), 0), s.turn}
 }
 
-// again waits for the next question after an answer.
+// scheduleNext schedules the next attempt after a result.
 func (s *state) again(now time.Time) effect {
 	pause := s.soon
 	if s.early = pause > 0 && s.last != pod.Passed && now.Add(pause).Before(s.next); !s.early {
@@ -127,13 +125,13 @@ func (s *state) due(turn uint64) []effect {
 	return []effect{ask{s.turn}}
 }
 
-// answered takes an answer, and tells what the last ones come to.
+// handleResult counts a result, and reports the verdict once the threshold is reached.
 func (s *state) answered(m answered, now time.Time) []effect {
 	if m.turn != s.turn || s.spec == nil {
 		return nil
 	}
 	if outcome, _ := weigh(m.answer); s.early && outcome != pod.Passed {
-		return []effect{s.again(now)} // it neither counts nor is told of
+		return []effect{s.again(now)} // a failed early attempt is neither counted nor reported
 	}
 	todo := s.say(m.answer)
 	s.hear(m.answer, now)
@@ -146,20 +144,20 @@ func (s *state) answered(m answered, now time.Time) []effect {
 			todo = append(todo, tell{outcome == pod.Passed})
 			if s.kind == pod.Startup || s.kind == pod.Liveness && outcome == pod.Failed {
 				s.turn++
-				return todo // the next question is to the next container
+				return todo // this container needs no further attempt
 			}
 		}
 	}
 	if !s.early {
 		s.next = s.next.Add(seconds(s.spec.PeriodSeconds))
 	}
-	if s.next.Before(now) { // what took longer than the period is followed by the next at once
+	if s.next.Before(now) { // the attempt took longer than the period
 		s.next = now
 	}
 	return append(todo, s.again(now))
 }
 
-// hear remembers what is not well, for who asks.
+// recordResult keeps the last failure for `troupe why`.
 func (s *state) hear(a pod.Answer, now time.Time) {
 	s.body = a.Body
 	switch outcome, counts := weigh(a); {
@@ -176,7 +174,7 @@ func (s *state) hear(a pod.Answer, now time.Time) {
 	}
 }
 
-// pardons tells whether an outcome is a failure that counts for nothing.
+// ignoresFailure reports whether o is the failure of a startup probe's first attempt.
 func (s *state) pardons(o pod.Outcome) bool {
 	free := s.free
 	s.free = false
@@ -190,7 +188,7 @@ func (s *state) threshold() int32 {
 	return s.spec.FailureThreshold
 }
 
-// weigh tells what an answer counts as, if it does.
+// classify maps a result to Passed or Failed. An error in running the probe does not count.
 func weigh(a pod.Answer) (outcome pod.Outcome, counts bool) {
 	switch {
 	case a.Err != nil:
@@ -201,7 +199,7 @@ func weigh(a pod.Answer) (outcome pod.Outcome, counts bool) {
 	return pod.Failed, true
 }
 
-// say tells people of what is not well.
+// warningEvent returns the Event for a failure, error or warning.
 func (s *state) say(a pod.Answer) []effect {
 	n := note{kind: corev1.EventTypeWarning, reason: "Unhealthy"}
 	switch {

@@ -91,7 +91,7 @@ func TestTheProbesOfWhatIsAdoptedDoNotAskAtOnce(t *testing.T) {
 	expect(t, "the delay stands", new(state).examine(m, noon.Add(10*time.Second)), "forget, wait 20s")
 }
 
-// begun is a state that waits for its first answer, and when that is.
+// begun returns a state that waits for its first result, and the time of that attempt.
 func begun(m pod.Examine) (*state, time.Time) {
 	s := new(state)
 	todo := s.examine(m, noon)
@@ -184,7 +184,6 @@ func TestWhatIsLateMeansNothing(t *testing.T) {
 	expect(t, "no such probe", s.examine(none, noon), "forget")
 }
 
-// TestTheNextContainerBeginsAnew: what the last one answered does not count.
 func TestTheNextContainerBeginsAnew(t *testing.T) {
 	s, now := begun(examine(pod.Readiness, func(p *corev1.Probe) { p.FailureThreshold = 2 }))
 	s.answered(answered{s.turn, answerOf('f')}, now)

@@ -31,24 +31,24 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	Kernel mailbox.Kernel
 	Log    *slog.Logger
 	Feed   follow.Feed
 	Table  netproxy.Table
-	Checks netproxy.HealthChecks // nil: nobody asks
+	Checks netproxy.HealthChecks // nil: health check node ports are not served
 	Env    ruleset.Env
 	// Table6 and Env6 are the same for IPv6. Table6 is nil unless the cluster is dual-stack.
 	Table6  netproxy.Table
 	Env6    ruleset.Env
 	Service actor.Producer // servicerules.New(…)
-	// Others is how long other machines have to let go of a pod as well, before who
-	// waits for that is told; 0: there are none.
+	// Others delays pod.Withdrawn, so that other nodes can also remove the pod from their rules. It is 0 on a single
+	// node.
 	Others time.Duration
 }
 
-// New returns what spawns the actor. Spawn it as a supervise.Family.
+// New returns the actor's producer. Spawn it as a supervise.Family.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		tables, envs := []netproxy.Table{c.Table}, []ruleset.Env{c.Env}
@@ -76,15 +76,15 @@ type proxy struct {
 	unwatch  []func()
 	children map[string]*actor.PID // by the service's name
 	names    map[string]string     // of services, by the child's PID
-	rates    rates                 // of services that somebody looks at
+	rates    rates                 // of the Services that clients have queried
 	failing  []bool                // by family: the last read or change has failed
 }
 
-// What the actor tells itself.
+// The actor's internal messages.
 type (
 	touched struct{ family clusternet.Family } // another program has changed the table
-	look    struct{ family clusternet.Family } // it is time to look at the table
-	settled struct{ answers []effect }         // the other machines have had their time
+	look    struct{ family clusternet.Family } // a read of the table is due
+	settled struct{ answers []effect }         // Config.Others has elapsed
 	late    struct{}                           // stop waiting for Services that have not responded
 	seen    struct {
 		family clusternet.Family
@@ -144,7 +144,7 @@ func (p *proxy) Receive(ctx actor.Context) {
 	}
 }
 
-// count asks the kernel how many connections services have had.
+// count reads the Services' connection counters from the kernel.
 func (p *proxy) count(ctx actor.Context, services []string) {
 	who := ctx.Sender()
 	if who == nil {
@@ -174,7 +174,7 @@ func (p *proxy) count(ctx actor.Context, services []string) {
 }
 
 func (p *proxy) close(ctx actor.Context) {
-	for name := range p.state.services { // the next life would not know of those that go meanwhile
+	for name := range p.state.services { // the next instance would miss Services that are deleted meanwhile
 		p.apply(ctx, p.state.check(name, ruleset.HealthCheck{}))
 	}
 	p.names = nil // children that stop now stop with their parent
@@ -185,7 +185,7 @@ func (p *proxy) close(ctx actor.Context) {
 	}
 }
 
-// begin listens to the kernel before it looks, so that nothing falls between.
+// begin watches the tables before reading them, so that no change is missed.
 func (p *proxy) begin(ctx actor.Context) {
 	self, root := ctx.Self(), ctx.ActorSystem().Root
 	for f, table := range p.tables {
@@ -201,7 +201,7 @@ func (p *proxy) begin(ctx actor.Context) {
 	}
 }
 
-// name is the service whose actor sent the message.
+// senderName returns the Service whose actor sent the current message.
 func (p *proxy) name(ctx actor.Context) string {
 	if ctx.Sender() == nil {
 		return ""
@@ -209,7 +209,7 @@ func (p *proxy) name(ctx actor.Context) string {
 	return p.names[ctx.Sender().Id]
 }
 
-// reach logs when the table cannot be had, and when it can be again.
+// logResult logs a table's first failure, its recovery, and every conflict.
 func (p *proxy) reach(f clusternet.Family, what string, err error) {
 	family := slog.String("family", f.String())
 	switch {
@@ -224,7 +224,7 @@ func (p *proxy) reach(f clusternet.Family, what string, err error) {
 	}
 }
 
-// apply carries out what the state machine decided.
+// apply executes the state machine's effects.
 func (p *proxy) apply(ctx actor.Context, todo []effect) {
 	for _, e := range todo {
 		switch e := e.(type) {
@@ -258,14 +258,13 @@ func (p *proxy) apply(ctx actor.Context, todo []effect) {
 	}
 }
 
-// write changes the table, and then lets go of flows that it leaves behind. It
-// runs off the mailbox.
+// write changes the table, and then deletes stale conntrack entries. It runs outside the actor.
 func (p *proxy) write(ctx context.Context, table netproxy.Table, c ruleset.Change) error {
 	if err := table.Change(ctx, c); err != nil {
 		return err
 	}
 	if err := table.Cut(ctx, c.Flows); err != nil {
-		// They end by themselves once their clients have been silent for a while.
+		// The entries expire once they are idle.
 		p.config.Log.Warn("failed to delete stale conntrack entries", slog.Any("error", err))
 	}
 	return nil

@@ -89,7 +89,7 @@ func (f *follower) Close() {
 	delete(f.of.followers, f)
 }
 
-// put stores an object; one that is only named (kept false) is deleted.
+// put stores an object, or deletes it if kept is false.
 func (o *objects) put(object api.Object, kept bool) {
 	o.mu.Lock()
 	o.seq++
@@ -111,8 +111,7 @@ func (o *objects) put(object api.Object, kept bool) {
 	}
 }
 
-// wanted is the table that the objects ask for, in words without slots, which
-// depend on what was before.
+// wanted formats the desired table. It omits slots, which depend on earlier changes.
 func (o *objects) wanted() []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -141,7 +140,7 @@ func (o *objects) wanted() []string {
 	return out
 }
 
-// has is what a table forwards, in the same words.
+// has formats an actual table as wanted does.
 func has(r ruleset.Rules) []string {
 	var out []string
 	for k, v := range r.Elements {
@@ -175,7 +174,7 @@ func service(n int) *corev1.Service {
 	}
 }
 
-// slice is one of service n, with pods by their numbers.
+// slice returns an EndpointSlice of Service n with the numbered pods.
 func slice(n int, pods ...int) *discoveryv1.EndpointSlice {
 	tcp := corev1.ProtocolTCP
 	s := &discoveryv1.EndpointSlice{
@@ -194,7 +193,7 @@ func slice(n int, pods ...int) *discoveryv1.EndpointSlice {
 	return s
 }
 
-// leaving is s with all of its endpoints on their way out.
+// terminating returns s with all endpoints terminating.
 func leaving(s *discoveryv1.EndpointSlice) *discoveryv1.EndpointSlice {
 	for i := range s.Endpoints {
 		s.Endpoints[i].Conditions = discoveryv1.EndpointConditions{Ready: new(false), Serving: new(true), Terminating: new(true)}
@@ -239,10 +238,10 @@ func (w *world) put(o api.Object) { w.t.Helper(); w.objects.put(o, true); w.Adva
 
 func (w *world) remove(o api.Object) { w.t.Helper(); w.objects.put(o, false); w.Advance(0) }
 
-// upToDate tells whether the table has what the objects ask for.
+// upToDate reports whether the table has the desired rules.
 func (w *world) upToDate() bool { return slices.Equal(has(w.table.Rules()), w.objects.wanted()) }
 
-// is checks that the table has what the objects ask for.
+// expectUpToDate fails the test unless the table has the desired rules.
 func (w *world) is() {
 	w.t.Helper()
 	got, want := has(w.table.Rules()), w.objects.wanted()
@@ -292,8 +291,6 @@ func TestTheTableFollows(t *testing.T) {
 	})
 }
 
-// TestChangesThatWaitAreOneTransaction, and a service that is untouched is not
-// computed again.
 func TestItTellsHowManyConnectionsAreOpened(t *testing.T) {
 	run(t, nil, func(w *world) {
 		w.put(service(1))
@@ -309,7 +306,7 @@ func TestItTellsHowManyConnectionsAreOpened(t *testing.T) {
 				w.table.Connect(front)
 			}
 		}
-		connect(5) // before anybody looked
+		connect(5) // before the first query
 		if r := ask(); len(r) != 0 {
 			t.Errorf("at first: %v", r)
 		}
@@ -323,7 +320,7 @@ func TestItTellsHowManyConnectionsAreOpened(t *testing.T) {
 		if r := ask(); !maps.Equal(r, want) {
 			t.Errorf("right after: %v, want %v", r, want)
 		}
-		w.put(slice(1, 1, 2, 4)) // its chain begins anew
+		w.put(slice(1, 1, 2, 4)) // resets its chain's counter
 		connect(2)
 		w.Advance(10 * time.Second)
 		if r := ask()["default/s1"]; r.Opened != 2 {
@@ -350,7 +347,7 @@ func TestChangesThatWaitAreOneTransaction(t *testing.T) {
 	})
 }
 
-// asked are the pods that the asker was told of.
+// withdrawn returns the pods for which the requester has received pod.Withdrawn.
 func (w *world) asked() (out []types.UID) {
 	for _, m := range w.Messages("asker") {
 		out = append(out, m.(pod.Withdrawn).UID)
@@ -390,7 +387,7 @@ func TestAPodIsWithdrawnOnceNoRuleLeadsToIt(t *testing.T) {
 	})
 }
 
-// TestOtherMachinesHaveTimeToLetGo, but of nobody that no service had.
+// A pod that is in no Service does not wait.
 func TestOtherMachinesHaveTimeToLetGo(t *testing.T) {
 	run(t, nil, func(w *world) {
 		w.config.Others = time.Second
@@ -412,7 +409,7 @@ func TestOtherMachinesHaveTimeToLetGo(t *testing.T) {
 	})
 }
 
-// TestWhoServesBecauseNobodyElseDoesIsWithdrawn: waiting for him would not help.
+// The rules keep such an endpoint, so waiting would not help.
 func TestWhoServesBecauseNobodyElseDoesIsWithdrawn(t *testing.T) {
 	run(t, nil, func(w *world) {
 		w.objects.put(service(1), true)
@@ -429,7 +426,7 @@ func TestWhoServesBecauseNobodyElseDoesIsWithdrawn(t *testing.T) {
 	})
 }
 
-// TestAPodBehindAPortWithoutSlotsIsWithdrawn: no rule leads to it.
+// No rule routes to such a pod.
 func TestAPodBehindAPortWithoutSlotsIsWithdrawn(t *testing.T) {
 	table := fake.New()
 	table.Edit(func(r *ruleset.Rules) {
@@ -449,7 +446,7 @@ func TestAPodBehindAPortWithoutSlotsIsWithdrawn(t *testing.T) {
 	})
 }
 
-// TestWhatOthersDoIsUndone within a second.
+// The repair takes at most a second.
 func TestWhatOthersDoIsUndone(t *testing.T) {
 	run(t, nil, func(w *world) {
 		w.objects.put(service(1), true)
@@ -471,7 +468,7 @@ func TestWhatOthersDoIsUndone(t *testing.T) {
 				t.Errorf("%d rules lead to services", got)
 			}
 		}
-		// Changes of services meet a table that somebody has emptied just now.
+		// Services change just after another process has flushed the table.
 		w.table.Edit(func(r *ruleset.Rules) { *r = ruleset.NewRules() })
 		w.put(slice(1, 2))
 		w.is()
@@ -480,7 +477,7 @@ func TestWhatOthersDoIsUndone(t *testing.T) {
 	})
 }
 
-// TestPanicsTouchNoRule: not those of a service's actor, and not the proxy's.
+// This holds for a Service's actor and for the proxy.
 func TestPanicsTouchNoRule(t *testing.T) {
 	run(t, nil, func(w *world) {
 		w.objects.put(service(1), true)
@@ -502,7 +499,7 @@ func TestPanicsTouchNoRule(t *testing.T) {
 	})
 }
 
-// TestAServiceThatCannotBeComputedHoldsNobodyUp, not even at the start.
+// This also holds at startup.
 func TestAServiceThatCannotBeComputedHoldsNobodyUp(t *testing.T) {
 	mute := func() actor.Actor {
 		return actor.ReceiveFunc(func(ctx actor.Context) {
@@ -532,7 +529,6 @@ func TestAServiceThatCannotBeComputedHoldsNobodyUp(t *testing.T) {
 	})
 }
 
-// TestWhatHappensInADeadAgentsTime is found by its successor.
 func TestWhatHappensInADeadAgentsTime(t *testing.T) {
 	old := newObjects()
 	table := fake.New()
@@ -550,8 +546,7 @@ func TestWhatHappensInADeadAgentsTime(t *testing.T) {
 	})
 }
 
-// TestWhateverHappens the table has what is wanted in the end, and nobody is
-// told of a pod too soon.
+// The table ends up with the desired rules, and no pod is reported as withdrawn too early.
 func TestWhateverHappens(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
@@ -591,7 +586,7 @@ func TestWhateverHappens(t *testing.T) {
 					failing = !failing
 					w.table.Fail(map[bool]error{true: errors.New("no memory")}[failing])
 				case 10:
-					if crashes++; crashes < 5 { // its supervisor grants no more
+					if crashes++; crashes < 5 { // the restart limit
 						w.Crash()
 					}
 				case 11:

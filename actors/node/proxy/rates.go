@@ -7,12 +7,11 @@ import (
 )
 
 const (
-	rateAtLeast = 3 * time.Second // of less one connection makes a high rate
-	rateAtMost  = 5 * time.Minute // what was before says nothing of now; nobody has asked meanwhile
+	rateAtLeast = 3 * time.Second // in a shorter window, one connection would give a high rate
+	rateAtMost  = 5 * time.Minute // older samples are discarded
 )
 
-// rates compare what the kernel has counted with what it had when somebody asked
-// before. There are some for services that somebody looks at.
+// rates holds the previous sample of the connection counters of each recently queried Service.
 type rates map[string]*rate
 
 type rate struct {
@@ -21,8 +20,8 @@ type rate struct {
 	last   netproxy.Rate
 }
 
-// seen takes the counts of services' chains, and says how many connections were
-// opened since the question before. A chain that was written anew has counted from 0.
+// update records the counters, and returns how many connections were opened since the previous sample. The counter
+// of a rewritten chain restarts at 0.
 func (r rates) seen(counts map[string]map[string]uint64, now time.Time) map[string]netproxy.Rate {
 	for name, old := range r {
 		if now.Sub(old.at) > rateAtMost {

@@ -22,24 +22,23 @@ import (
 // The resources that rules come from.
 const (
 	services       = "services"
-	nodes          = "nodes" // for this machine's zone, and the reserved endpoints of all
+	nodes          = "nodes" // for this node's zone, and every node's reserved endpoints
 	endpointSlices = "endpointslices.discovery.k8s.io"
 )
 
 // loadWait is how long the first tables wait for Services that do not respond.
 const loadWait = 5 * time.Second
 
-// state is the proxy's whole memory. Its methods read no clock and do no I/O;
-// they return what must happen next.
+// state is the proxy's state machine. Its methods read no clock and do no I/O; they return effects to execute.
 type state struct {
 	node     string
 	zone     string
 	others   time.Duration
 	tables   []*table                // by family
-	services map[string]*service     // by namespace/name; those gone are here until their actor is
-	owners   map[api.Key]string      // of slices, the service's name
-	open     map[string]bool         // services that have not answered
-	patient  bool                    // the first tables still wait for the open Services
+	services map[string]*service     // by namespace/name; a deleted Service stays until its actor stops
+	owners   map[api.Key]string      // the Service of each EndpointSlice
+	open     map[string]bool         // Services whose rules are being computed
+	patient  bool                    // the first write still waits for pending Services
 	number   uint64                  // of the last Work
 	reserved map[string]api.Reserved // by node; replaced, never modified, because children read it
 	reserves map[string]string       // the annotations that reserved was read from
@@ -50,20 +49,20 @@ type state struct {
 	askers map[types.UID][]*actor.PID // the actors that wait until no rule leads to a pod
 }
 
-// service is one of them, with its actor.
+// service tracks a Service and its actor.
 type service struct {
 	object *corev1.Service // nil: gone
 	slices map[string]*discoveryv1.EndpointSlice
-	actor  bool // there is one
-	ready  bool // it has said hello
+	actor  bool // the actor has been spawned
+	ready  bool // the actor has sent Hello
 	number uint64
-	check  ruleset.HealthCheck // as it is answered
+	check  ruleset.HealthCheck // as currently served
 
 	last      netproxy.Computed // the actor's last result
 	suspended bool              // the actor has exceeded its restart limit
 }
 
-// effect is something to do.
+// effect is an action that the state machine returns for the actor to execute.
 type effect interface{ effect() }
 
 type (
@@ -146,7 +145,7 @@ func (s *state) begin() (todo []effect) {
 // actorName is the name of a service's actor.
 func actorName(service string) string { return strings.Replace(service, "/", ".", 1) }
 
-// all takes everything that there is: what was known and is not among it is gone.
+// replaceAll applies a full list. Known objects that it omits are treated as deleted.
 func (s *state) all(objects []api.Object) []effect {
 	changes := make([]feed.ObjectChange, 0, len(objects))
 	there := map[api.Key]bool{}
@@ -214,8 +213,7 @@ func (s *state) reserve(changes []feed.ObjectChange, touched map[string]bool) {
 	}
 }
 
-// follow takes changes in their order, and asks the actors of the services
-// that they concern.
+// follow applies changes in order, and recomputes the affected Services.
 func (s *state) follow(changes []feed.ObjectChange) []effect {
 	touched := map[string]bool{}
 	s.reserve(changes, touched)
@@ -269,12 +267,12 @@ func (s *state) service(name string) *service {
 	return v
 }
 
-// ask has a service's rules computed as it now is.
+// recompute requests a Service's rules from its actor, or removes those of a deleted Service.
 func (s *state) ask(name string) []effect {
 	v := s.services[name]
 	if v.object == nil {
 		s.number++
-		v.number = s.number // an answer that is under way means nothing
+		v.number = s.number // invalidates a pending result
 		todo := append(s.take(name, netproxy.Computed{}), s.check(name, ruleset.HealthCheck{})...)
 		if v.actor {
 			return append(todo, end{name})
@@ -293,7 +291,7 @@ func (s *state) ask(name string) []effect {
 	return s.tell(name)
 }
 
-// check has load balancers told something else of a service, if it is that.
+// setHealthCheck updates a Service's health check if it has changed.
 func (s *state) check(name string, is ruleset.HealthCheck) []effect {
 	if s.services[name].check == is {
 		return nil
@@ -302,7 +300,7 @@ func (s *state) check(name string, is ruleset.HealthCheck) []effect {
 	return []effect{check{name, is}}
 }
 
-// forget drops what nothing is known of any more.
+// forget drops an entry that has no Service, EndpointSlice or actor.
 func (s *state) forget(name string) {
 	if v := s.services[name]; v.object == nil && len(v.slices) == 0 && !v.actor {
 		delete(s.services, name)
@@ -323,7 +321,7 @@ func (s *state) tell(name string) []effect {
 	return []effect{tell{name, work}}
 }
 
-// hello is a service's actor's: it has started, or started again.
+// hello handles the start or restart of a Service's actor.
 func (s *state) hello(name string) []effect {
 	v := s.services[name]
 	if v == nil || !v.actor {
@@ -333,7 +331,7 @@ func (s *state) hello(name string) []effect {
 	return s.tell(name)
 }
 
-// ended: a service's actor has stopped. Its service may have come back.
+// actorStopped handles the stop of a Service's actor. The Service may have been re-created meanwhile.
 func (s *state) ended(name string) []effect {
 	v := s.services[name]
 	if v == nil {
@@ -348,7 +346,7 @@ func (s *state) ended(name string) []effect {
 	return nil
 }
 
-// computed takes what a service asks for.
+// computed applies a Service's rules, unless they are outdated.
 func (s *state) computed(name string, m netproxy.Computed) []effect {
 	v := s.services[name]
 	if v == nil || v.object == nil || m.Number != v.number {
@@ -397,17 +395,17 @@ func (s *state) late() []effect {
 	return s.proceed()
 }
 
-// seen takes the result of reading a table.
+// seen handles the result of reading a table.
 func (s *state) seen(m seen) []effect {
 	return slices.Concat(s.tables[m.family].seen(m.rules, m.err), s.release(s.others), s.proceed())
 }
 
-// changed takes the result of writing a table.
+// changed handles the result of writing a table.
 func (s *state) changed(m changed) []effect {
 	return slices.Concat(s.tables[m.family].changed(m.err), s.release(s.others), s.proceed())
 }
 
-// withdraw answers once no rule leads to a pod that it could be kept from.
+// withdraw replies once no rule routes to the pod, except as a terminating endpoint.
 func (s *state) withdraw(uid types.UID, who *actor.PID) []effect {
 	if who == nil {
 		return nil
@@ -419,7 +417,7 @@ func (s *state) withdraw(uid types.UID, who *actor.PID) []effect {
 	return s.release(0)
 }
 
-// release answers, after a while, who has waited for pods that no rule leads to.
+// release replies, after a delay, to the withdrawals of pods to which no rule routes.
 func (s *state) release(after time.Duration) (todo []effect) {
 	for _, uid := range slices.Sorted(maps.Keys(s.askers)) {
 		if slices.ContainsFunc(s.tables, func(t *table) bool { return t.delays(uid) }) || s.coming(uid) {
@@ -436,7 +434,7 @@ func (s *state) release(after time.Duration) (todo []effect) {
 	return todo
 }
 
-// coming tells whether a rule that is being computed may lead to a pod.
+// inPendingRules reports whether a rule that is being computed may route to a pod.
 func (s *state) coming(uid types.UID) bool {
 	for name := range s.open {
 		for _, slice := range s.services[name].slices {

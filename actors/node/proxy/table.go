@@ -151,7 +151,7 @@ func (t *table) proceed(complete bool) (todo []effect, synced bool) {
 	return todo, false
 }
 
-// seen takes the result of a read.
+// seen handles the result of a read.
 func (t *table) seen(rules ruleset.Rules, err error) (todo []effect) {
 	switch {
 	case err != nil:
@@ -174,7 +174,7 @@ func (t *table) seen(rules ruleset.Rules, err error) (todo []effect) {
 	return todo
 }
 
-// changed takes the result of a write.
+// changed handles the result of a write.
 func (t *table) changed(err error) []effect {
 	if t.phase != writing {
 		return nil

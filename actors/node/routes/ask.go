@@ -8,30 +8,30 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
 
-// How often a neighbour is asked whether packets of pods get through. A question is
-// a packet or two, and never to more than one machine at a time.
+// The schedule of the probes that test whether the network passes pod traffic. A probe is a packet or two, to one
+// neighbor at a time.
 const (
 	askSoon  = 500 * time.Millisecond
-	askAgain = time.Second      // after an answer that is to be confirmed, by another neighbour
-	restMin  = 10 * time.Second // after one that is certain, or when nobody answers; then longer each time
+	askAgain = time.Second      // before another neighbor confirms a result
+	restMin  = 10 * time.Second // exponential backoff after a confirmed result, or no response
 	restMax  = 10 * time.Minute
-	confirm  = 3 // answers that say so are enough: one may come from a machine that is about to learn of this one
+	confirm  = 3 // drops needed; a single one may come from a node that does not know this node yet
 )
 
-// asking is how a machine finds out what the network does with its pods' packets.
-// The answer is its Node object's, and outlives it.
+// prober detects whether the network passes pod traffic without a tunnel. The result is persisted as a label of
+// the Node.
 type asking struct {
-	about   netip.Addr // the machine's own address; invalid: nobody can be asked
+	about   netip.Addr // this node's address; invalid if there is no neighbor
 	all     []pathset.Question
 	next    int
-	due     int    // the number of the question that is
-	dropped int    // answers in a row
-	rests   int    // in a row
-	said    string // that is not in the Node object yet
+	due     int    // the number of the current probe
+	dropped int    // consecutive
+	rests   int    // consecutive
+	said    string // the reported mode, until the Node has it
 }
 
-// of takes whom this machine may ask, and begins when there is somebody or the
-// machine is elsewhere.
+// setNeighbors updates the targets. Probing starts over with the first neighbor, or when the node's address
+// changes.
 func (a *asking) of(own pathset.Machine, all []pathset.Question) []effect {
 	a.all = all
 	if len(all) == 0 {
@@ -50,7 +50,7 @@ func (a *asking) later(d time.Duration) []effect {
 	return []effect{rest{d, inquire{a.due}}}
 }
 
-// inquire: it is time to ask.
+// probeDue starts a probe, unless its timer is outdated.
 func (a *asking) inquire(m inquire) []effect {
 	if m.number != a.due || len(a.all) == 0 {
 		return nil
@@ -58,10 +58,10 @@ func (a *asking) inquire(m inquire) []effect {
 	return []effect{ask{m.number, a.all[a.next%len(a.all)]}}
 }
 
-// answered takes an answer; own is the machine as it is known.
+// handleResult handles the result of a probe. own describes this node.
 func (a *asking) answered(m answered, own pathset.Machine) []effect {
 	if m.number != a.due {
-		return nil // the machine is elsewhere by now
+		return nil // probing has started over since
 	}
 	switch {
 	case m.answer == pathset.Dropped && m.err == nil:
@@ -78,7 +78,7 @@ func (a *asking) answered(m answered, own pathset.Machine) []effect {
 	return a.rest()
 }
 
-// found tells what is another than was known, and asks again soon whether it stays.
+// reportMode reports a mode that differs from the Node's, and schedules the next probe.
 func (a *asking) found(own pathset.Machine, tunnelled bool) []effect {
 	if own.Tunnelled == tunnelled {
 		a.said = ""
@@ -88,7 +88,7 @@ func (a *asking) found(own pathset.Machine, tunnelled bool) []effect {
 	if tunnelled {
 		way = api.PodNetworkTunnel
 	}
-	if a.said != way { // else an operator's own label stands against it
+	if a.said != way { // otherwise an administrator's label overrides the result
 		a.said, a.rests = way, 0
 	}
 	return append([]effect{say{way}}, a.rest()...)

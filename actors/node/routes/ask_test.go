@@ -9,8 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
 
-// TestWhatANetworkDoesIsFoundOut plays a machine's questions, with the time that
-// they take, against a network that changes.
+// The test runs a node's probes, with their delays, against a network that changes.
 func TestWhatANetworkDoesIsFoundOut(t *testing.T) {
 	own := pathset.Machine{Name: "a", Addr: netip.MustParseAddr("192.0.2.1")}
 	questions := []pathset.Question{{To: pathset.Machine{Name: "b"}}, {To: pathset.Machine{Name: "c"}}}
@@ -50,7 +49,7 @@ func TestWhatANetworkDoesIsFoundOut(t *testing.T) {
 		t.Errorf("a machine that is alone asked %d times", n)
 	}
 	take(a.of(own, questions))
-	take(a.of(own, questions)) // is one beginning
+	take(a.of(own, questions)) // does not start over
 	if run(time.Minute, pathset.Passed, nil); own.Tunnelled || said != 0 {
 		t.Errorf("a plain network: tunnelled %v, said %d times", own.Tunnelled, said)
 	}
@@ -77,8 +76,7 @@ func TestWhatANetworkDoesIsFoundOut(t *testing.T) {
 	}
 }
 
-// TestAnOperatorsLabelStands is a machine whose operator says "tunnel" where the
-// network lets pods' packets through.
+// The label specifies "tunnel", although the network passes pod traffic.
 func TestAnOperatorsLabelStands(t *testing.T) {
 	own := pathset.Machine{Name: "a", Addr: netip.MustParseAddr("192.0.2.1"), Tunnelled: true}
 	var a asking

@@ -28,18 +28,18 @@ import (
 // nodes is the resource that routes come from.
 const nodes = "nodes"
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	Kernel  mailbox.Kernel
 	Log     *slog.Logger
-	Node    string            // this machine's name
-	Machine func() *actor.PID // the machine's actor
+	Node    string            // this node's name
+	Machine func() *actor.PID // the machine actor
 	Feed    follow.Feed
 	Routes  netproxy.Routes
 	CNI     bool // plugins route the pods' traffic
 }
 
-// New returns what spawns the actor.
+// New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		r := &routes{config: c, work: c.Kernel.New(), state: newState(c.Node)}
@@ -60,10 +60,10 @@ type routes struct {
 	failing bool // the kernel could not be read or changed last time
 }
 
-// What the actor tells itself.
+// The actor's internal messages.
 type (
-	touched struct{} // the kernel has changed, perhaps by somebody else
-	look    struct{} // it is time to look at the kernel
+	touched struct{} // the kernel's routes or links have changed, possibly by another process
+	look    struct{} // a read of the routes is due
 	seen    struct {
 		links []pathset.Link
 		paths pathset.Paths
@@ -71,7 +71,7 @@ type (
 		err   error
 	}
 	changed  struct{ err error }
-	inquire  struct{ number int } // it is time to ask a neighbour
+	inquire  struct{ number int } // a probe is due
 	answered struct {
 		number int
 		answer pathset.Answer
@@ -122,7 +122,7 @@ func (r *routes) close() {
 	}
 }
 
-// begin listens to the kernel before it looks, so that nothing falls between.
+// begin watches the routes before reading them, so that no change is missed.
 func (r *routes) begin(ctx actor.Context) {
 	if r.config.CNI {
 		return
@@ -135,7 +135,7 @@ func (r *routes) begin(ctx actor.Context) {
 	r.nodes.Follow(ctx)
 }
 
-// reach logs when the kernel cannot be had, and when it can be again.
+// logResult logs the first of consecutive failures, and the recovery.
 func (r *routes) reach(what string, err error) {
 	switch {
 	case err != nil && !r.failing:
@@ -147,7 +147,7 @@ func (r *routes) reach(what string, err error) {
 	}
 }
 
-// apply carries out what the state machine decided.
+// apply executes the state machine's effects.
 func (r *routes) apply(ctx actor.Context, todo []effect) {
 	kernel := r.config.Routes
 	for _, e := range todo {

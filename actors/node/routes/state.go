@@ -21,9 +21,9 @@ import (
 
 // The delays of the state machine.
 const (
-	settleFor = 50 * time.Millisecond // after a change of the kernel, until it is looked at: there may be more
+	settleFor = 50 * time.Millisecond // between a change in the kernel and the read, because more may follow
 	retryMin  = 200 * time.Millisecond
-	retryMax  = 30 * time.Second // between two tries of what fails
+	retryMax  = 30 * time.Second
 )
 
 // Reading the kernel takes time for each node. Beyond manyNodes, reads are therefore further
@@ -37,36 +37,35 @@ const (
 // quietRetries is how often the routes wait for their source address before that is logged.
 const quietRetries = 5
 
-// phase is where the kernel stands.
+// phase is the state of the synchronization with the kernel.
 type phase uint8
 
 const (
 	idle    phase = iota
-	reading       // it is being read
-	writing       // a change is under way
-	waiting       // it could not be read or changed, and is tried again later
+	reading       // a read is in flight
+	writing       // a change is in flight
+	waiting       // a read or change has failed, and is retried later
 )
 
-// state is the actor's whole memory. Its methods read no clock and do no I/O;
-// they return what must happen next.
+// state is the actor's state machine. Its methods read no clock and do no I/O; they return effects to execute.
 type state struct {
 	node   string
 	nodes  map[string]pathset.Machine // with an address and a pod CIDR
 	meshed bool                       // the WireGuard mesh carries the traffic of all nodes
 
 	phase   phase
-	stale   bool // the kernel, or what is wanted of it, may be another than when it was last read
-	looking bool // a look is due
-	pacing  bool // that look is due within settleMax, and changes of Nodes wait for it
-	settled bool // the kernel had what is wanted, and that is wanted still
-	fails   int  // times in a row
-	mtu     int  // that the machine's actor was told
-	known   bool // mtu is
+	stale   bool // the actual or desired routes may have changed since the last read
+	looking bool // a read is scheduled
+	pacing  bool // that read is due within settleMax, and changes of Nodes wait for it
+	settled bool // the kernel had the desired routes, which have not changed since
+	fails   int  // consecutive
+	mtu     int  // as last sent to the machine actor
+	known   bool // mtu is valid
 	noted   map[string]string
 	asking  asking
 }
 
-// effect is something to do.
+// effect is an action that the state machine returns for the actor to execute.
 type effect interface{ effect() }
 
 type (
@@ -101,7 +100,7 @@ func newState(node string) *state {
 	return &state{node: node, nodes: map[string]pathset.Machine{}, noted: map[string]string{}}
 }
 
-// all takes all nodes that there are.
+// replaceAll applies a full list of Nodes and the Mesh.
 func (s *state) all(objects []api.Object) []effect {
 	s.nodes, s.meshed = map[string]pathset.Machine{}, slices.ContainsFunc(objects, carriesTraffic)
 	for _, o := range objects {
@@ -114,7 +113,7 @@ func (s *state) all(objects []api.Object) []effect {
 	return s.wanted()
 }
 
-// follow takes what has changed. Most changes of nodes are none of machines'.
+// follow applies watch events. Most changes of Nodes do not affect routes.
 func (s *state) follow(changes []feed.ObjectChange) []effect {
 	same := true
 	for _, c := range changes {
@@ -143,7 +142,7 @@ func carriesTraffic(o api.Object) bool {
 	return ok && (m.Spec.Phase == troupev1.MeshOn || m.Spec.Phase == troupev1.MeshStopping)
 }
 
-// machineOf is what a Node object says of its machine; false while it says too little.
+// machineOf extracts a Node's routing information. It returns false without an IPv4 InternalIP and pod CIDR.
 func machineOf(n *corev1.Node) (m pathset.Machine, ok bool) {
 	i := slices.IndexFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Type == corev1.NodeInternalIP })
 	pods, err := netip.ParsePrefix(n.Spec.PodCIDR)
@@ -154,7 +153,7 @@ func machineOf(n *corev1.Node) (m pathset.Machine, ok bool) {
 	if err != nil || !addr.Is4() {
 		return m, false
 	}
-	agent, _ := netip.ParseAddrPort(api.AddressOf(n)) // a machine that is alone has none
+	agent, _ := netip.ParseAddrPort(api.AddressOf(n)) // a single node has none
 	way := n.Labels[api.PodNetworkLabel]
 	announced, _ := mesh.AnnouncementOf(n)
 	return pathset.Machine{
@@ -164,7 +163,7 @@ func machineOf(n *corev1.Node) (m pathset.Machine, ok bool) {
 	}, true
 }
 
-// wanted: another thing is wanted of the kernel than before.
+// desiredChanged starts a sync after a change of the desired routes.
 func (s *state) wanted() []effect {
 	s.stale, s.settled, s.fails = true, false, 0
 	if s.phase == idle && !s.pacing || s.phase == waiting {
@@ -173,13 +172,13 @@ func (s *state) wanted() []effect {
 	return nil
 }
 
-// touched: the kernel has changed.
+// touched handles a change in the kernel.
 func (s *state) touched() []effect {
 	s.stale = true
 	return s.again()
 }
 
-// again looks at the kernel soon, if it may be another.
+// scheduleRead schedules a read if the state is stale.
 func (s *state) again() []effect {
 	if !s.stale || s.looking || s.phase != idle {
 		return nil
@@ -188,8 +187,7 @@ func (s *state) again() []effect {
 	return []effect{wait{min(max(settleFor, time.Duration(len(s.nodes))*settlePerNode), settleMax)}}
 }
 
-// look: it is time to do so, unless the kernel is busy still; then it is looked
-// at afterwards.
+// readDue starts the scheduled read. If a call is in flight, the read follows later.
 func (s *state) look() []effect {
 	s.looking, s.pacing = false, false
 	if s.phase == idle || s.phase == waiting {
@@ -203,7 +201,7 @@ func (s *state) read() []effect {
 	return []effect{read{}}
 }
 
-// failed tries again later.
+// failed schedules a retry with backoff.
 func (s *state) failed() []effect {
 	s.fails++
 	s.phase, s.stale = waiting, true
@@ -214,7 +212,7 @@ func (s *state) failed() []effect {
 	return []effect{wait{min(retryMin<<min(s.fails-1, 10), retryMax)}}
 }
 
-// seen compares what the kernel has with what nodes ask for.
+// readDone compares the actual routes with the desired ones, and writes the difference.
 func (s *state) seen(m seen) []effect {
 	if s.phase != reading {
 		return nil
@@ -238,7 +236,7 @@ func (s *state) seen(m seen) []effect {
 	return append(todo, write{c})
 }
 
-// desired is nothing while this machine itself has no part of the pod network.
+// desired returns the desired routes: none while this node lacks an address or a pod CIDR.
 func (s *state) desired(host seen) pathset.Desired {
 	own, ok := s.own()
 	if !ok {
@@ -279,7 +277,7 @@ func (s *state) awaitsAddress(err error) bool {
 	return errors.Is(err, container.ErrNotReady) && s.fails < quietRetries
 }
 
-// changed: the kernel took the change, or did not. What came of it is read.
+// writeDone handles the result of a change, and reads the routes back.
 func (s *state) changed(err error) []effect {
 	if s.phase != writing {
 		return nil
@@ -290,7 +288,7 @@ func (s *state) changed(err error) []effect {
 	return s.read()
 }
 
-// learn tells of another MTU.
+// setMTU reports a changed MTU.
 func (s *state) learn(mtu int) []effect {
 	if s.known && s.mtu == mtu {
 		return nil
@@ -299,7 +297,7 @@ func (s *state) learn(mtu int) []effect {
 	return s.ask()
 }
 
-// ask tells the MTU, as soon as it is known.
+// reportMTU sends the MTU to the machine actor, if it is known.
 func (s *state) ask() []effect {
 	if !s.known {
 		return nil
@@ -307,7 +305,7 @@ func (s *state) ask() []effect {
 	return []effect{tell{s.mtu}}
 }
 
-// notes tells of machines without a path, once.
+// logUnreachable logs each node without a route, once per cause.
 func (s *state) notes(unreached map[string]string) (todo []effect) {
 	for _, name := range slices.Sorted(maps.Keys(unreached)) {
 		if s.noted[name] != unreached[name] {

@@ -18,7 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// New returns what spawns the actor of a service, on the machine named node.
+// New returns the producer of the Service actors for the named node.
 func New(node string) actor.Producer {
 	return func() actor.Actor { return &service{node: node} }
 }

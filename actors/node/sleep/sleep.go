@@ -29,7 +29,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/hold"
 )
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	Kernel   mailbox.Kernel
 	Log      *slog.Logger
@@ -189,7 +189,7 @@ func (a *sleepActor) syncQueue(ctx actor.Context) {
 	}
 }
 
-// run carries out what the state machine decided.
+// run executes the state machine's effects.
 func (a *sleepActor) run(ctx actor.Context, todo []effect) {
 	for _, e := range todo {
 		switch e := e.(type) {
@@ -219,7 +219,7 @@ func (a *sleepActor) run(ctx actor.Context, todo []effect) {
 	}
 }
 
-// sample measures how long the Services have been idle. It runs off the mailbox.
+// sample measures how long the Services have been idle. It runs outside the actor.
 func (d Deps) sample(ctx context.Context, request sample) (result sampled) {
 	ctx, cancel := context.WithTimeout(ctx, maxSampleInterval)
 	defer cancel()

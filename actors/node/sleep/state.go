@@ -19,7 +19,7 @@ import (
 
 const listenRetry = 10 * time.Second
 
-// state is the actor's memory. Its methods read no clock and do no I/O.
+// state is the actor's state machine. Its methods read no clock and do no I/O.
 type state struct {
 	holds           func(holdChain) bool
 	families        []clusternet.Family // for which the node has Service rules
@@ -65,7 +65,7 @@ type port struct {
 	destinations []netip.AddrPort
 }
 
-// effect is something to do.
+// effect is an action that the state machine returns for the actor to execute.
 type effect interface{ effect() }
 
 type (
@@ -203,7 +203,7 @@ func (s *state) needsQueue() bool { return len(s.services) > 0 || s.held.count >
 
 func (s *state) mayListen(now time.Time) bool { return !now.Before(s.listenAt) }
 
-// listened takes the result of opening the queue. While a node reports an error, no workload sleeps.
+// listened handles the result of opening the queue. While a node reports an error, no workload sleeps.
 func (s *state) listened(err error, now time.Time) (todo []effect) {
 	problem := ""
 	if s.listenAt = (time.Time{}); err != nil {

@@ -26,7 +26,7 @@ type Store interface {
 	Take(ctx context.Context, now time.Time) (file string, err error)
 }
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	Kernel   mailbox.Kernel
 	Log      *slog.Logger
@@ -52,7 +52,7 @@ type scheduler struct {
 	backoff time.Duration // 0 unless the last attempt failed
 }
 
-// What the actor tells itself.
+// The actor's internal messages.
 type (
 	woken struct{ since time.Time }
 	found struct{ latest time.Time }

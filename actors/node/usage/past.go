@@ -11,33 +11,32 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// What is remembered.
+// The limits of the usage history.
 const (
-	machinePoints = 480 // of the machine: eight hours of minutes, and more of less detail
+	machinePoints = 480 // eight hours at one per minute, or longer when downsampled
 	podPoints     = 60  // of each pod
 	oldest        = 24 * time.Hour
 	forgotten     = 10 * time.Minute // after a pod was seen last
-	growing       = 3                // pods that are told of
-	lately        = 15 * time.Minute // in which they grow
+	growing       = 3                // how many growing pods are reported
+	lately        = 15 * time.Minute // over which growth is measured
 )
 
-// past is what the machine and its pods have used.
+// history is the past usage of the node and its pods.
 type past struct {
 	machine series
 	pods    map[types.UID]series
 }
 
-// series are points in the order of their times. There is never more than a certain
-// number: the older ones stand ever further apart.
+// series is a bounded list of samples in time order. Older samples are downsampled.
 type series []moment
 
-// moment is a point in three numbers, for there are many.
+// moment is a compact sample.
 type moment struct {
 	at          int64 // seconds
 	cpu, memory int64
 }
 
-// add remembers what a look has found.
+// add records a measurement.
 func (p *past) add(u *pod.Usage) {
 	if u.Node.Window == 0 {
 		return
@@ -75,8 +74,7 @@ func (s series) add(m moment, most int) series {
 	return append(s, m)
 }
 
-// thin makes one of each two points of the older half: the mean of CPU, and the
-// most of memory.
+// downsample merges each pair of samples in the older half, keeping the mean CPU and the peak memory.
 func (s series) thin() series {
 	half := len(s) / 4 * 2
 	for i := 0; i < half; i += 2 {
@@ -86,7 +84,7 @@ func (s series) thin() series {
 	return slices.Delete(s, half/2, half)
 }
 
-// of is a copy for whoever asks.
+// snapshot returns a copy of a pod's history, or of the node's if uid is empty.
 func (p *past) of(uid types.UID) *pod.UsagePast {
 	s := p.machine
 	if uid != "" {
@@ -102,7 +100,7 @@ func (p *past) of(uid types.UID) *pod.UsagePast {
 	return out
 }
 
-// growing are the pods whose memory has grown most lately.
+// growing returns the pods whose memory has grown most within growthWindow.
 func (p *past) growing() (all []pod.Growth) {
 	if len(p.machine) == 0 {
 		return nil
@@ -118,14 +116,14 @@ func (p *past) growing() (all []pod.Growth) {
 	slices.SortFunc(all, func(a, b pod.Growth) int { return cmp.Or(cmp.Compare(b.By, a.By), cmp.Compare(a.Pod, b.Pod)) })
 	all = all[:min(len(all), growing)]
 	for i, g := range all {
-		if f, steady := p.pods[g.Pod].steady(p.machine[len(p.machine)-1].at); steady && f.Grew > g.By/4 { // else it is a jump that it grew by
+		if f, steady := p.pods[g.Pod].steady(p.machine[len(p.machine)-1].at); steady && f.Grew > g.By/4 { // otherwise the growth was mostly a jump
 			all[i] = pod.Growth{Pod: g.Pod, By: f.Grew, Over: f.Over, Steady: true}
 		}
 	}
 	return all
 }
 
-// steady tells whether a pod's memory grows on and on. That of one that has ended does not.
+// steady reports whether a pod's memory grows steadily. It is false for a pod without recent samples.
 func (s series) steady(now int64) (forecast.Filling, bool) {
 	points := make([]forecast.Point, len(s))
 	for i, m := range s {

@@ -13,37 +13,35 @@ import (
 )
 
 const (
-	// resolution is how old an answer may be, and how often is looked while
-	// somebody asks.
+	// resolution is the maximum age of a response, and the sampling interval while there are queries.
 	resolution = 5 * time.Second
-	// interest is how long after a question another one is expected.
+	// activeFor is how long fast sampling continues after a query.
 	interest = time.Minute
-	// idleEvery is how often is looked while nobody asks, so that the first
-	// question has something to compare with.
+	// idleEvery is the sampling interval without queries, which gives the first query a baseline.
 	idleEvery = time.Minute
 	// limitsMaxAge is how old the response to AskLimits can be.
 	limitsMaxAge = 30 * time.Second
-	// youngest is how long a container has to run before its start counts as
-	// the first of two looks: the rate of less says nothing.
+	// minAge is how long a container must run before its start serves as a baseline. A shorter window gives no
+	// meaningful rate.
 	youngest = 10 * time.Second
 )
 
-// errNotYet is the answer before the first look.
+// errNotYet is the response before the first sample.
 var errNotYet = errors.New("no measurement has been taken yet")
 
-// sample is what one look saw.
+// sample is one measurement of the node and its containers.
 type sample struct {
 	node       container.Use
 	containers []container.Usage
 }
 
-// point is what one container, or the machine, had used at one moment.
+// point is the usage of a container or the node at one time.
 type point struct {
 	started time.Time
 	container.Use
 }
 
-// of names a container across its restarts.
+// containerKey identifies a container across its restarts.
 type of struct {
 	pod  types.UID
 	name string
@@ -51,16 +49,14 @@ type of struct {
 
 func keyOf(u container.Usage) of { return of{types.UID(u.Pod.UID), u.Name} }
 
-// points are two looks: the last, and before it the one to compare with, which
-// a container that has just begun does not have. They are never changed.
+// points holds the latest sample and its baseline, which a new container lacks. It is immutable.
 type points struct {
 	node, nodeBefore point
 	last, before     map[of]point
 }
 
-// add is what is known after one more look. As in Kubernetes' metrics-server a
-// container's start is a look itself, with nothing used, if it is neither too
-// young for a rate nor so old that its past would hide its present.
+// add returns the points after another sample. As in metrics-server, a container's start serves as a zero
+// baseline, unless it is too recent for a rate or too old to reflect current usage.
 func (p *points) add(s sample) *points {
 	next := &points{
 		node: point{Use: s.node}, nodeBefore: p.node,
@@ -85,8 +81,7 @@ func (p *points) add(s sample) *points {
 	return next
 }
 
-// usage is what the two looks say. A pod of which one container cannot be
-// compared is not there.
+// usage computes the rates. It omits a pod if any of its containers has no baseline.
 func (p *points) usage() *pod.Usage {
 	u := &pod.Usage{Pods: map[types.UID]pod.PodUsage{}}
 	if r, ok := rates(p.node, p.nodeBefore); ok {
@@ -116,7 +111,7 @@ func (p *points) usage() *pod.Usage {
 	return u
 }
 
-// rates compares two looks; false if there is nothing to compare.
+// rates compares two points. It returns false without a valid baseline.
 func rates(last, before point) (pod.Rates, bool) {
 	window := last.At.Sub(before.At)
 	if before.At.IsZero() || window <= 0 || last.CPU < before.CPU {

@@ -15,7 +15,7 @@ var began = time.Date(2026, 1, 2, 3, 0, 0, 0, time.UTC)
 
 func at(s int) time.Time { return began.Add(time.Duration(s) * time.Second) }
 
-// used is a container of the pod p at a second; CPU in milliseconds.
+// used returns a sample of a container of pod p. Times are in seconds, and CPU in milliseconds.
 func used(p, name string, started, now, cpu int, memory int64) container.Usage {
 	return container.Usage{
 		Pod: container.Pod{UID: p}, Name: name, StartedAt: at(started),

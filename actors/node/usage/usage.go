@@ -20,12 +20,12 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Host tells what the whole machine has used. runtime/host implements it.
+// Host measures the whole host's usage. runtime/host implements it.
 type Host interface {
 	Usage(ctx context.Context) (container.Use, error)
 }
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	Kernel  mailbox.Kernel
 	Log     *slog.Logger
@@ -44,7 +44,7 @@ type (
 	}
 )
 
-// New returns what spawns the actor.
+// New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		return &usage{config: c, work: c.Kernel.New(), points: &points{}, past: past{pods: map[types.UID]series{}}, answer: pod.UsageOf{Err: errNotYet}}
@@ -60,18 +60,18 @@ type usage struct {
 	looking bool
 	looked  time.Time
 	asked   time.Time
-	waiting []*actor.PID       // for the look under way; the API server lets in so many questions at once
-	cancel  context.CancelFunc // the timer of the next look
+	waiting []*actor.PID       // for the running measurement; bounded by the API server's concurrency limit
+	cancel  context.CancelFunc // cancels the timer of the next measurement
 
 	limits           limitStates
 	reached          LimitsReached
 	waitingForLimits []*actor.PID
 }
 
-// What the actor tells itself.
+// The actor's internal messages.
 type (
-	due    struct{} // it is time to look
-	looked struct { // what was seen, put together off the mailbox
+	due    struct{} // a measurement is due
+	looked struct { // its result, computed outside the actor
 		points *points
 		usage  *pod.Usage
 		limits limitStates
@@ -87,7 +87,7 @@ func (u *usage) Receive(ctx actor.Context) {
 	case pod.AskUsage:
 		u.ask(ctx, ctx.Sender())
 	case pod.AskUsagePast:
-		u.asked = u.work.Now() // somebody looks at it, and sees more if there are more looks
+		u.asked = u.work.Now() // raises the sampling rate while a client is watching
 		if who := ctx.Sender(); who != nil {
 			ctx.Send(who, u.past.of(m.Pod))
 		}
@@ -102,7 +102,7 @@ func (u *usage) Receive(ctx actor.Context) {
 	}
 }
 
-// ask answers with what is known, or once it is fresh.
+// query replies from a fresh sample, measuring first if necessary.
 func (u *usage) ask(ctx actor.Context, who *actor.PID) {
 	if who == nil {
 		return

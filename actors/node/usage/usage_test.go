@@ -116,7 +116,7 @@ func TestItLooksMoreOftenWhileSomebodyAsks(t *testing.T) {
 			t.Errorf("%d looks in three minutes in which nobody asks", n)
 		}
 		k.Advance(30 * time.Second)
-		k.Ask(pod.AskUsage{}) // what is known is old by now
+		k.Ask(pod.AskUsage{}) // the last sample is stale by now
 		if n := looks(); n != 1 {
 			t.Errorf("%d looks for the first question", n)
 		}

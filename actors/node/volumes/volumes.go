@@ -24,25 +24,24 @@ import (
 // Port sets volumes up. Every method may be called again after a crash at any
 // point.
 type Port interface {
-	// Setup makes what the pod's volumes need, their files as the sources are,
-	// and returns the mounts of each container by its name.
+	// Setup prepares the pod's volumes, writes their files from the sources, and returns the mounts by container name.
 	Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (map[string][]container.Mount, error)
-	// Teardown removes it all; unknown pods are no error.
+	// Teardown removes a pod's volumes. An unknown pod is not an error.
 	Teardown(ctx context.Context, uid types.UID) error
-	// Pods lists who has any.
+	// Pods lists the pods that have volumes.
 	Pods(ctx context.Context) ([]types.UID, error)
-	// Again says in how long a pod's files are to be written anew though nothing that
-	// they are made of has changed; false: never.
+	// Again returns the time until a pod's files must be refreshed even if their sources do not change; false means
+	// never.
 	Again(uid types.UID) (time.Duration, bool)
 }
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	Kernel mailbox.Kernel
 	Port   Port
 }
 
-// New returns what spawns the actor.
+// New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		return &volumes{config: c, work: c.Kernel.New(), queues: map[types.UID][]step{}, aging: map[types.UID]aging{}}
@@ -52,26 +51,26 @@ func New(c Config) actor.Producer {
 type volumes struct {
 	config Config
 	work   mailbox.Work
-	queues map[types.UID][]step // of each pod; the first is under way
-	aging  map[types.UID]aging  // those whose files grow old
+	queues map[types.UID][]step // by pod; the first step is running
+	aging  map[types.UID]aging  // pods whose files expire
 	rounds uint64
 }
 
-// aging is how a pod's files were written last.
+// refresh is a scheduled repetition of a pod's last setup.
 type aging struct {
 	step
 	round  uint64
 	cancel context.CancelFunc // of the timer
 }
 
-// step is one thing to do for a pod.
+// step is one setup or teardown.
 type step struct {
 	asker   *actor.PID
 	pod     *corev1.Pod // nil: tear down
 	sources api.Sources
 }
 
-// What the port answered.
+// Results of the Port's calls, and the refresh timer.
 type (
 	mounted struct {
 		uid    types.UID
@@ -101,8 +100,7 @@ func (v *volumes) Receive(ctx actor.Context) {
 	case pod.Unmount:
 		v.add(ctx, m.UID, step{asker: ctx.Sender()})
 	case aged:
-		// Behind another step this one would undo it: bring back older files, or volumes that
-		// were taken down. A setup sets the timer anew.
+		// A refresh behind another step would restore older files or removed volumes. A setup sets a new timer.
 		if a, ok := v.aging[m.uid]; ok && a.round == m.round && len(v.queues[m.uid]) == 0 {
 			v.add(ctx, m.uid, step{pod: a.pod, sources: a.sources})
 		}
@@ -123,7 +121,7 @@ func (v *volumes) Receive(ctx actor.Context) {
 	}
 }
 
-// watch has a pod's files written anew when they have grown old.
+// scheduleRefresh sets the timer for rewriting a pod's expiring files.
 func (v *volumes) watch(ctx actor.Context, uid types.UID) {
 	v.unwatch(uid)
 	wait, ages := v.config.Port.Again(uid)

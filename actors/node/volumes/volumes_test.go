@@ -20,7 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// port takes a second for each step, and writes down what it does.
+// port records its calls, each of which takes a second.
 type port struct {
 	mu   sync.Mutex
 	did  []string
@@ -50,7 +50,7 @@ func (p *port) Teardown(_ context.Context, uid types.UID) error { return p.step(
 
 func (p *port) Pods(context.Context) ([]types.UID, error) { return []types.UID{"u1", "u2"}, p.err }
 
-// Again implements [volumes.Port]: those of "old" grow old in a minute.
+// Again implements [volumes.Port]. The files of the pod "old" expire after a minute.
 func (p *port) Again(uid types.UID) (time.Duration, bool) { return time.Minute, uid == "old" }
 
 func (p *port) done() []string {
