@@ -21,7 +21,7 @@ import (
 // balancerStatus returns the load balancer's addresses, with the ports that no other load balancer or host process
 // uses there. waits means that an older load balancer is about to take a free port. A status that belongs to
 // another controller is returned unchanged.
-func (s *state) balance(svc *corev1.Service) (status corev1.LoadBalancerStatus, lost []wrong, waits bool) {
+func (s *state) balancerStatus(svc *corev1.Service) (status corev1.LoadBalancerStatus, lost []problem, waits bool) {
 	if svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		return status, nil, false
 	}
@@ -48,7 +48,7 @@ func (s *state) balance(svc *corev1.Service) (status corev1.LoadBalancerStatus, 
 	}
 	ports := map[string][]corev1.PortStatus{} // by address
 	for _, p := range svc.Spec.Ports {
-		if why := s.taken(svc, p); why != nil {
+		if why := s.portConflict(svc, p); why != nil {
 			lost = append(lost, *why)
 		} else if s.yields(svc, p) {
 			waits = true
@@ -110,7 +110,7 @@ func (s *state) addresses(svc *corev1.Service) (found []string) {
 
 // portConflict returns why a load balancer cannot have a port: the agents or another load balancer use it. If two
 // took the port concurrently, the older keeps it.
-func (s *state) taken(svc *corev1.Service, p corev1.ServicePort) *wrong {
+func (s *state) portConflict(svc *corev1.Service, p corev1.ServicePort) *problem {
 	term := api.BalancerTerm(p)
 	if s.agentPorts()[term] {
 		return ptr.To(agentPortTaken(p))
@@ -119,11 +119,11 @@ func (s *state) taken(svc *corev1.Service, p corev1.ServicePort) *wrong {
 	if other.Name == "" {
 		return nil
 	}
-	return &wrong{portTaken, phrase.Format("port %d/%s is not exposed externally: the LoadBalancer Service %s already uses it on the nodes; give one of the two another port", p.Port, p.Protocol, other)}
+	return &problem{portTaken, phrase.Format("port %d/%s is not exposed externally: the LoadBalancer Service %s already uses it on the nodes; give one of the two another port", p.Port, p.Protocol, other)}
 }
 
-func agentPortTaken(p corev1.ServicePort) wrong {
-	return wrong{portTaken, phrase.Format("port %d/%s is not exposed externally: the nodes use it to communicate with each other; give the Service another port", p.Port, p.Protocol)}
+func agentPortTaken(p corev1.ServicePort) problem {
+	return problem{portTaken, phrase.Format("port %d/%s is not exposed externally: the nodes use it to communicate with each other; give the Service another port", p.Port, p.Protocol)}
 }
 
 // yields reports whether svc must leave a free port to an older load balancer.
@@ -168,20 +168,20 @@ func (s *state) agentPorts() map[string]bool {
 
 // externalIPConflicts returns the ports of the Service's external IPs that are not forwarded, because the agents
 // or an older Service use them.
-func (s *state) external(svc *corev1.Service) (lost []wrong) {
+func (s *state) externalIPConflicts(svc *corev1.Service) (lost []problem) {
 	if len(svc.Spec.ExternalIPs) == 0 {
 		return nil
 	}
 	agents := s.agentPorts()
 	for _, p := range svc.Spec.Ports {
 		if agents[api.BalancerTerm(p)] {
-			lost = append(lost, wrong{portTaken, phrase.Format("port %d/%s is not forwarded at external addresses: the nodes use it to communicate with each other; give the Service another port", p.Port, p.Protocol)})
+			lost = append(lost, problem{portTaken, phrase.Format("port %d/%s is not forwarded at external addresses: the nodes use it to communicate with each other; give the Service another port", p.Port, p.Protocol)})
 			continue
 		}
 		for _, ip := range svc.Spec.ExternalIPs {
 			older := func(o *corev1.Service) bool { return precedes(o, svc) } // as in netproxy/ruleset
 			if other := s.rival(svc, api.ExternalTerm(ip, p), older); other.Name != "" {
-				lost = append(lost, wrong{portTaken, phrase.Format("port %d/%s of the external address %s is used by the older Service %s; give one of the two another port", p.Port, p.Protocol, ip, other)})
+				lost = append(lost, problem{portTaken, phrase.Format("port %d/%s of the external address %s is used by the older Service %s; give one of the two another port", p.Port, p.Protocol, ip, other)})
 			}
 		}
 	}

@@ -22,14 +22,14 @@ const addressReserved = "AddressReserved"
 
 // conflicts reports the external addresses and node ports that the nodes do not forward to
 // svc. status is the Service's load balancer status as it is about to be written.
-func (s *state) conflicts(svc *corev1.Service, status corev1.LoadBalancerStatus) (all []wrong) {
+func (s *state) conflicts(svc *corev1.Service, status corev1.LoadBalancerStatus) (all []problem) {
 	addresses := slices.Clone(svc.Spec.ExternalIPs)
 	for _, ingress := range status.Ingress {
 		addresses = append(addresses, ingress.IP)
 	}
 	for _, ip := range addresses {
 		if in := s.config.Ranges.Containing(ip); in != "" {
-			all = append(all, wrong{addressReserved, phrase.Format("external address %s is not forwarded: it is in %s; use an address outside it", ip, in)})
+			all = append(all, problem{addressReserved, phrase.Format("external address %s is not forwarded: it is in %s; use an address outside it", ip, in)})
 		}
 	}
 	for _, p := range svc.Spec.Ports {
@@ -57,14 +57,14 @@ func (s *state) conflicts(svc *corev1.Service, status corev1.LoadBalancerStatus)
 		all = append(all, s.reservations(svc, p.Protocol, p.NodePort).conflict("")...)
 		term := api.BalancerTerm(corev1.ServicePort{Protocol: p.Protocol, Port: p.NodePort})
 		if other := s.rival(svc, term, func(o *corev1.Service) bool { return holds(o, term) }); other.Name != "" {
-			all = append(all, wrong{portTaken, phrase.Format("node port %d/%s is not forwarded: the LoadBalancer Service %s uses that port; choose another node port", p.NodePort, p.Protocol, other)})
+			all = append(all, problem{portTaken, phrase.Format("node port %d/%s is not forwarded: the LoadBalancer Service %s uses that port; choose another node port", p.NodePort, p.Protocol, other)})
 		}
 	}
 	return all
 }
 
-func takenBy(ip string, p corev1.ServicePort, other api.Key) wrong {
-	return wrong{portTaken, phrase.Format("%s is not forwarded: the older Service %s uses it; give one of the two another port", endpointText(ip, p.Port, p.Protocol), other)}
+func takenBy(ip string, p corev1.ServicePort, other api.Key) problem {
+	return problem{portTaken, phrase.Format("%s is not forwarded: the older Service %s uses it; give one of the two another port", endpointText(ip, p.Port, p.Protocol), other)}
 }
 
 func endpointText(ip string, port int32, protocol corev1.Protocol) string {
@@ -114,7 +114,7 @@ func (s *state) reservations(svc *corev1.Service, protocol corev1.Protocol, port
 
 // conflict returns at most one conflict at ip, naming the first node that has it. An empty
 // ip stands for a node port.
-func (r reservations) conflict(ip string) []wrong {
+func (r reservations) conflict(ip string) []problem {
 	what := fmt.Sprintf("node port %d/%s", r.port, r.protocol)
 	addr, err := netip.ParseAddr(ip)
 	if err == nil {
@@ -128,9 +128,9 @@ func (r reservations) conflict(ip string) []wrong {
 	for i, reserved := range r.reserved {
 		switch reserved.Conflict(r.nat[i].Translate(addr), r.protocol, r.port, r.backends) {
 		case api.HostListens:
-			return []wrong{{portTaken, phrase.Format("%s is not forwarded: a host process on node %s listens there; give the Service another port or stop that process", what, r.nodes[i])}}
+			return []problem{{portTaken, phrase.Format("%s is not forwarded: a host process on node %s listens there; give the Service another port or stop that process", what, r.nodes[i])}}
 		case api.ClusterEndpoint:
-			return []wrong{{portTaken, phrase.Format("%s is not forwarded: the cluster's API or Consul is reached there; give the Service another port or address", what)}}
+			return []problem{{portTaken, phrase.Format("%s is not forwarded: the cluster's API or Consul is reached there; give the Service another port or address", what)}}
 		case api.NoConflict:
 		}
 	}
@@ -138,7 +138,7 @@ func (r reservations) conflict(ip string) []wrong {
 }
 
 // free returns the addresses without a conflict, and the conflict of the first other one.
-func (r reservations) free(addresses []string) (free []string, first []wrong) {
+func (r reservations) free(addresses []string) (free []string, first []problem) {
 	for _, ip := range addresses {
 		if conflict := r.conflict(ip); len(conflict) == 0 {
 			free = append(free, ip)

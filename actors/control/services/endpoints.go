@@ -1,6 +1,6 @@
 package services
 
-//lint:file-ignore SA1019 Endpoints are deprecated, and what clients of Kubernetes go on using
+//lint:file-ignore SA1019 Endpoints are deprecated, but Kubernetes clients still use them
 
 import (
 	"maps"
@@ -40,7 +40,7 @@ func endpointsOf(svc *corev1.Service, was *corev1.Endpoints, pods []*corev1.Pod)
 		e.Labels[corev1.IsHeadlessService] = ""
 	}
 	e.Labels[endpointsManagedBy] = byEndpoints
-	e.OwnerReferences = owned(svc) // for garbage collection
+	e.OwnerReferences = ownerReferences(svc) // for garbage collection
 	e.Subsets = subsets(svc, pods)
 	delete(e.Annotations, corev1.EndpointsOverCapacity)
 	if truncate(e.Subsets) {
@@ -51,7 +51,7 @@ func endpointsOf(svc *corev1.Service, was *corev1.Endpoints, pods []*corev1.Pod)
 }
 
 // ownerReferences returns the references for an object that svc controls.
-func owned(svc *corev1.Service) []metav1.OwnerReference {
+func ownerReferences(svc *corev1.Service) []metav1.OwnerReference {
 	return []metav1.OwnerReference{*metav1.NewControllerRef(svc, corev1.SchemeGroupVersion.WithKind("Service"))}
 }
 
@@ -227,7 +227,7 @@ func add(all map[groupKey]*group, f clusternet.Family, ports []discoveryv1.Endpo
 }
 
 // shouldMirror reports whether user-managed Endpoints are mirrored to EndpointSlices.
-func mirrors(e *corev1.Endpoints) bool {
+func shouldMirror(e *corev1.Endpoints) bool {
 	_, elects := e.Annotations["control-plane.alpha.kubernetes.io/leader"]
 	return e.Labels[discoveryv1.LabelSkipMirror] != "true" && !elects
 }

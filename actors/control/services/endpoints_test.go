@@ -1,6 +1,6 @@
 package services
 
-//lint:file-ignore SA1019 Endpoints are deprecated, and what clients of Kubernetes go on using
+//lint:file-ignore SA1019 Endpoints are deprecated, but Kubernetes clients still use them
 
 import (
 	"fmt"

@@ -87,7 +87,7 @@ func (f fallback) livePod(ref *corev1.ObjectReference, addresses ...string) *cor
 	}
 	hub := f.hub.Snapshot()
 	p, ok := reconcile.Lookup(f.hub)(api.Key{Resource: "pods", Namespace: f.key.Namespace, Name: ref.Name}).(*corev1.Pod)
-	if !ok || p.UID != ref.UID || api.Ended(p.Status.Phase) || lost(hub, p.Spec.NodeName) {
+	if !ok || p.UID != ref.UID || api.Ended(p.Status.Phase) || nodeRemoved(hub, p.Spec.NodeName) {
 		return nil
 	}
 	if !slices.Contains(addresses, podIP(clusternet.IPv4, p)) && !slices.Contains(addresses, podIP(clusternet.IPv6, p)) {

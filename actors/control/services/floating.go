@@ -18,10 +18,10 @@ import (
 
 // floatingStatus returns the status of a load balancer whose requests the pool serves. The
 // Service has all ports of its addresses and none on the nodes, so the status lists no ports.
-func (s *state) floatingStatus(svc *corev1.Service, table floating.Table, requests []floating.Request) (status corev1.LoadBalancerStatus, problems []wrong) {
+func (s *state) floatingStatus(svc *corev1.Service, table floating.Table, requests []floating.Request) (status corev1.LoadBalancerStatus, problems []problem) {
 	for _, r := range requests {
 		if p := table.ServiceProblem(r, reconcile.Lookup(s.hub)); p.Reason != "" {
-			problems = append(problems, wrong{p.Reason, p.Message})
+			problems = append(problems, problem{p.Reason, p.Message})
 		}
 		if a := table.For(r).Address; r.Tolerates(a) {
 			status.Ingress = append(status.Ingress, corev1.LoadBalancerIngress{IP: a.String(), IPMode: ptr.To(corev1.LoadBalancerIPModeVIP)})

@@ -32,10 +32,10 @@ func (s *state) ingressNodes(svc *corev1.Service, protocol corev1.Protocol, port
 }
 
 // ingressConflict returns at most one conflict with the ingress at addr, which is invalid for a node port.
-func (r reservations) ingressConflict(what string, addr netip.Addr) []wrong {
+func (r reservations) ingressConflict(what string, addr netip.Addr) []problem {
 	for _, n := range r.ingress {
 		if !addr.IsValid() || n.Covers(r.service, addr.Unmap()) {
-			return []wrong{{portTaken, phrase.Format("%s is not forwarded: %s", what, ingressnet.Refusal(n.Name))}}
+			return []problem{{portTaken, phrase.Format("%s is not forwarded: %s", what, ingressnet.Refusal(n.Name))}}
 		}
 	}
 	return nil

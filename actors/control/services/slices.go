@@ -1,6 +1,6 @@
 package services
 
-//lint:file-ignore SA1019 Endpoints are deprecated, and what clients of Kubernetes go on using
+//lint:file-ignore SA1019 Endpoints are deprecated, but Kubernetes clients still use them
 
 import (
 	"cmp"
@@ -24,8 +24,8 @@ const sliceMax = 100
 // newSlice returns an empty EndpointSlice for a Service with a selector.
 func newSlice(svc *corev1.Service) *discoveryv1.EndpointSlice {
 	s := blank(svc, bySlices)
-	s.OwnerReferences = owned(svc)
-	labels(s, svc.Labels)
+	s.OwnerReferences = ownerReferences(svc)
+	inheritLabels(s, svc.Labels)
 	if headless(svc) {
 		s.Labels[corev1.IsHeadlessService] = ""
 	}
@@ -36,7 +36,7 @@ func newSlice(svc *corev1.Service) *discoveryv1.EndpointSlice {
 func mirrorSlice(svc *corev1.Service, e *corev1.Endpoints) *discoveryv1.EndpointSlice {
 	s := blank(svc, byMirror)
 	s.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(e, corev1.SchemeGroupVersion.WithKind("Endpoints"))}
-	labels(s, e.Labels)
+	inheritLabels(s, e.Labels)
 	return s
 }
 
@@ -52,7 +52,7 @@ func blank(svc *corev1.Service, managedBy string) *discoveryv1.EndpointSlice {
 }
 
 // inheritLabels copies the owner's labels to s, except those that the controller manages.
-func labels(s *discoveryv1.EndpointSlice, of map[string]string) {
+func inheritLabels(s *discoveryv1.EndpointSlice, of map[string]string) {
 	for k, v := range of {
 		if _, own := s.Labels[k]; !own && k != corev1.IsHeadlessService && k != endpointsManagedBy {
 			s.Labels[k] = v
@@ -64,7 +64,7 @@ func labels(s *discoveryv1.EndpointSlice, of map[string]string) {
 // New endpoints go to slices that change anyway, then to slices with free capacity, then to new slices. Empty
 // slices are deleted, except for a placeholder that distinguishes a Service without endpoints from one that has
 // not been reconciled.
-func spread(have []*discoveryv1.EndpointSlice, want map[groupKey]*group, blank func() *discoveryv1.EndpointSlice) (changes []command.Change) {
+func reconcileSlices(have []*discoveryv1.EndpointSlice, want map[groupKey]*group, blank func() *discoveryv1.EndpointSlice) (changes []command.Change) {
 	if len(want) == 0 {
 		want = map[groupKey]*group{}
 		add(want, clusternet.IPv4, []discoveryv1.EndpointPort{})
@@ -80,13 +80,13 @@ func spread(have []*discoveryv1.EndpointSlice, want map[groupKey]*group, blank f
 	}
 	order := func(a, b groupKey) int { return cmp.Or(cmp.Compare(a.family, b.family), cmp.Compare(a.ports, b.ports)) }
 	for _, key := range slices.SortedFunc(maps.Keys(want), order) {
-		changes = append(changes, fill(of[key], want[key], blank)...)
+		changes = append(changes, reconcileGroup(of[key], want[key], blank)...)
 	}
 	return changes
 }
 
 // reconcileGroup does the work of reconcileSlices for one group.
-func fill(have []*discoveryv1.EndpointSlice, want *group, blank func() *discoveryv1.EndpointSlice) (changes []command.Change) {
+func reconcileGroup(have []*discoveryv1.EndpointSlice, want *group, blank func() *discoveryv1.EndpointSlice) (changes []command.Change) {
 	left := make(map[string]discoveryv1.Endpoint, len(want.endpoints))
 	for _, e := range want.endpoints {
 		left[identity(e)] = e

@@ -18,7 +18,7 @@ import (
 
 // After any changes, each endpoint is in one slice, no slice is too large, remaining endpoints do not move, and
 // unchanged slices are not written.
-func TestSpread(t *testing.T) {
+func TestReconcileSlicesKeepsItsInvariants(t *testing.T) {
 	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "s", UID: "u"}}
 	ports := [][]discoveryv1.EndpointPort{{}, {{Name: ptr.To(""), Port: ptr.To(int32(80)), Protocol: ptr.To(corev1.ProtocolTCP)}}}
 	for seed := range uint64(60) {
@@ -43,7 +43,7 @@ func TestSpread(t *testing.T) {
 				wanted[fmt.Sprint(p, identity(e))] = true
 			}
 			was := where(have)
-			have = carryOut(have, spread(have, want, func() *discoveryv1.EndpointSlice { return newSlice(svc) }), &names)
+			have = carryOut(have, reconcileSlices(have, want, func() *discoveryv1.EndpointSlice { return newSlice(svc) }), &names)
 			is := where(have)
 			if len(is) != len(wanted) {
 				t.Fatalf("seed %d: %d endpoints, wanted %d", seed, len(is), len(wanted))
@@ -65,7 +65,7 @@ func TestSpread(t *testing.T) {
 			if len(have) == 0 || empty > 1 || empty > 0 && len(have) > 1 {
 				t.Fatalf("seed %d: %d slices, %d empty", seed, len(have), empty)
 			}
-			if again := spread(have, want, func() *discoveryv1.EndpointSlice { return newSlice(svc) }); len(again) > 0 {
+			if again := reconcileSlices(have, want, func() *discoveryv1.EndpointSlice { return newSlice(svc) }); len(again) > 0 {
 				t.Fatalf("seed %d: %d changes of what is as wanted", seed, len(again))
 			}
 		}

@@ -5,7 +5,7 @@
 // the shell of package reconcile.
 package services
 
-//lint:file-ignore SA1019 Endpoints are deprecated, and what clients of Kubernetes go on using
+//lint:file-ignore SA1019 Endpoints are deprecated, but Kubernetes clients still use them
 
 import (
 	"cmp"
@@ -70,7 +70,7 @@ type Config struct {
 // New returns the constructor of the decider for the Service named key.
 func New(hub *journal.Hub, key api.Key, c Config) func(mailbox.Work) reconcile.Decider {
 	return func(mailbox.Work) reconcile.Decider {
-		return &state{hub: hub, key: key, config: c, said: map[wrong]bool{}}
+		return &state{hub: hub, key: key, config: c, reported: map[problem]bool{}}
 	}
 }
 
@@ -186,18 +186,18 @@ func reachableAt(n *corev1.Node) []string {
 
 // state is the decider of one Service.
 type state struct {
-	hub    *journal.Hub
-	key    api.Key
-	config Config
-	said   map[wrong]bool // the problems that already have an Event
-	alone  time.Time      // zero while the Service selects a pod
+	hub         *journal.Hub
+	key         api.Key
+	config      Config
+	reported    map[problem]bool // the problems that already have an Event
+	noPodsSince time.Time        // zero while the Service selects a pod
 }
 
 // portTaken is the Event reason for a conflict over an external port.
 const portTaken = "PortTaken"
 
 // problem is a warning for the Service's owner.
-type wrong struct {
+type problem struct {
 	reason  string
 	message phrase.Text
 }
@@ -209,7 +209,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		return reconcile.Decision{}
 	}
 	var changes []command.Change
-	var all []wrong
+	var all []problem
 	var again time.Duration
 	endpoints, _ := reconcile.Lookup(s.hub)(api.Key{Resource: "endpoints", Namespace: s.key.Namespace, Name: s.key.Name}).(*corev1.Endpoints)
 	own, mirrored := ownedSlices(s.hub, s.key.Namespace, svc.UID, bySlices), []*discoveryv1.EndpointSlice(nil)
@@ -223,20 +223,20 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 			changes = append(changes, command.Change{Op: command.Delete, Key: api.KeyOf(endpoints), UID: endpoints.UID})
 		}
 		if cycle := s.cycle(svc); !cycle.Empty() {
-			all = append(all, wrong{"CyclicName", cycle})
+			all = append(all, problem{"CyclicName", cycle})
 		}
 	case len(svc.Spec.Selector) == 0:
 		changes = remove(own)
-		if endpoints != nil && mirrors(endpoints) {
-			changes = append(changes, spread(mirrored, mirror(endpoints), func() *discoveryv1.EndpointSlice { return mirrorSlice(svc, endpoints) })...)
+		if endpoints != nil && shouldMirror(endpoints) {
+			changes = append(changes, reconcileSlices(mirrored, mirror(endpoints), func() *discoveryv1.EndpointSlice { return mirrorSlice(svc, endpoints) })...)
 		} else {
 			changes = append(changes, remove(mirrored)...)
 		}
 	default:
 		pods := s.pods(svc)
 		all = portsMissing(svc, pods)
-		if again = s.lonely(pods, now); again == 0 && len(pods) == 0 && !s.meant(svc) {
-			all = append(all, wrong{"NoPods", phrase.Format("no endpoints: no pod has the labels %s; compare the selector with the labels of the intended pods",
+		if again = s.noPodsDelay(pods, now); again == 0 && len(pods) == 0 && !s.hasWorkload(svc) {
+			all = append(all, problem{"NoPods", phrase.Format("no endpoints: no pod has the labels %s; compare the selector with the labels of the intended pods",
 				metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: svc.Spec.Selector}))})
 		}
 		changes = remove(mirrored)
@@ -245,17 +245,17 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		} else if !api.Same(endpoints, want) {
 			changes = append(changes, command.Replace(endpoints, want))
 		}
-		changes = append(changes, spread(own, s.groups(svc, pods), func() *discoveryv1.EndpointSlice { return newSlice(svc) })...)
+		changes = append(changes, reconcileSlices(own, s.groups(svc, pods), func() *discoveryv1.EndpointSlice { return newSlice(svc) })...)
 	}
 	if svc.DeletionTimestamp != nil || reconcile.Closing(s.hub, s.key.Namespace) { // existing objects are deleted with the Service or the namespace
 		changes = slices.DeleteFunc(changes, func(c command.Change) bool { return c.Op == command.Create })
 	}
 	changes = changes[:min(len(changes), commitMax)]
-	balanced, lost, waits := s.balance(svc)
+	balanced, lost, waits := s.balancerStatus(svc)
 	if waits {
 		again = time.Second
 	}
-	all = slices.Concat(all, lost, s.external(svc), s.conflicts(svc, balanced))
+	all = slices.Concat(all, lost, s.externalIPConflicts(svc), s.conflicts(svc, balanced))
 	if !equality.Semantic.DeepEqual(svc.Status.LoadBalancer, balanced) {
 		changes = append(changes, statusChange(svc, balanced))
 	}
@@ -277,7 +277,7 @@ func (s *state) pods(svc *corev1.Service) (pods []*corev1.Pod) {
 	hub := s.hub.Snapshot()
 	for _, record := range hub.Labelled(svc.Namespace, svc.Spec.Selector) {
 		p := reconcile.Object(record).(*corev1.Pod)
-		if selects(svc, p) && !api.Ended(p.Status.Phase) && !lost(hub, p.Spec.NodeName) {
+		if selects(svc, p) && !api.Ended(p.Status.Phase) && !nodeRemoved(hub, p.Spec.NodeName) {
 			pods = append(pods, withNodeReachability(hub, p))
 		}
 	}
@@ -286,26 +286,26 @@ func (s *state) pods(svc *corev1.Service) (pods []*corev1.Pod) {
 
 // nodeRemoved reports whether a node was removed from the cluster. That is never so in a single-node cluster,
 // which re-creates its Node immediately and has no other node to serve the traffic.
-func lost(hub *journal.State, node string) bool {
+func nodeRemoved(hub *journal.State, node string) bool {
 	_, there := hub.Get(api.Key{Resource: "nodes", Name: node})
 	return node != "" && !there && hub.Any("nodes")
 }
 
 // noPodsDelay returns the time until a lack of pods is reported.
-func (s *state) lonely(pods []*corev1.Pod, now time.Time) time.Duration {
+func (s *state) noPodsDelay(pods []*corev1.Pod, now time.Time) time.Duration {
 	switch {
 	case len(pods) > 0:
-		s.alone = time.Time{}
+		s.noPodsSince = time.Time{}
 		return 0
-	case s.alone.IsZero():
-		s.alone = now
+	case s.noPodsSince.IsZero():
+		s.noPodsSince = now
 	}
-	return max(0, podsWait-now.Sub(s.alone))
+	return max(0, podsWait-now.Sub(s.noPodsSince))
 }
 
 // hasWorkload reports whether the selector matches a pod template or a pod, or the Service can sleep. A lack of
 // pods then means that the workload is scaled to zero or has finished.
-func (s *state) meant(svc *corev1.Service) bool {
+func (s *state) hasWorkload(svc *corev1.Service) bool {
 	hub, in := s.hub.Snapshot(), svc.Namespace
 	all := slices.Concat(hub.Labelled(in, svc.Spec.Selector), hub.List("replicasets.apps", in), hub.List("replicationcontrollers", in))
 	return sleep.MarkerOf(svc).Phase != "" || slices.ContainsFunc(all, func(record *journal.Record) bool {
@@ -325,14 +325,14 @@ func (s *state) meant(svc *corev1.Service) bool {
 }
 
 // portsMissing returns a problem for each named target port that no pod has.
-func portsMissing(svc *corev1.Service, pods []*corev1.Pod) (all []wrong) {
+func portsMissing(svc *corev1.Service, pods []*corev1.Pod) (all []problem) {
 	for i := range svc.Spec.Ports {
 		port := &svc.Spec.Ports[i]
 		if port.TargetPort.Type != intstr.String || len(pods) == 0 {
 			continue
 		}
 		if !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { _, err := endpointslice.FindPort(p, port); return err == nil }) {
-			all = append(all, wrong{"TargetPortMissing", phrase.Format("port %d has no endpoints: no container of its pods has a port named %q; add that port name, or set targetPort to a number",
+			all = append(all, problem{"TargetPortMissing", phrase.Format("port %d has no endpoints: no container of its pods has a port named %q; add that port name, or set targetPort to a number",
 				port.Port, port.TargetPort.StrVal)})
 		}
 	}
@@ -360,10 +360,10 @@ func (s *state) cycle(svc *corev1.Service) phrase.Text {
 }
 
 // warn returns an Event for each new problem.
-func (s *state) warn(svc *corev1.Service, all []wrong, now time.Time) (changes []command.Change) {
-	is := map[wrong]bool{}
+func (s *state) warn(svc *corev1.Service, all []problem, now time.Time) (changes []command.Change) {
+	is := map[problem]bool{}
 	for _, w := range all {
-		said := s.said[w] || is[w]
+		said := s.reported[w] || is[w]
 		if is[w] = true; said {
 			continue
 		}
@@ -377,7 +377,7 @@ func (s *state) warn(svc *corev1.Service, all []wrong, now time.Time) (changes [
 			changes = append(changes, e)
 		}
 	}
-	s.said = is
+	s.reported = is
 	return changes
 }
 

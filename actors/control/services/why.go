@@ -33,7 +33,7 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	r := s.backends(svc)
 	var code string
 	var all []phrase.Text // the same problems as in the Events
-	for _, w := range slices.SortedFunc(maps.Keys(s.said), func(a, b wrong) int { return strings.Compare(a.message.String(), b.message.String()) }) {
+	for _, w := range slices.SortedFunc(maps.Keys(s.reported), func(a, b problem) int { return strings.Compare(a.message.String(), b.message.String()) }) {
 		if w.reason != "NoPods" { // covered by r
 			all, code = append(all, w.message), cmp.Or(code, w.reason)
 		}
@@ -55,7 +55,7 @@ func (s *state) backends(svc *corev1.Service) *messages.Reason {
 		return s.explainIngress(svc)
 	}
 	if len(svc.Spec.Selector) == 0 {
-		if _, written := s.hub.Get(api.Key{Resource: "endpoints", Namespace: s.key.Namespace, Name: s.key.Name}); !written && !s.sliced() {
+		if _, written := s.hub.Get(api.Key{Resource: "endpoints", Namespace: s.key.Namespace, Name: s.key.Name}); !written && !s.hasEndpointSlice() {
 			return why.Stuck("NoEndpoints", "has no endpoints: it has no selector, and no Endpoints or EndpointSlice was created for it")
 		}
 		return why.Done("routes to manually managed endpoints")
@@ -64,10 +64,10 @@ func (s *state) backends(svc *corev1.Service) *messages.Reason {
 	ready, since, others := reconcile.Unready(pods)
 	labels := metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: svc.Spec.Selector})
 	switch {
-	case len(pods) == 0 && s.meant(svc):
-		return why.Since(why.Waiting("WorkloadHasNoPods", "has no endpoints: the workload that creates pods with the labels %s currently has none", labels), s.alone, time.Time{})
+	case len(pods) == 0 && s.hasWorkload(svc):
+		return why.Since(why.Waiting("WorkloadHasNoPods", "has no endpoints: the workload that creates pods with the labels %s currently has none", labels), s.noPodsSince, time.Time{})
 	case len(pods) == 0:
-		return why.Since(why.Stuck("NoPods", "has no endpoints: no pod has the labels %s", labels), s.alone, time.Time{})
+		return why.Since(why.Stuck("NoPods", "has no endpoints: no pod has the labels %s", labels), s.noPodsSince, time.Time{})
 	case svc.Spec.PublishNotReadyAddresses:
 		return why.Done("routes to %s, ready or not", why.Count(len(pods), "pod"))
 	case ready == 0:
@@ -79,7 +79,7 @@ func (s *state) backends(svc *corev1.Service) *messages.Reason {
 }
 
 // hasEndpointSlice reports whether any EndpointSlice is labeled for the Service.
-func (s *state) sliced() bool {
+func (s *state) hasEndpointSlice() bool {
 	return slices.ContainsFunc(s.hub.List(endpointSlices, s.key.Namespace), func(r *journal.Record) bool {
 		return reconcile.Object(r).GetLabels()[discoveryv1.LabelServiceName] == s.key.Name
 	})

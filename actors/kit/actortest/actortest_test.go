@@ -81,7 +81,7 @@ func TestCrashRestartsTheActorAndItsChildrenAlone(t *testing.T) {
 		}
 		for _, s := range k.Actors() {
 			if s.Path == actortest.Path && (s.Restarts != 1 || s.LastFailure == "") {
-				t.Errorf("%+v", s)
+				t.Errorf("got %+v, want one restart with its failure recorded", s)
 			}
 			if s.Path == actortest.Path+"/child" {
 				t.Errorf("the child outlived its parent: %+v", s)

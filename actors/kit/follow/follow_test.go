@@ -14,7 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-func TestWhoFollowsAnAspectLooksOnlyWhenThatDiffers(t *testing.T) {
+func TestAnAspectIsReportedOnlyWhenItChanges(t *testing.T) {
 	hub, looks := journal.NewHub(journal.NewState(api.Decode)), 0
 	cordons := follow.Aspect(hub, "nodes", func(o api.Object) bool { return o.(*corev1.Node).Spec.Unschedulable }, func(actor.Context) { looks++ })
 	receive := actor.ReceiveFunc(func(ctx actor.Context) {

@@ -119,7 +119,7 @@ func TestAfter(t *testing.T) {
 	})
 }
 
-func TestCancelledMessageIsNotHeardEvenOutOfTheMailbox(t *testing.T) {
+func TestACancelledMessageIsDroppedEvenIfQueued(t *testing.T) {
 	bubble(t, func(tell func(do), heard *lines, _ *strings.Builder) {
 		tell(func(ctx actor.Context, w mailbox.Work) {
 			one := w.After(ctx, time.Second, "one")
@@ -170,7 +170,7 @@ func TestGo(t *testing.T) {
 	})
 }
 
-func TestPanicInGoIsTheActors(t *testing.T) {
+func TestAPanicInGoFailsTheActor(t *testing.T) {
 	boom := errors.New("boom")
 	bubble(t, func(tell func(do), heard *lines, log *strings.Builder) {
 		tell(func(ctx actor.Context, w mailbox.Work) { w.Go(ctx, func(context.Context) any { panic(boom) }) })

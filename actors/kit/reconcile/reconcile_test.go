@@ -54,7 +54,7 @@ func failing(t *testing.T, body func(k *actortest.Kit, room *bool, tries *int)) 
 	})
 }
 
-func TestAShortFaultIsSoonOverHoweverMuchChangedMeanwhile(t *testing.T) {
+func TestChangesDuringAShortFaultDoNotExtendTheBackoff(t *testing.T) {
 	failing(t, func(k *actortest.Kit, room *bool, tries *int) {
 		for range 20 {
 			k.Tell(reconcile.Look{})
@@ -69,7 +69,7 @@ func TestAShortFaultIsSoonOverHoweverMuchChangedMeanwhile(t *testing.T) {
 	})
 }
 
-func TestTriesOfALongFaultBecomeRare(t *testing.T) {
+func TestRetriesBackOffDuringALongFault(t *testing.T) {
 	failing(t, func(k *actortest.Kit, room *bool, tries *int) {
 		k.Advance(time.Minute)
 		if *tries > 15 {

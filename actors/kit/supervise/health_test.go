@@ -83,13 +83,13 @@ func TestHealthOfASlowActor(t *testing.T) {
 	})
 }
 
-func TestWhatAnActorWaitsFor(t *testing.T) {
+func TestStatusListsPendingWork(t *testing.T) {
 	run(t, slowTree, func(w *world) {
 		w.tell("node/slow", pending{})
 		p := w.status("node/slow").Pending
 		if len(p) != 2 || !strings.HasPrefix(p[0].What, "supervise_test.download (health_test.go:") || !p[0].Due.IsZero() ||
 			p[1].What != "supervise_test.late" || p[1].Due.Sub(p[1].Since) != time.Hour {
-			t.Errorf("%+v", p)
+			t.Errorf("got %+v, want the background call and the one-hour timer", p)
 		}
 		w.tell("node/slow", "")
 		if err := w.tree.Fail("node/slow"); err != nil {
@@ -123,7 +123,7 @@ func TestKindsOfChildren(t *testing.T) {
 		for _, k := range w.tree.Kinds() {
 			paths = append(paths, k.Path)
 			if k.Path == "node/pods/*" && k.Actors[supervise.Active] != 3 {
-				t.Errorf("%+v", k)
+				t.Errorf("got %+v, want three active actors", k)
 			}
 		}
 		if got := strings.Join(paths, " "); got != "node node/pods node/pods/*" {

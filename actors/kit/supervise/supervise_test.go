@@ -208,7 +208,7 @@ func TestPastTheBudgetTheGroupFailsAndThenTheRoot(t *testing.T) {
 	})
 }
 
-func TestRestForOneRestartsThoseBehind(t *testing.T) {
+func TestRestForOneRestartsLaterSiblings(t *testing.T) {
 	run(t, func(j *journal) supervise.Node {
 		return supervise.Group("control", supervise.RestForOne, minute,
 			supervise.Leaf("a", "", j.scripted("a")), supervise.Leaf("b", "", j.scripted("b")), supervise.Leaf("c", "", j.scripted("c")))
@@ -268,7 +268,7 @@ func TestFamilySupervisesWhatItSpawns(t *testing.T) {
 	})
 }
 
-func TestAFamilyLeavesAChildAlonePastItsBudget(t *testing.T) {
+func TestAFamilySuspendsAChildPastItsRestartLimit(t *testing.T) {
 	run(t, func(j *journal) supervise.Node {
 		return supervise.Group("node", supervise.OneForOne, minute, supervise.Family("pods", "a worker each", minute, j.scripted("pods")))
 	}, func(w *world) {
@@ -329,7 +329,7 @@ func TestDeclaredActorThatStopsByItselfFailsItsGroup(t *testing.T) {
 	})
 }
 
-func TestPanicOnTheWayOutIsNotedAndStopsNothing(t *testing.T) {
+func TestAPanicWhileStoppingIsOnlyRecorded(t *testing.T) {
 	for _, at := range []any{&actor.Stopping{}, &actor.Stopped{}, &actor.Restarting{}} {
 		t.Run(fmt.Sprintf("%T", at), func(t *testing.T) {
 			run(t, func(j *journal) supervise.Node {
@@ -389,7 +389,7 @@ func TestPanicInAProducerIsTheChildsFailure(t *testing.T) {
 				w.lived("x Started")
 				s := w.status("node/x")
 				if s.State != supervise.Active || s.Restarts != 1 || s.LastFailure == "" {
-					t.Errorf("%+v", s)
+					t.Errorf("got %+v, want one restart with its failure recorded", s)
 				}
 				if name == "panic" && !strings.Contains(s.LastStack, "supervise_test.go") {
 					t.Errorf("stack does not show the producer: %s", s.LastStack)
@@ -435,7 +435,7 @@ func TestARestartNeverFollowsAStop(t *testing.T) {
 	})
 }
 
-func TestChildOfAnotherMakingEscalates(t *testing.T) {
+func TestAnUnsupervisedChildEscalates(t *testing.T) {
 	run(t, func(j *journal) supervise.Node {
 		return supervise.Group("node", supervise.OneForOne, minute, supervise.Leaf("x", "", func() actor.Actor {
 			inner := j.scripted("x")()
@@ -450,7 +450,7 @@ func TestChildOfAnotherMakingEscalates(t *testing.T) {
 	}, func(w *world) {
 		w.tell("node/x", "go")
 		if s := w.status("node/x"); s.Restarts != 1 || !strings.Contains(s.LastFailure, "was not started by supervise.Spawn") {
-			t.Errorf("%+v", s)
+			t.Errorf("got %+v, want one restart for the unsupervised child", s)
 		}
 	})
 }
@@ -498,7 +498,7 @@ func TestMailboxLength(t *testing.T) {
 }
 
 // protoactor publishes a PID before the actor can receive messages.
-func TestWhatIsSentToAnActorThatIsBeingMade(t *testing.T) {
+func TestMessagesSentDuringSpawnAreDelivered(t *testing.T) {
 	for range 50 {
 		system := supervise.NewSystem(slog.New(slog.DiscardHandler))
 		began, heard := make(chan struct{}), make(chan any, 10_000)
@@ -563,7 +563,7 @@ func TestPanicOfWorkIsThePanicOfItsActor(t *testing.T) {
 		w.tell("node/x", "work")
 		w.lived("x Started", "x Restarting", "x Started")
 		if s := w.status("node/x"); s.LastFailure != "background work panicked: boom" || !strings.Contains(s.LastStack, "supervise_test.go") {
-			t.Errorf("%+v", s)
+			t.Errorf("got %+v, want the background panic with its stack", s)
 		}
 	})
 }
@@ -652,7 +652,7 @@ func TestMermaid(t *testing.T) {
 	}
 }
 
-func TestSystemLogsTheLibraryLower(t *testing.T) {
+func TestProtoactorLogsAtALowerLevel(t *testing.T) {
 	var out strings.Builder
 	system := supervise.NewSystem(slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelInfo})))
 	defer system.Shutdown()
@@ -663,7 +663,7 @@ func TestSystemLogsTheLibraryLower(t *testing.T) {
 	}
 }
 
-func TestABrokenInstanceHearsNothingMore(t *testing.T) {
+func TestAFailedInstanceReceivesNoMessages(t *testing.T) {
 	run(t, func(j *journal) supervise.Node {
 		return supervise.Group("node", supervise.OneForOne, minute, supervise.Family("pods", "", minute, func() actor.Actor {
 			inner, broken := j.scripted("pods")(), false
@@ -715,7 +715,7 @@ func TestTwoFailuresPastTheBudgetEscalateOnce(t *testing.T) {
 }
 
 // While an actor waits for its children to terminate, it receives no message that could make it spawn another.
-func TestNobodyMakesChildrenOnTheWayOut(t *testing.T) {
+func TestAStoppingActorSpawnsNoChildren(t *testing.T) {
 	slow := func() actor.Actor {
 		return actor.ReceiveFunc(func(ctx actor.Context) {
 			if _, ok := ctx.Message().(*actor.Stopping); ok {

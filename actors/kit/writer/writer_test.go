@@ -40,7 +40,7 @@ func (b *beginner) Receive(ctx actor.Context) {
 	}
 }
 
-func TestASyncThatNobodyAnswersIsSoonAskedAgain(t *testing.T) {
+func TestALostSyncIsRetried(t *testing.T) {
 	const registry = "control/registry"
 	var k *actortest.Kit
 	work := mailbox.Real().New()
@@ -67,7 +67,7 @@ func TestASyncThatNobodyAnswersIsSoonAskedAgain(t *testing.T) {
 }
 
 // A commit is retried with backoff until the registry accepts it.
-func TestACommitIsRepeatedLessAndLess(t *testing.T) {
+func TestACommitIsRetriedWithBackoff(t *testing.T) {
 	const registry = "control/registry"
 	var k *actortest.Kit
 	work := mailbox.Real().New()

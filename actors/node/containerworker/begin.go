@@ -17,7 +17,7 @@ func (s *state) run(m pod.Run, now time.Time) []effect {
 		return s.catchUp(m, now)
 	}
 	s.sources = m.Sources
-	if !s.define(m.Pod, m.Name) {
+	if !s.setSpec(m.Pod, m.Name) {
 		return []effect{report{}} // the pod has no such container: nothing to do
 	}
 	m.Old = s.importStatus(m.Old)
@@ -27,10 +27,10 @@ func (s *state) run(m pod.Run, now time.Time) []effect {
 		return c.ID != pod.ContainerID(s.pod.UID, s.spec.Name, c.Attempt)
 	})
 	if m.Done && (len(found) == 0 || found[0].State != container.Exited || found[0].ExitCode != 0) {
-		return s.done(m.Old)
+		return s.resumeCompleted(m.Old)
 	}
 	if len(found) == 0 || m.Old != nil && int64(found[0].Attempt) < int64(m.Old.RestartCount) {
-		return s.anew(m.Old) // the last reported container has been removed
+		return s.resumeWithoutContainer(m.Old) // the last reported container has been removed
 	}
 	return s.adopt(found, m.Old, m.Checkpoint, now)
 }
@@ -39,7 +39,7 @@ func (s *state) run(m pod.Run, now time.Time) []effect {
 // Between the two, the pod worker has ignored reports and forwarded neither changes nor runtime events.
 func (s *state) catchUp(m pod.Run, now time.Time) []effect {
 	todo := s.revise(pod.Revise{Pod: m.Pod, Sources: m.Sources}, now)
-	if s.phase.up() {
+	if s.phase.isRunning() {
 		todo = append(todo, inspect{s.id()})
 	}
 	if s.phase != checking { // otherwise the status is not known yet
@@ -50,28 +50,28 @@ func (s *state) catchUp(m pod.Run, now time.Time) []effect {
 
 // adopt takes over the newest of the existing containers.
 func (s *state) adopt(found []container.Container, old *corev1.ContainerStatus, saved pod.ContainerCheckpoint, now time.Time) []effect {
-	s.fact, s.attempt = found[0], found[0].Attempt
+	s.observed, s.attempt = found[0], found[0].Attempt
 	s.restarts.streak = int(s.attempt)
 	s.restore(saved, now)
-	if len(found) > 1 && found[1].State == container.Exited && !ofSame(s.status.LastTerminationState.Terminated, found[1].ID) {
+	if len(found) > 1 && found[1].State == container.Exited && !isExitOf(s.status.LastTerminationState.Terminated, found[1].ID) {
 		s.status.LastTerminationState.Terminated = pod.Terminated(found[1], "")
 	}
-	s.granted(old)
-	s.identify()
+	s.loadGrant(old)
+	s.setIdentity()
 	var todo []effect
 	for _, c := range found {
 		if c.Attempt+1 < s.attempt {
-			todo = append(todo, s.cleaned(c.Attempt))
+			todo = append(todo, s.removeAttempt(c.Attempt))
 		}
 	}
-	switch s.fact.State {
+	switch s.observed.State {
 	case container.Running:
 		return append(todo, s.adoptRunning(old, now)...)
 	case container.Created:
-		s.turned(waiting)
-		return append(append(todo, report{}), s.ask()...)
+		s.setPhase(waiting)
+		return append(append(todo, report{}), s.ensureImages()...)
 	default:
-		s.turned(checking) // to read its termination message
+		s.setPhase(checking) // to read its termination message
 		return append(todo, inspect{s.id()})
 	}
 }
@@ -80,40 +80,40 @@ func (s *state) adopt(found []container.Container, old *corev1.ContainerStatus, 
 // for pod.Enter, which carries the pod's address and is not sent in a terminating pod.
 func (s *state) adoptRunning(old *corev1.ContainerStatus, now time.Time) []effect {
 	if s.start.hookInterrupted && !s.wasRunning(old) {
-		s.turned(starting)
-		s.explain(pod.ReasonCreating, "")
+		s.setPhase(starting)
+		s.markWaiting(pod.ReasonCreating, "")
 	} else {
-		s.turned(running)
-		s.runs()
-		s.remember(old)
+		s.setPhase(running)
+		s.markRunning()
+		s.restoreReadiness(old)
 	}
 	// The container may have exited since it was listed.
 	todo := []effect{report{}, inspect{s.id()}}
-	if s.ending.goal != keep {
+	if s.termination.goal != keep {
 		return append(todo, s.signal(now)...)
 	}
-	return append(todo, s.changed(now)...)
+	return append(todo, s.restartIfChanged(now)...)
 }
 
-func ofSame(t *corev1.ContainerStateTerminated, id string) bool {
+func isExitOf(t *corev1.ContainerStateTerminated, id string) bool {
 	return t != nil && t.ContainerID == pod.FullID(id)
 }
 
 // resumeCompleted initializes the worker for an init container that has succeeded and was then removed.
-func (s *state) done(old *corev1.ContainerStatus) []effect {
+func (s *state) resumeCompleted(old *corev1.ContainerStatus) []effect {
 	if old != nil {
 		s.status, s.attempt = *old.DeepCopy(), uint32(old.RestartCount)
 	}
 	if !completed(s.status.State.Terminated) {
 		s.status.State = corev1.ContainerState{Terminated: pod.Completed()}
 	}
-	s.unfit()
-	return s.rest()
+	s.markNotStarted()
+	return s.finish()
 }
 
 // resumeWithoutContainer initializes the worker when there is nothing to adopt: no container was created yet, or
 // the last was removed.
-func (s *state) anew(old *corev1.ContainerStatus) []effect {
+func (s *state) resumeWithoutContainer(old *corev1.ContainerStatus) []effect {
 	if old != nil && old.ContainerID != "" {
 		s.status.ContainerID, s.status.ImageID = old.ContainerID, old.ImageID
 		s.attempt = uint32(old.RestartCount)
@@ -126,12 +126,12 @@ func (s *state) anew(old *corev1.ContainerStatus) []effect {
 		if t != nil {
 			if !pod.Restarts(s.pod, s.spec, t.ExitCode) && !(s.role == pod.Init && completed(t)) {
 				s.status.State = corev1.ContainerState{Terminated: t}
-				return s.rest()
+				return s.finish()
 			}
 			s.status.LastTerminationState.Terminated = t
 		}
 		s.attempt++
 	}
-	s.turned(waiting)
-	return append([]effect{report{}}, s.ask()...)
+	s.setPhase(waiting)
+	return append([]effect{report{}}, s.ensureImages()...)
 }

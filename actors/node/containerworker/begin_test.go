@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-func TestWhatItBeginsWith(t *testing.T) {
+func TestInitialStateFromExistingContainers(t *testing.T) {
 	ran := &corev1.ContainerStatus{
 		Name: "c", RestartCount: 4, ContainerID: "containerd://u1.c.4",
 		State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: metav1.NewTime(noon)}},
@@ -67,9 +67,9 @@ func TestWhatItBeginsWith(t *testing.T) {
 			expect(t, "run", s.run(pod.Run{Pod: object(c.policy), Name: "c", Found: c.found, Old: c.old}, noon), c.todo)
 			if c.after != "" {
 				newest := c.found[len(c.found)-1]
-				expect(t, "asked", s.inspected(inspected{id: newest.ID, fact: newest}, noon), c.after)
+				expect(t, "asked", s.inspected(inspected{id: newest.ID, observed: newest}, noon), c.after)
 			}
-			if got := shows(s); got != c.shows {
+			if got := statusLine(s); got != c.shows {
 				t.Errorf("shows %s, want %s", got, c.shows)
 			}
 			if ended := s.status.State.Terminated; c.after != "" && ended != nil && !ended.FinishedAt.Time.Equal(noon) {
@@ -82,7 +82,7 @@ func TestWhatItBeginsWith(t *testing.T) {
 	}
 }
 
-func TestWhatIsRememberedOfOneThatRunsOn(t *testing.T) {
+func TestAnAdoptedContainerKeepsItsReadiness(t *testing.T) {
 	yes, no := true, false
 	status := func(id string, started *bool, ready bool) *corev1.ContainerStatus {
 		return &corev1.ContainerStatus{
@@ -106,11 +106,11 @@ func TestWhatIsRememberedOfOneThatRunsOn(t *testing.T) {
 	} {
 		s := fresh()
 		s.run(pod.Run{Pod: c.pod, Name: "c", Found: []container.Container{fact(0, container.Running)}, Old: c.old}, noon)
-		if got := fares(s); got != c.want {
+		if got := readiness(s); got != c.want {
 			t.Errorf("%s: started and ready %s, want %s", c.name, got, c.want)
 		}
-		if v := s.view(); !v.Adopted || v.ID != "u1.c.0" || !v.Since.Equal(noon.Add(-time.Minute)) {
-			t.Errorf("%s: %+v", c.name, v)
+		if v := s.buildReport(); !v.Adopted || v.ID != "u1.c.0" || !v.Since.Equal(noon.Add(-time.Minute)) {
+			t.Errorf("%s: got %+v, want u1.c.0 adopted with its start time", c.name, v)
 		}
 	}
 }

@@ -25,18 +25,18 @@ func (s *state) checkpoint() (c checkpoint, ok bool) {
 		PostStartPending: s.hasPostStart() && s.status.State.Running == nil,
 	}
 	switch {
-	case s.ending.goal == renew:
+	case s.termination.goal == renew:
 		c.Stop.Cause = pod.SpecChanged
-	case s.ending.goal == leave && !s.ending.again && s.phase.up():
+	case s.termination.goal == leave && !s.termination.forceRestart && s.phase.isRunning():
 		c.Stop.Cause = pod.SandboxLost
-	case s.ending.goal != heal:
+	case s.termination.goal != heal:
 		return c, true
-	case s.ending.mishap != nil:
-		c.Stop.Cause, c.Stop.HookError = pod.PostStartFailed, s.ending.mishap.Message
+	case s.termination.hookFailure != nil:
+		c.Stop.Cause, c.Stop.HookError = pod.PostStartFailed, s.termination.hookFailure.Message
 	default:
 		c.Stop.Cause = pod.ProbeFailed
 	}
-	c.Stop.Message, c.Stop.Signaled, c.killAt = s.ending.why, s.ending.phase == notified, s.ending.killAt
+	c.Stop.Message, c.Stop.Signaled, c.killAt = s.termination.why, s.termination.phase == notified, s.termination.killAt
 	return c, true
 }
 
@@ -44,24 +44,24 @@ func (s *state) checkpoint() (c checkpoint, ok bool) {
 // its container's exit again, and the pod worker repeats pod.Stop.
 func (s *state) needsCheckpoint() bool {
 	switch {
-	case s.ending.goal == stop:
+	case s.termination.goal == stop:
 		return false
 	case s.phase == waiting:
 		// These exits drive the pod worker, which must see them again until the next container is created.
-		restartsAll := s.fact.State == container.Exited && pod.RestartsAll(s.spec, int32(s.fact.ExitCode))
+		restartsAll := s.observed.State == container.Exited && pod.RestartsAll(s.spec, int32(s.observed.ExitCode))
 		return s.role != pod.Init && !restartsAll
 	}
-	return s.phase == making || s.phase.up()
+	return s.phase == creating || s.phase.isRunning()
 }
 
 // restore applies a checkpoint to the adopted container. A container of an earlier release has none.
 func (s *state) restore(c pod.ContainerCheckpoint, now time.Time) {
-	s.restarts.decided = c.Attempt == s.attempt+1 && s.fact.State == container.Exited
+	s.restarts.decided = c.Attempt == s.attempt+1 && s.observed.State == container.Exited
 	if c.Attempt != s.attempt && !s.restarts.decided {
 		return
 	}
 	s.restarts.streak, s.restarts.heals = c.Streak, c.ReplacesUnhealthy
-	if s.restarts.decided || s.fact.State == container.Created {
+	if s.restarts.decided || s.observed.State == container.Created {
 		return
 	}
 	s.start.hookInterrupted = c.PostStartPending && s.hasPostStart()
@@ -72,21 +72,21 @@ func (s *state) restore(c pod.ContainerCheckpoint, now time.Time) {
 func (s *state) restoreStop(c pod.ContainerStop, now time.Time) {
 	switch c.Cause {
 	case pod.SpecChanged:
-		s.ending.goal = renew
+		s.termination.goal = renew
 	case pod.SandboxLost:
-		s.ending.goal = leave
+		s.termination.goal = leave
 	case pod.ProbeFailed:
-		s.ending.goal = heal
+		s.termination.goal = heal
 	case pod.PostStartFailed:
-		s.ending.goal, s.ending.mishap = heal, postStartError(c.HookError)
+		s.termination.goal, s.termination.hookFailure = heal, postStartError(c.HookError)
 	default:
 		return
 	}
 	if c.Signaled {
-		s.ending.phase = notified
+		s.termination.phase = notified
 	} else {
-		c.Left = s.ending.resumeBeforeSignal(c.Left)
+		c.Left = s.termination.resumeBeforeSignal(c.Left)
 	}
-	s.ending.why = c.Message
-	s.ending.kill(now.Add(c.Left))
+	s.termination.why = c.Message
+	s.termination.setDeadline(now.Add(c.Left))
 }

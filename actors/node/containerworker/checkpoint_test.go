@@ -28,7 +28,7 @@ func TestOnlyAnUnfinishedPostStartRunsAgain(t *testing.T) {
 	} {
 		s := fresh()
 		s.run(pod.Run{Pod: withHooks(), Name: "c", Found: []container.Container{fact(1, container.Running)}, Old: c.old, Checkpoint: c.saved}, noon)
-		if got, want := s.view().Status.Ready, c.want == ""; got != want {
+		if got, want := s.buildReport().Status.Ready, c.want == ""; got != want {
 			t.Errorf("%s: ready is %t, want %t", name, got, want)
 		}
 		expect(t, name, s.enter(pod.Enter{Number: 1}), c.want)
@@ -52,7 +52,7 @@ func TestAnInterruptedStopResumes(t *testing.T) {
 func TestBackOffIgnoresRestartsBeforeTheStreak(t *testing.T) {
 	s, exited := fresh(), fact(9, container.Exited)
 	s.run(pod.Run{Pod: object(""), Name: "c", Found: []container.Container{exited}, Checkpoint: pod.ContainerCheckpoint{Attempt: 9, Streak: 1}}, noon)
-	expect(t, "exited", s.inspected(inspected{id: exited.ID, fact: exited}, noon), "report, wait 10s retry")
+	expect(t, "exited", s.inspected(inspected{id: exited.ID, observed: exited}, noon), "report, wait 10s retry")
 }
 
 func TestAnOrdinaryContainerHasNoCheckpoint(t *testing.T) {

@@ -31,52 +31,52 @@ func New(c Config) actor.Producer {
 }
 
 type worker struct {
-	config Config
-	work   mailbox.Work
-	state  state
-	traced stage
-	since  time.Time          // when lastStage was entered
-	next   try               
-	hook   context.CancelFunc // cancels the latest hook
+	config    Config
+	work      mailbox.Work
+	state     state
+	lastStage stage
+	since     time.Time // when lastStage was entered
+	nextRetry scheduledRetry
+	hook      context.CancelFunc // cancels the latest hook
 
 	writeAhead writeAhead
 }
 
 // scheduledRetry is the time of the retry timer that was set in an epoch.
-type try struct {
-	turn uint64
-	at   time.Time
+type scheduledRetry struct {
+	epoch uint64
+	at    time.Time
 }
 
 // Results of asynchronous calls, and timers. A message with an outdated ID or epoch is ignored.
 type (
 	launched struct {
-		id      string
-		created bool
-		fact    container.Container // if err is nil
-		err     error
+		id       string
+		created  bool
+		observed container.Container // if err is nil
+		err      error
 	}
 	inspected struct {
-		id      string
-		fact    container.Container
-		message string // the termination message
-		last    string // the last line of output of a failed container
-		err     error
+		id       string
+		observed container.Container
+		message  string // the termination message
+		last     string // the last line of output of a failed container
+		err      error
 	}
 	signaled struct {
 		id  string
 		err error
 	}
 	hooked struct {
-		turn uint64
-		err  error
+		epoch uint64
+		err   error
 	}
-	retry      struct{ turn uint64 }
-	look       struct{ turn uint64 }
-	settled    struct{ turn uint64 }
-	unanswered struct{ turn uint64 }
-	killDue    struct{ turn uint64 }
-	insist     struct{ turn uint64 }
+	retry      struct{ epoch uint64 }
+	look       struct{ epoch uint64 }
+	settled    struct{ epoch uint64 }
+	unanswered struct{ epoch uint64 }
+	killDue    struct{ epoch uint64 }
+	insist     struct{ epoch uint64 }
 )
 
 // Receive implements [actor.Actor].
@@ -96,15 +96,15 @@ func (w *worker) Receive(ctx actor.Context) {
 	case pod.Stop:
 		w.apply(ctx, w.state.stop(m, w.work.Now()))
 	case pod.Seen:
-		w.apply(ctx, w.state.seen(m.Found))
+		w.apply(ctx, w.state.resync(m.Found))
 	case pod.ImagePulling:
-		w.apply(ctx, w.state.pulls(m, w.work.Now()))
+		w.apply(ctx, w.state.pullStarted(m, w.work.Now()))
 	case pod.Health:
-		w.apply(ctx, w.state.health(m, w.work.Now()))
+		w.apply(ctx, w.state.probeResult(m, w.work.Now()))
 	case pod.ImageFound:
-		w.apply(ctx, w.state.found(m, w.work.Now()))
+		w.apply(ctx, w.state.imageFound(m, w.work.Now()))
 	case container.Event:
-		w.apply(ctx, w.state.happened(m))
+		w.apply(ctx, w.state.runtimeEvent(m))
 	case launched:
 		w.apply(ctx, w.state.launched(m, w.work.Now()))
 	case inspected:
@@ -112,29 +112,29 @@ func (w *worker) Receive(ctx actor.Context) {
 	case signaled:
 		w.apply(ctx, w.state.signaled(m))
 	case hooked:
-		w.apply(ctx, w.state.hooked(m, w.work.Now()))
+		w.apply(ctx, w.state.hookFinished(m, w.work.Now()))
 	case checkpointWritten:
 		w.checkpointSaved(ctx)
 	case checkpointOverdue:
 		w.checkpointTimedOut(ctx)
 	case retry:
-		w.apply(ctx, w.state.retry(m.turn))
+		w.apply(ctx, w.state.retry(m.epoch))
 	case look:
-		w.apply(ctx, w.state.look(m.turn))
+		w.apply(ctx, w.state.inspectDue(m.epoch))
 	case settled:
-		w.apply(ctx, w.state.settled(m.turn))
+		w.apply(ctx, w.state.showBackOff(m.epoch))
 	case unanswered:
-		w.apply(ctx, w.state.unanswered(m.turn))
+		w.apply(ctx, w.state.imageRequestTimedOut(m.epoch))
 	case killDue:
-		w.apply(ctx, w.state.killDue(m.turn))
+		w.apply(ctx, w.state.killDue(m.epoch))
 	case replaceOverdue:
 		w.apply(ctx, w.state.replaceOverdue(m.attempt))
 	case resized:
 		w.apply(ctx, w.state.resized(m, w.work.Now()))
 	case resizeDue:
-		w.apply(ctx, w.state.resizeDue(m.turn, w.work.Now()))
+		w.apply(ctx, w.state.resizeDue(m.epoch, w.work.Now()))
 	case insist:
-		w.apply(ctx, w.state.insist(m.turn, w.work.Now()))
+		w.apply(ctx, w.state.retrySignal(m.epoch, w.work.Now()))
 	case *actor.Stopping, *actor.Restarting:
 		w.work.Cancel()
 	default:
@@ -144,13 +144,13 @@ func (w *worker) Receive(ctx actor.Context) {
 
 // apply executes the state machine's effects.
 func (w *worker) apply(ctx actor.Context, todo []effect) {
-	w.trace(ctx)
+	w.logStage(ctx)
 	w.saveCheckpoint(ctx)
 	runtime, disk := w.config.Runtime, w.config.Disk
 	for _, e := range todo {
 		switch e := e.(type) {
 		case report:
-			view := w.state.view()
+			view := w.state.buildReport()
 			w.afterCheckpoint(ctx, func(ctx actor.Context) { ctx.Request(ctx.Parent(), view) })
 		case note:
 			ctx.Send(ctx.Parent(), pod.Note{
@@ -164,19 +164,19 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 		case hook:
 			port, target, handler := w.config.Hooks, w.state.target(), e.handler
 			w.afterCheckpoint(ctx, func(ctx actor.Context) {
-				w.giveUp()
-				w.hook = w.work.Go(ctx, func(c context.Context) any { return hooked{e.turn, port.Hook(c, target, handler)} })
+				w.cancelHook()
+				w.hook = w.work.Go(ctx, func(c context.Context) any { return hooked{e.epoch, port.Hook(c, target, handler)} })
 			})
 		case launch:
 			w.afterCheckpoint(ctx, func(ctx actor.Context) {
-				w.giveUp() // of the previous container, which has exited
-				w.work.Go(ctx, func(c context.Context) any { return makeContainer(c, runtime, e.spec) })
+				w.cancelHook() // of the previous container, which has exited
+				w.work.Go(ctx, func(c context.Context) any { return createAndStart(c, runtime, e.spec) })
 			})
 		case inspect:
 			policy := w.state.spec.TerminationMessagePolicy
 			w.work.Go(ctx, func(c context.Context) any {
 				fact, err := runtime.Container(c, e.id)
-				m := inspected{id: e.id, fact: fact, err: err}
+				m := inspected{id: e.id, observed: fact, err: err}
 				if err == nil && fact.State == container.Exited {
 					m.message = disk.TerminationMessage(c, fact, policy)
 					m.last = lastLine(c, disk, fact, m.message)
@@ -199,7 +199,7 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 			})
 		case wait:
 			if m, ok := e.message.(retry); ok {
-				w.next = try{m.turn, w.work.Now().Add(e.delay)}
+				w.nextRetry = scheduledRetry{m.epoch, w.work.Now().Add(e.delay)}
 			}
 			w.work.After(ctx, e.delay, e.message)
 		}
@@ -207,22 +207,22 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 }
 
 // logStage records and logs a change of the container's stage.
-func (w *worker) trace(ctx actor.Context) {
-	if now := w.state.stage(); now != w.traced {
-		w.traced, w.since = now, w.work.Now()
+func (w *worker) logStage(ctx actor.Context) {
+	if now := w.state.stage(); now != w.lastStage {
+		w.lastStage, w.since = now, w.work.Now()
 		w.config.Log.Debug("container", slog.String("actor", ctx.Self().Id), slog.String("stage", now.String()))
 	}
 }
 
 // cancelHook cancels the running hook, if any.
-func (w *worker) giveUp() {
+func (w *worker) cancelHook() {
 	if w.hook != nil {
 		w.hook()
 	}
 }
 
 // createAndStart creates and starts a container. The result shows which step failed.
-func makeContainer(ctx context.Context, r container.Runtime, s container.Spec) launched {
+func createAndStart(ctx context.Context, r container.Runtime, s container.Spec) launched {
 	m := launched{id: s.ID}
 	if m.err = r.Create(ctx, s); m.err != nil {
 		return m
@@ -231,7 +231,7 @@ func makeContainer(ctx context.Context, r container.Runtime, s container.Spec) l
 	if m.err = r.Start(ctx, s.ID); m.err != nil {
 		return m
 	}
-	m.fact, m.err = r.Container(ctx, s.ID)
+	m.observed, m.err = r.Container(ctx, s.ID)
 	return m
 }
 

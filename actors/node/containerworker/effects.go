@@ -15,7 +15,7 @@ type effect interface{ effect() }
 type (
 	hook struct {
 		handler *corev1.LifecycleHandler
-		turn    uint64
+		epoch   uint64
 	}
 	report  struct{}
 	note    struct{ kind, reason, message string }

@@ -9,14 +9,14 @@ import (
 )
 
 // hookFinished handles the result of the running hook.
-func (s *state) hooked(m hooked, now time.Time) []effect {
+func (s *state) hookFinished(m hooked, now time.Time) []effect {
 	switch {
-	case m.turn != s.hooks || !s.phase.up():
+	case m.epoch != s.hookEpoch || !s.phase.isRunning():
 		return nil
 	case s.phase == starting:
-		return s.postStarted(m.err, now)
-	case s.ending.phase == preStopping:
-		return s.preStopped(m.err, now)
+		return s.postStartFinished(m.err, now)
+	case s.termination.phase == preStopping:
+		return s.preStopFinished(m.err, now)
 	}
 	return nil
 }
@@ -24,9 +24,9 @@ func (s *state) hooked(m hooked, now time.Time) []effect {
 // postStart starts the postStart hook. The container is not reported as running until it finishes.
 func (s *state) postStart() []effect {
 	s.phase, s.start.hookInterrupted = starting, false
-	s.explain(pod.ReasonCreating, "")
-	s.hooks++
-	return []effect{report{}, hook{s.spec.Lifecycle.PostStart, s.hooks}}
+	s.markWaiting(pod.ReasonCreating, "")
+	s.hookEpoch++
+	return []effect{report{}, hook{s.spec.Lifecycle.PostStart, s.hookEpoch}}
 }
 
 func (s *state) hasPostStart() bool {
@@ -38,16 +38,16 @@ func postStartError(message string) *corev1.ContainerStateWaiting {
 }
 
 // postStartFinished reports the container as running, and stops it if the hook failed.
-func (s *state) postStarted(err error, now time.Time) []effect {
+func (s *state) postStartFinished(err error, now time.Time) []effect {
 	s.phase = running
-	s.runs()
-	if err == nil || s.ending.goal != keep { // termination may be what made the hook fail
-		return append(append([]effect{report{}}, s.changed(now)...), s.resize(now)...)
+	s.markRunning()
+	if err == nil || s.termination.goal != keep { // termination may be what made the hook fail
+		return append(append([]effect{report{}}, s.restartIfChanged(now)...), s.resize(now)...)
 	}
-	s.ending.mishap = postStartError(err.Error())
+	s.termination.hookFailure = postStartError(err.Error())
 	// The error can contain secrets, so the Event omits it.
 	todo := []effect{note{corev1.EventTypeWarning, "FailedPostStartHook", "PostStartHook failed"}, report{}}
-	return append(todo, s.quit(heal, pod.Grace(s.pod), now, "FailedPostStartHook")...)
+	return append(todo, s.terminate(heal, pod.Grace(s.pod), now, "FailedPostStartHook")...)
 }
 
 // preStop starts the preStop hook, which cancels a running postStart hook.
@@ -55,20 +55,20 @@ func (s *state) preStop(handler *corev1.LifecycleHandler) []effect {
 	if s.phase == starting {
 		s.phase = running
 	}
-	s.ending.phase, s.ending.hooked = preStopping, true
-	s.hooks++
-	return []effect{hook{handler, s.hooks}, report{}}
+	s.termination.phase, s.termination.preStopStarted = preStopping, true
+	s.hookEpoch++
+	return []effect{hook{handler, s.hookEpoch}, report{}}
 }
 
 // preStopFinished sends the stop signal after the preStop hook.
-func (s *state) preStopped(err error, now time.Time) []effect {
-	s.ending.phase = unsignaled
+func (s *state) preStopFinished(err error, now time.Time) []effect {
+	s.termination.phase = unsignaled
 	var todo []effect
 	if err != nil {
 		todo = append(todo, note{corev1.EventTypeWarning, "FailedPreStopHook", "PreStopHook failed"})
 	}
-	if least := now.Add(lastGrace); s.ending.killAt.Before(least) {
-		s.ending.kill(least)
+	if least := now.Add(minGrace); s.termination.killAt.Before(least) {
+		s.termination.setDeadline(least)
 	}
 	return append(todo, s.signal(now)...)
 }

@@ -12,16 +12,16 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-const overdue = 10 * time.Second // after this, a request to the images actor is presumed lost
+const imageRequestTimeout = 10 * time.Second // after this, a request to the images actor is presumed lost
 
 // imagePhase is the availability of a container's images.
 type imagePhase uint8
 
 const (
-	lacking imagePhase = iota // an image may be missing, and no request is pending
-	asked                     // waiting for the images actor
-	present                   // all images are on the node
-	pulled                    // like present, and the container's own image was pulled for this attempt
+	missing   imagePhase = iota // an image may be missing, and no request is pending
+	requested                   // waiting for the images actor
+	present                     // all images are on the node
+	pulled                      // like present, and the container's own image was pulled for this attempt
 )
 
 func (p imagePhase) String() string {
@@ -31,43 +31,43 @@ func (p imagePhase) String() string {
 // images tracks the images that a container needs. They are requested one at a time: image volumes first, then the
 // container's own.
 type images struct {
-	phase    imagePhase
-	question uint64          // the epoch of the pending request
-	mounted  map[string]bool // the image volumes that are present, by reference
-	own      container.Image // set once all images are present
-	pulling  time.Time       // when the current pull began; zero if there is none
-	failures int             // failed pulls
-	wrong    string          // of the last failed pull
+	phase        imagePhase
+	requestEpoch uint64          // the epoch of the pending request
+	mounted      map[string]bool // the image volumes that are present, by reference
+	own          container.Image // set once all images are present
+	pulling      time.Time       // when the current pull began; zero if there is none
+	failures     int             // failed pulls
+	lastError    string          // of the last failed pull
 }
 
 // allPresent reports whether all images are on the node.
-func (i *images) here() bool { return i.phase >= present }
+func (i *images) allPresent() bool { return i.phase >= present }
 
 // neededImage is the container's own image or that of an image volume.
-type want struct {
-	image   string
-	policy  corev1.PullPolicy
-	carried bool
+type neededImage struct {
+	image    string
+	policy   corev1.PullPolicy
+	isVolume bool
 }
 
 // note returns an Event about the image. That of a volume is about the pod, because containers can share it.
-func (w want) note(kind, reason, message string) effect {
-	if w.carried {
+func (w neededImage) note(kind, reason, message string) effect {
+	if w.isVolume {
 		return podNote{kind, reason, message}
 	}
 	return note{kind, reason, message}
 }
 
 // imageVolumes returns the images that the container mounts, in spec order.
-func (s *state) volumes() []want {
+func (s *state) imageVolumes() []neededImage {
 	mounted := map[string]bool{}
 	for _, m := range s.spec.VolumeMounts {
 		mounted[m.Name] = true
 	}
-	var all []want
+	var all []neededImage
 	for _, v := range s.pod.Spec.Volumes {
 		if v.Image != nil && mounted[v.Name] {
-			all = append(all, want{v.Image.Reference, v.Image.PullPolicy, true})
+			all = append(all, neededImage{v.Image.Reference, v.Image.PullPolicy, true})
 		}
 	}
 	return all
@@ -75,46 +75,46 @@ func (s *state) volumes() []want {
 
 // nextImage returns the first missing image volume, or else the container's own image. It returns zero before
 // pod.Run, when replies to a previous instance can arrive.
-func (s *state) want() want {
+func (s *state) nextImage() neededImage {
 	if s.spec == nil {
-		return want{}
+		return neededImage{}
 	}
-	for _, v := range s.volumes() {
+	for _, v := range s.imageVolumes() {
 		if !s.images.mounted[v.image] {
 			return v
 		}
 	}
-	return want{s.spec.Image, s.spec.ImagePullPolicy, false}
+	return neededImage{s.spec.Image, s.spec.ImagePullPolicy, false}
 }
 
 // ensureImages requests the next missing image, or tries to start the container if all are present.
-func (s *state) ask() []effect {
-	if s.images.here() {
-		return s.try()
+func (s *state) ensureImages() []effect {
+	if s.images.allPresent() {
+		return s.tryStart()
 	}
-	want := s.want()
+	want := s.nextImage()
 	if _, err := container.ImageName(want.image); err != nil {
-		return s.misnamed(want, err)
+		return s.invalidImageName(want, err)
 	}
-	s.turn++
-	s.images.phase, s.images.question = asked, s.turn
-	return []effect{find{want.image, want.policy}, wait{overdue, unanswered{s.turn}}}
+	s.epoch++
+	s.images.phase, s.images.requestEpoch = requested, s.epoch
+	return []effect{find{want.image, want.policy}, wait{imageRequestTimeout, unanswered{s.epoch}}}
 }
 
 // imageRequestTimedOut repeats the request, even during a pull, because the images actor may have restarted.
-func (s *state) unanswered(turn uint64) []effect {
-	if s.phase != waiting || s.images.phase != asked || turn != s.images.question {
+func (s *state) imageRequestTimedOut(epoch uint64) []effect {
+	if s.phase != waiting || s.images.phase != requested || epoch != s.images.requestEpoch {
 		return nil
 	}
-	return s.ask()
+	return s.ensureImages()
 }
 
 // invalidImageName reports the error, and waits for an update of the pod's image.
-func (s *state) misnamed(want want, err error) []effect {
+func (s *state) invalidImageName(want neededImage, err error) []effect {
 	message := fmt.Sprintf("Failed to apply default image tag %q: %v", want.image, err)
-	s.images.phase = lacking
-	s.turned(waiting)
-	s.explain("InvalidImageName", message)
+	s.images.phase = missing
+	s.setPhase(waiting)
+	s.markWaiting("InvalidImageName", message)
 	return []effect{
 		want.note(corev1.EventTypeWarning, "InspectFailed", message),
 		note{corev1.EventTypeWarning, "Failed", "Error: InvalidImageName"},
@@ -123,9 +123,9 @@ func (s *state) misnamed(want want, err error) []effect {
 }
 
 // pullStarted records the Events for the start of a pull.
-func (s *state) pulls(m pod.ImagePulling, now time.Time) []effect {
-	want := s.want()
-	if s.phase != waiting || s.images.here() || m.Name != want.image {
+func (s *state) pullStarted(m pod.ImagePulling, now time.Time) []effect {
+	want := s.nextImage()
+	if s.phase != waiting || s.images.allPresent() || m.Name != want.image {
 		return nil
 	}
 	s.images.pulling = now
@@ -138,30 +138,30 @@ func (s *state) pulls(m pod.ImagePulling, now time.Time) []effect {
 }
 
 // imageFound handles the images actor's reply, or its later notice that a missing image has appeared.
-func (s *state) found(m pod.ImageFound, now time.Time) []effect {
-	want := s.want()
-	if s.phase != waiting || s.images.here() || m.Name != want.image || m.Err != nil && s.images.phase != asked {
+func (s *state) imageFound(m pod.ImageFound, now time.Time) []effect {
+	want := s.nextImage()
+	if s.phase != waiting || s.images.allPresent() || m.Name != want.image || m.Err != nil && s.images.phase != requested {
 		return nil
 	}
 	began := s.images.pulling
-	s.images.phase, s.images.pulling = lacking, time.Time{}
+	s.images.phase, s.images.pulling = missing, time.Time{}
 	switch {
 	case m.Err == nil:
-		return s.came(want, m, now.Sub(began))
-	case passing(m.Err):
-		s.turned(waiting)
-		return []effect{s.stall(retry{s.turn})}
+		return s.imageReady(want, m, now.Sub(began))
+	case isTransient(m.Err):
+		s.setPhase(waiting)
+		return []effect{s.retryRuntime(retry{s.epoch})}
 	case m.Asked:
-		return s.unpulled(want, m)
+		return s.pullFailed(want, m)
 	case !errors.Is(m.Err, container.ErrNotFound):
-		s.turned(waiting)
+		s.setPhase(waiting)
 		message := fmt.Sprintf("Failed to inspect image %q: %v", m.Name, m.Err)
-		s.explain("ImageInspectError", message)
-		return []effect{want.note(corev1.EventTypeWarning, "InspectFailed", message), report{}, wait{s.delay(s.start.failures + 1), retry{s.turn}}}
+		s.markWaiting("ImageInspectError", message)
+		return []effect{want.note(corev1.EventTypeWarning, "InspectFailed", message), report{}, wait{s.delay(s.start.failures + 1), retry{s.epoch}}}
 	}
 	message := fmt.Sprintf("Container image %q is not present with pull policy of Never", m.Name)
-	s.turned(waiting)
-	s.explain("ErrImageNeverPull", message)
+	s.setPhase(waiting)
+	s.markWaiting("ErrImageNeverPull", message)
 	return []effect{
 		want.note(corev1.EventTypeWarning, "ErrImageNeverPull", message),
 		note{corev1.EventTypeWarning, "Failed", "Error: ErrImageNeverPull"},
@@ -170,27 +170,27 @@ func (s *state) found(m pod.ImageFound, now time.Time) []effect {
 }
 
 // imageReady continues once an image is present. waited includes the time in the pull queue.
-func (s *state) came(want want, m pod.ImageFound, waited time.Duration) []effect {
-	s.turned(waiting)
+func (s *state) imageReady(want neededImage, m pod.ImageFound, waited time.Duration) []effect {
+	s.setPhase(waiting)
 	var todo []effect
 	if m.Asked {
 		todo = append(todo, want.note(corev1.EventTypeNormal, "Pulled", fmt.Sprintf(
 			"Successfully pulled image %q in %v (%v including waiting). Image size: %v bytes.",
 			m.Name, m.Took.Truncate(time.Millisecond), max(m.Took, waited).Truncate(time.Millisecond), m.Image.Size)))
 	}
-	if want.carried {
-		return append(append(todo, s.carry(m)...), s.ask()...)
+	if want.isVolume {
+		return append(append(todo, s.volumeImageReady(m)...), s.ensureImages()...)
 	}
 	s.images.phase, s.images.own, s.images.failures = present, m.Image, 0
 	if m.Asked {
 		s.images.phase = pulled
 	}
-	return append(todo, s.try()...)
+	return append(todo, s.tryStart()...)
 }
 
 // volumeImageReady records an image volume as present. It keeps the failure count, which all of the container's
 // images share.
-func (s *state) carry(m pod.ImageFound) []effect {
+func (s *state) volumeImageReady(m pod.ImageFound) []effect {
 	if s.images.mounted == nil {
 		s.images.mounted = map[string]bool{}
 	}
@@ -204,16 +204,16 @@ func (s *state) carry(m pod.ImageFound) []effect {
 const loadAdvice = "; without a registry, an administrator can load it with: troupe image load FILE"
 
 // pullFailed backs off after a failed pull. The images actor sends a notice if the image appears meanwhile.
-func (s *state) unpulled(want want, m pod.ImageFound) []effect {
+func (s *state) pullFailed(want neededImage, m pod.ImageFound) []effect {
 	s.images.failures++
 	why := m.Err.Error()
 	if errors.Is(m.Err, container.ErrUnreachable) {
 		why += loadAdvice
 	}
-	s.images.wrong = why
-	s.turned(waiting)
-	s.explain("ErrImagePull", why)
-	s.next = &corev1.ContainerStateWaiting{
+	s.images.lastError = why
+	s.setPhase(waiting)
+	s.markWaiting("ErrImagePull", why)
+	s.nextWaiting = &corev1.ContainerStateWaiting{
 		Reason:  "ImagePullBackOff",
 		Message: fmt.Sprintf("Back-off pulling image %q: ErrImagePull: %s", m.Name, why),
 	}
@@ -221,22 +221,22 @@ func (s *state) unpulled(want want, m pod.ImageFound) []effect {
 		want.note(corev1.EventTypeWarning, "Failed", fmt.Sprintf("Failed to pull image %q: %s", m.Name, why)),
 		note{corev1.EventTypeWarning, "Failed", "Error: ErrImagePull"},
 		report{},
-		wait{shown, settled{s.turn}},
-		wait{s.delay(s.images.failures), retry{s.turn}},
+		wait{showFailureFor, settled{s.epoch}},
+		wait{s.delay(s.images.failures), retry{s.epoch}},
 	}
 }
 
 // resetImages prepares the next attempt: images with the pull policy Always are requested again.
-func (s *state) renewed() {
+func (s *state) resetImages() {
 	if s.images.phase == pulled {
 		s.images.phase = present
 	}
 	if s.spec.ImagePullPolicy == corev1.PullAlways {
-		s.images.phase = lacking
+		s.images.phase = missing
 	}
-	for _, v := range s.volumes() {
+	for _, v := range s.imageVolumes() {
 		if v.policy == corev1.PullAlways {
-			s.images.phase = lacking
+			s.images.phase = missing
 			delete(s.images.mounted, v.image)
 		}
 	}

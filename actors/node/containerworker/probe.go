@@ -7,17 +7,17 @@ import (
 )
 
 // probeResult applies the verdict of a probe.
-func (s *state) health(m pod.Health, now time.Time) []effect {
-	if !s.phase.up() || m.ID != s.id() || pod.ProbeOf(s.spec, m.Kind) == nil {
+func (s *state) probeResult(m pod.Health, now time.Time) []effect {
+	if !s.phase.isRunning() || m.ID != s.id() || pod.ProbeOf(s.spec, m.Kind) == nil {
 		return nil
 	}
 	started, ready := *s.status.Started, s.status.Ready
 	switch {
 	case m.Kind == pod.Readiness:
-		s.set(started, m.Healthy)
+		s.setReadiness(started, m.Healthy)
 	case m.Kind == pod.Startup && m.Healthy:
-		s.set(true, s.spec.ReadinessProbe == nil)
-	case m.Healthy || s.ending.goal != keep:
+		s.setReadiness(true, s.spec.ReadinessProbe == nil)
+	case m.Healthy || s.termination.goal != keep:
 		return nil
 	default:
 		return s.restartUnhealthy(m.Kind, now)
@@ -31,5 +31,5 @@ func (s *state) health(m pod.Health, now time.Time) []effect {
 // restartUnhealthy stops a container whose liveness or startup probe failed. exited decides whether it restarts.
 func (s *state) restartUnhealthy(kind pod.ProbeKind, now time.Time) []effect {
 	why, grace := pod.Unhealthy(s.pod, s.spec, kind)
-	return append([]effect{report{}}, s.quit(heal, grace, now, why)...)
+	return append([]effect{report{}}, s.terminate(heal, grace, now, why)...)
 }

@@ -16,9 +16,9 @@ func probed(t *testing.T, policy corev1.RestartPolicy) *state {
 	t.Helper()
 	s := fresh()
 	s.run(pod.Run{Pod: withProbes(policy), Name: "c"}, noon)
-	s.found(pod.ImageFound{Name: "app:1"}, noon)
+	s.imageFound(pod.ImageFound{Name: "app:1"}, noon)
 	s.enter(pod.Enter{Number: 1})
-	expect(t, "started", s.launched(launched{id: "u1.c.0", created: true, fact: fact(0, container.Running)}, noon), "report")
+	expect(t, "started", s.launched(launched{id: "u1.c.0", created: true, observed: fact(0, container.Running)}, noon), "report")
 	return s
 }
 
@@ -36,8 +36,8 @@ func health(kind pod.ProbeKind, healthy bool) pod.Health {
 }
 
 // readiness formats the container's started and ready flags.
-func fares(s *state) string {
-	c := s.view().Status
+func readiness(s *state) string {
+	c := s.buildReport().Status
 	return fmt.Sprintf("%t %t", *c.Started, c.Ready)
 }
 
@@ -60,22 +60,22 @@ func TestHealth(t *testing.T) {
 		{"dead", health(pod.Liveness, false), "report, wait 5s killDue, signal terminated", "true false"},
 		{"dead again", health(pod.Liveness, false), "", "true false"},
 	} {
-		expect(t, step.name, s.health(step.what, noon), step.todo)
-		if got := fares(s); got != step.then {
+		expect(t, step.name, s.probeResult(step.what, noon), step.todo)
+		if got := readiness(s); got != step.then {
 			t.Errorf("%s: started and ready %s, want %s", step.name, got, step.then)
 		}
 	}
-	expect(t, "ended", s.inspected(inspected{id: "u1.c.0", fact: fact(0, container.Exited)}, noon), "report, launch u1.c.1")
-	if v := s.view(); !v.Heals || v.Ending || fares(s) != "false false" {
-		t.Errorf("%+v", v)
+	expect(t, "ended", s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Exited)}, noon), "report, launch u1.c.1")
+	if v := s.buildReport(); !v.Heals || v.Ending || readiness(s) != "false false" {
+		t.Errorf("got %+v, want Heals, and neither Ending, started nor ready", v)
 	}
-	s.launched(launched{id: "u1.c.1", created: true, fact: fact(1, container.Running)}, noon)
-	if v := s.view(); v.Heals || fares(s) != "false false" {
-		t.Errorf("%+v", v)
+	s.launched(launched{id: "u1.c.1", created: true, observed: fact(1, container.Running)}, noon)
+	if v := s.buildReport(); v.Heals || readiness(s) != "false false" {
+		t.Errorf("got %+v, want neither Heals, started nor ready", v)
 	}
 }
 
-func TestWhatAProbeEnds(t *testing.T) {
+func TestRestartAfterAFailedProbe(t *testing.T) {
 	for _, c := range []struct {
 		policy corev1.RestartPolicy
 		todo   string
@@ -86,11 +86,11 @@ func TestWhatAProbeEnds(t *testing.T) {
 		{corev1.RestartPolicyNever, "report", "Container c failed startup probe"},
 	} {
 		s := probed(t, c.policy)
-		expect(t, "failed", s.health(health(pod.Startup, false), noon), "report, wait 30s killDue, signal terminated")
-		if s.ending.why != c.why {
-			t.Errorf("%s: %s", c.policy, s.ending.why)
+		expect(t, "failed", s.probeResult(health(pod.Startup, false), noon), "report, wait 30s killDue, signal terminated")
+		if s.termination.why != c.why {
+			t.Errorf("%s: got %s, want %q", c.policy, s.termination.why, c.why)
 		}
-		expect(t, string(c.policy), s.inspected(inspected{id: "u1.c.0", fact: fact(0, container.Exited)}, noon), c.todo)
+		expect(t, string(c.policy), s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Exited)}, noon), c.todo)
 	}
 	t.Run("by a policy of its own, with rules about exit codes", func(t *testing.T) {
 		for _, c := range []struct {
@@ -111,32 +111,32 @@ func TestWhatAProbeEnds(t *testing.T) {
 				ExitCodes: &corev1.ContainerRestartRuleOnExitCodes{Operator: corev1.ContainerRestartRuleOnExitCodesOpIn, Values: c.codes},
 			}}
 			s.run(pod.Run{Pod: p, Name: "c"}, noon)
-			s.found(pod.ImageFound{Name: "app:1"}, noon)
+			s.imageFound(pod.ImageFound{Name: "app:1"}, noon)
 			s.enter(pod.Enter{Number: 1})
-			s.launched(launched{id: "u1.c.0", created: true, fact: fact(0, container.Running)}, noon)
-			s.health(health(pod.Startup, false), noon)
+			s.launched(launched{id: "u1.c.0", created: true, observed: fact(0, container.Running)}, noon)
+			s.probeResult(health(pod.Startup, false), noon)
 			killed := fact(0, container.Exited, func(c *container.Container) { c.ExitCode = 137 })
-			expect(t, fmt.Sprint(c.policy, c.codes), s.inspected(inspected{id: "u1.c.0", fact: killed}, noon), c.todo)
-			if s.view().Heals != c.heals {
-				t.Errorf("%s %v: heals %t", c.policy, c.codes, s.view().Heals)
+			expect(t, fmt.Sprint(c.policy, c.codes), s.inspected(inspected{id: "u1.c.0", observed: killed}, noon), c.todo)
+			if s.buildReport().Heals != c.heals {
+				t.Errorf("%s %v: heals %t", c.policy, c.codes, s.buildReport().Heals)
 			}
 		}
 	})
 	t.Run("and is deleted meanwhile", func(t *testing.T) {
 		s := probed(t, "")
-		s.health(health(pod.Startup, false), noon)
+		s.probeResult(health(pod.Startup, false), noon)
 		expect(t, "stop", s.stop(pod.Stop{Grace: time.Minute}, noon), "")
-		expect(t, "ended", s.inspected(inspected{id: "u1.c.0", fact: fact(0, container.Exited)}, noon), "report")
-		if !s.view().Stopped {
-			t.Errorf("%+v", s.view())
+		expect(t, "ended", s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Exited)}, noon), "report")
+		if !s.buildReport().Stopped {
+			t.Errorf("got %+v, want Stopped", s.buildReport())
 		}
 	})
 	t.Run("while its image changes", func(t *testing.T) {
 		s := probed(t, "")
-		s.health(health(pod.Startup, false), noon)
+		s.probeResult(health(pod.Startup, false), noon)
 		p := withProbes("")
 		p.Spec.Containers[0].Image = "app:2"
 		expect(t, "revised", s.revise(pod.Revise{Pod: p}, noon), "")
-		expect(t, "ended", s.inspected(inspected{id: "u1.c.0", fact: fact(0, container.Exited)}, noon), "report, find app:2, wait 10s unanswered")
+		expect(t, "ended", s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Exited)}, noon), "report, find app:2, wait 10s unanswered")
 	})
 }

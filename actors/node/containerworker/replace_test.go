@@ -10,7 +10,7 @@ import (
 func TestStatusWhileTheImageIsReplaced(t *testing.T) {
 	p := object("")
 	p.Spec.Containers[0].Image = "app:2"
-	exited := inspected{id: "u1.c.0", fact: fact(0, container.Exited)}
+	exited := inspected{id: "u1.c.0", observed: fact(0, container.Exited)}
 	stopped := func(t *testing.T) *state {
 		s := started(t, "")
 		expect(t, "revised", s.revise(pod.Revise{Pod: p}, noon), "wait 30s killDue, signal terminated")
@@ -19,23 +19,23 @@ func TestStatusWhileTheImageIsReplaced(t *testing.T) {
 	}
 	t.Run("a quick start reports only the new container", func(t *testing.T) {
 		s := stopped(t)
-		expect(t, "found", s.found(pod.ImageFound{Name: "app:2"}, noon), "launch u1.c.1")
+		expect(t, "found", s.imageFound(pod.ImageFound{Name: "app:2"}, noon), "launch u1.c.1")
 		successor := fact(1, container.Running, func(c *container.Container) { c.Hash = pod.Hash(&p.Spec.Containers[0]) })
-		expect(t, "launched", s.launched(launched{id: "u1.c.1", created: true, fact: successor}, noon), "report")
-		if got := shows(s); got != "#1 running after Completed" || !s.view().Status.Ready {
-			t.Errorf("shows %s, ready %t", got, s.view().Status.Ready)
+		expect(t, "launched", s.launched(launched{id: "u1.c.1", created: true, observed: successor}, noon), "report")
+		if got := statusLine(s); got != "#1 running after Completed" || !s.buildReport().Status.Ready {
+			t.Errorf("shows %s, ready %t", got, s.buildReport().Status.Ready)
 		}
 		expect(t, "timer", s.replaceOverdue(1), "")
 	})
 	t.Run("a slow start reports the exit", func(t *testing.T) {
 		s := stopped(t)
 		expect(t, "timer", s.replaceOverdue(1), "report")
-		if got := shows(s); got != "#0 Completed" || s.view().Status.Ready {
-			t.Errorf("shows %s, ready %t", got, s.view().Status.Ready)
+		if got := statusLine(s); got != "#0 Completed" || s.buildReport().Status.Ready {
+			t.Errorf("shows %s, ready %t", got, s.buildReport().Status.Ready)
 		}
 	})
 	t.Run("a failure is reported immediately", func(t *testing.T) {
-		expect(t, "not found", stopped(t).found(pod.ImageFound{Name: "app:2", Err: container.ErrNotFound}, noon), "report")
+		expect(t, "not found", stopped(t).imageFound(pod.ImageFound{Name: "app:2", Err: container.ErrNotFound}, noon), "report")
 	})
 	t.Run("a deletion is reported immediately", func(t *testing.T) {
 		expect(t, "stop", stopped(t).stop(pod.Stop{}, noon), "report")

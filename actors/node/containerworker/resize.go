@@ -13,35 +13,35 @@ import (
 )
 
 const (
-	resizeAgain    = 5 * time.Second // exponential backoff after a failed resize
-	resizeAgainMax = 2 * time.Minute
+	resizeRetryMin = 5 * time.Second // exponential backoff after a failed resize
+	resizeRetryMax = 2 * time.Minute
 )
 
 // resizing tracks the in-place resize of a running container.
 type resizing struct {
-	grant    pod.Grant // the actual resources
-	busy     bool      // an update is in flight
-	failures int       // consecutive
-	turn     uint64    // invalidates earlier retry timers
-	hitch    string    // of the last update
+	grant     pod.Grant // the actual resources
+	busy      bool      // an update is in flight
+	failures  int       // consecutive
+	epoch     uint64    // invalidates earlier retry timers
+	lastError string    // of the last update
 }
 
 // loadGrant reads the existing container's actual resources.
-func (s *state) granted(old *corev1.ContainerStatus) {
-	g, ok := pod.ParseGrant(s.fact.Grant)
+func (s *state) loadGrant(old *corev1.ContainerStatus) {
+	g, ok := pod.ParseGrant(s.observed.Grant)
 	if !ok { // created by an older agent
 		c := *s.spec
-		if old != nil && old.Resources != nil && old.ContainerID == pod.FullID(s.fact.ID) {
+		if old != nil && old.Resources != nil && old.ContainerID == pod.FullID(s.observed.ID) {
 			c.Resources = *old.Resources
 		}
 		g = pod.GrantOf(s.pod, &c)
 	}
-	s.resizing = resizing{grant: g, turn: s.resizing.turn}
+	s.resizing = resizing{grant: g, epoch: s.resizing.epoch}
 }
 
 // resize applies the pod's current resources to a running container, once the pod's cgroup allows for them.
 func (s *state) resize(now time.Time) []effect {
-	if s.spec == nil || s.phase != running || s.ending.goal != keep || s.sandbox.entered == 0 || s.resizing.busy {
+	if s.spec == nil || s.phase != running || s.termination.goal != keep || s.sandbox.entered == 0 || s.resizing.busy {
 		return nil
 	}
 	want := pod.GrantOf(s.pod, s.spec)
@@ -49,7 +49,7 @@ func (s *state) resize(now time.Time) []effect {
 	case want.Equal(s.resizing.grant):
 		return nil
 	case s.resizing.grant.Restarts(s.spec, want):
-		return s.quit(renew, pod.Grace(s.pod), now, fmt.Sprintf("Container %s resize requires restart", s.spec.Name))
+		return s.terminate(renew, pod.Grace(s.pod), now, fmt.Sprintf("Container %s resize requires restart", s.spec.Name))
 	}
 	s.resizing.busy = true
 	return []effect{update{s.id(), pod.ContainerResources(s.pod, s.spec, s.machine), want}}
@@ -65,19 +65,19 @@ func (s *state) resized(m resized, now time.Time) []effect {
 		return []effect{inspect{s.id()}}
 	}
 	if m.err != nil {
-		s.resizing.hitch = m.err.Error()
+		s.resizing.lastError = m.err.Error()
 		s.resizing.failures++
-		s.resizing.turn++
-		return []effect{report{}, wait{mailbox.Pause(s.resizing.failures, resizeAgain, resizeAgainMax), resizeDue{s.resizing.turn}}}
+		s.resizing.epoch++
+		return []effect{report{}, wait{mailbox.Pause(s.resizing.failures, resizeRetryMin, resizeRetryMax), resizeDue{s.resizing.epoch}}}
 	}
-	s.resizing.grant, s.resizing.failures, s.resizing.hitch = m.grant, 0, ""
-	s.resizing.turn++
+	s.resizing.grant, s.resizing.failures, s.resizing.lastError = m.grant, 0, ""
+	s.resizing.epoch++
 	return append([]effect{report{}}, s.resize(now)...) // its pod may have changed again
 }
 
 // resizeDue retries a failed update.
-func (s *state) resizeDue(turn uint64, now time.Time) []effect {
-	if turn != s.resizing.turn {
+func (s *state) resizeDue(epoch uint64, now time.Time) []effect {
+	if epoch != s.resizing.epoch {
 		return nil
 	}
 	return s.resize(now)
@@ -85,10 +85,10 @@ func (s *state) resizeDue(turn uint64, now time.Time) []effect {
 
 // setResources fills in the status's resources: the actual ones of a running container, and otherwise the desired
 // ones.
-func (s *state) allot(status *corev1.ContainerStatus) {
+func (s *state) setResources(status *corev1.ContainerStatus) {
 	status.AllocatedResources = s.spec.Resources.Requests.DeepCopy()
 	status.Resources = s.spec.Resources.DeepCopy()
-	if s.phase.up() && !pod.GrantOf(s.pod, s.spec).Equal(s.resizing.grant) {
+	if s.phase.isRunning() && !pod.GrantOf(s.pod, s.spec).Equal(s.resizing.grant) {
 		status.Resources = s.resizing.grant.In(s.spec.Resources)
 	}
 }
@@ -104,7 +104,7 @@ type (
 		grant pod.Grant
 		err   error
 	}
-	resizeDue struct{ turn uint64 }
+	resizeDue struct{ epoch uint64 }
 )
 
 func (update) effect() {}

@@ -13,7 +13,7 @@ const (
 	backoffBase  = 10 * time.Second
 	backoffMax   = 5 * time.Minute
 	backoffReset = 10 * time.Minute // a container that runs this long resets its back-off
-	lived        = time.Second      // a container that is removed after running this long restarts without a back-off
+	minRunTime   = time.Second      // a container that is removed after running this long restarts without a back-off
 )
 
 // restarts holds the inputs for the next restart.
@@ -28,38 +28,38 @@ type restarts struct {
 // exited handles a container's exit, and decides whether and when it restarts. first, if not nil, is the waiting
 // state to report before CrashLoopBackOff.
 func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, first *corev1.ContainerStateWaiting) []effect {
-	ran, ago := s.ran(t, now)
+	ran, ago := s.runDuration(t, now)
 	if t.FinishedAt.IsZero() { // unknown, so report when the exit was noticed
 		t.FinishedAt = pod.Time(now)
 	}
-	was := s.ending
+	was := s.termination
 	if first == nil {
-		first = was.mishap
+		first = was.hookFailure
 	}
-	s.ending = ending{goal: keep, turn: was.turn + 1, armed: was.armed}
+	s.termination = termination{goal: keep, epoch: was.epoch + 1, armed: was.armed}
 	decided := s.restarts.decided
-	s.watch.since, s.start.over, s.restarts.decided = time.Time{}, false, false
+	s.watch.since, s.start.exitedEarly, s.restarts.decided = time.Time{}, false, false
 	s.restarts.heals = s.restarts.heals && decided && was.goal != stop
 	s.status.State = corev1.ContainerState{Terminated: t}
-	s.unfit()
+	s.markNotStarted()
 	again := pod.Restarts(s.pod, s.spec, t.ExitCode)
 	switch was.goal {
 	case stop:
-		s.ending.goal = stop
-		return s.rest()
+		s.termination.goal = stop
+		return s.finish()
 	case renew:
 		return s.replace()
 	case heal:
-		if was.mishap == nil {
+		if was.hookFailure == nil {
 			s.restarts.heals = pod.RestartsUnhealthy(s.pod, s.spec)
 			again = again || s.restarts.heals
 			ago = max(ago, ran) // as in Kubernetes, the back-off counts from the previous container's exit
 		}
 	case leave:
 		if s.sandbox.entered <= s.sandbox.left {
-			s.ending.goal = leave // until it enters the next sandbox
+			s.termination.goal = leave // until it enters the next sandbox
 		}
-		if again || was.again || s.role == pod.Init && completed(t) {
+		if again || was.forceRestart || s.role == pod.Init && completed(t) {
 			return s.restart()
 		}
 	}
@@ -68,13 +68,13 @@ func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, first 
 	}
 	s.restarts.all = was.goal != leave && pod.RestartsAll(s.spec, t.ExitCode)
 	if !again && !s.restarts.all {
-		return s.rest()
+		return s.finish()
 	}
 	return s.backOff(t, ran, ago, first)
 }
 
 // runDuration returns how long an exited container ran and, if it exited unobserved, how long ago.
-func (s *state) ran(t *corev1.ContainerStateTerminated, now time.Time) (ran, ago time.Duration) {
+func (s *state) runDuration(t *corev1.ContainerStateTerminated, now time.Time) (ran, ago time.Duration) {
 	switch {
 	case t.Reason == pod.ReasonStartError:
 		return 0, 0
@@ -89,8 +89,8 @@ func (s *state) ran(t *corev1.ContainerStateTerminated, now time.Time) (ran, ago
 }
 
 // finish reports the container's final state. No restart follows.
-func (s *state) rest() []effect {
-	s.turned(ended)
+func (s *state) finish() []effect {
+	s.setPhase(ended)
 	return []effect{report{}}
 }
 
@@ -99,9 +99,9 @@ func (s *state) restart() []effect { return append([]effect{report{}}, s.nextAtt
 
 func (s *state) nextAttempt() []effect {
 	s.attempt++
-	s.renewed()
-	s.turned(waiting)
-	return s.ask()
+	s.resetImages()
+	s.setPhase(waiting)
+	return s.ensureImages()
 }
 
 // backOff schedules the next attempt with exponential back-off.
@@ -110,18 +110,18 @@ func (s *state) backOff(t *corev1.ContainerStateTerminated, ran, ago time.Durati
 		s.restarts.streak = 0
 	}
 	whole := s.delay(s.restarts.streak)
-	if t.Reason == pod.ReasonStatusUnknown && ran >= lived {
+	if t.Reason == pod.ReasonStatusUnknown && ran >= minRunTime {
 		whole = 0 // an external removal is not a crash
 	}
 	s.restarts.streak++
 	delay := whole - max(ago, 0)
 	if delay <= 0 {
 		if first != nil {
-			s.explain(first.Reason, first.Message)
+			s.markWaiting(first.Reason, first.Message)
 		}
 		return s.restart()
 	}
-	s.turned(backingOff)
+	s.setPhase(backingOff)
 	loop := &corev1.ContainerStateWaiting{
 		Reason:  "CrashLoopBackOff",
 		Message: fmt.Sprintf("back-off %s restarting failed container=%s pod=%s", whole, s.spec.Name, pod.Format(s.pod)),
@@ -131,13 +131,13 @@ func (s *state) backOff(t *corev1.ContainerStateTerminated, ran, ago time.Durati
 		fmt.Sprintf("Back-off restarting failed container %s in pod %s", s.spec.Name, pod.Format(s.pod)),
 	}}
 	if first != nil {
-		s.next = loop
-		todo = append(todo, wait{shown, settled{s.turn}})
+		s.nextWaiting = loop
+		todo = append(todo, wait{showFailureFor, settled{s.epoch}})
 	} else {
 		first = loop
 	}
-	s.explain(first.Reason, first.Message)
-	return append(todo, report{}, wait{delay, retry{s.turn}})
+	s.markWaiting(first.Reason, first.Message)
+	return append(todo, report{}, wait{delay, retry{s.epoch}})
 }
 
 // delay is the back-off before the restart that follows n others in a row.
@@ -149,18 +149,18 @@ func (s *state) delay(n int) time.Duration {
 }
 
 // retry handles the timer of a back-off or of a transient failure.
-func (s *state) retry(turn uint64) []effect {
-	if turn != s.turn {
+func (s *state) retry(epoch uint64) []effect {
+	if epoch != s.epoch {
 		return nil
 	}
 	switch s.phase {
 	case backingOff:
 		s.attempt++
-		s.turned(waiting)
+		s.setPhase(waiting)
 	case waiting:
 	default:
 		return nil
 	}
-	s.renewed()
-	return s.ask()
+	s.resetImages()
+	return s.ensureImages()
 }

@@ -10,22 +10,22 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-func TestAnotherImageInItsBackoff(t *testing.T) {
+func TestANewImageResetsTheBackoff(t *testing.T) {
 	s := started(t, "")
 	s.restarts.streak = 3
-	expect(t, "ended", s.inspected(inspected{id: "u1.c.0", fact: fact(0, container.Exited)}, noon), "report, wait 40s retry")
-	turn := s.turn
+	expect(t, "ended", s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Exited)}, noon), "report, wait 40s retry")
+	epoch := s.epoch
 	p := object("")
 	p.Spec.Containers[0].Image = "app:2"
 	expect(t, "another image", s.revise(pod.Revise{Pod: p}, noon), "find app:2, wait 10s unanswered")
-	expect(t, "the timer", s.retry(turn), "")
-	expect(t, "it is here", s.found(pod.ImageFound{Name: "app:2"}, noon), "launch u1.c.1")
+	expect(t, "the timer", s.retry(epoch), "")
+	expect(t, "it is here", s.imageFound(pod.ImageFound{Name: "app:2"}, noon), "launch u1.c.1")
 	other := func(c *container.Container) { c.Hash = pod.Hash(&p.Spec.Containers[0]) }
-	s.launched(launched{id: "u1.c.1", created: true, fact: fact(1, container.Running, other)}, noon)
-	if got := shows(s); got != "#1 running after Completed" {
+	s.launched(launched{id: "u1.c.1", created: true, observed: fact(1, container.Running, other)}, noon)
+	if got := statusLine(s); got != "#1 running after Completed" {
 		t.Errorf("shows %s", got)
 	}
-	expect(t, "its first end", s.inspected(inspected{id: "u1.c.1", fact: fact(1, container.Exited, other)}, noon), "report, launch u1.c.2")
+	expect(t, "its first end", s.inspected(inspected{id: "u1.c.1", observed: fact(1, container.Exited, other)}, noon), "report, launch u1.c.2")
 }
 
 func TestDelays(t *testing.T) {
@@ -45,7 +45,7 @@ func TestDelays(t *testing.T) {
 }
 
 // The container's restart rules take precedence over its restart policy, and that over the pod's.
-func TestWhetherItRunsAgain(t *testing.T) {
+func TestRestartRulesAndPolicies(t *testing.T) {
 	const always, never, onFailure = corev1.RestartPolicyAlways, corev1.RestartPolicyNever, corev1.RestartPolicyOnFailure
 	rule := func(op corev1.ContainerRestartRuleOnExitCodesOperator, codes ...int32) corev1.ContainerRestartRule {
 		return corev1.ContainerRestartRule{
@@ -79,11 +79,11 @@ func TestWhetherItRunsAgain(t *testing.T) {
 		for code, again := range c.again {
 			s := fresh()
 			s.run(pod.Run{Pod: p, Name: "c", Found: []container.Container{fact(0, container.Running)}}, noon)
-			s.inspected(inspected{id: "u1.c.0", fact: fact(0, container.Exited, func(c *container.Container) { c.ExitCode = code })}, noon)
+			s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Exited, func(c *container.Container) { c.ExitCode = code })}, noon)
 			if got := s.phase == waiting && s.attempt == 1; got != again {
 				t.Errorf("%s: after exit code %d it runs again: %v, want %v", c.name, code, got, again)
 			}
-			if v := s.view(); v.Over == again {
+			if v := s.buildReport(); v.Over == again {
 				t.Errorf("%s: after exit code %d it is over: %v", c.name, code, v.Over)
 			}
 		}
@@ -98,36 +98,36 @@ func TestAnEphemeralContainerRunsOnce(t *testing.T) {
 	begun := func() *state {
 		s := fresh()
 		expect(t, "run", s.run(pod.Run{Pod: p, Name: "c"}, noon), "report, find app:1, wait 10s unanswered")
-		s.found(pod.ImageFound{Name: "app:1"}, noon)
+		s.imageFound(pod.ImageFound{Name: "app:1"}, noon)
 		expect(t, "enter", s.enter(pod.Enter{Number: 1}), "launch u1.c.0")
 		return s
 	}
 	s := begun()
-	s.launched(launched{id: "u1.c.0", created: true, fact: fact(0, container.Running)}, noon)
-	if v := s.view().Status; v.Ready || v.Started != nil || v.State.Running == nil {
+	s.launched(launched{id: "u1.c.0", created: true, observed: fact(0, container.Running)}, noon)
+	if v := s.buildReport().Status; v.Ready || v.Started != nil || v.State.Running == nil {
 		t.Errorf("nobody asks how it is, and it says %+v", v)
 	}
-	expect(t, "its end", s.inspected(inspected{id: "u1.c.0", fact: fact(0, container.Exited)}, noon), "report")
-	if !s.view().Over || shows(s) != "#0 Completed" {
-		t.Errorf("it shows %s", shows(s))
+	expect(t, "its end", s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Exited)}, noon), "report")
+	if !s.buildReport().Over || statusLine(s) != "#0 Completed" {
+		t.Errorf("it shows %s", statusLine(s))
 	}
 	expect(t, "another sandbox", s.enter(pod.Enter{Number: 3}), "")
 
 	s = begun()
 	expect(t, "cannot be started", s.launched(launched{id: "u1.c.0", created: true, err: container.ErrInvalid}, noon), "report")
-	if got := shows(s); got != "#0 StartError" {
+	if got := statusLine(s); got != "#0 StartError" {
 		t.Errorf("it shows %s", got)
 	}
 
 	s = begun()
-	s.launched(launched{id: "u1.c.0", created: true, fact: fact(0, container.Running)}, noon)
+	s.launched(launched{id: "u1.c.0", created: true, observed: fact(0, container.Running)}, noon)
 	s.leave(pod.Leave{Number: 2, Grace: time.Second}, noon)
-	expect(t, "left a sandbox", s.inspected(inspected{id: "u1.c.0", fact: fact(0, container.Exited)}, noon), "report")
+	expect(t, "left a sandbox", s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Exited)}, noon), "report")
 	expect(t, "and does not run in the next", s.enter(pod.Enter{Number: 3}), "")
 
 	s = begun()
 	expect(t, "has no target", s.launched(launched{id: "u1.c.0", err: container.ErrNoTarget}, noon), "report, wait 10s retry")
-	expect(t, "its turn to try again", s.retry(s.turn), "launch u1.c.0")
+	expect(t, "its turn to try again", s.retry(s.epoch), "launch u1.c.0")
 
 	s = fresh()
 	old := &corev1.ContainerStatus{Name: "c", ContainerID: "containerd://u1.c.0", State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}}

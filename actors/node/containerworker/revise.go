@@ -10,7 +10,7 @@ import (
 )
 
 // setSpec stores the pod and the container's spec. It returns false if the pod has no such container.
-func (s *state) define(p *corev1.Pod, name string) bool {
+func (s *state) setSpec(p *corev1.Pod, name string) bool {
 	s.pod = p
 	part := pod.PartOf(p, name)
 	if part.Container == nil {
@@ -28,28 +28,28 @@ func (s *state) revise(m pod.Revise, now time.Time) []effect {
 	}
 	s.sources = m.Sources
 	before, had := s.spec.Image, pod.GrantOf(s.pod, s.spec)
-	if !s.define(m.Pod, s.spec.Name) {
+	if !s.setSpec(m.Pod, s.spec.Name) {
 		return nil
 	}
-	other := s.spec.Image != before
+	imageChanged := s.spec.Image != before
 	if s.status.Resources != nil && !had.Equal(pod.GrantOf(s.pod, s.spec)) {
-		return append([]effect{report{}}, s.revised(other, now)...)
+		return append([]effect{report{}}, s.applySpec(imageChanged, now)...)
 	}
-	return s.revised(other, now)
+	return s.applySpec(imageChanged, now)
 }
 
 // applySpec acts on an updated spec.
-func (s *state) revised(other bool, now time.Time) []effect {
-	if other && !s.phase.live() && s.phase != ended {
+func (s *state) applySpec(imageChanged bool, now time.Time) []effect {
+	if imageChanged && !s.phase.mayBeRunning() && s.phase != ended {
 		return s.replaceImage()
 	}
-	if s.start.unset {
-		return s.try()
+	if s.start.configFailed {
+		return s.tryStart()
 	}
-	if other && s.phase.up() {
-		s.images.phase = lacking // the next attempt needs the new image, whatever causes the restart
+	if imageChanged && s.phase.isRunning() {
+		s.images.phase = missing // the next attempt needs the new image, whatever causes the restart
 	}
-	return append(s.changed(now), s.resize(now)...)
+	return append(s.restartIfChanged(now), s.resize(now)...)
 }
 
 // replaceImage switches a container that is not running to a new image.
@@ -58,19 +58,19 @@ func (s *state) replaceImage() []effect {
 		s.attempt++
 		s.restarts.streak = 0 // the new image does not inherit the back-off
 	}
-	s.images.phase, s.images.failures, s.start.failures = lacking, 0, 0
-	s.turned(waiting)
-	return s.ask()
+	s.images.phase, s.images.failures, s.start.failures = missing, 0, 0
+	s.setPhase(waiting)
+	return s.ensureImages()
 }
 
 // restartIfChanged stops a running container that no longer matches its spec.
-func (s *state) changed(now time.Time) []effect {
-	if !s.phase.up() || s.ending.goal != keep || s.role == pod.Init || s.fact.Hash == "" || s.fact.Hash == pod.Hash(s.spec) {
+func (s *state) restartIfChanged(now time.Time) []effect {
+	if !s.phase.isRunning() || s.termination.goal != keep || s.role == pod.Init || s.observed.Hash == "" || s.observed.Hash == pod.Hash(s.spec) {
 		return nil
 	}
 	why := fmt.Sprintf("Container %s definition changed, will be restarted", s.spec.Name)
 	if s.role == pod.Sidecar {
 		why = fmt.Sprintf("Init container %s definition changed", s.spec.Name)
 	}
-	return s.quit(renew, pod.Grace(s.pod), now, why)
+	return s.terminate(renew, pod.Grace(s.pod), now, why)
 }

@@ -11,19 +11,19 @@ import (
 
 // watch holds observations of the running container.
 type watch struct {
-	since time.Time // when this worker instance started it; zero if it was adopted
-	looks uint64    // counts scheduled inspections; only the latest runs
-	last  string    // the last line of output of the previous container, if it failed
+	since       time.Time // when this worker instance started it; zero if it was adopted
+	inspections uint64    // counts scheduled inspections; only the latest runs
+	last        string    // the last line of output of the previous container, if it failed
 }
 
 // runtimeEvent handles the container's exit or removal.
-func (s *state) happened(e container.Event) []effect {
+func (s *state) runtimeEvent(e container.Event) []effect {
 	if s.spec == nil || e.ContainerID != s.id() || e.Kind != container.ContainerExited && e.Kind != container.Removed {
 		return nil
 	}
 	switch s.phase {
-	case making, checking:
-		s.start.over = true
+	case creating, checking:
+		s.start.exitedEarly = true
 	case starting, running:
 		return []effect{inspect{s.id()}}
 	}
@@ -31,7 +31,7 @@ func (s *state) happened(e container.Event) []effect {
 }
 
 // resync compares the state with a listing of the runtime, and removes all but the last two attempts.
-func (s *state) seen(found []container.Container) []effect {
+func (s *state) resync(found []container.Container) []effect {
 	if s.spec == nil || s.phase == idle {
 		return nil
 	}
@@ -46,20 +46,20 @@ func (s *state) seen(found []container.Container) []effect {
 			todo = append(todo, clean{id: c.ID})
 		}
 	}
-	if s.phase.up() && !alive {
+	if s.phase.isRunning() && !alive {
 		todo = append(todo, inspect{s.id()})
 	}
 	return todo
 }
 
 // inspectAfter schedules an inspection of the container.
-func (s *state) lookIn(d time.Duration) effect {
-	s.watch.looks++
-	return wait{d, look{s.watch.looks}}
+func (s *state) inspectAfter(d time.Duration) effect {
+	s.watch.inspections++
+	return wait{d, look{s.watch.inspections}}
 }
 
-func (s *state) look(turn uint64) []effect {
-	if turn != s.watch.looks || s.phase != checking && !s.phase.up() {
+func (s *state) inspectDue(epoch uint64) []effect {
+	if epoch != s.watch.inspections || s.phase != checking && !s.phase.isRunning() {
 		return nil
 	}
 	return []effect{inspect{s.id()}}
@@ -67,26 +67,26 @@ func (s *state) look(turn uint64) []effect {
 
 // inspected handles the container's state as the runtime reports it.
 func (s *state) inspected(m inspected, now time.Time) []effect {
-	if s.spec == nil || m.id != s.id() || s.phase != checking && !s.phase.up() {
+	if s.spec == nil || m.id != s.id() || s.phase != checking && !s.phase.isRunning() {
 		return nil
 	}
-	if m.err == nil && m.fact.State == container.Running {
-		s.stalls = 0
+	if m.err == nil && m.observed.State == container.Running {
+		s.runtimeFailures = 0
 	}
 	switch {
 	case errors.Is(m.err, container.ErrNotFound):
-		return s.exited(pod.Lost(m.id, s.fact.StartedAt), now, nil)
+		return s.exited(pod.Lost(m.id, s.observed.StartedAt), now, nil)
 	case m.err != nil:
-		s.stalls++
-		return []effect{s.lookIn(mailbox.Pause(s.stalls, soon, soonMax))}
-	case m.fact.State == container.Exited:
-		s.fact, s.watch.last = m.fact, m.last
-		return s.exited(pod.Terminated(m.fact, m.message), now, nil)
-	case m.fact.State == container.Created:
+		s.runtimeFailures++
+		return []effect{s.inspectAfter(mailbox.Pause(s.runtimeFailures, runtimeRetryMin, runtimeRetryMax))}
+	case m.observed.State == container.Exited:
+		s.observed, s.watch.last = m.observed, m.last
+		return s.exited(pod.Terminated(m.observed, m.message), now, nil)
+	case m.observed.State == container.Created:
 		return s.neverRan(now)
 	case s.phase == checking:
-		return s.started(m.fact, now)
-	case s.ending.overdue(now):
+		return s.started(m.observed, now)
+	case s.termination.overdue(now):
 		return s.kill()
 	}
 	return nil
@@ -94,16 +94,16 @@ func (s *state) inspected(m inspected, now time.Time) []effect {
 
 // neverRan handles the error of a start, once an inspection has confirmed that the container did not run.
 func (s *state) neverRan(now time.Time) []effect {
-	err := s.start.unsure
-	s.start.unsure = nil
-	s.turned(waiting)
+	err := s.start.ambiguousErr
+	s.start.ambiguousErr = nil
+	s.setPhase(waiting)
 	switch {
-	case s.ending.goal != keep:
-		return s.quitted()
+	case s.termination.goal != keep:
+		return s.terminateNotRunning()
 	case err == nil || errors.Is(err, container.ErrNotReady):
-		return s.homeless()
-	case passing(err):
-		return []effect{s.stall(retry{s.turn})}
+		return s.sandboxLost()
+	case isTransient(err):
+		return []effect{s.retryRuntime(retry{s.epoch})}
 	}
-	return s.unstarted(err, now)
+	return s.startFailed(err, now)
 }

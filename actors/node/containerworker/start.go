@@ -13,52 +13,52 @@ import (
 
 // start tracks the creation and start of the container.
 type start struct {
-	failures int    // consecutive failures to create it
-	unset    bool   // its configuration cannot be built; an update of the pod or its sources may fix that
-	made     string // the ID of the last container with a Created Event
-	unsure   error  // the error of a start that may nevertheless have succeeded
-	over     bool   // the exit event arrived before the result of the start
+	failures     int    // consecutive failures to create it
+	configFailed bool   // its configuration cannot be built; an update of the pod or its sources may fix that
+	createdID    string // the ID of the last container with a Created Event
+	ambiguousErr error  // the error of a start that may nevertheless have succeeded
+	exitedEarly  bool   // the exit event arrived before the result of the start
 
 	hookInterrupted bool // the adopted container's postStart hook has to run again
 }
 
 // tryStart creates and starts the container if all preconditions hold.
-func (s *state) try() []effect {
-	if s.phase != waiting || s.sandbox.entered == 0 || !s.images.here() || s.ending.goal != keep || s.restarts.all {
+func (s *state) tryStart() []effect {
+	if s.phase != waiting || s.sandbox.entered == 0 || !s.images.allPresent() || s.termination.goal != keep || s.restarts.all {
 		return nil
 	}
-	if s.sandbox.barred != nil { // the pod worker repeats pod.Enter when that changes
-		s.explain("CreateContainerConfigError", s.sandbox.barred.Error())
-		return []effect{note{corev1.EventTypeWarning, "Failed", fmt.Sprintf("Error: %v", s.sandbox.barred)}, report{}}
+	if s.sandbox.mountErr != nil { // the pod worker repeats pod.Enter when that changes
+		s.markWaiting("CreateContainerConfigError", s.sandbox.mountErr.Error())
+		return []effect{note{corev1.EventTypeWarning, "Failed", fmt.Sprintf("Error: %v", s.sandbox.mountErr)}, report{}}
 	}
 	spec, err := pod.ContainerSpec(s.pod, s.spec, pod.Setting{
 		Machine: s.machine, Addr: s.sandbox.addr, Addr6: s.sandbox.addr6, Sources: s.sources, Image: s.images.own, Mounts: s.sandbox.mounts,
 	}, s.attempt)
 	if err != nil {
-		todo := s.unmade("CreateContainerConfigError", err)
-		s.start.unset = true
+		todo := s.createFailed("CreateContainerConfigError", err)
+		s.start.configFailed = true
 		return todo
 	}
-	s.turned(making)
-	s.start.over, s.start.unsure = false, nil
+	s.setPhase(creating)
+	s.start.exitedEarly, s.start.ambiguousErr = false, nil
 	return []effect{launch{spec}}
 }
 
 // createFailed backs off after a failure to create the container.
-func (s *state) unmade(reason string, err error) []effect {
+func (s *state) createFailed(reason string, err error) []effect {
 	s.start.failures++
-	s.turned(waiting)
-	s.explain(reason, err.Error())
+	s.setPhase(waiting)
+	s.markWaiting(reason, err.Error())
 	return []effect{
 		note{corev1.EventTypeWarning, "Failed", fmt.Sprintf("Error: %v", err)},
 		report{},
-		wait{s.delay(s.start.failures), retry{s.turn}},
+		wait{s.delay(s.start.failures), retry{s.epoch}},
 	}
 }
 
 // launched handles the result of createAndStart.
 func (s *state) launched(m launched, now time.Time) []effect {
-	if s.phase != making || m.id != s.id() {
+	if s.phase != creating || m.id != s.id() {
 		return nil
 	}
 	var todo []effect
@@ -67,50 +67,50 @@ func (s *state) launched(m launched, now time.Time) []effect {
 	}
 	if m.created && m.err != nil && !errors.Is(m.err, container.ErrInvalid) {
 		// The response may have been lost, or the container may have exited already.
-		s.turned(checking)
-		s.start.unsure = m.err
+		s.setPhase(checking)
+		s.start.ambiguousErr = m.err
 		return append(todo, inspect{s.id()})
 	}
 	if m.err != nil {
-		s.turned(waiting)
-		if s.ending.goal != keep {
-			return append(todo, s.quitted()...)
+		s.setPhase(waiting)
+		if s.termination.goal != keep {
+			return append(todo, s.terminateNotRunning()...)
 		}
 	}
 	switch {
 	case m.err == nil:
-		return append(todo, s.started(m.fact, now)...)
+		return append(todo, s.started(m.observed, now)...)
 	case m.created:
-		return append(todo, s.unstarted(m.err, now)...)
-	case passing(m.err):
-		return []effect{s.stall(retry{s.turn})}
+		return append(todo, s.startFailed(m.err, now)...)
+	case isTransient(m.err):
+		return []effect{s.retryRuntime(retry{s.epoch})}
 	case errors.Is(m.err, container.ErrNotReady):
-		return s.homeless()
+		return s.sandboxLost()
 	case errors.Is(m.err, container.ErrNotFound): // an image was removed meanwhile
-		s.images.phase, s.images.mounted = lacking, nil
-		return []effect{s.stall(retry{s.turn})}
+		s.images.phase, s.images.mounted = missing, nil
+		return []effect{s.retryRuntime(retry{s.epoch})}
 	}
-	return s.unmade("CreateContainerError", m.err)
+	return s.createFailed("CreateContainerError", m.err)
 }
 
 // created records the Events for a new container, once, and keeps only the last two attempts.
 func (s *state) created() []effect {
-	if s.start.made == s.id() {
+	if s.start.createdID == s.id() {
 		return nil
 	}
-	s.start.made = s.id()
+	s.start.createdID = s.id()
 	var todo []effect
 	if s.images.phase != pulled {
 		todo = append(todo, note{corev1.EventTypeNormal, "Pulled", fmt.Sprintf("Container image %q already present on machine and can be accessed by the pod", s.spec.Image)})
 	}
 	todo = append(todo, note{corev1.EventTypeNormal, "Created", "Container created"})
 	if s.attempt > 1 {
-		todo = append(todo, s.cleaned(s.attempt-2))
+		todo = append(todo, s.removeAttempt(s.attempt-2))
 	}
 	return todo
 }
 
-func (s *state) cleaned(attempt uint32) effect {
+func (s *state) removeAttempt(attempt uint32) effect {
 	return clean{
 		id:  pod.ContainerID(s.pod.UID, s.spec.Name, attempt),
 		log: pod.LogPath(s.pod, s.spec.Name, s.machine, attempt),
@@ -118,11 +118,11 @@ func (s *state) cleaned(attempt uint32) effect {
 }
 
 // startFailed ends an attempt whose container was created but cannot start.
-func (s *state) unstarted(err error, now time.Time) []effect {
+func (s *state) startFailed(err error, now time.Time) []effect {
 	own := s.images.own
-	s.fact = container.Container{ID: s.id(), Attempt: s.attempt, Image: s.spec.Image, ImageID: own.ID, ImageRef: own.Ref(s.spec.Image)}
-	s.outlive()
-	s.identify()
+	s.observed = container.Container{ID: s.id(), Attempt: s.attempt, Image: s.spec.Image, ImageID: own.ID, ImageRef: own.Ref(s.spec.Image)}
+	s.saveLastTermination()
+	s.setIdentity()
 	todo := []effect{note{corev1.EventTypeWarning, "Failed", fmt.Sprintf("Error: %v", err)}}
 	first := &corev1.ContainerStateWaiting{Reason: "RunContainerError", Message: err.Error()}
 	return append(todo, s.exited(pod.Unstarted(s.id(), now, err), now, first)...)
@@ -130,30 +130,30 @@ func (s *state) unstarted(err error, now time.Time) []effect {
 
 // started handles a container that has started, and may have exited already.
 func (s *state) started(c container.Container, now time.Time) []effect {
-	fresh := s.phase == making || s.start.unsure != nil // otherwise a previous instance started it
-	s.start.unsure = nil
+	fresh := s.phase == creating || s.start.ambiguousErr != nil // otherwise a previous instance started it
+	s.start.ambiguousErr = nil
 	var todo []effect
 	if fresh {
 		todo = append(todo, note{corev1.EventTypeNormal, "Started", "Container started"})
 	}
-	s.outlive()
-	s.fact, s.watch.since, s.start.failures, s.stalls = c, now, 0, 0
-	s.granted(nil)
-	s.identify()
-	s.turned(running)
-	alive := !s.start.over && c.State == container.Running
-	if fresh && alive && s.ending.goal == keep && s.hasPostStart() {
+	s.saveLastTermination()
+	s.observed, s.watch.since, s.start.failures, s.runtimeFailures = c, now, 0, 0
+	s.loadGrant(nil)
+	s.setIdentity()
+	s.setPhase(running)
+	alive := !s.start.exitedEarly && c.State == container.Running
+	if fresh && alive && s.termination.goal == keep && s.hasPostStart() {
 		return append(todo, s.postStart()...)
 	}
-	s.runs()
+	s.markRunning()
 	if alive {
 		todo = append(todo, report{})
 	} else {
-		s.unfit()
+		s.markNotStarted()
 		todo = append(todo, inspect{s.id()})
 	}
-	if s.ending.goal == keep {
-		return append(append(todo, s.changed(now)...), s.resize(now)...)
+	if s.termination.goal == keep {
+		return append(append(todo, s.restartIfChanged(now)...), s.resize(now)...)
 	}
 	return append(todo, s.signal(now)...)
 }

@@ -17,26 +17,26 @@ func TestImageAndSandboxInAnyOrder(t *testing.T) {
 	s.run(pod.Run{Pod: object(""), Name: "c"}, noon)
 	expect(t, "sandbox", s.enter(pod.Enter{Number: 1}), "")
 	expect(t, "sandbox again", s.enter(pod.Enter{Number: 1}), "")
-	expect(t, "another image", s.found(pod.ImageFound{Name: "app:2"}, noon), "")
-	expect(t, "image", s.found(pod.ImageFound{Name: "app:1"}, noon), "launch u1.c.0")
-	expect(t, "image again", s.found(pod.ImageFound{Name: "app:1"}, noon), "")
-	expect(t, "an answer that is late", s.unanswered(s.images.question), "")
+	expect(t, "another image", s.imageFound(pod.ImageFound{Name: "app:2"}, noon), "")
+	expect(t, "image", s.imageFound(pod.ImageFound{Name: "app:1"}, noon), "launch u1.c.0")
+	expect(t, "image again", s.imageFound(pod.ImageFound{Name: "app:1"}, noon), "")
+	expect(t, "an answer that is late", s.imageRequestTimedOut(s.images.requestEpoch), "")
 }
 
-func TestAContainerIsMadeOnceWhatItIsMadeOfIsThere(t *testing.T) {
+func TestCreationWaitsForReferencedObjects(t *testing.T) {
 	p := object(corev1.RestartPolicyAlways)
 	p.Spec.Containers[0].EnvFrom = []corev1.EnvFromSource{{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "key"}}}}
 	s := fresh()
 	s.run(pod.Run{Pod: p, Name: "c"}, noon)
 	s.enter(pod.Enter{Number: 1})
-	todo := s.found(pod.ImageFound{Name: "app:1"}, noon)
+	todo := s.imageFound(pod.ImageFound{Name: "app:1"}, noon)
 	if line(todo) != "report, wait 10s containerworker.retry" && line(todo) != "report, wait 10s retry" || notes(todo) != "Failed" {
-		t.Fatalf("%s; %s", line(todo), notes(todo))
+		t.Fatalf("got %s; %s, want a Failed Event and a retry in 10s", line(todo), notes(todo))
 	}
 	if w := s.status.State.Waiting; w == nil || w.Reason != "CreateContainerConfigError" || w.Message != `secret "key" not found` {
 		t.Errorf("it shows %+v", w)
 	}
-	old := s.turn
+	old := s.epoch
 	there := api.Sources{Secrets: map[string]*corev1.Secret{"key": {Data: map[string][]byte{"A": []byte("1")}}}}
 	todo = s.revise(pod.Revise{Pod: p, Sources: there}, noon)
 	if line(todo) != "launch u1.c.0" || !strings.Contains(strings.Join(todo[0].(launch).spec.Env, " "), "A=1") {
@@ -47,20 +47,20 @@ func TestAContainerIsMadeOnceWhatItIsMadeOfIsThere(t *testing.T) {
 		"another change":                     s.revise(pod.Revise{Pod: p}, noon),
 	} {
 		if len(todo) > 0 {
-			t.Errorf("%s: %v", what, todo)
+			t.Errorf("%s: got %v, want no effects", what, todo)
 		}
 	}
 }
 
 // The pod worker repeats pod.Enter when the error is resolved.
-func TestMountsThatAreWrong(t *testing.T) {
+func TestAMountErrorBlocksCreation(t *testing.T) {
 	s := fresh()
 	s.run(pod.Run{Pod: object(""), Name: "c"}, noon)
-	s.found(pod.ImageFound{Name: "app:1"}, noon)
+	s.imageFound(pod.ImageFound{Name: "app:1"}, noon)
 	for _, why := range []string{"no value for A", "no value for B"} {
 		todo := s.enter(pod.Enter{Number: 1, Err: errors.New(why)})
 		expect(t, why, todo, "report")
-		if w := s.view().Status.State.Waiting; notes(todo) != "Failed" || w == nil || w.Reason != "CreateContainerConfigError" || w.Message != why {
+		if w := s.buildReport().Status.State.Waiting; notes(todo) != "Failed" || w == nil || w.Reason != "CreateContainerConfigError" || w.Message != why {
 			t.Errorf("notes %s, shows %+v", notes(todo), w)
 		}
 	}
@@ -68,7 +68,7 @@ func TestMountsThatAreWrong(t *testing.T) {
 	expect(t, "twice", s.enter(pod.Enter{Number: 1}), "")
 }
 
-func TestNoStartIsTriedInALoop(t *testing.T) {
+func TestNoStartErrorCausesABusyLoop(t *testing.T) {
 	for name, c := range map[string]struct {
 		created bool
 		err     error
@@ -81,7 +81,7 @@ func TestNoStartIsTriedInALoop(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := fresh()
 			s.run(pod.Run{Pod: object(""), Name: "c"}, noon)
-			s.found(pod.ImageFound{Name: "app:1"}, noon)
+			s.imageFound(pod.ImageFound{Name: "app:1"}, noon)
 			s.enter(pod.Enter{Number: 1})
 			said := ""
 			for _, pause := range []string{"500ms", "1s", "2s", "4s", "5s", "5s"} {
@@ -89,20 +89,20 @@ func TestNoStartIsTriedInALoop(t *testing.T) {
 				said += notes(todo)
 				if c.created {
 					expect(t, "looks", todo, "inspect u1.c.0")
-					todo = s.inspected(inspected{id: "u1.c.0", fact: fact(0, container.Created)}, noon)
+					todo = s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Created)}, noon)
 					said += notes(todo)
 				}
 				expect(t, "waits", todo, "wait "+pause+" retry")
-				s.retry(s.turn)
-				s.found(pod.ImageFound{Name: "app:1"}, noon)
-				if s.phase != making {
+				s.retry(s.epoch)
+				s.imageFound(pod.ImageFound{Name: "app:1"}, noon)
+				if s.phase != creating {
 					t.Fatalf("phase %s, want that it is made again", s.phase)
 				}
 			}
 			if want := map[bool]string{true: "Pulled Created"}[c.created]; said != want {
 				t.Errorf("people hear %q, want %q", said, want)
 			}
-			if got := shows(s); got != "#0 ContainerCreating" {
+			if got := statusLine(s); got != "#0 ContainerCreating" {
 				t.Errorf("shows %s", got)
 			}
 		})

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	soon    = 500 * time.Millisecond // exponential backoff while the runtime is busy or unavailable
-	soonMax = 5 * time.Second
+	runtimeRetryMin = 500 * time.Millisecond // exponential backoff while the runtime is busy or unavailable
+	runtimeRetryMax = 5 * time.Second
 )
 
 // phase is the container's lifecycle state.
@@ -24,7 +24,7 @@ const (
 	idle       phase = iota // waiting for pod.Run
 	checking                // inspecting a container that may be running
 	waiting                 // for images, the sandbox, referenced objects or a retry
-	making                  // being created and started
+	creating                // being created and started
 	starting                // running its postStart hook; not yet reported as running
 	running                 // as last observed
 	backingOff              // exited, and restarts later
@@ -36,34 +36,34 @@ func (p phase) String() string {
 }
 
 // isRunning reports whether the container was running when last observed.
-func (p phase) up() bool { return p == starting || p == running }
+func (p phase) isRunning() bool { return p == starting || p == running }
 
 // mayBeRunning also includes the phases in which the container's state is unknown.
-func (p phase) live() bool { return p == checking || p == making || p.up() }
+func (p phase) mayBeRunning() bool { return p == checking || p == creating || p.isRunning() }
 
 // state is the container worker's state machine. Its methods read no clock and do no I/O; they return effects for
 // the worker to execute. The transitions are:
 //
-//	from         to           when
-//	idle         running      one of the agent's earlier life runs             begin.go
-//	             starting     its postStart hook was interrupted               begin.go
-//	             checking     there is one that has ended                      begin.go
-//	             waiting      there is none, or one that was never started     begin.go
-//	             ended        it has ended for good in an earlier life         begin.go
-//	waiting      making       images, sandbox and sources are there            start.go
-//	making       starting     it runs and has a hook after its start           start.go
-//	             running      it runs                                          start.go
-//	             checking     it was made, and whether it runs is not known    start.go
-//	             waiting      it could not be made                             start.go
-//	checking     running      it runs after all, or starting as above          run.go
-//	             waiting      it was never started                             run.go
-//	starting     running      the hook is through                              hooks.go
-//	live         backingOff   it has ended, and runs again after a while       restart.go
-//	             waiting      it has ended, and runs again at once             restart.go
-//	             ended        it has ended, and does not run again             restart.go
-//	backingOff   waiting      the while is over, or it has another image       restart.go, revise.go
-//	ended        waiting      an init container is to run in the next sandbox  end.go
-//	not live     ended        it is told to stop                               end.go
+//	from          to          when                                              file
+//	idle          running     a running container is adopted                    begin.go
+//	              starting    its postStart hook was interrupted                begin.go
+//	              checking    an exited container is adopted                    begin.go
+//	              waiting     there is no container, or it never started        begin.go
+//	              ended       the last reported exit was final                  begin.go
+//	waiting       creating    images, sandbox and referenced objects are ready  start.go
+//	creating      starting    it has started, and has a postStart hook          start.go
+//	              running     it has started                                    start.go
+//	              checking    the result of the start is unknown                start.go
+//	              waiting     it could not be created                           start.go
+//	checking      running     it did start (or to starting, as above)           run.go
+//	              waiting     it never started                                  run.go
+//	starting      running     the hook has finished                             hooks.go
+//	mayBeRunning  backingOff  it has exited, and restarts after a back-off      restart.go
+//	              waiting     it has exited, and restarts immediately           restart.go
+//	              ended       it has exited, and does not restart               restart.go
+//	backingOff    waiting     the back-off is over, or the image has changed    restart.go, revise.go
+//	ended         waiting     it must run again in the next sandbox             end.go
+//	not running   ended       pod.Stop arrives                                  end.go
 //
 // end.go stops a running container. The causes are in probe.go (a failed probe), hooks.go (a failed postStart
 // hook), revise.go (a changed spec), resize.go (a resize that requires a restart) and end.go (pod termination or a
@@ -77,24 +77,24 @@ type state struct {
 	spec    *corev1.Container
 	role    pod.Role
 
-	phase   phase
-	turn    uint64              // incremented to invalidate pending timers, as on each phase change
-	attempt uint32              // of the current container, or of the next to be created
-	fact    container.Container // of attempt, as last seen
-	status  corev1.ContainerStatus
-	next    *corev1.ContainerStateWaiting // the back-off state to report after showFailureFor
-	stalls  int                           // consecutive transient failures
-	hooks   uint64                        // counts started hooks; results of earlier ones are ignored
+	phase           phase
+	epoch           uint64              // incremented to invalidate pending timers, as on each phase change
+	attempt         uint32              // of the current container, or of the next to be created
+	observed        container.Container // of attempt, as last seen
+	status          corev1.ContainerStatus
+	nextWaiting     *corev1.ContainerStateWaiting // the back-off state to report after showFailureFor
+	runtimeFailures int                           // consecutive transient failures
+	hookEpoch       uint64                        // counts started hooks; results of earlier ones are ignored
 
 	legacyIDs []string // container IDs that an earlier release reported; see exportStatus
 
-	images   images
-	sandbox  sandbox
-	start    start
-	watch    watch
-	ending   ending
-	restarts restarts
-	resizing resizing
+	images      images
+	sandbox     sandbox
+	start       start
+	watch       watch
+	termination termination
+	restarts    restarts
+	resizing    resizing
 }
 
 // stage combines the phase with its sub-states, for the debug log.
@@ -102,11 +102,11 @@ type stage struct {
 	phase  phase
 	images imagePhase
 	goal   goal
-	end    endPhase
+	end    terminationPhase
 }
 
 func (s *state) stage() stage {
-	return stage{s.phase, s.images.phase, s.ending.goal, s.ending.phase}
+	return stage{s.phase, s.images.phase, s.termination.goal, s.termination.phase}
 }
 
 // String returns the phase and the sub-states that are relevant to it.
@@ -118,61 +118,61 @@ func (s stage) String() string {
 	if s.goal != keep {
 		text += ", to " + s.goal.String()
 	}
-	if s.end != unasked {
+	if s.end != notTerminating {
 		text += ", " + s.end.String()
 	}
 	return text
 }
 
 // setPhase changes the phase and invalidates its pending timers.
-func (s *state) turned(p phase) {
+func (s *state) setPhase(p phase) {
 	s.phase = p
-	s.turn++
-	s.next, s.start.unset = nil, false
+	s.epoch++
+	s.nextWaiting, s.start.configFailed = nil, false
 }
 
 func (s *state) id() string { return pod.ContainerID(s.pod.UID, s.spec.Name, s.attempt) }
 
 // retryRuntime schedules message m with the backoff for transient failures.
-func (s *state) stall(m any) effect {
-	s.stalls++
-	return wait{mailbox.Pause(s.stalls, soon, soonMax), m}
+func (s *state) retryRuntime(m any) effect {
+	s.runtimeFailures++
+	return wait{mailbox.Pause(s.runtimeFailures, runtimeRetryMin, runtimeRetryMax), m}
 }
 
 // isTransient reports whether err means that the runtime is unavailable or busy.
-func passing(err error) bool {
+func isTransient(err error) bool {
 	return errors.Is(err, container.ErrGone) || errors.Is(err, container.ErrBusy)
 }
 
 // buildReport returns the report for the pod worker.
-func (s *state) view() pod.ContainerReport {
-	live, stopping := s.phase.live(), s.ending.goal == stop
+func (s *state) buildReport() pod.ContainerReport {
+	live, stopping := s.phase.mayBeRunning(), s.termination.goal == stop
 	r := pod.ContainerReport{
 		Status:   s.exportStatus(),
 		Over:     s.phase == ended && !stopping,
 		Lost:     s.sandbox.lost,
 		All:      s.restarts.all,
 		Stopped:  stopping && !live,
-		Hooked:   stopping && s.ending.hooked,
-		Signaled: stopping && (s.ending.phase == notified || !live),
-		ID:       s.fact.ID,
+		Hooked:   stopping && s.termination.preStopStarted,
+		Signaled: stopping && (s.termination.phase == notified || !live),
+		ID:       s.observed.ID,
 		Since:    s.watch.since,
 		Adopted:  s.watch.since.IsZero(),
-		Ending:   s.ending.goal != keep,
+		Ending:   s.termination.goal != keep,
 		Heals:    s.restarts.heals,
 	}
 	if r.Adopted {
-		r.Since = s.fact.StartedAt
+		r.Since = s.observed.StartedAt
 	}
 	if !live {
 		r.Left = s.sandbox.left
 	}
 	if r.Status.Resources != nil {
-		s.allot(&r.Status)
+		s.setResources(&r.Status)
 	}
-	if s.phase.up() {
+	if s.phase.isRunning() {
 		grant := s.resizing.grant
-		r.Grant, r.Hitch = &grant, s.resizing.hitch
+		r.Grant, r.Hitch = &grant, s.resizing.lastError
 	}
 	return r
 }

@@ -52,7 +52,7 @@ func line(todo []effect) string {
 		case report:
 			parts = append(parts, "report")
 		case hook:
-			parts = append(parts, fmt.Sprintf("hook %d", e.turn))
+			parts = append(parts, fmt.Sprintf("hook %d", e.epoch))
 		case find:
 			parts = append(parts, "find "+e.image)
 		case launch:
@@ -91,8 +91,8 @@ func expect(t *testing.T, what string, todo []effect, want string) {
 }
 
 // statusLine formats the container's status.
-func shows(s *state) string {
-	c := s.view().Status
+func statusLine(s *state) string {
+	c := s.buildReport().Status
 	out := fmt.Sprintf("#%d", c.RestartCount)
 	switch {
 	case c.State.Running != nil:
@@ -113,9 +113,9 @@ func started(t *testing.T, policy corev1.RestartPolicy) *state {
 	t.Helper()
 	s := fresh()
 	s.run(pod.Run{Pod: object(policy), Name: "c"}, noon)
-	expect(t, "its image first", s.found(pod.ImageFound{Name: "app:1"}, noon), "")
+	expect(t, "its image first", s.imageFound(pod.ImageFound{Name: "app:1"}, noon), "")
 	expect(t, "its sandbox second", s.enter(pod.Enter{Number: 1}), "launch u1.c.0")
-	todo := s.launched(launched{id: "u1.c.0", created: true, fact: fact(0, container.Running)}, noon)
+	todo := s.launched(launched{id: "u1.c.0", created: true, observed: fact(0, container.Running)}, noon)
 	expect(t, "started", todo, "report")
 	if got := notes(todo); got != "Pulled Created Started" {
 		t.Errorf("notes %s", got)
@@ -134,14 +134,14 @@ func TestStages(t *testing.T) {
 	}
 	then(nil)
 	then(s.run(pod.Run{Pod: withHooks(), Name: "c"}, noon))
-	then(s.found(pod.ImageFound{Name: "app:1"}, noon))
+	then(s.imageFound(pod.ImageFound{Name: "app:1"}, noon))
 	then(s.enter(pod.Enter{Number: 1}))
-	then(s.launched(launched{id: "u1.c.0", created: true, fact: fact(0, container.Running)}, noon))
-	then(s.hooked(hooked{turn: 1}, noon))
+	then(s.launched(launched{id: "u1.c.0", created: true, observed: fact(0, container.Running)}, noon))
+	then(s.hookFinished(hooked{epoch: 1}, noon))
 	then(s.stop(pod.Stop{Grace: time.Minute}, noon))
-	then(s.hooked(hooked{turn: 2}, noon))
+	then(s.hookFinished(hooked{epoch: 2}, noon))
 	then(s.signaled(signaled{id: "u1.c.0"}))
-	then(s.inspected(inspected{id: "u1.c.0", fact: fact(0, container.Exited)}, noon))
+	then(s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Exited)}, noon))
 	want := []string{
 		"idle", "waiting, images asked", "waiting, images present", "making", "starting", "running",
 		"running, to stop, in its hook", "running, to stop, signaling", "running, to stop, notified", "ended, to stop",

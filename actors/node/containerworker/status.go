@@ -10,40 +10,42 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-const shown = 2 * time.Second // before the status changes to the resulting back-off
+const showFailureFor = 2 * time.Second // before the status changes to the resulting back-off
 
 // setIdentity sets the status fields that identify the current container.
-func (s *state) identify() {
-	s.status.ContainerID = pod.FullID(s.fact.ID)
-	s.status.RestartCount = int32(s.fact.Attempt)
-	if name, err := container.ImageName(s.fact.Image); err == nil {
+func (s *state) setIdentity() {
+	s.status.ContainerID = pod.FullID(s.observed.ID)
+	s.status.RestartCount = int32(s.observed.Attempt)
+	if name, err := container.ImageName(s.observed.Image); err == nil {
 		s.status.Image = name
 	}
-	s.status.ImageID = s.fact.ImageRef
-	if s.fact.StopSignal != 0 { // zero if it failed to start
-		name := pod.SignalName(s.fact.StopSignal)
+	s.status.ImageID = s.observed.ImageRef
+	if s.observed.StopSignal != 0 { // zero if it failed to start
+		name := pod.SignalName(s.observed.StopSignal)
 		s.status.StopSignal = &name
 	}
 	s.status.Resources = &corev1.ResourceRequirements{} // buildReport fills them in from now on
 }
 
 // markRunning sets the status to Running.
-func (s *state) runs() {
+func (s *state) markRunning() {
 	s.restarts.heals = false
-	s.status.State = corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: pod.Time(s.fact.StartedAt)}}
-	s.fit()
+	s.status.State = corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: pod.Time(s.observed.StartedAt)}}
+	s.resetReadiness()
 }
 
 // markNotStarted clears the status's started and ready flags.
-func (s *state) unfit() { s.set(false, false) }
+func (s *state) markNotStarted() { s.setReadiness(false, false) }
 
 // resetReadiness sets the flags of a container that has not been probed yet. Without probes, it is started and
 // ready.
-func (s *state) fit() { s.set(s.spec.StartupProbe == nil, s.spec.ReadinessProbe == nil) }
+func (s *state) resetReadiness() {
+	s.setReadiness(s.spec.StartupProbe == nil, s.spec.ReadinessProbe == nil)
+}
 
 // setReadiness sets the started and ready flags. An init container is ready once it has succeeded. An ephemeral
 // container has neither flag.
-func (s *state) set(started, ready bool) {
+func (s *state) setReadiness(started, ready bool) {
 	if s.role == pod.Ephemeral {
 		return
 	}
@@ -56,12 +58,12 @@ func (s *state) set(started, ready bool) {
 func completed(t *corev1.ContainerStateTerminated) bool { return t != nil && t.ExitCode == 0 }
 
 // restoreReadiness keeps an adopted container's last reported flags until its probes have results.
-func (s *state) remember(old *corev1.ContainerStatus) {
+func (s *state) restoreReadiness(old *corev1.ContainerStatus) {
 	if s.role == pod.Ephemeral || !s.wasRunning(old) {
 		return
 	}
 	started := *s.status.Started || old.Started != nil && *old.Started
-	s.set(started, s.spec.ReadinessProbe == nil || old.Ready)
+	s.setReadiness(started, s.spec.ReadinessProbe == nil || old.Ready)
 }
 
 // wasRunning reports whether old shows the current container as running.
@@ -70,31 +72,31 @@ func (s *state) wasRunning(old *corev1.ContainerStatus) bool {
 }
 
 // saveLastTermination copies a Terminated state to lastState.
-func (s *state) outlive() {
+func (s *state) saveLastTermination() {
 	if t := s.status.State.Terminated; t != nil {
 		s.status.LastTerminationState.Terminated = t
 	}
 }
 
 // markWaiting sets the status to Waiting.
-func (s *state) explain(reason, message string) {
-	s.outlive()
+func (s *state) markWaiting(reason, message string) {
+	s.saveLastTermination()
 	s.status.State = corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: reason, Message: message}}
-	s.unfit()
+	s.markNotStarted()
 }
 
 // showBackOff replaces a reported failure with the back-off that it caused.
-func (s *state) settled(turn uint64) []effect {
-	if turn != s.turn || s.next == nil {
+func (s *state) showBackOff(epoch uint64) []effect {
+	if epoch != s.epoch || s.nextWaiting == nil {
 		return nil
 	}
-	next := s.next
-	s.next = nil
-	s.explain(next.Reason, next.Message)
+	next := s.nextWaiting
+	s.nextWaiting = nil
+	s.markWaiting(next.Reason, next.Message)
 	todo := []effect{report{}}
 	if next.Reason == "ImagePullBackOff" {
 		todo = append(todo,
-			s.want().note(corev1.EventTypeNormal, "BackOff", fmt.Sprintf("Back-off pulling image %q", s.want().image)),
+			s.nextImage().note(corev1.EventTypeNormal, "BackOff", fmt.Sprintf("Back-off pulling image %q", s.nextImage().image)),
 			note{corev1.EventTypeWarning, "Failed", "Error: ImagePullBackOff"})
 	}
 	return todo

@@ -22,18 +22,18 @@ func (w *worker) Why(api.Key) *messages.Reason {
 		return nil
 	}
 	var next time.Time
-	if w.next.turn == s.turn {
-		next = w.next.at
+	if w.nextRetry.epoch == s.epoch {
+		next = w.nextRetry.at
 	}
 	r := s.reason()
 	if r == nil {
 		return nil
 	}
 	switch {
-	case s.phase == waiting && s.images.phase == asked:
-		r = why.For(r, why.Actor(w.config.Images().Id, api.Key{Name: s.want().image}))
-	case s.ending.goal != keep && s.phase.live():
-		next = s.ending.killAt
+	case s.phase == waiting && s.images.phase == requested:
+		r = why.For(r, why.Actor(w.config.Images().Id, api.Key{Name: s.nextImage().image}))
+	case s.termination.goal != keep && s.phase.mayBeRunning():
+		next = s.termination.killAt
 	}
 	return why.Of("container "+s.spec.Name, why.Since(r, w.since, next))
 }
@@ -45,14 +45,14 @@ func (s *state) reason() *messages.Reason {
 		shown = w.Message
 	}
 	switch {
-	case s.ending.goal == stop && s.phase.live():
+	case s.termination.goal == stop && s.phase.mayBeRunning():
 		return why.Waiting("Terminating", "is terminating, and is killed if it does not exit in time")
-	case s.ending.goal != keep && s.phase.live():
-		return why.Waiting("Restarting", "is stopping for a restart: %s", s.ending.why)
+	case s.termination.goal != keep && s.phase.mayBeRunning():
+		return why.Waiting("Restarting", "is stopping for a restart: %s", s.termination.why)
 	case s.phase == backingOff:
-		return s.crashed()
+		return s.backOffReason()
 	case s.phase == ended:
-		return s.over()
+		return s.finalReason()
 	case s.phase == starting:
 		return why.Waiting("PostStartHook", "is running its postStart hook, and is not reported as running until the hook finishes")
 	case s.phase == running && s.role == pod.Init:
@@ -61,13 +61,13 @@ func (s *state) reason() *messages.Reason {
 		return why.Done("is running")
 	case s.phase != waiting:
 		return why.Waiting("Starting", "is being started")
-	case s.images.phase == asked:
+	case s.images.phase == requested:
 		return why.Waiting("ImagePending", "is waiting for its image")
-	case !s.images.here() && s.images.failures > 0:
-		return why.Stuck("ImagePullFailed", "cannot pull image %s: %s", s.want().image, pullFailure(s.images.wrong))
-	case !s.images.here() && shown != "":
+	case !s.images.allPresent() && s.images.failures > 0:
+		return why.Stuck("ImagePullFailed", "cannot pull image %s: %s", s.nextImage().image, pullFailure(s.images.lastError))
+	case !s.images.allPresent() && shown != "":
 		return why.Stuck("ImageUnavailable", "cannot get its image: %s", shown)
-	case s.start.failures > 0 || s.sandbox.barred != nil:
+	case s.start.failures > 0 || s.sandbox.mountErr != nil:
 		return why.Stuck("CreateContainerFailed", "cannot be created: %s", shown)
 	case s.sandbox.entered == 0:
 		return nil
@@ -84,7 +84,7 @@ func pullFailure(message string) phrase.Text {
 }
 
 // backOffReason explains a container that has exited and waits for its restart.
-func (s *state) crashed() *messages.Reason {
+func (s *state) backOffReason() *messages.Reason {
 	t := s.status.State.Terminated
 	if t == nil {
 		t = s.status.LastTerminationState.Terminated
@@ -102,7 +102,7 @@ func (s *state) crashed() *messages.Reason {
 	return r
 }
 
-func (s *state) over() *messages.Reason {
+func (s *state) finalReason() *messages.Reason {
 	t := s.status.State.Terminated
 	switch {
 	case t == nil:
@@ -113,7 +113,7 @@ func (s *state) over() *messages.Reason {
 	return why.Done("has failed with exit code %d and will not be restarted", t.ExitCode)
 }
 
-const lineMost = 200 // characters
+const maxLineLength = 200 // characters
 
 // lastLine returns the last line of a failed container's termination message, or else of its log, for `troupe
 // why`.
@@ -126,8 +126,8 @@ func lastLine(ctx context.Context, d Disk, c container.Container, left string) s
 	}
 	left = strings.TrimSpace(left)
 	line := []rune(strings.TrimSpace(left[strings.LastIndexByte(left, '\n')+1:]))
-	if len(line) > lineMost {
-		return string(line[:lineMost-1]) + "…"
+	if len(line) > maxLineLength {
+		return string(line[:maxLineLength-1]) + "…"
 	}
 	return string(line)
 }

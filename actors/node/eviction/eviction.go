@@ -67,11 +67,11 @@ func New(c Config) actor.Producer {
 }
 
 type eviction struct {
-	config Config
-	work   mailbox.Work
-	writer *writer.Writer
-	state  state
-	again  context.CancelFunc // cancels the timer of the next check
+	config      Config
+	work        mailbox.Work
+	writer      *writer.Writer
+	state       state
+	cancelTimer context.CancelFunc // cancels the timer of the next check
 }
 
 // The actor's internal messages.
@@ -84,7 +84,7 @@ type (
 	measured struct {
 		what  corev1.ResourceName
 		whole bool // all pods were measured
-		used  map[types.UID]use
+		used  map[types.UID]podUsage
 		err   error
 	}
 )
@@ -93,14 +93,14 @@ type (
 func (e *eviction) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case *actor.Started:
-		e.later(ctx, lookEvery)
+		e.scheduleCheck(ctx, checkInterval)
 	case due:
-		e.look(ctx)
+		e.check(ctx)
 	case looked:
 		e.looked(ctx, m)
 	case pod.ImagesCollected:
-		e.state.asked = false
-		e.look(ctx)
+		e.state.gcPending = false
+		e.check(ctx)
 	case measured:
 		e.measured(ctx, m)
 	case *command.Committed:
@@ -116,7 +116,7 @@ func (e *eviction) Receive(ctx actor.Context) {
 	}
 }
 
-func (e *eviction) look(ctx actor.Context) {
+func (e *eviction) check(ctx actor.Context) {
 	h := e.config.Host
 	e.work.Go(ctx, func(c context.Context) any {
 		f, err := h.Facts(c)
@@ -124,30 +124,30 @@ func (e *eviction) look(ctx actor.Context) {
 	})
 }
 
-func (e *eviction) later(ctx actor.Context, d time.Duration) {
-	if e.again != nil {
-		e.again()
+func (e *eviction) scheduleCheck(ctx actor.Context, d time.Duration) {
+	if e.cancelTimer != nil {
+		e.cancelTimer()
 	}
-	e.again = e.work.After(ctx, d, due{})
+	e.cancelTimer = e.work.After(ctx, d, due{})
 }
 
 func (e *eviction) looked(ctx actor.Context, m looked) {
 	if m.err != nil { // the machine actor reports the error
-		e.later(ctx, lookEvery)
+		e.scheduleCheck(ctx, checkInterval)
 		return
 	}
-	e.later(ctx, e.state.looked(m.facts))
+	e.scheduleCheck(ctx, e.state.observe(m.facts))
 	if e.writer.Busy() {
 		return
 	}
 	c, pods, now := e.config, e.pods(), e.work.Now()
-	if e.state.collect(now) {
+	if e.state.startImageGC(now) {
 		c.Log.Warn("disk is nearly full, removing unused images",
 			slog.Int64("free_bytes", m.facts.StorageFree), slog.Int64("needed_bytes", host.StorageLeast(m.facts.Storage)))
 		ctx.Request(c.Images(), pod.CollectImages{})
 	}
 	for _, what := range []corev1.ResourceName{memory, processes, disk} {
-		if suspects := e.state.suspects(what, pods, now); len(suspects) > 0 {
+		if suspects := e.state.podsToMeasure(what, pods, now); len(suspects) > 0 {
 			e.work.Go(ctx, func(ctx context.Context) any {
 				used, err := c.measure(ctx, what, suspects)
 				return measured{what, len(suspects) == len(pods), used, err}
@@ -173,7 +173,7 @@ func (e *eviction) measured(ctx actor.Context, m measured) {
 		return
 	}
 	var changes []command.Change
-	for _, p := range e.state.judge(m, e.pods(), e.work.Now()) {
+	for _, p := range e.state.selectVictims(m, e.pods(), e.work.Now()) {
 		e.config.Log.Warn("evicting pod", slog.String("namespace", p.Namespace), slog.String("pod", p.Name), slog.String("why", p.Status.Message))
 		changes = append(changes, command.Change{Op: command.Status, Key: api.KeyOf(p), UID: p.UID, Object: p})
 	}

@@ -119,7 +119,7 @@ func run(t *testing.T, body func(w *world)) {
 	})
 }
 
-func TestImagesGoFirstThenWhoUsesMost(t *testing.T) {
+func TestImagesAreRemovedBeforeTheLargestPodIsEvicted(t *testing.T) {
 	run(t, func(w *world) {
 		w.add("small", 2*gib)
 		w.add("large", 6*gib)
@@ -158,7 +158,7 @@ func TestImagesGoFirstThenWhoUsesMost(t *testing.T) {
 	})
 }
 
-func TestWhoAskedForItsRoomIsEvictedLast(t *testing.T) {
+func TestAPodWithinItsRequestIsEvictedLast(t *testing.T) {
 	run(t, func(w *world) {
 		w.add("asked", 6*gib)
 		w.add("took", 3*gib)
@@ -167,7 +167,7 @@ func TestWhoAskedForItsRoomIsEvictedLast(t *testing.T) {
 		w.Start()
 		w.Advance(30 * time.Second)
 		if got := w.heard(); got != "images, Failed took, Evicted took" {
-			t.Errorf("%s", got)
+			t.Errorf("got %s, want image collection, then the eviction of took", got)
 		}
 	})
 }

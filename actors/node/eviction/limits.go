@@ -12,7 +12,7 @@ import (
 )
 
 // hasStorageLimit reports whether a pod has an ephemeral storage limit or an emptyDir size limit.
-func limited(p *corev1.Pod) bool {
+func hasStorageLimit(p *corev1.Pod) bool {
 	return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return sizeLimit(v) != nil }) ||
 		slices.ContainsFunc(pod.Parts(p), func(c pod.Part) bool { return !c.Resources.Limits.StorageEphemeral().IsZero() })
 }
@@ -26,7 +26,7 @@ func sizeLimit(v corev1.Volume) *resource.Quantity {
 }
 
 // exceededLimit returns kubelet's message for a storage limit that the pod exceeds, or "".
-func excess(p *corev1.Pod, u use) string {
+func exceededLimit(p *corev1.Pod, u podUsage) string {
 	for _, v := range p.Spec.Volumes {
 		if limit := sizeLimit(v); limit != nil && u.files.Volumes[v.Name] > limit.Value() {
 			return fmt.Sprintf("Usage of EmptyDir volume %q exceeds the limit %q. ", v.Name, limit)

@@ -12,27 +12,27 @@ import (
 )
 
 // podUsage is a pod's usage of one resource.
-type use struct {
+type podUsage struct {
 	all        int64
 	containers map[string]int64 // running containers, by name
 	files      pod.Files        // on the disk
 }
 
 // measure runs outside the actor. A failure for one pod does not affect the others.
-func (c Config) measure(ctx context.Context, what corev1.ResourceName, pods []*corev1.Pod) (map[types.UID]use, error) {
+func (c Config) measure(ctx context.Context, what corev1.ResourceName, pods []*corev1.Pod) (map[types.UID]podUsage, error) {
 	if what != disk {
-		return c.count(ctx, what)
+		return c.readStats(ctx, what)
 	}
 	all, err := c.Runtime.Containers(ctx)
 	if err != nil {
 		return nil, err
 	}
-	used := map[types.UID]use{}
+	used := map[types.UID]podUsage{}
 	var errs []error
 	for _, p := range pods {
 		files, err := c.Disk.Used(ctx, p.UID)
 		errs = append(errs, err)
-		used[p.UID] = use{all: files.All, containers: map[string]int64{}, files: files}
+		used[p.UID] = podUsage{all: files.All, containers: map[string]int64{}, files: files}
 	}
 	for _, has := range all {
 		u, asked := used[types.UID(has.Pod.UID)]
@@ -52,9 +52,9 @@ func (c Config) measure(ctx context.Context, what corev1.ResourceName, pods []*c
 }
 
 // readStats returns the pods' memory or PID usage.
-func (c Config) count(ctx context.Context, what corev1.ResourceName) (map[types.UID]use, error) {
+func (c Config) readStats(ctx context.Context, what corev1.ResourceName) (map[types.UID]podUsage, error) {
 	all, err := c.Runtime.Stats(ctx)
-	used := map[types.UID]use{}
+	used := map[types.UID]podUsage{}
 	for _, s := range all {
 		uid, n := types.UID(s.Pod.UID), int64(s.WorkingSet)
 		if what == processes {
@@ -63,7 +63,7 @@ func (c Config) count(ctx context.Context, what corev1.ResourceName) (map[types.
 		if u, ok := used[uid]; ok {
 			u.containers[s.Name] = n
 		} else if uid != "" && s.Name == "" {
-			used[uid] = use{all: n, containers: map[string]int64{}}
+			used[uid] = podUsage{all: n, containers: map[string]int64{}}
 		}
 	}
 	return used, err

@@ -18,21 +18,21 @@ import (
 )
 
 const (
-	lookEvery      = 10 * time.Second       // as kubelet does
-	lookOften      = 100 * time.Millisecond // near a threshold
-	memoryRate     = 1 << 30                // the assumed peak allocation, in bytes per second
-	processRate    = 2000
-	systemPriority = 2_000_000_000   // of system-cluster-critical
-	collectEvery   = 5 * time.Minute // while the disk stays full
+	checkInterval    = 10 * time.Second       // as kubelet does
+	minCheckInterval = 100 * time.Millisecond // near a threshold
+	memoryRate       = 1 << 30                // the assumed peak allocation, in bytes per second
+	processRate      = 2000
+	systemPriority   = 2_000_000_000   // of system-cluster-critical
+	collectEvery     = 5 * time.Minute // while the disk stays full
 	// imageGCTimeout is how long evictions wait for image garbage collection.
-	collecting = 30 * time.Second
+	imageGCTimeout = 30 * time.Second
 	// releaseTimeout is how long the next eviction waits for the last victim to release its resources. settleDelay is
 	// added, because the node is measured before the pods.
-	leaving  = 30 * time.Second
-	settling = time.Second
+	releaseTimeout = 30 * time.Second
+	settleDelay    = time.Second
 	// A pod is evicted only if it uses more than the shortfall divided by minShareDivisor. Evicting a smaller pod
 	// would not help, and if all are that small, pods are not the cause.
-	worth = 100
+	minShareDivisor = 100
 )
 
 // The monitored resources.
@@ -44,26 +44,26 @@ const (
 
 // supply is the state of one resource.
 type supply struct {
-	free, least int64
-	measuring   bool
-	measured    time.Time // when the last measurement began
-	evicted     types.UID // the last victim
-	at          time.Time // when it was evicted
-	seen        time.Time // when it was last seen using the resource
+	free, threshold int64
+	measuring       bool
+	measured        time.Time // when the last measurement began
+	evicted         types.UID // the last victim
+	at              time.Time // when it was evicted
+	seen            time.Time // when it was last seen using the resource
 }
 
-func (s *supply) short() bool { return s.free < s.least }
+func (s *supply) belowThreshold() bool { return s.free < s.threshold }
 
 // timeToThreshold returns how long the resource lasts at rate per second, clamped to the check intervals.
-func (s *supply) lasts(rate int64) time.Duration {
-	return max(time.Duration(min((s.free-s.least)*1000/rate, lookEvery.Milliseconds()))*time.Millisecond, lookOften)
+func (s *supply) timeToThreshold(rate int64) time.Duration {
+	return max(time.Duration(min((s.free-s.threshold)*1000/rate, checkInterval.Milliseconds()))*time.Millisecond, minCheckInterval)
 }
 
 // state decides on evictions. Its methods read no clock and do no I/O.
 type state struct {
 	supplies  map[corev1.ResourceName]*supply
 	collected time.Time // when image garbage collection was last requested
-	asked     bool      // that request is pending
+	gcPending bool      // that request is pending
 }
 
 func newState() state {
@@ -71,38 +71,38 @@ func newState() state {
 }
 
 // observe records the free resources, and returns a delay for the next check in which they cannot run out.
-func (s *state) looked(f host.Facts) time.Duration {
+func (s *state) observe(f host.Facts) time.Duration {
 	m, p, d := s.supplies[memory], s.supplies[processes], s.supplies[disk]
-	m.free, m.least = f.MemoryFree, host.MemoryLeast(f.Memory)
-	p.free, p.least = f.PIDsMax-f.PIDs, host.PIDsLeast(f.PIDsMax)
-	d.free, d.least = f.StorageFree, host.StorageLeast(f.Storage)
-	return min(m.lasts(memoryRate), p.lasts(processRate))
+	m.free, m.threshold = f.MemoryFree, host.MemoryLeast(f.Memory)
+	p.free, p.threshold = f.PIDsMax-f.PIDs, host.PIDsLeast(f.PIDsMax)
+	d.free, d.threshold = f.StorageFree, host.StorageLeast(f.Storage)
+	return min(m.timeToThreshold(memoryRate), p.timeToThreshold(processRate))
 }
 
 // startImageGC reports whether to request image garbage collection now, and records the request.
-func (s *state) collect(now time.Time) bool {
-	if !s.supplies[disk].short() || now.Sub(s.collected) < collectEvery {
+func (s *state) startImageGC(now time.Time) bool {
+	if !s.supplies[disk].belowThreshold() || now.Sub(s.collected) < collectEvery {
 		return false
 	}
-	s.collected, s.asked = now, true
+	s.collected, s.gcPending = now, true
 	return true
 }
 
 // needsEviction reports whether pods must be evicted for a resource. Disk pressure first waits for image garbage
 // collection.
-func (s *state) pressed(what corev1.ResourceName, now time.Time) bool {
-	return s.supplies[what].short() && (what != disk || !s.asked || now.Sub(s.collected) >= collecting)
+func (s *state) needsEviction(what corev1.ResourceName, now time.Time) bool {
+	return s.supplies[what].belowThreshold() && (what != disk || !s.gcPending || now.Sub(s.collected) >= imageGCTimeout)
 }
 
 // podsToMeasure returns the pods whose usage of a resource must be measured now.
-func (s *state) suspects(what corev1.ResourceName, pods []*corev1.Pod, now time.Time) []*corev1.Pod {
+func (s *state) podsToMeasure(what corev1.ResourceName, pods []*corev1.Pod, now time.Time) []*corev1.Pod {
 	of := s.supplies[what]
 	switch {
-	case of.measuring || what == disk && now.Sub(of.measured) < lookEvery: // measuring the disk walks all files
+	case of.measuring || what == disk && now.Sub(of.measured) < checkInterval: // measuring the disk walks all files
 		return nil
-	case s.pressed(what, now):
+	case s.needsEviction(what, now):
 	case what == disk:
-		pods = slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool { return !lives(p) || !limited(p) })
+		pods = slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool { return !isActive(p) || !hasStorageLimit(p) })
 	default:
 		return nil
 	}
@@ -112,21 +112,21 @@ func (s *state) suspects(what corev1.ResourceName, pods []*corev1.Pod, now time.
 	return pods
 }
 
-func lives(p *corev1.Pod) bool { return p.DeletionTimestamp == nil && !api.Ended(p.Status.Phase) }
+func isActive(p *corev1.Pod) bool { return p.DeletionTimestamp == nil && !api.Ended(p.Status.Phase) }
 
 // selectVictims returns the pods to evict, with their final status: all that exceed their own limits, or else one
 // to relieve node pressure.
-func (s *state) judge(m measured, pods []*corev1.Pod, now time.Time) (victims []*corev1.Pod) {
+func (s *state) selectVictims(m measured, pods []*corev1.Pod, now time.Time) (victims []*corev1.Pod) {
 	what, used := m.what, m.used
-	pods = slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool { return !lives(p) })
+	pods = slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool { return !isActive(p) })
 	if what == disk {
 		for _, p := range pods {
-			if why := excess(p, used[p.UID]); why != "" {
+			if why := exceededLimit(p, used[p.UID]); why != "" {
 				victims = append(victims, evicted(p, why, now))
 			}
 		}
 	}
-	if len(victims) > 0 || !m.whole || !s.pressed(what, now) {
+	if len(victims) > 0 || !m.whole || !s.needsEviction(what, now) {
 		return victims
 	}
 	of := s.supplies[what]
@@ -135,7 +135,7 @@ func (s *state) judge(m measured, pods []*corev1.Pod, now time.Time) (victims []
 		return nil
 	}
 	of.evicted, of.at, of.seen = p.UID, now, now
-	p = evicted(p, of.why(what, p, used[p.UID]), now)
+	p = evicted(p, of.evictionMessage(what, p, used[p.UID]), now)
 	p.Status.Conditions = append(p.Status.Conditions, corev1.PodCondition{ // for a Job's podFailurePolicy
 		Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonTerminationByKubelet,
 		Message: p.Status.Message, LastTransitionTime: metav1.NewTime(now.Truncate(time.Second)),
@@ -146,19 +146,19 @@ func (s *state) judge(m measured, pods []*corev1.Pod, now time.Time) (victims []
 // choose picks a victim in kubelet's order: pods above their requests first, then by priority, then by the excess.
 // System-critical pods come last. It returns nil if no pod uses enough, or the last victim is still releasing
 // resources.
-func (s *supply) choose(what corev1.ResourceName, pods []*corev1.Pod, used map[types.UID]use, now time.Time) *corev1.Pod {
-	least := (s.least - s.free) / worth
-	if used[s.evicted].all > least && now.Sub(s.at) < leaving {
+func (s *supply) choose(what corev1.ResourceName, pods []*corev1.Pod, used map[types.UID]podUsage, now time.Time) *corev1.Pod {
+	least := (s.threshold - s.free) / minShareDivisor
+	if used[s.evicted].all > least && now.Sub(s.at) < releaseTimeout {
 		s.seen = now
 	}
-	if now.Sub(s.seen) < settling {
+	if now.Sub(s.seen) < settleDelay {
 		return nil
 	}
 	var first *corev1.Pod
 	var lowest []int64
 	for _, p := range pods {
 		beyond, priority := used[p.UID].all-fit.Of(p).Requests[what], int64(scheduling.PodPriority(p))
-		rank := []int64{one(priority >= systemPriority), one(beyond <= 0), priority, -beyond}
+		rank := []int64{boolRank(priority >= systemPriority), boolRank(beyond <= 0), priority, -beyond}
 		if used[p.UID].all > least && (first == nil || slices.Compare(rank, lowest) < 0) {
 			first, lowest = p, rank
 		}
@@ -166,7 +166,7 @@ func (s *supply) choose(what corev1.ResourceName, pods []*corev1.Pod, used map[t
 	return first
 }
 
-func one(so bool) int64 {
+func boolRank(so bool) int64 {
 	if so {
 		return 1
 	}
@@ -174,14 +174,14 @@ func one(so bool) int64 {
 }
 
 // evictionMessage returns kubelet's message for a node-pressure eviction.
-func (s *supply) why(what corev1.ResourceName, p *corev1.Pod, u use) string {
+func (s *supply) evictionMessage(what corev1.ResourceName, p *corev1.Pod, u podUsage) string {
 	size := func(n int64) string {
 		if what == processes {
 			return fmt.Sprint(n)
 		}
 		return resource.NewQuantity(n>>10<<10, resource.BinarySI).String()
 	}
-	text := fmt.Sprintf("The node was low on resource: %s. Threshold quantity: %s, available: %s. ", what, size(s.least), size(s.free))
+	text := fmt.Sprintf("The node was low on resource: %s. Threshold quantity: %s, available: %s. ", what, size(s.threshold), size(s.free))
 	for _, c := range pod.Parts(p) {
 		if n, asked := u.containers[c.Name], c.Resources.Requests[what]; n > asked.Value() {
 			text += fmt.Sprintf("Container %s was using %s, request is %s, has larger consumption of %s. ", c.Name, size(n), &asked, what)

@@ -18,12 +18,12 @@ import (
 func TestTheOrderOfEvictions(t *testing.T) {
 	for what, want := range map[corev1.ResourceName]string{memory: "greedy large valued modest system", processes: "modest large greedy valued system"} {
 		var pods []*corev1.Pod
-		used := map[types.UID]use{}
+		used := map[types.UID]podUsage{}
 		add := func(name string, priority int32, asks string, mib int64) {
 			pods = append(pods, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name)}, Spec: corev1.PodSpec{
 				Priority: &priority, Containers: []corev1.Container{{Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{memory: resource.MustParse(asks)}}}},
 			}})
-			used[types.UID(name)] = use{all: mib << 20}
+			used[types.UID(name)] = podUsage{all: mib << 20}
 		}
 		add("system", systemPriority, "0", 900)
 		add("modest", -5, "1Gi", 800)
@@ -31,16 +31,16 @@ func TestTheOrderOfEvictions(t *testing.T) {
 		add("large", 0, "500Mi", 600)
 		add("greedy", 0, "0", 200)
 		s, now := newState(), time.Unix(1000, 0)
-		if next := s.looked(host.Facts{Memory: 4 << 30, MemoryFree: 50 << 20, PIDs: 990, PIDsMax: 1000}); next != lookOften {
+		if next := s.observe(host.Facts{Memory: 4 << 30, MemoryFree: 50 << 20, PIDs: 990, PIDsMax: 1000}); next != minCheckInterval {
 			t.Errorf("it looks again after %s", next)
 		}
 		var got []string
 		for range 5 {
 			m := measured{what: what, whole: true, used: used}
-			victim := s.judge(m, pods, now)[0]
+			victim := s.selectVictims(m, pods, now)[0]
 			got = append(got, victim.Name)
 			pods = slices.DeleteFunc(pods, func(p *corev1.Pod) bool { return p.UID == victim.UID })
-			if more := s.judge(m, pods, now.Add(5*time.Second)); more != nil {
+			if more := s.selectVictims(m, pods, now.Add(5*time.Second)); more != nil {
 				t.Errorf("%s goes while %s still has its %s", more[0].Name, victim.Name, what)
 			}
 			delete(used, victim.UID)
@@ -59,14 +59,14 @@ func TestAPodsOwnLimits(t *testing.T) {
 		Volumes:    []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{SizeLimit: new(resource.MustParse("50"))}}}},
 	}}
 	type by = map[string]int64
-	for want, u := range map[string]use{
+	for want, u := range map[string]podUsage{
 		"": {containers: by{"a": 100, "b": 50}, files: pod.Files{All: 50, Volumes: by{"v": 50}}},
 		`Usage of EmptyDir volume "v" exceeds the limit "50". `:                         {files: pod.Files{All: 51, Volumes: by{"v": 51}}},
 		`Container b exceeded its local ephemeral storage limit "100". `:                {containers: by{"b": 60}, files: pod.Files{All: 41, Logs: by{"b": 41}}},
 		"Pod ephemeral local storage usage exceeds the total limit of containers 200. ": {containers: by{"a": 90, "b": 90}, files: pod.Files{All: 21}},
 	} {
-		if got := excess(p, u); got != want {
-			t.Errorf("%+v: %q", u, got)
+		if got := exceededLimit(p, u); got != want {
+			t.Errorf("%+v: got %q, want %q", u, got, want)
 		}
 	}
 }

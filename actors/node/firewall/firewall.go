@@ -53,7 +53,7 @@ type firewall struct {
 	state   state
 	unwatch func()
 	node    feed.NodeWatch
-	blind   bool // the last sync failed
+	failing bool // the last sync failed
 }
 
 // The actor's internal messages.
@@ -79,9 +79,9 @@ func (f *firewall) Receive(ctx actor.Context) {
 			f.apply(ctx, f.state.portsChanged())
 		}
 	case look:
-		f.apply(ctx, f.state.look(m))
+		f.apply(ctx, f.state.syncDue(m))
 	case admitted:
-		f.reach(m.err)
+		f.logFailure(m.err)
 		f.apply(ctx, f.state.admitted(m))
 	case *actor.Stopping, *actor.Restarting:
 		f.work.Cancel()
@@ -141,11 +141,11 @@ func (f *firewall) readPorts(ctx actor.Context) bool {
 }
 
 // logFailure logs the first of consecutive failures.
-func (f *firewall) reach(err error) {
-	if err != nil && !f.blind {
+func (f *firewall) logFailure(err error) {
+	if err != nil && !f.failing {
 		f.config.Log.Error("failed to add allow rules for pods to the host firewalls", slog.Any("error", err))
 	}
-	f.blind = err != nil
+	f.failing = err != nil
 }
 
 // apply executes the state machine's effects.
@@ -160,9 +160,9 @@ func (f *firewall) apply(ctx actor.Context, todo []effect) {
 			})
 		case wait:
 			f.work.After(ctx, e.delay, e.look)
-		case made:
+		case logAdded:
 			c.Log.Info("a host firewall denies traffic by default, added allow rules for pods and Services", slog.Any("firewalls", e.firewalls))
-		case tell:
+		case reportBlocked:
 			for _, b := range e.barred {
 				c.Log.Warn("a host firewall blocks traffic that pods need",
 					slog.String("firewall", b.Firewall), slog.String("reason", b.Why), slog.String("remedy", b.Remedy))

@@ -36,7 +36,7 @@ func run(t *testing.T, body func(k *actortest.Kit, f *fake.Firewalls, told *[]ne
 	})
 }
 
-func TestRoomIsMadeAgainWhenAFirewallIsLoadedAnew(t *testing.T) {
+func TestAllowRulesAreRestoredAfterAReload(t *testing.T) {
 	run(t, func(k *actortest.Kit, f *fake.Firewalls, _ *[]netproxy.Barred) {
 		if room, _ := f.Room(); !room {
 			t.Fatal("none at first")
@@ -55,7 +55,7 @@ func TestRoomIsMadeAgainWhenAFirewallIsLoadedAnew(t *testing.T) {
 	})
 }
 
-func TestAFirewallThatChangesAllTheTimeIsLookedAtNowAndThen(t *testing.T) {
+func TestFrequentChangesAreCoalesced(t *testing.T) {
 	run(t, func(k *actortest.Kit, f *fake.Firewalls, _ *[]netproxy.Barred) {
 		_, before := f.Room()
 		for range 100 {
@@ -69,7 +69,7 @@ func TestAFirewallThatChangesAllTheTimeIsLookedAtNowAndThen(t *testing.T) {
 	})
 }
 
-func TestWhatCannotBeDoneIsSaidOnceAndTriedAgain(t *testing.T) {
+func TestAFailureIsReportedOnceAndRetried(t *testing.T) {
 	run(t, func(k *actortest.Kit, f *fake.Firewalls, told *[]netproxy.Barred) {
 		f.Load([]netproxy.Barrier{{Firewall: "one", Why: "it is starting", Remedy: "wait"}}, false, nil)
 		k.Advance(time.Second)

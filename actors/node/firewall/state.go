@@ -9,12 +9,12 @@ import (
 
 // The delays of the state machine.
 const (
-	settleFor = 500 * time.Millisecond // between a change and the sync, because more changes may follow
-	retryMin  = time.Second
-	retryMax  = time.Minute     
-	muteEvery = 15 * time.Second // for a firewall without change notifications
+	settleFor    = 500 * time.Millisecond // between a change and the sync, because more changes may follow
+	retryMin     = time.Second
+	retryMax     = time.Minute
+	pollInterval = 15 * time.Second // for a firewall without change notifications
 
-	patience = 2 // consecutive failures that are not reported, because a firewall may be starting or reloading
+	quietFailures = 2 // consecutive failures that are not reported, because a firewall may be starting or reloading
 )
 
 // state is the actor's state machine. Its methods read no clock and do no I/O; they return effects to execute.
@@ -36,14 +36,14 @@ type (
 		delay time.Duration
 		look  look
 	}
-	made struct{ firewalls []string }
-	tell struct{ barred []netproxy.Barrier }
+	logAdded      struct{ firewalls []string }
+	reportBlocked struct{ barred []netproxy.Barrier }
 )
 
-func (admit) effect() {}
-func (wait) effect()  {}
-func (made) effect()  {}
-func (tell) effect()  {}
+func (admit) effect()         {}
+func (wait) effect()          {}
+func (logAdded) effect()      {}
+func (reportBlocked) effect() {}
 
 func (s *state) begin() []effect {
 	s.busy = true
@@ -57,7 +57,7 @@ func (s *state) touched() []effect {
 		return nil
 	}
 	s.stale = true
-	return s.later(settleFor)
+	return s.schedule(settleFor)
 }
 
 // portsChanged updates the rules without delay, because clients may be waiting.
@@ -65,17 +65,17 @@ func (s *state) portsChanged() []effect {
 	if s.busy {
 		return s.touched()
 	}
-	return s.later(0)
+	return s.schedule(0)
 }
 
-func (s *state) later(d time.Duration) []effect {
+func (s *state) schedule(d time.Duration) []effect {
 	s.number++
 	s.waiting = s.number
 	return []effect{wait{d, look{s.number}}}
 }
 
 // syncDue starts a sync, unless a later timer has replaced m.
-func (s *state) look(m look) []effect {
+func (s *state) syncDue(m look) []effect {
 	if m.number != s.waiting {
 		return nil
 	}
@@ -87,23 +87,23 @@ func (s *state) look(m look) []effect {
 func (s *state) admitted(m admitted) (todo []effect) {
 	s.busy = false
 	if len(m.done.Made) > 0 {
-		todo = append(todo, made{m.done.Made})
+		todo = append(todo, logAdded{m.done.Made})
 	}
-	if m.err == nil && !slices.Equal(m.done.Left, s.barred) && (len(m.done.Left) == 0 || s.fails >= patience) {
+	if m.err == nil && !slices.Equal(m.done.Left, s.barred) && (len(m.done.Left) == 0 || s.fails >= quietFailures) {
 		s.barred = m.done.Left
-		todo = append(todo, tell{s.barred})
+		todo = append(todo, reportBlocked{s.barred})
 	}
 	if m.err != nil || len(m.done.Left) > 0 {
 		s.fails++
 		s.stale = false // changes so far do not shorten the backoff
-		return append(todo, s.later(min(retryMin<<min(s.fails-1, 10), retryMax))...)
+		return append(todo, s.schedule(min(retryMin<<min(s.fails-1, 10), retryMax))...)
 	}
 	s.fails = 0
 	switch {
 	case s.stale:
-		return append(todo, s.later(settleFor)...)
+		return append(todo, s.schedule(settleFor)...)
 	case m.done.Mute:
-		return append(todo, s.later(muteEvery)...)
+		return append(todo, s.schedule(pollInterval)...)
 	}
 	return todo
 }

@@ -63,7 +63,7 @@ type (
 )
 
 // leaseDelay lets the workers of evicted pods learn of the eviction before a new lease would allow them to start.
-const stopping = time.Second
+const leaseDelay = time.Second
 
 // Receive implements [actor.Actor].
 func (h *heartbeat) Receive(ctx actor.Context) {
@@ -77,10 +77,10 @@ func (h *heartbeat) Receive(ctx actor.Context) {
 		h.heard(ctx, m)
 	case *command.Synced:
 		if g, ok := h.state.synced(h.work.Now()); ok {
-			h.work.After(ctx, stopping, caughtUp{g})
+			h.work.After(ctx, leaseDelay, caughtUp{g})
 		}
 	case caughtUp:
-		h.state.begins(m.grant)
+		h.state.activate(m.grant)
 		h.extend(ctx, m.grant)
 	case extended:
 		h.extended(m.err)
@@ -97,7 +97,7 @@ func (h *heartbeat) beat(ctx actor.Context) {
 		ctx.Request(leader, liveness.Heartbeat{Node: h.config.Node, Number: number, Fault: fault})
 	}
 	h.publish(fault) // after the heartbeat, so that the leader learns of a recovery before the node writes its status
-	h.work.After(ctx, h.state.pause(string(h.work.NewUID())), beat{})
+	h.work.After(ctx, h.state.nextInterval(string(h.work.NewUID())), beat{})
 }
 
 func (h *heartbeat) detectFault() liveness.Fault {
@@ -129,11 +129,11 @@ func (h *heartbeat) heard(ctx actor.Context, m liveness.Heard) {
 	if h.config.Local != nil {
 		h.config.Local.Responded()
 	}
-	sent, ok := h.state.heard(m)
+	sent, ok := h.state.handleResponse(m)
 	if !ok {
 		return
 	}
-	if g := (grant{sent, m.Lease}); h.state.take(g, h.work.Now()) {
+	if g := (grant{sent, m.Lease}); h.state.acceptGrant(g, h.work.Now()) {
 		h.extend(ctx, g)
 	} else {
 		ctx.Request(h.config.Registry(), &command.Sync{})

@@ -10,7 +10,7 @@ import (
 )
 
 // responseTimeout is how long a heartbeat waits for its response. A later lease would be nearly expired.
-const memory = 10 * time.Second
+const responseTimeout = 10 * time.Second
 
 // state tracks heartbeats and the lease. Its methods read no clock and do no I/O.
 type state struct {
@@ -31,13 +31,13 @@ func (g grant) until() time.Time { return g.sent.Add(g.lease) }
 
 // begin derives the first heartbeat number from a random UID, so that a previous instance is unlikely to have used
 // it.
-func (s *state) begin(chance string) {
-	s.number, s.sent = hash(chance), map[uint64]time.Time{}
+func (s *state) begin(uid string) {
+	s.number, s.sent = hash(uid), map[uint64]time.Time{}
 }
 
-func hash(chance string) uint64 {
+func hash(uid string) uint64 {
 	h := fnv.New64a()
-	h.Write([]byte(chance))
+	h.Write([]byte(uid))
 	return h.Sum64() >> 1 // avoids overflow when counting up
 }
 
@@ -45,7 +45,7 @@ func hash(chance string) uint64 {
 func (s *state) send(now time.Time) uint64 {
 	s.number++
 	for n, at := range s.sent {
-		if now.Sub(at) > memory {
+		if now.Sub(at) > responseTimeout {
 			delete(s.sent, n)
 		}
 	}
@@ -54,14 +54,14 @@ func (s *state) send(now time.Time) uint64 {
 }
 
 // nextInterval returns the time until the next heartbeat, with 10% jitter in each direction.
-func (s *state) pause(chance string) time.Duration {
+func (s *state) nextInterval(uid string) time.Duration {
 	const play = liveness.Every / 5
-	return liveness.Every - play/2 + time.Duration(hash(chance)%uint64(play))
+	return liveness.Every - play/2 + time.Duration(hash(uid)%uint64(play))
 }
 
 // handleResponse reports whether a response grants a lease, and when its heartbeat was sent. A superseded leader
 // grants none.
-func (s *state) heard(m liveness.Heard) (sent time.Time, ok bool) {
+func (s *state) handleResponse(m liveness.Heard) (sent time.Time, ok bool) {
 	sent, ok = s.sent[m.Number]
 	delete(s.sent, m.Number)
 	if !ok || older(m.Epoch, s.epoch) {
@@ -78,9 +78,9 @@ func older(a, b journal.Epoch) bool {
 // acceptGrant reports whether a lease can be used immediately. If the previous lease has expired, the node's pods
 // may have been replaced elsewhere, so its replica must catch up first. One grant waits for that, until it
 // expires.
-func (s *state) take(g grant, now time.Time) bool {
+func (s *state) acceptGrant(g grant, now time.Time) bool {
 	if now.Before(s.until) {
-		s.begins(g)
+		s.activate(g)
 		return true
 	}
 	if !now.Before(s.next.until()) {
@@ -92,7 +92,7 @@ func (s *state) take(g grant, now time.Time) bool {
 // synced returns the waiting grant, unless it has expired. The replica now has all writes that preceded it.
 func (s *state) synced(now time.Time) (g grant, ok bool) { return s.next, now.Before(s.next.until()) }
 
-func (s *state) begins(g grant) {
+func (s *state) activate(g grant) {
 	if g == s.next {
 		s.next = grant{}
 	}

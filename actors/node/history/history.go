@@ -33,7 +33,7 @@ type Config struct {
 
 // batchDelay is the time between a change and its recording. The journal retains the last 10,000 changes of a
 // kind, which a cluster at its limits makes in half a second.
-const pause = 200 * time.Millisecond
+const batchDelay = 200 * time.Millisecond
 
 // New returns the actor's producer.
 func New(c Config) actor.Producer {
@@ -67,7 +67,7 @@ func (h *history) Receive(ctx actor.Context) {
 	case changed:
 		if !h.busy { // otherwise the notification is from a closed cursor
 			h.busy = true
-			h.work.After(ctx, pause, due{})
+			h.work.After(ctx, batchDelay, due{})
 		}
 	case *actor.Stopping, *actor.Restarting:
 		h.work.Cancel()

@@ -39,7 +39,7 @@ func change(t *testing.T, hub *journal.Hub, n int) {
 	hub.Publish(next)
 }
 
-func TestManyChangesAreTakenAtOnceAndNoneWhileNothingChanges(t *testing.T) {
+func TestChangesAreBatchedWithoutPolling(t *testing.T) {
 	var s *store
 	actortest.Run(t, func() actor.Actor {
 		return history.New(history.Config{Kernel: mailbox.Real(), Hub: s.hub, Store: s})()

@@ -28,7 +28,7 @@ func TestAnImageIDNeedsTheCredentialsOfOneOfItsNames(t *testing.T) {
 		"also imported":           {container.Image{Names: []string{name, other}, Pulled: private}, nil, true},
 		"imported without a name": {container.Image{}, nil, true},
 	} {
-		if c.image.ID = id; usable(&asker{name: id, auths: c.auths}, c.image) != c.want {
+		if c.image.ID = id; usable(&request{name: id, auths: c.auths}, c.image) != c.want {
 			t.Errorf("%s: usable is %t", what, !c.want)
 		}
 	}
@@ -36,10 +36,10 @@ func TestAnImageIDNeedsTheCredentialsOfOneOfItsNames(t *testing.T) {
 
 func TestAnImageIDIsNeverPulled(t *testing.T) {
 	s, id := newState(GC{}), digest.FromString("config").String()
-	s.find(&asker{who: actor.NewPID("here", "web/c"), name: id, auths: []container.Auth{{}}})
+	s.find(&request{who: actor.NewPID("here", "web/c"), name: id, auths: []container.Auth{{}}})
 	private := container.Image{ID: id, Names: []string{"registry.test/app:1"}, Pulled: map[string][]string{"registry.test/app:1": {"owner"}}}
-	todo := s.looked(looked{name: id, image: private}, time.Unix(0, 0))
-	if len(todo) != 1 || !errors.Is(todo[0].(tell).message.(pod.ImageFound).Err, errPullByID) {
+	todo := s.lookupDone(looked{name: id, image: private}, time.Unix(0, 0))
+	if len(todo) != 1 || !errors.Is(todo[0].(send).message.(pod.ImageFound).Err, errPullByID) {
 		t.Errorf("effects: %+v", todo)
 	}
 }

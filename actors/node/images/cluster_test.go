@@ -14,10 +14,10 @@ import (
 
 func TestAPushReplacesAPullFromTheRegistry(t *testing.T) {
 	s, now := newState(GC{}), time.Unix(0, 0)
-	s.find(&asker{who: actor.NewPID("here", "web/c"), name: "web:1", auths: []container.Auth{{}}})
+	s.find(&request{who: actor.NewPID("here", "web/c"), name: "web:1", auths: []container.Auth{{}}})
 	lookUp := func(source imagecatalog.Source) (started []imagecatalog.Entry, stopped int) {
 		s.loaded()
-		for _, e := range s.looked(looked{name: "web:1", source: source, err: container.ErrNotFound}, now) {
+		for _, e := range s.lookupDone(looked{name: "web:1", source: source, err: container.ErrNotFound}, now) {
 			switch e := e.(type) {
 			case start:
 				started = append(started, e.pull.entry)
@@ -56,10 +56,10 @@ func TestProtectedImagesSurviveDiskPressure(t *testing.T) {
 	s := newState(GC{})
 	s.collect(actor.NewPID("here", "eviction"))
 	v := survey{disk: container.Disk{Size: 100, Free: 50}, images: []container.Image{{ID: "needed"}, {ID: "spare"}}}
-	if got := s.choose(v.protect(t.Context(), protectsOne{}, s.gc, true), time.Now()).ids; !slices.Equal(got, []string{"spare"}) {
+	if got := s.selectGarbage(v.protect(t.Context(), protectsOne{}, s.gc, true), time.Now()).ids; !slices.Equal(got, []string{"spare"}) {
 		t.Errorf("removed %v", got)
 	}
-	if got := s.choose(v.protect(t.Context(), protectsOne{}, s.gc, false), time.Now()).ids; len(got) != 0 {
+	if got := s.selectGarbage(v.protect(t.Context(), protectsOne{}, s.gc, false), time.Now()).ids; len(got) != 0 {
 		t.Errorf("after a survey from before the pressure began: removed %v", got)
 	}
 }

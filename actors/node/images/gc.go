@@ -85,14 +85,14 @@ func surveyed(ctx context.Context, r container.Runtime) survey {
 
 // collection lists the images to remove.
 type collection struct {
-	ids   []string
-	bytes int64 // their total size
-	lacks int64 // bytes that should also be freed, but cannot be
+	ids       []string
+	bytes     int64 // their total size
+	shortfall int64 // bytes that should also be freed, but cannot be
 }
 
 // selectGarbage picks unused, unrequested images, least recently used first, until disk usage falls to the low
 // threshold.
-func (s *state) choose(v survey, now time.Time) collection {
+func (s *state) selectGarbage(v survey, now time.Time) collection {
 	used := map[string]bool{}
 	for _, c := range v.containers {
 		used[c.ImageID] = true
@@ -103,18 +103,18 @@ func (s *state) choose(v survey, now time.Time) collection {
 	present := map[string]bool{}
 	for _, i := range v.images {
 		present[i.ID] = true
-		if used[i.ID] || s.wanted(i) {
+		if used[i.ID] || s.isRequested(i) {
 			used[i.ID] = true
 			s.used[i.ID] = now
 		}
 	}
 	maps.DeleteFunc(s.used, func(id string, _ time.Time) bool { return !present[id] })
-	if !s.gc.due(v.disk, len(s.needy) > 0) {
+	if !s.gc.due(v.disk, len(s.gcWaiters) > 0) {
 		return collection{}
 	}
-	c := collection{lacks: v.disk.Size*int64(100-s.gc.Low)/100 - v.disk.Free}
-	if len(s.needy) > 0 {
-		c.lacks = v.disk.Size
+	c := collection{shortfall: v.disk.Size*int64(100-s.gc.Low)/100 - v.disk.Free}
+	if len(s.gcWaiters) > 0 {
+		c.shortfall = v.disk.Size
 	}
 	last := func(i container.Image) time.Time {
 		if at := s.used[i.ID]; at.After(i.At) {
@@ -126,21 +126,21 @@ func (s *state) choose(v survey, now time.Time) collection {
 		return cmp.Or(last(a).Compare(last(b)), cmp.Compare(a.ID, b.ID))
 	})
 	for _, i := range v.images {
-		if c.lacks <= 0 || used[i.ID] || v.protected[i.ID] || now.Sub(last(i)).Abs() < s.gc.MinAge {
+		if c.shortfall <= 0 || used[i.ID] || v.protected[i.ID] || now.Sub(last(i)).Abs() < s.gc.MinAge {
 			continue
 		}
 		c.ids = append(c.ids, i.ID)
 		c.bytes += i.Size
-		c.lacks -= i.Size
+		c.shortfall -= i.Size
 	}
-	if len(s.needy) > 0 {
-		c.lacks = 0 // there is no target under disk pressure
+	if len(s.gcWaiters) > 0 {
+		c.shortfall = 0 // there is no target under disk pressure
 	}
 	return c
 }
 
 // isRequested reports whether a request for the image is pending.
-func (s *state) wanted(i container.Image) bool {
+func (s *state) isRequested(i container.Image) bool {
 	for name := range s.images {
 		full, err := container.ImageName(name)
 		if err == nil && (slices.Contains(i.Names, full) || slices.Contains(i.Digests, full)) {
@@ -151,7 +151,7 @@ func (s *state) wanted(i container.Image) bool {
 }
 
 // removeImages removes the images, and continues after a failure.
-func collect(ctx context.Context, r container.Runtime, ids []string) error {
+func removeImages(ctx context.Context, r container.Runtime, ids []string) error {
 	var errs []error
 	for _, id := range ids {
 		if err := r.RemoveImage(ctx, id); err != nil && !errors.Is(err, container.ErrNotFound) {

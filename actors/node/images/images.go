@@ -85,15 +85,15 @@ func (i *images) Receive(ctx actor.Context) {
 	case *actor.Started:
 		i.work.After(ctx, surveyEvery, surveyDue{})
 	case pod.FindImage:
-		i.apply(ctx, i.state.find(i.asker(ctx.Sender(), m)))
+		i.apply(ctx, i.state.find(i.podRequest(ctx.Sender(), m)))
 	case pod.PullImage:
-		i.apply(ctx, i.state.find(i.insister(ctx.Sender(), m)))
+		i.apply(ctx, i.state.find(i.manualRequest(ctx.Sender(), m)))
 	case pod.ImagesLoaded:
 		i.apply(ctx, i.state.loaded())
 	case pod.CollectImages:
 		i.apply(ctx, i.state.collect(ctx.Sender()))
 	case looked:
-		i.apply(ctx, i.state.looked(m, i.work.Now()))
+		i.apply(ctx, i.state.lookupDone(m, i.work.Now()))
 	case resolved:
 		if _, pending := i.lookups[m.number]; pending {
 			delete(i.lookups, m.number)
@@ -103,10 +103,10 @@ func (i *images) Receive(ctx actor.Context) {
 		delete(i.pulls, m.number)
 		i.apply(ctx, i.state.pulled(m, i.work.Now()))
 	case stepDue:
-		i.apply(ctx, i.state.step())
+		i.apply(ctx, i.state.reportProgress())
 	case surveyDue:
 		i.work.After(ctx, surveyEvery, surveyDue{})
-		i.apply(ctx, i.state.inspect())
+		i.apply(ctx, i.state.checkGC())
 	case survey:
 		if m.err != nil {
 			i.config.Log.Warn("failed to check whether image garbage collection is needed", "error", m.err)
@@ -122,7 +122,7 @@ func (i *images) Receive(ctx actor.Context) {
 		}
 		i.apply(ctx, i.state.collected())
 	case *actor.Terminated:
-		i.apply(ctx, i.state.gone(m.Who, i.work.Now()))
+		i.apply(ctx, i.state.requesterStopped(m.Who, i.work.Now()))
 	case *actor.Stopping, *actor.Restarting:
 		i.work.Cancel()
 	default:
@@ -131,8 +131,8 @@ func (i *images) Receive(ctx actor.Context) {
 }
 
 // podRequest builds a container's request, with its pod's registry credentials.
-func (i *images) asker(who *actor.PID, m pod.FindImage) *asker {
-	a := &asker{who: who, name: m.Name, namespace: m.Pod.Namespace, policy: m.Policy}
+func (i *images) podRequest(who *actor.PID, m pod.FindImage) *request {
+	a := &request{who: who, name: m.Name, namespace: m.Pod.Namespace, policy: m.Policy}
 	var secrets []*corev1.Secret
 	if len(m.Pod.Spec.ImagePullSecrets) > 0 {
 		sources, err := i.config.Feed.Sources(m.Pod)
@@ -143,20 +143,20 @@ func (i *images) asker(who *actor.PID, m pod.FindImage) *asker {
 			if s := sources.Secrets[ref.Name]; s != nil {
 				secrets = append(secrets, s)
 			} else {
-				a.lacking = append(a.lacking, ref.Name)
+				a.missingSecrets = append(a.missingSecrets, ref.Name)
 			}
 		}
 	}
-	a.auths, a.wrong = pod.Credentials(m.Name, secrets, i.keys())
+	a.auths, a.secretsErr = pod.Credentials(m.Name, secrets, i.keys())
 	a.auths = withProviders(a.auths, i.config.Providers, m.Name)
 	return a
 }
 
 // manualRequest builds the request for a manual pull. Without credentials of its own, it uses the node's.
-func (i *images) insister(who *actor.PID, m pod.PullImage) *asker {
-	a := &asker{who: who, name: m.Name, insists: true, auths: []container.Auth{m.Auth}}
+func (i *images) manualRequest(who *actor.PID, m pod.PullImage) *request {
+	a := &request{who: who, name: m.Name, manual: true, auths: []container.Auth{m.Auth}}
 	if m.Auth == (container.Auth{}) {
-		a.auths, a.wrong = pod.Credentials(m.Name, nil, i.keys())
+		a.auths, a.secretsErr = pod.Credentials(m.Name, nil, i.keys())
 		a.auths = withProviders(a.auths, i.config.Providers, m.Name)
 	}
 	return a
@@ -191,25 +191,25 @@ func (i *images) apply(ctx actor.Context, todo []effect) {
 		case stop:
 			i.pulls[e.number]()
 			delete(i.pulls, e.number)
-		case tell:
+		case send:
 			ctx.Send(e.who, e.message)
 		case watch:
 			ctx.Watch(e.who)
 		case unwatch:
 			ctx.Unwatch(e.who)
-		case again:
+		case scheduleProgress:
 			i.work.After(ctx, e.after, stepDue{})
 		case inspect:
-			gc, pressure := i.config.gc(), len(i.state.needy) > 0
+			gc, pressure := i.config.gc(), len(i.state.gcWaiters) > 0
 			i.work.Go(ctx, func(c context.Context) any { return surveyed(c, runtime).protect(c, cluster, gc, pressure) })
 		case remove:
 			if len(e.ids) > 0 {
 				i.config.Log.Info("disk usage is high, removing unused images", "images", e.ids, "bytes", e.bytes)
 			}
-			if e.lacks > 0 {
-				i.config.Log.Warn("disk usage is high, and no more images can be removed", "lacking", e.lacks)
+			if e.shortfall > 0 {
+				i.config.Log.Warn("disk usage is high, and no more images can be removed", "lacking", e.shortfall)
 			}
-			i.work.Go(ctx, func(c context.Context) any { return collected{collect(c, runtime, e.ids)} })
+			i.work.Go(ctx, func(c context.Context) any { return collected{removeImages(c, runtime, e.ids)} })
 		}
 	}
 }

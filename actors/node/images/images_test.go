@@ -24,9 +24,9 @@ import (
 )
 
 // secretFeed is a feed with Secrets.
-type shelf map[string]*corev1.Secret
+type secretFeed map[string]*corev1.Secret
 
-func (s shelf) Sources(*corev1.Pod) (api.Sources, error) { return api.Sources{Secrets: s}, nil }
+func (s secretFeed) Sources(*corev1.Pod) (api.Sources, error) { return api.Sources{Secrets: s}, nil }
 
 var alice = container.Auth{Username: "alice", Password: "a"}
 
@@ -39,7 +39,7 @@ func run(t *testing.T, body func(k *actortest.Kit, r *fake.Runtime)) {
 func runWith(t *testing.T, keys func() *pod.Keyring, body func(k *actortest.Kit, r *fake.Runtime)) {
 	t.Helper()
 	r := fake.New(fake.Options{})
-	secrets := shelf{
+	secrets := secretFeed{
 		"right": {Type: corev1.SecretTypeDockerConfigJson, Data: map[string][]byte{
 			corev1.DockerConfigJsonKey: []byte(`{"auths": {"docker.io": {"username": "alice", "password": "a"}}}`),
 		}},
@@ -109,7 +109,7 @@ func expect(t *testing.T, k *actortest.Kit, who, want string) {
 	}
 }
 
-func TestByPolicy(t *testing.T) {
+func TestPullPolicies(t *testing.T) {
 	const always, ifNotPresent, never = corev1.PullAlways, corev1.PullIfNotPresent, corev1.PullNever
 	absent := func(*fake.Runtime) {}
 	loaded := func(r *fake.Runtime) { r.AddImage("app:1", fake.Behaviour{}) }
@@ -176,7 +176,7 @@ func TestByPolicy(t *testing.T) {
 	})
 }
 
-func TestTheMachinesKeysAreEverybodys(t *testing.T) {
+func TestNodeCredentialsApplyToAllPods(t *testing.T) {
 	alices, err := pod.ParseKeyring([]byte(`{"auths": {"docker.io": {"username": "alice", "password": "a"}}}`))
 	if err != nil {
 		t.Fatal(err)
@@ -205,7 +205,7 @@ func TestTheMachinesKeysAreEverybodys(t *testing.T) {
 	})
 }
 
-func TestOnePullForAll(t *testing.T) {
+func TestRequestsShareOnePull(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		r.Offer("app:1", fake.Offer{Takes: 4 * time.Second})
 		k.TellFrom("asker", find("app:1", ""))
@@ -221,7 +221,7 @@ func TestOnePullForAll(t *testing.T) {
 	})
 }
 
-func TestOthersCredentialsAreAnotherPullOfTheSameImage(t *testing.T) {
+func TestDifferentCredentialsGetSeparatePulls(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		r.Offer("app:1", fake.Offer{Takes: 4 * time.Second, Auth: alice})
 		k.TellFrom("asker", find("app:1", "", "right"))
@@ -234,7 +234,7 @@ func TestOthersCredentialsAreAnotherPullOfTheSameImage(t *testing.T) {
 	})
 }
 
-func TestSeveralPullsAtOnceAndTheOthersInTurn(t *testing.T) {
+func TestConcurrentPullsAreLimited(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		var all []string
 		for n := range 6 {
@@ -275,7 +275,7 @@ func TestSlowPullsOfOneNamespaceDoNotBlockAnother(t *testing.T) {
 	})
 }
 
-func TestWhatNobodyWantsIsNoLongerPulled(t *testing.T) {
+func TestAnUnneededPullIsCancelled(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		for n := range 6 {
 			r.Offer(fmt.Sprintf("app:%d", n), fake.Offer{Takes: time.Hour})
@@ -304,7 +304,7 @@ func TestWhatNobodyWantsIsNoLongerPulled(t *testing.T) {
 	})
 }
 
-func TestAbsentUntilItComes(t *testing.T) {
+func TestARequesterIsNotifiedWhenAMissingImageAppears(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		k.TellFrom("asker", find("app:1", corev1.PullNever))
 		k.TellFrom("other", find("app:1", ""))
@@ -327,7 +327,7 @@ func TestAbsentUntilItComes(t *testing.T) {
 	})
 }
 
-func TestAPullOfOneIsNewsForAnother(t *testing.T) {
+func TestAPullNotifiesOtherRequesters(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		k.TellFrom("asker", find("app:1", ""))
 		expect(t, k, "asker", "pulling, unreachable")
@@ -338,7 +338,7 @@ func TestAPullOfOneIsNewsForAnother(t *testing.T) {
 	})
 }
 
-func TestAPullThatIsWatched(t *testing.T) {
+func TestAManualPullReportsProgress(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		r.AddImage("app:1", fake.Behaviour{}) // does not count
 		r.Offer("app:1", fake.Offer{Takes: time.Second, Size: 400})
@@ -361,7 +361,7 @@ func TestAPullThatIsWatched(t *testing.T) {
 	})
 }
 
-func TestAFailureIsAnAnswer(t *testing.T) {
+func TestAFailureIsReturnedToTheRequester(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		r.AddImage("app:1", fake.Behaviour{})
 		r.Inject(fake.Fault{Method: "Image", Err: container.ErrGone})
@@ -372,7 +372,7 @@ func TestAFailureIsAnAnswer(t *testing.T) {
 	})
 }
 
-func TestARestartForgetsWhoWaits(t *testing.T) {
+func TestARestartDropsPendingRequests(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		r.Offer("app:1", fake.Offer{Takes: time.Second})
 		k.TellFrom("asker", find("app:1", ""))
@@ -390,7 +390,7 @@ func TestARestartForgetsWhoWaits(t *testing.T) {
 }
 
 // presentImages returns the names of the images on the node.
-func here(t *testing.T, r *fake.Runtime) string {
+func presentImages(t *testing.T, r *fake.Runtime) string {
 	t.Helper()
 	all, err := r.Images(context.Background())
 	if err != nil {
@@ -406,7 +406,7 @@ func here(t *testing.T, r *fake.Runtime) string {
 	return strings.Join(names, " ")
 }
 
-func TestAFullDiskCostsTheImagesThatNobodyUses(t *testing.T) {
+func TestHighDiskUsageRemovesUnusedImages(t *testing.T) {
 	const mib = 1 << 20 // the size of each image
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		ctx := context.Background()
@@ -426,30 +426,30 @@ func TestAFullDiskCostsTheImagesThatNobodyUses(t *testing.T) {
 		r.AddImage("new:1", fake.Behaviour{})
 		r.SetDisk(container.Disk{Size: 100 * mib, Free: 16 * mib})
 		k.Tell(pod.ImagesLoaded{})
-		if got := here(t, r); got != "middle:1 new:1 oldest:1 used:1 wanted:1" {
+		if got := presentImages(t, r); got != "middle:1 new:1 oldest:1 used:1 wanted:1" {
 			t.Errorf("below the threshold: %s", got)
 		}
 		r.SetDisk(container.Disk{Size: 100 * mib, Free: 15 * mib}) // 85% full: five must be removed
 		r.AddImage("another:1", fake.Behaviour{})
 		k.Tell(pod.ImagesLoaded{})
-		if got := here(t, r); got != "another:1 new:1 used:1 wanted:1" {
+		if got := presentImages(t, r); got != "another:1 new:1 used:1 wanted:1" {
 			t.Errorf("those that came or were wanted a moment ago, and the one in use, stay: %s", got)
 		}
 		k.Advance(5 * time.Minute)
-		if got := here(t, r); got != "used:1" {
+		if got := presentImages(t, r); got != "used:1" {
 			t.Errorf("when they are old: %s", got)
 		}
 		if err := r.Remove(ctx, "c"); err != nil {
 			t.Fatal(err)
 		}
 		k.Advance(5 * time.Minute) // it was seen in use five minutes ago
-		if got := here(t, r); got != "" {
+		if got := presentImages(t, r); got != "" {
 			t.Errorf("once it is not used: %s", got)
 		}
 	})
 }
 
-func TestWhoNeedsRoomGetsAllThatImagesCanGive(t *testing.T) {
+func TestDiskPressureRemovesAllUnusedImages(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		for _, image := range []string{"a:1", "b:1"} {
 			r.AddImage(image, fake.Behaviour{})
@@ -459,13 +459,13 @@ func TestWhoNeedsRoomGetsAllThatImagesCanGive(t *testing.T) {
 		if answer, ok := k.Ask(pod.CollectImages{}).(pod.ImagesCollected); !ok {
 			t.Errorf("answered %v", answer)
 		}
-		if got := here(t, r); got != "new:1" {
+		if got := presentImages(t, r); got != "new:1" {
 			t.Errorf("what came a moment ago stays: %s", got)
 		}
 	})
 }
 
-func TestNoMoreIsRemovedThanHasToBe(t *testing.T) {
+func TestCollectionStopsAtTheLowThreshold(t *testing.T) {
 	const mib = 1 << 20
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		for _, image := range []string{"b:1", "a:1", "c:1"} {
@@ -477,12 +477,12 @@ func TestNoMoreIsRemovedThanHasToBe(t *testing.T) {
 		r.SetDisk(container.Disk{Size: 20 * mib, Free: 2 * mib}) // two must be removed
 		r.Inject(fake.Fault{Method: "RemoveImage", Err: container.ErrBusy})
 		k.Tell(pod.ImagesLoaded{})
-		if got := here(t, r); got != "a:1 b:1" {
+		if got := presentImages(t, r); got != "a:1 b:1" {
 			t.Errorf("the others go when one cannot: %s", got)
 		}
 		r.SetDisk(container.Disk{Size: 20 * mib, Free: 3 * mib})
 		k.Tell(pod.ImagesLoaded{})
-		if got := here(t, r); got != "b:1" {
+		if got := presentImages(t, r); got != "b:1" {
 			t.Errorf("and that one later: %s", got)
 		}
 	})

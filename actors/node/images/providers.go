@@ -82,5 +82,5 @@ func (s *state) resolved(m resolved, now time.Time) []effect {
 			s.queue = append(s.queue, p)
 		}
 	}
-	return s.begin(now)
+	return s.startPulls(now)
 }

@@ -47,7 +47,7 @@ func (p *providers) Credentials(ctx context.Context, provider, _ string) ([]cont
 func runWithProviders(t *testing.T, body func(k *actortest.Kit, r *fake.Runtime, p *providers)) {
 	t.Helper()
 	r, p := fake.New(fake.Options{}), &providers{}
-	config := images.Config{Kernel: mailbox.Real(), Log: slog.New(slog.DiscardHandler), Runtime: r, Feed: shelf{}, Providers: p}
+	config := images.Config{Kernel: mailbox.Real(), Log: slog.New(slog.DiscardHandler), Runtime: r, Feed: secretFeed{}, Providers: p}
 	actortest.Run(t, func() actor.Actor { return images.New(config)() }, func(k *actortest.Kit) {
 		k.Play("asker", nil)
 		k.Start()

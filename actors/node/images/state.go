@@ -25,28 +25,28 @@ const (
 type stage uint8
 
 const (
-	looking stage = iota // the image is being looked up in the runtime
-	pulling              // waits for a pull
-	told                 // the requester got an error, and is notified if the image appears
+	looking     stage = iota // the image is being looked up in the runtime
+	pulling                  // waits for a pull
+	unavailable              // the requester got an error, and is notified if the image appears
 )
 
 // request is one actor's request for an image.
-type asker struct {
-	who       *actor.PID
-	name      string
-	namespace string // of the pod; empty for a manual pull
-	policy    corev1.PullPolicy
-	insists   bool             // always pulls, and gets progress reports
-	repairs   bool             // a manual pull of an image that is present; a pod's pull would not repair it
-	auths     []container.Auth // to be tried in turn
-	lacking   []string         // image pull secrets that do not exist
-	wrong     error            // from parsing the secrets
-	stage     stage
-	source    imagecatalog.Source // as of the last lookup; zero for a manual pull
+type request struct {
+	who            *actor.PID
+	name           string
+	namespace      string // of the pod; empty for a manual pull
+	policy         corev1.PullPolicy
+	manual         bool             // always pulls, and gets progress reports
+	repairs        bool             // a manual pull of an image that is present; a pod's pull would not repair it
+	auths          []container.Auth // to be tried in turn
+	missingSecrets []string         // image pull secrets that do not exist
+	secretsErr     error            // from parsing the secrets
+	stage          stage
+	source         imagecatalog.Source // as of the last lookup; zero for a manual pull
 }
 
 // key is equal for requests that can share a pull.
-func (a *asker) key() string {
+func (a *request) key() string {
 	switch {
 	case a.source.Name != "":
 		return a.source.Manifest.String()
@@ -56,7 +56,7 @@ func (a *asker) key() string {
 	return a.credentials()
 }
 
-func (a *asker) credentials() string {
+func (a *request) credentials() string {
 	var all []string
 	for _, auth := range a.auths {
 		all = append(all, auth.Fingerprint())
@@ -66,10 +66,10 @@ func (a *asker) credentials() string {
 
 // image holds the requests for one image name.
 type image struct {
-	asking bool // a lookup is in flight
-	again  bool // another lookup must follow, because its result may be outdated
-	askers map[string]*asker
-	pulls  []*pull // one per key; they run one at a time, so later ones reuse the layers
+	lookingUp bool // a lookup is in flight
+	again     bool // another lookup must follow, because its result may be outdated
+	requests  map[string]*request
+	pulls     []*pull // one per key; they run one at a time, so later ones reuse the layers
 }
 
 // pull is a running or queued image pull.
@@ -91,22 +91,22 @@ type pull struct {
 
 // state tracks requests and pulls. Only the runtime knows which images are present.
 type state struct {
-	images  map[string]*image
-	askers  map[string]*asker // by the requester's PID
-	queue   []*pull           // the waiting pulls, in order
-	running int
-	last    uint64 // the number of the latest pull
-	ticking bool
+	images   map[string]*image
+	requests map[string]*request // by the requester's PID
+	queue    []*pull             // the waiting pulls, in order
+	running  int
+	last     uint64 // the number of the latest pull
+	ticking  bool
 
-	gc        GC
-	used      map[string]time.Time // when an image was last seen in use, by ID
-	surveying bool
-	anew      bool         // another garbage collection check must follow the running one
-	needy     []*actor.PID // actors that wait for the removal of all unused images
+	gc          GC
+	used        map[string]time.Time // when an image was last seen in use, by ID
+	surveying   bool
+	surveyAgain bool         // another garbage collection check must follow the running one
+	gcWaiters   []*actor.PID // actors that wait for the removal of all unused images
 }
 
 func newState(gc GC) state {
-	return state{images: map[string]*image{}, askers: map[string]*asker{}, gc: gc.orDefault(), used: map[string]time.Time{}}
+	return state{images: map[string]*image{}, requests: map[string]*request{}, gc: gc.orDefault(), used: map[string]time.Time{}}
 }
 
 // effect is an action that the state machine returns for the actor to execute.
@@ -116,60 +116,60 @@ type (
 	look  struct{ name string } // look the image up in the runtime
 	start struct{ pull *pull }
 	stop  struct{ number uint64 }
-	tell  struct {
+	send  struct {
 		who     *actor.PID
 		message any
 	}
-	watch   struct{ who *actor.PID }
-	unwatch struct{ who *actor.PID }
-	again   struct{ after time.Duration } // schedule the next progress report
-	inspect struct{}                      // check whether garbage collection is needed
-	remove  struct{ collection }
+	watch            struct{ who *actor.PID }
+	unwatch          struct{ who *actor.PID }
+	scheduleProgress struct{ after time.Duration } // schedule the next progress report
+	inspect          struct{}                      // check whether garbage collection is needed
+	remove           struct{ collection }
 
 	resolve       struct{ pull *pull } // query the credential providers
 	stopResolving struct{ number uint64 }
 )
 
-func (look) effect()    {}
-func (start) effect()   {}
-func (stop) effect()    {}
-func (tell) effect()    {}
-func (watch) effect()   {}
-func (unwatch) effect() {}
-func (again) effect()   {}
-func (inspect) effect() {}
-func (remove) effect()  {}
+func (look) effect()             {}
+func (start) effect()            {}
+func (stop) effect()             {}
+func (send) effect()             {}
+func (watch) effect()            {}
+func (unwatch) effect()          {}
+func (scheduleProgress) effect() {}
+func (inspect) effect()          {}
+func (remove) effect()           {}
 
 func (resolve) effect()       {}
 func (stopResolving) effect() {}
 
 // find handles a request. It replaces an earlier request from the same actor.
-func (s *state) find(a *asker) []effect {
+func (s *state) find(a *request) []effect {
 	var todo []effect
-	if old := s.askers[a.who.String()]; old != nil {
-		if old.stage == pulling && old.name == a.name && old.insists == a.insists && old.credentials() == a.credentials() {
+	if old := s.requests[a.who.String()]; old != nil {
+		if old.stage == pulling && old.name == a.name && old.manual == a.manual && old.credentials() == a.credentials() {
 			return nil // a retry during a long pull
 		}
-		todo = s.leave(old)
-		s.tidy(old.name)
+		todo = s.removeRequest(old)
+		s.forgetIfUnused(old.name)
 	}
 	n := s.images[a.name]
 	if n == nil {
-		n = &image{askers: map[string]*asker{}}
+		n = &image{requests: map[string]*request{}}
 		s.images[a.name] = n
 	}
-	n.askers[a.who.String()], s.askers[a.who.String()] = a, a
-	return append(append(todo, watch{a.who}), s.look(a.name)...)
+	n.requests[a.who.String()], s.requests[a.who.String()] = a, a
+	return append(append(todo, watch{a.who}), s.startLookup(a.name)...)
 }
 
 // startLookup queries the runtime, once for all waiting requests.
-func (s *state) look(name string) []effect {
+func (s *state) startLookup(name string) []effect {
 	n := s.images[name]
-	if n.asking {
+	if n.lookingUp {
 		n.again = true
 		return nil
 	}
-	n.asking = true
+	n.lookingUp = true
 	return []effect{look{name}}
 }
 
@@ -177,15 +177,15 @@ func (s *state) look(name string) []effect {
 func (s *state) loaded() []effect {
 	var todo []effect
 	for _, name := range slices.Sorted(maps.Keys(s.images)) {
-		todo = append(todo, s.look(name)...)
+		todo = append(todo, s.startLookup(name)...)
 	}
-	return append(todo, s.inspect()...)
+	return append(todo, s.checkGC()...)
 }
 
 // checkGC starts a garbage collection check.
-func (s *state) inspect() []effect {
+func (s *state) checkGC() []effect {
 	if s.surveying {
-		s.anew = true
+		s.surveyAgain = true
 		return nil
 	}
 	s.surveying = true
@@ -195,7 +195,7 @@ func (s *state) inspect() []effect {
 // surveyed removes images if the survey calls for it.
 func (s *state) surveyed(v survey, now time.Time) []effect {
 	if v.err == nil {
-		if c := s.choose(v, now); len(c.ids) > 0 || c.lacks > 0 {
+		if c := s.selectGarbage(v, now); len(c.ids) > 0 || c.shortfall > 0 {
 			return []effect{remove{c}}
 		}
 	}
@@ -205,56 +205,56 @@ func (s *state) surveyed(v survey, now time.Time) []effect {
 // collected completes a garbage collection check.
 func (s *state) collected() []effect {
 	s.surveying = false
-	if s.anew {
-		s.anew = false
-		return s.inspect()
+	if s.surveyAgain {
+		s.surveyAgain = false
+		return s.checkGC()
 	}
 	var todo []effect
-	for _, who := range s.needy {
-		todo = append(todo, tell{who, pod.ImagesCollected{}})
+	for _, who := range s.gcWaiters {
+		todo = append(todo, send{who, pod.ImagesCollected{}})
 	}
-	s.needy = nil
+	s.gcWaiters = nil
 	return todo
 }
 
 // collect removes all eligible images, and then notifies who.
 func (s *state) collect(who *actor.PID) []effect {
-	s.needy = append(s.needy, who)
-	return s.inspect()
+	s.gcWaiters = append(s.gcWaiters, who)
+	return s.checkGC()
 }
 
 // lookupDone handles the result of a lookup.
-func (s *state) looked(m looked, now time.Time) []effect {
+func (s *state) lookupDone(m looked, now time.Time) []effect {
 	n := s.images[m.name]
 	if n == nil {
 		return nil
 	}
-	n.asking = false
+	n.lookingUp = false
 	var todo []effect
-	for _, key := range slices.Sorted(maps.Keys(n.askers)) {
-		a := n.askers[key]
-		if !a.insists && a.source != m.source {
+	for _, key := range slices.Sorted(maps.Keys(n.requests)) {
+		a := n.requests[key]
+		if !a.manual && a.source != m.source {
 			todo = append(todo, s.redirect(a, m.source)...)
 		}
 		switch {
 		case a.stage == looking:
-			todo = append(todo, s.judge(a, m, now)...)
-		case a.stage == told && m.err == nil && usable(a, m.image):
-			todo = append(todo, s.answer(a, pod.ImageFound{Name: m.name, Image: m.image}, now)...)
+			todo = append(todo, s.replyOrPull(a, m, now)...)
+		case a.stage == unavailable && m.err == nil && usable(a, m.image):
+			todo = append(todo, s.complete(a, pod.ImageFound{Name: m.name, Image: m.image}, now)...)
 		}
 	}
 	if n.again {
 		n.again = false
-		if len(n.askers) > 0 {
-			todo = append(todo, s.look(m.name)...)
+		if len(n.requests) > 0 {
+			todo = append(todo, s.startLookup(m.name)...)
 		}
 	}
-	s.tidy(m.name)
-	return append(todo, s.begin(now)...)
+	s.forgetIfUnused(m.name)
+	return append(todo, s.startPulls(now)...)
 }
 
 // redirect starts a request over, because its name was pushed, pushed again or removed.
-func (s *state) redirect(a *asker, source imagecatalog.Source) []effect {
+func (s *state) redirect(a *request, source imagecatalog.Source) []effect {
 	var todo []effect
 	if a.stage == pulling {
 		a.stage = looking
@@ -267,11 +267,11 @@ func (s *state) redirect(a *asker, source imagecatalog.Source) []effect {
 // usable reports whether the image on the node satisfies a request. A cluster image must have
 // the catalog's ID, and an imported image is always usable, whatever the pull policy is. An image
 // from a registry is usable only with the credentials that it was pulled with, also by its ID.
-func usable(a *asker, i container.Image) bool {
+func usable(a *request, i container.Image) bool {
 	full, err := container.ImageName(a.name)
 	by, pulled := i.Pulled[full]
 	switch {
-	case a.insists:
+	case a.manual:
 		return false
 	case a.source.Name != "":
 		return i.ID == a.source.ID.String()
@@ -295,46 +295,46 @@ var errPullByID = errors.New("no image with this ID is available, and an ID cann
 func isID(name string) bool { return digest.Digest(name).Validate() == nil }
 
 // hasOneOf reports whether a request has one of the credentials with which an image was pulled.
-func (a *asker) hasOneOf(fingerprints []string) bool {
+func (a *request) hasOneOf(fingerprints []string) bool {
 	return slices.Contains(fingerprints, container.Anyone) || slices.ContainsFunc(a.auths, func(auth container.Auth) bool {
 		return slices.Contains(fingerprints, auth.Fingerprint())
 	})
 }
 
 // replyOrPull replies to a request or queues a pull, depending on the result of the lookup.
-func (s *state) judge(a *asker, m looked, now time.Time) []effect {
+func (s *state) replyOrPull(a *request, m looked, now time.Time) []effect {
 	switch {
-	case !a.insists && m.err == nil && usable(a, m.image):
-		return s.answer(a, pod.ImageFound{Name: a.name, Image: m.image}, now)
+	case !a.manual && m.err == nil && usable(a, m.image):
+		return s.complete(a, pod.ImageFound{Name: a.name, Image: m.image}, now)
 	case m.err != nil && !errors.Is(m.err, container.ErrNotFound):
-		return s.answer(a, pod.ImageFound{Name: a.name, Err: m.err}, now)
+		return s.complete(a, pod.ImageFound{Name: a.name, Err: m.err}, now)
 	case a.source.Name != "": // neither the pull policy nor credentials apply
 	case a.source.OtherArchs != "":
-		a.stage = told
-		return []effect{tell{a.who, pod.ImageFound{Name: a.name, Asked: true, Err: wrongArchitecture(a.name, a.source)}}}
+		a.stage = unavailable
+		return []effect{send{a.who, pod.ImageFound{Name: a.name, Asked: true, Err: wrongArchitecture(a.name, a.source)}}}
 	case a.policy == corev1.PullNever:
-		a.stage = told
-		return []effect{tell{a.who, pod.ImageFound{Name: a.name, Err: container.ErrNotFound}}}
+		a.stage = unavailable
+		return []effect{send{a.who, pod.ImageFound{Name: a.name, Err: container.ErrNotFound}}}
 	case isID(a.name):
-		a.stage = told
-		return []effect{tell{a.who, pod.ImageFound{Name: a.name, Asked: true, Err: errPullByID}}}
-	case a.wrong != nil:
-		a.stage = told
+		a.stage = unavailable
+		return []effect{send{a.who, pod.ImageFound{Name: a.name, Asked: true, Err: errPullByID}}}
+	case a.secretsErr != nil:
+		a.stage = unavailable
 		return []effect{
-			tell{a.who, pod.ImagePulling{Name: a.name, Lacking: a.lacking}},
-			tell{a.who, pod.ImageFound{Name: a.name, Asked: true, Err: a.wrong}},
+			send{a.who, pod.ImagePulling{Name: a.name, Lacking: a.missingSecrets}},
+			send{a.who, pod.ImageFound{Name: a.name, Asked: true, Err: a.secretsErr}},
 		}
 	}
-	a.stage, a.repairs = pulling, a.insists && m.err == nil
-	todo := []effect{tell{a.who, pod.ImagePulling{Name: a.name, Lacking: a.lacking}}}
-	if a.insists && !s.ticking {
+	a.stage, a.repairs = pulling, a.manual && m.err == nil
+	todo := []effect{send{a.who, pod.ImagePulling{Name: a.name, Lacking: a.missingSecrets}}}
+	if a.manual && !s.ticking {
 		s.ticking = true
-		todo = append(todo, again{stepEvery})
+		todo = append(todo, scheduleProgress{stepEvery})
 	}
 	n := s.images[a.name]
 	if !slices.ContainsFunc(n.pulls, func(p *pull) bool { return p.key == a.key() }) {
 		s.last++
-		p := &pull{number: s.last, name: a.name, namespace: a.namespace, key: a.key(), auths: a.auths, entry: a.source.Entry, repair: a.insists, progress: &container.Progress{}}
+		p := &pull{number: s.last, name: a.name, namespace: a.namespace, key: a.key(), auths: a.auths, entry: a.source.Entry, repair: a.manual, progress: &container.Progress{}}
 		n.pulls = append(n.pulls, p)
 		if p.resolving = p.entry.Name == "" && slices.ContainsFunc(p.auths, isPlaceholder); p.resolving {
 			return append(todo, resolve{p})
@@ -345,7 +345,7 @@ func (s *state) judge(a *asker, m looked, now time.Time) []effect {
 }
 
 // startPulls starts the queued pulls that have a free slot.
-func (s *state) begin(now time.Time) []effect {
+func (s *state) startPulls(now time.Time) []effect {
 	var todo []effect
 	s.queue = slices.DeleteFunc(s.queue, func(p *pull) bool {
 		busy := slices.ContainsFunc(s.images[p.name].pulls, func(o *pull) bool { return o.running })
@@ -390,42 +390,42 @@ func (s *state) pulled(m pulled, now time.Time) []effect {
 	reply := pod.ImageFound{Name: m.name, Image: m.image, Asked: true, Took: now.Sub(p.begun), Err: m.err}
 	var todo []effect
 	waits := false
-	for _, key := range slices.Sorted(maps.Keys(n.askers)) {
-		switch a := n.askers[key]; {
-		case a.stage == told:
+	for _, key := range slices.Sorted(maps.Keys(n.requests)) {
+		switch a := n.requests[key]; {
+		case a.stage == unavailable:
 			waits = true
 		case a.stage != pulling || a.key() != p.key:
-		case m.err == nil || a.insists:
-			todo = append(todo, s.answer(a, reply, now)...)
+		case m.err == nil || a.manual:
+			todo = append(todo, s.complete(a, reply, now)...)
 		default:
-			a.stage = told
-			todo = append(todo, tell{a.who, reply})
+			a.stage = unavailable
+			todo = append(todo, send{a.who, reply})
 		}
 	}
 	if m.err == nil && waits {
-		todo = append(todo, s.look(m.name)...)
+		todo = append(todo, s.startLookup(m.name)...)
 	}
-	s.tidy(m.name)
+	s.forgetIfUnused(m.name)
 	if m.err == nil {
-		todo = append(todo, s.inspect()...)
+		todo = append(todo, s.checkGC()...)
 	}
-	return append(todo, s.begin(now)...)
+	return append(todo, s.startPulls(now)...)
 }
 
 // complete sends the final reply to a request, and removes the request.
-func (s *state) answer(a *asker, reply pod.ImageFound, now time.Time) []effect {
+func (s *state) complete(a *request, reply pod.ImageFound, now time.Time) []effect {
 	if reply.Err == nil {
 		s.used[reply.Image.ID] = now // a container is about to use it
 	}
-	a.stage = told // so that removeRequest cancels no pull
-	return append([]effect{tell{a.who, reply}}, s.leave(a)...)
+	a.stage = unavailable // so that removeRequest cancels no pull
+	return append([]effect{send{a.who, reply}}, s.removeRequest(a)...)
 }
 
 // removeRequest drops a request, and cancels a pull that no other request needs.
-func (s *state) leave(a *asker) []effect {
+func (s *state) removeRequest(a *request) []effect {
 	n, key := s.images[a.name], a.who.String()
-	delete(n.askers, key)
-	delete(s.askers, key)
+	delete(n.requests, key)
+	delete(s.requests, key)
 	todo := []effect{unwatch{a.who}}
 	if a.stage != pulling {
 		return todo
@@ -434,9 +434,9 @@ func (s *state) leave(a *asker) []effect {
 }
 
 // abandon stops the pull that a was waiting for, unless another request is waiting for it.
-func (s *state) abandon(a *asker) (todo []effect) {
+func (s *state) abandon(a *request) (todo []effect) {
 	n := s.images[a.name]
-	if slices.ContainsFunc(slices.Collect(maps.Values(n.askers)), func(o *asker) bool {
+	if slices.ContainsFunc(slices.Collect(maps.Values(n.requests)), func(o *request) bool {
 		return o.stage == pulling && o.key() == a.key()
 	}) {
 		return nil
@@ -459,41 +459,41 @@ func (s *state) abandon(a *asker) (todo []effect) {
 }
 
 // requesterStopped drops the request of an actor that has terminated.
-func (s *state) gone(who *actor.PID, now time.Time) []effect {
-	a := s.askers[who.String()]
+func (s *state) requesterStopped(who *actor.PID, now time.Time) []effect {
+	a := s.requests[who.String()]
 	if a == nil {
 		return nil
 	}
-	todo := s.leave(a)
-	s.tidy(a.name)
-	return append(todo, s.begin(now)...)
+	todo := s.removeRequest(a)
+	s.forgetIfUnused(a.name)
+	return append(todo, s.startPulls(now)...)
 }
 
 // forgetIfUnused drops an image name without requests.
-func (s *state) tidy(name string) {
-	if n := s.images[name]; n != nil && len(n.askers) == 0 && !n.asking {
+func (s *state) forgetIfUnused(name string) {
+	if n := s.images[name]; n != nil && len(n.requests) == 0 && !n.lookingUp {
 		delete(s.images, name)
 	}
 }
 
 // reportProgress sends the progress of manual pulls to their requesters.
-func (s *state) step() []effect {
+func (s *state) reportProgress() []effect {
 	s.ticking = false
 	var todo []effect
-	for _, key := range slices.Sorted(maps.Keys(s.askers)) {
-		a := s.askers[key]
-		if a.stage != pulling || !a.insists {
+	for _, key := range slices.Sorted(maps.Keys(s.requests)) {
+		a := s.requests[key]
+		if a.stage != pulling || !a.manual {
 			continue
 		}
 		for _, p := range s.images[a.name].pulls {
 			if p.key == a.key() {
-				todo = append(todo, tell{a.who, pod.ImageStep{Name: a.name, Step: p.progress.Step()}})
+				todo = append(todo, send{a.who, pod.ImageStep{Name: a.name, Step: p.progress.Step()}})
 			}
 		}
 	}
 	if len(todo) > 0 {
 		s.ticking = true
-		todo = append(todo, again{stepEvery})
+		todo = append(todo, scheduleProgress{stepEvery})
 	}
 	return todo
 }

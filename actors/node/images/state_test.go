@@ -11,27 +11,27 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-func TestANameThatNobodyAsksForAnyMoreIsForgotten(t *testing.T) {
+func TestANameWithoutRequestsIsDropped(t *testing.T) {
 	s, noon := newState(GC{}), time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 	who := actor.NewPID("here", "web/c")
 	for _, name := range []string{"tpyo:1", "typo:1", "right:1"} {
-		s.find(&asker{who: who, name: name, policy: "Never"})
-		s.looked(looked{name: name, err: container.ErrNotFound}, noon)
+		s.find(&request{who: who, name: name, policy: "Never"})
+		s.lookupDone(looked{name: name, err: container.ErrNotFound}, noon)
 	}
 	if len(s.images) != 1 || s.images["right:1"] == nil {
 		t.Errorf("remembered: %v", s.images)
 	}
-	s.find(&asker{who: who, name: "right:1", policy: "Never"}) // again
-	s.gone(who, noon)
-	s.looked(looked{name: "right:1", err: container.ErrNotFound}, noon)
-	if len(s.images)+len(s.askers) != 0 {
-		t.Errorf("remembered: %v, %v", s.images, s.askers)
+	s.find(&request{who: who, name: "right:1", policy: "Never"}) // again
+	s.requesterStopped(who, noon)
+	s.lookupDone(looked{name: "right:1", err: container.ErrNotFound}, noon)
+	if len(s.images)+len(s.requests) != 0 {
+		t.Errorf("remembered: %v, %v", s.images, s.requests)
 	}
 }
 
 func TestAnImageThatAContainerMountsIsInUse(t *testing.T) {
 	s, noon := newState(GC{}), time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
-	got := s.choose(survey{
+	got := s.selectGarbage(survey{
 		disk:       container.Disk{Size: 100},
 		images:     []container.Image{{ID: "runs", Size: 1}, {ID: "mounted", Size: 1}, {ID: "unused", Size: 1}},
 		containers: []container.Container{{ImageID: "runs", Mounted: []string{"mounted"}}},
@@ -46,11 +46,11 @@ func TestOnlyAManualPullRepairs(t *testing.T) {
 	s, now := newState(GC{}), time.Unix(0, 0)
 	present := container.Image{ID: "sha256:1", Pulled: map[string][]string{name: {container.Anyone}}}
 	auths := []container.Auth{{}}
-	s.find(&asker{who: actor.NewPID("", "pod"), name: name, policy: corev1.PullAlways, auths: auths})
-	s.looked(looked{name: name, image: present}, now)
+	s.find(&request{who: actor.NewPID("", "pod"), name: name, policy: corev1.PullAlways, auths: auths})
+	s.lookupDone(looked{name: name, image: present}, now)
 	for range 2 { // the client repeats its request while it waits
-		s.find(&asker{who: actor.NewPID("", "user"), name: name, insists: true, auths: auths})
-		s.looked(looked{name: name, image: present}, now)
+		s.find(&request{who: actor.NewPID("", "user"), name: name, manual: true, auths: auths})
+		s.lookupDone(looked{name: name, image: present}, now)
 	}
 	if pulls := s.images[name].pulls; len(pulls) != 2 || pulls[0].repair || !pulls[1].repair || pulls[1].number != 2 {
 		t.Errorf("want the pod's pull and then one that repairs, got %+v", pulls)

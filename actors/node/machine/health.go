@@ -69,7 +69,7 @@ func (m *machine) deferReport(ctx actor.Context) bool {
 	}
 	if !m.deferred {
 		m.deferred = true
-		m.work.After(ctx, retry/4, recheckFault{})
+		m.work.After(ctx, retryDelay/4, recheckFault{})
 	}
 	return true
 }

@@ -99,7 +99,7 @@ func (m *machine) Receive(ctx actor.Context) {
 	case *command.Synced:
 		if m.writer.Synced() {
 			m.begin(ctx)
-			m.look(ctx)
+			m.reconcile(ctx)
 		}
 	case alone:
 		m.begin(ctx)
@@ -109,26 +109,26 @@ func (m *machine) Receive(ctx actor.Context) {
 		m.writer.Retry(ctx, msg)
 	case recheckFault:
 		m.deferred = false
-		m.look(ctx)
+		m.reconcile(ctx)
 	case woken:
-		m.look(ctx)
+		m.reconcile(ctx)
 	case container.Event:
 		m.check(ctx)
 	case netproxy.PodMTU:
 		m.state.mtu = msg.Bytes
-		m.look(ctx)
+		m.reconcile(ctx)
 	case netproxy.PodNetwork:
 		m.state.podNetwork = msg.Way
-		m.look(ctx)
+		m.reconcile(ctx)
 	case netproxy.Barred:
 		for _, b := range msg.By {
 			m.state.warn(host.Warning{Reason: "FirewallKeepsPodsOut", Message: b.String()})
 		}
-		m.look(ctx)
+		m.reconcile(ctx)
 	case shutdown.Request:
 		if !m.state.shuttingDown {
 			m.state.shuttingDown = true
-			m.look(ctx)
+			m.reconcile(ctx)
 		}
 	case check:
 		m.check(ctx)
@@ -138,11 +138,11 @@ func (m *machine) Receive(ctx actor.Context) {
 	case listed:
 		if m.listing = false; msg.err == nil { // otherwise keep the previous list
 			m.state.images, m.state.listed = largest(msg.images), true
-			m.look(ctx)
+			m.reconcile(ctx)
 		}
 	case pollPlugin:
-		m.polling, m.state.refused = false, false
-		m.look(ctx)
+		m.polling, m.state.configureFailed = false, false
+		m.reconcile(ctx)
 	case configured:
 		m.configured(ctx, msg)
 	case *actor.Stopping, *actor.Restarting:
@@ -180,7 +180,7 @@ func (m *machine) follow(ctx actor.Context) {
 }
 
 // checkTimeout limits a check of the host and the runtime.
-const patience = 4 * time.Second
+const checkTimeout = 4 * time.Second
 
 func (m *machine) check(ctx actor.Context) {
 	if m.checking {
@@ -190,7 +190,7 @@ func (m *machine) check(ctx actor.Context) {
 	host, runtime, devices, scan := m.config.Host, m.config.Runtime, m.config.Devices, m.config.Reserved
 	inspect := m.config.Inspect
 	m.work.Go(ctx, func(c context.Context) any {
-		c, cancel := context.WithTimeout(c, patience)
+		c, cancel := context.WithTimeout(c, checkTimeout)
 		defer cancel()
 		var r checked
 		r.facts, r.err = host.Facts(c)
@@ -238,7 +238,7 @@ func (m *machine) checked(ctx actor.Context, c checked) {
 		m.state.configured = false // the runtime may have restarted
 	}
 	m.state.runtime, m.state.runtimeErr = c.runtime, c.down
-	m.state.refused, m.state.registerTried = false, false
+	m.state.configureFailed, m.state.registerTried = false, false
 	m.state.ipv6Refused, m.state.recheck = false, m.config.Network.CNI || m.config.CNIChain
 	if runtime := m.config.Runtime; c.down == nil && !m.listing { // a separate call, because a pull can block it
 		m.listing = true
@@ -247,7 +247,7 @@ func (m *machine) checked(ctx actor.Context, c checked) {
 			return listed{images, err}
 		})
 	}
-	m.look(ctx)
+	m.reconcile(ctx)
 }
 
 func (m *machine) configured(ctx actor.Context, c configured) {
@@ -257,8 +257,8 @@ func (m *machine) configured(ctx actor.Context, c configured) {
 		m.state.warn(w)
 	}
 	switch {
-	case !m.state.refused:
-		m.look(ctx)
+	case !m.state.configureFailed:
+		m.reconcile(ctx)
 		return
 	case !m.state.awaitsPlugin(): // the next check tries again
 		m.config.Log.Warn("failed to configure the pod network", slog.Any("error", c.err))
@@ -273,7 +273,7 @@ func (m *machine) configured(ctx actor.Context, c configured) {
 }
 
 // reconcile configures the runtime's network from the Node, and updates the Node.
-func (m *machine) look(ctx actor.Context) {
+func (m *machine) reconcile(ctx actor.Context) {
 	if m.watch == nil {
 		return // not started yet; the message was for a previous instance
 	}
@@ -320,7 +320,7 @@ func (m *machine) report(ctx actor.Context) {
 	m.removed = false
 	if node == nil {
 		m.reported = now
-		fresh := m.state.fresh(now)
+		fresh := m.state.newNode(now)
 		m.writer.Commit(ctx, command.Change{Op: command.Create, Key: key, Object: fresh})
 		return
 	}
@@ -353,7 +353,7 @@ func (m *machine) report(ctx actor.Context) {
 		changes = append(changes, command.Replace(node, labeled))
 	}
 	status := m.state.status(node, now)
-	if worth(node.Status, status) || m.reported.IsZero() || now.Sub(m.reported) >= reportEvery {
+	if statusChanged(node.Status, status) || m.reported.IsZero() || now.Sub(m.reported) >= reportEvery {
 		m.reported = now
 		var version uint64
 		// Controllers write the attached volumes only once, and the cloud's addresses only every few minutes.
@@ -366,7 +366,7 @@ func (m *machine) report(ctx actor.Context) {
 			ObjectMeta: metav1.ObjectMeta{Name: node.Name, UID: node.UID},
 			Status:     status,
 		}})
-		for _, c := range turned(node.Status, status) {
+		for _, c := range transitions(node.Status, status) {
 			reason := "Node" + strings.TrimPrefix(c.Reason, "Kubelet") // NodeReady, NodeHasDiskPressure
 			changes = append(changes, m.event(corev1.EventTypeNormal, reason, fmt.Sprintf("Node %s status is now: %s", m.config.Node, reason), now))
 		}
@@ -402,7 +402,7 @@ func (m *machine) event(kind, reason, message string, now time.Time) command.Cha
 }
 
 // retryDelay follows a rejected report.
-const retry = time.Second
+const retryDelay = time.Second
 
 func (m *machine) committed(ctx actor.Context, c *command.Committed) {
 	done, results, err, ok := m.writer.Committed(ctx, c)
@@ -429,8 +429,8 @@ func (m *machine) committed(ctx actor.Context, c *command.Committed) {
 			level = slog.LevelDebug
 		}
 		m.config.Log.Log(context.Background(), level, "failed to report node status", slog.Int("changes", len(done.Changes)), slog.Any("error", err))
-		m.work.After(ctx, retry, woken{})
+		m.work.After(ctx, retryDelay, woken{})
 		return
 	}
-	m.look(ctx)
+	m.reconcile(ctx)
 }

@@ -157,7 +157,7 @@ func newWorld() *world {
 	}
 }
 
-func TestAMachineThatWasRemovedDoesNotComeBackByItself(t *testing.T) {
+func TestARemovedNodeDoesNotRegisterAgain(t *testing.T) {
 	runAs(t, newWorld(), true, func(w *world) {
 		w.Start()
 		w.Advance(time.Minute)
@@ -259,7 +259,7 @@ func TestNewFeaturesAreDeclaredOnlyAfterAnUpgradeHasSucceeded(t *testing.T) {
 	})
 }
 
-func TestAnotherMTUIsForThePodsToCome(t *testing.T) {
+func TestANewMTUAppliesToNewPods(t *testing.T) {
 	run(t, func(w *world) {
 		w.Start()
 		if got := w.runtime.Network().MTU; got != 0 {
@@ -276,7 +276,7 @@ func TestAnotherMTUIsForThePodsToCome(t *testing.T) {
 	})
 }
 
-func TestWhatTheNetworkDoesStandsInTheNode(t *testing.T) {
+func TestThePodNetworkModeIsANodeLabel(t *testing.T) {
 	run(t, func(w *world) {
 		w.Start()
 		if got := w.node.Labels[api.PodNetworkLabel]; got != api.PodNetworkDirect {
@@ -331,7 +331,7 @@ func TestAWarningSurvivesARejectedCommit(t *testing.T) {
 	})
 }
 
-func TestAMachineRegisters(t *testing.T) {
+func TestANodeRegisters(t *testing.T) {
 	run(t, func(w *world) {
 		w.Start()
 		if got := w.written(); !slices.Equal(got, []string{"create", "status False", "status True"}) && !slices.Equal(got, []string{"create", "status True"}) {
@@ -379,7 +379,7 @@ func TestAMachineRegisters(t *testing.T) {
 	})
 }
 
-func TestNothingChangesNothingIsWritten(t *testing.T) {
+func TestAnUnchangedStatusIsNotWritten(t *testing.T) {
 	run(t, func(w *world) {
 		w.Start()
 		w.written()
@@ -413,7 +413,7 @@ func TestNothingChangesNothingIsWritten(t *testing.T) {
 	})
 }
 
-func TestTheRuntimeGoes(t *testing.T) {
+func TestARuntimeOutageMakesTheNodeNotReady(t *testing.T) {
 	run(t, func(w *world) {
 		w.Start()
 		w.written()
@@ -423,7 +423,7 @@ func TestTheRuntimeGoes(t *testing.T) {
 			t.Errorf("writes %v", got)
 		}
 		if c := w.node.Status.Conditions[3]; c.Reason != "KubeletNotReady" || !strings.HasPrefix(c.Message, "container runtime is down: ") {
-			t.Errorf("%+v", c)
+			t.Errorf("got %+v, want NotReady because the runtime is down", c)
 		}
 		w.runtime.Reconnect()
 		w.Advance(0) // noticed immediately
@@ -441,7 +441,7 @@ func TestTheNetworkCannotBeConfigured(t *testing.T) {
 		w.runtime.Inject(fake.Fault{Method: "Configure", Err: errors.New("no such device")})
 		w.Start()
 		if c := w.node.Status.Conditions[3]; c.Status != corev1.ConditionFalse || c.Message != "container runtime network not ready: no such device" {
-			t.Errorf("%+v", c)
+			t.Errorf("got %+v, want NotReady with the network's error", c)
 		}
 		w.Advance(6 * time.Second)
 		if ready(w.node) != "True" {
@@ -450,7 +450,7 @@ func TestTheNetworkCannotBeConfigured(t *testing.T) {
 	})
 }
 
-func TestWhatOthersDoToTheNode(t *testing.T) {
+func TestExternalChangesOfTheNode(t *testing.T) {
 	run(t, func(w *world) {
 		w.Start()
 		w.written()
@@ -463,18 +463,18 @@ func TestWhatOthersDoToTheNode(t *testing.T) {
 		w.wake()
 		w.Advance(0)
 		if w.node.Labels[corev1.LabelArchStable] != "arm64" || w.node.Labels["beta.kubernetes.io/arch"] != "arm64" || w.node.Labels["theirs"] != "yes" || !w.node.Spec.Unschedulable {
-			t.Errorf("%+v", w.node)
+			t.Errorf("got %+v, want the standard labels restored and other changes kept", w.node)
 		}
 		w.node = nil // the Node is deleted
 		w.wake()
 		w.Advance(0)
 		if w.node == nil || ready(w.node) != "True" {
-			t.Errorf("%+v", w.node)
+			t.Errorf("got %+v, want a Ready Node", w.node)
 		}
 	})
 }
 
-func TestARegistryThatRefusesIsAskedAgain(t *testing.T) {
+func TestARejectedWriteIsRetried(t *testing.T) {
 	run(t, func(w *world) {
 		w.set(func() { w.refuse = errors.New("no room") })
 		w.Start()
@@ -485,7 +485,7 @@ func TestARegistryThatRefusesIsAskedAgain(t *testing.T) {
 		w.set(func() { w.refuse = nil })
 		w.Advance(6 * time.Second)
 		if w.node == nil || ready(w.node) != "True" {
-			t.Errorf("%+v", w.node)
+			t.Errorf("got %+v, want a Ready Node", w.node)
 		}
 	})
 }
@@ -510,7 +510,7 @@ func TestARestartWritesNothingTwice(t *testing.T) {
 	})
 }
 
-func TestAMachineThatCannotBeReadIsNotReady(t *testing.T) {
+func TestUnreadableHostFactsMakeTheNodeNotReady(t *testing.T) {
 	run(t, func(w *world) {
 		w.Start()
 		capacity := w.node.Status.Capacity
@@ -531,7 +531,7 @@ func TestAMachineThatCannotBeReadIsNotReady(t *testing.T) {
 	})
 }
 
-func TestTheNodeTellsOfItsLargestImages(t *testing.T) {
+func TestTheNodeListsItsLargestImages(t *testing.T) {
 	run(t, func(w *world) {
 		for i := range 60 {
 			name := fmt.Sprint("example.com/i:", i)
@@ -542,7 +542,7 @@ func TestTheNodeTellsOfItsLargestImages(t *testing.T) {
 		}
 		w.Start()
 		if all := w.node.Status.Images; len(all) != 50 || all[0].Names[0] != "example.com/i:59" || all[0].SizeBytes != 60<<20 {
-			t.Fatalf("%v", all)
+			t.Fatalf("got %v, want the 50 largest images, largest first", all)
 		}
 		if err := w.runtime.RemoveImage(t.Context(), "example.com/i:59"); err != nil {
 			t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 )
 
 // desiredNetwork returns the network that the runtime should have; false while the Node has no pod CIDR.
-func (s *state) wanted(n *corev1.Node) (container.Network, bool) {
+func (s *state) desiredNetwork(n *corev1.Node) (container.Network, bool) {
 	if n == nil {
 		return container.Network{}, false
 	}
@@ -39,12 +39,12 @@ func (s *state) podCIDR6(n *corev1.Node) netip.Prefix {
 
 // configure returns the network with which to configure the runtime now; false if there is no need.
 func (s *state) configure(n *corev1.Node) (container.Network, bool) {
-	net, ok := s.wanted(n)
-	if !ok || s.configures || s.refused || s.configured && net == s.network && !s.recheck {
+	net, ok := s.desiredNetwork(n)
+	if !ok || s.configuring || s.configureFailed || s.configured && net == s.network && !s.recheck {
 		return net, false
 	}
 	s.configured = s.configured && essentials(s.network) == essentials(net)
-	s.network, s.configures, s.recheck = net, true, false
+	s.network, s.configuring, s.recheck = net, true, false
 	return net, true
 }
 
@@ -57,13 +57,13 @@ func essentials(n container.Network) container.Network {
 // configured without it, so that the node does not lose its IPv4 pods. If that works, IPv6 was the cause,
 // and the result is a warning, once for each error.
 func (s *state) takeResult(err error) (_ host.Warning, warn bool) {
-	s.configures = false
+	s.configuring = false
 	withIPv6 := s.network.PodCIDR6.IsValid()
 	if err != nil && withIPv6 && !errors.Is(err, container.ErrNotReady) {
 		s.ipv6Err, s.ipv6Refused = err, true
 		return host.Warning{}, false
 	}
-	s.configured, s.networkErr, s.refused = err == nil, err, err != nil
+	s.configured, s.networkErr, s.configureFailed = err == nil, err, err != nil
 	if withIPv6 {
 		s.ipv6Err, s.ipv6Warned = nil, ""
 	}

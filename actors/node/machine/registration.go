@@ -30,7 +30,7 @@ type Registration struct {
 // It returns a Node only once for each check, so that a refusal does not hold the status back.
 func (s *state) register(n *corev1.Node) *corev1.Node {
 	r := s.config.Registration
-	s.labelsApplied = s.labelsApplied || has(n.Labels, r.Labels)
+	s.labelsApplied = s.labelsApplied || containsAll(n.Labels, r.Labels)
 	nodeIP := n.Annotations[cloudapi.AnnotationAlphaProvidedIPAddr]
 	if !r.ExternalCloud {
 		nodeIP = ""
@@ -44,7 +44,7 @@ func (s *state) register(n *corev1.Node) *corev1.Node {
 	s.registerTried = true
 	n = n.DeepCopy()
 	if !s.labelsApplied {
-		n.Labels = with(n.Labels, r.Labels)
+		n.Labels = mergeInto(n.Labels, r.Labels)
 	}
 	if lacksProviderID {
 		n.Spec.ProviderID = r.ProviderID

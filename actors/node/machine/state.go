@@ -37,23 +37,23 @@ const (
 
 // state holds the node's observed state. Its methods read no clock and do no I/O.
 type state struct {
-	config     Config
-	facts      host.Facts
-	devices    map[string]container.Offer // by resource
-	images     []corev1.ContainerImage
-	listed     bool   // images are known
-	factsErr   error  // of the last attempt to read facts
-	runtime    string // the runtime's version
-	runtimeErr error  // set while the runtime is not responding
-	checked    bool   // facts are known
-	mtu        int    // for pods, as the routes to other nodes require; 0: that of the default route
-	podNetwork string // a new value for [api.PodNetworkLabel], until it is written
-	network    container.Network
-	networkErr error
-	configured bool // the runtime has accepted network
-	configures bool // a call of Configure is in flight
-	refused    bool // the last call failed; the next check retries
-	recheck    bool // the CNI configuration can have disappeared, so the runtime is configured again
+	config          Config
+	facts           host.Facts
+	devices         map[string]container.Offer // by resource
+	images          []corev1.ContainerImage
+	listed          bool   // images are known
+	factsErr        error  // of the last attempt to read facts
+	runtime         string // the runtime's version
+	runtimeErr      error  // set while the runtime is not responding
+	checked         bool   // facts are known
+	mtu             int    // for pods, as the routes to other nodes require; 0: that of the default route
+	podNetwork      string // a new value for [api.PodNetworkLabel], until it is written
+	network         container.Network
+	networkErr      error
+	configured      bool // the runtime has accepted network
+	configuring     bool // a call of Configure is in flight
+	configureFailed bool // the last call failed; the next check retries
+	recheck         bool // the CNI configuration can have disappeared, so the runtime is configured again
 
 	ipv6Err     error  // why the runtime has refused the IPv6 ranges
 	ipv6Refused bool   // the network is configured without them until the next check
@@ -75,8 +75,8 @@ type state struct {
 }
 
 // labels returns the standard and the configured labels, given the Node's current labels.
-func (s *state) labels(now map[string]string) map[string]string {
-	if now[api.PodNetworkLabel] == s.podNetwork {
+func (s *state) labels(current map[string]string) map[string]string {
+	if current[api.PodNetworkLabel] == s.podNetwork {
 		s.podNetwork = "" // written; removing the label triggers detection again
 	}
 	l := map[string]string{
@@ -85,7 +85,7 @@ func (s *state) labels(now map[string]string) map[string]string {
 		corev1.LabelArchStable: s.facts.Arch,
 		kubelet.LabelOS:        s.facts.OS, // many published manifests select by the beta labels
 		kubelet.LabelArch:      s.facts.Arch,
-		api.PodNetworkLabel:    cmp.Or(s.podNetwork, now[api.PodNetworkLabel], api.PodNetworkDirect),
+		api.PodNetworkLabel:    cmp.Or(s.podNetwork, current[api.PodNetworkLabel], api.PodNetworkDirect),
 	}
 	if s.config.Network.CNI {
 		delete(l, api.PodNetworkLabel)
@@ -95,7 +95,7 @@ func (s *state) labels(now map[string]string) map[string]string {
 }
 
 // newNode returns the Node to register.
-func (s *state) fresh(now time.Time) *corev1.Node {
+func (s *state) newNode(now time.Time) *corev1.Node {
 	n := &corev1.Node{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Node"},
 		ObjectMeta: metav1.ObjectMeta{Name: s.config.Node, Labels: s.labels(nil), Annotations: maps.Clone(s.config.Annotations)},
@@ -128,15 +128,15 @@ func (s *state) reserve(n *corev1.Node) *corev1.Node {
 // labeled returns a copy of n with its missing labels and annotations, or nil if none is missing.
 func (s *state) labeled(n *corev1.Node) *corev1.Node {
 	labels := s.labels(n.Labels)
-	if has(n.Labels, labels) && has(n.Annotations, s.config.Annotations) {
+	if containsAll(n.Labels, labels) && containsAll(n.Annotations, s.config.Annotations) {
 		return nil
 	}
 	c := n.DeepCopy()
-	c.Labels, c.Annotations = with(c.Labels, labels), with(c.Annotations, s.config.Annotations)
+	c.Labels, c.Annotations = mergeInto(c.Labels, labels), mergeInto(c.Annotations, s.config.Annotations)
 	return c
 }
 
-func has(all, some map[string]string) bool {
+func containsAll(all, some map[string]string) bool {
 	for k, v := range some {
 		if got, ok := all[k]; !ok || got != v {
 			return false
@@ -146,7 +146,7 @@ func has(all, some map[string]string) bool {
 }
 
 // mergeInto copies some into all, which may be nil, and returns the result.
-func with(all, some map[string]string) map[string]string {
+func mergeInto(all, some map[string]string) map[string]string {
 	if all == nil && len(some) > 0 {
 		all = map[string]string{}
 	}
@@ -185,7 +185,7 @@ func (s *state) status(n *corev1.Node, now time.Time) corev1.NodeStatus {
 		st.NodeInfo.ContainerRuntimeVersion = s.runtime
 	}
 	for _, c := range s.conditions(n) {
-		set(&st, c, now)
+		setCondition(&st, c, now)
 	}
 	return st
 }
@@ -237,7 +237,7 @@ func (s *state) conditions(n *corev1.Node) []corev1.NodeCondition {
 		Type: corev1.NodeReady, Status: corev1.ConditionTrue,
 		Reason: "KubeletReady", Message: "kubelet is posting ready status",
 	}
-	if why := s.unready(n); len(why) > 0 {
+	if why := s.notReadyReasons(n); len(why) > 0 {
 		ready.Status, ready.Reason, ready.Message = corev1.ConditionFalse, "KubeletNotReady", strings.Join(why, ", ")
 	}
 	return []corev1.NodeCondition{
@@ -255,7 +255,7 @@ func (s *state) conditions(n *corev1.Node) []corev1.NodeCondition {
 }
 
 // notReadyReasons returns why the node cannot run pods.
-func (s *state) unready(n *corev1.Node) []string {
+func (s *state) notReadyReasons(n *corev1.Node) []string {
 	why := slices.Clone(s.health.Blockers)
 	if s.shuttingDown {
 		why = append(why, "node is shutting down")
@@ -266,7 +266,7 @@ func (s *state) unready(n *corev1.Node) []string {
 	if s.runtimeErr != nil {
 		why = append(why, "container runtime is down: "+s.runtimeErr.Error())
 	}
-	switch _, ok := s.wanted(n); {
+	switch _, ok := s.desiredNetwork(n); {
 	case !ok:
 		why = append(why, "container runtime network not ready: the node has no pod CIDR yet")
 	case s.awaitsPlugin():
@@ -280,7 +280,7 @@ func (s *state) unready(n *corev1.Node) []string {
 }
 
 // setCondition puts c into st. The transition time changes only with the condition's status.
-func set(st *corev1.NodeStatus, c corev1.NodeCondition, now time.Time) {
+func setCondition(st *corev1.NodeStatus, c corev1.NodeCondition, now time.Time) {
 	at := metav1.NewTime(now.Truncate(time.Second))
 	c.LastHeartbeatTime, c.LastTransitionTime = at, at
 	i := slices.IndexFunc(st.Conditions, func(old corev1.NodeCondition) bool { return old.Type == c.Type })
@@ -295,12 +295,12 @@ func set(st *corev1.NodeStatus, c corev1.NodeCondition, now time.Time) {
 }
 
 // statusChanged reports whether two statuses differ in more than heartbeat times.
-func worth(before, after corev1.NodeStatus) bool {
-	return !equality.Semantic.DeepEqual(silent(before), silent(after))
+func statusChanged(before, after corev1.NodeStatus) bool {
+	return !equality.Semantic.DeepEqual(withoutHeartbeats(before), withoutHeartbeats(after))
 }
 
 // withoutHeartbeats returns a copy of s without heartbeat times.
-func silent(s corev1.NodeStatus) corev1.NodeStatus {
+func withoutHeartbeats(s corev1.NodeStatus) corev1.NodeStatus {
 	s = *s.DeepCopy()
 	for i := range s.Conditions {
 		s.Conditions[i].LastHeartbeatTime = metav1.Time{}
@@ -309,7 +309,7 @@ func silent(s corev1.NodeStatus) corev1.NodeStatus {
 }
 
 // transitions returns the conditions that have changed to or from True.
-func turned(before, after corev1.NodeStatus) (now []corev1.NodeCondition) {
+func transitions(before, after corev1.NodeStatus) (now []corev1.NodeCondition) {
 	for _, c := range after.Conditions {
 		was := slices.ContainsFunc(before.Conditions, func(b corev1.NodeCondition) bool {
 			return b.Type == c.Type && b.Status == corev1.ConditionTrue

@@ -22,7 +22,7 @@ func cpus(n string) func(*corev1.Pod) {
 	}
 }
 
-func TestAMachineRefusesWhatItHasNot(t *testing.T) {
+func TestANodeRejectsPodsThatDoNotFit(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Make(nodetest.Pod("first", cpus("6")))
 		w.Make(nodetest.Pod("big", cpus("900")))
@@ -38,7 +38,7 @@ func TestAMachineRefusesWhatItHasNot(t *testing.T) {
 			} {
 				s := w.Pod(name).Status
 				if got := strings.TrimSpace(string(s.Phase)+" "+s.Reason) + ": " + s.Message; got != want {
-					t.Errorf("%s, %s: %s", when, name, got)
+					t.Errorf("%s, %s: got %s, want %q", when, name, got, want)
 				}
 				if refused := s.Phase == corev1.PodFailed; refused && (s.StartTime != nil || len(s.ContainerStatuses) > 0) {
 					t.Errorf("%s, %s: it never ran: %+v", when, name, s)
@@ -64,7 +64,7 @@ func TestAMachineRefusesWhatItHasNot(t *testing.T) {
 	})
 }
 
-func TestControllersRestAfterARefusal(t *testing.T) {
+func TestControllersBackOffAfterARejection(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		one := int32(1)
 		w.Create(&corev1.ReplicationController{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "big"}, Spec: corev1.ReplicationControllerSpec{
@@ -90,7 +90,7 @@ func TestControllersRestAfterARefusal(t *testing.T) {
 	})
 }
 
-func TestAPodIsJudgedByWhatTheNodeIsNow(t *testing.T) {
+func TestAdmissionUsesTheCurrentNode(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Unwoken.Store(true)
 		controltest.Update(w.World, api.Key{Resource: "nodes", Name: nodetest.Node}, func(n *corev1.Node) { n.Labels["disk"] = "ssd" })

@@ -22,7 +22,7 @@ var (
 )
 
 // After random faults and changes, the node must converge on the desired state and leave nothing else.
-func TestAnythingMayHappen(t *testing.T) {
+func TestTheNodeConvergesAfterRandomFaults(t *testing.T) {
 	first, last := uint64(1), *seeds
 	if *seed != 0 {
 		first, last = *seed, *seed
@@ -134,10 +134,10 @@ func chaos(t *testing.T, w *nodetest.World, r *rand.Rand) {
 			t.Errorf("%s is still there: %s", name, state)
 		case image == "crash:1" || image == "job:1" || p.Spec.RestartPolicy != corev1.RestartPolicyAlways:
 			if p.Status.Phase == corev1.PodPending {
-				t.Errorf("%s (%s, %s): %s", name, image, p.Spec.RestartPolicy, state)
+				t.Errorf("%s (%s, %s): got %s, want a phase after Pending", name, image, p.Spec.RestartPolicy, state)
 			}
 		case p.Status.Phase != corev1.PodRunning || strings.Count(state, " ready") != len(p.Spec.Containers):
-			t.Errorf("%s (%s): %s", name, image, state)
+			t.Errorf("%s (%s): got %s, want Running with all containers ready", name, image, state)
 		}
 	}
 	for _, c := range w.Containers() {

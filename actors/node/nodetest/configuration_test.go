@@ -72,7 +72,7 @@ func env(w *nodetest.World, p *corev1.Pod, attempt uint32) []string {
 	return slices.DeleteFunc(slices.Clone(spec.Env), func(v string) bool { return strings.HasPrefix(v, "KUBERNETES_") })
 }
 
-func TestAnEnvironmentWaitsForWhatItIsMadeOf(t *testing.T) {
+func TestAnEnvironmentWaitsForItsSources(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		p := w.Make(nodetest.Pod("web", envOfGame))
 		w.Want("web", "Pending, c#0 CreateContainerConfigError")
@@ -108,7 +108,7 @@ func TestAnEnvironmentWaitsForWhatItIsMadeOf(t *testing.T) {
 	})
 }
 
-func TestAnEnvironmentThatCannotBeMadeIsTriedAgain(t *testing.T) {
+func TestAnEnvironmentErrorIsRetried(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Make(nodetest.Pod("web", envOfGame))
 		w.Advance(time.Minute)
@@ -122,7 +122,7 @@ func TestAnEnvironmentThatCannotBeMadeIsTriedAgain(t *testing.T) {
 	})
 }
 
-func TestFilesFollowWhatTheyAreMadeOf(t *testing.T) {
+func TestVolumeFilesFollowTheirSources(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		p := w.Make(nodetest.Pod("web", volumeOfGame, volumeOfLabels))
 		w.Want("web", "Pending, c#0 ContainerCreating")

@@ -16,7 +16,7 @@ import (
 )
 
 // addEphemeral adds an ephemeral container to a pod, as the API's subresource does.
-func looker(w *nodetest.World, pod string, change ...func(*corev1.EphemeralContainer)) {
+func addEphemeral(w *nodetest.World, pod string, change ...func(*corev1.EphemeralContainer)) {
 	w.T.Helper()
 	w.UpdatePod(pod, func(p *corev1.Pod) {
 		e := corev1.EphemeralContainer{EphemeralContainerCommon: corev1.EphemeralContainerCommon{
@@ -35,7 +35,7 @@ func at(target string) func(*corev1.EphemeralContainer) {
 }
 
 // ephemeralStatus formats the statuses of a pod's ephemeral containers.
-func seen(p *corev1.Pod) string {
+func ephemeralStatus(p *corev1.Pod) string {
 	var all []string
 	for _, c := range p.Status.EphemeralContainerStatuses {
 		s := fmt.Sprintf("%s#%d", c.Name, c.RestartCount)
@@ -57,7 +57,7 @@ func seen(p *corev1.Pod) string {
 
 func wantSeen(w *nodetest.World, pod, want string) {
 	w.T.Helper()
-	if got := seen(w.Pod(pod)); got != want {
+	if got := ephemeralStatus(w.Pod(pod)); got != want {
 		w.T.Errorf("ephemeral containers of %s: %s; want %s", pod, got, want)
 	}
 }
@@ -68,12 +68,12 @@ func TestEphemeralContainers(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			w.Runtime.AddImage("look:1", fake.Behaviour{Exits: true, ExitAfter: 5 * time.Second, ExitCode: 3})
 			w.Make(nodetest.Pod("web"))
-			looker(w, "web")
+			addEphemeral(w, "web")
 			wantSeen(w, "web", "look#0 runs")
 			w.Want("web", "Running, c#0 running ready")
 			w.Advance(5 * time.Second)
 			wantSeen(w, "web", "look#0 3 Error")
-			looker(w, "web", func(e *corev1.EphemeralContainer) { e.Name = "again" })
+			addEphemeral(w, "web", func(e *corev1.EphemeralContainer) { e.Name = "again" })
 			wantSeen(w, "web", "again#0 runs, look#0 3 Error")
 			w.Advance(time.Hour)
 			w.RestartAgent()
@@ -100,8 +100,8 @@ func TestEphemeralContainers(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			w.Runtime.AddImage("look:1", fake.Behaviour{TermAfter: time.Second})
 			w.Runtime.AddImage("side:1", fake.Behaviour{TermAfter: time.Second})
-			p := w.Make(nodetest.Pod("web", after("side")))
-			looker(w, "web")
+			p := w.Make(nodetest.Pod("web", withInitContainers("side")))
+			addEphemeral(w, "web")
 			for _, restart := range []func(){w.RestartAgent, func() { w.Crash(nodetest.Path(p)) }, func() { w.Crash(nodetest.Path(p) + "/look") }} {
 				restart()
 				w.Advance(time.Second)
@@ -124,16 +124,16 @@ func TestEphemeralContainers(t *testing.T) {
 			nodetest.Run(t, func(w *nodetest.World) {
 				w.Runtime.AddImage("look:1", look)
 				p := w.Make(nodetest.Pod("job", nodetest.Policy(corev1.RestartPolicyNever), nodetest.Grace(5*time.Second)))
-				looker(w, "job")
+				addEphemeral(w, "job")
 				w.Advance(time.Minute)
 				w.Want("job", "Running, c#0 running ready")
 				w.Runtime.Exit(id(p, 0), 0)
 				w.Advance(5 * time.Second)
 				w.Want("job", "Succeeded, c#0 0 Completed")
-				if got := seen(w.Pod("job")); look.IgnoreTERM && got != "look#0 137 Error" || !look.IgnoreTERM && got != "look#0 0 Completed" {
+				if got := ephemeralStatus(w.Pod("job")); look.IgnoreTERM && got != "look#0 137 Error" || !look.IgnoreTERM && got != "look#0 0 Completed" {
 					t.Errorf("it shows %s", got)
 				}
-				looker(w, "job", func(e *corev1.EphemeralContainer) { e.Name = "late" })
+				addEphemeral(w, "job", func(e *corev1.EphemeralContainer) { e.Name = "late" })
 				w.RestartAgent()
 				w.Advance(time.Minute)
 				if got := w.Containers(); len(got) > 0 {
@@ -145,7 +145,7 @@ func TestEphemeralContainers(t *testing.T) {
 	t.Run("one whose image is missing keeps no pod alive either", func(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			p := w.Make(nodetest.Pod("job", nodetest.Policy(corev1.RestartPolicyNever)))
-			looker(w, "job")
+			addEphemeral(w, "job")
 			wantSeen(w, "job", "look#0 ErrImagePull")
 			w.Runtime.Exit(id(p, 0), 0)
 			w.Advance(0)
@@ -156,8 +156,8 @@ func TestEphemeralContainers(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			w.Runtime.AddImage("look:1", fake.Behaviour{})
 			w.Runtime.AddImage("stuck:1", fake.Behaviour{})
-			w.Make(nodetest.Pod("web", after("stuck")))
-			looker(w, "web")
+			w.Make(nodetest.Pod("web", withInitContainers("stuck")))
+			addEphemeral(w, "web")
 			wantSeen(w, "web", "look#0 runs")
 			wantSteps(w, "web", "Pending, stuck#0 runs, c#0 PodInitializing, False ContainersNotInitialized")
 			w.RestartAgent()
@@ -175,7 +175,7 @@ func TestEphemeralContainers(t *testing.T) {
 			w.Advance(0)
 			w.Runtime.Exit(id(p, 1), 1) // in 10 s
 			w.Advance(0)
-			looker(w, "web", at("c"))
+			addEphemeral(w, "web", at("c"))
 			wantSeen(w, "web", "look#0 CreateContainerError")
 			if got := w.Pod("web").Status.EphemeralContainerStatuses[0].State.Waiting.Message; !strings.Contains(got, `target container "c": not running`) {
 				t.Errorf("it says %s", got)
@@ -193,7 +193,7 @@ func TestEphemeralContainers(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			w.Runtime.AddImage("look:1", fake.Behaviour{})
 			w.Make(nodetest.Pod("web"))
-			looker(w, "web")
+			addEphemeral(w, "web")
 			w.Runtime.Reboot()
 			w.Advance(time.Minute)
 			w.Want("web", "Running, c#1 running ready (255 Unknown)")
@@ -207,7 +207,7 @@ func TestEphemeralContainers(t *testing.T) {
 				p.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}}}
 			}))
 			w.Volumes.Fail(1)
-			looker(w, "web", func(e *corev1.EphemeralContainer) {
+			addEphemeral(w, "web", func(e *corev1.EphemeralContainer) {
 				e.VolumeMounts = []corev1.VolumeMount{{Name: "v", MountPath: "/v"}}
 			})
 			wantSeen(w, "web", "look#0 ContainerCreating")

@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
-func TestWhoFillsTheDiskIsEvicted(t *testing.T) {
+func TestAPodThatFillsTheDiskIsEvicted(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Runtime.AddImage("hog:1", fake.Behaviour{Written: 20 << 30})
 		hog := nodetest.Pod("hog")

@@ -85,7 +85,7 @@ func TestARestartedAgentAdopts(t *testing.T) {
 	})
 }
 
-func TestWhatIsTakenWhileTheAgentIsDownCounts(t *testing.T) {
+func TestARemovalWhileTheAgentIsDownCountsAsARestart(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		p := w.Make(nodetest.Pod("web"))
 		w.Runtime.Exit(id(p, 0), 3)
@@ -144,7 +144,7 @@ func TestAReboot(t *testing.T) {
 	})
 }
 
-func TestWhatIsTakenIsMadeAgain(t *testing.T) {
+func TestRemovedContainersAndSandboxesAreRecreated(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		p := w.Make(nodetest.Pod("web"))
 		w.Advance(time.Second)
@@ -172,7 +172,7 @@ func TestWhatIsTakenIsMadeAgain(t *testing.T) {
 	})
 }
 
-func TestWhatNobodyWantsIsRemoved(t *testing.T) {
+func TestOrphansAreRemoved(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		p := w.Make(nodetest.Pod("web"))
 		const stray types.UID = "5a5a5a5a-0000-4000-8000-000000000000"
@@ -225,7 +225,7 @@ func TestWhatNobodyWantsIsRemoved(t *testing.T) {
 	})
 }
 
-func TestTheRuntimeGoesAndComesBack(t *testing.T) {
+func TestRecoveryFromARuntimeOutage(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		web := w.Make(nodetest.Pod("web"))
 		died := w.Make(nodetest.Pod("died"))

@@ -19,7 +19,7 @@ import (
 )
 
 // withInitContainers adds init containers with the images NAME:1. Names that begin with "side" are sidecars.
-func after(names ...string) func(*corev1.Pod) {
+func withInitContainers(names ...string) func(*corev1.Pod) {
 	return func(p *corev1.Pod) {
 		for _, name := range names {
 			c := corev1.Container{Name: name, Image: name + ":1", ImagePullPolicy: corev1.PullIfNotPresent}
@@ -81,7 +81,7 @@ func setups(w *nodetest.World, names ...string) {
 func TestInitContainersRunOneAfterAnother(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		setups(w, "a", "b")
-		p := w.Make(nodetest.Pod("web", after("a", "b"), func(p *corev1.Pod) {
+		p := w.Make(nodetest.Pod("web", withInitContainers("a", "b"), func(p *corev1.Pod) {
 			p.Spec.InitContainers[0].Env = []corev1.EnvVar{{Name: "A", Value: "1"}, {Name: "B", Value: "$(A)2"}}
 		}))
 		wantSteps(w, "web", "Pending, a#0 runs, b#0 PodInitializing, c#0 PodInitializing, False ContainersNotInitialized")
@@ -130,7 +130,7 @@ func TestAnInitContainerFails(t *testing.T) {
 			nodetest.Run(t, func(w *nodetest.World) {
 				setups(w, "b")
 				w.Runtime.AddImage("a:1", fake.Behaviour{Exits: true, ExitAfter: 2 * time.Second, ExitCode: 1})
-				p := w.Make(nodetest.Pod("web", nodetest.Policy(policy), after("a", "b")))
+				p := w.Make(nodetest.Pod("web", nodetest.Policy(policy), withInitContainers("a", "b")))
 				w.Advance(2 * time.Second)
 				wantSteps(w, "web", want[0])
 				w.Advance(2 * time.Second)
@@ -152,10 +152,10 @@ func TestAnInitContainerFails(t *testing.T) {
 }
 
 // Completed init containers do not run again, and the running one continues.
-func TestAnAgentAmidInitContainersAdopts(t *testing.T) {
+func TestARestartedAgentAdoptsInitContainers(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		setups(w, "a", "b")
-		p := w.Make(nodetest.Pod("web", after("a", "b")))
+		p := w.Make(nodetest.Pod("web", withInitContainers("a", "b")))
 		for _, harm := range []func(){
 			w.RestartAgent,
 			func() { w.Crash(nodetest.Path(p)) },
@@ -226,7 +226,7 @@ func TestInANewSandboxInitContainersRunAgain(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			nodetest.Run(t, func(w *nodetest.World) {
 				setups(w, "a", "b")
-				p := w.Make(nodetest.Pod("web", after("a", "b")))
+				p := w.Make(nodetest.Pod("web", withInitContainers("a", "b")))
 				w.Advance(21 * time.Second)
 				harm(w, p)
 				w.Advance(25 * time.Second)
@@ -237,7 +237,7 @@ func TestInANewSandboxInitContainersRunAgain(t *testing.T) {
 	t.Run("somebody breaks it", func(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			setups(w, "a", "b")
-			p := w.Make(nodetest.Pod("web", after("a", "b")))
+			p := w.Make(nodetest.Pod("web", withInitContainers("a", "b")))
 			w.Advance(5 * time.Second)
 			w.Runtime.BreakSandbox(string(p.UID)) // during the first init container
 			w.Advance(31 * time.Second)
@@ -251,7 +251,7 @@ func TestDeletionAmidInitContainers(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Runtime.AddImage("a:1", fake.Behaviour{TermAfter: 3 * time.Second})
 		setups(w, "b")
-		p := w.Make(nodetest.Pod("web", after("a", "b"), nodetest.Finalizer("example.com/hold")))
+		p := w.Make(nodetest.Pod("web", withInitContainers("a", "b"), nodetest.Finalizer("example.com/hold")))
 		w.DeletePod("web", -1)
 		w.Advance(time.Second)
 		wantSteps(w, "web", "Pending, a#0 runs, b#0 PodInitializing, c#0 PodInitializing, False ContainersNotInitialized")
@@ -271,7 +271,7 @@ func TestSidecars(t *testing.T) {
 	t.Run("go on beside the rest, and are restarted", func(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			setups(w, "a", "side1", "b", "side2")
-			p := w.Make(nodetest.Pod("web", after("a", "side1", "b", "side2"), nodetest.Policy(corev1.RestartPolicyOnFailure)))
+			p := w.Make(nodetest.Pod("web", withInitContainers("a", "side1", "b", "side2"), nodetest.Policy(corev1.RestartPolicyOnFailure)))
 			w.Advance(10 * time.Second)
 			wantSteps(w, "web", "Pending, a#0 0 Completed ready, side1#0 runs ready, b#0 runs, side2#0 PodInitializing, c#0 PodInitializing, False ContainersNotInitialized")
 			w.Runtime.Exit(idOf(p, "side1", 0), 0)
@@ -295,7 +295,7 @@ func TestSidecars(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			w.Runtime.AddImage("side1:1", fake.Behaviour{TermAfter: 3 * time.Second})
 			w.Runtime.AddImage("side2:1", fake.Behaviour{IgnoreTERM: true})
-			p := w.Make(nodetest.Pod("job", after("side1", "side2"), nodetest.Policy(corev1.RestartPolicyNever), nodetest.Grace(10*time.Second)))
+			p := w.Make(nodetest.Pod("job", withInitContainers("side1", "side2"), nodetest.Policy(corev1.RestartPolicyNever), nodetest.Grace(10*time.Second)))
 			w.Advance(time.Second)
 			w.Runtime.Exit(id(p, 0), 0)
 			w.Advance(time.Second)
@@ -322,7 +322,7 @@ func TestSidecars(t *testing.T) {
 			for _, image := range []string{"side1:1", "side2:1", "slow:1"} {
 				w.Runtime.AddImage(image, slow)
 			}
-			p := w.Make(nodetest.Pod("web", after("side1", "side2"), func(p *corev1.Pod) { p.Spec.Containers[0].Image = "slow:1" }))
+			p := w.Make(nodetest.Pod("web", withInitContainers("side1", "side2"), func(p *corev1.Pod) { p.Spec.Containers[0].Image = "slow:1" }))
 			w.DeletePod("web", -1)
 			for i, name := range []string{"c", "side2", "side1"} {
 				var asked []string
@@ -349,7 +349,7 @@ func TestSidecars(t *testing.T) {
 	t.Run("by force", func(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			w.Runtime.AddImage("side1:1", fake.Behaviour{IgnoreTERM: true})
-			w.Make(nodetest.Pod("web", after("side1")))
+			w.Make(nodetest.Pod("web", withInitContainers("side1")))
 			w.DeletePod("web", 0)
 			w.Want("web", "gone")
 			w.Advance(2 * time.Second) // the minimum grace period
@@ -360,7 +360,7 @@ func TestSidecars(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			setups(w, "side1")
 			w.Runtime.AddImage("a:1", fake.Behaviour{Exits: true, ExitAfter: 5 * time.Second, ExitCode: 4})
-			w.Make(nodetest.Pod("web", after("side1", "a"), nodetest.Policy(corev1.RestartPolicyNever)))
+			w.Make(nodetest.Pod("web", withInitContainers("side1", "a"), nodetest.Policy(corev1.RestartPolicyNever)))
 			w.Advance(6 * time.Second)
 			wantSteps(w, "web", "Failed, side1#0 0 Completed, a#0 4 Error, c#0 PodInitializing, False ContainersNotInitialized")
 			if len(w.Containers()) > 0 {
@@ -411,7 +411,7 @@ func TestActiveDeadline(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {
 			setups(w, "a")
 			w.Runtime.AddImage("b:1", fake.Behaviour{IgnoreTERM: true})
-			w.Make(nodetest.Pod("web", within(15*time.Second), after("a", "b"), nodetest.Grace(time.Second)))
+			w.Make(nodetest.Pod("web", within(15*time.Second), withInitContainers("a", "b"), nodetest.Grace(time.Second)))
 			w.Advance(17 * time.Second)
 			exceeded(w, "Failed, c#0 PodInitializing")
 			wantSteps(w, "web", "Failed, a#0 0 Completed ready, b#0 137 Error, c#0 PodInitializing, False ContainersNotInitialized")
@@ -450,7 +450,7 @@ func TestASidecarThatHasToStartFirst(t *testing.T) {
 			}
 			return pod.Answer{Outcome: pod.Failed}
 		})
-		w.Make(nodetest.Pod("web", after("side", "a"), func(p *corev1.Pod) {
+		w.Make(nodetest.Pod("web", withInitContainers("side", "a"), func(p *corev1.Pod) {
 			p.Spec.InitContainers[0].StartupProbe = &corev1.Probe{
 				ProbeHandler:  corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Path: "/up", Port: intstr.FromInt32(80)}},
 				PeriodSeconds: 1, FailureThreshold: 30, SuccessThreshold: 1, TimeoutSeconds: 1,

@@ -340,7 +340,7 @@ func TestImages(t *testing.T) {
 	})
 }
 
-func TestWhatCannotStart(t *testing.T) {
+func TestStartFailures(t *testing.T) {
 	broken := errors.New(`exec: "nosuch": executable file not found in $PATH`)
 	t.Run("its command does not exist", func(t *testing.T) {
 		nodetest.Run(t, func(w *nodetest.World) {

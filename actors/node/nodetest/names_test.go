@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/nodetest"
 )
 
-func TestAContainerKnowsTheServicesThatThereAreWhenItIsMade(t *testing.T) {
+func TestServiceVariablesAreSetAtCreation(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		p := w.Make(nodetest.Pod("web"))
 		w.Want("web", "Running, c#0 running ready")
@@ -37,7 +37,7 @@ func TestAContainerKnowsTheServicesThatThereAreWhenItIsMade(t *testing.T) {
 	})
 }
 
-func TestWhatDoesNotFitIntoAResolverConfigurationIsSaid(t *testing.T) {
+func TestExceededResolverLimitsAreReported(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Make(nodetest.Pod("web", func(p *corev1.Pod) {
 			p.Spec.DNSConfig = &corev1.PodDNSConfig{Nameservers: []string{"192.0.2.1", "192.0.2.2", "192.0.2.3"}}

@@ -83,7 +83,7 @@ func Run(t *testing.T, body func(w *World)) {
 		w.Disk = dirfake.New(time.Now, w.Runtime.Message)
 		w.Volumes = volumefake.New(w.machine())
 		w.Runtime.AddImage(Image, fake.Behaviour{})
-		w.gate = w.System.Root.Spawn(actor.PropsFromFunc(w.judge))
+		w.gate = w.System.Root.Spawn(actor.PropsFromFunc(w.authorize))
 		w.StartAgent()
 		w.Advance(time.Second)
 		body(w)
@@ -102,7 +102,7 @@ func (w *World) StartAgent() {
 	w.agent = agent.New(c)
 	err := w.agent.StartMachine(actors.MachineDeps{
 		Registry: func() *actor.PID { return w.gate }, Liveness: w.liveness, Lease: &w.Lease,
-		Feed: wanted{feed.FromHub(w.Journal.Hub(), Node), w}, Runtime: w.Runtime, Volumes: w.Volumes, Probes: w.Probes, Disk: w.Disk, Host: facts{w},
+		Feed: nodeFeed{feed.FromHub(w.Journal.Hub(), Node), w}, Runtime: w.Runtime, Volumes: w.Volumes, Probes: w.Probes, Disk: w.Disk, Host: facts{w},
 		Table: w.Table, Filter: &w.Filter, Routes: w.Routes, Machine: w.machine(), DNS: &w.DNS, Version: "v1.36.3+troupe.test",
 	})
 	if err != nil {
@@ -112,13 +112,13 @@ func (w *World) StartAgent() {
 }
 
 // nodeFeed is a feed that honors World.Unwoken.
-type wanted struct {
+type nodeFeed struct {
 	feed.Feed
 	world *World
 }
 
 // WatchNode implements [feed.Feed].
-func (f wanted) WatchNode(wake func()) feed.NodeWatch {
+func (f nodeFeed) WatchNode(wake func()) feed.NodeWatch {
 	return f.Feed.WatchNode(func() {
 		if !f.world.Unwoken.Load() {
 			wake()
@@ -131,7 +131,7 @@ const machineID = "6c6f1f3c-0000-8000-8000-000000000001"
 
 // authorize forwards the node tree's requests to the registry, and fails the test on a write that is forbidden to
 // a worker node. Creating the Node is exempt, because a join does that.
-func (w *World) judge(ctx actor.Context) {
+func (w *World) authorize(ctx actor.Context) {
 	if w.Leaderless.Load() {
 		return
 	}
@@ -207,10 +207,10 @@ func (w *World) StopAgent() {
 }
 
 // batchWindow is longer than the registry waits to batch writes.
-const gather = 150 * time.Microsecond
+const batchWindow = 150 * time.Microsecond
 
 // Advance lets d of virtual time pass, and then waits until the actors are idle.
-func (w *World) Advance(d time.Duration) { w.World.Advance(d + gather) }
+func (w *World) Advance(d time.Duration) { w.World.Advance(d + batchWindow) }
 
 // RestartAgent stops and starts the node tree.
 func (w *World) RestartAgent() {
@@ -397,13 +397,13 @@ func (w *World) Events(name string) string {
 }
 
 // Containers lists the runtime's containers by ID; none while it is down.
-func (w *World) Containers() []container.Container { return insist(w.Runtime.Containers) }
+func (w *World) Containers() []container.Container { return listWithRetry(w.Runtime.Containers) }
 
 // Sandboxes lists the runtime's sandboxes; none while it is down.
-func (w *World) Sandboxes() []container.Sandbox { return insist(w.Runtime.Sandboxes) }
+func (w *World) Sandboxes() []container.Sandbox { return listWithRetry(w.Runtime.Sandboxes) }
 
 // listWithRetry retries list, which can hit faults that were injected for the agent.
-func insist[T any](list func(context.Context) ([]T, error)) []T {
+func listWithRetry[T any](list func(context.Context) ([]T, error)) []T {
 	for range 10 {
 		if all, err := list(context.Background()); err == nil {
 			return all

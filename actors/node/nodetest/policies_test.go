@@ -49,7 +49,7 @@ func TestNoPodRunsBeforeItsPoliciesAreInForce(t *testing.T) {
 		w.Advance(time.Minute)
 		w.Want("db", "Running, c#0 running ready")
 		if !isolated(w, w.Pod("db").Status.PodIP) || isolated(w, w.Pod("web").Status.PodIP) {
-			t.Errorf("%+v", w.Filter.Rules())
+			t.Errorf("got %+v, want db isolated and web not", w.Filter.Rules())
 		}
 	})
 }

@@ -242,7 +242,7 @@ func TestStartup(t *testing.T) {
 }
 
 // Readiness is still probed, because the pod may get traffic. No probe kills it before its grace period ends.
-func TestProbesOfWhatIsDeleted(t *testing.T) {
+func TestProbesOfATerminatingPod(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Runtime.AddImage("deaf:1", fake.Behaviour{IgnoreTERM: true})
 		h := ask(w)
@@ -328,8 +328,7 @@ func TestReadyPodsStayReadyWhenTheAgentRestarts(t *testing.T) {
 	}
 }
 
-// The worker fails just as its container has started.
-func TestAStartThatNobodyHeardOf(t *testing.T) {
+func TestAStartupProbeSurvivesWorkerRestarts(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		h := ask(w, "/start")
 		often := func(p *corev1.Probe) { p.PeriodSeconds, p.FailureThreshold = 1, 600 }
@@ -344,7 +343,7 @@ func TestAStartThatNobodyHeardOf(t *testing.T) {
 	})
 }
 
-func TestWhatCannotBeAskedCountsForNothing(t *testing.T) {
+func TestProbeErrorsDoNotCount(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Probes.Answer(func(pod.Target, *corev1.Probe) pod.Answer {
 			return pod.Answer{Outcome: pod.Unknown, Err: errors.New("invalid port number: -1")}

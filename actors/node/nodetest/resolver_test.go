@@ -62,7 +62,7 @@ const (
 	reverseName = "7.0.244.10.in-addr.arpa."
 )
 
-func TestNamesFollowWhatThereIs(t *testing.T) {
+func TestDNSRecordsFollowTheirObjects(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		dnsAnswer(t, w, "ns.dns.cluster.local.", dns.TypeA, "10.96.0.10")
 		dnsAnswer(t, w, dnsName, dns.TypeA, "")
@@ -85,7 +85,7 @@ func TestNamesFollowWhatThereIs(t *testing.T) {
 	})
 }
 
-func TestItSurvivesItsOwnFailureAndTheAgents(t *testing.T) {
+func TestDNSSurvivesActorAndAgentRestarts(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Create(web("None"))
 		w.Create(endpoints("web-1", "10.244.0.7"))
@@ -133,7 +133,7 @@ func (b *behind) Next(int) ([]feed.ObjectChange, bool, error) {
 
 func (b *behind) Close() { b.closed++ }
 
-func TestWhenItHasFallenBehindItReadsEverythingAgain(t *testing.T) {
+func TestTheResolverRelistsAfterFallingBehind(t *testing.T) {
 	b, d := &behind{}, &fake.Server{}
 	actortest.Run(t, resolver.New(resolver.Config{
 		Feed: b, DNS: d, Zone: zone.Options{Domain: "cluster.local"},

@@ -17,7 +17,7 @@ import (
 )
 
 // addNode registers another node.
-func other(w *nodetest.World, name, addr, pods string) {
+func addNode(w *nodetest.World, name, addr, pods string) {
 	w.T.Helper()
 	w.Create(&corev1.Node{
 		TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Node"}, ObjectMeta: metav1.ObjectMeta{Name: name},
@@ -48,15 +48,15 @@ func wantRoutes(w *nodetest.World, when, want string) {
 	}
 }
 
-func TestRoutesFollowTheMachines(t *testing.T) {
+func TestRoutesFollowTheNodes(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		wantRoutes(w, "alone", "")
 		if got := w.Runtime.Network().MTU; got != 0 {
 			t.Errorf("alone: MTU %d", got)
 		}
-		other(w, "near", "192.0.2.2", "10.244.7.0/24")
+		addNode(w, "near", "192.0.2.2", "10.244.7.0/24")
 		wantRoutes(w, "one on the link", toNear)
-		other(w, "far", "198.51.100.3", "10.244.8.0/24")
+		addNode(w, "far", "198.51.100.3", "10.244.8.0/24")
 		wantRoutes(w, "one elsewhere", tunnel+toNear+toFar)
 		if got := w.Runtime.Network().MTU; got != 1450 {
 			t.Errorf("with a tunnel: MTU %d", got)
@@ -89,8 +89,8 @@ func TestRoutesFollowTheMachines(t *testing.T) {
 
 func TestRoutesAreRepaired(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
-		other(w, "near", "192.0.2.2", "10.244.7.0/24")
-		other(w, "far", "198.51.100.3", "10.244.8.0/24")
+		addNode(w, "near", "192.0.2.2", "10.244.7.0/24")
+		addNode(w, "far", "198.51.100.3", "10.244.8.0/24")
 		want := tunnel + toNear + toFar
 		wantRoutes(w, "at first", want)
 		for when, edit := range map[string]func(*pathset.Paths){
@@ -123,7 +123,7 @@ func TestRoutesAreRepaired(t *testing.T) {
 
 func TestALinkThatChangesChangesTheRoutes(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
-		other(w, "near", "192.0.2.2", "10.244.7.0/24")
+		addNode(w, "near", "192.0.2.2", "10.244.7.0/24")
 		wantRoutes(w, "at first", toNear)
 		w.Routes.SetLinks(pathset.Link{Name: "eth1", MTU: 9000, Prefixes: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24")}})
 		wantRoutes(w, "the address on another link", "route 10.244.7.0/24 via 192.0.2.2 dev eth1 src 10.244.0.1\n")
@@ -133,9 +133,9 @@ func TestALinkThatChangesChangesTheRoutes(t *testing.T) {
 	})
 }
 
-func TestThereIsNoRouteToAMachineWithoutAnAddress(t *testing.T) {
+func TestANodeWithoutAnAddressGetsNoRoute(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
-		other(w, "near", "192.0.2.2", "10.244.7.0/24")
+		addNode(w, "near", "192.0.2.2", "10.244.7.0/24")
 		w.Create(&corev1.Node{
 			TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Node"}, ObjectMeta: metav1.ObjectMeta{Name: "new"},
 			Spec: corev1.NodeSpec{PodCIDR: "10.244.9.0/24", PodCIDRs: []string{"10.244.9.0/24"}},

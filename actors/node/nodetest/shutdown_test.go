@@ -119,14 +119,14 @@ func TestWhatAShutdownDoesToEachPod(t *testing.T) {
 		w.DeletePod("deleted", -1)
 		w.Advance(time.Second)
 		web := w.Pod("web")
-		if !leads(w, web) {
+		if !routesTo(w, web) {
 			t.Fatal("the Service has no endpoint")
 		}
 
 		until, finished := beginShutdown(w)
 		until(time.Second) // less than a pod waits for a Service that keeps it
-		if leads(w, web) || running(w, web) {
-			t.Errorf("web: in its Service %t, running %t", leads(w, web), running(w, web))
+		if routesTo(w, web) || running(w, web) {
+			t.Errorf("web: in its Service %t, running %t", routesTo(w, web), running(w, web))
 		}
 		if ready, taints := nodeReady(w); ready || taints == 0 {
 			t.Errorf("node: ready %t, %d taints", ready, taints)
@@ -152,8 +152,8 @@ func TestWhatAShutdownDoesToEachPod(t *testing.T) {
 
 		reboot(w)
 		wantRunning(w, "web retry new", web, w.Pod("once"), w.Pod("retry"), w.Pod("new"))
-		if ready, taints := nodeReady(w); !ready || taints != 0 || !leads(w, w.Pod("web")) {
-			t.Errorf("after the reboot: node ready %t, %d taints, web in its Service %t", ready, taints, leads(w, w.Pod("web")))
+		if ready, taints := nodeReady(w); !ready || taints != 0 || !routesTo(w, w.Pod("web")) {
+			t.Errorf("after the reboot: node ready %t, %d taints, web in its Service %t", ready, taints, routesTo(w, w.Pod("web")))
 		}
 	})
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-func TestAMachineThatIsBackStopsWhatWasGivenUp(t *testing.T) {
+func TestAReconnectedNodeStopsEvictedPods(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Make(nodetest.Pod("bare"))
 		w.Want("bare", "Running, c#0 running ready")
@@ -46,7 +46,7 @@ func giveUp(w *nodetest.World, name string) {
 	w.Must(command.Change{Op: command.Status, Key: api.KeyOf(p), Object: p})
 }
 
-func TestAnAgentThatStartsStopsWhatWasGivenUp(t *testing.T) {
+func TestAStartingAgentStopsEvictedPods(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Make(nodetest.Pod("bare"))
 		w.StopAgent()
@@ -64,7 +64,7 @@ func TestAnAgentThatStartsStopsWhatWasGivenUp(t *testing.T) {
 	})
 }
 
-func TestAMachineThatIsBackSaysThatItsPodsAreReady(t *testing.T) {
+func TestAReconnectedNodeReportsItsPodsReady(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		seconds := int64(600)
 		w.Make(nodetest.Pod("web", func(p *corev1.Pod) {
@@ -104,7 +104,7 @@ func TestAMachineThatIsBackSaysThatItsPodsAreReady(t *testing.T) {
 	})
 }
 
-func TestAMachineHasALeaseWhileItIsHeard(t *testing.T) {
+func TestHeartbeatsRenewTheLease(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Advance(30 * time.Second)
 		if left := w.Lease.Left(); left < 13*time.Second || left > 15*time.Second {

@@ -37,7 +37,7 @@ func TestASuspendedWorkersPodLeavesItsServiceOnlyWhenItExits(t *testing.T) {
 				expect := func(state string, traffic bool) {
 					t.Helper()
 					w.Want("web", state)
-					if got := leads(w, p); got != traffic {
+					if got := routesTo(w, p); got != traffic {
 						t.Errorf("%s: gets traffic: %t", state, got)
 					}
 				}
@@ -67,7 +67,7 @@ func TestRulesOfASuspendedServiceActorFollowReadiness(t *testing.T) {
 			t.Helper()
 			got := ""
 			for _, p := range []*corev1.Pod{a, b, added} {
-				if leads(w, p) {
+				if routesTo(w, p) {
 					got += p.Name
 				}
 			}

@@ -98,7 +98,7 @@ func TestWhyAVolumeIsNotThere(t *testing.T) {
 	})
 }
 
-func TestWhyAContainerDoesNotStay(t *testing.T) {
+func TestWhyAContainerRestarts(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Runtime.AddImage("crash:1", fake.Behaviour{Exits: true, ExitAfter: 10 * time.Millisecond, ExitCode: 3, Message: "starting\nno database at db:5432\n"})
 		w.Make(nodetest.Pod("crash", func(p *corev1.Pod) { p.Spec.Containers[0].Image = "crash:1" }))
@@ -178,7 +178,7 @@ func TestWhyANamespaceStays(t *testing.T) {
 	})
 }
 
-func TestWhyAMachineTakesNothing(t *testing.T) {
+func TestWhyANodeAcceptsNoPods(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		key := api.Key{Resource: "nodes", Name: nodetest.Node}
 		expectWhy(w, key, "node n1 is ready")
@@ -197,7 +197,7 @@ func TestWhyAMachineTakesNothing(t *testing.T) {
 	})
 }
 
-func TestWhyAnActorIsSilent(t *testing.T) {
+func TestWhyAnActorDoesNotRespond(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		p := w.Make(nodetest.Pod("web"))
 		for range 6 {

@@ -47,14 +47,14 @@ func serve(w *nodetest.World) (a, b *corev1.Pod) {
 	})
 	w.Create(slice(a, b))
 	w.Advance(0)
-	if !leads(w, a) || !leads(w, b) {
+	if !routesTo(w, a) || !routesTo(w, b) {
 		w.T.Fatalf("the table\n%s", w.Table.Rules())
 	}
 	return a, b
 }
 
 // routesTo reports whether a rule routes to the pod.
-func leads(w *nodetest.World, p *corev1.Pod) bool {
+func routesTo(w *nodetest.World, p *corev1.Pod) bool {
 	for k, v := range w.Table.Rules().Elements {
 		if k.Map == ruleset.Slots && v.Backend.Addr.String() == p.Status.PodIP {
 			return true
@@ -89,12 +89,12 @@ func TestAPodGetsItsSignalOnceNoServiceLeadsToIt(t *testing.T) {
 		a, b := serve(w)
 		w.DeletePod("a", -1)
 		w.Advance(500 * time.Millisecond)
-		if !running(w, a) || !leads(w, a) {
-			t.Fatalf("running %t, a rule leads to it %t", running(w, a), leads(w, a))
+		if !running(w, a) || !routesTo(w, a) {
+			t.Fatalf("running %t, a rule leads to it %t", running(w, a), routesTo(w, a))
 		}
 		update(w, slice(b))
-		if running(w, a) || leads(w, a) {
-			t.Errorf("running %t, a rule leads to it %t", running(w, a), leads(w, a))
+		if running(w, a) || routesTo(w, a) {
+			t.Errorf("running %t, a rule leads to it %t", running(w, a), routesTo(w, a))
 		}
 		w.Advance(time.Second)
 		if w.Pod("a") != nil {
@@ -137,7 +137,7 @@ func TestAPodOfNoServiceDoesNotWait(t *testing.T) {
 }
 
 // The wait for the withdrawal does not shorten it.
-func TestItsGraceBeginsWithItsSignal(t *testing.T) {
+func TestTheGracePeriodBeginsWithTheStopSignal(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Runtime.AddImage("deaf:1", fake.Behaviour{IgnoreTERM: true})
 		a := w.Make(nodetest.Pod("a", nodetest.Grace(5*time.Second), func(p *corev1.Pod) { p.Spec.Containers[0].Image = "deaf:1" }))
@@ -162,7 +162,7 @@ func TestItsGraceBeginsWithItsSignal(t *testing.T) {
 }
 
 // The next agent waits again, unless the pod was already signaled.
-func TestAnAgentThatDiesMeanwhile(t *testing.T) {
+func TestAnAgentRestartDuringWithdrawal(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		a, b := serve(w)
 		w.DeletePod("a", -1)
@@ -178,7 +178,7 @@ func TestAnAgentThatDiesMeanwhile(t *testing.T) {
 	})
 }
 
-func TestWhileTheProxyIsDown(t *testing.T) {
+func TestWithdrawalTimesOutWhileTheProxyIsDown(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		a, b := serve(w)
 		w.Table.Fail(fmt.Errorf("no memory"))
@@ -207,14 +207,14 @@ func TestAServicesPodEndsWithoutALostConnection(t *testing.T) {
 		})
 		w.Advance(2 * time.Second)
 		a, b := w.Pod("a"), w.Pod("b")
-		if !leads(w, a) || !leads(w, b) {
+		if !routesTo(w, a) || !routesTo(w, b) {
 			t.Fatalf("the table\n%s", w.Table.Rules())
 		}
 		var ended time.Time
 		w.Runtime.Subscribe(func(e container.Event) {
 			if e.Kind == container.ContainerExited && strings.HasPrefix(e.ContainerID, string(a.UID)) {
 				ended = time.Now()
-				if leads(w, a) {
+				if routesTo(w, a) {
 					t.Error("a rule leads to a pod that has ended")
 				}
 			}
@@ -222,8 +222,8 @@ func TestAServicesPodEndsWithoutALostConnection(t *testing.T) {
 		start := time.Now()
 		w.DeletePod("a", -1)
 		w.Advance(5 * time.Second)
-		if running(w, a) || leads(w, a) || !leads(w, b) {
-			t.Errorf("running %t, rules lead to it %t, to the other one %t", running(w, a), leads(w, a), leads(w, b))
+		if running(w, a) || routesTo(w, a) || !routesTo(w, b) {
+			t.Errorf("running %t, rules lead to it %t, to the other one %t", running(w, a), routesTo(w, a), routesTo(w, b))
 		}
 		if d := ended.Sub(start); ended.IsZero() || d >= 2*time.Second {
 			t.Errorf("it ended after %v: nobody has let go of it", d)

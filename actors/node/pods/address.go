@@ -15,8 +15,8 @@ func (s *state) readdress(node *corev1.Node) (todo []effect) {
 		return nil
 	}
 	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
-		if e := s.entries[uid]; e.phase == kept && !e.gone && !e.ended && e.pod.DeletionTimestamp == nil {
-			todo = append(todo, tell{uid, e.desired()})
+		if e := s.entries[uid]; e.phase == initialized && !e.gone && !e.cleanedUp && e.pod.DeletionTimestamp == nil {
+			todo = append(todo, send{uid, e.desired()})
 		}
 	}
 	return todo

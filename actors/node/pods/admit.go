@@ -13,25 +13,25 @@ import (
 )
 
 // skipsAdmission reports whether a pod has already started, or never will.
-func ran(p *corev1.Pod) bool {
+func skipsAdmission(p *corev1.Pod) bool {
 	return p.Status.StartTime != nil || api.Ended(p.Status.Phase) || p.DeletionTimestamp != nil
 }
 
 // usesResources reports whether a pod counts against the node's resources. A pod that is gone from the API does
 // not, because the scheduler has reassigned its share.
-func (e *entry) uses() bool {
-	return e.judged && e.refused == nil && !e.gone && !e.ended && !api.Ended(e.pod.Status.Phase)
+func (e *entry) usesResources() bool {
+	return e.admissionDone && e.rejection == nil && !e.gone && !e.cleanedUp && !api.Ended(e.pod.Status.Phase)
 }
 
 // admit runs node admission for new pods, oldest first, regardless of what bound them. A pod that has run here
 // stays admitted, even if the node has changed.
-func (s *state) judge() (todo []effect) {
-	if !s.survey.done || s.node == nil || len(s.node.Status.Allocatable) == 0 {
+func (s *state) admit() (todo []effect) {
+	if !s.listing.done || s.node == nil || len(s.node.Status.Allocatable) == 0 {
 		return nil // the running pods or the allocatable resources are not known yet
 	}
 	var fresh []*entry
 	for _, e := range s.entries {
-		if !e.judged {
+		if !e.admissionDone {
 			fresh = append(fresh, e)
 		}
 	}
@@ -40,7 +40,7 @@ func (s *state) judge() (todo []effect) {
 	}
 	used := fit.New[types.UID]()
 	for uid, e := range s.entries {
-		if e.uses() {
+		if e.usesResources() {
 			used.Add(uid, e.demand())
 		}
 	}
@@ -48,32 +48,32 @@ func (s *state) judge() (todo []effect) {
 		return cmp.Or(a.pod.CreationTimestamp.Compare(b.pod.CreationTimestamp.Time), api.KeyOf(a.pod).Compare(api.KeyOf(b.pod)))
 	})
 	for _, e := range fresh {
-		e.judged = true
-		if e.gone || ran(e.pod) {
+		e.admissionDone = true
+		if e.gone || skipsAdmission(e.pod) {
 			continue
 		}
-		if e.refused = cmp.Or(s.confinement.Refuse(e.pod), fit.Refuse(e.pod, s.node, used)); e.refused == nil {
+		if e.rejection = cmp.Or(s.confinement.Refuse(e.pod), fit.Refuse(e.pod, s.node, used)); e.rejection == nil {
 			used.Add(e.pod.UID, fit.Of(e.pod))
 			continue
 		}
-		todo = append(todo, note{e.pod, e.refused.Reason, e.refused.Message})
+		todo = append(todo, note{e.pod, e.rejection.Reason, e.rejection.Message})
 	}
 	return todo
 }
 
 // nodeChanged stores the Node, and admits the pods that were waiting for it.
-func (s *state) noded(node *corev1.Node) []effect {
+func (s *state) nodeChanged(node *corev1.Node) []effect {
 	readdressed := s.readdress(node)
 	s.node = node
 	var waiting []*entry
 	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
-		if e := s.entries[uid]; e.asks() && !e.judged {
+		if e := s.entries[uid]; e.awaitsKeep() && !e.admissionDone {
 			waiting = append(waiting, e)
 		}
 	}
-	todo := slices.Concat(readdressed, s.judge(), s.regrant())
+	todo := slices.Concat(readdressed, s.admit(), s.retryResizes())
 	for _, e := range waiting {
-		todo = append(todo, s.answer(e)...)
+		todo = append(todo, s.initWorker(e)...)
 	}
 	return todo
 }
@@ -81,7 +81,7 @@ func (s *state) noded(node *corev1.Node) []effect {
 // rejected returns the status of a pod that failed admission.
 func (e *entry) rejected() *corev1.PodStatus {
 	status := e.pod.Status.DeepCopy()
-	status.Phase, status.Reason, status.Message = corev1.PodFailed, e.refused.Reason, "Pod was rejected: "+e.refused.Message
+	status.Phase, status.Reason, status.Message = corev1.PodFailed, e.rejection.Reason, "Pod was rejected: "+e.rejection.Message
 	status.ObservedGeneration = e.pod.Generation
 	return status
 }

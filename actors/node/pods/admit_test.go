@@ -18,21 +18,21 @@ import (
 )
 
 // nodeWithCPUs returns a Node with the given CPUs and plenty of all other resources.
-func machine(cpus string) *corev1.Node {
+func nodeWithCPUs(cpus string) *corev1.Node {
 	return &corev1.Node{Status: corev1.NodeStatus{Allocatable: corev1.ResourceList{
 		corev1.ResourceCPU: resource.MustParse(cpus), corev1.ResourcePods: resource.MustParse("110"),
 	}}}
 }
 
 // largeNodeState returns the state of a node that admits every pod.
-func roomy() state {
+func largeNodeState() state {
 	s := newState("n1")
-	s.node = machine("900")
+	s.node = nodeWithCPUs("900")
 	return s
 }
 
 // podRequesting returns a pod that requests cpus and was created at the given second.
-func asks(name, cpus string, second int64) *corev1.Pod {
+func podRequesting(name, cpus string, second int64) *corev1.Pod {
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, UID: types.UID(name), ResourceVersion: "1", CreationTimestamp: metav1.Unix(second, 0)},
 		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpus)}}}}},
@@ -40,9 +40,9 @@ func asks(name, cpus string, second int64) *corev1.Pod {
 }
 
 // admissions returns the names of the admitted and the rejected pods.
-func told(todo []effect) (run, refused []string) {
+func admissions(todo []effect) (run, refused []string) {
 	for _, e := range todo {
-		if e, ok := e.(tell); ok {
+		if e, ok := e.(send); ok {
 			if k, ok := e.message.(pod.Keep); ok && api.Ended(k.Pod.Status.Phase) {
 				refused = append(refused, k.Pod.Name)
 			} else if ok {
@@ -53,25 +53,25 @@ func told(todo []effect) (run, refused []string) {
 	return run, refused
 }
 
-func TestManyPodsAtOnceGetNoMoreThanThereIs(t *testing.T) {
+func TestConcurrentAdmissionsDoNotOvercommit(t *testing.T) {
 	s := newState("n1")
-	ran := asks("z-ran", "3", 9) // more than would be admitted now
+	ran := podRequesting("z-ran", "3", 9) // more than would be admitted now
 	ran.Status.StartTime = &metav1.Time{Time: time.Unix(1, 0)}
 	all := []change{{Change: feed.Change{Pod: ran}}}
-	for _, p := range []*corev1.Pod{asks("c", "1", 1), asks("b", "2", 2), asks("a", "1", 3), asks("begun", "1", 4), asks("d", "0", 5)} {
+	for _, p := range []*corev1.Pod{podRequesting("c", "1", 1), podRequesting("b", "2", 2), podRequesting("a", "1", 3), podRequesting("begun", "1", 4), podRequesting("d", "0", 5)} {
 		all = append(all, change{Change: feed.Change{Pod: p}})
 	}
-	s.bound(all)
+	s.replaceAll(all)
 	for _, c := range all {
 		s.hello(c.Pod.UID, 1)
 	}
 	found := listed{containers: []container.Container{{ID: "begun.c.0", Pod: container.Pod{UID: "begun"}}}}
-	run, refused := told(s.seen(found))
+	run, refused := admissions(s.relisted(found))
 	if !slices.Equal(run, []string{"begun", "z-ran"}) || refused != nil {
 		t.Errorf("before it is known what there is: %v run, %v refused", run, refused)
 	}
-	s.noded(machine("6"))
-	run, refused = told(s.seen(found))
+	s.nodeChanged(nodeWithCPUs("6"))
+	run, refused = admissions(s.relisted(found))
 	if !slices.Equal(run, []string{"a", "c", "d"}) || !slices.Equal(refused, []string{"b"}) {
 		t.Errorf("%v run, %v refused", run, refused)
 	}
@@ -86,28 +86,28 @@ func TestManyPodsAtOnceGetNoMoreThanThereIs(t *testing.T) {
 
 	// A removed pod's resources are available to the next.
 	s.changed(change{Change: feed.Change{Pod: ran, Gone: true}})
-	s.changed(change{Change: feed.Change{Pod: asks("next", "3", 6)}})
-	s.changed(change{Change: feed.Change{Pod: asks("late", "1", 7)}})
-	run, refused = told(append(s.hello("late", 1), s.hello("next", 1)...))
+	s.changed(change{Change: feed.Change{Pod: podRequesting("next", "3", 6)}})
+	s.changed(change{Change: feed.Change{Pod: podRequesting("late", "1", 7)}})
+	run, refused = admissions(append(s.hello("late", 1), s.hello("next", 1)...))
 	if !slices.Equal(run, []string{"next"}) || !slices.Equal(refused, []string{"late"}) {
 		t.Errorf("afterwards %v run, %v refused", run, refused)
 	}
 }
 
-func TestAPodThatGoesBeforeItIsJudged(t *testing.T) {
+func TestAPodDeletedBeforeAdmission(t *testing.T) {
 	s := newState("n1")
-	s.seen(listed{})
-	s.changed(change{Change: feed.Change{Pod: asks("a", "1", 1)}})
-	if run, _ := told(s.hello("a", 1)); run != nil {
+	s.relisted(listed{})
+	s.changed(change{Change: feed.Change{Pod: podRequesting("a", "1", 1)}})
+	if run, _ := admissions(s.hello("a", 1)); run != nil {
 		t.Errorf("%v run on a machine that nobody knows", run)
 	}
-	if run, _ := told(s.changed(change{Change: feed.Change{Pod: asks("a", "1", 1), Gone: true}})); !slices.Equal(run, []string{"a"}) {
+	if run, _ := admissions(s.changed(change{Change: feed.Change{Pod: podRequesting("a", "1", 1), Gone: true}})); !slices.Equal(run, []string{"a"}) {
 		t.Errorf("its worker waits: %v", run)
 	}
 }
 
-func TestWhyAMachineRefusesAPod(t *testing.T) {
-	node := machine("2")
+func TestRejectionReasons(t *testing.T) {
+	node := nodeWithCPUs("2")
 	node.Labels = map[string]string{"disk": "ssd"}
 	node.Status.NodeInfo.OperatingSystem = "linux"
 	node.Spec.Taints = []corev1.Taint{
@@ -115,7 +115,7 @@ func TestWhyAMachineRefusesAPod(t *testing.T) {
 	}
 	port := []corev1.ContainerPort{{HostPort: 80, Protocol: corev1.ProtocolTCP}}
 	used := fit.New[types.UID]()
-	other := asks("other", "1", 1)
+	other := podRequesting("other", "1", 1)
 	other.Spec.Containers[0].Ports = port
 	used.Add("other", fit.Of(other))
 	for want, edit := range map[string]func(*corev1.PodSpec){
@@ -139,7 +139,7 @@ func TestWhyAMachineRefusesAPod(t *testing.T) {
 			s.OS = &corev1.PodOS{Name: corev1.Windows}
 		},
 	} {
-		p := asks("p", "1", 2)
+		p := podRequesting("p", "1", 2)
 		p.Spec.Tolerations = []corev1.Toleration{{Key: "away", Operator: corev1.TolerationOpExists}}
 		edit(&p.Spec)
 		got := ""

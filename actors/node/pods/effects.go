@@ -15,13 +15,13 @@ type (
 		uid  types.UID
 		name string
 	}
-	tell struct {
+	send struct {
 		uid     types.UID
 		message any
 	}
-	end  struct{ uid types.UID }
-	list struct{}
-	tidy struct {
+	stopWorker   struct{ uid types.UID }
+	list         struct{}
+	removeOrphan struct {
 		uid        types.UID
 		containers []string
 		sandboxes  []string
@@ -39,13 +39,13 @@ type (
 	}
 )
 
-func (spawn) effect()   {}
-func (tell) effect()    {}
-func (end) effect()     {}
-func (list) effect()    {}
-func (tidy) effect()    {}
-func (unmount) effect() {}
-func (volumes) effect() {}
-func (flush) effect()   {}
-func (note) effect()    {}
-func (wait) effect()    {}
+func (spawn) effect()        {}
+func (send) effect()         {}
+func (stopWorker) effect()   {}
+func (list) effect()         {}
+func (removeOrphan) effect() {}
+func (unmount) effect()      {}
+func (volumes) effect()      {}
+func (flush) effect()        {}
+func (note) effect()         {}
+func (wait) effect()         {}

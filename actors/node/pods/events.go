@@ -20,14 +20,14 @@ const (
 )
 
 // eventKey identifies repetitions of an Event.
-type about struct {
+type eventKey struct {
 	uid                              types.UID
 	container, kind, reason, message string
 }
 
 // event is a stored or pending Event.
 type event struct {
-	about       about
+	about       eventKey
 	name        string // of the Event object
 	meta        metav1.ObjectMeta
 	pod         corev1.ObjectReference
@@ -40,15 +40,15 @@ type event struct {
 // events aggregates the Events about pods.
 type events struct {
 	node  string
-	known map[about]*event
-	order []about // oldest first
+	known map[eventKey]*event
+	order []eventKey // oldest first
 	dirty []*event
 }
 
 // add records a note. suffix makes a new Event's name unique. As in Kubernetes, names sort by time, because
 // clients list Events by name and their timestamps have only seconds.
 func (e *events) add(n pod.Note, suffix string) {
-	a := about{n.Pod.UID, n.Container, n.Type, n.Reason, n.Message}
+	a := eventKey{n.Pod.UID, n.Container, n.Type, n.Reason, n.Message}
 	v := e.known[a]
 	if v == nil || n.At.Sub(v.last) > eventWindow {
 		if v == nil {
@@ -74,7 +74,7 @@ func (e *events) add(n pod.Note, suffix string) {
 	}
 	v.count++
 	v.last = n.At
-	e.touch(v)
+	e.markDirty(v)
 	for len(e.order) > eventsMax {
 		delete(e.known, e.order[0])
 		e.order = e.order[1:]
@@ -82,7 +82,7 @@ func (e *events) add(n pod.Note, suffix string) {
 }
 
 // markDirty queues v for writing. A full queue drops its oldest Event.
-func (e *events) touch(v *event) {
+func (e *events) markDirty(v *event) {
 	if v.dirty {
 		return
 	}

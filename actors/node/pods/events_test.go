@@ -31,23 +31,23 @@ func said(uid types.UID, reason string, at time.Time) pod.Note {
 func at(t time.Time) string { return fmt.Sprintf("web.%016x", t.UnixNano()) }
 
 func TestEventsOfOneSecondAreListedInTheirOrder(t *testing.T) {
-	s := roomy()
+	s := largeNodeState()
 	scheduled := command.Event(said("u1", "", noon).Pod, func(api.Key) api.Object { return nil }, "default-scheduler", "default-scheduler-n2", "Normal", "Scheduled", "m", noon)
 	names := []string{scheduled.Key.Name}
 	for i, reason := range []string{"Pulled", "Created", "Started"} {
-		s.noted(said("u1", reason, noon.Add(time.Duration(i)*time.Millisecond)), fmt.Sprint(9-i))
+		s.recordEvent(said("u1", reason, noon.Add(time.Duration(i)*time.Millisecond)), fmt.Sprint(9-i))
 	}
 	for _, c := range s.batch() {
 		names = append(names, c.Key.Name)
 	}
 	if len(names) != 4 || !slices.IsSorted(names) {
-		t.Errorf("%q", names)
+		t.Errorf("got %q, want four sorted names", names)
 	}
 }
 
 func TestEventsCountUp(t *testing.T) {
-	s := roomy()
-	add := func(n pod.Note, suffix string) { s.noted(n, suffix) }
+	s := largeNodeState()
+	add := func(n pod.Note, suffix string) { s.recordEvent(n, suffix) }
 	write := func() []command.Change {
 		changes := s.batch()
 		results := make([]command.Result, len(changes))
@@ -56,7 +56,7 @@ func TestEventsCountUp(t *testing.T) {
 			stored.UID = "e1"
 			results[i] = command.Result{Object: stored}
 		}
-		s.answered(changes, results, nil)
+		s.committed(changes, results, nil)
 		return changes
 	}
 	add(said("u1", "Created", noon), "1")
@@ -65,50 +65,50 @@ func TestEventsCountUp(t *testing.T) {
 	add(said("u2", "Created", noon.Add(time.Second)), "4")
 	got := write()
 	if len(got) != 3 || got[0].Op != command.Create {
-		t.Fatalf("%+v", got)
+		t.Fatalf("got %+v, want three changes, beginning with a Create", got)
 	}
 	e := got[0].Object.(*corev1.Event)
 	if e.Count != 2 || e.Name != at(noon)+".1" || e.InvolvedObject.FieldPath != "spec.containers{c}" || e.InvolvedObject.UID != "u1" ||
 		!e.FirstTimestamp.Time.Equal(noon) || !e.LastTimestamp.Time.Equal(noon.Add(time.Second)) || e.Source != (corev1.EventSource{Component: "kubelet", Host: "n1"}) || e.ReportingController != "kubelet" || e.ReportingInstance != "n1" {
-		t.Errorf("%+v", e)
+		t.Errorf("got %+v, want an aggregated Event from kubelet on n1", e)
 	}
 	if got := s.batch(); len(got) > 0 {
 		t.Errorf("written twice: %+v", got)
 	}
 	add(said("u1", "Created", noon.Add(30*time.Minute)), "5")
 	if got = write(); len(got) != 1 || got[0].Op != command.Update || got[0].Object.(*corev1.Event).Count != 3 || got[0].Object.GetUID() != "e1" || got[0].Key.Name != at(noon)+".1" {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want one Update to count 3", got)
 	}
 	add(said("u1", "Created", noon.Add(100*time.Minute)), "6") // more than an hour later
 	if got = write(); len(got) != 1 || got[0].Op != command.Create || got[0].Object.(*corev1.Event).Count != 1 || got[0].Key.Name != at(noon.Add(100*time.Minute))+".6" {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want one Create with count 1", got)
 	}
 
 	// An Event that has expired in the registry is re-created.
 	add(said("u1", "Created", noon.Add(101*time.Minute)), "7")
 	changes := s.batch()
-	s.answered(changes, []command.Result{{Err: apierrors.NewNotFound(schema.GroupResource{Resource: "events"}, "web.6")}}, nil)
+	s.committed(changes, []command.Result{{Err: apierrors.NewNotFound(schema.GroupResource{Resource: "events"}, "web.6")}}, nil)
 	if got = write(); len(got) != 1 || got[0].Op != command.Create || got[0].Object.(*corev1.Event).Count != 1 {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want one Create with count 1", got)
 	}
 
 	// A rejected Event is dropped, and a failed commit is retried.
 	add(said("u1", "Killing", noon.Add(102*time.Minute)), "8")
 	changes = s.batch()
-	s.answered(changes, nil, apierrors.NewInternalError(fmt.Errorf("no room")))
+	s.committed(changes, nil, apierrors.NewInternalError(fmt.Errorf("no room")))
 	if changes = s.batch(); len(changes) != 1 {
-		t.Fatalf("%+v", changes)
+		t.Fatalf("got %+v, want one change", changes)
 	}
-	s.answered(changes, []command.Result{{Err: apierrors.NewForbidden(schema.GroupResource{Resource: "events"}, "x", nil)}}, nil)
+	s.committed(changes, []command.Result{{Err: apierrors.NewForbidden(schema.GroupResource{Resource: "events"}, "x", nil)}}, nil)
 	if got = s.batch(); len(got) > 0 {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want no changes", got)
 	}
 }
 
 func TestEventsAreBounded(t *testing.T) {
-	s := roomy()
+	s := largeNodeState()
 	for i := range 3 * eventsMax {
-		s.noted(said(types.UID(fmt.Sprint(i)), "Created", noon), fmt.Sprint(i))
+		s.recordEvent(said(types.UID(fmt.Sprint(i)), "Created", noon), fmt.Sprint(i))
 	}
 	if len(s.events.known) > eventsMax || len(s.events.dirty) > eventsMax {
 		t.Errorf("%d known, %d to write", len(s.events.known), len(s.events.dirty))
@@ -116,26 +116,26 @@ func TestEventsAreBounded(t *testing.T) {
 }
 
 func TestReportsCoalesce(t *testing.T) {
-	s := roomy()
+	s := largeNodeState()
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1", ResourceVersion: "1"}}
-	s.bound([]change{{Change: feed.Change{Pod: p}}})
-	s.entries["u1"].phase = kept
+	s.replaceAll([]change{{Change: feed.Change{Pod: p}}})
+	s.entries["u1"].phase = initialized
 	s.reported(pod.Report{UID: "u1", Number: 1, Status: &corev1.PodStatus{Phase: corev1.PodPending}})
 	s.reported(pod.Report{UID: "u1", Number: 2, Status: &corev1.PodStatus{Phase: corev1.PodRunning}})
 	changes := s.batch()
 	if len(changes) != 1 || changes[0].Op != command.Status || changes[0].UID != "u1" || changes[0].Object.(*corev1.Pod).Status.Phase != corev1.PodRunning {
-		t.Fatalf("%+v", changes)
+		t.Fatalf("got %+v, want one status with phase Running", changes)
 	}
 	// A newer report arrives during the commit, which fails. The newer report wins.
 	s.reported(pod.Report{UID: "u1", Number: 3, Status: &corev1.PodStatus{Phase: corev1.PodFailed}})
-	s.answered(changes, nil, apierrors.NewInternalError(fmt.Errorf("no room")))
+	s.committed(changes, nil, apierrors.NewInternalError(fmt.Errorf("no room")))
 	changes = s.batch()
 	if len(changes) != 1 || changes[0].Object.(*corev1.Pod).Status.Phase != corev1.PodFailed {
-		t.Fatalf("%+v", changes)
+		t.Fatalf("got %+v, want one status with phase Failed", changes)
 	}
 	var told []any
-	for _, e := range s.answered(changes, []command.Result{{Object: p}}, nil) {
-		if e, ok := e.(tell); ok {
+	for _, e := range s.committed(changes, []command.Result{{Object: p}}, nil) {
+		if e, ok := e.(send); ok {
 			told = append(told, e.message)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // listing tracks the relists of the node's containers, sandboxes and pod directories.
-type survey struct {
+type listing struct {
 	done     bool // at least one has succeeded
 	running  bool
 	again    bool               // another must follow the running one
@@ -20,23 +20,23 @@ type survey struct {
 }
 
 // relist starts a listing, or queues one if a listing is running.
-func (s *state) look() []effect {
-	if s.survey.running {
-		s.survey.again = true
+func (s *state) relist() []effect {
+	if s.listing.running {
+		s.listing.again = true
 		return nil
 	}
-	s.survey.running = true
+	s.listing.running = true
 	return []effect{list{}}
 }
 
 // relisted sends each worker its part of a listing, and cleans up orphans.
-func (s *state) seen(m listed) []effect {
-	s.survey.running = false
+func (s *state) relisted(m listed) []effect {
+	s.listing.running = false
 	if m.err != nil {
-		s.survey.failures++
-		return []effect{wait{mailbox.Pause(s.survey.failures, again, againMax), lookAgain{}}}
+		s.listing.failures++
+		return []effect{wait{mailbox.Pause(s.listing.failures, listRetryMin, listRetryMax), lookAgain{}}}
 	}
-	s.survey.done, s.survey.failures = true, 0
+	s.listing.done, s.listing.failures = true, 0
 	found := map[types.UID]*pod.Found{}
 	of := func(uid types.UID) *pod.Found {
 		if found[uid] == nil {
@@ -63,16 +63,16 @@ func (s *state) seen(m listed) []effect {
 	}
 	for uid := range found {
 		if e := s.entries[uid]; e != nil {
-			e.judged = true // admitted before a restart
+			e.admissionDone = true // admitted before a restart
 		}
 	}
-	todo := append(s.judge(), s.regrant()...)
+	todo := append(s.admit(), s.retryResizes()...)
 	maps.DeleteFunc(s.orphans, func(uid types.UID, _ *orphan) bool { return found[uid] == nil || s.entries[uid] != nil })
 	for _, uid := range slices.Sorted(maps.Keys(found)) {
 		if s.entries[uid] == nil {
-			todo = append(todo, s.unwanted(uid, found[uid], strays[uid])...)
+			todo = append(todo, s.cleanUpOrphan(uid, found[uid], strays[uid])...)
 		} else if len(strays[uid]) > 0 {
-			todo = append(todo, tidy{sandboxes: strays[uid]})
+			todo = append(todo, removeOrphan{sandboxes: strays[uid]})
 		}
 	}
 	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
@@ -81,33 +81,33 @@ func (s *state) seen(m listed) []effect {
 			f = *found[uid]
 		}
 		switch {
-		case !e.judged: // waiting for admission
+		case !e.admissionDone: // waiting for admission
 		case e.suspended: // its next instance would start from this list, which is outdated by then
-		case e.phase == early:
-			e.phase = asking // gets the next listing
-		case e.phase == asking:
-			todo = append(todo, s.keep(e, f)...)
-		case e.phase == kept:
-			todo = append(todo, tell{uid, pod.Look{Found: f}})
+		case e.phase == awaitingRelist:
+			e.phase = awaitingKeep // gets the next listing
+		case e.phase == awaitingKeep:
+			todo = append(todo, s.sendKeep(e, f)...)
+		case e.phase == initialized:
+			todo = append(todo, send{uid, pod.Look{Found: f}})
 		}
 	}
 	todo = append(todo, volumes{})
-	if s.survey.again {
-		s.survey.again = false
-		todo = append(todo, s.look()...)
+	if s.listing.again {
+		s.listing.again = false
+		todo = append(todo, s.relist()...)
 	}
 	return todo
 }
 
-func (s *state) unwanted(uid types.UID, f *pod.Found, strays []string) []effect {
-	if s.survey.clearing[uid] {
+func (s *state) cleanUpOrphan(uid types.UID, f *pod.Found, strays []string) []effect {
+	if s.listing.clearing[uid] {
 		return nil
 	}
 	if todo, stopping := s.stopOrphan(uid, f); stopping {
 		return todo
 	}
-	s.survey.clearing[uid] = true
-	c := tidy{uid: uid, sandboxes: strays}
+	s.listing.clearing[uid] = true
+	c := removeOrphan{uid: uid, sandboxes: strays}
 	for _, found := range f.Containers {
 		c.containers = append(c.containers, found.ID)
 	}
@@ -119,7 +119,7 @@ func (s *state) unwanted(uid types.UID, f *pod.Found, strays []string) []effect 
 
 // cleared unmounts an orphan's volumes once its other resources are removed.
 func (s *state) cleared(m cleared) []effect {
-	delete(s.survey.clearing, m.uid)
+	delete(s.listing.clearing, m.uid)
 	if m.err != nil || m.uid == "" || s.entries[m.uid] != nil {
 		return nil // the next relist finds any leftovers
 	}
@@ -128,13 +128,13 @@ func (s *state) cleared(m cleared) []effect {
 }
 
 // unmountOrphans unmounts the volumes of unknown pods.
-func (s *state) volumesOf(m pod.VolumesOf) []effect {
-	if !s.survey.done {
+func (s *state) unmountOrphans(m pod.VolumesOf) []effect {
+	if !s.listing.done {
 		return nil // a reply to a previous instance; the node's pods are not known yet
 	}
 	var todo []effect
 	for _, uid := range m.UIDs {
-		if s.entries[uid] == nil && s.orphans[uid] == nil && !s.survey.clearing[uid] {
+		if s.entries[uid] == nil && s.orphans[uid] == nil && !s.listing.clearing[uid] {
 			todo = append(todo, unmount{uid})
 		}
 	}

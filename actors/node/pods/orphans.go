@@ -52,5 +52,5 @@ func (s *state) orphanGraceOver(uid types.UID) []effect {
 		return nil
 	}
 	o.graceOver = true
-	return s.look()
+	return s.relist()
 }

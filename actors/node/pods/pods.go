@@ -97,44 +97,44 @@ func (w *workers) Receive(ctx actor.Context) {
 		w.begin(ctx)
 	case *command.Committed:
 		if done, results, err, ok := w.writer.Committed(ctx, m); ok {
-			w.apply(ctx, w.state.answered(done.Changes, results, err))
+			w.apply(ctx, w.state.committed(done.Changes, results, err))
 		}
 	case writer.Retry:
 		w.writer.Retry(ctx, m)
 	case follow.Woken:
 		w.bound.Read(ctx, m)
 	case renoded:
-		w.look(ctx)
+		w.readNode(ctx)
 	case container.Event:
-		w.apply(ctx, w.state.happened(m))
+		w.apply(ctx, w.state.runtimeEvent(m))
 	case listed:
-		w.reach(m.err)
-		w.look(ctx)
+		w.logAvailability(m.err)
+		w.readNode(ctx)
 		w.apply(ctx, w.state.correctReadiness(m, w.work.Now()))
-		w.apply(ctx, w.state.seen(m))
+		w.apply(ctx, w.state.relisted(m))
 	case cleared:
 		w.apply(ctx, w.state.cleared(m))
 	case orphanGraceOver:
 		w.apply(ctx, w.state.orphanGraceOver(m.uid))
 	case lookAgain:
-		w.apply(ctx, w.state.look())
+		w.apply(ctx, w.state.relist())
 	case sweep:
-		w.apply(ctx, append(w.state.look(), wait{w.config.Sweep, sweep{}}))
+		w.apply(ctx, append(w.state.relist(), wait{w.config.Sweep, sweep{}}))
 	case flushAgain:
 		w.apply(ctx, []effect{flush{}})
 	case pod.Hello:
-		w.look(ctx)
+		w.readNode(ctx)
 		w.apply(ctx, w.state.hello(w.sender(ctx), m.Instance))
 	case supervise.Suspended:
 		w.apply(ctx, w.state.suspended(w.uids[m.Child.Id]))
 	case pod.Report:
 		w.apply(ctx, w.state.reported(m))
 	case pod.Note:
-		w.apply(ctx, w.state.noted(m, string(w.work.NewUID())[:4]))
+		w.apply(ctx, w.state.recordEvent(m, string(w.work.NewUID())[:4]))
 	case pod.Ended:
-		w.apply(ctx, w.state.ended(m.UID))
+		w.apply(ctx, w.state.cleanedUp(m.UID))
 	case pod.VolumesOf:
-		w.apply(ctx, w.state.volumesOf(m))
+		w.apply(ctx, w.state.unmountOrphans(m))
 	case pod.Unmounted:
 		if m.Err != nil {
 			w.config.Log.Warn("failed to unmount orphaned volumes", slog.String("pod", string(m.UID)), slog.Any("error", m.Err))
@@ -177,14 +177,14 @@ func (w *workers) begin(ctx actor.Context) {
 	self, root := ctx.Self(), ctx.ActorSystem().Root
 	w.unsubscribe = w.config.Runtime.Subscribe(func(e container.Event) { root.Send(self, e) })
 	w.node = w.config.Feed.WatchNode(func() { root.Send(self, renoded{}) })
-	w.look(ctx)
+	w.readNode(ctx)
 	w.bound.Follow(ctx)
-	w.apply(ctx, append(w.state.look(), wait{w.config.Sweep, sweep{}}))
+	w.apply(ctx, append(w.state.relist(), wait{w.config.Sweep, sweep{}}))
 }
 
 // readNode reads the Node for its allocatable resources. It must precede admission, because a pod may have been
 // scheduled on the basis of a very recent update.
-func (w *workers) look(ctx actor.Context) {
+func (w *workers) readNode(ctx actor.Context) {
 	if w.node == nil {
 		return // not started yet; the message was for a previous instance
 	}
@@ -199,7 +199,7 @@ func (w *workers) look(ctx actor.Context) {
 		panic(fmt.Errorf("read the Node object %s: %w", w.config.Node, err))
 	}
 	if ok && node != w.state.node {
-		w.apply(ctx, w.state.noded(node))
+		w.apply(ctx, w.state.nodeChanged(node))
 	}
 }
 
@@ -214,7 +214,7 @@ func (w *workers) follow(wake func()) (follow.Source[feed.Change], func(actor.Co
 		for _, p := range pods {
 			all = append(all, w.change(feed.Change{Pod: p}))
 		}
-		w.apply(ctx, w.state.bound(all))
+		w.apply(ctx, w.state.replaceAll(all))
 	}
 }
 
@@ -242,7 +242,7 @@ func (w *workers) changed(ctx actor.Context, changes []feed.Change) {
 			continue
 		}
 		for _, p := range w.state.readersOf(c.Source) {
-			w.apply(ctx, w.state.sourced(p.UID, w.sources(p)))
+			w.apply(ctx, w.state.sourcesChanged(p.UID, w.sources(p)))
 		}
 	}
 }
@@ -255,7 +255,7 @@ func (w *workers) sender(ctx actor.Context) types.UID {
 }
 
 // logAvailability logs when the runtime stops responding, and when it recovers.
-func (w *workers) reach(err error) {
+func (w *workers) logAvailability(err error) {
 	switch {
 	case err != nil && !w.unreachable:
 		w.config.Log.Warn("failed to list the containers and sandboxes on this node", slog.Any("error", err))
@@ -271,14 +271,14 @@ func (w *workers) apply(ctx actor.Context, todo []effect) {
 		switch e := e.(type) {
 		case spawn:
 			w.spawn(ctx, e.uid, e.name)
-		case tell:
+		case send:
 			ctx.Send(w.children[e.uid], e.message)
-		case end:
+		case stopWorker:
 			ctx.Stop(w.children[e.uid])
 		case list:
 			w.list(ctx)
-		case tidy:
-			w.tidy(ctx, e)
+		case removeOrphan:
+			w.removeOrphan(ctx, e)
 		case signal:
 			w.signal(ctx, e)
 		case unmount:
@@ -289,7 +289,7 @@ func (w *workers) apply(ctx actor.Context, todo []effect) {
 			w.flush(ctx)
 		case note:
 			n := pod.Note{Type: corev1.EventTypeWarning, Reason: e.reason, Message: e.message, Pod: e.pod, At: w.work.Now()}
-			w.apply(ctx, w.state.noted(n, string(w.work.NewUID())[:4]))
+			w.apply(ctx, w.state.recordEvent(n, string(w.work.NewUID())[:4]))
 		case wait:
 			w.work.After(ctx, e.delay, e.message)
 		}
@@ -312,7 +312,7 @@ func (w *workers) ended(ctx actor.Context, pid *actor.PID) {
 	}
 	delete(w.uids, pid.Id)
 	delete(w.children, uid)
-	w.apply(ctx, w.state.stopped(uid))
+	w.apply(ctx, w.state.workerStopped(uid))
 }
 
 func (w *workers) list(ctx actor.Context) {
@@ -342,7 +342,7 @@ func (w *workers) signal(ctx actor.Context, e signal) {
 }
 
 // removeOrphan removes containers, then sandboxes, then files.
-func (w *workers) tidy(ctx actor.Context, e tidy) {
+func (w *workers) removeOrphan(ctx actor.Context, e removeOrphan) {
 	runtime, disk := w.config.Runtime, w.config.Disk
 	w.config.Log.Info("removing orphaned pod resources", slog.String("pod", string(e.uid)),
 		slog.Any("containers", e.containers), slog.Any("sandboxes", e.sandboxes))

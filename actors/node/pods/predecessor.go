@@ -12,7 +12,7 @@ import (
 
 // indexPredecessor must follow each change of e.gone, e.failing or e.ended.
 func (s *state) indexPredecessor(e *entry) {
-	if (e.gone || e.failing) && !e.ended {
+	if (e.gone || e.failing) && !e.cleanedUp {
 		s.predecessors[e.pod.UID] = e
 	} else {
 		delete(s.predecessors, e.pod.UID)
@@ -55,7 +55,7 @@ func sharesHostPort(a, b *corev1.Pod) bool {
 func (s *state) startPostponed() (todo []effect) {
 	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
 		if e := s.entries[uid]; e.postponed && !s.shutdown.active && !s.hasPredecessor(e.pod) {
-			todo = append(todo, s.answer(e)...)
+			todo = append(todo, s.initWorker(e)...)
 		}
 	}
 	return todo

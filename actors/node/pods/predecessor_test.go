@@ -25,7 +25,7 @@ func TestAnOrphanDelaysOnlyPodsOfItsNamespace(t *testing.T) {
 }
 
 func TestOnlyStoppingPodsAreIndexedAsPredecessors(t *testing.T) {
-	for name, finish := range map[string]func(*state, types.UID) []effect{"the pod": (*state).ended, "its worker": (*state).stopped} {
+	for name, finish := range map[string]func(*state, types.UID) []effect{"the pod": (*state).cleanedUp, "its worker": (*state).workerStopped} {
 		s := newState("n1")
 		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "db", UID: "old-pod-uid"}}
 		expect := func(when string, want int) {

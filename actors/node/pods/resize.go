@@ -17,17 +17,17 @@ import (
 
 // allocate gives a new or changed pod its requested resources. While a resize does not fit, the pod keeps those in
 // had.
-func (s *state) grant(e *entry, had *corev1.PodSpec) {
+func (s *state) allocate(e *entry, had *corev1.PodSpec) {
 	was := e.pending
-	e.granted, e.pending = e.pod, nil
+	e.allocated, e.pending = e.pod, nil
 	delete(s.deferred, e.pod.UID)
 	before := pod.WithResources(e.pod, had)
-	if before == e.pod || !e.judged || e.refused != nil || e.gone || e.ended || api.Ended(e.pod.Status.Phase) {
+	if before == e.pod || !e.admissionDone || e.rejection != nil || e.gone || e.cleanedUp || api.Ended(e.pod.Status.Phase) {
 		return
 	}
-	e.granted = before
-	if e.pending = s.lacks(e); e.pending == nil {
-		e.granted = e.pod
+	e.allocated = before
+	if e.pending = s.checkResize(e); e.pending == nil {
+		e.allocated = e.pod
 		return
 	}
 	if was != nil && was.Generation == e.pending.Generation && was.Reason == e.pending.Reason {
@@ -37,13 +37,13 @@ func (s *state) grant(e *entry, had *corev1.PodSpec) {
 }
 
 // checkResize returns why a pod's resize does not fit the node, or nil if it does.
-func (s *state) lacks(e *entry) *pod.Pending {
-	if s.node == nil || !s.survey.done {
+func (s *state) checkResize(e *entry) *pod.Pending {
+	if s.node == nil || !s.listing.done {
 		return &pod.Pending{Reason: corev1.PodReasonDeferred, Message: "The node has not determined its available resources yet", Generation: e.pod.Generation}
 	}
 	used := fit.New[types.UID]()
 	for uid, other := range s.entries {
-		if other != e && other.uses() {
+		if other != e && other.usesResources() {
 			used.Add(uid, other.demand())
 		}
 	}
@@ -63,11 +63,11 @@ func (s *state) lacks(e *entry) *pod.Pending {
 }
 
 // demand returns a pod's allocated resources, without any pending resize.
-func (e *entry) demand() fit.Demand { return fit.Of(&corev1.Pod{Spec: e.granted.Spec}) }
+func (e *entry) demand() fit.Demand { return fit.Of(&corev1.Pod{Spec: e.allocated.Spec}) }
 
 // retryResizes retries pending resizes in kubelet's order: by priority, Guaranteed pods first, then the oldest
 // request.
-func (s *state) regrant() []effect {
+func (s *state) retryResizes() []effect {
 	if len(s.deferred) == 0 {
 		return nil
 	}
@@ -81,20 +81,20 @@ func (s *state) regrant() []effect {
 	}
 	slices.SortFunc(waiting, func(a, b *entry) int {
 		return cmp.Or(cmp.Compare(schedulingv1.PodPriority(b.pod), schedulingv1.PodPriority(a.pod)),
-			cmp.Compare(class(a), class(b)), cmp.Compare(a.asked, b.asked), api.KeyOf(a.pod).Compare(api.KeyOf(b.pod)))
+			cmp.Compare(qosRank(a), qosRank(b)), cmp.Compare(a.resizeSeq, b.resizeSeq), api.KeyOf(a.pod).Compare(api.KeyOf(b.pod)))
 	})
 	var todo []effect
 	for _, e := range waiting {
 		reason := e.pending.Reason
-		s.grant(e, &e.granted.Spec)
-		if e.phase == kept && (e.pending == nil || e.pending.Reason != reason) {
-			todo = append(todo, tell{e.pod.UID, e.desired()})
+		s.allocate(e, &e.allocated.Spec)
+		if e.phase == initialized && (e.pending == nil || e.pending.Reason != reason) {
+			todo = append(todo, send{e.pod.UID, e.desired()})
 		}
 	}
 	return todo
 }
 
-func class(e *entry) int {
+func qosRank(e *entry) int {
 	if qos.GetPodQOS(e.pod) == corev1.PodQOSGuaranteed {
 		return 0
 	}

@@ -14,7 +14,7 @@ import (
 func heard(todo []effect, uid types.UID) string {
 	out := ""
 	for _, e := range todo {
-		if t, ok := e.(tell); ok && t.uid == uid {
+		if t, ok := e.(send); ok && t.uid == uid {
 			if d, ok := t.message.(pod.Desired); ok {
 				out = d.Pod.Spec.Containers[0].Resources.Requests.Cpu().String()
 				if d.Pending != nil {
@@ -26,19 +26,19 @@ func heard(todo []effect, uid types.UID) string {
 	return out
 }
 
-func TestWhoGetsMoreOfAMachine(t *testing.T) {
+func TestResizeAllocation(t *testing.T) {
 	s := newState("n1")
-	s.node = machine("6")
-	s.seen(listed{})
+	s.node = nodeWithCPUs("6")
+	s.relisted(listed{})
 	version := 1
-	asked := func(name, cpus string) []effect {
+	resizeSeq := func(name, cpus string) []effect {
 		version++
-		p := asks(name, cpus, 1)
+		p := podRequesting(name, cpus, 1)
 		p.ResourceVersion, p.Generation = string(rune('0'+version)), int64(version)
 		return s.changed(change{Change: feed.Change{Pod: p}})
 	}
 	for _, name := range []string{"a", "b"} {
-		s.changed(newly(asks(name, "2", 1)))
+		s.changed(newly(podRequesting(name, "2", 1)))
 		s.hello(types.UID(name), 1)
 	}
 	for _, step := range []struct{ pod, cpus, is, other string }{
@@ -47,13 +47,13 @@ func TestWhoGetsMoreOfAMachine(t *testing.T) {
 		{"a", "7", "3 Infeasible: Node didn't have enough capacity: cpu, requested: 7000, capacity: 6000", ""},
 		{"a", "1", "1", "4"}, // which frees capacity for b
 	} {
-		todo := asked(step.pod, step.cpus)
+		todo := resizeSeq(step.pod, step.cpus)
 		other := map[string]types.UID{"a": "b", "b": "a"}[step.pod]
 		if is, then := heard(todo, types.UID(step.pod)), heard(todo, other); is != step.is || then != step.other {
 			t.Errorf("%s asks for %s: it has %q, the other %q", step.pod, step.cpus, is, then)
 		}
 	}
-	if _, refused := told(append(s.changed(newly(asks("c", "2", 2))), s.hello("c", 1)...)); len(refused) != 1 {
+	if _, refused := admissions(append(s.changed(newly(podRequesting("c", "2", 2))), s.hello("c", 1)...)); len(refused) != 1 {
 		t.Error("what was given to one goes to another")
 	}
 }
@@ -61,16 +61,16 @@ func TestWhoGetsMoreOfAMachine(t *testing.T) {
 func newly(p *corev1.Pod) change { return change{Change: feed.Change{Pod: p}} }
 
 // The pod keeps its previous allocation.
-func TestAnAgentThatDiedWhileAPodWaitedForRoom(t *testing.T) {
-	p, had := asks("a", "7", 1), asks("a", "2", 1).Spec.Containers[0].Resources
+func TestAPendingResizeSurvivesAnAgentRestart(t *testing.T) {
+	p, had := podRequesting("a", "7", 1), podRequesting("a", "2", 1).Spec.Containers[0].Resources
 	p.Status.StartTime = &p.CreationTimestamp
 	p.Status.ContainerStatuses = []corev1.ContainerStatus{{Resources: &had, AllocatedResources: had.Requests}}
 	s := newState("n1")
-	s.node = machine("6")
+	s.node = nodeWithCPUs("6")
 	s.changed(newly(p))
 	s.hello("a", 1)
-	for _, e := range s.seen(listed{}) {
-		if e, ok := e.(tell); ok {
+	for _, e := range s.relisted(listed{}) {
+		if e, ok := e.(send); ok {
 			if k := e.message.(pod.Keep); k.Pending == nil || k.Pending.Reason != corev1.PodReasonInfeasible || k.Pod.Spec.Containers[0].Resources.Requests.Cpu().Value() != 2 {
 				t.Errorf("%+v with %v", k.Pending, k.Pod.Spec.Containers[0].Resources)
 			}

@@ -39,7 +39,7 @@ func (h *hostShutdown) covers(e *entry) bool {
 // shutDown advances the shutdown, and reports whether it is complete.
 func (s *state) shutDown(r shutdown.Request, now time.Time) (todo []effect, done bool) {
 	h := &s.shutdown
-	if h.active = true; !s.survey.done {
+	if h.active = true; !s.listing.done {
 		return nil, false
 	}
 	var busy bool
@@ -77,7 +77,7 @@ func (s *state) settled(now time.Time) bool {
 	}
 	busy := s.pending() || len(s.flight) > 0
 	for _, e := range s.entries {
-		busy = busy || e.pod.DeletionTimestamp != nil && !e.gone && !e.ended
+		busy = busy || e.pod.DeletionTimestamp != nil && !e.gone && !e.cleanedUp
 	}
 	waited := now.Sub(s.shutdown.finished)
 	return waited >= settleMax || waited >= settleMin && !busy
@@ -85,18 +85,18 @@ func (s *state) settled(now time.Time) bool {
 
 // stopForShutdown tells the worker of e to stop its pod, if its turn has come.
 func (s *state) stopForShutdown(e *entry) []effect {
-	if e.phase != kept || !s.shutdown.covers(e) {
+	if e.phase != initialized || !s.shutdown.covers(e) {
 		return nil
 	}
 	e.stopping = true
-	return []effect{tell{e.pod.UID, shutdown.StopPod{Grace: s.shutdown.grace}}}
+	return []effect{send{e.pod.UID, shutdown.StopPod{Grace: s.shutdown.grace}}}
 }
 
 // postpones reports whether e is a pod that has not started, and must wait: during a shutdown, or
 // for its predecessor.
 func (s *state) postpones(e *entry, found pod.Found) bool {
 	return (s.shutdown.active || s.hasPredecessor(e.pod)) && found.Sandbox == nil && len(found.Containers) == 0 &&
-		!e.gone && e.refused == nil && e.pod.DeletionTimestamp == nil && !api.Ended(e.pod.Status.Phase)
+		!e.gone && e.rejection == nil && e.pod.DeletionTimestamp == nil && !api.Ended(e.pod.Status.Phase)
 }
 
 func (s *state) podStopped(uid types.UID) {

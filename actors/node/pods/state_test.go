@@ -18,11 +18,11 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-func TestAWorkerIsNotToldOfALookThatBeganBeforeItAsked(t *testing.T) {
-	s := roomy()
+func TestKeepUsesAListingThatBeganAfterHello(t *testing.T) {
+	s := largeNodeState()
 	kept := func(todo []effect) *pod.Keep {
 		for _, e := range todo {
-			if e, ok := e.(tell); ok {
+			if e, ok := e.(send); ok {
 				if k, ok := e.message.(pod.Keep); ok {
 					return &k
 				}
@@ -30,41 +30,41 @@ func TestAWorkerIsNotToldOfALookThatBeganBeforeItAsked(t *testing.T) {
 		}
 		return nil
 	}
-	s.look()
-	s.seen(listed{})
+	s.relist()
+	s.relisted(listed{})
 	s.changed(change{Change: feed.Change{Pod: &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1", ResourceVersion: "1"}}}})
 	if kept(s.hello("u1", 1)) == nil {
 		t.Fatal("a new pod's worker is told nothing")
 	}
-	s.look() // during this listing, the worker creates a container and restarts
+	s.relist() // during this listing, the worker creates a container and restarts
 	if k := kept(s.hello("u1", 2)); k != nil {
 		t.Fatalf("told %+v before a look", k)
 	}
-	todo := s.seen(listed{})
+	todo := s.relisted(listed{})
 	if k := kept(todo); k != nil {
 		t.Fatalf("told of a look that began before: %+v", k)
 	}
 	if _, again := todo[len(todo)-1].(list); !again {
 		t.Fatalf("no look follows: %v", todo)
 	}
-	k := kept(s.seen(listed{containers: []container.Container{{ID: "u1.a.0", Pod: container.Pod{UID: "u1"}}}}))
+	k := kept(s.relisted(listed{containers: []container.Container{{ID: "u1.a.0", Pod: container.Pod{UID: "u1"}}}}))
 	if k == nil || k.Instance != 2 || len(k.Found.Containers) != 1 {
 		t.Fatalf("after the next look it is told %+v", k)
 	}
 }
 
-func TestWhatAFullDiskRefusedIsWrittenLater(t *testing.T) {
-	s := roomy()
+func TestWritesAreRetriedAfterAFullDisk(t *testing.T) {
+	s := largeNodeState()
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1", ResourceVersion: "1"}}
-	s.seen(listed{})
+	s.relisted(listed{})
 	s.changed(change{Change: feed.Change{Pod: p}})
 	s.hello("u1", 1)
 	s.reported(pod.Report{UID: "u1", Status: &corev1.PodStatus{Phase: corev1.PodRunning}, Number: 1})
-	s.noted(pod.Note{Pod: p, Reason: "Started", At: time.Unix(1, 0)}, "x")
+	s.recordEvent(pod.Note{Pod: p, Reason: "Started", At: time.Unix(1, 0)}, "x")
 	first := s.batch()
 	full := command.Result{Err: &apierrors.StatusError{ErrStatus: metav1.Status{Code: http.StatusInsufficientStorage}}}
-	for _, e := range s.answered(first, []command.Result{full, full}, nil) {
-		if e, ok := e.(tell); ok {
+	for _, e := range s.committed(first, []command.Result{full, full}, nil) {
+		if e, ok := e.(send); ok {
 			t.Errorf("told %+v", e.message)
 		}
 	}
@@ -73,16 +73,16 @@ func TestWhatAFullDiskRefusedIsWrittenLater(t *testing.T) {
 	}
 }
 
-func TestAPodThatEndedUndeletedStays(t *testing.T) {
-	s := roomy()
+func TestATerminalPodIsNotDeleted(t *testing.T) {
+	s := largeNodeState()
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1", ResourceVersion: "1"}}
-	s.seen(listed{})
+	s.relisted(listed{})
 	s.changed(change{Change: feed.Change{Pod: p}})
 	s.hello("u1", 1)
 	s.reported(pod.Report{UID: "u1", Status: &corev1.PodStatus{Phase: corev1.PodFailed}, Number: 1})
-	s.ended("u1")
+	s.cleanedUp("u1")
 	first := s.batch()
-	s.answered(first, nil, errors.New("no leader"))
+	s.committed(first, nil, errors.New("no leader"))
 	if again := s.batch(); len(first) != 1 || len(again) != 1 || again[0].Op != command.Status {
 		t.Errorf("first %+v, again %+v", first, again)
 	}
@@ -94,9 +94,9 @@ func TestAPodThatEndedUndeletedStays(t *testing.T) {
 	}
 }
 
-func TestAWorkerIsNotToldOfReportsOfItsPredecessor(t *testing.T) {
-	s := roomy()
-	s.seen(listed{})
+func TestAWorkerGetsNoAcknowledgmentForItsPredecessor(t *testing.T) {
+	s := largeNodeState()
+	s.relisted(listed{})
 	s.changed(change{Change: feed.Change{Pod: &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1", ResourceVersion: "1"}}}})
 	report := func(number uint64) {
 		s.reported(pod.Report{UID: "u1", Status: &corev1.PodStatus{Phase: corev1.PodRunning}, Number: number})
@@ -106,9 +106,9 @@ func TestAWorkerIsNotToldOfReportsOfItsPredecessor(t *testing.T) {
 	flying := s.batch()
 	report(8)
 	s.hello("u1", 1) // it was restarted
-	s.seen(listed{})
-	for _, e := range s.answered(flying, make([]command.Result, 1), nil) {
-		if e, ok := e.(tell); ok {
+	s.relisted(listed{})
+	for _, e := range s.committed(flying, make([]command.Result, 1), nil) {
+		if e, ok := e.(send); ok {
 			t.Errorf("told %+v", e.message)
 		}
 	}
@@ -116,26 +116,26 @@ func TestAWorkerIsNotToldOfReportsOfItsPredecessor(t *testing.T) {
 		t.Errorf("written for the one that is no more: %+v", left)
 	}
 	report(1)
-	told := s.answered(s.batch(), make([]command.Result, 1), nil)
-	if e, ok := told[len(told)-1].(tell); !ok || e.message != (pod.Written{Number: 1}) {
+	told := s.committed(s.batch(), make([]command.Result, 1), nil)
+	if e, ok := told[len(told)-1].(send); !ok || e.message != (pod.Written{Number: 1}) {
 		t.Errorf("told %+v", told)
 	}
 }
 
-func TestVolumesStayUntilItIsKnownWhoIsWanted(t *testing.T) {
-	s := roomy()
+func TestVolumesStayUntilThePodsAreKnown(t *testing.T) {
+	s := largeNodeState()
 	answer := pod.VolumesOf{UIDs: []types.UID{"u1"}} // a reply to a previous instance
-	if todo := s.volumesOf(answer); len(todo) != 0 {
+	if todo := s.unmountOrphans(answer); len(todo) != 0 {
 		t.Errorf("at once: %v", todo)
 	}
-	s.seen(listed{})
-	if todo := s.volumesOf(answer); len(todo) != 1 {
+	s.relisted(listed{})
+	if todo := s.unmountOrphans(answer); len(todo) != 1 {
 		t.Errorf("after a look: %v", todo)
 	}
 }
 
-func TestAPodHearsOfWhatItRefersTo(t *testing.T) {
-	s := roomy()
+func TestChangesOfReferencedObjectsAreForwarded(t *testing.T) {
+	s := largeNodeState()
 	refers := func(name, uid string) *corev1.Pod {
 		return &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, UID: types.UID(uid), ResourceVersion: "1"},
@@ -146,74 +146,74 @@ func TestAPodHearsOfWhatItRefersTo(t *testing.T) {
 	version := func(v string) api.Sources {
 		return api.Sources{Secrets: map[string]*corev1.Secret{"pull": {ObjectMeta: metav1.ObjectMeta{ResourceVersion: v}}}}
 	}
-	s.seen(listed{})
+	s.relisted(listed{})
 	for _, p := range []*corev1.Pod{refers("b", "u2"), refers("a", "u1")} {
 		s.changed(change{feed.Change{Pod: p}, version("1")})
 	}
 	if all := s.readersOf(key); len(all) != 2 || all[0].UID != "u1" {
 		t.Fatalf("they refer to it: %v", all)
 	}
-	if todo := s.sourced("u1", version("2")); len(todo) != 0 {
+	if todo := s.sourcesChanged("u1", version("2")); len(todo) != 0 {
 		t.Errorf("a worker that has not asked is told %v", todo)
 	}
-	if k := s.hello("u1", 1)[0].(tell).message.(pod.Keep); !k.Sources.Equal(version("2")) {
+	if k := s.hello("u1", 1)[0].(send).message.(pod.Keep); !k.Sources.Equal(version("2")) {
 		t.Errorf("it begins with %+v", k.Sources)
 	}
-	if todo := s.sourced("u1", version("2")); len(todo) != 0 {
+	if todo := s.sourcesChanged("u1", version("2")); len(todo) != 0 {
 		t.Errorf("it has not changed: %v", todo)
 	}
-	todo := s.sourced("u1", version("3"))
-	if len(todo) != 1 || !todo[0].(tell).message.(pod.Desired).Sources.Equal(version("3")) {
+	todo := s.sourcesChanged("u1", version("3"))
+	if len(todo) != 1 || !todo[0].(send).message.(pod.Desired).Sources.Equal(version("3")) {
 		t.Errorf("it has changed: %v", todo)
 	}
 	// In a new list, the pod is unchanged but the Secret differs.
-	if todo := s.bound([]change{{feed.Change{Pod: refers("a", "u1")}, version("4")}}); len(todo) != 1 || !todo[0].(tell).message.(pod.Desired).Sources.Equal(version("4")) {
+	if todo := s.replaceAll([]change{{feed.Change{Pod: refers("a", "u1")}, version("4")}}); len(todo) != 1 || !todo[0].(send).message.(pod.Desired).Sources.Equal(version("4")) {
 		t.Errorf("after a list: %v", todo)
 	}
 	s.changed(change{Change: feed.Change{Pod: refers("a", "u1"), Gone: true}})
-	s.ended("u1")
-	if s.stopped("u1"); len(s.readersOf(key)) != 0 && s.readersOf(key)[0].UID == "u1" {
+	s.cleanedUp("u1")
+	if s.workerStopped("u1"); len(s.readersOf(key)) != 0 && s.readersOf(key)[0].UID == "u1" {
 		t.Error("it is gone, and is told still")
 	}
-	s.stopped("u2") // which the list did not name
+	s.workerStopped("u2") // which the list did not name
 	if len(s.readers) != 0 {
 		t.Errorf("remembered for ever: %v", s.readers)
 	}
 }
 
 // The next worker gets Keep only after its own Hello.
-func TestAWorkerThatEndsWhileItWaits(t *testing.T) {
+func TestAWorkerStopsWhileWaitingForKeep(t *testing.T) {
 	s := newState("n1")
 	s.changed(change{Change: feed.Change{Pod: &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1", ResourceVersion: "1"}}}})
-	s.look()
+	s.relist()
 	s.hello("u1", 1)
-	s.stopped("u1")
-	for _, e := range s.seen(listed{}) {
-		if told, ok := e.(tell); ok {
+	s.workerStopped("u1")
+	for _, e := range s.relisted(listed{}) {
+		if told, ok := e.(send); ok {
 			t.Errorf("before it has said hello it is told %T", told.message)
 		}
 	}
 }
 
-func TestWhatFailsIsTriedLessAndLess(t *testing.T) {
-	s := roomy()
+func TestFailuresAreRetriedWithBackoff(t *testing.T) {
+	s := largeNodeState()
 	waits := func(todo []effect) time.Duration { return todo[len(todo)-1].(wait).delay }
-	for _, want := range []time.Duration{again, 2 * again, 4 * again} {
-		if got := waits(s.seen(listed{err: container.ErrGone})); got != want {
+	for _, want := range []time.Duration{listRetryMin, 2 * listRetryMin, 4 * listRetryMin} {
+		if got := waits(s.relisted(listed{err: container.ErrGone})); got != want {
 			t.Errorf("next look after %s, want %s", got, want)
 		}
 	}
-	s.seen(listed{})
-	if got := waits(s.seen(listed{err: container.ErrGone})); got != again {
+	s.relisted(listed{})
+	if got := waits(s.relisted(listed{err: container.ErrGone})); got != listRetryMin {
 		t.Errorf("after an answer: %s", got)
 	}
-	for _, want := range []time.Duration{refused, 2 * refused, 4 * refused} {
-		if got := waits(s.answered(nil, nil, errors.New("nobody leads"))); got != want {
+	for _, want := range []time.Duration{commitRetryMin, 2 * commitRetryMin, 4 * commitRetryMin} {
+		if got := waits(s.committed(nil, nil, errors.New("nobody leads"))); got != want {
 			t.Errorf("next write after %s, want %s", got, want)
 		}
 	}
-	s.answered(nil, nil, nil)
-	if got := waits(s.answered(nil, nil, errors.New("nobody leads"))); got != refused {
+	s.committed(nil, nil, nil)
+	if got := waits(s.committed(nil, nil, errors.New("nobody leads"))); got != commitRetryMin {
 		t.Errorf("after a write: %s", got)
 	}
 }
@@ -223,7 +223,7 @@ func TestASuspendedWorkerGetsNoListsOrAcknowledgments(t *testing.T) {
 		t.Helper()
 		var sent []any
 		for _, e := range todo {
-			if e, ok := e.(tell); ok {
+			if e, ok := e.(send); ok {
 				sent = append(sent, e.message)
 			}
 		}
@@ -231,19 +231,19 @@ func TestASuspendedWorkerGetsNoListsOrAcknowledgments(t *testing.T) {
 			t.Errorf("%s: sent %+v, want %d messages", step, sent, want)
 		}
 	}
-	s := roomy()
-	s.seen(listed{})
+	s := largeNodeState()
+	s.relisted(listed{})
 	s.changed(change{Change: feed.Change{Pod: &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1", ResourceVersion: "1"}}}})
 	s.hello("u1", 1)
 	s.reported(pod.Report{UID: "u1", Status: &corev1.PodStatus{Phase: corev1.PodRunning}, Number: 7})
 	s.suspended("u1")
-	expect("status written", s.answered(s.batch(), make([]command.Result, 1), nil), 0)
-	expect("listed", s.seen(listed{}), 0)
+	expect("status written", s.committed(s.batch(), make([]command.Result, 1), nil), 0)
+	expect("listed", s.relisted(listed{}), 0)
 
 	s.hello("u1", 1)
 	s.suspended("u1")
-	expect("suspended before its Keep", s.seen(listed{}), 0)
-	expect("listed again", s.seen(listed{}), 0)
+	expect("suspended before its Keep", s.relisted(listed{}), 0)
+	expect("listed again", s.relisted(listed{}), 0)
 	s.hello("u1", 1)
-	expect("retried", s.seen(listed{}), 1)
+	expect("retried", s.relisted(listed{}), 1)
 }

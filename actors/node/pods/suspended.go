@@ -23,20 +23,20 @@ func (s *state) suspended(uid types.UID) []effect {
 	if e == nil {
 		return nil
 	}
-	e.suspended, e.staleList = true, s.survey.running
-	return s.look()
+	e.suspended, e.staleList = true, s.listing.running
+	return s.relist()
 }
 
 // listening reports whether the worker that got the last Keep still handles messages. Those for a suspended
 // worker would reach its next instance.
-func (e *entry) listening() bool { return e.phase == kept && !e.suspended }
+func (e *entry) listening() bool { return e.phase == initialized && !e.suspended }
 
 // recheckSuspended lists the containers if the pod's worker is suspended.
 func (s *state) recheckSuspended(uid types.UID) []effect {
 	if e := s.entries[uid]; e == nil || !e.suspended {
 		return nil
 	}
-	return s.look()
+	return s.relist()
 }
 
 // correctReadiness marks the pod of a suspended worker as not ready if one of its ready containers no longer
@@ -59,7 +59,7 @@ func (s *state) correctReadiness(m listed, now time.Time) (todo []effect) {
 		e.status, _ = withExitedUnready(uid, cmp.Or(e.lastReport, &e.pod.Status), m.containers, now)
 		e.number = max(e.number, 1)
 		e.networks = cmp.Or(e.networks, e.pod.Annotations[netattach.StatusAnnotation])
-		todo = append(todo, s.touch(uid)...)
+		todo = append(todo, s.markDirty(uid)...)
 	}
 	return todo
 }

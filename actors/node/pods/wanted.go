@@ -20,7 +20,7 @@ type change struct {
 }
 
 // replaceAll applies a full list of the node's pods. Pods that it omits are gone.
-func (s *state) bound(all []change) []effect {
+func (s *state) replaceAll(all []change) []effect {
 	var todo []effect
 	here := map[types.UID]bool{}
 	for _, c := range all {
@@ -49,54 +49,54 @@ func (s *state) update(c change, listed bool) []effect {
 	case e == nil && c.Gone:
 		return nil
 	case e == nil:
-		e = &entry{pod: c.Pod, sources: c.sources, judged: ran(c.Pod), worker: workerName(c.Pod), fresh: s.survey.done}
+		e = &entry{pod: c.Pod, sources: c.sources, admissionDone: skipsAdmission(c.Pod), worker: workerName(c.Pod), fresh: s.listing.done}
 		s.entries[uid] = e
-		s.grant(e, &pod.Allocated(c.Pod).Spec)
-		s.refers(e)
+		s.allocate(e, &pod.Allocated(c.Pod).Spec)
+		s.indexSources(e)
 		return []effect{spawn{uid, e.worker}}
 	case e.gone:
 		return nil
 	case listed && api.VersionOf(c.Pod) < api.VersionOf(e.pod) && e.pod.DeletionTimestamp == nil:
 		// A snapshot was restored. A pod that is terminating continues to do so.
 	case !c.Gone && api.VersionOf(c.Pod) <= api.VersionOf(e.pod):
-		return s.sourced(uid, c.sources)
+		return s.sourcesChanged(uid, c.sources)
 	}
-	had := e.granted
+	had := e.allocated
 	if c.Pod.Generation != e.pod.Generation {
-		s.asked++
-		e.asked = s.asked
+		s.resizeSeq++
+		e.resizeSeq = s.resizeSeq
 	}
-	e.failing = e.failing || e.phase == kept && pod.FailedEarly(c.Pod) && !api.Ended(e.pod.Status.Phase)
+	e.failing = e.failing || e.phase == initialized && pod.FailedEarly(c.Pod) && !api.Ended(e.pod.Status.Phase)
 	e.pod, e.gone = c.Pod, c.Gone
 	s.indexPredecessor(e)
-	s.grant(e, &had.Spec)
+	s.allocate(e, &had.Spec)
 	if !c.Gone {
 		e.sources = c.sources
-		s.refers(e) // an ephemeral container can add references
+		s.indexSources(e) // an ephemeral container can add references
 	}
-	if !e.judged && (e.gone || ran(e.pod)) { // no admission is needed
-		e.judged = true
-		return s.answer(e)
+	if !e.admissionDone && (e.gone || skipsAdmission(e.pod)) { // no admission is needed
+		e.admissionDone = true
+		return s.initWorker(e)
 	}
 	if e.postponed { // it may be deleted now
-		return s.answer(e)
+		return s.initWorker(e)
 	}
-	if e.phase < kept {
-		return s.regrant() // Keep will carry the change
+	if e.phase < initialized {
+		return s.retryResizes() // Keep will carry the change
 	}
-	todo := append([]effect{tell{uid, e.desired()}}, s.regrant()...)
-	if e.ended {
-		return append(todo, s.bury(uid)...)
+	todo := append([]effect{send{uid, e.desired()}}, s.retryResizes()...)
+	if e.cleanedUp {
+		return append(todo, s.finalize(uid)...)
 	}
 	return todo
 }
 
 func (e *entry) desired() pod.Desired {
-	return pod.Desired{Pod: e.granted, Gone: e.gone, Sources: e.sources, Pending: e.pending}
+	return pod.Desired{Pod: e.allocated, Gone: e.gone, Sources: e.sources, Pending: e.pending}
 }
 
 // indexSources records the objects that e's pod references.
-func (s *state) refers(e *entry) {
+func (s *state) indexSources(e *entry) {
 	for _, key := range podrefs.SourcesOf(e.pod) {
 		if s.readers[key] == nil {
 			s.readers[key] = map[types.UID]bool{}
@@ -126,14 +126,14 @@ func (s *state) readersOf(key api.Key) []*corev1.Pod {
 }
 
 // sourcesChanged forwards a change of the objects that a pod references.
-func (s *state) sourced(uid types.UID, sources api.Sources) []effect {
+func (s *state) sourcesChanged(uid types.UID, sources api.Sources) []effect {
 	e := s.entries[uid]
 	if e == nil || e.gone || e.sources.Equal(sources) {
 		return nil
 	}
 	e.sources = sources
-	if e.phase < kept || e.pod.DeletionTimestamp != nil {
+	if e.phase < initialized || e.pod.DeletionTimestamp != nil {
 		return nil // Keep will carry the change, or the pod is terminating
 	}
-	return []effect{tell{uid, e.desired()}}
+	return []effect{send{uid, e.desired()}}
 }

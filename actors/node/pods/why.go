@@ -22,15 +22,15 @@ func (w *workers) Why(about api.Key) *messages.Reason {
 	switch {
 	case e == nil:
 		return why.Waiting("Starting", "is scheduled, but its node has not received it yet")
-	case e.refused != nil:
-		return why.Stuck("PodRejected", "was rejected by its node: %s", e.refused.Message)
+	case e.rejection != nil:
+		return why.Stuck("PodRejected", "was rejected by its node: %s", e.rejection.Message)
 	case e.postponed && !w.state.shutdown.active:
 		return why.Waiting("PreviousPodStopping", "is waiting for a deleted pod to stop, which can still use its name, PVC or host port")
 	case e.postponed:
 		return why.Waiting("NodeShutdown", "is not started because its node is shutting down")
-	case !w.state.survey.done || e.phase < kept && w.unreachable:
+	case !w.state.listing.done || e.phase < initialized && w.unreachable:
 		return why.Warn(why.Waiting("RuntimeUnavailable", "is waiting for its node's container runtime, which is not responding"))
-	case e.phase < kept && !e.judged:
+	case e.phase < initialized && !e.admissionDone:
 		return why.Waiting("NodeStarting", "is waiting for its node to determine its allocatable resources")
 	}
 	r := why.Actor(w.children[e.pod.UID].Id, about)

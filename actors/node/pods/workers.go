@@ -22,104 +22,104 @@ func (s *state) hello(uid types.UID, instance uint64) []effect {
 	if e == nil || e.phase == leaving {
 		return nil
 	}
-	e.ended, e.failing, e.suspended = false, false, false
+	e.cleanedUp, e.failing, e.suspended = false, false, false
 	s.indexPredecessor(e)
 	e.instance = instance
-	e.life++
+	e.incarnation++
 	e.status, e.number = nil, 0 // the worker reports again
-	if e.phase = asking; s.survey.done && s.survey.running {
-		e.phase = early
+	if e.phase = awaitingKeep; s.listing.done && s.listing.running {
+		e.phase = awaitingRelist
 	}
-	if !s.survey.done {
+	if !s.listing.done {
 		return nil // the first listing is running
 	}
-	return append(s.judge(), s.answer(e)...)
+	return append(s.admit(), s.initWorker(e)...)
 }
 
 // initWorker sends Keep to a waiting worker once admission has decided. Unless the pod is new, a listing comes
 // first.
-func (s *state) answer(e *entry) []effect {
+func (s *state) initWorker(e *entry) []effect {
 	switch {
-	case !e.asks() || !e.judged:
+	case !e.awaitsKeep() || !e.admissionDone:
 		return nil
 	case e.fresh:
 		e.fresh = false
-		return s.keep(e, pod.Found{})
+		return s.sendKeep(e, pod.Found{})
 	}
-	return s.look()
+	return s.relist()
 }
 
-func (s *state) keep(e *entry, found pod.Found) []effect {
+func (s *state) sendKeep(e *entry, found pod.Found) []effect {
 	if e.postponed = s.postpones(e, found); e.postponed {
 		return nil
 	}
-	e.phase = kept
-	keep := pod.Keep{Instance: e.instance, Pod: e.granted, Gone: e.gone, Found: found, Sources: e.sources, Pending: e.pending}
-	if e.refused == nil || api.Ended(e.pod.Status.Phase) {
-		return append([]effect{tell{e.pod.UID, keep}}, s.stopForShutdown(e)...)
+	e.phase = initialized
+	keep := pod.Keep{Instance: e.instance, Pod: e.allocated, Gone: e.gone, Found: found, Sources: e.sources, Pending: e.pending}
+	if e.rejection == nil || api.Ended(e.pod.Status.Phase) {
+		return append([]effect{send{e.pod.UID, keep}}, s.stopForShutdown(e)...)
 	}
 	keep.Pod = e.pod.DeepCopy()
 	keep.Pod.Status = *e.rejected()
 	e.status, e.number = e.rejected(), 1 // its worker has nothing to report
-	return append([]effect{tell{e.pod.UID, keep}}, s.touch(e.pod.UID)...)
+	return append([]effect{send{e.pod.UID, keep}}, s.markDirty(e.pod.UID)...)
 }
 
 // runtimeEvent forwards an event to its pod's worker, or triggers a relist.
-func (s *state) happened(e container.Event) []effect {
+func (s *state) runtimeEvent(e container.Event) []effect {
 	if e.Kind == container.Gap {
-		if !s.survey.done && !s.survey.running {
+		if !s.listing.done && !s.listing.running {
 			return nil
 		}
-		return s.look()
+		return s.relist()
 	}
 	uid := pod.UIDOf(e.ContainerID)
 	if s.orphans[uid] != nil {
-		return s.look()
+		return s.relist()
 	}
 	if entry := s.entries[uid]; entry == nil || !entry.listening() {
 		return s.recheckSuspended(uid)
 	}
-	return []effect{tell{uid, e}}
+	return []effect{send{uid, e}}
 }
 
 // cleanedUp handles a worker's report that its pod's resources are removed.
-func (s *state) ended(uid types.UID) []effect {
+func (s *state) cleanedUp(uid types.UID) []effect {
 	e := s.entries[uid]
 	if e == nil {
 		return nil
 	}
-	e.ended = true
+	e.cleanedUp = true
 	s.indexPredecessor(e)
 	e.remove = true
-	return slices.Concat(s.regrant(), s.bury(uid), s.startPostponed())
+	return slices.Concat(s.retryResizes(), s.finalize(uid), s.startPostponed())
 }
 
 // finalize deletes a terminating Pod after its cleanup, and stops its worker once the Pod is gone. The registry
 // keeps a Pod until its finalizers are removed.
-func (s *state) bury(uid types.UID) []effect {
+func (s *state) finalize(uid types.UID) []effect {
 	e := s.entries[uid]
 	switch {
 	case e.gone && e.phase == leaving:
 		return nil
 	case e.gone:
 		e.phase = leaving
-		return []effect{end{uid}}
+		return []effect{stopWorker{uid}}
 	case e.pod.DeletionTimestamp != nil && (e.remove || len(e.pod.Finalizers) == 0):
 		e.remove = true
-		return s.touch(uid)
+		return s.markDirty(uid)
 	}
 	return nil
 }
 
 // workerStopped forgets a pod that is gone, and otherwise spawns a new worker.
-func (s *state) stopped(uid types.UID) []effect {
+func (s *state) workerStopped(uid types.UID) []effect {
 	e := s.entries[uid]
 	if e == nil {
 		return nil
 	}
 	if e.gone {
 		s.forget(e)
-		return s.regrant()
+		return s.retryResizes()
 	}
 	e.phase, e.fresh = starting, false
 	return []effect{spawn{uid, e.worker}}

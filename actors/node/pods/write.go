@@ -20,24 +20,24 @@ import (
 
 // origin identifies the source of a change in flight.
 type origin struct {
-	uid    types.UID
-	number uint64 // of a status report; otherwise 0
-	life   uint64 // of the worker that reported it
-	event  *event
+	uid         types.UID
+	number      uint64 // of a status report; otherwise 0
+	incarnation uint64 // of the worker that reported it
+	event       *event
 }
 
 // reported queues a pod's status for writing.
 func (s *state) reported(r pod.Report) []effect {
 	e := s.entries[r.UID]
-	if e == nil || e.phase < kept {
+	if e == nil || e.phase < initialized {
 		return nil // unknown pod, or the worker has restarted since
 	}
 	e.status, e.number, e.networks = r.Status, r.Number, r.Networks
 	e.lastReport = r.Status
-	return s.touch(r.UID)
+	return s.markDirty(r.UID)
 }
 
-func (s *state) touch(uid types.UID) []effect {
+func (s *state) markDirty(uid types.UID) []effect {
 	if e := s.entries[uid]; !e.dirty {
 		e.dirty = true
 		s.dirty = append(s.dirty, uid)
@@ -49,7 +49,7 @@ func (s *state) touch(uid types.UID) []effect {
 const linger = 5 * time.Millisecond
 
 // recordEvent queues an Event for writing.
-func (s *state) noted(n pod.Note, suffix string) []effect {
+func (s *state) recordEvent(n pod.Note, suffix string) []effect {
 	s.events.add(n, suffix)
 	return []effect{wait{linger, flushAgain{}}}
 }
@@ -74,10 +74,10 @@ func (s *state) batch() []command.Change {
 			continue
 		}
 		if e.number > 0 {
-			add(command.Change{Op: command.Status, Key: api.KeyOf(e.pod), UID: uid, Object: statusOf(e)}, origin{uid: uid, number: e.number, life: e.life})
+			add(command.Change{Op: command.Status, Key: api.KeyOf(e.pod), UID: uid, Object: statusOf(e)}, origin{uid: uid, number: e.number, incarnation: e.incarnation})
 			e.status, e.number = nil, 0
 		}
-		if e.ended && e.remove && e.pod.DeletionTimestamp != nil { // a terminal pod stays until it is deleted
+		if e.cleanedUp && e.remove && e.pod.DeletionTimestamp != nil { // a terminal pod stays until it is deleted
 			e.remove = false
 			add(command.Change{Op: command.Delete, Key: api.KeyOf(e.pod), UID: uid}, origin{uid: uid})
 		}
@@ -101,12 +101,12 @@ func statusOf(e *entry) *corev1.Pod {
 }
 
 // committed handles the result of a commit.
-func (s *state) answered(changes []command.Change, results []command.Result, err error) []effect {
+func (s *state) committed(changes []command.Change, results []command.Result, err error) []effect {
 	flight := s.flight
 	s.flight = nil
 	if err != nil {
 		for i, o := range flight {
-			s.restore(changes[i], o)
+			s.requeue(changes[i], o)
 		}
 		return []effect{s.postpone()}
 	}
@@ -115,18 +115,18 @@ func (s *state) answered(changes []command.Change, results []command.Result, err
 	for i, o := range flight {
 		err := results[i].Err
 		switch {
-		case noRoom(err):
-			s.restore(changes[i], o)
+		case isDiskFull(err):
+			s.requeue(changes[i], o)
 			retry = true
 		case o.event != nil:
-			s.wrote(o.event, results[i])
+			s.eventWritten(o.event, results[i])
 		case o.number > 0:
 			// A retry would not help if the pod is gone or the status was rejected.
-			if e := s.entries[o.uid]; e != nil && e.listening() && e.life == o.life {
-				todo = append(todo, tell{o.uid, pod.Written{Number: o.number}})
+			if e := s.entries[o.uid]; e != nil && e.listening() && e.incarnation == o.incarnation {
+				todo = append(todo, send{o.uid, pod.Written{Number: o.number}})
 			}
 		case err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err):
-			s.restore(changes[i], o)
+			s.requeue(changes[i], o)
 			retry = true
 		}
 	}
@@ -140,19 +140,19 @@ func (s *state) answered(changes []command.Change, results []command.Result, err
 // postpone schedules the next commit with backoff.
 func (s *state) postpone() effect {
 	s.refusals++
-	return wait{mailbox.Pause(s.refusals, refused, refusedMax), flushAgain{}}
+	return wait{mailbox.Pause(s.refusals, commitRetryMin, commitRetryMax), flushAgain{}}
 }
 
 // isDiskFull reports whether a change was rejected because a disk is nearly full.
-func noRoom(err error) bool {
+func isDiskFull(err error) bool {
 	s := apierrors.APIStatus(nil)
 	return errors.As(err, &s) && s.Status().Code == http.StatusInsufficientStorage
 }
 
 // requeue queues a failed change again.
-func (s *state) restore(c command.Change, o origin) {
+func (s *state) requeue(c command.Change, o origin) {
 	if o.event != nil {
-		s.events.touch(o.event)
+		s.events.markDirty(o.event)
 		return
 	}
 	e := s.entries[o.uid]
@@ -162,21 +162,21 @@ func (s *state) restore(c command.Change, o origin) {
 	switch {
 	case c.Op == command.Delete:
 		e.remove = true
-	case e.number == 0 && e.life == o.life: // otherwise a newer status supersedes it
+	case e.number == 0 && e.incarnation == o.incarnation: // otherwise a newer status supersedes it
 		e.status, e.number = &c.Object.(*corev1.Pod).Status, o.number
 	}
-	s.touch(o.uid)
+	s.markDirty(o.uid)
 }
 
 // eventWritten handles the result for an Event. An expired Event is re-created, and a rejected one is dropped.
-func (s *state) wrote(v *event, r command.Result) {
+func (s *state) eventWritten(v *event, r command.Result) {
 	switch {
 	case r.Err == nil:
 		v.stored = true
 		v.meta = metav1.ObjectMeta{UID: r.Object.GetUID(), CreationTimestamp: r.Object.GetCreationTimestamp()}
 	case v.stored && apierrors.IsNotFound(r.Err):
 		v.stored, v.meta, v.count, v.first = false, metav1.ObjectMeta{}, 1, v.last
-		s.events.touch(v)
+		s.events.markDirty(v)
 	}
 }
 

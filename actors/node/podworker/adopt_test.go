@@ -7,7 +7,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-func TestWhatHasBegunInASandbox(t *testing.T) {
+func TestCountInitialized(t *testing.T) {
 	p := scene(idle, "init a", "side s", "init b", "main c", "look e").pod
 	found := func(name string, st container.State, attempt uint32) container.Container {
 		return container.Container{ID: pod.ContainerID(p.UID, name, attempt), Name: name, State: st, Attempt: attempt}

@@ -10,7 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-func TestHowFarAnEndHasComeIsWrittenDown(t *testing.T) {
+func TestTerminationProgressIsCheckpointed(t *testing.T) {
 	s := scene(stopping, "side s started", "main c started", "main d started")
 	s.pod.DeletionTimestamp = &metav1.Time{Time: noon}
 	s.termination = termination{stoppingContainers, noon.Add(10 * time.Second)}
@@ -42,7 +42,7 @@ func TestHowFarAnEndHasComeIsWrittenDown(t *testing.T) {
 }
 
 // No container is stopped before the checkpoint is loaded, even if the grace period is shortened.
-func TestNothingIsToldBeforeItIsKnownWhatWasDone(t *testing.T) {
+func TestTerminationWaitsForTheCheckpoint(t *testing.T) {
 	s := scene(stopping, "main c started")
 	p := s.pod.DeepCopy()
 	zero := int64(0)

@@ -8,7 +8,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-func TestWhoseTurnItIsToBegin(t *testing.T) {
+func TestStartOrder(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		phase phase
@@ -42,7 +42,7 @@ func TestWhoseTurnItIsToBegin(t *testing.T) {
 }
 
 // A sidecar that exits after it has started does not block later containers.
-func TestASidecarThatEndsLaterHoldsNobodyUp(t *testing.T) {
+func TestAnExitedSidecarDoesNotBlockLaterContainers(t *testing.T) {
 	s := scene(active, "side s started", "main c")
 	s.children["s"].report = reportOf("waits")
 	s.markInitialized(s.children["s"])
@@ -51,7 +51,7 @@ func TestASidecarThatEndsLaterHoldsNobodyUp(t *testing.T) {
 	}
 }
 
-func TestWhenAPodHasComeToItsEnd(t *testing.T) {
+func TestPodCompletion(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		parts       []string
@@ -86,7 +86,7 @@ func TestWhenAPodHasComeToItsEnd(t *testing.T) {
 	}
 }
 
-func TestWhoseTurnItIsToEnd(t *testing.T) {
+func TestStopOrder(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		parts []string

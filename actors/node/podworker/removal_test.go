@@ -29,7 +29,7 @@ func TestASandboxIsNotRemovedWhileItIsBeingMade(t *testing.T) {
 }
 
 // A stale result of an earlier removal must not complete the current step.
-func TestAnAnswerOfARemovalBefore(t *testing.T) {
+func TestAStaleRemovalResultIsIgnored(t *testing.T) {
 	p := twoContainers()
 	p.DeletionTimestamp = &metav1.Time{Time: noon}
 	s := state{pod: p, lastStatus: p.Status.DeepCopy(), phase: cleanedUp, removal: removal{next: cleanupDone}}

@@ -97,7 +97,7 @@ func TestLimitsGrowFromOutsideAndShrinkFromInside(t *testing.T) {
 	}
 }
 
-func TestAPodThatWaitsForRoom(t *testing.T) {
+func TestAPendingResize(t *testing.T) {
 	was := sized(1, "100m", "100m")
 	s := activeWith(was)
 	was = was.DeepCopy()
@@ -105,7 +105,7 @@ func TestAPodThatWaitsForRoom(t *testing.T) {
 	wait := &pod.Pending{Reason: corev1.PodReasonDeferred, Message: "full", Generation: 2}
 	todo := s.updatePod(pod.Desired{Pod: was, Pending: wait}, noon)
 	if line(todo) != "ResizeDeferred, report" || resizing(s) != "PodResizePending Deferred" || s.lastStatus.ObservedGeneration != 2 {
-		t.Errorf("%s, %s", line(todo), resizing(s))
+		t.Errorf("got %s, %s, want a deferred resize of generation 2", line(todo), resizing(s))
 	}
 	todo = s.updatePod(pod.Desired{Pod: sized(2, "200m", "100m")}, noon)
 	if line(todo) != "ResizeStarted, updateCgroup, report" || resizing(s) != "PodResizeInProgress" {
@@ -114,7 +114,7 @@ func TestAPodThatWaitsForRoom(t *testing.T) {
 }
 
 // Containers wait for the pod's cgroup again.
-func TestAnAgentThatDiedInAResize(t *testing.T) {
+func TestAResizeResumesAfterAnAgentRestart(t *testing.T) {
 	was, is := sized(1, "100m", "100m"), sized(2, "300m", "100m")
 	for _, name := range []string{"a", "b"} {
 		is.Status.ContainerStatuses = append(is.Status.ContainerStatuses, runs(was, name).Status)
@@ -125,7 +125,7 @@ func TestAnAgentThatDiedInAResize(t *testing.T) {
 		{ID: "u1.a.0", Name: "a", State: container.Running}, {ID: "u1.b.0", Name: "b", State: container.Running},
 	}}}, noon)
 	if quota(todo) != 40_000 {
-		t.Fatalf("%s", line(todo))
+		t.Fatalf("got %s, want a CPU quota of 40000", line(todo))
 	}
 	s.volumesMounted(pod.Mounted{UID: "u1"}, noon)
 	for _, name := range []string{"a", "b"} {
@@ -135,11 +135,11 @@ func TestAnAgentThatDiedInAResize(t *testing.T) {
 		}
 	}
 	if todo := s.podCgroupUpdated(cgroupUpdated{set: pod.Limits(is, s.machine)}, noon); !strings.HasPrefix(line(todo), "enter a, enter b") {
-		t.Errorf("%s", line(todo))
+		t.Errorf("got %s, want both containers to enter", line(todo))
 	}
 	s.containerReported("a", runs(is, "a"), noon)
 	if todo := s.containerReported("b", runs(is, "b"), noon); !strings.Contains(line(todo), "ResizeCompleted") || resizing(s) != "" {
-		t.Errorf("%s, %s", line(todo), resizing(s))
+		t.Errorf("got %s, %s, want a completed resize", line(todo), resizing(s))
 	}
 }
 
@@ -151,6 +151,6 @@ func TestAResizeThatSetsNothingIsDoneAtOnce(t *testing.T) {
 	}
 	s := activeWith(asks(1, "100Mi"))
 	if todo := s.updatePod(pod.Desired{Pod: asks(2, "200Mi")}, noon); !strings.Contains(line(todo), "ResizeCompleted") || resizing(s) != "" {
-		t.Errorf("%s; %s", line(todo), resizing(s))
+		t.Errorf("got %s; %s, want a completed resize", line(todo), resizing(s))
 	}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // A failure to build the sandbox's spec is retried like a failure to create the sandbox.
-func TestASandboxThatCannotBeDescribedIsTriedAgain(t *testing.T) {
+func TestASandboxSpecErrorIsRetried(t *testing.T) {
 	p := twoContainers()
 	p.Spec.HostAliases = []corev1.HostAlias{{IP: "none"}}
 	s := state{pod: p, lastStatus: &p.Status, phase: preparing, epoch: 3}
@@ -73,7 +73,7 @@ func TestARuntimeThatDoesNotAnswer(t *testing.T) {
 }
 
 // Otherwise they would count as completed in the new sandbox.
-func TestWhatMustRunAgainIsNotTakenForDone(t *testing.T) {
+func TestInitContainersAreRemovedBeforeANewSandbox(t *testing.T) {
 	s := scene(recreating, "init a done", "init b runs", "init x", "main c waits", "look e done")
 	s.children["b"].report.Status.RestartCount = 2
 	want := []string{"u1.a.0", "u1.a.1", "u1.b.1", "u1.b.2", "u1.b.3"}

@@ -28,7 +28,7 @@ func twoContainers() *corev1.Pod {
 }
 
 // Replies to a previous instance can reach a restarted worker before pod.Keep.
-func TestAnswersOfAnEarlierLife(t *testing.T) {
+func TestRepliesToAPreviousInstanceAreIgnored(t *testing.T) {
 	var s state
 	for name, todo := range map[string][]effect{
 		"volumes":  s.volumesMounted(pod.Mounted{UID: "u1"}, noon),
@@ -41,7 +41,7 @@ func TestAnswersOfAnEarlierLife(t *testing.T) {
 		"reported": s.containerReported("a", pod.ContainerReport{}, noon),
 	} {
 		if len(todo) > 0 {
-			t.Errorf("%s: %v", name, todo)
+			t.Errorf("%s: got %v, want no effects", name, todo)
 		}
 	}
 }
@@ -53,11 +53,11 @@ func TestAnswersOfAnEarlierLife(t *testing.T) {
 //	new      its worker has not said hello
 //	silent   its worker has not reported
 //	waits    it does not run yet, or not at the moment
-//	runs     and has not started, by its probe
-//	started  it runs, and has
-//	done     it has ended well and will not run again
-//	failed   it has ended badly and will not run again
-//	stopped  nothing of it runs nor ever will
+//	runs     it is running, but has not passed its startup probe
+//	started  it is running, and has passed it
+//	done     it has succeeded and will not run again
+//	failed   it has failed and will not run again
+//	stopped  it was stopped permanently
 func scene(p phase, parts ...string) *state {
 	s := &state{
 		pod: &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1"}}, lastStatus: &corev1.PodStatus{},

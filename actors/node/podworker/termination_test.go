@@ -12,7 +12,7 @@ import (
 
 // A stopping pod is not terminal before its containers have stopped: a restart may be in progress while the
 // status still shows the last exit.
-func TestAPodThatIsStoppedHasNotEndedBeforeItsContainers(t *testing.T) {
+func TestAStoppingPodIsNotTerminalBeforeItsContainers(t *testing.T) {
 	p := twoContainers()
 	p.DeletionTimestamp = &metav1.Time{Time: noon}
 	s := state{pod: p, lastStatus: &p.Status, phase: stopping, termination: termination{phase: stoppingContainers, killAt: noon.Add(time.Minute)}, names: []string{"a", "b"}, children: map[string]*child{}}

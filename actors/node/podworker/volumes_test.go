@@ -27,7 +27,7 @@ func TestThePodsAddressIsKnownWhileVolumesWait(t *testing.T) {
 }
 
 // Any number of changes during volume setup cause exactly one further request.
-func TestWhatChangesWhileVolumesAreSetUpIsSetUpAfterwards(t *testing.T) {
+func TestChangesDuringVolumeSetupAreCoalesced(t *testing.T) {
 	p := twoContainers()
 	p.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{ConfigMap: &corev1.ConfigMapVolumeSource{}}}}
 	s := state{pod: p, lastStatus: &p.Status, phase: active, volumes: volumes{mounted: true}, children: map[string]*child{}}
@@ -68,7 +68,7 @@ func TestWhatChangesWhileVolumesAreSetUpIsSetUpAfterwards(t *testing.T) {
 }
 
 // A mount error blocks only its own container, which is notified after each attempt.
-func TestMountsThatAreWrongConcernTheirContainerAlone(t *testing.T) {
+func TestAMountErrorBlocksOnlyItsContainer(t *testing.T) {
 	s := scene(preparing, "main a waits", "main b waits")
 	s.volumes.phase = mountPending
 	s.sandbox.observe(nil)

@@ -135,7 +135,7 @@ func TestIPv6IsCoveredBeforeAPodHasItsAddress(t *testing.T) {
 		}
 		n.filters[clusternet.IPv6].Fail(nil)
 		if err := n.isolate("a", addr, netip.Addr{}); err != nil || !n.covers("fd77:1:0:3::7", "fd77:1:0:1::2") {
-			t.Errorf("%v: %+v", err, n.filters[clusternet.IPv6].Rules())
+			t.Errorf("%v: got %+v, want IPv6 rules that cover the pod and its peer", err, n.filters[clusternet.IPv6].Rules())
 		}
 		n.filters[clusternet.IPv6].Flush()
 		if n.Advance(0); !n.covers("fd77:1:0:3::7", "fd77:1:0:1::2") {

@@ -25,14 +25,14 @@ type probe struct {
 	config Config
 	work   mailbox.Work
 	state  state
-	asking context.CancelFunc
+	cancel context.CancelFunc
 }
 
 // The actor's internal messages. Those with an outdated epoch are ignored.
 type (
-	due      struct{ turn uint64 }
+	due      struct{ epoch uint64 }
 	answered struct {
-		turn   uint64
+		epoch  uint64
 		answer pod.Answer
 	}
 )
@@ -43,13 +43,13 @@ func (p *probe) Receive(ctx actor.Context) {
 	case *actor.Started:
 		ctx.Request(ctx.Parent(), pod.Hello{})
 	case pod.Examine:
-		p.apply(ctx, p.state.examine(m, p.work.Now()))
+		p.apply(ctx, p.state.start(m, p.work.Now()))
 	case pod.Rest:
-		p.apply(ctx, p.state.rest())
+		p.apply(ctx, p.state.stop())
 	case due:
-		p.apply(ctx, p.state.due(m.turn))
+		p.apply(ctx, p.state.due(m.epoch))
 	case answered:
-		p.apply(ctx, p.state.answered(m, p.work.Now()))
+		p.apply(ctx, p.state.handleResult(m, p.work.Now()))
 	case *actor.Stopping, *actor.Restarting:
 		p.work.Cancel()
 	default:
@@ -61,16 +61,16 @@ func (p *probe) Receive(ctx actor.Context) {
 func (p *probe) apply(ctx actor.Context, todo []effect) {
 	for _, e := range todo {
 		switch e := e.(type) {
-		case forget:
-			if p.asking != nil {
-				p.asking()
+		case cancelAttempt:
+			if p.cancel != nil {
+				p.cancel()
 			}
-		case ask:
+		case runAttempt:
 			port, target, spec := p.config.Port, p.state.target, p.state.spec
-			p.asking = p.work.Go(ctx, func(c context.Context) any { return answered{e.turn, port.Probe(c, target, spec)} })
+			p.cancel = p.work.Go(ctx, func(c context.Context) any { return answered{e.epoch, port.Probe(c, target, spec)} })
 		case wait:
-			p.work.After(ctx, e.delay, due{e.turn})
-		case tell:
+			p.work.After(ctx, e.delay, due{e.epoch})
+		case reportHealth:
 			ctx.Request(ctx.Parent(), pod.Health{ID: p.state.target.ID, Kind: p.state.kind, Healthy: e.healthy})
 		case note:
 			ctx.Send(ctx.Parent(), pod.Note{

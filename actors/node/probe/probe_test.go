@@ -71,7 +71,7 @@ func health(k *actortest.Kit) (all []bool) {
 	return all
 }
 
-func TestAsksEachPeriod(t *testing.T) {
+func TestProbesEachPeriod(t *testing.T) {
 	run(t, func(k *actortest.Kit, p *port) {
 		k.Tell(examineNow(pod.Readiness))
 		k.Advance(time.Second)
@@ -96,7 +96,7 @@ func TestAsksEachPeriod(t *testing.T) {
 	})
 }
 
-func TestRestGivesTheQuestionUp(t *testing.T) {
+func TestRestCancelsTheRunningAttempt(t *testing.T) {
 	run(t, func(k *actortest.Kit, p *port) {
 		p.set(time.Hour, pod.Answer{Outcome: pod.Failed})
 		k.Tell(examineNow(pod.Readiness))

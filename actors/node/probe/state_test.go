@@ -28,13 +28,13 @@ func line(todo []effect) string {
 	var parts []string
 	for _, e := range todo {
 		switch e := e.(type) {
-		case forget:
+		case cancelAttempt:
 			parts = append(parts, "forget")
-		case ask:
+		case runAttempt:
 			parts = append(parts, "ask")
 		case wait:
 			parts = append(parts, "wait "+e.delay.String())
-		case tell:
+		case reportHealth:
 			parts = append(parts, fmt.Sprintf("tell %t", e.healthy))
 		case note:
 			parts = append(parts, e.reason)
@@ -50,7 +50,7 @@ func expect(t *testing.T, what string, todo []effect, want string) {
 	}
 }
 
-func TestWhenItBegins(t *testing.T) {
+func TestInitialDelay(t *testing.T) {
 	delayed := func(p *corev1.Probe) { p.InitialDelaySeconds = 25 }
 	for _, c := range []struct {
 		name string
@@ -67,16 +67,16 @@ func TestWhenItBegins(t *testing.T) {
 		{"of one that has long run", examine(pod.Readiness, delayed), noon.Add(time.Hour), "forget, wait 0s"},
 		{"of one that runs since tomorrow, by a clock that was set back", examine(pod.Readiness, delayed), noon.Add(-24 * time.Hour), "forget, wait 25s"},
 	} {
-		expect(t, c.name, new(state).examine(c.of, c.now), c.want)
+		expect(t, c.name, new(state).start(c.of, c.now), c.want)
 	}
 }
 
-func TestTheProbesOfWhatIsAdoptedDoNotAskAtOnce(t *testing.T) {
+func TestProbesOfAdoptedContainersAreJittered(t *testing.T) {
 	seen := map[time.Duration]bool{}
 	for i := range 100 {
 		m := examine(pod.Readiness)
 		m.Adopted, m.Target.ID = true, fmt.Sprintf("u%d.c.0", i)
-		todo := new(state).examine(m, noon.Add(time.Hour))
+		todo := new(state).start(m, noon.Add(time.Hour))
 		w := todo[len(todo)-1].(wait)
 		if w.delay < 0 || w.delay >= 10*time.Second {
 			t.Errorf("waits %s of a period of 10s", w.delay)
@@ -88,13 +88,13 @@ func TestTheProbesOfWhatIsAdoptedDoNotAskAtOnce(t *testing.T) {
 	}
 	m := examine(pod.Readiness, func(p *corev1.Probe) { p.InitialDelaySeconds = 30 })
 	m.Adopted = true
-	expect(t, "the delay stands", new(state).examine(m, noon.Add(10*time.Second)), "forget, wait 20s")
+	expect(t, "the delay stands", new(state).start(m, noon.Add(10*time.Second)), "forget, wait 20s")
 }
 
 // begun returns a state that waits for its first result, and the time of that attempt.
 func begun(m pod.Examine) (*state, time.Time) {
 	s := new(state)
-	todo := s.examine(m, noon)
+	todo := s.start(m, noon)
 	return s, noon.Add(todo[len(todo)-1].(wait).delay)
 }
 
@@ -122,8 +122,8 @@ func TestThresholds(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			s, now := begun(c.of)
 			for i, letter := range c.answers {
-				expect(t, fmt.Sprintf("due %d", i), s.due(s.turn), "ask")
-				expect(t, fmt.Sprintf("answer %d", i), s.answered(answered{s.turn, answerOf(letter)}, now), c.want[i])
+				expect(t, fmt.Sprintf("due %d", i), s.due(s.epoch), "ask")
+				expect(t, fmt.Sprintf("answer %d", i), s.handleResult(answered{s.epoch, answerOf(letter)}, now), c.want[i])
 				now = now.Add(10 * time.Second)
 			}
 		})
@@ -144,60 +144,60 @@ func answerOf(letter rune) pod.Answer {
 	return pod.Answer{Outcome: pod.Unknown}
 }
 
-func TestWhatPeopleAreTold(t *testing.T) {
+func TestProbeEvents(t *testing.T) {
 	s, now := begun(examine(pod.Readiness))
 	for letter, want := range map[rune]string{
 		'f': "Readiness probe failed: refused",
 		'w': "Readiness probe warning: moved",
 		'e': "Readiness probe errored and resulted in unknown state: no such port",
 	} {
-		if n := s.answered(answered{s.turn, answerOf(letter)}, now)[0].(note); n.message != want || n.kind != corev1.EventTypeWarning {
-			t.Errorf("%c: %+v", letter, n)
+		if n := s.handleResult(answered{s.epoch, answerOf(letter)}, now)[0].(note); n.message != want || n.kind != corev1.EventTypeWarning {
+			t.Errorf("%c: got %+v, want a Warning with the message in the table", letter, n)
 		}
 	}
 }
 
-func TestAPeriodIsFromQuestionToQuestion(t *testing.T) {
+func TestThePeriodCountsFromTheStartOfAnAttempt(t *testing.T) {
 	s, now := begun(examine(pod.Readiness))
-	s.due(s.turn)
-	expect(t, "after 3s", s.answered(answered{s.turn, answerOf('p')}, now.Add(3*time.Second)), "tell true, wait 7s")
-	expect(t, "after more than a period", s.answered(answered{s.turn, answerOf('p')}, now.Add(24*time.Second)), "tell true, wait 0s")
-	expect(t, "the next", s.answered(answered{s.turn, answerOf('p')}, now.Add(25*time.Second)), "tell true, wait 9s")
+	s.due(s.epoch)
+	expect(t, "after 3s", s.handleResult(answered{s.epoch, answerOf('p')}, now.Add(3*time.Second)), "tell true, wait 7s")
+	expect(t, "after more than a period", s.handleResult(answered{s.epoch, answerOf('p')}, now.Add(24*time.Second)), "tell true, wait 0s")
+	expect(t, "the next", s.handleResult(answered{s.epoch, answerOf('p')}, now.Add(25*time.Second)), "tell true, wait 9s")
 }
 
-func TestWhatIsLateMeansNothing(t *testing.T) {
+func TestStaleMessagesAreIgnored(t *testing.T) {
 	s, now := begun(examine(pod.Readiness))
-	old := s.turn
-	expect(t, "rest", s.rest(), "forget")
+	old := s.epoch
+	expect(t, "rest", s.stop(), "forget")
 	expect(t, "its timer", s.due(old), "")
-	expect(t, "its answer", s.answered(answered{old, answerOf('f')}, now), "")
-	s.examine(examine(pod.Readiness), noon)
-	expect(t, "an old answer to a new question", s.answered(answered{old, answerOf('f')}, now), "")
+	expect(t, "its answer", s.handleResult(answered{old, answerOf('f')}, now), "")
+	s.start(examine(pod.Readiness), noon)
+	expect(t, "an old answer to a new question", s.handleResult(answered{old, answerOf('f')}, now), "")
 
 	s, now = begun(examine(pod.Liveness, func(p *corev1.Probe) { p.FailureThreshold = 1 }))
-	last := s.turn
-	s.answered(answered{last, answerOf('f')}, now)
-	expect(t, "an answer twice", s.answered(answered{last, answerOf('f')}, now), "")
+	last := s.epoch
+	s.handleResult(answered{last, answerOf('f')}, now)
+	expect(t, "an answer twice", s.handleResult(answered{last, answerOf('f')}, now), "")
 
 	none := examine(pod.Readiness)
 	none.Target.Container = &corev1.Container{Name: "c"}
-	expect(t, "no such probe", s.examine(none, noon), "forget")
+	expect(t, "no such probe", s.start(none, noon), "forget")
 }
 
-func TestTheNextContainerBeginsAnew(t *testing.T) {
+func TestANewContainerResetsTheResults(t *testing.T) {
 	s, now := begun(examine(pod.Readiness, func(p *corev1.Probe) { p.FailureThreshold = 2 }))
-	s.answered(answered{s.turn, answerOf('f')}, now)
+	s.handleResult(answered{s.epoch, answerOf('f')}, now)
 	m := examine(pod.Readiness, func(p *corev1.Probe) { p.FailureThreshold = 2 })
 	m.Target.ID = "u1.c.1"
-	s.examine(m, now)
-	expect(t, "its first failure", s.answered(answered{s.turn, answerOf('f')}, now), "Unhealthy, wait 10s")
+	s.start(m, now)
+	expect(t, "its first failure", s.handleResult(answered{s.epoch, answerOf('f')}, now), "Unhealthy, wait 10s")
 }
 
-func TestWhatIsNotReadyAtFirstIsAskedAgainSoon(t *testing.T) {
+func TestInitialReadinessIsRetriedEarly(t *testing.T) {
 	port := examine(pod.Readiness, func(p *corev1.Probe) { p.ProbeHandler = corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{}} })
 	s, now := begun(port)
 	answer := func(letter rune) []effect {
-		todo := s.answered(answered{s.turn, answerOf(letter)}, now)
+		todo := s.handleResult(answered{s.epoch, answerOf(letter)}, now)
 		now = now.Add(todo[len(todo)-1].(wait).delay)
 		return todo
 	}

@@ -23,13 +23,13 @@ func TestFailuresDuringANormalStartAreNoProblem(t *testing.T) {
 		{pod.Startup, 31 * time.Second, false, true},
 	} {
 		var s state
-		s.examine(examine(c.kind), noon)
+		s.start(examine(c.kind), noon)
 		if c.passed {
-			s.hear(pod.Answer{Outcome: pod.Passed}, noon)
+			s.recordResult(pod.Answer{Outcome: pod.Passed}, noon)
 		}
-		s.hear(pod.Answer{Outcome: pod.Failed}, noon)
+		s.recordResult(pod.Answer{Outcome: pod.Failed}, noon)
 		if r := s.reason(noon.Add(c.after)); (r.Severity > messages.Severity_SEVERITY_INFO) != c.problem {
-			t.Errorf("%+v: %v", c, r)
+			t.Errorf("%+v: got %v, want the severity that the case specifies", c, r)
 		}
 	}
 }
@@ -37,11 +37,11 @@ func TestFailuresDuringANormalStartAreNoProblem(t *testing.T) {
 func TestWhatTheAppWroteIsMarkedAsOutput(t *testing.T) {
 	for _, a := range []pod.Answer{{Output: "hunter2: connection refused"}, {Output: "HTTP probe failed with statuscode: 503", Body: "hunter2"}} {
 		var s state
-		s.hear(a, noon)
+		s.recordResult(a, noon)
 		r := s.reason(noon)
 		for _, p := range r.Parts {
 			if strings.Contains(p.Text, "hunter2") != phrase.IsLog(p) || strings.Contains(p.Fallback, "hunter2") || !strings.Contains(r.Text, "hunter2") {
-				t.Errorf("%+v: %v", a, r)
+				t.Errorf("%+v: got %v, want the app's output only in parts that are marked as logs", a, r)
 			}
 		}
 	}

@@ -50,7 +50,7 @@ func (w *world) expectIPv6(table *fake.Table, want string) {
 
 func (w *world) expectWithdrawn(when string, want ...types.UID) {
 	w.t.Helper()
-	if got := w.asked(); !slices.Equal(got, want) {
+	if got := w.withdrawn(); !slices.Equal(got, want) {
 		w.t.Errorf("%s: withdrawn are %v, want %v", when, got, want)
 	}
 }
@@ -63,7 +63,7 @@ func TestAPodIsWithdrawnFromBothFamilies(t *testing.T) {
 		w.put(inIPv6(slice(1, 1, 2)))
 		w.withdraw(1)
 		w.put(slice(1, 2))
-		w.is()
+		w.expectUpToDate()
 		w.expectIPv6(table, "10.96.0.21 → [10.64.0.1 10.64.0.2]")
 		w.expectWithdrawn("while an IPv6 rule leads to the pod")
 		w.put(inIPv6(slice(1, 2)))
@@ -94,7 +94,7 @@ func TestABrokenIPv6TableDelaysNothing(t *testing.T) {
 				w.withdraw(1)
 				w.put(slice(1, 2))
 				w.put(inIPv6(slice(1, 2)))
-				w.is()
+				w.expectUpToDate()
 				w.expectWithdrawn("while IPv6 fails", uid(1))
 				table.Fail(nil)
 				w.Advance(time.Minute)
@@ -150,7 +150,7 @@ func TestAnotherProxyTakesOver(t *testing.T) {
 	runOn(t, objects, table, nil, func(w *world) {
 		w.put(withHealthCheck(service(1)))
 		w.put(slice(1, 1))
-		w.is()
+		w.expectUpToDate()
 	})
 	runOn(t, objects, table, nil, func(w *world) {
 		served := checks{}

@@ -60,7 +60,7 @@ func New(c Config) actor.Producer {
 			children: map[string]*actor.PID{}, names: map[string]string{}, rates: rates{},
 		}
 		p.services = follow.Objects(c.Feed, "services",
-			func(ctx actor.Context, all []api.Object, _ uint64) { p.apply(ctx, p.state.all(all)) },
+			func(ctx actor.Context, all []api.Object, _ uint64) { p.apply(ctx, p.state.replaceAll(all)) },
 			func(ctx actor.Context, changes []feed.ObjectChange) { p.apply(ctx, p.state.follow(changes)) },
 			nodes, services, endpointSlices)
 		return p
@@ -110,9 +110,9 @@ func (p *proxy) Receive(ctx actor.Context) {
 	case follow.Woken:
 		p.services.Read(ctx, m)
 	case netproxy.Hello:
-		p.apply(ctx, p.state.hello(p.name(ctx)))
+		p.apply(ctx, p.state.hello(p.senderName(ctx)))
 	case netproxy.Computed:
-		p.apply(ctx, p.state.computed(p.name(ctx), m))
+		p.apply(ctx, p.state.computed(p.senderName(ctx), m))
 	case supervise.Suspended:
 		p.apply(ctx, p.state.suspended(p.names[m.Child.Id]))
 	case pod.Withdraw:
@@ -120,7 +120,7 @@ func (p *proxy) Receive(ctx actor.Context) {
 	case netproxy.AskConnections:
 		p.count(ctx, m.Services)
 	case counted:
-		ctx.Send(m.who, netproxy.Connections{Of: p.rates.seen(m.counts, p.work.Now()), Err: m.err})
+		ctx.Send(m.who, netproxy.Connections{Of: p.rates.update(m.counts, p.work.Now()), Err: m.err})
 	case touched:
 		p.apply(ctx, p.state.tables[m.family].touched())
 	case look:
@@ -130,10 +130,10 @@ func (p *proxy) Receive(ctx actor.Context) {
 	case late:
 		p.apply(ctx, p.state.late())
 	case seen:
-		p.reach(m.family, "failed to read the nftables rules for Services", m.err)
+		p.logResult(m.family, "failed to read the nftables rules for Services", m.err)
 		p.apply(ctx, p.state.seen(m))
 	case changed:
-		p.reach(m.family, "failed to update the nftables rules for Services", m.err)
+		p.logResult(m.family, "failed to update the nftables rules for Services", m.err)
 		p.apply(ctx, p.state.changed(m))
 	case *actor.Terminated:
 		p.ended(ctx, m.Who)
@@ -175,7 +175,7 @@ func (p *proxy) count(ctx actor.Context, services []string) {
 
 func (p *proxy) close(ctx actor.Context) {
 	for name := range p.state.services { // the next instance would miss Services that are deleted meanwhile
-		p.apply(ctx, p.state.check(name, ruleset.HealthCheck{}))
+		p.apply(ctx, p.state.setHealthCheck(name, ruleset.HealthCheck{}))
 	}
 	p.names = nil // children that stop now stop with their parent
 	p.work.Cancel()
@@ -202,7 +202,7 @@ func (p *proxy) begin(ctx actor.Context) {
 }
 
 // senderName returns the Service whose actor sent the current message.
-func (p *proxy) name(ctx actor.Context) string {
+func (p *proxy) senderName(ctx actor.Context) string {
 	if ctx.Sender() == nil {
 		return ""
 	}
@@ -210,7 +210,7 @@ func (p *proxy) name(ctx actor.Context) string {
 }
 
 // logResult logs a table's first failure, its recovery, and every conflict.
-func (p *proxy) reach(f clusternet.Family, what string, err error) {
+func (p *proxy) logResult(f clusternet.Family, what string, err error) {
 	family := slog.String("family", f.String())
 	switch {
 	case errors.Is(err, netproxy.ErrDiffers):
@@ -285,5 +285,5 @@ func (p *proxy) ended(ctx actor.Context, pid *actor.PID) {
 	}
 	delete(p.names, pid.Id)
 	delete(p.children, name)
-	p.apply(ctx, p.state.ended(name))
+	p.apply(ctx, p.state.actorStopped(name))
 }

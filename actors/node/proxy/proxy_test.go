@@ -194,7 +194,7 @@ func slice(n int, pods ...int) *discoveryv1.EndpointSlice {
 }
 
 // terminating returns s with all endpoints terminating.
-func leaving(s *discoveryv1.EndpointSlice) *discoveryv1.EndpointSlice {
+func terminating(s *discoveryv1.EndpointSlice) *discoveryv1.EndpointSlice {
 	for i := range s.Endpoints {
 		s.Endpoints[i].Conditions = discoveryv1.EndpointConditions{Ready: new(false), Serving: new(true), Terminating: new(true)}
 	}
@@ -242,7 +242,7 @@ func (w *world) remove(o api.Object) { w.t.Helper(); w.objects.put(o, false); w.
 func (w *world) upToDate() bool { return slices.Equal(has(w.table.Rules()), w.objects.wanted()) }
 
 // expectUpToDate fails the test unless the table has the desired rules.
-func (w *world) is() {
+func (w *world) expectUpToDate() {
 	w.t.Helper()
 	got, want := has(w.table.Rules()), w.objects.wanted()
 	if !slices.Equal(got, want) {
@@ -259,12 +259,12 @@ func (w *world) children() (names []string) {
 	return names
 }
 
-func TestTheTableFollows(t *testing.T) {
+func TestTheTableFollowsServices(t *testing.T) {
 	run(t, nil, func(w *world) {
 		w.objects.put(service(1), true)
 		w.objects.put(slice(1, 1, 2), true)
 		w.Start()
-		w.is()
+		w.expectUpToDate()
 		for _, step := range []func(){
 			func() { w.put(service(2)) },
 			func() { w.put(slice(2, 3)) },
@@ -283,7 +283,7 @@ func TestTheTableFollows(t *testing.T) {
 			},
 		} {
 			step()
-			w.is()
+			w.expectUpToDate()
 		}
 		if got := w.children(); !slices.Equal(got, []string{"default.s2", "default.s3"}) {
 			t.Errorf("actors %v", got)
@@ -291,7 +291,7 @@ func TestTheTableFollows(t *testing.T) {
 	})
 }
 
-func TestItTellsHowManyConnectionsAreOpened(t *testing.T) {
+func TestConnectionRates(t *testing.T) {
 	run(t, nil, func(w *world) {
 		w.put(service(1))
 		w.put(slice(1, 1, 2))
@@ -343,12 +343,12 @@ func TestChangesThatWaitAreOneTransaction(t *testing.T) {
 		if got := w.table.Changes(); got != 1 {
 			t.Errorf("%d transactions for what was there", got)
 		}
-		w.is()
+		w.expectUpToDate()
 	})
 }
 
 // withdrawn returns the pods for which the requester has received pod.Withdrawn.
-func (w *world) asked() (out []types.UID) {
+func (w *world) withdrawn() (out []types.UID) {
 	for _, m := range w.Messages("asker") {
 		out = append(out, m.(pod.Withdrawn).UID)
 	}
@@ -365,30 +365,30 @@ func TestAPodIsWithdrawnOnceNoRuleLeadsToIt(t *testing.T) {
 		w.objects.put(slice(2, 1), true)
 		w.Start()
 		w.withdraw(9)
-		if got := w.asked(); !slices.Equal(got, []types.UID{uid(9)}) {
+		if got := w.withdrawn(); !slices.Equal(got, []types.UID{uid(9)}) {
 			t.Errorf("told of %v, want the one that no service has", got)
 		}
 		w.withdraw(1)
 		w.put(slice(1, 2))
-		if got := w.asked(); got != nil {
+		if got := w.withdrawn(); got != nil {
 			t.Errorf("told of %v while a service has it", got)
 		}
 		w.table.Fail(errors.New("no memory"))
 		w.put(slice(2))
-		if got := w.asked(); got != nil {
+		if got := w.withdrawn(); got != nil {
 			t.Errorf("told of %v before the kernel was", got)
 		}
 		w.table.Fail(nil)
 		w.Advance(time.Second)
-		w.is()
-		if got := w.asked(); !slices.Equal(got, []types.UID{uid(1)}) {
+		w.expectUpToDate()
+		if got := w.withdrawn(); !slices.Equal(got, []types.UID{uid(1)}) {
 			t.Errorf("told of %v", got)
 		}
 	})
 }
 
 // A pod that is in no Service does not wait.
-func TestOtherMachinesHaveTimeToLetGo(t *testing.T) {
+func TestWithdrawalWaitsForOtherNodes(t *testing.T) {
 	run(t, nil, func(w *world) {
 		w.config.Others = time.Second
 		w.objects.put(service(1), true)
@@ -397,30 +397,30 @@ func TestOtherMachinesHaveTimeToLetGo(t *testing.T) {
 		w.withdraw(9)
 		w.withdraw(1)
 		w.put(slice(1, 2))
-		w.is()
+		w.expectUpToDate()
 		w.Advance(999 * time.Millisecond)
-		if got := w.asked(); !slices.Equal(got, []types.UID{uid(9)}) {
+		if got := w.withdrawn(); !slices.Equal(got, []types.UID{uid(9)}) {
 			t.Errorf("told of %v before the others had their time", got)
 		}
 		w.Advance(time.Millisecond)
-		if got := w.asked(); !slices.Equal(got, []types.UID{uid(1)}) {
+		if got := w.withdrawn(); !slices.Equal(got, []types.UID{uid(1)}) {
 			t.Errorf("told of %v", got)
 		}
 	})
 }
 
 // The rules keep such an endpoint, so waiting would not help.
-func TestWhoServesBecauseNobodyElseDoesIsWithdrawn(t *testing.T) {
+func TestTheLastTerminatingEndpointCountsAsWithdrawn(t *testing.T) {
 	run(t, nil, func(w *world) {
 		w.objects.put(service(1), true)
 		w.objects.put(slice(1, 1), true)
 		w.withdraw(1)
-		if got := w.asked(); got != nil {
+		if got := w.withdrawn(); got != nil {
 			t.Errorf("told of %v", got)
 		}
-		w.put(leaving(slice(1, 1)))
-		w.is()
-		if got := w.asked(); !slices.Equal(got, []types.UID{uid(1)}) {
+		w.put(terminating(slice(1, 1)))
+		w.expectUpToDate()
+		if got := w.withdrawn(); !slices.Equal(got, []types.UID{uid(1)}) {
 			t.Errorf("told of %v", got)
 		}
 	})
@@ -440,14 +440,14 @@ func TestAPodBehindAPortWithoutSlotsIsWithdrawn(t *testing.T) {
 		w.objects.put(slice(1, 1), true)
 		w.Start()
 		w.withdraw(1)
-		if got := w.asked(); !slices.Equal(got, []types.UID{uid(1)}) {
+		if got := w.withdrawn(); !slices.Equal(got, []types.UID{uid(1)}) {
 			t.Errorf("told of %v", got)
 		}
 	})
 }
 
 // The repair takes at most a second.
-func TestWhatOthersDoIsUndone(t *testing.T) {
+func TestExternalChangesAreRepaired(t *testing.T) {
 	run(t, nil, func(w *world) {
 		w.objects.put(service(1), true)
 		w.objects.put(slice(1, 1, 2), true)
@@ -460,7 +460,7 @@ func TestWhatOthersDoIsUndone(t *testing.T) {
 			before := len(w.table.Flows())
 			w.table.Edit(edit)
 			w.Advance(time.Second)
-			w.is()
+			w.expectUpToDate()
 			if got := w.table.Flows()[before:]; !slices.Contains(got, ruleset.Flow{Astray: env.ServiceCIDR}) {
 				t.Errorf("of flows were cut %v, and not those that went to services untranslated meanwhile", got)
 			}
@@ -471,9 +471,9 @@ func TestWhatOthersDoIsUndone(t *testing.T) {
 		// Services change just after another process has flushed the table.
 		w.table.Edit(func(r *ruleset.Rules) { *r = ruleset.NewRules() })
 		w.put(slice(1, 2))
-		w.is()
+		w.expectUpToDate()
 		w.Advance(time.Second)
-		w.is()
+		w.expectUpToDate()
 	})
 }
 
@@ -492,15 +492,15 @@ func TestPanicsTouchNoRule(t *testing.T) {
 		}
 		w.put(slice(1, 2))
 		w.put(slice(2, 7))
-		w.is()
+		w.expectUpToDate()
 		w.CrashAt(actortest.Path + "/default.s2")
 		w.put(slice(2, 8))
-		w.is()
+		w.expectUpToDate()
 	})
 }
 
 // This also holds at startup.
-func TestAServiceThatCannotBeComputedHoldsNobodyUp(t *testing.T) {
+func TestAFailingServiceBlocksNoOther(t *testing.T) {
 	mute := func() actor.Actor {
 		return actor.ReceiveFunc(func(ctx actor.Context) {
 			switch m := ctx.Message().(type) {
@@ -529,7 +529,7 @@ func TestAServiceThatCannotBeComputedHoldsNobodyUp(t *testing.T) {
 	})
 }
 
-func TestWhatHappensInADeadAgentsTime(t *testing.T) {
+func TestChangesWhileTheAgentIsDownAreApplied(t *testing.T) {
 	old := newObjects()
 	table := fake.New()
 	runOn(t, old, table, nil, func(w *world) {
@@ -542,12 +542,12 @@ func TestWhatHappensInADeadAgentsTime(t *testing.T) {
 	old.put(slice(1, 4), true)
 	runOn(t, old, table, nil, func(w *world) {
 		w.Start()
-		w.is()
+		w.expectUpToDate()
 	})
 }
 
 // The table ends up with the desired rules, and no pod is reported as withdrawn too early.
-func TestWhateverHappens(t *testing.T) {
+func TestTheTableConvergesAfterRandomFaults(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -595,7 +595,7 @@ func TestWhateverHappens(t *testing.T) {
 				if r.IntN(2) == 0 {
 					w.Advance(time.Duration(r.IntN(500)) * time.Millisecond)
 				}
-				for _, u := range w.asked() {
+				for _, u := range w.withdrawn() {
 					var n int
 					if _, err := fmt.Sscanf(string(u), "u%d", &n); err != nil {
 						t.Fatal(err)
@@ -607,7 +607,7 @@ func TestWhateverHappens(t *testing.T) {
 			}
 			w.table.Fail(nil)
 			w.Advance(time.Minute)
-			w.is()
+			w.expectUpToDate()
 		})
 	}
 }

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	rateAtLeast = 3 * time.Second // in a shorter window, one connection would give a high rate
-	rateAtMost  = 5 * time.Minute // older samples are discarded
+	minRateWindow = 3 * time.Second // in a shorter window, one connection would give a high rate
+	maxRateWindow = 5 * time.Minute // older samples are discarded
 )
 
 // rates holds the previous sample of the connection counters of each recently queried Service.
@@ -22,9 +22,9 @@ type rate struct {
 
 // update records the counters, and returns how many connections were opened since the previous sample. The counter
 // of a rewritten chain restarts at 0.
-func (r rates) seen(counts map[string]map[string]uint64, now time.Time) map[string]netproxy.Rate {
+func (r rates) update(counts map[string]map[string]uint64, now time.Time) map[string]netproxy.Rate {
 	for name, old := range r {
-		if now.Sub(old.at) > rateAtMost {
+		if now.Sub(old.at) > maxRateWindow {
 			delete(r, name)
 		}
 	}
@@ -35,7 +35,7 @@ func (r rates) seen(counts map[string]map[string]uint64, now time.Time) map[stri
 			r[name] = &rate{at: now, counts: chains}
 			continue
 		}
-		if over := now.Sub(old.at); over >= rateAtLeast {
+		if over := now.Sub(old.at); over >= minRateWindow {
 			next := netproxy.Rate{Over: over}
 			for chain, n := range chains {
 				if before := old.counts[chain]; n >= before {

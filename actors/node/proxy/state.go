@@ -31,22 +31,22 @@ const loadWait = 5 * time.Second
 
 // state is the proxy's state machine. Its methods read no clock and do no I/O; they return effects to execute.
 type state struct {
-	node     string
-	zone     string
-	others   time.Duration
-	tables   []*table                // by family
-	services map[string]*service     // by namespace/name; a deleted Service stays until its actor stops
-	owners   map[api.Key]string      // the Service of each EndpointSlice
-	open     map[string]bool         // Services whose rules are being computed
-	patient  bool                    // the first write still waits for pending Services
-	number   uint64                  // of the last Work
-	reserved map[string]api.Reserved // by node; replaced, never modified, because children read it
-	reserves map[string]string       // the annotations that reserved was read from
+	node          string
+	zone          string
+	withdrawDelay time.Duration
+	tables        []*table                // by family
+	services      map[string]*service     // by namespace/name; a deleted Service stays until its actor stops
+	owners        map[api.Key]string      // the Service of each EndpointSlice
+	pending       map[string]bool         // Services whose rules are being computed
+	awaitingAll   bool                    // the first write still waits for pending Services
+	number        uint64                  // of the last Work
+	reserved      map[string]api.Reserved // by node; replaced, never modified, because children read it
+	reserves      map[string]string       // the annotations that reserved was read from
 
 	ingressClaim ingressnet.Claim
 	ingressNodes map[string]ingressnet.Node // all nodes; replaced, never modified
 
-	askers map[types.UID][]*actor.PID // the actors that wait until no rule leads to a pod
+	withdrawals map[types.UID][]*actor.PID // the actors that wait until no rule leads to a pod
 }
 
 // service tracks a Service and its actor.
@@ -113,8 +113,8 @@ func (wait) effect()     {}
 // newState takes one Env for each family, IPv4 first.
 func newState(envs []ruleset.Env, others time.Duration) *state {
 	s := &state{
-		node: envs[0].Node, others: others, services: map[string]*service{}, owners: map[api.Key]string{}, open: map[string]bool{},
-		reserves: map[string]string{}, ingressNodes: map[string]ingressnet.Node{}, patient: true, askers: map[types.UID][]*actor.PID{},
+		node: envs[0].Node, withdrawDelay: others, services: map[string]*service{}, owners: map[api.Key]string{}, pending: map[string]bool{},
+		reserves: map[string]string{}, ingressNodes: map[string]ingressnet.Node{}, awaitingAll: true, withdrawals: map[types.UID][]*actor.PID{},
 	}
 	for _, env := range envs {
 		s.tables = append(s.tables, newTable(env))
@@ -146,7 +146,7 @@ func (s *state) begin() (todo []effect) {
 func actorName(service string) string { return strings.Replace(service, "/", ".", 1) }
 
 // replaceAll applies a full list. Known objects that it omits are treated as deleted.
-func (s *state) all(objects []api.Object) []effect {
+func (s *state) replaceAll(objects []api.Object) []effect {
 	changes := make([]feed.ObjectChange, 0, len(objects))
 	there := map[api.Key]bool{}
 	for _, o := range objects {
@@ -253,7 +253,7 @@ func (s *state) follow(changes []feed.ObjectChange) []effect {
 	delete(touched, "")
 	var todo []effect
 	for _, name := range slices.Sorted(maps.Keys(touched)) {
-		todo = append(todo, s.ask(name)...)
+		todo = append(todo, s.recompute(name)...)
 	}
 	return append(todo, s.proceed()...)
 }
@@ -268,19 +268,19 @@ func (s *state) service(name string) *service {
 }
 
 // recompute requests a Service's rules from its actor, or removes those of a deleted Service.
-func (s *state) ask(name string) []effect {
+func (s *state) recompute(name string) []effect {
 	v := s.services[name]
 	if v.object == nil {
 		s.number++
 		v.number = s.number // invalidates a pending result
-		todo := append(s.take(name, netproxy.Computed{}), s.check(name, ruleset.HealthCheck{})...)
+		todo := append(s.take(name, netproxy.Computed{}), s.setHealthCheck(name, ruleset.HealthCheck{})...)
 		if v.actor {
 			return append(todo, end{name})
 		}
 		s.forget(name)
 		return todo
 	}
-	s.open[name] = true
+	s.pending[name] = true
 	if !v.actor {
 		v.actor = true
 		return []effect{spawn{name}}
@@ -288,11 +288,11 @@ func (s *state) ask(name string) []effect {
 	if v.suspended {
 		return s.pruneRules(name)
 	}
-	return s.tell(name)
+	return s.sendWork(name)
 }
 
 // setHealthCheck updates a Service's health check if it has changed.
-func (s *state) check(name string, is ruleset.HealthCheck) []effect {
+func (s *state) setHealthCheck(name string, is ruleset.HealthCheck) []effect {
 	if s.services[name].check == is {
 		return nil
 	}
@@ -307,7 +307,7 @@ func (s *state) forget(name string) {
 	}
 }
 
-func (s *state) tell(name string) []effect {
+func (s *state) sendWork(name string) []effect {
 	v := s.services[name]
 	if !v.ready || v.object == nil {
 		return nil
@@ -328,11 +328,11 @@ func (s *state) hello(name string) []effect {
 		return nil
 	}
 	v.ready, v.suspended = true, false
-	return s.tell(name)
+	return s.sendWork(name)
 }
 
 // actorStopped handles the stop of a Service's actor. The Service may have been re-created meanwhile.
-func (s *state) ended(name string) []effect {
+func (s *state) actorStopped(name string) []effect {
 	v := s.services[name]
 	if v == nil {
 		return nil
@@ -352,7 +352,7 @@ func (s *state) computed(name string, m netproxy.Computed) []effect {
 	if v == nil || v.object == nil || m.Number != v.number {
 		return nil
 	}
-	return slices.Concat(s.take(name, m), s.check(name, healthCheck(m)), s.proceed())
+	return slices.Concat(s.take(name, m), s.setHealthCheck(name, healthCheck(m)), s.proceed())
 }
 
 // healthCheck returns the one health check of a Service, which is served in all families.
@@ -363,7 +363,7 @@ func healthCheck(m netproxy.Computed) ruleset.HealthCheck {
 
 // take records the up-to-date rules of a Service.
 func (s *state) take(name string, m netproxy.Computed) []effect {
-	delete(s.open, name)
+	delete(s.pending, name)
 	s.services[name].last = m
 	return s.setRules(name, m)
 }
@@ -380,29 +380,29 @@ func (s *state) setRules(name string, m netproxy.Computed) (todo []effect) {
 func (s *state) proceed() (todo []effect) {
 	anySynced := false
 	for _, t := range s.tables {
-		more, synced := t.proceed(!s.patient || len(s.open) == 0)
+		more, synced := t.proceed(!s.awaitingAll || len(s.pending) == 0)
 		todo, anySynced = append(todo, more...), anySynced || synced
 	}
 	if anySynced {
-		todo = append(todo, s.release(s.others)...)
+		todo = append(todo, s.release(s.withdrawDelay)...)
 	}
 	return todo
 }
 
 // late stops waiting for the Services that have not responded, so that the others get their rules.
 func (s *state) late() []effect {
-	s.patient = false
+	s.awaitingAll = false
 	return s.proceed()
 }
 
 // seen handles the result of reading a table.
 func (s *state) seen(m seen) []effect {
-	return slices.Concat(s.tables[m.family].seen(m.rules, m.err), s.release(s.others), s.proceed())
+	return slices.Concat(s.tables[m.family].seen(m.rules, m.err), s.release(s.withdrawDelay), s.proceed())
 }
 
 // changed handles the result of writing a table.
 func (s *state) changed(m changed) []effect {
-	return slices.Concat(s.tables[m.family].changed(m.err), s.release(s.others), s.proceed())
+	return slices.Concat(s.tables[m.family].changed(m.err), s.release(s.withdrawDelay), s.proceed())
 }
 
 // withdraw replies once no rule routes to the pod, except as a terminating endpoint.
@@ -413,20 +413,20 @@ func (s *state) withdraw(uid types.UID, who *actor.PID) []effect {
 	if s.tables[0].env.OtherProxy {
 		return []effect{answer{who, uid}}
 	}
-	s.askers[uid] = append(s.askers[uid], who)
+	s.withdrawals[uid] = append(s.withdrawals[uid], who)
 	return s.release(0)
 }
 
 // release replies, after a delay, to the withdrawals of pods to which no rule routes.
 func (s *state) release(after time.Duration) (todo []effect) {
-	for _, uid := range slices.Sorted(maps.Keys(s.askers)) {
-		if slices.ContainsFunc(s.tables, func(t *table) bool { return t.delays(uid) }) || s.coming(uid) {
+	for _, uid := range slices.Sorted(maps.Keys(s.withdrawals)) {
+		if slices.ContainsFunc(s.tables, func(t *table) bool { return t.delays(uid) }) || s.inPendingRules(uid) {
 			continue
 		}
-		for _, who := range s.askers[uid] {
+		for _, who := range s.withdrawals[uid] {
 			todo = append(todo, answer{who, uid})
 		}
-		delete(s.askers, uid)
+		delete(s.withdrawals, uid)
 	}
 	if len(todo) > 0 && after > 0 {
 		return []effect{wait{after, settled{todo}}}
@@ -435,8 +435,8 @@ func (s *state) release(after time.Duration) (todo []effect) {
 }
 
 // inPendingRules reports whether a rule that is being computed may route to a pod.
-func (s *state) coming(uid types.UID) bool {
-	for name := range s.open {
+func (s *state) inPendingRules(uid types.UID) bool {
+	for name := range s.pending {
 		for _, slice := range s.services[name].slices {
 			for _, e := range slice.Endpoints {
 				if e.TargetRef != nil && e.TargetRef.UID == uid && (e.Conditions.Terminating == nil || !*e.Conditions.Terminating) {

@@ -23,5 +23,5 @@ func (s *state) pruneRules(name string) []effect {
 	v := s.services[name]
 	current := slices.Collect(maps.Values(v.slices))
 	pruned := netproxy.Computed{Rules: v.last.Rules.Pruned(current), Rules6: v.last.Rules6.Pruned(current)}
-	return append(s.setRules(name, pruned), s.check(name, healthCheck(pruned))...)
+	return append(s.setRules(name, pruned), s.setHealthCheck(name, healthCheck(pruned))...)
 }

@@ -37,35 +37,35 @@ const (
 type table struct {
 	env ruleset.Env
 
-	phase   phase
-	asked   map[string]ruleset.Service // loading: what was computed before there was a plan
-	kernel  ruleset.Rules              // loading: what the kernel had
-	plan    *ruleset.Plan              // nil: the kernel has not been read yet
-	change  ruleset.Change             // waits to be written
-	flows   []ruleset.Flow             // of the change in flight
-	stale   bool                       // another program may have changed the kernel's table
-	looking bool                       // a read is scheduled
-	loaded  bool                       // the kernel has had the wanted rules at least once
-	fails   int                        // consecutive failures
-	broken  bool                       // a retry was needed, and none has succeeded
+	phase         phase
+	unplanned     map[string]ruleset.Service // loading: what was computed before there was a plan
+	kernel        ruleset.Rules              // loading: what the kernel had
+	plan          *ruleset.Plan              // nil: the kernel has not been read yet
+	change        ruleset.Change             // waits to be written
+	flows         []ruleset.Flow             // of the change in flight
+	stale         bool                       // another program may have changed the kernel's table
+	readScheduled bool                       // a read is scheduled
+	loaded        bool                       // the kernel has had the wanted rules at least once
+	fails         int                        // consecutive failures
+	broken        bool                       // a retry was needed, and none has succeeded
 
 	// The pods of this node to which rules lead.
-	leads  map[types.UID]int  // the number of Services that do
-	fading map[types.UID]bool // none does, but the change is not written yet
-	flying map[types.UID]bool // none does, and the change is in flight
+	routed          map[types.UID]int  // the number of Services that do
+	removalPending  map[types.UID]bool // none does, but the change is not written yet
+	removalInFlight map[types.UID]bool // none does, and the change is in flight
 }
 
 func newTable(env ruleset.Env) *table {
 	return &table{
-		env: env, asked: map[string]ruleset.Service{},
-		leads: map[types.UID]int{}, fading: map[types.UID]bool{}, flying: map[types.UID]bool{},
+		env: env, unplanned: map[string]ruleset.Service{},
+		routed: map[types.UID]int{}, removalPending: map[types.UID]bool{}, removalInFlight: map[types.UID]bool{},
 	}
 }
 
 // take puts a Service's rules into the plan.
 func (t *table) take(name string, rules ruleset.Service) []effect {
 	if t.plan == nil {
-		t.asked[name] = rules
+		t.unplanned[name] = rules
 		return nil
 	}
 	if len(rules.Ports) == 0 && len(t.plan.Service(name).Ports) == 0 {
@@ -76,17 +76,17 @@ func (t *table) take(name string, rules ruleset.Service) []effect {
 	after := pods(t.plan.Service(name)) // without those of a port that gets no rules
 	for uid := range after {
 		if !before[uid] {
-			t.leads[uid]++
-			delete(t.fading, uid)
+			t.routed[uid]++
+			delete(t.removalPending, uid)
 		}
 	}
 	for uid := range before {
 		if after[uid] {
 			continue
 		}
-		if t.leads[uid]--; t.leads[uid] == 0 {
-			delete(t.leads, uid)
-			t.fading[uid] = true
+		if t.routed[uid]--; t.routed[uid] == 0 {
+			delete(t.routed, uid)
+			t.removalPending[uid] = true
 		}
 	}
 	t.change = t.change.Then(change)
@@ -121,7 +121,7 @@ func (t *table) delays(uid types.UID) bool {
 	if t.broken && t.env.Family != clusternet.IPv4 {
 		return false
 	}
-	return !t.loaded || t.leads[uid] > 0 || t.fading[uid] || t.flying[uid]
+	return !t.loaded || t.routed[uid] > 0 || t.removalPending[uid] || t.removalInFlight[uid]
 }
 
 // proceed writes the pending change, unless the kernel is busy. The first change also waits
@@ -141,13 +141,13 @@ func (t *table) proceed(complete bool) (todo []effect, synced bool) {
 	}
 	if t.change.Empty() {
 		t.loaded, t.fails, t.broken = true, 0, false
-		clear(t.fading)
+		clear(t.removalPending)
 		return t.again(), true
 	}
 	todo = []effect{write{t.env.Family, t.change}}
 	t.phase = writing
 	t.flows, t.change = t.change.Flows, ruleset.Change{}
-	t.flying, t.fading = t.fading, map[types.UID]bool{}
+	t.removalInFlight, t.removalPending = t.removalPending, map[types.UID]bool{}
 	return todo, false
 }
 
@@ -159,10 +159,10 @@ func (t *table) seen(rules ruleset.Rules, err error) (todo []effect) {
 	case t.phase == loading && t.plan == nil:
 		t.fails = 0
 		t.kernel, t.plan = rules, ruleset.NewPlan(t.env, rules)
-		for _, name := range slices.Sorted(maps.Keys(t.asked)) {
-			todo = append(todo, t.take(name, t.asked[name])...)
+		for _, name := range slices.Sorted(maps.Keys(t.unplanned)) {
+			todo = append(todo, t.take(name, t.unplanned[name])...)
 		}
-		t.asked = nil
+		t.unplanned = nil
 	case t.phase == reading:
 		c := t.plan.Repair(rules)
 		if differs := len(c.Chains) + len(c.Stores) + len(c.Elements); differs > 0 && t.fails == 0 && t.change.Empty() {
@@ -179,13 +179,13 @@ func (t *table) changed(err error) []effect {
 	if t.phase != writing {
 		return nil
 	}
-	flown := t.flying
-	t.flying = map[types.UID]bool{}
+	flown := t.removalInFlight
+	t.removalInFlight = map[types.UID]bool{}
 	if err == nil {
 		t.phase, t.fails, t.loaded, t.broken = idle, 0, true, false
 		return t.again()
 	}
-	maps.Copy(t.fading, flown)
+	maps.Copy(t.removalPending, flown)
 	t.change.Flows = append(t.flows, t.change.Flows...)
 	if errors.Is(err, netproxy.ErrDiffers) && t.fails == 0 {
 		t.fails++
@@ -201,7 +201,7 @@ func (t *table) retry() []effect {
 	if t.phase != loading {
 		t.phase = waiting
 	}
-	t.looking, t.broken = true, true
+	t.readScheduled, t.broken = true, true
 	return []effect{wait{delay, look{t.env.Family}}}
 }
 
@@ -218,16 +218,16 @@ func (t *table) touched() []effect {
 
 // again schedules a read if the table is stale.
 func (t *table) again() []effect {
-	if !t.stale || t.looking || t.phase == loading {
+	if !t.stale || t.readScheduled || t.phase == loading {
 		return nil
 	}
-	t.looking = true
+	t.readScheduled = true
 	return []effect{wait{settleFor, look{t.env.Family}}}
 }
 
 // look starts the scheduled read. While the kernel is busy, the read is scheduled again afterwards.
 func (t *table) look() []effect {
-	t.looking = false
+	t.readScheduled = false
 	switch {
 	case t.phase == loading && t.plan == nil:
 		return []effect{read{t.env.Family}}

@@ -10,22 +10,22 @@ import (
 )
 
 // The test runs a node's probes, with their delays, against a network that changes.
-func TestWhatANetworkDoesIsFoundOut(t *testing.T) {
+func TestThePodNetworkModeIsDetected(t *testing.T) {
 	own := pathset.Machine{Name: "a", Addr: netip.MustParseAddr("192.0.2.1")}
 	questions := []pathset.Question{{To: pathset.Machine{Name: "b"}}, {To: pathset.Machine{Name: "c"}}}
-	var a asking
+	var a prober
 	var now time.Duration
-	var due []rest
+	var due []scheduleProbe
 	said, asked := 0, map[string]int{}
-	take := func(todo []effect) (question *ask) {
+	take := func(todo []effect) (question *probe) {
 		for _, e := range todo {
 			switch e := e.(type) {
-			case rest:
-				due = append(due, rest{now + e.delay, e.until})
-			case say:
+			case scheduleProbe:
+				due = append(due, scheduleProbe{now + e.delay, e.until})
+			case sendMode:
 				said++
 				own.Tunnelled = e.way == "tunnel" // what the Node object says from then on
-			case ask:
+			case probe:
 				question = &e
 			}
 		}
@@ -35,28 +35,28 @@ func TestWhatANetworkDoesIsFoundOut(t *testing.T) {
 		for end := now + d; len(due) > 0 && due[0].delay <= end; {
 			next := due[0]
 			due, now = due[1:], next.delay
-			if q := take(a.inquire(next.until)); q != nil {
+			if q := take(a.probeDue(next.until)); q != nil {
 				questions++
 				asked[q.question.To.Name]++
-				take(a.answered(answered{q.number, answer, err}, own))
+				take(a.handleResult(answered{q.number, answer, err}, own))
 			}
 		}
 		now += d
 		return questions
 	}
-	take(a.of(own, nil))
+	take(a.setNeighbors(own, nil))
 	if n := run(time.Hour, pathset.Dropped, nil); n != 0 {
 		t.Errorf("a machine that is alone asked %d times", n)
 	}
-	take(a.of(own, questions))
-	take(a.of(own, questions)) // does not start over
+	take(a.setNeighbors(own, questions))
+	take(a.setNeighbors(own, questions)) // does not start over
 	if run(time.Minute, pathset.Passed, nil); own.Tunnelled || said != 0 {
 		t.Errorf("a plain network: tunnelled %v, said %d times", own.Tunnelled, said)
 	}
 	if n := run(24*time.Hour, pathset.Silent, errors.New("no link")); n > 24*6+10 || own.Tunnelled {
 		t.Errorf("asked %d times in a day, tunnelled %v", n, own.Tunnelled)
 	}
-	take([]effect{rest{0, inquire{a.due}}})
+	take([]effect{scheduleProbe{0, inquire{a.due}}})
 	due = due[len(due)-1:]
 	due[0].delay = now
 	clear(asked)
@@ -70,22 +70,22 @@ func TestWhatANetworkDoesIsFoundOut(t *testing.T) {
 		t.Errorf("the cloud lets pods through: tunnelled %v, said %d times", own.Tunnelled, said)
 	}
 	own.Addr = netip.MustParseAddr("192.0.2.9")
-	take(a.of(own, questions))
+	take(a.setNeighbors(own, questions))
 	if run(5*time.Second, pathset.Dropped, nil); !own.Tunnelled {
 		t.Error("elsewhere it does not ask at once")
 	}
 }
 
 // The label specifies "tunnel", although the network passes pod traffic.
-func TestAnOperatorsLabelStands(t *testing.T) {
+func TestAnAdministratorsLabelTakesPrecedence(t *testing.T) {
 	own := pathset.Machine{Name: "a", Addr: netip.MustParseAddr("192.0.2.1"), Tunnelled: true}
-	var a asking
-	todo := a.of(own, []pathset.Question{{To: pathset.Machine{Name: "b"}}})
+	var a prober
+	todo := a.setNeighbors(own, []pathset.Question{{To: pathset.Machine{Name: "b"}}})
 	said := 0
 	for now := time.Duration(0); now < 24*time.Hour; said++ {
-		next := todo[len(todo)-1].(rest)
+		next := todo[len(todo)-1].(scheduleProbe)
 		now += next.delay
-		todo = a.answered(answered{next.until.number, pathset.Passed, nil}, own)
+		todo = a.handleResult(answered{next.until.number, pathset.Passed, nil}, own)
 	}
 	if said > 24*6+10 {
 		t.Errorf("it is told %d times in a day that packets pass", said)

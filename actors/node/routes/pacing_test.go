@@ -32,18 +32,18 @@ func TestChangesOfNodesShareAReadInLargeClusters(t *testing.T) {
 					t.Fatalf("%s: effects %#v, want %#v", what, got, want)
 				}
 			}
-			expect("first change", s.wanted(), read{})
-			s.seen(seen{paths: pathset.None()})
+			expect("first change", s.desiredChanged(), read{})
+			s.readDone(seen{paths: pathset.None()})
 			expect("kernel notification", s.touched(), wait{c.delay})
 			if !c.shared {
-				expect("second change", s.wanted(), read{})
+				expect("second change", s.desiredChanged(), read{})
 				return
 			}
-			expect("second change", s.wanted())
-			expect("third change", s.wanted())
-			expect("timer", s.look(), read{})
-			s.seen(seen{paths: pathset.None()})
-			expect("change after a quiet period", s.wanted(), read{})
+			expect("second change", s.desiredChanged())
+			expect("third change", s.desiredChanged())
+			expect("timer", s.readDue(), read{})
+			s.readDone(seen{paths: pathset.None()})
+			expect("change after a quiet period", s.desiredChanged(), read{})
 		})
 	}
 }

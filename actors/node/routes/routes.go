@@ -44,7 +44,7 @@ func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		r := &routes{config: c, work: c.Kernel.New(), state: newState(c.Node)}
 		r.nodes = follow.Objects(c.Feed, "nodes",
-			func(ctx actor.Context, all []api.Object, _ uint64) { r.apply(ctx, r.state.all(all)) },
+			func(ctx actor.Context, all []api.Object, _ uint64) { r.apply(ctx, r.state.replaceAll(all)) },
 			func(ctx actor.Context, changes []feed.ObjectChange) { r.apply(ctx, r.state.follow(changes)) },
 			nodes, troupev1.Meshes)
 		return r
@@ -87,26 +87,26 @@ func (r *routes) Receive(ctx actor.Context) {
 	case follow.Woken:
 		r.nodes.Read(ctx, m)
 	case netproxy.AskMTU:
-		r.apply(ctx, r.state.ask())
+		r.apply(ctx, r.state.reportMTU())
 	case touched:
 		r.apply(ctx, r.state.touched())
 	case look:
-		r.apply(ctx, r.state.look())
+		r.apply(ctx, r.state.readDue())
 	case seen:
-		r.reach("failed to read the routes to other nodes' pods", m.err)
-		r.apply(ctx, r.state.seen(m))
+		r.logResult("failed to read the routes to other nodes' pods", m.err)
+		r.apply(ctx, r.state.readDone(m))
 	case changed:
 		if !r.state.awaitsAddress(m.err) {
-			r.reach("failed to update the routes to other nodes' pods", m.err)
+			r.logResult("failed to update the routes to other nodes' pods", m.err)
 		}
-		r.apply(ctx, r.state.changed(m.err))
+		r.apply(ctx, r.state.writeDone(m.err))
 	case inquire:
-		r.apply(ctx, r.state.asking.inquire(m))
+		r.apply(ctx, r.state.prober.probeDue(m))
 	case answered:
 		if m.err != nil {
 			r.config.Log.Debug("failed to probe whether the network passes pod traffic to a neighbor", slog.Any("error", m.err))
 		}
-		r.apply(ctx, r.state.asking.answered(m, r.state.nodes[r.state.node]))
+		r.apply(ctx, r.state.prober.handleResult(m, r.state.nodes[r.state.node]))
 	case *actor.Stopping, *actor.Restarting:
 		r.close()
 	default:
@@ -136,7 +136,7 @@ func (r *routes) begin(ctx actor.Context) {
 }
 
 // logResult logs the first of consecutive failures, and the recovery.
-func (r *routes) reach(what string, err error) {
+func (r *routes) logResult(what string, err error) {
 	switch {
 	case err != nil && !r.failing:
 		r.config.Log.Error(what, slog.Any("error", err))
@@ -162,7 +162,7 @@ func (r *routes) apply(ctx actor.Context, todo []effect) {
 			})
 		case write:
 			r.work.Go(ctx, func(c context.Context) any { return changed{kernel.Change(c, e.change)} })
-		case tell:
+		case sendMTU:
 			ctx.Send(r.config.Machine(), netproxy.PodMTU{Bytes: e.mtu})
 		case note:
 			r.config.Log.Warn("no route to a node's pods", slog.String("machine", e.machine), slog.String("reason", e.why))
@@ -170,14 +170,14 @@ func (r *routes) apply(ctx actor.Context, todo []effect) {
 			r.config.Log.Warn("another process changed the routes to other nodes' pods, restoring them")
 		case wait:
 			r.work.After(ctx, e.delay, look{})
-		case rest:
+		case scheduleProbe:
 			r.work.After(ctx, e.delay, e.until)
-		case ask:
+		case probe:
 			r.work.Go(ctx, func(c context.Context) any {
 				answer, err := kernel.Ask(c, e.question)
 				return answered{e.number, answer, err}
 			})
-		case say:
+		case sendMode:
 			r.config.Log.Info("selected the pod network mode for nodes on the same link", slog.String("way", e.way))
 			ctx.Send(r.config.Machine(), netproxy.PodNetwork{Way: e.way})
 		}

@@ -53,16 +53,16 @@ type state struct {
 	nodes  map[string]pathset.Machine // with an address and a pod CIDR
 	meshed bool                       // the WireGuard mesh carries the traffic of all nodes
 
-	phase   phase
-	stale   bool // the actual or desired routes may have changed since the last read
-	looking bool // a read is scheduled
-	pacing  bool // that read is due within settleMax, and changes of Nodes wait for it
-	settled bool // the kernel had the desired routes, which have not changed since
-	fails   int  // consecutive
-	mtu     int  // as last sent to the machine actor
-	known   bool // mtu is valid
-	noted   map[string]string
-	asking  asking
+	phase         phase
+	stale         bool // the actual or desired routes may have changed since the last read
+	readScheduled bool // a read is scheduled
+	pacing        bool // that read is due within settleMax, and changes of Nodes wait for it
+	settled       bool // the kernel had the desired routes, which have not changed since
+	fails         int  // consecutive
+	mtu           int  // as last sent to the machine actor
+	known         bool // mtu is valid
+	noted         map[string]string
+	prober        prober
 }
 
 // effect is an action that the state machine returns for the actor to execute.
@@ -71,37 +71,37 @@ type effect interface{ effect() }
 type (
 	read     struct{}
 	write    struct{ change pathset.Change }
-	tell     struct{ mtu int }
+	sendMTU  struct{ mtu int }
 	note     struct{ machine, why string }
 	repaired struct{}
 	wait     struct{ delay time.Duration }
-	ask      struct {
+	probe    struct {
 		number   int
 		question pathset.Question
 	}
-	say  struct{ way string }
-	rest struct {
+	sendMode      struct{ way string }
+	scheduleProbe struct {
 		delay time.Duration
 		until inquire
 	}
 )
 
-func (read) effect()     {}
-func (write) effect()    {}
-func (tell) effect()     {}
-func (note) effect()     {}
-func (repaired) effect() {}
-func (wait) effect()     {}
-func (ask) effect()      {}
-func (say) effect()      {}
-func (rest) effect()     {}
+func (read) effect()          {}
+func (write) effect()         {}
+func (sendMTU) effect()       {}
+func (note) effect()          {}
+func (repaired) effect()      {}
+func (wait) effect()          {}
+func (probe) effect()         {}
+func (sendMode) effect()      {}
+func (scheduleProbe) effect() {}
 
 func newState(node string) *state {
 	return &state{node: node, nodes: map[string]pathset.Machine{}, noted: map[string]string{}}
 }
 
 // replaceAll applies a full list of Nodes and the Mesh.
-func (s *state) all(objects []api.Object) []effect {
+func (s *state) replaceAll(objects []api.Object) []effect {
 	s.nodes, s.meshed = map[string]pathset.Machine{}, slices.ContainsFunc(objects, carriesTraffic)
 	for _, o := range objects {
 		if n, ok := o.(*corev1.Node); ok {
@@ -110,7 +110,7 @@ func (s *state) all(objects []api.Object) []effect {
 			}
 		}
 	}
-	return s.wanted()
+	return s.desiredChanged()
 }
 
 // follow applies watch events. Most changes of Nodes do not affect routes.
@@ -133,7 +133,7 @@ func (s *state) follow(changes []feed.ObjectChange) []effect {
 	if same {
 		return nil
 	}
-	return s.wanted()
+	return s.desiredChanged()
 }
 
 // carriesTraffic reports whether o is the Mesh object, in a phase in which pod traffic uses the mesh.
@@ -164,7 +164,7 @@ func machineOf(n *corev1.Node) (m pathset.Machine, ok bool) {
 }
 
 // desiredChanged starts a sync after a change of the desired routes.
-func (s *state) wanted() []effect {
+func (s *state) desiredChanged() []effect {
 	s.stale, s.settled, s.fails = true, false, 0
 	if s.phase == idle && !s.pacing || s.phase == waiting {
 		return s.read()
@@ -175,21 +175,21 @@ func (s *state) wanted() []effect {
 // touched handles a change in the kernel.
 func (s *state) touched() []effect {
 	s.stale = true
-	return s.again()
+	return s.scheduleRead()
 }
 
 // scheduleRead schedules a read if the state is stale.
-func (s *state) again() []effect {
-	if !s.stale || s.looking || s.phase != idle {
+func (s *state) scheduleRead() []effect {
+	if !s.stale || s.readScheduled || s.phase != idle {
 		return nil
 	}
-	s.looking, s.pacing = true, len(s.nodes) > manyNodes
+	s.readScheduled, s.pacing = true, len(s.nodes) > manyNodes
 	return []effect{wait{min(max(settleFor, time.Duration(len(s.nodes))*settlePerNode), settleMax)}}
 }
 
 // readDue starts the scheduled read. If a call is in flight, the read follows later.
-func (s *state) look() []effect {
-	s.looking, s.pacing = false, false
+func (s *state) readDue() []effect {
+	s.readScheduled, s.pacing = false, false
 	if s.phase == idle || s.phase == waiting {
 		return s.read()
 	}
@@ -205,15 +205,15 @@ func (s *state) read() []effect {
 func (s *state) failed() []effect {
 	s.fails++
 	s.phase, s.stale = waiting, true
-	if s.looking {
+	if s.readScheduled {
 		return nil
 	}
-	s.looking = true
+	s.readScheduled = true
 	return []effect{wait{min(retryMin<<min(s.fails-1, 10), retryMax)}}
 }
 
 // readDone compares the actual routes with the desired ones, and writes the difference.
-func (s *state) seen(m seen) []effect {
+func (s *state) readDone(m seen) []effect {
 	if s.phase != reading {
 		return nil
 	}
@@ -221,12 +221,12 @@ func (s *state) seen(m seen) []effect {
 		return s.failed()
 	}
 	w := s.desired(m)
-	todo := append(s.learn(w.MTU), s.notes(w.Unreached)...)
-	todo = append(todo, s.asking.of(s.nodes[s.node], s.questions(m.links))...)
+	todo := append(s.setMTU(w.MTU), s.logUnreachable(w.Unreached)...)
+	todo = append(todo, s.prober.setNeighbors(s.nodes[s.node], s.questions(m.links))...)
 	c := pathset.Diff(m.paths, w.Paths)
 	if c.Empty() {
 		s.phase, s.settled, s.fails = idle, true, 0
-		return append(todo, s.again()...)
+		return append(todo, s.scheduleRead()...)
 	}
 	if s.settled {
 		s.settled = false
@@ -278,7 +278,7 @@ func (s *state) awaitsAddress(err error) bool {
 }
 
 // writeDone handles the result of a change, and reads the routes back.
-func (s *state) changed(err error) []effect {
+func (s *state) writeDone(err error) []effect {
 	if s.phase != writing {
 		return nil
 	}
@@ -289,24 +289,24 @@ func (s *state) changed(err error) []effect {
 }
 
 // setMTU reports a changed MTU.
-func (s *state) learn(mtu int) []effect {
+func (s *state) setMTU(mtu int) []effect {
 	if s.known && s.mtu == mtu {
 		return nil
 	}
 	s.known, s.mtu = true, mtu
-	return s.ask()
+	return s.reportMTU()
 }
 
 // reportMTU sends the MTU to the machine actor, if it is known.
-func (s *state) ask() []effect {
+func (s *state) reportMTU() []effect {
 	if !s.known {
 		return nil
 	}
-	return []effect{tell{s.mtu}}
+	return []effect{sendMTU{s.mtu}}
 }
 
 // logUnreachable logs each node without a route, once per cause.
-func (s *state) notes(unreached map[string]string) (todo []effect) {
+func (s *state) logUnreachable(unreached map[string]string) (todo []effect) {
 	for _, name := range slices.Sorted(maps.Keys(unreached)) {
 		if s.noted[name] != unreached[name] {
 			todo = append(todo, note{name, unreached[name]})

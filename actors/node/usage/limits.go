@@ -25,7 +25,7 @@ type LimitState struct {
 }
 
 // limitStates is immutable.
-type limitStates map[of]LimitState
+type limitStates map[containerKey]LimitState
 
 func (states limitStates) add(samples []container.Usage) limitStates {
 	next := make(limitStates, len(samples))

@@ -13,16 +13,16 @@ import (
 
 // The limits of the usage history.
 const (
-	machinePoints = 480 // eight hours at one per minute, or longer when downsampled
-	podPoints     = 60  // of each pod
-	oldest        = 24 * time.Hour
-	forgotten     = 10 * time.Minute // after a pod was seen last
-	growing       = 3                // how many growing pods are reported
-	lately        = 15 * time.Minute // over which growth is measured
+	nodePoints   = 480 // eight hours at one per minute, or longer when downsampled
+	podPoints    = 60  // of each pod
+	maxAge       = 24 * time.Hour
+	podRetention = 10 * time.Minute // after a pod was seen last
+	maxGrowing   = 3                // how many growing pods are reported
+	growthWindow = 15 * time.Minute // over which growth is measured
 )
 
 // history is the past usage of the node and its pods.
-type past struct {
+type history struct {
 	machine series
 	pods    map[types.UID]series
 }
@@ -37,11 +37,11 @@ type moment struct {
 }
 
 // add records a measurement.
-func (p *past) add(u *pod.Usage) {
+func (p *history) add(u *pod.Usage) {
 	if u.Node.Window == 0 {
 		return
 	}
-	p.machine = p.machine.add(moment{u.Node.At.Unix(), u.Node.CPU, u.Node.Memory}, machinePoints)
+	p.machine = p.machine.add(moment{u.Node.At.Unix(), u.Node.CPU, u.Node.Memory}, nodePoints)
 	now := u.Node.At.Unix()
 	for uid, one := range u.Pods {
 		m := moment{at: one.At.Unix()}
@@ -52,7 +52,7 @@ func (p *past) add(u *pod.Usage) {
 		p.pods[uid] = p.pods[uid].add(m, podPoints)
 	}
 	for uid, s := range p.pods {
-		if now-s[len(s)-1].at > int64(forgotten.Seconds()) {
+		if now-s[len(s)-1].at > int64(podRetention.Seconds()) {
 			delete(p.pods, uid)
 		}
 	}
@@ -62,11 +62,11 @@ func (s series) add(m moment, most int) series {
 	if len(s) > 0 && m.at <= s[len(s)-1].at {
 		return s
 	}
-	if len(s) > 0 && m.at-s[0].at > int64(oldest.Seconds()) {
+	if len(s) > 0 && m.at-s[0].at > int64(maxAge.Seconds()) {
 		s = slices.Delete(s, 0, 1)
 	}
 	if len(s) == most {
-		s = s.thin()
+		s = s.downsample()
 	}
 	if s == nil {
 		s = make(series, 0, most)
@@ -75,7 +75,7 @@ func (s series) add(m moment, most int) series {
 }
 
 // downsample merges each pair of samples in the older half, keeping the mean CPU and the peak memory.
-func (s series) thin() series {
+func (s series) downsample() series {
 	half := len(s) / 4 * 2
 	for i := 0; i < half; i += 2 {
 		a, b := s[i], s[i+1]
@@ -85,7 +85,7 @@ func (s series) thin() series {
 }
 
 // snapshot returns a copy of a pod's history, or of the node's if uid is empty.
-func (p *past) of(uid types.UID) *pod.UsagePast {
+func (p *history) snapshot(uid types.UID) *pod.UsagePast {
 	s := p.machine
 	if uid != "" {
 		s = p.pods[uid]
@@ -101,11 +101,11 @@ func (p *past) of(uid types.UID) *pod.UsagePast {
 }
 
 // growing returns the pods whose memory has grown most within growthWindow.
-func (p *past) growing() (all []pod.Growth) {
+func (p *history) growing() (all []pod.Growth) {
 	if len(p.machine) == 0 {
 		return nil
 	}
-	since := p.machine[len(p.machine)-1].at - int64(lately.Seconds())
+	since := p.machine[len(p.machine)-1].at - int64(growthWindow.Seconds())
 	for uid, s := range p.pods {
 		first := s[slices.IndexFunc(s, func(m moment) bool { return m.at >= since || m == s[len(s)-1] })]
 		last := s[len(s)-1]
@@ -114,7 +114,7 @@ func (p *past) growing() (all []pod.Growth) {
 		}
 	}
 	slices.SortFunc(all, func(a, b pod.Growth) int { return cmp.Or(cmp.Compare(b.By, a.By), cmp.Compare(a.Pod, b.Pod)) })
-	all = all[:min(len(all), growing)]
+	all = all[:min(len(all), maxGrowing)]
 	for i, g := range all {
 		if f, steady := p.pods[g.Pod].steady(p.machine[len(p.machine)-1].at); steady && f.Grew > g.By/4 { // otherwise the growth was mostly a jump
 			all[i] = pod.Growth{Pod: g.Pod, By: f.Grew, Over: f.Over, Steady: true}

@@ -9,8 +9,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-func TestThePastIsBounded(t *testing.T) {
-	p := past{pods: map[types.UID]series{}}
+func TestTheHistoryIsBounded(t *testing.T) {
+	p := history{pods: map[types.UID]series{}}
 	for minute := range 3 * 24 * 60 {
 		now := at(60 * minute)
 		rates := func(memory int) pod.Rates {
@@ -21,13 +21,13 @@ func TestThePastIsBounded(t *testing.T) {
 			types.UID(rune('a' + minute/5%20)): {At: now, Containers: []pod.ContainerUsage{{Name: "a", Rates: rates(5)}}},
 		}}
 		p.add(u)
-		if len(p.machine) > machinePoints || len(p.pods) > 5 {
+		if len(p.machine) > nodePoints || len(p.pods) > 5 {
 			t.Fatalf("after %d minutes %d points and %d pods", minute, len(p.machine), len(p.pods))
 		}
 	}
-	machine, stays := p.of(""), p.of("stays")
+	machine, stays := p.snapshot(""), p.snapshot("stays")
 	last := machine.Points[len(machine.Points)-1]
-	if age := last.At.Sub(machine.Points[0].At); age < 8*time.Hour || age > oldest+time.Hour {
+	if age := last.At.Sub(machine.Points[0].At); age < 8*time.Hour || age > maxAge+time.Hour {
 		t.Errorf("it reaches back %s", age)
 	}
 	for i, m := range machine.Points {
@@ -41,18 +41,18 @@ func TestThePastIsBounded(t *testing.T) {
 	if g := machine.Growing; len(g) != 1 || g[0] != (pod.Growth{Pod: "stays", By: 15, Over: 15 * time.Minute, Steady: true}) {
 		t.Errorf("growing: %+v", g)
 	}
-	if n := len(p.of("nobody").Points); n != 0 {
+	if n := len(p.snapshot("nobody").Points); n != 0 {
 		t.Errorf("%d points of nobody", n)
 	}
 }
 
-func TestWhatLoadsMuchAtItsStartIsNotSteady(t *testing.T) {
+func TestAStartupJumpIsNotSteadyGrowth(t *testing.T) {
 	s := series{{}}
 	for i := int64(1); i < 10; i++ {
 		s = append(s, moment{at: 60 * i, memory: 2<<30 + 4096*i})
 	}
-	p := past{machine: s, pods: map[types.UID]series{"loads": s}}
+	p := history{machine: s, pods: map[types.UID]series{"loads": s}}
 	if g := p.growing(); len(g) != 1 || g[0].Steady {
-		t.Errorf("%+v", g)
+		t.Errorf("got %+v, want one pod whose growth is not steady", g)
 	}
 }

@@ -16,14 +16,14 @@ const (
 	// resolution is the maximum age of a response, and the sampling interval while there are queries.
 	resolution = 5 * time.Second
 	// activeFor is how long fast sampling continues after a query.
-	interest = time.Minute
+	activeFor = time.Minute
 	// idleEvery is the sampling interval without queries, which gives the first query a baseline.
 	idleEvery = time.Minute
 	// limitsMaxAge is how old the response to AskLimits can be.
 	limitsMaxAge = 30 * time.Second
 	// minAge is how long a container must run before its start serves as a baseline. A shorter window gives no
 	// meaningful rate.
-	youngest = 10 * time.Second
+	minAge = 10 * time.Second
 )
 
 // errNotYet is the response before the first sample.
@@ -42,17 +42,17 @@ type point struct {
 }
 
 // containerKey identifies a container across its restarts.
-type of struct {
+type containerKey struct {
 	pod  types.UID
 	name string
 }
 
-func keyOf(u container.Usage) of { return of{types.UID(u.Pod.UID), u.Name} }
+func keyOf(u container.Usage) containerKey { return containerKey{types.UID(u.Pod.UID), u.Name} }
 
 // points holds the latest sample and its baseline, which a new container lacks. It is immutable.
 type points struct {
 	node, nodeBefore point
-	last, before     map[of]point
+	last, before     map[containerKey]point
 }
 
 // add returns the points after another sample. As in metrics-server, a container's start serves as a zero
@@ -60,7 +60,7 @@ type points struct {
 func (p *points) add(s sample) *points {
 	next := &points{
 		node: point{Use: s.node}, nodeBefore: p.node,
-		last: make(map[of]point, len(s.containers)), before: make(map[of]point, len(s.containers)),
+		last: make(map[containerKey]point, len(s.containers)), before: make(map[containerKey]point, len(s.containers)),
 	}
 	if !next.node.At.After(p.node.At) {
 		next.node, next.nodeBefore = p.node, p.nodeBefore
@@ -74,7 +74,7 @@ func (p *points) add(s sample) *points {
 		switch {
 		case known && old.started.Equal(now.started) && now.At.After(old.At):
 			next.before[key] = old
-		case age >= youngest && age < idleEvery:
+		case age >= minAge && age < idleEvery:
 			next.before[key] = point{now.started, container.Use{At: now.started}}
 		}
 	}

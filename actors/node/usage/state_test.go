@@ -23,7 +23,7 @@ func used(p, name string, started, now, cpu int, memory int64) container.Usage {
 	}
 }
 
-func TestTwoLooks(t *testing.T) {
+func TestRatesFromTwoSamples(t *testing.T) {
 	const long = -1000 // started that long ago
 	one := func(name string, cpu, memory int64, now, window int) pod.PodUsage {
 		return pod.PodUsage{At: at(now), Window: time.Duration(window) * time.Second, Containers: []pod.ContainerUsage{{
@@ -103,11 +103,11 @@ func TestContainersAreSortedAndThePodIsAsOldAsTheOldest(t *testing.T) {
 	p = p.add(sample{containers: []container.Usage{used("p", "b", 0, 120, 0, 1), used("p", "a", 0, 122, 0, 1)}})
 	u := p.usage().Pods["p"]
 	if len(u.Containers) != 2 || u.Containers[0].Name != "a" || !u.At.Equal(at(120)) || u.Window != 20*time.Second {
-		t.Errorf("%+v", u)
+		t.Errorf("got %+v, want two sorted containers, with the time and window of the earliest", u)
 	}
 }
 
-func TestTheMachine(t *testing.T) {
+func TestNodeRates(t *testing.T) {
 	look := func(now, cpu int) sample {
 		return sample{node: container.Use{At: at(now), CPU: time.Duration(cpu) * time.Second, Memory: 9}}
 	}

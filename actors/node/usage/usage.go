@@ -47,21 +47,21 @@ type (
 // New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
-		return &usage{config: c, work: c.Kernel.New(), points: &points{}, past: past{pods: map[types.UID]series{}}, answer: pod.UsageOf{Err: errNotYet}}
+		return &usage{config: c, work: c.Kernel.New(), points: &points{}, history: history{pods: map[types.UID]series{}}, answer: pod.UsageOf{Err: errNotYet}}
 	}
 }
 
 type usage struct {
-	config  Config
-	work    mailbox.Work
-	points  *points
-	past    past
-	answer  pod.UsageOf
-	looking bool
-	looked  time.Time
-	asked   time.Time
-	waiting []*actor.PID       // for the running measurement; bounded by the API server's concurrency limit
-	cancel  context.CancelFunc // cancels the timer of the next measurement
+	config     Config
+	work       mailbox.Work
+	points     *points
+	history    history
+	answer     pod.UsageOf
+	measuring  bool
+	measuredAt time.Time
+	queriedAt  time.Time
+	waiting    []*actor.PID       // for the running measurement; bounded by the API server's concurrency limit
+	cancel     context.CancelFunc // cancels the timer of the next measurement
 
 	limits           limitStates
 	reached          LimitsReached
@@ -83,18 +83,18 @@ type (
 func (u *usage) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case *actor.Started, due:
-		u.look(ctx)
+		u.measure(ctx)
 	case pod.AskUsage:
-		u.ask(ctx, ctx.Sender())
+		u.query(ctx, ctx.Sender())
 	case pod.AskUsagePast:
-		u.asked = u.work.Now() // raises the sampling rate while a client is watching
+		u.queriedAt = u.work.Now() // raises the sampling rate while a client is watching
 		if who := ctx.Sender(); who != nil {
-			ctx.Send(who, u.past.of(m.Pod))
+			ctx.Send(who, u.history.snapshot(m.Pod))
 		}
 	case AskLimits:
 		u.askLimits(ctx, ctx.Sender())
 	case looked:
-		u.seen(ctx, m)
+		u.measured(ctx, m)
 	case *actor.Stopping, *actor.Restarting:
 		u.work.Cancel()
 	default:
@@ -103,35 +103,35 @@ func (u *usage) Receive(ctx actor.Context) {
 }
 
 // query replies from a fresh sample, measuring first if necessary.
-func (u *usage) ask(ctx actor.Context, who *actor.PID) {
+func (u *usage) query(ctx actor.Context, who *actor.PID) {
 	if who == nil {
 		return
 	}
-	u.asked = u.work.Now()
-	if !u.looking && u.answer.Err == nil && u.asked.Sub(u.looked) < resolution {
+	u.queriedAt = u.work.Now()
+	if !u.measuring && u.answer.Err == nil && u.queriedAt.Sub(u.measuredAt) < resolution {
 		ctx.Send(who, u.answer)
 		return
 	}
 	u.waiting = append(u.waiting, who)
-	u.look(ctx)
+	u.measure(ctx)
 }
 
 func (u *usage) askLimits(ctx actor.Context, who *actor.PID) {
 	switch {
 	case who == nil:
-	case u.work.Now().Sub(u.looked) < limitsMaxAge:
+	case u.work.Now().Sub(u.measuredAt) < limitsMaxAge:
 		ctx.Send(who, u.reached)
 	default:
 		u.waitingForLimits = append(u.waitingForLimits, who)
-		u.look(ctx)
+		u.measure(ctx)
 	}
 }
 
-func (u *usage) look(ctx actor.Context) {
-	if u.looking {
+func (u *usage) measure(ctx actor.Context) {
+	if u.measuring {
 		return
 	}
-	u.looking = true
+	u.measuring = true
 	if u.cancel != nil {
 		u.cancel()
 		u.cancel = nil
@@ -151,15 +151,15 @@ func (u *usage) look(ctx actor.Context) {
 	})
 }
 
-func (u *usage) seen(ctx actor.Context, l looked) {
+func (u *usage) measured(ctx actor.Context, l looked) {
 	if l.err != nil && u.answer.Err == nil {
 		u.config.Log.Warn("failed to measure resource usage", "error", l.err)
 	}
-	u.looking, u.looked = false, u.work.Now()
+	u.measuring, u.measuredAt = false, u.work.Now()
 	u.answer = pod.UsageOf{Usage: l.usage, Err: l.err}
 	if l.err == nil {
 		u.points, u.limits = l.points, l.limits
-		u.past.add(l.usage)
+		u.history.add(l.usage)
 	}
 	for _, who := range u.waiting {
 		ctx.Send(who, u.answer)
@@ -170,7 +170,7 @@ func (u *usage) seen(ctx actor.Context, l looked) {
 	}
 	u.waiting, u.waitingForLimits = nil, nil
 	next := idleEvery
-	if !u.asked.IsZero() && u.looked.Sub(u.asked) < interest {
+	if !u.queriedAt.IsZero() && u.measuredAt.Sub(u.queriedAt) < activeFor {
 		next = resolution
 	}
 	u.cancel = u.work.After(ctx, next, due{})

@@ -57,7 +57,7 @@ func begin(t *testing.T, r *fake.Runtime, name string) {
 	}
 }
 
-func TestItAnswersWithRates(t *testing.T) {
+func TestAQueryReturnsRates(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		begin(t, r, "c")
 		k.Start()
@@ -83,7 +83,7 @@ func TestItAnswersWithRates(t *testing.T) {
 	})
 }
 
-func TestItRemembers(t *testing.T) {
+func TestHistoryIsRecorded(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		begin(t, r, "c")
 		k.Advance(10 * time.Minute)
@@ -100,7 +100,7 @@ func TestItRemembers(t *testing.T) {
 	})
 }
 
-func TestItLooksMoreOftenWhileSomebodyAsks(t *testing.T) {
+func TestQueriesRaiseTheSamplingRate(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		k.Start()
 		seen := 0
@@ -135,7 +135,7 @@ func TestItLooksMoreOftenWhileSomebodyAsks(t *testing.T) {
 	})
 }
 
-func TestAllWhoAskHearOneLook(t *testing.T) {
+func TestConcurrentQueriesShareASample(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		k.Advance(20 * time.Second)
 		before := r.Calls("Usage")
@@ -152,16 +152,16 @@ func TestAllWhoAskHearOneLook(t *testing.T) {
 	})
 }
 
-func TestAFailureIsAnAnswerAndTheNextQuestionTriesAgain(t *testing.T) {
+func TestAFailureIsReturnedAndTheNextQueryRetries(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		k.Start()
 		k.Advance(20 * time.Second)
 		r.Inject(fake.Fault{Method: "Usage", Err: container.ErrGone})
 		if u := k.Ask(pod.AskUsage{}).(pod.UsageOf); !errors.Is(u.Err, container.ErrGone) || u.Usage != nil {
-			t.Errorf("%+v", u)
+			t.Errorf("got %+v, want ErrGone and no usage", u)
 		}
 		if u := k.Ask(pod.AskUsage{}).(pod.UsageOf); u.Err != nil || u.Usage.Node.Window != 20*time.Second {
-			t.Errorf("%+v", u)
+			t.Errorf("got %+v, want a window of 20s", u)
 		}
 	})
 }
@@ -171,7 +171,7 @@ func TestARestartMeasuresAnew(t *testing.T) {
 		k.Advance(20 * time.Second)
 		k.Crash()
 		if u := k.Ask(pod.AskUsage{}).(pod.UsageOf); u.Err != nil || u.Usage.Node.Window != 0 {
-			t.Errorf("%+v", u)
+			t.Errorf("got %+v, want an empty window and no error", u)
 		}
 	})
 }

@@ -44,20 +44,20 @@ type Config struct {
 // New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
-		return &volumes{config: c, work: c.Kernel.New(), queues: map[types.UID][]step{}, aging: map[types.UID]aging{}}
+		return &volumes{config: c, work: c.Kernel.New(), queues: map[types.UID][]step{}, refreshes: map[types.UID]refresh{}}
 	}
 }
 
 type volumes struct {
-	config Config
-	work   mailbox.Work
-	queues map[types.UID][]step // by pod; the first step is running
-	aging  map[types.UID]aging  // pods whose files expire
-	rounds uint64
+	config    Config
+	work      mailbox.Work
+	queues    map[types.UID][]step  // by pod; the first step is running
+	refreshes map[types.UID]refresh // pods whose files expire
+	rounds    uint64
 }
 
 // refresh is a scheduled repetition of a pod's last setup.
-type aging struct {
+type refresh struct {
 	step
 	round  uint64
 	cancel context.CancelFunc // of the timer
@@ -65,9 +65,9 @@ type aging struct {
 
 // step is one setup or teardown.
 type step struct {
-	asker   *actor.PID
-	pod     *corev1.Pod // nil: tear down
-	sources api.Sources
+	requester *actor.PID
+	pod       *corev1.Pod // nil: tear down
+	sources   api.Sources
 }
 
 // Results of the Port's calls, and the refresh timer.
@@ -82,9 +82,9 @@ type (
 		err error
 	}
 	listed struct {
-		asker *actor.PID
-		uids  []types.UID
-		err   error
+		requester *actor.PID
+		uids      []types.UID
+		err       error
 	}
 	aged struct {
 		uid   types.UID
@@ -96,24 +96,24 @@ type (
 func (v *volumes) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case pod.Mount:
-		v.add(ctx, m.Pod.UID, step{asker: ctx.Sender(), pod: m.Pod, sources: m.Sources})
+		v.add(ctx, m.Pod.UID, step{requester: ctx.Sender(), pod: m.Pod, sources: m.Sources})
 	case pod.Unmount:
-		v.add(ctx, m.UID, step{asker: ctx.Sender()})
+		v.add(ctx, m.UID, step{requester: ctx.Sender()})
 	case aged:
 		// A refresh behind another step would restore older files or removed volumes. A setup sets a new timer.
-		if a, ok := v.aging[m.uid]; ok && a.round == m.round && len(v.queues[m.uid]) == 0 {
+		if a, ok := v.refreshes[m.uid]; ok && a.round == m.round && len(v.queues[m.uid]) == 0 {
 			v.add(ctx, m.uid, step{pod: a.pod, sources: a.sources})
 		}
 	case mounted:
-		v.watch(ctx, m.uid)
+		v.scheduleRefresh(ctx, m.uid)
 		v.done(ctx, m.uid, pod.Mounted{UID: m.uid, Mounts: m.mounts, Err: m.err})
 	case unmounted:
-		v.unwatch(m.uid)
+		v.cancelRefresh(m.uid)
 		v.done(ctx, m.uid, pod.Unmounted{UID: m.uid, Err: m.err})
 	case pod.Volumes:
 		v.list(ctx, ctx.Sender())
 	case listed:
-		ctx.Send(m.asker, pod.VolumesOf{UIDs: m.uids, Err: m.err})
+		ctx.Send(m.requester, pod.VolumesOf{UIDs: m.uids, Err: m.err})
 	case *actor.Stopping, *actor.Restarting:
 		v.work.Cancel()
 	default:
@@ -122,20 +122,20 @@ func (v *volumes) Receive(ctx actor.Context) {
 }
 
 // scheduleRefresh sets the timer for rewriting a pod's expiring files.
-func (v *volumes) watch(ctx actor.Context, uid types.UID) {
-	v.unwatch(uid)
+func (v *volumes) scheduleRefresh(ctx actor.Context, uid types.UID) {
+	v.cancelRefresh(uid)
 	wait, ages := v.config.Port.Again(uid)
 	if !ages || len(v.queues[uid]) == 0 {
 		return
 	}
 	v.rounds++
-	v.aging[uid] = aging{v.queues[uid][0], v.rounds, v.work.AfterOrStep(ctx, wait, aged{uid, v.rounds})}
+	v.refreshes[uid] = refresh{v.queues[uid][0], v.rounds, v.work.AfterOrStep(ctx, wait, aged{uid, v.rounds})}
 }
 
-func (v *volumes) unwatch(uid types.UID) {
-	if a, ok := v.aging[uid]; ok {
+func (v *volumes) cancelRefresh(uid types.UID) {
+	if a, ok := v.refreshes[uid]; ok {
 		a.cancel()
-		delete(v.aging, uid)
+		delete(v.refreshes, uid)
 	}
 }
 
@@ -162,8 +162,8 @@ func (v *volumes) done(ctx actor.Context, uid types.UID, reply any) {
 	if len(q) == 0 {
 		return
 	}
-	if q[0].asker != nil {
-		ctx.Send(q[0].asker, reply)
+	if q[0].requester != nil {
+		ctx.Send(q[0].requester, reply)
 	}
 	if q = q[1:]; len(q) == 0 {
 		delete(v.queues, uid)
@@ -173,10 +173,10 @@ func (v *volumes) done(ctx actor.Context, uid types.UID, reply any) {
 	v.begin(ctx, uid)
 }
 
-func (v *volumes) list(ctx actor.Context, asker *actor.PID) {
+func (v *volumes) list(ctx actor.Context, requester *actor.PID) {
 	port := v.config.Port
 	v.work.Go(ctx, func(c context.Context) any {
 		uids, err := port.Pods(c)
-		return listed{asker, uids, err}
+		return listed{requester, uids, err}
 	})
 }

@@ -90,7 +90,7 @@ func TestStepsOfAPodFollowEachOther(t *testing.T) {
 			switch m := m.(type) {
 			case pod.Mounted:
 				if mounted++; m.Err != nil || len(m.Mounts["c"]) != 1 {
-					t.Errorf("%+v", m)
+					t.Errorf("got %+v, want no error and one mount", m)
 				}
 			case pod.Unmounted:
 				unmounted++
@@ -102,7 +102,7 @@ func TestStepsOfAPodFollowEachOther(t *testing.T) {
 	})
 }
 
-func TestFailuresAreAnswers(t *testing.T) {
+func TestFailuresAreReturnedToTheRequester(t *testing.T) {
 	run(t, func(k *actortest.Kit, p *port) {
 		p.err = errors.New("no such device")
 		k.TellFrom("asker", pod.Mount{Pod: object("u1")})
@@ -111,28 +111,28 @@ func TestFailuresAreAnswers(t *testing.T) {
 		k.Advance(3 * time.Second)
 		got := k.Messages("asker")
 		if len(got) != 3 || got[0].(pod.VolumesOf).Err == nil || got[1].(pod.Mounted).Err == nil || got[2].(pod.Unmounted).Err == nil {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want three replies with errors", got)
 		}
 	})
 }
 
-func TestARestartForgetsWhatWasAsked(t *testing.T) {
+func TestARestartDropsPendingRequests(t *testing.T) {
 	run(t, func(k *actortest.Kit, p *port) {
 		k.TellFrom("asker", pod.Mount{Pod: object("u1")})
 		k.Crash()
 		k.Advance(2 * time.Second)
 		if got := k.Messages("asker"); len(got) > 0 {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want no reply", got)
 		}
 		k.TellFrom("asker", pod.Mount{Pod: object("u1")})
 		k.Advance(time.Second)
 		if got := k.Messages("asker"); len(got) != 1 {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want one reply", got)
 		}
 	})
 }
 
-func TestFilesThatGrowOldAreWrittenAnewUntilThePodHasGone(t *testing.T) {
+func TestExpiringFilesAreRefreshedUntilTeardown(t *testing.T) {
 	run(t, func(k *actortest.Kit, p *port) {
 		k.TellFrom("asker", pod.Mount{Pod: object("old")})
 		k.TellFrom("asker", pod.Mount{Pod: object("u1")})
@@ -151,7 +151,7 @@ func TestFilesThatGrowOldAreWrittenAnewUntilThePodHasGone(t *testing.T) {
 	})
 }
 
-func TestFilesThatGrowOldDuringAStepDoNotUndoIt(t *testing.T) {
+func TestARefreshDoesNotUndoARunningStep(t *testing.T) {
 	for want, step := range map[string]any{"down old": pod.Unmount{UID: "old"}, "up old": pod.Mount{Pod: object("old")}} {
 		run(t, func(k *actortest.Kit, p *port) {
 			k.TellFrom("asker", pod.Mount{Pod: object("old")})
