@@ -59,7 +59,9 @@ func newDestination(now time.Time, spec troupev1.NotifierSpec) *destination {
 
 func (d *destination) configure(now time.Time, secret *corev1.Secret) {
 	settings, err := notify.DestinationOf(secret)
-	if d.settings.URL != "" && d.settings.URL != settings.URL || d.invalid && err == nil {
+	urlChanged := d.settings.URL != "" && d.settings.URL != settings.URL
+	repaired := d.invalid && err == nil
+	if urlChanged || repaired {
 		d.clearFailure()
 		d.nextAttempt, d.pausedUntil = now, now
 	}

@@ -132,7 +132,8 @@ func (d *destination) dropExpired(now time.Time) {
 	}
 	d.remove(func(i incident) bool {
 		age := now.Sub(time.Unix(i.Resolved, 0))
-		return i.Resolved != 0 && (age > keepReported || i.Reported == "" && age > keepUnreported)
+		tooOld := age > keepReported || i.Reported == "" && age > keepUnreported
+		return i.Resolved != 0 && tooOld
 	})
 }
 

@@ -115,7 +115,11 @@ func (s *state) decide(now time.Time) plan {
 	}
 	checksWork := !s.checkFailed && now.Sub(s.lastCheck) <= maxCheckGap
 	for _, d := range s.destinations {
-		if d.sending || d.invalid || !d.unsavedSince.IsZero() && !p.reached(d.unsavedSince.Add(saveTimeout)) {
+		if d.sending || d.invalid {
+			continue
+		}
+		awaitsSave := !d.unsavedSince.IsZero() && !p.reached(d.unsavedSince.Add(saveTimeout))
+		if awaitsSave {
 			continue
 		}
 		if m, ok := d.nextMessage(&p, checksWork); ok {

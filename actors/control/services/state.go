@@ -119,7 +119,8 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 		case *corev1.Node:
 			a, _ := was.(*corev1.Node)
 			b, _ := is.(*corev1.Node)
-			if a == nil || b == nil || liveness.IsUnreachable(a) != liveness.IsUnreachable(b) || a.Labels[corev1.LabelTopologyZone] != b.Labels[corev1.LabelTopologyZone] {
+			endpointsAffected := a == nil || b == nil || liveness.IsUnreachable(a) != liveness.IsUnreachable(b) || a.Labels[corev1.LabelTopologyZone] != b.Labels[corev1.LabelTopologyZone]
+			if endpointsAffected {
 				keys = selecting(hub, hub.Index(api.OnNode(one.Name), "pods")...)
 			}
 			reserves := reservedText(a) != reservedText(b) || ingressChanged(hub, a, b)
@@ -129,7 +130,8 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 			for _, record := range hub.List("services", "") {
 				spec := reconcile.Object(record).(*corev1.Service).Spec
 				exposed := spec.Type == corev1.ServiceTypeNodePort || len(spec.ExternalIPs) > 0
-				if (spec.Type == corev1.ServiceTypeLoadBalancer || reserves && exposed) && !slices.Contains(keys, record.Key) {
+				affected := spec.Type == corev1.ServiceTypeLoadBalancer || reserves && exposed
+				if affected && !slices.Contains(keys, record.Key) {
 					keys = append(keys, record.Key)
 				}
 			}

@@ -213,7 +213,8 @@ func (s *state) refusal(now time.Time) floating.Refusal {
 // exits. A restart interrupts only the API.
 func (s *state) mustHandOver(because floating.Refusal) bool {
 	for _, a := range s.addresses {
-		if a.held && (because == floating.Stopping || a.Owner == floating.API && a.LeaseSeconds > 0 && a.LeaseSeconds <= shortLeaseSeconds) {
+		movesOnRestart := a.Owner == floating.API && a.LeaseSeconds > 0 && a.LeaseSeconds <= shortLeaseSeconds
+		if a.held && (because == floating.Stopping || movesOnRestart) {
 			return true
 		}
 	}

@@ -26,7 +26,8 @@ func (s *state) run(m pod.Run, now time.Time) []effect {
 	found = slices.DeleteFunc(found, func(c container.Container) bool {
 		return c.ID != pod.ContainerID(s.pod.UID, s.spec.Name, c.Attempt)
 	})
-	if m.Done && (len(found) == 0 || found[0].State != container.Exited || found[0].ExitCode != 0) {
+	noSuccessFound := len(found) == 0 || found[0].State != container.Exited || found[0].ExitCode != 0
+	if m.Done && noSuccessFound {
 		return s.resumeCompleted(m.Old)
 	}
 	if len(found) == 0 || m.Old != nil && int64(found[0].Attempt) < int64(m.Old.RestartCount) {

@@ -103,7 +103,8 @@ func (s *state) leave(m pod.Leave, now time.Time) []effect {
 	s.sandbox.entered, s.sandbox.left = 0, m.Number
 	s.termination.forceRestart = m.Again && s.role != pod.Ephemeral
 	s.restarts.all = s.restarts.all && !m.Again
-	if s.phase == ended && (s.termination.forceRestart || s.role == pod.Init && completed(s.status.State.Terminated)) {
+	completedInit := s.role == pod.Init && completed(s.status.State.Terminated)
+	if s.phase == ended && (s.termination.forceRestart || completedInit) {
 		s.termination.goal = leave
 		return s.restart() // waits for pod.Enter for the next sandbox
 	}

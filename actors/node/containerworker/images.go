@@ -140,7 +140,8 @@ func (s *state) pullStarted(m pod.ImagePulling, now time.Time) []effect {
 // imageFound handles the images actor's reply, or its later notice that a missing image has appeared.
 func (s *state) imageFound(m pod.ImageFound, now time.Time) []effect {
 	want := s.nextImage()
-	if s.phase != waiting || s.images.allPresent() || m.Name != want.image || m.Err != nil && s.images.phase != requested {
+	staleError := m.Err != nil && s.images.phase != requested
+	if s.phase != waiting || s.images.allPresent() || m.Name != want.image || staleError {
 		return nil
 	}
 	began := s.images.pulling

@@ -59,7 +59,8 @@ func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, first 
 		if s.sandbox.entered <= s.sandbox.left {
 			s.termination.goal = leave // until it enters the next sandbox
 		}
-		if again || was.forceRestart || s.role == pod.Init && completed(t) {
+		completedInit := s.role == pod.Init && completed(t)
+		if again || was.forceRestart || completedInit {
 			return s.restart()
 		}
 	}

@@ -18,7 +18,8 @@ type watch struct {
 
 // runtimeEvent handles the container's exit or removal.
 func (s *state) runtimeEvent(e container.Event) []effect {
-	if s.spec == nil || e.ContainerID != s.id() || e.Kind != container.ContainerExited && e.Kind != container.Removed {
+	unrelated := e.Kind != container.ContainerExited && e.Kind != container.Removed
+	if s.spec == nil || e.ContainerID != s.id() || unrelated {
 		return nil
 	}
 	switch s.phase {
@@ -67,7 +68,8 @@ func (s *state) inspectDue(epoch uint64) []effect {
 
 // inspected handles the container's state as the runtime reports it.
 func (s *state) inspected(m inspected, now time.Time) []effect {
-	if s.spec == nil || m.id != s.id() || s.phase != checking && !s.phase.isRunning() {
+	outdated := s.spec == nil || m.id != s.id()
+	if outdated || s.phase != checking && !s.phase.isRunning() {
 		return nil
 	}
 	if m.err == nil && m.observed.State == container.Running {

@@ -21,7 +21,8 @@ type sandbox struct {
 
 // isNew reports whether m must be handled. An Enter with a mount error is repeated with the same number.
 func (b *sandbox) isNew(m pod.Enter) bool {
-	return m.Number > max(b.lost, b.left) && (m.Number > b.entered || m.Number == b.entered && b.mountErr != nil)
+	retriesMounts := m.Number == b.entered && b.mountErr != nil
+	return m.Number > max(b.lost, b.left) && (m.Number > b.entered || retriesMounts)
 }
 
 // enter handles the pod worker's permission to start in a ready sandbox.

@@ -24,7 +24,8 @@ type start struct {
 
 // tryStart creates and starts the container if all preconditions hold.
 func (s *state) tryStart() []effect {
-	if s.phase != waiting || s.sandbox.entered == 0 || !s.images.allPresent() || s.termination.goal != keep || s.restarts.all {
+	heldBack := s.termination.goal != keep || s.restarts.all
+	if s.phase != waiting || s.sandbox.entered == 0 || !s.images.allPresent() || heldBack {
 		return nil
 	}
 	if s.sandbox.mountErr != nil { // the pod worker repeats pod.Enter when that changes

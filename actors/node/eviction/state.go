@@ -91,7 +91,8 @@ func (s *state) startImageGC(now time.Time) bool {
 // needsEviction reports whether pods must be evicted for a resource. Disk pressure first waits for image garbage
 // collection.
 func (s *state) needsEviction(what corev1.ResourceName, now time.Time) bool {
-	return s.supplies[what].belowThreshold() && (what != disk || !s.gcPending || now.Sub(s.collected) >= imageGCTimeout)
+	noGCToAwait := what != disk || !s.gcPending || now.Sub(s.collected) >= imageGCTimeout
+	return s.supplies[what].belowThreshold() && noGCToAwait
 }
 
 // podsToMeasure returns the pods whose usage of a resource must be measured now.

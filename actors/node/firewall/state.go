@@ -89,7 +89,8 @@ func (s *state) admitted(m admitted) (todo []effect) {
 	if len(m.done.Made) > 0 {
 		todo = append(todo, logAdded{m.done.Made})
 	}
-	if m.err == nil && !slices.Equal(m.done.Left, s.barred) && (len(m.done.Left) == 0 || s.fails >= quietFailures) {
+	reportable := len(m.done.Left) == 0 || s.fails >= quietFailures
+	if m.err == nil && !slices.Equal(m.done.Left, s.barred) && reportable {
 		s.barred = m.done.Left
 		todo = append(todo, reportBlocked{s.barred})
 	}

@@ -58,7 +58,8 @@ func (s *state) drainExpired(id uint64) []effect {
 func (s *state) releaseDrains() (todo []effect) {
 	p := s.proxy
 	// While the proxy is failing, its table cannot be kept current and is not waited for.
-	if p.applying || p.reset && p.running && !p.resting {
+	awaitsFullTable := p.reset && p.running && !p.resting
+	if p.applying || awaitsFullTable {
 		return nil
 	}
 	s.drains.waiting = slices.DeleteFunc(s.drains.waiting, func(r drainRequest) bool {

@@ -40,7 +40,8 @@ func (s *state) podCIDR6(n *corev1.Node) netip.Prefix {
 // configure returns the network with which to configure the runtime now; false if there is no need.
 func (s *state) configure(n *corev1.Node) (container.Network, bool) {
 	net, ok := s.desiredNetwork(n)
-	if !ok || s.configuring || s.configureFailed || s.configured && net == s.network && !s.recheck {
+	upToDate := s.configured && net == s.network && !s.recheck
+	if !ok || s.configuring || s.configureFailed || upToDate {
 		return net, false
 	}
 	s.configured = s.configured && essentials(s.network) == essentials(net)

@@ -12,7 +12,8 @@ import (
 func (s *state) movedPodCIDR(n *corev1.Node) (netip.Prefix, bool) {
 	all := s.config.ClusterCIDR
 	own, err := netip.ParsePrefix(n.Spec.PodCIDR)
-	if s.config.Joined || err != nil || !all.IsValid() || all.Contains(own.Addr()) && all.Bits() <= own.Bits() {
+	inRange := all.Contains(own.Addr()) && all.Bits() <= own.Bits()
+	if s.config.Joined || err != nil || !all.IsValid() || inRange {
 		return netip.Prefix{}, false
 	}
 	return netip.PrefixFrom(all.Masked().Addr(), max(own.Bits(), all.Bits())), true

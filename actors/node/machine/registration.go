@@ -38,7 +38,8 @@ func (s *state) register(n *corev1.Node) *corev1.Node {
 		nodeIP = s.facts.Addr.String()
 	}
 	lacksProviderID := n.Spec.ProviderID == "" && r.ProviderID != ""
-	if s.registerTried || s.labelsApplied && !lacksProviderID && nodeIP == n.Annotations[cloudapi.AnnotationAlphaProvidedIPAddr] {
+	upToDate := s.labelsApplied && !lacksProviderID && nodeIP == n.Annotations[cloudapi.AnnotationAlphaProvidedIPAddr]
+	if s.registerTried || upToDate {
 		return nil
 	}
 	s.registerTried = true

@@ -22,7 +22,7 @@ func (s *state) allocate(e *entry, had *corev1.PodSpec) {
 	e.allocated, e.pending = e.pod, nil
 	delete(s.deferred, e.pod.UID)
 	before := pod.WithResources(e.pod, had)
-	if before == e.pod || !e.admissionDone || e.rejection != nil || e.gone || e.cleanedUp || api.Ended(e.pod.Status.Phase) {
+	if before == e.pod || !e.usesResources() {
 		return
 	}
 	e.allocated = before

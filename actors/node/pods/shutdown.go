@@ -77,7 +77,8 @@ func (s *state) settled(now time.Time) bool {
 	}
 	busy := s.pending() || len(s.flight) > 0
 	for _, e := range s.entries {
-		busy = busy || e.pod.DeletionTimestamp != nil && !e.gone && !e.cleanedUp
+		terminating := e.pod.DeletionTimestamp != nil && !e.gone && !e.cleanedUp
+		busy = busy || terminating
 	}
 	waited := now.Sub(s.shutdown.finished)
 	return waited >= settleMax || waited >= settleMin && !busy
@@ -95,8 +96,10 @@ func (s *state) stopForShutdown(e *entry) []effect {
 // postpones reports whether e is a pod that has not started, and must wait: during a shutdown, or
 // for its predecessor.
 func (s *state) postpones(e *entry, found pod.Found) bool {
-	return (s.shutdown.active || s.hasPredecessor(e.pod)) && found.Sandbox == nil && len(found.Containers) == 0 &&
-		!e.gone && e.rejection == nil && e.pod.DeletionTimestamp == nil && !api.Ended(e.pod.Status.Phase)
+	blocked := s.shutdown.active || s.hasPredecessor(e.pod)
+	notStarted := found.Sandbox == nil && len(found.Containers) == 0
+	shouldRun := !e.gone && e.rejection == nil && e.pod.DeletionTimestamp == nil && !api.Ended(e.pod.Status.Phase)
+	return blocked && notStarted && shouldRun
 }
 
 func (s *state) podStopped(uid types.UID) {

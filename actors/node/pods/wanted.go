@@ -66,7 +66,8 @@ func (s *state) update(c change, listed bool) []effect {
 		s.resizeSeq++
 		e.resizeSeq = s.resizeSeq
 	}
-	e.failing = e.failing || e.phase == initialized && pod.FailedEarly(c.Pod) && !api.Ended(e.pod.Status.Phase)
+	justFailed := e.phase == initialized && pod.FailedEarly(c.Pod) && !api.Ended(e.pod.Status.Phase)
+	e.failing = e.failing || justFailed
 	e.pod, e.gone = c.Pod, c.Gone
 	s.indexPredecessor(e)
 	s.allocate(e, &had.Spec)

@@ -15,7 +15,8 @@ func (w *workers) Why(about api.Key) *messages.Reason {
 	}
 	var e *entry
 	for _, other := range w.state.entries { // a deleted pod can share the name with its replacement
-		if api.KeyOf(other.pod) == about && (e == nil || e.gone && (!other.gone || other.pod.UID < e.pod.UID)) {
+		preferred := e == nil || e.gone && (!other.gone || other.pod.UID < e.pod.UID)
+		if api.KeyOf(other.pod) == about && preferred {
 			e = other
 		}
 	}

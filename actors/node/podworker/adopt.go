@@ -25,7 +25,8 @@ func (s *state) initialize(m pod.Keep, now time.Time) []effect {
 	// A pod that was failed while the agent was down can still be running.
 	abandoned := pod.FailedEarly(m.Pod) && slices.ContainsFunc(m.Found.Containers, func(c container.Container) bool { return c.State == container.Running })
 	s.gone = s.gone || abandoned
-	if api.Ended(m.Pod.Status.Phase) && !abandoned || s.deleted() && nothingFound {
+	terminal := api.Ended(m.Pod.Status.Phase) && !abandoned
+	if terminal || s.deleted() && nothingFound {
 		return s.remove(now)
 	}
 	s.sandbox.observe(m.Found.Sandbox)

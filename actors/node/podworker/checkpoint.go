@@ -28,7 +28,8 @@ func (s *state) saveCheckpoint(now time.Time) []effect {
 		}
 	}
 	done := len(end.Hooked) + len(end.Signaled)
-	if s.suspended() || s.checkpoint.writing || done == 0 || s.checkpoint.killAt == s.termination.killAt && s.checkpoint.entries == done {
+	upToDate := s.checkpoint.killAt == s.termination.killAt && s.checkpoint.entries == done
+	if s.suspended() || s.checkpoint.writing || done == 0 || upToDate {
 		return nil
 	}
 	s.checkpoint = checkpoint{killAt: s.termination.killAt, entries: done, writing: true}

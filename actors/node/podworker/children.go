@@ -41,7 +41,8 @@ type child struct {
 // addChild registers a container without spawning its worker.
 func (s *state) addChild(part pod.Part, found []container.Container) *child {
 	c := &child{role: part.Role, found: found}
-	c.mountsDeferred = part.Role != pod.Ephemeral && len(found) == 0 && len(s.names) > 0 && len(s.pod.Spec.InitContainers) > 0 &&
+	mayFollowInit := len(s.names) > 0 && len(s.pod.Spec.InitContainers) > 0
+	c.mountsDeferred = part.Role != pod.Ephemeral && len(found) == 0 && mayFollowInit &&
 		slices.ContainsFunc(part.VolumeMounts, func(m corev1.VolumeMount) bool { return m.SubPath+m.SubPathExpr != "" })
 	if part.Role == pod.Ephemeral || c.mountsDeferred {
 		c.expectedMounts = len(part.VolumeMounts) + len(part.VolumeDevices)

@@ -35,7 +35,8 @@ func (s *state) armDeadline(now time.Time) []effect {
 
 // deadlineExpired fails and stops a pod that has exceeded activeDeadlineSeconds.
 func (s *state) deadlineExpired(at, now time.Time) []effect {
-	if !at.Equal(s.armedDeadline) || s.phase == idle || s.phase == finishing || s.phase >= removing || s.deleted() || s.failure != (pod.Failure{}) {
+	nothingRuns := s.phase == idle || s.phase == finishing || s.phase >= removing
+	if !at.Equal(s.armedDeadline) || nothingRuns || s.deleted() || s.failure != (pod.Failure{}) {
 		return nil
 	}
 	if timer := s.armDeadline(now); timer != nil { // the clock was corrected

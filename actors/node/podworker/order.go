@@ -29,7 +29,7 @@ func (s *state) startEligible() []effect {
 		case c.mountsDeferred:
 			c.mountsDeferred = false
 			effects = append(effects, s.remount()...)
-		case c.phase == running && s.phase == active && c.entered != s.sandbox.generation && !(c.role == pod.Init && c.initialized) && s.hasMounts(name):
+		case s.needsEnter(c) && s.hasMounts(name):
 			mountErr := s.volumes.containerErrs[name]
 			c.entered, c.mountFailed = s.sandbox.generation, mountErr != nil
 			effects = append(effects, send{name, pod.Enter{Number: c.entered, Addr: s.sandbox.last.Addr, Addr6: s.sandbox.last.Addr6, Mounts: s.volumes.mounts[name], Err: mountErr}})
@@ -37,6 +37,15 @@ func (s *state) startEligible() []effect {
 		blocked = blocked || s.children[name].blocks()
 	}
 	return effects
+}
+
+// needsEnter reports whether the worker of c still waits for pod.Enter for the current sandbox.
+func (s *state) needsEnter(c *child) bool {
+	if c.phase != running || s.phase != active {
+		return false
+	}
+	completedInit := c.role == pod.Init && c.initialized
+	return c.entered != s.sandbox.generation && !completedInit
 }
 
 // blocks reports whether later containers must still wait for c.
@@ -96,7 +105,8 @@ func (s *state) stopEligible(now time.Time) []effect {
 	busy, late := false, !now.Before(killAt)
 	for _, name := range slices.Backward(s.names) {
 		c := s.children[name]
-		if c.phase == running && c.killAt != killAt && (c.role != pod.Sidecar || !busy || late) {
+		mayStop := c.role != pod.Sidecar || !busy || late
+		if c.phase == running && c.killAt != killAt && mayStop {
 			c.killAt = killAt
 			m := pod.Stop{Grace: max(killAt.Sub(now), 0), Hooked: c.preStopStarted, Signaled: c.signaled, SkipHook: s.requestedGrace() == 0}
 			missedItsTurn := late && (busy || !c.signaled)
@@ -105,7 +115,9 @@ func (s *state) stopEligible(now time.Time) []effect {
 			}
 			effects = append(effects, send{name, m})
 		}
-		busy = busy || (c.role == pod.Main || c.role == pod.Sidecar) && c.phase != notSpawned && (c.report == nil || !c.report.Stopped)
+		delaysSidecars := c.role == pod.Main || c.role == pod.Sidecar
+		notStopped := c.phase != notSpawned && (c.report == nil || !c.report.Stopped)
+		busy = busy || delaysSidecars && notStopped
 	}
 	return effects
 }

@@ -83,13 +83,16 @@ func (s *state) syncProbes() []effect {
 // receive traffic.
 func (s *state) desiredProbe(p *prober) *pod.Examine {
 	c := s.children[p.container.Name]
-	if s.phase >= finishing && s.phase != stopping || c.phase != running || c.report == nil {
+	podFinished := s.phase >= finishing && s.phase != stopping
+	if podFinished || c.phase != running || c.report == nil {
 		return nil
 	}
 	r := c.report
 	started := r.Status.Started != nil && *r.Status.Started
 	terminating := r.Ending || s.phase == stopping
-	if r.Status.State.Running == nil || started == (p.kind == pod.Startup) || terminating && p.kind != pod.Readiness {
+	wrongStage := started == (p.kind == pod.Startup)
+	skipped := terminating && p.kind != pod.Readiness
+	if r.Status.State.Running == nil || wrongStage || skipped {
 		return nil
 	}
 	return &pod.Examine{

@@ -66,7 +66,8 @@ func (s *state) updateAllocation(before *corev1.Pod, pending *pod.Pending) []eff
 // syncPodCgroup updates the pod's cgroup if the current step of a resize requires it. This also covers a
 // sandbox that was being created when the pod changed.
 func (s *state) syncPodCgroup() []effect {
-	if s.resize.generation == 0 || s.resize.busy || s.sandbox.phase != ready || s.phase != preparing && s.phase != active {
+	inactive := s.phase != preparing && s.phase != active
+	if s.resize.generation == 0 || s.resize.busy || s.sandbox.phase != ready || inactive {
 		return nil
 	}
 	want, has := pod.Limits(s.pod, s.machine), s.sandbox.last.Resources

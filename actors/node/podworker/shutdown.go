@@ -84,7 +84,14 @@ func (s *state) justStopped() bool {
 	if s.shutdown.deadline.IsZero() || s.shutdown.reported {
 		return false
 	}
-	s.shutdown.reported = s.phase == cleanedUp || !s.deleted() && (s.phase != stopping ||
-		s.termination.phase == stoppingContainers && s.allReports(func(r *pod.ContainerReport) bool { return r.Stopped }))
+	switch {
+	case s.phase == cleanedUp:
+		s.shutdown.reported = true
+	case s.deleted(): // must be cleaned up first
+	case s.phase != stopping:
+		s.shutdown.reported = true
+	case s.termination.phase == stoppingContainers:
+		s.shutdown.reported = s.allReports(func(r *pod.ContainerReport) bool { return r.Stopped })
+	}
 	return s.shutdown.reported
 }

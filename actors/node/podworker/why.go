@@ -129,7 +129,8 @@ func (s *state) blockingChildren() (names []string) {
 				names = append(names, name)
 			}
 		case c.report == nil || c.report.Status.State.Running == nil:
-			if !c.initialized && (c.report == nil || !c.report.Over || c.role == pod.Main) {
+			unfinished := c.report == nil || !c.report.Over
+			if !c.initialized && (unfinished || c.role == pod.Main) {
 				names = append(names, name)
 			}
 		case !c.report.Status.Ready:

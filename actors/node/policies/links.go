@@ -83,7 +83,10 @@ func (all links) problem(selected func(types.UID) bool) (text string, isSelected
 		if i.err == nil || errors.Is(i.err, fs.ErrNotExist) {
 			continue
 		}
-		if this, is := i.err.Error(), selected(uid); text == "" || is && !isSelected || is == isSelected && this < text {
+		this, is := i.err.Error(), selected(uid)
+		outranks := is && !isSelected
+		winsTie := is == isSelected && this < text
+		if text == "" || outranks || winsTie {
 			text, isSelected = this, is
 		}
 	}

@@ -439,7 +439,8 @@ func (s *state) inPendingRules(uid types.UID) bool {
 	for name := range s.pending {
 		for _, slice := range s.services[name].slices {
 			for _, e := range slice.Endpoints {
-				if e.TargetRef != nil && e.TargetRef.UID == uid && (e.Conditions.Terminating == nil || !*e.Conditions.Terminating) {
+				active := e.Conditions.Terminating == nil || !*e.Conditions.Terminating
+				if e.TargetRef != nil && e.TargetRef.UID == uid && active {
 					return true
 				}
 			}

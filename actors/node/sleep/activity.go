@@ -125,7 +125,8 @@ func (s *state) startSample(now time.Time) []effect {
 		return nil
 	}
 	drained := s.drainable()
-	if due := !a.due.IsZero() && !now.Before(a.due); !due && (a.failing || drained <= s.report.drained) {
+	noDrainToConfirm := a.failing || drained <= s.report.drained
+	if due := !a.due.IsZero() && !now.Before(a.due); !due && noDrainToConfirm {
 		return nil
 	}
 	a.sampling, a.due = true, time.Time{}
