@@ -152,8 +152,8 @@ func (d ControlDeps) Reconciler() reconcile.Deps {
 	return reconcile.Deps{Hub: d.Journal.Hub(), Registry: d.PID(RegistryPath), Kernel: d.Kernel, Admit: d.Admit, PreparePod: preparePod}
 }
 
-// MachineDeps holds the dependencies of the node tree.
-type MachineDeps struct {
+// NodeDeps holds the dependencies of the node tree.
+type NodeDeps struct {
 	Shared
 	Hooks Hooks
 
@@ -247,7 +247,7 @@ type Disk interface {
 	eviction.Disk
 }
 
-func (d MachineDeps) images() images.Config {
+func (d NodeDeps) images() images.Config {
 	return images.Config{
 		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Feed: d.Feed, GC: d.ImageGC, Keys: d.ImageKeys, Providers: d.ImageProviders,
 		Cluster: d.Hooks.Images, Copies: d.PID(ImageCopiesPath),
@@ -260,27 +260,27 @@ type ClusterImages interface {
 	imagecopies.Port
 }
 
-func (d MachineDeps) eviction() eviction.Config {
+func (d NodeDeps) eviction() eviction.Config {
 	return eviction.Config{
 		Kernel: d.Kernel, Log: d.Log, Registry: d.Registry, Images: d.PID(ImagesPath), Pods: d.PID(PodsPath),
 		Feed: d.Feed, Runtime: d.Runtime, Host: d.Host, Disk: d.Disk, Evicted: d.Evicted,
 	}
 }
 
-func (d MachineDeps) history() history.Config {
+func (d NodeDeps) history() history.Config {
 	return history.Config{Kernel: d.Kernel, Hub: d.Hub, Store: d.History}
 }
 
-func (d MachineDeps) snapshots() snapshots.Config {
+func (d NodeDeps) snapshots() snapshots.Config {
 	return snapshots.Config{Kernel: d.Kernel, Log: d.Log, Store: d.Snapshots, Interval: d.SnapshotInterval}
 }
 
-func (d MachineDeps) heartbeat() heartbeat.Config {
+func (d NodeDeps) heartbeat() heartbeat.Config {
 	return heartbeat.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Leader: d.Liveness, Registry: d.Registry, Lease: d.Lease, Local: d.Heartbeats, Health: d.Health}
 }
 
-// BetweenDeps holds the dependencies of the cluster tree.
-type BetweenDeps struct {
+// ClusterDeps holds the dependencies of the cluster tree.
+type ClusterDeps struct {
 	Shared
 	// Gate returns a node's gate actor; nil if its address is not known.
 	Gate func(node string) *actor.PID
@@ -298,14 +298,14 @@ type BetweenDeps struct {
 	Reached func(ctx context.Context, sequence uint64) error
 }
 
-func (d BetweenDeps) link() link.Config {
+func (d ClusterDeps) link() link.Config {
 	return link.Config{
 		Kernel: d.Kernel, Node: d.Node, Servers: d.Servers, Gate: d.Gate,
 		Leader: func() string { return d.Leadership().Leader }, Reached: d.Reached, Heartbeats: d.Heartbeats,
 	}
 }
 
-func (d BetweenDeps) gate() gate.Config {
+func (d ClusterDeps) gate() gate.Config {
 	return gate.Config{
 		Kernel: d.Kernel, Log: d.Log, Registry: d.PID(RegistryPath), Liveness: d.PID(LivenessPath), Link: d.PID(LinkPath), Gate: d.Gate,
 		Leadership: d.Leadership, Authorize: d.Authorize, ReadIndex: d.ReadIndex, Sequence: d.Sequence,

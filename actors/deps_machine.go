@@ -5,7 +5,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/routes"
 )
 
-func (d MachineDeps) machine() machine.Config {
+func (d NodeDeps) machine() machine.Config {
 	return machine.Config{
 		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Feed: d.Feed, Runtime: d.Runtime, Host: d.Host,
 		Version: d.Version, MaxPods: d.MaxPods, ClusterCIDR: d.Pods, ServiceCIDR: d.Services.Prefix, DNS: d.Machine.ClusterDNS,
@@ -15,6 +15,6 @@ func (d MachineDeps) machine() machine.Config {
 	}
 }
 
-func (d MachineDeps) routes() routes.Config {
+func (d NodeDeps) routes() routes.Config {
 	return routes.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Feed: d.Feed, Routes: d.Routes, Machine: d.PID(MachinePath), CNI: d.CNI}
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy"
 )
 
-func (d MachineDeps) policies() policies.Config {
+func (d NodeDeps) policies() policies.Config {
 	c := policies.Config{
 		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Feed: d.Feed, Runtime: d.Runtime,
 		Filter: d.Filter, Filter6: d.Filter6, Links: d.LinkFilter, Disabled: d.NoNetworkPolicies,
@@ -17,7 +17,7 @@ func (d MachineDeps) policies() policies.Config {
 	return c
 }
 
-func (d MachineDeps) firewall() firewall.Config {
+func (d NodeDeps) firewall() firewall.Config {
 	return firewall.Config{
 		Kernel: d.Kernel, Log: d.Log, Firewalls: d.Firewalls, Feed: d.Feed, Machine: d.PID(MachinePath),
 		Passage: netproxy.Passage{Pods: d.Pods, Pods6: d.Pods6, DNS: d.Machine.ClusterDNS},

@@ -13,7 +13,7 @@ import (
 // ruleLag is how long another node can take to receive a commit and update its Service rules.
 const ruleLag = 250 * time.Millisecond
 
-func (d MachineDeps) proxy() proxy.Config {
+func (d NodeDeps) proxy() proxy.Config {
 	c := proxy.Config{
 		Kernel: d.Kernel, Log: d.Log, Feed: d.Feed, Checks: d.Checks, Service: servicerules.New(d.Node),
 		Table: d.Table, Env: d.serviceEnv(clusternet.IPv4), Table6: d.Table6, Env6: d.serviceEnv(clusternet.IPv6),
@@ -24,7 +24,7 @@ func (d MachineDeps) proxy() proxy.Config {
 	return c
 }
 
-func (d MachineDeps) serviceEnv(f clusternet.Family) ruleset.Env {
+func (d NodeDeps) serviceEnv(f clusternet.Family) ruleset.Env {
 	ranges := d.Ranges().Of(f)
 	env := ruleset.Env{
 		Node: d.Node, Family: f, ServiceCIDR: ranges.Services, ClusterCIDR: ranges.Pods, Agents: api.AgentPorts(d.Annotations[api.AddressAnnotation]),

@@ -1,4 +1,4 @@
-// Package actors declares the supervision trees [Control], [Machine] and [Between]. The
+// Package actors declares the supervision trees [Control], [Node] and [Cluster]. The
 // optional features add their actors in agent/builtin, and agent/lifecycle runs the host tree.
 //
 // The directories below it show where an actor runs: control on the leader, node on
@@ -153,8 +153,8 @@ func control(d ControlDeps, more ...supervise.Node) supervise.Node {
 	return supervise.Group("control", supervise.RestForOne, groupBudget, append([]supervise.Node{orders}, more...)...)
 }
 
-// Machine is the node tree, which runs this node's pods, volumes and network.
-func Machine(d MachineDeps, features ...supervise.Node) supervise.Node {
+// Node is the node tree, which runs this node's pods, volumes and network.
+func Node(d NodeDeps, features ...supervise.Node) supervise.Node {
 	children := []supervise.Node{
 		supervise.Leaf("images", "pulls and garbage-collects images", images.New(d.images())),
 		supervise.Leaf("volumes", "mounts and unmounts pod volumes", volumes.New(volumes.Config{Kernel: d.Kernel, Port: d.Volumes})),
@@ -182,9 +182,9 @@ func Machine(d MachineDeps, features ...supervise.Node) supervise.Node {
 	return supervise.Group("node", supervise.OneForOne, groupBudget, children...)
 }
 
-// Between is the tree that exchanges commands with other nodes. A single-node
+// Cluster is the tree that exchanges commands with other nodes. A single-node
 // cluster does not run it.
-func Between(d BetweenDeps) supervise.Node {
+func Cluster(d ClusterDeps) supervise.Node {
 	return supervise.Group("cluster", supervise.OneForOne, groupBudget,
 		supervise.Leaf("link", "forwards commands to the leader", link.New(d.link())),
 		supervise.Leaf("gate", "receives requests from other nodes", gate.New(d.gate())),

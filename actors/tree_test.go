@@ -68,7 +68,7 @@ func draw(t *testing.T) string {
 		Shared: shared, NodeLeases: true, Journal: model.New(model.Options{Decode: api.Decode}), Guests: guests.All,
 		StateBackups: persistentvolumes.StateBackups{Interval: 1}, Disks: func(string, func(messages.DisksClient) error) error { return nil },
 	}
-	node := actors.MachineDeps{Shared: shared, Clocks: struct{ clock.Peers }{}, History: &history.Store{}, Snapshots: &snapshots.Store{}}
+	node := actors.NodeDeps{Shared: shared, Clocks: struct{ clock.Peers }{}, History: &history.Store{}, Snapshots: &snapshots.Store{}}
 	var b strings.Builder
 	b.WriteString(introduction)
 	for _, tree := range []struct {
@@ -76,8 +76,8 @@ func draw(t *testing.T) string {
 		node  supervise.Node
 	}{
 		{"Control tree (on the leader)", actors.Control(control, all.Control(control)...)},
-		{"Node tree (on every node)", actors.Machine(node, all.Node(&node)...)},
-		{"Cluster tree (on every node of a multi-node cluster)", actors.Between(actors.BetweenDeps{Shared: shared})},
+		{"Node tree (on every node)", actors.Node(node, all.Node(&node)...)},
+		{"Cluster tree (on every node of a multi-node cluster)", actors.Cluster(actors.ClusterDeps{Shared: shared})},
 	} {
 		b.WriteString("\n## " + tree.title + "\n\n```mermaid\n")
 		if err := tree.node.Mermaid(&b); err != nil {

@@ -3,8 +3,8 @@
 //
 //	a := agent.New(agent.Config{…})
 //	a.Lead(actors.ControlDeps{…})         // the control tree, whenever this node leads
-//	a.StartBetween(actors.BetweenDeps{…}) // in a cluster
-//	a.StartMachine(actors.MachineDeps{…})
+//	a.StartBetween(actors.ClusterDeps{…}) // in a cluster
+//	a.StartMachine(actors.NodeDeps{…})
 //	a.API(apiserver.Config{…}, agentapi.Deps{…})
 //
 // Each method completes its argument with the agent's own dependencies.
@@ -110,7 +110,7 @@ func (a *Agent) start(tree supervise.Node) (*supervise.Running, error) {
 }
 
 // StartMachine starts the node tree. By default its writes and heartbeats go to the current leader.
-func (a *Agent) StartMachine(d actors.MachineDeps) error {
+func (a *Agent) StartMachine(d actors.NodeDeps) error {
 	d.Shared, d.Joined, d.Hub = a.Shared, a.joined(), a.Replica()
 	if d.Registry == nil {
 		d.Registry = a.Registry
@@ -122,21 +122,21 @@ func (a *Agent) StartMachine(d actors.MachineDeps) error {
 		d.History = a.History
 	}
 	children := a.Features.Node(&d)
-	return a.keep(&a.node, actors.Machine(d, children...))
+	return a.keep(&a.node, actors.Node(d, children...))
 }
 
 // StopMachine stops the node tree. Containers keep running.
 func (a *Agent) StopMachine() { a.Machine().Stop() }
 
 // StartBetween starts the cluster tree.
-func (a *Agent) StartBetween(d actors.BetweenDeps) error {
+func (a *Agent) StartBetween(d actors.ClusterDeps) error {
 	d.Shared = a.Shared
 	d.Leadership, d.Authorize, d.ReadIndex = a.leadership, a.authorize, a.readIndex
 	d.Sequence = a.Replica().Seq
 	if d.Reached == nil {
 		d.Reached = a.Replica().Reached
 	}
-	return a.keep(&a.between, actors.Between(d))
+	return a.keep(&a.between, actors.Cluster(d))
 }
 
 func (a *Agent) keep(running **supervise.Running, tree supervise.Node) error {

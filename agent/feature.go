@@ -21,7 +21,7 @@ type Feature struct {
 	// Control returns actors for control/controllers, for each term of leadership.
 	Control func(actors.ControlDeps) []supervise.Node
 	// Node returns actors for the node tree. It can set hooks and wrap ports for the core's actors.
-	Node func(*actors.MachineDeps) []supervise.Node
+	Node func(*actors.NodeDeps) []supervise.Node
 
 	// Gates are declared in the Node's status, so that controllers can wait until all nodes have them.
 	Gates []features.Feature
@@ -61,7 +61,7 @@ func (all Features) Control(d actors.ControlDeps) (children []supervise.Node) {
 }
 
 // Node returns the features' node actors, and adds their gates to d.
-func (all Features) Node(d *actors.MachineDeps) (children []supervise.Node) {
+func (all Features) Node(d *actors.NodeDeps) (children []supervise.Node) {
 	for _, f := range all {
 		d.Gates = append(d.Gates, f.Gates...)
 		if f.Node != nil {

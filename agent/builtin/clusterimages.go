@@ -38,7 +38,7 @@ func ClusterImages(store actors.ClusterImages) agent.Feature {
 			return []supervise.Node{supervise.Leaf("clusterimages", "migrates the image catalog to ClusterImage objects, and copies them to its annotation",
 				reconcile.New(d.Reconciler(), clusterimages.New(d.Journal.Hub()), clusterimages.Resources...))}
 		},
-		Node: func(d *actors.MachineDeps) []supervise.Node {
+		Node: func(d *actors.NodeDeps) []supervise.Node {
 			d.Hooks.Images = store
 			return []supervise.Node{supervise.Leaf("imagecopies", "maintains this node's copies of pushed and loaded images", imagecopies.New(imagecopies.Config{
 				Kernel: d.Kernel, Log: d.Log, Feed: d.Feed, Runtime: d.Runtime, Port: store,

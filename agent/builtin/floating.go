@@ -54,7 +54,7 @@ func floatingAddresses(leader addresses.Host, network func(own, own6 netip.Addr)
 				Host: leader, Hub: d.Journal.Hub(), Log: d.Log, Node: d.Node, Ranges: d.Ranges(), Silence: d.Patience.Filled().Silence, NoLoadBalancer: d.NoLoadBalancer,
 			}), addresses.Resources...))}
 		},
-		Node: func(d *actors.MachineDeps) []supervise.Node {
+		Node: func(d *actors.NodeDeps) []supervise.Node {
 			return []supervise.Node{supervise.Leaf("addresses", "holds and announces this node's floating addresses", nodeaddresses.New(nodeaddresses.Config{
 				Kernel: d.Kernel, Log: d.Log, Registry: d.Registry, Feed: d.Feed, Network: network(cmp.Or(d.Private, d.Public), d.Public6), Pool: pool,
 			}))}

@@ -52,7 +52,7 @@ func Ingress(node nodeingress.Deps) agent.Feature {
 				supervise.Leaf("gateways", "translates Gateways and their routes for the nodes, and maintains their status", reconcile.New(shell, gateways.New(hub), gateways.Resources...)),
 			}
 		},
-		Node: func(d *actors.MachineDeps) []supervise.Node {
+		Node: func(d *actors.NodeDeps) []supervise.Node {
 			c := nodeingress.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Deps: node}
 			c.Hub, c.Network = d.Hub, ingress.PodNetwork{Mapping: d.Mapping(), CNI: d.CNI}
 			if d.DualStack() {

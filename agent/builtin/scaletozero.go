@@ -38,7 +38,7 @@ func ScaleToZero(node func(netproxy.Table) nodesleep.Deps) agent.Feature {
 		Control: func(d actors.ControlDeps) []supervise.Node {
 			return []supervise.Node{supervise.Leaf("sleep", "scales idle workloads to zero and wakes them", reconcile.New(d.Reconciler(), sleep.New(d.Journal.Hub()), sleep.Resources...))}
 		},
-		Node: func(d *actors.MachineDeps) []supervise.Node {
+		Node: func(d *actors.NodeDeps) []supervise.Node {
 			c := nodesleep.Config{Kernel: d.Kernel, Log: d.Log, Registry: d.Registry, Feed: d.Feed, Public: d.Public, Private: d.Private, Deps: node(d.Table)}
 			d.Table = c.Table
 			if d.Table6 != nil {

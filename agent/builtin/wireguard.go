@@ -38,7 +38,7 @@ func (h Host) wireGuard() agent.Feature {
 	if h.Mesh != nil {
 		f.Observer, f.Explainer = h.Mesh.Observe, reasons.Mesh(h.Mesh.View)
 		h.Agent.Metrics.MustRegister(h.Mesh)
-		f.Node = func(d *actors.MachineDeps) []supervise.Node {
+		f.Node = func(d *actors.NodeDeps) []supervise.Node {
 			earlier := d.Hooks.CheckPorts // the ingress's
 			d.Hooks.CheckPorts = func(p *corev1.Pod) error { return cmp.Or(earlier(p), h.Mesh.CheckHostPorts(p)) }
 			return nil

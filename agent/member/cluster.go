@@ -252,7 +252,7 @@ func (c *Cluster) Start(a *agent.Agent) ([]lifecycle.Service, error) {
 	c.reportConsulHealth(a)
 	c.agent = a
 	c.started.Store(true)
-	if err := a.StartBetween(actors.BetweenDeps{Gate: c.members.Gate, Servers: c.members.Servers}); err != nil {
+	if err := a.StartBetween(actors.ClusterDeps{Gate: c.members.Gate, Servers: c.members.Servers}); err != nil {
 		return nil, err
 	}
 	hub := c.Hub()

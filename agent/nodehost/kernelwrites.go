@@ -29,7 +29,7 @@ func (t *tableStreaks) reason(subject string, now time.Time) *messages.Reason {
 }
 
 // track wraps the ports of d.
-func (k *kernelWrites) track(d *actors.MachineDeps) {
+func (k *kernelWrites) track(d *actors.NodeDeps) {
 	d.Table, d.Filter = trackedTable{d.Table, &k.services}, trackedFilter{d.Filter, &k.policies}
 	if d.Table6 != nil {
 		d.Table6 = trackedTable{d.Table6, &k.services6}

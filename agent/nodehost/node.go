@@ -58,7 +58,7 @@ type Config struct {
 // Node is the host's side of the node tree.
 type Node struct {
 	Config
-	Deps     actors.MachineDeps
+	Deps     actors.NodeDeps
 	Services []lifecycle.Service
 
 	dns          *server.Server
@@ -72,7 +72,7 @@ type Node struct {
 // Open inspects the host and creates the adapters. The mounter process runs until ctx ends.
 func Open(ctx context.Context, c Config) (*Node, error) {
 	n, s, log := &Node{Config: c}, c.Settings, c.Agent.Log
-	d := actors.MachineDeps{
+	d := actors.NodeDeps{
 		Feed: feed.FromHub(c.Replica.Hub(), s.Name), Lease: c.Cluster.Lease(c.Runtime.Keeper), Clocks: member.Clocks{Cluster: c.Cluster},
 		Inspect: n.hostHealth(), Health: n.memberHealth(),
 		Runtime: c.Runtime.Containers, Probes: probe.New(c.Runtime.Containers), Devices: c.Runtime.Devices.Offers,

@@ -33,7 +33,7 @@ func (l *linkFilter) failures(context.Context) ([]*messages.Reason, error) {
 }
 
 // openPolicies creates the adapters that enforce NetworkPolicies and add allow rules to the host's firewalls.
-func (n *Node) openPolicies(d *actors.MachineDeps) {
+func (n *Node) openPolicies(d *actors.NodeDeps) {
 	d.Filter, d.Firewalls = nft.NewFilter(0), firewall.New(0)
 	if n.Settings.Network.DualStack() {
 		d.Filter6 = nft.NewFilterOf(0, clusternet.IPv6)

@@ -12,7 +12,7 @@ import (
 )
 
 // openServiceRules creates the adapters that forward the traffic of Services.
-func (n *Node) openServiceRules(d *actors.MachineDeps) {
+func (n *Node) openServiceRules(d *actors.NodeDeps) {
 	rules := netproxy.Measure(nft.New(0))
 	if n.Settings.Network.DualStack() {
 		d.Table6 = rules.Add(nft.NewOf(0, clusternet.IPv6))

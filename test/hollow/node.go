@@ -108,7 +108,7 @@ func (n *node) start(ctx context.Context, crew *mailbox.Crew) (err error) {
 		Replica:  n.remote.Hub, Leader: leader, Trees: supervise.Options{Dispatcher: crew},
 		Fell: func(tree string, err error) { panic(fmt.Errorf("node %s: tree %s failed: %w", n.name, tree, err)) },
 	})
-	if err := a.StartBetween(actors.BetweenDeps{Gate: members.Gate, Servers: members.Servers}); err != nil {
+	if err := a.StartBetween(actors.ClusterDeps{Gate: members.Gate, Servers: members.Servers}); err != nil {
 		return err
 	}
 	select {
@@ -132,7 +132,7 @@ func (n *node) dial(address string) (*grpc.ClientConn, error) {
 }
 
 // machineDeps puts a fake in the place of everything that touches the host.
-func (n *node) machineDeps(network actors.Network) actors.MachineDeps {
+func (n *node) machineDeps(network actors.Network) actors.NodeDeps {
 	addr, desired := n.address.Addr(), feed.OfMember(n.remote.Hub(), n.name)
 	host := newHost(addr)
 	_, allocatable := host.facts.Capacity()
@@ -143,7 +143,7 @@ func (n *node) machineDeps(network actors.Network) actors.MachineDeps {
 	runtime := fake.New(fake.Options{})
 	runtime.AddImage(Image, fake.Behaviour{})
 	n.table.Table = netfake.New()
-	return actors.MachineDeps{
+	return actors.NodeDeps{
 		Lease: &n.lease, Feed: desired, Runtime: runtime, Volumes: volumefake.New(machine), Probes: probes{}, Host: host,
 		Disk: dirfake.New(time.Now, runtime.Message), Machine: machine, DNS: &dnsfake.Server{}, Table: &n.table, Filter: &netfake.Filter{},
 		Routes:      netfake.NewRoutes(pathset.Link{Name: "eth0", MTU: 1500, Prefixes: []netip.Prefix{netip.PrefixFrom(addr, Addresses.Bits())}, Default: true}),

@@ -100,7 +100,7 @@ func run(s nodeConfig, log *slog.Logger) (m *testNode, err error) {
 			return nil, err
 		}
 	}
-	m.tree, err = supervise.Start(m.system, actors.Between(actors.BetweenDeps{
+	m.tree, err = supervise.Start(m.system, actors.Cluster(actors.ClusterDeps{
 		Shared: actors.Shared{System: m.system, Node: s.Node, Kernel: mailbox.Real(), Log: log}, Gate: m.membership.Gate, Servers: m.membership.Servers,
 		Leadership: func() gate.Leadership { return gate.Leadership{Leads: leads, Leader: s.Leader} },
 		Authorize:  func(pki.Identity, ...command.Change) error { return nil },

@@ -61,7 +61,7 @@ func TestClockSteps(t *testing.T) {
 }
 
 // compareClocks runs node/clock in the scenarios that step clocks.
-func (m *machine) compareClocks(d *actors.MachineDeps) {
+func (m *machine) compareClocks(d *actors.NodeDeps) {
 	if m.host.Clock.Steppable {
 		d.Clocks = peerClocks{m.host}
 	}

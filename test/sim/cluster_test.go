@@ -164,7 +164,7 @@ func (m *member) start() {
 		m.assemble(nil, m.localHub, m.leader)
 		m.pull()
 	}
-	err := m.agent.StartBetween(actors.BetweenDeps{
+	err := m.agent.StartBetween(actors.ClusterDeps{
 		Gate:    func(node string) *actor.PID { return actor.NewPID(node, actors.GatePath) },
 		Servers: func() []string { return []string{"n1", "n2", "n3"} },
 		Reached: func(_ context.Context, seq uint64) error {
@@ -192,7 +192,7 @@ func (m *member) startNodeWhenSynced() {
 		m.w.after(100*time.Millisecond, m.host.life, m.startNodeWhenSynced)
 		return
 	}
-	d := actors.MachineDeps{Feed: feed.FromHub(m.localHub(), m.name), Health: m.health}
+	d := actors.NodeDeps{Feed: feed.FromHub(m.localHub(), m.name), Health: m.health}
 	if m.server != nil {
 		d.Annotations = map[string]string{api.JournalAnnotation: "machine-" + m.name}
 	}

@@ -25,7 +25,7 @@ const (
 // observeContainers wraps the node's ports, so that hooks and pulls take time and r sees their effects.
 func (r *replay) observeContainers() {
 	r.lifecycles, r.unhealthy = map[string]*lifecycle{}, map[string]bool{}
-	r.adjustDeps = func(d *actors.MachineDeps) {
+	r.adjustDeps = func(d *actors.NodeDeps) {
 		d.Runtime, d.Probes, d.Table = observedRuntime{d.Runtime, r}, observedProbes{d.Probes, r}, observedTable{d.Table, r}
 		d.Backoff = 5 * time.Second // longer than graceTolerance
 	}

@@ -156,7 +156,7 @@ type machine struct {
 	killAgent func()         // simulates a SIGKILL of the agent
 	faults    faults
 
-	adjustDeps func(*actors.MachineDeps) // nil, or called before each start of the node tree
+	adjustDeps func(*actors.NodeDeps) // nil, or called before each start of the node tree
 
 	diskFault *diskFault // nil: the disk works
 
@@ -191,7 +191,7 @@ func (m *machine) start() {
 	m.assemble(m.journal, m.journal.Hub, nil)
 	m.lead(nil)
 	m.startClient()
-	m.startNode(actors.MachineDeps{Feed: feed.FromHub(m.hub(), m.name)})
+	m.startNode(actors.NodeDeps{Feed: feed.FromHub(m.hub(), m.name)})
 }
 
 const injectedFailure = "failure injected on request"
@@ -254,7 +254,7 @@ func (m *machine) lead(l *heartbeats.Leadership) {
 }
 
 // startNode starts the node tree on the node's fakes.
-func (m *machine) startNode(d actors.MachineDeps) {
+func (m *machine) startNode(d actors.NodeDeps) {
 	m.names = &dnsfake.Server{}
 	d.Lease, d.Runtime, d.Volumes, d.Probes, d.Disk, d.Host = &m.lease, newFaultyRuntime(m), m.volumes, m.probes, m.disk, facts{m}
 	d.Table, d.Routes, d.Firewalls, d.DNS = newFaultyTable(m), newFaultyRoutes(m), &netfake.Firewalls{}, m.names

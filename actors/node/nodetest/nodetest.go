@@ -100,7 +100,7 @@ func (w *World) StartAgent() {
 	c := w.Agent.Config
 	c.Node, c.Features = Node, agent.Features{{Gates: features.All()}} // a current agent, without the actors that need a host
 	w.agent = agent.New(c)
-	err := w.agent.StartMachine(actors.MachineDeps{
+	err := w.agent.StartMachine(actors.NodeDeps{
 		Registry: func() *actor.PID { return w.gate }, Liveness: w.liveness, Lease: &w.Lease,
 		Feed: nodeFeed{feed.FromHub(w.Journal.Hub(), Node), w}, Runtime: w.Runtime, Volumes: w.Volumes, Probes: w.Probes, Disk: w.Disk, Host: facts{w},
 		Table: w.Table, Filter: &w.Filter, Routes: w.Routes, Machine: w.machine(), DNS: &w.DNS, Version: "v1.36.3+troupe.test",
