@@ -127,7 +127,7 @@ func TestKindsOfChildren(t *testing.T) {
 			}
 		}
 		if got := strings.Join(paths, " "); got != "node node/pods node/pods/*" {
-			t.Error(got)
+			t.Errorf("got the kinds %q, want one kind for all children of node/pods", got)
 		}
 	})
 }

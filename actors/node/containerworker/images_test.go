@@ -79,7 +79,7 @@ func TestAnUnreachableRegistrySuggestsImageLoad(t *testing.T) {
 	s := awaitingImage(t, corev1.PullIfNotPresent)
 	s.imageFound(pod.ImageFound{Name: "app:1", Asked: true, Err: container.ErrUnreachable}, noon)
 	if got := s.status.State.Waiting.Message; !strings.Contains(got, "troupe image load") {
-		t.Error(got)
+		t.Errorf("got %q, want advice to load the image", got)
 	}
 }
 
