@@ -44,13 +44,13 @@ type Config struct {
 	Leader func() string
 	// History is this server's change history; nil on a worker node.
 	History *history.Store
-	// Histories are those of the cluster's other servers, by node; nil: there are none.
+	// Histories returns the history clients of the other servers, by node. It is nil if there are none.
 	Histories func() map[string]messages.HistoryClient
 	// Dashboard creates the web dashboard; nil: the API serves none.
 	Dashboard func(sources.Config) http.Handler
 	// RouteStats asks a node about the traffic of an Ingress; nil: there is no built-in ingress.
 	RouteStats sources.RouteStats
-	// Listeners lists the listening sockets of a container on this node; nil: it cannot.
+	// Listeners lists the listening sockets of a container on this node; nil if that is unsupported.
 	Listeners func(ctx context.Context, container string) (tcp, udp []netip.AddrPort, err error)
 	// Decides declares the control tree; nil: [actors.Control].
 	Decides func(actors.ControlDeps, ...supervise.Node) supervise.Node
@@ -75,9 +75,9 @@ type Agent struct {
 
 	observers sync.Map // by name: reasons.Observer
 
-	serves chan struct{} // closed once there is api
+	serves chan struct{} // closed once api is set
 	api    *API
-	done   chan struct{} // closed when it stops
+	done   chan struct{} // closed when the agent stops
 
 	mu      sync.Mutex // held while trees start and stop: their actors must not wait for it
 	closing bool
@@ -172,14 +172,14 @@ func (a *Agent) Stop() {
 // Control is the control tree; nil while another node leads.
 func (a *Agent) Control() *supervise.Running { return a.control.Load() }
 
-// Machine is the node tree; nil until it was started.
+// Machine returns the node tree, or nil if it has not been started.
 func (a *Agent) Machine() *supervise.Running {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.node
 }
 
-// Running are the trees that run now.
+// Running returns the trees that are running.
 func (a *Agent) Running() (trees []*supervise.Running) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -52,7 +52,7 @@ func (a *Agent) API(c apiserver.Config, own agentapi.Deps) (*API, error) {
 		}
 	}
 	api := &API{Store: c.Store}
-	calls, err := inside(func() http.Handler { return api.REST.Handler(api.GRPC) })
+	calls, err := dialInProcess(func() http.Handler { return api.REST.Handler(api.GRPC) })
 	if err != nil {
 		return nil, err
 	}

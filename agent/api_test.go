@@ -15,9 +15,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Root at the socket of a machine that is no server has the machine's rights: it
-// is told so rather than given a part for the whole.
-func TestWhatASocketIsGoodFor(t *testing.T) {
+// Root on a worker node's socket has only the node's permissions. A cluster-wide call is refused,
+// because its result would be incomplete.
+func TestAWorkersSocketRefusesClusterWideCalls(t *testing.T) {
 	store := storage.New(storage.Config{Hub: model.New(model.Options{Decode: api.Decode}).Hub()})
 	rest, err := apiserver.New(apiserver.Config{Store: store, Streams: &apiserver.Relay{}, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {

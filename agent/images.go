@@ -64,7 +64,7 @@ func pullImage(ctx context.Context, root *actor.RootContext, images *actor.PID, 
 		case pod.ImageFound:
 			select {
 			case found <- m:
-			default: // it has had its answer
+			default: // the caller already has a result
 			}
 		case *actor.DeadLetterResponse:
 			select {

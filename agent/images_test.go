@@ -15,17 +15,17 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-func TestAPullForOneWhoIsNoActor(t *testing.T) {
+func TestPullFromOutsideAnActor(t *testing.T) {
 	r := fake.New(fake.Options{})
 	actortest.Run(t, images.New(images.Config{Kernel: mailbox.Real(), Runtime: r}), func(k *actortest.Kit) {
 		k.Start()
-		r.Offer("app:1", fake.Offer{Takes: 25 * time.Second, Size: 400}) // longer than it waits before it asks again, and not over when it does
+		r.Offer("app:1", fake.Offer{Takes: 25 * time.Second, Size: 400}) // longer than the retry interval, so the retry finds the pull in progress
 		pull := func(ctx context.Context, name string, step func(container.Step)) (container.Image, error) {
 			return pullImage(ctx, k.Root(), k.PID(actortest.Path), pod.PullImage{Name: name}, step)
 		}
 		var seen []int64
 		if i, err := pull(context.Background(), "app:1", func(s container.Step) { seen = append(seen, s.BytesHere) }); err != nil || i.ID == "" {
-			t.Errorf("%+v, %v", i, err)
+			t.Errorf("pull = %+v, %v; want an image with an ID", i, err)
 		}
 		if !slices.IsSorted(seen) || !slices.Contains(seen, 100) || !slices.Contains(seen, 300) || r.Calls("Pull") != 1 {
 			t.Errorf("on the way %v, %d pulls", seen, r.Calls("Pull"))
@@ -33,7 +33,7 @@ func TestAPullForOneWhoIsNoActor(t *testing.T) {
 		if _, err := pull(context.Background(), "none:1", nil); !errors.Is(err, container.ErrNotFound) {
 			t.Errorf("one that is not there: %v", err)
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), 1100*time.Millisecond) // between two words on how far it is
+		ctx, cancel := context.WithTimeout(context.Background(), 1100*time.Millisecond) // expires between two progress reports
 		defer cancel()
 		r.Offer("slow:1", fake.Offer{Takes: time.Hour})
 		if _, err := pull(ctx, "slow:1", func(container.Step) {}); !errors.Is(err, context.DeadlineExceeded) {

@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-func TestWhatDashboardsAskOfAKubelet(t *testing.T) {
+func TestKubeletMetricsForDashboards(t *testing.T) {
 	hub := journal.NewHub(journal.NewState(api.Decode))
 	was := hub.Snapshot()
 	e := journal.Entry{Epoch: journal.Epoch{Incarnation: was.Incarnation(), Term: 1}, Base: was.Seq()}

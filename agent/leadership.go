@@ -19,8 +19,8 @@ import (
 type terms struct {
 	deps     actors.ControlDeps
 	epoch    journal.Epoch        // of tree
-	next     []journal.Leadership // that have no tree yet, in order
-	tree     *supervise.Running   // the latest; nil once nothing of it is left
+	next     []journal.Leadership // terms whose tree has not started yet, in order
+	tree     *supervise.Running   // the latest tree; nil once it has stopped completely
 	stopping bool                 // tree
 }
 

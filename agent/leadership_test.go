@@ -21,9 +21,8 @@ const (
 	secondMachine = "00000000-0000-8000-8000-000000000002"
 )
 
-// TestAWriteIsJudgedByTheMachineOfTheCertificate: a name that was given to
-// another machine does not give that one's rights to who had it before.
-func TestAWriteIsJudgedByTheMachineOfTheCertificate(t *testing.T) {
+// After a node name is reused, its previous holder does not get the new node's permissions.
+func TestWritesAreAuthorizedByMachineID(t *testing.T) {
 	n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "u", Annotations: map[string]string{pki.MachineAnnotation: secondMachine}}}
 	value, err := api.Encode(n)
 	if err != nil {

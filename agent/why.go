@@ -48,7 +48,7 @@ func (a *Agent) Why(ctx context.Context, path string, about api.Key) (*messages.
 		return why.Silent("ActorUnresponsive", "is managed by %s", actorDetail("the actor %s, which does not respond, with %s waiting", path, why.Count(s.Mailbox, "message"))), nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", path, supervise.ErrUnknown) // it has ended meanwhile
+		return nil, fmt.Errorf("%s: %w", path, supervise.ErrUnknown) // the actor has just stopped
 	}
 	told := answer.(why.Told)
 	if told.Err != nil {
@@ -83,7 +83,7 @@ func (a *Agent) WhyObject(ctx context.Context, key api.Key, besides ...*Agent) *
 	d.Agent = func(node string) (reasons.Agent, error) {
 		for _, b := range besides {
 			if b.Node == node {
-				return beside{reasons.New(b.reasons(nil))}, nil
+				return inProcessAgent{reasons.New(b.reasons(nil))}, nil
 			}
 		}
 		return nil, fmt.Errorf("node %s has no agent", node)
@@ -91,16 +91,16 @@ func (a *Agent) WhyObject(ctx context.Context, key api.Key, besides ...*Agent) *
 	return d.Why(ctx, key)
 }
 
-// beside is another agent of this process.
-type beside struct{ *reasons.Server }
+// inProcessAgent is another agent in this process.
+type inProcessAgent struct{ *reasons.Server }
 
 // AskActor implements reasons.Agent.
-func (b beside) AskActor(ctx context.Context, m *messages.AskActor, _ ...grpc.CallOption) (*messages.Reason, error) {
+func (b inProcessAgent) AskActor(ctx context.Context, m *messages.AskActor, _ ...grpc.CallOption) (*messages.Reason, error) {
 	return b.Server.AskActor(ctx, m)
 }
 
 // Close implements io.Closer.
-func (beside) Close() error { return nil }
+func (inProcessAgent) Close() error { return nil }
 
 // leaderNode returns the leader's name; "" if there is none.
 func (a *Agent) leaderNode() string {

@@ -28,7 +28,7 @@ func TestBandwidthWarnings(t *testing.T) {
 		}
 		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{"kubernetes.io/egress-bandwidth": c.rate}}, Spec: corev1.PodSpec{HostNetwork: c.hostNetwork}}
 		if got := append(bandwidthWarnings(state, pod), bandwidthWarnings(state, node)...); len(got) != c.warnings {
-			t.Errorf("%+v: %q", c, got)
+			t.Errorf("%+v: wrong number of warnings: %q", c, got)
 		}
 	}
 }

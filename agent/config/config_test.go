@@ -140,7 +140,7 @@ func TestEveryKeyIsRead(t *testing.T) {
 	}
 }
 
-func TestWhatIsNotSaidHasItsDefault(t *testing.T) {
+func TestUnsetKeysHaveDefaults(t *testing.T) {
 	for _, text := range []string{"", "# nothing\n", "---\n", "{}", "name:\nlimits:\n", "limits: {}\n"} {
 		c := Default()
 		if err := Parse(c, "f", []byte(text)); err != nil {
@@ -152,7 +152,7 @@ func TestWhatIsNotSaidHasItsDefault(t *testing.T) {
 	}
 	c := Default()
 	if err := Parse(c, "f", []byte("limits: {reads: 7}")); err != nil || c.Limits != (Limits{Reads: 7, Writes: 200, Watches: 1000}) {
-		t.Errorf("%+v, %v", c.Limits, err)
+		t.Errorf("limits = %+v, error = %v; want 7 reads and the other defaults", c.Limits, err)
 	}
 	if err := Parse(c, "f", []byte("x: &a {reads: 7}\nlimits: *a")); err == nil {
 		t.Error("an unknown key with an anchor: no error")
@@ -231,7 +231,7 @@ f:5: limits.reads: must be an integer, not a mapping`
 	}
 }
 
-func TestCheckSeesWhatDoesNotGoTogether(t *testing.T) {
+func TestCheckRejectsConflictingKeys(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "c.yaml")
 	for text, want := range map[string]string{
 		"name: n1\ndataDir: /run\n":                file + ":2: dataDir /run is a system directory",
@@ -271,17 +271,17 @@ func TestFlags(t *testing.T) {
 		t.Error("a flag that was left out is there")
 	}
 	if f := flags.Lookup("restart-backoff"); f == nil || f.DefValue != "10s" || f.Value.Type() != "duration" {
-		t.Errorf("%+v", f)
+		t.Errorf("flag = %+v, want a duration with the default 10s", f)
 	}
 	if err := flags.Parse([]string{"--name=n2", "--restart-backoff", "2s", "--log-level=warn"}); err != nil {
 		t.Fatal(err)
 	}
 	if c.Name != "n2" || c.RestartBackoff.Duration != 2*time.Second || c.LogLevel != "warn" {
-		t.Errorf("%+v", c)
+		t.Errorf("the flags were not applied: %+v", c)
 	}
 	for _, wrong := range []string{"--name=N", "--restart-backoff=9h", "--pod-cidr=x", "--log-level=loud"} {
 		if err := flags.Parse([]string{wrong}); err == nil || !strings.Contains(err.Error(), strings.Split(wrong, "=")[0]) {
-			t.Errorf("%s: %v", wrong, err)
+			t.Errorf("%s: error = %v, want one that names the flag", wrong, err)
 		}
 	}
 	for _, k := range keys(c) {
@@ -294,20 +294,20 @@ func TestFlags(t *testing.T) {
 func TestChanged(t *testing.T) {
 	a, b := Default(), Default()
 	if reload, restart := Changed(a, b); len(reload)+len(restart) > 0 {
-		t.Errorf("%v, %v", reload, restart)
+		t.Errorf("want no changes, got reload %v, restart %v", reload, restart)
 	}
 	b.LogLevel, b.Limits.Writes, b.PodCIDR, b.RestartBackoff = "debug", 1, "10.9.0.0/16", Duration{time.Second}
 	reload, restart := Changed(a, b)
 	if !slices.Equal(reload, []string{"logLevel", "limits.writes"}) || !slices.Equal(restart, []string{"podCIDR", "restartBackoff"}) {
-		t.Errorf("%v, %v", reload, restart)
+		t.Errorf("wrong changed keys: reload %v, restart %v", reload, restart)
 	}
 }
 
 const schemaFile = "../../docs/config.schema.json"
 
-// TestTheSchemaIsWhatIsChecked compares docs/config.schema.json with the type,
+// TestSchemaMatchesValidation compares docs/config.schema.json with the type,
 // and its defaults and examples with the parser.
-func TestTheSchemaIsWhatIsChecked(t *testing.T) {
+func TestSchemaMatchesValidation(t *testing.T) {
 	if *update {
 		if err := os.WriteFile(schemaFile, Schema(), 0o644); err != nil {
 			t.Fatal(err)
@@ -328,16 +328,16 @@ func TestTheSchemaIsWhatIsChecked(t *testing.T) {
 		}
 	}
 	if err := json.Unmarshal(have, &s); err != nil || s.AdditionalProperties {
-		t.Fatalf("%v: %s", err, have)
+		t.Fatalf("want a valid schema without additionalProperties: %v: %s", err, have)
 	}
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[Config]()) {
 		p, ok := s.Properties[keyName(f)]
 		if !ok || p.Description == "" {
-			t.Errorf("%s: %+v", keyName(f), p)
+			t.Errorf("%s has no description in the schema: %+v", keyName(f), p)
 		}
 	}
 	if len(s.Properties["limits"].Properties) != 3 {
-		t.Errorf("%+v", s.Properties["limits"])
+		t.Errorf("want 3 properties of limits: %+v", s.Properties["limits"])
 	}
 }
 
@@ -355,11 +355,11 @@ func FuzzParse(f *testing.F) {
 		var problems Problems
 		if err != nil {
 			if !errors.As(err, &problems) || len(problems) == 0 {
-				t.Fatalf("%v", err)
+				t.Fatalf("error = %v, want Problems", err)
 			}
 			for _, p := range problems {
 				if strings.TrimSpace(p.Text) == "" || p.Line < 0 || p.Line > 1+strings.Count(string(text), "\n")+strings.Count(string(text), "\r")+strings.Count(string(text), "\u2028")+strings.Count(string(text), "\u2029")+strings.Count(string(text), "\u0085") {
-					t.Errorf("%+v", p)
+					t.Errorf("problem without a text or a valid line: %+v", p)
 				}
 			}
 			if d := cmp.Diff(Default(), c); d != "" {

@@ -58,12 +58,12 @@ func TestConsulsVariables(t *testing.T) {
 		c := Default()
 		c.DataDir, c.RunDir = filepath.Join(t.TempDir(), "data"), filepath.Join(t.TempDir(), "run")
 		if err := c.Complete(); err != nil || c.Consul != "" {
-			t.Errorf("%q %v", c.Consul, err)
+			t.Errorf("Consul = %q, error = %v; want neither", c.Consul, err)
 		}
 	})
 }
 
-func TestWaysToConsulThatCannotBe(t *testing.T) {
+func TestInvalidConsulSettings(t *testing.T) {
 	for want, c := range map[string]struct {
 		variables map[string]string
 		says      Config
@@ -81,7 +81,7 @@ func TestWaysToConsulThatCannotBe(t *testing.T) {
 	} {
 		t.Run(want, func(t *testing.T) {
 			if got := complete(t, c.variables, c.says); got.err == nil || !strings.Contains(got.err.Error(), want) {
-				t.Errorf("%v", got.err)
+				t.Errorf("missing or wrong error: %v", got.err)
 			}
 		})
 	}

@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-// Handlers reads the value of the key runtimes.
+// Handlers parses the key runtimes into a map from RuntimeClass handler to binary path or shim name.
 func Handlers(text string) (map[string]string, error) {
 	all := map[string]string{}
 	for pair := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ',' }) {

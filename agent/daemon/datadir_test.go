@@ -73,7 +73,7 @@ func TestAJournalWithoutItsKeyIsNotOpened(t *testing.T) {
 		state, err := replica.Open(s, nil, log)
 		return errors.Join(err, state.Close())
 	}
-	for range 2 { // the first makes key and journal
+	for range 2 { // the first pass creates the key and the journal
 		if err := open(); err != nil {
 			t.Fatal(err)
 		}

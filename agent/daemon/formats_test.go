@@ -128,7 +128,7 @@ func TestDataOfFormat1Opens(t *testing.T) {
 		t.Errorf("the pods: %v", was)
 	}
 
-	// A new pod comes from the replica set of before, and has what pods have today.
+	// The existing ReplicaSet creates a new pod, which gets the current defaults.
 	web, err := c.AppsV1().Deployments("default").Patch(ctx, "web", "application/merge-patch+json", []byte(`{"spec":{"replicas":3}}`), metav1.PatchOptions{})
 	if err != nil {
 		t.Fatal(err)

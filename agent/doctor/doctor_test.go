@@ -150,14 +150,14 @@ var subject = Subject{
 	Dirs: place.Dirs{Data: "/data", Run: "/run/t"}, Socket: "/run/t/troupe.sock", PodCIDR: netip.MustParsePrefix("10.244.0.0/16"), Services: netip.MustParsePrefix("10.96.0.0/16"), Domain: "cluster.local", Version: "v1",
 }
 
-func TestAMachineThatIsFit(t *testing.T) {
+func TestAHealthyHostPasses(t *testing.T) {
 	found := Examine(t.Context(), well(), subject)
 	if len(found) != len(checks) || !Fit(found) {
 		t.Errorf("%d findings, fit %v", len(found), Fit(found))
 	}
 	for i, f := range found {
 		if f.Status != OK || f.Check != checks[i].name || f.Found == "" || f.Remedy != "" {
-			t.Errorf("%+v", f)
+			t.Errorf("want an OK finding without a remedy: %+v", f)
 		}
 	}
 }
@@ -320,7 +320,7 @@ func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 					continue
 				}
 				if got.Status != c.status || !strings.Contains(got.Found, c.found) || !strings.Contains(got.Remedy, c.remedy) || (got.Remedy == "") != (c.status == OK) {
-					t.Errorf("%+v", got)
+					t.Errorf("wrong status, text or remedy: %+v", got)
 				}
 				if strings.Contains(got.Found+got.Remedy, "\n") {
 					t.Errorf("more than one line: %+v", got)
@@ -341,7 +341,7 @@ func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 	}
 }
 
-func TestWhoServesANetwork(t *testing.T) {
+func TestFindsTheAgentOfANetworkNamespace(t *testing.T) {
 	services := netip.MustParsePrefix("10.96.0.0/16")
 	for name, c := range map[string]struct {
 		free, names error
@@ -355,7 +355,7 @@ func TestWhoServesANetwork(t *testing.T) {
 		f := well()
 		f.free, f.names = c.free, c.names
 		if got := Served(t.Context(), f, services, "cluster.local"); got != c.want {
-			t.Errorf("%s: %t", name, got)
+			t.Errorf("%s: Served = %t, want the opposite", name, got)
 		}
 	}
 }

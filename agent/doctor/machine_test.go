@@ -25,7 +25,7 @@ func links(t *testing.T) int {
 	return len(all)
 }
 
-func TestWhoListens(t *testing.T) {
+func TestDetectsAListeningSocket(t *testing.T) {
 	m, dir := Machine{}, t.TempDir()
 	path := filepath.Join(dir, "s")
 	if err := m.Listens(t.Context(), path); !errors.Is(err, ErrNotFound) {
@@ -55,7 +55,7 @@ func TestWhoListens(t *testing.T) {
 	}
 }
 
-func TestWhoAnswersQuestions(t *testing.T) {
+func TestDetectsADNSServer(t *testing.T) {
 	held, err := net.ListenPacket("udp4", "127.0.0.77:0")
 	if err != nil {
 		t.Fatal(err)

@@ -39,7 +39,7 @@ func TestMonitorNoticesLaterProblems(t *testing.T) {
 		time.Sleep(monitorInterval)
 		got := m.Inspect(t.Context())
 		if len(got.Blockers) > 0 || len(got.Warnings) != 2 || got.Warnings[0].Reason != "AddressRangeConflict" || got.Warnings[1].Reason != "CNIPluginIgnored" {
-			t.Errorf("%+v", got)
+			t.Errorf("want only the warnings AddressRangeConflict and CNIPluginIgnored: %+v", got)
 		}
 	})
 }
@@ -48,11 +48,11 @@ func TestPreflightReportsOnlyProblemsOfTheHost(t *testing.T) {
 	f := well()
 	f.kept, f.free, f.listens = false, nil, errors.New("refused")
 	if got := Preflight(t.Context(), f, subject); len(got) > 0 {
-		t.Errorf("%+v", got)
+		t.Errorf("want no findings: %+v", got)
 	}
 	f.route("10.0.0.0/8")
 	f.nftables = errors.New("no such file")
 	if got := Preflight(t.Context(), f, subject); len(got) != 2 || got[0].Check != "nftables" || got[1].Check != AddressesCheck {
-		t.Errorf("%+v", got)
+		t.Errorf("want findings for nftables and addresses: %+v", got)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestTheMachineIsLookedAtAndLeftAsItWas(t *testing.T) {
+func TestChecksLeaveTheHostUnchanged(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Fatal("namespaces need root: run the tests as root")
 	}

@@ -121,7 +121,7 @@ func TestFindings(t *testing.T) {
 func TestTheServiceRangeCanBeKept(t *testing.T) {
 	report := check(t, "10.43.0.0/16", []string{`{apiVersion: v1, kind: Service, metadata: {name: db}, spec: {clusterIP: 10.43.7.7, ports: [{port: 5432}]}}`})
 	if item := report.Items[0]; item.Result != checkreport.Accepted || item.Namespace != "default" {
-		t.Errorf("%+v", item)
+		t.Errorf("want an accepted item in the default namespace: %+v", item)
 	}
 }
 
@@ -129,7 +129,7 @@ func TestARepeatedObjectIsReported(t *testing.T) {
 	const settings = `{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {mode: %s}}`
 	report := check(t, defaultServices, []string{fmt.Sprintf(settings, "a"), fmt.Sprintf(settings, "b")})
 	if report.Items[0].Result != checkreport.Accepted || !matches(report.Items[1].Warnings, []string{"also defined in test.yaml"}) {
-		t.Errorf("%+v", report.Items)
+		t.Errorf("want a warning about the repeated object: %+v", report.Items)
 	}
 }
 
@@ -167,6 +167,6 @@ spec:
 ---
 {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: last}, spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}}`, l.Addr())))
 	if report.Count(checkreport.Accepted) != 4 || !matches(report.Notes, []string{"not enforced on the others: ValidatingWebhookConfiguration"}) {
-		t.Errorf("%+v", report)
+		t.Errorf("want 4 accepted items and a note about the webhook: %+v", report)
 	}
 }

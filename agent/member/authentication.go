@@ -92,7 +92,7 @@ func (c *Cluster) caller(ctx context.Context) (string, error) {
 		return "", errors.New("the call does not use TLS")
 	}
 	who, err := c.authenticate(info.State)
-	if errors.Is(err, rights.ErrRemoved) { // or this replica does not show yet that it joined
+	if errors.Is(err, rights.ErrRemoved) { // or the replica does not show the node's join yet
 		if err := c.agent.Verify(ctx); err != nil {
 			return "", status.Errorf(codes.Unavailable, "cannot verify that node %s is a member: %v", who.Node, err)
 		}

@@ -85,7 +85,7 @@ type Cluster struct {
 	journal        raftlog.Options // of a server, as its data directory determines them
 
 	// Callbacks that can run before Serve read these three only if started is set.
-	raft    *raftlog.Journal // of a server
+	raft    *raftlog.Journal // nil on a worker node
 	remote  *feed.Remote     // of a worker node
 	agent   *agent.Agent
 	started atomic.Bool

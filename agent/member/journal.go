@@ -104,7 +104,7 @@ func (c *Cluster) knownServers() (known []raftlog.KnownServer) {
 		at := api.AddressOf(n)
 		for _, m := range servers {
 			if m.Machine == id && m.TLS != "" {
-				at = m.TLS // it may have moved, and cannot write so before it is reached
+				at = m.TLS // the server may have moved, and cannot record its new address until it is reached
 			}
 		}
 		at = cmp.Or(tlsAddressOf(c.members.Caller(n.Name)), at) // the same without Consul

@@ -60,7 +60,7 @@ func (c *Cluster) nodeAt(address string) string {
 	return m.Node
 }
 
-// toMember is for connections to a member.
+// toMember returns the TLS configuration for connections to m.
 func (c *Cluster) toMember(m membership.Member) *tls.Config { return c.store.ToNode(m.Node, "h2") }
 
 // connection returns a shared connection to a server. After this node's certificate is renewed
@@ -157,7 +157,7 @@ func (c *Cluster) AnyServer() http.RoundTripper {
 			}
 			return nil, failed
 		},
-		DisableKeepAlives: true, // a connection outlives certificates
+		DisableKeepAlives: true, // a reused connection could outlive its certificates
 	}
 }
 

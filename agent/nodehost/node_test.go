@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
-func TestKeysToRegistriesAreReadUnlessTheyAreWrong(t *testing.T) {
+func TestOnlyValidRegistryCredentialsAreLoaded(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "config.json")
 	write := func(text string) {
 		t.Helper()
@@ -23,7 +23,7 @@ func TestKeysToRegistriesAreReadUnlessTheyAreWrong(t *testing.T) {
 	}
 	write(`{"auths": {"a.test": {"username": "a", "password": "1"}}}`)
 	if keys, err := ReadRegistryAuth(file); err != nil || keys == nil {
-		t.Errorf("%v, %v", keys, err)
+		t.Errorf("ReadRegistryAuth = %v, %v; want credentials", keys, err)
 	}
 	write(`{"auths": {"a.test": {}}}`)
 	if _, err := ReadRegistryAuth(file); err == nil || !strings.HasPrefix(err.Error(), "registryAuth: "+file+": ") {

@@ -37,7 +37,7 @@ func TestOnlyADeadAgentsSocketIsTaken(t *testing.T) {
 }
 
 func TestTheSocketsOfAnAgentThatRunsAreNotTaken(t *testing.T) {
-	const name = "/proc/self/comm" // by which an agent is known
+	const name = "/proc/self/comm" // the process name identifies an agent
 	was, err := os.ReadFile(name)
 	if err == nil {
 		err = os.WriteFile(name, []byte("trouped"), 0)
@@ -58,7 +58,7 @@ func TestTheSocketsOfAnAgentThatRunsAreNotTaken(t *testing.T) {
 	}
 	defer l.Close()
 	if held, err := keeperSockets(t.Context(), d); err != nil || held != nil {
-		t.Errorf("%v, %v", held, err)
+		t.Errorf("keeperSockets = %v, %v; want nil, nil", held, err)
 	}
 	raw, err := l.SyscallConn()
 	if err != nil {

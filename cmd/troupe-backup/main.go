@@ -15,7 +15,7 @@ func main() {
 	var err error
 	switch {
 	case len(os.Args) == 2 && os.Args[1] == "serve":
-		// Where memory runs out, a backup is to end before a pod does.
+		// The OOM killer should choose a backup before a pod.
 		_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0)
 		err = backup.Serve(context.Background(), os.Stdin, os.Stdout)
 	case len(os.Args) > 1 && os.Args[1] == watchdog.Command:

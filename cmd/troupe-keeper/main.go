@@ -43,7 +43,7 @@ func run(args []string) error {
 	if flags.NArg() > 0 {
 		return fmt.Errorf("unknown argument %q", flags.Arg(0))
 	}
-	// Small garbage, few objects: collecting often costs little and keeps the process small.
+	// The heap has few objects, so frequent collection is cheap and keeps the process small.
 	debug.SetGCPercent(25)
 	signal.Ignore(unix.SIGHUP, unix.SIGPIPE)
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
@@ -54,7 +54,7 @@ func run(args []string) error {
 			return
 		}
 		ready := os.NewFile(uintptr(*readyFD), "ready")
-		_, _ = ready.WriteString(text) // whoever started it may be gone
+		_, _ = ready.WriteString(text) // the parent may have exited
 		_ = ready.Close()
 		*readyFD = -1
 	}

@@ -24,7 +24,7 @@ metadata: {name: hamlet}
 acts: 5
 `
 
-func TestAKindAndItsObjectsAreAppliedAtOnce(t *testing.T) {
+func TestACRDAndItsObjectsAreAppliedTogether(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
 	all := play + "---\n" + pod + "---\n" + plays + "---\n" + strings.Replace(play, "hamlet", "othello", 1)
 	troupe(t, s.Socket, all, "apply", "--dry-run=server", "-f", "-").failed(t, 1, `no matches for kind "Play"`)

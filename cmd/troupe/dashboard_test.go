@@ -11,7 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/inspect"
 )
 
-func TestTheDashboardIsBehindItsKey(t *testing.T) {
+func TestTheDashboardRequiresItsKey(t *testing.T) {
 	a := &connection.Agent{Socket: apiservertest.Start(t, nil, apiservertest.WithDashboard(webdashboard.Handler)).Socket}
 	h, err := inspect.DashboardHandler(a, "key")
 	if err != nil {

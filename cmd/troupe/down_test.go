@@ -23,7 +23,7 @@ mkdir -p "$0"; mount --no-canonicalize --bind /proc/self/fd/3 "$0"; exec "$@" 3<
 }
 
 // A command with a second agent's socket leaves the first agent untouched.
-func TestASecondAgentIsMeantByItsSocket(t *testing.T) {
+func TestTheSocketSelectsTheAgent(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"a", "b"} {
 		d := place.Dirs{Data: filepath.Join(dir, name), Run: filepath.Join(dir, "run", name)}

@@ -14,7 +14,7 @@ import (
 )
 
 // --spec finds a change that is followed by more status updates than --limit.
-func TestHistoryFindsWhatStandsBehindTheStatus(t *testing.T) {
+func TestHistoryFindsSpecChangesBeforeStatusUpdates(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	p := s.Must(&corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"},
@@ -31,6 +31,6 @@ func TestHistoryFindsWhatStandsBehindTheStatus(t *testing.T) {
 	r := troupe(t, s.Socket, "", "history", "pod/web", "--spec", "--limit", "5")
 	r.has(t, "created")
 	if r.err != "" || strings.Contains(r.out, "status") {
-		t.Errorf("%s%s", r.out, r.err)
+		t.Errorf("want no status changes and no errors: %s%s", r.out, r.err)
 	}
 }

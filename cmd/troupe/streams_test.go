@@ -17,12 +17,12 @@ import (
 	"github.com/troupe-sh/troupe/runtime/stream"
 )
 
-// machine runs what is executed in a container as a process of the test.
-type machine struct{ container.Runtime }
+// hostExecRuntime runs a container's exec commands as child processes of the test.
+type hostExecRuntime struct{ container.Runtime }
 
-func (machine) Subscribe(func(container.Event)) func() { return func() {} }
+func (hostExecRuntime) Subscribe(func(container.Event)) func() { return func() {} }
 
-func (machine) Exec(ctx context.Context, _ string, e container.ExecSpec) (int, error) {
+func (hostExecRuntime) Exec(ctx context.Context, _ string, e container.ExecSpec) (int, error) {
 	cmd := exec.CommandContext(ctx, e.Command[0], e.Command[1:]...)
 	cmd.Stdout, cmd.Stderr = e.Stdout, e.Stderr
 	if e.Stdin != nil {
@@ -43,13 +43,13 @@ func (machine) Exec(ctx context.Context, _ string, e container.ExecSpec) (int, e
 	return 0, err
 }
 
-// running are streams of pods whose containers all run, on a machine.
-type running struct{ *stream.Streams }
+// runningStreams serves streams as if all containers were running.
+type runningStreams struct{ *stream.Streams }
 
-func containers(t *testing.T) running {
-	s := stream.New(stream.Config{Runtime: machine{}, LogDir: t.TempDir(), Log: slog.New(slog.DiscardHandler)})
+func containers(t *testing.T) runningStreams {
+	s := stream.New(stream.Config{Runtime: hostExecRuntime{}, LogDir: t.TempDir(), Log: slog.New(slog.DiscardHandler)})
 	t.Cleanup(s.Close)
-	return running{s}
+	return runningStreams{s}
 }
 
 func started(pod *corev1.Pod) *corev1.Pod {
@@ -68,10 +68,10 @@ func started(pod *corev1.Pod) *corev1.Pod {
 	return pod
 }
 
-func (running) ServeLog(w http.ResponseWriter, _ *http.Request, pod *corev1.Pod, o *corev1.PodLogOptions) {
+func (runningStreams) ServeLog(w http.ResponseWriter, _ *http.Request, pod *corev1.Pod, o *corev1.PodLogOptions) {
 	fmt.Fprintf(w, "log of %s/%s\n", pod.Name, o.Container)
 }
 
-func (r running) ServeExec(w http.ResponseWriter, req *http.Request, pod *corev1.Pod, o *corev1.PodExecOptions) {
+func (r runningStreams) ServeExec(w http.ResponseWriter, req *http.Request, pod *corev1.Pod, o *corev1.PodExecOptions) {
 	r.Streams.ServeExec(w, req, started(pod), o)
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/envtest"
 )
 
-// asTroupe makes the test's own binary the command.
+// asTroupe is the environment variable that makes the test binary act as the CLI.
 const asTroupe = "TROUPE_TEST_AS_COMMAND"
 
 func TestMain(m *testing.M) {
@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	os.Exit(envtest.Run(m))
 }
 
-// result is what a command did.
+// result holds a command's output and exit code.
 type result struct {
 	out, err string
 	code     int
@@ -42,7 +42,7 @@ func troupe(t *testing.T, socket, stdin string, args ...string) result {
 	return troupeAs(t, exec.CommandContext(t.Context(), os.Args[0], args...), socket, stdin)
 }
 
-// troupeAs is troupe by a command that becomes it.
+// troupeAs is like troupe, for a prepared command that executes the CLI.
 func troupeAs(t *testing.T, c *exec.Cmd, socket, stdin string) result {
 	t.Helper()
 	c.Env = append(os.Environ(), asTroupe+"=1", "TROUPE_SOCKET="+socket, "HTTP_PROXY=http://127.0.0.1:1", "HOME="+t.TempDir())
@@ -57,7 +57,7 @@ func troupeAs(t *testing.T, c *exec.Cmd, socket, stdin string) result {
 	return result{out.String(), errOut.String(), c.ProcessState.ExitCode()}
 }
 
-// has fails unless the command ended with 0 and printed all of these.
+// has checks that the command succeeded and that its output contains all of want.
 func (r result) has(t *testing.T, want ...string) {
 	t.Helper()
 	if r.code != 0 {
@@ -70,7 +70,7 @@ func (r result) has(t *testing.T, want ...string) {
 	}
 }
 
-// failed fails unless the command ended with code and said all of these.
+// failed checks the exit code, and that standard error contains all of want.
 func (r result) failed(t *testing.T, code int, want ...string) {
 	t.Helper()
 	if r.code != code {
@@ -227,7 +227,7 @@ func TestAnAgentThatDoesNotComeUp(t *testing.T) {
 	troupe(t, filepath.Join(dir, "s"), "", append(args, "--wait=1s")...).failed(t, 1, "the agent keeps running")
 }
 
-// English is not loaded: init would take some 4 MB for it.
+// Loading the English translations would allocate about 4 MB during initialization.
 func TestOnlyOtherLanguagesAreTranslatedTo(t *testing.T) {
 	for language, c := range map[string]struct {
 		loads bool

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestAHangupIsNotTheAgentsEnd(t *testing.T) {
+func TestSIGHUPDoesNotStopTheAgent(t *testing.T) {
 	hup := hangups()
 	if err := syscall.Kill(os.Getpid(), syscall.SIGHUP); err != nil {
 		t.Fatal(err)

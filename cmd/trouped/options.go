@@ -21,8 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/place"
 )
 
-// parse reads the agent's settings and checks them: from the file of --config, then
-// from the flags that were given.
+// parse reads and validates the agent's settings. Flags override the file of --config.
 func parse(args []string) (*settings.Settings, error) { return parseWith(args, datadir.Recorded) }
 
 // parseWith is parse for a node whose name and ranges default to those that recorded returns.

@@ -11,7 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/place"
 )
 
-func TestAnAgentTakesNothingThatIsNotItsOwn(t *testing.T) {
+func TestAnAgentRefusesForeignResources(t *testing.T) {
 	dir := t.TempDir()
 	dirs := []string{"--data-dir", filepath.Join(dir, "data"), "--run-dir", filepath.Join(dir, "run")}
 	o, err := parse(dirs)
@@ -37,7 +37,7 @@ func TestAnAgentTakesNothingThatIsNotItsOwn(t *testing.T) {
 	}
 }
 
-func TestFlagsGoOverTheFile(t *testing.T) {
+func TestFlagsOverrideTheFile(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "c.yaml")
 	text := "name: n1\nrunDir: " + dir + "/run\nlogLevel: debug\nrestartBackoff: 3s\nlimits: {writes: 7}\n"
@@ -50,7 +50,7 @@ func TestFlagsGoOverTheFile(t *testing.T) {
 	}
 	if o.Name != "n2" || o.LogLevel != "debug" || o.Level != slog.LevelDebug || o.RestartBackoff.Duration != 3*time.Second ||
 		o.Limits.Reads != 400 || o.Limits.Writes != 7 || o.Socket != dir+"/run/troupe.sock" || o.Pods.String() != "10.244.0.0/16" {
-		t.Errorf("%+v", o)
+		t.Errorf("wrong merge of flags, file and defaults: %+v", o)
 	}
 	if err := os.WriteFile(file, []byte("nam: n1\npodCIDR: x\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -66,7 +66,7 @@ func TestFlagsGoOverTheFile(t *testing.T) {
 	}
 }
 
-func TestTheRangeOfServicesStays(t *testing.T) {
+func TestTheServiceRangeCannotChange(t *testing.T) {
 	dir := t.TempDir()
 	args := []string{"--name=n1", "--data-dir", dir + "/data", "--run-dir", dir + "/run"}
 	start := func(more ...string) error {

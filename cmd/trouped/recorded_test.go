@@ -18,7 +18,7 @@ func TestANodeKeepsItsNameAndRanges(t *testing.T) {
 	args := []string{"--data-dir", data, "--run-dir", t.TempDir()}
 	o, err := parse(args)
 	if err != nil || o.Name != "not-the-host" || o.Pods.String() != "10.1.0.0/16" || o.Services.String() != "10.2.0.0/16" {
-		t.Fatalf("%+v, %v", o, err)
+		t.Fatalf("settings = %+v, %v; want the recorded name and ranges", o, err)
 	}
 	if again, err := o.Again(); err != nil || again.Config != o.Config {
 		t.Errorf("after a reload: %+v, %v", again, err)

@@ -14,10 +14,10 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-const patience = 3 * time.Minute
+const timeout = 3 * time.Minute
 
-// world is a control tree at work, with the controller beside it.
-type world struct {
+// fixture is a running control tree with the example controller.
+type fixture struct {
 	t       *testing.T
 	pods    sdk.Objects[*corev1.Pod]
 	cards   sdk.Objects[*corev1.ConfigMap]
@@ -26,23 +26,23 @@ type world struct {
 }
 
 // eventually waits for something to become true of the cards.
-func (w *world) eventually(what string, is func() bool) {
+func (w *fixture) eventually(what string, is func() bool) {
 	w.t.Helper()
-	for deadline := time.After(patience); !is(); {
+	for deadline := time.After(timeout); !is(); {
 		select {
 		case <-w.changed:
 		case <-deadline:
-			w.t.Fatalf("%s: not within %s", what, patience)
+			w.t.Fatalf("%s: not within %s", what, timeout)
 		}
 	}
 }
 
-func (w *world) card(of string) *corev1.ConfigMap {
+func (w *fixture) card(of string) *corev1.ConfigMap {
 	card, _ := w.changes.Get("default", of+"-card")
 	return card
 }
 
-func (w *world) create(name string) *corev1.Pod {
+func (w *fixture) create(name string) *corev1.Pod {
 	w.t.Helper()
 	pod, err := w.pods.Create(w.t.Context(), &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{wanted: "yes"}},
@@ -61,7 +61,7 @@ func TestEveryPodHasItsCard(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	w := &world{
+	w := &fixture{
 		t: t, changed: make(chan struct{}, 1),
 		pods: sdk.For[*corev1.Pod](client).Namespace("default"), cards: sdk.For[*corev1.ConfigMap](client).Namespace("default"),
 		changes: sdk.NewCache(sdk.For[*corev1.ConfigMap](client), sdk.CacheOptions[*corev1.ConfigMap]{}),

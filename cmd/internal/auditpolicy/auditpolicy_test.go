@@ -33,14 +33,14 @@ rules:
 	}
 	p, err := Load(file)
 	if err != nil || len(p.Rules) != 3 || p.Rules[1].Level != audit.LevelNone || p.Rules[2].Resources[0].Resources[0] != "pods/exec" {
-		t.Errorf("%+v, %v", p, err)
+		t.Errorf("policy = %+v, %v; want the file's 3 rules", p, err)
 	}
 	if _, err := Load(file + "x"); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("one that is not there: %v", err)
 	}
 }
 
-func TestWhatIsWrongWithAPolicyIsListedByLine(t *testing.T) {
+func TestPolicyErrorsHaveLineNumbers(t *testing.T) {
 	const head = "apiVersion: audit.k8s.io/v1\nkind: Policy\n"
 	for text, want := range map[string][]string{
 		"": {"p: the file is empty: a policy needs at least one rule"},

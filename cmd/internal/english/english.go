@@ -13,7 +13,7 @@ import (
 	"k8s.io/kubectl/pkg/util/i18n"
 )
 
-// It fails only where something has been translated before, and was loaded.
+// The call fails only if an earlier translation has already loaded the texts.
 var _ = i18n.SetLoadTranslationsFunc(func() error {
 	language := cmp.Or(os.Getenv("LC_ALL"), os.Getenv("LC_MESSAGES"), os.Getenv("LANG"))
 	if name, _, _ := strings.Cut(language, "."); name == "" || name == "C" || name == "POSIX" || strings.HasPrefix(name, "en_") {

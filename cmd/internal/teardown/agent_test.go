@@ -11,14 +11,14 @@ import (
 
 func TestOneAgentIsNotStoppedWithTheSettingsOfAnother(t *testing.T) {
 	d := place.Dirs{Data: filepath.Join(t.TempDir(), "data"), Run: filepath.Join(t.TempDir(), "run")}
-	if err := (&Agent{Dirs: d}).isOne(); err != nil {
+	if err := (&Agent{Dirs: d}).checkDirsMatch(); err != nil {
 		t.Errorf("no agent at all: %v", err)
 	}
-	if err := (&Agent{Dirs: d, Settings: place.Settings{RunDir: d.Run}, CameUp: true}).isOne(); err != nil {
+	if err := (&Agent{Dirs: d, Settings: place.Settings{RunDir: d.Run}, CameUp: true}).checkDirsMatch(); err != nil {
 		t.Errorf("its own settings: %v", err)
 	}
 	for _, run := range []string{"", "/run/another"} {
-		if (&Agent{Dirs: d, Settings: place.Settings{RunDir: run}, CameUp: true}).isOne() == nil {
+		if (&Agent{Dirs: d, Settings: place.Settings{RunDir: run}, CameUp: true}).checkDirsMatch() == nil {
 			t.Errorf("settings with the run directory %q: no error", run)
 		}
 	}
@@ -38,7 +38,7 @@ func TestAPurgeKeepsAVolumeWithoutARecord(t *testing.T) {
 	}
 }
 
-func TestTheNetworkOfAnotherIsLeftAlone(t *testing.T) {
+func TestAnotherAgentsNetworkIsLeftAlone(t *testing.T) {
 	here, err := place.Network()
 	if err != nil {
 		t.Fatal(err)

@@ -19,9 +19,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 )
 
-// podProcesses kills every process that is left in the pods' cgroups.
-func (r *removal) podProcesses(ctx context.Context) error {
-	if err := r.unlimit(); err != nil {
+// killPodProcesses kills every process that is left in the pods' cgroups.
+func (r *removal) killPodProcesses(ctx context.Context) error {
+	if err := r.liftCPULimits(); err != nil {
 		return err
 	}
 	dirs, err := cgroupDirs(r.Settings.CgroupParent)
@@ -48,20 +48,20 @@ func (r *removal) podProcesses(ctx context.Context) error {
 		}
 	}
 	slices.Sort(pids)
-	return endBy(ctx, slices.Compact(pids), alive, syscall.SIGKILL)
+	return signalAndWait(ctx, slices.Compact(pids), alive, syscall.SIGKILL)
 }
 
-// unlimit lets the pods use all CPU for their end: thousands of processes with a
-// limit take minutes.
-func (r *removal) unlimit() error {
+// liftCPULimits removes the pods' CPU limits. Under a limit, thousands of processes take minutes to
+// exit.
+func (r *removal) liftCPULimits() error {
 	if err := cgroup.LiftAllCPU(r.Settings.CgroupParent); err != nil {
 		return fmt.Errorf("lift the pods' CPU limits for termination: %w", err)
 	}
 	return nil
 }
 
-// cgroups removes the pods' cgroup, which is empty, with all below it.
-func (r *removal) cgroups(context.Context) error {
+// removeCgroups removes the pods' parent cgroup and its descendants, which must have no processes.
+func (r *removal) removeCgroups(context.Context) error {
 	dirs, err := cgroupDirs(r.Settings.CgroupParent)
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (r *removal) cgroups(context.Context) error {
 	return nil
 }
 
-// cgroupDirs are the directories of the named cgroup, one in each hierarchy.
+// cgroupDirs returns the directories of the named cgroup, one in each hierarchy.
 func cgroupDirs(name string) ([]string, error) {
 	if strings.Trim(filepath.Clean("/"+name), "/") == "" {
 		return nil, fmt.Errorf("cgroup parent %q is the host's root cgroup", name)
@@ -105,7 +105,7 @@ func cgroupDirs(name string) ([]string, error) {
 	return out, nil
 }
 
-// removeBusy removes a cgroup whose last process may still be on its way out.
+// removeBusy removes a cgroup, and retries while its last process is still exiting.
 func removeBusy(dir string) error {
 	for deadline := time.Now().Add(stopWait); ; time.Sleep(pollInterval) {
 		err := unix.Rmdir(dir)
@@ -118,7 +118,7 @@ func removeBusy(dir string) error {
 	}
 }
 
-// ignoreGone is err unless it says that a cgroup went meanwhile.
+// ignoreGone returns nil if err means that the cgroup was removed concurrently, and otherwise err.
 func ignoreGone(err error) error {
 	if errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ENODEV) {
 		return nil

@@ -16,15 +16,14 @@ import (
 )
 
 const (
-	dialTimeout = 5 * time.Second // for containerd to answer
-	killTimeout = time.Minute     // for a container that is killed
-	killAgain   = 50 * time.Millisecond
+	dialTimeout    = 5 * time.Second // for connecting to containerd
+	killTimeout    = time.Minute     // for signalling or killing one container, with retries
+	killRetryDelay = 50 * time.Millisecond
 )
 
-// withContainerd calls f with a client in the agent's namespace. A private
-// containerd that is dead is no error: what it ran is found by its processes
-// and mounts. The machine's own must answer, for only it can forget, unless it is
-// no longer installed.
+// withContainerd calls f with a client in the agent's containerd namespace. It skips f if a private
+// containerd is down, because later steps find the containers by their processes and mounts. The host's
+// containerd must respond unless it was uninstalled, because nothing else can delete its records.
 func (a *Agent) withContainerd(ctx context.Context, f func(context.Context, *containerd.Client) error) error {
 	c, err := containerd.New(a.Settings.Containerd, containerd.WithTimeout(dialTimeout))
 	if err == nil {
@@ -44,38 +43,38 @@ func (a *Agent) withContainerd(ctx context.Context, f func(context.Context, *con
 	return f(namespaces.WithNamespace(ctx, a.Settings.ContainerdNamespace), c)
 }
 
-// uninstalled tells whether the machine's own containerd was removed from it. One at
-// another address may come from anywhere.
+// uninstalled reports whether the host's containerd was uninstalled. That is known only for the default
+// address: the binary behind another socket need not be in PATH.
 func uninstalled(address string) bool {
 	_, err := exec.LookPath("containerd")
 	return address == defaults.DefaultAddress && errors.Is(err, exec.ErrNotFound)
 }
 
-// running is a container that is asked to end.
-type running struct {
+// stoppingTask is the task of a container that is being stopped.
+type stoppingTask struct {
 	task containerd.Task
 	exit <-chan containerd.ExitStatus
 }
 
-// containers ends all at once: SIGTERM, after the grace SIGKILL.
-func (r *removal) containers(ctx context.Context) error {
+// stopContainers sends SIGTERM to all containers, and SIGKILL after the grace period.
+func (r *removal) stopContainers(ctx context.Context) error {
 	return r.withContainerd(ctx, func(ctx context.Context, c *containerd.Client) error {
 		all, err := c.Containers(ctx)
 		if err != nil {
 			return fmt.Errorf("list containers: %w", err)
 		}
-		var tasks []running
+		var tasks []stoppingTask
 		var failed []error
 		for _, ctr := range all {
 			t, err := terminate(ctx, ctr)
 			if t.task != nil {
 				tasks = append(tasks, t)
 			}
-			if err != nil && !gone(err) {
+			if err != nil && !isGone(err) {
 				failed = append(failed, fmt.Errorf("stop container %s: %w", ctr.ID(), err))
 			}
 		}
-		notKilled, err := r.await(ctx, tasks)
+		notKilled, err := r.awaitTasks(ctx, tasks)
 		if err != nil {
 			return err
 		}
@@ -84,31 +83,30 @@ func (r *removal) containers(ctx context.Context) error {
 	})
 }
 
-// terminate sends SIGTERM to a container; one that does not run is gone.
-func terminate(ctx context.Context, ctr containerd.Container) (running, error) {
-	for until := time.Now().Add(killTimeout); ; time.Sleep(killAgain) {
+// terminate sends SIGTERM to a container. If the container is not running, the error satisfies isGone.
+func terminate(ctx context.Context, ctr containerd.Container) (stoppingTask, error) {
+	for until := time.Now().Add(killTimeout); ; time.Sleep(killRetryDelay) {
 		t, err := signal(ctx, ctr)
-		if !shimEnded(err) || ctx.Err() != nil || time.Now().After(until) {
+		if !isShimClosed(err) || ctx.Err() != nil || time.Now().After(until) {
 			return t, err
 		}
 	}
 }
 
-func signal(ctx context.Context, ctr containerd.Container) (running, error) {
+func signal(ctx context.Context, ctr containerd.Container) (stoppingTask, error) {
 	t, err := ctr.Task(ctx, nil)
 	if err != nil {
-		return running{}, err
+		return stoppingTask{}, err
 	}
 	exit, err := t.Wait(ctx)
 	if err != nil {
-		return running{}, err
+		return stoppingTask{}, err
 	}
-	return running{t, exit}, t.Kill(ctx, syscall.SIGTERM)
+	return stoppingTask{t, exit}, t.Kill(ctx, syscall.SIGTERM)
 }
 
-// await removes the tasks one after another as they end, and kills those that run
-// when the grace is over.
-func (r *removal) await(ctx context.Context, tasks []running) (failed []error, err error) {
+// awaitTasks deletes the tasks in turn as they exit, and kills those that outlast the grace period.
+func (r *removal) awaitTasks(ctx context.Context, tasks []stoppingTask) (failed []error, err error) {
 	deadline, cancel := context.WithTimeout(ctx, r.grace)
 	defer cancel()
 	late := false
@@ -122,7 +120,7 @@ func (r *removal) await(ctx context.Context, tasks []running) (failed []error, e
 		}
 		if deadline.Err() != nil && !late {
 			late = true
-			if err := r.unlimit(); err != nil {
+			if err := r.liftCPULimits(); err != nil {
 				return nil, err
 			}
 		}
@@ -133,25 +131,25 @@ func (r *removal) await(ctx context.Context, tasks []running) (failed []error, e
 	return failed, nil
 }
 
-// kill ends a container at once and removes its task. containerd may not have
-// known that it runs, while its shim was busy: then it is done again.
+// kill kills a container and deletes its task. It retries, because containerd may not know that the
+// container is running while its shim is busy.
 func kill(ctx context.Context, t containerd.Task) error {
 	ctx, cancel := context.WithTimeout(ctx, killTimeout)
 	defer cancel()
 	for {
-		err := finish(ctx, t)
+		err := killAndDelete(ctx, t)
 		if err == nil || errdefs.IsNotFound(err) {
 			return nil
 		}
-		if ctx.Err() != nil || !errdefs.IsFailedPrecondition(err) && !shimEnded(err) {
+		if ctx.Err() != nil || !errdefs.IsFailedPrecondition(err) && !isShimClosed(err) {
 			return err
 		}
-		time.Sleep(killAgain)
+		time.Sleep(killRetryDelay)
 	}
 }
 
-func finish(ctx context.Context, t containerd.Task) error {
-	if err := t.Kill(ctx, syscall.SIGKILL, containerd.WithKillAll); err != nil && !gone(err) {
+func killAndDelete(ctx context.Context, t containerd.Task) error {
+	if err := t.Kill(ctx, syscall.SIGKILL, containerd.WithKillAll); err != nil && !isGone(err) {
 		return err
 	}
 	exit, err := t.Wait(ctx)
@@ -163,13 +161,13 @@ func finish(ctx context.Context, t containerd.Task) error {
 	return err
 }
 
-// shimEnded is the answer about a container whose shim ends while it is asked. A moment
-// later containerd has noticed, and knows of no task.
-func shimEnded(err error) bool {
+// isShimClosed reports whether the container's shim exited during the call. containerd soon notices, and
+// then reports that the task does not exist.
+func isShimClosed(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "ttrpc: closed")
 }
 
-// gone is the answer about a process that ended meanwhile.
-func gone(err error) bool {
+// isGone reports whether err, which must not be nil, means that the process has already exited.
+func isGone(err error) bool {
 	return errdefs.IsNotFound(err) || errdefs.IsFailedPrecondition(err) || strings.Contains(err.Error(), "process already finished")
 }

@@ -16,16 +16,16 @@ import (
 	"github.com/troupe-sh/troupe/runtime/hostlogs"
 )
 
-func (r *removal) runDir(context.Context) error { return removeMounted(r.Dirs.Run) }
+func (r *removal) removeRunDir(context.Context) error { return removeMounted(r.Dirs.Run) }
 
-func (r *removal) hostLogs(context.Context) error { return hostlogs.Unmount(r.Dirs.Data) }
+func (r *removal) unmountHostLogs(context.Context) error { return hostlogs.Unmount(r.Dirs.Data) }
 
-// volumes lets go of what pods have in memory, such as Secrets and tokens.
-func (r *removal) volumes(context.Context) error {
+// unmountPodVolumes unmounts the pods' in-memory volumes, such as Secrets and tokens.
+func (r *removal) unmountPodVolumes(context.Context) error {
 	return unmountUnder(filepath.Join(r.Dirs.Data, "pods"))
 }
 
-func (r *removal) dataDir(context.Context) error { return r.removeData() }
+func (r *removal) removeDataDir(context.Context) error { return r.removeData() }
 
 // removeData removes the data directory. If that is a mount point, it is emptied and stays
 // mounted, because unmounting it would leave the state and the keys on its disk.
@@ -69,7 +69,7 @@ func (a *Agent) removeVolumes() (err error) {
 	return err
 }
 
-// removeMounted removes one of the agent's directories with what is mounted in it.
+// removeMounted unmounts everything in dir, and then removes dir.
 func removeMounted(dir string) error {
 	if err := unmountUnder(dir); err != nil {
 		return err
@@ -96,8 +96,7 @@ func unmountUnder(dir string) error {
 	}
 }
 
-// removeTree looks for mounts first: through one it would remove what is not the
-// agent's.
+// removeTree removes dir. It fails if dir contains a mount, whose files may not belong to the agent.
 func removeTree(dir string) error {
 	mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(dir))
 	if err != nil {
@@ -109,16 +108,16 @@ func removeTree(dir string) error {
 	return os.RemoveAll(dir)
 }
 
-// runcRoot is where containerd's shim lets runc keep state, by containerd
-// namespace, whatever the daemon's own directories are.
+// runcRoot holds runc's state, by containerd namespace. The shim uses this path regardless of
+// containerd's own directories.
 const runcRoot = "/run/containerd/runc"
 
-func (r *removal) runcState(context.Context) error {
+func (r *removal) cleanRuncState(context.Context) error {
 	return removeRuncState(runcRoot, r.Settings.ContainerdNamespace)
 }
 
-// removeRuncState removes what runc keeps of a namespace's containers: those
-// that were killed without containerd are still there.
+// removeRuncState removes runc's state for a namespace. Containers that were killed without containerd
+// leave their state behind.
 func removeRuncState(root, namespace string) error {
 	if namespace == "" || namespace == "." || namespace == ".." || strings.Contains(namespace, "/") {
 		return fmt.Errorf("containerd namespace %q is not a valid name", namespace)

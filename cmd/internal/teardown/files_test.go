@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestWhatRuncKeepsOfOthersStays(t *testing.T) {
+func TestRuncStateOfOtherNamespacesIsKept(t *testing.T) {
 	root := t.TempDir()
 	for _, name := range []string{"ours/c1", "theirs/c2"} {
 		if err := os.MkdirAll(filepath.Join(root, name), 0o755); err != nil {

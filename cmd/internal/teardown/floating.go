@@ -6,8 +6,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/arp"
 )
 
-// floatingAddresses removes those that the agent could not hand over to another node.
-func (r *removal) floatingAddresses(ctx context.Context) error {
+// removeFloatingAddresses removes the addresses that the agent could not hand over to another node.
+func (r *removal) removeFloatingAddresses(ctx context.Context) error {
 	if !r.Here {
 		return nil
 	}

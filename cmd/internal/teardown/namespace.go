@@ -15,8 +15,8 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// kept is what containerd keeps in a namespace, in the order in which it lets go.
-var kept = []func(context.Context, *containerd.Client) error{
+// namespaceCleanups empty a containerd namespace. Each removes references to what the later ones delete.
+var namespaceCleanups = []func(context.Context, *containerd.Client) error{
 	removeContainers,
 	removeRoots,
 	removeLeases,
@@ -25,14 +25,14 @@ var kept = []func(context.Context, *containerd.Client) error{
 	removeContent,
 }
 
-// namespace removes all that stands in the agent's namespace of a containerd that
-// others use too, then the namespace. Its own goes with its directories.
-func (r *removal) namespace(ctx context.Context) error {
+// removeNamespace empties and deletes the agent's namespace in a shared containerd. A private
+// containerd's data is removed with the agent's directories.
+func (r *removal) removeNamespace(ctx context.Context) error {
 	if r.Settings.PrivateContainerd {
 		return nil
 	}
 	return r.withContainerd(ctx, func(ctx context.Context, c *containerd.Client) error {
-		for _, remove := range kept {
+		for _, remove := range namespaceCleanups {
 			if err := remove(ctx, c); err != nil {
 				return err
 			}
@@ -41,29 +41,29 @@ func (r *removal) namespace(ctx context.Context) error {
 		if err := c.NamespaceService().Delete(ctx, name); err != nil && !errdefs.IsNotFound(err) {
 			return fmt.Errorf("remove containerd namespace %s: %w", name, err)
 		}
-		return r.folders(ctx, c)
+		return r.removeTaskDirs(ctx, c)
 	})
 }
 
-// taskFolder is where containerd has a folder for each namespace that ever had a task,
-// in both of its directories. It never removes one.
-const taskFolder = "io.containerd.runtime.v2.task"
+// tasksDir exists in containerd's root and state directories. It has a subdirectory for each namespace
+// that ever had a task, which containerd never removes.
+const tasksDir = "io.containerd.runtime.v2.task"
 
-// folders removes those of the agent's namespace, with what containerd forgets there
-// when a shim ends while it is asked to.
-func (r *removal) folders(ctx context.Context, c *containerd.Client) error {
+// removeTaskDirs removes the task directories of the agent's namespace, including the files that
+// containerd leaks when a shim exits during a shutdown request.
+func (r *removal) removeTaskDirs(ctx context.Context, c *containerd.Client) error {
 	stores, err := c.IntrospectionService().Plugins(ctx, "type==io.containerd.content.v1")
 	if err != nil {
 		return fmt.Errorf("find containerd's directory: %w", err)
 	}
-	dirs := []string{filepath.Dir(r.Settings.Containerd)} // what does not survive a reboot is beside its socket
+	dirs := []string{filepath.Dir(r.Settings.Containerd)} // the state directory contains the socket
 	for _, p := range stores.Plugins {
 		if root := p.Exports["root"]; filepath.IsAbs(root) {
 			dirs = append(dirs, filepath.Dir(root))
 		}
 	}
 	for _, dir := range dirs {
-		dir = filepath.Join(dir, taskFolder, r.Settings.ContainerdNamespace)
+		dir = filepath.Join(dir, tasksDir, r.Settings.ContainerdNamespace)
 		if err := removeMounted(dir); err != nil {
 			return err
 		}
@@ -84,8 +84,8 @@ func removeContainers(ctx context.Context, c *containerd.Client) error {
 	return nil
 }
 
-// removeRoots removes the snapshots that containerd would keep by itself: under
-// those, layers stay when the images go, and believe for ever that they have children.
+// removeRoots removes the snapshots that are garbage collection roots. Otherwise their parent layers
+// would outlast the images, and be recorded as having children forever.
 func removeRoots(ctx context.Context, c *containerd.Client) error {
 	return removeSnapshotsWith(ctx, c, `labels."containerd.io/gc.root"`)
 }
@@ -120,7 +120,7 @@ func removeImages(ctx context.Context, c *containerd.Client) error {
 	return nil
 }
 
-// removeSnapshots removes what no image or container holds any more.
+// removeSnapshots removes the snapshots that remain after the containers and images are gone.
 func removeSnapshots(ctx context.Context, c *containerd.Client) error {
 	return removeSnapshotsWith(ctx, c)
 }
@@ -161,7 +161,7 @@ func removeSnapshotsOf(ctx context.Context, s snapshots.Snapshotter, filters []s
 			if err := s.Remove(ctx, n); err == nil || errdefs.IsNotFound(err) {
 				removed++
 			} else {
-				last = err // has children that are still to go
+				last = err // its children must be removed first
 			}
 		}
 		if removed == 0 {

@@ -18,13 +18,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/sandbox"
 )
 
-// network removes what the agent made in the machine's network. In another
-// namespace than its own the same things may be another agent's.
-func (r *removal) network(ctx context.Context) error {
+// removeNetwork removes the agent's rules, routes and interfaces. It does nothing in another network
+// namespace, where objects of the same names may belong to another agent.
+func (r *removal) removeNetwork(ctx context.Context) error {
 	if !r.Here {
 		return nil
 	}
-	pods, _ := netip.ParsePrefix(r.Settings.PodCIDR) // an agent that never got that far has no room in firewalls
+	pods, _ := netip.ParsePrefix(r.Settings.PodCIDR) // an agent without a pod range has added no allow rules
 	return errors.Join(
 		firewall.New(0).Remove(ctx, pods, r.Settings.PodCIDR6),
 		nft.Remove(),
@@ -34,14 +34,14 @@ func (r *removal) network(ctx context.Context) error {
 	)
 }
 
-// attachments calls the CNI plugins to release what the pods still have. A failure does not stop the
+// detachPods calls the CNI plugins to release what the pods still have. A failure does not stop the
 // removal, because the plugin may have been uninstalled.
-func (r *removal) attachments(ctx context.Context) error {
+func (r *removal) detachPods(ctx context.Context) error {
 	if !r.Here {
 		return nil
 	}
 	if err := cni.DetachAll(ctx, r.Dirs.Data, slog.New(slog.DiscardHandler)); err != nil && r.Warnings != nil {
-		fmt.Fprint(r.Warnings, unreleasedWarning(err, r.on))
+		fmt.Fprint(r.Warnings, unreleasedWarning(err, r.level))
 	}
 	return nil
 }
@@ -50,7 +50,7 @@ func (r *removal) attachments(ctx context.Context) error {
 const maxExplainedPods, maxNamedPods = 10, 250
 
 // unreleasedWarning describes the error of [cni.DetachAll].
-func unreleasedWarning(err error, on occasion) string {
+func unreleasedWarning(err error, on level) string {
 	consequence := `"troupe up" tries again`
 	if on == purge {
 		consequence = "nothing tries again after a purge, so release them in the plugins' IPAM (for host-local, in /var/lib/cni/networks)"
@@ -75,9 +75,9 @@ func unreleasedWarning(err error, on occasion) string {
 	return text.String()
 }
 
-// meshInterface removes the WireGuard interface, or the control socket that troupe-wireguard leaves
+// removeMeshInterface removes the WireGuard interface, or the control socket that troupe-wireguard leaves
 // behind. The kernel's interface would compete for the node's key with a host that replaces this one.
-func (r *removal) meshInterface(context.Context) error {
+func (r *removal) removeMeshInterface(context.Context) error {
 	if !r.Here {
 		return wireguard.RemoveSocket(r.Dirs.Run)
 	}

@@ -15,15 +15,15 @@ import (
 )
 
 const (
-	stopWait     = 10 * time.Second // for a process of Troupe's own to end in order
+	stopWait     = 10 * time.Second // for processes to exit after a signal
 	pollInterval = 25 * time.Millisecond
 )
 
-// processes ends those that serve the agent, and what is left of itself.
-func (r *removal) processes(ctx context.Context) error {
-	// An agent on its way out may still start a keeper: go on until neither is there.
+// stopProcesses stops the agent's helper processes, and the agent if it is still running.
+func (r *removal) stopProcesses(ctx context.Context) error {
+	// An exiting agent may still start a keeper, so repeat until both are gone.
 	for {
-		pids := processesThat(r.serves)
+		pids := findProcesses(r.ownsProcess)
 		agent, err := r.Dirs.PID()
 		if err != nil {
 			return err
@@ -34,15 +34,15 @@ func (r *removal) processes(ctx context.Context) error {
 		if len(pids) == 0 {
 			return nil
 		}
-		if err := end(ctx, pids, alive); err != nil {
+		if err := stopPIDs(ctx, pids, alive); err != nil {
 			return err
 		}
 	}
 }
 
-// serves says whether a process serves this agent, by its arguments: agent,
-// keeper, ingress proxy, WireGuard, its own containerd and the shims of its containers.
-func (a *Agent) serves(argv []string) bool {
+// ownsProcess reports whether argv belongs to one of this agent's processes: the agent, the keeper, the
+// ingress proxy, WireGuard, its private containerd or the shims of its containers.
+func (a *Agent) ownsProcess(argv []string) bool {
 	switch name := filepath.Base(argv[0]); {
 	case name == "trouped" || name == "troupe-keeper" || name == "troupe-ingress" || name == "troupe-wireguard" || name == "containerd":
 		return slices.ContainsFunc(argv[1:], func(arg string) bool {
@@ -64,8 +64,8 @@ func flagOf(argv []string, name string) string {
 	return ""
 }
 
-// processesThat are the ids of this host's processes whose arguments match.
-func processesThat(match func(argv []string) bool) []int {
+// findProcesses returns the PIDs of this host's processes whose arguments match.
+func findProcesses(match func(argv []string) bool) []int {
 	entries, err := os.ReadDir("/proc")
 	if err != nil {
 		return nil
@@ -78,7 +78,7 @@ func processesThat(match func(argv []string) bool) []int {
 		}
 		b, err := os.ReadFile(filepath.Join("/proc", e.Name(), "cmdline"))
 		if err != nil || len(b) == 0 {
-			continue // ended, a zombie or the kernel's
+			continue // an exited process, a zombie or a kernel thread
 		}
 		if match(strings.Split(string(bytes.TrimRight(b, "\x00")), "\x00")) && !inContainer(pid) {
 			out = append(out, pid)
@@ -100,19 +100,19 @@ func alive(pid int) bool {
 	return err == nil && len(b) > 0
 }
 
-// end stops processes with SIGTERM, those that do not obey with SIGKILL.
-func end(ctx context.Context, pids []int, still func(pid int) bool) error {
-	err := endBy(ctx, pids, still, syscall.SIGTERM)
-	if errors.Is(err, errStillThere) {
-		err = endBy(ctx, pids, still, syscall.SIGKILL)
+// stopPIDs sends SIGTERM to processes, and SIGKILL to those that are still running after stopWait.
+func stopPIDs(ctx context.Context, pids []int, still func(pid int) bool) error {
+	err := signalAndWait(ctx, pids, still, syscall.SIGTERM)
+	if errors.Is(err, errStillRunning) {
+		err = signalAndWait(ctx, pids, still, syscall.SIGKILL)
 	}
 	return err
 }
 
-var errStillThere = errors.New("still running")
+var errStillRunning = errors.New("still running")
 
-// endBy sends a signal and waits for up to stopWait until the processes are gone.
-func endBy(ctx context.Context, pids []int, still func(pid int) bool, signal syscall.Signal) error {
+// signalAndWait sends a signal and waits for up to stopWait until the processes are gone.
+func signalAndWait(ctx context.Context, pids []int, still func(pid int) bool, signal syscall.Signal) error {
 	for _, pid := range pids {
 		if !still(pid) {
 			continue
@@ -123,7 +123,7 @@ func endBy(ctx context.Context, pids []int, still func(pid int) bool, signal sys
 	}
 	for deadline := time.Now().Add(stopWait); slices.ContainsFunc(pids, still); {
 		if time.Now().After(deadline) {
-			return fmt.Errorf("processes %v after %s: %w; /proc/PID/stack shows where they are blocked", pids, signal, errStillThere)
+			return fmt.Errorf("processes %v after %s: %w; /proc/PID/stack shows where they are blocked", pids, signal, errStillRunning)
 		}
 		select {
 		case <-ctx.Done():

@@ -27,7 +27,7 @@ func TestProcessesOfAContainerAreLeftAlone(t *testing.T) {
 		return c.Process.Pid
 	}
 	host, container := start(0), start(syscall.CLONE_NEWPID)
-	got := processesThat(func(argv []string) bool { return slices.Contains(argv, name) })
+	got := findProcesses(func(argv []string) bool { return slices.Contains(argv, name) })
 	if !slices.Equal(got, []int{host}) {
 		t.Errorf("found %v, want %d and not %d", got, host, container)
 	}

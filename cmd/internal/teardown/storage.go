@@ -23,9 +23,9 @@ type Volume struct {
 	Size  int64
 }
 
-// Volumes are those on the agent's machine, copies and deleted ones too.
+// Volumes lists the volumes on this node, including standby copies and those of deleted PVCs.
 func (a *Agent) Volumes() (all []Volume) {
-	records, _ := disk.Records(disk.Dir(a.Dirs.Data)) // one that cannot be read is named all the same
+	records, _ := disk.Records(disk.Dir(a.Dirs.Data)) // a damaged record still has its ID
 	for _, r := range records {
 		all = append(all, Volume{cmp.Or(r.Claim, r.ID), r.Size})
 	}
@@ -39,14 +39,14 @@ func (a *Agent) Volumes() (all []Volume) {
 	return all
 }
 
-// pauses ends those that a dead agent has left.
-func (r *removal) pauses(context.Context) error { return cgroup.ThawPods(r.Settings.CgroupParent) }
+// thawPods resumes the pods that a crashed agent left frozen.
+func (r *removal) thawPods(context.Context) error { return cgroup.ThawPods(r.Settings.CgroupParent) }
 
-// storage unmounts the volumes that outlive pods. The folder of disks may be a mount of
-// the operator's, which stays.
-func (r *removal) storage(context.Context) (err error) {
+// unmountPersistentVolumes unmounts the built-in and external volumes. The directory that contains the
+// disks stays mounted, because an administrator may have mounted it.
+func (r *removal) unmountPersistentVolumes(context.Context) (err error) {
 	dir := disk.Dir(r.Dirs.Data)
-	disks, _ := os.ReadDir(dir) // mostly there is none
+	disks, _ := os.ReadDir(dir) // the directory often does not exist
 	for _, d := range disks {
 		err = errors.Join(err, unmountUnder(filepath.Join(dir, d.Name())))
 	}
@@ -67,9 +67,9 @@ func (r *removal) ownKubeletDir() string {
 	return resolved
 }
 
-// detachLoops lets go of the loop devices by which the mounter holds block volumes open.
+// detachLoops detaches the loop devices with which the mounter holds block volumes open.
 func detachLoops(dir string) (err error) {
-	files, _ := filepath.Glob("/sys/block/loop*/loop/backing_file") // the pattern is right
+	files, _ := filepath.Glob("/sys/block/loop*/loop/backing_file") // the pattern is valid
 	for _, file := range files {
 		if backing, _ := os.ReadFile(file); !strings.HasPrefix(string(backing), dir+"/") {
 			continue
@@ -83,8 +83,8 @@ func detachLoops(dir string) (err error) {
 	return err
 }
 
-// kubeletDir removes what the agent has there.
-func (r *removal) kubeletDir(context.Context) error {
+// cleanKubeletDir removes the agent's files from the kubelet directory.
+func (r *removal) cleanKubeletDir(context.Context) error {
 	dir := r.ownKubeletDir()
 	if dir == "" {
 		return nil
@@ -95,9 +95,9 @@ func (r *removal) kubeletDir(context.Context) error {
 		}
 	}
 	mounts, err := mountinfo.GetMounts(mountinfo.SingleEntryFilter(dir))
-	if len(mounts) > 0 && filepath.Base(mounts[0].Root) == filepath.Base(dir) { // bound onto itself, to be shared
+	if len(mounts) > 0 && filepath.Base(mounts[0].Root) == filepath.Base(dir) { // bind-mounted onto itself for shared propagation
 		err = unix.Unmount(dir, unix.MNT_DETACH)
 	}
-	_ = os.Remove(dir) // unless others have something there
+	_ = os.Remove(dir) // fails if other programs have files there
 	return err
 }

@@ -7,50 +7,50 @@ import (
 	"time"
 )
 
-// occasion is when a thing goes: what goes at a stop goes at a purge too.
-type occasion int
+// level is the extent of a teardown. A purge includes all steps of a stop.
+type level int
 
 const (
-	stop  occasion = iota // "troupe up" makes it again
-	purge                 // the agent is not to come back
+	stop  level = iota // removes only what "troupe up" re-creates
+	purge              // removes the node permanently
 )
 
-// things are all that an agent makes on its machine, in the order in which they go.
-var things = []struct {
-	goes   occasion
+// steps undo everything that an agent creates on its host. They run in this order.
+var steps = []struct {
+	level  level
 	remove func(*removal, context.Context) error
 }{
-	{stop, (*removal).floatingAddresses},
-	{stop, (*removal).pauses},
-	{stop, (*removal).containers},
-	{purge, (*removal).namespace}, // containerd's, with images and layers
-	{stop, (*removal).processes},
-	{stop, (*removal).meshInterface},
-	{stop, (*removal).podProcesses},
-	{stop, (*removal).attachments},
-	{stop, (*removal).hostLogs},
-	{stop, (*removal).volumes},
-	{stop, (*removal).storage},
-	{purge, (*removal).kubeletDir},
-	{stop, (*removal).runDir},
-	{purge, (*removal).cgroups},
-	{purge, (*removal).runcState},
-	{purge, (*removal).network}, // rules, tables, routes and links
-	{purge, (*removal).dataDir},
+	{stop, (*removal).removeFloatingAddresses},
+	{stop, (*removal).thawPods},
+	{stop, (*removal).stopContainers},
+	{purge, (*removal).removeNamespace}, // containerd's, with images and layers
+	{stop, (*removal).stopProcesses},
+	{stop, (*removal).removeMeshInterface},
+	{stop, (*removal).killPodProcesses},
+	{stop, (*removal).detachPods},
+	{stop, (*removal).unmountHostLogs},
+	{stop, (*removal).unmountPodVolumes},
+	{stop, (*removal).unmountPersistentVolumes},
+	{purge, (*removal).cleanKubeletDir},
+	{stop, (*removal).removeRunDir},
+	{purge, (*removal).removeCgroups},
+	{purge, (*removal).cleanRuncState},
+	{purge, (*removal).removeNetwork}, // rules, tables, routes and links
+	{purge, (*removal).removeDataDir},
 }
 
-// removal is one way through the things.
+// removal is one run of the steps.
 type removal struct {
 	*Agent
-	on      occasion
-	grace   time.Duration // that containers have after SIGTERM
-	stopped int           // containers that ran
+	level   level
+	grace   time.Duration // between SIGTERM and SIGKILL for containers
+	stopped int           // number of containers that were running
 }
 
-func (r *removal) run(ctx context.Context, on occasion) error {
-	r.on = on
-	for _, t := range things {
-		if t.goes > on {
+func (r *removal) run(ctx context.Context, on level) error {
+	r.level = on
+	for _, t := range steps {
+		if t.level > on {
 			continue
 		}
 		if err := t.remove(r, ctx); err != nil {
@@ -60,23 +60,22 @@ func (r *removal) run(ctx context.Context, on occasion) error {
 	return nil
 }
 
-// Stop ends the containers, then the processes that served them, and lets go
-// of what does not survive a reboot. It returns the number of containers that ran.
+// Stop stops the containers and then the agent's processes, and removes the runtime state that a reboot
+// would clear. It returns the number of containers that were running.
 func (a *Agent) Stop(ctx context.Context, grace time.Duration) (containers int, err error) {
 	r := removal{Agent: a, grace: grace}
 	err = r.run(ctx, stop)
 	return r.stopped, err
 }
 
-// Purge removes everything; in the network only if this is the namespace that
-// the agent ran in.
+// Purge removes everything that the agent created. It changes the network only if a.Here is set.
 func (a *Agent) Purge(ctx context.Context, grace time.Duration) error {
 	r := removal{Agent: a, grace: grace}
 	return r.run(ctx, purge)
 }
 
-// PurgeEarly removes the directories of an agent that never came up: it made
-// nothing else. What is not an agent's stays.
+// PurgeEarly removes the directories of an agent that never finished starting, and so created nothing
+// else. It refuses directories that do not belong to an agent.
 func (a *Agent) PurgeEarly() error {
 	if err := a.Dirs.Own(); err != nil {
 		return err

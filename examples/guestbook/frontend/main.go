@@ -26,11 +26,11 @@ import (
 )
 
 const (
-	list      = "entries"        // the redis list that holds them
-	shown     = 100              // entries on the page
-	longest   = 2000             // bytes of an entry
-	redisWait = 5 * time.Second  // for a connection, a write and a read, each
-	drainWait = 10 * time.Second // for requests under way when the server is told to end
+	list          = "entries"        // key of the Redis list
+	maxShown      = 100              // entries on the page
+	maxEntryBytes = 2000             // bytes of an entry
+	redisWait     = 5 * time.Second  // for a connection, a write and a read, each
+	drainWait     = 10 * time.Second // for requests in flight at shutdown
 )
 
 //go:embed index.html
@@ -47,7 +47,7 @@ func main() {
 	}
 }
 
-// run serves until it is told to end; requests under way are answered first.
+// run serves until SIGTERM or SIGINT, and then completes the requests in flight.
 func run(listen string, h http.Handler) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
@@ -72,16 +72,16 @@ func handler(leader, followers string) http.Handler {
 		w.Write(page)
 	})
 	mux.HandleFunc("GET /entries", func(w http.ResponseWriter, r *http.Request) {
-		entries, err := redis.Strings(do(r.Context(), followers, "LRANGE", list, 0, shown-1))
+		entries, err := redis.Strings(do(r.Context(), followers, "LRANGE", list, 0, maxShown-1))
 		if err != nil {
-			unanswered(w, err)
+			reportRedisError(w, err)
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
 		json.NewEncoder(w).Encode(entries)
 	})
 	mux.HandleFunc("POST /entries", func(w http.ResponseWriter, r *http.Request) {
-		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, longest))
+		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxEntryBytes))
 		if err != nil {
 			http.Error(w, "an entry has at most 2000 bytes", http.StatusRequestEntityTooLarge)
 			return
@@ -92,7 +92,7 @@ func handler(leader, followers string) http.Handler {
 			return
 		}
 		if _, err := do(r.Context(), leader, "LPUSH", list, entry); err != nil {
-			unanswered(w, err)
+			reportRedisError(w, err)
 			return
 		}
 		w.WriteHeader(http.StatusNoContent)
@@ -112,7 +112,7 @@ func do(ctx context.Context, address, command string, args ...any) (any, error) 
 	return redis.DoContext(c, ctx, command, args...)
 }
 
-func unanswered(w http.ResponseWriter, err error) {
+func reportRedisError(w http.ResponseWriter, err error) {
 	slog.Warn("Redis request failed", "error", err)
 	http.Error(w, "the book cannot be reached: "+err.Error(), http.StatusBadGateway)
 }

@@ -8,13 +8,13 @@ import (
 	"testing"
 )
 
-// What redis answers is tested end to end, with a real one (test/e2e).
+// test/e2e covers the frontend with a real Redis.
 func TestWhatIsServedWithoutRedis(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.Close() // nobody listens there now
+	l.Close() // connections are now refused
 	h := handler(l.Addr().String(), l.Addr().String())
 	for _, c := range []struct {
 		method, path, body string
@@ -25,7 +25,7 @@ func TestWhatIsServedWithoutRedis(t *testing.T) {
 		{"GET", "/entries", "", http.StatusBadGateway, "the book cannot be reached: dial tcp"},
 		{"POST", "/entries", "Bravo!", http.StatusBadGateway, "the book cannot be reached: dial tcp"},
 		{"POST", "/entries", " \n", http.StatusBadRequest, "needs some text"},
-		{"POST", "/entries", strings.Repeat("x", longest+1), http.StatusRequestEntityTooLarge, "at most 2000 bytes"},
+		{"POST", "/entries", strings.Repeat("x", maxEntryBytes+1), http.StatusRequestEntityTooLarge, "at most 2000 bytes"},
 		{"DELETE", "/entries", "", http.StatusMethodNotAllowed, ""},
 		{"GET", "/other", "", http.StatusNotFound, ""},
 	} {

@@ -116,7 +116,7 @@ clusters: [{name: c, cluster: {server: "https://`+name+`.invalid", extensions: [
 	}
 }
 
-func TestWhichNamespaceIsMeant(t *testing.T) {
+func TestNamespacePrecedence(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "ann.kubeconfig")
 	if err := os.WriteFile(file, []byte("{contexts: [{name: x, context: {namespace: context}}], current-context: x}"), 0o600); err != nil {
 		t.Fatal(err)

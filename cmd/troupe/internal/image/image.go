@@ -72,7 +72,7 @@ func newImageLoad(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 					return fmt.Errorf("load %s: %w", name, err)
 				}
 				for _, i := range images {
-					fmt.Fprintf(streams.Out, "loaded %s\n", strings.Join(named(i), ", "))
+					fmt.Fprintf(streams.Out, "loaded %s\n", strings.Join(namesOrID(i), ", "))
 					printImageWarning(streams.ErrOut, i.GetWarning())
 				}
 			}
@@ -106,7 +106,7 @@ func newImageList(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 			}
 			rows := [][]string{{"NAME", "ID", "SIZE"}}
 			for _, i := range images {
-				for _, n := range named(i) {
+				for _, n := range namesOrID(i) {
 					rows = append(rows, []string{n, shortImageID(i.Id), megabytes(i.Size)})
 				}
 			}
@@ -167,8 +167,8 @@ func newImageRemove(a *connection.Agent, streams genericiooptions.IOStreams) *co
 	}
 }
 
-// named are an image's names, or its id if it has none.
-func named(i *messages.Image) []string {
+// namesOrID returns an image's names, or its ID if it has none.
+func namesOrID(i *messages.Image) []string {
 	if len(i.Names) > 0 {
 		return i.Names
 	}

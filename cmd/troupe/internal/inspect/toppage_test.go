@@ -48,7 +48,7 @@ func twoNodeSample() topSample {
 	}
 }
 
-func TestThePageOfTop(t *testing.T) {
+func TestTopRendering(t *testing.T) {
 	l := twoNodeSample()
 	want := `2 nodes, 3 pods measured, ` + l.at.Format(time.TimeOnly) + `
 

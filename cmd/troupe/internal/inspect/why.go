@@ -124,7 +124,7 @@ func NewWhy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOS
 	return cmd
 }
 
-// whyAll asks about the objects that args name as kubectl's commands take them.
+// whyAll returns the reasons for the objects that args specify in kubectl's syntax.
 func whyAll(ctx context.Context, c *sdk.Client, f cmdutil.Factory, namespace string, args []string) (all []*messages.Reason, err error) {
 	infos, err := f.NewBuilder().Unstructured().NamespaceParam(namespace).DefaultNamespace().
 		ResourceTypeOrNameArgs(true, args...).Flatten().Do().Infos()
@@ -189,7 +189,7 @@ func printList(streams genericiooptions.IOStreams, format, namespace string, lis
 	return nil
 }
 
-const columns = 80 // that a line may have
+const columns = 80 // maximum line width
 
 // printReasons writes each reason with its causes, and the next step.
 func printReasons(w io.Writer, format string, reasons []*messages.Reason) error {
@@ -209,7 +209,7 @@ func printReasons(w io.Writer, format string, reasons []*messages.Reason) error 
 
 func writeReason(b *strings.Builder, r *messages.Reason, indent string) {
 	text, output := rootcause.SplitOutput(r)
-	writeWrapped(b, indent, indent+"    ", r.Subject+" "+text+times(r))
+	writeWrapped(b, indent, indent+"    ", r.Subject+" "+text+formatTimes(r))
 	for _, line := range output {
 		b.WriteString(indent + "    | " + line + "\n")
 	}
@@ -240,8 +240,8 @@ func writeWrapped(b *strings.Builder, first, rest, text string) {
 	b.WriteString(line + "\n")
 }
 
-// times are since when it is so, and when it is tried again.
-func times(r *messages.Reason) string {
+// formatTimes formats the age of a reason and the time until the next retry.
+func formatTimes(r *messages.Reason) string {
 	var parts []string
 	if r.Since != nil {
 		parts = append(parts, "since "+ago(r.Since))

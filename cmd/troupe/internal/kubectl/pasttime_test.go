@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestTimesAsPeopleWriteThem(t *testing.T) {
+func TestTimeFormatsAreParsed(t *testing.T) {
 	zone := time.FixedZone("there", 2*60*60)
 	now := time.Date(2026, 3, 4, 10, 30, 0, 0, zone) // a Wednesday
 	for text, want := range map[string]string{

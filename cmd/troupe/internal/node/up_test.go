@@ -20,7 +20,7 @@ import (
 func TestMain(m *testing.M) { os.Exit(envtest.Run(m)) }
 
 // An agent that is identified only by its socket restarts with its previous settings.
-func TestAnAgentBeginsAgainAsItWas(t *testing.T) {
+func TestARestartKeepsTheAgentsSettings(t *testing.T) {
 	dir := t.TempDir()
 	d := place.Dirs{Data: filepath.Join(dir, "data"), Run: filepath.Join(dir, "run")}
 	if err := os.MkdirAll(d.Data, 0o755); err != nil {
