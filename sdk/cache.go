@@ -57,22 +57,21 @@ type Cache[T Object] struct {
 	synced   chan struct{}
 	ended    chan struct{}
 
-	// telling is held while a change is told, and by who begins to listen.
-	telling   sync.Mutex
-	listeners []func(Change[T])
+	// handlersMu is held while a change is applied and delivered, and while a handler is added.
+	handlersMu sync.Mutex
+	handlers   []func(Change[T])
 
 	mu      sync.RWMutex
 	started bool
 	err     error
 	version string
 	objects map[types.NamespacedName]T
-	sets    map[set]map[types.NamespacedName]T
+	indexed map[indexKey]map[types.NamespacedName]T
 }
 
-// set names some of the objects: those of a namespace, with a label, or with an
-// index's value. A label's and an index's first part cannot be mistaken for
-// another's.
-type set struct{ what, value string }
+// indexKey identifies the objects with a namespace, a label or a value of a custom index. The prefixes
+// below keep labels and custom indexes of the same name apart.
+type indexKey struct{ what, value string }
 
 const (
 	ofNamespace = "namespace"
@@ -88,7 +87,7 @@ func NewCache[T Object](objects Objects[T], o CacheOptions[T]) *Cache[T] {
 		synced:   make(chan struct{}),
 		ended:    make(chan struct{}),
 		objects:  map[types.NamespacedName]T{},
-		sets:     map[set]map[types.NamespacedName]T{},
+		indexed:  map[indexKey]map[types.NamespacedName]T{},
 	}
 }
 
@@ -99,12 +98,12 @@ func NewCache[T Object](objects Objects[T], o CacheOptions[T]) *Cache[T] {
 // handler that reads the cache sees the state right after its change. A handler must
 // not call OnChange.
 func (c *Cache[T]) OnChange(handler func(Change[T])) {
-	c.telling.Lock()
-	defer c.telling.Unlock()
+	c.handlersMu.Lock()
+	defer c.handlersMu.Unlock()
 	for _, object := range c.List("", labels.Everything()) {
 		handler(Change[T]{Type: watch.Added, New: object})
 	}
-	c.listeners = append(c.listeners, handler)
+	c.handlers = append(c.handlers, handler)
 }
 
 // Synced returns a channel that is closed when the cache has loaded the initial objects
@@ -155,7 +154,7 @@ func (c *Cache[T]) Run(ctx context.Context) (err error) {
 		return fmt.Errorf("the %s cache has already been run: create a new cache", c.follower.objects.kind.Kind)
 	}
 	defer func() {
-		c.stand(err)
+		c.setErr(err)
 		close(c.ended)
 	}()
 	ctx, cancel := c.follower.objects.client.conn.untilClosed(ctx)
@@ -166,36 +165,36 @@ func (c *Cache[T]) Run(ctx context.Context) (err error) {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case errors.Is(err, ErrGone):
-			c.follower.version = "" // compare with all there are
-		case !passes(err):
+			c.follower.version = "" // relist, and compare with the cached objects
+		case !isTransient(err):
 			return err
 		}
-		c.stand(err)
-		if err := c.follower.rest(ctx); err != nil {
+		c.setErr(err)
+		if err := c.follower.backOff(ctx); err != nil {
 			return err
 		}
 	}
 }
 
-// stand notes why the cache stands still.
-func (c *Cache[T]) stand(err error) {
+// setErr records why the cache is not being updated, or nil if it is.
+func (c *Cache[T]) setErr(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.err = err
 }
 
-// follow takes in what one watch has to tell.
+// follow opens one watch and applies its events until it ends.
 func (c *Cache[T]) follow(ctx context.Context) error {
 	s, err := c.follower.open(ctx)
 	if err != nil {
 		return err
 	}
 	defer s.close()
-	var shown map[types.NamespacedName]bool // of the first objects; nil: they are over
+	var listed map[types.NamespacedName]bool // the initial objects so far; nil after the last one
 	if c.follower.version == "" {
-		shown = map[types.NamespacedName]bool{}
+		listed = map[types.NamespacedName]bool{}
 	} else {
-		c.stand(nil)
+		c.setErr(nil)
 	}
 	for {
 		e, err := s.next()
@@ -204,26 +203,26 @@ func (c *Cache[T]) follow(ctx context.Context) error {
 		}
 		key := keyOf(e.Object)
 		switch {
-		case shown != nil && isEndOfFirst(e):
-			c.forget(shown)
-			shown = nil
+		case listed != nil && isInitialEventsEnd(e):
+			c.removeUnlisted(listed)
+			listed = nil
 		case e.Type == watch.Deleted:
 			c.remove(key, e.Object)
 		case e.Type != watch.Bookmark:
 			c.put(key, e.Object)
-			if shown != nil {
-				shown[key] = true
+			if listed != nil {
+				listed[key] = true
 			}
 		}
-		c.follower.saw(e)
-		if shown == nil {
-			c.isAt(c.follower.version)
+		c.follower.advance(e)
+		if listed == nil {
+			c.advanceTo(c.follower.version)
 		}
 	}
 }
 
-// isAt notes that all changes up to version are seen.
-func (c *Cache[T]) isAt(version string) {
+// advanceTo records that all changes up to version are applied. The first call marks the cache synced.
+func (c *Cache[T]) advanceTo(version string) {
 	c.mu.Lock()
 	first := c.version == ""
 	c.version, c.err = version, nil
@@ -233,10 +232,10 @@ func (c *Cache[T]) isAt(version string) {
 	}
 }
 
-// forget removes what is not among those shown.
-func (c *Cache[T]) forget(shown map[types.NamespacedName]bool) {
+// removeUnlisted removes the cached objects that are not in listed.
+func (c *Cache[T]) removeUnlisted(listed map[types.NamespacedName]bool) {
 	for _, object := range c.List("", labels.Everything()) {
-		if key := keyOf(object); !shown[key] {
+		if key := keyOf(object); !listed[key] {
 			c.remove(key, object)
 		}
 	}
@@ -246,66 +245,65 @@ func keyOf[T Object](o T) types.NamespacedName {
 	return types.NamespacedName{Namespace: o.GetNamespace(), Name: o.GetName()}
 }
 
-// put takes in an object as it stands now. One that the cache holds just so is
-// nothing new.
+// put adds or updates an object. It does nothing if the same version is already cached.
 func (c *Cache[T]) put(key types.NamespacedName, object T) {
 	old, ok := c.Get(key.Namespace, key.Name)
 	switch {
 	case !ok:
-		c.tell(Change[T]{Type: watch.Added, New: object}, key)
-	case old.GetUID() != object.GetUID(): // another one of that name
-		c.tell(Change[T]{Type: watch.Deleted, Old: old}, key)
-		c.tell(Change[T]{Type: watch.Added, New: object}, key)
+		c.applyChange(Change[T]{Type: watch.Added, New: object}, key)
+	case old.GetUID() != object.GetUID(): // re-created with the same name
+		c.applyChange(Change[T]{Type: watch.Deleted, Old: old}, key)
+		c.applyChange(Change[T]{Type: watch.Added, New: object}, key)
 	case old.GetResourceVersion() != object.GetResourceVersion():
-		c.tell(Change[T]{Type: watch.Modified, Old: old, New: object}, key)
+		c.applyChange(Change[T]{Type: watch.Modified, Old: old, New: object}, key)
 	}
 }
 
-// remove takes out an object; last is how it last stood.
+// remove deletes an object from the cache. last is its final state.
 func (c *Cache[T]) remove(key types.NamespacedName, last T) {
 	if _, ok := c.Get(key.Namespace, key.Name); ok {
-		c.tell(Change[T]{Type: watch.Deleted, Old: last}, key)
+		c.applyChange(Change[T]{Type: watch.Deleted, Old: last}, key)
 	}
 }
 
-// tell makes a change and tells of it.
-func (c *Cache[T]) tell(change Change[T], key types.NamespacedName) {
-	c.telling.Lock()
-	defer c.telling.Unlock()
+// applyChange updates the objects and indexes, and then calls the handlers.
+func (c *Cache[T]) applyChange(change Change[T], key types.NamespacedName) {
+	c.handlersMu.Lock()
+	defer c.handlersMu.Unlock()
 	c.mu.Lock()
 	if old, ok := c.objects[key]; ok {
-		for _, s := range c.setsOf(old) {
-			delete(c.sets[s], key)
-			if len(c.sets[s]) == 0 {
-				delete(c.sets, s)
+		for _, s := range c.indexKeys(old) {
+			delete(c.indexed[s], key)
+			if len(c.indexed[s]) == 0 {
+				delete(c.indexed, s)
 			}
 		}
 		delete(c.objects, key)
 	}
 	if change.Type != watch.Deleted {
 		c.objects[key] = change.New
-		for _, s := range c.setsOf(change.New) {
-			if c.sets[s] == nil {
-				c.sets[s] = map[types.NamespacedName]T{}
+		for _, s := range c.indexKeys(change.New) {
+			if c.indexed[s] == nil {
+				c.indexed[s] = map[types.NamespacedName]T{}
 			}
-			c.sets[s][key] = change.New
+			c.indexed[s][key] = change.New
 		}
 	}
 	c.mu.Unlock()
-	for _, handler := range c.listeners {
+	for _, handler := range c.handlers {
 		handler(change)
 	}
 }
 
-// setsOf are those that an object belongs to.
-func (c *Cache[T]) setsOf(object T) []set {
-	sets := []set{{ofNamespace, object.GetNamespace()}}
+// indexKeys returns the keys under which an object is indexed.
+func (c *Cache[T]) indexKeys(object T) []indexKey {
+	sets := []indexKey{{ofNamespace, object.GetNamespace()}}
 	for k, v := range object.GetLabels() {
-		sets = append(sets, set{ofLabel + k, v})
+		sets = append(sets, indexKey{ofLabel + k, v})
 	}
 	for name, values := range c.indexes {
 		for _, v := range values(object) {
-			sets = append(sets, set{ofIndex + name, v})
+			sets = append(sets, indexKey{ofIndex + name, v})
 		}
 	}
 	return sets
@@ -329,20 +327,20 @@ func (c *Cache[T]) List(namespace string, selector labels.Selector) []T {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	candidates := c.objects
-	narrow := func(s set) {
-		if in := c.sets[s]; len(in) < len(candidates) {
+	narrow := func(s indexKey) {
+		if in := c.indexed[s]; len(in) < len(candidates) {
 			candidates = in
 		}
 	}
 	if namespace != "" {
-		narrow(set{ofNamespace, namespace})
+		narrow(indexKey{ofNamespace, namespace})
 	}
 	requirements, _ := selector.Requirements()
 	for _, r := range requirements {
 		switch r.Operator() {
 		case selection.Equals, selection.DoubleEquals, selection.In:
 			if len(r.Values()) == 1 {
-				narrow(set{ofLabel + r.Key(), r.Values().UnsortedList()[0]})
+				narrow(indexKey{ofLabel + r.Key(), r.Values().UnsortedList()[0]})
 			}
 		}
 	}
@@ -361,7 +359,7 @@ func (c *Cache[T]) List(namespace string, selector labels.Selector) []T {
 func (c *Cache[T]) ByIndex(index, value string) []T {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	found := slices.Collect(maps.Values(c.sets[set{ofIndex + index, value}]))
+	found := slices.Collect(maps.Values(c.indexed[indexKey{ofIndex + index, value}]))
 	sortByName(found)
 	return found
 }

@@ -44,7 +44,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// scheme knows the Go types of the kinds that there are.
+// scheme has the Go types of the built-in kinds.
 var scheme = func() *runtime.Scheme {
 	s := runtime.NewScheme()
 	for _, add := range []func(*runtime.Scheme) error{
@@ -55,7 +55,7 @@ var scheme = func() *runtime.Scheme {
 		apiregistrationv1.AddToScheme,
 	} {
 		if err := add(s); err != nil {
-			panic(err) // two libraries that do not fit together
+			panic(err) // only with incompatible versions of the Kubernetes libraries
 		}
 	}
 	metav1.AddToGroupVersion(s, schema.GroupVersion{Version: "v1"})
@@ -64,10 +64,10 @@ var scheme = func() *runtime.Scheme {
 
 var codec = protobuf.NewSerializer(scheme, scheme)
 
-// marshaler is what all types of Kubernetes are.
+// marshaler is implemented by all Kubernetes API types.
 type marshaler interface{ Marshal() ([]byte, error) }
 
-// encode puts an object into Kubernetes' envelope. It only reads it.
+// encode serializes o in Kubernetes' protobuf envelope, without modifying o.
 func encode(o runtime.Object, kind schema.GroupVersionKind) ([]byte, error) {
 	m, ok := o.(marshaler)
 	if !ok {
@@ -114,9 +114,8 @@ func warn(ctx context.Context, warnings []string) {
 	}
 }
 
-// outcomePatience is how long the outcome of a write is asked for when the
-// context does not end before.
-const outcomePatience = time.Minute
+// outcomeTimeout bounds the retries of a write whose outcome is unknown.
+const outcomeTimeout = time.Minute
 
 // maxRequestBytes is the largest gRPC message that an agent accepts.
 const maxRequestBytes = 4 << 20
@@ -131,44 +130,44 @@ func write[A any](ctx context.Context, c *Client, what string, content [][]byte,
 	}
 	id := cmp.Or(idOf(ctx), string(uuid.NewUUID()))
 	key := requestKey(ctx, id, content)
-	asking, cancel := context.WithCancel(ctx)
+	retryCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	open := false // whether it was carried out
-	for wait := againAfter; ; wait = min(2*wait, againMost) {
-		var answered peer.Peer // set once the call is on its way
-		a, err := call(asking, key, open, grpc.Peer(&answered))
+	maybeApplied := false // by an earlier attempt
+	for wait := minRetryDelay; ; wait = min(2*wait, maxRetryDelay) {
+		var server peer.Peer // set once the request has been sent
+		a, err := call(retryCtx, key, maybeApplied, grpc.Peer(&server))
 		if err == nil {
 			return a, nil
 		}
-		broke := isBroken(err)
-		err = c.plain(ctx, err)
-		sent := open || answered.Addr != nil
+		internal := isInternalError(err)
+		err = c.translateError(ctx, err)
+		sent := maybeApplied || server.Addr != nil
 		var refused *Error
 		switch {
-		case broke, sent && errors.Is(err, ErrClosed):
-			return a, &unknown{what, id, err}
+		case internal, sent && errors.Is(err, ErrClosed):
+			return a, &outcomeUnknownError{what, id, err}
 		case errors.Is(err, ErrOutcomeUnknown):
-		case open && (errors.Is(err, ErrUnavailable) || errors.Is(err, ErrTooManyRequests)):
-		case open && (errors.Is(err, ErrUnauthorized) || errors.Is(err, errors.ErrUnsupported)):
-			return a, &unknown{what, id, err} // the key was not looked up
+		case maybeApplied && (errors.Is(err, ErrUnavailable) || errors.Is(err, ErrTooManyRequests)):
+		case maybeApplied && (errors.Is(err, ErrUnauthorized) || errors.Is(err, errors.ErrUnsupported)):
+			return a, &outcomeUnknownError{what, id, err} // the key was not looked up
 		case !sent, errors.As(err, &refused), errors.Is(err, errors.ErrUnsupported):
 			return a, err
 		}
-		if !open {
-			open = true
-			defer time.AfterFunc(outcomePatience, cancel).Stop()
+		if !maybeApplied {
+			maybeApplied = true
+			defer time.AfterFunc(outcomeTimeout, cancel).Stop()
 		}
 		select {
-		case <-asking.Done():
-			return a, &unknown{what, id, err}
+		case <-retryCtx.Done():
+			return a, &outcomeUnknownError{what, id, err}
 		case <-time.After(wait):
 		}
 	}
 }
 
-// isBroken tells whether an agent met a bug of its own, so that it says nothing
-// of what it has done.
-func isBroken(err error) bool {
+// isInternalError reports whether the agent failed unexpectedly, so that err does not show whether the
+// request was applied.
+func isInternalError(err error) bool {
 	s := status.Convert(err)
 	return len(s.Details()) == 0 && (s.Code() == codes.Internal || s.Code() == codes.Unknown)
 }
@@ -179,7 +178,7 @@ func (c *Client) receiveList(ctx context.Context, call func() (grpc.ServerStream
 	err = c.conn.withFailover(func() error {
 		parts, err := call()
 		if err == nil {
-			data, warnings, err = joined(parts)
+			data, warnings, err = joinParts(parts)
 		}
 		return err
 	})
@@ -187,8 +186,8 @@ func (c *Client) receiveList(ctx context.Context, call func() (grpc.ServerStream
 	return data, err
 }
 
-// joined reads the parts of a list.
-func joined(from grpc.ServerStreamingClient[messages.ListPart]) (data []byte, warnings []string, err error) {
+// joinParts receives and concatenates the parts of a list.
+func joinParts(from grpc.ServerStreamingClient[messages.ListPart]) (data []byte, warnings []string, err error) {
 	for {
 		m, err := from.Recv()
 		switch {

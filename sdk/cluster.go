@@ -52,7 +52,7 @@ func (c *Credential) Dial(ctx context.Context) (net.Conn, error) {
 func (c *Credential) dialers() (dialers []dialFunc) {
 	for _, address := range c.Servers {
 		dialers = append(dialers, func(ctx context.Context) (net.Conn, error) {
-			d := net.Dialer{Timeout: callWait}
+			d := net.Dialer{Timeout: connectWait}
 			return d.DialContext(ctx, "tcp", address)
 		})
 	}
@@ -69,19 +69,19 @@ func DialCluster(c *Credential) (*Client, error) {
 // Members lists the nodes of the cluster and identifies the leader.
 func (c *Client) Members(ctx context.Context) (*messages.MemberList, error) {
 	l, err := messages.NewMembersClient(c.conn).ListMembers(ctx, &messages.ListMembers{})
-	return l, c.plain(ctx, err)
+	return l, c.translateError(ctx, err)
 }
 
 // Mesh returns the phase of the WireGuard mesh. With paths, it also queries every node for its paths.
 func (c *Client) Mesh(ctx context.Context, paths bool) (*messages.MeshStatus, error) {
 	s, err := messages.NewMeshClient(c.conn).GetMesh(ctx, &messages.GetMesh{Paths: paths})
-	return s, c.plain(ctx, err)
+	return s, c.translateError(ctx, err)
 }
 
 // SetMesh starts to turn the WireGuard mesh on or off. [Client.Mesh] shows the progress.
 func (c *Client) SetMesh(ctx context.Context, enabled bool) (*messages.MeshStatus, error) {
 	s, err := messages.NewMeshClient(c.conn).SetMesh(ctx, &messages.SetMesh{Enabled: enabled})
-	return s, c.plain(ctx, err)
+	return s, c.translateError(ctx, err)
 }
 
 // Leave drains a node and removes it from the cluster. It calls progress, which must
@@ -101,7 +101,7 @@ func (c *Client) Leave(ctx context.Context, node string, force bool, progress fu
 			}
 		}
 	}
-	return c.plain(ctx, err)
+	return c.translateError(ctx, err)
 }
 
 // CreateToken creates a join token for one node. The role is "server", "witness" or "node". The
@@ -113,13 +113,13 @@ func (c *Client) CreateToken(ctx context.Context, role string, ttl time.Duration
 		m.Ttl = durationpb.New(ttl)
 	}
 	t, err := messages.NewClusterClient(c.conn).CreateToken(ctx, m)
-	return t, c.plain(ctx, err)
+	return t, c.translateError(ctx, err)
 }
 
 // Tokens lists the join tokens that are still valid, without their secrets.
 func (c *Client) Tokens(ctx context.Context) ([]*messages.TokenState, error) {
 	l, err := messages.NewClusterClient(c.conn).ListTokens(ctx, &messages.ListTokens{})
-	return l.GetTokens(), c.plain(ctx, err)
+	return l.GetTokens(), c.translateError(ctx, err)
 }
 
 // CreateCredential issues a client certificate for user, as a member of groups. The
@@ -131,7 +131,7 @@ func (c *Client) CreateCredential(ctx context.Context, user string, groups []str
 		m.Ttl = durationpb.New(ttl)
 	}
 	r, err := messages.NewClusterClient(c.conn).CreateCredential(ctx, m)
-	return r, c.plain(ctx, err)
+	return r, c.translateError(ctx, err)
 }
 
 // SaveSnapshot writes a snapshot of the entire cluster state to w. It also works on a
@@ -152,7 +152,7 @@ func (c *Client) SaveSnapshot(ctx context.Context, w io.Writer) error {
 	if errors.Is(err, io.EOF) {
 		return nil
 	}
-	return c.plain(ctx, err)
+	return c.translateError(ctx, err)
 }
 
 // RestoreSnapshot replaces the entire cluster state with a snapshot written by
@@ -170,14 +170,14 @@ func (c *Client) RestoreSealedSnapshot(ctx context.Context, r io.Reader, sealKey
 	defer cancel()
 	up, err := messages.NewMembersClient(c.conn).RestoreSnapshot(ctx)
 	if err != nil {
-		return nil, c.plain(ctx, err)
+		return nil, c.translateError(ctx, err)
 	}
 	part := make([]byte, partSize)
 	for {
 		n, err := r.Read(part)
 		if n > 0 {
 			if err := up.Send(&messages.SnapshotPart{Data: part[:n], SealKeys: sealKeys}); err != nil {
-				break // what the server says of it comes with the answer
+				break // the response carries the server's error
 			}
 			sealKeys = nil
 		}
@@ -189,5 +189,5 @@ func (c *Client) RestoreSealedSnapshot(ctx context.Context, r io.Reader, sealKey
 		}
 	}
 	done, err := up.CloseAndRecv()
-	return done, c.plain(ctx, err)
+	return done, c.translateError(ctx, err)
 }

@@ -14,20 +14,20 @@ import (
 // Troupe's built-in storage.
 func (c *Client) Disks(ctx context.Context) ([]*messages.Disk, error) {
 	l, err := c.disks.ListDisks(ctx, &emptypb.Empty{})
-	return l.GetDisks(), c.plain(ctx, err)
+	return l.GetDisks(), c.translateError(ctx, err)
 }
 
 // Backups lists the backups in the repository of a PersistentVolumeClaim, oldest first.
 func (c *Client) Backups(ctx context.Context, r *messages.Repository) ([]*messages.Backup, error) {
 	l, err := c.disks.ListBackups(ctx, r)
-	return l.GetBackups(), c.plain(ctx, err)
+	return l.GetBackups(), c.translateError(ctx, err)
 }
 
 // VerifyRepository checks the location and the key of a backup repository from the
 // agent's node. It initializes a location that is empty.
 func (c *Client) VerifyRepository(ctx context.Context, m *messages.VerifyRepository) (*messages.RepositoryVerified, error) {
 	v, err := c.disks.VerifyRepository(ctx, m)
-	return v, c.plain(ctx, err)
+	return v, c.translateError(ctx, err)
 }
 
 // FetchState writes the snapshot in a backup of the cluster state to w. It returns the
@@ -48,12 +48,12 @@ func (c *Client) FetchState(ctx context.Context, from *messages.Repository, back
 	if errors.Is(err, io.EOF) {
 		return sealKeys, nil
 	}
-	return nil, c.plain(ctx, err)
+	return nil, c.translateError(ctx, err)
 }
 
 // RestoreImages adds the cluster images in a backup to the cluster, and returns their names.
 // The field Images of a state backup has the backup's ID.
 func (c *Client) RestoreImages(ctx context.Context, m *messages.RestoreImages) ([]string, error) {
 	restored, err := c.disks.RestoreImages(ctx, m)
-	return restored.GetNames(), c.plain(ctx, err)
+	return restored.GetNames(), c.translateError(ctx, err)
 }

@@ -53,7 +53,7 @@ var (
 	// objects again.
 	ErrGone = errors.New("gone")
 
-	errSlowClient       = errors.New("slow client")             // a watch goes on by itself
+	errSlowClient       = errors.New("slow client")             // a watch resumes automatically
 	errNoName           = invalidArgumentf("the name is empty") // collections have their own methods
 	errUnknownToThisSDK = badRequestf("unknown to the SDK")     // a Go type without a kind
 )
@@ -62,7 +62,7 @@ func invalidArgumentf(format string, args ...any) error {
 	return classified{fmt.Errorf(format, args...), ErrInvalidArgument}
 }
 
-// Parts of a refusal that Kubernetes has no word for.
+// Troupe's additions to the causes and reasons of a Kubernetes Status.
 const (
 	causeOutcomeUnknown metav1.CauseType    = "OutcomeUnknown"
 	reasonSlowClient    metav1.StatusReason = "SlowClient"
@@ -119,7 +119,7 @@ func (e *Error) Is(kind error) bool {
 	case metav1.StatusReasonGone, metav1.StatusReasonExpired:
 		return kind == ErrGone
 	case metav1.StatusReasonTimeout:
-		// A version that does not come is one of another journal.
+		// A resource version that the server never reaches comes from a different journal.
 		return kind == ErrOutcomeUnknown && e.caused(causeOutcomeUnknown) ||
 			kind == ErrGone && e.caused(metav1.CauseTypeResourceVersionTooLarge)
 	case reasonSlowClient:
@@ -128,21 +128,21 @@ func (e *Error) Is(kind error) bool {
 	return badRequest && e.status.Code == http.StatusUnsupportedMediaType
 }
 
-// unknown is a write of which the last that was heard is err.
-type unknown struct {
+// outcomeUnknownError reports a write that may have been applied. err is the last attempt's error.
+type outcomeUnknownError struct {
 	what, id string
 	err      error
 }
 
-func (u *unknown) Error() string {
+func (u *outcomeUnknownError) Error() string {
 	return fmt.Sprintf("%s: the outcome of the write is unknown: %v; check the object, or retry with sdk.WithID(ctx, %q)", u.what, u.err, u.id)
 }
 
-func (u *unknown) Is(kind error) bool { return kind == ErrOutcomeUnknown }
-func (u *unknown) Unwrap() error      { return u.err }
+func (u *outcomeUnknownError) Is(kind error) bool { return kind == ErrOutcomeUnknown }
+func (u *outcomeUnknownError) Unwrap() error      { return u.err }
 
-// plain is an error of gRPC without its wrapping, and the warnings that came with it.
-func (c *Client) plain(ctx context.Context, err error) error {
+// translateError converts a gRPC error to one of this package, and reports the warnings that it carries.
+func (c *Client) translateError(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -165,13 +165,13 @@ func (c *Client) plain(ctx context.Context, err error) error {
 		return c.unavailable(err, s.Message())
 	case codes.Canceled:
 		if ctx.Err() == nil { // not by the caller: the agent is stopping
-			return fmt.Errorf("%w any more at %s: %s", ErrNoAgent, c.where, s.Message())
+			return fmt.Errorf("%w any more at %s: %s", ErrNoAgent, c.target, s.Message())
 		}
 		return ctx.Err()
 	case codes.DeadlineExceeded:
 		return context.DeadlineExceeded
 	case codes.Unimplemented: // an older release, or a call that only servers support
-		return fmt.Errorf("%w by the agent at %s: %s", errors.ErrUnsupported, c.where, s.Message())
+		return fmt.Errorf("%w by the agent at %s: %s", errors.ErrUnsupported, c.target, s.Message())
 	}
 	if st, ok := statusOfCode[s.Code()]; ok {
 		return statusError(st.Code, st.Reason, s.Message())
@@ -195,7 +195,7 @@ var statusOfCode = map[codes.Code]metav1.Status{
 // unavailable translates the code Unavailable. The result always matches [ErrNoAgent], and a more
 // specific error if the call was sent.
 func (c *Client) unavailable(cause error, message string) error {
-	err := fmt.Errorf("%w at %s: %s", ErrNoAgent, c.where, message)
+	err := fmt.Errorf("%w at %s: %s", ErrNoAgent, c.target, message)
 	switch f, ok := errors.AsType[*callFailure](cause); {
 	case !ok || f.stage == notSent:
 	case f.stage == rejected:

@@ -147,7 +147,7 @@ func (s *observedStream) RecvMsg(m any) error {
 	}
 	header, _ := s.Header() // empty after an error
 	stage := noResponse
-	if s.received || len(header.Get(watching)) > 0 {
+	if s.received || len(header.Get(watchingHeader)) > 0 {
 		stage = interrupted
 	} else if len(header)+len(s.Trailer()) > 0 {
 		stage = rejected

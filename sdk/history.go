@@ -15,5 +15,5 @@ import (
 //	})
 func (c *Client) Changes(ctx context.Context, m *messages.ListChanges) (*messages.ChangeList, error) {
 	l, err := messages.NewHistoryClient(c.conn).ListChanges(ctx, m)
-	return l, c.plain(ctx, err)
+	return l, c.translateError(ctx, err)
 }

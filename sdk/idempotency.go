@@ -70,7 +70,7 @@ func (o Objects[T]) checkKeyReuse(ctx context.Context, readVersion string, resul
 			return err
 		}
 	}
-	message := fmt.Sprintf("%s: an earlier Modify with the key %q was applied, so this call wrote nothing; use a new key for a different change", o.named("modify", result.GetName()), idOf(ctx))
+	message := fmt.Sprintf("%s: an earlier Modify with the key %q was applied, so this call wrote nothing; use a new key for a different change", o.describeCall("modify", result.GetName()), idOf(ctx))
 	if cumulative {
 		warn(ctx, []string{message})
 		return nil

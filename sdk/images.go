@@ -34,13 +34,13 @@ func (c *Client) PushImage(ctx context.Context, image ImageUpload) (*messages.Im
 	defer cancel()
 	stream, err := messages.NewImagesClient(c.conn).PushImage(ctx)
 	if err != nil {
-		return nil, c.plain(ctx, err)
+		return nil, c.translateError(ctx, err)
 	}
 	// After a failed Send, Recv returns the reason.
 	_ = stream.Send(&messages.PushPart{Part: &messages.PushPart_Header{Header: &messages.PushHeader{Names: image.Names, Config: image.Config}}})
 	step, err := stream.Recv()
 	if err != nil {
-		return nil, c.plain(ctx, err)
+		return nil, c.translateError(ctx, err)
 	}
 	var missing []int
 	for _, i := range step.MissingLayers {
@@ -62,7 +62,7 @@ func (c *Client) PushImage(ctx context.Context, image ImageUpload) (*messages.Im
 		}
 	}
 	if step, err = stream.Recv(); err != nil {
-		return nil, c.plain(ctx, err)
+		return nil, c.translateError(ctx, err)
 	}
 	if step.Pushed == nil {
 		return nil, errors.New("the server ended the push without a result")
@@ -112,11 +112,11 @@ func (w *layerWriter) send(m *messages.PushPart) error {
 // architectures of the cluster's nodes. The list has only the images that the user can push.
 func (c *Client) ClusterImages(ctx context.Context) (*messages.ClusterImageList, error) {
 	l, err := messages.NewImagesClient(c.conn).ListClusterImages(ctx, &messages.ListClusterImages{})
-	return l, c.plain(ctx, err)
+	return l, c.translateError(ctx, err)
 }
 
 // DeleteImage is [Client.RemoveImage] with all options of the request, and with the response.
 func (c *Client) DeleteImage(ctx context.Context, m *messages.RemoveImage) (*messages.ImageRemoved, error) {
 	removed, err := c.agent.RemoveImage(ctx, m)
-	return removed, c.plain(ctx, err)
+	return removed, c.translateError(ctx, err)
 }

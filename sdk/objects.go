@@ -33,7 +33,7 @@ type Objects[T Object] struct {
 	client    *Client
 	kind      schema.GroupVersionKind
 	namespace string
-	err       error // T is no kind that this SDK knows
+	err       error // set if T is not a kind that this SDK knows
 }
 
 // For returns a typed client for the kind T in all namespaces:
@@ -43,7 +43,7 @@ type Objects[T Object] struct {
 // T must be a built-in kind. For any other type, every call returns an error.
 func For[T Object](c *Client) Objects[T] {
 	o := Objects[T]{client: c}
-	kinds, _, err := scheme.ObjectKinds(blank[T]())
+	kinds, _, err := scheme.ObjectKinds(newObject[T]())
 	if err != nil {
 		o.err = fmt.Errorf("sdk.For[%s]: %w", reflect.TypeFor[T](), errUnknownToThisSDK)
 		return o
@@ -59,8 +59,8 @@ func (o Objects[T]) Namespace(name string) Objects[T] {
 	return o
 }
 
-// blank is an empty object.
-func blank[T Object]() T { return reflect.New(reflect.TypeFor[T]().Elem()).Interface().(T) }
+// newObject returns an empty object.
+func newObject[T Object]() T { return reflect.New(reflect.TypeFor[T]().Elem()).Interface().(T) }
 
 func (o Objects[T]) place(name, subresource string) *messages.ObjectPlace {
 	return &messages.ObjectPlace{
@@ -69,26 +69,26 @@ func (o Objects[T]) place(name, subresource string) *messages.ObjectPlace {
 	}
 }
 
-// of is where an object lives.
-func (o Objects[T]) of(object T) Objects[T] {
+// scopedTo returns o with the namespace of object, unless o already has a namespace.
+func (o Objects[T]) scopedTo(object T) Objects[T] {
 	if o.namespace == "" {
 		o.namespace = object.GetNamespace()
 	}
 	return o
 }
 
-// named says in an error what was tried.
-func (o Objects[T]) named(verb, name string) string {
+// describeCall names an operation for error messages.
+func (o Objects[T]) describeCall(verb, name string) string {
 	if o.namespace != "" {
 		name = o.namespace + "/" + name
 	}
 	return verb + " " + o.kind.Kind + " " + name
 }
 
-// decoded is the object that an answer holds.
-func (o Objects[T]) decoded(ctx context.Context, m *messages.Object) (T, error) {
+// decodeResponse returns the object in m, and reports its warnings.
+func (o Objects[T]) decodeResponse(ctx context.Context, m *messages.Object) (T, error) {
 	warn(ctx, m.Warnings)
-	object := blank[T]()
+	object := newObject[T]()
 	if err := decode(m.Object, object); err != nil {
 		var none T
 		return none, fmt.Errorf("decode %s from the agent: %w", o.kind.Kind, err)
@@ -96,8 +96,8 @@ func (o Objects[T]) decoded(ctx context.Context, m *messages.Object) (T, error) 
 	return object, nil
 }
 
-// options encodes options, and refuses what cannot work.
-func (o Objects[T]) options(options marshaler) ([]byte, error) {
+// encodeOptions serializes options. It fails if T is an unknown kind.
+func (o Objects[T]) encodeOptions(options marshaler) ([]byte, error) {
 	if o.err != nil {
 		return nil, o.err
 	}
@@ -107,7 +107,7 @@ func (o Objects[T]) options(options marshaler) ([]byte, error) {
 // Create creates an object. It returns the stored object, with its defaults, UID and
 // resource version.
 func (o Objects[T]) Create(ctx context.Context, object T, options metav1.CreateOptions) (created T, err error) {
-	encoded, err := o.options(&options)
+	encoded, err := o.encodeOptions(&options)
 	if err != nil {
 		return created, err
 	}
@@ -115,20 +115,20 @@ func (o Objects[T]) Create(ctx context.Context, object T, options metav1.CreateO
 	if err != nil {
 		return created, err
 	}
-	in := o.of(object)
-	m, err := write(ctx, o.client, in.named("create", object.GetName()+object.GetGenerateName()), [][]byte{data, encoded},
+	in := o.scopedTo(object)
+	m, err := write(ctx, o.client, in.describeCall("create", object.GetName()+object.GetGenerateName()), [][]byte{data, encoded},
 		func(ctx context.Context, id string, _ bool, how ...grpc.CallOption) (*messages.Object, error) {
 			return o.client.objects.CreateObject(ctx, &messages.CreateObject{Place: in.place("", ""), Object: data, Options: encoded, Id: id}, how...)
 		})
 	if err != nil {
 		return created, err
 	}
-	return o.decoded(ctx, m)
+	return o.decodeResponse(ctx, m)
 }
 
 // Get returns the object with the given name.
 func (o Objects[T]) Get(ctx context.Context, name string, options metav1.GetOptions) (found T, err error) {
-	encoded, err := o.options(&options)
+	encoded, err := o.encodeOptions(&options)
 	if err != nil {
 		return found, err
 	}
@@ -137,9 +137,9 @@ func (o Objects[T]) Get(ctx context.Context, name string, options metav1.GetOpti
 	}
 	m, err := o.client.objects.GetObject(ctx, &messages.GetObject{Place: o.place(name, ""), Options: encoded})
 	if err != nil {
-		return found, o.client.plain(ctx, err)
+		return found, o.client.translateError(ctx, err)
 	}
-	return o.decoded(ctx, m)
+	return o.decodeResponse(ctx, m)
 }
 
 // Update replaces an object. It returns [ErrConflict] if the stored object has a
@@ -155,7 +155,7 @@ func (o Objects[T]) UpdateStatus(ctx context.Context, object T, options metav1.U
 }
 
 func (o Objects[T]) update(ctx context.Context, object T, subresource string, options metav1.UpdateOptions) (updated T, err error) {
-	encoded, err := o.options(&options)
+	encoded, err := o.encodeOptions(&options)
 	if err != nil {
 		return updated, err
 	}
@@ -163,15 +163,15 @@ func (o Objects[T]) update(ctx context.Context, object T, subresource string, op
 	if err != nil {
 		return updated, err
 	}
-	m, err := o.of(object).put(ctx, object.GetName(), subresource, data, encoded)
+	m, err := o.scopedTo(object).put(ctx, object.GetName(), subresource, data, encoded)
 	if err != nil {
 		return updated, err
 	}
-	return o.decoded(ctx, m)
+	return o.decodeResponse(ctx, m)
 }
 
 func (o Objects[T]) put(ctx context.Context, name, subresource string, data, options []byte) (*messages.Object, error) {
-	return write(ctx, o.client, o.named("update", name), [][]byte{data, options},
+	return write(ctx, o.client, o.describeCall("update", name), [][]byte{data, options},
 		func(ctx context.Context, id string, _ bool, how ...grpc.CallOption) (*messages.Object, error) {
 			return o.client.objects.UpdateObject(ctx, &messages.UpdateObject{Place: o.place(name, subresource), Object: data, Options: options, Id: id}, how...)
 		})
@@ -193,7 +193,7 @@ func (o Objects[T]) Modify(ctx context.Context, name string, change func(T) erro
 			return modified, err
 		}
 		if object.GetResourceVersion() == version {
-			return modified, conflict // with nobody: it is about what change made of it
+			return modified, conflict // no concurrent write: the result of change caused the conflict
 		}
 		version = object.GetResourceVersion()
 		if err := change(object); err != nil {
@@ -215,7 +215,7 @@ func (o Objects[T]) Modify(ctx context.Context, name string, change func(T) erro
 // [types.ApplyYAMLPatchType]. The optional subresource must be part of the object
 // itself, such as "status". To change the scale subresource, use [Objects.UpdateScale].
 func (o Objects[T]) Patch(ctx context.Context, name string, kind types.PatchType, patch []byte, options metav1.PatchOptions, subresource ...string) (patched T, err error) {
-	encoded, err := o.options(&options)
+	encoded, err := o.encodeOptions(&options)
 	if err != nil {
 		return patched, err
 	}
@@ -226,7 +226,7 @@ func (o Objects[T]) Patch(ctx context.Context, name string, kind types.PatchType
 	if sub == "scale" {
 		return patched, invalidArgumentf("patch %s %s: the scale subresource is a separate object: use UpdateScale, or patch the spec", o.kind.Kind, name)
 	}
-	m, err := write(ctx, o.client, o.named("patch", name), [][]byte{[]byte(kind), patch, encoded},
+	m, err := write(ctx, o.client, o.describeCall("patch", name), [][]byte{[]byte(kind), patch, encoded},
 		func(ctx context.Context, id string, _ bool, how ...grpc.CallOption) (*messages.Object, error) {
 			return o.client.objects.PatchObject(ctx, &messages.PatchObject{
 				Place: o.place(name, sub), Type: string(kind), Patch: patch, Options: encoded, Id: id,
@@ -235,7 +235,7 @@ func (o Objects[T]) Patch(ctx context.Context, name string, kind types.PatchType
 	if err != nil {
 		return patched, err
 	}
-	return o.decoded(ctx, m)
+	return o.decodeResponse(ctx, m)
 }
 
 // Apply performs a server-side apply. It creates the object, or sets the fields in
@@ -276,18 +276,18 @@ func (o Objects[T]) Apply(ctx context.Context, config any, options metav1.ApplyO
 // returns, for example during a pod's grace period. Use [Objects.WaitDeleted]
 // to wait until it is gone.
 func (o Objects[T]) Delete(ctx context.Context, name string, options metav1.DeleteOptions) error {
-	encoded, err := o.options(&options)
+	encoded, err := o.encodeOptions(&options)
 	if err != nil {
 		return err
 	}
 	if name == "" {
 		return fmt.Errorf("delete %s: %w", o.kind.Kind, errNoName)
 	}
-	m, err := write(ctx, o.client, o.named("delete", name), [][]byte{encoded},
+	m, err := write(ctx, o.client, o.describeCall("delete", name), [][]byte{encoded},
 		func(ctx context.Context, id string, again bool, how ...grpc.CallOption) (*messages.Object, error) {
 			m, err := o.client.objects.DeleteObject(ctx, &messages.DeleteObject{Place: o.place(name, ""), Options: encoded, Id: id}, how...)
-			if again && errors.Is(o.client.plain(ctx, err), ErrNotFound) {
-				return &messages.Object{}, nil // it was there the first time
+			if again && errors.Is(o.client.translateError(ctx, err), ErrNotFound) {
+				return &messages.Object{}, nil // assume that an earlier attempt deleted it
 			}
 			return m, err
 		})
@@ -302,7 +302,7 @@ func (o Objects[T]) Delete(ctx context.Context, name string, options metav1.Dele
 // separately, so the operation is not atomic. A repeat with the same key ([WithID])
 // finishes the deletion, and keeps objects that were created after the first call.
 func (o Objects[T]) DeleteCollection(ctx context.Context, options metav1.DeleteOptions, selected metav1.ListOptions) error {
-	encoded, err := o.options(&options)
+	encoded, err := o.encodeOptions(&options)
 	if err != nil {
 		return err
 	}
@@ -310,7 +310,7 @@ func (o Objects[T]) DeleteCollection(ctx context.Context, options metav1.DeleteO
 	if err != nil {
 		return err
 	}
-	_, err = write(ctx, o.client, o.named("delete all", ""), [][]byte{encoded, those},
+	_, err = write(ctx, o.client, o.describeCall("delete all", ""), [][]byte{encoded, those},
 		func(ctx context.Context, id string, _ bool, how ...grpc.CallOption) ([]byte, error) {
 			ctx = metadata.AppendToOutgoingContext(ctx, "idempotency-key", id)
 			return o.client.receiveList(ctx, func() (grpc.ServerStreamingClient[messages.ListPart], error) {
@@ -323,13 +323,13 @@ func (o Objects[T]) DeleteCollection(ctx context.Context, options metav1.DeleteO
 // Scale returns the scale subresource of an object, which has its desired and current
 // numbers of replicas.
 func (o Objects[T]) Scale(ctx context.Context, name string) (*autoscalingv1.Scale, error) {
-	encoded, err := o.options(&metav1.GetOptions{})
+	encoded, err := o.encodeOptions(&metav1.GetOptions{})
 	if err != nil {
 		return nil, err
 	}
 	m, err := o.client.objects.GetObject(ctx, &messages.GetObject{Place: o.place(name, "scale"), Options: encoded})
 	if err != nil {
-		return nil, o.client.plain(ctx, err)
+		return nil, o.client.translateError(ctx, err)
 	}
 	s := &autoscalingv1.Scale{}
 	return s, decode(m.Object, s)
@@ -337,7 +337,7 @@ func (o Objects[T]) Scale(ctx context.Context, name string) (*autoscalingv1.Scal
 
 // UpdateScale sets the desired number of replicas of an object.
 func (o Objects[T]) UpdateScale(ctx context.Context, scale *autoscalingv1.Scale, options metav1.UpdateOptions) (*autoscalingv1.Scale, error) {
-	encoded, err := o.options(&options)
+	encoded, err := o.encodeOptions(&options)
 	if err != nil {
 		return nil, err
 	}
@@ -363,8 +363,8 @@ func (o Objects[T]) UpdateScale(ctx context.Context, scale *autoscalingv1.Scale,
 // Bind returns [ErrConflict] if the stored pod has a different UID, is already bound,
 // or is being deleted.
 func (c *Client) Bind(ctx context.Context, pod *corev1.Pod, node string) error {
-	o := For[*corev1.Pod](c).of(pod)
-	encoded, err := o.options(&metav1.CreateOptions{})
+	o := For[*corev1.Pod](c).scopedTo(pod)
+	encoded, err := o.encodeOptions(&metav1.CreateOptions{})
 	if err != nil {
 		return err
 	}
@@ -375,7 +375,7 @@ func (c *Client) Bind(ctx context.Context, pod *corev1.Pod, node string) error {
 	if err != nil {
 		return err
 	}
-	m, err := write(ctx, c, o.named("bind", pod.Name)+" to "+node, [][]byte{data},
+	m, err := write(ctx, c, o.describeCall("bind", pod.Name)+" to "+node, [][]byte{data},
 		func(ctx context.Context, id string, _ bool, how ...grpc.CallOption) (*messages.Object, error) {
 			return c.objects.CreateObject(ctx, &messages.CreateObject{Place: o.place(pod.Name, "binding"), Object: data, Options: encoded, Id: id}, how...)
 		})
@@ -397,7 +397,7 @@ type List[T Object] struct {
 // List returns the objects that match options. If options.Limit is set, it returns one
 // page of at most that many objects. [Objects.All] handles pagination automatically.
 func (o Objects[T]) List(ctx context.Context, options metav1.ListOptions) (*List[T], error) {
-	encoded, err := o.options(&options)
+	encoded, err := o.encodeOptions(&options)
 	if err != nil {
 		return nil, err
 	}
@@ -405,7 +405,7 @@ func (o Objects[T]) List(ctx context.Context, options metav1.ListOptions) (*List
 		return o.client.objects.ListObjects(ctx, &messages.ListObjects{Place: o.place("", ""), Options: encoded})
 	})
 	if err != nil {
-		return nil, o.client.plain(ctx, err)
+		return nil, o.client.translateError(ctx, err)
 	}
 	decoded, _, err := codec.Decode(data, nil, nil)
 	if err != nil {
@@ -460,7 +460,7 @@ func (o Objects[T]) All(ctx context.Context, options metav1.ListOptions) iter.Se
 				return
 			}
 			options.Continue = l.Continue
-			options.ResourceVersion, options.ResourceVersionMatch = "", "" // the token has them
+			options.ResourceVersion, options.ResourceVersionMatch = "", "" // the continue token includes them
 		}
 	}
 }

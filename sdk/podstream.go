@@ -100,7 +100,7 @@ func (s *podStream) interrupted(err error) error {
 	if s.ctx.Err() != nil {
 		return context.Cause(s.ctx)
 	}
-	return fmt.Errorf("pod %s: %w at %s: %v", s.pod, ErrNoAgent, s.client.where, err)
+	return fmt.Errorf("pod %s: %w at %s: %v", s.pod, ErrNoAgent, s.client.target, err)
 }
 
 func (s *podStream) warn(response *http.Response) {

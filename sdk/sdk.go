@@ -75,12 +75,12 @@ import (
 )
 
 const (
-	partSize   = 256 << 10 // how much of an archive one message carries
-	answerMost = 32 << 20  // bytes of one answer
+	partSize         = 256 << 10 // how much of an archive one message carries
+	maxResponseBytes = 32 << 20
 
-	againAfter = 50 * time.Millisecond // before the agent is asked or called again, doubling
-	againMost  = time.Second
-	callWait   = 5 * time.Second // until a call to an agent that does not pick up is given up
+	minRetryDelay = 50 * time.Millisecond // doubles with each retry or reconnection
+	maxRetryDelay = time.Second
+	connectWait   = 5 * time.Second // for an agent that does not accept the connection
 )
 
 var userAgent = filepath.Base(os.Args[0]) + "/troupe-sdk"
@@ -88,7 +88,7 @@ var userAgent = filepath.Base(os.Args[0]) + "/troupe-sdk"
 // Client is a connection to one agent. Create it with [Dial] or [DialCluster]. It is
 // safe for concurrent use.
 type Client struct {
-	where    string // a socket, or servers
+	target   string // the socket path or the server addresses
 	call     func(context.Context) (net.Conn, error)
 	conn     *serverPool
 	agent    messages.AgentClient
@@ -121,17 +121,17 @@ func dialServers(where string, servers []dialFunc, trust credentials.TransportCr
 	if remote := trust.Info().SecurityProtocol == "tls"; remote {
 		options = append(options, keepaliveFor(len(servers)))
 	}
-	calls := backoff.Config{BaseDelay: againAfter, Multiplier: 2, Jitter: 0.2, MaxDelay: againMost}
+	calls := backoff.Config{BaseDelay: minRetryDelay, Multiplier: 2, Jitter: 0.2, MaxDelay: maxRetryDelay}
 	conn, err := newServerPool(servers, append([]grpc.DialOption{
 		grpc.WithTransportCredentials(trust),
-		grpc.WithConnectParams(grpc.ConnectParams{Backoff: calls, MinConnectTimeout: callWait}),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(answerMost)),
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: calls, MinConnectTimeout: connectWait}),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
 		grpc.WithUserAgent(userAgent),
 	}, options...))
 	if err != nil {
 		return nil, fmt.Errorf("agent at %q: %w", where, err)
 	}
-	c := &Client{where: where, call: conn.dial}
+	c := &Client{target: where, call: conn.dial}
 	c.conn, c.agent, c.objects = conn, messages.NewAgentClient(conn), messages.NewObjectsClient(conn)
 	c.usages, c.disks = messages.NewUsagesClient(conn), messages.NewDisksClient(conn)
 	c.upgrades = messages.NewUpgradesClient(conn)
@@ -150,7 +150,7 @@ func (c *Client) On(node string) *Client {
 	return &on
 }
 
-// toNode says with each call for whom it is.
+// toNode adds the target node to the metadata of each call.
 type toNode struct {
 	grpc.ClientConnInterface
 	node string
@@ -164,7 +164,7 @@ func (t toNode) NewStream(ctx context.Context, d *grpc.StreamDesc, method string
 	return t.ClientConnInterface.NewStream(metadata.AppendToOutgoingContext(ctx, nodeKey, t.node), d, method, o...)
 }
 
-// nodeKey is the metadata that says for which node's agent a call is.
+// nodeKey is the gRPC metadata key for the target node of a call.
 const nodeKey = "troupe-node"
 
 // Close closes the connection and ends all calls, watches and caches with [ErrClosed].
@@ -173,32 +173,32 @@ func (c *Client) Close() error { return c.conn.Close() }
 // Version returns the agent's version information.
 func (c *Client) Version(ctx context.Context) (*messages.Version, error) {
 	v, err := c.agent.GetVersion(ctx, &messages.GetVersion{})
-	return v, c.plain(ctx, err)
+	return v, c.translateError(ctx, err)
 }
 
 // Actors lists the actors in the agent's supervision trees, sorted by path.
 func (c *Client) Actors(ctx context.Context) ([]*messages.Actor, error) {
 	l, err := c.agent.ListActors(ctx, &messages.ListActors{})
-	return l.GetActors(), c.plain(ctx, err)
+	return l.GetActors(), c.translateError(ctx, err)
 }
 
 // FindActors lists the actors that match q, sorted by path.
 func (c *Client) FindActors(ctx context.Context, q *messages.ListActors) ([]*messages.Actor, error) {
 	l, err := c.agent.ListActors(ctx, q)
-	return l.GetActors(), c.plain(ctx, err)
+	return l.GetActors(), c.translateError(ctx, err)
 }
 
 // RestartActor makes the actor at path fail, so that its supervisor restarts it.
 func (c *Client) RestartActor(ctx context.Context, path string) error {
 	_, err := c.agent.RestartActor(ctx, &messages.RestartActor{Path: path})
-	return c.plain(ctx, err)
+	return c.translateError(ctx, err)
 }
 
 // UsagePast returns up to one day of resource usage history. It reports on the agent's
 // node if podUID is empty, and otherwise on that pod of the node.
 func (c *Client) UsagePast(ctx context.Context, podUID string) (*messages.UsagePast, error) {
 	u, err := c.usages.GetUsagePast(ctx, &messages.GetUsagePast{PodUid: podUID})
-	return u, c.plain(ctx, err)
+	return u, c.translateError(ctx, err)
 }
 
 // SetLogLevel sets the agent's log level to "debug", "info", "warn" or "error". The
@@ -206,20 +206,20 @@ func (c *Client) UsagePast(ctx context.Context, podUID string) (*messages.UsageP
 // nothing.
 func (c *Client) SetLogLevel(ctx context.Context, level string) (*messages.LogLevelSet, error) {
 	set, err := c.agent.SetLogLevel(ctx, &messages.SetLogLevel{Level: level})
-	return set, c.plain(ctx, err)
+	return set, c.translateError(ctx, err)
 }
 
 // Spans returns the recent trace spans that match q. A span is one step in the
 // processing of a change.
 func (c *Client) Spans(ctx context.Context, q *messages.ListSpans) ([]*messages.Span, error) {
 	l, err := c.agent.ListSpans(ctx, q)
-	return l.GetSpans(), c.plain(ctx, err)
+	return l.GetSpans(), c.translateError(ctx, err)
 }
 
 // Images lists the container images on the agent's node.
 func (c *Client) Images(ctx context.Context) ([]*messages.Image, error) {
 	l, err := c.agent.ListImages(ctx, &messages.ListImages{})
-	return l.GetImages(), c.plain(ctx, err)
+	return l.GetImages(), c.translateError(ctx, err)
 }
 
 // LoadImage imports an image archive into the agent's node and returns the images that
@@ -227,18 +227,18 @@ func (c *Client) Images(ctx context.Context) ([]*messages.Image, error) {
 // be compressed with gzip, bzip2, xz or zstd. Images that are loaded on a server become
 // available on every node.
 func (c *Client) LoadImage(ctx context.Context, archive io.Reader) ([]*messages.Image, error) {
-	ctx, cancel := context.WithCancel(ctx) // an archive that cannot be read must not end as one that is complete
+	ctx, cancel := context.WithCancel(ctx) // abort on a read error, so that a partial archive does not look complete
 	defer cancel()
 	up, err := c.agent.LoadImage(ctx)
 	if err != nil {
-		return nil, c.plain(ctx, err)
+		return nil, c.translateError(ctx, err)
 	}
 	buf := make([]byte, partSize)
 	for {
 		n, err := archive.Read(buf) // io.ReadFull would hide the io.ErrUnexpectedEOF of a decompressor
 		if n > 0 {
 			if up.Send(&messages.ImagePart{Data: buf[:n]}) != nil {
-				break // the reason comes with the answer
+				break // the response carries the server's error
 			}
 		}
 		if err == io.EOF {
@@ -249,7 +249,7 @@ func (c *Client) LoadImage(ctx context.Context, archive io.Reader) ([]*messages.
 		}
 	}
 	l, err := up.CloseAndRecv()
-	return l.GetImages(), c.plain(ctx, err)
+	return l.GetImages(), c.translateError(ctx, err)
 }
 
 // PullImage pulls an image from its registry to the agent's node and returns the image.
@@ -260,13 +260,13 @@ func (c *Client) PullImage(ctx context.Context, m *messages.PullImage, progress 
 	defer cancel()
 	down, err := c.agent.PullImage(ctx, m)
 	if err != nil {
-		return nil, c.plain(ctx, err)
+		return nil, c.translateError(ctx, err)
 	}
 	for {
 		s, err := down.Recv()
 		switch {
 		case err != nil:
-			return nil, c.plain(ctx, err)
+			return nil, c.translateError(ctx, err)
 		case s.Image != nil:
 			return s.Image, nil
 		case progress != nil:
@@ -279,5 +279,5 @@ func (c *Client) PullImage(ctx context.Context, m *messages.PullImage, progress 
 // removes a pushed or loaded image from every node.
 func (c *Client) RemoveImage(ctx context.Context, name string) error {
 	_, err := c.agent.RemoveImage(ctx, &messages.RemoveImage{Name: name})
-	return c.plain(ctx, err)
+	return c.translateError(ctx, err)
 }

@@ -182,7 +182,7 @@ func (s *serverConn) reconnect(ctx context.Context, err error, p *peer.Peer) boo
 	}
 	conn.Close()
 	s.ResetConnectBackoff()
-	ctx, cancel := context.WithTimeout(ctx, callWait) // the handshake can still fail
+	ctx, cancel := context.WithTimeout(ctx, connectWait) // the handshake can still fail
 	defer cancel()
 	for {
 		state := s.GetState()

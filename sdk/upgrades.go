@@ -12,7 +12,7 @@ import (
 // returns [errors.ErrUnsupported] for an agent that is older than this call.
 func (c *Client) Installation(ctx context.Context) (*messages.Installation, error) {
 	i, err := c.upgrades.GetInstallation(ctx, &messages.GetInstallation{})
-	return i, c.plain(ctx, err)
+	return i, c.translateError(ctx, err)
 }
 
 // StageRelease sends the node a release's tar.gz archive with its SHA-256 checksum in hexadecimal.
@@ -22,7 +22,7 @@ func (c *Client) StageRelease(ctx context.Context, archive io.Reader, checksum s
 	defer cancel()
 	up, err := c.upgrades.StageRelease(ctx)
 	if err != nil {
-		return nil, c.plain(ctx, err)
+		return nil, c.translateError(ctx, err)
 	}
 	for {
 		part := make([]byte, partSize)
@@ -33,7 +33,7 @@ func (c *Client) StageRelease(ctx context.Context, archive io.Reader, checksum s
 		// The cause of a failed Send comes with the response.
 		if up.Send(&messages.ReleasePart{Data: part[:n], Archive: checksum}) != nil || readErr != nil {
 			i, err := up.CloseAndRecv()
-			return i, c.plain(ctx, err)
+			return i, c.translateError(ctx, err)
 		}
 		checksum = ""
 	}
@@ -43,5 +43,5 @@ func (c *Client) StageRelease(ctx context.Context, archive io.Reader, checksum s
 // rolls it back by itself, and [Client.Installation] reports the result.
 func (c *Client) StartTrial(ctx context.Context, trial *messages.StartTrial) (*messages.Installation, error) {
 	i, err := c.upgrades.StartTrial(ctx, trial)
-	return i, c.plain(ctx, err)
+	return i, c.translateError(ctx, err)
 }

@@ -34,7 +34,7 @@ func (c *Client) ImportVolume(ctx context.Context, namespace, claim string, arch
 	defer cancel()
 	stream, err := volumedata.NewVolumeDataClient(c.conn).ImportVolume(call)
 	if err != nil {
-		return nil, c.plain(ctx, err)
+		return nil, c.translateError(ctx, err)
 	}
 	target := &volumedata.VolumeTarget{Claim: &volumedata.ClaimName{Namespace: namespace, Name: claim}, Node: o.Node, Replace: o.Replace, DryRun: o.DryRun}
 	_ = stream.Send(&volumedata.ImportPart{Part: &volumedata.ImportPart_Volume{Volume: target}}) // Recv returns the reason
@@ -51,7 +51,7 @@ func (c *Client) ImportVolume(ctx context.Context, namespace, claim string, arch
 		case err != nil && len(unreadable) > 0:
 			return nil, <-unreadable
 		case err != nil:
-			return nil, c.plain(ctx, err)
+			return nil, c.translateError(ctx, err)
 		case step.Result != nil:
 			return step.Result, nil
 		}
@@ -113,7 +113,7 @@ func (c *Client) ExportVolume(ctx context.Context, namespace, claim string) (*Vo
 	}
 	if err != nil {
 		cancel()
-		return nil, c.plain(ctx, err)
+		return nil, c.translateError(ctx, err)
 	}
 	return e, nil
 }
@@ -135,9 +135,9 @@ func (e *VolumeExport) Read(b []byte) (int, error) {
 			return 0, err
 		case status.Code(err) == codes.Internal: // the server has reset the stream, which carries no reason
 			return 0, fmt.Errorf("the server stopped the export, as it does if no data is read for a minute: repeat it with a faster destination, such as a local file (%w)",
-				e.client.plain(e.ctx, err))
+				e.client.translateError(e.ctx, err))
 		case err != nil:
-			return 0, e.client.plain(e.ctx, err)
+			return 0, e.client.translateError(e.ctx, err)
 		}
 	}
 	n := copy(b, e.rest)

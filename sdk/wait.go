@@ -75,7 +75,7 @@ func (o Objects[T]) waitFor(ctx context.Context, name string, check func(object 
 	var checkErr error
 	err := o.followObject(ctx, name, func(object T, exists bool) bool {
 		if exists && o.namespace == "" && object.GetNamespace() != "" {
-			checkErr = badRequestf("%s: select its namespace with the method Namespace", o.named("wait for", name))
+			checkErr = badRequestf("%s: select its namespace with the method Namespace", o.describeCall("wait for", name))
 			return false
 		}
 		last = object
@@ -86,7 +86,7 @@ func (o Objects[T]) waitFor(ctx context.Context, name string, check func(object 
 	case checkErr != nil:
 		return none, checkErr
 	case errors.Is(err, context.DeadlineExceeded):
-		return none, fmt.Errorf("%s: %s: %w", o.named("wait for", name), obstacle, err)
+		return none, fmt.Errorf("%s: %s: %w", o.describeCall("wait for", name), obstacle, err)
 	case err != nil:
 		return none, err
 	}

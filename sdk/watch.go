@@ -62,7 +62,7 @@ func (o Objects[T]) Watch(ctx context.Context, options metav1.ListOptions) iter.
 					return
 				}
 			}
-			if err = f.after(ctx, err); err != nil {
+			if err = f.awaitRetry(ctx, err); err != nil {
 				yield(Event[T]{}, err)
 				return
 			}
@@ -80,22 +80,22 @@ func (f *follower[T]) deliver(s *stream[T], yield func(Event[T], error) bool) er
 		if err != nil {
 			return err
 		}
-		f.saw(e)
+		f.advance(e)
 		if wanted := e.Type != watch.Bookmark || f.options.AllowWatchBookmarks; wanted && !yield(e, nil) {
 			return nil
 		}
 	}
 }
 
-// follower knows where a watch goes on after it broke off.
+// follower tracks the resource version from which an interrupted watch resumes.
 type follower[T Object] struct {
 	objects Objects[T]
 	options metav1.ListOptions
-	version string // up to which all is seen; "": the first objects are awaited
+	version string // of the last event; empty until all initial objects have arrived
 	wait    time.Duration
 }
 
-// start reads a version that means none as none.
+// start treats the resource version "0" as unset.
 func (f *follower[T]) start() {
 	if f.version == "0" {
 		f.version = ""
@@ -118,36 +118,36 @@ func (f *follower[T]) open(ctx context.Context) (*stream[T], error) {
 	return s, err
 }
 
-// saw moves on past an event. The first objects have versions of any age: only
-// the bookmark after them counts.
-func (f *follower[T]) saw(e Event[T]) {
-	if f.version != "" || isEndOfFirst(e) {
+// advance records the resource version of e. Initial objects have arbitrary older versions, so only the
+// bookmark that follows them counts.
+func (f *follower[T]) advance(e Event[T]) {
+	if f.version != "" || isInitialEventsEnd(e) {
 		f.version = e.Object.GetResourceVersion()
 	}
 }
 
-// isEndOfFirst tells whether an event says that all objects were shown.
-func isEndOfFirst[T Object](e Event[T]) bool {
+// isInitialEventsEnd reports whether e is the bookmark that follows the initial objects.
+func isInitialEventsEnd[T Object](e Event[T]) bool {
 	return e.Type == watch.Bookmark && e.Object.GetAnnotations()[metav1.InitialEventsAnnotationKey] == "true"
 }
 
-// after waits until it makes sense to watch again; an error: it never does.
-func (f *follower[T]) after(ctx context.Context, err error) error {
+// awaitRetry waits until a watch that ended with err can be reopened. It returns an error if it cannot.
+func (f *follower[T]) awaitRetry(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	switch {
-	case !passes(err):
+	case !isTransient(err):
 		return err
 	case f.version == "":
 		return fmt.Errorf("watch %s: interrupted while receiving the initial objects: %w", f.objects.kind.Kind, err)
 	}
-	return f.rest(ctx)
+	return f.backOff(ctx)
 }
 
-// rest waits, longer each time until a watch begins.
-func (f *follower[T]) rest(ctx context.Context) error {
-	f.wait = min(max(againAfter, 2*f.wait), againMost)
+// backOff sleeps for a delay that doubles with each call, until a watch opens.
+func (f *follower[T]) backOff(ctx context.Context) error {
+	f.wait = min(max(minRetryDelay, 2*f.wait), maxRetryDelay)
 	select {
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -156,8 +156,8 @@ func (f *follower[T]) rest(ctx context.Context) error {
 	}
 }
 
-// passes tells whether what ended a watch passes by itself.
-func passes(err error) bool {
+// isTransient reports whether a watch that ended with err can be retried.
+func isTransient(err error) bool {
 	for _, kind := range []error{io.EOF, ErrNoAgent, ErrUnavailable, ErrTooManyRequests, errSlowClient} {
 		if errors.Is(err, kind) {
 			return true
@@ -166,28 +166,28 @@ func passes(err error) bool {
 	return false
 }
 
-// window is how many events the agent may send ahead of those taken.
+// window is the number of events that the agent may send ahead of the consumer.
 const window = 256
 
-// watching is the header with which an agent says that a watch is there.
-const watching = "troupe-watching"
+// watchingHeader is the response header with which the agent confirms that a watch is established.
+const watchingHeader = "troupe-watching"
 
 // stream is one watch of an agent.
 type stream[T Object] struct {
 	objects Objects[T]
-	ctx     context.Context //nolint:containedctx // a watch is a call that goes on
+	ctx     context.Context //nolint:containedctx // a watch is a long-running call
 	cancel  context.CancelFunc
 	call    messages.Objects_WatchObjectsClient
-	arrived chan *messages.ObjectChanged // closed at the end
-	ended   error                        // why, once arrived is closed
-	taken   uint32                       // and not allowed again yet
+	arrived chan *messages.ObjectChanged // closed when the stream ends
+	ended   error                        // the cause; valid once arrived is closed
+	taken   uint32                       // consumed events that have not been credited to the agent's window yet
 	initial []Event[T]                   // received, but not yet returned by next
 }
 
 // open starts a watch, with failover. It receives the initial objects before it returns, because
 // a watch that is disconnected among them, as one with a slow consumer would be, cannot resume.
 func (o Objects[T]) open(ctx context.Context, options metav1.ListOptions) (*stream[T], error) {
-	encoded, err := o.options(&options)
+	encoded, err := o.encodeOptions(&options)
 	if err != nil {
 		return nil, err
 	}
@@ -217,7 +217,7 @@ func (s *stream[T]) start(options []byte) (err error) {
 	}
 	// After a failed Send or Header, Recv returns the reason.
 	_ = s.call.Send(&messages.WatchObjects{Place: s.objects.place("", ""), Options: options, More: window})
-	if header, _ := s.call.Header(); len(header.Get(watching)) == 0 {
+	if header, _ := s.call.Header(); len(header.Get(watchingHeader)) == 0 {
 		if _, err := s.call.Recv(); err != nil {
 			return err
 		}
@@ -232,14 +232,14 @@ func (s *stream[T]) receiveInitial() error {
 		if err != nil {
 			return err
 		}
-		if s.initial = append(s.initial, e); isEndOfFirst(e) {
+		if s.initial = append(s.initial, e); isInitialEventsEnd(e) {
 			return nil
 		}
 	}
 }
 
-// read empties the connection, whatever the taker of events does: so the agent
-// can always say why it ends a watch. There is room for all that is allowed.
+// read receives messages independently of the consumer, so that the agent can always deliver the error
+// that ends a watch. arrived has capacity for a whole window.
 func (s *stream[T]) read() {
 	defer close(s.arrived)
 	for {
@@ -250,15 +250,15 @@ func (s *stream[T]) read() {
 		}
 		select {
 		case s.arrived <- m:
-		case <-s.ctx.Done(): // an agent that sends more than it may
+		case <-s.ctx.Done(): // the send blocks only if the agent exceeds the window
 			s.ended = s.ctx.Err()
 			return
 		}
 	}
 }
 
-// next waits for the next event. io.EOF: the agent has ended the watch, as it
-// does after a time.
+// next waits for the next event. It returns io.EOF if the agent has closed the watch, which it does
+// periodically.
 func (s *stream[T]) next() (Event[T], error) {
 	switch {
 	case s.objects.client.conn.closed():
@@ -279,7 +279,7 @@ func (s *stream[T]) translate(ctx context.Context, err error) error {
 	if _, ok := status.FromError(err); !ok {
 		return err
 	}
-	return s.objects.client.plain(ctx, err)
+	return s.objects.client.translateError(ctx, err)
 }
 
 // receive waits for the next event from the server.
@@ -289,11 +289,11 @@ func (s *stream[T]) receive() (Event[T], error) {
 		return Event[T]{}, s.ended
 	}
 	if s.taken++; s.taken == window/2 {
-		// An error of the connection is told by read.
+		// read reports connection errors.
 		_ = s.call.Send(&messages.WatchObjects{More: s.taken})
 		s.taken = 0
 	}
-	e := Event[T]{Type: watch.EventType(m.Type), Object: blank[T]()}
+	e := Event[T]{Type: watch.EventType(m.Type), Object: newObject[T]()}
 	if err := decode(m.Object, e.Object); err != nil {
 		return Event[T]{}, fmt.Errorf("decode a %s event from the agent: %w", s.objects.kind.Kind, err)
 	}

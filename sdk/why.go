@@ -11,7 +11,7 @@ import (
 // resource is the plural name with its API group, such as "deployments.apps".
 func (c *Client) Why(ctx context.Context, resource, namespace, name string) (*messages.Reason, error) {
 	r, err := messages.NewWhyClient(c.conn).GetReason(ctx, &messages.GetReason{Resource: resource, Namespace: namespace, Name: name})
-	return r, c.plain(ctx, err)
+	return r, c.translateError(ctx, err)
 }
 
 // WhyCluster explains the cluster as a whole, as "troupe why --cluster" does. It needs an administrator.
@@ -23,5 +23,5 @@ func (c *Client) WhyCluster(ctx context.Context) (*messages.Reason, error) {
 // first. An empty namespace selects the whole cluster.
 func (c *Client) Waiting(ctx context.Context, namespace string) (*messages.ReasonList, error) {
 	l, err := messages.NewWhyClient(c.conn).ListReasons(ctx, &messages.ListReasons{Namespace: namespace})
-	return l, c.plain(ctx, err)
+	return l, c.translateError(ctx, err)
 }

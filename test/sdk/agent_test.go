@@ -17,20 +17,20 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-// ailing is an agent that answers as it is told.
-type ailing struct {
+// stubAgent responds with the results of its functions.
+type stubAgent struct {
 	messages.UnimplementedObjectsServer
 	create func(context.Context) error
 	watch  func() error
 }
 
-func (a ailing) CreateObject(ctx context.Context, _ *messages.CreateObject) (*messages.Object, error) {
+func (a stubAgent) CreateObject(ctx context.Context, _ *messages.CreateObject) (*messages.Object, error) {
 	return nil, a.create(ctx)
 }
 
-func (a ailing) WatchObjects(messages.Objects_WatchObjectsServer) error { return a.watch() }
+func (a stubAgent) WatchObjects(messages.Objects_WatchObjectsServer) error { return a.watch() }
 
-func (a ailing) listen(t *testing.T, socket string) {
+func (a stubAgent) listen(t *testing.T, socket string) {
 	t.Helper()
 	l, err := net.Listen("unix", socket)
 	if err != nil {
@@ -42,22 +42,22 @@ func (a ailing) listen(t *testing.T, socket string) {
 	t.Cleanup(s.Stop)
 }
 
-func TestAnAgentThatBreaksMayHaveWritten(t *testing.T) {
+func TestAnInternalErrorLeavesTheOutcomeUnknown(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "s")
-	ailing{create: func(context.Context) error { return status.Error(codes.Internal, "a bug") }}.listen(t, socket)
+	stubAgent{create: func(context.Context) error { return status.Error(codes.Internal, "a bug") }}.listen(t, socket)
 	maps := sdk.For[*corev1.ConfigMap](dial(t, socket)).Namespace("default")
 	if _, err := maps.Create(t.Context(), configMap("a"), metav1.CreateOptions{}); !errors.Is(err, sdk.ErrOutcomeUnknown) {
 		t.Errorf("got %v", err)
 	}
 }
 
-// An agent that ends gives up what it is asked, which its client has not.
-func TestAWatchGoesOnWhenTheAgentGivesItUp(t *testing.T) {
+// A stopping agent cancels its calls, although the client's context is still live.
+func TestAWatchResumesAfterTheAgentCancelsIt(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "s")
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	turns := 0
-	ailing{watch: func() error {
+	stubAgent{watch: func() error {
 		if turns++; turns == 3 {
 			cancel()
 		}
@@ -77,7 +77,7 @@ func TestACallThatWaitedForTheAgentHasItsOwnTime(t *testing.T) {
 		t.Fatalf("no agent: %v", err)
 	}
 	asked := false
-	ailing{create: func(ctx context.Context) error {
+	stubAgent{create: func(ctx context.Context) error {
 		asked = true
 		if until, ok := ctx.Deadline(); ok {
 			t.Errorf("it must be done at %s", until)

@@ -45,7 +45,7 @@ func BenchmarkCreate(b *testing.B) {
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "creates/s")
 }
 
-// From a write's answer until the last of 200 caches has the object.
+// Measures the time from a write's response until all 200 caches have the object.
 func BenchmarkCaches200(b *testing.B) {
 	const caches = 200
 	s, c := start(b)
@@ -55,7 +55,7 @@ func BenchmarkCaches200(b *testing.B) {
 	heard := make(chan struct{}, caches)
 	var all sync.WaitGroup
 	for range caches {
-		// A connection has room for a hundred streams and more, but not for all.
+		// One connection does not allow enough concurrent streams for all caches.
 		cache := sdk.NewCache(sdk.For[*corev1.ConfigMap](dial(b, s.Socket)), sdk.CacheOptions[*corev1.ConfigMap]{})
 		all.Go(func() { _ = cache.Run(ctx) }) // until cancelled
 		if err := cache.WaitSynced(ctx); err != nil {

@@ -17,15 +17,15 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// ear remembers what a cache told.
-type ear struct {
+// changeRecorder records the changes that a cache delivers.
+type changeRecorder struct {
 	mu    sync.Mutex
 	heard []string
 	more  chan struct{}
 }
 
-func listen(c *sdk.Cache[*corev1.ConfigMap]) *ear {
-	e := &ear{more: make(chan struct{}, 1)}
+func listen(c *sdk.Cache[*corev1.ConfigMap]) *changeRecorder {
+	e := &changeRecorder{more: make(chan struct{}, 1)}
 	c.OnChange(func(change sdk.Change[*corev1.ConfigMap]) {
 		e.mu.Lock()
 		o := change.Object()
@@ -39,10 +39,10 @@ func listen(c *sdk.Cache[*corev1.ConfigMap]) *ear {
 	return e
 }
 
-// until waits until the ear heard so much, and returns all of it.
-func (e *ear) until(t *testing.T, n int) []string {
+// until waits for at least n changes, and returns all of them.
+func (e *changeRecorder) until(t *testing.T, n int) []string {
 	t.Helper()
-	for deadline := time.After(patience); ; {
+	for deadline := time.After(testTimeout); ; {
 		e.mu.Lock()
 		heard := slices.Clone(e.heard)
 		e.mu.Unlock()
@@ -57,14 +57,14 @@ func (e *ear) until(t *testing.T, n int) []string {
 	}
 }
 
-func (e *ear) expect(t *testing.T, want ...string) {
+func (e *changeRecorder) expect(t *testing.T, want ...string) {
 	t.Helper()
 	if heard := e.until(t, len(want)); !slices.Equal(heard, want) {
 		t.Fatalf("heard %q, want %q", heard, want)
 	}
 }
 
-func TestACacheHoldsWhatThereIs(t *testing.T) {
+func TestACacheMirrorsTheObjects(t *testing.T) {
 	s, c := start(t)
 	maps := sdk.For[*corev1.ConfigMap](c)
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "other"}})
@@ -83,7 +83,7 @@ func TestACacheHoldsWhatThereIs(t *testing.T) {
 		t.Error("it holds something before it runs")
 	}
 	early := listen(cache)
-	lab.Follow(t, patience, cache)
+	lab.Follow(t, testTimeout, cache)
 	early.expect(t, "ADDED x=1", "ADDED y=1", "ADDED z=1", "ADDED far=1")
 	if m, ok := cache.Get("default", "x"); !ok || m.Data["a"] != "1" || cache.Err() != nil {
 		t.Errorf("x: %v", m)
@@ -133,7 +133,7 @@ func TestACacheOutlivesItsAgentWithoutAGap(t *testing.T) {
 	s.Must(configMap("y"))
 	cache := sdk.NewCache(maps, sdk.CacheOptions[*corev1.ConfigMap]{})
 	e := listen(cache)
-	lab.Follow(t, patience, cache)
+	lab.Follow(t, testTimeout, cache)
 	want := []string{"ADDED x=1", "ADDED y=1"}
 	for turn := range 5 {
 		s.Down()
@@ -156,7 +156,7 @@ func TestACacheOutlivesItsAgentWithoutAGap(t *testing.T) {
 	}
 }
 
-func TestACacheThatMissedTooMuchComparesWithAllThereIs(t *testing.T) {
+func TestACacheRelistsAfterItsVersionExpires(t *testing.T) {
 	s, c := start(t)
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
 	for _, name := range []string{"changed", "gone", "other", "same"} {
@@ -164,10 +164,10 @@ func TestACacheThatMissedTooMuchComparesWithAllThereIs(t *testing.T) {
 	}
 	cache := sdk.NewCache(maps, sdk.CacheOptions[*corev1.ConfigMap]{FieldSelector: "metadata.name!=churn"})
 	e := listen(cache)
-	lab.Follow(t, patience, cache)
+	lab.Follow(t, testTimeout, cache)
 	e.until(t, 4)
 	socket := s.Socket
-	s.Socket += "2" // the agent is there for others, and not for the cache
+	s.Socket += "2" // only the cache cannot reach the agent
 	s.Down()
 	s.Up()
 	beside := sdk.For[*corev1.ConfigMap](dial(t, s.Socket)).Namespace("default")
@@ -189,7 +189,7 @@ func TestACacheThatMissedTooMuchComparesWithAllThereIs(t *testing.T) {
 	}
 }
 
-func TestACacheOfWhatCannotBeEnds(t *testing.T) {
+func TestACacheStopsOnAPermanentError(t *testing.T) {
 	_, c := start(t)
 	cache := sdk.NewCache(sdk.For[*corev1.Pod](c), sdk.CacheOptions[*corev1.Pod]{FieldSelector: "spec.nonsense=1"})
 	if err := cache.Run(t.Context()); !errors.Is(err, sdk.ErrBadRequest) {
@@ -208,7 +208,7 @@ func TestACacheWaitsForAnAgent(t *testing.T) {
 	defer cancel()
 	ended := make(chan error, 1)
 	go func() { ended <- cache.Run(ctx) }()
-	lab.Eventually(t, patience, "it says that there is no agent", func() error {
+	lab.Eventually(t, testTimeout, "it says that there is no agent", func() error {
 		if err := cache.Err(); !errors.Is(err, sdk.ErrNoAgent) {
 			return fmt.Errorf("it says %w", err)
 		}

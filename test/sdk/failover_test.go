@@ -43,7 +43,7 @@ func TestFailover(t *testing.T) {
 			first, second := startReplica(t, s), startReplica(t, s)
 			cache := sdk.NewCache(configMapsAt(t, first, second), sdk.CacheOptions[*corev1.ConfigMap]{FieldSelector: "metadata.name=a"})
 			changes := listen(cache)
-			lab.Follow(t, patience, cache)
+			lab.Follow(t, testTimeout, cache)
 			pull, stop := iter.Pull2(configMapsAt(t, first, second).Watch(ctx, metav1.ListOptions{FieldSelector: "metadata.name=a"}))
 			defer stop()
 			expect(t, pull, "ADDED a=1")
@@ -110,7 +110,7 @@ func TestAnIsolatedServerEndsOnlyExternalWatches(t *testing.T) {
 	t.Parallel()
 	s, _ := start(t)
 	r := startReplica(t, s)
-	from := metav1.ListOptions{ResourceVersion: s.Must(configMap("a")).GetResourceVersion(), TimeoutSeconds: new(int64(patience.Seconds()))}
+	from := metav1.ListOptions{ResourceVersion: s.Must(configMap("a")).GetResourceVersion(), TimeoutSeconds: new(int64(testTimeout.Seconds()))}
 	open := func(c *rest.Config) (watch.Interface, error) {
 		return kubernetes.NewForConfigOrDie(c).CoreV1().ConfigMaps("default").Watch(t.Context(), from)
 	}
@@ -121,7 +121,7 @@ func TestAnIsolatedServerEndsOnlyExternalWatches(t *testing.T) {
 	defer internal.Stop()
 	cache := sdk.NewCache(configMapsAt(t, r), sdk.CacheOptions[*corev1.ConfigMap]{})
 	changes := listen(cache)
-	lab.Follow(t, patience, cache)
+	lab.Follow(t, testTimeout, cache)
 
 	r.leaderless.Store(true)
 	if e := <-external.ResultChan(); e.Type != watch.Error || !apierrors.IsServiceUnavailable(apierrors.FromObject(e.Object)) {
@@ -130,7 +130,7 @@ func TestAnIsolatedServerEndsOnlyExternalWatches(t *testing.T) {
 	if _, err := open(remote); !apierrors.IsServiceUnavailable(err) {
 		t.Errorf("new REST watch: got %v, want status 503", err)
 	}
-	lab.Eventually(t, patience, "the cache reports that it is stale", func() error {
+	lab.Eventually(t, testTimeout, "the cache reports that it is stale", func() error {
 		if !errors.Is(cache.Err(), sdk.ErrUnavailable) {
 			return errors.Join(errors.New("want ErrUnavailable"), cache.Err())
 		}

@@ -18,7 +18,7 @@ import (
 
 func TestCloseEndsWatchesAndCaches(t *testing.T) {
 	for _, agentDown := range []bool{false, true} {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		s, c := start(t)
 		s.Must(configMap("a"))
@@ -49,7 +49,7 @@ func TestCloseEndsWatchesAndCaches(t *testing.T) {
 func TestCloseEndsAWriteInProgress(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "s")
 	c := dial(t, socket)
-	ailing{create: func(context.Context) error { return c.Close() }}.listen(t, socket)
+	stubAgent{create: func(context.Context) error { return c.Close() }}.listen(t, socket)
 	_, err := sdk.For[*corev1.ConfigMap](c).Create(t.Context(), configMap("a"), metav1.CreateOptions{})
 	if !errors.Is(err, sdk.ErrClosed) || !errors.Is(err, sdk.ErrOutcomeUnknown) {
 		t.Errorf("got %v, want ErrClosed and ErrOutcomeUnknown", err)
@@ -58,7 +58,7 @@ func TestCloseEndsAWriteInProgress(t *testing.T) {
 
 func TestWatchTimeout(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	s, c := start(t)
 	s.Must(configMap("a"))
@@ -107,5 +107,5 @@ func TestSlowConsumersGetEveryEvent(t *testing.T) {
 	resume()
 	expect(t, pull, want[1:]...)
 	changes.expect(t, want...)
-	lab.Eventually(t, patience, "the cache reports no error", cache.Err)
+	lab.Eventually(t, testTimeout, "the cache reports no error", cache.Err)
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-// wire stands between a client and an agent, and can lose what the agent says.
-type wire struct {
+// lossyProxy connects a client to an agent, and can drop the agent's responses.
+type lossyProxy struct {
 	listener net.Listener
 	agent    string
 
@@ -28,13 +28,13 @@ type wire struct {
 	conns []net.Conn
 }
 
-func between(t *testing.T, s *apiservertest.Server) *wire {
+func between(t *testing.T, s *apiservertest.Server) *lossyProxy {
 	t.Helper()
 	l, err := net.Listen("unix", filepath.Join(t.TempDir(), "w"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &wire{listener: l, agent: s.Socket}
+	w := &lossyProxy{listener: l, agent: s.Socket}
 	var all sync.WaitGroup
 	all.Go(func() {
 		for {
@@ -62,7 +62,7 @@ func between(t *testing.T, s *apiservertest.Server) *wire {
 	return w
 }
 
-func (w *wire) pass(to, from net.Conn, answers bool) {
+func (w *lossyProxy) pass(to, from net.Conn, answers bool) {
 	defer to.Close()
 	defer from.Close()
 	buf := make([]byte, 64<<10)
@@ -83,15 +83,15 @@ func (w *wire) pass(to, from net.Conn, answers bool) {
 	}
 }
 
-// lose has what the agent says from now on lost, or not.
-func (w *wire) lose(yes bool) {
+// lose sets whether the agent's responses are dropped.
+func (w *lossyProxy) lose(yes bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.deaf = yes
 }
 
 // cut breaks all connections.
-func (w *wire) cut() {
+func (w *lossyProxy) cut() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, c := range w.conns {
@@ -100,10 +100,10 @@ func (w *wire) cut() {
 	w.conns = nil
 }
 
-// written waits until a ConfigMap is in the journal as is says.
+// written waits until the journal's copy of a ConfigMap satisfies the predicate.
 func written(t *testing.T, s *apiservertest.Server, name string, is func(*corev1.ConfigMap) bool) *corev1.ConfigMap {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	var m *corev1.ConfigMap
 	err := s.Journal.Hub().Until(ctx, func(state *journal.State) bool {

@@ -69,7 +69,7 @@ func controller(name string, replicas int32) *corev1.ReplicationController {
 	}
 }
 
-func TestAnObjectsWay(t *testing.T) {
+func TestObjectLifecycle(t *testing.T) {
 	_, c := start(t)
 	ctx := t.Context()
 	pods := sdk.For[*corev1.Pod](c).Namespace("default")
@@ -148,24 +148,24 @@ func TestScale(t *testing.T) {
 	must[*corev1.ReplicationController](t)(controllers.Create(ctx, controller("a", 1), metav1.CreateOptions{}))
 	scale, err := controllers.Scale(ctx, "a")
 	if err != nil || scale.Spec.Replicas != 1 || scale.Status.Selector != "app=a" {
-		t.Fatalf("%v, %v", scale, err)
+		t.Fatalf("scale = %v, %v; want 1 replica and the selector app=a", scale, err)
 	}
 	scale.Spec.Replicas = 3
 	if scale, err = controllers.UpdateScale(ctx, scale, metav1.UpdateOptions{}); err != nil || scale.Spec.Replicas != 3 {
-		t.Fatalf("%v, %v", scale, err)
+		t.Fatalf("scale = %v, %v; want 3 replicas", scale, err)
 	}
 	if got := must[*corev1.ReplicationController](t)(controllers.Get(ctx, "a", metav1.GetOptions{})); *got.Spec.Replicas != 3 {
 		t.Errorf("%d replicas", *got.Spec.Replicas)
 	}
 }
 
-func TestModifyEndsWhenTheConflictIsWithNobody(t *testing.T) {
+func TestModifyStopsOnAConflictThatItCauses(t *testing.T) {
 	s, c := start(t)
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
 	s.Must(configMap("a"))
 	turns := 0
 	modified, err := maps.Modify(t.Context(), "a", func(m *corev1.ConfigMap) error {
-		if turns++; turns == 1 { // this one is with somebody
+		if turns++; turns == 1 { // the first conflict is with a real concurrent write
 			set(t, maps, "a", "2")
 		}
 		if turns > 3 {
@@ -332,7 +332,7 @@ func TestADryRunWritesNothing(t *testing.T) {
 	ctx, all := t.Context(), []string{metav1.DryRunAll}
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
 	if m, err := maps.Create(ctx, configMap("a"), metav1.CreateOptions{DryRun: all}); err != nil || m.UID == "" {
-		t.Fatalf("%v, %v", m, err)
+		t.Fatalf("dry run = %v, %v; want an object with a UID", m, err)
 	}
 	if _, err := maps.Get(ctx, "a", metav1.GetOptions{}); !errors.Is(err, sdk.ErrNotFound) {
 		t.Errorf("it is there: %v", err)
@@ -405,7 +405,7 @@ func TestListsAndPages(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if len(names) == 3 { // what comes meanwhile is not seen
+			if len(names) == 3 { // later pages do not show concurrent writes
 				_, _ = maps.Create(ctx, configMap("m-999"), metav1.CreateOptions{})
 			}
 			names = append(names, m.Name)
@@ -434,7 +434,7 @@ func TestListsAndPages(t *testing.T) {
 	}
 }
 
-func TestALargeListComesWhole(t *testing.T) {
+func TestALargeListIsComplete(t *testing.T) {
 	s, c := start(t)
 	for i := range 12 {
 		m := configMap(fmt.Sprintf("m-%02d", i))
@@ -474,7 +474,7 @@ func TestTheSameWriteUnderOneIDIsDoneOnce(t *testing.T) {
 	}
 }
 
-func TestNobodyAnswers(t *testing.T) {
+func TestUnreachableAgent(t *testing.T) {
 	c := dial(t, filepath.Join(t.TempDir(), "none"))
 	pods := sdk.For[*corev1.Pod](c).Namespace("default")
 	_, read := pods.Get(t.Context(), "a", metav1.GetOptions{})
@@ -485,12 +485,12 @@ func TestNobodyAnswers(t *testing.T) {
 	}
 	for what, err := range map[string]error{"read": read, "written": written, "watched": watched, "version": version} {
 		if !errors.Is(err, sdk.ErrNoAgent) || errors.Is(err, sdk.ErrOutcomeUnknown) {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: error = %v, want ErrNoAgent with a known outcome", what, err)
 		}
 	}
 }
 
-func TestACallThatIsGivenUp(t *testing.T) {
+func TestCanceledCall(t *testing.T) {
 	_, c := start(t)
 	ctx, cancel := context.WithTimeout(t.Context(), -time.Second)
 	defer cancel()

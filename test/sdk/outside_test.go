@@ -113,7 +113,7 @@ func TestTheSDKWorksInAModuleOutside(t *testing.T) {
 	if err != nil || strings.Contains(string(mod), "replace") {
 		t.Errorf("go.mod: %v\n%s", err, mod)
 	}
-	// What a user of the SDK builds in stays small.
+	// The SDK must not import large dependencies.
 	deps := run("go", "list", "-deps", ".")
 	for _, heavy := range []string{"k8s.io/client-go/", "k8s.io/apiserver/", "k8s.io/kubernetes/", published.Path + "/api\n", "github.com/asynkron/"} {
 		if strings.Contains(deps, "\n"+heavy) {

@@ -79,7 +79,7 @@ func (r *replica) stop() {
 
 func (r *replica) waitForStreams(t *testing.T, want int32) {
 	t.Helper()
-	lab.Eventually(t, patience, "the server has the expected watches", func() error {
+	lab.Eventually(t, testTimeout, "the server has the expected watches", func() error {
 		if n := r.streams.Load(); n != want {
 			return fmt.Errorf("got %d, want %d", n, want)
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-const patience = 3 * time.Minute
+const testTimeout = 3 * time.Minute
 
 // next pulls the next event as "ADDED name=value".
 func next(t *testing.T, pull func() (sdk.Event[*corev1.ConfigMap], error, bool)) string {
@@ -45,9 +45,9 @@ func set(t testing.TB, maps sdk.Objects[*corev1.ConfigMap], name, value string) 
 	return must[*corev1.ConfigMap](t)(maps.Modify(t.Context(), name, func(m *corev1.ConfigMap) error { m.Data["a"] = value; return nil }))
 }
 
-func TestWatchTellsOfAllAndThenOfEachChange(t *testing.T) {
+func TestWatchSendsInitialObjectsThenChanges(t *testing.T) {
 	s, c := start(t)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
 	s.Must(configMap("x"))
@@ -58,7 +58,7 @@ func TestWatchTellsOfAllAndThenOfEachChange(t *testing.T) {
 	set(t, maps, "x", "2")
 	expect(t, pull, "MODIFIED x=2")
 
-	// The agent is away, and meanwhile the journal goes on.
+	// The watch resumes after a restart of the agent.
 	s.Down()
 	s.Up()
 	set(t, maps, "y", "3")
@@ -77,7 +77,7 @@ func TestWatchTellsOfAllAndThenOfEachChange(t *testing.T) {
 
 func TestWatchFromAVersionWithSelectors(t *testing.T) {
 	s, c := start(t)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
 	s.Must(configMap("x"))
@@ -117,7 +117,7 @@ func TestAWatchFromTooFarBackIsGone(t *testing.T) {
 	}
 }
 
-func TestAWatchThatCannotBe(t *testing.T) {
+func TestInvalidWatch(t *testing.T) {
 	_, c := start(t)
 	seen := 0
 	for e, err := range sdk.For[*corev1.Pod](c).Watch(t.Context(), metav1.ListOptions{FieldSelector: "spec.nonsense=1"}) {
@@ -130,10 +130,10 @@ func TestAWatchThatCannotBe(t *testing.T) {
 	}
 }
 
-// More than the agent may send ahead, taken one by one.
-func TestAWatchOfMany(t *testing.T) {
+// The watch has more events than its flow control window.
+func TestAWatchExceedsItsWindow(t *testing.T) {
 	s, c := start(t)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	const many = 1500
 	s.Churn(configMap("x"), many)
