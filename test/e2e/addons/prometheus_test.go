@@ -82,8 +82,8 @@ func configurePrometheus(t *testing.T, root string, servers ...*lab.Host) string
 	return dir
 }
 
-// TestPrometheusReadsACluster has a Prometheus server's own parts read a cluster by
-// the configuration of deploy, with a credential that may do nothing else.
+// TestPrometheusReadsACluster scrapes a cluster with Prometheus's own libraries. It uses the
+// configuration in deploy and a credential that permits nothing else.
 func TestPrometheusReadsACluster(t *testing.T) {
 	t.Parallel()
 	root, err := lab.Root()

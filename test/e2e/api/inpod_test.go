@@ -15,8 +15,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// asks is a pod that believes the CA of the ConfigMap ca, and may do everything.
-const asks = `apiVersion: v1
+// apiClientPod is a pod with full permissions that trusts the CA in the ConfigMap ca.
+const apiClientPod = `apiVersion: v1
 kind: Pod
 metadata: {name: asks}
 spec:
@@ -41,7 +41,7 @@ func TestAPodFindsTheAPI(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.Troupe("create", "configmap", "ca", "--from-literal=ca.crt="+string(ca))
-	h.TroupeIn(asks, "apply", "-f", "-")
+	h.TroupeIn(apiClientPod, "apply", "-f", "-")
 	e2e.WaitPod(t, h, "asks", "runs", func(p *corev1.Pod) bool { return e2e.IsReady(p) })
 	in := func(script string) string {
 		return strings.TrimSpace(h.Troupe("exec", "asks", "--", "sh", "-c", script+" 2>&1; true"))

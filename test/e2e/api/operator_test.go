@@ -31,8 +31,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// TestAnOperator installs an operator of controller-runtime (test/clients/operator) as
-// people do: two of it in pods, with a kind, an account and webhooks of its own.
+// TestAnOperator installs a controller-runtime operator (test/clients/operator) with two replicas, a
+// CRD, a ServiceAccount and webhooks.
 func TestAnOperator(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t)
@@ -77,8 +77,8 @@ func TestAnOperator(t *testing.T) {
 		return holder
 	}
 
-	// What is written is checked, filled in and posted.
-	lab.Eventually(t, e2e.Timeout, "a notice without a text is refused", func() error { // once the service leads to the webhook
+	// A new object is validated, defaulted and reconciled.
+	lab.Eventually(t, e2e.Timeout, "a notice without a text is refused", func() error { // once the Service routes to the webhook
 		if said := write("empty", " "); !strings.Contains(said, "spec.text: Required value: a notice says something") {
 			return fmt.Errorf("it is told %q", said)
 		}
@@ -112,7 +112,7 @@ func TestAnOperator(t *testing.T) {
 	}
 	write("loud", "the last edition")
 
-	// When one ends another leads.
+	// The other replica takes over when the leader exits.
 	first := leader()
 	if by := h.Troupe("get", "notice", "loud", "-o", "jsonpath={.status.postedBy}"); by != first {
 		t.Errorf("posted by %q, and %q leads", by, first)
@@ -123,7 +123,7 @@ func TestAnOperator(t *testing.T) {
 		t.Errorf("posted by %q after %q, and %q leads", by, first, leader())
 	}
 
-	// The finalizer runs before a notice goes.
+	// The finalizer runs before a notice is deleted.
 	h.Troupe("delete", "notice", "later", "loud", "--timeout=3m")
 	if out := h.Troupe("get", "configmap", "archive", "-o", "jsonpath={.data}"); out != `{"later":"there is another","loud":"the last edition"}` {
 		t.Errorf("the archive: %s", out)
@@ -182,7 +182,7 @@ func archiveOf(t *testing.T, tag, program string) string {
 	return file
 }
 
-// follower is what an informer has told: the versions of objects, and who is gone.
+// follower records the resource versions and deletions that an informer has delivered.
 type follower struct {
 	sync.Mutex
 	told map[string]bool
@@ -210,7 +210,7 @@ func follow(t *testing.T, h *lab.Host, kind schema.GroupVersionResource) *follow
 		AddFunc:    func(o any) { tell(o.(*unstructured.Unstructured).GetResourceVersion()) },
 		UpdateFunc: func(_, o any) { tell(o.(*unstructured.Unstructured).GetResourceVersion()) },
 		DeleteFunc: func(o any) {
-			if o, ok := o.(*unstructured.Unstructured); ok { // not one whose end it missed
+			if o, ok := o.(*unstructured.Unstructured); ok { // not the tombstone of a missed deletion
 				tell(o.GetName() + " is gone")
 			}
 		},

@@ -18,7 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// account is where a program in a pod finds who it is.
+// account is the directory of a pod's ServiceAccount credentials.
 const account = "/var/run/secrets/kubernetes.io/serviceaccount/"
 
 // quick is a namespace and its first pod, for m2.
@@ -35,8 +35,8 @@ spec:
   containers: [{name: c, image: troupe-test, imagePullPolicy: Never, args: [serve]}]
 `
 
-// hook is a webhook that runs on m2, and asks to be asked about ConfigMaps; what it is
-// asked follows from their names. It takes the CA by which it is known.
+// hook is an admission webhook for ConfigMaps that runs on m2. Its behaviour depends on the ConfigMap's
+// name. The format argument is its CA bundle.
 const hook = `apiVersion: v1
 kind: Service
 metadata: {name: hook}
@@ -101,9 +101,8 @@ webhooks:
   admissionReviewVersions: [v1]
 `
 
-// TestPodsElsewhereAndTheAPI is about a machine that is no server: its pods find the API
-// and are somebody there, and the API finds those that it has to ask.
-func TestPodsElsewhereAndTheAPI(t *testing.T) {
+// Pods on a worker node reach the API and are authenticated, and the API server reaches webhooks there.
+func TestWorkerPodsAndTheAPIReachEachOther(t *testing.T) {
 	t.Parallel()
 	c := e2e.StartCluster(t, 1, 1)
 	server, other := c.Hosts[0], c.Hosts[1]
@@ -178,7 +177,7 @@ func TestPodsElsewhereAndTheAPI(t *testing.T) {
 				t.Errorf("%s: %v, want %s", name, err, want)
 			}
 		}
-		lab.Eventually(t, e2e.Timeout, "the webhook is asked", func() error { // as soon as the service leads to it
+		lab.Eventually(t, e2e.Timeout, "the webhook is asked", func() error { // once the Service routes to it
 			by, err := create("asked")
 			if err == nil && by != "webhook" {
 				t.Fatalf("nobody asked it: %q", by)
@@ -200,12 +199,12 @@ func TestPodsElsewhereAndTheAPI(t *testing.T) {
 	})
 }
 
-// claims are what a token says of whose it is.
+// claims name the pod and node to which a token is bound.
 type claims struct {
 	Pod, Node struct{ Name string }
 }
 
-// boundTo reads them without a look at the signature.
+// boundTo returns a token's claims without verifying its signature.
 func boundTo(t *testing.T, token string) claims {
 	t.Helper()
 	parts := strings.Split(token, ".")

@@ -11,9 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/test/e2e"
 )
 
-// TestDebug: a person looks into a pod from a terminal, sees the processes of
-// its container and its network, comes back after the agent has died, and the
-// pod does not notice.
+// An interactive debug container sees the target's processes and network. The user can reattach after an
+// agent crash, and the pod is unaffected.
 func TestDebug(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t, "busybox")
@@ -42,7 +41,7 @@ func TestDebug(t *testing.T) {
 	p := shows("is looked into", func(c corev1.ContainerState) bool { return c.Running != nil })
 	look := p.Status.EphemeralContainerStatuses[0]
 	if e := p.Spec.EphemeralContainers[0]; !strings.HasPrefix(look.Name, "debugger-") || e.TargetContainerName != "c" || look.Ready {
-		t.Errorf("%+v: %+v", e, look)
+		t.Errorf("want an unready debugger that targets c: %+v: %+v", e, look)
 	}
 	if out := h.Troupe("exec", "web", "-c", look.Name, "--", "cat", "/proc/1/comm"); out != "sleep\n" {
 		t.Errorf("exec sees %q as process 1", out)
@@ -69,7 +68,7 @@ func TestDebug(t *testing.T) {
 		t.Errorf("its log:\n%s", log)
 	}
 
-	// What still runs ends with the pod.
+	// A running debug container stops with the pod.
 	h.Troupe("debug", "web", "--image=busybox", "--image-pull-policy=Never", "--container=stays", "--", "sleep", "3600")
 	e2e.WaitPod(t, h, "web", "has another", func(p *corev1.Pod) bool {
 		s := p.Status.EphemeralContainerStatuses

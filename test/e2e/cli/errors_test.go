@@ -13,9 +13,8 @@ import (
 
 const rightConfigMap = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\n"
 
-// What people write wrong is refused with its place and its reason, and is
-// nothing to anybody else.
-func TestWhatPeopleWriteWrong(t *testing.T) {
+// Invalid input is rejected with its location and the reason, and does not affect other workloads.
+func TestInvalidInputIsExplained(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)
 	check := e2e.StartCanary(t, h)

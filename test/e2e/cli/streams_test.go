@@ -41,7 +41,7 @@ func TestPortForwardToALoopback(t *testing.T) {
 	line, err := lines.ReadString('\n')
 	at := regexp.MustCompile(`^Forwarding from (127\.0\.0\.1:\d+) -> 80\n$`).FindStringSubmatch(line)
 	if at == nil {
-		t.Fatalf("%q, %v; %s", line, err, &said)
+		t.Fatalf("port-forward printed no address: %q, %v; %s", line, err, &said)
 	}
 	go func() { _, _ = io.Copy(io.Discard, lines) }()
 	for range 3 {
@@ -49,7 +49,7 @@ func TestPortForwardToALoopback(t *testing.T) {
 			t.Errorf("page %q", page)
 		}
 	}
-	// The session ends with the pod, when a connection tells it.
+	// After the pod is deleted, the next connection ends the session.
 	h.Troupe("delete", "pod", "local")
 	ended := make(chan error, 1)
 	go func() { ended <- c.Wait() }()
@@ -61,7 +61,7 @@ func TestPortForwardToALoopback(t *testing.T) {
 		select {
 		case err := <-ended:
 			if err == nil || !strings.Contains(said.String(), "lost connection to pod") {
-				t.Errorf("%v: %s", err, &said)
+				t.Errorf("want a lost connection, got %v: %s", err, &said)
 			}
 			return nil
 		default:
@@ -107,7 +107,7 @@ func TestRunInteractively(t *testing.T) {
 	h := e2e.Shared(t)
 	run := []string{"run", "-i", "--rm", "--quiet", "--restart=Never", "--image=busybox", "--image-pull-policy=Never"}
 	if out := h.TroupeIn("one\ntwo\n", append(run, "upper", "--", "tr", "a-z", "A-Z")...); out != "ONE\nTWO\n" {
-		t.Errorf("%q", out)
+		t.Errorf("output = %q, want the input in upper case", out)
 	}
 	if out, said, code := h.TryTroupe("7\n", append(run, "seven", "--", "sh", "-c", "read code; exit $code")...); code != 7 {
 		t.Errorf("code %d, %s%s", code, out, said)
@@ -128,20 +128,20 @@ func TestAttachToATerminal(t *testing.T) {
 	h.TroupeIn(m, "apply", "-f", "-")
 	e2e.WaitPod(t, h, "shell", "runs", e2e.IsReady)
 	s := sit(t, h, "attach", "-it", "--quiet", "shell")
-	s.Expect("# ") // the prompt was there before anybody came
+	s.Expect("# ") // the prompt was printed before the attach
 	s.Type("echo $((6*7))\r")
 	s.Expect("\r\n42\r\n")
 	s.Expect("# ")
-	s.Type("until stty size | grep -q 33; do sleep 1; done; stty size\r") // keys may overtake the size
+	s.Type("until stty size | grep -q 33; do sleep 1; done; stty size\r") // input can arrive before the resize
 	s.Expect("\r\n33 99\r\n")
 	s.Expect("# ")
 	s.Type("exit 3\r")
 	p := e2e.WaitPod(t, h, "shell", "has failed", e2e.InPhase(corev1.PodFailed))
 	if end := p.Status.ContainerStatuses[0].State.Terminated; end == nil || end.ExitCode != 3 {
-		t.Errorf("%+v", p.Status.ContainerStatuses[0].State)
+		t.Errorf("state = %+v, want exit code 3", p.Status.ContainerStatuses[0].State)
 	}
 	s.ExpectSuccess()
-	// What was typed stands there as the shell echoed it, perhaps redrawn in the middle of a line.
+	// Check only the output: the shell may redraw echoed input in the middle of a line.
 	if log := h.Troupe("logs", "shell"); !strings.Contains(log, "42\r\n") || !strings.Contains(log, "33 99\r\n") {
 		t.Errorf("log:\n%s", log)
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// TestHelm takes the chart that "helm create" writes through its whole life. Its images
-// are those of a registry that the agent takes for Docker's.
+// TestHelm runs the chart from "helm create" through its lifecycle. A local registry stands in for
+// Docker Hub.
 func TestHelm(t *testing.T) {
 	t.Parallel()
 	certs := t.TempDir()

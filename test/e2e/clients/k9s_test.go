@@ -11,7 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// TestK9s looks around in k9s as a person does.
+// TestK9s navigates k9s through a terminal.
 func TestK9s(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t, "troupe-test")
@@ -28,13 +28,13 @@ func TestK9s(t *testing.T) {
 	c := h.Command(t.Context(), lab.Client(t, "k9s"), "--kubeconfig", e2e.Kubeconfig(t, h), "--all-namespaces", "--command", "pods")
 	c.Env = append(os.Environ(), "K9S_CONFIG_DIR="+dir, "K9S_LOGS_DIR="+dir, "TERM=xterm-256color")
 	s := e2e.StartTerminal(t, c)
-	s.Expect("ground") // which is chosen then, as the first
+	s.Expect("ground") // the first row is selected
 	s.Expect("attic")
 	s.Type("d")
 	s.Expect("default/ground")
 	s.Expect("Service Account")
 	s.Expect(e2e.Pod(t, h, "ground").Status.PodIP)
 	s.Type(":q\r")
-	s.Expect("\x1b[?1049l") // the screen of before is back
+	s.Expect("\x1b[?1049l") // k9s has left the alternate screen
 	s.ExpectSuccess()
 }

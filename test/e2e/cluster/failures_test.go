@@ -32,40 +32,40 @@ func TestServersAndConsulFail(t *testing.T) {
 	t.Run("servers are restarted one after the other", func(t *testing.T) { c.part(t).serversRestart() })
 	t.Run("a leader is frozen, and leads again", func(t *testing.T) { c.part(t).leaderFreezes() })
 	t.Run("Consul stalls, is away and forgets all", func(t *testing.T) { c.part(t).consulFails() })
-	t.Run("machines are elsewhere", func(t *testing.T) { c.part(t).elsewhere() })
+	t.Run("machines are elsewhere", func(t *testing.T) { c.part(t).addressesChange() })
 }
 
-func (c *machines) serversRestart() {
+func (c *fixture) serversRestart() {
 	t, servers := c.t, c.Hosts[:3]
 	lives := e2e.Identities(e2e.WaitReady(t, servers[0], "web", 5))
 	l := write(t, "rolling", servers...)
-	l.goOn("at first", servers...)
+	l.awaitProgress("at first", servers...)
 	for _, h := range servers {
 		began := time.Now()
 		h.End()
 		ended := time.Now()
-		l.goOn(h.Name+" is away", without(servers, h)...)
+		l.awaitProgress(h.Name+" is away", without(servers, h)...)
 		h.Up()
 		lab.Eventually(t, e2e.Timeout, "all servers vote", func() error { return c.Voters(h, 3) })
-		l.goOn(h.Name+" is back", servers...)
+		l.awaitProgress(h.Name+" is back", servers...)
 		t.Logf("%s: ended in %s, whole again after %s", h.Name, ended.Sub(began), time.Since(began))
 	}
-	l.end()
+	l.stopAndVerify()
 	e2e.CheckUnchanged(t, "after all servers were restarted", lives, e2e.Identities(e2e.WaitReady(t, servers[0], "web", 5)))
 }
 
-// frozen is how long a leader, or Consul, stands still.
+// frozen is how long the leader or Consul is paused.
 const frozen = 30 * time.Second
 
-// A leader that stands still leads no more. What it remembers when it goes on
-// is old: the scale of web, who runs where, an object. Then it is made to lead
-// again: it alone knows all that the third server must know to elect it.
-func (c *machines) leaderFreezes() {
+// leaderFreezes pauses the leader until it is replaced. It resumes with a stale view of web's scale, the
+// pods' placement and one object. It then becomes the leader again, as the only candidate whose log is
+// recent enough for the third server's vote.
+func (c *fixture) leaderFreezes() {
 	t, servers := c.t, c.Hosts[:3]
 	old := c.Leader(servers[0])
 	rest := without(servers, old)
 	l := write(t, "frozen", servers...)
-	l.goOn("at first", servers...)
+	l.awaitProgress("at first", servers...)
 
 	maps := sdk.For[*corev1.ConfigMap](e2e.DialSDK(t, old)).Namespace("default")
 	stale, err := maps.Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "stale"}, Data: map[string]string{"by": "the first leader"}}, metav1.CreateOptions{})
@@ -74,14 +74,14 @@ func (c *machines) leaderFreezes() {
 	}
 	began := time.Now()
 	thaw := c.freeze(old)
-	refused, read := make(chan error, 1), make(chan error, 1) // by the frozen one, once it goes on
-	l.goOn("the leader is frozen", rest...)
+	refused, read := make(chan error, 1), make(chan error, 1) // results from the frozen server, after it resumes
+	l.awaitProgress("the leader is frozen", rest...)
 	t.Logf("written on %s after the leader was frozen", time.Since(began))
 	rest[0].Troupe("patch", "configmap", "stale", "-p", `{"data":{"by":"the second leader"}}`)
 	go func() {
 		stale.Data["by"] = "a stale memory"
 		_, err := maps.Update(context.WithoutCancel(t.Context()), stale, metav1.UpdateOptions{})
-		for late := began.Add(2 * e2e.Timeout); errors.Is(err, sdk.ErrUnavailable) && time.Now().Before(late); { // nobody leads at that moment
+		for late := began.Add(2 * e2e.Timeout); errors.Is(err, sdk.ErrUnavailable) && time.Now().Before(late); { // there is no leader at the moment
 			time.Sleep(100 * time.Millisecond)
 			_, err = maps.Update(context.WithoutCancel(t.Context()), stale, metav1.UpdateOptions{})
 		}
@@ -110,12 +110,12 @@ func (c *machines) leaderFreezes() {
 	})
 	lives := e2e.Identities(e2e.Pods(t, rest[0], "web"))
 	for time.Now().Before(began.Add(frozen)) {
-		l.goOn("the leader is still frozen", rest...)
+		l.awaitProgress("the leader is still frozen", rest...)
 	}
 
 	thaw()
 	lab.Eventually(t, e2e.Timeout, "all servers vote", func() error { return c.Voters(old, 3) })
-	l.goOn("the old leader is back", servers...)
+	l.awaitProgress("the old leader is back", servers...)
 	if err := <-refused; !errors.Is(err, sdk.ErrConflict) {
 		t.Errorf("a write of stale memory: %v", err)
 	}
@@ -129,12 +129,12 @@ func (c *machines) leaderFreezes() {
 	if err := <-read; err != nil && !errors.Is(err, sdk.ErrUnavailable) {
 		t.Errorf("a read through the old leader: %v", err)
 	}
-	lab.Eventually(t, e2e.Timeout, "what runs is what shall run", func() error { return c.runs() })
+	lab.Eventually(t, e2e.Timeout, "what runs is what shall run", func() error { return c.checkContainers() })
 	e2e.CheckUnchanged(t, "after the leader was frozen", lives, e2e.Identities(e2e.WaitReady(t, old, "web", 3)))
 
 	behind := without(without(servers, old), second)[0]
 	thaw = c.freeze(behind)
-	l.goOn("one server is left behind", old, second)
+	l.awaitProgress("one server is left behind", old, second)
 	second.End()
 	thaw()
 	lab.Eventually(t, e2e.Timeout, "the old leader leads again", func() error {
@@ -143,18 +143,18 @@ func (c *machines) leaderFreezes() {
 		}
 		return nil
 	})
-	l.goOn("the old leader leads again", old, behind)
+	l.awaitProgress("the old leader leads again", old, behind)
 	second.Up()
 	lab.Eventually(t, e2e.Timeout, "all servers vote", func() error { return c.Voters(old, 3) })
-	l.end()
+	l.stopAndVerify()
 	e2e.CheckUnchanged(t, "after the old leader led again", lives, e2e.Identities(e2e.WaitReady(t, old, "web", 3)))
 	old.Troupe("scale", "deployment", "web", "--replicas=5")
 	e2e.WaitReady(t, old, "web", 5)
-	lab.Eventually(t, e2e.Timeout, "what runs is what shall run", func() error { return c.runs() })
+	lab.Eventually(t, e2e.Timeout, "what runs is what shall run", func() error { return c.checkContainers() })
 }
 
-// A server and a machine that is none start again at other addresses.
-func (c *machines) elsewhere() {
+// addressesChange restarts a server and a worker node at new addresses.
+func (c *fixture) addressesChange() {
 	t, servers := c.t, c.Hosts[:3]
 	leader := c.Leader(servers[0])
 	for _, h := range []*lab.Host{without(servers, leader)[0], c.Hosts[3]} {
@@ -178,36 +178,36 @@ func (c *machines) elsewhere() {
 	c.reachable()
 }
 
-// Consul stands still for a while, during which a machine is drained; then it is
-// away, when agents start, and comes back empty.
-func (c *machines) consulFails() {
+// consulFails drains a node while Consul is paused. Agents then start while Consul is down, and Consul
+// returns without its data.
+func (c *fixture) consulFails() {
 	t, servers := c.t, c.Hosts[:3]
 	l := write(t, "consul", servers...)
-	l.goOn("at first", servers...)
+	l.awaitProgress("at first", servers...)
 	c.Consul.Freeze()
 	began, thaw := time.Now(), sync.OnceFunc(c.Consul.Thaw)
 	t.Cleanup(thaw)
-	l.goOn("Consul is stalled", servers...)
+	l.awaitProgress("Consul is stalled", servers...)
 	c.drain(c.Hosts[3])
 	lives := e2e.Identities(e2e.WaitReady(t, servers[0], "web", 5))
 	for time.Now().Before(began.Add(frozen)) {
-		l.goOn("Consul is still stalled", servers...)
+		l.awaitProgress("Consul is still stalled", servers...)
 	}
 	lab.Eventually(t, e2e.Timeout, "all vote while Consul is stalled", func() error { return c.Voters(servers[0], 3) })
 	thaw()
-	l.goOn("Consul goes on", servers...)
+	l.awaitProgress("Consul goes on", servers...)
 
 	c.Consul.Kill()
-	l.goOn("Consul is away", servers...)
+	l.awaitProgress("Consul is away", servers...)
 	leader := c.Leader(servers[0])
 	follower := without(servers, leader)[0]
 	follower.End()
 	c.Hosts[4].Kill()
-	l.goOn("a server is away beside Consul", without(servers, follower)...)
+	l.awaitProgress("a server is away beside Consul", without(servers, follower)...)
 	follower.Up()
 	c.Hosts[4].Up()
 	lab.Eventually(t, e2e.Timeout, "all are there without Consul", func() error { return c.Voters(follower, 3) })
-	l.goOn("a server was started without Consul", servers...)
+	l.awaitProgress("a server was started without Consul", servers...)
 	c.Consul.Wipe()
 	c.Consul.Start()
 	began = time.Now()
@@ -232,14 +232,14 @@ func (c *machines) consulFails() {
 		return nil
 	})
 	t.Logf("all registered %s after an empty Consul was there", time.Since(began))
-	l.goOn("Consul is back", servers...)
+	l.awaitProgress("Consul is back", servers...)
 	lab.Eventually(t, e2e.Timeout, "all vote after Consul was wiped", func() error { return c.Voters(servers[0], 3) })
-	l.end()
+	l.stopAndVerify()
 	e2e.CheckUnchanged(t, "while Consul failed", lives, e2e.Identities(e2e.WaitReady(t, servers[0], "web", 5)))
 	c.reachable()
 }
 
-// slow is a Deployment of n pods that take a while to end.
+// slow returns a Deployment of n pods that terminate slowly.
 func slow(n int) string {
 	return fmt.Sprintf(`apiVersion: apps/v1
 kind: Deployment
@@ -257,8 +257,8 @@ spec:
 
 const slowly = 3 * time.Second
 
-// drain cordons a machine, drains it and gives it back.
-func (c *machines) drain(h *lab.Host) {
+// drain cordons, drains and uncordons a node.
+func (c *fixture) drain(h *lab.Host) {
 	t, server := c.t, c.Hosts[0]
 	on := func(name string) (there []string) {
 		for _, p := range e2e.WaitReady(t, server, name, 5) {

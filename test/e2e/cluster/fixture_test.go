@@ -14,25 +14,24 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// machines are a cluster in a test.
-type machines struct {
+// fixture is a lab cluster that is bound to a test.
+type fixture struct {
 	*lab.Cluster
 	t *testing.T
 }
 
-func startCluster(t *testing.T, servers, workers int, timeouts string) *machines {
+func startCluster(t *testing.T, servers, workers int, timeouts string) *fixture {
 	t.Helper()
 	c := e2e.NewDetectingCluster(t, timeouts).WithConsul()
 	c.Start(servers, workers)
-	return &machines{c, t}
+	return &fixture{c, t}
 }
 
-// part is the cluster in a part of the test.
-func (c *machines) part(t *testing.T) *machines { return &machines{c.For(t), t} }
+// part binds the cluster to a subtest.
+func (c *fixture) part(t *testing.T) *fixture { return &fixture{c.For(t), t} }
 
-// reachable fails unless every machine reaches each pod of web, and all of them
-// by their service.
-func (c *machines) reachable() {
+// reachable checks that every node reaches each pod of web, directly and through the Service.
+func (c *fixture) reachable() {
 	service, err := c.Hosts[0].Client().CoreV1().Services("default").Get(c.t.Context(), "web", metav1.GetOptions{})
 	if err != nil {
 		c.t.Fatal(err)
@@ -60,16 +59,15 @@ func (c *machines) reachable() {
 }
 
 // freeze stops a host's agent until thaw is called, or the test ends.
-func (c *machines) freeze(h *lab.Host) (thaw func()) {
+func (c *fixture) freeze(h *lab.Host) (thaw func()) {
 	h.Freeze()
 	thaw = sync.OnceFunc(h.Thaw)
 	c.t.Cleanup(thaw)
 	return thaw
 }
 
-// runs is nil if on all machines just those containers run that pods have, and
-// each where its pod is bound.
-func (c *machines) runs() error {
+// checkContainers returns an error unless each node runs exactly the containers of its pods.
+func (c *fixture) checkContainers() error {
 	all, err := c.Hosts[0].Client().CoreV1().Pods("").List(c.t.Context(), metav1.ListOptions{})
 	if err != nil {
 		return err
@@ -94,7 +92,7 @@ func (c *machines) runs() error {
 	return nil
 }
 
-// without are the hosts but one.
+// without returns all hosts except h.
 func without(all []*lab.Host, h *lab.Host) (rest []*lab.Host) {
 	for _, o := range all {
 		if o.Name != h.Name {

@@ -335,7 +335,8 @@ func TestAStateIsRestoredAndALostMajorityIsRecoveredFrom(t *testing.T) {
 	}
 
 	second.Kill()
-	// No config map: it may be in the log all the same, and a recovery keeps it.
+	// Use a Secret, not a ConfigMap: the failed write may still be in the Raft log, and survive the
+	// recovery.
 	if _, said, code := first.TryTroupe("", "create", "secret", "generic", "refused", "--request-timeout=2s"); code == 0 {
 		t.Errorf("one server of two took a write: %s", said)
 	}

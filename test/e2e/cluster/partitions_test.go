@@ -21,8 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// unreachable is how long the cluster of [TestMachinesAreLost] lets pods stay on
-// silent machines.
+// unreachable is how long pods stay on an unreachable node in [TestMachinesAreLost].
 const unreachable = 5 * time.Second
 
 func TestMachinesAreLost(t *testing.T) {
@@ -41,8 +40,8 @@ func TestMachinesAreLost(t *testing.T) {
 	t.Run("many at once", func(t *testing.T) { c.part(t).manyAtOnce() })
 }
 
-// stamping is a Deployment of one pod, on a machine with the label at. The pod
-// writes the machine's clock to a file of its name in dir again and again.
+// stamping returns a Deployment of one pod, on a node with the label at. The pod keeps appending
+// timestamps to a file in dir that is named after it.
 func stamping(name, at, dir, annotations, tolerations string) string {
 	return fmt.Sprintf(`---
 apiVersion: apps/v1
@@ -67,9 +66,9 @@ spec:
 `, name, at, dir, annotations, tolerations)
 }
 
-// lived is when a stamping pod wrote first and last, in seconds of the one
-// kernel that all hosts of the lab share.
-func lived(dir, pod string) (first, last float64, err error) {
+// lifetime returns the first and last timestamp of a stamping pod, in seconds. All lab hosts share one
+// kernel, so the times are comparable.
+func lifetime(dir, pod string) (first, last float64, err error) {
 	b, err := os.ReadFile(filepath.Join(dir, pod))
 	if err != nil {
 		return 0, 0, err
@@ -78,7 +77,7 @@ func lived(dir, pod string) (first, last float64, err error) {
 		up, _, ok := strings.Cut(line, " ")
 		at, err := strconv.ParseFloat(up, 64)
 		if !ok || err != nil {
-			continue // cut off in the midst
+			continue // a truncated line
 		}
 		if first == 0 {
 			first = at
@@ -91,10 +90,9 @@ func lived(dir, pod string) (first, last float64, err error) {
 	return first, last, nil
 }
 
-// One machine's agent is frozen, another one's killed, and both are cut off. On
-// each runs a pod that may run once only, and one that may not; on one also
-// those that stay for other times than the cluster's, and a bare one.
-func (c *machines) machinesAreLost(dir string) {
+// machinesAreLost freezes one node's agent, kills another's, and partitions both. Each node runs an
+// at-most-once pod and an ordinary pod. One also runs pods with their own tolerations, and a bare pod.
+func (c *fixture) machinesAreLost(dir string) {
 	t, server := c.t, c.Hosts[0]
 	stays, dead := c.Hosts[3], c.Hosts[4]
 	const (
@@ -145,8 +143,8 @@ func (c *machines) machinesAreLost(dir string) {
 	for _, name := range replaced {
 		var begin, end float64
 		lab.Eventually(t, e2e.Timeout, name+" writes", func() (err error) {
-			if begin, _, err = lived(dir, is[name].Name); err == nil {
-				_, end, err = lived(dir, was[name].Name)
+			if begin, _, err = lifetime(dir, is[name].Name); err == nil {
+				_, end, err = lifetime(dir, was[name].Name)
 			}
 			if err == nil && end < begin && !strings.HasPrefix(name, "once") {
 				err = errors.New("it is stopped on a machine that nobody reaches")
@@ -177,7 +175,7 @@ func (c *machines) machinesAreLost(dir string) {
 	if late := e2e.WaitReady(t, server, "late", 1)[0]; late.UID != was["late"].UID || late.Status.ContainerStatuses[0].RestartCount != 0 {
 		t.Errorf("what tolerated its machine's silence: %s %s", late.Name, e2e.ContainerStates(&late))
 	}
-	lab.Eventually(t, e2e.Timeout, "what runs is what shall run", func() error { return c.runs() })
+	lab.Eventually(t, e2e.Timeout, "what runs is what shall run", func() error { return c.checkContainers() })
 	for _, name := range replaced {
 		if now := e2e.WaitReady(t, server, name, 1)[0]; now.UID != is[name].UID {
 			t.Errorf("%s was replaced again", name)
@@ -186,13 +184,13 @@ func (c *machines) machinesAreLost(dir string) {
 	if p := e2e.Pod(t, server, "bare"); p.Status.Phase != corev1.PodFailed || p.UID != bare.UID {
 		t.Errorf("the bare pod, when its machine is back: %s on %s", p.Status.Phase, p.Spec.NodeName)
 	}
-	c.leavesInOrder(server, dir, "once-a")
+	c.movesGracefully(server, dir, "once-a")
 	server.Troupe("delete", "deployments", "--all")
 	server.Troupe("delete", "pod", "bare")
 }
 
-// leavesInOrder has a pod that may run once only make room for another, elsewhere.
-func (c *machines) leavesInOrder(server *lab.Host, dir, name string) {
+// movesGracefully checks the orderly replacement of an at-most-once pod on another node.
+func (c *fixture) movesGracefully(server *lab.Host, dir, name string) {
 	t := c.t
 	old := e2e.WaitReady(t, server, name, 1)[0]
 	server.Troupe("cordon", old.Spec.NodeName)
@@ -208,12 +206,12 @@ func (c *machines) leavesInOrder(server *lab.Host, dir, name string) {
 		}
 		return err
 	})
-	_, end, err := lived(dir, old.Name)
+	_, end, err := lifetime(dir, old.Name)
 	if err != nil {
 		t.Fatal(err)
 	}
 	lab.Eventually(t, e2e.Timeout, name+" writes", func() error {
-		begin, _, err := lived(dir, next.Name)
+		begin, _, err := lifetime(dir, next.Name)
 		if err == nil && begin <= end {
 			t.Errorf("%s ran on %s and %s for %.2f s", name, old.Spec.NodeName, next.Spec.NodeName, end-begin)
 		}
@@ -222,8 +220,8 @@ func (c *machines) leavesInOrder(server *lab.Host, dir, name string) {
 	server.Troupe("uncordon", old.Spec.NodeName)
 }
 
-// away returns when all of web is ready, and none of it on these machines.
-func (c *machines) away(server *lab.Host, machines ...*lab.Host) {
+// awaitMovedOff waits until all pods of web are ready, and none is on the given nodes.
+func (c *fixture) awaitMovedOff(server *lab.Host, machines ...*lab.Host) {
 	c.t.Helper()
 	lab.Eventually(c.t, e2e.Timeout, "web runs elsewhere", func() error {
 		all, err := e2e.TryPods(c.t, server, "web")
@@ -243,30 +241,30 @@ func (c *machines) away(server *lab.Host, machines ...*lab.Host) {
 	})
 }
 
-// whole heals the network and returns when everything is as it should be.
-func (c *machines) whole(server *lab.Host) {
+// heal ends all partitions and waits for the cluster to recover.
+func (c *fixture) heal(server *lab.Host) {
 	c.t.Helper()
 	c.Net.Heal()
 	lab.Eventually(c.t, e2e.Timeout, "all are back", func() error { return c.Voters(server, 3) })
 	e2e.WaitReady(c.t, server, "web", 5)
-	lab.Eventually(c.t, e2e.Timeout, "what runs is what shall run", func() error { return c.runs() })
+	lab.Eventually(c.t, e2e.Timeout, "what runs is what shall run", func() error { return c.checkContainers() })
 }
 
-// What one machine sends is lost, and what another one is sent; then so with
-// leaders.
-func (c *machines) oneWay() {
+// oneWay drops the outgoing packets of one node and the incoming packets of another. It then does the
+// same to leaders.
+func (c *fixture) oneWay() {
 	t, servers := c.t, c.Hosts[:3]
 	l := write(t, "one-way", servers...)
-	l.goOn("at first", servers...)
+	l.awaitProgress("at first", servers...)
 	for _, s := range servers {
 		c.Net.Drop(c.Hosts[3], s)
 		c.Net.Drop(s, c.Hosts[4])
 	}
 	began := time.Now()
-	c.away(servers[0], c.Hosts[3], c.Hosts[4])
+	c.awaitMovedOff(servers[0], c.Hosts[3], c.Hosts[4])
 	t.Logf("replaced and ready after %s", time.Since(began))
-	c.whole(servers[0])
-	l.goOn("machines were cut one way", servers...)
+	c.heal(servers[0])
+	l.awaitProgress("machines were cut one way", servers...)
 
 	for _, what := range []string{"sends to nobody", "hears nobody"} {
 		leader := c.Leader(servers[0])
@@ -279,20 +277,20 @@ func (c *machines) oneWay() {
 			}
 		}
 		began := time.Now()
-		l.goOn("the leader "+what, rest...)
+		l.awaitProgress("the leader "+what, rest...)
 		t.Logf("the leader %s: written again after %s", what, time.Since(began))
 		if now := c.Leader(rest[0]); now.Name == leader.Name {
 			t.Errorf("the leader %s, and leads", what)
 		}
-		c.whole(rest[0])
-		l.goOn("it is healed", servers...)
+		c.heal(rest[0])
+		l.awaitProgress("it is healed", servers...)
 	}
-	l.end()
+	l.stopAndVerify()
 	c.reachable()
 }
 
-// A leader that is cut off serves its pods, and writes nothing.
-func (c *machines) minority() {
+// minority checks that a partitioned leader keeps its pods running and accepts no writes.
+func (c *fixture) minority() {
 	t, servers := c.t, c.Hosts[:3]
 	leader := c.Leader(servers[0])
 	rest := without(servers, leader)
@@ -311,13 +309,13 @@ func (c *machines) minority() {
 	}
 	ran := e2e.Tasks(leader)
 	l := write(t, "minority", servers...)
-	l.goOn("at first", servers...)
+	l.awaitProgress("at first", servers...)
 	c.Net.Cut(leader)
-	l.goOn("the leader is cut off", rest...)
+	l.awaitProgress("the leader is cut off", rest...)
 	if _, said, code := leader.TryTroupe("", "create", "configmap", "minority", "--from-literal=a=1", "--request-timeout=2s"); code == 0 {
 		t.Errorf("a leader that is alone took a write: %s", said)
 	}
-	c.away(rest[0], leader)
+	c.awaitMovedOff(rest[0], leader)
 	for _, p := range own {
 		if host, err := e2e.Backend(leader, "http://"+p.Status.PodIP+":8080/"); err != nil || host != p.Name {
 			t.Errorf("%s on the machine that is cut off: %q, %v", p.Name, host, err)
@@ -328,9 +326,9 @@ func (c *machines) minority() {
 			t.Errorf("%s does not run any more on the machine that is cut off", id)
 		}
 	}
-	c.whole(rest[0])
-	l.goOn("it is healed", servers...)
-	l.end()
+	c.heal(rest[0])
+	l.awaitProgress("it is healed", servers...)
+	l.stopAndVerify()
 	for _, h := range servers {
 		if out := h.Troupe("get", "configmap", "minority", "--ignore-not-found", "-o", "name"); out != "" {
 			t.Errorf("what the minority was to write is on %s", h.Name)
@@ -338,9 +336,9 @@ func (c *machines) minority() {
 	}
 }
 
-// All servers go down, and one comes back: it runs what it ran before, also what
-// has ended meanwhile.
-func (c *machines) alone() {
+// alone stops all servers and starts one. That server runs its previous pods, including those that have
+// exited in the meantime.
+func (c *fixture) alone() {
 	t, servers := c.t, c.Hosts[:3]
 	all, s := e2e.Pods(t, servers[0], "web"), servers[0]
 	for _, h := range servers {
@@ -373,7 +371,7 @@ func (c *machines) alone() {
 	for _, h := range without(servers, s) {
 		h.Up()
 	}
-	c.whole(s)
+	c.heal(s)
 	for _, p := range own {
 		if now := e2e.Pod(t, s, p.Name); now.UID != p.UID {
 			t.Errorf("%s was replaced", p.Name)
@@ -381,9 +379,9 @@ func (c *machines) alone() {
 	}
 }
 
-// When many machines are silent at once, nothing is replaced, not even what
-// tolerates no silence.
-func (c *machines) manyAtOnce() {
+// manyAtOnce checks that no pod is replaced while many nodes are unreachable together, not even a pod
+// that does not tolerate an unreachable node.
+func (c *fixture) manyAtOnce() {
 	t, servers := c.t, c.Hosts[:3]
 	leader := c.Leader(servers[0])
 	cut := []*lab.Host{without(servers, leader)[0], c.Hosts[3], c.Hosts[4]}
@@ -418,7 +416,7 @@ func (c *machines) manyAtOnce() {
 		}
 		return nil
 	})
-	c.whole(leader)
+	c.heal(leader)
 	if out := leader.Troupe("get", "events", "-A"); !strings.Contains(out, "many nodes became unreachable at the same time") {
 		t.Errorf("the events do not say why: %s", out)
 	}

@@ -28,9 +28,9 @@ spec:
 `
 
 // startWithWitness starts the servers m1 and m2 and the witness m3, with the default timeouts.
-func startWithWitness(t *testing.T) (c *machines, witness *lab.Host) {
+func startWithWitness(t *testing.T) (c *fixture, witness *lab.Host) {
 	t.Helper()
-	c = &machines{e2e.StartDetectingCluster(t, 2, 0, ""), t}
+	c = &fixture{e2e.StartDetectingCluster(t, 2, 0, ""), t}
 	witness = c.Host("m3")
 	token, notes, code := c.Hosts[0].TryTroupe("", "token", "create", "--role", "witness")
 	if code != 0 || !strings.Contains(notes, "holds the cluster's Secrets") {
@@ -45,7 +45,7 @@ func startWithWitness(t *testing.T) (c *machines, witness *lab.Host) {
 	return c, witness
 }
 
-func (c *machines) awaitLeader(want *lab.Host) {
+func (c *fixture) awaitLeader(want *lab.Host) {
 	c.t.Helper()
 	lab.Eventually(c.t, e2e.Timeout, want.Name+" leads", func() error {
 		if leader := lab.MembersOf(c.t, want).Leader; leader != want.Name {

@@ -31,11 +31,11 @@ func TestAWitnessKeepsTheClusterWritable(t *testing.T) {
 		survivor := without(mains, lost)[0]
 		t.Logf("round %d: %s leads, %s is lost", round, leader.Name, lost.Name)
 		l := write(t, fmt.Sprint("round", round), survivor)
-		l.goOn("before the failure", survivor)
+		l.awaitProgress("before the failure", survivor)
 		c.Net.Cut(lost)
 		c.awaitLeader(survivor)
-		l.goOn(lost.Name+" is lost", survivor)
-		l.end()
+		l.awaitProgress(lost.Name+" is lost", survivor)
+		l.stopAndVerify()
 		c.Net.Heal()
 	}
 

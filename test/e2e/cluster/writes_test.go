@@ -20,9 +20,9 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// writes are one writer through each of some servers, which counts in an object of
-// its own, and a watch through each, which sees every number of all, once. A
-// number that was acknowledged and is lost makes the next one a conflict.
+// writes runs one writer and one watch through each of several servers. A writer increments a counter in
+// its own object, and each watch must see every value of all writers exactly once. If an acknowledged
+// write is lost, the next one conflicts.
 type writes struct {
 	t       *testing.T
 	writers []*writer
@@ -44,10 +44,10 @@ type writer struct {
 
 const (
 	writeEvery = 20 * time.Millisecond
-	writeMost  = 20_000 // of one writer
+	maxWrites  = 20_000 // per writer
 )
 
-// write begins to write; its objects have the label load=name.
+// write starts the writers. Their objects have the label load=name.
 func write(t *testing.T, name string, hosts ...*lab.Host) *writes {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -78,8 +78,8 @@ func (l *writes) count(ctx context.Context, w *writer, objects sdk.Objects[*core
 	tick := time.NewTicker(writeEvery)
 	defer tick.Stop()
 	last := time.Now()
-	for n := int64(0); n < writeMost && !l.stop.Load(); {
-		id := sdk.WithID(ctx, fmt.Sprintf("%s-%d-%s", w.name, n, now.UID)) // however often it is tried
+	for n := int64(0); n < maxWrites && !l.stop.Load(); {
+		id := sdk.WithID(ctx, fmt.Sprintf("%s-%d-%s", w.name, n, now.UID)) // the same key for every retry
 		var written *corev1.ConfigMap
 		var err error
 		if n == 0 {
@@ -126,8 +126,8 @@ func (l *writes) watch(ctx context.Context, w *writer, objects sdk.Objects[*core
 	}
 }
 
-// goOn returns when the writers through these hosts have written on.
-func (l *writes) goOn(what string, through ...*lab.Host) {
+// awaitProgress waits until the writers of the given hosts have completed further writes.
+func (l *writes) awaitProgress(what string, through ...*lab.Host) {
 	l.t.Helper()
 	const on = 20
 	from := map[*writer]int64{}
@@ -146,13 +146,12 @@ func (l *writes) goOn(what string, through ...*lab.Host) {
 	})
 }
 
-// end stops the writers. All that they wrote is on every server, and every
-// watch has seen it.
-func (l *writes) end() {
+// stopAndVerify stops the writers, and checks that every server and every watch has all their writes.
+func (l *writes) stopAndVerify() {
 	t := l.t
 	t.Helper()
 	l.stop.Store(true)
-	l.writing.Wait() // for at most as long as the SDK asks what became of a write
+	l.writing.Wait() // bounded by the SDK's timeout for an unknown outcome
 	sum := int64(0)
 	for _, w := range l.writers {
 		sum += w.acked.Load() + 1

@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-func TestAFullDiskCostsImagesThatNobodyUses(t *testing.T) {
+func TestUnusedImagesAreCollectedOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	config := filepath.Join(dir, "config.yaml")
@@ -28,14 +28,14 @@ func TestAFullDiskCostsImagesThatNobodyUses(t *testing.T) {
 	h := e2e.StartWith(t, lab.Options{Containerd: lab.StartContainerd(t), Flags: []string{"--config", config}}, "troupe-test")
 	h.TroupeIn(e2e.PodManifest("user", "troupe-test:latest", nil), "apply", "-f", "-")
 	e2e.WaitPod(t, h, "user", "runs", e2e.IsReady)
-	// Full from now on, so that everything goes that may.
+	// The disk now counts as full, so every eligible image is collected.
 	configure("imageGC: {highPercent: 1, lowPercent: 0, minAge: 1s}\n")
 	if err := unix.Kill(h.PID(), unix.SIGHUP); err != nil {
 		t.Fatal(err)
 	}
 	h.LoadImages("busybox")
 	lab.Eventually(t, e2e.Timeout, "the image that nobody uses is gone", func() error {
-		h.LoadImages("redis") // each look is made when an image comes
+		h.LoadImages("redis") // each new image triggers a collection
 		if out := h.Troupe("image", "ls"); strings.Contains(out, "library/busybox:latest") {
 			return fmt.Errorf("there are\n%s", out)
 		}

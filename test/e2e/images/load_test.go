@@ -17,12 +17,12 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-func TestArchivesThatAreNoImages(t *testing.T) {
+func TestInvalidImageArchives(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t, "troupe-test")
 	check := e2e.StartCanary(t, h)
 	before := h.Troupe("image", "ls")
-	right, err := os.ReadFile(lab.Image(t, "debian")) // of which no layer is there yet
+	right, err := os.ReadFile(lab.Image(t, "debian")) // the node has none of its layers yet
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestArchivesThatAreNoImages(t *testing.T) {
 		t.Errorf("images before:\n%safter:\n%s", before, after)
 	}
 	check(t)
-	h.LoadImages("debian") // what was refused is in nobody's way
+	h.LoadImages("debian") // the rejected archives do not block a valid one
 }
 
 func TestImages(t *testing.T) {

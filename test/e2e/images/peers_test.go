@@ -15,7 +15,7 @@ func TestASecondMachineTakesAnImageFromTheFirst(t *testing.T) {
 	t.Parallel()
 	certs := t.TempDir()
 	c := e2e.NewCluster(t, "--certs-dir", certs)
-	c.Containerd = nil // one that is shared has the layers already
+	c.Containerd = nil // a shared containerd would already have the layers
 	c.Start(1, 1)
 	server, worker := c.Hosts[0], c.Hosts[1]
 	far := server.ShareRegistry(certs, "far.test")
@@ -27,7 +27,7 @@ func TestASecondMachineTakesAnImageFromTheFirst(t *testing.T) {
 		}
 		name, layer := "far.test/"+image+":1", manifest.Layers[len(manifest.Layers)-1].Digest.String()
 		order[0].Troupe("image", "pull", name)
-		lab.Eventually(t, e2e.Timeout, "the registry is not asked again", func() error { // a busy machine is not waited for
+		lab.Eventually(t, e2e.Timeout, "the registry is not asked again", func() error { // a pull does not wait for a busy peer
 			before := far.Asked(http.MethodGet, layer)
 			order[1].Troupe("image", "pull", name)
 			if far.Asked(http.MethodGet, layer) == before {

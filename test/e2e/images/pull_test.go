@@ -20,7 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// reasons are those of a pod's events, each once.
+// reasons returns the distinct reasons of a pod's events.
 func reasons(h *lab.Host, name string) []string {
 	out := h.Troupe("get", "events", "--field-selector", "involvedObject.name="+name, "-o", "jsonpath={.items[*].reason}")
 	all := strings.Fields(out)
@@ -98,7 +98,7 @@ func TestImagesArePulled(t *testing.T) {
 		h.Troupe("create", "secret", "docker-registry", "login", "--docker-server=secure.test", "--docker-username=alice", "--docker-password=right")
 		e2e.WaitPod(t, h, "private", "runs", e2e.IsReady)
 		h.TroupeIn(e2e.PodManifest("stranger", "secure.test/team/app:1", nil), "apply", "-f", "-")
-		e2e.WaitReason(t, h, "stranger", "ImagePullBackOff") // it is here, and not for this one
+		e2e.WaitReason(t, h, "stranger", "ImagePullBackOff") // the image is cached, but this pod is not authorized to use it
 		h.Troupe("delete", "pod", "private", "stranger", "--now")
 	})
 
@@ -179,7 +179,7 @@ spec:
 		if out := h.Troupe("exec", "reader", "--", "/tools/bin/busybox", "grep", "-c", "root", "/accounts/passwd"); out != "1\n" {
 			t.Errorf("after the agent's restart: %q", out)
 		}
-		// It runs on, and the purge at the end takes it with what it has mounted.
+		// The pod keeps running, so the final purge must remove it and its mounts.
 	})
 
 	t.Run("from an archive that is packed, with a folder that no layer has", func(t *testing.T) {

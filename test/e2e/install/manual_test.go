@@ -18,8 +18,7 @@ var (
 	goCode = regexp.MustCompile("(?s)```go\n.*?```")
 )
 
-// TestTheManualOfThePackage follows each link that its pages have to each other and to
-// files.
+// Every relative link in the packaged manual has a target.
 func TestTheManualOfThePackage(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
@@ -42,7 +41,7 @@ func TestTheManualOfThePackage(t *testing.T) {
 			return err
 		}
 		for _, l := range link.FindAllStringSubmatch(goCode.ReplaceAllString(string(text), ""), -1) {
-			if strings.Contains(l[1], "://") || strings.Contains(l[1], "*") { // a pattern in code is none
+			if strings.Contains(l[1], "://") || strings.Contains(l[1], "*") { // skip URLs, and code patterns that look like links
 				continue
 			}
 			links++

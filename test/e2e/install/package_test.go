@@ -22,8 +22,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// TestThePackage is its life on a machine of its own, with systemd: installed, upgraded
-// under containers that do not notice, switched off and on, removed, installed again.
+// TestThePackage covers the package's lifecycle on a host with systemd: installation, an upgrade that
+// does not disturb containers, a reboot, removal and reinstallation.
 func TestThePackage(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
@@ -46,7 +46,7 @@ nft list tables; ctr namespaces ls -q; find /sys/fs/cgroup -name 'troupe*'; ps -
   containers: [{name: c, image: busybox, imagePullPolicy: Never, args: [sleep, "54321"]}]}}' | troupe apply -f -`)
 	m.run("troupe", "wait", "--for=condition=Ready", "pod/p", "--timeout=2m")
 	var sleeps string
-	lab.Eventually(t, e2e.Timeout, "the container's process has become its program", func() (err error) { // runc has let it go, and no more
+	lab.Eventually(t, e2e.Timeout, "the container's process has become its program", func() (err error) { // runc has started the process, but the exec may be pending
 		sleeps, err = m.try("pgrep", "-xf", "sleep 54321")
 		return err
 	})
@@ -58,7 +58,7 @@ nft list tables; ctr namespaces ls -q; find /sys/fs/cgroup -name 'troupe*'; ps -
 		t.Error("after the upgrade the old agent runs")
 	}
 	m.run("systemctl", "kill", "--kill-who=main", "--signal=KILL", "troupe")
-	m.run("troupe", "wait", "--for=condition=Ready", "node", "--all", "--timeout=2m") // who connects waits for the next agent
+	m.run("troupe", "wait", "--for=condition=Ready", "node", "--all", "--timeout=2m") // the connection waits for the next agent
 	m.active("active")
 	m.run("systemctl", "reload", "troupe")
 	m.run("systemctl", "stop", "troupe")
@@ -70,7 +70,7 @@ nft list tables; ctr namespaces ls -q; find /sys/fs/cgroup -name 'troupe*'; ps -
 		t.Errorf("the container's process was %s and is %s", sleeps, now)
 	}
 
-	m.unfit()
+	m.startWithBadSettings()
 	if now := m.run("pgrep", "-xf", "sleep 54321"); now != sleeps {
 		t.Errorf("the container's process was %s and is %s", sleeps, now)
 	}
@@ -120,12 +120,12 @@ nft list tables; ctr namespaces ls -q; find /sys/fs/cgroup -name 'troupe*'; ps -
 	}
 }
 
-// longRest is what a service says of itself that has failed several times in a row.
-var longRest = regexp.MustCompile(`^Retrying in (4|8|16|30)s: registryAuth: `)
+// longBackoff matches the service's status after several consecutive failures.
+var longBackoff = regexp.MustCompile(`^Retrying in (4|8|16|30)s: registryAuth: `)
 
-// unfit has the service start with settings that are wrong, and with some that name a
-// file which may come yet.
-func (m *machine) unfit() {
+// startWithBadSettings starts the service with invalid settings, and with settings that name a file that
+// does not exist yet.
+func (m *machine) startWithBadSettings() {
 	m.t.Helper()
 	const settings = "/etc/troupe/agent.yaml"
 	m.run("cp", settings, "/media/agent.yaml")
@@ -133,7 +133,7 @@ func (m *machine) unfit() {
 	if said, err := m.try("systemctl", "restart", "troupe"); err == nil {
 		m.t.Errorf("it starts with a key that there is not: %s", said)
 	}
-	m.active("failed") // and nobody tries it again
+	m.active("failed") // systemd does not restart it
 	if log := m.run("journalctl", "-u", "troupe", "-n", "20", "--no-pager"); !strings.Contains(log, "did you mean name?") {
 		m.t.Errorf("the log does not say why: %s", log)
 	}
@@ -141,7 +141,7 @@ func (m *machine) unfit() {
 	m.run("sh", "-c", "cp /media/agent.yaml "+settings+"; echo 'registryAuth: /etc/troupe/none.json' >>"+settings)
 	m.run("systemctl", "start", "--no-block", "troupe")
 	lab.Eventually(m.t, e2e.Timeout, "the service rests between its tries", func() error {
-		if said := m.run("systemctl", "show", "--value", "--property=StatusText", "troupe"); !longRest.MatchString(said) {
+		if said := m.run("systemctl", "show", "--value", "--property=StatusText", "troupe"); !longBackoff.MatchString(said) {
 			return errors.New(said)
 		}
 		return nil
@@ -154,13 +154,13 @@ func (m *machine) unfit() {
 	m.active("active")
 }
 
-// machine is one with systemd as its process 1, in namespaces.
+// machine is a host in its own namespaces, with systemd as PID 1.
 type machine struct {
 	t      *testing.T
 	dir    string
 	cgroup string
 	off    func()
-	init   string // the process id of its process 1 here
+	init   string // the PID of its systemd, as seen by the test
 }
 
 func newMachine(t *testing.T) *machine {
@@ -177,7 +177,7 @@ func newMachine(t *testing.T) *machine {
 	return m
 }
 
-// build makes a package of that version, and says where the machine has it.
+// build builds a package with the given version, and returns its path on the machine.
 func (m *machine) build(version string) string {
 	m.t.Helper()
 	root, err := lab.Root()
@@ -191,11 +191,11 @@ func (m *machine) build(version string) string {
 	c := exec.Command(filepath.Join(root, "deploy/release"), media)
 	c.Env = append(os.Environ(), "VERSION="+version, "COMPRESS=none", "FORMATS=deb", "FROM="+filepath.Join(root, "bin"))
 	if out, err := c.CombinedOutput(); err != nil {
-		m.t.Fatalf("%v: %s", err, out)
+		m.t.Fatalf("build the package: %v: %s", err, out)
 	}
 	all, err := filepath.Glob(filepath.Join(media, "troupe_"+version+"_*.deb"))
 	if err != nil || len(all) != 1 {
-		m.t.Fatalf("%v, %v", all, err)
+		m.t.Fatalf("want one package, got %v, %v", all, err)
 	}
 	return "/media/" + filepath.Base(all[0])
 }
@@ -216,13 +216,13 @@ func (m *machine) boot() {
 	}()
 	m.off = func() {
 		m.off = func() {}
-		_ = c.Process.Signal(syscall.SIGKILL) // its process 1 goes with it, and all others with that
+		_ = c.Process.Signal(syscall.SIGKILL) // this kills its PID 1, and so all its processes
 		<-ended
 		lab.Eventually(m.t, e2e.Timeout, "the machine's cgroups are removed", m.removeCgroups)
 	}
 	lab.Eventually(m.t, e2e.Timeout, "systemd runs", func() error {
 		select {
-		case <-ended: // what it said is whole
+		case <-ended: // the output is complete
 			m.t.Fatalf("the machine does not boot: %s", said)
 		default:
 		}
@@ -278,7 +278,7 @@ func (m *machine) run(command ...string) string {
 	return out
 }
 
-// active returns when the service is that.
+// active waits until "systemctl is-active" prints want.
 func (m *machine) active(want string) {
 	m.t.Helper()
 	lab.Eventually(m.t, e2e.Timeout, "the service is "+want, func() error {

@@ -21,15 +21,15 @@ const welcome = "Welcome to nginx!"
 
 func TestManifestsRun(t *testing.T) {
 	t.Parallel()
-	// The machine has an address, and a containerd of its own: without one a pod
-	// in the machine's network would be in that of the tests.
+	// The node has an address and a private containerd. With a shared containerd, a hostNetwork pod would
+	// run in the test's network namespace.
 	h := e2e.StartWith(t, lab.Options{Switch: lab.NewSwitch(t)}, "busybox", "nginx", "redis", "troupe-test", "etcd")
 	h.Troupe("label", "node", h.Name, "stage=main")
 	apply(t, h, "Ours", "../../manifests", ours, nil)
 }
 
-// ours are the manifests of test/manifests that are accepted (test/results/manifests.md),
-// with what their pods become.
+// ours maps the accepted manifests of test/manifests (see test/results/manifests.md) to the expected
+// states of their pods.
 var ours = map[string][]outcome{
 	"configuration.yaml": {
 		{pod: "usher", says: map[string]string{
@@ -71,7 +71,7 @@ var ours = map[string][]outcome{
 	"placement.yaml": {
 		{pod: "spotlight", port: 80, page: welcome},
 		{pod: "piano", port: 80, page: welcome},
-		{pod: "elephant", becomes: homeless},
+		{pod: "elephant", becomes: unschedulable},
 	},
 	"pods.yaml": {
 		{pod: "poster", port: 80, page: welcome},
@@ -118,20 +118,19 @@ var ours = map[string][]outcome{
 	"warned.yaml": {{port: 80, page: welcome}},
 }
 
-// outcome is what pods of a manifest become.
+// outcome is the expected state of a manifest's pods.
 type outcome struct {
-	pod     string                  // how their names begin
-	n       int                     // how many there are; 0: one
+	pod     string                  // name prefix
+	n       int                     // number of pods; 0 means one
 	becomes func(*corev1.Pod) error // nil: allRunning
-	log     string                  // that the first one writes
-	port    int                     // that it answers HTTP at
+	log     string                  // expected in the first pod's log
+	port    int                     // at which that pod serves HTTP
 	page    string
-	says    map[string]string // its answers to commands
+	says    map[string]string // expected output, by command
 }
 
-// apply tries every manifest of a folder that is not refused, by what stands
-// below the heading in test/results/manifests.md, one after the other. Some need commands
-// that make what they refer to.
+// apply runs, in turn, each manifest in dir that is not listed as refused under heading in
+// test/results/manifests.md. needs has the commands that create a manifest's prerequisites.
 func apply(t *testing.T, h *lab.Host, heading, dir string, outcomes map[string][]outcome, needs map[string][]string) {
 	page, err := os.ReadFile("../../../test/results/manifests.md")
 	if err != nil {
@@ -161,7 +160,7 @@ func apply(t *testing.T, h *lab.Host, heading, dir string, outcomes map[string][
 			file := filepath.Join(dir, name)
 			h.Troupe("apply", "-f", file)
 			h.Troupe("get", "-f", file)
-			is := become(t, h, want)
+			is := awaitOutcomes(t, h, want)
 			for i, o := range want {
 				o.check(t, h, is[i])
 			}
@@ -172,11 +171,11 @@ func apply(t *testing.T, h *lab.Host, heading, dir string, outcomes map[string][
 					h.Troupe("delete", "namespace", n)
 				}
 			}
-			become(t, h, nil)
+			awaitOutcomes(t, h, nil)
 			left = false
 		})
 		if left {
-			return // what is still there would fail the next ones too
+			return // leftover objects would fail the next manifests too
 		}
 	}
 }
@@ -194,9 +193,8 @@ func namespaces(t *testing.T, h *lab.Host) map[string]bool {
 	return names
 }
 
-// become waits until there are the pods that are wanted and no others, and
-// returns the first one of each outcome.
-func become(t *testing.T, h *lab.Host, want []outcome) []*corev1.Pod {
+// awaitOutcomes waits until exactly the wanted pods exist, and returns the first pod of each outcome.
+func awaitOutcomes(t *testing.T, h *lab.Host, want []outcome) []*corev1.Pod {
 	t.Helper()
 	first := make([]*corev1.Pod, len(want))
 	lab.Eventually(t, e2e.Timeout, "the pods are what they should be", func() error {
@@ -236,7 +234,7 @@ func become(t *testing.T, h *lab.Host, want []outcome) []*corev1.Pod {
 	return first
 }
 
-// check looks at what a pod writes and answers.
+// check verifies a pod's log and responses.
 func (o outcome) check(t *testing.T, h *lab.Host, p *corev1.Pod) {
 	t.Helper()
 	if o.log != "" {
@@ -259,33 +257,31 @@ func (o outcome) check(t *testing.T, h *lab.Host, p *corev1.Pod) {
 	}
 }
 
-// allRunning is what most pods become.
+// allRunning requires a running and ready pod.
 func allRunning(p *corev1.Pod) error {
 	return unless(p, p.Status.Phase == corev1.PodRunning && e2e.IsReady(p))
 }
 
-// succeeded is what those become that do one thing.
 func succeeded(p *corev1.Pod) error { return unless(p, p.Status.Phase == corev1.PodSucceeded) }
 
-// unready is what one becomes that must not get requests.
+// unready requires a pod that is running but not ready.
 func unready(p *corev1.Pod) error {
 	s := p.Status.ContainerStatuses
 	return unless(p, len(s) > 0 && s[0].State.Running != nil && !e2e.IsReady(p))
 }
 
-// restarted is what one becomes whose container fails.
+// restarted requires that the first container has restarted.
 func restarted(p *corev1.Pod) error {
 	s := p.Status.ContainerStatuses
 	return unless(p, len(s) > 0 && s[0].RestartCount > 0)
 }
 
-// homeless is what one becomes that no machine will have.
-func homeless(p *corev1.Pod) error {
+func unschedulable(p *corev1.Pod) error {
 	c := p.Status.Conditions
 	return unless(p, p.Spec.NodeName == "" && len(c) > 0 && c[0].Reason == corev1.PodReasonUnschedulable)
 }
 
-// ofClass is running in a class of service.
+// ofClass requires a running pod of the given QoS class.
 func ofClass(class corev1.PodQOSClass) func(*corev1.Pod) error {
 	return func(p *corev1.Pod) error {
 		if p.Status.QOSClass != class {

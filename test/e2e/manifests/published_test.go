@@ -30,8 +30,8 @@ func TestPublishedManifestsRunUnchanged(t *testing.T) {
 	})
 }
 
-// published are the published manifests that are accepted (test/results/manifests.md),
-// with what their pods become.
+// published maps the accepted published manifests (see test/results/manifests.md) to the expected states
+// of their pods.
 var published = map[string][]outcome{
 	"namespace-dev.yaml":               {},
 	"configmaps.yaml":                  {},
@@ -51,7 +51,7 @@ var published = map[string][]outcome{
 	"hpa-rs.yaml":                      {},
 	"pv-volume.yaml":                   {},
 	"pv-claim.yaml":                    {},
-	"pv-pod.yaml":                      {{becomes: homeless}}, // its claim's volume would be in /mnt of the machine
+	"pv-pod.yaml":                      {{becomes: unschedulable}}, // its PVC's volume would be in the host's /mnt
 	"web.yaml":                         {{n: 2}},
 	"cronjob.yaml":                     {{becomes: succeeded, log: "Hello from the Kubernetes cluster"}},
 	"job.yaml":                         {{becomes: succeeded, log: "3.14159265358979323846"}},
@@ -63,7 +63,7 @@ var published = map[string][]outcome{
 	"pod-nginx.yaml":                   {{port: 80, page: welcome}},
 	"pod-nginx-required-affinity.yaml": {{port: 80, page: welcome}},
 	"pod-with-toleration.yaml":         {{port: 80, page: welcome}},
-	// It prints KUBERNETES_PORT too, which is nowhere without a service: exit code 1, again and again.
+	// It also prints KUBERNETES_PORT, which is unset without the Service, so it keeps exiting with code 1.
 	"commands.yaml":               {{log: "command-demo", becomes: restarted}},
 	"counter-pod.yaml":            {{log: "1: "}},
 	"cpu-request-limit.yaml":      {{}},
@@ -73,7 +73,7 @@ var published = map[string][]outcome{
 	"envars.yaml":                 {{port: 8080, page: "Hello, world!"}},
 	"qos-pod.yaml":                {{port: 80, page: welcome, becomes: ofClass(corev1.PodQOSGuaranteed)}},
 	"exec-liveness.yaml":          {{}},
-	"http-liveness.yaml":          {{becomes: restarted}}, // it says that it is well for 10 s
+	"http-liveness.yaml":          {{becomes: restarted}}, // it reports healthy for 10 s
 	"tcp-liveness-readiness.yaml": {{port: 8080, page: "goproxy"}},
 	"grpc-liveness.yaml":          {{log: "serving"}},
 	"lifecycle-events.yaml":       {{port: 80, page: welcome}},
@@ -83,7 +83,7 @@ var published = map[string][]outcome{
 	"secret-envars-pod.yaml":      {{says: map[string]string{"printenv SECRET_PASSWORD": "39528$vdg7Jb"}}},
 	"projected.yaml":              {{says: map[string]string{"cat /projected-volume/username": "admin"}}},
 	"init-containers.yaml": {{becomes: func(p *corev1.Pod) error {
-		// It asks a machine on the internet, which no test reaches.
+		// Its init container needs the internet, which tests cannot reach.
 		if s := p.Status.InitContainerStatuses; p.Status.Phase != corev1.PodPending || len(s) == 0 || s[0].RestartCount == 0 {
 			return fmt.Errorf("phase %s, %s", p.Status.Phase, e2e.ContainerStates(p))
 		}

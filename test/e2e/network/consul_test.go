@@ -23,7 +23,7 @@ func TestAServiceCannotTakeConsulsAddress(t *testing.T) {
 	host, port, _ := net.SplitHostPort(c.Consul.Address)
 	const service = "{apiVersion: v1, kind: Service, metadata: {name: consul}, spec: {selector: {app: web}, ports: [{targetPort: 8080, port: %s}], externalIPs: [%s]}}"
 	ip := server.TroupeIn(fmt.Sprintf(service, port, host), "apply", "-f", "-", "-o", "jsonpath={.spec.clusterIP}")
-	leads(t, worker.In, ip+":"+port, "web-") // the worker has the Service's rules
+	awaitGreeting(t, worker.In, ip+":"+port, "web-") // the worker has the Service's rules
 	if body, err := e2e.Get(worker, "http://"+c.Consul.Address+"/v1/status/leader"); err != nil || strings.Contains(body, "web-") {
 		t.Errorf("Consul's address responds with %q, %v", body, err)
 	}

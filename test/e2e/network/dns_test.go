@@ -23,15 +23,14 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// outside is the resolver that the host of the test has, and later the one that
-// it has then; nobody else answers for names outside of the cluster.
+// The host's upstream resolver is first outside, and then later. No other server resolves external
+// names.
 const (
 	outside = "127.0.0.99"
 	later   = "127.0.0.98"
 )
 
-// answerOutside answers at an address of the host until the test ends: its name
-// at.example.com is the address itself.
+// answerOutside serves DNS at addr on the host until the test ends. It resolves at.example.com to addr.
 func answerOutside(t *testing.T, h *lab.Host, addr string) {
 	t.Helper()
 	record := func(text string) dns.RR {
@@ -82,7 +81,7 @@ func answerOutside(t *testing.T, h *lab.Host, addr string) {
 	}
 }
 
-// muslLookup builds a program that asks as musl's resolver does.
+// muslLookup builds a program that looks up names with musl's resolver.
 func muslLookup(t *testing.T, path string) {
 	t.Helper()
 	const source = `
@@ -109,8 +108,8 @@ int main(int argc, char **argv) {
 	}
 }
 
-// take has the port of an address, which need not stand on the host.
-func take(t *testing.T, h *lab.Host, addr string) (held net.PacketConn) {
+// occupyPort binds a port at addr, which need not be assigned to the host.
+func occupyPort(t *testing.T, h *lab.Host, addr string) (held net.PacketConn) {
 	t.Helper()
 	free := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
 		return errors.Join(c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_FREEBIND, 1) }), err)
@@ -185,14 +184,13 @@ ports: [{port: 80}]
 endpoints:
 `
 
-// TestNames: pods and the machine itself find services by their names, with the
-// resolvers that there are.
+// Pods and the host resolve Service names with each of the common resolvers.
 func TestNames(t *testing.T) {
 	t.Parallel()
 	h := e2e.NewHost(t, lab.Options{Resolvers: []string{outside}, Restart: true})
 	answerOutside(t, h, outside)
 	answerOutside(t, h, later)
-	held := take(t, h, "10.96.0.10:7453")
+	held := occupyPort(t, h, "10.96.0.10:7453")
 	h.Up()
 	lab.Eventually(t, e2e.Timeout, "the log says who keeps the DNS from answering", func() error {
 		log, err := os.ReadFile(filepath.Join(h.Data, "trouped.log"))
@@ -269,7 +267,7 @@ func TestNames(t *testing.T) {
 				t.Errorf("%s: %q lacks %s", name, got, addr)
 			}
 		}
-		// The answer does not fit into a packet: it is asked for again over TCP.
+		// The response does not fit in a UDP packet, so the resolver retries over TCP.
 		got := glibc("many")
 		for _, addr := range many {
 			if !strings.Contains(got, addr+" ") {
@@ -287,7 +285,7 @@ func TestNames(t *testing.T) {
 		for name, addr := range map[string]string{"web": "10.96.7.7", "db-0.db": db, "www.example.com": "192.0.2.1", "site": "192.0.2.1"} {
 			want(name, in("ask", "/tools/musl", name), addr)
 		}
-		if got := strings.Fields(in("ask", "/tools/musl", "many")); len(got) < 10 || !slices.Contains(many, got[0]) { // it asks over UDP alone
+		if got := strings.Fields(in("ask", "/tools/musl", "many")); len(got) < 10 || !slices.Contains(many, got[0]) { // musl uses only UDP
 			t.Errorf("many: %q", got)
 		}
 		if got := in("ask", "/tools/musl", "none"); !strings.HasPrefix(got, "code 1 ") {

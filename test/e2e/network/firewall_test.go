@@ -11,10 +11,9 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// beside are the rules of a machine that runs Docker and keeps to itself: what it
-// forwards and what comes in is dropped, but for what machines of a cluster say to
-// each other.
-const beside = `
+// dockerFirewall has the rules of a host with Docker and a strict firewall. It drops forwarded and
+// incoming packets, except for the traffic between nodes.
+const dockerFirewall = `
 iptables -N DOCKER-USER; iptables -A DOCKER-USER -j RETURN
 iptables -A FORWARD -j DOCKER-USER; iptables -A FORWARD -i docker0 ! -o docker0 -j ACCEPT
 iptables -A INPUT -i lo -j ACCEPT; iptables -A INPUT -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
@@ -39,8 +38,7 @@ spec:
       - {name: c, image: busybox, imagePullPolicy: Never, command: [sh, -c, "mkdir /w; hostname >/w/index.html; exec httpd -f -p 8080 -h /w"], readinessProbe: {httpGet: {port: 8080}, periodSeconds: 1}}
 `
 
-// Two machines of a cloud, which drops what comes from the addresses of pods, with
-// a firewall each.
+// Two nodes with firewalls run in a cloud network that drops packets with pod source addresses.
 func TestPodsInACloudBesideDocker(t *testing.T) {
 	t.Parallel()
 	c := e2e.NewCluster(t)
@@ -48,7 +46,7 @@ func TestPodsInACloudBesideDocker(t *testing.T) {
 	before := map[*lab.Host]string{}
 	for i := range 2 {
 		h := c.Host(fmt.Sprintf("m%d", i+1))
-		h.Exec("sh", "-ec", beside)
+		h.Exec("sh", "-ec", dockerFirewall)
 		before[h] = h.Exec("iptables", "-S")
 		if i > 0 {
 			c.Invite(h, "node")
@@ -96,7 +94,7 @@ func TestPodsInACloudBesideDocker(t *testing.T) {
 		t.Error("no machine has found out that it is in a cloud")
 	}
 	for _, h := range c.Hosts {
-		h.Exec("sh", "-ec", "iptables -F; iptables -X; "+beside)
+		h.Exec("sh", "-ec", "iptables -F; iptables -X; "+dockerFirewall)
 	}
 	reach("after the firewalls were loaded anew")
 	for _, h := range c.Hosts {

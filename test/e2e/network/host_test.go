@@ -35,11 +35,11 @@ func TestSharingTheHost(t *testing.T) {
 	h := e2e.NewHost(t, lab.Options{Switch: lab.NewSwitch(t), Resolvers: []string{outside}})
 	h.Options.Settings += "\nserviceNodePortRange: 8000-8099\ndns: {records: nas.lan=192.0.2.5, upstreams: www.example.com=" + later + "}"
 	h.Options.Flags = []string{"--advertise", h.Addr.String()}
-	everywhere := take(t, h, "0.0.0.0:53")
+	everywhere := occupyPort(t, h, "0.0.0.0:53")
 	h.Up()
 	expectAddress(t, h, "kube-dns.kube-system.svc.cluster.local", "10.96.0.10")
 	everywhere.Close()
-	take(t, h, "0.0.0.0:53").Close()
+	occupyPort(t, h, "0.0.0.0:53").Close()
 	answerOutside(t, h, later)
 	h.LoadImages("troupe-test")
 	h.TroupeIn(e2e.RCManifest("web", 1, "troupe-test"), "apply", "-f", "-")

@@ -19,7 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// A pod of web is on each machine but the third.
+// apart runs a pod of web on every node except the third.
 const apart = `apiVersion: apps/v1
 kind: Deployment
 metadata: {name: web}
@@ -48,11 +48,11 @@ spec:
   ingress: [{from: [{podSelector: {matchLabels: {friend: "yes"}}}], ports: [{port: http}]}]
 `
 
-// where is a network namespace from which a test connects.
-type where func(func() error) error
+// netnsRunner runs a function in the network namespace from which a test connects.
+type netnsRunner func(func() error) error
 
-// greet asks a server of troupe-test who it is and whom it sees.
-func greet(from where, network, address string) (answer string, err error) {
+// greet returns a troupe-test server's greeting, which identifies the server and the client.
+func greet(from netnsRunner, network, address string) (answer string, err error) {
 	err = from(func() error {
 		c, err := net.DialTimeout(network, address, 2*time.Second)
 		if err != nil {
@@ -69,8 +69,8 @@ func greet(from where, network, address string) (answer string, err error) {
 	return answer, err
 }
 
-// leads waits until the answers to six connections in a row all have these words.
-func leads(t *testing.T, from where, address string, words ...string) {
+// awaitGreeting waits until six consecutive responses contain all of words.
+func awaitGreeting(t *testing.T, from netnsRunner, address string, words ...string) {
 	t.Helper()
 	lab.Eventually(t, e2e.Timeout, fmt.Sprintf("%s answers with %q", address, words), func() error {
 		for range 6 {
@@ -85,7 +85,7 @@ func leads(t *testing.T, from where, address string, words ...string) {
 	})
 }
 
-func drops(t *testing.T, from where, address string) {
+func drops(t *testing.T, from netnsRunner, address string) {
 	t.Helper()
 	lab.Eventually(t, e2e.Timeout, "what goes to "+address+" is dropped", func() error {
 		if answer, err := greet(from, "tcp", address); !os.IsTimeout(err) {
@@ -118,38 +118,38 @@ func TestWaysBetweenMachines(t *testing.T) {
 	}
 	t.Run("the same node, else the same zone", func(t *testing.T) {
 		at := service(t, "near", "port: 80", "trafficDistribution: PreferSameNode") + ":80"
-		leads(t, m2.In, at, on["m2"].Name)
+		awaitGreeting(t, m2.In, at, on["m2"].Name)
 		for _, zone := range []string{"m1", "m2"} {
 			m1.For(t).Troupe("label", "node", zone, corev1.LabelTopologyZone+"="+zone)
 		}
 		zonal := service(t, "zonal", "port: 80", "trafficDistribution: PreferSameZone") + ":80"
 		for _, zone := range []string{"m1", "m2"} {
 			m1.For(t).Troupe("label", "node", "m3", "--overwrite", corev1.LabelTopologyZone+"="+zone)
-			leads(t, client, at, on[zone].Name)
-			leads(t, client, zonal, on[zone].Name)
+			awaitGreeting(t, client, at, on[zone].Name)
+			awaitGreeting(t, client, zonal, on[zone].Name)
 		}
 	})
 	t.Run("local traffic", func(t *testing.T) {
 		at := service(t, "local", "port: 80, nodePort: 30080", "type: LoadBalancer, healthCheckNodePort: 30081, internalTrafficPolicy: Local, externalTrafficPolicy: Local") + ":80"
-		leads(t, m2.In, at, on["m2"].Name)
+		awaitGreeting(t, m2.In, at, on["m2"].Name)
 		drops(t, client, at)
-		leads(t, outside.In, m2.Addr.String()+":30080", on["m2"].Name, "from: "+outside.Addr.String())
+		awaitGreeting(t, outside.In, m2.Addr.String()+":30080", on["m2"].Name, "from: "+outside.Addr.String())
 		drops(t, outside.In, m3.Addr.String()+":30080")
-		leads(t, outside.In, m2.Addr.String()+":30081", "200 OK", `"localEndpoints":1`)
-		leads(t, outside.In, m3.Addr.String()+":30081", "503 Service Unavailable")
+		awaitGreeting(t, outside.In, m2.Addr.String()+":30081", "200 OK", `"localEndpoints":1`)
+		awaitGreeting(t, outside.In, m3.Addr.String()+":30081", "503 Service Unavailable")
 	})
 	t.Run("a client keeps its server", func(t *testing.T) {
 		at := service(t, "sticky", "port: 80", "sessionAffinity: ClientIP") + ":80"
-		leads(t, client, at, "host: web-")
+		awaitGreeting(t, client, at, "host: web-")
 		first := on["m1"].Name
 		if answer, _ := greet(client, "tcp", at); !strings.Contains(answer, first) {
 			first = on["m2"].Name
 		}
-		leads(t, client, at, first)
+		awaitGreeting(t, client, at, first)
 	})
 	t.Run("source ranges", func(t *testing.T) {
 		service(t, "ranged", "port: 81", "type: LoadBalancer, loadBalancerSourceRanges: ["+outside.Addr.String()+"/32]")
-		leads(t, outside.In, m3.Addr.String()+":81", "host: web-")
+		awaitGreeting(t, outside.In, m3.Addr.String()+":81", "host: web-")
 		service(t, "ranged", "port: 81", "type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/24]")
 		drops(t, outside.In, m3.Addr.String()+":81")
 	})
@@ -181,7 +181,7 @@ func TestWaysBetweenMachines(t *testing.T) {
 		}
 		h.Troupe("label", "pod", "client", "friend=yes")
 		for _, at := range all {
-			leads(t, client, at, "host: web-")
+			awaitGreeting(t, client, at, "host: web-")
 		}
 		sctp("a port of TCP is none of SCTP", false)
 		h.TroupeIn(strings.Replace(friendsOnly, "{port: http}", "{port: http}, {protocol: SCTP, port: 8000, endPort: 8100}", 1), "apply", "-f", "-")
@@ -192,13 +192,13 @@ func TestWaysBetweenMachines(t *testing.T) {
 		drops(t, m1.InPod(on["m1"].UID), all[1])
 		h.Troupe("delete", "networkpolicy", "web")
 		m2.For(t).Up()
-		leads(t, m1.InPod(on["m1"].UID), all[1], "host: web-")
+		awaitGreeting(t, m1.InPod(on["m1"].UID), all[1], "host: web-")
 	})
 }
 
-// associate sends the first packet of an SCTP association (RFC 9260) from a port to one of an
-// address, and waits for it at port 8080. Raw sockets do also where the kernel has no SCTP.
-func associate(from, to where, address string, port, target uint16) error {
+// associate sends an SCTP INIT packet (RFC 9260) from port to address:target, and waits for it at port
+// 8080. It uses raw sockets, which work even if the kernel has no SCTP.
+func associate(from, to netnsRunner, address string, port, target uint16) error {
 	var sender, receiver net.PacketConn
 	open := func(c *net.PacketConn) func() error {
 		return func() (err error) { *c, err = net.ListenPacket("ip4:132", "0.0.0.0"); return err }

@@ -11,7 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/test/e2e"
 )
 
-func TestPodsOfOneAndOfAnother(t *testing.T) {
+func TestPodConnectivity(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)
 	h.TroupeIn(`apiVersion: v1
@@ -49,7 +49,7 @@ spec:
 		t.Errorf("pod to pod, from %s:\n%s", one.Status.PodIP, out)
 	}
 	h.Troupe("exec", "two", "-c", "server", "--", "troupe-test", "check", "http://"+two.Status.PodIP+":8080/")
-	// A dead address ends here.
+	// An unassigned pod address is unreachable.
 	if _, _, code := h.TryTroupe("", "exec", one.Name, "--", "troupe-test", "check", "http://10.244.255.250:80/"); code == 0 {
 		t.Errorf("a dead pod address answers")
 	}

@@ -61,11 +61,11 @@ func TestARolloutLosesNothing(t *testing.T) {
 	rollout("set", "image", "deployment/web", "c=troupe-test:1")
 	rollout("rollout", "undo", "deployment", "web")
 	rollout("scale", "deployment", "web", "--replicas=6")
-	h.Troupe("set", "env", "deployment/web", "ROUND=2") // and scaled in the midst of it
+	h.Troupe("set", "env", "deployment/web", "ROUND=2") // scaled during this rollout
 	rollout("scale", "deployment", "web", "--replicas=2")
-	rollout("delete", "pod", e2e.WaitReady(t, h, "web", 2)[0].Name, "--wait=false") // all at once would leave nobody
+	rollout("delete", "pod", e2e.WaitReady(t, h, "web", 2)[0].Name, "--wait=false") // deleting all pods would leave no backend
 
-	// An image that does not exist stops at its budget, and takes nobody away.
+	// A rollout to a missing image stalls, and removes no ready pod.
 	h.Troupe("set", "image", "deployment/web", "c=none.invalid/none:1")
 	lab.Eventually(t, e2e.Timeout, "the broken image is seen", func() error {
 		if out := h.Troupe("get", "pods", "-l", "app=web"); !strings.Contains(out, "ImagePullBackOff") && !strings.Contains(out, "ErrImagePull") {
@@ -78,7 +78,7 @@ func TestARolloutLosesNothing(t *testing.T) {
 	r.StopAndCheck(t)
 }
 
-func TestForwardingGoesOnWhateverFails(t *testing.T) {
+func TestForwardingSurvivesFailures(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t, "troupe-test")
 	url := e2e.DeployWeb(t, h, 3)

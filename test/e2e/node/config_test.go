@@ -16,8 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// TestConfiguration: an agent comes up from a file, takes over what changed in
-// it on SIGHUP, and says what it cannot take over; its pods do not notice.
+// The agent starts from a configuration file, reloads it on SIGHUP, and reports the changes that it
+// cannot apply. Its pods are unaffected.
 func TestConfiguration(t *testing.T) {
 	t.Parallel()
 	h := e2e.NewHost(t, lab.Options{Containerd: lab.StartContainerd(t)})
@@ -62,7 +62,7 @@ func TestConfiguration(t *testing.T) {
 	says(`msg="configuration reloaded" node=` + h.Name + ` changed="logLevel imageGC.highPercent limits.reads"`)
 	says(`msg="resolvers reloaded"`)
 	h.Troupe("get", "pods")
-	says("level=DEBUG") // which is in force
+	says("level=DEBUG") // the new level is in effect
 
 	configure(append(base, "logLevel: loud", "limits: {reads: 0}")...)
 	hangup()

@@ -41,7 +41,7 @@ func smallDisk(t *testing.T, mib int64) string {
 	return mount
 }
 
-// fill writes a file until so many bytes are left; 0: none.
+// fill grows a file until the file system has only left bytes free.
 func fill(t *testing.T, file string, left int64) {
 	t.Helper()
 	f, err := os.OpenFile(file, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
@@ -125,7 +125,7 @@ func TestTheDiskIsFull(t *testing.T) {
 		}
 		pressure(corev1.ConditionTrue)
 		h.Kill()
-		h.KillContainerd() // as a machine that boots has none
+		h.KillContainerd() // as after a reboot
 		fill(t, big, 0)
 		h.Up()
 		if out := h.Troupe("get", "pods", "-o", "name"); !strings.Contains(out, "pod/bare") {

@@ -31,7 +31,7 @@ func examine(t *testing.T, h *lab.Host, args ...string) (map[string]finding, int
 	return found, code
 }
 
-// TestDoctor: where agents run, a machine is fit; what is broken is found.
+// Doctor passes on a working host, and finds what is broken.
 func TestDoctor(t *testing.T) {
 	t.Parallel()
 	containerd := lab.StartContainerd(t)
@@ -43,7 +43,7 @@ func TestDoctor(t *testing.T) {
 	h.Up()
 	found, code = examine(t, h)
 	for check, f := range found {
-		// What the machine of the tests has no more of than it has.
+		// The listed checks depend on the test host, so they may warn.
 		if f.Status != "OK" && !slices.Contains([]string{"rights", "limits", "clock", "resolver", "memory", "disk"}, check) || f.Status == "FAIL" {
 			t.Errorf("with an agent: %+v", f)
 		}
@@ -52,7 +52,7 @@ func TestDoctor(t *testing.T) {
 		t.Errorf("exit code %d, agent: %s", code, a)
 	}
 
-	// A second one beside it would undo its rules.
+	// A second agent in the network namespace would overwrite the first one's rules.
 	_, said, code := h.TryTroupe("", "up", "--detach", "--name", "second", "--data-dir", t.TempDir(), "--run-dir", t.TempDir())
 	if code != 1 || !strings.Contains(said, "another agent, with other directories, is running in this network namespace") {
 		t.Errorf("a second agent: exit code %d: %s", code, said)

@@ -16,7 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// The machine is as small as the cgroup of its pods.
+// The limits of the pods' cgroup determine the node's capacity.
 func TestWhoTakesTooMuchIsEvicted(t *testing.T) {
 	t.Parallel()
 	h := e2e.NewHost(t, lab.Options{Containerd: lab.StartContainerd(t)})
@@ -43,7 +43,8 @@ func TestWhoTakesTooMuchIsEvicted(t *testing.T) {
 	evictsInOrder(t, h)
 }
 
-// evictsInOrder has a pod of system priority take more and more, of 500 MiB.
+// evictsInOrder checks the eviction order while a pod with system priority uses more and more of the 500
+// MiB.
 func evictsInOrder(t *testing.T, h *lab.Host) {
 	h.Troupe("create", "priorityclass", "high", "--value=1000")
 	order := []struct{ name, class, takes, asks string }{
@@ -69,8 +70,8 @@ func evictsInOrder(t *testing.T, h *lab.Host) {
 		e2e.WaitOutput(t, h, "took", "logs", p.name)
 	}
 	for i, next := range order[:3] {
-		// What the last one had comes back by and by, so it is filled up again and again. A pod has
-		// failed before its memory goes: of one that still runs, all was counted.
+		// An evicted pod's memory is freed gradually, so keep refilling it. A pod is marked Failed before its
+		// memory is freed, so the measured usage fully includes any pod that is still running afterwards.
 		lab.Eventually(t, e2e.Timeout, next.name+" is evicted", func() error {
 			used := uses()
 			s := e2e.Pod(t, h, next.name).Status

@@ -165,7 +165,7 @@ func TestTheNodeLooksLikeAKubeletsToAddOns(t *testing.T) {
 		}
 		list, err = leases.List(e2e.RequestContext(t), metav1.ListOptions{})
 		if err != nil || len(list.Items) != 1 {
-			t.Fatalf("%+v, %v", list, err)
+			t.Fatalf("want one item, got %+v, %v", list, err)
 		}
 		if now := list.Items[0]; now.Spec.RenewTime.Before(renewed.Spec.RenewTime) || now.ResourceVersion != lease.ResourceVersion || now.OwnerReferences[0].Name != host.Name {
 			t.Errorf("the Lease is %+v; want it renewed without a write since %+v", now, lease)

@@ -25,7 +25,7 @@ func TestUpAndDown(t *testing.T) {
 	h.TroupeIn(e2e.RCManifest("web", 2, "troupe-test"), "apply", "-f", "-")
 	before := e2e.Identities(e2e.WaitReady(t, h, "web", 2))
 
-	h.Up() // is no error, and changes nothing
+	h.Up() // a repeated "up" succeeds and changes nothing
 	e2e.CheckUnchanged(t, "up of an agent that runs", before, e2e.Identities(e2e.Pods(t, h, "web")))
 
 	h.Down()

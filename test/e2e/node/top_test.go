@@ -28,7 +28,7 @@ func TestTop(t *testing.T) {
 	for _, name := range []string{"burner", "hog", "idle"} {
 		e2e.WaitPod(t, h, name, "runs", e2e.InPhase(corev1.PodRunning))
 	}
-	first(t, h)
+	prioritizeCPU(t, h)
 	var shown map[string][2]int64
 	lab.Eventually(t, e2e.Timeout, "top shows all three pods at what they do", func() error {
 		shown = top(t, h, "pods")
@@ -65,7 +65,7 @@ func TestTop(t *testing.T) {
 	}
 }
 
-// top is what is used by name: thousandths of a core, and bytes.
+// top returns the usage in millicores and bytes, by name.
 func top(t *testing.T, h *lab.Host, what string) map[string][2]int64 {
 	t.Helper()
 	out, said, code := h.TryTroupe("", "top", what, "--no-headers")
@@ -93,9 +93,8 @@ func quantity(t *testing.T, s string) *resource.Quantity {
 	return &q
 }
 
-// first gives the host's pods the processor before everything else on this
-// machine, whatever that does.
-func first(t *testing.T, h *lab.Host) {
+// prioritizeCPU gives the node's pods the highest CPU weight, so that other load does not affect them.
+func prioritizeCPU(t *testing.T, h *lab.Host) {
 	t.Helper()
 	file, most := filepath.Join("/sys/fs/cgroup/cpu", h.Cgroup, "cpu.shares"), "262144"
 	if cgroup.Unified() {

@@ -18,8 +18,7 @@ import (
 // above zero. The unit depends on how fast the test polls, so any unit matches.
 var busyService = regexp.MustCompile(`>2 of 2 ready</td><td [^>]*>[1-9][0-9.]*/(s|min|h)</td>`)
 
-// TestTheDashboard: an operator finds on the page what is wrong on a real machine,
-// what the machine uses, and how busy a service is.
+// The dashboard shows a real node's problems, its resource usage and a Service's traffic.
 func TestTheDashboard(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)
@@ -79,7 +78,7 @@ func TestTheDashboard(t *testing.T) {
 		shown := h.Exec("chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run",
 			"--disable-background-networking", "--disable-component-update", "--disable-sync",
 			"--user-data-dir="+t.TempDir(), "--virtual-time-budget=3000", "--dump-dom", at+"pods?q=broken")
-		if !strings.Contains(shown, "CrashLoopBackOff") || !strings.Contains(shown, ">Pause</button>") { // which its script has made
+		if !strings.Contains(shown, "CrashLoopBackOff") || !strings.Contains(shown, ">Pause</button>") { // the page's script creates the button
 			return fmt.Errorf("it shows:\n%s", shown)
 		}
 		return nil

@@ -12,8 +12,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// leaky takes 5 MiB of memory a second, up to 1.5 GiB. The machines of the lab are one
-// in truth, so all of them fill up, but one has this pod.
+// leaky allocates 5 MiB a second, up to 1.5 GiB. The lab's nodes share one host, so memory fills up on
+// all of them, but only one has this pod.
 const leaky = `apiVersion: v1
 kind: Pod
 metadata: {name: leaky}

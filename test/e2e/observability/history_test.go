@@ -13,8 +13,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// Somebody scales a deployment down and deletes it. One agent starts anew, another
-// machine leads, and both others still tell who it was.
+// A user scales down and deletes a Deployment. After an agent restart and a change of leader, both other
+// servers still report the author.
 func TestTheHistoryTellsWhoDidIt(t *testing.T) {
 	t.Parallel()
 	c := e2e.StartCluster(t, 3, 0)

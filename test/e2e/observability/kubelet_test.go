@@ -169,7 +169,7 @@ func TestKubeletAPI(t *testing.T) {
 		defer conn.Close()
 		got, err := podresources.NewPodResourcesListerClient(conn).Get(e2e.RequestContext(t), &podresources.GetPodResourcesRequest{PodNamespace: "default", PodName: "probed"})
 		if containers := got.GetPodResources().GetContainers(); len(containers) != 1 || containers[0].GetName() != "c" {
-			t.Errorf("%v, %v", got, err)
+			t.Errorf("want only the container c, got %v, %v", got, err)
 		}
 	})
 

@@ -16,8 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// TestMetricsForEverybody: a machine in no cluster has no credentials to give, but can
-// let its own processes and pods read its metrics, and nothing else.
+// With --public-metrics, a single node's processes and pods can read its metrics without credentials,
+// and nothing else.
 func TestMetricsForEverybody(t *testing.T) {
 	t.Parallel()
 	h := e2e.StartWith(t, lab.Options{Containerd: lab.StartContainerd(t), Flags: []string{"--public-metrics"}})
@@ -34,7 +34,7 @@ func TestMetricsForEverybody(t *testing.T) {
 		"/metrics": http.StatusOK, "/metrics/cadvisor": http.StatusOK, "/metrics/state": http.StatusOK, "/stats/summary": http.StatusOK,
 		"/api/v1/pods": http.StatusForbidden, "/apis": http.StatusForbidden, "/api/v1/nodes/" + h.Name + "/proxy/metrics": http.StatusForbidden,
 	} {
-		lab.Eventually(t, e2e.Timeout, path, func() error { // pods' way in is opened last
+		lab.Eventually(t, e2e.Timeout, path, func() error { // the listener for pods opens last
 			r, err := client.Get("https://10.96.0.10:7420" + path)
 			if err != nil {
 				return err

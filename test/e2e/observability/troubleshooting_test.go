@@ -14,9 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// TestAnOperatorFindsOut is about three machines with a load on them: whoever knows
-// only the commands and the page finds out what is wrong.
-func TestAnOperatorFindsOut(t *testing.T) {
+// The CLI and the dashboard are enough to diagnose problems in a three-node cluster under load.
+func TestTroubleshootingUnderLoad(t *testing.T) {
 	t.Parallel()
 	c := e2e.StartCluster(t, 3, 0)
 	for _, h := range c.Hosts {
@@ -49,7 +48,7 @@ spec:
 		}
 	})
 	t.Run("which actor is slow", func(t *testing.T) {
-		lab.Eventually(t, e2e.Timeout, "the slowest says so itself", func() error { // it may be slower still when it is asked
+		lab.Eventually(t, e2e.Timeout, "the slowest says so itself", func() error { // its latency can grow between the queries
 			out, said, _ := m1.For(t).TryTroupe("", "actors", "--hot")
 			_, slow, _ := strings.Cut(out, "\nSlowest:\n")
 			first := regexp.MustCompile(`(?m)^(m\d:\S+) .* (\S+) \S+$`).FindStringSubmatch(slow)
@@ -61,7 +60,7 @@ spec:
 			}
 			return nil
 		})
-		for range 3 { // one that does not stay up stands out
+		for range 3 { // an actor that keeps restarting stands out
 			m1.For(t).Troupe("actors", "restart", "m3:node/resolver")
 		}
 		lab.Eventually(t, e2e.Timeout, "it is seen", func() error {

@@ -11,8 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// why waits until "troupe why" says all of want, in that order; lines and the gaps in
-// them do not matter.
+// why waits until the output of "troupe why" contains all of want in order, ignoring differences in
+// whitespace.
 func why(t *testing.T, h *lab.Host, args string, want ...string) {
 	t.Helper()
 	lab.Eventually(t, e2e.Timeout, "troupe why "+args+" tells", func() error {
@@ -93,14 +93,13 @@ func TestWhy(t *testing.T) {
 
 	h.Troupe("patch", "deployment", "web", "-p", `{"spec":{"template":{"spec":{"containers":[{"name":"c","readinessProbe":{"httpGet":{"port":8081}}}]}}}}`)
 	why(t, h, "deploy/web", "deployment web is rolling out: ", "replica set web-", "pod web-", "container c is failing its readiness probe: ")
-	// Each by itself: their order goes by how bad it is, which changes with time.
+	// Check each separately: they are sorted by severity, which changes over time.
 	why(t, h, "-A", "pod/large")
 	why(t, h, "-A", "deployment/web", "container c is failing its readiness probe")
 	why(t, h, "-A", "namespace/shop")
 }
 
-// A machine that is not the one that is asked tells of its pods, and its silence is
-// told of as well.
+// "troupe why" explains the pods of another node, and reports when that node is unreachable.
 func TestWhyOfAnotherMachine(t *testing.T) {
 	t.Parallel()
 	c := e2e.StartDetectingCluster(t, 1, 1, "unreachable: 5m")

@@ -48,7 +48,7 @@ spec:
       - downwardAPI: {items: [{path: level, fieldRef: {fieldPath: "metadata.labels['level']"}}]}
 `
 
-// event fails until the pod has an event with the reason and message.
+// event waits until the pod has an event with the reason and message.
 func event(t *testing.T, h *lab.Host, pod, reason, message string) {
 	t.Helper()
 	lab.Eventually(t, e2e.Timeout, "pod "+pod+" has an event "+reason, func() error {
@@ -60,8 +60,8 @@ func event(t *testing.T, h *lab.Host, pod, reason, message string) {
 	})
 }
 
-// says fails until a command in the pod says so.
-func says(t *testing.T, h *lab.Host, pod, want string, command ...string) {
+// awaitExecOutput waits until a command in the pod prints want.
+func awaitExecOutput(t *testing.T, h *lab.Host, pod, want string, command ...string) {
 	t.Helper()
 	lab.Eventually(t, e2e.Timeout, fmt.Sprintf("%s says %q", command, want), func() error {
 		if out := h.Troupe(append([]string{"exec", pod, "--"}, command...)...); strings.TrimSpace(out) != want {
@@ -73,7 +73,7 @@ func says(t *testing.T, h *lab.Host, pod, want string, command ...string) {
 
 func TestConfigurationReachesAPodThatRuns(t *testing.T) {
 	t.Parallel()
-	h := e2e.StartWith(t, lab.Options{}, "busybox") // with a containerd of its own, whose files are looked at too
+	h := e2e.StartWith(t, lab.Options{}, "busybox") // with a private containerd, whose files are searched too
 	h.TroupeIn(configured, "apply", "-f", "-")
 	e2e.WaitPod(t, h, "game", "waits for its volumes", func(p *corev1.Pod) bool {
 		s := p.Status.ContainerStatuses
@@ -92,37 +92,37 @@ func TestConfigurationReachesAPodThatRuns(t *testing.T) {
 	h.Troupe("patch", "configmap", "game", "-p", `{"data":{"lives":"3"}}`)
 	before := e2e.WaitPod(t, h, "game", "runs", e2e.IsReady)
 
-	says(t, h, "game", "3 64", "sh", "-c", "echo $LIVES $MEMORY")
-	says(t, h, "game", "3 purple 3", "sh", "-c", "echo $(cat /game/lives) $(cat /game/color) $(cat /lives)")
-	says(t, h, "game", password+" 1", "sh", "-c", "echo $(cat /all/key/password) $(cat /all/level)")
-	says(t, h, "game", "440 4711", "stat", "-L", "-c", "%a %g", "/all/key/password")
+	awaitExecOutput(t, h, "game", "3 64", "sh", "-c", "echo $LIVES $MEMORY")
+	awaitExecOutput(t, h, "game", "3 purple 3", "sh", "-c", "echo $(cat /game/lives) $(cat /game/color) $(cat /lives)")
+	awaitExecOutput(t, h, "game", password+" 1", "sh", "-c", "echo $(cat /all/key/password) $(cat /all/level)")
+	awaitExecOutput(t, h, "game", "440 4711", "stat", "-L", "-c", "%a %g", "/all/key/password")
 	if out := h.Troupe("exec", "game", "--", "sh", "-c", "grep ' /all ' /proc/mounts"); !strings.HasPrefix(out, "tmpfs /all tmpfs ro,") {
 		t.Errorf("the Secret is mounted as %s", out)
 	}
 	if _, said, code := h.TryTroupe("", "exec", "game", "--", "sh", "-c", "echo x > /game/lives"); code == 0 || !strings.Contains(said, "Read-only file system") {
 		t.Errorf("written to: code %d: %s", code, said)
 	}
-	nowhere(t, h.Data, password)
+	assertNotOnDisk(t, h.Data, password)
 
 	h.Troupe("patch", "configmap", "game", "-p", `{"data":{"lives":"4","color":null,"sound":"on"}}`)
 	h.Troupe("patch", "secret", "key", "-p", `{"stringData":{"password":"`+another+`"}}`)
 	h.Troupe("label", "pod", "game", "level=2", "--overwrite")
-	says(t, h, "game", "lives sound 4 on", "sh", "-c", "echo $(ls /game) $(cat /game/lives) $(cat /game/sound)")
-	says(t, h, "game", another+" 2", "sh", "-c", "echo $(cat /all/key/password) $(cat /all/level)")
-	says(t, h, "game", "3 3", "sh", "-c", "echo $LIVES $(cat /lives)") // as Kubernetes has it
+	awaitExecOutput(t, h, "game", "lives sound 4 on", "sh", "-c", "echo $(ls /game) $(cat /game/lives) $(cat /game/sound)")
+	awaitExecOutput(t, h, "game", another+" 2", "sh", "-c", "echo $(cat /all/key/password) $(cat /all/level)")
+	awaitExecOutput(t, h, "game", "3 3", "sh", "-c", "echo $LIVES $(cat /lives)") // unchanged, as in Kubernetes
 
 	h.Kill()
 	h.Up()
 	h.Troupe("patch", "configmap", "game", "-p", `{"data":{"lives":"5"}}`)
-	says(t, h, "game", "5", "cat", "/game/lives")
+	awaitExecOutput(t, h, "game", "5", "cat", "/game/lives")
 	e2e.CheckUnchanged(t, "its configuration changed and its agent was killed", e2e.Identities([]corev1.Pod{*before}), e2e.Identities([]corev1.Pod{*e2e.Pod(t, h, "game")}))
 
-	// The next container begins with what there is by now.
+	// A restarted container gets the current values.
 	h.Ctr("tasks", "kill", "-s", "SIGKILL", e2e.ContainerID(before))
 	e2e.WaitPod(t, h, "game", "runs again", func(p *corev1.Pod) bool {
 		return e2e.IsReady(p) && p.Status.ContainerStatuses[0].RestartCount == 1
 	})
-	says(t, h, "game", "5 5", "sh", "-c", "echo $LIVES $(cat /lives)")
+	awaitExecOutput(t, h, "game", "5 5", "sh", "-c", "echo $LIVES $(cat /lives)")
 
 	h.Troupe("patch", "configmap", "game", "-p", `{"immutable":true}`)
 	if _, said, code := h.TryTroupe("", "patch", "configmap", "game", "-p", `{"data":{"lives":"6"}}`); code == 0 || !strings.Contains(said, "field is immutable when `immutable` is set") {
@@ -134,19 +134,19 @@ func TestConfigurationReachesAPodThatRuns(t *testing.T) {
 	e2e.WaitPod(t, h, "game", "runs after a reboot", func(p *corev1.Pod) bool {
 		return e2e.IsReady(p) && p.Status.ContainerStatuses[0].RestartCount > 1
 	})
-	says(t, h, "game", another+" 2", "sh", "-c", "echo $(cat /all/key/password) $(cat /all/level)")
-	nowhere(t, h.Data, another)
+	awaitExecOutput(t, h, "game", another+" 2", "sh", "-c", "echo $(cat /all/key/password) $(cat /all/level)")
+	assertNotOnDisk(t, h.Data, another)
 	h.Troupe("delete", "pod", "game")
 	e2e.WaitDeleted(t, h, "game")
 }
 
-// nowhere fails if a file on disk holds the text.
-func nowhere(t *testing.T, dir, text string) {
+// assertNotOnDisk fails if a file on disk under dir contains text.
+func assertNotOnDisk(t *testing.T, dir, text string) {
 	t.Helper()
 	files := 0
 	err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		if err != nil {
-			return nil // it went while we looked
+			return nil // deleted during the walk
 		}
 		var st unix.Statfs_t
 		switch {

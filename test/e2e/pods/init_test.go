@@ -11,9 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/test/e2e"
 )
 
-// TestInitContainers: they prepare a volume one after another, a sidecar goes
-// on beside the rest, and neither an agent that dies amid it nor what a
-// container asks for is lost.
+// Init containers prepare a volume in order, and a sidecar keeps running. An agent crash during
+// initialization restarts none of them.
 func TestInitContainers(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t, "busybox")
@@ -54,7 +53,7 @@ spec:
 	}
 	h.Kill()
 	h.Up()
-	h.TryTroupe("", "exec", "web", "-c", "first", "--", "touch", "/scratch/go") // which may end with the container
+	h.TryTroupe("", "exec", "web", "-c", "first", "--", "touch", "/scratch/go") // the exec can be killed when the container exits
 	p := e2e.WaitPod(t, h, "web", "is ready", func(p *corev1.Pod) bool { return e2e.IsReady(p) })
 	for i, s := range p.Status.InitContainerStatuses {
 		if s.RestartCount != 0 || !s.Ready || (s.State.Terminated == nil) != (i == 1) {
@@ -75,8 +74,8 @@ spec:
 	h.Troupe("delete", "pod", "web")
 }
 
-// TestAnInitContainerThatFails: by the pod's policy it is run again, or the pod
-// has failed; and a pod that may not run for long does not.
+// Depending on restartPolicy, a failed init container is retried or fails the pod. A pod's deadline is
+// enforced too.
 func TestAnInitContainerThatFails(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)
@@ -114,7 +113,7 @@ spec:
 `, "apply", "-f", "-")
 	p := e2e.WaitPod(t, h, "never", "has failed", func(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodFailed })
 	if s := p.Status.InitContainerStatuses[0].State.Terminated; s == nil || s.ExitCode != 3 {
-		t.Errorf("%+v", p.Status.InitContainerStatuses)
+		t.Errorf("want exit code 3: %+v", p.Status.InitContainerStatuses)
 	}
 	if out := h.Troupe("get", "pod", "never"); !strings.Contains(out, "Init:Error") {
 		t.Errorf("get says:\n%s", out)

@@ -18,7 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// limitsOf are a container's CPU quota and limit of memory, as it reads them itself.
+// limitsOf returns the CPU quota and memory limit that a container sees in its cgroup.
 func limitsOf(h *lab.Host, pod, container string) string {
 	files := "/sys/fs/cgroup/cpu/cpu.cfs_quota_us /sys/fs/cgroup/memory/memory.limit_in_bytes"
 	if cgroup.Unified() {
@@ -91,7 +91,7 @@ spec:
 		t.Fatal(err)
 	}
 	p := e2e.WaitPod(t, h, "sized", "has started a container again", func(p *corev1.Pod) bool {
-		return settled(p) && p.Status.ContainerStatuses[0].RestartCount == 1 // sorted by name: anew
+		return settled(p) && p.Status.ContainerStatuses[0].RestartCount == 1 // statuses are sorted by name, so this is the container "anew"
 	})
 	if got := limitsOf(h, "sized", "anew"); got != "15000 100663296" || p.Status.ContainerStatuses[1].RestartCount != 0 {
 		t.Errorf("it has %s; %s", got, e2e.ContainerStates(p))

@@ -52,7 +52,7 @@ func TestPodsThatCannotRun(t *testing.T) {
 		})
 	}
 	check(t)
-	// What was missing appears, and the pod runs without anybody's help.
+	// The pod starts by itself once the missing directory exists.
 	h.TroupeIn(mounted, "delete", "-f", "-")
 	dir := filepath.Join(h.Data, "appears")
 	late := strings.ReplaceAll(mounted, "/nowhere/at/all", dir)
@@ -68,8 +68,8 @@ func TestPodsThatCannotRun(t *testing.T) {
 	check(t)
 }
 
-// TestStartsThatWait is what users see of containers that cannot start yet, and of
-// one that waits for more than they have to say.
+// Users can see why a container cannot start yet. The test also covers a container that waits for more
+// input.
 func TestStartsThatWait(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t, "busybox", "troupe-test")
@@ -144,7 +144,7 @@ spec:
 		defer cancel()
 		c := h.TroupeCommand(ctx, "run", "open", "--image=busybox", "--image-pull-policy=IfNotPresent", "--restart=Never",
 			"--attach", "--stdin", "--leave-stdin-open", "--", "sh", "-c", "cat; echo closed")
-		c.Stdin = strings.NewReader("abcd\n") // a whole line: half of one is in the log only while somebody is attached
+		c.Stdin = strings.NewReader("abcd\n") // a partial line is logged only while a client is attached
 		if out, err := c.CombinedOutput(); err != nil {
 			t.Errorf("%v: %s", err, out)
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-func TestABudgetIsSpent(t *testing.T) {
+func TestARestartLimitIsExceeded(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t, "troupe-test")
 	h.TroupeIn(e2e.RCManifest("web", 1, "troupe-test"), "apply", "-f", "-")

@@ -17,9 +17,9 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// TestWhoAsksWhileTheAgentIsAwayIsAnswered: by the next one, which the keeper starts
-// whether the agent was killed or told to end. Only "troupe down" ends it for good.
-func TestWhoAsksWhileTheAgentIsAwayIsAnswered(t *testing.T) {
+// Requests that arrive while the agent is down are served by the next agent. The keeper starts one after
+// both a kill and a graceful exit; only "troupe down" stops the agent permanently.
+func TestRequestsWaitForTheNextAgent(t *testing.T) {
 	t.Parallel()
 	h := e2e.StartWith(t, lab.Options{Containerd: lab.StartContainerd(t), Restart: true})
 	for _, c := range []struct {
@@ -29,7 +29,7 @@ func TestWhoAsksWhileTheAgentIsAwayIsAnswered(t *testing.T) {
 		before := h.PID()
 		c.end()
 		for _, network := range []string{"udp", "tcp"} {
-			if err := asksOnce(t, h, network); err != nil {
+			if err := queryDNSOnce(t, h, network); err != nil {
 				t.Errorf("%s: a question over %s: %v", c.how, network, err)
 			}
 		}
@@ -47,8 +47,8 @@ func TestWhoAsksWhileTheAgentIsAwayIsAnswered(t *testing.T) {
 	}
 }
 
-// asksOnce asks the cluster's DNS one question, and waits for as long as it takes.
-func asksOnce(t *testing.T, h *lab.Host, network string) error {
+// queryDNSOnce sends one query to the cluster DNS, and waits for the response without retrying.
+func queryDNSOnce(t *testing.T, h *lab.Host, network string) error {
 	c, err := h.Dial(t.Context(), network, "10.96.0.10:53")
 	if err != nil {
 		return err
@@ -78,7 +78,7 @@ func TestTheAgentIsKilledUnderThirtyPods(t *testing.T) {
 	e2e.WaitPod(t, h, "slow", "runs", e2e.IsReady)
 	h.TroupeIn(e2e.RCManifest("late", 0, "troupe-test"), "apply", "-f", "-")
 
-	// The last requests before it dies: acknowledged, perhaps not begun.
+	// These requests are acknowledged before the crash, but their work may not have begun.
 	h.Troupe("delete", "pod", "slow", "--wait=false")
 	h.Troupe("scale", "rc", "late", "--replicas=2")
 	h.Kill()
@@ -115,13 +115,13 @@ func TestTheKeeperStartsTheAgentAgain(t *testing.T) {
 
 	killed := h.PID()
 	h.Kill()
-	h.Up() // finds it, however far it has come
+	h.Up() // finds the restarted agent at any stage of its startup
 	if now := h.PID(); now == killed {
 		t.Errorf("process %d was killed and is there", now)
 	}
 	e2e.CheckUnchanged(t, "the agent was killed", e2e.Identities(before), e2e.Identities(e2e.WaitReady(t, h, "web", 2)))
 
-	// What is told to end stays so, however soon it comes.
+	// "troupe down" is final, even immediately after a crash.
 	h.Kill()
 	h.Down("--purge")
 	if left := h.Left(); len(left) > 0 {
@@ -129,7 +129,7 @@ func TestTheKeeperStartsTheAgentAgain(t *testing.T) {
 	}
 }
 
-// bootID is that of the boot that the host's Node tells of.
+// bootID returns the boot ID in the Node's status.
 func bootID(t *testing.T, h *lab.Host) string {
 	t.Helper()
 	n, err := h.Client().CoreV1().Nodes().Get(t.Context(), h.Name, metav1.GetOptions{})

@@ -34,7 +34,7 @@ func TestBehindTheAgentsBack(t *testing.T) {
 		t.Errorf("pod %s was replaced", after.Name)
 	}
 
-	// What nobody wants is removed.
+	// A container and a network namespace that belong to no pod are removed.
 	h.Ctr("run", "-d", "--snapshotter", "overlayfs", "docker.io/library/troupe-test:latest", "stranger", "troupe-test", "signals")
 	pin := filepath.Join(h.Run, "netns", "00000000-0000-0000-0000-000000000000")
 	if err := os.MkdirAll(pin, 0o755); err != nil {
@@ -71,7 +71,7 @@ func TestContainerdIsKilled(t *testing.T) {
 		e2e.CheckConsecutive(t, "log of "+p.Name, e2e.LogNumbers(t, h.Troupe("logs", p.Name)))
 	}
 
-	// What ends while containerd is away is noticed too.
+	// A container's exit is noticed even if containerd is down at the time.
 	pid := e2e.Tasks(h)[e2e.ContainerID(&before[0])]
 	if pid == 0 {
 		t.Fatalf("it does not run: %v", e2e.Tasks(h))

@@ -24,7 +24,7 @@ func TestEveryActorFails(t *testing.T) {
 	h.TroupeIn(e2e.RCManifest("web", 2, "troupe-test"), "apply", "-f", "-")
 	before := e2e.WaitReady(t, h, "web", 2)
 	replicas := 2
-	// The registry takes all with it that stands behind it; it has a test of its own.
+	// A failure of the registry restarts all actors that depend on it, so it has its own test.
 	var paths []string
 	groups := map[string]bool{}
 	for path := range e2e.Actors(t, h) {

@@ -178,8 +178,8 @@ func TestTheAgentIsKilledUnderWrites(t *testing.T) {
 	t.Logf("%d writes acknowledged, %d stored, over 10 kills", len(acked), len(stored))
 }
 
-// Writers that only repeat what surely was not written, and a cache, while the
-// agent is killed again and again: each write is done once, and seen once.
+// The agent is killed repeatedly. Writers retry only the writes that are known to have failed. Each
+// write is applied once, and a cache sees it once.
 func TestTheAgentIsKilledUnderTheSDK(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t)

@@ -214,7 +214,7 @@ func callers(t *testing.T, c *trusted, server *lab.Host) map[string]caller {
 		if err != nil {
 			t.Fatal(err)
 		}
-		config := showing(nil, "h2")
+		config := clientTLS(nil, "h2")
 		config.Certificates = []tls.Certificate{certificate}
 		return caller{conn: dial(config)}
 	}
@@ -224,11 +224,11 @@ func callers(t *testing.T, c *trusted, server *lab.Host) map[string]caller {
 		server.Troupe("-n", tenantNamespace, "create", "rolebinding", role, "--clusterrole", role, "--user", role)
 	}
 	return map[string]caller{
-		"anonymous": {conn: dial(showing(nil, "h2"))},
-		"pod":       {dial(showing(nil, "h2")), strings.TrimSpace(server.Troupe("-n", tenantNamespace, "create", "token", "pod"))},
+		"anonymous": {conn: dial(clientTLS(nil, "h2"))},
+		"pod":       {dial(clientTLS(nil, "h2")), strings.TrimSpace(server.Troupe("-n", tenantNamespace, "create", "token", "pod"))},
 		"view":      withCertificate("view"),
 		"edit":      withCertificate("edit"),
-		"node":      {conn: dial(showing(stolen(t, c.node), "h2"))},
+		"node":      {conn: dial(clientTLS(stolen(t, c.node), "h2"))},
 		"admin":     withCertificate("admin", "--group", "system:masters"),
 	}
 }

@@ -27,8 +27,7 @@ kind: Policy
 rules: [{level: RequestResponse}]
 `
 
-// TestNoSecretIsInALog: whatever is done with what is secret, and goes wrong with it, no
-// log of a cluster holds it, with all of them at their most talkative.
+// No log contains a secret, even at the highest verbosity and when operations on secrets fail.
 func TestNoSecretIsInALog(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -92,11 +91,11 @@ func TestNoSecretIsInALog(t *testing.T) {
 		}
 	}
 	for _, h := range c.Hosts {
-		h.End() // all is written then
+		h.End() // flushes the logs
 	}
 
 	planted := []string{"planted-", joined}
-	for i := range 3 { // however it stands in what was encoded
+	for i := range 3 { // each alignment in the encoded text
 		whole := base64.StdEncoding.EncodeToString([]byte("xxx"[:i] + "planted-"))
 		planted = append(planted, whole[(i*8+5)/6:len(whole)-4])
 	}
@@ -105,7 +104,7 @@ func TestNoSecretIsInALog(t *testing.T) {
 		err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 			if name := e.Name(); err != nil || !e.Type().IsRegular() || name != "log" && !strings.Contains(name, ".log") {
 				if err == nil && e.IsDir() && slices.Contains([]string{"root", "netns", "journal"}, name) {
-					return fs.SkipDir // images, and the journal, in which Secrets are sealed
+					return fs.SkipDir // images, and the journal, in which Secrets are encrypted
 				}
 				return err
 			}
@@ -127,11 +126,11 @@ func TestNoSecretIsInALog(t *testing.T) {
 	if logs < 7 { // agents', keepers', audit logs and containerd's
 		t.Errorf("%d logs were looked through", logs)
 	}
-	saw(t, filepath.Join(h.Data, "audit", "audit.log"), "get pods/exec q 101 root", "create secrets/ s 201 root", "post /troupe.v1.Agent/PullImage 403 root", "get secrets/ s 401 ")
+	assertAudited(t, filepath.Join(h.Data, "audit", "audit.log"), "get pods/exec q 101 root", "create secrets/ s 201 root", "post /troupe.v1.Agent/PullImage 403 root", "get secrets/ s 401 ")
 }
 
-// saw looks for events in an audit log.
-func saw(t *testing.T, log string, want ...string) {
+// assertAudited checks that an audit log has the wanted events.
+func assertAudited(t *testing.T, log string, want ...string) {
 	t.Helper()
 	text, err := os.ReadFile(log)
 	if err != nil {

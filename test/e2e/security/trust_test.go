@@ -55,7 +55,7 @@ func ago(d time.Duration) func() time.Time { return func() time.Time { return ti
 
 func pkiOf(h *lab.Host) string { return filepath.Join(h.Data, "pki") }
 
-// storeOf is what a host proves itself with, as somebody who is root there has it.
+// storeOf opens a node's keys and certificates, as root on that host could.
 func storeOf(t *testing.T, dir string) *pki.Store {
 	t.Helper()
 	s, err := pki.Open(dir, nil)
@@ -65,7 +65,7 @@ func storeOf(t *testing.T, dir string) *pki.Store {
 	return s
 }
 
-// stolen is a copy of it.
+// stolen returns a copy of a node's keys and certificates.
 func stolen(t *testing.T, h *lab.Host) *pki.Store {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), h.Name)
@@ -78,8 +78,8 @@ func stolen(t *testing.T, h *lab.Host) *pki.Store {
 	return storeOf(t, dir)
 }
 
-// aged gives a machine the certificate that the CA would have issued then.
-func aged(t *testing.T, s *pki.Store, ca *pki.CA, h *lab.Host, then time.Time) {
+// backdate gives a node the certificate that the CA would have issued at an earlier time.
+func backdate(t *testing.T, s *pki.Store, ca *pki.CA, h *lab.Host, then time.Time) {
 	t.Helper()
 	request, err := s.Request()
 	if err != nil {
@@ -98,9 +98,8 @@ func aged(t *testing.T, s *pki.Store, ca *pki.CA, h *lab.Host, then time.Time) {
 	}
 }
 
-// aCA puts a CA where a host that begins a cluster looks for one, so that the
-// cluster's is older than the cluster.
-func aCA(t *testing.T, h *lab.Host, old time.Duration) *pki.CA {
+// installOldCA stores a backdated CA on the host that will found the cluster.
+func installOldCA(t *testing.T, h *lab.Host, old time.Duration) *pki.CA {
 	t.Helper()
 	store, err := pki.Open(pkiOf(h), ago(old))
 	if err != nil {
@@ -120,18 +119,18 @@ func aCA(t *testing.T, h *lab.Host, old time.Duration) *pki.CA {
 	return ca
 }
 
-// trusted is a cluster beside which there are others who want in.
+// trusted is a cluster, with outside hosts that try to gain access.
 type trusted struct {
 	*lab.Cluster
 	t       *testing.T
 	ca      *pki.CA
-	node    *lab.Host // a member that is no server
-	foreign *lab.Host // the only one of another cluster of the same name, in the same Consul
+	node    *lab.Host // a worker node
+	foreign *lab.Host // the only node of another cluster with the same name, in the same Consul
 	x       *lab.Host // never a member
 	used    string    // the token that the node joined with
 }
 
-// For is the same for a part of the test.
+// For binds the cluster to a subtest.
 func (c *trusted) For(t *testing.T) *trusted {
 	part := *c
 	part.t, part.Cluster = t, c.Cluster.For(t)
@@ -144,11 +143,11 @@ func newTrusted(t *testing.T) *trusted {
 	c := &trusted{t: t, Cluster: e2e.NewCluster(t).WithConsul()}
 	c.foreign, c.x = c.Host("foreign"), c.Host("x")
 	c.foreign.Up()
-	c.foreign.Down() // so that another of its name can begin
+	c.foreign.Down() // so that another cluster with its name can start
 	for i, role := range []string{"server", "server", "server", "node"} {
 		h := c.Host(fmt.Sprintf("m%d", i+1))
 		if i == 0 {
-			c.ca = aCA(t, h, 4*24*time.Hour)
+			c.ca = installOldCA(t, h, 4*24*time.Hour)
 		} else {
 			c.used = strings.TrimSpace(c.Hosts[0].Troupe("token", "create", "--role", role))
 			h.Options.Flags = append(h.Options.Flags, "--join", c.used)
@@ -162,13 +161,13 @@ func newTrusted(t *testing.T) *trusted {
 	return c
 }
 
-// nodes are the cluster's Node objects, with their machines.
+// nodes lists the cluster's Nodes with their machine IDs.
 func (c *trusted) nodes() string {
 	c.t.Helper()
 	return c.Hosts[0].Troupe("get", "nodes", "-o", `jsonpath={range .items[*]}{.metadata.name} {.metadata.UID} {.metadata.annotations.troupe\.sh/machine-id}{"\n"}{end}`)
 }
 
-// refused says that "troupe up" on a host that is no member must fail, and say why.
+// refused checks that "troupe up" fails on a non-member, with the given messages.
 func (c *trusted) refused(t *testing.T, h *lab.Host, says []string, flags ...string) {
 	t.Helper()
 	out, said, code := h.TryUp(flags...)
@@ -213,7 +212,7 @@ func TestTrust(t *testing.T) {
 	}
 }
 
-// tokens that are none, or none any more, let nobody in.
+// tokens checks that malformed tokens and tokens that are no longer valid admit no node.
 func tokens(t *testing.T, c *trusted) {
 	before := c.nodes()
 	fresh := strings.TrimSpace(c.Hosts[0].Troupe("token", "create", "--role", "node"))
@@ -256,7 +255,7 @@ func tokens(t *testing.T, c *trusted) {
 	}
 }
 
-// wrongMachines are started with what cannot be.
+// wrongMachines starts nodes with invalid settings.
 func wrongMachines(t *testing.T, c *trusted) {
 	before := c.nodes()
 	token := strings.TrimSpace(c.Hosts[0].Troupe("token", "create", "--role", "node"))
@@ -288,7 +287,7 @@ func wrongMachines(t *testing.T, c *trusted) {
 					t.Errorf("exit code %d, it does not say %q: %s%s", code, want, out, said)
 				}
 			}
-			if len(h.Processes("trouped")) > 0 { // it tries for longer than the command waited
+			if len(h.Processes("trouped")) > 0 { // the agent keeps retrying after the command has given up
 				h.Down()
 			}
 		})
@@ -316,7 +315,7 @@ func wrongMachines(t *testing.T, c *trusted) {
 			Token: token, Node: "x", Address: c.x.Addr.String(), Port: 7420, CertificateRequest: request, Now: timestamppb.New(ago(time.Hour)()),
 		})
 		if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "synchronize both clocks (NTP)") {
-			t.Errorf("%v", err)
+			t.Errorf("error = %v, want FailedPrecondition with advice on clocks", err)
 		}
 	})
 	t.Run("two clusters of one name", func(t *testing.T) {
@@ -341,8 +340,7 @@ func wrongMachines(t *testing.T, c *trusted) {
 	}
 }
 
-// threeDaysOff stops all, and starts all at once with the certificates of three
-// days ago.
+// threeDaysOff stops all nodes, and starts them concurrently with certificates from three days ago.
 func threeDaysOff(t *testing.T, c *trusted) {
 	all := func(do func(*lab.Host)) {
 		var each sync.WaitGroup
@@ -358,7 +356,7 @@ func threeDaysOff(t *testing.T, c *trusted) {
 	})
 	for _, h := range c.Hosts {
 		s := storeOf(t, pkiOf(h))
-		aged(t, s, c.ca, h, time.Now().Add(-3*24*time.Hour))
+		backdate(t, s, c.ca, h, time.Now().Add(-3*24*time.Hour))
 		if !s.Certificate().NotAfter.Before(time.Now().Add(-24 * time.Hour)) {
 			t.Fatalf("the certificate of %s is good until %s", h.Name, s.Certificate().NotAfter)
 		}
@@ -391,7 +389,7 @@ func threeDaysOff(t *testing.T, c *trusted) {
 
 func at(h *lab.Host, port string) string { return net.JoinHostPort(h.Addr.String(), port) }
 
-// connect is a connection from a host, for calls.
+// connect returns a gRPC connection from a host.
 func connect(t *testing.T, from *lab.Host, address string, config *tls.Config) *grpc.ClientConn {
 	t.Helper()
 	c, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(credentials.NewTLS(config)),
@@ -403,9 +401,9 @@ func connect(t *testing.T, from *lab.Host, address string, config *tls.Config) *
 	return c
 }
 
-// showing is for connections by who has a store's key and believes anybody; nil
-// has none.
-func showing(s *pki.Store, protocols ...string) *tls.Config {
+// clientTLS returns a configuration that presents the certificate of s, or none if s is nil. It does not
+// verify the server.
+func clientTLS(s *pki.Store, protocols ...string) *tls.Config {
 	c := &tls.Config{InsecureSkipVerify: true, NextProtos: protocols}
 	if s != nil {
 		c.GetClientCertificate = s.ToServer().GetClientCertificate
@@ -418,11 +416,11 @@ func hello(t *testing.T, from, to *lab.Host, s *pki.Store) (*intruder, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*e2e.Timeout)
 	t.Cleanup(cancel)
-	stream, err := remote.NewRemotingClient(connect(t, from, at(to, actorsPort), showing(s, "h2"))).Receive(ctx)
+	stream, err := remote.NewRemotingClient(connect(t, from, at(to, actorsPort), clientTLS(s, "h2"))).Receive(ctx)
 	return &intruder{t: t, stream: stream, to: at(to, actorsPort)}, err
 }
 
-// intruder speaks to the actors of another machine by hand.
+// intruder sends raw remoting messages to another node's actors.
 type intruder struct {
 	t      *testing.T
 	stream remote.Remoting_ReceiveClient
@@ -430,7 +428,7 @@ type intruder struct {
 	asked  uint64
 }
 
-// commit asks for one change, in the name of a server.
+// commit requests one change while claiming to be a server.
 func (i *intruder) commit(c command.Change) {
 	i.t.Helper()
 	body, err := envelope.EncodeCommit(&command.Commit{ID: uuid.NewString(), Author: command.Author{User: "intruder"}, Changes: []command.Change{c}})
@@ -444,7 +442,7 @@ func (i *intruder) commit(c command.Change) {
 	if err != nil {
 		i.t.Fatal(err)
 	}
-	_ = i.stream.Send(&remote.RemoteMessage{MessageType: &remote.RemoteMessage_MessageBatch{MessageBatch: &remote.MessageBatch{ // what came of it is looked at
+	_ = i.stream.Send(&remote.RemoteMessage{MessageType: &remote.RemoteMessage_MessageBatch{MessageBatch: &remote.MessageBatch{ // callers check the effect
 		TypeNames: []string{string(e.ProtoReflect().Descriptor().FullName())}, Targets: []*protoactor.PID{protoactor.NewPID(i.to, trees.GatePath)},
 		Envelopes: []*remote.MessageEnvelope{{MessageData: data}},
 	}}})
@@ -460,7 +458,7 @@ func create[T api.Object](t *testing.T, o T) command.Change {
 	return command.Change{Op: command.Create, Key: api.KeyOf(prepared), Object: prepared}
 }
 
-// event is one that a machine may write: about itself.
+// eventOf returns an Event about a node, which that node is permitted to write.
 func eventOf(node, name string) *corev1.Event {
 	now := metav1.Now()
 	return &corev1.Event{
@@ -474,7 +472,7 @@ func eventOf(node, name string) *corev1.Event {
 // byTLS gets a path of the API by TLS.
 func byTLS(t *testing.T, from, to *lab.Host, s *pki.Store, path string) (code int, err error) {
 	t.Helper()
-	client := &http.Client{Timeout: e2e.Timeout, Transport: &http.Transport{DialContext: from.Dial, TLSClientConfig: showing(s), DisableKeepAlives: true}}
+	client := &http.Client{Timeout: e2e.Timeout, Transport: &http.Transport{DialContext: from.Dial, TLSClientConfig: clientTLS(s), DisableKeepAlives: true}}
 	r, err := client.Get("https://" + at(to, agentPort) + path)
 	if err != nil {
 		return 0, err
@@ -484,10 +482,10 @@ func byTLS(t *testing.T, from, to *lab.Host, s *pki.Store, path string) (code in
 	return r.StatusCode, err
 }
 
-// followed are the objects of a node's feed, as one asks for it.
-func followed(t *testing.T, from, to *lab.Host, s *pki.Store, node string) (keys []string, err error) {
+// feedKeys requests a node's feed, and returns the keys of its objects.
+func feedKeys(t *testing.T, from, to *lab.Host, s *pki.Store, node string) (keys []string, err error) {
 	t.Helper()
-	stream, err := messages.NewFeedsClient(connect(t, from, at(to, agentPort), showing(s, "h2"))).FollowFeed(t.Context(), &messages.FollowFeed{Node: node})
+	stream, err := messages.NewFeedsClient(connect(t, from, at(to, agentPort), clientTLS(s, "h2"))).FollowFeed(t.Context(), &messages.FollowFeed{Node: node})
 	for err == nil {
 		var part *messages.FeedPart
 		if part, err = stream.Recv(); err != nil {
@@ -507,8 +505,7 @@ func followed(t *testing.T, from, to *lab.Host, s *pki.Store, node string) (keys
 	return nil, err
 }
 
-// noJournal says that a port does not take who shows that for a server of the
-// journal.
+// noJournal checks that the holder of s is not accepted as a Raft peer.
 func noJournal(t *testing.T, from, to *lab.Host, s *pki.Store) {
 	t.Helper()
 	raw, err := from.Dial(t.Context(), "tcp", at(to, agentPort))
@@ -516,14 +513,14 @@ func noJournal(t *testing.T, from, to *lab.Host, s *pki.Store) {
 		t.Fatal(err)
 	}
 	defer raw.Close()
-	c := tls.Client(raw, showing(s, journalProtocol))
+	c := tls.Client(raw, clientTLS(s, journalProtocol))
 	_ = c.SetDeadline(time.Now().Add(e2e.Timeout))
 	if _, err = c.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("the journal of %s: %v", to.Name, err)
 	}
 }
 
-// refuses returns once a server knows that somebody was removed.
+// refuses waits until a server rejects a removed node.
 func refuses(t *testing.T, from, to *lab.Host, s *pki.Store) {
 	t.Helper()
 	lab.Eventually(t, e2e.Timeout, to.Name+" refuses who was removed", func() error {
@@ -534,8 +531,8 @@ func refuses(t *testing.T, from, to *lab.Host, s *pki.Store) {
 	})
 }
 
-// nothing says that a server gives somebody nothing, on any port.
-func (c *trusted) nothing(t *testing.T, from, to *lab.Host, s *pki.Store, node string) {
+// assertNoAccess checks that a server denies the holder of s on every port.
+func (c *trusted) assertNoAccess(t *testing.T, from, to *lab.Host, s *pki.Store, node string) {
 	t.Helper()
 	noJournal(t, from, to, s)
 	if i, err := hello(t, from, to, s); err == nil { // else the handshake has failed
@@ -546,13 +543,13 @@ func (c *trusted) nothing(t *testing.T, from, to *lab.Host, s *pki.Store, node s
 	}
 	for _, path := range []string{"/api/v1/namespaces/default/secrets", "/api/v1/nodes"} {
 		if code, err := byTLS(t, from, to, s, path); err == nil && code != http.StatusUnauthorized && code != http.StatusForbidden {
-			t.Errorf("%s: %d", path, code)
+			t.Errorf("%s: status %d, want 401 or 403", path, code)
 		}
 	}
-	if keys, _ := followed(t, from, to, s, node); len(keys) > 0 { // who was removed is told to hold nothing
+	if keys, _ := feedKeys(t, from, to, s, node); len(keys) > 0 { // a removed node gets an empty feed
 		t.Errorf("the feed: %v", keys)
 	}
-	conn := connect(t, from, at(to, agentPort), showing(s, "h2"))
+	conn := connect(t, from, at(to, agentPort), clientTLS(s, "h2"))
 	if made, err := messages.NewClusterClient(conn).CreateToken(t.Context(), &messages.CreateToken{Role: "server"}); err == nil {
 		t.Errorf("a token: %v", made)
 	}
@@ -564,7 +561,7 @@ func (c *trusted) nothing(t *testing.T, from, to *lab.Host, s *pki.Store, node s
 	}
 }
 
-// rootedWorker has what a worker has, and asks for more.
+// rootedWorker uses a worker node's credentials for requests beyond its permissions.
 func rootedWorker(t *testing.T, c *trusted) {
 	leader, s := c.Leader(c.Hosts[0]), stolen(t, c.node)
 	client := leader.Client().CoreV1()
@@ -606,7 +603,7 @@ func rootedWorker(t *testing.T, c *trusted) {
 	} {
 		i.commit(change)
 	}
-	i.commit(create(t, eventOf(c.node.Name, "its-own"))) // which it may, and comes after all that
+	i.commit(create(t, eventOf(c.node.Name, "its-own"))) // permitted, and processed after the forbidden commits
 	lab.Eventually(t, e2e.Timeout, "its own event is there", func() error {
 		_, err := client.Events("default").Get(t.Context(), "its-own", metav1.GetOptions{})
 		return err
@@ -635,11 +632,11 @@ func rootedWorker(t *testing.T, c *trusted) {
 		},
 	} {
 		if err := get(); !apierrors.IsNotFound(err) {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: error = %v, want NotFound", what, err)
 		}
 	}
 
-	keys, err := followed(t, c.node, leader, s, c.node.Name)
+	keys, err := feedKeys(t, c.node, leader, s, c.node.Name)
 	if err != nil || !slices.Contains(keys, "secrets/default/mine") || !slices.Contains(keys, "pods/default/mine") {
 		t.Errorf("its own feed: %v, %v", keys, err)
 	}
@@ -648,23 +645,23 @@ func rootedWorker(t *testing.T, c *trusted) {
 			t.Errorf("its feed holds %s", key)
 		}
 	}
-	if keys, err := followed(t, c.node, leader, s, "m1"); status.Code(err) != codes.PermissionDenied {
+	if keys, err := feedKeys(t, c.node, leader, s, "m1"); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("another's feed: %v, %v", keys, err)
 	}
 	if code, err := byTLS(t, c.node, leader, s, "/api/v1/namespaces/default/secrets/theirs"); err != nil || code != http.StatusForbidden {
 		t.Errorf("a secret by the API: %d, %v", code, err)
 	}
-	conn := connect(t, c.node, at(leader, agentPort), showing(s, "h2"))
+	conn := connect(t, c.node, at(leader, agentPort), clientTLS(s, "h2"))
 	if _, err := messages.NewClusterClient(conn).CreateToken(t.Context(), &messages.CreateToken{Role: "server"}); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("a token: %v", err)
 	}
 	noJournal(t, c.node, leader, s)
 }
 
-// strangers are of another cluster, late, or nobody.
+// strangers checks clients with another cluster's certificate, an expired one, or none.
 func strangers(t *testing.T, c *trusted) {
 	old := stolen(t, c.node)
-	aged(t, old, c.ca, c.node, time.Now().Add(-3*24*time.Hour))
+	backdate(t, old, c.ca, c.node, time.Now().Add(-3*24*time.Hour))
 	for name, q := range map[string]struct {
 		store *pki.Store
 		node  string
@@ -675,19 +672,19 @@ func strangers(t *testing.T, c *trusted) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			part := c.For(t)
-			part.nothing(t, part.x, part.Hosts[1], q.store, q.node)
+			part.assertNoAccess(t, part.x, part.Hosts[1], q.store, q.node)
 		})
 	}
 	t.Run("an old certificate is renewed", func(t *testing.T) {
-		conn := connect(t, c.x, at(c.Hosts[1], agentPort), showing(old, "h2"))
+		conn := connect(t, c.x, at(c.Hosts[1], agentPort), clientTLS(old, "h2"))
 		if _, err := messages.NewClusterClient(conn).Renew(t.Context(), &messages.Renew{}); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-// leaderLostToClients has the CLI and the SDK go on through a change of leader,
-// at any member.
+// leaderLostToClients checks that the CLI and the SDK keep working through a change of leader, at any
+// member.
 func leaderLostToClients(t *testing.T, c *trusted) {
 	leader := c.Leader(c.Hosts[0])
 	file := filepath.Join(t.TempDir(), "ann")
@@ -746,7 +743,7 @@ func leaderLostToClients(t *testing.T, c *trusted) {
 	}
 }
 
-// removedNode goes on with what it had, while another machine has its name.
+// removedNode keeps using a removed node's credentials while another node has its name.
 func removedNode(t *testing.T, c *trusted) {
 	leader, s := c.Leader(c.Hosts[0]), stolen(t, c.node)
 	open, err := hello(t, c.node, leader, s)
@@ -760,8 +757,8 @@ func removedNode(t *testing.T, c *trusted) {
 		return err
 	})
 	leader.Troupe("delete", "node", c.node.Name)
-	c.Hosts[1].Troupe("get", "nodes") // from then on it knows that too
-	c.nothing(t, c.node, c.Hosts[1], s, c.node.Name)
+	c.Hosts[1].Troupe("get", "nodes") // the read makes this server catch up
+	c.assertNoAccess(t, c.node, c.Hosts[1], s, c.node.Name)
 	lab.Eventually(t, e2e.Timeout, "the machine says that it was removed", func() error {
 		text, err := os.ReadFile(filepath.Join(c.node.Data, "trouped.log"))
 		if err == nil && !strings.Contains(string(text), "this node was removed from its cluster") {
@@ -769,9 +766,9 @@ func removedNode(t *testing.T, c *trusted) {
 		}
 		return err
 	})
-	saysFarewell(t, c.node) // which runs
+	assertRemovalExplained(t, c.node) // its agent is running
 	c.node.Down()
-	saysFarewell(t, c.node)
+	assertRemovalExplained(t, c.node)
 	c.node.Down("--purge")
 	if out, said, code := c.node.TryUp("--join", strings.TrimSpace(leader.Troupe("token", "create", "--role", "node"))); code != 0 {
 		t.Fatalf("join again: %s%s", out, said)
@@ -779,23 +776,22 @@ func removedNode(t *testing.T, c *trusted) {
 	if storeOf(t, pkiOf(c.node)).Machine() == s.Machine() {
 		t.Error("it is the same machine")
 	}
-	open.commit(create(t, eventOf(c.node.Name, "after"))) // over the connection of before
+	open.commit(create(t, eventOf(c.node.Name, "after"))) // over the connection from before the removal
 	if _, err := open.stream.Recv(); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("it hears %v", err)
 	}
-	c.nothing(t, c.x, leader, s, c.node.Name)
+	c.assertNoAccess(t, c.x, leader, s, c.node.Name)
 	if _, err := events.Get(t.Context(), "after", metav1.GetOptions{}); !apierrors.IsNotFound(err) {
 		t.Errorf("what it wrote: %v", err)
 	}
-	conn := connect(t, c.x, at(leader, agentPort), showing(s, "h2"))
+	conn := connect(t, c.x, at(leader, agentPort), clientTLS(s, "h2"))
 	if _, err := messages.NewClusterClient(conn).Renew(t.Context(), &messages.Renew{}); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("its certificate is renewed: %v", err)
 	}
 }
 
-// saysFarewell starts the agent of a machine that was removed: who does so is told
-// what happened, and what to do.
-func saysFarewell(t *testing.T, h *lab.Host) {
+// assertRemovalExplained checks that "troupe up" on a removed node reports the removal and the remedy.
+func assertRemovalExplained(t *testing.T, h *lab.Host) {
 	t.Helper()
 	_, said, code := h.TryUp()
 	for _, want := range []string{"is no longer a member of cluster lab", "troupe down --purge", "--join TOKEN"} {
@@ -805,7 +801,7 @@ func saysFarewell(t *testing.T, h *lab.Host) {
 	}
 }
 
-// everywhere has each machine run a pod of the deployment.
+// everywhere runs a pod of the Deployment on each node.
 func (c *trusted) everywhere(at *lab.Host) {
 	c.t.Helper()
 	for _, h := range c.Hosts {
@@ -815,8 +811,8 @@ func (c *trusted) everywhere(at *lab.Host) {
 	at.Troupe("rollout", "status", "deployment", "web", "--timeout=3m")
 }
 
-// endsAll waits until a machine runs no container any more.
-func endsAll(t *testing.T, h *lab.Host) {
+// awaitNoContainers waits until a node runs no containers.
+func awaitNoContainers(t *testing.T, h *lab.Host) {
 	t.Helper()
 	lab.Eventually(t, e2e.Timeout, h.Name+" runs nothing", func() error {
 		running, err := h.TryCtr("tasks", "ls", "-q")
@@ -827,8 +823,8 @@ func endsAll(t *testing.T, h *lab.Host) {
 	})
 }
 
-// removedServer has containers that run on while its agent is away. It comes back
-// with a journal that knows nothing of its end.
+// removedServer removes a server whose agent is down and whose containers are running. The server
+// returns with a journal that predates its removal.
 func removedServer(t *testing.T, c *trusted) {
 	leader := c.Leader(c.Hosts[0])
 	gone := c.Hosts[1]
@@ -842,8 +838,8 @@ func removedServer(t *testing.T, c *trusted) {
 	gone.Kill()
 	leader.Troupe("delete", "node", gone.Name)
 	lab.Eventually(t, e2e.Timeout, "two vote", func() error { return c.Voters(leader, 2) })
-	saysFarewell(t, gone)
-	endsAll(t, gone)
+	assertRemovalExplained(t, gone)
+	awaitNoContainers(t, gone)
 	gone.Down("--purge")
 	i := slices.Index(gone.Options.Flags, "--join")
 	gone.Options.Flags = slices.Delete(gone.Options.Flags, i, i+2) // the token was used
@@ -852,7 +848,7 @@ func removedServer(t *testing.T, c *trusted) {
 	lab.Eventually(t, e2e.Timeout, "three vote", func() error { return c.Voters(leader, 3) })
 }
 
-// removedLeader is a server that leads, and is taken out.
+// removedLeader removes the current leader from the cluster.
 func removedLeader(t *testing.T, c *trusted) {
 	leader := c.Leader(c.Hosts[0])
 	c.everywhere(leader)
@@ -863,7 +859,7 @@ func removedLeader(t *testing.T, c *trusted) {
 			rest = append(rest, h)
 		}
 	}
-	rest[0].Troupe("delete", "node", leader.Name, "--wait=false") // to look whether it is gone, a leader is needed
+	rest[0].Troupe("delete", "node", leader.Name, "--wait=false") // waiting for the deletion would need a leader
 	lab.Eventually(t, e2e.Timeout, "another one leads, two vote, and take writes", func() error {
 		m := lab.MembersOf(t, rest[1])
 		if m.Leader == "" || m.Leader == leader.Name {
@@ -880,8 +876,8 @@ func removedLeader(t *testing.T, c *trusted) {
 	})
 	for _, h := range rest {
 		refuses(t, leader, h, s)
-		c.nothing(t, leader, h, s, leader.Name)
+		c.assertNoAccess(t, leader, h, s, leader.Name)
 	}
 	lab.Eventually(t, e2e.Timeout, "those that are left vote", func() error { return c.Voters(rest[0], 2) })
-	endsAll(t, leader)
+	awaitNoContainers(t, leader)
 }

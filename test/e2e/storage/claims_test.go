@@ -60,7 +60,7 @@ spec:
 `, replicas)
 }
 
-// stores is a host in a test of volumes.
+// stores is a host with helpers for volume tests.
 type stores struct {
 	*lab.Host
 	t *testing.T
@@ -75,7 +75,7 @@ func (s stores) apply(manifests ...string) {
 	s.TroupeIn(strings.Join(manifests, ""), "apply", "-f", "-")
 }
 
-// says returns once a command prints a text, however its lines break.
+// says waits until a command prints want, ignoring line breaks.
 func (s stores) says(want string, args ...string) {
 	s.t.Helper()
 	lab.Eventually(s.t, e2e.Timeout, fmt.Sprintf("troupe %s says %q", strings.Join(args, " "), want), func() error {
@@ -108,7 +108,7 @@ type listedVolume struct {
 	BackedUp, Copied, KeptUntil               time.Time
 }
 
-// listed returns a claim's line once it is as f wants it.
+// listed waits until a PVC's row satisfies f, and returns it.
 func (s stores) listed(name, what string, f func(listedVolume) bool) (found listedVolume) {
 	s.t.Helper()
 	lab.Eventually(s.t, e2e.Timeout, name+" "+what, func() error {
@@ -131,7 +131,7 @@ func (s stores) is(name, status string) listedVolume {
 	return s.listed(name, "is "+status, func(v listedVolume) bool { return v.Status == status })
 }
 
-// removed returns once a disk is gone from its machine.
+// removed waits until a disk is deleted from its node.
 func (s stores) removed(v listedVolume) {
 	s.t.Helper()
 	lab.Eventually(s.t, e2e.Timeout, "the disk of "+v.Claim+" goes", func() error {
@@ -197,7 +197,7 @@ func (s stores) fullAndGrown() {
 	s.says(`kubelet_volume_stats_used_bytes{namespace="default",persistentvolumeclaim="data-keeper-0"}`, "get", "--raw", "/metrics")
 
 	s.Troupe("patch", "pvc", "data-keeper-0", "-p", `{"spec": {"resources": {"requests": {"storage": "80Mi"}}}}`)
-	// At once, or where the agent has no CAP_SYS_RESOURCE with the next pod.
+	// The volume grows online or, if the agent lacks CAP_SYS_RESOURCE, with the next pod.
 	s.says("taken", "get", "pvc", "data-keeper-0", "-o", `go-template={{if or .status.conditions (eq .status.capacity.storage "80Mi")}}taken{{end}}`)
 	s.Troupe("delete", "pod", "keeper-0")
 	s.says("80Mi.", "get", "pvc", "data-keeper-0", "-o", "jsonpath={.status.capacity.storage}{.status.conditions}.")
@@ -223,7 +223,7 @@ func (s stores) backedUp(dir string) {
 	s.finds("spoilt", "before", "cat /data/name")
 	s.refuses("has no controller", "volume", "restore", "before", "--of", name)
 
-	// As in a new cluster, with the key in a file of another system's editor.
+	// As in a new cluster. The key file has a byte order mark and CRLF, as from a Windows editor.
 	key := filepath.Join(s.t.TempDir(), "key.txt")
 	if err := os.WriteFile(key, []byte("\xef\xbb\xbf"+words[len(words)-1]+"\r\n"), 0o600); err != nil {
 		s.t.Fatal(err)

@@ -14,8 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// databases are those of examples/databases under load. Their clients are on m1, the
-// server, which has the backups too; they run on m2 and m3.
+// databases runs examples/databases under load, on m2 and m3. The clients and the backups are on the
+// server m1.
 type databases struct {
 	stores
 	cluster *lab.Cluster
@@ -44,7 +44,7 @@ func TestDatabasesKeepWhatTheyAcknowledge(t *testing.T) {
 	t.Parallel()
 	backups := t.TempDir()
 	c := e2e.NewDetectingCluster(t, "silence: 8s, unreachable: 2s, lease: 10s")
-	c.Containerd = nil // machines are switched off
+	c.Containerd = nil // the test powers nodes off
 	c.Start(1, 2)
 	d := databases{stores: stores{c.Hosts[0], t}, cluster: c}
 	for _, h := range c.Hosts[1:] {
@@ -55,7 +55,7 @@ func TestDatabasesKeepWhatTheyAcknowledge(t *testing.T) {
 	d.apply(failingOver, databaseManifest(t, "postgres"),
 		strings.Replace(databaseManifest(t, "redis"), "accessModes:", "storageClassName: failing-over\n      accessModes:", 1))
 	d.writers = []*dbWriter{startWriter(t, d.Host, "postgres", dialPostgres), startWriter(t, d.Host, "redis", dialRedis)}
-	d.whole()
+	d.assertIntact()
 	d.refuses("cordoned", "volume", "move", "data-redis-0", "--to", "m3")
 	d.Troupe("uncordon", "m3")
 	for _, part := range []struct {
@@ -76,11 +76,11 @@ func TestDatabasesKeepWhatTheyAcknowledge(t *testing.T) {
 
 func (w *dbWriter) claim() string { return "data-" + w.name + "-0" }
 
-// whole fails unless both take writes, and have all that they ever acknowledged.
-func (d databases) whole() {
+// assertIntact checks that both databases accept writes and have every acknowledged write.
+func (d databases) assertIntact() {
 	d.t.Helper()
 	for _, w := range d.writers {
-		w.goesOn(d.t)
+		w.awaitProgress(d.t)
 		w.has(d.t, time.Now(), w.dial)
 	}
 }
@@ -94,12 +94,12 @@ func (d databases) moved() {
 		}
 		d.removed(was)
 	}
-	d.whole()
+	d.assertIntact()
 	d.refuses("default/data-postgres-0", "leave", "m3")
 }
 
-// Each of the three dies once while a move is asked for: who takes, who gives, who leads.
-// A move may be given up for that, and is asked for again.
+// killedInAMove kills the destination, the source and the leader, each during one move. A move that is
+// aborted is requested again.
 func (d databases) killedInAMove() {
 	hosts := d.cluster.Hosts
 	for i, victim := range []*lab.Host{hosts[1], hosts[1], hosts[0]} {
@@ -117,13 +117,13 @@ func (d databases) killedInAMove() {
 				return v.Status == "Bound" && v.Node == to
 			})
 		}
-		d.whole()
+		d.assertIntact()
 	}
 }
 
 func (d databases) restored() {
 	for _, w := range d.writers {
-		// Under load, and then into a second database.
+		// Back up under load, and restore into a second database.
 		began, twin := time.Now(), w.name+"-twin"
 		d.t.Log(d.Troupe("volume", "backup", w.claim()))
 		d.t.Log(d.Troupe("volume", "restore", "data-"+twin+"-0", "--of", w.claim(), "--to", "m3"))
@@ -132,14 +132,14 @@ func (d databases) restored() {
 		w.has(d.t, began, func(ctx context.Context) (database, error) { return dialers[w.name](ctx, d.Host, address) })
 		d.Troupe("delete", "statefulset", twin)
 
-		// In its own place, with nothing written between the two.
+		// Restore in place, with no writes between the backup and the restore.
 		func() {
 			w.writing.Lock()
 			defer w.writing.Unlock()
 			d.t.Log(d.Troupe("volume", "backup", w.claim()), d.Troupe("volume", "restore", w.claim()))
 		}()
 	}
-	d.whole()
+	d.assertIntact()
 }
 
 func (d databases) unplugged() {
@@ -148,11 +148,11 @@ func (d databases) unplugged() {
 	d.says("the last backup lacks data written after", "why", "pod", "postgres-0")
 	d.refuses("no standby copy", "volume", "failover", "data-postgres-0")
 	m2.Up()
-	d.whole()
+	d.assertIntact()
 }
 
-// m2 is cut off and goes on running. Redis' class fails over by itself, PostgreSQL's
-// by the operator's word.
+// lost partitions m2, which keeps running. Redis's StorageClass fails over automatically, and
+// PostgreSQL's on an administrator's command.
 func (d databases) lost() {
 	m2, began := d.cluster.Hosts[1], time.Now()
 	copied := map[string]time.Time{}
@@ -173,11 +173,11 @@ func (d databases) lost() {
 	d.Troupe("taint", "nodes", "m2", "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute")
 	d.t.Log(d.Troupe("volume", "failover", "data-postgres-0"))
 	for _, w := range d.writers {
-		w.goesOn(d.t)
+		w.awaitProgress(d.t)
 		w.has(d.t, copied[w.name], w.dial)
 	}
 
-	// It is switched on, and knows nothing of that.
+	// m2 starts again, unaware of the failover.
 	d.cluster.Net.Cut(m2)
 	m2.TryUp("--wait=15s")
 	lab.Never(d.t, 5*time.Second, "a database runs on its old data", func() error {

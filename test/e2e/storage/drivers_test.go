@@ -65,7 +65,7 @@ spec:
   - {name: volumes, emptyDir: {}}
 `
 
-// The volumes are on a machine that is no server: it has the least rights.
+// The volumes are on a worker node, because that has the fewest permissions.
 func TestOthersStorage(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

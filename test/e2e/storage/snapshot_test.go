@@ -11,8 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// One machine's state is saved, comes back in its place, and on a machine that
-// has nothing of the first but the files.
+// A single node's snapshot is restored in place, and on a new node that has only the saved files.
 func TestOneMachineIsSavedAndRestored(t *testing.T) {
 	t.Parallel()
 	ctrd := lab.StartContainerd(t)

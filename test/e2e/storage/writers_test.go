@@ -20,7 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// database is a connection to one that keeps a set of numbers.
+// database is a connection to a database that stores a set of numbers.
 type database interface {
 	add(ctx context.Context, n int) error
 	all(ctx context.Context) ([]string, error)
@@ -68,7 +68,7 @@ func dialRedis(ctx context.Context, h *lab.Host, address string) (database, erro
 	return redisConn{c, bufio.NewScanner(c)}, err
 }
 
-// ask returns the number with which an answer of a kind begins.
+// ask sends a command, and returns the number that follows the reply's type prefix, kind.
 func (c redisConn) ask(ctx context.Context, command, kind string) (int, error) {
 	deadline, _ := ctx.Deadline()
 	_ = c.SetDeadline(deadline)
@@ -105,7 +105,7 @@ type dbWriter struct {
 	name string
 	dial func(context.Context) (database, error)
 
-	writing sync.Mutex // who holds it has no load
+	writing sync.Mutex // hold it to pause the writes
 	mu      sync.Mutex
 	acked   map[int]time.Time
 }
@@ -129,7 +129,7 @@ func startWriter(t *testing.T, h *lab.Host, name string, dial func(context.Conte
 	return w
 }
 
-// write returns the connection for the next one; nil: a new one is needed.
+// write writes n, and returns the connection to reuse, or nil if a new one is needed.
 func (w *dbWriter) write(ctx context.Context, db database, n int) database {
 	w.writing.Lock()
 	defer w.writing.Unlock()
@@ -157,8 +157,8 @@ func (w *dbWriter) acknowledged() map[int]time.Time {
 	return maps.Clone(w.acked)
 }
 
-// goesOn returns when more has been acknowledged.
-func (w *dbWriter) goesOn(t *testing.T) {
+// awaitProgress waits until further writes are acknowledged.
+func (w *dbWriter) awaitProgress(t *testing.T) {
 	t.Helper()
 	before := len(w.acknowledged())
 	lab.Eventually(t, e2e.Timeout, w.name+" takes writes", func() error {

@@ -44,7 +44,7 @@ func TestClientsThatMisbehave(t *testing.T) {
 			_, _ = io.WriteString(deadlined(open()), garbage) // and stays open
 		}
 	}
-	for range 300 { // watch all there is, and read nothing of it
+	for range 300 { // watches whose events are never read
 		fmt.Fprintf(open(), "GET /api/v1/pods?watch=1 HTTP/1.1\r\nHost: x\r\n\r\n")
 		fmt.Fprintf(open(), "GET /api/v1/namespaces/default/pods HTTP/1.1\r\nHost: x\r\n\r\n")
 	}
@@ -56,14 +56,13 @@ func TestClientsThatMisbehave(t *testing.T) {
 	}
 }
 
-// deadlined is a connection on which nothing takes long.
+// deadlined sets a short deadline on c.
 func deadlined(c net.Conn) net.Conn {
 	_ = c.SetDeadline(time.Now().Add(100 * time.Millisecond))
 	return c
 }
 
-// The bomb's processes sleep, so that those that live do not eat up the little
-// time that the pod has to make more.
+// The bomb's processes sleep, so that they leave the pod's limited CPU time for forking.
 func TestAForkBomb(t *testing.T) {
 	t.Parallel()
 	h := e2e.StartWith(t, lab.Options{Containerd: lab.StartContainerd(t), Flags: []string{"--pod-pids-limit", "1000"}}, "troupe-test", "busybox")
@@ -90,7 +89,7 @@ func TestAForkBomb(t *testing.T) {
 	h.Troupe("down", "--grace", "1s")
 }
 
-// refusedForks is how often a pod of the host was refused a process.
+// refusedForks counts the forks that the PID limit has denied to the node's pods.
 func refusedForks(h *lab.Host) (n int) {
 	for _, root := range []string{filepath.Join("/sys/fs/cgroup/pids", h.Cgroup), filepath.Join("/sys/fs/cgroup", h.Cgroup)} {
 		_ = filepath.WalkDir(root, func(path string, e os.DirEntry, err error) error {

@@ -52,7 +52,7 @@ func TestTenThousandObjectsAtOnce(t *testing.T) {
 		wg.Go(func() {
 			for name := range names {
 				m := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}, Data: map[string]string{"a": strings.Repeat("x", 500)}}
-				// A client that is told to come again does.
+				// Retry when throttled.
 				for {
 					_, err := client.Create(t.Context(), m, metav1.CreateOptions{})
 					if err == nil {
@@ -82,7 +82,7 @@ func TestTenThousandObjectsAtOnce(t *testing.T) {
 	if peak > bound {
 		t.Errorf("the agent took %d MB", peak>>20)
 	}
-	// A request for as many pods is one object: what the machine has no room for waits.
+	// One object can request many pods. Those beyond the node's capacity stay pending.
 	h.TroupeIn(e2e.RCManifest("many", 300, "troupe-test"), "apply", "-f", "-")
 	check(t)
 	h.Troupe("delete", "rc", "many", "--cascade=orphan")
@@ -106,7 +106,7 @@ func TestAFloodOfLogs(t *testing.T) {
 	flood := e2e.PodManifest("flood", "troupe-test", []string{"count", "--rate", "0", "--to", strconv.Itoa(lines), "--width", strconv.Itoa(width)}, "restartPolicy: Never")
 	flood = strings.Replace(flood, "name: c,", "name: c, resources: {requests: {cpu: 200m}},", 1) // for 12 MiB a second
 	h.TroupeIn(flood, "apply", "-f", "-")
-	const bound = 6 * 10 << 20 // five files of ten megabytes, and one that is being changed
+	const bound = 6 * 10 << 20 // five files of 10 MiB, and one that is being rotated
 	var most int64
 	lab.Eventually(t, 10*time.Minute, "the flood is over", func() error {
 		size := sizeOf(t, h, "flood")
@@ -130,7 +130,7 @@ func TestAFloodOfLogs(t *testing.T) {
 	check(t)
 }
 
-// sizeOf is what the log files of a pod take of the disk.
+// sizeOf returns the disk usage of a pod's log files.
 func sizeOf(t *testing.T, h *lab.Host, name string) (size int64) {
 	t.Helper()
 	dirs, err := filepath.Glob(filepath.Join(h.Data, "logs", "pods", "default_"+name+"_*"))
@@ -139,7 +139,7 @@ func sizeOf(t *testing.T, h *lab.Host, name string) (size int64) {
 	}
 	for _, dir := range dirs {
 		_ = filepath.Walk(dir, func(_ string, i os.FileInfo, err error) error {
-			if err == nil && i.Mode().IsRegular() { // one that is rotated away meanwhile counts for nothing
+			if err == nil && i.Mode().IsRegular() { // skip a file that was just rotated away
 				size += i.Size()
 			}
 			return nil

@@ -14,7 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// Its pods work as long as they have no file /tired.
+// The pods of workshop use CPU until the file /tired exists.
 const workshop = `apiVersion: apps/v1
 kind: Deployment
 metadata: {name: workshop}

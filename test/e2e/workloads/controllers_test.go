@@ -70,7 +70,7 @@ spec:
       - {name: c, image: busybox, imagePullPolicy: Never, command: [sleep, infinity]}
 `
 
-// TestKubernetesOwnControllers runs what they make on three machines.
+// The workloads of the embedded Kubernetes controllers run on three nodes.
 func TestKubernetesOwnControllers(t *testing.T) {
 	t.Parallel()
 	c := e2e.StartCluster(t, 1, 2)

@@ -14,8 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// What charts, dashboards and operators take for granted of a cluster.
-func TestWhatIsTakenForGranted(t *testing.T) {
+// The cluster follows the conventions on which charts, dashboards and operators rely.
+func TestKubernetesConventions(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)
 

@@ -61,7 +61,7 @@ func TestTheGuestbook(t *testing.T) {
 		t.Errorf("the browser shows:\n%s", shown)
 	}
 
-	h.TryTroupe("", "exec", "deploy/book-leader", "--", "sh", "-c", "kill 1") // which may end with the container
+	h.TryTroupe("", "exec", "deploy/book-leader", "--", "sh", "-c", "kill 1") // the exec can be killed when the container exits
 	lab.Eventually(t, e2e.Timeout, "the leader is back with its entries", func() error {
 		if n := h.Troupe("get", "pods", "-l", "part=leader", "-o", "jsonpath={.items[*].status.containerStatuses[0].restartCount}"); n != "1" {
 			return fmt.Errorf("%s restarts", n)

@@ -18,9 +18,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// waitImages returns once the pods that a selector finds, but those on their way
-// out, are Ready in these numbers by their image; 0 of one: there are some, none
-// of them Ready.
+// waitImages waits until the number of Ready pods per image equals want, among the pods that match
+// selector and are not terminating. A count of 0 means that such pods exist, but none is Ready.
 func waitImages(t *testing.T, h *lab.Host, selector string, want map[string]int) {
 	t.Helper()
 	lab.Eventually(t, e2e.Timeout, fmt.Sprintf("the pods of %s are %v", selector, want), func() error {
