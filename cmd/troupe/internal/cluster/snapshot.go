@@ -99,7 +99,7 @@ func NewSnapshot(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 				if err != nil {
 					return err
 				}
-				fmt.Fprintf(streams.Out, "%d objects restored, incarnation %d: every watch begins anew\n", done.GetObjects(), done.GetIncarnation())
+				fmt.Fprintf(streams.Out, "%d objects restored, incarnation %d: all watches restart\n", done.GetObjects(), done.GetIncarnation())
 				return nil
 			})
 		},
