@@ -167,8 +167,10 @@ func (a *API) allow(ctx context.Context, method string) error {
 	if authorizedPerObject(ctx, method) {
 		return nil
 	}
-	whole := slices.Contains(clusterWide, service) || slices.Contains(clusterWide, strings.TrimPrefix(method, "/"))
-	if p, ok := peer.FromContext(ctx); ok && p.AuthInfo == nil && !apiserver.ByToken(ctx) && !whole { // by the unix socket
+	isClusterWide := slices.Contains(clusterWide, service) || slices.Contains(clusterWide, strings.TrimPrefix(method, "/"))
+	caller, hasPeer := peer.FromContext(ctx)
+	rootOnSocket := hasPeer && caller.AuthInfo == nil && !apiserver.ByToken(ctx)
+	if rootOnSocket && !isClusterWide {
 		return nil
 	}
 	if err := a.REST.Everything(ctx); err != nil {

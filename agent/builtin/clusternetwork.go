@@ -38,7 +38,8 @@ func (h Host) clusterNetwork() agent.Feature {
 		}.Run(ctx)
 	}}}
 	// As with IPv4, other hosts reach a single node only if its settings name an address for them.
-	if server && s.Network.DualStack() && (h.Cluster != "" || len(s.ExtraSANs()) > 0) {
+	externallyReachable := h.Cluster != "" || len(s.ExtraSANs()) > 0
+	if server && s.Network.DualStack() && externallyReachable {
 		f.Services = append(f.Services, lifecycle.Service{Name: "api-ipv6", Purpose: "serves the API at the node's IPv6 address, if it has one", Run: func(ctx context.Context) error {
 			return clusternetwork.ServeIPv6(ctx, a.Replica(), s.Name, func(ctx context.Context, address netip.Addr) error { return h.ServeAPI(ctx, s.WithPort(address)) })
 		}})

@@ -79,8 +79,11 @@ func protectGatewayConfig(req kadmission.Attributes) error {
 	is, _ := req.GetObject().(*core.ConfigMap)
 	was, _ := req.GetOldObject().(*core.ConfigMap)
 	c := cmp.Or(is, was)
-	if c == nil || !gatewayapi.IsConfig(api.Key{Resource: api.ConfigMaps, Namespace: req.GetNamespace(), Name: c.Name}) ||
-		is != nil && was != nil && maps.Equal(was.Data, is.Data) {
+	if c == nil || !gatewayapi.IsConfig(api.Key{Resource: api.ConfigMaps, Namespace: req.GetNamespace(), Name: c.Name}) {
+		return nil
+	}
+	isUpdate := is != nil && was != nil
+	if isUpdate && maps.Equal(was.Data, is.Data) {
 		return nil
 	}
 	return kadmission.NewForbidden(req, errors.New("this ConfigMap is generated from a Gateway: edit or delete the Gateway or its routes instead"))

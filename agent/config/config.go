@@ -297,7 +297,7 @@ var formats = map[string]func(string) error{
 	"proxies":  checkProxies,
 	"runtimes": parsesWith(Handlers),
 	"http": func(s string) error {
-		if u, err := url.Parse(s); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
+		if u, err := url.Parse(s); err != nil || !isHTTP(u) || u.Host == "" {
 			return fmt.Errorf("%q is not a valid URL: use http://HOST:PORT or https://HOST:PORT", s)
 		}
 		return nil
@@ -316,7 +316,8 @@ var formats = map[string]func(string) error{
 		return nil
 	},
 	"host-log-dir": func(s string) error {
-		if s != "none" && (!strings.HasPrefix(s, "/") || strings.Trim(s, "/.") == "" || strings.ContainsRune(s, 0)) {
+		validPath := strings.HasPrefix(s, "/") && strings.Trim(s, "/.") != "" && !strings.ContainsRune(s, 0)
+		if s != "none" && !validPath {
 			return fmt.Errorf("%q must be the absolute path of a directory, such as /var/log, or none", s)
 		}
 		return nil
@@ -360,6 +361,8 @@ var formats = map[string]func(string) error{
 	"service-cidr":  checkServiceRanges,
 }
 
+func isHTTP(u *url.URL) bool { return u.Scheme == "http" || u.Scheme == "https" }
+
 // parsesWith turns a parser into a validation.
 func parsesWith[T any](parse func(string) (T, error)) func(string) error {
 	return func(s string) error {
@@ -396,7 +399,8 @@ func (f *flagValue) String() string {
 
 // Set implements [pflag.Value]. An empty value unsets a key that has no default.
 func (f *flagValue) Set(text string) error {
-	if text == "" && f.value.Kind() == reflect.String && f.field.Tag.Get("default") == "" && !slices.Contains(fixedFlags, f.flag()) {
+	optionalString := f.value.Kind() == reflect.String && f.field.Tag.Get("default") == ""
+	if text == "" && optionalString && !slices.Contains(fixedFlags, f.flag()) {
 		f.items = nil
 		f.value.SetZero()
 		return nil

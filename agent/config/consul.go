@@ -33,7 +33,10 @@ func checkConsulAddress(s string) error {
 		full = "http://" + s
 	}
 	u, err := url.Parse(full)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
+	if err != nil || !isHTTP(u) || u.Hostname() == "" {
+		return invalid
+	}
+	if u.User != nil || u.RawQuery != "" || u.Fragment != "" {
 		return invalid
 	}
 	if _, err := strconv.ParseUint(u.Port(), 10, 16); err != nil && (full != s || u.Port() != "") {
@@ -113,7 +116,8 @@ func (c *Config) readConsulEnv() error {
 // replaces http://, but only in an address from the environment.
 func withTLS(address string, fromEnv bool) string {
 	host, plain := strings.CutPrefix(address, "http://")
-	if address == "" || strings.Contains(address, "://") && !(plain && fromEnv) {
+	keepsScheme := strings.Contains(address, "://") && !(plain && fromEnv)
+	if address == "" || keepsScheme {
 		return address
 	}
 	return "https://" + host

@@ -115,7 +115,8 @@ func ExternalIPs(text string) (all []netip.Addr, err error) {
 }
 
 func checkProviderID(id string) error {
-	if len(id) > maxProviderID || strings.TrimSpace(id) != id || strings.ContainsFunc(id, func(r rune) bool { return !unicode.IsPrint(r) || r == unicode.ReplacementChar }) {
+	unprintable := func(r rune) bool { return !unicode.IsPrint(r) || r == unicode.ReplacementChar }
+	if len(id) > maxProviderID || strings.TrimSpace(id) != id || strings.ContainsFunc(id, unprintable) {
 		return fmt.Errorf("%s must be at most %d printable characters, without spaces at either end", quoteShort(id), maxProviderID)
 	}
 	return nil

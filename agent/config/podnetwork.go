@@ -116,6 +116,11 @@ func (c *Config) completeNetwork() error {
 	return nil
 }
 
+// isScopedIPv6 reports whether a is an IPv6 address that is link-local or has a zone.
+func isScopedIPv6(a netip.Addr) bool {
+	return a.Is6() && (a.IsLinkLocalUnicast() || a.Zone() != "")
+}
+
 // AdvertiseAddresses parses the key advertise: an IPv4 address, an IPv6 address, or both with a comma.
 func AdvertiseAddresses(text string) (ipv4, ipv6 netip.Addr, _ error) {
 	for _, item := range List(text) {
@@ -123,7 +128,7 @@ func AdvertiseAddresses(text string) (ipv4, ipv6 netip.Addr, _ error) {
 		switch {
 		case err != nil || a.Is4In6():
 			return ipv4, ipv6, fmt.Errorf("%q is not an IP address such as 10.0.0.1", item)
-		case a.IsUnspecified() || a.IsLoopback() || a.IsMulticast() || a.Is6() && (a.IsLinkLocalUnicast() || a.Zone() != ""):
+		case a.IsUnspecified(), a.IsLoopback(), a.IsMulticast(), isScopedIPv6(a):
 			return ipv4, ipv6, fmt.Errorf("%s: other nodes cannot reach this address", item)
 		case a.Is4() && !ipv4.IsValid():
 			ipv4 = a

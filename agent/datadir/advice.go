@@ -100,7 +100,8 @@ func (d *Dir) lostIdentity(problem error, first ...advice.Option) error {
 	if !d.isServer() || d.hasPeers() {
 		options = append(options, d.rejoin())
 	}
-	if d.isServer() && len(d.Servers.Current()) <= 1 && d.Identity.State().Outdated == "" && d.FindQuorum() == nil {
+	onlyServer := d.isServer() && len(d.Servers.Current()) <= 1
+	if onlyServer && d.Identity.State().Outdated == "" && d.FindQuorum() == nil {
 		newCA := advice.Option{Purpose: "create a new CA if this is the only server, which keeps all objects and invalidates all kubeconfigs and tokens (stop the worker nodes first; they must join again)"}
 		if d.has(PKIDir) {
 			newCA.Commands = []string{advice.MoveAside(d.path(PKIDir))}

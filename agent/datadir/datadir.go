@@ -136,7 +136,9 @@ func HasJoined(data string) bool { return pki.Inspect(filepath.Join(data, PKIDir
 // MultiNode reports whether the agent runs as a member of a multi-node cluster.
 func MultiNode(s *settings.Settings) bool {
 	_, err := os.Stat(filepath.Join(s.DataDir, SingleNodeDir, FounderFile))
-	return err == nil || s.Cluster != "" || s.Join != "" || s.WireGuard.Enabled || HasJoined(s.DataDir)
+	isFounder := err == nil
+	configured := s.Cluster != "" || s.Join != "" || s.WireGuard.Enabled
+	return isFounder || configured || HasJoined(s.DataDir)
 }
 
 // LastAddress returns the TLS address at which the node last held its identity; "" for a new node.

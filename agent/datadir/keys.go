@@ -94,7 +94,8 @@ func (d *Dir) lastCluster(name string) pki.Cluster {
 // directory can be reissued.
 func (d *Dir) checkSingleNode() ([]repair, error) {
 	files := pki.Inspect(d.path(SingleNodeDir))
-	if !files.HasCAKey && !files.Issued && (files.Key == nil || errors.Is(files.Key, fs.ErrNotExist)) { // no CA was created yet
+	keyDamaged := files.Key != nil && !errors.Is(files.Key, fs.ErrNotExist)
+	if !files.HasCAKey && !files.Issued && !keyDamaged { // no CA was created yet
 		_, err := d.readSealer()
 		return nil, err
 	}

@@ -159,6 +159,10 @@ func isKubernetesNetwork(p Probe, path string) bool {
 		return false
 	}
 	types, err := pluginTypes(p, path)
-	return err == nil && (slices.ContainsFunc(types, func(name string) bool { return !slices.Contains(referencePlugins, name) }) ||
-		slices.ContainsFunc(kubernetesNetworks, func(word string) bool { return strings.Contains(filepath.Base(path), word) }))
+	if err != nil {
+		return false
+	}
+	thirdPartyPlugin := slices.ContainsFunc(types, func(name string) bool { return !slices.Contains(referencePlugins, name) })
+	kubernetesName := slices.ContainsFunc(kubernetesNetworks, func(word string) bool { return strings.Contains(filepath.Base(path), word) })
+	return thirdPartyPlugin || kubernetesName
 }

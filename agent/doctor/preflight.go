@@ -25,7 +25,8 @@ func Preflight(ctx context.Context, p Probe, s Subject) []Finding {
 	}
 	running.Wait()
 	return slices.DeleteFunc(findings, func(f Finding) bool {
-		return f.Status != Fail && (f.Status != Warn || f.Check != AddressesCheck && f.Check != userNamespaceCheck)
+		relevantWarning := f.Status == Warn && (f.Check == AddressesCheck || f.Check == userNamespaceCheck)
+		return f.Status != Fail && !relevantWarning
 	})
 }
 

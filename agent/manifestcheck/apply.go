@@ -121,8 +121,9 @@ func (a *applier) createNamespaces(ctx context.Context, objects []*object) {
 // would make the API server open connections, policies and quotas take effect only after a delay, and the
 // Nodes of an export will not exist.
 func onlyValidated(kind schema.GroupKind) bool {
-	return kind.Group == "admissionregistration.k8s.io" || kind.Group == "apiregistration.k8s.io" ||
-		kind.Group == "" && (kind.Kind == "ResourceQuota" || kind.Kind == "Node")
+	extendsAPI := kind.Group == "admissionregistration.k8s.io" || kind.Group == "apiregistration.k8s.io"
+	quotaOrNode := kind.Group == "" && (kind.Kind == "ResourceQuota" || kind.Kind == "Node")
+	return extendsAPI || quotaOrNode
 }
 
 // apply creates o or, like "troupe apply", patches the object of that name.

@@ -87,8 +87,10 @@ func generatedObjects(all []*object) (generated []*object) {
 	}
 	for _, o := range all {
 		for _, ref := range o.GetOwnerReferences() {
-			if exported[ref.UID] && ref.UID != o.GetUID() && ref.Controller != nil && *ref.Controller &&
-				slices.Contains([]string{"v1", "apps/v1", "batch/v1"}, ref.APIVersion) && o.kind() != claimKind {
+			ownerExported := exported[ref.UID] && ref.UID != o.GetUID()
+			isController := ref.Controller != nil && *ref.Controller
+			builtInController := isController && slices.Contains([]string{"v1", "apps/v1", "batch/v1"}, ref.APIVersion)
+			if ownerExported && builtInController && o.kind() != claimKind {
 				generated = append(generated, o)
 				break
 			}

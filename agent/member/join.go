@@ -29,7 +29,9 @@ const (
 func (c *Cluster) openStore(ctx context.Context) (err error) {
 	o := c.settings
 	dir := filepath.Join(o.DataDir, datadir.PKIDir)
-	if own := pki.Inspect(dir); o.Join == "" && !own.Issued && !own.HasCAKey && pki.Inspect(filepath.Join(o.DataDir, datadir.SingleNodeDir)).Issued {
+	own := pki.Inspect(dir)
+	foundsCluster := o.Join == "" && !own.Issued && !own.HasCAKey
+	if foundsCluster && pki.Inspect(filepath.Join(o.DataDir, datadir.SingleNodeDir)).Issued {
 		if err := c.promote(ctx); err != nil {
 			return err
 		}

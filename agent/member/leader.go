@@ -80,7 +80,8 @@ func (c *Cluster) Leadership() *heartbeats.Leadership {
 	recent := max(liveness.Every, c.settings.Failure.Election.Duration)
 	l := &heartbeats.Leadership{Transfer: c.raft.TransferLeadership, TransferTo: c.raft.TransferLeadershipTo, Responding: func() (ids []string) {
 		for _, s := range c.raft.Servers() {
-			if s.Voter && !s.Leader && s.LastContact >= 0 && s.LastContact < recent {
+			respondedRecently := s.LastContact >= 0 && s.LastContact < recent
+			if s.Voter && !s.Leader && respondedRecently {
 				ids = append(ids, s.ID)
 			}
 		}

@@ -53,8 +53,14 @@ func (c *Cluster) followIdentity(ctx context.Context) {
 func (c *Cluster) inContact() bool {
 	name, machine := c.settings.Name, c.store.Machine()
 	n := c.nodeObject(name, machine)
-	return n != nil && c.Leader() != "" && (c.IsServer() || c.remote.Status().Current) &&
-		cmp.Or(c.meshedAddress(name, machine), c.published(name, machine).Address) == c.tlsAddress() &&
+	if n == nil || c.Leader() == "" {
+		return false
+	}
+	if !c.IsServer() && !c.remote.Status().Current {
+		return false
+	}
+	knownAddress := cmp.Or(c.meshedAddress(name, machine), c.published(name, machine).Address)
+	return knownAddress == c.tlsAddress() &&
 		!slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeUnreachable })
 }
 

@@ -44,7 +44,9 @@ func CA(s *pki.CAState, now time.Time) (all []*messages.Reason) {
 		return all
 	}
 	r := why.Waiting("CARotationUnfinished", `is not finished: "troupe ca status" shows the next step`)
-	if s.Previous != nil && now.Sub(s.Switched) > rotationLimit || s.ForPods != nil && s.ForPods.Certificate.NotAfter.Sub(now) < credentialNotice {
+	overdue := s.Previous != nil && now.Sub(s.Switched) > rotationLimit
+	podCAExpiring := s.ForPods != nil && s.ForPods.Certificate.NotAfter.Sub(now) < credentialNotice
+	if overdue || podCAExpiring {
 		why.Warn(r)
 	}
 	return append(all, why.Of("the CA rotation", r))

@@ -31,7 +31,9 @@ func Journal(node string, stalled bool, d Disk) *messages.Reason {
 // LaggingVoters reports the leader's unhealthy voters, except those whose node is a problem itself.
 func LaggingVoters(servers []raftlog.Server, nodes []*corev1.Node, now time.Time) (all []*messages.Reason) {
 	for _, s := range servers {
-		if !s.Voter || s.Leader || s.Healthy || s.StableSince.IsZero() || now.Sub(s.StableSince) < settleTime {
+		lagging := s.Voter && !s.Leader && !s.Healthy
+		settled := !s.StableSince.IsZero() && now.Sub(s.StableSince) >= settleTime
+		if !lagging || !settled {
 			continue
 		}
 		if i := slices.IndexFunc(nodes, func(n *corev1.Node) bool { return n.Annotations[api.JournalAnnotation] == s.ID && isSettled(n, now) }); i >= 0 {

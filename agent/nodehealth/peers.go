@@ -37,7 +37,9 @@ func expectsTraffic(n *corev1.Node, now time.Time) bool {
 	down := slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
 		return t.Key == corev1.TaintNodeNotReady || t.Key == corev1.TaintNodeUnreachable
 	})
-	return !down && n.DeletionTimestamp == nil && n.Labels[api.PodNetworkLabel] != "" && now.Sub(n.CreationTimestamp.Time).Abs() >= settleTime
+	active := !down && n.DeletionTimestamp == nil
+	settled := now.Sub(n.CreationTimestamp.Time).Abs() >= settleTime
+	return active && n.Labels[api.PodNetworkLabel] != "" && settled
 }
 
 // Peers probes the pod network between one node and the others.

@@ -27,7 +27,9 @@ func (n *Node) followAddress(ctx context.Context, watch *addressWatch) {
 		find = n.Cluster.FindAddresses
 	}
 	for {
-		if all, err := host.Addresses(); err == nil && watch.isGone(all) && (listens || floating.Read(n.Replica.Hub()).Active()) {
+		all, err := host.Addresses()
+		addressGone := err == nil && watch.isGone(all)
+		if addressGone && (listens || floating.Read(n.Replica.Hub()).Active()) {
 			if next, err := find(ctx); err == nil && watch.isSuccessor(all, next.Own) {
 				n.Exit(lifecycle.RestartError(fmt.Sprintf("the host's address has changed from %s to %s; pods keep running", watch.own, next.Own)))
 				return

@@ -49,7 +49,8 @@ func lookupReason(p *corev1.Pod, f repeats.Failure[string], domain string) *mess
 	if slices.ContainsFunc(hostrefs.InSpec(&p.Spec), func(ref hostrefs.Ref) bool { return ref.Host == f.Key }) {
 		r = why.Waiting("NameNotResolved", "cannot resolve the name %s: %s", f.Key, advice)
 		_, isService := hostrefs.Service(f.Key, p.Namespace, domain)
-		if isPeer := p.Spec.Subdomain != "" && strings.Contains(f.Key, p.Spec.Subdomain); isService && !isPeer && f.Persistent() {
+		isPeer := p.Spec.Subdomain != "" && strings.Contains(f.Key, p.Spec.Subdomain)
+		if isService && !isPeer && f.Persistent() {
 			r = why.Warn(r)
 		}
 	}

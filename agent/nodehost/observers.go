@@ -151,9 +151,20 @@ func (n *Node) unrestrictedPodNamespaces() (paths []string) {
 
 // hasPlainNetwork reports whether a pod is running in a network namespace that it cannot reconfigure.
 func hasPlainNetwork(p *corev1.Pod) bool {
-	return p.Status.Phase == corev1.PodRunning && p.DeletionTimestamp == nil && !p.Spec.HostNetwork && p.Spec.RuntimeClassName == nil &&
-		len(p.Spec.EphemeralContainers) == 0 && !slices.ContainsFunc(slices.Concat(p.Spec.InitContainers, p.Spec.Containers), func(c corev1.Container) bool {
-		s := c.SecurityContext
-		return s != nil && (s.Privileged != nil && *s.Privileged || s.Capabilities != nil && len(s.Capabilities.Add) > 0)
-	})
+	running := p.Status.Phase == corev1.PodRunning && p.DeletionTimestamp == nil
+	defaultSandbox := !p.Spec.HostNetwork && p.Spec.RuntimeClassName == nil
+	if !running || !defaultSandbox || len(p.Spec.EphemeralContainers) > 0 {
+		return false
+	}
+	return !slices.ContainsFunc(slices.Concat(p.Spec.InitContainers, p.Spec.Containers), hasExtraPrivileges)
+}
+
+func hasExtraPrivileges(c corev1.Container) bool {
+	s := c.SecurityContext
+	if s == nil {
+		return false
+	}
+	privileged := s.Privileged != nil && *s.Privileged
+	addsCapabilities := s.Capabilities != nil && len(s.Capabilities.Add) > 0
+	return privileged || addsCapabilities
 }

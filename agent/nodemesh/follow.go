@@ -130,7 +130,8 @@ func (s *syncer) sync(ctx context.Context) (done bool, _ error) {
 		}
 	}
 	// A restored snapshot can predate the mesh, which must not turn it off.
-	if s.Server && (s.config.Settings.WireGuard.Enabled || active) && meshstate.Phase(s.Hub.Snapshot()) == "" {
+	meshWanted := s.Server && (s.config.Settings.WireGuard.Enabled || active)
+	if meshWanted && meshstate.Phase(s.Hub.Snapshot()) == "" {
 		if done = false; inContact {
 			return done, errors.Join(saveErr, s.turnOnOnce(ctx))
 		}
@@ -142,8 +143,8 @@ func (s *syncer) sync(ctx context.Context) (done bool, _ error) {
 func (s *syncer) mustMove(saved mesh.Topology) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return saved.ListensInMesh(s.node) != s.meshed && saved.Phase != troupev1.MeshPreparing &&
-		(saved.HasTurn(s.node) || time.Since(s.phaseSince) >= turnTimeout)
+	mustRebind := saved.ListensInMesh(s.node) != s.meshed && saved.Phase != troupev1.MeshPreparing
+	return mustRebind && (saved.HasTurn(s.node) || time.Since(s.phaseSince) >= turnTimeout)
 }
 
 func (s *syncer) trustReplica() {

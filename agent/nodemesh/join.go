@@ -55,7 +55,12 @@ func (m *Mesh) Greet(server mesh.Announcement, addr netip.Addr) (stop func(), er
 	}
 	endpoints := []netip.AddrPort{netip.AddrPortFrom(addr, server.Port)}
 	for _, text := range server.Endpoints { // a router can forward another port
-		if e, err := mesh.ParseEndpoint(text, server.Port); err == nil && (e.Port != server.Port || e.Addr.IsValid() && e.Addr != addr) {
+		e, err := mesh.ParseEndpoint(text, server.Port)
+		if err != nil {
+			continue
+		}
+		otherAddress := e.Addr.IsValid() && e.Addr != addr
+		if e.Port != server.Port || otherAddress {
 			endpoints = append(endpoints, netip.AddrPortFrom(cmp.Or(e.Addr, addr), e.Port))
 		}
 	}

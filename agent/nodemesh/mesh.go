@@ -122,7 +122,10 @@ func (m *Mesh) Topology() mesh.Topology {
 func (m *Mesh) adopt(t mesh.Topology, force bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if _, member := t.Peer(m.node); t.Phase == "" || t.Active() && !member || t.Version.Before(m.topology.Version) && !force {
+	_, member := t.Peer(m.node)
+	excludesNode := t.Active() && !member
+	stale := t.Version.Before(m.topology.Version) && !force
+	if t.Phase == "" || excludesNode || stale {
 		return
 	}
 	if t.Phase != m.topology.Phase && (t.Active() || m.topology.Active()) {

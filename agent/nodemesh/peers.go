@@ -27,8 +27,9 @@ const (
 // Serve adds the routes for other nodes to next. sender returns "" unless a member sent the request.
 func (m *Mesh) Serve(next http.Handler, sender func(*http.Request) string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		meshRoute := r.URL.Path == topologyRoute || r.URL.Path == viewRoute || r.URL.Path == checkRoute
 		switch {
-		case r.URL.Path != topologyRoute && r.URL.Path != viewRoute && r.URL.Path != checkRoute || r.TLS == nil:
+		case !meshRoute || r.TLS == nil:
 			next.ServeHTTP(w, r)
 		case sender(r) == "":
 			http.Error(w, "this request needs the certificate of a member", http.StatusForbidden)

@@ -85,7 +85,9 @@ func (m *Mesh) Observe(context.Context) (found []*messages.Observation, _ error)
 			found = append(found, why.Observation(nodeKey(m.node), "", why.Of("WireGuard", why.Warn(r))))
 		}
 	}
-	if waiting := blocking(t); c.Leads() && t.Phase != troupev1.MeshOn && len(waiting) > 0 && time.Since(since) >= slowPhase {
+	waiting := blocking(t)
+	incomplete := t.Phase != troupev1.MeshOn && len(waiting) > 0
+	if c.Leads() && incomplete && time.Since(since) >= slowPhase {
 		r := why.Stuck("MeshIncomplete", `is still in the phase %s, and waits for %s such as %s: "troupe wireguard status" shows their paths; start or delete a node that is down`,
 			t.Phase, why.Count(len(waiting), "node"), nodeKey(waiting[0]))
 		found = append(found, why.Observation(problem.Cluster, "", why.Of("the WireGuard mesh", why.Since(why.Warn(r), since, time.Time{}))))

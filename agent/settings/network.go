@@ -80,7 +80,9 @@ func checkUnused(o clusternet.Options, cni bool, networks []host.Network) error 
 			prefix netip.Prefix
 		}{{"--pod-cidr", o.Pods6}, {"--service-cidr", o.Services6}} {
 			within := n.Prefix.Bits() >= r.prefix.Bits()
-			if n.Prefix.Overlaps(r.prefix) && (within || !n.Routed) && !(cni && within && !n.Uplink) {
+			widerRoute := !within && n.Routed
+			fromPlugin := cni && within && !n.Uplink
+			if n.Prefix.Overlaps(r.prefix) && !widerRoute && !fromPlugin {
 				return fmt.Errorf("%s: %s overlaps the host's %s, and an IPv6 range cannot be changed later: choose one that no network uses, such as a random prefix in fd00::/8", r.flag, r.prefix, n)
 			}
 		}

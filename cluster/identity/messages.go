@@ -66,8 +66,11 @@ func (l ServerList) Quorum(self string, responses []Response) (addresses []strin
 	leads, voters := false, map[string]bool{}
 	for _, r := range responses {
 		l = l.Latest(r.Servers)
-		if r.Machine != self && (r.Voting || r.Legacy) && !voters[r.Machine] {
-			leads, voters[r.Machine], addresses = leads || r.Leads, true, append(addresses, r.Address)
+		otherVoter := r.Machine != self && (r.Voting || r.Legacy)
+		if otherVoter && !voters[r.Machine] {
+			leads = leads || r.Leads
+			voters[r.Machine] = true
+			addresses = append(addresses, r.Address)
 		}
 	}
 	if !leads && len(voters) <= len(l.Nodes)/2 {

@@ -168,7 +168,10 @@ var jsonName = regexp.MustCompile(`^\w+`)
 
 func fields(t reflect.Type) (keys []string, types []reflect.Type) {
 	for _, f := range reflect.VisibleFields(t) {
-		if key := jsonName.FindString(f.Tag.Get("json")); key != "" && (len(f.Index) == 1 || t == reflect.TypeFor[auditv1.Policy]() && expected[key] != "") {
+		key := jsonName.FindString(f.Tag.Get("json"))
+		ownField := len(f.Index) == 1
+		typeMetaField := t == reflect.TypeFor[auditv1.Policy]() && expected[key] != ""
+		if key != "" && (ownField || typeMetaField) {
 			keys, types = append(keys, key), append(types, f.Type)
 		}
 	}

@@ -55,7 +55,8 @@ func (a *Archive) readImages() (images []Image, err error) {
 	if isOCI {
 		images, err = a.readOCI(ocispec.ImageIndexFile, nil, map[digest.Digest][]Image{})
 	}
-	if isDocker && (err != nil || len(images) == 0 || len(images[0].Names) == 0) {
+	foundNamed := err == nil && len(images) > 0 && len(images[0].Names) > 0
+	if isDocker && !foundNamed {
 		images, err = a.readDocker()
 	}
 	switch {

@@ -141,7 +141,8 @@ func kill(ctx context.Context, t containerd.Task) error {
 		if err == nil || errdefs.IsNotFound(err) {
 			return nil
 		}
-		if ctx.Err() != nil || !errdefs.IsFailedPrecondition(err) && !isShimClosed(err) {
+		retryable := errdefs.IsFailedPrecondition(err) || isShimClosed(err)
+		if ctx.Err() != nil || !retryable {
 			return err
 		}
 		time.Sleep(killRetryDelay)

@@ -101,7 +101,10 @@ func isHostPort(address string) bool {
 		return false
 	}
 	number, err := strconv.ParseUint(port, 10, 16)
-	return err == nil && number > 0 && (net.ParseIP(host) != nil || len(validation.IsDNS1123Subdomain(strings.ToLower(host))) == 0)
+	if err != nil || number == 0 {
+		return false
+	}
+	return net.ParseIP(host) != nil || len(validation.IsDNS1123Subdomain(strings.ToLower(host))) == 0
 }
 
 // mergeConfig adds to the user's own kubeconfig, as kubectl config does.

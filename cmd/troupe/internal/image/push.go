@@ -108,7 +108,8 @@ func (o *imagePush) isArchive(source string) bool {
 	if o.from != "" {
 		return o.from == fromArchive
 	}
-	return source == "-" || strings.IndexAny(source, `./\`) == 0 || filepath.IsAbs(source) || archiveSuffix.MatchString(source)
+	isPath := strings.IndexAny(source, `./\`) == 0 || filepath.IsAbs(source)
+	return source == "-" || isPath || archiveSuffix.MatchString(source)
 }
 
 // push sends the images of one argument that the cluster's nodes can run.
@@ -203,7 +204,9 @@ func selectImages(all []imagearchive.Image, name string, architectures []string)
 	var platforms []string
 	taken := map[[2]string]bool{}
 	for _, image := range all {
-		if image.OS != "" && image.OS != "linux" || image.Arch != "" && !slices.Contains(architectures, image.Arch) {
+		wrongOS := image.OS != "" && image.OS != "linux"
+		wrongArch := image.Arch != "" && !slices.Contains(architectures, image.Arch)
+		if wrongOS || wrongArch {
 			platforms = append(platforms, image.OS+"/"+image.Arch)
 			continue
 		}

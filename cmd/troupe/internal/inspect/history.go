@@ -284,7 +284,9 @@ func (o historyOptions) line(f *messages.FieldChange) string {
 // value formats a JSON value on one line. Strings without control characters lose their quotes.
 func (o historyOptions) value(text string) string {
 	var plain string
-	if json.Unmarshal([]byte(text), &plain) == nil && plain != "" && !strings.ContainsFunc(plain, func(r rune) bool { return r < ' ' || r == 0x7f }) {
+	isControl := func(r rune) bool { return r < ' ' || r == 0x7f }
+	isString := json.Unmarshal([]byte(text), &plain) == nil
+	if isString && plain != "" && !strings.ContainsFunc(plain, isControl) {
 		text = plain
 	}
 	if o.output != output.Wide {

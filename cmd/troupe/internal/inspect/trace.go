@@ -277,8 +277,11 @@ func spanDuration(s *messages.Span) time.Duration { return s.End.AsTime().Sub(s.
 // noticeable part of the trace, or wrote more than statuses and Events.
 func isSignificant(s *messages.Span, whole time.Duration) bool {
 	const visible = 100
-	return s.Who == "api" || s.Error != "" || spanDuration(s) > whole/visible && spanDuration(s) > time.Millisecond ||
-		!strings.HasPrefix(s.What, statusSpanPrefix) && slices.ContainsFunc(s.Objects, isNonEvent)
+	slow := spanDuration(s) > whole/visible && spanDuration(s) > time.Millisecond
+	if s.Who == "api" || s.Error != "" || slow {
+		return true
+	}
+	return !strings.HasPrefix(s.What, statusSpanPrefix) && slices.ContainsFunc(s.Objects, isNonEvent)
 }
 
 func isNonEvent(object string) bool { return !strings.HasPrefix(object, "events/") }

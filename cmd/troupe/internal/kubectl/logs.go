@@ -47,7 +47,8 @@ func runLogs(cmd *cobra.Command, f cmdutil.Factory, o *logs.LogsOptions, args []
 	if err := o.Validate(); err != nil {
 		return err
 	}
-	follows := o.Follow && o.AllPods && !o.Previous && o.LimitBytes == 0 && replacesPods(o.Object)
+	endless := o.Follow && !o.Previous && o.LimitBytes == 0
+	follows := endless && o.AllPods && replacesPods(o.Object)
 	if !missing && !deleted && !follows {
 		return o.RunLogsContext(cmd.Context())
 	}

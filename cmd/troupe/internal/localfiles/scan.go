@@ -133,7 +133,9 @@ func add(w *volumetar.Writer, scanned file, path string) error {
 	if err != nil {
 		return err
 	}
-	if !info.Mode().IsRegular() || statOf(info).inode != scanned.inode || timesAreExact && !info.ModTime().Equal(scanned.Modified) {
+	replaced := !info.Mode().IsRegular() || statOf(info).inode != scanned.inode
+	modified := timesAreExact && !info.ModTime().Equal(scanned.Modified)
+	if replaced || modified {
 		return volumetar.ErrChanged
 	}
 	return w.AddFile(scanned.Entry, f)

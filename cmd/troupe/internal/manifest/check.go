@@ -70,7 +70,8 @@ func NewCheck(streams genericiooptions.IOStreams) *cobra.Command {
 			} else {
 				err = output.Value(streams.Out, format, report)
 			}
-			if err == nil && (report.Count(checkreport.Rejected) > 0 || report.Count(checkreport.Warned) > 0 && cmdutil.GetFlagBool(cmd, "warnings-as-errors")) {
+			fatalWarnings := report.Count(checkreport.Warned) > 0 && cmdutil.GetFlagBool(cmd, "warnings-as-errors")
+			if err == nil && (report.Count(checkreport.Rejected) > 0 || fatalWarnings) {
 				cmdutil.CheckErr(utilexec.CodeExitError{Err: errors.New(""), Code: exitFindings})
 			}
 			return err

@@ -49,7 +49,8 @@ func repeatedKeys(text []byte) (warnings []string) {
 	visit = func(n *yaml.Node) {
 		lines := map[string]int{}
 		for i, child := range n.Content {
-			if n.Kind == yaml.MappingNode && i%2 == 0 && child.Kind == yaml.ScalarNode && child.Tag != "!!merge" {
+			isKey := n.Kind == yaml.MappingNode && i%2 == 0
+			if isKey && child.Kind == yaml.ScalarNode && child.Tag != "!!merge" {
 				if earlier, ok := lines[child.Value]; ok && len(warnings) < maxRepeatedKeys {
 					warnings = append(warnings, fmt.Sprintf(`line %d repeats the key %.100q of line %d, and only the last value counts: remove one, or put "---" between two objects`, child.Line, child.Value, earlier))
 				}

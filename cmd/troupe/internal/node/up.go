@@ -134,7 +134,8 @@ func NewUp(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Comma
 func (u *upCommand) run(cmd *cobra.Command) (err error) {
 	f, socket := u.flags, explicitSocket(cmd, u.agent)
 	given := changedFlags(f.flags)
-	service := u.detach && u.restart && socket == "" && u.suitsService(given) && serviceInstalled(cmd.Context())
+	likeService := u.detach && u.restart && socket == ""
+	service := likeService && u.suitsService(given) && serviceInstalled(cmd.Context())
 	if service {
 		f.file = serviceConfig
 	}
@@ -200,7 +201,8 @@ func (u *upCommand) suitsService(given flagValues) bool {
 	if given["config"]+given["data-dir"]+given["run-dir"] != "" {
 		return false
 	}
-	return len(given) == 0 || exists(scriptServiceUnit) || u.join != "" && given["cluster"] == ""
+	joinsByToken := u.join != "" && given["cluster"] == ""
+	return len(given) == 0 || exists(scriptServiceUnit) || joinsByToken
 }
 
 // startService stores the given flags in the service's configuration file, and starts it. If the
@@ -222,7 +224,8 @@ func (u *upCommand) startService(ctx context.Context, given flagValues) error {
 		return err
 	}
 	err = startService(ctx, u.agent, u.dirs, "start", u.join, u.Out)
-	if err == nil || u.cameUp() || u.join == "" && restore == nil {
+	nothingToUndo := u.join == "" && restore == nil
+	if err == nil || u.cameUp() || nothingToUndo {
 		return err
 	}
 	_, _, stopErr := systemctl(context.WithoutCancel(ctx), "stop", serviceName)

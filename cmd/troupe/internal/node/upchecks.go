@@ -71,7 +71,9 @@ func (u *upCommand) subject() doctor.Subject {
 // agent refuses to.
 func (u *upCommand) warnOfRename() {
 	last, known, _ := u.dirs.Read()
-	if name := u.flags.config.Name; known && name != last.Node && u.join == "" && !u.dirs.IsMember() {
+	name := u.flags.config.Name
+	renamed := known && name != last.Node
+	if renamed && u.join == "" && !u.dirs.IsMember() {
 		fmt.Fprintf(u.ErrOut, "Warning: this host was node %s and becomes node %s; existing local volumes can be used only with --name %[1]s\n", last.Node, name)
 	}
 }

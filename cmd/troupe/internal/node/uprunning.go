@@ -101,7 +101,8 @@ func (p *agentProcess) with(given flagValues) (flagValues, error) {
 	}
 	next := maps.Clone(p.flags)
 	for name, value := range given {
-		if value != "" && config.IsPath(name) && !filepath.IsAbs(value) && cwd != p.dir {
+		relativePath := value != "" && config.IsPath(name) && !filepath.IsAbs(value)
+		if relativePath && cwd != p.dir {
 			value = filepath.Join(cwd, value)
 		}
 		next[name] = value

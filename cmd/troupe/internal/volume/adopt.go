@@ -48,7 +48,9 @@ func (v *volumes) orphanOf(ctx context.Context, claim, chosen string) (volumeRow
 		return volumeRow{}, err
 	}
 	maps.DeleteFunc(rows, func(id string, r volumeRow) bool {
-		return r.disk == nil || r.Namespace != v.namespace || r.Claim != claim || chosen != "" && id != chosen
+		otherClaim := r.Namespace != v.namespace || r.Claim != claim
+		notChosen := chosen != "" && id != chosen
+		return r.disk == nil || otherClaim || notChosen
 	})
 	switch ids := slices.Sorted(maps.Keys(rows)); {
 	case len(ids) == 0:

@@ -45,7 +45,9 @@ func (v *volumes) newUndelete() *cobra.Command {
 func (v *volumes) retainedVolume(ctx context.Context, claim, volumeName string) (managedVolume, error) {
 	all, err := listManagedVolumes(ctx, v.client)
 	all = slices.DeleteFunc(all, func(o managedVolume) bool {
-		return !persistent.IsRetained(o.PersistentVolume) || persistent.ClaimOf(o.PersistentVolume) != v.namespace+"/"+claim || volumeName != "" && o.Name != volumeName
+		retainedForClaim := persistent.IsRetained(o.PersistentVolume) && persistent.ClaimOf(o.PersistentVolume) == v.namespace+"/"+claim
+		notChosen := volumeName != "" && o.Name != volumeName
+		return !retainedForClaim || notChosen
 	})
 	switch {
 	case err != nil:
