@@ -9,6 +9,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/internal/shorten"
 )
 
 const (
@@ -111,7 +113,7 @@ type Problem struct {
 func Problemf(reason Reason, format string, args ...any) Problem {
 	const longest = 800 // parts of the message come from the CA
 	message := fmt.Sprintf(format, args...)
-	return Problem{reason, strings.ToValidUTF8(message[:min(len(message), longest)], "")}
+	return Problem{reason, shorten.Bytes(message, longest)}
 }
 
 // Failure is the last failed attempt, and the backoff that follows it.

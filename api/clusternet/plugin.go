@@ -1,10 +1,11 @@
 package clusternet
 
 import (
-	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api/nodecondition"
 )
 
 // PluginNotReady begins the part of a Ready condition's message that reports a missing or invalid CNI
@@ -14,7 +15,6 @@ const PluginNotReady = "container runtime network not ready: NetworkPluginNotRea
 // AwaitsPlugin reports whether a node is not Ready only because it has no valid CNI configuration. Such
 // a node has not failed: it starts pods on the host's network, and running pods keep their interfaces.
 func AwaitsPlugin(n *corev1.Node) bool {
-	return slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionFalse && strings.HasPrefix(c.Message, PluginNotReady)
-	})
+	c := nodecondition.Ready(n)
+	return c.Status == corev1.ConditionFalse && strings.HasPrefix(c.Message, PluginNotReady)
 }

@@ -4,12 +4,12 @@
 package command
 
 import (
-	"strings"
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/internal/shorten"
 	"github.com/troupe-sh/troupe/internal/tracing"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -85,10 +85,7 @@ const maxAuthorLength = 253
 // Within returns a with its fields truncated and sanitized, so that it can be stored with each change.
 func (a Author) Within() Author {
 	for _, text := range []*string{&a.User, &a.Client, &a.Actor, &a.Node} {
-		if len(*text) > maxAuthorLength {
-			*text = (*text)[:maxAuthorLength]
-		}
-		*text = strings.ToValidUTF8(*text, "")
+		*text = shorten.Bytes(*text, maxAuthorLength)
 	}
 	a.Trace = tracing.FromBinary(a.Trace).Binary()
 	return a

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"hash/fnv"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/internal/shorten"
 )
 
 // Event returns the change that records a Kubernetes Event about an object. A repetition within an hour increments
@@ -24,7 +24,7 @@ import (
 // second by name, and Scheduled must appear before Started.
 func Event(about api.Object, last func(api.Key) api.Object, component, instance, kind, reason, message string, now time.Time) Change {
 	const longest = 1024 // of a message, as in Kubernetes
-	message = strings.ToValidUTF8(message[:min(len(message), longest)], "")
+	message = shorten.Bytes(message, longest)
 	namespace := cmp.Or(about.GetNamespace(), metav1.NamespaceDefault)
 	sum := fnv.New64a()
 	fmt.Fprintf(sum, "%s\x00%s\x00%s\x00%s\x00%s", about.GetUID(), component, kind, reason, message)

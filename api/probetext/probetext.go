@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/troupe-sh/troupe/api/phrase"
+	"github.com/troupe-sh/troupe/internal/shorten"
 )
 
 const maxLength = 400 // characters
@@ -23,7 +24,7 @@ func Failure(result, body string) phrase.Text {
 	case result == "":
 		return phrase.Text{}
 	case !httpStatus.MatchString(result):
-		part := phrase.Output(": " + shorten(result)).Parts()[0]
+		part := phrase.Output(": " + shorten.Runes(result, maxLength)).Parts()[0]
 		if known := knownError.FindString(result); known != "" {
 			part.Fallback = ": " + known
 		}
@@ -31,12 +32,5 @@ func Failure(result, body string) phrase.Text {
 	case body == "":
 		return phrase.Plain(": " + result)
 	}
-	return phrase.Format(": %s%s", result, phrase.Output("; response: "+shorten(body)))
-}
-
-func shorten(text string) string {
-	if runes := []rune(text); len(runes) > maxLength {
-		return string(runes[:maxLength-1]) + "…"
-	}
-	return text
+	return phrase.Format(": %s%s", result, phrase.Output("; response: "+shorten.Runes(body, maxLength)))
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/forecast"
-	"github.com/troupe-sh/troupe/cluster/liveness"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -54,7 +54,7 @@ func (p *Page) summarizeNodes(ctx context.Context, nodes []*corev1.Node) []nodeS
 	asking.Go(func() { usage = p.usage(ctx, nodes) })
 	var names []string
 	for _, n := range nodes {
-		if liveness.IsReady(n) {
+		if nodecondition.IsReady(n) {
 			names = append(names, n.Name)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/cluster/liveness"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -159,7 +159,7 @@ func (p *Page) describePod(ctx context.Context, v *object, o *corev1.Pod, why *m
 	v.Facts = append(v.Facts, p.usageFacts(ctx, o)...)
 	v.Facts.add("PVCs", p.references(api.ClaimsOf(o))...)
 	v.Tables = append(v.Tables, p.containers(o, why))
-	if n := p.nodeToQuery(o.Spec.NodeName); n != nil && liveness.IsReady(n) {
+	if n := p.nodeToQuery(o.Spec.NodeName); n != nil && nodecondition.IsReady(n) {
 		if past, err := p.usageHistory(ctx, n.Name, string(o.UID)); err == nil {
 			v.Plots = plots(past, limit(o, corev1.ResourceCPU)*1e6, limit(o, corev1.ResourceMemory)/1000)
 		}

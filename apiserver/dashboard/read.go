@@ -11,8 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cluster/journal"
-	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -77,7 +77,7 @@ func (p *Page) resolveReference(apiVersion, kind, namespace, name string) (api.K
 func (p *Page) usage(ctx context.Context, nodes []*corev1.Node) map[string]*pod.Usage {
 	var names []string
 	for _, n := range nodes {
-		if liveness.IsReady(n) && len(names) < maxNodesQueried {
+		if nodecondition.IsReady(n) && len(names) < maxNodesQueried {
 			names = append(names, n.Name)
 		}
 	}
@@ -97,7 +97,7 @@ func (p *Page) usage(ctx context.Context, nodes []*corev1.Node) map[string]*pod.
 func (p *Page) readyNodes() []string {
 	names := []string{p.Node}
 	for _, n := range p.nodesToQuery() {
-		if liveness.IsReady(n) && n.Name != p.Node {
+		if nodecondition.IsReady(n) && n.Name != p.Node {
 			names = append(names, n.Name)
 		}
 	}

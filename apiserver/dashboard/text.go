@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/troupe-sh/troupe/api/forecast"
+	"github.com/troupe-sh/troupe/internal/shorten"
 )
 
 // replaceControlChars replaces control and bidi characters, with which a name or message could hide or reorder
@@ -93,10 +94,7 @@ func count(n int, one string) string {
 // short collapses whitespace and truncates s to the given number of characters.
 func short(s string, most int) string {
 	s = strings.Join(strings.Fields(s), " ")
-	if r := []rune(s); len(r) > most {
-		return string(r[:most-1]) + "…"
-	}
-	return s
+	return shorten.Runes(s, most)
 }
 
 // query builds a relative URL from name and value pairs, omitting empty values.

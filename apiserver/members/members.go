@@ -18,6 +18,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
@@ -203,14 +204,12 @@ func (p *snapshotReader) Read(b []byte) (int, error) {
 // state returns a node's status as kubectl prints it. Its Ready condition counts only if known is set.
 func state(n *corev1.Node, known bool) string {
 	words := []string{"Unknown"}
-	for _, c := range n.Status.Conditions {
-		if known && c.Type == corev1.NodeReady {
-			switch c.Status {
-			case corev1.ConditionTrue:
-				words[0] = "Ready"
-			case corev1.ConditionFalse:
-				words[0] = "NotReady"
-			}
+	if known {
+		switch nodecondition.Ready(n).Status {
+		case corev1.ConditionTrue:
+			words[0] = "Ready"
+		case corev1.ConditionFalse:
+			words[0] = "NotReady"
 		}
 	}
 	if n.Spec.Unschedulable {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/backoff"
 )
 
 // Config describes a component.
@@ -80,7 +81,7 @@ const (
 )
 
 func (p *Part) run() {
-	for rest := restMin; ; rest = min(2*rest, restMax) {
+	for rest := restMin; ; rest = backoff.Next(rest, restMin, restMax) {
 		err := p.try()
 		if err == nil || p.ctx.Err() != nil {
 			return

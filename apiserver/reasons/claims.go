@@ -12,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -107,7 +108,7 @@ func (d *diagnosis) addLostNode(ctx context.Context, r *messages.Reason, nodes .
 func isNodeLost(hub *journal.State, name string) bool {
 	record, _ := hub.Get(api.Key{Resource: "nodes", Name: name})
 	n, ok := reconcile.Object(record).(*corev1.Node)
-	return !ok || liveness.IsUnreachable(n) || liveness.Fenced(n)
+	return !ok || nodecondition.IsUnreachable(n) || liveness.Fenced(n)
 }
 
 // volumeStatus returns false unless the PVC has a built-in volume.

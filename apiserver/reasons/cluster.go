@@ -9,8 +9,8 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/problem"
-	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -61,7 +61,7 @@ func (q *inquiry) resolveNodes(ctx context.Context, observed []*messages.Reason)
 // lostServers returns notes, because a server that is not ready is the problem of its node.
 func (q *inquiry) lostServers() (notes []*messages.Reason) {
 	for _, name := range q.nodeNames() {
-		if n, ok := q.object(nodeKey(name)).(*corev1.Node); ok && n.Annotations[api.JournalAnnotation] != "" && !liveness.IsReady(n) {
+		if n, ok := q.object(nodeKey(name)).(*corev1.Node); ok && n.Annotations[api.JournalAnnotation] != "" && !nodecondition.IsReady(n) {
 			notes = append(notes, why.Of("server "+name, why.Done(`is not ready: see "troupe why node %s"`, name)))
 		}
 	}

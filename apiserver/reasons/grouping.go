@@ -13,9 +13,9 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/problem"
 	"github.com/troupe-sh/troupe/api/rootcause"
-	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -166,7 +166,7 @@ func (g grouping) nodeBehind(r *messages.Reason) *messages.Reason {
 		return nil
 	}
 	for _, node := range g.failingNodes {
-		ready := liveness.ReadyCondition(g.object(why.KeyOf(node)).(*corev1.Node))
+		ready := nodecondition.Ready(g.object(why.KeyOf(node)).(*corev1.Node))
 		after := p.CreationTimestamp.Sub(ready.LastTransitionTime.Time)
 		isReplacement := r.Code == "Unschedulable" && after >= 0 && after < replacementWindow
 		if ready.Status != corev1.ConditionTrue && (p.Spec.NodeName == node.Name || isReplacement) {

@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/rolledback"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/problem"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
@@ -225,9 +226,7 @@ func waits(hub *journal.State, o api.Object) bool {
 	}
 	switch o := o.(type) {
 	case *corev1.Node:
-		return o.Spec.Unschedulable || !slices.ContainsFunc(o.Status.Conditions, func(c corev1.NodeCondition) bool {
-			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-		}) ||
+		return o.Spec.Unschedulable || !nodecondition.IsReady(o) ||
 			slices.ContainsFunc(o.Status.Conditions, func(c corev1.NodeCondition) bool {
 				return c.Type != corev1.NodeReady && c.Status == corev1.ConditionTrue
 			})

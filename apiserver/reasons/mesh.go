@@ -12,8 +12,8 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/mesh"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/phrase"
-	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -29,7 +29,7 @@ func Mesh(view func(ctx context.Context, node string) *messages.MeshNode) Explai
 			return nil
 		case n.Annotations[mesh.Annotation] == "":
 			return d.exposure(n)
-		case liveness.IsUnreachable(n): // only the other end can report
+		case nodecondition.IsUnreachable(n): // only the other end can report
 			own := view(ctx, d.deps.Node)
 			own.Paths = slices.DeleteFunc(own.Paths, func(p *messages.MeshPath) bool { return p.Peer != n.Name })
 			return pathNotes(own, func(*messages.MeshPath) phrase.Text { return phrase.Format("from node %s", nodeKey(d.deps.Node)) })

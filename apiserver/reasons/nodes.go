@@ -17,8 +17,8 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/fit"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/witness"
-	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -46,7 +46,7 @@ func (q *inquiry) nodeFails(n *corev1.Node) bool {
 
 func (d *diagnosis) refineNode(ctx context.Context, r *messages.Reason, n *corev1.Node) {
 	d.addNodeNotes(r, n)
-	if !liveness.IsReady(n) {
+	if !nodecondition.IsReady(n) {
 		return
 	}
 	d.addBrokenPaths(ctx, r, n.Name)

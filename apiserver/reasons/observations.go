@@ -20,8 +20,8 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/problem"
-	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -122,7 +122,7 @@ func (q *inquiry) listObservations(ctx context.Context, node string) (*messages.
 		return q.server.ListObservations(ctx, nil)
 	}
 	// An unreachable node is reported as such, and would only delay the response.
-	if n, ok := q.object(api.Key{Resource: "nodes", Name: node}).(*corev1.Node); !ok || liveness.IsUnreachable(n) || q.deps.Agent == nil {
+	if n, ok := q.object(api.Key{Resource: "nodes", Name: node}).(*corev1.Node); !ok || nodecondition.IsUnreachable(n) || q.deps.Agent == nil {
 		return nil, nil
 	}
 	agent, err := q.connect(node)

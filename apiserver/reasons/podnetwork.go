@@ -11,8 +11,8 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/phrase"
-	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -23,7 +23,7 @@ type brokenPaths map[string]map[string]*messages.Reason
 func (q *inquiry) findBrokenPaths(ctx context.Context, nodes []string) brokenPaths {
 	isReady := func(name string) bool {
 		n, _ := q.object(nodeKey(name)).(*corev1.Node)
-		return liveness.IsReady(n)
+		return nodecondition.IsReady(n)
 	}
 	paths := brokenPaths{}
 	for i, n := range q.observationsOnAll(ctx, nodes) {

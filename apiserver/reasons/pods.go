@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/probetext"
+	"github.com/troupe-sh/troupe/internal/shorten"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -318,8 +319,5 @@ func (d *diagnosis) readLog(ctx context.Context, query LogQuery) (lines []string
 
 // logLine shortens a line of a log and makes it printable.
 func logLine(text string) string {
-	if runes := []rune(text); len(runes) > maxLogLine {
-		text = string(runes[:maxLogLine-1]) + "…"
-	}
-	return line(text)
+	return line(shorten.Runes(text, maxLogLine))
 }

@@ -14,10 +14,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/problem"
 	"github.com/troupe-sh/troupe/apiserver/rights"
 	"github.com/troupe-sh/troupe/cluster/journal"
-	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -196,7 +196,7 @@ func (q *inquiry) isRecovering(key api.Key) bool {
 // isDown reports whether key is a node that is not Ready.
 func (q *inquiry) isDown(key api.Key) bool {
 	node, ok := q.object(key).(*corev1.Node)
-	return ok && liveness.ReadyCondition(node).Status != corev1.ConditionTrue
+	return ok && !nodecondition.IsReady(node)
 }
 
 func needsAttention(r *messages.Reason) bool { return r.Severity >= messages.Severity_SEVERITY_WARNING }

@@ -17,8 +17,8 @@ import (
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/ingressnet"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/phrase"
-	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
@@ -64,7 +64,7 @@ func (t *traffic) isBuiltIn(o api.Object) bool {
 
 func (q *inquiry) proxyNodes() []*corev1.Node {
 	return slices.DeleteFunc(reconcile.Objects[*corev1.Node](q.list("nodes", "")), func(n *corev1.Node) bool {
-		return !liveness.InService(n) || len(ingressapi.NodeStatusOf(n).Ports) == 0
+		return !nodecondition.InService(n) || len(ingressapi.NodeStatusOf(n).Ports) == 0
 	})
 }
 

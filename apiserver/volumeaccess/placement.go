@@ -18,10 +18,10 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cluster/journal"
-	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
 // selectNode returns the node for a new volume, which is requested if that is not empty.
@@ -31,7 +31,7 @@ import (
 // count as its other volumes, because one pod may need several of them.
 func selectNode(hub *journal.Hub, claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, requested string) (string, error) {
 	nodes := slices.DeleteFunc(reconcile.Objects[*corev1.Node](hub.List("nodes", "")), func(n *corev1.Node) bool {
-		return !liveness.InService(n) || witness.Is(n) || !v1helper.MatchTopologySelectorTerms(class.AllowedTopologies, n.Labels)
+		return !nodecondition.InService(n) || witness.Is(n) || !v1helper.MatchTopologySelectorTerms(class.AllowedTopologies, n.Labels)
 	})
 	if requested != "" {
 		if !slices.ContainsFunc(nodes, func(n *corev1.Node) bool { return n.Name == requested }) {

@@ -17,6 +17,7 @@ import (
 	"github.com/asynkron/protoactor-go/cluster"
 
 	"github.com/troupe-sh/troupe/cluster/membership"
+	"github.com/troupe-sh/troupe/internal/backoff"
 )
 
 const (
@@ -174,7 +175,7 @@ func (p *Provider) recordResult(part string, err error) {
 // register keeps this node registered.
 func (p *Provider) register(ctx context.Context, self membership.Member) {
 	every := p.agent.config.TTL / 5
-	var backoff time.Duration
+	var retryDelay time.Duration
 	var registered time.Time // zero while unregistered
 	for ctx.Err() == nil {
 		var err error
@@ -192,13 +193,13 @@ func (p *Provider) register(ctx context.Context, self membership.Member) {
 		p.recordResult(registering, err)
 		wait := every
 		if err != nil {
-			backoff = min(max(2*backoff, backoffMin), backoffMax)
-			wait = max(backoff, every)
+			retryDelay = backoff.Next(retryDelay, backoffMin, backoffMax)
+			wait = max(retryDelay, every)
 			if registered.IsZero() {
-				wait = backoff
+				wait = retryDelay
 			}
 		} else {
-			backoff = 0
+			retryDelay = 0
 		}
 		select {
 		case <-ctx.Done():
@@ -215,7 +216,7 @@ func (p *Provider) register(ctx context.Context, self membership.Member) {
 // watch keeps the view in sync with Consul.
 func (p *Provider) watch(ctx context.Context) {
 	var index uint64
-	var backoff time.Duration
+	var retryDelay time.Duration
 	for ctx.Err() == nil {
 		all, err := p.read(ctx, index)
 		if ctx.Err() != nil {
@@ -228,11 +229,11 @@ func (p *Provider) watch(ctx context.Context) {
 		case err != nil:
 			p.recordResult(watching, err)
 			index = 0
-			backoff = min(max(2*backoff, backoffMin), backoffMax)
-			wait = backoff
+			retryDelay = backoff.Next(retryDelay, backoffMin, backoffMax)
+			wait = retryDelay
 		default:
 			p.recordResult(watching, p.checkComplete(all))
-			backoff = 0
+			retryDelay = 0
 			// Consul's documentation requires clients to reset an index that decreases, and to use at least 1.
 			if all.next < index {
 				all.next = 0

@@ -19,6 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -215,11 +216,7 @@ func nextServer(servers []string, last string) string {
 // tried, so that losing one server interrupts feeds only briefly, and then doubles each time.
 func (r *Remote) backoff(failed, servers int) time.Duration {
 	const minDelay = 100 * time.Millisecond
-	delay := minDelay
-	for range min(max(0, failed-servers), 20) {
-		delay *= 2
-	}
-	delay = min(delay, r.config.PauseMost)
+	delay := backoff.Delay(failed-servers+1, minDelay, r.config.PauseMost)
 	return delay/2 + rand.N(delay/2+1)
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -64,7 +65,7 @@ const (
 func (f Follower) Run(ctx context.Context) {
 	var generation uint64
 	var logged string
-	for pause := followPause; ; pause = min(2*pause, followPauseMax) {
+	for pause := followPause; ; pause = backoff.Next(pause, followPause, followPauseMax) {
 		resources := []string{pki.StateHolder.Resource}
 		if f.Renewer.Store.State().Generation > 0 {
 			resources = append(resources, "nodes")

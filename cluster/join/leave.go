@@ -18,6 +18,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cluster/liveness"
@@ -119,9 +120,7 @@ func (l *leaving) checkCanLeave(force bool) error {
 		}
 		l.raftID = n.Annotations[api.JournalAnnotation]
 	}
-	if !slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status != corev1.ConditionUnknown
-	}) {
+	if !nodecondition.IsReachable(n) {
 		return status.Errorf(codes.FailedPrecondition, "node %q is unreachable, so its pods cannot terminate gracefully: start its agent, or remove it without draining with \"troupe delete node %s\"", n.Name, n.Name)
 	}
 	if reason := liveness.FaultOf(n).Reason; reason != "" {

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/internal/wallclock"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -59,7 +60,7 @@ func (r Renewer) Run(ctx context.Context) {
 			case ctx.Err() != nil:
 				return
 			default:
-				again = min(max(renewRetry, 2*again), renewRetryMax)
+				again = backoff.Next(again, renewRetry, renewRetryMax)
 				wait = again/2 + rand.N(again/2)
 				if checked.After(c.NotAfter) || checked.Before(c.NotBefore) {
 					wait = expiredRetry/2 + rand.N(expiredRetry/2)

@@ -36,6 +36,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
 	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/cluster/rights"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -355,7 +356,7 @@ func (r request) agentAddress(n *corev1.Node) string {
 // Only the first server of a cluster may call it. The others get their Node by joining, and must lose their
 // permissions when it is deleted.
 func (s *Server) Enrol(ctx context.Context, fresh *corev1.Node) error {
-	for wait := commitRetry; ; wait = min(2*wait, commitRetryMax) {
+	for wait := commitRetry; ; wait = backoff.Next(wait, commitRetry, commitRetryMax) {
 		err := s.tryToEnrol(ctx, fresh)
 		switch {
 		case apierrors.IsConflict(err), apierrors.IsAlreadyExists(err), apierrors.IsNotFound(err):

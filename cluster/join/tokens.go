@@ -20,6 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/backoff"
 )
 
 // The default lifetime of a join token, and its limits.
@@ -187,7 +188,7 @@ const (
 func (s *Server) write(ctx context.Context, author command.Author, c command.Change) (api.Object, error) {
 	commit := &command.Commit{ID: uuid.NewString(), Author: author, Changes: []command.Change{c}}
 	unknown := false
-	for wait := commitRetry; ; wait = min(2*wait, commitRetryMax) {
+	for wait := commitRetry; ; wait = backoff.Next(wait, commitRetry, commitRetryMax) {
 		done, err := s.c.Commit(ctx, commit)
 		if err == nil {
 			err = done.Err

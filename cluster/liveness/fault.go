@@ -4,6 +4,8 @@ import (
 	"sync/atomic"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api/nodecondition"
 )
 
 // The reasons of the Ready condition of a node that sends heartbeats but has a [Fault].
@@ -53,10 +55,9 @@ func (f Fault) Message() string {
 
 // FaultOf returns the fault for which the leader has marked a node NotReady, without its detail.
 func FaultOf(n *corev1.Node) Fault {
-	for _, c := range n.Status.Conditions {
-		if f := (Fault{Reason: c.Reason}); c.Type == corev1.NodeReady && c.Status == corev1.ConditionFalse && f.Message() != "" {
-			return f
-		}
+	c := nodecondition.Ready(n)
+	if f := (Fault{Reason: c.Reason}); c.Status == corev1.ConditionFalse && f.Message() != "" {
+		return f
 	}
 	return Fault{}
 }

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
@@ -61,14 +62,11 @@ func (s *Store) leaseHolder(r *journal.Record) *corev1.Node {
 // lastRenewal returns when node last renewed its Lease, and whether it still does. The leader sets
 // the Ready condition to Unknown when the heartbeats stop.
 func lastRenewal(node *corev1.Node, now time.Time) (at time.Time, renewing bool) {
-	for _, c := range node.Status.Conditions {
-		switch {
-		case c.Type != corev1.NodeReady:
-		case c.Status == corev1.ConditionUnknown:
-			return c.LastTransitionTime.Truncate(leaseRenewal), false
-		default:
-			return now.Truncate(leaseRenewal), true
-		}
+	switch c := nodecondition.Ready(node); {
+	case c.Status == corev1.ConditionUnknown:
+		return c.LastTransitionTime.Truncate(leaseRenewal), false
+	case c.Type != "":
+		return now.Truncate(leaseRenewal), true
 	}
 	return time.Time{}, false
 }

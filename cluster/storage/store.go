@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
@@ -94,7 +95,7 @@ func (s *Store) submit(ctx context.Context, verb string, c command.Change) (api.
 func (s *Store) send(ctx context.Context, id, verb string, c command.Change) (api.Object, error) {
 	commit := &command.Commit{ID: id, Author: author(ctx), Changes: []command.Change{c}}
 	unknown, began := false, time.Now()
-	for wait := commitRetry; ; wait = min(2*wait, commitRetryMax) {
+	for wait := commitRetry; ; wait = backoff.Next(wait, commitRetry, commitRetryMax) {
 		done, err := s.commit(ctx, commit)
 		if err == nil {
 			err = done.Err

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
@@ -63,7 +64,7 @@ func (all *Ports) Set(service string, c ruleset.HealthCheck) {
 }
 
 func (p *port) serve(log *slog.Logger) {
-	for pause := retryMin; ; pause = min(2*pause, retryMax) {
+	for pause := retryMin; ; pause = backoff.Next(pause, retryMin, retryMax) {
 		err := p.server.ListenAndServe()
 		if errors.Is(err, http.ErrServerClosed) {
 			return

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/troupe-sh/troupe/internal/backoff"
 )
 
 const (
@@ -29,7 +31,7 @@ func retryDelay(retries int) time.Duration {
 	if retries == 0 {
 		return 0
 	}
-	return min(retryMin<<min(retries-1, 10), retryMax)
+	return backoff.Delay(retries, retryMin, retryMax)
 }
 
 // RetryAbandoned starts the DELs of abandoned attempts that are due, and does not wait for them.

@@ -14,6 +14,7 @@ import (
 	coreevents "github.com/containerd/containerd/v2/core/events"
 	"github.com/containerd/typeurl/v2"
 
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
@@ -113,7 +114,7 @@ func (e *events) run(life context.Context, s stream) {
 	for {
 		e.receive(life, s)
 		s.cancel()
-		for wait := reconnectMin; ; wait = min(2*wait, reconnectMax) {
+		for wait := reconnectMin; ; wait = backoff.Next(wait, reconnectMin, reconnectMax) {
 			if life.Err() != nil {
 				return
 			}

@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/backoff"
 )
 
 // Config of a Client.
@@ -271,7 +273,7 @@ func (c *Client) May(ctx context.Context, id string) error {
 func (c *Client) request(ctx context.Context, q Request) (Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
-	for wait := retryFirst; ; wait = min(2*wait, time.Second) {
+	for wait := retryFirst; ; wait = backoff.Next(wait, retryFirst, time.Second) {
 		a, err := requestOnce(ctx, c.cfg.RunDir, q)
 		if !errors.Is(err, errGone) {
 			return a, err
@@ -514,7 +516,7 @@ func (c *Client) watch(ctx context.Context, conn net.Conn) {
 		if time.Since(since) > 2*c.cfg.RestartMax {
 			wait = 0
 		}
-		for conn = nil; conn == nil; wait = min(max(2*wait, retryFirst), c.cfg.RestartMax) {
+		for conn = nil; conn == nil; wait = backoff.Next(wait, retryFirst, c.cfg.RestartMax) {
 			c.cfg.Log.Warn("lost the connection to the keeper; restarting it", "after", wait, "error", err)
 			select {
 			case <-ctx.Done():

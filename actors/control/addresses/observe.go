@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/mesh"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
@@ -38,7 +39,7 @@ func nodeOf(n *corev1.Node) node {
 	out := node{
 		name: n.Name, journalID: n.Annotations[api.JournalAnnotation], cordoned: n.Spec.Unschedulable, excluded: excluded,
 		refusal: floating.Refusal(n.Labels[floating.RefusalLabel]), ingress: len(ingressapi.NodeStatusOf(n).ForIngresses().Ports),
-		ready: liveness.InService(n), witness: witness.Is(n), silence: liveness.OwnSilence(n),
+		ready: nodecondition.InService(n), witness: witness.Is(n), silence: liveness.OwnSilence(n),
 	}
 	dualStack := clusternet.OfNode(n).IPv6
 	for _, a := range mesh.HostAddresses(n) {

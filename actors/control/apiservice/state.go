@@ -23,6 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
@@ -89,7 +90,7 @@ func (s *state) trackServer(name string, o api.Object) {
 	if !ok || n.DeletionTimestamp != nil || n.Annotations[api.JournalAnnotation] == "" {
 		return
 	}
-	if at, err := netip.ParseAddrPort(api.AddressOf(n)); err == nil && !liveness.IsUnreachable(n) && liveness.FaultOf(n).Reason == "" {
+	if at, err := netip.ParseAddrPort(api.AddressOf(n)); err == nil && !nodecondition.IsUnreachable(n) && liveness.FaultOf(n).Reason == "" {
 		s.servers[name] = at
 	}
 }

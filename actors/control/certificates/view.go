@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/mesh"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cluster/ingressindex"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
@@ -91,9 +92,8 @@ func (v view) cluster(published []netip.Addr) certificate.Cluster {
 	c := certificate.Cluster{Published: published}
 	for _, r := range v.hub.List(nodes, "") {
 		node := reconcile.Object(r).(*corev1.Node)
-		unready := slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-			return c.Type == corev1.NodeReady && c.Status != corev1.ConditionTrue
-		})
+		ready := nodecondition.Ready(node)
+		unready := ready.Type != "" && ready.Status != corev1.ConditionTrue
 		if unready || !slices.Contains(ingressapi.NodeStatusOf(node).Ports, ingressapi.HTTPPort) {
 			continue
 		}

@@ -15,9 +15,9 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cluster/journal"
-	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
 // Key is the key of the ClusterNetwork object.
@@ -95,7 +95,7 @@ func restarting(nodes []*corev1.Node, current []string) (next []string) {
 		case !lacksIPv6(n):
 		case hasTurn && isServer(n):
 			return []string{n.Name}
-		case liveness.IsUnreachable(n):
+		case nodecondition.IsUnreachable(n):
 		case hasTurn:
 			next = append(next, n.Name)
 		case isServer(n):

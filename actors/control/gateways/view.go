@@ -17,9 +17,9 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cluster/ingressindex"
 	"github.com/troupe-sh/troupe/cluster/journal"
-	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 	"github.com/troupe-sh/troupe/netproxy/ingress/gateway"
 )
@@ -173,7 +173,7 @@ func nodeOf(n *corev1.Node) (out gateway.Node, ready bool) {
 	} else if status.Error != "" {
 		out.Problem = "the proxy does not run: " + status.Error
 	}
-	return out, liveness.InService(n)
+	return out, nodecondition.InService(n)
 }
 
 // nodeAspect is what [observe] reads of a Node.

@@ -14,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/informers"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/internal/queues"
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
@@ -95,7 +96,7 @@ func (g *guest) nextStartDelay() time.Duration {
 	case now.Sub(p.began) > pauseMax+p.pause:
 		p.pause = pauseMin
 	default:
-		p.pause = min(max(2*p.pause, pauseMin), pauseMax)
+		p.pause = backoff.Next(p.pause, pauseMin, pauseMax)
 	}
 	p.began = now
 	return p.pause

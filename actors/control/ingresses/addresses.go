@@ -15,9 +15,9 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/ingressnet"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/cluster/journal"
-	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
 
@@ -53,7 +53,7 @@ func summarize(hub *journal.Hub) nodeSummary {
 		if !status.Disabled {
 			sum.enabled++
 		}
-		if !liveness.InService(n) {
+		if !nodecondition.InService(n) {
 			continue
 		}
 		if len(status.Ports) > 0 {

@@ -11,8 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cluster/journal"
-	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
 // Also returns the resources, besides Ingresses, whose changes [Controller.Route] looks at.
@@ -60,7 +60,7 @@ func (c Controller) users(key api.Key) (keys []api.Key) {
 // nodeAspect is what [summarize] reads of a Node.
 func nodeAspect(o api.Object) string {
 	n := o.(*corev1.Node)
-	return fmt.Sprint(liveness.InService(n), ingressapi.PublicAddresses(n), n.Annotations[ingressapi.NodeAnnotation])
+	return fmt.Sprint(nodecondition.InService(n), ingressapi.PublicAddresses(n), n.Annotations[ingressapi.NodeAnnotation])
 }
 
 // rivals returns the Ingresses that may gain or lose a host or a path through a change of another.

@@ -16,8 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/ingressnet"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cluster/journal"
-	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
 // maxEndpoints is Kubernetes' limit for one EndpointSlice. Pods on further nodes use another node's proxy.
@@ -60,7 +60,7 @@ func service(was *corev1.Service, claim ingressnet.Claim, dualStack bool) *corev
 
 // servedPorts returns the ports for which a node is an endpoint.
 func servedPorts(n *corev1.Node) []uint16 {
-	if !liveness.InService(n) {
+	if !nodecondition.InService(n) {
 		return nil
 	}
 	return ingressapi.NodeStatusOf(n).Ports

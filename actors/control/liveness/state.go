@@ -11,6 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/mesh"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
@@ -117,7 +118,7 @@ func (s *state) observeNodes(nodes []*corev1.Node, now time.Time) {
 			m.recoveredAt = now
 		}
 		m.markedDown = markedDown
-		unknown := statusOf(n, corev1.NodeReady) == corev1.ConditionUnknown
+		unknown := nodecondition.IsUnreachable(n)
 		if m.unknown && !unknown {
 			s.heard(n.Name, now) // only the node itself changes Ready from Unknown
 		}
@@ -139,7 +140,7 @@ type nodeSummary struct {
 func summarize(o api.Object) nodeSummary {
 	n := o.(*corev1.Node)
 	return nodeSummary{
-		tainted: hasUnreachableTaint(n), leaseEnded: n.Annotations[liveness.LeaseEnded] != "", unknown: statusOf(n, corev1.NodeReady) == corev1.ConditionUnknown,
+		tainted: hasUnreachableTaint(n), leaseEnded: n.Annotations[liveness.LeaseEnded] != "", unknown: nodecondition.IsUnreachable(n),
 		fenced: liveness.Fenced(n), server: n.Annotations[api.JournalAnnotation] != "", witness: witness.Is(n),
 		meshed: mesh.Meshed(n), announcement: n.Annotations[mesh.Annotation], timeouts: liveness.Patience{}.Describe(n),
 	}
@@ -274,7 +275,7 @@ func (s *state) step(n *corev1.Node, m *nodeState, last func(api.Key) api.Object
 		return nil // the common case
 	}
 	key := api.KeyOf(n)
-	if !m.unreachableSince.IsZero() && statusOf(n, corev1.NodeReady) != corev1.ConditionUnknown {
+	if !m.unreachableSince.IsZero() && !nodecondition.IsUnreachable(n) {
 		silent := n.DeepCopy()
 		setConditionsUnknown(&silent.Status, now)
 		message := fmt.Sprintf("Node %s status is now: NodeNotReady", n.Name)
@@ -311,15 +312,6 @@ func (s *state) step(n *corev1.Node, m *nodeState, last func(api.Key) api.Object
 	}
 	m.markedDown = true // grant no lease until the replica shows otherwise
 	return []command.Change{command.Replace(n, is)}
-}
-
-func statusOf(n *corev1.Node, t corev1.NodeConditionType) corev1.ConditionStatus {
-	for _, c := range n.Status.Conditions {
-		if c.Type == t {
-			return c.Status
-		}
-	}
-	return ""
 }
 
 // setConditionsUnknown sets the conditions that a node reports to Unknown, with the reasons and messages of

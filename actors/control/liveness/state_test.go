@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
@@ -84,8 +85,8 @@ func (w *world) unhealthyNodes() string {
 	var all []string
 	for _, n := range w.nodes {
 		words := []string{}
-		if statusOf(n, corev1.NodeReady) != corev1.ConditionTrue {
-			words = append(words, string(statusOf(n, corev1.NodeReady)))
+		if !nodecondition.IsReady(n) {
+			words = append(words, string(nodecondition.Ready(n).Status))
 		}
 		if hasUnreachableTaint(n) {
 			words = append(words, "away")
@@ -302,7 +303,7 @@ func TestANewLeaderOfManyNodesWaitsForThemToReconnect(t *testing.T) {
 	}
 	w.mute["n1"], w.mute["n2"] = false, true
 	w.run(4 * time.Second)
-	if got := statusOf(w.nodes[1], corev1.NodeReady); got != corev1.ConditionUnknown {
+	if got := nodecondition.Ready(w.nodes[1]).Status; got != corev1.ConditionUnknown {
 		t.Errorf("a later failure must take only the usual 4 s to detect, but Ready is %s", got)
 	}
 }

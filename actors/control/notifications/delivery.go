@@ -6,9 +6,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/api/notify"
 	"github.com/troupe-sh/troupe/api/troupev1"
+	"github.com/troupe-sh/troupe/internal/backoff"
 )
 
 const (
@@ -167,7 +167,7 @@ func (d *destination) failed(now time.Time, f notify.Failure, about *incident) {
 	if f.Rejected && about != nil { // one message must not block the others
 		p := d.progressOf(*about)
 		p.rejections++
-		p.nextAttempt, d.nextAttempt = now.Add(mailbox.Pause(p.rejections, time.Minute, maxBackoff)), now.Add(messageGap)
+		p.nextAttempt, d.nextAttempt = now.Add(backoff.Delay(p.rejections, time.Minute, maxBackoff)), now.Add(messageGap)
 		return
 	}
 	limit := maxBackoff
@@ -175,7 +175,7 @@ func (d *destination) failed(now time.Time, f notify.Failure, about *incident) {
 		limit = min(limit, d.settings.Interval)
 	}
 	d.failures++
-	d.nextAttempt = now.Add(mailbox.Pause(d.failures, minBackoff, limit))
+	d.nextAttempt = now.Add(backoff.Delay(d.failures, minBackoff, limit))
 }
 
 func (d *destination) recordFailure(now time.Time, reason string) {

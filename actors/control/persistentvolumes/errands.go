@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -142,7 +143,7 @@ func (all *tasks) decision() reconcile.Decision {
 	for _, c := range all.taskKinds() {
 		e := all.all[c]
 		if e.err != nil && e.next.IsZero() {
-			e.next = all.now.Add(min(time.Second<<min(e.failures-1, 10), retryMax))
+			e.next = all.now.Add(backoff.Delay(e.failures, time.Second, retryMax))
 		}
 		if all.current == nil && e.result == nil && all.reached(e.next) {
 			all.current, all.last, e.began = e, c, all.now

@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/fit"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -93,7 +94,7 @@ func diskFailed(n *corev1.Node) bool {
 
 // downSince returns when n became unreachable or was fenced, or nil.
 func downSince(n *corev1.Node) *time.Time {
-	if c := liveness.ReadyCondition(n); c.Status == corev1.ConditionUnknown || n != nil && liveness.Fenced(n) {
+	if c := nodecondition.Ready(n); c.Status == corev1.ConditionUnknown || n != nil && liveness.Fenced(n) {
 		return &c.LastTransitionTime.Time
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
@@ -16,7 +17,7 @@ func hasNoExecuteTaint(n *corev1.Node, key string) bool {
 // isOutOfService reports whether an administrator has confirmed that a failed node runs nothing
 // (https://kubernetes.io/docs/concepts/cluster-administration/node-shutdown/#non-graceful-node-shutdown).
 func isOutOfService(n *corev1.Node) bool {
-	return !liveness.IsReady(n) && hasNoExecuteTaint(n, corev1.TaintNodeOutOfService)
+	return !nodecondition.IsReady(n) && hasNoExecuteTaint(n, corev1.TaintNodeOutOfService)
 }
 
 // isFenced reports whether the pod was killed because its node's lease has expired.

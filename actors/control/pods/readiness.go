@@ -9,7 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
-	"github.com/troupe-sh/troupe/cluster/liveness"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 )
 
 // kubernetesDetection is Kubernetes' --node-monitor-grace-period. Database operators promote a
@@ -27,10 +27,10 @@ type outage struct {
 // outage, so that it never overwrites what the node reports when it returns. If it is too early,
 // it returns the time to wait, and otherwise forever.
 func (s *state) markNotReady(pod *corev1.Pod, node *corev1.Node, version uint64, now time.Time) ([]command.Change, time.Duration) {
-	if !liveness.IsUnreachable(node) {
+	if !nodecondition.IsUnreachable(node) {
 		return nil, forever
 	}
-	if began := liveness.ReadyCondition(node).LastTransitionTime; !s.outage.began.Equal(&began) {
+	if began := nodecondition.Ready(node).LastTransitionTime; !s.outage.began.Equal(&began) {
 		s.outage = outage{began: began, seen: now}
 	}
 	if s.outage.marked || s.outage.began.IsZero() {

@@ -21,6 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
@@ -73,7 +74,7 @@ func Route(hub *journal.Hub, forecast Forecast) func(journal.Changed) []api.Key 
 		if isUpdate && evictionInputs(c.Old) == evictionInputs(c.New) {
 			return nil
 		}
-		if c.New == nil || liveness.IsReady(reconcile.Object(c.New).(*corev1.Node)) {
+		if c.New == nil || nodecondition.IsReady(reconcile.Object(c.New).(*corev1.Node)) {
 			forecast.Release()
 		}
 		for _, pod := range hub.Index(api.OnNode(record.Key.Name), "pods") {
@@ -92,7 +93,7 @@ func evictionInputs(record *journal.Record) string {
 			fmt.Fprintf(&b, "%s=%s,", t.Key, t.Value)
 		}
 	}
-	fmt.Fprint(&b, liveness.ReadyCondition(n).Status, n.Annotations[liveness.LeaseEnded], liveness.Patience{}.Describe(n))
+	fmt.Fprint(&b, nodecondition.Ready(n).Status, n.Annotations[liveness.LeaseEnded], liveness.Patience{}.Describe(n))
 	return b.String()
 }
 

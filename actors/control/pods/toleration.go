@@ -10,9 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/shutdown"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cluster/journal"
-	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
 const (
@@ -113,7 +113,7 @@ func (s *state) isStopped(pod *corev1.Pod, node *corev1.Node) bool {
 
 func canRunPods(node *journal.Record) bool {
 	n := reconcile.Object(node).(*corev1.Node)
-	return liveness.IsReady(n) && !witness.Is(n)
+	return nodecondition.IsReady(n) && !witness.Is(n)
 }
 
 // replacementObstacle returns why evicting the pod from its failed node would gain nothing. A pod

@@ -9,6 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -36,14 +37,14 @@ func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 		return why.Since(r, s.lostAt, s.lostAt.Add(s.orphanTimeout(pod)))
 	}
 	n := reconcile.Object(node).(*corev1.Node)
-	if liveness.IsUnreachable(n) {
+	if nodecondition.IsUnreachable(n) {
 		return s.explainUnreachable(pod, n)
 	}
 	if api.Ended(pod.Status.Phase) && pod.DeletionTimestamp == nil {
 		return ended(pod)
 	}
 	if fault := liveness.FaultOf(n).Reason; fault != "" { // the node's own view may be stale
-		r := why.Since(why.Stuck("NodeNotReady", "is on node %s, which is not ready (%s)", n.Name, fault), liveness.ReadyCondition(n).LastTransitionTime.Time, s.evictAt)
+		r := why.Since(why.Stuck("NodeNotReady", "is on node %s, which is not ready (%s)", n.Name, fault), nodecondition.Ready(n).LastTransitionTime.Time, s.evictAt)
 		return why.For(r, append(s.claimCauses(pod), why.Object(node.Key))...)
 	}
 	onNode := why.On(pod.Spec.NodeName, why.Actor(why.Pods, s.key))
@@ -89,7 +90,7 @@ func (s *state) explainUnreachable(pod *corev1.Pod, node *corev1.Node) *messages
 		r = why.Stuck("NodeUnreachable", "is on node %s, which is unreachable, and no controller would replace it: wait for the node, or %s", node.Name, liveness.Fencing(node.Name))
 	}
 	if r == nil {
-		r = why.Since(why.Stuck("NodeUnreachable", "is on node %s, which is unreachable", node.Name), liveness.ReadyCondition(node).LastTransitionTime.Time, s.evictAt)
+		r = why.Since(why.Stuck("NodeUnreachable", "is on node %s, which is unreachable", node.Name), nodecondition.Ready(node).LastTransitionTime.Time, s.evictAt)
 	}
 	return why.For(r, causes...)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/replicas"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/rebalance"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/internal/wallclock"
@@ -35,9 +36,7 @@ func (s *state) policy(now time.Time, maxMoves int) rebalance.Policy {
 		return settle == 0 || now.Sub(since) >= settle || wallclock.IsFuture(since, now)
 	}
 	p.Receives = func(node *corev1.Node) bool {
-		return !node.Spec.Unschedulable && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue && settled(c.LastTransitionTime.Time)
-		})
+		return !node.Spec.Unschedulable && nodecondition.IsReady(node) && settled(nodecondition.Ready(node).LastTransitionTime.Time)
 	}
 	p.Pinned = func(pod *corev1.Pod) string {
 		if reason := s.pinned(pod); reason != "" {

@@ -9,9 +9,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/fit"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
@@ -58,7 +58,7 @@ func rejectionBackoff(pods []*corev1.Pod, now time.Time) time.Duration {
 	if refused == 0 {
 		return 0
 	}
-	return max(0, mailbox.Pause(refused, rejectionBackoffMin, rejectionBackoffMax)-now.Sub(last))
+	return max(0, backoff.Delay(refused, rejectionBackoffMin, rejectionBackoffMax)-now.Sub(last))
 }
 
 // victims orders pods from the least to the most useful, by Kubernetes' criteria: unscheduled, not

@@ -11,6 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/rollouts"
 	"github.com/troupe-sh/troupe/api/sleep"
+	"github.com/troupe-sh/troupe/internal/shorten"
 )
 
 const (
@@ -64,7 +65,7 @@ func (s *state) detectFailure(next *step) *failure {
 	if d, ok := next.Object.(*appsv1.Deployment); ok {
 		for _, c := range d.Status.Conditions {
 			if c.Type == appsv1.DeploymentReplicaFailure {
-				f.cause += ": " + shorten(c.Message)
+				f.cause += ": " + shortDetail(c.Message)
 			}
 		}
 	}
@@ -129,7 +130,7 @@ func (f *failure) blame(pod *corev1.Pod) {
 	f.pod = api.KeyOf(pod)
 	for _, c := range pod.Status.Conditions {
 		if c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {
-			f.cause += fmt.Sprintf(": pod %s cannot be scheduled: %s", pod.Name, shorten(c.Message))
+			f.cause += fmt.Sprintf(": pod %s cannot be scheduled: %s", pod.Name, shortDetail(c.Message))
 			return
 		}
 	}
@@ -144,7 +145,7 @@ func (f *failure) blame(pod *corev1.Pod) {
 		if w := c.State.Waiting; w != nil && w.Reason == "PostStartHookError" { // its message has the hook's output
 			status = "is waiting: " + w.Reason
 		} else if w != nil {
-			status = "is waiting: " + shorten(w.Reason+" "+w.Message)
+			status = "is waiting: " + shortDetail(w.Reason+" "+w.Message)
 		}
 		f.cause += fmt.Sprintf(": container %s of pod %s %s", c.Name, pod.Name, status)
 		return
@@ -152,6 +153,6 @@ func (f *failure) blame(pod *corev1.Pod) {
 	f.cause += fmt.Sprintf(": pod %s is not ready", pod.Name)
 }
 
-func shorten(text string) string {
-	return strings.TrimSpace(strings.ToValidUTF8(text[:min(len(text), maxDetail)], ""))
+func shortDetail(text string) string {
+	return strings.TrimSpace(shorten.Bytes(text, maxDetail))
 }

@@ -32,10 +32,10 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/ingressnet"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/cluster/journal"
-	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
 const (
@@ -119,7 +119,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 		case *corev1.Node:
 			a, _ := was.(*corev1.Node)
 			b, _ := is.(*corev1.Node)
-			endpointsAffected := a == nil || b == nil || liveness.IsUnreachable(a) != liveness.IsUnreachable(b) || a.Labels[corev1.LabelTopologyZone] != b.Labels[corev1.LabelTopologyZone]
+			endpointsAffected := a == nil || b == nil || nodecondition.IsUnreachable(a) != nodecondition.IsUnreachable(b) || a.Labels[corev1.LabelTopologyZone] != b.Labels[corev1.LabelTopologyZone]
 			if endpointsAffected {
 				keys = selecting(hub, hub.Index(api.OnNode(one.Name), "pods")...)
 			}
@@ -180,7 +180,7 @@ func sameEndpoint(a, b *corev1.Pod) bool {
 
 // reachableAt returns a node's load balancer addresses, or none while it is not ready.
 func reachableAt(n *corev1.Node) []string {
-	if n == nil || !liveness.InService(n) {
+	if n == nil || !nodecondition.InService(n) {
 		return nil
 	}
 	return ingressapi.BalancerAddresses(n)

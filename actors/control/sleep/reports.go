@@ -8,6 +8,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -49,9 +50,7 @@ func (r *reports) see(name string, node *corev1.Node) (c reportChange) {
 	var is nodeReport
 	if delete(r.nodes, name); node != nil {
 		is.outdated = features.Lacks(node, features.ScaleToZero)
-		is.reachable = slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-			return c.Type == corev1.NodeReady && c.Status != corev1.ConditionUnknown
-		})
+		is.reachable = nodecondition.IsReachable(node)
 		if is.reachable {
 			is.Report = sleep.ReportOf(node)
 		}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
-	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/internal/backoff"
 )
 
 // The delay before a suspended child is retried doubles between these bounds.
@@ -42,7 +42,7 @@ func (cell *actorCell) suspendChild(s actor.Supervisor, child *actorCell, pid *a
 	child.mu.Lock()
 	child.suspensions++
 	child.healthySince = cell.tree.options.Now()
-	delay := mailbox.Pause(child.suspensions, minRetryDelay, cell.node.Budget.longestDelay())
+	delay := backoff.Delay(child.suspensions, minRetryDelay, cell.node.Budget.longestDelay())
 	child.mu.Unlock()
 	system.Root.Send(self, Suspended{pid})
 	child.suspend(delay, func() {

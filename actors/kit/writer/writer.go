@@ -14,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
@@ -118,7 +119,7 @@ func (w *Writer) Committed(ctx actor.Context, m *command.Committed) (done *comma
 	}
 	if errors.Is(m.Err, journal.ErrUnknownOutcome) || apierrors.IsTooManyRequests(m.Err) || apierrors.IsServiceUnavailable(m.Err) {
 		w.failures++
-		w.scheduleRetry(ctx, mailbox.Pause(w.failures, retryBackoff, maxBackoff), m.ID)
+		w.scheduleRetry(ctx, backoff.Delay(w.failures, retryBackoff, maxBackoff), m.ID)
 		return nil, nil, nil, false
 	}
 	done, w.pending, w.failures = w.pending, nil, 0
@@ -147,7 +148,7 @@ func (w *Writer) Unheard(ctx actor.Context, _ *actor.DeadLetterResponse) {
 		id = w.pending.ID
 	}
 	w.failures++
-	w.scheduleRetry(ctx, mailbox.Pause(w.failures, deadLetterBackoff, maxBackoff), id)
+	w.scheduleRetry(ctx, backoff.Delay(w.failures, deadLetterBackoff, maxBackoff), id)
 }
 
 func (w *Writer) send(ctx actor.Context) {

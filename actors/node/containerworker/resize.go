@@ -7,7 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -68,7 +68,7 @@ func (s *state) resized(m resized, now time.Time) []effect {
 		s.resizing.lastError = m.err.Error()
 		s.resizing.failures++
 		s.resizing.epoch++
-		return []effect{report{}, wait{mailbox.Pause(s.resizing.failures, resizeRetryMin, resizeRetryMax), resizeDue{s.resizing.epoch}}}
+		return []effect{report{}, wait{backoff.Delay(s.resizing.failures, resizeRetryMin, resizeRetryMax), resizeDue{s.resizing.epoch}}}
 	}
 	s.resizing.grant, s.resizing.failures, s.resizing.lastError = m.grant, 0, ""
 	s.resizing.epoch++

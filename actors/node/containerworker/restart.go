@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -146,7 +147,7 @@ func (s *state) delay(n int) time.Duration {
 	if n <= 0 {
 		return 0
 	}
-	return min(s.backoff<<min(n-1, 20), max(backoffMax, s.backoff))
+	return backoff.Delay(n, s.backoff, max(backoffMax, s.backoff))
 }
 
 // retry handles the timer of a back-off or of a transient failure.

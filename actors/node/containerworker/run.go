@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -80,7 +80,7 @@ func (s *state) inspected(m inspected, now time.Time) []effect {
 		return s.exited(pod.Lost(m.id, s.observed.StartedAt), now, nil)
 	case m.err != nil:
 		s.runtimeFailures++
-		return []effect{s.inspectAfter(mailbox.Pause(s.runtimeFailures, runtimeRetryMin, runtimeRetryMax))}
+		return []effect{s.inspectAfter(backoff.Delay(s.runtimeFailures, runtimeRetryMin, runtimeRetryMax))}
 	case m.observed.State == container.Exited:
 		s.observed, s.watch.last = m.observed, m.last
 		return s.exited(pod.Terminated(m.observed, m.message), now, nil)

@@ -6,8 +6,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -136,7 +136,7 @@ func (s *state) id() string { return pod.ContainerID(s.pod.UID, s.spec.Name, s.a
 // retryRuntime schedules message m with the backoff for transient failures.
 func (s *state) retryRuntime(m any) effect {
 	s.runtimeFailures++
-	return wait{mailbox.Pause(s.runtimeFailures, runtimeRetryMin, runtimeRetryMax), m}
+	return wait{backoff.Delay(s.runtimeFailures, runtimeRetryMin, runtimeRetryMax), m}
 }
 
 // isTransient reports whether err means that the runtime is unavailable or busy.

@@ -10,6 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/phrase"
+	"github.com/troupe-sh/troupe/internal/shorten"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -125,9 +126,6 @@ func lastLine(ctx context.Context, d Disk, c container.Container, left string) s
 		left = d.TerminationMessage(ctx, c, corev1.TerminationMessageFallbackToLogsOnError)
 	}
 	left = strings.TrimSpace(left)
-	line := []rune(strings.TrimSpace(left[strings.LastIndexByte(left, '\n')+1:]))
-	if len(line) > maxLineLength {
-		return string(line[:maxLineLength-1]) + "…"
-	}
-	return string(line)
+	line := strings.TrimSpace(left[strings.LastIndexByte(left, '\n')+1:])
+	return shorten.Runes(string([]rune(line)), maxLineLength) // the conversion replaces invalid UTF-8
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/netproxy"
 )
 
@@ -97,7 +98,7 @@ func (s *state) admitted(m admitted) (todo []effect) {
 	if m.err != nil || len(m.done.Left) > 0 {
 		s.fails++
 		s.stale = false // changes so far do not shorten the backoff
-		return append(todo, s.schedule(min(retryMin<<min(s.fails-1, 10), retryMax))...)
+		return append(todo, s.schedule(backoff.Delay(s.fails, retryMin, retryMax))...)
 	}
 	s.fails = 0
 	switch {

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/troupe-sh/troupe/api/imagecatalog"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
@@ -124,26 +125,26 @@ type synced struct {
 	err     error
 }
 
-type backoff struct {
+type retrySchedule struct {
 	delay time.Duration
 	until time.Time
 }
 
-func (b backoff) next(now time.Time) backoff {
-	delay := min(max(2*b.delay, firstRetry), lastRetry)
-	return backoff{delay, now.Add(delay)}
+func (b retrySchedule) next(now time.Time) retrySchedule {
+	delay := backoff.Next(b.delay, firstRetry, lastRetry)
+	return retrySchedule{delay, now.Add(delay)}
 }
 
 // state tracks the downloads of a server.
 type state struct {
 	downloading map[imagecatalog.Entry]bool // true: the image is spare
-	failed      map[imagecatalog.Entry]backoff
+	failed      map[imagecatalog.Entry]retrySchedule
 	seen        map[imagecatalog.Entry]bool // stored now or earlier
-	syncFailed  backoff
+	syncFailed  retrySchedule
 }
 
 func newState() state {
-	return state{downloading: map[imagecatalog.Entry]bool{}, failed: map[imagecatalog.Entry]backoff{}, seen: map[imagecatalog.Entry]bool{}}
+	return state{downloading: map[imagecatalog.Entry]bool{}, failed: map[imagecatalog.Entry]retrySchedule{}, seen: map[imagecatalog.Entry]bool{}}
 }
 
 // schedule returns the downloads to start, and the delay until the next pass; 0 if none is needed.
@@ -161,8 +162,8 @@ func (s *state) schedule(r synced, lowPercent int, now time.Time) (start []image
 		s.syncFailed = s.syncFailed.next(now)
 		wake(s.syncFailed.delay)
 	} else {
-		s.syncFailed = backoff{}
-		maps.DeleteFunc(s.failed, func(e imagecatalog.Entry, _ backoff) bool { return !missing.Has(e) })
+		s.syncFailed = retrySchedule{}
+		maps.DeleteFunc(s.failed, func(e imagecatalog.Entry, _ retrySchedule) bool { return !missing.Has(e) })
 		maps.DeleteFunc(s.seen, func(e imagecatalog.Entry, _ bool) bool { return !missing.Has(e) })
 	}
 	for _, e := range r.stored {

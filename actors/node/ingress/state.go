@@ -12,10 +12,10 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
@@ -193,7 +193,7 @@ func (s *state) failed(now time.Time) []effect {
 	}
 	p.failures++
 	p.failedAt, p.reset, p.resting = now, true, true
-	return s.retryAfter(mailbox.Pause(p.failures, retryMin, retryMax))
+	return s.retryAfter(backoff.Delay(p.failures, retryMin, retryMax))
 }
 
 func (s *state) retryAfter(d time.Duration) []effect {
@@ -263,5 +263,5 @@ func (s *state) reported(results []command.Result, err error) (todo []effect) {
 	if r.failures++; r.failures == 1 && !apierrors.IsConflict(err) {
 		todo = append(todo, warn{"failed to report the ingress status", err.Error()})
 	}
-	return append(todo, wait{mailbox.Pause(r.failures, retryMin, retryMax), retryReport{}})
+	return append(todo, wait{backoff.Delay(r.failures, retryMin, retryMax), retryReport{}})
 }

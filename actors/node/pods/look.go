@@ -6,7 +6,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -34,7 +34,7 @@ func (s *state) relisted(m listed) []effect {
 	s.listing.running = false
 	if m.err != nil {
 		s.listing.failures++
-		return []effect{wait{mailbox.Pause(s.listing.failures, listRetryMin, listRetryMax), lookAgain{}}}
+		return []effect{wait{backoff.Delay(s.listing.failures, listRetryMin, listRetryMax), lookAgain{}}}
 	}
 	s.listing.done, s.listing.failures = true, 0
 	found := map[types.UID]*pod.Found{}

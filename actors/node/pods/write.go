@@ -11,9 +11,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/runtime/netattach"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -140,7 +140,7 @@ func (s *state) committed(changes []command.Change, results []command.Result, er
 // postpone schedules the next commit with backoff.
 func (s *state) postpone() effect {
 	s.refusals++
-	return wait{mailbox.Pause(s.refusals, commitRetryMin, commitRetryMax), flushAgain{}}
+	return wait{backoff.Delay(s.refusals, commitRetryMin, commitRetryMax), flushAgain{}}
 }
 
 // isDiskFull reports whether a change was rejected because a disk is nearly full.

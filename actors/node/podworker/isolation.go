@@ -34,7 +34,7 @@ func (s *state) needsIsolation() bool {
 
 func (s *state) isolate() []effect {
 	s.isolation.attempts++
-	return []effect{isolate{}, wait{backoff(s.isolation.attempts), isolateRetry{s.epoch, s.isolation.attempts}}}
+	return []effect{isolate{}, wait{retryDelay(s.isolation.attempts), isolateRetry{s.epoch, s.isolation.attempts}}}
 }
 
 func (s *state) isolateAgain(m isolateRetry) []effect {

@@ -97,7 +97,7 @@ func (s *state) removalStepDone(step cleanupStep, err error, now time.Time) []ef
 	s.removal.failures++
 	s.removal.lastErr = err
 	s.epoch++
-	effects := []effect{wait{backoff(s.removal.failures), removeRetry{s.epoch}}}
+	effects := []effect{wait{retryDelay(s.removal.failures), removeRetry{s.epoch}}}
 	if !errors.Is(err, container.ErrGone) {
 		effects = append(effects, recordEvent{corev1.EventTypeWarning, "FailedKillPod", fmt.Sprintf("error killing pod: %v", err)})
 	}

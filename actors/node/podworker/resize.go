@@ -8,7 +8,7 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/kubernetes/pkg/kubelet/events"
 
-	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -108,7 +108,7 @@ func (s *state) podCgroupUpdated(m cgroupUpdated, now time.Time) []effect {
 		s.resize.lastErr = m.err.Error()
 		s.resize.failures++
 		s.resize.epoch++
-		effects := []effect{wait{mailbox.Pause(s.resize.failures, retryMin, retryMax), cgroupRetry{s.resize.epoch}}}
+		effects := []effect{wait{backoff.Delay(s.resize.failures, retryMin, retryMax), cgroupRetry{s.resize.epoch}}}
 		return append(append(effects, s.reportResizeError()...), s.reportStatus(now)...)
 	}
 	s.resize.lastErr, s.resize.failures = "", 0

@@ -114,7 +114,7 @@ func (s *state) sandboxFailed(err error) []effect {
 	s.sandbox.lastErr, s.sandbox.noNetwork = err, ""
 	return []effect{
 		recordEvent{corev1.EventTypeWarning, "FailedCreatePodSandBox", fmt.Sprintf("Failed to create pod sandbox: %v", err)},
-		wait{backoff(s.sandbox.failures), sandboxRetry{s.epoch}},
+		wait{retryDelay(s.sandbox.failures), sandboxRetry{s.epoch}},
 	}
 }
 
@@ -200,7 +200,7 @@ func (s *state) leaveMessage() pod.Leave {
 func (s *state) sandboxVacated() []effect {
 	s.setPhase(preparing)
 	if s.sandbox.recreations > 1 {
-		return []effect{wait{backoff(s.sandbox.recreations - 1), recreateDue{s.epoch}}}
+		return []effect{wait{retryDelay(s.sandbox.recreations - 1), recreateDue{s.epoch}}}
 	}
 	return s.purgeAndCreateSandbox()
 }

@@ -15,7 +15,7 @@ func TestASandboxSpecErrorIsRetried(t *testing.T) {
 	p := twoContainers()
 	p.Spec.HostAliases = []corev1.HostAlias{{IP: "none"}}
 	s := state{pod: p, lastStatus: &p.Status, phase: preparing, epoch: 3}
-	for _, want := range []time.Duration{backoff(1), backoff(2)} {
+	for _, want := range []time.Duration{retryDelay(1), retryDelay(2)} {
 		todo := s.sandboxRetry(3)
 		if len(todo) != 2 || todo[1] != effect(wait{want, sandboxRetry{3}}) {
 			t.Errorf("todo %v, want a note and to wait for %v", todo, want)

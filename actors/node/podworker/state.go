@@ -5,8 +5,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/internal/wallclock"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -132,10 +132,10 @@ func (s stage) String() string {
 // deleted reports whether the pod must be removed from the node.
 func (s *state) deleted() bool { return s.gone || s.pod.DeletionTimestamp != nil }
 
-func backoff(n int) time.Duration { return mailbox.Pause(n, retryMin, retryMax) }
+func retryDelay(n int) time.Duration { return backoff.Delay(n, retryMin, retryMax) }
 
 // retryRuntime schedules message m with the backoff for an unavailable runtime.
 func (s *state) retryRuntime(m any) effect {
 	s.runtimeFailures++
-	return wait{mailbox.Pause(s.runtimeFailures, runtimeRetryMin, runtimeRetryMax), m}
+	return wait{backoff.Delay(s.runtimeFailures, runtimeRetryMin, runtimeRetryMax), m}
 }

@@ -106,7 +106,7 @@ func (s *state) volumesMounted(m pod.Mounted, now time.Time) []effect {
 	case changed:
 		effects = append(effects, s.mount()...)
 	case m.Err != nil:
-		effects = append(effects, wait{backoff(s.volumes.failures), mountRetry{s.volumes.epoch}})
+		effects = append(effects, wait{retryDelay(s.volumes.failures), mountRetry{s.volumes.epoch}})
 	}
 	if !mounted {
 		// Report the pod IP now, because a subPathExpr may need it.

@@ -10,9 +10,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/netproxy/policyset"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -209,7 +209,7 @@ func (s *state) written(m written) []effect {
 func (s *state) failed(err error) []effect {
 	s.failures++
 	return slices.Concat(s.answer(&s.writing, err), s.answer(&s.waiting, err),
-		[]effect{rest{mailbox.Pause(s.failures, retryMin, retryMax), err, s.failures == 1}})
+		[]effect{rest{backoff.Delay(s.failures, retryMin, retryMax), err, s.failures == 1}})
 }
 
 // answer answers all questions. A failure blocks only pods that a policy selects.

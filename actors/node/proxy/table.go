@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
@@ -197,7 +198,7 @@ func (t *table) changed(err error) []effect {
 // retry schedules a read after a failure.
 func (t *table) retry() []effect {
 	t.fails++
-	delay := min(retryMin<<min(t.fails-1, 10), retryMax)
+	delay := backoff.Delay(t.fails, retryMin, retryMax)
 	if t.phase != loading {
 		t.phase = waiting
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
 
@@ -96,5 +97,5 @@ func (a *prober) reportMode(own pathset.Machine, tunnelled bool) []effect {
 
 func (a *prober) backOff() []effect {
 	a.backoffs++
-	return a.later(min(probeIntervalMin<<min(a.backoffs-1, 10), probeIntervalMax))
+	return a.later(backoff.Delay(a.backoffs, probeIntervalMin, probeIntervalMax))
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/api/nodeaddress"
 	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
@@ -209,7 +210,7 @@ func (s *state) failed() []effect {
 		return nil
 	}
 	s.readScheduled = true
-	return []effect{wait{min(retryMin<<min(s.fails-1, 10), retryMax)}}
+	return []effect{wait{backoff.Delay(s.fails, retryMin, retryMax)}}
 }
 
 // readDone compares the actual routes with the desired ones, and writes the difference.

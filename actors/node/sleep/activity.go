@@ -9,10 +9,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/sleep"
+	"github.com/troupe-sh/troupe/internal/backoff"
 )
 
 const (
@@ -209,5 +209,5 @@ func (s *state) reported(results []command.Result, err error) (todo []effect) {
 	if r.failures++; r.failures == 1 && !apierrors.IsConflict(err) {
 		todo = append(todo, warn{"failed to report which Services are in use", err})
 	}
-	return append(todo, retryLater{mailbox.Pause(r.failures, retryMin, retryMax)})
+	return append(todo, retryLater{backoff.Delay(r.failures, retryMin, retryMax)})
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
@@ -106,7 +107,7 @@ func (s *scheduler) Receive(ctx actor.Context) {
 // next logs the result of an attempt and returns the time until the next.
 func (s *scheduler) next(m taken) time.Duration {
 	if m.file == "" {
-		s.backoff = min(max(2*s.backoff, retryMin), retryMax, s.config.Interval)
+		s.backoff = backoff.Next(s.backoff, retryMin, min(retryMax, s.config.Interval))
 		s.config.Log.Error("scheduled state snapshot failed", "error", m.err, "retry_in", s.backoff)
 		return s.backoff
 	}

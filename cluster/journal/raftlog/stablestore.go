@@ -14,6 +14,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/backoff"
 )
 
 // stableStore keeps Raft's term and vote, and this server's identity, in the ballot file. The file has
@@ -150,7 +152,8 @@ func (b *stableStore) Set(key, value []byte) error {
 	defer b.writes.end(nil)
 	values := maps.Clone(b.values)
 	values[string(key)] = value
-	for pause := 10 * time.Millisecond; ; pause = min(2*pause, time.Second) {
+	const initialDelay = 10 * time.Millisecond
+	for pause := initialDelay; ; pause = backoff.Next(pause, initialDelay, time.Second) {
 		err := b.write(values)
 		if err == nil {
 			b.generation++

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/troupe-sh/troupe/internal/backoff"
 )
 
 // Stream carries connections between servers: TLS, or plain TCP in tests. It must authenticate peers,
@@ -110,7 +112,7 @@ func (l *streamLayer) listen() {
 			}
 			continue
 		}
-		pause = min(max(2*pause, 5*time.Millisecond), time.Second)
+		pause = backoff.Next(pause, 5*time.Millisecond, time.Second)
 		select {
 		case <-l.closed:
 			return

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/runtime/keeper"
 	"golang.org/x/sys/unix"
 )
@@ -149,7 +150,7 @@ func (g *guard) nextDelay(now time.Time) time.Duration {
 	if now.Sub(g.started) > stableAfter {
 		wait = 0
 	}
-	g.started, g.wait = now.Add(wait), min(max(2*wait, backoffMin), backoffMax)
+	g.started, g.wait = now.Add(wait), backoff.Next(wait, backoffMin, backoffMax)
 	return wait
 }
 

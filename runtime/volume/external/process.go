@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/backoff"
 )
 
 const maxRestartDelay = time.Minute // for a mounter that keeps exiting
@@ -51,7 +53,7 @@ func (v *Volumes) ensureMounter() (*rpc.Client, error) {
 func (v *Volumes) supervise(wait func() error) {
 	for pause := time.Duration(0); ; {
 		began, ended := time.Now(), wait()
-		if pause = min(max(2*pause, time.Second), maxRestartDelay); time.Since(began) > maxRestartDelay {
+		if pause = backoff.Next(pause, time.Second, maxRestartDelay); time.Since(began) > maxRestartDelay {
 			pause = time.Second
 		}
 		select {

@@ -14,7 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api/clusternet"
-	"github.com/troupe-sh/troupe/cluster/liveness"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -62,7 +62,7 @@ func TestNodesWaitForTheirNetworkAddOn(t *testing.T) {
 		t.Helper()
 		lab.Eventually(t, e2e.Timeout, "the worker "+what, func() (err error) {
 			if n, err = server.Client().CoreV1().Nodes().Get(t.Context(), worker.Name, metav1.GetOptions{}); err == nil && !condition(n) {
-				err = fmt.Errorf("%v, taints %v", liveness.ReadyCondition(n), n.Spec.Taints)
+				err = fmt.Errorf("%v, taints %v", nodecondition.Ready(n), n.Spec.Taints)
 			}
 			return err
 		})
