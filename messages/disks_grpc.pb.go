@@ -44,8 +44,7 @@ const (
 //
 // Disks manages a node's disks. A disk is one instance of a volume's data, and the
 // PersistentVolume names the current disk. As with Agent, the metadata troupe-node selects the
-// node. Clients call the List methods; the leader makes the calls that change disks. Every
-// call is safe to retry.
+// node. The leader makes the calls that change disks. Every call is safe to retry.
 type DisksClient interface {
 	// ListDisks lists the node's disks and their usage.
 	ListDisks(ctx context.Context, in *emptypb.Empty, opts ...grpc.CallOption) (*DiskList, error)
@@ -61,7 +60,7 @@ type DisksClient interface {
 	// RemoveDisk deletes a disk and its data. A live disk is deleted only if the request sets
 	// live.
 	RemoveDisk(ctx context.Context, in *Disk, opts ...grpc.CallOption) (*emptypb.Empty, error)
-	// CreateTicket authorizes another node to write to a disk or a directory on this node.
+	// CreateTicket authorizes another node to write to a local disk, or to read and write a local directory.
 	CreateTicket(ctx context.Context, in *CreateTicket, opts ...grpc.CallOption) (*Ticket, error)
 	// CopyDisk makes a disk on another node an exact copy of a local disk.
 	CopyDisk(ctx context.Context, in *CopyDisk, opts ...grpc.CallOption) (*Transfer, error)
@@ -244,8 +243,7 @@ func (c *disksClient) RestoreImages(ctx context.Context, in *RestoreImages, opts
 //
 // Disks manages a node's disks. A disk is one instance of a volume's data, and the
 // PersistentVolume names the current disk. As with Agent, the metadata troupe-node selects the
-// node. Clients call the List methods; the leader makes the calls that change disks. Every
-// call is safe to retry.
+// node. The leader makes the calls that change disks. Every call is safe to retry.
 type DisksServer interface {
 	// ListDisks lists the node's disks and their usage.
 	ListDisks(context.Context, *emptypb.Empty) (*DiskList, error)
@@ -261,7 +259,7 @@ type DisksServer interface {
 	// RemoveDisk deletes a disk and its data. A live disk is deleted only if the request sets
 	// live.
 	RemoveDisk(context.Context, *Disk) (*emptypb.Empty, error)
-	// CreateTicket authorizes another node to write to a disk or a directory on this node.
+	// CreateTicket authorizes another node to write to a local disk, or to read and write a local directory.
 	CreateTicket(context.Context, *CreateTicket) (*Ticket, error)
 	// CopyDisk makes a disk on another node an exact copy of a local disk.
 	CopyDisk(context.Context, *CopyDisk) (*Transfer, error)

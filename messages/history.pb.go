@@ -85,7 +85,7 @@ type ListChanges struct {
 	Key   *ObjectKey             `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Since *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"` // unset: from the beginning
 	Until *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=until,proto3" json:"until,omitempty"` // unset: up to now
-	// The maximum number of changes; 0 means 500.
+	// The maximum number of changes, capped at 10,000; 0 means 500.
 	Limit uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	// Selects changes with a lower version. Pass ChangeList.before to get the next page.
 	Before uint64 `protobuf:"varint,5,opt,name=before,proto3" json:"before,omitempty"`

@@ -226,7 +226,8 @@ type CreateObject struct {
 	Object  []byte                 `protobuf:"bytes,2,opt,name=object,proto3" json:"object,omitempty"`
 	Options []byte                 `protobuf:"bytes,3,opt,name=options,proto3" json:"options,omitempty"` // metav1.CreateOptions
 	// An idempotency key. If the same client repeats the write with the same id within ten
-	// minutes, it gets the original response. "": no deduplication.
+	// minutes, it gets the original response, or the reason "Expired" if that is no longer stored.
+	// "": no deduplication.
 	Id            string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -54,8 +54,8 @@ type ObjectsClient interface {
 	UpdateObject(ctx context.Context, in *UpdateObject, opts ...grpc.CallOption) (*Object, error)
 	// PatchObject changes a part of an object; server-side apply also creates it.
 	PatchObject(ctx context.Context, in *PatchObject, opts ...grpc.CallOption) (*Object, error)
-	// DeleteObject deletes an object. The response holds the object if it is still terminating,
-	// and a metav1.Status if it is gone.
+	// DeleteObject deletes an object. The response holds the object if it is still terminating.
+	// If it is gone, the response holds a metav1.Status or, for kinds such as Pod and Service, its last state.
 	DeleteObject(ctx context.Context, in *DeleteObject, opts ...grpc.CallOption) (*Object, error)
 	// DeleteObjects deletes the selected objects and returns them as a list.
 	DeleteObjects(ctx context.Context, in *DeleteObjects, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListPart], error)
@@ -193,8 +193,8 @@ type ObjectsServer interface {
 	UpdateObject(context.Context, *UpdateObject) (*Object, error)
 	// PatchObject changes a part of an object; server-side apply also creates it.
 	PatchObject(context.Context, *PatchObject) (*Object, error)
-	// DeleteObject deletes an object. The response holds the object if it is still terminating,
-	// and a metav1.Status if it is gone.
+	// DeleteObject deletes an object. The response holds the object if it is still terminating.
+	// If it is gone, the response holds a metav1.Status or, for kinds such as Pod and Service, its last state.
 	DeleteObject(context.Context, *DeleteObject) (*Object, error)
 	// DeleteObjects deletes the selected objects and returns them as a list.
 	DeleteObjects(*DeleteObjects, grpc.ServerStreamingServer[ListPart]) error

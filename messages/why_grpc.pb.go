@@ -42,7 +42,7 @@ type WhyClient interface {
 	// NOT_FOUND: the object does not exist. INVALID_ARGUMENT: the resource is unknown.
 	GetReason(ctx context.Context, in *GetReason, opts ...grpc.CallOption) (*Reason, error)
 	// ListReasons explains the objects that are waiting or stuck, most severe first. An object
-	// that appears as the cause of another is not listed again.
+	// that appears as the cause of another is not listed again, unless it is a node or the other is a Service.
 	ListReasons(ctx context.Context, in *ListReasons, opts ...grpc.CallOption) (*ReasonList, error)
 	// AskActor is called between agents. It queries an actor on this node, and the local actors
 	// that it names as causes. The caller must resolve the causes that have no text.
@@ -140,7 +140,7 @@ type WhyServer interface {
 	// NOT_FOUND: the object does not exist. INVALID_ARGUMENT: the resource is unknown.
 	GetReason(context.Context, *GetReason) (*Reason, error)
 	// ListReasons explains the objects that are waiting or stuck, most severe first. An object
-	// that appears as the cause of another is not listed again.
+	// that appears as the cause of another is not listed again, unless it is a node or the other is a Service.
 	ListReasons(context.Context, *ListReasons) (*ReasonList, error)
 	// AskActor is called between agents. It queries an actor on this node, and the local actors
 	// that it names as causes. The caller must resolve the causes that have no text.
