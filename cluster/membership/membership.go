@@ -330,7 +330,7 @@ func (m *Membership) address(node string) string {
 }
 
 // logConnections logs each change of a connection's state once, and returns the addresses of broken
-// logConnections.
+// connections.
 func (m *Membership) logConnections(links []connEvent, members *Roster) (broken []string) {
 	for _, l := range links {
 		if !l.up {

@@ -26,7 +26,7 @@ const (
 	bookmarkAhead = 2 * time.Second
 	sendTimeout   = time.Minute // a client that reads no event for this long is disconnected
 
-	// When a kind has more than manyWatchers, each pauses after a change and then sends the accumulated events
+	// When a kind has more than manyWatchers watchers, each pauses after a change and then sends the accumulated events
 	// together. One flush costs as much as ten events.
 	manyWatchers    = 100
 	pausePerWatcher = 100 * time.Microsecond

@@ -31,7 +31,7 @@ func TestResizeAllocation(t *testing.T) {
 	s.node = nodeWithCPUs("6")
 	s.relisted(listed{})
 	version := 1
-	resizeSeq := func(name, cpus string) []effect {
+	resizeTo := func(name, cpus string) []effect {
 		version++
 		p := podRequesting(name, cpus, 1)
 		p.ResourceVersion, p.Generation = string(rune('0'+version)), int64(version)
@@ -47,7 +47,7 @@ func TestResizeAllocation(t *testing.T) {
 		{"a", "7", "3 Infeasible: Node didn't have enough capacity: cpu, requested: 7000, capacity: 6000", ""},
 		{"a", "1", "1", "4"}, // which frees capacity for b
 	} {
-		todo := resizeSeq(step.pod, step.cpus)
+		todo := resizeTo(step.pod, step.cpus)
 		other := map[string]types.UID{"a": "b", "b": "a"}[step.pod]
 		if is, then := heard(todo, types.UID(step.pod)), heard(todo, other); is != step.is || then != step.other {
 			t.Errorf("%s asks for %s: it has %q, the other %q", step.pod, step.cpus, is, then)
