@@ -154,7 +154,7 @@ func (f *AgentFlags) completeForRunningAgent() bool {
 
 // args returns the arguments for trouped.
 func (f *AgentFlags) args() []string {
-	return append([]string{"--socket=" + f.config.Socket}, changedFlags(f.flags).args()...)
+	return append([]string{"--socket=" + f.config.Socket}, changedFlags(f.flags).withoutUnset(".").args()...)
 }
 
 // explicitSocket returns the socket from --socket or TROUPE_SOCKET, or "" if neither is set.

@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/cmd/internal/teardown"
 	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/runtime/host"
 )
 
 // flagValues are flags of trouped, by name.
@@ -65,6 +66,38 @@ func (v flagValues) config(dir string) (config.Values, error) {
 	return f.config.Values(), nil
 }
 
+// withoutUnset drops the empty flags that override neither a default nor the configuration file.
+// The keeper reuses the arguments after a downgrade, when the agent may not know such a flag.
+func (v flagValues) withoutUnset(dir string) flagValues {
+	kept := maps.Clone(v)
+	for name, value := range v {
+		if value != "" {
+			continue
+		}
+		with, withErr := kept.config(dir)
+		delete(kept, name)
+		without, withoutErr := kept.config(dir)
+		if withErr != nil || withoutErr != nil || !maps.Equal(with, without) {
+			kept[name] = value
+		}
+	}
+	return kept
+}
+
+// checkResolvConf fails if an agent with these flags could not use its --resolv-conf file.
+func (v flagValues) checkResolvConf(dir string) error {
+	values, err := v.config(dir)
+	file := values["resolvConf"]
+	if err != nil || file == "" {
+		return err
+	}
+	if !filepath.IsAbs(file) {
+		file = filepath.Join(dir, file)
+	}
+	_, err = host.DNS(file)
+	return err
+}
+
 // agentProcess is how a running agent was started.
 type agentProcess struct {
 	pid      int
@@ -107,7 +140,7 @@ func (p *agentProcess) with(given flagValues) (flagValues, error) {
 		}
 		next[name] = value
 	}
-	return next, nil
+	return next.withoutUnset(p.dir), nil
 }
 
 // changes compares the settings in force with those that the flags next would give.
@@ -183,6 +216,11 @@ func (u *upCommand) update(ctx context.Context, pid int, given flagValues) error
 	}
 	if rejoin {
 		names = append(names, "--join")
+	}
+	if len(names) > 0 {
+		if err := next.checkResolvConf(running.dir); err != nil {
+			return fmt.Errorf("%w; the agent keeps running with its previous settings", err)
+		}
 	}
 	switch {
 	case len(names) == 0:
