@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync/atomic"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/validate/content"
@@ -28,6 +29,8 @@ type podStream struct {
 	path, query string
 	header      http.Header
 	tls         *tls.Config // nil on the unix socket
+
+	conn atomic.Pointer[net.Conn] // nil until dial has succeeded
 
 	ctx   context.Context // closes the connection when it ends
 	abort context.CancelCauseFunc
@@ -90,6 +93,7 @@ func (s *podStream) url(scheme string) *url.URL {
 func (s *podStream) dial(context.Context, string, string) (net.Conn, error) {
 	conn, err := s.client.call(s.ctx)
 	if err == nil {
+		s.conn.Store(&conn)
 		context.AfterFunc(s.ctx, func() { conn.Close() })
 	}
 	return conn, err
@@ -99,6 +103,9 @@ func (s *podStream) dial(context.Context, string, string) (net.Conn, error) {
 func (s *podStream) interrupted(err error) error {
 	if s.ctx.Err() != nil {
 		return context.Cause(s.ctx)
+	}
+	if conn := s.conn.Load(); conn != nil { // other servers may work
+		return classifiedf(ErrNoAgent, "pod %s: the connection to %v failed: %v", s.pod, (*conn).RemoteAddr(), err)
 	}
 	return fmt.Errorf("pod %s: %w at %s: %v", s.pod, ErrNoAgent, s.client.target, err)
 }

@@ -1,0 +1,44 @@
+package sdk
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+func TestAnInterruptedLogNamesOnlyItsServer(t *testing.T) {
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.(http.Flusher).Flush()
+		<-r.Context().Done()
+	}))
+	server.Config.Protocols = new(http.Protocols)
+	server.Config.Protocols.SetUnencryptedHTTP2(true)
+	server.Start()
+	defer server.Close()
+	address := server.Listener.Addr().String()
+	client, err := DialTransport(Transport{Dial: func(ctx context.Context) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "tcp", address)
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	client.target = address + ", healthy.test:7420"
+	log, err := client.Logs(t.Context(), "default", "web", corev1.PodLogOptions{Follow: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+	server.CloseClientConnections()
+	_, err = io.ReadAll(log)
+	if !errors.Is(err, ErrNoAgent) || !strings.Contains(err.Error(), address) || strings.Contains(err.Error(), "healthy.test") {
+		t.Errorf("got %v, want ErrNoAgent that names only %s", err, address)
+	}
+}
