@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -46,6 +47,7 @@ func (c *Cluster) observeConsul(ctx context.Context) ([]*messages.Observation, e
 		cause += "; check that Consul is running and has a leader, and check the agent's --consul flags"
 	}
 	r := why.Stuck("ConsulFailing", "cannot use Consul at %s: %s", c.settings.Consul, cause)
+	r = why.Since(r, c.consulProvider.FailingSince(), time.Time{})
 	node := api.Key{Resource: "nodes", Name: c.settings.Name}
 	return []*messages.Observation{why.Observation(node, "", why.Of("node discovery", why.Warn(r)))}, nil
 }

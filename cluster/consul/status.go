@@ -23,6 +23,13 @@ func (p *Provider) Check(ctx context.Context) error {
 	return p.failure()
 }
 
+// FailingSince returns when the failure that [Provider.Check] reports began.
+func (p *Provider) FailingSince() time.Time {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.failingSince
+}
+
 // recordListed records that Consul lists this node, so both registering and watching have worked.
 func (p *Provider) recordListed() {
 	p.mu.Lock()

@@ -24,6 +24,12 @@ func TestCheckReportsFirstAndLastingFailures(t *testing.T) {
 		refused := errors.New("refused")
 		time.AfterFunc(time.Second, func() { p.recordResult(registering, refused) })
 		expect("while the first request is in flight", refused)
+		began := time.Now()
+		time.Sleep(time.Minute)
+		p.recordResult(registering, refused)
+		if got := p.FailingSince(); !got.Equal(began) {
+			t.Errorf("FailingSince returned %v, want the time of the first failure, %v", got, began)
+		}
 
 		p.recordResult(registering, nil)
 		p.recordListed()
