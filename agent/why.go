@@ -132,8 +132,8 @@ func (a *Agent) halted(path string) (*messages.Reason, error) {
 		case !ok || s.State == supervise.Active:
 			continue
 		case !s.RetryAt.IsZero():
-			r := why.Stuck("ActorFailed", "is managed by %s", actorDetail("the actor %s, which failed too often and is backing off (%s); \"troupe actors restart %s\" retries immediately",
-				at, s.LastFailure, at))
+			r := why.Stuck("ActorFailed", "is managed by %s", actorDetail("the actor %s, which failed too often and is backing off (%s); \"troupe actors restart %s:%s\" retries immediately",
+				at, s.LastFailure, a.Node, at))
 			return why.Since(r, s.LastFailureAt, s.RetryAt), nil
 		}
 		return why.Since(why.Waiting("ActorInactive", "is managed by %s", actorDetail("the actor %s, which is %s", at, strings.ToLower(string(s.State)))), s.LastFailureAt, time.Time{}), nil

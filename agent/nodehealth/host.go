@@ -29,7 +29,7 @@ func FailedActors(all []supervise.Status) (failed []*messages.Reason) {
 			failed = append(failed, why.Of(s.Path, why.Warn(r)))
 		case !kinds[s.Kind]:
 			kinds[s.Kind] = true
-			r := why.Stuck("ActorFailed", `keeps failing%s: inspect it with "troupe actors"`, phrase.Admin(" ("+s.Path+": "+s.LastFailure+")", ""))
+			r := why.Stuck("ActorFailed", `keeps failing%s: inspect it with "troupe actors -A"`, phrase.Admin(" ("+s.Path+": "+s.LastFailure+")", ""))
 			failed = append(failed, why.Of("actor "+s.Kind, why.Warn(r)))
 		}
 	}

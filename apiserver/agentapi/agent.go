@@ -139,7 +139,7 @@ func (s *Server) RestartActor(ctx context.Context, m *messages.RestartActor) (*m
 			return nil, status.Error(codes.FailedPrecondition, err.Error())
 		}
 	}
-	return nil, status.Errorf(codes.NotFound, "actor %q not found; run \"troupe actors\" to list the actors", m.Path)
+	return nil, status.Errorf(codes.NotFound, "actor %q not found; run \"troupe actors -A\" to list the actors", m.Path)
 }
 
 // LoadImage implements [messages.AgentServer].

@@ -66,7 +66,7 @@ func nextStep(r, cause *messages.Reason) string {
 	case "RolledBack":
 		return "Correct the rejected revision and apply it again."
 	case "ActorFailed", "ActorUnresponsive":
-		return `An administrator can inspect the component with "troupe actors" and the agent's log.`
+		return `An administrator can inspect the component with "troupe actors -A" and the agent's log.`
 	}
 	return ""
 }

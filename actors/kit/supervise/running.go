@@ -189,7 +189,7 @@ func (r *Running) Fail(path string) error {
 	cell := r.cells[path]
 	r.mu.Unlock()
 	if cell == nil {
-		return fmt.Errorf("%s: %w: run troupe actors to list them", path, ErrUnknown)
+		return fmt.Errorf("%s: %w: run troupe actors -A to list them", path, ErrUnknown)
 	}
 	if !cell.restartIfSuspended() {
 		r.system.Root.Send(r.system.NewLocalPID(path), failOnPurpose{})

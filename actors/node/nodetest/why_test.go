@@ -203,6 +203,6 @@ func TestWhyAnActorDoesNotRespond(t *testing.T) {
 		for range 6 {
 			w.Crash(nodetest.Path(p))
 		}
-		expectWhy(w, podKey("web"), "pod web is managed by the actor "+nodetest.Path(p)+", which failed too often and is backing off (failure injected on request); \"troupe actors restart "+nodetest.Path(p)+"\" retries immediately")
+		expectWhy(w, podKey("web"), "pod web is managed by the actor "+nodetest.Path(p)+", which failed too often and is backing off (failure injected on request); \"troupe actors restart n1:"+nodetest.Path(p)+"\" retries immediately")
 	})
 }

@@ -205,7 +205,7 @@ func withActor(ctx context.Context, a *connection.Agent, name string, f func(*sd
 	}
 	i := slices.IndexFunc(actors, func(a *messages.Actor) bool { return a.Path == path })
 	if i < 0 {
-		return fmt.Errorf("actor %q not found; run \"troupe actors\" to list the actors", path)
+		return fmt.Errorf("actor %q not found; run \"troupe actors -A\" to list the actors", path)
 	}
 	return f(c, actors[i])
 }
