@@ -93,7 +93,7 @@ func TestKubectl(t *testing.T) {
 	for _, step := range []struct {
 		args     string
 		manifest string
-		want     string // a regular expression; a leading ! says that the command fails
+		want     string // a regular expression; a leading ! means that the command must fail
 	}{
 		{args: "apply", manifest: fmt.Sprintf(replication, 3), want: "^replicationcontroller/web created\n$"},
 		{args: "apply", manifest: fmt.Sprintf(replication, 3), want: "^replicationcontroller/web unchanged\n$"},

@@ -97,8 +97,11 @@ func (c *Cluster) RegisterServer(r grpc.ServiceRegistrar, d members.Deps) (*join
 			}
 			return ids
 		},
-		Former: c.removedServers.Journal, Unseated: c.hasLeftRaft, TokenServers: c.tokenServers, ClientServers: c.clientServers,
-		Mesh: c.mesh,
+		Former:        c.removedServers.Journal, // looks up the Raft ID of a server whose Node was deleted
+		Unseated:      c.hasLeftRaft,            // asks the other servers whether this one was removed from Raft
+		TokenServers:  c.tokenServers,
+		ClientServers: c.clientServers,
+		Mesh:          c.mesh,
 	})
 	messages.RegisterClusterServer(r, c.service)
 	return c.service, feeds
@@ -116,12 +119,14 @@ type leaveForwarder struct {
 }
 
 // Leave implements [messages.ClusterServer].
-func (p leaveForwarder) Leave(m *messages.Leave, to grpc.ServerStreamingServer[messages.Leaving]) error {
-	ctx := to.Context()
+func (p leaveForwarder) Leave(m *messages.Leave, stream grpc.ServerStreamingServer[messages.Leaving]) error {
+	ctx := stream.Context()
+	// Only calls on the unix socket have no AuthInfo. A caller on the TLS port is refused, because
+	// forwarding would let it act with this node's certificate.
 	if from, ok := peer.FromContext(ctx); !ok || from.AuthInfo != nil {
 		return status.Error(codes.PermissionDenied, "this node is not a server: send the request to a server")
 	}
-	last := status.Error(codes.Unavailable, "no server of the cluster is known: try again")
+	lastErr := status.Error(codes.Unavailable, "no server of the cluster is known: try again")
 	for _, address := range p.c.serverAddresses() {
 		conn, err := p.c.connection(address)
 		if err != nil {
@@ -131,17 +136,17 @@ func (p leaveForwarder) Leave(m *messages.Leave, to grpc.ServerStreamingServer[m
 		for err == nil {
 			var step *messages.Leaving
 			if step, err = steps.Recv(); err == nil {
-				err = to.Send(step)
+				err = stream.Send(step)
 			}
 		}
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
-		if last = err; status.Code(err) != codes.Unavailable {
+		if lastErr = err; status.Code(err) != codes.Unavailable {
 			break
 		}
 	}
-	return last
+	return lastErr
 }
 
 // registerFounder creates the Node of a cluster's first server. Other nodes get theirs by joining.

@@ -76,8 +76,8 @@ func (c *Cluster) identify(s *tls.ConnectionState) (user.Info, error) {
 // mayGet lets the clients of a worker's unix socket read what the node itself can.
 func (c *Cluster) mayGet(who user.Info, key api.Key) bool {
 	own := c.store.Identity()
-	is := rights.UserInfo(own)
-	return who.GetName() == is.GetName() && who.GetUID() == is.GetUID() && // a user's certificate could have the same name
+	nodeUser := rights.UserInfo(own)
+	return who.GetName() == nodeUser.GetName() && who.GetUID() == nodeUser.GetUID() && // a user's certificate could have the same name
 		rights.Read(c.Hub(), own, key) == nil
 }
 

@@ -29,6 +29,6 @@ func (q *inquiry) clockSkew(key api.Key) phrase.Text {
 
 func (q *inquiry) addClockSkew(r *messages.Reason, key api.Key) {
 	if skew := q.clockSkew(key); !skew.Empty() {
-		contradict(r, "ClockSkew", "its clock is skewed", why.Of("its host", why.Warn(why.Stuck("ClockSkew", "%s: synchronize the clocks (NTP)", skew))))
+		addProblem(r, "ClockSkew", "its clock is skewed", why.Of("its host", why.Warn(why.Stuck("ClockSkew", "%s: synchronize the clocks (NTP)", skew))))
 	}
 }

@@ -33,5 +33,5 @@ func refineCloudNode(r *messages.Reason, n *corev1.Node, now time.Time) {
 		cause = why.Warn(cause)
 	}
 	cause = why.Of("taint "+cloudapi.TaintExternalCloudProvider, why.Since(cause, n.CreationTimestamp.Time, time.Time{}))
-	contradict(r, "CloudNodeUninitialized", "it is waiting for its cloud controller manager", cause)
+	addProblem(r, "CloudNodeUninitialized", "it is waiting for its cloud controller manager", cause)
 }

@@ -65,7 +65,7 @@ func (d *diagnosis) refineDuplicateIP(_ context.Context, r *messages.Reason, o a
 			continue
 		}
 		if other := d.podInItsCIDR(ip); other != nil {
-			contradict(r, "DuplicatePodIP", "its IP address is not unique", why.Of("its IP address "+ip.String(), why.Stuck("DuplicatePodIP",
+			addProblem(r, "DuplicatePodIP", "its IP address is not unique", why.Of("its IP address "+ip.String(), why.Stuck("DuplicatePodIP",
 				"is also that of pod %s on node %s: an administrator must give each node its own subnet in the CNI configuration, and then re-create the pod", api.KeyOf(other), other.Spec.NodeName)))
 		}
 	}

@@ -40,7 +40,7 @@ func (d *diagnosis) refineCronJob(ctx context.Context, r *messages.Reason, cron 
 		why.SetText(r, why.TextOf(failure))
 	}
 	if job != nil {
-		contradict(r, "JobFailed", "its last Job failed", d.follow(ctx, api.KeyOf(job))...)
+		addProblem(r, "JobFailed", "its last Job failed", d.follow(ctx, api.KeyOf(job))...)
 	}
 }
 

@@ -99,7 +99,7 @@ func (d *diagnosis) addDependencies(ctx context.Context, r *messages.Reason, p *
 	appFails := slices.ContainsFunc(r.Causes, func(c *messages.Reason) bool {
 		return needsAttention(c) && slices.Contains([]string{"ProbeFailed", "InitContainerRunning", "ContainerRestarted", "ContainerFailed", why.CrashLoopBackOff}, c.Code)
 	})
-	contradict(r, "DependencyUnreachable", "it cannot connect to a Service", d.unreachableDependencies(p)...)
+	addProblem(r, "DependencyUnreachable", "it cannot connect to a Service", d.unreachableDependencies(p)...)
 	for _, needed := range d.dependencies(p) {
 		if svc := needed.service; len(svc.Spec.Selector) > 0 && !served(d.hub, svc) && !sleepingService(svc) {
 			r.Notes = append(r.Notes, why.Of(needed.Where, why.Done("names the Service %s, which has no ready endpoint", api.KeyOf(svc))))

@@ -102,7 +102,7 @@ func (d *diagnosis) refineEnforcement(_ context.Context, r *messages.Reason, o a
 			causes = append(causes, why.Of("node "+node, why.Stuck(notEnforced, "cannot enforce NetworkPolicies: %s", problems[node])))
 		}
 	}
-	contradict(r, notEnforced, "it is not enforced on every node", causes...)
+	addProblem(r, notEnforced, "it is not enforced on every node", causes...)
 }
 
 func (q *inquiry) selectsPodOn(policy *networkingv1.NetworkPolicy, node string) bool {

@@ -125,7 +125,7 @@ func (q *inquiry) addWarnings(r *messages.Reason, o api.Object) {
 		}
 		causes = append(causes, why.Of("event "+e.Reason, why.Since(cause, eventTime(e), time.Time{})))
 	}
-	contradict(r, "WarningEvent", "it has a recent warning", causes...)
+	addProblem(r, "WarningEvent", "it has a recent warning", causes...)
 }
 
 // warnedObjects returns the keys of the objects that have a recent warning.

@@ -73,7 +73,7 @@ func (q *inquiry) addHints(ctx context.Context, r *messages.Reason, o api.Object
 			break
 		}
 	}
-	contradict(r, "Notice", "it may need attention", hints...)
+	addProblem(r, "Notice", "it may need attention", hints...)
 	finish(r)
 }
 

@@ -121,7 +121,7 @@ func (t *traffic) refine(ctx context.Context, d *diagnosis, r *messages.Reason, 
 		return c.Resource == ""
 	})
 	if r.State == done {
-		contradict(r, "NotServed", "nothing serves it", t.unclaimedGateways(o)...)
+		addProblem(r, "NotServed", "nothing serves it", t.unclaimedGateways(o)...)
 	}
 	causes := t.blockedBackends(o)
 	var backends []api.Key
@@ -132,9 +132,9 @@ func (t *traffic) refine(ctx context.Context, d *diagnosis, r *messages.Reason, 
 	for _, c := range observations {
 		causes = append(causes, d.traceObservation(ctx, c)...)
 	}
-	contradict(r, "BackendFailing", "a backend has a problem", append(causes, observations...)...)
+	addProblem(r, "BackendFailing", "a backend has a problem", append(causes, observations...)...)
 	flaws, notes := t.checkCertificates(o)
-	contradict(r, "CertificateProblem", "a certificate has a problem", flaws...)
+	addProblem(r, "CertificateProblem", "a certificate has a problem", flaws...)
 	r.Notes = append(r.Notes, notes...)
 
 	// A mistake in an Ingress or a route does not follow from these causes, so a summary must show it first.

@@ -171,9 +171,9 @@ func (d *diagnosis) refine(ctx context.Context, r *messages.Reason) {
 	}
 	if o.GetDeletionTimestamp() == nil {
 		if observed := d.observed(ctx, key); slices.ContainsFunc(observed, needsAttention) {
-			contradict(r, "NotWorking", "it does not work properly", observed...)
+			addProblem(r, "NotWorking", "it does not work properly", observed...)
 		} else {
-			contradict(r, "Notice", "it may need attention", observed...)
+			addProblem(r, "Notice", "it may need attention", observed...)
 		}
 		switch o := o.(type) {
 		case *corev1.Pod:
@@ -220,8 +220,8 @@ func (d *diagnosis) follow(ctx context.Context, keys ...api.Key) (causes []*mess
 	return causes
 }
 
-// contradict adds causes to r. If r reported no problem, it gets code, and its text is continued with ", but" and summary.
-func contradict(r *messages.Reason, code why.Code, summary string, causes ...*messages.Reason) {
+// addProblem adds causes to r. If r reported no problem, it gets code, and its text is continued with ", but" and summary.
+func addProblem(r *messages.Reason, code why.Code, summary string, causes ...*messages.Reason) {
 	if len(causes) == 0 {
 		return
 	}

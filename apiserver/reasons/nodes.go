@@ -50,13 +50,13 @@ func (d *diagnosis) refineNode(ctx context.Context, r *messages.Reason, n *corev
 		return
 	}
 	d.addBrokenPaths(ctx, r, n.Name)
-	contradict(r, "ConditionFailed", "it reports a failure", failingNodeConditions(n)...)
+	addProblem(r, "ConditionFailed", "it reports a failure", failingNodeConditions(n)...)
 	refineCloudNode(r, n, d.now)
 	limits := taints(n)
 	if d.viewer.CanList("pods", "") {
 		limits = append(limits, d.exhaustedResources(n)...)
 	}
-	contradict(r, "NodeRestricted", "it does not accept every pod", limits...)
+	addProblem(r, "NodeRestricted", "it does not accept every pod", limits...)
 }
 
 // failingNodeConditions explains the conditions of add-ons, such as node-problem-detector. By

@@ -69,7 +69,7 @@ func (d *diagnosis) addBrokenPaths(ctx context.Context, r *messages.Reason, node
 	for _, peer := range slices.Sorted(maps.Keys(paths))[:min(len(paths), reconcile.Named)] {
 		causes = append(causes, proto.CloneOf(paths[peer]))
 	}
-	contradict(r, "PeerUnreachable", "traffic between its pods and those of other nodes fails", append(causes, d.follow(ctx, nodeKey(center))...)...)
+	addProblem(r, "PeerUnreachable", "traffic between its pods and those of other nodes fails", append(causes, d.follow(ctx, nodeKey(center))...)...)
 }
 
 // nodeFailure returns the first failure that a node observes of itself and that matches, or nil.

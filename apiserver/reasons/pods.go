@@ -160,9 +160,9 @@ func (d *diagnosis) refinePod(ctx context.Context, r *messages.Reason, p *corev1
 	d.addRolloutConflict(r, p)
 	d.addSharedClaim(r, p)
 	flagOverdueStart(r, p, d.now)
-	contradict(r, "ContainerStillRunning", "it has not completed", lingeringContainers(p)...)
-	contradict(r, "ConfigMissing", "part of its configuration is missing", d.missingConfig(p)...)
-	contradict(r, "ConfigChanged", "its configuration has changed", d.staleConfig(ctx, p)...)
+	addProblem(r, "ContainerStillRunning", "it has not completed", lingeringContainers(p)...)
+	addProblem(r, "ConfigMissing", "part of its configuration is missing", d.missingConfig(p)...)
+	addProblem(r, "ConfigChanged", "its configuration has changed", d.staleConfig(ctx, p)...)
 }
 
 // addExit adds or completes the cause for a container's last exit, if that was a failure.
@@ -176,7 +176,7 @@ func (d *diagnosis) addExit(ctx context.Context, r *messages.Reason, p *corev1.P
 		cause = r.Causes[i]
 	} else if d.failedExit(p, c) != nil {
 		cause = why.Of(name, why.Since(exitReason(c, t, d.now), t.FinishedAt.Time, time.Time{}))
-		contradict(r, "ContainerRestarted", "a container was restarted recently", cause)
+		addProblem(r, "ContainerRestarted", "a container was restarted recently", cause)
 	} else {
 		return
 	}

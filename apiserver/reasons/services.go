@@ -128,7 +128,7 @@ func (d *diagnosis) refineService(ctx context.Context, r *messages.Reason, svc *
 	}
 	if svc.Spec.Type == corev1.ServiceTypeExternalName {
 		if cause := d.brokenAlias(svc); cause != nil {
-			contradict(r, "ConnectionsFail", "connections can fail", why.Of("its externalName", cause))
+			addProblem(r, "ConnectionsFail", "connections can fail", why.Of("its externalName", cause))
 		}
 		return
 	}
@@ -160,7 +160,7 @@ func (d *diagnosis) refineService(ctx context.Context, r *messages.Reason, svc *
 			}
 		}
 	}
-	contradict(r, "ConnectionsFail", "connections can fail", causes...)
+	addProblem(r, "ConnectionsFail", "connections can fail", causes...)
 	if unchecked && r.State == done {
 		why.Append(r, "; the sockets of some pods could not be checked")
 	}

@@ -67,7 +67,7 @@ func holdProblem(o api.Object) string {
 // object of an inquiry, because the problem is not a cause for the node's pods.
 func addHoldProblem(r *messages.Reason, o api.Object) {
 	if problem := holdProblem(o); problem != "" && r.State != silent {
-		contradict(r, "CannotHoldConnections", "no workload can scale to zero", why.Of("its agent", why.Warn(why.Stuck("CannotHoldConnections", "cannot hold connections: %s", problem))))
+		addProblem(r, "CannotHoldConnections", "no workload can scale to zero", why.Of("its agent", why.Warn(why.Stuck("CannotHoldConnections", "cannot hold connections: %s", problem))))
 	}
 }
 

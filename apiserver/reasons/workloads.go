@@ -69,7 +69,7 @@ func (d *diagnosis) refineWorkload(ctx context.Context, r *messages.Reason, o ap
 	if len(r.Causes) == 0 || !needsAttention(finished(r)) {
 		if causes := d.followFailingPods(ctx, d.podsOf(o)); len(causes) > 0 {
 			code, summary := summarizePod(causes[0])
-			contradict(r, code, summary, causes...)
+			addProblem(r, code, summary, causes...)
 		}
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"k8s.io/client-go/util/workqueue"
-	_ "k8s.io/component-base/metrics/prometheus/workqueue" // which wants to be told too
+	_ "k8s.io/component-base/metrics/prometheus/workqueue" // registers a competing metrics provider
 
 	"github.com/troupe-sh/troupe/internal/queues"
 )

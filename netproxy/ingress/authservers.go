@@ -77,12 +77,12 @@ func (t *translation) addForwardAuth(auth table.ForwardAuth) {
 			return
 		}
 		if service.Namespace != t.key.Namespace { // the namespace's own Services can be its backends anyway
-			backend.client = t.key.Namespace
+			backend.clientNamespace = t.key.Namespace
 		}
 		server.Backend, t.uses.backends = backend.String(), append(t.uses.backends, backend)
 	} else if name != "" {
 		t.reads[policiesKey(t.key.Namespace)] = true
-		server.External = t.reachesInternet(t.key.Namespace, int32(port))
+		server.External = t.canReachInternet(t.key.Namespace, int32(port))
 	}
 	t.add(table.Filter{ForwardAuth: &auth})
 }

@@ -25,12 +25,12 @@ var (
 type servicePort struct {
 	service api.Key
 	port    string
-	// client, if set, limits the backend to the endpoints that a pod of this namespace could reach.
-	client string
+	// clientNamespace, if set, limits the backend to the endpoints that a pod of this namespace could reach.
+	clientNamespace string
 }
 
 func (p servicePort) String() string {
-	return p.service.Namespace + "/" + p.service.Name + ":" + p.port + when(p.client != "", " for "+p.client)
+	return p.service.Namespace + "/" + p.service.Name + ":" + p.port + when(p.clientNamespace != "", " for "+p.clientNamespace)
 }
 
 // indexIn returns the index of the port in an EndpointSlice, or -1.

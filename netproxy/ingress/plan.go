@@ -263,8 +263,8 @@ func count[K comparable](counts map[K]int, key K, n int) bool {
 
 func (p *Plan) flushBackend(port servicePort, u *table.Update) {
 	b := p.backends[port.service][port]
-	if port.client != "" {
-		p.guarded.set(port.client, port, b.users > 0)
+	if port.clientNamespace != "" {
+		p.guarded.set(port.clientNamespace, port, b.users > 0)
 		p.guarded.set(port.service.Namespace, port, b.users > 0)
 	}
 	for _, uid := range b.ready {
@@ -307,7 +307,7 @@ func (p *Plan) endpoints(port servicePort) (ready []table.Endpoint, uids []types
 		}
 		for _, e := range slice.Endpoints {
 			addr := addressOf(e)
-			if !addr.IsValid() || port.client != "" && !p.reaches(port.client, e, *slice.Ports[i].Port) {
+			if !addr.IsValid() || port.clientNamespace != "" && !p.canReach(port.clientNamespace, e, *slice.Ports[i].Port) {
 				continue
 			}
 			p.noteEndpoint(e)

@@ -193,7 +193,7 @@ func (t *translation) authRouteProblems(ing *networkingv1.Ingress, ssoNamespaces
 func (c cluster) authServiceProblem(port servicePort, list List) string {
 	name := port.service.Namespace + "/" + port.service.Name
 	problem := "the Service " + name + " has no ready endpoint"
-	if svc, ok := c.lookup(port.service).(*corev1.Service); ok && sleep.WakesOnConnection(svc) && !c.isGuarded(port) {
+	if svc, ok := c.lookup(port.service).(*corev1.Service); ok && sleep.WakesOnConnection(svc) && !c.subjectToPolicies(port) {
 		return ""
 	}
 	for _, o := range list(endpointSlices, port.service.Namespace) {
@@ -205,10 +205,10 @@ func (c cluster) authServiceProblem(port servicePort, list List) string {
 		for _, e := range slice.Endpoints {
 			switch {
 			case !ptr.Deref(e.Conditions.Ready, true):
-			case port.client == "" || c.reaches(port.client, e, *slice.Ports[i].Port):
+			case port.clientNamespace == "" || c.canReach(port.clientNamespace, e, *slice.Ports[i].Port):
 				return ""
 			default:
-				problem = fmt.Sprintf("NetworkPolicies keep the pods of the namespace %s from reaching the Service %s: allow that connection", port.client, name)
+				problem = fmt.Sprintf("NetworkPolicies keep the pods of the namespace %s from reaching the Service %s: allow that connection", port.clientNamespace, name)
 			}
 		}
 	}

@@ -16,11 +16,12 @@ import (
 	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
-// The proxy connects from the node, which NetworkPolicies often admit. Before it calls an
-// authentication server for a namespace, this file decides whether a pod of that namespace could.
-// The namespace's users choose their pods' labels, so that pod matches every pod selector.
+// An Ingress can make the proxy call an authentication server. The proxy connects from the node, which
+// NetworkPolicies often allow, so a namespace could use it to bypass them. This file therefore decides whether
+// some pod of the Ingress's namespace could make the same connection. The namespace's users choose their
+// pods' labels, so that hypothetical pod is assumed to have whichever labels allow the most.
 
-// policiesKey stands for all NetworkPolicies of a namespace in [translation.reads].
+// policiesKey stands for all NetworkPolicies of a namespace among a translation's dependencies, [translation.reads].
 func policiesKey(namespace string) api.Key {
 	return api.Key{Resource: api.NetworkPolicies, Namespace: namespace}
 }
@@ -32,17 +33,18 @@ type destination struct {
 	family clusternet.Family
 }
 
-// isGuarded reports whether policies may keep a backend's client from its endpoints.
-func (c cluster) isGuarded(port servicePort) bool {
-	return port.client != "" && len(c.policies(port.client))+len(c.policies(port.service.Namespace)) > 0
+// subjectToPolicies reports whether a backend is called on behalf of a namespace, and either that namespace or
+// the Service's has NetworkPolicies.
+func (c cluster) subjectToPolicies(port servicePort) bool {
+	return port.clientNamespace != "" && len(c.policies(port.clientNamespace))+len(c.policies(port.service.Namespace)) > 0
 }
 
-// reaches reports whether a pod of a namespace could connect to an endpoint.
-func (c cluster) reaches(namespace string, e discoveryv1.Endpoint, port int32) bool {
+// canReach reports whether a pod of a namespace could connect to an endpoint.
+func (c cluster) canReach(namespace string, e discoveryv1.Endpoint, port int32) bool {
 	to := destination{port: port, family: clusternet.FamilyOf(addressOf(e))}
 	if ref := e.TargetRef; ref != nil {
 		to.pod, _ = c.lookup(api.Key{Resource: pods, Namespace: ref.Namespace, Name: ref.Name}).(*corev1.Pod)
-		if len(c.policies(ref.Namespace)) > 0 && (to.pod == nil || !c.admits(to, namespace)) {
+		if len(c.policies(ref.Namespace)) > 0 && (to.pod == nil || !c.permitsIngress(to, namespace)) {
 			return false
 		}
 	}
@@ -55,8 +57,8 @@ func (c cluster) reaches(namespace string, e discoveryv1.Endpoint, port int32) b
 	})
 }
 
-// reachesInternet reports whether a pod of a namespace could connect to a port of every public address.
-func (c cluster) reachesInternet(namespace string, port int32) bool {
+// canReachInternet reports whether a pod of a namespace could connect to a port of every public address.
+func (c cluster) canReachInternet(namespace string, port int32) bool {
 	public := func(cidr string) bool {
 		return parseCIDR(cidr).Addr().IsGlobalUnicast() && !parseCIDR(cidr).Addr().IsPrivate()
 	}
@@ -65,6 +67,9 @@ func (c cluster) reachesInternet(namespace string, port int32) bool {
 	})
 }
 
+// permitsEgress reports whether a namespace's policies let some pod connect to a destination. isPeer reports
+// whether a rule's peer covers that destination. Only a policy that selects all pods isolates, because a pod
+// could avoid any other by its labels.
 func (c cluster) permitsEgress(namespace string, to destination, isPeer func(networkingv1.NetworkPolicyPeer) bool) bool {
 	isolated, isPeer := false, limitPeers(isPeer)
 	for _, policy := range c.policies(namespace) {
@@ -78,8 +83,8 @@ func (c cluster) permitsEgress(namespace string, to destination, isPeer func(net
 	return !isolated
 }
 
-// admits reports whether the policies of the destination's pod admit another namespace.
-func (c cluster) admits(to destination, namespace string) bool {
+// permitsIngress reports whether the policies of the destination's pod allow connections from another namespace.
+func (c cluster) permitsIngress(to destination, namespace string) bool {
 	isPeer := func(peer networkingv1.NetworkPolicyPeer) bool {
 		allAddresses := peer.IPBlock != nil && peer.IPBlock.CIDR == clusternet.Select(to.family, "0.0.0.0/0", "::/0") && len(peer.IPBlock.Except) == 0
 		return c.selectsNamespace(peer, namespace) || allAddresses
@@ -96,7 +101,7 @@ func (c cluster) admits(to destination, namespace string) bool {
 	return !isolated
 }
 
-// limitPeers bounds the cost of a decision. Further peers allow nothing.
+// limitPeers wraps isPeer so that it is false after 256 calls, which bounds the cost of a decision.
 func limitPeers(isPeer func(networkingv1.NetworkPolicyPeer) bool) func(networkingv1.NetworkPolicyPeer) bool {
 	left := 256
 	return func(peer networkingv1.NetworkPolicyPeer) bool {

@@ -21,7 +21,7 @@ func (p *Plan) backend(port servicePort) (*table.Backend, []types.UID) {
 	if !ok || sleep.MarkerOf(svc).Phase == "" {
 		return &table.Backend{Endpoints: endpoints}, ready
 	}
-	if p.isGuarded(port) {
+	if p.subjectToPolicies(port) {
 		return &table.Backend{Endpoints: endpoints, Tracked: true}, ready // the cluster IP would bypass the policies
 	}
 	i := slices.IndexFunc(svc.Spec.Ports, func(s corev1.ServicePort) bool { return s.Name == port.port })

@@ -116,7 +116,7 @@ func (p *Plan) touchGuarded(namespace string) { maps.Copy(p.dirtyBackends, p.gua
 // of [Plan.See] for the pods of other nodes.
 func (p *Plan) SeeLabels(namespace string) {
 	for port := range p.guarded[namespace] {
-		if port.service.Namespace == namespace && p.isGuarded(port) {
+		if port.service.Namespace == namespace && p.subjectToPolicies(port) {
 			p.dirtyBackends[port] = true
 		}
 	}

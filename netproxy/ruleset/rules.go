@@ -1,6 +1,10 @@
 // Package ruleset compiles Services and their endpoints into the forwarding rules of a
 // node. It reads no clock and does no I/O.
 //
+// A slot is a number that stands for one backend of one Service port. A mark is a connection's 32-bit
+// conntrack mark: the chosen slot in the low 24 bits, and above it the tag [Plain] or [Masked], which
+// selects whether to masquerade.
+//
 // The rules form one table for each IP family:
 //
 //	prerouting, output → services      address, protocol and port → a port's chain
@@ -48,13 +52,13 @@ const (
 	Services  Map = "services"  // address, protocol, port → chain
 	NodePorts Map = "nodeports" // protocol, port → chain
 	Slots     Map = "slots"     // slot → backend
-	Hairpin   Map = "hairpin"   // the mark and address of each slot whose backend may be on this node
+	Hairpin   Map = "hairpin"   // mark and backend address, for backends that may be on this node; detects a pod that reaches itself
 )
 
 // Key identifies an element of a map. The fields that the map does not use are zero.
 type Key struct {
 	Map   Map
-	Mark  uint32 // a slot or a mark
+	Mark  uint32 // in Slots, only the slot; in Hairpin, the whole mark (tag and slot)
 	Addr  Addr
 	Proto uint8
 	Port  uint16
@@ -135,7 +139,7 @@ type Chain struct {
 // Rule is a list of statements, evaluated until one does not match. A rule that was read from the kernel
 // has only its Tag.
 type Rule struct {
-	Tag string // a hash of Do; a rule that balances a port appends the port's block of slots
+	Tag string // identifies the rule, unrelated to a mark's tag: a hash of Do, plus the port's block of slots if it balances a port
 	Do  []Statement
 }
 
@@ -184,7 +188,7 @@ func (r Rules) String() string {
 }
 
 // Edit is the creation, update or deletion of a value.
-type Edit[T any] struct{ Was, Is *T } // nil: absent
+type Edit[T any] struct{ Was, Is *T } // the old and the new value; nil: absent
 
 // Change is the difference between two tables.
 type Change struct {
@@ -243,14 +247,14 @@ func diff[K comparable, T any](from, to map[K]T, equal func(a, b T) bool) map[K]
 // Then returns the combined effect of c followed by d. It can modify the maps of c.
 func (c Change) Then(d Change) Change {
 	return Change{
-		Chains:   then(c.Chains, d.Chains, Chain.equal),
-		Stores:   then(c.Stores, d.Stores, func(a, b Store) bool { return a == b }),
-		Elements: then(c.Elements, d.Elements, func(a, b Value) bool { return a == b }),
+		Chains:   composeEdits(c.Chains, d.Chains, Chain.equal),
+		Stores:   composeEdits(c.Stores, d.Stores, func(a, b Store) bool { return a == b }),
+		Elements: composeEdits(c.Elements, d.Elements, func(a, b Value) bool { return a == b }),
 		Flows:    append(c.Flows, d.Flows...),
 	}
 }
 
-func then[K comparable, T any](first, second map[K]Edit[T], equal func(a, b T) bool) map[K]Edit[T] {
+func composeEdits[K comparable, T any](first, second map[K]Edit[T], equal func(a, b T) bool) map[K]Edit[T] {
 	if len(first) == 0 {
 		return second
 	}

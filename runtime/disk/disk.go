@@ -125,8 +125,8 @@ func (d *disk) updateRecord(f func(*Record)) error {
 	return err
 }
 
-// limit is the mechanism that enforces a disk's size: [image], [project] or [plain].
-type limit interface {
+// backend stores a disk's data and enforces its size, if it can: [image], [project] or [plain].
+type backend interface {
 	create(size int64) error
 	mount() error
 	unmount() error
@@ -146,7 +146,7 @@ var (
 	errDamaged = errors.New("its file system needs repair")
 )
 
-func (d *disk) limit() limit {
+func (d *disk) backend() backend {
 	if d.record.Load().Plain {
 		return plain{d.path(rootDir), &d.usage}
 	}
@@ -159,10 +159,10 @@ func (d *disk) limit() limit {
 // currentRecord returns the record with up-to-date usage.
 func (d *disk) currentRecord() Record {
 	r := *d.record.Load()
-	if n, known := d.limit().used(); known {
+	if n, known := d.backend().used(); known {
 		r.Used = n
 	}
-	if i, ok := d.limit().(image); ok {
+	if i, ok := d.backend().(image); ok {
 		if stat, mounted := i.statfs(); mounted {
 			r.Overhead = r.Size - int64(stat.Blocks-stat.Bfree+stat.Bavail)*stat.Bsize
 		}

@@ -244,7 +244,7 @@ func TestSpaceIsReservedAgainAfterFstrim(t *testing.T) {
 		t.Skip("a quota reserves no blocks")
 	}
 	s := newStore(t)
-	i := s.disks["a"].limit()
+	i := s.disks["a"].backend()
 	s.checkEvery = 10 * time.Millisecond
 	must(t, s.Use("a", user, nothing), i.trim()) // the ioctl of fstrim
 	for began := time.Now(); i.allocated() < 32<<20; time.Sleep(s.checkEvery) {

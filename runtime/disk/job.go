@@ -97,7 +97,7 @@ func (s *Store) begin(d *disk, a Access, cancel context.CancelCauseFunc) error {
 	}
 	err := s.mount(d)
 	if err == nil {
-		err = d.recover()
+		err = d.finishReceivedCopy()
 	}
 	if err != nil {
 		return errors.Join(err, s.unmountIfIdle(d))

@@ -46,14 +46,15 @@ func (s *Store) Of(u User) (id string, ok bool) {
 	return "", false
 }
 
-// Use mounts a disk for a pod, at [Store.Path]. It calls first before it records the pod as a new user.
-func (s *Store) Use(id string, u User, first func() error) error {
+// Use mounts a disk for a pod, at [Store.Path]. If the pod does not use the disk yet, Use calls prepare after
+// mounting, and records the pod as a user only if that succeeds.
+func (s *Store) Use(id string, u User, prepare func() error) error {
 	defer s.watchReservations()
 	return s.withDisk(id, func(d *disk) error {
 		if _, has := s.Of(u); has {
 			return s.mount(d)
 		}
-		if err := s.addUser(d, u, first); err != nil {
+		if err := s.addUser(d, u, prepare); err != nil {
 			return errors.Join(err, s.unmountIfIdle(d))
 		}
 		s.setPodDisk(u.Pod, u.Claim, d)
@@ -61,14 +62,14 @@ func (s *Store) Use(id string, u User, first func() error) error {
 	})
 }
 
-func (s *Store) addUser(d *disk, u User, first func() error) error {
-	if !d.record.Load().Live {
+func (s *Store) addUser(d *disk, u User, prepare func() error) error {
+	if !d.record.Load().Live { // no pod has used the disk yet
 		d.interrupt() // an incoming copy must not overwrite the pod's data
 	}
 	if err := s.mount(d); err != nil {
 		return err
 	}
-	if err := d.recover(); err != nil {
+	if err := d.finishReceivedCopy(); err != nil {
 		return err
 	}
 	if err := d.updateRecord(func(r *Record) { r.Live, r.Trimmed, r.Claim = true, false, u.Namespace+"/"+u.Claim }); err != nil {
@@ -77,7 +78,7 @@ func (s *Store) addUser(d *disk, u User, first func() error) error {
 	if err := s.reserve(d, d.record.Load().Size); err != nil { // access to the data matters more than the reservation
 		s.log.Warn("cannot reserve the space of a volume; using it without a reservation", "claim", d.record.Load().Claim, "error", err)
 	}
-	if err := first(); err != nil {
+	if err := prepare(); err != nil {
 		return err
 	}
 	if u.Fenced {
@@ -94,11 +95,11 @@ func (s *Store) mount(d *disk) error {
 	} else if err != nil {
 		s.log.Warn("cannot expand a volume; using it at its old size", "claim", d.record.Load().Claim, "error", err)
 	}
-	return d.limit().mount()
+	return d.backend().mount()
 }
 
-// recover finishes applying the last copy that the disk received.
-func (d *disk) recover() error {
+// finishReceivedCopy finishes applying the last copy that the disk received from another node.
+func (d *disk) finishReceivedCopy() error {
 	t, err := tree.Open(d.path(dataDir))
 	if err != nil {
 		return err
@@ -114,9 +115,9 @@ func (d *disk) recover() error {
 // Release removes a pod from the users of its disks, and unmounts those that become idle.
 func (s *Store) Release(pod types.UID) error {
 	s.mu.Lock()
-	had := maps.Clone(s.pods[pod])
+	disks := maps.Clone(s.pods[pod])
 	s.mu.Unlock()
-	for claim, d := range had {
+	for claim, d := range disks {
 		if err := s.withDisk(d.record.Load().ID, func(d *disk) error {
 			if err := errors.Join(os.RemoveAll(d.fencedFile(pod)), os.RemoveAll(filepath.Join(d.path(podsDir), string(pod)))); err != nil {
 				return err
@@ -135,10 +136,10 @@ func (s *Store) unmountIfIdle(d *disk) error {
 	if d.job != nil || len(d.readers) > 0 || len(s.podsOf(d)) > 0 {
 		return nil
 	}
-	if now := d.currentRecord(); now != *d.record.Load() {
-		_ = d.updateRecord(func(r *Record) { r.Used, r.Overhead = now.Used, now.Overhead }) // statistics must not block a pod's termination
+	if current := d.currentRecord(); current != *d.record.Load() {
+		_ = d.updateRecord(func(r *Record) { r.Used, r.Overhead = current.Used, current.Overhead }) // statistics must not block a pod's termination
 	}
-	return d.limit().unmount()
+	return d.backend().unmount()
 }
 
 // Pods returns the pods that use any disk.
@@ -157,8 +158,8 @@ func (s *Store) podsOf(d *disk) (pods []types.UID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for pod, claims := range s.pods {
-		for _, has := range claims {
-			if has == d {
+		for _, used := range claims {
+			if used == d {
 				pods = append(pods, pod)
 			}
 		}
@@ -181,15 +182,16 @@ func (s *Store) setPodDisk(pod types.UID, claim string, d *disk) {
 	}
 }
 
-func (s *Store) findPods(d *disk) error {
+// loadPods restores the users of d from its pods directory.
+func (s *Store) loadPods(d *disk) error {
 	files, err := os.ReadDir(d.path(podsDir))
 	for _, f := range files {
 		if filepath.Ext(f.Name()) != "" { // half written, or a fencedFile
 			continue
 		}
-		claim, failed := os.ReadFile(filepath.Join(d.path(podsDir), f.Name()))
+		claim, readErr := os.ReadFile(filepath.Join(d.path(podsDir), f.Name()))
 		s.setPodDisk(types.UID(f.Name()), string(claim), d)
-		err = errors.Join(err, failed)
+		err = errors.Join(err, readErr)
 	}
 	return err
 }

@@ -2,13 +2,13 @@ package disk
 
 import "time"
 
-// reservationInterval is how often the images in use are checked for released space.
+// reservationInterval is how often the file system images in use are checked for released space.
 const reservationInterval = 10 * time.Second
 
 // reservation is the state of a disk's last check.
 type reservation struct {
-	allocated int64 // after space was last reserved; less than the size on a file system that compresses
-	failed    bool
+	allocated int64 // the image's bytes on the host after the last reservation; less than its size if the host compresses
+	failed    bool  // the last attempt failed, which has been logged
 }
 
 // watchReservations keeps the space of images reserved for as long as pods use disks. fstrim,
@@ -33,15 +33,16 @@ func (s *Store) watchReservations() {
 	})
 }
 
+// restoreReservation allocates the holes in d's image file again, if a pod uses d and it is not thin-provisioned.
 func (s *Store) restoreReservation(d *disk) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	r := d.record.Load()
-	isImage := !r.Plain && r.Project == 0
+	isImage := !r.Plain && r.Project == 0 // neither a plain directory nor a project quota
 	if r.Thin || !isImage || len(s.podsOf(d)) == 0 {
 		return
 	}
-	if allocated := d.limit().allocated(); allocated >= r.Size || allocated == d.reservation.allocated {
+	if allocated := d.backend().allocated(); allocated >= r.Size || allocated == d.reservation.allocated {
 		return
 	}
 	if err := s.reserve(d, r.Size); err != nil {
@@ -51,7 +52,7 @@ func (s *Store) restoreReservation(d *disk) {
 		d.reservation = reservation{failed: true}
 		return
 	}
-	d.reservation = reservation{allocated: d.limit().allocated()}
+	d.reservation = reservation{allocated: d.backend().allocated()}
 }
 
 // GrowsIn returns the directory in which writes to a disk need free space, or "" if all its space is reserved.
@@ -60,7 +61,7 @@ func (s *Store) GrowsIn(id string) string {
 	if d == nil {
 		return ""
 	}
-	if i, ok := d.limit().(image); ok && i.allocated() >= d.record.Load().Size {
+	if i, ok := d.backend().(image); ok && i.allocated() >= d.record.Load().Size {
 		return ""
 	}
 	return s.dir

@@ -63,7 +63,7 @@ func Open(dir, cgroups string, log *slog.Logger) *Store {
 			d := &disk{dir: filepath.Join(dir, r.ID)}
 			d.record.Store(&r)
 			s.disks[r.ID] = d
-			err = errors.Join(err, s.findPods(d))
+			err = errors.Join(err, s.loadPods(d))
 		}
 	}
 	if len(s.pods) > 0 { // the previous agent may have died while pods were paused
@@ -149,7 +149,7 @@ func (s *Store) Make(r Record) (Record, error) {
 		return r, err
 	}
 	if err := d.create(); err != nil {
-		return r, errors.Join(err, d.limit().remove(), erase(d.dir))
+		return r, errors.Join(err, d.backend().remove(), erase(d.dir))
 	}
 	if r.Plain {
 		s.log.Warn("the size of a volume is not enforced, because the agent runs in a user namespace", "claim", r.Claim)
@@ -161,7 +161,7 @@ func (s *Store) Make(r Record) (Record, error) {
 }
 
 func (d *disk) create() error {
-	r, l := d.record.Load(), d.limit()
+	r, l := d.record.Load(), d.backend()
 	if err := errors.Join(os.MkdirAll(d.path(podsDir), 0o700), os.Mkdir(d.path(transitDir), 0o700)); err != nil {
 		return err
 	}
@@ -182,20 +182,20 @@ func (d *disk) reserve(size int64) error {
 	if d.record.Load().Thin {
 		return nil
 	}
-	return d.limit().reserve(size)
+	return d.backend().reserve(size)
 }
 
 // checkFits returns an error if the host lacks the space to reserve size bytes for d.
 func (s *Store) checkFits(d *disk, size int64) error {
 	free, spare, err := s.freeSpace()
-	need := size - d.limit().allocated()
+	need := size - d.backend().allocated()
 	if err != nil || need <= 0 || d.record.Load().Thin {
 		return err
 	}
 	free -= spare + spare/5 // the free space at which DiskPressure clears
 	for _, other := range s.all() {
 		if r := other.record.Load(); other != d && !r.Thin && !r.Trimmed {
-			free -= max(r.Size-other.limit().allocated(), 0)
+			free -= max(r.Size-other.backend().allocated(), 0)
 		}
 	}
 	if need > free {
@@ -259,7 +259,7 @@ func (d *disk) grow() error {
 	if size == 0 {
 		return nil
 	}
-	switch err := d.limit().grow(size); {
+	switch err := d.backend().grow(size); {
 	case errors.Is(err, errMounted):
 		return nil
 	case err != nil:
@@ -274,10 +274,10 @@ func (s *Store) Trim(id string) error {
 		if len(s.podsOf(d)) > 0 {
 			return ErrInUse
 		}
-		if err := d.limit().mount(); err != nil {
+		if err := d.backend().mount(); err != nil {
 			return err
 		}
-		return errors.Join(d.limit().trim(), d.updateRecord(func(r *Record) { r.Trimmed = true }), s.unmountIfIdle(d))
+		return errors.Join(d.backend().trim(), d.updateRecord(func(r *Record) { r.Trimmed = true }), s.unmountIfIdle(d))
 	})
 }
 
@@ -301,7 +301,7 @@ func (s *Store) Remove(known Record) error {
 		for r := range d.readers {
 			r.cancel(errRemoved)
 		}
-		if err := errors.Join(d.limit().remove(), os.RemoveAll(d.path(recordFile))); err != nil {
+		if err := errors.Join(d.backend().remove(), os.RemoveAll(d.path(recordFile))); err != nil {
 			return err
 		}
 		d.removed = true

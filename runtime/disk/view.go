@@ -32,7 +32,7 @@ func (s *Store) View(ctx context.Context, id string, f func(ctx context.Context,
 func (s *Store) addReader(d *disk, r *reader) error {
 	err := s.mount(d)
 	if err == nil && d.job == nil { // a job has recovered the disk already
-		err = d.recover()
+		err = d.finishReceivedCopy()
 	}
 	if err != nil {
 		return errors.Join(err, s.unmountIfIdle(d))

@@ -82,7 +82,7 @@ func BenchmarkLine(b *testing.B) {
 	}
 }
 
-// BenchmarkHundredContainers is what following 100 containers costs in memory.
+// BenchmarkHundredContainers measures the memory needed to collect the logs of 100 containers.
 func BenchmarkHundredContainers(b *testing.B) {
 	for range b.N {
 		dir := runDir(b)

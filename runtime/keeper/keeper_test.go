@@ -222,7 +222,7 @@ func (s *shim) write(seed uint64, b []byte, between func(written int)) error {
 	return nil
 }
 
-// logged reads back what a log with its rotated files holds of a stream.
+// logged returns a stream's output from a log and its rotated files.
 func logged(t testing.TB, path, stream string) []byte {
 	t.Helper()
 	files, err := filepath.Glob(path + ".*")
@@ -676,7 +676,7 @@ func TestAttached(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// logged is the text of the log's entries, a | between them.
+	// logged returns the text of the log's entries, separated by "|".
 	logged := func() string {
 		b, err := os.ReadFile(l.Path)
 		if err != nil {

@@ -13,7 +13,7 @@ import (
 )
 
 // writeFiles writes /etc/hosts, /etc/resolv.conf and /etc/hostname. Containers
-// mount the files themselves, so an existing one is changed, not replaced.
+// bind-mount each file, so an existing one is rewritten in place, not replaced.
 func (s *Store) writeFiles(r record) error {
 	p := s.Paths(r.Spec)
 	hosts, err := hostsFile(r)
@@ -48,13 +48,13 @@ func (s *Store) writeFiles(r record) error {
 	return nil
 }
 
-// What kubelet writes at the top of /etc/hosts; tools look for it.
+// The headers that kubelet writes to /etc/hosts; tools look for them.
 const (
 	hostsHeader     = "# Kubernetes-managed hosts file.\n"
 	hostsHostHeader = "# Kubernetes-managed hosts file (host network).\n"
 )
 
-// hostsFile is /etc/hosts in kubelet's form.
+// hostsFile returns /etc/hosts in kubelet's format.
 func hostsFile(r record) ([]byte, error) {
 	var b bytes.Buffer
 	if r.Spec.HostNetwork {

@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-// Kinds of named groups are worked with as those of core are.
+// The SDK handles kinds of named API groups like those of the core group.
 func TestObjectsOfNamedGroups(t *testing.T) {
 	_, c := start(t)
 	ctx := t.Context()

@@ -1,6 +1,6 @@
 // Package accounts creates what the pods of a namespace need to call the API: the default
 // ServiceAccount and the ConfigMap with the API server's CA certificate. It is a Follower in
-// the shell of package reconcile.
+// the control loop of package reconcile.
 package accounts
 
 import (

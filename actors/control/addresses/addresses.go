@@ -1,7 +1,7 @@
 // Package addresses allocates floating addresses from the cluster's pool to the API, the ingress
 // and LoadBalancer Services, and selects the node that holds each. It probes the holders by ARP or
 // NDP, which their kernels answer, so a host failure moves an address and an agent restart does not.
-// It writes only when an allocation or a holder changes. The Decider runs in the shell of
+// It writes only when an allocation or a holder changes. The Decider runs in the control loop of
 // package reconcile.
 package addresses
 

@@ -1,7 +1,7 @@
 // Package aggregation maintains the objects that extension API servers and their clients
 // depend on: an APIService for each group version that the API server serves itself, custom
 // resources included, and the ConfigMap that extension servers use to authenticate requests.
-// It is a Follower in the shell of package reconcile.
+// It is a Follower in the control loop of package reconcile.
 package aggregation
 
 import (

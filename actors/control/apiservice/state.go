@@ -2,7 +2,7 @@
 // pods reach the API. The Service has the first address of the service range, and its
 // endpoints are the server nodes
 // (https://kubernetes.io/docs/tasks/run-application/access-api-from-pod/). A user-created
-// Service with that name is not modified. The Decider runs in the shell of package reconcile.
+// Service with that name is not modified. The Decider runs in the control loop of package reconcile.
 package apiservice
 
 //lint:file-ignore SA1019 Endpoints are deprecated, and what clients of Kubernetes go on using

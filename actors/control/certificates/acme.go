@@ -20,7 +20,7 @@ import (
 //	admitted  place it with the CA
 //	placed    publish the challenges, and check them
 //	checked   have the CA validate them, then finalize the order and download the certificate
-func (p *pass) order() {
+func (p *reconciliation) order() {
 	r, issuer := p.record, p.issuer
 	dnsHosts := p.settings.ACME.DNS.Hosts(r.Namespace, r.Hosts)
 	outsideZones := func(c certificate.Challenge) bool {
@@ -62,7 +62,7 @@ func (p *pass) order() {
 	}
 }
 
-func (p *pass) place(account certificate.Account) {
+func (p *reconciliation) place(account certificate.Account) {
 	issuer, o, hosts, replaces := p.issuer, p.record.Order, p.record.Hosts, ""
 	if o.Renewal && p.record.Issued != nil {
 		replaces = p.record.Issued.Chain
@@ -84,7 +84,7 @@ func (p *pass) place(account certificate.Account) {
 }
 
 // checkAliases keeps a CNAME from directing a TXT record to a host of another namespace.
-func (p *pass) checkAliases(challenges []certificate.Challenge) error {
+func (p *reconciliation) checkAliases(challenges []certificate.Challenge) error {
 	var aliases []string
 	for _, c := range challenges {
 		if c.Alias != "" {
@@ -102,7 +102,7 @@ func (p *pass) checkAliases(challenges []certificate.Challenge) error {
 
 // check keeps the CA from validating a challenge that no node serves. A failed validation ends
 // the order and counts against the CA's rate limits, whereas a self-check is free.
-func (p *pass) check() {
+func (p *reconciliation) check() {
 	r, o := p.record, p.record.Order
 	issuer, settings, challenges, cluster := p.issuer, p.settings.ACME, o.Challenges, p.cluster(p.request.addresses)
 	step, elapsed := "check "+o.URL, p.now.Sub(o.Placed)
@@ -122,7 +122,7 @@ func (p *pass) check() {
 	p.repeat(step, pollInterval(elapsed))
 }
 
-func (p *pass) advance(account certificate.Account) {
+func (p *reconciliation) advance(account certificate.Account) {
 	issuer, o, hosts := p.issuer, *p.record.Order, p.record.Hosts
 	step, elapsed := "advance "+o.URL, p.now.Sub(o.Validating)
 	progress, done, err := await(p, step, func(ctx context.Context) (certificate.Progress, error) {
@@ -147,7 +147,7 @@ func (p *pass) advance(account certificate.Account) {
 }
 
 // recordStatus stores the result of a successful poll, and reports a new problem.
-func (p *pass) recordStatus(status certificate.OrderStatus, elapsed time.Duration) {
+func (p *reconciliation) recordStatus(status certificate.OrderStatus, elapsed time.Duration) {
 	r, o := p.record, p.record.Order
 	if r.Failure != nil && !r.Failure.Since.Before(o.Validating) { // only polls have failed
 		r.Failure = nil
@@ -183,7 +183,7 @@ func withSelfCheck(problem certificate.Problem, o *certificate.Order) certificat
 }
 
 // endOrder forgets the order. The actor "orders" then withdraws its HTTP-01 challenges.
-func (p *pass) endOrder() {
+func (p *reconciliation) endOrder() {
 	r := p.record
 	if r.Order == nil {
 		return
@@ -197,7 +197,7 @@ func (p *pass) endOrder() {
 }
 
 // cleanUp deletes the TXT records of past orders. It gives up soon, because they do no harm.
-func (p *pass) cleanUp() {
+func (p *reconciliation) cleanUp() {
 	r := p.record
 	if len(r.Cleanup) == 0 {
 		return
@@ -212,7 +212,7 @@ func (p *pass) cleanUp() {
 
 // followRenewalInfo moves the renewal into the window that the CA suggests, for example because
 // the CA is about to revoke the certificate.
-func (p *pass) followRenewalInfo() {
+func (p *reconciliation) followRenewalInfo() {
 	issued := p.record.Issued
 	fromCurrentACME := issued.Issuer != certificate.LocalIssuer && issued.Issuer == p.record.Issuer
 	if !fromCurrentACME || len(p.record.Cleanup) > 0 || !p.reached(issued.CheckAt) {

@@ -1,7 +1,7 @@
 // Package certificates obtains and renews the TLS certificates of Ingresses and Gateways, from an ACME
 // CA or from the cluster's local CA. Its supervisor runs one child for each certificate, up to a limit
 // per namespace. With the first ACME order it adds the child "orders", which limits each
-// namespace's orders and publishes the HTTP-01 challenges. The children run in the shell of
+// namespace's orders and publishes the HTTP-01 challenges. The children run in the control loop of
 // package reconcile, and store their progress in a record in kube-system.
 //
 //	Supervisor  controllers: one-for-one

@@ -93,7 +93,7 @@ func lacksKey(o api.Object) bool {
 // handOver unblocks cert-manager. With rotationPolicy Never, its default before 1.18, it waits
 // forever if the Secret has a key of another type. A valid ACME certificate stays in place, because
 // cert-manager might fail to replace it.
-func (p *pass) handOver() {
+func (p *reconciliation) handOver() {
 	p.blockingSince = cmp.Or(p.blockingSince, p.now)
 	ownsSecret := p.tls != nil && certificate.Managed(p.tls) && p.tls.DeletionTimestamp == nil
 	switch i := p.record.Issued; {
@@ -108,7 +108,7 @@ func (p *pass) handOver() {
 }
 
 // inherit records the certificate that cert-manager has left, so that it is served until its renewal.
-func (p *pass) inherit() {
+func (p *reconciliation) inherit() {
 	r, pair := p.record, certificate.KeyPairOf(p.tls)
 	if r.Issued == nil || r.Issued.Delivered && r.Issued.KeyPair != pair {
 		r.Issued, _ = certificate.NewIssued(pair, r.Hosts, certManagerIssuer, p.now) // an unusable one is replaced immediately

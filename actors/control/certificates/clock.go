@@ -7,41 +7,44 @@ import (
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
-// correctTimes repairs the times that were recorded while the leader's clock was ahead.
-func (p *pass) correctTimes() {
-	// reset sets t to now if it is further ahead than a correct clock can have put it.
-	reset := func(t *time.Time, ahead time.Duration) {
-		if wallclock.IsFuture(*t, p.now.Add(ahead)) {
+// correctTimes repairs the timestamps in the certificate's record that were written while the leader's clock
+// was ahead. They would otherwise delay retries and renewals until that wrong time comes.
+func (p *reconciliation) correctTimes() {
+	// resetIfBeyond sets t to now if it is more than maxAhead in the future. maxAhead is the longest delay
+	// with which t is ever scheduled, or 0 for the time of a past event.
+	resetIfBeyond := func(t *time.Time, maxAhead time.Duration) {
+		if wallclock.IsFuture(*t, p.now.Add(maxAhead)) {
 			*t = p.now
 		}
 	}
 	resetBackoff := func(f *certificate.Failure) {
-		reset(&f.Since, 0)
-		if f.Mandatory {
-			reset(&f.RetryAt, maxRetryAfter)
+		resetIfBeyond(&f.Since, 0)
+		if f.Mandatory { // the CA has demanded the wait
+			resetIfBeyond(&f.RetryAt, maxRetryAfter)
 		} else {
-			reset(&f.RetryAt, maxBackoff)
+			resetIfBeyond(&f.RetryAt, maxBackoff)
 		}
 	}
-	r := p.record
-	if i := r.Issued; i != nil {
-		reset(&i.CheckAt, maxRenewalInfoInterval)
-		// A local certificate from the future is not valid yet. An ACME CA has its own clock.
+	record := p.record
+	if i := record.Issued; i != nil {
+		resetIfBeyond(&i.CheckAt, maxRenewalInfoInterval) // the next request for the CA's renewal information
+		// A certificate that the local CA signed in the future is not valid yet, so renew it now, unless a retry of
+		// that renewal is already scheduled. An ACME CA has its own clock.
 		if i.Issuer == certificate.LocalIssuer && wallclock.IsFuture(i.Obtained, p.now) {
-			reset(&i.RenewAt, interimRetry)
+			resetIfBeyond(&i.RenewAt, interimRetry)
 		}
 	}
-	if r.Failure != nil {
-		resetBackoff(r.Failure)
+	if record.Failure != nil {
+		resetBackoff(record.Failure)
 	}
-	if r.Wait != nil {
-		resetBackoff(&r.Wait.Failure)
+	if record.Wait != nil { // the last wait that a CA demanded
+		resetBackoff(&record.Wait.Failure)
 	}
-	if r.Order != nil {
-		reset(&r.Order.Placed, 0)
-		reset(&r.Order.Validating, 0)
+	if record.Order != nil {
+		resetIfBeyond(&record.Order.Placed, 0)
+		resetIfBeyond(&record.Order.Validating, 0)
 	}
-	for i := range r.Ordered {
-		reset(&r.Ordered[i], 0)
+	for i := range record.Ordered { // the times of the orders that count against the namespace's limit
+		resetIfBeyond(&record.Ordered[i], 0)
 	}
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // signLocally obtains the desired certificate from the local CA.
-func (p *pass) signLocally() {
+func (p *reconciliation) signLocally() {
 	pair, ca, done, err := p.sign()
 	switch {
 	case err != nil:
@@ -21,7 +21,7 @@ func (p *pass) signLocally() {
 
 // renewInterim renews a local certificate that is served until an ACME CA replaces it. It leaves
 // the order and its backoff as they are, and returns true while the order has to pause.
-func (p *pass) renewInterim() bool {
+func (p *reconciliation) renewInterim() bool {
 	r, old := p.record, p.record.Issued
 	isInterim := r.Issuer != certificate.LocalIssuer && old != nil && old.Issuer == certificate.LocalIssuer
 	if !isInterim || len(r.Hosts) > maxHosts || !p.reached(old.RenewAt) {
@@ -45,7 +45,7 @@ func (p *pass) renewInterim() bool {
 }
 
 // sign awaits a certificate for the record's hosts, and returns it with the local CA's certificate.
-func (p *pass) sign() (pair certificate.KeyPair, caChain string, done bool, err error) {
+func (p *reconciliation) sign() (pair certificate.KeyPair, caChain string, done bool, err error) {
 	issuer, now, hosts := p.issuer, p.now, p.record.Hosts
 	stored := p.ensure(localCAKey, corev1.SecretTypeTLS, func() (map[string][]byte, error) {
 		ca, err := issuer.NewCA(now)

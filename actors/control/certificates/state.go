@@ -46,8 +46,8 @@ type state struct {
 	blockingSince time.Time // since when cert-manager lacks a private key
 }
 
-// pass is one decision. Its steps edit record and collect the other changes.
-type pass struct {
+// reconciliation is one call of Decide. Its steps edit record and collect the other changes.
+type reconciliation struct {
 	*state
 	now     time.Time
 	record  *certificate.Record
@@ -64,7 +64,7 @@ type pass struct {
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
 	stored := s.secret(recordKey(s.key))
-	p := &pass{state: s, now: now, record: certificate.RecordOf(stored), tls: s.secret(s.key), request: s.request(s.key)}
+	p := &reconciliation{state: s, now: now, record: certificate.RecordOf(stored), tls: s.secret(s.key), request: s.request(s.key)}
 	if p.record == nil {
 		p.record = &certificate.Record{Namespace: s.key.Namespace, Secret: s.key.Name}
 	}
@@ -106,7 +106,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 }
 
 // save returns the change that stores the record, or deletes a record that has no further use.
-func (p *pass) save(stored *corev1.Secret) (change command.Change, changed bool) {
+func (p *reconciliation) save(stored *corev1.Secret) (change command.Change, changed bool) {
 	r, updated := p.record, p.record.Store(stored)
 	empty := len(r.Hosts) == 0 && r.Issued == nil && r.Failure == nil && r.Wait == nil && len(r.Cleanup) == 0 && len(r.Ordered) == 0
 	switch {
@@ -119,7 +119,7 @@ func (p *pass) save(stored *corev1.Secret) (change command.Change, changed bool)
 }
 
 // reached reports whether the time at has come. Otherwise it schedules another decision.
-func (p *pass) reached(at time.Time) bool {
+func (p *reconciliation) reached(at time.Time) bool {
 	wait := at.Sub(p.now)
 	if wait > 0 && (p.decision.Again == 0 || wait < p.decision.Again) {
 		p.decision.Again = wait
@@ -127,11 +127,11 @@ func (p *pass) reached(at time.Time) bool {
 	return wait <= 0
 }
 
-func (p *pass) write(c command.Change) { p.decision.Changes = append(p.decision.Changes, c) }
+func (p *reconciliation) write(c command.Change) { p.decision.Changes = append(p.decision.Changes, c) }
 
 // release gives up a certificate that is not desired. It deletes the Secret only if that is
 // Troupe's and no Ingress or Gateway refers to it.
-func (p *pass) release() {
+func (p *reconciliation) release() {
 	r := p.record
 	p.setTarget("", nil)
 	p.missingSince = time.Time{}
@@ -164,7 +164,7 @@ func (p *pass) release() {
 }
 
 // setTarget records the desired certificate, and abandons an order for a different one.
-func (p *pass) setTarget(issuer string, hosts []string) {
+func (p *reconciliation) setTarget(issuer string, hosts []string) {
 	r := p.record
 	if r.Issuer != issuer || !slices.Equal(r.Hosts, hosts) {
 		p.endOrder()
@@ -175,12 +175,12 @@ func (p *pass) setTarget(issuer string, hosts []string) {
 	}
 }
 
-func (p *pass) target() string {
+func (p *reconciliation) target() string {
 	return certificate.Digest(append([]string{p.record.Issuer}, p.record.Hosts...)...)
 }
 
 // maintain keeps a valid certificate for the requested hosts in the Secret.
-func (p *pass) maintain(invalidSettings error) {
+func (p *reconciliation) maintain(invalidSettings error) {
 	r := p.record
 	switch {
 	case invalidSettings != nil && !p.request.local:
@@ -223,7 +223,7 @@ func (p *pass) maintain(invalidSettings error) {
 }
 
 // deliver copies the issued certificate to the Secret. It returns false while that is pending.
-func (p *pass) deliver() bool {
+func (p *reconciliation) deliver() bool {
 	r := p.record
 	if p.tls != nil {
 		p.missingSince = time.Time{}
@@ -263,7 +263,7 @@ func (p *pass) deliver() bool {
 }
 
 // due reports whether a new certificate is needed now.
-func (p *pass) due() bool {
+func (p *reconciliation) due() bool {
 	r, i := p.record, p.record.Issued
 	switch {
 	case i == nil || !slices.Equal(i.Hosts, r.Hosts):
@@ -278,7 +278,7 @@ func (p *pass) due() bool {
 }
 
 // mayIssue reports whether the request is acceptable and the backoff has passed.
-func (p *pass) mayIssue() bool {
+func (p *reconciliation) mayIssue() bool {
 	r := p.record
 	if w := r.Wait; w != nil && w.Issuer == r.Issuer && w.MustWait(p.now) && !r.Failure.MustWait(p.now) {
 		r.Failure = new(w.Failure)
@@ -301,7 +301,7 @@ func (p *pass) mayIssue() bool {
 
 // ensure returns a Secret that all certificates share, or nil while it is being created.
 // Of the actors that create it concurrently, one succeeds.
-func (p *pass) ensure(key api.Key, kind corev1.SecretType, generate func() (map[string][]byte, error)) *corev1.Secret {
+func (p *reconciliation) ensure(key api.Key, kind corev1.SecretType, generate func() (map[string][]byte, error)) *corev1.Secret {
 	if stored := p.secret(key); stored != nil {
 		return stored
 	}
@@ -316,7 +316,7 @@ func (p *pass) ensure(key api.Key, kind corev1.SecretType, generate func() (map[
 }
 
 // accept records a new certificate. The next decision delivers it.
-func (p *pass) accept(pair certificate.KeyPair, localCA string) {
+func (p *reconciliation) accept(pair certificate.KeyPair, localCA string) {
 	r := p.record
 	issued, err := certificate.NewIssued(pair, r.Hosts, r.Issuer, p.now)
 	if err != nil {
@@ -334,7 +334,7 @@ func (p *pass) accept(pair certificate.KeyPair, localCA string) {
 }
 
 // block records a problem that only a change of configuration can solve.
-func (p *pass) block(format string, args ...any) {
+func (p *reconciliation) block(format string, args ...any) {
 	r, problem := p.record, certificate.Problemf(certificate.Misconfigured, format, args...)
 	p.endOrder()
 	mustWait := r.Failure.MustWait(p.now) && !p.reached(r.Failure.RetryAt)
@@ -347,7 +347,7 @@ func (p *pass) block(format string, args ...any) {
 }
 
 // fail records a failed attempt and its backoff.
-func (p *pass) fail(err error) {
+func (p *reconciliation) fail(err error) {
 	e, ok := errors.AsType[*certificate.Error](err)
 	if !ok {
 		e = &certificate.Error{Problem: certificate.Problemf(certificate.Failed, "%v", err)}

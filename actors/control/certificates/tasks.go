@@ -41,7 +41,7 @@ func (t *tasks) written() {
 
 // await returns the outcome of a step, or starts the step. A change of the desired certificate or
 // of the configuration makes it a different task, which cancels the running one.
-func await[T any](p *pass, step string, do func(context.Context) (T, error)) (value T, done bool, err error) {
+func await[T any](p *reconciliation, step string, do func(context.Context) (T, error)) (value T, done bool, err error) {
 	name := p.taskName(step)
 	if o := p.outcome; o != nil && o.name == name {
 		p.consumed = true
@@ -59,7 +59,7 @@ func await[T any](p *pass, step string, do func(context.Context) (T, error)) (va
 }
 
 // repeat delays the next run of a step, and returns how many times in a row it has run.
-func (p *pass) repeat(step string, delay time.Duration) int {
+func (p *reconciliation) repeat(step string, delay time.Duration) int {
 	if name := p.taskName(step); p.paced != name {
 		p.paced, p.runs = name, 0
 	}
@@ -69,4 +69,6 @@ func (p *pass) repeat(step string, delay time.Duration) int {
 	return p.runs
 }
 
-func (p *pass) taskName(step string) string { return step + " " + p.target() + " " + p.config }
+func (p *reconciliation) taskName(step string) string {
+	return step + " " + p.target() + " " + p.config
+}

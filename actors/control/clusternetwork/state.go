@@ -1,6 +1,6 @@
 // Package clusternetwork turns IPv6 on in a running cluster. Once the ClusterNetwork object has IPv6
 // ranges, it has the agents restart in turn, and then appends an IPv6 pod CIDR to every Node. The
-// Decider runs in the shell of package reconcile.
+// Decider runs in the control loop of package reconcile.
 package clusternetwork
 
 import (

@@ -1,5 +1,5 @@
 // Package clusterroles computes the rules of aggregated ClusterRoles from their
-// aggregationRule. It is a Follower in the shell of package reconcile.
+// aggregationRule. It is a Follower in the control loop of package reconcile.
 package clusterroles
 
 import (

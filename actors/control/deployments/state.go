@@ -1,7 +1,7 @@
 // Package deployments is the Deployment controller. It rolls out a new pod template by scaling
 // one ReplicaSet per template
 // (https://kubernetes.io/docs/concepts/workloads/controllers/deployment/). Each Deployment has
-// one actor, in the shell of package reconcile. rollout.go computes the next step of a
+// one actor, in the control loop of package reconcile. rollout.go computes the next step of a
 // rollout.
 package deployments
 

@@ -1,6 +1,6 @@
 // Package dnsservice maintains the kube-dns Service in kube-system, by whose name add-ons find
 // the cluster DNS address. A Service of that name with another cluster IP is a user's and is not
-// modified. The Decider runs in the shell of package reconcile.
+// modified. The Decider runs in the control loop of package reconcile.
 package dnsservice
 
 import (

@@ -1,7 +1,7 @@
 // Package garbage is the garbage collector. It deletes objects whose owners no longer exist
 // and Events older than an hour, and implements foreground and orphan deletion
 // (https://kubernetes.io/docs/concepts/architecture/garbage-collection/). It is one actor, in
-// the shell of package reconcile.
+// the control loop of package reconcile.
 package garbage
 
 import (

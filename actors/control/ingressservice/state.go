@@ -1,7 +1,7 @@
 // Package ingressservice maintains the troupe-ingress Service in kube-system and its EndpointSlices,
 // while there is an Ingress or a Gateway to serve. The Service also records which ports the ingress
 // keeps on the nodes, and which namespaces had them first. A user's Service of that name is not
-// modified. The Decider runs in the shell of package reconcile.
+// modified. The Decider runs in the control loop of package reconcile.
 package ingressservice
 
 import (

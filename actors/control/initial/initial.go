@@ -1,6 +1,6 @@
 // Package initial creates the objects that every cluster has: the system namespaces,
 // Kubernetes' default roles and PriorityClasses, and the default ServiceCIDR. It is a Decider
-// in the shell of package reconcile.
+// in the control loop of package reconcile.
 package initial
 
 import (

@@ -1,7 +1,7 @@
 // Package namespaces is the namespace controller. It deletes the contents of a terminating
 // namespace, pods first, and then finalizes the namespace
 // (https://kubernetes.io/docs/concepts/overview/working-with-objects/namespaces/). Each
-// namespace has one actor, in the shell of package reconcile.
+// namespace has one actor, in the control loop of package reconcile.
 package namespaces
 
 import (
@@ -57,8 +57,8 @@ type state struct {
 	key api.Key
 
 	cursor        *journal.Cursor // over changes in all namespaces; nil while not counting
-	pods          []api.Key       // queue of pods whose deletion may need to be started or completed
-	others        []api.Key       // the same for all other resources
+	podQueue      []api.Key       // queue of pods whose deletion may need to be started or completed
+	otherQueue    []api.Key       // the same for all other resources
 	remaining     map[string]int  // object counts by resource
 	finalizers    map[string]int  // object counts by finalizer
 	podFinalizers map[string]int  // pod counts by finalizer
@@ -68,11 +68,11 @@ type state struct {
 func (s *state) Decide(now time.Time) reconcile.Decision {
 	record, ok := s.hub.Get(s.key)
 	if !ok {
-		return s.forget()
+		return s.reset()
 	}
 	ns := reconcile.Object(record).(*corev1.Namespace)
 	if ns.DeletionTimestamp == nil {
-		return s.forget()
+		return s.reset()
 	}
 	s.updateCounts()
 	if changes := s.deleteBatch(now); len(changes) > 0 {
@@ -104,8 +104,8 @@ func (s *state) Answered(done []command.Change, results []command.Result, err er
 	}
 }
 
-// forget closes the cursor and discards the counts.
-func (s *state) forget() reconcile.Decision {
+// reset closes the cursor and discards the counts.
+func (s *state) reset() reconcile.Decision {
 	if s.cursor != nil {
 		s.cursor.Close()
 	}
@@ -113,14 +113,14 @@ func (s *state) forget() reconcile.Decision {
 	return reconcile.Decision{}
 }
 
-const pullMax = 1000
+const maxChangesPerRead = 1000
 
 // updateCounts applies new changes to the counts. Without a valid cursor, it lists the namespace.
 func (s *state) updateCounts() {
 	for s.cursor != nil {
-		changes, _, err := s.cursor.Next(pullMax)
+		changes, _, err := s.cursor.Next(maxChangesPerRead)
 		if errors.Is(err, journal.ErrGone) {
-			s.forget()
+			s.reset()
 			break
 		}
 		if err != nil {
@@ -130,7 +130,7 @@ func (s *state) updateCounts() {
 			s.count(c.Old, -1)
 			s.count(c.New, +1)
 		}
-		if len(changes) < pullMax {
+		if len(changes) < maxChangesPerRead {
 			return
 		}
 	}
@@ -149,19 +149,19 @@ func (s *state) updateCounts() {
 	}
 }
 
-// count adds a record to the counts (by = 1) or removes it (by = -1).
-func (s *state) count(record *journal.Record, by int) {
+// count adds a record to the counts and queues it for deletion (delta = 1), or subtracts it (delta = -1).
+func (s *state) count(record *journal.Record, delta int) {
 	if record == nil || record.Key.Namespace != s.key.Name {
 		return
 	}
-	add(s.remaining, record.Key.Resource, by)
+	addCount(s.remaining, record.Key.Resource, delta)
 	for _, f := range reconcile.Object(record).GetFinalizers() {
-		add(s.finalizers, f, by)
+		addCount(s.finalizers, f, delta)
 		if record.Key.Resource == pods {
-			add(s.podFinalizers, f, by)
+			addCount(s.podFinalizers, f, delta)
 		}
 	}
-	if by > 0 {
+	if delta > 0 {
 		s.enqueue(record.Key)
 	}
 }
@@ -169,24 +169,24 @@ func (s *state) count(record *journal.Record, by int) {
 // enqueue queues an object for deletion.
 func (s *state) enqueue(key api.Key) {
 	if key.Resource == pods {
-		s.pods = append(s.pods, key)
+		s.podQueue = append(s.podQueue, key)
 	} else {
-		s.others = append(s.others, key)
+		s.otherQueue = append(s.otherQueue, key)
 	}
 }
 
-func add(to map[string]int, what string, by int) {
-	if to[what] += by; to[what] == 0 {
-		delete(to, what)
+func addCount(counts map[string]int, name string, delta int) {
+	if counts[name] += delta; counts[name] == 0 {
+		delete(counts, name)
 	}
 }
 
 // deleteBatch returns the next batch of deletions. Other objects are deleted only after all pods are gone,
 // because terminating pods may need them (https://kep.k8s.io/5080).
 func (s *state) deleteBatch(now time.Time) (changes []command.Change) {
-	queue := &s.pods
+	queue := &s.podQueue
 	if s.remaining[pods] == 0 {
-		queue = &s.others
+		queue = &s.otherQueue
 	}
 	taken := map[api.Key]struct{}{}
 	for len(*queue) > 0 && len(changes) < batchObjects {
@@ -213,41 +213,45 @@ func (s *state) deleteBatch(now time.Time) (changes []command.Change) {
 }
 
 // setConditions sets the namespace's deletion conditions, with the reasons and messages of Kubernetes'
-// controller.
-func setConditions(ns *corev1.Namespace, now time.Time, left, waits map[string]int) {
+// controller. byResource and byFinalizer count the remaining objects.
+func setConditions(ns *corev1.Namespace, now time.Time, byResource, byFinalizer map[string]int) {
 	var resources, finalizers []string
-	for _, name := range slices.Sorted(maps.Keys(left)) {
+	for _, name := range slices.Sorted(maps.Keys(byResource)) {
 		gr := schema.ParseGroupResource(name)
-		resources = append(resources, fmt.Sprintf("%s.%s has %d resource instances", gr.Resource, gr.Group, left[name]))
+		resources = append(resources, fmt.Sprintf("%s.%s has %d resource instances", gr.Resource, gr.Group, byResource[name]))
 	}
-	for _, name := range slices.Sorted(maps.Keys(waits)) {
-		finalizers = append(finalizers, fmt.Sprintf("%s in %d resource instances", name, waits[name]))
+	for _, name := range slices.Sorted(maps.Keys(byFinalizer)) {
+		finalizers = append(finalizers, fmt.Sprintf("%s in %d resource instances", name, byFinalizer[name]))
 	}
 	for _, c := range []struct {
-		kind                  corev1.NamespaceConditionType
-		fine, finally         string // reason and message when nothing remains
-		remains, what, prefix string // when something does
+		kind corev1.NamespaceConditionType
+
+		// The condition is False if remaining is empty.
+		falseReason, falseMessage string
+
+		// Otherwise it is True, and its message is prefix + remaining.
+		trueReason, remaining, prefix string
 	}{
-		{kind: corev1.NamespaceDeletionDiscoveryFailure, fine: "ResourcesDiscovered", finally: "All resources successfully discovered"},
-		{kind: corev1.NamespaceDeletionGVParsingFailure, fine: "ParsedGroupVersions", finally: "All legacy kube types successfully parsed"},
-		{kind: corev1.NamespaceDeletionContentFailure, fine: "ContentDeleted", finally: "All content successfully deleted, may be waiting on finalization"},
+		{kind: corev1.NamespaceDeletionDiscoveryFailure, falseReason: "ResourcesDiscovered", falseMessage: "All resources successfully discovered"},
+		{kind: corev1.NamespaceDeletionGVParsingFailure, falseReason: "ParsedGroupVersions", falseMessage: "All legacy kube types successfully parsed"},
+		{kind: corev1.NamespaceDeletionContentFailure, falseReason: "ContentDeleted", falseMessage: "All content successfully deleted, may be waiting on finalization"},
 		{corev1.NamespaceContentRemaining, "ContentRemoved", "All content successfully removed", "SomeResourcesRemain", strings.Join(resources, ", "), "Some resources are remaining: "},
 		{corev1.NamespaceFinalizersRemaining, "ContentHasNoFinalizers", "All content-preserving finalizers finished", "SomeFinalizersRemain", strings.Join(finalizers, ", "), "Some content in the namespace has finalizers remaining: "},
 	} {
-		is := corev1.NamespaceCondition{Type: c.kind, Status: corev1.ConditionFalse, Reason: c.fine, Message: c.finally, LastTransitionTime: metav1.NewTime(now.Truncate(time.Second))}
-		if c.what != "" {
-			is.Status, is.Reason, is.Message = corev1.ConditionTrue, c.remains, c.prefix+c.what
+		condition := corev1.NamespaceCondition{Type: c.kind, Status: corev1.ConditionFalse, Reason: c.falseReason, Message: c.falseMessage, LastTransitionTime: metav1.NewTime(now.Truncate(time.Second))}
+		if c.remaining != "" {
+			condition.Status, condition.Reason, condition.Message = corev1.ConditionTrue, c.trueReason, c.prefix+c.remaining
 		}
-		setCondition(ns, is)
+		setCondition(ns, condition)
 	}
 }
 
 // setCondition sets c, and keeps LastTransitionTime if the status is unchanged.
 func setCondition(ns *corev1.Namespace, c corev1.NamespaceCondition) {
-	for i, was := range ns.Status.Conditions {
-		if was.Type == c.Type {
-			if was.Status == c.Status {
-				c.LastTransitionTime = was.LastTransitionTime
+	for i, old := range ns.Status.Conditions {
+		if old.Type == c.Type {
+			if old.Status == c.Status {
+				c.LastTransitionTime = old.LastTransitionTime
 			}
 			ns.Status.Conditions[i] = c
 			return

@@ -48,7 +48,7 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 
 // blockers returns the non-pod objects with finalizers, the first few other objects, and the total count.
 // While pods remain it considers only them, because they are deleted first.
-func (s *state) blockers(hub *journal.State) (held []api.Object, left []*messages.Reason, n int) {
+func (s *state) blockers(hub *journal.State) (withFinalizers []api.Object, others []*messages.Reason, n int) {
 	resources := []string{pods}
 	for _, k := range hub.Kinds() {
 		if r := k.GroupResource().String(); k.Namespaced && r != pods {
@@ -59,16 +59,16 @@ func (s *state) blockers(hub *journal.State) (held []api.Object, left []*message
 		for _, record := range hub.List(resource, s.key.Name) {
 			n++
 			if o := reconcile.Object(record); resource != pods && len(o.GetFinalizers()) > 0 {
-				held = append(held, o)
-			} else if len(left) < reconcile.Named {
-				left = append(left, why.Object(record.Key))
+				withFinalizers = append(withFinalizers, o)
+			} else if len(others) < reconcile.Named {
+				others = append(others, why.Object(record.Key))
 			}
 		}
 		if resource == pods && n > 0 {
 			break
 		}
 	}
-	return held, left, n
+	return withFinalizers, others, n
 }
 
 // explainFinalizers names the objects whose finalizers block the deletion.

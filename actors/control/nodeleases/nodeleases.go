@@ -1,5 +1,5 @@
 // Package nodeleases creates each node's Lease in kube-node-lease, for add-ons that read it. It is
-// a Follower in the shell of package reconcile.
+// a Follower in the control loop of package reconcile.
 //
 // A Lease is written once, and the garbage collector deletes it with its Node. The API server
 // derives its renewTime when it is read (cluster/storage), so heartbeats cause no writes.

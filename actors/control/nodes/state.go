@@ -4,7 +4,7 @@
 // (https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/). Package
 // liveness sets the NoExecute taint of an unreachable node, because it delays eviction when
 // many nodes are unreachable. This package also maintains the labels and the taint of a witness.
-// Each node has one actor, in the shell of package reconcile.
+// Each node has one actor, in the control loop of package reconcile.
 package nodes
 
 import (

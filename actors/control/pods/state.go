@@ -4,7 +4,7 @@
 // (https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-garbage-collection,
 // https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/#taint-based-evictions).
 // It evicts a pod from a failed node only if a replacement can run elsewhere.
-// Each pod has one actor, in the shell of package reconcile. Above 2,000 pods, an actor is
+// Each pod has one actor, in the control loop of package reconcile. Above 2,000 pods, an actor is
 // started only for a pod that needs work.
 package pods
 

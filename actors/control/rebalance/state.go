@@ -1,6 +1,6 @@
 // Package rebalance evens out the load of nodes, on request or automatically. It moves a pod by
 // starting a replacement on another node and evicting the original once the replacement is
-// available. It is one actor, in the shell of package reconcile, and does nothing while the
+// available. It is one actor, in the control loop of package reconcile, and does nothing while the
 // ConfigMap of package api/rebalance is absent.
 package rebalance
 

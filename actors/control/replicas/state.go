@@ -184,7 +184,7 @@ func (s *state) scale(object api.Object, rs *appsv1.ReplicaSet, mine []*corev1.P
 	return changes
 }
 
-// create requests up to n pods, which share one object. The reconcile shell runs them
+// create requests up to n pods, which share one object. The reconcile loop runs them
 // through admission.
 func (s *state) create(object api.Object, rs *appsv1.ReplicaSet, n int) []command.Change {
 	pod := strategy.PodFromTemplate(rs.Namespace, &rs.Spec.Template, controllerRef(object))

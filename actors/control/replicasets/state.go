@@ -1,6 +1,6 @@
 // Package replicasets is the ReplicaSet controller
 // (https://kubernetes.io/docs/concepts/workloads/controllers/replicaset/). The logic is in
-// package replicas. Each ReplicaSet has one actor, in the shell of package reconcile.
+// package replicas. Each ReplicaSet has one actor, in the control loop of package reconcile.
 package replicasets
 
 import (

@@ -1,6 +1,6 @@
 // Package replicationcontrollers adapts package replicas to ReplicationControllers
 // (https://kubernetes.io/docs/concepts/workloads/controllers/replicationcontroller/). Each
-// ReplicationController has one actor, in the shell of package reconcile.
+// ReplicationController has one actor, in the control loop of package reconcile.
 package replicationcontrollers
 
 import (

@@ -1,7 +1,7 @@
 // Package rollouts rolls back failed rollouts, and restarts workloads whose ConfigMaps or Secrets
 // change. Its supervisor runs one child for each Deployment, StatefulSet and DaemonSet that opts in
 // with an annotation, and watches pods and configuration only while it has a child. The children
-// run in the shell of package reconcile, and keep their state in a record in kube-system.
+// run in the control loop of package reconcile, and keep their state in a record in kube-system.
 //
 //	Supervisor  controllers: one-for-one
 //	Accepts     nothing except its own internal messages

@@ -2,7 +2,7 @@
 // selector and its pods' readiness, and writes the addresses of LoadBalancer Services to their status
 // (https://kubernetes.io/docs/concepts/services-networking/service/). For a Service without a
 // selector, it mirrors the user's Endpoints to EndpointSlices. Each Service has one actor, in
-// the shell of package reconcile.
+// the control loop of package reconcile.
 package services
 
 //lint:file-ignore SA1019 Endpoints are deprecated, but Kubernetes clients still use them

@@ -1,5 +1,5 @@
 // Package sleep scales idle Deployments and StatefulSets to zero, and wakes them. It is one actor,
-// in the shell of package reconcile, and evaluates only the workloads that a change concerns.
+// in the control loop of package reconcile, and evaluates only the workloads that a change concerns.
 //
 // A workload goes to sleep in three steps, so that no connection is cut:
 //
@@ -53,27 +53,28 @@ func New(hub *journal.Hub) func(mailbox.Work) reconcile.Decider {
 // state is the actor's in-memory state. A new leader restarts each idle period.
 type state struct {
 	hub       *journal.Hub
-	workloads map[api.Key]*memory
+	workloads map[api.Key]*tracking
 	dirty     map[api.Key]bool
-	due       map[api.Key]time.Time
+	requeueAt map[api.Key]time.Time
 	owners    map[api.Key]api.Key // the workload that marks each Service
 	byID      map[sleep.ID][]api.Key
 	unowned   map[api.Key]bool // Services that may have a marker and no workload
 	reports   *reports         // nil while there is no workload
 
-	pending map[api.Key]note // by workload: the event for the change that is being committed
-	notes   []note
+	pendingEvents map[api.Key]event // by workload: the event for the change that is being committed
+	events        []event
 }
 
-// memory is what the actor remembers about one workload.
-type memory struct {
-	services  map[api.Key]sleep.ID // that it owns
-	steady    time.Time            // since when all its pods are ready; zero: they are not
-	warned    string               // the last obstacle that was reported in an event
-	releaseAt time.Time            // when its Services lose their markers at the latest; zero while it scales to zero
+// tracking is what the actor remembers about one workload between reconciles.
+type tracking struct {
+	services         map[api.Key]sleep.ID // that it owns
+	readySince       time.Time            // since when it is rolled out with all pods ready; zero while it is not, or sleeps
+	reportedObstacle string               // the last obstacle that was reported in an event
+	releaseAt        time.Time            // when its Services lose their markers at the latest; zero while it scales to zero
 }
 
-type note struct {
+// event is a Kubernetes Event that has yet to be written.
+type event struct {
 	about                 api.Object
 	kind, reason, message string
 }
@@ -86,7 +87,7 @@ func involved(r *journal.Record) bool {
 // Reset implements [reconcile.Follower].
 func (s *state) Reset() {
 	*s = state{
-		hub: s.hub, workloads: map[api.Key]*memory{}, dirty: map[api.Key]bool{}, due: map[api.Key]time.Time{},
+		hub: s.hub, workloads: map[api.Key]*tracking{}, dirty: map[api.Key]bool{}, requeueAt: map[api.Key]time.Time{},
 		owners: map[api.Key]api.Key{}, byID: map[sleep.ID][]api.Key{}, unowned: map[api.Key]bool{},
 	}
 	for _, resource := range []string{services, deployments, statefulSets, replicaSets} {
@@ -169,7 +170,7 @@ func (s *state) seeNode(key api.Key) {
 	for _, id := range change.services {
 		for _, service := range s.byID[id] {
 			if s.touchOwner(service); change.lost { // the node's connections may still be open
-				s.workloads[s.owners[service]].steady = time.Time{}
+				s.workloads[s.owners[service]].readySince = time.Time{}
 			}
 		}
 	}
@@ -178,7 +179,7 @@ func (s *state) seeNode(key api.Key) {
 			s.dirty[key] = true
 		}
 	} else if change.drained {
-		for key := range s.due { // which has every draining workload
+		for key := range s.requeueAt { // which has every draining workload
 			s.dirty[key] = true
 		}
 	}
@@ -186,13 +187,13 @@ func (s *state) seeNode(key api.Key) {
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) (d reconcile.Decision) {
-	for key, at := range s.due {
+	for key, at := range s.requeueAt {
 		if !at.After(now) {
 			s.dirty[key] = true
 		}
 	}
 	hub := s.hub.Snapshot()
-	s.pending = map[api.Key]note{}
+	s.pendingEvents = map[api.Key]event{}
 	for _, key := range slices.SortedFunc(maps.Keys(s.dirty), api.Key.Compare) {
 		if len(d.Changes) >= batchChanges {
 			return d
@@ -203,11 +204,11 @@ func (s *state) Decide(now time.Time) (d reconcile.Decision) {
 		}
 	}
 	d.Changes = append(d.Changes, s.unmark(hub)...)
-	for _, n := range s.notes {
+	for _, n := range s.events {
 		d.Changes = append(d.Changes, command.Event(n.about, reconcile.Lookup(s.hub), Component, "", n.kind, n.reason, n.message, now))
 	}
-	s.notes = nil
-	for _, at := range s.due {
+	s.events = nil
+	for _, at := range s.requeueAt {
 		if wait := at.Sub(now); d.Again == 0 || wait < d.Again {
 			d.Again = wait
 		}
@@ -238,14 +239,14 @@ func (s *state) unmark(hub *journal.State) (changes []command.Change) {
 // Answered implements [reconcile.Reviewer].
 func (s *state) Answered(done []command.Change, results []command.Result, err error) {
 	for i, c := range done {
-		if n, ok := s.pending[c.Key]; ok && err == nil && results[i].Err == nil {
-			s.notes = append(s.notes, n)
+		if n, ok := s.pendingEvents[c.Key]; ok && err == nil && results[i].Err == nil {
+			s.events = append(s.events, n)
 		}
 	}
 }
 
-// own makes a workload the owner of those of its Services that have none, and releases its others.
-func (s *state) own(key api.Key, m *memory, selecting []*corev1.Service) {
+// setOwnedServices makes a workload the owner of those of its Services that have none, and releases its others.
+func (s *state) setOwnedServices(key api.Key, m *tracking, selecting []*corev1.Service) {
 	for service, id := range m.services {
 		delete(s.owners, service)
 		if s.byID[id] = slices.DeleteFunc(s.byID[id], func(k api.Key) bool { return k == service }); len(s.byID[id]) == 0 {

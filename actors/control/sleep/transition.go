@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// The actor follows no pods, so it polls in the states in which only a pod or an unrelated
+	// The actor does not watch pods, so it polls in the states in which only a pod or an unrelated
 	// Service may change.
 	pollStopping = time.Second
 	pollBlocked  = 30 * time.Second
@@ -29,44 +29,44 @@ const (
 
 // reconcile returns the next step of one workload.
 func (s *state) reconcile(hub *journal.State, key api.Key, now time.Time) []command.Change {
-	delete(s.due, key)
+	delete(s.requeueAt, key)
 	w, m := readWorkload(hub, key), s.workloads[key]
 	if w == nil || !w.enabled() {
 		return s.disable(key, w, m, now)
 	}
 	if m == nil {
-		m = &memory{}
+		m = &tracking{}
 		s.workloads[key] = m
 	}
 	if s.reports == nil {
 		s.reports = readReports(hub)
 	}
 	m.releaseAt = time.Time{}
-	s.own(key, m, w.services)
-	if !w.steady() || sleep.Asleep(w) {
-		m.steady = time.Time{}
-	} else if m.steady.IsZero() {
-		m.steady = now
+	s.setOwnedServices(key, m, w.services)
+	if !w.allPodsReady() || sleep.Asleep(w) {
+		m.readySince = time.Time{}
+	} else if m.readySince.IsZero() {
+		m.readySince = now
 	}
 	if enable, _ := features.Enable(hub, features.ScaleToZero); len(enable) > 0 { // obstacle reports the error
 		return enable
 	}
-	if obstacle, watch := s.obstacle(w); !obstacle.Empty() {
-		return s.block(w, m, obstacle.String(), watch, now)
+	if obstacle, keepMarkers := s.obstacle(w); !obstacle.Empty() {
+		return s.block(w, m, obstacle.String(), keepMarkers, now)
 	}
-	m.warned = ""
+	m.reportedObstacle = ""
 	switch active := s.activeService(w); {
 	case active != nil:
-		return s.run(w, m, "Service "+active.Name+" has a connection")
-	case !w.complete:
-		return s.run(w, m, "its spec or status changed")
+		return s.keepAwake(w, m, "Service "+active.Name+" has a connection")
+	case !w.rolledOut:
+		return s.keepAwake(w, m, "its spec or status changed")
 	case sleep.Asleep(w):
-		return s.stop(w, m, now)
-	case m.steady.IsZero():
-		return s.run(w, m, "")
-	case now.Sub(m.steady) < sleep.After(w):
-		s.due[key] = m.steady.Add(sleep.After(w))
-		return s.run(w, m, "")
+		return s.stopPods(w, m, now)
+	case m.readySince.IsZero():
+		return s.keepAwake(w, m, "")
+	case now.Sub(m.readySince) < sleep.After(w):
+		s.requeueAt[key] = m.readySince.Add(sleep.After(w))
+		return s.keepAwake(w, m, "")
 	}
 	return s.drain(w, m, now)
 }
@@ -74,20 +74,20 @@ func (s *state) reconcile(hub *journal.State, key api.Key, now time.Time) []comm
 // disable wakes and forgets a workload that was deleted or no longer scales to zero. w and m may
 // be nil. While its pods start, its Services keep their markers for up to [hold.Timeout], because
 // nodes refuse connections to an unmarked Service without endpoints.
-func (s *state) disable(key api.Key, w *workload, m *memory, now time.Time) []command.Change {
+func (s *state) disable(key api.Key, w *workload, m *tracking, now time.Time) []command.Change {
 	const cause = "scale to zero no longer applies"
 	if m != nil && w != nil && w.wantsPods() {
 		if m.releaseAt.IsZero() {
-			m.releaseAt, m.steady = now.Add(hold.Timeout), time.Time{}
+			m.releaseAt, m.readySince = now.Add(hold.Timeout), time.Time{}
 		}
 		if waiting := w.awaitingEndpoints(); len(waiting) > 0 && now.Before(m.releaseAt) {
-			s.own(key, m, waiting)
-			s.due[key] = now.Add(pollStopping) // without its annotation, the workload's changes are not followed
-			return s.run(w, m, cause)
+			s.setOwnedServices(key, m, waiting)
+			s.requeueAt[key] = now.Add(pollStopping) // without its annotation, the workload's changes are not followed
+			return s.keepAwake(w, m, cause)
 		}
 	}
 	if m != nil {
-		s.own(key, m, nil)
+		s.setOwnedServices(key, m, nil)
 		delete(s.workloads, key)
 	}
 	if w == nil {
@@ -96,9 +96,9 @@ func (s *state) disable(key api.Key, w *workload, m *memory, now time.Time) []co
 	return s.wake(w, cause)
 }
 
-// obstacle describes why a workload must not sleep, or is empty. With watch set, its Services
+// obstacle describes why a workload must not sleep, or is empty. With keepMarkers set, its Services
 // keep their markers, because a node tests its kernel only while a Service has one.
-func (s *state) obstacle(w *workload) (obstacle phrase.Text, watch bool) {
+func (s *state) obstacle(w *workload) (obstacle phrase.Text, keepMarkers bool) {
 	if _, err := features.Enable(w.hub, features.ScaleToZero); err != nil {
 		return phrase.Plain(err), false
 	}
@@ -126,41 +126,43 @@ func (s *state) activeService(w *workload) *corev1.Service {
 }
 
 // block keeps a workload that must not sleep running, and reports each new obstacle in an event.
-func (s *state) block(w *workload, m *memory, obstacle string, watch bool, now time.Time) []command.Change {
+func (s *state) block(w *workload, m *tracking, obstacle string, keepMarkers bool, now time.Time) []command.Change {
 	key := api.KeyOf(w.Object)
-	s.due[key] = now.Add(pollBlocked)
-	switch warnAt := m.steady.Add(warnAfter); {
-	case m.steady.IsZero() || m.warned == obstacle:
+	s.requeueAt[key] = now.Add(pollBlocked)
+	switch warnAt := m.readySince.Add(warnAfter); {
+	case m.readySince.IsZero() || m.reportedObstacle == obstacle:
 	case now.Before(warnAt):
-		s.due[key] = warnAt
+		s.requeueAt[key] = warnAt
 	default:
-		m.warned = obstacle
-		s.notes = append(s.notes, note{w.Object, corev1.EventTypeWarning, "CannotSleep", "Cannot scale to zero: " + obstacle})
+		m.reportedObstacle = obstacle
+		s.events = append(s.events, event{w.Object, corev1.EventTypeWarning, "CannotSleep", "Cannot scale to zero: " + obstacle})
 	}
-	if watch {
-		return s.run(w, m, obstacle)
+	if keepMarkers {
+		return s.keepAwake(w, m, obstacle)
 	}
-	return append(s.wake(w, obstacle), mark(w, m, "")...)
+	return append(s.wake(w, obstacle), markServices(w, m, "")...)
 }
 
-// run lets the workload's controller and its Services work normally.
-func (s *state) run(w *workload, m *memory, cause string) []command.Change {
-	return append(s.wake(w, cause), mark(w, m, sleep.Awake)...)
+// keepAwake lets the workload's controller and its Services work normally.
+func (s *state) keepAwake(w *workload, m *tracking, cause string) []command.Change {
+	return append(s.wake(w, cause), markServices(w, m, sleep.Awake)...)
 }
 
+// wake removes the annotation that freezes a workload and its ReplicaSets. cause is for the Event.
 func (s *state) wake(w *workload, cause string) []command.Change {
 	if sleep.Asleep(w) {
-		s.pending[api.KeyOf(w.Object)] = note{w.Object, corev1.EventTypeNormal, "Waking", "Starting the pods: " + cause}
+		s.pendingEvents[api.KeyOf(w.Object)] = event{w.Object, corev1.EventTypeNormal, "Waking", "Starting the pods: " + cause}
 	}
 	changes := sleep.Annotate(w.Object, sleep.SinceAnnotation, "")
-	for _, set := range w.sets {
+	for _, set := range w.replicaSets {
 		changes = append(changes, sleep.Annotate(set, sleep.SinceAnnotation, "")...)
 	}
 	return changes
 }
 
-// mark sets the phase of the Services that a workload owns. An empty phase removes their markers.
-func mark(w *workload, m *memory, phase sleep.Phase) (changes []command.Change) {
+// markServices sets the phase in the marker annotation of the Services that a workload owns. An empty phase
+// removes their markers.
+func markServices(w *workload, m *tracking, phase sleep.Phase) (changes []command.Change) {
 	for _, svc := range w.services {
 		if _, owned := m.services[api.KeyOf(svc)]; !owned {
 			continue
@@ -175,16 +177,17 @@ func mark(w *workload, m *memory, phase sleep.Phase) (changes []command.Change) 
 }
 
 // drain has the nodes hold new connections, and marks the workload once all of them have confirmed.
-func (s *state) drain(w *workload, m *memory, now time.Time) []command.Change {
+func (s *state) drain(w *workload, m *tracking, now time.Time) []command.Change {
 	key := api.KeyOf(w.Object)
-	s.due[key] = now.Add(pollBlocked)
-	if changes := append(s.wake(w, ""), mark(w, m, sleep.Draining)...); len(changes) > 0 || len(s.undrained(w)) > 0 {
+	s.requeueAt[key] = now.Add(pollBlocked)
+	if changes := append(s.wake(w, ""), markServices(w, m, sleep.Draining)...); len(changes) > 0 || len(s.undrained(w)) > 0 {
 		return changes
 	}
-	s.pending[key] = note{w.Object, corev1.EventTypeNormal, "Sleeping", fmt.Sprintf("Stopping the pods: no connection for %s", w.GetAnnotations()[sleep.AfterAnnotation])}
+	s.pendingEvents[key] = event{w.Object, corev1.EventTypeNormal, "Sleeping", fmt.Sprintf("Stopping the pods: no connection for %s", w.GetAnnotations()[sleep.AfterAnnotation])}
 	return sleep.Annotate(w.Object, sleep.SinceAnnotation, now.UTC().Format(time.RFC3339))
 }
 
+// undrained returns the nodes that have not yet confirmed the draining of the workload's Services.
 func (s *state) undrained(w *workload) []string {
 	var version uint64
 	for _, svc := range w.services {
@@ -193,10 +196,10 @@ func (s *state) undrained(w *workload) []string {
 	return s.reports.undrained(version)
 }
 
-// stop freezes a sleeping workload's ReplicaSets and marks its Services, and then deletes its pods.
-func (s *state) stop(w *workload, m *memory, now time.Time) []command.Change {
-	changes := mark(w, m, sleep.Sleeping)
-	for _, set := range w.sets {
+// stopPods freezes a sleeping workload's ReplicaSets and marks its Services, and then deletes its pods.
+func (s *state) stopPods(w *workload, m *tracking, now time.Time) []command.Change {
+	changes := markServices(w, m, sleep.Sleeping)
+	for _, set := range w.replicaSets {
 		if *set.Spec.Replicas > 0 {
 			changes = append(changes, sleep.Annotate(set, sleep.SinceAnnotation, w.GetAnnotations()[sleep.SinceAnnotation])...)
 		}
@@ -204,7 +207,7 @@ func (s *state) stop(w *workload, m *memory, now time.Time) []command.Change {
 	if len(changes) > 0 || len(w.pods) == 0 {
 		return changes
 	}
-	s.due[api.KeyOf(w.Object)] = now.Add(pollStopping)
+	s.requeueAt[api.KeyOf(w.Object)] = now.Add(pollStopping)
 	pods := w.pods
 	if w.ordered {
 		pods = []*corev1.Pod{slices.MaxFunc(pods, func(a, b *corev1.Pod) int {

@@ -58,11 +58,11 @@ func (s *state) workloadOf(about api.Key) api.Key {
 	return about
 }
 
-func (s *state) explainAwake(w *workload, m *memory) *messages.Reason {
+func (s *state) explainAwake(w *workload, m *tracking) *messages.Reason {
 	if obstacle, _ := s.obstacle(w); !obstacle.Empty() {
 		return why.Warn(why.Stuck("CannotSleep", "cannot scale to zero: %s", obstacle))
 	}
-	if nodes := s.undrained(w); !m.steady.IsZero() && sleep.MarkerOf(w.services[0]).Phase == sleep.Draining && len(nodes) > 0 {
+	if nodes := s.undrained(w); !m.readySince.IsZero() && sleep.MarkerOf(w.services[0]).Phase == sleep.Draining && len(nodes) > 0 {
 		return why.Waiting("PreparingToSleep", "is about to sleep, once these nodes confirm that no connection is open: %s", strings.Join(nodes[:min(len(nodes), reconcile.Named)], ", "))
 	}
 	after := w.GetAnnotations()[sleep.AfterAnnotation]

@@ -20,14 +20,14 @@ import (
 // workload is a Deployment or StatefulSet with its related objects, read from one state.
 type workload struct {
 	api.Object
-	hub      *journal.State
-	replicas int32
-	complete bool // its status reports a finished rollout with all replicas available
-	ordered  bool // its pods stop one at a time, the highest ordinal first
-	sets     []*appsv1.ReplicaSet
-	parents  []types.UID   // of its pods
-	pods     []*corev1.Pod // that have not ended
-	services []*corev1.Service
+	hub         *journal.State
+	replicas    int32
+	rolledOut   bool // its status reports a finished rollout with all replicas available
+	ordered     bool // its pods stop one at a time, the highest ordinal first
+	replicaSets []*appsv1.ReplicaSet
+	parents     []types.UID   // of its pods
+	pods        []*corev1.Pod // that have not ended
+	services    []*corev1.Service
 }
 
 func templateLabels(o api.Object) map[string]string {
@@ -46,17 +46,17 @@ func readWorkload(hub *journal.State, key api.Key) *workload {
 	switch o := w.Object.(type) {
 	case *appsv1.Deployment:
 		n, s := *o.Spec.Replicas, o.Status
-		w.replicas, w.complete = n, s.ObservedGeneration == o.Generation && s.Replicas == n && s.UpdatedReplicas == n && s.AvailableReplicas == n
+		w.replicas, w.rolledOut = n, s.ObservedGeneration == o.Generation && s.Replicas == n && s.UpdatedReplicas == n && s.AvailableReplicas == n
 		for _, set := range reconcile.Objects[*appsv1.ReplicaSet](hub.Index(api.OwnedBy(o.UID), replicaSets)) {
 			if !metav1.IsControlledBy(set, o) || set.Namespace != o.Namespace {
 				continue
 			}
-			w.sets, w.parents = append(w.sets, set), append(w.parents, set.UID)
-			w.complete = w.complete && set.Status.ObservedGeneration == set.Generation && set.Status.AvailableReplicas == *set.Spec.Replicas
+			w.replicaSets, w.parents = append(w.replicaSets, set), append(w.parents, set.UID)
+			w.rolledOut = w.rolledOut && set.Status.ObservedGeneration == set.Generation && set.Status.AvailableReplicas == *set.Spec.Replicas
 		}
 	case *appsv1.StatefulSet:
 		n, s := *o.Spec.Replicas, o.Status
-		w.replicas, w.complete = n, s.ObservedGeneration == o.Generation && s.Replicas == n && s.UpdatedReplicas == n && s.AvailableReplicas == n
+		w.replicas, w.rolledOut = n, s.ObservedGeneration == o.Generation && s.Replicas == n && s.UpdatedReplicas == n && s.AvailableReplicas == n
 		w.parents, w.ordered = []types.UID{o.UID}, o.Spec.PodManagementPolicy != appsv1.ParallelPodManagement
 	default:
 		return nil
@@ -79,10 +79,11 @@ func (w *workload) enabled() bool {
 
 func (w *workload) wantsPods() bool { return w.replicas > 0 && w.GetDeletionTimestamp() == nil }
 
-// steady reports whether the workload is complete, and not only by a status that was frozen.
-func (w *workload) steady() bool {
+// allPodsReady reports whether the workload is rolled out and its pods are ready. The status alone does not
+// show that, because it is frozen while the workload sleeps.
+func (w *workload) allPodsReady() bool {
 	ready, _, _ := reconcile.Unready(w.pods)
-	return w.complete && ready == int(w.replicas)
+	return w.rolledOut && ready == int(w.replicas)
 }
 
 func (w *workload) controls(pod *corev1.Pod) bool {

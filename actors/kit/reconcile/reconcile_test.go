@@ -14,7 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
-// desired writes one change until it is written.
+// desired proposes one change until it is committed.
 type desired struct{ written bool }
 
 func (w *desired) Decide(time.Time) (d reconcile.Decision) {

@@ -75,7 +75,7 @@ func (s *state) settled(now time.Time) bool {
 	if s.shutdown.finished.IsZero() {
 		s.shutdown.finished = now
 	}
-	busy := s.pending() || len(s.flight) > 0
+	busy := s.pending() || len(s.inFlight) > 0
 	for _, e := range s.entries {
 		terminating := e.pod.DeletionTimestamp != nil && !e.gone && !e.cleanedUp
 		busy = busy || terminating

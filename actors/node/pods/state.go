@@ -22,17 +22,17 @@ const (
 
 // state is the actor's state machine. Its methods read no clock and do no I/O; they return effects to execute.
 type state struct {
-	entries   map[types.UID]*entry
-	readers   map[api.Key]map[types.UID]bool // the pods that reference each object
-	node      *corev1.Node                   // nil: not known yet
-	deferred  map[types.UID]bool             // pods with a pending resize
-	resizeSeq uint64                         // counts spec changes, to order resizes
-	dirty     []types.UID                    // pods with pending writes, oldest first
-	events    events
-	listing   listing
-	orphans   map[types.UID]*orphan // that have had their stop signals
-	flight    []origin              // of the changes of the commit in flight
-	refusals  int                   // consecutive commits with a rejected change
+	entries         map[types.UID]*entry
+	readers         map[api.Key]map[types.UID]bool // the pods that reference each object
+	node            *corev1.Node                   // nil: not known yet
+	deferred        map[types.UID]bool             // pods with a pending resize
+	resizeSeq       uint64                         // counts spec changes, to order resizes
+	dirty           []types.UID                    // pods with pending writes, oldest first
+	events          events
+	listing         listing
+	orphans         map[types.UID]*orphan // pods without an API object, whose containers have had their stop signals
+	inFlight        []origin              // the origin of each change of the commit in flight
+	rejectedCommits int                   // consecutive commits with a rejected change
 
 	predecessors map[types.UID]*entry // deleted or evicted, and still stopping
 
@@ -40,8 +40,9 @@ type state struct {
 	shutdown    hostShutdown
 }
 
-// phase is the state of the handshake with a pod's worker, which repeats it after each restart. A new pod needs no
-// listing, because it has nothing to adopt.
+// phase is the state of the handshake with a pod's worker. At each start or restart, the worker sends [pod.Hello].
+// The reply, [pod.Keep], initializes it with its Pod and the existing containers to adopt. Those come from a
+// listing of the container runtime. A new pod needs no listing, because it has nothing to adopt.
 //
 //	from            to              when
 //	starting        awaitingKeep    the worker has sent Hello
@@ -63,7 +64,7 @@ func (p phase) String() string {
 	return [...]string{"starting", "early", "asking", "kept", "leaving"}[p]
 }
 
-// awaitsKeep reports whether the worker waits for Keep.
+// awaitsKeep reports whether the worker waits for the reply to its Hello.
 func (e *entry) awaitsKeep() bool { return e.phase == awaitingRelist || e.phase == awaitingKeep }
 
 // entry tracks one pod of this node.
@@ -79,18 +80,18 @@ type entry struct {
 	rejection     *fit.Refusal // nil unless rejected
 	fresh         bool         // arrived after the first listing, so it has nothing to adopt
 
-	worker      string
-	phase       phase
-	incarnation uint64 // counts the worker's starts; each numbers its reports from 1
-	cleanedUp   bool   // its resources on the node are removed
+	worker       string // the worker's actor name
+	phase        phase
+	workerStarts uint64 // counts the worker's starts, to tell their reports apart: each start numbers them from 1
+	cleanedUp    bool   // its resources on the node are removed
 
-	instance uint64 // from the worker's latest pod.Hello
+	helloID uint64 // the ID in the worker's latest Hello; Keep echoes it, so a restarted worker can ignore a stale reply
 
-	status   *corev1.PodStatus
-	number   uint64 // of status; 0: nothing to write
-	networks string // the network-status annotation that goes with status
-	remove   bool   // its object is to be deleted
-	dirty    bool
+	status       *corev1.PodStatus // the status to write
+	reportNumber uint64            // of the worker's report with status; 0: nothing to write
+	networks     string            // the network-status annotation that goes with status
+	remove       bool              // its object is to be deleted
+	dirty        bool
 
 	suspended  bool              // its worker has exceeded its restart limit
 	staleList  bool              // the running list began before the suspension, and may miss a new container

@@ -57,7 +57,7 @@ func (s *state) correctReadiness(m listed, now time.Time) (todo []effect) {
 		}
 		// The last report can be newer than the stored status.
 		e.status, _ = withExitedUnready(uid, cmp.Or(e.lastReport, &e.pod.Status), m.containers, now)
-		e.number = max(e.number, 1)
+		e.reportNumber = max(e.reportNumber, 1)
 		e.networks = cmp.Or(e.networks, e.pod.Annotations[netattach.StatusAnnotation])
 		todo = append(todo, s.markDirty(uid)...)
 	}

@@ -24,9 +24,9 @@ func (s *state) hello(uid types.UID, instance uint64) []effect {
 	}
 	e.cleanedUp, e.failing, e.suspended = false, false, false
 	s.indexPredecessor(e)
-	e.instance = instance
-	e.incarnation++
-	e.status, e.number = nil, 0 // the worker reports again
+	e.helloID = instance
+	e.workerStarts++
+	e.status, e.reportNumber = nil, 0 // the worker reports again
 	if e.phase = awaitingKeep; s.listing.done && s.listing.running {
 		e.phase = awaitingRelist
 	}
@@ -54,13 +54,13 @@ func (s *state) sendKeep(e *entry, found pod.Found) []effect {
 		return nil
 	}
 	e.phase = initialized
-	keep := pod.Keep{Instance: e.instance, Pod: e.allocated, Gone: e.gone, Found: found, Sources: e.sources, Pending: e.pending}
+	keep := pod.Keep{Instance: e.helloID, Pod: e.allocated, Gone: e.gone, Found: found, Sources: e.sources, Pending: e.pending}
 	if e.rejection == nil || api.Ended(e.pod.Status.Phase) {
 		return append([]effect{send{e.pod.UID, keep}}, s.stopForShutdown(e)...)
 	}
 	keep.Pod = e.pod.DeepCopy()
 	keep.Pod.Status = *e.rejected()
-	e.status, e.number = e.rejected(), 1 // its worker has nothing to report
+	e.status, e.reportNumber = e.rejected(), 1 // its worker has nothing to report
 	return append([]effect{send{e.pod.UID, keep}}, s.markDirty(e.pod.UID)...)
 }
 

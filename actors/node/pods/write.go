@@ -20,10 +20,10 @@ import (
 
 // origin identifies the source of a change in flight.
 type origin struct {
-	uid         types.UID
-	number      uint64 // of a status report; otherwise 0
-	incarnation uint64 // of the worker that reported it
-	event       *event
+	uid          types.UID
+	reportNumber uint64 // of a status report; otherwise 0
+	workerStarts uint64 // entry.workerStarts at the time of that report
+	event        *event
 }
 
 // reported queues a pod's status for writing.
@@ -32,7 +32,7 @@ func (s *state) reported(r pod.Report) []effect {
 	if e == nil || e.phase < initialized {
 		return nil // unknown pod, or the worker has restarted since
 	}
-	e.status, e.number, e.networks = r.Status, r.Number, r.Networks
+	e.status, e.reportNumber, e.networks = r.Status, r.Number, r.Networks
 	e.lastReport = r.Status
 	return s.markDirty(r.UID)
 }
@@ -57,10 +57,10 @@ func (s *state) recordEvent(n pod.Note, suffix string) []effect {
 // batch dequeues the changes for the next commit.
 func (s *state) batch() []command.Change {
 	var changes []command.Change
-	s.flight = nil
+	s.inFlight = nil
 	add := func(c command.Change, o origin) {
 		changes = append(changes, c)
-		s.flight = append(s.flight, o)
+		s.inFlight = append(s.inFlight, o)
 	}
 	for len(s.dirty) > 0 && len(changes) < batchMax-1 {
 		uid := s.dirty[0]
@@ -73,9 +73,9 @@ func (s *state) batch() []command.Change {
 		if e.gone {
 			continue
 		}
-		if e.number > 0 {
-			add(command.Change{Op: command.Status, Key: api.KeyOf(e.pod), UID: uid, Object: statusOf(e)}, origin{uid: uid, number: e.number, incarnation: e.incarnation})
-			e.status, e.number = nil, 0
+		if e.reportNumber > 0 {
+			add(command.Change{Op: command.Status, Key: api.KeyOf(e.pod), UID: uid, Object: statusOf(e)}, origin{uid: uid, reportNumber: e.reportNumber, workerStarts: e.workerStarts})
+			e.status, e.reportNumber = nil, 0
 		}
 		if e.cleanedUp && e.remove && e.pod.DeletionTimestamp != nil { // a terminal pod stays until it is deleted
 			e.remove = false
@@ -102,8 +102,8 @@ func statusOf(e *entry) *corev1.Pod {
 
 // committed handles the result of a commit.
 func (s *state) committed(changes []command.Change, results []command.Result, err error) []effect {
-	flight := s.flight
-	s.flight = nil
+	flight := s.inFlight
+	s.inFlight = nil
 	if err != nil {
 		for i, o := range flight {
 			s.requeue(changes[i], o)
@@ -120,10 +120,10 @@ func (s *state) committed(changes []command.Change, results []command.Result, er
 			retry = true
 		case o.event != nil:
 			s.eventWritten(o.event, results[i])
-		case o.number > 0:
+		case o.reportNumber > 0:
 			// A retry would not help if the pod is gone or the status was rejected.
-			if e := s.entries[o.uid]; e != nil && e.listening() && e.incarnation == o.incarnation {
-				todo = append(todo, send{o.uid, pod.Written{Number: o.number}})
+			if e := s.entries[o.uid]; e != nil && e.listening() && e.workerStarts == o.workerStarts {
+				todo = append(todo, send{o.uid, pod.Written{Number: o.reportNumber}})
 			}
 		case err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err):
 			s.requeue(changes[i], o)
@@ -133,14 +133,14 @@ func (s *state) committed(changes []command.Change, results []command.Result, er
 	if retry {
 		return append(todo[1:], s.postpone())
 	}
-	s.refusals = 0
+	s.rejectedCommits = 0
 	return todo
 }
 
 // postpone schedules the next commit with backoff.
 func (s *state) postpone() effect {
-	s.refusals++
-	return wait{backoff.Delay(s.refusals, commitRetryMin, commitRetryMax), flushAgain{}}
+	s.rejectedCommits++
+	return wait{backoff.Delay(s.rejectedCommits, commitRetryMin, commitRetryMax), flushAgain{}}
 }
 
 // isDiskFull reports whether a change was rejected because a disk is nearly full.
@@ -162,8 +162,8 @@ func (s *state) requeue(c command.Change, o origin) {
 	switch {
 	case c.Op == command.Delete:
 		e.remove = true
-	case e.number == 0 && e.incarnation == o.incarnation: // otherwise a newer status supersedes it
-		e.status, e.number = &c.Object.(*corev1.Pod).Status, o.number
+	case e.reportNumber == 0 && e.workerStarts == o.workerStarts: // otherwise a newer status supersedes it
+		e.status, e.reportNumber = &c.Object.(*corev1.Pod).Status, o.reportNumber
 	}
 	s.markDirty(o.uid)
 }

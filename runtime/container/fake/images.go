@@ -94,7 +94,7 @@ func (r *Runtime) present() []container.Image {
 	return all
 }
 
-// digested is a name with the image's digest in place of its tag.
+// digested returns a name with the image's digest in place of its tag.
 func digested(full, id string) string {
 	repo, _, _ := strings.Cut(full, "@")
 	if at := strings.LastIndex(repo, ":"); at > strings.LastIndex(repo, "/") {
@@ -113,7 +113,7 @@ func (r *Runtime) Images(context.Context) ([]container.Image, error) {
 	return r.present(), nil
 }
 
-// Import implements [container.Runtime]. It reads what docker save writes.
+// Import implements [container.Runtime]. It reads the format of "docker save".
 func (r *Runtime) Import(_ context.Context, archive io.Reader) ([]container.Image, error) {
 	late, err := r.begin("Import")
 	defer r.end()

@@ -18,8 +18,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 )
 
-// Busybox is an archive, as docker save writes it, of an image made from this
-// machine's static busybox. No registry is needed.
+// Busybox returns an image of the host's static busybox, as an archive in the format of
+// "docker save". No registry is needed.
 func Busybox(tag string, config v1.Config) ([]byte, error) {
 	img, err := BusyboxImage(config)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// Registry is a registry for tests, to be served over HTTP or HTTPS.
+// Registry is an image registry for tests, to be served over HTTP or HTTPS.
 type Registry struct {
 	inner http.Handler
 
@@ -34,7 +34,7 @@ func NewRegistry() *Registry {
 	}
 }
 
-// Push puts an image there as REPOSITORY:TAG.
+// Push stores an image as REPOSITORY:TAG.
 func (r *Registry) Push(repoTag string, image v1.Image) error {
 	ref, err := name.NewTag("registry.test/"+repoTag, name.Insecure)
 	if err != nil {
@@ -65,7 +65,7 @@ func (r *Registry) Require(repo string, a container.Auth) {
 	r.auth[repo] = a
 }
 
-// Hold lets requests for blobs wait until release is called.
+// Hold blocks blob requests until release is called.
 func (r *Registry) Hold() (release func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

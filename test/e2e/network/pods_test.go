@@ -27,7 +27,7 @@ spec:
 	h.TroupeIn(e2e.RCManifest("one", 1, "troupe-test", "serve"), "apply", "-f", "-")
 	one := e2e.WaitReady(t, h, "one", 1)[0]
 
-	// Host → pod: the source is the machine's own pod address, not translated.
+	// Host → pod: the source is the node's own address in the pod network, not translated.
 	page := e2e.WaitHTTP(t, h, "http://"+two.Status.PodIP+":8080/")
 	if !strings.Contains(page, "host: two\n") {
 		t.Errorf("page:\n%s", page)

@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// volumeOf is a PersistentVolume on m2 with its claim.
+// volumeOf returns a PersistentVolume on m2 with its PVC.
 func volumeOf(name, mode, source string) string {
 	return fmt.Sprintf(`---
 apiVersion: v1

@@ -24,7 +24,7 @@ func TestPodsAreReplaced(t *testing.T) {
 	if slices.ContainsFunc(after, func(p corev1.Pod) bool { return p.Name == before[0].Name }) {
 		t.Errorf("pod %s was deleted and is there", before[0].Name)
 	}
-	// One too many, made by hand.
+	// Create a surplus pod manually.
 	extra := strings.Replace(e2e.PodManifest("extra", "troupe-test", nil), "name: extra}", "name: extra, labels: {app: web}}", 1)
 	h.TroupeIn(extra, "create", "-f", "-")
 	lab.Eventually(t, e2e.Timeout, "three are left", func() error {
