@@ -15,8 +15,14 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
-// HasFailed reports whether an actor is suspended, and its immediate retry has failed too.
-func HasFailed(s supervise.Status) bool { return s.RetryAt.Sub(s.LastFailureAt) >= time.Second }
+// HasFailed reports whether an actor has failed repeatedly, and is waiting for a delayed retry.
+//
+// A host service is retried immediately after its first failure, which does not count. The backoff after
+// further failures starts at one second, as does that of an actor that has exceeded its restart limit.
+func HasFailed(s supervise.Status) bool {
+	retryDelay := s.RetryAt.Sub(s.LastFailureAt) // not positive if no retry is pending: RetryAt is zero then
+	return retryDelay >= time.Second
+}
 
 // FailedActors explains each failed host service, and one failed actor of each other kind.
 func FailedActors(all []supervise.Status) (failed []*messages.Reason) {
@@ -69,7 +75,7 @@ func FailingResolvers(domain string, resolvers []string) *messages.Reason {
 
 const (
 	minStreak = 5 * time.Second
-	// streakExpiry exceeds the actors' longest retry delay, so an older failure is no longer retried.
+	// streakExpiry exceeds the longest retry delay of the tracked operations, so an older failure is no longer retried.
 	streakExpiry = 90 * time.Second
 )
 

@@ -32,28 +32,29 @@ func NewClaim(hub *journal.Hub, key api.Key, disks Disks) func(mailbox.Work) rec
 	return func(mailbox.Work) reconcile.Decider { return &claim{hub: hub, key: key, disks: disks} }
 }
 
+// claim is the in-memory state of a PVC's actor.
 type claim struct {
 	hub   *journal.Hub
 	key   api.Key
 	disks Disks
 	tasks
-	refused time.Time // when provisioning last failed on a node
-	refusal string    // that error, or why the PVC is unsupported
+	failedAt time.Time // when provisioning last failed on a node
+	failure  string    // that error, or why the PVC is unsupported
 }
 
 func (c *claim) read() (*corev1.PersistentVolumeClaim, *storagev1.StorageClass) {
-	o := get[*corev1.PersistentVolumeClaim](c.hub, api.Claims, c.key.Namespace, c.key.Name)
-	if o == nil {
+	pvc := get[*corev1.PersistentVolumeClaim](c.hub, api.Claims, c.key.Namespace, c.key.Name)
+	if pvc == nil {
 		return nil, nil
 	}
-	return o, get[*storagev1.StorageClass](c.hub, api.StorageClasses, "", storagehelpers.GetPersistentVolumeClaimClass(o))
+	return pvc, get[*storagev1.StorageClass](c.hub, api.StorageClasses, "", storagehelpers.GetPersistentVolumeClaimClass(pvc))
 }
 
 // Decide implements [reconcile.Decider].
 func (c *claim) Decide(now time.Time) reconcile.Decision {
 	c.begin(now)
-	if o, class := c.read(); o != nil {
-		if changes := c.step(o, class); changes != nil {
+	if pvc, class := c.read(); pvc != nil {
+		if changes := c.step(pvc, class); changes != nil {
 			return reconcile.Decision{Changes: changes}
 		}
 	}
@@ -62,69 +63,77 @@ func (c *claim) Decide(now time.Time) reconcile.Decision {
 
 // step returns the next provisioning change. The PVC has the finalizer from before its disk is created until a
 // PersistentVolume refers to the disk.
-func (c *claim) step(o *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) []command.Change {
-	place := persistent.Place{Node: o.Annotations[storagehelpers.AnnSelectedNode], Disk: "pvc-" + string(o.UID)}
-	made := get[*corev1.PersistentVolume](c.hub, api.Volumes, "", place.Disk) != nil || o.Spec.VolumeName == place.Disk
-	pending := o.Spec.VolumeName == "" && o.DeletionTimestamp == nil
+func (c *claim) step(pvc *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) []command.Change {
+	place := persistent.Place{Node: pvc.Annotations[storagehelpers.AnnSelectedNode], Disk: "pvc-" + string(pvc.UID)}
+	provisioned := get[*corev1.PersistentVolume](c.hub, api.Volumes, "", place.Disk) != nil || pvc.Spec.VolumeName == place.Disk
+	pending := pvc.Spec.VolumeName == "" && pvc.DeletionTimestamp == nil
 	builtInClass := class != nil && class.Provisioner == persistent.Provisioner
-	needed := !made && pending && builtInClass
-	begun, is := slices.Contains(o.Finalizers, persistent.Finalizer), o.DeepCopy()
-	switch unfit := volumepolicy.Unfit(o); {
-	case begun && (made || place.Node == ""):
-		delete(is.Annotations, persistent.RefusedAnnotation)
-		return []command.Change{release(o, is)}
-	case begun && !needed:
+	needed := !provisioned && pending && builtInClass
+	hasFinalizer := slices.Contains(pvc.Finalizers, persistent.Finalizer)
+	updated := pvc.DeepCopy()
+	switch unsupported := volumepolicy.Unfit(pvc); {
+	case hasFinalizer && (provisioned || place.Node == ""):
+		// The PersistentVolume has taken over the disk, or there is no node to clean up.
+		delete(updated.Annotations, persistent.RefusedAnnotation)
+		return []command.Change{removeFinalizer(pvc, updated)}
+	case hasFinalizer && !needed:
+		// Provisioning was abandoned, as for a deleted PVC. Remove the disk, unless its node is gone.
 		if done, _ := ensureTask(&c.tasks, removing, place.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
 			return call(ctx, c.disks, place.Node, messages.DisksClient.RemoveDisk, &messages.Disk{Id: place.Disk})
 		}); done != nil || get[*corev1.Node](c.hub, "nodes", "", place.Node) == nil {
-			return []command.Change{release(o, is)}
+			return []command.Change{removeFinalizer(pvc, updated)}
 		}
-	case !needed, unfit != "" && unfit == c.refusal:
-	case unfit != "":
-		c.refusal = unfit
-		return []command.Change{event(c.hub, o, corev1.EventTypeWarning, failureReasons[making], unfit, c.now)}
-	case begun:
-		return c.provision(o, class, place)
-	case place.Node != "" && !metav1.HasAnnotation(o.ObjectMeta, storagehelpers.AnnStorageProvisioner): // let the binder write first, or it emits a warning
+	case !needed, unsupported != "" && unsupported == c.failure:
+		// There is nothing to provision, or the unsupported spec was already reported.
+	case unsupported != "":
+		c.failure = unsupported
+		return []command.Change{event(c.hub, pvc, corev1.EventTypeWarning, failureReasons[provisioning], unsupported, c.now)}
+	case hasFinalizer:
+		return c.provision(pvc, class, place)
+	case place.Node != "" && !metav1.HasAnnotation(pvc.ObjectMeta, storagehelpers.AnnStorageProvisioner):
+		// Let Kubernetes' volume binder annotate the PVC first, or it emits a warning.
 	case place.Node != "":
-		is.Finalizers = append(is.Finalizers, persistent.Finalizer)
-		return []command.Change{command.Replace(o, is)}
-	case metav1.HasAnnotation(o.ObjectMeta, persistent.RefusedAnnotation) && c.reached(c.refused.Add(refusalTTL)):
-		delete(is.Annotations, persistent.RefusedAnnotation)
-		return []command.Change{command.Replace(o, is)}
+		// The scheduler has selected a node. Add the finalizer before creating the disk.
+		updated.Finalizers = append(updated.Finalizers, persistent.Finalizer)
+		return []command.Change{command.Replace(pvc, updated)}
+	case metav1.HasAnnotation(pvc.ObjectMeta, persistent.RefusedAnnotation) && c.reached(c.failedAt.Add(refusalTTL)):
+		// No node is selected. Let the scheduler retry those on which provisioning failed.
+		delete(updated.Annotations, persistent.RefusedAnnotation)
+		return []command.Change{command.Replace(pvc, updated)}
 	}
 	return nil
 }
 
-func (c *claim) provision(o *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, place persistent.Place) []command.Change {
+// provision creates the disk on its node, and then the PersistentVolume.
+func (c *claim) provision(pvc *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, place persistent.Place) []command.Change {
 	options, _ := volumepolicy.OptionsOf(class.Parameters, nil) // validated by the API
-	asked := &messages.Disk{Id: place.Disk, Claim: o.Namespace + "/" + o.Name, Size: o.Spec.Resources.Requests.Storage().Value(), Thin: options.Thin}
-	made, e := ensureTask(&c.tasks, making, place.Node+place.Disk, func(ctx context.Context) (*messages.Disk, error) {
-		return call(ctx, c.disks, place.Node, messages.DisksClient.MakeDisk, asked)
+	request := &messages.Disk{Id: place.Disk, Claim: pvc.Namespace + "/" + pvc.Name, Size: pvc.Spec.Resources.Requests.Storage().Value(), Thin: options.Thin}
+	created, creation := ensureTask(&c.tasks, provisioning, place.Node+place.Disk, func(ctx context.Context) (*messages.Disk, error) {
+		return call(ctx, c.disks, place.Node, messages.DisksClient.MakeDisk, request)
 	})
-	if e.failedPermanently() { // let the scheduler select another node
-		c.refused, c.refusal = c.now, e.err.Error()
-		is := o.DeepCopy()
-		delete(is.Annotations, storagehelpers.AnnSelectedNode)
-		is.Annotations[persistent.RefusedAnnotation] = strings.TrimPrefix(o.Annotations[persistent.RefusedAnnotation]+","+place.Node, ",")
-		return []command.Change{release(o, is), event(c.hub, o, corev1.EventTypeWarning, failureReasons[making], c.refusal, c.now)}
+	if creation.failedPermanently() { // let the scheduler select another node
+		c.failedAt, c.failure = c.now, creation.err.Error()
+		updated := pvc.DeepCopy()
+		delete(updated.Annotations, storagehelpers.AnnSelectedNode)
+		updated.Annotations[persistent.RefusedAnnotation] = strings.TrimPrefix(pvc.Annotations[persistent.RefusedAnnotation]+","+place.Node, ",")
+		return []command.Change{removeFinalizer(pvc, updated), event(c.hub, pvc, corev1.EventTypeWarning, failureReasons[provisioning], c.failure, c.now)}
 	}
-	if made == nil {
+	if created == nil {
 		return nil
 	}
-	place.Path = made.Path
-	s := persistent.Status{Place: place, Parameters: map[string]string{}, Labels: o.Labels, Annotations: volumepolicy.OptionsIn(o.Annotations)}
-	for node := range strings.SplitSeq(o.Annotations[persistent.RefusedAnnotation], ",") {
+	place.Path = created.Path
+	s := persistent.Status{Place: place, Parameters: map[string]string{}, Labels: pvc.Labels, Annotations: volumepolicy.OptionsIn(pvc.Annotations)}
+	for node := range strings.SplitSeq(pvc.Annotations[persistent.RefusedAnnotation], ",") {
 		if node != "" && node != place.Node { // the node may have created a disk although its response was lost
 			s.Waste = append(s.Waste, persistent.Place{Node: node, Disk: place.Disk})
 		}
 	}
 	maps.Copy(s.Parameters, class.Parameters)
-	if owner := metav1.GetControllerOf(o); owner != nil && owner.Kind == "Pod" { // an ephemeral volume
+	if owner := metav1.GetControllerOf(pvc); owner != nil && owner.Kind == "Pod" { // an ephemeral volume
 		s.Parameters[volumepolicy.KeepDeleted] = "0"
 	}
 	return []command.Change{
-		create(persistent.New(place.Disk, o, class, s)),
-		event(c.hub, o, corev1.EventTypeNormal, "ProvisioningSucceeded", fmt.Sprintf("Successfully provisioned volume %s on node %s", place.Disk, place.Node), c.now),
+		create(persistent.New(place.Disk, pvc, class, s)),
+		event(c.hub, pvc, corev1.EventTypeNormal, "ProvisioningSucceeded", fmt.Sprintf("Successfully provisioned volume %s on node %s", place.Disk, place.Node), c.now),
 	}
 }

@@ -43,21 +43,21 @@ func (r nodeError) GRPCStatus() *status.Status { return r.status }
 type taskKind string
 
 const (
-	making     taskKind = "provisioned"
-	growing    taskKind = "expanded"
-	trimming   taskKind = "trimmed"
-	removing   taskKind = "removed"
-	copying    taskKind = "copied"
-	backingUp  taskKind = "backed up"
-	searching  taskKind = "found"
-	fencing    taskKind = "fenced"
-	verifying  taskKind = "verified"
-	requesting taskKind = "processed"
+	provisioning taskKind = "provisioned"
+	growing      taskKind = "expanded"
+	trimming     taskKind = "trimmed"
+	removing     taskKind = "removed"
+	copying      taskKind = "copied"
+	backingUp    taskKind = "backed up"
+	searching    taskKind = "found"
+	fencing      taskKind = "fenced"
+	verifying    taskKind = "verified"
+	requesting   taskKind = "processed"
 )
 
 // failureReasons holds the Event reason for each kind of failed task.
 var failureReasons = map[taskKind]string{
-	making: "ProvisioningFailed", growing: "VolumeResizeFailed", trimming: "TrimFailed", removing: "VolumeFailedDelete", copying: "CopyFailed", backingUp: backupFailed,
+	provisioning: "ProvisioningFailed", growing: "VolumeResizeFailed", trimming: "TrimFailed", removing: "VolumeFailedDelete", copying: "CopyFailed", backingUp: backupFailed,
 }
 
 // task is a background operation on nodes, with its outcome.

@@ -50,11 +50,11 @@ func create(o api.Object) command.Change {
 	return command.Change{Op: command.Create, Key: api.KeyOf(prepared), Object: prepared}
 }
 
-// release removes Troupe's finalizer. It purges a terminating object that has no finalizer left.
-func release(was, is api.Object) command.Change {
-	is.SetFinalizers(slices.DeleteFunc(is.GetFinalizers(), func(f string) bool { return f == persistent.Finalizer }))
-	c := command.Replace(was, is)
-	if is.GetDeletionTimestamp() != nil && len(is.GetFinalizers()) == 0 {
+// removeFinalizer removes Troupe's finalizer. It purges a terminating object that has no finalizer left.
+func removeFinalizer(old, updated api.Object) command.Change {
+	updated.SetFinalizers(slices.DeleteFunc(updated.GetFinalizers(), func(f string) bool { return f == persistent.Finalizer }))
+	c := command.Replace(old, updated)
+	if updated.GetDeletionTimestamp() != nil && len(updated.GetFinalizers()) == 0 {
 		c.Op, c.Object = command.Purge, nil
 	}
 	return c

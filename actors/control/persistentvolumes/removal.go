@@ -140,7 +140,7 @@ func (v *volume) finalize() []command.Change {
 		s.Disk = ""
 		return v.save()
 	case len(s.Waste) == 0 && slices.Contains(v.object.Finalizers, persistent.Finalizer):
-		return []command.Change{release(v.object, v.object.DeepCopy())}
+		return []command.Change{removeFinalizer(v.object, v.object.DeepCopy())}
 	}
 	return nil
 }

@@ -1,6 +1,6 @@
 // Package persistentvolumes manages Troupe's built-in volumes. One actor per PVC provisions
 // its disk, and one actor per PersistentVolume handles all later operations. Both are Deciders
-// in the shell of package reconcile, and call the nodes to do the work. A third Decider backs
+// in the control loop of package reconcile, and call the nodes to do the work. A third Decider backs
 // up the cluster state to the same repositories as the volumes.
 //
 // An operation that replaces a volume's data (move, restore, import, failover) fills a new disk and

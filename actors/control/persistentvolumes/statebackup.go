@@ -109,7 +109,7 @@ func (b *stateBackup) step(secret *corev1.Secret, cluster string) []command.Chan
 	default:
 		return nil
 	}
-	is := secret.DeepCopy()
-	persistent.SetRepositoryStatus(is, s)
-	return []command.Change{command.Replace(secret, is), report}
+	updated := secret.DeepCopy()
+	persistent.SetRepositoryStatus(updated, s)
+	return []command.Change{command.Replace(secret, updated), report}
 }

@@ -50,8 +50,8 @@ func (c *claim) pending(o *corev1.PersistentVolumeClaim, class *storagev1.Storag
 		return why.Stuck("ClassNotFound", "has no volume: no PersistentVolume matches it, and there is no StorageClass %q to provision one", storagehelpers.GetPersistentVolumeClaimClass(o))
 	case ours && node != "":
 		return why.Waiting("Provisioning", "is being provisioned on node %s", node)
-	case ours && c.refusal != "":
-		return why.Stuck("ProvisioningFailed", "cannot be provisioned: %s", c.refusal)
+	case ours && c.failure != "":
+		return why.Stuck("ProvisioningFailed", "cannot be provisioned: %s", c.failure)
 	case node != "" || !ours && *class.VolumeBindingMode == storagev1.VolumeBindingImmediate:
 		return why.Waiting("Provisioning", "is waiting for provisioner %s to create a volume: check that the provisioner is running", class.Provisioner)
 	case len(pods) > 0 && pods[0].Spec.NodeName != "":

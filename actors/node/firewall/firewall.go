@@ -1,5 +1,6 @@
 // Package firewall maintains allow rules for pod and ingress traffic in the host's other firewalls.
-// It watches those firewalls and restores the rules when they are removed.
+// It watches those firewalls and restores the rules when they are removed. A sync is one call of
+// [netproxy.Firewalls.Admit], which adds the missing rules.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     nothing
@@ -32,9 +33,9 @@ type Config struct {
 	Kernel    mailbox.Kernel
 	Log       *slog.Logger
 	Firewalls netproxy.Firewalls // nil: there are none
-	Passage   netproxy.Passage
-	Machine   func() *actor.PID // the machine actor
-	Feed      Feed              // nil: there is no ingress
+	Passage   netproxy.Passage   // the traffic to allow; the actor fills in the ports from the Node
+	Machine   func() *actor.PID  // the actor that writes the Node's status
+	Feed      Feed               // nil: there is no ingress
 }
 
 // Feed provides the Node object, whose annotation lists the ingress's ports also across a restart of the agent.
@@ -58,12 +59,12 @@ type firewall struct {
 
 // The actor's internal messages.
 type (
-	touched     struct{}             // a firewall may have changed
-	look        struct{ number int } // a sync is due
+	touched     struct{}            // a firewall may have changed
+	look        struct{ timer int } // the timer with this ID has fired, so a sync is due
 	nodeChanged struct{}
-	admitted    struct {
-		done netproxy.Admission
-		err  error
+	admitted    struct { // a sync has finished
+		result netproxy.Admission
+		err    error
 	}
 )
 
@@ -73,7 +74,7 @@ func (f *firewall) Receive(ctx actor.Context) {
 	case *actor.Started:
 		f.begin(ctx)
 	case touched:
-		f.apply(ctx, f.state.touched())
+		f.apply(ctx, f.state.firewallChanged())
 	case nodeChanged:
 		if f.node != nil && f.readPorts(ctx) {
 			f.apply(ctx, f.state.portsChanged())
@@ -82,7 +83,7 @@ func (f *firewall) Receive(ctx actor.Context) {
 		f.apply(ctx, f.state.syncDue(m))
 	case admitted:
 		f.logFailure(m.err)
-		f.apply(ctx, f.state.admitted(m))
+		f.apply(ctx, f.state.syncFinished(m))
 	case *actor.Stopping, *actor.Restarting:
 		f.work.Cancel()
 		if f.unwatch != nil {
@@ -153,21 +154,21 @@ func (f *firewall) apply(ctx actor.Context, todo []effect) {
 	c := f.config
 	for _, e := range todo {
 		switch e := e.(type) {
-		case admit:
+		case startSync:
 			f.work.Go(ctx, func(ctx context.Context) any {
 				done, err := c.Firewalls.Admit(ctx, c.Passage)
 				return admitted{done, err}
 			})
-		case wait:
-			f.work.After(ctx, e.delay, e.look)
+		case startTimer:
+			f.work.After(ctx, e.delay, e.message)
 		case logAdded:
 			c.Log.Info("a host firewall denies traffic by default, added allow rules for pods and Services", slog.Any("firewalls", e.firewalls))
 		case reportBlocked:
-			for _, b := range e.barred {
+			for _, b := range e.blocking {
 				c.Log.Warn("a host firewall blocks traffic that pods need",
 					slog.String("firewall", b.Firewall), slog.String("reason", b.Why), slog.String("remedy", b.Remedy))
 			}
-			ctx.Send(c.Machine(), netproxy.Barred{By: e.barred})
+			ctx.Send(c.Machine(), netproxy.Barred{By: e.blocking})
 		}
 	}
 }

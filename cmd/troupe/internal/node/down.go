@@ -26,7 +26,7 @@ const defaultGracePeriod = 10 * time.Second
 // NewDown returns "troupe down".
 func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var f *AgentFlags
-	var purge, shutdown bool
+	var purge, hostShutdown bool
 	var volumes volumeFlags
 	var grace time.Duration
 	cmd := &cobra.Command{
@@ -54,8 +54,8 @@ func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Com
 			if err == nil && purge {
 				err = d.applyVolumeFlags(volumes)
 			}
-			if err == nil && shutdown {
-				d.shutDown, err = d.agent.ShutDown(cmd.Context())
+			if err == nil && hostShutdown {
+				d.exitedGracefully, err = d.agent.ShutDown(cmd.Context())
 			}
 			if err != nil {
 				return err
@@ -65,7 +65,7 @@ func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Com
 	}
 	f = AddAgentFlags(cmd.Flags(), "data-dir", "run-dir")
 	cmd.Flags().BoolVar(&purge, "purge", false, "Also delete everything that the agent created on this host, including its data directory")
-	cmd.Flags().BoolVar(&shutdown, "host-shutdown", false, "First terminate the pods gracefully and in order of priority, within the agent's shutdown grace period")
+	cmd.Flags().BoolVar(&hostShutdown, "host-shutdown", false, "First terminate the pods gracefully and in order of priority, within the agent's shutdown grace period")
 	volumes.add(cmd)
 	cmd.Flags().DurationVar(&grace, "grace", defaultGracePeriod, "Time that containers get to exit after SIGTERM, before they are killed")
 	return cmd
@@ -73,12 +73,12 @@ func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Com
 
 // takedown stops this host's agent and its pods, and prints the progress.
 type takedown struct {
-	out    io.Writer
-	agent  *teardown.Agent
-	socket string
-	left   bool // the node has left its cluster
+	out         io.Writer
+	agent       *teardown.Agent
+	socket      string
+	leftCluster bool // the node has left its cluster
 
-	shutDown bool // the agent has terminated its pods and exited
+	exitedGracefully bool // the agent has terminated its pods and exited
 }
 
 // newTakedown checks for root and locates the agent. It changes nothing.
@@ -129,17 +129,19 @@ func (d *takedown) keptVolumesSuffix() string {
 	return ""
 }
 
+// run stops the agent, and then stops its containers or purges the node.
 func (d *takedown) run(ctx context.Context, purge bool, grace time.Duration) error {
-	defer d.agent.Dirs.MarkStopping()()
-	served, err := stopService(ctx, d.agent.Dirs)
+	unmark := d.agent.Dirs.MarkStopping() // tells the agent that this exit is not a restart
+	defer unmark()
+	serviceWasRunning, err := stopService(ctx, d.agent.Dirs)
 	if err != nil {
 		return err
 	}
-	ran, err := d.agent.End(ctx)
+	processWasRunning, err := d.agent.End(ctx) // stops the agent process
 	if err != nil {
 		return err
 	}
-	if ran || served || d.shutDown {
+	if processWasRunning || serviceWasRunning || d.exitedGracefully {
 		fmt.Fprintln(d.out, "agent stopped")
 	}
 	switch {
@@ -168,13 +170,13 @@ func (d *takedown) purge(ctx context.Context, grace time.Duration) error {
 	if err := d.agent.Purge(ctx, grace); err != nil {
 		return fmt.Errorf("purge: %w", err)
 	}
-	if err := d.agent.Dirs.Forget(d.socket); err != nil {
+	if err := d.agent.Dirs.Forget(d.socket); err != nil { // deletes the socket and its owner file
 		return err
 	}
 	if d.agent.Orphaned {
 		fmt.Fprintln(d.out, "containerd is no longer installed: images and layers that it kept stay in its own directory, /var/lib/containerd unless told otherwise")
 	}
-	if !d.agent.Here {
+	if !d.agent.Here { // the agent ran in another network namespace
 		fmt.Fprintln(d.out, "everything removed, except what stands in the network namespace that the agent ran in, which is not this one"+d.keptVolumesSuffix())
 		return nil
 	}
@@ -187,10 +189,11 @@ func (d *takedown) stop(ctx context.Context, grace time.Duration) error {
 	if err != nil {
 		return err
 	}
-	after := "\"troupe up\" starts them again"
-	if d.left {
-		after = "\"troupe down --purge\" removes what is left on this machine"
+	hint := "\"troupe up\" starts them again"
+	if d.leftCluster {
+		hint = "\"troupe down --purge\" removes what is left on this machine"
 	}
-	fmt.Fprintf(d.out, "%d containers stopped; %s\n", n, after)
-	return d.agent.Dirs.Tell(d.socket) // record the directories again: Stop removed the run directory
+	fmt.Fprintf(d.out, "%d containers stopped; %s\n", n, hint)
+	// Stop removed the run directory. Rewrite the socket's owner file, by which later commands find the directories.
+	return d.agent.Dirs.Tell(d.socket)
 }

@@ -50,7 +50,7 @@ func (l *localLeave) run(cmd *cobra.Command, a *connection.Agent, streams generi
 		if err := leave(ctx, c, v.GetNode(), o.force, streams); err != nil {
 			return err
 		}
-		d.left = true
+		d.leftCluster = true
 		return d.run(ctx, o.purge, defaultGracePeriod)
 	})
 }
