@@ -14,6 +14,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/troupe-sh/troupe/internal/shorten"
 	"github.com/troupe-sh/troupe/internal/spelling"
 )
 
@@ -214,10 +215,7 @@ func (p *parser) object(n *yaml.Node, line int, k key) {
 
 // quoteShort truncates and quotes s for an error message.
 func quoteShort(s string) string {
-	if r := []rune(s); len(r) > 60 {
-		s = string(r[:59]) + "…"
-	}
-	return strconv.Quote(s)
+	return strconv.Quote(shorten.Runes(s, 60))
 }
 
 func kindOf(n *yaml.Node) string {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
+	"github.com/troupe-sh/troupe/internal/backoff"
 )
 
 const (
@@ -125,7 +126,7 @@ func (r *runner) run(instance context.Context) any {
 	if r.failures++; r.failures == 1 {
 		return failed{err, 0}
 	}
-	return failed{err, mailbox.Pause(r.failures-1, minRetry, maxRetry)}
+	return failed{err, backoff.Delay(r.failures-1, minRetry, maxRetry)}
 }
 
 func (r *runner) stop() {

@@ -5,14 +5,12 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
-	"slices"
 	"time"
-
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/actors/control/servers"
 	"github.com/troupe-sh/troupe/agent/datadir"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/apiserver/members"
 	"github.com/troupe-sh/troupe/cluster/feed"
@@ -98,9 +96,7 @@ func (c *Cluster) knownServers() (known []raftlog.KnownServer) {
 	servers := c.members.Roster().Servers()
 	for _, n := range c.serverNodes.list(c.Hub()) {
 		id := n.Annotations[api.JournalAnnotation]
-		alive := slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
-			return c.Type == corev1.NodeReady && c.Status != corev1.ConditionUnknown
-		})
+		alive := nodecondition.IsReachable(n)
 		at := api.AddressOf(n)
 		for _, m := range servers {
 			if m.Machine == id && m.TLS != "" {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/cluster/identity"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/internal/place"
 )
 
@@ -41,7 +42,7 @@ func (c *Cluster) followIdentity(ctx context.Context) {
 			pause, due = reconnectEvery, time.Now().Add(2*reconnectEvery) // an election needs no requests
 		case requested || time.Now().After(due):
 			c.askServers(ctx, c.serverAddresses(), identity.Request{Address: c.tlsAddress(), Claim: own}, func(r identity.Response) { check(r.Holder) })
-			pause, due = min(2*pause, reconnectMax), time.Now().Add(pause)
+			pause, due = backoff.Next(pause, reconnectEvery, reconnectMax), time.Now().Add(pause)
 		}
 		if !lifecycle.Sleep(ctx, reconnectEvery) {
 			return

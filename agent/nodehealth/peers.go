@@ -14,8 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/phrase"
-	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 	"github.com/troupe-sh/troupe/netproxy/route"
@@ -29,7 +29,7 @@ const (
 )
 
 func isSettled(n *corev1.Node, now time.Time) bool {
-	return liveness.InService(n) && now.Sub(liveness.ReadyCondition(n).LastTransitionTime.Time).Abs() >= settleTime
+	return nodecondition.InService(n) && now.Sub(nodecondition.Ready(n).LastTransitionTime.Time).Abs() >= settleTime
 }
 
 // expectsTraffic uses taints, because a worker node does not receive the conditions of other nodes.

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/internal/place"
 )
 
@@ -104,7 +104,7 @@ func (s *Systemd) BackOff(ctx context.Context, d place.Dirs, lived time.Duration
 	for _, name := range []string{clientSocket, dnsUDP, dnsTCP} {
 		_ = s.Hold(ctx, name, nil) // clients fail instead of waiting
 	}
-	wait := mailbox.Pause(n-1, minBackoff, maxBackoff)
+	wait := backoff.Delay(n-1, minBackoff, maxBackoff)
 	_ = s.notify(nil, fmt.Sprintf("STATUS=Retrying in %s: %s", wait, strings.ReplaceAll(failed.Error(), "\n", "; ")))
 	select {
 	case <-ctx.Done():

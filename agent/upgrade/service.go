@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/installation"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/internal/build"
@@ -121,10 +122,10 @@ func (s *Service) health(ctx context.Context) error {
 		return err
 	}
 	n := s.node()
-	switch ready := liveness.ReadyCondition(n); {
+	switch ready := nodecondition.Ready(n); {
 	case s.Agent.Machine() == nil || n == nil || n.Status.NodeInfo.KubeletVersion != build.KubeletVersion():
 		return errors.New("the agent has not reported the node's status yet")
-	case !liveness.IsReady(n):
+	case !nodecondition.IsReady(n):
 		return errors.New("the node is not Ready: " + ready.Message)
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -110,7 +111,8 @@ func newCAFinish(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 func awaitCA(ctx context.Context, streams genericiooptions.IOStreams, timeout time.Duration, step func() (*messages.CAStatus, error), done func(*messages.CAStatus) bool) error {
 	const quiet = 3 * time.Second // delay before the first progress message
 	began, reported := time.Now(), ""
-	for pause := 50 * time.Millisecond; ; pause = min(2*pause, time.Second) {
+	const initialDelay = 50 * time.Millisecond
+	for pause := initialDelay; ; pause = backoff.Next(pause, initialDelay, time.Second) {
 		s, err := step()
 		if err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/internal/shorten"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -97,7 +98,7 @@ func exampleNames(actors []*messages.Actor) string {
 			shown = append(shown, "...")
 			break
 		}
-		shown = append(shown, truncate(name, summaryNamesWidth))
+		shown = append(shown, shorten.Runes(name, summaryNamesWidth))
 	}
 	return strings.Join(shown, ", ")
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/internal/shorten"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -101,7 +102,7 @@ func lastFailure(format string, a *messages.Actor) string {
 	}
 	text := strings.Join(strings.Fields(a.LastFailure), " ")
 	if format != output.Wide {
-		text = truncate(text, 60)
+		text = shorten.Runes(text, 60)
 	}
 	if a.LastFailureTime == nil {
 		return text

@@ -21,6 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/kubectl"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/internal/shorten"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -290,7 +291,7 @@ func (o historyOptions) value(text string) string {
 		text = plain
 	}
 	if o.output != output.Wide {
-		return truncate(text, maxValueLength)
+		return shorten.Runes(text, maxValueLength)
 	}
 	return text
 }

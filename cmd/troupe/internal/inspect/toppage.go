@@ -21,8 +21,10 @@ import (
 	metricsclient "k8s.io/metrics/pkg/client/clientset/versioned"
 
 	"github.com/troupe-sh/troupe/api/forecast"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/internal/shorten"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -318,13 +320,13 @@ func (p *topPage) draw(l topSample, width, height int) []string {
 		_ = output.Table(&b, part.rows[:min(len(part.rows), part.maxShown+1)]) // strings.Builder never fails
 		table := strings.Split(strings.TrimRight(b.String(), "\n"), "\n")
 		if height > 0 {
-			table[0] = bold + truncate(table[0], width) + boldOff
+			table[0] = bold + shorten.Runes(table[0], width) + boldOff
 		}
 		lines = append(append(lines, ""), table...)
 	}
 	for i, line := range lines {
 		if width > 0 && !strings.HasPrefix(line, bold) {
-			lines[i] = truncate(line, width)
+			lines[i] = shorten.Runes(line, width)
 		}
 	}
 	if height > 0 {
@@ -333,21 +335,12 @@ func (p *topPage) draw(l topSample, width, height int) []string {
 	return lines
 }
 
-func truncate(line string, width int) string {
-	if r := []rune(line); len(r) > width && width > 0 {
-		return string(r[:width-1]) + "…"
-	}
-	return line
-}
-
 func (p *topPage) nodeRows(l topSample) [][]string {
 	rows := [][]string{{"MACHINE", "STATE", "CPU", "CPU%", "MEMORY", "MEMORY%", "MEMORY IS FULL"}}
 	for _, n := range l.nodes {
 		state := "NotReady"
-		for _, c := range n.Status.Conditions {
-			if c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue {
-				state = "Ready"
-			}
+		if nodecondition.IsReady(n) {
+			state = "Ready"
 		}
 		used, full := l.used[n.Name], "not soon"
 		if f, ok := l.forecasts[n.Name]; ok {

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/troupe-sh/troupe/agent/doctor"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -114,10 +115,8 @@ func agentReadiness(ctx context.Context, c *kubernetes.Clientset) (problem strin
 
 // nodeReadiness returns the status and message of the node's Ready condition.
 func nodeReadiness(n *corev1.Node) (ready bool, message string) {
-	for _, c := range n.Status.Conditions {
-		if c.Type == corev1.NodeReady {
-			return c.Status == corev1.ConditionTrue, c.Message
-		}
+	if c := nodecondition.Ready(n); c.Type != "" {
+		return c.Status == corev1.ConditionTrue, c.Message
 	}
 	return false, "the node has not reported its status yet"
 }

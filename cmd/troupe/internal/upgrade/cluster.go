@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
@@ -64,7 +64,7 @@ func (a agents) nodes(ctx context.Context) (all []node, err error) {
 		}
 		for _, o := range list.Items {
 			n := node{name: o.Name, role: worker, version: o.Status.NodeInfo.KubeletVersion}
-			n.restarting = o.Annotations[upgradeAnnotation] != "" && !slices.ContainsFunc(o.Status.Conditions, isUnreachable)
+			n.restarting = o.Annotations[upgradeAnnotation] != "" && !nodecondition.IsUnreachable(o)
 			if single || n.name == members.GetLeader() {
 				n.role = leader
 			} else if o.Annotations[api.JournalAnnotation] != "" {
@@ -77,10 +77,6 @@ func (a agents) nodes(ctx context.Context) (all []node, err error) {
 		return nil
 	})
 	return all, err
-}
-
-func isUnreachable(c corev1.NodeCondition) bool {
-	return c.Type == corev1.NodeReady && c.Status == corev1.ConditionUnknown
 }
 
 func (a agents) saveSnapshot(ctx context.Context, to io.Writer) error {

@@ -21,6 +21,7 @@ import (
 	"k8s.io/kubectl/pkg/drain"
 	"k8s.io/kubectl/pkg/util/podutils"
 
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
@@ -148,9 +149,7 @@ func (d *volumeDrain) findNodes(ctx context.Context, f cmdutil.Factory, args []s
 	for i := range nodes.Items {
 		node := &nodes.Items[i]
 		if !slices.ContainsFunc(selected, func(info *resource.Info) bool { return info.Name == node.Name }) {
-			if !node.Spec.Unschedulable && !witness.Is(node) && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-				return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-			}) {
+			if !node.Spec.Unschedulable && !witness.Is(node) && nodecondition.IsReady(node) {
 				d.targets = append(d.targets, node)
 			}
 			continue
