@@ -136,7 +136,7 @@ format:
 # Compiles the CLI's macOS files against this host's libraries, which takes seconds instead of
 # a cross-compilation. It finds a file that lacks "//go:build linux".
 portable:
-	@for dir in internal/place cmd/troupe cmd/troupe/internal/*; do \
+	@for dir in internal/agentdirs cmd/troupe cmd/troupe/internal/*; do \
 		(cd $$dir && $(GO) list -export $$(GOOS=darwin go list -f '{{join .GoFiles " "}}') >/dev/null); \
 	done
 

@@ -21,7 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/dns/custom"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 // Config is the agent's configuration. Each field has these tags:
@@ -163,7 +163,7 @@ type Duration struct{ time.Duration }
 func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 
 // Dirs returns the data and run directories.
-func (c *Config) Dirs() place.Dirs { return place.Dirs{Data: c.DataDir, Run: c.RunDir} }
+func (c *Config) Dirs() agentdirs.Dirs { return agentdirs.Dirs{Data: c.DataDir, Run: c.RunDir} }
 
 // key is a leaf field of [Config].
 type key struct {

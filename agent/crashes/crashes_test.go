@@ -12,21 +12,21 @@ import (
 	"testing"
 	"time"
 
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 const agentCommand = "agent"
 
 func TestMain(m *testing.M) {
 	if len(os.Args) > 2 && os.Args[1] == agentCommand {
-		actAsAgent(place.Dirs{Data: os.Args[2], Run: os.Args[2]}, os.Args[3:])
+		actAsAgent(agentdirs.Dirs{Data: os.Args[2], Run: os.Args[2]}, os.Args[3:])
 		return
 	}
 	m.Run()
 }
 
 // actAsAgent performs steps in a child process, so that the crashes are real.
-func actAsAgent(dirs place.Dirs, steps []string) {
+func actAsAgent(dirs agentdirs.Dirs, steps []string) {
 	var r *Recorder
 	for _, step := range steps {
 		switch step {
@@ -90,7 +90,7 @@ func TestOnlyUnplannedExitsCount(t *testing.T) {
 				out, err := exec.Command(os.Args[0], append([]string{agentCommand, dir}, strings.Fields(steps)...)...).CombinedOutput()
 				t.Logf("%s: %v\n%s", steps, err, out)
 			}
-			r := &Recorder{dirs: place.Dirs{Data: dir, Run: dir}}
+			r := &Recorder{dirs: agentdirs.Dirs{Data: dir, Run: dir}}
 			last, err := r.load()
 			if h := last.History; err != nil || !maps.Equal(h.Counts, c.want) || !strings.Contains(h.Last.Message, c.message) {
 				t.Errorf("got %+v, %v; want %v and the message %q", h, err, c.want, c.message)

@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/atomicfile"
-	"github.com/troupe-sh/troupe/internal/place"
 )
 
 // record is what an agent leaves for the next one.
@@ -31,7 +31,7 @@ type record struct {
 
 // Recorder records how this process exits. It only logs its own errors, which must not stop an agent.
 type Recorder struct {
-	dirs place.Dirs
+	dirs agentdirs.Dirs
 	log  *slog.Logger
 
 	mu     sync.Mutex
@@ -40,7 +40,7 @@ type Recorder struct {
 
 // Open counts the previous agent's exit if that was a crash, and starts recording for this
 // process. The caller must hold the lock on dirs.
-func Open(dirs place.Dirs, version string, log *slog.Logger) *Recorder {
+func Open(dirs agentdirs.Dirs, version string, log *slog.Logger) *Recorder {
 	r := &Recorder{dirs: dirs, log: log}
 	previousPID, _ := strconv.Atoi(readValue(dirs.PIDFile()))
 	r.record = record{BootID: readValue("/proc/sys/kernel/random/boot_id"), Version: version, PID: os.Getpid(), PreviousPID: previousPID}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/troupe-sh/troupe/agent/crashes"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 func TestARequestedRestartIsNotACrash(t *testing.T) {
@@ -18,7 +18,7 @@ func TestARequestedRestartIsNotACrash(t *testing.T) {
 		lifecycle.RefusedError{Err: errors.New("unknown feature")}: "",
 		errors.New("a root supervisor failed"):                     crashes.Failure,
 	} {
-		dirs := place.Dirs{Data: t.TempDir(), Run: t.TempDir()}
+		dirs := agentdirs.Dirs{Data: t.TempDir(), Run: t.TempDir()}
 		var stopped error
 		recordingExit(crashes.Open(dirs, "v1", log), func(err error) { stopped = err })(cause)
 		if got := crashes.Open(dirs, "v1", log).History().Last.Cause; got != want || stopped != cause {

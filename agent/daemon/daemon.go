@@ -24,8 +24,8 @@ import (
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/apiserver/clusterimages"
 	"github.com/troupe-sh/troupe/cluster/listener"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/build"
-	"github.com/troupe-sh/troupe/internal/place"
 	"github.com/troupe-sh/troupe/runtime/disk"
 )
 
@@ -70,7 +70,7 @@ func Run(signaled context.Context, s *settings.Settings, systemd *servicemanager
 	return err
 }
 
-func lockDirs(dirs place.Dirs) (unlock func(), err error) {
+func lockDirs(dirs agentdirs.Dirs) (unlock func(), err error) {
 	if err := dirs.Own(); err != nil {
 		return nil, err
 	}

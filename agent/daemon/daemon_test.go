@@ -21,7 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/liveness"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 func TestOnlyOutsideHostsUseTheProxy(t *testing.T) {
@@ -62,7 +62,7 @@ func TestTheServiceStatusFollowsTheHeartbeats(t *testing.T) {
 		}
 	}
 	t.Setenv("NOTIFY_SOCKET", socket)
-	dirs := place.Dirs{Data: t.TempDir(), Run: filepath.Dir(socket)}
+	dirs := agentdirs.Dirs{Data: t.TempDir(), Run: filepath.Dir(socket)}
 	manager, err := servicemanager.Open(t.Context(), servicemanager.Config{Dirs: dirs, Socket: filepath.Join(dirs.Run, "s"), Systemd: servicemanager.UnderSystemd()})
 	if err != nil {
 		t.Fatal(err)

@@ -24,11 +24,11 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 	"github.com/troupe-sh/troupe/cluster/snapshots"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 func TestARefusalNamesTheNewestIntactSnapshot(t *testing.T) {
-	dirs := place.Dirs{Data: filepath.Join(t.TempDir(), "my data"), Run: t.TempDir()}
+	dirs := agentdirs.Dirs{Data: filepath.Join(t.TempDir(), "my data"), Run: t.TempDir()}
 	if err := errors.Join(os.CopyFS(dirs.Data, os.DirFS(format1)), os.Chmod(filepath.Join(dirs.Data, datadir.SealKey), 0o600)); err != nil {
 		t.Fatal(err)
 	}
@@ -99,7 +99,7 @@ func TestAnAgentRecordsKnownFeaturesAndStopsAtOthers(t *testing.T) {
 			}
 		}
 		hub, exited := journal.NewHub(journal.NewState(api.Decode)), make(chan error, 1)
-		dirs, index := place.Dirs{Data: t.TempDir()}, uint64(0)
+		dirs, index := agentdirs.Dirs{Data: t.TempDir()}, uint64(0)
 		require := func(names string) {
 			value, err := api.Encode(&corev1.Namespace{
 				TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Namespace"},
@@ -114,7 +114,7 @@ func TestAnAgentRecordsKnownFeaturesAndStopsAtOthers(t *testing.T) {
 			hub.Publish(state)
 			synctest.Wait()
 		}
-		must(dirs.Write(place.Settings{Node: "a"}))
+		must(dirs.Write(agentdirs.Settings{Node: "a"}))
 		must(datadir.CheckFeatures(hub.Snapshot()))
 		go datadir.FormatService(dirs, hub, func(err error) { exited <- err }).Run(t.Context())
 

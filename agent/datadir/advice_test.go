@@ -8,12 +8,12 @@ import (
 	"testing"
 
 	"github.com/troupe-sh/troupe/cluster/removed"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/checkedjson"
-	"github.com/troupe-sh/troupe/internal/place"
 )
 
 func TestAServerIsAdvisedToRejoinInItsRole(t *testing.T) {
-	dirs := place.Dirs{Data: t.TempDir(), Run: t.TempDir()}
+	dirs := agentdirs.Dirs{Data: t.TempDir(), Run: t.TempDir()}
 	text, err := checkedjson.Marshal(map[string]any{"servers": map[string]removed.Server{"1": {Node: "main"}, "2": {Node: "third", Witness: true}}})
 	if err != nil {
 		t.Fatal(err)

@@ -14,26 +14,26 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/internal/advice"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 // Check verifies the journal, keys and certificates of a stopped agent as its next
 // start will, and changes nothing.
-func Check(dirs place.Dirs) place.DataCheck {
+func Check(dirs agentdirs.Dirs) agentdirs.DataCheck {
 	check, err := verify(dirs)
 	var advised *advice.Error
 	switch {
 	case errors.As(err, &advised):
-		return place.DataCheck{Refused: true, Found: advised.Problem.Error(), Remedy: advised.Remedy()}
+		return agentdirs.DataCheck{Refused: true, Found: advised.Problem.Error(), Remedy: advised.Remedy()}
 	case errors.As(err, &lifecycle.RefusedError{}):
-		return place.DataCheck{Refused: true, Found: err.Error(), Remedy: "upgrade Troupe on this node"}
+		return agentdirs.DataCheck{Refused: true, Found: err.Error(), Remedy: "upgrade Troupe on this node"}
 	case err != nil:
-		return place.DataCheck{Refused: true, Found: err.Error(), Remedy: "check the disk and the permissions of " + dirs.Data}
+		return agentdirs.DataCheck{Refused: true, Found: err.Error(), Remedy: "check the disk and the permissions of " + dirs.Data}
 	}
 	return check
 }
 
-func verify(dirs place.Dirs) (check place.DataCheck, err error) {
+func verify(dirs agentdirs.Dirs) (check agentdirs.DataCheck, err error) {
 	d, err := Read(dirs, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return check, err
@@ -56,7 +56,7 @@ func verify(dirs place.Dirs) (check place.DataCheck, err error) {
 		case report.Damage != nil && !d.hasPeers() && d.FindQuorum() == nil:
 			return check, d.AdviseOnJournal(report.Damage)
 		case report.Damage != nil:
-			return place.DataCheck{Found: report.Damage.Error(), Remedy: "start the agent: it rebuilds the journal from the leader, if a majority of the servers is intact"}, nil
+			return agentdirs.DataCheck{Found: report.Damage.Error(), Remedy: "start the agent: it rebuilds the journal from the leader, if a majority of the servers is intact"}, nil
 		case len(report.Repairable) > 0:
 			problems = append(problems, "damaged files that the journal does not need: "+strings.Join(report.Repairable, ", "))
 		}
@@ -66,7 +66,7 @@ func verify(dirs place.Dirs) (check place.DataCheck, err error) {
 		}
 	}
 	if len(problems) > 0 {
-		return place.DataCheck{Found: strings.Join(problems, "; "), Remedy: "start the agent: it repairs this and loses nothing"}, nil
+		return agentdirs.DataCheck{Found: strings.Join(problems, "; "), Remedy: "start the agent: it repairs this and loses nothing"}, nil
 	}
 	return check, nil
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/cluster/removed"
 	"github.com/troupe-sh/troupe/internal/advice"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 // Names in the data directory.
@@ -40,10 +40,10 @@ const (
 // Dir is what a data directory says about its node. Reading it changes nothing and
 // depends on no flag, so that the agent and the offline commands reach the same result.
 type Dir struct {
-	place.Dirs
+	agentdirs.Dirs
 	log *slog.Logger
 
-	last     place.Settings // of the previous agent; zero if there was none
+	last     agentdirs.Settings // of the previous agent; zero if there was none
 	pki      *pki.Files
 	Servers  *removed.Servers
 	Identity *identity.File
@@ -51,7 +51,7 @@ type Dir struct {
 }
 
 // Read inspects a data directory. It refuses one whose format is too new.
-func Read(dirs place.Dirs, log *slog.Logger) (d *Dir, err error) {
+func Read(dirs agentdirs.Dirs, log *slog.Logger) (d *Dir, err error) {
 	if err := checkFormat(dirs); err != nil {
 		return nil, err
 	}

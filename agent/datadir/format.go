@@ -11,12 +11,12 @@ import (
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/build"
-	"github.com/troupe-sh/troupe/internal/place"
 )
 
 // checkFormat refuses a data directory that requires a feature which this agent lacks.
-func checkFormat(dirs place.Dirs) error {
+func checkFormat(dirs agentdirs.Dirs) error {
 	format, err := dirs.Format()
 	if err != nil {
 		return err
@@ -43,7 +43,7 @@ func CheckFeatures(state *journal.State) error {
 
 // FormatService copies the cluster's required features to the data directory. It makes the agent
 // exit at one that the agent lacks.
-func FormatService(dirs place.Dirs, hub *journal.Hub, exit lifecycle.Exit) lifecycle.Service {
+func FormatService(dirs agentdirs.Dirs, hub *journal.Hub, exit lifecycle.Exit) lifecycle.Service {
 	return lifecycle.Service{Name: "data-format", Purpose: "records the features that the data directory requires", Run: func(ctx context.Context) error {
 		var recorded []string
 		changed := func(s *journal.State) bool { return !slices.Equal(features.Enabled(s), recorded) }

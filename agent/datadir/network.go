@@ -6,7 +6,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/cluster/pki"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/runtime/sandbox"
 )
 
@@ -26,6 +26,6 @@ func ResumeNetwork(s *settings.Settings) error {
 }
 
 // lastNetwork returns the options with which the previous agent ran.
-func lastNetwork(last place.Settings) clusternet.Options {
+func lastNetwork(last agentdirs.Settings) clusternet.Options {
 	return clusternet.Options{Pods6: last.PodCIDR6, Services6: last.ServiceCIDR6, CNI: last.CNI}
 }

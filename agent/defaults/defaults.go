@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/troupe-sh/troupe/agent/config"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
@@ -54,9 +54,9 @@ func Unset(c *config.Config) { c.PodCIDR, c.ServiceCIDR = "", "" }
 
 // Apply fills in the name and the ranges that c lacks. last is what the data directory has
 // recorded, and is zero for a new node, whose name stays empty.
-func Apply(c *config.Config, last place.Settings) { apply(c, last, host.Networks) }
+func Apply(c *config.Config, last agentdirs.Settings) { apply(c, last, host.Networks) }
 
-func apply(c *config.Config, last place.Settings, list func() ([]host.Network, error)) {
+func apply(c *config.Config, last agentdirs.Settings, list func() ([]host.Network, error)) {
 	c.Name = cmp.Or(c.Name, last.Node)
 	c.PodCIDR, c.ServiceCIDR = cmp.Or(c.PodCIDR, last.PodCIDR), cmp.Or(c.ServiceCIDR, last.ServiceCIDR)
 	if c.PodCIDR != "" && c.ServiceCIDR != "" {

@@ -6,16 +6,16 @@ import (
 	"testing"
 
 	"github.com/troupe-sh/troupe/agent/config"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
 func TestApply(t *testing.T) {
 	usual := config.Default().PodCIDR + " " + config.Default().ServiceCIDR
-	existing := place.Settings{Node: "old", PodCIDR: "10.244.0.0/16", ServiceCIDR: "10.2.0.0/16"}
+	existing := agentdirs.Settings{Node: "old", PodCIDR: "10.244.0.0/16", ServiceCIDR: "10.2.0.0/16"}
 	for name, c := range map[string]struct {
 		given    config.Config
-		last     place.Settings
+		last     agentdirs.Settings
 		networks string
 		want     string
 	}{

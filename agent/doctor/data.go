@@ -9,14 +9,14 @@ import (
 	"os"
 	"os/exec"
 
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 // dataIntact verifies the data directory of a stopped agent.
 func dataIntact(ctx context.Context, e *examination) Finding {
 	check, err := e.CheckData(ctx, e.Dirs)
 	switch {
-	case errors.Is(err, place.ErrTaken):
+	case errors.Is(err, agentdirs.ErrTaken):
 		return ok("the running agent verified the data directory when it started; stop it to verify again")
 	case errors.Is(err, ErrNotFound):
 		return ok("no agent has stored data in " + e.Dirs.Data)
@@ -31,7 +31,7 @@ func dataIntact(ctx context.Context, e *examination) Finding {
 }
 
 // CheckData implements [Probe]. Only trouped can read the journal.
-func (m Machine) CheckData(ctx context.Context, dirs place.Dirs) (check place.DataCheck, err error) {
+func (m Machine) CheckData(ctx context.Context, dirs agentdirs.Dirs) (check agentdirs.DataCheck, err error) {
 	if entries, err := os.ReadDir(dirs.Data); err != nil || len(entries) == 0 {
 		return check, cmp.Or(probeError(err), ErrNotFound)
 	}
@@ -39,7 +39,7 @@ func (m Machine) CheckData(ctx context.Context, dirs place.Dirs) (check place.Da
 		return check, ErrNotRoot
 	}
 	if taken, err := dirs.Taken(); err != nil || taken {
-		return check, cmp.Or(err, place.ErrTaken)
+		return check, cmp.Or(err, agentdirs.ErrTaken)
 	}
 	trouped, err := m.Program("trouped")
 	if err != nil {

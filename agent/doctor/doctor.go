@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/dns/custom"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
@@ -38,7 +38,7 @@ type Finding struct {
 
 // Subject has the settings of the agent to check, which need not be running.
 type Subject struct {
-	Dirs       place.Dirs
+	Dirs       agentdirs.Dirs
 	Socket     string
 	Name       string // node name; empty for the host name
 	Containerd string // socket path; empty for the host's containerd or a private one
@@ -148,9 +148,9 @@ type Probe interface {
 	Listens(ctx context.Context, socket string) error
 	// Containerd returns the version of the containerd at socket. ErrNotFound, ErrNotRoot.
 	Containerd(ctx context.Context, socket string) (string, error)
-	// CheckData verifies the data directory. ErrNotFound: it is empty; [place.ErrTaken]: an
+	// CheckData verifies the data directory. ErrNotFound: it is empty; [agentdirs.ErrTaken]: an
 	// agent runs on it; ErrNotRoot.
-	CheckData(ctx context.Context, dirs place.Dirs) (place.DataCheck, error)
+	CheckData(ctx context.Context, dirs agentdirs.Dirs) (agentdirs.DataCheck, error)
 	// Agent returns the status of the subject's agent, with an error if it does not respond.
 	Agent(ctx context.Context, s Subject) (Agent, error)
 }

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/dns/custom"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
@@ -38,7 +38,7 @@ type fit struct {
 	listens    error
 	containerd string
 	connect    error
-	data       place.DataCheck
+	data       agentdirs.DataCheck
 	dataErr    error
 	agent      Agent
 	agentErr   error
@@ -70,7 +70,7 @@ func well() *fit {
 		now:      time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC), kept: true,
 		free:       ErrTaken, // by the agent
 		containerd: "1.6.20~ds1",
-		dataErr:    place.ErrTaken,
+		dataErr:    agentdirs.ErrTaken,
 		agent:      Agent{PID: 7, Version: "v1", Node: "n1", Ready: true},
 	}
 }
@@ -131,7 +131,7 @@ func (f *fit) Now() (time.Time, bool, error)                      { return f.now
 func (f *fit) Listens(context.Context, string) error              { return f.listens }
 func (f *fit) Containerd(context.Context, string) (string, error) { return f.containerd, f.connect }
 
-func (f *fit) CheckData(context.Context, place.Dirs) (place.DataCheck, error) {
+func (f *fit) CheckData(context.Context, agentdirs.Dirs) (agentdirs.DataCheck, error) {
 	return f.data, f.dataErr
 }
 
@@ -147,7 +147,7 @@ func (f *fit) Names(_ context.Context, at netip.AddrPort, domain string) error {
 func (f *fit) Agent(context.Context, Subject) (Agent, error) { return f.agent, f.agentErr }
 
 var subject = Subject{
-	Dirs: place.Dirs{Data: "/data", Run: "/run/t"}, Socket: "/run/t/troupe.sock", PodCIDR: netip.MustParsePrefix("10.244.0.0/16"), Services: netip.MustParsePrefix("10.96.0.0/16"), Domain: "cluster.local", Version: "v1",
+	Dirs: agentdirs.Dirs{Data: "/data", Run: "/run/t"}, Socket: "/run/t/troupe.sock", PodCIDR: netip.MustParsePrefix("10.244.0.0/16"), Services: netip.MustParsePrefix("10.96.0.0/16"), Domain: "cluster.local", Version: "v1",
 }
 
 func TestAHealthyHostPasses(t *testing.T) {
@@ -294,10 +294,10 @@ func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 		"a socket that is none": {"socket", Fail, "refused", "delete", func(f *fit, _ *Subject) { f.listens = errors.New("connection refused") }},
 		"a socket of root":      {"socket", Warn, "requires root", "as root", func(f *fit, _ *Subject) { f.listens = ErrNotRoot }},
 		"a damaged journal": {"data", Fail, "entry 7 is missing", "troupe recover", func(f *fit, _ *Subject) {
-			f.data, f.dataErr = place.DataCheck{Refused: true, Found: "entry 7 is missing", Remedy: "troupe recover"}, nil
+			f.data, f.dataErr = agentdirs.DataCheck{Refused: true, Found: "entry 7 is missing", Remedy: "troupe recover"}, nil
 		}},
 		"damage that is repaired": {"data", Warn, "machine.crt", "start the agent", func(f *fit, _ *Subject) {
-			f.data, f.dataErr = place.DataCheck{Found: "machine.crt is missing", Remedy: "start the agent"}, nil
+			f.data, f.dataErr = agentdirs.DataCheck{Found: "machine.crt is missing", Remedy: "start the agent"}, nil
 		}},
 		"a working Consul":           {"discovery", OK, "Consul at c:8500", "", func(f *fit, _ *Subject) { f.agent.Discovery.Consul = "c:8500" }},
 		"a failing Consul":           {"discovery", Warn, "cannot use Consul", "--consul=", func(f *fit, _ *Subject) { f.agent.Discovery.Failure = "cannot use Consul" }},

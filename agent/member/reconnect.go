@@ -12,8 +12,8 @@ import (
 
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/cluster/identity"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/backoff"
-	"github.com/troupe-sh/troupe/internal/place"
 )
 
 // A node that has lost its cluster asks the servers at intervals that double between these bounds.
@@ -66,7 +66,7 @@ func (c *Cluster) inContact() bool {
 }
 
 // takeReconnect adopts the addresses of a pending "troupe reconnect".
-func (c *Cluster) takeReconnect() place.Reconnect {
+func (c *Cluster) takeReconnect() agentdirs.Reconnect {
 	request, err := c.settings.Dirs().TakeReconnect()
 	if err != nil {
 		c.log.Warn("cannot read the request of \"troupe reconnect\": run it again", "error", err)

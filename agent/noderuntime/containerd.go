@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/agent/lifecycle"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/runtime/ctrd"
 )
 
@@ -35,7 +35,7 @@ func (r *Runtime) findContainerd(ctx context.Context) (address string, err error
 			address = last.Containerd
 		}
 	}
-	network, err := place.Network()
+	network, err := agentdirs.Network()
 	if err != nil {
 		return "", err
 	}
@@ -54,7 +54,7 @@ func (r *Runtime) findContainerd(ctx context.Context) (address string, err error
 			return "", err
 		}
 	}
-	return address, o.Dirs().Write(place.Settings{
+	return address, o.Dirs().Write(agentdirs.Settings{
 		Node: o.Name, RunDir: o.RunDir, Socket: o.Socket, Containerd: address, ContainerdNamespace: o.ContainerdNamespace,
 		PrivateContainerd: private, CgroupParent: o.CgroupParent, PodCIDR: o.Pods.String(), ServiceCIDR: o.Services.String(), ClusterDomain: o.ClusterDomain,
 		Network: network, PodCIDR6: o.Network.Pods6, ServiceCIDR6: o.Network.Services6, CNI: o.Network.CNI,

@@ -15,7 +15,7 @@ import (
 
 	"github.com/troupe-sh/troupe/agent/installation"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
@@ -24,7 +24,7 @@ const startTimeout = 30 * time.Second
 
 // Config describes how the agent was started.
 type Config struct {
-	Dirs    place.Dirs
+	Dirs    agentdirs.Dirs
 	Socket  string   // of the API
 	Systemd *Systemd // nil unless the agent is a systemd service
 	Restart bool     // the keeper is to restart the agent

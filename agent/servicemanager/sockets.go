@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/dns/server"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
@@ -27,7 +27,7 @@ const (
 type sockets map[string]*os.File
 
 // keeperSockets takes the sockets from the keeper, unless their agent is still running.
-func keeperSockets(ctx context.Context, d place.Dirs) (sockets, error) {
+func keeperSockets(ctx context.Context, d agentdirs.Dirs) (sockets, error) {
 	if pid, err := d.PID(); err != nil || pid != 0 {
 		return nil, err
 	}

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
@@ -46,7 +46,7 @@ func TestTheSocketsOfAnAgentThatRunsAreNotTaken(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer os.WriteFile(name, was, 0)
-	d := place.Dirs{Data: t.TempDir(), Run: t.TempDir()}
+	d := agentdirs.Dirs{Data: t.TempDir(), Run: t.TempDir()}
 	forget, err := d.WritePID()
 	if err != nil {
 		t.Fatal(err)

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/backoff"
-	"github.com/troupe-sh/troupe/internal/place"
 )
 
 // Systemd is the systemd instance that runs the agent as a service.
@@ -82,7 +82,7 @@ const (
 
 // BackOff delays the exit of an agent in a crash loop, because the unit restarts it after a fixed
 // second. The delay doubles with each agent that failed within maxBackoff, and ends with ctx.
-func (s *Systemd) BackOff(ctx context.Context, d place.Dirs, lived time.Duration, failed error) {
+func (s *Systemd) BackOff(ctx context.Context, d agentdirs.Dirs, lived time.Duration, failed error) {
 	if s == nil {
 		return
 	}

@@ -9,11 +9,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 func TestACrashLoopBacksOff(t *testing.T) {
-	dirs, failed := place.Dirs{Run: t.TempDir()}, errors.New("no containerd")
+	dirs, failed := agentdirs.Dirs{Run: t.TempDir()}, errors.New("no containerd")
 	synctest.Test(t, func(t *testing.T) {
 		s := &Systemd{at: filepath.Join(dirs.Run, "nobody")}
 		rest := func(ctx context.Context, lived time.Duration, failed error) time.Duration {

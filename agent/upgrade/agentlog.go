@@ -8,7 +8,7 @@ import (
 	"os/exec"
 	"strings"
 
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 const (
@@ -22,7 +22,7 @@ type agentLog struct {
 	offset int64  // the file's size when the trial began
 }
 
-func openAgentLog(d place.Dirs, systemd bool) agentLog {
+func openAgentLog(d agentdirs.Dirs, systemd bool) agentLog {
 	if systemd {
 		return agentLog{}
 	}

@@ -21,8 +21,8 @@ import (
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/build"
-	"github.com/troupe-sh/troupe/internal/place"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -50,7 +50,7 @@ type Config struct {
 	Server  bool
 	Hub     func() *journal.Hub
 	Commit  func(context.Context, *command.Commit) (*command.Committed, error)
-	Dirs    place.Dirs
+	Dirs    agentdirs.Dirs
 	Socket  string
 	Systemd bool
 	// Lease returns the time that is left of the node's lease for at-most-once pods.

@@ -20,15 +20,15 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/troupe-sh/troupe/agent/installation"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/atomicfile"
-	"github.com/troupe-sh/troupe/internal/place"
 	"github.com/troupe-sh/troupe/messages"
 )
 
 // trialDir holds the files of the latest trial. A newer agent reads those that an older one wrote.
 type trialDir string
 
-func trialDirOf(d place.Dirs) trialDir { return trialDir(d.Upgrade()) }
+func trialDirOf(d agentdirs.Dirs) trialDir { return trialDir(d.Upgrade()) }
 
 const (
 	lockFile    = "lock"       // locked while the watchdog runs
@@ -108,7 +108,7 @@ func (d trialDir) launched() int {
 
 // Launch replaces this process with the agent of the release on trial, unless there is none or it
 // has had its attempt. It must run before the process changes its environment or inherited files.
-func Launch(dirs place.Dirs) error {
+func Launch(dirs agentdirs.Dirs) error {
 	d := trialDirOf(dirs)
 	if !d.watched() {
 		return nil

@@ -16,7 +16,7 @@ import (
 
 	"github.com/troupe-sh/troupe/agent/installation"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -36,7 +36,7 @@ const (
 // watch is what the agent passes to its watchdog.
 type watch struct {
 	criteria
-	Dirs              place.Dirs
+	Dirs              agentdirs.Dirs
 	Socket            string
 	Previous, Release installation.Release
 	Version           string

@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// test/law ties the same page to the names in the code.
+// test/architecture ties the same page to the names in the code.
 func TestTheTableMatchesTheReference(t *testing.T) {
 	page, err := os.ReadFile("../../docs/reference/annotations.md")
 	if err != nil {

@@ -11,7 +11,7 @@ const (
 )
 
 // kindsOf maps each annotation that users set to the kinds on which it has an effect. The names
-// lack their prefix, so that test/law still notices one that no other code uses.
+// lack their prefix, so that test/architecture still notices one that no other code uses.
 var kindsOf = map[string][]string{
 	"at-most-once":     {pod},
 	"rebalance":        {pod},

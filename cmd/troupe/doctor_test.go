@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/troupe-sh/troupe/agent/doctor"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 func TestDoctor(t *testing.T) {
@@ -49,9 +49,9 @@ func TestDoctor(t *testing.T) {
 
 // Doctor uses the recorded settings of a stopped agent.
 func TestDoctorKnowsWhatTheAgentWasStartedWith(t *testing.T) {
-	d := place.Dirs{Data: t.TempDir(), Run: t.TempDir()}
+	d := agentdirs.Dirs{Data: t.TempDir(), Run: t.TempDir()}
 	own := filepath.Join(d.Run, "containerd", "containerd.sock")
-	if err := d.Write(place.Settings{Node: "not-the-host", RunDir: d.Run, Socket: d.Socket(), Containerd: own, PrivateContainerd: true}); err != nil {
+	if err := d.Write(agentdirs.Settings{Node: "not-the-host", RunDir: d.Run, Socket: d.Socket(), Containerd: own, PrivateContainerd: true}); err != nil {
 		t.Fatal(err)
 	}
 	r := troupe(t, d.Socket(), "", "doctor")

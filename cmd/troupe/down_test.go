@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 // apart runs the command in isolation from the host's default agent directories.
@@ -26,11 +26,11 @@ mkdir -p "$0"; mount --no-canonicalize --bind /proc/self/fd/3 "$0"; exec "$@" 3<
 func TestTheSocketSelectsTheAgent(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"a", "b"} {
-		d := place.Dirs{Data: filepath.Join(dir, name), Run: filepath.Join(dir, "run", name)}
+		d := agentdirs.Dirs{Data: filepath.Join(dir, name), Run: filepath.Join(dir, "run", name)}
 		if err := os.MkdirAll(d.Data, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		err := d.Write(place.Settings{
+		err := d.Write(agentdirs.Settings{
 			Node: name, RunDir: d.Run, Socket: d.Socket(), Containerd: dir + "/none.sock", PrivateContainerd: true,
 			ContainerdNamespace: "test-" + name, CgroupParent: filepath.Base(dir) + name,
 			Network: strings.SplitN(network(t), " ", 2)[0] + " net:[1]", // another network namespace
@@ -58,7 +58,7 @@ func TestTheSocketSelectsTheAgent(t *testing.T) {
 
 func network(t *testing.T) string {
 	t.Helper()
-	here, err := place.Network()
+	here, err := agentdirs.Network()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/agent/manifestcheck"
 	"github.com/troupe-sh/troupe/api/checkreport"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 // checkManifests is the process that "troupe check" starts. args are flags of the agent.
@@ -26,8 +26,8 @@ func checkManifests(args []string) (code int) {
 
 func runCheck(args []string) error {
 	// The result must not depend on this host's name, networks or data directory.
-	s, err := parseWith(args, func(place.Dirs, string) place.Settings {
-		return place.Settings{Node: checkreport.Command, PodCIDR: config.Default().PodCIDR, ServiceCIDR: config.Default().ServiceCIDR}
+	s, err := parseWith(args, func(agentdirs.Dirs, string) agentdirs.Settings {
+		return agentdirs.Settings{Node: checkreport.Command, PodCIDR: config.Default().PodCIDR, ServiceCIDR: config.Default().ServiceCIDR}
 	})
 	if err != nil {
 		return err

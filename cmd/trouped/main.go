@@ -23,9 +23,9 @@ import (
 	"github.com/troupe-sh/troupe/agent/servicemanager"
 	"github.com/troupe-sh/troupe/agent/upgrade"
 	"github.com/troupe-sh/troupe/api/checkreport"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/build"
 	"github.com/troupe-sh/troupe/internal/journald"
-	"github.com/troupe-sh/troupe/internal/place"
 	"github.com/troupe-sh/troupe/runtime/credentialprovider"
 	"github.com/troupe-sh/troupe/runtime/credentialprovider/helper"
 	"github.com/troupe-sh/troupe/runtime/volume/external"
@@ -117,7 +117,7 @@ func run(args []string) (code int) {
 		fmt.Fprintln(journald.Stderr(), "trouped: cannot restart; start the agent again:", replaceProcess())
 	case errors.Is(err, lifecycle.ErrRestart):
 		return exitRestart
-	case errors.Is(err, place.ErrTaken):
+	case errors.Is(err, agentdirs.ErrTaken):
 		return exitTaken
 	case errors.As(err, &refused):
 		return exitSettings

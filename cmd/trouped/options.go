@@ -18,19 +18,19 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/oidc"
 	"github.com/troupe-sh/troupe/apiserver/tokens"
 	"github.com/troupe-sh/troupe/cmd/internal/auditpolicy"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 // parse reads and validates the agent's settings. Flags override the file of --config.
 func parse(args []string) (*settings.Settings, error) { return parseWith(args, datadir.Recorded) }
 
 // parseWith is parse for a node whose name and ranges default to those that recorded returns.
-func parseWith(args []string, recorded func(dirs place.Dirs, join string) place.Settings) (*settings.Settings, error) {
+func parseWith(args []string, recorded func(dirs agentdirs.Dirs, join string) agentdirs.Settings) (*settings.Settings, error) {
 	o := &settings.Settings{Config: *config.Default()}
 	defaults.Unset(&o.Config)
 	o.Again = func() (*settings.Settings, error) {
-		return parseWith(args, func(place.Dirs, string) place.Settings {
-			return place.Settings{Node: o.Name, PodCIDR: o.PodCIDR, ServiceCIDR: o.ServiceCIDR}
+		return parseWith(args, func(agentdirs.Dirs, string) agentdirs.Settings {
+			return agentdirs.Settings{Node: o.Name, PodCIDR: o.PodCIDR, ServiceCIDR: o.ServiceCIDR}
 		})
 	}
 	var file string
@@ -66,8 +66,8 @@ func parseWith(args []string, recorded func(dirs place.Dirs, join string) place.
 	if o.CheckData || o.CheckJoin || o.Restore.File != "" {
 		o.Name = "offline" // unused: the data directory has the name, and the host name may be invalid
 	}
-	o.Join = os.Getenv(place.JoinToken) // unlike a flag, it is hidden from other users
-	os.Unsetenv(place.JoinToken)        // a restarted agent does not need it
+	o.Join = os.Getenv(agentdirs.JoinToken) // unlike a flag, it is hidden from other users
+	os.Unsetenv(agentdirs.JoinToken)        // a restarted agent does not need it
 	defaults.Apply(&o.Config, recorded(o.Dirs(), o.Join))
 	if o.Name == "" {
 		host, err := os.Hostname()

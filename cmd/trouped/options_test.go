@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 func TestAnAgentRefusesForeignResources(t *testing.T) {
@@ -80,7 +80,7 @@ func TestTheServiceRangeCannotChange(t *testing.T) {
 		if err := os.MkdirAll(o.DataDir, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		return o.Dirs().Write(place.Settings{Node: o.Name, ServiceCIDR: o.Services.String()})
+		return o.Dirs().Write(agentdirs.Settings{Node: o.Name, ServiceCIDR: o.Services.String()})
 	}
 	for _, more := range []string{"--service-cidr=10.97.0.0/20", "--service-cidr=10.97.0.1/20"} { // the same
 		if err := start(more); err != nil {

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 func TestANodeKeepsItsNameAndRanges(t *testing.T) {
@@ -26,7 +26,7 @@ func TestANodeKeepsItsNameAndRanges(t *testing.T) {
 	if o, err = parse(append(args, "--name=other")); err != nil || o.Name != "other" {
 		t.Errorf("with --name: %+v, %v", o, err)
 	}
-	t.Setenv(place.JoinToken, "token")
+	t.Setenv(agentdirs.JoinToken, "token")
 	if o, _ = parse(args); o == nil || o.Name == "not-the-host" {
 		t.Errorf("a single node that joins a cluster: %+v", o)
 	}

@@ -161,7 +161,7 @@ func linkModuleCache(t *testing.T, shared, private, dir string) {
 }
 
 // publish creates a module proxy with the repository's go.mod and the packages that the SDK can
-// import. test/law checks that the rest of the repository is valid in a module archive.
+// import. test/architecture checks that the rest of the repository is valid in a module archive.
 func publish(t *testing.T, proxy string) {
 	t.Helper()
 	at := filepath.Join(proxy, published.Path, "@v")

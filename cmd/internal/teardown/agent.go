@@ -9,13 +9,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 // Agent is a running or stopped agent on this host.
 type Agent struct {
-	Dirs     place.Dirs
-	Settings place.Settings
+	Dirs     agentdirs.Dirs
+	Settings agentdirs.Settings
 	CameUp   bool // it has written its settings; an agent that failed to join its cluster has not
 	Here     bool // this process is in the network namespace that the agent ran in
 	Orphaned bool // containerd was uninstalled, so its data for this agent stays on disk
@@ -26,7 +26,7 @@ type Agent struct {
 
 // Find returns the agent that uses dirs, and changes nothing. It fails if the directories belong to
 // different agents, or if the agent is running in another network namespace.
-func Find(dirs place.Dirs) (*Agent, error) {
+func Find(dirs agentdirs.Dirs) (*Agent, error) {
 	a := &Agent{Dirs: dirs}
 	var err error
 	if a.Settings, a.CameUp, err = dirs.Read(); err != nil {
@@ -82,8 +82,8 @@ func (a *Agent) checkSameNetwork() error {
 
 // inNetworkOf reports whether this process is in the network namespace that the agent ran in. A
 // namespace's ID is valid for only one boot, so after a reboot the result is always true.
-func inNetworkOf(s place.Settings) (bool, error) {
-	here, err := place.Network()
+func inNetworkOf(s agentdirs.Settings) (bool, error) {
+	here, err := agentdirs.Network()
 	boot, _, _ := strings.Cut(here, " ")
 	return here == s.Network || !strings.HasPrefix(s.Network, boot+" "), err
 }
@@ -100,7 +100,7 @@ func (a *Agent) End(ctx context.Context) (ran bool, err error) {
 			return ran, err
 		}
 		if pid != 0 {
-			if err := stopPIDs(ctx, []int{pid}, place.IsAgent); err != nil {
+			if err := stopPIDs(ctx, []int{pid}, agentdirs.IsAgent); err != nil {
 				return true, err
 			}
 			ran = true

@@ -6,26 +6,26 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 func TestOneAgentIsNotStoppedWithTheSettingsOfAnother(t *testing.T) {
-	d := place.Dirs{Data: filepath.Join(t.TempDir(), "data"), Run: filepath.Join(t.TempDir(), "run")}
+	d := agentdirs.Dirs{Data: filepath.Join(t.TempDir(), "data"), Run: filepath.Join(t.TempDir(), "run")}
 	if err := (&Agent{Dirs: d}).checkDirsMatch(); err != nil {
 		t.Errorf("no agent at all: %v", err)
 	}
-	if err := (&Agent{Dirs: d, Settings: place.Settings{RunDir: d.Run}, CameUp: true}).checkDirsMatch(); err != nil {
+	if err := (&Agent{Dirs: d, Settings: agentdirs.Settings{RunDir: d.Run}, CameUp: true}).checkDirsMatch(); err != nil {
 		t.Errorf("its own settings: %v", err)
 	}
 	for _, run := range []string{"", "/run/another"} {
-		if (&Agent{Dirs: d, Settings: place.Settings{RunDir: run}, CameUp: true}).checkDirsMatch() == nil {
+		if (&Agent{Dirs: d, Settings: agentdirs.Settings{RunDir: run}, CameUp: true}).checkDirsMatch() == nil {
 			t.Errorf("settings with the run directory %q: no error", run)
 		}
 	}
 }
 
 func TestAPurgeKeepsAVolumeWithoutARecord(t *testing.T) {
-	a := &Agent{Dirs: place.Dirs{Data: t.TempDir()}, KeepVolumes: true}
+	a := &Agent{Dirs: agentdirs.Dirs{Data: t.TempDir()}, KeepVolumes: true}
 	data := filepath.Join(a.Dirs.Data, "volumes", "pvc-1", "root", "data")
 	if err := os.MkdirAll(data, 0o700); err != nil {
 		t.Fatal(err)
@@ -39,14 +39,14 @@ func TestAPurgeKeepsAVolumeWithoutARecord(t *testing.T) {
 }
 
 func TestAnotherAgentsNetworkIsLeftAlone(t *testing.T) {
-	here, err := place.Network()
+	here, err := agentdirs.Network()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for network, want := range map[string]bool{
 		here: true, "": true, "another-boot net:[1]": true, here[:len(here)-1] + strconv.Itoa(os.Getpid()) + "]": false,
 	} {
-		if got, err := inNetworkOf(place.Settings{Network: network}); err != nil || got != want {
+		if got, err := inNetworkOf(agentdirs.Settings{Network: network}); err != nil || got != want {
 			t.Errorf("network %q: %v, %v; want %v", network, got, err, want)
 		}
 	}

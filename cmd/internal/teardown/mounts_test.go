@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/runtime/disk"
 )
 
@@ -27,7 +27,7 @@ func TestAPurgeEmptiesAMountedDataDirectory(t *testing.T) {
 	); err != nil {
 		t.Fatal(err)
 	}
-	if err := (&Agent{Dirs: place.Dirs{Data: data}}).removeData(); err != nil {
+	if err := (&Agent{Dirs: agentdirs.Dirs{Data: data}}).removeData(); err != nil {
 		t.Fatal(err)
 	}
 	for _, dir := range []string{device, data} {
@@ -51,7 +51,7 @@ func TestAPurgeDeletesVolumesOnASeparateDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, keep := range []bool{true, false} {
-		err := (&Agent{Dirs: place.Dirs{Data: data}, KeepVolumes: keep}).removeData()
+		err := (&Agent{Dirs: agentdirs.Dirs{Data: data}, KeepVolumes: keep}).removeData()
 		if err != nil || exists(volume) != keep || !exists(unrelated) {
 			t.Errorf("KeepVolumes %t: the volume exists: %t, the unrelated directory exists: %t, error: %v", keep, exists(volume), exists(unrelated), err)
 		}

@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 // shutdownWait exceeds the longest shutdown.gracePeriod that an agent accepts.
@@ -26,7 +26,7 @@ func (a *Agent) ShutDown(ctx context.Context) (ran bool, err error) {
 	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil && err != syscall.ESRCH {
 		return false, err
 	}
-	for deadline := time.Now().Add(shutdownWait); place.IsAgent(pid) && time.Now().Before(deadline); {
+	for deadline := time.Now().Add(shutdownWait); agentdirs.IsAgent(pid) && time.Now().Before(deadline); {
 		select {
 		case <-ctx.Done():
 			return true, ctx.Err()

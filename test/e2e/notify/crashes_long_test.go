@@ -11,7 +11,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/notify"
 	"github.com/troupe-sh/troupe/api/problem"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -64,7 +64,7 @@ func TestRepeatedCrashesAreReported(t *testing.T) {
 	h.Down()
 	h.Up()
 	expectMetrics(`crashes_total{cause="killed"} 0`, "crash_looping 0")
-	if report, err := os.ReadFile(place.Dirs{Data: h.Data}.CrashReport()); err != nil || !strings.Contains(string(report), "goroutine ") {
+	if report, err := os.ReadFile(agentdirs.Dirs{Data: h.Data}.CrashReport()); err != nil || !strings.Contains(string(report), "goroutine ") {
 		t.Errorf("the report has no stack trace: %.200s, %v", report, err)
 	}
 }

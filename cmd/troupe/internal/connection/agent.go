@@ -35,8 +35,8 @@ import (
 	"k8s.io/kubectl/pkg/util/term"
 	"k8s.io/streaming/pkg/httpstream"
 
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/build"
-	"github.com/troupe-sh/troupe/internal/place"
 )
 
 // socketURL is the placeholder base URL of requests to the agent's socket.
@@ -53,7 +53,7 @@ type Agent struct {
 
 	kube        kubeFlags
 	scope       Scope
-	defaultDirs place.Dirs // show whether this host has an agent
+	defaultDirs agentdirs.Dirs // show whether this host has an agent
 
 	selection    sync.Once // sets selected and selectionErr
 	selected     target
@@ -70,7 +70,7 @@ var _ genericclioptions.RESTClientGetter = (*Agent)(nil)
 // New adds the global connection flags to root, and returns the Agent that they configure.
 func New(root *cobra.Command, errOut io.Writer) *Agent {
 	a := &Agent{
-		defaultDirs: place.Dirs{Data: place.DataDir, Run: place.RunDir},
+		defaultDirs: agentdirs.Dirs{Data: agentdirs.DataDir, Run: agentdirs.RunDir},
 		warnings:    printers.NewWarningPrinter(errOut, printers.WarningPrinterOptions{Color: term.AllowsColorOutput(errOut)}),
 	}
 	a.kube.register(root)
@@ -319,7 +319,7 @@ func (d sortedDiscovery) ServerGroupsAndResources() ([]*metav1.APIGroup, []*meta
 
 // defaultSocket returns the default of --socket.
 func defaultSocket() string {
-	return cmp.Or(os.Getenv("TROUPE_SOCKET"), place.Dirs{Run: place.RunDir}.Socket())
+	return cmp.Or(os.Getenv("TROUPE_SOCKET"), agentdirs.Dirs{Run: agentdirs.RunDir}.Socket())
 }
 
 // pastTimeTransport requests objects as they were at a past time.

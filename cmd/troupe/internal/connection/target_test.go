@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/envtest"
-	"github.com/troupe-sh/troupe/internal/place"
 )
 
 func TestMain(m *testing.M) { os.Exit(envtest.Run(m)) }
@@ -80,7 +80,7 @@ clusters: [{name: c, cluster: {server: "https://`+name+`.invalid", extensions: [
 		t.Run(c.name, func(t *testing.T) {
 			t.Setenv("KUBECONFIG", c.env)
 			t.Setenv("TROUPE_SOCKET", c.socket)
-			a, root := &Agent{scope: c.scope, defaultDirs: place.Dirs{Data: t.TempDir(), Run: t.TempDir()}}, &cobra.Command{}
+			a, root := &Agent{scope: c.scope, defaultDirs: agentdirs.Dirs{Data: t.TempDir(), Run: t.TempDir()}}, &cobra.Command{}
 			a.kube.register(root)
 			root.PersistentFlags().StringVar(&a.Socket, "socket", a.defaultDirs.Socket(), "")
 			root.PersistentFlags().StringVar(&a.Credential, "credential", c.credentials, "")

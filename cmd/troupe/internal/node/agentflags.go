@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/agent/defaults"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 // AgentFlags holds the agent's configuration. Flags override the configuration file. "troupe up" passes
@@ -74,7 +74,7 @@ func (f *AgentFlags) load(socket string) error {
 }
 
 // locate completes the configuration of an existing agent, running or stopped. Paths that the user
-// omitted come from what the agent recorded on disk. It returns [place.ErrElsewhere] if the user may
+// omitted come from what the agent recorded on disk. It returns [agentdirs.ErrElsewhere] if the user may
 // mean a different agent than the one found.
 func (f *AgentFlags) locate(socket string) error {
 	for flag, dir := range map[string]*string{"data-dir": &f.config.DataDir, "run-dir": &f.config.RunDir} {
@@ -86,8 +86,8 @@ func (f *AgentFlags) locate(socket string) error {
 		return err
 	}
 	bothDirsSet := f.config.DataDir != "" && f.config.RunDir != ""
-	dirs, at, findErr := place.Find(f.config.Dirs(), f.config.Socket)
-	if findErr != nil && !errors.Is(findErr, place.ErrElsewhere) {
+	dirs, at, findErr := agentdirs.Find(f.config.Dirs(), f.config.Socket)
+	if findErr != nil && !errors.Is(findErr, agentdirs.ErrElsewhere) {
 		return findErr
 	}
 	if bothDirsSet && !f.flags.Changed("socket") { // explicit directories take precedence over an unknown TROUPE_SOCKET
@@ -107,7 +107,7 @@ func (f *AgentFlags) completeForStart(socket string) error {
 		return f.complete(socket)
 	}
 	findErr := f.locate(socket)
-	if findErr != nil && !errors.Is(findErr, place.ErrElsewhere) {
+	if findErr != nil && !errors.Is(findErr, agentdirs.ErrElsewhere) {
 		return findErr
 	}
 	last, _, err := f.config.Dirs().Read()

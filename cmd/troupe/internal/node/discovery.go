@@ -12,13 +12,13 @@ import (
 
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/agent/doctor"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/messages"
 )
 
 // discoveryStatus returns the running agent's view of Consul. The CLI does not query Consul
 // itself, because the agent can have other credentials in its environment.
-func discoveryStatus(ctx context.Context, dirs place.Dirs, socket string) (d doctor.Discovery) {
+func discoveryStatus(ctx context.Context, dirs agentdirs.Dirs, socket string) (d doctor.Discovery) {
 	if d.Consul, d.Err = consulAddress(dirs); d.Consul != "" {
 		d.Failure, d.Err = consulFailure(ctx, socket)
 	}
@@ -26,7 +26,7 @@ func discoveryStatus(ctx context.Context, dirs place.Dirs, socket string) (d doc
 }
 
 // consulAddress returns the address of the running agent's Consul, or "" if it has none.
-func consulAddress(dirs place.Dirs) (string, error) {
+func consulAddress(dirs agentdirs.Dirs) (string, error) {
 	running := config.Values{}
 	if err := running.Read(dirs.RunningConfig()); err != nil {
 		return "", err

@@ -24,8 +24,8 @@ import (
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/build"
-	"github.com/troupe-sh/troupe/internal/place"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -59,7 +59,7 @@ func NewDoctor(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 	f := AddAgentFlags(cmd.Flags(), "data-dir", "run-dir", "name", "containerd", "pod-cidr", "service-cidr", "cluster-domain", "pod-network", "cni-conf-dir", "cni-bin-dir", "cni-chain")
 	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := f.locate(explicitSocket(cmd, a)); err != nil && !errors.Is(err, place.ErrElsewhere) { // the socket may be for an agent that has never run
+		if err := f.locate(explicitSocket(cmd, a)); err != nil && !errors.Is(err, agentdirs.ErrElsewhere) { // the socket may be for an agent that has never run
 			return err
 		}
 		s := f.subject()

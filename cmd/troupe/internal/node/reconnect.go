@@ -12,7 +12,7 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 // NewReconnect returns "troupe reconnect".
@@ -51,7 +51,7 @@ func NewReconnect(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 			}
 			running, err := dirs.Taken()
 			if err == nil {
-				err = dirs.RequestReconnect(place.Reconnect{Servers: servers, Force: force})
+				err = dirs.RequestReconnect(agentdirs.Reconnect{Servers: servers, Force: force})
 			}
 			if err != nil {
 				return err

@@ -14,7 +14,7 @@ import (
 
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 // The systemd service that the distribution packages install.
@@ -47,14 +47,14 @@ func serviceInstalled(ctx context.Context) bool {
 }
 
 // startService has systemd start or restart the agent, and returns when its node is Ready.
-func startService(ctx context.Context, a *connection.Agent, d place.Dirs, verb, join string, out io.Writer) (err error) {
+func startService(ctx context.Context, a *connection.Agent, d agentdirs.Dirs, verb, join string, out io.Writer) (err error) {
 	started := time.Now()
 	if err := d.SetRemoved(""); err != nil { // clear the record of an earlier removal
 		return err
 	}
 	if join != "" {
 		defer func() { err = errors.Join(err, os.Remove(serviceJoin)) }()
-		if err := os.WriteFile(serviceJoin, []byte(place.JoinToken+"="+join+"\n"), 0o600); err != nil {
+		if err := os.WriteFile(serviceJoin, []byte(agentdirs.JoinToken+"="+join+"\n"), 0o600); err != nil {
 			return err
 		}
 	}
@@ -81,7 +81,7 @@ func serviceLog(ctx context.Context, since time.Time) string {
 
 // stopService stops the systemd service if it uses the directories d, because systemd would restart an
 // agent that is only signalled. It reports whether the service was running.
-func stopService(ctx context.Context, d place.Dirs) (ran bool, err error) {
+func stopService(ctx context.Context, d agentdirs.Dirs) (ran bool, err error) {
 	c := config.Default()
 	if config.Load(c, serviceConfig) != nil || c.Complete() != nil || c.Dirs() != d {
 		return false, nil // the service is another agent

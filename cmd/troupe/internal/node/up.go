@@ -26,7 +26,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/doctor"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -46,7 +46,7 @@ type upCommand struct {
 	wait            time.Duration
 	join            string
 
-	dirs    place.Dirs
+	dirs    agentdirs.Dirs
 	trouped string // path of the executable
 }
 
@@ -147,7 +147,7 @@ func (u *upCommand) run(cmd *cobra.Command) (err error) {
 		return invalid
 	}
 	if u.join != "" {
-		if err := os.Setenv(place.JoinToken, u.join); err != nil { // other users can read arguments, but not the environment
+		if err := os.Setenv(agentdirs.JoinToken, u.join); err != nil { // other users can read arguments, but not the environment
 			return err
 		}
 	}
@@ -243,7 +243,7 @@ func (u *upCommand) cameUp() bool {
 
 // runningAgent returns the agent's PID, or 0 if it is not running. It waits for an agent that the keeper
 // is restarting.
-func runningAgent(ctx context.Context, d place.Dirs) (int, error) {
+func runningAgent(ctx context.Context, d agentdirs.Dirs) (int, error) {
 	for {
 		pid, err := d.PID()
 		if pid != 0 || err != nil {
@@ -262,7 +262,7 @@ func runningAgent(ctx context.Context, d place.Dirs) (int, error) {
 
 // isRestarting reports whether an agent holds the lock while the previous agent's PID file still exists:
 // the keeper has restarted it, and it has not written its own PID yet.
-func isRestarting(d place.Dirs) (bool, error) {
+func isRestarting(d agentdirs.Dirs) (bool, error) {
 	if !exists(d.PIDFile()) {
 		return false, nil
 	}
@@ -292,7 +292,7 @@ func exists(path string) bool {
 
 // startDetached runs the agent in a session of its own and returns when its
 // node is Ready.
-func startDetached(ctx context.Context, a *connection.Agent, d place.Dirs, agent *exec.Cmd, out io.Writer) error {
+func startDetached(ctx context.Context, a *connection.Agent, d agentdirs.Dirs, agent *exec.Cmd, out io.Writer) error {
 	started := time.Now()
 	if err := d.Own(); err != nil { // must precede the creation of the log file
 		return err
@@ -383,7 +383,7 @@ func (n startedNode) after(started time.Time) string {
 // waitReady returns once the Node is Ready and its agent has started. The condition alone is not enough:
 // it stays true for some seconds after an agent is killed. It also returns if the node lacks only a CNI
 // configuration, because the user installs the network add-on next.
-func waitReady(ctx context.Context, a *connection.Agent, d place.Dirs) (startedNode, error) {
+func waitReady(ctx context.Context, a *connection.Agent, d agentdirs.Dirs) (startedNode, error) {
 	c, err := a.ToRESTConfig()
 	if err != nil {
 		return startedNode{}, err

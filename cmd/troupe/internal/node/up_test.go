@@ -13,8 +13,8 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/internal/envtest"
-	"github.com/troupe-sh/troupe/internal/place"
 )
 
 func TestMain(m *testing.M) { os.Exit(envtest.Run(m)) }
@@ -22,11 +22,11 @@ func TestMain(m *testing.M) { os.Exit(envtest.Run(m)) }
 // An agent that is identified only by its socket restarts with its previous settings.
 func TestARestartKeepsTheAgentsSettings(t *testing.T) {
 	dir := t.TempDir()
-	d := place.Dirs{Data: filepath.Join(dir, "data"), Run: filepath.Join(dir, "run")}
+	d := agentdirs.Dirs{Data: filepath.Join(dir, "data"), Run: filepath.Join(dir, "run")}
 	if err := os.MkdirAll(d.Data, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	err := d.Write(place.Settings{
+	err := d.Write(agentdirs.Settings{
 		Node: "b", RunDir: d.Run, Socket: d.Socket(), ContainerdNamespace: "b", CgroupParent: "/b",
 		PodCIDR: "10.1.0.0/16", ServiceCIDR: "10.2.0.0/16", ClusterDomain: "b.test",
 	})

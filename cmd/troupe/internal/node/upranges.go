@@ -12,12 +12,12 @@ import (
 
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/api/clusternet"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 // rangeChanges adjusts the changes of ranges whose IPv4 part is in force. It drops those that change
 // nothing, and allows those that add a valid IPv6 range. last are the running agent's settings.
-func rangeChanges(changes []config.Change, wanted config.Values, last place.Settings) (kept []config.Change, _ error) {
+func rangeChanges(changes []config.Change, wanted config.Values, last agentdirs.Settings) (kept []config.Change, _ error) {
 	inForce := map[string]struct {
 		ipv4 string
 		ipv6 netip.Prefix

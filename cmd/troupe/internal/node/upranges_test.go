@@ -9,15 +9,15 @@ import (
 	"testing"
 
 	"github.com/troupe-sh/troupe/agent/config"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 func TestRangeChanges(t *testing.T) {
-	ipv4 := place.Settings{PodCIDR: "10.244.0.0/16", ServiceCIDR: "10.96.0.0/16"}
+	ipv4 := agentdirs.Settings{PodCIDR: "10.244.0.0/16", ServiceCIDR: "10.96.0.0/16"}
 	dual := ipv4
 	dual.PodCIDR6, dual.ServiceCIDR6 = netip.MustParsePrefix("fd77:1::/56"), netip.MustParsePrefix("fd77:2::/112")
 	for _, c := range []struct {
-		last                 place.Settings
+		last                 agentdirs.Settings
 		pods, services, want string
 	}{
 		{ipv4, "10.244.0.0/16,fd77:1::/56", "10.96.0.0/16,fd77:2::/112", "restart restart"},

@@ -17,7 +17,7 @@ import (
 
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/cmd/internal/teardown"
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
@@ -107,7 +107,7 @@ type agentProcess struct {
 	detached bool // by "troupe up --detach", or by the keeper after that
 }
 
-func inspectAgent(pid int, d place.Dirs) (*agentProcess, error) {
+func inspectAgent(pid int, d agentdirs.Dirs) (*agentProcess, error) {
 	proc := fmt.Sprintf("/proc/%d/", pid)
 	split := func(text []byte) []string { return strings.Split(strings.TrimSuffix(string(text), "\x00"), "\x00") }
 	args, argsErr := os.ReadFile(proc + "cmdline")
@@ -119,7 +119,7 @@ func inspectAgent(pid int, d place.Dirs) (*agentProcess, error) {
 		return nil, fmt.Errorf("inspect the running agent, process %d: %w", pid, err)
 	}
 	p := &agentProcess{pid: pid, flags: flags, dir: dir, detached: strings.HasPrefix(output, d.Log())}
-	p.env = slices.DeleteFunc(split(env), func(v string) bool { return strings.HasPrefix(v, place.JoinToken+"=") })
+	p.env = slices.DeleteFunc(split(env), func(v string) bool { return strings.HasPrefix(v, agentdirs.JoinToken+"=") })
 	if _, err := os.Stat(dir); err != nil { // it was deleted
 		p.dir = "/"
 	}
@@ -144,7 +144,7 @@ func (p *agentProcess) with(given flagValues) (flagValues, error) {
 }
 
 // changes compares the settings in force with those that the flags next would give.
-func (p *agentProcess) changes(next flagValues, d place.Dirs) ([]config.Change, error) {
+func (p *agentProcess) changes(next flagValues, d agentdirs.Dirs) ([]config.Change, error) {
 	wanted, err := next.config(p.dir)
 	if err != nil {
 		return nil, err
@@ -248,7 +248,7 @@ func (u *upCommand) checkJoin(ctx context.Context) (needed bool, err error) {
 		return false, nil
 	}
 	check := exec.CommandContext(ctx, u.trouped, "--check-join", "--data-dir="+u.dirs.Data, "--run-dir="+u.dirs.Run)
-	check.Env = []string{place.JoinToken + "=" + u.join}
+	check.Env = []string{agentdirs.JoinToken + "=" + u.join}
 	out, err := check.Output()
 	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
 		return false, errors.New(strings.TrimPrefix(strings.TrimSpace(string(exit.Stderr)), "trouped: "))

@@ -1,4 +1,4 @@
-package place_test
+package agentdirs_test
 
 import (
 	"errors"
@@ -9,15 +9,15 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 func TestSettingsAreReadAsWritten(t *testing.T) {
-	d := place.Dirs{Data: t.TempDir(), Run: t.TempDir()}
+	d := agentdirs.Dirs{Data: t.TempDir(), Run: t.TempDir()}
 	if _, found, err := d.Read(); found || err != nil {
 		t.Fatalf("Read of an empty directory: found %v, error %v", found, err)
 	}
-	want := place.Settings{Node: "n1", RunDir: d.Run, Containerd: "/x/containerd.sock", ContainerdNamespace: "troupe", PrivateContainerd: true, CgroupParent: "troupe"}
+	want := agentdirs.Settings{Node: "n1", RunDir: d.Run, Containerd: "/x/containerd.sock", ContainerdNamespace: "troupe", PrivateContainerd: true, CgroupParent: "troupe"}
 	if err := d.Write(want); err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +28,7 @@ func TestSettingsAreReadAsWritten(t *testing.T) {
 }
 
 func TestPIDIgnoresOtherPrograms(t *testing.T) {
-	d := place.Dirs{Run: filepath.Join(t.TempDir(), "run")}
+	d := agentdirs.Dirs{Run: filepath.Join(t.TempDir(), "run")}
 	if pid, err := d.PID(); pid != 0 || err != nil {
 		t.Fatalf("PID without a file: %d, %v", pid, err)
 	}
@@ -55,10 +55,10 @@ func TestPIDIgnoresAReusedProcessID(t *testing.T) {
 	if err := os.WriteFile("/proc/self/comm", []byte("trouped"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if !place.IsAgent(os.Getpid()) {
+	if !agentdirs.IsAgent(os.Getpid()) {
 		t.Fatal("this process is not taken for an agent")
 	}
-	mine, others := place.Dirs{Run: t.TempDir()}, place.Dirs{Run: t.TempDir()}
+	mine, others := agentdirs.Dirs{Run: t.TempDir()}, agentdirs.Dirs{Run: t.TempDir()}
 	forget, err := mine.WritePID()
 	if err != nil {
 		t.Fatal(err)
@@ -76,7 +76,7 @@ func TestPIDIgnoresAReusedProcessID(t *testing.T) {
 }
 
 func TestTakenDoesNotInterfereWithLock(t *testing.T) {
-	d := place.Dirs{Data: t.TempDir(), Run: t.TempDir()}
+	d := agentdirs.Dirs{Data: t.TempDir(), Run: t.TempDir()}
 	if taken, err := d.Taken(); taken || err != nil {
 		t.Errorf("no agent: %v, %v", taken, err)
 	}
@@ -105,7 +105,7 @@ func TestTakenDoesNotInterfereWithLock(t *testing.T) {
 		if taken, err := d.Taken(); !taken || err != nil {
 			t.Errorf("an agent: %v, %v", taken, err)
 		}
-		if _, err := d.Lock(); !errors.Is(err, place.ErrTaken) {
+		if _, err := d.Lock(); !errors.Is(err, agentdirs.ErrTaken) {
 			t.Errorf("second Lock: got %v, want ErrTaken", err)
 		}
 		unlock()
@@ -120,7 +120,7 @@ func TestTakePIDSeesAConcurrentlyStartingAgent(t *testing.T) {
 	if err := os.WriteFile("/proc/self/comm", []byte("trouped"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	d := place.Dirs{Run: filepath.Join(t.TempDir(), "run")}
+	d := agentdirs.Dirs{Run: filepath.Join(t.TempDir(), "run")}
 	if pid, err := d.TakePID(); pid != 0 || err != nil {
 		t.Fatalf("no agent: %d, %v", pid, err)
 	}
@@ -159,15 +159,15 @@ func TestResolveRequiresDedicatedDirectories(t *testing.T) {
 	if err := os.Symlink(dir, link); err != nil {
 		t.Fatal(err)
 	}
-	got, err := place.Dirs{Data: filepath.Join(link, "a", "..", "data", "x"), Run: filepath.Join(link, "run") + "/"}.Resolve()
-	if want := (place.Dirs{Data: filepath.Join(dir, "data", "x"), Run: filepath.Join(dir, "run")}); err != nil || got != want {
+	got, err := agentdirs.Dirs{Data: filepath.Join(link, "a", "..", "data", "x"), Run: filepath.Join(link, "run") + "/"}.Resolve()
+	if want := (agentdirs.Dirs{Data: filepath.Join(dir, "data", "x"), Run: filepath.Join(dir, "run")}); err != nil || got != want {
 		t.Errorf("Resolve: %+v, %v; want %+v", got, err, want)
 	}
 	root := filepath.Join(dir, "root")
 	if err := os.Symlink("/", root); err != nil {
 		t.Fatal(err)
 	}
-	for _, d := range []place.Dirs{
+	for _, d := range []agentdirs.Dirs{
 		{},
 		{Data: dir},
 		{Run: dir},
@@ -187,8 +187,8 @@ func TestResolveRequiresDedicatedDirectories(t *testing.T) {
 }
 
 func TestNameIsUniquePerDataDirectory(t *testing.T) {
-	a, b := place.Dirs{Data: "/var/lib/a"}, place.Dirs{Data: "/var/lib/b"}
-	if own := (place.Dirs{Data: place.DataDir}); own.Name() != "troupe" || a.Name() == b.Name() || a.Name() == own.Name() {
+	a, b := agentdirs.Dirs{Data: "/var/lib/a"}, agentdirs.Dirs{Data: "/var/lib/b"}
+	if own := (agentdirs.Dirs{Data: agentdirs.DataDir}); own.Name() != "troupe" || a.Name() == b.Name() || a.Name() == own.Name() {
 		t.Errorf("names %s, %s, %s", own.Name(), a.Name(), b.Name())
 	}
 }
@@ -215,7 +215,7 @@ func TestOwnRejectsUnrelatedFiles(t *testing.T) {
 	put("left/keeper/lock")
 	put("home/thesis.txt")
 	data := func(name string) string { return filepath.Join(dir, name) }
-	for d, holds := range map[place.Dirs]string{
+	for d, holds := range map[agentdirs.Dirs]string{
 		{Data: data("new"), Run: data("run")}:    "",
 		{Data: data("begun"), Run: data("left")}: "",
 		{Data: data("home"), Run: data("run")}:   "--data-dir",
@@ -228,7 +228,7 @@ func TestOwnRejectsUnrelatedFiles(t *testing.T) {
 	}
 	for file, own := range map[string]bool{"kept/volumes/pvc-1/image": true, "mounted/volumes/lost+found/1": true, "library/volumes/first.txt": false} {
 		put(file)
-		if err := (place.Dirs{Data: data(strings.Split(file, "/")[0]), Run: data("run")}).Own(); (err == nil) != own {
+		if err := (agentdirs.Dirs{Data: data(strings.Split(file, "/")[0]), Run: data("run")}).Own(); (err == nil) != own {
 			t.Errorf("with %s: %v", file, err)
 		}
 	}
@@ -236,12 +236,12 @@ func TestOwnRejectsUnrelatedFiles(t *testing.T) {
 		for _, file := range []string{"lock", "agent.json.damaged", keys + "/machine.key"} {
 			put(filepath.Join("recovering-"+keys, file))
 		}
-		if err := (place.Dirs{Data: data("recovering-" + keys), Run: data("run")}).Own(); err != nil {
+		if err := (agentdirs.Dirs{Data: data("recovering-" + keys), Run: data("run")}).Own(); err != nil {
 			t.Errorf("without settings, and with a key in %s: %v", keys, err)
 		}
 	}
-	known := place.Dirs{Data: data("begun"), Run: data("left")}
-	if err := known.Write(place.Settings{RunDir: known.Run}); err != nil {
+	known := agentdirs.Dirs{Data: data("begun"), Run: data("left")}
+	if err := known.Write(agentdirs.Settings{RunDir: known.Run}); err != nil {
 		t.Fatal(err)
 	}
 	put("begun/note.txt") // added after the agent's first start

@@ -1,4 +1,4 @@
-package law
+package architecture
 
 import (
 	"path"
@@ -103,7 +103,7 @@ func body(dir, clause, code string) map[string]string {
 func TestEachRuleDetectsViolations(t *testing.T) {
 	us := Module + "/"
 	for name, broken := range map[string]struct {
-		law   string
+		rule  string
 		files map[string]string
 		says  string
 	}{
@@ -180,7 +180,7 @@ func TestEachRuleDetectsViolations(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := sources(t, broken.files)
 			for _, l := range Laws {
-				if l.Name == broken.law {
+				if l.Name == broken.rule {
 					if violations := l.Check(s); len(violations) != 1 && name != "work that is not cancelled" || !strings.Contains(strings.Join(violations, "\n"), broken.says) {
 						t.Errorf("%s: found %q, want one that says %q", l.Name, violations, broken.says)
 					}

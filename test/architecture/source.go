@@ -1,6 +1,6 @@
-// Package law enforces the rules of docs/internals/code.md and docs/internals/decisions.md by static analysis.
+// Package architecture enforces the rules of docs/internals/code.md and docs/internals/decisions.md by static analysis.
 // Its tests run every rule on the module, and on small examples that violate it.
-package law
+package architecture
 
 import (
 	"fmt"

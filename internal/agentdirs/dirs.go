@@ -1,8 +1,8 @@
-// Package place defines the layout of an agent's data and run directories. The agent and the
+// Package agentdirs defines the layout of an agent's data and run directories. The agent and the
 // commands that inspect, stop or remove it share these paths and locks.
 //
 // Only this file compiles on systems other than Linux, where the CLI needs the default paths.
-package place
+package agentdirs
 
 import (
 	"errors"

@@ -1,4 +1,4 @@
-package place
+package agentdirs
 
 import "path/filepath"
 

@@ -1,6 +1,6 @@
 //go:build linux
 
-package place
+package agentdirs
 
 import (
 	"strings"

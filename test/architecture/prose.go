@@ -1,4 +1,4 @@
-package law
+package architecture
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package place_test
+package agentdirs_test
 
 import (
 	"errors"
@@ -8,20 +8,20 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 // An agent is found through its socket's owner file, or through the settings in its
 // data directory.
 func TestFindBySocketOrDirectories(t *testing.T) {
 	dir := t.TempDir()
-	agent := func(name, socket string) place.Dirs {
+	agent := func(name, socket string) agentdirs.Dirs {
 		t.Helper()
-		d := place.Dirs{Data: filepath.Join(dir, name), Run: filepath.Join(dir, "run", name)}
+		d := agentdirs.Dirs{Data: filepath.Join(dir, name), Run: filepath.Join(dir, "run", name)}
 		if err := os.MkdirAll(d.Data, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := d.Write(place.Settings{Node: name, RunDir: d.Run, Socket: socket}); err != nil {
+		if err := d.Write(agentdirs.Settings{Node: name, RunDir: d.Run, Socket: socket}); err != nil {
 			t.Fatal(err)
 		}
 		return d
@@ -40,9 +40,9 @@ func TestFindBySocketOrDirectories(t *testing.T) {
 	defer silent.Close()
 
 	for name, c := range map[string]struct {
-		given  place.Dirs
+		given  agentdirs.Dirs
 		socket string
-		want   place.Dirs
+		want   agentdirs.Dirs
 		at     string
 		wrong  string // expected error
 		unsure bool
@@ -50,23 +50,23 @@ func TestFindBySocketOrDirectories(t *testing.T) {
 		"by its socket":                      {socket: a.Socket(), want: a, at: a.Socket()},
 		"by a socket elsewhere":              {socket: filepath.Join(dir, "sockets", "b"), want: b, at: filepath.Join(dir, "sockets", "b")},
 		"by another path to it":              {socket: filepath.Join(link, "b"), want: b, at: filepath.Join(link, "b")},
-		"by its data":                        {given: place.Dirs{Data: b.Data}, want: b, at: filepath.Join(dir, "sockets", "b")},
-		"by its run directory":               {given: place.Dirs{Run: a.Run}, want: a, at: a.Socket()},
+		"by its data":                        {given: agentdirs.Dirs{Data: b.Data}, want: b, at: filepath.Join(dir, "sockets", "b")},
+		"by its run directory":               {given: agentdirs.Dirs{Run: a.Run}, want: a, at: a.Socket()},
 		"by all":                             {given: a, socket: a.Socket(), want: a, at: a.Socket()},
 		"an old one by its directories":      {given: old, want: old, at: old.Socket()},
 		"an old one with a socket elsewhere": {given: old, socket: dir + "/x", want: old, at: dir + "/x"},
-		"socket and data of two":             {given: place.Dirs{Data: a.Data}, socket: filepath.Join(dir, "sockets", "b"), wrong: b.Data + ", not " + a.Data},
-		"socket and run directory of two":    {given: place.Dirs{Run: b.Run}, socket: a.Socket(), wrong: a.Run + ", not " + b.Run},
-		"data and run directory of two":      {given: place.Dirs{Data: b.Data, Run: a.Run}, wrong: a.Data + ", not " + b.Data},
+		"socket and data of two":             {given: agentdirs.Dirs{Data: a.Data}, socket: filepath.Join(dir, "sockets", "b"), wrong: b.Data + ", not " + a.Data},
+		"socket and run directory of two":    {given: agentdirs.Dirs{Run: b.Run}, socket: a.Socket(), wrong: a.Run + ", not " + b.Run},
+		"data and run directory of two":      {given: agentdirs.Dirs{Data: b.Data, Run: a.Run}, wrong: a.Data + ", not " + b.Data},
 		"a socket that is not its own":       {given: b, socket: dir + "/x", wrong: "listens at " + dir + "/sockets/b, not at " + dir + "/x", unsure: true},
 		"a socket of nobody":                 {socket: dir + "/x", wrong: "cannot determine whether the socket " + dir + "/x belongs to", unsure: true},
 		"a socket of somebody else":          {given: old, socket: dir + "/silent", wrong: "listens at " + dir + "/silent", unsure: true},
 	} {
-		got, at, err := place.Find(c.given, c.socket)
+		got, at, err := agentdirs.Find(c.given, c.socket)
 		if c.wrong == "" && (err != nil || got != c.want || at != c.at) {
 			t.Errorf("%s: %+v at %s, %v; want %+v at %s", name, got, at, err, c.want, c.at)
 		}
-		if c.wrong != "" && (err == nil || !strings.Contains(err.Error(), c.wrong) || errors.Is(err, place.ErrElsewhere) != c.unsure) {
+		if c.wrong != "" && (err == nil || !strings.Contains(err.Error(), c.wrong) || errors.Is(err, agentdirs.ErrElsewhere) != c.unsure) {
 			t.Errorf("%s: error %v, want one with %q", name, err, c.wrong)
 		}
 	}
@@ -74,7 +74,7 @@ func TestFindBySocketOrDirectories(t *testing.T) {
 	if err := a.Forget(filepath.Join(dir, "sockets", "b")); err != nil {
 		t.Fatal(err)
 	}
-	if got, known, err := place.At(filepath.Join(dir, "sockets", "b")); got != b || !known || err != nil {
+	if got, known, err := agentdirs.At(filepath.Join(dir, "sockets", "b")); got != b || !known || err != nil {
 		t.Errorf("Forget changed another agent's owner file: %+v, %v, %v", got, known, err)
 	}
 	if err := b.Forget(filepath.Join(dir, "sockets", "b")); err != nil {

@@ -1,6 +1,6 @@
 //go:build integration
 
-package place_test
+package agentdirs_test
 
 import (
 	"os"
@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 // Another user's owner file is rejected, because it selects the directories to delete.
@@ -16,14 +16,14 @@ func TestAnotherUsersOwnerFileIsRejected(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Fatal("run it as root: it gives a file to another user")
 	}
-	d := place.Dirs{Data: filepath.Join(t.TempDir(), "data"), Run: filepath.Join(t.TempDir(), "run")}
+	d := agentdirs.Dirs{Data: filepath.Join(t.TempDir(), "data"), Run: filepath.Join(t.TempDir(), "run")}
 	if err := d.Tell(d.Socket()); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Chown(d.Socket()+".json", 4242, 4242); err != nil {
 		t.Fatal(err)
 	}
-	if _, known, err := place.At(d.Socket()); known || err == nil || !strings.Contains(err.Error(), "user 4242") {
+	if _, known, err := agentdirs.At(d.Socket()); known || err == nil || !strings.Contains(err.Error(), "user 4242") {
 		t.Errorf("known %v, %v", known, err)
 	}
 }
