@@ -39,3 +39,9 @@ func resolver(_ context.Context, e *examination) Finding {
 	}
 	return ok(servers)
 }
+
+// CheckResolvConf returns the error with which an agent would reject file as its --resolv-conf.
+func CheckResolvConf(file string) error {
+	_, err := host.DNS(file)
+	return err
+}

@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/troupe-sh/troupe/agent/config"
+	"github.com/troupe-sh/troupe/agent/doctor"
 	"github.com/troupe-sh/troupe/cmd/internal/teardown"
 	"github.com/troupe-sh/troupe/internal/agentdirs"
-	"github.com/troupe-sh/troupe/runtime/host"
 )
 
 // flagValues are flags of trouped, by name.
@@ -94,8 +94,7 @@ func (v flagValues) checkResolvConf(dir string) error {
 	if !filepath.IsAbs(file) {
 		file = filepath.Join(dir, file)
 	}
-	_, err = host.DNS(file)
-	return err
+	return doctor.CheckResolvConf(file)
 }
 
 // agentProcess is how a running agent was started.
