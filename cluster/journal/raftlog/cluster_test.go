@@ -283,6 +283,10 @@ func (c *cluster) start(n int) {
 		}
 	}
 	eventually(c.t, "all have a vote", func() bool { return len(c.leader().voters()) == n })
+	// A follower that has not yet learned of a promotion refuses to vote for the promoted server.
+	eventually(c.t, "every server knows all voters", func() bool {
+		return !slices.ContainsFunc(c.all(), func(s *server) bool { return len(s.voters()) != n })
+	})
 }
 
 func (c *cluster) add(s *server) {
