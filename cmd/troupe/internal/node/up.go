@@ -171,10 +171,10 @@ func (u *upCommand) run(cmd *cobra.Command) (err error) {
 	}
 	// Two agents would keep undoing each other's Service rules.
 	services, _ := f.config.ServiceRanges()
-	serviceWasRunning := doctor.Served(ctx, doctor.Machine{}, services, f.config.ClusterDomain)
+	dnsServed := doctor.Served(ctx, doctor.Machine{}, services, f.config.ClusterDomain)
 	if pid, err := runningAgent(ctx, u.dirs); err != nil {
 		return err
-	} else if serviceWasRunning && pid == 0 { // otherwise the keeper was quicker, which startDetached handles
+	} else if dnsServed && pid == 0 { // otherwise the keeper was quicker, which startDetached handles
 		return errors.New("another agent, with other directories, is running in this network namespace: stop it with \"troupe down\", or start this agent in its own network namespace (see \"troupe up --help\")")
 	}
 	u.warnOfRename()
