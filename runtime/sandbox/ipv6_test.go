@@ -120,6 +120,19 @@ func TestANewMTUAppliesToBothFamilies(t *testing.T) {
 	}
 }
 
+// A new pod's routes have the flag "linkdown" until the kernel has noticed the link's carrier.
+func TestANewMTUAppliesToALinkWithoutCarrier(t *testing.T) {
+	n := startNode(t, ipv4Network)
+	n.run(spec("a"))
+	command(t, "ip", "link", "set", links(t)[0], "down")
+	n.exec("a", "timeout", "30", "sh", "-c", "until ip route show default | grep -q linkdown; do sleep 0.05; done")
+	n.network.MTU = 1400
+	must(t, n.Configure(t.Context(), n.network))
+	if route := n.exec("a", "ip", "route", "show", "default"); !strings.Contains(route, "mtu 1400") {
+		t.Errorf("the default route lacks MTU 1400: %s", route)
+	}
+}
+
 func TestAPodCanDisableIPv6(t *testing.T) {
 	n := startNode(t, dualNetwork)
 	sp := spec("a")

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 )
 
 // defaultMTU is that of the link of the host's IPv4 default route.
@@ -67,6 +68,7 @@ func setRouteMTU(pod *netlink.Handle, n network, mtu int) error {
 				continue
 			}
 			routes[i].MTU = mtu
+			routes[i].Flags &^= unix.RTNH_F_LINKDOWN // the kernel reports this flag, but rejects it in a request
 			if err := pod.RouteReplace(&routes[i]); err != nil {
 				return err
 			}
