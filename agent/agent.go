@@ -8,6 +8,10 @@
 //	a.API(apiserver.Config{…}, agentapi.Deps{…})
 //
 // Each method completes its argument with the agent's own dependencies.
+//
+// An agent runs up to four trees of actors. The control tree is the scheduler and the controllers, and runs
+// only on the leader. The node tree does the work of kubelet and kube-proxy. The cluster tree carries
+// requests between nodes. The host tree runs listeners and background loops.
 package agent
 
 import (
@@ -39,7 +43,7 @@ type Config struct {
 	Features Features
 	Host     *supervise.Running  // the host tree; nil without a real host
 	Replica  func() *journal.Hub // this node's copy of the cluster state
-	Journal  journal.Journal     // nil on a worker node
+	Journal  journal.Journal     // the Raft datastore; nil on a worker node
 	// Leader returns the leader's name, or "" if it is not known. It is nil on a single node.
 	Leader func() string
 	// History is this server's change history; nil on a worker node.
@@ -75,16 +79,16 @@ type Agent struct {
 
 	observers sync.Map // by name: reasons.Observer
 
-	serves chan struct{} // closed once api is set
-	api    *API
-	done   chan struct{} // closed when the agent stops
+	apiReady chan struct{} // closed once api is set
+	api      *API
+	done     chan struct{} // closed when the agent stops
 
-	mu      sync.Mutex // held while trees start and stop: their actors must not wait for it
-	closing bool
-	terms   terms
-	between *supervise.Running
-	node    *supervise.Running
-	serve   []*apiserver.Server
+	mu          sync.Mutex // held while trees start and stop: their actors must not wait for it
+	closing     bool
+	terms       leadershipTerms
+	clusterTree *supervise.Running
+	nodeTree    *supervise.Running
+	apiServers  []*apiserver.Server
 }
 
 // New returns an agent without running trees.
@@ -100,10 +104,10 @@ func New(c Config) *Agent {
 			return c.System.Root.RequestFuture(to, message, wait).Result()
 		}
 	}
-	return &Agent{Config: c, Metrics: prometheus.NewRegistry(), ProbeMetrics: prometheus.NewRegistry(), serves: make(chan struct{}), done: make(chan struct{})}
+	return &Agent{Config: c, Metrics: prometheus.NewRegistry(), ProbeMetrics: prometheus.NewRegistry(), apiReady: make(chan struct{}), done: make(chan struct{})}
 }
 
-func (a *Agent) start(tree supervise.Node) (*supervise.Running, error) {
+func (a *Agent) startTree(tree supervise.Node) (*supervise.Running, error) {
 	o := a.Trees
 	o.Log, o.Spans, o.Fell = a.Log, a.Spans, func(err error) { a.Fell(tree.Name, err) }
 	return supervise.Start(a.System, tree, o)
@@ -111,7 +115,7 @@ func (a *Agent) start(tree supervise.Node) (*supervise.Running, error) {
 
 // StartMachine starts the node tree. By default its writes and heartbeats go to the current leader.
 func (a *Agent) StartMachine(d actors.NodeDeps) error {
-	d.Shared, d.Joined, d.Hub = a.Shared, a.joined(), a.Replica()
+	d.Shared, d.Joined, d.Hub = a.Shared, a.isMultiNode(), a.Replica()
 	if d.Registry == nil {
 		d.Registry = a.Registry
 	}
@@ -122,7 +126,7 @@ func (a *Agent) StartMachine(d actors.NodeDeps) error {
 		d.History = a.History
 	}
 	children := a.Features.Node(&d)
-	return a.keep(&a.node, actors.Node(d, children...))
+	return a.startInto(&a.nodeTree, actors.Node(d, children...))
 }
 
 // StopMachine stops the node tree. Containers keep running.
@@ -136,13 +140,14 @@ func (a *Agent) StartBetween(d actors.ClusterDeps) error {
 	if d.Reached == nil {
 		d.Reached = a.Replica().Reached
 	}
-	return a.keep(&a.between, actors.Cluster(d))
+	return a.startInto(&a.clusterTree, actors.Cluster(d))
 }
 
-func (a *Agent) keep(running **supervise.Running, tree supervise.Node) error {
+// startInto starts tree and, if that succeeds, stores it in *running.
+func (a *Agent) startInto(running **supervise.Running, tree supervise.Node) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	r, err := a.start(tree)
+	r, err := a.startTree(tree)
 	if err == nil {
 		*running = r
 	}
@@ -157,11 +162,11 @@ func (a *Agent) Stop() {
 		close(a.done)
 	}
 	a.closing = true
-	for _, s := range a.serve {
+	for _, s := range a.apiServers {
 		s.Close()
 	}
 	a.control.Store(nil)
-	for _, tree := range []**supervise.Running{&a.node, &a.terms.tree, &a.between} {
+	for _, tree := range []**supervise.Running{&a.nodeTree, &a.terms.tree, &a.clusterTree} {
 		if *tree != nil {
 			(*tree).Stop()
 			*tree = nil
@@ -176,14 +181,14 @@ func (a *Agent) Control() *supervise.Running { return a.control.Load() }
 func (a *Agent) Machine() *supervise.Running {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.node
+	return a.nodeTree
 }
 
 // Running returns the trees that are running.
 func (a *Agent) Running() (trees []*supervise.Running) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, t := range []*supervise.Running{a.control.Load(), a.node, a.between, a.Host} {
+	for _, t := range []*supervise.Running{a.control.Load(), a.nodeTree, a.clusterTree, a.Host} {
 		if t != nil {
 			trees = append(trees, t)
 		}
@@ -194,16 +199,17 @@ func (a *Agent) Running() (trees []*supervise.Running) {
 // Leads reports whether the control tree runs here.
 func (a *Agent) Leads() bool { return a.control.Load() != nil }
 
-func (a *Agent) joined() bool { return a.Leader != nil }
+func (a *Agent) isMultiNode() bool { return a.Leader != nil }
 
-// Registry returns the receiver of commands: the registry on the leader, and otherwise the link to it.
-func (a *Agent) Registry() *actor.PID { return a.onLeader(actors.RegistryPath) }
+// Registry returns the actor that takes writes. On the leader that is the registry, which orders all
+// writes. On other nodes it is the link, which forwards them to the leader.
+func (a *Agent) Registry() *actor.PID { return a.routeToLeader(actors.RegistryPath) }
 
 // Liveness is like Registry, for heartbeats.
-func (a *Agent) Liveness() *actor.PID { return a.onLeader(actors.LivenessPath) }
+func (a *Agent) Liveness() *actor.PID { return a.routeToLeader(actors.LivenessPath) }
 
-func (a *Agent) onLeader(path string) *actor.PID {
-	if a.joined() && !a.Leads() {
+func (a *Agent) routeToLeader(path string) *actor.PID {
+	if a.isMultiNode() && !a.Leads() {
 		path = actors.LinkPath
 	}
 	return a.System.NewLocalPID(path)

@@ -39,43 +39,47 @@ type API struct {
 // Server returns a new HTTP server, for one listener.
 func (a *API) Server() *http.Server { return a.REST.Server(a.GRPC) }
 
-// API builds the API server on the current replica.
-func (a *Agent) API(c apiserver.Config, own agentapi.Deps) (*API, error) {
-	was := past.New(past.Config{Store: a.History, Node: a.Node, Others: a.Histories})
-	c.Store = storage.New(storage.Config{Hub: a.Replica(), Commit: a.commit, Verify: a.Verify, Past: was.State, Services: a.Services})
-	c.Ready, c.Done, c.Log, c.Spans, own.Spans = a.Ready, a.done, a.Log, a.Spans, a.Spans
+// API builds the API server on this node's replica of the cluster state: Kubernetes' REST API, configured
+// by c, and Troupe's gRPC services, configured by grpcDeps. It opens no listener.
+func (a *Agent) API(c apiserver.Config, grpcDeps agentapi.Deps) (*API, error) {
+	changeHistory := past.New(past.Config{Store: a.History, Node: a.Node, Others: a.Histories})
+	c.Store = storage.New(storage.Config{Hub: a.Replica(), Commit: a.commit, Verify: a.Verify, Past: changeHistory.State, Services: a.Services})
+	c.Ready, c.Done, c.Log, c.Spans, grpcDeps.Spans = a.Ready, a.done, a.Log, a.Spans, a.Spans
 	c.Network, c.ExternalIPs.Ranges = a.Options, a.Ranges()
-	c.DeletedPods.Last = was.DeletedPod
+	c.DeletedPods.Last = changeHistory.DeletedPod
 	for _, f := range a.Features {
 		if f.Admission != nil {
 			c.Admission = append(c.Admission, f.Admission(a.Replica()))
 		}
 	}
 	api := &API{Store: c.Store}
-	calls, err := dialInProcess(func() http.Handler { return api.REST.Handler(api.GRPC) })
+	// The dashboard and the inspection service are gRPC clients of this same server.
+	localConn, err := dialInProcess(func() http.Handler { return api.REST.Handler(api.GRPC) })
 	if err != nil {
 		return nil, err
 	}
+	// c.Also holds additional HTTP handlers, by path.
 	c.Also = maps.Clone(c.Also)
 	if c.Also == nil {
 		c.Also = map[string]http.Handler{}
 	}
+	// The explainer serves "troupe why".
 	a.SetObserver("limits", a.observeLimits)
-	why := a.reasons(own.Relay)
-	why.Changes = was.ListChanges
-	why.Viewer, why.Log, why.Listeners, why.Domain, why.ClusterDNS = api.viewer, api.logTail, a.Listeners, a.Domain, a.Services.DNS()
-	explainer := reasons.New(why)
+	whyDeps := a.reasonDeps(grpcDeps.Relay)
+	whyDeps.Changes = changeHistory.ListChanges
+	whyDeps.Viewer, whyDeps.Log, whyDeps.Listeners, whyDeps.Domain, whyDeps.ClusterDNS = api.viewer, api.logTail, a.Listeners, a.Domain, a.Services.DNS()
+	explainer := reasons.New(whyDeps)
 	api.reasons = explainer
 	if a.Dashboard != nil {
 		c.Also[sources.Path] = a.Dashboard(sources.Config{
 			Explain: explainer.Explain, PodLog: api.podLog,
-			Hub: a.Replica(), Node: a.Node, Leader: a.Config.Leader, Usage: c.Usage, RouteStats: a.RouteStats, Calls: calls, Log: a.Log,
+			Hub: a.Replica(), Node: a.Node, Leader: a.Config.Leader, Usage: c.Usage, RouteStats: a.RouteStats, Calls: localConn, Log: a.Log,
 			Allowed:  func(ctx context.Context) *apierrors.StatusError { return api.REST.Everything(ctx) },
 			Viewer:   func(ctx context.Context) *rights.Viewer { return api.REST.Viewer(ctx) },
 			Sessions: func() *sessions.Store { return api.REST.Sessions() },
 		})
 	}
-	c.Metrics = a.metrics(own, c.Version)
+	c.Metrics = a.metricsHandlers(grpcDeps, c.Version)
 	if api.REST, err = apiserver.New(c); err != nil {
 		return nil, err
 	}
@@ -83,14 +87,14 @@ func (a *Agent) API(c apiserver.Config, own agentapi.Deps) (*API, error) {
 	a.SetObserver("denials", api.REST.ObserveDenials)
 	a.SetObserver("webhooks", api.REST.ObserveWebhooks)
 	a.mu.Lock()
-	a.serve = append(a.serve, api.REST)
+	a.apiServers = append(a.apiServers, api.REST)
 	a.mu.Unlock()
 	api.REST.Start()
-	own.Runtime = announcing{own.Runtime, a}
-	own.Trees, own.Pull, own.Usage, own.UsagePast, own.Connections, own.Allow, own.Log = a.trees, a.pull, a.Usage, a.UsagePast, a.Connections, api.allow, a.Log
-	api.GRPC = agentapi.New(own)
-	messages.RegisterHistoryServer(api.GRPC, inspection.History{HistoryServer: was, Viewer: api.viewer})
-	messages.RegisterInspectionServer(api.GRPC, inspection.New(inspection.Config{Hub: a.Replica(), Viewer: api.viewer, Calls: calls}))
+	grpcDeps.Runtime = importNotifier{grpcDeps.Runtime, a}
+	grpcDeps.Trees, grpcDeps.Pull, grpcDeps.Usage, grpcDeps.UsagePast, grpcDeps.Connections, grpcDeps.Allow, grpcDeps.Log = a.trees, a.pull, a.Usage, a.UsagePast, a.Connections, api.allow, a.Log
+	api.GRPC = agentapi.New(grpcDeps)
+	messages.RegisterHistoryServer(api.GRPC, inspection.History{HistoryServer: changeHistory, Viewer: api.viewer})
+	messages.RegisterInspectionServer(api.GRPC, inspection.New(inspection.Config{Hub: a.Replica(), Viewer: api.viewer, Calls: localConn}))
 	messages.RegisterObjectsServer(api.GRPC, objects.New(api.REST.Handler(nil), a.Replica()))
 	messages.RegisterWhyServer(api.GRPC, explainer)
 	for _, f := range a.Features {
@@ -99,7 +103,7 @@ func (a *Agent) API(c apiserver.Config, own agentapi.Deps) (*API, error) {
 		}
 	}
 	a.api = api
-	close(a.serves)
+	close(a.apiReady)
 	return api, nil
 }
 
@@ -107,9 +111,9 @@ func (a *Agent) API(c apiserver.Config, own agentapi.Deps) (*API, error) {
 func (a *Agent) Served() *API { return a.api }
 
 // Admit runs admission for the pods that actors create. It waits until the API server exists.
-func (a *Agent) Admit(ctx context.Context, changes []command.Change) (may, refused []command.Change, why []command.Result) {
+func (a *Agent) Admit(ctx context.Context, changes []command.Change) (admitted, refused []command.Change, refusals []command.Result) {
 	select {
-	case <-a.serves:
+	case <-a.apiReady:
 		return a.api.REST.AdmitPods(ctx, changes)
 	case <-ctx.Done():
 		return nil, nil, nil
@@ -128,7 +132,7 @@ func (a *Agent) Asker() storage.Asker { return storage.Asker{System: a.System, T
 
 // Ready is the check behind /readyz.
 func (a *Agent) Ready() error {
-	if a.joined() {
+	if a.isMultiNode() {
 		if problem := a.Heartbeats.Problem(); problem != "" {
 			return errors.New(problem)
 		}
@@ -136,7 +140,7 @@ func (a *Agent) Ready() error {
 			return errors.New("writes to the journal hang or fail: check the node's disk and kernel log")
 		}
 	}
-	if !a.Leads() && (!a.joined() || a.Leader() == "") {
+	if !a.Leads() && (!a.isMultiNode() || a.Leader() == "") {
 		return errors.New("no leader")
 	}
 	return nil
@@ -158,8 +162,8 @@ var clusterWide = []string{
 func (a *API) allow(ctx context.Context, method string) error {
 	service, _, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
 	// This service authorizes the connection's user, so the impersonated one must pass the same test.
-	if as := apiserver.Impersonated(ctx); as != nil && service == messages.Cluster_ServiceDesc.ServiceName && !slices.Contains(as.GetGroups(), user.SystemPrivilegedGroup) {
-		return fmt.Errorf("user %q is not in the group %s", as.GetName(), user.SystemPrivilegedGroup)
+	if impersonated := apiserver.Impersonated(ctx); impersonated != nil && service == messages.Cluster_ServiceDesc.ServiceName && !slices.Contains(impersonated.GetGroups(), user.SystemPrivilegedGroup) {
+		return fmt.Errorf("user %q is not in the group %s", impersonated.GetName(), user.SystemPrivilegedGroup)
 	}
 	if slices.Contains(selfAuthorizing, service) && (service == messages.Objects_ServiceDesc.ServiceName || !apiserver.ByToken(ctx)) {
 		return nil
@@ -173,7 +177,7 @@ func (a *API) allow(ctx context.Context, method string) error {
 	if rootOnSocket && !isClusterWide {
 		return nil
 	}
-	if err := a.REST.Everything(ctx); err != nil {
+	if err := a.REST.Everything(ctx); err != nil { // requires a cluster administrator
 		return err
 	}
 	return nil

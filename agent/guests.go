@@ -15,9 +15,13 @@ import (
 	"github.com/troupe-sh/troupe/internal/loopback"
 )
 
-// client returns the API clients for the guests of a term, each with the identity that it has in Kubernetes.
-func (a *Agent) client(term journal.Epoch) func(context.Context, string) *rest.Config {
-	return func(life context.Context, account string) *rest.Config {
+// Guests are upstream Kubernetes controllers that run inside the leader's agent. They call the API
+// in-process. Their writes are bound to one term of leadership, so a deposed leader's cannot succeed.
+
+// guestClients returns the function that configures a guest's API client, with the identity that the
+// controller has in Kubernetes.
+func (a *Agent) guestClients(term journal.Epoch) func(context.Context, string) *rest.Config {
+	return func(lifetime context.Context, account string) *rest.Config {
 		const namespace = "kube-system"
 		who := &user.DefaultInfo{
 			Name:   serviceaccount.MakeUsername(namespace, account),
@@ -26,24 +30,26 @@ func (a *Agent) client(term journal.Epoch) func(context.Context, string) *rest.C
 		if account == user.KubeControllerManager {
 			who = &user.DefaultInfo{Name: account, Groups: []string{user.AllAuthenticated}}
 		}
-		h := a.during(life, term.String())
+		h := a.termHandler(lifetime, term.String())
 		return loopback.Config(func() http.Handler { return h }, who, account)
 	}
 }
 
+// termKey is the context key for the term of leadership to which a request's writes are bound.
 type termKey struct{}
 
-// during serves the API until life ends, and waits for it to exist. Writes succeed only in term.
-func (a *Agent) during(life context.Context, term string) http.Handler {
+// termHandler serves the API until lifetime ends. Requests wait until the API server exists, and their
+// writes succeed only during term.
+func (a *Agent) termHandler(lifetime context.Context, term string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancel(context.WithValue(r.Context(), termKey{}, term))
 		defer cancel()
-		defer context.AfterFunc(life, cancel)()
+		defer context.AfterFunc(lifetime, cancel)()
 		select {
-		case <-a.serves:
+		case <-a.apiReady:
 		case <-ctx.Done():
 		}
-		if life.Err() != nil || ctx.Err() != nil {
+		if lifetime.Err() != nil || ctx.Err() != nil {
 			http.Error(w, "the controller that sent this request has stopped", http.StatusServiceUnavailable)
 			return
 		}

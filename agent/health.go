@@ -22,14 +22,14 @@ var (
 	handlingDesc = actorDesc("_handling_seconds", "How long messages took to handle.")
 )
 
-// health reports actor metrics by kind, so the number of series does not grow with the objects.
-type health func() []*supervise.Running
+// actorMetrics reports actor metrics by kind, so the number of series does not grow with the objects.
+type actorMetrics func() []*supervise.Running
 
 // Describe implements [prometheus.Collector].
-func (h health) Describe(to chan<- *prometheus.Desc) { prometheus.DescribeByCollect(h, to) }
+func (h actorMetrics) Describe(to chan<- *prometheus.Desc) { prometheus.DescribeByCollect(h, to) }
 
 // Collect implements [prometheus.Collector].
-func (h health) Collect(to chan<- prometheus.Metric) {
+func (h actorMetrics) Collect(to chan<- prometheus.Metric) {
 	put := func(d *prometheus.Desc, as prometheus.ValueType, n float64, labels ...string) {
 		to <- prometheus.MustNewConstMetric(d, as, n, labels...)
 	}
@@ -50,11 +50,11 @@ func (h health) Collect(to chan<- prometheus.Metric) {
 
 // histogram converts h to Prometheus' cumulative buckets.
 func histogram(d *prometheus.Desc, h supervise.Histogram, labels ...string) prometheus.Metric {
-	buckets, all := map[float64]uint64{}, uint64(0)
+	buckets, cumulative := map[float64]uint64{}, uint64(0)
 	for i, n := range h.Counts {
-		if all += n; i < len(supervise.Bounds) {
-			buckets[supervise.Bounds[i].Seconds()] = all
+		if cumulative += n; i < len(supervise.Bounds) {
+			buckets[supervise.Bounds[i].Seconds()] = cumulative
 		}
 	}
-	return prometheus.MustNewConstHistogram(d, all, h.Sum.Seconds(), buckets, labels...)
+	return prometheus.MustNewConstHistogram(d, cumulative, h.Sum.Seconds(), buckets, labels...)
 }

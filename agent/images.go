@@ -17,14 +17,14 @@ import (
 // pullResend is the interval for repeating a pull request, which a restarted actor has lost.
 const pullResend = 10 * time.Second
 
-// announcing notifies the node tree of imported images.
-type announcing struct {
+// importNotifier notifies the node tree of imported images.
+type importNotifier struct {
 	container.Runtime
 	agent *Agent
 }
 
 // Import implements [container.Runtime].
-func (r announcing) Import(ctx context.Context, archive io.Reader) ([]container.Image, error) {
+func (r importNotifier) Import(ctx context.Context, archive io.Reader) ([]container.Image, error) {
 	images, err := r.Runtime.Import(ctx, archive)
 	r.agent.imagesLoaded()
 	return images, err
@@ -54,7 +54,7 @@ func (a *Agent) pull(ctx context.Context, name string, auth container.Auth, step
 func pullImage(ctx context.Context, root *actor.RootContext, images *actor.PID, m pod.PullImage, step func(container.Step)) (container.Image, error) {
 	steps := make(chan container.Step, 1)
 	found := make(chan pod.ImageFound, 1)
-	asker := root.Spawn(actor.PropsFromFunc(func(c actor.Context) {
+	receiver := root.Spawn(actor.PropsFromFunc(func(c actor.Context) {
 		switch m := c.Message().(type) {
 		case pod.ImageStep:
 			select {
@@ -73,11 +73,11 @@ func pullImage(ctx context.Context, root *actor.RootContext, images *actor.PID, 
 			}
 		}
 	}))
-	defer root.Stop(asker)
+	defer root.Stop(receiver)
 	tick := time.NewTicker(pullResend)
 	defer tick.Stop()
 	for {
-		root.RequestWithCustomSender(images, m, asker)
+		root.RequestWithCustomSender(images, m, receiver)
 		for waiting := true; waiting; {
 			select {
 			case s := <-steps:

@@ -8,8 +8,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// kubelet reports kubelet's counts of this node's pods and containers, for Kubernetes dashboards.
-type kubelet struct {
+// kubeletMetrics reports kubelet's counts of this node's pods and containers, for Kubernetes dashboards.
+type kubeletMetrics struct {
 	replica func() *journal.Hub
 	node    string
 }
@@ -20,13 +20,13 @@ var (
 )
 
 // Describe implements [prometheus.Collector].
-func (k kubelet) Describe(to chan<- *prometheus.Desc) {
+func (k kubeletMetrics) Describe(to chan<- *prometheus.Desc) {
 	to <- runningPodsDesc
 	to <- runningContainersDesc
 }
 
 // Collect implements [prometheus.Collector].
-func (k kubelet) Collect(to chan<- prometheus.Metric) {
+func (k kubeletMetrics) Collect(to chan<- prometheus.Metric) {
 	pods, running, exited := 0, 0, 0
 	for _, r := range k.replica().Snapshot().Index(api.OnNode(k.node), "pods") {
 		o, err := r.Object()

@@ -45,7 +45,7 @@ func TestKubeletMetricsForDashboards(t *testing.T) {
 		# TYPE kubelet_running_pods gauge
 		kubelet_running_pods 1
 	`
-	if err := testutil.CollectAndCompare(kubelet{func() *journal.Hub { return hub }, "n1"}, strings.NewReader(want)); err != nil {
+	if err := testutil.CollectAndCompare(kubeletMetrics{func() *journal.Hub { return hub }, "n1"}, strings.NewReader(want)); err != nil {
 		t.Error(err)
 	}
 }

@@ -14,14 +14,14 @@ import (
 	"github.com/troupe-sh/troupe/cluster/rights"
 )
 
-// terms are this node's terms of leadership. Each has its own control tree, which starts after the
-// previous one has stopped.
-type terms struct {
+// leadershipTerms tracks this node's terms as the Raft leader. Each term has its own control tree (the
+// scheduler and the controllers), which starts after the previous one has stopped.
+type leadershipTerms struct {
 	deps     actors.ControlDeps
-	epoch    journal.Epoch        // of tree
-	next     []journal.Leadership // terms whose tree has not started yet, in order
+	epoch    journal.Epoch        // identifies the term that tree belongs to
+	pending  []journal.Leadership // changes of leadership that have not been applied yet, in order
 	tree     *supervise.Running   // the latest tree; nil once it has stopped completely
-	stopping bool                 // tree
+	stopping bool                 // tree has been asked to stop
 }
 
 // Lead runs the control tree whenever this node is the leader.
@@ -30,15 +30,15 @@ func (a *Agent) Lead(d actors.ControlDeps) {
 	a.mu.Lock()
 	a.terms.deps = d
 	a.mu.Unlock()
-	a.Journal.Leadership(a.lead)
+	a.Journal.Leadership(a.onLeadershipChange)
 }
 
-func (a *Agent) lead(l journal.Leadership) {
+func (a *Agent) onLeadershipChange(l journal.Leadership) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.terms.next = append(a.terms.next, l)
-	for !a.turn() && !a.Stepped {
-		a.terms.wait()
+	a.terms.pending = append(a.terms.pending, l)
+	for !a.applyPendingTerms() && !a.Stepped {
+		a.terms.awaitTree()
 	}
 }
 
@@ -46,46 +46,46 @@ func (a *Agent) lead(l journal.Leadership) {
 func (a *Agent) Step() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.turn()
+	a.applyPendingTerms()
 }
 
-// turn applies the pending changes of leadership. It returns false if a tree must first start or stop.
-func (a *Agent) turn() bool {
+// applyPendingTerms applies the pending changes of leadership. It returns false if a tree must first start or stop.
+func (a *Agent) applyPendingTerms() bool {
 	t := &a.terms
 	for {
 		switch {
-		case t.tree != nil && closed(t.tree.Done()):
+		case t.tree != nil && closed(t.tree.Done()): // the tree has stopped
 			a.control.Store(nil)
 			t.tree, t.stopping = nil, false
-		case t.tree != nil && len(t.next) > 0:
+		case t.tree != nil && len(t.pending) > 0: // the tree's term is over
 			if !t.stopping {
 				t.stopping = true
 				a.control.Store(nil)
 				t.tree.BeginStop()
 			}
 			return false
-		case t.tree != nil:
+		case t.tree != nil: // the tree is starting or running
 			if a.control.Load() == nil && closed(t.tree.Ready()) { // the registry now receives messages
 				a.control.Store(t.tree)
 			}
 			return a.control.Load() != nil
-		case len(t.next) == 0:
+		case len(t.pending) == 0:
 			return true
 		default:
-			l := t.next[0]
-			t.next = t.next[1:]
+			l := t.pending[0]
+			t.pending = t.pending[1:]
 			if l.Leader && !a.closing {
-				a.begin(l.Epoch)
+				a.startControlTree(l.Epoch)
 			}
 		}
 	}
 }
 
-func (a *Agent) begin(epoch journal.Epoch) {
+func (a *Agent) startControlTree(epoch journal.Epoch) {
 	d := a.terms.deps
-	d.Epoch, d.Client = epoch, a.client(epoch)
+	d.Epoch, d.Client = epoch, a.guestClients(epoch)
 	d = podSubresources{a, epoch}.addTo(d)
-	tree, err := a.start(a.Decides(d, a.Features.Control(d)...))
+	tree, err := a.startTree(a.Decides(d, a.Features.Control(d)...))
 	if err != nil {
 		a.Fell("control", err)
 		return
@@ -112,8 +112,8 @@ func (a *Agent) AwaitControl(ctx context.Context) error {
 	}
 }
 
-// wait returns when turn can make progress.
-func (t *terms) wait() {
+// awaitTree returns when applyPendingTerms can make progress.
+func (t *leadershipTerms) awaitTree() {
 	ready := t.tree.Ready()
 	if t.stopping {
 		ready = nil

@@ -12,27 +12,27 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// metrics returns the handlers for Prometheus. Other parts register their own collectors with a.Metrics.
-func (a *Agent) metrics(own agentapi.Deps, served version.Info) map[string]http.Handler {
+// metricsHandlers returns the handlers for Prometheus. Other parts register their own collectors with a.Metrics.
+func (a *Agent) metricsHandlers(grpcDeps agentapi.Deps, apiVersion version.Info) map[string]http.Handler {
 	a.Metrics.MustRegister(
-		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), replica(a.Replica), health(a.Running), kubelet{a.Replica, a.Node},
+		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), replicaMetrics(a.Replica), actorMetrics(a.Running), kubeletMetrics{a.Replica, a.Node},
 		apiServices(a.Replica), workQueues(a.Control),
-		fact("troupe_build_info", "The agent's version.", prometheus.Labels{"version": own.Version.GetTroupe(), "goversion": own.Version.GetGo()}),
-		fact("kubelet_node_name", "The name of this node.", prometheus.Labels{"node": a.Node}),
-		fact("kubernetes_build_info", "The version of Kubernetes' API.", prometheus.Labels{"major": served.Major, "minor": served.Minor, "git_version": served.GitVersion}),
+		infoMetric("troupe_build_info", "The agent's version.", prometheus.Labels{"version": grpcDeps.Version.GetTroupe(), "goversion": grpcDeps.Version.GetGo()}),
+		infoMetric("kubelet_node_name", "The name of this node.", prometheus.Labels{"node": a.Node}),
+		infoMetric("kubernetes_build_info", "The version of Kubernetes' API.", prometheus.Labels{"major": apiVersion.Major, "minor": apiVersion.Minor, "git_version": apiVersion.GitVersion}),
 	)
 	return scrape.New(scrape.Config{
-		Node: a.Node, Own: a.Metrics, Probes: a.ProbeMetrics, Stats: own.Runtime.Stats, Usage: a.Usage, Disk: own.Runtime.ImageDisk, Replica: a.Replica, Leader: a.Leader, Log: a.Log,
+		Node: a.Node, Own: a.Metrics, Probes: a.ProbeMetrics, Stats: grpcDeps.Runtime.Stats, Usage: a.Usage, Disk: grpcDeps.Runtime.ImageDisk, Replica: a.Replica, Leader: a.Leader, Log: a.Log,
 	})
 }
 
-// fact returns an info metric: a constant 1 with labels.
-func fact(name, help string, labels prometheus.Labels) prometheus.Collector {
+// infoMetric returns an info metric: a constant 1 with labels.
+func infoMetric(name, help string, labels prometheus.Labels) prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, func() float64 { return 1 })
 }
 
-// replica reports the metrics of this node's replica.
-type replica func() *journal.Hub
+// replicaMetrics reports the metrics of this node's replica.
+type replicaMetrics func() *journal.Hub
 
 var (
 	changesDesc = prometheus.NewDesc("troupe_replica_changes", "Sequence number of the last change in this node's replica.", nil, nil)
@@ -40,10 +40,10 @@ var (
 )
 
 // Describe implements [prometheus.Collector].
-func (r replica) Describe(to chan<- *prometheus.Desc) { prometheus.DescribeByCollect(r, to) }
+func (r replicaMetrics) Describe(to chan<- *prometheus.Desc) { prometheus.DescribeByCollect(r, to) }
 
 // Collect implements [prometheus.Collector].
-func (r replica) Collect(to chan<- prometheus.Metric) {
+func (r replicaMetrics) Collect(to chan<- prometheus.Metric) {
 	state := r().Snapshot()
 	to <- prometheus.MustNewConstMetric(changesDesc, prometheus.GaugeValue, float64(state.Seq()))
 	for _, k := range state.Kinds() {

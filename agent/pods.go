@@ -45,7 +45,7 @@ func (p podSubresources) addTo(d actors.ControlDeps) actors.ControlDeps {
 // pods returns a client that appears as the named controller in audit logs and in the history.
 func (p podSubresources) pods(ctx context.Context, controller, namespace string) (corev1client.PodInterface, error) {
 	who := &user.DefaultInfo{Name: "system:troupe:" + controller, Groups: []string{user.SystemPrivilegedGroup, user.AllAuthenticated}}
-	handler := p.agent.during(ctx, p.term.String())
+	handler := p.agent.termHandler(ctx, p.term.String())
 	client, err := corev1client.NewForConfig(loopback.Config(func() http.Handler { return handler }, who, controller))
 	if err != nil {
 		return nil, err

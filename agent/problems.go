@@ -8,6 +8,8 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/reasons"
 )
 
+// An observer measures one component of this node, and reports its failures to "troupe why".
+
 // SetObserver adds or replaces an observer of a core component. A feature uses [Feature.Observer].
 func (a *Agent) SetObserver(name string, o reasons.Observer) { a.observers.Store(name, o) }
 
@@ -26,7 +28,7 @@ func (a *Agent) allObservers() (all []reasons.Observer) {
 // Problems calls [reasons.Server.Problems]. It waits until the API server exists.
 func (a *Agent) Problems(ctx context.Context, known []api.Key) (problem.Report, error) {
 	select {
-	case <-a.serves:
+	case <-a.apiReady:
 		return a.api.reasons.Problems(ctx, known)
 	case <-ctx.Done():
 		return problem.Report{}, ctx.Err()

@@ -18,25 +18,25 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-const usageWait = 10 * time.Second
+const actorRequestTimeout = 10 * time.Second
 
 // Usage returns the current resource usage of this node and its pods.
 func (a *Agent) Usage(ctx context.Context) (*pod.Usage, error) {
-	u, err := ask[pod.UsageOf](ctx, a, actors.UsagePath, pod.AskUsage{})
+	u, err := requestActor[pod.UsageOf](ctx, a, actors.UsagePath, pod.AskUsage{})
 	return u.Usage, errors.Join(err, u.Err)
 }
 
 // UsagePast returns a local pod's usage history, or the node's if uid is empty.
 func (a *Agent) UsagePast(ctx context.Context, uid types.UID) (*pod.UsagePast, error) {
-	return ask[*pod.UsagePast](ctx, a, actors.UsagePath, pod.AskUsagePast{Pod: uid})
+	return requestActor[*pod.UsagePast](ctx, a, actors.UsagePath, pod.AskUsagePast{Pod: uid})
 }
 
 // observeLimits reports the local pods that their resource limits hold back.
 func (a *Agent) observeLimits(ctx context.Context) (all []*messages.Observation, err error) {
-	if _, runsPods := a.status(actors.UsagePath); !runsPods {
+	if _, runsPods := a.actorStatus(actors.UsagePath); !runsPods {
 		return nil, nil
 	}
-	reached, err := ask[usage.LimitsReached](ctx, a, actors.UsagePath, usage.AskLimits{})
+	reached, err := requestActor[usage.LimitsReached](ctx, a, actors.UsagePath, usage.AskLimits{})
 	for _, c := range reached.Containers {
 		key := api.Key{Resource: "pods", Namespace: c.Pod.Namespace, Name: c.Pod.Name}
 		if p, ok := reconcile.Lookup(a.Replica().Snapshot())(key).(*corev1.Pod); ok && !api.Ended(p.Status.Phase) {
@@ -50,19 +50,19 @@ func (a *Agent) observeLimits(ctx context.Context) (all []*messages.Observation,
 
 // Connections returns the rates of new connections to Services through this node.
 func (a *Agent) Connections(ctx context.Context, services []string) (map[string]netproxy.Rate, error) {
-	c, err := ask[netproxy.Connections](ctx, a, actors.ProxyPath, netproxy.AskConnections{Services: services})
+	c, err := requestActor[netproxy.Connections](ctx, a, actors.ProxyPath, netproxy.AskConnections{Services: services})
 	return c.Of, errors.Join(err, c.Err)
 }
 
-// ask sends a request to a local actor and waits for the reply.
-func ask[A any](ctx context.Context, a *Agent, path string, question any) (answer A, err error) {
-	wait := usageWait
+// requestActor sends a request to a local actor and waits for the reply.
+func requestActor[A any](ctx context.Context, a *Agent, path string, question any) (answer A, err error) {
+	wait := actorRequestTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(deadline))
 	}
-	said, err := a.System.Root.RequestFuture(a.System.NewLocalPID(path), question, wait).Result()
+	reply, err := a.System.Root.RequestFuture(a.System.NewLocalPID(path), question, wait).Result()
 	if err != nil {
 		return answer, err
 	}
-	return said.(A), nil
+	return reply.(A), nil
 }

@@ -37,6 +37,7 @@ func authorizedPerObject(ctx context.Context, method string) bool {
 // viewer returns what the user of a gRPC call can read. Root on a worker node's socket can read
 // all of that node's replica, in the calls that [API.allow] lets through.
 func (a *API) viewer(ctx context.Context) *rights.Viewer {
+	// Only calls on the unix socket have no AuthInfo. Without a token, their user is root.
 	if p, ok := peer.FromContext(ctx); ok && p.AuthInfo == nil && !apiserver.ByToken(ctx) {
 		return rights.Unrestricted()
 	}

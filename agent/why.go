@@ -21,26 +21,29 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// whyWait is the timeout for an actor's explanation. A healthy actor responds within milliseconds.
-const whyWait = 2 * time.Second
+// This file connects "troupe why" to the actors. Each actor can explain what its object is waiting for. A
+// reason's text continues a sentence whose subject is that object.
+
+// explainTimeout is the timeout for an actor's explanation. A healthy actor responds within milliseconds.
+const explainTimeout = 2 * time.Second
 
 // Why asks the actor at path to explain an object; the result is nil if it has nothing to report.
 // If the actor has failed or does not respond, the reason says so. The error is
 // [supervise.ErrUnknown] if there is no such actor.
 func (a *Agent) Why(ctx context.Context, path string, about api.Key) (*messages.Reason, error) {
-	if halted, err := a.halted(path); halted != nil || err != nil {
+	if halted, err := a.notRunningReason(path); halted != nil || err != nil {
 		return halted, err
 	}
-	wait := whyWait
+	wait := explainTimeout
 	if deadline, ok := ctx.Deadline(); ok && !a.Stepped {
 		wait = min(wait, time.Until(deadline))
 	}
 	answer, err := a.Ask(a.System.NewLocalPID(path), why.Question{About: about}, wait)
 	if errors.Is(err, actor.ErrTimeout) {
-		if halted, err := a.halted(path); halted != nil {
+		if halted, err := a.notRunningReason(path); halted != nil {
 			return halted, err
 		}
-		s, _ := a.status(path)
+		s, _ := a.actorStatus(path)
 		if s.Handling != "" {
 			r := why.Silent("ActorUnresponsive", "is managed by %s", actorDetail("the actor %s, which does not respond: it is handling %s, with %s waiting", path, s.Handling, why.Count(s.Mailbox, "message")))
 			return why.Since(r, time.Now().Add(-s.HandlingFor), time.Time{}), nil
@@ -50,40 +53,41 @@ func (a *Agent) Why(ctx context.Context, path string, about api.Key) (*messages.
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, supervise.ErrUnknown) // the actor has just stopped
 	}
-	told := answer.(why.Told)
-	if told.Err != nil {
-		a.Log.Error("an actor failed to report what it is waiting for", slog.String("actor", path), slog.Any("error", told.Err))
+	explanation := answer.(why.Told)
+	if explanation.Err != nil {
+		a.Log.Error("an actor failed to report what it is waiting for", slog.String("actor", path), slog.Any("error", explanation.Err))
 		return why.Silent("ActorFailed", "is managed by %s", actorDetail("the actor %s, which hit an internal error; see the agent's log", path)), nil
 	}
-	return told.Reason, nil
+	return explanation.Reason, nil
 }
 
-// reasons returns the sources of explanations. others is nil on a single node.
-func (a *Agent) reasons(others *agentapi.Relay) reasons.Deps {
+// reasonDeps returns the sources of explanations. relay reaches the other nodes, and is nil on a single
+// node.
+func (a *Agent) reasonDeps(relay *agentapi.Relay) reasons.Deps {
 	d := reasons.Deps{Node: a.Node, Hub: a.Replica, Leader: a.leaderNode, Actor: a.Why, InTurn: a.Stepped, Observers: a.allObservers}
 	d.Explainers = collect(a.Features, func(f Feature) reasons.Explainer { return f.Explainer })
-	if others != nil {
+	if relay != nil {
 		d.Agent = func(node string) (reasons.Agent, error) {
-			conn, err := others.Connect(node)
-			return other{messages.NewWhyClient(conn), conn}, err
+			conn, err := relay.Connect(node)
+			return remoteAgent{messages.NewWhyClient(conn), conn}, err
 		}
 	}
 	return d
 }
 
-// other is a connection to another node's agent.
-type other struct {
+// remoteAgent is a connection to another node's agent.
+type remoteAgent struct {
 	messages.WhyClient
 	io.Closer
 }
 
-// WhyObject explains an object in tests whose agents, a and besides, all run in this process.
-func (a *Agent) WhyObject(ctx context.Context, key api.Key, besides ...*Agent) *messages.Reason {
-	d := a.reasons(nil)
+// WhyObject explains an object in tests whose agents, a and peers, all run in this process.
+func (a *Agent) WhyObject(ctx context.Context, key api.Key, peers ...*Agent) *messages.Reason {
+	d := a.reasonDeps(nil)
 	d.Agent = func(node string) (reasons.Agent, error) {
-		for _, b := range besides {
+		for _, b := range peers {
 			if b.Node == node {
-				return inProcessAgent{reasons.New(b.reasons(nil))}, nil
+				return inProcessAgent{reasons.New(b.reasonDeps(nil))}, nil
 			}
 		}
 		return nil, fmt.Errorf("node %s has no agent", node)
@@ -107,13 +111,13 @@ func (a *Agent) leaderNode() string {
 	switch {
 	case a.Leads():
 		return a.Node
-	case a.joined():
+	case a.isMultiNode():
 		return a.Leader()
 	}
 	return ""
 }
 
-func (a *Agent) status(path string) (s supervise.Status, ok bool) {
+func (a *Agent) actorStatus(path string) (s supervise.Status, ok bool) {
 	root, _, _ := strings.Cut(path, "/")
 	for _, t := range a.Running() {
 		if s, ok = t.Actor(root); ok {
@@ -123,22 +127,23 @@ func (a *Agent) status(path string) (s supervise.Status, ok bool) {
 	return s, false
 }
 
-// halted returns a reason if the actor at path, or one of its supervisors, is not running.
-func (a *Agent) halted(path string) (*messages.Reason, error) {
-	_, there := a.status(path)
-	for at := path; at != ""; at = at[:max(strings.LastIndexByte(at, '/'), 0)] {
-		s, ok := a.status(at)
+// notRunningReason returns a reason if the actor at path, or one of its supervisors, is not running.
+func (a *Agent) notRunningReason(path string) (*messages.Reason, error) {
+	_, exists := a.actorStatus(path)
+	// Walk from the actor up to its root supervisor.
+	for ancestor := path; ancestor != ""; ancestor = ancestor[:max(strings.LastIndexByte(ancestor, '/'), 0)] {
+		s, ok := a.actorStatus(ancestor)
 		switch {
 		case !ok || s.State == supervise.Active:
 			continue
 		case !s.RetryAt.IsZero():
 			r := why.Stuck("ActorFailed", "is managed by %s", actorDetail("the actor %s, which failed too often and is backing off (%s); \"troupe actors restart %s:%s\" retries immediately",
-				at, s.LastFailure, a.Node, at))
+				ancestor, s.LastFailure, a.Node, ancestor))
 			return why.Since(r, s.LastFailureAt, s.RetryAt), nil
 		}
-		return why.Since(why.Waiting("ActorInactive", "is managed by %s", actorDetail("the actor %s, which is %s", at, strings.ToLower(string(s.State)))), s.LastFailureAt, time.Time{}), nil
+		return why.Since(why.Waiting("ActorInactive", "is managed by %s", actorDetail("the actor %s, which is %s", ancestor, strings.ToLower(string(s.State)))), s.LastFailureAt, time.Time{}), nil
 	}
-	if !there {
+	if !exists {
 		return nil, fmt.Errorf("%s: %w", path, supervise.ErrUnknown)
 	}
 	return nil, nil

@@ -36,10 +36,10 @@ func (a *API) podLog(ctx context.Context, pod api.Key, query url.Values) (text s
 		return "", errors.New("the request has no user")
 	}
 	// A request of its own, without the audit event of the caller's.
-	own, cancel := context.WithCancel(request.WithUser(context.Background(), who))
+	logCtx, cancel := context.WithCancel(request.WithUser(context.Background(), who))
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
-	r, err := http.NewRequestWithContext(own, http.MethodGet, "/api/v1/namespaces/"+pod.Namespace+"/pods/"+pod.Name+"/log?"+query.Encode(), http.NoBody)
+	r, err := http.NewRequestWithContext(logCtx, http.MethodGet, "/api/v1/namespaces/"+pod.Namespace+"/pods/"+pod.Name+"/log?"+query.Encode(), http.NoBody)
 	if err != nil {
 		return "", err
 	}

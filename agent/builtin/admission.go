@@ -5,9 +5,10 @@ import (
 	"github.com/troupe-sh/troupe/agent/settings"
 )
 
-// AdmissionOnly returns the admission of [All] features, for an agent that serves the API but has no host.
+// AdmissionOnly returns [All] features, reduced to their admission checks. It is for an agent that serves
+// the API but runs on no real host, as in "troupe check".
 func AdmissionOnly(a *agent.Agent, s *settings.Settings) (only agent.Features) {
-	for _, f := range All(Host{Agent: a, Settings: s, Peers: struct{ Peers }{}}) { // only actors and services call Peers
+	for _, f := range All(Host{Agent: a, Settings: s, Peers: struct{ Peers }{}}) { // a stub: admission never calls Peers
 		only = append(only, agent.Feature{Admission: f.Admission})
 	}
 	return only

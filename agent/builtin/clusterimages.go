@@ -29,6 +29,8 @@ import (
 )
 
 // ClusterImages declares the distribution of pushed and loaded images.
+// The image catalog lists these images. It is migrated from an annotation of the kube-system namespace to
+// ClusterImage objects.
 func ClusterImages(store actors.ClusterImages) agent.Feature {
 	return agent.Feature{
 		Gates:     []features.Feature{features.ClusterImages, features.ClusterImageObjects},
@@ -56,6 +58,7 @@ func (h Host) clusterImages() agent.Feature {
 	return f
 }
 
+// observeImageMigration reports, on the leader, what blocks the migration of the image catalog.
 func (h Host) observeImageMigration(context.Context) ([]*messages.Observation, error) {
 	if h.Agent.Leads() {
 		if r := clusterimages.Blocked(h.Agent.Replica().Snapshot()); r != nil {
@@ -65,24 +68,25 @@ func (h Host) observeImageMigration(context.Context) ([]*messages.Observation, e
 	return nil, nil
 }
 
-// keepImageCatalog ignores every change of the catalog, except the removal of an invalid one.
+// keepImageCatalog reverts a client's change of the catalog annotation. Only the removal of an invalid
+// catalog is allowed.
 func keepImageCatalog(ctx context.Context, req kadmission.Attributes) {
 	stored, updated, ok := apiserver.UpdatesSystemNamespace(req)
 	if !ok {
 		return
 	}
-	kept, requested := stored.Annotations[imagecatalog.Annotation], updated.Annotations[imagecatalog.Annotation]
-	if requested == kept {
+	current, requested := stored.Annotations[imagecatalog.Annotation], updated.Annotations[imagecatalog.Annotation]
+	if requested == current {
 		return
 	}
 	if requested != "" {
 		warning.AddWarning(ctx, "", fmt.Sprintf(`the annotation %s was left unchanged: use "troupe image" to change it`, imagecatalog.Annotation))
-	} else if _, err := imagecatalog.Parse(kept); err != nil {
+	} else if _, err := imagecatalog.Parse(current); err != nil {
 		return
 	}
-	if kept == "" {
+	if current == "" {
 		delete(updated.Annotations, imagecatalog.Annotation)
 	} else {
-		metav1.SetMetaDataAnnotation(&updated.ObjectMeta, imagecatalog.Annotation, kept)
+		metav1.SetMetaDataAnnotation(&updated.ObjectMeta, imagecatalog.Annotation, current)
 	}
 }

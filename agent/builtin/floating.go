@@ -39,7 +39,8 @@ const (
 	startupRenewal = 30 * time.Second
 )
 
-// FloatingAddresses declares the addresses that move between nodes. network returns the adapter for
+// FloatingAddresses declares virtual IPs, as MetalLB's layer 2 mode provides them: the leader grants each
+// address to one node, its holder, which announces it on the local network. network returns the adapter for
 // a node with the address own, and pool is a server's --address-pool.
 func FloatingAddresses(leader addresses.Host, network func(own netip.Addr) nodeaddresses.Network, pool string) agent.Feature {
 	return floatingAddresses(leader, func(own, _ netip.Addr) nodeaddresses.Network { return network(own) }, pool)
@@ -92,7 +93,7 @@ func rejectPoolAddresses(req kadmission.Attributes, pool func() floating.Pool) e
 func (h Host) floatingAddresses() agent.Feature {
 	leader := addresses.Host{Prober: arp.New(netip.Addr{}), APIPort: uint16(h.Settings.Port), Contact: h.LastContact}
 	f := floatingAddresses(leader, func(own, own6 netip.Addr) nodeaddresses.Network {
-		return floatingNetwork{h.neighbors(own, own6), h.HostPorts}
+		return floatingNetwork{h.addressAnnouncer(own, own6), h.HostPorts}
 	}, h.addressPool())
 	deadline := time.Now().Add(startupRenewal)
 	f.Startup = []lifecycle.Service{{Name: "address-leases", Purpose: "renews the floating addresses while the agent starts", Run: func(ctx context.Context) error {
@@ -105,8 +106,8 @@ func (h Host) floatingAddresses() agent.Feature {
 	return f
 }
 
-// neighbors returns the adapter that holds floating addresses in the cluster's families.
-func (h Host) neighbors(own, own6 netip.Addr) *arp.Host {
+// addressAnnouncer returns the adapter that holds floating addresses in the cluster's families.
+func (h Host) addressAnnouncer(own, own6 netip.Addr) *arp.Host {
 	if h.Settings.Network.DualStack() {
 		return arp.NewDualStack(own, own6)
 	}
@@ -132,7 +133,7 @@ func (n floatingNetwork) Hold(ctx context.Context, grants []floating.Grant) erro
 // which outlasts a lease if there is no quorum. The first renewal is delayed, so that an agent in a
 // crash loop lets the leases expire.
 func (h Host) renewAddresses(ctx context.Context, deadline time.Time) error {
-	for kernel := h.neighbors(netip.Addr{}, netip.Addr{}); lifecycle.Sleep(ctx, 500*time.Millisecond) && time.Now().Before(deadline); {
+	for kernel := h.addressAnnouncer(netip.Addr{}, netip.Addr{}); lifecycle.Sleep(ctx, 500*time.Millisecond) && time.Now().Before(deadline); {
 		var object api.Object
 		if record, ok := h.Agent.Replica().Get(api.Key{Resource: "nodes", Name: h.Agent.Node}); ok {
 			object, _ = record.Object() // an unreadable Node has no grants
@@ -171,6 +172,8 @@ func (h Host) serveFloatingAPI(ctx context.Context) error {
 	return group.Wait()
 }
 
+// serveFloatingAPIOf serves the API at the floating address of one IP family, and listens again whenever
+// that address changes.
 func (h Host) serveFloatingAPIOf(ctx context.Context, f clusternet.Family) error {
 	moved := errors.New("the API's floating address has changed")
 	for hub := h.Agent.Replica(); ; {

@@ -34,6 +34,8 @@ import (
 const portReclaim = 10 * time.Second
 
 // Ingress declares the built-in ingress with Gateway API.
+// Controllers on the leader maintain the objects' status, and an actor on each node configures that node's
+// proxy process.
 func Ingress(node nodeingress.Deps) agent.Feature {
 	return agent.Feature{
 		Gates:           []features.Feature{features.Ingress, features.GatewayAPI},
@@ -42,14 +44,14 @@ func Ingress(node nodeingress.Deps) agent.Feature {
 		Explainer:       reasons.Ingress(),
 		NodeAnnotations: []string{ingressapi.NodeAnnotation},
 		Control: func(d actors.ControlDeps) []supervise.Node {
-			hub, shell := d.Journal.Hub(), d.Reconciler()
-			sites := ingresses.NewController(hub)
+			hub, reconciler := d.Journal.Hub(), d.Reconciler()
+			controller := ingresses.NewController(hub)
 			return []supervise.Node{
-				d.Family(ingressapi.Ingresses, "publishes its addresses and reports conflicts", ingresses.Also(), sites.Route, func(key api.Key) actor.Producer {
-					return reconcile.New(shell, sites.Decider(key))
+				d.Family(ingressapi.Ingresses, "publishes its addresses and reports conflicts", ingresses.Also(), controller.Route, func(key api.Key) actor.Producer {
+					return reconcile.New(reconciler, controller.Decider(key))
 				}),
-				supervise.Leaf("ingressservice", "maintains the troupe-ingress Service, which also reserves the ingress's ports", reconcile.New(shell, ingressservice.New(hub, d.Options), ingressservice.Resources...)),
-				supervise.Leaf("gateways", "translates Gateways and their routes for the nodes, and maintains their status", reconcile.New(shell, gateways.New(hub), gateways.Resources...)),
+				supervise.Leaf("ingressservice", "maintains the troupe-ingress Service, which also reserves the ingress's ports", reconcile.New(reconciler, ingressservice.New(hub, d.Options), ingressservice.Resources...)),
+				supervise.Leaf("gateways", "translates Gateways and their routes for the nodes, and maintains their status", reconcile.New(reconciler, gateways.New(hub), gateways.Resources...)),
 			}
 		},
 		Node: func(d *actors.NodeDeps) []supervise.Node {
@@ -71,33 +73,35 @@ func (h Host) ingressProxy() *proxyprocess.Proxy {
 	})
 }
 
+// ingress completes [Ingress] with the real proxy, and with the calls by which nodes read each other's
+// traffic statistics and drain a terminating pod from each other's proxies.
 func (h Host) ingress(proxy *proxyprocess.Proxy) agent.Feature {
-	a, c, others := h.Agent, h.Settings.Ingress, peers.Client(h.Peers.Transport)
-	balancers, _ := ingress.ParseRanges(c.ProxyProtocolFrom) // the configuration has been validated
-	proxies, proxyServices := ingress.ParseTrustedProxies(c.TrustedProxies)
+	a, config, peerClient := h.Agent, h.Settings.Ingress, peers.Client(h.Peers.Transport)
+	balancers, _ := ingress.ParseRanges(config.ProxyProtocolFrom) // the configuration has been validated
+	proxies, proxyServices := ingress.ParseTrustedProxies(config.TrustedProxies)
 	var hostAddresses func() ([]netip.Addr, error)
 	if h.Settings.Network.CNI {
 		hostAddresses = func() ([]netip.Addr, error) { return addressesIn(h.Settings.Pods, h.Settings.Network.Pods6) }
 	}
 	f := Ingress(nodeingress.Deps{
-		Proxy: proxy, Peers: others, Disabled: !c.Enabled, TrustedServices: proxyServices, HostAddresses: hostAddresses,
+		Proxy: proxy, Peers: peerClient, Disabled: !config.Enabled, TrustedServices: proxyServices, HostAddresses: hostAddresses,
 		Settings: table.Settings{
-			MaxConnections: c.MaxConnections, MaxClientConnections: c.MaxClientConnections, ProxyProtocolFrom: balancers, TrustedProxies: proxies, AccessLog: c.AccessLog,
+			MaxConnections: config.MaxConnections, MaxClientConnections: config.MaxClientConnections, ProxyProtocolFrom: balancers, TrustedProxies: proxies, AccessLog: config.AccessLog,
 		},
 	})
 	f.Observer = reasons.RouteObserver(proxy.Findings)
-	own := peers.Local{Stats: proxy.Stats, Drain: func(m ingress.Drain) ingress.Drained {
+	local := peers.Local{Stats: proxy.Stats, Drain: func(m ingress.Drain) ingress.Drained {
 		reply, _ := a.Ask(a.System.NewLocalPID(actors.IngressPath), m, 3*ingress.DrainAttempt) // without a reply, the pod is not drained
 		drained, _ := reply.(ingress.Drained)
 		return drained
 	}}
-	f.ServePeers = func(next http.Handler) http.Handler { return peers.Serve(next, h.Peers.Sender, own) }
+	f.ServePeers = func(next http.Handler) http.Handler { return peers.Serve(next, h.Peers.Sender, local) }
 	a.Metrics.MustRegister(proxy)
 	a.RouteStats = func(ctx context.Context, node, namespace, name string) ([]table.RouteStats, error) {
 		if node == a.Node {
-			return own.RouteStats(ctx, namespace, name)
+			return local.RouteStats(ctx, namespace, name)
 		}
-		return others.RouteStats(ctx, node, namespace, name)
+		return peerClient.RouteStats(ctx, node, namespace, name)
 	}
 	return f
 }

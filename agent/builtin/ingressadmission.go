@@ -35,6 +35,7 @@ func (v ingressValidator) validate(req kadmission.Attributes, o api.Object, foun
 	if !ok {
 		return nil
 	}
+	// The oldest Ingress that names a host owns it, so the checks need a creation time.
 	if ing.CreationTimestamp.IsZero() {
 		ing.CreationTimestamp = metav1.Now()
 	}
@@ -76,14 +77,14 @@ func (v ingressValidator) validate(req kadmission.Attributes, o api.Object, foun
 // reverts it, a forged one would route any hostname and send any Secret to the worker nodes, and a
 // deleted one would interrupt the Gateway and release its address.
 func protectGatewayConfig(req kadmission.Attributes) error {
-	is, _ := req.GetObject().(*core.ConfigMap)
-	was, _ := req.GetOldObject().(*core.ConfigMap)
-	c := cmp.Or(is, was)
+	updated, _ := req.GetObject().(*core.ConfigMap)
+	stored, _ := req.GetOldObject().(*core.ConfigMap)
+	c := cmp.Or(updated, stored)
 	if c == nil || !gatewayapi.IsConfig(api.Key{Resource: api.ConfigMaps, Namespace: req.GetNamespace(), Name: c.Name}) {
 		return nil
 	}
-	isUpdate := is != nil && was != nil
-	if isUpdate && maps.Equal(was.Data, is.Data) {
+	isUpdate := updated != nil && stored != nil
+	if isUpdate && maps.Equal(stored.Data, updated.Data) {
 		return nil
 	}
 	return kadmission.NewForbidden(req, errors.New("this ConfigMap is generated from a Gateway: edit or delete the Gateway or its routes instead"))

@@ -35,11 +35,13 @@ func NetworkAttachments() agent.Feature {
 			a := attachmentAdmission{hub, reconcile.Lookup(hub)}
 			return apiserver.Admission{Check: a.checkPod, Authorize: a.authorize, Validate: a.warn}
 		},
+		// Worker nodes receive the CRD and all NetworkAttachmentDefinitions, but only while the CRD enables the
+		// feature.
 		Feed: feed.Selector{
 			Scopes:    []api.Key{{Resource: api.Definitions}, {Resource: netattach.Resource}},
 			Candidate: func(key api.Key) bool { return key == netattach.CRD || key.Resource == netattach.Resource },
 			ForNode: func(s *journal.State, _ string, _ uint32) func(*journal.Record) bool {
-				if r, _ := s.Get(netattach.CRD); !enablesAttachments(r) { // otherwise the gate has kept older agents out
+				if r, _ := s.Get(netattach.CRD); !enablesAttachments(r) { // once it is enabled, the feature gate guarantees that no agent is too old for these objects
 					return nil
 				}
 				return func(*journal.Record) bool { return true }
@@ -61,8 +63,8 @@ type attachmentAdmission struct {
 
 func (a attachmentAdmission) enabled() bool { return netattach.Enables(a.get(netattach.CRD)) }
 
-// authorize protects the definitions and their CRD. It ignores Roles and RoleBindings, which a
-// namespace's owner controls, because a definition runs plugins as root on the nodes.
+// authorize protects the NetworkAttachmentDefinitions and their CRD. It ignores Roles and RoleBindings,
+// which a namespace's owner controls, because such a definition runs plugins as root on the nodes.
 func (a attachmentAdmission) authorize(req kadmission.Attributes, can apiserver.Permissions) error {
 	switch r := req.GetResource(); {
 	case r.Resource == "customresourcedefinitions" && req.GetOperation() != kadmission.Delete:
@@ -82,16 +84,17 @@ func (a attachmentAdmission) authorize(req kadmission.Attributes, can apiserver.
 	return nil
 }
 
+// authorizeCRD restricts who can enable or disable the feature, or change the CRD while it is enabled.
 func (a attachmentAdmission) authorizeCRD(req kadmission.Attributes, can apiserver.Permissions) error {
 	updated, _ := req.GetObject().(api.Object)
 	stored, _ := req.GetOldObject().(api.Object)
-	is, was := netattach.Enables(updated), netattach.Enables(stored)
+	enabled, wasEnabled := netattach.Enables(updated), netattach.Enables(stored)
 	switch {
-	case is == was && (!is || req.GetSubresource() != ""):
+	case enabled == wasEnabled && (!enabled || req.GetSubresource() != ""):
 		return nil
 	case !can("create", netattach.Resource, ""):
 		return kadmission.NewForbidden(req, errors.New("this CRD controls which CNI plugins run as root on the nodes: ask a cluster administrator"))
-	case is && !was && a.hub.Snapshot().Any(netattach.Resource):
+	case enabled && !wasEnabled && a.hub.Snapshot().Any(netattach.Resource):
 		return kadmission.NewForbidden(req, fmt.Errorf(
 			"NetworkAttachmentDefinitions exist that any user may have written: export, review and delete them before you set %s, then create them again", netattach.EnableAnnotation))
 	}

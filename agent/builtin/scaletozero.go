@@ -22,9 +22,12 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/nft"
 )
 
-// ScaleToZero declares the sleep of idle workloads. node returns the node actor's dependencies,
-// whose Table wraps the given one and replaces it for all other actors. It is called for each IP family.
-func ScaleToZero(node func(netproxy.Table) nodesleep.Deps) agent.Feature {
+// ScaleToZero declares the feature that scales idle workloads to zero ("sleep") and wakes them on the next
+// connection.
+//
+// nodeDeps returns the node actor's dependencies. It is called for each IP family with the table of Service
+// rules. The Table in its result wraps that table, and replaces it for all other actors.
+func ScaleToZero(nodeDeps func(netproxy.Table) nodesleep.Deps) agent.Feature {
 	return agent.Feature{
 		Gates:           []features.Feature{features.ScaleToZero},
 		Explainer:       reasons.ScaleToZero(),
@@ -39,10 +42,10 @@ func ScaleToZero(node func(netproxy.Table) nodesleep.Deps) agent.Feature {
 			return []supervise.Node{supervise.Leaf("sleep", "scales idle workloads to zero and wakes them", reconcile.New(d.Reconciler(), sleep.New(d.Journal.Hub()), sleep.Resources...))}
 		},
 		Node: func(d *actors.NodeDeps) []supervise.Node {
-			c := nodesleep.Config{Kernel: d.Kernel, Log: d.Log, Registry: d.Registry, Feed: d.Feed, Public: d.Public, Private: d.Private, Deps: node(d.Table)}
+			c := nodesleep.Config{Kernel: d.Kernel, Log: d.Log, Registry: d.Registry, Feed: d.Feed, Public: d.Public, Private: d.Private, Deps: nodeDeps(d.Table)}
 			d.Table = c.Table
 			if d.Table6 != nil {
-				c.Table6 = node(d.Table6).Table
+				c.Table6 = nodeDeps(d.Table6).Table
 				d.Table6 = c.Table6
 			}
 			return []supervise.Node{supervise.Leaf("sleep", "holds connections to sleeping Services, and reports which are in use", nodesleep.New(c))}

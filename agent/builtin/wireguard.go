@@ -39,8 +39,8 @@ func (h Host) wireGuard() agent.Feature {
 		f.Observer, f.Explainer = h.Mesh.Observe, reasons.Mesh(h.Mesh.View)
 		h.Agent.Metrics.MustRegister(h.Mesh)
 		f.Node = func(d *actors.NodeDeps) []supervise.Node {
-			earlier := d.Hooks.CheckPorts // the ingress's
-			d.Hooks.CheckPorts = func(p *corev1.Pod) error { return cmp.Or(earlier(p), h.Mesh.CheckHostPorts(p)) }
+			checkIngressPorts := d.Hooks.CheckPorts // the ingress's
+			d.Hooks.CheckPorts = func(p *corev1.Pod) error { return cmp.Or(checkIngressPorts(p), h.Mesh.CheckHostPorts(p)) }
 			return nil
 		}
 	}

@@ -26,14 +26,14 @@ func ServeIPv6(ctx context.Context, hub *journal.Hub, node string, serve func(co
 		failure error
 		cancel  = func() {}
 	)
-	aspect := func(o api.Object) netip.Addr {
+	ownAddress := func(o api.Object) netip.Addr {
 		if n, ok := o.(*corev1.Node); ok && n.Name == node {
 			return internalIPv6(n)
 		}
 		return netip.Addr{}
 	}
-	observe.Aspect(ctx, hub, "nodes", aspect, func(s *journal.State) {
-		address := aspect(reconcile.Lookup(s)(api.Key{Resource: "nodes", Name: node}))
+	observe.Aspect(ctx, hub, "nodes", ownAddress, func(s *journal.State) {
+		address := ownAddress(reconcile.Lookup(s)(api.Key{Resource: "nodes", Name: node}))
 		if address == current {
 			return
 		}

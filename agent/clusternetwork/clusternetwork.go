@@ -31,7 +31,7 @@ const (
 	retryEvery     = 500 * time.Millisecond
 )
 
-// Node is one node's part.
+// Node synchronizes one node's network options with the ClusterNetwork object.
 type Node struct {
 	Name    string
 	Pods4   netip.Prefix
@@ -39,7 +39,7 @@ type Node struct {
 	Wanted  clusternet.Options // from its flags; only the IPv6 ranges count
 	Server  bool
 
-	Hub    *journal.Hub
+	Hub    *journal.Hub                // this node's replica of the cluster state
 	Verify func(context.Context) error // returns once Hub is current
 	Commit func(context.Context, *command.Commit) (*command.Committed, error)
 	Save   func(clusternet.Options) error // for the next agent
@@ -64,7 +64,7 @@ func (n Node) Run(ctx context.Context) error {
 }
 
 func (n Node) sync(ctx context.Context) error {
-	if err := n.follow(); err != nil {
+	if err := n.adoptIPv6Ranges(); err != nil {
 		return err
 	}
 	if n.Server {
@@ -87,8 +87,8 @@ func (n Node) stored() *troupev1.ClusterNetwork {
 	}
 }
 
-// follow saves new IPv6 ranges, and restarts the agent when it is this node's turn.
-func (n Node) follow() error {
+// adoptIPv6Ranges saves new IPv6 ranges, and restarts the agent when it is this node's turn.
+func (n Node) adoptIPv6Ranges() error {
 	spec := n.stored().Spec
 	next := spec.Options()
 	next.CNI = n.Running.CNI
@@ -114,11 +114,11 @@ func (n Node) follow() error {
 // publish writes the server's options to the object. It retries while there is no leader.
 func (n Node) publish(ctx context.Context) error {
 	for {
-		changes, err := n.changes()
+		changes, err := n.pendingChanges()
 		if len(changes) == 0 && err == nil {
 			return nil
 		}
-		if done, err := n.write(ctx); done {
+		if done, err := n.commitNextChange(ctx); done {
 			return err
 		}
 		if !lifecycle.Sleep(ctx, retryEvery) {
@@ -127,17 +127,18 @@ func (n Node) publish(ctx context.Context) error {
 	}
 }
 
-// write decides again from a current replica. done is false after a failure that can pass.
-func (n Node) write(ctx context.Context) (done bool, _ error) {
+// commitNextChange waits until the replica is current, and commits the first pending change. done is false
+// if the caller must try again: after a transient failure, or because more changes may follow.
+func (n Node) commitNextChange(ctx context.Context) (done bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if n.Verify(ctx) != nil {
 		return false, nil
 	}
-	if _, ok := n.Hub.Get(features.Holder); !ok { // the cluster is starting for the first time
+	if _, ok := n.Hub.Get(features.Holder); !ok { // no kube-system namespace yet: the cluster is starting for the first time
 		return false, nil
 	}
-	changes, err := n.changes()
+	changes, err := n.pendingChanges()
 	if err != nil || len(changes) == 0 {
 		return true, err
 	}
@@ -152,24 +153,25 @@ func (n Node) write(ctx context.Context) (done bool, _ error) {
 	return false, nil
 }
 
-// changes returns the writes that are still needed, in their order.
-func (n Node) changes() ([]command.Change, error) {
+// pendingChanges returns the writes that are still needed, in their order.
+func (n Node) pendingChanges() ([]command.Change, error) {
 	stored := n.stored()
-	was := stored.Spec.Options()
+	published := stored.Spec.Options()
+	// Take the first IPv6 ranges that are set: the running agent's, the object's, or those of the flags.
 	want := n.Running
-	for _, other := range []clusternet.Options{was, n.Wanted} {
+	for _, other := range []clusternet.Options{published, n.Wanted} {
 		if !want.DualStack() {
 			want.Pods6, want.Services6 = other.Pods6, other.Services6
 		}
 	}
-	if want == was {
+	if want == published {
 		return nil, nil
 	}
 	if err := want.Validate(n.Pods4); err != nil {
 		return nil, fmt.Errorf("cannot turn IPv6 on: %w", err)
 	}
 	var changes []command.Change
-	for _, gate := range gates(want) {
+	for _, gate := range requiredFeatures(want) {
 		enable, err := features.Enable(n.Hub.Snapshot(), gate)
 		if err != nil {
 			return nil, err
@@ -184,7 +186,7 @@ func (n Node) changes() ([]command.Change, error) {
 	return append(changes, command.Replace(stored, updated)), nil
 }
 
-func gates(o clusternet.Options) (all []features.Feature) {
+func requiredFeatures(o clusternet.Options) (all []features.Feature) {
 	if o.DualStack() {
 		all = append(all, features.DualStack)
 	}

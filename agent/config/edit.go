@@ -31,8 +31,11 @@ func edit(file string, text []byte, changes []Change) ([]byte, error) {
 
 // setLine replaces, adds or removes the line of a key. A nested key is in its parent's block.
 func setLine(text []byte, k key, value string) []byte {
+	// text[from:to] is where the key can be: the whole file, or the parent's block.
 	name, indent, from, to := k.path, "", 0, len(text)
 	if parent, child, nested := strings.Cut(k.path, "."); nested {
+		// Match the line "parent:", after an optional byte order mark. Group 1 (at[2:4]) is the indented block
+		// below it, and group 2 (at[4:6]) the indentation of the block's last line.
 		block := regexp.MustCompile(`(?m)^\x{FEFF}?` + parent + `[ \t]*:[ \t]*(?:#.*)?\r?\n((?:( +).*\n?)*)`)
 		at := block.FindSubmatchIndex(text)
 		if at == nil {
@@ -50,6 +53,7 @@ func setLine(text []byte, k key, value string) []byte {
 	case k.value.Kind() == reflect.String:
 		line = indent + name + ": " + strconv.Quote(value)
 	}
+	// Group 1 is the key's existing line.
 	if at := regexp.MustCompile(`(?m)^\x{FEFF}?(` + indent + name + `[ \t]*:[^\r\n]*)`).FindSubmatchIndex(text[from:to]); at != nil {
 		return slices.Concat(text[:from+at[2]], []byte(line), text[from+at[3]:])
 	}

@@ -66,7 +66,7 @@ type parser struct {
 
 func parse(file string, text []byte) *parser {
 	p := &parser{file: file, values: map[string]string{}, lines: map[string]int{}}
-	p.document(text)
+	p.parseDocument(text)
 	slices.SortStableFunc(p.problems, func(a, b Problem) int { return cmp.Compare(a.Line, b.Line) })
 	return p
 }
@@ -115,7 +115,7 @@ func (p *parser) report(line int, key, format string, args ...any) {
 // syntaxError matches the YAML library's error messages.
 var syntaxError = regexp.MustCompile(`^yaml: (?:line (\d+): )?(.*)$`)
 
-func (p *parser) document(text []byte) {
+func (p *parser) parseDocument(text []byte) {
 	if len(text) > maxFileSize {
 		p.report(0, "", "the file exceeds the limit of %d bytes", maxFileSize)
 		return
@@ -125,7 +125,7 @@ func (p *parser) document(text []byte) {
 	err := d.Decode(&root)
 	if err == nil {
 		var scratch Config
-		p.value(root.Content[0], key{field: reflect.StructField{Type: reflect.TypeFor[Config]()}, value: reflect.ValueOf(&scratch).Elem()})
+		p.parseValue(root.Content[0], key{field: reflect.StructField{Type: reflect.TypeFor[Config]()}, value: reflect.ValueOf(&scratch).Elem()})
 		err = d.Decode(&second)
 		if err == nil {
 			p.report(second.Line, "", "found a second YAML document: the file must contain only one")
@@ -146,7 +146,7 @@ func (p *parser) document(text []byte) {
 	p.report(line, "", "invalid YAML: %s", strings.Join(strings.Fields(message), " "))
 }
 
-func (p *parser) value(n *yaml.Node, k key) {
+func (p *parser) parseValue(n *yaml.Node, k key) {
 	line := n.Line
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
@@ -155,7 +155,7 @@ func (p *parser) value(n *yaml.Node, k key) {
 		return // a key without a value is ignored
 	}
 	if isObject(k.field.Type) {
-		p.object(n, line, k)
+		p.parseObject(n, line, k)
 		return
 	}
 	want, tag := "a string", "!!str"
@@ -182,7 +182,7 @@ func (p *parser) value(n *yaml.Node, k key) {
 	}
 }
 
-func (p *parser) object(n *yaml.Node, line int, k key) {
+func (p *parser) parseObject(n *yaml.Node, line int, k key) {
 	if n.Kind != yaml.MappingNode {
 		p.report(line, k.path, "must be a mapping, not %s", kindOf(n))
 		return
@@ -209,7 +209,7 @@ func (p *parser) object(n *yaml.Node, line int, k key) {
 			p.report(keyNode.Line, "", "unknown key %s: %s", quoteShort(path), suggestKey(keyNode.Value, prefix, k.field.Type))
 			continue
 		}
-		p.value(n.Content[i+1], key{path: path, field: k.field.Type.Field(j), value: k.value.Field(j)})
+		p.parseValue(n.Content[i+1], key{path: path, field: k.field.Type.Field(j), value: k.value.Field(j)})
 	}
 }
 

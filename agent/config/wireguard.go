@@ -6,7 +6,8 @@ import (
 	"github.com/troupe-sh/troupe/api/mesh"
 )
 
-// maxEndpoints leaves room in a node's announcement for the address of --advertise.
+// maxEndpoints is one less than the addresses that a node can announce to its peers, because --advertise
+// takes one.
 const maxEndpoints = mesh.MaxAddresses - 1
 
 // WireGuard configures the encrypted mesh between nodes; see docs/operate/wireguard.md.
@@ -23,7 +24,7 @@ func checkEndpoints(text string) error {
 		return fmt.Errorf("at most %d endpoints are allowed", maxEndpoints)
 	}
 	for _, endpoint := range endpoints {
-		if _, err := mesh.ParseEndpoint(endpoint, 1); err != nil {
+		if _, err := mesh.ParseEndpoint(endpoint, 1); err != nil { // the default port does not matter for validation
 			return err
 		}
 	}

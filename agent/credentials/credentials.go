@@ -30,10 +30,11 @@ type Credentials struct {
 
 	agent     *agent.Agent
 	clients   *listener.Clients
-	oldTokens atomic.Pointer[func() int]
+	oldTokens atomic.Pointer[func() int] // set by TrackOldTokens
 }
 
-// Open completes renewer. clients are the connections on the node's TLS ports.
+// Open returns the credentials in renewer's certificate store, with a token issuer if this node has the
+// CA's key. clients are the connections on the node's TLS ports.
 func Open(a *agent.Agent, renewer join.Renewer, clients *listener.Clients) (*Credentials, error) {
 	c := &Credentials{Renewer: renewer, agent: a, clients: clients}
 	c.API, c.Log = c.apiAddress, a.Log
@@ -110,7 +111,7 @@ func (c *Credentials) Services(issuer *join.Server) []lifecycle.Service {
 	if c.Store == nil {
 		return nil
 	}
-	rotation := join.Follower{Hub: c.agent.Replica(), Renewer: c.Renewer, Server: issuer, OldTokens: c.countOldTokens, Adopted: c.adopted}
+	rotation := join.Follower{Hub: c.agent.Replica(), Renewer: c.Renewer, Server: issuer, OldTokens: c.countOldTokens, Adopted: c.onCAChange}
 	all := []lifecycle.Service{
 		{Name: "certificate-renewal", Purpose: "renews this node's certificate", Run: lifecycle.Loop(c.Run)},
 		{Name: "ca-rotation", Purpose: "applies CA rotations to this node", Run: lifecycle.Loop(rotation.Run)},
@@ -138,9 +139,9 @@ func (c *Credentials) countOldTokens() int {
 	return 0 // the node replaces all tokens when it starts
 }
 
-// adopted runs after the CA state has changed. It replaces the service account keys. If the
+// onCAChange runs after the CA state has changed. It replaces the service account keys. If the
 // change retired a CA, it also disconnects that CA's clients.
-func (c *Credentials) adopted(before *pki.CAState) {
+func (c *Credentials) onCAChange(before *pki.CAState) {
 	if c.Tokens != nil {
 		if err := setTokenKeys(c.Tokens, c.Store.Authority()); err != nil {
 			c.agent.Fell("token issuer", err)

@@ -49,7 +49,7 @@ func Run(signaled context.Context, s *settings.Settings, systemd *servicemanager
 	if err := datadir.Prepare(s, log); err != nil {
 		return err
 	}
-	if err := s.Unchanged(); err != nil {
+	if err := s.Unchanged(); err != nil { // the Service range must be that of the stored Services
 		return err
 	}
 	if err := datadir.ResumeNetwork(s); err != nil {
@@ -71,7 +71,7 @@ func Run(signaled context.Context, s *settings.Settings, systemd *servicemanager
 }
 
 func lockDirs(dirs agentdirs.Dirs) (unlock func(), err error) {
-	if err := dirs.Own(); err != nil {
+	if err := dirs.Own(); err != nil { // rejects directories with unrelated files
 		return nil, err
 	}
 	if err := errors.Join(os.MkdirAll(dirs.Data, 0o755), os.MkdirAll(dirs.Run, 0o755)); err != nil {
@@ -80,6 +80,8 @@ func lockDirs(dirs agentdirs.Dirs) (unlock func(), err error) {
 	return dirs.Lock()
 }
 
+// run starts all parts of the agent, and blocks until the agent must stop. Package agent describes the four
+// trees of actors. "defer tree.Start(services...)()" starts services now and stops them on return.
 func run(signaled context.Context, s *settings.Settings, manager *servicemanager.Manager, recorder *crashes.Recorder, level *slog.LevelVar, hangups <-chan os.Signal) (err error) {
 	closeAndReport := func(c io.Closer) { err = errors.Join(err, c.Close()) }
 	ctx, cancel := context.WithCancelCause(signaled) // ends when the agent must stop
@@ -117,7 +119,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	if err != nil {
 		return err
 	}
-	manager.UseKeeper(containers.Keeper)
+	manager.UseKeeper(containers.Keeper) // the keeper process collects container logs and outlives the agent
 	defer tree.Start(append(containers.Services(), state.CacheService())...)()
 	if err := datadir.CheckFeatures(state.Hub().Snapshot()); err != nil { // before this server can lead
 		return err
@@ -141,22 +143,22 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	if err != nil {
 		return err
 	}
-	ports := &serving.Listeners{Agent: a, Credentials: keys, Clients: clients}
-	pushed := a.ClusterImages(clusterimages.Config{Store: containers.Containers, Servers: cluster.Servers, Workers: cluster.Workers})
+	listeners := &serving.Listeners{Agent: a, Credentials: keys, Clients: clients}
+	clusterImages := a.ClusterImages(clusterimages.Config{Store: containers.Containers, Servers: cluster.Servers, Workers: cluster.Workers})
 	a.Features = builtin.All(builtin.Host{
-		Agent: a, Settings: s, Cluster: cluster.Name(), Peers: cluster, Mesh: cluster.Mesh(), LastContact: state.LastContact, ServeAPI: ports.CertifyAndServe,
-		HostPorts: containers.HostPorts, Images: pushed, OpenLayer: containers.Containers.Layer, Exit: exit, SaveNetwork: keys.SaveNetwork,
+		Agent: a, Settings: s, Cluster: cluster.Name(), Peers: cluster, Mesh: cluster.Mesh(), LastContact: state.LastContact, ServeAPI: listeners.CertifyAndServe,
+		HostPorts: containers.HostPorts, Images: clusterImages, OpenLayer: containers.Containers.Layer, Exit: exit, SaveNetwork: keys.SaveNetwork,
 		Systemd: manager.Systemd != nil, LeaseLeft: containers.Keeper.LeaseLeft,
 	})
 	startup, permanent := a.Features.Services()
 	endStartup := tree.Start(startup...)
 	defer endStartup()
 	if cluster != nil {
-		following, err := cluster.Start(a)
+		memberServices, err := cluster.Start(a)
 		if err != nil {
 			return err
 		}
-		defer tree.Start(following...)()
+		defer tree.Start(memberServices...)()
 	}
 	if state.Journal != nil {
 		a.Lead(controlDeps(s, a, cluster, state, keys))
@@ -165,16 +167,16 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	// The API. running outlasts a signal, so that a host shutdown finds a working node.
 	running, stopRunning := context.WithCancel(context.Background())
 	defer stopRunning()
-	served, err := serving.Open(running, serving.Config{
-		Settings: s, Agent: a, Cluster: cluster, Single: single, Credentials: keys, Listeners: ports,
-		Replica: state, Runtime: containers, Disks: disks, Images: pushed, LogLevel: level,
+	apiServer, err := serving.Open(running, serving.Config{
+		Settings: s, Agent: a, Cluster: cluster, Single: single, Credentials: keys, Listeners: listeners,
+		Replica: state, Runtime: containers, Disks: disks, Images: clusterImages, LogLevel: level,
 	})
 	if err != nil {
 		return err
 	}
 	defer disks.Close() // the API is the only way to pause pods
-	defer served.Close()
-	defer tree.Start(append(permanent, served.Services(manager.API)...)...)()
+	defer apiServer.Close()
+	defer tree.Start(append(permanent, apiServer.Services(manager.API)...)...)()
 	if err := state.Await(ctx); err != nil || ctx.Err() != nil {
 		return cmp.Or(signaled.Err(), context.Cause(ctx), err)
 	}
@@ -186,7 +188,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	// The node tree.
 	endStartup()
 	node, err := nodehost.Open(running, nodehost.Config{
-		Settings: s, Agent: a, Cluster: cluster, Credentials: keys, Replica: state, Runtime: containers, API: served,
+		Settings: s, Agent: a, Cluster: cluster, Credentials: keys, Replica: state, Runtime: containers, API: apiServer,
 		Disks: disks, ListenDNS: manager.ListenDNS, Exit: exit,
 	})
 	if err != nil {
@@ -200,9 +202,9 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 
 	// Readiness.
 	s.Record(log)
-	reload := reloader{settings: s, level: level, api: served, node: node, history: state.History, log: log}
+	reload := reloader{settings: s, level: level, api: apiServer, node: node, history: state.History, log: log}
 	defer tree.Start(reloadService(hangups, reload.run), memoryService())()
-	if err := manager.Guard(running); err != nil {
+	if err := manager.Guard(running); err != nil { // from here on, an agent that crashes is restarted
 		return err
 	}
 	if cluster != nil {

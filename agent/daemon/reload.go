@@ -41,7 +41,7 @@ type reloader struct {
 // run reloads the host's resolvers, and the configuration if it is valid.
 func (r reloader) run() {
 	r.node.ReloadResolvers()
-	next, err := r.settings.Again()
+	next, err := r.settings.Again() // reads the settings again
 	var problems config.Problems
 	switch {
 	case errors.As(err, &problems):
@@ -68,6 +68,7 @@ func (r reloader) run() {
 	for _, key := range needRestart {
 		r.log.Warn("needs restart", "key", key)
 	}
+	// Copy only the reloadable settings, so that r.settings keeps describing what is in force.
 	r.settings.LogLevel, r.settings.Level, r.settings.Limits, r.settings.ImageGC = next.LogLevel, next.Level, next.Limits, next.ImageGC
 	r.settings.RegistryAuth, r.settings.Audit, r.settings.PublicMetrics = next.RegistryAuth, next.Audit, next.PublicMetrics
 	r.settings.DNS = next.DNS

@@ -30,6 +30,9 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing/otlp"
 )
 
+// This file has the longer steps of the start-up and shutdown sequence in daemon.go. On a single node,
+// their cluster argument is nil.
+
 // openStateAndRuntime opens both concurrently. After an error, one of them can still be open.
 func openStateAndRuntime(ctx context.Context, s *settings.Settings, cluster *member.Cluster, log *slog.Logger) (state *replica.Replica, containers *noderuntime.Runtime, err error) {
 	var opening sync.WaitGroup
@@ -53,13 +56,13 @@ func openTraces(ctx context.Context, s *settings.Settings, log *slog.Logger) (_ 
 }
 
 func newAgent(s *settings.Settings, system *actor.ActorSystem, cluster *member.Cluster, state *replica.Replica, exit lifecycle.Exit, log *slog.Logger) *agent.Agent {
-	crew := mailbox.NewCrew()
+	pool := mailbox.NewCrew() // the goroutines that run the actors
 	c := agent.Config{
 		Shared: actors.Shared{
-			System: system, Node: s.Name, Kernel: crew.Kernel(), Log: log,
+			System: system, Node: s.Name, Kernel: pool.Kernel(), Log: log,
 			Network: actors.Network{Pods: s.Pods, NodeBits: s.NodeCIDRMaskSize, Services: s.Services, Domain: s.ClusterDomain, Options: s.Network},
 		},
-		Replica: state.Hub, History: state.History, Dashboard: dashboard.Handler, Fell: exit.Failed, Trees: supervise.Options{Dispatcher: crew},
+		Replica: state.Hub, History: state.History, Dashboard: dashboard.Handler, Fell: exit.Failed, Trees: supervise.Options{Dispatcher: pool},
 	}
 	if cluster != nil {
 		c.Leader, c.Histories = cluster.Leader, cluster.Histories
@@ -83,6 +86,8 @@ func openIdentity(ctx context.Context, s *settings.Settings, cluster *member.Clu
 	return nil, join.Renewer{}
 }
 
+// controlDeps returns the dependencies of the scheduler and the controllers, which run while this node is
+// the leader.
 func controlDeps(s *settings.Settings, a *agent.Agent, cluster *member.Cluster, state *replica.Replica, keys *credentials.Credentials) actors.ControlDeps {
 	d := actors.ControlDeps{
 		Seal: state.Sealer.Seal, Patience: s.Timeouts(), Guests: guests.All, CA: keys.CABundle, Signer: keys.Signer(), Admit: a.Admit,

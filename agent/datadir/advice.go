@@ -38,12 +38,13 @@ func (d *Dir) restoreFile(name string) advice.Option {
 	}
 }
 
-func (d *Dir) purge() string { return d.Command("down", "--purge", "--keep-volumes") }
+func (d *Dir) purgeCommand() string { return d.Command("down", "--purge", "--keep-volumes") }
 
-// isWitness goes by the node's name, because its key may be what is damaged.
+// isWitness reports whether the node is a server that votes but runs no pods. It looks the node up by name,
+// because the key, from which its ID derives, may be damaged.
 func (d *Dir) isWitness() bool {
 	for _, s := range d.Servers.Current() {
-		if s.Node == d.node() {
+		if s.Node == d.nodeName() {
 			return s.Witness
 		}
 	}
@@ -62,15 +63,15 @@ func (d *Dir) rejoin() advice.Option {
 	return advice.Option{
 		Purpose: `join the cluster again, which restarts this node's pods and keeps its volumes (then add --join TOKEN to "troupe up")`,
 		Commands: []string{
-			d.purge(),
-			"troupe delete node " + cmp.Or(d.node(), "NODE") + onAnotherServer,
+			d.purgeCommand(),
+			"troupe delete node " + cmp.Or(d.nodeName(), "NODE") + onAnotherServer,
 			fmt.Sprintf("troupe token create --role %s%s", role, onAnotherServer),
 		},
 	}
 }
 
 func (d *Dir) startEmpty() advice.Option {
-	return advice.Option{Purpose: "start with no objects at all, keeping the volumes' data", Commands: []string{d.purge()}}
+	return advice.Option{Purpose: "start with no objects at all, keeping the volumes' data", Commands: []string{d.purgeCommand()}}
 }
 
 // lostSealKey is the advice for missing or damaged encryption keys.
@@ -93,7 +94,7 @@ func (d *Dir) lostSingleNodeCA(problem error, first ...advice.Option) error {
 // lostIdentity is the advice for a cluster member whose key or certificate cannot be reissued.
 func (d *Dir) lostIdentity(problem error, first ...advice.Option) error {
 	if errors.Is(problem, pki.ErrKeyExposed) {
-		return exposedKey(problem, d.pki.KeyPath())
+		return exposedKey(problem, d.pkiFiles.KeyPath())
 	}
 	problem = fmt.Errorf("this node's credentials for its cluster are damaged: %w", problem)
 	options := first
@@ -155,7 +156,7 @@ func (d *Dir) journalRecoveries() (options []advice.Option) {
 // NewestSnapshot returns the newest scheduled snapshot that is intact; nil if there is none.
 func (d *Dir) NewestSnapshot() (file string, state *journal.State) {
 	for _, f := range slices.Backward(snapshots.List(snapshots.Dir(d.Data))) {
-		if state, err := readSnapshot(f.Path, d.pki.Cluster.Name, api.Decode); err == nil {
+		if state, err := readSnapshot(f.Path, d.pkiFiles.Cluster.Name, api.Decode); err == nil {
 			return f.Path, state
 		}
 	}
@@ -178,8 +179,8 @@ func readSnapshot(file, cluster string, decode journal.Decoder) (*journal.State,
 // Duplicate is the advice for a copy of a node that is running at original.
 func (d *Dir) Duplicate(original, own string) error {
 	return advice.New(
-		fmt.Errorf("node %s is already running at %s, and this host (%s) has a copy of its data directory, as after cloning a virtual machine", d.node(), original, own),
-		advice.Option{Purpose: "stop this copy's pods and discard its identity, keeping the volumes' data (it can then join under another --name)", Commands: []string{d.purge()}},
+		fmt.Errorf("node %s is already running at %s, and this host (%s) has a copy of its data directory, as after cloning a virtual machine", d.nodeName(), original, own),
+		advice.Option{Purpose: "stop this copy's pods and discard its identity, keeping the volumes' data (it can then join under another --name)", Commands: []string{d.purgeCommand()}},
 		advice.Option{Purpose: "replace the other host with this one (then start this agent again)", Commands: []string{"troupe down  # on " + original}},
 	)
 }
@@ -187,8 +188,8 @@ func (d *Dir) Duplicate(original, own string) error {
 // Superseded is the advice for a host whose identity the host at holder has taken over.
 func (d *Dir) Superseded(holder, own string) error {
 	return advice.New(
-		fmt.Errorf("node %s is already running at %s, which took over its identity from this host (%s): the volumes on each host may have writes that the other lacks", d.node(), holder, own),
+		fmt.Errorf("node %s is already running at %s, which took over its identity from this host (%s): the volumes on each host may have writes that the other lacks", d.nodeName(), holder, own),
 		advice.Option{Purpose: "return to this host and its volumes' data (then start this agent again)", Commands: []string{"troupe down  # on " + holder}},
-		advice.Option{Purpose: "continue with the other host, and keep the volumes' data here for recovery", Commands: []string{d.purge()}},
+		advice.Option{Purpose: "continue with the other host, and keep the volumes' data here for recovery", Commands: []string{d.purgeCommand()}},
 	)
 }

@@ -29,7 +29,7 @@ func TestAServerIsAdvisedToRejoinInItsRole(t *testing.T) {
 		t.Fatal(err)
 	}
 	for node, want := range map[string]string{"main": "--role server", "third": "--role witness"} {
-		d.last.Node = node
+		d.lastSettings.Node = node
 		if got := strings.Join(d.rejoin().Commands, "\n"); !strings.Contains(got, want) {
 			t.Errorf("%s: %s", node, got)
 		}

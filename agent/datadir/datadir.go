@@ -24,11 +24,11 @@ import (
 const (
 	SealKey           = "seal.key" // the keys that encrypt Secrets and the CA's key
 	PKIDir            = "pki"
-	serversFile       = "pki/servers.json"
-	identityFile      = "pki/identity.json"
-	FeedDir           = "feed"
+	serversFile       = "pki/servers.json"  // the current and the removed servers
+	identityFile      = "pki/identity.json" // which host holds this node's identity; see package identity
+	FeedDir           = "feed"              // a worker node's cache of the objects that it watches
 	HistoryDir        = "history"
-	JournalDir        = "journal"
+	JournalDir        = "journal" // the Raft datastore
 	watermarkFile     = "journal.watermark"
 	SingleNodeDir     = "api"          // a single node's CA and certificate, until it becomes PKIDir
 	FounderFile       = "founder"      // in either of the two: marks a cluster's first node
@@ -43,11 +43,11 @@ type Dir struct {
 	agentdirs.Dirs
 	log *slog.Logger
 
-	last     agentdirs.Settings // of the previous agent; zero if there was none
-	pki      *pki.Files
-	Servers  *removed.Servers
-	Identity *identity.File
-	cluster  string // the name in the journal; "" on a single node or a worker node
+	lastSettings agentdirs.Settings // of the previous agent; zero if there was none
+	pkiFiles     *pki.Files
+	Servers      *removed.Servers
+	Identity     *identity.File
+	cluster      string // the name in the journal; "" on a single node or a worker node
 }
 
 // Read inspects a data directory. It refuses one whose format is too new.
@@ -56,8 +56,8 @@ func Read(dirs agentdirs.Dirs, log *slog.Logger) (d *Dir, err error) {
 		return nil, err
 	}
 	d = &Dir{Dirs: dirs, log: log}
-	d.pki, d.Identity = pki.Inspect(d.path(PKIDir)), identity.Open(d.path(identityFile), log)
-	if d.last, _, err = dirs.Read(); err != nil {
+	d.pkiFiles, d.Identity = pki.Inspect(d.path(PKIDir)), identity.Open(d.path(identityFile), log)
+	if d.lastSettings, _, err = dirs.Read(); err != nil {
 		return nil, err
 	}
 	if d.Servers, err = removed.Open(d.path(serversFile), log); err != nil {
@@ -79,7 +79,7 @@ func (d *Dir) has(name string) bool {
 
 // isMember reports whether the node has belonged to a cluster of several nodes.
 func (d *Dir) isMember() bool {
-	return d.pki.Issued || d.cluster != "" || d.has(serversFile) || d.has(FeedDir)
+	return d.pkiFiles.Issued || d.cluster != "" || d.has(serversFile) || d.has(FeedDir)
 }
 
 // hadJournal reports whether a journal was opened here before.
@@ -89,29 +89,31 @@ func (d *Dir) hadJournal() bool {
 
 // isServer reports whether the node is a server of a cluster.
 func (d *Dir) isServer() bool {
-	if d.pki.Identity.Node != "" {
-		return d.pki.Identity.Server
+	if d.pkiFiles.Identity.Node != "" {
+		return d.pkiFiles.Identity.Server
 	}
 	return d.isMember() && !d.has(FeedDir)
 }
 
-// machine is the node's ID.
-func (d *Dir) machine() string { return cmp.Or(d.pki.Identity.Machine, d.pki.Machine()) }
+// machineID is the node's ID.
+func (d *Dir) machineID() string { return cmp.Or(d.pkiFiles.Identity.Machine, d.pkiFiles.Machine()) }
 
-// node is the node's name; "" if no file has it.
-func (d *Dir) node() string { return cmp.Or(d.pki.Identity.Node, d.last.Node) }
+// nodeName is the node's name; "" if no file has it.
+func (d *Dir) nodeName() string { return cmp.Or(d.pkiFiles.Identity.Node, d.lastSettings.Node) }
 
-// hasPeers reports whether another server may have the journal. In doubt it may.
+// hasPeers reports whether another server may have a copy of the journal. If that is uncertain, it returns
+// true.
 func (d *Dir) hasPeers() bool {
-	if d.Identity.State().Outdated != "" { // so is the list of servers
+	if d.Identity.State().Outdated != "" { // the journal is outdated, so the list of servers is too
 		return true
 	}
 	servers := d.Servers.Current()
+	// Without a list, only a founder that has never opened its journal is certainly alone.
 	if len(servers) == 0 {
 		return d.isServer() && (d.has(HistoryDir) || !d.has(filepath.Join(PKIDir, FounderFile)))
 	}
 	for _, s := range servers {
-		if s.Node != d.node() {
+		if s.Node != d.nodeName() {
 			return d.isServer()
 		}
 	}
@@ -122,7 +124,7 @@ func (d *Dir) hasPeers() bool {
 func (d *Dir) JournalOptions() raftlog.Options {
 	return raftlog.Options{
 		Dir: d.path(JournalDir), Watermark: d.path(watermarkFile), Log: d.log, Decode: api.Decode,
-		ID:       cmp.Or(d.Servers.Current()[d.machine()].Journal, d.pki.Identity.Machine),
+		ID:       cmp.Or(d.Servers.Current()[d.machineID()].Journal, d.pkiFiles.Identity.Machine),
 		HasPeers: d.hasPeers(),
 		Outdated: d.Identity.State().Outdated,
 		// The agent creates both only after it has opened a journal.

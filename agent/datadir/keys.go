@@ -19,6 +19,10 @@ import (
 	"github.com/troupe-sh/troupe/internal/advice"
 )
 
+// This file verifies and repairs a node's keys and certificates before the agent starts. The fields Key and
+// Certificate of [pki.Files] are errors, which are nil if that file is intact. The lost* methods add
+// recovery commands to an error.
+
 // repair regenerates a damaged file from intact ones.
 type repair struct {
 	problem error
@@ -35,7 +39,7 @@ func (d *Dir) checkKeys(joining bool) ([]repair, error) {
 		return nil, d.checkWorker(joining)
 	}
 	repairs, err := d.checkSingleNode()
-	if key := d.pki; key.Key != nil && !errors.Is(key.Key, fs.ErrNotExist) && !errors.Is(key.Key, pki.ErrKeyExposed) { // nothing has certified it yet
+	if key := d.pkiFiles; key.Key != nil && !errors.Is(key.Key, fs.ErrNotExist) && !errors.Is(key.Key, pki.ErrKeyExposed) { // nothing has certified it yet
 		repairs = append(repairs, repair{key.Key, func() error { return moveAside(key.KeyPath()) }})
 	}
 	return repairs, err
@@ -49,10 +53,10 @@ func moveAside(path string) error {
 }
 
 func (d *Dir) checkWorker(joining bool) error {
-	if joining && !d.pki.Issued {
+	if joining && !d.pkiFiles.Issued {
 		return nil
 	}
-	if err := cmp.Or(d.pki.Key, d.pki.Certificate); err != nil {
+	if err := cmp.Or(d.pkiFiles.Key, d.pkiFiles.Certificate); err != nil {
 		return d.lostIdentity(err)
 	}
 	if err := feed.CheckKey(d.path(FeedDir)); err != nil {
@@ -64,29 +68,31 @@ func (d *Dir) checkWorker(joining bool) error {
 	return nil
 }
 
+// checkServer verifies a server's keys. A damaged certificate is repairable, because a server has the CA's
+// key.
 func (d *Dir) checkServer() ([]repair, error) {
-	if d.pki.Key != nil {
-		return nil, d.lostIdentity(d.pki.Key)
+	if d.pkiFiles.Key != nil {
+		return nil, d.lostIdentity(d.pkiFiles.Key)
 	}
-	ca, err := d.openCA(d.pki, d.lostIdentity)
-	if err != nil || d.pki.Certificate == nil {
+	ca, err := d.openCA(d.pkiFiles, d.lostIdentity)
+	if err != nil || d.pkiFiles.Certificate == nil {
 		return nil, err
 	}
-	cluster := d.pki.Cluster
+	cluster := d.pkiFiles.Cluster
 	if cluster.Name == "" {
 		cluster = d.lastCluster(ca.Certificate().Subject.CommonName)
 	}
-	if d.node() == "" || !cluster.Services.IsValid() {
-		return nil, d.lostIdentity(d.pki.Certificate)
+	if d.nodeName() == "" || !cluster.Services.IsValid() {
+		return nil, d.lostIdentity(d.pkiFiles.Certificate)
 	}
-	return []repair{{d.pki.Certificate, func() error { return d.pki.Reissue(ca, cluster, d.node()) }}}, nil
+	return []repair{{d.pkiFiles.Certificate, func() error { return d.pkiFiles.Reissue(ca, cluster, d.nodeName()) }}}, nil
 }
 
 // lastCluster is the cluster as the previous agent knew it; its ranges are invalid if there was none.
 func (d *Dir) lastCluster(name string) pki.Cluster {
-	c := pki.Cluster{Name: name, Domain: d.last.ClusterDomain, Network: lastNetwork(d.last)}
-	c.Pods, _ = netip.ParsePrefix(d.last.PodCIDR)
-	c.Services, _ = netip.ParsePrefix(d.last.ServiceCIDR)
+	c := pki.Cluster{Name: name, Domain: d.lastSettings.ClusterDomain, Network: lastNetwork(d.lastSettings)}
+	c.Pods, _ = netip.ParsePrefix(d.lastSettings.PodCIDR)
+	c.Services, _ = netip.ParsePrefix(d.lastSettings.ServiceCIDR)
 	return c
 }
 

@@ -10,8 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/sandbox"
 )
 
-// ResumeNetwork puts the network options in force with which a single node starts, or with which a new
-// cluster is created. A member, and a node that joins, get theirs from the cluster later.
+// ResumeNetwork updates s with the network options (IPv6 ranges, CNI) that the data directory has recorded.
+// It applies to a single node and to the first server of a new cluster. Members and joining nodes get their
+// options from the cluster later.
 func ResumeNetwork(s *settings.Settings) error {
 	if s.Join != "" || s.Dirs().IsMember() {
 		return nil

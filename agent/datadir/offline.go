@@ -23,6 +23,9 @@ import (
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 )
 
+// This file implements "troupe recover" and the offline "troupe snapshot restore". Both rewrite the journal
+// (the Raft datastore) while the agent is stopped.
+
 // offlineJournal returns the options with which to replace the journal of d.
 func (d *Dir) offlineJournal() (raftlog.Options, *seal.Sealer, error) {
 	o := d.JournalOptions()
@@ -33,7 +36,7 @@ func (d *Dir) offlineJournal() (raftlog.Options, *seal.Sealer, error) {
 	if err != nil {
 		return o, nil, err
 	}
-	o.Cluster, o.Decode = d.pki.Cluster.Name, sealer.Decoder(api.Decode)
+	o.Cluster, o.Decode = d.pkiFiles.Cluster.Name, sealer.Decoder(api.Decode)
 	return o, sealer, nil
 }
 
@@ -43,7 +46,7 @@ func Recover(s *settings.Settings, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	o, _, err := d.offlineJournal()
+	options, _, err := d.offlineJournal()
 	if err != nil {
 		return err
 	}
@@ -52,14 +55,14 @@ func Recover(s *settings.Settings, log *slog.Logger) error {
 			return err
 		}
 	}
-	err = d.resetJournal(o, func(readable *journal.State) (*journal.State, error) {
+	err = d.resetJournal(options, func(readable *journal.State) (*journal.State, error) {
 		if readable.Seq() == 0 {
 			return nil, raftlog.ErrNothingReadable
 		}
 		return d.prepareEnrolment(readable)
 	})
 	if errors.Is(err, raftlog.ErrNothingReadable) {
-		return advice.New(fmt.Errorf("no state is readable in %s", o.Dir), d.journalRecoveries()...)
+		return advice.New(fmt.Errorf("no state is readable in %s", options.Dir), d.journalRecoveries()...)
 	}
 	if err == nil && d.isWitness() {
 		log.Warn(`this server remains a witness, which runs no pods: after starting it, add a server with "troupe token create --role server"`)
@@ -67,7 +70,8 @@ func Recover(s *settings.Settings, log *slog.Logger) error {
 	return err
 }
 
-// resetJournal is [raftlog.Reset], after which this server depends on no other.
+// resetJournal replaces the journal with the state that choose derives from its readable part. It also
+// records that the next start needs no confirmation from other servers.
 func (d *Dir) resetJournal(o raftlog.Options, choose func(*journal.State) (*journal.State, error)) error {
 	if err := raftlog.Reset(o, choose); err != nil || !d.has(identityFile) {
 		return err
@@ -77,12 +81,12 @@ func (d *Dir) resetJournal(o raftlog.Options, choose func(*journal.State) (*jour
 
 // hasOwnNode reports whether s has this node's Node; for a server, with its present key.
 func (d *Dir) hasOwnNode(s *journal.State) bool {
-	r, ok := s.Get(api.Key{Resource: "nodes", Name: d.node()})
+	r, ok := s.Get(api.Key{Resource: "nodes", Name: d.nodeName()})
 	if !ok || !d.isServer() {
 		return ok
 	}
 	o, err := r.Object()
-	return err == nil && d.machine() != "" && o.GetAnnotations()[pki.MachineAnnotation] == d.machine()
+	return err == nil && d.machineID() != "" && o.GetAnnotations()[pki.MachineAnnotation] == d.machineID()
 }
 
 // prepareEnrolment lets a server that s does not know register itself at its next start, as
@@ -91,12 +95,12 @@ func (d *Dir) prepareEnrolment(s *journal.State) (*journal.State, error) {
 	if !d.isServer() || d.hasOwnNode(s) {
 		return s, nil
 	}
-	if d.pki.Issued {
+	if d.pkiFiles.Issued {
 		if err := atomicfile.WriteSync(d.path(filepath.Join(PKIDir, FounderFile)), nil, 0o600); err != nil {
 			return nil, err
 		}
 	}
-	r, ok := s.Get(api.Key{Resource: "nodes", Name: d.node()})
+	r, ok := s.Get(api.Key{Resource: "nodes", Name: d.nodeName()})
 	if !ok {
 		return s, nil
 	}
@@ -119,7 +123,7 @@ func Restore(s *settings.Settings, log *slog.Logger, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	o, sealer, err := d.offlineJournal()
+	options, sealer, err := d.offlineJournal()
 	if err != nil {
 		return err
 	}
@@ -132,38 +136,40 @@ func Restore(s *settings.Settings, log *slog.Logger, out io.Writer) error {
 			return err
 		}
 	}
-	saved, err := readSnapshot(s.Restore.File, o.Cluster, o.Decode)
+	snapshot, err := readSnapshot(s.Restore.File, options.Cluster, options.Decode)
 	if err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
-	here := restore.Here{Services: d.pki.Cluster.Services, Network: d.pki.Cluster.Network, Own: sealer}
-	if !here.Services.IsValid() {
-		if here.Network = lastNetwork(d.last); d.last.ServiceCIDR == "" {
-			here.Network = s.NetworkOptions()
+	// The snapshot is adapted to this cluster's ranges and encryption keys. The ranges come from the
+	// certificate's files, otherwise from the previous agent's settings, otherwise from the flags.
+	target := restore.Here{Services: d.pkiFiles.Cluster.Services, Network: d.pkiFiles.Cluster.Network, Own: sealer}
+	if !target.Services.IsValid() {
+		if target.Network = lastNetwork(d.lastSettings); d.lastSettings.ServiceCIDR == "" {
+			target.Network = s.NetworkOptions()
 		}
-		if here.Services, _, err = config.ParseRanges(cmp.Or(d.last.ServiceCIDR, s.ServiceCIDR)); err != nil {
+		if target.Services, _, err = config.ParseRanges(cmp.Or(d.lastSettings.ServiceCIDR, s.ServiceCIDR)); err != nil {
 			return err
 		}
 	}
 	if s.Restore.SealKey != "" {
 		keys, err := os.ReadFile(s.Restore.SealKey)
 		if err == nil {
-			here.Theirs, err = seal.Parse(bytes.NewReader(keys))
+			target.Theirs, err = seal.Parse(bytes.NewReader(keys))
 		}
 		if err != nil {
 			return fmt.Errorf("--seal-key: %w", err)
 		}
 	}
-	err = d.resetJournal(o, func(readable *journal.State) (*journal.State, error) {
+	err = d.resetJournal(options, func(readable *journal.State) (*journal.State, error) {
 		members := readable // the state whose Nodes are kept: the newer of those that know this node
-		if d.hasOwnNode(saved) && (saved.Seq() > readable.Seq() || !d.hasOwnNode(readable)) {
-			members = saved
+		if d.hasOwnNode(snapshot) && (snapshot.Seq() > readable.Seq() || !d.hasOwnNode(readable)) {
+			members = snapshot
 		}
-		changes, err := here.Amend(saved, members)
+		changes, err := target.Amend(snapshot, members)
 		if err != nil {
 			return nil, err
 		}
-		amended, err := saved.Amended(changes)
+		amended, err := snapshot.Amended(changes)
 		if err != nil {
 			return nil, err
 		}
@@ -172,7 +178,7 @@ func Restore(s *settings.Settings, log *slog.Logger, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	restored, err := raftlog.Readable(o)
+	restored, err := raftlog.Readable(options)
 	if err == nil {
 		fmt.Fprintf(out, "%d objects restored, incarnation %d: start the agent with \"troupe up\"\n", restored.Len(), restored.Incarnation())
 	}

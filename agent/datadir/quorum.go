@@ -19,16 +19,19 @@ import (
 	"github.com/troupe-sh/troupe/internal/advice"
 )
 
+// This file prevents a split brain: before a server recovers on its own, it checks whether the other
+// servers still have a quorum.
+
 // leaderCallTimeout is how long a stopped server listens for a leader. A leader dials an
 // unreachable server at least twice per election timeout.
 const leaderCallTimeout = 3 * time.Second
 
-const maxCallers = 8000
+const maxConnections = 8000
 
 // FindQuorum returns the addresses of servers that have a quorum without this one, which must
 // not be listening; nil if it finds none. It changes no file.
 func (d *Dir) FindQuorum() []string {
-	if !d.isServer() || d.pki.Key != nil || d.pki.Certificate != nil {
+	if !d.isServer() || d.pkiFiles.Key != nil || d.pkiFiles.Certificate != nil { // Key and Certificate are the errors of reading those files
 		return nil
 	}
 	store, err := pki.Open(d.path(PKIDir), nil)
@@ -36,21 +39,22 @@ func (d *Dir) FindQuorum() []string {
 		return nil
 	}
 	store.Refuse(d.Servers.Refuse)
-	ask := func(addresses []string) []string {
+	queryQuorum := func(addresses []string) []string {
 		responses := identity.Client{Store: store}.AskAll(context.Background(), addresses, identity.Request{Verify: true}, nil)
-		return d.ServerList().Quorum(d.machine(), responses)
+		return d.ServerList().Quorum(d.machineID(), responses)
 	}
 	seeds := discovery.OpenSeeds(d.path(SeedsFile), d.log).Addresses()
-	if quorum := ask(seeds); quorum != nil {
+	if quorum := queryQuorum(seeds); quorum != nil {
 		return quorum
 	}
 	// A data directory that was rolled back may know none of the current servers.
+	// Listen at this server's own address, which may be among the seeds, and wait for a leader to dial it.
 	for _, own := range slices.Insert(seeds, 0, d.Identity.State().Own.Address) {
 		if own == "" {
 			continue
 		}
-		if l, err := listener.Listen(listener.Config{Listen: own, Store: store, Limit: maxCallers, Log: d.log}); err == nil {
-			return ask(awaitCaller(l))
+		if l, err := listener.Listen(listener.Config{Listen: own, Store: store, Limit: maxConnections, Log: d.log}); err == nil {
+			return queryQuorum(awaitCaller(l))
 		}
 	}
 	return nil
@@ -98,18 +102,18 @@ func (d *Dir) refuseSecondCluster(forced ...string) error {
 // renewExpired reissues a server's certificate if it has expired, as in an old disk image.
 // Other servers would not call it.
 func (d *Dir) renewExpired() error {
-	if !d.isServer() || d.pki.Key != nil || d.pki.Certificate != nil {
+	if !d.isServer() || d.pkiFiles.Key != nil || d.pkiFiles.Certificate != nil {
 		return nil
 	}
 	store, err := pki.Open(d.path(PKIDir), nil)
 	if err != nil || !store.Joined() || time.Now().Before(store.Certificate().NotAfter) {
 		return err
 	}
-	ca, err := d.openCA(d.pki, d.lostIdentity)
+	ca, err := d.openCA(d.pkiFiles, d.lostIdentity)
 	if err != nil {
 		return err
 	}
-	return d.pki.Reissue(ca, d.pki.Cluster, d.node())
+	return d.pkiFiles.Reissue(ca, d.pkiFiles.Cluster, d.nodeName())
 }
 
 // UnavailableServer responds to clients while the agent has no API.
@@ -135,7 +139,7 @@ func ListServers(servers *removed.Servers) identity.ServerList {
 func (d *Dir) ServerList() identity.ServerList {
 	list := ListServers(d.Servers)
 	if d.isServer() && !d.hasPeers() {
-		list.Nodes = map[string]string{d.machine(): d.node()}
+		list.Nodes = map[string]string{d.machineID(): d.nodeName()}
 	}
 	return list
 }

@@ -8,14 +8,14 @@ import (
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
-// Recorded returns the name and the ranges that the data directory's node has; the other fields
-// are zero, and so are all for a new node. A single node that joins a cluster becomes a new Node,
-// so it has no name yet.
-// Damaged files are skipped here, and reported when the agent verifies the directory.
+// Recorded returns the node name, pod CIDR and Service CIDR that the data directory has recorded. They are
+// empty for a new node. join is the join token, if any: a single node that joins a cluster becomes a new
+// Node, so its old name is dropped. Damaged files are skipped here, and reported when the agent verifies
+// the directory.
 func Recorded(dirs agentdirs.Dirs, join string) agentdirs.Settings {
 	last, _, _ := dirs.Read()
-	member := certified(filepath.Join(dirs.Data, PKIDir))
-	single := certified(filepath.Join(dirs.Data, SingleNodeDir))
+	member := certificateSettings(filepath.Join(dirs.Data, PKIDir))
+	single := certificateSettings(filepath.Join(dirs.Data, SingleNodeDir))
 	if join != "" && !dirs.IsMember() {
 		last.Node, single.Node = "", ""
 	}
@@ -26,8 +26,8 @@ func Recorded(dirs agentdirs.Dirs, join string) agentdirs.Settings {
 	}
 }
 
-// certified returns the name and the ranges that are stored with the certificate in dir.
-func certified(dir string) agentdirs.Settings {
+// certificateSettings returns the name and the ranges that are stored with the certificate in dir.
+func certificateSettings(dir string) agentdirs.Settings {
 	files := pki.Inspect(dir)
 	s := agentdirs.Settings{Node: files.Identity.Node}
 	if c := files.Cluster; files.Issued && c.Pods.IsValid() && c.Services.IsValid() {

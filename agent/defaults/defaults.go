@@ -33,8 +33,9 @@ func (c Candidates) Free(networks []host.Network, other netip.Prefix) (string, b
 	return "", false
 }
 
-// choose returns the first candidate unless the host uses it. If an explicit other range overlaps
-// that one, the configuration is rejected later, as it is without a host to look at.
+// choose returns the first candidate, unless a network of the host overlaps it. It then returns a free
+// candidate, if there is one. other is the cluster's other range (pods or Services). An overlap with other
+// alone does not change the choice: validation rejects that configuration later.
 func (c Candidates) choose(networks []host.Network, other string) string {
 	if !overlaps(networks, netip.MustParsePrefix(c[0])) {
 		return c[0]

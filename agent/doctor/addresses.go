@@ -14,10 +14,10 @@ import (
 
 // addressRange is one of the cluster's ranges.
 type addressRange struct {
-	name, flag, key string
-	prefix, other   netip.Prefix
+	name, flag, key string       // for messages: the range's name, its flag, and its key in the configuration file
+	prefix, other   netip.Prefix // this range, and the cluster's other range, which a replacement must avoid
 	candidates      defaults.Candidates
-	changeable      bool // on a single node
+	changeable      bool // a single node can change the range without losing data
 }
 
 // addresses looks for networks of the host that overlap the cluster's ranges.

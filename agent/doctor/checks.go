@@ -122,7 +122,7 @@ func kernel(_ context.Context, e *examination) Finding {
 func cgroups(_ context.Context, e *examination) Finding {
 	text, err := e.ReadFile("/sys/fs/cgroup/cgroup.controllers")
 	if err == nil {
-		return controllers("version 2", strings.Fields(text), []string{"cpu", "memory", "pids"}, []string{"cpuset", "hugetlb", "io"})
+		return checkControllers("version 2", strings.Fields(text), []string{"cpu", "memory", "pids"}, []string{"cpuset", "hugetlb", "io"})
 	}
 	if !errors.Is(err, ErrNotFound) {
 		return unknown(err)
@@ -148,10 +148,10 @@ func cgroups(_ context.Context, e *examination) Finding {
 	if len(have) == 0 {
 		return fail("no cgroups are mounted under /sys/fs/cgroup", "mount cgroup2 there: mount -t cgroup2 none /sys/fs/cgroup")
 	}
-	return controllers("version 1"+hybrid, have, []string{"cpu", "cpuacct", "devices", "memory", "pids"}, []string{"blkio", "cpuset", "freezer", "hugetlb"})
+	return checkControllers("version 1"+hybrid, have, []string{"cpu", "cpuacct", "devices", "memory", "pids"}, []string{"blkio", "cpuset", "freezer", "hugetlb"})
 }
 
-func controllers(what string, have, needed, optional []string) Finding {
+func checkControllers(what string, have, needed, optional []string) Finding {
 	without := func(wanted []string) (missing []string) {
 		for _, c := range wanted {
 			if !slices.Contains(have, c) {
@@ -214,6 +214,8 @@ func firewalls(ctx context.Context, e *examination) Finding {
 	if err != nil {
 		return unknown(err)
 	}
+	// found.Left are the firewalls that the agent cannot change, and found.Made those to which it can add allow
+	// rules.
 	if len(found.Left) > 0 {
 		var why, remedies []string
 		for _, b := range found.Left {
@@ -281,13 +283,14 @@ func containerdVersion(ctx context.Context, e *examination) Finding {
 	if configured != "" && !e.Private {
 		return fail(fmt.Sprintf("%s: %v", configured, err), "start that containerd, or omit --containerd so that the agent runs its own")
 	}
-	path, missing := e.Program("containerd")
+	// No containerd responds, so the agent needs the binary to run its own.
+	path, lookupErr := e.Program("containerd")
 	switch {
-	case missing == nil && e.Private:
+	case lookupErr == nil && e.Private:
 		return ok(path + ": the agent runs its own instance")
-	case missing != nil && errors.Is(err, ErrNotFound):
+	case lookupErr != nil && errors.Is(err, ErrNotFound):
 		return fail("containerd is neither running nor installed", "install it: "+e.packages().containerd)
-	case missing != nil:
+	case lookupErr != nil:
 		return fail(fmt.Sprintf("%s: %v", address, err), "check containerd: systemctl status containerd")
 	case !errors.Is(err, ErrNotFound):
 		return warn(fmt.Sprintf("%s: %v; the agent runs its own instance", address, err), "check containerd: systemctl status containerd")

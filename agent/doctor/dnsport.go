@@ -6,5 +6,8 @@ import (
 	"github.com/troupe-sh/troupe/dns/server"
 )
 
-// dnsListener is where the agent listens for the queries that clients send to at.
-func dnsListener(at netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(at.Addr(), server.Port) }
+// dnsListener returns the address at which the agent's DNS server listens. Pods query port 53 of the
+// cluster DNS address, and the Service rules translate that port to [server.Port].
+func dnsListener(clusterDNS netip.AddrPort) netip.AddrPort {
+	return netip.AddrPortFrom(clusterDNS.Addr(), server.Port)
+}

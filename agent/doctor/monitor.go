@@ -9,10 +9,11 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
-// Blocked starts each blocker, and so marks it in the message of a Node's Ready condition.
+// Blocked is the prefix of each problem that keeps all pods from starting (a blocker). It identifies such
+// problems in the message of a Node's Ready condition.
 const Blocked = "the host cannot run pods: "
 
-// monitorEvery is how long the result of an inspection without blockers is reused.
+// monitorInterval is how long the result of an inspection without blockers is reused.
 const monitorInterval = 30 * time.Second
 
 // Monitor runs the checks that a running agent reports on its Node.
@@ -26,7 +27,7 @@ type Monitor struct {
 	mu        sync.Mutex
 	health    host.Health
 	inspected time.Time
-	hasLinks  bool // the kernel has created a veth pair, which is not tried again
+	vethWorks bool // the kernel has created a veth pair, which is not tried again
 }
 
 // Inspect returns the host's health. The caller must not modify the result.
@@ -63,12 +64,12 @@ func (m *Monitor) Inspect(ctx context.Context) host.Health {
 // them, because containerd can copy layers instead.
 func (m *Monitor) prerequisites(ctx context.Context, e *examination) []Finding {
 	all := []Finding{cgroups(ctx, e)}
-	if !m.hasLinks {
+	if !m.vethWorks {
 		f := namespaces(ctx, e)
 		if f.Status == OK {
 			f = vethPairs(ctx, e)
 		}
-		all, m.hasLinks = append(all, f), f.Status == OK
+		all, m.vethWorks = append(all, f), f.Status == OK
 	}
 	if m.NeedsRunc {
 		if _, err := e.Program("runc"); errors.Is(err, ErrNotFound) {

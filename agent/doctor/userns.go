@@ -12,7 +12,7 @@ const userNamespaceCheck = "userns"
 // userNamespace warns of a host that is itself an unprivileged container.
 func userNamespace(_ context.Context, e *examination) Finding {
 	switch uids, err := e.ReadFile("/proc/self/uid_map"); {
-	case errors.Is(err, ErrNotFound), slices.Equal(strings.Fields(uids), []string{"0", "0", "4294967295"}):
+	case errors.Is(err, ErrNotFound), slices.Equal(strings.Fields(uids), []string{"0", "0", "4294967295"}): // the identity mapping of the initial namespace
 		return ok("the host is not in a user namespace")
 	case err != nil:
 		return unknown(err)

@@ -89,9 +89,9 @@ type runner struct {
 	lifetime context.Context
 	cancel   context.CancelFunc
 
-	running  chan struct{} // a lock, held during Run and after stop; it guards the fields below
-	failures int           // in a row
-	logged   string        // the last error
+	running         chan struct{} // a lock, held during Run and after stop; it guards the fields below
+	failures        int           // consecutive failures of Run
+	lastLoggedError string        // so that a repeated error is logged once
 }
 
 // failed reports an error of Run to the actor.
@@ -100,11 +100,11 @@ type failed struct {
 	retry time.Duration
 }
 
-// run calls Run once, and returns nil or [failed].
-func (r *runner) run(instance context.Context) any {
+// run calls Run once, and returns nil or [failed]. actorCtx ends when the actor stops or restarts.
+func (r *runner) run(actorCtx context.Context) any {
 	ctx, cancel := context.WithCancel(r.lifetime)
 	defer cancel()
-	defer context.AfterFunc(instance, cancel)()
+	defer context.AfterFunc(actorCtx, cancel)()
 	select {
 	case r.running <- struct{}{}:
 		defer func() { <-r.running }()
@@ -117,10 +117,10 @@ func (r *runner) run(instance context.Context) any {
 		return nil
 	}
 	if time.Since(start) > stableAfter {
-		r.failures, r.logged = 0, ""
+		r.failures, r.lastLoggedError = 0, ""
 	}
-	if err.Error() != r.logged {
-		r.logged = err.Error()
+	if err.Error() != r.lastLoggedError {
+		r.lastLoggedError = err.Error()
 		r.log.Warn("service failed; retrying", "error", err)
 	}
 	if r.failures++; r.failures == 1 {
@@ -138,6 +138,8 @@ func (r *runner) stop() {
 	}
 }
 
+// serviceActor runs a service in the background, and reports its errors to the supervisor, which restarts
+// the actor.
 type serviceActor struct {
 	runner *runner
 	work   mailbox.Work

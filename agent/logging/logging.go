@@ -15,13 +15,13 @@ import (
 	"github.com/troupe-sh/troupe/internal/logqueue"
 )
 
-// logMax is the size at which the log file is rotated. One rotated file is kept.
-const logMax = 64 << 20
+// maxLogBytes is the size at which the log file is rotated. One rotated file is kept.
+const maxLogBytes = 64 << 20
 
 // New returns the agent's logger and makes it the process's default. file is the log file of a
 // detached agent.
 func New(node, file string, level *slog.LevelVar) *slog.Logger {
-	to := logTo(file, logMax, os.Stderr, os.Stdout)
+	to := logTo(file, maxLogBytes, os.Stderr, os.Stdout)
 	if to == os.Stderr {
 		to = journald.Stderr()
 	}
@@ -42,12 +42,12 @@ type logFile struct {
 
 // logTo returns out[0], with rotation if it is the file at path.
 func logTo(path string, max int64, out ...*os.File) io.Writer {
-	is, err := out[0].Stat()
-	there, missing := os.Stat(path)
-	if err != nil || missing != nil || !os.SameFile(is, there) {
+	outInfo, err := out[0].Stat()
+	pathInfo, pathErr := os.Stat(path)
+	if err != nil || pathErr != nil || !os.SameFile(outInfo, pathInfo) {
 		return out[0]
 	}
-	return &logFile{path: path, max: max, size: is.Size(), out: out}
+	return &logFile{path: path, max: max, size: outInfo.Size(), out: out}
 }
 
 // Write implements [io.Writer]. It is called from one goroutine.

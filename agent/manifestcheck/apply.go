@@ -28,9 +28,9 @@ type applier struct {
 	mapper    meta.RESTMapper
 	namespace string // the default
 
-	warnings []string           // of the current request
-	sources  map[api.Key]string // of the objects so far
-	assumed  []string           // the namespaces that were created although the input lacks them
+	warnings          []string           // of the current request
+	sources           map[api.Key]string // where in the input each applied object was defined
+	assumedNamespaces []string           // the namespaces that were created although the input lacks them
 }
 
 func newApplier(c *cluster, namespace string) (a *applier, err error) {
@@ -56,21 +56,22 @@ func (a *applier) applyAll(ctx context.Context, objects []*object) error {
 	if err := errors.Join(a.cluster.createDefaults(ctx), a.discover()); err != nil {
 		return err
 	}
-	content := slices.IndexFunc(objects, func(o *object) bool { return o.phase() > definitions })
-	if content < 0 {
-		content = len(objects)
+	// Namespaces and CRDs come first, because the other objects need them.
+	afterCRDs := slices.IndexFunc(objects, func(o *object) bool { return o.phase() > definitions })
+	if afterCRDs < 0 {
+		afterCRDs = len(objects)
 	}
-	for _, o := range objects[:content] {
+	for _, o := range objects[:afterCRDs] {
 		a.apply(ctx, o)
 	}
-	if err := a.awaitDefinitions(ctx, objects[:content]); err != nil {
+	if err := a.awaitDefinitions(ctx, objects[:afterCRDs]); err != nil {
 		return err
 	}
-	a.createNamespaces(ctx, objects[content:])
+	a.createNamespaces(ctx, objects[afterCRDs:])
 	if err := a.cluster.createDefaults(ctx); err != nil {
 		return err
 	}
-	for _, o := range objects[content:] {
+	for _, o := range objects[afterCRDs:] {
 		a.apply(ctx, o)
 	}
 	for _, o := range objects {
@@ -112,7 +113,7 @@ func (a *applier) createNamespaces(ctx context.Context, objects []*object) {
 		// An invalid name is reported for the objects in that namespace.
 		_, err := a.client.Resource(corev1.SchemeGroupVersion.WithResource("namespaces")).Create(ctx, ns, metav1.CreateOptions{})
 		if _, inInput := a.sources[api.Key{Resource: "namespaces", Name: name}]; err == nil && !inInput {
-			a.assumed = append(a.assumed, name)
+			a.assumedNamespaces = append(a.assumedNamespaces, name)
 		}
 	}
 }

@@ -79,6 +79,6 @@ func Run(ctx context.Context, s *settings.Settings, log *slog.Logger, request ch
 	for _, o := range objects {
 		o.conclude()
 	}
-	report.Notes = notes(objects, len(generated), a.assumed)
+	report.Notes = notes(objects, len(generated), a.assumedNamespaces)
 	return report, nil
 }

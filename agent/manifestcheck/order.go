@@ -62,6 +62,7 @@ func (o *object) phase() phase {
 		return p
 	}
 	if o.kind() == serviceKind {
+		// `odePort":` matches both nodePort and healthCheckNodePort.
 		if ip, _, _ := unstructured.NestedString(o.Object, "spec", "clusterIP"); ip != "" || bytes.Contains(o.text, []byte(`odePort":`)) {
 			return fixedServices
 		}

@@ -13,9 +13,9 @@ import (
 
 // selectAddress selects the host's own address. A join can still change it.
 func (c *Cluster) selectAddress(ctx context.Context, saved nodemesh.Saved) error {
-	o := c.settings
+	config := c.settings
 	if c.address = saved.Address; !c.address.IsValid() {
-		last, _ := netip.ParseAddrPort(datadir.LastAddress(o)) // a new node has none
+		last, _ := netip.ParseAddrPort(datadir.LastAddress(config)) // a new node has none
 		c.address = last.Addr()
 	}
 	addresses, err := c.FindAddresses(ctx)
@@ -23,8 +23,11 @@ func (c *Cluster) selectAddress(ctx context.Context, saved nodemesh.Saved) error
 		return err
 	}
 	c.address, c.public = addresses.Own, addresses.Public
-	// The seeds of a mesh have both addresses of a server behind NAT.
-	isSeed := func(addr netip.Addr) bool { return slices.Contains(c.seeds.Addresses(), o.WithPort(addr).String()) }
+	// Seeds are the saved addresses of the servers. With the WireGuard mesh, they include both addresses of a
+	// server behind NAT.
+	isSeed := func(addr netip.Addr) bool {
+		return slices.Contains(c.seeds.Addresses(), config.WithPort(addr).String())
+	}
 	return addresses.CheckNAT(isSeed(c.public) && !isSeed(c.address))
 }
 
@@ -40,15 +43,15 @@ func (c *Cluster) FindAddresses(ctx context.Context) (settings.Addresses, error)
 			candidates = append(candidates, host.SourceFor(at.Addr()))
 		}
 	}
-	own, err := firstOwn(candidates...)
+	own, err := firstLocalAddress(candidates...)
 	if err != nil || own.IsValid() {
 		return settings.Addresses{Own: own}, err
 	}
 	return c.settings.FindAddresses(ctx)
 }
 
-// firstOwn returns the first candidate that is on one of the host's interfaces, and not Troupe's.
-func firstOwn(candidates ...netip.Addr) (netip.Addr, error) {
+// firstLocalAddress returns the first candidate that is on one of the host's interfaces, and not Troupe's.
+func firstLocalAddress(candidates ...netip.Addr) (netip.Addr, error) {
 	all, err := host.Addresses()
 	for _, addr := range candidates {
 		if slices.ContainsFunc(all, func(n host.Network) bool { return n.Prefix.Addr() == addr }) {
@@ -58,9 +61,10 @@ func firstOwn(candidates ...netip.Addr) (netip.Addr, error) {
 	return netip.Addr{}, err
 }
 
-// locate implements [join.Options.Locate].
-func (c *Cluster) locate(source netip.Addr) (netip.AddrPort, error) {
-	own, err := firstOwn(source)
+// adoptSourceAddress implements [join.Options.Locate]. Unless --advertise is set, the node takes the local
+// address from which it has reached a server. The result is the node's TLS address.
+func (c *Cluster) adoptSourceAddress(source netip.Addr) (netip.AddrPort, error) {
+	own, err := firstLocalAddress(source)
 	if own.IsValid() && !c.settings.Address.IsValid() {
 		c.address = own
 	}

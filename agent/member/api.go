@@ -86,10 +86,10 @@ func (c *Cluster) RegisterServer(r grpc.ServiceRegistrar, d members.Deps) (*join
 		Caller: c.caller, Selectors: c.agent.Features.FeedSelectors(),
 	})
 	messages.RegisterFeedsServer(r, feeds)
-	d.Cluster, d.Servers, d.Leader, d.LeaderName = c.store.Cluster().Name, c.journalServers, c.toLeader, c.Leader
+	d.Cluster, d.Servers, d.Leader, d.LeaderName = c.store.Cluster().Name, c.journalServers, c.leaderClient, c.Leader
 	d.Responding = c.raft.Responding
 	messages.RegisterMembersServer(r, members.New(d))
-	c.service = credentials.JoinServer(c.agent, join.Config{
+	c.joinServer = credentials.JoinServer(c.agent, join.Config{
 		Store: c.store, SealPath: filepath.Join(c.settings.DataDir, datadir.SealKey),
 		Servers: func() (ids []string) {
 			for _, s := range c.raft.Servers() {
@@ -103,8 +103,8 @@ func (c *Cluster) RegisterServer(r grpc.ServiceRegistrar, d members.Deps) (*join
 		ClientServers: c.clientServers,
 		Mesh:          c.mesh,
 	})
-	messages.RegisterClusterServer(r, c.service)
-	return c.service, feeds
+	messages.RegisterClusterServer(r, c.joinServer)
+	return c.joinServer, feeds
 }
 
 // RegisterWorker adds a worker node's gRPC services.
@@ -151,8 +151,8 @@ func (p leaveForwarder) Leave(m *messages.Leave, stream grpc.ServerStreamingServ
 
 // registerFounder creates the Node of a cluster's first server. Other nodes get theirs by joining.
 func (c *Cluster) registerFounder(ctx context.Context) error {
-	if c == nil || c.service == nil || !c.isFounder() {
+	if c == nil || c.joinServer == nil || !c.isFounder() {
 		return nil
 	}
-	return c.service.Enrol(ctx, c.settings.NewNode())
+	return c.joinServer.Enrol(ctx, c.settings.NewNode())
 }

@@ -31,7 +31,7 @@ func (c *Cluster) authenticate(s tls.ConnectionState) (pki.Identity, error) {
 	case who.Server: // a server without a Node in this replica may be new
 		err = c.removedServers.Refuse(who)
 	case who.IsMachine():
-		err = rights.Known(c.Hub(), who)
+		err = rights.Known(c.Hub(), who) // fails unless the node's Node object has this machine ID
 	}
 	return who, err
 }
@@ -43,8 +43,8 @@ func (c *Cluster) authorizeRaftPeer(who pki.Identity) error {
 	if refusal == nil || c.raft == nil {
 		return refusal
 	}
-	own := c.removedServers.Journal(who.Machine)
-	if slices.ContainsFunc(c.raft.Servers(), func(s raftlog.Server) bool { return s.ID == own }) {
+	raftID := c.removedServers.Journal(who.Machine)
+	if slices.ContainsFunc(c.raft.Servers(), func(s raftlog.Server) bool { return s.ID == raftID }) {
 		return nil
 	}
 	return refusal
@@ -63,10 +63,10 @@ func (c *Cluster) identify(s *tls.ConnectionState) (user.Info, error) {
 		return &user.DefaultInfo{Name: rights.UserInfo(who).GetName(), Groups: []string{user.NodesGroup, user.SystemPrivilegedGroup}}, nil
 	}
 	if !who.IsMachine() {
-		if c.service == nil { // only servers know which certificates are revoked
+		if c.joinServer == nil { // only servers know which certificates are revoked
 			return nil, errors.New("a worker node does not authenticate users: send the request to a server")
 		}
-		if err := c.service.CheckCredential(s.PeerCertificates[0]); err != nil {
+		if err := c.joinServer.CheckCredential(s.PeerCertificates[0]); err != nil {
 			return nil, err
 		}
 	}

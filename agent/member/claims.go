@@ -23,12 +23,15 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
-// This file records and enforces the claims of package identity.
+// A disk can be moved or cloned, so two hosts can have the same node's key and machine ID. A claim (see
+// package identity) binds the node's identity to one host's address, and its generation grows with each
+// move. The host with the latest claim is the holder; any other is a superseded copy. This file records
+// claims, and rejects the traffic of superseded copies.
 
 // leaderTimeout bounds the part of a response that needs a leader.
 const leaderTimeout = 2 * time.Second
 
-func (c *Cluster) tlsAddress() string { return c.at(c.settings.Port) }
+func (c *Cluster) tlsAddress() string { return c.listenAddress(c.settings.Port) }
 
 // hostAddress returns the TLS address that this host claims. Without a mesh it equals tlsAddress.
 func (c *Cluster) hostAddress() string { return c.settings.WithPort(c.address).String() }
@@ -51,8 +54,8 @@ func (c *Cluster) nodeObject(name, machine string) *corev1.Node {
 	return nil
 }
 
-// published returns a node's claim according to the replica.
-func (c *Cluster) published(name, machine string) identity.Claim {
+// publishedClaim returns a node's claim according to the replica.
+func (c *Cluster) publishedClaim(name, machine string) identity.Claim {
 	n := c.nodeObject(name, machine)
 	if n == nil {
 		return identity.Claim{}
@@ -60,9 +63,9 @@ func (c *Cluster) published(name, machine string) identity.Claim {
 	return identity.Latest(identity.Claim{Address: api.AddressOf(n)}, identity.ParseClaim(n.Annotations[api.AddressClaimAnnotation]))
 }
 
-// holder returns the latest known claim for a node's identity.
-func (c *Cluster) holder(name, machine string) identity.Claim {
-	return identity.Latest(c.published(name, machine), c.identity.State().Claims[machine])
+// latestClaim returns the latest known claim for a node's identity.
+func (c *Cluster) latestClaim(name, machine string) identity.Claim {
+	return identity.Latest(c.publishedClaim(name, machine), c.identity.State().Claims[machine])
 }
 
 // holderAddresses returns the TLS addresses at which the holder of a node's identity may respond.
@@ -72,14 +75,14 @@ func (c *Cluster) holderAddresses(name, machine string) (addresses []string) {
 			addresses = append(addresses, a.API[len(a.API)-1].String())
 		}
 	}
-	addresses = append(addresses, c.holder(name, machine).Address, c.meshedAddress(name, machine))
+	addresses = append(addresses, c.latestClaim(name, machine).Address, c.meshedAddress(name, machine))
 	return slices.DeleteFunc(slices.Compact(addresses), func(address string) bool { return address == "" })
 }
 
 // movedTo returns the address that a node has claimed. It is invalid if the node has never moved,
 // or is reached at its mesh address.
 func (c *Cluster) movedTo(name, machine string) (at netip.AddrPort) {
-	if holder := c.holder(name, machine); holder.Generation > 0 && c.meshedAddress(name, machine) == "" {
+	if holder := c.latestClaim(name, machine); holder.Generation > 0 && c.meshedAddress(name, machine) == "" {
 		at, _ = netip.ParseAddrPort(holder.Address)
 	}
 	return at
@@ -88,8 +91,8 @@ func (c *Cluster) movedTo(name, machine string) (at netip.AddrPort) {
 // admit rejects a superseded copy of a node by the claim that it has presented. Without one, as
 // before a dial or from an earlier release, only the address can reveal such a copy.
 func (c *Cluster) admit(name, machine, address, claim string) error {
-	holder := c.holder(name, machine)
-	if holder.Generation == 0 {
+	holder := c.latestClaim(name, machine)
+	if holder.Generation == 0 { // the node has never moved
 		return nil
 	}
 	var admitted bool
@@ -119,7 +122,7 @@ func tlsAddressOf(actorAddress string) string {
 	if err != nil {
 		return ""
 	}
-	return netip.AddrPortFrom(at.Addr(), at.Port()-1).String()
+	return netip.AddrPortFrom(at.Addr(), at.Port()-1).String() // the actor port is the TLS port plus one
 }
 
 // admitServer rejects the Raft messages of a superseded copy.
@@ -129,7 +132,7 @@ func (c *Cluster) admitServer(peer raftlog.Peer) error {
 			machine := n.Annotations[pki.MachineAnnotation]
 			err := c.admit(n.Name, machine, peer.Address, peer.Claim)
 			if err != nil {
-				c.hints.Store(machine, peer.Address) // this server may have missed a later move
+				c.addressHints.Store(machine, peer.Address) // this server may have missed a later move
 			}
 			return err
 		}
@@ -138,53 +141,56 @@ func (c *Cluster) admitServer(peer raftlog.Peer) error {
 }
 
 func (c *Cluster) serveIdentity(next http.Handler) http.Handler {
-	return identity.Handler(c.store, next, c.respond)
+	return identity.Handler(c.store, next, c.handleIdentityRequest)
 }
 
-func (c *Cluster) respond(ctx context.Context, who pki.Identity, request identity.Request) (identity.Response, error) {
-	r := identity.Response{Address: c.tlsAddress(), Host: c.hostAddress(), Moving: !c.started.Load()}
-	if r.Moving {
-		r.Address = r.Host
+// handleIdentityRequest records the sender's claim, and responds with what this server knows: the holder of
+// the sender's identity, whether another copy of the sender is running, and the servers' claims and
+// addresses. A worker node, or a copy of the sender itself, reports only its own address.
+func (c *Cluster) handleIdentityRequest(ctx context.Context, who pki.Identity, request identity.Request) (identity.Response, error) {
+	response := identity.Response{Address: c.tlsAddress(), Host: c.hostAddress(), Moving: !c.started.Load()}
+	if response.Moving {
+		response.Address = response.Host
 	}
 	if !c.IsServer() || who.Machine == c.store.Machine() {
-		return r, nil
+		return response, nil
 	}
 	if err := c.recordClaims(identity.Claims{who.Machine: request.Claim}); err != nil {
-		return r, err
+		return response, err
 	}
 	if who.Server && request.Address != "" {
-		c.hints.Store(who.Machine, request.Address)
+		c.addressHints.Store(who.Machine, request.Address)
 	}
-	r.Holder = c.holder(who.Node, who.Machine)
-	r.Original = c.probe(ctx, who.Machine, request, c.holderAddresses(who.Node, who.Machine))
-	r.Servers, r.Claims = datadir.ListServers(c.removedServers), identity.Claims{}
-	for machine, name := range r.Servers.Nodes {
-		r.Claims[machine] = c.holder(name, machine)
+	response.Holder = c.latestClaim(who.Node, who.Machine)
+	response.Original = c.probeForCopy(ctx, who.Machine, request, c.holderAddresses(who.Node, who.Machine))
+	response.Servers, response.Claims = datadir.ListServers(c.removedServers), identity.Claims{}
+	for machine, name := range response.Servers.Nodes {
+		response.Claims[machine] = c.latestClaim(name, machine)
 		if machine != who.Machine {
-			r.Addresses = append(r.Addresses, c.holderAddresses(name, machine)...)
+			response.Addresses = append(response.Addresses, c.holderAddresses(name, machine)...)
 		}
-		if hint, ok := c.hints.Load(machine); ok {
-			r.Addresses = append(r.Addresses, hint.(string))
+		if hint, ok := c.addressHints.Load(machine); ok {
+			response.Addresses = append(response.Addresses, hint.(string))
 		}
 	}
-	if r.Moving {
-		return r, nil
+	if response.Moving { // Raft is not available yet
+		return response, nil
 	}
-	r.Claims[c.store.Machine()] = c.identity.State().Own
+	response.Claims[c.store.Machine()] = c.identity.State().Own
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
-	r.Voting = !c.raft.CatchingUp() && slices.ContainsFunc(c.raft.Servers(), func(s raftlog.Server) bool { return s.ID == c.raft.ID() && s.Voter })
+	response.Voting = !c.raft.CatchingUp() && slices.ContainsFunc(c.raft.Servers(), func(s raftlog.Server) bool { return s.ID == c.raft.ID() && s.Voter })
 	if c.Leader() == c.settings.Name {
-		r.Leads = request.Verify && c.agent.Verify(ctx) == nil
-		if r.Original.Presence == identity.Running {
-			c.reportClone(ctx, who, request.Address, r.Original.Address)
+		response.Leads = request.Verify && c.agent.Verify(ctx) == nil
+		if response.Original.Presence == identity.Running {
+			c.reportClone(ctx, who, request.Address, response.Original.Address)
 		}
 	}
-	return r, nil
+	return response, nil
 }
 
-// probe looks for another copy of the request's sender at the holder's addresses.
-func (c *Cluster) probe(ctx context.Context, machine string, request identity.Request, addresses []string) identity.Sighting {
+// probeForCopy looks for another copy of the request's sender at the holder's addresses.
+func (c *Cluster) probeForCopy(ctx context.Context, machine string, request identity.Request, addresses []string) identity.Sighting {
 	if !request.Probe {
 		return identity.Sighting{}
 	}
@@ -220,7 +226,7 @@ func (c *Cluster) Lease(keeper heartbeat.Lease) heartbeat.Lease {
 	c.log.Info("this node has moved: at-most-once pods wait until the lease of its previous address has expired")
 	return &identity.Lease{
 		Next: keeper.Extend, Now: time.Now,
-		Published: func() bool { return c.published(c.settings.Name, c.store.Machine()) == c.identity.State().Own },
+		Published: func() bool { return c.publishedClaim(c.settings.Name, c.store.Machine()) == c.identity.State().Own },
 		Longest:   func() time.Duration { return liveness.LongestLease(c.nodeObject(c.settings.Name, c.store.Machine())) },
 		Expired:   func() error { return c.identity.Update(func(s *identity.State) { s.AwaitLease = false }) },
 	}

@@ -62,18 +62,18 @@ type Config struct {
 // Cluster is this node's connection to its cluster. It is nil on a single node. After [Open], call
 // [Cluster.OpenJournal] or [Cluster.OpenFeed], then [Cluster.Start], then [Cluster.Serve].
 type Cluster struct {
-	settings *settings.Settings
-	system   *actor.ActorSystem
-	start    func(...lifecycle.Service) (stop func())
-	exit     lifecycle.Exit
-	log      *slog.Logger
+	settings      *settings.Settings
+	system        *actor.ActorSystem
+	startServices func(...lifecycle.Service) (stop func())
+	exit          lifecycle.Exit
+	log           *slog.Logger
 
-	store          *pki.Store
-	sealer         *seal.Sealer // nil on a worker node
-	address        netip.Addr   // the host's own
-	meshAddress    netip.Addr   // invalid unless the agent listens in the WireGuard mesh
-	public         netip.Addr   // for clients outside a NAT; invalid without one
-	seeds          *discovery.Seeds
+	store          *pki.Store       // this node's key and certificates
+	sealer         *seal.Sealer     // encrypts Secrets at rest; nil on a worker node
+	address        netip.Addr       // the host's own
+	meshAddress    netip.Addr       // invalid unless the agent listens in the WireGuard mesh
+	public         netip.Addr       // for clients outside a NAT; invalid without one
+	seeds          *discovery.Seeds // the saved addresses of the servers
 	discovery      *discovery.Provider
 	consulProvider *consul.Provider // nil without Consul
 	listener       *listener.Listener
@@ -81,24 +81,24 @@ type Cluster struct {
 	stopMesh       func() // nil unless the mesh's service is running
 	members        *membership.Membership
 	removedServers *removed.Servers
-	identity       *identity.File
-	journal        raftlog.Options // of a server, as its data directory determines them
+	identity       *identity.File  // which host holds each node's identity; see claims.go
+	journalOptions raftlog.Options // of a server, as its data directory determines them
 
 	// Callbacks that can run before Serve read these three only if started is set.
-	raft    *raftlog.Journal // nil on a worker node
-	remote  *feed.Remote     // of a worker node
-	agent   *agent.Agent
-	started atomic.Bool
+	raft       *raftlog.Journal // nil on a worker node
+	workerFeed *feed.Remote     // a worker node's watch stream from a server; nil on a server
+	agent      *agent.Agent
+	started    atomic.Bool
 
-	service *join.Server // nil on a worker node
-	http    *http.Server
-	serving chan struct{} // closed once http is set
+	joinServer *join.Server // nil on a worker node
+	http       *http.Server
+	serving    chan struct{} // closed once http is set
 
-	hub         atomic.Pointer[journal.Hub]
-	lastLeader  atomic.Pointer[cachedLeader]
-	hints       sync.Map // by machine ID: the TLS address that a server has reported last
-	serverNodes serverNodes
-	removal     removal
+	hub          atomic.Pointer[journal.Hub] // the local replica of the cluster state
+	lastLeader   atomic.Pointer[cachedLeader]
+	addressHints sync.Map // by machine ID: the TLS address that a server has reported last
+	serverNodes  serverNodes
+	removal      removal
 
 	mu               sync.Mutex
 	conns            map[string]*grpc.ClientConn // to servers, by address
@@ -113,7 +113,7 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 		return nil, nil
 	}
 	c := &Cluster{
-		settings: s, system: config.System, start: config.Start, exit: config.Exit, log: config.Log,
+		settings: s, system: config.System, startServices: config.Start, exit: config.Exit, log: config.Log,
 		conns: map[string]*grpc.ClientConn{}, serving: make(chan struct{}), removal: newRemoval(),
 	}
 	c.clearReplica()
@@ -126,10 +126,12 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 	return c, nil
 }
 
+// open obtains the node's address and certificate, verifies that no clone of the node is running, and only
+// then opens the ports for other nodes.
 func (c *Cluster) open(ctx context.Context, config Config) error {
-	o := c.settings
-	c.seeds = discovery.OpenSeeds(filepath.Join(o.DataDir, datadir.SeedsFile), c.log)
-	saved := nodemesh.Load(filepath.Join(o.DataDir, datadir.MeshFile), c.log)
+	nodeSettings := c.settings
+	c.seeds = discovery.OpenSeeds(filepath.Join(nodeSettings.DataDir, datadir.SeedsFile), c.log)
+	saved := nodemesh.Load(filepath.Join(nodeSettings.DataDir, datadir.MeshFile), c.log)
 	if err := c.selectAddress(ctx, saved); err != nil {
 		return err
 	}
@@ -143,20 +145,20 @@ func (c *Cluster) open(ctx context.Context, config Config) error {
 	if err := c.ensureCertificate(ctx); err != nil {
 		return err
 	}
-	if o.Name != c.store.Identity().Node {
-		return fmt.Errorf("--name %s: this host is node %s of cluster %s; start it with that name, or remove it from the cluster first", o.Name, c.store.Identity().Node, c.store.Cluster().Name)
+	if nodeSettings.Name != c.store.Identity().Node {
+		return fmt.Errorf("--name %s: this host is node %s of cluster %s; start it with that name, or remove it from the cluster first", nodeSettings.Name, c.store.Identity().Node, c.store.Cluster().Name)
 	}
-	if o.Cluster != "" && o.Cluster != c.store.Cluster().Name {
-		return fmt.Errorf("--cluster %s: %s belongs to cluster %s; use that name, or another --data-dir", o.Cluster, o.DataDir, c.store.Cluster().Name)
+	if nodeSettings.Cluster != "" && nodeSettings.Cluster != c.store.Cluster().Name {
+		return fmt.Errorf("--cluster %s: %s belongs to cluster %s; use that name, or another --data-dir", nodeSettings.Cluster, nodeSettings.DataDir, c.store.Cluster().Name)
 	}
-	d, err := datadir.Read(o.Dirs(), c.log)
+	d, err := datadir.Read(nodeSettings.Dirs(), c.log)
 	if err != nil {
 		return err
 	}
 	c.removedServers, c.identity = d.Servers, d.Identity
 	c.store.Refuse(c.removedServers.Refuse)
-	o.Pods, o.Services.Prefix, o.ClusterDomain = c.store.Cluster().Pods, c.store.Cluster().Services, c.store.Cluster().Domain
-	if err := o.ResumeNetwork(c.store.Cluster().Network, true, false); err != nil {
+	nodeSettings.Pods, nodeSettings.Services.Prefix, nodeSettings.ClusterDomain = c.store.Cluster().Pods, c.store.Cluster().Services, c.store.Cluster().Domain
+	if err := nodeSettings.ResumeNetwork(c.store.Cluster().Network, true, false); err != nil {
 		return err
 	}
 	if c.meshAddress, err = c.mesh.Open(); err != nil {
@@ -169,10 +171,10 @@ func (c *Cluster) open(ctx context.Context, config Config) error {
 		return err
 	}
 	if c.IsServer() {
-		c.journal = d.JournalOptions()
-		c.findPeers(ctx, d, &c.journal)
+		c.journalOptions = d.JournalOptions()
+		c.findPeers(ctx, d, &c.journalOptions)
 	}
-	listen := listener.Config{Listen: c.at(o.Port), Store: c.store, Peer: c.authorizeRaftPeer, Limit: maxConnections, Clients: config.Clients, Log: c.log}
+	listen := listener.Config{Listen: c.listenAddress(nodeSettings.Port), Store: c.store, Peer: c.authorizeRaftPeer, Limit: maxConnections, Clients: config.Clients, Log: c.log}
 	if !c.IsServer() {
 		listen.Servers = c.serverAddresses
 	}
@@ -183,19 +185,19 @@ func (c *Cluster) open(ctx context.Context, config Config) error {
 		return err
 	}
 	c.members, err = membership.Start(c.system, membership.Config{
-		Name: c.store.Cluster().Name, Listen: c.at(o.Port + 1), Provider: c.discovery, Gate: actors.GatePath, Leader: c.Leader, Log: c.log,
+		Name: c.store.Cluster().Name, Listen: c.listenAddress(nodeSettings.Port + 1), Provider: c.discovery, Gate: actors.GatePath, Leader: c.Leader, Log: c.log,
 		Server: c.store.MachineListener(nil, "h2"),
-		Client: c.toMember,
+		Client: c.memberTLSConfig,
 		Who:    c.authenticate,
 		Admit:  c.admitMember,
 		Claim:  c.identity.State().Own.String(),
-		Lost:   c.lost,
+		Lost:   c.failRequestsTo,
 	})
 	return err
 }
 
-// at returns a port at the address at which other nodes reach this one.
-func (c *Cluster) at(port int) string {
+// listenAddress returns a port at the address at which other nodes reach this one.
+func (c *Cluster) listenAddress(port int) string {
 	return net.JoinHostPort(cmp.Or(c.meshAddress, c.address).String(), strconv.Itoa(port))
 }
 
@@ -262,7 +264,7 @@ func (c *Cluster) Start(a *agent.Agent) ([]lifecycle.Service, error) {
 		{Name: "identity", Purpose: "reconnects to servers that have moved, and detects a copy of this node", Run: lifecycle.Loop(c.followIdentity)},
 		{Name: "removal", Purpose: "detects that this node was removed from the cluster", Run: lifecycle.Loop(c.watchForRemoval)},
 	}
-	all = append(all, c.mesh.Follow(c.meshLink(a))...)
+	all = append(all, c.mesh.Follow(c.meshDeps(a))...)
 	if c.raft == nil {
 		return all, nil
 	}

@@ -22,9 +22,9 @@ import (
 func (c *Cluster) newDiscovery() (_ *discovery.Provider, err error) {
 	config := discovery.Config{Self: c.self(), Seeds: c.seeds, MovedTo: c.movedTo, Log: c.log}
 	if c.settings.Consul != "" {
-		where := c.consul()
-		where.Self, where.Known, where.Client = c.self(), filepath.Join(c.settings.DataDir, datadir.ConsulMembersFile), c.toMember
-		if c.consulProvider, err = consul.New(where); err != nil {
+		consulConfig := c.consulConfig()
+		consulConfig.Self, consulConfig.Known, consulConfig.Client = c.self(), filepath.Join(c.settings.DataDir, datadir.ConsulMembersFile), c.memberTLSConfig
+		if c.consulProvider, err = consul.New(consulConfig); err != nil {
 			return nil, err
 		}
 		config.Directory = c.consulProvider
@@ -43,8 +43,8 @@ func (c *Cluster) removeConsulCache() error {
 	return os.Remove(file)
 }
 
-// consul configures requests to Consul.
-func (c *Cluster) consul() consul.Config {
+// consulConfig configures requests to Consul.
+func (c *Cluster) consulConfig() consul.Config {
 	o := c.settings
 	return consul.Config{
 		Address: o.Consul, TokenFile: o.ConsulToken, CA: o.ConsulCA, Cert: o.ConsulCert, Key: o.ConsulKey, ServerName: o.ConsulServerName,
@@ -55,23 +55,23 @@ func (c *Cluster) consul() consul.Config {
 // checkNameUnused fails if Consul lists a cluster with the name of the one that this node is
 // about to create. Without Consul, names need not be unique.
 func (c *Cluster) checkNameUnused(ctx context.Context) error {
-	o := c.settings
-	if o.Consul == "" {
+	config := c.settings
+	if config.Consul == "" {
 		return nil
 	}
-	found, err := consul.Begin(ctx, c.consul())
+	found, err := consul.Begin(ctx, c.consulConfig())
 	if consul.IsMisconfigured(err) || errors.Is(err, consul.ErrBegun) {
 		return err
 	}
 	if err != nil {
 		return fmt.Errorf("%w; a new cluster is created only if Consul confirms that the name is unused: start Consul, or correct --consul", err)
 	}
-	if _, err := os.Stat(filepath.Join(o.DataDir, datadir.JournalDir)); err == nil {
+	if _, err := os.Stat(filepath.Join(config.DataDir, datadir.JournalDir)); err == nil {
 		// A server that gets a new CA may still be registered under its old key.
-		found = slices.DeleteFunc(found, func(m membership.Member) bool { return m.Node == o.Name && m.TLS == c.at(o.Port) })
+		found = slices.DeleteFunc(found, func(m membership.Member) bool { return m.Node == config.Name && m.TLS == c.listenAddress(config.Port) })
 	}
 	if len(found) > 0 {
-		return fmt.Errorf("cluster %s already exists, with node %s at %s: to join it, run \"troupe token create\" on one of its servers and pass the token to --join; to create another cluster, choose another --cluster", o.Cluster, found[0].Node, found[0].TLS)
+		return fmt.Errorf("cluster %s already exists, with node %s at %s: to join it, run \"troupe token create\" on one of its servers and pass the token to --join; to create another cluster, choose another --cluster", config.Cluster, found[0].Node, found[0].TLS)
 	}
 	return nil
 }
@@ -100,7 +100,7 @@ func (c *Cluster) joinServers(ctx context.Context, token pki.Token) ([]string, e
 // serversInConsul returns the join addresses of the registered servers, or an error if there are none.
 func (c *Cluster) serversInConsul(ctx context.Context) (servers []string, err error) {
 	o := c.settings
-	found, err := consul.Find(ctx, c.consul())
+	found, err := consul.Find(ctx, c.consulConfig())
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/identity"
 )
 
+// This file keeps a clone of a node's disk from starting while the original runs. A host must hold the
+// latest claim on the node's identity, which the servers record; see package identity.
+
 // cloneCheckTimeout bounds the delay of a boot while no server responds.
 const cloneCheckTimeout = 4 * time.Second
 
@@ -25,34 +28,37 @@ func (c *Cluster) lastAddress(saved nodemesh.Saved) string {
 
 // claimIdentity returns once this host holds the node's identity. At an unchanged address that
 // needs no other node, so a whole cluster can restart in any order.
-func (c *Cluster) claimIdentity(ctx context.Context, d *datadir.Dir, last string, joinedBefore bool) error {
-	own, disconnected := c.hostAddress(), c.mesh.NeedsInterface()
-	moved := identity.Moved(last, own)
-	if !moved && joinedBefore && disconnected {
+func (c *Cluster) claimIdentity(ctx context.Context, d *datadir.Dir, lastAddress string, joinedBefore bool) error {
+	address, meshDown := c.hostAddress(), c.mesh.NeedsInterface()
+	moved := identity.Moved(lastAddress, address)
+	// A clone can have an unchanged address. Check before WireGuard comes up and diverts the original's
+	// traffic.
+	if !moved && joinedBefore && meshDown {
 		if original := c.findRunningCopy(ctx); original != "" {
-			return c.refuse(d, original, moved)
+			return c.refuseToStart(d, original, moved)
 		}
 	}
 	if c.identity.State().Superseded(c.store.Machine()) {
 		c.disconnectMesh()
-		disconnected = true
+		meshDown = true
 	} else if !moved {
-		if err := c.identity.Update(func(s *identity.State) { s.Resume(own) }); err != nil {
+		if err := c.identity.Update(func(s *identity.State) { s.Resume(address) }); err != nil {
 			c.log.Warn("cannot record this node's address, so a clone of its disk would not be detected", "error", err)
 		}
 		return nil
 	}
-	outcome, err := c.move(ctx, d, last)
+	// The address has changed, or another copy has taken over: the servers must grant a new claim.
+	outcome, err := c.move(ctx, d, lastAddress)
 	if err != nil {
-		if disconnected {
+		if meshDown {
 			c.disconnectMesh() // the move may have connected it
 		}
 		return err
 	}
 	if !outcome.Granted {
-		return c.refuse(d, outcome.Original, moved)
+		return c.refuseToStart(d, outcome.Original, moved)
 	}
-	c.log.Info("this node has moved to a new address", "address", own)
+	c.log.Info("this node has moved to a new address", "address", address)
 	return c.identity.Update(func(s *identity.State) {
 		s.Grant(outcome)
 		s.Recovered = false
@@ -74,10 +80,10 @@ func (c *Cluster) findRunningCopy(ctx context.Context) (address string) {
 	return address
 }
 
-// refuse stops this copy of a node that is running at the address other.
-func (c *Cluster) refuse(d *datadir.Dir, other string, moved bool) error {
+// refuseToStart stops this copy of a node that is running at the address other.
+func (c *Cluster) refuseToStart(d *datadir.Dir, other string, moved bool) error {
 	c.disconnectMesh()
-	_ = os.Remove(d.PIDFile()) // or the keeper would retry until the other copy is down for a moment
+	_ = os.Remove(d.PIDFile()) // otherwise the keeper process would restart the agent until the other copy is down for a moment
 	if !moved && c.identity.State().Superseded(c.store.Machine()) {
 		return lifecycle.RefusedError{Err: d.Superseded(other, c.hostAddress())}
 	}

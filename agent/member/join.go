@@ -27,11 +27,11 @@ const (
 
 // openStore opens this node's key and certificate. A single node that creates a cluster keeps its own.
 func (c *Cluster) openStore(ctx context.Context) (err error) {
-	o := c.settings
-	dir := filepath.Join(o.DataDir, datadir.PKIDir)
+	config := c.settings
+	dir := filepath.Join(config.DataDir, datadir.PKIDir)
 	own := pki.Inspect(dir)
-	foundsCluster := o.Join == "" && !own.Issued && !own.HasCAKey
-	if foundsCluster && pki.Inspect(filepath.Join(o.DataDir, datadir.SingleNodeDir)).Issued {
+	foundsCluster := config.Join == "" && !own.Issued && !own.HasCAKey
+	if foundsCluster && pki.Inspect(filepath.Join(config.DataDir, datadir.SingleNodeDir)).Issued {
 		if err := c.promote(ctx); err != nil {
 			return err
 		}
@@ -39,17 +39,17 @@ func (c *Cluster) openStore(ctx context.Context) (err error) {
 	if c.store, err = pki.Open(dir, nil); err != nil {
 		return err
 	}
-	c.store.AddSANs(o.ExtraSANs()...)
+	c.store.AddSANs(config.ExtraSANs()...)
 	return nil
 }
 
 // ensureCertificate joins the cluster with the given token or creates one, unless the node is a member already.
 func (c *Cluster) ensureCertificate(ctx context.Context) error {
-	o := c.settings
+	config := c.settings
 	switch {
 	case c.store.Joined():
-		if o.Join != "" {
-			token, err := pki.ParseToken(o.Join)
+		if config.Join != "" {
+			token, err := pki.ParseToken(config.Join)
 			if err != nil {
 				return fmt.Errorf("--join: %w", err)
 			}
@@ -61,7 +61,7 @@ func (c *Cluster) ensureCertificate(ctx context.Context) error {
 			}
 			c.log.Info("this node has already joined: the token was not used, except for its server addresses", "cluster", c.store.Cluster().Name)
 		}
-	case o.Join != "":
+	case config.Join != "":
 		if err := c.join(ctx); err != nil {
 			return err
 		}
@@ -83,17 +83,17 @@ func (c *Cluster) ensureCertificate(ctx context.Context) error {
 }
 
 func (c *Cluster) createCluster(ctx context.Context) error {
-	o := c.settings
+	config := c.settings
 	if err := c.checkNameUnused(ctx); err != nil {
 		return err
 	}
 	if err := c.openSealer(); err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(o.DataDir, datadir.PKIDir, datadir.FounderFile), nil, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(config.DataDir, datadir.PKIDir, datadir.FounderFile), nil, 0o600); err != nil {
 		return err
 	}
-	ca, err := c.store.Found(c.sealer, pki.Cluster{Name: cmp.Or(o.Cluster, o.Name), Pods: o.Pods, Services: o.Services.Prefix, Domain: o.ClusterDomain, Network: o.Network}, o.Name, c.address)
+	ca, err := c.store.Found(c.sealer, pki.Cluster{Name: cmp.Or(config.Cluster, config.Name), Pods: config.Pods, Services: config.Services.Prefix, Domain: config.ClusterDomain, Network: config.Network}, config.Name, c.address)
 	if err != nil {
 		return err
 	}
@@ -109,19 +109,19 @@ func (c *Cluster) isFounder() bool {
 
 // join exchanges the join token for a certificate.
 func (c *Cluster) join(ctx context.Context) error {
-	o := c.settings
+	config := c.settings
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	token, err := pki.ParseToken(o.Join)
+	token, err := pki.ParseToken(config.Join)
 	if err != nil {
 		return fmt.Errorf("--join: %w", err)
 	}
 	// Such a node's encryption keys differ from the cluster's, which would be noticed only after
 	// the token is spent. Keys without a journal can be left from an interrupted join.
-	if _, err := os.Stat(filepath.Join(o.DataDir, datadir.JournalDir)); token.Role.IsServer() && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("--join: %s exists, so this node has data of its own, and a joining server must be empty: run \"troupe down --purge\" first", filepath.Join(o.DataDir, datadir.JournalDir))
+	if _, err := os.Stat(filepath.Join(config.DataDir, datadir.JournalDir)); token.Role.IsServer() && !errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("--join: %s exists, so this node has data of its own, and a joining server must be empty: run \"troupe down --purge\" first", filepath.Join(config.DataDir, datadir.JournalDir))
 	}
-	if o.Consul == "" && len(token.Servers()) == 0 {
+	if config.Consul == "" && len(token.Servers()) == 0 {
 		return lifecycle.RefusedError{Err: errors.New("--join: the token has no server addresses: create a new one with \"troupe token create\", or add --cluster and --consul")}
 	}
 	if err := c.seeds.Add(token.Servers()); err != nil {
@@ -147,27 +147,27 @@ func (c *Cluster) join(ctx context.Context) error {
 }
 
 func (c *Cluster) tryToJoin(ctx context.Context, token pki.Token) error {
-	o := c.settings
+	config := c.settings
 	servers, err := c.joinServers(ctx, token)
 	if err != nil {
 		return err
 	}
-	node := o.NewNode()
+	node := config.NewNode()
 	var taints []*messages.Taint
 	for _, t := range node.Spec.Taints {
 		taints = append(taints, &messages.Taint{Key: t.Key, Value: t.Value, Effect: string(t.Effect)})
 	}
 	return join.Join(ctx, join.Options{
-		Store: c.store, SealPath: filepath.Join(o.DataDir, datadir.SealKey), Token: o.Join, Servers: servers, Node: o.Name,
-		Locate: c.locate, Mesh: c.mesh, RequireMesh: o.WireGuard.Enabled,
-		Address: o.WithPort(c.address), Version: build.KubeletVersion(), Labels: node.Labels, Taints: taints, ProviderID: node.Spec.ProviderID,
+		Store: c.store, SealPath: filepath.Join(config.DataDir, datadir.SealKey), Token: config.Join, Servers: servers, Node: config.Name,
+		Locate: c.adoptSourceAddress, Mesh: c.mesh, RequireMesh: config.WireGuard.Enabled,
+		Address: config.WithPort(c.address), Version: build.KubeletVersion(), Labels: node.Labels, Taints: taints, ProviderID: node.Spec.ProviderID,
 	})
 }
 
 // promote makes a single node's CA the CA of a new cluster. After a crash it can run again.
 func (c *Cluster) promote(ctx context.Context) (err error) {
-	o := c.settings
-	from, to := filepath.Join(o.DataDir, datadir.SingleNodeDir), filepath.Join(o.DataDir, datadir.PKIDir)
+	config := c.settings
+	from, to := filepath.Join(config.DataDir, datadir.SingleNodeDir), filepath.Join(config.DataDir, datadir.PKIDir)
 	if c.store, err = pki.Open(from, nil); err != nil {
 		return err
 	}
@@ -181,8 +181,8 @@ func (c *Cluster) promote(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	cluster := pki.Cluster{Name: cmp.Or(o.Cluster, o.Name), Pods: o.Pods, Services: o.Services.Prefix, Domain: o.ClusterDomain, Network: o.Network}
-	if err := c.store.Recertify(ca, cluster, o.Name); err != nil {
+	cluster := pki.Cluster{Name: cmp.Or(config.Cluster, config.Name), Pods: config.Pods, Services: config.Services.Prefix, Domain: config.ClusterDomain, Network: config.Network}
+	if err := c.store.Recertify(ca, cluster, config.Name); err != nil {
 		return err
 	}
 	if err := atomicfile.WriteSync(filepath.Join(from, datadir.FounderFile), nil, 0o600); err != nil {
@@ -195,7 +195,7 @@ func (c *Cluster) promote(ctx context.Context) (err error) {
 		return err
 	}
 	c.log.Info("this node is now the first server of a multi-node cluster", "cluster", cluster.Name, "id", ca.Cluster())
-	return atomicfile.SyncDir(o.DataDir)
+	return atomicfile.SyncDir(config.DataDir)
 }
 
 // openSealer creates the keys of a new node; datadir.Prepare has refused a node that lost them.

@@ -20,18 +20,21 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
+// This file opens the node's replica of the cluster state: the journal (the Raft datastore) on a server, or
+// the feed (a watch stream from a server) on a worker node.
+
 // voteAfter is how long a new server must keep up before it becomes a voter.
 const voteAfter = 2 * time.Second
 
 // OpenJournal opens a server's replica, and returns it with the keys for its Secrets.
 func (c *Cluster) OpenJournal(d *datadir.Dir) (_ *raftlog.Journal, _ *seal.Sealer, err error) {
-	o := c.journal
-	o.Cluster, o.Stream, o.Address, o.Known = c.store.Cluster().Name, c.listener.Journal(), c.tlsAddress(), c.knownServers
-	o.Decode, o.Join, o.StableTime = c.sealer.Decoder(api.Decode), !c.isFounder(), voteAfter
-	o.Heartbeat = c.settings.Failure.Election.Duration
-	o.Claim = c.identity.State().Own.String()
-	o.Admit, o.CatchUp = c.admitServer, c.identity.State().CatchUp
-	if c.raft, err = raftlog.Open(o); err != nil {
+	options := c.journalOptions
+	options.Cluster, options.Stream, options.Address, options.Known = c.store.Cluster().Name, c.listener.Journal(), c.tlsAddress(), c.knownServers
+	options.Decode, options.Join, options.StableTime = c.sealer.Decoder(api.Decode), !c.isFounder(), voteAfter
+	options.Heartbeat = c.settings.Failure.Election.Duration
+	options.Claim = c.identity.State().Own.String()
+	options.Admit, options.CatchUp = c.admitServer, c.identity.State().CatchUp
+	if c.raft, err = raftlog.Open(options); err != nil {
 		return nil, nil, c.explainJournalError(d, err)
 	}
 	if err := c.identity.Update(func(s *identity.State) { s.CatchUp = false }); err != nil {
@@ -43,21 +46,21 @@ func (c *Cluster) OpenJournal(d *datadir.Dir) (_ *raftlog.Journal, _ *seal.Seale
 
 // OpenFeed opens a worker node's partial replica.
 func (c *Cluster) OpenFeed() (_ *feed.Remote, err error) {
-	c.remote, err = feed.Open(feed.RemoteConfig{
+	c.workerFeed, err = feed.Open(feed.RemoteConfig{
 		Log: c.log, Node: c.settings.Name, Cluster: c.store.Identity().Cluster, Dir: filepath.Join(c.settings.DataDir, datadir.FeedDir),
 		Servers: c.serverAddresses, Dial: c.dial, Decode: api.Decode,
 	})
 	if err == nil {
-		c.hub.Store(c.remote.Hub())
+		c.hub.Store(c.workerFeed.Hub())
 	}
-	return c.remote, err
+	return c.workerFeed, err
 }
 
 // watchJournal stops the agent when its replica has diverged, and explains a rebuild that
 // finds no leader.
 func (c *Cluster) watchJournal(ctx context.Context) {
 	var rebuilt <-chan struct{}
-	if c.journal.Outdated != "" {
+	if c.journalOptions.Outdated != "" {
 		rebuilt = c.raft.Settled()
 	}
 	for wait := QuorumTimeout; ; wait = time.Minute {
@@ -97,17 +100,18 @@ func (c *Cluster) knownServers() (known []raftlog.KnownServer) {
 	for _, n := range c.serverNodes.list(c.Hub()) {
 		id := n.Annotations[api.JournalAnnotation]
 		alive := nodecondition.IsReachable(n)
-		at := api.AddressOf(n)
+		// Each of the following sources of the address overrides those before it.
+		address := api.AddressOf(n)
 		for _, m := range servers {
 			if m.Machine == id && m.TLS != "" {
-				at = m.TLS // the server may have moved, and cannot record its new address until it is reached
+				address = m.TLS // the server may have moved, and cannot record its new address until it is reached
 			}
 		}
-		at = cmp.Or(tlsAddressOf(c.members.Caller(n.Name)), at) // the same without Consul
+		address = cmp.Or(tlsAddressOf(c.members.Caller(n.Name)), address) // as reported on the server's open connection, which needs no Consul
 		if claimed := c.movedTo(n.Name, n.Annotations[pki.MachineAnnotation]); claimed.IsValid() {
-			at = claimed.String() // only earlier releases move without a claim
+			address = claimed.String() // only earlier releases move without a claim
 		}
-		known = append(known, raftlog.KnownServer{ID: id, Address: at, Alive: alive, Witness: witness.Is(n)})
+		known = append(known, raftlog.KnownServer{ID: id, Address: address, Alive: alive, Witness: witness.Is(n)})
 	}
 	return known
 }

@@ -19,21 +19,21 @@ func (c *Cluster) Leader() string {
 		return ""
 	}
 	if c.raft == nil {
-		return c.nodeAt(c.remote.Status().Leader)
+		return c.nodeAt(c.workerFeed.Status().Leader)
 	}
 	id, _ := c.raft.Leader()
 	if last := c.lastLeader.Load(); last != nil && last.id == id { // this runs for each message, and an ID never moves to another node
 		return last.node
 	}
-	node := c.nodeOf(id)
+	node := c.nodeByRaftID(id)
 	if node != "" {
 		c.lastLeader.Store(&cachedLeader{id, node})
 	}
 	return node
 }
 
-// nodeOf returns the node with a Raft ID; "" if it is not known.
-func (c *Cluster) nodeOf(id string) string {
+// nodeByRaftID returns the node with a Raft ID; "" if it is not known.
+func (c *Cluster) nodeByRaftID(id string) string {
 	switch {
 	case id == "":
 		return ""
@@ -58,19 +58,19 @@ func (c *Cluster) nodeOf(id string) string {
 func (c *Cluster) onLeaderChange() func(id, address string) {
 	last := ""
 	return func(id, _ string) {
-		node := c.nodeOf(id)
+		node := c.nodeByRaftID(id)
 		if node == "" {
 			return
 		}
 		if last != "" && last != node {
-			c.lost(last)
+			c.failRequestsTo(last)
 		}
 		last = node
 	}
 }
 
-// lost fails the pending requests to a node.
-func (c *Cluster) lost(node string) {
+// failRequestsTo fails the pending requests to a node.
+func (c *Cluster) failRequestsTo(node string) {
 	c.system.Root.Send(c.system.NewLocalPID(actors.LinkPath), link.Lost{Node: node})
 }
 

@@ -49,7 +49,7 @@ func (c *Cluster) connectMesh(ctx context.Context) error {
 	if err := c.mesh.Connect(ctx); err != nil {
 		return err
 	}
-	c.stopMesh = c.start(c.mesh.Service())
+	c.stopMesh = c.startServices(c.mesh.Service())
 	return nil
 }
 
@@ -83,7 +83,7 @@ func (c *Cluster) inRaft(p mesh.Peer) bool {
 	})
 }
 
-func (c *Cluster) meshLink(a *agent.Agent) nodemesh.Cluster {
+func (c *Cluster) meshDeps(a *agent.Agent) nodemesh.Cluster {
 	return nodemesh.Cluster{
 		Hub: c.Hub(), Commit: a.Asker().Commit, Verify: a.Verify, Leads: a.Leads, InContact: c.inContact, Exit: c.exit,
 		Server: c.IsServer(), Servers: c.serverAddresses, Store: c.store, Transport: c.Transport,

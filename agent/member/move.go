@@ -18,22 +18,25 @@ const (
 	moveRetry    = 500 * time.Millisecond
 	moveReminder = time.Minute // between two warnings with the same cause
 
-	// roundsOutsideMesh is how often a move lacks servers before it looks for them inside the mesh,
-	// which is the only path to a server behind NAT, but can divert the original's traffic.
+	// roundsOutsideMesh is the number of rounds with too few responses after which a move also uses the
+	// WireGuard mesh. The mesh is the only path to a server behind NAT. But a clone shares the original node's
+	// WireGuard key, so connecting can divert the original's traffic.
 	roundsOutsideMesh = 2
 	// meshSettle is how long a diverted node needs to notice its dead links and to renew their sessions.
 	meshSettle = 10 * time.Second
 )
 
-// move runs an [identity.Move] until it is granted or refused.
-func (c *Cluster) move(ctx context.Context, d *datadir.Dir, last string) (outcome identity.Outcome, err error) {
+// move asks the servers to accept this host as the node, whose data directory last ran at lastAddress. The
+// host could be a clone, so each round probes the previous address and queries the servers. [identity.Move]
+// evaluates the rounds until the move is granted or refused.
+func (c *Cluster) move(ctx context.Context, d *datadir.Dir, lastAddress string) (outcome identity.Outcome, err error) {
 	log, state := c.log, c.identity.State()
-	m := identity.Move{Machine: c.store.Machine(), Address: c.hostAddress(), Previous: state.Holder(c.store.Machine()), Servers: d.ServerList(), Forced: state.Recovered}
-	addresses := []string{m.Address}
+	attempt := identity.Move{Machine: c.store.Machine(), Address: c.hostAddress(), Previous: state.Holder(c.store.Machine()), Servers: d.ServerList(), Forced: state.Recovered}
+	addresses := []string{attempt.Address}
 	if c.meshAddress.IsValid() {
-		m.Settle, addresses = meshSettle, append(addresses, c.tlsAddress())
+		attempt.Settle, addresses = meshSettle, append(addresses, c.tlsAddress())
 	}
-	log.Info("checking that no other copy of this node is running", "address", m.Address, "previous", last)
+	log.Info("checking that no other copy of this node is running", "address", attempt.Address, "previous", lastAddress)
 	if c.IsServer() {
 		stop, err := c.serveWhileMoving(addresses)
 		if err != nil {
@@ -42,34 +45,36 @@ func (c *Cluster) move(ctx context.Context, d *datadir.Dir, last string) (outcom
 		defer stop()
 	}
 	var rendezvous *consul.Rendezvous
-	if config := c.consul(); config.Address != "" {
+	if config := c.consulConfig(); config.Address != "" {
 		config.Self = c.self()
-		config.Self.TLS = m.Address
+		config.Self.TLS = attempt.Address
 		if rendezvous, err = consul.NewRendezvous(config); err != nil {
 			return outcome, err
 		}
 		defer rendezvous.Close()
 	}
-	var servers []string // of all rounds: a server that has started reports only its mesh address
-	var lacking int      // rounds with too few servers
+	var servers []string         // of all rounds: a server that has started reports only its mesh address
+	var roundsLackingServers int // rounds with too few servers
 	for warned := map[string]time.Time{}; ; {
-		m.Forced = c.takeReconnect().Force || m.Forced
-		var listed []string
+		attempt.Forced = c.takeReconnect().Force || attempt.Forced
+		var consulServers []string
 		var consulErr error
 		if rendezvous != nil {
-			listed, consulErr = rendezvous.Servers(ctx)
+			consulServers, consulErr = rendezvous.Servers(ctx)
 		}
-		var own identity.Sighting
+		var sighting identity.Sighting
 		var probing sync.WaitGroup
-		probing.Go(func() { own = c.probe(ctx, m.Machine, m.Request(), slices.Compact([]string{m.Previous.Address, last})) })
-		servers = slices.Compact(slices.Sorted(slices.Values(append(servers, listed...))))
-		responses := c.askServers(ctx, servers, m.Request(), func(r identity.Response) { servers = append(servers, r.Dialed) })
-		c.hintEndpoints(listed, responses)
+		probing.Go(func() {
+			sighting = c.probeForCopy(ctx, attempt.Machine, attempt.Request(), slices.Compact([]string{attempt.Previous.Address, lastAddress}))
+		})
+		servers = slices.Compact(slices.Sorted(slices.Values(append(servers, consulServers...))))
+		responses := c.askServers(ctx, servers, attempt.Request(), func(r identity.Response) { servers = append(servers, r.Dialed) })
+		c.hintEndpoints(consulServers, responses)
 		probing.Wait()
 		if ctx.Err() != nil {
 			return outcome, ctx.Err()
 		}
-		if outcome = m.Step(time.Now(), own, responses); outcome.Granted || outcome.Original != "" {
+		if outcome = attempt.Step(time.Now(), sighting, responses); outcome.Granted || outcome.Original != "" {
 			return outcome, nil
 		}
 		if outcome.Blocked != "" && time.Since(warned[outcome.Blocked]) > moveReminder {
@@ -79,10 +84,10 @@ func (c *Cluster) move(ctx context.Context, d *datadir.Dir, last string) (outcom
 			}
 			log.Warn(fmt.Sprintf("this node's address has changed from %s to %s, and the agent waits because it could be a clone: %s. "+
 				"If the servers have new addresses too, run '%s'. If they are down and no other copy of this node is running, add --force",
-				last, m.Address, outcome.Blocked, d.Command("reconnect", "SERVER-IP")))
+				lastAddress, attempt.Address, outcome.Blocked, d.Command("reconnect", "SERVER-IP")))
 		}
 		if outcome.LacksServers && c.meshAddress.IsValid() {
-			if lacking++; lacking >= roundsOutsideMesh {
+			if roundsLackingServers++; roundsLackingServers >= roundsOutsideMesh {
 				if err := c.askThroughMesh(ctx, responses); err != nil {
 					return outcome, err
 				}

@@ -60,8 +60,10 @@ func (c *Cluster) nodeAt(address string) string {
 	return m.Node
 }
 
-// toMember returns the TLS configuration for connections to m.
-func (c *Cluster) toMember(m membership.Member) *tls.Config { return c.store.ToNode(m.Node, "h2") }
+// memberTLSConfig returns the TLS configuration for connections to m.
+func (c *Cluster) memberTLSConfig(m membership.Member) *tls.Config {
+	return c.store.ToNode(m.Node, "h2")
+}
 
 // connection returns a shared connection to a server. After this node's certificate is renewed
 // it opens a new one, because a server authenticates each call with the handshake's certificate.
@@ -103,8 +105,8 @@ func (c *Cluster) dial(address string) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+address, append(feed.DialOptions(), grpc.WithTransportCredentials(grpccredentials.NewTLS(c.store.ToServer("h2"))), grpc.WithNoProxy())...)
 }
 
-// toLeader returns a client for the leader.
-func (c *Cluster) toLeader() (messages.MembersClient, error) {
+// leaderClient returns a client for the leader.
+func (c *Cluster) leaderClient() (messages.MembersClient, error) {
 	leader := c.Leader()
 	if leader == "" {
 		return nil, errors.New("no leader is known")

@@ -25,24 +25,25 @@ const (
 // followIdentity exchanges claims and addresses with the servers at the start, and whenever this
 // node is out of contact. If another copy has taken over, it restarts the agent, which is then
 // refused unless that copy has stopped.
+// A claim binds a node's identity to one host's address; see package identity.
 func (c *Cluster) followIdentity(ctx context.Context) {
-	own, machine := c.identity.State().Own, c.store.Machine()
-	check := func(holder identity.Claim) {
-		if holder.Supersedes(own) {
+	ownClaim, machine := c.identity.State().Own, c.store.Machine()
+	exitIfSuperseded := func(holder identity.Claim) {
+		if holder.Supersedes(ownClaim) {
 			_ = c.recordClaims(identity.Claims{machine: holder}) // otherwise the next agent finds out again
 			c.exit(lifecycle.RestartError(fmt.Sprintf("the host at %s has claimed the identity of node %s", holder.Address, c.settings.Name)))
 		}
 	}
-	var due time.Time
+	var nextQuery time.Time
 	for pause := reconnectEvery; ; {
-		check(c.holder(c.settings.Name, machine))
-		requested := len(c.takeReconnect().Servers) > 0 || due.IsZero()
+		exitIfSuperseded(c.latestClaim(c.settings.Name, machine))
+		requested := len(c.takeReconnect().Servers) > 0 || nextQuery.IsZero()
 		switch {
 		case !requested && c.inContact():
-			pause, due = reconnectEvery, time.Now().Add(2*reconnectEvery) // an election needs no requests
-		case requested || time.Now().After(due):
-			c.askServers(ctx, c.serverAddresses(), identity.Request{Address: c.tlsAddress(), Claim: own}, func(r identity.Response) { check(r.Holder) })
-			pause, due = backoff.Next(pause, reconnectEvery, reconnectMax), time.Now().Add(pause)
+			pause, nextQuery = reconnectEvery, time.Now().Add(2*reconnectEvery) // leave time for a normal election before querying
+		case requested || time.Now().After(nextQuery):
+			c.askServers(ctx, c.serverAddresses(), identity.Request{Address: c.tlsAddress(), Claim: ownClaim}, func(r identity.Response) { exitIfSuperseded(r.Holder) })
+			pause, nextQuery = backoff.Next(pause, reconnectEvery, reconnectMax), time.Now().Add(pause)
 		}
 		if !lifecycle.Sleep(ctx, reconnectEvery) {
 			return
@@ -57,10 +58,10 @@ func (c *Cluster) inContact() bool {
 	if n == nil || c.Leader() == "" {
 		return false
 	}
-	if !c.IsServer() && !c.remote.Status().Current {
+	if !c.IsServer() && !c.workerFeed.Status().Current {
 		return false
 	}
-	knownAddress := cmp.Or(c.meshedAddress(name, machine), c.published(name, machine).Address)
+	knownAddress := cmp.Or(c.meshedAddress(name, machine), c.publishedClaim(name, machine).Address)
 	return knownAddress == c.tlsAddress() &&
 		!slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeUnreachable })
 }
@@ -96,11 +97,11 @@ func (c *Cluster) addSeed(address string) {
 // adopts the addresses and claims of each response, and then calls each, if that is not nil.
 func (c *Cluster) askServers(ctx context.Context, addresses []string, request identity.Request, each func(identity.Response)) []identity.Response {
 	addresses = slices.Concat(addresses, c.seeds.Addresses())
-	for _, hint := range c.hints.Range {
+	for _, hint := range c.addressHints.Range {
 		addresses = append(addresses, hint.(string))
 	}
 	return identity.Client{Store: c.store}.AskAll(ctx, addresses, request, func(r identity.Response) {
-		c.hints.Store(r.Machine, r.Address)
+		c.addressHints.Store(r.Machine, r.Address)
 		if !r.Moving {
 			c.addSeed(r.Address)
 		}

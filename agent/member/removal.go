@@ -24,6 +24,8 @@ const (
 )
 
 // removal is the result of watchForRemoval.
+// checked is closed after the first check, and confirmed once the node is known to have been removed from
+// the cluster.
 type removal struct {
 	checked, confirmed       <-chan struct{}
 	setChecked, setConfirmed func()
@@ -50,9 +52,9 @@ func (c *Cluster) watchForRemoval(ctx context.Context) {
 	c.removal.setChecked()
 }
 
-// AwaitReplica waits for settled, and registers a founder's Node. It returns earlier if noQuorum
-// fires, or with an empty replica if the node was removed, so that its pods are stopped.
-// c can be nil.
+// AwaitReplica waits until the local replica has caught up, which settled signals. On a cluster's first
+// server, it then registers the Node. It returns earlier if noQuorum fires, or with an empty replica if the
+// node was removed, so that its pods are stopped. c can be nil.
 func (c *Cluster) AwaitReplica(ctx context.Context, settled <-chan struct{}, noQuorum <-chan time.Time) (current bool, err error) {
 	var confirmed <-chan struct{}
 	if c != nil {
@@ -82,11 +84,11 @@ func (c *Cluster) isRemoved(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, feedTimeout)
 	defer cancel()
 	select {
-	case <-c.remote.Settled():
+	case <-c.workerFeed.Settled():
 	case <-ctx.Done():
 		return false
 	}
-	for c.hasNode() && !c.remote.Status().Current {
+	for c.hasNode() && !c.workerFeed.Status().Current {
 		if !lifecycle.Sleep(ctx, feedInterval) {
 			return false
 		}
@@ -158,6 +160,8 @@ func (c *Cluster) confirmsLeftRaft(ctx context.Context, conn *grpc.ClientConn) b
 	return false
 }
 
+// confirmsRemoval opens this node's watch stream (its feed) on another server, and reports whether that
+// server responds as it does to a removed node.
 func (c *Cluster) confirmsRemoval(ctx context.Context, conn *grpc.ClientConn) bool {
 	stream, err := messages.NewFeedsClient(conn).FollowFeed(ctx, &messages.FollowFeed{Node: c.settings.Name})
 	if err != nil {

@@ -32,7 +32,7 @@ func (c *Cluster) findPeers(ctx context.Context, d *datadir.Dir, o *raftlog.Opti
 	}
 	ctx, cancel := context.WithTimeout(ctx, peerSearchTimeout)
 	defer cancel()
-	found, err := consul.Find(ctx, c.consul())
+	found, err := consul.Find(ctx, c.consulConfig())
 	if err != nil {
 		return // the provider reports what is wrong with Consul
 	}
@@ -99,7 +99,7 @@ func (c *Cluster) markOutdated(reason string) error {
 // explainJournalError handles a journal that did not open. Damage is final only if no other
 // servers have a quorum, which a data directory that was rolled back cannot know.
 func (c *Cluster) explainJournalError(d *datadir.Dir, err error) error {
-	if damage := (*raftlog.DamageError)(nil); !c.journal.HasPeers && errors.As(err, &damage) {
+	if damage := (*raftlog.DamageError)(nil); !c.journalOptions.HasPeers && errors.As(err, &damage) {
 		_ = c.listener.Close() // FindQuorum needs the port
 		if quorum := d.FindQuorum(); quorum != nil {
 			return c.rebuildFrom(quorum[0])

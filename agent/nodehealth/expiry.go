@@ -14,9 +14,9 @@ import (
 const (
 	day = 24 * time.Hour
 
-	caNotice         = 90 * day
-	rotationLimit    = 30 * day
-	credentialNotice = 7 * day
+	caNotice         = 90 * day // how long before its expiry a CA is reported
+	rotationLimit    = 30 * day // how long after the switch to a new CA an unfinished rotation becomes a warning
+	credentialNotice = 7 * day  // how long before its expiry a user's credential, or the pods' CA, is reported
 
 	// LongLived is the lifetime beyond which the expiry of a user's credential is announced.
 	LongLived = 4 * credentialNotice
@@ -24,14 +24,15 @@ const (
 
 func timestamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// NodeCertificate reports a certificate after a quarter of its renewal period, which is beyond the renewer's jitter.
+// NodeCertificate reports a certificate whose renewal is overdue: a quarter of the time from the planned
+// renewal to the expiry has passed, which is more than the renewer's jitter.
 func NodeCertificate(node string, c *x509.Certificate, now time.Time) *messages.Reason {
-	due := pki.Due(c)
-	if now.Sub(due) < c.NotAfter.Sub(due)/4 {
+	renewAt := pki.Due(c)
+	if now.Sub(renewAt) < c.NotAfter.Sub(renewAt)/4 {
 		return nil
 	}
 	r := why.Stuck("RenewalOverdue", "has not been renewed and is valid only until %s: check the node's clock, its connection to the servers and its agent's log", timestamp(c.NotAfter))
-	return why.Of("the certificate of node "+node, why.Since(why.Warn(r), due, time.Time{}))
+	return why.Of("the certificate of node "+node, why.Since(why.Warn(r), renewAt, time.Time{}))
 }
 
 // CA reports a CA that expires soon, and an unfinished rotation.
@@ -40,7 +41,7 @@ func CA(s *pki.CAState, now time.Time) (all []*messages.Reason) {
 	if expires.Sub(now) < caNotice {
 		all = append(all, why.Of("the CA", why.Warn(why.Stuck("CAExpiring", `is valid only until %s: run "troupe ca rotate"`, timestamp(expires)))))
 	}
-	if s.Next == nil && s.Previous == nil && s.ForPods == nil {
+	if s.Next == nil && s.Previous == nil && s.ForPods == nil { // no rotation is in progress
 		return all
 	}
 	r := why.Waiting("CARotationUnfinished", `is not finished: "troupe ca status" shows the next step`)

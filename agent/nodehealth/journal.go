@@ -12,18 +12,19 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// ofJournal refers to the node, so that a failure that the node reports too is one problem.
-func ofJournal(node string, r *messages.Reason) *messages.Reason {
+// journalReason makes a node's journal (its Raft datastore) the subject of r. It links r to the Node, so
+// that a failure that the node also reports counts as one problem.
+func journalReason(node string, r *messages.Reason) *messages.Reason {
 	return why.For(why.Of("the journal on node "+node, r), why.Object(api.Key{Resource: "nodes", Name: node}))
 }
 
 // Journal reports that a server cannot store writes.
 func Journal(node string, stalled bool, d Disk) *messages.Reason {
-	switch least := int64(raftlog.DefaultRoom().Least(uint64(d.Size))); {
+	switch minFree := int64(raftlog.DefaultRoom().Least(uint64(d.Size))); {
 	case stalled:
-		return ofJournal(node, why.Stuck("JournalStalled", "cannot store writes, because its disk hangs or fails: check the disk and the kernel log"))
-	case d.Free < least:
-		return ofJournal(node, why.Stuck("JournalFull", "has %s of free disk space, and a leader rejects most writes below %s: free space on the data disk", why.Bytes(d.Free), why.Bytes(least)))
+		return journalReason(node, why.Stuck("JournalStalled", "cannot store writes, because its disk hangs or fails: check the disk and the kernel log"))
+	case d.Free < minFree:
+		return journalReason(node, why.Stuck("JournalFull", "has %s of free disk space, and a leader rejects most writes below %s: free space on the data disk", why.Bytes(d.Free), why.Bytes(minFree)))
 	}
 	return nil
 }
@@ -38,7 +39,7 @@ func LaggingVoters(servers []raftlog.Server, nodes []*corev1.Node, now time.Time
 		}
 		if i := slices.IndexFunc(nodes, func(n *corev1.Node) bool { return n.Annotations[api.JournalAnnotation] == s.ID && isSettled(n, now) }); i >= 0 {
 			r := why.Stuck("VoterLagging", `does not keep up with the leader and lacks %d entries: check the node's disk and network, and "troupe members"`, s.Lag)
-			all = append(all, ofJournal(nodes[i].Name, why.Since(why.Warn(r), s.StableSince, time.Time{})))
+			all = append(all, journalReason(nodes[i].Name, why.Since(why.Warn(r), s.StableSince, time.Time{})))
 		}
 	}
 	return all

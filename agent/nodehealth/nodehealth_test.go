@@ -101,7 +101,7 @@ func TestPeersTakeTurns(t *testing.T) {
 	nodes[3].Status = corev1.NodeStatus{} // as a worker node sees it
 	p, probed := &Peers{Node: "n0", failing: map[string]bool{"n7": true}}, map[string]bool{}
 	for range 3 {
-		selected := p.next(nodes, now)
+		selected := p.selectPeers(nodes, now)
 		if len(selected) != peersPerCall+1 || !slices.ContainsFunc(selected, func(p peer) bool { return p.name == "n7" }) {
 			t.Errorf("selected %v", selected)
 		}
@@ -112,7 +112,7 @@ func TestPeersTakeTurns(t *testing.T) {
 	if len(probed) != 3*peersPerCall-1 || probed["joined"] || probed["lost"] || probed["n0"] {
 		t.Errorf("probed %v", probed)
 	}
-	if selected := (&Peers{Node: "joined"}).next(nodes, now); selected != nil {
+	if selected := (&Peers{Node: "joined"}).selectPeers(nodes, now); selected != nil {
 		t.Errorf("a new node selected %v", selected)
 	}
 }

@@ -24,15 +24,18 @@ import (
 const (
 	// settleTime lets a node that has joined or returned catch up, and select its paths.
 	settleTime = 30 * time.Second
-	// peersPerCall bounds both the peers that take their turn and the failing ones that are probed again.
+	// peersPerCall limits one call of Observe to this many peers in round-robin order, plus as many that failed
+	// last time.
 	peersPerCall = 16
 )
 
+// isSettled reports whether a node is in service, and its Ready condition has not changed for settleTime.
 func isSettled(n *corev1.Node, now time.Time) bool {
 	return nodecondition.InService(n) && now.Sub(nodecondition.Ready(n).LastTransitionTime.Time).Abs() >= settleTime
 }
 
-// expectsTraffic uses taints, because a worker node does not receive the conditions of other nodes.
+// expectsTraffic reports whether a node should respond to probes. It uses taints, because a worker node
+// does not receive the conditions of other nodes.
 func expectsTraffic(n *corev1.Node, now time.Time) bool {
 	down := slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
 		return t.Key == corev1.TaintNodeNotReady || t.Key == corev1.TaintNodeUnreachable
@@ -50,8 +53,8 @@ type Peers struct {
 	PodNamespaces func() []string
 
 	mu      sync.Mutex
-	turn    int
-	failing map[string]bool
+	cursor  int             // round-robin position among the peers
+	failing map[string]bool // by node name: the previous probe failed
 }
 
 type peer struct {
@@ -60,16 +63,16 @@ type peer struct {
 	address6 netip.Addr // invalid unless both nodes have an IPv6 pod CIDR
 }
 
-// next selects the peers of one call. Each node begins after its own name, which spreads the probes.
-func (p *Peers) next(nodes []*corev1.Node, now time.Time) (selected []peer) {
-	own := slices.IndexFunc(nodes, func(n *corev1.Node) bool { return n.Name == p.Node })
-	if own < 0 || !isSettled(nodes[own], now) {
+// selectPeers selects the peers of one call. Each node begins after its own name, which spreads the probes.
+func (p *Peers) selectPeers(nodes []*corev1.Node, now time.Time) (selected []peer) {
+	selfIndex := slices.IndexFunc(nodes, func(n *corev1.Node) bool { return n.Name == p.Node })
+	if selfIndex < 0 || !isSettled(nodes[selfIndex], now) {
 		return nil
 	}
 	var others []peer
-	for _, n := range slices.Concat(nodes[own+1:], nodes[:own]) {
+	for _, n := range slices.Concat(nodes[selfIndex+1:], nodes[:selfIndex]) {
 		to := peer{name: n.Name, address: pathset.Hop(clusternet.IPv4.PodCIDR(n))}
-		if clusternet.IPv6.PodCIDR(nodes[own]).IsValid() {
+		if clusternet.IPv6.PodCIDR(nodes[selfIndex]).IsValid() {
 			to.address6 = pathset.Hop(clusternet.IPv6.PodCIDR(n))
 		}
 		switch {
@@ -81,8 +84,8 @@ func (p *Peers) next(nodes []*corev1.Node, now time.Time) (selected []peer) {
 		}
 	}
 	for range min(len(others), peersPerCall) {
-		selected = append(selected, others[p.turn%len(others)])
-		p.turn++
+		selected = append(selected, others[p.cursor%len(others)])
+		p.cursor++
 	}
 	return selected
 }
@@ -92,7 +95,7 @@ func (p *Peers) next(nodes []*corev1.Node, now time.Time) (selected []peer) {
 func (p *Peers) Observe(ctx context.Context, nodes []*corev1.Node) (found []*messages.Observation, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	peers := p.next(nodes, time.Now())
+	peers := p.selectPeers(nodes, time.Now())
 	results, errs := make([]*messages.Reason, len(peers)), make([]error, len(peers))
 	var probes sync.WaitGroup
 	var firstReached sync.Once

@@ -31,7 +31,7 @@ func (n *Node) followAddress(ctx context.Context, watch *addressWatch) {
 		addressGone := err == nil && watch.isGone(all)
 		if addressGone && (listens || floating.Read(n.Replica.Hub()).Active()) {
 			if next, err := find(ctx); err == nil && watch.isSuccessor(all, next.Own) {
-				n.Exit(lifecycle.RestartError(fmt.Sprintf("the host's address has changed from %s to %s; pods keep running", watch.own, next.Own)))
+				n.Exit(lifecycle.RestartError(fmt.Sprintf("the host's address has changed from %s to %s; pods keep running", watch.address, next.Own)))
 				return
 			}
 		}
@@ -44,13 +44,13 @@ func (n *Node) followAddress(ctx context.Context, watch *addressWatch) {
 // addressWatch tells a new address from an outage. While an interface has no address, the node
 // must not move to another one, such as Docker's bridge, because it would stay there.
 type addressWatch struct {
-	own   netip.Addr
-	iface string // that had own most recently
+	address netip.Addr
+	iface   string // that had own most recently
 }
 
 // isGone reports whether no interface has the address any more.
 func (w *addressWatch) isGone(all []host.Network) bool {
-	i := slices.IndexFunc(all, func(n host.Network) bool { return n.Prefix.Addr() == w.own })
+	i := slices.IndexFunc(all, func(n host.Network) bool { return n.Prefix.Addr() == w.address })
 	if i >= 0 {
 		w.iface = all[i].Interface
 	}

@@ -6,7 +6,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/podlink"
 )
 
-// unfilteredBridge reports the failure of [podlink.FilterBridges] while pods are attached to a bridge.
+// unfilteredBridge explains, for "troupe why", that br_netfilter could not be turned on, so traffic between
+// pods on a Linux bridge bypasses the Service rules. failure is the error of [podlink.FilterBridges]. The
+// result is nil without a failure, or if no pod is on a bridge.
 func unfilteredBridge(failure error) *messages.Reason {
 	if failure == nil || !podlink.AnyBridged() {
 		return nil

@@ -9,25 +9,28 @@ import (
 	"github.com/troupe-sh/troupe/runtime/volume"
 )
 
-// claimObserver reports the faults of mounted volumes. The writing pods also get those that make writes fail or are advisory.
-func claimObserver(storage *volume.Storage) reasons.Observer {
+// volumeFaultObserver reports the faults of mounted volumes to "troupe why". If writes still succeed, only
+// the PVC gets a warning. Any other fault is also reported on each pod that writes to the volume.
+func volumeFaultObserver(storage *volume.Storage) reasons.Observer {
 	return func(context.Context) (all []*messages.Observation, _ error) {
-		for _, f := range storage.Faults() {
-			subject := reasons.VolumeSubject(f.Claim.Name)
-			if f.Writable {
-				all = append(all, why.Observation(f.Claim, "", why.Of(subject, why.Warn(why.Waiting(why.Code(f.Code), "%s", f.Text)))))
+		for _, fault := range storage.Faults() {
+			subject := reasons.VolumeSubject(fault.Claim.Name)
+			if fault.Writable {
+				all = append(all, why.Observation(fault.Claim, "", why.Of(subject, why.Warn(why.Waiting(why.Code(fault.Code), "%s", fault.Text)))))
 				continue
 			}
-			r := why.Of(subject, why.Stuck(why.Code(f.Code), "%s", f.Text))
-			if f.Advisory { // with another subject, because VolumeSubject marks a pod's PVC as not writable
-				r = why.Of("PVC "+f.Claim.Name, why.Waiting(why.Code(f.Code), "%s", f.Text))
+			r := why.Of(subject, why.Stuck(why.Code(fault.Code), "%s", fault.Text))
+			// An advisory fault can be intended. It gets another subject, because VolumeSubject marks a pod's PVC as
+			// not writable.
+			if fault.Advisory {
+				r = why.Of("PVC "+fault.Claim.Name, why.Waiting(why.Code(fault.Code), "%s", fault.Text))
 			}
-			if f.HostPath != "" {
-				r = why.Of("hostPath volume "+f.HostPath, r)
+			if fault.HostPath != "" { // there is no PVC to report on
+				r = why.Of("hostPath volume "+fault.HostPath, r)
 			} else {
-				all = append(all, why.Observation(f.Claim, "", r))
+				all = append(all, why.Observation(fault.Claim, "", r))
 			}
-			for _, w := range f.Writers {
+			for _, w := range fault.Writers {
 				all = append(all, why.Observation(w.Pod, w.UID, r))
 			}
 		}

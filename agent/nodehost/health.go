@@ -25,7 +25,7 @@ func (n *Node) hostHealth() func(context.Context) host.Health {
 	return func(ctx context.Context) host.Health {
 		h := monitor.Inspect(ctx)
 		h.Warnings = append(n.failedServices(), h.Warnings...)
-		n.inspected.Store(&h)
+		n.lastHealth.Store(&h)
 		return h
 	}
 }

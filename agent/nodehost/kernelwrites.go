@@ -16,10 +16,12 @@ import (
 )
 
 // kernelWrites tracks the failures of the actors that configure the kernel's network.
+// It wraps their adapters and records each result in a streak (a run of consecutive failures), so that
+// "troupe why" can report lasting failures on the Node.
 type kernelWrites struct {
 	services, services6                    tableStreaks
 	policies, policies6, routes, firewalls nodehealth.Streak
-	bridges                                error // of filterBridgedTraffic, at the start
+	bridgeFilterErr                        error // of turning on br_netfilter when the agent started
 }
 
 type tableStreaks struct{ reads, changes nodehealth.Streak }
@@ -28,7 +30,7 @@ func (t *tableStreaks) reason(subject string, now time.Time) *messages.Reason {
 	return cmp.Or(t.reads.Reason(subject, "ServiceRulesFailed", now), t.changes.Reason(subject, "ServiceRulesFailed", now))
 }
 
-// track wraps the ports of d.
+// track replaces the network adapters in d with wrappers that record their results.
 func (k *kernelWrites) track(d *actors.NodeDeps) {
 	d.Table, d.Filter = trackedTable{d.Table, &k.services}, trackedFilter{d.Filter, &k.policies}
 	if d.Table6 != nil {
@@ -44,7 +46,7 @@ func (k *kernelWrites) reasons(now time.Time) []*messages.Reason {
 	return []*messages.Reason{
 		k.services.reason("its Service rules", now),
 		k.services6.reason("its IPv6 Service rules", now),
-		unfilteredBridge(k.bridges),
+		unfilteredBridge(k.bridgeFilterErr),
 		k.policies.Reason("its NetworkPolicy rules", "NetworkPolicyFailed", now),
 		k.policies6.Reason("its IPv6 NetworkPolicy rules", "NetworkPolicyFailed", now),
 		k.routes.Reason("its routes to other nodes", "RoutesFailed", now),
@@ -97,7 +99,7 @@ type trackedFirewalls struct {
 func (t trackedFirewalls) Admit(ctx context.Context, p netproxy.Passage) (netproxy.Admission, error) {
 	admission, err := t.Firewalls.Admit(ctx, p)
 	failure := err
-	for _, barrier := range admission.Left {
+	for _, barrier := range admission.Left { // the firewalls that could not be changed
 		failure = errors.Join(failure, errors.New(barrier.String()))
 	}
 	_ = t.writes.firewalls.Record(failure, time.Now())

@@ -29,11 +29,11 @@ func (n *Node) observeLookups(context.Context) (found []*messages.Observation, _
 		if err != nil || p.Spec.HostNetwork || p.Status.StartTime == nil {
 			continue
 		}
-		for _, f := range failed[address] {
+		for _, failure := range failed[address] {
 			// An earlier failure is that of another pod with this address. The start time is rounded down.
-			isOwn := f.Last.After(p.Status.StartTime.Add(time.Second))
-			if isOwn && f.Count > 1 && !slices.ContainsFunc([]string{f.Key + "." + p.Namespace + ".svc." + domain, f.Key + ".svc." + domain, f.Key + "." + domain, f.Key}, n.dns.InZone) {
-				found = append(found, why.Observation(api.KeyOf(p), p.UID, lookupReason(p, f, domain)))
+			isOwn := failure.Last.After(p.Status.StartTime.Add(time.Second))
+			if isOwn && failure.Count > 1 && !slices.ContainsFunc([]string{failure.Key + "." + p.Namespace + ".svc." + domain, failure.Key + ".svc." + domain, failure.Key + "." + domain, failure.Key}, n.dns.InZone) {
+				found = append(found, why.Observation(api.KeyOf(p), p.UID, lookupReason(p, failure, domain)))
 				break
 			}
 		}

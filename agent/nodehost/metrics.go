@@ -11,8 +11,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// measured returns d with its ports wrapped, so that the node reports kubelet's metrics.
-func (n *Node) measured(d actors.NodeDeps) actors.NodeDeps {
+// withMetrics returns d with its runtime, volumes and probes wrapped, so that the node reports kubelet's
+// metrics.
+func (n *Node) withMetrics(d actors.NodeDeps) actors.NodeDeps {
 	m := nodemetrics.New(n.Agent.Metrics, n.Agent.ProbeMetrics, n.nodePods)
 	d.Runtime, d.Volumes, d.Probes, d.Evicted = m.Runtime(d.Runtime), m.Volumes(d.Volumes), measuredProbes{d.Probes, m}, m.Evicted
 	return d

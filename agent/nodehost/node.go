@@ -1,5 +1,6 @@
 // Package nodehost connects the node tree to a real host: its volumes, kernel tables, DNS server
 // and health checks.
+// The node tree is the actors that do the work of kubelet and kube-proxy.
 package nodehost
 
 import (
@@ -65,14 +66,14 @@ type Node struct {
 	resolvConf   atomic.Pointer[container.DNS] // the host's
 	imageGC      atomic.Pointer[images.GC]
 	registryAuth atomic.Pointer[pod.Keyring]
-	inspected    atomic.Pointer[host.Health]
+	lastHealth   atomic.Pointer[host.Health]
 	writes       kernelWrites
 }
 
 // Open inspects the host and creates the adapters. The mounter process runs until ctx ends.
 func Open(ctx context.Context, c Config) (*Node, error) {
 	n, s, log := &Node{Config: c}, c.Settings, c.Agent.Log
-	d := actors.NodeDeps{
+	deps := actors.NodeDeps{
 		Feed: feed.FromHub(c.Replica.Hub(), s.Name), Lease: c.Cluster.Lease(c.Runtime.Keeper), Clocks: member.Clocks{Cluster: c.Cluster},
 		Inspect: n.hostHealth(), Health: n.memberHealth(),
 		Runtime: c.Runtime.Containers, Probes: probe.New(c.Runtime.Containers), Devices: c.Runtime.Devices.Offers,
@@ -85,12 +86,12 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	}
 	address := s.Address
 	if c.Cluster != nil {
-		address, d.Annotations, d.Feed = c.Cluster.Address(), c.Cluster.Annotations(), feed.OfMember(c.Replica.Hub(), s.Name)
+		address, deps.Annotations, deps.Feed = c.Cluster.Address(), c.Cluster.Annotations(), feed.OfMember(c.Replica.Hub(), s.Name)
 	} else { // in a cluster, joining sets the role
-		d.Labels = map[string]string{"node-role.kubernetes.io/control-plane": ""}
+		deps.Labels = map[string]string{"node-role.kubernetes.io/control-plane": ""}
 	}
-	d.Annotations = n.withNetworkAnnotation(d.Annotations)
-	d.Registration = machine.Registration{
+	deps.Annotations = n.withNetworkAnnotation(deps.Annotations)
+	deps.Registration = machine.Registration{
 		Labels: s.Registration.Labels, Taints: s.NewNode().Spec.Taints, ProviderID: s.Node.ProviderID,
 		ExternalIPs: s.Registration.ExternalIPs, ExternalCloud: s.ExternalCloud(),
 	}
@@ -99,26 +100,26 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 		if err != nil {
 			return nil, fmt.Errorf("--image-credential-provider-config: %w", err)
 		}
-		d.ImageProviders = providers
+		deps.ImageProviders = providers
 	}
-	h := s.NewHost(address)
-	h.Cgroup, h.ExclusiveCores = s.CgroupParent, s.ExclusiveCores
-	facts, err := h.Facts(ctx)
+	localHost := s.NewHost(address)
+	localHost.Cgroup, localHost.ExclusiveCores = s.CgroupParent, s.ExclusiveCores
+	facts, err := localHost.Facts(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("inspect the host: %w", err)
 	}
-	d.Host, d.Public, d.Machine = reclaimingHost{h, c.Runtime.DeletedLogs}, facts.Addr, n.podEnvironment(h, facts, d.Feed)
-	if d.Public6 = facts.Addr6; d.MeshAddress.IsValid() {
-		addrs := []netip.Addr{d.MeshAddress}
+	deps.Host, deps.Public, deps.Machine = reclaimingHost{localHost, c.Runtime.DeletedLogs}, facts.Addr, n.podEnvironment(localHost, facts, deps.Feed)
+	if deps.Public6 = facts.Addr6; deps.MeshAddress.IsValid() {
+		addrs := []netip.Addr{deps.MeshAddress}
 		if s.Network.DualStack() {
-			addrs = append(addrs, c.Agent.Mapping().Addr(d.MeshAddress))
+			addrs = append(addrs, c.Agent.Mapping().Addr(deps.MeshAddress))
 		}
-		d.Machine.Addrs = func() []netip.Addr { return addrs }
+		deps.Machine.Addrs = func() []netip.Addr { return addrs }
 	}
-	if d.Private, err = h.Behind(); err != nil {
+	if deps.Private, err = localHost.Behind(); err != nil { // valid only behind NAT
 		return nil, err
 	}
-	if err := n.openDNS(d.DNSListener); err != nil {
+	if err := n.openDNS(deps.DNSListener); err != nil {
 		return nil, err
 	}
 	auth, err := ReadRegistryAuth(s.RegistryAuth)
@@ -126,29 +127,29 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 		return nil, err
 	}
 	n.Reload(s, auth)
-	routes, err := route.OpenFor(0, s.Network)
+	routes, err := route.OpenFor(0, s.Network) // 0: the agent's own network namespace
 	if err != nil {
 		return nil, err
 	}
-	if d.Volumes, err = n.openVolumes(ctx, d.Machine); err != nil {
+	if deps.Volumes, err = n.openVolumes(ctx, deps.Machine); err != nil {
 		return nil, err
 	}
-	n.Services, d.KubeletPort = c.API.KubeletAPI(ctx, d.Machine.Addrs, d.Private)
-	reserved := &host.Reservations{Ranges: c.Agent.Ranges(), APIPort: uint16(s.Port), KubeletPort: d.KubeletPort, Public: d.Public, Private: d.Private}
+	n.Services, deps.KubeletPort = c.API.KubeletAPI(ctx, deps.Machine.Addrs, deps.Private)
+	reserved := &host.Reservations{Ranges: c.Agent.Ranges(), APIPort: uint16(s.Port), KubeletPort: deps.KubeletPort, Public: deps.Public, Private: deps.Private}
 	reserved.ConsulHost, reserved.ConsulPort = s.ConsulEndpoint()
 	c.Agent.Metrics.MustRegister(n.dns, c.Disks)
-	d.DNS, d.Routes, d.Reserved = n.dns, routes, reserved.Scan
-	n.openServiceRules(&d)
-	n.openPolicies(&d)
-	n.writes.track(&d)
+	deps.DNS, deps.Routes, deps.Reserved = n.dns, routes, reserved.Scan
+	n.openServiceRules(&deps)
+	n.openPolicies(&deps)
+	n.writes.track(&deps)
 	n.setObservers(routes)
-	n.Deps, n.Services = n.measured(d), append(n.Services, n.services(facts.Addr)...)
+	n.Deps, n.Services = n.withMetrics(deps), append(n.Services, n.services(facts.Addr)...)
 	return n, nil
 }
 
 func (n *Node) services(address netip.Addr) []lifecycle.Service {
 	resources := &podresources.Server{Pods: n.nodePods, Devices: n.Runtime.Devices, CPUs: n.Runtime.Containers}
-	watch := &addressWatch{own: address}
+	watch := &addressWatch{address: address}
 	return []lifecycle.Service{
 		{Name: "dns", Purpose: "serves the cluster DNS", Run: n.dns.Run},
 		{Name: "resolv-conf", Purpose: "applies changes of the host's resolv.conf", Run: lifecycle.Loop(n.followResolvConf)},

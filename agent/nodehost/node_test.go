@@ -42,7 +42,7 @@ func TestANodeMovesOnlyWithinItsInterface(t *testing.T) {
 		return host.Network{Prefix: netip.MustParsePrefix(address), Interface: iface}
 	}
 	old, next, bridge := on("eth0", "192.0.2.1/24"), on("eth0", "192.0.2.2/24"), on("docker0", "172.17.0.1/16")
-	w := addressWatch{own: old.Prefix.Addr()}
+	w := addressWatch{address: old.Prefix.Addr()}
 	if w.isGone([]host.Network{next, old, bridge}) {
 		t.Error("a second address counts as a change")
 	}

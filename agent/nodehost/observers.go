@@ -25,7 +25,8 @@ import (
 // probingPods is the number of pods from which the pod network is probed.
 const probingPods = 2
 
-// setObservers lets "troupe why" judge this node, and its part in the control plane.
+// setObservers registers the health checks that "troupe why" runs for this node and for its part in the
+// control plane.
 func (n *Node) setObservers(routes *route.Routes) {
 	n.Agent.SetObserver("node", observer(api.Key{Resource: "nodes", Name: n.Settings.Name}, n.nodeFailures))
 	n.Agent.SetObserver("control plane", observer(problem.Cluster, n.controlPlaneFailures))
@@ -35,7 +36,7 @@ func (n *Node) setObservers(routes *route.Routes) {
 	}
 	peers := &nodehealth.Peers{Node: n.Settings.Name, Routes: routes, PodNamespaces: n.unrestrictedPodNamespaces}
 	n.Agent.SetObserver("peers", func(ctx context.Context) ([]*messages.Observation, error) {
-		if n.Cluster.Leader() == "" { // lost nodes then remain Ready
+		if n.Cluster.Leader() == "" { // without a leader, unreachable nodes remain Ready and would be probed
 			return nil, nil
 		}
 		return peers.Observe(ctx, n.nodes())
@@ -66,7 +67,7 @@ func (n *Node) nodeFailures(ctx context.Context) ([]*messages.Reason, error) {
 	for _, u := range n.dns.FailingUpstreams() {
 		all = append(all, nodehealth.FailingResolvers(u.Domain, u.Resolvers))
 	}
-	if h := n.inspected.Load(); h != nil {
+	if h := n.lastHealth.Load(); h != nil {
 		for _, w := range h.Warnings {
 			switch w.Reason {
 			case "AddressRangeConflict":

@@ -16,7 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/sandbox"
 )
 
-// linkFilter implements [netproxy.LinkFilter].
+// linkFilter implements [netproxy.LinkFilter], which enforces NetworkPolicies on the pod interfaces that
+// CNI plugins create.
 type linkFilter struct {
 	*nft.Links
 	podlink.Inspector
@@ -34,7 +35,7 @@ func (l *linkFilter) failures(context.Context) ([]*messages.Reason, error) {
 
 // openPolicies creates the adapters that enforce NetworkPolicies and add allow rules to the host's firewalls.
 func (n *Node) openPolicies(d *actors.NodeDeps) {
-	d.Filter, d.Firewalls = nft.NewFilter(0), firewall.New(0)
+	d.Filter, d.Firewalls = nft.NewFilter(0), firewall.New(0) // 0: the agent's own network namespace
 	if n.Settings.Network.DualStack() {
 		d.Filter6 = nft.NewFilterOf(0, clusternet.IPv6)
 	}

@@ -13,15 +13,15 @@ import (
 
 // openServiceRules creates the adapters that forward the traffic of Services.
 func (n *Node) openServiceRules(d *actors.NodeDeps) {
-	rules := netproxy.Measure(nft.New(0))
+	rules := netproxy.Measure(nft.New(0)) // 0: the agent's own network namespace
 	if n.Settings.Network.DualStack() {
 		d.Table6 = rules.Add(nft.NewOf(0, clusternet.IPv6))
 	}
 	n.Agent.Metrics.MustRegister(rules)
 	d.Table, d.Checks, d.LocalhostNodePorts = rules, healthcheck.New(n.Agent.Log), n.rewritesLocalhost()
 	if n.Settings.Network.CNI && !d.NoServiceRules {
-		if n.writes.bridges = podlink.FilterBridges(n.Settings.Network.Families()); n.writes.bridges != nil {
-			n.Agent.Log.Warn("cannot turn on br_netfilter, so Services will not work between pods on one Linux bridge", "error", n.writes.bridges)
+		if n.writes.bridgeFilterErr = podlink.FilterBridges(n.Settings.Network.Families()); n.writes.bridgeFilterErr != nil {
+			n.Agent.Log.Warn("cannot turn on br_netfilter, so Services will not work between pods on one Linux bridge", "error", n.writes.bridgeFilterErr)
 		}
 	}
 }

@@ -26,6 +26,7 @@ import (
 
 const tokenTimeout = 10 * time.Second
 
+// openVolumes creates the adapter that sets up all kinds of pod volumes.
 func (n *Node) openVolumes(ctx context.Context, m pod.Machine) (*volume.Volumes, error) {
 	client, err := clientcorev1.NewForConfig(n.API.NodeClient())
 	if err != nil {
@@ -37,7 +38,7 @@ func (n *Node) openVolumes(ctx context.Context, m pod.Machine) (*volume.Volumes,
 	if v.Storage, err = n.storage(ctx); err != nil {
 		return nil, err
 	}
-	n.Agent.SetObserver("volumes", claimObserver(v.Storage))
+	n.Agent.SetObserver("volumes", volumeFaultObserver(v.Storage))
 	return v, nil
 }
 
@@ -52,6 +53,8 @@ func (n *Node) storage(ctx context.Context) (*volume.Storage, error) {
 	if err != nil {
 		return nil, err
 	}
+	// CSI, NFS and iSCSI volumes are mounted by an external process, which reaches the API through a reverse
+	// proxy.
 	o := n.Settings
 	return &volume.Storage{API: client, Log: n.Agent.Log, Disks: n.Disks, RunDir: filepath.Join(o.RunDir, "claims"), Counts: n.isActivePod, External: external.New(ctx, external.Config{
 		Settings: external.Settings{Node: o.Name, Dir: filepath.Clean(o.KubeletDir), RunDir: filepath.Join(o.RunDir, "mounts")}, DataDir: o.DataDir, Log: n.Agent.Log,
@@ -94,11 +97,11 @@ func (t podTokens) Token(ctx context.Context, p *corev1.Pod, source *corev1.Serv
 	if source.Audience != "" {
 		r.Spec.Audiences = []string{source.Audience}
 	}
-	made, err := t.api.ServiceAccounts(p.Namespace).CreateToken(ctx, p.Spec.ServiceAccountName, r, metav1.CreateOptions{})
+	issued, err := t.api.ServiceAccounts(p.Namespace).CreateToken(ctx, p.Spec.ServiceAccountName, r, metav1.CreateOptions{})
 	if err != nil {
 		return "", 0, err
 	}
-	return made.Status.Token, tokenLifetime(made, time.Now()), nil
+	return issued.Status.Token, tokenLifetime(issued, time.Now()), nil
 }
 
 // tokenLifetime returns how long a new token can be relied on. That is short if the server's clock
