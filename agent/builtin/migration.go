@@ -34,7 +34,8 @@ func Migration(services api.ServiceRange) agent.Feature {
 
 func migrationWarnings(c migration.Cluster, services api.ServiceRange, req kadmission.Attributes) []string {
 	creates := req.GetOperation() == kadmission.Create
-	if !creates && req.GetOperation() != kadmission.Update || req.GetSubresource() != "" {
+	createsOrUpdates := creates || req.GetOperation() == kadmission.Update
+	if !createsOrUpdates || req.GetSubresource() != "" {
 		return nil
 	}
 	meta, ok := req.GetObject().(api.Object)

@@ -39,7 +39,8 @@ func checkConsulAddress(s string) error {
 	if u.User != nil || u.RawQuery != "" || u.Fragment != "" {
 		return invalid
 	}
-	if _, err := strconv.ParseUint(u.Port(), 10, 16); err != nil && (full != s || u.Port() != "") {
+	needsValidPort := full != s || u.Port() != "" // only an address with a scheme can omit the port
+	if _, err := strconv.ParseUint(u.Port(), 10, 16); err != nil && needsValidPort {
 		return invalid
 	}
 	return nil

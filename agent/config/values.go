@@ -54,7 +54,8 @@ func (c Change) Name() string {
 func (v Values) Changes(next Values) (changes []Change) {
 	for _, k := range keys(&Config{}) {
 		c := Change{Key: k.path, Flag: k.flag(), From: v[k.path], To: next[k.path], Fixed: slices.Contains(fixedFlags, k.flag())}
-		if c.From != c.To && (c.To != "" || !c.Fixed) {
+		keepsValue := c.Fixed && c.To == ""
+		if c.From != c.To && !keepsValue {
 			changes = append(changes, c)
 		}
 	}

@@ -155,7 +155,8 @@ func (c *Credentials) onCAChange(before *pki.CAState) {
 		if len(client.TLS.PeerCertificates) > 0 {
 			return old.Issued(client.TLS.PeerCertificates[0])
 		}
-		return old.IssuedToken(client.Token) || client.Token == "" && client.WebSocket
+		webSocketWithoutToken := client.Token == "" && client.WebSocket
+		return old.IssuedToken(client.Token) || webSocketWithoutToken
 	})
 }
 

@@ -39,8 +39,10 @@ func (d *Dir) checkKeys(joining bool) ([]repair, error) {
 		return nil, d.checkWorker(joining)
 	}
 	repairs, err := d.checkSingleNode()
-	if key := d.pkiFiles; key.Key != nil && !errors.Is(key.Key, fs.ErrNotExist) && !errors.Is(key.Key, pki.ErrKeyExposed) { // nothing has certified it yet
-		repairs = append(repairs, repair{key.Key, func() error { return moveAside(key.KeyPath()) }})
+	files := d.pkiFiles
+	keyDamaged := files.Key != nil && !errors.Is(files.Key, fs.ErrNotExist) && !errors.Is(files.Key, pki.ErrKeyExposed)
+	if keyDamaged { // no certificate was issued for this key yet, so it can be replaced
+		repairs = append(repairs, repair{files.Key, func() error { return moveAside(files.KeyPath()) }})
 	}
 	return repairs, err
 }

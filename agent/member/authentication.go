@@ -53,7 +53,9 @@ func (c *Cluster) authorizeRaftPeer(who pki.Identity) error {
 // identify returns the API user of a TLS connection.
 func (c *Cluster) identify(s *tls.ConnectionState) (user.Info, error) {
 	who, err := c.authenticate(*s)
-	if errors.Is(err, pki.ErrNoCertificate) || err != nil && who.IsMachine() { // a node can still renew, and the services for nodes report the cause
+	// A rejected node is anonymous: it can still renew its certificate, and the services for nodes report the cause.
+	rejectedNode := err != nil && who.IsMachine()
+	if errors.Is(err, pki.ErrNoCertificate) || rejectedNode {
 		return &user.DefaultInfo{Name: user.Anonymous, Groups: []string{user.AllUnauthenticated}}, nil
 	}
 	if err != nil {

@@ -32,7 +32,12 @@ func (n *Node) observeLookups(context.Context) (found []*messages.Observation, _
 		for _, failure := range failed[address] {
 			// An earlier failure is that of another pod with this address. The start time is rounded down.
 			isOwn := failure.Last.After(p.Status.StartTime.Add(time.Second))
-			if isOwn && failure.Count > 1 && !slices.ContainsFunc([]string{failure.Key + "." + p.Namespace + ".svc." + domain, failure.Key + ".svc." + domain, failure.Key + "." + domain, failure.Key}, n.dns.InZone) {
+			if !isOwn || failure.Count <= 1 {
+				continue
+			}
+			name := failure.Key
+			searchNames := []string{name + "." + p.Namespace + ".svc." + domain, name + ".svc." + domain, name + "." + domain, name}
+			if resolvesNow := slices.ContainsFunc(searchNames, n.dns.InZone); !resolvesNow {
 				found = append(found, why.Observation(api.KeyOf(p), p.UID, lookupReason(p, failure, domain)))
 				break
 			}
