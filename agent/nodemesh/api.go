@@ -17,10 +17,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// nodesAtOnce bounds the concurrent requests to other nodes.
-const nodesAtOnce = 64
+// maxConcurrentRequests bounds the concurrent requests to other nodes.
+const maxConcurrentRequests = 64
 
-// API implements [messages.MeshServer].
+// API implements [messages.MeshServer], the gRPC service behind "troupe wireguard".
 type API struct {
 	messages.UnimplementedMeshServer
 	Mesh *Mesh // nil on a single node
@@ -35,14 +35,14 @@ func (a API) GetMesh(ctx context.Context, request *messages.GetMesh) (*messages.
 	if !c.Server {
 		return nil, errWorker
 	}
-	t := meshstate.Read(c.Hub.Snapshot())
-	if !t.Active() {
-		t.Phase = troupev1.MeshOff
+	topology := meshstate.Read(c.Hub.Snapshot())
+	if !topology.Active() {
+		topology.Phase = troupev1.MeshOff
 	}
-	response := &messages.MeshStatus{Phase: string(t.Phase), Waiting: blocking(t)}
+	response := &messages.MeshStatus{Phase: string(topology.Phase), Waiting: blockingNodes(topology)}
 	if request.Paths {
-		response.Nodes = make([]*messages.MeshNode, len(t.Peers))
-		_ = forEach(t.Peers, func(i int, p mesh.Peer) error { // a view has its own error
+		response.Nodes = make([]*messages.MeshNode, len(topology.Peers))
+		_ = forEachPeer(topology.Peers, func(i int, p mesh.Peer) error { // a failure is reported in the view's Error field
 			response.Nodes[i] = a.Mesh.View(ctx, p.Node)
 			return nil
 		})
@@ -54,9 +54,9 @@ var errCNI = status.Error(codes.FailedPrecondition, "the WireGuard mesh is part 
 
 var errWorker = status.Error(codes.Unimplemented, "this node is not a server: send the request to a server")
 
-func forEach(peers []mesh.Peer, f func(int, mesh.Peer) error) error {
+func forEachPeer(peers []mesh.Peer, f func(int, mesh.Peer) error) error {
 	var calls errgroup.Group
-	calls.SetLimit(nodesAtOnce)
+	calls.SetLimit(maxConcurrentRequests)
 	for i, p := range peers {
 		calls.Go(func() error { return f(i, p) })
 	}
@@ -74,15 +74,16 @@ func (a API) SetMesh(ctx context.Context, request *messages.SetMesh) (*messages.
 	case request.Enabled && a.Mesh.config.Settings.Network.CNI:
 		return nil, errCNI
 	default:
-		if err := a.Mesh.set(ctx, request.Enabled); err != nil {
+		if err := a.Mesh.setEnabled(ctx, request.Enabled); err != nil {
 			return nil, err
 		}
 	}
 	return a.GetMesh(ctx, &messages.GetMesh{})
 }
 
-// set begins the phase that leads to the requested one, unless that has happened.
-func (m *Mesh) set(ctx context.Context, enabled bool) (err error) {
+// setEnabled moves the mesh to the phase Preparing or Stopping, unless it is already in or heading for the
+// requested state. It re-reads the phase after each write, and retries on conflicts.
+func (m *Mesh) setEnabled(ctx context.Context, enabled bool) (err error) {
 	const tries = 5
 	c := m.cluster.Load()
 	for range tries {
@@ -108,7 +109,8 @@ func (m *Mesh) set(ctx context.Context, enabled bool) (err error) {
 	return err
 }
 
-// turnOnOnce turns the mesh on in a cluster that has never had one. It returns only errors that last.
+// turnOnOnce turns the mesh on in a cluster that has never had one. It drops transient errors, because the
+// caller retries.
 func (c *Cluster) turnOnOnce(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -121,6 +123,7 @@ func (c *Cluster) turnOnOnce(ctx context.Context) error {
 	return nil
 }
 
+// turnOn records that the cluster requires the WireGuard feature, and starts the phase Preparing.
 func (c *Cluster) turnOn(ctx context.Context, state *journal.State) error {
 	if nodes := len(meshstate.Peers(state)); nodes > mesh.MaxNodes {
 		return status.Errorf(codes.FailedPrecondition, "a cluster with WireGuard can have at most %d nodes, and this one has %d", mesh.MaxNodes, nodes)

@@ -13,6 +13,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/wireguard"
 )
 
+// This file reconciles the host's WireGuard interface with the plan (meshplan.Plan), which chooses a
+// direct or relayed path to each peer from the results of probes.
+
 const (
 	// inspectEvery is how often the host's addresses are read, and changes by other programs undone.
 	inspectEvery = 5 * time.Second
@@ -23,20 +26,20 @@ const (
 // Service returns the loop that maintains the interface.
 func (m *Mesh) Service() lifecycle.Service {
 	return lifecycle.Service{Name: "wireguard", Purpose: "selects the paths of the WireGuard mesh", Run: func(ctx context.Context) error {
-		r := &runner{Mesh: m}
+		r := &deviceRunner{Mesh: m}
 		defer r.close()
 		return r.run(ctx)
 	}}
 }
 
-// runner is the open interface, and what was last written to it.
-type runner struct {
+// deviceRunner is the open interface, and what was last written to it.
+type deviceRunner struct {
 	*Mesh
-	device    *wireguard.Device
-	prober    *wireguard.Prober
-	network   wireguard.Network
-	inspected time.Time
-	logged    map[string]loggedPath // by peer
+	device         *wireguard.Device
+	prober         *wireguard.Prober
+	network        wireguard.Network
+	lastInspection time.Time
+	logged         map[string]loggedPath // by peer
 }
 
 type loggedPath struct {
@@ -45,11 +48,11 @@ type loggedPath struct {
 	losesLarge bool
 }
 
-func (r *runner) run(ctx context.Context) error {
+func (r *deviceRunner) run(ctx context.Context) error {
 	for {
-		next, err := r.turn(ctx)
+		next, err := r.reconcile(ctx)
 		r.mu.Lock()
-		r.failure = err
+		r.deviceErr = err
 		r.mu.Unlock()
 		if err != nil {
 			return err
@@ -63,8 +66,9 @@ func (r *runner) run(ctx context.Context) error {
 	}
 }
 
-// turn returns when the next one is due; nil while the mesh is off.
-func (r *runner) turn(ctx context.Context) (<-chan time.Time, error) {
+// reconcile configures the interface while the mesh is active, and removes it once the mesh is off. The
+// returned channel fires when the next call is due; it is nil if none is needed.
+func (r *deviceRunner) reconcile(ctx context.Context) (<-chan time.Time, error) {
 	r.mu.Lock()
 	t, since := r.topology, time.Since(r.phaseSince)
 	r.mu.Unlock()
@@ -72,35 +76,35 @@ func (r *runner) turn(ctx context.Context) (<-chan time.Time, error) {
 	case t.Active():
 		wait, err := r.step(ctx, time.Now())
 		return time.After(wait), err
-	case t.Phase != troupev1.MeshOff:
+	case t.Phase != troupev1.MeshOff: // the phase is not known yet
 		return nil, nil
-	case r.device != nil && (since < removeDelay || r.meshed):
+	case r.device != nil && (since < removeDelay || r.listensInMesh):
 		return time.After(time.Second), nil
 	}
 	r.close()
 	r.mu.Lock()
-	r.own, r.plan, r.learned, r.failure6 = mesh.Announcement{}, meshplan.New(), nil, nil
+	r.announcement, r.plan, r.savedEndpoints, r.ipv6Err = mesh.Announcement{}, meshplan.New(), nil, nil
 	r.mu.Unlock()
 	return nil, wireguard.Remove(r.config.Settings.RunDir)
 }
 
 // step applies one step of the plan, and returns the time until the next.
-func (r *runner) step(ctx context.Context, now time.Time) (time.Duration, error) {
+func (r *deviceRunner) step(ctx context.Context, now time.Time) (time.Duration, error) {
 	if err := r.open(ctx); err != nil {
 		return 0, err
 	}
-	inspect := now.Sub(r.inspected) >= inspectEvery
+	inspect := now.Sub(r.lastInspection) >= inspectEvery
 	if inspect {
-		if err := r.inspect(); err != nil {
+		if err := r.refreshAnnouncement(); err != nil {
 			return 0, err
 		}
-		r.inspected = now
+		r.lastInspection = now
 	}
 	peers, err := r.device.Peers()
 	if err != nil {
 		return 0, err
 	}
-	step, network, paths := r.decide(now, peers)
+	step, network, paths := r.advancePlan(now, peers)
 	if err := r.device.Apply(step.Changes); err != nil {
 		return 0, err
 	}
@@ -119,16 +123,16 @@ func (r *runner) step(ctx context.Context, now time.Time) (time.Duration, error)
 }
 
 // recordIPv6 keeps the result of the IPv6 configuration, whose failure does not stop the mesh.
-func (r *runner) recordIPv6(err error) {
+func (r *deviceRunner) recordIPv6(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err != nil && (r.failure6 == nil || r.failure6.Error() != err.Error()) {
+	if err != nil && (r.ipv6Err == nil || r.ipv6Err.Error() != err.Error()) {
 		r.config.Log.Warn("the WireGuard mesh carries no IPv6", "error", err)
 	}
-	r.failure6 = err
+	r.ipv6Err = err
 }
 
-func (r *runner) open(ctx context.Context) (err error) {
+func (r *deviceRunner) open(ctx context.Context) (err error) {
 	if r.device == nil {
 		if r.device, err = wireguard.Open(r.deviceConfig()); err != nil {
 			return err
@@ -140,31 +144,34 @@ func (r *runner) open(ctx context.Context) (err error) {
 	return err
 }
 
-func (r *runner) close() {
+func (r *deviceRunner) close() {
 	if r.prober != nil {
 		r.prober.Close()
 	}
 	if r.device != nil {
 		r.device.Close()
 	}
-	*r = runner{Mesh: r.Mesh}
+	*r = deviceRunner{Mesh: r.Mesh}
 }
 
-// inspect keeps the last announcement while the host has lost its address.
-func (r *runner) inspect() error {
+// refreshAnnouncement re-reads this node's endpoints and MTU from the host. It keeps the last announcement
+// while the host has lost its address.
+func (r *deviceRunner) refreshAnnouncement() error {
 	own, err := r.Announcement()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == nil {
-		r.own, r.implementation = own, r.device.Implementation()
+		r.announcement, r.implementation = own, r.device.Implementation()
 		r.updatePlan()
-	} else if r.own.PublicKey == (mesh.Key{}) {
+	} else if r.announcement.PublicKey == (mesh.Key{}) {
 		return err
 	}
 	return nil
 }
 
-func (r *runner) decide(now time.Time, peers map[mesh.Key]meshplan.DevicePeer) (meshplan.Step, wireguard.Network, []meshplan.Path) {
+// advancePlan passes the interface's peers to the plan. It returns the peer changes and probes to apply,
+// the desired addresses and routes, and the current path to each peer.
+func (r *deviceRunner) advancePlan(now time.Time, peers map[mesh.Key]meshplan.DevicePeer) (meshplan.Step, wireguard.Network, []meshplan.Path) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.handshakes = map[mesh.Key]bool{}
@@ -174,12 +181,12 @@ func (r *runner) decide(now time.Time, peers map[mesh.Key]meshplan.DevicePeer) (
 	step := r.plan.Step(now, peers, r.config.InRaft)
 	self, _ := r.topology.Peer(r.node)
 	return step, wireguard.Network{
-		Cluster: r.config.Settings.Pods, Own: cmp.Or(self.Pods, r.network.Own), Peers: step.Routes, MTU: min(r.own.MTU, cmp.Or(r.topology.MTU(), r.own.MTU)),
-		Cluster6: r.config.Settings.Network.Pods6, Exclusive: r.meshed && r.topology.Phase == troupev1.MeshOn,
+		Cluster: r.config.Settings.Pods, Own: cmp.Or(self.Pods, r.network.Own), Peers: step.Routes, MTU: min(r.announcement.MTU, cmp.Or(r.topology.MTU(), r.announcement.MTU)),
+		Cluster6: r.config.Settings.Network.Pods6, Exclusive: r.listensInMesh && r.topology.Phase == troupev1.MeshOn,
 	}, r.plan.Paths(now)
 }
 
-func (r *runner) logChanges(paths []meshplan.Path) {
+func (r *deviceRunner) logChanges(paths []meshplan.Path) {
 	logged := make(map[string]loggedPath, len(paths))
 	for _, p := range paths {
 		if logged[p.Peer] = (loggedPath{p.Kind, p.Relay, p.LosesLarge}); logged[p.Peer] == r.logged[p.Peer] {

@@ -24,6 +24,10 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
+// This file syncs the mesh with the cluster state. It reads the topology (the mesh's phase and peers) from
+// the local replica, and publishes this node's announcement (its public key and endpoints) in an
+// annotation of its Node.
+
 const (
 	syncEvery      = time.Second
 	requestTimeout = 3 * time.Second
@@ -31,18 +35,18 @@ const (
 	fetchEvery = 5 * time.Second
 	// resolveEvery is how often the DNS name of a peer without a link is looked up.
 	resolveEvery = 5 * time.Second
-	// turnTimeout is how long a node waits for servers that should move before it.
+	// turnTimeout is how long a node waits for servers that should switch addresses before it.
 	turnTimeout = 20 * time.Second
-	// trustReplicaAfter is when a replica in contact replaces a topology with a higher version,
-	// which a recovery of the quorum can leave behind.
+	// trustReplicaAfter is how long the replica of a node with a leader can stay older than the known topology
+	// before it overrides that topology. A quorum recovery can lower the version.
 	trustReplicaAfter = time.Minute
 )
 
 // Cluster is what a [Mesh] needs of the running agent.
 type Cluster struct {
-	Hub       *journal.Hub
+	Hub       *journal.Hub // the local replica
 	Commit    func(context.Context, *command.Commit) (*command.Committed, error)
-	Verify    func(context.Context) error
+	Verify    func(context.Context) error // confirms that the replica is up to date
 	Leads     func() bool
 	InContact func() bool // the node has a leader
 	Exit      lifecycle.Exit
@@ -62,8 +66,9 @@ func (m *Mesh) Follow(c Cluster) []lifecycle.Service {
 	}
 }
 
+// followReplica adopts each new topology in hub. It watches Nodes only once the mesh is active.
 func (m *Mesh) followReplica(ctx context.Context, hub *journal.Hub) {
-	read := func(s *journal.State) { m.adopt(meshstate.Read(s), false) }
+	read := func(s *journal.State) { m.adoptTopology(meshstate.Read(s), false) }
 	var following sync.WaitGroup
 	defer following.Wait()
 	followNodes := sync.OnceFunc(func() {
@@ -76,16 +81,16 @@ func (m *Mesh) followReplica(ctx context.Context, hub *journal.Hub) {
 	})
 }
 
-// syncer does the work that can wait for the disk or for other nodes.
+// syncer does the work that may block on the disk or the network, apart from the interface's loop.
 type syncer struct {
 	*Mesh
 	Cluster
-	contact, fetched, resolved time.Time // when each last happened
-	behindSince                time.Time // zero unless the replica is older than the topology
+	lastContact, lastFetch, lastResolve time.Time // when each last happened
+	behindSince                         time.Time // zero unless the replica is older than the topology
 }
 
 func (s *syncer) run(ctx context.Context) error {
-	for s.contact = time.Now(); ; {
+	for s.lastContact = time.Now(); ; {
 		done, err := s.sync(ctx)
 		if err != nil {
 			return err
@@ -103,25 +108,25 @@ func (s *syncer) run(ctx context.Context) error {
 	}
 }
 
-// sync reports whether nothing is left to do until the topology changes.
+// sync runs one round. done means that nothing is left to do until the topology changes.
 func (s *syncer) sync(ctx context.Context) (done bool, _ error) {
 	t, saveErr := s.save()
-	if saveErr == nil && s.mustMove(t) {
+	if saveErr == nil && s.mustRestart(t) {
 		s.Exit(lifecycle.RestartError("the WireGuard mesh was turned on or off; pods keep running"))
 		return true, nil
 	}
 	inContact, active := s.InContact(), s.Topology().Active()
-	done = !active && !s.meshed
+	done = !active && !s.listensInMesh
 	if inContact {
-		s.contact = time.Now()
-		s.trustReplica()
-	} else if active && time.Since(s.contact) >= fetchEvery && time.Since(s.fetched) >= fetchEvery {
+		s.lastContact = time.Now()
+		s.resetTopologyIfAhead()
+	} else if active && time.Since(s.lastContact) >= fetchEvery && time.Since(s.lastFetch) >= fetchEvery {
 		s.fetchTopology(ctx, s.Store, s.Servers())
-		s.fetched = time.Now()
+		s.lastFetch = time.Now()
 	}
-	if time.Since(s.resolved) >= resolveEvery {
-		s.resolve(ctx)
-		s.resolved = time.Now()
+	if time.Since(s.lastResolve) >= resolveEvery {
+		s.resolveEndpoints(ctx)
+		s.lastResolve = time.Now()
 	}
 	// Without a leader a write only waits. Conflicts are normal, and the next round repeats a failure.
 	if change, needed := s.annotationChange(); needed {
@@ -139,15 +144,16 @@ func (s *syncer) sync(ctx context.Context) (done bool, _ error) {
 	return done, saveErr
 }
 
-// mustMove reports whether the agent should restart now, to listen at another address.
-func (s *syncer) mustMove(saved mesh.Topology) bool {
+// mustRestart reports whether the agent should restart now, to listen at another address.
+func (s *syncer) mustRestart(saved mesh.Topology) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	mustRebind := saved.ListensInMesh(s.node) != s.meshed && saved.Phase != troupev1.MeshPreparing
+	mustRebind := saved.ListensInMesh(s.node) != s.listensInMesh && saved.Phase != troupev1.MeshPreparing
 	return mustRebind && (saved.HasTurn(s.node) || time.Since(s.phaseSince) >= turnTimeout)
 }
 
-func (s *syncer) trustReplica() {
+// resetTopologyIfAhead falls back to the replica's topology after trustReplicaAfter.
+func (s *syncer) resetTopologyIfAhead() {
 	state := s.Hub.Snapshot()
 	switch version := (mesh.Version{Incarnation: state.Incarnation(), Sequence: state.Seq()}); {
 	case !version.Before(s.Topology().Version):
@@ -155,7 +161,7 @@ func (s *syncer) trustReplica() {
 	case s.behindSince.IsZero():
 		s.behindSince = time.Now()
 	case time.Since(s.behindSince) >= trustReplicaAfter:
-		s.adopt(meshstate.Read(state), true)
+		s.adoptTopology(meshstate.Read(state), true)
 	}
 }
 
@@ -166,24 +172,24 @@ func (s *syncer) annotationChange() (_ command.Change, needed bool) {
 		return command.Change{}, false
 	}
 	o, _ := r.Object() // the node tree reports a Node that cannot be decoded
-	was, ok := o.(*corev1.Node)
+	node, ok := o.(*corev1.Node)
 	if !ok {
 		return command.Change{}, false
 	}
-	text := was.Annotations[mesh.Annotation]
+	text := node.Annotations[mesh.Annotation]
 	if t := s.Topology(); t.Phase == troupev1.MeshOff {
 		text = ""
-	} else if own, ok := s.published(); ok && t.Active() {
+	} else if own, ok := s.announcementToPublish(); ok && t.Active() {
 		text = own.String()
 	}
-	if text == was.Annotations[mesh.Annotation] {
+	if text == node.Annotations[mesh.Annotation] {
 		return command.Change{}, false
 	}
-	is := was.DeepCopy()
-	if metav1.SetMetaDataAnnotation(&is.ObjectMeta, mesh.Annotation, text); text == "" {
-		delete(is.Annotations, mesh.Annotation)
+	updated := node.DeepCopy()
+	if metav1.SetMetaDataAnnotation(&updated.ObjectMeta, mesh.Annotation, text); text == "" {
+		delete(updated.Annotations, mesh.Annotation)
 	}
-	return command.Replace(was, is), true
+	return command.Replace(node, updated), true
 }
 
 func (c *Cluster) commit(ctx context.Context, change command.Change) error {
@@ -199,8 +205,8 @@ func (c *Cluster) commit(ctx context.Context, change command.Change) error {
 	return done.Results[0].Err
 }
 
-// resolve keeps the last addresses of a name that cannot be looked up.
-func (m *Mesh) resolve(ctx context.Context) {
+// resolveEndpoints looks up the DNS names of peers. A failed lookup keeps the previous addresses.
+func (m *Mesh) resolveEndpoints(ctx context.Context) {
 	m.mu.Lock()
 	names := m.plan.Names()
 	m.mu.Unlock()

@@ -17,10 +17,10 @@ func (m *Mesh) CheckHostPorts(p *corev1.Pod) error {
 	if p.Spec.HostNetwork { // it gets no rule, and cannot bind a port that is in use
 		return nil
 	}
-	o := m.config.Settings
-	reserved := api.AgentPorts(o.WithPort(m.config.Addresses().Own).String())
+	opts := m.config.Settings
+	reserved := api.AgentPorts(opts.WithPort(m.config.Addresses().Own).String())
 	if m.Topology().Active() {
-		for _, port := range []int{o.WireGuard.Port, mesh.ProbePort} {
+		for _, port := range []int{opts.WireGuard.Port, mesh.ProbePort} {
 			reserved = append(reserved, corev1.ServicePort{Protocol: corev1.ProtocolUDP, Port: int32(port)})
 		}
 	}

@@ -14,6 +14,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/wireguard"
 )
 
+// This file tests WireGuard connectivity during a join. The server adds the new node's key as a temporary
+// peer (Expect) and waits for a handshake, which the new node initiates (Greet).
+
 const (
 	greetEvery    = 2 * time.Second // for each endpoint of the server
 	handshakePoll = 50 * time.Millisecond
@@ -21,7 +24,7 @@ const (
 
 // Expect implements [join.ServerMesh].
 func (m *Mesh) Expect(key mesh.Key) (mesh.Announcement, error) {
-	own, ok := m.published()
+	own, ok := m.announcementToPublish()
 	if !ok {
 		return own, errors.New("the server's WireGuard interface is not up")
 	}
@@ -47,7 +50,8 @@ func (m *Mesh) AwaitHandshake(ctx context.Context, key mesh.Key) error {
 	}
 }
 
-// Greet implements [join.NodeMesh]. It leaves no interface behind.
+// Greet implements [join.NodeMesh]. It tries the server's endpoints in turn, on a temporary interface,
+// until a handshake succeeds. stop removes the interface.
 func (m *Mesh) Greet(server mesh.Announcement, addr netip.Addr) (stop func(), err error) {
 	device, err := wireguard.Open(m.deviceConfig())
 	if err != nil {
@@ -87,7 +91,7 @@ func (m *Mesh) Greet(server mesh.Announcement, addr netip.Addr) (stop func(), er
 
 // Joined implements [join.NodeMesh].
 func (m *Mesh) Joined(t mesh.Topology) error {
-	m.adopt(t, true)
+	m.adoptTopology(t, true)
 	_, err := m.save()
 	return err
 }

@@ -36,31 +36,31 @@ type Config struct {
 
 // Mesh is a node's part in the mesh. It does nothing while the mesh is off.
 type Mesh struct {
-	config  Config
-	node    string
-	meshed  bool // the agent listens at its mesh address
-	cluster atomic.Pointer[Cluster]
-	saving  sync.Mutex
-	saved   Saved // what the file has; guarded by saving
+	config        Config
+	node          string
+	listensInMesh bool // the agent listens at its mesh address
+	cluster       atomic.Pointer[Cluster]
+	saving        sync.Mutex
+	saved         Saved // what the file has; guarded by saving
 
 	wakeDevice, wakeSync chan struct{}
 
 	mu             sync.Mutex
-	topology       mesh.Topology
+	topology       mesh.Topology // the mesh's phase and peers
 	phaseSince     time.Time
-	learned        map[string]netip.AddrPort // from the file, for peers that the plan does not have yet
-	own            mesh.Announcement         // zero until the interface works
-	plan           *meshplan.Plan
-	handshakes     map[mesh.Key]bool // the peers of the interface that have completed one
+	savedEndpoints map[string]netip.AddrPort // from the file, for peers that the plan does not have yet
+	announcement   mesh.Announcement         // this node's key and endpoints; zero until the interface works
+	plan           *meshplan.Plan            // chooses the path to each peer
+	handshakes     map[mesh.Key]bool         // the peers of the interface that have completed one
 	implementation string
-	failure        error // of the interface
-	failure6       error // why the interface carries no IPv6 in a dual-stack cluster
+	deviceErr      error // of the interface
+	ipv6Err        error // why the interface carries no IPv6 in a dual-stack cluster
 }
 
 // New returns a mesh with the saved peers.
 func New(c Config, saved Saved) *Mesh {
 	return &Mesh{
-		config: c, node: c.Settings.Name, saved: saved, topology: saved.Topology, learned: saved.Endpoints, phaseSince: time.Now(),
+		config: c, node: c.Settings.Name, saved: saved, topology: saved.Topology, savedEndpoints: saved.Endpoints, phaseSince: time.Now(),
 		plan: meshplan.New(), wakeDevice: make(chan struct{}, 1), wakeSync: make(chan struct{}, 1),
 	}
 }
@@ -69,7 +69,7 @@ func New(c Config, saved Saved) *Mesh {
 // mesh from taking other routes. It sends nothing.
 func (m *Mesh) Open() (netip.Addr, error) {
 	t := m.Topology()
-	if m.meshed = t.ListensInMesh(m.node); !m.meshed {
+	if m.listensInMesh = t.ListensInMesh(m.node); !m.listensInMesh {
 		return netip.Addr{}, nil
 	}
 	self, _ := t.Peer(m.node)
@@ -77,12 +77,13 @@ func (m *Mesh) Open() (netip.Addr, error) {
 }
 
 // NeedsInterface reports whether [Mesh.Connect] would create the interface, as after a boot.
-func (m *Mesh) NeedsInterface() bool { return m.meshed && !wireguard.Exists() }
+func (m *Mesh) NeedsInterface() bool { return m.listensInMesh && !wireguard.Exists() }
 
-// Connect brings the interface up if the agent listens in the mesh. All copies of a node have the
-// same key, so its handshakes divert the traffic of any other copy.
+// Connect brings the interface up if the agent listens in the mesh. All copies of a node (hosts with a
+// clone of its data directory) have the same key, so the handshakes of one divert the traffic of any
+// other.
 func (m *Mesh) Connect(ctx context.Context) error {
-	if !m.meshed {
+	if !m.listensInMesh {
 		return nil
 	}
 	if o := m.config.Settings; m.NeedsInterface() {
@@ -91,7 +92,7 @@ func (m *Mesh) Connect(ctx context.Context) error {
 			m.config.Log.Warn("cannot add allow rules for the WireGuard mesh to the host's firewalls", "error", err)
 		}
 	}
-	r := &runner{Mesh: m}
+	r := &deviceRunner{Mesh: m}
 	defer r.close()
 	_, err := r.step(ctx, time.Now())
 	return err
@@ -100,7 +101,7 @@ func (m *Mesh) Connect(ctx context.Context) error {
 // Disconnect removes the interface, which leaves the node's key to another copy. [Mesh.Service]
 // must not be running.
 func (m *Mesh) Disconnect() error {
-	if !m.meshed && !m.Topology().Active() {
+	if !m.listensInMesh && !m.Topology().Active() {
 		return nil
 	}
 	o := m.config.Settings
@@ -117,9 +118,9 @@ func (m *Mesh) Topology() mesh.Topology {
 	return m.topology
 }
 
-// adopt takes a newer topology, or any if force is set. It ignores one from before the mesh or this
+// adoptTopology takes a newer topology, or any if force is set. It ignores one from before the mesh or this
 // node existed, and one after this node was deleted: neither can turn the encryption off.
-func (m *Mesh) adopt(t mesh.Topology, force bool) {
+func (m *Mesh) adoptTopology(t mesh.Topology, force bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	_, member := t.Peer(m.node)
@@ -140,10 +141,10 @@ func (m *Mesh) adopt(t mesh.Topology, force bool) {
 
 // updatePlan passes the topology and the node's own announcement to the plan. The caller holds mu.
 func (m *Mesh) updatePlan() {
-	if self, ok := m.topology.Peer(m.node); ok && m.own.PublicKey != (mesh.Key{}) {
-		self.Announcement = m.own
+	if self, ok := m.topology.Peer(m.node); ok && m.announcement.PublicKey != (mesh.Key{}) {
+		self.Announcement = m.announcement
 		m.plan.Mapping = clusternet.Mapping{Pods4: m.config.Settings.Pods, Pods6: m.config.Settings.Network.Pods6}
-		m.plan.Update(time.Now(), self, m.topology.Peers, m.learned)
+		m.plan.Update(time.Now(), self, m.topology.Peers, m.savedEndpoints)
 	}
 }
 
@@ -154,25 +155,26 @@ func wake(c chan<- struct{}) {
 	}
 }
 
-// Announcement inspects the host. It implements [join.NodeMesh].
+// Announcement returns this node's public key, endpoints and MTU, from its settings and the host's
+// interfaces. It implements [join.NodeMesh].
 func (m *Mesh) Announcement() (a mesh.Announcement, err error) {
-	o, addresses := m.config.Settings, m.config.Addresses()
-	a = mesh.Announcement{PublicKey: wireguard.PublicKey(m.config.PrivateKey), Port: uint16(o.WireGuard.Port), Endpoints: config.List(o.WireGuard.Endpoints)}
+	opts, addresses := m.config.Settings, m.config.Addresses()
+	a = mesh.Announcement{PublicKey: wireguard.PublicKey(m.config.PrivateKey), Port: uint16(opts.WireGuard.Port), Endpoints: config.List(opts.WireGuard.Endpoints)}
 	if addresses.Public.IsValid() {
-		a.Endpoints, a.API = append(a.Endpoints, addresses.Public.String()), []netip.AddrPort{o.WithPort(addresses.Public)}
+		a.Endpoints, a.API = append(a.Endpoints, addresses.Public.String()), []netip.AddrPort{opts.WithPort(addresses.Public)}
 	}
-	a.API, a.Endpoints = append(a.API, o.WithPort(addresses.Own)), append(a.Endpoints, config.List(o.Node.ExternalIPs)...)
+	a.API, a.Endpoints = append(a.API, opts.WithPort(addresses.Own)), append(a.Endpoints, config.List(opts.Node.ExternalIPs)...)
 	a.Endpoints = a.Endpoints[:min(len(a.Endpoints), mesh.MaxAddresses)]
 	a.Networks, a.MTU, err = wireguard.Underlay(addresses.Own)
-	a.MTU = min(a.MTU, o.WireGuard.MTU)
+	a.MTU = min(a.MTU, opts.WireGuard.MTU)
 	return a, err
 }
 
-// published returns the announcement for the Node; false until the interface works.
-func (m *Mesh) published() (mesh.Announcement, bool) {
+// announcementToPublish returns the announcement for the Node; false until the interface works.
+func (m *Mesh) announcementToPublish() (mesh.Announcement, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	a := m.own
+	a := m.announcement
 	a.Nearby = m.plan.Nearby()
 	if m.topology.Phase == troupev1.MeshPreparing {
 		working := 0
@@ -183,7 +185,7 @@ func (m *Mesh) published() (mesh.Announcement, bool) {
 		}
 		a.Connected = working == len(m.topology.Peers)-1
 	}
-	return a, a.PublicKey != mesh.Key{} && m.failure == nil
+	return a, a.PublicKey != mesh.Key{} && m.deviceErr == nil
 }
 
 // Hint adds an address at which a server may be.

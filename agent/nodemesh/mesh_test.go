@@ -39,11 +39,11 @@ func TestOnlyANewerPhaseTurnsTheMeshOff(t *testing.T) {
 	for name, ignored := range map[string]mesh.Topology{
 		"an empty replica": topology(20, ""), "an older state": topology(9, troupev1.MeshOff), "this node's deletion": topology(20, troupev1.MeshOn, "b"),
 	} {
-		if m.adopt(ignored, false); !m.Topology().ListensInMesh("a") || len(m.Topology().Peers) != 2 {
+		if m.adoptTopology(ignored, false); !m.Topology().ListensInMesh("a") || len(m.Topology().Peers) != 2 {
 			t.Fatalf("after %s: %+v", name, m.Topology())
 		}
 	}
-	m.adopt(topology(21, troupev1.MeshOff), false)
+	m.adoptTopology(topology(21, troupev1.MeshOff), false)
 	if _, err := m.save(); err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ func TestTheFileIsWrittenOnlyForAChange(t *testing.T) {
 		next  mesh.Topology
 		saved uint64
 	}{{topology(2, troupev1.MeshOn, "a"), 1}, {topology(3, troupev1.MeshOn, "a", "b"), 3}} {
-		m.adopt(step.next, false)
+		m.adoptTopology(step.next, false)
 		if _, err := m.save(); err != nil || newMesh(file).Topology().Version.Sequence != step.saved {
 			t.Errorf("the file has %+v, want the version %d: %v", newMesh(file).Topology(), step.saved, err)
 		}
@@ -79,7 +79,7 @@ func TestHostPortsCannotDivertTrafficBetweenNodes(t *testing.T) {
 	if !allowed(wireGuard) || allowed(corev1.ContainerPort{HostPort: 7421}) || !allowed(corev1.ContainerPort{HostPort: 7421, HostIP: "127.0.0.1"}) {
 		t.Error("without a mesh, only the agent's ports are reserved, and not on loopback")
 	}
-	m.adopt(topology(1, troupev1.MeshPreparing, "a"), false)
+	m.adoptTopology(topology(1, troupev1.MeshPreparing, "a"), false)
 	if allowed(wireGuard) || !allowed(corev1.ContainerPort{HostPort: 51820}) || !allowed(corev1.ContainerPort{ContainerPort: 51820, Protocol: corev1.ProtocolUDP}) {
 		t.Error("with a mesh, its UDP port is reserved too")
 	}
@@ -88,7 +88,7 @@ func TestHostPortsCannotDivertTrafficBetweenNodes(t *testing.T) {
 func TestTheNodesThatOthersWaitForAreNamed(t *testing.T) {
 	preparing := topology(1, troupev1.MeshPreparing, "a", "b", "c")
 	preparing.Peers[1].Announcement = mesh.Announcement{}
-	if nodes := blocking(preparing); len(nodes) != 1 || nodes[0] != "b" {
+	if nodes := blockingNodes(preparing); len(nodes) != 1 || nodes[0] != "b" {
 		t.Errorf("got %v", nodes)
 	}
 }

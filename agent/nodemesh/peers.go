@@ -16,11 +16,11 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// The routes for other nodes.
+// The HTTP routes with which nodes query each other about the mesh.
 const (
-	topologyRoute = "/troupe/mesh/topology"
-	viewRoute     = "/troupe/mesh/paths"
-	checkRoute    = "/troupe/mesh/check"
+	topologyRoute = "/troupe/mesh/topology" // the phase and the peers
+	viewRoute     = "/troupe/mesh/paths"    // the node's path to each peer
+	checkRoute    = "/troupe/mesh/check"    // why the node cannot work without the mesh; empty if it can
 	maxResponse   = 4 << 20
 )
 
@@ -42,7 +42,7 @@ func (m *Mesh) Serve(next http.Handler, sender func(*http.Request) string) http.
 				_, _ = io.WriteString(w, err.Error())
 			}
 		default:
-			body, _ := proto.Marshal(m.view()) // its strings are valid
+			body, _ := proto.Marshal(m.localView()) // its strings are valid
 			_, _ = w.Write(body)
 		}
 	})
@@ -51,29 +51,29 @@ func (m *Mesh) Serve(next http.Handler, sender func(*http.Request) string) http.
 // Refresh updates the peers and their endpoints before [Mesh.Follow] runs. It saves nothing.
 func (m *Mesh) Refresh(ctx context.Context, store *pki.Store, servers []string) {
 	m.fetchTopology(ctx, store, servers)
-	m.resolve(ctx)
+	m.resolveEndpoints(ctx)
 }
 
 // fetchTopology asks the servers, also outside the mesh. A node that was down can lack the key of the
 // leader, from which alone its replica would learn that key.
 func (m *Mesh) fetchTopology(ctx context.Context, store *pki.Store, servers []string) {
-	var asking sync.WaitGroup
+	var requests sync.WaitGroup
 	for _, address := range servers {
-		asking.Go(func() {
+		requests.Go(func() {
 			body, err := get(ctx, &http.Transport{TLSClientConfig: store.ToServer("http/1.1")}, "https://"+address+topologyRoute, requestTimeout)
 			var t mesh.Topology
 			if err == nil && json.Unmarshal(body, &t) == nil {
-				m.adopt(t, false)
+				m.adoptTopology(t, false)
 			}
 		})
 	}
-	asking.Wait()
+	requests.Wait()
 }
 
 // View returns a node's paths. Its Error says why they are unknown.
 func (m *Mesh) View(ctx context.Context, node string) *messages.MeshNode {
 	if node == m.node {
-		return m.view()
+		return m.localView()
 	}
 	view := &messages.MeshNode{}
 	if body, err := m.getFrom(ctx, node, viewRoute, requestTimeout); err != nil || proto.Unmarshal(body, view) != nil {

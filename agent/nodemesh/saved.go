@@ -40,9 +40,10 @@ func Load(file string, log *slog.Logger) (saved Saved) {
 func (m *Mesh) save() (mesh.Topology, error) {
 	m.saving.Lock()
 	defer m.saving.Unlock()
-	next := m.current()
-	unchanged := m.saved
-	if unchanged.Topology.Version = next.Topology.Version; reflect.DeepEqual(next, unchanged) {
+	next := m.stateToSave()
+	// A new version number alone is not worth a write.
+	previous := m.saved
+	if previous.Topology.Version = next.Topology.Version; reflect.DeepEqual(next, previous) {
 		return next.Topology, nil
 	}
 	if err := write(m.config.File, next); err != nil {
@@ -52,20 +53,21 @@ func (m *Mesh) save() (mesh.Topology, error) {
 	return next.Topology, nil
 }
 
-func (m *Mesh) current() Saved {
+// stateToSave returns the file's desired content, and forgets the endpoints of removed nodes.
+func (m *Mesh) stateToSave() Saved {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.topology.Active() {
 		return Saved{}
 	}
 	endpoints := map[string]netip.AddrPort{}
-	maps.Copy(endpoints, m.learned)
+	maps.Copy(endpoints, m.savedEndpoints)
 	maps.Copy(endpoints, m.plan.Learned())
 	maps.DeleteFunc(endpoints, func(node string, _ netip.AddrPort) bool {
 		_, member := m.topology.Peer(node)
 		return !member
 	})
-	m.learned = endpoints
+	m.savedEndpoints = endpoints
 	return Saved{Topology: m.topology, Endpoints: endpoints, Address: m.config.Addresses().Own}
 }
 

@@ -18,6 +18,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/meshplan"
 )
 
+// This file reports the mesh's health: for "troupe wireguard status", as problems, and as metrics.
+
 // slowPhase is how long a phase can last before it is a problem.
 const slowPhase = time.Minute
 
@@ -33,14 +35,14 @@ func (m *Mesh) paths() []meshplan.Path {
 	return m.plan.Paths(time.Now())
 }
 
-// view returns this node's paths.
-func (m *Mesh) view() *messages.MeshNode {
+// localView returns this node's paths.
+func (m *Mesh) localView() *messages.MeshNode {
 	m.mu.Lock()
 	view := &messages.MeshNode{Node: m.node, Implementation: m.implementation, Mtu: uint32(m.topology.MTU())}
-	if m.failure != nil {
-		view.Error = strings.ToValidUTF8(m.failure.Error(), "")
-	} else if m.failure6 != nil {
-		view.Error = "the mesh carries no IPv6: " + strings.ToValidUTF8(m.failure6.Error(), "")
+	if m.deviceErr != nil {
+		view.Error = strings.ToValidUTF8(m.deviceErr.Error(), "")
+	} else if m.ipv6Err != nil {
+		view.Error = "the mesh carries no IPv6: " + strings.ToValidUTF8(m.ipv6Err.Error(), "")
 	}
 	m.mu.Unlock()
 	for _, p := range m.paths() {
@@ -65,17 +67,18 @@ func (m *Mesh) view() *messages.MeshNode {
 	return view
 }
 
-// Observe implements [reasons.Observer].
+// Observe implements [reasons.Observer]. It warns of missing IPv6, of servers that depend on a relay, and
+// of a phase that does not complete.
 func (m *Mesh) Observe(context.Context) (found []*messages.Observation, _ error) {
 	m.mu.Lock()
-	t, since, failure6 := m.topology, m.phaseSince, m.failure6
+	topology, since, ipv6Err := m.topology, m.phaseSince, m.ipv6Err
 	m.mu.Unlock()
-	c := m.cluster.Load()
-	if t.Active() && failure6 != nil {
-		r := why.Stuck("IPv6Disabled", "carries no IPv6: %s", strings.ToValidUTF8(failure6.Error(), ""))
+	cluster := m.cluster.Load()
+	if topology.Active() && ipv6Err != nil {
+		r := why.Stuck("IPv6Disabled", "carries no IPv6: %s", strings.ToValidUTF8(ipv6Err.Error(), ""))
 		found = append(found, why.Observation(nodeKey(m.node), "", why.Of("WireGuard", why.Warn(r))))
 	}
-	if !t.Active() || c == nil || !c.Server {
+	if !topology.Active() || cluster == nil || !cluster.Server {
 		return found, nil
 	}
 	for _, p := range m.paths() {
@@ -85,18 +88,18 @@ func (m *Mesh) Observe(context.Context) (found []*messages.Observation, _ error)
 			found = append(found, why.Observation(nodeKey(m.node), "", why.Of("WireGuard", why.Warn(r))))
 		}
 	}
-	waiting := blocking(t)
-	incomplete := t.Phase != troupev1.MeshOn && len(waiting) > 0
-	if c.Leads() && incomplete && time.Since(since) >= slowPhase {
+	waiting := blockingNodes(topology)
+	incomplete := topology.Phase != troupev1.MeshOn && len(waiting) > 0
+	if cluster.Leads() && incomplete && time.Since(since) >= slowPhase {
 		r := why.Stuck("MeshIncomplete", `is still in the phase %s, and waits for %s such as %s: "troupe wireguard status" shows their paths; start or delete a node that is down`,
-			t.Phase, why.Count(len(waiting), "node"), nodeKey(waiting[0]))
+			topology.Phase, why.Count(len(waiting), "node"), nodeKey(waiting[0]))
 		found = append(found, why.Observation(problem.Cluster, "", why.Of("the WireGuard mesh", why.Since(why.Warn(r), since, time.Time{}))))
 	}
 	return found, nil
 }
 
-// blocking returns the nodes that hold up the phase. While one has published no key, no other can complete it.
-func blocking(t mesh.Topology) (nodes []string) {
+// blockingNodes returns the nodes that hold up the phase. While one has published no key, no other can complete it.
+func blockingNodes(t mesh.Topology) (nodes []string) {
 	for _, p := range t.Peers {
 		if t.Phase == troupev1.MeshPreparing && !p.Announced() {
 			nodes = append(nodes, p.Node)

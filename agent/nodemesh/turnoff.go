@@ -18,13 +18,13 @@ import (
 	"github.com/troupe-sh/troupe/cluster/meshstate"
 )
 
-// checkTimeout is how long a node can take to try the own addresses of all others.
+// checkTimeout is how long a node can take to dial all other nodes outside the mesh.
 const checkTimeout = 20 * time.Second
 
 // turnOff begins to stop the mesh, unless that would cut a node off.
 func (m *Mesh) turnOff(ctx context.Context, state *journal.State) error {
 	if t := meshstate.Read(state); t.Phase == troupev1.MeshOn {
-		if err := forEach(t.Peers, func(_ int, p mesh.Peer) error { return m.checkOn(ctx, p.Node) }); err != nil {
+		if err := forEachPeer(t.Peers, func(_ int, p mesh.Peer) error { return m.checkOn(ctx, p.Node) }); err != nil {
 			return status.Errorf(codes.FailedPrecondition, "%v, so the cluster needs WireGuard: correct that or remove the node, and try again", err)
 		}
 	}
@@ -48,19 +48,20 @@ func (m *Mesh) checkOn(ctx context.Context, node string) error {
 
 // checkWithoutMesh returns an error if this node cannot reach another one at its host's address.
 func (m *Mesh) checkWithoutMesh(ctx context.Context) error {
-	return forEach(m.Topology().Peers, func(_ int, p mesh.Peer) error {
+	return forEachPeer(m.Topology().Peers, func(_ int, p mesh.Peer) error {
 		if len(p.API) == 0 {
 			return fmt.Errorf("node %s has not published its address", p.Node)
 		}
-		if own := p.API[len(p.API)-1]; p.Node != m.node && m.reach(ctx, p.Node, own) != nil {
-			return fmt.Errorf("node %s cannot reach node %s at its own address %s", m.node, p.Node, own)
+		// The last API address is the host's own; a public one comes before it.
+		if hostAddress := p.API[len(p.API)-1]; p.Node != m.node && m.dialNode(ctx, p.Node, hostAddress) != nil {
+			return fmt.Errorf("node %s cannot reach node %s at its own address %s", m.node, p.Node, hostAddress)
 		}
 		return nil
 	})
 }
 
-// reach checks that the named node, and no other host, has a TLS port at an address.
-func (m *Mesh) reach(ctx context.Context, node string, at netip.AddrPort) error {
+// dialNode checks that the named node, and no other host, has a TLS port at an address.
+func (m *Mesh) dialNode(ctx context.Context, node string, at netip.AddrPort) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	dialer := tls.Dialer{Config: listener.ToMachine(m.cluster.Load().Store, node, "http/1.1")}

@@ -22,17 +22,18 @@ const (
 
 // findContainerd starts or finds containerd, and records its address in the data directory.
 func (r *Runtime) findContainerd(ctx context.Context) (address string, err error) {
-	o := r.settings
-	address = o.Containerd
+	opts := r.settings
+	address = opts.Containerd
 	// Keep the previous agent's containerd: in another one, all containers would start a second time.
-	last, known, err := o.Dirs().Read()
+	previous, hasPrevious, err := opts.Dirs().Read()
 	if err != nil {
 		return "", err
 	}
+	// A private containerd is one that the agent starts itself.
 	private := address == "" && !isListening(hostContainerd)
-	if address == "" && known {
-		if private = last.PrivateContainerd; !private {
-			address = last.Containerd
+	if address == "" && hasPrevious {
+		if private = previous.PrivateContainerd; !private {
+			address = previous.Containerd
 		}
 	}
 	network, err := agentdirs.Network()
@@ -41,7 +42,7 @@ func (r *Runtime) findContainerd(ctx context.Context) (address string, err error
 	}
 	switch {
 	case private:
-		if r.daemon, err = ctrd.Private(ctx, r.private()); err != nil {
+		if r.daemon, err = ctrd.Private(ctx, r.privateConfig()); err != nil {
 			return "", err
 		}
 		address = r.daemon.Address
@@ -49,20 +50,20 @@ func (r *Runtime) findContainerd(ctx context.Context) (address string, err error
 		address = hostContainerd
 	}
 	// The next agent and "troupe down --purge" rely on the record, so it must name a working socket.
-	if address != last.Containerd {
+	if address != previous.Containerd {
 		if err := awaitContainerd(ctx, address); err != nil {
 			return "", err
 		}
 	}
-	return address, o.Dirs().Write(agentdirs.Settings{
-		Node: o.Name, RunDir: o.RunDir, Socket: o.Socket, Containerd: address, ContainerdNamespace: o.ContainerdNamespace,
-		PrivateContainerd: private, CgroupParent: o.CgroupParent, PodCIDR: o.Pods.String(), ServiceCIDR: o.Services.String(), ClusterDomain: o.ClusterDomain,
-		Network: network, PodCIDR6: o.Network.Pods6, ServiceCIDR6: o.Network.Services6, CNI: o.Network.CNI,
-		CNIConfDir: o.CNI.ConfDir, CNIBinDir: o.CNI.BinDir, CNIChain: o.CNI.Chain,
+	return address, opts.Dirs().Write(agentdirs.Settings{
+		Node: opts.Name, RunDir: opts.RunDir, Socket: opts.Socket, Containerd: address, ContainerdNamespace: opts.ContainerdNamespace,
+		PrivateContainerd: private, CgroupParent: opts.CgroupParent, PodCIDR: opts.Pods.String(), ServiceCIDR: opts.Services.String(), ClusterDomain: opts.ClusterDomain,
+		Network: network, PodCIDR6: opts.Network.Pods6, ServiceCIDR6: opts.Network.Services6, CNI: opts.Network.CNI,
+		CNIConfDir: opts.CNI.ConfDir, CNIBinDir: opts.CNI.BinDir, CNIChain: opts.CNI.Chain,
 	})
 }
 
-func (r *Runtime) private() ctrd.PrivateConfig {
+func (r *Runtime) privateConfig() ctrd.PrivateConfig {
 	return ctrd.PrivateConfig{RunDir: r.settings.RunDir, DataDir: r.settings.DataDir, Log: r.log}
 }
 
@@ -76,7 +77,7 @@ func (r *Runtime) Services() []lifecycle.Service {
 		if daemon == nil {
 			starting, cancel := context.WithTimeout(context.WithoutCancel(ctx), startTimeout) // cancellation would kill the daemon
 			defer cancel()
-			if daemon, err = ctrd.Private(starting, r.private()); err != nil {
+			if daemon, err = ctrd.Private(starting, r.privateConfig()); err != nil {
 				return err
 			}
 		}

@@ -36,7 +36,7 @@ func (r *Runtime) publishLogs() ctrd.Logs {
 	return linkedLogs{r.Keeper, files}
 }
 
-// linkedLogs links each log file that the keeper starts to write.
+// linkedLogs links each log file that the keeper (the log collector process) starts to write.
 type linkedLogs struct {
 	ctrd.Logs
 	files *poddir.Dir

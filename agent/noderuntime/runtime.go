@@ -1,5 +1,6 @@
-// Package noderuntime starts or finds what runs a node's containers: containerd, the keeper, the
-// registry of device plugins, and the directories for container logs.
+// Package noderuntime starts or finds what runs a node's containers: containerd, the keeper (the process
+// that collects logs and restarts the agent), the registry of device plugins, and the directories for
+// container logs.
 package noderuntime
 
 import (
@@ -63,16 +64,16 @@ func (r *Runtime) open(ctx context.Context, peers func() map[string]http.RoundTr
 	if err != nil {
 		return err
 	}
-	o := r.settings
-	r.Keeper, err = keeper.Start(ctx, keeper.Config{Path: keeperPath, RunDir: o.RunDir, DataDir: o.DataDir, Log: r.log})
+	opts := r.settings
+	r.Keeper, err = keeper.Start(ctx, keeper.Config{Path: keeperPath, RunDir: opts.RunDir, DataDir: opts.DataDir, Log: r.log})
 	if err != nil {
 		return err
 	}
-	handlers, err := config.Handlers(o.Runtimes)
+	handlers, err := config.Handlers(opts.Runtimes)
 	if err != nil {
 		return err
 	}
-	if r.Devices, err = devices.Open(filepath.Join(o.DataDir, "devices.json"), r.log); err != nil {
+	if r.Devices, err = devices.Open(filepath.Join(opts.DataDir, "devices.json"), r.log); err != nil {
 		return err
 	}
 	if err := r.Devices.Listen(r.DevicePluginDir()); err != nil {
@@ -83,10 +84,10 @@ func (r *Runtime) open(ctx context.Context, peers func() map[string]http.RoundTr
 		r.log.Warn("using containerd's default shim, so containers start more slowly", "error", err)
 	}
 	r.Containers, err = ctrd.Connect(ctx, ctrd.Config{
-		Address: address, Namespace: o.ContainerdNamespace, RunDir: o.RunDir, DataDir: o.DataDir, ExclusiveCores: o.ExclusiveCores,
-		CgroupParent: o.CgroupParent, Logs: r.publishLogs(), KeeperPath: keeperPath, CertsDir: o.CertsDir, HostPorts: r.HostPorts, Log: r.log,
-		ShimPath: shimPath, Runtimes: handlers, Peers: peers, Node: o.Name, Devices: r.Devices, CDIDirs: filepath.SplitList(o.CDIDirs),
-		CNI: cniSettings(o),
+		Address: address, Namespace: opts.ContainerdNamespace, RunDir: opts.RunDir, DataDir: opts.DataDir, ExclusiveCores: opts.ExclusiveCores,
+		CgroupParent: opts.CgroupParent, Logs: r.publishLogs(), KeeperPath: keeperPath, CertsDir: opts.CertsDir, HostPorts: r.HostPorts, Log: r.log,
+		ShimPath: shimPath, Runtimes: handlers, Peers: peers, Node: opts.Name, Devices: r.Devices, CDIDirs: filepath.SplitList(opts.CDIDirs),
+		CNI: cniSettings(opts),
 	})
 	return err
 }

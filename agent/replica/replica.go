@@ -1,5 +1,6 @@
-// Package replica opens a node's copy of the cluster state: the journal and the change history on
-// a server or a single node, and a feed on a worker node. It also saves and restores snapshots.
+// Package replica opens a node's copy of the cluster state: the journal (the Raft datastore) and the
+// change history on a server or a single node, and a feed (a watch stream from a server) on a worker node.
+// It also saves and restores snapshots.
 package replica
 
 import (
@@ -26,10 +27,10 @@ import (
 
 // Replica is a node's open copy of the cluster state.
 type Replica struct {
-	Hub     func() *journal.Hub
-	Sealer  *seal.Sealer     // has the keys that protect Secrets on this node's disk
-	Journal *raftlog.Journal // nil on a worker node
-	History *history.Store   // nil on a worker node, or if it could not be opened
+	Hub     func() *journal.Hub // returns the in-memory state
+	Sealer  *seal.Sealer        // has the keys that protect Secrets on this node's disk
+	Journal *raftlog.Journal    // nil on a worker node
+	History *history.Store      // nil on a worker node, or if it could not be opened
 
 	feed     *feed.Remote // of a worker node
 	cluster  *member.Cluster

@@ -37,13 +37,15 @@ func (r *Replica) Members(a *agent.Agent) members.Deps {
 
 // restore replaces the cluster state with a snapshot, and returns when writes are accepted again.
 func (r *Replica) restore(ctx context.Context, a *agent.Agent, from io.Reader, keys []byte) (objects int, err error) {
-	here := restore.Here{Services: r.settings.Services.Prefix, Network: r.settings.Network, Own: r.Sealer}
+	// target adapts the snapshot to this cluster. Own are this node's encryption keys, and Theirs those of the
+	// node that saved the snapshot.
+	target := restore.Here{Services: r.settings.Services.Prefix, Network: r.settings.Network, Own: r.Sealer}
 	if len(keys) > 0 {
-		if here.Theirs, err = seal.Parse(bytes.NewReader(keys)); err != nil {
+		if target.Theirs, err = seal.Parse(bytes.NewReader(keys)); err != nil {
 			return 0, fmt.Errorf("--seal-key: %w", err)
 		}
 	}
-	saved, err := r.Journal.Restore(ctx, from, here.Amend)
+	saved, err := r.Journal.Restore(ctx, from, target.Amend)
 	if err != nil {
 		return 0, err
 	}

@@ -1,6 +1,6 @@
 // Package servicemanager is the agent's side of its contract with the process that restarts it:
-// systemd, or else the keeper. That process also holds the agent's listening sockets during a
-// restart, so that clients wait instead of failing.
+// systemd, or else the keeper (Troupe's log collector process). That process also holds the agent's
+// listening sockets during a restart, so that clients wait instead of failing.
 package servicemanager
 
 import (
@@ -49,7 +49,7 @@ type Manager struct {
 func Open(ctx context.Context, c Config) (m *Manager, err error) {
 	m = &Manager{Config: c, restarting: c.Systemd != nil}
 	if c.Systemd != nil {
-		m.inherited = c.Systemd.held
+		m.inherited = c.Systemd.storedSockets
 	} else if m.inherited, err = keeperSockets(ctx, c.Dirs); err != nil {
 		return nil, err
 	}
@@ -76,18 +76,19 @@ func (m *Manager) Close() {
 // UseKeeper must be called before the methods that hold sockets or arrange restarts.
 func (m *Manager) UseKeeper(k *keeper.Client) { m.keeper = k }
 
-// hold keeps a socket open for the next agent. A nil socket releases the one with that name.
-func (m *Manager) hold(ctx context.Context, name string, socket syscall.Conn) error {
+// holdSocket keeps a socket open for the next agent. A nil socket releases the one with that name.
+func (m *Manager) holdSocket(ctx context.Context, name string, socket syscall.Conn) error {
 	if m.Systemd != nil {
 		return m.Systemd.Hold(ctx, name, socket)
 	}
 	return m.keeper.Hold(ctx, name, socket)
 }
 
-// Guard has the API's socket held, and the agent restarted after an unexpected exit.
+// Guard hands the API's socket to the service manager. If m.Restart is set, it also asks the keeper to
+// restart the agent after an unexpected exit.
 func (m *Manager) Guard(ctx context.Context) error {
-	os.Remove(m.Dirs.ShutdownMarker()) // of a command that was interrupted
-	if err := m.hold(ctx, clientSocket, m.API); err != nil || !m.Restart {
+	os.Remove(m.Dirs.ShutdownMarker()) // left by an interrupted shutdown
+	if err := m.holdSocket(ctx, clientSocket, m.API); err != nil || !m.Restart {
 		return err
 	}
 	program, err := installation.NextAgent()

@@ -65,8 +65,8 @@ func isStopping(ctx context.Context, query func(context.Context) ([]byte, error)
 			return state == "stopping", nil
 		}
 		if attempt == systemctlAttempts {
-			_, missing := os.Stat(nologin)
-			return missing == nil, fmt.Errorf("systemctl is-system-running: %w", err)
+			_, statErr := os.Stat(nologin)
+			return statErr == nil, fmt.Errorf("systemctl is-system-running: %w", err)
 		}
 		time.Sleep(systemctlPause)
 	}

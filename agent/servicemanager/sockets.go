@@ -37,12 +37,12 @@ func keeperSockets(ctx context.Context, d agentdirs.Dirs) (sockets, error) {
 // listenAPI returns the inherited unix socket or a new one. The socket grants root's permissions,
 // so the umask makes it private from the start. A stale file is replaced, a live one never.
 func (s sockets) listenAPI(socket string) (*net.UnixListener, error) {
-	if held := s.take(clientSocket); held != nil {
-		defer held.Close()
-		l, err := net.FileListener(held)
-		if own, ok := l.(*net.UnixListener); ok && own.Addr().String() == socket && err == nil {
+	if inherited := s.take(clientSocket); inherited != nil {
+		defer inherited.Close()
+		l, err := net.FileListener(inherited)
+		if listener, ok := l.(*net.UnixListener); ok && listener.Addr().String() == socket && err == nil {
 			if _, err := os.Stat(socket); err == nil {
-				return own, nil
+				return listener, nil
 			}
 		}
 		if err == nil {
@@ -69,11 +69,12 @@ func (s sockets) listenAPI(socket string) (*net.UnixListener, error) {
 	return l, nil
 }
 
-// ListenDNS returns the inherited sockets of the cluster DNS or new ones, and has them held.
+// ListenDNS returns the inherited sockets of the cluster DNS or new ones. The service manager keeps them
+// open for the next agent.
 func (m *Manager) ListenDNS(ctx context.Context, at netip.AddrPort) (*net.UDPConn, *net.TCPListener, error) {
 	packets, connections := m.inherited.takeDNS(at)
 	if packets == nil {
-		err := errors.Join(m.hold(ctx, dnsUDP, nil), m.hold(ctx, dnsTCP, nil)) // held copies would occupy the port
+		err := errors.Join(m.holdSocket(ctx, dnsUDP, nil), m.holdSocket(ctx, dnsTCP, nil)) // held copies would occupy the port
 		if err == nil {
 			packets, connections, err = server.Listen(ctx, at)
 		}
@@ -81,7 +82,7 @@ func (m *Manager) ListenDNS(ctx context.Context, at netip.AddrPort) (*net.UDPCon
 			return nil, nil, err
 		}
 	}
-	if err := errors.Join(m.hold(ctx, dnsUDP, packets), m.hold(ctx, dnsTCP, connections)); err != nil {
+	if err := errors.Join(m.holdSocket(ctx, dnsUDP, packets), m.holdSocket(ctx, dnsTCP, connections)); err != nil {
 		return nil, nil, errors.Join(err, packets.Close(), connections.Close())
 	}
 	return packets, connections, nil

@@ -18,8 +18,8 @@ import (
 
 // Systemd is the systemd instance that runs the agent as a service.
 type Systemd struct {
-	at   string  // NOTIFY_SOCKET
-	held sockets // from its file descriptor store
+	notifySocket  string  // NOTIFY_SOCKET
+	storedSockets sockets // from its file descriptor store
 }
 
 // listenFDsStart is the first descriptor that systemd hands over.
@@ -28,11 +28,11 @@ const listenFDsStart = 3
 // UnderSystemd returns nil unless systemd has started this process. It removes systemd's variables
 // from the environment, so that child processes cannot send notifications.
 func UnderSystemd() *Systemd {
-	at, pid, names := os.Getenv("NOTIFY_SOCKET"), os.Getenv("LISTEN_PID"), os.Getenv("LISTEN_FDNAMES")
+	notifySocket, pid, names := os.Getenv("NOTIFY_SOCKET"), os.Getenv("LISTEN_PID"), os.Getenv("LISTEN_FDNAMES")
 	for _, v := range []string{"NOTIFY_SOCKET", "LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES"} {
 		os.Unsetenv(v)
 	}
-	if at == "" {
+	if notifySocket == "" {
 		return nil
 	}
 	held := sockets{}
@@ -42,7 +42,7 @@ func UnderSystemd() *Systemd {
 			held[name] = os.NewFile(uintptr(listenFDsStart+i), name)
 		}
 	}
-	return &Systemd{at, held}
+	return &Systemd{notifySocket, held}
 }
 
 // notify implements sd_notify(3); rights are SCM_RIGHTS data. It does nothing if s is nil.
@@ -55,7 +55,7 @@ func (s *Systemd) notify(rights []byte, assignments ...string) error {
 		return err
 	}
 	defer unix.Close(fd)
-	return unix.Sendmsg(fd, []byte(strings.Join(assignments, "\n")), rights, &unix.SockaddrUnix{Name: s.at}, 0)
+	return unix.Sendmsg(fd, []byte(strings.Join(assignments, "\n")), rights, &unix.SockaddrUnix{Name: s.notifySocket}, 0)
 }
 
 // Hold replaces the named socket in the file descriptor store. A nil socket only removes it.
@@ -82,30 +82,30 @@ const (
 
 // BackOff delays the exit of an agent in a crash loop, because the unit restarts it after a fixed
 // second. The delay doubles with each agent that failed within maxBackoff, and ends with ctx.
-func (s *Systemd) BackOff(ctx context.Context, d agentdirs.Dirs, lived time.Duration, failed error) {
+func (s *Systemd) BackOff(ctx context.Context, d agentdirs.Dirs, uptime time.Duration, exitErr error) {
 	if s == nil {
 		return
 	}
 	file := d.Failures()
-	if failed == nil || ctx.Err() != nil {
+	if exitErr == nil || ctx.Err() != nil {
 		os.Remove(file) // a manual start must report its error immediately
 		return
 	}
-	n := 1
-	if b, err := os.ReadFile(file); err == nil && lived < maxBackoff {
+	failures := 1
+	if b, err := os.ReadFile(file); err == nil && uptime < maxBackoff {
 		before, _ := strconv.Atoi(strings.TrimSpace(string(b)))
-		n += max(before, 0)
+		failures += max(before, 0)
 	}
 	// Without the file there is no backoff.
-	_ = os.WriteFile(file, []byte(strconv.Itoa(n)+"\n"), 0o644)
-	if n == 1 {
+	_ = os.WriteFile(file, []byte(strconv.Itoa(failures)+"\n"), 0o644)
+	if failures == 1 {
 		return
 	}
 	for _, name := range []string{clientSocket, dnsUDP, dnsTCP} {
 		_ = s.Hold(ctx, name, nil) // clients fail instead of waiting
 	}
-	wait := backoff.Delay(n-1, minBackoff, maxBackoff)
-	_ = s.notify(nil, fmt.Sprintf("STATUS=Retrying in %s: %s", wait, strings.ReplaceAll(failed.Error(), "\n", "; ")))
+	wait := backoff.Delay(failures-1, minBackoff, maxBackoff)
+	_ = s.notify(nil, fmt.Sprintf("STATUS=Retrying in %s: %s", wait, strings.ReplaceAll(exitErr.Error(), "\n", "; ")))
 	select {
 	case <-ctx.Done():
 		os.Remove(file)

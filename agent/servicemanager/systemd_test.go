@@ -15,7 +15,7 @@ import (
 func TestACrashLoopBacksOff(t *testing.T) {
 	dirs, failed := agentdirs.Dirs{Run: t.TempDir()}, errors.New("no containerd")
 	synctest.Test(t, func(t *testing.T) {
-		s := &Systemd{at: filepath.Join(dirs.Run, "nobody")}
+		s := &Systemd{notifySocket: filepath.Join(dirs.Run, "nobody")}
 		rest := func(ctx context.Context, lived time.Duration, failed error) time.Duration {
 			began := time.Now()
 			s.BackOff(ctx, dirs, lived, failed)

@@ -26,10 +26,10 @@ func (s *Server) usages(ctx context.Context, nodes []string) (map[string]*pod.Us
 	const concurrency = 32
 	all := map[string]*pod.Usage{}
 	var mu sync.Mutex
-	var asking errgroup.Group
-	asking.SetLimit(concurrency)
+	var requests errgroup.Group
+	requests.SetLimit(concurrency)
 	for _, node := range nodes {
-		asking.Go(func() (err error) {
+		requests.Go(func() (err error) {
 			var u *pod.Usage
 			switch {
 			case node == s.Settings.Name:
@@ -47,7 +47,7 @@ func (s *Server) usages(ctx context.Context, nodes []string) (map[string]*pod.Us
 			return err
 		})
 	}
-	if err := asking.Wait(); err != nil && len(all) == 0 {
+	if err := requests.Wait(); err != nil && len(all) == 0 {
 		return nil, err
 	}
 	return all, nil
@@ -76,8 +76,8 @@ func connectNode(s *settings.Settings, cluster *member.Cluster, node string) (*g
 // NodeClient returns a client configuration with this node's identity. A worker node calls a
 // server. Other nodes call their own API in-process, with the additional groups.
 func (s *Server) NodeClient(groups ...string) *clientrest.Config {
-	own := &user.DefaultInfo{Name: pki.NodeUserPrefix + s.Settings.Name, Groups: append([]string{pki.NodesGroup, user.AllAuthenticated}, groups...)}
-	config := loopback.Config(func() http.Handler { return s.API.REST.Handles() }, own, "trouped")
+	nodeUser := &user.DefaultInfo{Name: pki.NodeUserPrefix + s.Settings.Name, Groups: append([]string{pki.NodesGroup, user.AllAuthenticated}, groups...)}
+	config := loopback.Config(func() http.Handler { return s.API.REST.Handles() }, nodeUser, "trouped")
 	if s.Cluster.IsWorker() {
 		config.Host, config.Transport = "https://"+pki.ServerName, s.Cluster.AnyServer()
 	}

@@ -30,31 +30,32 @@ type kubeletPort struct {
 	accept    func(net.Conn) bool
 	server    *http.Server
 	listeners []net.Listener
-	published atomic.Int32
+	published atomic.Int32 // the port while it is open, otherwise 0
 }
 
 // KubeletAPI returns the service for the kubelet API, unless that is turned off. addrs returns the
 // node's InternalIP, and private is the host's own address behind NAT. published returns the port
 // for the Node: 0 while another program has the port, so that no client sends its token there.
 func (s *Server) KubeletAPI(ctx context.Context, addrs func() []netip.Addr, private netip.Addr) (_ []lifecycle.Service, published func() int32) {
-	o := s.Settings
-	if o.KubeletPort == 0 || s.Credentials.Store == nil {
+	opts := s.Settings
+	if opts.KubeletPort == 0 || s.Credentials.Store == nil {
 		return nil, func() int32 { return 0 }
 	}
 	internalIP := func() netip.Addr { return cmp.Or(addrs()...) }
 	k := &kubeletPort{
-		port: uint16(o.KubeletPort), addrs: []netip.Addr{netip.IPv4Unspecified()}, // the address may change
+		port: uint16(opts.KubeletPort), addrs: []netip.Addr{netip.IPv4Unspecified()}, // the address may change
 		accept: func(net.Conn) bool { return true }, server: s.kubeletServer(internalIP),
 	}
-	switch own := cmp.Or(private, internalIP()); {
+	// Narrow the default, which accepts any client on all addresses.
+	switch hostAddr := cmp.Or(private, internalIP()); {
 	case s.Cluster.MeshAddress().IsValid():
 		k.addrs = []netip.Addr{s.Cluster.MeshAddress(), s.Cluster.Address(), settings.Loopback}
-	case own.IsLoopback():
-		k.addrs = []netip.Addr{own}
-	case s.Cluster != nil || o.Address.IsValid():
-		k.addrs = []netip.Addr{own, settings.Loopback}
-	case len(o.ExtraSANs()) == 0: // like its API, such a single node is closed to other hosts
-		k.accept = func(c net.Conn) bool { return fromHostOrPod(c, o.Pods) }
+	case hostAddr.IsLoopback():
+		k.addrs = []netip.Addr{hostAddr}
+	case s.Cluster != nil || opts.Address.IsValid():
+		k.addrs = []netip.Addr{hostAddr, settings.Loopback}
+	case len(opts.ExtraSANs()) == 0: // like its API, such a single node is closed to other hosts
+		k.accept = func(c net.Conn) bool { return fromHostOrPod(c, opts.Pods) }
 	}
 	context.AfterFunc(ctx, func() { _ = k.server.Close() })
 	_ = k.listen(ctx) // in time for the Node's first status; run reports a failure

@@ -65,20 +65,20 @@ type Server struct {
 
 // Open builds the API server. Its listeners are in [Server.Services].
 func Open(ctx context.Context, c Config) (s *Server, err error) {
-	o, a, r := c.Settings, c.Agent, c.Runtime
+	opts, a, nodeRuntime := c.Settings, c.Agent, c.Runtime
 	s = &Server{Config: c, audit: auditlog.New(a.Log)}
-	if err := s.audit.Set(o.AuditConfig()); err != nil {
+	if err := s.audit.Set(opts.AuditConfig()); err != nil {
 		return nil, err
 	}
 	rest := apiserver.Config{
 		Audit: s.audit, Usage: s.usages, Tokens: c.Credentials.Tokens,
-		Streams: stream.New(stream.Config{Runtime: r.Containers, LogDir: poddir.LogDir(o.DataDir), Drain: r.Keeper.Drain, Attach: r.Keeper.Attach, Log: a.Log}),
+		Streams: stream.New(stream.Config{Runtime: nodeRuntime.Containers, LogDir: poddir.LogDir(opts.DataDir), Drain: nodeRuntime.Keeper.Drain, Attach: nodeRuntime.Keeper.Attach, Log: a.Log}),
 		Version: version.Info{Major: "1", Minor: "36", GitVersion: build.Served(), Platform: "linux"},
 	}
-	rest.ExternalIPs.Deny, rest.DeletedPods.Logs = o.DenyExternalIPs, r.DeletedLogs
+	rest.ExternalIPs.Deny, rest.DeletedPods.Logs = opts.DenyExternalIPs, nodeRuntime.DeletedLogs
 	rpc := agentapi.Deps{
-		Version: &messages.Version{Troupe: build.Version(), Kubernetes: build.Kubernetes(), Go: goruntime.Version(), Node: o.Name},
-		Runtime: r.Containers, Catalog: c.Images, Level: c.LogLevel,
+		Version: &messages.Version{Troupe: build.Version(), Kubernetes: build.Kubernetes(), Go: goruntime.Version(), Node: opts.Name},
+		Runtime: nodeRuntime.Containers, Catalog: c.Images, Level: c.LogLevel,
 	}
 	if c.Cluster != nil {
 		c.Cluster.ConfigureAPI(&rest, &rpc)
@@ -90,25 +90,25 @@ func Open(ctx context.Context, c Config) (s *Server, err error) {
 	}
 	withDownloads := s.offerPrograms(&rest)
 	if s.API, err = a.API(rest, rpc); err == nil {
-		err = errors.Join(s.configure(o), s.registerVolumeData())
+		err = errors.Join(s.configure(opts), s.registerVolumeData())
 	}
 	if err != nil {
 		s.audit.Close()
 		return nil, err
 	}
 	disks := service.New(service.Config{
-		Node: o.Name, Store: c.Disks, Runtime: r.Containers, RunDir: filepath.Join(o.RunDir, "backups"), To: c.Cluster.Transport, Log: a.Log,
-		Program: c.Disks.Watchdog, State: c.Replica.State(a), Images: c.Images, Disks: DiskClients(o, c.Cluster),
+		Node: opts.Name, Store: c.Disks, Runtime: nodeRuntime.Containers, RunDir: filepath.Join(opts.RunDir, "backups"), To: c.Cluster.Transport, Log: a.Log,
+		Program: c.Disks.Watchdog, State: c.Replica.State(a), Images: c.Images, Disks: DiskClients(opts, c.Cluster),
 	})
 	disks.Recover(ctx)
 	messages.RegisterDisksServer(s.API.GRPC, disks)
 	s.registerMembership()
 	s.local = s.API.Server()
 	if c.Cluster != nil {
-		others := s.API.Server()
-		others.Handler = disks.Before(withDownloads(others.Handler), c.Cluster.Sender)
-		others.Handler = s.withKubeletService(a.Features.ServePeers(others.Handler))
-		c.Cluster.Serve(others)
+		peerServer := s.API.Server()
+		peerServer.Handler = disks.Before(withDownloads(peerServer.Handler), c.Cluster.Sender)
+		peerServer.Handler = s.withKubeletService(a.Features.ServePeers(peerServer.Handler))
+		c.Cluster.Serve(peerServer)
 	}
 	return s, nil
 }

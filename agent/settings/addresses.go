@@ -33,7 +33,7 @@ func (s *Settings) NewHost(address netip.Addr) *host.Host {
 func (s *Settings) FindAddresses(ctx context.Context) (Addresses, error) {
 	h := s.NewHost(s.Address)
 	if s.Address.IsValid() {
-		private, err := h.Behind()
+		private, err := h.Behind() // the local address, if the host lacks the advertised one
 		if private.IsValid() && !private.IsLoopback() {
 			return Addresses{Own: private, Public: s.Address}, err
 		}
@@ -52,9 +52,9 @@ func (s *Settings) FindAddresses(ctx context.Context) (Addresses, error) {
 // sharedAddressSpace (RFC 6598) is private in practice: VPNs use it.
 var sharedAddressSpace = netip.MustParsePrefix("100.64.0.0/10")
 
-// CheckNAT refuses an advertised address that the host lacks, unless it can be a NAT's public
-// address. A private one is mistyped, or its interface is not up yet; so is one at which this
-// server has listened before. A member must not fall back to another network then.
+// CheckNAT refuses an advertised address that the host lacks, unless it can be a NAT's public address. A
+// private address cannot, and neither can one at which this server has listened before: it is mistyped, or
+// its interface is not up yet. The node must not fall back to another network then.
 func (a Addresses) CheckNAT(listenedBefore bool) error {
 	if a.Public.IsPrivate() || sharedAddressSpace.Contains(a.Public) || listenedBefore {
 		return fmt.Errorf("--advertise %s: no network interface of this host has that address: specify a local address that the other nodes can reach, such as %s", a.Public, a.Own)

@@ -94,8 +94,8 @@ func (s *Settings) Unchanged() error {
 	if err != nil || !known || last.ServiceCIDR == "" {
 		return err
 	}
-	if was, is := last.ServiceCIDR, s.Services.String(); was != is {
-		return lifecycle.RefusedError{Err: fmt.Errorf("--service-cidr %s: the services of %s have addresses of %s; start with --service-cidr %s, or with another --data-dir", is, s.DataDir, was, was)}
+	if stored, requested := last.ServiceCIDR, s.Services.String(); stored != requested {
+		return lifecycle.RefusedError{Err: fmt.Errorf("--service-cidr %s: the services of %s have addresses of %s; start with --service-cidr %s, or with another --data-dir", requested, s.DataDir, stored, stored)}
 	}
 	return nil
 }

@@ -32,37 +32,37 @@ type clusterService struct {
 
 // CreateCredential implements [messages.ClusterServer].
 func (s clusterService) CreateCredential(ctx context.Context, m *messages.CreateCredential) (*messages.CredentialCreated, error) {
-	return s.node.service.CreateCredential(ctx, m)
+	return s.node.joinServer.CreateCredential(ctx, m)
 }
 
 // ListTokens implements [messages.ClusterServer].
 func (s clusterService) ListTokens(ctx context.Context, m *messages.ListTokens) (*messages.TokenList, error) {
-	return s.node.service.ListTokens(ctx, m)
+	return s.node.joinServer.ListTokens(ctx, m)
 }
 
 // ListCredentials implements [messages.ClusterServer].
 func (s clusterService) ListCredentials(ctx context.Context, m *messages.ListCredentials) (*messages.CredentialList, error) {
-	return s.node.service.ListCredentials(ctx, m)
+	return s.node.joinServer.ListCredentials(ctx, m)
 }
 
 // RevokeCredentials implements [messages.ClusterServer].
 func (s clusterService) RevokeCredentials(ctx context.Context, m *messages.RevokeCredentials) (*messages.CredentialList, error) {
-	return s.node.service.RevokeCredentials(ctx, m)
+	return s.node.joinServer.RevokeCredentials(ctx, m)
 }
 
 // GetCAStatus implements [messages.ClusterServer].
 func (s clusterService) GetCAStatus(ctx context.Context, m *messages.GetCAStatus) (*messages.CAStatus, error) {
-	return s.node.service.GetCAStatus(ctx, m)
+	return s.node.joinServer.GetCAStatus(ctx, m)
 }
 
 // RotateCA implements [messages.ClusterServer].
 func (s clusterService) RotateCA(ctx context.Context, m *messages.RotateCA) (*messages.CAStatus, error) {
-	return s.node.service.RotateCA(ctx, m)
+	return s.node.joinServer.RotateCA(ctx, m)
 }
 
 // FinishCARotation implements [messages.ClusterServer].
 func (s clusterService) FinishCARotation(ctx context.Context, m *messages.FinishCARotation) (*messages.CAStatus, error) {
-	return s.node.service.FinishCARotation(ctx, m)
+	return s.node.joinServer.FinishCARotation(ctx, m)
 }
 
 // A single node becomes the first server of a multi-node cluster in two steps. Its first
@@ -98,6 +98,7 @@ func (s clusterService) checkPromotion(ctx context.Context) (netip.AddrPort, err
 		return netip.AddrPort{}, err
 	}
 	at := s.node.settings.WithPort(addresses.Own)
+	// A server needs two ports: the TLS port, and the next one for actor messages.
 	for _, port := range []netip.AddrPort{at, netip.AddrPortFrom(at.Addr(), at.Port()+1)} {
 		if s.listening(port) {
 			continue

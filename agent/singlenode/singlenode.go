@@ -33,10 +33,10 @@ type Node struct {
 	// Listen has the addresses of the TLS API, by the name of their listener.
 	Listen map[string]netip.AddrPort
 
-	settings *settings.Settings
-	exit     lifecycle.Exit
-	clients  []netip.AddrPort // for kubeconfigs
-	service  *join.Server
+	settings    *settings.Settings
+	exit        lifecycle.Exit
+	clientAddrs []netip.AddrPort // for kubeconfigs
+	joinServer  *join.Server
 }
 
 // PodAPI is where a single node serves the API to its pods: at the address of the cluster DNS.
@@ -46,7 +46,7 @@ func PodAPI(s *settings.Settings) netip.AddrPort { return s.WithPort(s.Services.
 // certificates cannot be written: the node then runs its pods without the TLS API.
 func Open(ctx context.Context, s *settings.Settings, sealer *seal.Sealer, exit lifecycle.Exit, log *slog.Logger) *Node {
 	local := s.WithPort(settings.Loopback)
-	n := &Node{settings: s, exit: exit, Listen: map[string]netip.AddrPort{"pods": PodAPI(s), "loopback": local}, clients: []netip.AddrPort{local}}
+	n := &Node{settings: s, exit: exit, Listen: map[string]netip.AddrPort{"pods": PodAPI(s), "loopback": local}, clientAddrs: []netip.AddrPort{local}}
 	var found settings.Addresses
 	if len(s.ExtraSANs()) > 0 {
 		var err error
@@ -59,7 +59,7 @@ func Open(ctx context.Context, s *settings.Settings, sealer *seal.Sealer, exit l
 	}
 	for _, a := range []netip.Addr{found.Own, found.Public} {
 		if a.IsValid() {
-			n.clients = slices.Insert(n.clients, 0, s.WithPort(a))
+			n.clientAddrs = slices.Insert(n.clientAddrs, 0, s.WithPort(a))
 		}
 	}
 	if err := n.openCA(sealer, found.Own); err != nil {
@@ -80,7 +80,7 @@ func (n *Node) openCA(sealer *seal.Sealer, address netip.Addr) (err error) {
 	if address.IsValid() {
 		n.Store.AddSANs(address.String())
 	}
-	ca, err := n.Store.Found(sealer, c, c.Name)
+	ca, err := n.Store.Found(sealer, c, c.Name) // creates the CA, or loads the existing one
 	if err != nil {
 		return err
 	}
@@ -93,18 +93,18 @@ func (n *Node) openCA(sealer *seal.Sealer, address netip.Addr) (err error) {
 // Identify authenticates a TLS connection. Without a client certificate the user is anonymous,
 // unless the request has a token.
 func (n *Node) Identify(s *tls.ConnectionState) (user.Info, error) {
-	who, err := n.Store.Who(*s)
+	identity, err := n.Store.Who(*s)
 	if errors.Is(err, pki.ErrNoCertificate) {
 		err = nil
-	} else if err == nil && !who.IsMachine() {
-		err = n.service.CheckCredential(s.PeerCertificates[0])
+	} else if err == nil && !identity.IsMachine() {
+		err = n.joinServer.CheckCredential(s.PeerCertificates[0])
 	}
-	return rights.UserInfo(who), err
+	return rights.UserInfo(identity), err
 }
 
 // Register adds the gRPC service Cluster. listening reports whether the agent itself has a port.
 func (n *Node) Register(r grpc.ServiceRegistrar, a *agent.Agent, listening func(netip.AddrPort) bool) *join.Server {
-	n.service = credentials.JoinServer(a, join.Config{Store: n.Store, ClientServers: func() []netip.AddrPort { return n.clients }})
+	n.joinServer = credentials.JoinServer(a, join.Config{Store: n.Store, ClientServers: func() []netip.AddrPort { return n.clientAddrs }})
 	messages.RegisterClusterServer(r, clusterService{node: n, agent: a, listening: listening})
-	return n.service
+	return n.joinServer
 }

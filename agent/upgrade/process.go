@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// process is a handle that cannot come to refer to another process with the same ID.
+// process wraps a pidfd, which cannot come to refer to another process with the same ID.
 type process struct {
 	pid int
 	fd  int // negative if the process had already exited
@@ -21,8 +21,8 @@ func openProcess(pid int) process {
 	return process{pid, fd}
 }
 
-// follow returns a handle of the process pid: p if it has that ID, and otherwise a new one.
-func (p process) follow(pid int) process {
+// withPID returns a handle of the process pid: p if it has that ID, and otherwise a new one.
+func (p process) withPID(pid int) process {
 	if p.pid == pid {
 		return p
 	}

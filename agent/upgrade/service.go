@@ -26,6 +26,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file is the node's side of "troupe upgrade". A release is first staged (unpacked beside the running
+// one). In a trial, its agent then runs under a watchdog process, which keeps the release or rolls it
+// back.
+
 const (
 	checkTimeout = 30 * time.Second
 	// rollbackMargin is the time that a rollback and the old agent's start get after a trial's timeout.
@@ -38,9 +42,9 @@ const (
 // Agent reports the health of the running agent.
 type Agent interface {
 	Ready() error
-	Verify(context.Context) error
-	Machine() *supervise.Running
-	Running() []*supervise.Running
+	Verify(context.Context) error  // confirms that the replica is up to date
+	Machine() *supervise.Running   // the actors that manage this node's pods; nil until they start
+	Running() []*supervise.Running // all supervision trees
 }
 
 // Config is what an upgrade needs of the agent.
@@ -87,13 +91,13 @@ func (s *Service) GetInstallation(ctx context.Context, _ *messages.GetInstallati
 	if self, err := os.Executable(); err == nil {
 		i.Directory = filepath.Dir(self)
 	}
-	if err := s.health(ctx); err != nil {
+	if err := s.checkHealth(ctx); err != nil {
 		i.Problem = err.Error()
 	}
 	if s.release == "" {
 		return i, nil
 	}
-	i.RunningArchive, i.StagedArchive, i.Trial = s.release.Archive(), s.staged().Archive(), s.latestTrial()
+	i.RunningArchive, i.StagedArchive, i.Trial = s.release.Archive(), s.stagedRelease().Archive(), s.latestTrial()
 	if liveness.UpgradeTimeout(s.node()) > 0 { // the trial ends when the node has its usual timeouts again
 		i.Trial = &messages.Trial{State: messages.Trial_RUNNING, Archive: i.Trial.GetArchive(), Version: i.Trial.GetVersion()}
 	}
@@ -107,8 +111,8 @@ func (s *Service) latestTrial() *messages.Trial {
 	})
 }
 
-// staged returns the release beside the running one, or "".
-func (s *Service) staged() installation.Release {
+// stagedRelease returns the release beside the running one, or "".
+func (s *Service) stagedRelease() installation.Release {
 	others, _ := s.release.Root().Others(s.release) // staging reports a directory that cannot be read
 	if i := slices.IndexFunc(others, func(r installation.Release) bool { return r.Archive() != "" }); i >= 0 {
 		return others[i]
@@ -116,9 +120,9 @@ func (s *Service) staged() installation.Release {
 	return ""
 }
 
-// health returns why the node is not a working member of its cluster.
-func (s *Service) health(ctx context.Context) error {
-	if err := s.inContact(ctx); err != nil {
+// checkHealth returns why the node is not a working member of its cluster.
+func (s *Service) checkHealth(ctx context.Context) error {
+	if err := s.checkLeaderContact(ctx); err != nil {
 		return err
 	}
 	n := s.node()
@@ -131,8 +135,8 @@ func (s *Service) health(ctx context.Context) error {
 	return nil
 }
 
-// inContact returns nil if a leader responds, and a server's replica has all committed changes.
-func (s *Service) inContact(ctx context.Context) error {
+// checkLeaderContact returns nil if a leader responds, and a server's replica has all committed changes.
+func (s *Service) checkLeaderContact(ctx context.Context) error {
 	if err := s.Agent.Ready(); err != nil {
 		return err
 	}
@@ -158,8 +162,8 @@ func (s *Service) failedActors() (kinds []string) {
 	return kinds
 }
 
-// acquire reserves the installation for a change. After nil, the caller must unlock s.busy.
-func (s *Service) acquire() error {
+// lockInstallation reserves the installation for a change. After nil, the caller must unlock s.busy.
+func (s *Service) lockInstallation() error {
 	if s.release == "" {
 		return status.Error(codes.FailedPrecondition, "install.sh has not installed this node: upgrade it in the way that it was installed")
 	}
@@ -169,7 +173,7 @@ func (s *Service) acquire() error {
 	}
 	current, err := s.release.Root().Current()
 	switch {
-	case s.trial.watched():
+	case s.trial.watchdogRunning():
 		err = busy
 	case err == nil && current != s.release:
 		err = status.Errorf(codes.FailedPrecondition, "the release in %s is installed, but the agent still runs the one in %s: restart the agent first", current, s.release)
@@ -186,18 +190,18 @@ func (s *Service) StartTrial(ctx context.Context, m *messages.StartTrial) (*mess
 	if c.Timeout < minTimeout || c.MinReady < 0 || c.Timeout > maxTrial-c.MinReady {
 		return nil, status.Errorf(codes.InvalidArgument, "the timeout must be at least %s, and together with the minimum ready time at most %s", minTimeout, maxTrial)
 	}
-	if err := s.acquire(); err != nil {
+	if err := s.lockInstallation(); err != nil {
 		return nil, err
 	}
 	defer s.busy.Unlock()
-	r := s.staged()
-	if c.Archive == "" || r.Archive() != c.Archive {
+	release := s.stagedRelease()
+	if c.Archive == "" || release.Archive() != c.Archive {
 		return nil, status.Error(codes.FailedPrecondition, "the release is not staged on this node: repeat the upgrade")
 	}
-	if err := s.health(ctx); err != nil {
+	if err := s.checkHealth(ctx); err != nil {
 		return nil, status.Errorf(codes.FailedPrecondition, "a new agent could not become healthy, because %v", err)
 	}
-	version, err := s.check(ctx, r)
+	version, err := s.checkRelease(ctx, release)
 	if err != nil {
 		return nil, err
 	}
@@ -207,8 +211,8 @@ func (s *Service) StartTrial(ctx context.Context, m *messages.StartTrial) (*mess
 	if err := s.extendTimeouts(ctx, c.Timeout+c.MinReady+rollbackMargin); err != nil {
 		return nil, err
 	}
-	w := watch{
-		criteria: c, Dirs: s.Dirs, Socket: s.Socket, Previous: s.release, Release: r, Version: version,
+	w := watchdogConfig{
+		criteria: c, Dirs: s.Dirs, Socket: s.Socket, Previous: s.release, Release: release, Version: version,
 		Agent: os.Getpid(), Args: os.Args[1:], Systemd: s.Systemd,
 	}
 	if err := w.start(); err != nil {

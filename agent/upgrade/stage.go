@@ -52,7 +52,7 @@ func (s *Service) StageRelease(stream grpc.ClientStreamingServer[messages.Releas
 	if !checksumPattern.MatchString(first.GetArchive()) {
 		return status.Error(codes.InvalidArgument, "the first part needs the archive's SHA-256 checksum in lower-case hexadecimal")
 	}
-	if err := s.acquire(); err != nil {
+	if err := s.lockInstallation(); err != nil {
 		return err
 	}
 	defer s.busy.Unlock()
@@ -67,7 +67,7 @@ func (s *Service) StageRelease(stream grpc.ClientStreamingServer[messages.Releas
 	if err != nil {
 		return err
 	}
-	if _, err := s.check(stream.Context(), r); err != nil {
+	if _, err := s.checkRelease(stream.Context(), r); err != nil {
 		_ = root.Prune(s.release) // the next call tries again
 		return err
 	}
@@ -94,9 +94,9 @@ func (p *partReader) Read(to []byte) (int, error) {
 	return n, nil
 }
 
-// check verifies that the agent of r accepts this node's configuration and data, and returns its
+// checkRelease verifies that the agent of r accepts this node's configuration and data, and returns its
 // version. The running version must do so too, or a rollback would fail.
-func (s *Service) check(ctx context.Context, r installation.Release) (version string, err error) {
+func (s *Service) checkRelease(ctx context.Context, r installation.Release) (version string, err error) {
 	if _, err := runCheck(ctx, s.release); err != nil {
 		return "", status.Errorf(codes.FailedPrecondition, "the running version would not start again, so a rollback would fail: %v", err)
 	}

@@ -23,6 +23,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// During a trial (the test run of a new release), the agent restarts and may be rolled back. An annotation
+// on the Node asks the leader to extend the node's failure timeouts and lease for that time, so that no
+// pod is evicted. This file sets and removes the annotation.
+
 const (
 	// leaderTimeout bounds each wait for the leader.
 	leaderTimeout = 15 * time.Second
@@ -43,7 +47,7 @@ func (s *Service) node() *corev1.Node {
 func (s *Service) extendTimeouts(ctx context.Context, d time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
-	if err := cmp.Or(s.annotate(ctx, d.String(), nil), s.Agent.Verify(ctx)); err != nil {
+	if err := cmp.Or(s.setUpgradeAnnotation(ctx, d.String(), nil), s.Agent.Verify(ctx)); err != nil {
 		return status.Errorf(codes.FailedPrecondition, "cannot announce the upgrade to the leader: %v", err)
 	}
 	if other := s.otherServerOnTrial(); other != "" { // of two concurrent calls, at least one sees the other
@@ -57,7 +61,8 @@ func (s *Service) extendTimeouts(ctx context.Context, d time.Duration) error {
 	return nil
 }
 
-// otherServerOnTrial is empty on a worker node, whose restart does not affect the quorum.
+// otherServerOnTrial returns the name of another server that is being upgraded, or "". It always returns
+// "" on a worker node, whose restart does not affect the quorum.
 func (s *Service) otherServerOnTrial() string {
 	if !s.Server {
 		return ""
@@ -72,29 +77,30 @@ func (s *Service) otherServerOnTrial() string {
 	return ""
 }
 
-// annotate sets [liveness.UpgradeAnnotation], or removes it if value is empty. An Event reports the result, if there is one.
-func (s *Service) annotate(ctx context.Context, value string, result *messages.Trial) error {
+// setUpgradeAnnotation sets [liveness.UpgradeAnnotation], or removes it if value is empty. It retries on
+// conflicts, and waits until the replica shows the write. An Event reports result, if not nil.
+func (s *Service) setUpgradeAnnotation(ctx context.Context, value string, result *messages.Trial) error {
 	for {
-		was := s.node()
-		if was == nil {
+		node := s.node()
+		if node == nil {
 			return errors.New("the node has no Node object")
 		}
-		is := was.DeepCopy()
-		if metav1.SetMetaDataAnnotation(&is.ObjectMeta, liveness.UpgradeAnnotation, value); value == "" {
-			delete(is.Annotations, liveness.UpgradeAnnotation)
+		updated := node.DeepCopy()
+		if metav1.SetMetaDataAnnotation(&updated.ObjectMeta, liveness.UpgradeAnnotation, value); value == "" {
+			delete(updated.Annotations, liveness.UpgradeAnnotation)
 		}
-		err := s.commit(ctx, command.Replace(was, is))
+		err := s.commit(ctx, command.Replace(node, updated))
 		if err == nil && result != nil {
-			_ = s.commit(ctx, s.event(was, result)) // the watchdog has logged the result too
+			_ = s.commit(ctx, s.event(node, result)) // the watchdog has logged the result too
 		}
 		if err != nil && !apierrors.IsConflict(err) {
 			return err
 		}
 		replaced := func(state *journal.State) bool {
 			n := reconcile.Lookup(state)(s.nodeKey())
-			return n == nil || n.GetResourceVersion() != was.ResourceVersion
+			return n == nil || n.GetResourceVersion() != node.ResourceVersion
 		}
-		if was.Annotations[liveness.UpgradeAnnotation] == value && err == nil { // nothing was written
+		if node.Annotations[liveness.UpgradeAnnotation] == value && err == nil { // nothing was written
 			return nil
 		}
 		if waitErr := s.Hub().Until(ctx, replaced, "nodes"); waitErr != nil || err == nil {
@@ -138,18 +144,19 @@ func (s *Service) Finish() lifecycle.Service {
 	}}
 }
 
-// finish does nothing while a trial is starting or running.
+// finish removes the annotation and reports the result, unless a trial is starting or running.
 func (s *Service) finish(ctx context.Context) error {
 	s.busy.Lock()
 	defer s.busy.Unlock()
 	// With its usual timeouts, a node that has sent no heartbeat yet would be marked unreachable.
-	if s.trial.watched() || s.inContact(ctx) != nil || liveness.UpgradeTimeout(s.node()) == 0 {
+	if s.trial.watchdogRunning() || s.checkLeaderContact(ctx) != nil || liveness.UpgradeTimeout(s.node()) == 0 {
 		return nil
 	}
 	var result *messages.Trial
 	if s.release != "" {
 		result = s.latestTrial()
 	}
+	// This agent runs the rejected release, so it must make way for the old one.
 	if result.GetState() == messages.Trial_ROLLED_BACK && result.GetArchive() == s.release.Archive() {
 		s.Restart("its upgrade was not confirmed: " + result.GetMessage())
 		<-ctx.Done()
@@ -157,5 +164,5 @@ func (s *Service) finish(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
-	return s.annotate(ctx, "", result)
+	return s.setUpgradeAnnotation(ctx, "", result)
 }

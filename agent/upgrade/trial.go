@@ -55,8 +55,8 @@ func (d trialDir) begin(r installation.Release, t *messages.Trial) (lock *os.Fil
 	return lock, nil
 }
 
-// watched reports whether a watchdog is running.
-func (d trialDir) watched() bool {
+// watchdogRunning reports whether a watchdog is running.
+func (d trialDir) watchdogRunning() bool {
 	f, err := os.Open(d.file(lockFile))
 	if err != nil {
 		return false
@@ -76,7 +76,7 @@ func (d trialDir) write(t *messages.Trial) error {
 
 // read returns the latest trial, or nil. installed is the archive of the current release.
 func (d trialDir) read(installed func() string) *messages.Trial {
-	watched := d.watched() // first, because the watchdog writes its result before it exits
+	watched := d.watchdogRunning() // first, because the watchdog writes its result before it exits
 	t := &messages.Trial{}
 	text, err := os.ReadFile(d.file(recordFile))
 	if err != nil || (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(text, t) != nil {
@@ -85,7 +85,7 @@ func (d trialDir) read(installed func() string) *messages.Trial {
 	switch {
 	case watched:
 		t.State = messages.Trial_RUNNING
-	case t.State != messages.Trial_RUNNING:
+	case t.State != messages.Trial_RUNNING: // the watchdog has recorded its result
 	case t.Archive == installed():
 		t.State = messages.Trial_SUCCEEDED
 	default:
@@ -99,8 +99,8 @@ func (d trialDir) claimLaunch(pid int) error {
 	return os.Symlink(strconv.Itoa(pid), d.file(launchLink))
 }
 
-// launched returns the process ID of claimLaunch, or 0.
-func (d trialDir) launched() int {
+// launchedPID returns the process ID of claimLaunch, or 0.
+func (d trialDir) launchedPID() int {
 	target, _ := os.Readlink(d.file(launchLink))
 	pid, _ := strconv.Atoi(target)
 	return pid
@@ -110,7 +110,7 @@ func (d trialDir) launched() int {
 // has had its attempt. It must run before the process changes its environment or inherited files.
 func Launch(dirs agentdirs.Dirs) error {
 	d := trialDirOf(dirs)
-	if !d.watched() {
+	if !d.watchdogRunning() {
 		return nil
 	}
 	program, err := os.Readlink(d.file(programLink))

@@ -33,7 +33,7 @@ func TestVerdicts(t *testing.T) {
 		"++-++-":   "it does not respond",
 		"-----++n": "no leader",
 	} {
-		j := judge{criteria: criteria{Archive: "new", Timeout: 5 * time.Second, MinReady: 2 * time.Second, FailedBefore: []string{"host/consul"}}}
+		j := trialEvaluator{criteria: criteria{Archive: "new", Timeout: 5 * time.Second, MinReady: 2 * time.Second, FailedBefore: []string{"host/consul"}}}
 		for i, o := range history {
 			var callErr error
 			if observations[o] == nil {
@@ -52,21 +52,21 @@ func TestATrialEndsWithItsWatchdog(t *testing.T) {
 	state := func(installed string) messages.Trial_State {
 		return d.read(func() string { return installed }).GetState()
 	}
-	if d.watched() || state("old") != messages.Trial_STATE_UNSPECIFIED {
+	if d.watchdogRunning() || state("old") != messages.Trial_STATE_UNSPECIFIED {
 		t.Error("there is a trial before any has begun")
 	}
 	lock, err := d.begin("/release", &messages.Trial{State: messages.Trial_RUNNING, Archive: "new"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !d.watched() || state("old") != messages.Trial_RUNNING {
+	if !d.watchdogRunning() || state("old") != messages.Trial_RUNNING {
 		t.Error("the trial is not running")
 	}
-	if first, second := d.claimLaunch(7), d.claimLaunch(8); first != nil || !errors.Is(second, fs.ErrExist) || d.launched() != 7 {
-		t.Errorf("a release must get one attempt: %v, %v, process %d", first, second, d.launched())
+	if first, second := d.claimLaunch(7), d.claimLaunch(8); first != nil || !errors.Is(second, fs.ErrExist) || d.launchedPID() != 7 {
+		t.Errorf("a release must get one attempt: %v, %v, process %d", first, second, d.launchedPID())
 	}
 	lock.Close()
-	if d.watched() || state("old") != messages.Trial_ROLLED_BACK || state("new") != messages.Trial_SUCCEEDED {
+	if d.watchdogRunning() || state("old") != messages.Trial_ROLLED_BACK || state("new") != messages.Trial_SUCCEEDED {
 		t.Errorf("without a result from the watchdog, the link must decide: %v, %v", state("old"), state("new"))
 	}
 }

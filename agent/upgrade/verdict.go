@@ -16,8 +16,8 @@ type criteria struct {
 	FailedBefore []string      // the kinds of actors that had failed in the old agent too
 }
 
-// judge decides a trial from observations of the new agent. It does no I/O.
-type judge struct {
+// trialEvaluator decides from the new agent's health whether to keep its release. It does no I/O.
+type trialEvaluator struct {
 	criteria
 	healthy      bool
 	healthySince time.Duration
@@ -25,17 +25,17 @@ type judge struct {
 
 // observe takes the agent's response, or the error of the call, at a time since the trial began.
 // The error is the cause of a rollback.
-func (j *judge) observe(at time.Duration, status *messages.Installation, callErr error) (keep bool, _ error) {
+func (j *trialEvaluator) observe(elapsed time.Duration, status *messages.Installation, callErr error) (keep bool, _ error) {
 	problem := j.problem(status, callErr)
 	switch {
-	case problem != "" && at >= j.Timeout:
+	case problem != "" && elapsed >= j.Timeout:
 		return false, fmt.Errorf("the new agent was not healthy after %s: %s", j.Timeout, problem)
 	case problem != "":
 		j.healthy = false
 	case !j.healthy:
-		j.healthy, j.healthySince = true, at
+		j.healthy, j.healthySince = true, elapsed
 	}
-	return j.healthy && at-j.healthySince >= j.MinReady, nil
+	return j.healthy && elapsed-j.healthySince >= j.MinReady, nil
 }
 
 func (c criteria) problem(status *messages.Installation, callErr error) string {

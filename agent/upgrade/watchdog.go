@@ -33,8 +33,8 @@ const (
 	lockFD = 3
 )
 
-// watch is what the agent passes to its watchdog.
-type watch struct {
+// watchdogConfig is what the agent passes to its watchdog.
+type watchdogConfig struct {
 	criteria
 	Dirs              agentdirs.Dirs
 	Socket            string
@@ -46,7 +46,7 @@ type watch struct {
 }
 
 // start runs the watchdog in a session of its own, with the agent's directory and environment.
-func (w watch) start() error {
+func (w watchdogConfig) start() error {
 	lock, err := trialDirOf(w.Dirs).begin(w.Release, w.record(messages.Trial_RUNNING, ""))
 	if err != nil {
 		return err
@@ -62,55 +62,58 @@ func (w watch) start() error {
 	return c.Start()
 }
 
-func (w watch) record(state messages.Trial_State, message string) *messages.Trial {
+func (w watchdogConfig) record(state messages.Trial_State, message string) *messages.Trial {
 	return &messages.Trial{State: state, Archive: w.Archive, Version: w.Version, Message: message}
 }
 
-// Watchdog decides one trial. It needs nothing outside its host.
+// Watchdog supervises one trial: it waits for the new release's agent to stay healthy, and then makes that
+// release current. Otherwise it kills the agent, so that the old release starts again. It needs nothing
+// outside its host.
 func Watchdog(ctx context.Context, settings string, log *slog.Logger) error {
 	syscall.CloseOnExec(lockFD)
-	var w watch
+	var w watchdogConfig
 	if err := json.Unmarshal([]byte(settings), &w); err != nil {
 		return err
 	}
 	dir, output := trialDirOf(w.Dirs), openAgentLog(w.Dirs, w.Systemd)
 	agent := openProcess(w.Agent)
-	cause := w.await(ctx, &agent, output)
-	if cause == nil {
-		cause = w.keep(log)
+	rollbackCause := w.awaitHealthy(ctx, &agent, output)
+	if rollbackCause == nil {
+		rollbackCause = w.keepRelease(log)
 	}
-	if cause == nil {
+	if rollbackCause == nil {
 		log.Info("keeping the new release", "version", w.Version)
-		return dir.write(w.record(messages.Trial_SUCCEEDED, w.tidy(ctx)))
+		return dir.write(w.record(messages.Trial_SUCCEEDED, w.cleanUp(ctx)))
 	}
-	log.Error("rolling back the new release", "version", w.Version, "cause", cause)
-	if dir.claimLaunch(0) != nil { // a process may have been launched since the last look
-		agent = agent.follow(dir.launched())
+	log.Error("rolling back the new release", "version", w.Version, "cause", rollbackCause)
+	// Claiming the launch keeps the new agent from starting later.
+	if dir.claimLaunch(0) != nil { // it has started already, perhaps since the last poll
+		agent = agent.withPID(dir.launchedPID())
 	}
 	agent.kill()
-	return errors.Join(dir.write(w.record(messages.Trial_ROLLED_BACK, cause.Error())), w.restart(ctx))
+	return errors.Join(dir.write(w.record(messages.Trial_ROLLED_BACK, rollbackCause.Error())), w.restart(ctx))
 }
 
-// await returns nil once the new agent has proved itself. It sets agent to the new process.
-func (w watch) await(ctx context.Context, agent *process, output agentLog) error {
-	dir, j, began := trialDirOf(w.Dirs), judge{criteria: w.criteria}, time.Now()
+// awaitHealthy returns nil once the new agent has proved itself. It sets agent to the new process.
+func (w watchdogConfig) awaitHealthy(ctx context.Context, agent *process, output agentLog) error {
+	dir, evaluator, began := trialDirOf(w.Dirs), trialEvaluator{criteria: w.criteria}, time.Now()
 	for lifecycle.Sleep(ctx, pollInterval) {
 		var status *messages.Installation
 		var err error
-		if pid := dir.launched(); pid != 0 {
-			if *agent = agent.follow(pid); agent.exited() {
+		if pid := dir.launchedPID(); pid != 0 {
+			if *agent = agent.withPID(pid); agent.exited() {
 				return errors.New("the new agent exited" + output.lastError(ctx, pid))
 			}
 			status, err = w.probe(ctx)
 		}
-		if keep, err := j.observe(time.Since(began), status, err); keep || err != nil {
+		if keep, err := evaluator.observe(time.Since(began), status, err); keep || err != nil {
 			return err
 		}
 	}
 	return errors.New("the watchdog was stopped")
 }
 
-func (w watch) probe(ctx context.Context) (*messages.Installation, error) {
+func (w watchdogConfig) probe(ctx context.Context) (*messages.Installation, error) {
 	conn, err := grpc.NewClient("unix:"+w.Socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		return nil, err
@@ -121,8 +124,8 @@ func (w watch) probe(ctx context.Context) (*messages.Installation, error) {
 	return messages.NewUpgradesClient(conn).GetInstallation(ctx, &messages.GetInstallation{})
 }
 
-// keep makes the new release the one that starts from now on.
-func (w watch) keep(log *slog.Logger) error {
+// keepRelease makes the new release the one that starts from now on.
+func (w watchdogConfig) keepRelease(log *slog.Logger) error {
 	current, err := w.Release.Root().Current()
 	if err == nil && current != w.Previous {
 		return fmt.Errorf("the release in %s was installed meanwhile", current)
@@ -140,8 +143,8 @@ func (w watch) keep(log *slog.Logger) error {
 	return fmt.Errorf("switch to the new release: %w", err)
 }
 
-// tidy finishes a successful upgrade, and returns what has failed.
-func (w watch) tidy(ctx context.Context) string {
+// cleanUp finishes a successful upgrade, and returns what has failed.
+func (w watchdogConfig) cleanUp(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	if err := errors.Join(w.Release.Refresh(ctx), w.Release.Root().Prune(w.Release, w.Previous)); err != nil {
@@ -152,7 +155,7 @@ func (w watch) tidy(ctx context.Context) string {
 
 // restart starts the old agent unless its service manager does, or an administrator has stopped it.
 // systemd gives up after some exit codes, and a keeper that the new agent started may not guard it yet.
-func (w watch) restart(ctx context.Context) error {
+func (w watchdogConfig) restart(ctx context.Context) error {
 	for deadline := time.Now().Add(restartWait); time.Now().Before(deadline) && lifecycle.Sleep(ctx, pollInterval); {
 		if running, _ := w.Dirs.Taken(); running {
 			return nil

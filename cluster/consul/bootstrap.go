@@ -40,14 +40,14 @@ func IsMisconfigured(err error) bool {
 // Consul returns an empty list to a token without permissions. Find therefore registers this node
 // first, and accepts only a response that includes it.
 func Find(ctx context.Context, c Config) ([]membership.Member, error) {
-	a, err := dial(c)
+	a, err := newAgentClient(c)
 	if err != nil {
 		return nil, configError{err}
 	}
 	defer a.close() // Consul allows 200 connections per client address
 	defer a.deregister(context.WithoutCancel(ctx))
 	all, err := a.announceAndList(ctx, nil)
-	return passing(all.records), err
+	return healthyMembers(all.records), err
 }
 
 // ErrBegun means that another node is about to bootstrap the cluster.
@@ -57,7 +57,7 @@ var ErrBegun = errors.New("another node is bootstrapping the cluster")
 // stays registered, so that the later of two concurrent calls fails with [ErrBegun]. c.Self also needs
 // Node.
 func Begin(ctx context.Context, c Config) (members []membership.Member, err error) {
-	a, err := dial(c)
+	a, err := newAgentClient(c)
 	if err != nil {
 		return nil, configError{err}
 	}
@@ -71,7 +71,7 @@ func Begin(ctx context.Context, c Config) (members []membership.Member, err erro
 	if err != nil {
 		return nil, err
 	}
-	if members = passing(all.records); len(members) > 0 {
+	if members = healthyMembers(all.records); len(members) > 0 {
 		return members, nil
 	}
 	if first := earliest(all.founders); first.id != a.id() {
@@ -91,20 +91,20 @@ func earliest(all []founder) (first founder) {
 }
 
 // announceAndList announces this node, and returns the first listing that includes it.
-func (a *agent) announceAndList(ctx context.Context, meta map[string]string) (all listing, err error) {
+func (a *agentClient) announceAndList(ctx context.Context, meta map[string]string) (all listing, err error) {
 	if err := a.announce(ctx, meta); err != nil {
 		return listing{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, listingTimeout)
 	defer cancel()
 	for {
-		all, err = a.read(ctx, blockingQuery, all.next, time.Second)
+		all, err = a.read(ctx, blockingQuery, all.nextIndex, time.Second)
 		switch {
 		case err != nil:
 			return listing{}, err
-		case all.partial:
+		case all.filteredByACLs:
 			return listing{}, a.filteredError()
-		case all.own:
+		case all.includesSelf:
 			return all, nil
 		}
 		select {
@@ -116,7 +116,7 @@ func (a *agent) announceAndList(ctx context.Context, meta map[string]string) (al
 }
 
 // announce registers this node without making it a member.
-func (a *agent) announce(ctx context.Context, meta map[string]string) error {
+func (a *agentClient) announce(ctx context.Context, meta map[string]string) error {
 	return a.put(ctx, &api.AgentServiceRegistration{
 		ID: a.id(), Name: a.service(), Meta: meta,
 		Check: &api.AgentServiceCheck{TTL: deregisterAfter.String(), DeregisterCriticalServiceAfter: deregisterAfter.String()},
@@ -124,22 +124,22 @@ func (a *agent) announce(ctx context.Context, meta map[string]string) error {
 }
 
 // filteredError reports a listing that ACLs have filtered.
-func (a *agent) filteredError() error {
+func (a *agentClient) filteredError() error {
 	return fmt.Errorf("some nodes of cluster %q are hidden by Consul: %w", a.config.Name, a.aclError())
 }
 
 // unlistedError reports that the listings have lacked this node for listingTimeout.
-func (a *agent) unlistedError() error {
+func (a *agentClient) unlistedError() error {
 	return fmt.Errorf("this node's registration was accepted by Consul but is not listed: %w, and the Consul agent's own token needs write permission for its node; the Consul agent's log shows what was denied", a.aclError())
 }
 
 // notYetListedError is unlistedError for a single attempt. It does not wrap ErrRights, because a
 // Consul agent that could not reach its servers retries after 15 to 30 seconds.
-func (a *agent) notYetListedError() error {
+func (a *agentClient) notYetListedError() error {
 	return fmt.Errorf("the registration may take up to 30 seconds to appear: %v", a.unlistedError())
 }
 
-func passing(records []record) (members []membership.Member) {
+func healthyMembers(records []record) (members []membership.Member) {
 	for _, r := range records {
 		if r.Passing {
 			members = append(members, r.Member)

@@ -10,8 +10,8 @@ import (
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 )
 
-// load reads the cached members. There are none before the first start.
-func load(file string) (known []record, err error) {
+// loadCache reads the cached members. There are none before the first start.
+func loadCache(file string) (known []record, err error) {
 	if file == "" {
 		return nil, nil
 	}
@@ -28,22 +28,22 @@ func load(file string) (known []record, err error) {
 	return known, nil
 }
 
-// save caches the members for the next start. It logs only the first of consecutive failures.
-func (p *Provider) save(known []record) {
-	file := p.agent.config.Known
+// saveCache caches the members for the next start. It logs only the first of consecutive failures.
+func (p *Provider) saveCache(known []record) {
+	file := p.consul.config.Known
 	if file == "" {
 		return
 	}
-	err := write(file, known)
+	err := writeCache(file, known)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err != nil && !p.unsaved {
+	if err != nil && !p.saveFailed {
 		p.log.Warn("cannot save the member list, which is needed to start without Consul", "error", err)
 	}
-	p.unsaved = err != nil
+	p.saveFailed = err != nil
 }
 
-func write(file string, known []record) error {
+func writeCache(file string, known []record) error {
 	text, err := json.MarshalIndent(known, "", "\t")
 	if err != nil {
 		return err

@@ -69,14 +69,14 @@ const (
 	metaMoving  = "troupe-moving" // the TLS address of a server that waits to be accepted there
 )
 
-// agent is a client of one Consul agent.
-type agent struct {
+// agentClient is a client of one Consul agent.
+type agentClient struct {
 	client *api.Client
 	config Config
 	close  func() // closes idle connections
 }
 
-func dial(c Config) (a *agent, err error) {
+func newAgentClient(c Config) (a *agentClient, err error) {
 	if c.Name == "" {
 		return nil, errors.New("the cluster name is empty")
 	}
@@ -90,7 +90,7 @@ func dial(c Config) (a *agent, err error) {
 		return nil, errors.New("no Consul address is configured")
 	}
 	c.TTL = cmp.Or(c.TTL, DefaultTTL)
-	a = &agent{config: c}
+	a = &agentClient{config: c}
 	if _, err := a.token(); err != nil {
 		return nil, err
 	}
@@ -112,11 +112,11 @@ func dial(c Config) (a *agent, err error) {
 }
 
 // service returns the Consul service under which the cluster's nodes register.
-func (a *agent) service() string { return "troupe-" + a.config.Name }
+func (a *agentClient) service() string { return "troupe-" + a.config.Name }
 
-func (a *agent) id() string { return a.service() + "-" + a.config.Self.Machine }
+func (a *agentClient) id() string { return a.service() + "-" + a.config.Self.Machine }
 
-func (a *agent) token() (string, error) {
+func (a *agentClient) token() (string, error) {
 	if a.config.TokenFile == "" {
 		return "", nil
 	}
@@ -127,19 +127,19 @@ func (a *agent) token() (string, error) {
 	return strings.TrimSpace(string(text)), nil
 }
 
-func (a *agent) options(ctx context.Context) (*api.QueryOptions, error) {
+func (a *agentClient) options(ctx context.Context) (*api.QueryOptions, error) {
 	token, err := a.token()
 	return (&api.QueryOptions{Token: token}).WithContext(ctx), err
 }
 
 // withRequestTimeout limits a request that does not block. The timeout is short enough to detect a
 // stalled Consul before any node's TTL expires.
-func (a *agent) withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+func (a *agentClient) withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, a.config.TTL/2)
 }
 
 // register registers this node as a member. life identifies this run of the agent.
-func (a *agent) register(ctx context.Context, self membership.Member, life string) error {
+func (a *agentClient) register(ctx context.Context, self membership.Member, life string) error {
 	host, port, err := splitPort(self.Address)
 	if err != nil {
 		return err
@@ -155,7 +155,7 @@ func (a *agent) register(ctx context.Context, self membership.Member, life strin
 }
 
 // put creates or replaces a registration and its check.
-func (a *agent) put(ctx context.Context, r *api.AgentServiceRegistration) error {
+func (a *agentClient) put(ctx context.Context, r *api.AgentServiceRegistration) error {
 	ctx, cancel := a.withRequestTimeout(ctx)
 	defer cancel()
 	token, err := a.token()
@@ -173,7 +173,7 @@ func (a *agent) put(ctx context.Context, r *api.AgentServiceRegistration) error 
 var errUnregistered = errors.New("this node is not registered in Consul")
 
 // refresh renews the TTL of this node's check.
-func (a *agent) refresh(ctx context.Context) error {
+func (a *agentClient) refresh(ctx context.Context) error {
 	ctx, cancel := a.withRequestTimeout(ctx)
 	defer cancel()
 	options, err := a.options(ctx)
@@ -191,7 +191,7 @@ func (a *agent) refresh(ctx context.Context) error {
 }
 
 // deregister removes this node from Consul. It succeeds if the node is not registered.
-func (a *agent) deregister(ctx context.Context) error {
+func (a *agentClient) deregister(ctx context.Context) error {
 	ctx, cancel := a.withRequestTimeout(ctx)
 	defer cancel()
 	options, err := a.options(ctx)
@@ -206,16 +206,16 @@ func (a *agent) deregister(ctx context.Context) error {
 
 // listing is Consul's response to a query for a cluster's registrations.
 type listing struct {
-	records  []record
-	next     uint64 // the index for the next blocking query
-	own      bool   // it includes this node's registration, from any run of the agent
-	partial  bool   // ACLs have filtered the results
-	founders []founder
-	moving   []string // see metaMoving
+	records        []record
+	nextIndex      uint64 // the index for the next blocking query
+	includesSelf   bool   // it includes this node's registration, from any run of the agent
+	filteredByACLs bool   // ACLs have filtered the results
+	founders       []founder
+	movingServers  []string // see metaMoving
 }
 
 // read lists the registrations as soon as they are newer than index, or after wait.
-func (a *agent) read(ctx context.Context, via backend, index uint64, wait time.Duration) (all listing, err error) {
+func (a *agentClient) read(ctx context.Context, via backend, index uint64, wait time.Duration) (all listing, err error) {
 	// Consul adds up to a sixteenth to wait, by its documentation.
 	ctx, cancel := context.WithTimeout(ctx, wait+wait/16+a.config.TTL/2)
 	defer cancel()
@@ -231,15 +231,15 @@ func (a *agent) read(ctx context.Context, via backend, index uint64, wait time.D
 	if err != nil {
 		return listing{}, a.explainDenial(fmt.Errorf("query Consul for the members of cluster %q: %w", a.config.Name, err))
 	}
-	all.next, all.partial = meta.LastIndex, meta.ResultsFilteredByACLs
+	all.nextIndex, all.filteredByACLs = meta.LastIndex, meta.ResultsFilteredByACLs
 	for _, e := range entries {
 		m := e.Service.Meta
-		all.own = all.own || e.Service.ID == a.id()
+		all.includesSelf = all.includesSelf || e.Service.ID == a.id()
 		if m[metaFounder] != "" {
 			all.founders = append(all.founders, founder{id: e.Service.ID, node: m[metaFounder], created: e.Service.CreateIndex})
 		}
 		if m[metaMoving] != "" {
-			all.moving = append(all.moving, m[metaMoving])
+			all.movingServers = append(all.movingServers, m[metaMoving])
 		}
 		if m[metaMachine] == "" || m[metaNode] == "" {
 			continue // not registered by Troupe, or not a member yet
@@ -261,7 +261,7 @@ func (a *agent) read(ctx context.Context, via backend, index uint64, wait time.D
 }
 
 // explainDenial adds the required ACL rules to err if Consul denied the request.
-func (a *agent) explainDenial(err error) error {
+func (a *agentClient) explainDenial(err error) error {
 	if !hasStatus(err, http.StatusForbidden) {
 		return err
 	}
@@ -279,7 +279,7 @@ var ErrRights = errors.New("denied by Consul ACLs")
 
 // aclError names the rules that the token needs. Consul silently omits a service whose node the token
 // cannot read.
-func (a *agent) aclError() error {
+func (a *agentClient) aclError() error {
 	token := "the token"
 	if a.config.TokenFile != "" {
 		token += " in " + a.config.TokenFile

@@ -27,19 +27,20 @@ const (
 	readEvery  = 50 * time.Millisecond // the pause between queries, which batches concurrent changes
 )
 
-// Provider implements [membership.Provider].
+// Provider implements [membership.Provider] with two loops: one keeps this node registered in Consul, and
+// the other watches the registrations of all nodes.
 type Provider struct {
-	agent *agent
-	log   *slog.Logger
+	consul *agentClient
+	log    *slog.Logger
 
 	cluster  *cluster.Cluster
 	stop     context.CancelFunc
 	running  sync.WaitGroup
 	shutdown sync.Once
 
-	missing   chan struct{} // signals that Consul does not list this node
-	recovered chan struct{} // signals that Consul responds again
-	members   atomic.Pointer[[]membership.Member]
+	selfUnlisted chan struct{} // signals that Consul does not list this node
+	recovered    chan struct{} // signals that Consul responds again
+	members      atomic.Pointer[[]membership.Member]
 
 	firstResult      chan struct{} // closed once Consul has listed this node or a request has failed
 	closeFirstResult func()
@@ -51,7 +52,7 @@ type Provider struct {
 	view          *view
 	failures      map[string]error // the current error of each loop that is failing
 	unlistedSince time.Time        // zero while Consul lists this node
-	unsaved       bool             // the last save failed and was logged
+	saveFailed    bool             // the last save failed and was logged
 	hasWorked     bool             // Consul has listed this node
 	failingSince  time.Time        // when failures last became non-empty
 }
@@ -60,7 +61,7 @@ var _ membership.Provider = (*Provider)(nil)
 
 // New validates the configuration. It sends no request.
 func New(c Config) (*Provider, error) {
-	a, err := dial(c)
+	a, err := newAgentClient(c)
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +69,7 @@ func New(c Config) (*Provider, error) {
 		return nil, fmt.Errorf("a member needs a node name, a machine ID and a cluster ID: %+v", c.Self)
 	}
 	p := &Provider{
-		agent: a, log: c.Log, missing: make(chan struct{}, 1), recovered: make(chan struct{}, 1), failures: map[string]error{},
+		consul: a, log: c.Log, selfUnlisted: make(chan struct{}, 1), recovered: make(chan struct{}, 1), failures: map[string]error{},
 	}
 	p.firstResult = make(chan struct{})
 	p.closeFirstResult = sync.OnceFunc(func() { close(p.firstResult) })
@@ -99,14 +100,14 @@ func (p *Provider) StartMember(c *cluster.Cluster) error {
 	if err != nil {
 		return err
 	}
-	self := p.agent.config.Self
+	self := p.consul.config.Self
 	self.Address = net.JoinHostPort(host, strconv.Itoa(port))
 	p.cluster = c
-	known, err := load(p.agent.config.Known)
+	cached, err := loadCache(p.consul.config.Known)
 	if err != nil {
 		p.log.Warn("cannot read the saved member list", "error", err)
 	}
-	p.view = newView(record{Member: self, Life: c.ActorSystem.ID}, p.agent.config.TTL, known)
+	p.view = newView(record{Member: self, Life: c.ActorSystem.ID}, p.consul.config.TTL, cached)
 	ctx, stop := context.WithCancel(context.Background())
 	p.stop = stop
 	p.publish()
@@ -130,7 +131,7 @@ func (p *Provider) Shutdown(graceful bool) (err error) {
 		p.stop()
 		p.running.Wait()
 		if graceful {
-			err = p.agent.deregister(context.Background())
+			err = p.consul.deregister(context.Background())
 		}
 	})
 	return err
@@ -168,22 +169,22 @@ func (p *Provider) recordResult(part string, err error) {
 	p.closeFirstResult()
 	if previous == nil {
 		p.log.Warn("Consul request failed; keeping the current members and retrying",
-			"part", part, "address", p.agent.config.Address, "error", err)
+			"part", part, "address", p.consul.config.Address, "error", err)
 	}
 }
 
 // register keeps this node registered.
 func (p *Provider) register(ctx context.Context, self membership.Member) {
-	every := p.agent.config.TTL / 5
+	every := p.consul.config.TTL / 5
 	var retryDelay time.Duration
 	var registered time.Time // zero while unregistered
 	for ctx.Err() == nil {
 		var err error
 		if registered.IsZero() {
-			if err = p.agent.register(ctx, self, p.view.self.Life); err == nil {
+			if err = p.consul.register(ctx, self, p.view.self.Life); err == nil {
 				registered = time.Now()
 			}
-		} else if err = p.agent.refresh(ctx); errors.Is(err, errUnregistered) {
+		} else if err = p.consul.refresh(ctx); errors.Is(err, errUnregistered) {
 			registered = time.Time{}
 			continue // not a failure, because Consul has responded
 		}
@@ -204,9 +205,9 @@ func (p *Provider) register(ctx context.Context, self membership.Member) {
 		select {
 		case <-ctx.Done():
 		case <-time.After(wait):
-		case <-p.missing:
+		case <-p.selfUnlisted:
 			// The listing may be older than the registration.
-			if !registered.IsZero() && time.Since(registered) >= p.agent.config.TTL {
+			if !registered.IsZero() && time.Since(registered) >= p.consul.config.TTL {
 				registered = time.Time{}
 			}
 		}
@@ -218,7 +219,7 @@ func (p *Provider) watch(ctx context.Context) {
 	var index uint64
 	var retryDelay time.Duration
 	for ctx.Err() == nil {
-		all, err := p.read(ctx, index)
+		response, err := p.read(ctx, index)
 		if ctx.Err() != nil {
 			return
 		}
@@ -232,14 +233,14 @@ func (p *Provider) watch(ctx context.Context) {
 			retryDelay = backoff.Next(retryDelay, backoffMin, backoffMax)
 			wait = retryDelay
 		default:
-			p.recordResult(watching, p.checkComplete(all))
+			p.recordResult(watching, p.checkComplete(response))
 			retryDelay = 0
 			// Consul's documentation requires clients to reset an index that decreases, and to use at least 1.
-			if all.next < index {
-				all.next = 0
+			if response.nextIndex < index {
+				response.nextIndex = 0
 			}
-			index = max(all.next, 1)
-			p.apply(ctx, all.records)
+			index = max(response.nextIndex, 1)
+			p.apply(ctx, response.records)
 		}
 		select {
 		case <-ctx.Done():
@@ -257,9 +258,9 @@ func (p *Provider) checkComplete(all listing) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
-	case all.partial:
-		return p.agent.filteredError()
-	case all.own:
+	case all.filteredByACLs:
+		return p.consul.filteredError()
+	case all.includesSelf:
 		p.unlistedSince = time.Time{}
 		return nil
 	}
@@ -269,7 +270,7 @@ func (p *Provider) checkComplete(all listing) error {
 		p.unlistedSince = time.Now()
 	}
 	if p.failures[registering] == nil && time.Since(p.unlistedSince) >= listingTimeout {
-		return p.agent.unlistedError()
+		return p.consul.unlistedError()
 	}
 	return nil
 }
@@ -281,7 +282,7 @@ func (p *Provider) read(ctx context.Context, index uint64) (listing, error) {
 	via := backendFor(len(p.view.members) + 1) // members excludes this node
 	wait := readWait
 	if len(p.view.missing) > 0 || !p.unlistedSince.IsZero() {
-		wait = p.agent.config.TTL
+		wait = p.consul.config.TTL
 	}
 	p.mu.Unlock()
 	if !nextProbe.IsZero() {
@@ -298,7 +299,7 @@ func (p *Provider) read(ctx context.Context, index uint64) (listing, error) {
 		case <-c.Done():
 		}
 	}()
-	all, err := p.agent.read(c, via, index, wait)
+	all, err := p.consul.read(c, via, index, wait)
 	if err != nil && errors.Is(context.Cause(c), errRecovered) {
 		return listing{}, errRecovered
 	}
@@ -309,19 +310,19 @@ func (p *Provider) read(ctx context.Context, index uint64) (listing, error) {
 func (p *Provider) apply(ctx context.Context, records []record) {
 	p.mu.Lock()
 	toProbe, warnings := p.view.update(time.Now(), records)
-	itself, another := p.view.listed(records)
-	if another {
-		warnings = p.view.warn(warnings, "another", "another agent is registered with this node's identity; check whether the data directory was copied, because each node needs its own")
+	selfListed, replaced := p.view.listed(records)
+	if replaced {
+		warnings = p.view.warnOnce(warnings, "another", "another agent is registered with this node's identity; check whether the data directory was copied, because each node needs its own")
 	}
 	p.mu.Unlock()
 	for _, w := range warnings {
 		p.log.Warn(w)
 	}
-	if itself {
+	if selfListed {
 		p.recordListed()
 	} else {
 		select {
-		case p.missing <- struct{}{}:
+		case p.selfUnlisted <- struct{}{}:
 		default:
 		}
 	}
@@ -347,12 +348,12 @@ func (p *Provider) probe(ctx context.Context, r record) {
 }
 
 func (p *Provider) isAlive(ctx context.Context, m membership.Member) bool {
-	if p.agent.config.Client == nil {
+	if p.consul.config.Client == nil {
 		return false
 	}
-	ctx, cancel := p.agent.withRequestTimeout(ctx)
+	ctx, cancel := p.consul.withRequestTimeout(ctx)
 	defer cancel()
-	d := tls.Dialer{Config: p.agent.config.Client(m)}
+	d := tls.Dialer{Config: p.consul.config.Client(m)}
 	conn, err := d.DialContext(ctx, "tcp", m.Address)
 	if err != nil {
 		return false
@@ -376,7 +377,7 @@ func (p *Provider) publish() {
 	}
 	p.mu.Unlock()
 	if previous := p.members.Swap(&members); !slices.EqualFunc(*previous, members, membership.Member.Equal) {
-		p.save(all)
+		p.saveCache(all)
 	}
 	p.topology.Update(p.cluster, topology)
 }

@@ -43,12 +43,12 @@ type missingMember struct {
 // maxProbeInterval limits the backoff between probes of a live member that Consul does not list.
 const maxProbeInterval = 30 * time.Second
 
-func newView(self record, ttl time.Duration, known []record) *view {
+func newView(self record, ttl time.Duration, cached []record) *view {
 	v := &view{
 		self: self, ttl: ttl, unavailable: true, // until the first response
 		members: map[string]record{}, missing: map[string]*missingMember{}, removals: map[string]int{}, warned: map[string]bool{},
 	}
-	for _, r := range known {
+	for _, r := range cached {
 		if r.Machine != self.Machine && r.Cluster == self.Cluster {
 			v.members[r.Machine] = r
 		}
@@ -137,11 +137,11 @@ func (v *view) selectMembers(records []record) (present map[string]record, warni
 		case !r.Passing || r.Machine == v.self.Machine || duplicate:
 			continue
 		case r.Cluster != v.self.Cluster:
-			warnings = v.warn(warnings, r.Cluster, fmt.Sprintf("another cluster with the same name is registered in Consul: %s, with node %s at %s; its nodes are ignored: rename one of the two clusters (--cluster)", r.Cluster, r.Node, r.Address))
+			warnings = v.warnOnce(warnings, r.Cluster, fmt.Sprintf("another cluster with the same name is registered in Consul: %s, with node %s at %s; its nodes are ignored: rename one of the two clusters (--cluster)", r.Cluster, r.Node, r.Address))
 			continue
 		}
 		if other, taken := byNode[r.Node]; taken {
-			warnings = v.warn(warnings, r.Machine, fmt.Sprintf("two nodes have the name %q: %s at %s, and %s at %s, which is ignored: rename one of the two nodes (--name)", r.Node, other.Machine, other.Address, r.Machine, r.Address))
+			warnings = v.warnOnce(warnings, r.Machine, fmt.Sprintf("two nodes have the name %q: %s at %s, and %s at %s, which is ignored: rename one of the two nodes (--name)", r.Node, other.Machine, other.Address, r.Machine, r.Address))
 			continue
 		}
 		byNode[r.Node] = r
@@ -168,7 +168,7 @@ func byPrecedence(records []record) []record {
 	})
 }
 
-func (v *view) warn(warnings []string, key, text string) []string {
+func (v *view) warnOnce(warnings []string, key, text string) []string {
 	if v.warned[key] {
 		return warnings
 	}

@@ -167,10 +167,10 @@ func TestViewTracksMembers(t *testing.T) {
 
 func TestViewStartsFromCachedMembers(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "known.json")
-	if err := write(file, registrations(1, 2, 3)); err != nil {
+	if err := writeCache(file, registrations(1, 2, 3)); err != nil {
 		t.Fatal(err)
 	}
-	known, err := load(file)
+	known, err := loadCache(file)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -188,7 +188,7 @@ func TestViewStartsFromCachedMembers(t *testing.T) {
 	if got := nodes(v); got != "n3" {
 		t.Errorf("members after the TTL are %q, want n3", got)
 	}
-	if known, err := load(filepath.Join(t.TempDir(), "none")); known != nil || err != nil {
+	if known, err := loadCache(filepath.Join(t.TempDir(), "none")); known != nil || err != nil {
 		t.Errorf("loading a missing file returned %v, %v; want no members and no error", known, err)
 	}
 }

@@ -37,7 +37,7 @@ func ServerEndpoints(state *journal.State, log *slog.Logger) (all []ServerEndpoi
 		if !n.server {
 			continue
 		}
-		if outside := n.outside(); len(outside) > 0 {
+		if outside := n.addressesOutsideMesh(); len(outside) > 0 {
 			n.address = outside[len(outside)-1]
 		}
 		r, _ := state.Get(api.Key{Resource: "nodes", Name: n.name})

@@ -40,11 +40,11 @@ type Provider struct {
 	config  Config
 	cluster *cluster.Cluster
 
-	mu      sync.Mutex
-	nodes   []node              // from the replica, in order of precedence
-	listed  []membership.Member // the directory's list from which members was merged
-	members []membership.Member // nil: it must be merged again
-	servers []string            // the TLS addresses of the servers in members, reachable ones first
+	mu               sync.Mutex
+	nodes            []node              // from the replica, in order of precedence
+	directoryMembers []membership.Member // the directory's list from which members was merged
+	members          []membership.Member // nil: it must be merged again
+	servers          []string            // the TLS addresses of the servers in members, reachable ones first
 
 	// Only Follow uses these.
 	topology membership.Topology
@@ -65,6 +65,7 @@ func (p *Provider) StartMember(c *cluster.Cluster) error {
 		return err
 	}
 	p.mu.Lock()
+	// Resetting members makes the next read merge the sources again.
 	p.cluster, p.config.Self.Address, p.members = c, net.JoinHostPort(host, strconv.Itoa(port)), nil
 	p.mu.Unlock()
 	if p.config.Directory != nil {
@@ -116,7 +117,7 @@ func (p *Provider) update(nodes []node) {
 		if n.server {
 			servers = append(servers, n.address.String())
 		}
-		for _, at := range n.outside() {
+		for _, at := range n.addressesOutsideMesh() {
 			servers = append(servers, at.String())
 		}
 	}
@@ -131,12 +132,12 @@ func (p *Provider) publish() {
 		p.cluster.ActorSystem.EventStream.Publish(membership.Changed{})
 		return
 	}
-	p.topology.Update(p.cluster, p.identify())
+	p.topology.Update(p.cluster, p.assignMemberIDs())
 }
 
-// identify gives a returning member a new ID, because protoactor blocks the ID of a member
+// assignMemberIDs gives a returning member a new ID, because protoactor blocks the ID of a member
 // that has left.
-func (p *Provider) identify() (members []membership.Listed) {
+func (p *Provider) assignMemberIDs() (members []membership.Listed) {
 	ids := map[string]string{}
 	for _, m := range p.Members() {
 		at, err := netip.ParseAddrPort(m.Address)
@@ -180,15 +181,15 @@ func (p *Provider) Servers() []string {
 
 // refresh merges the sources if one has changed. The caller holds mu.
 func (p *Provider) refresh() {
-	listed := p.listed
+	listed := p.directoryMembers
 	if p.config.Directory != nil {
 		listed = p.config.Directory.Members() // immutable and never empty, so its first element identifies it
 	}
-	sameList := len(listed) == len(p.listed) && (len(listed) == 0 || &listed[0] == &p.listed[0])
+	sameList := len(listed) == len(p.directoryMembers) && (len(listed) == 0 || &listed[0] == &p.directoryMembers[0])
 	if p.members != nil && sameList {
 		return
 	}
-	p.listed = listed
+	p.directoryMembers = listed
 	nodes := slices.Clone(p.nodes)
 	for i, n := range nodes {
 		if n.server && p.config.MovedTo != nil {

@@ -11,9 +11,9 @@ import (
 // Each name and address goes to the first source that has it: this node, the reachable Nodes,
 // the directory, then the unreachable Nodes. A reachable Node overrides the directory because
 // its agent has published the address over an authenticated connection.
-func merge(self membership.Member, listed []membership.Member, nodes []node) (members []membership.Member, servers []string) {
-	directory := make(map[string]membership.Member, len(listed))
-	for _, m := range listed {
+func merge(self membership.Member, directoryMembers []membership.Member, nodes []node) (members []membership.Member, servers []string) {
+	directory := make(map[string]membership.Member, len(directoryMembers))
+	for _, m := range directoryMembers {
 		directory[m.Node] = m
 	}
 	var reachable, unreachable []membership.Member
@@ -30,7 +30,7 @@ func merge(self membership.Member, listed []membership.Member, nodes []node) (me
 	}
 	names, addresses := map[string]bool{}, map[string]bool{}
 	var confirmed []membership.Member
-	for _, m := range slices.Concat([]membership.Member{self}, reachable, listed, unreachable) {
+	for _, m := range slices.Concat([]membership.Member{self}, reachable, directoryMembers, unreachable) {
 		if names[m.Node] || addresses[m.Address] {
 			continue
 		}
@@ -42,7 +42,7 @@ func merge(self membership.Member, listed []membership.Member, nodes []node) (me
 	}
 	// The directory knows first which servers are alive. Its overridden entries come last: after
 	// all servers have moved, the outdated Nodes still look reachable.
-	servers = serverTLSAddresses(slices.Concat(confirmed, members, listed))
+	servers = serverTLSAddresses(slices.Concat(confirmed, members, directoryMembers))
 	membership.Sort(members)
 	return members, servers
 }

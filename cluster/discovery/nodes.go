@@ -41,9 +41,9 @@ func nodeOf(o api.Object) node {
 	return out
 }
 
-// outside returns the TLS addresses of a server in the WireGuard mesh that can be reached without
+// addressesOutsideMesh returns the TLS addresses of a server in the WireGuard mesh that can be reached without
 // the mesh. The host's own address is the last.
-func (n node) outside() []netip.AddrPort {
+func (n node) addressesOutsideMesh() []netip.AddrPort {
 	if n.announcement == "" {
 		return nil
 	}
@@ -77,6 +77,7 @@ func readNodes(state *journal.State, log *slog.Logger) (nodes []node) {
 			nodes = append(nodes, n)
 		}
 	}
+	// Reachable nodes come first, then servers, then the newest.
 	slices.SortStableFunc(nodes, func(a, b node) int {
 		return cmp.Or(falseFirst(a.unreachable, b.unreachable), falseFirst(b.server, a.server), cmp.Compare(b.created, a.created))
 	})

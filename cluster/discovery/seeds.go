@@ -18,10 +18,10 @@ type Seeds struct {
 	file string
 	log  *slog.Logger
 
-	mu    sync.Mutex
-	saved []string
-	given []string // by a token, until the replica shows a change of the servers
-	seen  []string // in the replica; nil until it has shown a server
+	mu          sync.Mutex
+	saved       []string
+	fromToken   []string // by a token, until the replica shows a change of the servers
+	fromReplica []string // in the replica; nil until it has shown a server
 }
 
 type seedFile struct {
@@ -48,7 +48,7 @@ func OpenSeeds(file string, log *slog.Logger) *Seeds {
 func (s *Seeds) Add(addresses []string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.given = addresses
+	s.fromToken = addresses
 	return s.save(union(addresses, s.saved))
 }
 
@@ -56,20 +56,20 @@ func (s *Seeds) Add(addresses []string) error {
 func (s *Seeds) Addresses() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return union(s.given, s.saved)
+	return union(s.fromToken, s.saved)
 }
 
 // replace records the servers that the replica shows. An empty replica changes nothing.
 func (s *Seeds) replace(servers []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if servers = union(servers); len(servers) == 0 || slices.Equal(servers, s.seen) {
+	if servers = union(servers); len(servers) == 0 || slices.Equal(servers, s.fromReplica) {
 		return
 	}
-	if s.seen != nil { // the first view may be older than the token
-		s.given = nil
+	if s.fromReplica != nil { // the first view may be older than the token
+		s.fromToken = nil
 	}
-	s.seen = servers
+	s.fromReplica = servers
 	if err := s.save(servers); err != nil {
 		s.log.Warn("cannot save the server addresses for the next start", "error", err)
 	}

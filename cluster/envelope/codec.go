@@ -43,7 +43,8 @@ var ops = func() map[messages.ObjectChangeKind]command.Op {
 
 var changesField = (&messages.CommitChanges{}).ProtoReflect().Descriptor().Fields().ByName("changes").Number()
 
-// EncodeCommit encodes a command to the registry. It returns the API error 413 if the result exceeds [Max].
+// EncodeCommit encodes a write request to the registry, the actor that orders all writes. It returns the
+// API error 413 if the result exceeds [Max].
 func EncodeCommit(c *command.Commit) ([]byte, error) {
 	m := &messages.CommitChanges{Id: c.ID, Actor: cmp.Or(c.Author.Actor, c.Author.User), Author: c.Author.Message()}
 	for _, change := range c.Changes {
@@ -75,6 +76,7 @@ const maxChanges = 10_000
 
 // DecodeCommit is the inverse of [EncodeCommit].
 func DecodeCommit(data []byte) (*command.Commit, error) {
+	// Count the changes before decoding them.
 	changes := 0
 	for rest := data; len(rest) > 0; {
 		field, _, n := protowire.ConsumeField(rest)
@@ -132,12 +134,12 @@ func checkEncoded(kind *api.Kind, object []byte) error {
 		return nil // custom resources are decoded only as plain JSON
 	}
 	var u runtime.Unknown
-	encoded, ok := bytes.CutPrefix(object, []byte("k8s\x00"))
+	encoded, ok := bytes.CutPrefix(object, []byte("k8s\x00")) // the magic prefix of Kubernetes' protobuf encoding
 	if !ok || u.Unmarshal(encoded) != nil {
 		return nil // decodeObject reports the error
 	}
-	if is := schema.FromAPIVersionAndKind(u.APIVersion, u.Kind); is != kind.GroupVersionKind {
-		return fmt.Errorf("object is a %s, expected %s", is, kind.GroupVersionKind)
+	if actual := schema.FromAPIVersionAndKind(u.APIVersion, u.Kind); actual != kind.GroupVersionKind {
+		return fmt.Errorf("object is a %s, expected %s", actual, kind.GroupVersionKind)
 	}
 	return quantity.Protobuf(reflect.TypeOf(kind.New()).Elem(), u.Raw)
 }
@@ -145,11 +147,11 @@ func checkEncoded(kind *api.Kind, object []byte) error {
 // keyMatches reports whether key identifies o. They must agree, because authorization checks the key and the
 // registry writes the object.
 func keyMatches(key api.Key, o api.Object, op command.Op) bool {
-	own := api.KeyOf(o)
-	if op == command.Create && own.Name == "" {
-		own.Name = key.Name // it has a generateName
+	objectKey := api.KeyOf(o)
+	if op == command.Create && objectKey.Name == "" {
+		objectKey.Name = key.Name // it has a generateName
 	}
-	return key == own
+	return key == objectKey
 }
 
 // EncodeCommitted encodes the registry's response. Results that do not fit in [Max] carry an error instead of
@@ -167,6 +169,7 @@ func EncodeCommitted(c *command.Committed) []byte {
 				result.Key, result.Object, result.ObjectVersion = encodeKey(api.KeyOf(r.Object)), object, version
 			}
 		}
+		// 8 bytes allow for each result's framing, and 64 for the rest of the message.
 		if size += proto.Size(result) + 8; size > Max-len(c.ID)-64 {
 			result = &messages.ObjectChangeResult{Failure: encodeFailure(apierrors.NewInternalError(errors.New("the change was applied, but the response is too large to send: read the object")))}
 		}

@@ -45,7 +45,7 @@ func Reached(id, sequence uint64) *messages.Envelope {
 	return Answer(messages.EnvelopeKind_ENVELOPE_KIND_SEQUENCE_REACHED, id, marshal(&messages.SequenceReached{Sequence: sequence}))
 }
 
-// EncodeFault returns the body of a heartbeat.
+// EncodeFault returns the body of a heartbeat, in which a node reports its fault, if any.
 func EncodeFault(f liveness.Fault) []byte {
 	return marshal(&messages.SendHeartbeat{Fault: f.Reason, Detail: strings.ToValidUTF8(f.Detail, "?")})
 }

@@ -74,23 +74,23 @@ func Check(r Replica, f Feature) error {
 // change before anything that an older agent would mishandle. There is no change, and no Node is
 // read, if f is enabled already.
 func Enable(r Replica, f Feature) ([]command.Change, error) {
-	was := holder(r)
-	enabled := listedIn(was)
+	namespace := systemNamespace(r)
+	enabled := listedIn(namespace)
 	if slices.Contains(enabled, string(f)) {
 		return nil, nil
 	}
-	if err := Check(r, f); err != nil || was == nil {
+	if err := Check(r, f); err != nil || namespace == nil {
 		return nil, err
 	}
 	enabled = append(enabled, string(f))
 	slices.Sort(enabled)
-	is := was.DeepCopy()
-	metav1.SetMetaDataAnnotation(&is.ObjectMeta, Annotation, strings.Join(enabled, ","))
-	return []command.Change{command.Replace(was, is)}, nil
+	updated := namespace.DeepCopy()
+	metav1.SetMetaDataAnnotation(&updated.ObjectMeta, Annotation, strings.Join(enabled, ","))
+	return []command.Change{command.Replace(namespace, updated)}, nil
 }
 
 // Enabled returns the features that the cluster requires of every agent.
-func Enabled(r Replica) []string { return listedIn(holder(r)) }
+func Enabled(r Replica) []string { return listedIn(systemNamespace(r)) }
 
 // IsEnabled reports whether the change of [Enable] was committed.
 func IsEnabled(r Replica, f Feature) bool { return slices.Contains(Enabled(r), string(f)) }
@@ -111,8 +111,8 @@ func Parse(annotation string) []string {
 	return strings.FieldsFunc(annotation, func(c rune) bool { return c == ',' })
 }
 
-// holder returns nil in a cluster that is still starting for the first time.
-func holder(r Replica) *corev1.Namespace {
+// systemNamespace returns nil in a cluster that is still starting for the first time.
+func systemNamespace(r Replica) *corev1.Namespace {
 	record, ok := r.Get(Holder)
 	if !ok {
 		return nil

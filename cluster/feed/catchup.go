@@ -12,31 +12,35 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file brings a worker node's watch stream (a session) up to date after it connects or falls behind.
+// The node gets the changes that it missed, or a base: a full snapshot of its view, the objects that it
+// may see.
+
 // catchUp sends updates until the node reaches the server's dispatched position, and then marks the
 // session synced, so that new changes are queued for it.
 func (c *session) catchUp(ctx context.Context) error {
 	s := c.server
 	for {
 		s.mu.Lock()
-		atDispatched := s.dispatched.at.Incarnation == c.at.Incarnation && s.dispatched.at.Seq == c.at.Seq
+		atDispatched := s.dispatched.position.Incarnation == c.position.Incarnation && s.dispatched.position.Seq == c.position.Seq
 		if c.synced || c.view != nil && atDispatched {
 			c.markSynced()
 			s.mu.Unlock()
 			return nil
 		}
-		to := s.dispatched
+		target := s.dispatched
 		s.mu.Unlock()
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if to.at.Compare(c.at) < 0 { // the node is ahead: dispatching may lag behind the hub
+		if target.position.Compare(c.position) < 0 { // the node is ahead: dispatching may lag behind the hub
 			s.dispatch()
-			if _, at, _ := c.drain(); at.Compare(c.at) < 0 {
-				return status.Errorf(codes.Unavailable, "this server rolled back to %s, and node %s is at %s: use another server", at, c.node, c.at)
+			if _, at, _ := c.drain(); at.Compare(c.position) < 0 {
+				return status.Errorf(codes.Unavailable, "this server rolled back to %s, and node %s is at %s: use another server", at, c.node, c.position)
 			}
 			continue
 		}
-		if err := c.sendMissing(to); err != nil {
+		if err := c.sendMissing(target); err != nil {
 			return err
 		}
 	}
@@ -45,11 +49,11 @@ func (c *session) catchUp(ctx context.Context) error {
 // sendMissing brings the node up to the given snapshot. It sends a base if the history is compacted,
 // the cluster was restored or the rules of the view changed, and otherwise only the changes.
 func (c *session) sendMissing(to snapshot) error {
-	if c.replicaVersion != c.version || to.at.Incarnation != c.at.Incarnation {
+	if c.replicaVersion != c.requestedVersion || to.position.Incarnation != c.position.Incarnation {
 		return c.sendBase(to)
 	}
-	changes, err := to.state.Since(c.at.Seq, c.server.selectors.resources...)
-	if errors.Is(err, journal.ErrGone) || togglesPeerPods(to.state, changes) || c.server.selectors.invalidate(c.node, changes...) {
+	changes, err := to.state.Since(c.position.Seq, c.server.selectors.resources...)
+	if errors.Is(err, journal.ErrGone) || togglesPeerPods(to.state, changes) || c.server.selectors.needNewBase(c.node, changes...) {
 		return c.sendBase(to)
 	}
 	if err != nil {
@@ -59,13 +63,14 @@ func (c *session) sendMissing(to snapshot) error {
 	if err != nil {
 		return status.Error(codes.Internal, err.Error())
 	}
-	return c.sendUpdate(dataOf(encoded), to.at)
+	return c.sendUpdate(dataOf(encoded), to.position)
 }
 
 // encodeMissing filters and encodes, for this node, the changes that led to state.
 func (c *session) encodeMissing(state *journal.State, changes []journal.Changed) ([]encodedChange, error) {
+	// Reconstruct the view at the node's position by undoing the changes.
 	if c.view == nil {
-		v, err := c.server.selectors.newView(c.node, c.version, state)
+		v, err := c.server.selectors.newView(c.node, c.requestedVersion, state)
 		if err != nil {
 			return nil, err
 		}
@@ -74,13 +79,13 @@ func (c *session) encodeMissing(state *journal.State, changes []journal.Changed)
 		}
 		c.view = v
 	}
-	w := newSourceHistory(state, changes)
+	history := newSourceHistory(state, changes)
 	var encoded []encodedChange
 	for _, changed := range changes {
-		if p, ok := c.server.encode.common(changed, w); ok && p.exceptNode != c.node {
+		if p, ok := c.server.encoder.forAllNodes(changed, history); ok && p.exceptNode != c.node {
 			encoded = append(encoded, p)
 		}
-		ownChanges, err := c.server.encode.forNode(c.view, changed, w)
+		ownChanges, err := c.server.encoder.forNode(c.view, changed, history)
 		if err != nil {
 			return nil, err
 		}
@@ -101,13 +106,13 @@ func dataOf(encoded []encodedChange) iter.Seq[[]byte] {
 
 // sendBase sends a full snapshot of the objects that the node sees.
 func (c *session) sendBase(snap snapshot) error {
-	v, err := c.server.selectors.newView(c.node, c.version, snap.state)
+	v, err := c.server.selectors.newView(c.node, c.requestedVersion, snap.state)
 	if err != nil {
 		return status.Error(codes.Internal, err.Error())
 	}
-	if err := c.send(c.server.encode.base(v, snap), snap.at, &messages.FeedPart{Base: true, View: c.version}); err != nil {
+	if err := c.send(c.server.encoder.base(v, snap), snap.position, &messages.FeedPart{Base: true, View: c.requestedVersion}); err != nil {
 		return err
 	}
-	c.replicaVersion, c.view = c.version, v
+	c.replicaVersion, c.view = c.requestedVersion, v
 	return nil
 }

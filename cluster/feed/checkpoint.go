@@ -116,7 +116,7 @@ func (c *checkpoint) read(from io.Reader, empty replica) (replica, error) {
 	for {
 		data, err := frames.next()
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			if r.view == 0 {
+			if r.viewVersion == 0 { // no complete base was read
 				return r, fmt.Errorf("%w: truncated", errCorrupt)
 			}
 			return r, nil
@@ -135,7 +135,7 @@ func (c *checkpoint) read(from io.Reader, empty replica) (replica, error) {
 		if u == nil {
 			continue
 		}
-		if u.base != (r.view == 0) {
+		if u.base != (r.viewVersion == 0) { // the first update, and only that, must be a base
 			return r, fmt.Errorf("%w: expected exactly one base snapshot", errCorrupt)
 		}
 		if r, err = r.apply(u); err != nil {
@@ -148,6 +148,8 @@ func (c *checkpoint) read(from io.Reader, empty replica) (replica, error) {
 }
 
 func alreadyEncrypted(_ api.Key, value []byte) []byte { return value }
+
+// A bookmark is an update without changes, which only advances the position.
 
 const (
 	// bookmarkWriteInterval limits how often a position without changes is written. Writing it spares an
@@ -165,6 +167,7 @@ const (
 func preallocate(f *os.File, size int64) {
 	const block = 4096
 	var stat unix.Stat_t
+	// stat.Blocks counts units of 512 bytes.
 	if unix.Fstat(int(f.Fd()), &stat) == nil && stat.Blocks*512 <= size+2*block {
 		_ = unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, size, preallocBytes)
 	}
@@ -187,11 +190,11 @@ func (c *checkpoint) save(before Position, u *update, next replica, now time.Tim
 	if bookmark && now.Sub(c.lastWrite) < bookmarkWriteInterval && !c.failing {
 		return nil
 	}
-	updates := c.size - c.baseSize
-	full := updates > max(minCompactBytes, c.baseSize/2)
+	updateBytes := c.size - c.baseSize
+	full := updateBytes > max(minCompactBytes, c.baseSize/2)
 	var err error
 	// Compaction prefers to wait for a bookmark, which shows that the feed is idle.
-	compactionDue := full && (bookmark || updates > 4*max(minCompactBytes, c.baseSize/2))
+	compactionDue := full && (bookmark || updateBytes > 4*max(minCompactBytes, c.baseSize/2))
 	retryDue := c.failing && now.Sub(c.lastRewrite) >= rewriteRetryInterval
 	switch {
 	case u.base, compactionDue, retryDue:
@@ -253,7 +256,7 @@ func (c *checkpoint) rewrite(r replica) (err error) {
 			}
 		}
 	}
-	last := withPosition(r.at, &messages.FeedPart{Base: true, View: r.view})
+	last := withPosition(r.at, &messages.FeedPart{Base: true, View: r.viewVersion})
 	if err := sendInParts(objects, last, func(p *messages.FeedPart) error { return frames.write(p) }); err != nil {
 		return err
 	}
@@ -428,11 +431,11 @@ func (r *frameReader) next() ([]byte, error) {
 // disk before its data. Otherwise it returns err.
 func (r *frameReader) checkZeroTail(err error) error {
 	for {
-		switch b, end := r.from.ReadByte(); {
-		case errors.Is(end, io.EOF):
+		switch b, readErr := r.from.ReadByte(); {
+		case errors.Is(readErr, io.EOF):
 			return io.ErrUnexpectedEOF
-		case end != nil:
-			return end
+		case readErr != nil:
+			return readErr
 		case b != 0:
 			return err
 		}

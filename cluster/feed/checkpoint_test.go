@@ -39,7 +39,7 @@ func changed(at uint64, resource, name, value string) journal.Placed {
 }
 
 func baseOf(seq uint64, records ...journal.Placed) *update {
-	return &update{base: true, view: viewVersion, to: Position{held, seq}, changes: records}
+	return &update{base: true, viewVersion: viewVersion, to: Position{held, seq}, changes: records}
 }
 
 func after(seq, to uint64, changes ...journal.Placed) *update {
@@ -154,7 +154,7 @@ func TestPodAndEpochChangesAreDurableBeforeTheyApply(t *testing.T) {
 	is("b=2@7[i=2] s=2@6[i=2] ", 9)
 	// A restart must not undo a pod's deletion, so the file is invalidated.
 	away(func() { must(k.apply(then(10, 11, changed(11, "pods", "b", "")))) })
-	if r, err := k.loaded(); !errors.Is(err, errCorrupt) || !strings.Contains(err.Error(), "could not be written") || r.view != 0 {
+	if r, err := k.loaded(); !errors.Is(err, errCorrupt) || !strings.Contains(err.Error(), "could not be written") || r.viewVersion != 0 {
 		t.Errorf("loaded %q, %v", contents(r.state), err)
 	}
 	must(k.apply(then(11, 12, changed(12, "pods", "c", "3")))) // updates apply without a checkpoint
@@ -238,7 +238,7 @@ func TestTheCheckpointStaysSmall(t *testing.T) {
 
 func parts(t testing.TB, updates ...*update) (all []*messages.FeedPart) {
 	for _, u := range updates {
-		last := withPosition(u.to, &messages.FeedPart{After: u.after, Base: u.base, View: u.view})
+		last := withPosition(u.to, &messages.FeedPart{After: u.after, Base: u.base, View: u.viewVersion})
 		changes := func(yield func([]byte, error) bool) {
 			for _, p := range u.changes {
 				var r *journal.Record
@@ -294,7 +294,7 @@ func TestMultiPartUpdateIsReassembled(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if r.at != (Position{held, 9}) || r.state.Len() != 4 || r.view != viewVersion {
+	if r.at != (Position{held, 9}) || r.state.Len() != 4 || r.viewVersion != viewVersion {
 		t.Errorf("%s, %d objects", r.at, r.state.Len())
 	}
 }
@@ -334,7 +334,7 @@ func FuzzParts(f *testing.F) {
 				}
 				continue
 			}
-			if r.at.Compare(before.at) < 0 || r.state.Seq() != r.at.Seq || r.view == 0 {
+			if r.at.Compare(before.at) < 0 || r.state.Seq() != r.at.Seq || r.viewVersion == 0 {
 				t.Fatalf("from %s to %s", before.at, r.at)
 			}
 		}

@@ -13,6 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
+// This file encodes objects for the watch streams of worker nodes. What all nodes receive is encoded once;
+// a node's view (its own Node and pods, and what they reference) is encoded for that node. "Peer" Nodes
+// and pods are those of other nodes, trimmed to a few fields.
+
 // encodedChange is a marshaled messages.FeedChange, which sessions can share.
 type encodedChange struct {
 	seq        uint64
@@ -22,9 +26,9 @@ type encodedChange struct {
 
 // snapshot is a cluster state with its Nodes encoded once for all sessions.
 type snapshot struct {
-	state *journal.State
-	at    Position
-	nodes encodedNodes
+	state    *journal.State
+	position Position
+	nodes    encodedNodes
 }
 
 func positionOf(state *journal.State) Position { return Position{state.Epoch(), state.Seq()} }
@@ -53,16 +57,16 @@ func (e encoder) logSkipped(err error) {
 	e.log.Warn("cannot encode an object for worker nodes; it is left out of their feeds", slog.Any("error", err))
 }
 
-// common encodes the part of c that all nodes receive, and reports whether there is any.
-func (e encoder) common(c journal.Changed, w sourceHistory) (encodedChange, bool) {
+// forAllNodes encodes the part of c that all nodes receive, and reports whether there is any.
+func (e encoder) forAllNodes(c journal.Changed, history sourceHistory) (encodedChange, bool) {
 	key := keyOf(c)
-	var p encodedChange
+	var encoded encodedChange
 	var err error
 	switch {
 	case slices.Contains(e.sharedResources, key.Resource):
-		p, err = e.event(viewEvent{seq: c.Seq, key: key, record: c.New, trace: c.Because()})
-	case key.Resource == podResource && includesPeerPods(w.state):
-		p, err = peerPodChange(c)
+		encoded, err = e.event(viewEvent{seq: c.Seq, key: key, record: c.New, trace: c.Because()})
+	case key.Resource == podResource && includesPeerPods(history.state):
+		encoded, err = peerPodChange(c)
 	case key.Resource == nodeResource:
 		var oldValue, newValue []byte
 		if oldValue, err = encodePeerNode(c.Old); err != nil {
@@ -71,25 +75,25 @@ func (e encoder) common(c journal.Changed, w sourceHistory) (encodedChange, bool
 		if newValue, err = encodePeerNode(c.New); err != nil || c.New != nil && bytes.Equal(oldValue, newValue) {
 			break
 		}
-		p = encodedChange{seq: c.Seq, exceptNode: key.Name}
-		p.data, err = encodeChange(c.Seq, key, c.New, newValue, c.Because())
+		encoded = encodedChange{seq: c.Seq, exceptNode: key.Name}
+		encoded.data, err = encodeChange(c.Seq, key, c.New, newValue, c.Because())
 	}
 	if err != nil {
 		e.logSkipped(err)
 	}
-	return p, err == nil && p.data != nil
+	return encoded, err == nil && encoded.data != nil
 }
 
 // forNode applies c to one node's view and encodes the resulting events.
-func (e encoder) forNode(v *view, c journal.Changed, w sourceHistory) ([]encodedChange, error) {
-	all, err := v.apply(c, w)
+func (e encoder) forNode(v *view, c journal.Changed, history sourceHistory) ([]encodedChange, error) {
+	all, err := v.apply(c, history)
 	if err != nil {
 		return nil, err
 	}
 	var encoded []encodedChange
-	for _, o := range all {
-		o.trace = c.Because()
-		p, err := e.event(o)
+	for _, event := range all {
+		event.trace = c.Because()
+		p, err := e.event(event)
 		if err != nil {
 			return nil, err
 		}
@@ -98,16 +102,16 @@ func (e encoder) forNode(v *view, c journal.Changed, w sourceHistory) ([]encoded
 	return encoded, nil
 }
 
-func (e encoder) event(o viewEvent) (encodedChange, error) {
+func (e encoder) event(event viewEvent) (encodedChange, error) {
 	var value []byte
-	if o.record != nil {
+	if event.record != nil {
 		var err error
-		if value, err = e.decrypt(o.key, o.record.Value); err != nil {
+		if value, err = e.decrypt(event.key, event.record.Value); err != nil {
 			return encodedChange{}, err
 		}
 	}
-	data, err := encodeChange(o.seq, o.key, o.record, value, o.trace)
-	return encodedChange{seq: o.seq, data: data}, err
+	data, err := encodeChange(event.seq, event.key, event.record, value, event.trace)
+	return encodedChange{seq: event.seq, data: data}, err
 }
 
 // base yields every object that a node sees: shared resources, other nodes' pods and Nodes, and its view.

@@ -31,6 +31,7 @@ func togglesPeerPods(s *journal.State, changes []journal.Changed) bool {
 			added--
 		}
 	}
+	// A policy existed before the changes if there are more now than were added.
 	return added != 0 && includesPeerPods(s) != (s.Count(api.NetworkPolicies) > added)
 }
 

@@ -43,8 +43,8 @@ func (q *sendQueue) drain() []changeBatch {
 // mergeBatches yields the changes for node in sequence order.
 func mergeBatches(batches []changeBatch, node string) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
-		for _, a := range batches {
-			common, ownChanges := a.common, a.own
+		for _, batch := range batches {
+			common, ownChanges := batch.common, batch.own
 			for len(common)+len(ownChanges) > 0 {
 				var p encodedChange
 				if len(ownChanges) == 0 || len(common) > 0 && common[0].seq <= ownChanges[0].seq {

@@ -249,7 +249,7 @@ func (r *Remote) follow(ctx context.Context, address string) (sawLeader bool, er
 
 	at := r.replica.at
 	stream, err := messages.NewFeedsClient(conn).FollowFeed(metadata.AppendToOutgoingContext(ctx, viewHeader, strconv.Itoa(viewVersion)), &messages.FollowFeed{
-		Node: r.config.Node, Incarnation: at.Incarnation, Term: at.Term, Sequence: at.Seq, View: r.replica.view,
+		Node: r.config.Node, Incarnation: at.Incarnation, Term: at.Term, Sequence: at.Seq, View: r.replica.viewVersion,
 	}, grpc.MaxCallRecvMsgSize(messageLimit))
 	if err != nil {
 		return false, cause(ctx, err)
@@ -268,7 +268,7 @@ func (r *Remote) follow(ctx context.Context, address string) (sawLeader bool, er
 			idleTimer.Reset(r.config.Silence) // a multi-part update is in progress
 			continue
 		}
-		if u.base && len(u.changes) == 0 {
+		if u.base && len(u.changes) == 0 { // an empty snapshot means that this node was removed
 			if header, err := stream.Header(); err != nil || !ConfirmsRemoval(r.replica.state, header, part) {
 				return sawLeader, errForeignRemoval
 			}
@@ -323,7 +323,7 @@ func (r *Remote) apply(u *update) error {
 	if err := r.checkpoint.save(r.replica.at, u, next, time.Now()); err != nil {
 		return err
 	}
-	first := r.replica.view == 0
+	first := r.replica.viewVersion == 0
 	r.replica = next
 	r.hub.Publish(next.state)
 	if first {

@@ -7,7 +7,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Selector adds a feature's objects to the feeds. Raise viewVersion when the selection changes.
+// Selector adds a feature's objects, such as Ingresses, to the feeds (the watch streams of worker nodes).
+// Raise viewVersion when the selection changes.
 type Selector struct {
 	// Shared are resources that every node receives in full.
 	Shared []string
@@ -57,8 +58,9 @@ func (s *selectors) isCandidate(key api.Key) bool {
 	return slices.ContainsFunc(s.perNode, func(one Selector) bool { return one.Candidate(key) })
 }
 
-// invalidate reports whether the changes give a node a new base; for "", whether they do so for all.
-func (s *selectors) invalidate(node string, changes ...journal.Changed) bool {
+// needNewBase reports whether the changes require a new full snapshot for node, or for all nodes if node
+// is "".
+func (s *selectors) needNewBase(node string, changes ...journal.Changed) bool {
 	return slices.ContainsFunc(changes, func(c journal.Changed) bool {
 		key := keyOf(c)
 		return (key.Resource != nodeResource || key.Name == node) && slices.ContainsFunc(s.perNode, func(one Selector) bool { return one.Invalidates(key, c) })

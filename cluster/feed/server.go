@@ -47,7 +47,7 @@ var ErrRemoved = errors.New("the node was removed from the cluster")
 type Server struct {
 	messages.UnimplementedFeedsServer
 	config    ServerConfig
-	encode    encoder
+	encoder   encoder
 	selectors *selectors
 	stop      chan struct{}
 	done      chan struct{}
@@ -72,10 +72,10 @@ func NewServer(c ServerConfig) *Server {
 	}
 	all := newSelectors(c.Selectors)
 	s := &Server{
-		config: c, selectors: all, encode: encoder{sharedResources: all.shared, decrypt: c.Open, log: c.Log, peers: &peerPodCache{}}, stop: make(chan struct{}), done: make(chan struct{}),
+		config: c, selectors: all, encoder: encoder{sharedResources: all.shared, decrypt: c.Open, log: c.Log, peers: &peerPodCache{}}, stop: make(chan struct{}), done: make(chan struct{}),
 		sessions: sessionIndex{byNode: map[string]*session{}, bySource: map[api.Key]map[*session]struct{}{}},
 	}
-	s.dispatched = s.encode.snapshot(c.Hub.Snapshot())
+	s.dispatched = s.encoder.snapshot(c.Hub.Snapshot())
 	go s.dispatchLoop()
 	return s
 }
@@ -126,31 +126,31 @@ func (s *Server) dispatch() uint64 {
 	defer s.mu.Unlock()
 	state := s.config.Hub.Snapshot()
 	if state == s.dispatched.state {
-		return s.dispatched.at.Seq
+		return s.dispatched.position.Seq
 	}
 	changes, err := state.Since(s.dispatched.state.Seq(), s.selectors.resources...)
 	compactedOrRestored := err != nil || state.Incarnation() != s.dispatched.state.Incarnation()
-	if compactedOrRestored || togglesPeerPods(state, changes) || s.selectors.invalidate("", changes...) { // all views are outdated
+	if compactedOrRestored || togglesPeerPods(state, changes) || s.selectors.needNewBase("", changes...) { // all views are outdated
 		for _, c := range s.sessions.byNode {
 			c.resync()
 		}
-		s.dispatched = s.encode.snapshot(state)
-		return s.dispatched.at.Seq
+		s.dispatched = s.encoder.snapshot(state)
+		return s.dispatched.position.Seq
 	}
-	w := newSourceHistory(state, changes)
+	history := newSourceHistory(state, changes)
 	var common []encodedChange
-	var reached []*session
+	var withOwnChanges []*session
 	onlyNodes := true
 	for _, c := range changes {
-		if p, ok := s.encode.common(c, w); ok {
+		if p, ok := s.encoder.forAllNodes(c, history); ok {
 			common = append(common, p)
 			onlyNodes = onlyNodes && keyOf(c).Resource == nodeResource
 			s.dispatched.nodes.apply(c)
 		}
-		reached = append(reached, s.stageForNodes(c, w)...)
+		withOwnChanges = append(withOwnChanges, s.stageForNodes(c, history)...)
 	}
-	s.dispatched.state, s.dispatched.at = state, positionOf(state)
-	affected, size := slices.Values(reached), sizeOf(common)
+	s.dispatched.state, s.dispatched.position = state, positionOf(state)
+	affected, size := slices.Values(withOwnChanges), sizeOf(common)
 	if len(common) > 0 {
 		affected = maps.Values(s.sessions.byNode)
 	}
@@ -160,7 +160,7 @@ func (s *Server) dispatch() uint64 {
 			c.push(common, size, deferred)
 		}
 	}
-	return s.dispatched.at.Seq
+	return s.dispatched.position.Seq
 }
 
 // deferNodes reports whether changes to Nodes wait for each session's next update or bookmark. When N
@@ -175,21 +175,21 @@ func (s *Server) deferNodes(now time.Time) bool {
 }
 
 // stageForNodes stages c's node-specific events and returns the affected sessions. The caller holds s.mu.
-func (s *Server) stageForNodes(c journal.Changed, w sourceHistory) []*session {
+func (s *Server) stageForNodes(c journal.Changed, history sourceHistory) []*session {
 	key := keyOf(c)
 	if own := s.sessions.byNode[key.Name]; own != nil && key.Resource == nodeResource && c.New == nil {
 		own.terminate(status.Errorf(codes.Aborted, "node %s was removed", own.node)) // the node learns the details when it reconnects
 	}
-	if own := s.sessions.byNode[key.Name]; own != nil && s.selectors.invalidate(own.node, c) {
+	if own := s.sessions.byNode[key.Name]; own != nil && s.selectors.needNewBase(own.node, c) {
 		own.resync()
 	}
 	affected := s.sessions.affectedBy(c, s.selectors)
-	for _, to := range affected {
-		own, err := s.encode.forNode(to.view, c, w)
+	for _, sess := range affected {
+		own, err := s.encoder.forNode(sess.view, c, history)
 		if err != nil {
-			to.terminate(status.Error(codes.Internal, err.Error()))
+			sess.terminate(status.Error(codes.Internal, err.Error()))
 		}
-		to.queue.stage(own)
+		sess.queue.stage(own)
 	}
 	return affected
 }

@@ -21,16 +21,16 @@ import (
 // history and is then synced: new changes are queued for it. If the queue overflows, it catches up
 // again.
 type session struct {
-	server      *Server
-	node        string
-	version     uint32 // view version that the node requested
-	stream      grpc.ServerStreamingServer[messages.FeedPart]
-	result      chan error
-	wakeup      chan struct{}
-	sendTimeout *time.Timer
+	server           *Server
+	node             string
+	requestedVersion uint32 // view version that the node requested
+	stream           grpc.ServerStreamingServer[messages.FeedPart]
+	result           chan error
+	wakeup           chan struct{}
+	sendTimeout      *time.Timer
 
 	// Owned by the session's goroutine.
-	at             Position // the node's position
+	position       Position // the node's position
 	replicaVersion uint32   // view version of the node's replica; 0 if it is empty
 	leader         *string  // leader address last sent
 
@@ -59,8 +59,8 @@ func (s *Server) FollowFeed(m *messages.FollowFeed, stream grpc.ServerStreamingS
 	}
 	c := &session{
 		server: s, node: node, stream: stream, result: make(chan error, 1), wakeup: make(chan struct{}, 1), replicaVersion: m.GetView(),
-		version: requestedView(stream.Context()),
-		at:      Position{journal.Epoch{Incarnation: m.GetIncarnation(), Term: m.GetTerm()}, m.GetSequence()},
+		requestedVersion: requestedView(stream.Context()),
+		position:         Position{journal.Epoch{Incarnation: m.GetIncarnation(), Term: m.GetTerm()}, m.GetSequence()},
 	}
 	if err := s.register(c); err != nil {
 		return err
@@ -163,12 +163,12 @@ func (c *session) waitUntilFresh(ctx context.Context) error {
 	const ticks = 40 // two bookmark intervals; the node waits for three
 	for n := 0; ; n++ {
 		at := positionOf(c.server.config.Hub.Snapshot())
-		viewCompatible := c.replicaVersion == c.version || c.replicaVersion == 0
-		if at.Compare(c.at) > 0 || at == c.at && viewCompatible {
+		viewCompatible := c.replicaVersion == c.requestedVersion || c.replicaVersion == 0
+		if at.Compare(c.position) > 0 || at == c.position && viewCompatible {
 			return nil
 		}
 		if n == ticks {
-			return status.Errorf(codes.Unavailable, "this server is at %s and has nothing newer than node %s, which is at %s: use another server", at, c.node, c.at)
+			return status.Errorf(codes.Unavailable, "this server is at %s and has nothing newer than node %s, which is at %s: use another server", at, c.node, c.position)
 		}
 		select {
 		case <-tick.C:
@@ -186,7 +186,7 @@ func (c *session) sendUpdate(encoded iter.Seq[[]byte], at Position) error {
 				return
 			}
 		}
-	}, at, &messages.FeedPart{After: c.at.Seq})
+	}, at, &messages.FeedPart{After: c.position.Seq})
 }
 
 func (c *session) send(changes iter.Seq2[[]byte, error], at Position, last *messages.FeedPart) error {
@@ -199,6 +199,6 @@ func (c *session) send(changes iter.Seq2[[]byte, error], at Position, last *mess
 		defer c.sendTimeout.Stop()
 		return c.stream.Send(p)
 	})
-	c.at = at
+	c.position = at
 	return err
 }

@@ -16,6 +16,7 @@ type sessionIndex struct {
 // affectedBy returns the synced sessions whose node-specific view c may change.
 func (s *sessionIndex) affectedBy(c journal.Changed, features *selectors) (all []*session) {
 	add := func(node string) {
+		// The only possible duplicate is a pod's node, which its old and new versions both name.
 		if sess := s.byNode[node]; sess != nil && sess.synced && (len(all) == 0 || all[0] != sess) {
 			all = append(all, sess)
 		}

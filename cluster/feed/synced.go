@@ -67,5 +67,5 @@ func (c *session) wake() {
 func (c *session) drain() (batches []changeBatch, at Position, synced bool) {
 	c.server.mu.Lock()
 	defer c.server.mu.Unlock()
-	return c.queue.drain(), c.server.dispatched.at, c.synced
+	return c.queue.drain(), c.server.dispatched.position, c.synced
 }

@@ -122,7 +122,7 @@ func (v *view) sources(r *journal.Record) ([]api.Key, error) {
 	if v.selected(r) {
 		return v.selector(r.Key).Sources(r), nil
 	}
-	if !v.bound(r) {
+	if !v.isPodOnNode(r) {
 		return nil, nil
 	}
 	p, err := decodePod(r)
@@ -133,13 +133,13 @@ func (v *view) sources(r *journal.Record) ([]api.Key, error) {
 	return slices.DeleteFunc(podrefs.SourcesOf(p), func(key api.Key) bool { return v.selector(key) != nil }), nil
 }
 
-func (v *view) bound(r *journal.Record) bool {
+func (v *view) isPodOnNode(r *journal.Record) bool {
 	return r != nil && r.Key.Resource == podResource && slices.Contains(r.Index, api.OnNode(v.node))
 }
 
 // includes reports whether r is a pod of the node or a selected object.
 func (v *view) includes(r *journal.Record) bool {
-	return v.selected(r) || v.bound(r)
+	return v.selected(r) || v.isPodOnNode(r)
 }
 
 // rewind undoes the effect of changes on the reference counts.

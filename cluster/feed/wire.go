@@ -87,12 +87,12 @@ func sendInParts(changes iter.Seq2[[]byte, error], last *messages.FeedPart, send
 // update is applied atomically. It is a base (a full snapshot), the changes since sequence number
 // after, or a bookmark, which has no changes and only advances the position.
 type update struct {
-	base    bool
-	view    uint32 // view version, set for a base
-	after   uint64
-	to      Position
-	leader  *string
-	changes []journal.Placed
+	base        bool
+	viewVersion uint32 // view version, set for a base
+	after       uint64
+	to          Position
+	leader      *string
+	changes     []journal.Placed
 }
 
 // partAssembler reassembles updates from their parts.
@@ -134,7 +134,7 @@ func (a *partAssembler) add(p *messages.FeedPart) (*update, error) {
 		return nil, nil
 	}
 	u := &update{
-		base: a.base, view: p.GetView(), after: p.GetAfter(), leader: p.Leader, changes: a.changes,
+		base: a.base, viewVersion: p.GetView(), after: p.GetAfter(), leader: p.Leader, changes: a.changes,
 		to: Position{journal.Epoch{Incarnation: p.GetIncarnation(), Term: p.GetTerm()}, p.GetSequence()},
 	}
 	*a = partAssembler{encrypt: a.encrypt}
@@ -143,9 +143,9 @@ func (a *partAssembler) add(p *messages.FeedPart) (*update, error) {
 
 // replica is a worker node's subset of the cluster state, with its position.
 type replica struct {
-	state *journal.State
-	at    Position
-	view  uint32 // view version; 0 before the first base
+	state       *journal.State
+	at          Position
+	viewVersion uint32 // view version; 0 before the first base
 }
 
 // apply returns the replica after u. An error wraps journal.ErrRefused: u is stale or does not
@@ -154,15 +154,15 @@ func (r replica) apply(u *update) (replica, error) {
 	if u.to.Compare(r.at) < 0 {
 		return r, fmt.Errorf("%w: update to %s is out of order after %s", journal.ErrRefused, u.to, r.at)
 	}
-	next := replica{at: u.to, view: r.view}
+	next := replica{at: u.to, viewVersion: r.viewVersion}
 	var err error
 	switch {
-	case u.base && u.view == 0:
+	case u.base && u.viewVersion == 0:
 		return r, fmt.Errorf("%w: base snapshot has no view version", journal.ErrRefused)
 	case u.base:
-		next.view = u.view
+		next.viewVersion = u.viewVersion
 		next.state, err = r.state.Replace(u.to.Epoch, u.to.Seq, u.changes)
-	case r.view == 0 || u.to.Incarnation != r.at.Incarnation || u.after != r.at.Seq:
+	case r.viewVersion == 0 || u.to.Incarnation != r.at.Incarnation || u.after != r.at.Seq:
 		return r, fmt.Errorf("%w: update continues from change %d, but the replica is at %s", journal.ErrRefused, u.after, r.at)
 	default:
 		next.state, err = r.state.Follow(u.to.Epoch, u.to.Seq, u.changes)

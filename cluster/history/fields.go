@@ -36,7 +36,7 @@ func (c *Change) Fields() ([]Field, error) {
 		return nil, err
 	}
 	d := differ{secret: c.Key.Resource == api.Secrets}
-	d.maps("", old, new)
+	d.diffMaps("", old, new)
 	slices.SortFunc(d.found, func(a, b Field) int { return strings.Compare(a.Path, b.Path) })
 	return d.found, nil
 }
@@ -104,31 +104,32 @@ func (o *Object) JSON() ([]byte, error) {
 // hiddenValue is not valid base64, so it cannot be applied by mistake.
 const hiddenValue = "(not kept)"
 
+// differ collects the fields that differ between two JSON values.
 type differ struct {
 	secret bool
 	found  []Field
 }
 
-func (d *differ) maps(path string, old, new map[string]any) {
+func (d *differ) diffMaps(path string, old, new map[string]any) {
 	for k, was := range old {
-		d.values(join(path, k), was, new[k])
+		d.diffValues(joinPath(path, k), was, new[k])
 	}
 	for k, is := range new {
 		if _, ok := old[k]; !ok {
-			d.values(join(path, k), nil, is)
+			d.diffValues(joinPath(path, k), nil, is)
 		}
 	}
 }
 
-func (d *differ) values(path string, old, new any) {
+func (d *differ) diffValues(path string, old, new any) {
 	switch was := old.(type) {
 	case map[string]any:
 		if is, ok := new.(map[string]any); ok {
-			d.maps(path, was, is)
+			d.diffMaps(path, was, is)
 			return
 		}
 	case []any:
-		if is, ok := new.([]any); ok && d.lists(path, was, is) {
+		if is, ok := new.([]any); ok && d.diffLists(path, was, is) {
 			return
 		}
 	}
@@ -151,19 +152,19 @@ func (d *differ) values(path string, old, new any) {
 // mergeKeys are the fields that identify the items of Kubernetes' lists.
 var mergeKeys = []string{"name", "type", "mountPath", "containerPort", "port", "key", "uid", "ip"}
 
-// lists compares two lists item by item. It returns false if no merge key identifies their items.
-func (d *differ) lists(path string, old, new []any) bool {
+// diffLists compares two lists item by item. It returns false if no merge key identifies their items.
+func (d *differ) diffLists(path string, old, new []any) bool {
 	for _, name := range mergeKeys {
 		was, is := indexByField(old, name), indexByField(new, name)
 		if was == nil || is == nil {
 			continue
 		}
 		for k, item := range was {
-			d.values(path+"["+k+"]", item, is[k])
+			d.diffValues(path+"["+k+"]", item, is[k])
 		}
 		for k, item := range is {
 			if _, ok := was[k]; !ok {
-				d.values(path+"["+k+"]", nil, item)
+				d.diffValues(path+"["+k+"]", nil, item)
 			}
 		}
 		return true
@@ -191,7 +192,7 @@ func indexByField(items []any, name string) map[string]any {
 
 var plainKey = regexp.MustCompile(`^[A-Za-z0-9_-]+$`)
 
-func join(path, key string) string {
+func joinPath(path, key string) string {
 	switch {
 	case !plainKey.MatchString(key):
 		return path + "[" + key + "]"

@@ -19,15 +19,16 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// file is one file of the history.
+// file is one file of the change history: a header line, followed by blocks. Each block has a prefix with
+// lengths and checksums, a head with its range of versions, and a compressed body.
 type file struct {
 	number uint64
 	path   string
 	size   int64 // readers stop at this offset
 	// The file covers the versions in (after, upTo]. since and until are their times in Unix milliseconds.
-	after, upTo  uint64
+	after, upTo  uint64 // upTo is 0 if no block is readable
 	since, until int64
-	earliest     int64     // no change is dated earlier; below since if the file begins with a step back
+	earliest     int64     // no change is dated earlier; below since if the clock was set back
 	written      time.Time // the start of its retention period
 }
 
@@ -44,7 +45,7 @@ var errDamaged = errors.New("damaged")
 var errTruncated = fmt.Errorf("%w: truncated", errDamaged)
 
 // scanDir returns the readable and the unreadable files in dir, oldest first, and the highest file number.
-func scanDir(dir string, log *slog.Logger) (files, unread []*file, number uint64, err error) {
+func scanDir(dir string, log *slog.Logger) (files, unreadable []*file, number uint64, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, nil, 0, fmt.Errorf("history: %w", err)
@@ -78,7 +79,7 @@ func scanDir(dir string, log *slog.Logger) (files, unread []*file, number uint64
 			log.Warn("history: skipping an unreadable file; it is kept until its retention period ends", "file", f.path, "error", err)
 			if info, err := os.Stat(f.path); err == nil {
 				f.size = info.Size()
-				unread = append([]*file{f}, unread...)
+				unreadable = append([]*file{f}, unreadable...)
 			}
 		}
 		newest = newest && f.upTo == 0
@@ -87,7 +88,7 @@ func scanDir(dir string, log *slog.Logger) (files, unread []*file, number uint64
 	for i := 1; i < len(files); i++ {
 		files[i-1].until = max(files[i-1].until, files[i].since)
 	}
-	return files, unread, number, nil
+	return files, unreadable, number, nil
 }
 
 // empty reports whether the file has at most its header line.
@@ -109,7 +110,7 @@ func (f *file) readBounds(all bool) error {
 		return err
 	}
 	f.size = int64(len(magic))
-	b := blockReader{r: r, end: info.Size()}
+	b := blockReader{r: r, fileEnd: info.Size()}
 	for {
 		head, err := b.next()
 		if errors.Is(err, io.EOF) {
@@ -121,7 +122,7 @@ func (f *file) readBounds(all bool) error {
 		if f.upTo == 0 {
 			f.beginWith(head)
 		}
-		f.upTo, f.until, f.size = head.UpTo, head.Until, b.at
+		f.upTo, f.until, f.size = head.UpTo, head.Until, b.blockEnd
 		if !all {
 			f.size = info.Size()
 			return nil
@@ -144,33 +145,33 @@ func (f *file) open() (*os.File, error) {
 
 // blockReader reads a file's blocks in order.
 type blockReader struct {
-	r    *os.File
-	at   int64 // the end offset of the current block; 0 before the first
-	end  int64
-	body int64 // the offset of the current block's body
-	sum  uint32
-	buf  []byte
+	r            *os.File
+	blockEnd     int64 // the end offset of the current block; 0 before the first
+	fileEnd      int64
+	bodyStart    int64 // the offset of the current block's body
+	bodyChecksum uint32
+	buf          []byte
 }
 
 // next advances to the next block and returns its head, or io.EOF.
 func (b *blockReader) next() (*messages.HistoryHead, error) {
-	b.at = max(b.at, int64(len(magic)))
-	if b.at == b.end {
+	b.blockEnd = max(b.blockEnd, int64(len(magic)))
+	if b.blockEnd == b.fileEnd {
 		return nil, io.EOF
 	}
 	var prefix [prefixSize]byte
-	if b.at+prefixSize > b.end {
+	if b.blockEnd+prefixSize > b.fileEnd {
 		return nil, errTruncated
 	}
-	if _, err := b.r.ReadAt(prefix[:], b.at); err != nil {
+	if _, err := b.r.ReadAt(prefix[:], b.blockEnd); err != nil {
 		return nil, err
 	}
 	headSize, bodySize := int64(binary.LittleEndian.Uint32(prefix[:])), int64(binary.LittleEndian.Uint32(prefix[4:]))
-	if b.at+prefixSize+headSize+bodySize > b.end {
+	if b.blockEnd+prefixSize+headSize+bodySize > b.fileEnd {
 		return nil, errTruncated
 	}
 	b.buf = slices.Grow(b.buf[:0], int(headSize))[:headSize]
-	if _, err := b.r.ReadAt(b.buf, b.at+prefixSize); err != nil {
+	if _, err := b.r.ReadAt(b.buf, b.blockEnd+prefixSize); err != nil {
 		return nil, err
 	}
 	if crc32.Update(crc32.Checksum(prefix[:8], castagnoli), castagnoli, b.buf) != binary.LittleEndian.Uint32(prefix[8:]) {
@@ -180,18 +181,18 @@ func (b *blockReader) next() (*messages.HistoryHead, error) {
 	if err := proto.Unmarshal(b.buf, head); err != nil {
 		return nil, fmt.Errorf("%w: %w", errDamaged, err)
 	}
-	b.body, b.sum = b.at+prefixSize+headSize, binary.LittleEndian.Uint32(prefix[12:])
-	b.at = b.body + bodySize
+	b.bodyStart, b.bodyChecksum = b.blockEnd+prefixSize+headSize, binary.LittleEndian.Uint32(prefix[12:])
+	b.blockEnd = b.bodyStart + bodySize
 	return head, nil
 }
 
 // read decodes the body of the current block.
 func (b *blockReader) read() (*messages.HistoryBlock, error) {
-	packed := make([]byte, b.at-b.body)
-	if _, err := b.r.ReadAt(packed, b.body); err != nil {
+	packed := make([]byte, b.blockEnd-b.bodyStart)
+	if _, err := b.r.ReadAt(packed, b.bodyStart); err != nil {
 		return nil, err
 	}
-	if crc32.Checksum(packed, castagnoli) != b.sum {
+	if crc32.Checksum(packed, castagnoli) != b.bodyChecksum {
 		return nil, fmt.Errorf("%w: checksum mismatch", errDamaged)
 	}
 	z := decoders.Get().(*zstd.Decoder)

@@ -53,21 +53,21 @@ type Options struct {
 
 // Store is the history of one server. It is safe for concurrent use.
 type Store struct {
-	o Options
+	options Options
 
-	mu         sync.Mutex
-	files      []*file // oldest first; out, if set, writes the last one
-	unreadable []*file // kept, and counted towards the size limit, until they expire
-	number     uint64  // the highest file number so far, including unreadable files
-	ages       *wallclock.FileAges
-	out        *os.File
-	seen       map[uint64]struct{} // hashes of the keys already written to out
-	redactor   redactor            // for the Secrets in out
+	mu             sync.Mutex
+	files          []*file // oldest first; out, if set, writes the last one
+	unreadable     []*file // kept, and counted towards the size limit, until they expire
+	lastFileNumber uint64  // the highest file number so far, including unreadable files
+	ages           *wallclock.FileAges
+	out            *os.File
+	writtenKeys    map[uint64]struct{} // hashes of the keys already written to out
+	redactor       redactor            // for the Secrets in out
 
-	last     *journal.State // the state up to which changes were collected; nil at first
-	until    int64          // the time of the last collected change, in Unix milliseconds
-	pending  []*batch       // collected but not yet written
-	dropping bool           // changes are being dropped, which has been logged
+	collected *journal.State // the state up to which changes were collected; nil at first
+	until     int64          // the time of the last collected change, in Unix milliseconds
+	pending   []*batch       // collected but not yet written
+	dropping  bool           // changes are being dropped, which has been logged
 }
 
 // batch is a run of consecutive changes.
@@ -76,8 +76,8 @@ type batch struct {
 	since   int64  // the time of that version, in Unix milliseconds
 	gap     string // why changes before this batch are missing, if any are
 	merged  bool   // each change merges an unknown number of changes
-	upTo    uint64
-	until   int64
+	upTo    uint64 // the batch's last version
+	until   int64  // the time of that version
 	changes []journal.Changed
 	bytes   int
 }
@@ -94,9 +94,9 @@ func Open(o Options) (*Store, error) {
 	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("history: %w", err)
 	}
-	s := &Store{o: o, ages: wallclock.OpenFileAges(o.Dir, time.Now())}
+	s := &Store{options: o, ages: wallclock.OpenFileAges(o.Dir, time.Now())}
 	var err error
-	s.files, s.unreadable, s.number, err = scanDir(o.Dir, o.Log)
+	s.files, s.unreadable, s.lastFileNumber, err = scanDir(o.Dir, o.Log)
 	for _, f := range slices.Concat(s.files, s.unreadable) {
 		f.written = time.Now()
 		if info, err := os.Stat(f.path); err == nil {
@@ -111,7 +111,7 @@ func Open(o Options) (*Store, error) {
 func (s *Store) Limit(l Limits) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.o.Limits = l
+	s.options.Limits = l
 	s.prune()
 }
 
@@ -131,15 +131,15 @@ func (s *Store) Size() (total int64) {
 func (s *Store) Take() (upTo uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	upTo = s.o.Hub().Seq()
+	upTo = s.options.Hub().Seq()
 	defer func() {
 		if p := recover(); p != nil {
 			s.dropPending(fmt.Errorf("internal error: %v: %s", p, debug.Stack()))
 		}
 	}()
 	s.collect()
-	if s.last != nil {
-		upTo = s.last.Seq()
+	if s.collected != nil {
+		upTo = s.collected.Seq()
 	}
 	for len(s.pending) > 0 {
 		b := s.pending[0]
@@ -172,30 +172,30 @@ func (s *Store) Close() error {
 // collect adds the journal's new changes to s.pending. The caller holds mu.
 func (s *Store) collect() {
 	settled := s.settled() // checked first, so that it holds for the snapshot
-	now := s.o.Hub().Snapshot()
+	state := s.options.Hub().Snapshot()
 	switch {
-	case now.Seq() == 0 || now == s.last:
+	case state.Seq() == 0 || state == s.collected:
 		return
-	case s.last == nil:
-		s.resume(now, settled)
+	case s.collected == nil:
+		s.resume(state, settled)
 		return
-	case now.Seq() < s.last.Seq(): // the replica was replaced by an empty one
+	case state.Seq() < s.collected.Seq(): // the replica was replaced by an empty one
 		return
 	}
-	changes, err := now.Since(s.last.Seq())
+	changes, err := state.Since(s.collected.Seq())
 	var b *batch
 	if err == nil {
 		b = s.openBatch()
 	} else { // journal.ErrGone: some changes were compacted
-		b = &batch{after: s.last.Seq(), since: s.until, gap: "the history fell behind the journal", merged: true}
-		if now.Incarnation() != s.last.Incarnation() {
+		b = &batch{after: s.collected.Seq(), since: s.until, gap: "the history fell behind the journal", merged: true}
+		if state.Incarnation() != s.collected.Incarnation() {
 			b.gap = "the journal was restored or recovered"
 		}
-		changes = difference(s.last, now)
+		changes = difference(s.collected, state)
 		s.pending = append(s.pending, b)
 	}
-	b.add(now, changes)
-	s.last, s.until = now, b.until
+	b.add(state, changes)
+	s.collected, s.until = state, b.until
 }
 
 // openBatch returns the batch for new changes, and starts one if necessary.
@@ -203,7 +203,7 @@ func (s *Store) openBatch() *batch {
 	if n := len(s.pending); n > 0 && !s.pending[n-1].merged {
 		return s.pending[n-1]
 	}
-	b := &batch{after: s.last.Seq(), since: s.until}
+	b := &batch{after: s.collected.Seq(), since: s.until}
 	s.pending = append(s.pending, b)
 	return b
 }
@@ -214,12 +214,12 @@ func (b *batch) add(now *journal.State, changes []journal.Changed) {
 		b.until = millis(b.changes[len(b.changes)-1].Time)
 	}
 	for _, c := range changes {
-		b.bytes += size(c)
+		b.bytes += changeSize(c)
 	}
 }
 
-// size estimates the bytes that c needs. Both of its objects may have to be written.
-func size(c journal.Changed) (n int) {
+// changeSize estimates the bytes that c needs. Both of its objects may have to be written.
+func changeSize(c journal.Changed) (n int) {
 	for _, r := range []*journal.Record{c.Old, c.New} {
 		if r != nil {
 			n += len(r.Value)
@@ -229,11 +229,11 @@ func size(c journal.Changed) (n int) {
 }
 
 func (s *Store) settled() bool {
-	if s.o.Settled == nil {
+	if s.options.Settled == nil {
 		return true
 	}
 	select {
-	case <-s.o.Settled:
+	case <-s.options.Settled:
 		return true
 	default:
 		return false
@@ -242,54 +242,54 @@ func (s *Store) settled() bool {
 
 // resume starts recording where the files end, or else at the journal's oldest retained change. If a settled
 // replica is behind the files, they belong to another journal and are deleted.
-func (s *Store) resume(now *journal.State, settled bool) {
-	b := &batch{after: now.Remembered()}
+func (s *Store) resume(state *journal.State, settled bool) {
+	b := &batch{after: state.Remembered()} // the journal retains the changes after this version
 	if n := len(s.files); n > 0 {
 		upTo, until := s.files[n-1].upTo, s.files[n-1].until
 		switch {
-		case upTo <= now.Seq() && upTo < b.after:
+		case upTo <= state.Seq() && upTo < b.after:
 			b.gap = "the history was not being recorded"
-		case upTo <= now.Seq():
+		case upTo <= state.Seq():
 			b.after, b.since = upTo, until
 		case !settled:
 			return
 		default:
-			s.o.Log.Warn("history: the files belong to a different journal; starting a new history", "dir", s.o.Dir)
+			s.options.Log.Warn("history: the files belong to a different journal; starting a new history", "dir", s.options.Dir)
 			for len(s.files) > 0 {
 				s.removeOldest()
 			}
 		}
 	}
-	changes, err := now.Since(b.after)
+	changes, err := state.Since(b.after)
 	if err != nil { // cannot happen: b.after is within the range that now retains
 		panic(fmt.Errorf("history: %w", err))
 	}
 	if b.since == 0 {
-		b.since = millis(now.Time())
+		b.since = millis(state.Time())
 		if len(changes) > 0 {
 			b.since = millis(changes[0].Time)
 		}
 	}
-	b.add(now, changes)
-	s.pending, s.last, s.until = []*batch{b}, now, b.until
+	b.add(state, changes)
+	s.pending, s.collected, s.until = []*batch{b}, state, b.until
 }
 
 // difference returns one change for each object that differs between two states, dated at the second state.
-func difference(was, is *journal.State) (changes []journal.Changed) {
-	for r := range is.All() {
-		old, _ := was.Get(r.Key)
+func difference(before, after *journal.State) (changes []journal.Changed) {
+	for r := range after.All() {
+		old, _ := before.Get(r.Key)
 		if old == r || old != nil && old.Seq == r.Seq && string(old.Value) == string(r.Value) {
 			continue
 		}
-		changes = append(changes, journal.Changed{Old: old, New: r, Time: is.Time()})
+		changes = append(changes, journal.Changed{Old: old, New: r, Time: after.Time()})
 	}
-	for r := range was.All() {
-		if _, ok := is.Get(r.Key); !ok {
-			changes = append(changes, journal.Changed{Old: r, Time: is.Time()})
+	for r := range before.All() {
+		if _, ok := after.Get(r.Key); !ok {
+			changes = append(changes, journal.Changed{Old: r, Time: after.Time()})
 		}
 	}
 	for i := range changes { // at least this many versions lie between the two states
-		changes[i].Seq = is.Seq() - uint64(len(changes)-1-i)
+		changes[i].Seq = after.Seq() - uint64(len(changes)-1-i)
 	}
 	return changes
 }

@@ -45,20 +45,21 @@ func (s *Store) List(q Query) (*List, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &List{Begins: v.begins()}
-	l.Gaps = v.gaps(q.Since)
+	result := &List{Begins: v.begins()}
+	result.Gaps = v.gaps(q.Since)
 	if !q.Until.IsZero() {
-		l.Gaps = slices.DeleteFunc(l.Gaps, func(g Gap) bool { return g.Since.After(q.Until) })
+		result.Gaps = slices.DeleteFunc(result.Gaps, func(g Gap) bool { return g.Since.After(q.Until) })
 	}
-	slices.Reverse(l.Gaps)
-	for _, p := range slices.Backward(v.parts()) {
+	slices.Reverse(result.Gaps)
+	// Read the newest segment (a file, or the unwritten changes) first. Each yields its oldest change first.
+	for _, p := range slices.Backward(v.segments()) {
 		if p.until < q.Since.UnixMilli() {
 			continue // not break: the clock may have been set back
 		}
 		var found []*Change
 		for c, err := range p.changes(q.Select) {
 			if err != nil {
-				l.Gaps = append(l.Gaps, p.asGap(err))
+				result.Gaps = append(result.Gaps, p.asGap(err))
 				break
 			}
 			if !q.includes(c) {
@@ -69,18 +70,18 @@ func (s *Store) List(q Query) (*List, error) {
 			}
 		}
 		slices.Reverse(found)
-		l.Changes = append(l.Changes, found...)
-		if len(l.Changes) > q.Limit {
-			l.Changes, l.More = l.Changes[:q.Limit], true
+		result.Changes = append(result.Changes, found...)
+		if len(result.Changes) > q.Limit {
+			result.Changes, result.More = result.Changes[:q.Limit], true
 			break
 		}
 	}
 	oldest := (*Change)(nil)
-	if n := len(l.Changes); n > 0 {
-		oldest = l.Changes[n-1]
+	if n := len(result.Changes); n > 0 {
+		oldest = result.Changes[n-1]
 	}
 	reachesCreation := q.Name != "" && oldest != nil && oldest.Old == nil
-	coversRange := v.startsAtOrigin() || !q.Since.Before(l.Begins) || reachesCreation
-	l.Complete = len(l.Gaps) == 0 && (l.More || coversRange)
-	return l, nil
+	coversRange := v.startsAtOrigin() || !q.Since.Before(result.Begins) || reachesCreation
+	result.Complete = len(result.Gaps) == 0 && (result.More || coversRange)
+	return result, nil
 }

@@ -26,30 +26,31 @@ func (s *Store) Past(which Select, at time.Time) ([]*Object, []Gap, error) {
 	if begins := v.begins(); at.Before(begins) {
 		return nil, nil, &BeforeError{begins}
 	}
-	parts := v.parts()
-	period := v.periodAt(at, parts)
+	segments := v.segments()
+	period := v.periodAt(at, segments) // resolves an ambiguous time if the clock was set back
 	gaps := slices.DeleteFunc(v.gaps(at), func(g Gap) bool { return g.after < period.after })
-	p := past{at: at, period: period, gaps: gaps, known: map[api.Key]*Object{}}
-	for i, part := range parts {
-		// Earlier parts are needed only if there are later gaps.
-		if len(gaps) == 0 && i+1 < len(parts) && period.precedes(parts[i+1].after, parts[i+1].since < at.UnixMilli()) {
+	p := reconstruction{at: at, period: period, gaps: gaps, objects: map[api.Key]*Object{}}
+	for i, seg := range segments {
+		// Earlier segments are needed only if there are later gaps.
+		if len(gaps) == 0 && i+1 < len(segments) && period.precedes(segments[i+1].after, segments[i+1].since < at.UnixMilli()) {
 			continue
 		}
-		for c, err := range part.changes(which) {
+		for c, err := range seg.changes(which) {
 			if err != nil {
-				p.gaps = append(p.gaps, part.asGap(err))
+				p.gaps = append(p.gaps, seg.asGap(err))
 				break
 			}
 			p.add(c)
 		}
 	}
-	for r := range v.present(which) {
-		if _, known := p.known[r.Key]; !known && !p.inGap(r.Seq) {
-			p.known[r.Key] = v.object(r)
+	// An object without recorded changes was the same then as it is now.
+	for r := range v.currentRecords(which) {
+		if _, known := p.objects[r.Key]; !known && !p.inGap(r.Seq) {
+			p.objects[r.Key] = v.object(r)
 		}
 	}
-	maps.DeleteFunc(p.known, func(_ api.Key, o *Object) bool { return o == nil })
-	objects := slices.SortedFunc(maps.Values(p.known), func(a, b *Object) int { return a.Key.Compare(b.Key) })
+	maps.DeleteFunc(p.objects, func(_ api.Key, o *Object) bool { return o == nil })
+	objects := slices.SortedFunc(maps.Values(p.objects), func(a, b *Object) int { return a.Key.Compare(b.Key) })
 	for i, o := range objects {
 		if o.Key.Resource == api.Secrets {
 			if objects[i], err = o.withoutDigests(); err != nil {
@@ -60,26 +61,28 @@ func (s *Store) Past(which Select, at time.Time) ([]*Object, []Gap, error) {
 	return objects, p.gaps, nil
 }
 
-// past reconstructs the objects at a time from their changes, which must be added in order.
-type past struct {
-	at     time.Time
-	period period              // that at refers to
-	gaps   []Gap               // after at
-	known  map[api.Key]*Object // a nil value: the object did not exist
+// reconstruction reconstructs the objects at a time from their changes, which must be added in order.
+type reconstruction struct {
+	at      time.Time
+	period  period              // the range of versions in which the clock showed at
+	gaps    []Gap               // after at
+	objects map[api.Key]*Object // a nil value: the object did not exist
 }
 
-func (p *past) add(c *Change) {
+// add keeps the result of an object's last change up to p.at, or else what its first later change
+// replaced.
+func (p *reconstruction) add(c *Change) {
 	if p.period.precedes(c.Version, !c.Time.After(p.at)) {
-		p.known[c.Key] = c.New
+		p.objects[c.Key] = c.New
 		return
 	}
-	if _, known := p.known[c.Key]; !known && (c.Old == nil || !p.inGap(c.Old.Version)) {
-		p.known[c.Key] = c.Old
+	if _, known := p.objects[c.Key]; !known && (c.Old == nil || !p.inGap(c.Old.Version)) {
+		p.objects[c.Key] = c.Old
 	}
 }
 
 // inGap reports whether version was written during a gap after p.at. Such a version reveals nothing about the
 // object at p.at.
-func (p *past) inGap(version uint64) bool {
+func (p *reconstruction) inGap(version uint64) bool {
 	return slices.ContainsFunc(p.gaps, func(g Gap) bool { return g.after < version && version <= g.upTo })
 }

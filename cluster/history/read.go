@@ -21,15 +21,15 @@ import (
 // objects in a namespace, in all namespaces, and to all objects.
 type Select api.Key
 
-func (s Select) has(k api.Key) bool {
+func (s Select) matches(k api.Key) bool {
 	matches := func(want, got string) bool { return want == "" || want == got }
 	return matches(s.Resource, k.Resource) && matches(s.Namespace, k.Namespace) && matches(s.Name, k.Name)
 }
 
-// mark returns a hash that is in the head of every block with selected objects. It returns false if any block
+// indexHash returns a hash that is in the head of every block with selected objects. It returns false if any block
 // may have some.
-func (s Select) mark() (uint32, bool) {
-	marks := marksOf(api.Key(s))
+func (s Select) indexHash() (uint32, bool) {
+	marks := indexHashes(api.Key(s))
 	switch {
 	case s.Resource == "":
 		return 0, false
@@ -70,9 +70,9 @@ type Gap struct {
 // view is a snapshot of the history.
 type view struct {
 	files    []file
-	tail     []batch // not yet written
+	pending  []batch // not yet written
 	redactor redactor
-	now      *journal.State // the state after the last change
+	state    *journal.State // the state after the last change
 }
 
 // ErrNone reports that there is no history yet.
@@ -83,27 +83,27 @@ func (s *Store) view() (*view, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.collect()
-	if s.last == nil {
+	if s.collected == nil {
 		return nil, ErrNone
 	}
-	v := &view{now: s.last, redactor: newRedactor()}
+	v := &view{state: s.collected, redactor: newRedactor()}
 	for _, f := range s.files {
 		v.files = append(v.files, *f)
 	}
 	for _, b := range s.pending {
-		v.tail = append(v.tail, *b)
+		v.pending = append(v.pending, *b)
 	}
 	return v, nil
 }
 
 // begins returns when the history begins. It skips a beginning that is dated in the future.
 func (v *view) begins() time.Time {
-	parts := v.parts()
-	if len(parts) == 0 {
-		return time.Unix(0, v.now.Time())
+	segments := v.segments()
+	if len(segments) == 0 {
+		return time.Unix(0, v.state.Time())
 	}
-	first := slices.IndexFunc(parts, func(p part) bool { return !wallclock.IsFuture(time.UnixMilli(p.earliest), time.Now()) })
-	p := parts[max(first, 0)]
+	first := slices.IndexFunc(segments, func(p segment) bool { return !wallclock.IsFuture(time.UnixMilli(p.earliest), time.Now()) })
+	p := segments[max(first, 0)]
 	if wallclock.IsFuture(time.UnixMilli(p.since), time.Now()) {
 		return time.UnixMilli(p.earliest)
 	}
@@ -115,7 +115,7 @@ func (v *view) startsAtOrigin() bool {
 	if len(v.files) > 0 {
 		return v.files[0].after == 0
 	}
-	return len(v.tail) > 0 && v.tail[0].after == 0
+	return len(v.pending) > 0 && v.pending[0].after == 0
 }
 
 // advance moves l past a block, and returns the gap before that block, if any.
@@ -156,7 +156,7 @@ func (v *view) gaps(since time.Time) (all []Gap) {
 			}
 		}
 	}
-	for _, b := range v.tail {
+	for _, b := range v.pending {
 		if g, ok := at.advance(&messages.HistoryHead{After: b.after, Since: b.since, UpTo: b.upTo, Until: b.until, Gap: b.gap}); ok && g.Until.After(since) {
 			all = append(all, g)
 		}
@@ -173,7 +173,7 @@ func (f *file) heads() iter.Seq2[*messages.HistoryHead, error] {
 			return
 		}
 		defer r.Close()
-		b := blockReader{r: r, end: f.size}
+		b := blockReader{r: r, fileEnd: f.size}
 		for {
 			head, err := b.next()
 			if errors.Is(err, io.EOF) || !yield(head, err) || err != nil {
@@ -194,8 +194,8 @@ func (f *file) changes(which Select) iter.Seq2[*Change, error] {
 			return
 		}
 		defer r.Close()
-		b := blockReader{r: r, end: f.size}
-		mark, marked := which.mark()
+		b := blockReader{r: r, fileEnd: f.size}
+		mark, marked := which.indexHash()
 		present := map[api.Key]*Object{}
 		for {
 			head, err := b.next()
@@ -226,23 +226,25 @@ func (f *file) changes(which Select) iter.Seq2[*Change, error] {
 // unpack yields the changes in a block. present holds each object's previous version, to which deltas apply,
 // and is updated.
 func unpack(head *messages.HistoryHead, block *messages.HistoryBlock, which Select, present map[api.Key]*Object, yield func(*Change, error) bool) bool {
+	// Each record stores its version and time as differences from the previous record's.
 	version, at := head.After, head.Since
 	for _, r := range block.Records {
 		version += uint64(r.Version)
 		at += r.Time
 		if int(r.Key) >= len(block.Keys) || int(r.Author) > len(block.Authors) {
+			// "&& false" stops the iteration whatever yield returns.
 			return yield(nil, fmt.Errorf("%w: a change has an invalid key or author index", errDamaged)) && false
 		}
 		k := block.Keys[r.Key]
 		key := api.Key{Resource: k.Resource, Namespace: k.Namespace, Name: k.Name}
-		if !which.has(key) {
+		if !which.matches(key) {
 			continue
 		}
 		c := &Change{Key: key, Version: version, Time: time.UnixMilli(at), Several: r.Several, Old: present[key]}
 		if r.Author > 0 {
 			c.Author = new(command.AuthorOf(block.Authors[r.Author-1]))
 		}
-		if r.First {
+		if r.First { // the object's first record in the file includes its old value
 			c.Old = nil
 			if r.Old != nil {
 				c.Old = &Object{key, r.OldVersion, r.Old}
@@ -256,6 +258,7 @@ func unpack(head *messages.HistoryHead, block *messages.HistoryBlock, which Sele
 			if uint64(r.Head)+uint64(r.Tail) > uint64(len(old)) {
 				return yield(nil, fmt.Errorf("%w: a change does not match the previous version", errDamaged)) && false
 			}
+			// The delta reuses the first Head and the last Tail bytes of the old value.
 			c.New = &Object{key, version, slices.Concat(old[:r.Head], r.New, old[len(old)-int(r.Tail):])}
 		}
 		if c.New == nil {
@@ -273,13 +276,13 @@ func unpack(head *messages.HistoryHead, block *messages.HistoryBlock, which Sele
 // unwritten yields the changes that are not yet in a file.
 func (v *view) unwritten(which Select) iter.Seq2[*Change, error] {
 	return func(yield func(*Change, error) bool) {
-		for _, b := range v.tail {
+		for _, b := range v.pending {
 			for _, c := range b.changes {
-				one := cmp.Or(c.New, c.Old)
-				if !which.has(one.Key) {
+				stored := cmp.Or(c.New, c.Old)
+				if !which.matches(stored.Key) {
 					continue
 				}
-				change := &Change{Key: one.Key, Version: c.Seq, Time: time.UnixMilli(millis(c.Time)), Several: b.merged, Old: v.object(c.Old), New: v.object(c.New)}
+				change := &Change{Key: stored.Key, Version: c.Seq, Time: time.UnixMilli(millis(c.Time)), Several: b.merged, Old: v.object(c.Old), New: v.object(c.New)}
 				if a, known := c.Author(); known {
 					change.Author = &a
 				}
@@ -300,39 +303,39 @@ func (v *view) object(r *journal.Record) *Object {
 	return &Object{r.Key, r.Seq, value}
 }
 
-// present yields the current versions of the selected objects.
-func (v *view) present(which Select) iter.Seq[*journal.Record] {
+// currentRecords yields the current versions of the selected objects.
+func (v *view) currentRecords(which Select) iter.Seq[*journal.Record] {
 	switch {
 	case which.Resource == "":
-		return v.now.All()
+		return v.state.All()
 	case which.Name == "":
-		return slices.Values(v.now.List(which.Resource, which.Namespace))
+		return slices.Values(v.state.List(which.Resource, which.Namespace))
 	}
-	r, ok := v.now.Get(api.Key(which))
+	r, ok := v.state.Get(api.Key(which))
 	if !ok {
 		return slices.Values([]*journal.Record(nil))
 	}
 	return slices.Values([]*journal.Record{r})
 }
 
-// part is one file, or all unwritten changes.
-type part struct {
+// segment is one file, or all unwritten changes.
+type segment struct {
 	after           uint64 // the version that precedes it
 	since           int64  // the time of that version
 	earliest, until int64  // bounds of the times of its changes
 	changes         func(Select) iter.Seq2[*Change, error]
 }
 
-// parts returns all parts, oldest first.
-func (v *view) parts() (all []part) {
+// segments returns all segments, oldest first.
+func (v *view) segments() (all []segment) {
 	for i := range v.files {
 		f := &v.files[i]
-		all = append(all, part{f.after, f.since, f.earliest, f.until, f.changes})
+		all = append(all, segment{f.after, f.since, f.earliest, f.until, f.changes})
 	}
-	if len(v.tail) > 0 {
-		first := v.tail[0]
-		p := part{first.after, first.since, first.since, first.since, v.unwritten}
-		for _, b := range v.tail {
+	if len(v.pending) > 0 {
+		first := v.pending[0]
+		p := segment{first.after, first.since, first.since, first.since, v.unwritten}
+		for _, b := range v.pending {
 			for _, c := range b.changes {
 				p.earliest, p.until = min(p.earliest, millis(c.Time)), max(p.until, millis(c.Time))
 			}
@@ -343,6 +346,6 @@ func (v *view) parts() (all []part) {
 }
 
 // asGap returns a gap that covers p, for an error in reading p.
-func (p part) asGap(err error) Gap {
+func (p segment) asGap(err error) Gap {
 	return Gap{Since: time.UnixMilli(p.since), Until: time.UnixMilli(p.until), Reason: err.Error()}
 }

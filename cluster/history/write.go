@@ -45,16 +45,17 @@ const (
 // writeNext writes one block of pending changes. The caller holds mu.
 func (s *Store) writeNext() error {
 	b := s.pending[0]
-	if s.o.Room != nil {
+	if s.options.Room != nil {
 		if err := s.freeSpace(); err != nil {
 			return err
 		}
 	}
-	if s.out == nil || s.shouldRotate() || b.stepsBack() {
+	if s.out == nil || s.shouldRotate() || b.startsWithClockStep() {
 		if err := s.rotateFile(); err != nil {
 			return err
 		}
 	}
+	// The block takes the first n changes, and rest stays pending.
 	n := b.nextBlockLen()
 	rest := &batch{after: b.after, since: b.since, merged: b.merged, upTo: b.upTo, until: b.until, changes: slices.Clone(b.changes[n:])}
 	head := &messages.HistoryHead{After: b.after, Since: b.since, Gap: b.gap, UpTo: b.upTo, Until: b.until}
@@ -65,14 +66,14 @@ func (s *Store) writeNext() error {
 		rest.after, rest.since = head.UpTo, head.Until
 	}
 	for _, c := range rest.changes {
-		rest.bytes += size(c)
+		rest.bytes += changeSize(c)
 	}
 	if err := s.write(head, b.changes[:n], b.merged); err != nil {
 		_ = s.closeFile()
 		return fmt.Errorf("write the history: %w", err)
 	}
 	if s.dropping {
-		s.o.Log.Info("history: recording resumed")
+		s.options.Log.Info("history: recording resumed")
 		s.dropping = false
 	}
 	if s.pending[0] = rest; n == len(b.changes) {
@@ -87,11 +88,11 @@ func (b *batch) nextBlockLen() int {
 	bytes := 0
 	for i, c := range b.changes {
 		full := i == blockChanges || bytes > blockBytes
-		clockSetBack := i > 0 && (b.stepsBack() || c.Time < b.changes[i-1].Time)
+		clockSetBack := i > 0 && (b.startsWithClockStep() || c.Time < b.changes[i-1].Time)
 		if full || clockSetBack && !b.merged {
 			return i
 		}
-		bytes += size(c)
+		bytes += changeSize(c)
 	}
 	return len(b.changes)
 }
@@ -99,7 +100,7 @@ func (b *batch) nextBlockLen() int {
 // freeSpace deletes old files until the disk has enough free space, or only the newest is left.
 func (s *Store) freeSpace() error {
 	for {
-		err := s.o.Room()
+		err := s.options.Room()
 		if err == nil || len(s.files) < 2 {
 			return err
 		}
@@ -110,22 +111,22 @@ func (s *Store) freeSpace() error {
 // dropPending discards the pending changes and records a gap.
 func (s *Store) dropPending(why error) {
 	if !s.dropping {
-		s.o.Log.Warn("history: cannot record changes", "error", why)
+		s.options.Log.Warn("history: cannot record changes", "error", why)
 	}
 	s.dropping = true
 	_ = s.closeFile() // later deltas would not apply to this file's objects
-	if s.pending = nil; s.last == nil {
+	if s.pending = nil; s.collected == nil {
 		return
 	}
 	reason, _, _ := strings.Cut(why.Error(), "\n")
-	s.pending = []*batch{{after: s.last.Seq(), since: s.until, upTo: s.last.Seq(), until: s.until, gap: reason}}
+	s.pending = []*batch{{after: s.collected.Seq(), since: s.until, upTo: s.collected.Seq(), until: s.until, gap: reason}}
 }
 
 func (s *Store) shouldRotate() bool {
 	f := s.files[len(s.files)-1]
-	sizeLimit := min(max(s.o.Limits.Bytes/filesPerSizeLimit, minFileSize), maxFileSize)
+	sizeLimit := min(max(s.options.Limits.Bytes/filesPerSizeLimit, minFileSize), maxFileSize)
 	span := time.UnixMilli(s.pending[0].until).Sub(time.UnixMilli(f.earliest))
-	return f.size > sizeLimit || span > s.o.Limits.Age/filesPerRetention
+	return f.size > sizeLimit || span > s.options.Limits.Age/filesPerRetention
 }
 
 // rotateFile closes the current file and opens a new one.
@@ -133,8 +134,8 @@ func (s *Store) rotateFile() error {
 	if err := s.closeFile(); err != nil {
 		return err
 	}
-	s.number++
-	f := &file{number: s.number, path: filepath.Join(s.o.Dir, fmt.Sprintf(nameFormat, s.number)), size: int64(len(magic))}
+	s.lastFileNumber++
+	f := &file{number: s.lastFileNumber, path: filepath.Join(s.options.Dir, fmt.Sprintf(nameFormat, s.lastFileNumber)), size: int64(len(magic))}
 	out, err := os.OpenFile(f.path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
 		return fmt.Errorf("write the history: %w", err)
@@ -142,7 +143,7 @@ func (s *Store) rotateFile() error {
 	if _, err := out.WriteString(magic); err != nil {
 		return errors.Join(fmt.Errorf("write the history: %w", err), out.Close(), os.Remove(f.path))
 	}
-	s.out, s.seen, s.redactor = out, map[uint64]struct{}{}, newRedactor()
+	s.out, s.writtenKeys, s.redactor = out, map[uint64]struct{}{}, newRedactor()
 	s.files = append(s.files, f)
 	return nil
 }
@@ -153,7 +154,7 @@ func (s *Store) closeFile() error {
 		return nil
 	}
 	out := s.out
-	s.out, s.seen = nil, nil
+	s.out, s.writtenKeys = nil, nil
 	err := out.Close()
 	if last := len(s.files) - 1; s.files[last].size == int64(len(magic)) {
 		err = errors.Join(err, os.Remove(s.files[last].path))
@@ -163,9 +164,9 @@ func (s *Store) closeFile() error {
 }
 
 // write appends a block. It does not sync, because the changes can be read from the journal after a crash.
-func (s *Store) write(head *messages.HistoryHead, changes []journal.Changed, several bool) error {
+func (s *Store) write(head *messages.HistoryHead, changes []journal.Changed, merged bool) error {
 	f := s.files[len(s.files)-1]
-	packed, err := pack(s.encode(head, changes, several))
+	packed, err := compressBlock(s.encode(head, changes, merged))
 	if err != nil {
 		return err
 	}
@@ -189,45 +190,46 @@ func (s *Store) write(head *messages.HistoryHead, changes []journal.Changed, sev
 	return nil
 }
 
-func pack(block *messages.HistoryBlock) (_ []byte, err error) {
-	p := packers.Get().(*packer)
-	defer packers.Put(p)
+func compressBlock(block *messages.HistoryBlock) (_ []byte, err error) {
+	p := compressors.Get().(*compressor)
+	defer compressors.Put(p)
 	if p.plain, err = (proto.MarshalOptions{}).MarshalAppend(p.plain[:0], block); err != nil {
 		return nil, err
 	}
 	return p.EncodeAll(p.plain, make([]byte, 0, len(p.plain)/8)), nil
 }
 
-type packer struct {
+type compressor struct {
 	*zstd.Encoder
 	plain []byte
 }
 
-var packers = sync.Pool{New: func() any {
+var compressors = sync.Pool{New: func() any {
 	z, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(blockBytes), zstd.WithEncoderConcurrency(1), zstd.WithLowerEncoderMem(true), zstd.WithEncoderCRC(false))
 	if err != nil {
 		panic(err) // the options are constants
 	}
-	return &packer{Encoder: z}
+	return &compressor{Encoder: z}
 }}
 
 var seed = maphash.MakeSeed()
 
-// encode builds a block from changes, and sets head.Marks.
-func (s *Store) encode(head *messages.HistoryHead, changes []journal.Changed, several bool) *messages.HistoryBlock {
+// encode builds a block from changes, and sets head.Marks. Records refer to keys and authors by index
+// (authors from 1), and store versions and times as differences from the previous record's.
+func (s *Store) encode(head *messages.HistoryHead, changes []journal.Changed, merged bool) *messages.HistoryBlock {
 	b := &messages.HistoryBlock{Records: make([]*messages.HistoryRecord, 0, len(changes))}
 	keys, authors := make(map[api.Key]uint32, len(changes)), map[command.Author]uint32{}
 	version, at := head.After, head.Since
 	records := make([]messages.HistoryRecord, len(changes))
 	for i, c := range changes {
 		r := &records[i]
-		one := cmp.Or(c.New, c.Old)
-		number, ok := keys[one.Key]
+		stored := cmp.Or(c.New, c.Old)
+		number, ok := keys[stored.Key]
 		if !ok {
 			number = uint32(len(keys))
-			keys[one.Key] = number
-			b.Keys = append(b.Keys, &messages.ObjectKey{Resource: one.Key.Resource, Namespace: one.Key.Namespace, Name: one.Key.Name})
-			marks := marksOf(one.Key)
+			keys[stored.Key] = number
+			b.Keys = append(b.Keys, &messages.ObjectKey{Resource: stored.Key.Resource, Namespace: stored.Key.Namespace, Name: stored.Key.Name})
+			marks := indexHashes(stored.Key)
 			head.Marks = append(head.Marks, marks[:]...)
 		}
 		if a, known := c.Author(); known {
@@ -237,9 +239,9 @@ func (s *Store) encode(head *messages.HistoryHead, changes []journal.Changed, se
 			}
 			r.Author = authors[a]
 		}
-		r.Key, r.Version, r.Time, r.Several = number, int64(c.Seq-version), millis(c.Time)-at, several
+		r.Key, r.Version, r.Time, r.Several = number, int64(c.Seq-version), millis(c.Time)-at, merged
 		version, at = c.Seq, millis(c.Time)
-		s.encodeValues(r, c, maphash.Comparable(seed, one.Key))
+		s.encodeValues(r, c, maphash.Comparable(seed, stored.Key))
 		b.Records = append(b.Records, r)
 	}
 	slices.Sort(head.Marks)
@@ -247,13 +249,15 @@ func (s *Store) encode(head *messages.HistoryHead, changes []journal.Changed, se
 	return b
 }
 
-func (s *Store) encodeValues(r *messages.HistoryRecord, c journal.Changed, object uint64) {
+// encodeValues stores c's new value as a delta: the bytes between the prefix and the suffix that it shares
+// with the old value. An object's first record in a file also stores the old value.
+func (s *Store) encodeValues(r *messages.HistoryRecord, c journal.Changed, keyHash uint64) {
 	var old []byte
 	if c.Old != nil {
 		old = s.valueOf(c.Old)
 	}
-	if _, seen := s.seen[object]; !seen {
-		s.seen[object] = struct{}{}
+	if _, seen := s.writtenKeys[keyHash]; !seen {
+		s.writtenKeys[keyHash] = struct{}{}
 		r.First = true
 		if c.Old != nil {
 			r.Old, r.OldVersion = old, c.Old.Seq
@@ -274,7 +278,7 @@ func (s *Store) encodeValues(r *messages.HistoryRecord, c journal.Changed, objec
 func (s *Store) valueOf(r *journal.Record) []byte {
 	value, err := s.redactor.value(r)
 	if err != nil {
-		s.o.Log.Warn("history: cannot decode an object", "object", r.Key.String(), "error", err)
+		s.options.Log.Warn("history: cannot decode an object", "object", r.Key.String(), "error", err)
 		return []byte{}
 	}
 	return value
@@ -306,9 +310,9 @@ func commonSuffixLen(a, b []byte) (n int) {
 	return n
 }
 
-// marksOf returns hashes of k's resource, of its resource and namespace, and of all of k. A block's head lists
+// indexHashes returns hashes of k's resource, of its resource and namespace, and of all of k. A block's head lists
 // them, so that queries can skip the block.
-func marksOf(k api.Key) [3]uint32 {
+func indexHashes(k api.Key) [3]uint32 {
 	h := fnv.New32a()
 	h.Write([]byte(k.Resource))
 	kind := h.Sum32()
@@ -325,13 +329,13 @@ func (s *Store) prune() {
 	for _, f := range slices.Concat(s.unreadable, s.files) {
 		total += f.size
 	}
-	expired := func(f *file) bool { return time.Since(f.written) > s.o.Limits.Age }
-	for len(s.unreadable) > 0 && (total > s.o.Limits.Bytes || expired(s.unreadable[0])) {
+	expired := func(f *file) bool { return time.Since(f.written) > s.options.Limits.Age }
+	for len(s.unreadable) > 0 && (total > s.options.Limits.Bytes || expired(s.unreadable[0])) {
 		total -= s.unreadable[0].size
 		s.delete(s.unreadable[0])
 		s.unreadable = s.unreadable[1:]
 	}
-	for len(s.files) > 1 && (total > s.o.Limits.Bytes || expired(s.files[0])) {
+	for len(s.files) > 1 && (total > s.options.Limits.Bytes || expired(s.files[0])) {
 		total -= s.files[0].size
 		s.removeOldest()
 	}
@@ -346,7 +350,7 @@ func (s *Store) saveAges() {
 		}
 	})
 	if err != nil {
-		s.o.Log.Warn("history: cannot record the age of the files", "error", err)
+		s.options.Log.Warn("history: cannot record the age of the files", "error", err)
 	}
 }
 
@@ -359,6 +363,6 @@ func (s *Store) removeOldest() {
 // delete unlinks a file. Readers that have it open are unaffected.
 func (s *Store) delete(f *file) {
 	if err := os.Remove(f.path); err != nil && !errors.Is(err, os.ErrNotExist) {
-		s.o.Log.Warn("history: cannot remove an old file", "error", err)
+		s.options.Log.Warn("history: cannot remove an old file", "error", err)
 	}
 }

@@ -13,13 +13,14 @@ import (
 	"github.com/troupe-sh/troupe/internal/checkedjson"
 )
 
-// State is what a node stores about its identity.
+// State is what a node stores to detect that its data directory was moved or cloned. A [Claim] binds a
+// node's identity to one address; Own is the claim of this copy of the directory.
 type State struct {
 	Own    Claim  `json:"own"`
 	Claims Claims `json:"claims,omitempty"` // a worker node knows only those for its own identity
 
-	CatchUp    bool `json:"catchUp,omitempty"`    // see [Outcome]; set until the journal has recorded it
-	AwaitLease bool `json:"awaitLease,omitempty"` // see [Outcome]
+	CatchUp    bool `json:"catchUp,omitempty"`    // the server must catch up before it votes; set until the journal has recorded that
+	AwaitLease bool `json:"awaitLease,omitempty"` // the previous holder's lease may not have expired yet
 	Recovered  bool `json:"recovered,omitempty"`  // the next start needs no other server's confirmation
 	// Outdated says how other servers have shown that this server's journal must be rebuilt.
 	Outdated string `json:"outdated,omitempty"`

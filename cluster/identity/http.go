@@ -17,6 +17,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
+// This file is the HTTPS transport with which a node at a new address asks the servers to accept it, and
+// probes whether another copy of the node still runs at the old address.
+
 const (
 	route = "/troupe/identity"
 	// supportHeader distinguishes this handler's errors from those of an earlier release's API server.
@@ -38,8 +41,8 @@ func Handler(store *pki.Store, next http.Handler, respond func(context.Context, 
 			return
 		}
 		w.Header().Set(supportHeader, "1")
-		who, err := store.WhoRenews(*r.TLS)
-		if err != nil || !who.IsMachine() {
+		sender, err := store.WhoRenews(*r.TLS)
+		if err != nil || !sender.IsMachine() {
 			http.Error(w, "this request needs a node's certificate", http.StatusForbidden)
 			return
 		}
@@ -48,7 +51,7 @@ func Handler(store *pki.Store, next http.Handler, respond func(context.Context, 
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		response, err := respond(r.Context(), who, request)
+		response, err := respond(r.Context(), sender, request)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
@@ -74,7 +77,7 @@ func (c Client) AskAll(ctx context.Context, addresses []string, request Request,
 			}
 			asked[address] = true
 			asking.Go(func() {
-				r, _, err := c.ask(ctx, address, c.Store.ToServer("http/1.1"), request, requestTimeout)
+				r, _, err := c.roundTrip(ctx, address, c.Store.ToServer("http/1.1"), request, requestTimeout)
 				if err != nil || r.Machine == c.Store.Machine() {
 					return
 				}
@@ -98,14 +101,14 @@ func (c Client) AskAll(ctx context.Context, addresses []string, request Request,
 func (c Client) Probe(ctx context.Context, machine, address string) Sighting {
 	config := c.Store.ToMachine(machine, "http/1.1")
 	config.ServerName = pki.MachineName // or a worker node would forward the connection
-	r, presence, _ := c.ask(ctx, address, config, Request{}, probeTimeout)
-	if r.Moving {
+	r, presence, _ := c.roundTrip(ctx, address, config, Request{}, probeTimeout)
+	if r.Moving { // a copy that is still waiting to be accepted does not act as the node
 		presence = Absent
 	}
 	return Sighting{cmp.Or(r.Host, address), presence}
 }
 
-// ProbeAll probes the addresses concurrently, and returns the first of the strongest results.
+// ProbeAll probes the addresses concurrently, and returns the first result with the highest [Presence].
 func (c Client) ProbeAll(ctx context.Context, machine string, addresses []string) (strongest Sighting) {
 	sightings := make([]Sighting, len(addresses))
 	var probing sync.WaitGroup
@@ -121,7 +124,8 @@ func (c Client) ProbeAll(ctx context.Context, machine string, addresses []string
 	return strongest
 }
 
-func (c Client) ask(ctx context.Context, address string, config *tls.Config, request Request, timeout time.Duration) (Response, Presence, error) {
+// roundTrip sends one request. Even with an error, the Presence shows whether an agent may run there.
+func (c Client) roundTrip(ctx context.Context, address string, config *tls.Config, request Request, timeout time.Duration) (Response, Presence, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	raw, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "tcp", address)
@@ -143,6 +147,7 @@ func (c Client) ask(ctx context.Context, address string, config *tls.Config, req
 	return r, Running, nil
 }
 
+// exchange posts request on conn. For a release without this handler, it only sets into.Legacy.
 func exchange(conn net.Conn, request Request, into *Response) error {
 	body, err := json.Marshal(request)
 	if err != nil {

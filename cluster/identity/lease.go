@@ -8,8 +8,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
-// Lease withholds the leases of a node that has moved until the previous holder's has expired.
-// No leader renews that one once the new claim is in the journal.
+// Lease withholds the leases (permissions to run at-most-once pods) of a node that has changed its
+// address, until the lease of a possible clone at the old address has expired. No leader renews the old
+// lease once the [Claim] for the new address is in the journal.
 type Lease struct {
 	Next      func(ctx context.Context, sent time.Time, d time.Duration) error // receives the usable leases
 	Published func() bool                                                      // reports whether the replica shows this copy's claim
@@ -19,10 +20,10 @@ type Lease struct {
 	// this copy's leases, for example after a move from another site.
 	Longest func() time.Duration
 
-	mu      sync.Mutex
-	since   time.Time     // when Published was first true
-	longest time.Duration // of the leases that the previous holder may have
-	expired bool
+	mu          sync.Mutex
+	publishedAt time.Time     // when Published was first true
+	longest     time.Duration // of the leases that the previous holder may have
+	expired     bool
 }
 
 // Extend passes on a lease that lasts until d after sent, or drops it.
@@ -33,20 +34,22 @@ func (l *Lease) Extend(ctx context.Context, sent time.Time, d time.Duration) err
 	return l.Next(ctx, sent, d)
 }
 
+// usable reports whether the wait is over. It begins when the claim is published, and lasts for the
+// longest possible lease plus a margin.
 func (l *Lease) usable(d time.Duration) (_ bool, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.longest = max(l.longest, d)
 	switch {
 	case l.expired:
-	case l.since.IsZero():
+	case l.publishedAt.IsZero():
 		if l.Published() {
-			l.since = l.Now()
+			l.publishedAt = l.Now()
 			if l.Longest != nil {
 				l.longest = max(l.longest, l.Longest())
 			}
 		}
-	case l.Now().Sub(l.since) >= l.longest+liveness.Margin:
+	case l.Now().Sub(l.publishedAt) >= l.longest+liveness.Margin:
 		l.expired = true // also after an error, which only makes the next agent wait again
 		err = l.Expired()
 	}

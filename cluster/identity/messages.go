@@ -2,7 +2,8 @@ package identity
 
 import "slices"
 
-// Request is what a node sends to a server. Its certificate identifies the node.
+// Request is what a node sends to a server to check or change its [Claim], which binds its identity to one
+// address and so excludes clones. The client certificate identifies the node.
 type Request struct {
 	Address string `json:"address,omitempty"` // of the sender's TLS port
 	Claim   Claim  `json:"claim,omitzero"`    // the server records it durably before it responds
@@ -18,12 +19,12 @@ type Response struct {
 
 	Address string `json:"address"`
 	Host    string `json:"host,omitempty"`   // Address, but outside any mesh
-	Moving  bool   `json:"moving,omitempty"` // its own move is not granted yet
-	Voting  bool   `json:"voting,omitempty"`
-	Leads   bool   `json:"leads,omitempty"` // a quorum has just confirmed it
+	Moving  bool   `json:"moving,omitempty"` // the server's own address change is not accepted yet
+	Voting  bool   `json:"voting,omitempty"` // it is a Raft voter
+	Leads   bool   `json:"leads,omitempty"`  // a quorum has just confirmed it as the leader
 
-	Holder   Claim    `json:"holder,omitzero"`   // of the sender's identity
-	Original Sighting `json:"original,omitzero"` // at Holder's address
+	Holder   Claim    `json:"holder,omitzero"`   // the latest claim for the sender's identity
+	Original Sighting `json:"original,omitzero"` // whether a copy of the sender runs at Holder's address
 
 	Servers   ServerList `json:"servers,omitzero"`
 	Claims    Claims     `json:"claims,omitempty"`    // of the servers

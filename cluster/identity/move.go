@@ -11,10 +11,11 @@ import (
 // which a restarting agent has no listener.
 const quietTime = 2 * time.Second
 
-// Move is an agent's attempt to claim its identity. The caller sends [Move.Request] to all
-// servers, probes [Move.Previous], and passes the results to [Move.Step], until the move is
-// granted or refused. A claim is proposed only after the probes have found no other copy,
-// so a refused clone leaves nothing behind. Move does no I/O.
+// Move is an agent's attempt to claim its node's identity at a new address. The data directory may be a
+// clone, whose original still runs. The caller sends [Move.Request] to all servers, probes
+// [Move.Previous], and passes the results to [Move.Step], until the move is granted or refused. A claim is
+// proposed only after the probes have found no other copy, so a refused clone leaves nothing behind. Move
+// does no I/O.
 type Move struct {
 	Machine  string
 	Address  string     // of this copy
@@ -25,8 +26,8 @@ type Move struct {
 	// traffic. It is how long a running original needs to become reachable again.
 	Settle time.Duration
 
-	quietSince time.Time
-	proposal   Claim
+	quietSince time.Time // since when no other copy has been seen
+	proposal   Claim     // zero until the quiet time has passed
 }
 
 // Outcome is the result of one round. With neither Granted nor Original, the move continues.
@@ -50,34 +51,34 @@ func (m *Move) Request() Request {
 	return Request{Address: m.Address, Claim: m.proposal, Probe: m.proposal == Claim{}}
 }
 
-// Step evaluates a round. own is the result of this copy's probe.
-func (m *Move) Step(now time.Time, own Sighting, responses []Response) Outcome {
+// Step evaluates a round. sighting is the result of this copy's probe of the previous address.
+func (m *Move) Step(now time.Time, sighting Sighting, responses []Response) Outcome {
 	for _, r := range responses {
 		m.Previous, m.Servers = Latest(m.Previous, r.Holder), m.Servers.Latest(r.Servers)
-		if r.Original.Presence > own.Presence {
-			own = r.Original
+		if r.Original.Presence > sighting.Presence {
+			sighting = r.Original
 		}
 	}
-	if own.Presence == Running {
-		return Outcome{Original: own.Address}
+	if sighting.Presence == Running {
+		return Outcome{Original: sighting.Address}
 	}
-	agreed, missing := m.count(responses)
-	if blocked := m.blocked(own, agreed, missing); blocked != "" && !m.Forced {
+	agreed, missing := m.countResponders(responses)
+	if blocked := m.blockedReason(sighting, agreed, missing); blocked != "" && !m.Forced {
 		m.quietSince, m.proposal = time.Time{}, Claim{}
-		return Outcome{Blocked: blocked, LacksServers: own.Presence == Absent}
+		return Outcome{Blocked: blocked, LacksServers: sighting.Presence == Absent}
 	}
 	switch {
 	case m.proposal != Claim{} && m.Previous.Supersedes(m.proposal): // another copy was faster
 		m.quietSince, m.proposal = time.Time{}, Claim{}
-	case m.proposal != Claim{}:
+	case m.proposal != Claim{}: // this round's request carried the proposal
 		return Outcome{
 			Granted: true, Claim: m.proposal, AwaitLease: agreed+len(missing) > 0,
 			CatchUp: m.isServer() && !m.Forced && m.Servers.Quorum(m.Machine, responses) != nil,
 		}
 	case m.quietSince.IsZero():
 		m.quietSince = now
-	case now.Sub(m.quietSince) < quietTime:
-	case now.Sub(m.quietSince) < quietTime+m.Settle && agreed > 0 && !m.Forced:
+	case now.Sub(m.quietSince) < quietTime: // keep probing
+	case now.Sub(m.quietSince) < quietTime+m.Settle && agreed > 0 && !m.Forced: // keep probing; see Settle
 	case m.Previous.Generation == 0 && slices.ContainsFunc(responses, func(r Response) bool { return r.Legacy }):
 		return Outcome{Granted: true, Claim: Claim{Address: m.Address}} // an older leader would reject the claim's annotation
 	default:
@@ -88,9 +89,9 @@ func (m *Move) Step(now time.Time, own Sighting, responses []Response) Outcome {
 
 func (m *Move) isServer() bool { return m.Servers.Nodes[m.Machine] != "" }
 
-// count returns how many other servers have responded, and the names of the rest. A server
+// countResponders returns how many other servers have responded, and the names of the rest. A server
 // that is moving too counts only for servers, which could otherwise wait for each other.
-func (m *Move) count(responses []Response) (agreed int, missing []string) {
+func (m *Move) countResponders(responses []Response) (agreed int, missing []string) {
 	for machine, node := range m.Servers.Nodes {
 		switch {
 		case machine == m.Machine:
@@ -104,7 +105,7 @@ func (m *Move) count(responses []Response) (agreed int, missing []string) {
 	return agreed, missing
 }
 
-func (m *Move) blocked(original Sighting, agreed int, missing []string) string {
+func (m *Move) blockedReason(original Sighting, agreed int, missing []string) string {
 	switch {
 	case original.Presence == Unresponsive:
 		return original.Address + " accepts connections but does not respond, so the original may be running there"

@@ -1,5 +1,6 @@
 // Package imageindex reads the catalog of cluster images (api/imagecatalog) from a replica, and
-// computes the changes that store a catalog. It does no I/O.
+// computes the changes that store a catalog. The catalog is stored in an annotation of the namespace
+// kube-system, or in ClusterImage objects, with a copy in the annotation. The package does no I/O.
 package imageindex
 
 import (
@@ -62,29 +63,29 @@ type Index struct {
 	// that replica, so the Index then reads the copy in the annotation.
 	Worker bool
 
-	holder           *journal.Record // nil: nothing is cached
-	incarnation, seq uint64
+	namespace        *journal.Record // kube-system as of the last Read; nil: nothing is cached
+	incarnation, seq uint64          // the replica's position at the last Read
 	catalog          imagecatalog.Catalog
 }
 
 // Read returns the catalog as of state. With an error it returns a catalog without an ID, which
 // makes no node delete a copy.
 func (x *Index) Read(state *journal.State) (imagecatalog.Catalog, error) {
-	holder, _ := state.Get(imagecatalog.Holder)
-	if holder == nil || holder != x.holder || !x.advance(state) {
-		x.holder = nil
+	namespace, _ := state.Get(imagecatalog.Holder)
+	if namespace == nil || namespace != x.namespace || !x.advance(state) {
+		x.namespace = nil
 		_, c, err := Annotation(state)
 		if c.InObjects() && (!x.Worker || state.Any(troupev1.ClusterImages)) {
 			c, err = Objects(state, c.CopyOf)
 		} else {
-			c.CopyOf = ""
+			c.CopyOf = "" // the annotation itself serves as the catalog
 		}
 		if err != nil {
 			return imagecatalog.Catalog{}, err
 		}
 		x.catalog = c
 	}
-	x.holder, x.incarnation, x.seq = holder, state.Incarnation(), state.Seq()
+	x.namespace, x.incarnation, x.seq = namespace, state.Incarnation(), state.Seq()
 	return x.catalog, nil
 }
 
@@ -97,8 +98,8 @@ func (x *Index) advance(state *journal.State) bool {
 	if err != nil || len(changes) == 0 {
 		return err == nil
 	}
-	const worthRereading = 100 // each change copies the catalog
-	if !x.catalog.InObjects() || !state.Any(troupev1.ClusterImages) || len(changes) > worthRereading {
+	const maxIncrementalChanges = 100 // each change copies the catalog
+	if !x.catalog.InObjects() || !state.Any(troupev1.ClusterImages) || len(changes) > maxIncrementalChanges {
 		return false
 	}
 	for _, c := range changes {

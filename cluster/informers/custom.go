@@ -29,7 +29,7 @@ func (c *customFactories) factoryFor(kind *api.Kind) informers.SharedInformerFac
 	return c.all[resource]
 }
 
-func (f *factory) each(do func(informers.SharedInformerFactory)) {
+func (f *factory) forEachFactory(do func(informers.SharedInformerFactory)) {
 	do(f.SharedInformerFactory)
 	f.customs.mu.Lock()
 	defer f.customs.mu.Unlock()
@@ -40,13 +40,13 @@ func (f *factory) each(do func(informers.SharedInformerFactory)) {
 
 // Start implements [informers.SharedInformerFactory].
 func (f *factory) Start(stop <-chan struct{}) {
-	f.each(func(one informers.SharedInformerFactory) { one.Start(stop) })
+	f.forEachFactory(func(one informers.SharedInformerFactory) { one.Start(stop) })
 }
 
 // StartWithContext implements [informers.SharedInformerFactory].
 func (f *factory) StartWithContext(ctx context.Context) {
-	f.each(func(one informers.SharedInformerFactory) { one.StartWithContext(ctx) })
+	f.forEachFactory(func(one informers.SharedInformerFactory) { one.StartWithContext(ctx) })
 }
 
 // Shutdown implements [informers.SharedInformerFactory].
-func (f *factory) Shutdown() { f.each(informers.SharedInformerFactory.Shutdown) }
+func (f *factory) Shutdown() { f.forEachFactory(informers.SharedInformerFactory.Shutdown) }

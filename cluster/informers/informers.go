@@ -58,12 +58,12 @@ func (f *factory) InformerFor(o runtime.Object, _ internalinterfaces.NewInformer
 	return f.informer(f.SharedInformerFactory, kind)
 }
 
-func (f *factory) informer(runs informers.SharedInformerFactory, kind *api.Kind) cache.SharedIndexInformer {
+func (f *factory) informer(owner informers.SharedInformerFactory, kind *api.Kind) cache.SharedIndexInformer {
 	if f.newReader != nil {
 		return f.newReader(kind)
 	}
 	o := kind.New()
-	return runs.InformerFor(o, func(kubernetes.Interface, time.Duration) cache.SharedIndexInformer {
+	return owner.InformerFor(o, func(kubernetes.Interface, time.Duration) cache.SharedIndexInformer {
 		if kind.GroupResource().String() == podResource {
 			return newHubInformer(f.hub, kind)
 		}

@@ -45,6 +45,7 @@ func (l *listener) run(ctx context.Context) {
 
 // advance delivers the changes between two states.
 func (l *listener) advance(ctx context.Context, from, to *journal.State) {
+	// A temporary hub limits the changes to those up to the state to.
 	changes, _, err := journal.NewHub(to).Subscribe(from.Seq(), func() {}, podResource).Next(math.MaxInt)
 	if err != nil { // the changes were compacted, or the state was restored
 		l.relist(ctx, from, to)

@@ -42,9 +42,9 @@ func (i *hubInformer) RunWithContext(ctx context.Context) {
 	}
 	var running sync.WaitGroup
 	i.start = func(l *listener) {
-		var own context.Context
-		own, l.stop = context.WithCancel(ctx)
-		running.Go(func() { l.run(own) })
+		var listenerCtx context.Context
+		listenerCtx, l.stop = context.WithCancel(ctx)
+		running.Go(func() { l.run(listenerCtx) })
 	}
 	var initial []cache.DoneChecker
 	for _, l := range i.listeners {

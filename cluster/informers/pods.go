@@ -31,17 +31,17 @@ type podLister struct {
 
 // Pods implements [corelisters.PodLister].
 func (l podLister) Pods(namespace string) corelisters.PodNamespaceLister {
-	return podsIn{l.PodLister.Pods(namespace), l.hub, namespace}
+	return namespacePodLister{l.PodLister.Pods(namespace), l.hub, namespace}
 }
 
-type podsIn struct {
+type namespacePodLister struct {
 	corelisters.PodNamespaceLister
 	hub       *journal.Hub
 	namespace string
 }
 
 // List implements [corelisters.PodNamespaceLister].
-func (l podsIn) List(selector labels.Selector) (pods []*corev1.Pod, _ error) {
+func (l namespacePodLister) List(selector labels.Selector) (pods []*corev1.Pod, _ error) {
 	if labels.MatchesNothing(selector) {
 		return nil, nil
 	}

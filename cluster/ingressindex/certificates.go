@@ -18,12 +18,13 @@ func AwaitsCertificate(state *journal.State, secret api.Key) bool {
 	if _, exists := state.Get(secret); !exists {
 		return true
 	}
+	// Automatic HTTPS records its progress for each certificate in a Secret in kube-system.
 	stored, exists := state.Get(api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: certificate.RecordName(secret.Namespace, secret.Name)})
 	if !exists {
 		return false
 	}
-	holder, _ := decode(stored).(*corev1.Secret)
-	r := certificate.RecordOf(holder)
+	recordSecret, _ := decode(stored).(*corev1.Secret)
+	r := certificate.RecordOf(recordSecret)
 	return r != nil && (r.State() == certificate.StatePending || r.State() == certificate.StateFailing)
 }
 

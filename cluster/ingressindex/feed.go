@@ -14,7 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// viewWithoutMiddlewares is the last view version whose agents cannot decode Middlewares.
+// viewWithoutMiddlewares is the last version of the feed (a worker node's watch stream) whose agents
+// cannot decode Middlewares.
 const viewWithoutMiddlewares = 3
 
 // FeedSelector gives each node that has the ingress turned on the IngressClasses, the served
@@ -37,6 +38,7 @@ func FeedSelector() feed.Selector {
 	}
 }
 
+// selectForNode returns the filter for the objects that node receives; nil if its ingress is off.
 func selectForNode(s *journal.State, node string, version uint32) func(*journal.Record) bool {
 	if r, _ := s.Get(api.Key{Resource: "nodes", Name: node}); isDisabled(r) {
 		return nil
@@ -56,6 +58,7 @@ func selectForNode(s *journal.State, node string, version uint32) func(*journal.
 	}
 }
 
+// sources returns the Secrets and ConfigMaps that a selected object refers to.
 func sources(r *journal.Record) []api.Key {
 	switch o, _ := r.Object(); o := o.(type) {
 	case *networkingv1.Ingress:

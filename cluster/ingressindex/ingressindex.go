@@ -1,4 +1,4 @@
-// Package ingressindex maintains an [ingressapi.Index] of the Ingresses in a hub.
+// Package ingressindex maintains an [ingressapi.Index] of the Ingresses in a hub (a node's local replica).
 package ingressindex
 
 import (

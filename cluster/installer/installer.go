@@ -65,34 +65,34 @@ type Offer struct {
 
 // Server serves the offer, the join script and the archive.
 type Server struct {
-	c         Config
+	config    Config
 	downloads chan struct{} // a semaphore
 }
 
 // New returns a Server.
 func New(c Config) *Server {
 	c.Arch = cmp.Or(c.Arch, runtime.GOARCH)
-	return &Server{c: c, downloads: make(chan struct{}, maxDownloads)}
+	return &Server{config: c, downloads: make(chan struct{}, maxDownloads)}
 }
 
 // ServeOffer responds with the [Offer]. The caller authorizes the request.
 func (s *Server) ServeOffer(w http.ResponseWriter, _ *http.Request) {
-	if err := checkPrograms(s.c.Dir); err != nil {
+	if err := checkPrograms(s.config.Dir); err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(Offer{URL: "https://" + s.c.Address.String() + scriptPath, Pin: s.pin(), Header: tokenHeader, Arch: s.c.Arch}) // fails only if the client has gone
+	_ = json.NewEncoder(w).Encode(Offer{URL: "https://" + s.config.Address.String() + scriptPath, Pin: s.pin(), Header: tokenHeader, Arch: s.config.Arch}) // fails only if the client has gone
 }
 
 // ServeJoinFlags responds with [Config.JoinFlags] as JSON. The caller authorizes the request.
 func (s *Server) ServeJoinFlags(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(s.c.JoinFlags) // fails only if the client has gone
+	_ = json.NewEncoder(w).Encode(s.config.JoinFlags) // fails only if the client has gone
 }
 
 func (s *Server) pin() string {
-	sum := sha256.Sum256(s.c.Certificate().RawSubjectPublicKeyInfo)
+	sum := sha256.Sum256(s.config.Certificate().RawSubjectPublicKeyInfo)
 	return "sha256//" + base64.StdEncoding.EncodeToString(sum[:])
 }
 
@@ -117,7 +117,7 @@ func (s *Server) Before(next http.Handler) http.Handler {
 			_ = http.NewResponseController(w).SetReadDeadline(time.Now()) // do not wait for the body
 			w.Header().Set("Allow", http.MethodGet)
 			refuse(w, r, http.StatusMethodNotAllowed, "only GET without a body is allowed")
-		case !s.c.ValidToken(r.Header.Get(tokenHeader)):
+		case !s.config.ValidToken(r.Header.Get(tokenHeader)):
 			refuse(w, r, http.StatusUnauthorized, `the join token is not valid: it is wrong, has expired or was used; create another with "troupe token create" on a server`)
 		default:
 			serve(w, r)
@@ -126,14 +126,14 @@ func (s *Server) Before(next http.Handler) http.Handler {
 }
 
 func (s *Server) serveScript(w http.ResponseWriter, r *http.Request) {
-	if err := checkPrograms(s.c.Dir); err != nil {
+	if err := checkPrograms(s.config.Dir); err != nil {
 		refuse(w, r, http.StatusConflict, err.Error())
 		return
 	}
 	token := r.Header.Get(tokenHeader)
 	// r.Host is the address that has worked for this client, even through a NAT.
 	settings := fmt.Sprintf("url=%s pin=%s header=%s token=%s arch=%s version=%s",
-		quote("https://"+r.Host+archivePath), quote(s.pin()), quote(tokenHeader), quote(token), quote(s.c.Arch), quote(s.c.Version))
+		quote("https://"+r.Host+archivePath), quote(s.pin()), quote(tokenHeader), quote(token), quote(s.config.Arch), quote(s.config.Version))
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	fmt.Fprint(w, strings.Replace(joinScript, "# The server inserts the settings here.", settings, 1))
 }
@@ -151,11 +151,11 @@ func (s *Server) serveArchive(w http.ResponseWriter, r *http.Request) {
 	}
 	setDeadline(w, downloadTimeout)
 	w.Header().Set("Content-Type", "application/gzip")
-	if err := writeArchive(w, s.c.Dir); err != nil {
-		s.c.Log.Warn("cannot send the programs to a new host", slog.String("client", r.RemoteAddr), slog.Any("error", err))
+	if err := writeArchive(w, s.config.Dir); err != nil {
+		s.config.Log.Warn("cannot send the programs to a new host", slog.String("client", r.RemoteAddr), slog.Any("error", err))
 		panic(http.ErrAbortHandler) // the only way to tell the client that the response is incomplete
 	}
-	s.c.Log.Info("sent the programs to a new host", slog.String("client", r.RemoteAddr))
+	s.config.Log.Info("sent the programs to a new host", slog.String("client", r.RemoteAddr))
 }
 
 func setDeadline(w http.ResponseWriter, after time.Duration) {

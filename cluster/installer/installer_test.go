@@ -114,7 +114,7 @@ func TestArchiveHasEverythingThatInstallNeeds(t *testing.T) {
 
 func TestRefusals(t *testing.T) {
 	f := newFixture(t, "")
-	if err := os.Remove(filepath.Join(f.c.Dir, "troupe-backup")); err != nil {
+	if err := os.Remove(filepath.Join(f.config.Dir, "troupe-backup")); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
@@ -137,7 +137,7 @@ func TestRefusals(t *testing.T) {
 }
 
 func TestDownloadsBeyondTheLimitWait(t *testing.T) {
-	config := newFixture(t, "").c
+	config := newFixture(t, "").config
 	synctest.Test(t, func(t *testing.T) {
 		s := New(config)
 		for range maxDownloads {

@@ -37,11 +37,11 @@ func TestJoinScript(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t, c.arch)
 			var requests atomic.Int32
-			f.c.ValidToken = func(token string) bool {
+			f.config.ValidToken = func(token string) bool {
 				requests.Add(1)
 				return token == validToken
 			}
-			f.c.Version = cmp.Or(c.version, f.c.Version)
+			f.config.Version = cmp.Or(c.version, f.config.Version)
 			offer := f.offer(t)
 			sh := exec.Command("sh", "-c", fmt.Sprintf("curl -sSk --pinnedpubkey %s -H '%s: %s' %s | sh -s -- --name n2",
 				cmp.Or(c.pin, offer.Pin), offer.Header, cmp.Or(c.token, validToken), offer.URL))
