@@ -91,15 +91,18 @@ func (m *Mesh) setEnabled(ctx context.Context, enabled bool) (err error) {
 			break
 		}
 		state := c.Hub.Snapshot()
-		switch phase := meshstate.Phase(state); {
-		case enabled == (phase == troupev1.MeshPreparing || phase == troupev1.MeshOn):
+		phase := meshstate.Phase(state)
+		isEnabled := phase == troupev1.MeshPreparing || phase == troupev1.MeshOn
+		switch {
+		case enabled == isEnabled:
 			return nil
 		case enabled:
 			err = c.turnOn(ctx, state)
 		default:
 			err = m.turnOff(ctx, state)
 		}
-		if !apierrors.IsConflict(err) && !apierrors.IsAlreadyExists(err) && err != nil {
+		lostRace := apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err)
+		if err != nil && !lostRace {
 			break
 		}
 	}

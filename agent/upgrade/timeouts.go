@@ -69,7 +69,9 @@ func (s *Service) otherServerOnTrial() string {
 	}
 	for _, r := range s.Hub().List("nodes", "") {
 		if r.Key != s.nodeKey() && r.Mentions(liveness.UpgradeAnnotation) {
-			if n := reconcile.Object(r).(*corev1.Node); liveness.UpgradeTimeout(n) > 0 && n.Annotations[api.JournalAnnotation] != "" {
+			n := reconcile.Object(r).(*corev1.Node)
+			isServer := n.Annotations[api.JournalAnnotation] != ""
+			if liveness.UpgradeTimeout(n) > 0 && isServer {
 				return n.Name
 			}
 		}

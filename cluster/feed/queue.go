@@ -47,7 +47,8 @@ func mergeBatches(batches []changeBatch, node string) iter.Seq[[]byte] {
 			common, ownChanges := batch.common, batch.own
 			for len(common)+len(ownChanges) > 0 {
 				var p encodedChange
-				if len(ownChanges) == 0 || len(common) > 0 && common[0].seq <= ownChanges[0].seq {
+				commonIsNext := len(ownChanges) == 0 || len(common) > 0 && common[0].seq <= ownChanges[0].seq
+				if commonIsNext {
 					p, common = common[0], common[1:]
 				} else {
 					p, ownChanges = ownChanges[0], ownChanges[1:]

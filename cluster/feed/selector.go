@@ -63,6 +63,7 @@ func (s *selectors) isCandidate(key api.Key) bool {
 func (s *selectors) needNewBase(node string, changes ...journal.Changed) bool {
 	return slices.ContainsFunc(changes, func(c journal.Changed) bool {
 		key := keyOf(c)
-		return (key.Resource != nodeResource || key.Name == node) && slices.ContainsFunc(s.perNode, func(one Selector) bool { return one.Invalidates(key, c) })
+		isOtherNode := key.Resource == nodeResource && key.Name != node
+		return !isOtherNode && slices.ContainsFunc(s.perNode, func(one Selector) bool { return one.Invalidates(key, c) })
 	})
 }

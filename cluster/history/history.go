@@ -278,7 +278,8 @@ func (s *Store) resume(state *journal.State, settled bool) {
 func difference(before, after *journal.State) (changes []journal.Changed) {
 	for r := range after.All() {
 		old, _ := before.Get(r.Key)
-		if old == r || old != nil && old.Seq == r.Seq && string(old.Value) == string(r.Value) {
+		sameVersion := old != nil && old.Seq == r.Seq
+		if old == r || sameVersion && string(old.Value) == string(r.Value) {
 			continue
 		}
 		changes = append(changes, journal.Changed{Old: old, New: r, Time: after.Time()})

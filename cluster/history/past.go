@@ -32,7 +32,8 @@ func (s *Store) Past(which Select, at time.Time) ([]*Object, []Gap, error) {
 	p := reconstruction{at: at, period: period, gaps: gaps, objects: map[api.Key]*Object{}}
 	for i, seg := range segments {
 		// Earlier segments are needed only if there are later gaps.
-		if len(gaps) == 0 && i+1 < len(segments) && period.precedes(segments[i+1].after, segments[i+1].since < at.UnixMilli()) {
+		endsEarlier := i+1 < len(segments) && period.precedes(segments[i+1].after, segments[i+1].since < at.UnixMilli())
+		if len(gaps) == 0 && endsEarlier {
 			continue
 		}
 		for c, err := range seg.changes(which) {
