@@ -16,6 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/api/certificate"
 )
 
+// This file is the self-check, as in cert-manager: the leader tests each ACME challenge itself before it
+// asks the CA to, because failed validations count against the CA's rate limits.
+
 const (
 	probeTimeout = 5 * time.Second
 	maxProbes    = 4 // nodes, or addresses of a host in one family, that one check connects to
@@ -33,27 +36,30 @@ const proxyAdvice = `behind a proxy or tunnel, let it pass /.well-known/acme-cha
 var sharedAddressSpace = netip.MustParsePrefix("100.64.0.0/10")
 
 // Check implements [certificate.Issuer].
-func (i *Issuer) Check(ctx context.Context, a certificate.ACME, challenges []certificate.Challenge, cluster certificate.Cluster) certificate.Checked {
-	if err := i.checks.acquire(ctx); err != nil {
+// It publishes the TXT records of DNS-01 challenges, and then looks every challenge up as a CA would.
+// After a failure it probes the nodes directly, to distinguish an ingress that does not serve the
+// challenge from wrong DNS.
+func (i *Issuer) Check(ctx context.Context, settings certificate.ACME, challenges []certificate.Challenge, cluster certificate.Cluster) certificate.Checked {
+	if err := i.checkSlots.acquire(ctx); err != nil {
 		return certificate.Checked{Problem: problemf(certificate.Failed, "%v", err)}
 	}
-	defer i.checks.release()
+	defer i.checkSlots.release()
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	c := checker{i.options, newResolver(a.Resolver), cluster}
+	c := checker{i.options, newResolver(settings.Resolver), cluster}
 	for _, challenge := range challenges {
 		if !challenge.IsDNS() {
 			continue
 		}
-		if err := i.zoneWriter(a.DNS).add(ctx, recordOf(a.DNS, challenge)); err != nil {
+		if err := i.zoneWriter(settings.DNS).add(ctx, challengeRecord(settings.DNS, challenge)); err != nil {
 			reason := certificate.Misconfigured
-			if _, ok := errors.AsType[unavailable](err); ok {
+			if _, ok := errors.AsType[unavailableError](err); ok {
 				reason = certificate.Failed
 			}
 			return certificate.Checked{Problem: problemf(reason, "%v", err)}
 		}
 	}
-	problem := c.checkAsCA(ctx, a.DNS, challenges)
+	problem := c.checkAsCA(ctx, settings.DNS, challenges)
 	if problem != nil {
 		if unserved := c.checkNodes(ctx, challenges); unserved != nil {
 			return certificate.Checked{Problem: unserved}
@@ -86,7 +92,7 @@ func (c checker) checkAsCA(ctx context.Context, d certificate.DNS, challenges []
 	defer cancel()
 	for _, challenge := range challenges {
 		if challenge.IsDNS() {
-			problem = c.checkNameServers(ctx, d, recordOf(d, challenge))
+			problem = c.checkNameServers(ctx, d, challengeRecord(d, challenge))
 		} else {
 			problem = c.checkHost(ctx, challenge)
 		}
@@ -125,15 +131,15 @@ func (c checker) checkNodes(ctx context.Context, challenges []certificate.Challe
 
 // checkHost requests an HTTP-01 challenge from the addresses of its host.
 func (c checker) checkHost(ctx context.Context, challenge certificate.Challenge) *certificate.Problem {
-	host, own := challenge.Host, c.cluster.Published
-	if len(own) == 0 {
-		own = c.cluster.Nodes
+	host, ingressAddrs := challenge.Host, c.cluster.Published
+	if len(ingressAddrs) == 0 {
+		ingressAddrs = c.cluster.Nodes
 	}
-	advice := "the ingress is at " + joinAddrs(own[:min(len(own), maxProbes)])
+	advice := "the ingress is at " + joinAddrs(ingressAddrs[:min(len(ingressAddrs), maxProbes)])
 	addrs, err := c.resolve(ctx, host)
 	if dnsErr, ok := errors.AsType[*net.DNSError](err); ok && dnsErr.IsNotFound {
 		kind := "A"
-		if slices.ContainsFunc(own, netip.Addr.Is6) {
+		if slices.ContainsFunc(ingressAddrs, netip.Addr.Is6) {
 			kind = "A or AAAA"
 		}
 		return problemf(certificate.WrongDNS, "%s has no DNS record: create an %s record (%s)", host, kind, advice)
@@ -169,15 +175,15 @@ func lacksRoute(err error) bool {
 // describeFetch explains a failed request to an address of host. The Ingress's author chooses
 // the address and reads the message, so it reveals nothing about other hosts on a private network.
 func (c checker) describeFetch(host string, addr netip.Addr, err error, advice string) *certificate.Problem {
-	own := slices.Contains(c.cluster.Nodes, addr) || slices.Contains(c.cluster.Published, addr)
+	isIngressAddr := slices.Contains(c.cluster.Nodes, addr) || slices.Contains(c.cluster.Published, addr)
 	public := addr.IsGlobalUnicast() && !addr.IsPrivate() && !sharedAddressSpace.Contains(addr)
-	_, answered := errors.AsType[wrongAnswer](err)
+	_, answered := errors.AsType[unexpectedStatus](err)
 	switch {
-	case !own && !public:
+	case !isIngressAddr && !public:
 		return problemf(certificate.WrongDNS, "%s resolves to %s, which does not serve the challenge on port 80: correct its DNS record, or forward that port (%s)", host, addr, advice)
 	case answered:
 		return problemf(certificate.WrongDNS, "%s resolves to %s, where another server answers on port 80 (%v): correct its DNS record (%s)", host, addr, err, advice)
-	case own:
+	case isIngressAddr:
 		return problemf(certificate.PortClosed, "%s resolves to %s, but port 80 is closed there (%v): open it in the firewall", host, addr, err)
 	}
 	return problemf(certificate.WrongDNS, "%s resolves to %s, where port 80 is closed (%v): correct its DNS record, or forward that port (%s)", host, addr, err, advice)
@@ -208,10 +214,10 @@ func (c checker) resolve(ctx context.Context, host string) ([]netip.Addr, error)
 	return append(ipv4[:min(len(ipv4), maxProbes)], ipv6[:min(len(ipv6), maxProbes)]...), err
 }
 
-// wrongAnswer is the status of an HTTP response that does not hold the challenge's value.
-type wrongAnswer int
+// unexpectedStatus is the status of an HTTP response that does not hold the challenge's value.
+type unexpectedStatus int
 
-func (status wrongAnswer) Error() string { return fmt.Sprintf("HTTP %d", int(status)) }
+func (status unexpectedStatus) Error() string { return fmt.Sprintf("HTTP %d", int(status)) }
 
 // fetch requests a challenge from addr. It follows no redirect and never reveals the response's body.
 func (c checker) fetch(ctx context.Context, addr netip.Addr, challenge certificate.Challenge) error {
@@ -230,7 +236,7 @@ func (c checker) fetch(ctx context.Context, addr netip.Addr, challenge certifica
 	defer response.Body.Close()
 	body, _ := io.ReadAll(io.LimitReader(response.Body, 1024)) // a partial body fails the comparison
 	if response.StatusCode != http.StatusOK || strings.TrimSpace(string(body)) != challenge.Value {
-		return wrongAnswer(response.StatusCode)
+		return unexpectedStatus(response.StatusCode)
 	}
 	return nil
 }

@@ -10,29 +10,32 @@ import (
 	"github.com/troupe-sh/troupe/api/certificate"
 )
 
+// A CNAME at _acme-challenge.HOST can delegate a host's DNS-01 challenge to a zone that the cluster can
+// update. This file follows such CNAMEs to find where the TXT record must be written.
+
 const (
 	maxCNAMEs = 8
 	cnameRule = "a CNAME there must lead to _acme-challenge.NAME, with NAME in --dns-zones"
 )
 
 // findAliases returns the [certificate.Challenge.Alias] of each host that has one.
-func (i *Issuer) findAliases(ctx context.Context, a certificate.ACME, dnsHosts []string) (map[string]string, error) {
+func (i *Issuer) findAliases(ctx context.Context, settings certificate.ACME, dnsHosts []string) (map[string]string, error) {
 	if len(dnsHosts) == 0 {
 		return nil, nil
 	}
-	if err := i.checks.acquire(ctx); err != nil {
+	if err := i.checkSlots.acquire(ctx); err != nil {
 		return nil, err
 	}
-	defer i.checks.release()
+	defer i.checkSlots.release()
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	c, aliases := checker{options: i.options, resolver: newResolver(a.Resolver)}, map[string]string{}
+	c, aliases := checker{options: i.options, resolver: newResolver(settings.Resolver)}, map[string]string{}
 	for _, host := range dnsHosts {
 		host = strings.TrimPrefix(host, "*.")
-		switch alias := c.followCNAMEs(ctx, a.DNS, host); alias {
+		switch alias := c.followCNAMEs(ctx, settings.DNS, host); alias {
 		case "":
 			return nil, &certificate.Error{Problem: certificate.Problemf(certificate.WrongDNS, "the leader's resolver finds no usable CNAME at %s%s: %s", challengePrefix, host, cnameRule)}
-		case host:
+		case host: // not delegated
 		default:
 			aliases[host] = alias
 		}
@@ -44,37 +47,37 @@ func (i *Issuer) findAliases(ctx context.Context, a certificate.ACME, dnsHosts [
 //
 // A tenant may control a CNAME, so no name other than a challenge record is a valid target. Within
 // the zones such a CNAME is ignored: it usually comes from a wildcard, which the TXT record overrides.
-func (c checker) followCNAMEs(ctx context.Context, d certificate.DNS, host string) (writable string) {
+func (c checker) followCNAMEs(ctx context.Context, settings certificate.DNS, host string) (writableHost string) {
 	name := challengePrefix + host
 	for range maxCNAMEs {
-		rest, isChallenge := strings.CutPrefix(name, challengePrefix)
-		switch zone := d.Zone(rest); {
-		case isChallenge && zone != "" && len(validation.IsDNS1123Subdomain(rest)) == 0:
-			writable, name = rest, c.cnameInZone(ctx, d, zone, name)
-		case writable != "" || name == "":
-			return writable
+		candidate, isChallenge := strings.CutPrefix(name, challengePrefix)
+		switch zone := settings.Zone(candidate); {
+		case isChallenge && zone != "" && len(validation.IsDNS1123Subdomain(candidate)) == 0:
+			writableHost, name = candidate, c.cnameInZone(ctx, settings, zone, name)
+		case writableHost != "" || name == "": // the chain has ended, or leads to a record that must not be written
+			return writableHost
 		default:
 			target, _ := c.resolver.LookupCNAME(ctx, dns.Fqdn(name)) // the caller reports a missing CNAME
-			name = plainName(target)
+			name = normalizeName(target)
 		}
 	}
-	return writable
+	return writableHost
 }
 
 // cnameInZone returns the target of a CNAME, or "". It ignores errors: a leader that cannot
 // query the name servers can still obtain certificates, and the self-check reports the cause.
-func (c checker) cnameInZone(ctx context.Context, d certificate.DNS, zone, name string) string {
+func (c checker) cnameInZone(ctx context.Context, settings certificate.DNS, zone, name string) string {
 	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
 	defer cancel()
 	var records []dns.RR
-	if d.Server != "" {
-		records, _ = query(ctx, d.Server, name, dns.TypeCNAME)
-	} else if servers, _ := c.nameServers(ctx, d, zone); len(servers) > 0 {
+	if settings.Server != "" {
+		records, _ = query(ctx, settings.Server, name, dns.TypeCNAME)
+	} else if servers, _ := c.nameServers(ctx, settings, zone); len(servers) > 0 {
 		records, _ = c.queryHost(ctx, servers[0], name, dns.TypeCNAME)
 	}
 	for _, record := range records {
 		if cname, ok := record.(*dns.CNAME); ok {
-			return plainName(cname.Target)
+			return normalizeName(cname.Target)
 		}
 	}
 	return ""

@@ -17,7 +17,7 @@ func TestOnlyPublicAndOwnAddressesGetDetails(t *testing.T) {
 		"10.0.0.2": false, "192.168.0.1": false, "100.64.0.1": false, "fd00::1": false,
 	} {
 		addr := netip.MustParseAddr(text)
-		closed, answered := c.describeFetch("a.test", addr, syscall.ECONNREFUSED, ""), c.describeFetch("a.test", addr, wrongAnswer(401), "")
+		closed, answered := c.describeFetch("a.test", addr, syscall.ECONNREFUSED, ""), c.describeFetch("a.test", addr, unexpectedStatus(401), "")
 		hasDetails := strings.Contains(closed.Message, "(connection refused)") && strings.Contains(answered.Message, "(HTTP 401)")
 		if detailed && !hasDetails || !detailed && *closed != *answered {
 			t.Errorf("%s: %+v and %+v", addr, closed, answered)

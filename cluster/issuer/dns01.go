@@ -12,8 +12,9 @@ const challengePrefix = "_acme-challenge."
 // txtRecord is the record of a DNS-01 challenge. Its names have no trailing dot.
 type txtRecord struct{ zone, name, value string }
 
-// recordOf returns a record without a zone if the settings no longer cover the challenge.
-func recordOf(d certificate.DNS, c certificate.Challenge) txtRecord {
+// challengeRecord returns the TXT record that answers c. Its zone is empty if no configured zone covers
+// the challenge any more.
+func challengeRecord(d certificate.DNS, c certificate.Challenge) txtRecord {
 	host := cmp.Or(c.Alias, c.Host)
 	return txtRecord{d.Zone(host), challengePrefix + host, c.Value}
 }
@@ -25,6 +26,8 @@ type zoneWriter interface {
 	remove(context.Context, txtRecord) error
 }
 
+// zoneWriter returns the writer for the DNS settings. A provider's client is reused, because it remembers
+// written records and rate limits.
 func (i *Issuer) zoneWriter(d certificate.DNS) zoneWriter {
 	if d.Provider == "" {
 		return rfc2136{d}
@@ -39,12 +42,12 @@ func (i *Issuer) zoneWriter(d certificate.DNS) zoneWriter {
 
 // CleanUp implements [certificate.Issuer].
 func (i *Issuer) CleanUp(ctx context.Context, d certificate.DNS, challenges []certificate.Challenge) error {
-	if err := i.checks.acquire(ctx); err != nil {
+	if err := i.checkSlots.acquire(ctx); err != nil {
 		return err
 	}
-	defer i.checks.release()
+	defer i.checkSlots.release()
 	for _, c := range challenges {
-		if r := recordOf(d, c); r.zone != "" {
+		if r := challengeRecord(d, c); r.zone != "" {
 			if err := i.zoneWriter(d).remove(ctx, r); err != nil {
 				return err
 			}

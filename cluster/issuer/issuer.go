@@ -38,13 +38,13 @@ type Options struct {
 // Issuer implements [certificate.Issuer]. It holds no resources while it is idle, and is safe
 // for concurrent use.
 type Issuer struct {
-	options       Options
-	calls, checks semaphore
+	options               Options
+	callSlots, checkSlots semaphore
 
-	registering semaphore
+	registering semaphore // allows one ACME account registration at a time
 	mu          sync.Mutex
-	session     *session        // of the latest settings
-	provider    *providerClient // of the latest settings
+	session     *session        // cached client for the latest ACME settings
+	provider    *providerClient // cached client for the latest DNS settings
 }
 
 var _ certificate.Issuer = (*Issuer)(nil)
@@ -54,7 +54,7 @@ func New(o Options) *Issuer {
 	o.HTTPPort = cmp.Or(o.HTTPPort, 80)
 	o.DNSPort = cmp.Or(o.DNSPort, 53)
 	o.HostsTimeout = cmp.Or(o.HostsTimeout, hostsTimeout)
-	return &Issuer{options: o, calls: make(semaphore, maxCalls), checks: make(semaphore, maxChecks), registering: make(semaphore, 1)}
+	return &Issuer{options: o, callSlots: make(semaphore, maxCalls), checkSlots: make(semaphore, maxChecks), registering: make(semaphore, 1)}
 }
 
 type semaphore chan struct{}

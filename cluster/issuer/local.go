@@ -19,6 +19,8 @@ import (
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
+// This file is the local CA, which signs HTTPS certificates without an ACME server.
+
 const (
 	caLifetime   = 10 * 365 * 24 * time.Hour
 	leafLifetime = 90 * 24 * time.Hour
@@ -33,7 +35,7 @@ func (*Issuer) NewKey() (string, error) {
 
 // NewCA implements [certificate.Issuer].
 func (*Issuer) NewCA(now time.Time) (certificate.KeyPair, error) {
-	return create(&x509.Certificate{
+	return createKeyPair(&x509.Certificate{
 		// The suffix tells the CAs of several clusters apart in a trust store.
 		Subject:   pkix.Name{CommonName: "Troupe local CA " + rand.Text()[:8]},
 		NotBefore: wallclock.Backdate(now.Add(-backdate)), NotAfter: now.Add(caLifetime),
@@ -65,7 +67,7 @@ func (*Issuer) Sign(ca certificate.KeyPair, hosts []string, now time.Time) (cert
 	if len(hosts[0]) <= 64 { // the limit for a common name
 		leaf.Subject.CommonName = hosts[0]
 	}
-	pair, err := create(leaf, &parent)
+	pair, err := createKeyPair(leaf, &parent)
 	if parent.Leaf.CheckSignatureFrom(parent.Leaf) != nil { // clients need an intermediate CA in the chain
 		for _, der := range parent.Certificate {
 			pair.Chain += encodePEM("CERTIFICATE", der)
@@ -74,8 +76,8 @@ func (*Issuer) Sign(ca certificate.KeyPair, hosts []string, now time.Time) (cert
 	return pair, err
 }
 
-// create generates a key and its certificate, which is self-signed if parent is nil.
-func create(template *x509.Certificate, parent *tls.Certificate) (certificate.KeyPair, error) {
+// createKeyPair generates a key and its certificate, which is self-signed if parent is nil.
+func createKeyPair(template *x509.Certificate, parent *tls.Certificate) (certificate.KeyPair, error) {
 	key, keyPEM, err := generateKey()
 	if err != nil {
 		return certificate.KeyPair{}, err

@@ -13,12 +13,17 @@ import (
 	"github.com/troupe-sh/troupe/api/certificate"
 )
 
+// This file takes an ACME order (RFC 8555) from its creation to the certificate. The caller stores the
+// order between the steps and polls.
+
 var tokenPattern = regexp.MustCompile(`^[\w-]+$`)
 
 // validToken reports whether a token conforms to RFC 8555, section 8.3, and fits the key of a ConfigMap.
 func validToken(token string) bool { return len(token) <= 253 && tokenPattern.MatchString(token) }
 
 // Place implements [certificate.Issuer].
+// It creates an order for hosts and returns its pending challenges: DNS-01 for dnsHosts, and HTTP-01 for
+// the others. replaces is the PEM chain that is being renewed, if any.
 func (i *Issuer) Place(ctx context.Context, a certificate.Account, hosts, dnsHosts []string, replaces string) (placed certificate.Placed, err error) {
 	if placed.Key, err = i.NewKey(); err != nil {
 		return placed, err
@@ -27,7 +32,7 @@ func (i *Issuer) Place(ctx context.Context, a certificate.Account, hosts, dnsHos
 	if err != nil {
 		return placed, err
 	}
-	_, err = i.call(ctx, a.ACME, func(ctx context.Context, s *session) error {
+	_, err = i.callCA(ctx, a.ACME, func(ctx context.Context, s *session) error {
 		account, err := i.account(ctx, s, a.Key)
 		if err != nil {
 			return err
@@ -37,7 +42,7 @@ func (i *Issuer) Place(ctx context.Context, a certificate.Account, hosts, dnsHos
 			return err
 		}
 		if placed.URL = order.Location; placed.URL == "" {
-			return rejected("the CA returned an order without a Location header: check any proxy in front of the CA")
+			return finalErrorf("the CA returned an order without a Location header: check any proxy in front of the CA")
 		}
 		for _, url := range order.Authorizations {
 			authz, err := s.client.GetAuthorization(ctx, account, url)
@@ -47,16 +52,16 @@ func (i *Issuer) Place(ctx context.Context, a certificate.Account, hosts, dnsHos
 			if authz.Status != acme.StatusPending {
 				continue
 			}
-			c, err := selectChallenge(authz, dnsHosts)
+			offered, err := selectChallenge(authz, dnsHosts)
 			if err != nil {
 				return err
 			}
-			challenge := certificate.Challenge{Host: authz.Identifier.Value, Token: c.Token, Value: c.KeyAuthorization}
-			if c.Type == acme.ChallengeTypeDNS01 {
-				challenge.Token, challenge.Value, challenge.Alias = "", c.DNS01KeyAuthorization(), aliases[challenge.Host]
+			challenge := certificate.Challenge{Host: authz.Identifier.Value, Token: offered.Token, Value: offered.KeyAuthorization}
+			if offered.Type == acme.ChallengeTypeDNS01 {
+				challenge.Token, challenge.Value, challenge.Alias = "", offered.DNS01KeyAuthorization(), aliases[challenge.Host]
 			}
 			if !slices.Contains(hosts, authz.IdentifierValue()) {
-				return rejected("the CA returned a challenge for %q, which was not ordered", authz.IdentifierValue())
+				return finalErrorf("the CA returned a challenge for %q, which was not ordered", authz.IdentifierValue())
 			}
 			placed.Challenges = append(placed.Challenges, challenge)
 		}
@@ -65,6 +70,8 @@ func (i *Issuer) Place(ctx context.Context, a certificate.Account, hosts, dnsHos
 	return placed, err
 }
 
+// newOrder creates an order. If the CA supports renewal information (ARI), it first tries to mark the
+// order as the renewal of replaces.
 func (s *session) newOrder(ctx context.Context, account acme.Account, hosts []string, replaces string) (acme.Order, error) {
 	directory, err := s.client.GetDirectory(ctx)
 	if err != nil {
@@ -96,31 +103,33 @@ func selectChallenge(authz acme.Authorization, dnsHosts []string) (acme.Challeng
 			return c, nil
 		}
 	}
-	return acme.Challenge{}, rejected("the CA offers no valid %s challenge for %s", kind, authz.IdentifierValue())
+	return acme.Challenge{}, finalErrorf("the CA offers no valid %s challenge for %s", kind, authz.IdentifierValue())
 }
 
 // Advance implements [certificate.Issuer].
-func (i *Issuer) Advance(ctx context.Context, a certificate.Account, hosts []string, o certificate.Order) (progress certificate.Progress, err error) {
-	progress.RetryAfter, err = i.call(ctx, a.ACME, func(ctx context.Context, s *session) error {
+// It takes the step that the order's status calls for: it requests validation, submits the CSR, or
+// downloads the certificate.
+func (i *Issuer) Advance(ctx context.Context, a certificate.Account, hosts []string, stored certificate.Order) (progress certificate.Progress, err error) {
+	progress.RetryAfter, err = i.callCA(ctx, a.ACME, func(ctx context.Context, s *session) error {
 		account, err := i.account(ctx, s, a.Key)
 		if err != nil {
 			return err
 		}
-		order, err := s.client.GetOrder(ctx, account, acme.Order{Location: o.URL})
+		order, err := s.client.GetOrder(ctx, account, acme.Order{Location: stored.URL})
 		if err != nil {
 			return err
 		}
 		if order.Status == acme.StatusReady {
-			if err := s.rejectBorrowedDNS01(ctx, account, order, o.DNSHosts); err != nil {
+			if err := s.rejectReusedDNS01(ctx, account, order, stored.DNSHosts); err != nil {
 				return err
 			}
-			if order, err = s.finalize(ctx, account, order, hosts, o.Key); err != nil {
+			if order, err = s.finalize(ctx, account, order, hosts, stored.Key); err != nil {
 				return err
 			}
 		}
 		switch order.Status {
 		case acme.StatusPending:
-			progress.OrderStatus, err = s.validate(ctx, account, order, o.DNSHosts)
+			progress.OrderStatus, err = s.validate(ctx, account, order, stored.DNSHosts)
 			return err
 		case acme.StatusProcessing, acme.StatusValid:
 			if progress.Finalized = true; order.Status == acme.StatusProcessing || order.Certificate == "" {
@@ -132,20 +141,21 @@ func (i *Issuer) Advance(ctx context.Context, a certificate.Account, hosts []str
 			}
 			return err
 		default:
-			return s.explain(ctx, account, order)
+			return s.invalidOrderError(ctx, account, order)
 		}
 	})
 	return progress, err
 }
 
+// finalize submits the CSR of a ready order and returns the updated order.
 func (s *session) finalize(ctx context.Context, account acme.Account, order acme.Order, hosts []string, keyPEM string) (acme.Order, error) {
 	key, err := parseKey(keyPEM)
 	if err != nil {
-		return order, rejected("the order's key is invalid: %v", err)
+		return order, finalErrorf("the order's key is invalid: %v", err)
 	}
 	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{DNSNames: hosts}, key)
 	if err != nil {
-		return order, rejected("create the certificate request: %v", err)
+		return order, finalErrorf("create the certificate request: %v", err)
 	}
 	order, err = s.client.FinalizeOrder(ctx, account, order, csr)
 	if order.Status != acme.StatusReady { // the caller handles each status; acmez reports some as errors
@@ -156,25 +166,26 @@ func (s *session) finalize(ctx context.Context, account acme.Account, order acme
 		if current, err := s.client.GetOrder(ctx, account, acme.Order{Location: order.Location}); err == nil && current.Status != acme.StatusReady {
 			return current, nil
 		}
-		*lastResponseOf(ctx) = last
+		*lastResponseOf(ctx) = last // the error is classified by the response to FinalizeOrder
 	}
 	return order, err
 }
 
-// explain returns the reason why an order is invalid.
-func (s *session) explain(ctx context.Context, account acme.Account, order acme.Order) error {
+// invalidOrderError returns the reason why an order is invalid.
+func (s *session) invalidOrderError(ctx context.Context, account acme.Account, order acme.Order) error {
 	for _, url := range order.Authorizations {
 		if authz, err := s.client.GetAuthorization(ctx, account, url); err == nil && validationError(authz) != nil {
 			return validationError(authz)
 		}
 	}
 	if order.Error != nil {
-		return rejected("the CA rejected the order: %s", describe(*order.Error))
+		return finalErrorf("the CA rejected the order: %s", describeProblem(*order.Error))
 	}
-	return rejected("the CA reports the order as %q", order.Status)
+	return finalErrorf("the CA reports the order as %q", order.Status)
 }
 
-func rejected(format string, args ...any) error {
+// finalErrorf returns an error that retrying the same order cannot fix.
+func finalErrorf(format string, args ...any) error {
 	return &certificate.Error{Final: true, Problem: certificate.Problemf(certificate.Failed, format, args...)}
 }
 
@@ -184,7 +195,7 @@ func (i *Issuer) RenewalInfo(ctx context.Context, a certificate.ACME, chain stri
 	if err != nil {
 		return info, err
 	}
-	info.RetryAfter, err = i.call(ctx, a, func(ctx context.Context, s *session) error {
+	info.RetryAfter, err = i.callCA(ctx, a, func(ctx context.Context, s *session) error {
 		suggested, err := s.client.GetRenewalInfo(ctx, leaf)
 		if errors.Is(err, acme.ErrUnsupported) {
 			return nil

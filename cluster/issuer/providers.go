@@ -17,6 +17,8 @@ import (
 	"github.com/troupe-sh/troupe/api/certificate"
 )
 
+// This file writes the TXT records of DNS-01 challenges through a DNS provider's HTTP API, with libdns.
+
 const (
 	providerTTL     = time.Minute // Cloudflare's minimum
 	providerTimeout = 30 * time.Second
@@ -50,12 +52,12 @@ type providerClient struct {
 	client      *http.Client
 
 	mu           sync.Mutex
-	written      map[txtRecord]time.Time
+	writtenAt    map[txtRecord]time.Time
 	limitedUntil time.Time
 }
 
 func newProviderClient(d certificate.DNS, transport http.RoundTripper) *providerClient {
-	c := &providerClient{name: d.Provider, token: d.Token, written: map[txtRecord]time.Time{}, client: &http.Client{
+	c := &providerClient{name: d.Provider, token: d.Token, writtenAt: map[txtRecord]time.Time{}, client: &http.Client{
 		Transport: transport, Timeout: providerTimeout,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
@@ -65,7 +67,7 @@ func newProviderClient(d certificate.DNS, transport http.RoundTripper) *provider
 
 func (c *providerClient) add(ctx context.Context, r txtRecord) error {
 	c.mu.Lock()
-	at, known := c.written[r]
+	at, known := c.writtenAt[r]
 	c.mu.Unlock()
 	if known && time.Since(at) < rewriteInterval {
 		return nil
@@ -75,7 +77,7 @@ func (c *providerClient) add(ctx context.Context, r txtRecord) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.written[r] = time.Now()
+	c.writtenAt[r] = time.Now()
 	return nil
 }
 
@@ -83,29 +85,30 @@ func (c *providerClient) remove(ctx context.Context, r txtRecord) error {
 	err := c.change(ctx, r, c.api.DeleteRecords)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.written, r)
+	delete(c.writtenAt, r)
 	return err
 }
 
-// requestErrorKey leads from a context to the error of its last request. The Cloudflare module
-// reports a deletion as successful when its search for the record has failed.
+// requestErrorKey is the context key of a *error in which Do records the outcome of the last request. It
+// is needed because the Cloudflare module reports a deletion as successful when its search for the record
+// has failed.
 type requestErrorKey struct{}
 
-// unavailable is an error for which the settings are not to blame.
-type unavailable struct{ error }
+// unavailableError marks a temporary failure of the provider's API, as opposed to a misconfiguration.
+type unavailableError struct{ error }
 
 // change applies an operation to r. Its error never contains the token.
 func (c *providerClient) change(ctx context.Context, r txtRecord, operation func(context.Context, string, []libdns.Record) ([]libdns.Record, error)) error {
-	var last error
-	_, err := operation(context.WithValue(ctx, requestErrorKey{}, &last), r.zone, []libdns.Record{
+	var lastErr error
+	_, err := operation(context.WithValue(ctx, requestErrorKey{}, &lastErr), r.zone, []libdns.Record{
 		libdns.TXT{Name: libdns.RelativeName(r.name, r.zone), TTL: providerTTL, Text: r.value},
 	})
-	if err = cmp.Or(err, last); err == nil {
+	if err = cmp.Or(err, lastErr); err == nil {
 		return nil
 	}
 	cause := strings.ReplaceAll(err.Error(), c.token, "[token]")
-	if _, ok := errors.AsType[unavailable](err); ok {
-		return unavailable{fmt.Errorf("the API of %s is unavailable for the update of %s (%s)", c.name, r.name, cause)}
+	if _, ok := errors.AsType[unavailableError](err); ok {
+		return unavailableError{fmt.Errorf("the API of %s is unavailable for the update of %s (%s)", c.name, r.name, cause)}
 	}
 	return fmt.Errorf("%s refused the update of %s (%s): check that %s is a zone there, and that the API token has the permissions %s for it",
 		c.name, r.name, cause, r.zone, providers[c.name].permissions)
@@ -113,14 +116,14 @@ func (c *providerClient) change(ctx context.Context, r txtRecord, operation func
 
 // Do sends a request of the libdns module.
 func (c *providerClient) Do(request *http.Request) (*http.Response, error) {
-	last := request.Context().Value(requestErrorKey{}).(*error)
+	lastErr := request.Context().Value(requestErrorKey{}).(*error)
 	response, err := c.send(request)
 	if err != nil {
-		*last = unavailable{err}
-		return nil, *last
+		*lastErr = unavailableError{err}
+		return nil, *lastErr
 	}
-	if *last = nil; response.StatusCode >= 400 {
-		*last = wrongAnswer(response.StatusCode)
+	if *lastErr = nil; response.StatusCode >= 400 {
+		*lastErr = unexpectedStatus(response.StatusCode)
 	}
 	return response, nil
 }
@@ -147,7 +150,7 @@ func (c *providerClient) send(request *http.Request) (*http.Response, error) {
 		return nil, errProviderRateLimit
 	case response.StatusCode >= 500 || !isJSON(response):
 		response.Body.Close()
-		return nil, wrongAnswer(response.StatusCode)
+		return nil, unexpectedStatus(response.StatusCode)
 	}
 	response.Body = http.MaxBytesReader(nil, response.Body, maxResponse)
 	return response, nil

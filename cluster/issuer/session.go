@@ -34,6 +34,7 @@ type session struct {
 	account acme.Account // registered with key
 }
 
+// sessionFor returns the cached session, or a new one if the settings have changed.
 func (i *Issuer) sessionFor(settings certificate.ACME) *session {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -54,12 +55,12 @@ func (i *Issuer) sessionFor(settings certificate.ACME) *session {
 	return i.session
 }
 
-// call runs the requests of one step, and returns the Retry-After of the CA's last response.
-func (i *Issuer) call(ctx context.Context, settings certificate.ACME, f func(context.Context, *session) error) (time.Duration, error) {
-	if err := i.calls.acquire(ctx); err != nil {
+// callCA runs the requests of one step, and returns the Retry-After of the CA's last response.
+func (i *Issuer) callCA(ctx context.Context, settings certificate.ACME, f func(context.Context, *session) error) (time.Duration, error) {
+	if err := i.callSlots.acquire(ctx); err != nil {
 		return 0, err
 	}
-	defer i.calls.release()
+	defer i.callSlots.release()
 	last := new(lastResponse)
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, lastResponseKey{}, last), callTimeout)
 	defer cancel()
@@ -73,7 +74,7 @@ func (i *Issuer) call(ctx context.Context, settings certificate.ACME, f func(con
 		i.session = nil
 		i.mu.Unlock()
 	}
-	return 0, classify(err, *last)
+	return 0, classifyError(err, *last)
 }
 
 // account returns the account of a key, and registers it if the CA does not know it.
@@ -95,6 +96,8 @@ func (i *Issuer) account(ctx context.Context, s *session, keyPEM string) (acme.A
 	return s.account, nil
 }
 
+// register looks up the key's account at the CA and creates it if necessary. Some CAs require an external
+// account binding (EAB), which ties it to a customer account.
 func (s *session) register(ctx context.Context, keyPEM string) (acme.Account, error) {
 	key, err := parseKey(keyPEM)
 	if err != nil {
@@ -118,7 +121,7 @@ func (s *session) register(ctx context.Context, keyPEM string) (acme.Account, er
 		if p, _ := errors.AsType[acme.Problem](err); s.settings.EABKeyID != "" && (p.Type == acme.ProblemTypeMalformed || p.Type == acme.ProblemTypeUnauthorized) {
 			err = &certificate.Error{Final: true, Problem: certificate.Problemf(certificate.Misconfigured,
 				"the CA rejected the account: %s; its external account binding may be mistyped, expired or already used, so pass a new --%s and --%s-file to \"troupe https acme\"",
-				describe(p), certificate.KeyEABKeyID, certificate.KeyEABKey)}
+				describeProblem(p), certificate.KeyEABKeyID, certificate.KeyEABKey)}
 		}
 		return account, err
 	}
@@ -134,16 +137,17 @@ func isProblem(err error, kind string) bool {
 	return ok && problem.Type == kind
 }
 
-// classify converts the error of a call.
-func classify(err error, last lastResponse) *certificate.Error {
+// classifyError turns a failed call to the CA into a message for the user, and decides whether the failure
+// is final and when to retry.
+func classifyError(err error, last lastResponse) *certificate.Error {
 	if e, ok := errors.AsType[*certificate.Error](err); ok {
 		return e
 	}
 	problem, structured := errors.AsType[acme.Problem](err)
 	detail := err.Error()
 	if structured {
-		detail = describe(problem)
-	} else if last.foreign {
+		detail = describeProblem(problem)
+	} else if last.notACME {
 		detail = fmt.Sprintf("HTTP %d %s, which is not an ACME response", last.status, http.StatusText(last.status))
 	}
 	e := &certificate.Error{}
@@ -172,8 +176,8 @@ func classify(err error, last lastResponse) *certificate.Error {
 	return e
 }
 
-// describe returns the CA's own explanation.
-func describe(p acme.Problem) string {
+// describeProblem returns the CA's own explanation.
+func describeProblem(p acme.Problem) string {
 	text := cmp.Or(p.Detail, p.Type, "no reason given")
 	for _, sub := range p.Subproblems {
 		text += fmt.Sprintf("; %s: %s", sub.Identifier.Value, sub.Detail)

@@ -9,11 +9,12 @@ import (
 	"time"
 )
 
-// lastResponse is what acmez does not pass on from the last response of a call.
+// lastResponse holds the details of the CA's latest HTTP response that acmez, the ACME client library,
+// does not expose. Issuer.callCA puts one in the context, and transport fills it in.
 type lastResponse struct {
 	status     int
 	retryAfter time.Duration
-	foreign    bool // it is an error or a web page that does not come from an ACME server
+	notACME    bool // it is an error or a web page that does not come from an ACME server
 }
 
 type lastResponseKey struct{}
@@ -23,8 +24,8 @@ func lastResponseOf(ctx context.Context) *lastResponse {
 }
 
 func summarize(response *http.Response) lastResponse {
-	foreign := response.StatusCode >= 400 && !isJSON(response) || strings.HasPrefix(response.Header.Get("Content-Type"), "text/html")
-	return lastResponse{response.StatusCode, parseRetryAfter(response.Header, time.Now()), foreign}
+	notACME := response.StatusCode >= 400 && !isJSON(response) || strings.HasPrefix(response.Header.Get("Content-Type"), "text/html")
+	return lastResponse{response.StatusCode, parseRetryAfter(response.Header, time.Now()), notACME}
 }
 
 func isJSON(response *http.Response) bool {
@@ -33,7 +34,7 @@ func isJSON(response *http.Response) bool {
 
 // throttled reports whether a proxy in front of the CA limits the requests per second, as ZeroSSL's does.
 func (r lastResponse) throttled() bool {
-	return r.status == http.StatusTooManyRequests && r.foreign && r.retryAfter == 0
+	return r.status == http.StatusTooManyRequests && r.notACME && r.retryAfter == 0
 }
 
 // demandsWait reports whether the CA has refused the request and wants no other for now.

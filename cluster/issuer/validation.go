@@ -10,10 +10,14 @@ import (
 	"github.com/troupe-sh/troupe/api/certificate"
 )
 
+// This file has the CA validate an ACME order's challenges, and explains failures. Throughout, dnsHosts
+// are the hosts that use DNS-01; the others use HTTP-01.
+
 // validate asks the CA to validate each challenge that it is not working on.
 //
 // Let's Encrypt invalidates the authorization of a failed challenge. step-ca leaves it pending, and
 // either invalidates only the challenge, or attaches an error and validates again when it is asked to.
+// The result names a host that is not validated yet, if any.
 func (s *session) validate(ctx context.Context, account acme.Account, order acme.Order, dnsHosts []string) (status certificate.OrderStatus, _ error) {
 	for _, url := range order.Authorizations {
 		authz, err := s.client.GetAuthorization(ctx, account, url)
@@ -23,20 +27,21 @@ func (s *session) validate(ctx context.Context, account acme.Account, order acme
 		if authz.Status != acme.StatusPending {
 			continue
 		}
-		c, err := selectChallenge(authz, dnsHosts)
-		if err == nil && c.Status == acme.StatusPending {
-			c.Error = nil // of the previous attempt
-			c, err = s.client.InitiateChallenge(ctx, account, c)
+		challenge, err := selectChallenge(authz, dnsHosts)
+		if err == nil && challenge.Status == acme.StatusPending {
+			challenge.Error = nil // of the previous attempt
+			challenge, err = s.client.InitiateChallenge(ctx, account, challenge)
 		}
 		switch host := authz.IdentifierValue(); {
+		// A "malformed" error is harmless if the validation has already started.
 		// Two orders can share an authorization, and a previous leader's request can arrive late.
 		case err != nil && !(isProblem(err, acme.ProblemTypeMalformed) && s.hasStarted(ctx, account, url, dnsHosts)):
 			return status, err
-		case c.Status == acme.StatusValid:
-		case c.Status == acme.StatusInvalid:
-			return status, &certificate.Error{Final: true, Problem: challengeProblem(host, c)}
-		case hasError(c): // each further host could take as long to fail
-			return certificate.OrderStatus{Unvalidated: host, Problem: challengeProblem(host, c)}, nil
+		case challenge.Status == acme.StatusValid:
+		case challenge.Status == acme.StatusInvalid:
+			return status, &certificate.Error{Final: true, Problem: challengeProblem(host, challenge)}
+		case hasError(challenge): // each further host could take as long to fail
+			return certificate.OrderStatus{Unvalidated: host, Problem: challengeProblem(host, challenge)}, nil
 		default:
 			status.Unvalidated = cmp.Or(status.Unvalidated, host)
 		}
@@ -56,10 +61,10 @@ func (s *session) hasStarted(ctx context.Context, account acme.Account, url stri
 	return authz.Status != acme.StatusPending || err == nil && c.Status != acme.StatusPending
 }
 
-// rejectBorrowedDNS01 fails an order in which DNS-01 has validated a host outside dnsHosts. All
+// rejectReusedDNS01 fails an order in which DNS-01 has validated a host outside dnsHosts. All
 // namespaces share the account, and the CA reuses an account's authorizations, even pending ones.
 // It deactivates each such authorization, so that the next order gets an HTTP-01 challenge.
-func (s *session) rejectBorrowedDNS01(ctx context.Context, account acme.Account, order acme.Order, dnsHosts []string) (rejection error) {
+func (s *session) rejectReusedDNS01(ctx context.Context, account acme.Account, order acme.Order, dnsHosts []string) (rejection error) {
 	for _, url := range order.Authorizations {
 		authz, err := s.client.GetAuthorization(ctx, account, url)
 		if err != nil {
@@ -74,7 +79,7 @@ func (s *session) rejectBorrowedDNS01(ctx context.Context, account acme.Account,
 		if _, err := s.client.DeactivateAuthorization(ctx, account, url); err != nil {
 			return err
 		}
-		rejection = rejected("the CA reused a DNS-01 validation of %s, for which this namespace may not use DNS-01: the next order uses HTTP-01", authz.IdentifierValue())
+		rejection = finalErrorf("the CA reused a DNS-01 validation of %s, for which this namespace may not use DNS-01: the next order uses HTTP-01", authz.IdentifierValue())
 	}
 	return rejection
 }
@@ -89,7 +94,7 @@ func validationError(authz acme.Authorization) error {
 			return &certificate.Error{Final: true, Problem: challengeProblem(authz.IdentifierValue(), c)}
 		}
 	}
-	return rejected("the CA reports the authorization for %s as %s", authz.IdentifierValue(), authz.Status)
+	return finalErrorf("the CA reports the authorization for %s as %s", authz.IdentifierValue(), authz.Status)
 }
 
 // challengeProblem explains a failed challenge.
@@ -98,9 +103,9 @@ func challengeProblem(host string, c acme.Challenge) certificate.Problem {
 	reason, format := certificate.Failed, "the CA could not validate %s: %s"
 	switch cause.Type {
 	case acme.ProblemTypeDNS:
-		return certificate.Problemf(certificate.WrongDNS, "the CA could not resolve %s; check its DNS records: %s", host, describe(cause))
+		return certificate.Problemf(certificate.WrongDNS, "the CA could not resolve %s; check its DNS records: %s", host, describeProblem(cause))
 	case acme.ProblemTypeCAA:
-		return certificate.Problemf(certificate.WrongDNS, "a CAA record forbids this CA to issue for %s: %s", host, describe(cause))
+		return certificate.Problemf(certificate.WrongDNS, "a CAA record forbids this CA to issue for %s: %s", host, describeProblem(cause))
 	case acme.ProblemTypeConnection:
 		reason, format = certificate.PortClosed, "the CA could not connect to %s; check its DNS record, and open port 80 in every firewall on the way: %s"
 	case acme.ProblemTypeUnauthorized, acme.ProblemTypeIncorrectResponse, acme.ProblemTypeRejectedIdentifier:
@@ -112,5 +117,5 @@ func challengeProblem(host string, c acme.Challenge) certificate.Problem {
 	if c.Type == acme.ChallengeTypeHTTP01 {
 		format += "; " + proxyAdvice
 	}
-	return certificate.Problemf(reason, format, host, describe(cause))
+	return certificate.Problemf(reason, format, host, describeProblem(cause))
 }

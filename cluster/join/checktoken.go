@@ -6,10 +6,10 @@ import "github.com/troupe-sh/troupe/cluster/pki"
 // does not consume the token. It reads only the local replica, so an unauthenticated client
 // causes no Raft traffic.
 func (s *Server) ValidToken(text string) bool {
-	shown, err := pki.ParseToken(text)
+	presented, err := pki.ParseToken(text)
 	if err != nil {
 		return false
 	}
-	t, err := s.findToken(shown.ID)
-	return err == nil && t != nil && shown.Proves(t.id, t.role, t.proof) && s.c.Now().Before(t.expires)
+	stored, err := s.findToken(presented.ID)
+	return err == nil && stored != nil && presented.Proves(stored.id, stored.role, stored.proof) && s.config.Now().Before(stored.expires)
 }

@@ -25,6 +25,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file is the joining node's side of the Join RPC, comparable to "kubeadm join".
+
 // Options configure [Join].
 type Options struct {
 	Store      *pki.Store
@@ -67,7 +69,7 @@ func Join(ctx context.Context, o Options) error {
 	if err != nil {
 		return err
 	}
-	if err := o.Store.Belongs(token.CA); err != nil {
+	if err := o.Store.Belongs(token.CA); err != nil { // fails if the host has joined another cluster
 		return err
 	}
 	if len(o.Servers) == 0 {
@@ -82,7 +84,7 @@ func Join(ctx context.Context, o Options) error {
 		Labels: o.Labels, Taints: o.Taints, ProviderId: o.ProviderID,
 	}
 	var failed []error
-	foreign := 0
+	caMismatches := 0
 	for _, server := range nearestFirst(ctx, o.Servers) {
 		joined, err := o.callJoin(ctx, server, token, proto.CloneOf(req))
 		if err == nil {
@@ -93,16 +95,17 @@ func Join(ctx context.Context, o Options) error {
 			return err
 		}
 		if errors.Is(err, pki.ErrForeign) {
-			foreign++
+			caMismatches++
 		}
 		failed = append(failed, err)
 	}
-	if foreign == len(o.Servers) {
+	if caMismatches == len(o.Servers) {
 		return fmt.Errorf("%w: the token is for another cluster or for a retired CA: create a new token in this cluster; with Consul, also check --cluster and --consul: %w", ErrRefused, errors.Join(failed...))
 	}
 	return errors.Join(failed...)
 }
 
+// callJoin joins through one server, which it authenticates by the CA hash in the token.
 func (o Options) callJoin(ctx context.Context, server string, token pki.Token, req *messages.Join) (*messages.Joined, error) {
 	config := pki.Joining(token.CA, o.Now)
 	config.NextProtos = []string{"h2"}
@@ -121,8 +124,8 @@ func (o Options) callJoin(ctx context.Context, server string, token pki.Token, r
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	joined, err := o.exchange(ctx, messages.NewClusterClient(client), req)
-	if was := verifyErr.Load(); err != nil && was != nil && *was != nil {
-		err = *was
+	if tlsErr := verifyErr.Load(); err != nil && tlsErr != nil && *tlsErr != nil {
+		err = *tlsErr
 	}
 	return joined, err
 }
@@ -192,6 +195,7 @@ func (o Options) save(m *messages.Joined) error {
 	return o.Store.JoinRotated(ca, m.CaState, certificate, cluster)
 }
 
+// saveCA stores what only a joining server receives: the keys for encryption at rest, and the CA's keys.
 func (o Options) saveCA(m *messages.Joined) error {
 	if err := seal.Import(o.SealPath, m.SealingKeys); err != nil {
 		return err

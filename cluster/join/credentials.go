@@ -24,8 +24,12 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file issues, lists and revokes credentials: users' client certificates. Each one is tracked by a
+// credentialRecord in a Secret. A record without an ID is a cutoff, which revokes all of a user's earlier
+// certificates. A replica is this server's local copy of the cluster state.
+
 const (
-	recordTimeout = 2 * time.Second // credentials are issued and accepted without a quorum too
+	recordTimeout = 2 * time.Second // short, because issuing a credential must also work without a quorum
 	recordRetry   = time.Minute     // after the record of a credential in use could not be written
 )
 
@@ -34,7 +38,7 @@ var ErrRevoked = errors.New("the client certificate has been revoked")
 
 // CreateCredential implements [messages.ClusterServer].
 func (s *Server) CreateCredential(ctx context.Context, m *messages.CreateCredential) (*messages.CredentialCreated, error) {
-	who, err := s.requireAdmin(ctx)
+	caller, err := s.requireAdmin(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -42,21 +46,21 @@ func (s *Server) CreateCredential(ctx context.Context, m *messages.CreateCredent
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	ca, now := s.c.Store.Authority(), s.c.Now()
+	ca, now := s.config.Store.Authority(), s.config.Now()
 	c, err := ca.User(m.User, m.Groups, key, m.Ttl.AsDuration(), now)
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	r := recordOf(c, ca.State)
-	r.Issued, r.IssuedBy = now, who.User
-	s.tryToRecord(ctx, r, command.Author{User: who.User})
-	s.c.Log.Info("created a credential", slog.String("id", r.ID), slog.String("for", m.User), slog.Any("groups", m.Groups), slog.String("user", who.User), slog.Time("expires", c.NotAfter))
+	r := newCredentialRecord(c, ca.State)
+	r.Issued, r.IssuedBy = now, caller.User
+	s.tryToRecord(ctx, r, command.Author{User: caller.User})
+	s.config.Log.Info("created a credential", slog.String("id", r.ID), slog.String("for", m.User), slog.Any("groups", m.Groups), slog.String("user", caller.User), slog.Time("expires", c.NotAfter))
 	created := &messages.CredentialCreated{
-		Certificate: c.Raw, Ca: ca.Certificate().Raw, Cluster: s.c.Store.Cluster().Name,
+		Certificate: c.Raw, Ca: ca.Certificate().Raw, Cluster: s.config.Store.Cluster().Name,
 		ServerName: pki.ServerNameOf(ca.Certificate()), Expires: timestamppb.New(c.NotAfter),
 	}
-	if s.c.ClientServers != nil {
-		for _, at := range s.c.ClientServers() {
+	if s.config.ClientServers != nil {
+		for _, at := range s.config.ClientServers() {
 			created.Servers = append(created.Servers, at.String())
 		}
 	}
@@ -65,15 +69,15 @@ func (s *Server) CreateCredential(ctx context.Context, m *messages.CreateCredent
 
 // tryToRecord stores a new record and deletes the expired ones. After a failure the
 // credential is recorded when it is used.
-func (s *Server) tryToRecord(ctx context.Context, r record, author command.Author) {
+func (s *Server) tryToRecord(ctx context.Context, r credentialRecord, author command.Author) {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
-	err := s.save(ctx, r, author)
+	err := s.saveRecord(ctx, r, author)
 	if err == nil {
 		err = s.deleteExpiredRecords(ctx, author)
 	}
 	if err != nil && !apierrors.IsAlreadyExists(err) {
-		s.c.Log.Warn("cannot record a credential", slog.String("id", r.ID), slog.String("for", r.User), slog.Any("error", err))
+		s.config.Log.Warn("cannot record a credential", slog.String("id", r.ID), slog.String("for", r.User), slog.Any("error", err))
 	}
 }
 
@@ -81,8 +85,8 @@ func (s *Server) tryToRecord(ctx context.Context, r record, author command.Autho
 // server's replica. It records a certificate that it sees for the first time: one from an earlier
 // release or from a CertificateSigningRequest.
 func (s *Server) CheckCredential(c *x509.Certificate) error {
-	replica := s.c.Hub.Snapshot()
-	r, err := findRecord(replica, c, s.c.Store.State())
+	replica := s.config.Hub.Snapshot()
+	r, err := findRecord(replica, c, s.config.Store.State())
 	if err != nil {
 		return err
 	}
@@ -93,9 +97,9 @@ func (s *Server) CheckCredential(c *x509.Certificate) error {
 	if !revoked.IsZero() {
 		return fmt.Errorf("%w: credential %s of user %q, at %s; ask an administrator for a new kubeconfig", ErrRevoked, r.ID, r.User, revoked.UTC().Format(time.RFC3339))
 	}
-	if r.secret == nil {
-		if last, ok := s.recording.Get(r.ID); !ok || s.c.Now().Sub(last.(time.Time)) > recordRetry {
-			s.recording.Add(r.ID, s.c.Now())
+	if r.secret == nil { // not stored yet
+		if last, ok := s.recordAttempts.Get(r.ID); !ok || s.config.Now().Sub(last.(time.Time)) > recordRetry {
+			s.recordAttempts.Add(r.ID, s.config.Now())
 			go s.tryToRecord(context.Background(), r, command.Author{Actor: "credentials"})
 		}
 	}
@@ -104,19 +108,19 @@ func (s *Server) CheckCredential(c *x509.Certificate) error {
 
 // WatchRevocations calls changed immediately and whenever a credential may have been revoked, until ctx ends.
 func (s *Server) WatchRevocations(ctx context.Context, changed func()) {
-	seq := s.c.Hub.Seq()
+	seq := s.config.Hub.Seq()
 	revoked := func(replica *journal.State) bool {
 		changes, err := replica.Since(seq, api.Secrets)
 		seq = replica.Seq()
 		return err != nil || slices.ContainsFunc(changes, func(c journal.Changed) bool {
-			if c.New == nil || !isRecord(c.New.Key) {
+			if c.New == nil || !isCredentialRecord(c.New.Key) {
 				return false
 			}
 			r, _, _ := readRecord(replica, c.New.Key) // an invalid record revokes nothing
 			return !r.Revoked.IsZero()
 		})
 	}
-	for changed(); s.c.Hub.Until(ctx, revoked, api.Secrets) == nil; {
+	for changed(); s.config.Hub.Until(ctx, revoked, api.Secrets) == nil; {
 		changed()
 	}
 }
@@ -126,25 +130,25 @@ func (s *Server) ListCredentials(ctx context.Context, _ *messages.ListCredential
 	if _, err := s.requireAdmin(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.c.Verify(ctx); err != nil {
+	if err := s.config.Verify(ctx); err != nil {
 		return nil, s.toStatus("list credentials", "", unavailable(err))
 	}
-	list, err := s.credentials(s.c.Hub.Snapshot(), func(record) bool { return true })
+	list, err := s.describeCredentials(s.config.Hub.Snapshot(), func(credentialRecord) bool { return true })
 	return list, s.toStatus("list credentials", "", err)
 }
 
-// credentials describes the selected credentials that have not expired.
-func (s *Server) credentials(replica *journal.State, selected func(record) bool) (*messages.CredentialList, error) {
-	all, err := records(replica)
+// describeCredentials describes the selected credentials that have not expired.
+func (s *Server) describeCredentials(replica *journal.State, selected func(credentialRecord) bool) (*messages.CredentialList, error) {
+	all, err := listCredentialRecords(replica)
 	if err != nil {
 		return nil, err
 	}
-	slices.SortFunc(all, func(a, b record) int {
+	slices.SortFunc(all, func(a, b credentialRecord) int {
 		return cmp.Or(cmp.Compare(a.User, b.User), a.Issued.Compare(b.Issued), cmp.Compare(a.ID, b.ID))
 	})
-	list, trusted := &messages.CredentialList{}, s.c.Store.Latest(replica).Trusted()
+	list, trusted := &messages.CredentialList{}, s.config.Store.Latest(replica).Trusted()
 	for _, r := range all {
-		if r.ID == "" || r.Expires.Before(s.c.Now()) || !selected(r) {
+		if r.ID == "" || r.Expires.Before(s.config.Now()) || !selected(r) {
 			continue
 		}
 		m := &messages.CredentialState{
@@ -165,7 +169,7 @@ func (s *Server) credentials(replica *journal.State, selected func(record) bool)
 
 // RevokeCredentials implements [messages.ClusterServer].
 func (s *Server) RevokeCredentials(ctx context.Context, m *messages.RevokeCredentials) (*messages.CredentialList, error) {
-	who, err := s.requireAdmin(ctx)
+	caller, err := s.requireAdmin(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -173,12 +177,12 @@ func (s *Server) RevokeCredentials(ctx context.Context, m *messages.RevokeCreden
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 	defer cancel()
 	var ids []string
-	err = s.retry(ctx, func(replica *journal.State) error {
-		selected, err := s.toRevoke(replica, m)
+	err = s.retryOnConflict(ctx, func(replica *journal.State) error {
+		selected, err := s.recordsToRevoke(replica, m)
 		if err != nil {
 			return err
 		}
-		if err := s.enableFeature(ctx, features.CredentialRevocation, command.Author{User: who.User}); err != nil {
+		if err := s.enableFeature(ctx, features.CredentialRevocation, command.Author{User: caller.User}); err != nil {
 			return err
 		}
 		ids = nil
@@ -187,47 +191,47 @@ func (s *Server) RevokeCredentials(ctx context.Context, m *messages.RevokeCreden
 			if r.ID != "" && !r.Revoked.IsZero() {
 				continue
 			}
-			r.Revoked = s.c.Now()
-			if err := s.save(ctx, r, command.Author{User: who.User}); err != nil {
+			r.Revoked = s.config.Now()
+			if err := s.saveRecord(ctx, r, command.Author{User: caller.User}); err != nil {
 				return err
 			}
-			s.c.Log.Info("revoked a credential", slog.String("id", cmp.Or(r.ID, "all")), slog.String("for", r.User), slog.String("user", who.User))
+			s.config.Log.Info("revoked a credential", slog.String("id", cmp.Or(r.ID, "all")), slog.String("for", r.User), slog.String("user", caller.User))
 		}
 		return nil
 	})
 	if err != nil {
 		return nil, s.toStatus("revoke", "", err)
 	}
-	list, err := s.credentials(s.c.Hub.Snapshot(), func(r record) bool { return slices.Contains(ids, r.ID) })
+	list, err := s.describeCredentials(s.config.Hub.Snapshot(), func(r credentialRecord) bool { return slices.Contains(ids, r.ID) })
 	return list, s.toStatus("revoke", "", err)
 }
 
-// toRevoke returns the records that m selects, stored or not.
-func (s *Server) toRevoke(replica *journal.State, m *messages.RevokeCredentials) ([]record, error) {
+// recordsToRevoke returns the records that m selects, stored or not.
+func (s *Server) recordsToRevoke(replica *journal.State, m *messages.RevokeCredentials) ([]credentialRecord, error) {
 	if der := m.GetCertificate(); der != nil {
 		c, err := x509.ParseCertificate(der)
 		if err != nil {
 			return nil, status.Errorf(codes.InvalidArgument, "invalid client certificate: %v", err)
 		}
-		who, err := s.c.Store.Who(tls.ConnectionState{PeerCertificates: []*x509.Certificate{c}})
+		holder, err := s.config.Store.Who(tls.ConnectionState{PeerCertificates: []*x509.Certificate{c}})
 		if err != nil && !errors.Is(err, pki.ErrClock) {
 			return nil, status.Errorf(codes.InvalidArgument, "nothing to revoke: %v", err)
 		}
-		if who.IsMachine() {
-			return nil, status.Errorf(codes.InvalidArgument, "the certificate belongs to %s: revoke it with \"troupe delete node %s\"", who, who.Node)
+		if holder.IsMachine() {
+			return nil, status.Errorf(codes.InvalidArgument, "the certificate belongs to %s: revoke it with \"troupe delete node %s\"", holder, holder.Node)
 		}
-		r, err := findRecord(replica, c, s.c.Store.State())
-		return []record{r}, err
+		r, err := findRecord(replica, c, s.config.Store.State())
+		return []credentialRecord{r}, err
 	}
 	if user := m.GetUser(); user != "" {
-		all, err := records(replica)
+		all, err := listCredentialRecords(replica)
 		if err != nil {
 			return nil, err
 		}
-		cutoff, _, err := readRecord(replica, userKey(user))
-		cutoff.User, cutoff.Expires = user, s.c.Now().Add(pki.UserLifeMax+pki.Leeway)
+		cutoff, _, err := readRecord(replica, cutoffKey(user))
+		cutoff.User, cutoff.Expires = user, s.config.Now().Add(pki.UserLifeMax+pki.Leeway)
 		// The recorded ones are marked too, in case the server that issued one has a fast clock.
-		return append([]record{cutoff}, slices.DeleteFunc(all, func(r record) bool { return r.ID == "" || r.User != user })...), err
+		return append([]credentialRecord{cutoff}, slices.DeleteFunc(all, func(r credentialRecord) bool { return r.ID == "" || r.User != user })...), err
 	}
 	if m.GetId() == "" {
 		return nil, status.Error(codes.InvalidArgument, "specify an ID, a user or a certificate")
@@ -236,5 +240,5 @@ func (s *Server) toRevoke(replica *journal.State, m *messages.RevokeCredentials)
 	if err == nil && r.ID != m.GetId() {
 		err = status.Errorf(codes.NotFound, "credential %q not found: \"troupe credential ls\" lists the IDs", m.GetId())
 	}
-	return []record{r}, err
+	return []credentialRecord{r}, err
 }

@@ -140,8 +140,8 @@ func TestARestoreKeepsRevocations(t *testing.T) {
 	for _, c := range []*x509.Certificate{before, after} {
 		must(w.srv.RevokeCredentials(t.Context(), byCertificate(c.Raw)))
 	}
-	all := must(records(must(saved.Amended(must(Amend(saved, hub.Snapshot()))))))
-	if len(all) != 2 || slices.ContainsFunc(all, func(r record) bool { return r.Revoked.IsZero() }) {
+	all := must(listCredentialRecords(must(saved.Amended(must(Amend(saved, hub.Snapshot()))))))
+	if len(all) != 2 || slices.ContainsFunc(all, func(r credentialRecord) bool { return r.Revoked.IsZero() }) {
 		t.Errorf("records after the restore: %+v", all)
 	}
 }

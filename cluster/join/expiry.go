@@ -8,11 +8,12 @@ import (
 
 // LastExpiries returns when the last credential of each user expires, among those that are not
 // revoked and were issued for longer than minLifetime.
+// A credential is a user's client certificate.
 func LastExpiries(replica *journal.State, minLifetime time.Duration) (map[string]time.Time, error) {
-	all, err := records(replica)
+	all, err := listCredentialRecords(replica)
 	cutoffs, last := map[string]time.Time{}, map[string]time.Time{}
 	for _, r := range all {
-		if r.ID == "" {
+		if r.ID == "" { // a cutoff, which revokes all of the user's earlier credentials
 			cutoffs[r.User] = r.Revoked
 		}
 	}

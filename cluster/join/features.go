@@ -12,16 +12,17 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// enableFeature records the use of f, or returns FailedPrecondition with the nodes that lack it.
-// It checks the nodes even if f is enabled, because an old node would accept a revoked credential.
+// enableFeature records in the cluster state that f, a feature that every node's release must support, is
+// in use. It returns FailedPrecondition with the nodes that are too old. It checks the nodes even if f is
+// already enabled, because an old node would, for example, accept a revoked credential.
 func (s *Server) enableFeature(ctx context.Context, f features.Feature, author command.Author) error {
-	err := s.retry(ctx, func(replica *journal.State) error {
+	err := s.retryOnConflict(ctx, func(replica *journal.State) error {
 		if err := features.Check(replica, f); err != nil {
 			return err
 		}
 		changes, err := features.Enable(replica, f)
 		if len(changes) > 0 {
-			_, err = s.write(ctx, author, changes[0])
+			_, err = s.commitChange(ctx, author, changes[0])
 		}
 		return err
 	})

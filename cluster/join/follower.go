@@ -14,22 +14,27 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file is each node's part in a CA rotation. The servers publish every step as a CA state with a
+// higher generation (rotation.go). The node stores that state, renews its certificate if the old CA issued
+// it, and reports its progress on its Node, which the next step waits for.
+
 // ProgressAnnotation of a Node is GENERATION/TOKENS: the CA state that the node has applied, and
 // how many of its pods' tokens the previous key has signed. It is absent before the first rotation.
 const ProgressAnnotation = "troupe.sh/ca-progress"
 
 var rotationAuthor = command.Author{Actor: "ca-rotation"}
 
-type progress struct {
+// rotationProgress is the parsed value of [ProgressAnnotation].
+type rotationProgress struct {
 	generation uint64
 	oldTokens  uint32
 }
 
-func (p progress) String() string { return fmt.Sprintf("%d/%d", p.generation, p.oldTokens) }
+func (p rotationProgress) String() string { return fmt.Sprintf("%d/%d", p.generation, p.oldTokens) }
 
-func progressOf(node api.Object) (p progress) {
+func progressOf(node api.Object) (p rotationProgress) {
 	if _, err := fmt.Sscanf(node.GetAnnotations()[ProgressAnnotation], "%d/%d", &p.generation, &p.oldTokens); err != nil {
-		return progress{}
+		return rotationProgress{}
 	}
 	return p
 }
@@ -47,11 +52,11 @@ func findNode(replica *journal.State, name string) api.Object {
 // Follower applies each published CA state on one node and reports when it has.
 type Follower struct {
 	Renewer Renewer
-	Hub     *journal.Hub
-	Server  *Server // nil on a worker node
+	Hub     *journal.Hub // the node's local replica of the cluster state
+	Server  *Server      // nil on a worker node
 	// OldTokens counts the service account tokens of this node's pods that must be replaced.
 	OldTokens func() int
-	// Adopted is called after the node's state has changed from was.
+	// Adopted is called with the previous CA state after the node has stored a new one.
 	Adopted func(was *pki.CAState)
 }
 
@@ -64,7 +69,7 @@ const (
 // Run follows the replica until ctx ends. It is idle unless a rotation is in progress.
 func (f Follower) Run(ctx context.Context) {
 	var generation uint64
-	var logged string
+	var lastLoggedErr string
 	for pause := followPause; ; pause = backoff.Next(pause, followPause, followPauseMax) {
 		resources := []string{pki.StateHolder.Resource}
 		if f.Renewer.Store.State().Generation > 0 {
@@ -77,8 +82,8 @@ func (f Follower) Run(ctx context.Context) {
 		if latest.Generation != generation {
 			generation, pause = latest.Generation, followPause
 		}
-		if err := f.apply(ctx, latest); err != nil && ctx.Err() == nil && err.Error() != logged {
-			logged = err.Error()
+		if err := f.apply(ctx, latest); err != nil && ctx.Err() == nil && err.Error() != lastLoggedErr {
+			lastLoggedErr = err.Error()
 			f.Renewer.Log.Warn("cannot apply the CA rotation yet; retrying", slog.Uint64("generation", generation), slog.Any("error", err))
 		}
 		changed := func(replica *journal.State) bool { return f.Renewer.Store.Latest(replica).Generation != generation }
@@ -91,17 +96,18 @@ func (f Follower) Run(ctx context.Context) {
 	}
 }
 
+// hasWork reports whether there is a CA state to apply, to report as done, or to publish again.
 func (f Follower) hasWork(replica *journal.State) bool {
 	store := f.Renewer.Store
-	own := store.State()
-	if store.Latest(replica) != own {
+	applied := store.State()
+	if store.Latest(replica) != applied {
 		return true
 	}
 	node := findNode(replica, store.Identity().Node)
-	if own.Generation == 0 || node == nil {
+	if applied.Generation == 0 || node == nil {
 		return false
 	}
-	reportedDone := progressOf(node) == progress{generation: own.Generation}
+	reportedDone := progressOf(node) == rotationProgress{generation: applied.Generation}
 	return !reportedDone || f.mustRepublish(replica)
 }
 
@@ -110,18 +116,19 @@ func (f Follower) mustRepublish(replica *journal.State) bool {
 	return f.Server != nil && f.Renewer.Store.Outdated(pki.Published(replica))
 }
 
+// apply brings this node to the latest CA state and reports its progress. It is safe to repeat.
 func (f Follower) apply(ctx context.Context, latest *pki.CAState) error {
 	store := f.Renewer.Store
-	if was := store.State(); latest != was {
+	if previous := store.State(); latest != previous {
 		if f.Server != nil && store.LacksKeys(latest) {
 			if err := f.fetchKeys(ctx, latest); err != nil {
 				return fmt.Errorf("get the new CA's key: %w", err)
 			}
 		}
 		err := store.Adopt(latest)
-		if store.State() != was {
+		if store.State() != previous {
 			f.Renewer.Log.Info("applied a step of the CA rotation", slog.Uint64("generation", latest.Generation), slog.String("signer", latest.Signer.ID()))
-			f.Adopted(was)
+			f.Adopted(previous)
 		}
 		if err != nil {
 			return err
@@ -136,13 +143,14 @@ func (f Follower) apply(ctx context.Context, latest *pki.CAState) error {
 	defer cancel()
 	replica := f.Hub.Snapshot()
 	if f.mustRepublish(replica) {
-		if err := f.Server.publish(ctx, replica, latest, rotationAuthor); err != nil {
+		if err := f.Server.publishCAState(ctx, replica, latest, rotationAuthor); err != nil {
 			return fmt.Errorf("publish the CA state again: %w", err)
 		}
 	}
-	return f.report(ctx, replica, progress{latest.Generation, uint32(f.OldTokens())})
+	return f.reportProgress(ctx, replica, rotationProgress{latest.Generation, uint32(f.OldTokens())})
 }
 
+// fetchKeys gets the new CA's private key from another server.
 func (f Follower) fetchKeys(ctx context.Context, state *pki.CAState) error {
 	store := f.Renewer.Store
 	return f.Renewer.onAnyServer(ctx, func(ctx context.Context, server messages.ClusterClient) error {
@@ -161,17 +169,17 @@ func (f Follower) fetchKeys(ctx context.Context, state *pki.CAState) error {
 	})
 }
 
-// report writes p, unless only the number of old tokens has changed and is not 0 yet.
-func (f Follower) report(ctx context.Context, replica *journal.State, p progress) error {
+// reportProgress writes p, unless only the number of old tokens has changed and is not 0 yet.
+func (f Follower) reportProgress(ctx context.Context, replica *journal.State, p rotationProgress) error {
 	node := findNode(replica, f.Renewer.Store.Identity().Node)
 	if node == nil {
 		return nil
 	}
-	if was := progressOf(node); was.generation == p.generation && (was.oldTokens == 0) == (p.oldTokens == 0) {
+	if reported := progressOf(node); reported.generation == p.generation && (reported.oldTokens == 0) == (p.oldTokens == 0) {
 		return nil
 	}
 	if f.Server != nil {
-		return f.Server.report(ctx, node.GetName(), p)
+		return f.Server.reportProgress(ctx, node.GetName(), p)
 	}
 	return f.Renewer.onAnyServer(ctx, func(ctx context.Context, server messages.ClusterClient) error {
 		if _, err := server.ReportCA(ctx, &messages.ReportCA{Generation: p.generation, OldTokens: p.oldTokens}); err != nil {

@@ -198,8 +198,8 @@ const notValid = "the join token is not valid: it is wrong, has expired or was u
 func TestANodeJoins(t *testing.T) {
 	w := newWorld(t)
 	o := w.member(t, "n1")
-	if who := o.Store.Identity(); who.Node != "n1" || who.Server || o.Store.Cluster() != network || who.Cluster != w.store.Identity().Cluster {
-		t.Errorf("got %+v in %+v, want worker n1 of the server's cluster", who, o.Store.Cluster())
+	if caller := o.Store.Identity(); caller.Node != "n1" || caller.Server || o.Store.Cluster() != network || caller.Cluster != w.store.Identity().Cluster {
+		t.Errorf("got %+v in %+v, want worker n1 of the server's cluster", caller, o.Store.Cluster())
 	}
 	n := w.node(t, "n1")
 	if n == nil || n.Annotations[pki.MachineAnnotation] != o.Store.Machine() || n.Labels["disk"] != "ssd" || n.Spec.PodCIDR == "" ||
@@ -212,7 +212,7 @@ func TestANodeJoins(t *testing.T) {
 	if _, err := seal.Export(o.SealPath); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("it has sealing keys: %v", err)
 	}
-	if sealer, err := seal.Load(w.srv.c.SealPath); err != nil {
+	if sealer, err := seal.Load(w.srv.config.SealPath); err != nil {
 		t.Error(err)
 	} else if _, err := o.Store.OpenCA(sealer); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("it has the CA's key: %v", err)
@@ -235,7 +235,7 @@ func TestAServerJoins(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	theirs, _ := seal.Load(w.srv.c.SealPath)
+	theirs, _ := seal.Load(w.srv.config.SealPath)
 	key := api.Key{Resource: "secrets", Namespace: "default", Name: "a"}
 	if plain, err := sealer.Open(key, theirs.Seal(key, []byte("x"))); err != nil || string(plain) != "x" {
 		t.Errorf("its sealing keys: %q, %v", plain, err)
@@ -602,7 +602,7 @@ func TestTokensAndCredentialsAreForMasters(t *testing.T) {
 	adaCertificate, adaKey := w.user(t, "ada", pki.MastersGroup)
 	bobCertificate, bobKey := w.user(t, "bob", "readers")
 	socket := *w.srv
-	socket.c.Local = pki.Identity{}
+	socket.config.Local = pki.Identity{}
 	for name, c := range map[string]struct {
 		config *tls.Config
 		code   codes.Code
@@ -717,8 +717,8 @@ func TestAServerEnrolsItsOwnNode(t *testing.T) {
 // The leader may be lost at any moment of a start.
 func TestEnrolWaitsForALeader(t *testing.T) {
 	w := newWorld(t)
-	verify, asked, written := w.srv.c.Verify, 0, 0
-	w.srv.c.Verify = func(ctx context.Context) error {
+	verify, asked, written := w.srv.config.Verify, 0, 0
+	w.srv.config.Verify = func(ctx context.Context) error {
 		if asked++; asked == 1 {
 			return journal.ErrNotLeader
 		}
@@ -734,7 +734,7 @@ func TestEnrolWaitsForALeader(t *testing.T) {
 	if err := w.srv.Enrol(t.Context(), fresh); err != nil || asked != 3 || written != 2 {
 		t.Fatalf("%v, asked %d times, wrote %d times", err, asked, written)
 	}
-	w.srv.c.Verify = func(context.Context) error { return journal.ErrNotLeader }
+	w.srv.config.Verify = func(context.Context) error { return journal.ErrNotLeader }
 	if err := w.srv.Enrol(t.Context(), fresh); err != nil {
 		t.Errorf("once more, without a leader: %v", err)
 	}
@@ -758,7 +758,7 @@ func TestDue(t *testing.T) {
 		72 * time.Hour:                {true, true},
 		-pki.Leeway - time.Second:     {true, true}, // the clock was set back
 	} {
-		if got := [2]bool{due(c, begin.Add(at), 0), due(c, begin.Add(at), 1)}; got != want {
+		if got := [2]bool{renewalDue(c, begin.Add(at), 0), renewalDue(c, begin.Add(at), 1)}; got != want {
 			t.Errorf("after %s: %v, want %v", at, got, want)
 		}
 	}
@@ -774,7 +774,7 @@ func FuzzJoin(f *testing.F) {
 			Token: token, Node: node, Address: address, Port: 7420, Version: version, CertificateRequest: request,
 			Labels: map[string]string{key: value}, Taints: []*messages.Taint{nil, {Key: key, Value: value, Effect: effect}}, Now: timestamppb.Now(),
 		}
-		if r, err := parseJoin(m); err == nil && (r.node.Name != node || r.machine == "" || rights.MayLabel(nil, r.node.Labels) != nil) {
+		if r, err := parseJoin(m); err == nil && (r.node.Name != node || r.machineID == "" || rights.MayLabel(nil, r.node.Labels) != nil) {
 			t.Errorf("%v became %v", m, r)
 		}
 	})

@@ -29,81 +29,83 @@ import (
 // leavePollInterval is how often the progress of a leaving node is checked.
 const leavePollInterval = 200 * time.Millisecond
 
-// leaving is one call of Leave.
-type leaving struct {
-	server *Server
-	author command.Author
-	node   api.Key
-	raftID string // the node's Raft server ID; "" for a worker node
-	gone   bool   // the caller is a server whose Node is deleted, and only awaits its removal from Raft
-	send   func(*messages.Leaving) error
+// nodeRemoval is one call of Leave.
+type nodeRemoval struct {
+	server      *Server
+	author      command.Author
+	node        api.Key
+	raftID      string // the node's Raft server ID; "" for a worker node
+	nodeDeleted bool   // the caller is a server whose Node is deleted, and only awaits its removal from Raft
+	send        func(*messages.Leaving) error
 }
 
 // Leave implements [messages.ClusterServer].
+// It removes a node gracefully and streams the progress: it cordons and drains the node, deletes the Node,
+// and waits until a server is out of the Raft configuration.
 func (s *Server) Leave(m *messages.Leave, to grpc.ServerStreamingServer[messages.Leaving]) error {
 	ctx := to.Context()
-	l := &leaving{server: s, node: api.Key{Resource: "nodes", Name: m.GetNode()}, send: to.Send}
+	l := &nodeRemoval{server: s, node: api.Key{Resource: "nodes", Name: m.GetNode()}, send: to.Send}
 	if err := l.authorize(ctx); err != nil {
 		return err
 	}
-	if l.gone {
+	if l.nodeDeleted {
 		if err := l.awaitRaftRemoval(ctx); err != nil {
 			return status.FromContextError(err).Err()
 		}
 		return l.send(&messages.Leaving{Stage: messages.Leaving_STAGE_LEFT})
 	}
-	if err := s.c.Verify(ctx); err != nil {
+	if err := s.config.Verify(ctx); err != nil {
 		return s.toStatus("leave", m.GetNode(), unavailable(err))
 	}
 	if err := l.checkCanLeave(m.GetForce()); err != nil {
 		return s.toStatus("leave", m.GetNode(), err)
 	}
-	s.c.Log.Info("a node is leaving", slog.String("node", m.GetNode()), slog.String("asked", cmp.Or(l.author.User, l.author.Actor)))
+	s.config.Log.Info("a node is leaving", slog.String("node", m.GetNode()), slog.String("asked", cmp.Or(l.author.User, l.author.Actor)))
 	for _, step := range []func(context.Context) error{l.cordon, l.drain, l.deleteNode, l.awaitRaftRemoval} {
 		if err := step(ctx); err != nil {
 			return s.toStatus("leave", m.GetNode(), err)
 		}
 	}
-	s.c.Log.Info("a node has left", slog.String("node", m.GetNode()))
+	s.config.Log.Info("a node has left", slog.String("node", m.GetNode()))
 	return l.send(&messages.Leaving{Stage: messages.Leaving_STAGE_LEFT})
 }
 
 // authorize admits an administrator, or a node that removes itself, and records the caller in l.
-func (l *leaving) authorize(ctx context.Context) error {
+func (l *nodeRemoval) authorize(ctx context.Context) error {
 	s := l.server
 	state, err := tlsState(ctx)
 	if err != nil { // the unix socket
-		who, err := s.requireAdmin(ctx)
-		l.author = command.Author{User: who.User}
+		caller, err := s.requireAdmin(ctx)
+		l.author = command.Author{User: caller.User}
 		return err
 	}
-	who, err := s.c.Store.Who(state)
+	caller, err := s.config.Store.Who(state)
 	if err != nil {
 		return status.Error(codes.Unauthenticated, err.Error())
 	}
-	if !who.IsMachine() {
-		l.author = command.Author{User: who.User}
+	if !caller.IsMachine() {
+		l.author = command.Author{User: caller.User}
 		_, err := s.requireAdmin(ctx)
 		return err
 	}
-	l.author = authorName(who.Machine)
-	if who.Server && who.Node == l.node.Name {
-		l.raftID = s.c.Former(who.Machine)
-		if l.gone = l.raftID != ""; l.gone {
+	l.author = joinAuthor(caller.Machine)
+	if caller.Server && caller.Node == l.node.Name {
+		l.raftID = s.config.Former(caller.Machine) // "" unless its Node is already deleted
+		if l.nodeDeleted = l.raftID != ""; l.nodeDeleted {
 			return nil
 		}
 	}
-	if err := rights.Known(s.c.Hub, who); err != nil {
+	if err := rights.Known(s.config.Hub, caller); err != nil {
 		return status.Error(codes.PermissionDenied, err.Error())
 	}
-	if who.Node != l.node.Name {
-		return status.Errorf(codes.PermissionDenied, "%s cannot remove node %q: a node can remove only itself", who, l.node.Name)
+	if caller.Node != l.node.Name {
+		return status.Errorf(codes.PermissionDenied, "%s cannot remove node %q: a node can remove only itself", caller, l.node.Name)
 	}
 	return nil
 }
 
 // checkCanLeave returns an error if the node cannot leave gracefully. For a server it sets l.raftID.
-func (l *leaving) checkCanLeave(force bool) error {
+func (l *nodeRemoval) checkCanLeave(force bool) error {
 	n, err := l.getNode()
 	if err != nil {
 		return err
@@ -111,7 +113,7 @@ func (l *leaving) checkCanLeave(force bool) error {
 	if n == nil {
 		return status.Errorf(codes.NotFound, "node %q not found: \"troupe members\" lists the nodes", l.node.Name)
 	}
-	if servers := l.server.c.Servers(); slices.Contains(servers, n.Annotations[api.JournalAnnotation]) {
+	if servers := l.server.config.Servers(); slices.Contains(servers, n.Annotations[api.JournalAnnotation]) {
 		if len(servers) == 1 {
 			return status.Errorf(codes.FailedPrecondition, "node %q is the only server: add another first (\"troupe token create --role server\"), or delete the cluster with \"troupe down --purge\" on each node", n.Name)
 		}
@@ -129,26 +131,27 @@ func (l *leaving) checkCanLeave(force bool) error {
 	if force {
 		return nil
 	}
-	var bare []string
-	for _, r := range l.server.c.Hub.Index(api.OnNode(n.Name), "pods") {
+	var unmanagedPods []string
+	for _, r := range l.server.config.Hub.Index(api.OnNode(n.Name), "pods") {
 		o, err := r.Object()
 		if err != nil {
 			return fmt.Errorf("read %s: %w", r.Key, err)
 		}
 		if p := o.(*corev1.Pod); metav1.GetControllerOf(p) == nil && !api.Ended(p.Status.Phase) {
-			bare = append(bare, p.Namespace+"/"+p.Name)
+			unmanagedPods = append(unmanagedPods, p.Namespace+"/"+p.Name)
 		}
 	}
-	if len(bare) > 0 {
-		return status.Errorf(codes.FailedPrecondition, "node %q has pods that no controller would replace: %s; delete them, or use --force to lose them", n.Name, strings.Join(bare, ", "))
+	if len(unmanagedPods) > 0 {
+		return status.Errorf(codes.FailedPrecondition, "node %q has pods that no controller would replace: %s; delete them, or use --force to lose them", n.Name, strings.Join(unmanagedPods, ", "))
 	}
 	return l.checkNoVolumes()
 }
 
-// onlyWitnessesRemain reports whether all servers but the leaving one are witnesses.
-func (l *leaving) onlyWitnessesRemain(servers []string) bool {
+// onlyWitnessesRemain reports whether all servers but the leaving one are witnesses,
+// which vote but run no workloads.
+func (l *nodeRemoval) onlyWitnessesRemain(servers []string) bool {
 	witnesses := 0
-	for _, r := range l.server.c.Hub.List("nodes", "") {
+	for _, r := range l.server.config.Hub.List("nodes", "") {
 		o, _ := r.Object() // an unreadable Node does not count
 		if n, _ := o.(*corev1.Node); witness.Is(n) && slices.Contains(servers, n.Annotations[api.JournalAnnotation]) {
 			witnesses++
@@ -158,9 +161,9 @@ func (l *leaving) onlyWitnessesRemain(servers []string) bool {
 }
 
 // checkNoVolumes returns an error that lists the PVCs whose data is on the node, if any.
-func (l *leaving) checkNoVolumes() error {
+func (l *nodeRemoval) checkNoVolumes() error {
 	var claims []string
-	for _, r := range l.server.c.Hub.List(api.Volumes, "") {
+	for _, r := range l.server.config.Hub.List(api.Volumes, "") {
 		o, err := r.Object()
 		if err != nil {
 			return fmt.Errorf("read %s: %w", r.Key, err)
@@ -177,8 +180,8 @@ func (l *leaving) checkNoVolumes() error {
 }
 
 // getNode returns the Node from the replica, or nil if it is gone.
-func (l *leaving) getNode() (*corev1.Node, error) {
-	r, ok := l.server.c.Hub.Get(l.node)
+func (l *nodeRemoval) getNode() (*corev1.Node, error) {
+	r, ok := l.server.config.Hub.Get(l.node)
 	if !ok {
 		return nil, nil
 	}
@@ -190,7 +193,7 @@ func (l *leaving) getNode() (*corev1.Node, error) {
 }
 
 // changeNode commits the change that f returns, if any, and retries on conflicts.
-func (l *leaving) changeNode(ctx context.Context, f func(*corev1.Node) *command.Change) error {
+func (l *nodeRemoval) changeNode(ctx context.Context, f func(*corev1.Node) *command.Change) error {
 	for {
 		n, err := l.getNode()
 		if err != nil || n == nil {
@@ -201,7 +204,7 @@ func (l *leaving) changeNode(ctx context.Context, f func(*corev1.Node) *command.
 			return nil
 		}
 		c.Key, c.UID, c.Version = l.node, n.UID, api.VersionOf(n)
-		switch _, err := l.server.write(ctx, l.author, *c); {
+		switch _, err := l.server.commitChange(ctx, l.author, *c); {
 		case apierrors.IsNotFound(err):
 			return nil
 		case !apierrors.IsConflict(err):
@@ -213,7 +216,7 @@ func (l *leaving) changeNode(ctx context.Context, f func(*corev1.Node) *command.
 	}
 }
 
-func (l *leaving) wait(ctx context.Context) error {
+func (l *nodeRemoval) wait(ctx context.Context) error {
 	select {
 	case <-time.After(leavePollInterval):
 		return nil
@@ -222,7 +225,7 @@ func (l *leaving) wait(ctx context.Context) error {
 	}
 }
 
-func (l *leaving) cordon(ctx context.Context) error {
+func (l *nodeRemoval) cordon(ctx context.Context) error {
 	return l.changeNode(ctx, func(n *corev1.Node) *command.Change {
 		if n.Spec.Unschedulable {
 			return nil
@@ -235,11 +238,11 @@ func (l *leaving) cordon(ctx context.Context) error {
 
 // drain deletes the node's pods and waits until they are gone. It skips DaemonSet pods, which would be
 // re-created immediately and are deleted with the Node.
-func (l *leaving) drain(ctx context.Context) error {
+func (l *nodeRemoval) drain(ctx context.Context) error {
 	var reported []string
 	for {
-		var left []string
-		for _, r := range l.server.c.Hub.Index(api.OnNode(l.node.Name), "pods") {
+		var remaining []string
+		for _, r := range l.server.config.Hub.Index(api.OnNode(l.node.Name), "pods") {
 			pod, err := r.Object()
 			if err != nil {
 				return fmt.Errorf("read %s: %w", r.Key, err)
@@ -247,18 +250,18 @@ func (l *leaving) drain(ctx context.Context) error {
 			if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.Kind == "DaemonSet" {
 				continue
 			}
-			left = append(left, r.Key.Namespace+"/"+r.Key.Name)
+			remaining = append(remaining, r.Key.Namespace+"/"+r.Key.Name)
 			if err := l.deletePod(ctx, pod); err != nil {
 				return err
 			}
 		}
-		slices.Sort(left)
-		if len(left) == 0 {
+		slices.Sort(remaining)
+		if len(remaining) == 0 {
 			return nil
 		}
-		if !slices.Equal(left, reported) {
-			reported = left
-			if err := l.send(&messages.Leaving{Stage: messages.Leaving_STAGE_PODS, Pods: left}); err != nil {
+		if !slices.Equal(remaining, reported) {
+			reported = remaining
+			if err := l.send(&messages.Leaving{Stage: messages.Leaving_STAGE_PODS, Pods: remaining}); err != nil {
 				return err
 			}
 		}
@@ -269,34 +272,34 @@ func (l *leaving) drain(ctx context.Context) error {
 }
 
 // deletePod starts a pod's graceful deletion, unless it is already terminating.
-func (l *leaving) deletePod(ctx context.Context, o api.Object) error {
+func (l *nodeRemoval) deletePod(ctx context.Context, o api.Object) error {
 	if o.GetDeletionTimestamp() != nil {
 		return nil
 	}
-	_, err := l.server.write(ctx, l.author, command.BeginDelete(o, l.server.c.Now()))
+	_, err := l.server.commitChange(ctx, l.author, command.BeginDelete(o, l.server.config.Now()))
 	if apierrors.IsConflict(err) || apierrors.IsNotFound(err) {
 		return nil // drain checks the pod again
 	}
 	return err
 }
 
-func (l *leaving) deleteNode(ctx context.Context) error {
+func (l *nodeRemoval) deleteNode(ctx context.Context) error {
 	return l.changeNode(ctx, func(*corev1.Node) *command.Change { return &command.Change{Op: command.Delete} })
 }
 
-// awaitRaftRemoval waits until the control tree has removed the server from Raft. Raft notifies a server of
+// awaitRaftRemoval waits until the leader has removed the server from Raft. Raft notifies a server of
 // its own removal only once, and that message can be lost, so a server that removes itself also asks the
-// others.
-func (l *leaving) awaitRaftRemoval(ctx context.Context) error {
+// others, through Config.Unseated.
+func (l *nodeRemoval) awaitRaftRemoval(ctx context.Context) error {
 	if l.raftID == "" {
 		return nil
 	}
 	if err := l.send(&messages.Leaving{Stage: messages.Leaving_STAGE_JOURNAL}); err != nil {
 		return err
 	}
-	c := l.server.c
-	itself := l.node.Name == c.Store.Identity().Node
-	for slices.Contains(c.Servers(), l.raftID) && !(itself && c.Unseated(ctx)) {
+	c := l.server.config
+	removesSelf := l.node.Name == c.Store.Identity().Node
+	for slices.Contains(c.Servers(), l.raftID) && !(removesSelf && c.Unseated(ctx)) {
 		if err := l.wait(ctx); err != nil {
 			return err
 		}

@@ -64,7 +64,7 @@ func (w *world) createPod(name, node string, controlled bool) {
 func TestANodeLeaves(t *testing.T) {
 	w := newWorld(t)
 	servers := []string{"other"}
-	w.srv.c.Servers = func() []string { return servers }
+	w.srv.config.Servers = func() []string { return servers }
 	o := w.member(t, "n1")
 	w.ready(t, "n1", corev1.ConditionTrue)
 	w.createPod("a", "n1", true)
@@ -109,7 +109,7 @@ func TestAServerLeavesTheJournal(t *testing.T) {
 	}
 	w.ready(t, "s2", corev1.ConditionTrue)
 	looks := 0
-	w.srv.c.Servers = func() []string { // the server stays in Raft for a few polls
+	w.srv.config.Servers = func() []string { // the server stays in Raft for a few polls
 		if looks++; w.node(t, "s2") == nil && looks > 4 {
 			return []string{"1"}
 		}
@@ -129,9 +129,9 @@ func TestALeavingServerConfirmsRemovalWithAPeer(t *testing.T) {
 	}
 	w.ready(t, "s2", corev1.ConditionTrue)
 	both, looks := []string{"1", o.Store.Machine()}, 0
-	own := w.srv.c
-	w.srv.c.Former = func(machine string) string { return machine }
-	w.srv.c.Servers = func() []string {
+	own := w.srv.config
+	w.srv.config.Former = func(machine string) string { return machine }
+	w.srv.config.Servers = func() []string {
 		if looks++; looks > 2 {
 			return both[:1]
 		}
@@ -150,7 +150,7 @@ func TestALeavingServerConfirmsRemovalWithAPeer(t *testing.T) {
 
 func TestDaemonSetPodsDoNotBlockLeave(t *testing.T) {
 	w := newWorld(t)
-	w.srv.c.Servers = func() []string { return []string{"other"} }
+	w.srv.config.Servers = func() []string { return []string{"other"} }
 	o := w.member(t, "n1")
 	w.ready(t, "n1", corev1.ConditionTrue)
 	w.reg.Must(&corev1.Pod{
@@ -171,7 +171,7 @@ func TestLeaveIsRefused(t *testing.T) {
 	if err := Join(t.Context(), server); err != nil {
 		t.Fatal(err)
 	}
-	w.srv.c.Servers = func() []string { return []string{server.Store.Machine()} }
+	w.srv.config.Servers = func() []string { return []string{server.Store.Machine()} }
 	one, bare := w.member(t, "n1"), w.member(t, "n2")
 	for _, name := range []string{"s2", "n2"} {
 		w.ready(t, name, corev1.ConditionTrue)

@@ -21,14 +21,17 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// This file is the node's side of checking that a server can reach it.
+// This file is the node's side of checking that a server can reach it before it joins.
+// With a WireGuard mesh, the proof is a handshake. Otherwise the node listens on the agent's ports and
+// sends a random string, the greeting, which the server compares with the one in the join request.
 
 // ErrHost marks a failure of the joining host, which no other server or attempt can avoid.
 var ErrHost = errors.New("this host cannot join")
 
 // NodeMesh is a joining node's WireGuard interface.
 type NodeMesh interface {
-	// Announcement describes the node. It creates no interface.
+	// Announcement returns what peers need to connect to the node, such as its public key. It creates no
+	// interface.
 	Announcement() (mesh.Announcement, error)
 	// Greet tries to complete a handshake with a server, first at addr, until stop is called.
 	Greet(server mesh.Announcement, addr netip.Addr) (stop func(), err error)
@@ -39,7 +42,7 @@ type NodeMesh interface {
 // prepare asks the server how it checks that this node is reachable, and completes req. The host takes part in
 // that check until stop is called.
 func (o Options) prepare(ctx context.Context, client messages.ClusterClient, req *messages.Join) (stop func(), err error) {
-	announceErr := o.announce(req) // it matters only to a cluster with a mesh
+	announceErr := o.addAnnouncement(req) // it matters only to a cluster with a mesh
 	var server peer.Peer
 	req.Now = timestamppb.New(o.Now())
 	prepared, err := client.PrepareJoin(ctx, req, grpc.Peer(&server))
@@ -49,23 +52,23 @@ func (o Options) prepare(ctx context.Context, client messages.ClusterClient, req
 	if err != nil && (status.Code(err) != codes.Unimplemented || server.LocalAddr == nil) { // an earlier release checks nothing
 		return nil, err
 	}
-	at, err := o.Locate(addrOf(server.LocalAddr))
+	agentAddr, err := o.Locate(addrOf(server.LocalAddr))
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrHost, err)
 	}
-	req.Address, req.Port = at.Addr().String(), uint32(at.Port())
+	req.Address, req.Port = agentAddr.Addr().String(), uint32(agentAddr.Port())
 	if prepared.GetWireguard() == "" {
 		if o.RequireMesh {
 			return nil, fmt.Errorf(`%w with --wireguard, because the cluster does not use WireGuard: run "troupe wireguard on" on a server, and join again with the same token`, ErrHost)
 		}
 		req.Wireguard, req.Greeting = "", []byte(rand.Text())
-		return greet(at, req.Greeting)
+		return serveGreeting(agentAddr, req.Greeting)
 	}
 	announced, err := mesh.ParseAnnouncement(prepared.Wireguard)
 	if err != nil {
 		return nil, fmt.Errorf("invalid WireGuard announcement in the server's response: %w", err)
 	}
-	if err := o.announce(req); err != nil { // Locate may have selected another network
+	if err := o.addAnnouncement(req); err != nil { // Locate may have selected another network
 		return nil, err
 	}
 	if stop, err = o.Mesh.Greet(announced, addrOf(server.Addr)); err != nil {
@@ -74,15 +77,16 @@ func (o Options) prepare(ctx context.Context, client messages.ClusterClient, req
 	return stop, nil
 }
 
-func (o Options) announce(req *messages.Join) error {
-	own, err := o.Mesh.Announcement()
+// addAnnouncement validates this node's WireGuard announcement and adds it to req.
+func (o Options) addAnnouncement(req *messages.Join) error {
+	announcement, err := o.Mesh.Announcement()
 	if err == nil {
-		_, err = mesh.ParseAnnouncement(own.String())
+		_, err = mesh.ParseAnnouncement(announcement.String())
 	}
 	if err != nil {
 		return fmt.Errorf("%w a cluster with WireGuard: %w", ErrHost, err)
 	}
-	req.Wireguard = own.String()
+	req.Wireguard = announcement.String()
 	return nil
 }
 
@@ -91,8 +95,8 @@ func addrOf(a net.Addr) netip.Addr {
 	return tcp.AddrPort().Addr().Unmap()
 }
 
-// greet sends greeting to each connection at the agent's two ports, until stop is called.
-func greet(at netip.AddrPort, greeting []byte) (stop func(), err error) {
+// serveGreeting sends greeting to each connection at the agent's two ports, until stop is called.
+func serveGreeting(agentAddr netip.AddrPort, greeting []byte) (stop func(), err error) {
 	var listeners []net.Listener
 	var serving sync.WaitGroup
 	stop = func() {
@@ -101,8 +105,8 @@ func greet(at netip.AddrPort, greeting []byte) (stop func(), err error) {
 		}
 		serving.Wait()
 	}
-	for _, port := range []uint16{at.Port(), at.Port() + 1} {
-		l, err := net.Listen("tcp", netip.AddrPortFrom(at.Addr(), port).String())
+	for _, port := range []uint16{agentAddr.Port(), agentAddr.Port() + 1} {
+		l, err := net.Listen("tcp", netip.AddrPortFrom(agentAddr.Addr(), port).String())
 		if err != nil {
 			stop()
 			return nil, fmt.Errorf("%w: %w: free the port, or choose another with --port", ErrHost, err)

@@ -21,17 +21,20 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
+// This file stores a record of each user's client certificate (credential), so that certificates can be
+// listed and revoked.
+
 // Records hold nothing confidential. They are Secrets in kube-system because a user who can
-// write those can create join tokens too. The API server protects those of revocations.
+// write those can create join tokens too. The API server protects the records of revocations.
 const (
 	recordPrefix = pki.RecordPrefix
 	recordType   = corev1.SecretType("troupe.sh/credential")
 	recordData   = pki.RecordField
 )
 
-// record describes a user's client certificate. A record without an ID is a cutoff: it revokes
+// credentialRecord describes a user's client certificate. A record without an ID is a cutoff: it revokes
 // every certificate that was issued for User until Revoked.
-type record struct {
+type credentialRecord struct {
 	ID       string    `json:"id,omitempty"`
 	User     string    `json:"user"`
 	Groups   []string  `json:"groups,omitempty"`
@@ -57,15 +60,15 @@ func recordKey(suffix string) api.Key {
 	return api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: recordPrefix + suffix}
 }
 
-func userKey(user string) api.Key { return recordKey("user-" + shortHash([]byte(user))) }
+func cutoffKey(user string) api.Key { return recordKey("user-" + shortHash([]byte(user))) }
 
-func isRecord(key api.Key) bool {
+func isCredentialRecord(key api.Key) bool {
 	return key.Namespace == metav1.NamespaceSystem && strings.HasPrefix(key.Name, recordPrefix)
 }
 
-// recordOf describes a verified certificate.
-func recordOf(c *x509.Certificate, state *pki.CAState) record {
-	r := record{
+// newCredentialRecord describes a verified certificate.
+func newCredentialRecord(c *x509.Certificate, state *pki.CAState) credentialRecord {
+	r := credentialRecord{
 		ID: credentialID(c), User: c.Subject.CommonName, Groups: c.Subject.Organization,
 		Issued: c.NotBefore.Add(pki.Leeway), Expires: c.NotAfter, // Kubernetes' signer backdates by as much
 	}
@@ -78,15 +81,15 @@ func recordOf(c *x509.Certificate, state *pki.CAState) record {
 }
 
 // findRecord returns the stored record of c, or else a new one.
-func findRecord(replica *journal.State, c *x509.Certificate, state *pki.CAState) (record, error) {
+func findRecord(replica *journal.State, c *x509.Certificate, state *pki.CAState) (credentialRecord, error) {
 	r, found, err := readRecord(replica, recordKey(credentialID(c)))
 	if found || err != nil {
 		return r, err
 	}
-	return recordOf(c, state), nil
+	return newCredentialRecord(c, state), nil
 }
 
-func readRecord(replica *journal.State, key api.Key) (r record, found bool, err error) {
+func readRecord(replica *journal.State, key api.Key) (r credentialRecord, found bool, err error) {
 	stored, ok := replica.Get(key)
 	if !ok {
 		return r, false, nil
@@ -102,9 +105,9 @@ func readRecord(replica *journal.State, key api.Key) (r record, found bool, err 
 	return r, true, nil
 }
 
-func records(replica *journal.State) (all []record, err error) {
+func listCredentialRecords(replica *journal.State) (all []credentialRecord, err error) {
 	for _, stored := range replica.List(api.Secrets, metav1.NamespaceSystem) {
-		if isRecord(stored.Key) {
+		if isCredentialRecord(stored.Key) {
 			r, _, err := readRecord(replica, stored.Key)
 			if err != nil {
 				return nil, err
@@ -116,19 +119,19 @@ func records(replica *journal.State) (all []record, err error) {
 }
 
 // revokedAt is when r was revoked, by its ID or by its user's cutoff; zero if it was not.
-func (r record) revokedAt(replica *journal.State) (time.Time, error) {
+func (r credentialRecord) revokedAt(replica *journal.State) (time.Time, error) {
 	if !r.Revoked.IsZero() {
 		return r.Revoked, nil
 	}
-	cutoff, found, err := readRecord(replica, userKey(r.User))
+	cutoff, found, err := readRecord(replica, cutoffKey(r.User))
 	if !found || r.Issued.After(cutoff.Revoked) {
 		return time.Time{}, err
 	}
 	return cutoff.Revoked, nil
 }
 
-// save creates r, or replaces the version that r was read from.
-func (s *Server) save(ctx context.Context, r record, author command.Author) error {
+// saveRecord creates r, or replaces the version that r was read from.
+func (s *Server) saveRecord(ctx context.Context, r credentialRecord, author command.Author) error {
 	text, err := json.Marshal(r)
 	if err != nil {
 		return err
@@ -137,12 +140,12 @@ func (s *Server) save(ctx context.Context, r record, author command.Author) erro
 	if r.secret != nil {
 		changed := r.secret.DeepCopy()
 		changed.Data, changed.OwnerReferences = data, nil // the record must not be garbage-collected
-		_, err = s.write(ctx, author, command.Replace(r.secret, changed))
+		_, err = s.commitChange(ctx, author, command.Replace(r.secret, changed))
 		return err
 	}
 	key := recordKey(r.ID)
 	if r.ID == "" {
-		key = userKey(r.User)
+		key = cutoffKey(r.User)
 	}
 	secret, err := strategy.Prepare(&corev1.Secret{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Secret"},
@@ -152,23 +155,23 @@ func (s *Server) save(ctx context.Context, r record, author command.Author) erro
 	if err != nil {
 		return err
 	}
-	_, err = s.write(ctx, author, command.Change{Op: command.Create, Key: key, Object: secret})
+	_, err = s.commitChange(ctx, author, command.Change{Op: command.Create, Key: key, Object: secret})
 	return err
 }
 
 // deleteExpiredRecords keeps a record until every server's clock has passed its expiry. It keeps
 // all revocations, because a clock that is ahead makes a credential only appear expired.
 func (s *Server) deleteExpiredRecords(ctx context.Context, author command.Author) error {
-	all, err := records(s.c.Hub.Snapshot())
+	all, err := listCredentialRecords(s.config.Hub.Snapshot())
 	if err != nil {
 		return err
 	}
 	for _, r := range all {
-		if s.c.Now().Sub(r.Expires) <= pki.Leeway || !r.Revoked.IsZero() {
+		if s.config.Now().Sub(r.Expires) <= pki.Leeway || !r.Revoked.IsZero() {
 			continue
 		}
 		change := command.Change{Op: command.Delete, Key: api.KeyOf(r.secret), UID: r.secret.UID, Version: api.VersionOf(r.secret)}
-		if _, err := s.write(ctx, author, change); err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
+		if _, err := s.commitChange(ctx, author, change); err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
 			return err
 		}
 	}

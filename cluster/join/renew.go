@@ -33,12 +33,12 @@ type Renewer struct {
 }
 
 const (
-	renewCheckInterval = time.Minute      // between checks of the certificate
-	stepCheck          = time.Second      // between checks for a step of the clock, which can invalidate the certificate
-	renewRetry         = 30 * time.Second // after a failure, doubling
-	renewRetryMax      = 10 * time.Minute
-	expiredRetry       = time.Second // after expiry, when the node's pods are seconds from eviction
-	renewJitter        = 0.1         // of the last third of the lifetime; spreads the nodes' renewals
+	renewCheckInterval     = time.Minute      // between checks of the certificate
+	clockJumpCheckInterval = time.Second      // between checks for a jump of the clock, which can invalidate the certificate
+	renewRetry             = 30 * time.Second // after a failure, doubling
+	renewRetryMax          = 10 * time.Minute
+	expiredRetry           = time.Second // after expiry, when the node's pods are seconds from eviction
+	renewJitter            = 0.1         // of the last third of the lifetime; spreads the nodes' renewals
 )
 
 // Run renews the certificate until ctx ends. It starts immediately if the certificate is due, expired or not
@@ -47,42 +47,43 @@ func (r Renewer) Run(ctx context.Context) {
 	if r.Now == nil {
 		r.Now = time.Now
 	}
-	jitter, again := rand.Float64(), time.Duration(0)
-	var warned time.Time
+	jitter, retryDelay := rand.Float64(), time.Duration(0)
+	var warnedAt time.Time
 	for {
-		wait, checked := renewCheckInterval, r.Now()
-		if c := r.Store.Certificate(); c != nil && (due(c, r.Now(), jitter) || !r.hasAllSANs(c)) {
+		wait, checkedAt := renewCheckInterval, r.Now()
+		if c := r.Store.Certificate(); c != nil && (renewalDue(c, r.Now(), jitter) || !r.hasAllSANs(c)) {
 			err := r.Renew(ctx)
 			switch {
 			case err == nil:
-				jitter, again = rand.Float64(), 0
+				jitter, retryDelay = rand.Float64(), 0
 				r.Log.Debug("renewed this node's certificate", slog.Time("expires", r.Store.Certificate().NotAfter))
 			case ctx.Err() != nil:
 				return
 			default:
-				again = backoff.Next(again, renewRetry, renewRetryMax)
-				wait = again/2 + rand.N(again/2)
-				if checked.After(c.NotAfter) || checked.Before(c.NotBefore) {
+				retryDelay = backoff.Next(retryDelay, renewRetry, renewRetryMax)
+				wait = retryDelay/2 + rand.N(retryDelay/2)
+				if checkedAt.After(c.NotAfter) || checkedAt.Before(c.NotBefore) {
 					wait = expiredRetry/2 + rand.N(expiredRetry/2)
 				}
-				if time.Since(warned) >= renewCheckInterval {
-					warned = time.Now()
+				if time.Since(warnedAt) >= renewCheckInterval {
+					warnedAt = time.Now()
 					r.Log.Warn("cannot renew this node's certificate", slog.Time("expires", c.NotAfter), slog.Any("error", err))
 				}
 			}
 		}
-		for ; wait > 0 && wallclock.Step(checked, r.Now()) == 0; wait -= stepCheck {
+		// Sleep for wait, but wake early if the wall clock jumps.
+		for ; wait > 0 && wallclock.Step(checkedAt, r.Now()) == 0; wait -= clockJumpCheckInterval {
 			select {
 			case <-ctx.Done():
 				return
-			case <-time.After(min(wait, stepCheck)):
+			case <-time.After(min(wait, clockJumpCheckInterval)):
 			}
 		}
 	}
 }
 
-// due reports whether c should be renewed now. jitter is between 0 and 1.
-func due(c *x509.Certificate, now time.Time, jitter float64) bool {
+// renewalDue reports whether c should be renewed now. jitter is between 0 and 1.
+func renewalDue(c *x509.Certificate, now time.Time, jitter float64) bool {
 	at := pki.Due(c)
 	at = at.Add(time.Duration(jitter * renewJitter * float64(c.NotAfter.Sub(at))))
 	return !now.Before(at) || now.Before(c.NotBefore)

@@ -19,23 +19,23 @@ import (
 // first server of a rebuilt cluster. So the current Nodes stay, and only regain the labels and taints that
 // they had in the snapshot. Join tokens are dropped, because they may have been used. Revoked credentials stay
 // revoked.
-func Amend(saved, now *journal.State) (changes []journal.Change, err error) {
+func Amend(saved, current *journal.State) (changes []journal.Change, err error) {
 	for _, r := range saved.List(api.Secrets, metav1.NamespaceSystem) {
 		if strings.HasPrefix(r.Key.Name, tokenPrefix) {
-			changes = append(changes, journal.Change{Key: r.Key})
+			changes = append(changes, journal.Change{Key: r.Key}) // no value: a deletion
 		}
 	}
-	for _, r := range now.List(api.Secrets, metav1.NamespaceSystem) {
-		if isRecord(r.Key) {
+	for _, r := range current.List(api.Secrets, metav1.NamespaceSystem) {
+		if isCredentialRecord(r.Key) {
 			changes = append(changes, journal.Change{Key: r.Key, Value: r.Value, Index: r.Index})
 		}
 	}
 	for _, r := range saved.List("nodes", "") {
-		if _, ok := now.Get(r.Key); !ok {
+		if _, ok := current.Get(r.Key); !ok {
 			changes = append(changes, journal.Change{Key: r.Key})
 		}
 	}
-	for _, r := range now.List("nodes", "") {
+	for _, r := range current.List("nodes", "") {
 		c := journal.Change{Key: r.Key, Value: r.Value, Index: r.Index}
 		if old, ok := saved.Get(r.Key); ok {
 			if c.Value, err = mergeLabelsAndTaints(r, old); err != nil {
@@ -47,23 +47,24 @@ func Amend(saved, now *journal.State) (changes []journal.Change, err error) {
 	return changes, nil
 }
 
-// mergeLabelsAndTaints encodes the Node now with the labels and administrator's taints that only old has.
-func mergeLabelsAndTaints(now, old *journal.Record) ([]byte, error) {
-	is, err := now.Object()
+// mergeLabelsAndTaints encodes the current Node, plus the labels and administrator's taints that only its
+// saved version has.
+func mergeLabelsAndTaints(current, saved *journal.Record) ([]byte, error) {
+	currentObject, err := current.Object()
 	if err != nil {
 		return nil, err
 	}
-	o, err := old.Object()
+	savedObject, err := saved.Object()
 	if err != nil {
 		return nil, err
 	}
-	node, was := is.DeepCopyObject().(*corev1.Node), o.(*corev1.Node)
+	node, savedNode := currentObject.DeepCopyObject().(*corev1.Node), savedObject.(*corev1.Node)
 	labels := map[string]string{}
-	maps.Copy(labels, was.Labels)
+	maps.Copy(labels, savedNode.Labels)
 	delete(labels, serverLabel)
 	maps.Copy(labels, node.Labels)
 	node.Labels = labels
-	for _, t := range was.Spec.Taints {
+	for _, t := range savedNode.Spec.Taints {
 		isSystemTaint := strings.HasPrefix(t.Key, "node.kubernetes.io/") // reflects the node's state at that time
 		if !isSystemTaint && !slices.ContainsFunc(node.Spec.Taints, func(has corev1.Taint) bool { return has.MatchTaint(&t) }) {
 			node.Spec.Taints = append(node.Spec.Taints, t)

@@ -13,11 +13,12 @@ import (
 // serverLabel is how Kubernetes' tools recognize servers.
 const serverLabel = "node-role.kubernetes.io/control-plane"
 
-// markRole records in n which host it is, and the role of that host.
-func markRole(n *corev1.Node, machine string, role pki.Role) {
+// setIdentityAndRole records in n the host's machine ID, which derives from its public key, and its role:
+// worker, server, or witness (a server that votes but runs no workloads).
+func setIdentityAndRole(n *corev1.Node, machineID string, role pki.Role) {
 	// A recovered server enrols with a new key and without a token, and stays a witness if it was one.
-	isWitness := role == pki.RoleWitness || witness.Is(n) && n.Annotations[pki.MachineAnnotation] != machine
-	metav1.SetMetaDataAnnotation(&n.ObjectMeta, pki.MachineAnnotation, machine)
+	isWitness := role == pki.RoleWitness || witness.Is(n) && n.Annotations[pki.MachineAnnotation] != machineID
+	metav1.SetMetaDataAnnotation(&n.ObjectMeta, pki.MachineAnnotation, machineID)
 	n.Labels = maps.Clone(n.Labels)
 	delete(n.Labels, serverLabel)
 	if role.IsServer() {

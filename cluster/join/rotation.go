@@ -21,16 +21,22 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file has the RPCs that rotate the cluster's CA in three steps. Start adds a new CA that is trusted
+// but does not sign (CAState.Next). Switch makes it the signer, while the old CA stays trusted (Previous)
+// and still signs the API server's certificate for pods (ForPods). Finish retires the old CA. Each step is
+// published in an annotation, and the next waits until the nodes have applied it (follower.go).
+
 // GetCAStatus implements [messages.ClusterServer].
 func (s *Server) GetCAStatus(ctx context.Context, _ *messages.GetCAStatus) (*messages.CAStatus, error) {
 	return s.stepCA(ctx, "get the CA status", func(*pki.CAState, *messages.CAStatus) (*pki.CAState, error) { return nil, nil })
 }
 
 // RotateCA implements [messages.ClusterServer].
+// Each call takes at most one step, so the client repeats it.
 func (s *Server) RotateCA(ctx context.Context, m *messages.RotateCA) (*messages.CAStatus, error) {
-	who, err := s.requireAdmin(ctx)
+	caller, err := s.requireAdmin(ctx)
 	if err == nil && (m.Start || m.Restart) {
-		err = s.enableFeature(ctx, features.CARotation, command.Author{User: who.User})
+		err = s.enableFeature(ctx, features.CARotation, command.Author{User: caller.User})
 	}
 	if err != nil {
 		return nil, s.toStatus("rotate the CA", "", err)
@@ -39,12 +45,12 @@ func (s *Server) RotateCA(ctx context.Context, m *messages.RotateCA) (*messages.
 		switch {
 		case state.Previous != nil && m.Restart:
 			return nil, status.Error(codes.FailedPrecondition, `the new CA already signs: run "troupe ca finish", then start another rotation`)
-		case state.Previous != nil:
+		case state.Previous != nil: // already switched
 			return nil, nil
 		case m.Restart, m.Start && state.Next == nil:
-			return s.c.Store.Start(state)
+			return s.config.Store.Start(state)
 		case state.Next != nil && len(progress.PendingNodes) == 0:
-			return s.c.Store.Switch(state)
+			return s.config.Store.Switch(state)
 		}
 		return nil, nil
 	})
@@ -53,7 +59,7 @@ func (s *Server) RotateCA(ctx context.Context, m *messages.RotateCA) (*messages.
 // FinishCARotation implements [messages.ClusterServer].
 func (s *Server) FinishCARotation(ctx context.Context, m *messages.FinishCARotation) (*messages.CAStatus, error) {
 	return s.stepCA(ctx, "finish the CA rotation", func(state *pki.CAState, progress *messages.CAStatus) (*pki.CAState, error) {
-		releasePods := m.WithdrawFromPods || progress.OldPods == 0
+		retireForPods := m.WithdrawFromPods || progress.OldPods == 0
 		switch client, err := tlsState(ctx); {
 		case state.Next != nil:
 			return nil, status.Error(codes.FailedPrecondition, `the new CA does not sign yet: run "troupe ca rotate" first`)
@@ -61,7 +67,9 @@ func (s *Server) FinishCARotation(ctx context.Context, m *messages.FinishCARotat
 			return nil, status.Error(codes.FailedPrecondition, `no CA rotation is in progress: "troupe ca rotate" starts one`)
 		case err == nil && state.Previous.Issued(client.PeerCertificates[0]):
 			return nil, status.Error(codes.FailedPrecondition, `your own certificate is from the old CA, so this would lock you out: create a new kubeconfig with "troupe kubeconfig" and use it for this command`)
-		case state.Previous == nil && (state.ForPods == nil || !releasePods),
+		// Only report the status if nothing can be retired now, or if a node is pending. Force overrides only the
+		// nodes that are pending because their pods still have old service account tokens.
+		case state.Previous == nil && (state.ForPods == nil || !retireForPods),
 			slices.ContainsFunc(progress.PendingNodes, func(n *messages.PendingNode) bool { return n.OldTokens == 0 || !m.Force }):
 			return nil, nil
 		}
@@ -71,19 +79,19 @@ func (s *Server) FinishCARotation(ctx context.Context, m *messages.FinishCARotat
 				return nil, err
 			}
 		}
-		return s.c.Store.Finish(state, releasePods)
+		return s.config.Store.Finish(state, retireForPods)
 	})
 }
 
 // stepCA publishes the state that decide returns, unless that is nil, and returns the status.
 func (s *Server) stepCA(ctx context.Context, what string, decide func(*pki.CAState, *messages.CAStatus) (*pki.CAState, error)) (*messages.CAStatus, error) {
-	who, err := s.requireAdmin(ctx)
+	caller, err := s.requireAdmin(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var progress *messages.CAStatus
-	err = s.retry(ctx, func(replica *journal.State) (err error) {
-		state := s.c.Store.Latest(replica)
+	err = s.retryOnConflict(ctx, func(replica *journal.State) (err error) {
+		state := s.config.Store.Latest(replica)
 		if progress, err = s.caStatus(replica, state); err != nil {
 			return err
 		}
@@ -91,18 +99,18 @@ func (s *Server) stepCA(ctx context.Context, what string, decide func(*pki.CASta
 		if next == nil || err != nil {
 			return err
 		}
-		if err := s.publish(ctx, replica, next, command.Author{User: who.User}); err != nil {
+		if err := s.publishCAState(ctx, replica, next, command.Author{User: caller.User}); err != nil {
 			return err
 		}
-		s.c.Log.Info("advanced the CA rotation", slog.Uint64("generation", next.Generation), slog.String("signer", next.Signer.ID()), slog.String("user", who.User))
+		s.config.Log.Info("advanced the CA rotation", slog.Uint64("generation", next.Generation), slog.String("signer", next.Signer.ID()), slog.String("user", caller.User))
 		progress, err = s.caStatus(replica, next)
 		return err
 	})
 	return progress, s.toStatus(what, "", err)
 }
 
-// publish writes state, unless the published one has changed since replica.
-func (s *Server) publish(ctx context.Context, replica *journal.State, state *pki.CAState, author command.Author) error {
+// publishCAState writes state, unless the published one has changed since replica.
+func (s *Server) publishCAState(ctx context.Context, replica *journal.State, state *pki.CAState, author command.Author) error {
 	return s.setAnnotation(ctx, replica, pki.StateHolder, pki.StateAnnotation, state.Signed(), author)
 }
 
@@ -111,23 +119,24 @@ func (s *Server) setAnnotation(ctx context.Context, replica *journal.State, key 
 	if !ok {
 		return unavailable(fmt.Errorf("%s does not exist yet", key))
 	}
-	was, err := r.Object()
+	current, err := r.Object()
 	if err != nil {
 		return err
 	}
-	next := was.DeepCopyObject().(api.Object)
+	next := current.DeepCopyObject().(api.Object)
 	annotations := next.GetAnnotations()
 	if annotations == nil {
 		annotations = map[string]string{}
 	}
 	annotations[name] = value
 	next.SetAnnotations(annotations)
-	_, err = s.write(ctx, author, command.Replace(was, next))
+	_, err = s.commitChange(ctx, author, command.Replace(current, next))
 	return err
 }
 
+// caStatus describes a rotation: its CAs, and the nodes, credentials and pods that have yet to follow it.
 func (s *Server) caStatus(replica *journal.State, state *pki.CAState) (*messages.CAStatus, error) {
-	m := &messages.CAStatus{
+	result := &messages.CAStatus{
 		Signer: state.Signer.ID(), Expires: timestamppb.New(state.Signer.Certificate.NotAfter),
 		Next: state.Next.ID(), Previous: state.Previous.ID(), ForPods: state.ForPods.ID(),
 	}
@@ -136,34 +145,34 @@ func (s *Server) caStatus(replica *journal.State, state *pki.CAState) (*messages
 		if err != nil {
 			return nil, err
 		}
-		if node.GetAnnotations()[pki.MachineAnnotation] == "" && node.GetName() != s.c.Store.Identity().Node {
+		if node.GetAnnotations()[pki.MachineAnnotation] == "" && node.GetName() != s.config.Store.Identity().Node {
 			continue // a Node object without an agent
 		}
 		switch p := progressOf(node); {
 		case p.generation != state.Generation && state.Generation > 0:
-			m.PendingNodes = append(m.PendingNodes, &messages.PendingNode{Name: node.GetName()})
+			result.PendingNodes = append(result.PendingNodes, &messages.PendingNode{Name: node.GetName()})
 		case p.oldTokens > 0 && state.Previous != nil:
-			m.PendingNodes = append(m.PendingNodes, &messages.PendingNode{Name: node.GetName(), OldTokens: p.oldTokens})
+			result.PendingNodes = append(result.PendingNodes, &messages.PendingNode{Name: node.GetName(), OldTokens: p.oldTokens})
 		}
 	}
-	old, err := s.credentials(replica, func(r record) bool { return r.CA == m.Previous })
+	old, err := s.describeCredentials(replica, func(r credentialRecord) bool { return r.CA == result.Previous })
 	if err != nil {
 		return nil, err
 	}
 	for _, c := range old.Credentials {
 		if c.Revoked == nil {
-			m.OldCredentials++
+			result.OldCredentials++
 		}
 	}
 	if state.ForPods == nil {
-		return m, nil
+		return result, nil
 	}
-	return m, countOldPods(m, replica, state)
+	return result, countOldPods(result, replica, state)
 }
 
 // countOldPods counts the pods that mount the CA bundle and have a container that started before
 // the signer changed. Such a container may trust only the old CA.
-func countOldPods(m *messages.CAStatus, replica *journal.State, state *pki.CAState) error {
+func countOldPods(result *messages.CAStatus, replica *journal.State, state *pki.CAState) error {
 	const examples = 5
 	isOld := func(c corev1.ContainerStatus) bool {
 		return c.State.Running != nil && !c.State.Running.StartedAt.After(state.Switched)
@@ -179,8 +188,8 @@ func countOldPods(m *messages.CAStatus, replica *journal.State, state *pki.CASta
 		if !hasOldContainer || !slices.Contains(podrefs.SourcesOf(p), caBundle) {
 			continue
 		}
-		if m.OldPods++; len(m.Examples) < examples {
-			m.Examples = append(m.Examples, p.Namespace+"/"+p.Name)
+		if result.OldPods++; len(result.Examples) < examples {
+			result.Examples = append(result.Examples, p.Namespace+"/"+p.Name)
 		}
 	}
 	return nil
@@ -188,7 +197,7 @@ func countOldPods(m *messages.CAStatus, replica *journal.State, state *pki.CASta
 
 // removeAllTokens deletes the join tokens, which an administrator of the old CA may have created.
 func (s *Server) removeAllTokens(ctx context.Context) error {
-	all, err := s.tokens(ctx, rotationAuthor)
+	all, err := s.pruneAndListTokens(ctx, rotationAuthor)
 	for _, t := range all {
 		if err := s.removeToken(ctx, t, rotationAuthor); err != nil {
 			return err
@@ -199,49 +208,49 @@ func (s *Server) removeAllTokens(ctx context.Context) error {
 
 // ReportCA implements [messages.ClusterServer].
 func (s *Server) ReportCA(ctx context.Context, m *messages.ReportCA) (*messages.CAReported, error) {
-	who, err := s.member(ctx)
+	caller, err := s.authenticateNode(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return &messages.CAReported{}, s.toStatus("report the CA rotation", who.Node, s.report(ctx, who.Node, progress{m.Generation, m.OldTokens}))
+	return &messages.CAReported{}, s.toStatus("report the CA rotation", caller.Node, s.reportProgress(ctx, caller.Node, rotationProgress{m.Generation, m.OldTokens}))
 }
 
-func (s *Server) report(ctx context.Context, node string, p progress) error {
-	return s.retry(ctx, func(replica *journal.State) error {
+func (s *Server) reportProgress(ctx context.Context, node string, p rotationProgress) error {
+	return s.retryOnConflict(ctx, func(replica *journal.State) error {
 		return s.setAnnotation(ctx, replica, api.Key{Resource: "nodes", Name: node}, ProgressAnnotation, p.String(), rotationAuthor)
 	})
 }
 
 // GetCAKeys implements [messages.ClusterServer].
 func (s *Server) GetCAKeys(ctx context.Context, _ *messages.GetCAKeys) (*messages.CAKeys, error) {
-	who, err := s.member(ctx)
+	caller, err := s.authenticateNode(ctx)
 	if err != nil {
 		return nil, err
 	}
-	replica := s.c.Hub.Snapshot()
-	if node := findNode(replica, who.Node); !who.Server || node == nil || node.GetAnnotations()[api.JournalAnnotation] == "" {
-		return nil, status.Errorf(codes.PermissionDenied, "%s is not a server of this cluster", who)
+	replica := s.config.Hub.Snapshot()
+	if node := findNode(replica, caller.Node); !caller.Server || node == nil || node.GetAnnotations()[api.JournalAnnotation] == "" {
+		return nil, status.Errorf(codes.PermissionDenied, "%s is not a server of this cluster", caller)
 	}
-	keys, err := s.c.Store.ExportKeys(s.c.Store.Latest(replica))
-	return &messages.CAKeys{Pem: keys}, s.toStatus("export the CA keys", who.Node, err)
+	keys, err := s.config.Store.ExportKeys(s.config.Store.Latest(replica))
+	return &messages.CAKeys{Pem: keys}, s.toStatus("export the CA keys", caller.Node, err)
 }
 
-// member returns the caller if it has the private key of a present node. A certificate alone
+// authenticateNode returns the caller if it has the private key of a present node. A certificate alone
 // does not show that, because the holder of the old CA's key can issue one with any content.
-func (s *Server) member(ctx context.Context) (pki.Identity, error) {
+func (s *Server) authenticateNode(ctx context.Context) (pki.Identity, error) {
 	state, err := tlsState(ctx)
 	if err != nil {
 		return pki.Identity{}, err
 	}
-	who, err := s.c.Store.Who(state)
+	caller, err := s.config.Store.Who(state)
 	switch {
 	case err != nil:
-		return who, status.Error(codes.Unauthenticated, err.Error())
-	case who.Machine != pki.MachineID(state.PeerCertificates[0].RawSubjectPublicKeyInfo):
-		return who, status.Errorf(codes.PermissionDenied, "%s does not have the key of a node", who)
+		return caller, status.Error(codes.Unauthenticated, err.Error())
+	case caller.Machine != pki.MachineID(state.PeerCertificates[0].RawSubjectPublicKeyInfo):
+		return caller, status.Errorf(codes.PermissionDenied, "%s does not have the key of a node", caller)
 	}
-	if err := rights.Known(s.c.Hub, who); err != nil {
-		return who, status.Error(codes.PermissionDenied, err.Error())
+	if err := rights.Known(s.config.Hub, caller); err != nil {
+		return caller, status.Error(codes.PermissionDenied, err.Error())
 	}
-	return who, nil
+	return caller, nil
 }

@@ -23,12 +23,12 @@ import (
 // follower is that of the node with store; of the server if store is the server's.
 func (w *world) follower(store *pki.Store, oldTokens int) Follower {
 	f := Follower{
-		Renewer: Renewer{Store: store, Address: address, Servers: func() []string { return []string{w.address} }, Log: w.srv.c.Log},
+		Renewer: Renewer{Store: store, Address: address, Servers: func() []string { return []string{w.address} }, Log: w.srv.config.Log},
 		Hub:     w.reg.Journal.Hub(), OldTokens: func() int { return oldTokens }, Adopted: func(*pki.CAState) {},
 	}
 	if store.Identity().Server {
-		f.Server = NewServer(w.srv.c)
-		f.Server.c.Store = store
+		f.Server = NewServer(w.srv.config)
+		f.Server.config.Store = store
 	}
 	return f
 }
@@ -154,7 +154,7 @@ func TestForcingAFinishKeepsTheOldCAForPods(t *testing.T) {
 		Spec:       corev1.PodSpec{NodeName: "n1", Volumes: []corev1.Volume{{Name: "ca", VolumeSource: bundle}}},
 		Status:     corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: started}}}}},
 	}
-	must(w.srv.write(ctx, rotationAuthor, command.Change{Op: command.Create, Key: api.KeyOf(pod), Object: pod}))
+	must(w.srv.commitChange(ctx, rotationAuthor, command.Change{Op: command.Create, Key: api.KeyOf(pod), Object: pod}))
 	old := must(w.srv.RotateCA(ctx, &messages.RotateCA{Start: true})).Signer
 	w.follow(t, 0, w.store, worker)
 	must(w.srv.RotateCA(ctx, &messages.RotateCA{}))

@@ -42,10 +42,10 @@ import (
 
 // Config configures a Server.
 type Config struct {
-	Store    *pki.Store // with the CA's key
-	SealPath string     // the file of encryption keys, which a joining server receives
-	Hub      *journal.Hub
-	// Commit sends a command to the registry, like storage.Config.Commit.
+	Store    *pki.Store   // with the CA's key
+	SealPath string       // the file of encryption keys, which a joining server receives
+	Hub      *journal.Hub // this server's local replica of the cluster state
+	// Commit sends a command to the registry (the actor that orders all writes), like storage.Config.Commit.
 	Commit func(context.Context, *command.Commit) (*command.Committed, error)
 	// Verify waits until Hub has every write that was committed before the call.
 	Verify func(context.Context) error
@@ -70,8 +70,8 @@ type Config struct {
 // Server implements [messages.ClusterServer].
 type Server struct {
 	messages.UnimplementedClusterServer
-	c         Config
-	recording *lru.Cache // credential ID to the time of the last attempt to record it
+	config         Config
+	recordAttempts *lru.Cache // credential ID to the time of the last attempt to record it
 }
 
 // NewServer returns a Server.
@@ -79,7 +79,7 @@ func NewServer(c Config) *Server {
 	if c.Now == nil {
 		c.Now = time.Now
 	}
-	return &Server{c: c, recording: lru.New(1024)}
+	return &Server{config: c, recordAttempts: lru.New(1024)}
 }
 
 // errToken is the only error for a rejected token. Distinguishing wrong, expired and used tokens would help an
@@ -98,22 +98,22 @@ const (
 	providerIDMax = 2048
 )
 
-// request is a validated Join message.
-type request struct {
-	token   pki.Token
-	key     *ecdsa.PublicKey
-	machine string
-	address netip.Addr
-	at      netip.AddrPort // the address with the port of the agent
-	node    *corev1.Node   // the Node to create, without the fields that depend on the token
-	clock   time.Time
+// joinRequest is a validated Join message.
+type joinRequest struct {
+	token     pki.Token
+	key       *ecdsa.PublicKey
+	machineID string // derived from key; identifies the host
+	address   netip.Addr
+	agentAddr netip.AddrPort // the address with the port of the agent
+	node      *corev1.Node   // the Node to create, without the fields that depend on the token
+	nodeTime  time.Time
 
-	greeting     []byte
-	announcement *mesh.Announcement // nil: the node has none
+	greeting     []byte             // random bytes that the node sends back in the reachability check
+	announcement *mesh.Announcement // the node's WireGuard parameters; nil if it has none
 }
 
-func parseJoin(m *messages.Join) (request, error) {
-	var r request
+func parseJoin(m *messages.Join) (joinRequest, error) {
+	var r joinRequest
 	var err error
 	if r.token, err = pki.ParseToken(m.Token); err != nil {
 		return r, errToken
@@ -125,7 +125,7 @@ func parseJoin(m *messages.Join) (request, error) {
 	if err != nil {
 		return r, status.Error(codes.InvalidArgument, err.Error())
 	}
-	r.machine, r.clock = pki.MachineID(public), m.Now.AsTime()
+	r.machineID, r.nodeTime = pki.MachineID(public), m.Now.AsTime()
 	if err := pki.CheckNodeName(m.Node); err != nil {
 		return r, status.Error(codes.InvalidArgument, err.Error())
 	}
@@ -135,7 +135,7 @@ func parseJoin(m *messages.Join) (request, error) {
 	if m.Port == 0 || m.Port > math.MaxUint16 {
 		return r, status.Errorf(codes.InvalidArgument, "port %d: must be the port at which other nodes reach this node's agent", m.Port)
 	}
-	r.at = netip.AddrPortFrom(r.address, uint16(m.Port))
+	r.agentAddr = netip.AddrPortFrom(r.address, uint16(m.Port))
 	if len(m.Labels) > labelsMax || len(m.Taints) > taintsMax || len(m.Version) > textMax || len(m.ProviderId) > providerIDMax {
 		return r, status.Errorf(codes.InvalidArgument, "at most %d labels, %d taints, %d bytes of version and %d bytes of provider ID", labelsMax, taintsMax, textMax, providerIDMax)
 	}
@@ -174,7 +174,7 @@ func parseJoin(m *messages.Join) (request, error) {
 	return r, nil
 }
 
-func authorName(machine string) command.Author { return command.Author{Actor: "join/" + machine} }
+func joinAuthor(machine string) command.Author { return command.Author{Actor: "join/" + machine} }
 
 // Join implements [messages.ClusterServer]. It binds the token to the host's key with a conditional update,
 // creates the Node with the host's machine ID, and deletes the token by UID. If it is interrupted after any
@@ -203,51 +203,51 @@ func (s *Server) Join(ctx context.Context, m *messages.Join) (*messages.Joined, 
 
 // authorize checks the token and the name of a request. node is nil unless the host has its Node
 // already. t is nil if the host has completed its join, and only needs the response again.
-func (s *Server) authorize(ctx context.Context, r request) (role pki.Role, t *token, node *corev1.Node, err error) {
-	if err := s.c.Verify(ctx); err != nil {
+func (s *Server) authorize(ctx context.Context, r joinRequest) (role pki.Role, t *token, node *corev1.Node, err error) {
+	if err := s.config.Verify(ctx); err != nil {
 		return "", nil, nil, unavailable(err)
 	}
 	if t, err = s.findToken(r.token.ID); err != nil {
 		return "", nil, nil, err
 	}
-	node, name, err := s.nodeOf(r)
+	node, joinedAs, err := s.findExistingNodes(r)
 	if err != nil {
 		return "", nil, nil, err
 	}
 	if t != nil {
-		return t.role, t, node, s.checkToken(r, t, node, name)
+		return t.role, t, node, s.checkToken(r, t, node, joinedAs)
 	}
-	role, ok := alreadyJoined(node, r, s.c.Now())
+	role, ok := alreadyJoined(node, r, s.config.Now())
 	if !ok {
 		return "", nil, nil, errToken
 	}
 	return role, nil, node, nil
 }
 
-// checkToken validates r against the stored token t. node and name are the results of nodeOf.
-func (s *Server) checkToken(r request, t *token, node *corev1.Node, name string) error {
-	now := s.c.Now()
+// checkToken validates r against the stored token t. node and joinedAs are the results of findExistingNodes.
+func (s *Server) checkToken(r joinRequest, t *token, node *corev1.Node, joinedAs string) error {
+	now := s.config.Now()
 	expired := !now.Before(t.expires)
-	boundToOtherHost := t.machine != "" && t.machine != r.machine
+	boundToOtherHost := t.boundMachineID != "" && t.boundMachineID != r.machineID
 	if !r.token.Proves(t.id, t.role, t.proof) || expired || boundToOtherHost {
 		return errToken
 	}
-	if err := errors.Join(pki.Clocks(now, r.clock), features.CheckVersion(r.node)); err != nil {
+	if err := errors.Join(pki.Clocks(now, r.nodeTime), features.CheckVersion(r.node)); err != nil {
 		return status.Error(codes.FailedPrecondition, err.Error())
 	}
 	switch {
-	case name != "" && name != r.node.Name:
-		return status.Errorf(codes.AlreadyExists, "this host has already joined as node %q: use that name, or delete that node first", name)
-	case t.machine != "" && t.node != r.node.Name:
-		return status.Errorf(codes.AlreadyExists, "this host has started to join as node %q with this token: use that name, or another token", t.node)
-	case node != nil && name == "":
+	case joinedAs != "" && joinedAs != r.node.Name:
+		return status.Errorf(codes.AlreadyExists, "this host has already joined as node %q: use that name, or delete that node first", joinedAs)
+	case t.boundMachineID != "" && t.boundNode != r.node.Name:
+		return status.Errorf(codes.AlreadyExists, "this host has started to join as node %q with this token: use that name, or another token", t.boundNode)
+	case node != nil && joinedAs == "":
 		return status.Errorf(codes.AlreadyExists, "node %q belongs to another host: choose another --name, or delete that node first if it is permanently lost", r.node.Name)
 	}
 	return nil
 }
 
 // admit makes the host a member, and returns the role that its token has.
-func (s *Server) admit(ctx context.Context, r request) (pki.Role, error) {
+func (s *Server) admit(ctx context.Context, r joinRequest) (pki.Role, error) {
 	role, t, node, err := s.authorize(ctx, r)
 	if err != nil || t == nil {
 		return role, err
@@ -257,26 +257,26 @@ func (s *Server) admit(ctx context.Context, r request) (pki.Role, error) {
 			return "", err
 		}
 	}
-	if t.machine == "" {
-		if err := s.bindToken(ctx, *t, r.machine, r.node.Name); err != nil {
+	if t.boundMachineID == "" {
+		if err := s.bindToken(ctx, *t, r.machineID, r.node.Name); err != nil {
 			return "", err
 		}
 		// Clean up expired tokens only now that the caller is authenticated. A failure does not block the join.
-		if _, err := s.tokens(ctx, authorName(r.machine)); err != nil {
-			s.c.Log.Debug("remove expired tokens", slog.Any("error", err))
+		if _, err := s.pruneAndListTokens(ctx, joinAuthor(r.machineID)); err != nil {
+			s.config.Log.Debug("remove expired tokens", slog.Any("error", err))
 		}
 	}
-	mark := strings.Join([]string{t.id, string(t.role), t.proof, t.expires.UTC().Format(time.RFC3339)}, " ")
-	if err := s.enrol(ctx, node, r, t.role, mark); err != nil {
+	tokenAnnotation := strings.Join([]string{t.id, string(t.role), t.proof, t.expires.UTC().Format(time.RFC3339)}, " ")
+	if err := s.registerNode(ctx, node, r, t.role, tokenAnnotation); err != nil {
 		return "", err
 	}
-	return t.role, s.removeToken(ctx, *t, authorName(r.machine))
+	return t.role, s.removeToken(ctx, *t, joinAuthor(r.machineID))
 }
 
-// nodeOf returns the Node with the requested name, and the name of the Node with the caller's machine ID.
+// findExistingNodes returns the Node with the requested name, and the name of the Node with the caller's machine ID.
 // Either can be missing.
-func (s *Server) nodeOf(r request) (node *corev1.Node, mine string, err error) {
-	for _, record := range s.c.Hub.List("nodes", "") {
+func (s *Server) findExistingNodes(r joinRequest) (node *corev1.Node, joinedAs string, err error) {
+	for _, record := range s.config.Hub.List("nodes", "") {
 		o, err := record.Object()
 		if err != nil {
 			return nil, "", fmt.Errorf("read %s: %w", record.Key, err)
@@ -288,80 +288,80 @@ func (s *Server) nodeOf(r request) (node *corev1.Node, mine string, err error) {
 		if n.Name == r.node.Name {
 			node = n
 		}
-		if n.Annotations[pki.MachineAnnotation] == r.machine {
-			mine = n.Name
+		if n.Annotations[pki.MachineAnnotation] == r.machineID {
+			joinedAs = n.Name
 		}
 	}
-	return node, mine, nil
+	return node, joinedAs, nil
 }
 
 // alreadyJoined reports whether the host has joined with this same token, which has not expired.
-func alreadyJoined(node *corev1.Node, r request, now time.Time) (pki.Role, bool) {
-	if node == nil || node.Annotations[pki.MachineAnnotation] != r.machine {
+func alreadyJoined(node *corev1.Node, r joinRequest, now time.Time) (pki.Role, bool) {
+	if node == nil || node.Annotations[pki.MachineAnnotation] != r.machineID {
 		return "", false
 	}
 	parts := strings.Split(node.Annotations[TokenAnnotation], " ")
-	if len(parts) != 4 {
+	if len(parts) != 4 { // ID, role, proof, expiry
 		return "", false
 	}
 	role, err := pki.ParseRole(parts[1])
-	expires, failed := time.Parse(time.RFC3339, parts[3])
-	ok := err == nil && failed == nil && now.Before(expires) && r.token.Proves(parts[0], role, parts[2])
+	expires, timeErr := time.Parse(time.RFC3339, parts[3])
+	ok := err == nil && timeErr == nil && now.Before(expires) && r.token.Proves(parts[0], role, parts[2])
 	return role, ok
 }
 
-// enrol creates the Node, or updates it if the host already has one.
-func (s *Server) enrol(ctx context.Context, node *corev1.Node, r request, role pki.Role, mark string) error {
+// registerNode creates the Node, or updates it if the host already has one.
+func (s *Server) registerNode(ctx context.Context, node *corev1.Node, r joinRequest, role pki.Role, tokenAnnotation string) error {
 	c := command.Change{Op: command.Create, Key: api.KeyOf(r.node)}
 	want := r.node.DeepCopy()
 	if node != nil {
 		c.Op, c.UID, c.Version = command.Update, node.UID, api.VersionOf(node)
 		want = node.DeepCopy()
 	}
-	markRole(want, r.machine, role)
+	setIdentityAndRole(want, r.machineID, role)
 	address := r.agentAddress(want)
 	if address != "" {
 		want.Annotations[api.AddressAnnotation] = address
 	}
 	if role.IsServer() {
-		want.Annotations[api.JournalAnnotation] = r.machine
+		want.Annotations[api.JournalAnnotation] = r.machineID
 	}
 	if r.announcement != nil {
 		want.Annotations[mesh.Annotation] = r.announcement.String()
 	}
-	want.Annotations[TokenAnnotation] = mark
+	want.Annotations[TokenAnnotation] = tokenAnnotation
 	c.Object = want
-	written, err := s.write(ctx, authorName(r.machine), c)
+	written, err := s.commitChange(ctx, joinAuthor(r.machineID), c)
 	if err == nil && address == "" && node == nil { // the registry has just assigned the pod CIDR
-		return s.enrol(ctx, written.(*corev1.Node), r, role, mark)
+		return s.registerNode(ctx, written.(*corev1.Node), r, role, tokenAnnotation)
 	}
 	return err
 }
 
 // agentAddress returns where other nodes will reach the agent of n. In the WireGuard mesh that follows
 // from the pod CIDR, and is "" until n has one.
-func (r request) agentAddress(n *corev1.Node) string {
+func (r joinRequest) agentAddress(n *corev1.Node) string {
 	switch pods := mesh.PodCIDR(n); {
 	case r.announcement == nil:
-		return r.at.String()
+		return r.agentAddr.String()
 	case pods.IsValid():
-		return netip.AddrPortFrom(mesh.Address(pods), r.at.Port()).String()
+		return netip.AddrPortFrom(mesh.Address(pods), r.agentAddr.Port()).String()
 	}
 	return ""
 }
 
 // Enrol records this server's machine ID and role in its own Node, which may date from a single-node cluster.
-// It creates fresh if there is no Node. It is idempotent, and retries until ctx ends while there is no leader.
+// It creates newNode if there is no Node. It is idempotent, and retries until ctx ends while there is no leader.
 //
 // Only the first server of a cluster may call it. The others get their Node by joining, and must lose their
 // permissions when it is deleted.
-func (s *Server) Enrol(ctx context.Context, fresh *corev1.Node) error {
+func (s *Server) Enrol(ctx context.Context, newNode *corev1.Node) error {
 	for wait := commitRetry; ; wait = backoff.Next(wait, commitRetry, commitRetryMax) {
-		err := s.tryToEnrol(ctx, fresh)
+		err := s.tryToEnrol(ctx, newNode)
 		switch {
 		case apierrors.IsConflict(err), apierrors.IsAlreadyExists(err), apierrors.IsNotFound(err):
 		case apierrors.IsServiceUnavailable(err), apierrors.IsTooManyRequests(err):
-			s.c.Log.Debug("this server's Node object is not registered yet", slog.Any("error", err))
+			s.config.Log.Debug("this server's Node object is not registered yet", slog.Any("error", err))
 		default:
 			return err
 		}
@@ -373,13 +373,13 @@ func (s *Server) Enrol(ctx context.Context, fresh *corev1.Node) error {
 	}
 }
 
-func (s *Server) tryToEnrol(ctx context.Context, fresh *corev1.Node) error {
-	who := s.c.Store.Identity()
-	key := api.Key{Resource: "nodes", Name: who.Node}
-	verified := s.c.Verify(ctx)
+func (s *Server) tryToEnrol(ctx context.Context, newNode *corev1.Node) error {
+	self := s.config.Store.Identity()
+	key := api.Key{Resource: "nodes", Name: self.Node}
+	syncErr := s.config.Verify(ctx)
 	c := command.Change{Op: command.Create, Key: key}
-	want := fresh.DeepCopy()
-	if r, ok := s.c.Hub.Get(key); ok {
+	want := newNode.DeepCopy()
+	if r, ok := s.config.Hub.Get(key); ok {
 		o, err := r.Object()
 		if err != nil {
 			return err
@@ -389,32 +389,32 @@ func (s *Server) tryToEnrol(ctx context.Context, fresh *corev1.Node) error {
 			return fmt.Errorf("read %s: it is a %T", key, o)
 		}
 		switch machine := node.Annotations[pki.MachineAnnotation]; {
-		case machine == who.Machine:
+		case machine == self.Machine:
 			return nil // already enrolled, so no leader is needed
-		case machine != "" && verified == nil:
-			return fmt.Errorf("node %q belongs to another host (ID %s; this host's is %s): choose another --name, or delete that node first if it is permanently lost", who.Node, machine, who.Machine)
+		case machine != "" && syncErr == nil:
+			return fmt.Errorf("node %q belongs to another host (ID %s; this host's is %s): choose another --name, or delete that node first if it is permanently lost", self.Node, machine, self.Machine)
 		}
 		c.Op, c.UID, c.Version = command.Update, node.UID, api.VersionOf(node)
 		want = node.DeepCopy()
 	}
-	if verified != nil {
-		return unavailable(verified)
+	if syncErr != nil {
+		return unavailable(syncErr)
 	}
-	want.Name = who.Node
-	markRole(want, who.Machine, pki.RoleServer)
+	want.Name = self.Node
+	setIdentityAndRole(want, self.Machine, pki.RoleServer)
 	c.Object = want
-	_, err := s.write(ctx, authorName(who.Machine), c)
+	_, err := s.commitChange(ctx, joinAuthor(self.Machine), c)
 	return err
 }
 
 // joinResponse issues an admitted node's certificate and builds the response.
-func (s *Server) joinResponse(ctx context.Context, r request, role pki.Role) (*messages.Joined, error) {
-	ca := s.c.Store.Authority()
-	c, err := ca.Machine(pki.Identity{Node: r.node.Name, Server: role.IsServer()}, r.key, s.c.Now(), r.address)
+func (s *Server) joinResponse(ctx context.Context, r joinRequest, role pki.Role) (*messages.Joined, error) {
+	ca := s.config.Store.Authority()
+	c, err := ca.Machine(pki.Identity{Node: r.node.Name, Server: role.IsServer()}, r.key, s.config.Now(), r.address)
 	if err != nil {
 		return nil, s.toStatus("join", r.node.Name, err)
 	}
-	cluster := s.c.Store.Cluster()
+	cluster := s.config.Store.Cluster()
 	m := &messages.Joined{
 		Certificate: c.Raw, Ca: ca.Certificate().Raw, CaState: ca.State.Signed(), Cluster: cluster.Name,
 		PodCidr: cluster.Pods.String(), ServiceCidr: cluster.Services.String(), Domain: cluster.Domain,
@@ -430,14 +430,14 @@ func (s *Server) joinResponse(ctx context.Context, r request, role pki.Role) (*m
 		}
 	}
 	if role.IsServer() {
-		if m.SealingKeys, err = seal.Export(s.c.SealPath); err == nil {
-			m.CaKey, err = s.c.Store.ExportKeys(ca.State)
+		if m.SealingKeys, err = seal.Export(s.config.SealPath); err == nil {
+			m.CaKey, err = s.config.Store.ExportKeys(ca.State)
 		}
 		if err != nil {
 			return nil, s.toStatus("join", r.node.Name, err)
 		}
 	}
-	s.c.Log.Info("a node has joined", slog.String("node", r.node.Name), slog.String("machine", r.machine), slog.String("role", string(role)))
+	s.config.Log.Info("a node has joined", slog.String("node", r.node.Name), slog.String("machine", r.machineID), slog.String("role", string(role)))
 	return m, nil
 }
 
@@ -459,47 +459,47 @@ func (s *Server) Renew(ctx context.Context, _ *messages.Renew) (*messages.Renewe
 	if err != nil {
 		return nil, err
 	}
-	who, err := s.c.Store.WhoRenews(state)
+	caller, err := s.config.Store.WhoRenews(state)
 	switch {
 	case err != nil:
 		return nil, status.Error(codes.Unauthenticated, err.Error())
-	case !who.IsMachine():
-		return nil, status.Errorf(codes.PermissionDenied, "%s is not a node: users get a new certificate with \"troupe credential create\"", who)
-	case who.Server:
-		return nil, status.Errorf(codes.PermissionDenied, "%s issues its own certificate", who)
+	case !caller.IsMachine():
+		return nil, status.Errorf(codes.PermissionDenied, "%s is not a node: users get a new certificate with \"troupe credential create\"", caller)
+	case caller.Server:
+		return nil, status.Errorf(codes.PermissionDenied, "%s issues its own certificate", caller)
 	}
-	if err := rights.Known(s.c.Hub, who); err != nil {
+	if err := rights.Known(s.config.Hub, caller); err != nil {
 		if errors.Is(err, rights.ErrRemoved) {
-			s.c.Log.Warn("refused to renew a node's certificate", slog.String("node", who.Node), slog.String("machine", who.Machine), slog.Any("error", err))
-			return nil, status.Errorf(codes.PermissionDenied, "cannot renew the certificate of %s: %v", who, err)
+			s.config.Log.Warn("refused to renew a node's certificate", slog.String("node", caller.Node), slog.String("machine", caller.Machine), slog.Any("error", err))
+			return nil, status.Errorf(codes.PermissionDenied, "cannot renew the certificate of %s: %v", caller, err)
 		}
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
-	c, err := s.c.Store.Authority().Renew(who, state.PeerCertificates[0], s.c.Now())
+	c, err := s.config.Store.Authority().Renew(caller, state.PeerCertificates[0], s.config.Now())
 	if err != nil {
-		return nil, s.toStatus("renew", who.Node, err)
+		return nil, s.toStatus("renew", caller.Node, err)
 	}
 	return &messages.Renewed{Certificate: c.Raw}, nil
 }
 
 // requireAdmin returns the caller's identity, with an error unless it is a user in system:masters.
 func (s *Server) requireAdmin(ctx context.Context) (pki.Identity, error) {
-	who := s.c.Local
+	caller := s.config.Local
 	if state, err := tlsState(ctx); err == nil {
-		if who, err = s.c.Store.Who(state); err != nil {
-			return who, status.Error(codes.Unauthenticated, err.Error())
+		if caller, err = s.config.Store.Who(state); err != nil {
+			return caller, status.Error(codes.Unauthenticated, err.Error())
 		}
 	}
 	// Servers are refused too: they have other ways to do the same.
-	if err := rights.Masters(who); err != nil {
-		return who, status.Error(codes.PermissionDenied, err.Error())
+	if err := rights.Masters(caller); err != nil {
+		return caller, status.Error(codes.PermissionDenied, err.Error())
 	}
-	return who, nil
+	return caller, nil
 }
 
 // CreateToken implements [messages.ClusterServer].
 func (s *Server) CreateToken(ctx context.Context, m *messages.CreateToken) (*messages.TokenCreated, error) {
-	who, err := s.requireAdmin(ctx)
+	caller, err := s.requireAdmin(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -510,39 +510,39 @@ func (s *Server) CreateToken(ctx context.Context, m *messages.CreateToken) (*mes
 	if ttl := m.Ttl.AsDuration(); m.Ttl != nil && (ttl < TokenLifeMin || ttl > TokenLifeMax) {
 		return nil, status.Errorf(codes.InvalidArgument, "ttl %s: a join token's lifetime must be between %s and %dh", ttl, TokenLifeMin, int(TokenLifeMax.Hours()))
 	}
-	t, expires, err := s.NewToken(ctx, role, m.Ttl.AsDuration(), command.Author{User: who.User})
+	t, expires, err := s.NewToken(ctx, role, m.Ttl.AsDuration(), command.Author{User: caller.User})
 	if err != nil {
 		return nil, s.toStatus("create a token", "", err)
 	}
-	s.c.Log.Info("created a join token", slog.String("token", t.String()), slog.String("user", who.User), slog.Time("expires", expires))
-	return &messages.TokenCreated{Token: t.Text(), Expires: timestamppb.New(expires), Warnings: s.exposure()}, nil
+	s.config.Log.Info("created a join token", slog.String("token", t.String()), slog.String("user", caller.User), slog.Time("expires", expires))
+	return &messages.TokenCreated{Token: t.Text(), Expires: timestamppb.New(expires), Warnings: s.unencryptedTrafficWarnings()}, nil
 }
 
 // ListTokens implements [messages.ClusterServer].
 func (s *Server) ListTokens(ctx context.Context, _ *messages.ListTokens) (*messages.TokenList, error) {
-	who, err := s.requireAdmin(ctx)
+	caller, err := s.requireAdmin(ctx)
 	if err != nil {
 		return nil, err
 	}
-	tokens, err := s.tokens(ctx, command.Author{User: who.User})
+	tokens, err := s.pruneAndListTokens(ctx, command.Author{User: caller.User})
 	if err != nil {
 		return nil, s.toStatus("list the tokens", "", err)
 	}
 	l := &messages.TokenList{}
 	for _, t := range tokens {
-		l.Tokens = append(l.Tokens, &messages.TokenState{Id: t.id, Role: string(t.role), Expires: timestamppb.New(t.expires), Machine: t.machine})
+		l.Tokens = append(l.Tokens, &messages.TokenState{Id: t.id, Role: string(t.role), Expires: timestamppb.New(t.expires), Machine: t.boundMachineID})
 	}
 	return l, nil
 }
 
-// retry calls try with the committed state, again if its write loses to another.
-func (s *Server) retry(ctx context.Context, try func(*journal.State) error) (err error) {
+// retryOnConflict calls try with the committed state, and again after a write conflict.
+func (s *Server) retryOnConflict(ctx context.Context, try func(*journal.State) error) (err error) {
 	const tries = 5
 	for range tries {
-		if err := s.c.Verify(ctx); err != nil {
+		if err := s.config.Verify(ctx); err != nil {
 			return unavailable(err)
 		}
-		if err = try(s.c.Hub.Snapshot()); !apierrors.IsConflict(err) && !apierrors.IsAlreadyExists(err) {
+		if err = try(s.config.Hub.Snapshot()); !apierrors.IsConflict(err) && !apierrors.IsAlreadyExists(err) {
 			break
 		}
 	}
@@ -558,7 +558,7 @@ func (s *Server) toStatus(what, node string, err error) error {
 	if apierrors.IsServiceUnavailable(err) || apierrors.IsTooManyRequests(err) || apierrors.IsConflict(err) || errors.Is(err, journal.ErrUnknownOutcome) {
 		code = codes.Unavailable
 	} else {
-		s.c.Log.Error(what, slog.String("node", node), slog.Any("error", err))
+		s.config.Log.Error(what, slog.String("node", node), slog.Any("error", err))
 	}
 	return status.Errorf(code, "%s: %v", what, err)
 }

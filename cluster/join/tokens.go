@@ -37,7 +37,7 @@ const (
 	tokenType   = corev1.SecretType("troupe.sh/join-token")
 
 	dataRole    = "role"
-	dataProof   = "proof"      // pki.Token.Proof
+	dataProof   = "proof"      // what a presented token is verified against; see pki.Token.Proof
 	dataExpires = "expiration" // RFC 3339
 	dataMachine = "machine"    // the machine ID to which the token is bound
 	dataNode    = "node"       // the node name to which the token is bound
@@ -45,13 +45,13 @@ const (
 
 // token is a stored join token.
 type token struct {
-	id      string
-	role    pki.Role
-	proof   string
-	expires time.Time
-	machine string
-	node    string
-	secret  *corev1.Secret
+	id             string
+	role           pki.Role
+	proof          string
+	expires        time.Time
+	boundMachineID string
+	boundNode      string
+	secret         *corev1.Secret
 }
 
 func tokenKey(id string) api.Key {
@@ -66,16 +66,16 @@ func readToken(o api.Object) (token, bool) {
 	}
 	id, ok := strings.CutPrefix(s.Name, tokenPrefix)
 	expires, err := time.Parse(time.RFC3339, string(s.Data[dataExpires]))
-	role, wrong := pki.ParseRole(string(s.Data[dataRole]))
+	role, roleErr := pki.ParseRole(string(s.Data[dataRole]))
 	return token{
-		id: id, role: role, proof: string(s.Data[dataProof]), expires: expires, machine: string(s.Data[dataMachine]),
-		node: string(s.Data[dataNode]), secret: s,
-	}, ok && err == nil && wrong == nil
+		id: id, role: role, proof: string(s.Data[dataProof]), expires: expires, boundMachineID: string(s.Data[dataMachine]),
+		boundNode: string(s.Data[dataNode]), secret: s,
+	}, ok && err == nil && roleErr == nil
 }
 
 // findToken returns a token from the replica, or nil if there is none.
 func (s *Server) findToken(id string) (*token, error) {
-	r, ok := s.c.Hub.Get(tokenKey(id))
+	r, ok := s.config.Hub.Get(tokenKey(id))
 	if !ok {
 		return nil, nil
 	}
@@ -96,7 +96,8 @@ func (s *Server) NewToken(ctx context.Context, role pki.Role, ttl time.Duration,
 	if ttl < TokenLifeMin || ttl > TokenLifeMax {
 		return pki.Token{}, time.Time{}, fmt.Errorf("a join token's lifetime must be between %s and %dh, not %s", TokenLifeMin, int(TokenLifeMax.Hours()), ttl)
 	}
-	if _, err := s.tokens(ctx, author); err != nil {
+	// Called only to delete the expired tokens.
+	if _, err := s.pruneAndListTokens(ctx, author); err != nil {
 		return pki.Token{}, time.Time{}, err
 	}
 	if role == pki.RoleWitness {
@@ -104,11 +105,11 @@ func (s *Server) NewToken(ctx context.Context, role pki.Role, ttl time.Duration,
 			return pki.Token{}, time.Time{}, err
 		}
 	}
-	t := pki.NewToken(role, pki.Hash(s.c.Store.CA()))
-	if s.c.TokenServers != nil {
-		t = t.WithServers(s.c.TokenServers()...)
+	t := pki.NewToken(role, pki.Hash(s.config.Store.CA()))
+	if s.config.TokenServers != nil {
+		t = t.WithServers(s.config.TokenServers()...)
 	}
-	expires := s.c.Now().Add(ttl).Truncate(time.Second)
+	expires := s.config.Now().Add(ttl).Truncate(time.Second)
 	key := tokenKey(t.ID)
 	secret, err := strategy.Prepare(&corev1.Secret{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Secret"},
@@ -121,19 +122,19 @@ func (s *Server) NewToken(ctx context.Context, role pki.Role, ttl time.Duration,
 	if err != nil {
 		return pki.Token{}, time.Time{}, err
 	}
-	if _, err := s.write(ctx, author, command.Change{Op: command.Create, Key: key, Object: secret}); err != nil {
+	if _, err := s.commitChange(ctx, author, command.Change{Op: command.Create, Key: key, Object: secret}); err != nil {
 		return pki.Token{}, time.Time{}, fmt.Errorf("store the token: %w", err)
 	}
 	return t, expires, nil
 }
 
-// tokens returns the unexpired tokens, sorted by ID, and deletes the expired ones.
-func (s *Server) tokens(ctx context.Context, author command.Author) ([]token, error) {
-	if err := s.c.Verify(ctx); err != nil {
+// pruneAndListTokens returns the unexpired tokens, sorted by ID, and deletes the expired ones.
+func (s *Server) pruneAndListTokens(ctx context.Context, author command.Author) ([]token, error) {
+	if err := s.config.Verify(ctx); err != nil {
 		return nil, unavailable(err)
 	}
-	var good []token
-	for _, r := range s.c.Hub.List(api.Secrets, metav1.NamespaceSystem) {
+	var unexpired []token
+	for _, r := range s.config.Hub.List(api.Secrets, metav1.NamespaceSystem) {
 		if !strings.HasPrefix(r.Key.Name, tokenPrefix) {
 			continue
 		}
@@ -144,21 +145,21 @@ func (s *Server) tokens(ctx context.Context, author command.Author) ([]token, er
 		t, ok := readToken(o)
 		switch {
 		case !ok:
-		case s.c.Now().Before(t.expires):
-			good = append(good, t)
+		case s.config.Now().Before(t.expires):
+			unexpired = append(unexpired, t)
 		default:
 			if err := s.removeToken(ctx, t, author); err != nil {
 				return nil, err
 			}
 		}
 	}
-	slices.SortFunc(good, func(a, b token) int { return strings.Compare(a.id, b.id) })
-	return good, nil
+	slices.SortFunc(unexpired, func(a, b token) int { return strings.Compare(a.id, b.id) })
+	return unexpired, nil
 }
 
 // removeToken deletes a token. It succeeds if the token is already gone.
 func (s *Server) removeToken(ctx context.Context, t token, author command.Author) error {
-	_, err := s.write(ctx, author, command.Change{Op: command.Delete, Key: tokenKey(t.id), UID: t.secret.UID})
+	_, err := s.commitChange(ctx, author, command.Change{Op: command.Delete, Key: tokenKey(t.id), UID: t.secret.UID})
 	if err == nil || apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
 		return nil
 	}
@@ -170,10 +171,10 @@ func (s *Server) removeToken(ctx context.Context, t token, author command.Author
 func (s *Server) bindToken(ctx context.Context, t token, machine, node string) error {
 	secret := t.secret.DeepCopy()
 	secret.Data[dataMachine], secret.Data[dataNode] = []byte(machine), []byte(node)
-	if _, ok := s.c.Hub.Get(tokenKey(t.id)); !ok {
+	if _, ok := s.config.Hub.Get(tokenKey(t.id)); !ok {
 		return apierrors.NewNotFound(corev1.Resource(api.Secrets), secret.Name)
 	}
-	_, err := s.write(ctx, authorName(machine), command.Replace(t.secret, secret))
+	_, err := s.commitChange(ctx, joinAuthor(machine), command.Replace(t.secret, secret))
 	return err
 }
 
@@ -183,13 +184,13 @@ const (
 	commitRetryMax = time.Second
 )
 
-// write commits one change and returns its result. While the outcome is unknown, it retries with the same
+// commitChange commits one change and returns its result. While the outcome is unknown, it retries with the same
 // command ID until ctx ends.
-func (s *Server) write(ctx context.Context, author command.Author, c command.Change) (api.Object, error) {
+func (s *Server) commitChange(ctx context.Context, author command.Author, c command.Change) (api.Object, error) {
 	commit := &command.Commit{ID: uuid.NewString(), Author: author, Changes: []command.Change{c}}
-	unknown := false
+	outcomeUnknown := false
 	for wait := commitRetry; ; wait = backoff.Next(wait, commitRetry, commitRetryMax) {
-		done, err := s.c.Commit(ctx, commit)
+		done, err := s.config.Commit(ctx, commit)
 		if err == nil {
 			err = done.Err
 		}
@@ -199,10 +200,10 @@ func (s *Server) write(ctx context.Context, author command.Author, c command.Cha
 			}
 			return done.Results[0].Object, done.Results[0].Err
 		}
-		// A retry that is turned away leaves the first attempt's outcome unknown.
-		unknown = errors.Is(err, journal.ErrUnknownOutcome) ||
-			unknown && (apierrors.IsServiceUnavailable(err) || apierrors.IsTooManyRequests(err))
-		if !unknown {
+		// A retry that is rejected leaves the first attempt's outcome unknown.
+		outcomeUnknown = errors.Is(err, journal.ErrUnknownOutcome) ||
+			outcomeUnknown && (apierrors.IsServiceUnavailable(err) || apierrors.IsTooManyRequests(err))
+		if !outcomeUnknown {
 			return nil, err
 		}
 		select {

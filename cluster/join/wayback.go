@@ -25,6 +25,8 @@ import (
 )
 
 // This file is the server's side of checking that it can reach a node before it admits the node.
+// With a WireGuard mesh, the server waits for a handshake. Otherwise it connects to the agent's two
+// ports and expects the greeting, a random string from the join request.
 
 const (
 	greetingTimeout  = 4 * time.Second // allows two retransmissions
@@ -40,6 +42,8 @@ type ServerMesh interface {
 }
 
 // PrepareJoin implements [messages.ClusterServer].
+// If the cluster has a mesh, it allows the node's handshake and returns this server's WireGuard parameters
+// (its announcement).
 func (s *Server) PrepareJoin(ctx context.Context, m *messages.Join) (*messages.JoinPrepared, error) {
 	if _, err := tlsState(ctx); err != nil {
 		return nil, err
@@ -54,34 +58,34 @@ func (s *Server) PrepareJoin(ctx context.Context, m *messages.Join) (*messages.J
 	if on, err := s.usesMesh(r); !on {
 		return &messages.JoinPrepared{}, err
 	}
-	own, err := s.c.Mesh.Expect(r.announcement.PublicKey)
+	announcement, err := s.config.Mesh.Expect(r.announcement.PublicKey)
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
-	return &messages.JoinPrepared{Wireguard: own.String()}, nil
+	return &messages.JoinPrepared{Wireguard: announcement.String()}, nil
 }
 
 // usesMesh reports whether the cluster has a mesh that the node can enter.
-func (s *Server) usesMesh(r request) (bool, error) {
-	t := meshstate.Read(s.c.Hub.Snapshot())
-	_, member := t.Peer(r.node.Name)
+func (s *Server) usesMesh(r joinRequest) (bool, error) {
+	topology := meshstate.Read(s.config.Hub.Snapshot())
+	_, member := topology.Peer(r.node.Name)
 	switch {
-	case !t.Active():
+	case !topology.Active():
 		return false, nil
-	case t.Phase != troupev1.MeshOn || s.c.Mesh == nil:
-		return false, status.Errorf(codes.Unavailable, `the WireGuard mesh is in the phase %s: wait until "troupe wireguard status" shows On or Off`, t.Phase)
+	case topology.Phase != troupev1.MeshOn || s.config.Mesh == nil:
+		return false, status.Errorf(codes.Unavailable, `the WireGuard mesh is in the phase %s: wait until "troupe wireguard status" shows On or Off`, topology.Phase)
 	case r.announcement == nil:
 		return false, status.Error(codes.FailedPrecondition, "the cluster uses WireGuard, which this node's version does not support: upgrade Troupe on it")
-	case len(t.Peers) >= mesh.MaxNodes && !member:
+	case len(topology.Peers) >= mesh.MaxNodes && !member:
 		return false, status.Errorf(codes.FailedPrecondition, "a cluster with WireGuard can have at most %d nodes: delete one first", mesh.MaxNodes)
-	case slices.ContainsFunc(t.Peers, func(p mesh.Peer) bool { return p.PublicKey == r.announcement.PublicKey && p.Node != r.node.Name }):
+	case slices.ContainsFunc(topology.Peers, func(p mesh.Peer) bool { return p.PublicKey == r.announcement.PublicKey && p.Node != r.node.Name }):
 		return false, status.Error(codes.AlreadyExists, "another node has this WireGuard key")
 	}
 	return true, nil
 }
 
 // checkReachable returns why this server cannot reach the node.
-func (s *Server) checkReachable(ctx context.Context, r request) error {
+func (s *Server) checkReachable(ctx context.Context, r joinRequest) error {
 	switch on, err := s.usesMesh(r); {
 	case err != nil:
 		return err
@@ -92,13 +96,13 @@ func (s *Server) checkReachable(ctx context.Context, r request) error {
 	case len(r.greeting) == 0: // an earlier release
 		return nil
 	}
-	at := r.at
+	agentAddr := r.agentAddr
 	var checks errgroup.Group
-	for _, port := range []uint16{at.Port(), at.Port() + 1} {
+	for _, port := range []uint16{agentAddr.Port(), agentAddr.Port() + 1} {
 		checks.Go(func() error {
-			if err := expectGreeting(ctx, netip.AddrPortFrom(at.Addr(), port), r.greeting); err != nil {
+			if err := expectGreeting(ctx, netip.AddrPortFrom(agentAddr.Addr(), port), r.greeting); err != nil {
 				return status.Errorf(codes.FailedPrecondition, "server %s cannot reach this node at %s, TCP port %d: %v. %s",
-					s.c.Store.Identity().Node, at.Addr(), port, err, remedy(at, sourceOf(ctx)))
+					s.config.Store.Identity().Node, agentAddr.Addr(), port, err, reachabilityAdvice(agentAddr, sourceOf(ctx)))
 			}
 			return nil
 		})
@@ -106,22 +110,23 @@ func (s *Server) checkReachable(ctx context.Context, r request) error {
 	return checks.Wait()
 }
 
-func (s *Server) checkHandshake(ctx context.Context, r request) error {
-	own, err := s.c.Mesh.Expect(r.announcement.PublicKey)
+func (s *Server) checkHandshake(ctx context.Context, r joinRequest) error {
+	announcement, err := s.config.Mesh.Expect(r.announcement.PublicKey)
 	if err != nil {
 		return status.Error(codes.Unavailable, err.Error())
 	}
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	if s.c.Mesh.AwaitHandshake(ctx, r.announcement.PublicKey) != nil {
+	if s.config.Mesh.AwaitHandshake(ctx, r.announcement.PublicKey) != nil {
 		return status.Errorf(codes.FailedPrecondition, "server %s has completed no WireGuard handshake with this node within %s. "+
 			"Allow UDP port %d to the server, in its firewall and in that of its network or cloud, and the replies to this node. Then join again with the same token",
-			s.c.Store.Identity().Node, handshakeTimeout, own.Port)
+			s.config.Store.Identity().Node, handshakeTimeout, announcement.Port)
 	}
 	return nil
 }
 
-// expectGreeting tells the node from another host with its address, as in another private network.
+// expectGreeting connects to the node and reads its greeting. That distinguishes the node from a host that
+// has the same address in another private network.
 func expectGreeting(ctx context.Context, at netip.AddrPort, greeting []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, greetingTimeout)
 	defer cancel()
@@ -150,27 +155,28 @@ func sourceOf(ctx context.Context) netip.Addr {
 	return netip.Addr{}
 }
 
-func remedy(at netip.AddrPort, source netip.Addr) string {
+// reachabilityAdvice suggests how to fix a failed check. source is where the join request came from.
+func reachabilityAdvice(agentAddr netip.AddrPort, source netip.Addr) string {
 	const again = "join again with the same token"
-	if source.IsValid() && source != at.Addr() {
+	if source.IsValid() && source != agentAddr.Addr() {
 		return fmt.Sprintf(`The node's connection came from %s. If that is a NAT, run "troupe wireguard on" on a server, and %s. If it is an address of the node, pass it to --advertise`, source, again)
 	}
-	return fmt.Sprintf("Allow TCP ports %d and %d from the other nodes, in the node's firewall and in that of its network or cloud, and %s", at.Port(), at.Port()+1, again)
+	return fmt.Sprintf("Allow TCP ports %d and %d from the other nodes, in the node's firewall and in that of its network or cloud, and %s", agentAddr.Port(), agentAddr.Port()+1, again)
 }
 
 // topology returns the mesh for a node that has just joined.
 func (s *Server) topology(ctx context.Context) ([]byte, error) {
-	if err := s.c.Verify(ctx); err != nil { // the replica must show the new Node
+	if err := s.config.Verify(ctx); err != nil { // the replica must show the new Node
 		return nil, unavailable(err)
 	}
-	return json.Marshal(meshstate.Read(s.c.Hub.Snapshot()))
+	return json.Marshal(meshstate.Read(s.config.Hub.Snapshot()))
 }
 
-// exposure warns if pod traffic reaches this server unencrypted at a public address.
-func (s *Server) exposure() []string {
+// unencryptedTrafficWarnings warns if pod traffic reaches this server unencrypted at a public address.
+func (s *Server) unencryptedTrafficWarnings() []string {
 	var addresses []netip.AddrPort
-	if s.c.TokenServers != nil && !meshstate.Read(s.c.Hub.Snapshot()).Active() {
-		addresses = s.c.TokenServers()
+	if s.config.TokenServers != nil && !meshstate.Read(s.config.Hub.Snapshot()).Active() {
+		addresses = s.config.TokenServers()
 	}
 	if len(addresses) == 0 || !mesh.IsPublic(addresses[0].Addr()) {
 		return nil

@@ -33,9 +33,9 @@ func TestAWitnessJoinsAsAServer(t *testing.T) {
 		}
 		servers = append(servers, n.Annotations[api.JournalAnnotation])
 	}
-	w.srv.c.Servers = func() []string { return servers }
+	w.srv.config.Servers = func() []string { return servers }
 	mayLeave := func(name string) error {
-		return (&leaving{server: w.srv, node: api.Key{Resource: "nodes", Name: name}}).checkCanLeave(true)
+		return (&nodeRemoval{server: w.srv, node: api.Key{Resource: "nodes", Name: name}}).checkCanLeave(true)
 	}
 	if err := mayLeave("main"); status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "not a witness") {
 		t.Errorf("the last main server leaves: %v", err)
@@ -59,11 +59,11 @@ func TestAWitnessTokenWaitsForEveryNode(t *testing.T) {
 
 func TestOnlyATokenChangesTheRoleOfAWitness(t *testing.T) {
 	n := &corev1.Node{}
-	markRole(n, "first", pki.RoleWitness)
-	if markRole(n, "recovered", pki.RoleServer); !witness.Is(n) {
+	setIdentityAndRole(n, "first", pki.RoleWitness)
+	if setIdentityAndRole(n, "recovered", pki.RoleServer); !witness.Is(n) {
 		t.Error("a witness with a new key has become a main server")
 	}
-	if markRole(n, "recovered", pki.RoleServer); witness.Is(n) || len(n.Spec.Taints) > 0 {
+	if setIdentityAndRole(n, "recovered", pki.RoleServer); witness.Is(n) || len(n.Spec.Taints) > 0 {
 		t.Errorf("after a join with a server's token: %v", n)
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 // authorTable deduplicates the authors of changes in an encoded entry or snapshot. It numbers them
 // from 1, in order of appearance.
+// An author is the user or actor that requested a change.
 type authorTable struct {
 	all        []*messages.Author
 	numbers    map[command.Author]uint32
@@ -16,7 +17,8 @@ type authorTable struct {
 	lastNumber uint32
 }
 
-func (t *authorTable) number(a *command.Author) uint32 {
+// intern returns the number of a, adding it to the table if it is new. 0 stands for an unknown author.
+func (t *authorTable) intern(a *command.Author) uint32 {
 	switch {
 	case a == nil:
 		return 0
@@ -58,12 +60,13 @@ func (a authors) get(number uint32) *command.Author {
 
 // entryAuthors returns an entry's author table. Older agents recorded only the last command's author,
 // which is reliable only if the entry has a single command.
+// In that case it also sets that author on all of m's changes.
 func entryAuthors(m *messages.JournalEntry) authors {
 	if m.GetActor() == "" || len(m.GetAuthors()) > 0 || len(m.GetCommands()) != 1 {
 		return readAuthors(m.GetAuthors())
 	}
 	a := &command.Author{User: m.GetActor()}
-	if strings.Contains(m.GetActor(), "/") {
+	if strings.Contains(m.GetActor(), "/") { // the legacy field held a user name or an actor path
 		a = &command.Author{Actor: m.GetActor()}
 	}
 	for _, c := range m.GetChanges() {

@@ -12,6 +12,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file converts the journal's entries to and from the protobuf form that is stored in the Raft log.
+
 // entryVersion is the first byte of an encoded entry; what follows is a
 // messages.JournalEntry.
 const entryVersion = 1
@@ -31,7 +33,7 @@ func EncodeEntry(e Entry) ([]byte, error) {
 	}
 	authors := authorTable{}
 	for i, c := range e.Changes {
-		m.Changes[i] = &messages.JournalChange{Key: toKey(c.Key), Value: c.Value, Index: c.Index, Author: authors.number(c.Author)}
+		m.Changes[i] = &messages.JournalChange{Key: toKey(c.Key), Value: c.Value, Index: c.Index, Author: authors.intern(c.Author)}
 	}
 	m.Authors = authors.all
 	for i, c := range e.Commands {

@@ -2,5 +2,6 @@ package journal
 
 import "iter"
 
-// CommandIDs yields the IDs of the recently executed commands that have the prefix, in order.
+// CommandIDs yields the sorted IDs with the prefix among the recently executed commands: the write
+// requests that the state remembers in order to deduplicate retries.
 func (s *State) CommandIDs(prefix string) iter.Seq[string] { return s.commands.keys(prefix) }

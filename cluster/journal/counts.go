@@ -11,20 +11,21 @@ func (s *State) Count(resource string) int { return s.counts[resource] }
 // Any reports whether a resource has any objects.
 func (s *State) Any(resource string) bool { return s.counts[resource] > 0 }
 
-// Size returns an upper bound of the snapshot size of [State.WithoutPast], without scanning objects.
+// Size returns an upper bound of the size of a snapshot without watch history ([State.WithoutPast]). It
+// scans no objects.
 func (s *State) Size() int64 {
-	size := 2 * frameOverhead
+	size := 2 * frameOverhead // the header and the end frame
 	s.histories.Root().Walk(func(resource []byte, _ watchHistory) bool {
 		size += len(resource) + frameOverhead
 		return false
 	})
-	for i := range s.expiry.length {
-		size += len(s.expiry.at(i).id) + len(s.expiry.at(i).result) + frameOverhead
+	for i := range s.commandsByAge.length {
+		size += len(s.commandsByAge.at(i).id) + len(s.commandsByAge.at(i).result) + frameOverhead
 	}
 	for _, part := range s.restoreParts {
 		size += len(part.ID) + len(part.Data) + frameOverhead
 	}
-	return s.bytes + int64(size)
+	return s.objectBytes + int64(size)
 }
 
 // size returns an upper bound of the record's size in a snapshot, or 0 for nil.
@@ -34,7 +35,7 @@ func (r *Record) size() int64 {
 	}
 	size := len(r.Key.Resource) + len(r.Key.Namespace) + len(r.Key.Name) + len(r.Value) + frameOverhead
 	for _, term := range r.Index {
-		size += len(term) + 4
+		size += len(term) + 4 // with its protobuf tag and length
 	}
 	return int64(size)
 }
@@ -46,7 +47,7 @@ func (s *State) updateTotals(events map[string][]Changed) {
 		added := 0
 		for _, c := range changed {
 			s.objectSum += c.New.checksum() - c.Old.checksum()
-			if s.bytes += c.New.size() - c.Old.size(); c.Old == nil {
+			if s.objectBytes += c.New.size() - c.Old.size(); c.Old == nil {
 				added++
 			} else if c.New == nil {
 				added--

@@ -14,7 +14,7 @@ import (
 // decodedCRD is what the record of a CustomResourceDefinition keeps of its decoded value.
 // Decoded schemas are many times the size of their stored bytes, and few readers need them.
 type decodedCRD struct {
-	outline *apiextensionsv1.CustomResourceDefinition
+	outline *apiextensionsv1.CustomResourceDefinition              // without schemas; always kept
 	whole   weak.Pointer[apiextensionsv1.CustomResourceDefinition] // shared while a reader holds it
 }
 

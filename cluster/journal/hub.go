@@ -63,10 +63,10 @@ func (h *Hub) Command(id string) (result []byte, ok bool) { return h.Snapshot().
 func (h *Hub) Publish(s *State) {
 	h.mu.Lock()
 	before := h.state.Swap(s)
-	for a := range h.waiters {
-		if s.seq >= a.seq {
-			close(a.reached)
-			delete(h.waiters, a)
+	for waiter := range h.waiters {
+		if s.seq >= waiter.seq {
+			close(waiter.reached)
+			delete(h.waiters, waiter)
 		}
 	}
 	var woken []*Cursor
@@ -80,7 +80,7 @@ func (h *Hub) Publish(s *State) {
 			}
 		}
 	}
-	slices.SortFunc(woken, func(a, b *Cursor) int { return cmp.Compare(a.id, b.id) })
+	slices.SortFunc(woken, func(waiter, b *Cursor) int { return cmp.Compare(waiter.id, b.id) })
 	woken = slices.Compact(woken) // a cursor is listed once per changed resource
 	for _, c := range woken {
 		h.unpark(c)
@@ -96,20 +96,20 @@ func (h *Hub) Reached(ctx context.Context, seq uint64) error {
 	if h.Seq() >= seq {
 		return nil
 	}
-	a := &seqWaiter{seq: seq, reached: make(chan struct{})}
+	waiter := &seqWaiter{seq: seq, reached: make(chan struct{})}
 	h.mu.Lock()
 	if h.Seq() >= seq { // published meanwhile
 		h.mu.Unlock()
 		return nil
 	}
-	h.waiters[a] = struct{}{}
+	h.waiters[waiter] = struct{}{}
 	h.mu.Unlock()
 	select {
-	case <-a.reached:
+	case <-waiter.reached:
 		return nil
 	case <-ctx.Done():
 		h.mu.Lock()
-		delete(h.waiters, a)
+		delete(h.waiters, waiter)
 		h.mu.Unlock()
 		return fmt.Errorf("wait for change %d, the replica is at %d: %w", seq, h.Seq(), ctx.Err())
 	}
@@ -118,12 +118,12 @@ func (h *Hub) Reached(ctx context.Context, seq uint64) error {
 // Until blocks until condition holds or ctx is done. It rechecks whenever one of the resources changes.
 func (h *Hub) Until(ctx context.Context, condition func(*State) bool, resources ...string) error {
 	for {
-		now := h.Snapshot()
-		if condition(now) {
+		current := h.Snapshot()
+		if condition(current) {
 			return nil
 		}
 		changed := make(chan struct{})
-		cursor := h.Subscribe(now.Seq(), func() { close(changed) }, resources...)
+		cursor := h.Subscribe(current.Seq(), func() { close(changed) }, resources...)
 		select {
 		case <-changed:
 			cursor.Close()
@@ -160,6 +160,7 @@ func (h *Hub) Subscribe(from uint64, wake func(), resources ...string) *Cursor {
 	return c
 }
 
+// park registers c to be woken by the next change to its resources. The caller holds h.mu.
 func (h *Hub) park(c *Cursor) {
 	for _, resource := range c.parkKeys() {
 		if h.parked[resource] == nil {
@@ -187,12 +188,12 @@ type Cursor struct {
 	wake      func()
 
 	// Guarded by hub.mu while parked, and otherwise owned by the reader.
-	upTo   uint64
+	upTo   uint64 // changes up to this sequence number have been read
 	closed bool
 }
 
 // Next returns up to max changes, and the sequence number from which a later watch can resume. Changes
-// that share a number, as in a partial replica, are returned together even beyond max. The only error
+// that share a number, as in a worker node's partial replica, are returned together even beyond max. The only error
 // is ErrGone: the cursor fell behind or started too far back.
 func (c *Cursor) Next(max int) (changes []Changed, upTo uint64, err error) {
 	return c.AppendNext(nil, max)
@@ -232,7 +233,7 @@ func (c *Cursor) unpark() {
 func (c *Cursor) parkAt(s *State) bool {
 	c.hub.mu.Lock()
 	defer c.hub.mu.Unlock()
-	if now := c.hub.state.Load(); now != s && c.pending(now) {
+	if current := c.hub.state.Load(); current != s && c.pending(current) {
 		return false
 	}
 	if !c.closed {
@@ -245,34 +246,35 @@ func (c *Cursor) parkAt(s *State) bool {
 func (c *Cursor) read(s *State, changes []Changed, max int) ([]Changed, error) {
 	histories := c.unreadHistories(s)
 	next, unread := make([]int, len(histories)), 0
-	for i, p := range histories {
-		if c.upTo < p.compactedSeq {
+	for i, history := range histories {
+		if c.upTo < history.compactedSeq {
 			return nil, fmt.Errorf("%w: the changes of %s between %d and %d were compacted: list again",
-				ErrGone, p.resource, c.upTo, p.compactedSeq)
+				ErrGone, history.resource, c.upTo, history.compactedSeq)
 		}
-		next[i] = p.indexAfter(c.upTo)
-		unread += p.changes.length - next[i]
+		next[i] = history.indexAfter(c.upTo)
+		unread += history.changes.length - next[i]
 	}
 	changes = slices.Grow(changes, min(unread, max-len(changes)))
 	for {
-		first := -1
-		for i, p := range histories {
-			if next[i] < p.changes.length &&
-				(first < 0 || p.changes.at(next[i]).Seq < histories[first].changes.at(next[first]).Seq) {
-				first = i
+		// Pick the history whose next unread change is the oldest.
+		oldest := -1
+		for i, history := range histories {
+			if next[i] < history.changes.length &&
+				(oldest < 0 || history.changes.at(next[i]).Seq < histories[oldest].changes.at(next[oldest]).Seq) {
+				oldest = i
 			}
 		}
-		if first < 0 {
+		if oldest < 0 {
 			if s.seq > c.upTo {
 				c.upTo = s.seq
 			}
 			return changes, nil
 		}
-		change := histories[first].changes.at(next[first])
+		change := histories[oldest].changes.at(next[oldest])
 		if len(changes) >= max && change.Seq != c.upTo {
 			return changes, nil
 		}
-		next[first]++
+		next[oldest]++
 		changes = append(changes, change)
 		c.upTo = change.Seq
 	}
@@ -284,8 +286,8 @@ func (c *Cursor) pending(s *State) bool {
 		return slices.ContainsFunc(c.resources, func(resource string) bool { return s.Last(resource) > c.upTo })
 	}
 	found := false
-	s.histories.Root().Walk(func(_ []byte, p watchHistory) bool {
-		found = p.lastSeq() > c.upTo
+	s.histories.Root().Walk(func(_ []byte, history watchHistory) bool {
+		found = history.lastSeq() > c.upTo
 		return found
 	})
 	return found
@@ -295,16 +297,16 @@ func (c *Cursor) pending(s *State) bool {
 func (c *Cursor) unreadHistories(s *State) []watchHistory {
 	var found []watchHistory
 	if len(c.resources) == 0 {
-		s.histories.Root().Walk(func(_ []byte, p watchHistory) bool {
-			if p.lastSeq() > c.upTo {
-				found = append(found, p)
+		s.histories.Root().Walk(func(_ []byte, history watchHistory) bool {
+			if history.lastSeq() > c.upTo {
+				found = append(found, history)
 			}
 			return false
 		})
 	}
 	for _, resource := range c.resources {
-		if p, ok := s.histories.Get([]byte(resource)); ok && p.lastSeq() > c.upTo {
-			found = append(found, p)
+		if history, ok := s.histories.Get([]byte(resource)); ok && history.lastSeq() > c.upTo {
+			found = append(found, history)
 		}
 	}
 	return found

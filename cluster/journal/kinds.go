@@ -8,8 +8,8 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// customKinds lazily caches the kinds of custom resources. Successive states share it until a CRD
-// changes, or a custom object whose CRD is missing.
+// customKinds lazily caches the kinds of custom resources. Successive states share the cache. It is
+// replaced when a CRD changes, or when a custom object whose CRD is missing changes.
 type customKinds struct {
 	once       sync.Once
 	all        []*api.Kind
@@ -54,7 +54,7 @@ func (s *State) customKinds() *customKinds {
 func (c *customKinds) load(s *State) {
 	c.byResource, c.byKind = map[string]*api.Kind{}, map[schema.GroupKind]*api.Kind{}
 	for _, r := range s.List(api.Definitions, "") {
-		if outline := r.Outline(); outline != nil {
+		if outline := r.Outline(); outline != nil { // the CRD without its schemas
 			c.add(r.Key.Name, api.Defined(outline))
 		}
 	}

@@ -50,7 +50,7 @@ func reindex(index tree[struct{}], k api.Key, oldValue, newValue api.Pairs, keys
 func labelKeys(k api.Key, labels api.Pairs) (keys []string) {
 	object := objectKey(k)
 	for label, value := range labels.All() {
-		keys = append(keys, string(label)+"="+string(value)+sep+object)
+		keys = append(keys, string(label)+"="+string(value)+keySep+object)
 	}
 	return keys
 }
@@ -63,7 +63,7 @@ func selectorKeys(k api.Key, selector api.Pairs) []string {
 	if len(labels) == 0 {
 		return nil
 	}
-	return []string{k.Namespace + sep + strings.Join(labels, ",") + sep + strings.Join(values, ",") + sep + objectKey(k)}
+	return []string{k.Namespace + keySep + strings.Join(labels, ",") + keySep + strings.Join(values, ",") + keySep + objectKey(k)}
 }
 
 // Labelled returns the pods that have the rarest of the labels, sorted by key. That is a superset of
@@ -72,14 +72,16 @@ func (s *State) Labelled(namespace string, labels map[string]string) []*Record {
 	if len(labels) == 0 {
 		return s.List(pods, namespace)
 	}
-	keyPrefix := pods + sep
+	keyPrefix := pods + keySep
 	if namespace != "" {
-		keyPrefix += namespace + sep
+		keyPrefix += namespace + keySep
 	}
 	names := slices.Sorted(maps.Keys(labels))
-	for limit := 128; ; limit *= 4 { // no label is counted much further than the rarest
+	// Raise the limit until some label has fewer pods. That finds a rare label without counting all pods of
+	// the common ones.
+	for limit := 128; ; limit *= 4 {
 		for _, name := range names {
-			if pair := name + "=" + labels[name] + sep; s.labelIndex.labels.hasFewerThan(pair+keyPrefix, limit) {
+			if pair := name + "=" + labels[name] + keySep; s.labelIndex.labels.hasFewerThan(pair+keyPrefix, limit) {
 				return s.lookup(s.labelIndex.labels, pair, keyPrefix)
 			}
 		}
@@ -89,22 +91,24 @@ func (s *State) Labelled(namespace string, labels map[string]string) []*Record {
 // Selecting returns the Services in namespace whose selector matches labels, sorted by key. It does
 // one lookup per distinct set of selector keys.
 func (s *State) Selecting(namespace string, labels map[string]string) (found []*Record) {
-	prefix := namespace + sep
+	prefix := namespace + keySep
 	for from := prefix; ; {
 		rest, more := strings.CutPrefix(s.labelIndex.selectors.seek(from), prefix)
 		if !more {
 			slices.SortFunc(found, func(a, b *Record) int { return a.Key.Compare(b.Key) })
 			return found
 		}
-		keys, _, _ := strings.Cut(rest, sep)
-		if values, all := valuesOf(labels, keys); all {
-			found = append(found, s.lookup(s.labelIndex.selectors, prefix+keys+sep+values+sep, "")...)
+		keys, _, _ := strings.Cut(rest, keySep)
+		if values, all := joinLabelValues(labels, keys); all {
+			found = append(found, s.lookup(s.labelIndex.selectors, prefix+keys+keySep+values+keySep, "")...)
 		}
-		from = prefix + keys + afterSep
+		from = prefix + keys + afterKeySep // skip to the next set of selector keys
 	}
 }
 
-func valuesOf(labels map[string]string, keys string) (joined string, all bool) {
+// joinLabelValues returns the values of the comma-separated keys, joined likewise, and whether labels has
+// them all.
+func joinLabelValues(labels map[string]string, keys string) (joined string, all bool) {
 	var values []string
 	for key := range strings.SplitSeq(keys, ",") {
 		value, ok := labels[key]

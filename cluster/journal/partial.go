@@ -30,20 +30,20 @@ func (s *State) Follow(epoch Epoch, seq uint64, changes []Placed) (*State, error
 		if c.At < at || c.At > seq {
 			return nil, fmt.Errorf("%w: change %d of %s is out of order", ErrRefused, c.At, c.Key)
 		}
-		if err := c.check(c.At); err != nil {
+		if err := c.validate(c.At); err != nil {
 			return nil, err
 		}
 		at = c.At
 	}
 	next := s.withPosition(epoch, seq)
-	e := next.beginWrite()
+	txn := next.beginWrite()
 	for _, c := range changes {
-		if old, ok := e.objects.get(objectKey(c.Key)); ok && c.same(old) {
+		if old, ok := txn.objects.get(objectKey(c.Key)); ok && c.sameVersion(old) {
 			continue
 		}
-		e.put(c.Change, c.At, c.Seq)
+		txn.put(c.Change, c.At, c.Seq)
 	}
-	e.commit()
+	txn.commit()
 	return next, nil
 }
 
@@ -65,17 +65,17 @@ func (s *State) Replace(epoch Epoch, seq uint64, records []Placed) (*State, erro
 		if r.Value == nil {
 			return nil, fmt.Errorf("%w: %s has no value", ErrRefused, r.Key)
 		}
-		if err := r.check(seq); err != nil {
+		if err := r.validate(seq); err != nil {
 			return nil, err
 		}
 		key := objectKey(r.Key)
 		kept[key] = struct{}{}
 		old, ok := s.objects.get(key)
-		if ok && r.same(old) {
+		if ok && r.sameVersion(old) {
 			continue
 		}
 		r.At = r.Seq
-		if r.At <= s.seq {
+		if r.At <= s.seq { // an older object has entered the view, and watchers are past its version
 			r.At = seq
 		}
 		if ok && isRecreated(old, r, s.decode) {
@@ -92,11 +92,11 @@ func (s *State) Replace(epoch Epoch, seq uint64, records []Placed) (*State, erro
 		return nil, fmt.Errorf("%w: snapshot at change %d differs from this node's state at the same change (%s)", ErrRefused, seq, changes[0].Key)
 	}
 	slices.SortStableFunc(changes, func(a, b Placed) int { return cmp.Compare(a.At, b.At) })
-	e := next.beginWrite()
+	txn := next.beginWrite()
 	for _, c := range changes {
-		e.put(c.Change, c.At, c.Seq)
+		txn.put(c.Change, c.At, c.Seq)
 	}
-	e.commit()
+	txn.commit()
 	return next, nil
 }
 
@@ -107,14 +107,15 @@ func (s *State) withPosition(epoch Epoch, seq uint64) *State {
 	return &next
 }
 
-func (p Placed) check(upTo uint64) error {
+// validate rejects a malformed change, or an object version that is 0 or later than upTo.
+func (p Placed) validate(upTo uint64) error {
 	if p.Value != nil && (p.Seq == 0 || p.Seq > upTo) {
 		return fmt.Errorf("%w: %s has version %d, which is invalid at change %d", ErrRefused, p.Key, p.Seq, upTo)
 	}
 	return Check(p.Change)
 }
 
-func (p Placed) same(r *Record) bool {
+func (p Placed) sameVersion(r *Record) bool {
 	return p.Value != nil && r.Seq == p.Seq && bytes.Equal(r.Value, p.Value)
 }
 

@@ -3,6 +3,7 @@ package journal
 import "slices"
 
 // queue is an immutable FIFO list, stored in chunks so that most operations copy only one end.
+// Successive versions of a State share its chunks.
 type queue[T any] struct {
 	head   []T   // remainder of a partly dropped chunk
 	chunks [][]T // all full
@@ -42,13 +43,13 @@ func (q queue[T]) drop(n int) queue[T] {
 	}
 	if q.length -= n; n > len(q.head) {
 		n -= len(q.head)
-		whole := n / chunkSize
-		if n %= chunkSize; whole == len(q.chunks) {
+		wholeChunks := n / chunkSize
+		if n %= chunkSize; wholeChunks == len(q.chunks) {
 			q.head, q.chunks, q.tail = q.tail, nil, nil
 		} else {
-			q.head, q.chunks = q.chunks[whole], slices.Concat(q.chunks[whole+1:])
+			q.head, q.chunks = q.chunks[wholeChunks], slices.Concat(q.chunks[wholeChunks+1:])
 		}
 	}
-	q.head = slices.Concat(q.head[n:])
+	q.head = slices.Concat(q.head[n:]) // a copy, so that the dropped items can be garbage-collected
 	return q
 }

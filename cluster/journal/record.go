@@ -29,9 +29,10 @@ type Record struct {
 	mu       sync.Mutex
 	object   api.Object // decoded on first use
 	accessed bool       // since the last [State.Tidy]
-	// pod is the evicted object. It avoids a second decode while a pod worker or an informer holds it.
-	pod weak.Pointer[corev1.Pod]
-	crd *decodedCRD // takes the place of object in the record of a CustomResourceDefinition
+	// weakPod refers to a Pod that was dropped from this cache.
+	// It avoids a second decode while a pod worker or an informer holds it.
+	weakPod weak.Pointer[corev1.Pod]
+	crd     *decodedCRD // takes the place of object in the record of a CustomResourceDefinition
 }
 
 // Object returns the decoded value, which is cached and shared. Deep-copy it before modifying it.
@@ -42,7 +43,7 @@ func (r *Record) Object() (api.Object, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.accessed = true
-	if r.object = r.decoded(); r.object == nil {
+	if r.object = r.cachedObject(); r.object == nil {
 		object, err := r.decode(r.Key, r.Value, r.Seq)
 		if err != nil {
 			return nil, err
@@ -58,7 +59,7 @@ func (r *Record) Peek() (api.Object, error) {
 		return r.wholeCRD()
 	}
 	r.mu.Lock()
-	o := r.decoded()
+	o := r.cachedObject()
 	r.mu.Unlock()
 	if o != nil {
 		return o, nil
@@ -70,9 +71,10 @@ func (r *Record) Peek() (api.Object, error) {
 // of the object equals text. It does not work for Secrets, which are encrypted.
 func (r *Record) Mentions(text string) bool { return bytes.Contains(r.Value, []byte(text)) }
 
-func (r *Record) decoded() api.Object {
+// cachedObject returns the decoded object if it is still in memory, or nil. The caller holds r.mu.
+func (r *Record) cachedObject() api.Object {
 	if r.object == nil {
-		if p := r.pod.Value(); p != nil {
+		if p := r.weakPod.Value(); p != nil {
 			return p
 		}
 	}
@@ -83,7 +85,7 @@ func (r *Record) decoded() api.Object {
 func (r *Record) evictDecoded() {
 	r.mu.Lock()
 	if p, ok := r.object.(*corev1.Pod); ok {
-		r.pod = weak.Make(p)
+		r.weakPod = weak.Make(p)
 	}
 	r.object = nil
 	r.mu.Unlock()
@@ -91,7 +93,7 @@ func (r *Record) evictDecoded() {
 
 // Tidy evicts a resource's decoded objects that were not accessed since the previous call.
 func (s *State) Tidy(resource string) {
-	for r := range s.objects.values(resource + sep) {
+	for r := range s.objects.values(resource + keySep) {
 		r.mu.Lock()
 		idle := !r.accessed && r.object != nil
 		r.accessed = false

@@ -5,21 +5,24 @@ import (
 	"time"
 )
 
+// The state remembers the result of each command (write request) for CommandAge, so that a retry does not
+// run twice. Age is measured by the timestamps of log entries, which come from the leader's clock.
+
 const (
 	// retryWindow is how long after a command its sender is likely to retry it.
-	retryWindow = time.Minute
-	maxCarried  = 256 << 10 // bytes
+	retryWindow     = time.Minute
+	maxCarriedBytes = 256 << 10 // per entry
 )
 
-// CommandsToCarry returns the recent commands that an entry with time t would expire prematurely, as
+// CommandsToCarry returns the recent commands that an entry with entryTime would expire prematurely, as
 // after a jump of the leader's clock. The entry must record them again, or a retry would run twice.
-func (s *State) CommandsToCarry(t int64) (carried []Command) {
-	if t-s.time <= int64(CommandAge-retryWindow) {
+func (s *State) CommandsToCarry(entryTime int64) (carried []Command) {
+	if entryTime-s.maxEntryTime <= int64(CommandAge-retryWindow) { // no command within retryWindow would expire
 		return nil
 	}
-	for i, bytes := s.expiry.length-1, 0; i >= 0; i-- {
-		c := s.expiry.at(i)
-		if bytes += len(c.id) + len(c.result); bytes > maxCarried || s.time-c.time > int64(retryWindow) {
+	for i, bytes := s.commandsByAge.length-1, 0; i >= 0; i-- {
+		c := s.commandsByAge.at(i)
+		if bytes += len(c.id) + len(c.result); bytes > maxCarriedBytes || s.maxEntryTime-c.time > int64(retryWindow) {
 			break
 		}
 		carried = append(carried, Command{ID: c.id, Result: c.result})

@@ -25,45 +25,47 @@ const frameLimit = EntryLimit + 1<<20
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Encode writes a snapshot of s. The encoding is deterministic.
+// After the header come the objects, each resource's watch history (a Past frame and its changes), the
+// recent commands, the chunks of an unfinished restore, and a checksum.
 func (s *State) Encode(w io.Writer) error {
 	e := &encoder{w: bufio.NewWriterSize(w, 64<<10)}
 	e.write([]byte(snapshotMagic))
-	e.frame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Header{Header: &messages.SnapshotHeader{
-		Incarnation: s.incarnation, Sequence: s.seq, Time: toTimestamp(s.time), Term: s.term,
+	e.writeFrame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Header{Header: &messages.SnapshotHeader{
+		Incarnation: s.incarnation, Sequence: s.seq, Time: toTimestamp(s.maxEntryTime), Term: s.term,
 	}}})
 	object := &messages.SnapshotRecord{Key: &messages.ObjectKey{}} // reused for every object
 	frame := &messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Object{Object: object}}
 	for r := range s.All() {
 		fillRecord(object, r)
-		e.frame(frame)
+		e.writeFrame(frame)
 	}
-	s.histories.Root().Walk(func(_ []byte, p watchHistory) bool {
+	s.histories.Root().Walk(func(_ []byte, history watchHistory) bool {
 		authors := authorTable{}
-		numbers := make([]uint32, p.changes.length)
+		numbers := make([]uint32, history.changes.length)
 		for i := range numbers {
-			if a, known := p.changes.at(i).Author(); known {
+			if a, known := history.changes.at(i).Author(); known {
 				a.Trace = "" // traces are not continued from a snapshot
-				numbers[i] = authors.number(&a)
+				numbers[i] = authors.intern(&a)
 			}
 		}
-		e.frame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Past{Past: &messages.SnapshotPast{
-			Resource: p.resource, Floor: p.compactedSeq, Authors: authors.all,
+		e.writeFrame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Past{Past: &messages.SnapshotPast{
+			Resource: history.resource, Floor: history.compactedSeq, Authors: authors.all,
 		}}})
-		for i := 0; i < p.changes.length && e.err == nil; i++ {
-			change := s.toChange(p, p.changes.at(i))
+		for i := 0; i < history.changes.length && e.err == nil; i++ {
+			change := s.toChange(history, history.changes.at(i))
 			change.Author = numbers[i]
-			e.frame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Change{Change: change}})
+			e.writeFrame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Change{Change: change}})
 		}
 		return e.err != nil
 	})
-	for i := 0; i < s.expiry.length && e.err == nil; i++ {
-		c := s.expiry.at(i)
-		e.frame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Command{Command: &messages.SnapshotCommand{
+	for i := 0; i < s.commandsByAge.length && e.err == nil; i++ {
+		c := s.commandsByAge.at(i)
+		e.writeFrame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Command{Command: &messages.SnapshotCommand{
 			Id: c.id, Result: c.result, Time: toTimestamp(c.time),
 		}}})
 	}
 	for _, part := range s.restoreParts {
-		e.frame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Restore{Restore: toRestore(part)}})
+		e.writeFrame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Restore{Restore: toRestore(part)}})
 	}
 	e.end()
 	if e.err == nil {
@@ -78,20 +80,20 @@ func (s *State) Encode(w io.Writer) error {
 // toChange encodes a history event so that each object version is stored once: a current version in
 // its object frame, a superseded one in the event that created it, and one that predates the history
 // in the event that replaced it.
-func (s *State) toChange(p watchHistory, c Changed) *messages.SnapshotChange {
+func (s *State) toChange(history watchHistory, c Changed) *messages.SnapshotChange {
 	m := &messages.SnapshotChange{Sequence: c.Seq}
 	if c.Time != 0 {
 		m.Time = toTimestamp(c.Time)
 	}
 	if c.Old != nil {
-		if c.Old.Seq > p.compactedSeq {
+		if c.Old.Seq > history.compactedSeq {
 			m.OldSequence = c.Old.Seq
 		} else {
 			m.Old = toRecord(c.Old)
 		}
 	}
 	if c.New != nil {
-		if now, ok := s.Get(c.New.Key); ok && now == c.New {
+		if current, ok := s.Get(c.New.Key); ok && current == c.New {
 			m.Current = true
 		} else {
 			m.Made = toRecord(c.New)
@@ -100,6 +102,7 @@ func (s *State) toChange(p watchHistory, c Changed) *messages.SnapshotChange {
 	return m
 }
 
+// encoder writes frames and checksums them. After the first error it does nothing.
 type encoder struct {
 	w   *bufio.Writer
 	buf []byte
@@ -115,7 +118,7 @@ func (e *encoder) write(data []byte) {
 	_, e.err = e.w.Write(data)
 }
 
-func (e *encoder) frame(m *messages.SnapshotFrame) {
+func (e *encoder) writeFrame(m *messages.SnapshotFrame) {
 	if e.err != nil {
 		return
 	}
@@ -139,7 +142,7 @@ func fillRecord(m *messages.SnapshotRecord, r *Record) {
 }
 
 func (e *encoder) end() {
-	e.frame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_End{End: &messages.SnapshotEnd{Checksum: e.sum}}})
+	e.writeFrame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_End{End: &messages.SnapshotEnd{Checksum: e.sum}}})
 }
 
 // DecodeState reads what Encode wrote.
@@ -174,7 +177,7 @@ func (d *decoder) run() error {
 	if string(magic) != snapshotMagic {
 		return fmt.Errorf("header is %q, expected %q: not a snapshot, or written by a newer agent", magic, snapshotMagic)
 	}
-	first, _, err := d.frame()
+	first, _, err := d.readFrame()
 	if err != nil {
 		return err
 	}
@@ -184,24 +187,24 @@ func (d *decoder) run() error {
 	}
 	d.state.incarnation = header.GetIncarnation()
 	d.state.seq = header.GetSequence()
-	d.state.time = fromTimestamp(header.GetTime())
+	d.state.maxEntryTime = fromTimestamp(header.GetTime())
 	d.state.term = header.GetTerm()
 	objects, index := d.state.objects.copy(), d.state.index.copy()
 	for {
-		f, sum, err := d.frame()
+		f, sum, err := d.readFrame()
 		if err != nil {
 			return err
 		}
 		switch f := f.GetFrame().(type) {
 		case *messages.SnapshotFrame_Object:
-			r, err := d.record(f.Object)
+			r, err := d.addRecord(f.Object)
 			if err != nil {
 				return err
 			}
 			key := objectKey(r.Key)
 			objects.set(key, r)
 			d.state.counts[r.Key.Resource]++
-			d.state.bytes += r.size()
+			d.state.objectBytes += r.size()
 			d.state.objectSum += r.checksum()
 			d.state.labelIndex.update(r.Key, nil, r.Value)
 			for _, term := range r.Index {
@@ -211,7 +214,7 @@ func (d *decoder) run() error {
 			d.endHistory()
 			d.history, d.authors = f.Past, readAuthors(f.Past.GetAuthors())
 		case *messages.SnapshotFrame_Change:
-			if err := d.change(f.Change); err != nil {
+			if err := d.addChange(f.Change); err != nil {
 				return err
 			}
 		case *messages.SnapshotFrame_Command:
@@ -237,8 +240,8 @@ func (d *decoder) run() error {
 	}
 }
 
-// frame returns the next frame and the checksum of all preceding bytes.
-func (d *decoder) frame() (*messages.SnapshotFrame, uint32, error) {
+// readFrame returns the next frame and the checksum of all preceding bytes.
+func (d *decoder) readFrame() (*messages.SnapshotFrame, uint32, error) {
 	sum := d.r.sum
 	var f messages.SnapshotFrame
 	err := protodelim.UnmarshalOptions{MaxSize: frameLimit}.UnmarshalFrom(d.r, &f)
@@ -248,7 +251,7 @@ func (d *decoder) frame() (*messages.SnapshotFrame, uint32, error) {
 	return &f, sum, err
 }
 
-func (d *decoder) record(m *messages.SnapshotRecord) (*Record, error) {
+func (d *decoder) addRecord(m *messages.SnapshotRecord) (*Record, error) {
 	r := &Record{
 		Key: internKey(fromKey(m.GetKey()), nil), Seq: m.GetSequence(), Value: m.GetValue(), Index: m.GetIndex(),
 		decode: d.state.decode,
@@ -263,8 +266,9 @@ func (d *decoder) record(m *messages.SnapshotRecord) (*Record, error) {
 	return r, nil
 }
 
-func (d *decoder) change(m *messages.SnapshotChange) error {
-	after := d.history.GetFloor()
+// addChange is the inverse of toChange. It appends the event to the history that is being read.
+func (d *decoder) addChange(m *messages.SnapshotChange) error {
+	after := d.history.GetFloor() // the history is compacted up to here
 	if n := len(d.changes); n > 0 {
 		after = d.changes[n-1].Seq
 	}
@@ -280,14 +284,14 @@ func (d *decoder) change(m *messages.SnapshotChange) error {
 	}
 	var err error
 	if m.GetOld() != nil {
-		if c.Old, err = d.record(m.GetOld()); err != nil {
+		if c.Old, err = d.addRecord(m.GetOld()); err != nil {
 			return err
 		}
 	} else {
 		c.Old = d.bySeq[m.GetOldSequence()]
 	}
 	if m.GetMade() != nil {
-		if c.New, err = d.record(m.GetMade()); err != nil {
+		if c.New, err = d.addRecord(m.GetMade()); err != nil {
 			return err
 		}
 	} else if m.GetCurrent() {
@@ -307,12 +311,12 @@ func (d *decoder) endHistory() {
 	if d.history == nil {
 		return
 	}
-	p := watchHistory{resource: d.history.GetResource(), compactedSeq: d.history.GetFloor()}
-	p.changes = p.changes.push(d.changes)
+	history := watchHistory{resource: d.history.GetResource(), compactedSeq: d.history.GetFloor()}
+	history.changes = history.changes.push(d.changes)
 	for _, c := range d.changes {
-		p.bytes += c.retainedBytes()
+		history.bytes += c.retainedBytes()
 	}
-	d.state.histories, _, _ = d.state.histories.Insert([]byte(p.resource), p)
+	d.state.histories, _, _ = d.state.histories.Insert([]byte(history.resource), history)
 	d.history, d.changes = nil, nil
 }
 
@@ -322,7 +326,7 @@ func (d *decoder) endCommands() {
 		commands.set(c.id, c)
 	}
 	d.state.commands = commands
-	d.state.expiry = d.state.expiry.push(d.commands)
+	d.state.commandsByAge = d.state.commandsByAge.push(d.commands)
 }
 
 // checksumReader computes the CRC-32C of the bytes read from r.

@@ -33,8 +33,8 @@ const (
 	// decodedNewLimit is the same for new objects. By then every watcher has seen them.
 	decodedNewLimit = 2048
 
-	// maxSkew is how far an entry's time can be behind an earlier entry's without dating its changes
-	// back. Beyond that, the leader's clock is or was wrong.
+	// maxSkew is how far an entry's time may lag an earlier entry's and still count as clock skew; its changes
+	// then get the higher timestamp. Beyond that, the leader's clock is or was wrong.
 	maxSkew = time.Minute
 
 	// incarnationSeqBump is added to the sequence number with each new incarnation, like etcd's
@@ -46,23 +46,23 @@ const (
 // and the results of recent commands. It is immutable; Apply returns a new State. The same entries
 // produce the same State on every server.
 type State struct {
-	decode       Decoder
-	incarnation  uint64
-	term         uint64 // of the last entry
-	seq          uint64
-	time         int64 // the highest time of any entry; commands expire by it
-	clockSetBack int64 // how far the last entry's time was before that, if more than maxSkew
-	objects      tree[*Record]
-	index        tree[*Record]
-	labelIndex   labelIndex
-	counts       map[string]int             // of objects, by resource
-	bytes        int64                      // upper bound of the objects' size in a snapshot
-	objectSum    uint64                     // sum of their checksums
-	histories    *iradix.Tree[watchHistory] // by resource
-	commands     tree[*commandResult]
-	expiry       queue[*commandResult] // oldest first
-	restoreParts []*Restore            // chunks of a restore in progress
-	kindCache    *customKinds
+	decode        Decoder
+	incarnation   uint64
+	term          uint64 // of the last entry
+	seq           uint64
+	maxEntryTime  int64 // the highest time of any entry; commands expire by it
+	clockSetBack  int64 // how far the last entry's time was before that, if more than maxSkew
+	objects       tree[*Record]
+	index         tree[*Record]
+	labelIndex    labelIndex
+	counts        map[string]int             // of objects, by resource
+	objectBytes   int64                      // upper bound of the objects' size in a snapshot
+	objectSum     uint64                     // sum of their checksums
+	histories     *iradix.Tree[watchHistory] // by resource
+	commands      tree[*commandResult]
+	commandsByAge queue[*commandResult] // oldest first
+	restoreParts  []*Restore            // chunks of a restore in progress
+	kindCache     *customKinds
 }
 
 // watchHistory holds one resource's changes after compactedSeq.
@@ -104,14 +104,14 @@ func (s *State) Epoch() Epoch { return Epoch{s.incarnation, s.term} }
 func (s *State) Seq() uint64 { return s.seq }
 
 // Time returns the last entry's time in Unix nanoseconds. It decreases if the leader's clock is set back.
-func (s *State) Time() int64 { return s.time - s.clockSetBack }
+func (s *State) Time() int64 { return s.maxEntryTime - s.clockSetBack }
 
-// advanceTime applies an entry's time, which is 0 if unknown. s.time never decreases, because
+// advanceTime applies an entry's time, which is 0 if unknown. s.maxEntryTime never decreases, because
 // replicas of all versions must remember the same commands.
 func (s *State) advanceTime(t int64) {
-	s.time, s.clockSetBack = max(s.time, t), 0
-	if t != 0 && s.time-t > int64(maxSkew) {
-		s.clockSetBack = s.time - t
+	s.maxEntryTime, s.clockSetBack = max(s.maxEntryTime, t), 0
+	if t != 0 && s.maxEntryTime-t > int64(maxSkew) {
+		s.clockSetBack = s.maxEntryTime - t
 	}
 }
 
@@ -120,11 +120,11 @@ func (s *State) All() iter.Seq[*Record] { return s.objects.values("") }
 
 // Remembered returns the sequence number after which the history has every change, with its timestamp.
 func (s *State) Remembered() (from uint64) {
-	s.histories.Root().Walk(func(_ []byte, p watchHistory) bool {
-		from = max(from, p.compactedSeq)
-		for i := p.changes.length - 1; i >= 0 && p.changes.at(i).Seq > from; i-- {
-			if p.changes.at(i).Time == 0 { // written by an older agent
-				from = p.changes.at(i).Seq
+	s.histories.Root().Walk(func(_ []byte, history watchHistory) bool {
+		from = max(from, history.compactedSeq)
+		for i := history.changes.length - 1; i >= 0 && history.changes.at(i).Seq > from; i-- {
+			if history.changes.at(i).Time == 0 { // written by an older agent
+				from = history.changes.at(i).Seq
 			}
 		}
 		return false
@@ -142,16 +142,16 @@ func (s *State) Get(k api.Key) (*Record, bool) {
 
 // List returns a resource's objects in namespace, or in all namespaces if it is empty, sorted by key.
 func (s *State) List(resource, namespace string) []*Record {
-	prefix := resource + sep
+	prefix := resource + keySep
 	if namespace != "" {
-		prefix += namespace + sep
+		prefix += namespace + keySep
 	}
 	return slices.Collect(s.objects.values(prefix))
 }
 
 // Index returns a resource's objects whose Change.Index contains term, sorted by key.
 func (s *State) Index(term, resource string) []*Record {
-	return slices.Collect(s.index.values(term + sep + resource + sep))
+	return slices.Collect(s.index.values(term + keySep + resource + keySep))
 }
 
 // Command returns the result of a recently executed command.
@@ -223,8 +223,8 @@ func (s *State) restore(e Entry) (*State, error) {
 func (s *State) WithoutPast() *State {
 	next := *s
 	histories := iradix.New[watchHistory]().Txn()
-	s.histories.Root().Walk(func(resource []byte, p watchHistory) bool {
-		histories.Insert(resource, watchHistory{resource: p.resource, compactedSeq: p.lastSeq()})
+	s.histories.Root().Walk(func(resource []byte, history watchHistory) bool {
+		histories.Insert(resource, watchHistory{resource: history.resource, compactedSeq: history.lastSeq()})
 		return false
 	})
 	next.histories = histories.CommitOnly()
@@ -254,7 +254,7 @@ func (s *State) supersede(before *State) *State {
 	next := *s
 	next.incarnation = max(s.incarnation, before.incarnation) + 1
 	next.seq = max(s.seq, before.seq) + incarnationSeqBump
-	next.time = max(s.time, before.time)
+	next.maxEntryTime = max(s.maxEntryTime, before.maxEntryTime)
 	next.restoreParts = nil
 	histories := iradix.New[watchHistory]().Txn()
 	compact := func(resource string) {
@@ -277,7 +277,7 @@ func Check(c Change) error {
 		return fmt.Errorf("%w: change has an incomplete key %q", ErrRefused, c.Key)
 	}
 	for _, part := range append([]string{c.Key.Resource, c.Key.Namespace, c.Key.Name}, c.Index...) {
-		if strings.Contains(part, sep) {
+		if strings.Contains(part, keySep) {
 			return fmt.Errorf("%w: zero byte in %.60q", ErrRefused, part)
 		}
 	}
@@ -288,13 +288,13 @@ func (s *State) applyChanges(changes []Change) {
 	if len(changes) == 0 {
 		return
 	}
-	e := s.beginWrite()
-	e.time = s.Time()
+	txn := s.beginWrite()
+	txn.time = s.Time()
 	for _, c := range changes {
 		s.seq++ // also for deleting a missing object, so that the proposer can predict the numbers
-		e.put(c, s.seq, s.seq)
+		txn.put(c, s.seq, s.seq)
 	}
-	e.commit()
+	txn.commit()
 }
 
 // writeTxn modifies the objects of a State that has not been published yet.
@@ -315,103 +315,103 @@ func (s *State) beginWrite() *writeTxn {
 
 // put applies c. at is the watch event's sequence number and seq the object's resourceVersion; they
 // differ only in a partial replica.
-func (e *writeTxn) put(c Change, at, seq uint64) {
+func (txn *writeTxn) put(c Change, at, seq uint64) {
 	key := objectKey(c.Key)
-	old, _ := e.objects.get(key)
+	old, _ := txn.objects.get(key)
 	var oldValue []byte
 	if old != nil {
 		oldValue = old.Value
 		for _, term := range old.Index {
-			e.index.delete(indexKey(term, key))
+			txn.index.delete(indexKey(term, key))
 		}
 	}
-	e.labelIndex.update(c.Key, oldValue, c.Value)
+	txn.labelIndex.update(c.Key, oldValue, c.Value)
 	if c.Value == nil {
 		if old != nil {
-			e.objects.delete(key)
-			e.events[c.Key.Resource] = append(e.events[c.Key.Resource], e.newEvent(c, at, old, nil))
+			txn.objects.delete(key)
+			txn.events[c.Key.Resource] = append(txn.events[c.Key.Resource], txn.newEvent(c, at, old, nil))
 		}
 		return
 	}
-	record := &Record{Key: internKey(c.Key, old), Seq: seq, Value: c.Value, Index: c.Index, decode: e.state.decode}
-	e.objects.set(key, record)
+	record := &Record{Key: internKey(c.Key, old), Seq: seq, Value: c.Value, Index: c.Index, decode: txn.state.decode}
+	txn.objects.set(key, record)
 	for _, term := range record.Index {
-		e.index.set(indexKey(term, key), record)
+		txn.index.set(indexKey(term, key), record)
 	}
-	e.events[c.Key.Resource] = append(e.events[c.Key.Resource], e.newEvent(c, at, old, record))
+	txn.events[c.Key.Resource] = append(txn.events[c.Key.Resource], txn.newEvent(c, at, old, record))
 }
 
-func (e *writeTxn) newEvent(c Change, at uint64, old, record *Record) Changed {
-	if c.Author != e.lastAuthor { // one command's changes share it
-		e.lastAuthor, e.author = c.Author, unique.Handle[command.Author]{}
+func (txn *writeTxn) newEvent(c Change, at uint64, old, record *Record) Changed {
+	if c.Author != txn.lastAuthor { // one command's changes share it
+		txn.lastAuthor, txn.author = c.Author, unique.Handle[command.Author]{}
 		if c.Author != nil {
-			e.author = unique.Make(*c.Author)
+			txn.author = unique.Make(*c.Author)
 		}
 	}
-	return Changed{Seq: at, Old: old, New: record, Time: e.time, author: e.author}
+	return Changed{Seq: at, Old: old, New: record, Time: txn.time, author: txn.author}
 }
 
-func (e *writeTxn) commit() {
-	s := e.state
-	s.objects, s.index, s.labelIndex = e.objects, e.index, e.labelIndex
-	s.updateTotals(e.events)
+func (txn *writeTxn) commit() {
+	s := txn.state
+	s.objects, s.index, s.labelIndex = txn.objects, txn.index, txn.labelIndex
+	s.updateTotals(txn.events)
 	histories := s.histories.Txn()
-	for resource, changed := range e.events {
-		p, ok := histories.Get([]byte(resource))
+	for resource, changed := range txn.events {
+		history, ok := histories.Get([]byte(resource))
 		if resource == api.Definitions || api.IsCustom(resource) && !s.hasCRD(resource) {
 			s.kindCache = &customKinds{}
 		}
 		if !ok {
-			p.resource = strings.Clone(resource)
+			history.resource = strings.Clone(resource)
 		}
-		histories.Insert([]byte(resource), p.append(changed))
+		histories.Insert([]byte(resource), history.append(changed))
 	}
 	s.histories = histories.CommitOnly()
 }
 
-// append returns p with changed added and its oldest changes compacted to fit the limits.
-func (p watchHistory) append(changed []Changed) watchHistory {
-	before := p.changes.length
-	p.changes = p.changes.push(changed)
-	for i := max(0, before-decodedOldLimit); i < p.changes.length-decodedOldLimit; i++ {
-		if old := p.changes.at(i).Old; old != nil {
+// append returns the history with changed added and its oldest changes compacted to fit the limits.
+func (h watchHistory) append(changed []Changed) watchHistory {
+	before := h.changes.length
+	h.changes = h.changes.push(changed)
+	for i := max(0, before-decodedOldLimit); i < h.changes.length-decodedOldLimit; i++ {
+		if old := h.changes.at(i).Old; old != nil {
 			old.evictDecoded()
 		}
 	}
-	for i := max(0, before-decodedNewLimit); i < p.changes.length-decodedNewLimit; i++ {
-		if record := p.changes.at(i).New; record != nil {
+	for i := max(0, before-decodedNewLimit); i < h.changes.length-decodedNewLimit; i++ {
+		if record := h.changes.at(i).New; record != nil {
 			record.evictDecoded()
 		}
 	}
 	for _, c := range changed {
-		p.bytes += c.retainedBytes()
+		h.bytes += c.retainedBytes()
 	}
 	dropped := 0
-	for p.changes.length-dropped > PastLimit || p.bytes > PastBytes {
-		oldest := p.changes.at(dropped)
-		p.bytes -= oldest.retainedBytes()
-		p.compactedSeq = oldest.Seq
+	for h.changes.length-dropped > PastLimit || h.bytes > PastBytes {
+		oldest := h.changes.at(dropped)
+		h.bytes -= oldest.retainedBytes()
+		h.compactedSeq = oldest.Seq
 		dropped++
 	}
 	if dropped > 0 {
-		p.changes = p.changes.drop(dropped)
+		h.changes = h.changes.drop(dropped)
 	}
-	return p
+	return h
 }
 
 // lastSeq returns the sequence number of the last change, even if it was compacted.
-func (p watchHistory) lastSeq() uint64 {
-	if p.changes.length == 0 {
-		return p.compactedSeq
+func (h watchHistory) lastSeq() uint64 {
+	if h.changes.length == 0 {
+		return h.compactedSeq
 	}
-	return p.changes.at(p.changes.length - 1).Seq
+	return h.changes.at(h.changes.length - 1).Seq
 }
 
 // indexAfter returns the position of the first change after seq.
-func (p watchHistory) indexAfter(seq uint64) int {
-	low, high := 0, p.changes.length
+func (h watchHistory) indexAfter(seq uint64) int {
+	low, high := 0, h.changes.length
 	for low < high {
-		if middle := (low + high) / 2; p.changes.at(middle).Seq > seq {
+		if middle := (low + high) / 2; h.changes.at(middle).Seq > seq {
 			high = middle
 		} else {
 			low = middle + 1
@@ -422,33 +422,35 @@ func (p watchHistory) indexAfter(seq uint64) int {
 
 // Last returns the sequence number of a resource's last change, or 0 if there was none.
 func (s *State) Last(resource string) uint64 {
-	p, _ := s.histories.Get([]byte(resource))
-	return p.lastSeq()
+	history, _ := s.histories.Get([]byte(resource))
+	return history.lastSeq()
 }
 
+// applyCommands records the results of executed commands, and evicts those beyond CommandAge or
+// CommandLimit.
 func (s *State) applyCommands(done []Command) {
 	commands := s.commands.copy()
 	if len(done) > 0 {
 		added := make([]*commandResult, len(done))
 		for i, c := range done {
-			added[i] = &commandResult{c.ID, c.Result, s.time}
+			added[i] = &commandResult{c.ID, c.Result, s.maxEntryTime}
 			commands.set(c.ID, added[i])
 		}
-		s.expiry = s.expiry.push(added)
+		s.commandsByAge = s.commandsByAge.push(added)
 	}
 	dropped := 0
-	for dropped < s.expiry.length {
-		oldest := s.expiry.at(dropped)
-		if s.expiry.length-dropped <= CommandLimit && s.time-oldest.time <= int64(CommandAge) {
+	for dropped < s.commandsByAge.length {
+		oldest := s.commandsByAge.at(dropped)
+		if s.commandsByAge.length-dropped <= CommandLimit && s.maxEntryTime-oldest.time <= int64(CommandAge) {
 			break
 		}
-		if kept, _ := commands.get(oldest.id); kept == oldest {
+		if kept, _ := commands.get(oldest.id); kept == oldest { // otherwise the ID was recorded again later
 			commands.delete(oldest.id)
 		}
 		dropped++
 	}
 	if dropped > 0 {
-		s.expiry = s.expiry.drop(dropped)
+		s.commandsByAge = s.commandsByAge.drop(dropped)
 	}
 	s.commands = commands
 }
@@ -456,13 +458,13 @@ func (s *State) applyCommands(done []Command) {
 // The trees are keyed by strings joined with a byte that sorts before all
 // others, so that their order is the order of keys.
 const (
-	sep      = "\x00"
-	afterSep = "\x01"
+	keySep      = "\x00"
+	afterKeySep = "\x01"
 )
 
-func objectKey(k api.Key) string { return k.Resource + sep + k.Namespace + sep + k.Name }
+func objectKey(k api.Key) string { return k.Resource + keySep + k.Namespace + keySep + k.Name }
 
-func indexKey(term, object string) string { return term + sep + object }
+func indexKey(term, object string) string { return term + keySep + object }
 
 // internKey deduplicates the strings that many keys share.
 func internKey(k api.Key, old *Record) api.Key {

@@ -312,7 +312,7 @@ func history(t testing.TB, s *State) []string {
 
 // randomEntry is what a correct leader might propose next.
 func randomEntry(r *rand.Rand, s *State) Entry {
-	e := Entry{Epoch: Epoch{1, 1}, Base: s.Seq(), Time: s.time + r.Int64N(int64(3*time.Minute))}
+	e := Entry{Epoch: Epoch{1, 1}, Base: s.Seq(), Time: s.maxEntryTime + r.Int64N(int64(3*time.Minute))}
 	for range r.IntN(4) {
 		k := api.Key{
 			Resource: []string{"pods", "nodes", "secrets"}[r.IntN(3)], Namespace: []string{"", "a", "b"}[r.IntN(3)],

@@ -13,10 +13,11 @@ type Socket interface {
 	SetDeadline(time.Time) error
 }
 
-// Borrow returns a listener whose Close interrupts Accept but leaves the socket open. Clients then
-// wait for the next borrower. A socket can have one borrower at a time.
+// Borrow returns a listener whose Close interrupts Accept but leaves the socket open, so that a server can
+// restart without refusing connections: they queue until the socket is borrowed again. A socket can have
+// one borrower at a time.
 func Borrow(s Socket) net.Listener {
-	_ = s.SetDeadline(time.Time{}) // Accept reports a closed socket
+	_ = s.SetDeadline(time.Time{}) // undoes the previous Close; if the socket is closed, Accept reports it
 	return &borrowed{Socket: s}
 }
 
@@ -39,6 +40,7 @@ func (b *borrowed) Accept() (net.Conn, error) {
 func (b *borrowed) Close() error {
 	b.once.Do(func() {
 		b.closed.Store(true)
+		// A deadline in the past interrupts Accept.
 		_ = b.SetDeadline(time.Unix(1, 0)) // it fails only if the socket is closed
 	})
 	return nil

@@ -12,7 +12,7 @@ import (
 
 // peekServerName reads the TLS ClientHello. It returns the server name (SNI), and a connection that replays
 // the bytes that were read.
-func peekServerName(c net.Conn) (name string, all net.Conn, err error) {
+func peekServerName(c net.Conn) (name string, replaying net.Conn, err error) {
 	var read bytes.Buffer
 	var found *tls.ClientHelloInfo
 	if err := c.SetReadDeadline(time.Now().Add(helloTimeout)); err != nil {
@@ -34,6 +34,7 @@ func peekServerName(c net.Conn) (name string, all net.Conn, err error) {
 	return found.ServerName, &replayConn{Conn: c, r: io.MultiReader(&read, c)}, nil
 }
 
+// errHelloRead aborts the handshake once the ClientHello is parsed.
 var errHelloRead = errors.New("heard")
 
 // readOnlyConn is a connection that reads from r and fails all writes.
@@ -59,8 +60,8 @@ func (r *replayConn) Read(b []byte) (int, error) { return r.r.Read(b) }
 
 // splice copies between two connections until both directions have ended, and closes them.
 func splice(a, b net.Conn) {
-	var ways sync.WaitGroup
-	one := func(to, from net.Conn) {
+	var copies sync.WaitGroup
+	copyOneWay := func(to, from net.Conn) {
 		_, _ = io.Copy(to, from) // either side may disconnect
 		if c, ok := to.(interface{ CloseWrite() error }); ok {
 			_ = c.CloseWrite()
@@ -68,9 +69,9 @@ func splice(a, b net.Conn) {
 			_ = to.Close()
 		}
 	}
-	ways.Go(func() { one(a, b) })
-	ways.Go(func() { one(b, a) })
-	ways.Wait()
+	copies.Go(func() { copyOneWay(a, b) })
+	copies.Go(func() { copyOneWay(b, a) })
+	copies.Wait()
 	a.Close()
 	b.Close()
 }

@@ -6,8 +6,9 @@ import (
 	"sync"
 )
 
-// One address may use 1/share of the connection limit, so a single client cannot lock out the other servers.
-const share = 8
+// One address may use 1/perAddressDivisor of the connection limit,
+// so a single client cannot lock out the other servers.
+const perAddressDivisor = 8
 
 // limitListener limits concurrent connections, in total and per address. It closes excess connections
 // immediately.
@@ -20,7 +21,7 @@ type limitListener struct {
 	perAddress map[netip.Addr]int
 }
 
-func limit(l net.Listener, n int) *limitListener {
+func newLimitListener(l net.Listener, n int) *limitListener {
 	return &limitListener{Listener: l, limit: n, perAddress: map[netip.Addr]int{}}
 }
 
@@ -45,7 +46,7 @@ func (l *limitListener) Accept() (net.Conn, error) {
 func (l *limitListener) acquire(from netip.Addr) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.total >= l.limit || l.perAddress[from] >= max(1, l.limit/share) {
+	if l.total >= l.limit || l.perAddress[from] >= max(1, l.limit/perAddressDivisor) {
 		return false
 	}
 	l.total++

@@ -1,5 +1,5 @@
 // Package listener is a node's TLS port for other nodes and for clients. The ALPN protocol
-// separates the journal's connections from HTTP requests. A worker node uses the TLS server
+// separates the journal's (Raft) connections from HTTP requests. A worker node uses the TLS server
 // name to separate requests for itself from those for the API server, which it forwards
 // unchanged, because only servers authenticate users.
 package listener
@@ -32,7 +32,7 @@ const MachineName = pki.MachineName
 // Config configures a Listener.
 type Config struct {
 	Listen string // host:port
-	Early  bool   // the host may get that address later
+	Early  bool   // bind even if the host does not have that address yet
 	Store  *pki.Store
 	// Servers are the addresses of servers, in the order in which they are tried;
 	// nil on a server.
@@ -53,27 +53,27 @@ const (
 
 // Listener is an open port.
 type Listener struct {
-	config   Config
-	listener Socket
-	limited  *limitListener // counts connections across calls of Run
-	journal  *stream
-	server   atomic.Pointer[http.Server]
-	prepare  *sync.Once // of the server, which the result of Also shares
+	config          Config
+	listener        Socket
+	limited         *limitListener // counts connections across calls of Run
+	journal         *stream
+	server          atomic.Pointer[http.Server]
+	configureServer *sync.Once // shared with the listeners that Also returns
 }
 
 // Listen opens the port. Connections queue until Run.
 func Listen(c Config) (*Listener, error) {
-	var how net.ListenConfig
+	var listenConfig net.ListenConfig
 	if c.Early {
-		how.Control = freeBind
+		listenConfig.Control = freeBind
 	}
-	l, err := how.Listen(context.Background(), "tcp", c.Listen)
+	socket, err := listenConfig.Listen(context.Background(), "tcp", c.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("listen for other nodes and clients: %w: free the port, or choose another with --port", err)
 	}
-	e := &Listener{config: c, listener: l.(Socket), limited: limit(l, c.Limit), prepare: new(sync.Once)}
-	e.journal = &stream{shared: e, accepted: make(chan net.Conn), closed: make(chan struct{})}
-	return e, nil
+	l := &Listener{config: c, listener: socket.(Socket), limited: newLimitListener(socket, c.Limit), configureServer: new(sync.Once)}
+	l.journal = &stream{owner: l, accepted: make(chan net.Conn), closed: make(chan struct{})}
+	return l, nil
 }
 
 // Also opens the same port at another address. Both listeners must run with the same server, and
@@ -83,7 +83,7 @@ func (l *Listener) Also(address string) (*Listener, error) {
 	c.Listen, c.Early = address, true
 	other, err := Listen(c)
 	if err == nil {
-		other.journal, other.prepare = l.journal, l.prepare
+		other.journal, other.configureServer = l.journal, l.configureServer
 	}
 	return other, err
 }
@@ -91,8 +91,8 @@ func (l *Listener) Also(address string) (*Listener, error) {
 // freeBind lets a socket bind to an address that the host does not have yet.
 func freeBind(_, _ string, raw syscall.RawConn) error {
 	var err error
-	failed := raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_FREEBIND, 1) })
-	return cmp.Or(failed, err)
+	controlErr := raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_FREEBIND, 1) })
+	return cmp.Or(controlErr, err)
 }
 
 // Serve is [Listener.Run] until Close.
@@ -101,7 +101,7 @@ func (l *Listener) Serve(s *http.Server) error { return l.Run(context.Background
 // Run accepts connections for s until ctx ends or l is closed. The end of ctx leaves the port and
 // its connections open, and Run can then be called again with the same server.
 func (l *Listener) Run(ctx context.Context, s *http.Server) error {
-	l.prepare.Do(func() {
+	l.configureServer.Do(func() {
 		s.TLSConfig = l.config.Store.Listener("h2", "http/1.1", journalProtocol)
 		s.TLSNextProto = map[string]func(*http.Server, *tls.Conn, http.Handler){journalProtocol: l.journal.serveConn}
 		s.Protocols = new(http.Protocols)
@@ -112,15 +112,15 @@ func (l *Listener) Run(ctx context.Context, s *http.Server) error {
 	l.server.Store(s)
 	var routing sync.WaitGroup
 	defer routing.Wait()
-	socket, all := Borrow(l.listener), l.limited
-	all.Listener = socket
+	socket, limited := Borrow(l.listener), l.limited
+	limited.Listener = socket
 	defer socket.Close()
 	defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
-	var served net.Listener = all
+	var served net.Listener = limited
 	if l.config.Servers != nil {
-		own := &routedListener{address: all.Addr(), accepted: make(chan net.Conn), closed: make(chan struct{})}
-		routing.Go(func() { l.route(all, own) })
-		served = own
+		local := &routedListener{address: limited.Addr(), accepted: make(chan net.Conn), closed: make(chan struct{})}
+		routing.Go(func() { l.route(limited, local) })
+		served = local
 	}
 	err := s.ServeTLS(served, "", "")
 	if errors.Is(err, http.ErrServerClosed) || errors.Is(err, net.ErrClosed) {
@@ -132,7 +132,7 @@ func (l *Listener) Run(ctx context.Context, s *http.Server) error {
 // Close ends all connections. For the result of [Listener.Also], it only closes the port.
 func (l *Listener) Close() error {
 	var errs []error
-	if l.journal.shared == l {
+	if l.journal.owner == l {
 		l.journal.Close()
 		if s := l.server.Load(); s != nil {
 			errs = append(errs, s.Close())
@@ -144,9 +144,9 @@ func (l *Listener) Close() error {
 	return errors.Join(errs...)
 }
 
-// route passes the connections for this worker node to own, and forwards the others to a server.
-func (l *Listener) route(from net.Listener, own *routedListener) {
-	defer own.Close()
+// route passes the connections for this worker node to local, and forwards the others to a server.
+func (l *Listener) route(from net.Listener, local *routedListener) {
+	defer local.Close()
 	for {
 		c, err := from.Accept()
 		if errors.Is(err, net.ErrClosed) {
@@ -158,15 +158,15 @@ func (l *Listener) route(from net.Listener, own *routedListener) {
 			continue
 		}
 		go func() {
-			name, all, err := peekServerName(c)
+			name, replaying, err := peekServerName(c)
 			switch {
 			case err != nil:
 				l.config.Log.Debug("closed a connection that does not use TLS", "peer", c.RemoteAddr(), "error", err)
 				c.Close()
 			case name == MachineName:
-				own.deliver(all)
+				local.deliver(replaying)
 			default:
-				l.forward(all)
+				l.forward(replaying)
 			}
 		}()
 	}
@@ -233,7 +233,7 @@ func Transport(s *pki.Store, node func(address string) string, http2 bool) *http
 
 // stream is the journal's transport to the other servers.
 type stream struct {
-	shared   *Listener
+	owner    *Listener
 	accepted chan net.Conn
 	closed   chan struct{}
 	once     sync.Once
@@ -246,20 +246,20 @@ func (l *Listener) Journal() *stream { return l.journal } //nolint:revive // it 
 // connection when it returns.
 func (s *stream) serveConn(_ *http.Server, c *tls.Conn, _ http.Handler) {
 	state := c.ConnectionState()
-	defer s.shared.config.Clients.add(&Client{TLS: &state, conn: c})()
-	who, err := s.shared.config.Store.Who(state)
-	if err == nil && !who.Server {
-		err = fmt.Errorf("%s is not a server", who)
+	defer s.owner.config.Clients.add(&Client{TLS: &state, conn: c})()
+	identity, err := s.owner.config.Store.Who(state)
+	if err == nil && !identity.Server {
+		err = fmt.Errorf("%s is not a server", identity)
 	}
 	authorize := func() error { return nil }
-	if peer := s.shared.config.Peer; peer != nil {
-		authorize = func() error { return peer(who) }
+	if peer := s.owner.config.Peer; peer != nil {
+		authorize = func() error { return peer(identity) }
 	}
 	if err == nil {
 		err = authorize()
 	}
 	if err != nil {
-		s.shared.config.Log.Warn("journal: refused a connection", "peer", c.RemoteAddr(), "error", err)
+		s.owner.config.Log.Warn("journal: refused a connection", "peer", c.RemoteAddr(), "error", err)
 		return
 	}
 	ended := make(chan struct{})
@@ -305,7 +305,7 @@ func (s *stream) Accept() (net.Conn, error) {
 }
 
 // Addr implements [net.Listener].
-func (s *stream) Addr() net.Addr { return s.shared.listener.Addr() }
+func (s *stream) Addr() net.Addr { return s.owner.listener.Addr() }
 
 // Close implements [net.Listener]; connections that were accepted stay.
 func (s *stream) Close() error {
@@ -315,7 +315,7 @@ func (s *stream) Close() error {
 
 // Dial connects to another server.
 func (s *stream) Dial(address string, timeout time.Duration) (net.Conn, error) {
-	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: timeout}, Config: s.shared.config.Store.ToPeer(journalProtocol)}
+	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: timeout}, Config: s.owner.config.Store.ToPeer(journalProtocol)}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	c, err := d.DialContext(ctx, "tcp", address)

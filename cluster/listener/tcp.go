@@ -13,5 +13,5 @@ func ListenTCP(ctx context.Context, at netip.AddrPort, n int) (net.Listener, err
 	if err != nil {
 		return nil, err
 	}
-	return limit(l, n), nil
+	return newLimitListener(l, n), nil
 }

@@ -34,23 +34,23 @@ func (f Fault) OfDisk() bool {
 
 // Message returns the cause and the next step. It is empty for an unknown reason.
 func (f Fault) Message() string {
-	var cause, next string
+	var cause, advice string
 	switch f.Reason {
 	case DataDirectoryFailed:
-		cause, next = "the node's data directory has failed", "check its disk and kernel log, repair the file system, and reboot the node"
+		cause, advice = "the node's data directory has failed", "check its disk and kernel log, repair the file system, and reboot the node"
 	case DataDirectoryStalled:
-		cause, next = "writes to the node's data directory have stalled", "check its disk and kernel log"
+		cause, advice = "writes to the node's data directory have stalled", "check its disk and kernel log"
 	case UnreachableFromLeader:
-		cause, next = "the leader receives the node's heartbeats but cannot connect to it", "check its --advertise address, and allow inbound TCP to its agent's ports (7420 and 7421 by default)"
+		cause, advice = "the leader receives the node's heartbeats but cannot connect to it", "check its --advertise address, and allow inbound TCP to its agent's ports (7420 and 7421 by default)"
 	case ReplicaStale:
-		cause, next = "the node receives no changes from the control plane", "allow TCP between it and the servers on the agent's port (7420 by default), and check its agent's log"
+		cause, advice = "the node receives no changes from the control plane", "allow TCP between it and the servers on the agent's port (7420 by default), and check its agent's log"
 	default:
 		return ""
 	}
 	if f.Detail != "" {
 		cause += " (" + f.Detail + ")"
 	}
-	return cause + ": " + next
+	return cause + ": " + advice
 }
 
 // FaultOf returns the fault for which the leader has marked a node NotReady, without its detail.
@@ -62,8 +62,9 @@ func FaultOf(n *corev1.Node) Fault {
 	return Fault{}
 }
 
-// Fenced reports whether a node gets no lease although it sends heartbeats. That depends on the
-// committed condition, so a cluster that cannot write, and could replace no pod, fences no node.
+// Fenced reports whether a node is denied its lease, the permission to run at-most-once pods, although it
+// sends heartbeats. It reads the stored Ready condition. So a cluster that cannot write, and therefore
+// could not replace those pods, fences no node.
 func Fenced(n *corev1.Node) bool {
 	reason := FaultOf(n).Reason
 	return reason == DataDirectoryFailed || reason == UnreachableFromLeader

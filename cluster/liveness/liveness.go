@@ -6,6 +6,9 @@
 // the lease expires, and then its keeper kills them. The node counts the lease from
 // when it sent the heartbeat, and the leader from when it responded, each on its own
 // monotonic clock. The lease therefore always expires on the node first.
+//
+// An at-most-once pod must never run on two nodes at the same time. The keeper is a process
+// on each node that outlives the agent.
 package liveness
 
 import (

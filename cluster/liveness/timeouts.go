@@ -9,6 +9,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
 
+// This file computes a node's failure timeouts from the cluster's ([Patience]) and the Node's annotations.
+// Silence is how long the node may miss heartbeats. Unreachable and NotReady are how long pods stay on it
+// with those taints. Lease is how long it may run at-most-once pods without a response from the leader.
+
 // The annotations with which an administrator sets the fields of [Patience] for one Node.
 const (
 	SilenceAnnotation     = "troupe.sh/failure-silence"
@@ -26,12 +30,12 @@ const (
 	LongestLeaseAnnotation = "troupe.sh/longest-lease"
 )
 
-// UpgradeAnnotation is set by a node while it tries a new release. Its value is the least duration of
+// UpgradeAnnotation is set by a node while it tries a new release. Its value is the minimum of
 // the node's Silence, NotReady and Lease, which covers a rollback.
 const UpgradeAnnotation = "troupe.sh/upgrade-timeout"
 
 const (
-	// OtherSiteTimeout is the least default of Unreachable and Lease for a node at another site.
+	// OtherSiteTimeout is the minimum default of Unreachable and Lease for a node at another site.
 	// It covers an outage of 30 s and the backoff of the TCP connections that it has interrupted.
 	OtherSiteTimeout = 90 * time.Second
 	// MaxNodeLease limits [LeaseAnnotation]. The at-most-once pods of a deleted Node wait this
@@ -42,8 +46,8 @@ const (
 // nodeTimeout is a field of [Patience] that can differ between nodes.
 type nodeTimeout struct {
 	name, annotation string // name is the key below "failure" in the configuration
-	least, most      time.Duration
-	otherSite        time.Duration
+	minimum, maximum time.Duration
+	otherSiteDefault time.Duration
 	field            func(*Patience) *time.Duration
 }
 
@@ -61,7 +65,7 @@ func (t nodeTimeout) read(annotations map[string]string) (d time.Duration, ok bo
 		return 0, false
 	}
 	d, err := time.ParseDuration(text)
-	return d, err == nil && d >= t.least && d <= t.most
+	return d, err == nil && d >= t.minimum && d <= t.maximum
 }
 
 // For returns the timeouts that apply to n in a cluster with the timeouts p. n can be nil.
@@ -74,7 +78,7 @@ func (p Patience) For(n *corev1.Node) Patience {
 		if d, ok := t.read(n.Annotations); ok {
 			*t.field(&p) = d
 		} else if AtOtherSite(n) {
-			*t.field(&p) = max(*t.field(&p), t.otherSite)
+			*t.field(&p) = max(*t.field(&p), t.otherSiteDefault)
 		}
 	}
 	d := UpgradeTimeout(n)
@@ -94,7 +98,7 @@ func UpgradeTimeout(n *corev1.Node) time.Duration {
 // OwnSilence returns the value of [SilenceAnnotation], or zero if the cluster's applies. n can be nil.
 func OwnSilence(n *corev1.Node) time.Duration {
 	if n != nil {
-		if d, ok := nodeTimeouts[0].read(n.Annotations); ok {
+		if d, ok := nodeTimeouts[0].read(n.Annotations); ok { // the entry for Silence
 			return d
 		}
 	}
@@ -106,19 +110,19 @@ func (p Patience) Describe(n *corev1.Node) string {
 	if !AtOtherSite(n) && !HasTimeouts(n.Annotations) && UpgradeTimeout(n) == 0 {
 		return ""
 	}
-	cluster, own := p.Filled(), p.For(n)
+	cluster, effective := p.Filled(), p.For(n)
 	var parts []string
 	for _, t := range nodeTimeouts {
-		text := t.name + " " + short(*t.field(&own))
+		text := t.name + " " + formatDuration(*t.field(&effective))
 		_, set := n.Annotations[t.annotation]
 		switch _, valid := t.read(n.Annotations); {
-		case *t.field(&own) == UpgradeTimeout(n):
+		case *t.field(&effective) == UpgradeTimeout(n):
 			text += " (while the node is being upgraded)"
 		case valid:
 			text += " (set by " + t.annotation + ")"
 		case set:
 			text += " (" + t.annotation + " is invalid)"
-		case *t.field(&own) != *t.field(&cluster):
+		case *t.field(&effective) != *t.field(&cluster):
 			text += " (the default at another site)"
 		}
 		parts = append(parts, text)
@@ -126,8 +130,8 @@ func (p Patience) Describe(n *corev1.Node) string {
 	return strings.Join(parts, ", ")
 }
 
-// short formats d without trailing zero units.
-func short(d time.Duration) string {
+// formatDuration formats d without trailing zero units.
+func formatDuration(d time.Duration) string {
 	return strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(d.String())
 }
 
@@ -171,7 +175,7 @@ func ValidateTimeouts(old, updated map[string]string) (errs field.ErrorList) {
 		text, set := updated[t.annotation]
 		if _, valid := t.read(updated); set && !valid && t.changed(old, updated) {
 			errs = append(errs, field.Invalid(field.NewPath("metadata", "annotations").Key(t.annotation), text,
-				fmt.Sprintf("must be a duration between %s and %s, such as 45s or 2m", short(t.least), short(t.most))))
+				fmt.Sprintf("must be a duration between %s and %s, such as 45s or 2m", formatDuration(t.minimum), formatDuration(t.maximum))))
 		}
 	}
 	return errs

@@ -29,7 +29,7 @@ type Options struct {
 type Faults struct {
 	// Lose is for losing leadership with the entry in flight. Each [Fate] is then equally likely.
 	Lose float64
-	// NoRoom is for rejecting a non-vital entry as on a full disk.
+	// NoRoom is for rejecting an entry as on a full disk, unless [journal.Entry.Vital] exempts it.
 	NoRoom float64
 	// Away is the longest time without a leader.
 	Away time.Duration
@@ -49,19 +49,19 @@ const (
 type Journal struct {
 	options Options
 
-	mu          sync.Mutex
-	random      *rand.Rand
-	hub         *journal.Hub
-	term        uint64
-	isLeader    bool
-	full        bool
-	closed      bool
-	nextOutcome *Fate          // set by Lose
-	late        *journal.Entry // to be applied when the next term begins
-	listeners   []func(journal.Leadership)
-	held        chan struct{} // blocks proposals until closed; nil outside Hold
-	callbacks   []func()      // pending listener calls, in order
-	notifying   bool
+	mu           sync.Mutex
+	random       *rand.Rand
+	hub          *journal.Hub
+	term         uint64
+	isLeader     bool
+	diskFull     bool
+	closed       bool
+	nextOutcome  *Fate          // set by Lose
+	lateEntry    *journal.Entry // an entry with the fate Late, to be applied when the next term begins
+	listeners    []func(journal.Leadership)
+	holdReleased chan struct{} // blocks proposals until closed; nil outside Hold
+	callbacks    []func()      // pending listener calls, in order
+	notifying    bool
 }
 
 var _ journal.Journal = (*Journal)(nil)
@@ -101,26 +101,26 @@ func (j *Journal) Reopen() (*Journal, error) {
 // Hold blocks proposals until release is called. It is for tests whose actors run on goroutines; it
 // would deadlock a simulation.
 func (j *Journal) Hold() (release func()) {
-	held := make(chan struct{})
+	holdReleased := make(chan struct{})
 	j.mu.Lock()
-	j.held = held
+	j.holdReleased = holdReleased
 	j.mu.Unlock()
 	return func() {
 		j.mu.Lock()
-		j.held = nil
+		j.holdReleased = nil
 		j.mu.Unlock()
-		close(held)
+		close(holdReleased)
 	}
 }
 
 // Propose implements [journal.Journal]. It blocks only during Hold.
 func (j *Journal) Propose(ctx context.Context, e journal.Entry) error {
 	j.mu.Lock()
-	held := j.held
+	holdReleased := j.holdReleased
 	j.mu.Unlock()
-	if held != nil {
+	if holdReleased != nil {
 		select {
-		case <-held:
+		case <-holdReleased:
 		case <-ctx.Done():
 			return ctx.Err() // not written
 		}
@@ -136,9 +136,10 @@ func (j *Journal) propose(e journal.Entry) error {
 	if !j.isLeader {
 		return journal.ErrNotLeader
 	}
-	if (j.full || j.chance(j.options.Faults.NoRoom)) && !e.Vital() {
+	if (j.diskFull || j.chance(j.options.Faults.NoRoom)) && !e.Vital() {
 		return fmt.Errorf("%w: free disk space, or delete objects", journal.ErrNoRoom)
 	}
+	// Encode and decode the entry, as the real log does.
 	data, err := journal.EncodeEntry(e)
 	if err != nil {
 		return err
@@ -154,7 +155,7 @@ func (j *Journal) propose(e journal.Entry) error {
 	case Committed:
 		err = j.apply(e)
 	case Late:
-		j.late = &e
+		j.lateEntry = &e
 	}
 	if err != nil {
 		return err
@@ -246,11 +247,11 @@ func (j *Journal) elect(term uint64) error {
 }
 
 func (j *Journal) applyLate() error {
-	e := j.late
+	e := j.lateEntry
 	if e == nil {
 		return nil
 	}
-	j.late = nil
+	j.lateEntry = nil
 	return j.apply(*e)
 }
 
@@ -258,7 +259,7 @@ func (j *Journal) applyLate() error {
 func (j *Journal) SetFull(full bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.full = full
+	j.diskFull = full
 }
 
 // SetFaults changes the failure probabilities.
@@ -280,8 +281,8 @@ func (j *Journal) Leadership(f func(journal.Leadership)) {
 		return
 	}
 	j.listeners = append(j.listeners, f)
-	now := j.leadership()
-	j.callbacks = append(j.callbacks, func() { f(now) })
+	current := j.leadership()
+	j.callbacks = append(j.callbacks, func() { f(current) })
 	j.mu.Unlock()
 	j.runCallbacks()
 }
@@ -296,9 +297,9 @@ func (j *Journal) leadership() journal.Leadership {
 }
 
 func (j *Journal) queueCallbacks() {
-	now := j.leadership()
+	current := j.leadership()
 	for _, f := range j.listeners {
-		j.callbacks = append(j.callbacks, func() { f(now) })
+		j.callbacks = append(j.callbacks, func() { f(current) })
 	}
 }
 

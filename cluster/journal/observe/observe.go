@@ -1,5 +1,5 @@
-// Package observe follows a replica for code that runs outside an actor. Actors use
-// actors/kit/follow.
+// Package observe watches a node's local replica of the cluster state (the hub), like an informer's event
+// handler. It is for code that runs outside an actor; actors use actors/kit/follow.
 package observe
 
 import (
@@ -34,6 +34,7 @@ func Aspect[T comparable](ctx context.Context, hub *journal.Hub, resource string
 			return
 		case <-wake:
 		}
+		// Drain the cursor: it signals wake again only after it has returned a partial batch.
 		for changed = false; ; {
 			changes, _, err := cursor.Next(batchSize)
 			changed = changed || err != nil || journal.Differ(changes, aspect)

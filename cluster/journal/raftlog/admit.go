@@ -5,16 +5,19 @@ import (
 	"time"
 )
 
+// This file applies Options.Admit, with which the caller can reject a Raft peer, such as a superseded copy
+// of a server. The check runs on every read, so it also cuts off open connections.
+
 // Peer is the server at the other end of a connection.
 type Peer struct {
 	ID      string
 	Address string
-	Claim   string // its Options.Claim; empty before it has responded, and from earlier releases
-	Leads   bool   // it opened the connection as the leader of this journal's history
+	Claim   string // distinguishes copies of a server; empty before it has responded, and from earlier releases
+	Leads   bool   // it opened the connection as the Raft leader
 }
 
-// admitted returns conn, whose reads fail once Options.Admit rejects peer.
-func (l *streamLayer) admitted(conn net.Conn, peer Peer) net.Conn {
+// withAdmitCheck returns conn, whose reads fail once Options.Admit rejects peer.
+func (l *streamLayer) withAdmitCheck(conn net.Conn, peer Peer) net.Conn {
 	return admittedConn{conn, func() error { return l.admit(peer) }}
 }
 
@@ -41,11 +44,11 @@ func (j *Journal) admit(peer Peer) error {
 
 func (g handshake) peer() Peer { return Peer{g.From, g.Address, g.Claim, g.Leads} }
 
-// CallerAddress returns the address of the server that has opened conn, a connection of a
-// [Stream] without a journal; "" if the server does not send it.
+// CallerAddress reads the handshake of an incoming [Stream] connection while no journal is open. It
+// returns the dialing server's advertised address, or "" if that server sends none.
 func CallerAddress(conn net.Conn) string {
 	var from handshake
-	if conn.SetDeadline(time.Now().Add(dialTimeout)) != nil || receive(conn, &from) != nil {
+	if conn.SetDeadline(time.Now().Add(dialTimeout)) != nil || readMessage(conn, &from) != nil {
 		return ""
 	}
 	return from.Address

@@ -38,7 +38,7 @@ func (p *autopilotDelegate) start() {
 	p.mu.Lock()
 	clear(p.deadSince)
 	p.mu.Unlock()
-	if p.journal.layer != nil {
+	if p.journal.network != nil {
 		p.pilot.Start(p.journal.ctx)
 	}
 }
@@ -168,6 +168,7 @@ func (p *autopilotDelegate) RemoveFailedServer(s *autopilot.Server) {
 }
 
 // NotifyState implements [autopilot.ApplicationIntegration].
+// It serves as a periodic trigger to record the servers' changed addresses, one update at a time.
 func (p *autopilotDelegate) NotifyState(*autopilot.State) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -29,14 +29,15 @@ func (j *Journal) CatchingUp() bool { return j.catchingUp.Load() }
 // Rebuilding reports whether this server is catching up after its journal was damaged.
 func (j *Journal) Rebuilding() bool { return j.CatchingUp() && j.rebuilt.at != 0 }
 
-// finishCatchUp lets this server vote again. Its replica must already have reached a read index.
+// finishCatchUp lets this server vote again. Its replica must already have applied all
+// writes up to a [Journal.ReadIndex].
 func (j *Journal) finishCatchUp() error {
 	if !j.CatchingUp() {
 		return nil
 	}
 	// A read index does not cover configuration changes.
 	leader := j.currentLeader()
-	status, err := j.layer.status(leader.id, leader.address, 0)
+	status, err := j.network.status(leader.id, leader.address, 0)
 	if err != nil {
 		return err
 	}
@@ -66,8 +67,8 @@ func (j *Journal) finishCatchUp() error {
 
 // reconfigure changes Raft's reloadable settings.
 func (j *Journal) reconfigure(change func(*raft.ReloadableConfig)) error {
-	j.reloading.Lock()
-	defer j.reloading.Unlock()
+	j.reloadMu.Lock()
+	defer j.reloadMu.Unlock()
 	config := j.raft.ReloadableConfig()
 	change(&config)
 	return j.raft.ReloadConfig(config)
@@ -101,6 +102,6 @@ func (j *Journal) isVoter(id raft.ServerID) bool {
 
 // caughtUp asks a non-voter whether it may be promoted.
 func (j *Journal) caughtUp(s raft.Server) bool {
-	status, err := j.layer.status(string(s.ID), string(j.resolveAddress(s.ID, s.Address)), 0)
+	status, err := j.network.status(string(s.ID), string(j.resolveAddress(s.ID, s.Address)), 0)
 	return err == nil && !status.CatchingUp
 }

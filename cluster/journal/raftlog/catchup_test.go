@@ -144,7 +144,7 @@ func TestADivergedReplicaIsRebuilt(t *testing.T) {
 		c.write("next", role)
 
 		expectError(t, await(t, victim.Diverged(), "report of divergence"), "differs from that of a majority")
-		if !victim.mismatch.Load() {
+		if !victim.checksumMismatch.Load() {
 			t.Errorf("%s: the mismatch is in no metric", role)
 		}
 		c.kill(victim)

@@ -8,6 +8,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+// This file detects a replica that has silently diverged, like etcd's corruption check: servers compare
+// the checksums of their states after the same log entry.
+
 // checksumsKept is for how many recent log entries a server can report its checksum.
 const checksumsKept = 8192
 
@@ -58,25 +61,26 @@ func (j *Journal) compareChecksums() {
 		}
 	}
 	for pause(j.options.CompareInterval) {
-		own := j.fsm.checksums.latest()
-		if own.index == 0 || j.CatchingUp() {
+		local := j.fsm.checksums.latest()
+		if local.index == 0 || j.CatchingUp() {
 			continue
 		}
 		if !pause(j.options.Heartbeat / 2) { // followers apply an entry after the leader
 			return
 		}
-		if j.compareChecksum(own) {
+		if j.checkAgainstVoters(local) {
 			continue
 		}
+		// This replica is outvoted. The flag makes the next Open rebuild it.
 		if err := j.stable.Set([]byte(divergedKey), []byte("true")); err == nil { // otherwise the journal is closed
-			j.diverged <- fmt.Errorf("the replica's checksum after log entry %d differs from that of a majority of the servers: the agent stops, and rebuilds the replica when it starts again", own.index)
+			j.diverged <- fmt.Errorf("the replica's checksum after log entry %d differs from that of a majority of the servers: the agent stops, and rebuilds the replica when it starts again", local.index)
 		}
 		return
 	}
 }
 
-// compareChecksum returns false if a majority of the voters agree on another checksum than own.
-func (j *Journal) compareChecksum(own indexedChecksum) bool {
+// checkAgainstVoters returns false if a majority of the voters agree on another checksum than own.
+func (j *Journal) checkAgainstVoters(own indexedChecksum) bool {
 	votes := map[uint64]int{}
 	voters := 0
 	for _, s := range j.configuredServers() {
@@ -86,7 +90,7 @@ func (j *Journal) compareChecksum(own indexedChecksum) bool {
 		if voters++; s.ID == j.id {
 			continue
 		}
-		status, err := j.layer.status(string(s.ID), string(j.resolveAddress(s.ID, s.Address)), own.index)
+		status, err := j.network.status(string(s.ID), string(j.resolveAddress(s.ID, s.Address)), own.index)
 		if err != nil || status.Checksum == 0 {
 			continue
 		}
@@ -98,7 +102,7 @@ func (j *Journal) compareChecksum(own indexedChecksum) bool {
 		return true
 	}
 	delete(votes, own.sum)
-	j.mismatch.Store(len(votes) > 0)
+	j.checksumMismatch.Store(len(votes) > 0)
 	for _, n := range votes {
 		if n > voters/2 {
 			return false

@@ -297,7 +297,7 @@ func (c *cluster) add(s *server) {
 // crash stops the server without a leadership transfer.
 func (s *server) crash() error {
 	var err error
-	s.once.Do(func() { err = s.shutdown() })
+	s.closeOnce.Do(func() { err = s.shutdown() })
 	return err
 }
 

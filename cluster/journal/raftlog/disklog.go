@@ -67,9 +67,9 @@ type segment struct {
 	end      int64  // offset after the last record
 	dirtyEnd int64  // a failed write may have left data up to here
 
-	once    sync.Once // loads offsets lazily, except for the last segment
-	err     error
-	offsets []int64 // of each record
+	loadOnce sync.Once // loads offsets lazily, except for the last segment
+	loadErr  error
+	offsets  []int64 // of each record
 }
 
 const (
@@ -157,7 +157,7 @@ func (l *diskLog) repairTail(s *segment) error {
 	if _, err := s.f.ReadAt(data, 0); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	s.once.Do(func() {})
+	s.loadOnce.Do(func() {}) // marks the offsets as loaded
 	s.offsets, s.end = scanRecords(data, s.start)
 	rest := data[s.end:]
 	garbage := !allZero(rest)
@@ -248,15 +248,15 @@ func (s *segment) truncate(end, size int64) error {
 
 // load reads the offsets of a segment that is complete.
 func (s *segment) load() error {
-	s.once.Do(func() {
+	s.loadOnce.Do(func() {
 		data := make([]byte, s.size)
-		if _, s.err = s.f.ReadAt(data, 0); s.err != nil && !errors.Is(s.err, io.EOF) {
+		if _, s.loadErr = s.f.ReadAt(data, 0); s.loadErr != nil && !errors.Is(s.loadErr, io.EOF) {
 			return
 		}
-		s.err = nil
+		s.loadErr = nil
 		s.offsets, s.end = scanRecords(data, s.start)
 	})
-	return s.err
+	return s.loadErr
 }
 
 // last returns the index of the last record, or start-1 if the segment is empty.
@@ -390,8 +390,8 @@ func (l *diskLog) store(logs []*raft.Log) error {
 	if err != nil {
 		return err
 	}
-	records := int64(len(data))
-	if leftover := s.dirtyEnd - s.end - records; leftover > 0 {
+	recordBytes := int64(len(data))
+	if leftover := s.dirtyEnd - s.end - recordBytes; leftover > 0 { // zero what a failed write has left
 		data = append(data, make([]byte, leftover)...)
 	}
 	s.dirtyEnd = max(s.dirtyEnd, s.end+int64(len(data)))
@@ -414,7 +414,7 @@ func (l *diskLog) store(logs []*raft.Log) error {
 	for _, offset := range offsets {
 		s.offsets = append(s.offsets, s.end+offset)
 	}
-	s.end += records
+	s.end += recordBytes
 	s.dirtyEnd = s.end
 	s.size = max(s.size, s.end)
 	if l.first == 0 {
@@ -471,7 +471,7 @@ func (l *diskLog) segmentForAppend(first uint64, size int64) (*segment, error) {
 		return nil, errors.Join(err, f.Close(), os.Remove(name))
 	}
 	s := &segment{f: f, start: first, size: l.segmentSize}
-	s.once.Do(func() {})
+	s.loadOnce.Do(func() {}) // marks the offsets as loaded
 	l.mu.Lock()
 	l.segments = append(l.segments, s)
 	l.mu.Unlock()

@@ -15,6 +15,10 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
+// On a nearly full disk the journal accepts only vital writes: deletions and other essential changes (see
+// journal.Entry.Vital). They go into the reserve, which consists of preallocated log segments. A
+// compaction refills the reserve by taking a snapshot and recycling old segments.
+
 // Room holds the free space thresholds below which the journal accepts only vital writes.
 type Room struct {
 	Percent uint64 // required free space, as a percentage of the disk
@@ -49,9 +53,9 @@ type spaceMonitor struct {
 
 	mu                 sync.Mutex
 	low                bool          // result of the last refresh
-	compacted          chan struct{} // closed when the pending compaction ends; nil if there is none
+	compactionDone     chan struct{} // closed when the pending compaction ends; nil if there is none
 	aggressive         bool          // that compaction started on low space, so it retains few entries
-	repeat             bool          // it is not aggressive, so another must follow
+	compactAgain       bool          // it is not aggressive, so another must follow
 	lastAggressive     time.Time     // when the last aggressive compaction ended
 	loggedAtAggressive int64         // loggedBytes when it started
 }
@@ -88,7 +92,7 @@ func (r *spaceMonitor) check(size int, vital bool) (wait <-chan struct{}, err er
 		return nil, nil
 	}
 	r.maybeCompact()
-	return r.compacted, err
+	return r.compactionDone, err
 }
 
 // refresh measures the free space, updates r.low and requests a compaction if needed.
@@ -119,15 +123,15 @@ func (r *spaceMonitor) refresh() (free, need uint64, err error) {
 // holds r.mu.
 func (r *spaceMonitor) maybeCompact() {
 	switch {
-	case r.compacted != nil:
-		r.repeat = r.repeat || !r.aggressive
+	case r.compactionDone != nil:
+		r.compactAgain = r.compactAgain || !r.aggressive
 	case r.loggedBytes()-r.loggedAtAggressive >= int64(r.Reserve)/4 || time.Since(r.lastAggressive) >= minCompactInterval:
 		r.requestCompaction()
 	}
 }
 
 func (r *spaceMonitor) requestCompaction() {
-	r.compacted, r.aggressive = make(chan struct{}), true
+	r.compactionDone, r.aggressive = make(chan struct{}), true
 	select {
 	case r.compact <- struct{}{}:
 	default:
@@ -138,21 +142,21 @@ func (r *spaceMonitor) requestCompaction() {
 func (r *spaceMonitor) beginCompaction() (done func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.compacted == nil {
-		r.compacted = make(chan struct{})
+	if r.compactionDone == nil {
+		r.compactionDone = make(chan struct{})
 	}
 	r.aggressive = r.low
 	loggedAtStart := r.loggedBytes()
 	return func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		close(r.compacted)
-		r.compacted = nil
+		close(r.compactionDone)
+		r.compactionDone = nil
 		if r.aggressive {
 			r.lastAggressive, r.loggedAtAggressive = time.Now(), loggedAtStart
 		}
-		if r.repeat {
-			r.repeat = false
+		if r.compactAgain {
+			r.compactAgain = false
 			r.requestCompaction()
 		}
 	}

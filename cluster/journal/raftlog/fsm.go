@@ -15,7 +15,7 @@ import (
 // fsm applies committed entries to the state and publishes it to the hub. Raft calls it from one goroutine.
 type fsm struct {
 	decode journal.Decoder
-	hub    *journal.Hub
+	hub    *journal.Hub // serves this server's reads and watches
 
 	// A snapshot is requested after max(snapshotThreshold, lastSnapshotSize) bytes of log, so that the
 	// cost per change does not grow with the state. Raft also snapshots by entry count, at most twice a
@@ -28,12 +28,12 @@ type fsm struct {
 	entriesSinceSnapshot uint64
 	entriesPerSnapshot   atomic.Uint64 // between the last two requests
 	snapshotRequests     chan<- struct{}
-	newIncarnation       chan<- struct{} // signaled when the incarnation changes
+	newIncarnation       chan<- struct{} // signaled when a restore or recovery has replaced the state
 
 	lowSpace func() bool // reports a nearly full disk; may be nil
 
-	watermark *watermarkFile
-	checksums *checksums // nil if there are no other servers to compare with
+	watermark *watermarkFile // records progress, to detect data loss at startup
+	checksums *checksums     // nil if there are no other servers to compare with
 
 	applied       *appliedIndexFile
 	raftIndex     uint64 // last entry that Raft passed to Apply

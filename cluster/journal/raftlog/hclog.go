@@ -42,20 +42,20 @@ func (s *slogSink) repeats(message string) bool {
 
 // Accept implements [hclog.SinkAdapter].
 func (s *slogSink) Accept(_ string, level hclog.Level, message string, args ...any) {
-	to := slog.LevelDebug
+	slogLevel := slog.LevelDebug
 	switch level {
 	case hclog.Warn:
-		to = slog.LevelWarn
+		slogLevel = slog.LevelWarn
 	case hclog.Error:
-		to = slog.LevelError
+		slogLevel = slog.LevelError
 	}
-	if to > slog.LevelDebug && s.repeats(message) {
-		to = slog.LevelDebug
+	if slogLevel > slog.LevelDebug && s.repeats(message) {
+		slogLevel = slog.LevelDebug
 	}
 	for i, arg := range args {
 		if format, ok := arg.(hclog.Format); ok && len(format) > 0 {
 			args[i] = fmt.Sprintf(format[0].(string), format[1:]...)
 		}
 	}
-	s.log.Log(context.Background(), to, "raft: "+message, args...)
+	s.log.Log(context.Background(), slogLevel, "raft: "+message, args...)
 }

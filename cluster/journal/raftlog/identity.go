@@ -15,7 +15,7 @@ const (
 	serverKey  = "ServerID"
 	clusterKey = "Cluster"
 	// historyKey holds a random ID that all servers of one log share, like etcd's cluster ID. Bootstrap
-	// and Recover generate it. A server that is waiting to be added has none.
+	// and Reset generate it. A server that is waiting to be added has none.
 	historyKey = "History"
 	joinKey    = "Join" // this server waits to be added
 
@@ -95,6 +95,7 @@ func (j *Journal) bootstrap(c *raft.Config) error {
 	if joining || j.options.Join {
 		return j.stable.Set([]byte(catchUpKey), []byte("true"))
 	}
+	// An interrupted bootstrap may have stored a term, with which Raft would refuse to bootstrap.
 	if err := j.stable.SetUint64([]byte(termKey), 0); err != nil {
 		return err
 	}
@@ -120,29 +121,29 @@ func (j *Journal) localHandshake() handshake {
 }
 
 // checkHandshake returns an error if this server must reject the peer. A new server adopts the peer's history ID.
-func (j *Journal) checkHandshake(from handshake) error {
+func (j *Journal) checkHandshake(remote handshake) error {
 	if j.stable.writes.pending() > 2*j.stallTimeout() {
 		return errDiskStalled // connections would pile up on the stable store's lock
 	}
-	own := j.localHandshake()
+	local := j.localHandshake()
 	switch {
-	case from.Version != wireVersion:
-		return fmt.Errorf("server %s uses version %d of the server protocol, and this server uses %d: run the same release on both", from.From, from.Version, wireVersion)
-	case from.To != own.From:
-		return fmt.Errorf("this is server %s, not %s", own.From, from.To)
-	case from.Cluster != "" && own.Cluster != "" && from.Cluster != own.Cluster:
-		return fmt.Errorf("server %s belongs to cluster %q, but server %s belongs to %q", own.From, own.Cluster, from.From, from.Cluster)
-	case from.Voter && j.CatchingUp(): // the peer must not count the vote of a server that has lost its log
+	case remote.Version != wireVersion:
+		return fmt.Errorf("server %s uses version %d of the server protocol, and this server uses %d: run the same release on both", remote.From, remote.Version, wireVersion)
+	case remote.To != local.From:
+		return fmt.Errorf("this is server %s, not %s", local.From, remote.To)
+	case remote.Cluster != "" && local.Cluster != "" && remote.Cluster != local.Cluster:
+		return fmt.Errorf("server %s belongs to cluster %q, but server %s belongs to %q", local.From, local.Cluster, remote.From, remote.Cluster)
+	case remote.Voter && j.CatchingUp(): // the peer must not count the vote of a server that has lost its log
 		return errCatchingUp
-	case from.History == own.History:
-		return j.admit(from.peer())
-	case from.History == "":
-		return fmt.Errorf("server %s has not been added to a cluster", from.From)
-	case own.History == "":
-		if from.Purpose != purposeRaft {
+	case remote.History == local.History:
+		return j.admit(remote.peer())
+	case remote.History == "":
+		return fmt.Errorf("server %s has not been added to a cluster", remote.From)
+	case local.History == "":
+		if remote.Purpose != purposeRaft {
 			return nil
 		}
-		return j.stable.Set([]byte(historyKey), []byte(from.History)) // just added: adopt the cluster's history ID
+		return j.stable.Set([]byte(historyKey), []byte(remote.History)) // just added: adopt the cluster's history ID
 	}
-	return fmt.Errorf("the journals of server %s and server %s have different histories (the cluster was recovered without one of them, or they were never in the same cluster): stop the server whose data you want to discard, move its journal directory aside, and start it again", own.From, from.From)
+	return fmt.Errorf("the journals of server %s and server %s have different histories (the cluster was recovered without one of them, or they were never in the same cluster): stop the server whose data you want to discard, move its journal directory aside, and start it again", local.From, remote.From)
 }

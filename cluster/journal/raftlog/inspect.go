@@ -14,6 +14,10 @@ import (
 	"github.com/troupe-sh/troupe/internal/checkedjson"
 )
 
+// This file detects data loss before Raft starts. It compares what can be read from the snapshots, the log
+// and the ballot (the file with Raft's term and vote) with the evidence of what was once stored, chiefly
+// the watermark: a separate file that records the journal's durable progress.
+
 // DamageError reports a journal that has lost data which it had stored durably.
 type DamageError struct {
 	Dir    string
@@ -41,11 +45,11 @@ type inspection struct {
 	snapshot *snapshotMeta // the newest intact one; nil if there is none
 	segments []segmentSpan // in order
 
-	readable uint64 // the snapshot and the log cover all entries up to this index
-	required uint64 // the highest index that is known to have been stored
+	readableIndex uint64 // the snapshot and the log cover all entries up to this index
+	requiredIndex uint64 // the highest index that is known to have been stored
 
-	broken   []string // snapshots that fail verification, relative to dir
-	obsolete []string // segments that Raft cannot use and the snapshot makes unnecessary
+	corruptSnapshots []string // snapshots that fail verification, relative to dir
+	obsoleteSegments []string // segments that Raft cannot use and the snapshot makes unnecessary
 }
 
 // segmentSpan is the range of entries that a segment file holds without a gap.
@@ -61,7 +65,7 @@ func inspect(dir string, mark watermark) (*inspection, error) {
 	if err != nil {
 		return nil, err
 	}
-	i.required = max(mark.Index, parseAppliedIndex(applied))
+	i.requiredIndex = max(mark.Index, parseAppliedIndex(applied))
 	ballot, err := readOptional(filepath.Join(dir, ballotFile))
 	if err != nil {
 		return nil, err
@@ -101,16 +105,16 @@ func (i *inspection) readSnapshots() error {
 		if _, err := fmt.Sscanf(e.Name(), "%d-%d-", &term, &index); err != nil || strings.HasSuffix(e.Name(), tmpSuffix) {
 			continue
 		}
-		i.required = max(i.required, index)
+		i.requiredIndex = max(i.requiredIndex, index)
 		name := filepath.Join(snapshotsDir, e.Name())
-		h, err := verifySnapshot(filepath.Join(i.dir, name))
+		meta, err := verifySnapshot(filepath.Join(i.dir, name))
 		switch {
 		case err != nil && !errors.Is(err, errDamaged) && !errors.Is(err, fs.ErrNotExist):
 			return err
-		case err != nil || h.ID != e.Name() || h.Term != term || h.Index != index:
-			i.broken = append(i.broken, name)
-		case i.snapshot == nil || h.Index >= i.snapshot.Index:
-			i.snapshot = h
+		case err != nil || meta.ID != e.Name() || meta.Term != term || meta.Index != index:
+			i.corruptSnapshots = append(i.corruptSnapshots, name)
+		case i.snapshot == nil || meta.Index >= i.snapshot.Index:
+			i.snapshot = meta
 		}
 	}
 	return nil
@@ -122,8 +126,8 @@ func verifySnapshot(dir string) (*snapshotMeta, error) {
 	if err != nil {
 		return nil, err
 	}
-	var h snapshotMeta
-	if err := checkedjson.Unmarshal(text, &h); err != nil {
+	var meta snapshotMeta
+	if err := checkedjson.Unmarshal(text, &meta); err != nil {
 		return nil, fmt.Errorf("%w: %w", errDamaged, err)
 	}
 	f, err := os.Open(filepath.Join(dir, stateFile))
@@ -133,10 +137,10 @@ func verifySnapshot(dir string) (*snapshotMeta, error) {
 	defer f.Close()
 	sum := crc64.New(crc64.MakeTable(crc64.ECMA))
 	size, err := io.Copy(sum, f)
-	if err == nil && (size != h.Size || !bytes.Equal(sum.Sum(nil), h.CRC)) {
+	if err == nil && (size != meta.Size || !bytes.Equal(sum.Sum(nil), meta.CRC)) {
 		err = errDamaged
 	}
-	return &h, err
+	return &meta, err
 }
 
 func (i *inspection) readSegments() error {
@@ -159,10 +163,10 @@ func (i *inspection) readSegments() error {
 		}
 		offsets, end := scanRecords(data, start)
 		span := segmentSpan{name: name, start: start, last: start + uint64(len(offsets)) - 1}
-		i.required = max(i.required, start-1)
+		i.requiredIndex = max(i.requiredIndex, start-1)
 		if rest := data[end:]; !allZero(rest) {
 			if index, ok := findLaterBatch(rest, span.last+1); ok {
-				i.required = max(i.required, index)
+				i.requiredIndex = max(i.requiredIndex, index)
 			}
 		}
 		if n := len(i.segments); n > 0 { // a failed write may have left entries that this segment replaces
@@ -176,22 +180,22 @@ func (i *inspection) readSegments() error {
 // findReadable determines how far the log continues the snapshot, and which segments are obsolete.
 func (i *inspection) findReadable() {
 	if i.snapshot != nil {
-		i.readable = i.snapshot.Index
+		i.readableIndex = i.snapshot.Index
 	}
-	usable := 0 // first segment after the last gap
+	firstUsable := 0 // first segment after the last gap
 	for n, s := range i.segments {
-		if s.start <= i.readable+1 {
-			i.readable = max(i.readable, s.last)
+		if s.start <= i.readableIndex+1 {
+			i.readableIndex = max(i.readableIndex, s.last)
 		}
 		if n > 0 && i.segments[n-1].last+1 != s.start {
-			usable = n
+			firstUsable = n
 		}
 	}
-	if n := len(i.segments); n > 0 && i.segments[n-1].last < i.readable {
-		usable = n
+	if n := len(i.segments); n > 0 && i.segments[n-1].last < i.readableIndex {
+		firstUsable = n
 	}
-	for _, s := range i.segments[:usable] {
-		i.obsolete = append(i.obsolete, s.name)
+	for _, s := range i.segments[:firstUsable] {
+		i.obsoleteSegments = append(i.obsoleteSegments, s.name)
 	}
 }
 
@@ -201,7 +205,7 @@ func (i *inspection) catchingUp() bool { return i.ballot.getString(catchUpKey) !
 // ballotLost reports whether the ballot is missing, unreadable or an older copy.
 func (i *inspection) ballotLost() bool {
 	olderCopy := i.ballot.generation < i.watermark.Generation
-	missing := i.readable > 0 && i.ballot.getString(serverKey) == ""
+	missing := i.readableIndex > 0 && i.ballot.getString(serverKey) == ""
 	return i.ballotCorrupt || olderCopy || missing
 }
 
@@ -210,14 +214,14 @@ func (i *inspection) damage(o Options) error {
 	var causes []string
 	// Creating a journal writes term 1 before the first entry.
 	existed := o.Existed || i.watermark.Term > 1 || i.ballot.term() > 1
-	repairable := !o.HasPeers && i.readable > 0 // a forgotten vote matters only to other servers
+	repairable := !o.HasPeers && i.readableIndex > 0 // a forgotten vote matters only to other servers
 	switch {
-	case i.readable < i.required:
-		causes = append(causes, fmt.Sprintf("log entries up to %d were stored, but entry %d is missing or unreadable", i.required, i.readable+1))
-		for _, name := range i.broken {
+	case i.readableIndex < i.requiredIndex:
+		causes = append(causes, fmt.Sprintf("log entries up to %d were stored, but entry %d is missing or unreadable", i.requiredIndex, i.readableIndex+1))
+		for _, name := range i.corruptSnapshots {
 			causes = append(causes, name+" is corrupt")
 		}
-	case i.readable == 0 && existed && !i.catchingUp():
+	case i.readableIndex == 0 && existed && !i.catchingUp():
 		causes = append(causes, "it has no log and no snapshot, although this node has stored data before")
 	case o.Outdated != "" && !i.catchingUp():
 		causes = append(causes, o.Outdated)
@@ -225,7 +229,7 @@ func (i *inspection) damage(o Options) error {
 		causes = append(causes, "it was being rebuilt, and no other server is left to rebuild it from")
 	case i.ballot.getString(divergedKey) != "":
 		causes = append(causes, "its checksum differs from that of a majority of the servers")
-	case i.ballotLost() && (i.readable > 0 || existed) && !repairable:
+	case i.ballotLost() && (i.readableIndex > 0 || existed) && !repairable:
 		causes = append(causes, lostBallot)
 	}
 	if causes == nil {

@@ -24,6 +24,8 @@ func (j *Journal) Leader() (id, address string) {
 	return l.id, l.address
 }
 
+// currentLeader returns Raft's leader, or none if that is this server and it has resigned because its disk
+// has stalled (stall.go).
 func (j *Journal) currentLeader() leaderInfo {
 	address, id := j.raft.LeaderWithID()
 	if id == j.id && j.resigned() {
@@ -46,7 +48,7 @@ type leadershipWatcher struct {
 	*Journal
 	transitions int // counts leadership changes, to detect stale barriers
 	barriers    chan barrierResult
-	epoch       journal.Epoch // zero unless announced as leader
+	epoch       journal.Epoch // the leader's fencing token; zero unless announced as leader
 }
 
 // barrierResult is the outcome of the barrier issued after an election.
@@ -60,7 +62,7 @@ func (j *Journal) watchLeadership(observations <-chan raft.Observation) {
 	j.notifier.setLeader(j.currentLeader())
 	for {
 		select {
-		case leader := <-j.notify:
+		case leader := <-j.leaderNotify:
 			w.transitions++
 			if leader {
 				w.onElected()
@@ -90,7 +92,7 @@ func (j *Journal) watchLeadership(observations <-chan raft.Observation) {
 func (w *leadershipWatcher) onElected() {
 	transition := w.transitions
 	w.spawn(func() { // asynchronous: Raft may be blocked sending its next notification
-		err := w.wait(context.Background(), w.raft.Barrier(0)) // Raft may abandon the future at shutdown
+		err := w.awaitFuture(context.Background(), w.raft.Barrier(0)) // Raft may abandon the future at shutdown
 		select {
 		case w.barriers <- barrierResult{transition, err}:
 		case <-w.closed:
@@ -105,7 +107,8 @@ func (w *leadershipWatcher) onBarrierApplied() {
 	w.autopilot.start()
 }
 
-// onSteppedDown must not be deferred: Raft continues once its notification is received, and may be
+// onSteppedDown announces the loss of leadership.
+// It must run synchronously: Raft continues once its notification is received, and may be
 // elected again.
 func (w *leadershipWatcher) onSteppedDown() {
 	w.leaderTerm.Store(0)
@@ -119,11 +122,11 @@ func (w *leadershipWatcher) onSteppedDown() {
 // onNewIncarnation announces a loss of leadership and then a new epoch, because a restore invalidates
 // everything that the leader derived from the old state.
 func (w *leadershipWatcher) onNewIncarnation() {
-	now := journal.Epoch{Incarnation: w.Hub().Snapshot().Incarnation(), Term: w.epoch.Term}
-	if w.epoch.Term == 0 || w.epoch == now {
+	current := journal.Epoch{Incarnation: w.Hub().Snapshot().Incarnation(), Term: w.epoch.Term}
+	if w.epoch.Term == 0 || w.epoch == current {
 		return
 	}
-	w.epoch = now
+	w.epoch = current
 	w.notifier.setLeadership(journal.Leadership{})
 	w.notifier.setLeadership(journal.Leadership{Leader: true, Epoch: w.epoch})
 }

@@ -55,7 +55,7 @@ const transferTimeout = 5 * time.Second // for a leadership transfer
 
 // Close implements [journal.Journal]. A leader first transfers leadership to another voter.
 func (j *Journal) Close() error {
-	j.once.Do(func() {
+	j.closeOnce.Do(func() {
 		if j.leaderTerm.Load() != 0 && j.otherVoters() > 0 {
 			ctx, cancel := context.WithTimeout(context.Background(), transferTimeout)
 			if err := j.TransferLeadership(ctx); err != nil {

@@ -69,7 +69,7 @@ func (j *Journal) Collect(to chan<- prometheus.Metric) {
 		}
 	}
 	put(catchUpDesc, prometheus.GaugeValue, boolValue(j.CatchingUp()))
-	put(mismatchDesc, prometheus.GaugeValue, boolValue(j.mismatch.Load()))
+	put(mismatchDesc, prometheus.GaugeValue, boolValue(j.checksumMismatch.Load()))
 	for _, reason := range []string{reasonDamage, reasonChecksum} {
 		var at int64
 		if j.rebuilt.reason == reason {

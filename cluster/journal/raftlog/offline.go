@@ -14,6 +14,10 @@ import (
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 )
 
+// This file checks and recovers a journal that is not open, as etcdutl does for etcd. Old files are never
+// deleted but "set aside" in a subdirectory. The ballot is the file with Raft's term and vote and the
+// server's identity; the watermark is a separate record of how far the journal had progressed.
+
 // Report describes a journal on disk.
 type Report struct {
 	Entries    uint64   // how many log entries the snapshot and the log cover
@@ -25,14 +29,14 @@ type Report struct {
 
 // Check reads every file of a journal that is not open, and changes nothing.
 func Check(o Options) (Report, error) {
-	i, err := inspectWithWatermark(o)
+	inspected, err := inspectWithWatermark(o)
 	if err != nil {
 		return Report{}, err
 	}
-	r := Report{Entries: i.readable, Damage: i.damage(o), CatchingUp: i.catchingUp()}
+	r := Report{Entries: inspected.readableIndex, Damage: inspected.damage(o), CatchingUp: inspected.catchingUp()}
 	if r.Damage == nil {
-		r.Repairable = slices.Concat(i.broken, i.obsolete)
-		if i.ballotLost() {
+		r.Repairable = slices.Concat(inspected.corruptSnapshots, inspected.obsoleteSegments)
+		if inspected.ballotLost() {
 			r.Repairable = append(r.Repairable, ballotFile)
 		}
 	}
@@ -51,21 +55,22 @@ func ClusterOf(dir string) (string, error) {
 	return slot.getString(clusterKey), nil
 }
 
-// Readable returns the state that [Recover] would continue from; it is empty if nothing is
+// Readable returns the state that [Reset] would continue from; it is empty if nothing is
 // readable. The journal must not be open.
 func Readable(o Options) (*journal.State, error) {
-	i, err := inspectWithWatermark(o)
+	inspected, err := inspectWithWatermark(o)
 	if err != nil {
 		return nil, err
 	}
-	s, err := i.bestSalvage(o.Decode)
+	s, err := inspected.bestSalvage(o.Decode)
 	if err != nil {
 		return nil, err
 	}
 	return s.state, nil
 }
 
-// bestSalvage also considers the files that were set aside, if their replacement is incomplete.
+// bestSalvage returns the newest state that can be read. If the journal is empty or still catching up, it
+// also considers the files that earlier repairs have set aside.
 func (i *inspection) bestSalvage(decode journal.Decoder) (*salvage, error) {
 	best, err := i.salvage(decode)
 	if err != nil || best.index > 0 && !i.catchingUp() {
@@ -99,7 +104,8 @@ var ErrNothingReadable = errors.New("the directory contains no journal")
 // new one. The old files are set aside.
 //
 // The state begins a new incarnation, above every sequence number that the server has seen.
-// The journal begins a new history, so servers that still have the old one are refused.
+// The journal gets a new history ID (like etcd's cluster ID),
+// so servers that still have the old one are refused.
 func Reset(o Options, choose func(readable *journal.State) (*journal.State, error)) error {
 	if err := reset(o, choose); err != nil {
 		return fmt.Errorf("journal %s: %w", o.Dir, err)
@@ -116,30 +122,30 @@ func reset(o Options, choose func(*journal.State) (*journal.State, error)) error
 		return err
 	}
 	defer lock.Close()
-	i, err := inspectWithWatermark(o)
+	inspected, err := inspectWithWatermark(o)
 	if err != nil {
 		return err
 	}
-	old, err := i.bestSalvage(o.Decode)
+	salvaged, err := inspected.bestSalvage(o.Decode)
 	if err != nil {
 		return err
 	}
-	state, err := choose(old.state)
+	state, err := choose(salvaged.state)
 	if err != nil {
 		return err
 	}
-	state = state.RaisedAbove(max(old.state.Incarnation(), i.watermark.Incarnation), max(old.state.Seq(), i.watermark.Seq))
-	index, term := max(old.index, i.required)+1, max(old.term, i.lastTerm(), 1)
+	state = state.RaisedAbove(max(salvaged.state.Incarnation(), inspected.watermark.Incarnation), max(salvaged.state.Seq(), inspected.watermark.Seq))
+	index, term := max(salvaged.index, inspected.requiredIndex)+1, max(salvaged.term, inspected.lastTerm(), 1)
 	self := raft.Server{
 		Suffrage: raft.Voter,
-		ID:       raft.ServerID(cmp.Or(i.ballot.getString(serverKey), o.ID, uuid.NewString())),
+		ID:       raft.ServerID(cmp.Or(inspected.ballot.getString(serverKey), o.ID, uuid.NewString())),
 		Address:  raft.ServerAddress(cmp.Or(o.Address, singleNodeAddress)),
 	}
 	if _, err := setAsideAll(o.Dir); err != nil {
 		return err
 	}
 	// The ballot comes first, so that the old history is never used with the new state.
-	err = i.writeBallot(o, map[string][]byte{
+	err = inspected.writeBallot(o, map[string][]byte{
 		serverKey: []byte(self.ID), clusterKey: []byte(o.Cluster), historyKey: []byte(uuid.NewString()),
 		termKey: endian.AppendUint64(nil, term+1),
 	})

@@ -25,16 +25,16 @@ func (j *Journal) Propose(ctx context.Context, e journal.Entry) error {
 	if j.isClosed() {
 		return journal.ErrNotLeader
 	}
-	if e.Restore == nil {
-		j.proposing.RLock()
-		defer j.proposing.RUnlock()
+	if e.Restore == nil { // Journal.Restore already holds the lock exclusively
+		j.proposeMu.RLock()
+		defer j.proposeMu.RUnlock()
 	}
 	future := j.raft.Apply(data, enqueueTimeout)
-	err = j.wait(ctx, future)
+	err = j.awaitFuture(ctx, future)
 	switch {
 	case err == nil:
-		refused, _ := future.Response().(error)
-		return refused
+		applyErr, _ := future.Response().(error)
+		return applyErr
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress),
 		errors.Is(err, raft.ErrEnqueueTimeout):
 		return fmt.Errorf("%w: %w", journal.ErrNotLeader, err)
@@ -45,8 +45,9 @@ func (j *Journal) Propose(ctx context.Context, e journal.Entry) error {
 // maxCompactionWaits covers the compaction in progress and the next one.
 const maxCompactionWaits = 2
 
-// waitForSpace returns nil if size bytes can be written. On a full disk, vital writes that have used
-// up the log's reserve wait for a compaction to free it.
+// waitForSpace returns nil if size bytes can be written. A nearly full disk admits only vital writes, such
+// as deletions, into the log's preallocated space. If that is used up, they wait for a compaction to free
+// it.
 func (j *Journal) waitForSpace(ctx context.Context, size int, vital bool) error {
 	for waited := 0; ; waited++ {
 		compacted, err := j.space.check(size, vital)
@@ -63,9 +64,9 @@ func (j *Journal) waitForSpace(ctx context.Context, size int, vital bool) error 
 	}
 }
 
-// wait returns f's result, unless ctx is done or the journal closes first. Raft never resolves some
+// awaitFuture returns f's result, unless ctx is done or the journal closes first. Raft never resolves some
 // futures that are created during its shutdown.
-func (j *Journal) wait(ctx context.Context, f raft.Future) error {
+func (j *Journal) awaitFuture(ctx context.Context, f raft.Future) error {
 	done := make(chan error, 1)
 	go func() { done <- f.Error() }()
 	select {

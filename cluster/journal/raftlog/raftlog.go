@@ -44,32 +44,32 @@ type Journal struct {
 
 	raft      *raft.Raft
 	fsm       *fsm
-	layer     *streamLayer // nil without Options.Stream
+	network   *streamLayer // nil without Options.Stream
 	transport raft.WithClose
-	replayed  bool
+	replayed  bool          // startup restored the previous run's state from disk
 	started   chan struct{} // closed when raft is set
-	synced    chan struct{}
+	synced    chan struct{} // closed once everything committed before Open is applied
 
-	catchingUp atomic.Bool
-	demoting   atomic.Bool // a demotion is in progress
-	reloading  sync.Mutex  // guards changes of Raft's reloadable settings
-	mismatch   atomic.Bool // the last comparison found another checksum on a voter
-	diverged   chan error
-	rebuilt    lastRebuild
+	catchingUp       atomic.Bool
+	demoting         atomic.Bool // a demotion is in progress
+	reloadMu         sync.Mutex  // guards changes of Raft's reloadable settings
+	checksumMismatch atomic.Bool // the last comparison found another checksum on a voter
+	diverged         chan error  // see Diverged
+	rebuilt          lastRebuild
 
-	prober       *diskprobe.Prober
+	diskProber   *diskprobe.Prober
 	resignedTerm atomic.Uint64 // the last term in which this server resigned
-	resigning    chan struct{}
-	retriedRead  writeTimer // set by retryingLog
+	resigning    chan struct{} // notifies watchLeadership of a resignation
+	retriedRead  writeTimer    // set by retryingLog
 
 	space            *spaceMonitor
 	snapshotRequests chan struct{}
 
-	proposing sync.RWMutex // held exclusively by Restore
+	proposeMu sync.RWMutex // held exclusively by Restore
 
 	leaderTerm     atomic.Uint64 // set once this leader has applied earlier terms' entries; otherwise 0
-	notify         chan bool     // Raft's leadership notifications
-	newIncarnation chan struct{} // signaled when the incarnation changes
+	leaderNotify   chan bool     // Raft's leadership notifications
+	newIncarnation chan struct{} // signaled when a restore or recovery has replaced the state
 	notifier       notifier
 	autopilot      autopilotDelegate
 
@@ -78,8 +78,8 @@ type Journal struct {
 	followerReads readBatcher // read index requests forwarded to the leader
 	leaderConn    leaderConnCache
 
-	once     sync.Once
-	closeErr error
+	closeOnce sync.Once
+	closeErr  error
 }
 
 var _ journal.Journal = (*Journal)(nil)
@@ -140,11 +140,11 @@ func newJournal(o Options) (*Journal, error) {
 		synced:           make(chan struct{}),
 		diverged:         make(chan error, 1),
 		snapshotRequests: make(chan struct{}, 1),
-		notify:           make(chan bool),
+		leaderNotify:     make(chan bool),
 		newIncarnation:   make(chan struct{}, 1),
 		notifier:         notifier{wake: make(chan struct{}, 1)},
 		followers:        newProgressTracker(),
-		prober:           newProber(o.Dir),
+		diskProber:       newProber(o.Dir),
 		resigning:        make(chan struct{}),
 	}
 	j.leaderReads = readBatcher{fetch: j.confirmReadIndex, spawn: j.spawn}

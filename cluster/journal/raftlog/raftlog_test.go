@@ -47,7 +47,7 @@ func (d *disk) prepare(j *Journal) {
 		}
 		return d.awaitResume()
 	}
-	j.prober = diskprobe.New(d.awaitResume)
+	j.diskProber = diskprobe.New(d.awaitResume)
 }
 
 func testLog(t testing.TB) *slog.Logger {

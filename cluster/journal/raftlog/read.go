@@ -13,6 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
+// This file implements linearizable reads with Raft's ReadIndex protocol. The leader confirms with a
+// quorum that it still leads, and returns its sequence number. The reader then waits until its local
+// replica (the hub) has reached that number.
+
 const (
 	readIndexTimeout    = 5 * time.Second
 	leaderCheckInterval = 100 * time.Millisecond // while waiting for the leader's response
@@ -21,7 +25,7 @@ const (
 
 // Barrier implements [journal.Journal].
 func (j *Journal) Barrier(ctx context.Context) error {
-	err := j.wait(ctx, j.raft.Barrier(enqueueTimeout))
+	err := j.awaitFuture(ctx, j.raft.Barrier(enqueueTimeout))
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
@@ -49,6 +53,7 @@ func (j *Journal) Settled() <-chan struct{} { return j.synced }
 // stale, like a partitioned server's.
 func (j *Journal) Recalled() bool { return j.replayed }
 
+// initialSync retries until the replica is up to date, and then closes the channel of Settled.
 func (j *Journal) initialSync() {
 	for {
 		seq, err := j.ReadIndex(j.ctx)
@@ -81,7 +86,7 @@ func (j *Journal) confirmReadIndex() (uint64, error) {
 	term := j.leaderTerm.Load()
 	if term == 0 {
 		// Not the leader, or newly elected: earlier commits may not be applied yet.
-		if err := j.wait(ctx, j.raft.Barrier(enqueueTimeout)); err != nil {
+		if err := j.awaitFuture(ctx, j.raft.Barrier(enqueueTimeout)); err != nil {
 			return 0, fmt.Errorf("%w: %w", journal.ErrNotLeader, err)
 		}
 		return j.Hub().Seq(), nil
@@ -115,7 +120,7 @@ func (j *Journal) triggerHeartbeats(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, slowWrite)
 	defer cancel()
-	if err := j.wait(ctx, j.raft.VerifyLeader()); !errors.Is(err, context.DeadlineExceeded) {
+	if err := j.awaitFuture(ctx, j.raft.VerifyLeader()); !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
 	return nil
@@ -187,12 +192,12 @@ func (a *leaderConnCache) put(conn net.Conn, to leaderInfo) {
 // when it is paused, the request goes to the new leader.
 func (j *Journal) forwardReadIndex() (uint64, error) {
 	for {
-		to := j.currentLeader()
-		if to.id == string(j.id) {
+		leader := j.currentLeader()
+		if leader.id == string(j.id) {
 			return j.confirmReadIndex()
 		}
-		seq, err := j.readIndexFrom(to)
-		if err == nil || !j.leaderChanged(to) {
+		seq, err := j.readIndexFrom(leader)
+		if err == nil || !j.leaderChanged(leader) {
 			return seq, err
 		}
 	}
@@ -200,37 +205,38 @@ func (j *Journal) forwardReadIndex() (uint64, error) {
 
 // leaderChanged reports whether a leader is known and differs from the given one.
 func (j *Journal) leaderChanged(from leaderInfo) bool {
-	now := j.currentLeader()
-	return now.id != "" && now != from
+	current := j.currentLeader()
+	return current.id != "" && current != from
 }
 
-func (j *Journal) readIndexFrom(to leaderInfo) (uint64, error) {
-	if to.id == "" || j.layer == nil {
+// readIndexFrom queries the leader over the cached connection, or else over a new one.
+func (j *Journal) readIndexFrom(leader leaderInfo) (uint64, error) {
+	if leader.id == "" || j.network == nil {
 		return 0, fmt.Errorf("%w: no leader is known", journal.ErrNotLeader)
 	}
 	var reply response
 	err := errors.New("no request was sent")
-	conn := j.leaderConn.take(to)
+	conn := j.leaderConn.take(leader)
 	if conn != nil {
-		if reply, err = j.requestReadIndex(conn, to); err != nil {
+		if reply, err = j.requestReadIndex(conn, leader); err != nil {
 			conn.Close() // it may have broken while idle; redial below
 		}
 	}
-	if err != nil && !j.leaderChanged(to) {
-		if conn, _, err = j.layer.connect(to.address, handshake{To: to.id, Purpose: purposeRead}, dialTimeout); err == nil {
-			if reply, err = j.requestReadIndex(conn, to); err != nil {
+	if err != nil && !j.leaderChanged(leader) {
+		if conn, _, err = j.network.connect(leader.address, handshake{To: leader.id, Purpose: purposeRead}, dialTimeout); err == nil {
+			if reply, err = j.requestReadIndex(conn, leader); err != nil {
 				conn.Close()
 			}
 		}
 	}
 	if err == nil {
-		j.leaderConn.put(conn, to)
+		j.leaderConn.put(conn, leader)
 		if reply.Refused != "" {
 			err = errors.New(reply.Refused)
 		}
 	}
 	if err != nil {
-		return 0, fmt.Errorf("%w: query server %s at %s: %w", journal.ErrNotLeader, to.id, to.address, err)
+		return 0, fmt.Errorf("%w: query server %s at %s: %w", journal.ErrNotLeader, leader.id, leader.address, err)
 	}
 	return reply.Seq, nil
 }
@@ -260,9 +266,9 @@ func readIndexRoundTrip(conn net.Conn) (response, error) {
 	if err := conn.SetDeadline(time.Now().Add(readIndexTimeout)); err != nil {
 		return reply, err
 	}
-	if _, err := conn.Write([]byte{1}); err != nil {
+	if _, err := conn.Write([]byte{1}); err != nil { // any byte is a request
 		return reply, err
 	}
-	err := receive(conn, &reply)
+	err := readMessage(conn, &reply)
 	return reply, err
 }

@@ -21,27 +21,27 @@ const setAsidePrefix = "set-aside-"
 
 // verifyAndRepair inspects the journal before Raft opens it. It makes lossless repairs, rebuilds a
 // damaged journal if other servers can send it again, and otherwise returns the damage. It returns the
-// watermark to continue from.
+// watermark (the record of durable progress) to continue from.
 func verifyAndRepair(o Options) (watermark, error) {
-	i, err := inspectWithWatermark(o)
+	inspected, err := inspectWithWatermark(o)
 	if err != nil {
 		return watermark{}, err
 	}
-	damage := i.damage(o)
+	damage := inspected.damage(o)
 	switch {
 	case damage == nil:
-		return i.watermark, i.repair(o)
+		return inspected.watermark, inspected.repair(o)
 	case !o.HasPeers:
 		return watermark{}, damage
 	}
-	aside, err := i.rebuild(o)
+	aside, err := inspected.rebuild(o)
 	if err != nil {
 		return watermark{}, errors.Join(damage, err)
 	}
 	o.Log.Error("journal: rebuilding this server's replica from the leader; the server does not vote until it has caught up",
 		"error", damage, "old_files", aside)
-	i.watermark.Index = 0
-	return i.watermark, nil
+	inspected.watermark.Index = 0
+	return inspected.watermark, nil
 }
 
 func inspectWithWatermark(o Options) (*inspection, error) {
@@ -54,20 +54,20 @@ func inspectWithWatermark(o Options) (*inspection, error) {
 
 // repair moves unnecessary damaged files aside, and regenerates a lost ballot (Raft's stable store).
 func (i *inspection) repair(o Options) error {
-	files := slices.Concat(i.broken, i.obsolete)
-	var values map[string][]byte
+	files := slices.Concat(i.corruptSnapshots, i.obsoleteSegments)
+	var ballotValues map[string][]byte
 	if i.ballotLost() {
-		s, err := i.salvage(o.Decode)
+		salvaged, err := i.salvage(o.Decode)
 		if err != nil {
 			return err
 		}
-		if len(s.servers) > 1 {
+		if len(salvaged.servers) > 1 { // having forgotten its vote, this server could vote twice in a term
 			return &DamageError{Dir: i.dir, Causes: []string{lostBallot}}
 		}
 		files = append(files, ballotFile)
-		values = map[string][]byte{termKey: endian.AppendUint64(nil, max(s.term, i.lastTerm()))}
-		for _, only := range s.servers {
-			values[serverKey] = []byte(only.ID)
+		ballotValues = map[string][]byte{termKey: endian.AppendUint64(nil, max(salvaged.term, i.lastTerm()))}
+		for _, only := range salvaged.servers {
+			ballotValues[serverKey] = []byte(only.ID)
 		}
 	}
 	if len(files) == 0 {
@@ -78,10 +78,10 @@ func (i *inspection) repair(o Options) error {
 		return err
 	}
 	o.Log.Warn("journal: repaired damaged or obsolete files; no data was lost", "files", files, "old_files", aside)
-	if values == nil {
+	if ballotValues == nil {
 		return nil
 	}
-	return i.writeBallot(o, values)
+	return i.writeBallot(o, ballotValues)
 }
 
 // rebuild empties the journal, so that the server catches up from a leader as a non-voter. The server

@@ -16,10 +16,10 @@ const (
 // reserveLoop preallocates the space that the journal needs on a full disk: spare log segments and the
 // next snapshot. It also transfers leadership when space is low.
 func (j *Journal) reserveLoop() {
-	growth := j.options.SnapshotBytes / 8 // headroom in the next snapshot
-	size, measuredAt := int64(0), -growth // the state's size, and appliedBytes when it was measured
+	headroom := j.options.SnapshotBytes / 8           // headroom in the next snapshot
+	stateSize, loggedAtMeasure := int64(0), -headroom // the state's size, and appliedBytes when it was measured
 	var failedAt, transferredAt time.Time
-	low := false
+	lowSpace := false
 	for wait := time.Duration(0); ; wait = spaceCheckInterval {
 		select {
 		case <-time.After(wait):
@@ -27,25 +27,26 @@ func (j *Journal) reserveLoop() {
 			return
 		}
 		_, _, err := j.space.refresh()
-		if wasLow := low; wasLow && !j.space.isLow() {
-			failedAt = time.Time{}
+		if wasLow := lowSpace; wasLow && !j.space.isLow() {
+			failedAt = time.Time{} // space was freed, so retry immediately
 		}
-		low = j.space.isLow()
+		lowSpace = j.space.isLow()
 		transferAllowed := transferredAt.IsZero() || time.Since(transferredAt) >= lowSpaceTransferInterval
-		leadsOnLowSpace := low && j.leaderTerm.Load() != 0
+		leadsOnLowSpace := lowSpace && j.leaderTerm.Load() != 0
 		if leadsOnLowSpace && j.otherVoters() > 0 && transferAllowed {
 			transferredAt = time.Now()
 			j.transferOnLowSpace()
 		}
-		backingOff := !failedAt.IsZero() && (low || time.Since(failedAt) < reserveRetryInterval)
+		backingOff := !failedAt.IsZero() && (lowSpace || time.Since(failedAt) < reserveRetryInterval)
 		if err != nil || backingOff {
 			continue // Propose reports err to writers
 		}
-		if logged := j.fsm.appliedBytes.Load(); logged-measuredAt >= growth/2 {
-			size, measuredAt = j.Hub().Snapshot().Size(), logged
-			growth = max(j.options.SnapshotBytes/8, size/2)
+		// Measure the state again once new entries could have used half of the headroom.
+		if logged := j.fsm.appliedBytes.Load(); logged-loggedAtMeasure >= headroom/2 {
+			stateSize, loggedAtMeasure = j.Hub().Snapshot().Size(), logged
+			headroom = max(j.options.SnapshotBytes/8, stateSize/2)
 		}
-		err = errors.Join(j.wal.refillSpares(), j.snapshots.preallocate(size+growth))
+		err = errors.Join(j.wal.refillSpares(), j.snapshots.preallocate(stateSize+headroom))
 		if err != nil && failedAt.IsZero() && !j.isClosed() {
 			j.log.Warn("journal: cannot reserve space for use when the disk is full", "error", err)
 		}

@@ -18,6 +18,7 @@ import (
 )
 
 // Saved is the header of a snapshot file written by [Journal.SaveSnapshot].
+// Sequence corresponds to etcd's revision, and Incarnation increases with each restore or recovery.
 type Saved struct {
 	Cluster     string    `json:"cluster"` // empty if the cluster has no name
 	Incarnation uint64    `json:"incarnation"`
@@ -59,13 +60,13 @@ func (j *Journal) SaveSnapshot(w io.Writer) (Saved, error) {
 // on none. It starts a new incarnation above all earlier sequence numbers: watchers get ErrGone, and
 // leadership is announced again with the new epoch. amend receives the saved and the current state,
 // and returns changes to apply to the saved one.
-func (j *Journal) Restore(ctx context.Context, r io.Reader, amend func(saved, now *journal.State) ([]journal.Change, error)) (Saved, error) {
+func (j *Journal) Restore(ctx context.Context, r io.Reader, amend func(saved, current *journal.State) ([]journal.Change, error)) (Saved, error) {
 	saved, state, err := ReadSaved(r, j.stable.getString(clusterKey), j.options.Decode)
 	if err != nil {
 		return Saved{}, fmt.Errorf("restore: %w: nothing was changed", err)
 	}
-	j.proposing.Lock() // the parts must be consecutive in the log
-	defer j.proposing.Unlock()
+	j.proposeMu.Lock() // the parts must be consecutive in the log
+	defer j.proposeMu.Unlock()
 	term := j.leaderTerm.Load()
 	if term == 0 {
 		return Saved{}, fmt.Errorf("restore: %w", journal.ErrNotLeader)
@@ -85,9 +86,9 @@ func (j *Journal) Restore(ctx context.Context, r io.Reader, amend func(saved, no
 	data, id := b.Bytes(), uuid.NewString()
 	for part := 0; len(data) > 0; part++ {
 		n := min(len(data), partSize)
-		now := j.Hub().Snapshot()
+		current := j.Hub().Snapshot()
 		err := j.Propose(ctx, journal.Entry{
-			Epoch: journal.Epoch{Incarnation: now.Incarnation(), Term: term}, Base: now.Seq(),
+			Epoch: journal.Epoch{Incarnation: current.Incarnation(), Term: term}, Base: current.Seq(),
 			Time:    time.Now().UnixNano(),
 			Restore: &journal.Restore{ID: id, Part: part, Last: n == len(data), Data: data[:n]},
 		})

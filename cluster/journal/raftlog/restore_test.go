@@ -170,7 +170,7 @@ func TestRecoveryFromALostQuorum(t *testing.T) {
 		}
 		return false
 	})
-	expectError(t, left.layer.ping(survivor.ID(), survivor.address), "different histories")
+	expectError(t, left.network.ping(survivor.ID(), survivor.address), "different histories")
 	must(t, survivor.propose(t.Context(), suite.Set("b", "2")))
 	survivor.mustShow(t, "b", "2")
 	if _, ok := survivor.Hub().Get(suite.Pod("c")); ok {

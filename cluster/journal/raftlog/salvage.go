@@ -21,8 +21,8 @@ type salvage struct {
 // It includes entries that were stored and never committed.
 func (i *inspection) salvage(decode journal.Decoder) (*salvage, error) {
 	s := &salvage{state: journal.NewState(decode)}
-	if h := i.snapshot; h != nil {
-		f, err := os.Open(filepath.Join(i.dir, snapshotsDir, h.ID, stateFile))
+	if meta := i.snapshot; meta != nil {
+		f, err := os.Open(filepath.Join(i.dir, snapshotsDir, meta.ID, stateFile))
 		if err != nil {
 			return nil, err
 		}
@@ -30,7 +30,7 @@ func (i *inspection) salvage(decode journal.Decoder) (*salvage, error) {
 		if s.state, err = journal.DecodeState(f, decode); err != nil {
 			return nil, err
 		}
-		s.index, s.term, s.servers = h.Index, h.Term, h.Configuration.Servers
+		s.index, s.term, s.servers = meta.Index, meta.Term, meta.Configuration.Servers
 	}
 	for n, span := range i.segments {
 		data, err := os.ReadFile(filepath.Join(i.dir, span.name))
@@ -70,10 +70,10 @@ func (s *salvage) apply(log *raft.Log) error {
 // intactRecords yields the records of a segment whose checksums match, also after a damaged one.
 func intactRecords(data []byte, start uint64) iter.Seq[*raft.Log] {
 	return func(yield func(*raft.Log) bool) {
-		most := uint64(len(data))
+		maxRecords := uint64(len(data)) // a loose upper bound
 		for rest := data; len(rest) >= recordHeaderSize+metaSize; {
 			// The index rules out most offsets before parseRecord computes a checksum.
-			if index := endian.Uint64(rest[recordHeaderSize+8:]); index >= start && index-start < most {
+			if index := endian.Uint64(rest[recordHeaderSize+8:]); index >= start && index-start < maxRecords {
 				if size, _, _, ok := parseRecord(rest); ok {
 					var log raft.Log
 					if decodeRecord(rest[:size], &log) && !yield(&log) {

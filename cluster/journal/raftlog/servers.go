@@ -20,7 +20,7 @@ type KnownServer struct {
 	ID      string
 	Address string // empty: unknown
 	Alive   bool
-	Witness bool // it is the last choice of a leadership transfer
+	Witness bool // it votes but runs no workloads, and is the last choice as leader
 }
 
 // Server is the status of a Raft member.
@@ -101,7 +101,7 @@ func (j *Journal) addServer(ctx context.Context, id raft.ServerID, address raft.
 	if id == "" || address == "" {
 		return errors.New("an ID and an address are required")
 	}
-	if j.layer == nil {
+	if j.network == nil {
 		return errors.New("this server was opened in single-node mode: open it with an address and a network transport")
 	}
 	if j.leaderTerm.Load() == 0 {
@@ -119,10 +119,10 @@ func (j *Journal) addServer(ctx context.Context, id raft.ServerID, address raft.
 	if existing != nil && existing.Address == address {
 		return nil
 	}
-	if existing != nil && j.layer.ping(string(id), string(existing.Address)) == nil {
+	if existing != nil && j.network.ping(string(id), string(existing.Address)) == nil {
 		return fmt.Errorf("server %s is already running at %s: two servers have the same ID, perhaps because a data directory was copied; stop the other server, or remove its journal directory and join it as a new server", id, existing.Address)
 	}
-	if err := j.layer.ping(string(id), string(address)); err != nil {
+	if err := j.network.ping(string(id), string(address)); err != nil {
 		return fmt.Errorf("cannot connect to it: %w", err)
 	}
 	if conflicting != nil {
@@ -144,7 +144,7 @@ func (j *Journal) putServer(ctx context.Context, id raft.ServerID, address raft.
 }
 
 func (j *Journal) waitConfigChange(ctx context.Context, f raft.Future) error {
-	err := j.wait(ctx, f)
+	err := j.awaitFuture(ctx, f)
 	switch {
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress), errors.Is(err, raft.ErrEnqueueTimeout):
 		return fmt.Errorf("%w: %w", journal.ErrNotLeader, err)
@@ -178,7 +178,7 @@ func (j *Journal) removeServer(ctx context.Context, id raft.ServerID) error {
 		case s.ID == id:
 			found = true
 		case s.Suffrage != raft.Voter:
-		case s.ID == j.id || j.layer.ping(string(s.ID), string(j.resolveAddress(s.ID, s.Address))) == nil: // probe now: the last contact may be stale
+		case s.ID == j.id || j.network.ping(string(s.ID), string(j.resolveAddress(s.ID, s.Address))) == nil: // probe now: the last contact may be stale
 			voters++
 			reachable++
 		default:
@@ -253,7 +253,7 @@ func (j *Journal) transfer(ctx context.Context, eligible func(id raft.ServerID, 
 	slices.SortFunc(candidates, func(a, b candidate) int { return cmp.Or(rank[a.ID]-rank[b.ID], cmp.Compare(b.index, a.index)) })
 	var errs []error
 	for _, c := range candidates {
-		err := j.wait(ctx, j.raft.LeadershipTransferToServer(c.ID, c.Address))
+		err := j.awaitFuture(ctx, j.raft.LeadershipTransferToServer(c.ID, c.Address))
 		if err == nil || errors.Is(err, raft.ErrNotLeader) {
 			return nil
 		}
@@ -270,10 +270,10 @@ func (j *Journal) updateAddresses() {
 	term := j.leaderTerm.Load()
 	for _, s := range j.configuredServers() {
 		current := s.Address
-		if j.layer != nil {
+		if j.network != nil {
 			current = j.resolveAddress(s.ID, s.Address)
 		}
-		if current == s.Address || s.ID != j.id && j.layer.ping(string(s.ID), string(current)) != nil {
+		if current == s.Address || s.ID != j.id && j.network.ping(string(s.ID), string(current)) != nil {
 			continue
 		}
 		if term == 0 || j.leaderTerm.Load() != term {

@@ -114,6 +114,7 @@ func reserve(name string, size int64) error {
 	// Allocate only the missing part, because tmpfs releases the whole range on failure. One of the
 	// counted blocks may be file system metadata.
 	const block = 4096
+	// stat.Blocks counts 512-byte units. Round down to whole blocks.
 	if from := stat.Blocks * 512 / block * block; err == nil && from < size {
 		from = max(from-block, 0)
 		err = unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, from, size-from)
@@ -207,20 +208,20 @@ func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 		return nil, fmt.Errorf("cannot write a snapshot of version %d", version)
 	}
 	id := fmt.Sprintf("%d-%d-%d", term, index, time.Now().UnixMilli())
-	k := &snapshotSink{store: s, dir: filepath.Join(s.dir, id+tmpSuffix), sum: crc64.New(crc64.MakeTable(crc64.ECMA))}
-	k.meta.SnapshotMeta = raft.SnapshotMeta{
+	sink := &snapshotSink{store: s, dir: filepath.Join(s.dir, id+tmpSuffix), sum: crc64.New(crc64.MakeTable(crc64.ECMA))}
+	sink.meta.SnapshotMeta = raft.SnapshotMeta{
 		Version: version, ID: id, Index: index, Term: term, Configuration: configuration, ConfigurationIndex: configIndex,
 	}
-	if err := s.takeSpare(k.dir); err != nil {
+	if err := s.takeSpare(sink.dir); err != nil {
 		return nil, err
 	}
 	var err error
-	if k.state, err = os.OpenFile(filepath.Join(k.dir, stateFile), os.O_RDWR|os.O_CREATE, 0o644); err != nil {
-		return nil, errors.Join(err, s.recycle(k.dir))
+	if sink.state, err = os.OpenFile(filepath.Join(sink.dir, stateFile), os.O_RDWR|os.O_CREATE, 0o644); err != nil {
+		return nil, errors.Join(err, s.recycle(sink.dir))
 	}
-	k.out = bufio.NewWriterSize(io.MultiWriter(k.state, k.sum), 64<<10)
+	sink.out = bufio.NewWriterSize(io.MultiWriter(sink.state, sink.sum), 64<<10)
 	s.addWriters(1)
-	return k, nil
+	return sink, nil
 }
 
 func (s *snapshotStore) addWriters(delta int) {

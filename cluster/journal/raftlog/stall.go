@@ -64,6 +64,7 @@ func (j *Journal) resigned() bool {
 	return term != 0 && term == j.raft.CurrentTerm()
 }
 
+// resignWhenStalled monitors the leader's disk until the journal closes.
 func (j *Journal) resignWhenStalled() {
 	stalled := func() bool {
 		return j.pendingWrite() >= j.stallTimeout() && j.raft.State() == raft.Leader && !j.resigned()
@@ -77,7 +78,7 @@ func (j *Journal) resignWhenStalled() {
 		switch term := j.raft.CurrentTerm(); {
 		case !stalled():
 			warned = false
-		case j.othersCanCommit() && stalled():
+		case j.othersCanCommit() && stalled(): // the disk may have recovered during the poll
 			j.resignedTerm.Store(term)
 			select {
 			case j.resigning <- struct{}{}:
@@ -93,20 +94,20 @@ func (j *Journal) resignWhenStalled() {
 
 // othersCanCommit reports whether the other voters with a fast disk form a quorum.
 func (j *Journal) othersCanCommit() bool {
-	able := 0
+	healthyVoters := 0
 	for id, status := range j.pollServers(true, dialTimeout) {
 		if j.isVoter(id) && !status.CatchingUp && !status.SlowDisk {
-			able++
+			healthyVoters++
 		}
 	}
-	return able > len(j.voters())/2
+	return healthyVoters > len(j.voters())/2
 }
 
 // Responding returns the IDs of this server and of the others that respond within a second. It
 // needs no leader.
 func (j *Journal) Responding() []string {
 	ids := []string{j.ID()}
-	if j.layer != nil && !j.Stalled() { // a handshake reads the stable store, which a stalled write locks
+	if j.network != nil && !j.Stalled() { // a handshake reads the stable store, which a stalled write locks
 		for id := range j.pollServers(false, time.Second) {
 			ids = append(ids, string(id))
 		}
@@ -125,7 +126,7 @@ func (j *Journal) pollServers(probeDisk bool, timeout time.Duration) map[raft.Se
 		}
 		polls.Go(func() {
 			hello := handshake{To: string(s.ID), Purpose: purposeStatus, ProbeDisk: probeDisk}
-			if conn, status, err := j.layer.connect(string(j.resolveAddress(s.ID, s.Address)), hello, timeout); err == nil {
+			if conn, status, err := j.network.connect(string(j.resolveAddress(s.ID, s.Address)), hello, timeout); err == nil {
 				conn.Close()
 				mu.Lock()
 				defer mu.Unlock()
@@ -144,5 +145,5 @@ func newProber(dir string) *diskprobe.Prober {
 // slowDisk reports whether this server's disk is too slow for an election, in which a voter
 // syncs twice.
 func (j *Journal) slowDisk() bool {
-	return j.Stalled() || !j.prober.Responds(min(j.options.Heartbeat, dialTimeout)/2)
+	return j.Stalled() || !j.diskProber.Responds(min(j.options.Heartbeat, dialTimeout)/2)
 }

@@ -20,6 +20,7 @@ func (j *Journal) start() error {
 	if err != nil {
 		return err
 	}
+	// A new or rebuilt server must start no election until it has the leader's log (catchup.go).
 	if j.catchingUp.Store(j.stable.getString(catchUpKey) != ""); j.CatchingUp() {
 		if j.options.Stream == nil {
 			return errors.New("this server has not caught up with its cluster yet: start it as a member of that cluster")
@@ -37,7 +38,7 @@ func (j *Journal) start() error {
 	}
 	close(j.started)
 	servers := j.raft.GetConfiguration().Configuration().Servers
-	if j.layer == nil && (len(servers) != 1 || servers[0].ID != j.id) {
+	if j.network == nil && (len(servers) != 1 || servers[0].ID != j.id) {
 		return errors.Join(
 			fmt.Errorf("it has %d servers, but no network transport is configured: start it as a member of its cluster", len(servers)),
 			j.raft.Shutdown().Error(),
@@ -54,8 +55,8 @@ func (j *Journal) start() error {
 	j.spawn(j.compactLoop)
 	j.spawn(j.reserveLoop)
 	j.spawn(j.initialSync)
-	if j.layer != nil {
-		j.layer.running.Go(j.layer.listen) // only now, because the handlers use j.raft
+	if j.network != nil {
+		j.network.running.Go(j.network.listen) // only now, because the handlers use j.raft
 		j.spawn(j.compareChecksums)
 		j.spawn(j.resignWhenStalled)
 	}
@@ -94,7 +95,7 @@ func (j *Journal) raftConfig() *raft.Config {
 	c.SnapshotInterval = 30 * time.Second
 	c.SnapshotThreshold = 8192
 	c.TrailingLogs = trailingLogs
-	c.NotifyCh = j.notify
+	c.NotifyCh = j.leaderNotify
 	c.Logger = raftLogger(j.log)
 	return c
 }
@@ -106,12 +107,12 @@ func (j *Journal) buildTransport() raft.Transport {
 		inmem.Connect(inmem.LocalAddr(), inmem)
 		return inmem
 	}
-	j.layer = (&streamLayer{
+	j.network = (&streamLayer{
 		stream: j.options.Stream, address: j.options.Address, claim: j.options.Claim, log: j.log,
 		self: j.localHandshake, check: j.checkHandshake, readIndex: func() (uint64, error) { return j.leaderReads.readIndex(j.ctx, journal.ErrNotLeader) },
 		localStatus: j.localStatus, demote: j.demote, admit: j.admit, slowDisk: j.slowDisk,
 	}).init()
-	w := newRaftTransport(j.layer, j.followers, j.resolveAddress, j.isVoter)
+	w := newRaftTransport(j.network, j.followers, j.resolveAddress, j.isVoter)
 	w.resignedTerm = &j.resignedTerm
 	return w
 }

@@ -16,10 +16,10 @@ type stores struct {
 	lock      *os.File
 	wal       *diskLog
 	snapshots *snapshotStore
-	stable    *stableStore
-	applied   *appliedIndexFile
+	stable    *stableStore      // Raft's term and vote, in ballotFile
+	applied   *appliedIndexFile // the last applied index, for replay at startup
 
-	watermark *watermarkFile
+	watermark *watermarkFile // durable progress, to detect data loss
 }
 
 // Names in the journal's directory.
@@ -39,16 +39,17 @@ func openStores(o Options) (s stores, err error) {
 	if s.lock, err = lockFile(filepath.Join(o.Dir, lockName)); err != nil {
 		return s, err
 	}
-	reached, err := verifyAndRepair(o)
+	mark, err := verifyAndRepair(o)
 	if err != nil {
 		return s, err
 	}
-	if s.watermark, err = openWatermark(o.watermarkPath(), reached, o.Log); err != nil {
+	if s.watermark, err = openWatermark(o.watermarkPath(), mark, o.Log); err != nil {
 		return s, err
 	}
 	if err := removeLegacyReserve(o.Dir); err != nil {
 		return s, err
 	}
+	// Preallocate enough log segments to cover the reserve for a full disk.
 	spares := int((o.Room.Reserve + uint64(o.SegmentSize) - 1) / uint64(o.SegmentSize))
 	if s.wal, err = openDiskLog(filepath.Join(o.Dir, logDir), o.SegmentSize, spares, o.Log); err != nil {
 		return s, err

@@ -27,17 +27,17 @@ type Stream interface {
 
 // handshake opens every connection, so that no RPC reaches the wrong server: an address may have been
 // reassigned, a data directory may belong to another cluster, or a server may return with a log that
-// Recover has superseded. Raft checks none of this, and would count the wrong server's response.
+// Reset has superseded. Raft checks none of this, and would count the wrong server's response.
 type handshake struct {
 	Version int
 	Purpose string
 	Cluster string // empty if the cluster has no name
-	History string // see historyKey; empty until the server is added
+	History string // the log's random ID, like etcd's cluster ID; empty until the server is added
 	From    string // server IDs
 	To      string
 
 	Address    string `json:",omitempty"` // of From
-	Claim      string `json:",omitempty"` // of From
+	Claim      string `json:",omitempty"` // From's Options.Claim, which distinguishes copies of a server
 	Leads      bool   `json:",omitempty"` // From is the leader
 	Voter      bool   `json:",omitempty"` // purposeRaft: From counts To as a voter
 	ChecksumAt uint64 `json:",omitempty"` // purposeStatus: requests the checksum after this entry
@@ -157,7 +157,7 @@ func (l *streamLayer) serve(conn net.Conn) {
 	var from handshake
 	err := conn.SetDeadline(time.Now().Add(dialTimeout))
 	if err == nil {
-		err = receive(conn, &from)
+		err = readMessage(conn, &from)
 	}
 	if err != nil {
 		l.drop(conn) // not a server, or it disconnected
@@ -177,7 +177,7 @@ func (l *streamLayer) serve(conn net.Conn) {
 		reply.SlowDisk = from.ProbeDisk && l.slowDisk()
 	}
 	reply.Claim = l.claim
-	err = send(conn, reply)
+	err = writeMessage(conn, reply)
 	if err == nil {
 		err = conn.SetDeadline(time.Time{})
 	}
@@ -188,7 +188,7 @@ func (l *streamLayer) serve(conn net.Conn) {
 		l.serveReadIndex(conn)
 	default:
 		select {
-		case l.accepted <- l.admitted(trackedConn{conn, l}, from.peer()):
+		case l.accepted <- l.withAdmitCheck(trackedConn{conn, l}, from.peer()):
 		case <-l.closed:
 		}
 	}
@@ -207,7 +207,7 @@ func (l *streamLayer) serveReadIndex(conn net.Conn) {
 			reply.Refused = err.Error()
 		}
 		reply.Seq = seq
-		if err := send(conn, reply); err != nil {
+		if err := writeMessage(conn, reply); err != nil {
 			return
 		}
 	}
@@ -233,10 +233,10 @@ func (l *streamLayer) connect(address string, hello handshake, timeout time.Dura
 	hello.Address, hello.Claim, hello.Leads = l.address, l.claim, self.Leads
 	err = conn.SetDeadline(time.Now().Add(timeout))
 	if err == nil {
-		err = send(conn, hello)
+		err = writeMessage(conn, hello)
 	}
 	if err == nil {
-		err = receive(conn, &reply)
+		err = readMessage(conn, &reply)
 	}
 	if err == nil && reply.Refused != "" {
 		err = fmt.Errorf("%s rejected the connection: %s", address, reply.Refused)
@@ -252,7 +252,7 @@ func (l *streamLayer) connect(address string, hello handshake, timeout time.Dura
 		l.drop(conn)
 		return nil, reply, err
 	}
-	return l.admitted(trackedConn{conn, l}, peer), reply, nil
+	return l.withAdmitCheck(trackedConn{conn, l}, peer), reply, nil
 }
 
 // status asks server id at address for its status, with its checksum after entry checksumAt.
@@ -332,7 +332,8 @@ type addr string
 func (addr) Network() string  { return "tcp" }
 func (a addr) String() string { return string(a) }
 
-func send(w io.Writer, message any) error {
+// writeMessage writes message as JSON after a 16-bit length.
+func writeMessage(w io.Writer, message any) error {
 	text, err := json.Marshal(message)
 	if err != nil {
 		return err
@@ -344,7 +345,7 @@ func send(w io.Writer, message any) error {
 	return err
 }
 
-func receive(r io.Reader, message any) error {
+func readMessage(r io.Reader, message any) error {
 	var header [2]byte
 	if _, err := io.ReadFull(r, header[:]); err != nil {
 		return err
@@ -380,7 +381,7 @@ func newRaftTransport(l *streamLayer, p *progressTracker, resolve func(raft.Serv
 	return &raftTransport{
 		NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 			Stream: l, MaxPool: 3, Timeout: rpcTimeout, Logger: raftLogger(l.log),
-			// Disables pipelining: the registry has only one batch in flight, and every response must pass through
+			// Disables pipelining: the journal's writer has only one batch in flight, and every response must pass through
 			// AppendEntries below.
 			MaxRPCsInFlight: 1,
 		}),

@@ -38,8 +38,9 @@ func (l retryingLog) GetLog(index uint64, into *raft.Log) error {
 	return err
 }
 
-// mustRetry excludes other entries, because a blocked replication keeps sending heartbeats
-// after its leader has stepped down, which prevents an election.
+// mustRetry reports whether err is an I/O error for an entry that is committed but not yet applied. Reads
+// of other entries must not block: a blocked replication keeps sending heartbeats after its leader has
+// stepped down, which prevents an election.
 func (l retryingLog) mustRetry(index uint64, err error) bool {
 	if _, ok := errors.AsType[*fs.PathError](err); !ok {
 		return false

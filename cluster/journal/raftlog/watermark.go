@@ -24,7 +24,7 @@ type watermark struct {
 	Index       uint64 // last log entry stored
 	Generation  uint64 // of the last write to the ballot file (Raft's stable store)
 	Term        uint64 // Raft term in that ballot
-	Incarnation uint64 // of the applied state
+	Incarnation uint64 // of the applied state; increases with each restore or recovery
 	Seq         uint64 // of the applied state, approximately
 }
 
@@ -125,7 +125,8 @@ func (w *watermarkFile) ballotWritten(generation, term uint64) {
 	})
 }
 
-// stateApplied writes only a new incarnation; the sequence number goes with the next write.
+// stateApplied records the position of s. It writes the file only for a new incarnation; otherwise the
+// sequence number is saved with the next write.
 func (w *watermarkFile) stateApplied(s *journal.State) {
 	w.advance(func(v *watermark) bool {
 		raised := s.Incarnation() > v.Incarnation
@@ -173,6 +174,8 @@ func (l watermarkedLog) StoreLogs(logs []*raft.Log) error {
 }
 
 // DeleteRange implements [raft.LogStore].
+// Before it deletes the end of the log it lowers the watermark, or the next startup would take the
+// deletion for data loss.
 func (l watermarkedLog) DeleteRange(from, to uint64) error {
 	first, last := l.bounds()
 	if first == 0 || from > last || to < last {
@@ -182,13 +185,13 @@ func (l watermarkedLog) DeleteRange(from, to uint64) error {
 	if err != nil {
 		return err
 	}
-	var remains uint64
+	var lastRemaining uint64
 	if from > first {
-		remains = from - 1
+		lastRemaining = from - 1
 	} else if len(snapshots) > 0 {
-		remains = snapshots[0].Index
+		lastRemaining = snapshots[0].Index
 	}
-	if err := l.watermark.lower(remains); err != nil {
+	if err := l.watermark.lower(lastRemaining); err != nil {
 		return err
 	}
 	return l.diskLog.DeleteRange(from, to)

@@ -91,6 +91,7 @@ func mustBe(t *testing.T, err, want error) {
 	}
 }
 
+// listPods formats each object as NAME@VERSION=VALUE.
 func listPods(h *journal.Hub) []string {
 	var lines []string
 	for _, r := range h.List("pods", "") {
