@@ -110,7 +110,8 @@ func (s *session) register(ctx context.Context, keyPEM string) (acme.Account, er
 	}
 	// Looking the account up first lets a CA accept each external account binding only once.
 	existing, err := s.client.GetAccount(ctx, acme.Account{PrivateKey: key})
-	if isProblem(err, acme.ProblemTypeAccountDoesNotExist) || s.settings.EABKeyID != "" && isProblem(err, acme.ProblemTypeExternalAccountRequired) {
+	needsBinding := s.settings.EABKeyID != "" && isProblem(err, acme.ProblemTypeExternalAccountRequired)
+	if isProblem(err, acme.ProblemTypeAccountDoesNotExist) || needsBinding {
 		desired.TermsOfServiceAgreed = s.settings.AgreeToTerms
 		if s.settings.EABKeyID != "" {
 			if err := desired.SetExternalAccountBinding(ctx, s.client, acme.EAB{KeyID: s.settings.EABKeyID, MACKey: s.settings.EABKey}); err != nil {
@@ -118,7 +119,9 @@ func (s *session) register(ctx context.Context, keyPEM string) (acme.Account, er
 			}
 		}
 		account, err := s.client.NewAccount(ctx, desired)
-		if p, _ := errors.AsType[acme.Problem](err); s.settings.EABKeyID != "" && (p.Type == acme.ProblemTypeMalformed || p.Type == acme.ProblemTypeUnauthorized) {
+		p, _ := errors.AsType[acme.Problem](err)
+		rejected := p.Type == acme.ProblemTypeMalformed || p.Type == acme.ProblemTypeUnauthorized
+		if s.settings.EABKeyID != "" && rejected {
 			err = &certificate.Error{Final: true, Problem: certificate.Problemf(certificate.Misconfigured,
 				"the CA rejected the account: %s; its external account binding may be mistyped, expired or already used, so pass a new --%s and --%s-file to \"troupe https acme\"",
 				describeProblem(p), certificate.KeyEABKeyID, certificate.KeyEABKey)}

@@ -49,7 +49,8 @@ func (o Options) prepare(ctx context.Context, client messages.ClusterClient, req
 	if status.Code(err) == codes.FailedPrecondition && announceErr != nil {
 		return nil, errors.Join(announceErr, fromStatus(err))
 	}
-	if err != nil && (status.Code(err) != codes.Unimplemented || server.LocalAddr == nil) { // an earlier release checks nothing
+	olderServer := status.Code(err) == codes.Unimplemented && server.LocalAddr != nil // an earlier release checks nothing
+	if err != nil && !olderServer {
 		return nil, err
 	}
 	agentAddr, err := o.Locate(addrOf(server.LocalAddr))

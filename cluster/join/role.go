@@ -17,7 +17,8 @@ const serverLabel = "node-role.kubernetes.io/control-plane"
 // worker, server, or witness (a server that votes but runs no workloads).
 func setIdentityAndRole(n *corev1.Node, machineID string, role pki.Role) {
 	// A recovered server enrols with a new key and without a token, and stays a witness if it was one.
-	isWitness := role == pki.RoleWitness || witness.Is(n) && n.Annotations[pki.MachineAnnotation] != machineID
+	recoveredWitness := witness.Is(n) && n.Annotations[pki.MachineAnnotation] != machineID
+	isWitness := role == pki.RoleWitness || recoveredWitness
 	metav1.SetMetaDataAnnotation(&n.ObjectMeta, pki.MachineAnnotation, machineID)
 	n.Labels = maps.Clone(n.Labels)
 	delete(n.Labels, serverLabel)

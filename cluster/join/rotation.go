@@ -60,6 +60,8 @@ func (s *Server) RotateCA(ctx context.Context, m *messages.RotateCA) (*messages.
 func (s *Server) FinishCARotation(ctx context.Context, m *messages.FinishCARotation) (*messages.CAStatus, error) {
 	return s.stepCA(ctx, "finish the CA rotation", func(state *pki.CAState, progress *messages.CAStatus) (*pki.CAState, error) {
 		retireForPods := m.WithdrawFromPods || progress.OldPods == 0
+		nothingToRetire := state.Previous == nil && (state.ForPods == nil || !retireForPods)
+		blocksFinish := func(n *messages.PendingNode) bool { return n.OldTokens == 0 || !m.Force }
 		switch client, err := tlsState(ctx); {
 		case state.Next != nil:
 			return nil, status.Error(codes.FailedPrecondition, `the new CA does not sign yet: run "troupe ca rotate" first`)
@@ -69,8 +71,8 @@ func (s *Server) FinishCARotation(ctx context.Context, m *messages.FinishCARotat
 			return nil, status.Error(codes.FailedPrecondition, `your own certificate is from the old CA, so this would lock you out: create a new kubeconfig with "troupe kubeconfig" and use it for this command`)
 		// Only report the status if nothing can be retired now, or if a node is pending. Force overrides only the
 		// nodes that are pending because their pods still have old service account tokens.
-		case state.Previous == nil && (state.ForPods == nil || !retireForPods),
-			slices.ContainsFunc(progress.PendingNodes, func(n *messages.PendingNode) bool { return n.OldTokens == 0 || !m.Force }):
+		case nothingToRetire,
+			slices.ContainsFunc(progress.PendingNodes, blocksFinish):
 			return nil, nil
 		}
 		// The tokens go first: if they outlived the old CA, its holder could join again.

@@ -237,7 +237,9 @@ func (j *Journal) transfer(ctx context.Context, eligible func(id raft.ServerID, 
 		if s.ID == j.id || s.Suffrage != raft.Voter {
 			continue
 		}
-		if progress, ok := j.followers.get(s.ID, term); ok && time.Since(progress.lastContact) < j.contactTimeout() && eligible(s.ID, progress.matchIndex) {
+		progress, responded := j.followers.get(s.ID, term)
+		reachable := responded && time.Since(progress.lastContact) < j.contactTimeout()
+		if reachable && eligible(s.ID, progress.matchIndex) {
 			candidates = append(candidates, candidate{s, progress.matchIndex})
 		}
 	}

@@ -73,12 +73,14 @@ func openWatermark(path string, value watermark, log *slog.Logger) (*watermarkFi
 	if err != nil {
 		return nil, err
 	}
-	if w.f, err = os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600); err == nil && (before != value || value == watermark{}) {
+	needsWrite := before != value || value == watermark{} // a missing file also reads as zero
+	if w.f, err = os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600); err == nil && needsWrite {
 		if err = errors.Join(w.sync(), atomicfile.SyncDir(filepath.Dir(path))); err != nil {
 			err = errors.Join(err, w.f.Close())
 		}
 	}
-	if before == (watermark{}) && (errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)) {
+	diskFull := errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)
+	if before == (watermark{}) && diskFull {
 		log.Warn("journal: no space for the watermark; loss of the newest log entries may go undetected until the next restart", "file", path)
 		return &watermarkFile{log: log, value: value}, nil
 	}
