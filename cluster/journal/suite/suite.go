@@ -64,7 +64,7 @@ func Led(t testing.TB, j journal.Journal) journal.Epoch {
 	case epoch := <-elected:
 		return epoch
 	case <-time.After(3 * time.Minute):
-		t.Fatal("nobody leads")
+		t.Fatal("no leader was elected")
 		panic("unreachable")
 	}
 }
@@ -103,7 +103,7 @@ func listPods(h *journal.Hub) []string {
 func mustHavePods(t *testing.T, j journal.Journal, want ...string) {
 	t.Helper()
 	if got := listPods(j.Hub()); !slices.Equal(got, want) {
-		t.Fatalf("shows %v, want %v", got, want)
+		t.Fatalf("got pods %v, want %v", got, want)
 	}
 }
 
@@ -113,12 +113,12 @@ func Run(t *testing.T, open func(t *testing.T) *Subject) {
 		name string
 		test func(t *testing.T, s *Subject)
 	}{
-		{"what was proposed shows when it is answered", testReadAfterWrite},
+		{"a write is readable once it is acknowledged", testReadAfterWrite},
 		{"a stale epoch or base is refused as a whole", testStaleProposals},
-		{"many proposers at once each write once", testConcurrentProposals},
+		{"concurrent proposers each write once", testConcurrentProposals},
 		{"leadership lost in flight leaves all of a batch or nothing", testLeadershipLoss},
 		{"a full disk takes deletions only and loses nothing", testFullDisk},
-		{"a restart keeps objects, past and commands", testRestart},
+		{"a restart keeps objects, watch history and commands", testRestart},
 		{"a closed journal writes nothing", testClose},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -247,7 +247,7 @@ func testLeadershipLoss(t *testing.T, s *Subject) {
 		if seq := j.Hub().Seq(); seq != base && seq != base+2 {
 			t.Fatalf("half a batch was written: %d after %d", seq, base)
 		} else if seq == base && !slices.Equal(before, listPods(j.Hub())) {
-			t.Fatal("something was written without a number")
+			t.Fatal("objects changed, but the sequence number did not")
 		}
 		mustBe(t, Propose(t, j, epoch, Set("z", "1")), journal.ErrRefused)
 		epoch = next
@@ -263,7 +263,7 @@ func testLeadershipLoss(t *testing.T, s *Subject) {
 	var last uint64
 	for i, l := range notifications {
 		if i > 0 && l == notifications[i-1] {
-			t.Errorf("heard %v twice", l)
+			t.Errorf("notified of %v twice", l)
 		}
 		if l.Leader && l.Epoch.Term <= last {
 			t.Errorf("term %d after term %d", l.Epoch.Term, last)
@@ -273,7 +273,7 @@ func testLeadershipLoss(t *testing.T, s *Subject) {
 		}
 	}
 	if last != epoch.Term {
-		t.Errorf("heard up to term %d, the present one is %d", last, epoch.Term)
+		t.Errorf("notified up to term %d, want %d", last, epoch.Term)
 	}
 }
 
@@ -308,7 +308,7 @@ func testRestart(t *testing.T, s *Subject) {
 		old := j
 		s.Journal = s.Reopen()
 		if err := Propose(t, old, epoch, Set("old", "x")); !errors.Is(err, journal.ErrNotLeader) {
-			t.Errorf("the one before the restart: got %v, want %v", err, journal.ErrNotLeader)
+			t.Errorf("proposal to the journal from before the restart: got %v, want %v", err, journal.ErrNotLeader)
 		}
 		next := Led(t, s.Journal)
 		if next.Term <= epoch.Term || next.Incarnation != epoch.Incarnation {
@@ -329,7 +329,7 @@ func testRestart(t *testing.T, s *Subject) {
 		}
 		for i, c := range changes {
 			if c.New.Key == Pod("a") && (c.Old == nil || string(c.Old.Value) != fmt.Sprint(i/2)) {
-				t.Errorf("change %d forgot what was before", c.Seq)
+				t.Errorf("change %d has lost its old value", c.Seq)
 			}
 		}
 	}
