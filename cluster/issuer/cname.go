@@ -43,7 +43,7 @@ func (i *Issuer) findAliases(ctx context.Context, settings certificate.ACME, dns
 	return aliases, nil
 }
 
-// followCNAMEs returns the host in d.Zones whose challenge record validates host, or "".
+// followCNAMEs returns the host in settings.Zones whose challenge record validates host, or "".
 //
 // A tenant may control a CNAME, so no name other than a challenge record is a valid target. Within
 // the zones such a CNAME is ignored: it usually comes from a wildcard, which the TXT record overrides.
