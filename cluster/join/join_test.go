@@ -198,8 +198,8 @@ const notValid = "the join token is not valid: it is wrong, has expired or was u
 func TestANodeJoins(t *testing.T) {
 	w := newWorld(t)
 	o := w.member(t, "n1")
-	if caller := o.Store.Identity(); caller.Node != "n1" || caller.Server || o.Store.Cluster() != network || caller.Cluster != w.store.Identity().Cluster {
-		t.Errorf("got %+v in %+v, want worker n1 of the server's cluster", caller, o.Store.Cluster())
+	if who := o.Store.Identity(); who.Node != "n1" || who.Server || o.Store.Cluster() != network || who.Cluster != w.store.Identity().Cluster {
+		t.Errorf("got %+v in %+v, want worker n1 of the server's cluster", who, o.Store.Cluster())
 	}
 	n := w.node(t, "n1")
 	if n == nil || n.Annotations[pki.MachineAnnotation] != o.Store.Machine() || n.Labels["disk"] != "ssd" || n.Spec.PodCIDR == "" ||
