@@ -29,8 +29,10 @@ func (l lookup) Get(i *cluster.ClusterIdentity) *actor.PID {
 		return nil
 	}
 	address := l.membership.address(node)
-	if who, ok := l.membership.connected(address); address == "" || ok && who.Node != node {
-		return nil // unknown, or another node is at that address
+	peer, isConnected := l.membership.connected(address)
+	wrongPeer := isConnected && peer.Node != node
+	if address == "" || wrongPeer {
+		return nil
 	}
 	return actor.NewPID(address, l.membership.config.Gate)
 }

@@ -337,8 +337,10 @@ func (m *Membership) logConnections(links []connEvent, members *Roster) (broken 
 			broken = append(broken, l.address)
 		}
 		member, is := members.foundAt(l.address)
-		if was, known := m.up[l.address]; !is || known && was == l.up {
-			continue // no longer a member, or already logged
+		wasUp, logged := m.up[l.address]
+		unchanged := logged && wasUp == l.up
+		if !is || unchanged {
+			continue
 		}
 		m.up[l.address] = l.up
 		if l.up {

@@ -338,10 +338,13 @@ func screenBatch(in *remote.MessageBatch, who pki.Identity, gate *actor.PID) (ou
 
 // screenEnvelope validates one message, and encodes it again with who as its sender.
 func screenEnvelope(in *remote.MessageBatch, e *remote.MessageEnvelope, who pki.Identity, gate string) ([]byte, error) {
+	typeIndex, targetIndex := int(e.GetTypeId()), int(e.GetTarget())
+	typeInRange := typeIndex >= 0 && typeIndex < len(in.GetTypeNames())
+	targetInRange := targetIndex >= 0 && targetIndex < len(in.GetTargets())
 	switch {
-	case int(e.GetTypeId()) >= len(in.GetTypeNames()) || e.GetTypeId() < 0 || in.GetTypeNames()[e.GetTypeId()] != envelopeType:
+	case !typeInRange || in.GetTypeNames()[typeIndex] != envelopeType:
 		return nil, errors.New("message is not an envelope")
-	case int(e.GetTarget()) >= len(in.GetTargets()) || e.GetTarget() < 0 || in.GetTargets()[e.GetTarget()].GetId() != gate:
+	case !targetInRange || in.GetTargets()[targetIndex].GetId() != gate:
 		return nil, errors.New("envelope is not addressed to the gate")
 	case e.GetSerializerId() != 0:
 		return nil, fmt.Errorf("unsupported serializer %d", e.GetSerializerId())

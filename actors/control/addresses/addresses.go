@@ -100,7 +100,8 @@ func (c *controller) Changed(changes []journal.Changed) {
 
 // Decide implements [reconcile.Decider].
 func (c *controller) Decide(now time.Time) (d reconcile.Decision) {
-	if c.stale || !c.replanAt.IsZero() && !now.Before(c.replanAt) {
+	replanDue := !c.replanAt.IsZero() && !now.Before(c.replanAt)
+	if c.stale || replanDue {
 		d.Changes = c.reconcile(now)
 		if c.stale = len(d.Changes) > 0; c.stale {
 			return d
@@ -110,7 +111,8 @@ func (c *controller) Decide(now time.Time) (d reconcile.Decision) {
 		d.Again = c.replanAt.Sub(now)
 	}
 	if c.probing == nil && !c.next.empty() {
-		if wait := c.probedAt.Add(probeEvery).Sub(now); wait > 0 && (len(c.next.vacant) == 0 || c.state.retrying) {
+		allocationWaiting := len(c.next.vacant) > 0 && !c.state.retrying // its first probe is not delayed
+		if wait := c.probedAt.Add(probeEvery).Sub(now); wait > 0 && !allocationWaiting {
 			d.Again = min(wait, cmp.Or(d.Again, wait))
 		} else {
 			c.probing, c.probedAt = c.probe(c.next), now

@@ -114,7 +114,8 @@ func servingNodes(replica *journal.State, svc *corev1.Service) map[string]bool {
 		}
 		for _, e := range slice.Endpoints {
 			ready, name := ptr.Deref(e.Conditions.Ready, true), ptr.Deref(e.NodeName, "")
-			if ready || ptr.Deref(e.Conditions.Serving, false) && ptr.Deref(e.Conditions.Terminating, false) {
+			draining := ptr.Deref(e.Conditions.Serving, false) && ptr.Deref(e.Conditions.Terminating, false)
+			if ready || draining {
 				nodes[name] = nodes[name] || ready
 			}
 		}

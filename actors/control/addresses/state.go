@@ -144,7 +144,8 @@ func (s *state) probed(r round, results map[netip.Addr]floating.ProbeResult, con
 		}
 	}
 	for id, since := range contact {
-		if since > contactTimeout || since < 0 && now.Sub(s.began) >= probeEvery {
+		neverResponded := since < 0 && now.Sub(s.began) >= probeEvery
+		if since > contactTimeout || neverResponded {
 			lagging[id] = true
 		}
 	}
@@ -190,7 +191,9 @@ func (s *state) plan(c cluster, now time.Time) (floating.Table, round) {
 func requestsOf(c cluster) []request {
 	var specific []request
 	rest := withEndpoints(c.pool.Serves(floating.API.Requests()), nil)
-	if c.table.AddressOf(floating.Ingress).IsValid() || !c.noIngresses && slices.ContainsFunc(c.nodes, func(n node) bool { return n.ingress > 0 }) {
+	servesIngresses := func(n node) bool { return n.ingress > 0 }
+	ingressHasAddress := c.table.AddressOf(floating.Ingress).IsValid()
+	if ingressHasAddress || !c.noIngresses && slices.ContainsFunc(c.nodes, servesIngresses) {
 		rest = append(rest, withEndpoints(c.pool.Serves(floating.Ingress.Requests()), nil)...)
 	}
 	for _, r := range c.services {

@@ -26,7 +26,8 @@ func (p *reconciliation) order() {
 	outsideZones := func(c certificate.Challenge) bool {
 		return c.IsDNS() && p.settings.ACME.DNS.Zone(cmp.Or(c.Alias, c.Host)) == ""
 	}
-	if o := r.Order; o != nil && (!slices.Equal(o.DNSHosts, dnsHosts) || slices.ContainsFunc(o.Challenges, outsideZones)) {
+	configChanged := r.Order != nil && (!slices.Equal(r.Order.DNSHosts, dnsHosts) || slices.ContainsFunc(r.Order.Challenges, outsideZones))
+	if configChanged {
 		p.endOrder()
 	}
 	if len(r.Cleanup) > 0 { // a new order can reuse a challenge, whose record must not be deleted then
@@ -112,7 +113,8 @@ func (p *reconciliation) check() {
 	if !done {
 		return
 	}
-	if checked.Problem == nil || checked.Served && elapsed >= beforeExpiry(checkTimeout(o, r.Failure), r.Issued, p.now) {
+	validateAnyway := checked.Served && elapsed >= beforeExpiry(checkTimeout(o, r.Failure), r.Issued, p.now)
+	if checked.Problem == nil || validateAnyway {
 		o.Obstacle, o.Validating = checked.Problem, p.now
 		return
 	}

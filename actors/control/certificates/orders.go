@@ -46,7 +46,8 @@ func (o *orders) Changed(changes []journal.Changed) {
 
 // Decide implements [reconcile.Decider].
 func (o *orders) Decide(now time.Time) (d reconcile.Decision) {
-	if o.dirty || !o.due.IsZero() && !now.Before(o.due) {
+	admissionDue := !o.due.IsZero() && !now.Before(o.due)
+	if o.dirty || admissionDue {
 		records := o.records()
 		d.Changes = append(o.publish(records), o.admit(records, now)...)
 		o.dirty = len(d.Changes) > 0

@@ -10,13 +10,17 @@ import (
 
 // checkReason fails the test if r is incomplete, or names a competing object in text that every user sees.
 func (w *World) checkReason(r *messages.Reason) {
-	if r.Code == "" || r.Severity == messages.Severity_SEVERITY_UNSPECIFIED || !slices.Equal(strings.Fields(why.TextOf(r).String()), strings.Fields(r.Text)) {
+	incomplete := r.Code == "" || r.Severity == messages.Severity_SEVERITY_UNSPECIFIED
+	if incomplete || !slices.Equal(strings.Fields(why.TextOf(r).String()), strings.Fields(r.Text)) {
 		w.T.Errorf("a reason lacks a code or a severity, or its text differs from its parts: %v", r)
 	}
 	hub := w.Agent.Replica()
 	for _, other := range slices.Concat(hub.List(r.Resource, ""), hub.List("ingresses.networking.k8s.io", "")) {
 		for _, p := range r.Parts {
-			if key := other.Key; p.Kind == messages.TextKind_TEXT_KIND_PLAIN && key.Namespace != "" && key != why.KeyOf(r) && strings.Contains(p.Text, key.Namespace+"/"+key.Name) {
+			key := other.Key
+			isPlain := p.Kind == messages.TextKind_TEXT_KIND_PLAIN
+			isOtherObject := key.Namespace != "" && key != why.KeyOf(r)
+			if isPlain && isOtherObject && strings.Contains(p.Text, key.Namespace+"/"+key.Name) {
 				w.T.Errorf("a reason names %s in plain text: pass its key instead: %v", key, r)
 			}
 		}
