@@ -50,6 +50,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// This file lists what the agent must supply to each supervision tree in tree.go. The unexported methods, here and
+// in deps_*.go, select from those dependencies the Config of one actor.
+
 // The paths of actors that receive messages from other packages.
 const (
 	RegistryPath    = "control/registry"
@@ -73,8 +76,8 @@ const (
 type Shared struct {
 	Network
 	System     *actor.ActorSystem
-	Node       string // this node's name
-	Kernel     mailbox.Kernel
+	Node       string         // this node's name
+	Kernel     mailbox.Kernel // the actors' source of time, timers, UIDs and background work
 	Log        *slog.Logger
 	Heartbeats *liveness.Local // nil on a single node
 }
@@ -107,7 +110,7 @@ func (n Network) Ranges() api.Ranges {
 // ControlDeps holds the dependencies of the control tree.
 type ControlDeps struct {
 	Shared
-	Journal  journal.Journal
+	Journal  journal.Journal                        // the Raft datastore
 	Epoch    journal.Epoch                          // the term of leadership that this tree serves
 	Seal     func(key api.Key, value []byte) []byte // encrypts a Secret
 	Patience liveness.Patience                      // the timeouts of failure detection
@@ -133,17 +136,17 @@ type ControlDeps struct {
 	Client func(life context.Context, account string) *rest.Config // of the guests
 }
 
-func (d ControlDeps) guests() guests.Config {
+func (d ControlDeps) guestsConfig() guests.Config {
 	return guests.Config{Kernel: d.Kernel, Hub: d.Journal.Hub(), Guests: d.Guests, Client: d.Client, CA: d.Signer}
 }
 
-func (d ControlDeps) registry() registry.Config {
+func (d ControlDeps) registryConfig() registry.Config {
 	return registry.Config{
 		Journal: d.Journal, Epoch: d.Epoch, Node: d.Node, Seal: d.Seal, PodCIDR: d.Pods, PodCIDR6: d.Pods6, NodeBits: d.NodeBits, Services: d.Services, Kernel: d.Kernel,
 	}
 }
 
-func (d ControlDeps) liveness() heartbeats.Config {
+func (d ControlDeps) livenessConfig() heartbeats.Config {
 	return heartbeats.Config{Deps: d.Reconciler(), Patience: d.Patience, Epoch: d.Epoch, Verify: d.Journal.VerifyLeader, Node: d.Node, Log: d.Log, Leadership: d.Leadership}
 }
 
@@ -161,10 +164,10 @@ type NodeDeps struct {
 	Registry func() *actor.PID // receives writes
 	Liveness func() *actor.PID // receives heartbeats
 	Lease    heartbeat.Lease   // for at-most-once pods
-	Feed     feed.Feed
-	Hub      *journal.Hub
-	Joined   bool        // the node is a member of a cluster, which created its Node
-	Clocks   clock.Peers // nil: clocks are not compared
+	Feed     feed.Feed         // this node's watch stream
+	Hub      *journal.Hub      // this node's in-memory replica
+	Joined   bool              // the node is a member of a cluster, which created its Node
+	Clocks   clock.Peers       // nil: clocks are not compared
 
 	// The Node object. The functions can be nil.
 	Host        Host
@@ -186,7 +189,7 @@ type NodeDeps struct {
 	Volumes   volumes.Port
 	Probes    Probes
 	Disk      Disk
-	Machine   pod.Machine
+	Machine   pod.Machine   // the node's settings that shape its pods, such as cluster DNS
 	Backoff   time.Duration // before a container's second restart; 0: 10 s
 	ImageGC   func() images.GC
 	ImageKeys func() *pod.Keyring
@@ -247,7 +250,7 @@ type Disk interface {
 	eviction.Disk
 }
 
-func (d NodeDeps) images() images.Config {
+func (d NodeDeps) imagesConfig() images.Config {
 	return images.Config{
 		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Feed: d.Feed, GC: d.ImageGC, Keys: d.ImageKeys, Providers: d.ImageProviders,
 		Cluster: d.Hooks.Images, Copies: d.PID(ImageCopiesPath),
@@ -260,22 +263,22 @@ type ClusterImages interface {
 	imagecopies.Port
 }
 
-func (d NodeDeps) eviction() eviction.Config {
+func (d NodeDeps) evictionConfig() eviction.Config {
 	return eviction.Config{
 		Kernel: d.Kernel, Log: d.Log, Registry: d.Registry, Images: d.PID(ImagesPath), Pods: d.PID(PodsPath),
 		Feed: d.Feed, Runtime: d.Runtime, Host: d.Host, Disk: d.Disk, Evicted: d.Evicted,
 	}
 }
 
-func (d NodeDeps) history() history.Config {
+func (d NodeDeps) historyConfig() history.Config {
 	return history.Config{Kernel: d.Kernel, Hub: d.Hub, Store: d.History}
 }
 
-func (d NodeDeps) snapshots() snapshots.Config {
+func (d NodeDeps) snapshotsConfig() snapshots.Config {
 	return snapshots.Config{Kernel: d.Kernel, Log: d.Log, Store: d.Snapshots, Interval: d.SnapshotInterval}
 }
 
-func (d NodeDeps) heartbeat() heartbeat.Config {
+func (d NodeDeps) heartbeatConfig() heartbeat.Config {
 	return heartbeat.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Leader: d.Liveness, Registry: d.Registry, Lease: d.Lease, Local: d.Heartbeats, Health: d.Health}
 }
 
@@ -298,14 +301,14 @@ type ClusterDeps struct {
 	Reached func(ctx context.Context, sequence uint64) error
 }
 
-func (d ClusterDeps) link() link.Config {
+func (d ClusterDeps) linkConfig() link.Config {
 	return link.Config{
 		Kernel: d.Kernel, Node: d.Node, Servers: d.Servers, Gate: d.Gate,
 		Leader: func() string { return d.Leadership().Leader }, Reached: d.Reached, Heartbeats: d.Heartbeats,
 	}
 }
 
-func (d ClusterDeps) gate() gate.Config {
+func (d ClusterDeps) gateConfig() gate.Config {
 	return gate.Config{
 		Kernel: d.Kernel, Log: d.Log, Registry: d.PID(RegistryPath), Liveness: d.PID(LivenessPath), Link: d.PID(LinkPath), Gate: d.Gate,
 		Leadership: d.Leadership, Authorize: d.Authorize, ReadIndex: d.ReadIndex, Sequence: d.Sequence,

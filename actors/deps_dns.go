@@ -7,7 +7,8 @@ import (
 	"github.com/troupe-sh/troupe/dns/zone"
 )
 
-func (d NodeDeps) resolver() resolver.Config {
+// resolverConfig configures the actor that maintains the cluster DNS records.
+func (d NodeDeps) resolverConfig() resolver.Config {
 	return resolver.Config{Feed: d.Feed, DNS: d.DNS, Zone: zone.Options{
 		Domain: d.Machine.ClusterDomain, Server: d.Machine.ClusterDNS, Own: []netip.Prefix{d.Services.Prefix, d.Pods, d.Services6, d.Pods6},
 	}}

@@ -5,7 +5,8 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/routes"
 )
 
-func (d NodeDeps) machine() machine.Config {
+// machineConfig configures the actor that registers this node's Node object and reports its status.
+func (d NodeDeps) machineConfig() machine.Config {
 	return machine.Config{
 		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Feed: d.Feed, Runtime: d.Runtime, Host: d.Host,
 		Version: d.Version, MaxPods: d.MaxPods, ClusterCIDR: d.Pods, ServiceCIDR: d.Services.Prefix, DNS: d.Machine.ClusterDNS,
@@ -15,6 +16,7 @@ func (d NodeDeps) machine() machine.Config {
 	}
 }
 
-func (d NodeDeps) routes() routes.Config {
+// routesConfig configures the actor that maintains the routes to pods on other nodes.
+func (d NodeDeps) routesConfig() routes.Config {
 	return routes.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Feed: d.Feed, Routes: d.Routes, Machine: d.PID(MachinePath), CNI: d.CNI}
 }

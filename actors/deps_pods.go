@@ -9,14 +9,17 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/probe"
 )
 
-func (d NodeDeps) workers(worker actor.Producer) pods.Config {
+// This file configures the actors that do the kubelet's work on pods. The pods actor starts a pod worker for each
+// pod, which starts the container workers and probe actors. An actor.Producer is the constructor of such a child.
+
+func (d NodeDeps) podsConfig(worker actor.Producer) pods.Config {
 	return pods.Config{
 		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Volumes: d.PID(volumesPath),
 		Feed: d.Feed, Runtime: d.Runtime, Disk: d.Disk, Worker: worker, Confinement: d.Machine.Confinement,
 	}
 }
 
-func (d NodeDeps) podWorker(container, probe actor.Producer) podworker.Config {
+func (d NodeDeps) podWorkerConfig(container, probe actor.Producer) podworker.Config {
 	return podworker.Config{
 		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Disk: d.Disk, Volumes: d.PID(volumesPath), Proxy: d.PID(ProxyPath),
 		Policies: d.PID(policiesPath), Container: container, Probe: probe, Machine: d.Machine,
@@ -24,13 +27,13 @@ func (d NodeDeps) podWorker(container, probe actor.Producer) podworker.Config {
 	}
 }
 
-func (d NodeDeps) containerWorker() containerworker.Config {
+func (d NodeDeps) containerWorkerConfig() containerworker.Config {
 	return containerworker.Config{
 		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Disk: d.Disk, Hooks: d.Probes, Images: d.PID(ImagesPath),
 		Machine: d.Machine, Backoff: d.Backoff,
 	}
 }
 
-func (d NodeDeps) probe() probe.Config {
+func (d NodeDeps) probeConfig() probe.Config {
 	return probe.Config{Kernel: d.Kernel, Port: d.Probes}
 }

@@ -13,17 +13,19 @@ import (
 // ruleLag is how long another node can take to receive a commit and update its Service rules.
 const ruleLag = 250 * time.Millisecond
 
-func (d NodeDeps) proxy() proxy.Config {
+// proxyConfig configures the actor that maintains the nftables rules for Services, as kube-proxy does.
+func (d NodeDeps) proxyConfig() proxy.Config {
 	c := proxy.Config{
 		Kernel: d.Kernel, Log: d.Log, Feed: d.Feed, Checks: d.Checks, Service: servicerules.New(d.Node),
 		Table: d.Table, Env: d.serviceEnv(clusternet.IPv4), Table6: d.Table6, Env6: d.serviceEnv(clusternet.IPv6),
 	}
-	if d.Joined {
+	if d.Joined { // only a member of a multi-node cluster has other nodes to wait for
 		c.Others = ruleLag
 	}
 	return c
 }
 
+// serviceEnv returns the node's settings on which the Service rules of one IP family depend.
 func (d NodeDeps) serviceEnv(f clusternet.Family) ruleset.Env {
 	ranges := d.Ranges().Of(f)
 	env := ruleset.Env{

@@ -64,23 +64,24 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
+// groupBudget is the restart limit of the supervisors with a fixed set of children.
 var groupBudget = supervise.Budget{Restarts: 5, Within: time.Minute}
 
-// FamilyBudget is the restart limit of each child of a family.
+// FamilyBudget is the restart limit of each child of a family, which is a supervisor with one child per object.
 var FamilyBudget = supervise.Budget{Restarts: 5, Within: 10 * time.Minute}
 
 // Control is the control plane's tree, which runs on the Raft leader. The registry
 // starts first, because all other actors write through it.
 func Control(d ControlDeps, features ...supervise.Node) supervise.Node {
 	hub := d.Journal.Hub()
-	shell := d.Reconciler()
+	shell := d.Reconciler() // the dependencies of the reconcile loop around each controller
 	forecast := scheduler.NewForecast(hub)
 	controllers := []supervise.Node{
 		supervise.Leaf("initial", "creates the default namespaces, RBAC roles and PriorityClasses", reconcile.New(shell, initial.New(hub, d.Services.Prefix, d.Services.Prefix6), "namespaces")),
 		supervise.Leaf("apiservice", "maintains the kubernetes Service, through which pods reach the API", reconcile.New(shell, apiservice.New(hub, d.Services, d.API), apiservice.Resources...)),
 		supervise.Leaf("scheduler", "assigns pending pods to nodes", reconcile.New(shell, scheduler.New(hub, d.Node), scheduler.Resources...)),
 		supervise.Leaf("rebalancer", "moves pods to less loaded nodes, on request or automatically", reconcile.New(shell, rebalance.New(hub, scheduler.Planner(hub), d.Evict), api.ConfigMaps)),
-		supervise.Leaf("liveness", "tracks heartbeats and marks unreachable nodes", liveness.New(d.liveness())),
+		supervise.Leaf("liveness", "tracks heartbeats and marks unreachable nodes", liveness.New(d.livenessConfig())),
 		d.Family("nodes", "sets taints from node conditions", nil, nil, func(key api.Key) actor.Producer {
 			return reconcile.New(shell, nodes.New(hub, key, d.Patience))
 		}),
@@ -140,7 +141,7 @@ func Control(d ControlDeps, features ...supervise.Node) supervise.Node {
 			supervise.Leaf("dnsservice", "maintains the kube-dns Service", reconcile.New(shell, dnsservice.New(hub, d.Services.DNS()), dnsservice.Resources...)),
 			supervise.Leaf("clusterroles", "aggregates ClusterRoles", reconcile.New(shell, clusterroles.New(hub), clusterroles.Resource)),
 			supervise.Leaf("aggregation", "maintains local APIServices and the authentication ConfigMap for extension API servers", reconcile.New(shell, aggregation.New(hub, d.Signer), aggregation.Resources...)))
-		controllers = append(controllers, supervise.Family("guests", "runs embedded Kubernetes controllers on demand", FamilyBudget, guests.New(d.guests())))
+		controllers = append(controllers, supervise.Family("guests", "runs embedded Kubernetes controllers on demand", FamilyBudget, guests.New(d.guestsConfig())))
 	}
 	return control(d, supervise.Group("controllers", supervise.OneForOne, groupBudget, append(controllers, features...)...))
 }
@@ -149,35 +150,35 @@ func Control(d ControlDeps, features ...supervise.Node) supervise.Node {
 func Registry(d ControlDeps, _ ...supervise.Node) supervise.Node { return control(d) }
 
 func control(d ControlDeps, more ...supervise.Node) supervise.Node {
-	orders := supervise.Leaf("registry", "orders all writes", registry.New(d.registry()))
-	return supervise.Group("control", supervise.RestForOne, groupBudget, append([]supervise.Node{orders}, more...)...)
+	registryActor := supervise.Leaf("registry", "orders all writes", registry.New(d.registryConfig()))
+	return supervise.Group("control", supervise.RestForOne, groupBudget, append([]supervise.Node{registryActor}, more...)...)
 }
 
 // Node is the node tree, which runs this node's pods, volumes and network.
 func Node(d NodeDeps, features ...supervise.Node) supervise.Node {
 	children := []supervise.Node{
-		supervise.Leaf("images", "pulls and garbage-collects images", images.New(d.images())),
+		supervise.Leaf("images", "pulls and garbage-collects images", images.New(d.imagesConfig())),
 		supervise.Leaf("volumes", "mounts and unmounts pod volumes", volumes.New(volumes.Config{Kernel: d.Kernel, Port: d.Volumes})),
-		supervise.Leaf("heartbeat", "sends this node's heartbeats to the leader", heartbeat.New(d.heartbeat())),
-		supervise.Leaf("routes", "maintains routes to pods on other nodes", routes.New(d.routes())),
-		supervise.Leaf("firewall", "adds allow rules for pod traffic to the host's firewalls", firewall.New(d.firewall())),
-		supervise.Leaf("machine", "registers the Node object and reports its status", machine.New(d.machine())),
-		supervise.Leaf("eviction", "evicts pods under memory, disk or PID pressure", eviction.New(d.eviction())),
+		supervise.Leaf("heartbeat", "sends this node's heartbeats to the leader", heartbeat.New(d.heartbeatConfig())),
+		supervise.Leaf("routes", "maintains routes to pods on other nodes", routes.New(d.routesConfig())),
+		supervise.Leaf("firewall", "adds allow rules for pod traffic to the host's firewalls", firewall.New(d.firewallConfig())),
+		supervise.Leaf("machine", "registers the Node object and reports its status", machine.New(d.machineConfig())),
+		supervise.Leaf("eviction", "evicts pods under memory, disk or PID pressure", eviction.New(d.evictionConfig())),
 		supervise.Leaf("usage", "measures the resource usage of the node and its pods", usage.New(usage.Config{Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Host: d.Host})),
-		supervise.Leaf("resolver", "maintains the cluster DNS records", resolver.New(d.resolver())),
-		supervise.Leaf("policies", "enforces NetworkPolicies", policies.New(d.policies())),
-		supervise.Family("proxy", "maintains the nftables rules for Services", FamilyBudget, proxy.New(d.proxy())),
-		supervise.Family("pods", "runs a worker for each pod on this node", FamilyBudget, nodepods.New(d.workers(podworker.New(d.podWorker(containerworker.New(d.containerWorker()), probe.New(d.probe())))))),
+		supervise.Leaf("resolver", "maintains the cluster DNS records", resolver.New(d.resolverConfig())),
+		supervise.Leaf("policies", "enforces NetworkPolicies", policies.New(d.policiesConfig())),
+		supervise.Family("proxy", "maintains the nftables rules for Services", FamilyBudget, proxy.New(d.proxyConfig())),
+		supervise.Family("pods", "runs a worker for each pod on this node", FamilyBudget, nodepods.New(d.podsConfig(podworker.New(d.podWorkerConfig(containerworker.New(d.containerWorkerConfig()), probe.New(d.probeConfig())))))),
 	}
 	children = slices.Insert(children, len(children)-1, features...) // before the pods, whose workers call the hooks
 	if d.History != nil {
-		children = append(children, supervise.Leaf("history", "records the change history; on servers", history.New(d.history())))
+		children = append(children, supervise.Leaf("history", "records the change history; on servers", history.New(d.historyConfig())))
 	}
 	if d.Clocks != nil {
 		children = append(children, supervise.Leaf("clock", "reports clock skew between nodes", clock.New(clock.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Peers: d.Clocks})))
 	}
 	if d.Snapshots != nil {
-		children = append(children, supervise.Leaf("snapshots", "saves the cluster state to disk on a schedule; on servers", snapshots.New(d.snapshots())))
+		children = append(children, supervise.Leaf("snapshots", "saves the cluster state to disk on a schedule; on servers", snapshots.New(d.snapshotsConfig())))
 	}
 	return supervise.Group("node", supervise.OneForOne, groupBudget, children...)
 }
@@ -186,8 +187,8 @@ func Node(d NodeDeps, features ...supervise.Node) supervise.Node {
 // cluster does not run it.
 func Cluster(d ClusterDeps) supervise.Node {
 	return supervise.Group("cluster", supervise.OneForOne, groupBudget,
-		supervise.Leaf("link", "forwards commands to the leader", link.New(d.link())),
-		supervise.Leaf("gate", "receives requests from other nodes", gate.New(d.gate())),
+		supervise.Leaf("link", "forwards commands to the leader", link.New(d.linkConfig())),
+		supervise.Leaf("gate", "receives requests from other nodes", gate.New(d.gateConfig())),
 	)
 }
 

@@ -5,14 +5,14 @@ import (
 	"github.com/asynkron/protoactor-go/cluster"
 )
 
-// The kinds of identities.
+// The kinds of protoactor cluster identities, which name a destination without its address.
 const (
 	Control = "control" // any actor of the control tree; resolves to the leader
 	Machine = "machine" // a node, by name
 )
 
-// lookup resolves an identity to the gate of the node that hosts it. It never activates an actor, so no
-// identity can run twice.
+// lookup resolves an identity to the gate of the node that hosts it: the actor that receives all messages from
+// other nodes. Unlike protoactor's own lookups it never activates an actor, so no identity can run twice.
 type lookup struct{ membership *Membership }
 
 // Get implements [cluster.IdentityLookup].
@@ -21,7 +21,7 @@ func (l lookup) Get(i *cluster.ClusterIdentity) *actor.PID {
 	switch i.GetKind() {
 	case Control:
 		node = l.membership.config.Leader()
-	case Machine:
+	case Machine: // the identity is the node name
 	default:
 		return nil
 	}
@@ -29,7 +29,7 @@ func (l lookup) Get(i *cluster.ClusterIdentity) *actor.PID {
 		return nil
 	}
 	address := l.membership.address(node)
-	peer, isConnected := l.membership.connected(address)
+	peer, isConnected := l.membership.outboundPeer(address)
 	wrongPeer := isConnected && peer.Node != node
 	if address == "" || wrongPeer {
 		return nil

@@ -61,17 +61,17 @@ type Membership struct {
 	cluster   *cluster.Cluster
 	localGate *actor.PID
 	events    *eventstream.Subscription
-	wake      chan struct{}
+	wake      chan struct{}   // signals notifyLoop
 	done      chan struct{}   // closed by Leave
 	ended     chan struct{}   // closed when notifyLoop returns
-	up        map[string]bool // the last logged state of each connection; owned by notifyLoop
-	leave     sync.Once
+	loggedUp  map[string]bool // the last logged state of each connection; owned by notifyLoop
+	leaveOnce sync.Once
 	roster    atomic.Pointer[Roster]
 	leaving   atomic.Bool // new connections are refused
 
-	mu       sync.Mutex
-	watchers map[int]func([]Member)
-	next     int
+	mu            sync.Mutex
+	watchers      map[int]func([]Member)
+	nextWatcherID int
 
 	connMu     sync.Mutex  // guards the fields below; never held during a callback
 	connEvents []connEvent // queued for notifyLoop
@@ -96,18 +96,18 @@ type connEvent struct {
 // is sent to other nodes must be spawned afterwards. An unusable address or configuration is an error; an
 // unavailable directory is not.
 func Start(system *actor.ActorSystem, c Config) (m *Membership, err error) {
-	host, port, err := split(c.Listen)
+	host, port, err := splitHostPort(c.Listen)
 	if err != nil {
 		return nil, err
 	}
 	m = &Membership{
 		config: c, system: system, wake: make(chan struct{}, 1), done: make(chan struct{}), ended: make(chan struct{}),
-		watchers: map[int]func([]Member){}, up: map[string]bool{}, callers: map[string]caller{}, outbound: map[string]*outboundConn{},
+		watchers: map[int]func([]Member){}, loggedUp: map[string]bool{}, callers: map[string]caller{}, outbound: map[string]*outboundConn{},
 	}
-	wire := remote.Configure(host, port, m.transport()...)
-	wire.MaxRetryCount = 1 // protoactor sleeps after each attempt
-	m.cluster = cluster.New(system, cluster.Configure(c.Name, c.Provider, lookup{m}, wire))
-	m.cluster.Remote = remote.NewRemote(system, wire)
+	remoteConfig := remote.Configure(host, port, m.transport()...)
+	remoteConfig.MaxRetryCount = 1 // protoactor sleeps after each attempt
+	m.cluster = cluster.New(system, cluster.Configure(c.Name, c.Provider, lookup{m}, remoteConfig))
+	m.cluster.Remote = remote.NewRemote(system, remoteConfig)
 	if err := listen(m.cluster.Remote); err != nil {
 		return nil, fmt.Errorf("listen for other nodes on %s: %w: free that port, or choose another", c.Listen, err)
 	}
@@ -147,7 +147,7 @@ func listen(r *remote.Remote) (err error) {
 	return nil
 }
 
-func split(address string) (host string, port int, err error) {
+func splitHostPort(address string) (host string, port int, err error) {
 	host, text, err := net.SplitHostPort(address)
 	if err == nil {
 		port, err = strconv.Atoi(text)
@@ -166,8 +166,8 @@ func (m *Membership) Members() []Member { return m.config.Provider.Members() }
 func (m *Membership) Watch(f func([]Member)) (stop func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	id := m.next
-	m.next++
+	id := m.nextWatcherID
+	m.nextWatcherID++
 	m.watchers[id] = f
 	f(m.Members())
 	return func() {
@@ -181,7 +181,7 @@ func (m *Membership) Watch(f func([]Member)) (stop func()) {
 // certificate is not a server's.
 func (m *Membership) Servers() (nodes []string) {
 	for _, member := range m.Roster().Servers() {
-		if who, ok := m.connected(m.address(member.Node)); !ok || who.Server {
+		if who, ok := m.outboundPeer(m.address(member.Node)); !ok || who.Server {
 			nodes = append(nodes, member.Node)
 		}
 	}
@@ -235,36 +235,36 @@ func (m *Membership) notifyLoop() {
 // notifyChanges reports the changes since last, and returns the current roster.
 func (m *Membership) notifyChanges(last *Roster) *Roster {
 	m.connMu.Lock()
-	links := m.connEvents
+	connEvents := m.connEvents
 	m.connEvents = nil
 	m.connMu.Unlock()
-	now := m.Roster()
-	broken := m.logConnections(links, now)
+	current := m.Roster()
+	broken := m.logConnections(connEvents, current)
 	if m.config.Lost != nil {
-		for _, node := range lost(last, now, broken) {
+		for _, node := range lostNodes(last, current, broken) {
 			m.config.Lost(node)
 		}
 	}
-	if now == last { // a new leader gets here once for each node that connects
-		return now
+	if current == last { // a new leader gets here once for each node that connects
+		return current
 	}
-	for address := range m.up {
-		if _, is := now.foundAt(address); !is {
-			delete(m.up, address)
+	for address := range m.loggedUp {
+		if _, isMember := current.withAddress(address); !isMember {
+			delete(m.loggedUp, address)
 		}
 	}
-	if slices.EqualFunc(last.all, now.all, Member.Equal) {
-		return now
+	if slices.EqualFunc(last.all, current.all, Member.Equal) {
+		return current
 	}
-	m.logChanges(last, now)
+	m.logChanges(last, current)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for id := range m.next {
+	for id := range m.nextWatcherID {
 		if f := m.watchers[id]; f != nil {
-			f(now.all)
+			f(current.all)
 		}
 	}
-	return now
+	return current
 }
 
 // logChanges logs the members that were added or removed.
@@ -274,7 +274,7 @@ func (m *Membership) logChanges(last, now *Roster) {
 			m.config.Log.Info("node added to the member list", "peer", member.Node, "address", member.Address)
 		}
 	}
-	for _, node := range lost(last, now, nil) {
+	for _, node := range lostNodes(last, now, nil) {
 		m.config.Log.Info("node removed from the member list", "peer", node)
 	}
 }
@@ -295,7 +295,7 @@ func (m *Membership) removeCaller(s *screenedStream) {
 
 // memberAt returns the member with that address, or else a connected node that has reported it.
 func (m *Membership) memberAt(address string) (Member, bool) {
-	if member, ok := m.Roster().foundAt(address); ok {
+	if member, ok := m.Roster().withAddress(address); ok {
 		return member, true
 	}
 	m.connMu.Lock()
@@ -331,29 +331,29 @@ func (m *Membership) address(node string) string {
 
 // logConnections logs each change of a connection's state once, and returns the addresses of broken
 // connections.
-func (m *Membership) logConnections(links []connEvent, members *Roster) (broken []string) {
-	for _, l := range links {
-		if !l.up {
-			broken = append(broken, l.address)
+func (m *Membership) logConnections(events []connEvent, members *Roster) (broken []string) {
+	for _, event := range events {
+		if !event.up {
+			broken = append(broken, event.address)
 		}
-		member, is := members.foundAt(l.address)
-		wasUp, logged := m.up[l.address]
-		unchanged := logged && wasUp == l.up
-		if !is || unchanged {
+		member, isMember := members.withAddress(event.address)
+		wasUp, logged := m.loggedUp[event.address]
+		unchanged := logged && wasUp == event.up
+		if !isMember || unchanged {
 			continue
 		}
-		m.up[l.address] = l.up
-		if l.up {
-			m.config.Log.Info("connected to a node", "peer", member.Node, "address", l.address)
+		m.loggedUp[event.address] = event.up
+		if event.up {
+			m.config.Log.Info("connected to a node", "peer", member.Node, "address", event.address)
 		} else {
-			m.config.Log.Warn("a node is unreachable; retrying with the next message for it", "peer", member.Node, "address", l.address)
+			m.config.Log.Warn("a node is unreachable; retrying with the next message for it", "peer", member.Node, "address", event.address)
 		}
 	}
 	return broken
 }
 
-// lost returns the nodes that are no longer members or whose connections broke.
-func lost(last, now *Roster, broken []string) (nodes []string) {
+// lostNodes returns the nodes that are no longer members or whose connections broke.
+func lostNodes(last, now *Roster, broken []string) (nodes []string) {
 	if now != last {
 		for _, member := range last.all {
 			if _, is := now.Named(member.Node); !is {
@@ -363,7 +363,7 @@ func lost(last, now *Roster, broken []string) (nodes []string) {
 	}
 	for _, address := range broken {
 		for _, roster := range []*Roster{last, now} {
-			if member, is := roster.foundAt(address); is {
+			if member, is := roster.withAddress(address); is {
 				nodes = append(nodes, member.Node)
 			}
 		}
@@ -374,7 +374,7 @@ func lost(last, now *Roster, broken []string) (nodes []string) {
 
 // Leave deregisters this node and closes its connections. Later calls do nothing.
 func (m *Membership) Leave() (err error) {
-	m.leave.Do(func() {
+	m.leaveOnce.Do(func() {
 		close(m.done)
 		<-m.ended
 		m.system.EventStream.Unsubscribe(m.events)

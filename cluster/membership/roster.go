@@ -50,8 +50,8 @@ func (r *Roster) Named(node string) (Member, bool) { return r.find(r.byName, nod
 // Serving returns the member with that TLS address.
 func (r *Roster) Serving(address string) (Member, bool) { return r.find(r.byTLSAddress, address) }
 
-// foundAt returns the member with that address for actor messages.
-func (r *Roster) foundAt(address string) (Member, bool) { return r.find(r.byAddress, address) }
+// withAddress returns the member with that address for actor messages.
+func (r *Roster) withAddress(address string) (Member, bool) { return r.find(r.byAddress, address) }
 
 func (r *Roster) find(in map[string]int, text string) (Member, bool) {
 	i, ok := in[text]

@@ -29,7 +29,7 @@ func TestTheRosterFollowsTheMembers(t *testing.T) {
 	if got := m.Servers(); len(got) > 0 {
 		t.Errorf("the servers are still %v", got)
 	}
-	if got := lost(before, m.Roster(), []string{"x:1", "d:1"}); !slices.Equal(got, []string{"a", "d"}) {
+	if got := lostNodes(before, m.Roster(), []string{"x:1", "d:1"}); !slices.Equal(got, []string{"a", "d"}) {
 		t.Errorf("lost %v, want a and d", got)
 	}
 }

@@ -27,6 +27,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file secures protoactor's gRPC transport. Outgoing connections verify which node responded. Incoming
+// streams may carry only envelopes, Troupe's one node-to-node message type, addressed to the gate actor.
+
 const (
 	// Each gRPC message has one envelope, so that a batch cannot exceed the receiver's size limit.
 	batchSize        = 1
@@ -201,8 +204,8 @@ func (s *outboundConn) forget() {
 	}
 }
 
-// connected returns the peer of the outgoing connection to address, if there is one.
-func (m *Membership) connected(address string) (who pki.Identity, ok bool) {
+// outboundPeer returns the peer of the outgoing connection to address, if there is one.
+func (m *Membership) outboundPeer(address string) (who pki.Identity, ok bool) {
 	m.connMu.Lock()
 	defer m.connMu.Unlock()
 	s, ok := m.outbound[address]

@@ -236,7 +236,7 @@ func TestLostNodes(t *testing.T) {
 		{[]Member{a, b}, []Member{a}, []string{"2", "2", "9"}, "b"},
 		{[]Member{a}, []Member{a, c}, []string{"3", "1"}, "a c"},
 	} {
-		if got := strings.Join(lost(newRoster(s.last), newRoster(s.now), s.broken), " "); got != s.want {
+		if got := strings.Join(lostNodes(newRoster(s.last), newRoster(s.now), s.broken), " "); got != s.want {
 			t.Errorf("%q, want %q", got, s.want)
 		}
 	}

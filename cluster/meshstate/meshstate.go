@@ -28,13 +28,13 @@ func Read(s *journal.State) mesh.Topology {
 
 // Phase returns the phase of the mesh; "" if it was never turned on.
 func Phase(s *journal.State) troupev1.MeshPhase {
-	if m := object(s); m != nil {
+	if m := meshObject(s); m != nil {
 		return m.Spec.Phase
 	}
 	return ""
 }
 
-func object(s *journal.State) *troupev1.Mesh {
+func meshObject(s *journal.State) *troupev1.Mesh {
 	r, ok := s.Get(mesh.ObjectKey)
 	if !ok {
 		return nil
@@ -55,7 +55,7 @@ func Peers(s *journal.State) (peers []mesh.Peer) {
 		}
 	}
 	slices.SortStableFunc(nodes, func(a, b *corev1.Node) int {
-		return cmp.Or(cmp.Compare(rank(a), rank(b)), a.CreationTimestamp.Compare(b.CreationTimestamp.Time))
+		return cmp.Or(cmp.Compare(serversFirst(a), serversFirst(b)), a.CreationTimestamp.Compare(b.CreationTimestamp.Time))
 	})
 	taken := map[mesh.Key]bool{}
 	for _, n := range nodes {
@@ -72,7 +72,7 @@ func Peers(s *journal.State) (peers []mesh.Peer) {
 
 func isServer(n *corev1.Node) bool { return n.Annotations[api.JournalAnnotation] != "" }
 
-func rank(n *corev1.Node) int {
+func serversFirst(n *corev1.Node) int {
 	if isServer(n) {
 		return 0
 	}
@@ -89,7 +89,7 @@ type NodeAspect struct {
 	server, relay, meshed       bool
 }
 
-// AspectOf returns the aspect of a Node.
+// AspectOf extracts a Node's [NodeAspect], so that a watcher can skip the updates that leave it equal.
 func AspectOf(o api.Object) NodeAspect {
 	n := o.(*corev1.Node)
 	_, relay := n.Labels[mesh.RelayLabel]
@@ -103,10 +103,10 @@ func SetPhase(s *journal.State, phase troupev1.MeshPhase) command.Change {
 		ObjectMeta: metav1.ObjectMeta{Name: mesh.ObjectKey.Name},
 		Spec:       troupev1.MeshSpec{Phase: phase},
 	}
-	was := object(s)
-	if was == nil {
+	stored := meshObject(s)
+	if stored == nil {
 		return command.Change{Op: command.Create, Key: mesh.ObjectKey, Object: next}
 	}
-	next.ObjectMeta = *was.DeepCopy()
-	return command.Replace(was, next)
+	next.ObjectMeta = *stored.DeepCopy()
+	return command.Replace(stored, next)
 }

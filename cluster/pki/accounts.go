@@ -14,11 +14,11 @@ func (c *CA) TokenKey() (*ecdsa.PrivateKey, error) { return c.derive("troupe ser
 
 // derive derives a key for one purpose from the CA's key.
 func (c *CA) derive(purpose string) (*ecdsa.PrivateKey, error) {
-	own, ok := c.key.(*ecdsa.PrivateKey)
+	caKey, ok := c.key.(*ecdsa.PrivateKey)
 	if !ok {
 		return nil, fmt.Errorf("the CA's key is a %T, want ECDSA", c.key)
 	}
-	secret, err := own.Bytes()
+	secret, err := caKey.Bytes()
 	if err != nil {
 		return nil, err
 	}

@@ -11,7 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Authority is a CA state with the key of its signer.
+// Authority is the CA that currently signs, with its private key, and the set of CAs that the cluster trusts. That
+// set has a second CA during a rotation.
 type Authority struct {
 	*CA
 	State *CAState
@@ -20,7 +21,8 @@ type Authority struct {
 // InitialAuthority returns the Authority of a cluster that has never rotated its CA.
 func InitialAuthority(ca *CA) *Authority { return &Authority{ca, initialState(ca.certificate)} }
 
-// Authority returns the adopted CA state with its signing key; nil on a worker node.
+// Authority returns the CA state that this node has adopted (stored on disk), with its signing key; nil on a
+// worker node.
 func (s *Store) Authority() *Authority { return s.authorityOf(s.State()) }
 
 // LatestAuthority is like [Store.Authority] for the state that [Store.Latest] returns. It falls
@@ -36,19 +38,19 @@ func (s *Store) authorityOf(state *CAState) *Authority {
 	if state == nil {
 		return nil
 	}
-	if ca := s.keyOf(state.Signer); ca != nil {
+	if ca := s.signingCA(state.Signer); ca != nil {
 		return &Authority{ca, state}
 	}
 	return nil
 }
 
 // ClientCAs is the PEM bundle that verifies client certificates.
-func (a *Authority) ClientCAs() []byte { return bundle(a.State.Trusted()) }
+func (a *Authority) ClientCAs() []byte { return pemBundle(a.State.Trusted()) }
 
 // FrontProxyCAs is the PEM bundle that verifies the API server to extension API servers.
 func (a *Authority) FrontProxyCAs() ([]byte, error) {
 	all, err := a.FrontProxy()
-	for _, ca := range a.State.Trusted()[1:] {
+	for _, ca := range a.State.Trusted()[1:] { // all but the signer
 		all = append(all, ca.FrontProxy...)
 	}
 	return all, err

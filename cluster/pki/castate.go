@@ -105,25 +105,25 @@ func initialState(ca *x509.Certificate) *CAState {
 }
 
 // Trusted returns the CAs whose certificates and tokens authenticate, the signer first.
-func (s *CAState) Trusted() []*PublicCA { return present(s.Signer, s.Next, s.Previous) }
+func (s *CAState) Trusted() []*PublicCA { return nonNil(s.Signer, s.Next, s.Previous) }
 
 // inUse returns the CAs whose keys a server needs, the signer first.
 func (s *CAState) inUse() []*PublicCA {
 	if s.ForPods.ID() == s.Previous.ID() {
 		return s.Trusted()
 	}
-	return append(s.Trusted(), present(s.ForPods)...)
+	return append(s.Trusted(), nonNil(s.ForPods)...)
 }
 
-func present(all ...*PublicCA) []*PublicCA {
+func nonNil(all ...*PublicCA) []*PublicCA {
 	return slices.DeleteFunc(all, func(p *PublicCA) bool { return p == nil })
 }
 
 // PodBundle is the content of ca.crt in pods. The signer comes first, so the content changes
 // at [Store.Switch] too, which makes the nodes refresh their pods' tokens.
-func (s *CAState) PodBundle() []byte { return bundle(s.inUse()) }
+func (s *CAState) PodBundle() []byte { return pemBundle(s.inUse()) }
 
-func bundle(all []*PublicCA) (text []byte) {
+func pemBundle(all []*PublicCA) (text []byte) {
 	for _, ca := range all {
 		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Certificate.Raw})...)
 	}

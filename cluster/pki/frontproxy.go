@@ -56,7 +56,7 @@ func (c *CA) FrontProxyClient(now time.Time) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	own, err := NewKey()
+	clientKey, err := NewKey()
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func (c *CA) FrontProxyClient(now time.Time) ([]byte, error) {
 		Subject:     pkix.Name{CommonName: FrontProxyName},
 		NotAfter:    ca.certificate.NotAfter,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
-	}, own.Public(), now)
+	}, clientKey.Public(), now)
 	if err != nil {
 		return nil, err
 	}
@@ -72,10 +72,10 @@ func (c *CA) FrontProxyClient(now time.Time) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	secret, err := keyutil.MarshalPrivateKeyToPEM(own)
+	keyPEM, err := keyutil.MarshalPrivateKeyToPEM(clientKey)
 	if err != nil {
 		return nil, err
 	}
-	c.proxyClient.CompareAndSwap(nil, new(append(certificate, secret...)))
+	c.proxyClient.CompareAndSwap(nil, new(append(certificate, keyPEM...)))
 	return *c.proxyClient.Load(), nil
 }

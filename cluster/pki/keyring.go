@@ -17,24 +17,24 @@ type keyring struct {
 	sealer *seal.Sealer
 }
 
-// find returns the CA with its key; nil if cas does not have it.
-func find(cas []*CA, public *PublicCA) *CA {
+// findCA returns the CA with its key; nil if cas does not have it.
+func findCA(cas []*CA, public *PublicCA) *CA {
 	if i := slices.IndexFunc(cas, func(ca *CA) bool { return ca.certificate.Equal(public.Certificate) }); i >= 0 {
 		return cas[i]
 	}
 	return nil
 }
 
-func (s *Store) keyOf(public *PublicCA) *CA {
+func (s *Store) signingCA(public *PublicCA) *CA {
 	if k := s.keys.Load(); k != nil {
-		return find(k.cas, public)
+		return findCA(k.cas, public)
 	}
 	return nil
 }
 
 // LacksKeys reports whether state uses a CA whose key this node does not have.
 func (s *Store) LacksKeys(state *CAState) bool {
-	return slices.ContainsFunc(state.inUse(), func(ca *PublicCA) bool { return s.keyOf(ca) == nil })
+	return slices.ContainsFunc(state.inUse(), func(ca *PublicCA) bool { return s.signingCA(ca) == nil })
 }
 
 // ExportKeys returns, for another server, those keys of state that this one has.
@@ -42,7 +42,7 @@ func (s *Store) LacksKeys(state *CAState) bool {
 func (s *Store) ExportKeys(state *CAState) ([]byte, error) {
 	var cas []*CA
 	for _, public := range state.inUse() {
-		if ca := s.keyOf(public); ca != nil {
+		if ca := s.signingCA(public); ca != nil {
 			cas = append(cas, ca)
 		}
 	}
@@ -63,7 +63,7 @@ func encodeCAs(cas []*CA) (all []byte, err error) {
 // ParseCAs reads the results of one or more calls of [CA.PEM].
 func ParseCAs(text []byte) (cas []*CA, err error) {
 	for {
-		_, rest := pem.Decode(text)
+		_, rest := pem.Decode(text) // each CA is two blocks: its certificate, then its key
 		key, rest := pem.Decode(rest)
 		if key == nil && len(cas) > 0 {
 			return cas, nil
@@ -93,7 +93,7 @@ func (s *Store) AddKeys(cas ...*CA) error {
 	}
 	next := keyring{slices.Clone(was.cas), was.sealer}
 	for _, ca := range cas {
-		if find(next.cas, &PublicCA{Certificate: ca.certificate}) == nil {
+		if findCA(next.cas, &PublicCA{Certificate: ca.certificate}) == nil {
 			next.cas = append(next.cas, ca)
 		}
 	}
@@ -106,7 +106,7 @@ func (s *Store) dropRetiredKeys(state *CAState) error {
 	was := s.keys.Load()
 	next := keyring{sealer: was.sealer}
 	for _, public := range state.inUse() {
-		next.cas = append(next.cas, find(was.cas, public))
+		next.cas = append(next.cas, findCA(was.cas, public))
 	}
 	for _, ca := range was.cas {
 		if !state.knows(ID(Hash(ca.certificate))) {
@@ -137,7 +137,7 @@ func (s *Store) OpenCA(sealer *seal.Sealer) (*CA, error) {
 	}
 	signer := cas[0]
 	if state := s.State(); state != nil {
-		if signer = find(cas, state.Signer); signer == nil {
+		if signer = findCA(cas, state.Signer); signer == nil {
 			return nil, fmt.Errorf("%s and %s belong to two clusters, or to different CA rotations: restore the original file", s.path(caKeyFile), s.path(caFile))
 		}
 	}

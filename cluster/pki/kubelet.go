@@ -25,7 +25,7 @@ func (s *Store) SignKubelet(node string, key crypto.PublicKey, addr netip.Addr) 
 	if state == nil {
 		return nil, errNotJoined
 	}
-	ca := s.keyOf(state.KubeletIssuer())
+	ca := s.signingCA(state.KubeletIssuer())
 	if ca == nil {
 		return nil, fmt.Errorf("this node does not have the key of CA %s", state.KubeletIssuer().ID())
 	}

@@ -10,6 +10,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
 )
 
+// This file diagnoses and repairs a node's certificate directory without [Open], which fails on damaged files.
+
 // Files is the condition of a [Store]'s directory, as [Inspect] finds it. A file that is
 // missing has an error that wraps [os.ErrNotExist].
 type Files struct {
@@ -33,12 +35,12 @@ func Inspect(dir string) *Files {
 		f.Key = fmt.Errorf("%s: %w", s.path(keyFile), f.Key)
 	}
 	var errs [3]error
-	var own *x509.Certificate
+	var nodeCert *x509.Certificate
 	f.state, errs[0] = s.readState()
-	own, _, errs[1] = s.read(certificateFile)
+	nodeCert, _, errs[1] = s.readCertificate(certificateFile)
 	f.Cluster, errs[2] = s.readCluster()
 	if errs[0] == nil && errs[1] == nil {
-		errs[1] = f.identify(own)
+		errs[1] = f.identify(nodeCert)
 	}
 	for _, err := range errs {
 		if err != nil {
@@ -61,7 +63,7 @@ func (f *Files) identify(own *x509.Certificate) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", certificateFile, err)
 	}
-	if f.Identity = i; f.Key == nil && i.Machine != f.store.id {
+	if f.Identity = i; f.Key == nil && i.Machine != f.store.machineID {
 		f.Key = fmt.Errorf("%s is not the key that %s certifies", f.store.path(keyFile), certificateFile)
 	}
 	return nil
@@ -79,7 +81,7 @@ func (f *Files) KeyPath() string { return f.store.path(keyFile) }
 func (f *Files) CAKeyPath() string { return f.store.path(caKeyFile) }
 
 // Machine is the ID that follows from the node's key; "" if the key is unreadable.
-func (f *Files) Machine() string { return f.store.id }
+func (f *Files) Machine() string { return f.store.machineID }
 
 // CA decrypts the CA that signs. It is an error if the node has an intact certificate from another CA.
 func (f *Files) CA(sealer *seal.Sealer) (*CA, error) {
@@ -90,7 +92,7 @@ func (f *Files) CA(sealer *seal.Sealer) (*CA, error) {
 	if f.Identity.Cluster == "" {
 		return cas[0], nil
 	}
-	if ca := find(cas, f.state.Signer); ca != nil {
+	if ca := findCA(cas, f.state.Signer); ca != nil {
 		return ca, nil
 	}
 	return nil, fmt.Errorf("%s and %s belong to different clusters, or to different CA rotations", f.CAKeyPath(), caFile)
@@ -109,7 +111,7 @@ func (f *Files) Reissue(ca *CA, c Cluster, node string) error {
 			return err
 		}
 	}
-	own, err := s.signServer(ca, Identity{Node: node, Server: true}, c, nil)
+	nodeCert, err := s.signServer(ca, Identity{Node: node, Server: true}, c, nil)
 	if err != nil {
 		return err
 	}
@@ -119,5 +121,5 @@ func (f *Files) Reissue(ca *CA, c Cluster, node string) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.save(state, own, c)
+	return s.save(state, nodeCert, c)
 }

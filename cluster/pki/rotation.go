@@ -13,6 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
+// A CA rotation has three steps: Start, Switch and Finish. Each returns a signed CAState, which is published in an
+// annotation. Every node reads it from its replica of the cluster state, verifies it, and adopts it by storing it
+// on disk.
+
 // StateAnnotation holds the signed [CAState]. It is on [StateHolder], because every node's
 // replica has the namespaces and that one cannot be deleted.
 const StateAnnotation = "troupe.sh/ca-state"
@@ -41,24 +45,24 @@ func (s *Store) State() *CAState {
 // Latest returns the published state if it is authentic and newer than the adopted state.
 // Otherwise it returns the adopted state. It does no I/O.
 func (s *Store) Latest(replica *journal.State) *CAState {
-	own, signed := s.State(), Published(replica)
-	if own == nil || signed == "" || signed == own.signed {
-		return own
+	adopted, signed := s.State(), Published(replica)
+	if adopted == nil || signed == "" || signed == adopted.signed {
+		return adopted
 	}
-	if next, err := parseState(signed, own.Trusted()); err == nil && next.Generation > own.Generation {
+	if next, err := parseState(signed, adopted.Trusted()); err == nil && next.Generation > adopted.Generation {
 		return next
 	}
-	return own
+	return adopted
 }
 
 // Outdated reports whether a published state is missing, not authentic, or older than [Store.State].
 func (s *Store) Outdated(signed string) bool {
-	own := s.State()
-	if signed == own.signed {
+	adopted := s.State()
+	if signed == adopted.signed {
 		return false
 	}
-	published, err := parseState(signed, own.Trusted())
-	return err != nil || published.Generation < own.Generation
+	published, err := parseState(signed, adopted.Trusted())
+	return err != nil || published.Generation < adopted.Generation
 }
 
 // Adopt makes next, which [Store.Latest] returned, this node's state. A server adds the keys
@@ -66,16 +70,16 @@ func (s *Store) Outdated(signed string) bool {
 func (s *Store) Adopt(next *CAState) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	h := s.enrollment.Load()
+	enrolled := s.enrollment.Load()
 	switch {
-	case h == nil:
+	case enrolled == nil:
 		return errNotJoined
-	case next.Generation <= h.state.Generation:
+	case next.Generation <= enrolled.state.Generation:
 		return nil
-	case h.identity.Server && s.LacksKeys(next):
+	case enrolled.identity.Server && s.LacksKeys(next):
 		return errors.New("this server does not have the new CA's key")
 	}
-	if err := s.save(next, h.certificate.Leaf, h.cluster); err != nil || !h.identity.Server {
+	if err := s.save(next, enrolled.certificate.Leaf, enrolled.cluster); err != nil || !enrolled.identity.Server {
 		return err
 	}
 	return s.dropRetiredKeys(next)
@@ -84,7 +88,7 @@ func (s *Store) Adopt(next *CAState) error {
 // Start creates a CA, stores its key, and returns a state in which it is trusted but does not
 // sign yet. If from.Next is set, that CA is retired.
 func (s *Store) Start(from *CAState) (*CAState, error) {
-	signer := s.keyOf(from.Signer)
+	signer := s.signingCA(from.Signer)
 	if signer == nil {
 		return nil, errNoKey(from.Signer)
 	}
@@ -103,7 +107,7 @@ func (s *Store) Start(from *CAState) (*CAState, error) {
 	if next.Next, err = ca.public(); err != nil {
 		return nil, err
 	}
-	return s.advance(next)
+	return s.signNextGeneration(next)
 }
 
 // Switch returns a state in which from.Next signs. Every node must already trust that CA.
@@ -113,7 +117,7 @@ func (s *Store) Switch(from *CAState) (*CAState, error) {
 	if next.ForPods == nil {
 		next.ForPods = from.Signer
 	}
-	return s.advance(next)
+	return s.signNextGeneration(next)
 }
 
 // Finish returns a state in which from.Previous is no longer trusted. With
@@ -125,7 +129,7 @@ func (s *Store) Finish(from *CAState, releasePods bool) (*CAState, error) {
 	if releasePods {
 		next.ForPods = nil
 	}
-	return s.advance(next)
+	return s.signNextGeneration(next)
 }
 
 func (s *CAState) retire(ca *PublicCA) {
@@ -134,12 +138,12 @@ func (s *CAState) retire(ca *PublicCA) {
 	}
 }
 
-// advance gives next its generation and signatures.
-func (s *Store) advance(next CAState) (*CAState, error) {
+// signNextGeneration gives next its generation and signatures.
+func (s *Store) signNextGeneration(next CAState) (*CAState, error) {
 	next.Generation++
 	var keys []*CA
 	for _, ca := range next.Trusted() {
-		key := s.keyOf(ca)
+		key := s.signingCA(ca)
 		if key == nil {
 			return nil, errNoKey(ca)
 		}

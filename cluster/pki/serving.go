@@ -25,7 +25,7 @@ func serverNameByID(id string) string { return id + "." + ServerName }
 // issuerFor returns the CA that a client which asks for that name trusts; nil if any
 // trusted CA will do.
 func (s *CAState) issuerFor(name string) *PublicCA {
-	for _, ca := range present(s.Signer, s.Previous) {
+	for _, ca := range nonNil(s.Signer, s.Previous) {
 		if name == ServerNameOf(ca.Certificate) || name == serverNameByID(ca.ID()) {
 			return ca
 		}
@@ -33,35 +33,36 @@ func (s *CAState) issuerFor(name string) *PublicCA {
 	if name == MachineName || name == ServerName || strings.HasSuffix(name, "."+ServerName) {
 		return nil
 	}
-	return s.ForPods
+	return s.ForPods // any other name, or none, is taken to come from a pod
 }
 
 // servingCertificate returns this node's certificate, on a server from the CA that the client trusts.
 func (s *Store) servingCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	h := s.enrollment.Load()
-	if h == nil {
+	enrolled := s.enrollment.Load()
+	if enrolled == nil {
 		return nil, errNotJoined
 	}
-	issuer := h.state.issuerFor(hello.ServerName)
-	if issuer == nil || issuer.Issued(h.certificate.Leaf) {
-		return &h.certificate, nil
+	issuer := enrolled.state.issuerFor(hello.ServerName)
+	if issuer == nil || issuer.Issued(enrolled.certificate.Leaf) {
+		return &enrolled.certificate, nil
 	}
-	if known, ok := h.reissued.Load(issuer); ok {
-		return known.(*tls.Certificate), nil
+	// During a CA rotation the client may trust only another CA. Sign a copy of the certificate with that CA, once.
+	if cached, ok := enrolled.reissued.Load(issuer); ok {
+		return cached.(*tls.Certificate), nil
 	}
-	ca := s.keyOf(issuer)
+	ca := s.signingCA(issuer)
 	if ca == nil {
-		return &h.certificate, nil
+		return &enrolled.certificate, nil
 	}
-	own := h.certificate.Leaf
+	original := enrolled.certificate.Leaf
 	leaf, err := sign(&x509.Certificate{
-		Subject: own.Subject, URIs: own.URIs, DNSNames: append([]string{ServerNameOf(ca.certificate)}, own.DNSNames...), IPAddresses: own.IPAddresses,
-		NotBefore: own.NotBefore, NotAfter: own.NotAfter, KeyUsage: own.KeyUsage, ExtKeyUsage: own.ExtKeyUsage, BasicConstraintsValid: true,
+		Subject: original.Subject, URIs: original.URIs, DNSNames: append([]string{ServerNameOf(ca.certificate)}, original.DNSNames...), IPAddresses: original.IPAddresses,
+		NotBefore: original.NotBefore, NotAfter: original.NotAfter, KeyUsage: original.KeyUsage, ExtKeyUsage: original.ExtKeyUsage, BasicConstraintsValid: true,
 	}, ca.certificate, s.key.Public(), ca.key)
 	if err != nil {
 		return nil, err
 	}
 	certificate := &tls.Certificate{Certificate: [][]byte{leaf.Raw, ca.certificate.Raw}, PrivateKey: s.key, Leaf: leaf}
-	h.reissued.Store(issuer, certificate)
+	enrolled.reissued.Store(issuer, certificate)
 	return certificate, nil
 }

@@ -29,15 +29,15 @@ import (
 // Store is the directory with a node's private key, its certificate and the CA that it trusts. The key lasts
 // as long as the directory. A Store is safe for concurrent use.
 type Store struct {
-	dir string
-	key *ecdsa.PrivateKey
-	id  string
-	now func() time.Time
+	dir       string
+	key       *ecdsa.PrivateKey
+	machineID string
+	now       func() time.Time
 
 	mu         sync.Mutex // serializes writes
 	enrollment atomic.Pointer[enrollment]
-	keys       atomic.Pointer[keyring] // nil on a worker node
-	refused    atomic.Pointer[func(Identity) error]
+	keys       atomic.Pointer[keyring]              // nil on a worker node
+	refused    atomic.Pointer[func(Identity) error] // see [Store.Refuse]
 	sans       extraSANs
 }
 
@@ -152,12 +152,12 @@ func (s *Store) setKey(key *ecdsa.PrivateKey) error {
 	if err != nil {
 		return err
 	}
-	s.key, s.id = key, MachineID(public)
+	s.key, s.machineID = key, MachineID(public)
 	return nil
 }
 
 func (s *Store) load() (*enrollment, error) {
-	certificate, _, err := s.read(certificateFile)
+	certificate, _, err := s.readCertificate(certificateFile)
 	if err != nil {
 		return nil, err
 	}
@@ -189,8 +189,8 @@ func (s *Store) readCluster() (c Cluster, err error) {
 	return c, nil
 }
 
-// read returns the only certificate in a file, and the text after the first PEM block.
-func (s *Store) read(file string) (_ *x509.Certificate, rest []byte, _ error) {
+// readCertificate returns the only certificate in a file, and the text after the first PEM block.
+func (s *Store) readCertificate(file string) (_ *x509.Certificate, rest []byte, _ error) {
 	text, err := os.ReadFile(s.path(file))
 	if err != nil {
 		return nil, nil, err
@@ -213,7 +213,7 @@ func (s *Store) newEnrollment(state *CAState, certificate *x509.Certificate, c C
 	if err != nil {
 		return nil, err
 	}
-	if public, ok := certificate.PublicKey.(*ecdsa.PublicKey); !ok || !public.Equal(&s.key.PublicKey) || i.Machine != s.id {
+	if public, ok := certificate.PublicKey.(*ecdsa.PublicKey); !ok || !public.Equal(&s.key.PublicKey) || i.Machine != s.machineID {
 		return nil, fmt.Errorf("%w: it is not for this node's key", ErrRole)
 	}
 	issuer := state.Signer
@@ -231,7 +231,7 @@ func (s *Store) newEnrollment(state *CAState, certificate *x509.Certificate, c C
 func (s *Store) Joined() bool { return s.enrollment.Load() != nil }
 
 // Machine returns the machine ID, which exists even before the node joins.
-func (s *Store) Machine() string { return s.id }
+func (s *Store) Machine() string { return s.machineID }
 
 // Request returns a certificate signing request for the node's key.
 func (s *Store) Request() ([]byte, error) { return Request(s.key) }
@@ -384,7 +384,7 @@ func (s *Store) save(state *CAState, certificate *x509.Certificate, c Cluster) e
 const stateBlock = "TROUPE CA STATE"
 
 func (s *Store) writeState(state *CAState) error {
-	text := bundle([]*PublicCA{state.Signer})
+	text := pemBundle([]*PublicCA{state.Signer})
 	if state.signed != "" {
 		text = append(text, pem.EncodeToMemory(&pem.Block{Type: stateBlock, Bytes: []byte(state.signed)})...)
 	}
@@ -392,7 +392,7 @@ func (s *Store) writeState(state *CAState) error {
 }
 
 func (s *Store) readState() (*CAState, error) {
-	ca, rest, err := s.read(caFile)
+	ca, rest, err := s.readCertificate(caFile)
 	if err != nil {
 		return nil, err
 	}

@@ -69,14 +69,14 @@ func (s *Store) MachineListener(known func(Identity) error, protocols ...string)
 	c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return s.certificate() }
 	c.ClientAuth = tls.RequireAnyClientCert
 	c.VerifyConnection = func(state tls.ConnectionState) error {
-		i, err := s.Who(state)
+		peer, err := s.Who(state)
 		switch {
 		case err != nil:
 			return err
-		case !i.IsMachine():
-			return fmt.Errorf("%w: the client is %s, expected a node", ErrRole, i)
+		case !peer.IsMachine():
+			return fmt.Errorf("%w: the client is %s, expected a node", ErrRole, peer)
 		case known != nil:
-			return known(i)
+			return known(peer)
 		}
 		return nil
 	}
@@ -86,7 +86,7 @@ func (s *Store) MachineListener(known func(Identity) error, protocols ...string)
 // Refuse blocks new outgoing connections to the nodes for which f returns an error. [Store.ToPeer] is exempt.
 func (s *Store) Refuse(f func(Identity) error) { s.refused.Store(&f) }
 
-func (s *Store) refuse(i Identity) error {
+func (s *Store) checkRefused(i Identity) error {
 	if f := s.refused.Load(); f != nil {
 		return (*f)(i)
 	}
@@ -95,7 +95,7 @@ func (s *Store) refuse(i Identity) error {
 
 // ToServer returns the TLS configuration for connecting to any server with this node's certificate.
 func (s *Store) ToServer(protocols ...string) *tls.Config {
-	return s.clientConfig(func(i Identity) error { return cmp.Or(requireServer(i), s.refuse(i)) }, protocols)
+	return s.clientConfig(func(i Identity) error { return cmp.Or(requireServer(i), s.checkRefused(i)) }, protocols)
 }
 
 // ToPeer is like [Store.ToServer] but ignores [Store.Refuse], because Raft decides its own membership.
@@ -116,11 +116,11 @@ func (s *Store) ToMachine(id string, protocols ...string) *tls.Config {
 		if i.Machine != id {
 			return fmt.Errorf("%w: reached %s (%s), expected the node with ID %s", ErrRole, i, i.Machine, id)
 		}
-		return s.refuse(i)
+		return s.checkRefused(i)
 	}, protocols)
 }
 
-func (s *Store) clientConfig(wanted func(Identity) error, protocols []string) *tls.Config {
+func (s *Store) clientConfig(checkPeer func(Identity) error, protocols []string) *tls.Config {
 	c := baseConfig()
 	c.NextProtos = protocols
 	c.ServerName = ServerName // without a name a server presents its certificate for pods
@@ -138,7 +138,7 @@ func (s *Store) clientConfig(wanted func(Identity) error, protocols []string) *t
 		if err != nil {
 			return err
 		}
-		return wanted(i)
+		return checkPeer(i)
 	}
 	return c
 }
@@ -149,7 +149,7 @@ func (s *Store) ToNode(name string, protocols ...string) *tls.Config {
 		if i.Node != name {
 			return fmt.Errorf("%w: reached %s, expected node %q", ErrRole, i, name)
 		}
-		return s.refuse(i)
+		return s.checkRefused(i)
 	}, protocols)
 }
 

@@ -96,7 +96,7 @@ const (
 	sumSize     = crc32.Size
 )
 
-var letters = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
+var tokenEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
 // NewToken generates a token for the cluster whose CA has that hash.
 func NewToken(r Role, ca [sha256.Size]byte) Token {
@@ -104,7 +104,7 @@ func NewToken(r Role, ca [sha256.Size]byte) Token {
 	id := make([]byte, idSize)
 	rand.Read(id) // never fails
 	rand.Read(t.Secret[:])
-	t.ID = letters.EncodeToString(id)
+	t.ID = tokenEncoding.EncodeToString(id)
 	return t
 }
 
@@ -112,7 +112,7 @@ func NewToken(r Role, ca [sha256.Size]byte) Token {
 func (t Token) Text() string {
 	head := t.head()
 	rest := bytes.Join([][]byte{t.Secret[:], t.CA[:], []byte(t.servers)}, nil)
-	return head + letters.EncodeToString(append(rest, sum(head, rest)...))
+	return head + tokenEncoding.EncodeToString(append(rest, checksum(head, rest)...))
 }
 
 func (t Token) head() string { return fmt.Sprintf("%s_%s_%s_", tokenPrefix, t.Role, t.ID) }
@@ -120,7 +120,7 @@ func (t Token) head() string { return fmt.Sprintf("%s_%s_%s_", tokenPrefix, t.Ro
 // String returns the token without its secret, for logs.
 func (t Token) String() string { return t.head() + "…" }
 
-func sum(head string, rest []byte) []byte {
+func checksum(head string, rest []byte) []byte {
 	h := crc32.NewIEEE()
 	_, _ = h.Write([]byte(head)) // never fails
 	_, _ = h.Write(rest)
@@ -140,9 +140,9 @@ func ParseToken(text string) (Token, error) {
 		return Token{}, errToken
 	}
 	t := Token{Role: role, ID: parts[2]}
-	id, err := letters.DecodeString(t.ID)
-	rest, failed := letters.DecodeString(parts[3])
-	if err != nil || failed != nil || len(id) != idSize || len(rest) < secretSize+sha256.Size+sumSize {
+	id, err := tokenEncoding.DecodeString(t.ID)
+	rest, restErr := tokenEncoding.DecodeString(parts[3])
+	if err != nil || restErr != nil || len(id) != idSize || len(rest) < secretSize+sha256.Size+sumSize {
 		return Token{}, errToken
 	}
 	copy(t.Secret[:], rest)

@@ -46,11 +46,11 @@ func newTrust(state *CAState) (trust, error) {
 
 // verifySignature returns the identity in the first certificate if a trusted CA signed it, regardless of the
 // current time. TLS has already proved that the peer has the key.
-func (t trust) verifySignature(shown []*x509.Certificate, usage x509.ExtKeyUsage) (Identity, error) {
-	if len(shown) == 0 {
+func (t trust) verifySignature(chain []*x509.Certificate, usage x509.ExtKeyUsage) (Identity, error) {
+	if len(chain) == 0 {
 		return Identity{}, ErrNoCertificate
 	}
-	leaf := shown[0]
+	leaf := chain[0]
 	key := verifiedKey{sha256.Sum256(leaf.Raw), usage}
 	if _, ok := t.verified.Get(key); ok {
 		return identify(leaf, t.cluster)
@@ -61,7 +61,7 @@ func (t trust) verifySignature(shown []*x509.Certificate, usage x509.ExtKeyUsage
 		if ca.Issued(leaf) {
 			at = ca.Certificate.NotBefore
 			if end := ca.Certificate.NotAfter; leaf.NotBefore.After(end) && leaf.CheckSignatureFrom(ca.Certificate) == nil {
-				return Identity{}, fmt.Errorf("%w: the cluster's CA expired at %s, but the certificate is dated %s later: check whether the clock of the server that issued it is ahead", ErrExpired, stamp(end), wallclock.Format(leaf.NotBefore.Sub(end)))
+				return Identity{}, fmt.Errorf("%w: the cluster's CA expired at %s, but the certificate is dated %s later: check whether the clock of the server that issued it is ahead", ErrExpired, formatTime(end), wallclock.Format(leaf.NotBefore.Sub(end)))
 			}
 		}
 	}
@@ -88,20 +88,20 @@ func checkValidity(c *x509.Certificate, i Identity, now time.Time) error {
 	switch {
 	case now.Before(c.NotBefore):
 		return fmt.Errorf("%w: the local time is %s, but the certificate of %s is not valid before %s, so the local clock is at least %s behind the clock that issued it: synchronize both clocks (NTP)",
-			ErrClock, stamp(now), i, stamp(c.NotBefore), wallclock.Format(c.NotBefore.Add(Leeway).Sub(now)))
+			ErrClock, formatTime(now), i, formatTime(c.NotBefore), wallclock.Format(c.NotBefore.Add(Leeway).Sub(now)))
 	case now.After(c.NotAfter):
 		return fmt.Errorf("%w: the local time is %s, and the certificate of %s expired at %s: if both clocks are correct, renew it; otherwise the local clock is at least %s ahead",
-			ErrExpired, stamp(now), i, stamp(c.NotAfter), wallclock.Format(now.Sub(c.NotAfter)))
+			ErrExpired, formatTime(now), i, formatTime(c.NotAfter), wallclock.Format(now.Sub(c.NotAfter)))
 	}
 	return nil
 }
 
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // Clocks returns an error if the server's time (here) and a node's (there) differ by more than [Leeway].
 func Clocks(here, there time.Time) error {
 	if apart := here.Sub(there).Abs(); apart > Leeway {
-		return fmt.Errorf("%w: the server's time is %s and the node's is %s, which is %s it: synchronize both clocks (NTP); the limit is %s", ErrClock, stamp(here), stamp(there), wallclock.Describe(there.Sub(here)), Leeway)
+		return fmt.Errorf("%w: the server's time is %s and the node's is %s, which is %s it: synchronize both clocks (NTP); the limit is %s", ErrClock, formatTime(here), formatTime(there), wallclock.Describe(there.Sub(here)), Leeway)
 	}
 	return nil
 }

@@ -106,6 +106,7 @@ func resetRetention(saved, _ *journal.State) (changes []journal.Change, err erro
 		}
 		v := o.(*corev1.PersistentVolume)
 		status, unreadable := persistent.StatusOf(v) // the volume's actor also ignores an unreadable status
+		// Trimmed is set once the retention period has begun.
 		if !persistent.Ours(v) || unreadable != nil || status.Trimmed.IsZero() {
 			continue
 		}

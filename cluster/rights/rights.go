@@ -120,27 +120,29 @@ func Read(o Objects, who pki.Identity, key api.Key) error {
 	return authorize(o, who, key, "read", func() error { return authorizeNodeRead(o, who, key) })
 }
 
-func authorize(o Objects, who pki.Identity, key api.Key, verb string, machine func() error) error {
-	why := error(nil)
+// authorize allows system:masters and servers that are still members. For a worker node it also calls checkWorker.
+// It converts a denial to an API error.
+func authorize(o Objects, who pki.Identity, key api.Key, verb string, checkWorker func() error) error {
+	denial := error(nil)
 	switch {
 	case !who.IsMachine():
-		why = requireMasters(who.User, who.Groups)
+		denial = requireMasters(who.User, who.Groups)
 	default:
-		if why = Known(o, who); why != nil || who.Server {
+		if denial = Known(o, who); denial != nil || who.Server {
 			break
 		}
-		why = machine()
+		denial = checkWorker()
 	}
-	if why == nil {
+	if denial == nil {
 		return nil
 	}
-	if errors.Is(why, ErrNotReady) {
-		return apierrors.NewServiceUnavailable(why.Error())
+	if errors.Is(denial, ErrNotReady) {
+		return apierrors.NewServiceUnavailable(denial.Error())
 	}
-	if apierrors.ReasonForError(why) != metav1.StatusReasonUnknown {
-		return why
+	if apierrors.ReasonForError(denial) != metav1.StatusReasonUnknown {
+		return denial
 	}
-	return apierrors.NewForbidden(schema.ParseGroupResource(key.Resource), key.Name, fmt.Errorf("%s may not %s %s: %w", who, verb, key, why))
+	return apierrors.NewForbidden(schema.ParseGroupResource(key.Resource), key.Name, fmt.Errorf("%s may not %s %s: %w", who, verb, key, denial))
 }
 
 // Masters returns an error unless who is a user in system:masters, as creating tokens and credentials
@@ -242,23 +244,24 @@ func checkNodeUpdate(o Objects, who pki.Identity, c command.Change, annotations 
 	if label := MayLabel(node.Labels, want.Labels); label != nil {
 		return label
 	}
-	rest := want.DeepCopy()
-	rest.Labels = node.Labels
-	rest.ResourceVersion = node.ResourceVersion
+	// Undo every permitted change in a copy. Any difference that remains is forbidden.
+	reverted := want.DeepCopy()
+	reverted.Labels = node.Labels
+	reverted.ResourceVersion = node.ResourceVersion
 	if node.Spec.ProviderID == "" && len(want.Spec.ProviderID) <= maxProviderID { // it can be set once
-		rest.Spec.ProviderID = ""
+		reverted.Spec.ProviderID = ""
 	}
 	if was, ok := node.Annotations[api.AddressAnnotation]; ok && api.AddressOf(want) != "" {
-		rest.Annotations[api.AddressAnnotation] = was // safe, because clients verify the node's certificate at that address
+		reverted.Annotations[api.AddressAnnotation] = was // safe, because clients verify the node's certificate at that address
 	}
 	for _, name := range append([]string{api.AddressClaimAnnotation, api.ReservedAnnotation, cloudapi.AnnotationAlphaProvidedIPAddr}, annotations...) {
 		if was, ok := node.Annotations[name]; ok {
-			metav1.SetMetaDataAnnotation(&rest.ObjectMeta, name, was)
+			metav1.SetMetaDataAnnotation(&reverted.ObjectMeta, name, was)
 		} else {
-			delete(rest.Annotations, name)
+			delete(reverted.Annotations, name)
 		}
 	}
-	if !equality.Semantic.DeepEqual(rest, node) {
+	if !equality.Semantic.DeepEqual(reverted, node) {
 		return errors.New("a node can change only its labels, address and status annotations, not its taints, other annotations or spec")
 	}
 	return nil
@@ -267,10 +270,10 @@ func checkNodeUpdate(o Objects, who pki.Identity, c command.Change, annotations 
 // MayLabel returns an error unless a node may make this change to its own labels. As in NodeRestriction,
 // Kubernetes' labels are reserved, except for the kubelet's:
 // https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/#noderestriction
-func MayLabel(was, is map[string]string) error {
-	for _, key := range slices.Sorted(maps.Keys(labels.Merge(was, is))) {
-		before, had := was[key]
-		after, has := is[key]
+func MayLabel(oldLabels, newLabels map[string]string) error {
+	for _, key := range slices.Sorted(maps.Keys(labels.Merge(oldLabels, newLabels))) {
+		before, had := oldLabels[key]
+		after, has := newLabels[key]
 		if had == has && before == after {
 			continue
 		}
@@ -322,13 +325,13 @@ func checkPodStatus(o Objects, who pki.Identity, c command.Change) error {
 
 // checkPodIPs checks the pod IPs that a node reports, because Services on all nodes forward to them.
 // CNI plugins can allocate addresses outside the node's pod CIDRs.
-func checkPodIPs(o Objects, who pki.Identity, pod *corev1.Pod, is corev1.PodStatus) error {
+func checkPodIPs(o Objects, who pki.Identity, pod *corev1.Pod, status corev1.PodStatus) error {
 	node, err := nodeOf(o, who)
 	if err != nil {
 		return err
 	}
-	all := []string{is.PodIP}
-	for _, ip := range is.PodIPs {
+	all := []string{status.PodIP}
+	for _, ip := range status.PodIPs {
 		all = append(all, ip.IP)
 	}
 	for _, text := range all {

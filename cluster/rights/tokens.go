@@ -10,10 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// Token authorizes a node's request for a service account token. The token must be bound to a pod on that
-// node, and the pod's volumes must request its audiences. An empty audience in a volume stands for own, the
-// API server's audiences.
-func Token(o Objects, node, namespace string, spec authenticationv1.TokenRequestSpec, own []string) error {
+// Token authorizes a node's request for a service account token. The token must be bound to a pod on that node,
+// and the pod's volumes must request its audiences. An empty audience in a volume stands for apiAudiences.
+func Token(o Objects, node, namespace string, spec authenticationv1.TokenRequestSpec, apiAudiences []string) error {
 	ref := spec.BoundObjectRef
 	boundToPod := ref != nil && ref.APIVersion == "v1" && ref.Kind == "Pod"
 	if !boundToPod || ref.Name == "" || ref.UID == "" {
@@ -26,22 +25,22 @@ func Token(o Objects, node, namespace string, spec authenticationv1.TokenRequest
 	if pod == nil || pod.UID != ref.UID || pod.Spec.NodeName != node {
 		return errors.New("the pod is not bound to this node")
 	}
-	asked := csiAudiences(o, pod)
+	allowed := csiAudiences(o, pod)
 	for _, v := range pod.Spec.Volumes {
 		if v.Projected == nil {
 			continue
 		}
 		for _, s := range v.Projected.Sources {
 			if s.ServiceAccountToken != nil {
-				asked = append(asked, s.ServiceAccountToken.Audience)
+				allowed = append(allowed, s.ServiceAccountToken.Audience)
 			}
 		}
 	}
-	if slices.Contains(asked, "") {
-		asked = append(asked, own...)
+	if slices.Contains(allowed, "") {
+		allowed = append(allowed, apiAudiences...)
 	}
 	for _, wanted := range spec.Audiences {
-		if !slices.Contains(asked, wanted) {
+		if !slices.Contains(allowed, wanted) {
 			return errors.New("no volume of the pod requests a token for that audience")
 		}
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Mounts reports whether a node needs this request to mount its pods' volumes. [Mounted] checks the content of
-// writes.
+// Mounts authorizes an API request of a node: it reports whether the node needs the request to mount its pods'
+// volumes. [Mounted] checks the content of writes.
 func Mounts(o Objects, node, verb string, key api.Key, subresource string) bool {
 	switch what := verb + " " + key.Resource + "/" + subresource; what {
 	case "get " + nodes + "/", "patch " + nodes + "/status", "get " + api.CSINodes + "/", "update " + api.CSINodes + "/", "delete " + api.CSINodes + "/":
@@ -24,6 +24,7 @@ func Mounts(o Objects, node, verb string, key api.Key, subresource string) bool 
 	case "create " + api.CSINodes + "/", "list " + api.CSIDrivers + "/", "watch " + api.CSIDrivers + "/":
 		return true
 	case "get " + api.Claims + "/", "patch " + api.Claims + "/status":
+		// A pod that uses the PVC must be bound to the node.
 		return slices.ContainsFunc(o.Index(api.Claiming(key), pods), func(r *journal.Record) bool { return slices.Contains(r.Index, api.OnNode(node)) })
 	case "get " + api.Attachments + "/":
 		a, _ := get[*storagev1.VolumeAttachment](o, key)
@@ -43,8 +44,8 @@ func mountDependencies(o Objects, pod *corev1.Pod) []api.Key {
 	keys := podrefs.SourcesOf(pod)
 	for _, v := range volumesOf(o, pod) {
 		keys = append(keys, api.KeyOf(v))
-		pvutil.VisitPVSecretNames(v, func(namespace, name string, forMachines bool) bool {
-			if forMachines {
+		pvutil.VisitPVSecretNames(v, func(namespace, name string, kubeletVisible bool) bool {
+			if kubeletVisible {
 				keys = append(keys, api.Key{Resource: api.Secrets, Namespace: namespace, Name: name})
 			}
 			return true
@@ -92,22 +93,23 @@ func csiAudiences(o Objects, pod *corev1.Pod) (audiences []string) {
 	return audiences
 }
 
-// Mounted returns an error unless a node may make this change while it mounts volumes. was is nil for a new
+// Mounted returns an error unless a node may make this change while it mounts volumes. stored is nil for a new
 // object.
-func Mounted(node string, was, is api.Object) error {
-	rest := is.DeepCopyObject().(api.Object)
-	switch o := rest.(type) {
+func Mounted(node string, stored, updated api.Object) error {
+	// Undo every permitted change in a copy. Any difference that remains is forbidden.
+	reverted := updated.DeepCopyObject().(api.Object)
+	switch o := reverted.(type) {
 	case *storagev1.CSINode:
 		if o.Name != node {
 			return errors.New("the object belongs to another node")
 		}
 		return nil
 	case *corev1.PersistentVolumeClaim:
-		if old, ok := was.(*corev1.PersistentVolumeClaim); ok {
+		if old, ok := stored.(*corev1.PersistentVolumeClaim); ok {
 			o.Status.Capacity, o.Status.Conditions, o.Status.AllocatedResourceStatuses = old.Status.Capacity, old.Status.Conditions, old.Status.AllocatedResourceStatuses
 		}
 	case *corev1.Node:
-		if old, ok := was.(*corev1.Node); ok {
+		if old, ok := stored.(*corev1.Node); ok {
 			if err := MayLabel(old.Labels, o.Labels); err != nil {
 				return err
 			}
@@ -116,11 +118,11 @@ func Mounted(node string, was, is api.Object) error {
 			}
 		}
 	}
-	if was != nil {
-		rest.SetManagedFields(was.GetManagedFields())
-		rest.SetResourceVersion(was.GetResourceVersion())
+	if stored != nil {
+		reverted.SetManagedFields(stored.GetManagedFields())
+		reverted.SetResourceVersion(stored.GetResourceVersion())
 	}
-	if !equality.Semantic.DeepEqual(rest, was) {
+	if !equality.Semantic.DeepEqual(reverted, stored) {
 		return errors.New("a node can report only its CSI drivers, the volumes that it uses and their expansion")
 	}
 	return nil

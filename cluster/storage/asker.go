@@ -16,8 +16,8 @@ import (
 // responseTimeout is how long to wait for a response before a command is retried with the same ID.
 const responseTimeout = 10 * time.Second
 
-// Asker sends requests to an actor on behalf of API handlers, which are not actors. To returns the registry on
-// the leader, and otherwise the link to the leader.
+// Asker sends requests to an actor on behalf of API handlers, which are not actors. On the leader, To returns the
+// registry actor, which orders all writes. Elsewhere it returns the link actor, which forwards to the leader.
 type Asker struct {
 	System *actor.ActorSystem
 	To     func() *actor.PID
@@ -25,7 +25,7 @@ type Asker struct {
 
 // Commit implements [Config.Commit].
 func (a Asker) Commit(ctx context.Context, c *command.Commit) (*command.Committed, error) {
-	answer, err := a.ask(ctx, c)
+	answer, err := a.request(ctx, c)
 	switch {
 	case errors.Is(err, actor.ErrDeadLetter):
 		return nil, noLeader()
@@ -38,7 +38,7 @@ func (a Asker) Commit(ctx context.Context, c *command.Commit) (*command.Committe
 // ReadIndex asks the leader for the sequence number that a linearizable read must wait for. The actor must be
 // a link.
 func (a Asker) ReadIndex(ctx context.Context) (uint64, error) {
-	answer, err := a.ask(ctx, command.ReadIndex{})
+	answer, err := a.request(ctx, command.ReadIndex{})
 	if err != nil {
 		return 0, noLeader()
 	}
@@ -46,7 +46,7 @@ func (a Asker) ReadIndex(ctx context.Context) (uint64, error) {
 	return read.Sequence, read.Err
 }
 
-func (a Asker) ask(ctx context.Context, m any) (any, error) {
+func (a Asker) request(ctx context.Context, m any) (any, error) {
 	wait := responseTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(deadline))

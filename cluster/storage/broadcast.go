@@ -70,29 +70,29 @@ const broadcastCacheSize = 4096
 
 // broadcastOf returns the shared object for a record.
 func (s *kindStorage) broadcastOf(r *journal.Record) (*broadcast, error) {
-	s.recent.mu.Lock()
-	defer s.recent.mu.Unlock()
+	s.broadcasts.mu.Lock()
+	defer s.broadcasts.mu.Unlock()
 	slot := uint16(r.Seq % broadcastCacheSize)
-	if found := s.recent.all[slot].Value(); found != nil && found.record == r {
+	if found := s.broadcasts.all[slot].Value(); found != nil && found.record == r {
 		return found, nil
 	}
-	in, _, err := s.selected(r, &storage.Everything)
+	in, _, err := s.decodeAndMatch(r, &storage.Everything)
 	if err != nil {
 		return nil, err
 	}
-	if s.recent.all == nil {
-		s.recent.all = map[uint16]weak.Pointer[broadcast]{}
+	if s.broadcasts.all == nil {
+		s.broadcasts.all = map[uint16]weak.Pointer[broadcast]{}
 	}
 	made := &broadcast{Object: in, record: r}
-	s.recent.all[slot] = weak.Make(made)
+	s.broadcasts.all[slot] = weak.Make(made)
 	return made, nil
 }
 
-// selectedForWatch is like selected, but shares the object among watchers. The exceptions are custom
+// matchForWatch is like decodeAndMatch, but shares the object among watchers. The exceptions are custom
 // resources, whose conversion may call a webhook, and Services, PVCs and Leases, which are modified on read.
-func (s *kindStorage) selectedForWatch(r *journal.Record, p *storage.SelectionPredicate) (runtime.Object, bool, error) {
+func (s *kindStorage) matchForWatch(r *journal.Record, p *storage.SelectionPredicate) (runtime.Object, bool, error) {
 	if _, plain := s.conversion.(builtIn); !plain || modifiedOnRead(r.Key.Resource) {
-		return s.selected(r, p)
+		return s.decodeAndMatch(r, p)
 	}
 	o, err := s.broadcastOf(r)
 	if err != nil {

@@ -30,35 +30,35 @@ import (
 // and port allocators, and here the registry allocates.
 func (s *Store) core(o options, a Around) (map[string]rest.Storage, error) {
 	var failed error
-	must := func(err error) { failed = cmp.Or(failed, err) }
+	keepFirstError := func(err error) { failed = cmp.Or(failed, err) }
 	configMaps, err := configmap.NewREST(o)
-	must(err)
+	keepFirstError(err)
 	endpoints, err := endpoint.NewREST(o)
-	must(err)
+	keepFirstError(err)
 	events, err := event.NewREST(o, 0) // no TTL: the registry expires Events
-	must(err)
+	keepFirstError(err)
 	limits, err := limitrange.NewREST(o)
-	must(err)
+	keepFirstError(err)
 	namespaces, namespaceStatus, finalize, err := namespace.NewREST(o)
-	must(err)
+	keepFirstError(err)
 	nodes, err := node.NewStorage(o, client.KubeletClientConfig{}, nil)
-	must(err)
+	keepFirstError(err)
 	volumes, volumeStatus, err := persistentvolume.NewREST(o)
-	must(err)
+	keepFirstError(err)
 	claims, claimStatus, err := persistentvolumeclaim.NewREST(o)
-	must(err)
+	keepFirstError(err)
 	pods, err := pod.NewStorage(o, nil, nil, a.Client.PolicyV1(), authorizerfactory.NewAlwaysAllowAuthorizer())
-	must(err)
+	keepFirstError(err)
 	templates, err := podtemplate.NewREST(o)
-	must(err)
+	keepFirstError(err)
 	controllers, err := replicationcontroller.NewStorage(o)
-	must(err)
+	keepFirstError(err)
 	quotas, quotaStatus, err := resourcequota.NewREST(o)
-	must(err)
+	keepFirstError(err)
 	secrets, err := secret.NewREST(o)
-	must(err)
+	keepFirstError(err)
 	accounts, err := serviceaccount.NewREST(o, a.Tokens, a.Audiences, 0, pods.Pod, secrets, nodes.Node, true, tokens.ExpirationExtensionSeconds*time.Second)
-	must(err)
+	keepFirstError(err)
 	if failed != nil {
 		return nil, failed
 	}

@@ -24,11 +24,12 @@ func (s *kindStorage) withoutNewerObjects(ctx context.Context, state *journal.St
 		return records, nil
 	}
 	identity := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %q", userName(ctx), i.key, info.Path, p.Label, p.Field))
-	listed := i.beginCollection(state, fmt.Sprintf("deletecollection/%x/", identity[:16]))
-	if listed >= state.Seq() || len(records) == 0 {
+	firstListSeq := i.beginCollection(state, fmt.Sprintf("deletecollection/%x/", identity[:16]))
+	if firstListSeq >= state.Seq() || len(records) == 0 {
 		return records, nil
 	}
-	cursor := s.store.hub.Subscribe(listed, func() {}, s.kind.GroupResource().String())
+	// This is a retry. Replay the changes since the first attempt to find the objects that began to match after it.
+	cursor := s.store.hub.Subscribe(firstListSeq, func() {}, s.kind.GroupResource().String())
 	defer cursor.Close()
 	newer := map[api.Key]bool{}
 	for more := true; more; {
@@ -42,7 +43,7 @@ func (s *kindStorage) withoutNewerObjects(ctx context.Context, state *journal.St
 			}
 			wasSelected := false
 			if c.Old != nil {
-				if _, wasSelected, err = s.selected(c.Old, p); err != nil {
+				if _, wasSelected, err = s.decodeAndMatch(c.Old, p); err != nil {
 					return nil, err
 				}
 			}

@@ -9,7 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/features"
 )
 
-// EnableFeature commits the change of [features.Enable], if there is one.
+// EnableFeature records in the cluster state that f is in use (see [features.Enable]). It retries on conflicts.
 func (s *Store) EnableFeature(ctx context.Context, f features.Feature) error {
 	if features.IsEnabled(s.hub, f) {
 		return nil

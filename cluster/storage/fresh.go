@@ -15,7 +15,7 @@ import (
 // leaderCheck lets concurrent reads share a confirmation of leadership. A read waits for a round that starts
 // after it arrived.
 type leaderCheck struct {
-	do func(context.Context) error
+	verify func(context.Context) error
 
 	mu   sync.Mutex
 	busy bool   // a round is under way
@@ -60,7 +60,7 @@ func (s *leaderCheck) run() {
 			return
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), roundTimeout)
-		r.err = s.do(ctx)
+		r.err = s.verify(ctx)
 		cancel()
 		close(r.done)
 	}
@@ -75,7 +75,7 @@ const (
 // State returns a state that includes every write that completed before the call.
 func (s *Store) State(ctx context.Context) (*journal.State, error) {
 	err := s.leaderCheck.wait(ctx)
-	for late := time.Now().Add(leaderWait); errors.Is(err, journal.ErrNotLeader) && time.Now().Before(late); {
+	for deadline := time.Now().Add(leaderWait); errors.Is(err, journal.ErrNotLeader) && time.Now().Before(deadline); {
 		select {
 		case <-time.After(leaderRetry):
 			err = s.leaderCheck.wait(ctx)

@@ -16,6 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
+// This file implements the Idempotency-Key request header. Each write is a command to the registry actor, which
+// remembers results by command ID. Deriving the ID from the client's key makes a retry return the first result.
+
 // maxKeyLength is the length above which an Idempotency-Key is replaced by its hash. Every
 // server keeps each key in memory for ten minutes.
 const maxKeyLength = 128
@@ -51,9 +54,9 @@ func idempotencyOf(ctx context.Context) *idempotency {
 	return i
 }
 
-// carriedOut reports whether this write was already committed under the client's key. The key
-// can expire at any moment, so a caller that skips checks because of it must send [lookup].
-func (s *Store) carriedOut(ctx context.Context, verb string, c command.Change) bool {
+// alreadyCommitted reports whether this write was already committed under the client's key. The key
+// can expire at any moment, so a caller that skips checks because of it must send [resultLookup].
+func (s *Store) alreadyCommitted(ctx context.Context, verb string, c command.Change) bool {
 	if idempotencyOf(ctx) == nil {
 		return false
 	}
@@ -90,9 +93,9 @@ func replayID(ctx context.Context) string {
 	return i.replay
 }
 
-// lookup returns a change that writes nothing. The registry responds with the stored result of
+// resultLookup returns a change that writes nothing. The registry responds with the stored result of
 // the command's ID, or with NotFound or Conflict if the ID has expired.
-func lookup(key api.Key) command.Change { return command.Change{Op: command.Update, Key: key} }
+func resultLookup(key api.Key) command.Change { return command.Change{Op: command.Update, Key: key} }
 
 func keyExpired(verb string, key api.Key) error {
 	return apierrors.NewResourceExpired(fmt.Sprintf("%s %s: an earlier request with this Idempotency-Key succeeded, but its result has expired; nothing was written, so check the object's current state", verb, key))
@@ -119,9 +122,9 @@ func commandID(ctx context.Context, verb string, c command.Change) string {
 	return i.collection + fmt.Sprintf("%s %s %s %s %d", user, i.key, verb, name, len(i.written[name]))
 }
 
-// written returns the object as the current request last wrote it. It is nil if the request has
+// lastWritten returns the object as the current request last wrote it. It is nil if the request has
 // not written the object or has no key.
-func written(ctx context.Context, key api.Key) api.Object {
+func lastWritten(ctx context.Context, key api.Key) api.Object {
 	i := idempotencyOf(ctx)
 	if i == nil {
 		return nil

@@ -23,7 +23,7 @@ const nodeNameField = "spec.nodeName"
 
 // GetList implements [storage.Interface].
 func (s *kindStorage) GetList(ctx context.Context, path string, opts storage.ListOptions, list runtime.Object) error {
-	namespace, name, err := s.parse(path)
+	namespace, name, err := s.parsePath(path)
 	if err != nil {
 		return err
 	}
@@ -33,7 +33,7 @@ func (s *kindStorage) GetList(ctx context.Context, path string, opts storage.Lis
 	if state != nil {
 		opts.Predicate.Limit = 0 // each page would have to reconstruct the past state
 	} else if err == nil {
-		state, after, err = s.page(ctx, prefix, opts)
+		state, after, err = s.stateForPage(ctx, prefix, opts)
 	}
 	if err != nil {
 		return err
@@ -42,27 +42,27 @@ func (s *kindStorage) GetList(ctx context.Context, path string, opts storage.Lis
 	if err != nil {
 		return storage.NewInternalError(err)
 	}
-	v := reflect.ValueOf(items).Elem()
-	v.Set(reflect.MakeSlice(v.Type(), 0, 0))
+	itemSlice := reflect.ValueOf(items).Elem()
+	itemSlice.Set(reflect.MakeSlice(itemSlice.Type(), 0, 0))
 
-	records, err := s.withoutNewerObjects(ctx, state, s.records(state, namespace, name, opts.Predicate), &opts.Predicate)
+	records, err := s.withoutNewerObjects(ctx, state, s.candidateRecords(state, namespace, name, opts.Predicate), &opts.Predicate)
 	if err != nil {
 		return err
 	}
 	if after != "" {
 		records = records[sort.Search(len(records), func(i int) bool { return s.position(records[i].Key) > after }):]
 	}
-	verbatim, _ := ctx.Value(verbatimKey{s.kind}).(*Verbatim)
-	all, taken := opts.Predicate.Empty(), int64(0)
-	if n := len(records); all && verbatim == nil {
-		v.Grow(int(min(int64(n), cmp.Or(max(opts.Predicate.Limit, 0), int64(n)))))
+	verbatim, _ := ctx.Value(verbatimKey{s.kind}).(*Verbatim) // if set, it receives the undecoded records
+	selectsAll, taken := opts.Predicate.Empty(), int64(0)
+	if n := len(records); selectsAll && verbatim == nil {
+		itemSlice.Grow(int(min(int64(n), cmp.Or(max(opts.Predicate.Limit, 0), int64(n)))))
 	}
 	var token string
 	var remaining *int64
 	for i, r := range records {
 		in, ok := runtime.Object(nil), true
-		if verbatim == nil || !all {
-			if in, ok, err = s.selected(r, &opts.Predicate); err != nil {
+		if verbatim == nil || !selectsAll {
+			if in, ok, err = s.decodeAndMatch(r, &opts.Predicate); err != nil {
 				return err
 			}
 		}
@@ -74,7 +74,7 @@ func (s *kindStorage) GetList(ctx context.Context, path string, opts storage.Lis
 			if err != nil {
 				return storage.NewInternalError(err)
 			}
-			if all {
+			if selectsAll {
 				remaining = new(int64(len(records) - i))
 			}
 			s.store.pins.hold(state)
@@ -83,7 +83,7 @@ func (s *kindStorage) GetList(ctx context.Context, path string, opts storage.Lis
 		if taken++; verbatim != nil {
 			verbatim.Records = append(verbatim.Records, r)
 		} else {
-			v.Set(reflect.Append(v, reflect.ValueOf(in).Elem()))
+			itemSlice.Set(reflect.Append(itemSlice, reflect.ValueOf(in).Elem()))
 		}
 	}
 	return s.Versioner().UpdateList(list, state.Seq(), token, remaining)
@@ -98,8 +98,8 @@ func (s *kindStorage) position(k api.Key) string {
 	return k.Name
 }
 
-// page returns the state to list, and the position after which the list continues.
-func (s *kindStorage) page(ctx context.Context, prefix string, opts storage.ListOptions) (state *journal.State, after string, err error) {
+// stateForPage returns the state to list, and the position after which the list continues.
+func (s *kindStorage) stateForPage(ctx context.Context, prefix string, opts storage.ListOptions) (state *journal.State, after string, err error) {
 	seq, after, err := storage.ValidateListOptions(prefix, s.Versioner(), opts)
 	if err != nil {
 		return nil, "", err
@@ -116,10 +116,10 @@ func (s *kindStorage) page(ctx context.Context, prefix string, opts storage.List
 		return nil, "", expiredPage(prefix, after)
 	}
 	if seq == 0 {
-		state, err = s.notOlder(ctx, opts.ResourceVersion)
+		state, err = s.stateNotOlderThan(ctx, opts.ResourceVersion)
 		return state, "", err
 	}
-	state, err = s.store.reach(ctx, uint64(seq))
+	state, err = s.store.waitForSequence(ctx, uint64(seq))
 	if err != nil || state.Seq() == uint64(seq) {
 		return state, "", err
 	}
@@ -139,8 +139,8 @@ func expiredPage(prefix, after string) error {
 	return err
 }
 
-// records returns the candidates for a list, from the most selective index.
-func (s *kindStorage) records(state *journal.State, namespace, name string, p storage.SelectionPredicate) []*journal.Record {
+// candidateRecords returns the candidates for a list, from the most selective index.
+func (s *kindStorage) candidateRecords(state *journal.State, namespace, name string, p storage.SelectionPredicate) []*journal.Record {
 	resource := s.kind.GroupResource().String()
 	if name != "" {
 		if r, ok := state.Get(s.kind.Key(namespace, name)); ok {
@@ -165,9 +165,9 @@ func (s *kindStorage) records(state *journal.State, namespace, name string, p st
 	return state.List(resource, namespace)
 }
 
-// selected returns a record's object in its internal version, and whether p matches it. It checks labels
+// decodeAndMatch returns a record's object in its internal version, and whether p matches it. It checks labels
 // first, because they need no conversion.
-func (s *kindStorage) selected(r *journal.Record, p *storage.SelectionPredicate) (runtime.Object, bool, error) {
+func (s *kindStorage) decodeAndMatch(r *journal.Record, p *storage.SelectionPredicate) (runtime.Object, bool, error) {
 	read := r.Object
 	if p.Empty() {
 		read = r.Peek // not worth caching: decoding costs less than sending
@@ -176,10 +176,10 @@ func (s *kindStorage) selected(r *journal.Record, p *storage.SelectionPredicate)
 	if err != nil {
 		return nil, false, storage.NewCorruptObjError(r.Key.String(), err)
 	}
-	return s.selectedObject(s.store.withRenewal(r, o), p)
+	return s.convertAndMatch(s.store.withRenewal(r, o), p)
 }
 
-func (s *kindStorage) selectedObject(o api.Object, p *storage.SelectionPredicate) (runtime.Object, bool, error) {
+func (s *kindStorage) convertAndMatch(o api.Object, p *storage.SelectionPredicate) (runtime.Object, bool, error) {
 	if p.Label != nil && !p.Label.Matches(labels.Set(o.GetLabels())) {
 		return nil, false, nil
 	}

@@ -86,7 +86,7 @@ func (w *watcher) sendRenewals(seq uint64) bool {
 	if err != nil {
 		return true // without a leader, no heartbeats are tracked
 	}
-	for _, r := range w.storage.records(state, corev1.NamespaceNodeLease, w.name, w.predicate) {
+	for _, r := range w.storage.candidateRecords(state, corev1.NamespaceNodeLease, w.name, w.predicate) {
 		node := w.storage.store.leaseHolder(r)
 		if node == nil || r.Seq > seq {
 			continue
@@ -94,7 +94,7 @@ func (w *watcher) sendRenewals(seq uint64) bool {
 		if _, renewing := lastRenewal(node, time.Now()); !renewing {
 			continue
 		}
-		lease, selected, err := w.storage.selected(r, &w.predicate)
+		lease, selected, err := w.storage.decodeAndMatch(r, &w.predicate)
 		if err != nil || !selected {
 			continue
 		}

@@ -11,22 +11,22 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// atMostOnceStrategy wraps Kubernetes' delete strategy for pods. It keeps an at-most-once pod until its node
-// confirms that it has stopped, even if the pod's grace period is 0. A client that explicitly requests 0
-// (--force) overrides this at its own risk.
+// atMostOnceStrategy wraps Kubernetes' delete strategy for pods. An at-most-once pod must never run on two nodes,
+// so its object is kept until its node confirms that it has stopped, even if the pod's grace period is 0. A client
+// that explicitly requests 0 (--force) overrides this at its own risk.
 type atMostOnceStrategy struct{ rest.RESTDeleteStrategy }
 
 // CheckGracefulDelete implements [rest.RESTGracefulDeleteStrategy].
 func (o atMostOnceStrategy) CheckGracefulDelete(ctx context.Context, object runtime.Object, options *metav1.DeleteOptions) bool {
-	asked := options != nil && options.GracePeriodSeconds != nil
+	explicitGrace := options != nil && options.GracePeriodSeconds != nil
 	graceful := o.RESTDeleteStrategy.(rest.RESTGracefulDeleteStrategy).CheckGracefulDelete(ctx, object, options)
 	p, ok := object.(*core.Pod)
-	if !graceful || asked || !ok || *options.GracePeriodSeconds > 0 {
+	if !graceful || explicitGrace || !ok || *options.GracePeriodSeconds > 0 {
 		return graceful
 	}
-	runs := p.Spec.NodeName != "" && p.Status.Phase != core.PodSucceeded && p.Status.Phase != core.PodFailed
-	if runs && p.Annotations[api.AtMostOnceAnnotation] == "true" {
-		options.GracePeriodSeconds = new(int64(1))
+	mayBeRunning := p.Spec.NodeName != "" && p.Status.Phase != core.PodSucceeded && p.Status.Phase != core.PodFailed
+	if mayBeRunning && p.Annotations[api.AtMostOnceAnnotation] == "true" {
+		options.GracePeriodSeconds = new(int64(1)) // any positive period leaves the final deletion to the node
 	}
 	return graceful
 }

@@ -14,10 +14,10 @@ import (
 
 type outlinesKey struct{}
 
-// WithOutlines makes an in-process request list, watch and update CustomResourceDefinitions as
-// their [journal.Outline]. Such an update changes neither the spec nor the annotations. It is for
-// the controllers that maintain the status of CRDs, which would otherwise cache every schema and
-// process it again in each write.
+// WithOutlines makes an in-process request list, watch and update CustomResourceDefinitions as outlines: copies
+// without the large parts, such as schemas (see [journal.Outline]). Such an update changes neither the spec nor
+// the annotations. It is for the controllers that maintain the status of CRDs, which would otherwise cache every
+// schema and process it again in each write.
 func WithOutlines(ctx context.Context) context.Context {
 	return context.WithValue(ctx, outlinesKey{}, true)
 }

@@ -12,13 +12,14 @@ import (
 	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
-// ipAllocator replaces Kubernetes' allocator of one family's cluster IPs. The registry allocates them
-// within the write, so a request for any address is passed on, and a specific address is refused here
-// only if no Service can have it. A dry run never reaches the registry, and sees what is free now.
+// ipAllocator replaces Kubernetes' allocator of one family's cluster IPs. The registry actor, which orders all
+// writes, allocates them when it stores the Service. A request for any address therefore gets a placeholder, and a
+// specific address is refused here only if no Service can have it. A dry run never reaches the registry, and sees
+// what is free now.
 type ipAllocator struct {
 	store  *Store
 	family clusternet.Family
-	dry    bool
+	dryRun bool
 }
 
 // allocators returns the allocators of the cluster's families.
@@ -39,7 +40,7 @@ func (a ipAllocator) Allocate(ip net.IP) error {
 	if err := a.store.services.Check(address); err != nil {
 		return err
 	}
-	if a.dry && a.Has(ip) {
+	if a.dryRun && a.Has(ip) {
 		return ipallocator.ErrAllocated
 	}
 	return nil
@@ -47,7 +48,7 @@ func (a ipAllocator) Allocate(ip net.IP) error {
 
 // AllocateNext implements [ipallocator.Interface].
 func (a ipAllocator) AllocateNext() (net.IP, error) {
-	if !a.dry {
+	if !a.dryRun {
 		return net.ParseIP(clusternet.Select(a.family, api.AnyClusterIP, api.AnyClusterIP6)), nil
 	}
 	address, ok := a.store.services.Of(a.family).Free(0, a.store.isAllocated)
@@ -74,7 +75,7 @@ func (a ipAllocator) IPFamily() core.IPFamily { return core.IPFamily(a.family.Co
 
 // DryRun implements [ipallocator.Interface].
 func (a ipAllocator) DryRun() ipallocator.Interface {
-	return ipAllocator{store: a.store, family: a.family, dry: true}
+	return ipAllocator{store: a.store, family: a.family, dryRun: true}
 }
 
 // Release implements [ipallocator.Interface]. An address is free as soon as no Service has it.
@@ -100,7 +101,7 @@ func (p portAllocator) Allocate(port int) error { return p.store.services.NodePo
 
 // AllocateNext implements [portallocator.Interface].
 func (p portAllocator) AllocateNext() (int, error) {
-	return p.store.services.NodePorts.Placeholder(p.store.requests.Add(1)), nil
+	return p.store.services.NodePorts.Placeholder(p.store.placeholderCount.Add(1)), nil
 }
 
 // Has implements [portallocator.Interface].

@@ -9,7 +9,8 @@ import (
 	"github.com/troupe-sh/troupe/api/sleep"
 )
 
-// sleepingRows corrects the rows of sleeping workloads, whose status still counts their pods.
+// sleepingRows corrects the "kubectl get" rows of sleeping workloads: those that are scaled to zero while idle.
+// Their status still counts their pods.
 type sleepingRows struct{ printers.TableGenerator }
 
 // GenerateTable implements [printers.TableGenerator].

@@ -24,14 +24,15 @@ import (
 )
 
 // kindStorage implements [storage.Interface] for one kind. It converts between the internal version that its
-// callers use and the stored version.
+// callers use and the stored version. It reads from the hub, this node's in-memory replica, and writes through the
+// leader's registry actor. A record's sequence number is its resourceVersion.
 type kindStorage struct {
 	store *Store
 	kind  *api.Kind
 	new   func() runtime.Object // internal version
 	conversion
-	recent   broadcastCache
-	watchers atomic.Int64
+	broadcasts broadcastCache
+	watchers   atomic.Int64
 }
 
 var _ storage.Interface = (*kindStorage)(nil)
@@ -42,8 +43,8 @@ func (s *kindStorage) Versioner() storage.Versioner { return storage.APIObjectVe
 // root returns the prefix of the storage paths of the kind's objects.
 func (s *kindStorage) root() string { return "/" + s.kind.GroupResource().String() }
 
-// parse splits a storage path into namespace and name.
-func (s *kindStorage) parse(path string) (namespace, name string, err error) {
+// parsePath splits a storage path into namespace and name.
+func (s *kindStorage) parsePath(path string) (namespace, name string, err error) {
 	rest, ok := strings.CutPrefix(path, s.root())
 	if !ok || rest != "" && rest[0] != '/' {
 		return "", "", storage.NewInternalError(fmt.Errorf("path %s is not under %s", path, s.root()))
@@ -57,7 +58,7 @@ func (s *kindStorage) parse(path string) (namespace, name string, err error) {
 }
 
 func (s *kindStorage) key(path string) (api.Key, error) {
-	namespace, name, err := s.parse(path)
+	namespace, name, err := s.parsePath(path)
 	if err == nil && name == "" {
 		err = storage.NewInternalError(fmt.Errorf("path %s does not identify an object", path))
 	}
@@ -128,7 +129,7 @@ func (s *kindStorage) Get(ctx context.Context, path string, opts storage.GetOpti
 	}
 	state, err := s.pastState(ctx, key.Namespace, key.Name)
 	if state == nil && err == nil {
-		state, err = s.notOlder(ctx, opts.ResourceVersion)
+		state, err = s.stateNotOlderThan(ctx, opts.ResourceVersion)
 	}
 	if err != nil {
 		return err
@@ -137,7 +138,7 @@ func (s *kindStorage) Get(ctx context.Context, path string, opts storage.GetOpti
 	if !ok {
 		if r, known := request.RequestInfoFrom(ctx); known && r.Verb == "delete" {
 			// A retried delete first reads the object that its first attempt has deleted.
-			if first := lookup(key); s.store.carriedOut(ctx, "delete", first) {
+			if first := resultLookup(key); s.store.alreadyCommitted(ctx, "delete", first) {
 				deleted, err := s.store.submit(ctx, "delete", first)
 				if err != nil {
 					return err
@@ -176,7 +177,7 @@ func (s *kindStorage) Delete(ctx context.Context, path string, out runtime.Objec
 		change := command.Change{Op: command.Purge, Key: key}
 		switch {
 		case record != nil:
-			if was := written(ctx, key); was != nil && was.GetUID() != uid(current) {
+			if was := lastWritten(ctx, key); was != nil && was.GetUID() != uid(current) {
 				return s.internal(was, out) // a retry: the object was deleted, and this is a newer one of that name
 			}
 			if err := deletePreconditions(preconditions, current).Check(path, current); err != nil {
@@ -186,8 +187,8 @@ func (s *kindStorage) Delete(ctx context.Context, path string, out runtime.Objec
 				return err
 			}
 			change.UID, change.Version = uid(current), record.Seq
-		case s.store.carriedOut(ctx, "delete", change):
-			change = lookup(key)
+		case s.store.alreadyCommitted(ctx, "delete", change):
+			change = resultLookup(key)
 		default:
 			return storage.NewKeyNotFoundError(path, 0)
 		}
@@ -220,11 +221,11 @@ func (s *kindStorage) GuaranteedUpdate(ctx context.Context, path string, out run
 			return err
 		}
 		// The replica may be stale, as after a start. Catch up, so that only the current state can reject the update.
-		if _, behind := s.store.State(ctx); behind != nil {
-			return behind
+		if _, syncErr := s.store.State(ctx); syncErr != nil {
+			return syncErr
 		}
 		// A retry can fail because of its own first attempt. Return that attempt's result.
-		if first := lookup(key); s.store.carriedOut(ctx, "update", first) {
+		if first := resultLookup(key); s.store.alreadyCommitted(ctx, "update", first) {
 			written, err := s.store.write(ctx, "update", first)
 			if err != nil {
 				return err
@@ -306,9 +307,9 @@ func uid(in runtime.Object) (u types.UID) {
 
 // retry paces the attempts of a write after conflicts.
 type retry struct {
-	store *Store
-	seen  uint64
-	tries int
+	store       *Store
+	lastVersion uint64
+	tries       int
 }
 
 func (s *Store) newRetry() *retry { return &retry{store: s} }
@@ -319,8 +320,8 @@ const behindWait = 10 * time.Millisecond
 // registry, and gets time to catch up.
 func (r *retry) wait(ctx context.Context, tried uint64) error {
 	r.tries++
-	stale := r.tries > 1 && tried == r.seen
-	r.seen = tried
+	stale := r.tries > 1 && tried == r.lastVersion
+	r.lastVersion = tried
 	if stale {
 		select {
 		case <-ctx.Done():
@@ -333,9 +334,9 @@ func (r *retry) wait(ctx context.Context, tried uint64) error {
 	return nil
 }
 
-// notOlder returns a state at least as new as a resourceVersion. "" means the most recent state, and "0" any
+// stateNotOlderThan returns a state at least as new as a resourceVersion. "" means the most recent state, and "0" any
 // state.
-func (s *kindStorage) notOlder(ctx context.Context, version string) (*journal.State, error) {
+func (s *kindStorage) stateNotOlderThan(ctx context.Context, version string) (*journal.State, error) {
 	switch version {
 	case "":
 		return s.store.State(ctx)
@@ -346,13 +347,13 @@ func (s *kindStorage) notOlder(ctx context.Context, version string) (*journal.St
 	if err != nil {
 		return nil, apierrors.NewBadRequest(fmt.Sprintf("invalid resource version %q", version))
 	}
-	return s.store.reach(ctx, seq)
+	return s.store.waitForSequence(ctx, seq)
 }
 
 const reachWait = 3 * time.Second
 
-// reach waits until the local replica has applied seq.
-func (s *Store) reach(ctx context.Context, seq uint64) (*journal.State, error) {
+// waitForSequence waits until the local replica has applied seq.
+func (s *Store) waitForSequence(ctx context.Context, seq uint64) (*journal.State, error) {
 	now := s.hub.Snapshot()
 	if now.Seq() >= seq {
 		return now, nil

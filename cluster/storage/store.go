@@ -47,13 +47,13 @@ type Store struct {
 
 	isolation isolation
 
-	services api.ServiceRange
-	requests atomic.Uint32 // gives each unspecified node port a distinct placeholder
+	services         api.ServiceRange
+	placeholderCount atomic.Uint32 // gives each unspecified node port a distinct placeholder
 }
 
 // New returns a Store.
 func New(c Config) *Store {
-	return &Store{hub: c.Hub, commit: c.Commit, past: c.Past, leaderCheck: leaderCheck{do: c.Verify}, services: c.Services}
+	return &Store{hub: c.Hub, commit: c.Commit, past: c.Past, leaderCheck: leaderCheck{verify: c.Verify}, services: c.Services}
 }
 
 // Hub returns this node's replica.
@@ -82,7 +82,7 @@ func (s *Store) submit(ctx context.Context, verb string, c command.Change) (api.
 	if id == "" {
 		return s.send(ctx, commandID(ctx, verb, c), verb, c)
 	}
-	o, err := s.send(ctx, id, verb, lookup(c.Key))
+	o, err := s.send(ctx, id, verb, resultLookup(c.Key))
 	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
 		return nil, keyExpired(verb, c.Key)
 	}

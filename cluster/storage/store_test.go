@@ -150,7 +150,7 @@ func TestCommandIDs(t *testing.T) {
 func TestReadersShareALeadershipCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var rounds atomic.Int32
-		s := leaderCheck{do: func(context.Context) error {
+		s := leaderCheck{verify: func(context.Context) error {
 			rounds.Add(1)
 			time.Sleep(time.Second)
 			return nil

@@ -7,7 +7,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Verbatim receives the stored records of a list, whose Items then stay empty.
+// Verbatim receives the stored records of a list, whose Items then stay empty. The API server can then send the
+// stored bytes without decoding and encoding each object.
 type Verbatim struct{ Records []*journal.Record }
 
 type verbatimKey struct{ kind *api.Kind }

@@ -35,7 +35,7 @@ const (
 
 // Watch implements [storage.Interface].
 func (s *kindStorage) Watch(ctx context.Context, path string, opts storage.ListOptions) (watch.Interface, error) {
-	namespace, name, err := s.parse(path)
+	namespace, name, err := s.parsePath(path)
 	if err != nil {
 		return nil, err
 	}
@@ -54,15 +54,15 @@ func (s *kindStorage) Watch(ctx context.Context, path string, opts storage.ListO
 	switch {
 	case opts.SendInitialEvents == nil && seq > 0:
 		// If the version is never reached, it comes from an earlier journal that this one has replaced.
-		_, err = s.store.reach(ctx, seq)
+		_, err = s.store.waitForSequence(ctx, seq)
 	case opts.SendInitialEvents == nil:
-		state, err = s.notOlder(ctx, opts.ResourceVersion)
+		state, err = s.stateNotOlderThan(ctx, opts.ResourceVersion)
 	case *opts.SendInitialEvents:
-		state, err = s.notOlder(ctx, opts.ResourceVersion)
+		state, err = s.stateNotOlderThan(ctx, opts.ResourceVersion)
 		announce = true
 	case seq == 0:
 		var now *journal.State
-		if now, err = s.notOlder(ctx, opts.ResourceVersion); err == nil {
+		if now, err = s.stateNotOlderThan(ctx, opts.ResourceVersion); err == nil {
 			seq = now.Seq()
 		}
 	}
@@ -92,7 +92,7 @@ type watcher struct {
 	ctx             context.Context //nolint:containedctx // a watch is a long-running request
 	cancel          context.CancelFunc
 	bundles         bool // see WithBundles
-	slow            *time.Timer
+	sendTimer       *time.Timer
 }
 
 // ResultChan implements [watch.Interface].
@@ -101,18 +101,19 @@ func (w *watcher) ResultChan() <-chan watch.Event { return w.result }
 // Stop implements [watch.Interface].
 func (w *watcher) Stop() { w.cancel() }
 
+// run sends the objects in state, if it is not nil, and then the changes after seq until the watch ends.
 func (w *watcher) run(state *journal.State, seq uint64, announce bool, woken <-chan struct{}) {
 	defer close(w.result)
 	defer w.cancel()
 	defer w.cursor.Close()
 	w.storage.watchers.Add(1)
 	defer w.storage.watchers.Add(-1)
-	w.slow = time.NewTimer(sendTimeout)
-	defer w.slow.Stop()
+	w.sendTimer = time.NewTimer(sendTimeout)
+	defer w.sendTimer.Stop()
 
 	if state != nil {
-		for _, r := range w.storage.records(state, w.namespace, w.name, w.predicate) {
-			in, ok, err := w.storage.selected(r, &w.predicate)
+		for _, r := range w.storage.candidateRecords(state, w.namespace, w.name, w.predicate) {
+			in, ok, err := w.storage.decodeAndMatch(r, &w.predicate)
 			if err != nil {
 				w.fail(err)
 				return
@@ -122,7 +123,7 @@ func (w *watcher) run(state *journal.State, seq uint64, announce bool, woken <-c
 			}
 		}
 	}
-	if announce && w.predicate.AllowWatchBookmarks && !w.bookmark(seq, true) {
+	if announce && w.predicate.AllowWatchBookmarks && !w.sendBookmark(seq, true) {
 		return
 	}
 	tick := time.NewTimer(w.nextBookmark())
@@ -136,7 +137,7 @@ func (w *watcher) run(state *journal.State, seq uint64, announce bool, woken <-c
 			w.fail(errIsolated())
 			return
 		case <-tick.C:
-			if w.predicate.AllowWatchBookmarks && !w.bookmark(seq, false) {
+			if w.predicate.AllowWatchBookmarks && !w.sendBookmark(seq, false) {
 				return
 			}
 			tick.Reset(w.nextBookmark())
@@ -150,7 +151,7 @@ func (w *watcher) run(state *journal.State, seq uint64, announce bool, woken <-c
 		}
 		for more := true; more; {
 			var ok bool
-			if seq, more, ok = w.next(); !ok {
+			if seq, more, ok = w.sendBatch(); !ok {
 				return
 			}
 		}
@@ -162,9 +163,9 @@ func (w *watcher) run(state *journal.State, seq uint64, announce bool, woken <-c
 
 var batches = sync.Pool{New: func() any { return new([watchBatch]journal.Changed) }}
 
-// next sends a batch of changes, and returns the sequence number that the watch has reached. ok is false if
+// sendBatch sends a batch of changes, and returns the sequence number that the watch has reached. ok is false if
 // the watch has ended.
-func (w *watcher) next() (upTo uint64, more, ok bool) {
+func (w *watcher) sendBatch() (upTo uint64, more, ok bool) {
 	buffer := batches.Get().(*[watchBatch]journal.Changed)
 	changes, upTo, err := w.cursor.AppendNext(buffer[:0], watchBatch)
 	defer func() {
@@ -211,7 +212,7 @@ func (w *watcher) event(c journal.Changed) (watch.Event, error) {
 	if otherNamespace || otherName {
 		return watch.Event{}, nil
 	}
-	var was, is runtime.Object
+	var oldObject, newObject runtime.Object
 	var oldMatches, newMatches bool
 	var err error
 	switch {
@@ -219,29 +220,29 @@ func (w *watcher) event(c journal.Changed) (watch.Event, error) {
 	case c.New != nil && w.predicate.Empty():
 		oldMatches = true // no need to decode the old object
 	default:
-		if was, oldMatches, err = w.storage.selected(c.Old, &w.predicate); err != nil {
+		if oldObject, oldMatches, err = w.storage.decodeAndMatch(c.Old, &w.predicate); err != nil {
 			return watch.Event{}, err
 		}
 	}
 	if c.New != nil {
-		if is, newMatches, err = w.storage.selectedForWatch(c.New, &w.predicate); err != nil {
+		if newObject, newMatches, err = w.storage.matchForWatch(c.New, &w.predicate); err != nil {
 			return watch.Event{}, err
 		}
 	}
 	switch {
 	case newMatches && oldMatches:
-		return watch.Event{Type: watch.Modified, Object: is}, nil
+		return watch.Event{Type: watch.Modified, Object: newObject}, nil
 	case newMatches:
-		return watch.Event{Type: watch.Added, Object: is}, nil
+		return watch.Event{Type: watch.Added, Object: newObject}, nil
 	case oldMatches:
 		// Send the last matching state, with the version of the change that removed it.
-		was.(metav1.Object).SetResourceVersion(strconv.FormatUint(c.Seq, 10))
-		return watch.Event{Type: watch.Deleted, Object: was}, nil
+		oldObject.(metav1.Object).SetResourceVersion(strconv.FormatUint(c.Seq, 10))
+		return watch.Event{Type: watch.Deleted, Object: oldObject}, nil
 	}
 	return watch.Event{}, nil
 }
 
-func (w *watcher) bookmark(seq uint64, initial bool) bool {
+func (w *watcher) sendBookmark(seq uint64, initial bool) bool {
 	in := w.storage.new()
 	in.(metav1.Object).SetResourceVersion(strconv.FormatUint(seq, 10))
 	if initial {
@@ -262,12 +263,12 @@ func (w *watcher) send(e watch.Event) bool {
 		return false
 	default:
 	}
-	w.slow.Reset(sendTimeout)
+	w.sendTimer.Reset(sendTimeout)
 	select {
 	case w.result <- e:
 		return true
 	case <-w.ctx.Done():
-	case <-w.slow.C:
+	case <-w.sendTimer.C:
 	}
 	return false
 }

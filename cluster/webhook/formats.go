@@ -24,6 +24,7 @@ const (
 
 type object = map[string]any
 
+// newRequest builds the HTTP request that delivers a notification in the format of its destination.
 func newRequest(ctx context.Context, d notify.Destination, m notify.Message) (*http.Request, error) {
 	switch d.Format {
 	case notify.Ping:
@@ -121,7 +122,7 @@ func ntfyRequest(ctx context.Context, url string, m notify.Message) (*http.Reque
 	req.Header.Set("X-Title", mime.BEncoding.Encode("UTF-8", notify.Truncate(m.Title, ntfyTitleLimit)))
 	req.Header.Set("X-Markdown", "no")
 	if m.Type == notify.TypeProblem && m.Severity == notify.Error {
-		req.Header.Set("X-Priority", "4")
+		req.Header.Set("X-Priority", "4") // high
 	}
 	if m.Link != "" {
 		req.Header.Set("X-Click", m.Link)

@@ -88,7 +88,7 @@ func (g *gate) Receive(ctx actor.Context) {
 	case *command.Committed:
 		g.apply(ctx, g.state.committed(m, g.config.Sequence()))
 	case liveness.Heard:
-		g.apply(ctx, g.state.heard(m))
+		g.apply(ctx, g.state.respondToHeartbeat(m))
 	case forgotten:
 		g.apply(ctx, g.state.forget(m.id))
 	case indexRead:
@@ -111,20 +111,20 @@ func (g *gate) apply(ctx actor.Context, todo []effect) {
 		case sendToRegistry:
 			g.cancel[e.commit.ID] = g.work.After(ctx, forgetAfter, forgotten{e.commit.ID})
 			ctx.Request(g.config.Registry(), e.commit)
-		case settled:
+		case stopTimer:
 			if cancel := g.cancel[e.id]; cancel != nil {
 				cancel()
 				delete(g.cancel, e.id)
 			}
-		case beat:
+		case sendToLiveness:
 			e.heartbeat.Answer = ctx.Self()
 			ctx.Send(g.config.Liveness(), e.heartbeat)
-		case read:
+		case startReadIndex:
 			g.work.Go(ctx, func(c context.Context) any {
 				sequence, err := g.config.ReadIndex(c)
 				return indexRead{e.from, sequence, err}
 			})
-		case answer:
+		case sendResponse:
 			e.envelope.Epoch = envelope.EncodeEpoch(g.config.Leadership().Epoch)
 			if to := g.config.Gate(e.node); to != nil {
 				ctx.Send(to, e.envelope)

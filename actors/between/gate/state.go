@@ -39,31 +39,33 @@ type pendingCommit struct {
 	sync       bool // an empty commit, which completes after all earlier commits
 }
 
-// state tracks pending requests. Its methods do no I/O; they return effects.
+// state tracks the requests of other nodes while the leader's registry actor (writes) or liveness actor
+// (heartbeats) handles them. Its methods do no I/O; they return effects.
 type state struct {
 	instanceID   string // keeps sync IDs unique across actor restarts
 	syncs        uint64
 	authorize    func(who pki.Identity, changes ...command.Change) error
 	commits      map[string]*pendingCommit
-	pending      map[string]int // number of pending requests, by node
-	warned       map[string]bool
+	pending      map[string]int       // number of pending requests, by node
+	warned       map[string]bool      // the nodes for which a denial has been logged
 	beats        uint64               // number of heartbeats forwarded
 	pendingBeats map[uint64]requester // heartbeats that await a response, by number
-	latestBeat   map[string]uint64
+	latestBeat   map[string]uint64    // the key in pendingBeats, by node
 }
 
-func newState(life string, authorize func(pki.Identity, ...command.Change) error) state {
-	return state{instanceID: life, authorize: authorize, commits: map[string]*pendingCommit{}, pending: map[string]int{}, warned: map[string]bool{}, pendingBeats: map[uint64]requester{}, latestBeat: map[string]uint64{}}
+func newState(instanceID string, authorize func(pki.Identity, ...command.Change) error) state {
+	return state{instanceID: instanceID, authorize: authorize, commits: map[string]*pendingCommit{}, pending: map[string]int{}, warned: map[string]bool{}, pendingBeats: map[uint64]requester{}, latestBeat: map[string]uint64{}}
 }
 
+// The effects, which gate.apply performs.
 type (
 	effect         any
 	sendToLink     struct{ answer *messages.Envelope }
 	sendToRegistry struct{ commit *command.Commit }
-	settled        struct{ id string } // cancels the commit's timeout
-	read           struct{ from requester }
-	beat           struct{ heartbeat liveness.Heartbeat } // forwards to the liveness actor
-	answer         struct {
+	stopTimer      struct{ id string } // cancels the commit's timeout
+	startReadIndex struct{ from requester }
+	sendToLiveness struct{ heartbeat liveness.Heartbeat } // forwards to the liveness actor
+	sendResponse   struct {
 		node     string
 		envelope *messages.Envelope
 	}
@@ -74,27 +76,27 @@ type (
 )
 
 // receive handles an incoming envelope. It never replies to a response.
-func (s *state) receive(e *messages.Envelope, r Leadership) []effect {
+func (s *state) receive(e *messages.Envelope, leadership Leadership) []effect {
 	from := requester{e.GetNode(), e.GetId()}
-	no := func(cause messages.RequestUnanswered_Cause, reason string) []effect {
-		return []effect{unanswered(from, cause, reason, "")}
+	reject := func(cause messages.RequestUnanswered_Cause, reason string) []effect {
+		return []effect{rejection(from, cause, reason, "")}
 	}
 	switch {
 	case e.GetAnswer():
 		return []effect{sendToLink{e}}
 	case e.GetVersion() != envelope.Version:
-		return no(messages.RequestUnanswered_CAUSE_UNKNOWN_VERSION, fmt.Sprintf("the request uses protocol version %d, but this agent uses version %d: run the same release on all nodes", e.GetVersion(), envelope.Version))
+		return reject(messages.RequestUnanswered_CAUSE_UNKNOWN_VERSION, fmt.Sprintf("the request uses protocol version %d, but this agent uses version %d: run the same release on all nodes", e.GetVersion(), envelope.Version))
 	case !slices.Contains([]messages.EnvelopeKind{
 		messages.EnvelopeKind_ENVELOPE_KIND_COMMIT_CHANGES, messages.EnvelopeKind_ENVELOPE_KIND_SYNC_REGISTRY, messages.EnvelopeKind_ENVELOPE_KIND_GET_READ_INDEX,
 		messages.EnvelopeKind_ENVELOPE_KIND_SEND_HEARTBEAT,
 	}, e.GetKind()):
-		return no(messages.RequestUnanswered_CAUSE_UNKNOWN_KIND, fmt.Sprintf("this agent does not support request kind %d: run the same release on all nodes", e.GetKind()))
-	case !r.Leads && r.Leader == "":
-		return no(messages.RequestUnanswered_CAUSE_NOT_LEADER, "not the leader; no leader is known")
-	case !r.Leads:
-		return []effect{unanswered(from, messages.RequestUnanswered_CAUSE_NOT_LEADER, "not the leader; the leader is "+r.Leader, r.Leader)}
+		return reject(messages.RequestUnanswered_CAUSE_UNKNOWN_KIND, fmt.Sprintf("this agent does not support request kind %d: run the same release on all nodes", e.GetKind()))
+	case !leadership.Leads && leadership.Leader == "":
+		return reject(messages.RequestUnanswered_CAUSE_NOT_LEADER, "not the leader; no leader is known")
+	case !leadership.Leads:
+		return []effect{rejection(from, messages.RequestUnanswered_CAUSE_NOT_LEADER, "not the leader; the leader is "+leadership.Leader, leadership.Leader)}
 	case s.pending[from.node] >= pendingLimit(e):
-		return no(messages.RequestUnanswered_CAUSE_BUSY, fmt.Sprintf("%d requests from this node are already pending", pendingLimit(e)))
+		return reject(messages.RequestUnanswered_CAUSE_BUSY, fmt.Sprintf("%d requests from this node are already pending", pendingLimit(e)))
 	}
 	switch e.GetKind() {
 	case messages.EnvelopeKind_ENVELOPE_KIND_SYNC_REGISTRY:
@@ -103,18 +105,18 @@ func (s *state) receive(e *messages.Envelope, r Leadership) []effect {
 		return s.submit(from, id, &command.Commit{ID: id, Author: command.Author{Actor: "gate"}}, true)
 	case messages.EnvelopeKind_ENVELOPE_KIND_GET_READ_INDEX:
 		s.pending[from.node]++
-		return []effect{read{from}}
+		return []effect{startReadIndex{from}}
 	case messages.EnvelopeKind_ENVELOPE_KIND_SEND_HEARTBEAT:
 		return s.forwardHeartbeat(from, envelope.DecodeFault(e.GetBody()))
 	}
 	commit, err := envelope.DecodeCommit(e.GetBody())
 	if err != nil {
-		return no(messages.RequestUnanswered_CAUSE_MALFORMED, err.Error())
+		return reject(messages.RequestUnanswered_CAUSE_MALFORMED, err.Error())
 	}
 	who := envelope.Sender(e)
 	if err := s.authorize(who, commit.Changes...); err != nil {
 		err = asAPIError(err)
-		todo := []effect{committed(from, &command.Committed{ID: commit.ID, Err: err})}
+		todo := []effect{commitResponse(from, &command.Committed{ID: commit.ID, Err: err})}
 		if apierrors.IsForbidden(err) && !s.warned[from.node] { // other errors only mean that the node's view is stale
 			s.warned[from.node] = true
 			todo = append(todo, logDenial{from.node, err})
@@ -152,18 +154,18 @@ func (s *state) forwardHeartbeat(from requester, fault liveness.Fault) []effect 
 	delete(s.pendingBeats, s.latestBeat[from.node])
 	s.beats++
 	s.pendingBeats[s.beats], s.latestBeat[from.node] = from, s.beats
-	return []effect{beat{liveness.Heartbeat{Node: from.node, Number: s.beats, Fault: fault}}}
+	return []effect{sendToLiveness{liveness.Heartbeat{Node: from.node, Number: s.beats, Fault: fault}}}
 }
 
-// heard returns a heartbeat's response to the node that sent the heartbeat.
-func (s *state) heard(m liveness.Heard) []effect {
+// respondToHeartbeat returns a heartbeat's response to the node that sent the heartbeat.
+func (s *state) respondToHeartbeat(m liveness.Heard) []effect {
 	from, ok := s.pendingBeats[m.Number]
 	if !ok {
 		return nil
 	}
 	delete(s.pendingBeats, m.Number)
 	delete(s.latestBeat, from.node)
-	return []effect{answer{from.node, envelope.Answer(messages.EnvelopeKind_ENVELOPE_KIND_HEARTBEAT_HEARD, from.id, envelope.EncodeHeard(m))}}
+	return []effect{sendResponse{from.node, envelope.Answer(messages.EnvelopeKind_ENVELOPE_KIND_HEARTBEAT_HEARD, from.id, envelope.EncodeHeard(m))}}
 }
 
 // submit sends c, which the requester knows as id, to the registry. A duplicate of a pending commit shares its
@@ -188,11 +190,11 @@ func (s *state) committed(m *command.Committed, sequence uint64) (todo []effect)
 	for _, from := range w.requesters {
 		switch {
 		case !w.sync:
-			todo = append(todo, committed(from, &command.Committed{ID: w.id, Results: m.Results, Err: m.Err}))
+			todo = append(todo, commitResponse(from, &command.Committed{ID: w.id, Results: m.Results, Err: m.Err}))
 		case m.Err == nil:
-			todo = append(todo, answer{from.node, envelope.Reached(from.id, sequence)})
+			todo = append(todo, sendResponse{from.node, envelope.Reached(from.id, sequence)})
 		default:
-			todo = append(todo, unanswered(from, messages.RequestUnanswered_CAUSE_UNAVAILABLE, m.Err.Error(), ""))
+			todo = append(todo, rejection(from, messages.RequestUnanswered_CAUSE_UNAVAILABLE, m.Err.Error(), ""))
 		}
 	}
 	return append(todo, s.forget(m.ID)...)
@@ -215,32 +217,32 @@ func (s *state) forget(id string) []effect {
 	}
 	delete(s.commits, id)
 	for _, from := range w.requesters {
-		s.done(from)
+		s.releasePending(from)
 	}
-	return []effect{settled{id}}
+	return []effect{stopTimer{id}}
 }
 
 // indexRead responds to a read index request.
 func (s *state) indexRead(m indexRead) []effect {
-	s.done(m.from)
+	s.releasePending(m.from)
 	if m.err != nil {
-		return []effect{unanswered(m.from, messages.RequestUnanswered_CAUSE_UNAVAILABLE, m.err.Error(), "")}
+		return []effect{rejection(m.from, messages.RequestUnanswered_CAUSE_UNAVAILABLE, m.err.Error(), "")}
 	}
-	return []effect{answer{m.from.node, envelope.Reached(m.from.id, m.sequence)}}
+	return []effect{sendResponse{m.from.node, envelope.Reached(m.from.id, m.sequence)}}
 }
 
-func (s *state) done(from requester) {
+func (s *state) releasePending(from requester) {
 	if s.pending[from.node]--; s.pending[from.node] == 0 {
 		delete(s.pending, from.node)
 	}
 }
 
-func unanswered(to requester, cause messages.RequestUnanswered_Cause, reason, leader string) answer {
-	return answer{to.node, envelope.Unanswered(to.id, cause, reason, leader)}
+func rejection(to requester, cause messages.RequestUnanswered_Cause, reason, leader string) sendResponse {
+	return sendResponse{to.node, envelope.Unanswered(to.id, cause, reason, leader)}
 }
 
-func committed(to requester, m *command.Committed) answer {
-	return answer{to.node, envelope.Answer(messages.EnvelopeKind_ENVELOPE_KIND_CHANGES_COMMITTED, to.id, envelope.EncodeCommitted(m))}
+func commitResponse(to requester, m *command.Committed) sendResponse {
+	return sendResponse{to.node, envelope.Answer(messages.EnvelopeKind_ENVELOPE_KIND_CHANGES_COMMITTED, to.id, envelope.EncodeCommitted(m))}
 }
 
 // asAPIError wraps err as Forbidden unless it is already an API error. Requesters treat API errors as final.

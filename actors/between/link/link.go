@@ -112,11 +112,11 @@ func (l *link) Receive(ctx actor.Context) {
 // start picks a random base for request IDs, so that a response to a request from before a restart matches no
 // new request.
 func (l *link) start() {
-	life, err := strconv.ParseUint(string(l.work.NewUID())[:8], 16, 32)
+	randomPrefix, err := strconv.ParseUint(string(l.work.NewUID())[:8], 16, 32)
 	if err != nil {
 		panic(fmt.Errorf("a UID must begin with 8 hexadecimal digits: %w", err))
 	}
-	l.state = newState(l.config.Node, life<<32)
+	l.state = newState(l.config.Node, randomPrefix<<32)
 }
 
 func (l *link) commit(ctx actor.Context, m *command.Commit) {

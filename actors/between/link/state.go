@@ -26,9 +26,9 @@ const (
 type kind uint8
 
 const (
-	commit kind = iota
-	sync
-	readIndex
+	commit    kind = iota // a write
+	sync                  // waits until the local replica has all earlier writes
+	readIndex             // gets the sequence number for a linearizable read
 	heartbeat
 )
 
@@ -56,21 +56,23 @@ type view struct {
 	servers []string // sorted
 }
 
-// state tracks pending requests. Its methods do no I/O; they return effects.
+// state tracks the requests that this node has forwarded to the leader, and follows redirects to find that leader.
+// Its methods do no I/O; they return effects.
 type state struct {
-	self    string
-	next    uint64
-	pending map[uint64]*request
-	bytes   int
-	leader  string        // the leader according to other nodes' redirects
-	epoch   journal.Epoch // the epoch of that redirect
-	turn    int           // round-robin position in view.servers
+	self         string
+	lastID       uint64
+	pending      map[uint64]*request
+	pendingBytes int
+	leader       string        // the leader according to other nodes' redirects
+	epoch        journal.Epoch // the epoch of that redirect
+	turn         int           // round-robin position in view.servers
 }
 
-func newState(own string, first uint64) state {
-	return state{self: own, next: first, pending: map[uint64]*request{}}
+func newState(self string, first uint64) state {
+	return state{self: self, lastID: first, pending: map[uint64]*request{}}
 }
 
+// The effects, which link.apply performs.
 type (
 	effect any
 	send   struct {
@@ -94,13 +96,13 @@ func (s *state) submit(r request, v view) []effect {
 	if r.kind == sync && s.hasPendingSync(r.sender) {
 		return nil // a retry: the response to the pending sync serves both
 	}
-	if len(s.pending) >= maxPending || s.bytes+len(r.body) > bytesMax {
+	if len(s.pending) >= maxPending || s.pendingBytes+len(r.body) > bytesMax {
 		return replyError(&r, apierrors.NewTooManyRequests("too many writes are waiting for the leader", retryAfter))
 	}
-	s.next++
-	s.pending[s.next] = &r
-	s.bytes += len(r.body)
-	return append([]effect{startTimer{s.next}}, s.forward(s.next, "", v)...)
+	s.lastID++
+	s.pending[s.lastID] = &r
+	s.pendingBytes += len(r.body)
+	return append([]effect{startTimer{s.lastID}}, s.forward(s.lastID, "", v)...)
 }
 
 // sendHeartbeat sends a heartbeat and drops the previous one if it is still pending, since the new one
@@ -221,8 +223,9 @@ func (s *state) handleRejection(id uint64, e *messages.Envelope, v view) []effec
 		if leader == "" || leader == r.node {
 			return s.forward(id, s.nextServer(r.node, v), v)
 		}
-		// A leader that has resigned is still named for a moment. No response would correct that entry.
-		if epoch := envelope.Epoch(e); leader != s.self && !older(epoch, s.epoch) {
+		// Never cache this node as the leader. Peers still name it for a moment after it resigns, and no response would
+		// correct that entry.
+		if epoch := envelope.Epoch(e); leader != s.self && !isOlderEpoch(epoch, s.epoch) {
 			s.leader, s.epoch = leader, epoch
 		}
 		return s.forward(id, leader, v)
@@ -308,7 +311,7 @@ func (s *state) fail(id uint64, err error) []effect {
 }
 
 func (s *state) remove(id uint64) []effect {
-	s.bytes -= len(s.pending[id].body)
+	s.pendingBytes -= len(s.pending[id].body)
 	delete(s.pending, id)
 	return []effect{stopTimer{id}}
 }
@@ -326,6 +329,6 @@ func replyError(r *request, err error) []effect {
 
 func noLeader() error { return apierrors.NewServiceUnavailable("the cluster has no leader; try again") }
 
-func older(a, b journal.Epoch) bool {
+func isOlderEpoch(a, b journal.Epoch) bool {
 	return a.Incarnation < b.Incarnation || a.Incarnation == b.Incarnation && a.Term < b.Term
 }

@@ -75,7 +75,7 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 		if len(d.Changes) >= batchSize {
 			break
 		}
-		missing := s.missing(namespace)
+		missing := s.syncNamespace(namespace)
 		if len(missing) == 0 {
 			delete(s.dirty, namespace) // a namespace with changes is checked again after the commit
 		}
@@ -84,27 +84,28 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 	return d
 }
 
-func (s *state) missing(namespace string) (changes []command.Change) {
-	in, ok := s.hub.Get(api.Key{Resource: "namespaces", Name: namespace})
-	if !ok || reconcile.Object(in).GetDeletionTimestamp() != nil {
+// syncNamespace returns the changes that create a namespace's missing objects and update an outdated CA bundle.
+func (s *state) syncNamespace(namespace string) (changes []command.Change) {
+	record, ok := s.hub.Get(api.Key{Resource: "namespaces", Name: namespace})
+	if !ok || reconcile.Object(record).GetDeletionTimestamp() != nil {
 		return nil
 	}
 	meta := func(name string) metav1.ObjectMeta { return metav1.ObjectMeta{Namespace: namespace, Name: name} }
-	if own := (&corev1.ServiceAccount{ObjectMeta: meta(defaultAccount)}); reconcile.Lookup(s.hub)(api.KeyOf(own)) == nil {
-		changes = append(changes, create(own))
+	if account := (&corev1.ServiceAccount{ObjectMeta: meta(defaultAccount)}); reconcile.Lookup(s.hub)(api.KeyOf(account)) == nil {
+		changes = append(changes, create(account))
 	}
 	if s.ca == nil {
 		return changes
 	}
 	data := map[string]string{caKey: string(s.ca())}
-	known := &corev1.ConfigMap{ObjectMeta: meta(caConfigMap), Data: data}
-	switch now, _ := reconcile.Lookup(s.hub)(api.KeyOf(known)).(*corev1.ConfigMap); {
-	case now == nil:
-		changes = append(changes, create(known))
-	case !maps.Equal(now.Data, data):
-		changed := now.DeepCopy()
+	desired := &corev1.ConfigMap{ObjectMeta: meta(caConfigMap), Data: data}
+	switch stored, _ := reconcile.Lookup(s.hub)(api.KeyOf(desired)).(*corev1.ConfigMap); {
+	case stored == nil:
+		changes = append(changes, create(desired))
+	case !maps.Equal(stored.Data, data):
+		changed := stored.DeepCopy()
 		changed.Data = data
-		changes = append(changes, command.Change{Op: command.Update, Key: api.KeyOf(now), Object: changed, UID: now.UID, Version: api.VersionOf(now)})
+		changes = append(changes, command.Change{Op: command.Update, Key: api.KeyOf(stored), Object: changed, UID: stored.UID, Version: api.VersionOf(stored)})
 	}
 	return changes
 }

@@ -3,6 +3,9 @@
 // NDP, which their kernels answer, so a host failure moves an address and an agent restart does not.
 // It writes only when an allocation or a holder changes. The Decider runs in the control loop of
 // package reconcile.
+//
+// An address's owner is what it is allocated to, and its holder is the node that announces it. The table of
+// all allocations is stored in a ConfigMap. A grant, in a Node's annotation, tells that node to hold an address.
 package addresses
 
 import (
@@ -78,7 +81,7 @@ type controller struct {
 	warnings   []warning     // that hold now
 	moved      map[slot]bool // have a new grant, but no event yet
 
-	next      round
+	nextRound probeRound
 	probing   *reconcile.Task // nil between rounds
 	probedAt  time.Time       // when the last round began
 	probeFail bool            // the last round failed
@@ -95,7 +98,7 @@ func (c *controller) Reset() { c.stale = true }
 
 // Changed implements [reconcile.Follower].
 func (c *controller) Changed(changes []journal.Changed) {
-	c.stale = c.stale || slices.ContainsFunc(changes, func(change journal.Changed) bool { return concerns(c.config.Hub, change, c.configured) })
+	c.stale = c.stale || slices.ContainsFunc(changes, func(change journal.Changed) bool { return affectsPlan(c.config.Hub, change, c.configured) })
 }
 
 // Decide implements [reconcile.Decider].
@@ -110,12 +113,12 @@ func (c *controller) Decide(now time.Time) (d reconcile.Decision) {
 	if !c.replanAt.IsZero() {
 		d.Again = c.replanAt.Sub(now)
 	}
-	if c.probing == nil && !c.next.empty() {
-		allocationWaiting := len(c.next.vacant) > 0 && !c.state.retrying // its first probe is not delayed
+	if c.probing == nil && !c.nextRound.empty() {
+		allocationWaiting := len(c.nextRound.vacant) > 0 && !c.state.retrying // its first probe is not delayed
 		if wait := c.probedAt.Add(probeEvery).Sub(now); wait > 0 && !allocationWaiting {
 			d.Again = min(wait, cmp.Or(d.Again, wait))
 		} else {
-			c.probing, c.probedAt = c.probe(c.next), now
+			c.probing, c.probedAt = c.probe(c.nextRound), now
 		}
 	}
 	d.Task = c.probing
@@ -123,7 +126,7 @@ func (c *controller) Decide(now time.Time) (d reconcile.Decision) {
 }
 
 // probe returns the task for one round. If probing fails, the node failure timeout still applies.
-func (c *controller) probe(r round) *reconcile.Task {
+func (c *controller) probe(r probeRound) *reconcile.Task {
 	type outcome struct {
 		results map[netip.Addr]floating.ProbeResult
 		contact map[string]time.Duration
@@ -134,7 +137,7 @@ func (c *controller) probe(r round) *reconcile.Task {
 		Do: func(ctx context.Context) (any, error) {
 			results, err := host.Prober.Probe(ctx, slices.Concat(r.nodes, r.vacant))
 			o := outcome{results: results}
-			if r.servers && host.Contact != nil {
+			if r.checkServers && host.Contact != nil {
 				o.contact = host.Contact()
 			}
 			return o, err
@@ -145,7 +148,7 @@ func (c *controller) probe(r round) *reconcile.Task {
 			}
 			o := result.(outcome)
 			c.probing, c.probeFail = nil, err != nil
-			c.stale = c.state.probed(r, o.results, o.contact, c.work.Now()) || c.stale
+			c.stale = c.state.recordProbes(r, o.results, o.contact, c.work.Now()) || c.stale
 		},
 	}
 }
@@ -155,27 +158,27 @@ func (c *controller) probe(r round) *reconcile.Task {
 // immediately that the grants are committed.
 func (c *controller) reconcile(now time.Time) []command.Change {
 	replica := c.config.Hub.Snapshot()
-	object := reconcile.Lookup(replica)(floating.Key)
+	configMap := reconcile.Lookup(replica)(floating.Key)
 	nodes := reconcile.Objects[*corev1.Node](replica.List("nodes", ""))
 	settings := settingsOf(nodes)
-	stored, isStored := floating.Decode(object)
+	stored, isStored := floating.Decode(configMap)
 	if !isStored {
 		stored = recoverTable(nodes)
 	}
-	c.next, c.replanAt = round{}, time.Time{}
+	c.nextRound, c.replanAt = probeRound{}, time.Time{}
 	if c.configured = stored.Active() || len(settings) > 0 || len(stored.Allocations) > 0; !c.configured {
 		c.warnings = nil
 		return nil
 	}
-	in := cluster{table: stored, sequence: replica.Seq(), noIngresses: !replica.Any(ingressapi.Ingresses)}
+	input := planInput{table: stored, sequence: replica.Seq(), noIngresses: !replica.Any(ingressapi.Ingresses)}
 	var warnings []warning
-	if in.pool, warnings = c.pool(stored, settings); !in.pool.Empty() {
+	if input.pool, warnings = c.pool(stored, settings); !input.pool.Empty() {
 		if !c.config.NoLoadBalancer {
-			in.services = serviceRequests(replica, in.pool)
+			input.services = serviceRequests(replica, input.pool)
 		}
-		in.services = append(in.services, gatewayRequests(replica, nodes, in.pool)...)
+		input.services = append(input.services, gatewayRequests(replica, nodes, input.pool)...)
 		for _, svc := range reconcile.Objects[*corev1.Service](replica.List("services", "")) {
-			in.external = append(in.external, externalIPs(svc)...)
+			input.external = append(input.external, externalIPs(svc)...)
 		}
 	}
 	for _, n := range nodes {
@@ -183,21 +186,21 @@ func (c *controller) reconcile(now time.Time) []command.Change {
 		if node.name == c.config.Node { // the Node of a single-node cluster has no journal ID
 			node.journalID = cmp.Or(node.journalID, node.name)
 		}
-		in.nodes = append(in.nodes, node)
+		input.nodes = append(input.nodes, node)
 	}
-	in.table.APIPort = cmp.Or(stored.APIPort, c.config.APIPort)
-	want, next := c.state.plan(in, now)
-	if c.next = next; len(want.InUse) > 0 || slices.ContainsFunc(want.Allocations, lacksSubnet) {
+	input.table.APIPort = cmp.Or(stored.APIPort, c.config.APIPort)
+	want, next := c.state.plan(input, now)
+	if c.nextRound = next; len(want.InUse) > 0 || slices.ContainsFunc(want.Allocations, lacksSubnet) {
 		c.replanAt = now.Add(vacancyTTL)
 	}
-	needsTable := object != nil || want.Active()
+	needsTable := configMap != nil || want.Active()
 	if needsTable && (!isStored || !maps.Equal(stored.Data(), want.Data())) {
-		return []command.Change{store(object, want)}
+		return []command.Change{storeTable(configMap, want)}
 	}
-	if changes := c.annotate(nodes, grants(want, in.nodes, c.config.Silence)); len(changes) > 0 {
+	if changes := c.annotate(nodes, grants(want, input.nodes, c.config.Silence)); len(changes) > 0 {
 		return changes
 	}
-	for _, r := range requestsOf(in) {
+	for _, r := range requestsOf(input) {
 		if _, isService := r.Owner.Service(); want.Active() && !isService {
 			if p := want.Problem(r.Request); p.Reason != "" {
 				p.Message = phrase.Format("%s has %s", r.Owner.Describe(), p.Message)
@@ -209,7 +212,7 @@ func (c *controller) reconcile(now time.Time) []command.Change {
 }
 
 // pool returns the cluster's pool, with a warning for each setting that does not take effect.
-func (c *controller) pool(stored floating.Table, settings []setting) (floating.Pool, []warning) {
+func (c *controller) pool(stored floating.Table, settings []poolSetting) (floating.Pool, []warning) {
 	pool := choosePool(stored.Pool, stored.Active(), settings)
 	cause := "another server sets a different one; set the same --address-pool on all servers, or on only one"
 	for _, f := range []clusternet.Family{clusternet.IPv4, clusternet.IPv6} {
@@ -230,8 +233,8 @@ func (c *controller) pool(stored floating.Table, settings []setting) (floating.P
 	return pool, warnings
 }
 
-// store writes the table to its ConfigMap, which is nil if it does not exist.
-func store(object api.Object, t floating.Table) command.Change {
+// storeTable writes the table to its ConfigMap, which is nil if it does not exist.
+func storeTable(object api.Object, t floating.Table) command.Change {
 	was, exists := object.(*corev1.ConfigMap)
 	if !exists {
 		return command.Change{Op: command.Create, Key: floating.Key, Object: &corev1.ConfigMap{
@@ -246,22 +249,22 @@ func store(object api.Object, t floating.Table) command.Change {
 
 // annotate copies the grants to the Node objects.
 func (c *controller) annotate(nodes []*corev1.Node, grants map[string][]floating.Grant) (changes []command.Change) {
-	for _, was := range nodes {
-		text := floating.EncodeGrants(grants[was.Name])
-		if text == was.Annotations[floating.GrantsAnnotation] {
+	for _, stored := range nodes {
+		text := floating.EncodeGrants(grants[stored.Name])
+		if text == stored.Annotations[floating.GrantsAnnotation] {
 			continue
 		}
-		before := floating.GrantsOf(was)
-		for _, g := range grants[was.Name] {
+		before := floating.GrantsOf(stored)
+		for _, g := range grants[stored.Name] {
 			if !slices.ContainsFunc(before, func(b floating.Grant) bool { return b.Address == g.Address && b.Generation == g.Generation }) {
 				c.moved[slot{g.Owner, clusternet.FamilyOf(g.Address)}] = true
 			}
 		}
-		is := was.DeepCopy()
-		if delete(is.Annotations, floating.GrantsAnnotation); text != "" {
-			metav1.SetMetaDataAnnotation(&is.ObjectMeta, floating.GrantsAnnotation, text)
+		updated := stored.DeepCopy()
+		if delete(updated.Annotations, floating.GrantsAnnotation); text != "" {
+			metav1.SetMetaDataAnnotation(&updated.ObjectMeta, floating.GrantsAnnotation, text)
 		}
-		changes = append(changes, command.Replace(was, is))
+		changes = append(changes, command.Replace(stored, updated))
 	}
 	return changes
 }

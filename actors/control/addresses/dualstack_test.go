@@ -19,7 +19,7 @@ var lan6 = netip.MustParsePrefix("fd00::/64")
 
 // dualStackWorld has the nodes n1 (the leader) to n3, which have the addresses 1 to 3 of both subnets.
 type dualStackWorld struct {
-	cluster
+	planInput
 	t       *testing.T
 	state   state
 	now     time.Time
@@ -49,14 +49,14 @@ func (w *dualStackWorld) expose(name string, port int32, annotations map[string]
 func (w *dualStackWorld) expect(owner floating.Owner, want string) {
 	w.t.Helper()
 	for range 8 {
-		var r round
-		w.table, r = w.state.plan(w.cluster, w.now)
+		var r probeRound
+		w.table, r = w.state.plan(w.planInput, w.now)
 		results := map[netip.Addr]floating.ProbeResult{}
 		for _, a := range slices.Concat(r.nodes, r.vacant) {
 			results[a] = floating.ProbeResult{Subnet: clusternet.Select(clusternet.FamilyOf(a), lan, lan6), Answered: w.answers[a.String()]}
 		}
 		w.now, w.sequence = w.now.Add(probeEvery), w.sequence+1
-		w.state.probed(r, results, nil, w.now)
+		w.state.recordProbes(r, results, nil, w.now)
 	}
 	var got []string
 	for _, a := range w.table.Allocations {

@@ -14,8 +14,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// gatewayRequests returns the requests of the accepted Gateways, oldest first. A Gateway's
-// endpoints are the nodes that serve one of its ports, and are ready if they serve all.
+// gatewayRequests returns the accepted Gateways' requests for floating addresses, oldest first. Each such Gateway
+// has a summary in a ConfigMap in kube-system. Its endpoints are the nodes that serve one of its ports, and are
+// ready if they serve all.
 func gatewayRequests(replica *journal.State, nodes []*corev1.Node, pool floating.Pool) (all []request) {
 	if !replica.Any(gatewayapi.Gateways) {
 		return nil

@@ -6,13 +6,13 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 )
 
-// group is the allocations that must have one holder: an owner's addresses of both families, and
-// with them those of the owners that share one of the addresses. IPv4 comes first.
+// group is the allocations of floating addresses that one node must hold together: the IPv4 and IPv6 address of an
+// owner, such as a Service, and those of the owners that share one of the addresses. IPv4 comes first.
 type group []*floating.Allocation
 
 // groupsOf partitions allocations that are sorted by address, and keeps their order.
 func groupsOf(allocations []floating.Allocation) (groups []group) {
-	parent := make([]int, len(allocations)) // a forest, whose roots are the groups' first allocations
+	parent := make([]int, len(allocations)) // union-find; each root is its group's first allocation
 	root := func(i int) int {
 		for parent[i] != i {
 			i = parent[i]
@@ -44,8 +44,9 @@ func groupsOf(allocations []floating.Allocation) (groups []group) {
 	return groups
 }
 
-// move gives the group's addresses to holder, except those in whose subnet it has no address.
-func (g group) move(holder string, c cluster, load map[string]int) {
+// moveTo gives the group's addresses to the node holder, except those in whose subnet it has no address. A moved
+// address gets a higher generation. load, the number of addresses by node, is kept up to date.
+func (g group) moveTo(holder string, c planInput, load map[string]int) {
 	n, _ := findNode(c.nodes, holder)
 	var previous netip.Addr
 	for i, a := range g {
@@ -53,7 +54,7 @@ func (g group) move(holder string, c cluster, load map[string]int) {
 		if !n.addressFor(*a).IsValid() {
 			to = ""
 		}
-		if a.Address == previous {
+		if a.Address == previous { // a shared address moves and counts only once
 			a.Node, a.Generation = g[i-1].Node, g[i-1].Generation
 		} else if to != a.Node {
 			load[a.Node]--

@@ -23,6 +23,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
+// This file converts API objects to the inputs of the floating address planner in state.go, and selects the
+// changes that require a new plan.
+
 const endpointSlices = "endpointslices.discovery.k8s.io"
 
 // Resources are those that the controller follows.
@@ -38,8 +41,8 @@ func nodeOf(n *corev1.Node) node {
 	_, excluded := n.Labels[corev1.LabelNodeExcludeBalancers]
 	out := node{
 		name: n.Name, journalID: n.Annotations[api.JournalAnnotation], cordoned: n.Spec.Unschedulable, excluded: excluded,
-		refusal: floating.Refusal(n.Labels[floating.RefusalLabel]), ingress: len(ingressapi.NodeStatusOf(n).ForIngresses().Ports),
-		ready: nodecondition.InService(n), witness: witness.Is(n), silence: liveness.OwnSilence(n),
+		refusal: floating.Refusal(n.Labels[floating.RefusalLabel]), ingressPorts: len(ingressapi.NodeStatusOf(n).ForIngresses().Ports),
+		ready: nodecondition.InService(n), witness: witness.Is(n), failureTimeout: liveness.OwnSilence(n),
 	}
 	dualStack := clusternet.OfNode(n).IPv6
 	for _, a := range mesh.HostAddresses(n) {
@@ -53,11 +56,11 @@ func nodeOf(n *corev1.Node) node {
 }
 
 // settingsOf returns the servers' pool settings, oldest server first.
-func settingsOf(nodes []*corev1.Node) (all []setting) {
+func settingsOf(nodes []*corev1.Node) (all []poolSetting) {
 	for _, n := range oldestFirst(nodes) {
 		if text := n.Annotations[floating.PoolAnnotation]; text != "" {
 			if pool, err := floating.ParsePool(text); err == nil {
-				all = append(all, setting{n.Name, pool})
+				all = append(all, poolSetting{n.Name, pool})
 			}
 		}
 	}
@@ -74,7 +77,7 @@ func recoverTable(nodes []*corev1.Node) (t floating.Table) {
 	return t
 }
 
-func isLocal(svc *corev1.Service) bool {
+func hasLocalPolicy(svc *corev1.Service) bool {
 	return svc != nil && svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 }
 
@@ -97,7 +100,7 @@ func serviceRequests(replica *journal.State, pool floating.Pool) (all []request)
 	})
 	for _, svc := range oldestFirst(services) {
 		var endpoints map[string]bool
-		if isLocal(svc) {
+		if hasLocalPolicy(svc) {
 			endpoints = servingNodes(replica, svc)
 		}
 		all = append(all, withEndpoints(pool.Serves(floating.RequestsOf(svc)), endpoints)...)
@@ -105,7 +108,8 @@ func serviceRequests(replica *journal.State, pool floating.Pool) (all []request)
 	return all
 }
 
-// servingNodes returns the value of request.endpoints, by the rules of netproxy/ruleset.
+// servingNodes returns the nodes with a serving endpoint of svc, by the rules of netproxy/ruleset. The value is
+// true if one of the node's endpoints is ready.
 func servingNodes(replica *journal.State, svc *corev1.Service) map[string]bool {
 	nodes := map[string]bool{}
 	for _, slice := range reconcile.Objects[*discoveryv1.EndpointSlice](replica.List(endpointSlices, svc.Namespace)) {
@@ -123,38 +127,40 @@ func servingNodes(replica *journal.State, svc *corev1.Service) map[string]bool {
 	return nodes
 }
 
-// concerns reports whether a change may affect a decision. Until a server has the setting or
-// a table exists (configured), only the arrival of either does.
-func concerns(hub *journal.Hub, c journal.Changed, configured bool) bool {
+// affectsPlan reports whether a change may affect a decision. Until a server sets --address-pool or an allocation
+// table exists (configured), only the arrival of either does.
+func affectsPlan(hub *journal.Hub, c journal.Changed, configured bool) bool {
 	key := cmp.Or(c.New, c.Old).Key
 	if key.Resource == api.ConfigMaps || !configured && key.Resource != "nodes" {
 		return key == floating.Key || configured && gatewayapi.IsConfig(key)
 	}
 	if key.Resource == ingressapi.Ingresses {
+		// A new Ingress matters only while the ingress has no address.
 		return c.Old == nil && !floating.Read(hub).AddressOf(floating.Ingress).IsValid()
 	}
 	was, is := reconcile.Object(c.Old), reconcile.Object(c.New)
 	switch key.Resource {
 	case "nodes":
-		a, _ := was.(*corev1.Node)
-		b, _ := is.(*corev1.Node)
+		oldObj, _ := was.(*corev1.Node)
+		newObj, _ := is.(*corev1.Node)
 		if !configured {
-			return b != nil && b.Annotations[floating.PoolAnnotation] != ""
+			return newObj != nil && newObj.Annotations[floating.PoolAnnotation] != ""
 		}
-		return a == nil || b == nil || !reflect.DeepEqual(nodeOf(a), nodeOf(b)) ||
-			a.Annotations[ingressapi.NodeAnnotation] != b.Annotations[ingressapi.NodeAnnotation] ||
-			a.Annotations[floating.PoolAnnotation] != b.Annotations[floating.PoolAnnotation] ||
-			a.Annotations[floating.GrantsAnnotation] != b.Annotations[floating.GrantsAnnotation]
+		return oldObj == nil || newObj == nil || !reflect.DeepEqual(nodeOf(oldObj), nodeOf(newObj)) ||
+			oldObj.Annotations[ingressapi.NodeAnnotation] != newObj.Annotations[ingressapi.NodeAnnotation] ||
+			oldObj.Annotations[floating.PoolAnnotation] != newObj.Annotations[floating.PoolAnnotation] ||
+			oldObj.Annotations[floating.GrantsAnnotation] != newObj.Annotations[floating.GrantsAnnotation]
 	case "services":
-		a, _ := was.(*corev1.Service)
-		b, _ := is.(*corev1.Service)
-		before, after := floating.RequestsOf(a), floating.RequestsOf(b)
+		oldObj, _ := was.(*corev1.Service)
+		newObj, _ := is.(*corev1.Service)
+		before, after := floating.RequestsOf(oldObj), floating.RequestsOf(newObj)
 		if !reflect.DeepEqual(before, after) {
 			return true
 		}
-		policyChanged := len(after) > 0 && isLocal(a) != isLocal(b)
-		return policyChanged || !slices.Equal(externalIPs(a), externalIPs(b))
+		policyChanged := len(after) > 0 && hasLocalPolicy(oldObj) != hasLocalPolicy(newObj)
+		return policyChanged || !slices.Equal(externalIPs(oldObj), externalIPs(newObj))
 	}
+	// An EndpointSlice matters only for a Service with externalTrafficPolicy: Local that requests an address.
 	return slices.ContainsFunc([]api.Object{was, is}, func(slice api.Object) bool {
 		if slice == nil {
 			return false
@@ -162,6 +168,6 @@ func concerns(hub *journal.Hub, c journal.Changed, configured bool) bool {
 		name := slice.GetLabels()[discoveryv1.LabelServiceName]
 		svc, _ := reconcile.Lookup(hub)(api.Key{Resource: "services", Namespace: key.Namespace, Name: name}).(*corev1.Service)
 		_, requests := floating.RequestOf(svc)
-		return requests && isLocal(svc)
+		return requests && hasLocalPolicy(svc)
 	})
 }

@@ -8,9 +8,12 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 )
 
-// share adds r to the owners of the lowest address that it can share, and reports whether there is
+// Several owners, such as LoadBalancer Services, can share one floating address. In this file, owners maps each
+// address to the requests that use it.
+
+// tryShare adds r to the owners of the lowest address that it can share, and reports whether there is
 // one. If that address is still being probed, r waits with its other owners.
-func share(t *floating.Table, r floating.Request, owners map[netip.Addr][]floating.Request) bool {
+func tryShare(t *floating.Table, r floating.Request, owners map[netip.Addr][]floating.Request) bool {
 	if !r.Shares() {
 		return false
 	}
@@ -28,22 +31,23 @@ func share(t *floating.Table, r floating.Request, owners map[netip.Addr][]floati
 	return false
 }
 
-// keeps reports whether r keeps its address a, given the stored owners of each address.
-func keeps(r floating.Request, a netip.Addr, pool floating.Pool, owners map[netip.Addr][]floating.Request) bool {
+// keepsAddress reports whether r keeps its current address, given the stored owners of each address. If r
+// specifies another address but tolerates the current one, it moves only once the other is available.
+func keepsAddress(r floating.Request, current netip.Addr, pool floating.Pool, owners map[netip.Addr][]floating.Request) bool {
 	requested, _ := netip.ParseAddr(r.Address) // no pool contains the zero Addr
 	switch {
-	case !pool.Contains(a):
+	case !pool.Contains(current):
 		return false
-	case r.Accepts(a):
+	case r.Accepts(current):
 		return true
-	case !r.Tolerates(a):
+	case !r.Tolerates(current):
 		return false
 	}
 	requestedIsAvailable := pool.Contains(requested) && r.CanJoin(owners[requested])
 	return !requestedIsAvailable
 }
 
-// distinct returns the first of the sorted allocations of each address.
-func distinct(allocations []floating.Allocation) []floating.Allocation {
+// onePerAddress returns the first of the sorted allocations of each address.
+func onePerAddress(allocations []floating.Allocation) []floating.Allocation {
 	return slices.CompactFunc(slices.Clone(allocations), func(a, b floating.Allocation) bool { return a.Address == b.Address })
 }

@@ -11,6 +11,9 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 )
 
+// This file plans the floating addresses: which address of the pool each owner (the API, the ingress, a Service or
+// a Gateway) gets, and which node holds it, that is, answers ARP or NDP for it.
+
 const (
 	// probeEvery is the period of the probes for holders.
 	probeEvery = 500 * time.Millisecond
@@ -28,22 +31,22 @@ const (
 	// address. It is finite, because the cluster may be recovered without that server.
 	quorumLease = 10 * time.Minute
 
-	// maxWitnesses bounds the nodes that are probed only to test the leader's own link to a subnet.
-	maxWitnesses = 3
+	// maxReferenceNodes bounds the nodes that are probed only to test the leader's own link to a subnet.
+	maxReferenceNodes = 3
 )
 
 // node is what the decisions depend on in a Node.
 type node struct {
-	name      string
-	journalID string       // empty on a worker node
-	addresses []netip.Addr // the internal address first
-	ready     bool
-	cordoned  bool
-	excluded  bool          // from load balancers
-	witness   bool          // the role, which holds no address
-	silence   time.Duration // its own failure timeout; zero for the cluster's
-	refusal   floating.Refusal
-	ingress   int // the number of ports on which it serves Ingresses
+	name           string
+	journalID      string       // empty on a worker node
+	addresses      []netip.Addr // the internal address first
+	ready          bool
+	cordoned       bool
+	excluded       bool             // from load balancers
+	witness        bool             // the role, which holds no address
+	failureTimeout time.Duration    // its own failure timeout; zero for the cluster's
+	refusal        floating.Refusal // the node's own report of why its addresses should move
+	ingressPorts   int              // the number of ports on which it serves Ingresses
 }
 
 // addressIn returns the node's address in subnet, or its internal address if subnet is invalid.
@@ -78,8 +81,8 @@ type request struct {
 	endpoints map[string]bool
 }
 
-// cluster is the input of a decision.
-type cluster struct {
+// planInput is the input of a decision.
+type planInput struct {
 	table    floating.Table // as stored
 	pool     floating.Pool
 	nodes    []node    // sorted by name
@@ -101,32 +104,32 @@ type vacancy struct {
 // state allocates addresses and selects their holders. It remembers only the results of
 // probes, which a new leader repeats. Its methods read no clock and do no I/O.
 type state struct {
-	self  string    // the leader's node
-	began time.Time // of the term
+	self      string    // the leader's node
+	termStart time.Time // of the term
 
-	silent    map[netip.Addr]bool // the nodes' addresses that did not answer
-	lagging   map[string]bool     // the servers that do not respond to the journal, by ID
-	vacancies map[netip.Addr]vacancy
-	retrying  bool // the last round could not probe an address in round.vacant
+	unreachable map[netip.Addr]bool // the nodes' addresses that did not answer
+	lagging     map[string]bool     // the servers that do not respond to the journal, by ID
+	vacancies   map[netip.Addr]vacancy
+	retrying    bool // the last round could not probe an address in probeRound.vacant
 }
 
 func newState(self string, now time.Time) state {
-	return state{self: self, began: now, silent: map[netip.Addr]bool{}, lagging: map[string]bool{}, vacancies: map[netip.Addr]vacancy{}}
+	return state{self: self, termStart: now, unreachable: map[netip.Addr]bool{}, lagging: map[string]bool{}, vacancies: map[netip.Addr]vacancy{}}
 }
 
-// round is what to probe.
-type round struct {
-	leader  netip.Addr // the leader's internal address, which is not probed
-	nodes   []netip.Addr
-	servers bool         // their contact with the journal
-	vacant  []netip.Addr // addresses that are about to be allocated, or whose subnet is unknown
+// probeRound is what to probe.
+type probeRound struct {
+	leader       netip.Addr // the leader's internal address, which is not probed
+	nodes        []netip.Addr
+	checkServers bool         // their contact with the journal
+	vacant       []netip.Addr // addresses that are about to be allocated, or whose subnet is unknown
 }
 
-func (r round) empty() bool { return len(r.nodes) == 0 && len(r.vacant) == 0 && !r.servers }
+func (r probeRound) empty() bool { return len(r.nodes) == 0 && len(r.vacant) == 0 && !r.checkServers }
 
-// probed takes the results of a round, and reports whether they may change a decision.
+// recordProbes takes the results of a round, and reports whether they may change a decision.
 // contact is the time since each server last responded, which is negative if it never has.
-func (s *state) probed(r round, results map[netip.Addr]floating.ProbeResult, contact map[string]time.Duration, now time.Time) (changed bool) {
+func (s *state) recordProbes(r probeRound, results map[netip.Addr]floating.ProbeResult, contact map[string]time.Duration, now time.Time) (changed bool) {
 	silent, lagging := map[netip.Addr]bool{}, map[string]bool{}
 	working := map[netip.Prefix]bool{}
 	for _, a := range r.nodes {
@@ -136,15 +139,15 @@ func (s *state) probed(r round, results map[netip.Addr]floating.ProbeResult, con
 	}
 	for _, a := range r.nodes {
 		// If no node in a subnet answers, the leader's own link may be at fault. The subnet of its
-		// internal address needs no witness: a leader that is cut off there loses its quorum.
+		// internal address needs no reference node: a leader that is cut off there loses its quorum.
 		result := results[a]
 		linkWorks := working[result.Subnet] || result.Subnet.Contains(r.leader)
-		if result.Silent() && (linkWorks || s.silent[a]) {
+		if result.Silent() && (linkWorks || s.unreachable[a]) {
 			silent[a] = true
 		}
 	}
 	for id, since := range contact {
-		neverResponded := since < 0 && now.Sub(s.began) >= probeEvery
+		neverResponded := since < 0 && now.Sub(s.termStart) >= probeEvery
 		if since > contactTimeout || neverResponded {
 			lagging[id] = true
 		}
@@ -157,21 +160,21 @@ func (s *state) probed(r round, results map[netip.Addr]floating.ProbeResult, con
 			s.retrying = true
 		}
 	}
-	changed = changed || !maps.Equal(silent, s.silent) || !maps.Equal(lagging, s.lagging)
-	s.silent, s.lagging = silent, lagging
+	changed = changed || !maps.Equal(silent, s.unreachable) || !maps.Equal(lagging, s.lagging)
+	s.unreachable, s.lagging = silent, lagging
 	return changed
 }
 
 // plan returns the table as it should be, and what to probe next.
-func (s *state) plan(c cluster, now time.Time) (floating.Table, round) {
+func (s *state) plan(c planInput, now time.Time) (floating.Table, probeRound) {
 	if c.pool.Empty() {
-		return floating.Table{}, round{}
+		return floating.Table{}, probeRound{}
 	}
 	requests := requestsOf(c)
 	t, vacant := s.allocate(c, requests, now)
 	vacant = append(vacant, s.fillSubnets(t.Allocations, now)...)
 	load := map[string]int{}
-	for _, a := range distinct(t.Allocations) {
+	for _, a := range onePerAddress(t.Allocations) {
 		load[a.Node]++
 	}
 	byOwner := make(map[floating.Owner]request, len(requests))
@@ -179,19 +182,19 @@ func (s *state) plan(c cluster, now time.Time) (floating.Table, round) {
 		byOwner[r.Owner] = r
 	}
 	for _, g := range groupsOf(t.Allocations) { // the owners in a group have the same possible holders
-		g.move(s.holder(*g[0], byOwner[g[0].Owner], c.nodes, load, g[1:]...), c, load)
+		g.moveTo(s.selectHolder(*g[0], byOwner[g[0].Owner], c.nodes, load, g[1:]...), c, load)
 	}
-	r := s.watch(t, c.nodes)
+	r := s.planProbes(t, c.nodes)
 	r.vacant = vacant
 	return t, r
 }
 
 // requestsOf returns the requests in the order in which they are served: those for a specific
 // address first. The ingress requests an address once a node serves it, and then keeps it.
-func requestsOf(c cluster) []request {
+func requestsOf(c planInput) []request {
 	var specific []request
 	rest := withEndpoints(c.pool.Serves(floating.API.Requests()), nil)
-	servesIngresses := func(n node) bool { return n.ingress > 0 }
+	servesIngresses := func(n node) bool { return n.ingressPorts > 0 }
 	ingressHasAddress := c.table.AddressOf(floating.Ingress).IsValid()
 	if ingressHasAddress || !c.noIngresses && slices.ContainsFunc(c.nodes, servesIngresses) {
 		rest = append(rest, withEndpoints(c.pool.Serves(floating.Ingress.Requests()), nil)...)
@@ -231,8 +234,8 @@ func candidates(pool floating.Pool, pending []request) []netip.Addr {
 
 // allocate keeps the valid allocations and adds new ones. An address is allocated only after
 // a probe has found it vacant; unchecked lists the addresses to probe.
-func (s *state) allocate(c cluster, requests []request, now time.Time) (t floating.Table, unchecked []netip.Addr) {
-	t = floating.Table{Pool: c.pool, APIPort: c.table.APIPort}
+func (s *state) allocate(c planInput, requests []request, now time.Time) (table floating.Table, unchecked []netip.Addr) {
+	table = floating.Table{Pool: c.pool, APIPort: c.table.APIPort}
 	for _, a := range c.table.InUse { // by a previous leader's probe
 		if _, known := s.vacancies[a]; !known {
 			s.vacancies[a] = vacancy{inUse: true}
@@ -251,16 +254,17 @@ func (s *state) allocate(c cluster, requests []request, now time.Time) (t floati
 	for _, a := range c.table.Allocations {
 		stored[slot{a.Owner, clusternet.FamilyOf(a.Address)}] = a
 	}
-	before := map[netip.Addr][]floating.Request{}
+	storedOwners := map[netip.Addr][]floating.Request{}
 	for _, r := range requests {
 		if a, ok := stored[slot{r.Owner, r.Family}]; ok {
-			before[a.Address] = append(before[a.Address], r.Request)
+			storedOwners[a.Address] = append(storedOwners[a.Address], r.Request)
 		}
 	}
+	// Keep the stored allocations that are still valid.
 	var pending []request
 	for _, r := range requests {
-		if a, ok := stored[slot{r.Owner, r.Family}]; ok && keeps(r.Request, a.Address, c.pool, before) && r.CanJoin(owners[a.Address]) {
-			t.Allocations, owners[a.Address] = append(t.Allocations, a), append(owners[a.Address], r.Request)
+		if a, ok := stored[slot{r.Owner, r.Family}]; ok && keepsAddress(r.Request, a.Address, c.pool, storedOwners) && r.CanJoin(owners[a.Address]) {
+			table.Allocations, owners[a.Address] = append(table.Allocations, a), append(owners[a.Address], r.Request)
 		} else {
 			pending = append(pending, r)
 		}
@@ -270,9 +274,10 @@ func (s *state) allocate(c cluster, requests []request, now time.Time) (t floati
 			s.vacancies[a.Address] = vacancy{subnet: a.Subnet, expires: now.Add(vacancyTTL)}
 		}
 	}
+	// Give each remaining request a shared address, or else the lowest free one that it accepts.
 	free := slices.DeleteFunc(candidates(c.pool, pending), func(a netip.Addr) bool { return owners[a] != nil })
 	for _, r := range pending {
-		if share(&t, r.Request, owners) {
+		if tryShare(&table, r.Request, owners) {
 			continue
 		}
 		var inUse []netip.Addr
@@ -287,26 +292,26 @@ func (s *state) allocate(c cluster, requests []request, now time.Time) (t floati
 			return true
 		})
 		if i < 0 {
-			t.InUse = append(t.InUse, inUse...)
+			table.InUse = append(table.InUse, inUse...)
 			continue
 		}
 		if v := s.vacancies[free[i]]; now.Before(v.expires) {
-			t.Allocations = append(t.Allocations, floating.Allocation{Address: free[i], Owner: r.Owner, Subnet: v.subnet})
+			table.Allocations = append(table.Allocations, floating.Allocation{Address: free[i], Owner: r.Owner, Subnet: v.subnet})
 		} else {
 			unchecked = append(unchecked, free[i])
 		}
 		owners[free[i]] = []floating.Request{r.Request}
 		free = slices.Delete(free, i, i+1)
 	}
-	slices.SortStableFunc(t.Allocations, func(a, b floating.Allocation) int { return a.Address.Compare(b.Address) })
-	slices.SortFunc(t.InUse, netip.Addr.Compare)
-	t.InUse = slices.Compact(t.InUse)
-	for _, a := range t.InUse {
+	slices.SortStableFunc(table.Allocations, func(a, b floating.Allocation) int { return a.Address.Compare(b.Address) })
+	slices.SortFunc(table.InUse, netip.Addr.Compare)
+	table.InUse = slices.Compact(table.InUse)
+	for _, a := range table.InUse {
 		if !reserved[a] && !now.Before(s.vacancies[a].expires) {
 			unchecked = append(unchecked, a)
 		}
 	}
-	return t, unchecked
+	return table, unchecked
 }
 
 // fillSubnets sets the subnets that were unknown at allocation, or lost with the table, and
@@ -336,42 +341,43 @@ const (
 	ineligible      // it must not hold the address
 )
 
-func (s *state) rank(n node, a floating.Allocation, r request, others []*floating.Allocation) (k rank) {
-	at, isAPI := n.addressFor(a), a.Owner == floating.API
+// rank rates n as the holder of a and of the other allocations in its group.
+func (s *state) rank(n node, a floating.Allocation, r request, others []*floating.Allocation) (penalty rank) {
+	nodeIP, isAPI := n.addressFor(a), a.Owner == floating.API
 	ready, serves := r.endpoints[n.name]
 	switch {
-	case !at.IsValid() || n.witness || n.refusal == floating.Stopping,
+	case !nodeIP.IsValid() || n.witness || n.refusal == floating.Stopping,
 		isAPI && (n.journalID == "" || n.refusal == floating.Restarting),
 		!isAPI && n.excluded:
 		return ineligible
-	case !n.ready || s.silent[at] || at.Is6() && s.silent[n.addresses[0]],
+	case !n.ready || s.unreachable[nodeIP] || nodeIP.Is6() && s.unreachable[n.addresses[0]],
 		isAPI && s.lagging[n.journalID],
-		a.Owner == floating.Ingress && n.ingress == 0,
+		a.Owner == floating.Ingress && n.ingressPorts == 0,
 		r.endpoints != nil && !serves:
 		return unfit
 	}
 	if n.cordoned {
-		k |= cordoned
+		penalty |= cordoned
 	}
 	noReadyEndpoint := r.endpoints != nil && !ready
-	partialIngress := a.Owner == floating.Ingress && n.ingress == 1
+	partialIngress := a.Owner == floating.Ingress && n.ingressPorts == 1
 	if noReadyEndpoint || partialIngress {
-		k |= degraded
+		penalty |= degraded
 	}
 	for _, other := range others { // a missing second family must not take the first out of service
-		if at := n.addressFor(*other); !at.IsValid() || s.silent[at] {
-			k |= degraded
+		if nodeIP := n.addressFor(*other); !nodeIP.IsValid() || s.unreachable[nodeIP] {
+			penalty |= degraded
 		}
 	}
 	if n.refusal == floating.Failing {
-		k |= failing
+		penalty |= failing
 	}
-	return k
+	return penalty
 }
 
-// holder selects the node for an address and the others of its group. A move breaks connections, so the
+// selectHolder selects the node for an address and the others of its group. A move breaks connections, so the
 // current holder stays unless another node has a better rank. Among equals, the fewest addresses win.
-func (s *state) holder(a floating.Allocation, r request, nodes []node, load map[string]int, others ...*floating.Allocation) string {
+func (s *state) selectHolder(a floating.Allocation, r request, nodes []node, load map[string]int, others ...*floating.Allocation) string {
 	current, best, bestRank := ineligible, "", unfit
 	if n, ok := findNode(nodes, a.Node); ok {
 		if current = s.rank(n, a, r, others); current == 0 {
@@ -397,20 +403,20 @@ func findNode(nodes []node, name string) (node, bool) {
 	return nodes[i], true
 }
 
-// watch returns the probes for the holders, and for the suspected nodes until they answer
+// planProbes returns the probes for the holders, and for the suspected nodes until they answer
 // again or are no longer ready. The cost is independent of the number of other nodes.
-func (s *state) watch(t floating.Table, nodes []node) (r round) {
+func (s *state) planProbes(t floating.Table, nodes []node) (r probeRound) {
 	self, _ := findNode(nodes, s.self)
 	r.leader = self.addressIn(netip.Prefix{})
 	witnessed := map[netip.Prefix]bool{}
 	for _, a := range t.Allocations {
 		if n, ok := findNode(nodes, a.Node); ok && n.name != s.self && n.ready {
-			if r.nodes = append(r.nodes, n.addressFor(a)); a.Address.Is6() { // the internal subnet needs no witness
+			if r.nodes = append(r.nodes, n.addressFor(a)); a.Address.Is6() { // the internal subnet needs no reference node
 				r.nodes = append(r.nodes, n.addressIn(netip.Prefix{}))
 			}
-			r.servers = r.servers || a.Owner == floating.API
+			r.checkServers = r.checkServers || a.Owner == floating.API
 			if a.Subnet.IsValid() && !a.Subnet.Contains(r.leader) && !witnessed[a.Subnet] {
-				r.nodes, witnessed[a.Subnet] = append(r.nodes, s.witnesses(a.Subnet, nodes)...), true
+				r.nodes, witnessed[a.Subnet] = append(r.nodes, s.referenceNodes(a.Subnet, nodes)...), true
 			}
 		}
 	}
@@ -419,24 +425,24 @@ func (s *state) watch(t floating.Table, nodes []node) (r round) {
 		if !n.ready {
 			continue
 		}
-		r.servers = r.servers || s.lagging[n.journalID]
+		r.checkServers = r.checkServers || s.lagging[n.journalID]
 		for _, a := range n.addresses {
-			if s.silent[a] {
+			if s.unreachable[a] {
 				r.nodes, suspected[a] = append(r.nodes, a), true
 			}
 		}
 	}
-	s.silent = suspected
+	s.unreachable = suspected
 	slices.SortFunc(r.nodes, netip.Addr.Compare)
 	r.nodes = slices.Compact(r.nodes)
 	return r
 }
 
-// witnesses returns the addresses of a few other nodes in subnet that should answer a probe.
-func (s *state) witnesses(subnet netip.Prefix, nodes []node) (all []netip.Addr) {
+// referenceNodes returns the addresses of a few other nodes in subnet that should answer a probe.
+func (s *state) referenceNodes(subnet netip.Prefix, nodes []node) (all []netip.Addr) {
 	for _, n := range nodes {
-		if at := n.addressIn(subnet); at.IsValid() && n.ready && n.name != s.self && !s.silent[at] {
-			if all = append(all, at); len(all) == maxWitnesses {
+		if at := n.addressIn(subnet); at.IsValid() && n.ready && n.name != s.self && !s.unreachable[at] {
+			if all = append(all, at); len(all) == maxReferenceNodes {
 				break
 			}
 		}
@@ -444,8 +450,8 @@ func (s *state) witnesses(subnet netip.Prefix, nodes []node) (all []netip.Addr) 
 	return all
 }
 
-// grants returns each node's grants. silence is the node failure timeout.
-func grants(t floating.Table, nodes []node, silence time.Duration) map[string][]floating.Grant {
+// grants returns the addresses that each node may hold, with the duration of their leases.
+func grants(t floating.Table, nodes []node, failureTimeout time.Duration) map[string][]floating.Grant {
 	servers := 0
 	for _, n := range nodes {
 		if n.journalID != "" {
@@ -453,12 +459,12 @@ func grants(t floating.Table, nodes []node, silence time.Duration) map[string][]
 		}
 	}
 	all := map[string][]floating.Grant{}
-	for _, a := range distinct(t.Allocations) {
+	for _, a := range onePerAddress(t.Allocations) {
 		n, ok := findNode(nodes, a.Node)
 		if !ok {
 			continue
 		}
-		lease := cmp.Or(n.silence, silence) + leaseMargin
+		lease := cmp.Or(n.failureTimeout, failureTimeout) + leaseMargin
 		switch {
 		case n.journalID != "" && servers < 3:
 			lease = max(lease, quorumLease)
@@ -470,20 +476,20 @@ func grants(t floating.Table, nodes []node, silence time.Duration) map[string][]
 	return all
 }
 
-// setting is one server's --address-pool.
-type setting struct {
+// poolSetting is one server's --address-pool.
+type poolSetting struct {
 	node string
 	pool floating.Pool
 }
 
 // choosePool returns the cluster's pool. It changes only if all servers that have the setting
 // agree. While no pool is stored, the first setting wins.
-func choosePool(stored floating.Pool, isStored bool, settings []setting) floating.Pool {
+func choosePool(stored floating.Pool, isStored bool, settings []poolSetting) floating.Pool {
 	if len(settings) == 0 {
 		return stored
 	}
 	first := settings[0].pool
-	if isStored && slices.ContainsFunc(settings, func(s setting) bool { return s.pool.String() != first.String() }) {
+	if isStored && slices.ContainsFunc(settings, func(s poolSetting) bool { return s.pool.String() != first.String() }) {
 		return stored
 	}
 	return first

@@ -26,7 +26,7 @@ func mustPool(text string) floating.Pool {
 
 // world drives the state against simulated hosts: three servers and two workers.
 type world struct {
-	cluster
+	planInput
 	state       state
 	now         time.Time
 	unreachable map[string]bool // crashed or partitioned from the leader
@@ -39,7 +39,7 @@ func newWorld() *world {
 	w := &world{now: time.Unix(1e9, 0), unreachable: map[string]bool{}, agentDown: map[string]bool{}, foreign: onLAN(202)}
 	w.pool = mustPool("10.0.0.5,10.0.0.200-10.0.0.205") // with a node's address
 	for i := 1; i <= 5; i++ {
-		n := node{name: fmt.Sprint("n", i), addresses: []netip.Addr{onLAN(i)}, ready: true, ingress: 2}
+		n := node{name: fmt.Sprint("n", i), addresses: []netip.Addr{onLAN(i)}, ready: true, ingressPorts: 2}
 		if i <= 3 {
 			n.journalID = n.name
 		}
@@ -62,20 +62,20 @@ func (w *world) run(t *testing.T, rounds int) {
 			if slices.Contains(r.nodes, n.addresses[0]) {
 				results[n.addresses[0]] = floating.ProbeResult{Subnet: lan, Answered: !w.unreachable[n.name]}
 			}
-			if r.servers && n.journalID != "" && (w.unreachable[n.name] || w.agentDown[n.name]) {
+			if r.checkServers && n.journalID != "" && (w.unreachable[n.name] || w.agentDown[n.name]) {
 				contact[n.journalID] = 2 * contactTimeout
 			}
 		}
 		w.now = w.now.Add(probeEvery)
-		w.state.probed(r, results, contact, w.now)
+		w.state.recordProbes(r, results, contact, w.now)
 	}
 	w.plan(t)
 }
 
 // plan stores the next table and checks what must always hold.
-func (w *world) plan(t *testing.T) round {
+func (w *world) plan(t *testing.T) probeRound {
 	t.Helper()
-	table, r := w.state.plan(w.cluster, w.now)
+	table, r := w.state.plan(w.planInput, w.now)
 	addresses, owners := map[netip.Addr]bool{}, map[floating.Owner]bool{}
 	for _, a := range table.Allocations {
 		if addresses[a.Address] || owners[a.Owner] || !w.pool.Contains(a.Address) || a.Address == w.foreign || a.Address == onLAN(5) {
@@ -91,7 +91,7 @@ func (w *world) plan(t *testing.T) round {
 		}
 	}
 	for _, a := range w.table.Allocations {
-		if !owners[a.Owner] && slices.ContainsFunc(requestsOf(w.cluster), func(r request) bool { return r.Owner == a.Owner }) {
+		if !owners[a.Owner] && slices.ContainsFunc(requestsOf(w.planInput), func(r request) bool { return r.Owner == a.Owner }) {
 			t.Fatalf("%+v was released", a)
 		}
 	}
@@ -147,7 +147,7 @@ func TestAddressesEndUpOnHealthyNodesAfterAnyFaults(t *testing.T) {
 					w.run(t, r.IntN(2))
 				}
 				w.run(t, 8)
-				for _, request := range requestsOf(w.cluster) {
+				for _, request := range requestsOf(w.planInput) {
 					a := w.table.Of(request.Owner)
 					if !a.Address.IsValid() {
 						if w.table.Problem(request.Request).Reason == "" {
@@ -206,7 +206,7 @@ func TestALeaderThatHearsNoNodeInTheSubnetMovesNothing(t *testing.T) {
 		for _, a := range r.nodes {
 			results[a] = floating.ProbeResult{Subnet: lan, Answered: answers(a)}
 		}
-		w.state.probed(r, results, nil, w.now)
+		w.state.recordProbes(r, results, nil, w.now)
 		w.plan(t)
 		return w.table.Of(floating.Ingress)
 	}
@@ -239,7 +239,7 @@ func TestHolderSelection(t *testing.T) {
 		"a node in another subnet gets none":      {service, nil, func(a, b *node) { a.cordoned, b.addresses[0] = true, netip.MustParseAddr("10.9.0.2") }, "a"},
 		"ready endpoints beat terminating ones":   {service, map[string]bool{"a": false, "b": true}, func(_, _ *node) {}, "b"},
 		"terminating endpoints are better than 0": {service, map[string]bool{"b": false}, func(_, _ *node) {}, "b"},
-		"the ingress needs both ports":            {floating.Ingress, nil, func(a, b *node) { a.ingress, b.ingress = 1, 2 }, "b"},
+		"the ingress needs both ports":            {floating.Ingress, nil, func(a, b *node) { a.ingressPorts, b.ingressPorts = 1, 2 }, "b"},
 	} {
 		nodes := []node{
 			{name: "a", journalID: "a", addresses: []netip.Addr{onLAN(1)}, ready: true},
@@ -247,7 +247,7 @@ func TestHolderSelection(t *testing.T) {
 		}
 		c.change(&nodes[0], &nodes[1])
 		s := newState("a", time.Time{})
-		if got := s.holder(floating.Allocation{Owner: c.owner, Subnet: lan, Node: "a"}, request{endpoints: c.endpoints}, nodes, nil); got != c.want {
+		if got := s.selectHolder(floating.Allocation{Owner: c.owner, Subnet: lan, Node: "a"}, request{endpoints: c.endpoints}, nodes, nil); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}

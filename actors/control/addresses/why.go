@@ -10,7 +10,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Explain implements [reconcile.Explainer].
+// Explain implements [reconcile.Explainer]. It gives "troupe why" the warnings about the pool of floating
+// addresses, or else the pool's usage.
 func (c *controller) Explain(api.Key, time.Time) *messages.Reason {
 	var problems []phrase.Text
 	for _, w := range c.warnings {
@@ -20,7 +21,7 @@ func (c *controller) Explain(api.Key, time.Time) *messages.Reason {
 		return why.Warn(why.Stuck(why.Code(c.warnings[0].Reason), "has a problem: %s", phrase.Join(problems, "; ")))
 	}
 	if t := floating.Read(c.config.Hub); t.Active() {
-		return why.Done("has allocated %d of the addresses in the pool %s", len(distinct(t.Allocations)), t.Pool)
+		return why.Done("has allocated %d of the addresses in the pool %s", len(onePerAddress(t.Allocations)), t.Pool)
 	}
 	return nil
 }

@@ -73,16 +73,16 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 	if !s.dirty {
 		return d
 	}
-	now := s.hub.Snapshot()
-	wanted := desiredAPIServices(now)
-	for _, r := range now.List(api.APIServices, "") {
-		is := reconcile.Object(r).(*apiregistrationv1.APIService)
-		_, serves := wanted[is.Name]
-		delete(wanted, is.Name) // an existing APIService is not replaced, even if a user created it
-		by := is.Labels[autoregister.AutoRegisterManagedLabel]
-		autoRegistered := by == builtIn || by == custom
-		if !serves && autoRegistered && is.Spec.Service == nil {
-			d.Changes = append(d.Changes, command.Change{Op: command.Delete, Key: r.Key, UID: is.UID})
+	snapshot := s.hub.Snapshot()
+	wanted := desiredAPIServices(snapshot)
+	for _, r := range snapshot.List(api.APIServices, "") {
+		stored := reconcile.Object(r).(*apiregistrationv1.APIService)
+		_, serves := wanted[stored.Name]
+		delete(wanted, stored.Name) // an existing APIService is not replaced, even if a user created it
+		managedBy := stored.Labels[autoregister.AutoRegisterManagedLabel]
+		autoRegistered := managedBy == builtIn || managedBy == custom
+		if !serves && autoRegistered && stored.Spec.Service == nil {
+			d.Changes = append(d.Changes, command.Change{Op: command.Delete, Key: r.Key, UID: stored.UID})
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
@@ -94,13 +94,13 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 }
 
 // desiredAPIServices returns an APIService for each served group version, by name.
-func desiredAPIServices(now *journal.State) map[string]*apiregistrationv1.APIService {
+func desiredAPIServices(snapshot *journal.State) map[string]*apiregistrationv1.APIService {
 	all := map[string]*apiregistrationv1.APIService{}
-	add := func(gv schema.GroupVersion, by string, group, version int) {
+	add := func(gv schema.GroupVersion, managedBy string, group, version int) {
 		name := gv.Version + "." + gv.Group
 		if all[name] == nil {
 			all[name] = &apiregistrationv1.APIService{
-				ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{autoregister.AutoRegisterManagedLabel: by}},
+				ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{autoregister.AutoRegisterManagedLabel: managedBy}},
 				Spec:       apiregistrationv1.APIServiceSpec{Group: gv.Group, Version: gv.Version, GroupPriorityMinimum: int32(group), VersionPriority: int32(version)},
 			}
 		}
@@ -110,14 +110,14 @@ func desiredAPIServices(now *journal.State) map[string]*apiregistrationv1.APISer
 			add(gv, builtIn, api.GroupPriority(gv.Group), api.VersionPriority)
 		}
 	}
-	for _, r := range now.List(api.Definitions, "") {
-		definition := r.Outline()
+	for _, r := range snapshot.List(api.Definitions, "") {
+		definition := r.Outline() // the CRD without its schemas
 		if definition == nil {
 			panic(fmt.Errorf("cannot decode %s", r.Key))
 		}
 		for _, v := range definition.Spec.Versions {
 			if v.Served {
-				add(schema.GroupVersion{Group: definition.Spec.Group, Version: v.Name}, custom, 1000, 100)
+				add(schema.GroupVersion{Group: definition.Spec.Group, Version: v.Name}, custom, 1000, 100) // the priorities that Kubernetes gives CRDs
 			}
 		}
 	}
@@ -129,20 +129,20 @@ func (s *state) syncAuthConfigMap() []command.Change {
 	if s.ca == nil || reconcile.Closing(s.hub, authConfigMap.Namespace) {
 		return nil
 	}
-	known := authData(s.ca())
-	is, _ := reconcile.Lookup(s.hub)(authConfigMap).(*corev1.ConfigMap)
-	if is == nil {
-		return []command.Change{create(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: authConfigMap.Namespace, Name: authConfigMap.Name}, Data: known})}
+	desired := authData(s.ca())
+	stored, _ := reconcile.Lookup(s.hub)(authConfigMap).(*corev1.ConfigMap)
+	if stored == nil {
+		return []command.Change{create(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: authConfigMap.Namespace, Name: authConfigMap.Name}, Data: desired})}
 	}
-	changed := is.DeepCopy()
+	changed := stored.DeepCopy()
 	if changed.Data == nil {
 		changed.Data = map[string]string{}
 	}
-	maps.Copy(changed.Data, known)
-	if maps.Equal(changed.Data, is.Data) {
+	maps.Copy(changed.Data, desired)
+	if maps.Equal(changed.Data, stored.Data) {
 		return nil
 	}
-	return []command.Change{{Op: command.Update, Key: authConfigMap, Object: changed, UID: is.UID, Version: api.VersionOf(is)}}
+	return []command.Change{{Op: command.Update, Key: authConfigMap, Object: changed, UID: stored.UID, Version: api.VersionOf(stored)}}
 }
 
 // authData returns the data of authConfigMap, with Kubernetes' keys.

@@ -5,7 +5,7 @@
 // Service with that name is not modified. The Decider runs in the control loop of package reconcile.
 package apiservice
 
-//lint:file-ignore SA1019 Endpoints are deprecated, and what clients of Kubernetes go on using
+//lint:file-ignore SA1019 Endpoints are deprecated, but Kubernetes clients still use them
 
 import (
 	"cmp"
@@ -32,8 +32,8 @@ import (
 var Resources = []string{"namespaces", "services", "endpoints", "nodes"}
 
 var (
-	namespace = api.Key{Resource: "namespaces", Name: api.APIService.Namespace}
-	endpoints = api.Key{Resource: "endpoints", Namespace: api.APIService.Namespace, Name: api.APIService.Name}
+	namespaceKey = api.Key{Resource: "namespaces", Name: api.APIService.Namespace}
+	endpointsKey = api.Key{Resource: "endpoints", Namespace: api.APIService.Namespace, Name: api.APIService.Name}
 )
 
 const (
@@ -49,20 +49,20 @@ const (
 	provider       = "kubernetes"
 )
 
-// New returns the controller's Decider factory. The Service gets the first address of all, if it is free.
+// New returns the controller's Decider factory. The Service gets the first address of serviceRange, if it is free.
 // standalone is the API address of a node that is not part of a cluster. In a cluster it is the zero value,
 // and the servers' addresses come from their Nodes.
-func New(hub *journal.Hub, all api.ServiceRange, standalone netip.AddrPort) func(mailbox.Work) reconcile.Decider {
+func New(hub *journal.Hub, serviceRange api.ServiceRange, standalone netip.AddrPort) func(mailbox.Work) reconcile.Decider {
 	return func(mailbox.Work) reconcile.Decider {
-		return &state{hub: hub, first: all.API(), standalone: standalone}
+		return &state{hub: hub, preferredIP: serviceRange.API(), standalone: standalone}
 	}
 }
 
 type state struct {
-	hub        *journal.Hub
-	first      netip.Addr
-	standalone netip.AddrPort
-	servers    map[string]netip.AddrPort // API addresses of healthy servers, by node name
+	hub         *journal.Hub
+	preferredIP netip.Addr
+	standalone  netip.AddrPort
+	servers     map[string]netip.AddrPort // API addresses of healthy servers, by node name
 }
 
 // Reset implements [reconcile.Follower].
@@ -87,7 +87,7 @@ func (s *state) Changed(all []journal.Changed) {
 func (s *state) trackServer(name string, o api.Object) {
 	delete(s.servers, name)
 	n, ok := o.(*corev1.Node)
-	if !ok || n.DeletionTimestamp != nil || n.Annotations[api.JournalAnnotation] == "" {
+	if !ok || n.DeletionTimestamp != nil || n.Annotations[api.JournalAnnotation] == "" { // only servers have that annotation
 		return
 	}
 	if at, err := netip.ParseAddrPort(api.AddressOf(n)); err == nil && !nodecondition.IsUnreachable(n) && liveness.FaultOf(n).Reason == "" {
@@ -97,27 +97,27 @@ func (s *state) trackServer(name string, o api.Object) {
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(time.Time) (d reconcile.Decision) {
-	if ns := s.get(namespace); ns == nil || ns.GetDeletionTimestamp() != nil {
+	if ns := s.get(namespaceKey); ns == nil || ns.GetDeletionTimestamp() != nil {
 		return d
 	}
 	svc, _ := s.get(api.APIService).(*corev1.Service)
-	at, _ := s.get(endpoints).(*corev1.Endpoints)
-	if svc != nil && !isManaged(svc, at) {
+	storedEndpoints, _ := s.get(endpointsKey).(*corev1.Endpoints)
+	if svc != nil && !isManaged(svc, storedEndpoints) {
 		return d
 	}
-	if is := s.desiredService(svc); svc == nil {
-		d.Changes = append(d.Changes, command.Change{Op: command.Create, Key: api.APIService, Object: is})
-	} else if !equality.Semantic.DeepEqual(svc, is) {
-		d.Changes = append(d.Changes, command.Replace(svc, is))
+	if desired := s.desiredService(svc); svc == nil {
+		d.Changes = append(d.Changes, command.Change{Op: command.Create, Key: api.APIService, Object: desired})
+	} else if !equality.Semantic.DeepEqual(svc, desired) {
+		d.Changes = append(d.Changes, command.Replace(svc, desired))
 	}
-	where := s.apiAddresses()
-	if len(where) == 0 {
+	addresses := s.apiAddresses()
+	if len(addresses) == 0 {
 		return d // stale endpoints are better than none
 	}
-	if is := desiredEndpoints(where, at); at == nil {
-		d.Changes = append(d.Changes, command.Change{Op: command.Create, Key: endpoints, Object: is})
-	} else if !equality.Semantic.DeepEqual(at, is) {
-		d.Changes = append(d.Changes, command.Replace(at, is))
+	if desired := desiredEndpoints(addresses, storedEndpoints); storedEndpoints == nil {
+		d.Changes = append(d.Changes, command.Change{Op: command.Create, Key: endpointsKey, Object: desired})
+	} else if !equality.Semantic.DeepEqual(storedEndpoints, desired) {
+		d.Changes = append(d.Changes, command.Replace(storedEndpoints, desired))
 	}
 	return d
 }
@@ -126,13 +126,13 @@ func (s *state) get(key api.Key) api.Object { return reconcile.Lookup(s.hub)(key
 
 // isManaged reports whether svc is the built-in Service. It is not if a user created it or wrote its
 // Endpoints.
-func isManaged(svc *corev1.Service, at *corev1.Endpoints) bool {
+func isManaged(svc *corev1.Service, storedEndpoints *corev1.Endpoints) bool {
 	labelled := svc.Labels[labelComponent] == component && svc.Labels[labelProvider] == provider
-	if at == nil {
+	if storedEndpoints == nil {
 		return labelled
 	}
-	by := at.Labels[managedBy]
-	return by == component || by != "" && labelled // if a selector was added, another controller has written the Endpoints
+	manager := storedEndpoints.Labels[managedBy]
+	return manager == component || manager != "" && labelled // if a selector was added, another controller has written the Endpoints
 }
 
 // apiAddresses returns the sorted addresses that serve the API.
@@ -145,47 +145,47 @@ func (s *state) apiAddresses() []netip.AddrPort {
 
 // desiredService returns the desired Service. was is the stored one, or nil.
 func (s *state) desiredService(was *corev1.Service) *corev1.Service {
-	is := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: api.APIService.Namespace, Name: api.APIService.Name}}
+	desired := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: api.APIService.Namespace, Name: api.APIService.Name}}
 	if was != nil {
-		is = was.DeepCopy()
+		desired = was.DeepCopy()
 	}
-	address := is.Spec.ClusterIP
+	address := desired.Spec.ClusterIP
 	if _, err := netip.ParseAddr(address); err != nil { // not allocated yet, or cleared by a user
-		address = s.first.String()
+		address = s.preferredIP.String()
 		if len(s.hub.Index(api.AddressTerm(address), api.APIService.Resource)) > 0 {
 			address = api.AnyClusterIP // an older Service has the address and keeps it
 		}
 	}
-	is.TypeMeta = metav1.TypeMeta{APIVersion: "v1", Kind: "Service"}
-	metav1.SetMetaDataLabel(&is.ObjectMeta, labelComponent, component)
-	metav1.SetMetaDataLabel(&is.ObjectMeta, labelProvider, provider)
-	is.Spec = corev1.ServiceSpec{
+	desired.TypeMeta = metav1.TypeMeta{APIVersion: "v1", Kind: "Service"}
+	metav1.SetMetaDataLabel(&desired.ObjectMeta, labelComponent, component)
+	metav1.SetMetaDataLabel(&desired.ObjectMeta, labelProvider, provider)
+	desired.Spec = corev1.ServiceSpec{
 		Type: corev1.ServiceTypeClusterIP, ClusterIP: address, ClusterIPs: []string{address},
 		IPFamilies: []corev1.IPFamily{corev1.IPv4Protocol}, IPFamilyPolicy: new(corev1.IPFamilyPolicySingleStack),
 		SessionAffinity: corev1.ServiceAffinityNone, InternalTrafficPolicy: new(corev1.ServiceInternalTrafficPolicyCluster),
 		Ports: []corev1.ServicePort{{Name: portName, Protocol: corev1.ProtocolTCP, Port: port, TargetPort: intstr.FromString(portName)}},
 	}
-	return is
+	return desired
 }
 
 // desiredEndpoints returns the desired Endpoints. was is the stored object, or nil. The EndpointSlices are
 // mirrored from it.
-func desiredEndpoints(where []netip.AddrPort, was *corev1.Endpoints) *corev1.Endpoints {
-	is := &corev1.Endpoints{ObjectMeta: metav1.ObjectMeta{Namespace: endpoints.Namespace, Name: endpoints.Name}}
+func desiredEndpoints(addresses []netip.AddrPort, was *corev1.Endpoints) *corev1.Endpoints {
+	desired := &corev1.Endpoints{ObjectMeta: metav1.ObjectMeta{Namespace: endpointsKey.Namespace, Name: endpointsKey.Name}}
 	if was != nil {
-		is = was.DeepCopy()
+		desired = was.DeepCopy()
 	}
-	is.TypeMeta = metav1.TypeMeta{APIVersion: "v1", Kind: "Endpoints"}
-	metav1.SetMetaDataLabel(&is.ObjectMeta, managedBy, component)
-	is.Subsets = nil
-	for _, at := range slices.SortedStableFunc(slices.Values(where), func(a, b netip.AddrPort) int { return cmp.Compare(a.Port(), b.Port()) }) {
-		if n := len(is.Subsets); n == 0 || is.Subsets[n-1].Ports[0].Port != int32(at.Port()) {
-			is.Subsets = append(is.Subsets, corev1.EndpointSubset{
-				Ports: []corev1.EndpointPort{{Name: portName, Port: int32(at.Port()), Protocol: corev1.ProtocolTCP}},
+	desired.TypeMeta = metav1.TypeMeta{APIVersion: "v1", Kind: "Endpoints"}
+	metav1.SetMetaDataLabel(&desired.ObjectMeta, managedBy, component)
+	desired.Subsets = nil
+	for _, address := range slices.SortedStableFunc(slices.Values(addresses), func(a, b netip.AddrPort) int { return cmp.Compare(a.Port(), b.Port()) }) {
+		if n := len(desired.Subsets); n == 0 || desired.Subsets[n-1].Ports[0].Port != int32(address.Port()) {
+			desired.Subsets = append(desired.Subsets, corev1.EndpointSubset{
+				Ports: []corev1.EndpointPort{{Name: portName, Port: int32(address.Port()), Protocol: corev1.ProtocolTCP}},
 			})
 		}
-		last := &is.Subsets[len(is.Subsets)-1]
-		last.Addresses = append(last.Addresses, corev1.EndpointAddress{IP: at.Addr().String()})
+		last := &desired.Subsets[len(desired.Subsets)-1]
+		last.Addresses = append(last.Addresses, corev1.EndpointAddress{IP: address.Addr().String()})
 	}
-	return is
+	return desired
 }

@@ -14,38 +14,38 @@ import (
 	"github.com/troupe-sh/troupe/api/certificate"
 )
 
-// order takes the next step of an ACME order. Each step is recorded before the next begins:
+// stepOrder takes the next step of an ACME order. Each step is recorded before the next begins:
 //
 //	queued    the actor "orders" admits it within the namespace's limit
 //	admitted  place it with the CA
 //	placed    publish the challenges, and check them
 //	checked   have the CA validate them, then finalize the order and download the certificate
-func (p *reconciliation) order() {
-	r, issuer := p.record, p.issuer
-	dnsHosts := p.settings.ACME.DNS.Hosts(r.Namespace, r.Hosts)
+func (p *reconciliation) stepOrder() {
+	record, issuer := p.record, p.issuer
+	dnsHosts := p.settings.ACME.DNS.Hosts(record.Namespace, record.Hosts)
 	outsideZones := func(c certificate.Challenge) bool {
 		return c.IsDNS() && p.settings.ACME.DNS.Zone(cmp.Or(c.Alias, c.Host)) == ""
 	}
-	configChanged := r.Order != nil && (!slices.Equal(r.Order.DNSHosts, dnsHosts) || slices.ContainsFunc(r.Order.Challenges, outsideZones))
+	configChanged := record.Order != nil && (!slices.Equal(record.Order.DNSHosts, dnsHosts) || slices.ContainsFunc(record.Order.Challenges, outsideZones))
 	if configChanged {
 		p.endOrder()
 	}
-	if len(r.Cleanup) > 0 { // a new order can reuse a challenge, whose record must not be deleted then
-		r.Paused = "the TXT records of its previous order to be deleted"
+	if len(record.Cleanup) > 0 { // a new order can reuse a challenge, whose record must not be deleted then
+		record.Paused = "the TXT records of its previous order to be deleted"
 		return
 	}
-	if r.Order == nil {
-		renewal := r.Issued != nil && r.Issued.Issuer == r.Issuer && slices.Equal(r.Issued.Hosts, r.Hosts)
-		r.Order = &certificate.Order{Renewal: renewal, DNSHosts: dnsHosts}
+	if record.Order == nil {
+		renewal := record.Issued != nil && record.Issued.Issuer == record.Issuer && slices.Equal(record.Issued.Hosts, record.Hosts)
+		record.Order = &certificate.Order{Renewal: renewal, DNSHosts: dnsHosts}
 		if renewal {
-			r.Issued.Renewals++
-			r.Order.Admitted = r.Issued.Renewals <= exemptRenewals
+			record.Issued.Renewals++
+			record.Order.Admitted = record.Issued.Renewals <= exemptRenewals
 		}
 	}
-	if !r.Order.Admitted {
+	if !record.Order.Admitted {
 		return
 	}
-	stored := p.ensure(accountKey, corev1.SecretTypeOpaque, func() (map[string][]byte, error) {
+	stored := p.ensureSharedSecret(accountKey, corev1.SecretTypeOpaque, func() (map[string][]byte, error) {
 		key, err := issuer.NewKey()
 		return map[string][]byte{corev1.TLSPrivateKeyKey: []byte(key)}, err
 	})
@@ -54,21 +54,22 @@ func (p *reconciliation) order() {
 	}
 	account := certificate.Account{ACME: p.settings.ACME, Key: certificate.KeyPairOf(stored).Key}
 	switch {
-	case r.Order.URL == "":
-		p.place(account)
-	case r.Order.Validating.IsZero():
-		p.check()
+	case record.Order.URL == "":
+		p.placeOrder(account)
+	case record.Order.Validating.IsZero():
+		p.selfCheck()
 	default:
-		p.advance(account)
+		p.pollOrder(account)
 	}
 }
 
-func (p *reconciliation) place(account certificate.Account) {
-	issuer, o, hosts, replaces := p.issuer, p.record.Order, p.record.Hosts, ""
-	if o.Renewal && p.record.Issued != nil {
+// placeOrder creates the order at the CA, and records its challenges.
+func (p *reconciliation) placeOrder(account certificate.Account) {
+	issuer, order, hosts, replaces := p.issuer, p.record.Order, p.record.Hosts, ""
+	if order.Renewal && p.record.Issued != nil {
 		replaces = p.record.Issued.Chain
 	}
-	dnsHosts := o.DNSHosts
+	dnsHosts := order.DNSHosts
 	placed, done, err := await(p, "place", func(ctx context.Context) (certificate.Placed, error) {
 		return issuer.Place(ctx, account, hosts, dnsHosts, replaces)
 	})
@@ -77,10 +78,10 @@ func (p *reconciliation) place(account certificate.Account) {
 	}
 	switch {
 	case err != nil:
-		p.fail(err)
+		p.recordFailure(err)
 	case done:
-		o.Placed, o.URL, o.Key, o.Challenges = p.now, placed.URL, placed.Key, placed.Challenges
-		p.repeat("check "+o.URL, pollInterval(0))
+		order.Placed, order.URL, order.Key, order.Challenges = p.now, placed.URL, placed.Key, placed.Challenges
+		p.repeatAfter("check "+order.URL, pollInterval(0))
 	}
 }
 
@@ -101,30 +102,32 @@ func (p *reconciliation) checkAliases(challenges []certificate.Challenge) error 
 		"a CNAME leads to _acme-challenge.%s, and that host belongs to another namespace: point the CNAME at an unused name", host)}
 }
 
-// check keeps the CA from validating a challenge that no node serves. A failed validation ends
+// selfCheck keeps the CA from validating a challenge that no node serves. A failed validation ends
 // the order and counts against the CA's rate limits, whereas a self-check is free.
-func (p *reconciliation) check() {
-	r, o := p.record, p.record.Order
-	issuer, settings, challenges, cluster := p.issuer, p.settings.ACME, o.Challenges, p.cluster(p.request.addresses)
-	step, elapsed := "check "+o.URL, p.now.Sub(o.Placed)
+func (p *reconciliation) selfCheck() {
+	record, order := p.record, p.record.Order
+	issuer, settings, challenges, cluster := p.issuer, p.settings.ACME, order.Challenges, p.challengeAddresses(p.request.addresses)
+	step, elapsed := "check "+order.URL, p.now.Sub(order.Placed)
 	checked, done, _ := await(p, step, func(ctx context.Context) (certificate.Checked, error) {
 		return issuer.Check(ctx, settings, challenges, cluster), nil
 	})
 	if !done {
 		return
 	}
-	validateAnyway := checked.Served && elapsed >= beforeExpiry(checkTimeout(o, r.Failure), r.Issued, p.now)
+	validateAnyway := checked.Served && elapsed >= shortenNearExpiry(checkTimeout(order, record.Failure), record.Issued, p.now)
 	if checked.Problem == nil || validateAnyway {
-		o.Obstacle, o.Validating = checked.Problem, p.now
+		order.Obstacle, order.Validating = checked.Problem, p.now
 		return
 	}
-	if elapsed >= checkGrace && (o.Obstacle == nil || *o.Obstacle != *checked.Problem) {
-		o.Obstacle, p.events = checked.Problem, p.warning(r, *checked.Problem, p.now)
+	if elapsed >= checkGrace && (order.Obstacle == nil || *order.Obstacle != *checked.Problem) {
+		order.Obstacle, p.events = checked.Problem, p.warningEvent(record, *checked.Problem, p.now)
 	}
-	p.repeat(step, pollInterval(elapsed))
+	p.repeatAfter(step, pollInterval(elapsed))
 }
 
-func (p *reconciliation) advance(account certificate.Account) {
+// pollOrder takes the order through validation and finalization, until it yields a certificate, fails or times
+// out.
+func (p *reconciliation) pollOrder(account certificate.Account) {
 	issuer, o, hosts := p.issuer, *p.record.Order, p.record.Hosts
 	step, elapsed := "advance "+o.URL, p.now.Sub(o.Validating)
 	progress, done, err := await(p, step, func(ctx context.Context) (certificate.Progress, error) {
@@ -133,18 +136,18 @@ func (p *reconciliation) advance(account certificate.Account) {
 	switch {
 	case !done:
 	case err != nil:
-		p.fail(err)
+		p.recordFailure(err)
 	case progress.Chain != "":
-		p.accept(certificate.KeyPair{Chain: progress.Chain, Key: o.Key}, "")
+		p.recordIssued(certificate.KeyPair{Chain: progress.Chain, Key: o.Key}, "")
 	case progress.Problem.Reason != "" && elapsed > revalidationTimeout:
-		p.fail(&certificate.Error{Final: true, Problem: progress.Problem})
+		p.recordFailure(&certificate.Error{Final: true, Problem: progress.Problem})
 	case progress.Unvalidated != "" && elapsed > validationTimeout:
-		p.fail(&certificate.Error{Final: true, Problem: delayProblem(progress.OrderStatus, "an hour")})
+		p.recordFailure(&certificate.Error{Final: true, Problem: delayProblem(progress.OrderStatus, "an hour")})
 	case elapsed > orderTimeout:
-		p.fail(&certificate.Error{Final: true, Problem: delayProblem(progress.OrderStatus, "a day")})
+		p.recordFailure(&certificate.Error{Final: true, Problem: delayProblem(progress.OrderStatus, "a day")})
 	default:
 		p.recordStatus(progress.OrderStatus, elapsed)
-		p.repeat(step, orderPollInterval(elapsed, progress.RetryAfter))
+		p.repeatAfter(step, orderPollInterval(elapsed, progress.RetryAfter))
 	}
 }
 
@@ -162,7 +165,7 @@ func (p *reconciliation) recordStatus(status certificate.OrderStatus, elapsed ti
 	}
 	if status.Problem.Reason != "" {
 		if status.Problem = withSelfCheck(status.Problem, o); status.Problem.Reason != o.Status.Problem.Reason {
-			p.events = p.warning(r, status.Problem, p.now)
+			p.events = p.warningEvent(r, status.Problem, p.now)
 		}
 	}
 	o.Status = status
@@ -207,7 +210,7 @@ func (p *reconciliation) cleanUp() {
 	issuer, dns, challenges := p.issuer, p.settings.ACME.DNS, r.Cleanup
 	step := "clean up " + certificate.Digest(fmt.Sprint(challenges))
 	_, done, err := await(p, step, func(ctx context.Context) (struct{}, error) { return struct{}{}, issuer.CleanUp(ctx, dns, challenges) })
-	if done && (err == nil || p.repeat(step, cleanupDelay) >= cleanupAttempts) {
+	if done && (err == nil || p.repeatAfter(step, cleanupDelay) >= cleanupAttempts) {
 		r.Cleanup = nil
 	}
 }
@@ -217,7 +220,7 @@ func (p *reconciliation) cleanUp() {
 func (p *reconciliation) followRenewalInfo() {
 	issued := p.record.Issued
 	fromCurrentACME := issued.Issuer != certificate.LocalIssuer && issued.Issuer == p.record.Issuer
-	if !fromCurrentACME || len(p.record.Cleanup) > 0 || !p.reached(issued.CheckAt) {
+	if !fromCurrentACME || len(p.record.Cleanup) > 0 || !p.reachedOrRequeue(issued.CheckAt) {
 		return
 	}
 	issuer, settings, chain := p.issuer, p.settings.ACME, issued.Chain

@@ -39,14 +39,14 @@ func New(deps reconcile.Deps, issuer certificate.Issuer) actor.Producer {
 		s.changes = follow.Changes[journal.Changed]{
 			What: "certificates", Apply: s.changed,
 			Begin: func(wake func()) (follow.Source[journal.Changed], func(actor.Context)) {
-				return follow.Hub(deps.Hub, wake, followed...), s.syncAll
+				return follow.Hub(deps.Hub, wake, watchedResources...), s.syncAll
 			},
 		}
 		return s
 	}
 }
 
-var followed = append([]string{ingressapi.Classes, api.Secrets, api.ConfigMaps, api.Definitions, nodes, namespaces}, indexed...)
+var watchedResources = append([]string{ingressapi.Classes, api.Secrets, api.ConfigMaps, api.Definitions, nodes, namespaces}, indexedResources...)
 
 type supervisor struct {
 	deps   reconcile.Deps
@@ -128,7 +128,7 @@ func (s *supervisor) sync(ctx actor.Context, key api.Key) {
 	if record != nil && record.Order != nil {
 		s.startOrders(ctx)
 	}
-	needed := record != nil || !s.isForeign(key) && s.request(key).desired() // many Ingresses may share a foreign Secret
+	needed := record != nil || !s.isForeign(key) && s.requestFor(key).desired() // many Ingresses may share a foreign Secret
 	if c == nil && needed && record == nil && s.quota.full(key.Namespace) {
 		s.refuse(ctx, key)
 		return
@@ -176,5 +176,5 @@ func (s *supervisor) Why(about api.Key) *messages.Reason {
 	if _, refused := s.quota.refused[about.Namespace][about]; refused {
 		return why.Stuck("CertificateLimit", "gets no certificate from Troupe: %s", quotaProblem(about.Namespace).Message)
 	}
-	return s.explainUndesired(about, s.request(about))
+	return s.explainUndesired(about, s.requestFor(about))
 }

@@ -14,6 +14,9 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
+// This file lets Troupe's certificate controller coexist with cert-manager. Troupe leaves a TLS Secret to
+// cert-manager when that is responsible for it, and takes over the renewal after cert-manager is uninstalled.
+
 const (
 	certManagerCertificates = "certificates.cert-manager.io"
 	// certManagerIssuer is the issuer of a certificate that cert-manager has left behind.
@@ -64,15 +67,15 @@ func (v view) isAbandoned(secret *corev1.Secret) bool {
 // considerCertManager decides between Troupe and cert-manager. secret may be nil. The CRD alone does
 // not prove that cert-manager runs, so Troupe renews its own Secret until a Certificate names it.
 func (v view) considerCertManager(r *request, secret *corev1.Secret, settings certificate.Settings) {
-	switch m := &r.certManager; {
-	case r.foreign: // the local CA must not replace a certificate that clients trust
-		m.abandoned = m.annotation != "" && settings.Mode == certificate.ModeACME && !r.local && v.isAbandoned(secret)
-		r.foreign = !m.abandoned
-	case m.certificate != "":
-		r.declined = "cert-manager's Certificate " + m.certificate + " is responsible for it"
-		m.lacksKey = secret != nil && lacksKey(reconcile.Lookup(v.hub)(api.Key{Resource: certManagerCertificates, Namespace: secret.Namespace, Name: m.certificate}))
-	case m.annotation != "" && secret == nil && v.hasCertManager():
-		r.declined = m.annotation + " assigns it to cert-manager, which has not created a Certificate (check cert-manager, or delete its CRDs if it is uninstalled)"
+	switch role := &r.certManager; {
+	case r.foreignSecret: // the local CA must not replace a certificate that clients trust
+		role.abandoned = role.annotation != "" && settings.Mode == certificate.ModeACME && !r.useLocalCA && v.isAbandoned(secret)
+		r.foreignSecret = !role.abandoned
+	case role.certificate != "":
+		r.declineReason = "cert-manager's Certificate " + role.certificate + " is responsible for it"
+		role.lacksKey = secret != nil && lacksKey(reconcile.Lookup(v.hub)(api.Key{Resource: certManagerCertificates, Namespace: secret.Namespace, Name: role.certificate}))
+	case role.annotation != "" && secret == nil && v.hasCertManager():
+		r.declineReason = role.annotation + " assigns it to cert-manager, which has not created a Certificate (check cert-manager, or delete its CRDs if it is uninstalled)"
 	}
 }
 
@@ -95,21 +98,21 @@ func lacksKey(o api.Object) bool {
 // cert-manager might fail to replace it.
 func (p *reconciliation) handOver() {
 	p.blockingSince = cmp.Or(p.blockingSince, p.now)
-	ownsSecret := p.tls != nil && certificate.Managed(p.tls) && p.tls.DeletionTimestamp == nil
-	switch i := p.record.Issued; {
-	case i == nil || !ownsSecret || !p.reached(p.blockingSince.Add(handOverDelay)):
-		p.release()
-	case i.Issuer == certificate.LocalIssuer || p.reached(i.Expires):
-		p.write(command.BeginDelete(p.tls, p.now))
+	ownsSecret := p.tlsSecret != nil && certificate.Managed(p.tlsSecret) && p.tlsSecret.DeletionTimestamp == nil
+	switch issued := p.record.Issued; {
+	case issued == nil || !ownsSecret || !p.reachedOrRequeue(p.blockingSince.Add(handOverDelay)):
+		p.releaseCertificate()
+	case issued.Issuer == certificate.LocalIssuer || p.reachedOrRequeue(issued.Expires):
+		p.write(command.BeginDelete(p.tlsSecret, p.now))
 	default:
-		p.setTarget(i.Issuer, p.request.hosts)
-		p.block("cert-manager's Certificate %s does not replace the private key: set its rotationPolicy to Always, or delete the Secret", p.request.certManager.certificate)
+		p.setTarget(issued.Issuer, p.request.hosts)
+		p.recordMisconfiguration("cert-manager's Certificate %s does not replace the private key: set its rotationPolicy to Always, or delete the Secret", p.request.certManager.certificate)
 	}
 }
 
 // inherit records the certificate that cert-manager has left, so that it is served until its renewal.
 func (p *reconciliation) inherit() {
-	r, pair := p.record, certificate.KeyPairOf(p.tls)
+	r, pair := p.record, certificate.KeyPairOf(p.tlsSecret)
 	if r.Issued == nil || r.Issued.Delivered && r.Issued.KeyPair != pair {
 		r.Issued, _ = certificate.NewIssued(pair, r.Hosts, certManagerIssuer, p.now) // an unusable one is replaced immediately
 	}

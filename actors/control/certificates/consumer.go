@@ -19,18 +19,19 @@ type consumer struct {
 	key         api.Key
 	created     time.Time
 	annotations map[string]string
-	secrets     map[api.Key]use
+	secrets     map[api.Key]secretUse
 	requested   int                   // how many of secrets are automatic
 	ingress     *networkingv1.Ingress // nil for a Gateway
 
-	// A Gateway's translation, which [consumer.summary] caches.
+	// The cache of [consumer.summary]: the ConfigMap into which a Gateway is translated for the built-in ingress, and
+	// the part of its content that matters here.
 	config     *journal.Record
 	translated gatewayapi.Summary
 }
 
-// use is what a consumer needs from one Secret.
-type use struct {
-	automatic bool       // otherwise the consumer only refers to the Secret
+// secretUse is what a consumer needs from one Secret.
+type secretUse struct {
+	automatic bool       // Troupe may issue the certificate; otherwise the consumer only refers to the Secret
 	named     bool       // the user has chosen the Secret's name
 	hosts     [][]string // of each entry or listener
 }
@@ -41,7 +42,7 @@ func newConsumer(stored *journal.Record) *consumer {
 		return nil
 	}
 	o := reconcile.Object(stored)
-	c := &consumer{key: stored.Key, created: o.GetCreationTimestamp().Time, annotations: o.GetAnnotations(), secrets: map[api.Key]use{}}
+	c := &consumer{key: stored.Key, created: o.GetCreationTimestamp().Time, annotations: o.GetAnnotations(), secrets: map[api.Key]secretUse{}}
 	switch o := o.(type) {
 	case *networkingv1.Ingress:
 		c.readIngress(o)
@@ -69,7 +70,7 @@ func (c *consumer) readGateway(o *api.Custom) {
 		}
 		for _, ref := range l.TLS.CertificateRefs {
 			if key, ok := ref.Secret(c.key.Namespace); ok && key.Namespace == c.key.Namespace && !c.secrets[key].automatic {
-				c.secrets[key] = use{}
+				c.secrets[key] = secretUse{}
 			}
 		}
 	}
@@ -80,7 +81,7 @@ func (c *consumer) add(secret api.Key, named bool, hosts []string) {
 	if !u.automatic {
 		c.requested++
 	}
-	c.secrets[secret] = use{true, named, append(u.hosts, hosts)}
+	c.secrets[secret] = secretUse{true, named, append(u.hosts, hosts)}
 }
 
 // summary returns a Gateway's translation, and false unless the built-in ingress serves the Gateway.

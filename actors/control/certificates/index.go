@@ -10,22 +10,22 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-var indexed = []string{ingressapi.Ingresses, gatewayapi.Gateways, certManagerCertificates}
+var indexedResources = []string{ingressapi.Ingresses, gatewayapi.Gateways, certManagerCertificates}
 
 // index leads from a TLS Secret to the objects that refer to it. Each version of an object is read
 // once, so the work for a Secret does not grow with the other Secrets of its Ingress or namespace.
 type index struct {
-	seq         uint64
-	consumers   map[api.Key]*consumer // nil before the first read
-	bySecret    sets[api.Key, *consumer]
-	byHost      sets[string, *consumer] // Ingresses, by each host and by the wildcard that covers it
-	certManager sets[api.Key, string]   // the names of Certificates, by Secret
+	seq         uint64                // the sequence number of the cluster state that the index reflects
+	consumers   map[api.Key]*consumer // the Ingresses and Gateways with TLS Secrets; nil before the first read
+	bySecret    countedSets[api.Key, *consumer]
+	byHost      countedSets[string, *consumer] // Ingresses, by each host and by the wildcard that covers it
+	certManager countedSets[api.Key, string]   // the names of Certificates, by Secret
 }
 
-// sets counts the references to each member.
-type sets[K, V comparable] map[K]map[V]int
+// countedSets maps each key to a set of reference-counted members.
+type countedSets[K, V comparable] map[K]map[V]int
 
-func (s sets[K, V]) add(key K, member V, n int) {
+func (s countedSets[K, V]) add(key K, member V, n int) {
 	if s[key] == nil {
 		s[key] = map[V]int{}
 	}
@@ -44,9 +44,10 @@ func (v view) read(f func(*journal.State, *ingressapi.Index)) {
 	})
 }
 
+// catchUp applies the changes since x.seq. It rebuilds the index on first use, or if they are no longer available.
 func (x *index) catchUp(state *journal.State) {
 	if x.consumers != nil {
-		if changes, err := state.Since(x.seq, indexed...); err == nil {
+		if changes, err := state.Since(x.seq, indexedResources...); err == nil {
 			for _, c := range changes {
 				x.apply(c)
 			}
@@ -54,8 +55,8 @@ func (x *index) catchUp(state *journal.State) {
 			return
 		}
 	}
-	*x = index{state.Seq(), map[api.Key]*consumer{}, sets[api.Key, *consumer]{}, sets[string, *consumer]{}, sets[api.Key, string]{}}
-	for _, resource := range indexed {
+	*x = index{state.Seq(), map[api.Key]*consumer{}, countedSets[api.Key, *consumer]{}, countedSets[string, *consumer]{}, countedSets[api.Key, string]{}}
+	for _, resource := range indexedResources {
 		for _, r := range state.List(resource, "") {
 			x.apply(journal.Changed{New: r})
 		}
@@ -79,15 +80,16 @@ func (x *index) apply(c journal.Changed) {
 	}
 }
 
-func (x *index) countCertificate(r *journal.Record, n int) {
+func (x *index) countCertificate(r *journal.Record, delta int) {
 	if name := certManagerSecret(reconcile.Object(r)); name != "" {
-		x.certManager.add(secretKey(r.Key.Namespace, name), r.Key.Name, n)
+		x.certManager.add(secretKey(r.Key.Namespace, name), r.Key.Name, delta)
 	}
 }
 
-func (x *index) countConsumer(c *consumer, n int) {
+// countConsumer adds c to bySecret and byHost if delta is 1, and removes it if delta is -1.
+func (x *index) countConsumer(c *consumer, delta int) {
 	for secret := range c.secrets {
-		x.bySecret.add(secret, c, n)
+		x.bySecret.add(secret, c, delta)
 	}
 	if c.ingress == nil || c.requested > maxCertificates {
 		return
@@ -99,7 +101,7 @@ func (x *index) countConsumer(c *consumer, n int) {
 	for _, host := range hosts {
 		for _, name := range []string{host, ingressapi.Wildcard(host)} {
 			if name != "" {
-				x.byHost.add(name, c, n)
+				x.byHost.add(name, c, delta)
 			}
 		}
 	}

@@ -8,46 +8,48 @@ import (
 	"github.com/troupe-sh/troupe/api/certificate"
 )
 
-// signLocally obtains the desired certificate from the local CA.
+// signLocally obtains the desired certificate from the local CA, which the cluster generates for HTTPS without
+// ACME.
 func (p *reconciliation) signLocally() {
-	pair, ca, done, err := p.sign()
+	pair, ca, done, err := p.signWithLocalCA()
 	switch {
 	case err != nil:
-		p.fail(err)
+		p.recordFailure(err)
 	case done:
-		p.accept(pair, ca)
+		p.recordIssued(pair, ca)
 	}
 }
 
 // renewInterim renews a local certificate that is served until an ACME CA replaces it. It leaves
 // the order and its backoff as they are, and returns true while the order has to pause.
 func (p *reconciliation) renewInterim() bool {
-	r, old := p.record, p.record.Issued
-	isInterim := r.Issuer != certificate.LocalIssuer && old != nil && old.Issuer == certificate.LocalIssuer
-	if !isInterim || len(r.Hosts) > maxHosts || !p.reached(old.RenewAt) {
+	record, old := p.record, p.record.Issued
+	isInterim := record.Issuer != certificate.LocalIssuer && old != nil && old.Issuer == certificate.LocalIssuer
+	if !isInterim || len(record.Hosts) > maxHosts || !p.reachedOrRequeue(old.RenewAt) {
 		return false
 	}
-	pair, ca, done, err := p.sign()
+	pair, ca, done, err := p.signWithLocalCA()
 	if !done {
 		return true
 	}
 	var issued *certificate.Issued
 	if err == nil {
-		issued, err = certificate.NewIssued(pair, r.Hosts, certificate.LocalIssuer, p.now)
+		issued, err = certificate.NewIssued(pair, record.Hosts, certificate.LocalIssuer, p.now)
 	}
 	if err != nil {
 		old.RenewAt = p.now.Add(interimRetry)
-		p.events = p.warning(r, certificate.Problemf(certificate.Failed, "%v", err), p.now)
+		p.events = p.warningEvent(record, certificate.Problemf(certificate.Failed, "%v", err), p.now)
 	} else {
-		issued.CA, r.Issued = ca, issued
+		issued.CA, record.Issued = ca, issued
 	}
 	return true
 }
 
-// sign awaits a certificate for the record's hosts, and returns it with the local CA's certificate.
-func (p *reconciliation) sign() (pair certificate.KeyPair, caChain string, done bool, err error) {
+// signWithLocalCA returns a certificate for the record's hosts, with the local CA's certificate. It creates the CA
+// on first use. The work runs in the background: done is false until a later reconciliation finds the result.
+func (p *reconciliation) signWithLocalCA() (pair certificate.KeyPair, caChain string, done bool, err error) {
 	issuer, now, hosts := p.issuer, p.now, p.record.Hosts
-	stored := p.ensure(localCAKey, corev1.SecretTypeTLS, func() (map[string][]byte, error) {
+	stored := p.ensureSharedSecret(localCAKey, corev1.SecretTypeTLS, func() (map[string][]byte, error) {
 		ca, err := issuer.NewCA(now)
 		return ca.Data(), err
 	})

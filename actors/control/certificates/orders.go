@@ -28,9 +28,9 @@ func newOrders(v view) func(mailbox.Work) reconcile.Decider {
 // HTTP-01 challenges. With a single writer, concurrent orders neither conflict nor exceed a limit.
 type orders struct {
 	view
-	dirty  bool
-	due    time.Time                              // when a namespace may order again; zero if none waits
-	parsed map[*journal.Record]certificate.Record // without keys and certificates
+	dirty           bool
+	nextAdmissionAt time.Time                              // when a namespace may order again; zero if none waits
+	parsed          map[*journal.Record]certificate.Record // without keys and certificates
 }
 
 // Reset implements [reconcile.Follower].
@@ -46,19 +46,20 @@ func (o *orders) Changed(changes []journal.Changed) {
 
 // Decide implements [reconcile.Decider].
 func (o *orders) Decide(now time.Time) (d reconcile.Decision) {
-	admissionDue := !o.due.IsZero() && !now.Before(o.due)
+	admissionDue := !o.nextAdmissionAt.IsZero() && !now.Before(o.nextAdmissionAt)
 	if o.dirty || admissionDue {
 		records := o.records()
 		d.Changes = append(o.publish(records), o.admit(records, now)...)
 		o.dirty = len(d.Changes) > 0
 	}
-	if !o.due.IsZero() {
-		d.Again = o.due.Sub(now)
+	if !o.nextAdmissionAt.IsZero() {
+		d.Again = o.nextAdmissionAt.Sub(now)
 	}
 	return d
 }
 
-// records lists the records, and parses only those that have changed.
+// records lists the Secrets in kube-system that record each certificate's progress. It parses into o.parsed only
+// those that have changed.
 func (o *orders) records() (all []*journal.Record) {
 	previous := o.parsed
 	o.parsed = make(map[*journal.Record]certificate.Record, len(previous))
@@ -110,7 +111,7 @@ func (o *orders) publish(records []*journal.Record) []command.Change {
 
 // admit lets queued orders proceed while their namespace is below its limit.
 func (o *orders) admit(records []*journal.Record, now time.Time) (changes []command.Change) {
-	o.due = time.Time{}
+	o.nextAdmissionAt = time.Time{}
 	settings, _ := o.settings()
 	if settings.Mode != certificate.ModeACME {
 		return nil // the certificates' actors abandon their orders
@@ -133,14 +134,14 @@ func (o *orders) admit(records []*journal.Record, now time.Time) (changes []comm
 			}))
 			continue
 		}
-		if at := nextAdmission(counted[namespace], limit); o.due.IsZero() || at.Before(o.due) {
-			o.due = at
+		if at := nextAdmission(counted[namespace], limit); o.nextAdmissionAt.IsZero() || at.Before(o.nextAdmissionAt) {
+			o.nextAdmissionAt = at
 		}
 		problem := certificate.Problemf(certificate.NamespaceLimit,
 			"namespace %s has reached its limit of ACME orders (%d in 24 hours): wait, or raise --namespace-limit of \"troupe https acme\"", namespace, limit)
 		if summary.Order.Obstacle == nil || *summary.Order.Obstacle != problem {
 			changes = append(changes, updateRecord(stored, func(r *certificate.Record) { r.Order.Obstacle = &problem }))
-			changes = append(changes, o.warning(recordIn(stored), problem, now)...)
+			changes = append(changes, o.warningEvent(recordIn(stored), problem, now)...)
 		}
 	}
 	return changes

@@ -22,15 +22,15 @@ const maxPerNamespace = 500
 // actor nor a record.
 type quota struct {
 	used      map[string]int                 // certificate actors by namespace
-	refused   map[string]map[api.Key]api.Key // by namespace: from the TLS Secret to its consumer
+	refused   map[string]map[api.Key]api.Key // by namespace: from the TLS Secret to its consumer (an Ingress or Gateway)
 	reporters map[api.Key]*reporter          // by consumer
 	started   int                            // reporters, for unique names
 }
 
 // reporter is the child that records the Event for all refused certificates of a consumer.
 type reporter struct {
-	pid     *actor.PID
-	secrets int
+	pid          *actor.PID
+	refusedCount int
 }
 
 func newQuota() quota {
@@ -46,7 +46,7 @@ func quotaProblem(namespace string) certificate.Problem {
 
 // refuse records that a TLS Secret waits for capacity in its namespace.
 func (s *supervisor) refuse(ctx actor.Context, key api.Key) {
-	q, c := &s.quota, s.request(key).oldest
+	q, c := &s.quota, s.requestFor(key).oldest
 	if c == nil || q.refused[key.Namespace][key] == c.key {
 		return
 	}
@@ -63,7 +63,7 @@ func (s *supervisor) refuse(ctx actor.Context, key api.Key) {
 		decider := func(mailbox.Work) reconcile.Decider { return &quotaEvent{view: v, subject: subject} }
 		q.reporters[owner] = &reporter{pid: spawn(ctx, fmt.Sprint("limit-", q.started), "reports that an Ingress or Gateway exceeds its namespace's limit", reconcile.New(s.deps, decider))}
 	}
-	q.reporters[owner].secrets++
+	q.reporters[owner].refusedCount++
 }
 
 func (s *supervisor) forgetRefusal(ctx actor.Context, key api.Key) {
@@ -76,7 +76,7 @@ func (s *supervisor) forgetRefusal(ctx actor.Context, key api.Key) {
 		delete(q.refused, key.Namespace)
 	}
 	r := q.reporters[owner]
-	if r.secrets--; r.secrets == 0 {
+	if r.refusedCount--; r.refusedCount == 0 {
 		ctx.Stop(r.pid)
 		delete(q.reporters, owner)
 	}
@@ -108,7 +108,7 @@ type quotaEvent struct {
 // Decide implements [reconcile.Decider].
 func (e *quotaEvent) Decide(now time.Time) (d reconcile.Decision) {
 	if !e.recorded {
-		d.Changes = e.warning(&e.subject, quotaProblem(e.subject.Namespace), now)
+		d.Changes = e.warningEvent(&e.subject, quotaProblem(e.subject.Namespace), now)
 	}
 	return d
 }

@@ -24,47 +24,48 @@ const maxCertificates = 200 // of one Ingress
 
 // request is what the served Ingresses and Gateways of a namespace ask of one TLS Secret.
 type request struct {
-	oldest    *consumer    // nil if there is none
-	addresses []netip.Addr // of oldest
-	hosts     []string     // that the namespace may use, sorted; at most maxHosts+1
-	hostCount int          // without that bound
-	named     bool         // by the user, who may be about to create the Secret
-	local     bool         // an annotation selects the local CA
-	optedIn   bool         // a consumer asks Troupe for it, so the cluster needs no HTTPS settings
+	oldest      *consumer    // the oldest of those Ingresses and Gateways; nil if there is none
+	addresses   []netip.Addr // of oldest
+	hosts       []string     // that the namespace may use, sorted; at most maxHosts+1
+	hostCount   int          // without that bound
+	namedByUser bool         // by the user, who may be about to create the Secret
+	useLocalCA  bool         // an annotation selects the local CA
+	optedIn     bool         // a consumer asks Troupe for it, so the cluster needs no HTTPS settings
 
-	referenced  bool   // by any consumer, including one of another controller
-	foreign     bool   // the Secret exists and is not Troupe's
-	declined    string // why Troupe leaves the Secret to another issuer, or ""
-	certManager certManagerRole
+	referenced    bool   // by any consumer, including one of another controller
+	foreignSecret bool   // the Secret exists and is not Troupe's
+	declineReason string // why Troupe leaves the Secret to another issuer, or ""
+	certManager   certManagerRole
 }
 
 // desired reports whether Troupe is responsible for the certificate.
-func (r request) desired() bool { return len(r.hosts) > 0 && !r.foreign && r.declined == "" }
+func (r request) desired() bool { return len(r.hosts) > 0 && !r.foreignSecret && r.declineReason == "" }
 
-func (v view) request(key api.Key) (r request) {
+// requestFor returns the request for the TLS Secret at key, with the reason if Troupe declines to issue it.
+func (v view) requestFor(key api.Key) (r request) {
 	v.read(func(state *journal.State, owners *ingressapi.Index) { r = v.index.collect(state, owners, key) })
 	if r.oldest == nil {
 		return r
 	}
 	secret := v.secret(key)
 	settings, _ := v.settings()
-	r.foreign = secret != nil && !certificate.Managed(secret)
+	r.foreignSecret = secret != nil && !certificate.Managed(secret)
 	v.considerCertManager(&r, secret, settings)
 	switch {
-	case r.foreign, r.declined != "":
-	case !r.named && ingressindex.DefaultCovers(v.hub.Snapshot(), ingressapi.Certificate{Secret: key.Name, Hosts: r.hosts}):
-		r.declined = "the default certificate covers its host"
+	case r.foreignSecret, r.declineReason != "":
+	case !r.namedByUser && ingressindex.DefaultCovers(v.hub.Snapshot(), ingressapi.Certificate{Secret: key.Name, Hosts: r.hosts}):
+		r.declineReason = "the default certificate covers its host"
 	case settings.Mode == certificate.ModeNone:
-		r.declined = `automatic HTTPS is off ("troupe https local" or "troupe https acme" turns it on)`
+		r.declineReason = `automatic HTTPS is off ("troupe https local" or "troupe https acme" turns it on)`
 	case !r.optedIn && v.secret(settingsKey) == nil: // the user may create the Secret at any time
 		advice := `create the Secret, or run "troupe https acme" or "troupe https local"`
 		if r.oldest.ingress != nil {
 			advice += ", or remove secretName, or set ingressClassName to " + ingressapi.Class
 		}
-		r.declined = "no issuer is configured (" + advice + ")"
+		r.declineReason = "no issuer is configured (" + advice + ")"
 	case r.oldest.ingress == nil && (secret == nil || r.certManager.abandoned): // an older leader would delete the Secret as unused
 		if err := features.Check(v.hub.Snapshot(), features.GatewayHTTPS); err != nil {
-			r.declined = err.Error()
+			r.declineReason = err.Error()
 		}
 	}
 	return r
@@ -75,7 +76,7 @@ func (x *index) collect(state *journal.State, owners *ingressapi.Index, key api.
 	hosts := map[string]bool{}
 	for _, c := range slices.SortedFunc(maps.Keys(x.bySecret[key]), compareAge) {
 		r.referenced = true
-		u, allows := c.secrets[key], c.permission(state, owners)
+		u, allows := c.secrets[key], c.hostFilter(state, owners)
 		if !u.automatic || allows == nil {
 			continue
 		}
@@ -83,7 +84,7 @@ func (x *index) collect(state *journal.State, owners *ingressapi.Index, key api.
 			r.oldest, r.addresses = c, c.addresses(state)
 		}
 		if r.add(c, u); c.requested > maxCertificates {
-			r.declined = fmt.Sprintf("%s needs %d certificates, and the limit is %d (split it)", c, c.requested, maxCertificates)
+			r.declineReason = fmt.Sprintf("%s needs %d certificates, and the limit is %d (split it)", c, c.requested, maxCertificates)
 			continue
 		}
 		for _, host := range slices.Concat(u.hosts...) {
@@ -99,8 +100,8 @@ func (x *index) collect(state *journal.State, owners *ingressapi.Index, key api.
 	return r
 }
 
-// permission returns the test for the hosts that c may use, or nil if Troupe does not serve c.
-func (c *consumer) permission(state *journal.State, owners *ingressapi.Index) func(host string) bool {
+// hostFilter returns the test for the hosts that c may use, or nil if Troupe does not serve c.
+func (c *consumer) hostFilter(state *journal.State, owners *ingressapi.Index) func(host string) bool {
 	if c.ingress == nil {
 		if s, served := c.summary(state); served {
 			return func(host string) bool { return slices.Contains(s.TLSHostnames, host) }
@@ -112,21 +113,21 @@ func (c *consumer) permission(state *journal.State, owners *ingressapi.Index) fu
 }
 
 // add applies the annotations of a consumer.
-func (r *request) add(c *consumer, u use) {
+func (r *request) add(c *consumer, u secretUse) {
 	switch certificate.Mode(c.annotations[certificate.IssuerAnnotation]) {
 	case "":
 	case certificate.ModeLocal:
-		r.local, r.optedIn = true, true
+		r.useLocalCA, r.optedIn = true, true
 	case certificate.ModeNone:
-		r.declined = fmt.Sprintf("%s has the annotation %s=none", c, certificate.IssuerAnnotation)
+		r.declineReason = fmt.Sprintf("%s has the annotation %s=none", c, certificate.IssuerAnnotation)
 	default:
-		r.declined = fmt.Sprintf("the annotation %s of %s is invalid: set it to local or none, or remove it", certificate.IssuerAnnotation, c)
+		r.declineReason = fmt.Sprintf("the annotation %s of %s is invalid: set it to local or none, or remove it", certificate.IssuerAnnotation, c)
 	}
 	if !u.named {
 		r.optedIn = true
 		return // cert-manager ignores an entry without secretName
 	}
-	r.named = true
+	r.namedByUser = true
 	// A Gateway's class is no opt-in, because Gateway API requires that a missing Secret is an error.
 	r.optedIn = r.optedIn || c.ingress != nil && ingressapi.ClassOf(c.ingress) != ""
 	if name := certManagerAnnotation(c.annotations); name != "" {

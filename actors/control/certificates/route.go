@@ -16,7 +16,10 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// affectsAll reports whether a change may concern any TLS Secret. No object of a tenant does.
+// This file maps changed objects to the TLS Secrets whose certificates must be reconciled, like the event handlers
+// of a Kubernetes controller. A consumer is an Ingress or a Gateway.
+
+// affectsAll reports whether a change requires reconciling every TLS Secret. No change to a tenant's object does.
 func (v view) affectsAll(c journal.Changed) bool {
 	key := cmp.Or(c.New, c.Old).Key
 	switch key.Resource {

@@ -6,6 +6,10 @@ import (
 	"github.com/troupe-sh/troupe/api/certificate"
 )
 
+// This file holds the timeouts and backoffs of certificate orders. A self-check is Troupe's own test of an ACME
+// challenge, before it asks the CA to validate it. An interim certificate is from the local CA, and is served
+// until the ACME CA has issued one.
+
 const (
 	maxRetryAfter = 8 * 24 * time.Hour // the longest wait that a CA can demand
 	reorderDelay  = 30 * time.Second   // after an order that has waited for its self-check
@@ -64,9 +68,9 @@ func orderPollInterval(elapsed, retryAfter time.Duration) time.Duration {
 	return max(pollInterval(elapsed), min(retryAfter, max(elapsed/4, 15*time.Second), 10*time.Minute))
 }
 
-// beforeExpiry shortens a wait, so that even a certificate for 24 hours gets several more attempts.
+// shortenNearExpiry shortens a wait, so that even a certificate for 24 hours gets several more attempts.
 // issued may be nil.
-func beforeExpiry(wait time.Duration, issued *certificate.Issued, now time.Time) time.Duration {
+func shortenNearExpiry(wait time.Duration, issued *certificate.Issued, now time.Time) time.Duration {
 	if issued == nil || !issued.Expires.After(now) {
 		return wait
 	}

@@ -34,7 +34,7 @@ func newState(v view, issuer certificate.Issuer, key api.Key) func(mailbox.Work)
 }
 
 // state decides about the certificate in one TLS Secret. Everything that a new leader needs is
-// in the certificate's record; the fields here only pace the work.
+// in the certificate's record, a Secret in kube-system; the fields here only pace the work.
 type state struct {
 	view
 	issuer certificate.Issuer
@@ -49,13 +49,13 @@ type state struct {
 // reconciliation is one call of Decide. Its steps edit record and collect the other changes.
 type reconciliation struct {
 	*state
-	now     time.Time
-	record  *certificate.Record
-	tls     *corev1.Secret // nil if it does not exist
-	request request
+	now       time.Time
+	record    *certificate.Record
+	tlsSecret *corev1.Secret // nil if it does not exist
+	request   request
 
-	settings certificate.Settings
-	config   string // a digest of the settings and the local CA
+	settings     certificate.Settings
+	configDigest string // a digest of the settings and the local CA
 
 	decision reconcile.Decision
 	events   []command.Change
@@ -64,13 +64,13 @@ type reconciliation struct {
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
 	stored := s.secret(recordKey(s.key))
-	p := &reconciliation{state: s, now: now, record: certificate.RecordOf(stored), tls: s.secret(s.key), request: s.request(s.key)}
+	p := &reconciliation{state: s, now: now, record: certificate.RecordOf(stored), tlsSecret: s.secret(s.key), request: s.requestFor(s.key)}
 	if p.record == nil {
 		p.record = &certificate.Record{Namespace: s.key.Namespace, Secret: s.key.Name}
 	}
 	var invalid error
 	p.settings, invalid = s.view.settings()
-	p.config = certificate.Digest(fmt.Sprint(p.settings), certificate.KeyPairOf(s.secret(localCAKey)).Chain)
+	p.configDigest = certificate.Digest(fmt.Sprint(p.settings), certificate.KeyPairOf(s.secret(localCAKey)).Chain)
 	s.consumed, p.record.Paused = false, ""
 	if !p.request.certManager.lacksKey {
 		s.blockingSince = time.Time{}
@@ -87,11 +87,11 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	case p.request.certManager.lacksKey:
 		p.handOver()
 	default:
-		p.release()
+		p.releaseCertificate()
 	}
 	p.cleanUp()
-	p.record.Ordered = slices.DeleteFunc(p.record.Ordered, func(at time.Time) bool { return p.reached(at.Add(certificate.LimitPeriod)) })
-	if w := p.record.Wait; w != nil && p.reached(w.RetryAt) {
+	p.record.Ordered = slices.DeleteFunc(p.record.Ordered, func(at time.Time) bool { return p.reachedOrRequeue(at.Add(certificate.LimitPeriod)) })
+	if w := p.record.Wait; w != nil && p.reachedOrRequeue(w.RetryAt) {
 		p.record.Wait = nil
 	}
 
@@ -100,7 +100,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		d.Changes = slices.Concat([]command.Change{change}, d.Changes, p.events)
 	}
 	if len(d.Changes) == 0 {
-		s.written()
+		s.dropConsumedOutcome()
 	}
 	return d
 }
@@ -118,8 +118,8 @@ func (p *reconciliation) save(stored *corev1.Secret) (change command.Change, cha
 	return command.Replace(stored, updated), !maps.EqualFunc(stored.Data, updated.Data, bytes.Equal)
 }
 
-// reached reports whether the time at has come. Otherwise it schedules another decision.
-func (p *reconciliation) reached(at time.Time) bool {
+// reachedOrRequeue reports whether the time at has come. Otherwise it schedules another decision.
+func (p *reconciliation) reachedOrRequeue(at time.Time) bool {
 	wait := at.Sub(p.now)
 	if wait > 0 && (p.decision.Again == 0 || wait < p.decision.Again) {
 		p.decision.Again = wait
@@ -129,36 +129,36 @@ func (p *reconciliation) reached(at time.Time) bool {
 
 func (p *reconciliation) write(c command.Change) { p.decision.Changes = append(p.decision.Changes, c) }
 
-// release gives up a certificate that is not desired. It deletes the Secret only if that is
+// releaseCertificate gives up a certificate that is not desired. It deletes the Secret only if that is
 // Troupe's and no Ingress or Gateway refers to it.
-func (p *reconciliation) release() {
-	r := p.record
+func (p *reconciliation) releaseCertificate() {
+	record := p.record
 	p.setTarget("", nil)
 	p.missingSince = time.Time{}
-	if !r.Failure.MustWait(p.now) || p.reached(r.Failure.RetryAt) {
-		r.Failure = nil
+	if !record.Failure.MustWait(p.now) || p.reachedOrRequeue(record.Failure.RetryAt) {
+		record.Failure = nil
 	}
 	switch {
-	case p.tls != nil && !certificate.Managed(p.tls):
-		r.Issued = nil
+	case p.tlsSecret != nil && !certificate.Managed(p.tlsSecret):
+		record.Issued = nil
 	case p.request.referenced:
-		if r.Unused = (time.Time{}); p.tls == nil {
-			r.Issued = nil
+		if record.Unused = (time.Time{}); p.tlsSecret == nil {
+			record.Issued = nil
 		}
 	default:
-		if p.tls != nil && p.tls.DeletionTimestamp == nil {
-			p.write(command.BeginDelete(p.tls, p.now))
+		if p.tlsSecret != nil && p.tlsSecret.DeletionTimestamp == nil {
+			p.write(command.BeginDelete(p.tlsSecret, p.now))
 		}
-		if r.Issued == nil || p.tls == nil && r.Issued.Delivered { // a user has deleted the Secret
-			r.Issued = nil
+		if record.Issued == nil || p.tlsSecret == nil && record.Issued.Delivered { // a user has deleted the Secret
+			record.Issued = nil
 			return
 		}
-		if r.Unused.IsZero() {
-			r.Unused, r.Issued.Delivered, p.unusedSince = p.now, false, p.now
+		if record.Unused.IsZero() {
+			record.Unused, record.Issued.Delivered, p.unusedSince = p.now, false, p.now
 		}
 		p.unusedSince = cmp.Or(p.unusedSince, p.now) // r.Unused would count a step of the clock
-		if r.Issued.Issuer == certificate.LocalIssuer || p.reached(p.unusedSince.Add(retention)) {
-			r.Issued = nil
+		if record.Issued.Issuer == certificate.LocalIssuer || p.reachedOrRequeue(p.unusedSince.Add(retention)) {
+			record.Issued = nil
 		}
 	}
 }
@@ -175,152 +175,154 @@ func (p *reconciliation) setTarget(issuer string, hosts []string) {
 	}
 }
 
-func (p *reconciliation) target() string {
+// targetDigest identifies the desired certificate by its issuer and hosts.
+func (p *reconciliation) targetDigest() string {
 	return certificate.Digest(append([]string{p.record.Issuer}, p.record.Hosts...)...)
 }
 
 // maintain keeps a valid certificate for the requested hosts in the Secret.
 func (p *reconciliation) maintain(invalidSettings error) {
-	r := p.record
+	record := p.record
 	switch {
-	case invalidSettings != nil && !p.request.local:
-		p.setTarget(r.Issuer, p.request.hosts)
-		p.deliver()
-		p.block("Secret kube-system/%s is invalid: %v", certificate.SettingsSecret, invalidSettings)
+	case invalidSettings != nil && !p.request.useLocalCA:
+		p.setTarget(record.Issuer, p.request.hosts)
+		p.deliverToSecret()
+		p.recordMisconfiguration("Secret kube-system/%s is invalid: %v", certificate.SettingsSecret, invalidSettings)
 		return
-	case p.settings.Mode == certificate.ModeACME && !p.request.local:
+	case p.settings.Mode == certificate.ModeACME && !p.request.useLocalCA:
 		p.setTarget(p.settings.ACME.Directory, p.request.hosts)
 	default:
 		p.setTarget(certificate.LocalIssuer, p.request.hosts)
 	}
-	if f := r.Failure; f != nil {
-		targetChanged := f.Target != p.target()
-		retryWithNewConfig := f.Config != p.config && !f.MustWait(p.now)
+	if f := record.Failure; f != nil {
+		targetChanged := f.Target != p.targetDigest()
+		retryWithNewConfig := f.Config != p.configDigest && !f.MustWait(p.now)
 		if targetChanged || retryWithNewConfig {
-			r.Failure = nil
+			record.Failure = nil
 		}
 	}
 	if p.request.certManager.abandoned {
 		p.inherit()
 	}
-	if !p.deliver() {
+	if !p.deliverToSecret() {
 		return
 	}
-	if !p.due() {
+	if !p.needsCertificate() {
 		p.endOrder()
-		r.Failure = nil
+		record.Failure = nil
 		p.followRenewalInfo()
 		return
 	}
 	if p.renewInterim() || !p.mayIssue() {
 		return
 	}
-	if r.Issuer == certificate.LocalIssuer {
+	if record.Issuer == certificate.LocalIssuer {
 		p.signLocally()
 	} else {
-		p.order()
+		p.stepOrder()
 	}
 }
 
-// deliver copies the issued certificate to the Secret. It returns false while that is pending.
-func (p *reconciliation) deliver() bool {
-	r := p.record
-	if p.tls != nil {
+// deliverToSecret copies the issued certificate to the Secret. It returns false while that is pending.
+func (p *reconciliation) deliverToSecret() bool {
+	record := p.record
+	if p.tlsSecret != nil {
 		p.missingSince = time.Time{}
 	} else if p.missingSince.IsZero() {
 		p.missingSince = p.now
 	}
-	if i := r.Issued; i != nil && p.tls == nil {
-		outdated := !slices.Equal(i.Hosts, r.Hosts) || !i.Expires.After(p.now)
+	if i := record.Issued; i != nil && p.tlsSecret == nil {
+		outdated := !slices.Equal(i.Hosts, record.Hosts) || !i.Expires.After(p.now)
 		if i.Delivered || outdated {
-			r.Issued = nil
+			record.Issued = nil
 		}
 	}
 	switch {
-	case p.tls == nil && p.request.named && !p.reached(p.missingSince.Add(secretGrace)):
-		r.Paused = "a few seconds, in case the Secret is about to be created"
+	case p.tlsSecret == nil && p.request.namedByUser && !p.reachedOrRequeue(p.missingSince.Add(secretGrace)):
+		record.Paused = "a few seconds, in case the Secret is about to be created"
 		return false
-	case p.tls != nil && p.tls.DeletionTimestamp != nil:
-		r.Paused = "the finalizers of the deleted Secret to be removed"
+	case p.tlsSecret != nil && p.tlsSecret.DeletionTimestamp != nil:
+		record.Paused = "the finalizers of the deleted Secret to be removed"
 		return false
-	case r.Issued == nil:
+	case record.Issued == nil:
 		return true
 	}
-	desired := r.Issued.Secret(p.key.Namespace, p.key.Name, p.tls)
+	desired := record.Issued.Secret(p.key.Namespace, p.key.Name, p.tlsSecret)
 	if p.request.certManager.annotation != "" {
 		desired.Annotations[issuerGroupAnnotation] = "troupe.sh"
 	}
 	switch {
-	case p.tls == nil:
+	case p.tlsSecret == nil:
 		p.write(command.Change{Op: command.Create, Key: p.key, Object: desired})
-	case certificate.KeyPairOf(p.tls) != r.Issued.KeyPair:
-		p.write(command.Replace(p.tls, desired))
+	case certificate.KeyPairOf(p.tlsSecret) != record.Issued.KeyPair:
+		p.write(command.Replace(p.tlsSecret, desired))
 	default:
-		r.Issued.Delivered = true
+		record.Issued.Delivered = true
 		return true
 	}
 	return false
 }
 
-// due reports whether a new certificate is needed now.
-func (p *reconciliation) due() bool {
-	r, i := p.record, p.record.Issued
+// needsCertificate reports whether a new certificate is needed now.
+func (p *reconciliation) needsCertificate() bool {
+	r, issued := p.record, p.record.Issued
 	switch {
-	case i == nil || !slices.Equal(i.Hosts, r.Hosts):
+	case issued == nil || !slices.Equal(issued.Hosts, r.Hosts):
 		return true
-	case i.Issuer == certificate.LocalIssuer && i.CA != certificate.KeyPairOf(p.secret(localCAKey)).Chain:
+	case issued.Issuer == certificate.LocalIssuer && issued.CA != certificate.KeyPairOf(p.secret(localCAKey)).Chain:
 		return true
-	case i.Issuer == certManagerIssuer:
-	case i.Issuer != r.Issuer && (r.Issuer != certificate.LocalIssuer || p.request.local):
+	case issued.Issuer == certManagerIssuer:
+	case issued.Issuer != r.Issuer && (r.Issuer != certificate.LocalIssuer || p.request.useLocalCA):
 		return true // but a cluster that turns ACME off keeps its trusted certificates until their renewal
 	}
-	return p.reached(i.RenewAt)
+	return p.reachedOrRequeue(issued.RenewAt)
 }
 
 // mayIssue reports whether the request is acceptable and the backoff has passed.
 func (p *reconciliation) mayIssue() bool {
-	r := p.record
-	if w := r.Wait; w != nil && w.Issuer == r.Issuer && w.MustWait(p.now) && !r.Failure.MustWait(p.now) {
-		r.Failure = new(w.Failure)
-		r.Failure.Target, r.Failure.Config = p.target(), p.config
+	record := p.record
+	// A wait that this CA has demanded still applies after the Failure was reset, as by a change of hosts.
+	if w := record.Wait; w != nil && w.Issuer == record.Issuer && w.MustWait(p.now) && !record.Failure.MustWait(p.now) {
+		record.Failure = new(w.Failure)
+		record.Failure.Target, record.Failure.Config = p.targetDigest(), p.configDigest
 	}
-	dnsHosts := p.settings.ACME.DNS.Hosts(r.Namespace, r.Hosts)
-	wildcard := slices.IndexFunc(r.Hosts, func(host string) bool { return isWildcard(host) && !slices.Contains(dnsHosts, host) })
+	dnsHosts := p.settings.ACME.DNS.Hosts(record.Namespace, record.Hosts)
+	wildcard := slices.IndexFunc(record.Hosts, func(host string) bool { return isWildcard(host) && !slices.Contains(dnsHosts, host) })
 	switch {
-	case len(r.Hosts) > maxHosts:
-		p.block("it has %d hosts, and the limit is %d: use several Secrets", p.request.hostCount, maxHosts)
-	case wildcard >= 0 && r.Issuer != certificate.LocalIssuer:
-		p.block("the wildcard host %s needs DNS-01, which is not configured for its zone and namespace: see \"troupe https acme --help\"", r.Hosts[wildcard])
-	case !p.serving(p.request.oldest):
-		r.Paused = "the ingress to serve on a node"
+	case len(record.Hosts) > maxHosts:
+		p.recordMisconfiguration("it has %d hosts, and the limit is %d: use several Secrets", p.request.hostCount, maxHosts)
+	case wildcard >= 0 && record.Issuer != certificate.LocalIssuer:
+		p.recordMisconfiguration("the wildcard host %s needs DNS-01, which is not configured for its zone and namespace: see \"troupe https acme --help\"", record.Hosts[wildcard])
+	case !p.canServe(p.request.oldest):
+		record.Paused = "the ingress to serve on a node"
 	default:
-		return r.Failure == nil || p.reached(r.Failure.RetryAt)
+		return record.Failure == nil || p.reachedOrRequeue(record.Failure.RetryAt)
 	}
 	return false
 }
 
-// ensure returns a Secret that all certificates share, or nil while it is being created.
+// ensureSharedSecret returns a Secret that all certificates share, or nil while it is being created.
 // Of the actors that create it concurrently, one succeeds.
-func (p *reconciliation) ensure(key api.Key, kind corev1.SecretType, generate func() (map[string][]byte, error)) *corev1.Secret {
+func (p *reconciliation) ensureSharedSecret(key api.Key, kind corev1.SecretType, generate func() (map[string][]byte, error)) *corev1.Secret {
 	if stored := p.secret(key); stored != nil {
 		return stored
 	}
 	data, done, err := await(p, "generate "+key.Name, func(context.Context) (map[string][]byte, error) { return generate() })
 	switch {
 	case err != nil:
-		p.fail(err)
+		p.recordFailure(err)
 	case done:
 		p.write(command.Change{Op: command.Create, Key: key, Object: certificate.NewSystemSecret(key.Name, kind, data)})
 	}
 	return nil
 }
 
-// accept records a new certificate. The next decision delivers it.
-func (p *reconciliation) accept(pair certificate.KeyPair, localCA string) {
+// recordIssued records a new certificate. The next decision delivers it.
+func (p *reconciliation) recordIssued(pair certificate.KeyPair, localCA string) {
 	r := p.record
 	issued, err := certificate.NewIssued(pair, r.Hosts, r.Issuer, p.now)
 	if err != nil {
-		p.fail(&certificate.Error{Final: true, Problem: certificate.Problemf(certificate.Failed, "%v", err)})
+		p.recordFailure(&certificate.Error{Final: true, Problem: certificate.Problemf(certificate.Failed, "%v", err)})
 		return
 	}
 	p.endOrder()
@@ -333,54 +335,54 @@ func (p *reconciliation) accept(pair certificate.KeyPair, localCA string) {
 		r.Secret, from, formatExpiry(issued, p.now), strings.Join(r.Hosts, ", ")), p.now)
 }
 
-// block records a problem that only a change of configuration can solve.
-func (p *reconciliation) block(format string, args ...any) {
+// recordMisconfiguration records a problem that only a change of configuration can solve.
+func (p *reconciliation) recordMisconfiguration(format string, args ...any) {
 	r, problem := p.record, certificate.Problemf(certificate.Misconfigured, format, args...)
 	p.endOrder()
-	mustWait := r.Failure.MustWait(p.now) && !p.reached(r.Failure.RetryAt)
+	mustWait := r.Failure.MustWait(p.now) && !p.reachedOrRequeue(r.Failure.RetryAt)
 	alreadyRecorded := r.Failure != nil && r.Failure.Problem == problem
 	if mustWait || alreadyRecorded {
 		return
 	}
-	r.Failure = &certificate.Failure{Problem: problem, Since: p.now, Target: p.target(), Config: p.config}
-	p.events = p.warning(r, problem, p.now)
+	r.Failure = &certificate.Failure{Problem: problem, Since: p.now, Target: p.targetDigest(), Config: p.configDigest}
+	p.events = p.warningEvent(r, problem, p.now)
 }
 
-// fail records a failed attempt and its backoff.
-func (p *reconciliation) fail(err error) {
+// recordFailure records a failed attempt and its backoff.
+func (p *reconciliation) recordFailure(err error) {
 	e, ok := errors.AsType[*certificate.Error](err)
 	if !ok {
 		e = &certificate.Error{Problem: certificate.Problemf(certificate.Failed, "%v", err)}
 	}
-	r := p.record
-	if r.Failure == nil {
-		r.Failure = &certificate.Failure{Since: p.now}
+	record := p.record
+	if record.Failure == nil {
+		record.Failure = &certificate.Failure{Since: p.now}
 	}
-	f := r.Failure
-	f.Problem, f.Target, f.Config = e.Problem, p.target(), p.config
-	wait := retryDelay(e, f.Count)
+	failure := record.Failure
+	failure.Problem, failure.Target, failure.Config = e.Problem, p.targetDigest(), p.configDigest
+	wait := retryDelay(e, failure.Count)
 	if e.Reason != certificate.RateLimited {
-		wait = beforeExpiry(wait, r.Issued, p.now)
+		wait = shortenNearExpiry(wait, record.Issued, p.now)
 	}
-	if o := r.Order; e.Final && o != nil && o.URL != "" {
+	if o := record.Order; e.Final && o != nil && o.URL != "" {
 		// The next order waits for its own self-check, so it can be placed soon.
 		if o.Obstacle != nil || o.Validating.Sub(o.Placed) > time.Hour {
 			wait = reorderDelay
 		}
 		if o.Obstacle != nil {
-			f.Confirmed++
-			f.Problem = withSelfCheck(e.Problem, o)
+			failure.Confirmed++
+			failure.Problem = withSelfCheck(e.Problem, o)
 		}
 		p.endOrder()
 	}
-	if r.Order != nil {
-		r.Order.Status.Problem = certificate.Problem{} // f is newer
+	if record.Order != nil {
+		record.Order.Status.Problem = certificate.Problem{} // f is newer
 	}
-	f.Count++
-	f.Mandatory = e.RetryAfter > 0 || e.Reason == certificate.RateLimited
-	f.RetryAt = p.now.Add(max(wait, min(e.RetryAfter, maxRetryAfter)))
-	if f.Mandatory {
-		r.Wait = &certificate.Wait{Issuer: r.Issuer, Failure: *f}
+	failure.Count++
+	failure.Mandatory = e.RetryAfter > 0 || e.Reason == certificate.RateLimited
+	failure.RetryAt = p.now.Add(max(wait, min(e.RetryAfter, maxRetryAfter)))
+	if failure.Mandatory {
+		record.Wait = &certificate.Wait{Issuer: record.Issuer, Failure: *failure}
 	}
-	p.events = p.warning(r, f.Problem, p.now)
+	p.events = p.warningEvent(record, failure.Problem, p.now)
 }

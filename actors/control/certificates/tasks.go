@@ -14,10 +14,10 @@ type tasks struct {
 	outcome  *outcome
 	consumed bool // the last decision has used outcome
 
-	// The task named paced does not run again before nextRun.
-	paced   string
-	nextRun time.Time
-	runs    int
+	// The task named delayedTask does not run again before nextRun.
+	delayedTask string
+	nextRun     time.Time
+	runs        int
 }
 
 type outcome struct {
@@ -26,28 +26,30 @@ type outcome struct {
 	err   error
 }
 
-// Answered implements [reconcile.Reviewer].
+// Answered implements [reconcile.Reviewer]. It receives the results of a decision's writes, of which the
+// certificate's record comes first if it has changed.
 func (t *tasks) Answered(_ []command.Change, results []command.Result, err error) {
 	if err == nil && results[0].Err == nil {
-		t.written()
+		t.dropConsumedOutcome()
 	}
 }
 
-func (t *tasks) written() {
+func (t *tasks) dropConsumedOutcome() {
 	if t.consumed {
 		t.outcome, t.consumed = nil, false
 	}
 }
 
-// await returns the outcome of a step, or starts the step. A change of the desired certificate or
-// of the configuration makes it a different task, which cancels the running one.
+// await returns the outcome of a step, or starts the step in the background and returns done == false; it never
+// blocks. A change of the desired certificate or of the configuration makes it a different task, which cancels the
+// running one.
 func await[T any](p *reconciliation, step string, do func(context.Context) (T, error)) (value T, done bool, err error) {
 	name := p.taskName(step)
 	if o := p.outcome; o != nil && o.name == name {
 		p.consumed = true
 		return o.value.(T), true, o.err
 	}
-	if p.decision.Task == nil && (p.paced != name || p.reached(p.nextRun)) {
+	if p.decision.Task == nil && (p.delayedTask != name || p.reachedOrRequeue(p.nextRun)) {
 		t := &p.state.tasks
 		p.decision.Task = &reconcile.Task{
 			Name: name,
@@ -58,17 +60,17 @@ func await[T any](p *reconciliation, step string, do func(context.Context) (T, e
 	return value, false, nil
 }
 
-// repeat delays the next run of a step, and returns how many times in a row it has run.
-func (p *reconciliation) repeat(step string, delay time.Duration) int {
-	if name := p.taskName(step); p.paced != name {
-		p.paced, p.runs = name, 0
+// repeatAfter delays the next run of a step, and returns how many times in a row it has run.
+func (p *reconciliation) repeatAfter(step string, delay time.Duration) int {
+	if name := p.taskName(step); p.delayedTask != name {
+		p.delayedTask, p.runs = name, 0
 	}
 	p.nextRun = p.now.Add(delay)
-	p.reached(p.nextRun)
+	p.reachedOrRequeue(p.nextRun)
 	p.runs++
 	return p.runs
 }
 
 func (p *reconciliation) taskName(step string) string {
-	return step + " " + p.target() + " " + p.config
+	return step + " " + p.targetDigest() + " " + p.configDigest
 }

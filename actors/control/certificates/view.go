@@ -38,7 +38,8 @@ func secretKey(namespace, name string) api.Key {
 	return api.Key{Resource: api.Secrets, Namespace: namespace, Name: name}
 }
 
-// recordKey returns the key of the record of a TLS Secret.
+// recordKey returns the key of a TLS Secret's record: the Secret in kube-system that stores the progress of its
+// certificate.
 func recordKey(secret api.Key) api.Key {
 	return secretKey(metav1.NamespaceSystem, certificate.RecordName(secret.Namespace, secret.Name))
 }
@@ -78,17 +79,17 @@ func (v view) settings() (certificate.Settings, error) {
 	return certificate.SettingsOf(v.secret(settingsKey))
 }
 
-// serving reports whether the built-in ingress can serve c on any node. It does not if it is turned
+// canServe reports whether the built-in ingress can serve c on any node. It does not if it is turned
 // off, or if another ingress controller holds its ports.
-func (v view) serving(c *consumer) bool {
+func (v view) canServe(c *consumer) bool {
 	return slices.ContainsFunc(v.hub.List(nodes, ""), func(r *journal.Record) bool {
 		a := nodeAspect(r)
 		return a.servesIngresses || c.ingress == nil && a.servesGateways
 	})
 }
 
-// cluster returns the addresses at which HTTP-01 challenges are answered.
-func (v view) cluster(published []netip.Addr) certificate.Cluster {
+// challengeAddresses returns the addresses at which HTTP-01 challenges are answered.
+func (v view) challengeAddresses(published []netip.Addr) certificate.Cluster {
 	c := certificate.Cluster{Published: published}
 	for _, r := range v.hub.List(nodes, "") {
 		node := reconcile.Object(r).(*corev1.Node)
@@ -120,6 +121,6 @@ func (v view) event(r *certificate.Record, kind, reason, message string, now tim
 	return []command.Change{command.Event(about, lookup, component, "", kind, reason, message, now)}
 }
 
-func (v view) warning(r *certificate.Record, p certificate.Problem, now time.Time) []command.Change {
+func (v view) warningEvent(r *certificate.Record, p certificate.Problem, now time.Time) []command.Change {
 	return v.event(r, corev1.EventTypeWarning, string(p.Reason), "Cannot obtain the certificate for Secret "+r.Secret+": "+p.Message, now)
 }

@@ -12,17 +12,20 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file explains the status of a TLS Secret for "troupe why". Each text continues a sentence whose subject is
+// the Secret.
+
 // explainUndesired explains a TLS Secret for which Troupe obtains no certificate.
 func (v view) explainUndesired(key api.Key, r request) *messages.Reason {
 	switch {
 	case r.oldest == nil:
 		return why.Done("is not used by an Ingress that Troupe serves, or by such a Gateway")
-	case r.foreign:
+	case r.foreignSecret:
 		return why.Done("is not managed by Troupe")
-	case r.declined != "" && v.secret(key) != nil:
-		return why.Done("is not renewed by Troupe: %s", r.declined)
-	case r.declined != "":
-		return why.Stuck("CertificateDeclined", "does not exist, and Troupe does not create it: %s", r.declined)
+	case r.declineReason != "" && v.secret(key) != nil:
+		return why.Done("is not renewed by Troupe: %s", r.declineReason)
+	case r.declineReason != "":
+		return why.Stuck("CertificateDeclined", "does not exist, and Troupe does not create it: %s", r.declineReason)
 	case len(r.hosts) == 0 && r.oldest.ingress == nil:
 		return why.Stuck("NoUsableHost", "gets no certificate from Troupe: its listener must be accepted, and needs a hostname that no other namespace owns")
 	case len(r.hosts) == 0:
@@ -33,31 +36,31 @@ func (v view) explainUndesired(key api.Key, r request) *messages.Reason {
 
 // Explain implements [reconcile.Explainer].
 func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
-	req, r := s.request(s.key), certificate.RecordOf(s.secret(recordKey(s.key)))
-	if r == nil || !req.desired() && r.Problem() == nil {
+	req, record := s.requestFor(s.key), certificate.RecordOf(s.secret(recordKey(s.key)))
+	if record == nil || !req.desired() && record.Problem() == nil {
 		return s.explainUndesired(s.key, req)
 	}
-	o, awaited := r.Order, r.WaitingFor(now)
-	switch problem := r.Problem(); {
+	order, awaited := record.Order, record.WaitingFor(now)
+	switch problem := record.Problem(); {
 	case problem != nil:
-		since, next := s.problemTimes(r, now)
-		reason := why.Stuck("CertificateFailed", "%s: %s", describeContent(r, now), problem.Message)
-		if r.Paused != "" || o != nil && next.IsZero() {
+		since, next := s.problemTimes(record, now)
+		reason := why.Stuck("CertificateFailed", "%s: %s", describeContent(record, now), problem.Message)
+		if record.Paused != "" || order != nil && next.IsZero() {
 			why.Append(reason, "; it is now waiting for %s", awaited)
 		}
 		return why.Since(reason, since, next)
 	case awaited == "":
-		return why.Done("holds a certificate that is valid until %s", formatExpiry(r.Issued, now))
-	case r.Paused != "":
-		return why.Waiting("CertificatePaused", "%s: it is waiting for %s", describeContent(r, now), awaited)
-	case o == nil:
+		return why.Done("holds a certificate that is valid until %s", formatExpiry(record.Issued, now))
+	case record.Paused != "":
+		return why.Waiting("CertificatePaused", "%s: it is waiting for %s", describeContent(record, now), awaited)
+	case order == nil:
 		return why.Waiting("CertificatePending", "is waiting for %s", awaited)
 	}
 	var next time.Time
 	if s.nextRun.After(now) {
 		next = s.nextRun
 	}
-	return why.Since(why.Waiting("CertificatePending", "is waiting for %s", awaited), cmp.Or(o.Validating, o.Placed), next)
+	return why.Since(why.Waiting("CertificatePending", "is waiting for %s", awaited), cmp.Or(order.Validating, order.Placed), next)
 }
 
 // formatExpiry includes the time of day if the expiry is near.

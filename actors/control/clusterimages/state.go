@@ -44,45 +44,47 @@ func (s state) Decide(time.Time) reconcile.Decision {
 	return reconcile.Decision{Changes: changes[:min(len(changes), imageindex.MaxChanges)]}
 }
 
-func nextStep(now *journal.State) ([]command.Change, error) {
-	holder, annotated, _ := imageindex.Annotation(now) // pushes report an invalid annotation
+// nextStep returns the next writes of the migration, or of the copy once it is complete. An error means that the
+// step is blocked.
+func nextStep(snapshot *journal.State) ([]command.Change, error) {
+	namespace, annotated, _ := imageindex.Annotation(snapshot) // pushes report an invalid annotation
 	switch {
 	case annotated.InObjects():
-		return updateCopy(now, holder, annotated.CopyOf)
-	case annotated.ID == "":
+		return updateCopy(snapshot, namespace, annotated.CopyOf)
+	case annotated.ID == "": // there is no catalog to migrate
 		return nil, nil
 	}
-	if _, taken := now.Get(api.Key{Resource: api.Definitions, Name: troupev1.ClusterImages}); taken {
+	if _, taken := snapshot.Get(api.Key{Resource: api.Definitions, Name: troupev1.ClusterImages}); taken {
 		return nil, errors.New("the objects belong to a user's CRD")
 	}
-	if err := features.Check(now, features.ClusterImageObjects); err != nil {
+	if err := features.Check(snapshot, features.ClusterImageObjects); err != nil {
 		return nil, err
 	}
-	stored, err := imageindex.Objects(now, annotated.ID)
+	stored, err := imageindex.Objects(snapshot, annotated.ID)
 	if err != nil {
 		return nil, err
 	}
-	if changes, err := imageindex.ObjectChanges(now, stored, annotated); err != nil || len(changes) > 0 {
+	if changes, err := imageindex.ObjectChanges(snapshot, stored, annotated); err != nil || len(changes) > 0 {
 		return changes, err
 	}
-	return updateCopy(now, holder, annotated.ID)
+	return updateCopy(snapshot, namespace, annotated.ID)
 }
 
 // updateCopy copies the objects to the annotation. If they do not fit, it first locks out older
 // agents, which read only the annotation, and then empties the copy.
-func updateCopy(now *journal.State, holder *corev1.Namespace, id string) ([]command.Change, error) {
-	if now.Count(troupev1.ClusterImages) <= imagecatalog.MaxEntries {
-		stored, err := imageindex.Objects(now, id)
+func updateCopy(snapshot *journal.State, namespace *corev1.Namespace, id string) ([]command.Change, error) {
+	if snapshot.Count(troupev1.ClusterImages) <= imagecatalog.MaxEntries {
+		stored, err := imageindex.Objects(snapshot, id)
 		if err != nil {
 			return nil, err
 		}
-		if changes, err := imageindex.AnnotationChanges(holder, stored); !errors.Is(err, imagecatalog.ErrFull) {
+		if changes, err := imageindex.AnnotationChanges(namespace, stored); !errors.Is(err, imagecatalog.ErrFull) {
 			return changes, err
 		}
 	}
-	if changes, err := features.Enable(now, features.ClusterImageObjects); err != nil || len(changes) > 0 {
+	if changes, err := features.Enable(snapshot, features.ClusterImageObjects); err != nil || len(changes) > 0 {
 		return changes, err
 	}
 	// Without an ID, an older agent that has not exited yet deletes none of its copies.
-	return imageindex.AnnotationChanges(holder, imagecatalog.Catalog{CopyOf: id})
+	return imageindex.AnnotationChanges(namespace, imagecatalog.Catalog{CopyOf: id})
 }

@@ -10,12 +10,13 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Blocked explains why the migration cannot proceed, or returns nil.
-func Blocked(now *journal.State) *messages.Reason {
-	if _, annotated, _ := imageindex.Annotation(now); annotated.InObjects() {
+// Blocked explains, for "troupe why", what keeps the image catalog from migrating from its annotation to
+// ClusterImage objects. It returns nil if nothing does.
+func Blocked(snapshot *journal.State) *messages.Reason {
+	if _, annotated, _ := imageindex.Annotation(snapshot); annotated.InObjects() {
 		return nil
 	}
-	_, err := nextStep(now)
+	_, err := nextStep(snapshot)
 	var unsupported *features.UnsupportedError
 	switch {
 	case err == nil:

@@ -27,7 +27,7 @@ var Key = api.Key{Resource: troupev1.ClusterNetworks, Name: troupev1.ClusterNetw
 var Resources = []string{troupev1.ClusterNetworks, "nodes"}
 
 const (
-	// workerShare is the inverse of the share of the nodes that restart concurrently, once all servers have.
+	// Once all servers have restarted, one in workerShare nodes may restart concurrently.
 	workerShare = 10
 	// commitMax is the number of Nodes in one commit.
 	commitMax = 100
@@ -53,7 +53,7 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 		return d
 	}
 	nodes := reconcile.Objects[*corev1.Node](s.hub.List("nodes", ""))
-	if next := restarting(nodes, network.Spec.Restarting); !slices.Equal(next, network.Spec.Restarting) {
+	if next := nodesToRestart(nodes, network.Spec.Restarting); !slices.Equal(next, network.Spec.Restarting) {
 		updated := network.DeepCopyObject().(*troupev1.ClusterNetwork)
 		updated.Spec.Restarting = next
 		d.Changes = append(d.Changes, command.Replace(network, updated))
@@ -85,10 +85,10 @@ func lacksIPv6(n *corev1.Node) bool {
 
 func isServer(n *corev1.Node) bool { return n.Annotations[api.JournalAnnotation] != "" }
 
-// restarting returns the sorted names of the nodes whose turn it is; current had their turn until now.
+// nodesToRestart returns the sorted names of the nodes whose turn it is; current had their turn until now.
 // Servers restart first, one at a time. A node that is down is skipped until it returns. A server that
 // does not return from its turn holds up all others, because the next one could cost the quorum.
-func restarting(nodes []*corev1.Node, current []string) (next []string) {
+func nodesToRestart(nodes []*corev1.Node, current []string) (next []string) {
 	var servers, workers []string
 	for _, n := range nodes {
 		switch hasTurn := slices.Contains(current, n.Name); {

@@ -53,7 +53,7 @@ func TestTurns(t *testing.T) {
 		"a tenth of the nodes restart together":   {many, "w07", "w00 w01 w07"},
 		"nothing is left":                         {"s1+ w1+", "w1", ""},
 	} {
-		if got := strings.Join(restarting(nodes(c.nodes), strings.Fields(c.current)), " "); got != c.want {
+		if got := strings.Join(nodesToRestart(nodes(c.nodes), strings.Fields(c.current)), " "); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}

@@ -8,7 +8,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// checkReason fails the test if r is incomplete, or names a competing object in text that every user sees.
+// checkReason fails the test if r, an explanation for "troupe why", is incomplete. It also fails if r names
+// another object in plain text, which every user sees, even without permission to read that object.
 func (w *World) checkReason(r *messages.Reason) {
 	incomplete := r.Code == "" || r.Severity == messages.Severity_SEVERITY_UNSPECIFIED
 	if incomplete || !slices.Equal(strings.Fields(why.TextOf(r).String()), strings.Fields(r.Text)) {
