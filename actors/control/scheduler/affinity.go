@@ -164,6 +164,7 @@ func (s *state) podAffinityStateOf(pod *corev1.Pod) (c podAffinityState) {
 
 // filter checks the required affinity and anti-affinity terms against a node.
 func (c *podAffinityState) filter(ni *nodeInfo) []filterFailure {
+	// If no pod matches yet, a pod that matches itself may go to any domain. Otherwise its group could never start.
 	first := c.matchesSelf && !slices.ContainsFunc(c.affinity, func(n *podCount) bool { return n.total > 0 })
 	for _, need := range c.affinity {
 		if n, ok := need.inDomain(ni); !ok || n == 0 && !first {

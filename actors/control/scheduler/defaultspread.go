@@ -15,7 +15,6 @@ import (
 // defaultSpreadConstraints apply to a pod without constraints of its own. They prefer to spread the pods of
 // the same Services and controller
 // (https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/#internal-default-constraints).
-
 var defaultSpreadConstraints = [...]corev1.TopologySpreadConstraint{
 	{TopologyKey: corev1.LabelHostname, MaxSkew: 3},
 	{TopologyKey: corev1.LabelTopologyZone, MaxSkew: 5},
@@ -27,6 +26,8 @@ type serviceSelector struct {
 	match    labels.Set
 }
 
+// updateService indexes a Service's selector under the label that the fewest other Services use.
+// current is nil after a deletion.
 func (s *state) updateService(key api.Key, current *corev1.Service) {
 	if old := s.services[key]; old != nil {
 		s.serviceIndex.remove(old.indexKey, old)

@@ -23,13 +23,15 @@ func Planner(hub *journal.Hub) rebalance.Planner {
 	}
 }
 
+// plan is one simulated rebalancing.
 type plan struct {
 	*state
 	policy  rebalance.Policy
-	targets []*nodeInfo
+	targets []*nodeInfo                 // the nodes that may receive pods
 	movable map[*nodeInfo][]*corev1.Pod // pods that have not been considered yet
 }
 
+// run moves pods off the most utilized node, one at a time, until none can move or MaxMoves is reached.
 func (p *plan) run() rebalance.Report {
 	report := rebalance.Report{Pinned: map[string]int{}}
 	for _, ni := range p.sortedNodes {
@@ -101,7 +103,7 @@ func (p *plan) move(pod *corev1.Pod, source *nodeInfo) *nodeInfo {
 	key, load := api.KeyOf(pod), source.utilization(nonZeroRequests{}, 0)
 	need := source.pods[key].nonZero
 	if source.utilization(need, -1) >= load {
-		return nil
+		return nil // the pod does not contribute to the source's bottleneck
 	}
 	var fits []*nodeInfo
 	var surge *cycleState
@@ -127,7 +129,7 @@ func (p *plan) move(pod *corev1.Pod, source *nodeInfo) *nodeInfo {
 	fits = slices.DeleteFunc(fits, func(ni *nodeInfo) bool { return len(p.filterWithNominated(ni, alone)) > 0 })
 	preference := p.preferences(alone, append(slices.Clip(fits), source))
 	for i, ni := range fits {
-		if preference[i] >= preference[len(fits)] {
+		if preference[i] >= preference[len(fits)] { // the last score is that of source
 			p.assign(key, pod, ni.name)
 			return ni
 		}

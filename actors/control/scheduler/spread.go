@@ -109,7 +109,7 @@ func (all spreadConstraints) rawScores(nodes []*nodeInfo, scores []int, sums []f
 	}
 	for _, s := range all {
 		domains := s.countDomains(nodes, func(i int) bool { return scores[i] == 0 })
-		weight := math.Log(float64(domains + 2))
+		weight := math.Log(float64(domains + 2)) // kube-scheduler's formula; adding 2 keeps the weight positive
 		for i, ni := range nodes {
 			if n, ok := s.inDomain(ni); ok {
 				sums[i] += float64(n)*weight + float64(s.maxSkew-1)

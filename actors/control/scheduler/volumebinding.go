@@ -103,6 +103,8 @@ func (c *podVolumes) add(pod *corev1.Pod, v *corev1.Volume) string {
 	return ""
 }
 
+// addBound records the volume of a bound PVC. It returns why that volume blocks scheduling, or "".
+// Only the volumes of Troupe's built-in provisioner have a status to check.
 func (c *podVolumes) addBound(claim *corev1.PersistentVolumeClaim) string {
 	v := lookup[*corev1.PersistentVolume](c.state, api.Volumes, "", claim.Spec.VolumeName)
 	if v == nil {
@@ -210,6 +212,7 @@ func (c *podVolumes) filterUsage(ni *nodeInfo) []filterFailure {
 	if c == nil {
 		return nil
 	}
+	// A user of the PVC conflicts unless simulated preemption has removed it from this node.
 	if slices.ContainsFunc(c.conflictingPods, func(rival api.Key) bool { return c.state.assigned[rival].node != ni.name || ni.pods[rival] != nil }) {
 		return []filterFailure{{kind: readWriteOncePodConflict}}
 	}

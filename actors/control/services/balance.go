@@ -18,8 +18,12 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
+// This file implements the built-in load balancer. Without a floating address (a virtual IP from a pool), a
+// LoadBalancer Service is exposed on the nodes' own addresses, so Services compete for ports. An index term
+// is a key, such as one for a port and protocol, under which the hub (the local replica) indexes Services.
+
 // balancerStatus returns the load balancer's addresses, with the ports that no other load balancer or host process
-// uses there. waits means that an older load balancer is about to take a free port. A status that belongs to
+// uses there. retrySoon means that an older load balancer is about to take a free port. A status that belongs to
 // another controller is returned unchanged.
 func (s *state) balancerStatus(svc *corev1.Service) (status corev1.LoadBalancerStatus, lost []problem, waits bool) {
 	if svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
@@ -141,6 +145,7 @@ func (s *state) yields(svc *corev1.Service, p corev1.ServicePort) bool {
 // holds reports whether a load balancer's status has the port with the given index term.
 func holds(svc *corev1.Service, term string) bool { return slices.Contains(held(svc), term) }
 
+// heldPortTerms returns the index terms of the ports in a built-in load balancer's status. svc may be nil.
 func held(svc *corev1.Service) (terms []string) {
 	if svc == nil || !api.WantsBuiltInBalancer(svc) {
 		return nil

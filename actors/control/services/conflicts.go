@@ -82,7 +82,8 @@ func serves(status corev1.LoadBalancerStatus, ip string, p corev1.ServicePort) b
 	})
 }
 
-// reservations are the nodes' reserved endpoints for one port of a Service.
+// reservations describes what else uses one port of a Service on the nodes: a host process, the cluster's
+// own endpoints or the built-in ingress proxy. Nodes do not forward such a port to the Service.
 type reservations struct {
 	protocol corev1.Protocol
 	port     int32
@@ -149,7 +150,7 @@ func (r reservations) free(addresses []string) (free []string, first []problem) 
 	return free, first
 }
 
-// contested are the index terms of the Services whose conflicts depend on svc.
+// contestedTerms returns the index keys (ports, and addresses with ports) of the Services that svc can conflict with.
 func contested(svc *corev1.Service) []string {
 	terms := api.OutsideTerms(svc)
 	if len(terms) == 0 {

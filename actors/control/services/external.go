@@ -15,6 +15,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file lets an external load balancer controller, such as MetalLB, replace the built-in one.
+
 // statusChange writes a load balancer status, unless another controller has changed svc meanwhile.
 func statusChange(svc *corev1.Service, status corev1.LoadBalancerStatus) command.Change {
 	after := svc.DeepCopy()
@@ -27,7 +29,8 @@ func statusChange(svc *corev1.Service, status corev1.LoadBalancerStatus) command
 	return command.Change{Op: command.Status, Key: api.KeyOf(svc), Object: after, UID: svc.UID, Version: api.VersionOf(svc)}
 }
 
-// withdrawn returns the status of svc while the built-in load balancer is turned off.
+// statusWithoutBuiltIn returns the status of svc without the addresses that the built-in load balancer wrote
+// before it was turned off. Without managedFields, they are recognized by their values.
 func (s *state) withdrawn(svc *corev1.Service) (status corev1.LoadBalancerStatus) {
 	if len(svc.ManagedFields) > 0 {
 		return status // no field manager wrote the addresses, so they are the built-in ones

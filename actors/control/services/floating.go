@@ -16,6 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// A floating address is a virtual IP from the cluster's pool, which one node (its holder) announces, as in
+// MetalLB's layer 2 mode. This file publishes the allocations of floating.Table in the Services' status.
+
 // floatingStatus returns the status of a load balancer whose requests the pool serves. The
 // Service has all ports of its addresses and none on the nodes, so the status lists no ports.
 func (s *state) floatingStatus(svc *corev1.Service, table floating.Table, requests []floating.Request) (status corev1.LoadBalancerStatus, problems []problem) {

@@ -17,7 +17,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// ingressNodes returns the nodes on which the ingress keeps a port against svc.
+// The built-in ingress proxy listens on ports of the nodes, and its own Service records which (its claim).
+// This file finds the Services that lose a port to it.
+
+// ingressNodes returns the nodes on which the ingress proxy takes precedence over svc for a port.
 func (s *state) ingressNodes(svc *corev1.Service, protocol corev1.Protocol, port int32) (nodes []ingressnet.Node) {
 	claim := ingressnet.ClaimOf(reconcile.Lookup(s.hub)(ingressnet.Service))
 	if protocol != corev1.ProtocolTCP || !slices.Contains(claim.Ports, uint16(port)) {

@@ -92,6 +92,7 @@ func reconcileGroup(have []*discoveryv1.EndpointSlice, want *group, blank func()
 		left[identity(e)] = e
 	}
 	slices.SortFunc(have, func(a, b *discoveryv1.EndpointSlice) int { return cmp.Compare(a.Name, b.Name) })
+	// Keep each endpoint that is still desired in its slice.
 	is := make([]*discoveryv1.EndpointSlice, len(have))
 	for i, was := range have {
 		is[i] = new(*was)
@@ -111,6 +112,7 @@ func reconcileGroup(have []*discoveryv1.EndpointSlice, want *group, blank func()
 			delete(left, identity(e)) // skips duplicates
 		}
 	}
+	// Add new endpoints first to the slices that change anyway, then to the others.
 	for _, changed := range []bool{true, false} {
 		for i, was := range have {
 			if api.Same(was, is[i]) != changed {
@@ -119,6 +121,7 @@ func reconcileGroup(have []*discoveryv1.EndpointSlice, want *group, blank func()
 			}
 		}
 	}
+	// Write the changed slices and delete the empty ones. A group without endpoints keeps one as a placeholder.
 	kept := 0
 	for i, was := range have {
 		switch {

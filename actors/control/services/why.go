@@ -20,14 +20,14 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Explain implements [reconcile.Explainer].
+// Explain implements [reconcile.Explainer]. It tells `troupe why` whether the Service gets traffic to its pods.
 func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	hub := s.hub.Snapshot()
 	svc, ok := reconcile.Lookup(hub)(s.key).(*corev1.Service)
 	if !ok {
 		return nil
 	}
-	if r := reconcile.Leaving(hub, svc); r != nil {
+	if r := reconcile.Leaving(hub, svc); r != nil { // the Service is being deleted
 		return r
 	}
 	r := s.backends(svc)

@@ -14,11 +14,13 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// reports are the reports of the reachable nodes. A lost node must not keep workloads awake forever.
+// reports aggregates what the nodes publish in their Node objects for scale to zero: which Services are in use,
+// and whether the node can hold (delay) new connections while a workload wakes. Only reachable nodes count,
+// because a lost node must not keep workloads awake forever.
 type reports struct {
 	nodes    map[string]nodeReport
 	active   map[sleep.ID]int  // how many nodes list each Service
-	broken   map[string]string // why each node that cannot hold connections cannot
+	broken   map[string]string // by node: why it cannot hold connections
 	ruleless map[string]bool   // the nodes without Service rules, reachable or not
 }
 

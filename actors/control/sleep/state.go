@@ -104,6 +104,7 @@ func (s *state) Changed(changes []journal.Changed) {
 	}
 }
 
+// handleChange marks the workloads that c affects as dirty, for the next Decide.
 func (s *state) see(c journal.Changed) {
 	r := cmp.Or(c.New, c.Old)
 	switch key := r.Key; key.Resource {
@@ -131,6 +132,7 @@ func (s *state) see(c journal.Changed) {
 	}
 }
 
+// enqueueOwner marks the workload that owns a Service as dirty, and reports whether there is one.
 func (s *state) touchOwner(service api.Key) bool {
 	owner, ok := s.owners[service]
 	if ok {

@@ -18,6 +18,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/hold"
 )
 
+// This file moves one workload through the phases of scale to zero: awake, draining and sleeping. A marker is
+// the Service annotation that tells the nodes the phase. Unless it is awake, they hold (delay) new connections.
+
 const (
 	// The actor does not watch pods, so it polls in the states in which only a pod or an unrelated
 	// Service may change.
@@ -209,7 +212,7 @@ func (s *state) stopPods(w *workload, m *tracking, now time.Time) []command.Chan
 	}
 	s.requeueAt[api.KeyOf(w.Object)] = now.Add(pollStopping)
 	pods := w.pods
-	if w.ordered {
+	if w.ordered { // delete only the highest ordinal; a longer name has a higher one
 		pods = []*corev1.Pod{slices.MaxFunc(pods, func(a, b *corev1.Pod) int {
 			return cmp.Or(cmp.Compare(len(a.Name), len(b.Name)), cmp.Compare(a.Name, b.Name))
 		})}

@@ -13,6 +13,7 @@ import (
 // Kernel is [mailbox.Real] with a clock that the test can step.
 func Kernel(c *clocktest.Clock) mailbox.Kernel { return mailbox.On(driver{c}) }
 
+// driver implements [mailbox.Driver] like the production driver, but takes Now from the test's clock.
 type driver struct{ *clocktest.Clock }
 
 func (driver) AfterFunc(d time.Duration, f func()) func() {

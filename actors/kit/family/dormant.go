@@ -8,6 +8,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// A family is a supervisor with one child actor per object. A dormant object has no child until it needs one.
+
 // Dormancy lets a large family omit the children that would be idle. Each child takes a few kilobytes, which
 // every garbage collection scans. With the zero value, every object has a child.
 type Dormancy struct {

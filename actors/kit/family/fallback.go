@@ -10,6 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
+// A child that exceeds its restart limit is suspended until a later retry. Meanwhile a simpler fallback actor
+// corrects the state that would do harm if stale, such as a Service's endpoints.
+
 // setSuspended records whether a child is suspended.
 func (f *family) setSuspended(ctx actor.Context, pid *actor.PID, suspended bool) {
 	key := f.keys[pid.Id]

@@ -24,6 +24,8 @@ func (w *work) afterOrStep(d time.Duration, f func()) (stop func()) {
 	return t.stop
 }
 
+// stepTimer calls fire after wait, or earlier if the wall clock jumps (is stepped, for example by NTP).
+// Go's timers use the monotonic clock and miss such a jump, so stepTimer polls for one.
 type stepTimer struct {
 	driver Driver
 	began  time.Time
@@ -35,6 +37,7 @@ type stepTimer struct {
 	stopped bool
 }
 
+// arm schedules the expiry or the next check of the clock, whichever is first.
 func (t *stepTimer) arm(left time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

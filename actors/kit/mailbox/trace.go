@@ -17,7 +17,7 @@ type workSpan struct {
 	parent tracing.Track
 }
 
-// startSpan gives f a child span if the actor's current message is traced.
+// startSpan gives the background call f a child span if the actor's current message is traced.
 func (f *flight) startSpan(ctx actor.Context) {
 	if t := tracing.Of(ctx); t.Traced() {
 		f.span = &workSpan{t.Next(), t}

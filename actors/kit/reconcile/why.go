@@ -36,7 +36,7 @@ func (r *reconciler) Why(about api.Key) *messages.Reason {
 		return explained
 	case explained == nil:
 		return blocked
-	case why.Open(explained):
+	case why.Open(explained): // another actor has yet to fill in the explanation
 		return why.For(blocked, explained)
 	}
 	return why.For(explained, why.Of("its controller", blocked))

@@ -24,6 +24,7 @@ func (r *Running) Add(n Node) {
 	}
 }
 
+// add handles addChild in the root supervisor.
 func (g group) add(ctx actor.Context, m addChild) {
 	if err := m.node.validate(); err != nil {
 		panic(err)

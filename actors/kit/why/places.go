@@ -1,6 +1,7 @@
 package why
 
-// The paths of the actors that explain more than one object.
+// The paths of the actors that `troupe why` queries about more than one object. Each comment names what the
+// actor explains. Actors under control/ run on the leader, and those under node/ on each node.
 const (
 	Scheduler = "control/controllers/scheduler"         // unscheduled pods
 	Liveness  = "control/controllers/liveness"          // nodes

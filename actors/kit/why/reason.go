@@ -7,6 +7,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file builds Reasons. A Reason is one line of `troupe why`: the state of an object or actor, and its cause.
+
 // Code identifies a kind of reason for programs, in UpperCamelCase. Codes are a stable interface
 // and must be usable as metric labels, so never derive one from user data.
 type Code string

@@ -27,7 +27,7 @@ func Amount(name corev1.ResourceName, n int64) string {
 func Bytes(n int64) string {
 	const units = "KMGTPE"
 	f, unit := float64(n), -1
-	for (f >= 1023.95 || f <= -1023.95) && unit < len(units)-1 {
+	for (f >= 1023.95 || f <= -1023.95) && unit < len(units)-1 { // from 1023.95, one decimal would round to 1024.0
 		f /= 1024
 		unit++
 	}

@@ -1,7 +1,7 @@
 // Package addresses holds the floating addresses that the leader has granted to this node. It
 // adds them to the kernel, renews their leases and announces them by ARP or NDP. It keeps them
 // while there is no leader, unless another node announces a newer grant. Without a grant it has no
-// timer and no socket.
+// timer and no socket. A floating address is a virtual IP for a LoadBalancer Service or the API.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     floating.HandOver *command.Committed writer.Retry
@@ -76,15 +76,16 @@ type holder struct {
 	exiting   *actor.PID // waits for HandedOver
 }
 
+// The actor's internal messages.
 type (
-	listed struct {
+	listed struct { // the floating addresses that the kernel has at startup
 		held []netip.Addr
 		err  error
 	}
 	nodeChanged struct{}
-	claimed     struct{}
-	elapsed     struct{}
-	updated     struct{ err error }
+	claimed     struct{}            // another node has announced an address
+	elapsed     struct{}            // the timer of advance has fired
+	updated     struct{ err error } // a hostUpdate has finished
 	retryWrite  struct{}
 )
 
@@ -218,7 +219,7 @@ func (h *holder) updated(ctx actor.Context, err error) {
 	h.advance(ctx)
 }
 
-// report writes this node's refusal and pool setting to its Node object.
+// report writes this node's pool setting and its refusal (why it should get no addresses) to its Node object.
 func (h *holder) report(ctx actor.Context, now time.Time) {
 	was, refusal := h.node, h.state.refusal(now)
 	if was == nil || h.writer.Busy() || api.VersionOf(was) == h.written ||

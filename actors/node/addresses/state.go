@@ -9,6 +9,11 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 )
 
+// This file decides for which floating addresses (virtual IPs) this node answers ARP and NDP. A grant is the
+// leader's assignment of an address to a node, with a generation number. A claim is a node's broadcast of its
+// generation, and the highest wins. A query is a claim of generation 0, which makes the holder respond.
+// The kernel drops an address whose lease is not renewed.
+
 const (
 	// renewEvery is the period of lease renewals, and of announcements during a burst.
 	renewEvery = time.Second
@@ -44,6 +49,7 @@ const (
 	lingering              // withdrawn: answers until the next holder does
 )
 
+// address is the state of one floating address on this node.
 type address struct {
 	floating.Grant
 	phase      phase
@@ -90,7 +96,7 @@ func (s *state) begin(inKernel []netip.Addr, grants []floating.Grant, now time.T
 	}
 }
 
-// granted takes the node's current grants.
+// applyGrants takes over newly granted addresses, and lets withdrawn ones linger.
 func (s *state) granted(grants []floating.Grant, now time.Time) {
 	current := map[netip.Addr]bool{}
 	for _, g := range grants {
@@ -115,7 +121,7 @@ func (s *state) granted(grants []floating.Grant, now time.Time) {
 	}
 }
 
-// heard takes another node's claim. It settles a conflict without the leader.
+// handleClaim resolves a conflict with another node's claim, without the leader.
 func (s *state) heard(c floating.Claim, now time.Time) {
 	switch a := s.addresses[c.Address]; {
 	case a == nil || c.Generation == a.Generation: // its own, heard on a second interface
@@ -144,7 +150,7 @@ func (s *state) step(now time.Time) (u update, due bool) {
 			a.hold(now)
 		case a.phase == yielding:
 			a.query(now)
-		default:
+		default: // lingering is over
 			delete(s.addresses, ip)
 			s.changed = true
 			continue
@@ -157,7 +163,7 @@ func (s *state) step(now time.Time) (u update, due bool) {
 		case a.phase == holding && (a.urgent || periodic):
 			u.claims, a.announced = append(u.claims, floating.Claim{Address: ip, Generation: a.Generation}), now
 		case a.urgent:
-			u.claims = append(u.claims, floating.Claim{Address: ip})
+			u.claims = append(u.claims, floating.Claim{Address: ip}) // a query
 		}
 		a.urgent = false
 	}
@@ -201,7 +207,7 @@ func (s *state) updated(err error, now time.Time) {
 	}
 }
 
-// refusal is what the leader must know about this node; empty means nothing.
+// refusal returns why the leader should not grant addresses to this node, or "".
 func (s *state) refusal(now time.Time) floating.Refusal {
 	if s.exiting == "" && now.Before(s.failsUntil) {
 		return floating.Failing

@@ -10,7 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Why implements [why.Teller].
+// Why implements [why.Teller]. It tells `troupe why` which floating addresses (virtual IPs) this node serves.
 func (h *holder) Why(api.Key) *messages.Reason {
 	if err := h.state.err; err != nil {
 		return why.Since(why.Stuck("FloatingAddressFailed", "cannot hold a floating address: %v", err), h.state.firstError, time.Time{})

@@ -15,10 +15,11 @@ const (
 	roundSize = 32
 )
 
+// state holds how far the other nodes' clocks are ahead of this node's.
 type state struct {
-	node    string
+	node    string                   // this node; it is not in offsets, so its offset reads as 0
 	offsets map[string]time.Duration // of the nodes that have responded
-	cursor  int
+	cursor  int                      // the round-robin position in the list of nodes
 }
 
 // skew is how far the clock of node is ahead of that of reference.
@@ -51,6 +52,7 @@ func (s *state) skews() (all []skew) {
 	nodes := append(slices.Sorted(maps.Keys(s.offsets)), s.node)
 	slices.SortStableFunc(nodes, func(a, b string) int { return cmp.Compare(s.offsets[a], s.offsets[b]) })
 	for i, node := range nodes {
+		// An even number of nodes has two medians. Compare each node with the one in the other half.
 		reference := nodes[len(nodes)/2]
 		if i >= len(nodes)/2 {
 			reference = nodes[(len(nodes)-1)/2]

@@ -11,6 +11,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// This file recovers a container's state when its worker starts, as after a restart of the agent. An attempt
+// is one runtime container, numbered like restartCount. To adopt it is to take it over without a restart.
+
 // run initializes the worker from the existing containers and the last reported status.
 func (s *state) run(m pod.Run, now time.Time) []effect {
 	if s.phase != idle {
@@ -27,7 +30,7 @@ func (s *state) run(m pod.Run, now time.Time) []effect {
 		return c.ID != pod.ContainerID(s.pod.UID, s.spec.Name, c.Attempt)
 	})
 	noSuccessFound := len(found) == 0 || found[0].State != container.Exited || found[0].ExitCode != 0
-	if m.Done && noSuccessFound {
+	if m.Done && noSuccessFound { // m.Done: this init container is known to have succeeded
 		return s.resumeCompleted(m.Old)
 	}
 	if len(found) == 0 || m.Old != nil && int64(found[0].Attempt) < int64(m.Old.RestartCount) {

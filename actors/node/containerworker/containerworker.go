@@ -67,16 +67,16 @@ type (
 		id  string
 		err error
 	}
-	hooked struct {
+	hooked struct { // a postStart or preStop hook has finished
 		epoch uint64
 		err   error
 	}
-	retry      struct{ epoch uint64 }
-	look       struct{ epoch uint64 }
-	settled    struct{ epoch uint64 }
-	unanswered struct{ epoch uint64 }
-	killDue    struct{ epoch uint64 }
-	insist     struct{ epoch uint64 }
+	retry      struct{ epoch uint64 } // try again to get the images and start the container
+	look       struct{ epoch uint64 } // inspect the container
+	settled    struct{ epoch uint64 } // replace the reported failure with its back-off
+	unanswered struct{ epoch uint64 } // the images actor has not replied in time
+	killDue    struct{ epoch uint64 } // the grace period has expired
+	insist     struct{ epoch uint64 } // resend a signal that failed
 )
 
 // Receive implements [actor.Actor].

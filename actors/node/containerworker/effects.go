@@ -13,28 +13,28 @@ import (
 type effect interface{ effect() }
 
 type (
-	hook struct {
+	hook struct { // run a postStart or preStop hook
 		handler *corev1.LifecycleHandler
-		epoch   uint64
+		epoch   uint64 // returned with the result, to detect an outdated one
 	}
-	report  struct{}
-	note    struct{ kind, reason, message string }
-	podNote note // about the pod as a whole
-	find    struct {
+	report  struct{}                               // send the container's status to the pod worker
+	note    struct{ kind, reason, message string } // record a Kubernetes Event; kind is its type
+	podNote note                                   // about the pod as a whole
+	find    struct {                               // have the images actor look up or pull an image
 		image  string
 		policy corev1.PullPolicy
 	}
-	launch  struct{ spec container.Spec }
-	inspect struct{ id string }
+	launch  struct{ spec container.Spec } // create and start the container
+	inspect struct{ id string }           // read the container's state from the runtime
 	signal  struct {
 		id  string
 		sig syscall.Signal
 	}
-	clean struct {
+	clean struct { // remove an earlier container
 		id  string
-		log string
+		log string // the path of its log; empty keeps the log
 	}
-	wait struct {
+	wait struct { // send message to this actor after delay
 		delay   time.Duration
 		message any
 	}

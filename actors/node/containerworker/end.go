@@ -13,6 +13,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// This file stops a container as kubelet does: the preStop hook, the stop signal, and SIGKILL after the grace period.
+
 const (
 	recheck  = 2 * time.Second // between SIGKILL and the inspection that verifies it
 	minGrace = 2 * time.Second // the minimum grace period after a preStop hook
@@ -84,12 +86,13 @@ func (s *state) stop(m pod.Stop, now time.Time) []effect {
 	if s.phase == idle {
 		return []effect{report{}}
 	}
+	// m carries the progress of a stop that began before this worker restarted.
 	switch {
 	case m.Signaled:
 		s.termination.phase = notified
 	case m.SkipHook:
 		s.termination.preStopStarted = true
-	case m.Hooked && s.termination.phase == notTerminating:
+	case m.Hooked && s.termination.phase == notTerminating: // the preStop hook had started
 		m.Grace = s.termination.resumeBeforeSignal(m.Grace)
 	}
 	return s.terminate(stop, m.Grace, now, fmt.Sprintf("Stopping container %s", s.spec.Name))
@@ -101,6 +104,7 @@ func (s *state) leave(m pod.Leave, now time.Time) []effect {
 		return []effect{report{}}
 	}
 	s.sandbox.entered, s.sandbox.left = 0, m.Number
+	// m.Again is set when all of the pod's containers restart together.
 	s.termination.forceRestart = m.Again && s.role != pod.Ephemeral
 	s.restarts.all = s.restarts.all && !m.Again
 	completedInit := s.role == pod.Init && completed(s.status.State.Terminated)

@@ -152,7 +152,7 @@ func (s *state) imageFound(m pod.ImageFound, now time.Time) []effect {
 	case isTransient(m.Err):
 		s.setPhase(waiting)
 		return []effect{s.retryRuntime(retry{s.epoch})}
-	case m.Asked:
+	case m.Asked: // a pull was attempted
 		return s.pullFailed(want, m)
 	case !errors.Is(m.Err, container.ErrNotFound):
 		s.setPhase(waiting)
@@ -174,7 +174,7 @@ func (s *state) imageFound(m pod.ImageFound, now time.Time) []effect {
 func (s *state) imageReady(want neededImage, m pod.ImageFound, waited time.Duration) []effect {
 	s.setPhase(waiting)
 	var todo []effect
-	if m.Asked {
+	if m.Asked { // the image was pulled
 		todo = append(todo, want.note(corev1.EventTypeNormal, "Pulled", fmt.Sprintf(
 			"Successfully pulled image %q in %v (%v including waiting). Image size: %v bytes.",
 			m.Name, m.Took.Truncate(time.Millisecond), max(m.Took, waited).Truncate(time.Millisecond), m.Image.Size)))

@@ -93,6 +93,7 @@ func (s *state) setResources(status *corev1.ContainerStatus) {
 	}
 }
 
+// The effect that changes a container's cgroup limits, its result, and the retry timer.
 type (
 	update struct {
 		id        string

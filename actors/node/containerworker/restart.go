@@ -26,7 +26,7 @@ type restarts struct {
 	decided bool // the checkpoint shows that the adopted container's successor was about to start
 }
 
-// exited handles a container's exit, and decides whether and when it restarts. first, if not nil, is the waiting
+// exited handles a container's exit, and decides whether and when it restarts. failure, if not nil, is the waiting
 // state to report before CrashLoopBackOff.
 func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, first *corev1.ContainerStateWaiting) []effect {
 	ran, ago := s.runDuration(t, now)
@@ -106,7 +106,7 @@ func (s *state) nextAttempt() []effect {
 	return s.ensureImages()
 }
 
-// backOff schedules the next attempt with exponential back-off.
+// backOff schedules the next attempt with exponential back-off, less the time that has passed since the exit.
 func (s *state) backOff(t *corev1.ContainerStateTerminated, ran, ago time.Duration, first *corev1.ContainerStateWaiting) []effect {
 	if ran >= backoffReset || t.Reason == pod.ReasonUnknown {
 		s.restarts.streak = 0

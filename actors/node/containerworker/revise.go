@@ -32,7 +32,7 @@ func (s *state) revise(m pod.Revise, now time.Time) []effect {
 		return nil
 	}
 	imageChanged := s.spec.Image != before
-	if s.status.Resources != nil && !had.Equal(pod.GrantOf(s.pod, s.spec)) {
+	if s.status.Resources != nil && !had.Equal(pod.GrantOf(s.pod, s.spec)) { // resized; the status shows the allocation
 		return append([]effect{report{}}, s.applySpec(imageChanged, now)...)
 	}
 	return s.applySpec(imageChanged, now)

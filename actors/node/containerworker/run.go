@@ -42,7 +42,7 @@ func (s *state) resync(found []container.Container) []effect {
 		switch {
 		case c.ID == s.id():
 			alive = c.State == container.Running
-		case c.Attempt+1 == s.attempt && c.ID == pod.ContainerID(s.pod.UID, s.spec.Name, c.Attempt):
+		case c.Attempt+1 == s.attempt && c.ID == pod.ContainerID(s.pod.UID, s.spec.Name, c.Attempt): // keep the previous attempt
 		default:
 			todo = append(todo, clean{id: c.ID})
 		}

@@ -7,8 +7,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// sandbox tracks the pod sandbox in which the container is created. The numbers of pod.Enter and pod.Leave
-// increase.
+// sandbox tracks the pod sandbox in which the container is created. The pod worker sends pod.Enter when the
+// container may start in the sandbox, and pod.Leave when it must stop to restart in a new one. Both carry
+// increasing sequence numbers, by which outdated messages are ignored.
 type sandbox struct {
 	entered  uint64 // the number of the current Enter; 0: none
 	lost     uint64 // of the Enter whose sandbox turned out to be missing

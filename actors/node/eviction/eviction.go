@@ -77,11 +77,11 @@ type eviction struct {
 // The actor's internal messages.
 type (
 	due    struct{} // the next check is due
-	looked struct {
+	looked struct { // the host's free resources
 		facts host.Facts
 		err   error
 	}
-	measured struct {
+	measured struct { // the pods' usage of one resource
 		what  corev1.ResourceName
 		whole bool // all pods were measured
 		used  map[types.UID]podUsage

@@ -18,7 +18,8 @@ type podUsage struct {
 	files      pod.Files        // on the disk
 }
 
-// measure runs outside the actor. A failure for one pod does not affect the others.
+// measure returns each pod's usage of a resource. Disk usage is the pod's logs and volumes plus its containers'
+// writable layers. measure runs outside the actor. A failure for one pod does not affect the others.
 func (c Config) measure(ctx context.Context, what corev1.ResourceName, pods []*corev1.Pod) (map[types.UID]podUsage, error) {
 	if what != disk {
 		return c.readStats(ctx, what)
@@ -60,6 +61,7 @@ func (c Config) readStats(ctx context.Context, what corev1.ResourceName) (map[ty
 		if what == processes {
 			n = int64(s.Processes)
 		}
+		// A pod's total has no container name, and precedes the entries of its containers.
 		if u, ok := used[uid]; ok {
 			u.containers[s.Name] = n
 		} else if uid != "" && s.Name == "" {

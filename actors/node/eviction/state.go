@@ -21,9 +21,9 @@ const (
 	checkInterval    = 10 * time.Second       // as kubelet does
 	minCheckInterval = 100 * time.Millisecond // near a threshold
 	memoryRate       = 1 << 30                // the assumed peak allocation, in bytes per second
-	processRate      = 2000
-	systemPriority   = 2_000_000_000   // of system-cluster-critical
-	collectEvery     = 5 * time.Minute // while the disk stays full
+	processRate      = 2000                   // the assumed peak of new processes per second
+	systemPriority   = 2_000_000_000          // of system-cluster-critical
+	collectEvery     = 5 * time.Minute        // while the disk stays full
 	// imageGCTimeout is how long evictions wait for image garbage collection.
 	imageGCTimeout = 30 * time.Second
 	// releaseTimeout is how long the next eviction waits for the last victim to release its resources. settleDelay is
@@ -180,7 +180,7 @@ func (s *supply) evictionMessage(what corev1.ResourceName, p *corev1.Pod, u podU
 		if what == processes {
 			return fmt.Sprint(n)
 		}
-		return resource.NewQuantity(n>>10<<10, resource.BinarySI).String()
+		return resource.NewQuantity(n>>10<<10, resource.BinarySI).String() // rounded down to KiB
 	}
 	text := fmt.Sprintf("The node was low on resource: %s. Threshold quantity: %s, available: %s. ", what, size(s.threshold), size(s.free))
 	for _, c := range pod.Parts(p) {

@@ -13,7 +13,7 @@ const (
 	toleratedBeats = 3
 )
 
-// Health is what a node observes of its disk and its replica.
+// Health is what a node observes of its disk and of its local replica of the cluster state.
 type Health struct {
 	DiskPending  time.Duration // how long the running probe of the data directory has taken
 	DiskError    error
@@ -23,14 +23,16 @@ type Health struct {
 // detector derives a node's fault from one observation per heartbeat. The leader decides how
 // long a fault must last.
 type detector struct {
-	responses                uint64
-	unanswered, disconnected int // consecutive heartbeats
+	responses                uint64 // the total number of responses from the leader, at the last heartbeat
+	unanswered, disconnected int    // consecutive heartbeats
 }
 
+// observe returns the most serious current fault, or zero. responses counts all of the leader's responses.
 func (d *detector) observe(h Health, responses uint64) liveness.Fault {
 	if d.unanswered++; responses != d.responses {
 		d.unanswered, d.responses = 0, responses
 	}
+	// A disconnected replica is a fault of its own only while the leader responds.
 	if d.disconnected++; !h.Disconnected || d.unanswered > toleratedBeats {
 		d.disconnected = 0
 	}

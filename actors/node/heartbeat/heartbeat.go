@@ -1,6 +1,7 @@
 // Package heartbeat sends a heartbeat to the leader every second and passes the lease in the
-// response to the keeper. The keeper kills the containers of at-most-once pods when the lease
-// expires. A heartbeat also reports faults of the node's disk and connectivity.
+// response to the keeper (a process that outlives the agent). When the lease expires, the keeper kills
+// the containers of at-most-once pods, which must never run on two nodes at a time.
+// A heartbeat also reports faults of the node's disk and connectivity.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     liveness.Heard *command.Synced
@@ -57,9 +58,9 @@ type heartbeat struct {
 
 // The actor's internal messages.
 type (
-	beat     struct{} // a heartbeat is due
-	caughtUp struct{ grant }
-	extended struct{ err error }
+	beat     struct{}            // a heartbeat is due
+	caughtUp struct{ grant }     // the replica is current and leaseDelay has passed
+	extended struct{ err error } // the result of Lease.Extend
 )
 
 // leaseDelay lets the workers of evicted pods learn of the eviction before a new lease would allow them to start.

@@ -12,11 +12,12 @@ import (
 // responseTimeout is how long a heartbeat waits for its response. A later lease would be nearly expired.
 const responseTimeout = 10 * time.Second
 
-// state tracks heartbeats and the lease. Its methods read no clock and do no I/O.
+// state tracks heartbeats and the lease: the leader's time-limited permission to run at-most-once pods, which
+// must never run on two nodes at a time. Its methods read no clock and do no I/O.
 type state struct {
 	number uint64
 	sent   map[uint64]time.Time // heartbeats without a response
-	epoch  journal.Epoch        // the highest in any response
+	epoch  journal.Epoch        // identifies a leader's term; the highest in any response
 	until  time.Time            // when the lease expires
 	next   grant                // waits for the replica to catch up
 }
