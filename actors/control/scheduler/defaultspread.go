@@ -38,7 +38,9 @@ func (s *state) updateService(key api.Key, current *corev1.Service) {
 	}
 	service := &serviceSelector{match: current.Spec.Selector}
 	for _, label := range slices.Sorted(maps.Keys(service.match)) {
-		if candidate := (indexKey{key.Namespace, label, service.match[label]}); service.indexKey == (indexKey{}) || len(s.serviceIndex[candidate]) < len(s.serviceIndex[service.indexKey]) {
+		candidate := indexKey{key.Namespace, label, service.match[label]}
+		isFirst := service.indexKey == indexKey{}
+		if isFirst || len(s.serviceIndex[candidate]) < len(s.serviceIndex[service.indexKey]) {
 			service.indexKey = candidate
 		}
 	}

@@ -43,7 +43,9 @@ func (cycle *cycleState) blockedByPVC() string {
 }
 
 func (s *state) newCycleState(pod *corev1.Pod) *cycleState {
-	if len(s.counts) > maxCounts || len(s.countIndex[indexKey{}]) > maxUnindexed || len(s.topologies) > maxUnindexed+len(s.terms) {
+	tooManyCounts := len(s.counts) > maxCounts || len(s.countIndex[indexKey{}]) > maxUnindexed
+	tooManyTopologies := len(s.topologies) > maxUnindexed+len(s.terms)
+	if tooManyCounts || tooManyTopologies {
 		s.dropCaches()
 	}
 	summary := s.summarize(pod)

@@ -56,7 +56,8 @@ func (s *state) filterWithNominated(ni *nodeInfo, cycle *cycleState) (all []filt
 	}
 	var added []api.Key
 	for key, n := range s.nominated {
-		if n.node == ni.node.Name && ni.pods[key] == nil && key != api.KeyOf(cycle.pod) && n.priority >= schedulingv1.PodPriority(cycle.pod) {
+		reservesHere := n.node == ni.node.Name && ni.pods[key] == nil
+		if reservesHere && key != api.KeyOf(cycle.pod) && n.priority >= schedulingv1.PodPriority(cycle.pod) {
 			s.addPod(ni, key, n.podInfo)
 			added = append(added, key)
 		}

@@ -187,7 +187,8 @@ func (s *state) updatePod(key api.Key, pod *corev1.Pod) {
 		delete(s.unschedulable, key)
 		waits = false
 	}
-	if pod.DeletionTimestamp == nil && len(pod.Spec.SchedulingGates) == 0 && pod.Spec.SchedulerName == schedulerName && !waits {
+	schedulable := pod.DeletionTimestamp == nil && len(pod.Spec.SchedulingGates) == 0
+	if schedulable && pod.Spec.SchedulerName == schedulerName && !waits {
 		s.activeQueue[key] = queueOrderOf(pod)
 	}
 }
@@ -286,7 +287,10 @@ func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time)
 	reserved := s.unassign(key) // a pod stays assumed on its node while its PVCs are being bound
 	cycle := s.newCycleState(pod)
 	node, message := reserved, ""
-	if ni := s.nodes[reserved]; ni == nil || ni.node == nil || cycle.blockedByPVC() != "" || len(s.filterWithNominated(ni, cycle)) > 0 {
+	ni := s.nodes[reserved]
+	nodeExists := ni != nil && ni.node != nil
+	stillFits := nodeExists && cycle.blockedByPVC() == "" && len(s.filterWithNominated(ni, cycle)) == 0
+	if !stillFits {
 		if node, message = s.findNode(cycle); reserved != "" {
 			s.requeueAll()
 		}

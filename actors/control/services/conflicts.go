@@ -44,7 +44,8 @@ func (s *state) conflicts(svc *corev1.Service, status corev1.LoadBalancerStatus)
 			if addr, err := netip.ParseAddr(ingress.IP); err == nil && !api.WantsBuiltInBalancer(svc) {
 				all = append(all, reserved().ingressConflict(endpointText(addr.String(), p.Port, p.Protocol), addr)...)
 			}
-			if !serves(status, ingress.IP, p) || !api.WantsBuiltInBalancer(svc) && len(ingress.Ports) == 0 {
+			externalWithoutPorts := !api.WantsBuiltInBalancer(svc) && len(ingress.Ports) == 0
+			if !serves(status, ingress.IP, p) || externalWithoutPorts {
 				continue
 			}
 			if other := s.rival(svc, api.ExternalTerm(ingress.IP, p), func(o *corev1.Service) bool { return precedes(o, svc) }); other.Name != "" {

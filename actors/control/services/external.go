@@ -42,7 +42,8 @@ func (s *state) withdrawn(svc *corev1.Service) (status corev1.LoadBalancerStatus
 	}
 	for _, i := range svc.Status.LoadBalancer.Ingress {
 		address, _ := netip.ParseAddr(i.IP) // no pool contains the zero Addr
-		if !pool.Contains(address) && (len(i.Ports) == 0 || !slices.Contains(nodes, i.IP)) {
+		builtIn := pool.Contains(address) || len(i.Ports) > 0 && slices.Contains(nodes, i.IP)
+		if !builtIn {
 			status.Ingress = append(status.Ingress, i)
 		}
 	}

@@ -52,7 +52,9 @@ func balancersAfter(hub *journal.Hub, c journal.Changed) (keys []api.Key) {
 	}
 	for _, record := range hub.List("services", "") {
 		requests, owner := floating.RequestsOf(reconcile.Object(record).(*corev1.Service)), floating.ServiceOwner(record.Key.Namespace, record.Key.Name)
-		if addresses := after[owner]; len(requests) > 0 && (!samePool || len(addresses) < len(requests) || !slices.Equal(addresses, before[owner])) {
+		unallocated := len(after[owner]) < len(requests)
+		changed := !samePool || !slices.Equal(after[owner], before[owner])
+		if len(requests) > 0 && (unallocated || changed) {
 			keys = append(keys, record.Key)
 		}
 	}

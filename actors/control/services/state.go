@@ -173,9 +173,13 @@ func selects(s *corev1.Service, p *corev1.Pod) bool {
 
 // sameEndpoint reports whether two versions of a pod yield the same endpoints in every Service.
 func sameEndpoint(a, b *corev1.Pod) bool {
-	return a.UID == b.UID && a.Status.PodIP == b.Status.PodIP && slices.Equal(a.Status.PodIPs, b.Status.PodIPs) && a.Status.Phase == b.Status.Phase &&
-		(a.DeletionTimestamp == nil) == (b.DeletionTimestamp == nil) && endpointsutil.IsPodReady(a) == endpointsutil.IsPodReady(b) &&
-		a.Spec.NodeName == b.Spec.NodeName && maps.Equal(a.Labels, b.Labels)
+	samePod := a.UID == b.UID && a.Spec.NodeName == b.Spec.NodeName
+	sameIPs := a.Status.PodIP == b.Status.PodIP && slices.Equal(a.Status.PodIPs, b.Status.PodIPs)
+	sameLifecycle := a.Status.Phase == b.Status.Phase && (a.DeletionTimestamp == nil) == (b.DeletionTimestamp == nil)
+	if !samePod || !sameIPs || !sameLifecycle {
+		return false
+	}
+	return endpointsutil.IsPodReady(a) == endpointsutil.IsPodReady(b) && maps.Equal(a.Labels, b.Labels)
 }
 
 // reachableAt returns a node's load balancer addresses, or none while it is not ready.

@@ -83,7 +83,9 @@ func (r *reports) see(name string, node *corev1.Node) (c reportChange) {
 	}
 	c.lost = was.reachable && !is.reachable
 	c.drained = c.lost || was.Drained != is.Drained
-	c.cluster = existed != (node != nil) || was.outdated != is.outdated || was.Error != is.Error || hadNoRules != r.ruleless[name]
+	addedOrDeleted := existed != (node != nil)
+	supportChanged := was.outdated != is.outdated || was.Error != is.Error || hadNoRules != r.ruleless[name]
+	c.cluster = addedOrDeleted || supportChanged
 	return c
 }
 

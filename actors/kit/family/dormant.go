@@ -34,7 +34,8 @@ func (f *family) canStayDormant(key api.Key) (dormant bool) {
 	defer func() { _ = recover() }() // start the child, which hits the same panic without failing the family
 	decider := f.config.Decider(key)
 	d := decider.Decide(f.now())
-	return len(d.Changes) == 0 && d.Again == 0 && d.Task == nil && decider.Blank()
+	idle := len(d.Changes) == 0 && d.Again == 0 && d.Task == nil
+	return idle && decider.Blank()
 }
 
 // Why implements [why.Teller], for the objects that have no child.

@@ -222,8 +222,11 @@ func (h *holder) updated(ctx actor.Context, err error) {
 // report writes this node's pool setting and its refusal (why it should get no addresses) to its Node object.
 func (h *holder) report(ctx actor.Context, now time.Time) {
 	was, refusal := h.node, h.state.refusal(now)
-	if was == nil || h.writer.Busy() || api.VersionOf(was) == h.written ||
-		was.Labels[floating.RefusalLabel] == string(refusal) && was.Annotations[floating.PoolAnnotation] == h.config.Pool {
+	if was == nil || h.writer.Busy() || api.VersionOf(was) == h.written {
+		return
+	}
+	upToDate := was.Labels[floating.RefusalLabel] == string(refusal) && was.Annotations[floating.PoolAnnotation] == h.config.Pool
+	if upToDate {
 		return
 	}
 	n := was.DeepCopy()

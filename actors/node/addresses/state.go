@@ -158,7 +158,8 @@ func (s *state) step(now time.Time) (u update, due bool) {
 		if a.held {
 			u.hold = append(u.hold, a.Grant)
 		}
-		periodic := renew && (now.Before(a.burstUntil) || s.err != nil || now.Sub(a.announced) > announceEvery-renewEvery/2)
+		announceDue := now.Sub(a.announced) > announceEvery-renewEvery/2 // rounded to the nearest renewal
+		periodic := renew && (now.Before(a.burstUntil) || s.err != nil || announceDue)
 		switch {
 		case a.phase == holding && (a.urgent || periodic):
 			u.claims, a.announced = append(u.claims, floating.Claim{Address: ip, Generation: a.Generation}), now

@@ -128,7 +128,8 @@ func (s *state) resumeWithoutContainer(old *corev1.ContainerStatus) []effect {
 			t.ContainerID = old.ContainerID
 		}
 		if t != nil {
-			if !pod.Restarts(s.pod, s.spec, t.ExitCode) && !(s.role == pod.Init && completed(t)) {
+			completedInit := s.role == pod.Init && completed(t) // runs again despite its restart policy
+			if !pod.Restarts(s.pod, s.spec, t.ExitCode) && !completedInit {
 				s.status.State = corev1.ContainerState{Terminated: t}
 				return s.finish()
 			}

@@ -41,7 +41,8 @@ func (s *state) loadGrant(old *corev1.ContainerStatus) {
 
 // resize applies the pod's current resources to a running container, once the pod's cgroup allows for them.
 func (s *state) resize(now time.Time) []effect {
-	if s.spec == nil || s.phase != running || s.termination.goal != keep || s.sandbox.entered == 0 || s.resizing.busy {
+	steady := s.spec != nil && s.phase == running && s.termination.goal == keep
+	if !steady || s.sandbox.entered == 0 || s.resizing.busy {
 		return nil
 	}
 	want := pod.GrantOf(s.pod, s.spec)

@@ -65,7 +65,11 @@ func (s *state) replaceImage() []effect {
 
 // restartIfChanged stops a running container that no longer matches its spec.
 func (s *state) restartIfChanged(now time.Time) []effect {
-	if !s.phase.isRunning() || s.termination.goal != keep || s.role == pod.Init || s.observed.Hash == "" || s.observed.Hash == pod.Hash(s.spec) {
+	if !s.phase.isRunning() || s.termination.goal != keep || s.role == pod.Init {
+		return nil
+	}
+	specChanged := s.observed.Hash != "" && s.observed.Hash != pod.Hash(s.spec)
+	if !specChanged {
 		return nil
 	}
 	why := fmt.Sprintf("Container %s definition changed, will be restarted", s.spec.Name)
