@@ -108,16 +108,16 @@ func (s *state) updateCounts(info *podInfo, delta int) {
 // setNode replaces ni.node, with nil if the Node was deleted, and invalidates what depends on labels and taints.
 func (s *state) setNode(ni *nodeInfo, node *corev1.Node) {
 	s.dropCounts()
-	for _, t := range ni.pods {
-		s.updateCounts(t, -1)
+	for _, entry := range ni.pods {
+		s.updateCounts(entry, -1)
 	}
 	ni.node = node
 	ni.recompute()
-	for _, t := range s.topologies {
-		t.updateNode(ni)
+	for _, entry := range s.topologies {
+		entry.updateNode(ni)
 	}
-	for _, t := range ni.pods {
-		s.updateCounts(t, 1)
+	for _, entry := range ni.pods {
+		s.updateCounts(entry, 1)
 	}
 }
 

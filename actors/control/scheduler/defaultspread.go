@@ -72,16 +72,16 @@ func (s *state) controllerSelector(pod *corev1.Pod) *metav1.LabelSelector {
 	}
 	switch [2]string{owner.APIVersion, owner.Kind} {
 	case [2]string{"v1", "ReplicationController"}:
-		if failure := lookup[*corev1.ReplicationController](s, "replicationcontrollers", pod.Namespace, owner.Name); failure != nil {
-			return &metav1.LabelSelector{MatchLabels: failure.Spec.Selector}
+		if controller := lookup[*corev1.ReplicationController](s, "replicationcontrollers", pod.Namespace, owner.Name); controller != nil {
+			return &metav1.LabelSelector{MatchLabels: controller.Spec.Selector}
 		}
 	case [2]string{"apps/v1", "ReplicaSet"}:
-		if failure := lookup[*appsv1.ReplicaSet](s, "replicasets.apps", pod.Namespace, owner.Name); failure != nil {
-			return failure.Spec.Selector
+		if controller := lookup[*appsv1.ReplicaSet](s, "replicasets.apps", pod.Namespace, owner.Name); controller != nil {
+			return controller.Spec.Selector
 		}
 	case [2]string{"apps/v1", "StatefulSet"}:
-		if failure := lookup[*appsv1.StatefulSet](s, "statefulsets.apps", pod.Namespace, owner.Name); failure != nil {
-			return failure.Spec.Selector
+		if controller := lookup[*appsv1.StatefulSet](s, "statefulsets.apps", pod.Namespace, owner.Name); controller != nil {
+			return controller.Spec.Selector
 		}
 	}
 	return nil

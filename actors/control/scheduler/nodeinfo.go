@@ -31,14 +31,14 @@ type coreResources [3]int64
 var coreResourceNames = [...]corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourcePods}
 
 // coreRequestsOf returns the core resources that d requests, and whether d requests nothing else.
-func coreRequestsOf(d fit.Demand) (b coreResources, only bool) {
+func coreRequestsOf(d fit.Demand) (requests coreResources, only bool) {
 	others := len(d.Requests)
 	for i, name := range coreResourceNames {
 		if n, requested := d.Requests[name]; requested {
-			b[i], others = n, others-1
+			requests[i], others = n, others-1
 		}
 	}
-	return b, others == 0
+	return requests, others == 0
 }
 
 func (b coreResources) cover(need coreResources) bool {

@@ -106,7 +106,7 @@ func (p *plan) move(pod *corev1.Pod, source *nodeInfo) *nodeInfo {
 		return nil // the pod does not contribute to the source's bottleneck
 	}
 	var fits []*nodeInfo
-	var surge *cycleState
+	var withOriginal *cycleState
 	for _, ni := range p.targets {
 		if len(fits) == maxFeasibleNodes || ni.utilization(nonZeroRequests{}, 0) >= load*(1-p.policy.Tolerance) {
 			break
@@ -114,10 +114,10 @@ func (p *plan) move(pod *corev1.Pod, source *nodeInfo) *nodeInfo {
 		if ni.utilization(need, 1) >= load {
 			continue
 		}
-		if surge == nil {
-			surge = p.newCycleState(pod)
+		if withOriginal == nil {
+			withOriginal = p.newCycleState(pod)
 		}
-		if len(p.filterWithNominated(ni, surge)) == 0 {
+		if len(p.filterWithNominated(ni, withOriginal)) == 0 {
 			fits = append(fits, ni)
 		}
 	}
@@ -125,9 +125,9 @@ func (p *plan) move(pod *corev1.Pod, source *nodeInfo) *nodeInfo {
 		return nil
 	}
 	p.unassign(key)
-	alone := p.newCycleState(pod)
-	fits = slices.DeleteFunc(fits, func(ni *nodeInfo) bool { return len(p.filterWithNominated(ni, alone)) > 0 })
-	preference := p.preferences(alone, append(slices.Clip(fits), source))
+	withoutOriginal := p.newCycleState(pod)
+	fits = slices.DeleteFunc(fits, func(ni *nodeInfo) bool { return len(p.filterWithNominated(ni, withoutOriginal)) > 0 })
+	preference := p.preferences(withoutOriginal, append(slices.Clip(fits), source))
 	for i, ni := range fits {
 		if preference[i] >= preference[len(fits)] { // the last score is that of source
 			p.assign(key, pod, ni.name)

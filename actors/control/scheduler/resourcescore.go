@@ -30,8 +30,8 @@ func (n *nonZeroRequests) add(more nonZeroRequests, times int64) {
 func (ni *nodeInfo) leastAllocatedScore(need nonZeroRequests) int {
 	var sum, kinds int64
 	for i := range need {
-		if all := ni.allocatable[i]; all > 0 {
-			sum, kinds = sum+max(all-ni.nonZero[i]-need[i], 0)*maxNodeScore/all, kinds+1
+		if allocatable := ni.allocatable[i]; allocatable > 0 {
+			sum, kinds = sum+max(allocatable-ni.nonZero[i]-need[i], 0)*maxNodeScore/allocatable, kinds+1
 		}
 	}
 	return int(sum / max(kinds, 1))

@@ -182,13 +182,13 @@ func (s *state) updatePod(key api.Key, pod *corev1.Pod) {
 		s.assign(key, pod, pod.Spec.NodeName)
 		return
 	}
-	u, waits := s.unschedulable[key]
-	if waits && (u.pod.Generation != pod.Generation || !maps.Equal(u.pod.Labels, pod.Labels)) { // its constraints may have changed
+	u, parked := s.unschedulable[key]
+	if parked && (u.pod.Generation != pod.Generation || !maps.Equal(u.pod.Labels, pod.Labels)) { // its constraints may have changed
 		delete(s.unschedulable, key)
-		waits = false
+		parked = false
 	}
 	schedulable := pod.DeletionTimestamp == nil && len(pod.Spec.SchedulingGates) == 0
-	if schedulable && pod.Spec.SchedulerName == schedulerName && !waits {
+	if schedulable && pod.Spec.SchedulerName == schedulerName && !parked {
 		s.activeQueue[key] = queueOrderOf(pod)
 	}
 }
@@ -322,13 +322,13 @@ func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time)
 
 // requeueAffected requeues the unschedulable pods that recent pod or storage changes may help.
 func (s *state) requeueAffected() {
-	pods, volumes := s.podsChanged, s.storageChanged
-	if s.podsChanged, s.storageChanged = false, false; !pods && !volumes {
+	podsChanged, storageChanged := s.podsChanged, s.storageChanged
+	if s.podsChanged, s.storageChanged = false, false; !podsChanged && !storageChanged {
 		return
 	}
 	for key, u := range s.unschedulable {
-		affectedByPods := pods && len(affinityTermsOf(u.pod))+len(u.pod.Spec.TopologySpreadConstraints) > 0
-		if affectedByPods || volumes && len(api.ClaimsOf(u.pod)) > 0 {
+		affectedByPods := podsChanged && len(affinityTermsOf(u.pod))+len(u.pod.Spec.TopologySpreadConstraints) > 0
+		if affectedByPods || storageChanged && len(api.ClaimsOf(u.pod)) > 0 {
 			s.activeQueue[key] = u.order
 		}
 	}
@@ -362,13 +362,13 @@ func (t queuedPod) compare(other queuedPod) int {
 
 // nextBatch returns the first batchPods pods of the active queue in order, without sorting the whole queue.
 func (s *state) nextBatch() (first []queuedPod) {
-	cut := false
+	trimmed := false
 	trim := func() {
 		slices.SortFunc(first, queuedPod.compare)
-		first, cut = first[:min(len(first), batchPods)], true
+		first, trimmed = first[:min(len(first), batchPods)], true
 	}
 	for key, order := range s.activeQueue {
-		if t := (queuedPod{order, key}); !cut || t.compare(first[batchPods-1]) < 0 {
+		if t := (queuedPod{order, key}); !trimmed || t.compare(first[batchPods-1]) < 0 {
 			if first = append(first, t); len(first) == 2*batchPods {
 				trim()
 			}

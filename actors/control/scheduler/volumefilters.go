@@ -71,25 +71,25 @@ func (c *podVolumes) exceedsVolumeLimits(ni *nodeInfo) bool {
 
 func (c *podVolumes) exceedsDriverLimit(ni *nodeInfo, driver string, limit int) bool {
 	attached := map[csiVolume]bool{}
-	for _, t := range ni.pods {
-		for _, key := range t.claims {
-			if d := c.state.csiVolumeOfPVC(key); d.driver == driver {
-				attached[d] = true
+	for _, pod := range ni.pods {
+		for _, key := range pod.claims {
+			if csi := c.state.csiVolumeOfPVC(key); csi.driver == driver {
+				attached[csi] = true
 			}
 		}
 	}
 	added := map[csiVolume]bool{}
-	for _, d := range c.csiVolumes {
-		if d.driver == driver && !attached[d] {
-			added[d] = true
+	for _, csi := range c.csiVolumes {
+		if csi.driver == driver && !attached[csi] {
+			added[csi] = true
 		}
 	}
 	if len(added) == 0 {
 		return false
 	}
 	for _, volume := range ni.attached { // includes volumes whose pods are already deleted
-		if d, _ := c.state.csiVolumeOfPV(volume); d.driver == driver {
-			attached[d] = true
+		if csi, _ := c.state.csiVolumeOfPV(volume); csi.driver == driver {
+			attached[csi] = true
 		}
 	}
 	return len(attached)+len(added) > limit

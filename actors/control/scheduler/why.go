@@ -31,7 +31,7 @@ func (s *state) Explain(about api.Key, now time.Time) *messages.Reason {
 			since = c.LastTransitionTime.Time
 		}
 	}
-	r := why.Since(s.pendingFor(pod), since, time.Time{})
+	r := why.Since(s.explainPending(pod), since, time.Time{})
 	for _, claim := range api.ClaimsOf(pod) {
 		if _, ok := s.hub.Get(claim); ok {
 			r.Causes = append(r.Causes, why.Object(claim))
@@ -40,13 +40,13 @@ func (s *state) Explain(about api.Key, now time.Time) *messages.Reason {
 	return r
 }
 
-func (s *state) pendingFor(pod *corev1.Pod) *messages.Reason {
-	if at, kept := s.assigned[api.KeyOf(pod)]; kept && len(api.ClaimsOf(pod)) > 0 {
+func (s *state) explainPending(pod *corev1.Pod) *messages.Reason {
+	if at, assumed := s.assigned[api.KeyOf(pod)]; assumed && len(api.ClaimsOf(pod)) > 0 {
 		return why.Waiting("VolumeBinding", "is Pending: it will be scheduled to node %s once its PVCs are bound", at.node)
 	}
 	cycle := s.newCycleState(pod)
-	if waits := cycle.blockedByPVC(); waits != "" {
-		return why.Stuck("Unschedulable", "is Pending: %s", waits)
+	if blocker := cycle.blockedByPVC(); blocker != "" {
+		return why.Stuck("Unschedulable", "is Pending: %s", blocker)
 	}
 	fits, obstacles := s.groupFailures(cycle)
 	switch {
@@ -75,23 +75,23 @@ type failureGroups []*failureGroup
 
 // groupFailures filters every node. Unless the pod fits one, it returns the failures, the most common first.
 func (s *state) groupFailures(cycle *cycleState) (fits bool, all failureGroups) {
-	known := map[string]*failureGroup{}
-	for _, m := range s.sortedNodes {
-		if m.node == nil {
+	byText := map[string]*failureGroup{}
+	for _, ni := range s.sortedNodes {
+		if ni.node == nil {
 			continue
 		}
-		failures := s.filterWithNominated(m, cycle)
+		failures := s.filterWithNominated(ni, cycle)
 		if len(failures) == 0 {
 			return true, nil
 		}
-		for _, o := range failures {
-			is := o.group()
-			h := known[is.plural]
-			if h == nil {
-				h = &is
-				known[is.plural], all = h, append(all, h)
+		for _, failure := range failures {
+			described := failure.group()
+			group := byText[described.plural]
+			if group == nil {
+				group = &described
+				byText[described.plural], all = group, append(all, group)
 			}
-			h.add(m.name, o.lack)
+			group.add(ni.name, failure.lack)
 		}
 	}
 	slices.SortStableFunc(all, func(a, b *failureGroup) int { return cmp.Compare(b.nodes, a.nodes) })
@@ -110,16 +110,16 @@ func having(what string) failureGroup {
 	return failureGroup{plural: "have " + what, singular: "has " + what}
 }
 
-func (o filterFailure) group() failureGroup {
-	switch o.kind {
+func (failure filterFailure) group() failureGroup {
+	switch failure.kind {
 	case nodeCordoned:
 		return failureGroup{plural: "are cordoned", singular: "is cordoned"}
 	case untoleratedTaint:
-		taint := o.taint.Key
-		if o.taint.Value != "" {
-			taint += "=" + o.taint.Value
+		taint := failure.taint.Key
+		if failure.taint.Value != "" {
+			taint += "=" + failure.taint.Value
 		}
-		switch o.taint.Key {
+		switch failure.taint.Key {
 		case corev1.TaintNodeNotReady:
 			return failureGroup{plural: "are not ready", singular: "is not ready"}
 		case corev1.TaintNodeUnreachable:
@@ -133,8 +133,8 @@ func (o filterFailure) group() failureGroup {
 	case hostPortConflict:
 		return failureGroup{plural: "have its host port in use", singular: "has its host port in use"}
 	case volumeNodeConflict, volumeZoneConflict:
-		if o.volume != nil && !persistent.Ours(o.volume) { // the PVC of a managed volume explains itself
-			affinity := "match the node affinity of its PersistentVolume " + o.volume.Name
+		if failure.volume != nil && !persistent.Ours(failure.volume) { // the PVC of a managed volume explains itself
+			affinity := "match the node affinity of its PersistentVolume " + failure.volume.Name
 			return failureGroup{plural: "do not " + affinity, singular: "does not " + affinity}
 		}
 		return failureGroup{plural: "cannot access its volume", singular: "cannot access its volume"}
@@ -149,18 +149,18 @@ func (o filterFailure) group() failureGroup {
 	case volumeLimitExceeded:
 		return having("reached the volume attachment limit of its CSI driver")
 	case missingTopologyLabel:
-		return having("no label " + o.topologyKey + ", which its topology spread constraint requires")
+		return having("no label " + failure.topologyKey + ", which its topology spread constraint requires")
 	case maxSkewExceeded:
-		return having("too many matching pods for its topology spread constraint on " + o.topologyKey)
+		return having("too many matching pods for its topology spread constraint on " + failure.topologyKey)
 	case podAffinityMismatch:
-		return having("no pod matching its pod affinity in the same " + o.topologyKey)
+		return having("no pod matching its pod affinity in the same " + failure.topologyKey)
 	case podAntiAffinityConflict:
-		return having("a pod matching its pod anti-affinity in the same " + o.topologyKey)
+		return having("a pod matching its pod anti-affinity in the same " + failure.topologyKey)
 	case existingAntiAffinityConflict:
 		return having("a pod in the same topology domain whose anti-affinity excludes it")
 	}
-	name := string(o.lack.Name)
-	switch o.lack.Name {
+	name := string(failure.lack.Name)
+	switch failure.lack.Name {
 	case corev1.ResourcePods:
 		return failureGroup{plural: "are at their pod limit", singular: "is at its pod limit"}
 	case corev1.ResourceCPU:
@@ -168,7 +168,7 @@ func (o filterFailure) group() failureGroup {
 	case corev1.ResourceEphemeralStorage:
 		name = "disk"
 	}
-	return failureGroup{plural: "lack " + name, singular: "lacks " + name, lack: o.lack}
+	return failureGroup{plural: "lack " + name, singular: "lacks " + name, lack: failure.lack}
 }
 
 // String returns text such as "2 nodes lack memory (needs 4Gi, most free 1.2Gi on n2), 1 is cordoned".

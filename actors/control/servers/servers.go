@@ -56,20 +56,20 @@ func New(c Config) actor.Producer {
 }
 
 type servers struct {
-	config       Config
-	work         mailbox.Work
-	state        state
-	loggedErrors map[step]string // the last logged error of each failing step
-	nodes        *follow.Changes[journal.Changed]
-	busy         bool
-	again        context.CancelFunc
+	config        Config
+	work          mailbox.Work
+	state         state
+	loggedErrors  map[step]string // the last logged error of each failing step
+	nodes         *follow.Changes[journal.Changed]
+	busy          bool
+	cancelRequeue context.CancelFunc
 }
 
 // Messages that the actor sends to itself.
 type (
 	timed struct{}
 	done  struct {
-		what step
+		step step
 		err  error
 	}
 )
@@ -128,27 +128,27 @@ func (s *servers) reconcile(ctx actor.Context) {
 func (s *servers) done(ctx actor.Context, m done) {
 	s.busy = false
 	if m.err != nil {
-		if why := m.err.Error(); s.loggedErrors[m.what] != why {
-			s.loggedErrors[m.what] = why
-			s.config.Log.Warn("failed to update Raft membership", "server", m.what.id, "address", m.what.address, "remove", m.what.remove, "error", m.err)
+		if why := m.err.Error(); s.loggedErrors[m.step] != why {
+			s.loggedErrors[m.step] = why
+			s.config.Log.Warn("failed to update Raft membership", "server", m.step.id, "address", m.step.address, "remove", m.step.remove, "error", m.err)
 		}
-		s.state.failed[m.what] = true
+		s.state.failed[m.step] = true
 		s.reconcile(ctx)
 		return
 	}
-	delete(s.loggedErrors, m.what)
-	if m.what.id == s.state.self {
+	delete(s.loggedErrors, m.step)
+	if m.step.id == s.state.self {
 		s.config.Log.Info("transferred leadership because this server's Node was deleted")
 		s.requeueAfter(ctx, resyncPeriod) // in case this term continues anyway
 		return
 	}
-	s.config.Log.Info("Raft membership changed", "server", m.what.id, "address", m.what.address, "removed", m.what.remove)
+	s.config.Log.Info("Raft membership changed", "server", m.step.id, "address", m.step.address, "removed", m.step.remove)
 	s.reconcile(ctx)
 }
 
 func (s *servers) requeueAfter(ctx actor.Context, d time.Duration) {
-	if s.again != nil {
-		s.again()
+	if s.cancelRequeue != nil {
+		s.cancelRequeue()
 	}
-	s.again = s.work.After(ctx, d, timed{})
+	s.cancelRequeue = s.work.After(ctx, d, timed{})
 }

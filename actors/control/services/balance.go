@@ -25,7 +25,7 @@ import (
 // balancerStatus returns the load balancer's addresses, with the ports that no other load balancer or host process
 // uses there. retrySoon means that an older load balancer is about to take a free port. A status that belongs to
 // another controller is returned unchanged.
-func (s *state) balancerStatus(svc *corev1.Service) (status corev1.LoadBalancerStatus, lost []problem, waits bool) {
+func (s *state) balancerStatus(svc *corev1.Service) (status corev1.LoadBalancerStatus, problems []problem, retrySoon bool) {
 	if svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		return status, nil, false
 	}
@@ -33,19 +33,19 @@ func (s *state) balancerStatus(svc *corev1.Service) (status corev1.LoadBalancerS
 		return svc.Status.LoadBalancer, nil, false
 	}
 	if s.config.NoLoadBalancer {
-		return s.withdrawn(svc), nil, false
+		return s.statusWithoutBuiltIn(svc), nil, false
 	}
 	table := floating.Read(s.hub)
 	if requests := table.Pool.Serves(floating.RequestsOf(svc)); len(requests) > 0 {
-		status, lost = s.floatingStatus(svc, table, requests)
-		return status, lost, false
+		status, problems = s.floatingStatus(svc, table, requests)
+		return status, problems, false
 	}
-	at := s.addresses(svc)
-	if len(at) == 0 { // possibly transient, so the Service keeps its ports
+	addresses := s.addresses(svc)
+	if len(addresses) == 0 { // possibly transient, so the Service keeps its ports
 		for _, record := range s.hub.List("nodes", "") {
 			for _, a := range ingressapi.BalancerAddresses(reconcile.Object(record).(*corev1.Node)) {
 				if slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, func(i corev1.LoadBalancerIngress) bool { return i.IP == a }) {
-					at = append(at, a)
+					addresses = append(addresses, a)
 				}
 			}
 		}
@@ -53,26 +53,26 @@ func (s *state) balancerStatus(svc *corev1.Service) (status corev1.LoadBalancerS
 	ports := map[string][]corev1.PortStatus{} // by address
 	for _, p := range svc.Spec.Ports {
 		if why := s.portConflict(svc, p); why != nil {
-			lost = append(lost, *why)
-		} else if s.yields(svc, p) {
-			waits = true
+			problems = append(problems, *why)
+		} else if s.yieldsPort(svc, p) {
+			retrySoon = true
 		} else {
-			free, conflict := s.reservations(svc, p.Protocol, p.Port).free(at)
-			lost = append(lost, conflict...)
+			free, conflict := s.reservations(svc, p.Protocol, p.Port).free(addresses)
+			problems = append(problems, conflict...)
 			for _, a := range slices.Compact(slices.Sorted(slices.Values(free))) { // nodes behind one NAT share an address
 				ports[a] = append(ports[a], corev1.PortStatus{Port: p.Port, Protocol: p.Protocol})
 			}
 		}
 	}
 	allOrNone := sync.OnceValue(s.hasOtherProxy)
-	for _, a := range at {
+	for _, a := range addresses {
 		// An entry without ports would stand for all of them, and so does every entry for kube-proxy.
 		if n := len(ports[a]); n > 0 && (n == len(svc.Spec.Ports) || !allOrNone()) {
 			status.Ingress = append(status.Ingress, corev1.LoadBalancerIngress{IP: a, IPMode: ptr.To(corev1.LoadBalancerIPModeVIP), Ports: ports[a]})
 			delete(ports, a)
 		}
 	}
-	return status, lost, waits
+	return status, problems, retrySoon
 }
 
 // hasOtherProxy reports whether another program forwards the traffic of Services on some node.
@@ -99,7 +99,7 @@ func (s *state) addresses(svc *corev1.Service) (found []string) {
 	}
 	for _, record := range s.hub.List("nodes", "") {
 		if !local || serves[record.Key.Name] {
-			all = append(all, reachableAt(reconcile.Object(record).(*corev1.Node))...)
+			all = append(all, readyNodeAddresses(reconcile.Object(record).(*corev1.Node))...)
 		}
 	}
 	for _, f := range clusternet.ServiceFamilies(svc) {
@@ -119,7 +119,7 @@ func (s *state) portConflict(svc *corev1.Service, p corev1.ServicePort) *problem
 	if s.agentPorts()[term] {
 		return ptr.To(agentPortTaken(p))
 	}
-	other := s.rival(svc, term, func(o *corev1.Service) bool { return holds(o, term) && (!holds(svc, term) || precedes(o, svc)) })
+	other := s.findConflictingService(svc, term, func(o *corev1.Service) bool { return holdsPort(o, term) && (!holdsPort(svc, term) || precedes(o, svc)) })
 	if other.Name == "" {
 		return nil
 	}
@@ -130,10 +130,10 @@ func agentPortTaken(p corev1.ServicePort) problem {
 	return problem{portTaken, phrase.Format("port %d/%s is not exposed externally: the nodes use it to communicate with each other; give the Service another port", p.Port, p.Protocol)}
 }
 
-// yields reports whether svc must leave a free port to an older load balancer.
-func (s *state) yields(svc *corev1.Service, p corev1.ServicePort) bool {
+// yieldsPort reports whether svc must leave a free port to an older load balancer.
+func (s *state) yieldsPort(svc *corev1.Service, p corev1.ServicePort) bool {
 	term := api.BalancerTerm(p)
-	return !holds(svc, term) && s.rival(svc, term, func(o *corev1.Service) bool {
+	return !holdsPort(svc, term) && s.findConflictingService(svc, term, func(o *corev1.Service) bool {
 		if !precedes(o, svc) || !api.WantsBuiltInBalancer(o) {
 			return false
 		}
@@ -142,11 +142,13 @@ func (s *state) yields(svc *corev1.Service, p corev1.ServicePort) bool {
 	}).Name != ""
 }
 
-// holds reports whether a load balancer's status has the port with the given index term.
-func holds(svc *corev1.Service, term string) bool { return slices.Contains(held(svc), term) }
+// holdsPort reports whether a load balancer's status has the port with the given index term.
+func holdsPort(svc *corev1.Service, term string) bool {
+	return slices.Contains(heldPortTerms(svc), term)
+}
 
 // heldPortTerms returns the index terms of the ports in a built-in load balancer's status. svc may be nil.
-func held(svc *corev1.Service) (terms []string) {
+func heldPortTerms(svc *corev1.Service) (terms []string) {
 	if svc == nil || !api.WantsBuiltInBalancer(svc) {
 		return nil
 	}
@@ -173,28 +175,28 @@ func (s *state) agentPorts() map[string]bool {
 
 // externalIPConflicts returns the ports of the Service's external IPs that are not forwarded, because the agents
 // or an older Service use them.
-func (s *state) externalIPConflicts(svc *corev1.Service) (lost []problem) {
+func (s *state) externalIPConflicts(svc *corev1.Service) (problems []problem) {
 	if len(svc.Spec.ExternalIPs) == 0 {
 		return nil
 	}
 	agents := s.agentPorts()
 	for _, p := range svc.Spec.Ports {
 		if agents[api.BalancerTerm(p)] {
-			lost = append(lost, problem{portTaken, phrase.Format("port %d/%s is not forwarded at external addresses: the nodes use it to communicate with each other; give the Service another port", p.Port, p.Protocol)})
+			problems = append(problems, problem{portTaken, phrase.Format("port %d/%s is not forwarded at external addresses: the nodes use it to communicate with each other; give the Service another port", p.Port, p.Protocol)})
 			continue
 		}
 		for _, ip := range svc.Spec.ExternalIPs {
 			older := func(o *corev1.Service) bool { return precedes(o, svc) } // as in netproxy/ruleset
-			if other := s.rival(svc, api.ExternalTerm(ip, p), older); other.Name != "" {
-				lost = append(lost, problem{portTaken, phrase.Format("port %d/%s of the external address %s is used by the older Service %s; give one of the two another port", p.Port, p.Protocol, ip, other)})
+			if other := s.findConflictingService(svc, api.ExternalTerm(ip, p), older); other.Name != "" {
+				problems = append(problems, problem{portTaken, phrase.Format("port %d/%s of the external address %s is used by the older Service %s; give one of the two another port", p.Port, p.Protocol, ip, other)})
 			}
 		}
 	}
-	return lost
+	return problems
 }
 
-// rival returns another Service that has the index term and satisfies wins, or the zero key.
-func (s *state) rival(svc *corev1.Service, term string, wins func(*corev1.Service) bool) api.Key {
+// findConflictingService returns another Service that has the index term and satisfies wins, or the zero key.
+func (s *state) findConflictingService(svc *corev1.Service, term string, wins func(*corev1.Service) bool) api.Key {
 	for _, record := range s.hub.Index(term, "services") {
 		if other := reconcile.Object(record).(*corev1.Service); other.UID != svc.UID && wins(other) {
 			return record.Key

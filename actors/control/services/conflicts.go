@@ -36,7 +36,7 @@ func (s *state) conflicts(svc *corev1.Service, status corev1.LoadBalancerStatus)
 		reserved := sync.OnceValue(func() reservations { return s.reservations(svc, p.Protocol, p.Port) })
 		for _, ip := range svc.Spec.ExternalIPs {
 			all = append(all, reserved().conflict(ip)...)
-			if other := s.rival(svc, api.BalancerTerm(p), func(o *corev1.Service) bool { return precedes(o, svc) && serves(o.Status.LoadBalancer, ip, p) }); other.Name != "" {
+			if other := s.findConflictingService(svc, api.BalancerTerm(p), func(o *corev1.Service) bool { return precedes(o, svc) && statusHasPort(o.Status.LoadBalancer, ip, p) }); other.Name != "" {
 				all = append(all, takenBy(ip, p, other))
 			}
 		}
@@ -45,10 +45,10 @@ func (s *state) conflicts(svc *corev1.Service, status corev1.LoadBalancerStatus)
 				all = append(all, reserved().ingressConflict(endpointText(addr.String(), p.Port, p.Protocol), addr)...)
 			}
 			externalWithoutPorts := !api.WantsBuiltInBalancer(svc) && len(ingress.Ports) == 0
-			if !serves(status, ingress.IP, p) || externalWithoutPorts {
+			if !statusHasPort(status, ingress.IP, p) || externalWithoutPorts {
 				continue
 			}
-			if other := s.rival(svc, api.ExternalTerm(ingress.IP, p), func(o *corev1.Service) bool { return precedes(o, svc) }); other.Name != "" {
+			if other := s.findConflictingService(svc, api.ExternalTerm(ingress.IP, p), func(o *corev1.Service) bool { return precedes(o, svc) }); other.Name != "" {
 				all = append(all, takenBy(ingress.IP, p, other))
 			}
 		}
@@ -57,7 +57,7 @@ func (s *state) conflicts(svc *corev1.Service, status corev1.LoadBalancerStatus)
 		}
 		all = append(all, s.reservations(svc, p.Protocol, p.NodePort).conflict("")...)
 		term := api.BalancerTerm(corev1.ServicePort{Protocol: p.Protocol, Port: p.NodePort})
-		if other := s.rival(svc, term, func(o *corev1.Service) bool { return holds(o, term) }); other.Name != "" {
+		if other := s.findConflictingService(svc, term, func(o *corev1.Service) bool { return holdsPort(o, term) }); other.Name != "" {
 			all = append(all, problem{portTaken, phrase.Format("node port %d/%s is not forwarded: the LoadBalancer Service %s uses that port; choose another node port", p.NodePort, p.Protocol, other)})
 		}
 	}
@@ -75,9 +75,9 @@ func endpointText(ip string, port int32, protocol corev1.Protocol) string {
 	return fmt.Sprintf("%s:%d/%s", ip, port, protocol)
 }
 
-// serves reports whether the status of a built-in load balancer has a port at an address.
+// statusHasPort reports whether the status of a built-in load balancer has a port at an address.
 // A floating address lists no ports, because the Service has all of them.
-func serves(status corev1.LoadBalancerStatus, ip string, p corev1.ServicePort) bool {
+func statusHasPort(status corev1.LoadBalancerStatus, ip string, p corev1.ServicePort) bool {
 	return slices.ContainsFunc(status.Ingress, func(i corev1.LoadBalancerIngress) bool {
 		return i.IP == ip && (len(i.Ports) == 0 || slices.ContainsFunc(i.Ports, func(has corev1.PortStatus) bool { return has.Port == p.Port && has.Protocol == p.Protocol }))
 	})
@@ -152,7 +152,7 @@ func (r reservations) free(addresses []string) (free []string, first []problem) 
 }
 
 // contestedTerms returns the index keys (ports, and addresses with ports) of the Services that svc can conflict with.
-func contested(svc *corev1.Service) []string {
+func contestedTerms(svc *corev1.Service) []string {
 	terms := api.OutsideTerms(svc)
 	if len(terms) == 0 {
 		return nil

@@ -39,7 +39,7 @@ func endpointsOf(svc *corev1.Service, was *corev1.Endpoints, pods []*corev1.Pod)
 	if headless(svc) {
 		e.Labels[corev1.IsHeadlessService] = ""
 	}
-	e.Labels[endpointsManagedBy] = byEndpoints
+	e.Labels[endpointsManagedBy] = endpointsController
 	e.OwnerReferences = ownerReferences(svc) // for garbage collection
 	e.Subsets = subsets(svc, pods)
 	delete(e.Annotations, corev1.EndpointsOverCapacity)
@@ -157,10 +157,10 @@ func (s *state) groups(svc *corev1.Service, pods []*corev1.Pod) map[groupKey]*gr
 		found := s.groupsOf(f, svc, pods)
 		for _, g := range found {
 			trafficdist.ReconcileHints(svc.Spec.TrafficDistribution, []*discoveryv1.EndpointSlice{{Endpoints: g.endpoints}}, nil, nil)
-			add(all, f, g.ports, g.endpoints...)
+			addToGroup(all, f, g.ports, g.endpoints...)
 		}
 		if len(found) == 0 {
-			add(all, f, []discoveryv1.EndpointPort{})
+			addToGroup(all, f, []discoveryv1.EndpointPort{})
 		}
 	}
 	return all
@@ -168,7 +168,7 @@ func (s *state) groups(svc *corev1.Service, pods []*corev1.Pod) map[groupKey]*gr
 
 // groupsOf returns the endpoints of one family, by their port numbers.
 func (s *state) groupsOf(f clusternet.Family, svc *corev1.Service, pods []*corev1.Pod) map[string]*group {
-	same := map[string]*group{}
+	byPorts := map[string]*group{}
 	var numbers []byte
 	for _, p := range pods {
 		ip := podIP(f, p)
@@ -188,10 +188,10 @@ func (s *state) groupsOf(f clusternet.Family, svc *corev1.Service, pods []*corev
 		if len(ports) == 0 && len(svc.Spec.Ports) > 0 && !headless(svc) { // a headless Service's DNS records need no port
 			continue
 		}
-		g := same[string(numbers)]
+		g := byPorts[string(numbers)]
 		if g == nil {
 			g = &group{ports: ports}
-			same[string(numbers)] = g
+			byPorts[string(numbers)] = g
 		}
 		e := discoveryv1.Endpoint{
 			Addresses:  []string{ip},
@@ -209,7 +209,7 @@ func (s *state) groupsOf(f clusternet.Family, svc *corev1.Service, pods []*corev
 		}
 		g.endpoints = append(g.endpoints, e)
 	}
-	return same
+	return byPorts
 }
 
 func endpointConditions(svc *corev1.Service, p *corev1.Pod) discoveryv1.EndpointConditions {
@@ -218,7 +218,7 @@ func endpointConditions(svc *corev1.Service, p *corev1.Pod) discoveryv1.Endpoint
 	return discoveryv1.EndpointConditions{Ready: &ready, Serving: &serving, Terminating: &terminating}
 }
 
-func add(all map[groupKey]*group, f clusternet.Family, ports []discoveryv1.EndpointPort, endpoints ...discoveryv1.Endpoint) {
+func addToGroup(all map[groupKey]*group, f clusternet.Family, ports []discoveryv1.EndpointPort, endpoints ...discoveryv1.Endpoint) {
 	key := groupKey{f.AddressType(), endpointsutil.NewPortMapKey(ports)}
 	if all[key] == nil {
 		all[key] = &group{family: key.family, ports: ports}
@@ -253,7 +253,7 @@ func mirror(e *corev1.Endpoints) map[groupKey]*group {
 				if ip := clusternet.IPv6.First(a.IP); ip.IsValid() {
 					family, one.Addresses[0] = clusternet.IPv6, ip.String()
 				}
-				add(all, family, ports, one)
+				addToGroup(all, family, ports, one)
 			}
 		}
 	}

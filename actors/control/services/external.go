@@ -31,7 +31,7 @@ func statusChange(svc *corev1.Service, status corev1.LoadBalancerStatus) command
 
 // statusWithoutBuiltIn returns the status of svc without the addresses that the built-in load balancer wrote
 // before it was turned off. Without managedFields, they are recognized by their values.
-func (s *state) withdrawn(svc *corev1.Service) (status corev1.LoadBalancerStatus) {
+func (s *state) statusWithoutBuiltIn(svc *corev1.Service) (status corev1.LoadBalancerStatus) {
 	if len(svc.ManagedFields) > 0 {
 		return status // no field manager wrote the addresses, so they are the built-in ones
 	}

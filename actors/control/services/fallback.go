@@ -37,7 +37,7 @@ func (f fallback) Decide(time.Time) (d reconcile.Decision) {
 		return d
 	}
 	d.Changes = f.correctEndpoints(svc)
-	for _, old := range ownedSlices(f.hub, svc.Namespace, svc.UID, bySlices) {
+	for _, old := range ownedSlices(f.hub, svc.Namespace, svc.UID, sliceController) {
 		updated := new(*old)
 		updated.Endpoints = []discoveryv1.Endpoint{}
 		for _, e := range old.Endpoints {
@@ -57,7 +57,7 @@ func (f fallback) Decide(time.Time) (d reconcile.Decision) {
 // correctEndpoints updates the Endpoints object, unless the user maintains it.
 func (f fallback) correctEndpoints(svc *corev1.Service) []command.Change {
 	old, ok := reconcile.Lookup(f.hub)(api.Key{Resource: "endpoints", Namespace: svc.Namespace, Name: svc.Name}).(*corev1.Endpoints)
-	if !ok || len(svc.Spec.Selector) == 0 || old.Labels[endpointsManagedBy] != byEndpoints {
+	if !ok || len(svc.Spec.Selector) == 0 || old.Labels[endpointsManagedBy] != endpointsController {
 		return nil
 	}
 	updated := new(*old)

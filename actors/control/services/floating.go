@@ -42,12 +42,12 @@ func (s *state) floatingStatus(svc *corev1.Service, table floating.Table, reques
 	return status, problems
 }
 
-// balancersAfter returns the load balancers that a change of the address table concerns.
-func balancersAfter(hub *journal.Hub, c journal.Changed) (keys []api.Key) {
-	was, _ := floating.Decode(reconcile.Object(c.Old))
-	is, _ := floating.Decode(reconcile.Object(c.New))
-	before, after, samePool := addressesOf(was), addressesOf(is), was.Pool.String() == is.Pool.String()
-	if samePool && slices.Equal(was.InUse, is.InUse) && maps.EqualFunc(before, after, slices.Equal) {
+// balancersAffectedBy returns the load balancers that a change of the address table concerns.
+func balancersAffectedBy(hub *journal.Hub, c journal.Changed) (keys []api.Key) {
+	oldTable, _ := floating.Decode(reconcile.Object(c.Old))
+	newTable, _ := floating.Decode(reconcile.Object(c.New))
+	before, after, samePool := addressesOf(oldTable), addressesOf(newTable), oldTable.Pool.String() == newTable.Pool.String()
+	if samePool && slices.Equal(oldTable.InUse, newTable.InUse) && maps.EqualFunc(before, after, slices.Equal) {
 		return nil // only a holder has changed
 	}
 	for _, record := range hub.List("services", "") {

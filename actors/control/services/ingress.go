@@ -45,9 +45,9 @@ func (r reservations) ingressConflict(what string, addr netip.Addr) []problem {
 }
 
 // ingressChanged reports whether a change of a Node can alter a conflict with the ingress.
-func ingressChanged(hub *journal.Hub, was, is *corev1.Node) bool {
+func ingressChanged(hub *journal.Hub, old, current *corev1.Node) bool {
 	_, claimed := hub.Get(ingressnet.Service)
-	return claimed && !reflect.DeepEqual(ingressnet.NodeOf(was), ingressnet.NodeOf(is))
+	return claimed && !reflect.DeepEqual(ingressnet.NodeOf(old), ingressnet.NodeOf(current))
 }
 
 // exposedServices returns the Services that can conflict with the ingress.

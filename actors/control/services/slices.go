@@ -23,7 +23,7 @@ const sliceMax = 100
 
 // newSlice returns an empty EndpointSlice for a Service with a selector.
 func newSlice(svc *corev1.Service) *discoveryv1.EndpointSlice {
-	s := blank(svc, bySlices)
+	s := emptySlice(svc, sliceController)
 	s.OwnerReferences = ownerReferences(svc)
 	inheritLabels(s, svc.Labels)
 	if headless(svc) {
@@ -34,13 +34,13 @@ func newSlice(svc *corev1.Service) *discoveryv1.EndpointSlice {
 
 // mirrorSlice returns an empty EndpointSlice for user-managed Endpoints, which own it.
 func mirrorSlice(svc *corev1.Service, e *corev1.Endpoints) *discoveryv1.EndpointSlice {
-	s := blank(svc, byMirror)
+	s := emptySlice(svc, mirrorController)
 	s.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(e, corev1.SchemeGroupVersion.WithKind("Endpoints"))}
 	inheritLabels(s, e.Labels)
 	return s
 }
 
-func blank(svc *corev1.Service, managedBy string) *discoveryv1.EndpointSlice {
+func emptySlice(svc *corev1.Service, managedBy string) *discoveryv1.EndpointSlice {
 	return &discoveryv1.EndpointSlice{
 		TypeMeta: metav1.TypeMeta{APIVersion: discoveryv1.SchemeGroupVersion.String(), Kind: "EndpointSlice"},
 		ObjectMeta: metav1.ObjectMeta{
@@ -52,8 +52,8 @@ func blank(svc *corev1.Service, managedBy string) *discoveryv1.EndpointSlice {
 }
 
 // inheritLabels copies the owner's labels to s, except those that the controller manages.
-func inheritLabels(s *discoveryv1.EndpointSlice, of map[string]string) {
-	for k, v := range of {
+func inheritLabels(s *discoveryv1.EndpointSlice, ownerLabels map[string]string) {
+	for k, v := range ownerLabels {
 		if _, own := s.Labels[k]; !own && k != corev1.IsHeadlessService && k != endpointsManagedBy {
 			s.Labels[k] = v
 		}
@@ -67,70 +67,70 @@ func inheritLabels(s *discoveryv1.EndpointSlice, of map[string]string) {
 func reconcileSlices(have []*discoveryv1.EndpointSlice, want map[groupKey]*group, blank func() *discoveryv1.EndpointSlice) (changes []command.Change) {
 	if len(want) == 0 {
 		want = map[groupKey]*group{}
-		add(want, clusternet.IPv4, []discoveryv1.EndpointPort{})
+		addToGroup(want, clusternet.IPv4, []discoveryv1.EndpointPort{})
 	}
-	of := map[groupKey][]*discoveryv1.EndpointSlice{}
+	slicesByGroup := map[groupKey][]*discoveryv1.EndpointSlice{}
 	for _, s := range have {
 		key := groupKey{s.AddressType, endpointsutil.NewPortMapKey(slices.Clone(s.Ports))} // NewPortMapKey sorts its argument
 		if want[key] == nil {
-			changes = append(changes, remove([]*discoveryv1.EndpointSlice{s})...)
+			changes = append(changes, deleteSlices([]*discoveryv1.EndpointSlice{s})...)
 			continue
 		}
-		of[key] = append(of[key], s)
+		slicesByGroup[key] = append(slicesByGroup[key], s)
 	}
 	order := func(a, b groupKey) int { return cmp.Or(cmp.Compare(a.family, b.family), cmp.Compare(a.ports, b.ports)) }
 	for _, key := range slices.SortedFunc(maps.Keys(want), order) {
-		changes = append(changes, reconcileGroup(of[key], want[key], blank)...)
+		changes = append(changes, reconcileGroup(slicesByGroup[key], want[key], blank)...)
 	}
 	return changes
 }
 
 // reconcileGroup does the work of reconcileSlices for one group.
 func reconcileGroup(have []*discoveryv1.EndpointSlice, want *group, blank func() *discoveryv1.EndpointSlice) (changes []command.Change) {
-	left := make(map[string]discoveryv1.Endpoint, len(want.endpoints))
+	unplaced := make(map[string]discoveryv1.Endpoint, len(want.endpoints))
 	for _, e := range want.endpoints {
-		left[identity(e)] = e
+		unplaced[identity(e)] = e
 	}
 	slices.SortFunc(have, func(a, b *discoveryv1.EndpointSlice) int { return cmp.Compare(a.Name, b.Name) })
 	// Keep each endpoint that is still desired in its slice.
-	is := make([]*discoveryv1.EndpointSlice, len(have))
-	for i, was := range have {
-		is[i] = new(*was)
-		is[i].Labels, is[i].OwnerReferences = blank().Labels, blank().OwnerReferences
-		is[i].Endpoints = make([]discoveryv1.Endpoint, 0, len(was.Endpoints))
-		for _, e := range was.Endpoints {
-			if now, ok := left[identity(e)]; ok && len(is[i].Endpoints) < sliceMax {
-				is[i].Endpoints = append(is[i].Endpoints, now)
-				delete(left, identity(e))
+	updated := make([]*discoveryv1.EndpointSlice, len(have))
+	for i, old := range have {
+		updated[i] = new(*old)
+		updated[i].Labels, updated[i].OwnerReferences = blank().Labels, blank().OwnerReferences
+		updated[i].Endpoints = make([]discoveryv1.Endpoint, 0, len(old.Endpoints))
+		for _, e := range old.Endpoints {
+			if desired, ok := unplaced[identity(e)]; ok && len(updated[i].Endpoints) < sliceMax {
+				updated[i].Endpoints = append(updated[i].Endpoints, desired)
+				delete(unplaced, identity(e))
 			}
 		}
 	}
 	var fresh []discoveryv1.Endpoint
 	for _, e := range want.endpoints {
-		if _, ok := left[identity(e)]; ok {
+		if _, ok := unplaced[identity(e)]; ok {
 			fresh = append(fresh, e)
-			delete(left, identity(e)) // skips duplicates
+			delete(unplaced, identity(e)) // skips duplicates
 		}
 	}
 	// Add new endpoints first to the slices that change anyway, then to the others.
 	for _, changed := range []bool{true, false} {
-		for i, was := range have {
-			if api.Same(was, is[i]) != changed {
-				n := min(len(fresh), sliceMax-len(is[i].Endpoints))
-				is[i].Endpoints, fresh = append(is[i].Endpoints, fresh[:n]...), fresh[n:]
+		for i, old := range have {
+			if api.Same(old, updated[i]) != changed {
+				n := min(len(fresh), sliceMax-len(updated[i].Endpoints))
+				updated[i].Endpoints, fresh = append(updated[i].Endpoints, fresh[:n]...), fresh[n:]
 			}
 		}
 	}
 	// Write the changed slices and delete the empty ones. A group without endpoints keeps one as a placeholder.
 	kept := 0
-	for i, was := range have {
+	for i, old := range have {
 		switch {
-		case len(is[i].Endpoints) == 0 && (len(want.endpoints) > 0 || kept > 0):
-			changes = append(changes, remove([]*discoveryv1.EndpointSlice{was})...)
+		case len(updated[i].Endpoints) == 0 && (len(want.endpoints) > 0 || kept > 0):
+			changes = append(changes, deleteSlices([]*discoveryv1.EndpointSlice{old})...)
 			continue
-		case !api.Same(was, is[i]):
-			is[i].Generation++
-			changes = append(changes, command.Replace(was, is[i]))
+		case !api.Same(old, updated[i]):
+			updated[i].Generation++
+			changes = append(changes, command.Replace(old, updated[i]))
 		}
 		kept++
 	}

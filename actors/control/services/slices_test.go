@@ -39,7 +39,7 @@ func TestReconcileSlicesKeepsItsInvariants(t *testing.T) {
 					Conditions: discoveryv1.EndpointConditions{Ready: ptr.To(dice.IntN(4) > 0)},
 				}
 				p := dice.IntN(8) / 7
-				add(want, clusternet.IPv4, ports[p], e)
+				addToGroup(want, clusternet.IPv4, ports[p], e)
 				wanted[fmt.Sprint(p, identity(e))] = true
 			}
 			was := where(have)

@@ -44,9 +44,9 @@ const (
 	endpointer = "endpoint-slice-controller"
 
 	// Values of the managed-by labels, as in Kubernetes.
-	byEndpoints = "endpoint-controller"
-	bySlices    = "endpointslice-controller.k8s.io"
-	byMirror    = "endpointslicemirroring-controller.k8s.io"
+	endpointsController = "endpoint-controller"
+	sliceController     = "endpointslice-controller.k8s.io"
+	mirrorController    = "endpointslicemirroring-controller.k8s.io"
 
 	endpointsManagedBy = "endpoints.kubernetes.io/managed-by"
 
@@ -79,26 +79,26 @@ func New(hub *journal.Hub, key api.Key, c Config) func(mailbox.Work) reconcile.D
 func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 	return func(c journal.Changed) (keys []api.Key) {
 		if key := cmp.Or(c.New, c.Old).Key; key == floating.Key {
-			return balancersAfter(hub, c)
+			return balancersAffectedBy(hub, c)
 		} else if key == ingressnet.Service {
 			return exposedServices(hub)
 		} else if key.Resource == api.ConfigMaps {
 			return nil
 		}
-		was, is := reconcile.Object(c.Old), reconcile.Object(c.New)
-		switch one := cmp.Or(is, was).(type) {
+		oldObject, newObject := reconcile.Object(c.Old), reconcile.Object(c.New)
+		switch one := cmp.Or(newObject, oldObject).(type) {
 		case *corev1.Pod:
-			a, _ := was.(*corev1.Pod)
-			b, _ := is.(*corev1.Pod)
-			if a != nil && b != nil && sameEndpoint(a, b) {
+			old, _ := oldObject.(*corev1.Pod)
+			current, _ := newObject.(*corev1.Pod)
+			if old != nil && current != nil && sameEndpoint(old, current) {
 				return nil
 			}
-			keys = selecting(hub, c.Old, c.New)
+			keys = servicesSelecting(hub, c.Old, c.New)
 		case *corev1.Service: // other Services may gain or lose a contested port
-			a, _ := was.(*corev1.Service)
-			b, _ := is.(*corev1.Service)
-			before, after := contested(a), contested(b)
-			if slices.Equal(before, after) && slices.Equal(held(a), held(b)) {
+			old, _ := oldObject.(*corev1.Service)
+			current, _ := newObject.(*corev1.Service)
+			before, after := contestedTerms(old), contestedTerms(current)
+			if slices.Equal(before, after) && slices.Equal(heldPortTerms(old), heldPortTerms(current)) {
 				return nil
 			}
 			for _, term := range append(before, after...) {
@@ -111,26 +111,26 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 		case *corev1.Endpoints:
 			keys = append(keys, api.Key{Resource: "services", Namespace: one.Namespace, Name: one.Name})
 		case *discoveryv1.EndpointSlice:
-			for _, o := range []api.Object{was, is} {
+			for _, o := range []api.Object{oldObject, newObject} {
 				if o != nil && o.GetLabels()[discoveryv1.LabelServiceName] != "" {
 					keys = append(keys, api.Key{Resource: "services", Namespace: one.Namespace, Name: o.GetLabels()[discoveryv1.LabelServiceName]})
 				}
 			}
 		case *corev1.Node:
-			a, _ := was.(*corev1.Node)
-			b, _ := is.(*corev1.Node)
-			endpointsAffected := a == nil || b == nil || nodecondition.IsUnreachable(a) != nodecondition.IsUnreachable(b) || a.Labels[corev1.LabelTopologyZone] != b.Labels[corev1.LabelTopologyZone]
+			old, _ := oldObject.(*corev1.Node)
+			current, _ := newObject.(*corev1.Node)
+			endpointsAffected := old == nil || current == nil || nodecondition.IsUnreachable(old) != nodecondition.IsUnreachable(current) || old.Labels[corev1.LabelTopologyZone] != current.Labels[corev1.LabelTopologyZone]
 			if endpointsAffected {
-				keys = selecting(hub, hub.Index(api.OnNode(one.Name), "pods")...)
+				keys = servicesSelecting(hub, hub.Index(api.OnNode(one.Name), "pods")...)
 			}
-			reserves := reservedText(a) != reservedText(b) || ingressChanged(hub, a, b)
-			if !reserves && slices.Equal(reachableAt(a), reachableAt(b)) && runsOtherProxy(a) == runsOtherProxy(b) {
+			reservationsChanged := reservedText(old) != reservedText(current) || ingressChanged(hub, old, current)
+			if !reservationsChanged && slices.Equal(readyNodeAddresses(old), readyNodeAddresses(current)) && runsOtherProxy(old) == runsOtherProxy(current) {
 				return keys
 			}
 			for _, record := range hub.List("services", "") {
 				spec := reconcile.Object(record).(*corev1.Service).Spec
 				exposed := spec.Type == corev1.ServiceTypeNodePort || len(spec.ExternalIPs) > 0
-				affected := spec.Type == corev1.ServiceTypeLoadBalancer || reserves && exposed
+				affected := spec.Type == corev1.ServiceTypeLoadBalancer || reservationsChanged && exposed
 				if affected && !slices.Contains(keys, record.Key) {
 					keys = append(keys, record.Key)
 				}
@@ -147,8 +147,8 @@ func reservedText(n *corev1.Node) string {
 	return n.Annotations[api.ReservedAnnotation]
 }
 
-// selecting returns the Services that select any of the pods. It skips nil records.
-func selecting(hub *journal.Hub, pods ...*journal.Record) (keys []api.Key) {
+// servicesSelecting returns the Services that select any of the pods. It skips nil records.
+func servicesSelecting(hub *journal.Hub, pods ...*journal.Record) (keys []api.Key) {
 	for _, record := range pods {
 		pod, ok := reconcile.Object(record).(*corev1.Pod)
 		if !ok {
@@ -182,8 +182,8 @@ func sameEndpoint(a, b *corev1.Pod) bool {
 	return endpointsutil.IsPodReady(a) == endpointsutil.IsPodReady(b) && maps.Equal(a.Labels, b.Labels)
 }
 
-// reachableAt returns a node's load balancer addresses, or none while it is not ready.
-func reachableAt(n *corev1.Node) []string {
+// readyNodeAddresses returns a node's load balancer addresses, or none while it is not ready.
+func readyNodeAddresses(n *corev1.Node) []string {
 	if n == nil || !nodecondition.InService(n) {
 		return nil
 	}
@@ -215,37 +215,37 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		return reconcile.Decision{}
 	}
 	var changes []command.Change
-	var all []problem
+	var problems []problem
 	var again time.Duration
 	endpoints, _ := reconcile.Lookup(s.hub)(api.Key{Resource: "endpoints", Namespace: s.key.Namespace, Name: s.key.Name}).(*corev1.Endpoints)
-	own, mirrored := ownedSlices(s.hub, s.key.Namespace, svc.UID, bySlices), []*discoveryv1.EndpointSlice(nil)
+	own, mirrored := ownedSlices(s.hub, s.key.Namespace, svc.UID, sliceController), []*discoveryv1.EndpointSlice(nil)
 	if endpoints != nil {
-		mirrored = ownedSlices(s.hub, s.key.Namespace, endpoints.UID, byMirror)
+		mirrored = ownedSlices(s.hub, s.key.Namespace, endpoints.UID, mirrorController)
 	}
 	switch {
 	case svc.Spec.Type == corev1.ServiceTypeExternalName:
-		changes = append(remove(own), remove(mirrored)...)
-		if endpoints != nil && endpoints.Labels[endpointsManagedBy] == byEndpoints {
+		changes = append(deleteSlices(own), deleteSlices(mirrored)...)
+		if endpoints != nil && endpoints.Labels[endpointsManagedBy] == endpointsController {
 			changes = append(changes, command.Change{Op: command.Delete, Key: api.KeyOf(endpoints), UID: endpoints.UID})
 		}
-		if cycle := s.cycle(svc); !cycle.Empty() {
-			all = append(all, problem{"CyclicName", cycle})
+		if cycle := s.externalNameLoop(svc); !cycle.Empty() {
+			problems = append(problems, problem{"CyclicName", cycle})
 		}
 	case len(svc.Spec.Selector) == 0:
-		changes = remove(own)
+		changes = deleteSlices(own)
 		if endpoints != nil && shouldMirror(endpoints) {
 			changes = append(changes, reconcileSlices(mirrored, mirror(endpoints), func() *discoveryv1.EndpointSlice { return mirrorSlice(svc, endpoints) })...)
 		} else {
-			changes = append(changes, remove(mirrored)...)
+			changes = append(changes, deleteSlices(mirrored)...)
 		}
 	default:
 		pods := s.pods(svc)
-		all = portsMissing(svc, pods)
+		problems = portsMissing(svc, pods)
 		if again = s.noPodsDelay(pods, now); again == 0 && len(pods) == 0 && !s.hasWorkload(svc) {
-			all = append(all, problem{"NoPods", phrase.Format("no endpoints: no pod has the labels %s; compare the selector with the labels of the intended pods",
+			problems = append(problems, problem{"NoPods", phrase.Format("no endpoints: no pod has the labels %s; compare the selector with the labels of the intended pods",
 				metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: svc.Spec.Selector}))})
 		}
-		changes = remove(mirrored)
+		changes = deleteSlices(mirrored)
 		if want := endpointsOf(svc, endpoints, pods); endpoints == nil {
 			changes = append(changes, command.Change{Op: command.Create, Key: api.KeyOf(want), Object: want})
 		} else if !api.Same(endpoints, want) {
@@ -257,15 +257,15 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		changes = slices.DeleteFunc(changes, func(c command.Change) bool { return c.Op == command.Create })
 	}
 	changes = changes[:min(len(changes), commitMax)]
-	balanced, lost, waits := s.balancerStatus(svc)
-	if waits {
+	balancerStatus, portProblems, retrySoon := s.balancerStatus(svc)
+	if retrySoon {
 		again = time.Second
 	}
-	all = slices.Concat(all, lost, s.externalIPConflicts(svc), s.conflicts(svc, balanced))
-	if !equality.Semantic.DeepEqual(svc.Status.LoadBalancer, balanced) {
-		changes = append(changes, statusChange(svc, balanced))
+	problems = slices.Concat(problems, portProblems, s.externalIPConflicts(svc), s.conflicts(svc, balancerStatus))
+	if !equality.Semantic.DeepEqual(svc.Status.LoadBalancer, balancerStatus) {
+		changes = append(changes, statusChange(svc, balancerStatus))
 	}
-	return reconcile.Decision{Changes: append(changes, s.warn(svc, all, now)...), Again: again}
+	return reconcile.Decision{Changes: append(changes, s.warn(svc, problems, now)...), Again: again}
 }
 
 // ownedSlices returns the EndpointSlices of owner that the controller managedBy maintains.
@@ -345,9 +345,9 @@ func portsMissing(svc *corev1.Service, pods []*corev1.Pod) (all []problem) {
 	return all
 }
 
-// cycle describes a loop of ExternalName Services. The text is empty if there is none.
-func (s *state) cycle(svc *corev1.Service) phrase.Text {
-	way := []api.Key{api.KeyOf(svc)}
+// externalNameLoop describes a loop of ExternalName Services. The text is empty if there is none.
+func (s *state) externalNameLoop(svc *corev1.Service) phrase.Text {
+	chain := []api.Key{api.KeyOf(svc)}
 	for at := svc; ; {
 		labels := strings.SplitN(strings.TrimSuffix(at.Spec.ExternalName, "."), ".", 4)
 		if len(labels) < 4 || labels[2] != "svc" || labels[3] != s.config.Domain {
@@ -358,36 +358,36 @@ func (s *state) cycle(svc *corev1.Service) phrase.Text {
 			return phrase.Text{}
 		}
 		key := api.KeyOf(next)
-		if i := slices.Index(way, key); i >= 0 {
-			return phrase.Format("the name does not resolve: %s form a loop; change the externalName of one of them", phrase.Join(append(way[i:], key), " → "))
+		if i := slices.Index(chain, key); i >= 0 {
+			return phrase.Format("the name does not resolve: %s form a loop; change the externalName of one of them", phrase.Join(append(chain[i:], key), " → "))
 		}
-		way, at = append(way, key), next
+		chain, at = append(chain, key), next
 	}
 }
 
 // warn returns an Event for each new problem.
 func (s *state) warn(svc *corev1.Service, all []problem, now time.Time) (changes []command.Change) {
-	is := map[problem]bool{}
+	current := map[problem]bool{}
 	for _, w := range all {
-		said := s.reported[w] || is[w]
-		if is[w] = true; said {
+		reported := s.reported[w] || current[w]
+		if current[w] = true; reported {
 			continue
 		}
-		by := endpointer
+		source := endpointer
 		if slices.Contains([]string{portTaken, addressReserved, floating.PoolExhausted, floating.AddressTaken, floating.NotInPool}, w.reason) {
-			by = balancer
+			source = balancer
 		}
-		e := command.Event(svc, reconcile.Lookup(s.hub), by, "", corev1.EventTypeWarning, w.reason, w.message.In(svc.Namespace), now)
+		e := command.Event(svc, reconcile.Lookup(s.hub), source, "", corev1.EventTypeWarning, w.reason, w.message.In(svc.Namespace), now)
 		// A new leader repeats no Event, and conflicts with unnamed Services can have the same one.
 		if e.Op == command.Create && !slices.ContainsFunc(changes, func(c command.Change) bool { return c.Key == e.Key }) {
 			changes = append(changes, e)
 		}
 	}
-	s.reported = is
+	s.reported = current
 	return changes
 }
 
-func remove(all []*discoveryv1.EndpointSlice) (changes []command.Change) {
+func deleteSlices(all []*discoveryv1.EndpointSlice) (changes []command.Change) {
 	for _, slice := range all {
 		changes = append(changes, command.Change{Op: command.Delete, Key: api.KeyOf(slice), UID: slice.UID})
 	}

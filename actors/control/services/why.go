@@ -30,7 +30,7 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	if r := reconcile.Leaving(hub, svc); r != nil { // the Service is being deleted
 		return r
 	}
-	r := s.backends(svc)
+	r := s.explainBackends(svc)
 	var code string
 	var all []phrase.Text // the same problems as in the Events
 	for _, w := range slices.SortedFunc(maps.Keys(s.reported), func(a, b problem) int { return strings.Compare(a.message.String(), b.message.String()) }) {
@@ -44,7 +44,7 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	return s.explainBalancer(svc, r)
 }
 
-func (s *state) backends(svc *corev1.Service) *messages.Reason {
+func (s *state) explainBackends(svc *corev1.Service) *messages.Reason {
 	if svc.Spec.Type == corev1.ServiceTypeExternalName {
 		return why.Done("is an alias for %s", svc.Spec.ExternalName)
 	}

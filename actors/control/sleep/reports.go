@@ -18,10 +18,10 @@ import (
 // and whether the node can hold (delay) new connections while a workload wakes. Only reachable nodes count,
 // because a lost node must not keep workloads awake forever.
 type reports struct {
-	nodes    map[string]nodeReport
-	active   map[sleep.ID]int  // how many nodes list each Service
-	broken   map[string]string // by node: why it cannot hold connections
-	ruleless map[string]bool   // the nodes without Service rules, reachable or not
+	nodes          map[string]nodeReport
+	active         map[sleep.ID]int  // how many nodes list each Service
+	holdErrors     map[string]string // by node: why it cannot hold connections
+	noServiceRules map[string]bool   // the nodes without Service rules, reachable or not
 }
 
 type nodeReport struct {
@@ -32,44 +32,44 @@ type nodeReport struct {
 
 // reportChange says which workloads a node's change concerns.
 type reportChange struct {
-	services []sleep.ID // became active or idle on the node
-	lost     bool       // the node became unreachable
-	drained  bool       // draining workloads may proceed
-	cluster  bool       // any workload may be able or unable to sleep now
+	services   []sleep.ID // became active or idle on the node
+	lost       bool       // the node became unreachable
+	drained    bool       // draining workloads may proceed
+	affectsAll bool       // any workload may be able or unable to sleep now
 }
 
 func readReports(hub *journal.State) *reports {
-	r := &reports{nodes: map[string]nodeReport{}, active: map[sleep.ID]int{}, broken: map[string]string{}, ruleless: map[string]bool{}}
+	r := &reports{nodes: map[string]nodeReport{}, active: map[sleep.ID]int{}, holdErrors: map[string]string{}, noServiceRules: map[string]bool{}}
 	for _, record := range hub.List(nodes, "") {
-		r.see(record.Key.Name, reconcile.Object(record).(*corev1.Node))
+		r.updateNode(record.Key.Name, reconcile.Object(record).(*corev1.Node))
 	}
 	return r
 }
 
-// see records a changed Node, or its deletion if node is nil.
-func (r *reports) see(name string, node *corev1.Node) (c reportChange) {
-	was, existed := r.nodes[name]
-	var is nodeReport
+// updateNode records a changed Node, or its deletion if node is nil.
+func (r *reports) updateNode(name string, node *corev1.Node) (c reportChange) {
+	old, existed := r.nodes[name]
+	var current nodeReport
 	if delete(r.nodes, name); node != nil {
-		is.outdated = features.Lacks(node, features.ScaleToZero)
-		is.reachable = nodecondition.IsReachable(node)
-		if is.reachable {
-			is.Report = sleep.ReportOf(node)
+		current.outdated = features.Lacks(node, features.ScaleToZero)
+		current.reachable = nodecondition.IsReachable(node)
+		if current.reachable {
+			current.Report = sleep.ReportOf(node)
 		}
-		r.nodes[name] = is
+		r.nodes[name] = current
 	}
-	if delete(r.broken, name); is.Error != "" {
-		r.broken[name] = is.Error
+	if delete(r.holdErrors, name); current.Error != "" {
+		r.holdErrors[name] = current.Error
 	}
-	hadNoRules := r.ruleless[name]
-	if delete(r.ruleless, name); node != nil && clusternet.OfNode(node).NoServiceRules {
-		r.ruleless[name] = true
+	hadNoRules := r.noServiceRules[name]
+	if delete(r.noServiceRules, name); node != nil && clusternet.OfNode(node).NoServiceRules {
+		r.noServiceRules[name] = true
 	}
 	delta := map[sleep.ID]int{}
-	for _, id := range was.Active {
+	for _, id := range old.Active {
 		delta[id]--
 	}
-	for _, id := range is.Active {
+	for _, id := range current.Active {
 		delta[id]++
 	}
 	for id, n := range delta {
@@ -81,11 +81,11 @@ func (r *reports) see(name string, node *corev1.Node) (c reportChange) {
 		}
 		c.services = append(c.services, id)
 	}
-	c.lost = was.reachable && !is.reachable
-	c.drained = c.lost || was.Drained != is.Drained
+	c.lost = old.reachable && !current.reachable
+	c.drained = c.lost || old.Drained != current.Drained
 	addedOrDeleted := existed != (node != nil)
-	supportChanged := was.outdated != is.outdated || was.Error != is.Error || hadNoRules != r.ruleless[name]
-	c.cluster = addedOrDeleted || supportChanged
+	supportChanged := old.outdated != current.outdated || old.Error != current.Error || hadNoRules != r.noServiceRules[name]
+	c.affectsAll = addedOrDeleted || supportChanged
 	return c
 }
 
@@ -102,18 +102,18 @@ func (r *reports) undrained(version uint64) (names []string) {
 
 // withoutRules describes the first node on which another program forwards Service traffic, or returns "".
 func (r *reports) withoutRules() string {
-	if len(r.ruleless) == 0 {
+	if len(r.noServiceRules) == 0 {
 		return ""
 	}
-	name := slices.Min(slices.Collect(maps.Keys(r.ruleless)))
+	name := slices.Min(slices.Collect(maps.Keys(r.noServiceRules)))
 	return "node " + name + " runs with --service-rules=false, so a connection there could not wake it: turn the rules on, or remove the annotation " + sleep.AfterAnnotation
 }
 
 // problem describes the first node that cannot hold connections, or returns "".
 func (r *reports) problem() string {
-	if len(r.broken) == 0 {
+	if len(r.holdErrors) == 0 {
 		return ""
 	}
-	name := slices.Min(slices.Collect(maps.Keys(r.broken)))
-	return "node " + name + " cannot hold connections: " + r.broken[name]
+	name := slices.Min(slices.Collect(maps.Keys(r.holdErrors)))
+	return "node " + name + " cannot hold connections: " + r.holdErrors[name]
 }

@@ -79,8 +79,8 @@ type event struct {
 	kind, reason, message string
 }
 
-// involved reports, without decoding it, whether a workload or ReplicaSet may have an annotation of this feature.
-func involved(r *journal.Record) bool {
+// mayHaveSleepAnnotation reports, without decoding it, whether a workload or ReplicaSet may have an annotation of this feature.
+func mayHaveSleepAnnotation(r *journal.Record) bool {
 	return r != nil && (r.Mentions(sleep.AfterAnnotation) || r.Mentions(sleep.SinceAnnotation))
 }
 
@@ -92,7 +92,7 @@ func (s *state) Reset() {
 	}
 	for _, resource := range []string{services, deployments, statefulSets, replicaSets} {
 		for _, r := range s.hub.List(resource, "") {
-			s.see(journal.Changed{New: r})
+			s.handleChange(journal.Changed{New: r})
 		}
 	}
 }
@@ -100,40 +100,40 @@ func (s *state) Reset() {
 // Changed implements [reconcile.Follower].
 func (s *state) Changed(changes []journal.Changed) {
 	for _, c := range changes {
-		s.see(c)
+		s.handleChange(c)
 	}
 }
 
 // handleChange marks the workloads that c affects as dirty, for the next Decide.
-func (s *state) see(c journal.Changed) {
+func (s *state) handleChange(c journal.Changed) {
 	r := cmp.Or(c.New, c.Old)
 	switch key := r.Key; key.Resource {
 	case deployments, statefulSets:
-		if involved(c.Old) || involved(c.New) {
+		if mayHaveSleepAnnotation(c.Old) || mayHaveSleepAnnotation(c.New) {
 			s.dirty[key] = true
 		}
 	case replicaSets:
-		if !involved(c.Old) && !involved(c.New) {
+		if !mayHaveSleepAnnotation(c.Old) && !mayHaveSleepAnnotation(c.New) {
 			return
 		}
 		if owner := metav1.GetControllerOfNoCopy(reconcile.Object(r)); owner != nil && owner.Kind == "Deployment" {
 			s.dirty[api.Key{Resource: deployments, Namespace: key.Namespace, Name: owner.Name}] = true
 		}
 	case services:
-		s.seeService(c, key)
+		s.serviceChanged(c, key)
 	case endpointSlices:
 		if len(s.owners) > 0 {
-			s.touchOwner(api.Key{Resource: services, Namespace: key.Namespace, Name: reconcile.Object(r).GetLabels()[discoveryv1.LabelServiceName]})
+			s.enqueueOwner(api.Key{Resource: services, Namespace: key.Namespace, Name: reconcile.Object(r).GetLabels()[discoveryv1.LabelServiceName]})
 		}
 	case nodes:
 		if s.reports != nil {
-			s.seeNode(key)
+			s.nodeChanged(key)
 		}
 	}
 }
 
 // enqueueOwner marks the workload that owns a Service as dirty, and reports whether there is one.
-func (s *state) touchOwner(service api.Key) bool {
+func (s *state) enqueueOwner(service api.Key) bool {
 	owner, ok := s.owners[service]
 	if ok {
 		s.dirty[owner] = true
@@ -141,8 +141,8 @@ func (s *state) touchOwner(service api.Key) bool {
 	return ok
 }
 
-func (s *state) seeService(c journal.Changed, key api.Key) {
-	if !s.touchOwner(key) && c.New != nil && c.New.Mentions(sleep.ServiceAnnotation) {
+func (s *state) serviceChanged(c journal.Changed, key api.Key) {
+	if !s.enqueueOwner(key) && c.New != nil && c.New.Mentions(sleep.ServiceAnnotation) {
 		s.unowned[key] = true
 	}
 	if len(s.workloads) == 0 || c.New == nil {
@@ -166,17 +166,17 @@ func (s *state) selectedBy(svc *corev1.Service) (keys []api.Key) {
 	return keys
 }
 
-func (s *state) seeNode(key api.Key) {
+func (s *state) nodeChanged(key api.Key) {
 	node, _ := reconcile.Lookup(s.hub)(key).(*corev1.Node)
-	change := s.reports.see(key.Name, node)
+	change := s.reports.updateNode(key.Name, node)
 	for _, id := range change.services {
 		for _, service := range s.byID[id] {
-			if s.touchOwner(service); change.lost { // the node's connections may still be open
+			if s.enqueueOwner(service); change.lost { // the node's connections may still be open
 				s.workloads[s.owners[service]].readySince = time.Time{}
 			}
 		}
 	}
-	if change.cluster {
+	if change.affectsAll {
 		for key := range s.workloads {
 			s.dirty[key] = true
 		}
@@ -248,18 +248,18 @@ func (s *state) Answered(done []command.Change, results []command.Result, err er
 }
 
 // setOwnedServices makes a workload the owner of those of its Services that have none, and releases its others.
-func (s *state) setOwnedServices(key api.Key, m *tracking, selecting []*corev1.Service) {
-	for service, id := range m.services {
+func (s *state) setOwnedServices(key api.Key, tracked *tracking, selecting []*corev1.Service) {
+	for service, id := range tracked.services {
 		delete(s.owners, service)
 		if s.byID[id] = slices.DeleteFunc(s.byID[id], func(k api.Key) bool { return k == service }); len(s.byID[id]) == 0 {
 			delete(s.byID, id)
 		}
 		s.unowned[service] = true
 	}
-	m.services = map[api.Key]sleep.ID{}
+	tracked.services = map[api.Key]sleep.ID{}
 	for _, svc := range selecting {
 		if service, id := api.KeyOf(svc), sleep.IDOf(svc); s.owners[service] == (api.Key{}) {
-			s.owners[service], m.services[service], s.byID[id] = key, id, append(s.byID[id], service)
+			s.owners[service], tracked.services[service], s.byID[id] = key, id, append(s.byID[id], service)
 		}
 	}
 }

@@ -33,64 +33,64 @@ const (
 // reconcile returns the next step of one workload.
 func (s *state) reconcile(hub *journal.State, key api.Key, now time.Time) []command.Change {
 	delete(s.requeueAt, key)
-	w, m := readWorkload(hub, key), s.workloads[key]
+	w, tracked := readWorkload(hub, key), s.workloads[key]
 	if w == nil || !w.enabled() {
-		return s.disable(key, w, m, now)
+		return s.disable(key, w, tracked, now)
 	}
-	if m == nil {
-		m = &tracking{}
-		s.workloads[key] = m
+	if tracked == nil {
+		tracked = &tracking{}
+		s.workloads[key] = tracked
 	}
 	if s.reports == nil {
 		s.reports = readReports(hub)
 	}
-	m.releaseAt = time.Time{}
-	s.setOwnedServices(key, m, w.services)
+	tracked.releaseAt = time.Time{}
+	s.setOwnedServices(key, tracked, w.services)
 	if !w.allPodsReady() || sleep.Asleep(w) {
-		m.readySince = time.Time{}
-	} else if m.readySince.IsZero() {
-		m.readySince = now
+		tracked.readySince = time.Time{}
+	} else if tracked.readySince.IsZero() {
+		tracked.readySince = now
 	}
 	if enable, _ := features.Enable(hub, features.ScaleToZero); len(enable) > 0 { // obstacle reports the error
 		return enable
 	}
 	if obstacle, keepMarkers := s.obstacle(w); !obstacle.Empty() {
-		return s.block(w, m, obstacle.String(), keepMarkers, now)
+		return s.block(w, tracked, obstacle.String(), keepMarkers, now)
 	}
-	m.reportedObstacle = ""
+	tracked.reportedObstacle = ""
 	switch active := s.activeService(w); {
 	case active != nil:
-		return s.keepAwake(w, m, "Service "+active.Name+" has a connection")
+		return s.keepAwake(w, tracked, "Service "+active.Name+" has a connection")
 	case !w.rolledOut:
-		return s.keepAwake(w, m, "its spec or status changed")
+		return s.keepAwake(w, tracked, "its spec or status changed")
 	case sleep.Asleep(w):
-		return s.stopPods(w, m, now)
-	case m.readySince.IsZero():
-		return s.keepAwake(w, m, "")
-	case now.Sub(m.readySince) < sleep.After(w):
-		s.requeueAt[key] = m.readySince.Add(sleep.After(w))
-		return s.keepAwake(w, m, "")
+		return s.stopPods(w, tracked, now)
+	case tracked.readySince.IsZero():
+		return s.keepAwake(w, tracked, "")
+	case now.Sub(tracked.readySince) < sleep.After(w):
+		s.requeueAt[key] = tracked.readySince.Add(sleep.After(w))
+		return s.keepAwake(w, tracked, "")
 	}
-	return s.drain(w, m, now)
+	return s.drain(w, tracked, now)
 }
 
-// disable wakes and forgets a workload that was deleted or no longer scales to zero. w and m may
+// disable wakes and forgets a workload that was deleted or no longer scales to zero. w and tracked may
 // be nil. While its pods start, its Services keep their markers for up to [hold.Timeout], because
 // nodes refuse connections to an unmarked Service without endpoints.
-func (s *state) disable(key api.Key, w *workload, m *tracking, now time.Time) []command.Change {
+func (s *state) disable(key api.Key, w *workload, tracked *tracking, now time.Time) []command.Change {
 	const cause = "scale to zero no longer applies"
-	if m != nil && w != nil && w.wantsPods() {
-		if m.releaseAt.IsZero() {
-			m.releaseAt, m.readySince = now.Add(hold.Timeout), time.Time{}
+	if tracked != nil && w != nil && w.wantsPods() {
+		if tracked.releaseAt.IsZero() {
+			tracked.releaseAt, tracked.readySince = now.Add(hold.Timeout), time.Time{}
 		}
-		if waiting := w.awaitingEndpoints(); len(waiting) > 0 && now.Before(m.releaseAt) {
-			s.setOwnedServices(key, m, waiting)
+		if waiting := w.awaitingEndpoints(); len(waiting) > 0 && now.Before(tracked.releaseAt) {
+			s.setOwnedServices(key, tracked, waiting)
 			s.requeueAt[key] = now.Add(pollStopping) // without its annotation, the workload's changes are not followed
-			return s.keepAwake(w, m, cause)
+			return s.keepAwake(w, tracked, cause)
 		}
 	}
-	if m != nil {
-		s.setOwnedServices(key, m, nil)
+	if tracked != nil {
+		s.setOwnedServices(key, tracked, nil)
 		delete(s.workloads, key)
 	}
 	if w == nil {
@@ -129,26 +129,26 @@ func (s *state) activeService(w *workload) *corev1.Service {
 }
 
 // block keeps a workload that must not sleep running, and reports each new obstacle in an event.
-func (s *state) block(w *workload, m *tracking, obstacle string, keepMarkers bool, now time.Time) []command.Change {
+func (s *state) block(w *workload, tracked *tracking, obstacle string, keepMarkers bool, now time.Time) []command.Change {
 	key := api.KeyOf(w.Object)
 	s.requeueAt[key] = now.Add(pollBlocked)
-	switch warnAt := m.readySince.Add(warnAfter); {
-	case m.readySince.IsZero() || m.reportedObstacle == obstacle:
+	switch warnAt := tracked.readySince.Add(warnAfter); {
+	case tracked.readySince.IsZero() || tracked.reportedObstacle == obstacle:
 	case now.Before(warnAt):
 		s.requeueAt[key] = warnAt
 	default:
-		m.reportedObstacle = obstacle
+		tracked.reportedObstacle = obstacle
 		s.events = append(s.events, event{w.Object, corev1.EventTypeWarning, "CannotSleep", "Cannot scale to zero: " + obstacle})
 	}
 	if keepMarkers {
-		return s.keepAwake(w, m, obstacle)
+		return s.keepAwake(w, tracked, obstacle)
 	}
-	return append(s.wake(w, obstacle), markServices(w, m, "")...)
+	return append(s.wake(w, obstacle), markServices(w, tracked, "")...)
 }
 
 // keepAwake lets the workload's controller and its Services work normally.
-func (s *state) keepAwake(w *workload, m *tracking, cause string) []command.Change {
-	return append(s.wake(w, cause), markServices(w, m, sleep.Awake)...)
+func (s *state) keepAwake(w *workload, tracked *tracking, cause string) []command.Change {
+	return append(s.wake(w, cause), markServices(w, tracked, sleep.Awake)...)
 }
 
 // wake removes the annotation that freezes a workload and its ReplicaSets. cause is for the Event.
@@ -165,9 +165,9 @@ func (s *state) wake(w *workload, cause string) []command.Change {
 
 // markServices sets the phase in the marker annotation of the Services that a workload owns. An empty phase
 // removes their markers.
-func markServices(w *workload, m *tracking, phase sleep.Phase) (changes []command.Change) {
+func markServices(w *workload, tracked *tracking, phase sleep.Phase) (changes []command.Change) {
 	for _, svc := range w.services {
-		if _, owned := m.services[api.KeyOf(svc)]; !owned {
+		if _, owned := tracked.services[api.KeyOf(svc)]; !owned {
 			continue
 		}
 		if phase == sleep.Awake && sleep.MarkerOf(svc).Stopped() && w.listsStoppedPod(svc) {
@@ -180,10 +180,10 @@ func markServices(w *workload, m *tracking, phase sleep.Phase) (changes []comman
 }
 
 // drain has the nodes hold new connections, and marks the workload once all of them have confirmed.
-func (s *state) drain(w *workload, m *tracking, now time.Time) []command.Change {
+func (s *state) drain(w *workload, tracked *tracking, now time.Time) []command.Change {
 	key := api.KeyOf(w.Object)
 	s.requeueAt[key] = now.Add(pollBlocked)
-	if changes := append(s.wake(w, ""), markServices(w, m, sleep.Draining)...); len(changes) > 0 || len(s.undrained(w)) > 0 {
+	if changes := append(s.wake(w, ""), markServices(w, tracked, sleep.Draining)...); len(changes) > 0 || len(s.undrained(w)) > 0 {
 		return changes
 	}
 	s.pendingEvents[key] = event{w.Object, corev1.EventTypeNormal, "Sleeping", fmt.Sprintf("Stopping the pods: no connection for %s", w.GetAnnotations()[sleep.AfterAnnotation])}
@@ -200,8 +200,8 @@ func (s *state) undrained(w *workload) []string {
 }
 
 // stopPods freezes a sleeping workload's ReplicaSets and marks its Services, and then deletes its pods.
-func (s *state) stopPods(w *workload, m *tracking, now time.Time) []command.Change {
-	changes := markServices(w, m, sleep.Sleeping)
+func (s *state) stopPods(w *workload, tracked *tracking, now time.Time) []command.Change {
+	changes := markServices(w, tracked, sleep.Sleeping)
 	for _, set := range w.replicaSets {
 		if *set.Spec.Replicas > 0 {
 			changes = append(changes, sleep.Annotate(set, sleep.SinceAnnotation, w.GetAnnotations()[sleep.SinceAnnotation])...)

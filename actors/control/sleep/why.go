@@ -19,12 +19,12 @@ import (
 // while it sleeps. For a workload that is awake, the text continues that of its own controller.
 func (s *state) Explain(about api.Key, _ time.Time) *messages.Reason {
 	key := s.workloadOf(about)
-	w, m := readWorkload(s.hub.Snapshot(), key), s.workloads[key]
+	w, tracked := readWorkload(s.hub.Snapshot(), key), s.workloads[key]
 	switch {
-	case w == nil || m == nil || !w.enabled():
+	case w == nil || tracked == nil || !w.enabled():
 		return nil
 	case key == about && !sleep.Asleep(w):
-		return s.explainAwake(w, m)
+		return s.explainAwake(w, tracked)
 	case !sleep.Asleep(w):
 		return nil
 	}
@@ -35,12 +35,12 @@ func (s *state) Explain(about api.Key, _ time.Time) *messages.Reason {
 	case isService && sleep.CanWake(svc):
 		r = why.Done("is sleeping: the next connection is held while %s starts", name)
 	case isService:
-		r = why.Done("has no endpoints while %s is sleeping; a connection to %s wakes it", name, wakers(w))
+		r = why.Done("has no endpoints while %s is sleeping; a connection to %s wakes it", name, wakingServices(w))
 	case key != about:
 		r = why.Done("has no pods while %s is sleeping", name)
 	default:
 		r = why.Done("is sleeping: it had no connection for %s, and the next one to %s starts %s",
-			w.GetAnnotations()[sleep.AfterAnnotation], wakers(w), why.Count(int(w.replicas), "pod"))
+			w.GetAnnotations()[sleep.AfterAnnotation], wakingServices(w), why.Count(int(w.replicas), "pod"))
 	}
 	r.Code = "Sleeping"
 	return why.Since(r, since, time.Time{})
@@ -58,11 +58,11 @@ func (s *state) workloadOf(about api.Key) api.Key {
 	return about
 }
 
-func (s *state) explainAwake(w *workload, m *tracking) *messages.Reason {
+func (s *state) explainAwake(w *workload, tracked *tracking) *messages.Reason {
 	if obstacle, _ := s.obstacle(w); !obstacle.Empty() {
 		return why.Warn(why.Stuck("CannotSleep", "cannot scale to zero: %s", obstacle))
 	}
-	if nodes := s.undrained(w); !m.readySince.IsZero() && sleep.MarkerOf(w.services[0]).Phase == sleep.Draining && len(nodes) > 0 {
+	if nodes := s.undrained(w); !tracked.readySince.IsZero() && sleep.MarkerOf(w.services[0]).Phase == sleep.Draining && len(nodes) > 0 {
 		return why.Waiting("PreparingToSleep", "is about to sleep, once these nodes confirm that no connection is open: %s", strings.Join(nodes[:min(len(nodes), reconcile.Named)], ", "))
 	}
 	after := w.GetAnnotations()[sleep.AfterAnnotation]
@@ -72,8 +72,8 @@ func (s *state) explainAwake(w *workload, m *tracking) *messages.Reason {
 	return why.Done("sleeps after %s without a connection", after)
 }
 
-// wakers names the Services whose connections wake a workload.
-func wakers(w *workload) phrase.Text {
+// wakingServices names the Services whose connections wake a workload.
+func wakingServices(w *workload) phrase.Text {
 	var names []phrase.Text
 	for _, svc := range w.services {
 		if sleep.CanWake(svc) {

@@ -68,7 +68,7 @@ func readWorkload(hub *journal.State, key api.Key) *workload {
 			}
 		}
 	}
-	w.services = w.selecting(templateLabels(w.Object))
+	w.services = w.servicesSelecting(templateLabels(w.Object))
 	return w
 }
 
@@ -91,7 +91,7 @@ func (w *workload) controls(pod *corev1.Pod) bool {
 	return owner != nil && pod.Namespace == w.GetNamespace() && slices.Contains(w.parents, owner.UID)
 }
 
-func (w *workload) selecting(labels map[string]string) (found []*corev1.Service) {
+func (w *workload) servicesSelecting(labels map[string]string) (found []*corev1.Service) {
 	for _, r := range w.hub.Selecting(w.GetNamespace(), labels) {
 		if svc := reconcile.Object(r).(*corev1.Service); sleep.Selects(svc, labels) {
 			found = append(found, svc)
@@ -111,7 +111,7 @@ func (w *workload) obstacle(multiNode bool) phrase.Text {
 		}
 	}
 	for _, pod := range w.pods {
-		for _, svc := range w.selecting(pod.Labels) {
+		for _, svc := range w.servicesSelecting(pod.Labels) {
 			if sleep.CanWake(svc) && !slices.Contains(w.services, svc) {
 				return phrase.Format("Service %s selects its pods by a label that the pod template lacks: select by the template's labels", phrase.Name(api.KeyOf(svc)))
 			}

@@ -43,10 +43,10 @@ func Answer(ctx actor.ReceiverContext, sender *actor.PID, q Question) {
 	if sender == nil {
 		return
 	}
-	ctx.ActorSystem().Root.Send(sender, tell(ctx.Actor(), q))
+	ctx.ActorSystem().Root.Send(sender, callWhy(ctx.Actor(), q))
 }
 
-func tell(a actor.Actor, q Question) (t Told) {
+func callWhy(a actor.Actor, q Question) (t Told) {
 	defer func() {
 		if r := recover(); r != nil {
 			t = Told{Err: fmt.Errorf("the actor panicked while reporting its status: %v\n%s", r, debug.Stack())}

@@ -67,13 +67,13 @@ type holder struct {
 	writer *writer.Writer
 	state  state
 
-	watch     feed.NodeWatch // nil until the kernel's addresses are known
-	node      *corev1.Node   // nil while there is none
-	stopWatch func()
-	stopTimer context.CancelFunc
-	updating  bool
-	written   uint64     // the version of the Node that the last write was based on
-	exiting   *actor.PID // waits for HandedOver
+	watch          feed.NodeWatch // nil until the kernel's addresses are known
+	node           *corev1.Node   // nil while there is none
+	stopWatch      func()
+	stopTimer      context.CancelFunc
+	updating       bool
+	writtenVersion uint64     // the version of the Node that the last write was based on
+	handOverClient *actor.PID // waits for HandedOver
 }
 
 // The actor's internal messages.
@@ -102,12 +102,12 @@ func (h *holder) Receive(ctx actor.Context) {
 		h.begin(ctx, m)
 	case nodeChanged:
 		if h.readNode(ctx) {
-			h.state.granted(floating.GrantsOf(h.node), h.work.Now())
+			h.state.applyGrants(floating.GrantsOf(h.node), h.work.Now())
 			h.advance(ctx)
 		}
 	case claimed:
 		for _, c := range h.config.Network.Claims() {
-			h.state.heard(c, h.work.Now())
+			h.state.handleClaim(c, h.work.Now())
 		}
 		h.advance(ctx)
 	case elapsed:
@@ -119,12 +119,12 @@ func (h *holder) Receive(ctx actor.Context) {
 			ctx.Respond(floating.HandedOver{})
 			return
 		}
-		h.state.exiting, h.exiting = m.Because, ctx.Sender()
+		h.state.exiting, h.handOverClient = m.Because, ctx.Sender()
 		h.advance(ctx)
 	case *command.Committed:
 		h.committed(ctx, m)
 	case retryWrite:
-		h.written = 0
+		h.writtenVersion = 0
 		h.advance(ctx)
 	case writer.Retry:
 		h.writer.Retry(ctx, m)
@@ -201,11 +201,11 @@ func (h *holder) advance(ctx actor.Context) {
 		})
 		return
 	}
-	if h.exiting != nil && !h.state.mustHandOver(h.state.exiting) {
-		ctx.Send(h.exiting, floating.HandedOver{})
-		h.exiting = nil
+	if h.handOverClient != nil && !h.state.mustHandOver(h.state.exiting) {
+		ctx.Send(h.handOverClient, floating.HandedOver{})
+		h.handOverClient = nil
 	}
-	if at := h.state.next(now); !at.IsZero() {
+	if at := h.state.nextDeadline(now); !at.IsZero() {
 		h.stopTimer = h.work.After(ctx, at.Sub(now), elapsed{})
 	}
 }
@@ -221,28 +221,28 @@ func (h *holder) updated(ctx actor.Context, err error) {
 
 // report writes this node's pool setting and its refusal (why it should get no addresses) to its Node object.
 func (h *holder) report(ctx actor.Context, now time.Time) {
-	was, refusal := h.node, h.state.refusal(now)
-	if was == nil || h.writer.Busy() || api.VersionOf(was) == h.written {
+	node, refusal := h.node, h.state.refusal(now)
+	if node == nil || h.writer.Busy() || api.VersionOf(node) == h.writtenVersion {
 		return
 	}
-	upToDate := was.Labels[floating.RefusalLabel] == string(refusal) && was.Annotations[floating.PoolAnnotation] == h.config.Pool
+	upToDate := node.Labels[floating.RefusalLabel] == string(refusal) && node.Annotations[floating.PoolAnnotation] == h.config.Pool
 	if upToDate {
 		return
 	}
-	n := was.DeepCopy()
-	n.Labels, n.Annotations = set(n.Labels, floating.RefusalLabel, string(refusal)), set(n.Annotations, floating.PoolAnnotation, h.config.Pool)
-	changes := []command.Change{command.Replace(was, n)}
+	n := node.DeepCopy()
+	n.Labels, n.Annotations = setOrDelete(n.Labels, floating.RefusalLabel, string(refusal)), setOrDelete(n.Annotations, floating.PoolAnnotation, h.config.Pool)
+	changes := []command.Change{command.Replace(node, n)}
 	if refusal == floating.Failing && h.state.err != nil {
 		none := func(api.Key) api.Object { return nil }
-		event := command.Event(was, none, "kubelet", was.Name, corev1.EventTypeWarning, "FloatingAddressFailed", h.state.err.Error(), now)
-		event.Object.(*corev1.Event).Source.Host = was.Name
+		event := command.Event(node, none, "kubelet", node.Name, corev1.EventTypeWarning, "FloatingAddressFailed", h.state.err.Error(), now)
+		event.Object.(*corev1.Event).Source.Host = node.Name
 		changes = append(changes, event)
 	}
 	h.writer.Commit(ctx, changes...)
 }
 
-// set sets a key, or deletes it if value is empty.
-func set(m map[string]string, key, value string) map[string]string {
+// setOrDelete sets a key, or deletes it if value is empty.
+func setOrDelete(m map[string]string, key, value string) map[string]string {
 	if value == "" {
 		delete(m, key)
 		return m
@@ -260,7 +260,7 @@ func (h *holder) committed(ctx actor.Context, m *command.Committed) {
 	if !ok {
 		return
 	}
-	h.written = done.Changes[0].Version
+	h.writtenVersion = done.Changes[0].Version
 	h.work.After(ctx, time.Second, retryWrite{})
 	h.advance(ctx)
 }

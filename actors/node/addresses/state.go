@@ -53,19 +53,19 @@ const (
 type address struct {
 	floating.Grant
 	phase      phase
-	until      time.Time // when any phase but holding ends
+	phaseEnds  time.Time // when any phase but holding ends
 	held       bool      // the kernel has the address
-	urgent     bool      // a claim or query is due immediately
+	sendNow    bool      // a claim or query is due immediately
 	announced  time.Time
 	burstUntil time.Time
 }
 
 func (a *address) hold(now time.Time) {
-	a.phase, a.held, a.urgent, a.burstUntil = holding, true, true, now.Add(burst)
+	a.phase, a.held, a.sendNow, a.burstUntil = holding, true, true, now.Add(burst)
 }
 
 func (a *address) query(now time.Time) {
-	a.phase, a.until, a.urgent = querying, now.Add(queryWait), true
+	a.phase, a.phaseEnds, a.sendNow = querying, now.Add(queryWait), true
 }
 
 // state decides which addresses this node answers for. Its methods read no clock and do no I/O.
@@ -79,8 +79,8 @@ type state struct {
 	firstError, failsUntil time.Time
 }
 
-// update is what must happen on the host, in this order.
-type update struct {
+// hostUpdate is what must happen on the host, in this order.
+type hostUpdate struct {
 	hold   []floating.Grant
 	claims []floating.Claim
 }
@@ -97,7 +97,7 @@ func (s *state) begin(inKernel []netip.Addr, grants []floating.Grant, now time.T
 }
 
 // applyGrants takes over newly granted addresses, and lets withdrawn ones linger.
-func (s *state) granted(grants []floating.Grant, now time.Time) {
+func (s *state) applyGrants(grants []floating.Grant, now time.Time) {
 	current := map[netip.Addr]bool{}
 	for _, g := range grants {
 		current[g.Address] = true
@@ -114,7 +114,7 @@ func (s *state) granted(grants []floating.Grant, now time.Time) {
 		switch {
 		case current[ip] || a.phase == lingering:
 		case a.held:
-			a.phase, a.until, a.urgent = lingering, now.Add(linger), false
+			a.phase, a.phaseEnds, a.sendNow = lingering, now.Add(linger), false
 		default:
 			delete(s.addresses, ip)
 		}
@@ -122,12 +122,12 @@ func (s *state) granted(grants []floating.Grant, now time.Time) {
 }
 
 // handleClaim resolves a conflict with another node's claim, without the leader.
-func (s *state) heard(c floating.Claim, now time.Time) {
+func (s *state) handleClaim(c floating.Claim, now time.Time) {
 	switch a := s.addresses[c.Address]; {
 	case a == nil || c.Generation == a.Generation: // its own, heard on a second interface
 	case c.Generation < a.Generation:
 		if a.phase == holding {
-			a.urgent, a.burstUntil = a.urgent || now.Sub(a.announced) >= defendEvery, now.Add(burst)
+			a.sendNow, a.burstUntil = a.sendNow || now.Sub(a.announced) >= defendEvery, now.Add(burst)
 		}
 	case a.phase == lingering:
 		delete(s.addresses, c.Address)
@@ -135,17 +135,17 @@ func (s *state) heard(c floating.Claim, now time.Time) {
 	default:
 		s.changed = s.changed || a.held
 		// A query follows the release, so that the holder corrects the clients that this node has answered.
-		a.phase, a.until, a.urgent, a.held = yielding, now.Add(yieldFor), a.held, false
+		a.phase, a.phaseEnds, a.sendNow, a.held = yielding, now.Add(yieldFor), a.held, false
 	}
 }
 
 // step returns the update that is due, if any.
-func (s *state) step(now time.Time) (u update, due bool) {
-	renew := s.active() && now.Sub(s.renewed) >= renewEvery
+func (s *state) step(now time.Time) (u hostUpdate, due bool) {
+	renew := s.needsRenewal() && now.Sub(s.renewed) >= renewEvery
 	for _, ip := range slices.SortedFunc(maps.Keys(s.addresses), netip.Addr.Compare) {
 		a := s.addresses[ip]
 		switch {
-		case a.phase == holding || now.Before(a.until):
+		case a.phase == holding || now.Before(a.phaseEnds):
 		case a.phase == querying:
 			a.hold(now)
 		case a.phase == yielding:
@@ -161,12 +161,12 @@ func (s *state) step(now time.Time) (u update, due bool) {
 		announceDue := now.Sub(a.announced) > announceEvery-renewEvery/2 // rounded to the nearest renewal
 		periodic := renew && (now.Before(a.burstUntil) || s.err != nil || announceDue)
 		switch {
-		case a.phase == holding && (a.urgent || periodic):
+		case a.phase == holding && (a.sendNow || periodic):
 			u.claims, a.announced = append(u.claims, floating.Claim{Address: ip, Generation: a.Generation}), now
-		case a.urgent:
+		case a.sendNow:
 			u.claims = append(u.claims, floating.Claim{Address: ip}) // a query
 		}
-		a.urgent = false
+		a.sendNow = false
 	}
 	due = renew || s.changed || len(u.claims) > 0
 	if s.changed = false; renew {
@@ -175,16 +175,16 @@ func (s *state) step(now time.Time) (u update, due bool) {
 	return u, due
 }
 
-func (s *state) active() bool { return len(s.addresses) > 0 || s.err != nil }
+func (s *state) needsRenewal() bool { return len(s.addresses) > 0 || s.err != nil }
 
-// next returns when step or refusal may have something new; zero means never.
-func (s *state) next(now time.Time) (at time.Time) {
+// nextDeadline returns when step or refusal may have something new; zero means never.
+func (s *state) nextDeadline(now time.Time) (at time.Time) {
 	earliest := func(t time.Time) {
 		if at.IsZero() || t.Before(at) {
 			at = t
 		}
 	}
-	if s.active() {
+	if s.needsRenewal() {
 		earliest(s.renewed.Add(renewEvery))
 	}
 	if now.Before(s.failsUntil) {
@@ -192,7 +192,7 @@ func (s *state) next(now time.Time) (at time.Time) {
 	}
 	for _, a := range s.addresses {
 		if a.phase != holding {
-			earliest(a.until)
+			earliest(a.phaseEnds)
 		}
 	}
 	return at

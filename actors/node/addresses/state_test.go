@@ -82,7 +82,7 @@ func (s *subnet) step(h *host) {
 		if h.replica = nil; h == s.holder {
 			h.replica = []floating.Grant{{Address: ip, Generation: s.generation, LeaseSeconds: int(lease / time.Second)}}
 		}
-		h.state.granted(h.replica, s.now)
+		h.state.applyGrants(h.replica, s.now)
 	}
 	u, due := h.state.step(s.now)
 	if !due {
@@ -98,7 +98,7 @@ func (s *subnet) step(h *host) {
 				other.client = h
 			}
 			if other != h && other.side == h.side && other.state != nil {
-				other.state.heard(c, s.now)
+				other.state.handleClaim(c, s.now)
 			}
 		}
 	}
@@ -213,7 +213,7 @@ func TestSteadyStateCost(t *testing.T) {
 	if s.claims != 10 {
 		t.Errorf("%d announcements in 10 periods", s.claims)
 	}
-	if at := s.hosts[1].state.next(s.now); !at.IsZero() {
+	if at := s.hosts[1].state.nextDeadline(s.now); !at.IsZero() {
 		t.Errorf("a node without a grant has a timer for %s", at)
 	}
 }

@@ -21,7 +21,7 @@ func (s *state) run(m pod.Run, now time.Time) []effect {
 	}
 	s.sources = m.Sources
 	if !s.setSpec(m.Pod, m.Name) {
-		return []effect{report{}} // the pod has no such container: nothing to do
+		return []effect{reportStatus{}} // the pod has no such container: nothing to do
 	}
 	m.Old = s.importStatus(m.Old)
 	s.status = pod.ContainerStatus(s.pod, s.spec, m.Old)
@@ -47,7 +47,7 @@ func (s *state) catchUp(m pod.Run, now time.Time) []effect {
 		todo = append(todo, inspect{s.id()})
 	}
 	if s.phase != checking { // otherwise the status is not known yet
-		todo = append(todo, report{})
+		todo = append(todo, reportStatus{})
 	}
 	return todo
 }
@@ -60,7 +60,7 @@ func (s *state) adopt(found []container.Container, old *corev1.ContainerStatus, 
 	if len(found) > 1 && found[1].State == container.Exited && !isExitOf(s.status.LastTerminationState.Terminated, found[1].ID) {
 		s.status.LastTerminationState.Terminated = pod.Terminated(found[1], "")
 	}
-	s.loadGrant(old)
+	s.loadActualResources(old)
 	s.setIdentity()
 	var todo []effect
 	for _, c := range found {
@@ -73,7 +73,7 @@ func (s *state) adopt(found []container.Container, old *corev1.ContainerStatus, 
 		return append(todo, s.adoptRunning(old, now)...)
 	case container.Created:
 		s.setPhase(waiting)
-		return append(append(todo, report{}), s.ensureImages()...)
+		return append(append(todo, reportStatus{}), s.ensureImages()...)
 	default:
 		s.setPhase(checking) // to read its termination message
 		return append(todo, inspect{s.id()})
@@ -92,8 +92,8 @@ func (s *state) adoptRunning(old *corev1.ContainerStatus, now time.Time) []effec
 		s.restoreReadiness(old)
 	}
 	// The container may have exited since it was listed.
-	todo := []effect{report{}, inspect{s.id()}}
-	if s.termination.goal != keep {
+	todo := []effect{reportStatus{}, inspect{s.id()}}
+	if s.termination.goal != keepRunning {
 		return append(todo, s.signal(now)...)
 	}
 	return append(todo, s.restartIfChanged(now)...)
@@ -138,5 +138,5 @@ func (s *state) resumeWithoutContainer(old *corev1.ContainerStatus) []effect {
 		s.attempt++
 	}
 	s.setPhase(waiting)
-	return append([]effect{report{}}, s.ensureImages()...)
+	return append([]effect{reportStatus{}}, s.ensureImages()...)
 }

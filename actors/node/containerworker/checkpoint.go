@@ -24,22 +24,22 @@ func (s *state) checkpoint() (c checkpoint, ok bool) {
 		return c, false
 	}
 	c.ContainerCheckpoint = pod.ContainerCheckpoint{
-		Attempt: s.attempt, Streak: s.restarts.streak, ReplacesUnhealthy: s.restarts.heals,
+		Attempt: s.attempt, Streak: s.restarts.streak, ReplacesUnhealthy: s.restarts.replacesUnhealthy,
 		PostStartPending: s.hasPostStart() && s.status.State.Running == nil,
 	}
 	switch {
-	case s.termination.goal == renew:
+	case s.termination.goal == restartWithNewSpec:
 		c.Stop.Cause = pod.SpecChanged
-	case s.termination.goal == leave && !s.termination.forceRestart && s.phase.isRunning():
+	case s.termination.goal == leaveSandbox && !s.termination.forceRestart && s.phase.isRunning():
 		c.Stop.Cause = pod.SandboxLost
-	case s.termination.goal != heal:
+	case s.termination.goal != stopUnhealthy:
 		return c, true
 	case s.termination.hookFailure != nil:
 		c.Stop.Cause, c.Stop.HookError = pod.PostStartFailed, s.termination.hookFailure.Message
 	default:
 		c.Stop.Cause = pod.ProbeFailed
 	}
-	c.Stop.Message, c.Stop.Signaled, c.killAt = s.termination.why, s.termination.phase == notified, s.termination.killAt
+	c.Stop.Message, c.Stop.Signaled, c.killAt = s.termination.message, s.termination.phase == signalDelivered, s.termination.killAt
 	return c, true
 }
 
@@ -47,7 +47,7 @@ func (s *state) checkpoint() (c checkpoint, ok bool) {
 // its container's exit again, and the pod worker repeats pod.Stop.
 func (s *state) needsCheckpoint() bool {
 	switch {
-	case s.termination.goal == stop:
+	case s.termination.goal == stopPermanently:
 		return false
 	case s.phase == waiting:
 		// These exits drive the pod worker, which must see them again until the next container is created.
@@ -63,7 +63,7 @@ func (s *state) restore(c pod.ContainerCheckpoint, now time.Time) {
 	if c.Attempt != s.attempt && !s.restarts.decided {
 		return
 	}
-	s.restarts.streak, s.restarts.heals = c.Streak, c.ReplacesUnhealthy
+	s.restarts.streak, s.restarts.replacesUnhealthy = c.Streak, c.ReplacesUnhealthy
 	if s.restarts.decided || s.observed.State == container.Created {
 		return
 	}
@@ -75,21 +75,21 @@ func (s *state) restore(c pod.ContainerCheckpoint, now time.Time) {
 func (s *state) restoreStop(c pod.ContainerStop, now time.Time) {
 	switch c.Cause {
 	case pod.SpecChanged:
-		s.termination.goal = renew
+		s.termination.goal = restartWithNewSpec
 	case pod.SandboxLost:
-		s.termination.goal = leave
+		s.termination.goal = leaveSandbox
 	case pod.ProbeFailed:
-		s.termination.goal = heal
+		s.termination.goal = stopUnhealthy
 	case pod.PostStartFailed:
-		s.termination.goal, s.termination.hookFailure = heal, postStartError(c.HookError)
+		s.termination.goal, s.termination.hookFailure = stopUnhealthy, postStartError(c.HookError)
 	default:
 		return
 	}
 	if c.Signaled {
-		s.termination.phase = notified
+		s.termination.phase = signalDelivered
 	} else {
 		c.Left = s.termination.resumeBeforeSignal(c.Left)
 	}
-	s.termination.why = c.Message
+	s.termination.message = c.Message
 	s.termination.setDeadline(now.Add(c.Left))
 }

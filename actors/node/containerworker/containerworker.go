@@ -57,11 +57,11 @@ type (
 		err      error
 	}
 	inspected struct {
-		id       string
-		observed container.Container
-		message  string // the termination message
-		last     string // the last line of output of a failed container
-		err      error
+		id         string
+		observed   container.Container
+		message    string // the termination message
+		lastOutput string // the last line of output of a failed container
+		err        error
 	}
 	signaled struct {
 		id  string
@@ -149,17 +149,17 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 	runtime, disk := w.config.Runtime, w.config.Disk
 	for _, e := range todo {
 		switch e := e.(type) {
-		case report:
+		case reportStatus:
 			view := w.state.buildReport()
 			w.afterCheckpoint(ctx, func(ctx actor.Context) { ctx.Request(ctx.Parent(), view) })
-		case note:
+		case containerEvent:
 			ctx.Send(ctx.Parent(), pod.Note{
 				Type: e.kind, Reason: e.reason, Message: e.message,
 				Container: w.state.spec.Name, Pod: w.state.pod, At: w.work.Now(),
 			})
-		case podNote:
+		case podEvent:
 			ctx.Send(ctx.Parent(), pod.Note{Type: e.kind, Reason: e.reason, Message: e.message, Pod: w.state.pod, At: w.work.Now()})
-		case find:
+		case findImage:
 			ctx.Request(w.config.Images(), pod.FindImage{Name: e.image, Policy: e.policy, Pod: w.state.pod})
 		case hook:
 			port, target, handler := w.config.Hooks, w.state.target(), e.handler
@@ -175,21 +175,21 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 		case inspect:
 			policy := w.state.spec.TerminationMessagePolicy
 			w.work.Go(ctx, func(c context.Context) any {
-				fact, err := runtime.Container(c, e.id)
-				m := inspected{id: e.id, observed: fact, err: err}
-				if err == nil && fact.State == container.Exited {
-					m.message = disk.TerminationMessage(c, fact, policy)
-					m.last = lastLine(c, disk, fact, m.message)
+				observed, err := runtime.Container(c, e.id)
+				m := inspected{id: e.id, observed: observed, err: err}
+				if err == nil && observed.State == container.Exited {
+					m.message = disk.TerminationMessage(c, observed, policy)
+					m.lastOutput = lastLine(c, disk, observed, m.message)
 				}
 				return m
 			})
-		case update:
+		case updateResources:
 			w.work.Go(ctx, func(c context.Context) any {
 				return resized{e.id, e.grant, runtime.Update(c, e.id, e.resources, e.grant.String())}
 			})
 		case signal:
 			w.sendSignal(ctx, e)
-		case clean:
+		case removeContainer:
 			// The next resync retries after a failure.
 			w.work.Go(ctx, func(c context.Context) any {
 				if err := errors.Join(runtime.Remove(c, e.id), removeLog(c, disk, e.log)); err != nil {
@@ -197,7 +197,7 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 				}
 				return nil
 			})
-		case wait:
+		case startTimer:
 			if m, ok := e.message.(retry); ok {
 				w.nextRetry = scheduledRetry{m.epoch, w.work.Now().Add(e.delay)}
 			}

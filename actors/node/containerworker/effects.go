@@ -17,10 +17,10 @@ type (
 		handler *corev1.LifecycleHandler
 		epoch   uint64 // returned with the result, to detect an outdated one
 	}
-	report  struct{}                               // send the container's status to the pod worker
-	note    struct{ kind, reason, message string } // record a Kubernetes Event; kind is its type
-	podNote note                                   // about the pod as a whole
-	find    struct {                               // have the images actor look up or pull an image
+	reportStatus   struct{}                               // send the container's status to the pod worker
+	containerEvent struct{ kind, reason, message string } // record a Kubernetes Event; kind is its type
+	podEvent       containerEvent                         // about the pod as a whole
+	findImage      struct {                               // have the images actor look up or pull an image
 		image  string
 		policy corev1.PullPolicy
 	}
@@ -30,23 +30,23 @@ type (
 		id  string
 		sig syscall.Signal
 	}
-	clean struct { // remove an earlier container
+	removeContainer struct { // remove an earlier container
 		id  string
 		log string // the path of its log; empty keeps the log
 	}
-	wait struct { // send message to this actor after delay
+	startTimer struct { // send message to this actor after delay
 		delay   time.Duration
 		message any
 	}
 )
 
-func (hook) effect()    {}
-func (report) effect()  {}
-func (note) effect()    {}
-func (podNote) effect() {}
-func (find) effect()    {}
-func (launch) effect()  {}
-func (inspect) effect() {}
-func (signal) effect()  {}
-func (clean) effect()   {}
-func (wait) effect()    {}
+func (hook) effect()            {}
+func (reportStatus) effect()    {}
+func (containerEvent) effect()  {}
+func (podEvent) effect()        {}
+func (findImage) effect()       {}
+func (launch) effect()          {}
+func (inspect) effect()         {}
+func (signal) effect()          {}
+func (removeContainer) effect() {}
+func (startTimer) effect()      {}

@@ -24,11 +24,11 @@ const (
 type goal uint8
 
 const (
-	keep  goal = iota // run according to the restart policy
-	heal              // stop because a probe or hook failed, then apply the restart policy
-	renew             // stop, then restart with the changed spec
-	leave             // stop, then restart in a new sandbox
-	stop              // stop permanently
+	keepRunning        goal = iota // run according to the restart policy
+	stopUnhealthy                  // stop because a probe or hook failed, then apply the restart policy
+	restartWithNewSpec             // stop, then restart with the changed spec
+	leaveSandbox                   // stop, then restart in a new sandbox
+	stopPermanently                // stop permanently
 )
 
 func (g goal) String() string { return [...]string{"keep", "heal", "renew", "leave", "stop"}[g] }
@@ -37,11 +37,11 @@ func (g goal) String() string { return [...]string{"keep", "heal", "renew", "lea
 type terminationPhase uint8
 
 const (
-	notTerminating terminationPhase = iota // termination has not begun
-	preStopping                            // the preStop hook is running; no signal was sent yet
-	unsignaled                             // the stop signal must be sent, possibly again
-	signaling                              // the signal is being sent
-	notified                               // the signal was delivered
+	notTerminating  terminationPhase = iota // termination has not begun
+	preStopping                             // the preStop hook is running; no signal was sent yet
+	unsignaled                              // the stop signal must be sent, possibly again
+	signaling                               // the signal is being sent
+	signalDelivered                         // the signal was delivered
 )
 
 func (p terminationPhase) String() string {
@@ -54,10 +54,10 @@ type termination struct {
 	phase          terminationPhase
 	forceRestart   bool   // restart in the next sandbox regardless of the restart policy
 	preStopStarted bool   // the preStop hook has started
-	why            string // the message of the Killing Event
+	message        string // the message of the Killing Event
 	killAt         time.Time
 	epoch          uint64                        // incremented when killAt changes, to invalidate timers
-	armed          uint64                        // the epoch whose timer is set
+	armedEpoch     uint64                        // the epoch whose timer is set
 	hookFailure    *corev1.ContainerStateWaiting // set if a failed postStart hook is the cause
 }
 
@@ -84,40 +84,39 @@ func (e *termination) overdue(now time.Time) bool { return !e.killAt.IsZero() &&
 // stop terminates the container permanently.
 func (s *state) stop(m pod.Stop, now time.Time) []effect {
 	if s.phase == idle {
-		return []effect{report{}}
+		return []effect{reportStatus{}}
 	}
 	// m carries the progress of a stop that began before this worker restarted.
 	switch {
 	case m.Signaled:
-		s.termination.phase = notified
+		s.termination.phase = signalDelivered
 	case m.SkipHook:
 		s.termination.preStopStarted = true
 	case m.Hooked && s.termination.phase == notTerminating: // the preStop hook had started
 		m.Grace = s.termination.resumeBeforeSignal(m.Grace)
 	}
-	return s.terminate(stop, m.Grace, now, fmt.Sprintf("Stopping container %s", s.spec.Name))
+	return s.terminate(stopPermanently, m.Grace, now, fmt.Sprintf("Stopping container %s", s.spec.Name))
 }
 
 // leave stops the container so that it can restart in a new sandbox.
 func (s *state) leave(m pod.Leave, now time.Time) []effect {
-	if s.phase == idle || s.termination.goal == stop {
-		return []effect{report{}}
+	if s.phase == idle || s.termination.goal == stopPermanently {
+		return []effect{reportStatus{}}
 	}
-	s.sandbox.entered, s.sandbox.left = 0, m.Number
-	// m.Again is set when all of the pod's containers restart together.
+	s.sandbox.enteredSeq, s.sandbox.leftSeq = 0, m.Number
 	s.termination.forceRestart = m.Again && s.role != pod.Ephemeral
-	s.restarts.all = s.restarts.all && !m.Again
+	s.restarts.awaitsRestartAll = s.restarts.awaitsRestartAll && !m.Again
 	completedInit := s.role == pod.Init && completed(s.status.State.Terminated)
 	if s.phase == ended && (s.termination.forceRestart || completedInit) {
-		s.termination.goal = leave
+		s.termination.goal = leaveSandbox
 		return s.restart() // waits for pod.Enter for the next sandbox
 	}
-	return s.terminate(leave, m.Grace, now, fmt.Sprintf("Stopping container %s", s.spec.Name))
+	return s.terminate(leaveSandbox, m.Grace, now, fmt.Sprintf("Stopping container %s", s.spec.Name))
 }
 
 // terminate stops the container within the grace period. It never extends an earlier deadline.
 func (s *state) terminate(g goal, grace time.Duration, now time.Time, why string) []effect {
-	s.termination.goal, s.termination.why = g, why
+	s.termination.goal, s.termination.message = g, why
 	if !s.phase.mayBeRunning() {
 		return s.terminateNotRunning()
 	}
@@ -128,15 +127,15 @@ func (s *state) terminate(g goal, grace time.Duration, now time.Time, why string
 		return nil // continues once the container's state is known
 	}
 	todo := s.signal(now)
-	if s.termination.phase == notified {
-		todo = append(todo, report{})
+	if s.termination.phase == signalDelivered {
+		todo = append(todo, reportStatus{})
 	}
 	return todo
 }
 
 // terminateNotRunning completes the termination of a container that is not running.
 func (s *state) terminateNotRunning() []effect {
-	if s.termination.goal == stop && s.phase != ended {
+	if s.termination.goal == stopPermanently && s.phase != ended {
 		last := s.status.LastTerminationState.Terminated
 		if s.status.State.Waiting != nil && last != nil && last.ContainerID == s.status.ContainerID {
 			s.status.State = corev1.ContainerState{Terminated: last} // no restart will follow
@@ -144,7 +143,7 @@ func (s *state) terminateNotRunning() []effect {
 		}
 		return s.finish()
 	}
-	return []effect{report{}}
+	return []effect{reportStatus{}}
 }
 
 // signal sets the SIGKILL timer, and runs the preStop hook or, after that, sends the stop signal.
@@ -154,9 +153,9 @@ func (s *state) signal(now time.Time) []effect {
 		return s.kill()
 	}
 	var todo []effect
-	if s.termination.armed != s.termination.epoch {
-		s.termination.armed = s.termination.epoch
-		todo = append(todo, wait{left, killDue{s.termination.epoch}})
+	if s.termination.armedEpoch != s.termination.epoch {
+		s.termination.armedEpoch = s.termination.epoch
+		todo = append(todo, startTimer{left, killDue{s.termination.epoch}})
 	}
 	if s.termination.phase != notTerminating && s.termination.phase != unsignaled {
 		return todo
@@ -174,7 +173,7 @@ func (s *state) killingEvent() []effect {
 	if s.termination.phase != notTerminating {
 		return nil
 	}
-	return []effect{note{corev1.EventTypeNormal, "Killing", s.termination.why}}
+	return []effect{containerEvent{corev1.EventTypeNormal, "Killing", s.termination.message}}
 }
 
 // kill sends SIGKILL and schedules an inspection.
@@ -208,8 +207,8 @@ func (s *state) signaled(m signaled) []effect {
 		}
 		return []effect{s.retryRuntime(insist{s.termination.epoch})}
 	}
-	s.termination.phase, s.runtimeFailures = notified, 0
-	return []effect{report{}}
+	s.termination.phase, s.runtimeFailures = signalDelivered, 0
+	return []effect{reportStatus{}}
 }
 
 func (s *state) retrySignal(epoch uint64, now time.Time) []effect {

@@ -26,7 +26,7 @@ func (s *state) postStart() []effect {
 	s.phase, s.start.hookInterrupted = starting, false
 	s.markWaiting(pod.ReasonCreating, "")
 	s.hookEpoch++
-	return []effect{report{}, hook{s.spec.Lifecycle.PostStart, s.hookEpoch}}
+	return []effect{reportStatus{}, hook{s.spec.Lifecycle.PostStart, s.hookEpoch}}
 }
 
 func (s *state) hasPostStart() bool {
@@ -41,13 +41,13 @@ func postStartError(message string) *corev1.ContainerStateWaiting {
 func (s *state) postStartFinished(err error, now time.Time) []effect {
 	s.phase = running
 	s.markRunning()
-	if err == nil || s.termination.goal != keep { // termination may be what made the hook fail
-		return append(append([]effect{report{}}, s.restartIfChanged(now)...), s.resize(now)...)
+	if err == nil || s.termination.goal != keepRunning { // termination may be what made the hook fail
+		return append(append([]effect{reportStatus{}}, s.restartIfChanged(now)...), s.resize(now)...)
 	}
 	s.termination.hookFailure = postStartError(err.Error())
 	// The error can contain secrets, so the Event omits it.
-	todo := []effect{note{corev1.EventTypeWarning, "FailedPostStartHook", "PostStartHook failed"}, report{}}
-	return append(todo, s.terminate(heal, pod.Grace(s.pod), now, "FailedPostStartHook")...)
+	todo := []effect{containerEvent{corev1.EventTypeWarning, "FailedPostStartHook", "PostStartHook failed"}, reportStatus{}}
+	return append(todo, s.terminate(stopUnhealthy, pod.Grace(s.pod), now, "FailedPostStartHook")...)
 }
 
 // preStop starts the preStop hook, which cancels a running postStart hook.
@@ -57,7 +57,7 @@ func (s *state) preStop(handler *corev1.LifecycleHandler) []effect {
 	}
 	s.termination.phase, s.termination.preStopStarted = preStopping, true
 	s.hookEpoch++
-	return []effect{hook{handler, s.hookEpoch}, report{}}
+	return []effect{hook{handler, s.hookEpoch}, reportStatus{}}
 }
 
 // preStopFinished sends the stop signal after the preStop hook.
@@ -65,7 +65,7 @@ func (s *state) preStopFinished(err error, now time.Time) []effect {
 	s.termination.phase = unsignaled
 	var todo []effect
 	if err != nil {
-		todo = append(todo, note{corev1.EventTypeWarning, "FailedPreStopHook", "PreStopHook failed"})
+		todo = append(todo, containerEvent{corev1.EventTypeWarning, "FailedPreStopHook", "PreStopHook failed"})
 	}
 	if least := now.Add(minGrace); s.termination.killAt.Before(least) {
 		s.termination.setDeadline(least)

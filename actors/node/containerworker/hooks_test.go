@@ -44,8 +44,8 @@ func TestPostStartHook(t *testing.T) {
 	s = launchedWithHooks(t)
 	todo := s.hookFinished(hooked{epoch: 1, err: errors.New("no")}, noon)
 	expect(t, "failed", todo, "report, wait 30s killDue, hook 2, report")
-	if got := notes(todo); got != "FailedPostStartHook Killing" || s.termination.why != "FailedPostStartHook" {
-		t.Errorf("notes %s, %s", got, s.termination.why)
+	if got := notes(todo); got != "FailedPostStartHook Killing" || s.termination.message != "FailedPostStartHook" {
+		t.Errorf("notes %s, %s", got, s.termination.message)
 	}
 	expect(t, "the hook before its end", s.hookFinished(hooked{epoch: 2}, noon), "signal terminated")
 	expect(t, "ended", s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Exited)}, noon), "report, launch u1.c.1")

@@ -50,12 +50,12 @@ type neededImage struct {
 	isVolume bool
 }
 
-// note returns an Event about the image. That of a volume is about the pod, because containers can share it.
-func (w neededImage) note(kind, reason, message string) effect {
+// event returns an Event about the image. That of a volume is about the pod, because containers can share it.
+func (w neededImage) event(kind, reason, message string) effect {
 	if w.isVolume {
-		return podNote{kind, reason, message}
+		return podEvent{kind, reason, message}
 	}
-	return note{kind, reason, message}
+	return containerEvent{kind, reason, message}
 }
 
 // imageVolumes returns the images that the container mounts, in spec order.
@@ -98,7 +98,7 @@ func (s *state) ensureImages() []effect {
 	}
 	s.epoch++
 	s.images.phase, s.images.requestEpoch = requested, s.epoch
-	return []effect{find{want.image, want.policy}, wait{imageRequestTimeout, unanswered{s.epoch}}}
+	return []effect{findImage{want.image, want.policy}, startTimer{imageRequestTimeout, unanswered{s.epoch}}}
 }
 
 // imageRequestTimedOut repeats the request, even during a pull, because the images actor may have restarted.
@@ -116,9 +116,9 @@ func (s *state) invalidImageName(want neededImage, err error) []effect {
 	s.setPhase(waiting)
 	s.markWaiting("InvalidImageName", message)
 	return []effect{
-		want.note(corev1.EventTypeWarning, "InspectFailed", message),
-		note{corev1.EventTypeWarning, "Failed", "Error: InvalidImageName"},
-		report{},
+		want.event(corev1.EventTypeWarning, "InspectFailed", message),
+		containerEvent{corev1.EventTypeWarning, "Failed", "Error: InvalidImageName"},
+		reportStatus{},
 	}
 }
 
@@ -129,9 +129,9 @@ func (s *state) pullStarted(m pod.ImagePulling, now time.Time) []effect {
 		return nil
 	}
 	s.images.pulling = now
-	todo := []effect{want.note(corev1.EventTypeNormal, "Pulling", fmt.Sprintf("Pulling image %q", m.Name))}
+	todo := []effect{want.event(corev1.EventTypeNormal, "Pulling", fmt.Sprintf("Pulling image %q", m.Name))}
 	if len(m.Lacking) > 0 {
-		todo = append(todo, podNote{corev1.EventTypeWarning, "FailedToRetrieveImagePullSecret", fmt.Sprintf(
+		todo = append(todo, podEvent{corev1.EventTypeWarning, "FailedToRetrieveImagePullSecret", fmt.Sprintf(
 			"Unable to retrieve some image pull secrets (%s); attempting to pull the image may not succeed.", strings.Join(m.Lacking, ", "))})
 	}
 	return todo
@@ -158,15 +158,15 @@ func (s *state) imageFound(m pod.ImageFound, now time.Time) []effect {
 		s.setPhase(waiting)
 		message := fmt.Sprintf("Failed to inspect image %q: %v", m.Name, m.Err)
 		s.markWaiting("ImageInspectError", message)
-		return []effect{want.note(corev1.EventTypeWarning, "InspectFailed", message), report{}, wait{s.delay(s.start.failures + 1), retry{s.epoch}}}
+		return []effect{want.event(corev1.EventTypeWarning, "InspectFailed", message), reportStatus{}, startTimer{s.backoffDelay(s.start.failures + 1), retry{s.epoch}}}
 	}
 	message := fmt.Sprintf("Container image %q is not present with pull policy of Never", m.Name)
 	s.setPhase(waiting)
 	s.markWaiting("ErrImageNeverPull", message)
 	return []effect{
-		want.note(corev1.EventTypeWarning, "ErrImageNeverPull", message),
-		note{corev1.EventTypeWarning, "Failed", "Error: ErrImageNeverPull"},
-		report{},
+		want.event(corev1.EventTypeWarning, "ErrImageNeverPull", message),
+		containerEvent{corev1.EventTypeWarning, "Failed", "Error: ErrImageNeverPull"},
+		reportStatus{},
 	}
 }
 
@@ -175,7 +175,7 @@ func (s *state) imageReady(want neededImage, m pod.ImageFound, waited time.Durat
 	s.setPhase(waiting)
 	var todo []effect
 	if m.Asked { // the image was pulled
-		todo = append(todo, want.note(corev1.EventTypeNormal, "Pulled", fmt.Sprintf(
+		todo = append(todo, want.event(corev1.EventTypeNormal, "Pulled", fmt.Sprintf(
 			"Successfully pulled image %q in %v (%v including waiting). Image size: %v bytes.",
 			m.Name, m.Took.Truncate(time.Millisecond), max(m.Took, waited).Truncate(time.Millisecond), m.Image.Size)))
 	}
@@ -199,7 +199,7 @@ func (s *state) volumeImageReady(m pod.ImageFound) []effect {
 	if m.Asked {
 		return nil
 	}
-	return []effect{podNote{corev1.EventTypeNormal, "Pulled", fmt.Sprintf("Container image %q already present on machine and can be accessed by the pod", m.Name)}}
+	return []effect{podEvent{corev1.EventTypeNormal, "Pulled", fmt.Sprintf("Container image %q already present on machine and can be accessed by the pod", m.Name)}}
 }
 
 const loadAdvice = "; without a registry, an administrator can load it with: troupe image load FILE"
@@ -219,11 +219,11 @@ func (s *state) pullFailed(want neededImage, m pod.ImageFound) []effect {
 		Message: fmt.Sprintf("Back-off pulling image %q: ErrImagePull: %s", m.Name, why),
 	}
 	return []effect{
-		want.note(corev1.EventTypeWarning, "Failed", fmt.Sprintf("Failed to pull image %q: %s", m.Name, why)),
-		note{corev1.EventTypeWarning, "Failed", "Error: ErrImagePull"},
-		report{},
-		wait{showFailureFor, settled{s.epoch}},
-		wait{s.delay(s.images.failures), retry{s.epoch}},
+		want.event(corev1.EventTypeWarning, "Failed", fmt.Sprintf("Failed to pull image %q: %s", m.Name, why)),
+		containerEvent{corev1.EventTypeWarning, "Failed", "Error: ErrImagePull"},
+		reportStatus{},
+		startTimer{showFailureFor, settled{s.epoch}},
+		startTimer{s.backoffDelay(s.images.failures), retry{s.epoch}},
 	}
 }
 

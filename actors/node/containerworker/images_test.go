@@ -37,7 +37,7 @@ func TestAPull(t *testing.T) {
 	found := pod.ImageFound{Name: "app:1", Asked: true, Took: 1234567 * time.Microsecond, Image: container.Image{ID: "sha256:1", Size: 99}}
 	todo = s.imageFound(found, noon.Add(3*time.Second))
 	expect(t, "it has come", todo, "launch u1.c.0")
-	if got, want := todo[0].(note).message, `Successfully pulled image "app:1" in 1.234s (3s including waiting). Image size: 99 bytes.`; got != want {
+	if got, want := todo[0].(containerEvent).message, `Successfully pulled image "app:1" in 1.234s (3s including waiting). Image size: 99 bytes.`; got != want {
 		t.Errorf("says %s", got)
 	}
 	todo = s.launched(launched{id: "u1.c.0", created: true, observed: fact(0, container.Running)}, noon)
@@ -150,11 +150,11 @@ func TestImageVolumes(t *testing.T) {
 	if got := statusLine(s) + ", " + notes(todo); got != "#0 ErrImagePull, Failed Failed" {
 		t.Errorf("not to be had: %s", got)
 	}
-	if _, ofPod := todo[0].(podNote); !ofPod {
+	if _, ofPod := todo[0].(podEvent); !ofPod {
 		t.Errorf("what became of a volume's image is told of %T", todo[0])
 	}
 	todo = s.showBackOff(s.epoch)
-	if n, ok := todo[1].(podNote); !ok || n.message != `Back-off pulling image "tools:1"` || statusLine(s) != "#0 ImagePullBackOff" {
+	if n, ok := todo[1].(podEvent); !ok || n.message != `Back-off pulling image "tools:1"` || statusLine(s) != "#0 ImagePullBackOff" {
 		t.Errorf("then: %s, %v", statusLine(s), todo[1])
 	}
 

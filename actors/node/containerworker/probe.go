@@ -17,7 +17,7 @@ func (s *state) probeResult(m pod.Health, now time.Time) []effect {
 		s.setReadiness(started, m.Healthy)
 	case m.Kind == pod.Startup && m.Healthy:
 		s.setReadiness(true, s.spec.ReadinessProbe == nil)
-	case m.Healthy || s.termination.goal != keep:
+	case m.Healthy || s.termination.goal != keepRunning:
 		return nil
 	default:
 		return s.restartUnhealthy(m.Kind, now)
@@ -25,11 +25,11 @@ func (s *state) probeResult(m pod.Health, now time.Time) []effect {
 	if *s.status.Started == started && s.status.Ready == ready {
 		return nil
 	}
-	return []effect{report{}}
+	return []effect{reportStatus{}}
 }
 
 // restartUnhealthy stops a container whose liveness or startup probe failed. exited decides whether it restarts.
 func (s *state) restartUnhealthy(kind pod.ProbeKind, now time.Time) []effect {
 	why, grace := pod.Unhealthy(s.pod, s.spec, kind)
-	return append([]effect{report{}}, s.terminate(heal, grace, now, why)...)
+	return append([]effect{reportStatus{}}, s.terminate(stopUnhealthy, grace, now, why)...)
 }

@@ -87,8 +87,8 @@ func TestRestartAfterAFailedProbe(t *testing.T) {
 	} {
 		s := probed(t, c.policy)
 		expect(t, "failed", s.probeResult(health(pod.Startup, false), noon), "report, wait 30s killDue, signal terminated")
-		if s.termination.why != c.why {
-			t.Errorf("%s: got %s, want %q", c.policy, s.termination.why, c.why)
+		if s.termination.message != c.why {
+			t.Errorf("%s: got %s, want %q", c.policy, s.termination.message, c.why)
 		}
 		expect(t, string(c.policy), s.inspected(inspected{id: "u1.c.0", observed: fact(0, container.Exited)}, noon), c.todo)
 	}

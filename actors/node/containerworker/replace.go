@@ -20,7 +20,7 @@ func (s *state) replace() []effect {
 		return s.restart()
 	}
 	todo := s.nextAttempt()
-	return append(todo, wait{replaceQuietly, replaceOverdue{s.attempt}})
+	return append(todo, startTimer{replaceQuietly, replaceOverdue{s.attempt}})
 }
 
 // replaceOverdue reports the old container's exit if its successor is not running yet.
@@ -28,5 +28,5 @@ func (s *state) replaceOverdue(attempt uint32) []effect {
 	if attempt != s.attempt || s.phase == running {
 		return nil
 	}
-	return []effect{report{}}
+	return []effect{reportStatus{}}
 }

@@ -19,15 +19,15 @@ const (
 
 // resizing tracks the in-place resize of a running container.
 type resizing struct {
-	grant     pod.Grant // the actual resources
+	actual    pod.Grant // the actual resources
 	busy      bool      // an update is in flight
 	failures  int       // consecutive
 	epoch     uint64    // invalidates earlier retry timers
 	lastError string    // of the last update
 }
 
-// loadGrant reads the existing container's actual resources.
-func (s *state) loadGrant(old *corev1.ContainerStatus) {
+// loadActualResources reads the existing container's actual resources.
+func (s *state) loadActualResources(old *corev1.ContainerStatus) {
 	g, ok := pod.ParseGrant(s.observed.Grant)
 	if !ok { // created by an older agent
 		c := *s.spec
@@ -36,24 +36,24 @@ func (s *state) loadGrant(old *corev1.ContainerStatus) {
 		}
 		g = pod.GrantOf(s.pod, &c)
 	}
-	s.resizing = resizing{grant: g, epoch: s.resizing.epoch}
+	s.resizing = resizing{actual: g, epoch: s.resizing.epoch}
 }
 
 // resize applies the pod's current resources to a running container, once the pod's cgroup allows for them.
 func (s *state) resize(now time.Time) []effect {
-	steady := s.spec != nil && s.phase == running && s.termination.goal == keep
-	if !steady || s.sandbox.entered == 0 || s.resizing.busy {
+	steady := s.spec != nil && s.phase == running && s.termination.goal == keepRunning
+	if !steady || s.sandbox.enteredSeq == 0 || s.resizing.busy {
 		return nil
 	}
 	want := pod.GrantOf(s.pod, s.spec)
 	switch {
-	case want.Equal(s.resizing.grant):
+	case want.Equal(s.resizing.actual):
 		return nil
-	case s.resizing.grant.Restarts(s.spec, want):
-		return s.terminate(renew, pod.Grace(s.pod), now, fmt.Sprintf("Container %s resize requires restart", s.spec.Name))
+	case s.resizing.actual.Restarts(s.spec, want):
+		return s.terminate(restartWithNewSpec, pod.Grace(s.pod), now, fmt.Sprintf("Container %s resize requires restart", s.spec.Name))
 	}
 	s.resizing.busy = true
-	return []effect{update{s.id(), pod.ContainerResources(s.pod, s.spec, s.machine), want}}
+	return []effect{updateResources{s.id(), pod.ContainerResources(s.pod, s.spec, s.machine), want}}
 }
 
 // resized handles the result of an update.
@@ -69,11 +69,11 @@ func (s *state) resized(m resized, now time.Time) []effect {
 		s.resizing.lastError = m.err.Error()
 		s.resizing.failures++
 		s.resizing.epoch++
-		return []effect{report{}, wait{backoff.Delay(s.resizing.failures, resizeRetryMin, resizeRetryMax), resizeDue{s.resizing.epoch}}}
+		return []effect{reportStatus{}, startTimer{backoff.Delay(s.resizing.failures, resizeRetryMin, resizeRetryMax), resizeDue{s.resizing.epoch}}}
 	}
-	s.resizing.grant, s.resizing.failures, s.resizing.lastError = m.grant, 0, ""
+	s.resizing.actual, s.resizing.failures, s.resizing.lastError = m.grant, 0, ""
 	s.resizing.epoch++
-	return append([]effect{report{}}, s.resize(now)...) // its pod may have changed again
+	return append([]effect{reportStatus{}}, s.resize(now)...) // its pod may have changed again
 }
 
 // resizeDue retries a failed update.
@@ -89,14 +89,14 @@ func (s *state) resizeDue(epoch uint64, now time.Time) []effect {
 func (s *state) setResources(status *corev1.ContainerStatus) {
 	status.AllocatedResources = s.spec.Resources.Requests.DeepCopy()
 	status.Resources = s.spec.Resources.DeepCopy()
-	if s.phase.isRunning() && !pod.GrantOf(s.pod, s.spec).Equal(s.resizing.grant) {
-		status.Resources = s.resizing.grant.In(s.spec.Resources)
+	if s.phase.isRunning() && !pod.GrantOf(s.pod, s.spec).Equal(s.resizing.actual) {
+		status.Resources = s.resizing.actual.In(s.spec.Resources)
 	}
 }
 
 // The effect that changes a container's cgroup limits, its result, and the retry timer.
 type (
-	update struct {
+	updateResources struct {
 		id        string
 		resources container.Resources
 		grant     pod.Grant
@@ -109,4 +109,4 @@ type (
 	resizeDue struct{ epoch uint64 }
 )
 
-func (update) effect() {}
+func (updateResources) effect() {}

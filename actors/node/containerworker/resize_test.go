@@ -37,9 +37,9 @@ func runsWith(t *testing.T, memory string, now *corev1.Pod) *state {
 	return s
 }
 
-func updates(todo []effect) (all []update) {
+func updates(todo []effect) (all []updateResources) {
 	for _, e := range todo {
-		if u, ok := e.(update); ok {
+		if u, ok := e.(updateResources); ok {
 			all = append(all, u)
 		}
 	}

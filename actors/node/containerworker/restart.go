@@ -19,85 +19,85 @@ const (
 
 // restarts holds the inputs for the next restart.
 type restarts struct {
-	streak int  // restarts in a row
-	all    bool // waiting for a restart of all the pod's containers
-	heals  bool // stopped by a probe, and restarts regardless of its exit code
+	streak            int  // restarts in a row
+	awaitsRestartAll  bool // waiting for a restart of all the pod's containers
+	replacesUnhealthy bool // stopped by a probe, and restarts regardless of its exit code
 
 	decided bool // the checkpoint shows that the adopted container's successor was about to start
 }
 
 // exited handles a container's exit, and decides whether and when it restarts. failure, if not nil, is the waiting
 // state to report before CrashLoopBackOff.
-func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, first *corev1.ContainerStateWaiting) []effect {
-	ran, ago := s.runDuration(t, now)
+func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, failure *corev1.ContainerStateWaiting) []effect {
+	ran, sinceExit := s.runDuration(t, now)
 	if t.FinishedAt.IsZero() { // unknown, so report when the exit was noticed
 		t.FinishedAt = pod.Time(now)
 	}
-	was := s.termination
-	if first == nil {
-		first = was.hookFailure
+	stopping := s.termination
+	if failure == nil {
+		failure = stopping.hookFailure
 	}
-	s.termination = termination{goal: keep, epoch: was.epoch + 1, armed: was.armed}
+	s.termination = termination{goal: keepRunning, epoch: stopping.epoch + 1, armedEpoch: stopping.armedEpoch}
 	decided := s.restarts.decided
-	s.watch.since, s.start.exitedEarly, s.restarts.decided = time.Time{}, false, false
-	s.restarts.heals = s.restarts.heals && decided && was.goal != stop
+	s.watch.startedAt, s.start.exitedEarly, s.restarts.decided = time.Time{}, false, false
+	s.restarts.replacesUnhealthy = s.restarts.replacesUnhealthy && decided && stopping.goal != stopPermanently
 	s.status.State = corev1.ContainerState{Terminated: t}
 	s.markNotStarted()
-	again := pod.Restarts(s.pod, s.spec, t.ExitCode)
-	switch was.goal {
-	case stop:
-		s.termination.goal = stop
+	shouldRestart := pod.Restarts(s.pod, s.spec, t.ExitCode)
+	switch stopping.goal {
+	case stopPermanently:
+		s.termination.goal = stopPermanently
 		return s.finish()
-	case renew:
+	case restartWithNewSpec:
 		return s.replace()
-	case heal:
-		if was.hookFailure == nil {
-			s.restarts.heals = pod.RestartsUnhealthy(s.pod, s.spec)
-			again = again || s.restarts.heals
-			ago = max(ago, ran) // as in Kubernetes, the back-off counts from the previous container's exit
+	case stopUnhealthy:
+		if stopping.hookFailure == nil {
+			s.restarts.replacesUnhealthy = pod.RestartsUnhealthy(s.pod, s.spec)
+			shouldRestart = shouldRestart || s.restarts.replacesUnhealthy
+			sinceExit = max(sinceExit, ran) // as in Kubernetes, the back-off counts from the previous container's exit
 		}
-	case leave:
-		if s.sandbox.entered <= s.sandbox.left {
-			s.termination.goal = leave // until it enters the next sandbox
+	case leaveSandbox:
+		if s.sandbox.enteredSeq <= s.sandbox.leftSeq {
+			s.termination.goal = leaveSandbox // until it enters the next sandbox
 		}
 		completedInit := s.role == pod.Init && completed(t)
-		if again || was.forceRestart || completedInit {
+		if shouldRestart || stopping.forceRestart || completedInit {
 			return s.restart()
 		}
 	}
 	if decided {
 		return s.restart()
 	}
-	s.restarts.all = was.goal != leave && pod.RestartsAll(s.spec, t.ExitCode)
-	if !again && !s.restarts.all {
+	s.restarts.awaitsRestartAll = stopping.goal != leaveSandbox && pod.RestartsAll(s.spec, t.ExitCode)
+	if !shouldRestart && !s.restarts.awaitsRestartAll {
 		return s.finish()
 	}
-	return s.backOff(t, ran, ago, first)
+	return s.backOff(t, ran, sinceExit, failure)
 }
 
 // runDuration returns how long an exited container ran and, if it exited unobserved, how long ago.
-func (s *state) runDuration(t *corev1.ContainerStateTerminated, now time.Time) (ran, ago time.Duration) {
+func (s *state) runDuration(t *corev1.ContainerStateTerminated, now time.Time) (ran, sinceExit time.Duration) {
 	switch {
 	case t.Reason == pod.ReasonStartError:
 		return 0, 0
-	case !s.watch.since.IsZero():
-		return now.Sub(s.watch.since), 0
+	case !s.watch.startedAt.IsZero():
+		return now.Sub(s.watch.startedAt), 0
 	case t.FinishedAt.IsZero():
 		return now.Sub(t.StartedAt.Time), 0
 	case s.phase == checking:
-		ago = now.Sub(t.FinishedAt.Time)
+		sinceExit = now.Sub(t.FinishedAt.Time)
 	}
-	return t.FinishedAt.Sub(t.StartedAt.Time), ago
+	return t.FinishedAt.Sub(t.StartedAt.Time), sinceExit
 }
 
 // finish reports the container's final state. No restart follows.
 func (s *state) finish() []effect {
 	s.setPhase(ended)
-	return []effect{report{}}
+	return []effect{reportStatus{}}
 }
 
 // restart reports the status and starts the next attempt immediately.
-func (s *state) restart() []effect { return append([]effect{report{}}, s.nextAttempt()...) }
+func (s *state) restart() []effect { return append([]effect{reportStatus{}}, s.nextAttempt()...) }
 
 func (s *state) nextAttempt() []effect {
 	s.attempt++
@@ -107,43 +107,43 @@ func (s *state) nextAttempt() []effect {
 }
 
 // backOff schedules the next attempt with exponential back-off, less the time that has passed since the exit.
-func (s *state) backOff(t *corev1.ContainerStateTerminated, ran, ago time.Duration, first *corev1.ContainerStateWaiting) []effect {
+func (s *state) backOff(t *corev1.ContainerStateTerminated, ran, sinceExit time.Duration, failure *corev1.ContainerStateWaiting) []effect {
 	if ran >= backoffReset || t.Reason == pod.ReasonUnknown {
 		s.restarts.streak = 0
 	}
-	whole := s.delay(s.restarts.streak)
+	fullDelay := s.backoffDelay(s.restarts.streak)
 	if t.Reason == pod.ReasonStatusUnknown && ran >= minRunTime {
-		whole = 0 // an external removal is not a crash
+		fullDelay = 0 // an external removal is not a crash
 	}
 	s.restarts.streak++
-	delay := whole - max(ago, 0)
+	delay := fullDelay - max(sinceExit, 0)
 	if delay <= 0 {
-		if first != nil {
-			s.markWaiting(first.Reason, first.Message)
+		if failure != nil {
+			s.markWaiting(failure.Reason, failure.Message)
 		}
 		return s.restart()
 	}
 	s.setPhase(backingOff)
 	loop := &corev1.ContainerStateWaiting{
 		Reason:  "CrashLoopBackOff",
-		Message: fmt.Sprintf("back-off %s restarting failed container=%s pod=%s", whole, s.spec.Name, pod.Format(s.pod)),
+		Message: fmt.Sprintf("back-off %s restarting failed container=%s pod=%s", fullDelay, s.spec.Name, pod.Format(s.pod)),
 	}
-	todo := []effect{note{
+	todo := []effect{containerEvent{
 		corev1.EventTypeWarning, "BackOff",
 		fmt.Sprintf("Back-off restarting failed container %s in pod %s", s.spec.Name, pod.Format(s.pod)),
 	}}
-	if first != nil {
+	if failure != nil {
 		s.nextWaiting = loop
-		todo = append(todo, wait{showFailureFor, settled{s.epoch}})
+		todo = append(todo, startTimer{showFailureFor, settled{s.epoch}})
 	} else {
-		first = loop
+		failure = loop
 	}
-	s.markWaiting(first.Reason, first.Message)
-	return append(todo, report{}, wait{delay, retry{s.epoch}})
+	s.markWaiting(failure.Reason, failure.Message)
+	return append(todo, reportStatus{}, startTimer{delay, retry{s.epoch}})
 }
 
-// delay is the back-off before the restart that follows n others in a row.
-func (s *state) delay(n int) time.Duration {
+// backoffDelay is the back-off before the restart that follows n others in a row.
+func (s *state) backoffDelay(n int) time.Duration {
 	if n <= 0 {
 		return 0
 	}

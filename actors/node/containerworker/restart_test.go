@@ -31,15 +31,15 @@ func TestANewImageResetsTheBackoff(t *testing.T) {
 func TestDelays(t *testing.T) {
 	s := fresh()
 	for n, want := range []time.Duration{0, 10 * time.Second, 20 * time.Second, 40 * time.Second, 80 * time.Second, 160 * time.Second, 5 * time.Minute, 5 * time.Minute} {
-		if got := s.delay(n); got != want {
+		if got := s.backoffDelay(n); got != want {
 			t.Errorf("after %d: %s, want %s", n, got, want)
 		}
 	}
-	if got := s.delay(1 << 30); got != 5*time.Minute {
+	if got := s.backoffDelay(1 << 30); got != 5*time.Minute {
 		t.Errorf("after very many: %s", got)
 	}
 	s.backoff = 100 * time.Millisecond
-	if got := s.delay(2); got != 200*time.Millisecond {
+	if got := s.backoffDelay(2); got != 200*time.Millisecond {
 		t.Errorf("with another base: %s", got)
 	}
 }

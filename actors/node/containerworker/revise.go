@@ -27,13 +27,13 @@ func (s *state) revise(m pod.Revise, now time.Time) []effect {
 		return nil
 	}
 	s.sources = m.Sources
-	before, had := s.spec.Image, pod.GrantOf(s.pod, s.spec)
+	oldImage, oldResources := s.spec.Image, pod.GrantOf(s.pod, s.spec)
 	if !s.setSpec(m.Pod, s.spec.Name) {
 		return nil
 	}
-	imageChanged := s.spec.Image != before
-	if s.status.Resources != nil && !had.Equal(pod.GrantOf(s.pod, s.spec)) { // resized; the status shows the allocation
-		return append([]effect{report{}}, s.applySpec(imageChanged, now)...)
+	imageChanged := s.spec.Image != oldImage
+	if s.status.Resources != nil && !oldResources.Equal(pod.GrantOf(s.pod, s.spec)) { // resized; the status shows the allocation
+		return append([]effect{reportStatus{}}, s.applySpec(imageChanged, now)...)
 	}
 	return s.applySpec(imageChanged, now)
 }
@@ -65,7 +65,7 @@ func (s *state) replaceImage() []effect {
 
 // restartIfChanged stops a running container that no longer matches its spec.
 func (s *state) restartIfChanged(now time.Time) []effect {
-	if !s.phase.isRunning() || s.termination.goal != keep || s.role == pod.Init {
+	if !s.phase.isRunning() || s.termination.goal != keepRunning || s.role == pod.Init {
 		return nil
 	}
 	specChanged := s.observed.Hash != "" && s.observed.Hash != pod.Hash(s.spec)
@@ -76,5 +76,5 @@ func (s *state) restartIfChanged(now time.Time) []effect {
 	if s.role == pod.Sidecar {
 		why = fmt.Sprintf("Init container %s definition changed", s.spec.Name)
 	}
-	return s.terminate(renew, pod.Grace(s.pod), now, why)
+	return s.terminate(restartWithNewSpec, pod.Grace(s.pod), now, why)
 }

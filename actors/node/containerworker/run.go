@@ -11,9 +11,9 @@ import (
 
 // watch holds observations of the running container.
 type watch struct {
-	since       time.Time // when this worker instance started it; zero if it was adopted
+	startedAt   time.Time // when this worker instance started it; zero if it was adopted
 	inspections uint64    // counts scheduled inspections; only the latest runs
-	last        string    // the last line of output of the previous container, if it failed
+	lastOutput  string    // the last line of output of the previous container, if it failed
 }
 
 // runtimeEvent handles the container's exit or removal.
@@ -44,7 +44,7 @@ func (s *state) resync(found []container.Container) []effect {
 			alive = c.State == container.Running
 		case c.Attempt+1 == s.attempt && c.ID == pod.ContainerID(s.pod.UID, s.spec.Name, c.Attempt): // keep the previous attempt
 		default:
-			todo = append(todo, clean{id: c.ID})
+			todo = append(todo, removeContainer{id: c.ID})
 		}
 	}
 	if s.phase.isRunning() && !alive {
@@ -56,7 +56,7 @@ func (s *state) resync(found []container.Container) []effect {
 // inspectAfter schedules an inspection of the container.
 func (s *state) inspectAfter(d time.Duration) effect {
 	s.watch.inspections++
-	return wait{d, look{s.watch.inspections}}
+	return startTimer{d, look{s.watch.inspections}}
 }
 
 func (s *state) inspectDue(epoch uint64) []effect {
@@ -82,7 +82,7 @@ func (s *state) inspected(m inspected, now time.Time) []effect {
 		s.runtimeFailures++
 		return []effect{s.inspectAfter(backoff.Delay(s.runtimeFailures, runtimeRetryMin, runtimeRetryMax))}
 	case m.observed.State == container.Exited:
-		s.observed, s.watch.last = m.observed, m.last
+		s.observed, s.watch.lastOutput = m.observed, m.lastOutput
 		return s.exited(pod.Terminated(m.observed, m.message), now, nil)
 	case m.observed.State == container.Created:
 		return s.neverRan(now)
@@ -100,7 +100,7 @@ func (s *state) neverRan(now time.Time) []effect {
 	s.start.ambiguousErr = nil
 	s.setPhase(waiting)
 	switch {
-	case s.termination.goal != keep:
+	case s.termination.goal != keepRunning:
 		return s.terminateNotRunning()
 	case err == nil || errors.Is(err, container.ErrNotReady):
 		return s.sandboxLost()

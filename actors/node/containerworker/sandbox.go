@@ -11,37 +11,37 @@ import (
 // container may start in the sandbox, and pod.Leave when it must stop to restart in a new one. Both carry
 // increasing sequence numbers, by which outdated messages are ignored.
 type sandbox struct {
-	entered  uint64 // the number of the current Enter; 0: none
-	lost     uint64 // of the Enter whose sandbox turned out to be missing
-	left     uint64 // of the last Leave
-	addr     netip.Addr
-	addr6    netip.Addr
-	mounts   []container.Mount
-	mountErr error // prevents the container's creation
+	enteredSeq uint64 // the number of the current Enter; 0: none
+	lostSeq    uint64 // of the Enter whose sandbox turned out to be missing
+	leftSeq    uint64 // of the last Leave
+	addr       netip.Addr
+	addr6      netip.Addr
+	mounts     []container.Mount
+	mountErr   error // prevents the container's creation
 }
 
 // isNew reports whether m must be handled. An Enter with a mount error is repeated with the same number.
 func (b *sandbox) isNew(m pod.Enter) bool {
-	retriesMounts := m.Number == b.entered && b.mountErr != nil
-	return m.Number > max(b.lost, b.left) && (m.Number > b.entered || retriesMounts)
+	retriesMounts := m.Number == b.enteredSeq && b.mountErr != nil
+	return m.Number > max(b.lostSeq, b.leftSeq) && (m.Number > b.enteredSeq || retriesMounts)
 }
 
 // enter handles the pod worker's permission to start in a ready sandbox.
 func (s *state) enter(m pod.Enter) []effect {
-	if m.Number >= s.sandbox.entered { // a running pod can get its IPv6 address
+	if m.Number >= s.sandbox.enteredSeq { // a running pod can get its IPv6 address
 		s.sandbox.addr6 = m.Addr6
 	}
-	if s.phase == idle || s.termination.goal == stop || !s.sandbox.isNew(m) {
+	if s.phase == idle || s.termination.goal == stopPermanently || !s.sandbox.isNew(m) {
 		return nil
 	}
-	s.sandbox.entered, s.sandbox.addr, s.sandbox.mounts, s.sandbox.mountErr = m.Number, m.Addr, m.Mounts, m.Err
-	if s.termination.goal == leave && !s.phase.mayBeRunning() {
-		s.termination = termination{goal: keep, epoch: s.termination.epoch + 1, armed: s.termination.armed} // the old deadline must not kill the next container
+	s.sandbox.enteredSeq, s.sandbox.addr, s.sandbox.mounts, s.sandbox.mountErr = m.Number, m.Addr, m.Mounts, m.Err
+	if s.termination.goal == leaveSandbox && !s.phase.mayBeRunning() {
+		s.termination = termination{goal: keepRunning, epoch: s.termination.epoch + 1, armedEpoch: s.termination.armedEpoch} // the old deadline must not kill the next container
 	}
-	if s.restarts.all { // repeat the request, which the pod worker ignores without a sandbox
-		return []effect{report{}}
+	if s.restarts.awaitsRestartAll { // repeat the request, which the pod worker ignores without a sandbox
+		return []effect{reportStatus{}}
 	}
-	if s.phase == starting && s.start.hookInterrupted && s.termination.goal == keep {
+	if s.phase == starting && s.start.hookInterrupted && s.termination.goal == keepRunning {
 		return s.postStart()
 	}
 	return s.tryStart()
@@ -49,6 +49,6 @@ func (s *state) enter(m pod.Enter) []effect {
 
 // sandboxLost reports to the pod worker that the sandbox is missing.
 func (s *state) sandboxLost() []effect {
-	s.sandbox.lost, s.sandbox.entered = s.sandbox.entered, 0
-	return []effect{report{}}
+	s.sandbox.lostSeq, s.sandbox.enteredSeq = s.sandbox.enteredSeq, 0
+	return []effect{reportStatus{}}
 }

@@ -24,13 +24,13 @@ type start struct {
 
 // tryStart creates and starts the container if all preconditions hold.
 func (s *state) tryStart() []effect {
-	heldBack := s.termination.goal != keep || s.restarts.all
-	if s.phase != waiting || s.sandbox.entered == 0 || !s.images.allPresent() || heldBack {
+	heldBack := s.termination.goal != keepRunning || s.restarts.awaitsRestartAll
+	if s.phase != waiting || s.sandbox.enteredSeq == 0 || !s.images.allPresent() || heldBack {
 		return nil
 	}
 	if s.sandbox.mountErr != nil { // the pod worker repeats pod.Enter when that changes
 		s.markWaiting("CreateContainerConfigError", s.sandbox.mountErr.Error())
-		return []effect{note{corev1.EventTypeWarning, "Failed", fmt.Sprintf("Error: %v", s.sandbox.mountErr)}, report{}}
+		return []effect{containerEvent{corev1.EventTypeWarning, "Failed", fmt.Sprintf("Error: %v", s.sandbox.mountErr)}, reportStatus{}}
 	}
 	spec, err := pod.ContainerSpec(s.pod, s.spec, pod.Setting{
 		Machine: s.machine, Addr: s.sandbox.addr, Addr6: s.sandbox.addr6, Sources: s.sources, Image: s.images.own, Mounts: s.sandbox.mounts,
@@ -51,9 +51,9 @@ func (s *state) createFailed(reason string, err error) []effect {
 	s.setPhase(waiting)
 	s.markWaiting(reason, err.Error())
 	return []effect{
-		note{corev1.EventTypeWarning, "Failed", fmt.Sprintf("Error: %v", err)},
-		report{},
-		wait{s.delay(s.start.failures), retry{s.epoch}},
+		containerEvent{corev1.EventTypeWarning, "Failed", fmt.Sprintf("Error: %v", err)},
+		reportStatus{},
+		startTimer{s.backoffDelay(s.start.failures), retry{s.epoch}},
 	}
 }
 
@@ -74,7 +74,7 @@ func (s *state) launched(m launched, now time.Time) []effect {
 	}
 	if m.err != nil {
 		s.setPhase(waiting)
-		if s.termination.goal != keep {
+		if s.termination.goal != keepRunning {
 			return append(todo, s.terminateNotRunning()...)
 		}
 	}
@@ -102,9 +102,9 @@ func (s *state) created() []effect {
 	s.start.createdID = s.id()
 	var todo []effect
 	if s.images.phase != pulled {
-		todo = append(todo, note{corev1.EventTypeNormal, "Pulled", fmt.Sprintf("Container image %q already present on machine and can be accessed by the pod", s.spec.Image)})
+		todo = append(todo, containerEvent{corev1.EventTypeNormal, "Pulled", fmt.Sprintf("Container image %q already present on machine and can be accessed by the pod", s.spec.Image)})
 	}
-	todo = append(todo, note{corev1.EventTypeNormal, "Created", "Container created"})
+	todo = append(todo, containerEvent{corev1.EventTypeNormal, "Created", "Container created"})
 	if s.attempt > 1 {
 		todo = append(todo, s.removeAttempt(s.attempt-2))
 	}
@@ -112,7 +112,7 @@ func (s *state) created() []effect {
 }
 
 func (s *state) removeAttempt(attempt uint32) effect {
-	return clean{
+	return removeContainer{
 		id:  pod.ContainerID(s.pod.UID, s.spec.Name, attempt),
 		log: pod.LogPath(s.pod, s.spec.Name, s.machine, attempt),
 	}
@@ -124,7 +124,7 @@ func (s *state) startFailed(err error, now time.Time) []effect {
 	s.observed = container.Container{ID: s.id(), Attempt: s.attempt, Image: s.spec.Image, ImageID: own.ID, ImageRef: own.Ref(s.spec.Image)}
 	s.saveLastTermination()
 	s.setIdentity()
-	todo := []effect{note{corev1.EventTypeWarning, "Failed", fmt.Sprintf("Error: %v", err)}}
+	todo := []effect{containerEvent{corev1.EventTypeWarning, "Failed", fmt.Sprintf("Error: %v", err)}}
 	first := &corev1.ContainerStateWaiting{Reason: "RunContainerError", Message: err.Error()}
 	return append(todo, s.exited(pod.Unstarted(s.id(), now, err), now, first)...)
 }
@@ -135,25 +135,25 @@ func (s *state) started(c container.Container, now time.Time) []effect {
 	s.start.ambiguousErr = nil
 	var todo []effect
 	if fresh {
-		todo = append(todo, note{corev1.EventTypeNormal, "Started", "Container started"})
+		todo = append(todo, containerEvent{corev1.EventTypeNormal, "Started", "Container started"})
 	}
 	s.saveLastTermination()
-	s.observed, s.watch.since, s.start.failures, s.runtimeFailures = c, now, 0, 0
-	s.loadGrant(nil)
+	s.observed, s.watch.startedAt, s.start.failures, s.runtimeFailures = c, now, 0, 0
+	s.loadActualResources(nil)
 	s.setIdentity()
 	s.setPhase(running)
 	alive := !s.start.exitedEarly && c.State == container.Running
-	if fresh && alive && s.termination.goal == keep && s.hasPostStart() {
+	if fresh && alive && s.termination.goal == keepRunning && s.hasPostStart() {
 		return append(todo, s.postStart()...)
 	}
 	s.markRunning()
 	if alive {
-		todo = append(todo, report{})
+		todo = append(todo, reportStatus{})
 	} else {
 		s.markNotStarted()
 		todo = append(todo, inspect{s.id()})
 	}
-	if s.termination.goal == keep {
+	if s.termination.goal == keepRunning {
 		return append(append(todo, s.restartIfChanged(now)...), s.resize(now)...)
 	}
 	return append(todo, s.signal(now)...)

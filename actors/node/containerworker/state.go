@@ -115,7 +115,7 @@ func (s stage) String() string {
 	if s.phase == waiting {
 		text += ", images " + s.images.String()
 	}
-	if s.goal != keep {
+	if s.goal != keepRunning {
 		text += ", to " + s.goal.String()
 	}
 	if s.end != notTerminating {
@@ -136,7 +136,7 @@ func (s *state) id() string { return pod.ContainerID(s.pod.UID, s.spec.Name, s.a
 // retryRuntime schedules message m with the backoff for transient failures.
 func (s *state) retryRuntime(m any) effect {
 	s.runtimeFailures++
-	return wait{backoff.Delay(s.runtimeFailures, runtimeRetryMin, runtimeRetryMax), m}
+	return startTimer{backoff.Delay(s.runtimeFailures, runtimeRetryMin, runtimeRetryMax), m}
 }
 
 // isTransient reports whether err means that the runtime is unavailable or busy.
@@ -146,32 +146,32 @@ func isTransient(err error) bool {
 
 // buildReport returns the report for the pod worker.
 func (s *state) buildReport() pod.ContainerReport {
-	live, stopping := s.phase.mayBeRunning(), s.termination.goal == stop
+	live, stopping := s.phase.mayBeRunning(), s.termination.goal == stopPermanently
 	r := pod.ContainerReport{
 		Status:   s.exportStatus(),
 		Over:     s.phase == ended && !stopping,
-		Lost:     s.sandbox.lost,
-		All:      s.restarts.all,
+		Lost:     s.sandbox.lostSeq,
+		All:      s.restarts.awaitsRestartAll,
 		Stopped:  stopping && !live,
 		Hooked:   stopping && s.termination.preStopStarted,
-		Signaled: stopping && (s.termination.phase == notified || !live),
+		Signaled: stopping && (s.termination.phase == signalDelivered || !live),
 		ID:       s.observed.ID,
-		Since:    s.watch.since,
-		Adopted:  s.watch.since.IsZero(),
-		Ending:   s.termination.goal != keep,
-		Heals:    s.restarts.heals,
+		Since:    s.watch.startedAt,
+		Adopted:  s.watch.startedAt.IsZero(),
+		Ending:   s.termination.goal != keepRunning,
+		Heals:    s.restarts.replacesUnhealthy,
 	}
 	if r.Adopted {
 		r.Since = s.observed.StartedAt
 	}
 	if !live {
-		r.Left = s.sandbox.left
+		r.Left = s.sandbox.leftSeq
 	}
 	if r.Status.Resources != nil {
 		s.setResources(&r.Status)
 	}
 	if s.phase.isRunning() {
-		grant := s.resizing.grant
+		grant := s.resizing.actual
 		r.Grant, r.Hitch = &grant, s.resizing.lastError
 	}
 	return r

@@ -49,11 +49,11 @@ func line(todo []effect) string {
 	var parts []string
 	for _, e := range todo {
 		switch e := e.(type) {
-		case report:
+		case reportStatus:
 			parts = append(parts, "report")
 		case hook:
 			parts = append(parts, fmt.Sprintf("hook %d", e.epoch))
-		case find:
+		case findImage:
 			parts = append(parts, "find "+e.image)
 		case launch:
 			parts = append(parts, "launch "+e.spec.ID)
@@ -61,9 +61,9 @@ func line(todo []effect) string {
 			parts = append(parts, "inspect "+e.id)
 		case signal:
 			parts = append(parts, "signal "+e.sig.String())
-		case clean:
+		case removeContainer:
 			parts = append(parts, "clean "+e.id)
-		case wait:
+		case startTimer:
 			parts = append(parts, fmt.Sprintf("wait %s %s", e.delay, strings.TrimPrefix(fmt.Sprintf("%T", e.message), "containerworker.")))
 		}
 	}
@@ -74,9 +74,9 @@ func notes(todo []effect) string {
 	var parts []string
 	for _, e := range todo {
 		switch n := e.(type) {
-		case note:
+		case containerEvent:
 			parts = append(parts, n.reason)
-		case podNote:
+		case podEvent:
 			parts = append(parts, n.reason)
 		}
 	}

@@ -29,7 +29,7 @@ func (s *state) setIdentity() {
 
 // markRunning sets the status to Running.
 func (s *state) markRunning() {
-	s.restarts.heals = false
+	s.restarts.replacesUnhealthy = false
 	s.status.State = corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: pod.Time(s.observed.StartedAt)}}
 	s.resetReadiness()
 }
@@ -93,11 +93,11 @@ func (s *state) showBackOff(epoch uint64) []effect {
 	next := s.nextWaiting
 	s.nextWaiting = nil
 	s.markWaiting(next.Reason, next.Message)
-	todo := []effect{report{}}
+	todo := []effect{reportStatus{}}
 	if next.Reason == "ImagePullBackOff" {
 		todo = append(todo,
-			s.nextImage().note(corev1.EventTypeNormal, "BackOff", fmt.Sprintf("Back-off pulling image %q", s.nextImage().image)),
-			note{corev1.EventTypeWarning, "Failed", "Error: ImagePullBackOff"})
+			s.nextImage().event(corev1.EventTypeNormal, "BackOff", fmt.Sprintf("Back-off pulling image %q", s.nextImage().image)),
+			containerEvent{corev1.EventTypeWarning, "Failed", "Error: ImagePullBackOff"})
 	}
 	return todo
 }

@@ -33,7 +33,7 @@ func (w *worker) Why(api.Key) *messages.Reason {
 	switch {
 	case s.phase == waiting && s.images.phase == requested:
 		r = why.For(r, why.Actor(w.config.Images().Id, api.Key{Name: s.nextImage().image}))
-	case s.termination.goal != keep && s.phase.mayBeRunning():
+	case s.termination.goal != keepRunning && s.phase.mayBeRunning():
 		next = s.termination.killAt
 	}
 	return why.Of("container "+s.spec.Name, why.Since(r, w.since, next))
@@ -41,15 +41,15 @@ func (w *worker) Why(api.Key) *messages.Reason {
 
 // reason explains the container's state. It returns nil if the container waits for its pod.
 func (s *state) reason() *messages.Reason {
-	shown := ""
+	waitingMessage := ""
 	if w := s.status.State.Waiting; w != nil {
-		shown = w.Message
+		waitingMessage = w.Message
 	}
 	switch {
-	case s.termination.goal == stop && s.phase.mayBeRunning():
+	case s.termination.goal == stopPermanently && s.phase.mayBeRunning():
 		return why.Waiting("Terminating", "is terminating, and is killed if it does not exit in time")
-	case s.termination.goal != keep && s.phase.mayBeRunning():
-		return why.Waiting("Restarting", "is stopping for a restart: %s", s.termination.why)
+	case s.termination.goal != keepRunning && s.phase.mayBeRunning():
+		return why.Waiting("Restarting", "is stopping for a restart: %s", s.termination.message)
 	case s.phase == backingOff:
 		return s.backOffReason()
 	case s.phase == ended:
@@ -66,11 +66,11 @@ func (s *state) reason() *messages.Reason {
 		return why.Waiting("ImagePending", "is waiting for its image")
 	case !s.images.allPresent() && s.images.failures > 0:
 		return why.Stuck("ImagePullFailed", "cannot pull image %s: %s", s.nextImage().image, pullFailure(s.images.lastError))
-	case !s.images.allPresent() && shown != "":
-		return why.Stuck("ImageUnavailable", "cannot get its image: %s", shown)
+	case !s.images.allPresent() && waitingMessage != "":
+		return why.Stuck("ImageUnavailable", "cannot get its image: %s", waitingMessage)
 	case s.start.failures > 0 || s.sandbox.mountErr != nil:
-		return why.Stuck("CreateContainerFailed", "cannot be created: %s", shown)
-	case s.sandbox.entered == 0:
+		return why.Stuck("CreateContainerFailed", "cannot be created: %s", waitingMessage)
+	case s.sandbox.enteredSeq == 0:
 		return nil
 	}
 	return why.Waiting("Starting", "is about to start")
@@ -93,7 +93,7 @@ func (s *state) backOffReason() *messages.Reason {
 	if t == nil {
 		return why.Warn(why.Waiting("Restarting", "has exited and will be restarted after a back-off"))
 	}
-	r := why.Stuck(why.CrashLoopBackOff, "has exited with code %d%s", t.ExitCode, phrase.LastOutput(s.watch.last))
+	r := why.Stuck(why.CrashLoopBackOff, "has exited with code %d%s", t.ExitCode, phrase.LastOutput(s.watch.lastOutput))
 	if t.Reason != "" && t.Reason != "Error" && t.Reason != "Completed" {
 		why.Append(r, " (%s)", t.Reason)
 	}
@@ -118,14 +118,14 @@ const maxLineLength = 200 // characters
 
 // lastLine returns the last line of a failed container's termination message, or else of its log, for `troupe
 // why`.
-func lastLine(ctx context.Context, d Disk, c container.Container, left string) string {
+func lastLine(ctx context.Context, d Disk, c container.Container, message string) string {
 	if c.ExitKnown && c.ExitCode == 0 && !c.OOMKilled {
 		return ""
 	}
-	if left == "" {
-		left = d.TerminationMessage(ctx, c, corev1.TerminationMessageFallbackToLogsOnError)
+	if message == "" {
+		message = d.TerminationMessage(ctx, c, corev1.TerminationMessageFallbackToLogsOnError)
 	}
-	left = strings.TrimSpace(left)
-	line := strings.TrimSpace(left[strings.LastIndexByte(left, '\n')+1:])
+	message = strings.TrimSpace(message)
+	line := strings.TrimSpace(message[strings.LastIndexByte(message, '\n')+1:])
 	return shorten.Runes(string([]rune(line)), maxLineLength) // the conversion replaces invalid UTF-8
 }

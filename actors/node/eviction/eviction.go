@@ -82,10 +82,10 @@ type (
 		err   error
 	}
 	measured struct { // the pods' usage of one resource
-		what  corev1.ResourceName
-		whole bool // all pods were measured
-		used  map[types.UID]podUsage
-		err   error
+		resource corev1.ResourceName
+		allPods  bool // all pods were measured
+		used     map[types.UID]podUsage
+		err      error
 	}
 )
 
@@ -97,7 +97,7 @@ func (e *eviction) Receive(ctx actor.Context) {
 	case due:
 		e.check(ctx)
 	case looked:
-		e.looked(ctx, m)
+		e.handleHostFacts(ctx, m)
 	case pod.ImagesCollected:
 		e.state.gcPending = false
 		e.check(ctx)
@@ -131,7 +131,7 @@ func (e *eviction) scheduleCheck(ctx actor.Context, d time.Duration) {
 	e.cancelTimer = e.work.After(ctx, d, due{})
 }
 
-func (e *eviction) looked(ctx actor.Context, m looked) {
+func (e *eviction) handleHostFacts(ctx actor.Context, m looked) {
 	if m.err != nil { // the machine actor reports the error
 		e.scheduleCheck(ctx, checkInterval)
 		return
@@ -165,9 +165,9 @@ func (e *eviction) pods() []*corev1.Pod {
 }
 
 func (e *eviction) measured(ctx actor.Context, m measured) {
-	e.state.supplies[m.what].measuring = false
+	e.state.supplies[m.resource].measuring = false
 	if m.err != nil {
-		e.config.Log.Warn("failed to measure the resource usage of pods", slog.Any("resource", m.what), slog.Any("error", m.err))
+		e.config.Log.Warn("failed to measure the resource usage of pods", slog.Any("resource", m.resource), slog.Any("error", m.err))
 	}
 	if e.writer.Busy() {
 		return

@@ -13,16 +13,16 @@ import (
 
 // podUsage is a pod's usage of one resource.
 type podUsage struct {
-	all        int64
+	total      int64
 	containers map[string]int64 // running containers, by name
 	files      pod.Files        // on the disk
 }
 
 // measure returns each pod's usage of a resource. Disk usage is the pod's logs and volumes plus its containers'
 // writable layers. measure runs outside the actor. A failure for one pod does not affect the others.
-func (c Config) measure(ctx context.Context, what corev1.ResourceName, pods []*corev1.Pod) (map[types.UID]podUsage, error) {
-	if what != disk {
-		return c.readStats(ctx, what)
+func (c Config) measure(ctx context.Context, resourceName corev1.ResourceName, pods []*corev1.Pod) (map[types.UID]podUsage, error) {
+	if resourceName != disk {
+		return c.readStats(ctx, resourceName)
 	}
 	all, err := c.Runtime.Containers(ctx)
 	if err != nil {
@@ -33,39 +33,39 @@ func (c Config) measure(ctx context.Context, what corev1.ResourceName, pods []*c
 	for _, p := range pods {
 		files, err := c.Disk.Used(ctx, p.UID)
 		errs = append(errs, err)
-		used[p.UID] = podUsage{all: files.All, containers: map[string]int64{}, files: files}
+		used[p.UID] = podUsage{total: files.All, containers: map[string]int64{}, files: files}
 	}
-	for _, has := range all {
-		u, asked := used[types.UID(has.Pod.UID)]
-		if !asked {
+	for _, ctr := range all {
+		u, wanted := used[types.UID(ctr.Pod.UID)]
+		if !wanted {
 			continue
 		}
-		n, err := c.Runtime.Written(ctx, has.ID)
+		n, err := c.Runtime.Written(ctx, ctr.ID)
 		if !errors.Is(err, container.ErrNotFound) {
 			errs = append(errs, err)
 		}
-		if u.all += n; has.State == container.Running {
-			u.containers[has.Name] = n
+		if u.total += n; ctr.State == container.Running {
+			u.containers[ctr.Name] = n
 		}
-		used[types.UID(has.Pod.UID)] = u
+		used[types.UID(ctr.Pod.UID)] = u
 	}
 	return used, errors.Join(errs...)
 }
 
 // readStats returns the pods' memory or PID usage.
-func (c Config) readStats(ctx context.Context, what corev1.ResourceName) (map[types.UID]podUsage, error) {
+func (c Config) readStats(ctx context.Context, resourceName corev1.ResourceName) (map[types.UID]podUsage, error) {
 	all, err := c.Runtime.Stats(ctx)
 	used := map[types.UID]podUsage{}
 	for _, s := range all {
 		uid, n := types.UID(s.Pod.UID), int64(s.WorkingSet)
-		if what == processes {
+		if resourceName == processes {
 			n = int64(s.Processes)
 		}
 		// A pod's total has no container name, and precedes the entries of its containers.
 		if u, ok := used[uid]; ok {
 			u.containers[s.Name] = n
 		} else if uid != "" && s.Name == "" {
-			used[uid] = podUsage{all: n, containers: map[string]int64{}}
+			used[uid] = podUsage{total: n, containers: map[string]int64{}}
 		}
 	}
 	return used, err

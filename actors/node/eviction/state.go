@@ -46,10 +46,10 @@ const (
 type supply struct {
 	free, threshold int64
 	measuring       bool
-	measured        time.Time // when the last measurement began
-	evicted         types.UID // the last victim
-	at              time.Time // when it was evicted
-	seen            time.Time // when it was last seen using the resource
+	measuredAt      time.Time // when the last measurement began
+	lastVictim      types.UID // the last victim
+	evictedAt       time.Time // when it was evicted
+	victimSeenAt    time.Time // when it was last seen using the resource
 }
 
 func (s *supply) belowThreshold() bool { return s.free < s.threshold }
@@ -61,9 +61,9 @@ func (s *supply) timeToThreshold(rate int64) time.Duration {
 
 // state decides on evictions. Its methods read no clock and do no I/O.
 type state struct {
-	supplies  map[corev1.ResourceName]*supply
-	collected time.Time // when image garbage collection was last requested
-	gcPending bool      // that request is pending
+	supplies    map[corev1.ResourceName]*supply
+	lastImageGC time.Time // when image garbage collection was last requested
+	gcPending   bool      // that request is pending
 }
 
 func newState() state {
@@ -81,25 +81,25 @@ func (s *state) observe(f host.Facts) time.Duration {
 
 // startImageGC reports whether to request image garbage collection now, and records the request.
 func (s *state) startImageGC(now time.Time) bool {
-	if !s.supplies[disk].belowThreshold() || now.Sub(s.collected) < collectEvery {
+	if !s.supplies[disk].belowThreshold() || now.Sub(s.lastImageGC) < collectEvery {
 		return false
 	}
-	s.collected, s.gcPending = now, true
+	s.lastImageGC, s.gcPending = now, true
 	return true
 }
 
 // needsEviction reports whether pods must be evicted for a resource. Disk pressure first waits for image garbage
 // collection.
 func (s *state) needsEviction(what corev1.ResourceName, now time.Time) bool {
-	noGCToAwait := what != disk || !s.gcPending || now.Sub(s.collected) >= imageGCTimeout
+	noGCToAwait := what != disk || !s.gcPending || now.Sub(s.lastImageGC) >= imageGCTimeout
 	return s.supplies[what].belowThreshold() && noGCToAwait
 }
 
 // podsToMeasure returns the pods whose usage of a resource must be measured now.
 func (s *state) podsToMeasure(what corev1.ResourceName, pods []*corev1.Pod, now time.Time) []*corev1.Pod {
-	of := s.supplies[what]
+	supply := s.supplies[what]
 	switch {
-	case of.measuring || what == disk && now.Sub(of.measured) < checkInterval: // measuring the disk walks all files
+	case supply.measuring || what == disk && now.Sub(supply.measuredAt) < checkInterval: // measuring the disk walks all files
 		return nil
 	case s.needsEviction(what, now):
 	case what == disk:
@@ -108,7 +108,7 @@ func (s *state) podsToMeasure(what corev1.ResourceName, pods []*corev1.Pod, now 
 		return nil
 	}
 	if len(pods) > 0 {
-		of.measuring, of.measured = true, now
+		supply.measuring, supply.measuredAt = true, now
 	}
 	return pods
 }
@@ -118,7 +118,7 @@ func isActive(p *corev1.Pod) bool { return p.DeletionTimestamp == nil && !api.En
 // selectVictims returns the pods to evict, with their final status: all that exceed their own limits, or else one
 // to relieve node pressure.
 func (s *state) selectVictims(m measured, pods []*corev1.Pod, now time.Time) (victims []*corev1.Pod) {
-	what, used := m.what, m.used
+	what, used := m.resource, m.used
 	pods = slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool { return !isActive(p) })
 	if what == disk {
 		for _, p := range pods {
@@ -127,16 +127,16 @@ func (s *state) selectVictims(m measured, pods []*corev1.Pod, now time.Time) (vi
 			}
 		}
 	}
-	if len(victims) > 0 || !m.whole || !s.needsEviction(what, now) {
+	if len(victims) > 0 || !m.allPods || !s.needsEviction(what, now) {
 		return victims
 	}
-	of := s.supplies[what]
-	p := of.choose(what, pods, used, now)
+	supply := s.supplies[what]
+	p := supply.choose(what, pods, used, now)
 	if p == nil {
 		return nil
 	}
-	of.evicted, of.at, of.seen = p.UID, now, now
-	p = evicted(p, of.evictionMessage(what, p, used[p.UID]), now)
+	supply.lastVictim, supply.evictedAt, supply.victimSeenAt = p.UID, now, now
+	p = evicted(p, supply.evictionMessage(what, p, used[p.UID]), now)
 	p.Status.Conditions = append(p.Status.Conditions, corev1.PodCondition{ // for a Job's podFailurePolicy
 		Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonTerminationByKubelet,
 		Message: p.Status.Message, LastTransitionTime: metav1.NewTime(now.Truncate(time.Second)),
@@ -148,23 +148,23 @@ func (s *state) selectVictims(m measured, pods []*corev1.Pod, now time.Time) (vi
 // System-critical pods come last. It returns nil if no pod uses enough, or the last victim is still releasing
 // resources.
 func (s *supply) choose(what corev1.ResourceName, pods []*corev1.Pod, used map[types.UID]podUsage, now time.Time) *corev1.Pod {
-	least := (s.threshold - s.free) / minShareDivisor
-	if used[s.evicted].all > least && now.Sub(s.at) < releaseTimeout {
-		s.seen = now
+	minUsage := (s.threshold - s.free) / minShareDivisor
+	if used[s.lastVictim].total > minUsage && now.Sub(s.evictedAt) < releaseTimeout {
+		s.victimSeenAt = now
 	}
-	if now.Sub(s.seen) < settleDelay {
+	if now.Sub(s.victimSeenAt) < settleDelay {
 		return nil
 	}
-	var first *corev1.Pod
+	var victim *corev1.Pod
 	var lowest []int64
 	for _, p := range pods {
-		beyond, priority := used[p.UID].all-fit.Of(p).Requests[what], int64(scheduling.PodPriority(p))
-		rank := []int64{boolRank(priority >= systemPriority), boolRank(beyond <= 0), priority, -beyond}
-		if used[p.UID].all > least && (first == nil || slices.Compare(rank, lowest) < 0) {
-			first, lowest = p, rank
+		excess, priority := used[p.UID].total-fit.Of(p).Requests[what], int64(scheduling.PodPriority(p))
+		rank := []int64{boolRank(priority >= systemPriority), boolRank(excess <= 0), priority, -excess}
+		if used[p.UID].total > minUsage && (victim == nil || slices.Compare(rank, lowest) < 0) {
+			victim, lowest = p, rank
 		}
 	}
-	return first
+	return victim
 }
 
 func boolRank(so bool) int64 {
@@ -184,8 +184,8 @@ func (s *supply) evictionMessage(what corev1.ResourceName, p *corev1.Pod, u podU
 	}
 	text := fmt.Sprintf("The node was low on resource: %s. Threshold quantity: %s, available: %s. ", what, size(s.threshold), size(s.free))
 	for _, c := range pod.Parts(p) {
-		if n, asked := u.containers[c.Name], c.Resources.Requests[what]; n > asked.Value() {
-			text += fmt.Sprintf("Container %s was using %s, request is %s, has larger consumption of %s. ", c.Name, size(n), &asked, what)
+		if n, request := u.containers[c.Name], c.Resources.Requests[what]; n > request.Value() {
+			text += fmt.Sprintf("Container %s was using %s, request is %s, has larger consumption of %s. ", c.Name, size(n), &request, what)
 		}
 	}
 	if u.files.All > 0 {

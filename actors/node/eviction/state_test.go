@@ -23,7 +23,7 @@ func TestTheOrderOfEvictions(t *testing.T) {
 			pods = append(pods, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name)}, Spec: corev1.PodSpec{
 				Priority: &priority, Containers: []corev1.Container{{Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{memory: resource.MustParse(asks)}}}},
 			}})
-			used[types.UID(name)] = podUsage{all: mib << 20}
+			used[types.UID(name)] = podUsage{total: mib << 20}
 		}
 		add("system", systemPriority, "0", 900)
 		add("modest", -5, "1Gi", 800)
@@ -36,7 +36,7 @@ func TestTheOrderOfEvictions(t *testing.T) {
 		}
 		var got []string
 		for range 5 {
-			m := measured{what: what, whole: true, used: used}
+			m := measured{resource: what, allPods: true, used: used}
 			victim := s.selectVictims(m, pods, now)[0]
 			got = append(got, victim.Name)
 			pods = slices.DeleteFunc(pods, func(p *corev1.Pod) bool { return p.UID == victim.UID })

@@ -75,7 +75,7 @@ func (h *heartbeat) Receive(ctx actor.Context) {
 	case beat:
 		h.beat(ctx)
 	case liveness.Heard:
-		h.heard(ctx, m)
+		h.handleResponse(ctx, m)
 	case *command.Synced:
 		if g, ok := h.state.synced(h.work.Now()); ok {
 			h.work.After(ctx, leaseDelay, caughtUp{g})
@@ -126,7 +126,7 @@ func (h *heartbeat) publish(fault liveness.Fault) {
 	}
 }
 
-func (h *heartbeat) heard(ctx actor.Context, m liveness.Heard) {
+func (h *heartbeat) handleResponse(ctx actor.Context, m liveness.Heard) {
 	if h.config.Local != nil {
 		h.config.Local.Responded()
 	}

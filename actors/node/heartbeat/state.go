@@ -15,11 +15,11 @@ const responseTimeout = 10 * time.Second
 // state tracks heartbeats and the lease: the leader's time-limited permission to run at-most-once pods, which
 // must never run on two nodes at a time. Its methods read no clock and do no I/O.
 type state struct {
-	number uint64
-	sent   map[uint64]time.Time // heartbeats without a response
-	epoch  journal.Epoch        // identifies a leader's term; the highest in any response
-	until  time.Time            // when the lease expires
-	next   grant                // waits for the replica to catch up
+	number       uint64
+	sent         map[uint64]time.Time // heartbeats without a response
+	epoch        journal.Epoch        // identifies a leader's term; the highest in any response
+	leaseExpiry  time.Time            // when the lease expires
+	pendingGrant grant                // waits for the replica to catch up
 }
 
 // grant is a lease, which counts from when its heartbeat was sent.
@@ -28,7 +28,7 @@ type grant struct {
 	lease time.Duration
 }
 
-func (g grant) until() time.Time { return g.sent.Add(g.lease) }
+func (g grant) expiry() time.Time { return g.sent.Add(g.lease) }
 
 // begin derives the first heartbeat number from a random UID, so that a previous instance is unlikely to have used
 // it.
@@ -56,8 +56,8 @@ func (s *state) send(now time.Time) uint64 {
 
 // nextInterval returns the time until the next heartbeat, with 10% jitter in each direction.
 func (s *state) nextInterval(uid string) time.Duration {
-	const play = liveness.Every / 5
-	return liveness.Every - play/2 + time.Duration(hash(uid)%uint64(play))
+	const jitterRange = liveness.Every / 5
+	return liveness.Every - jitterRange/2 + time.Duration(hash(uid)%uint64(jitterRange))
 }
 
 // handleResponse reports whether a response grants a lease, and when its heartbeat was sent. A superseded leader
@@ -80,24 +80,26 @@ func older(a, b journal.Epoch) bool {
 // may have been replaced elsewhere, so its replica must catch up first. One grant waits for that, until it
 // expires.
 func (s *state) acceptGrant(g grant, now time.Time) bool {
-	if now.Before(s.until) {
+	if now.Before(s.leaseExpiry) {
 		s.activate(g)
 		return true
 	}
-	if !now.Before(s.next.until()) {
-		s.next = g
+	if !now.Before(s.pendingGrant.expiry()) {
+		s.pendingGrant = g
 	}
 	return false
 }
 
 // synced returns the waiting grant, unless it has expired. The replica now has all writes that preceded it.
-func (s *state) synced(now time.Time) (g grant, ok bool) { return s.next, now.Before(s.next.until()) }
+func (s *state) synced(now time.Time) (g grant, ok bool) {
+	return s.pendingGrant, now.Before(s.pendingGrant.expiry())
+}
 
 func (s *state) activate(g grant) {
-	if g == s.next {
-		s.next = grant{}
+	if g == s.pendingGrant {
+		s.pendingGrant = grant{}
 	}
-	if g.until().After(s.until) {
-		s.until = g.until()
+	if g.expiry().After(s.leaseExpiry) {
+		s.leaseExpiry = g.expiry()
 	}
 }
