@@ -49,9 +49,9 @@ type history struct {
 
 // The actor's internal messages.
 type (
-	changed struct{}
-	due     struct{}
-	taken   struct{ upTo uint64 }
+	changed struct{}              // the hub, this node's replica of the cluster state, has new changes
+	due     struct{}              // batchDelay has passed
+	taken   struct{ upTo uint64 } // the changes up to this sequence number are recorded
 )
 
 // Receive implements [actor.Actor].

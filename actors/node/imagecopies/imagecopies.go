@@ -75,6 +75,7 @@ type copies struct {
 	toExpire scope
 }
 
+// The actor's internal messages.
 type (
 	syncDue    struct{ pass uint64 }
 	expired    struct{ err error }
@@ -138,6 +139,8 @@ func (a *copies) catalogChanged(ctx actor.Context, s scope) {
 	a.sync(ctx, s)
 }
 
+// sync starts a pass, which reconciles the copies in s with the catalog. While a pass is running, s is queued
+// for the next.
 func (a *copies) sync(ctx actor.Context, s scope) {
 	if a.toSync.add(s); a.syncing {
 		return
@@ -162,6 +165,7 @@ func (a *copies) sync(ctx actor.Context, s scope) {
 	})
 }
 
+// synced handles the result of a pass: it starts downloads and schedules the next pass.
 func (a *copies) synced(ctx actor.Context, m synced) {
 	a.syncing = false
 	if m.err != nil {

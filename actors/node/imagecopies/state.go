@@ -14,20 +14,23 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-const (
-	maxDownloads = 3 // at most one of them is of a spare image
-	firstRetry   = 2 * time.Second
-	lastRetry    = 5 * time.Minute
-	recheck      = time.Minute // while a copy is left out for lack of space
+// This file decides which cluster images the node downloads, keeps or deletes. A cluster image was pushed to the
+// cluster itself, not to a registry. The catalog lists these images, and nodes store copies.
 
-	// recent is how long a new image counts as needed: its workload usually follows.
-	recent = 2 * time.Minute
+const (
+	maxDownloads    = 3 // at most one of them is of a spare (unneeded) image; see schedule
+	retryMin        = 2 * time.Second
+	retryMax        = 5 * time.Minute
+	recheckInterval = time.Minute // while a copy is left out for lack of space
+
+	// newImagePeriod is how long a new image counts as needed: its workload usually follows.
+	newImagePeriod = 2 * time.Minute
 )
 
 // Inventory is the catalog and the node's copies at one moment.
 type Inventory struct {
 	Catalog    imagecatalog.Catalog
-	Mark       string // for copies of the catalog's images; empty if there is no catalog
+	Mark       string // the catalog's identity, recorded on the copies that it lists; empty if there is no catalog
 	Copies     []imagecatalog.Copy
 	Server     bool
 	SingleNode bool
@@ -58,9 +61,9 @@ func (s *scope) take() (only []imagecatalog.Entry) {
 
 // Changes bring the copies and the catalog into agreement, except for downloads.
 type Changes struct {
-	Mark    []imagecatalog.Copy
-	Remove  []imagecatalog.Copy
-	Publish []imagecatalog.Entry
+	Mark    []imagecatalog.Copy  // copies on which to record Inventory.Mark
+	Remove  []imagecatalog.Copy  // copies whose image the catalog has dropped
+	Publish []imagecatalog.Entry // local images to add to the catalog
 }
 
 // plan decides what happens to each copy.
@@ -68,22 +71,22 @@ type Changes struct {
 // Only a single-node cluster publishes the images that it finds, such as those that an earlier
 // release loaded. In a larger cluster, other nodes may run a different image under that name.
 // Images for which the catalog has no space stay on the node, the oldest first.
-func plan(v Inventory) (changes Changes) {
-	for _, c := range v.Copies {
-		listed, ok := v.Catalog.Get(c.Name, c.Arch)
-		marked := v.Mark != "" && c.Mark == v.Mark
+func plan(inventory Inventory) (changes Changes) {
+	for _, c := range inventory.Copies {
+		listed, ok := inventory.Catalog.Get(c.Name, c.Arch)
+		marked := inventory.Mark != "" && c.Mark == inventory.Mark
 		switch {
 		case marked && !ok:
 			changes.Remove = append(changes.Remove, c)
 		case marked:
 		case ok && listed.ID == c.ID:
 			changes.Mark = append(changes.Mark, c)
-		case v.SingleNode:
+		case inventory.SingleNode:
 			changes.Publish = append(changes.Publish, c.Entry)
 		}
 	}
 	slices.SortStableFunc(changes.Publish, newestFirst)
-	if changes.Publish = v.Catalog.Fitting(changes.Publish); len(changes.Publish) == 0 {
+	if changes.Publish = inventory.Catalog.Fitting(changes.Publish); len(changes.Publish) == 0 {
 		changes.Publish = nil
 	}
 	return changes
@@ -93,26 +96,26 @@ func newestFirst(a, b imagecatalog.Entry) int { return cmp.Compare(b.Loaded, a.L
 
 // compare sorts the entries that the node should store into stored and absent, newest first.
 // Servers store every image, also of other architectures. Worker nodes download on demand.
-func compare(v Inventory) (r synced) {
-	if !v.Server {
-		return r
+func compare(inventory Inventory) (result synced) {
+	if !inventory.Server {
+		return result
 	}
 	manifests := map[[2]string]digest.Digest{}
-	for _, c := range v.Copies {
+	for _, c := range inventory.Copies {
 		manifests[[2]string{c.Name, c.Arch}] = c.Manifest
 	}
-	for _, e := range v.Catalog.Images {
+	for _, e := range inventory.Catalog.Images {
 		if manifests[[2]string{e.Name, e.Arch}] == e.Manifest {
-			r.stored = append(r.stored, e)
+			result.stored = append(result.stored, e)
 		} else {
-			r.absent = append(r.absent, e)
+			result.absent = append(result.absent, e)
 		}
 	}
-	slices.SortStableFunc(r.absent, newestFirst)
-	if !v.SingleNode {
-		r.missing = r.absent
+	slices.SortStableFunc(result.absent, newestFirst)
+	if !inventory.SingleNode {
+		result.missing = result.absent
 	}
-	return r
+	return result
 }
 
 // synced is the result of one pass over the copies.
@@ -131,7 +134,7 @@ type retrySchedule struct {
 }
 
 func (b retrySchedule) next(now time.Time) retrySchedule {
-	delay := backoff.Next(b.delay, firstRetry, lastRetry)
+	delay := backoff.Next(b.delay, retryMin, retryMax)
 	return retrySchedule{delay, now.Add(delay)}
 }
 
@@ -139,47 +142,47 @@ func (b retrySchedule) next(now time.Time) retrySchedule {
 type state struct {
 	downloading map[imagecatalog.Entry]bool // true: the image is spare
 	failed      map[imagecatalog.Entry]retrySchedule
-	seen        map[imagecatalog.Entry]bool // stored now or earlier
+	everStored  map[imagecatalog.Entry]bool // stored now or earlier
 	syncFailed  retrySchedule
 }
 
 func newState() state {
-	return state{downloading: map[imagecatalog.Entry]bool{}, failed: map[imagecatalog.Entry]retrySchedule{}, seen: map[imagecatalog.Entry]bool{}}
+	return state{downloading: map[imagecatalog.Entry]bool{}, failed: map[imagecatalog.Entry]retrySchedule{}, everStored: map[imagecatalog.Entry]bool{}}
 }
 
 // schedule returns the downloads to start, and the delay until the next pass; 0 if none is needed.
 //
 // An image is spare unless it is in use, or recent and not yet stored. Garbage collection deletes
 // spare images until the disk is lowPercent full, so they are downloaded only if they fit below that.
-func (s *state) schedule(r synced, lowPercent int, now time.Time) (start []imagecatalog.Entry, next time.Duration) {
-	wake := func(after time.Duration) {
+func (s *state) schedule(pass synced, lowPercent int, now time.Time) (start []imagecatalog.Entry, next time.Duration) {
+	nextPassWithin := func(after time.Duration) {
 		if next == 0 || after < next {
 			next = after
 		}
 	}
-	missing, inUse := sets.New(r.missing...), sets.New(r.inUse...)
-	if r.err != nil {
+	missing, inUse := sets.New(pass.missing...), sets.New(pass.inUse...)
+	if pass.err != nil {
 		s.syncFailed = s.syncFailed.next(now)
-		wake(s.syncFailed.delay)
+		nextPassWithin(s.syncFailed.delay)
 	} else {
 		s.syncFailed = retrySchedule{}
 		maps.DeleteFunc(s.failed, func(e imagecatalog.Entry, _ retrySchedule) bool { return !missing.Has(e) })
-		maps.DeleteFunc(s.seen, func(e imagecatalog.Entry, _ bool) bool { return !missing.Has(e) })
+		maps.DeleteFunc(s.everStored, func(e imagecatalog.Entry, _ bool) bool { return !missing.Has(e) })
 	}
-	for _, e := range r.stored {
-		s.seen[e] = true
-		wake(lastRetry) // garbage collection may delete it, and a workload may then refer to it
+	for _, e := range pass.stored {
+		s.everStored[e] = true
+		nextPassWithin(retryMax) // garbage collection may delete it, and a workload may then refer to it
 	}
-	if len(r.absent) > len(r.missing) {
-		wake(recheck) // in case the entries cannot be expired now
+	if len(pass.absent) > len(pass.missing) {
+		nextPassWithin(recheckInterval) // in case the entries cannot be expired now
 	}
-	for _, e := range r.missing {
-		spare := !inUse.Has(e) && (s.seen[e] || now.Sub(time.Unix(e.Loaded, 0)) > recent)
+	for _, e := range pass.missing {
+		spare := !inUse.Has(e) && (s.everStored[e] || now.Sub(time.Unix(e.Loaded, 0)) > newImagePeriod)
 		switch wait := s.failed[e].until.Sub(now); {
 		case wait > 0:
-			wake(wait)
-		case spare && (r.disk.Free-e.Size)*100 < r.disk.Size*int64(100-lowPercent):
-			wake(recheck)
+			nextPassWithin(wait)
+		case spare && (pass.disk.Free-e.Size)*100 < pass.disk.Size*int64(100-lowPercent):
+			nextPassWithin(recheckInterval)
 		case s.canStart(e, spare): // else the end of a download starts the next pass
 			s.downloading[e] = spare
 			start = append(start, e)
@@ -205,5 +208,5 @@ func (s *state) downloaded(e imagecatalog.Entry, err error, now time.Time) (firs
 		return false
 	}
 	s.failed[e] = s.failed[e].next(now)
-	return s.failed[e].delay == firstRetry
+	return s.failed[e].delay == retryMin
 }

@@ -84,7 +84,7 @@ func TestSpareImagesWaitForFreeSpace(t *testing.T) {
 	fresh, used, spare, another := entry("a", "1", 0), entry("b", "1", time.Hour), entry("c", "1", time.Hour), entry("d", "1", time.Hour)
 	r := synced{missing: []imagecatalog.Entry{fresh, spare, another, used}, inUse: []imagecatalog.Entry{used}, disk: container.Disk{Size: 1000, Free: 205}}
 	s := newState()
-	if start, next := s.schedule(r, 80, now); !slices.Equal(start, []imagecatalog.Entry{fresh, used}) || next != recheck {
+	if start, next := s.schedule(r, 80, now); !slices.Equal(start, []imagecatalog.Entry{fresh, used}) || next != recheckInterval {
 		t.Errorf("on a nearly full disk: started %v, next pass after %s", start, next)
 	}
 	s.downloaded(fresh, nil, now)
@@ -117,7 +117,7 @@ func TestFailedDownloadsBackOff(t *testing.T) {
 			t.Errorf("attempt %d: first failure is %t", attempt, first)
 		}
 		start, next := s.schedule(r, 80, at)
-		if want := min(firstRetry<<attempt, lastRetry); len(start) != 0 || next != want {
+		if want := min(retryMin<<attempt, retryMax); len(start) != 0 || next != want {
 			t.Fatalf("after attempt %d: started %v, next pass after %s, want %s", attempt, start, next, want)
 		}
 		at = at.Add(next)

@@ -36,7 +36,7 @@ func TestAnImageIDNeedsTheCredentialsOfOneOfItsNames(t *testing.T) {
 
 func TestAnImageIDIsNeverPulled(t *testing.T) {
 	s, id := newState(GC{}), digest.FromString("config").String()
-	s.find(&request{who: actor.NewPID("here", "web/c"), name: id, auths: []container.Auth{{}}})
+	s.find(&request{requester: actor.NewPID("here", "web/c"), name: id, auths: []container.Auth{{}}})
 	private := container.Image{ID: id, Names: []string{"registry.test/app:1"}, Pulled: map[string][]string{"registry.test/app:1": {"owner"}}}
 	todo := s.lookupDone(looked{name: id, image: private}, time.Unix(0, 0))
 	if len(todo) != 1 || !errors.Is(todo[0].(send).message.(pod.ImageFound).Err, errPullByID) {

@@ -14,14 +14,14 @@ import (
 
 func TestAPushReplacesAPullFromTheRegistry(t *testing.T) {
 	s, now := newState(GC{}), time.Unix(0, 0)
-	s.find(&request{who: actor.NewPID("here", "web/c"), name: "web:1", auths: []container.Auth{{}}})
+	s.find(&request{requester: actor.NewPID("here", "web/c"), name: "web:1", auths: []container.Auth{{}}})
 	lookUp := func(source imagecatalog.Source) (started []imagecatalog.Entry, stopped int) {
 		s.loaded()
 		for _, e := range s.lookupDone(looked{name: "web:1", source: source, err: container.ErrNotFound}, now) {
 			switch e := e.(type) {
-			case start:
+			case startPull:
 				started = append(started, e.pull.entry)
-			case stop:
+			case cancelPull:
 				stopped++
 			}
 		}

@@ -57,7 +57,7 @@ type survey struct {
 func (s survey) protect(ctx context.Context, cluster Cluster, gc GC, pressure bool) survey {
 	switch {
 	case cluster == nil || s.err != nil:
-	case gc.due(s.disk, pressure):
+	case gc.shouldCollect(s.disk, pressure):
 		s.protected, s.err = cluster.Protected(ctx)
 	default:
 		s.protected = map[string]bool{}
@@ -68,12 +68,13 @@ func (s survey) protect(ctx context.Context, cluster Cluster, gc GC, pressure bo
 	return s
 }
 
-// due reports whether images are to be removed from the disk.
-func (g GC) due(disk container.Disk, pressure bool) bool {
+// shouldCollect reports whether images are to be removed from the disk.
+func (g GC) shouldCollect(disk container.Disk, pressure bool) bool {
 	return disk.Size > 0 && g.High < 100 && (pressure || 100-disk.Free*100/disk.Size >= int64(g.High))
 }
 
-func surveyed(ctx context.Context, r container.Runtime) survey {
+// takeSurvey reads the disk usage, containers and images from the runtime.
+func takeSurvey(ctx context.Context, r container.Runtime) survey {
 	var s survey
 	var errs [3]error
 	s.disk, errs[0] = r.ImageDisk(ctx)
@@ -92,41 +93,41 @@ type collection struct {
 
 // selectGarbage picks unused, unrequested images, least recently used first, until disk usage falls to the low
 // threshold.
-func (s *state) selectGarbage(v survey, now time.Time) collection {
+func (s *state) selectGarbage(found survey, now time.Time) collection {
 	used := map[string]bool{}
-	for _, c := range v.containers {
+	for _, c := range found.containers {
 		used[c.ImageID] = true
 		for _, id := range c.Mounted {
 			used[id] = true
 		}
 	}
 	present := map[string]bool{}
-	for _, i := range v.images {
+	for _, i := range found.images {
 		present[i.ID] = true
 		if used[i.ID] || s.isRequested(i) {
 			used[i.ID] = true
-			s.used[i.ID] = now
+			s.lastUsed[i.ID] = now
 		}
 	}
-	maps.DeleteFunc(s.used, func(id string, _ time.Time) bool { return !present[id] })
-	if !s.gc.due(v.disk, len(s.gcWaiters) > 0) {
+	maps.DeleteFunc(s.lastUsed, func(id string, _ time.Time) bool { return !present[id] })
+	if !s.gc.shouldCollect(found.disk, len(s.gcWaiters) > 0) {
 		return collection{}
 	}
-	c := collection{shortfall: v.disk.Size*int64(100-s.gc.Low)/100 - v.disk.Free}
-	if len(s.gcWaiters) > 0 {
-		c.shortfall = v.disk.Size
+	c := collection{shortfall: found.disk.Size*int64(100-s.gc.Low)/100 - found.disk.Free}
+	if len(s.gcWaiters) > 0 { // disk pressure: remove every eligible image
+		c.shortfall = found.disk.Size
 	}
-	last := func(i container.Image) time.Time {
-		if at := s.used[i.ID]; at.After(i.At) {
+	lastUse := func(i container.Image) time.Time {
+		if at := s.lastUsed[i.ID]; at.After(i.At) {
 			return at
 		}
 		return i.At
 	}
-	slices.SortFunc(v.images, func(a, b container.Image) int {
-		return cmp.Or(last(a).Compare(last(b)), cmp.Compare(a.ID, b.ID))
+	slices.SortFunc(found.images, func(a, b container.Image) int {
+		return cmp.Or(lastUse(a).Compare(lastUse(b)), cmp.Compare(a.ID, b.ID))
 	})
-	for _, i := range v.images {
-		if c.shortfall <= 0 || used[i.ID] || v.protected[i.ID] || now.Sub(last(i)).Abs() < s.gc.MinAge {
+	for _, i := range found.images {
+		if c.shortfall <= 0 || used[i.ID] || found.protected[i.ID] || now.Sub(lastUse(i)).Abs() < s.gc.MinAge {
 			continue
 		}
 		c.ids = append(c.ids, i.ID)

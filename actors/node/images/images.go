@@ -62,7 +62,7 @@ type images struct {
 
 // The actor's internal messages.
 type (
-	looked struct {
+	looked struct { // the result of lookupImage
 		name   string
 		source imagecatalog.Source
 		image  container.Image
@@ -74,9 +74,9 @@ type (
 		image  container.Image
 		err    error
 	}
-	stepDue   struct{}
-	surveyDue struct{}
-	collected struct{ err error }
+	stepDue   struct{}            // a progress report is due
+	surveyDue struct{}            // a garbage collection check is due
+	collected struct{ err error } // the unused images have been removed
 )
 
 // Receive implements [actor.Actor].
@@ -132,7 +132,7 @@ func (i *images) Receive(ctx actor.Context) {
 
 // podRequest builds a container's request, with its pod's registry credentials.
 func (i *images) podRequest(who *actor.PID, m pod.FindImage) *request {
-	a := &request{who: who, name: m.Name, namespace: m.Pod.Namespace, policy: m.Policy}
+	req := &request{requester: who, name: m.Name, namespace: m.Pod.Namespace, policy: m.Policy}
 	var secrets []*corev1.Secret
 	if len(m.Pod.Spec.ImagePullSecrets) > 0 {
 		sources, err := i.config.Feed.Sources(m.Pod)
@@ -143,23 +143,23 @@ func (i *images) podRequest(who *actor.PID, m pod.FindImage) *request {
 			if s := sources.Secrets[ref.Name]; s != nil {
 				secrets = append(secrets, s)
 			} else {
-				a.missingSecrets = append(a.missingSecrets, ref.Name)
+				req.missingSecrets = append(req.missingSecrets, ref.Name)
 			}
 		}
 	}
-	a.auths, a.secretsErr = pod.Credentials(m.Name, secrets, i.keys())
-	a.auths = withProviders(a.auths, i.config.Providers, m.Name)
-	return a
+	req.auths, req.secretsErr = pod.Credentials(m.Name, secrets, i.keys())
+	req.auths = withProviders(req.auths, i.config.Providers, m.Name)
+	return req
 }
 
 // manualRequest builds the request for a manual pull. Without credentials of its own, it uses the node's.
 func (i *images) manualRequest(who *actor.PID, m pod.PullImage) *request {
-	a := &request{who: who, name: m.Name, manual: true, auths: []container.Auth{m.Auth}}
+	req := &request{requester: who, name: m.Name, manual: true, auths: []container.Auth{m.Auth}}
 	if m.Auth == (container.Auth{}) {
-		a.auths, a.secretsErr = pod.Credentials(m.Name, nil, i.keys())
-		a.auths = withProviders(a.auths, i.config.Providers, m.Name)
+		req.auths, req.secretsErr = pod.Credentials(m.Name, nil, i.keys())
+		req.auths = withProviders(req.auths, i.config.Providers, m.Name)
 	}
-	return a
+	return req
 }
 
 func (i *images) keys() *pod.Keyring {
@@ -174,7 +174,7 @@ func (i *images) apply(ctx actor.Context, todo []effect) {
 	runtime, cluster := i.config.Runtime, i.config.Cluster
 	for _, e := range todo {
 		switch e := e.(type) {
-		case look:
+		case lookupImage:
 			i.work.Go(ctx, func(c context.Context) any { return lookUp(c, runtime, cluster, e.name) })
 		case resolve:
 			providers, p := i.config.Providers, *e.pull
@@ -182,13 +182,13 @@ func (i *images) apply(ctx actor.Context, todo []effect) {
 		case stopResolving:
 			i.lookups[e.number]()
 			delete(i.lookups, e.number)
-		case start:
+		case startPull:
 			p := e.pull
 			i.pulls[p.number] = i.work.Go(ctx, func(c context.Context) any {
-				found, err := pullAs(c, runtime, cluster, p)
+				found, err := runPull(c, runtime, cluster, p)
 				return pulled{p.name, p.number, found, err}
 			})
-		case stop:
+		case cancelPull:
 			i.pulls[e.number]()
 			delete(i.pulls, e.number)
 		case send:
@@ -199,9 +199,9 @@ func (i *images) apply(ctx actor.Context, todo []effect) {
 			ctx.Unwatch(e.who)
 		case scheduleProgress:
 			i.work.After(ctx, e.after, stepDue{})
-		case inspect:
+		case startSurvey:
 			gc, pressure := i.config.gc(), len(i.state.gcWaiters) > 0
-			i.work.Go(ctx, func(c context.Context) any { return surveyed(c, runtime).protect(c, cluster, gc, pressure) })
+			i.work.Go(ctx, func(c context.Context) any { return takeSurvey(c, runtime).protect(c, cluster, gc, pressure) })
 		case remove:
 			if len(e.ids) > 0 {
 				i.config.Log.Info("disk usage is high, removing unused images", "images", e.ids, "bytes", e.bytes)
@@ -214,8 +214,8 @@ func (i *images) apply(ctx actor.Context, todo []effect) {
 	}
 }
 
-// pullAs fetches a cluster image from other nodes. For a registry it tries the credentials in turn.
-func pullAs(ctx context.Context, r container.Runtime, cluster Cluster, p *pull) (container.Image, error) {
+// runPull fetches a cluster image from other nodes. For a registry it tries the credentials in turn.
+func runPull(ctx context.Context, r container.Runtime, cluster Cluster, p *pull) (container.Image, error) {
 	if p.entry.Name != "" {
 		return cluster.Fetch(ctx, p.entry, p.progress)
 	}

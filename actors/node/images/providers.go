@@ -72,11 +72,11 @@ func joinErrors(first, second error) error {
 // resolved queues a pull that has its credentials. It has held no slot so far, so that a plugin
 // that hangs does not delay the pulls of other images.
 func (s *state) resolved(m resolved, now time.Time) []effect {
-	n := s.images[m.name]
-	if n == nil {
+	img := s.images[m.name]
+	if img == nil {
 		return nil
 	}
-	for _, p := range n.pulls {
+	for _, p := range img.pulls {
 		if p.number == m.number {
 			p.resolving, p.auths, p.providerErr = false, m.auths, m.err
 			s.queue = append(s.queue, p)

@@ -16,9 +16,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// This file is the images actor's state machine. A request is first looked up on the node, and then either
+// answered or attached to a pull. A cluster image is one that was pushed to the cluster's own catalog; it is
+// fetched from other nodes.
+
 const (
-	pullsMax  = 4                      // concurrent pulls
-	stepEvery = 250 * time.Millisecond // between progress reports
+	pullsMax         = 4                      // concurrent pulls
+	progressInterval = 250 * time.Millisecond // between progress reports
 )
 
 // stage is the progress of a request.
@@ -32,7 +36,7 @@ const (
 
 // request is one actor's request for an image.
 type request struct {
-	who            *actor.PID
+	requester      *actor.PID
 	name           string
 	namespace      string // of the pod; empty for a manual pull
 	policy         corev1.PullPolicy
@@ -42,7 +46,7 @@ type request struct {
 	missingSecrets []string         // image pull secrets that do not exist
 	secretsErr     error            // from parsing the secrets
 	stage          stage
-	source         imagecatalog.Source // as of the last lookup; zero for a manual pull
+	source         imagecatalog.Source // the name's catalog record at the last lookup, with Name set for a cluster image; zero for a manual pull
 }
 
 // key is equal for requests that can share a pull.
@@ -66,10 +70,10 @@ func (a *request) credentials() string {
 
 // image holds the requests for one image name.
 type image struct {
-	lookingUp bool // a lookup is in flight
-	again     bool // another lookup must follow, because its result may be outdated
-	requests  map[string]*request
-	pulls     []*pull // one per key; they run one at a time, so later ones reuse the layers
+	lookingUp   bool // a lookup is in flight
+	lookupAgain bool // another lookup must follow, because its result may be outdated
+	requests    map[string]*request
+	pulls       []*pull // one per key; they run one at a time, so later ones reuse the layers
 }
 
 // pull is a running or queued image pull.
@@ -91,86 +95,86 @@ type pull struct {
 
 // state tracks requests and pulls. Only the runtime knows which images are present.
 type state struct {
-	images   map[string]*image
-	requests map[string]*request // by the requester's PID
-	queue    []*pull             // the waiting pulls, in order
-	running  int
-	last     uint64 // the number of the latest pull
-	ticking  bool
+	images            map[string]*image
+	requests          map[string]*request // by the requester's PID
+	queue             []*pull             // the waiting pulls, in order
+	running           int
+	lastPullNumber    uint64 // the number of the latest pull
+	progressScheduled bool   // a progress report is scheduled
 
 	gc          GC
-	used        map[string]time.Time // when an image was last seen in use, by ID
+	lastUsed    map[string]time.Time // when an image was last seen in use, by ID
 	surveying   bool
 	surveyAgain bool         // another garbage collection check must follow the running one
 	gcWaiters   []*actor.PID // actors that wait for the removal of all unused images
 }
 
 func newState(gc GC) state {
-	return state{images: map[string]*image{}, requests: map[string]*request{}, gc: gc.orDefault(), used: map[string]time.Time{}}
+	return state{images: map[string]*image{}, requests: map[string]*request{}, gc: gc.orDefault(), lastUsed: map[string]time.Time{}}
 }
 
 // effect is an action that the state machine returns for the actor to execute.
 type effect interface{ effect() }
 
 type (
-	look  struct{ name string } // look the image up in the runtime
-	start struct{ pull *pull }
-	stop  struct{ number uint64 }
-	send  struct {
+	lookupImage struct{ name string } // look the image up in the runtime
+	startPull   struct{ pull *pull }
+	cancelPull  struct{ number uint64 }
+	send        struct {
 		who     *actor.PID
 		message any
 	}
 	watch            struct{ who *actor.PID }
 	unwatch          struct{ who *actor.PID }
 	scheduleProgress struct{ after time.Duration } // schedule the next progress report
-	inspect          struct{}                      // check whether garbage collection is needed
+	startSurvey      struct{}                      // check whether garbage collection is needed
 	remove           struct{ collection }
 
 	resolve       struct{ pull *pull } // query the credential providers
 	stopResolving struct{ number uint64 }
 )
 
-func (look) effect()             {}
-func (start) effect()            {}
-func (stop) effect()             {}
+func (lookupImage) effect()      {}
+func (startPull) effect()        {}
+func (cancelPull) effect()       {}
 func (send) effect()             {}
 func (watch) effect()            {}
 func (unwatch) effect()          {}
 func (scheduleProgress) effect() {}
-func (inspect) effect()          {}
+func (startSurvey) effect()      {}
 func (remove) effect()           {}
 
 func (resolve) effect()       {}
 func (stopResolving) effect() {}
 
 // find handles a request. It replaces an earlier request from the same actor.
-func (s *state) find(a *request) []effect {
+func (s *state) find(req *request) []effect {
 	var todo []effect
-	if old := s.requests[a.who.String()]; old != nil {
-		if old.stage == pulling && old.name == a.name && old.manual == a.manual && old.credentials() == a.credentials() {
+	if old := s.requests[req.requester.String()]; old != nil {
+		if old.stage == pulling && old.name == req.name && old.manual == req.manual && old.credentials() == req.credentials() {
 			return nil // a retry during a long pull
 		}
 		todo = s.removeRequest(old)
 		s.forgetIfUnused(old.name)
 	}
-	n := s.images[a.name]
-	if n == nil {
-		n = &image{requests: map[string]*request{}}
-		s.images[a.name] = n
+	img := s.images[req.name]
+	if img == nil {
+		img = &image{requests: map[string]*request{}}
+		s.images[req.name] = img
 	}
-	n.requests[a.who.String()], s.requests[a.who.String()] = a, a
-	return append(append(todo, watch{a.who}), s.startLookup(a.name)...)
+	img.requests[req.requester.String()], s.requests[req.requester.String()] = req, req
+	return append(append(todo, watch{req.requester}), s.startLookup(req.name)...)
 }
 
 // startLookup queries the runtime, once for all waiting requests.
 func (s *state) startLookup(name string) []effect {
-	n := s.images[name]
-	if n.lookingUp {
-		n.again = true
+	img := s.images[name]
+	if img.lookingUp {
+		img.lookupAgain = true
 		return nil
 	}
-	n.lookingUp = true
-	return []effect{look{name}}
+	img.lookingUp = true
+	return []effect{lookupImage{name}}
 }
 
 // loaded handles an import or a change of the cluster images.
@@ -189,7 +193,7 @@ func (s *state) checkGC() []effect {
 		return nil
 	}
 	s.surveying = true
-	return []effect{inspect{}}
+	return []effect{startSurvey{}}
 }
 
 // surveyed removes images if the survey calls for it.
@@ -225,27 +229,27 @@ func (s *state) collect(who *actor.PID) []effect {
 
 // lookupDone handles the result of a lookup.
 func (s *state) lookupDone(m looked, now time.Time) []effect {
-	n := s.images[m.name]
-	if n == nil {
+	img := s.images[m.name]
+	if img == nil {
 		return nil
 	}
-	n.lookingUp = false
+	img.lookingUp = false
 	var todo []effect
-	for _, key := range slices.Sorted(maps.Keys(n.requests)) {
-		a := n.requests[key]
-		if !a.manual && a.source != m.source {
-			todo = append(todo, s.redirect(a, m.source)...)
+	for _, key := range slices.Sorted(maps.Keys(img.requests)) {
+		req := img.requests[key]
+		if !req.manual && req.source != m.source {
+			todo = append(todo, s.redirect(req, m.source)...)
 		}
 		switch {
-		case a.stage == looking:
-			todo = append(todo, s.replyOrPull(a, m, now)...)
-		case a.stage == unavailable && m.err == nil && usable(a, m.image):
-			todo = append(todo, s.complete(a, pod.ImageFound{Name: m.name, Image: m.image}, now)...)
+		case req.stage == looking:
+			todo = append(todo, s.replyOrPull(req, m, now)...)
+		case req.stage == unavailable && m.err == nil && usable(req, m.image):
+			todo = append(todo, s.complete(req, pod.ImageFound{Name: m.name, Image: m.image}, now)...)
 		}
 	}
-	if n.again {
-		n.again = false
-		if len(n.requests) > 0 {
+	if img.lookupAgain {
+		img.lookupAgain = false
+		if len(img.requests) > 0 {
 			todo = append(todo, s.startLookup(m.name)...)
 		}
 	}
@@ -254,38 +258,38 @@ func (s *state) lookupDone(m looked, now time.Time) []effect {
 }
 
 // redirect starts a request over, because its name was pushed, pushed again or removed.
-func (s *state) redirect(a *request, source imagecatalog.Source) []effect {
+func (s *state) redirect(req *request, source imagecatalog.Source) []effect {
 	var todo []effect
-	if a.stage == pulling {
-		a.stage = looking
-		todo = s.abandon(a)
+	if req.stage == pulling {
+		req.stage = looking
+		todo = s.cancelUnneededPull(req)
 	}
-	a.stage, a.source = looking, source
+	req.stage, req.source = looking, source
 	return todo
 }
 
 // usable reports whether the image on the node satisfies a request. A cluster image must have
 // the catalog's ID, and an imported image is always usable, whatever the pull policy is. An image
 // from a registry is usable only with the credentials that it was pulled with, also by its ID.
-func usable(a *request, i container.Image) bool {
-	full, err := container.ImageName(a.name)
-	by, pulled := i.Pulled[full]
+func usable(req *request, i container.Image) bool {
+	full, err := container.ImageName(req.name)
+	pulledWith, pulled := i.Pulled[full]
 	switch {
-	case a.manual:
+	case req.manual:
 		return false
-	case a.source.Name != "":
-		return i.ID == a.source.ID.String()
-	case a.name == i.ID:
+	case req.source.Name != "":
+		return i.ID == req.source.ID.String()
+	case req.name == i.ID:
 		return len(i.Pulled) == 0 || slices.ContainsFunc(slices.Concat(i.Names, i.Digests), func(name string) bool {
-			by, pulled := i.Pulled[name]
-			return !pulled || a.hasOneOf(by)
+			pulledWith, pulled := i.Pulled[name]
+			return !pulled || req.hasOneOf(pulledWith)
 		})
 	case err != nil || !pulled:
 		return true
-	case a.policy == corev1.PullAlways, a.source.OtherArchs != "":
+	case req.policy == corev1.PullAlways, req.source.OtherArchs != "":
 		return false
 	}
-	return a.hasOneOf(by)
+	return req.hasOneOf(pulledWith)
 }
 
 var errPullByID = errors.New("no image with this ID is available, and an ID cannot be pulled: specify NAME:TAG or NAME@DIGEST")
@@ -302,40 +306,40 @@ func (a *request) hasOneOf(fingerprints []string) bool {
 }
 
 // replyOrPull replies to a request or queues a pull, depending on the result of the lookup.
-func (s *state) replyOrPull(a *request, m looked, now time.Time) []effect {
+func (s *state) replyOrPull(req *request, m looked, now time.Time) []effect {
 	switch {
-	case !a.manual && m.err == nil && usable(a, m.image):
-		return s.complete(a, pod.ImageFound{Name: a.name, Image: m.image}, now)
+	case !req.manual && m.err == nil && usable(req, m.image):
+		return s.complete(req, pod.ImageFound{Name: req.name, Image: m.image}, now)
 	case m.err != nil && !errors.Is(m.err, container.ErrNotFound):
-		return s.complete(a, pod.ImageFound{Name: a.name, Err: m.err}, now)
-	case a.source.Name != "": // neither the pull policy nor credentials apply
-	case a.source.OtherArchs != "":
-		a.stage = unavailable
-		return []effect{send{a.who, pod.ImageFound{Name: a.name, Asked: true, Err: wrongArchitecture(a.name, a.source)}}}
-	case a.policy == corev1.PullNever:
-		a.stage = unavailable
-		return []effect{send{a.who, pod.ImageFound{Name: a.name, Err: container.ErrNotFound}}}
-	case isID(a.name):
-		a.stage = unavailable
-		return []effect{send{a.who, pod.ImageFound{Name: a.name, Asked: true, Err: errPullByID}}}
-	case a.secretsErr != nil:
-		a.stage = unavailable
+		return s.complete(req, pod.ImageFound{Name: req.name, Err: m.err}, now)
+	case req.source.Name != "": // neither the pull policy nor credentials apply
+	case req.source.OtherArchs != "":
+		req.stage = unavailable
+		return []effect{send{req.requester, pod.ImageFound{Name: req.name, Asked: true, Err: wrongArchitecture(req.name, req.source)}}}
+	case req.policy == corev1.PullNever:
+		req.stage = unavailable
+		return []effect{send{req.requester, pod.ImageFound{Name: req.name, Err: container.ErrNotFound}}}
+	case isID(req.name):
+		req.stage = unavailable
+		return []effect{send{req.requester, pod.ImageFound{Name: req.name, Asked: true, Err: errPullByID}}}
+	case req.secretsErr != nil:
+		req.stage = unavailable
 		return []effect{
-			send{a.who, pod.ImagePulling{Name: a.name, Lacking: a.missingSecrets}},
-			send{a.who, pod.ImageFound{Name: a.name, Asked: true, Err: a.secretsErr}},
+			send{req.requester, pod.ImagePulling{Name: req.name, Lacking: req.missingSecrets}},
+			send{req.requester, pod.ImageFound{Name: req.name, Asked: true, Err: req.secretsErr}},
 		}
 	}
-	a.stage, a.repairs = pulling, a.manual && m.err == nil
-	todo := []effect{send{a.who, pod.ImagePulling{Name: a.name, Lacking: a.missingSecrets}}}
-	if a.manual && !s.ticking {
-		s.ticking = true
-		todo = append(todo, scheduleProgress{stepEvery})
+	req.stage, req.repairs = pulling, req.manual && m.err == nil
+	todo := []effect{send{req.requester, pod.ImagePulling{Name: req.name, Lacking: req.missingSecrets}}}
+	if req.manual && !s.progressScheduled {
+		s.progressScheduled = true
+		todo = append(todo, scheduleProgress{progressInterval})
 	}
-	n := s.images[a.name]
-	if !slices.ContainsFunc(n.pulls, func(p *pull) bool { return p.key == a.key() }) {
-		s.last++
-		p := &pull{number: s.last, name: a.name, namespace: a.namespace, key: a.key(), auths: a.auths, entry: a.source.Entry, repair: a.manual, progress: &container.Progress{}}
-		n.pulls = append(n.pulls, p)
+	img := s.images[req.name]
+	if !slices.ContainsFunc(img.pulls, func(p *pull) bool { return p.key == req.key() }) {
+		s.lastPullNumber++
+		p := &pull{number: s.lastPullNumber, name: req.name, namespace: req.namespace, key: req.key(), auths: req.auths, entry: req.source.Entry, repair: req.manual, progress: &container.Progress{}}
+		img.pulls = append(img.pulls, p)
 		if p.resolving = p.entry.Name == "" && slices.ContainsFunc(p.auths, isPlaceholder); p.resolving {
 			return append(todo, resolve{p})
 		}
@@ -354,7 +358,7 @@ func (s *state) startPulls(now time.Time) []effect {
 		}
 		p.running, p.begun = true, now
 		s.running++
-		todo = append(todo, start{p})
+		todo = append(todo, startPull{p})
 		return true
 	})
 	return todo
@@ -366,8 +370,8 @@ func (s *state) hasSlot(namespace string) bool {
 	if s.running < pullsMax {
 		return true
 	}
-	for _, n := range s.images {
-		if slices.ContainsFunc(n.pulls, func(p *pull) bool { return p.running && p.namespace == namespace }) {
+	for _, img := range s.images {
+		if slices.ContainsFunc(img.pulls, func(p *pull) bool { return p.running && p.namespace == namespace }) {
 			return false
 		}
 	}
@@ -376,33 +380,33 @@ func (s *state) hasSlot(namespace string) bool {
 
 // pulled handles the result of a pull.
 func (s *state) pulled(m pulled, now time.Time) []effect {
-	n := s.images[m.name]
-	if n == nil {
+	img := s.images[m.name]
+	if img == nil {
 		return nil
 	}
-	i := slices.IndexFunc(n.pulls, func(p *pull) bool { return p.number == m.number && p.running })
+	i := slices.IndexFunc(img.pulls, func(p *pull) bool { return p.number == m.number && p.running })
 	if i < 0 {
 		return nil // the pull was cancelled
 	}
-	p := n.pulls[i]
-	n.pulls = slices.Delete(n.pulls, i, i+1)
+	p := img.pulls[i]
+	img.pulls = slices.Delete(img.pulls, i, i+1)
 	s.running--
 	reply := pod.ImageFound{Name: m.name, Image: m.image, Asked: true, Took: now.Sub(p.begun), Err: m.err}
 	var todo []effect
-	waits := false
-	for _, key := range slices.Sorted(maps.Keys(n.requests)) {
-		switch a := n.requests[key]; {
-		case a.stage == unavailable:
-			waits = true
-		case a.stage != pulling || a.key() != p.key:
-		case m.err == nil || a.manual:
-			todo = append(todo, s.complete(a, reply, now)...)
+	anyUnavailable := false
+	for _, key := range slices.Sorted(maps.Keys(img.requests)) {
+		switch req := img.requests[key]; {
+		case req.stage == unavailable:
+			anyUnavailable = true
+		case req.stage != pulling || req.key() != p.key:
+		case m.err == nil || req.manual:
+			todo = append(todo, s.complete(req, reply, now)...)
 		default:
-			a.stage = unavailable
-			todo = append(todo, send{a.who, reply})
+			req.stage = unavailable
+			todo = append(todo, send{req.requester, reply})
 		}
 	}
-	if m.err == nil && waits {
+	if m.err == nil && anyUnavailable {
 		todo = append(todo, s.startLookup(m.name)...)
 	}
 	s.forgetIfUnused(m.name)
@@ -413,36 +417,36 @@ func (s *state) pulled(m pulled, now time.Time) []effect {
 }
 
 // complete sends the final reply to a request, and removes the request.
-func (s *state) complete(a *request, reply pod.ImageFound, now time.Time) []effect {
+func (s *state) complete(req *request, reply pod.ImageFound, now time.Time) []effect {
 	if reply.Err == nil {
-		s.used[reply.Image.ID] = now // a container is about to use it
+		s.lastUsed[reply.Image.ID] = now // a container is about to use it
 	}
-	a.stage = unavailable // so that removeRequest cancels no pull
-	return append([]effect{send{a.who, reply}}, s.removeRequest(a)...)
+	req.stage = unavailable // so that removeRequest cancels no pull
+	return append([]effect{send{req.requester, reply}}, s.removeRequest(req)...)
 }
 
 // removeRequest drops a request, and cancels a pull that no other request needs.
-func (s *state) removeRequest(a *request) []effect {
-	n, key := s.images[a.name], a.who.String()
-	delete(n.requests, key)
+func (s *state) removeRequest(req *request) []effect {
+	img, key := s.images[req.name], req.requester.String()
+	delete(img.requests, key)
 	delete(s.requests, key)
-	todo := []effect{unwatch{a.who}}
-	if a.stage != pulling {
+	todo := []effect{unwatch{req.requester}}
+	if req.stage != pulling {
 		return todo
 	}
-	return append(todo, s.abandon(a)...)
+	return append(todo, s.cancelUnneededPull(req)...)
 }
 
-// abandon stops the pull that a was waiting for, unless another request is waiting for it.
-func (s *state) abandon(a *request) (todo []effect) {
-	n := s.images[a.name]
-	if slices.ContainsFunc(slices.Collect(maps.Values(n.requests)), func(o *request) bool {
-		return o.stage == pulling && o.key() == a.key()
+// cancelUnneededPull stops the pull that req was waiting for, unless another request is waiting for it.
+func (s *state) cancelUnneededPull(req *request) (todo []effect) {
+	img := s.images[req.name]
+	if slices.ContainsFunc(slices.Collect(maps.Values(img.requests)), func(o *request) bool {
+		return o.stage == pulling && o.key() == req.key()
 	}) {
 		return nil
 	}
-	n.pulls = slices.DeleteFunc(n.pulls, func(p *pull) bool {
-		if p.key != a.key() {
+	img.pulls = slices.DeleteFunc(img.pulls, func(p *pull) bool {
+		if p.key != req.key() {
 			return false
 		}
 		if p.resolving {
@@ -450,7 +454,7 @@ func (s *state) abandon(a *request) (todo []effect) {
 		}
 		if p.running {
 			s.running--
-			todo = append(todo, stop{p.number})
+			todo = append(todo, cancelPull{p.number})
 		}
 		s.queue = slices.DeleteFunc(s.queue, func(o *pull) bool { return o == p })
 		return true
@@ -460,12 +464,12 @@ func (s *state) abandon(a *request) (todo []effect) {
 
 // requesterStopped drops the request of an actor that has terminated.
 func (s *state) requesterStopped(who *actor.PID, now time.Time) []effect {
-	a := s.requests[who.String()]
-	if a == nil {
+	req := s.requests[who.String()]
+	if req == nil {
 		return nil
 	}
-	todo := s.removeRequest(a)
-	s.forgetIfUnused(a.name)
+	todo := s.removeRequest(req)
+	s.forgetIfUnused(req.name)
 	return append(todo, s.startPulls(now)...)
 }
 
@@ -478,22 +482,22 @@ func (s *state) forgetIfUnused(name string) {
 
 // reportProgress sends the progress of manual pulls to their requesters.
 func (s *state) reportProgress() []effect {
-	s.ticking = false
+	s.progressScheduled = false
 	var todo []effect
 	for _, key := range slices.Sorted(maps.Keys(s.requests)) {
-		a := s.requests[key]
-		if a.stage != pulling || !a.manual {
+		req := s.requests[key]
+		if req.stage != pulling || !req.manual {
 			continue
 		}
-		for _, p := range s.images[a.name].pulls {
-			if p.key == a.key() {
-				todo = append(todo, send{a.who, pod.ImageStep{Name: a.name, Step: p.progress.Step()}})
+		for _, p := range s.images[req.name].pulls {
+			if p.key == req.key() {
+				todo = append(todo, send{req.requester, pod.ImageStep{Name: req.name, Step: p.progress.Step()}})
 			}
 		}
 	}
 	if len(todo) > 0 {
-		s.ticking = true
-		todo = append(todo, scheduleProgress{stepEvery})
+		s.progressScheduled = true
+		todo = append(todo, scheduleProgress{progressInterval})
 	}
 	return todo
 }

@@ -15,13 +15,13 @@ func TestANameWithoutRequestsIsDropped(t *testing.T) {
 	s, noon := newState(GC{}), time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 	who := actor.NewPID("here", "web/c")
 	for _, name := range []string{"tpyo:1", "typo:1", "right:1"} {
-		s.find(&request{who: who, name: name, policy: "Never"})
+		s.find(&request{requester: who, name: name, policy: "Never"})
 		s.lookupDone(looked{name: name, err: container.ErrNotFound}, noon)
 	}
 	if len(s.images) != 1 || s.images["right:1"] == nil {
 		t.Errorf("remembered: %v", s.images)
 	}
-	s.find(&request{who: who, name: "right:1", policy: "Never"}) // again
+	s.find(&request{requester: who, name: "right:1", policy: "Never"}) // again
 	s.requesterStopped(who, noon)
 	s.lookupDone(looked{name: "right:1", err: container.ErrNotFound}, noon)
 	if len(s.images)+len(s.requests) != 0 {
@@ -46,10 +46,10 @@ func TestOnlyAManualPullRepairs(t *testing.T) {
 	s, now := newState(GC{}), time.Unix(0, 0)
 	present := container.Image{ID: "sha256:1", Pulled: map[string][]string{name: {container.Anyone}}}
 	auths := []container.Auth{{}}
-	s.find(&request{who: actor.NewPID("", "pod"), name: name, policy: corev1.PullAlways, auths: auths})
+	s.find(&request{requester: actor.NewPID("", "pod"), name: name, policy: corev1.PullAlways, auths: auths})
 	s.lookupDone(looked{name: name, image: present}, now)
 	for range 2 { // the client repeats its request while it waits
-		s.find(&request{who: actor.NewPID("", "user"), name: name, manual: true, auths: auths})
+		s.find(&request{requester: actor.NewPID("", "user"), name: name, manual: true, auths: auths})
 		s.lookupDone(looked{name: name, image: present}, now)
 	}
 	if pulls := s.images[name].pulls; len(pulls) != 2 || pulls[0].repair || !pulls[1].repair || pulls[1].number != 2 {

@@ -15,14 +15,14 @@ func (i *images) Why(about api.Key) *messages.Reason {
 }
 
 func (s *state) reason(name string) *messages.Reason {
-	n := s.images[name]
+	img := s.images[name]
 	switch {
-	case n == nil:
+	case img == nil:
 		return why.Done("is not requested by any container")
-	case len(n.pulls) == 0:
+	case len(img.pulls) == 0:
 		return why.Waiting("ImagePending", "is being looked up on the node")
 	}
-	for _, p := range n.pulls {
+	for _, p := range img.pulls {
 		if !p.running {
 			continue
 		}
@@ -35,7 +35,7 @@ func (s *state) reason(name string) *messages.Reason {
 		}
 		return why.Since(why.Waiting("Pulling", "is being pulled: %s of %s, %d of %d layers downloaded", why.Bytes(step.BytesHere), why.Bytes(step.Bytes), step.LayersHere, step.Layers), p.begun, time.Time{})
 	}
-	if p := n.pulls[0]; p.resolving {
+	if p := img.pulls[0]; p.resolving {
 		return why.Waiting("Pulling", "is waiting for the credential provider %s", p.auths[slices.IndexFunc(p.auths, isPlaceholder)].Provider)
 	}
 	return why.Waiting("PullQueued", "is queued: at most %d images are pulled concurrently", pullsMax)

@@ -10,6 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
 
+// A drain delays a terminating pod's stop signal until the ingress proxies have finished their HTTP requests to
+// it. It first waits until the pod has left this node's route table, and then for the requests in flight.
+
 // drainState holds the drain requests that wait for their pod to leave this node's table.
 type drainState struct {
 	lastID  uint64
@@ -30,13 +33,14 @@ type awaitRequests struct {
 
 func (awaitRequests) effect() {}
 
+// drain queues a request from a pod's worker, or replies immediately if no proxy can be using the pod.
 func (s *state) drain(m ingress.Drain, who *actor.PID) []effect {
 	if who == nil {
 		return nil
 	}
 	// A node with the ingress turned off does not know the Ingresses, so it asks the other nodes about every pod.
-	known := s.plan.Empty() || !s.proxy.reset && !m.LocalOnly && !s.plan.WasEndpoint(m.Pod)
-	if known && !s.disabled {
+	nothingToDrain := s.plan.Empty() || !s.proxy.needsFullTable && !m.LocalOnly && !s.plan.WasEndpoint(m.Pod)
+	if nothingToDrain && !s.disabled {
 		return []effect{send{who, ingress.Drained{Done: true}}}
 	}
 	s.drains.lastID++
@@ -44,6 +48,7 @@ func (s *state) drain(m ingress.Drain, who *actor.PID) []effect {
 	return []effect{wait{ingress.DrainAttempt, drainExpired{s.drains.lastID}}}
 }
 
+// drainExpired replies "not done" to a request that has timed out. The pod's worker then repeats it.
 func (s *state) drainExpired(id uint64) []effect {
 	i := slices.IndexFunc(s.drains.waiting, func(r drainRequest) bool { return r.id == id })
 	if i < 0 {
@@ -56,14 +61,14 @@ func (s *state) drainExpired(id uint64) []effect {
 
 // releaseDrains continues the requests whose pod the proxy no longer routes to.
 func (s *state) releaseDrains() (todo []effect) {
-	p := s.proxy
+	proxy := s.proxy
 	// While the proxy is failing, its table cannot be kept current and is not waited for.
-	awaitsFullTable := p.reset && p.running && !p.resting
-	if p.applying || awaitsFullTable {
+	awaitsFullTable := proxy.needsFullTable && proxy.running && !proxy.backingOff
+	if proxy.applying || awaitsFullTable {
 		return nil
 	}
 	s.drains.waiting = slices.DeleteFunc(s.drains.waiting, func(r drainRequest) bool {
-		if !p.resting && s.plan.Routes(r.UID) {
+		if !proxy.backingOff && s.plan.Routes(r.UID) {
 			return false
 		}
 		next := awaitRequests{drainRequest: r}

@@ -10,17 +10,18 @@ const scanEvery = 2 * time.Second
 
 // hostState follows the addresses that a CNI plugin gives the host, while there is something to serve.
 type hostState struct {
-	watched   bool
-	busy      bool // a scan is running, or the next is not due
-	known     bool // a scan has ended
-	failing   bool
-	addresses []netip.Addr
+	watched     bool // a CNI plugin assigns the addresses
+	busy        bool // a scan is running, or the next is not due
+	scannedOnce bool // a scan has ended
+	failing     bool
+	addresses   []netip.Addr
 }
 
 type scanHost struct{}
 
 func (scanHost) effect() {}
 
+// scan starts reading the host's addresses, if that is needed and due.
 func (s *state) scan() []effect {
 	if !s.host.watched || s.host.busy || s.plan.Empty() {
 		return nil
@@ -37,6 +38,6 @@ func (s *state) scanned(m scanned) (todo []effect) {
 	} else if !h.failing {
 		todo = append(todo, warn{"cannot list the host's addresses in the pod network", m.err.Error()})
 	}
-	h.known, h.failing = true, m.err != nil
+	h.scannedOnce, h.failing = true, m.err != nil
 	return append(todo, wait{scanEvery, scanDue{}})
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/troupe-sh/troupe/api/ingressnet"
 )
 
-// CheckPorts returns an error if a pod needs a host port that the ingress keeps. It reads only the
-// replica, so it also holds before the proxy has started.
+// CheckPorts returns an error if a pod needs a host port that is reserved for the ingress. It reads only the
+// node's replica of the cluster state, so it also works before the proxy has started.
 func (d *Deps) CheckPorts(pod *corev1.Pod) error {
 	if d.Disabled {
 		return nil

@@ -65,13 +65,13 @@ func New(c Config) actor.Producer {
 }
 
 type ingressActor struct {
-	config  Config
-	work    mailbox.Work
-	writer  *writer.Writer
-	state   *state
-	changes *follow.Changes[journal.Changed]
-	all     bool // changes covers every resource of the table, and not only Ingresses
-	unwatch func()
+	config     Config
+	work       mailbox.Work
+	writer     *writer.Writer
+	state      *state
+	changes    *follow.Changes[journal.Changed]
+	watchesAll bool // changes covers every resource of the table, and not only Ingresses
+	unwatch    func()
 }
 
 // The actor's own messages.
@@ -83,7 +83,7 @@ type (
 	proxyLost    struct{}
 	retryApply   struct{ timer uint64 }
 	retryReport  struct{}
-	reserveEnded struct{}
+	reserveEnded struct{} // startupReserve has passed
 	scanDue      struct{}
 	scanned      struct {
 		addresses []netip.Addr
@@ -141,12 +141,14 @@ func (a *ingressActor) Receive(ctx actor.Context) {
 	if a.state == nil { // Started panicked, and the restart follows
 		return
 	}
+	// A witness, a server that only votes, serves no ingress. Setting running makes sync stop any proxy.
 	if !a.config.Disabled && witness.Is(a.state.ownNode()) { // the Node can arrive after the start
 		a.config.Disabled, a.state.disabled, a.state.proxy.running = true, true, true
 		a.follow(ctx, false)
 	}
-	for !a.config.Disabled && a.all == a.state.plan.Empty() {
-		a.follow(ctx, !a.all)
+	// Watch all resources exactly while there is something to serve. Each switch rebuilds the plan, hence the loop.
+	for !a.config.Disabled && a.watchesAll == a.state.plan.Empty() {
+		a.follow(ctx, !a.watchesAll)
 	}
 	a.run(ctx, a.state.next())
 }
@@ -184,20 +186,21 @@ func (a *ingressActor) follow(ctx actor.Context, all bool) {
 	if a.changes != nil {
 		a.changes.Close()
 	}
-	a.all, a.changes = all, &follow.Changes[journal.Changed]{
+	a.watchesAll, a.changes = all, &follow.Changes[journal.Changed]{
 		What: "ingresses",
 		Begin: func(wake func()) (follow.Source[journal.Changed], func(actor.Context)) {
 			return follow.Hub(a.config.Hub, wake, resources...), func(actor.Context) { a.list(resources) }
 		},
 		Apply: func(_ actor.Context, changes []journal.Changed) {
 			for _, c := range changes {
-				a.see(c)
+				a.observe(c)
 			}
 		},
 	}
 	a.changes.Follow(ctx)
 }
 
+// list rebuilds the plan from the current objects.
 func (a *ingressActor) list(resources []string) {
 	a.state.relist()
 	a.state.plan.Trust(a.config.TrustedServices)
@@ -205,13 +208,13 @@ func (a *ingressActor) list(resources []string) {
 	now := a.config.Hub.Snapshot()
 	for _, resource := range resources {
 		for _, r := range now.List(resource, "") {
-			a.see(journal.Changed{New: r})
+			a.observe(journal.Changed{New: r})
 		}
 	}
 }
 
-// see decodes only the objects whose content the plan needs.
-func (a *ingressActor) see(c journal.Changed) {
+// observe passes a change to the plan. It decodes only the objects whose content the plan needs.
+func (a *ingressActor) observe(c journal.Changed) {
 	r := cmp.Or(c.New, c.Old)
 	switch r.Key.Resource {
 	case nodes:

@@ -30,8 +30,8 @@ const (
 	// startupReserve is how long a starting agent leaves a port to the host process that had it
 	// before, because after a reboot that process may start later.
 	startupReserve = time.Minute
-	// stable is how long the proxy must run before earlier failures are forgotten.
-	stable = time.Minute
+	// stableAfter is how long the proxy must run before earlier failures are forgotten.
+	stableAfter = time.Minute
 )
 
 // state is the actor's state machine. Its methods read no clock and do no I/O.
@@ -41,7 +41,7 @@ type state struct {
 	settings table.Settings
 	lookup   ingress.Lookup
 	nodes    func() []*corev1.Node
-	plan     *ingress.Plan
+	plan     *ingress.Plan // computes the proxy's route table from the watched objects
 
 	proxy  proxyState
 	report reportState
@@ -50,14 +50,15 @@ type state struct {
 }
 
 type proxyState struct {
-	applying bool     // an update is in flight
-	resting  bool     // a failure is being waited out
-	timer    uint64   // identifies the retryApply that is due
-	retry    bool     // the next update is sent even if nothing has changed
-	reset    bool     // the next update must hold the whole table
-	running  bool     // a proxy may be running
-	ports    []uint16 // that the last update asked for
-	// yielded names the pods and Services to which the last update left a port.
+	applying       bool     // an update is in flight
+	backingOff     bool     // waiting to retry after a failure
+	timer          uint64   // identifies the retryApply that is due
+	forceUpdate    bool     // the next update is sent even if nothing has changed
+	needsFullTable bool     // the next update must hold the whole table
+	running        bool     // a proxy may be running
+	ports          []uint16 // that the last update asked for
+	// yielded are the ports that the last update left closed, each with the pod, Service or host process that uses
+	// it.
 	yielded map[uint16]string
 	// reserved are the ports that a host process had before the agent started.
 	reserved []uint16
@@ -66,6 +67,7 @@ type proxyState struct {
 	failedAt time.Time
 }
 
+// reportState tracks the writing of the proxy's status to an annotation of the Node.
 type reportState struct {
 	status   *ingressapi.NodeStatus // nil before the first update has ended
 	busy     bool                   // a write is in flight, or is being waited out
@@ -97,6 +99,7 @@ func (warn) effect()        {}
 func (send) effect()        {}
 func (wait) effect()        {}
 
+// newState assumes that the previous agent left a proxy running, and reads its port conflicts from the Node.
 func newState(node string, disabled bool, settings table.Settings, lookup ingress.Lookup, nodes func() []*corev1.Node) *state {
 	s := &state{node: node, disabled: disabled, settings: settings, lookup: lookup, nodes: nodes, proxy: proxyState{running: true}}
 	if n := s.ownNode(); n != nil {
@@ -118,63 +121,64 @@ func (s *state) ownNode() *corev1.Node {
 
 // relist starts an empty plan, which the caller then fills.
 func (s *state) relist() {
-	s.plan, s.proxy.reset = ingress.NewPlan(s.node, s.lookup), true
+	s.plan, s.proxy.needsFullTable = ingress.NewPlan(s.node, s.lookup), true
 }
 
 // next returns what to do after any message.
 func (s *state) next() []effect {
+	// Drains are checked before sync, because a new update blocks them, and after it, because it flushes the plan.
 	return slices.Concat(s.releaseDrains(), s.sync(), s.releaseDrains(), s.scan(), s.writeStatus())
 }
 
 // sync sends the proxy what has changed.
 func (s *state) sync() []effect {
-	p := &s.proxy
-	if p.applying || p.resting {
+	proxy := &s.proxy
+	if proxy.applying || proxy.backingOff {
 		return nil
 	}
 	if s.plan.Empty() {
-		if p.ports, p.yielded = nil, nil; !p.running {
+		if proxy.ports, proxy.yielded = nil, nil; !proxy.running {
 			return nil
 		}
-		p.applying, p.running, p.reset = true, false, true
+		proxy.applying, proxy.running, proxy.needsFullTable = true, false, true
 		return []effect{stopProxy{}}
 	}
-	update, changed := s.plan.Flush(p.reset)
+	update, changed := s.plan.Flush(proxy.needsFullTable)
 	update.Settings = s.settings
 	var ports []uint16
 	yielded := map[uint16]string{}
 	for _, l := range s.plan.Listeners() {
-		if holder := s.plan.Holder(l.Port, p.yielded[l.Port], s.nodes); holder != "" {
+		if holder := s.plan.Holder(l.Port, proxy.yielded[l.Port], s.nodes); holder != "" {
 			yielded[l.Port] = holder
-		} else if slices.Contains(p.reserved, l.Port) {
+		} else if slices.Contains(proxy.reserved, l.Port) {
 			yielded[l.Port] = ingress.HostProcess
 		} else {
 			update.Listeners, ports = append(update.Listeners, l), append(ports, l.Port)
 		}
 	}
-	if !changed && !p.retry && slices.Equal(ports, p.ports) && maps.Equal(yielded, p.yielded) {
+	if !changed && !proxy.forceUpdate && slices.Equal(ports, proxy.ports) && maps.Equal(yielded, proxy.yielded) {
 		return nil
 	}
-	p.applying, p.running, p.reset, p.retry, p.ports, p.yielded = true, true, false, false, ports, yielded
+	proxy.applying, proxy.running, proxy.needsFullTable, proxy.forceUpdate, proxy.ports, proxy.yielded = true, true, false, false, ports, yielded
 	return []effect{applyUpdate{update}}
 }
 
 // applied handles the result of an update, or of stopping the proxy.
 func (s *state) applied(m applied, now time.Time) (todo []effect) {
-	p := &s.proxy
-	p.applying = false
+	proxy := &s.proxy
+	proxy.applying = false
 	if errors.Is(m.err, ingress.ErrNeedsTable) {
-		p.reset = true
+		proxy.needsFullTable = true
 		return nil
 	}
 	status := ingressapi.NodeStatus{Disabled: s.disabled, Ports: m.result.Listening, Conflicts: map[uint16]string{}}
-	maps.Copy(status.Conflicts, p.yielded)
+	maps.Copy(status.Conflicts, proxy.yielded)
 	for _, port := range m.result.InUse {
 		status.Conflicts[port] = ingress.HostProcess
 	}
 	switch {
 	case m.err != nil:
-		status.Ports, status.Error, p.running = nil, m.err.Error(), true
+		status.Ports, status.Error, proxy.running = nil, m.err.Error(), true
 		todo = s.failed(now)
 	case len(m.result.InUse) > 0:
 		todo = s.retryAfter(portCheck)
@@ -186,13 +190,14 @@ func (s *state) proxyLost(now time.Time) []effect {
 	return append(s.failed(now), warn{"the ingress proxy exited, restarting it", "its control connection closed"})
 }
 
+// failed schedules a retry with backoff, which sends the whole table.
 func (s *state) failed(now time.Time) []effect {
 	p := &s.proxy
-	if now.Sub(p.failedAt) > stable {
+	if now.Sub(p.failedAt) > stableAfter {
 		p.failures = 0
 	}
 	p.failures++
-	p.failedAt, p.reset, p.resting = now, true, true
+	p.failedAt, p.needsFullTable, p.backingOff = now, true, true
 	return s.retryAfter(backoff.Delay(p.failures, retryMin, retryMax))
 }
 
@@ -203,21 +208,21 @@ func (s *state) retryAfter(d time.Duration) []effect {
 
 func (s *state) retryApply(m retryApply) {
 	if m.timer == s.proxy.timer {
-		s.proxy.resting, s.proxy.retry = false, true
+		s.proxy.backingOff, s.proxy.forceUpdate = false, true
 	}
 }
 
 // setStatus records a new status, and logs the problems that the previous status did not have.
 func (s *state) setStatus(status ingressapi.NodeStatus) (todo []effect) {
-	var was ingressapi.NodeStatus
+	var previous ingressapi.NodeStatus
 	if s.report.status != nil {
-		was = *s.report.status
+		previous = *s.report.status
 	}
-	if status.Error != "" && status.Error != was.Error {
+	if status.Error != "" && status.Error != previous.Error {
 		todo = append(todo, warn{"cannot run the ingress proxy", status.Error})
 	}
 	for _, port := range slices.Sorted(maps.Keys(status.Conflicts)) {
-		if holder := status.Conflicts[port]; holder != was.Conflicts[port] {
+		if holder := status.Conflicts[port]; holder != previous.Conflicts[port] {
 			todo = append(todo, warn{"the ingress does not serve one of its ports", fmt.Sprintf("%s uses port %d", holder, port)})
 		}
 	}
@@ -234,7 +239,7 @@ func (s *state) writeStatus() []effect {
 	}
 	status := *r.status
 	if s.host.watched && !s.plan.Empty() {
-		if !s.host.known {
+		if !s.host.scannedOnce {
 			return nil
 		}
 		status.Addresses = s.host.addresses
@@ -251,6 +256,7 @@ func (s *state) writeStatus() []effect {
 	return []effect{commit{command.Replace(node, updated)}}
 }
 
+// reported handles the result of writeStatus.
 func (s *state) reported(results []command.Result, err error) (todo []effect) {
 	r := &s.report
 	if err == nil {

@@ -15,23 +15,23 @@ import (
 // repeatInterval is the time between the Events of a lasting warning.
 const repeatInterval = 5 * time.Minute
 
-// inspected takes the host's health. A problem is logged when it appears, and a warning is
-// also queued for an Event then.
-func (m *machine) inspected(h host.Health) {
+// recordHealth stores the result of a host inspection. A new problem is logged, and a new warning is also queued
+// for an Event.
+func (m *machine) recordHealth(h host.Health) {
 	for _, b := range h.Blockers {
 		if !slices.Contains(m.state.health.Blockers, b) {
 			m.config.Log.Error("the node is not Ready", slog.String("cause", b))
 		}
 	}
-	due := m.work.Now().Sub(m.repeated) >= repeatInterval
-	if due {
-		m.repeated = m.work.Now()
+	repeatDue := m.work.Now().Sub(m.warningsRepeatedAt) >= repeatInterval
+	if repeatDue {
+		m.warningsRepeatedAt = m.work.Now()
 	}
 	for _, w := range h.Warnings {
 		if !slices.Contains(m.state.health.Warnings, w) {
 			m.config.Log.Warn("found a problem on the host", slog.String("reason", w.Reason), slog.String("problem", w.Message))
 			m.state.warn(w)
-		} else if w.Repeat && due {
+		} else if w.Repeat && repeatDue {
 			m.state.warn(w)
 		}
 	}

@@ -45,23 +45,23 @@ func New(c Config) actor.Producer {
 }
 
 type machine struct {
-	config      Config
-	work        mailbox.Work
-	writer      *writer.Writer
-	state       state
-	watch       feed.NodeWatch
-	unsubscribe func()
-	checking    bool
-	deferred    bool      // a recheckFault is pending
-	polling     bool      // a pollPlugin is pending
-	listing     bool      // the runtime's images are being listed
-	reported    time.Time // when the status was last written
-	removed     bool      // the node's removal from its cluster has been logged
-	registering bool      // the pending commit writes the Registration
-	compared    bool      // the Node has been checked for settings that it cannot take
+	config           Config
+	work             mailbox.Work
+	writer           *writer.Writer
+	state            state
+	watch            feed.NodeWatch
+	unsubscribe      func()
+	checking         bool
+	deferred         bool      // a recheckFault is pending
+	polling          bool      // a pollPlugin is pending
+	listing          bool      // the runtime's images are being listed
+	reportedAt       time.Time // when the status was last written
+	removalLogged    bool      // the node's removal from its cluster has been logged
+	registering      bool      // the pending commit writes the Registration
+	settingsCompared bool      // the Node has been checked for settings that it cannot take
 
-	warningsSent int       // how many of state.warnings are in the pending commit
-	repeated     time.Time // when lasting warnings were last repeated
+	warningsSent       int       // how many of state.warnings are in the pending commit
+	warningsRepeatedAt time.Time // when lasting warnings were last repeated
 }
 
 // The actor's internal messages.
@@ -70,11 +70,11 @@ type (
 	alone   struct{} // the wait for a leader has timed out
 	check   struct{} // the periodic check is due
 	checked struct {
-		facts   host.Facts
-		err     error // of facts
-		devices map[string]container.Offer
-		runtime string
-		down    error // of the runtime
+		facts      host.Facts
+		err        error // of facts
+		devices    map[string]container.Offer
+		runtime    string
+		runtimeErr error // of the runtime
 
 		reserved []byte // the value of [api.ReservedAnnotation]
 		scanErr  error
@@ -120,7 +120,7 @@ func (m *machine) Receive(ctx actor.Context) {
 	case netproxy.PodNetwork:
 		m.state.podNetwork = msg.Way
 		m.reconcile(ctx)
-	case netproxy.Barred:
+	case netproxy.Barred: // a host firewall blocks pod traffic
 		for _, b := range msg.By {
 			m.state.warn(host.Warning{Reason: "FirewallKeepsPodsOut", Message: b.String()})
 		}
@@ -137,7 +137,7 @@ func (m *machine) Receive(ctx actor.Context) {
 		m.checked(ctx, msg)
 	case listed:
 		if m.listing = false; msg.err == nil { // otherwise keep the previous list
-			m.state.images, m.state.listed = largest(msg.images), true
+			m.state.images, m.state.imagesKnown = largestImages(msg.images), true
 			m.reconcile(ctx)
 		}
 	case pollPlugin:
@@ -158,6 +158,7 @@ func (m *machine) Receive(ctx actor.Context) {
 	}
 }
 
+// begin starts the watches and the periodic check, once.
 func (m *machine) begin(ctx actor.Context) {
 	if m.watch != nil {
 		return // already started
@@ -182,6 +183,7 @@ func (m *machine) follow(ctx actor.Context) {
 // checkTimeout limits a check of the host and the runtime.
 const checkTimeout = 4 * time.Second
 
+// check reads the state of the host and the runtime in the background. The result is a checked message.
 func (m *machine) check(ctx actor.Context) {
 	if m.checking {
 		return
@@ -194,7 +196,7 @@ func (m *machine) check(ctx actor.Context) {
 		defer cancel()
 		var r checked
 		r.facts, r.err = host.Facts(c)
-		r.runtime, r.down = runtime.Version(c)
+		r.runtime, r.runtimeErr = runtime.Version(c)
 		if devices != nil {
 			r.devices = devices()
 		}
@@ -211,14 +213,15 @@ func (m *machine) check(ctx actor.Context) {
 	})
 }
 
+// checked records the result of a check, and lets the steps that failed since the last check run again.
 func (m *machine) checked(ctx actor.Context, c checked) {
 	m.checking = false
-	m.inspected(c.health)
+	m.recordHealth(c.health)
 	if c.err != nil && m.state.factsErr == nil {
 		m.config.Log.Warn("failed to read host information", slog.Any("error", c.err))
 	}
 	if c.err == nil { // otherwise keep the previous facts until the next check
-		m.state.facts, m.state.checked = c.facts, true
+		m.state.facts, m.state.factsKnown = c.facts, true
 	}
 	m.state.factsErr, m.state.devices = c.err, c.devices
 	if port := m.config.KubeletPort; port != nil {
@@ -230,17 +233,17 @@ func (m *machine) checked(ctx actor.Context, c checked) {
 		m.config.Log.Warn("failed to list the host's listening ports, which Services must not take over", slog.Any("error", c.scanErr))
 	}
 	m.state.scanErr, m.state.reserveTried = c.scanErr, false
-	if c.down != nil && m.state.runtimeErr == nil {
-		m.config.Log.Warn("container runtime is not responding", slog.Any("error", c.down))
+	if c.runtimeErr != nil && m.state.runtimeErr == nil {
+		m.config.Log.Warn("container runtime is not responding", slog.Any("error", c.runtimeErr))
 	}
-	if c.down == nil && m.state.runtimeErr != nil {
+	if c.runtimeErr == nil && m.state.runtimeErr != nil {
 		m.config.Log.Info("container runtime is responding again")
 		m.state.configured = false // the runtime may have restarted
 	}
-	m.state.runtime, m.state.runtimeErr = c.runtime, c.down
+	m.state.runtime, m.state.runtimeErr = c.runtime, c.runtimeErr
 	m.state.configureFailed, m.state.registerTried = false, false
 	m.state.ipv6Refused, m.state.recheck = false, m.config.Network.CNI || m.config.CNIChain
-	if runtime := m.config.Runtime; c.down == nil && !m.listing { // a separate call, because a pull can block it
+	if runtime := m.config.Runtime; c.runtimeErr == nil && !m.listing { // a separate call, because a pull can block it
 		m.listing = true
 		m.work.Go(ctx, func(c context.Context) any {
 			images, err := runtime.Images(c)
@@ -250,9 +253,10 @@ func (m *machine) checked(ctx actor.Context, c checked) {
 	m.reconcile(ctx)
 }
 
+// configured handles the result of configuring the runtime's pod network.
 func (m *machine) configured(ctx actor.Context, c configured) {
 	before := m.state.networkErr
-	if w, warn := m.state.takeResult(c.err); warn {
+	if w, warn := m.state.recordConfigureResult(c.err); warn {
 		m.config.Log.Warn("failed to configure IPv6 for the pod network", slog.Any("error", m.state.ipv6Err))
 		m.state.warn(w)
 	}
@@ -304,22 +308,22 @@ func (m *machine) node(ctx actor.Context) *corev1.Node {
 
 // report writes the next pending change of the Node.
 func (m *machine) report(ctx actor.Context) {
-	if !m.state.checked || m.writer.Busy() || m.deferReport(ctx) {
+	if !m.state.factsKnown || m.writer.Busy() || m.deferReport(ctx) {
 		return
 	}
 	now := m.work.Now()
 	key := api.Key{Resource: "nodes", Name: m.config.Node}
 	node := m.node(ctx)
 	if node == nil && m.config.Joined {
-		if !m.removed {
-			m.removed = true
+		if !m.removalLogged {
+			m.removalLogged = true
 			m.config.Log.Error("this node was removed from its cluster: to add it back, run \"troupe down --purge\" and join with a new token")
 		}
 		return
 	}
-	m.removed = false
+	m.removalLogged = false
 	if node == nil {
-		m.reported = now
+		m.reportedAt = now
 		fresh := m.state.newNode(now)
 		m.writer.Commit(ctx, command.Change{Op: command.Create, Key: key, Object: fresh})
 		return
@@ -328,8 +332,8 @@ func (m *machine) report(ctx actor.Context) {
 		m.writer.Commit(ctx, command.Replace(node, renumbered))
 		return
 	}
-	if !m.compared {
-		m.compared = true
+	if !m.settingsCompared {
+		m.settingsCompared = true
 		if w, ignored := m.config.Registration.ignoredSettings(node, m.config.Network.DualStack()); ignored {
 			m.config.Log.Warn("a setting does not apply to the existing node", slog.String("problem", w.Message))
 			m.state.warn(w)
@@ -340,12 +344,12 @@ func (m *machine) report(ctx actor.Context) {
 		m.writer.Commit(ctx, command.Replace(node, registered))
 		return
 	}
-	if annotated := m.state.reserve(node); annotated != nil {
+	if annotated := m.state.withReserved(node); annotated != nil {
 		m.writer.Commit(ctx, command.Replace(node, annotated))
 		return
 	}
 	var changes []command.Change
-	if labeled := m.state.labeled(node); labeled != nil {
+	if labeled := m.state.withLabels(node); labeled != nil {
 		if m.config.Registration.ExternalCloud || m.config.Network.CNI { // the status needs the version that results from this
 			m.writer.Commit(ctx, command.Replace(node, labeled))
 			return
@@ -353,9 +357,9 @@ func (m *machine) report(ctx actor.Context) {
 		changes = append(changes, command.Replace(node, labeled))
 	}
 	status := m.state.status(node, now)
-	if statusChanged(node.Status, status) || m.reported.IsZero() || now.Sub(m.reported) >= reportEvery {
-		m.reported = now
-		var version uint64
+	if statusChanged(node.Status, status) || m.reportedAt.IsZero() || now.Sub(m.reportedAt) >= reportEvery {
+		m.reportedAt = now
+		var version uint64 // the resourceVersion precondition, which protects other writers' fields; 0: none
 		// Controllers write the attached volumes only once, and the cloud's addresses only every few minutes.
 		// A network add-on sets the condition NetworkUnavailable once, just as the node becomes Ready.
 		if node.Annotations[api.AttachAnnotation] != "" || m.config.Registration.ExternalCloud || m.config.Network.CNI {
@@ -404,6 +408,7 @@ func (m *machine) event(kind, reason, message string, now time.Time) command.Cha
 // retryDelay follows a rejected report.
 const retryDelay = time.Second
 
+// committed handles the result of a write, and continues with the next.
 func (m *machine) committed(ctx actor.Context, c *command.Committed) {
 	done, results, err, ok := m.writer.Committed(ctx, c)
 	if !ok {

@@ -54,10 +54,10 @@ func essentials(n container.Network) container.Network {
 	return container.Network{PodCIDR: n.PodCIDR, ClusterCIDR: n.ClusterCIDR, ServiceCIDR: n.ServiceCIDR, DNS: n.DNS}
 }
 
-// takeResult records the result of configuring the runtime. After a failure with IPv6 the runtime is
+// recordConfigureResult records the result of configuring the runtime. After a failure with IPv6 the runtime is
 // configured without it, so that the node does not lose its IPv4 pods. If that works, IPv6 was the cause,
 // and the result is a warning, once for each error.
-func (s *state) takeResult(err error) (_ host.Warning, warn bool) {
+func (s *state) recordConfigureResult(err error) (_ host.Warning, warn bool) {
 	s.configuring = false
 	withIPv6 := s.network.PodCIDR6.IsValid()
 	if err != nil && withIPv6 && !errors.Is(err, container.ErrNotReady) {

@@ -10,13 +10,13 @@ import (
 // another pod range. It returns false if the node's subnet is in the range. The range of a
 // multi-node cluster never changes.
 func (s *state) movedPodCIDR(n *corev1.Node) (netip.Prefix, bool) {
-	all := s.config.ClusterCIDR
-	own, err := netip.ParsePrefix(n.Spec.PodCIDR)
-	inRange := all.Contains(own.Addr()) && all.Bits() <= own.Bits()
-	if s.config.Joined || err != nil || !all.IsValid() || inRange {
+	clusterCIDR := s.config.ClusterCIDR
+	nodeCIDR, err := netip.ParsePrefix(n.Spec.PodCIDR)
+	inRange := clusterCIDR.Contains(nodeCIDR.Addr()) && clusterCIDR.Bits() <= nodeCIDR.Bits()
+	if s.config.Joined || err != nil || !clusterCIDR.IsValid() || inRange {
 		return netip.Prefix{}, false
 	}
-	return netip.PrefixFrom(all.Masked().Addr(), max(own.Bits(), all.Bits())), true
+	return netip.PrefixFrom(clusterCIDR.Masked().Addr(), max(nodeCIDR.Bits(), clusterCIDR.Bits())), true
 }
 
 // renumbered returns n with the subnet of movedPodCIDR, or nil if it keeps its own.

@@ -41,11 +41,11 @@ type state struct {
 	facts           host.Facts
 	devices         map[string]container.Offer // by resource
 	images          []corev1.ContainerImage
-	listed          bool   // images are known
+	imagesKnown     bool   // images are known
 	factsErr        error  // of the last attempt to read facts
 	runtime         string // the runtime's version
 	runtimeErr      error  // set while the runtime is not responding
-	checked         bool   // facts are known
+	factsKnown      bool   // facts are known
 	mtu             int    // for pods, as the routes to other nodes require; 0: that of the default route
 	podNetwork      string // a new value for [api.PodNetworkLabel], until it is written
 	network         container.Network
@@ -105,17 +105,17 @@ func (s *state) newNode(now time.Time) *corev1.Node {
 	if registered := s.register(n); registered != nil {
 		n = registered
 	}
-	if annotated := s.reserve(n); annotated != nil {
+	if annotated := s.withReserved(n); annotated != nil {
 		n = annotated
 	}
 	n.Status = s.status(n, now)
 	return n
 }
 
-// reserve is n with the current reserved endpoints, or nil if there is nothing to write.
-// They are written before the status, so that no load balancer uses a Ready node's reserved
-// ports, but only once for each scan, so that a refusal does not hold the status back.
-func (s *state) reserve(n *corev1.Node) *corev1.Node {
+// withReserved returns n annotated with the host's reserved endpoints, which Services must not take over, or nil
+// if there is nothing to write. They are written before the status, so that no load balancer uses a Ready node's
+// reserved ports, but only once for each scan, so that a refusal does not hold the status back.
+func (s *state) withReserved(n *corev1.Node) *corev1.Node {
 	if s.reserved == "" || s.reserveTried || n.Annotations[api.ReservedAnnotation] == s.reserved {
 		return nil
 	}
@@ -125,8 +125,8 @@ func (s *state) reserve(n *corev1.Node) *corev1.Node {
 	return n
 }
 
-// labeled returns a copy of n with its missing labels and annotations, or nil if none is missing.
-func (s *state) labeled(n *corev1.Node) *corev1.Node {
+// withLabels returns a copy of n with its missing labels and annotations, or nil if none is missing.
+func (s *state) withLabels(n *corev1.Node) *corev1.Node {
 	labels := s.labels(n.Labels)
 	if containsAll(n.Labels, labels) && containsAll(n.Annotations, s.config.Annotations) {
 		return nil
@@ -167,7 +167,7 @@ func (s *state) status(n *corev1.Node, now time.Time) corev1.NodeStatus {
 		st.Capacity[corev1.ResourceName(name)] = *resource.NewQuantity(offer.All, resource.DecimalSI)
 		st.Allocatable[corev1.ResourceName(name)] = *resource.NewQuantity(offer.Healthy, resource.DecimalSI)
 	}
-	if s.listed {
+	if s.imagesKnown {
 		st.Images = s.images
 	}
 	st.Addresses = s.addresses(n)
@@ -200,20 +200,20 @@ func (s *state) declaredFeatures(n *corev1.Node) []string {
 	return slices.DeleteFunc(declared, func(f string) bool { return !slices.Contains(n.Status.DeclaredFeatures, f) })
 }
 
-// largest returns the images for status.images. The scheduler prefers nodes that have a pod's images.
-func largest(images []container.Image) (told []corev1.ContainerImage) {
+// largestImages returns the images for status.images. The scheduler prefers nodes that have a pod's images.
+func largestImages(images []container.Image) (result []corev1.ContainerImage) {
 	slices.SortStableFunc(images, func(a, b container.Image) int { return cmp.Compare(b.Size, a.Size) })
 	for _, i := range images[:min(len(images), imagesMax)] {
 		names := slices.Concat(i.Names, i.Digests)
-		told = append(told, corev1.ContainerImage{Names: names[:min(len(names), namesMax)], SizeBytes: i.Size})
+		result = append(result, corev1.ContainerImage{Names: names[:min(len(names), namesMax)], SizeBytes: i.Size})
 	}
-	return told
+	return result
 }
 
 func (s *state) capacity(n *corev1.Node) (all, allocatable corev1.ResourceList) {
 	pods := cmp.Or(s.config.MaxPods, podsMax)
-	if part, err := netip.ParsePrefix(n.Spec.PodCIDR); err == nil && part.Addr().Is4() && pods > podsMax {
-		pods = min(pods, 1<<(32-part.Bits())-3) // without the network, broadcast and gateway addresses
+	if podCIDR, err := netip.ParsePrefix(n.Spec.PodCIDR); err == nil && podCIDR.Addr().Is4() && pods > podsMax {
+		pods = min(pods, 1<<(32-podCIDR.Bits())-3) // without the network, broadcast and gateway addresses
 	}
 	all, allocatable = s.facts.Capacity()
 	all[corev1.ResourcePods] = *resource.NewQuantity(pods, resource.DecimalSI)
@@ -224,11 +224,12 @@ func (s *state) capacity(n *corev1.Node) (all, allocatable corev1.ResourceList) 
 // conditions returns the node conditions with kubelet's order and wording. Ready is last.
 func (s *state) conditions(n *corev1.Node) []corev1.NodeCondition {
 	f := s.facts
-	pressure := func(t corev1.NodeConditionType, free, least int64, bad, good [2]string) corev1.NodeCondition {
+	// bad and good are the reason and message with and without pressure.
+	pressure := func(t corev1.NodeConditionType, free, threshold int64, bad, good [2]string) corev1.NodeCondition {
 		if slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Type == t && c.Status == corev1.ConditionTrue }) {
-			least += least / 5 // hysteresis
+			threshold += threshold / 5 // hysteresis
 		}
-		if free < least {
+		if free < threshold {
 			return corev1.NodeCondition{Type: t, Status: corev1.ConditionTrue, Reason: bad[0], Message: bad[1]}
 		}
 		return corev1.NodeCondition{Type: t, Status: corev1.ConditionFalse, Reason: good[0], Message: good[1]}
@@ -309,14 +310,14 @@ func withoutHeartbeats(s corev1.NodeStatus) corev1.NodeStatus {
 }
 
 // transitions returns the conditions that have changed to or from True.
-func transitions(before, after corev1.NodeStatus) (now []corev1.NodeCondition) {
+func transitions(before, after corev1.NodeStatus) (changed []corev1.NodeCondition) {
 	for _, c := range after.Conditions {
 		was := slices.ContainsFunc(before.Conditions, func(b corev1.NodeCondition) bool {
 			return b.Type == c.Type && b.Status == corev1.ConditionTrue
 		})
 		if was != (c.Status == corev1.ConditionTrue) {
-			now = append(now, c)
+			changed = append(changed, c)
 		}
 	}
-	return now
+	return changed
 }

@@ -57,15 +57,15 @@ type World struct {
 	Lease   Lease
 	Probes  *Probes
 	Host    host.Facts
-	host    sync.Mutex // guards Host, which the agent reads
+	hostMu  sync.Mutex // guards Host, which the agent reads
 	DNS     dnsfake.Server
 
 	Leaderless atomic.Bool // drops the node's requests to the registry
 	Unwoken    atomic.Bool // suppresses notifications about the Node object
 
-	agent *agent.Agent // runs the node tree
-	gate  *actor.PID
-	lives int
+	agent       *agent.Agent // runs the node tree
+	gate        *actor.PID   // the actor that runs authorize
+	agentStarts int
 }
 
 // Run starts both trees in a synctest bubble, waits until the node is Ready, and calls body.
@@ -96,7 +96,7 @@ func Run(t *testing.T, body func(w *World)) {
 // StartAgent starts a new node tree, which adopts what the previous agent left.
 func (w *World) StartAgent() {
 	w.T.Helper()
-	w.lives++
+	w.agentStarts++
 	c := w.Agent.Config
 	c.Node, c.Features = Node, agent.Features{{Gates: features.All()}} // a current agent, without the actors that need a host
 	w.agent = agent.New(c)
@@ -139,20 +139,20 @@ func (w *World) authorize(ctx actor.Context) {
 	message := ctx.Message()
 	switch m := message.(type) {
 	case *command.Commit:
-		judged := *m
-		judged.Changes = slices.Clone(m.Changes)
-		for i, c := range judged.Changes {
+		forwarded := *m
+		forwarded.Changes = slices.Clone(m.Changes)
+		for i, c := range forwarded.Changes {
 			if node, ok := c.Object.(*corev1.Node); ok && c.Op == command.Create {
 				node = node.DeepCopy()
 				node.Annotations = map[string]string{pki.MachineAnnotation: machineID}
-				judged.Changes[i].Object = node
+				forwarded.Changes[i].Object = node
 				continue
 			}
 			if err := rights.Write(w.Journal.Hub(), who, c); apierrors.IsForbidden(err) {
 				w.T.Errorf("the node tree asks for more than its right: %v", err)
 			}
 		}
-		message = &judged
+		message = &forwarded
 	case *command.Sync:
 	default:
 		return
@@ -414,8 +414,8 @@ func listWithRetry[T any](list func(context.Context) ([]T, error)) []T {
 
 // ChangeHost changes the host's facts while the agent runs.
 func (w *World) ChangeHost(change func(*host.Facts)) {
-	w.host.Lock()
-	defer w.host.Unlock()
+	w.hostMu.Lock()
+	defer w.hostMu.Unlock()
 	change(&w.Host)
 }
 
@@ -438,8 +438,8 @@ func (w *World) Nothing() {
 type facts struct{ w *World }
 
 func (f facts) Facts(context.Context) (host.Facts, error) {
-	f.w.host.Lock()
-	defer f.w.host.Unlock()
+	f.w.hostMu.Lock()
+	defer f.w.hostMu.Unlock()
 	return f.w.Host, nil
 }
 

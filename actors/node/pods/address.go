@@ -7,11 +7,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// readdress makes the workers report their pods' status again if node has new InternalIPs. The
+// resendOnAddressChange makes the workers report their pods' status again if node has new InternalIPs. The
 // status has them as hostIPs, and as podIPs of a hostNetwork pod. While the host has no
 // address, pods keep the last one.
-func (s *state) readdress(node *corev1.Node) (todo []effect) {
-	if is := internalIPs(node); len(is) == 0 || s.node == nil || slices.Equal(is, internalIPs(s.node)) {
+func (s *state) resendOnAddressChange(node *corev1.Node) (todo []effect) {
+	if ips := internalIPs(node); len(ips) == 0 || s.node == nil || slices.Equal(ips, internalIPs(s.node)) {
 		return nil
 	}
 	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {

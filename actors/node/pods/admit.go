@@ -29,13 +29,13 @@ func (s *state) admit() (todo []effect) {
 	if !s.listing.done || s.node == nil || len(s.node.Status.Allocatable) == 0 {
 		return nil // the running pods or the allocatable resources are not known yet
 	}
-	var fresh []*entry
+	var undecided []*entry
 	for _, e := range s.entries {
 		if !e.admissionDone {
-			fresh = append(fresh, e)
+			undecided = append(undecided, e)
 		}
 	}
-	if len(fresh) == 0 {
+	if len(undecided) == 0 {
 		return nil
 	}
 	used := fit.New[types.UID]()
@@ -44,10 +44,10 @@ func (s *state) admit() (todo []effect) {
 			used.Add(uid, e.demand())
 		}
 	}
-	slices.SortFunc(fresh, func(a, b *entry) int {
+	slices.SortFunc(undecided, func(a, b *entry) int {
 		return cmp.Or(a.pod.CreationTimestamp.Compare(b.pod.CreationTimestamp.Time), api.KeyOf(a.pod).Compare(api.KeyOf(b.pod)))
 	})
-	for _, e := range fresh {
+	for _, e := range undecided {
 		e.admissionDone = true
 		if e.gone || skipsAdmission(e.pod) {
 			continue
@@ -56,14 +56,14 @@ func (s *state) admit() (todo []effect) {
 			used.Add(e.pod.UID, fit.Of(e.pod))
 			continue
 		}
-		todo = append(todo, note{e.pod, e.rejection.Reason, e.rejection.Message})
+		todo = append(todo, recordWarning{e.pod, e.rejection.Reason, e.rejection.Message})
 	}
 	return todo
 }
 
 // nodeChanged stores the Node, and admits the pods that were waiting for it.
 func (s *state) nodeChanged(node *corev1.Node) []effect {
-	readdressed := s.readdress(node)
+	readdressed := s.resendOnAddressChange(node)
 	s.node = node
 	var waiting []*entry
 	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
@@ -78,8 +78,8 @@ func (s *state) nodeChanged(node *corev1.Node) []effect {
 	return todo
 }
 
-// rejected returns the status of a pod that failed admission.
-func (e *entry) rejected() *corev1.PodStatus {
+// rejectedStatus returns the status of a pod that failed admission.
+func (e *entry) rejectedStatus() *corev1.PodStatus {
 	status := e.pod.Status.DeepCopy()
 	status.Phase, status.Reason, status.Message = corev1.PodFailed, e.rejection.Reason, "Pod was rejected: "+e.rejection.Message
 	status.ObservedGeneration = e.pod.Generation

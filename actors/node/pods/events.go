@@ -27,20 +27,20 @@ type eventKey struct {
 
 // event is a stored or pending Event.
 type event struct {
-	about       eventKey
+	key         eventKey
 	name        string // of the Event object
 	meta        metav1.ObjectMeta
 	pod         corev1.ObjectReference
 	count       int32
 	first, last time.Time
-	stored      bool
-	dirty       bool
+	stored      bool // the Event object exists
+	dirty       bool // it is queued for writing
 }
 
 // events aggregates the Events about pods.
 type events struct {
 	node  string
-	known map[eventKey]*event
+	byKey map[eventKey]*event
 	order []eventKey // oldest first
 	dirty []*event
 }
@@ -48,35 +48,35 @@ type events struct {
 // add records a note. suffix makes a new Event's name unique. As in Kubernetes, names sort by time, because
 // clients list Events by name and their timestamps have only seconds.
 func (e *events) add(n pod.Note, suffix string) {
-	a := eventKey{n.Pod.UID, n.Container, n.Type, n.Reason, n.Message}
-	v := e.known[a]
-	if v == nil || n.At.Sub(v.last) > eventWindow {
-		if v == nil {
-			e.order = append(e.order, a)
+	key := eventKey{n.Pod.UID, n.Container, n.Type, n.Reason, n.Message}
+	ev := e.byKey[key]
+	if ev == nil || n.At.Sub(ev.last) > eventWindow {
+		if ev == nil {
+			e.order = append(e.order, key)
 		}
-		v = &event{
-			about: a, name: fmt.Sprintf("%s.%016x.%s", n.Pod.Name, n.At.UnixNano(), suffix), first: n.At,
+		ev = &event{
+			key: key, name: fmt.Sprintf("%s.%016x.%s", n.Pod.Name, n.At.UnixNano(), suffix), first: n.At,
 			pod: corev1.ObjectReference{
 				Kind: "Pod", APIVersion: "v1", Namespace: n.Pod.Namespace, Name: n.Pod.Name,
 				UID: n.Pod.UID, ResourceVersion: n.Pod.ResourceVersion,
 			},
 		}
 		if n.Container != "" {
-			v.pod.FieldPath = "spec.containers{" + n.Container + "}"
+			ev.pod.FieldPath = "spec.containers{" + n.Container + "}"
 			switch pod.PartOf(n.Pod, n.Container).Role {
 			case pod.Init, pod.Sidecar:
-				v.pod.FieldPath = "spec.initContainers{" + n.Container + "}"
+				ev.pod.FieldPath = "spec.initContainers{" + n.Container + "}"
 			case pod.Ephemeral:
-				v.pod.FieldPath = "spec.ephemeralContainers{" + n.Container + "}"
+				ev.pod.FieldPath = "spec.ephemeralContainers{" + n.Container + "}"
 			}
 		}
-		e.known[a] = v
+		e.byKey[key] = ev
 	}
-	v.count++
-	v.last = n.At
-	e.markDirty(v)
+	ev.count++
+	ev.last = n.At
+	e.markDirty(ev)
 	for len(e.order) > eventsMax {
-		delete(e.known, e.order[0])
+		delete(e.byKey, e.order[0])
 		e.order = e.order[1:]
 	}
 }
@@ -110,9 +110,9 @@ func (e *events) change(v *event) command.Change {
 		TypeMeta:            metav1.TypeMeta{APIVersion: "v1", Kind: "Event"},
 		ObjectMeta:          v.meta,
 		InvolvedObject:      v.pod,
-		Reason:              v.about.reason,
-		Message:             v.about.message,
-		Type:                v.about.kind,
+		Reason:              v.key.reason,
+		Message:             v.key.message,
+		Type:                v.key.kind,
 		Source:              corev1.EventSource{Component: component, Host: e.node},
 		FirstTimestamp:      pod.Time(v.first),
 		LastTimestamp:       pod.Time(v.last),

@@ -110,8 +110,8 @@ func TestEventsAreBounded(t *testing.T) {
 	for i := range 3 * eventsMax {
 		s.recordEvent(said(types.UID(fmt.Sprint(i)), "Created", noon), fmt.Sprint(i))
 	}
-	if len(s.events.known) > eventsMax || len(s.events.dirty) > eventsMax {
-		t.Errorf("%d known, %d to write", len(s.events.known), len(s.events.dirty))
+	if len(s.events.byKey) > eventsMax || len(s.events.dirty) > eventsMax {
+		t.Errorf("%d known, %d to write", len(s.events.byKey), len(s.events.dirty))
 	}
 }
 

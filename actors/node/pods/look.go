@@ -10,13 +10,16 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// This file relists the runtime, like kubelet's PLEG. A pod's worker gets its part of the result in pod.Keep,
+// its initial message, and later in pod.Look. Resources without a Pod object are orphans.
+
 // listing tracks the relists of the node's containers, sandboxes and pod directories.
 type listing struct {
 	done     bool // at least one has succeeded
 	running  bool
 	again    bool               // another must follow the running one
 	failures int                // consecutive
-	clearing map[types.UID]bool // orphans whose resources are being removed
+	removing map[types.UID]bool // orphans whose resources are being removed
 }
 
 // relist starts a listing, or queues one if a listing is running.
@@ -26,7 +29,7 @@ func (s *state) relist() []effect {
 		return nil
 	}
 	s.listing.running = true
-	return []effect{list{}}
+	return []effect{listRuntime{}}
 }
 
 // relisted sends each worker its part of a listing, and cleans up orphans.
@@ -38,28 +41,28 @@ func (s *state) relisted(m listed) []effect {
 	}
 	s.listing.done, s.listing.failures = true, 0
 	found := map[types.UID]*pod.Found{}
-	of := func(uid types.UID) *pod.Found {
+	ensureFound := func(uid types.UID) *pod.Found {
 		if found[uid] == nil {
 			found[uid] = &pod.Found{}
 		}
 		return found[uid]
 	}
 	for _, c := range m.containers {
-		f := of(types.UID(c.Pod.UID))
+		f := ensureFound(types.UID(c.Pod.UID))
 		f.Containers = append(f.Containers, c)
 	}
-	strays := map[types.UID][]string{}
-	for _, b := range m.sandboxes {
-		uid := types.UID(b.Pod.UID)
-		if b.ID == string(uid) {
-			of(uid).Sandbox = &b
+	strays := map[types.UID][]string{} // sandboxes whose ID is not their pod's UID, so that no worker adopts them
+	for _, sandbox := range m.sandboxes {
+		uid := types.UID(sandbox.Pod.UID)
+		if sandbox.ID == string(uid) {
+			ensureFound(uid).Sandbox = &sandbox
 		} else {
-			of(uid)
-			strays[uid] = append(strays[uid], b.ID)
+			ensureFound(uid)
+			strays[uid] = append(strays[uid], sandbox.ID)
 		}
 	}
 	for _, uid := range m.files {
-		of(uid)
+		ensureFound(uid)
 	}
 	for uid := range found {
 		if e := s.entries[uid]; e != nil {
@@ -91,7 +94,7 @@ func (s *state) relisted(m listed) []effect {
 			todo = append(todo, send{uid, pod.Look{Found: f}})
 		}
 	}
-	todo = append(todo, volumes{})
+	todo = append(todo, listVolumes{})
 	if s.listing.again {
 		s.listing.again = false
 		todo = append(todo, s.relist()...)
@@ -99,14 +102,15 @@ func (s *state) relisted(m listed) []effect {
 	return todo
 }
 
+// cleanUpOrphan stops an orphan's containers gracefully, and on a later call removes its resources.
 func (s *state) cleanUpOrphan(uid types.UID, f *pod.Found, strays []string) []effect {
-	if s.listing.clearing[uid] {
+	if s.listing.removing[uid] {
 		return nil
 	}
 	if todo, stopping := s.stopOrphan(uid, f); stopping {
 		return todo
 	}
-	s.listing.clearing[uid] = true
+	s.listing.removing[uid] = true
 	c := removeOrphan{uid: uid, sandboxes: strays}
 	for _, found := range f.Containers {
 		c.containers = append(c.containers, found.ID)
@@ -119,7 +123,7 @@ func (s *state) cleanUpOrphan(uid types.UID, f *pod.Found, strays []string) []ef
 
 // cleared unmounts an orphan's volumes once its other resources are removed.
 func (s *state) cleared(m cleared) []effect {
-	delete(s.listing.clearing, m.uid)
+	delete(s.listing.removing, m.uid)
 	if m.err != nil || m.uid == "" || s.entries[m.uid] != nil {
 		return nil // the next relist finds any leftovers
 	}
@@ -134,7 +138,7 @@ func (s *state) unmountOrphans(m pod.VolumesOf) []effect {
 	}
 	var todo []effect
 	for _, uid := range m.UIDs {
-		if s.entries[uid] == nil && s.orphans[uid] == nil && !s.listing.clearing[uid] {
+		if s.entries[uid] == nil && s.orphans[uid] == nil && !s.listing.removing[uid] {
 			todo = append(todo, unmount{uid})
 		}
 	}

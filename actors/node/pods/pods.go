@@ -44,7 +44,7 @@ func New(c Config) actor.Producer {
 			children: map[types.UID]*actor.PID{}, uids: map[string]types.UID{},
 		}
 		w.state.confinement = c.Confinement
-		w.bound = follow.Changes[feed.Change]{What: "the pods of node " + c.Node, Begin: w.follow, Apply: w.changed}
+		w.podWatch = follow.Changes[feed.Change]{What: "the pods of node " + c.Node, Begin: w.follow, Apply: w.changed}
 		return w
 	}
 }
@@ -54,21 +54,21 @@ type workers struct {
 	work        mailbox.Work
 	writer      *writer.Writer
 	state       state
-	bound       follow.Changes[feed.Change]
-	begun       bool
+	podWatch    follow.Changes[feed.Change]
+	started     bool
 	node        feed.NodeWatch
 	unsubscribe func()
 	children    map[types.UID]*actor.PID
 	uids        map[string]types.UID // by the child's PID
-	unreachable bool                 // the last listing failed
+	runtimeDown bool                 // the last listing failed
 }
 
 // The actor's internal messages.
 type (
 	renoded    struct{} // the Node may have changed
 	sweep      struct{} // the periodic relist is due
-	lookAgain  struct{}
-	flushAgain struct{}
+	lookAgain  struct{} // a relist is due
+	flushAgain struct{} // a commit of the pending writes is due
 	alone      struct{} // the wait for a leader has timed out
 	listed     struct {
 		containers []container.Container
@@ -76,7 +76,7 @@ type (
 		files      []types.UID
 		err        error
 	}
-	cleared struct {
+	cleared struct { // the result of removeOrphan
 		uid types.UID
 		err error
 	}
@@ -102,7 +102,7 @@ func (w *workers) Receive(ctx actor.Context) {
 	case writer.Retry:
 		w.writer.Retry(ctx, m)
 	case follow.Woken:
-		w.bound.Read(ctx, m)
+		w.podWatch.Read(ctx, m)
 	case renoded:
 		w.readNode(ctx)
 	case container.Event:
@@ -122,7 +122,7 @@ func (w *workers) Receive(ctx actor.Context) {
 		w.apply(ctx, append(w.state.relist(), wait{w.config.Sweep, sweep{}}))
 	case flushAgain:
 		w.apply(ctx, []effect{flush{}})
-	case pod.Hello:
+	case pod.Hello: // a pod's worker has started or restarted
 		w.readNode(ctx)
 		w.apply(ctx, w.state.hello(w.sender(ctx), m.Instance))
 	case supervise.Suspended:
@@ -146,7 +146,7 @@ func (w *workers) Receive(ctx actor.Context) {
 	case shutdown.PodStopped:
 		w.state.podStopped(w.sender(ctx))
 	case *actor.Terminated:
-		w.ended(ctx, m.Who)
+		w.childTerminated(ctx, m.Who)
 	case *actor.Stopping, *actor.Restarting:
 		w.close()
 	case *actor.DeadLetterResponse: // requests to other actors are retried anyway
@@ -159,7 +159,7 @@ func (w *workers) Receive(ctx actor.Context) {
 func (w *workers) close() {
 	w.uids = nil // children that stop now stop with their parent
 	w.work.Cancel()
-	w.bound.Close()
+	w.podWatch.Close()
 	if w.node != nil {
 		w.node.Close()
 	}
@@ -170,15 +170,15 @@ func (w *workers) close() {
 
 // begin subscribes to runtime events before the first listing, so that no change is missed.
 func (w *workers) begin(ctx actor.Context) {
-	if w.begun {
+	if w.started {
 		return
 	}
-	w.begun = true
+	w.started = true
 	self, root := ctx.Self(), ctx.ActorSystem().Root
 	w.unsubscribe = w.config.Runtime.Subscribe(func(e container.Event) { root.Send(self, e) })
 	w.node = w.config.Feed.WatchNode(func() { root.Send(self, renoded{}) })
 	w.readNode(ctx)
-	w.bound.Follow(ctx)
+	w.podWatch.Follow(ctx)
 	w.apply(ctx, append(w.state.relist(), wait{w.config.Sweep, sweep{}}))
 }
 
@@ -257,12 +257,12 @@ func (w *workers) sender(ctx actor.Context) types.UID {
 // logAvailability logs when the runtime stops responding, and when it recovers.
 func (w *workers) logAvailability(err error) {
 	switch {
-	case err != nil && !w.unreachable:
+	case err != nil && !w.runtimeDown:
 		w.config.Log.Warn("failed to list the containers and sandboxes on this node", slog.Any("error", err))
-	case err == nil && w.unreachable:
+	case err == nil && w.runtimeDown:
 		w.config.Log.Info("container runtime is responding again")
 	}
-	w.unreachable = err != nil
+	w.runtimeDown = err != nil
 }
 
 // apply executes the state machine's effects.
@@ -275,7 +275,7 @@ func (w *workers) apply(ctx actor.Context, todo []effect) {
 			ctx.Send(w.children[e.uid], e.message)
 		case stopWorker:
 			ctx.Stop(w.children[e.uid])
-		case list:
+		case listRuntime:
 			w.list(ctx)
 		case removeOrphan:
 			w.removeOrphan(ctx, e)
@@ -283,11 +283,11 @@ func (w *workers) apply(ctx actor.Context, todo []effect) {
 			w.signal(ctx, e)
 		case unmount:
 			ctx.Request(w.config.Volumes(), pod.Unmount{UID: e.uid})
-		case volumes:
+		case listVolumes:
 			ctx.Request(w.config.Volumes(), pod.Volumes{})
 		case flush:
 			w.flush(ctx)
-		case note:
+		case recordWarning:
 			n := pod.Note{Type: corev1.EventTypeWarning, Reason: e.reason, Message: e.message, Pod: e.pod, At: w.work.Now()}
 			w.apply(ctx, w.state.recordEvent(n, string(w.work.NewUID())[:4]))
 		case wait:
@@ -305,7 +305,7 @@ func (w *workers) spawn(ctx actor.Context, uid types.UID, name string) {
 	w.children[uid], w.uids[pid.Id] = pid, uid
 }
 
-func (w *workers) ended(ctx actor.Context, pid *actor.PID) {
+func (w *workers) childTerminated(ctx actor.Context, pid *actor.PID) {
 	uid, ok := w.uids[pid.Id]
 	if !ok {
 		return
@@ -367,7 +367,7 @@ func (w *workers) removeOrphan(ctx actor.Context, e removeOrphan) {
 
 // flush commits the pending writes, unless a commit is in flight.
 func (w *workers) flush(ctx actor.Context) {
-	if w.writer.Busy() || !w.state.pending() {
+	if w.writer.Busy() || !w.state.hasPendingWrites() {
 		return
 	}
 	if changes := w.state.batch(); len(changes) > 0 {

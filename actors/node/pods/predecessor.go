@@ -10,7 +10,8 @@ import (
 	"github.com/troupe-sh/troupe/api/fit"
 )
 
-// indexPredecessor must follow each change of e.gone, e.failing or e.ended.
+// indexPredecessor records whether e is a predecessor: a deleted or evicted pod that is still stopping, and for
+// which a new pod may have to wait. Call it after each change of e.gone, e.failing or e.cleanedUp.
 func (s *state) indexPredecessor(e *entry) {
 	if (e.gone || e.failing) && !e.cleanedUp {
 		s.predecessors[e.pod.UID] = e

@@ -15,25 +15,27 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// allocate gives a new or changed pod its requested resources. While a resize does not fit, the pod keeps those in
-// had.
-func (s *state) allocate(e *entry, had *corev1.PodSpec) {
-	was := e.pending
-	e.allocated, e.pending = e.pod, nil
-	delete(s.deferred, e.pod.UID)
-	before := pod.WithResources(e.pod, had)
-	if before == e.pod || !e.usesResources() {
+// This file admits in-place resizes of pods against the node's allocatable resources.
+
+// allocate gives a new or changed pod its requested resources. While a resize does not fit, the pod keeps those
+// in previous.
+func (s *state) allocate(e *entry, previous *corev1.PodSpec) {
+	wasPending := e.pendingResize
+	e.allocated, e.pendingResize = e.pod, nil
+	delete(s.pendingResizes, e.pod.UID)
+	unresized := pod.WithResources(e.pod, previous)
+	if unresized == e.pod || !e.usesResources() { // the same pointer means that the resources are unchanged
 		return
 	}
-	e.allocated = before
-	if e.pending = s.checkResize(e); e.pending == nil {
+	e.allocated = unresized
+	if e.pendingResize = s.checkResize(e); e.pendingResize == nil {
 		e.allocated = e.pod
 		return
 	}
-	if was != nil && was.Generation == e.pending.Generation && was.Reason == e.pending.Reason {
-		e.pending.Message = was.Message // other pods' usage must not cause status updates
+	if wasPending != nil && wasPending.Generation == e.pendingResize.Generation && wasPending.Reason == e.pendingResize.Reason {
+		e.pendingResize.Message = wasPending.Message // other pods' usage must not cause status updates
 	}
-	s.deferred[e.pod.UID] = true
+	s.pendingResizes[e.pod.UID] = true
 }
 
 // checkResize returns why a pod's resize does not fit the node, or nil if it does.
@@ -47,16 +49,16 @@ func (s *state) checkResize(e *entry) *pod.Pending {
 			used.Add(uid, other.demand())
 		}
 	}
-	has, asks := e.demand(), fit.Of(&corev1.Pod{Spec: e.pod.Spec})
-	for _, l := range used.Lacks(asks, s.node.Status.Allocatable) {
+	current, requested := e.demand(), fit.Of(&corev1.Pod{Spec: e.pod.Spec})
+	for _, shortage := range used.Lacks(requested, s.node.Status.Allocatable) {
 		switch {
-		case l.Requested <= has.Requests[l.Name]:
-		case l.Requested > l.Capacity:
+		case shortage.Requested <= current.Requests[shortage.Name]: // the resize does not increase this resource
+		case shortage.Requested > shortage.Capacity:
 			return &pod.Pending{Reason: corev1.PodReasonInfeasible, Generation: e.pod.Generation, Message: fmt.Sprintf(
-				"Node didn't have enough capacity: %s, requested: %d, capacity: %d", l.Name, l.Requested, l.Capacity)}
+				"Node didn't have enough capacity: %s, requested: %d, capacity: %d", shortage.Name, shortage.Requested, shortage.Capacity)}
 		default:
 			return &pod.Pending{Reason: corev1.PodReasonDeferred, Generation: e.pod.Generation, Message: fmt.Sprintf(
-				"Node didn't have enough resource: %s, requested: %d, used: %d, capacity: %d", l.Name, l.Requested, l.Used, l.Capacity)}
+				"Node didn't have enough resource: %s, requested: %d, used: %d, capacity: %d", shortage.Name, shortage.Requested, shortage.Used, shortage.Capacity)}
 		}
 	}
 	return nil
@@ -68,15 +70,15 @@ func (e *entry) demand() fit.Demand { return fit.Of(&corev1.Pod{Spec: e.allocate
 // retryResizes retries pending resizes in kubelet's order: by priority, Guaranteed pods first, then the oldest
 // request.
 func (s *state) retryResizes() []effect {
-	if len(s.deferred) == 0 {
+	if len(s.pendingResizes) == 0 {
 		return nil
 	}
 	var waiting []*entry
-	for uid := range s.deferred {
+	for uid := range s.pendingResizes {
 		if e := s.entries[uid]; e != nil {
 			waiting = append(waiting, e)
 		} else {
-			delete(s.deferred, uid)
+			delete(s.pendingResizes, uid)
 		}
 	}
 	slices.SortFunc(waiting, func(a, b *entry) int {
@@ -85,9 +87,9 @@ func (s *state) retryResizes() []effect {
 	})
 	var todo []effect
 	for _, e := range waiting {
-		reason := e.pending.Reason
+		reason := e.pendingResize.Reason
 		s.allocate(e, &e.allocated.Spec)
-		if e.phase == initialized && (e.pending == nil || e.pending.Reason != reason) {
+		if e.phase == initialized && (e.pendingResize == nil || e.pendingResize.Reason != reason) {
 			todo = append(todo, send{e.pod.UID, e.desired()})
 		}
 	}

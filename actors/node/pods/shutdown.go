@@ -24,44 +24,44 @@ const (
 // hostShutdown is the progress of a graceful node shutdown, which stops the pods in steps of
 // ascending priority.
 type hostShutdown struct {
-	active   bool
-	upTo     int32         // the highest priority of the current step
-	grace    time.Duration // what is left of the current step
-	stepEnd  time.Time     // zero before the first step
-	finished time.Time     // when no pod was left to stop; zero until then
+	active      bool
+	maxPriority int32         // the highest priority of the current step
+	grace       time.Duration // what is left of the current step
+	stepEnd     time.Time     // zero before the first step
+	finished    time.Time     // when no pod was left to stop; zero until then
 }
 
 // covers reports whether the turn of e has come.
 func (h *hostShutdown) covers(e *entry) bool {
-	return !h.stepEnd.IsZero() && schedulingv1.PodPriority(e.pod) <= h.upTo
+	return !h.stepEnd.IsZero() && schedulingv1.PodPriority(e.pod) <= h.maxPriority
 }
 
 // shutDown advances the shutdown, and reports whether it is complete.
 func (s *state) shutDown(r shutdown.Request, now time.Time) (todo []effect, done bool) {
-	h := &s.shutdown
-	if h.active = true; !s.listing.done {
+	progress := &s.shutdown
+	if progress.active = true; !s.listing.done {
 		return nil, false
 	}
-	var busy bool
-	var later []int32
+	var stepRunning bool
+	var laterPriorities []int32
 	for _, e := range s.entries {
 		switch {
 		case e.stopped || e.postponed || e.phase == leaving || api.Ended(e.pod.Status.Phase):
-		case h.covers(e):
-			busy = true
+		case progress.covers(e):
+			stepRunning = true
 		default:
-			later = append(later, schedulingv1.PodPriority(e.pod))
+			laterPriorities = append(laterPriorities, schedulingv1.PodPriority(e.pod))
 		}
 	}
 	switch {
-	case busy && now.Before(h.stepEnd.Add(killTime)):
-	case len(later) > 0:
-		upTo, grace := shutdown.NextStep(later, r)
-		h.upTo, h.stepEnd, h.finished = upTo, now.Add(grace), time.Time{}
+	case stepRunning && now.Before(progress.stepEnd.Add(killTime)):
+	case len(laterPriorities) > 0:
+		upTo, grace := shutdown.NextStep(laterPriorities, r)
+		progress.maxPriority, progress.stepEnd, progress.finished = upTo, now.Add(grace), time.Time{}
 	default:
 		return nil, s.settled(now)
 	}
-	h.grace = max(h.stepEnd.Sub(now), 0)
+	progress.grace = max(progress.stepEnd.Sub(now), 0)
 	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
 		if e := s.entries[uid]; !e.stopping {
 			todo = append(todo, s.stopForShutdown(e)...)
@@ -75,7 +75,7 @@ func (s *state) settled(now time.Time) bool {
 	if s.shutdown.finished.IsZero() {
 		s.shutdown.finished = now
 	}
-	busy := s.pending() || len(s.inFlight) > 0
+	busy := s.hasPendingWrites() || len(s.inFlight) > 0
 	for _, e := range s.entries {
 		terminating := e.pod.DeletionTimestamp != nil && !e.gone && !e.cleanedUp
 		busy = busy || terminating
@@ -93,9 +93,9 @@ func (s *state) stopForShutdown(e *entry) []effect {
 	return []effect{send{e.pod.UID, shutdown.StopPod{Grace: s.shutdown.grace}}}
 }
 
-// postpones reports whether e is a pod that has not started, and must wait: during a shutdown, or
+// mustPostpone reports whether e is a pod that has not started, and must wait: during a shutdown, or
 // for its predecessor.
-func (s *state) postpones(e *entry, found pod.Found) bool {
+func (s *state) mustPostpone(e *entry, found pod.Found) bool {
 	blocked := s.shutdown.active || s.hasPredecessor(e.pod)
 	notStarted := found.Sandbox == nil && len(found.Containers) == 0
 	shouldRun := !e.gone && e.rejection == nil && e.pod.DeletionTimestamp == nil && !api.Ended(e.pod.Status.Phase)

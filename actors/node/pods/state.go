@@ -25,7 +25,7 @@ type state struct {
 	entries         map[types.UID]*entry
 	readers         map[api.Key]map[types.UID]bool // the pods that reference each object
 	node            *corev1.Node                   // nil: not known yet
-	deferred        map[types.UID]bool             // pods with a pending resize
+	pendingResizes  map[types.UID]bool             // pods with a pending resize
 	resizeSeq       uint64                         // counts spec changes, to order resizes
 	dirty           []types.UID                    // pods with pending writes, oldest first
 	events          events
@@ -69,16 +69,16 @@ func (e *entry) awaitsKeep() bool { return e.phase == awaitingRelist || e.phase 
 
 // entry tracks one pod of this node.
 type entry struct {
-	pod           *corev1.Pod
-	allocated     *corev1.Pod  // pod, with its allocated resources
-	pending       *pod.Pending // why those differ from the spec; nil if they do not
-	resizeSeq     uint64       // state.resizeSeq at its last spec change
-	sources       api.Sources  // the objects that it references
-	gone          bool         // removed from the API
-	failing       bool         // it is Failed, and its worker is stopping its containers
-	admissionDone bool         // admitted or rejected
-	rejection     *fit.Refusal // nil unless rejected
-	fresh         bool         // arrived after the first listing, so it has nothing to adopt
+	pod            *corev1.Pod
+	allocated      *corev1.Pod  // pod, with its allocated resources
+	pendingResize  *pod.Pending // why those differ from the spec; nil if they do not
+	resizeSeq      uint64       // state.resizeSeq at its last spec change
+	sources        api.Sources  // the objects that it references
+	gone           bool         // removed from the API
+	failing        bool         // it is Failed, and its worker is stopping its containers
+	admissionDone  bool         // admitted or rejected
+	rejection      *fit.Refusal // nil unless rejected
+	nothingToAdopt bool         // arrived after the first listing, so it has nothing to adopt
 
 	worker       string // the worker's actor name
 	phase        phase
@@ -90,7 +90,7 @@ type entry struct {
 	status       *corev1.PodStatus // the status to write
 	reportNumber uint64            // of the worker's report with status; 0: nothing to write
 	networks     string            // the network-status annotation that goes with status
-	remove       bool              // its object is to be deleted
+	needsDelete  bool              // its object is to be deleted
 	dirty        bool
 
 	suspended  bool              // its worker has exceeded its restart limit
@@ -106,7 +106,7 @@ type entry struct {
 
 func newState(node string) state {
 	return state{
-		entries: map[types.UID]*entry{}, deferred: map[types.UID]bool{}, readers: map[api.Key]map[types.UID]bool{}, listing: listing{clearing: map[types.UID]bool{}},
-		predecessors: map[types.UID]*entry{}, orphans: map[types.UID]*orphan{}, events: events{node: node, known: map[eventKey]*event{}},
+		entries: map[types.UID]*entry{}, pendingResizes: map[types.UID]bool{}, readers: map[api.Key]map[types.UID]bool{}, listing: listing{removing: map[types.UID]bool{}},
+		predecessors: map[types.UID]*entry{}, orphans: map[types.UID]*orphan{}, events: events{node: node, byKey: map[eventKey]*event{}},
 	}
 }

@@ -44,7 +44,7 @@ func TestKeepUsesAListingThatBeganAfterHello(t *testing.T) {
 	if k := kept(todo); k != nil {
 		t.Fatalf("told of a look that began before: %+v", k)
 	}
-	if _, again := todo[len(todo)-1].(list); !again {
+	if _, again := todo[len(todo)-1].(listRuntime); !again {
 		t.Fatalf("no look follows: %v", todo)
 	}
 	k := kept(s.relisted(listed{containers: []container.Container{{ID: "u1.a.0", Pod: container.Pod{UID: "u1"}}}}))

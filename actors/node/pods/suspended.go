@@ -17,6 +17,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// A pod's worker actor is suspended when it has exceeded its restart limit. Its containers keep running, so this
+// file keeps the pod's readiness correct until the worker starts again and sends pod.Hello.
+
 // suspended takes over a pod's readiness from its worker, until the worker's next Hello.
 func (s *state) suspended(uid types.UID) []effect {
 	e := s.entries[uid]
@@ -57,7 +60,7 @@ func (s *state) correctReadiness(m listed, now time.Time) (todo []effect) {
 		}
 		// The last report can be newer than the stored status.
 		e.status, _ = withExitedUnready(uid, cmp.Or(e.lastReport, &e.pod.Status), m.containers, now)
-		e.reportNumber = max(e.reportNumber, 1)
+		e.reportNumber = max(e.reportNumber, 1) // 0 would mean that there is no status to write
 		e.networks = cmp.Or(e.networks, e.pod.Annotations[netattach.StatusAnnotation])
 		todo = append(todo, s.markDirty(uid)...)
 	}

@@ -13,6 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// This file applies watch events to the node's desired pods, and forwards them to the pods' worker actors. A
+// worker is initialized by pod.Keep, and gets later changes in pod.Desired. A pod's sources are the objects that
+// it references, such as ConfigMaps and Secrets.
+
 // change is a watch event for a pod, with the objects that the pod references.
 type change struct {
 	feed.Change
@@ -22,13 +26,13 @@ type change struct {
 // replaceAll applies a full list of the node's pods. Pods that it omits are gone.
 func (s *state) replaceAll(all []change) []effect {
 	var todo []effect
-	here := map[types.UID]bool{}
+	present := map[types.UID]bool{}
 	for _, c := range all {
-		here[c.Pod.UID] = true
+		present[c.Pod.UID] = true
 		todo = append(todo, s.update(c, true)...)
 	}
 	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
-		if e := s.entries[uid]; !here[uid] && !e.gone {
+		if e := s.entries[uid]; !present[uid] && !e.gone {
 			todo = append(todo, s.changed(change{Change: feed.Change{Pod: e.pod, Gone: true}})...)
 		}
 	}
@@ -49,7 +53,7 @@ func (s *state) update(c change, listed bool) []effect {
 	case e == nil && c.Gone:
 		return nil
 	case e == nil:
-		e = &entry{pod: c.Pod, sources: c.sources, admissionDone: skipsAdmission(c.Pod), worker: workerName(c.Pod), fresh: s.listing.done}
+		e = &entry{pod: c.Pod, sources: c.sources, admissionDone: skipsAdmission(c.Pod), worker: workerName(c.Pod), nothingToAdopt: s.listing.done}
 		s.entries[uid] = e
 		s.allocate(e, &pod.Allocated(c.Pod).Spec)
 		s.indexSources(e)
@@ -61,7 +65,7 @@ func (s *state) update(c change, listed bool) []effect {
 	case !c.Gone && api.VersionOf(c.Pod) <= api.VersionOf(e.pod):
 		return s.sourcesChanged(uid, c.sources)
 	}
-	had := e.allocated
+	previous := e.allocated
 	if c.Pod.Generation != e.pod.Generation {
 		s.resizeSeq++
 		e.resizeSeq = s.resizeSeq
@@ -70,7 +74,7 @@ func (s *state) update(c change, listed bool) []effect {
 	e.failing = e.failing || justFailed
 	e.pod, e.gone = c.Pod, c.Gone
 	s.indexPredecessor(e)
-	s.allocate(e, &had.Spec)
+	s.allocate(e, &previous.Spec)
 	if !c.Gone {
 		e.sources = c.sources
 		s.indexSources(e) // an ephemeral container can add references
@@ -93,7 +97,7 @@ func (s *state) update(c change, listed bool) []effect {
 }
 
 func (e *entry) desired() pod.Desired {
-	return pod.Desired{Pod: e.allocated, Gone: e.gone, Sources: e.sources, Pending: e.pending}
+	return pod.Desired{Pod: e.allocated, Gone: e.gone, Sources: e.sources, Pending: e.pendingResize}
 }
 
 // indexSources records the objects that e's pod references.

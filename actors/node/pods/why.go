@@ -10,7 +10,7 @@ import (
 
 // Why implements [why.Teller] for a pod of this node, usually by referring to its worker.
 func (w *workers) Why(about api.Key) *messages.Reason {
-	if since := w.writer.Waits(); !w.begun {
+	if since := w.writer.Waits(); !w.started { // when an overdue request to the leader was sent
 		return why.Since(why.Waiting("NodeStarting", "is waiting for its node to reach the leader"), since, time.Time{})
 	}
 	var e *entry
@@ -29,7 +29,7 @@ func (w *workers) Why(about api.Key) *messages.Reason {
 		return why.Waiting("PreviousPodStopping", "is waiting for a deleted pod to stop, which can still use its name, PVC or host port")
 	case e.postponed:
 		return why.Waiting("NodeShutdown", "is not started because its node is shutting down")
-	case !w.state.listing.done || e.phase < initialized && w.unreachable:
+	case !w.state.listing.done || e.phase < initialized && w.runtimeDown:
 		return why.Warn(why.Waiting("RuntimeUnavailable", "is waiting for its node's container runtime, which is not responding"))
 	case e.phase < initialized && !e.admissionDone:
 		return why.Waiting("NodeStarting", "is waiting for its node to determine its allocatable resources")

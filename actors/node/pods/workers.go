@@ -11,6 +11,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// This file manages the worker actor of each pod. A worker sends pod.Hello whenever it starts. The reply,
+// pod.Keep, gives it the Pod and the existing containers to adopt.
+
 // workerName returns the actor name of a pod's worker.
 func workerName(p *corev1.Pod) string {
 	return p.Namespace + "." + p.Name + "." + string(p.UID)[:min(len(p.UID), 8)]
@@ -42,31 +45,33 @@ func (s *state) initWorker(e *entry) []effect {
 	switch {
 	case !e.awaitsKeep() || !e.admissionDone:
 		return nil
-	case e.fresh:
-		e.fresh = false
+	case e.nothingToAdopt:
+		e.nothingToAdopt = false
 		return s.sendKeep(e, pod.Found{})
 	}
 	return s.relist()
 }
 
+// sendKeep initializes a worker, unless its pod must wait. A rejected pod is sent as Failed, so that nothing
+// starts.
 func (s *state) sendKeep(e *entry, found pod.Found) []effect {
-	if e.postponed = s.postpones(e, found); e.postponed {
+	if e.postponed = s.mustPostpone(e, found); e.postponed {
 		return nil
 	}
 	e.phase = initialized
-	keep := pod.Keep{Instance: e.helloID, Pod: e.allocated, Gone: e.gone, Found: found, Sources: e.sources, Pending: e.pending}
+	keep := pod.Keep{Instance: e.helloID, Pod: e.allocated, Gone: e.gone, Found: found, Sources: e.sources, Pending: e.pendingResize}
 	if e.rejection == nil || api.Ended(e.pod.Status.Phase) {
 		return append([]effect{send{e.pod.UID, keep}}, s.stopForShutdown(e)...)
 	}
 	keep.Pod = e.pod.DeepCopy()
-	keep.Pod.Status = *e.rejected()
-	e.status, e.reportNumber = e.rejected(), 1 // its worker has nothing to report
+	keep.Pod.Status = *e.rejectedStatus()
+	e.status, e.reportNumber = e.rejectedStatus(), 1 // its worker has nothing to report
 	return append([]effect{send{e.pod.UID, keep}}, s.markDirty(e.pod.UID)...)
 }
 
 // runtimeEvent forwards an event to its pod's worker, or triggers a relist.
 func (s *state) runtimeEvent(e container.Event) []effect {
-	if e.Kind == container.Gap {
+	if e.Kind == container.Gap { // events may have been lost
 		if !s.listing.done && !s.listing.running {
 			return nil
 		}
@@ -90,7 +95,7 @@ func (s *state) cleanedUp(uid types.UID) []effect {
 	}
 	e.cleanedUp = true
 	s.indexPredecessor(e)
-	e.remove = true
+	e.needsDelete = true
 	return slices.Concat(s.retryResizes(), s.finalize(uid), s.startPostponed())
 }
 
@@ -104,8 +109,8 @@ func (s *state) finalize(uid types.UID) []effect {
 	case e.gone:
 		e.phase = leaving
 		return []effect{stopWorker{uid}}
-	case e.pod.DeletionTimestamp != nil && (e.remove || len(e.pod.Finalizers) == 0):
-		e.remove = true
+	case e.pod.DeletionTimestamp != nil && (e.needsDelete || len(e.pod.Finalizers) == 0):
+		e.needsDelete = true
 		return s.markDirty(uid)
 	}
 	return nil
@@ -121,6 +126,6 @@ func (s *state) workerStopped(uid types.UID) []effect {
 		s.forget(e)
 		return s.retryResizes()
 	}
-	e.phase, e.fresh = starting, false
+	e.phase, e.nothingToAdopt = starting, false
 	return []effect{spawn{uid, e.worker}}
 }

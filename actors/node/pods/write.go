@@ -18,6 +18,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// This file writes pod statuses, pod deletions and Events to the control plane in batches, one commit at a time.
+
 // origin identifies the source of a change in flight.
 type origin struct {
 	uid          types.UID
@@ -62,7 +64,7 @@ func (s *state) batch() []command.Change {
 		changes = append(changes, c)
 		s.inFlight = append(s.inFlight, o)
 	}
-	for len(s.dirty) > 0 && len(changes) < batchMax-1 {
+	for len(s.dirty) > 0 && len(changes) < batchMax-1 { // a pod can add two changes
 		uid := s.dirty[0]
 		s.dirty = s.dirty[1:]
 		e := s.entries[uid]
@@ -77,8 +79,8 @@ func (s *state) batch() []command.Change {
 			add(command.Change{Op: command.Status, Key: api.KeyOf(e.pod), UID: uid, Object: statusOf(e)}, origin{uid: uid, reportNumber: e.reportNumber, workerStarts: e.workerStarts})
 			e.status, e.reportNumber = nil, 0
 		}
-		if e.cleanedUp && e.remove && e.pod.DeletionTimestamp != nil { // a terminal pod stays until it is deleted
-			e.remove = false
+		if e.cleanedUp && e.needsDelete && e.pod.DeletionTimestamp != nil { // a terminal pod stays until it is deleted
+			e.needsDelete = false
 			add(command.Change{Op: command.Delete, Key: api.KeyOf(e.pod), UID: uid}, origin{uid: uid})
 		}
 	}
@@ -108,7 +110,7 @@ func (s *state) committed(changes []command.Change, results []command.Result, er
 		for i, o := range flight {
 			s.requeue(changes[i], o)
 		}
-		return []effect{s.postpone()}
+		return []effect{s.scheduleCommitRetry()}
 	}
 	todo := []effect{flush{}}
 	retry := false
@@ -131,14 +133,14 @@ func (s *state) committed(changes []command.Change, results []command.Result, er
 		}
 	}
 	if retry {
-		return append(todo[1:], s.postpone())
+		return append(todo[1:], s.scheduleCommitRetry()) // without the immediate flush
 	}
 	s.rejectedCommits = 0
 	return todo
 }
 
-// postpone schedules the next commit with backoff.
-func (s *state) postpone() effect {
+// scheduleCommitRetry schedules the next commit with backoff.
+func (s *state) scheduleCommitRetry() effect {
 	s.rejectedCommits++
 	return wait{backoff.Delay(s.rejectedCommits, commitRetryMin, commitRetryMax), flushAgain{}}
 }
@@ -161,7 +163,7 @@ func (s *state) requeue(c command.Change, o origin) {
 	}
 	switch {
 	case c.Op == command.Delete:
-		e.remove = true
+		e.needsDelete = true
 	case e.reportNumber == 0 && e.workerStarts == o.workerStarts: // otherwise a newer status supersedes it
 		e.status, e.reportNumber = &c.Object.(*corev1.Pod).Status, o.reportNumber
 	}
@@ -180,5 +182,5 @@ func (s *state) eventWritten(v *event, r command.Result) {
 	}
 }
 
-// pending reports whether there is something to write.
-func (s *state) pending() bool { return cmp.Or(len(s.dirty), len(s.events.dirty)) > 0 }
+// hasPendingWrites reports whether there is something to write.
+func (s *state) hasPendingWrites() bool { return cmp.Or(len(s.dirty), len(s.events.dirty)) > 0 }

@@ -11,6 +11,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// This file starts a pod's worker. After a restart of the agent or the worker, it adopts (takes over) the
+// sandbox and containers that already exist, without restarting them.
+
 // initialize handles the worker's first message: it adopts the existing sandbox and containers, and picks a phase.
 func (s *state) initialize(m pod.Keep, now time.Time) []effect {
 	if s.phase != idle {
@@ -70,16 +73,16 @@ func (s *state) adopt(found []container.Container) []effect {
 	var effects []effect
 	blocked := false
 	for i, part := range pod.Parts(s.pod) {
-		var own []container.Container
+		var existing []container.Container
 		for _, c := range found {
 			if c.Name == part.Name {
-				own = append(own, c)
+				existing = append(existing, c)
 			}
 		}
-		c := s.addChild(part, own)
+		c := s.addChild(part, existing)
 		c.initialized = i < initialized
-		c.adoptedExited = len(own) > 0 && !slices.ContainsFunc(own, func(c container.Container) bool { return c.State != container.Exited })
-		if !blocked || len(own) > 0 || c.role == pod.Ephemeral {
+		c.adoptedExited = len(existing) > 0 && !slices.ContainsFunc(existing, func(c container.Container) bool { return c.State != container.Exited })
+		if !blocked || len(existing) > 0 || c.role == pod.Ephemeral {
 			effects = append(effects, s.spawn(part.Name))
 		}
 		blocked = blocked || c.blocks()
@@ -90,7 +93,7 @@ func (s *state) adopt(found []container.Container) []effect {
 // awaitsAdoptedExit reports whether a worker has yet to evaluate an exit from before the adoption. That exit
 // may have completed the pod, whose init containers and sidecars must then not start again.
 func (s *state) awaitsAdoptedExit() bool {
-	return slices.ContainsFunc(s.names, func(name string) bool { return s.children[name].adoptedExited && s.children[name].report == nil })
+	return slices.ContainsFunc(s.containerNames, func(name string) bool { return s.children[name].adoptedExited && s.children[name].report == nil })
 }
 
 // countInitialized counts the init containers and sidecars that must have completed or started, because a

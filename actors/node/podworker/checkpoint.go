@@ -18,22 +18,22 @@ type checkpoint struct {
 // saveCheckpoint saves the progress if it has changed. At most one write is in flight, and the next includes
 // whatever changed meanwhile.
 func (s *state) saveCheckpoint(now time.Time) []effect {
-	end := pod.Ending{Left: s.termination.killAt.Sub(now)}
-	for _, name := range s.names {
+	progress := pod.Ending{Left: s.termination.killAt.Sub(now)}
+	for _, name := range s.containerNames {
 		if s.children[name].preStopStarted {
-			end.Hooked = append(end.Hooked, name)
+			progress.Hooked = append(progress.Hooked, name)
 		}
 		if s.children[name].signaled {
-			end.Signaled = append(end.Signaled, name)
+			progress.Signaled = append(progress.Signaled, name)
 		}
 	}
-	done := len(end.Hooked) + len(end.Signaled)
-	upToDate := s.checkpoint.killAt == s.termination.killAt && s.checkpoint.entries == done
-	if s.suspended() || s.checkpoint.writing || done == 0 || upToDate {
+	entries := len(progress.Hooked) + len(progress.Signaled)
+	upToDate := s.checkpoint.killAt == s.termination.killAt && s.checkpoint.entries == entries
+	if s.suspended() || s.checkpoint.writing || entries == 0 || upToDate {
 		return nil
 	}
-	s.checkpoint = checkpoint{killAt: s.termination.killAt, entries: done, writing: true}
-	return []effect{writeCheckpoint{end}}
+	s.checkpoint = checkpoint{killAt: s.termination.killAt, entries: entries, writing: true}
+	return []effect{writeCheckpoint{progress}}
 }
 
 // checkpointSaved handles the end of a write, whether or not it succeeded.
@@ -67,7 +67,7 @@ func (s *state) checkpointLoaded(m checkpointRead, now time.Time) []effect {
 
 // restoreCheckpoint marks the containers whose preStop hook or stop signal preceded the restart.
 func (s *state) restoreCheckpoint(end pod.Ending) {
-	for _, name := range s.names {
+	for _, name := range s.containerNames {
 		c := s.children[name]
 		if slices.Contains(end.Hooked, name) {
 			c.preStopStarted = true

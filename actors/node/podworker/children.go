@@ -10,6 +10,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// This file is the protocol with the child actors, one for each container. A child sends pod.Hello when it
+// starts. pod.Run gives it the spec and the containers to adopt, pod.Enter lets it start its container in the
+// sandbox, and pod.Leave and pod.Stop stop the container. It sends its status in pod.ContainerReport.
+
 // childPhase is the state of a container worker, as its pod worker sees it.
 type childPhase uint8
 
@@ -22,14 +26,14 @@ const (
 
 // child tracks the worker actor of one container.
 type child struct {
-	phase       childPhase
-	role        pod.Role
-	found       []container.Container // existing containers for the worker to adopt
-	report      *pod.ContainerReport  // the latest
-	initialized bool                  // an init container succeeded or a sidecar started
-	entered     uint64                // the sandbox generation of the last pod.Enter
-	mountFailed bool                  // that pod.Enter carried a mount error
-	killAt      time.Time             // the deadline of the last pod.Stop
+	phase             childPhase
+	role              pod.Role
+	found             []container.Container // existing containers for the worker to adopt
+	report            *pod.ContainerReport  // the latest
+	initialized       bool                  // an init container succeeded or a sidecar started
+	enteredGeneration uint64                // the sandbox generation of the last pod.Enter
+	mountFailed       bool                  // that pod.Enter carried a mount error
+	killAt            time.Time             // the deadline of the last pod.Stop
 
 	expectedMounts int  // how many mounts to wait for, if they are set up after the pod's
 	mountsDeferred bool // not requested yet, because init containers may create the subPaths
@@ -41,13 +45,13 @@ type child struct {
 // addChild registers a container without spawning its worker.
 func (s *state) addChild(part pod.Part, found []container.Container) *child {
 	c := &child{role: part.Role, found: found}
-	mayFollowInit := len(s.names) > 0 && len(s.pod.Spec.InitContainers) > 0
+	mayFollowInit := len(s.containerNames) > 0 && len(s.pod.Spec.InitContainers) > 0
 	c.mountsDeferred = part.Role != pod.Ephemeral && len(found) == 0 && mayFollowInit &&
 		slices.ContainsFunc(part.VolumeMounts, func(m corev1.VolumeMount) bool { return m.SubPath+m.SubPathExpr != "" })
 	if part.Role == pod.Ephemeral || c.mountsDeferred {
 		c.expectedMounts = len(part.VolumeMounts) + len(part.VolumeDevices)
 	}
-	s.names = append(s.names, part.Name)
+	s.containerNames = append(s.containerNames, part.Name)
 	s.children[part.Name] = c
 	return c
 }
@@ -61,14 +65,14 @@ func (s *state) spawn(name string) effect {
 // addEphemeralContainers spawns workers for newly added ephemeral containers.
 func (s *state) addEphemeralContainers() []effect {
 	var effects []effect
-	needs := 0
+	newMounts := 0
 	for _, part := range pod.Parts(s.pod) {
 		if part.Role == pod.Ephemeral && s.children[part.Name] == nil {
-			needs += s.addChild(part, nil).expectedMounts
+			newMounts += s.addChild(part, nil).expectedMounts
 			effects = append(effects, s.spawn(part.Name))
 		}
 	}
-	if needs > 0 {
+	if newMounts > 0 {
 		effects = append(effects, s.remount()...)
 	}
 	return effects
@@ -84,7 +88,7 @@ func (s *state) childStarted(name string, now time.Time) []effect {
 	if c == nil || s.phase >= removing {
 		return nil
 	}
-	c.entered, c.killAt = 0, time.Time{}
+	c.enteredGeneration, c.killAt = 0, time.Time{}
 	if c.phase == spawned {
 		if len(c.found) == 0 {
 			return s.sendRun(lookupResult{name: name}, now)
@@ -148,14 +152,14 @@ func (s *state) containerReported(name string, r pod.ContainerReport, now time.T
 	}
 	c.report = &r
 	c.preStopStarted, c.signaled = c.preStopStarted || r.Hooked, c.signaled || r.Signaled
-	if s.phase == active && r.Lost == s.sandbox.generation {
+	if s.phase == active && r.Lost == s.sandbox.generation { // the child found the current sandbox broken
 		return s.recreateSandbox(now)
 	}
-	if s.phase == active && r.All {
+	if s.phase == active && r.All { // the exit matched a RestartAllContainers rule
 		return s.restartAll(name, now)
 	}
 	s.markInitialized(c)
-	if s.phase == active && (r.Status.State.Running != nil || r.Over) {
+	if s.phase == active && (r.Status.State.Running != nil || r.Over) { // Over: exited, with no restart to follow
 		s.sandbox.recreations = 0
 	}
 	effects := append(append(s.startEligible(), s.advanceResize()...), s.reportStatus(now)...)
@@ -166,7 +170,7 @@ func (s *state) containerReported(name string, r pod.ContainerReport, now time.T
 // broadcast sends m to every container worker that was sent pod.Run.
 func (s *state) broadcast(m any) []effect {
 	var effects []effect
-	for _, name := range s.names {
+	for _, name := range s.containerNames {
 		if s.children[name].phase == running {
 			effects = append(effects, send{name, m})
 		}

@@ -13,6 +13,7 @@ func createSandbox(ctx context.Context, c Config, p *corev1.Pod, e runSandbox) s
 			return sandboxCreated{err: err}
 		}
 	}
+	// The pod's additional networks could not be resolved. An intact sandbox has them already, and can be reused.
 	if e.attachmentsErr != nil {
 		if found := findSandbox(ctx, c.Runtime, 0, e.spec.ID).sandbox; found != nil && found.Ready {
 			return sandboxCreated{sandbox: *found}

@@ -7,6 +7,7 @@ import (
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 )
 
+// A pod is flapping if it has lost its readiness flapCount times within flapWindow. `troupe why` reports that.
 const (
 	flapCount  = 3
 	flapWindow = 10 * time.Minute

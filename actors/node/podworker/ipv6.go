@@ -22,16 +22,16 @@ func (addIPv6) effect() {}
 
 // noticeIPv6 records that the node has got an IPv6 pod CIDR since the sandbox was created.
 func (b *sandbox) noticeIPv6(found *container.Sandbox) {
-	if b.phase == ready && found != nil && found.LacksIPv6 && !b.last.Addr6.IsValid() {
-		last := *b.last
-		last.LacksIPv6, b.last = true, &last
+	if b.phase == ready && found != nil && found.LacksIPv6 && !b.observed.Addr6.IsValid() {
+		last := *b.observed
+		last.LacksIPv6, b.observed = true, &last
 	}
 }
 
 // addIPv6 gives a running pod its IPv6 address. The pod is active only after the policies actor has
 // confirmed its rules, which in a dual-stack cluster cover the address before it exists.
 func (s *state) addIPv6() []effect {
-	if s.phase != active || s.sandbox.addingIPv6 || !s.sandbox.last.LacksIPv6 {
+	if s.phase != active || s.sandbox.addingIPv6 || !s.sandbox.observed.LacksIPv6 {
 		return nil
 	}
 	s.sandbox.addingIPv6 = true
@@ -49,7 +49,7 @@ func (s *state) ipv6Added(m ipv6Added, now time.Time) []effect {
 	}
 	s.sandbox.observe(&m.sandbox)
 	for _, c := range s.children {
-		c.entered = 0 // a container that restarts gets the address through the downward API
+		c.enteredGeneration = 0 // a container that restarts gets the address through the downward API
 	}
 	return append(s.startEligible(), s.reportStatus(now)...)
 }

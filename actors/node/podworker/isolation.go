@@ -29,9 +29,10 @@ func (isolate) effect() {}
 
 // needsIsolation reports whether the sandbox has an IP for which enforcement is not confirmed yet.
 func (s *state) needsIsolation() bool {
-	return s.sandbox.phase == ready && s.sandbox.last.Addr != s.isolation.addr
+	return s.sandbox.phase == ready && s.sandbox.observed.Addr != s.isolation.addr
 }
 
+// isolate requests enforcement from the policies actor, and sets a timer to repeat the request.
 func (s *state) isolate() []effect {
 	s.isolation.attempts++
 	return []effect{isolate{}, wait{retryDelay(s.isolation.attempts), isolateRetry{s.epoch, s.isolation.attempts}}}
@@ -44,9 +45,10 @@ func (s *state) isolateAgain(m isolateRetry) []effect {
 	return s.isolate()
 }
 
+// isolated handles the reply of the policies actor, and on success lets the containers start.
 func (s *state) isolated(m pod.Isolated, now time.Time) []effect {
 	switch {
-	case s.phase != preparing || !s.needsIsolation() || m.Addr != s.sandbox.last.Addr:
+	case s.phase != preparing || !s.needsIsolation() || m.Addr != s.sandbox.observed.Addr:
 		return nil
 	case m.Err != nil:
 		s.isolation.lastErr = m.Err

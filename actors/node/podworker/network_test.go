@@ -28,7 +28,7 @@ func effectsOf[T effect](effects []effect) (found []T) {
 
 func TestARunningPodGetsIPv6OnlyAfterItsPolicies(t *testing.T) {
 	s := scene(preparing, "main a runs")
-	s.sandbox.last.Addr, s.volumes.mounted = podIP, true
+	s.sandbox.observed.Addr, s.volumes.mounted = podIP, true
 	found := pod.Found{Sandbox: &container.Sandbox{ID: "u1", Addr: podIP, Ready: true, LacksIPv6: true}}
 	adds := func(effects []effect) bool { return len(effectsOf[addIPv6](effects)) > 0 }
 	if adds(slices.Concat(s.resync(found, noon), s.activate(noon), s.isolated(pod.Isolated{Addr: podIP, Err: errors.New("no memory")}, noon))) {

@@ -7,11 +7,14 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// This file orders the start and stop of a pod's containers. Each container has a worker actor, which starts it
+// on pod.Enter. In a worker's report, Over means that the container has exited and will not restart.
+
 // startEligible starts the containers that may start now: init containers one at a time in spec order, then
 // the main containers. Ephemeral containers do not wait, because they may be needed to debug a stuck init
 // container.
 func (s *state) startEligible() []effect {
-	if s.phase != preparing && s.phase != active || s.resize.busy {
+	if s.phase != preparing && s.phase != active || s.resize.updatingCgroup {
 		return nil
 	}
 	if s.completed() {
@@ -20,7 +23,7 @@ func (s *state) startEligible() []effect {
 	var effects []effect
 	blocked := false
 	mayBeCompleted := s.awaitsAdoptedExit()
-	for _, name := range s.names {
+	for _, name := range s.containerNames {
 		switch c := s.children[name]; {
 		case blocked && c.role != pod.Ephemeral:
 		case mayBeCompleted && (c.role == pod.Init || c.role == pod.Sidecar):
@@ -31,8 +34,8 @@ func (s *state) startEligible() []effect {
 			effects = append(effects, s.remount()...)
 		case s.needsEnter(c) && s.hasMounts(name):
 			mountErr := s.volumes.containerErrs[name]
-			c.entered, c.mountFailed = s.sandbox.generation, mountErr != nil
-			effects = append(effects, send{name, pod.Enter{Number: c.entered, Addr: s.sandbox.last.Addr, Addr6: s.sandbox.last.Addr6, Mounts: s.volumes.mounts[name], Err: mountErr}})
+			c.enteredGeneration, c.mountFailed = s.sandbox.generation, mountErr != nil
+			effects = append(effects, send{name, pod.Enter{Number: c.enteredGeneration, Addr: s.sandbox.observed.Addr, Addr6: s.sandbox.observed.Addr6, Mounts: s.volumes.mounts[name], Err: mountErr}})
 		}
 		blocked = blocked || s.children[name].blocks()
 	}
@@ -45,7 +48,7 @@ func (s *state) needsEnter(c *child) bool {
 		return false
 	}
 	completedInit := c.role == pod.Init && c.initialized
-	return c.entered != s.sandbox.generation && !completedInit
+	return c.enteredGeneration != s.sandbox.generation && !completedInit
 }
 
 // blocks reports whether later containers must still wait for c.
@@ -72,14 +75,14 @@ func failed(r *pod.ContainerReport) bool {
 
 // initialized reports whether the main containers may start in this sandbox.
 func (s *state) initialized() bool {
-	return !slices.ContainsFunc(s.names, func(name string) bool { return s.children[name].blocks() })
+	return !slices.ContainsFunc(s.containerNames, func(name string) bool { return s.children[name].blocks() })
 }
 
 // completed reports whether an init container has failed or all main containers have exited, with no restart
 // to follow.
 func (s *state) completed() bool {
 	mainsExited := true
-	for _, name := range s.names {
+	for _, name := range s.containerNames {
 		c := s.children[name]
 		terminated := c.phase == running && c.report != nil && c.report.Over
 		switch {
@@ -102,14 +105,14 @@ func (s *state) mayBeRunning() bool {
 func (s *state) stopEligible(now time.Time) []effect {
 	var effects []effect
 	killAt := s.termination.killAt
-	busy, late := false, !now.Before(killAt)
-	for _, name := range slices.Backward(s.names) {
+	laterStillRunning, graceExpired := false, !now.Before(killAt)
+	for _, name := range slices.Backward(s.containerNames) {
 		c := s.children[name]
-		mayStop := c.role != pod.Sidecar || !busy || late
+		mayStop := c.role != pod.Sidecar || !laterStillRunning || graceExpired
 		if c.phase == running && c.killAt != killAt && mayStop {
 			c.killAt = killAt
 			m := pod.Stop{Grace: max(killAt.Sub(now), 0), Hooked: c.preStopStarted, Signaled: c.signaled, SkipHook: s.requestedGrace() == 0}
-			missedItsTurn := late && (busy || !c.signaled)
+			missedItsTurn := graceExpired && (laterStillRunning || !c.signaled)
 			if c.role == pod.Sidecar && missedItsTurn && s.grace() > 0 {
 				m.Grace = pod.MinGrace
 			}
@@ -117,7 +120,7 @@ func (s *state) stopEligible(now time.Time) []effect {
 		}
 		delaysSidecars := c.role == pod.Main || c.role == pod.Sidecar
 		notStopped := c.phase != notSpawned && (c.report == nil || !c.report.Stopped)
-		busy = busy || delaysSidecars && notStopped
+		laterStillRunning = laterStillRunning || delaysSidecars && notStopped
 	}
 	return effects
 }

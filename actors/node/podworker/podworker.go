@@ -85,7 +85,7 @@ type (
 	lookupRetry        struct{ request lookupContainers }
 	purgeRetry         struct{ request purge }
 	gracePeriodExpired struct{ at time.Time }
-	expired            struct{ at time.Time }
+	expired            struct{ at time.Time } // activeDeadlineSeconds has passed
 	withdrawTimedOut   struct{ epoch uint64 }
 )
 
@@ -247,7 +247,7 @@ func (w *worker) apply(ctx actor.Context, effects []effect) {
 		case mount:
 			ctx.Request(w.config.Volumes(), pod.Mount{Pod: w.state.podForVolumes(), Sources: w.state.sources})
 		case isolate:
-			ctx.Request(w.config.Policies(), pod.Isolate{Pod: w.state.pod, Addr: w.state.sandbox.last.Addr, Addr6: w.state.sandbox.last.Addr6})
+			ctx.Request(w.config.Policies(), pod.Isolate{Pod: w.state.pod, Addr: w.state.sandbox.observed.Addr, Addr6: w.state.sandbox.observed.Addr6})
 		case unmount: // the sandbox is already removed
 			ctx.Send(w.config.Policies(), pod.Release{UID: w.state.pod.UID})
 			ctx.Request(w.config.Volumes(), pod.Unmount{UID: w.state.pod.UID})
@@ -277,7 +277,7 @@ func (w *worker) apply(ctx actor.Context, effects []effect) {
 			uid := w.state.pod.UID
 			w.work.Go(ctx, func(c context.Context) any { return filesRemoved{disk.Remove(c, uid)} })
 		case report:
-			ctx.Request(ctx.Parent(), pod.Report{UID: w.state.pod.UID, Status: e.status, Number: e.number, Networks: pod.NetworkStatus(w.state.sandbox.last)})
+			ctx.Request(ctx.Parent(), pod.Report{UID: w.state.pod.UID, Status: e.status, Number: e.number, Networks: pod.NetworkStatus(w.state.sandbox.observed)})
 		case recordEvent:
 			ctx.Send(ctx.Parent(), pod.Note{Type: e.kind, Reason: e.reason, Message: e.message, Pod: w.state.pod, At: w.work.Now()})
 		case reportCleanedUp:

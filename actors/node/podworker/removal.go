@@ -38,14 +38,14 @@ func (s *state) finish(now time.Time) []effect {
 }
 
 func (s *state) removeIfWritten(now time.Time) []effect {
-	if s.phase != finishing || s.written < s.sent {
+	if s.phase != finishing || s.storedReport < s.sentReport {
 		return nil
 	}
 	return s.remove(now)
 }
 
 func (s *state) statusWritten(m pod.Written, now time.Time) []effect {
-	s.written = max(s.written, m.Number)
+	s.storedReport = max(s.storedReport, m.Number)
 	return s.removeIfWritten(now)
 }
 

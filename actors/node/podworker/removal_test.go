@@ -13,18 +13,18 @@ import (
 // A sandbox that is removed while it is still being created would leak.
 func TestASandboxIsNotRemovedWhileItIsBeingMade(t *testing.T) {
 	p := twoContainers()
-	s := state{pod: p, lastStatus: p.Status.DeepCopy(), phase: preparing, sandbox: sandbox{phase: creating}, names: []string{"a", "b"}, children: map[string]*child{}}
-	for _, name := range s.names {
+	s := state{pod: p, lastStatus: p.Status.DeepCopy(), phase: preparing, sandbox: sandbox{phase: creating}, containerNames: []string{"a", "b"}, children: map[string]*child{}}
+	for _, name := range s.containerNames {
 		s.children[name] = &child{phase: running}
 	}
 	removes := func(todo []effect) bool { return slices.Contains(todo, effect(removeSandbox{})) }
 	s.containerReported("a", pod.ContainerReport{Status: exited("a", 0), Over: true}, noon)
 	s.containerReported("b", pod.ContainerReport{Status: exited("b", 0), Over: true}, noon)
-	if todo := s.statusWritten(pod.Written{Number: s.sent}, noon); s.phase != removing || removes(todo) {
+	if todo := s.statusWritten(pod.Written{Number: s.sentReport}, noon); s.phase != removing || removes(todo) {
 		t.Errorf("phase %s, todo %v", s.phase, todo)
 	}
-	if todo := s.sandboxCreated(sandboxCreated{sandbox: container.Sandbox{ID: "u1", Ready: true}}, noon); !removes(todo) || s.sandbox.last != nil {
-		t.Errorf("once it is made: %v, and it shows %+v", todo, s.sandbox.last)
+	if todo := s.sandboxCreated(sandboxCreated{sandbox: container.Sandbox{ID: "u1", Ready: true}}, noon); !removes(todo) || s.sandbox.observed != nil {
+		t.Errorf("once it is made: %v, and it shows %+v", todo, s.sandbox.observed)
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 type resize struct {
 	generation     int64        // the pod generation being applied; 0 if no resize is in progress
 	pending        *pod.Pending // a resize that the node has deferred or found infeasible
-	busy           bool         // a cgroup update is in flight, and containers wait for it
+	updatingCgroup bool         // a cgroup update is in flight, and containers wait for it
 	updateDeferred bool         // the container workers have not been sent the current pod
 	failures       int          // consecutive failed cgroup updates
 	epoch          uint64       // invalidates the retry timers of earlier failures
@@ -56,7 +56,7 @@ func (s *state) updateAllocation(before *corev1.Pod, pending *pod.Pending) []eff
 		effects = append(effects, recordEvent{corev1.EventTypeWarning, reason, events.PodResizePendingMsg(klog.Background(), s.pod, pending.Reason, pending.Message, pending.Generation)})
 	}
 	s.resize.pending = pending
-	if pod.WithResources(s.pod, &before.Spec) == s.pod {
+	if pod.WithResources(s.pod, &before.Spec) == s.pod { // the same pointer means that the resources are unchanged
 		return effects
 	}
 	s.resize.generation, s.resize.lastErr, s.resize.reportedErr = max(s.pod.Generation, 1), "", ""
@@ -67,17 +67,17 @@ func (s *state) updateAllocation(before *corev1.Pod, pending *pod.Pending) []eff
 // sandbox that was being created when the pod changed.
 func (s *state) syncPodCgroup() []effect {
 	inactive := s.phase != preparing && s.phase != active
-	if s.resize.generation == 0 || s.resize.busy || s.sandbox.phase != ready || inactive {
+	if s.resize.generation == 0 || s.resize.updatingCgroup || s.sandbox.phase != ready || inactive {
 		return nil
 	}
-	want, has := pod.Limits(s.pod, s.machine), s.sandbox.last.Resources
+	want, has := pod.Limits(s.pod, s.machine), s.sandbox.observed.Resources
 	if !s.containersResized() {
 		want = want.Wider(has)
 	}
 	if equality.Semantic.DeepEqual(want, has) {
 		return nil
 	}
-	s.resize.busy = true
+	s.resize.updatingCgroup = true
 	return []effect{updateCgroup{want}}
 }
 
@@ -91,6 +91,7 @@ func (s *state) containersResized() bool {
 		if c == nil || c.phase == notSpawned || part.Role == pod.Ephemeral {
 			continue
 		}
+		// A Grant is the resources that a container actually has.
 		if c.report == nil || c.report.Grant != nil && !c.report.Grant.Equal(pod.GrantOf(s.pod, part.Container)) {
 			return false
 		}
@@ -100,7 +101,7 @@ func (s *state) containersResized() bool {
 
 // podCgroupUpdated handles the result of a cgroup update.
 func (s *state) podCgroupUpdated(m cgroupUpdated, now time.Time) []effect {
-	s.resize.busy = false
+	s.resize.updatingCgroup = false
 	if s.phase != preparing && s.phase != active || s.sandbox.phase != ready {
 		return s.sendDeferredUpdate() // the next sandbox is created with the new limits
 	}
@@ -112,11 +113,11 @@ func (s *state) podCgroupUpdated(m cgroupUpdated, now time.Time) []effect {
 		return append(append(effects, s.reportResizeError()...), s.reportStatus(now)...)
 	}
 	s.resize.lastErr, s.resize.failures = "", 0
-	last := *s.sandbox.last
-	last.Resources = m.set
-	s.sandbox.last = &last
+	last := *s.sandbox.observed
+	last.Resources = m.applied
+	s.sandbox.observed = &last
 	effects := s.syncPodCgroup() // the pod may have changed again
-	if s.resize.busy {
+	if s.resize.updatingCgroup {
 		return effects
 	}
 	effects = append(append(effects, s.sendDeferredUpdate()...), s.startEligible()...)
@@ -133,10 +134,10 @@ func (s *state) sendDeferredUpdate() []effect {
 }
 
 func (s *state) retryPodCgroup(epoch uint64) []effect {
-	if epoch != s.resize.epoch || s.resize.busy {
+	if epoch != s.resize.epoch || s.resize.updatingCgroup {
 		return nil
 	}
-	if effects := s.syncPodCgroup(); s.resize.busy {
+	if effects := s.syncPodCgroup(); s.resize.updatingCgroup {
 		return effects
 	}
 	return s.sendDeferredUpdate()
@@ -148,7 +149,7 @@ func (s *state) advanceResize() []effect {
 		return nil
 	}
 	effects := append(s.reportResizeError(), s.syncPodCgroup()...)
-	if s.resize.generation == 0 || s.resize.busy || s.resize.lastErr != "" || !s.containersResized() {
+	if s.resize.generation == 0 || s.resize.updatingCgroup || s.resize.lastErr != "" || !s.containersResized() {
 		return effects
 	}
 	text := events.PodResizeCompletedMsg(klog.Background(), s.pod, s.resize.generation)
@@ -161,8 +162,8 @@ func (s *state) resizeError() string {
 	if s.resize.lastErr != "" {
 		return s.resize.lastErr
 	}
-	for _, name := range s.names {
-		if r := s.children[name].report; r != nil && r.Hitch != "" {
+	for _, name := range s.containerNames {
+		if r := s.children[name].report; r != nil && r.Hitch != "" { // Hitch is the container's resize error
 			return r.Hitch
 		}
 	}
@@ -200,8 +201,8 @@ func (s *state) resizeConditions() (all []corev1.PodCondition) {
 type (
 	updateCgroup  struct{ resources container.Resources } // the effect that updates the pod's cgroup
 	cgroupUpdated struct {                                // its result
-		set container.Resources
-		err error
+		applied container.Resources
+		err     error
 	}
 	cgroupRetry struct{ epoch uint64 }
 )

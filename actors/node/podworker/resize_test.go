@@ -37,7 +37,7 @@ func activeWith(p *corev1.Pod) *state {
 	s.initialize(pod.Keep{Pod: p}, noon)
 	s.sandboxCreated(sandboxCreated{sandbox: container.Sandbox{ID: "u1", Ready: true, Resources: pod.Limits(p, s.machine)}}, noon)
 	s.volumesMounted(pod.Mounted{UID: "u1"}, noon)
-	for _, name := range s.names {
+	for _, name := range s.containerNames {
 		s.childStarted(name, noon)
 		s.containerReported(name, runs(p, name), noon)
 	}
@@ -72,7 +72,7 @@ func TestLimitsGrowFromOutsideAndShrinkFromInside(t *testing.T) {
 	if line(todo) != "ResizeStarted, updateCgroup, report" || quota(todo) != 35_000 || resizing(s) != "PodResizeInProgress" {
 		t.Fatalf("%s to %d, %s", line(todo), quota(todo), resizing(s))
 	}
-	todo = s.podCgroupUpdated(cgroupUpdated{set: todo[1].(updateCgroup).resources}, noon)
+	todo = s.podCgroupUpdated(cgroupUpdated{applied: todo[1].(updateCgroup).resources}, noon)
 	if line(todo) != "tell a pod.Revise, tell b pod.Revise" {
 		t.Errorf("the pod is wide enough: %s", line(todo))
 	}
@@ -92,7 +92,7 @@ func TestLimitsGrowFromOutsideAndShrinkFromInside(t *testing.T) {
 		t.Errorf("it cannot be set: %s, %s", line(todo), resizing(s))
 	}
 	todo = s.retryPodCgroup(s.resize.epoch)
-	if todo = s.podCgroupUpdated(cgroupUpdated{set: todo[0].(updateCgroup).resources}, noon); line(todo) != "ResizeCompleted, report" || resizing(s) != "" {
+	if todo = s.podCgroupUpdated(cgroupUpdated{applied: todo[0].(updateCgroup).resources}, noon); line(todo) != "ResizeCompleted, report" || resizing(s) != "" {
 		t.Errorf("it can: %s, %s", line(todo), resizing(s))
 	}
 }
@@ -134,7 +134,7 @@ func TestAResizeResumesAfterAnAgentRestart(t *testing.T) {
 			t.Errorf("too early: %s", line(todo))
 		}
 	}
-	if todo := s.podCgroupUpdated(cgroupUpdated{set: pod.Limits(is, s.machine)}, noon); !strings.HasPrefix(line(todo), "enter a, enter b") {
+	if todo := s.podCgroupUpdated(cgroupUpdated{applied: pod.Limits(is, s.machine)}, noon); !strings.HasPrefix(line(todo), "enter a, enter b") {
 		t.Errorf("got %s, want both containers to enter", line(todo))
 	}
 	s.containerReported("a", runs(is, "a"), noon)

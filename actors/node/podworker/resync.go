@@ -28,7 +28,7 @@ func (s *state) resync(f pod.Found, now time.Time) []effect {
 		}
 		byName[c.Name] = append(byName[c.Name], c)
 	}
-	for _, name := range s.names {
+	for _, name := range s.containerNames {
 		if s.children[name].phase == running {
 			effects = append(effects, send{name, pod.Seen{Found: byName[name]}})
 		}

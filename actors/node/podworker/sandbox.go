@@ -26,7 +26,7 @@ func (p sandboxPhase) String() string { return [...]string{"absent", "creating",
 // container for a restart. Both carry an increasing generation, which identifies stale reports.
 type sandbox struct {
 	phase       sandboxPhase
-	last        *container.Sandbox // as last observed; nil if there is none
+	observed    *container.Sandbox // as last observed; nil if there is none
 	generation  uint64             // of the last pod.Enter or pod.Leave
 	failures    int                // consecutive failures to create the sandbox
 	lastErr     error
@@ -38,7 +38,7 @@ type sandbox struct {
 
 // observe records the sandbox that the runtime reported, which may be nil.
 func (b *sandbox) observe(found *container.Sandbox) {
-	b.phase, b.last = absent, found
+	b.phase, b.observed = absent, found
 	if found != nil && found.Ready {
 		b.phase = ready
 	}
@@ -99,10 +99,10 @@ func (s *state) interfaceEvents() (effects []effect) {
 	if s.sandbox.restartAll {
 		return nil
 	}
-	if warning := s.sandbox.last.Warning; warning != "" {
+	if warning := s.sandbox.observed.Warning; warning != "" {
 		effects = append(effects, recordEvent{corev1.EventTypeWarning, "NetworkBypassesHost", warning})
 	}
-	for _, a := range s.sandbox.last.Attached {
+	for _, a := range s.sandbox.observed.Attached {
 		effects = append(effects, recordEvent{corev1.EventTypeNormal, "AddedInterface", fmt.Sprintf("Added %s %v from %s", a.Interface, a.IPs, a.Network)})
 	}
 	return effects
@@ -223,7 +223,7 @@ func (s *state) purgeAndCreateSandbox() []effect {
 // initContainerIDs returns the possible IDs of the old init containers. If they remained, they would be
 // mistaken for having run in the new sandbox.
 func (s *state) initContainerIDs() (ids []string) {
-	for _, name := range s.names {
+	for _, name := range s.containerNames {
 		c := s.children[name]
 		if c.role != pod.Init || c.phase == notSpawned {
 			continue

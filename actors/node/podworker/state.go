@@ -77,9 +77,9 @@ type state struct {
 	epoch           uint64 // incremented to invalidate pending timers and results, as on each phase change
 	runtimeFailures int    // consecutive calls that found the runtime unavailable
 
-	children map[string]*child
-	names    []string // the keys of children, in spec order
-	probes   []*prober
+	children       map[string]*child
+	containerNames []string // the keys of children, in spec order
+	probes         []*prober
 
 	sandbox       sandbox
 	isolation     isolation
@@ -92,10 +92,10 @@ type state struct {
 	armedDeadline time.Time           // when the activeDeadlineSeconds timer fires
 	activeFor     wallclock.Countdown // since the status's startTime
 
-	lastStatus  *corev1.PodStatus // as last reported
-	sent        uint64            // the sequence number of the last status report
-	overwritten bool              // the stored status is no longer lastStatus
-	written     uint64            // the highest sequence number that the control plane has stored
+	lastStatus   *corev1.PodStatus // as last reported
+	sentReport   uint64            // the sequence number of the last status report
+	overwritten  bool              // the stored status is no longer lastStatus
+	storedReport uint64            // the highest sequence number that the control plane has stored
 }
 
 func (s *state) setPhase(p phase) {

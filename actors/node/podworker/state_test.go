@@ -61,7 +61,7 @@ func TestRepliesToAPreviousInstanceAreIgnored(t *testing.T) {
 func scene(p phase, parts ...string) *state {
 	s := &state{
 		pod: &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1"}}, lastStatus: &corev1.PodStatus{},
-		phase: p, sandbox: sandbox{phase: ready, last: &container.Sandbox{ID: "u1", Ready: true}, generation: 1}, children: map[string]*child{},
+		phase: p, sandbox: sandbox{phase: ready, observed: &container.Sandbox{ID: "u1", Ready: true}, generation: 1}, children: map[string]*child{},
 	}
 	if p == stopping {
 		s.termination.phase = loadingCheckpoint
@@ -173,7 +173,7 @@ func TestStages(t *testing.T) {
 	then(s.initialize(pod.Keep{Pod: p}, noon))
 	then(s.sandboxCreated(sandboxCreated{sandbox: container.Sandbox{ID: "u1", Ready: true}}, noon))
 	then(s.volumesMounted(pod.Mounted{UID: "u1"}, noon))
-	for _, name := range s.names {
+	for _, name := range s.containerNames {
 		then(s.childStarted(name, noon))
 		then(s.containerReported(name, *reportOf("started"), noon))
 	}
@@ -182,7 +182,7 @@ func TestStages(t *testing.T) {
 	p.DeletionTimestamp, p.DeletionGracePeriodSeconds = &metav1.Time{Time: noon}, &seconds
 	then(s.updatePod(pod.Desired{Pod: p}, noon))
 	then(s.withdrawn(noon))
-	for _, name := range s.names {
+	for _, name := range s.containerNames {
 		then(s.containerReported(name, *reportOf("stopped"), noon))
 	}
 	then(s.removalStepDone(cleanupSandbox, nil, noon))

@@ -11,12 +11,12 @@ import (
 
 // reportStatus computes the pod's status, and reports it if it has changed.
 func (s *state) reportStatus(now time.Time) []effect {
-	statuses, heals := map[string]corev1.ContainerStatus{}, false
+	statuses, restartsAfterProbe := map[string]corev1.ContainerStatus{}, false
 	for _, part := range pod.Parts(s.pod) {
 		switch c := s.children[part.Name]; {
 		case c != nil && c.report != nil:
 			statuses[part.Name] = c.report.Status
-			heals = heals || c.report.Heals
+			restartsAfterProbe = restartsAfterProbe || c.report.Heals // the container failed a probe, and restarts whatever its exit code
 		case c != nil && c.phase != notSpawned:
 			return nil // wait for every worker's first report, so that an adopted pod's status does not flap
 		default:
@@ -24,8 +24,8 @@ func (s *state) reportStatus(now time.Time) []effect {
 		}
 	}
 	status := pod.Status(pod.Facts{
-		Pod: s.pod, Old: s.lastStatus, Machine: s.machine, Sandbox: s.sandbox.last, Containers: statuses,
-		Begun: s.initialized(), Held: s.mayBeRunning(), Heals: heals, Failure: s.failure,
+		Pod: s.pod, Old: s.lastStatus, Machine: s.machine, Sandbox: s.sandbox.observed, Containers: statuses,
+		Begun: s.initialized(), Held: s.mayBeRunning(), Heals: restartsAfterProbe, Failure: s.failure,
 		Ending: s.phase == finishing || s.phase >= removing, Ended: s.phase >= removing, Now: now,
 		Resizes: s.resizeConditions(),
 	})
@@ -34,19 +34,19 @@ func (s *state) reportStatus(now time.Time) []effect {
 		return nil
 	}
 	s.lastStatus, s.overwritten = status, false
-	s.sent++
-	return append([]effect{report{status, s.sent}}, s.armDeadline(now)...)
+	s.sentReport++
+	return append([]effect{report{status, s.sentReport}}, s.armDeadline(now)...)
 }
 
 // idleStatus returns the last reported status of a container that has no worker. If the container waits for
 // an init container it cannot be running, so a Running state becomes Terminated.
-func (s *state) idleStatus(part pod.Part, waits bool) corev1.ContainerStatus {
+func (s *state) idleStatus(part pod.Part, awaitsInit bool) corev1.ContainerStatus {
 	old := s.lastContainerStatus(part.Name)
 	if old == nil {
 		return pod.ContainerStatus(s.pod, part.Container, nil)
 	}
 	status := *old.DeepCopy()
-	if r := status.State.Running; r != nil && waits {
+	if r := status.State.Running; r != nil && awaitsInit {
 		t := pod.Lost("", r.StartedAt.Time)
 		t.ContainerID = status.ContainerID
 		no := false

@@ -42,6 +42,7 @@ func (s *state) advance(now time.Time) []effect {
 			return s.finish(now)
 		case s.completed():
 			return s.beginTermination()
+		// Every container has stopped in response to the latest pod.Leave.
 		case s.phase == recreating && s.allReports(func(r *pod.ContainerReport) bool { return r.Left == s.sandbox.generation }):
 			return s.sandboxVacated()
 		}
@@ -90,14 +91,14 @@ func (s *state) handleDeletion(now time.Time) []effect {
 	if s.termination.phase < draining && graceful {
 		return s.withdraw()
 	}
-	at := now.Add(s.grace())
-	if s.termination.phase >= draining && !at.Before(s.termination.killAt) {
+	killAt := now.Add(s.grace())
+	if s.termination.phase >= draining && !killAt.Before(s.termination.killAt) {
 		return s.advance(now) // keep the earlier deadline
 	}
 	if s.termination.phase == draining && graceful {
-		return s.drain(at, now)
+		return s.drain(killAt, now)
 	}
-	return s.stopContainers(at, now)
+	return s.stopContainers(killAt, now)
 }
 
 // withdraw removes the pod from the Service rules before any container is stopped, so that no connection is
@@ -152,14 +153,14 @@ func (s *state) stopContainers(killAt, now time.Time) []effect {
 	killAt = s.shutdown.limit(killAt, now)
 	s.termination.phase, s.termination.killAt = stoppingContainers, killAt
 	effects := s.stopEligible(now)
-	if left := killAt.Sub(now); left > 0 && slices.ContainsFunc(s.names, func(name string) bool { return s.children[name].role == pod.Sidecar }) {
+	if left := killAt.Sub(now); left > 0 && slices.ContainsFunc(s.containerNames, func(name string) bool { return s.children[name].role == pod.Sidecar }) {
 		effects = append(effects, wait{left, gracePeriodExpired{killAt}})
 	}
 	effects = append(effects, s.syncProbes()...)
 	return append(effects, s.advance(now)...)
 }
 
-// gracePeriodExpired stops the sidecars that are still waiting for other containers when the grace period expires.
+// graceOver stops the sidecars that are still waiting for other containers when the grace period expires.
 func (s *state) graceOver(at, now time.Time) []effect {
 	if s.phase != stopping || !at.Equal(s.termination.killAt) {
 		return nil

@@ -15,8 +15,8 @@ import (
 func TestAStoppingPodIsNotTerminalBeforeItsContainers(t *testing.T) {
 	p := twoContainers()
 	p.DeletionTimestamp = &metav1.Time{Time: noon}
-	s := state{pod: p, lastStatus: &p.Status, phase: stopping, termination: termination{phase: stoppingContainers, killAt: noon.Add(time.Minute)}, names: []string{"a", "b"}, children: map[string]*child{}}
-	for _, name := range s.names {
+	s := state{pod: p, lastStatus: &p.Status, phase: stopping, termination: termination{phase: stoppingContainers, killAt: noon.Add(time.Minute)}, containerNames: []string{"a", "b"}, children: map[string]*child{}}
+	for _, name := range s.containerNames {
 		s.children[name] = &child{phase: running, report: &pod.ContainerReport{Status: exited(name, 137), Stopped: name == "b"}}
 	}
 	report := func(r pod.ContainerReport) corev1.PodPhase {

@@ -33,12 +33,13 @@ func (s *state) updatePod(m pod.Desired, now time.Time) []effect {
 	effects = append(effects, s.syncPodCgroup()...)
 	inputsChanged := !s.sources.Equal(sources) || !maps.Equal(before.Labels, s.pod.Labels) || !maps.Equal(before.Annotations, s.pod.Annotations)
 	if s.phase < finishing && (inputsChanged || !equality.Semantic.DeepEqual(before.Spec, s.pod.Spec)) {
-		if s.resize.updateDeferred = s.resize.busy; !s.resize.updateDeferred {
+		if s.resize.updateDeferred = s.resize.updatingCgroup; !s.resize.updateDeferred {
 			effects = append(effects, s.broadcast(pod.Revise{Pod: s.pod, Sources: s.sources})...)
 		}
 		effects = append(effects, s.addEphemeralContainers()...)
 		effects = append(effects, s.armDeadline(now)...)
 	}
+	// pod.Follows: the pod has volumes whose content depends on these inputs.
 	if s.phase < finishing && inputsChanged && (pod.Follows(s.pod) || len(s.volumes.containerErrs) > 0) {
 		effects = append(effects, s.remount()...)
 	}

@@ -37,7 +37,7 @@ type volumes struct {
 // mount requests the pod's volumes, and retries if no reply arrives within volumeTimeout.
 func (s *state) mount() []effect {
 	s.volumes.epoch++
-	s.volumes.phase, s.volumes.hadPodIP = mountPending, s.sandbox.last != nil
+	s.volumes.phase, s.volumes.hadPodIP = mountPending, s.sandbox.observed != nil
 	return []effect{mount{}, wait{volumeTimeout, mountRetry{s.volumes.epoch}}}
 }
 
@@ -61,9 +61,9 @@ func (s *state) mountRetry(epoch uint64) []effect {
 // the deferred mounts.
 func (s *state) podForVolumes() *corev1.Pod {
 	p := *s.pod
-	if s.sandbox.last != nil {
-		p.Status.PodIP = pod.AddrOf(s.pod, s.machine, s.sandbox.last.Addr)
-		p.Status.PodIPs = pod.IPs(s.pod, s.machine, s.sandbox.last.Addr, s.sandbox.last.Addr6)
+	if s.sandbox.observed != nil {
+		p.Status.PodIP = pod.AddrOf(s.pod, s.machine, s.sandbox.observed.Addr)
+		p.Status.PodIPs = pod.IPs(s.pod, s.machine, s.sandbox.observed.Addr, s.sandbox.observed.Addr6)
 	}
 	var placeholder corev1.Container // mounts the deferred volumes without subPaths, so that they count as used
 	for _, all := range []*[]corev1.Container{&p.Spec.InitContainers, &p.Spec.Containers} {
@@ -120,8 +120,8 @@ func (s *state) volumesMounted(m pod.Mounted, now time.Time) []effect {
 func splitMountErrors(err error) (containerErrs map[string]error, events []effect) {
 	containerErrs = map[string]error{}
 	for _, err := range unjoin(err) {
-		if own := (*pod.MountError)(nil); errors.As(err, &own) {
-			containerErrs[own.Container] = own
+		if mountErr := (*pod.MountError)(nil); errors.As(err, &mountErr) {
+			containerErrs[mountErr.Container] = mountErr
 		} else {
 			events = append(events, recordEvent{corev1.EventTypeWarning, "FailedMount", err.Error()})
 		}
@@ -144,7 +144,7 @@ func unjoin(err error) []error {
 func (s *state) retryFailedMounts() {
 	for _, c := range s.children {
 		if c.mountFailed {
-			c.entered, c.mountFailed = 0, false
+			c.enteredGeneration, c.mountFailed = 0, false
 		}
 	}
 }

@@ -18,7 +18,7 @@ func TestThePodsAddressIsKnownWhileVolumesWait(t *testing.T) {
 	p := twoContainers()
 	s := state{
 		pod: p, lastStatus: &p.Status, phase: preparing, volumes: volumes{phase: mountPending}, children: map[string]*child{},
-		sandbox: sandbox{phase: ready, last: &container.Sandbox{ID: "u1", Addr: netip.MustParseAddr("10.0.0.7"), Ready: true}},
+		sandbox: sandbox{phase: ready, observed: &container.Sandbox{ID: "u1", Addr: netip.MustParseAddr("10.0.0.7"), Ready: true}},
 	}
 	todo := s.volumesMounted(pod.Mounted{UID: "u1", Err: errors.New("no value for IP")}, noon)
 	if r, ok := todo[len(todo)-1].(report); !ok || r.status.PodIP != "10.0.0.7" {

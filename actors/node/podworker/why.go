@@ -120,7 +120,7 @@ func (s *state) blockingChildren() (names []string) {
 	if s.phase < preparing || s.phase > stopping || s.phase == active && s.ready() {
 		return nil
 	}
-	for _, name := range s.names {
+	for _, name := range s.containerNames {
 		c := s.children[name]
 		switch {
 		case c.phase == notSpawned || c.role == pod.Ephemeral:
@@ -134,13 +134,13 @@ func (s *state) blockingChildren() (names []string) {
 				names = append(names, name)
 			}
 		case !c.report.Status.Ready:
-			asked := false
+			hasProbe := false
 			for _, p := range s.probes {
 				if p.container.Name == name && p.current != nil && p.kind != pod.Liveness {
-					names, asked = append(names, p.name), true
+					names, hasProbe = append(names, p.name), true
 				}
 			}
-			if !asked {
+			if !hasProbe {
 				names = append(names, name)
 			}
 		}

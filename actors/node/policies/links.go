@@ -14,18 +14,22 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/policyset"
 )
 
+// With CNI plugins, a pod's traffic can bypass the NetworkPolicy filter. This file tracks the inspections of
+// each pod's network interface (its link), which detect that.
+
 // links has the latest inspection of each pod's interface. A nil map ignores all pods.
 type links map[types.UID]inspection
 
 // inspection is a call of [netproxy.LinkFilter.Inspect] and its result.
 type inspection struct {
-	uid   types.UID
-	addrs [2]netip.Addr
-	due   bool
-	link  policyset.Link // the last that was found, so that a pod cannot shed its rules by hiding its interface
-	err   error
+	uid    types.UID
+	addrs  [2]netip.Addr // by IP family
+	needed bool
+	link   policyset.Link // the last that was found, so that a pod cannot shed its rules by hiding its interface
+	err    error
 }
 
+// add queues a pod for inspection, and forgets any earlier pod with the same IPv4 address.
 func (all links) add(uid types.UID, addrs [2]netip.Addr) {
 	if all == nil {
 		return
@@ -34,27 +38,28 @@ func (all links) add(uid types.UID, addrs [2]netip.Addr) {
 		return other != uid && i.addrs[clusternet.IPv4] == addrs[clusternet.IPv4]
 	})
 	i := all[uid]
-	i.uid, i.addrs, i.due = uid, addrs, true
+	i.uid, i.addrs, i.needed = uid, addrs, true
 	all[uid] = i
 }
 
 func (all links) markDue() {
 	for uid, i := range all {
-		i.due = true
+		i.needed = true
 		all[uid] = i
 	}
 }
 
 func (all links) takeDue() (due []inspection) {
 	for uid, i := range all {
-		if i.due {
-			i.due = false
+		if i.needed {
+			i.needed = false
 			all[uid], due = i, append(due, i)
 		}
 	}
 	return due
 }
 
+// record stores the results for the pods that still exist.
 func (all links) record(results []inspection) {
 	for _, result := range results {
 		if i, ok := all[result.uid]; ok {
@@ -66,8 +71,9 @@ func (all links) record(results []inspection) {
 	}
 }
 
-// bound returns the known links, sorted by name.
-func (all links) bound(ipv4 *policyset.Rules, dualStack bool) (bound []policyset.Link) {
+// bindings returns the known links, sorted by name, each with the address binding that the rules require against
+// spoofing.
+func (all links) bindings(ipv4 *policyset.Rules, dualStack bool) (bound []policyset.Link) {
 	for _, i := range all {
 		if i.link.Name != "" {
 			bound = append(bound, i.link.Bind(ipv4, dualStack))
@@ -77,17 +83,18 @@ func (all links) bound(ipv4 *policyset.Rules, dualStack bool) (bound []policyset
 	return bound
 }
 
-// problem returns one of the errors, preferably that of a selected pod. The choice is stable.
+// problem returns one of the inspection errors, preferably that of a pod that a NetworkPolicy selects. The
+// choice is stable.
 func (all links) problem(selected func(types.UID) bool) (text string, isSelected bool) {
 	for uid, i := range all {
 		if i.err == nil || errors.Is(i.err, fs.ErrNotExist) {
 			continue
 		}
-		this, is := i.err.Error(), selected(uid)
-		outranks := is && !isSelected
-		winsTie := is == isSelected && this < text
+		candidate, candidateSelected := i.err.Error(), selected(uid)
+		outranks := candidateSelected && !isSelected
+		winsTie := candidateSelected == isSelected && candidate < text
 		if text == "" || outranks || winsTie {
-			text, isSelected = this, is
+			text, isSelected = candidate, candidateSelected
 		}
 	}
 	return text, isSelected

@@ -117,7 +117,7 @@ func (p *policies) Receive(ctx actor.Context) {
 	case written:
 		p.apply(ctx, p.state.written(m))
 	case touched:
-		p.state.foreign = true
+		p.state.kernelUnknown = true
 	case rested:
 		p.state.busy = false
 	case recheck:
@@ -140,13 +140,13 @@ func (p *policies) Receive(ctx actor.Context) {
 		supervise.Unknown(ctx)
 		return
 	}
-	p.adapt(ctx)
+	p.adjustWatches(ctx)
 	p.apply(ctx, p.state.next())
 	p.publish(ctx)
 }
 
-// adapt follows pods, namespaces and the kernel while there is a policy, and only then.
-func (p *policies) adapt(ctx actor.Context) {
+// adjustWatches follows pods, namespaces and the kernel while there is a policy, and only then.
+func (p *policies) adjustWatches(ctx actor.Context) {
 	for p.state.anyPolicy() != (len(p.unwatch) > 0) {
 		p.close()
 		if !p.state.anyPolicy() {
@@ -178,12 +178,12 @@ func (p *policies) follow(ctx actor.Context, resources ...string) {
 		func(_ actor.Context, all []api.Object, _ uint64) {
 			p.state.reset()
 			for _, o := range all {
-				p.state.see(api.KeyOf(o), o)
+				p.state.observe(api.KeyOf(o), o)
 			}
 		},
 		func(_ actor.Context, changes []feed.ObjectChange) {
 			for _, c := range changes {
-				p.state.see(c.Key, c.Object)
+				p.state.observe(c.Key, c.Object)
 			}
 		}, resources...)
 	p.changes.Follow(ctx)
@@ -212,7 +212,7 @@ func (p *policies) apply(ctx actor.Context, todo []effect) {
 	c := p.config
 	for _, e := range todo {
 		switch e := e.(type) {
-		case list:
+		case listSandboxes:
 			p.work.Go(ctx, func(ctx context.Context) any {
 				all, err := c.Runtime.Sandboxes(ctx)
 				return listed{all, err}
@@ -225,12 +225,12 @@ func (p *policies) apply(ctx actor.Context, todo []effect) {
 				return inspected(e)
 			})
 		case write:
-			p.work.Go(ctx, func(ctx context.Context) any { return written{e.is, c.write(ctx, e)} })
-		case answer:
-			ctx.Send(e.who, e.with)
-		case rest:
+			p.work.Go(ctx, func(ctx context.Context) any { return written{e.desired, c.write(ctx, e)} })
+		case reply:
+			ctx.Send(e.who, e.result)
+		case retryLater:
 			if e.first {
-				c.Log.Error("failed to apply network policies", slog.Any("error", e.why))
+				c.Log.Error("failed to apply network policies", slog.Any("error", e.err))
 			}
 			p.work.After(ctx, e.delay, rested{})
 		}
@@ -240,12 +240,12 @@ func (p *policies) apply(ctx actor.Context, todo []effect) {
 // write changes each table that differs, even if another fails. It runs outside the actor.
 func (c Config) write(ctx context.Context, w write) (err error) {
 	for f, filter := range c.filters() {
-		if w.replace || w.was.tables[f] != w.is.tables[f] {
-			err = errors.Join(err, filter.Change(ctx, w.was.tables[f], w.is.tables[f]))
+		if w.replace || w.current.tables[f] != w.desired.tables[f] {
+			err = errors.Join(err, filter.Change(ctx, w.current.tables[f], w.desired.tables[f]))
 		}
 	}
-	if c.Links != nil && (w.replace || !slices.Equal(w.was.links, w.is.links)) {
-		err = errors.Join(err, c.Links.Bind(ctx, w.is.links))
+	if c.Links != nil && (w.replace || !slices.Equal(w.current.links, w.desired.links)) {
+		err = errors.Join(err, c.Links.Bind(ctx, w.desired.links))
 	}
 	return err
 }

@@ -18,12 +18,13 @@ import (
 // reportRetry is the pause after a rejected report, which usually lost a race for the Node object.
 const reportRetry = time.Second
 
-// report is what the cluster has been told about links on which policies cannot be enforced.
+// report tracks the Node annotation and the Events that warn of pod interfaces on which NetworkPolicies cannot
+// be enforced.
 type report struct {
-	verified  bool   // annotated is, or is about to be, the value on the Node
-	annotated string // the value of [policyset.ProblemAnnotation]
-	announced string // the problem of the last Event
-	paused    bool
+	verified         bool   // annotated is, or is about to be, the value on the Node
+	annotated        string // the value of [policyset.ProblemAnnotation]
+	lastEventProblem string // the problem of the last Event
+	paused           bool   // waiting for reportRetry
 }
 
 type reportAgain struct{}
@@ -31,7 +32,7 @@ type reportAgain struct{}
 // publish sends the next write that the report needs: the Node's annotation, then an Event if a selected pod is affected.
 func (p *policies) publish(ctx actor.Context) {
 	r := &p.report
-	if p.state.links == nil || !p.state.complete || p.state.busy || r.paused || p.writer.Busy() {
+	if p.state.links == nil || !p.state.podsListed || p.state.busy || r.paused || p.writer.Busy() {
 		return
 	}
 	problem, selected := p.state.problem()
@@ -49,21 +50,22 @@ func (p *policies) publish(ctx actor.Context) {
 		}
 	}
 	if !selected {
-		r.announced = ""
-	} else if r.announced != problem {
-		r.announced = problem
+		r.lastEventProblem = ""
+	} else if r.lastEventProblem != problem {
+		r.lastEventProblem = problem
 		p.config.Log.Error("cannot enforce network policies", slog.String("reason", problem))
 		p.writer.Commit(ctx, p.event("NetworkPolicies cannot be enforced for pods of this node: "+problem))
 	}
 }
 
+// committed schedules a retry if a write of publish has failed.
 func (p *policies) committed(ctx actor.Context, m *command.Committed) {
 	done, results, err, ok := p.writer.Committed(ctx, m)
 	if !ok || err == nil && results[0].Err == nil {
 		return
 	}
 	if done.Changes[0].Key.Resource == "events" {
-		p.report.announced = ""
+		p.report.lastEventProblem = ""
 	}
 	p.pauseReport(ctx)
 }

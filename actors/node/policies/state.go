@@ -25,15 +25,15 @@ const (
 
 // state is the actor's state machine. Its methods read no clock and do no I/O.
 type state struct {
-	plans    []*policyset.Plan // by family
-	links    links             // nil on the built-in network
-	complete bool              // the plans know the pods that were here before this actor
-	held     rules             // by the kernel
-	foreign  bool              // another program, or an earlier actor, may have changed the kernel's rules
-	busy     bool              // with the runtime, the kernel, or a pause
-	failures int               // consecutive
-	waiting  []question        // for the next write
-	writing  []question        // for the current write
+	plans         []*policyset.Plan // they compute the desired rules; by IP family
+	links         links             // nil on the built-in network
+	podsListed    bool              // the plans know the pods that were here before this actor
+	applied       rules             // what the kernel has
+	kernelUnknown bool              // another program, or an earlier actor, may have changed the kernel's rules
+	busy          bool              // a call to the runtime or the kernel, or a backoff, is in progress
+	failures      int               // consecutive
+	waiting       []isolateRequest  // for the next write
+	writing       []isolateRequest  // for the current write
 }
 
 // rules are all that the kernel holds. The zero value is for a cluster without policies.
@@ -44,39 +44,41 @@ type rules struct {
 
 func (r rules) equal(o rules) bool { return r.tables == o.tables && slices.Equal(r.links, o.links) }
 
-type question struct {
+// isolateRequest is a pod worker's request to enforce its pod's NetworkPolicies before any container starts.
+type isolateRequest struct {
 	who *actor.PID
 	pod.Isolate
 }
 
+// effect is an action that the state machine returns for the actor to execute.
 type effect interface{ effect() }
 
 type (
-	list    struct{}
-	inspect struct{ pods []inspection }
-	write   struct {
-		was, is rules
-		replace bool // was is unknown
+	listSandboxes struct{}
+	inspect       struct{ pods []inspection }
+	write         struct {
+		current, desired rules
+		replace          bool // the kernel's current rules are unknown
 	}
-	answer struct {
-		who  *actor.PID
-		with pod.Isolated
+	reply struct {
+		who    *actor.PID
+		result pod.Isolated
 	}
-	rest struct {
+	retryLater struct {
 		delay time.Duration
-		why   error
-		first bool
+		err   error
+		first bool // the first of consecutive failures, which is logged
 	}
 )
 
-func (list) effect()    {}
-func (inspect) effect() {}
-func (write) effect()   {}
-func (answer) effect()  {}
-func (rest) effect()    {}
+func (listSandboxes) effect() {}
+func (inspect) effect()       {}
+func (write) effect()         {}
+func (reply) effect()         {}
+func (retryLater) effect()    {}
 
 func newState(scopes []policyset.Scope, cni bool) *state {
-	s := &state{foreign: true}
+	s := &state{kernelUnknown: true}
 	for _, scope := range scopes {
 		plan := policyset.NewPlan()
 		plan.Scope = scope
@@ -98,13 +100,14 @@ func (s *state) reset() {
 	}
 }
 
-func (s *state) see(key api.Key, o api.Object) {
+func (s *state) observe(key api.Key, o api.Object) {
 	for _, plan := range s.plans {
 		plan.See(key, o)
 	}
 }
 
-func (s *state) arrive(p *corev1.Pod, ipv4, ipv6 netip.Addr) {
+// addPod registers a local pod and its addresses. A pod without an address of its own is ignored.
+func (s *state) addPod(p *corev1.Pod, ipv4, ipv6 netip.Addr) {
 	if !ipv4.IsValid() {
 		return
 	}
@@ -124,16 +127,16 @@ func (s *state) release(uid types.UID) {
 }
 
 func (s *state) isolate(m pod.Isolate, who *actor.PID) {
-	s.arrive(m.Pod, m.Addr, m.Addr6)
-	s.waiting = append(s.waiting, question{who, m})
+	s.addPod(m.Pod, m.Addr, m.Addr6)
+	s.waiting = append(s.waiting, isolateRequest{who, m})
 }
 
-func (s *state) wanted() (r rules) {
+func (s *state) desiredRules() (r rules) {
 	for f, plan := range s.plans {
 		r.tables[f] = plan.Rules()
 	}
 	if s.anyPolicy() {
-		r.links = s.links.bound(r.tables[clusternet.IPv4], len(s.plans) > 1)
+		r.links = s.links.bindings(r.tables[clusternet.IPv4], len(s.plans) > 1)
 	}
 	return r
 }
@@ -141,43 +144,44 @@ func (s *state) wanted() (r rules) {
 // next returns the step that brings the kernel closer to the plans.
 func (s *state) next() (todo []effect) {
 	if !s.anyPolicy() {
-		todo = s.answer(&s.waiting, nil)
+		todo = s.replyAll(&s.waiting, nil)
 	}
 	if s.busy {
 		return todo
 	}
 	// Links are inspected even without a policy, so that the first policy gets its warning.
-	if (s.anyPolicy() || s.links != nil) && !s.complete {
+	if (s.anyPolicy() || s.links != nil) && !s.podsListed {
 		s.busy = true
-		return append(todo, list{})
+		return append(todo, listSandboxes{})
 	}
 	if due := s.links.takeDue(); len(due) > 0 {
 		s.busy = true
 		return append(todo, inspect{due})
 	}
-	w := write{s.held, s.wanted(), s.foreign}
+	w := write{s.applied, s.desiredRules(), s.kernelUnknown}
 	if w.replace {
-		w.was = rules{}
-	} else if w.was.equal(w.is) {
-		return append(todo, s.answer(&s.waiting, nil)...)
+		w.current = rules{}
+	} else if w.current.equal(w.desired) {
+		return append(todo, s.replyAll(&s.waiting, nil)...)
 	}
-	s.busy, s.foreign = true, false
+	s.busy, s.kernelUnknown = true, false
 	s.writing, s.waiting = s.waiting, nil
 	return append(todo, w)
 }
 
+// listed registers the pods that had a sandbox before this actor started.
 func (s *state) listed(m listed, pods []*corev1.Pod) []effect {
 	if m.err != nil {
 		return s.failed(m.err)
 	}
-	s.busy, s.complete = false, true
+	s.busy, s.podsListed = false, true
 	for _, box := range m.sandboxes {
 		if i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return p.UID == types.UID(box.ID) }); i >= 0 {
-			s.arrive(pods[i], box.Addr, box.Addr6)
+			s.addPod(pods[i], box.Addr, box.Addr6)
 		}
 	}
 	for _, q := range s.waiting { // they can be newer than the list
-		s.arrive(q.Pod, q.Addr, q.Addr6)
+		s.addPod(q.Pod, q.Addr, q.Addr6)
 	}
 	return nil
 }
@@ -199,27 +203,27 @@ func (s *state) problem() (text string, selected bool) { return s.links.problem(
 
 func (s *state) written(m written) []effect {
 	if m.err != nil {
-		s.foreign = true
+		s.kernelUnknown = true
 		return s.failed(m.err)
 	}
-	s.held, s.busy, s.failures = m.rules, false, 0
-	return s.answer(&s.writing, nil)
+	s.applied, s.busy, s.failures = m.rules, false, 0
+	return s.replyAll(&s.writing, nil)
 }
 
 func (s *state) failed(err error) []effect {
 	s.failures++
-	return slices.Concat(s.answer(&s.writing, err), s.answer(&s.waiting, err),
-		[]effect{rest{backoff.Delay(s.failures, retryMin, retryMax), err, s.failures == 1}})
+	return slices.Concat(s.replyAll(&s.writing, err), s.replyAll(&s.waiting, err),
+		[]effect{retryLater{backoff.Delay(s.failures, retryMin, retryMax), err, s.failures == 1}})
 }
 
-// answer answers all questions. A failure blocks only pods that a policy selects.
-func (s *state) answer(all *[]question, err error) (todo []effect) {
+// replyAll replies to the requests and empties the list. A failure blocks only pods that a policy selects.
+func (s *state) replyAll(all *[]isolateRequest, err error) (todo []effect) {
 	for _, q := range *all {
-		with := pod.Isolated{Addr: q.Addr, Addr6: q.Addr6}
+		result := pod.Isolated{Addr: q.Addr, Addr6: q.Addr6}
 		if s.selected(q.Pod.UID) {
-			with.Err = cmp.Or(err, s.links[q.Pod.UID].err)
+			result.Err = cmp.Or(err, s.links[q.Pod.UID].err)
 		}
-		todo = append(todo, answer{q.who, with})
+		todo = append(todo, reply{q.who, result})
 	}
 	*all = nil
 	return todo

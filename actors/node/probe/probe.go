@@ -47,7 +47,7 @@ func (p *probe) Receive(ctx actor.Context) {
 	case pod.Rest:
 		p.apply(ctx, p.state.stop())
 	case due:
-		p.apply(ctx, p.state.due(m.epoch))
+		p.apply(ctx, p.state.attemptDue(m.epoch))
 	case answered:
 		p.apply(ctx, p.state.handleResult(m, p.work.Now()))
 	case *actor.Stopping, *actor.Restarting:
@@ -72,7 +72,7 @@ func (p *probe) apply(ctx actor.Context, todo []effect) {
 			p.work.After(ctx, e.delay, due{e.epoch})
 		case reportHealth:
 			ctx.Request(ctx.Parent(), pod.Health{ID: p.state.target.ID, Kind: p.state.kind, Healthy: e.healthy})
-		case note:
+		case recordEvent:
 			ctx.Send(ctx.Parent(), pod.Note{
 				Type: e.kind, Reason: e.reason, Message: e.message,
 				Container: p.state.target.Container.Name, Pod: p.state.target.Pod, At: p.work.Now(),

@@ -15,18 +15,18 @@ type state struct {
 	kind          pod.ProbeKind
 	target        pod.Target
 	spec          *corev1.Probe // nil while the probe is stopped
-	next          time.Time     // when the next or current regular attempt is due
+	nextAttempt   time.Time     // when the next or current regular attempt is due
 	ignoreFailure bool          // the next result is ignored if it is a failure
 	earlyDelay    time.Duration // before the next early attempt; 0: there is none
 	early         bool          // the current attempt is an extra one, ahead of the period
 	epoch         uint64        // incremented to invalidate pending timers and results
 
-	last   pod.Outcome // Passed or Failed
-	streak int32       // consecutive results equal to last
+	lastOutcome pod.Outcome // Passed or Failed
+	streak      int32       // consecutive results equal to last
 
-	lastFailure string    // the output of the last failure; empty after a success
-	failing     time.Time // when the failures began
-	body        string    // of the last failed HTTP response
+	lastFailure  string    // the output of the last failure; empty after a success
+	failingSince time.Time // when the failures began
+	body         string    // of the last failed HTTP response
 
 	startingUntil time.Time // failures before it are part of a normal start; zero after a success
 }
@@ -42,14 +42,14 @@ type (
 		epoch uint64
 	}
 	reportHealth struct{ healthy bool }
-	note         struct{ kind, reason, message string }
+	recordEvent  struct{ kind, reason, message string }
 )
 
 func (cancelAttempt) effect() {}
 func (runAttempt) effect()    {}
 func (wait) effect()          {}
 func (reportHealth) effect()  {}
-func (note) effect()          {}
+func (recordEvent) effect()   {}
 
 // start begins probing a container, and discards any earlier results.
 func (s *state) start(m pod.Examine, now time.Time) []effect {
@@ -74,8 +74,8 @@ func (s *state) start(m pod.Examine, now time.Time) []effect {
 	if m.Adopted && delay == 0 {
 		delay = jitter(m.Target.ID+string(m.Kind), period)
 	}
-	s.next = now.Add(delay)
-	s.startingUntil = s.next.Add(startBudget(m.Kind, spec))
+	s.nextAttempt = now.Add(delay)
+	s.startingUntil = s.nextAttempt.Add(startBudget(m.Kind, spec))
 	return append(todo, s.wait(now))
 }
 
@@ -95,21 +95,21 @@ func jitter(name string, period time.Duration) time.Duration {
 // stop ends probing.
 func (s *state) stop() []effect {
 	s.epoch++
-	s.spec, s.last, s.streak, s.ignoreFailure = nil, "", 0, false
+	s.spec, s.lastOutcome, s.streak, s.ignoreFailure = nil, "", 0, false
 	s.earlyDelay, s.early = 0, false
-	s.lastFailure, s.failing = "", time.Time{}
+	s.lastFailure, s.failingSince = "", time.Time{}
 	return []effect{cancelAttempt{}}
 }
 
 func (s *state) wait(now time.Time) effect {
 	s.epoch++
-	return wait{max(s.next.Sub(now), 0), s.epoch}
+	return wait{max(s.nextAttempt.Sub(now), 0), s.epoch}
 }
 
 // scheduleNext schedules the next attempt after a result.
 func (s *state) scheduleNext(now time.Time) effect {
 	pause := s.earlyDelay
-	if s.early = pause > 0 && s.last != pod.Passed && now.Add(pause).Before(s.next); !s.early {
+	if s.early = pause > 0 && s.lastOutcome != pod.Passed && now.Add(pause).Before(s.nextAttempt); !s.early {
 		s.earlyDelay = 0
 		return s.wait(now)
 	}
@@ -118,7 +118,7 @@ func (s *state) scheduleNext(now time.Time) effect {
 	return wait{pause, s.epoch}
 }
 
-func (s *state) due(epoch uint64) []effect {
+func (s *state) attemptDue(epoch uint64) []effect {
 	if epoch != s.epoch || s.spec == nil {
 		return nil
 	}
@@ -136,8 +136,8 @@ func (s *state) handleResult(m answered, now time.Time) []effect {
 	todo := s.warningEvent(m.answer)
 	s.recordResult(m.answer, now)
 	if outcome, counts := classify(m.answer); counts && !s.ignoresFailure(outcome) {
-		if outcome != s.last {
-			s.last, s.streak = outcome, 0
+		if outcome != s.lastOutcome {
+			s.lastOutcome, s.streak = outcome, 0
 		}
 		s.streak++
 		if s.streak >= s.threshold() {
@@ -149,10 +149,10 @@ func (s *state) handleResult(m answered, now time.Time) []effect {
 		}
 	}
 	if !s.early {
-		s.next = s.next.Add(seconds(s.spec.PeriodSeconds))
+		s.nextAttempt = s.nextAttempt.Add(seconds(s.spec.PeriodSeconds))
 	}
-	if s.next.Before(now) { // the attempt took longer than the period
-		s.next = now
+	if s.nextAttempt.Before(now) { // the attempt took longer than the period
+		s.nextAttempt = now
 	}
 	return append(todo, s.scheduleNext(now))
 }
@@ -162,27 +162,27 @@ func (s *state) recordResult(a pod.Answer, now time.Time) {
 	s.body = a.Body
 	switch outcome, counts := classify(a); {
 	case outcome == pod.Passed:
-		s.lastFailure, s.failing, s.startingUntil = "", time.Time{}, time.Time{}
+		s.lastFailure, s.failingSince, s.startingUntil = "", time.Time{}, time.Time{}
 		return
 	case !counts:
 		s.lastFailure = a.Err.Error()
 	default:
 		s.lastFailure = a.Output
 	}
-	if s.failing.IsZero() {
-		s.failing = now
+	if s.failingSince.IsZero() {
+		s.failingSince = now
 	}
 }
 
 // ignoresFailure reports whether o is the failure of a startup probe's first attempt.
 func (s *state) ignoresFailure(o pod.Outcome) bool {
-	free := s.ignoreFailure
+	ignore := s.ignoreFailure
 	s.ignoreFailure = false
-	return free && o == pod.Failed
+	return ignore && o == pod.Failed
 }
 
 func (s *state) threshold() int32 {
-	if s.last == pod.Passed {
+	if s.lastOutcome == pod.Passed {
 		return s.spec.SuccessThreshold
 	}
 	return s.spec.FailureThreshold
@@ -201,7 +201,7 @@ func classify(a pod.Answer) (outcome pod.Outcome, counts bool) {
 
 // warningEvent returns the Event for a failure, error or warning.
 func (s *state) warningEvent(a pod.Answer) []effect {
-	n := note{kind: corev1.EventTypeWarning, reason: "Unhealthy"}
+	n := recordEvent{kind: corev1.EventTypeWarning, reason: "Unhealthy"}
 	switch {
 	case a.Err != nil:
 		n.message = fmt.Sprintf("%s probe errored and resulted in %s state: %v", s.kind, a.Outcome, a.Err)

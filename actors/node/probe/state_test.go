@@ -36,7 +36,7 @@ func line(todo []effect) string {
 			parts = append(parts, "wait "+e.delay.String())
 		case reportHealth:
 			parts = append(parts, fmt.Sprintf("tell %t", e.healthy))
-		case note:
+		case recordEvent:
 			parts = append(parts, e.reason)
 		}
 	}
@@ -122,7 +122,7 @@ func TestThresholds(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			s, now := begun(c.of)
 			for i, letter := range c.answers {
-				expect(t, fmt.Sprintf("due %d", i), s.due(s.epoch), "ask")
+				expect(t, fmt.Sprintf("due %d", i), s.attemptDue(s.epoch), "ask")
 				expect(t, fmt.Sprintf("answer %d", i), s.handleResult(answered{s.epoch, answerOf(letter)}, now), c.want[i])
 				now = now.Add(10 * time.Second)
 			}
@@ -151,7 +151,7 @@ func TestProbeEvents(t *testing.T) {
 		'w': "Readiness probe warning: moved",
 		'e': "Readiness probe errored and resulted in unknown state: no such port",
 	} {
-		if n := s.handleResult(answered{s.epoch, answerOf(letter)}, now)[0].(note); n.message != want || n.kind != corev1.EventTypeWarning {
+		if n := s.handleResult(answered{s.epoch, answerOf(letter)}, now)[0].(recordEvent); n.message != want || n.kind != corev1.EventTypeWarning {
 			t.Errorf("%c: got %+v, want a Warning with the message in the table", letter, n)
 		}
 	}
@@ -159,7 +159,7 @@ func TestProbeEvents(t *testing.T) {
 
 func TestThePeriodCountsFromTheStartOfAnAttempt(t *testing.T) {
 	s, now := begun(examine(pod.Readiness))
-	s.due(s.epoch)
+	s.attemptDue(s.epoch)
 	expect(t, "after 3s", s.handleResult(answered{s.epoch, answerOf('p')}, now.Add(3*time.Second)), "tell true, wait 7s")
 	expect(t, "after more than a period", s.handleResult(answered{s.epoch, answerOf('p')}, now.Add(24*time.Second)), "tell true, wait 0s")
 	expect(t, "the next", s.handleResult(answered{s.epoch, answerOf('p')}, now.Add(25*time.Second)), "tell true, wait 9s")
@@ -169,7 +169,7 @@ func TestStaleMessagesAreIgnored(t *testing.T) {
 	s, now := begun(examine(pod.Readiness))
 	old := s.epoch
 	expect(t, "rest", s.stop(), "forget")
-	expect(t, "its timer", s.due(old), "")
+	expect(t, "its timer", s.attemptDue(old), "")
 	expect(t, "its answer", s.handleResult(answered{old, answerOf('f')}, now), "")
 	s.start(examine(pod.Readiness), noon)
 	expect(t, "an old answer to a new question", s.handleResult(answered{old, answerOf('f')}, now), "")

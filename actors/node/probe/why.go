@@ -36,16 +36,16 @@ func startBudget(kind pod.ProbeKind, spec *corev1.Probe) time.Duration {
 func (s *state) reason(now time.Time) *messages.Reason {
 	kind := strings.ToLower(string(s.kind))
 	switch {
-	case !s.failing.IsZero():
+	case !s.failingSince.IsZero():
 		r := why.Stuck("ProbeFailed", "is failing its %s probe%s", kind, probetext.Failure(s.lastFailure, s.body))
 		if now.Before(s.startingUntil) {
 			r.Severity = messages.Severity_SEVERITY_INFO
 		}
-		return why.Since(r, s.failing, s.next)
-	case s.last == "":
-		return why.Since(why.Waiting("ProbePending", "has no result from its %s probe yet", kind), time.Time{}, s.next)
+		return why.Since(r, s.failingSince, s.nextAttempt)
+	case s.lastOutcome == "":
+		return why.Since(why.Waiting("ProbePending", "has no result from its %s probe yet", kind), time.Time{}, s.nextAttempt)
 	case s.streak < s.threshold():
-		return why.Since(why.Waiting("ProbePending", "has passed its %s probe %s, and needs %d consecutive successes", kind, times(s.streak), s.threshold()), time.Time{}, s.next)
+		return why.Since(why.Waiting("ProbePending", "has passed its %s probe %s, and needs %d consecutive successes", kind, times(s.streak), s.threshold()), time.Time{}, s.nextAttempt)
 	}
 	return why.Done("is passing its %s probe", kind)
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/feed"
 )
 
-// followIngress records the ports that the ingress keeps, and marks the Services that may conflict
-// with a change of them, or that depend on this node's NAT, as touched.
-func (s *state) followIngress(changes []feed.ObjectChange, touched map[string]bool) {
+// trackIngressPorts records the ports that are reserved for the ingress. It adds to touched, the Services to
+// recompute, those that may conflict with a change of these ports or that depend on this node's NAT.
+func (s *state) trackIngressPorts(changes []feed.ObjectChange, touched map[string]bool) {
 	changed, cloned := false, false
 	for _, c := range changes {
 		if c.Key == ingressnet.Service {
@@ -19,18 +19,18 @@ func (s *state) followIngress(changes []feed.ObjectChange, touched map[string]bo
 		if c.Key.Resource != nodes {
 			continue
 		}
-		was, is := s.ingressNodes[c.Key.Name], ingressnet.NodeOf(c.Object)
-		if reflect.DeepEqual(was, is) {
+		previous, current := s.ingressNodes[c.Key.Name], ingressnet.NodeOf(c.Object)
+		if reflect.DeepEqual(previous, current) {
 			continue
 		}
-		if !cloned {
+		if !cloned { // copy on write, because the child actors read the map
 			s.ingressNodes, cloned = maps.Clone(s.ingressNodes), true
 		}
-		if s.ingressNodes[c.Key.Name] = is; c.Object == nil {
+		if s.ingressNodes[c.Key.Name] = current; c.Object == nil {
 			delete(s.ingressNodes, c.Key.Name)
 		}
-		changed = changed || len(s.ingressClaim.Ports)+len(was.Serving)+len(is.Serving) > 0 ||
-			c.Key.Name == s.node && !reflect.DeepEqual(was.NAT, is.NAT)
+		changed = changed || len(s.ingressClaim.Ports)+len(previous.Serving)+len(current.Serving) > 0 ||
+			c.Key.Name == s.node && !reflect.DeepEqual(previous.NAT, current.NAT)
 	}
 	if !changed {
 		return

@@ -61,7 +61,7 @@ func New(c Config) actor.Producer {
 		}
 		p.services = follow.Objects(c.Feed, "services",
 			func(ctx actor.Context, all []api.Object, _ uint64) { p.apply(ctx, p.state.replaceAll(all)) },
-			func(ctx actor.Context, changes []feed.ObjectChange) { p.apply(ctx, p.state.follow(changes)) },
+			func(ctx actor.Context, changes []feed.ObjectChange) { p.apply(ctx, p.state.applyChanges(changes)) },
 			nodes, services, endpointSlices)
 		return p
 	}
@@ -86,16 +86,16 @@ type (
 	look    struct{ family clusternet.Family } // a read of the table is due
 	settled struct{ answers []effect }         // Config.Others has elapsed
 	late    struct{}                           // stop waiting for Services that have not responded
-	seen    struct {
+	seen    struct {                           // the result of reading a table
 		family clusternet.Family
 		rules  ruleset.Rules
 		err    error
 	}
-	changed struct {
+	changed struct { // the result of writing a table
 		family clusternet.Family
 		err    error
 	}
-	counted struct {
+	counted struct { // the result of reading the connection counters
 		who    *actor.PID
 		counts map[string]map[string]uint64 // by Service, then by family and chain
 		err    error
@@ -122,21 +122,21 @@ func (p *proxy) Receive(ctx actor.Context) {
 	case counted:
 		ctx.Send(m.who, netproxy.Connections{Of: p.rates.update(m.counts, p.work.Now()), Err: m.err})
 	case touched:
-		p.apply(ctx, p.state.tables[m.family].touched())
+		p.apply(ctx, p.state.tables[m.family].markStale())
 	case look:
-		p.apply(ctx, p.state.tables[m.family].look())
+		p.apply(ctx, p.state.tables[m.family].startScheduledRead())
 	case settled:
 		p.apply(ctx, m.answers)
 	case late:
-		p.apply(ctx, p.state.late())
+		p.apply(ctx, p.state.loadTimedOut())
 	case seen:
 		p.logResult(m.family, "failed to read the nftables rules for Services", m.err)
-		p.apply(ctx, p.state.seen(m))
+		p.apply(ctx, p.state.readDone(m))
 	case changed:
 		p.logResult(m.family, "failed to update the nftables rules for Services", m.err)
-		p.apply(ctx, p.state.changed(m))
+		p.apply(ctx, p.state.writeDone(m))
 	case *actor.Terminated:
-		p.ended(ctx, m.Who)
+		p.childTerminated(ctx, m.Who)
 	case *actor.Stopping, *actor.Restarting:
 		p.close(ctx)
 	default:
@@ -152,7 +152,7 @@ func (p *proxy) count(ctx actor.Context, services []string) {
 	}
 	owners := make([]map[string]string, len(p.tables)) // by family and chain
 	for f := range owners {
-		owners[f] = p.state.counting(clusternet.Family(f), services)
+		owners[f] = p.state.counterChains(clusternet.Family(f), services)
 	}
 	p.work.Go(ctx, func(c context.Context) any {
 		result := counted{who: who, counts: map[string]map[string]uint64{}}
@@ -230,13 +230,13 @@ func (p *proxy) apply(ctx actor.Context, todo []effect) {
 		switch e := e.(type) {
 		case spawn:
 			p.spawn(ctx, e.name)
-		case end:
+		case stopChild:
 			ctx.Stop(p.children[e.name])
-		case tell:
+		case requestRules:
 			ctx.Request(p.children[e.name], e.work)
-		case check:
+		case serveHealthCheck:
 			if p.config.Checks != nil {
-				p.config.Checks.Set(e.name, e.is)
+				p.config.Checks.Set(e.name, e.config)
 			}
 		case read:
 			p.work.Go(ctx, func(c context.Context) any {
@@ -245,11 +245,11 @@ func (p *proxy) apply(ctx actor.Context, todo []effect) {
 			})
 		case write:
 			p.work.Go(ctx, func(c context.Context) any { return changed{e.family, p.write(c, p.tables[e.family], e.change)} })
-		case answer:
+		case confirmWithdrawal:
 			ctx.Send(e.who, pod.Withdrawn{UID: e.uid})
-		case note:
+		case logWarning:
 			p.config.Log.Warn(e.text, slog.String("service", e.service), slog.Any("error", e.err))
-		case repaired:
+		case logRepair:
 			p.config.Log.Warn("another process changed the nftables rules for Services, restoring them",
 				slog.String("family", e.family.String()), slog.Int("chains", e.chains), slog.Int("elements", e.elements))
 		case wait:
@@ -278,7 +278,7 @@ func (p *proxy) spawn(ctx actor.Context, name string) {
 	p.children[name], p.names[pid.Id] = pid, name
 }
 
-func (p *proxy) ended(ctx actor.Context, pid *actor.PID) {
+func (p *proxy) childTerminated(ctx actor.Context, pid *actor.PID) {
 	name, ok := p.names[pid.Id]
 	if !ok {
 		return

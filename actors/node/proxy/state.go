@@ -19,6 +19,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
+// This file tracks Services and EndpointSlices, as kube-proxy does. It sends each changed Service to its child
+// actor in a netproxy.Work, and passes the computed rules to the nftables table of each IP family.
+
 // The resources that rules come from.
 const (
 	services       = "services"
@@ -31,19 +34,19 @@ const loadWait = 5 * time.Second
 
 // state is the proxy's state machine. Its methods read no clock and do no I/O; they return effects to execute.
 type state struct {
-	node          string
-	zone          string
-	withdrawDelay time.Duration
-	tables        []*table                // by family
-	services      map[string]*service     // by namespace/name; a deleted Service stays until its actor stops
-	owners        map[api.Key]string      // the Service of each EndpointSlice
-	pending       map[string]bool         // Services whose rules are being computed
-	awaitingAll   bool                    // the first write still waits for pending Services
-	number        uint64                  // of the last Work
-	reserved      map[string]api.Reserved // by node; replaced, never modified, because children read it
-	reserves      map[string]string       // the annotations that reserved was read from
+	node                string
+	zone                string
+	withdrawDelay       time.Duration
+	tables              []*table                // by family
+	services            map[string]*service     // by namespace/name; a deleted Service stays until its actor stops
+	owners              map[api.Key]string      // the Service of each EndpointSlice
+	pending             map[string]bool         // Services whose rules are being computed
+	awaitingAll         bool                    // the first write still waits for pending Services
+	lastWorkNumber      uint64                  // of the last Work
+	reserved            map[string]api.Reserved // by node; replaced, never modified, because children read it
+	reservedAnnotations map[string]string       // the annotations that reserved was read from
 
-	ingressClaim ingressnet.Claim
+	ingressClaim ingressnet.Claim           // the ports that the ingress reserves
 	ingressNodes map[string]ingressnet.Node // all nodes; replaced, never modified
 
 	withdrawals map[types.UID][]*actor.PID // the actors that wait until no rule leads to a pod
@@ -51,12 +54,12 @@ type state struct {
 
 // service tracks a Service and its actor.
 type service struct {
-	object *corev1.Service // nil: gone
-	slices map[string]*discoveryv1.EndpointSlice
-	actor  bool // the actor has been spawned
-	ready  bool // the actor has sent Hello
-	number uint64
-	check  ruleset.HealthCheck // as currently served
+	object     *corev1.Service // nil: gone
+	slices     map[string]*discoveryv1.EndpointSlice
+	spawned    bool                // the actor has been spawned
+	ready      bool                // the actor has sent Hello
+	workNumber uint64              // results with another number are outdated
+	check      ruleset.HealthCheck // as currently served
 
 	last      netproxy.Computed // the actor's last result
 	suspended bool              // the actor has exceeded its restart limit
@@ -66,30 +69,30 @@ type service struct {
 type effect interface{ effect() }
 
 type (
-	spawn struct{ name string }
-	end   struct{ name string }
-	tell  struct {
+	spawn        struct{ name string }
+	stopChild    struct{ name string }
+	requestRules struct {
 		name string
 		work netproxy.Work
 	}
-	check struct {
-		name string
-		is   ruleset.HealthCheck
+	serveHealthCheck struct {
+		name   string
+		config ruleset.HealthCheck
 	}
 	read  struct{ family clusternet.Family }
 	write struct {
 		family clusternet.Family
 		change ruleset.Change
 	}
-	answer struct {
+	confirmWithdrawal struct {
 		who *actor.PID
 		uid types.UID
 	}
-	note struct {
+	logWarning struct {
 		text, service string
 		err           error
 	}
-	repaired struct {
+	logRepair struct {
 		family           clusternet.Family
 		chains, elements int
 	}
@@ -99,22 +102,22 @@ type (
 	}
 )
 
-func (spawn) effect()    {}
-func (end) effect()      {}
-func (tell) effect()     {}
-func (check) effect()    {}
-func (read) effect()     {}
-func (write) effect()    {}
-func (answer) effect()   {}
-func (note) effect()     {}
-func (repaired) effect() {}
-func (wait) effect()     {}
+func (spawn) effect()             {}
+func (stopChild) effect()         {}
+func (requestRules) effect()      {}
+func (serveHealthCheck) effect()  {}
+func (read) effect()              {}
+func (write) effect()             {}
+func (confirmWithdrawal) effect() {}
+func (logWarning) effect()        {}
+func (logRepair) effect()         {}
+func (wait) effect()              {}
 
 // newState takes one Env for each family, IPv4 first.
-func newState(envs []ruleset.Env, others time.Duration) *state {
+func newState(envs []ruleset.Env, withdrawDelay time.Duration) *state {
 	s := &state{
-		node: envs[0].Node, withdrawDelay: others, services: map[string]*service{}, owners: map[api.Key]string{}, pending: map[string]bool{},
-		reserves: map[string]string{}, ingressNodes: map[string]ingressnet.Node{}, awaitingAll: true, withdrawals: map[types.UID][]*actor.PID{},
+		node: envs[0].Node, withdrawDelay: withdrawDelay, services: map[string]*service{}, owners: map[api.Key]string{}, pending: map[string]bool{},
+		reservedAnnotations: map[string]string{}, ingressNodes: map[string]ingressnet.Node{}, awaitingAll: true, withdrawals: map[types.UID][]*actor.PID{},
 	}
 	for _, env := range envs {
 		s.tables = append(s.tables, newTable(env))
@@ -122,17 +125,17 @@ func newState(envs []ruleset.Env, others time.Duration) *state {
 	return s
 }
 
-// counting maps the chains that count the connections of Services in one table to their Services.
-func (s *state) counting(f clusternet.Family, names []string) map[string]string {
-	of := map[string]string{}
+// counterChains maps the chains that count the connections of Services in one table to their Services.
+func (s *state) counterChains(f clusternet.Family, names []string) map[string]string {
+	serviceByChain := map[string]string{}
 	if plan := s.tables[f].plan; plan != nil {
 		for _, name := range names {
 			for _, chain := range plan.Counting(name) {
-				of[chain] = name
+				serviceByChain[chain] = name
 			}
 		}
 	}
-	return of
+	return serviceByChain
 }
 
 func (s *state) begin() (todo []effect) {
@@ -148,38 +151,38 @@ func actorName(service string) string { return strings.Replace(service, "/", "."
 // replaceAll applies a full list. Known objects that it omits are treated as deleted.
 func (s *state) replaceAll(objects []api.Object) []effect {
 	changes := make([]feed.ObjectChange, 0, len(objects))
-	there := map[api.Key]bool{}
+	present := map[api.Key]bool{}
 	for _, o := range objects {
 		key := api.KeyOf(o)
-		there[key] = true
+		present[key] = true
 		changes = append(changes, feed.ObjectChange{Key: key, Object: o})
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.services)) {
 		v := s.services[name]
 		namespace, short, _ := strings.Cut(name, "/")
 		key := api.Key{Resource: services, Namespace: namespace, Name: short}
-		if v.object != nil && !there[key] {
+		if v.object != nil && !present[key] {
 			changes = append(changes, feed.ObjectChange{Key: key})
 		}
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(s.owners), api.Key.Compare) {
-		if !there[key] {
+		if !present[key] {
 			changes = append(changes, feed.ObjectChange{Key: key})
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.ingressNodes)) {
-		if key := (api.Key{Resource: nodes, Name: name}); !there[key] {
+		if key := (api.Key{Resource: nodes, Name: name}); !present[key] {
 			changes = append(changes, feed.ObjectChange{Key: key})
 		}
 	}
-	return append(s.follow(changes), s.proceed()...)
+	return append(s.applyChanges(changes), s.flush()...)
 }
 
-// reserve takes over the reserved endpoints of the changed nodes, and marks the services
-// that these may concern as touched.
-func (s *state) reserve(changes []feed.ObjectChange, touched map[string]bool) {
+// trackReserved records the changed nodes' reserved endpoints, which Services must not take over. It adds the
+// Services that these may affect to touched.
+func (s *state) trackReserved(changes []feed.ObjectChange, touched map[string]bool) {
 	var next map[string]api.Reserved
-	own := false
+	localChanged := false
 	for _, c := range changes {
 		if c.Key.Resource != nodes {
 			continue
@@ -188,36 +191,36 @@ func (s *state) reserve(changes []feed.ObjectChange, touched map[string]bool) {
 		if n, ok := c.Object.(*corev1.Node); ok {
 			node, text = n, n.Annotations[api.ReservedAnnotation]
 		}
-		if text == s.reserves[c.Key.Name] {
+		if text == s.reservedAnnotations[c.Key.Name] {
 			continue
 		}
 		if next == nil {
 			next = map[string]api.Reserved{}
 			maps.Copy(next, s.reserved)
 		}
-		next[c.Key.Name], s.reserves[c.Key.Name] = api.ReservedOf(node), text
+		next[c.Key.Name], s.reservedAnnotations[c.Key.Name] = api.ReservedOf(node), text
 		if text == "" {
 			delete(next, c.Key.Name)
-			delete(s.reserves, c.Key.Name)
+			delete(s.reservedAnnotations, c.Key.Name)
 		}
-		own = own || c.Key.Name == s.node
+		localChanged = localChanged || c.Key.Name == s.node
 	}
 	if next == nil {
 		return
 	}
 	s.reserved = next
 	for name, v := range s.services {
-		if v.object != nil && (len(v.object.Spec.ExternalIPs) > 0 || own && v.object.Spec.Type != corev1.ServiceTypeClusterIP) {
+		if v.object != nil && (len(v.object.Spec.ExternalIPs) > 0 || localChanged && v.object.Spec.Type != corev1.ServiceTypeClusterIP) {
 			touched[name] = true
 		}
 	}
 }
 
-// follow applies changes in order, and recomputes the affected Services.
-func (s *state) follow(changes []feed.ObjectChange) []effect {
+// applyChanges applies changes in order, and recomputes the affected Services.
+func (s *state) applyChanges(changes []feed.ObjectChange) []effect {
 	touched := map[string]bool{}
-	s.reserve(changes, touched)
-	s.followIngress(changes, touched)
+	s.trackReserved(changes, touched)
+	s.trackIngressPorts(changes, touched)
 	for _, c := range changes {
 		if c.Key.Resource == nodes {
 			if c.Key.Name == s.node && c.Object != nil && c.Object.GetLabels()[corev1.LabelTopologyZone] != s.zone {
@@ -255,7 +258,7 @@ func (s *state) follow(changes []feed.ObjectChange) []effect {
 	for _, name := range slices.Sorted(maps.Keys(touched)) {
 		todo = append(todo, s.recompute(name)...)
 	}
-	return append(todo, s.proceed()...)
+	return append(todo, s.flush()...)
 }
 
 func (s *state) service(name string) *service {
@@ -269,62 +272,62 @@ func (s *state) service(name string) *service {
 
 // recompute requests a Service's rules from its actor, or removes those of a deleted Service.
 func (s *state) recompute(name string) []effect {
-	v := s.services[name]
-	if v.object == nil {
-		s.number++
-		v.number = s.number // invalidates a pending result
-		todo := append(s.take(name, netproxy.Computed{}), s.setHealthCheck(name, ruleset.HealthCheck{})...)
-		if v.actor {
-			return append(todo, end{name})
+	svc := s.services[name]
+	if svc.object == nil {
+		s.lastWorkNumber++
+		svc.workNumber = s.lastWorkNumber // invalidates a pending result
+		todo := append(s.recordRules(name, netproxy.Computed{}), s.setHealthCheck(name, ruleset.HealthCheck{})...)
+		if svc.spawned {
+			return append(todo, stopChild{name})
 		}
 		s.forget(name)
 		return todo
 	}
 	s.pending[name] = true
-	if !v.actor {
-		v.actor = true
+	if !svc.spawned {
+		svc.spawned = true
 		return []effect{spawn{name}}
 	}
-	if v.suspended {
+	if svc.suspended {
 		return s.pruneRules(name)
 	}
 	return s.sendWork(name)
 }
 
 // setHealthCheck updates a Service's health check if it has changed.
-func (s *state) setHealthCheck(name string, is ruleset.HealthCheck) []effect {
-	if s.services[name].check == is {
+func (s *state) setHealthCheck(name string, check ruleset.HealthCheck) []effect {
+	if s.services[name].check == check {
 		return nil
 	}
-	s.services[name].check = is
-	return []effect{check{name, is}}
+	s.services[name].check = check
+	return []effect{serveHealthCheck{name, check}}
 }
 
 // forget drops an entry that has no Service, EndpointSlice or actor.
 func (s *state) forget(name string) {
-	if v := s.services[name]; v.object == nil && len(v.slices) == 0 && !v.actor {
+	if v := s.services[name]; v.object == nil && len(v.slices) == 0 && !v.spawned {
 		delete(s.services, name)
 	}
 }
 
 func (s *state) sendWork(name string) []effect {
-	v := s.services[name]
-	if !v.ready || v.object == nil {
+	svc := s.services[name]
+	if !svc.ready || svc.object == nil {
 		return nil
 	}
-	s.number++
-	v.number = s.number
-	work := netproxy.Work{Number: v.number, Service: v.object, Zone: s.zone, Reserved: s.reserved, IngressClaim: s.ingressClaim, IngressNodes: s.ingressNodes}
-	for _, name := range slices.Sorted(maps.Keys(v.slices)) {
-		work.Slices = append(work.Slices, v.slices[name])
+	s.lastWorkNumber++
+	svc.workNumber = s.lastWorkNumber
+	work := netproxy.Work{Number: svc.workNumber, Service: svc.object, Zone: s.zone, Reserved: s.reserved, IngressClaim: s.ingressClaim, IngressNodes: s.ingressNodes}
+	for _, name := range slices.Sorted(maps.Keys(svc.slices)) {
+		work.Slices = append(work.Slices, svc.slices[name])
 	}
-	return []effect{tell{name, work}}
+	return []effect{requestRules{name, work}}
 }
 
 // hello handles the start or restart of a Service's actor.
 func (s *state) hello(name string) []effect {
 	v := s.services[name]
-	if v == nil || !v.actor {
+	if v == nil || !v.spawned {
 		return nil
 	}
 	v.ready, v.suspended = true, false
@@ -333,13 +336,13 @@ func (s *state) hello(name string) []effect {
 
 // actorStopped handles the stop of a Service's actor. The Service may have been re-created meanwhile.
 func (s *state) actorStopped(name string) []effect {
-	v := s.services[name]
-	if v == nil {
+	svc := s.services[name]
+	if svc == nil {
 		return nil
 	}
-	v.actor, v.ready, v.suspended = false, false, false
-	if v.object != nil {
-		v.actor = true
+	svc.spawned, svc.ready, svc.suspended = false, false, false
+	if svc.object != nil {
+		svc.spawned = true
 		return []effect{spawn{name}}
 	}
 	s.forget(name)
@@ -349,10 +352,10 @@ func (s *state) actorStopped(name string) []effect {
 // computed applies a Service's rules, unless they are outdated.
 func (s *state) computed(name string, m netproxy.Computed) []effect {
 	v := s.services[name]
-	if v == nil || v.object == nil || m.Number != v.number {
+	if v == nil || v.object == nil || m.Number != v.workNumber {
 		return nil
 	}
-	return slices.Concat(s.take(name, m), s.setHealthCheck(name, healthCheck(m)), s.proceed())
+	return slices.Concat(s.recordRules(name, m), s.setHealthCheck(name, healthCheck(m)), s.flush())
 }
 
 // healthCheck returns the one health check of a Service, which is served in all families.
@@ -361,8 +364,8 @@ func healthCheck(m netproxy.Computed) ruleset.HealthCheck {
 	return ruleset.HealthCheck{Port: max(four.Port, six.Port), Local: max(four.Local, six.Local)}
 }
 
-// take records the up-to-date rules of a Service.
-func (s *state) take(name string, m netproxy.Computed) []effect {
+// recordRules records the up-to-date rules of a Service.
+func (s *state) recordRules(name string, m netproxy.Computed) []effect {
 	delete(s.pending, name)
 	s.services[name].last = m
 	return s.setRules(name, m)
@@ -371,38 +374,38 @@ func (s *state) take(name string, m netproxy.Computed) []effect {
 // setRules puts a Service's rules into the plans.
 func (s *state) setRules(name string, m netproxy.Computed) (todo []effect) {
 	for _, t := range s.tables {
-		todo = append(todo, t.take(name, clusternet.Select(t.env.Family, m.Rules, m.Rules6))...)
+		todo = append(todo, t.setService(name, clusternet.Select(t.env.Family, m.Rules, m.Rules6))...)
 	}
 	return todo
 }
 
-// proceed writes the pending changes, and releases the pods for which no table has any.
-func (s *state) proceed() (todo []effect) {
+// flush writes the pending changes, and releases the pods for which no table has any.
+func (s *state) flush() (todo []effect) {
 	anySynced := false
 	for _, t := range s.tables {
-		more, synced := t.proceed(!s.awaitingAll || len(s.pending) == 0)
+		more, synced := t.flush(!s.awaitingAll || len(s.pending) == 0)
 		todo, anySynced = append(todo, more...), anySynced || synced
 	}
 	if anySynced {
-		todo = append(todo, s.release(s.withdrawDelay)...)
+		todo = append(todo, s.confirmWithdrawals(s.withdrawDelay)...)
 	}
 	return todo
 }
 
-// late stops waiting for the Services that have not responded, so that the others get their rules.
-func (s *state) late() []effect {
+// loadTimedOut stops waiting for the Services that have not responded, so that the others get their rules.
+func (s *state) loadTimedOut() []effect {
 	s.awaitingAll = false
-	return s.proceed()
+	return s.flush()
 }
 
-// seen handles the result of reading a table.
-func (s *state) seen(m seen) []effect {
-	return slices.Concat(s.tables[m.family].seen(m.rules, m.err), s.release(s.withdrawDelay), s.proceed())
+// readDone handles the result of reading a table.
+func (s *state) readDone(m seen) []effect {
+	return slices.Concat(s.tables[m.family].readDone(m.rules, m.err), s.confirmWithdrawals(s.withdrawDelay), s.flush())
 }
 
-// changed handles the result of writing a table.
-func (s *state) changed(m changed) []effect {
-	return slices.Concat(s.tables[m.family].changed(m.err), s.release(s.withdrawDelay), s.proceed())
+// writeDone handles the result of writing a table.
+func (s *state) writeDone(m changed) []effect {
+	return slices.Concat(s.tables[m.family].writeDone(m.err), s.confirmWithdrawals(s.withdrawDelay), s.flush())
 }
 
 // withdraw replies once no rule routes to the pod, except as a terminating endpoint.
@@ -411,20 +414,20 @@ func (s *state) withdraw(uid types.UID, who *actor.PID) []effect {
 		return nil
 	}
 	if s.tables[0].env.OtherProxy {
-		return []effect{answer{who, uid}}
+		return []effect{confirmWithdrawal{who, uid}}
 	}
 	s.withdrawals[uid] = append(s.withdrawals[uid], who)
-	return s.release(0)
+	return s.confirmWithdrawals(0)
 }
 
-// release replies, after a delay, to the withdrawals of pods to which no rule routes.
-func (s *state) release(after time.Duration) (todo []effect) {
+// confirmWithdrawals replies, after a delay, to the withdrawals of pods to which no rule routes.
+func (s *state) confirmWithdrawals(after time.Duration) (todo []effect) {
 	for _, uid := range slices.Sorted(maps.Keys(s.withdrawals)) {
-		if slices.ContainsFunc(s.tables, func(t *table) bool { return t.delays(uid) }) || s.inPendingRules(uid) {
+		if slices.ContainsFunc(s.tables, func(t *table) bool { return t.delaysTermination(uid) }) || s.inPendingRules(uid) {
 			continue
 		}
 		for _, who := range s.withdrawals[uid] {
-			todo = append(todo, answer{who, uid})
+			todo = append(todo, confirmWithdrawal{who, uid})
 		}
 		delete(s.withdrawals, uid)
 	}

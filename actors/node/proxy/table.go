@@ -41,9 +41,9 @@ type table struct {
 	phase         phase
 	unplanned     map[string]ruleset.Service // loading: what was computed before there was a plan
 	kernel        ruleset.Rules              // loading: what the kernel had
-	plan          *ruleset.Plan              // nil: the kernel has not been read yet
+	plan          *ruleset.Plan              // the desired rules; nil: the kernel has not been read yet
 	change        ruleset.Change             // waits to be written
-	flows         []ruleset.Flow             // of the change in flight
+	flows         []ruleset.Flow             // the conntrack entries that the change in flight deletes
 	stale         bool                       // another program may have changed the kernel's table
 	readScheduled bool                       // a read is scheduled
 	loaded        bool                       // the kernel has had the wanted rules at least once
@@ -63,8 +63,8 @@ func newTable(env ruleset.Env) *table {
 	}
 }
 
-// take puts a Service's rules into the plan.
-func (t *table) take(name string, rules ruleset.Service) []effect {
+// setService puts a Service's rules into the plan.
+func (t *table) setService(name string, rules ruleset.Service) []effect {
 	if t.plan == nil {
 		t.unplanned[name] = rules
 		return nil
@@ -72,9 +72,9 @@ func (t *table) take(name string, rules ruleset.Service) []effect {
 	if len(rules.Ports) == 0 && len(t.plan.Service(name).Ports) == 0 {
 		return nil // most Services have only one family
 	}
-	before := pods(t.plan.Service(name))
-	change, lost, err := t.plan.Set(name, rules)
-	after := pods(t.plan.Service(name)) // without those of a port that gets no rules
+	before := routedPods(t.plan.Service(name))
+	change, conflicts, err := t.plan.Set(name, rules)
+	after := routedPods(t.plan.Service(name)) // without those of a port that gets no rules
 	for uid := range after {
 		if !before[uid] {
 			t.routed[uid]++
@@ -93,16 +93,16 @@ func (t *table) take(name string, rules ruleset.Service) []effect {
 	t.change = t.change.Then(change)
 	var todo []effect
 	if err != nil {
-		todo = append(todo, note{"failed to compute the rules for a Service port", name, err})
+		todo = append(todo, logWarning{"failed to compute the rules for a Service port", name, err})
 	}
-	for _, l := range lost {
-		todo = append(todo, note{"address and port are already used by another Service", l.Service, fmt.Errorf("%v is used by the older Service %s: give one of the two another address or port", l.Front, l.To)})
+	for _, l := range conflicts {
+		todo = append(todo, logWarning{"address and port are already used by another Service", l.Service, fmt.Errorf("%v is used by the older Service %s: give one of the two another address or port", l.Front, l.To)})
 	}
 	return todo
 }
 
-// pods returns the pods of this node to which a Service's rules lead, except terminating ones.
-func pods(rules ruleset.Service) map[types.UID]bool {
+// routedPods returns the pods of this node to which a Service's rules lead, except terminating ones.
+func routedPods(rules ruleset.Service) map[types.UID]bool {
 	out := map[types.UID]bool{}
 	for _, p := range rules.Ports {
 		for _, list := range [][]ruleset.Endpoint{p.Any, p.Local} {
@@ -116,18 +116,18 @@ func pods(rules ruleset.Service) map[types.UID]bool {
 	return out
 }
 
-// delays reports whether a pod's termination must wait for this table. A broken IPv6 table delays
+// delaysTermination reports whether a pod's termination must wait for this table. A broken IPv6 table delays
 // no pod, because every pod has IPv4 and most need nothing else.
-func (t *table) delays(uid types.UID) bool {
+func (t *table) delaysTermination(uid types.UID) bool {
 	if t.broken && t.env.Family != clusternet.IPv4 {
 		return false
 	}
 	return !t.loaded || t.routed[uid] > 0 || t.removalPending[uid] || t.removalInFlight[uid]
 }
 
-// proceed writes the pending change, unless the kernel is busy. The first change also waits
+// flush writes the pending change, unless the kernel is busy. The first change also waits
 // until complete is set. synced reports that the kernel has the wanted rules.
-func (t *table) proceed(complete bool) (todo []effect, synced bool) {
+func (t *table) flush(complete bool) (todo []effect, synced bool) {
 	if t.phase == loading {
 		if t.plan == nil || !complete {
 			return nil, false
@@ -143,7 +143,7 @@ func (t *table) proceed(complete bool) (todo []effect, synced bool) {
 	if t.change.Empty() {
 		t.loaded, t.fails, t.broken = true, 0, false
 		clear(t.removalPending)
-		return t.again(), true
+		return t.scheduleReadIfStale(), true
 	}
 	todo = []effect{write{t.env.Family, t.change}}
 	t.phase = writing
@@ -152,8 +152,8 @@ func (t *table) proceed(complete bool) (todo []effect, synced bool) {
 	return todo, false
 }
 
-// seen handles the result of a read.
-func (t *table) seen(rules ruleset.Rules, err error) (todo []effect) {
+// readDone handles the result of a read.
+func (t *table) readDone(rules ruleset.Rules, err error) (todo []effect) {
 	switch {
 	case err != nil:
 		return t.retry()
@@ -161,13 +161,13 @@ func (t *table) seen(rules ruleset.Rules, err error) (todo []effect) {
 		t.fails = 0
 		t.kernel, t.plan = rules, ruleset.NewPlan(t.env, rules)
 		for _, name := range slices.Sorted(maps.Keys(t.unplanned)) {
-			todo = append(todo, t.take(name, t.unplanned[name])...)
+			todo = append(todo, t.setService(name, t.unplanned[name])...)
 		}
 		t.unplanned = nil
 	case t.phase == reading:
 		c := t.plan.Repair(rules)
 		if differs := len(c.Chains) + len(c.Stores) + len(c.Elements); differs > 0 && t.fails == 0 && t.change.Empty() {
-			todo = append(todo, repaired{t.env.Family, len(c.Chains), len(c.Elements)})
+			todo = append(todo, logRepair{t.env.Family, len(c.Chains), len(c.Elements)})
 		}
 		c.Flows = append(c.Flows, t.change.Flows...)
 		t.change, t.phase = c, idle
@@ -175,20 +175,20 @@ func (t *table) seen(rules ruleset.Rules, err error) (todo []effect) {
 	return todo
 }
 
-// changed handles the result of a write.
-func (t *table) changed(err error) []effect {
+// writeDone handles the result of a write.
+func (t *table) writeDone(err error) []effect {
 	if t.phase != writing {
 		return nil
 	}
-	flown := t.removalInFlight
+	unwritten := t.removalInFlight
 	t.removalInFlight = map[types.UID]bool{}
 	if err == nil {
 		t.phase, t.fails, t.loaded, t.broken = idle, 0, true, false
-		return t.again()
+		return t.scheduleReadIfStale()
 	}
-	maps.Copy(t.removalPending, flown)
+	maps.Copy(t.removalPending, unwritten)
 	t.change.Flows = append(t.flows, t.change.Flows...)
-	if errors.Is(err, netproxy.ErrDiffers) && t.fails == 0 {
+	if errors.Is(err, netproxy.ErrDiffers) && t.fails == 0 { // the kernel's table was not as expected: reread it without backoff
 		t.fails++
 		return t.read()
 	}
@@ -211,14 +211,14 @@ func (t *table) read() []effect {
 	return []effect{read{t.env.Family}}
 }
 
-// touched records that another program has changed the table.
-func (t *table) touched() []effect {
+// markStale records that another program has changed the table.
+func (t *table) markStale() []effect {
 	t.stale = true
-	return t.again()
+	return t.scheduleReadIfStale()
 }
 
-// again schedules a read if the table is stale.
-func (t *table) again() []effect {
+// scheduleReadIfStale schedules a read if the table is stale.
+func (t *table) scheduleReadIfStale() []effect {
 	if !t.stale || t.readScheduled || t.phase == loading {
 		return nil
 	}
@@ -226,8 +226,8 @@ func (t *table) again() []effect {
 	return []effect{wait{settleFor, look{t.env.Family}}}
 }
 
-// look starts the scheduled read. While the kernel is busy, the read is scheduled again afterwards.
-func (t *table) look() []effect {
+// startScheduledRead starts the scheduled read. While the kernel is busy, the read is scheduled again afterwards.
+func (t *table) startScheduledRead() []effect {
 	t.readScheduled = false
 	switch {
 	case t.phase == loading && t.plan == nil:

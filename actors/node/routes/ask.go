@@ -16,86 +16,87 @@ const (
 	confirmDelay     = time.Second      // before another neighbor confirms a result
 	probeIntervalMin = 10 * time.Second // exponential backoff after a confirmed result, or no response
 	probeIntervalMax = 10 * time.Minute
-	confirm          = 3 // drops needed; a single one may come from a node that does not know this node yet
+	dropsToConfirm   = 3 // drops needed; a single one may come from a node that does not know this node yet
 )
 
 // prober detects whether the network passes pod traffic without a tunnel. The result is persisted as a label of
 // the Node.
 type prober struct {
-	ownAddr  netip.Addr // this node's address; invalid if there is no neighbor
-	targets  []pathset.Question
-	next     int
-	due      int    // the number of the current probe
-	dropped  int    // consecutive
-	backoffs int    // consecutive
-	reported string // the reported mode, until the Node has it
+	ownAddr     netip.Addr         // this node's address; invalid if there is no neighbor
+	targets     []pathset.Question // the neighbors (nodes on the same link) to probe
+	nextTarget  int
+	probeNumber int    // the number of the current probe
+	dropped     int    // consecutive
+	backoffs    int    // consecutive
+	reported    string // the reported mode, until the Node has it
 }
 
 // setNeighbors updates the targets. Probing starts over with the first neighbor, or when the node's address
 // changes.
-func (a *prober) setNeighbors(own pathset.Machine, all []pathset.Question) []effect {
+func (a *prober) setNeighbors(local pathset.Machine, all []pathset.Question) []effect {
 	a.targets = all
 	if len(all) == 0 {
 		a.ownAddr = netip.Addr{}
 		return nil
 	}
-	if a.ownAddr == own.Addr {
+	if a.ownAddr == local.Addr {
 		return nil
 	}
-	a.ownAddr, a.dropped, a.backoffs = own.Addr, 0, 0
-	return a.later(firstProbeDelay)
+	a.ownAddr, a.dropped, a.backoffs = local.Addr, 0, 0
+	return a.probeAfter(firstProbeDelay)
 }
 
-func (a *prober) later(d time.Duration) []effect {
-	a.due++
-	return []effect{scheduleProbe{d, inquire{a.due}}}
+// probeAfter schedules the next probe, and invalidates earlier timers and results.
+func (a *prober) probeAfter(d time.Duration) []effect {
+	a.probeNumber++
+	return []effect{scheduleProbe{d, inquire{a.probeNumber}}}
 }
 
 // probeDue starts a probe, unless its timer is outdated.
 func (a *prober) probeDue(m inquire) []effect {
-	if m.number != a.due || len(a.targets) == 0 {
+	if m.number != a.probeNumber || len(a.targets) == 0 {
 		return nil
 	}
-	return []effect{probe{m.number, a.targets[a.next%len(a.targets)]}}
+	return []effect{probe{m.number, a.targets[a.nextTarget%len(a.targets)]}}
 }
 
-// handleResult handles the result of a probe. own describes this node.
-func (a *prober) handleResult(m answered, own pathset.Machine) []effect {
-	if m.number != a.due {
+// handleResult handles the result of a probe. local describes this node.
+func (a *prober) handleResult(m answered, local pathset.Machine) []effect {
+	if m.number != a.probeNumber {
 		return nil // probing has started over since
 	}
 	switch {
 	case m.answer == pathset.Dropped && m.err == nil:
-		a.next++
-		if a.dropped++; a.dropped < confirm && !own.Tunnelled {
-			return a.later(confirmDelay)
+		a.nextTarget++
+		if a.dropped++; a.dropped < dropsToConfirm && !local.Tunnelled {
+			return a.probeAfter(confirmDelay)
 		}
-		return a.reportMode(own, true)
+		return a.reportMode(local, true)
 	case m.answer == pathset.Passed && m.err == nil:
 		a.dropped = 0
-		return a.reportMode(own, false)
+		return a.reportMode(local, false)
 	}
-	a.next++
+	a.nextTarget++
 	return a.backOff()
 }
 
 // reportMode reports a mode that differs from the Node's, and schedules the next probe.
-func (a *prober) reportMode(own pathset.Machine, tunnelled bool) []effect {
-	if own.Tunnelled == tunnelled {
+func (a *prober) reportMode(local pathset.Machine, tunnelled bool) []effect {
+	if local.Tunnelled == tunnelled {
 		a.reported = ""
 		return a.backOff()
 	}
-	way := api.PodNetworkDirect
+	mode := api.PodNetworkDirect
 	if tunnelled {
-		way = api.PodNetworkTunnel
+		mode = api.PodNetworkTunnel
 	}
-	if a.reported != way { // otherwise an administrator's label overrides the result
-		a.reported, a.backoffs = way, 0
+	if a.reported != mode { // otherwise an administrator's label overrides the result
+		a.reported, a.backoffs = mode, 0
 	}
-	return append([]effect{sendMode{way}}, a.backOff()...)
+	return append([]effect{sendMode{mode}}, a.backOff()...)
 }
 
 func (a *prober) backOff() []effect {
 	a.backoffs++
-	return a.later(backoff.Delay(a.backoffs, probeIntervalMin, probeIntervalMax))
+	return a.probeAfter(backoff.Delay(a.backoffs, probeIntervalMin, probeIntervalMax))
 }

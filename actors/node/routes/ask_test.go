@@ -21,10 +21,10 @@ func TestThePodNetworkModeIsDetected(t *testing.T) {
 		for _, e := range todo {
 			switch e := e.(type) {
 			case scheduleProbe:
-				due = append(due, scheduleProbe{now + e.delay, e.until})
+				due = append(due, scheduleProbe{now + e.delay, e.message})
 			case sendMode:
 				said++
-				own.Tunnelled = e.way == "tunnel" // what the Node object says from then on
+				own.Tunnelled = e.mode == "tunnel" // what the Node object says from then on
 			case probe:
 				question = &e
 			}
@@ -35,7 +35,7 @@ func TestThePodNetworkModeIsDetected(t *testing.T) {
 		for end := now + d; len(due) > 0 && due[0].delay <= end; {
 			next := due[0]
 			due, now = due[1:], next.delay
-			if q := take(a.probeDue(next.until)); q != nil {
+			if q := take(a.probeDue(next.message)); q != nil {
 				questions++
 				asked[q.question.To.Name]++
 				take(a.handleResult(answered{q.number, answer, err}, own))
@@ -56,7 +56,7 @@ func TestThePodNetworkModeIsDetected(t *testing.T) {
 	if n := run(24*time.Hour, pathset.Silent, errors.New("no link")); n > 24*6+10 || own.Tunnelled {
 		t.Errorf("asked %d times in a day, tunnelled %v", n, own.Tunnelled)
 	}
-	take([]effect{scheduleProbe{0, inquire{a.due}}})
+	take([]effect{scheduleProbe{0, inquire{a.probeNumber}}})
 	due = due[len(due)-1:]
 	due[0].delay = now
 	clear(asked)
@@ -85,7 +85,7 @@ func TestAnAdministratorsLabelTakesPrecedence(t *testing.T) {
 	for now := time.Duration(0); now < 24*time.Hour; said++ {
 		next := todo[len(todo)-1].(scheduleProbe)
 		now += next.delay
-		todo = a.handleResult(answered{next.until.number, pathset.Passed, nil}, own)
+		todo = a.handleResult(answered{next.message.number, pathset.Passed, nil}, own)
 	}
 	if said > 24*6+10 {
 		t.Errorf("it is told %d times in a day that packets pass", said)

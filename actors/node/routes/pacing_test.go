@@ -34,7 +34,7 @@ func TestChangesOfNodesShareAReadInLargeClusters(t *testing.T) {
 			}
 			expect("first change", s.desiredChanged(), read{})
 			s.readDone(seen{paths: pathset.None()})
-			expect("kernel notification", s.touched(), wait{c.delay})
+			expect("kernel notification", s.kernelChanged(), wait{c.delay})
 			if !c.shared {
 				expect("second change", s.desiredChanged(), read{})
 				return

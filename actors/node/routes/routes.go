@@ -64,15 +64,15 @@ type routes struct {
 type (
 	touched struct{} // the kernel's routes or links have changed, possibly by another process
 	look    struct{} // a read of the routes is due
-	seen    struct {
+	seen    struct { // the result of a read
 		links []pathset.Link
 		paths pathset.Paths
 		ipv6  bool // the host can have IPv6 routes
 		err   error
 	}
-	changed  struct{ err error }
+	changed  struct{ err error }  // the result of a write
 	inquire  struct{ number int } // a probe is due
-	answered struct {
+	answered struct {             // the result of a probe
 		number int
 		answer pathset.Answer
 		err    error
@@ -89,7 +89,7 @@ func (r *routes) Receive(ctx actor.Context) {
 	case netproxy.AskMTU:
 		r.apply(ctx, r.state.reportMTU())
 	case touched:
-		r.apply(ctx, r.state.touched())
+		r.apply(ctx, r.state.kernelChanged())
 	case look:
 		r.apply(ctx, r.state.readDue())
 	case seen:
@@ -164,22 +164,22 @@ func (r *routes) apply(ctx actor.Context, todo []effect) {
 			r.work.Go(ctx, func(c context.Context) any { return changed{kernel.Change(c, e.change)} })
 		case sendMTU:
 			ctx.Send(r.config.Machine(), netproxy.PodMTU{Bytes: e.mtu})
-		case note:
+		case logNoRoute:
 			r.config.Log.Warn("no route to a node's pods", slog.String("machine", e.machine), slog.String("reason", e.why))
-		case repaired:
+		case logRepair:
 			r.config.Log.Warn("another process changed the routes to other nodes' pods, restoring them")
 		case wait:
 			r.work.After(ctx, e.delay, look{})
 		case scheduleProbe:
-			r.work.After(ctx, e.delay, e.until)
+			r.work.After(ctx, e.delay, e.message)
 		case probe:
 			r.work.Go(ctx, func(c context.Context) any {
 				answer, err := kernel.Ask(c, e.question)
 				return answered{e.number, answer, err}
 			})
 		case sendMode:
-			r.config.Log.Info("selected the pod network mode for nodes on the same link", slog.String("way", e.way))
-			ctx.Send(r.config.Machine(), netproxy.PodNetwork{Way: e.way})
+			r.config.Log.Info("selected the pod network mode for nodes on the same link", slog.String("way", e.mode))
+			ctx.Send(r.config.Machine(), netproxy.PodNetwork{Way: e.mode})
 		}
 	}
 }

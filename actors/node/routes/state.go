@@ -54,51 +54,51 @@ type state struct {
 	nodes  map[string]pathset.Machine // with an address and a pod CIDR
 	meshed bool                       // the WireGuard mesh carries the traffic of all nodes
 
-	phase         phase
-	stale         bool // the actual or desired routes may have changed since the last read
-	readScheduled bool // a read is scheduled
-	pacing        bool // that read is due within settleMax, and changes of Nodes wait for it
-	settled       bool // the kernel had the desired routes, which have not changed since
-	fails         int  // consecutive
-	mtu           int  // as last sent to the machine actor
-	known         bool // mtu is valid
-	noted         map[string]string
-	prober        prober
+	phase             phase
+	stale             bool              // the actual or desired routes may have changed since the last read
+	readScheduled     bool              // a read is scheduled
+	pacing            bool              // that read is due within settleMax, and changes of Nodes wait for it
+	inSync            bool              // the kernel had the desired routes, which have not changed since
+	fails             int               // consecutive
+	mtu               int               // as last sent to the machine actor
+	mtuKnown          bool              // mtu is valid
+	loggedUnreachable map[string]string // the last logged cause, by node
+	prober            prober
 }
 
 // effect is an action that the state machine returns for the actor to execute.
 type effect interface{ effect() }
 
 type (
-	read     struct{}
-	write    struct{ change pathset.Change }
-	sendMTU  struct{ mtu int }
-	note     struct{ machine, why string }
-	repaired struct{}
-	wait     struct{ delay time.Duration }
-	probe    struct {
+	read       struct{}
+	write      struct{ change pathset.Change }
+	sendMTU    struct{ mtu int }
+	logNoRoute struct{ machine, why string }
+	logRepair  struct{}
+	wait       struct{ delay time.Duration }
+	probe      struct {
 		number   int
 		question pathset.Question
 	}
-	sendMode      struct{ way string }
+	sendMode      struct{ mode string }
 	scheduleProbe struct {
-		delay time.Duration
-		until inquire
+		delay   time.Duration
+		message inquire
 	}
 )
 
 func (read) effect()          {}
 func (write) effect()         {}
 func (sendMTU) effect()       {}
-func (note) effect()          {}
-func (repaired) effect()      {}
+func (logNoRoute) effect()    {}
+func (logRepair) effect()     {}
 func (wait) effect()          {}
 func (probe) effect()         {}
 func (sendMode) effect()      {}
 func (scheduleProbe) effect() {}
 
 func newState(node string) *state {
-	return &state{node: node, nodes: map[string]pathset.Machine{}, noted: map[string]string{}}
+	return &state{node: node, nodes: map[string]pathset.Machine{}, loggedUnreachable: map[string]string{}}
 }
 
 // replaceAll applies a full list of Nodes and the Mesh.
@@ -155,26 +155,26 @@ func machineOf(n *corev1.Node) (m pathset.Machine, ok bool) {
 		return m, false
 	}
 	agent, _ := netip.ParseAddrPort(api.AddressOf(n)) // a single node has none
-	way := n.Labels[api.PodNetworkLabel]
+	mode := n.Labels[api.PodNetworkLabel]
 	announced, _ := mesh.AnnouncementOf(n)
 	return pathset.Machine{
 		Addr6: nodeaddress.Host(n, clusternet.IPv6), Pods6: clusternet.IPv6.PodCIDR(n).Masked(),
-		Name: n.Name, Addr: addr, Pods: pods.Masked(), Agent: agent, Tunnelled: way == api.PodNetworkTunnel, Joining: way == "",
+		Name: n.Name, Addr: addr, Pods: pods.Masked(), Agent: agent, Tunnelled: mode == api.PodNetworkTunnel, Joining: mode == "",
 		Meshed: addr == mesh.Address(pods), MeshMTU: announced.MTU,
 	}, true
 }
 
 // desiredChanged starts a sync after a change of the desired routes.
 func (s *state) desiredChanged() []effect {
-	s.stale, s.settled, s.fails = true, false, 0
+	s.stale, s.inSync, s.fails = true, false, 0
 	if s.phase == idle && !s.pacing || s.phase == waiting {
 		return s.read()
 	}
 	return nil
 }
 
-// touched handles a change in the kernel.
-func (s *state) touched() []effect {
+// kernelChanged handles a change in the kernel.
+func (s *state) kernelChanged() []effect {
 	s.stale = true
 	return s.scheduleRead()
 }
@@ -221,49 +221,50 @@ func (s *state) readDone(m seen) []effect {
 	if m.err != nil {
 		return s.failed()
 	}
-	w := s.desired(m)
-	todo := append(s.setMTU(w.MTU), s.logUnreachable(w.Unreached)...)
-	todo = append(todo, s.prober.setNeighbors(s.nodes[s.node], s.questions(m.links))...)
-	c := pathset.Diff(m.paths, w.Paths)
-	if c.Empty() {
-		s.phase, s.settled, s.fails = idle, true, 0
+	desired := s.desired(m)
+	todo := append(s.setMTU(desired.MTU), s.logUnreachable(desired.Unreached)...)
+	todo = append(todo, s.prober.setNeighbors(s.nodes[s.node], s.probeTargets(m.links))...)
+	diff := pathset.Diff(m.paths, desired.Paths)
+	if diff.Empty() {
+		s.phase, s.inSync, s.fails = idle, true, 0
 		return append(todo, s.scheduleRead()...)
 	}
-	if s.settled {
-		s.settled = false
-		todo = append(todo, repaired{})
+	if s.inSync {
+		s.inSync = false
+		todo = append(todo, logRepair{})
 	}
 	s.phase = writing
-	return append(todo, write{c})
+	return append(todo, write{diff})
 }
 
 // desired returns the desired routes: none while this node lacks an address or a pod CIDR.
 func (s *state) desired(host seen) pathset.Desired {
-	own, ok := s.own()
+	own, ok := s.localNode()
 	if !ok {
 		return pathset.Desired{Paths: pathset.None()}
 	}
 	if !host.ipv6 {
 		own.Pods6 = netip.Prefix{}
 	}
-	return pathset.For(own, s.others(), host.links)
+	return pathset.For(own, s.otherNodes(), host.links)
 }
 
-func (s *state) questions(links []pathset.Link) []pathset.Question {
-	own, ok := s.own()
+// probeTargets returns the neighbors with which to test whether pod traffic passes without a tunnel.
+func (s *state) probeTargets(links []pathset.Link) []pathset.Question {
+	own, ok := s.localNode()
 	if !ok {
 		return nil
 	}
-	return pathset.Questions(own, s.others(), links)
+	return pathset.Questions(own, s.otherNodes(), links)
 }
 
-func (s *state) own() (pathset.Machine, bool) {
+func (s *state) localNode() (pathset.Machine, bool) {
 	own, ok := s.nodes[s.node]
 	own.Meshed = own.Meshed || s.meshed
 	return own, ok
 }
 
-func (s *state) others() (others []pathset.Machine) {
+func (s *state) otherNodes() (others []pathset.Machine) {
 	for name, m := range s.nodes {
 		if name != s.node {
 			others = append(others, m)
@@ -291,16 +292,16 @@ func (s *state) writeDone(err error) []effect {
 
 // setMTU reports a changed MTU.
 func (s *state) setMTU(mtu int) []effect {
-	if s.known && s.mtu == mtu {
+	if s.mtuKnown && s.mtu == mtu {
 		return nil
 	}
-	s.known, s.mtu = true, mtu
+	s.mtuKnown, s.mtu = true, mtu
 	return s.reportMTU()
 }
 
 // reportMTU sends the MTU to the machine actor, if it is known.
 func (s *state) reportMTU() []effect {
-	if !s.known {
+	if !s.mtuKnown {
 		return nil
 	}
 	return []effect{sendMTU{s.mtu}}
@@ -309,10 +310,10 @@ func (s *state) reportMTU() []effect {
 // logUnreachable logs each node without a route, once per cause.
 func (s *state) logUnreachable(unreached map[string]string) (todo []effect) {
 	for _, name := range slices.Sorted(maps.Keys(unreached)) {
-		if s.noted[name] != unreached[name] {
-			todo = append(todo, note{name, unreached[name]})
+		if s.loggedUnreachable[name] != unreached[name] {
+			todo = append(todo, logNoRoute{name, unreached[name]})
 		}
 	}
-	s.noted = unreached
+	s.loggedUnreachable = unreached
 	return todo
 }

@@ -9,12 +9,13 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// dropIngressPorts removes the fronts that would divert connections from an ingress proxy.
-// The kernel checks the remaining external IPs, because the host can get an address at any time.
+// dropIngressPorts removes the Service's fronts (the addresses and ports at which clients reach it) that would
+// divert connections from an ingress proxy. The remaining external IPs go into UnlessLocal for the kernel to
+// check, because the host can get an address at any time.
 func dropIngressPorts(rules *ruleset.Service, w netproxy.Work, node string) {
-	keeps := func(n ingressnet.Node, port uint16) bool { return w.IngressClaim.Keeps(n, port, w.Service.Namespace) }
-	own := w.IngressNodes[node]
-	if keeps(own, rules.Check.Port) {
+	ingressReserves := func(n ingressnet.Node, port uint16) bool { return w.IngressClaim.Keeps(n, port, w.Service.Namespace) }
+	localNode := w.IngressNodes[node]
+	if ingressReserves(localNode, rules.Check.Port) {
 		rules.Check = ruleset.HealthCheck{}
 	}
 	for i := range rules.Ports {
@@ -23,16 +24,16 @@ func dropIngressPorts(rules *ruleset.Service, w netproxy.Work, node string) {
 			addr := f.Addr.IP()
 			switch {
 			case port.Proto != ruleset.TCP, f.Way == ruleset.Inside, f.Way == ruleset.InsideLocal, gatewayapi.PortProtocol(f.Port) == "":
-				return false
-			case addr.IsUnspecified():
-				return keeps(own, f.Port)
+				return false // not TCP, a cluster IP, or a port that the ingress never serves
+			case addr.IsUnspecified(): // a node port
+				return ingressReserves(localNode, f.Port)
 			}
 			for _, n := range w.IngressNodes {
-				if slices.Contains(n.Floating, addr) || keeps(n, f.Port) && n.Covers(w.Service, addr) {
+				if slices.Contains(n.Floating, addr) || ingressReserves(n, f.Port) && n.Covers(w.Service, addr) {
 					return true
 				}
 			}
-			if keeps(own, f.Port) && ingressnet.IsExternalIP(w.Service, addr) {
+			if ingressReserves(localNode, f.Port) && ingressnet.IsExternalIP(w.Service, addr) {
 				port.UnlessLocal = append(port.UnlessLocal, f.Addr)
 			}
 			return false

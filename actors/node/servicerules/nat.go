@@ -8,8 +8,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// addTranslated also serves each front at one of the node's ExternalIPs at the address to which
-// a NAT translates it, unless the host needs that port.
+// addTranslated handles a node behind NAT, where traffic to its ExternalIP arrives at an internal address. Each
+// front (address and port of the Service) at such an ExternalIP is also served at the internal address, unless
+// the host needs that port.
 func addTranslated(rules ruleset.Service, w netproxy.Work, node string) {
 	nat := w.IngressNodes[node].NAT
 	internal, ok := ruleset.AddrOf(nat.Internal)

@@ -12,6 +12,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
+// A node reserves the addresses and ports on which its host listens, so that a Service cannot take them over. A
+// front is an address and port at which clients reach a Service.
+
 var protocols = map[uint8]corev1.Protocol{ruleset.TCP: corev1.ProtocolTCP, ruleset.UDP: corev1.ProtocolUDP, ruleset.SCTP: corev1.ProtocolSCTP}
 
 // dropReserved removes the node ports that this node reserves and the external IPs that any
@@ -25,8 +28,8 @@ func dropReserved(rules ruleset.Service, w netproxy.Work, node string) {
 			}
 			addr := f.Addr.IP()
 			switch {
-			case f.Way == ruleset.Inside || f.Way == ruleset.InsideLocal:
-			case addr.IsUnspecified():
+			case f.Way == ruleset.Inside || f.Way == ruleset.InsideLocal: // a cluster IP
+			case addr.IsUnspecified(): // a node port
 				return conflicts(w.Reserved[node], netip.Addr{})
 			case ingressnet.IsExternalIP(w.Service, addr):
 				for _, r := range w.Reserved {

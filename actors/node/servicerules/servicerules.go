@@ -49,6 +49,7 @@ func (s *service) compute(f clusternet.Family, w netproxy.Work) ruleset.Service 
 		addTranslated(rules, w, s.node)
 		addLocalhost(rules, w.Reserved[s.node])
 	}
+	// A Service that can scale to zero queues new connections until its workload is ready.
 	if marker := sleep.MarkerOf(w.Service); marker.Phase != "" {
 		rules.Hold(marker.Stopped())
 	}

@@ -15,6 +15,11 @@ import (
 	"github.com/troupe-sh/troupe/internal/backoff"
 )
 
+// This file detects idle Services for scale to zero. It samples conntrack and the ingress, and lists the
+// Services in use in an annotation of the Node. A Service is idle after marker.After without a connection.
+// Before it sleeps, it drains: every node holds (queues) its new connections, and confirms that none is open by
+// reporting the Service's resourceVersion as drained.
+
 const (
 	// maxSampleInterval is how long conntrack remembers a connection that was reset.
 	maxSampleInterval = 10 * time.Second
@@ -27,43 +32,45 @@ const (
 
 // activity is what the node knows about the use of its Services.
 type activity struct {
-	active   map[api.Key]*service
-	draining map[api.Key]*service
-	due      time.Time // of the next sample; zero: none is needed
-	pauseEnd time.Time // no periodic sample starts earlier
-	sampling bool
-	failing  bool
+	active     map[api.Key]*service
+	draining   map[api.Key]*service
+	nextSample time.Time // of the next sample; zero: none is needed
+	pauseEnd   time.Time // no periodic sample starts earlier
+	sampling   bool
+	failing    bool
 }
 
+// reportState tracks the Node's annotation.
 type reportState struct {
-	node     *corev1.Node // nil: there is no Node object yet
-	drained  uint64
-	problem  string
-	text     string // of the annotation
-	stale    bool   // text must be rebuilt
-	busy     bool   // a write is in flight, or is being waited out
-	failures int
+	node           *corev1.Node // nil: there is no Node object yet
+	drainedVersion uint64       // drains are confirmed up to this resourceVersion
+	problem        string       // why the node cannot hold connections
+	text           string       // of the annotation
+	stale          bool         // text must be rebuilt
+	busy           bool         // a write is in flight, or is being waited out
+	failures       int
 }
 
 type (
 	// sample is the effect that measures idle times.
 	sample struct {
-		started time.Time
-		drained uint64 // what the report may confirm afterwards
+		started        time.Time
+		drainedVersion uint64 // what the report may confirm afterwards
 	}
 	sampled struct {
 		sample
-		flows    map[netip.AddrPort]time.Duration
-		backends map[string]time.Duration // of the ingress, by namespace/service:port
+		flows    map[netip.AddrPort]time.Duration // idle times from conntrack, by destination
+		backends map[string]time.Duration         // of the ingress, by namespace/service:port
 		err      error
 	}
 )
 
 func sampleInterval(v *service) time.Duration { return min(v.marker.After/4, maxSampleInterval) }
 
+// sampleBy schedules a sample no later than t, but not before pauseEnd.
 func (a *activity) sampleBy(t time.Time) {
-	if a.due = earliest(a.due, t); a.due.Before(a.pauseEnd) {
-		a.due = a.pauseEnd
+	if a.nextSample = earliest(a.nextSample, t); a.nextSample.Before(a.pauseEnd) {
+		a.nextSample = a.pauseEnd
 	}
 }
 
@@ -73,46 +80,46 @@ func (s *state) resume(now time.Time) {
 		return
 	}
 	previous := sleep.ReportOf(s.report.node)
-	s.report.drained, s.report.stale = previous.Drained, true
+	s.report.drainedVersion, s.report.stale = previous.Drained, true
 	for _, v := range s.services {
 		if _, active := slices.BinarySearch(previous.Active, v.id); active {
-			s.use(v, now, now)
+			s.recordUse(v, now, now)
 		}
 	}
 }
 
-// use records that a Service had a connection at a time.
-func (s *state) use(v *service, at, now time.Time) {
-	if at.After(v.used) {
-		v.used = at
+// recordUse records that a Service had a connection at a time.
+func (s *state) recordUse(svc *service, at, now time.Time) {
+	if at.After(svc.lastUsed) {
+		svc.lastUsed = at
 	}
-	if s.services[v.key] == v && now.Sub(v.used) < v.marker.After {
-		s.setActive(v, true)
-		s.activity.sampleBy(now.Add(sampleInterval(v)))
+	if s.services[svc.key] == svc && now.Sub(svc.lastUsed) < svc.marker.After {
+		s.setActive(svc, true)
+		s.activity.sampleBy(now.Add(sampleInterval(svc)))
 	}
 }
 
-func (s *state) setActive(v *service, active bool) {
-	if active == (s.activity.active[v.key] != nil) {
+func (s *state) setActive(svc *service, active bool) {
+	if active == (s.activity.active[svc.key] != nil) {
 		return
 	}
-	if s.activity.active[v.key], s.report.stale = v, true; !active {
-		delete(s.activity.active, v.key)
+	if s.activity.active[svc.key], s.report.stale = svc, true; !active {
+		delete(s.activity.active, svc.key)
 	}
 }
 
-// drainable returns the highest version up to which the kernel holds the connections of every
+// drainableVersion returns the highest version up to which the kernel holds the connections of every
 // draining Service.
-func (s *state) drainable() (version uint64) {
-	pending := ^uint64(0)
-	for _, v := range s.activity.draining {
-		if slices.ContainsFunc(v.ports, func(p *port) bool { return !s.holds(p.chain) }) {
-			pending = min(pending, v.version)
+func (s *state) drainableVersion() (version uint64) {
+	pending := ^uint64(0) // the lowest version whose rules are not in the kernel yet
+	for _, svc := range s.activity.draining {
+		if slices.ContainsFunc(svc.ports, func(p *port) bool { return !s.isHolding(p.chain) }) {
+			pending = min(pending, svc.version)
 		}
 	}
-	for _, v := range s.activity.draining {
-		if v.version < pending {
-			version = max(version, v.version)
+	for _, svc := range s.activity.draining {
+		if svc.version < pending {
+			version = max(version, svc.version)
 		}
 	}
 	return version
@@ -124,12 +131,12 @@ func (s *state) startSample(now time.Time) []effect {
 	if a.sampling {
 		return nil
 	}
-	drained := s.drainable()
-	noDrainToConfirm := a.failing || drained <= s.report.drained
-	if due := !a.due.IsZero() && !now.Before(a.due); !due && noDrainToConfirm {
+	drained := s.drainableVersion()
+	noDrainToConfirm := a.failing || drained <= s.report.drainedVersion
+	if due := !a.nextSample.IsZero() && !now.Before(a.nextSample); !due && noDrainToConfirm {
 		return nil
 	}
-	a.sampling, a.due = true, time.Time{}
+	a.sampling, a.nextSample = true, time.Time{}
 	return []effect{sample{now, drained}}
 }
 
@@ -151,27 +158,28 @@ func (s *state) sampled(m sampled, now time.Time) (todo []effect) {
 	return todo
 }
 
+// applySample updates when each Service was last used. A held connection counts as use.
 func (s *state) applySample(m sampled, now time.Time) {
 	for to, idle := range m.flows {
 		if p := s.portAt(to); p != nil && p.service.marker.Phase != sleep.Sleeping {
-			s.use(p.service, now.Add(-idle), m.started)
+			s.recordUse(p.service, now.Add(-idle), m.started)
 		}
 	}
 	for backend, idle := range m.backends {
 		name, _, _ := strings.Cut(backend, ":")
 		namespace, name, _ := strings.Cut(name, "/")
-		if v := s.running[api.Key{Resource: "services", Namespace: namespace, Name: name}]; v != nil {
-			s.use(v, now.Add(-idle), m.started)
+		if svc := s.running[api.Key{Resource: "services", Namespace: namespace, Name: name}]; svc != nil {
+			s.recordUse(svc, now.Add(-idle), m.started)
 		}
 	}
 	for _, b := range s.held.byChain {
-		s.use(b.service, now, now)
+		s.recordUse(b.service, now, now)
 	}
-	for _, v := range s.activity.active {
-		s.setActive(v, m.started.Sub(v.used) < v.marker.After)
+	for _, svc := range s.activity.active {
+		s.setActive(svc, m.started.Sub(svc.lastUsed) < svc.marker.After)
 	}
-	if m.drained > s.report.drained {
-		s.report.drained, s.report.stale = m.drained, true
+	if m.drainedVersion > s.report.drainedVersion {
+		s.report.drainedVersion, s.report.stale = m.drainedVersion, true
 	}
 }
 
@@ -182,7 +190,7 @@ func (s *state) writeReport() []effect {
 		return nil
 	}
 	if r.stale {
-		report := sleep.Report{Drained: r.drained, Error: r.problem}
+		report := sleep.Report{Drained: r.drainedVersion, Error: r.problem}
 		for _, v := range s.activity.active {
 			report.Active = append(report.Active, v.id)
 		}
@@ -197,6 +205,7 @@ func (s *state) writeReport() []effect {
 	return []effect{commit{changes[0]}}
 }
 
+// reported handles the result of writeReport.
 func (s *state) reported(results []command.Result, err error) (todo []effect) {
 	r := &s.report
 	if err == nil {

@@ -9,6 +9,10 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/hold"
 )
 
+// While a Service is scaled to zero, an nftables chain of each port diverts the first packet of every new
+// connection to a kernel queue. This file tracks these held packets until the workload is ready or they time
+// out.
+
 // strayDelay is how long a packet waits whose port is not known to hold connections. Without the
 // pause, it would circle between the kernel and the agent until both have seen the same rules.
 const strayDelay = 20 * time.Millisecond
@@ -17,9 +21,9 @@ const strayDelay = 20 * time.Millisecond
 type heldPackets struct {
 	byChain     map[holdChain]*backlog
 	byNamespace map[string]int // the number of packets in byChain
-	strays      []uint32
-	count       int       // including the strays
-	due         time.Time // no later than the first expiry; zero: nothing waits
+	strays      []uint32       // the IDs of the packets that wait for strayDelay
+	count       int            // including the strays
+	nextExpiry  time.Time      // no later than the first expiry; zero: nothing waits
 }
 
 // backlog is the packets of one port. It outlives its Service until the port's rules have changed.
@@ -36,31 +40,31 @@ type heldPacket struct {
 
 type connection struct{ from, to netip.AddrPort }
 
-// arrived holds a packet and marks its Service as active.
-func (s *state) arrived(packet hold.Packet, now time.Time) []effect {
-	h, p := &s.held, s.portAt(packet.To)
-	if p != nil {
-		s.use(p.service, now, now)
+// holdPacket holds a packet and marks its Service as active.
+func (s *state) holdPacket(packet hold.Packet, now time.Time) []effect {
+	held, target := &s.held, s.portAt(packet.To)
+	if target != nil {
+		s.recordUse(target.service, now, now)
 	}
-	if p == nil || !s.holds(p.chain) {
-		h.strays, h.count, h.due = append(h.strays, packet.ID), h.count+1, earliest(h.due, now.Add(strayDelay))
+	if target == nil || !s.isHolding(target.chain) {
+		held.strays, held.count, held.nextExpiry = append(held.strays, packet.ID), held.count+1, earliest(held.nextExpiry, now.Add(strayDelay))
 		return nil
 	}
-	b := h.byChain[p.chain]
-	if b == nil {
-		b = &backlog{service: p.service, connections: map[connection]bool{}}
+	queue := held.byChain[target.chain]
+	if queue == nil {
+		queue = &backlog{service: target.service, connections: map[connection]bool{}}
 	}
-	namespace := b.service.key.Namespace
+	namespace := queue.service.key.Namespace
 	switch c := (connection{packet.From, packet.To}); {
-	case b.connections[c]:
-		return []effect{decide{hold.Discard, []uint32{packet.ID}}}
-	case len(b.packets) >= hold.MaxPerPort || h.byNamespace[namespace] >= hold.MaxPerNamespace || h.count >= hold.MaxPerNode:
-		return []effect{decide{hold.Refuse, []uint32{packet.ID}}}
+	case queue.connections[c]: // a retransmission
+		return []effect{sendVerdict{hold.Discard, []uint32{packet.ID}}}
+	case len(queue.packets) >= hold.MaxPerPort || held.byNamespace[namespace] >= hold.MaxPerNamespace || held.count >= hold.MaxPerNode:
+		return []effect{sendVerdict{hold.Refuse, []uint32{packet.ID}}}
 	default:
 		deadline := now.Add(hold.Timeout)
-		b.packets, b.connections[c] = append(b.packets, heldPacket{packet, deadline}), true
-		h.byChain[p.chain], h.count, h.due = b, h.count+1, earliest(h.due, deadline)
-		h.byNamespace[namespace]++
+		queue.packets, queue.connections[c] = append(queue.packets, heldPacket{packet, deadline}), true
+		held.byChain[target.chain], held.count, held.nextExpiry = queue, held.count+1, earliest(held.nextExpiry, deadline)
+		held.byNamespace[namespace]++
 		return nil
 	}
 }
@@ -68,35 +72,35 @@ func (s *state) arrived(packet hold.Packet, now time.Time) []effect {
 // release returns the packets of the ports that no longer hold connections to the kernel.
 func (s *state) release(now time.Time) (todo []effect) {
 	for _, chain := range slices.SortedFunc(maps.Keys(s.held.byChain), holdChain.compare) {
-		if b := s.held.byChain[chain]; !s.holds(chain) {
-			s.use(b.service, now, now)
-			todo = append(todo, decide{hold.Release, s.held.take(chain, len(b.packets))})
+		if b := s.held.byChain[chain]; !s.isHolding(chain) {
+			s.recordUse(b.service, now, now)
+			todo = append(todo, sendVerdict{hold.Release, s.held.take(chain, len(b.packets))})
 		}
 	}
 	if s.held.count == 0 {
-		s.held.due = time.Time{}
+		s.held.nextExpiry = time.Time{}
 	}
 	return todo
 }
 
 // expire releases the strays, and refuses the packets that have waited for [hold.Timeout].
 func (s *state) expire(now time.Time) (todo []effect) {
-	h := &s.held
-	if len(h.strays) > 0 {
-		todo = append(todo, decide{hold.Release, h.strays})
-		h.strays, h.count = nil, h.count-len(h.strays)
+	held := &s.held
+	if len(held.strays) > 0 {
+		todo = append(todo, sendVerdict{hold.Release, held.strays})
+		held.strays, held.count = nil, held.count-len(held.strays)
 	}
-	h.due = time.Time{}
-	for _, chain := range slices.SortedFunc(maps.Keys(h.byChain), holdChain.compare) {
-		packets := h.byChain[chain].packets
+	held.nextExpiry = time.Time{}
+	for _, chain := range slices.SortedFunc(maps.Keys(held.byChain), holdChain.compare) {
+		packets := held.byChain[chain].packets
 		n := slices.IndexFunc(packets, func(p heldPacket) bool { return p.deadline.After(now) })
 		if n < 0 {
 			n = len(packets)
 		} else {
-			h.due = earliest(h.due, packets[n].deadline)
+			held.nextExpiry = earliest(held.nextExpiry, packets[n].deadline)
 		}
 		if n > 0 {
-			todo = append(todo, decide{hold.Refuse, h.take(chain, n)})
+			todo = append(todo, sendVerdict{hold.Refuse, held.take(chain, n)})
 		}
 	}
 	return todo

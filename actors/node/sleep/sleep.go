@@ -1,6 +1,6 @@
-// Package sleep holds the connections to sleeping Services on this node, and reports on the Node
-// object which of the Services that can sleep are in use. While no Service can sleep, it opens no
-// queue and sets no timer.
+// Package sleep is the node's part of scale to zero. It holds (queues) new connections to sleeping Services,
+// whose workloads have no replicas, and reports on the Node object which of the Services that can sleep are in
+// use. While no Service can sleep, it opens no queue and sets no timer.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     hold.Packet *command.Committed writer.Retry
@@ -64,7 +64,7 @@ func New(c Config) actor.Producer {
 			func(_ actor.Context, all []api.Object, _ uint64) { a.state.relist(all, work.Now()) },
 			func(_ actor.Context, changes []feed.ObjectChange) {
 				for _, change := range changes {
-					a.state.see(change.Key, change.Object, work.Now())
+					a.state.observe(change.Key, change.Object, work.Now())
 				}
 			}, "services")
 		return a
@@ -101,7 +101,7 @@ func (a *sleepActor) Receive(ctx actor.Context) {
 	case nodeChanged:
 		a.readNode(ctx)
 	case hold.Packet:
-		a.run(ctx, a.state.arrived(m, a.work.Now()))
+		a.run(ctx, a.state.holdPacket(m, a.work.Now()))
 	case rulesChanged:
 		a.run(ctx, a.state.release(a.work.Now()))
 	case timerFired:
@@ -193,7 +193,7 @@ func (a *sleepActor) syncQueue(ctx actor.Context) {
 func (a *sleepActor) run(ctx actor.Context, todo []effect) {
 	for _, e := range todo {
 		switch e := e.(type) {
-		case decide:
+		case sendVerdict:
 			// A verdict is one non-blocking write. Sending it here keeps it ahead of closing the queue.
 			if a.queue == nil {
 				continue

@@ -17,13 +17,16 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
+// This file indexes the Services that can sleep (scale to zero). Each has a marker, an annotation with its phase
+// and idle timeout. New connections to a sleeping Service are held: they wait in a kernel queue.
+
 const listenRetry = 10 * time.Second
 
 // state is the actor's state machine. Its methods read no clock and do no I/O.
 type state struct {
-	holds           func(holdChain) bool
-	families        []clusternet.Family // for which the node has Service rules
-	public, private netip.Addr
+	isHolding       func(holdChain) bool // reports whether the kernel currently queues the port's new connections
+	families        []clusternet.Family  // for which the node has Service rules
+	public, private netip.Addr           // the node's address, and its counterpart behind NAT
 
 	services map[api.Key]*service // that have a marker
 	running  map[api.Key]*service // the subset that is not sleeping
@@ -39,13 +42,13 @@ type state struct {
 
 // service is a Service whose workload can sleep.
 type service struct {
-	key     api.Key
-	id      sleep.ID
-	created time.Time
-	version uint64
-	marker  sleep.Marker
-	ports   []*port
-	used    time.Time // when a connection was last open or held
+	key      api.Key
+	id       sleep.ID
+	created  time.Time
+	version  uint64
+	marker   sleep.Marker
+	ports    []*port
+	lastUsed time.Time // when a connection was last open or held
 }
 
 // holdChain names the chain that holds a port's connections in one family's table.
@@ -69,7 +72,7 @@ type port struct {
 type effect interface{ effect() }
 
 type (
-	decide struct {
+	sendVerdict struct {
 		verdict hold.Verdict
 		ids     []uint32
 	}
@@ -82,16 +85,16 @@ type (
 	}
 )
 
-func (decide) effect()     {}
-func (sample) effect()     {}
-func (commit) effect()     {}
-func (setTimer) effect()   {}
-func (retryLater) effect() {}
-func (warn) effect()       {}
+func (sendVerdict) effect() {}
+func (sample) effect()      {}
+func (commit) effect()      {}
+func (setTimer) effect()    {}
+func (retryLater) effect()  {}
+func (warn) effect()        {}
 
 func newState(families []clusternet.Family, holds func(holdChain) bool, public, private netip.Addr) *state {
 	return &state{
-		families: families, holds: holds, public: public, private: private,
+		families: families, isHolding: holds, public: public, private: private,
 		services: map[api.Key]*service{}, running: map[api.Key]*service{}, ports: map[netip.AddrPort][]*port{},
 		held:     heldPackets{byChain: map[holdChain]*backlog{}, byNamespace: map[string]int{}},
 		activity: activity{active: map[api.Key]*service{}, draining: map[api.Key]*service{}},
@@ -102,60 +105,61 @@ func newState(families []clusternet.Family, holds func(holdChain) bool, public, 
 func (s *state) relist(all []api.Object, now time.Time) {
 	gone := maps.Clone(s.services)
 	for _, o := range all {
-		s.see(api.KeyOf(o), o, now)
+		s.observe(api.KeyOf(o), o, now)
 		delete(gone, api.KeyOf(o))
 	}
 	for key := range gone {
-		s.see(key, nil, now)
+		s.observe(key, nil, now)
 	}
 }
 
-// see records a changed Service, or its deletion if o is nil.
-func (s *state) see(key api.Key, o api.Object, now time.Time) {
-	v := s.services[key]
-	if v != nil {
-		s.unindex(v)
+// observe records a changed Service, or its deletion if o is nil.
+func (s *state) observe(key api.Key, o api.Object, now time.Time) {
+	tracked := s.services[key]
+	if tracked != nil {
+		s.unindex(tracked)
 	}
 	svc, _ := o.(*corev1.Service)
 	if svc == nil || sleep.MarkerOf(svc).Phase == "" {
-		if v != nil {
+		if tracked != nil {
 			delete(s.services, key)
-			s.setActive(v, false)
+			s.setActive(tracked, false)
 		}
 		return
 	}
-	if v == nil {
-		v = &service{key: key}
-		s.services[key] = v
+	if tracked == nil {
+		tracked = &service{key: key}
+		s.services[key] = tracked
 	}
-	if id := sleep.IDOf(svc); id != v.id {
-		v.id, s.report.stale = id, true
+	if id := sleep.IDOf(svc); id != tracked.id {
+		tracked.id, s.report.stale = id, true
 	}
-	v.created, v.version, v.marker = svc.CreationTimestamp.Time, api.VersionOf(svc), sleep.MarkerOf(svc)
-	s.index(v, svc)
-	if v.marker.Phase != sleep.Sleeping {
-		s.activity.sampleBy(now.Add(sampleInterval(v)))
+	tracked.created, tracked.version, tracked.marker = svc.CreationTimestamp.Time, api.VersionOf(svc), sleep.MarkerOf(svc)
+	s.index(tracked, svc)
+	if tracked.marker.Phase != sleep.Sleeping {
+		s.activity.sampleBy(now.Add(sampleInterval(tracked)))
 	}
 }
 
-func (s *state) index(v *service, svc *corev1.Service) {
-	if v.marker.Phase != sleep.Sleeping {
-		s.running[v.key] = v
+func (s *state) index(tracked *service, svc *corev1.Service) {
+	if tracked.marker.Phase != sleep.Sleeping {
+		s.running[tracked.key] = tracked
 	}
-	if v.marker.Phase == sleep.Draining {
-		s.activity.draining[v.key] = v
+	if tracked.marker.Phase == sleep.Draining {
+		s.activity.draining[tracked.key] = tracked
 	}
 	for _, family := range s.families {
-		s.indexPorts(v, family, svc)
+		s.indexPorts(tracked, family, svc)
 	}
 }
 
-func (s *state) indexPorts(v *service, family clusternet.Family, svc *corev1.Service) {
+// indexPorts records every address and port at which clients reach the Service over TCP.
+func (s *state) indexPorts(tracked *service, family clusternet.Family, svc *corev1.Service) {
 	for _, spec := range ruleset.ComputeFor(family, svc, nil, "", "").Ports {
 		if spec.Proto != ruleset.TCP {
 			continue
 		}
-		p := &port{service: v, chain: holdChain{family, spec.HoldChain()}}
+		p := &port{service: tracked, chain: holdChain{family, spec.HoldChain()}}
 		for _, f := range spec.Fronts {
 			addr := f.Addr.IP()
 			if addr == s.public && s.private.IsValid() {
@@ -172,7 +176,7 @@ func (s *state) indexPorts(v *service, family clusternet.Family, svc *corev1.Ser
 				return cmp.Or(a.service.created.Compare(b.service.created), a.service.key.Compare(b.service.key))
 			})
 		}
-		v.ports = append(v.ports, p)
+		tracked.ports = append(tracked.ports, p)
 	}
 }
 
@@ -224,17 +228,17 @@ func (s *state) tick(now time.Time) []effect {
 
 // next returns what to do after any message.
 func (s *state) next(now time.Time) []effect {
-	if len(s.services) == 0 && (s.report.problem != "" || s.report.drained != 0) {
-		s.report.problem, s.report.drained, s.report.stale, s.listenAt = "", 0, true, time.Time{}
+	if len(s.services) == 0 && (s.report.problem != "" || s.report.drainedVersion != 0) {
+		s.report.problem, s.report.drainedVersion, s.report.stale, s.listenAt = "", 0, true, time.Time{}
 	}
 	todo := slices.Concat(s.startSample(now), s.writeReport())
-	due := earliest(s.listenAt, s.held.due)
+	wakeAt := earliest(s.listenAt, s.held.nextExpiry)
 	if !s.activity.sampling {
-		due = earliest(due, s.activity.due)
+		wakeAt = earliest(wakeAt, s.activity.nextSample)
 	}
-	if !due.IsZero() && (s.timerAt.IsZero() || due.Before(s.timerAt)) {
-		s.timerAt = due
-		todo = append(todo, setTimer{max(due.Sub(now), time.Millisecond)})
+	if !wakeAt.IsZero() && (s.timerAt.IsZero() || wakeAt.Before(s.timerAt)) {
+		s.timerAt = wakeAt
+		todo = append(todo, setTimer{max(wakeAt.Sub(now), time.Millisecond)})
 	}
 	return todo
 }

@@ -52,14 +52,14 @@ func (f *fixture) mark(phase sleep.Phase, version string) {
 		},
 		Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.20", Ports: []corev1.ServicePort{{Port: 80, NodePort: 30080}}},
 	}
-	f.see(api.KeyOf(svc), svc, f.now)
+	f.observe(api.KeyOf(svc), svc, f.now)
 	f.run(nil)
 }
 
 func (f *fixture) run(todo []effect) {
 	for _, e := range append(todo, f.next(f.now)...) {
 		switch e := e.(type) {
-		case decide:
+		case sendVerdict:
 			f.verdicts[e.verdict] += len(e.ids)
 		case sample:
 			f.samples, f.now = f.samples+1, f.now.Add(f.sampleTakes)
@@ -82,7 +82,7 @@ func (f *fixture) advance(d time.Duration) {
 }
 
 func (f *fixture) connect(to netip.AddrPort, fromPort int) {
-	f.run(f.arrived(hold.Packet{From: netip.AddrPortFrom(netip.MustParseAddr("198.51.100.1"), uint16(fromPort)), To: to}, f.now))
+	f.run(f.holdPacket(hold.Packet{From: netip.AddrPortFrom(netip.MustParseAddr("198.51.100.1"), uint16(fromPort)), To: to}, f.now))
 }
 
 func (f *fixture) expect(when string, active bool, drained uint64) {
@@ -146,7 +146,7 @@ func (f *fixture) addService(namespace string, number byte, phase sleep.Phase) n
 		},
 		Spec: corev1.ServiceSpec{ClusterIP: addr.String(), Ports: []corev1.ServicePort{{Port: 80}}},
 	}
-	f.see(api.KeyOf(svc), svc, f.now)
+	f.observe(api.KeyOf(svc), svc, f.now)
 	f.run(nil)
 	return netip.AddrPortFrom(addr, 80)
 }
@@ -223,7 +223,7 @@ func TestDrainingIsConfirmedOnlyAfterTheRulesAndASample(t *testing.T) {
 func TestEachFamilyHoldsAndReleasesOnItsOwn(t *testing.T) {
 	f := newFixture(t, sleep.Sleeping)
 	holding := map[clusternet.Family]bool{clusternet.IPv4: true}
-	f.holds = func(c holdChain) bool { return holding[c.family] }
+	f.isHolding = func(c holdChain) bool { return holding[c.family] }
 	svc := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: "default", Name: "web", UID: "web", ResourceVersion: "8",
@@ -231,7 +231,7 @@ func TestEachFamilyHoldsAndReleasesOnItsOwn(t *testing.T) {
 		},
 		Spec: corev1.ServiceSpec{ClusterIPs: []string{"fd77:2::14", "10.96.0.20"}, Ports: []corev1.ServicePort{{Port: 80, NodePort: 30080}}},
 	}
-	f.see(api.KeyOf(svc), svc, f.now)
+	f.observe(api.KeyOf(svc), svc, f.now)
 	f.run(nil)
 	f.expect("while only IPv4 holds connections", false, 0)
 	holding[clusternet.IPv6] = true

@@ -55,10 +55,10 @@ type scheduler struct {
 
 // The actor's internal messages.
 type (
-	woken struct{ since time.Time }
-	found struct{ latest time.Time }
-	due   struct{}
-	taken struct {
+	woken struct{ since time.Time }  // the wait that began at since is over, or the wall clock has jumped
+	found struct{ latest time.Time } // the result of Store.Latest
+	due   struct{}                   // it is time for a snapshot
+	taken struct {                   // the result of Store.Take; file is empty after a failure
 		file string
 		err  error
 	}
@@ -72,7 +72,7 @@ func (s *scheduler) Receive(ctx actor.Context) {
 	case *actor.Started:
 		s.work.Go(ctx, find)
 	case woken:
-		if wallclock.Step(m.since, now) != 0 {
+		if wallclock.Step(m.since, now) != 0 { // the clock has jumped, so recompute the schedule
 			s.work.Go(ctx, find)
 		} else { // Latest could now return an old snapshot that was dated in the future
 			s.work.After(ctx, 0, due{})

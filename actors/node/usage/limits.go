@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	cpuPeriod      = 100 * time.Millisecond
-	minWindow      = 20 * time.Second // over which throttling and thrashing are measured
-	throttledShare = 0.5
+	cpuPeriod      = 100 * time.Millisecond // the CFS quota period
+	minWindow      = 20 * time.Second       // over which throttling and thrashing are measured
+	throttledShare = 0.5                    // the share of throttled periods from which a container counts as throttled
 )
 
 // LimitState records how a container has been reaching its limits.
@@ -45,14 +45,15 @@ func (states limitStates) reached() (all []LimitState) {
 	return all
 }
 
+// add returns the state after the sample u. It detects problems from the growth of the cgroup's counters.
 func (s LimitState) add(u container.Usage) LimitState {
 	switch {
-	case s.ContainerID == u.ContainerID && !s.At.IsZero() && !u.At.Before(s.At):
-	case u.At.Sub(u.StartedAt) < 2*idleEvery: // its counters were 0 a moment ago
+	case s.ContainerID == u.ContainerID && !s.At.IsZero() && !u.At.Before(s.At): // the same container: compare with its previous sample
+	case u.At.Sub(u.StartedAt) < 2*idleEvery: // a new container, whose counters were 0 a moment ago
 		forks := s.Limits.FailedForks // except this one, which can be the pod's
 		s = LimitState{windowStart: u.StartedAt}
 		s.Limits.FailedForks = forks
-	default: // what it has counted so far can be of any age
+	default: // the first sample of an older container is only a baseline, because its counts can be of any age
 		return LimitState{Usage: u, windowStart: u.At, atStart: u.Limits}
 	}
 	if u.Limits.OOMKills > s.Limits.OOMKills {
@@ -64,16 +65,17 @@ func (s LimitState) add(u container.Usage) LimitState {
 	s.Usage = u
 	if window := u.At.Sub(s.windowStart); window >= minWindow {
 		s.throttled = min(float64(u.Limits.ThrottledPeriods-s.atStart.ThrottledPeriods)/float64(window/cpuPeriod), 1)
+		// A container is thrashing if it rereads as many evicted bytes per minute as its memory limit.
 		rereadPerMinute := float64(u.Limits.Refaulted-s.atStart.Refaulted) / window.Minutes()
-		s.throttledSince = s.extend(s.throttledSince, s.throttled >= throttledShare)
-		s.thrashingSince = s.extend(s.thrashingSince, u.Limits.Memory > 0 && rereadPerMinute >= float64(u.Limits.Memory))
+		s.throttledSince = s.conditionSince(s.throttledSince, s.throttled >= throttledShare)
+		s.thrashingSince = s.conditionSince(s.thrashingSince, u.Limits.Memory > 0 && rereadPerMinute >= float64(u.Limits.Memory))
 		s.windowStart, s.atStart = u.At, u.Limits
 	}
 	return s
 }
 
-// extend returns since when a condition has held, given whether it holds in the current window.
-func (s LimitState) extend(since time.Time, holds bool) time.Time {
+// conditionSince returns since when a condition has held, given whether it holds in the current window.
+func (s LimitState) conditionSince(since time.Time, holds bool) time.Time {
 	switch {
 	case !holds:
 		return time.Time{}

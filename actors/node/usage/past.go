@@ -23,8 +23,8 @@ const (
 
 // history is the past usage of the node and its pods.
 type history struct {
-	machine series
-	pods    map[types.UID]series
+	node series
+	pods map[types.UID]series
 }
 
 // series is a bounded list of samples in time order. Older samples are downsampled.
@@ -41,11 +41,11 @@ func (p *history) add(u *pod.Usage) {
 	if u.Node.Window == 0 {
 		return
 	}
-	p.machine = p.machine.add(moment{u.Node.At.Unix(), u.Node.CPU, u.Node.Memory}, nodePoints)
+	p.node = p.node.add(moment{u.Node.At.Unix(), u.Node.CPU, u.Node.Memory}, nodePoints)
 	now := u.Node.At.Unix()
-	for uid, one := range u.Pods {
-		m := moment{at: one.At.Unix()}
-		for _, c := range one.Containers {
+	for uid, podUsage := range u.Pods {
+		m := moment{at: podUsage.At.Unix()}
+		for _, c := range podUsage.Containers {
 			m.cpu += c.CPU
 			m.memory += c.Memory
 		}
@@ -58,25 +58,25 @@ func (p *history) add(u *pod.Usage) {
 	}
 }
 
-func (s series) add(m moment, most int) series {
+func (s series) add(m moment, maxPoints int) series {
 	if len(s) > 0 && m.at <= s[len(s)-1].at {
 		return s
 	}
 	if len(s) > 0 && m.at-s[0].at > int64(maxAge.Seconds()) {
 		s = slices.Delete(s, 0, 1)
 	}
-	if len(s) == most {
+	if len(s) == maxPoints {
 		s = s.downsample()
 	}
 	if s == nil {
-		s = make(series, 0, most)
+		s = make(series, 0, maxPoints)
 	}
 	return append(s, m)
 }
 
 // downsample merges each pair of samples in the older half, keeping the mean CPU and the peak memory.
 func (s series) downsample() series {
-	half := len(s) / 4 * 2
+	half := len(s) / 4 * 2 // rounded down to an even number
 	for i := 0; i < half; i += 2 {
 		a, b := s[i], s[i+1]
 		s[i/2] = moment{b.at, (a.cpu + b.cpu) / 2, max(a.memory, b.memory)}
@@ -86,7 +86,7 @@ func (s series) downsample() series {
 
 // snapshot returns a copy of a pod's history, or of the node's if uid is empty.
 func (p *history) snapshot(uid types.UID) *pod.UsagePast {
-	s := p.machine
+	s := p.node
 	if uid != "" {
 		s = p.pods[uid]
 	}
@@ -102,22 +102,22 @@ func (p *history) snapshot(uid types.UID) *pod.UsagePast {
 
 // growing returns the pods whose memory has grown most within growthWindow.
 func (p *history) growing() (all []pod.Growth) {
-	if len(p.machine) == 0 {
+	if len(p.node) == 0 {
 		return nil
 	}
-	since := p.machine[len(p.machine)-1].at - int64(growthWindow.Seconds())
+	since := p.node[len(p.node)-1].at - int64(growthWindow.Seconds())
 	for uid, s := range p.pods {
 		first := s[slices.IndexFunc(s, func(m moment) bool { return m.at >= since || m == s[len(s)-1] })]
 		last := s[len(s)-1]
-		if by := last.memory - first.memory; by > 0 {
-			all = append(all, pod.Growth{Pod: uid, By: by, Over: time.Duration(last.at-first.at) * time.Second})
+		if growth := last.memory - first.memory; growth > 0 {
+			all = append(all, pod.Growth{Pod: uid, By: growth, Over: time.Duration(last.at-first.at) * time.Second})
 		}
 	}
 	slices.SortFunc(all, func(a, b pod.Growth) int { return cmp.Or(cmp.Compare(b.By, a.By), cmp.Compare(a.Pod, b.Pod)) })
 	all = all[:min(len(all), maxGrowing)]
 	for i, g := range all {
-		if f, steady := p.pods[g.Pod].steady(p.machine[len(p.machine)-1].at); steady && f.Grew > g.By/4 { // otherwise the growth was mostly a jump
-			all[i] = pod.Growth{Pod: g.Pod, By: f.Grew, Over: f.Over, Steady: true}
+		if trend, steady := p.pods[g.Pod].steady(p.node[len(p.node)-1].at); steady && trend.Grew > g.By/4 { // otherwise the growth was mostly a jump
+			all[i] = pod.Growth{Pod: g.Pod, By: trend.Grew, Over: trend.Over, Steady: true}
 		}
 	}
 	return all

@@ -21,8 +21,8 @@ func TestTheHistoryIsBounded(t *testing.T) {
 			types.UID(rune('a' + minute/5%20)): {At: now, Containers: []pod.ContainerUsage{{Name: "a", Rates: rates(5)}}},
 		}}
 		p.add(u)
-		if len(p.machine) > nodePoints || len(p.pods) > 5 {
-			t.Fatalf("after %d minutes %d points and %d pods", minute, len(p.machine), len(p.pods))
+		if len(p.node) > nodePoints || len(p.pods) > 5 {
+			t.Fatalf("after %d minutes %d points and %d pods", minute, len(p.node), len(p.pods))
 		}
 	}
 	machine, stays := p.snapshot(""), p.snapshot("stays")
@@ -51,7 +51,7 @@ func TestAStartupJumpIsNotSteadyGrowth(t *testing.T) {
 	for i := int64(1); i < 10; i++ {
 		s = append(s, moment{at: 60 * i, memory: 2<<30 + 4096*i})
 	}
-	p := history{machine: s, pods: map[types.UID]series{"loads": s}}
+	p := history{node: s, pods: map[types.UID]series{"loads": s}}
 	if g := p.growing(); len(g) != 1 || g[0].Steady {
 		t.Errorf("got %+v, want one pod whose growth is not steady", g)
 	}

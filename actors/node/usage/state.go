@@ -87,26 +87,26 @@ func (p *points) usage() *pod.Usage {
 	if r, ok := rates(p.node, p.nodeBefore); ok {
 		u.Node = r
 	}
-	partly := map[types.UID]bool{}
+	incomplete := map[types.UID]bool{}
 	for key, last := range p.last {
 		r, ok := rates(last, p.before[key])
 		if !ok {
-			partly[key.pod] = true
+			incomplete[key.pod] = true
 			continue
 		}
-		one := u.Pods[key.pod]
-		one.Containers = append(one.Containers, pod.ContainerUsage{Name: key.name, Rates: r})
-		u.Pods[key.pod] = one
+		podUsage := u.Pods[key.pod]
+		podUsage.Containers = append(podUsage.Containers, pod.ContainerUsage{Name: key.name, Rates: r})
+		u.Pods[key.pod] = podUsage
 	}
-	for uid, one := range u.Pods {
-		if partly[uid] {
+	for uid, podUsage := range u.Pods {
+		if incomplete[uid] {
 			delete(u.Pods, uid)
 			continue
 		}
-		slices.SortFunc(one.Containers, func(a, b pod.ContainerUsage) int { return cmp.Compare(a.Name, b.Name) })
-		earliest := slices.MinFunc(one.Containers, func(a, b pod.ContainerUsage) int { return a.At.Compare(b.At) })
-		one.At, one.Window = earliest.At, earliest.Window
-		u.Pods[uid] = one
+		slices.SortFunc(podUsage.Containers, func(a, b pod.ContainerUsage) int { return cmp.Compare(a.Name, b.Name) })
+		earliest := slices.MinFunc(podUsage.Containers, func(a, b pod.ContainerUsage) int { return a.At.Compare(b.At) })
+		podUsage.At, podUsage.Window = earliest.At, earliest.Window
+		u.Pods[uid] = podUsage
 	}
 	return u
 }

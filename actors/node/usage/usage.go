@@ -47,7 +47,7 @@ type (
 // New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
-		return &usage{config: c, work: c.Kernel.New(), points: &points{}, history: history{pods: map[types.UID]series{}}, answer: pod.UsageOf{Err: errNotYet}}
+		return &usage{config: c, work: c.Kernel.New(), points: &points{}, history: history{pods: map[types.UID]series{}}, latest: pod.UsageOf{Err: errNotYet}}
 	}
 }
 
@@ -56,7 +56,7 @@ type usage struct {
 	work       mailbox.Work
 	points     *points
 	history    history
-	answer     pod.UsageOf
+	latest     pod.UsageOf
 	measuring  bool
 	measuredAt time.Time
 	queriedAt  time.Time
@@ -108,8 +108,8 @@ func (u *usage) query(ctx actor.Context, who *actor.PID) {
 		return
 	}
 	u.queriedAt = u.work.Now()
-	if !u.measuring && u.answer.Err == nil && u.queriedAt.Sub(u.measuredAt) < resolution {
-		ctx.Send(who, u.answer)
+	if !u.measuring && u.latest.Err == nil && u.queriedAt.Sub(u.measuredAt) < resolution {
+		ctx.Send(who, u.latest)
 		return
 	}
 	u.waiting = append(u.waiting, who)
@@ -136,33 +136,33 @@ func (u *usage) measure(ctx actor.Context) {
 		u.cancel()
 		u.cancel = nil
 	}
-	runtime, machine, known, limits := u.config.Runtime, u.config.Host, u.points, u.limits
+	runtime, host, previous, limits := u.config.Runtime, u.config.Host, u.points, u.limits
 	u.work.Go(ctx, func(c context.Context) any {
 		var s sample
 		var err error
-		if s.node, err = machine.Usage(c); err != nil {
+		if s.node, err = host.Usage(c); err != nil {
 			return looked{err: err}
 		}
 		if s.containers, err = runtime.Usage(c); err != nil {
 			return looked{err: err}
 		}
-		next := known.add(s)
+		next := previous.add(s)
 		return looked{points: next, usage: next.usage(), limits: limits.add(s.containers)}
 	})
 }
 
 func (u *usage) measured(ctx actor.Context, l looked) {
-	if l.err != nil && u.answer.Err == nil {
+	if l.err != nil && u.latest.Err == nil {
 		u.config.Log.Warn("failed to measure resource usage", "error", l.err)
 	}
 	u.measuring, u.measuredAt = false, u.work.Now()
-	u.answer = pod.UsageOf{Usage: l.usage, Err: l.err}
+	u.latest = pod.UsageOf{Usage: l.usage, Err: l.err}
 	if l.err == nil {
 		u.points, u.limits = l.points, l.limits
 		u.history.add(l.usage)
 	}
 	for _, who := range u.waiting {
-		ctx.Send(who, u.answer)
+		ctx.Send(who, u.latest)
 	}
 	u.reached = LimitsReached{l.limits.reached(), l.err}
 	for _, who := range u.waitingForLimits {

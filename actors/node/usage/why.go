@@ -9,10 +9,12 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file explains for `troupe why` which resource limits a container is reaching.
+
 const (
-	sustained   = 2 * time.Minute  // from which a slowdown of a ready pod is a problem
-	remembered  = 10 * time.Minute // how long a killed process or a failed fork is one
-	fullPercent = 95
+	slowdownWarnAfter = 2 * time.Minute  // a ready pod's slowdown becomes a warning after this time
+	failureRetention  = 10 * time.Minute // how long an OOM kill or a failed fork is reported
+	fullPercent       = 95
 )
 
 // Reasons explains which limits hold back the container, whose pod is p.
@@ -39,14 +41,14 @@ func (s LimitState) failures() (all []*messages.Reason) {
 		all = append(all, why.Since(why.Warn(r), since, time.Time{}))
 	}
 	l := s.Limits
-	if s.At.Sub(s.lastOOMKill) < remembered {
+	if s.At.Sub(s.lastOOMKill) < failureRetention {
 		advice := "check the memory of its pod and its node"
 		if l.Memory > 0 {
 			advice = "raise its memory limit of " + why.Bytes(l.Memory) + ", or make the app use less"
 		}
 		add(s.lastOOMKill, why.Stuck("ProcessOOMKilled", "ran out of memory, and the kernel killed %d of its processes: %s", l.OOMKills, advice))
 	}
-	if s.At.Sub(s.lastFailedFork) < remembered || l.MaxProcesses > 0 && l.Processes >= l.MaxProcesses {
+	if s.At.Sub(s.lastFailedFork) < failureRetention || l.MaxProcesses > 0 && l.Processes >= l.MaxProcesses {
 		add(s.lastFailedFork, why.Stuck("ProcessLimit", "could not start a process or thread, and its pod has %d of at most %d: look for a leak in the app, or have the node's podPidsLimit raised", l.Processes, l.MaxProcesses))
 	}
 	if isFull(l.SharedMemory-l.SharedMemoryFree, l.SharedMemory) {
@@ -58,7 +60,7 @@ func (s LimitState) failures() (all []*messages.Reason) {
 // slowdowns returns the limits that slow the app down. The time before readySince is its start-up.
 func (s LimitState) slowdowns(readySince time.Time) (all []*messages.Reason) {
 	add := func(since time.Time, r *messages.Reason) {
-		if min(s.At.Sub(since), s.At.Sub(readySince)) >= sustained {
+		if min(s.At.Sub(since), s.At.Sub(readySince)) >= slowdownWarnAfter {
 			r.State = messages.ReasonState_REASON_STATE_STUCK
 			why.Warn(r)
 		}

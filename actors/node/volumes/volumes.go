@@ -53,7 +53,7 @@ type volumes struct {
 	work      mailbox.Work
 	queues    map[types.UID][]step  // by pod; the first step is running
 	refreshes map[types.UID]refresh // pods whose files expire
-	rounds    uint64
+	rounds    uint64                // numbers the refresh timers, to detect outdated ones
 }
 
 // refresh is a scheduled repetition of a pod's last setup.
@@ -86,7 +86,7 @@ type (
 		uids      []types.UID
 		err       error
 	}
-	aged struct {
+	aged struct { // a pod's expiring files, such as tokens, must be refreshed
 		uid   types.UID
 		round uint64
 	}
@@ -96,20 +96,20 @@ type (
 func (v *volumes) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case pod.Mount:
-		v.add(ctx, m.Pod.UID, step{requester: ctx.Sender(), pod: m.Pod, sources: m.Sources})
+		v.enqueue(ctx, m.Pod.UID, step{requester: ctx.Sender(), pod: m.Pod, sources: m.Sources})
 	case pod.Unmount:
-		v.add(ctx, m.UID, step{requester: ctx.Sender()})
+		v.enqueue(ctx, m.UID, step{requester: ctx.Sender()})
 	case aged:
 		// A refresh behind another step would restore older files or removed volumes. A setup sets a new timer.
 		if a, ok := v.refreshes[m.uid]; ok && a.round == m.round && len(v.queues[m.uid]) == 0 {
-			v.add(ctx, m.uid, step{pod: a.pod, sources: a.sources})
+			v.enqueue(ctx, m.uid, step{pod: a.pod, sources: a.sources})
 		}
 	case mounted:
 		v.scheduleRefresh(ctx, m.uid)
-		v.done(ctx, m.uid, pod.Mounted{UID: m.uid, Mounts: m.mounts, Err: m.err})
+		v.finishStep(ctx, m.uid, pod.Mounted{UID: m.uid, Mounts: m.mounts, Err: m.err})
 	case unmounted:
 		v.cancelRefresh(m.uid)
-		v.done(ctx, m.uid, pod.Unmounted{UID: m.uid, Err: m.err})
+		v.finishStep(ctx, m.uid, pod.Unmounted{UID: m.uid, Err: m.err})
 	case pod.Volumes:
 		v.list(ctx, ctx.Sender())
 	case listed:
@@ -124,8 +124,8 @@ func (v *volumes) Receive(ctx actor.Context) {
 // scheduleRefresh sets the timer for rewriting a pod's expiring files.
 func (v *volumes) scheduleRefresh(ctx actor.Context, uid types.UID) {
 	v.cancelRefresh(uid)
-	wait, ages := v.config.Port.Again(uid)
-	if !ages || len(v.queues[uid]) == 0 {
+	wait, expires := v.config.Port.Again(uid)
+	if !expires || len(v.queues[uid]) == 0 {
 		return
 	}
 	v.rounds++
@@ -139,14 +139,14 @@ func (v *volumes) cancelRefresh(uid types.UID) {
 	}
 }
 
-func (v *volumes) add(ctx actor.Context, uid types.UID, s step) {
+func (v *volumes) enqueue(ctx actor.Context, uid types.UID, s step) {
 	v.queues[uid] = append(v.queues[uid], s)
 	if len(v.queues[uid]) == 1 {
-		v.begin(ctx, uid)
+		v.startStep(ctx, uid)
 	}
 }
 
-func (v *volumes) begin(ctx actor.Context, uid types.UID) {
+func (v *volumes) startStep(ctx actor.Context, uid types.UID) {
 	port, s := v.config.Port, v.queues[uid][0]
 	v.work.Go(ctx, func(c context.Context) any {
 		if s.pod == nil {
@@ -157,7 +157,8 @@ func (v *volumes) begin(ctx actor.Context, uid types.UID) {
 	})
 }
 
-func (v *volumes) done(ctx actor.Context, uid types.UID, reply any) {
+// finishStep replies to the requester of a pod's running step, and starts the next.
+func (v *volumes) finishStep(ctx actor.Context, uid types.UID, reply any) {
 	q := v.queues[uid]
 	if len(q) == 0 {
 		return
@@ -170,7 +171,7 @@ func (v *volumes) done(ctx actor.Context, uid types.UID, reply any) {
 		return
 	}
 	v.queues[uid] = q
-	v.begin(ctx, uid)
+	v.startStep(ctx, uid)
 }
 
 func (v *volumes) list(ctx actor.Context, requester *actor.PID) {

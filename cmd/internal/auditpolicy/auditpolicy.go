@@ -166,6 +166,7 @@ func (r *reader) checkMapping(path string, n *yaml.Node, t reflect.Type) {
 
 var jsonName = regexp.MustCompile(`^\w+`)
 
+// fields returns the keys that a YAML mapping for the struct t may have, and their types.
 func fields(t reflect.Type) (keys []string, types []reflect.Type) {
 	for _, f := range reflect.VisibleFields(t) {
 		key := jsonName.FindString(f.Tag.Get("json"))

@@ -31,7 +31,7 @@ type Archive struct {
 	Images []Image
 
 	file      *os.File
-	temporary bool
+	temporary bool // Close must remove file
 	files     map[string]*io.SectionReader
 	links     map[string]string
 }
@@ -102,6 +102,7 @@ func damaged(err error) error {
 	return fmt.Errorf("the archive is truncated or damaged; save the image again: %w", err)
 }
 
+// magicSize is the length of the longest signature in decompressorFor.
 const magicSize = 6
 
 // decompressorFor returns nil if start is not the beginning of a known compressed format.
@@ -141,6 +142,7 @@ func index(a *Archive) (*Archive, error) {
 	return a, nil
 }
 
+// locateFiles records the position of each file in the tar archive, and the target of each link.
 func (a *Archive) locateFiles() error {
 	a.files, a.links = map[string]*io.SectionReader{}, map[string]string{}
 	r := tar.NewReader(a.file) // it seeks past the content of files

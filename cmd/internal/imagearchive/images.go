@@ -72,14 +72,14 @@ func (a *Archive) readImages() (images []Image, err error) {
 
 // merge joins the names of images that have the same configuration.
 func merge(images []Image) (merged []Image) {
-	at := map[digest.Digest]int{}
+	indexByID := map[digest.Digest]int{}
 	for _, image := range images {
 		id := digest.FromBytes(image.Config)
-		if i, ok := at[id]; ok {
+		if i, ok := indexByID[id]; ok {
 			merged[i].Names = slices.Compact(slices.Sorted(slices.Values(slices.Concat(merged[i].Names, image.Names))))
 			continue
 		}
-		at[id] = len(merged)
+		indexByID[id] = len(merged)
 		merged = append(merged, image)
 	}
 	return merged
@@ -130,7 +130,7 @@ func (a *Archive) readOCI(file string, names []string, read map[digest.Digest][]
 	if err := a.readJSON(file, &m); err != nil {
 		return nil, err
 	}
-	if m.Config.Digest != "" {
+	if m.Config.Digest != "" { // a manifest, not an index
 		var layers []string
 		for _, layer := range m.Layers {
 			layers = append(layers, blobPath(layer.Digest))
@@ -143,20 +143,20 @@ func (a *Archive) readOCI(file string, names []string, read map[digest.Digest][]
 		if d.Platform != nil && d.Platform.OS == "unknown" || d.Annotations["io.containerd.manifest.subject"] != "" {
 			continue
 		}
-		below, ok := read[d.Digest]
+		children, ok := read[d.Digest]
 		if !ok {
 			read[d.Digest] = nil
-			if below, err = a.readOCI(blobPath(d.Digest), nil, read); err != nil {
-				if file == ocispec.ImageIndexFile && d.Platform == nil {
+			if children, err = a.readOCI(blobPath(d.Digest), nil, read); err != nil {
+				if file == ocispec.ImageIndexFile && d.Platform == nil { // a whole image is unreadable, not just one platform
 					return nil, err
 				}
 				incomplete = err
 				continue
 			}
-			below = merge(below)
-			read[d.Digest] = below
+			children = merge(children)
+			read[d.Digest] = children
 		}
-		for _, image := range below {
+		for _, image := range children {
 			image.Names = names
 			// A reference name may be a bare tag, which names no repository.
 			if name := cmp.Or(d.Annotations["io.containerd.image.name"], d.Annotations[ocispec.AnnotationRefName]); strings.ContainsAny(name, "/:") {
