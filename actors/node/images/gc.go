@@ -127,7 +127,8 @@ func (s *state) selectGarbage(found survey, now time.Time) collection {
 		return cmp.Or(lastUse(a).Compare(lastUse(b)), cmp.Compare(a.ID, b.ID))
 	})
 	for _, i := range found.images {
-		if c.shortfall <= 0 || used[i.ID] || found.protected[i.ID] || now.Sub(lastUse(i)).Abs() < s.gc.MinAge {
+		recentlyUsed := now.Sub(lastUse(i)).Abs() < s.gc.MinAge
+		if c.shortfall <= 0 || used[i.ID] || found.protected[i.ID] || recentlyUsed {
 			continue
 		}
 		c.ids = append(c.ids, i.ID)

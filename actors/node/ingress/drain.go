@@ -39,7 +39,8 @@ func (s *state) drain(m ingress.Drain, who *actor.PID) []effect {
 		return nil
 	}
 	// A node with the ingress turned off does not know the Ingresses, so it asks the other nodes about every pod.
-	nothingToDrain := s.plan.Empty() || !s.proxy.needsFullTable && !m.LocalOnly && !s.plan.WasEndpoint(m.Pod)
+	neverRouted := !s.proxy.needsFullTable && !m.LocalOnly && !s.plan.WasEndpoint(m.Pod)
+	nothingToDrain := s.plan.Empty() || neverRouted
 	if nothingToDrain && !s.disabled {
 		return []effect{send{who, ingress.Drained{Done: true}}}
 	}

@@ -156,7 +156,8 @@ func (s *state) sync() []effect {
 			update.Listeners, ports = append(update.Listeners, l), append(ports, l.Port)
 		}
 	}
-	if !changed && !proxy.forceUpdate && slices.Equal(ports, proxy.ports) && maps.Equal(yielded, proxy.yielded) {
+	samePorts := slices.Equal(ports, proxy.ports) && maps.Equal(yielded, proxy.yielded)
+	if !changed && !proxy.forceUpdate && samePorts {
 		return nil
 	}
 	proxy.applying, proxy.running, proxy.needsFullTable, proxy.forceUpdate, proxy.ports, proxy.yielded = true, true, false, false, ports, yielded

@@ -29,8 +29,9 @@ func (s *state) trackIngressPorts(changes []feed.ObjectChange, touched map[strin
 		if s.ingressNodes[c.Key.Name] = current; c.Object == nil {
 			delete(s.ingressNodes, c.Key.Name)
 		}
-		changed = changed || len(s.ingressClaim.Ports)+len(previous.Serving)+len(current.Serving) > 0 ||
-			c.Key.Name == s.node && !reflect.DeepEqual(previous.NAT, current.NAT)
+		hasPorts := len(s.ingressClaim.Ports)+len(previous.Serving)+len(current.Serving) > 0
+		localNATChanged := c.Key.Name == s.node && !reflect.DeepEqual(previous.NAT, current.NAT)
+		changed = changed || hasPorts || localNATChanged
 	}
 	if !changed {
 		return

@@ -10,7 +10,8 @@ func addLocalhost(rules ruleset.Service, reserved api.Reserved) {
 	for i := range rules.Ports {
 		port := &rules.Ports[i]
 		for _, f := range port.Fronts { // the addresses and ports at which clients reach the Service
-			if f.Addr == (ruleset.Addr{}) && reserved.Conflict(ruleset.Localhost.IP(), protocols[port.Proto], int32(f.Port), nil) == api.NoConflict {
+			isNodePort := f.Addr == (ruleset.Addr{})
+			if isNodePort && reserved.Conflict(ruleset.Localhost.IP(), protocols[port.Proto], int32(f.Port), nil) == api.NoConflict {
 				port.Fronts = append(port.Fronts, ruleset.Front{Addr: ruleset.Localhost, Port: f.Port, Way: ruleset.Outside})
 			}
 		}

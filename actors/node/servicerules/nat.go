@@ -20,9 +20,11 @@ func addTranslated(rules ruleset.Service, w netproxy.Work, node string) {
 	for i := range rules.Ports {
 		port := &rules.Ports[i]
 		for _, f := range port.Fronts {
-			if slices.Contains(nat.External, f.Addr.IP()) &&
-				!slices.ContainsFunc(port.Fronts, func(o ruleset.Front) bool { return o.Addr == internal && o.Port == f.Port }) &&
-				w.Reserved[node].Conflict(nat.Internal, protocols[port.Proto], int32(f.Port), w.Slices) == api.NoConflict {
+			if !slices.Contains(nat.External, f.Addr.IP()) {
+				continue
+			}
+			alreadyServed := slices.ContainsFunc(port.Fronts, func(o ruleset.Front) bool { return o.Addr == internal && o.Port == f.Port })
+			if !alreadyServed && w.Reserved[node].Conflict(nat.Internal, protocols[port.Proto], int32(f.Port), w.Slices) == api.NoConflict {
 				port.Fronts = append(port.Fronts, ruleset.Front{Addr: internal, Port: f.Port, Way: f.Way})
 			}
 		}

@@ -48,7 +48,8 @@ func (s LimitState) failures() (all []*messages.Reason) {
 		}
 		add(s.lastOOMKill, why.Stuck("ProcessOOMKilled", "ran out of memory, and the kernel killed %d of its processes: %s", l.OOMKills, advice))
 	}
-	if s.At.Sub(s.lastFailedFork) < failureRetention || l.MaxProcesses > 0 && l.Processes >= l.MaxProcesses {
+	atProcessLimit := l.MaxProcesses > 0 && l.Processes >= l.MaxProcesses
+	if s.At.Sub(s.lastFailedFork) < failureRetention || atProcessLimit {
 		add(s.lastFailedFork, why.Stuck("ProcessLimit", "could not start a process or thread, and its pod has %d of at most %d: look for a leak in the app, or have the node's podPidsLimit raised", l.Processes, l.MaxProcesses))
 	}
 	if isFull(l.SharedMemory-l.SharedMemoryFree, l.SharedMemory) {

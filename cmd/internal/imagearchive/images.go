@@ -140,7 +140,8 @@ func (a *Archive) readOCI(file string, names []string, read map[digest.Digest][]
 	}
 	var incomplete error
 	for _, d := range m.Manifests {
-		if d.Platform != nil && d.Platform.OS == "unknown" || d.Annotations["io.containerd.manifest.subject"] != "" {
+		isAttestation := d.Platform != nil && d.Platform.OS == "unknown" || d.Annotations["io.containerd.manifest.subject"] != ""
+		if isAttestation {
 			continue
 		}
 		children, ok := read[d.Digest]
