@@ -49,7 +49,8 @@ func run(args []string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
 	defer stop()
 
-	say := func(text string) {
+	// reportStartup sends "ok" or an error to the parent process, at most once.
+	reportStartup := func(text string) {
 		if *readyFD < 0 {
 			return
 		}
@@ -61,10 +62,10 @@ func run(args []string) error {
 	err := daemon.Run(ctx, daemon.Config{
 		RunDir: *runDir,
 		Log:    slog.New(slog.NewTextHandler(logqueue.New(os.Stderr), nil)), // a stalled log must not delay fencing
-		Ready:  func() { say("ok") },
+		Ready:  func() { reportStartup("ok") },
 	})
 	if err != nil {
-		say(err.Error())
+		reportStartup(err.Error())
 	}
 	return err
 }

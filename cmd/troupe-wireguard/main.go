@@ -55,6 +55,7 @@ func run(args []string) error {
 		return fmt.Errorf("open the control socket: %w", err)
 	}
 	signal.Ignore(unix.SIGHUP, unix.SIGPIPE)
+	// Dup3 closes the original standard error, which tells the agent that this process is ready.
 	if err := errors.Join(privileges.Drop(), unix.Dup3(unix.Stdout, unix.Stderr, 0)); err != nil {
 		return err
 	}

@@ -60,12 +60,12 @@ func checkArguments(root *cobra.Command, args []string, warnings io.Writer) erro
 // positionalArguments returns the arguments up to the first unknown flag, and whether there is a
 // flag that applies only to cmd itself. It sets no flag.
 func positionalArguments(cmd *cobra.Command, args []string) (words []string, hasOwnFlag bool) {
-	flags, own := pflag.NewFlagSet("", pflag.ContinueOnError), cmd.LocalNonPersistentFlags()
+	flags, localFlags := pflag.NewFlagSet("", pflag.ContinueOnError), cmd.LocalNonPersistentFlags()
 	flags.SetOutput(io.Discard)
 	flags.AddFlagSet(cmd.LocalFlags())
 	flags.AddFlagSet(cmd.InheritedFlags())
 	_ = flags.ParseAll(args, func(f *pflag.Flag, _ string) error { // the command reports invalid flags
-		hasOwnFlag = hasOwnFlag || own.Lookup(f.Name) != nil
+		hasOwnFlag = hasOwnFlag || localFlags.Lookup(f.Name) != nil
 		return nil
 	})
 	return flags.Args(), hasOwnFlag

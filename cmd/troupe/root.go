@@ -78,57 +78,57 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 	cmdutil.BehaviorOnFatal(kubectl.FatalHandler(streams.ErrOut, os.Exit))
 	kubectl.RejectSleepingWorkloads()
 
-	a := connection.New(root, streams.ErrOut)
+	agent := connection.New(root, streams.ErrOut)
 	warningsAsErrors := root.PersistentFlags().Bool("warnings-as-errors", false, "Exit with an error if the server returns a warning")
-	var client connection.ClientFlags
-	client.Register(root)
+	var clientFlags connection.ClientFlags
+	clientFlags.Register(root)
 
 	warnings := rest.NewWarningWriter(streams.ErrOut, rest.WarningWriterOptions{Deduplicate: true, Color: term.AllowsColorOutput(streams.ErrOut)})
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		rest.SetDefaultWarningHandler(warnings)
 		cmd.SetContext(sdk.WithWarnings(cmd.Context(), func(text string) { warnings.HandleWarningHeader(warningCode, "", text) }))
-		if err := a.SetScope(cmd); err != nil {
+		if err := agent.SetScope(cmd); err != nil {
 			return err
 		}
-		return client.PreRun(a)
+		return clientFlags.PreRun(agent)
 	}
 	root.PersistentPostRunE = func(*cobra.Command, []string) error {
 		if n := warnings.WarningCount(); n > 0 && *warningsAsErrors {
 			return fmt.Errorf("--warnings-as-errors: the server returned %d warning(s)", n)
 		}
-		return client.PostRun()
+		return clientFlags.PostRun()
 	}
 
-	f := cmdutil.NewFactory(cmdutil.NewMatchVersionFlags(a)) // the wrapper also sets the default API version, which exec and logs need
+	f := cmdutil.NewFactory(cmdutil.NewMatchVersionFlags(agent)) // the wrapper also sets the default API version, which exec and logs need
 	groups := templates.CommandGroups{
 		{Message: "Node Commands:", Commands: []*cobra.Command{
-			node.NewUp(a, streams),
-			node.NewDown(a, streams),
-			node.NewDoctor(a, streams),
-			image.NewCommand(a, streams),
-			cluster.NewKubeconfig(a, streams),
+			node.NewUp(agent, streams),
+			node.NewDown(agent, streams),
+			node.NewDoctor(agent, streams),
+			image.NewCommand(agent, streams),
+			cluster.NewKubeconfig(agent, streams),
 		}},
 		{Message: "Cluster Commands:", Commands: []*cobra.Command{
-			cluster.NewMembers(a, streams),
-			cluster.NewToken(a, streams),
-			wireguard.NewCommand(a, streams),
-			cluster.NewCredential(a, streams), cluster.NewCA(a, streams),
-			upgrade.NewCommand(a, streams),
-			node.NewLeave(a, streams),
-			volume.WithStateBackups(cluster.NewSnapshot(a, streams), a, streams),
-			node.NewReconnect(a, streams),
-			node.NewRecover(a, streams),
-			volume.NewCommand(a, streams),
-			https.NewCommand(a, streams),
-			notify.NewCommand(a, streams),
+			cluster.NewMembers(agent, streams),
+			cluster.NewToken(agent, streams),
+			wireguard.NewCommand(agent, streams),
+			cluster.NewCredential(agent, streams), cluster.NewCA(agent, streams),
+			upgrade.NewCommand(agent, streams),
+			node.NewLeave(agent, streams),
+			volume.WithStateBackups(cluster.NewSnapshot(agent, streams), agent, streams),
+			node.NewReconnect(agent, streams),
+			node.NewRecover(agent, streams),
+			volume.NewCommand(agent, streams),
+			https.NewCommand(agent, streams),
+			notify.NewCommand(agent, streams),
 		}},
 		{Message: "Resource Commands:", Commands: []*cobra.Command{
 			kubectl.Upstream(kubectl.NewApply(f, streams)),
 			kubectl.Upstream(create.NewCmdCreate(f, streams)),
 			kubectl.Upstream(run.NewCmdRun(f, streams)),
-			kubectl.Upstream(kubectl.NewGet(a, f, streams)),
+			kubectl.Upstream(kubectl.NewGet(agent, f, streams)),
 			kubectl.Upstream(kubectl.NewDescribe(f, streams)),
-			inspect.NewHistory(a, f, streams),
+			inspect.NewHistory(agent, f, streams),
 			kubectl.Upstream(events.NewCmdEvents(f, streams)),
 			kubectl.Upstream(explain.NewCmdExplain("troupe", f, streams)),
 			kubectl.Upstream(edit.NewCmdEdit(f, streams)),
@@ -142,7 +142,7 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 			kubectl.Upstream(set.NewCmdSet(f, streams)),
 			kubectl.Upstream(expose.NewCmdExposeService(f, streams)),
 			kubectl.Upstream(kubectl.NewRollout(f, streams)),
-			kubectl.NewRollingUpdate(a, f, streams),
+			kubectl.NewRollingUpdate(agent, f, streams),
 			kubectl.Upstream(wait.NewCmdWait(f, streams)),
 			kubectl.Upstream(delete.NewCmdDelete(f, streams)),
 			kubectl.Upstream(kustomize.NewCmdKustomize(streams)),
@@ -156,24 +156,24 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 			kubectl.Upstream(portforward.NewCmdPortForward(f, streams)),
 			kubectl.Upstream(kubectl.NewCp(f, streams)),
 			kubectl.Upstream(kubectl.WithResourceCompletion(f, debug.NewCmdDebug(f, streams))),
-			inspect.NewTop(a, f, streams),
+			inspect.NewTop(agent, f, streams),
 		}},
 		{Message: "Node Maintenance Commands:", Commands: []*cobra.Command{
 			kubectl.Upstream(drain.NewCmdCordon(f, streams)),
 			kubectl.Upstream(drain.NewCmdUncordon(f, streams)),
-			kubectl.Upstream(volume.NewDrain(a, f, streams)),
-			cluster.NewRebalance(a, streams),
+			kubectl.Upstream(volume.NewDrain(agent, f, streams)),
+			cluster.NewRebalance(agent, streams),
 			kubectl.Upstream(taint.NewCmdTaint(f, streams)),
 		}},
 		{Message: "Troubleshooting and API Commands:", Commands: []*cobra.Command{
-			inspect.NewWhy(a, f, streams),
-			inspect.NewActors(a, streams),
-			inspect.NewTrace(a, f, streams),
-			inspect.NewDashboard(a, streams),
-			inspect.NewLogLevel(a, streams),
-			inspect.NewVersion(a, streams),
-			kubectl.NewClusterInfo(a, f, streams),
-			kubectl.Upstream(kubectl.NewProxy(a, f, streams)),
+			inspect.NewWhy(agent, f, streams),
+			inspect.NewActors(agent, streams),
+			inspect.NewTrace(agent, f, streams),
+			inspect.NewDashboard(agent, streams),
+			inspect.NewLogLevel(agent, streams),
+			inspect.NewVersion(agent, streams),
+			kubectl.NewClusterInfo(agent, f, streams),
+			kubectl.Upstream(kubectl.NewProxy(agent, f, streams)),
 			kubectl.Upstream(apiresources.NewCmdAPIResources(f, streams)),
 			kubectl.Upstream(apiresources.NewCmdAPIVersions(f, streams)),
 			kubectl.Upstream(kubectl.NewAuth(f, streams)),
@@ -192,6 +192,6 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 		return utilcomp.CompGetResource(f, "namespace", prefix), cobra.ShellCompDirectiveNoFileComp
 	}))
 	kubectl.RewriteHelp(root)
-	cmdutil.CheckErr(a.ApplyKuberc(root, os.Args, streams.ErrOut))
+	cmdutil.CheckErr(agent.ApplyKuberc(root, os.Args, streams.ErrOut))
 	return root
 }

@@ -12,6 +12,9 @@ import (
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
+// This file finds and stops the agent (trouped). The keeper, a helper process, restarts an agent that
+// exits while its PID file exists. An agent locks its data directory before it writes that file.
+
 // Agent is a running or stopped agent on this host.
 type Agent struct {
 	Dirs     agentdirs.Dirs
@@ -52,8 +55,8 @@ func (a *Agent) checkDirsMatch() error {
 	if err != nil || pid == 0 {
 		return err
 	}
-	taken, err := a.Dirs.Taken() // if it is locked, then by that process
-	if err == nil && (!a.CameUp || !taken) {
+	dataDirLocked, err := a.Dirs.Taken() // if it is locked, then by that process
+	if err == nil && (!a.CameUp || !dataDirLocked) {
 		err = fmt.Errorf("the agent with the run directory %s, process %d, does not use the data directory %s: specify both --data-dir and --run-dir", a.Dirs.Run, pid, a.Dirs.Data)
 	}
 	return err
@@ -83,9 +86,9 @@ func (a *Agent) checkSameNetwork() error {
 // inNetworkOf reports whether this process is in the network namespace that the agent ran in. A
 // namespace's ID is valid for only one boot, so after a reboot the result is always true.
 func inNetworkOf(s agentdirs.Settings) (bool, error) {
-	here, err := agentdirs.Network()
-	boot, _, _ := strings.Cut(here, " ")
-	return here == s.Network || !strings.HasPrefix(s.Network, boot+" "), err
+	currentNetwork, err := agentdirs.Network()
+	bootID, _, _ := strings.Cut(currentNetwork, " ")
+	return currentNetwork == s.Network || !strings.HasPrefix(s.Network, bootID+" "), err
 }
 
 // End stops the agent process with SIGTERM, and with SIGKILL after a timeout. It reports whether an
@@ -106,8 +109,8 @@ func (a *Agent) End(ctx context.Context) (ran bool, err error) {
 			ran = true
 			continue
 		}
-		taken, err := a.Dirs.Taken()
-		starting := taken || len(findProcesses(a.isAgent)) > 0
+		dataDirLocked, err := a.Dirs.Taken()
+		starting := dataDirLocked || len(findProcesses(a.isAgent)) > 0
 		if err != nil || !starting || time.Now().After(deadline) {
 			return ran, err // stopProcesses handles an agent that is still starting
 		}

@@ -86,14 +86,15 @@ func (r *removal) stopContainers(ctx context.Context) error {
 // terminate sends SIGTERM to a container. If the container is not running, the error satisfies isGone.
 func terminate(ctx context.Context, ctr containerd.Container) (stoppingTask, error) {
 	for until := time.Now().Add(killTimeout); ; time.Sleep(killRetryDelay) {
-		t, err := signal(ctx, ctr)
+		t, err := sendSIGTERM(ctx, ctr)
 		if !isShimClosed(err) || ctx.Err() != nil || time.Now().After(until) {
 			return t, err
 		}
 	}
 }
 
-func signal(ctx context.Context, ctr containerd.Container) (stoppingTask, error) {
+// sendSIGTERM is one attempt of terminate. It subscribes to the task's exit before it signals.
+func sendSIGTERM(ctx context.Context, ctr containerd.Container) (stoppingTask, error) {
 	t, err := ctr.Task(ctx, nil)
 	if err != nil {
 		return stoppingTask{}, err
@@ -109,7 +110,7 @@ func signal(ctx context.Context, ctr containerd.Container) (stoppingTask, error)
 func (r *removal) awaitTasks(ctx context.Context, tasks []stoppingTask) (failed []error, err error) {
 	deadline, cancel := context.WithTimeout(ctx, r.grace)
 	defer cancel()
-	late := false
+	limitsLifted := false
 	for _, t := range tasks {
 		select {
 		case <-t.exit:
@@ -118,8 +119,8 @@ func (r *removal) awaitTasks(ctx context.Context, tasks []stoppingTask) (failed 
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
-		if deadline.Err() != nil && !late {
-			late = true
+		if deadline.Err() != nil && !limitsLifted {
+			limitsLifted = true
 			if err := r.liftCPULimits(); err != nil {
 				return nil, err
 			}

@@ -16,6 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/hostlogs"
 )
 
+// The teardown steps that unmount and delete the agent's files. teardown.go defines their order.
+
 func (r *removal) removeRunDir(context.Context) error { return removeMounted(r.Dirs.Run) }
 
 func (r *removal) unmountHostLogs(context.Context) error { return hostlogs.Unmount(r.Dirs.Data) }

@@ -91,11 +91,11 @@ func removeRoots(ctx context.Context, c *containerd.Client) error {
 }
 
 func removeLeases(ctx context.Context, c *containerd.Client) error {
-	held, err := c.LeasesService().List(ctx)
+	allLeases, err := c.LeasesService().List(ctx)
 	if err != nil {
 		return fmt.Errorf("list leases: %w", err)
 	}
-	for _, l := range held {
+	for _, l := range allLeases {
 		if err := c.LeasesService().Delete(ctx, l, leases.SynchronousDelete); err != nil && !errdefs.IsNotFound(err) {
 			return fmt.Errorf("remove lease %s: %w", l.ID, err)
 		}

@@ -18,6 +18,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/sandbox"
 )
 
+// The teardown steps for networking. r.Here means that this process is in the agent's network namespace.
+
 // removeNetwork removes the agent's rules, routes and interfaces. It does nothing in another network
 // namespace, where objects of the same names may belong to another agent.
 func (r *removal) removeNetwork(ctx context.Context) error {
@@ -26,7 +28,7 @@ func (r *removal) removeNetwork(ctx context.Context) error {
 	}
 	pods, _ := netip.ParsePrefix(r.Settings.PodCIDR) // an agent without a pod range has added no allow rules
 	return errors.Join(
-		firewall.New(0).Remove(ctx, pods, r.Settings.PodCIDR6),
+		firewall.New(0).Remove(ctx, pods, r.Settings.PodCIDR6), // 0 selects this process's network namespace
 		nft.Remove(),
 		route.Remove(),
 		wireguard.Remove(r.Dirs.Run),
@@ -50,22 +52,22 @@ func (r *removal) detachPods(ctx context.Context) error {
 const maxExplainedPods, maxNamedPods = 10, 250
 
 // unreleasedWarning describes the error of [cni.DetachAll].
-func unreleasedWarning(err error, on level) string {
+func unreleasedWarning(err error, extent level) string {
 	consequence := `"troupe up" tries again`
-	if on == purge {
+	if extent == purge {
 		consequence = "nothing tries again after a purge, so release them in the plugins' IPAM (for host-local, in /var/lib/cni/networks)"
 	}
 	var text strings.Builder
 	fmt.Fprintf(&text, "Warning: CNI plugins failed to detach pods, whose addresses may stay allocated; %s:\n", consequence)
-	line := strings.NewReplacer("\n", "; ").Replace
+	oneLine := strings.NewReplacer("\n", "; ").Replace
 	failed, ok := errors.AsType[cni.Unreleased](err)
 	if !ok {
-		fmt.Fprintf(&text, "  %s\n", line(err.Error()))
+		fmt.Fprintf(&text, "  %s\n", oneLine(err.Error()))
 	}
 	for i, pod := range slices.Sorted(maps.Keys(failed)) {
 		switch {
 		case i < maxExplainedPods:
-			fmt.Fprintf(&text, "  pod %s: %s\n", pod, line(strings.TrimPrefix(failed[pod].Error(), "pod "+pod+": ")))
+			fmt.Fprintf(&text, "  pod %s: %s\n", pod, oneLine(strings.TrimPrefix(failed[pod].Error(), "pod "+pod+": ")))
 		case i < maxNamedPods:
 			fmt.Fprintf(&text, "  pod %s\n", pod)
 		case i == maxNamedPods:

@@ -101,10 +101,10 @@ func alive(pid int) bool {
 }
 
 // stopPIDs sends SIGTERM to processes, and SIGKILL to those that are still running after stopWait.
-func stopPIDs(ctx context.Context, pids []int, still func(pid int) bool) error {
-	err := signalAndWait(ctx, pids, still, syscall.SIGTERM)
+func stopPIDs(ctx context.Context, pids []int, isRunning func(pid int) bool) error {
+	err := signalAndWait(ctx, pids, isRunning, syscall.SIGTERM)
 	if errors.Is(err, errStillRunning) {
-		err = signalAndWait(ctx, pids, still, syscall.SIGKILL)
+		err = signalAndWait(ctx, pids, isRunning, syscall.SIGKILL)
 	}
 	return err
 }
@@ -112,16 +112,16 @@ func stopPIDs(ctx context.Context, pids []int, still func(pid int) bool) error {
 var errStillRunning = errors.New("still running")
 
 // signalAndWait sends a signal and waits for up to stopWait until the processes are gone.
-func signalAndWait(ctx context.Context, pids []int, still func(pid int) bool, signal syscall.Signal) error {
+func signalAndWait(ctx context.Context, pids []int, isRunning func(pid int) bool, signal syscall.Signal) error {
 	for _, pid := range pids {
-		if !still(pid) {
+		if !isRunning(pid) {
 			continue
 		}
 		if err := syscall.Kill(pid, signal); err != nil && !errors.Is(err, syscall.ESRCH) {
 			return fmt.Errorf("stop process %d: %w", pid, err)
 		}
 	}
-	for deadline := time.Now().Add(stopWait); slices.ContainsFunc(pids, still); {
+	for deadline := time.Now().Add(stopWait); slices.ContainsFunc(pids, isRunning); {
 		if time.Now().After(deadline) {
 			return fmt.Errorf("processes %v after %s: %w; /proc/PID/stack shows where they are blocked", pids, signal, errStillRunning)
 		}

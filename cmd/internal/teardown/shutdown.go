@@ -19,6 +19,7 @@ func (a *Agent) ShutDown(ctx context.Context) (ran bool, err error) {
 	if err != nil || pid == 0 {
 		return false, err
 	}
+	// The marker file tells the agent that this SIGTERM is a host shutdown.
 	if err := os.WriteFile(a.Dirs.ShutdownMarker(), nil, 0o600); err != nil {
 		return false, err
 	}

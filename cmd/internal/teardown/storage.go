@@ -19,7 +19,7 @@ import (
 
 // Volume is data that a purge would remove.
 type Volume struct {
-	Claim string
+	Claim string // the PVC, or the volume's ID if the PVC is unknown
 	Size  int64
 }
 
@@ -56,8 +56,9 @@ func (r *removal) unmountPersistentVolumes(context.Context) (err error) {
 	return err
 }
 
-// ownKubeletDir returns the kubelet directory if the agent has taken it. Symbolic links are
-// resolved, because the mount table has none and a missed mount would expose a volume to deletion.
+// ownKubeletDir returns the kubelet directory, where external (CSI) volumes are mounted, or "" if this
+// agent does not own one. Symbolic links are resolved, because the mount table has none and a missed
+// mount would expose a volume to deletion.
 func (r *removal) ownKubeletDir() string {
 	dir := external.DirOf(r.Dirs.Data)
 	if dir == "" {
@@ -74,11 +75,11 @@ func detachLoops(dir string) (err error) {
 		if backing, _ := os.ReadFile(file); !strings.HasPrefix(string(backing), dir+"/") {
 			continue
 		}
-		device, failed := os.Open("/dev/" + strings.Split(file, "/")[3])
-		if failed == nil {
-			failed = errors.Join(unix.IoctlSetInt(int(device.Fd()), unix.LOOP_CLR_FD, 0), device.Close())
+		device, detachErr := os.Open("/dev/" + strings.Split(file, "/")[3]) // element 3 is "loopN"
+		if detachErr == nil {
+			detachErr = errors.Join(unix.IoctlSetInt(int(device.Fd()), unix.LOOP_CLR_FD, 0), device.Close())
 		}
-		err = errors.Join(err, failed)
+		err = errors.Join(err, detachErr)
 	}
 	return err
 }

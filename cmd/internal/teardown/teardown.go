@@ -47,13 +47,13 @@ type removal struct {
 	stopped int           // number of containers that were running
 }
 
-func (r *removal) run(ctx context.Context, on level) error {
-	r.level = on
-	for _, t := range steps {
-		if t.level > on {
+func (r *removal) run(ctx context.Context, extent level) error {
+	r.level = extent
+	for _, step := range steps {
+		if step.level > extent {
 			continue
 		}
-		if err := t.remove(r, ctx); err != nil {
+		if err := step.remove(r, ctx); err != nil {
 			return err
 		}
 	}
@@ -77,7 +77,7 @@ func (a *Agent) Purge(ctx context.Context, grace time.Duration) error {
 // PurgeEarly removes the directories of an agent that never finished starting, and so created nothing
 // else. It refuses directories that do not belong to an agent.
 func (a *Agent) PurgeEarly() error {
-	if err := a.Dirs.Own(); err != nil {
+	if err := a.Dirs.Own(); err != nil { // fails if they contain unrelated files
 		return err
 	}
 	if err := removeMounted(a.Dirs.Run); err != nil {

@@ -18,6 +18,9 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
+// A CA rotation has two phases. "rotate" distributes a new CA (CAStatus.Next) and then signs with it.
+// "finish" stops trusting the old CA (CAStatus.Previous). Each command repeats its request until done.
+
 const (
 	caTimeout      = 5 * time.Minute
 	caTimeoutUsage = "How long to wait for the nodes; run the command again to continue"
@@ -151,6 +154,7 @@ func anyBehind(s *messages.CAStatus) bool {
 	return false
 }
 
+// pendingNodes formats the nodes that the rotation is waiting for, or returns "".
 func pendingNodes(s *messages.CAStatus) string {
 	const maxShown = 10
 	var names []string

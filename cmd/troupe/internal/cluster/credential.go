@@ -160,6 +160,7 @@ func newCredentialRevoke(a *connection.Agent, streams genericiooptions.IOStreams
 	return cmd
 }
 
+// revocations builds the requests of "credential revoke". Exactly one argument must be set.
 func revocations(ids []string, user, file string) (all []*messages.RevokeCredentials, err error) {
 	switch {
 	case len(ids) > 0 && user == "" && file == "":

@@ -109,19 +109,19 @@ func isHostPort(address string) bool {
 
 // mergeConfig adds to the user's own kubeconfig, as kubectl config does.
 func mergeConfig(added *clientcmdapi.Config, streams genericiooptions.IOStreams) error {
-	where := clientcmd.NewDefaultPathOptions()
-	own, err := where.GetStartingConfig()
+	pathOptions := clientcmd.NewDefaultPathOptions()
+	userConfig, err := pathOptions.GetStartingConfig()
 	if err != nil {
 		return fmt.Errorf("your kubeconfig: %w", err)
 	}
-	maps.Copy(own.Clusters, added.Clusters)
-	maps.Copy(own.AuthInfos, added.AuthInfos)
-	maps.Copy(own.Contexts, added.Contexts)
-	own.CurrentContext = added.CurrentContext
-	if err := clientcmd.ModifyConfig(where, *own, true); err != nil {
+	maps.Copy(userConfig.Clusters, added.Clusters)
+	maps.Copy(userConfig.AuthInfos, added.AuthInfos)
+	maps.Copy(userConfig.Contexts, added.Contexts)
+	userConfig.CurrentContext = added.CurrentContext
+	if err := clientcmd.ModifyConfig(pathOptions, *userConfig, true); err != nil {
 		return fmt.Errorf("your kubeconfig: %w", err)
 	}
-	fmt.Fprintf(streams.ErrOut, "%s: the current context is %s\n", where.GetDefaultFilename(), added.CurrentContext)
+	fmt.Fprintf(streams.ErrOut, "%s: the current context is %s\n", pathOptions.GetDefaultFilename(), added.CurrentContext)
 	return nil
 }
 
@@ -145,45 +145,45 @@ func prefixedNames(cluster, user string) entryNames {
 
 // issueKubeconfig generates a key, has the cluster sign a client certificate for it, and returns a
 // kubeconfig and the certificate's expiry time. addresses defaults to those of the servers.
-func issueKubeconfig(ctx context.Context, c *sdk.Client, user string, groups []string, ttl time.Duration, addresses []string, named func(cluster, user string) entryNames) (*clientcmdapi.Config, time.Time, error) {
-	none := time.Time{}
+func issueKubeconfig(ctx context.Context, c *sdk.Client, user string, groups []string, ttl time.Duration, addresses []string, nameEntries func(cluster, user string) entryNames) (*clientcmdapi.Config, time.Time, error) {
+	noExpiry := time.Time{}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, none, err
+		return nil, noExpiry, err
 	}
 	request, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
 	if err != nil {
-		return nil, none, err
+		return nil, noExpiry, err
 	}
 	issued, err := c.CreateCredential(ctx, user, groups, ttl, request)
 	if err != nil {
-		return nil, none, err
+		return nil, noExpiry, err
 	}
 	if len(addresses) == 0 {
 		addresses = issued.GetServers()
 	}
 	if len(addresses) == 0 {
 		if addresses, err = clusterServers(ctx, c); err != nil {
-			return nil, none, err
+			return nil, noExpiry, err
 		}
 	}
-	private, err := keyutil.MarshalPrivateKeyToPEM(key)
+	keyPEM, err := keyutil.MarshalPrivateKeyToPEM(key)
 	if err != nil {
-		return nil, none, err
+		return nil, noExpiry, err
 	}
-	list, err := json.Marshal(addresses)
+	addressesJSON, err := json.Marshal(addresses)
 	if err != nil {
-		return nil, none, err
+		return nil, noExpiry, err
 	}
 	certificate := func(der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}) }
-	config, n := clientcmdapi.NewConfig(), named(issued.GetCluster(), user)
-	config.Clusters[n.cluster] = &clientcmdapi.Cluster{
+	config, names := clientcmdapi.NewConfig(), nameEntries(issued.GetCluster(), user)
+	config.Clusters[names.cluster] = &clientcmdapi.Cluster{
 		Server: "https://" + addresses[0], TLSServerName: issued.GetServerName(), CertificateAuthorityData: certificate(issued.GetCa()),
-		Extensions: map[string]runtime.Object{sdk.ServersExtension: &runtime.Unknown{Raw: list, ContentType: runtime.ContentTypeJSON}},
+		Extensions: map[string]runtime.Object{sdk.ServersExtension: &runtime.Unknown{Raw: addressesJSON, ContentType: runtime.ContentTypeJSON}},
 	}
-	config.AuthInfos[n.user] = &clientcmdapi.AuthInfo{ClientCertificateData: certificate(issued.GetCertificate()), ClientKeyData: private}
-	config.Contexts[n.context] = &clientcmdapi.Context{Cluster: n.cluster, AuthInfo: n.user}
-	config.CurrentContext = n.context
+	config.AuthInfos[names.user] = &clientcmdapi.AuthInfo{ClientCertificateData: certificate(issued.GetCertificate()), ClientKeyData: keyPEM}
+	config.Contexts[names.context] = &clientcmdapi.Context{Cluster: names.cluster, AuthInfo: names.user}
+	config.CurrentContext = names.context
 	return config, issued.GetExpires().AsTime(), nil
 }
 

@@ -45,6 +45,7 @@ func NewMembers(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 			if err := printMembers(streams.Out, format, l); err != nil || format != "" {
 				return err
 			}
+			// Query the WireGuard mesh, including the paths between its nodes.
 			if mesh, err := c.Mesh(ctx, true); err == nil && len(mesh.GetNodes()) > 1 { // an older agent has no mesh
 				fmt.Fprintln(streams.Out)
 				return wireguard.PrintPaths(streams.Out, mesh)
@@ -56,21 +57,21 @@ func NewMembers(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 	return cmd
 }
 
-func printMembers(w io.Writer, format string, l *messages.MemberList) error {
+func printMembers(w io.Writer, format string, members *messages.MemberList) error {
 	if format != "" {
-		return output.Messages(w, format, []*messages.MemberList{l})
+		return output.Messages(w, format, []*messages.MemberList{members})
 	}
 	rows := [][]string{{"NAME", "ROLES", "ADDRESS", "STATE", "LEADER", "JOURNAL", "LAG", "HEARD", "VERSION"}}
-	for _, m := range l.GetMembers() {
+	for _, m := range members.GetMembers() {
 		row := []string{m.GetNode(), strings.Join(m.GetRoles(), ","), orDash(m.GetAddress()), m.GetState(), "", orDash(m.GetJournal()), "-", "-", orDash(m.GetVersion())}
-		if m.GetNode() == l.GetLeader() {
-			row[4] = "*"
+		if m.GetNode() == members.GetLeader() {
+			row[4] = "*" // LEADER
 		}
 		if m.Lag != nil {
-			row[6] = strconv.FormatUint(m.GetLag(), 10)
+			row[6] = strconv.FormatUint(m.GetLag(), 10) // LAG
 		}
 		if m.GetLastContact() != nil {
-			row[7] = duration.HumanDuration(m.GetLastContact().AsDuration())
+			row[7] = duration.HumanDuration(m.GetLastContact().AsDuration()) // HEARD
 		}
 		rows = append(rows, row)
 	}
@@ -78,14 +79,15 @@ func printMembers(w io.Writer, format string, l *messages.MemberList) error {
 		return err
 	}
 	leader := "no leader is known"
-	if l.GetLeader() != "" {
-		leader = l.GetLeader() + " leads"
+	if members.GetLeader() != "" {
+		leader = members.GetLeader() + " leads"
 	}
-	fmt.Fprintf(w, "cluster %s, epoch %d.%d: %s\n", l.GetCluster(), l.GetIncarnation(), l.GetTerm(), leader)
-	if l.GetLeader() == "" {
+	// The epoch is the incarnation, which a restore or recovery increments, and the Raft term.
+	fmt.Fprintf(w, "cluster %s, epoch %d.%d: %s\n", members.GetCluster(), members.GetIncarnation(), members.GetTerm(), leader)
+	if members.GetLeader() == "" {
 		fmt.Fprintln(w, "Without a leader, workers and servers that do not respond are Unknown. An election needs a majority of the voters.")
 	}
-	if servers := countServers(l); servers == 2 {
+	if servers := countServers(members); servers == 2 {
 		fmt.Fprintln(w, "Two servers do not survive the loss of one; three do.")
 	}
 	return nil

@@ -69,6 +69,8 @@ func NewRebalance(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 	return cmd
 }
 
+// rebalancer is the client side of rebalancing. It writes a request into a ConfigMap. The leader moves
+// the pods, and reports its progress in the same ConfigMap.
 type rebalancer struct {
 	genericiooptions.IOStreams
 	configMaps sdk.Objects[*corev1.ConfigMap]
@@ -135,10 +137,10 @@ func (r rebalancer) run(ctx context.Context, request rebalance.Request) error {
 
 // await prints the moves of a run as they end, and returns its final report.
 func (r rebalancer) await(ctx context.Context, request rebalance.Request) (report *rebalance.Report, err error) {
-	printed, seen := 0, time.Now()
+	printed, lastReportAt := 0, time.Now()
 	err = wait.PollUntilContextCancel(ctx, 100*time.Millisecond, false, func(ctx context.Context) (bool, error) {
 		m, err := r.configMaps.Get(ctx, rebalance.Name, metav1.GetOptions{})
-		overdue := time.Since(seen) > rebalanceResponseTimeout
+		overdue := time.Since(lastReportAt) > rebalanceResponseTimeout
 		if err != nil {
 			if overdue || apierrors.IsNotFound(err) {
 				return false, err
@@ -147,7 +149,7 @@ func (r rebalancer) await(ctx context.Context, request rebalance.Request) (repor
 		}
 		report = rebalance.ReportOf(m)
 		if report != nil && report.ID == request.ID {
-			for seen = time.Now(); printed < len(report.Moves); printed++ {
+			for lastReportAt = time.Now(); printed < len(report.Moves); printed++ {
 				r.printMove(report.Moves[printed], request)
 			}
 			if report.Done {

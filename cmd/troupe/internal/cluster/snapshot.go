@@ -52,7 +52,7 @@ func NewSnapshot(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 	}
 	var keyFile string
 	var forceNewCluster bool
-	var dirs *node.AgentFlags
+	var agentFlags *node.AgentFlags
 	restore := &cobra.Command{
 		Use:   "restore FILE",
 		Short: "Restore cluster state from a snapshot",
@@ -71,12 +71,12 @@ func NewSnapshot(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 			troupe snapshot restore monday.snapshot --seal-key saved-seal.key`),
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			stopped, err := node.IsStopped(cmd, a, dirs)
+			stopped, err := node.IsStopped(cmd, a, agentFlags)
 			switch {
 			case err != nil:
 				return err
 			case stopped:
-				return node.RunOffline(cmd.Context(), dirs, streams, "--restore="+args[0], "--seal-key="+keyFile, fmt.Sprint("--force-new-cluster=", forceNewCluster))
+				return node.RunOffline(cmd.Context(), agentFlags, streams, "--restore="+args[0], "--seal-key="+keyFile, fmt.Sprint("--force-new-cluster=", forceNewCluster))
 			case forceNewCluster:
 				return errors.New(`--force-new-cluster needs a stopped agent: run "troupe down" on the server first, and this command as root there`)
 			}
@@ -99,6 +99,7 @@ func NewSnapshot(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 				if err != nil {
 					return err
 				}
+				// The incarnation is a counter that each restore or recovery increments.
 				fmt.Fprintf(streams.Out, "%d objects restored, incarnation %d: all watches restart\n", done.GetObjects(), done.GetIncarnation())
 				return nil
 			})
@@ -106,7 +107,7 @@ func NewSnapshot(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 	}
 	restore.Flags().StringVar(&keyFile, "seal-key", "", "The seal.key file (encryption key for Secrets) of the node that saved the snapshot, if it differs from this node's")
 	restore.Flags().BoolVar(&forceNewCluster, "force-new-cluster", false, "With the agent stopped: make this server the only one of its cluster. Use it only if the other servers are lost")
-	dirs = node.AddAgentFlags(restore.Flags(), "data-dir", "run-dir")
+	agentFlags = node.AddAgentFlags(restore.Flags(), "data-dir", "run-dir")
 	cmd.AddCommand(save, restore)
 	return cmd
 }

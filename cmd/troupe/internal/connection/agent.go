@@ -55,10 +55,10 @@ type Agent struct {
 	scope       Scope
 	defaultDirs agentdirs.Dirs // show whether this host has an agent
 
-	selection    sync.Once // sets selected and selectionErr
+	selectOnce   sync.Once // sets selected and selectionErr
 	selected     target
 	selectionErr error
-	warned       sync.Once
+	warnOnce     sync.Once // prints selected.warning
 
 	discoveryOnce sync.Once
 	discovery     discovery.CachedDiscoveryInterface
@@ -87,7 +87,7 @@ func New(root *cobra.Command, errOut io.Writer) *Agent {
 type NoAgentError struct {
 	socket string
 	cause  error
-	hint   string
+	hint   string // advice about kubeconfigs; can be empty
 }
 
 func (e NoAgentError) Error() string {
@@ -117,7 +117,7 @@ func (a *Agent) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 		return t.remote.dial(ctx)
 	}
 	if t.warning != "" {
-		a.warned.Do(func() { a.warnings.Print(t.warning) })
+		a.warnOnce.Do(func() { a.warnings.Print(t.warning) })
 	}
 	if !CanRunAgent && t.hint != "" { // neither a kubeconfig nor --socket names a target
 		return nil, NoAgentError{a.Socket, os.ErrNotExist, t.hint}
@@ -168,7 +168,7 @@ func (a *Agent) socketConfig() (*rest.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	if flag := a.kube.given("as-group", "as-uid", "as-user-extra"); flag != "" && as.UserName == "" {
+	if flag := a.kube.firstGiven("as-group", "as-uid", "as-user-extra"); flag != "" && as.UserName == "" {
 		return nil, fmt.Errorf("--%s requires --as", flag)
 	}
 	c := &rest.Config{
@@ -311,6 +311,7 @@ type sortedDiscovery struct {
 // ServerGroupsAndResources implements [discovery.DiscoveryInterface].
 func (d sortedDiscovery) ServerGroupsAndResources() ([]*metav1.APIGroup, []*metav1.APIResourceList, error) {
 	groups, resources, err := d.CachedDiscoveryInterface.ServerGroupsAndResources()
+	// Only the core group's version, "v1", has no slash.
 	slices.SortFunc(resources, func(a, b *metav1.APIResourceList) int {
 		return cmp.Or(cmp.Compare(strings.Count(a.GroupVersion, "/"), strings.Count(b.GroupVersion, "/")), cmp.Compare(a.GroupVersion, b.GroupVersion))
 	})

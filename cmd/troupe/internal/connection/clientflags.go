@@ -108,13 +108,14 @@ func startProfile(name, path string) (stop func() error, err error) {
 // ApplyKuberc applies the file that --kuberc names in args. The default file is written for
 // kubectl, and would change what existing scripts do with troupe.
 func (a *Agent) ApplyKuberc(root *cobra.Command, args []string, errOut io.Writer) error {
-	own := args
+	troupeArgs := args
 	if end := slices.Index(args, "--"); end >= 0 {
-		own = args[:end]
+		troupeArgs = args[:end]
 	}
-	if !slices.ContainsFunc(own, func(arg string) bool { return arg == "--kuberc" || strings.HasPrefix(arg, "--kuberc=") }) {
+	if !slices.ContainsFunc(troupeArgs, func(arg string) bool { return arg == "--kuberc" || strings.HasPrefix(arg, "--kuberc=") }) {
 		return nil
 	}
+	// Apply stores the file's policy for credential plugins in policy.WrapConfigFn.
 	var policy genericclioptions.ConfigFlags
 	_, err := kuberc.NewPreferences().Apply(root, &policy, args, errOut)
 	a.kube.restrictPlugins = policy.WrapConfigFn

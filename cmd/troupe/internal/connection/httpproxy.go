@@ -23,8 +23,9 @@ func (p httpProxy) DialContext(ctx context.Context, network, address string) (ne
 	}
 	conn, err := dial(ctx, network, net.JoinHostPort(p.url.Hostname(), cmp.Or(p.url.Port(), p.url.Scheme)))
 	if err == nil {
-		stop := context.AfterFunc(ctx, func() { conn.Close() })
-		if err = p.connect(conn, address); stop() && err == nil {
+		// Cancellation interrupts the CONNECT request by closing conn. keepOpen returns false in that case.
+		keepOpen := context.AfterFunc(ctx, func() { conn.Close() })
+		if err = p.connect(conn, address); keepOpen() && err == nil {
 			return conn, nil
 		}
 		conn.Close()

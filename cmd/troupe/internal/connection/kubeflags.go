@@ -77,8 +77,8 @@ func (k *kubeFlags) completeNames(root *cobra.Command, flag string, names func(*
 	}))
 }
 
-// given returns the first of the named global flags that is on the command line, or "".
-func (k *kubeFlags) given(names ...string) string {
+// firstGiven returns the first of the named global flags that is on the command line, or "".
+func (k *kubeFlags) firstGiven(names ...string) string {
 	for _, name := range names {
 		if k.global != nil && k.global.Changed(name) {
 			return name
@@ -146,7 +146,7 @@ func (k *kubeFlags) loadContext(rules *clientcmd.ClientConfigLoadingRules) (c ku
 		c.namespace = selected.Namespace
 	case c.name != "":
 		return c, fmt.Errorf(`context %q does not exist: "troupe config get-contexts" lists the contexts`, c.name)
-	case k.given("server", "cluster") == "":
+	case k.firstGiven("server", "cluster") == "":
 		return c, errors.New(`there is no current context: select one with --context or "troupe config use-context"`)
 	}
 	as, err := k.impersonation()

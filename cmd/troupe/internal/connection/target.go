@@ -14,6 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
+// This file decides whether a command connects to the local agent's socket or to a kubeconfig's cluster.
+
 // Scope determines when a command prefers the agent on this host to a kubeconfig.
 type Scope int
 
@@ -78,7 +80,7 @@ func (a *Agent) SetScope(cmd *cobra.Command) error {
 // cluster or identity; action names the operation in that error.
 func (a *Agent) RestrictToHost(action string) error {
 	a.scope = HostScope
-	if flag := a.kube.given(slices.Concat(selectingFlags, tlsFlags, identityFlags)...); flag != "" {
+	if flag := a.kube.firstGiven(slices.Concat(selectingFlags, tlsFlags, identityFlags)...); flag != "" {
 		return fmt.Errorf("%s acts only on this host and does not accept --%s", action, flag)
 	}
 	return nil
@@ -110,14 +112,14 @@ func (a *Agent) RemoteFlag() string {
 	if a.Credential != "" {
 		return "credential"
 	}
-	return a.kube.given(selectingFlags...)
+	return a.kube.firstGiven(selectingFlags...)
 }
 
 // target returns what the command connects to. The first call decides.
 func (a *Agent) target() (target, error) {
-	a.selection.Do(func() {
+	a.selectOnce.Do(func() {
 		a.selected, a.selectionErr = a.selectTarget()
-		if flag := a.kube.given(tlsFlags...); flag != "" && a.selectionErr == nil && a.selected.remote == nil {
+		if flag := a.kube.firstGiven(tlsFlags...); flag != "" && a.selectionErr == nil && a.selected.remote == nil {
 			a.selectionErr = fmt.Errorf("--%s does not apply to the agent's socket: select a cluster with --kubeconfig, --context or --server", flag)
 		}
 	})
@@ -126,19 +128,19 @@ func (a *Agent) target() (target, error) {
 
 // selectTarget implements the order of precedence in docs/security/access.md.
 func (a *Agent) selectTarget() (target, error) {
-	selecting := a.kube.given(selectingFlags...)
+	kubeconfigFlag := a.kube.firstGiven(selectingFlags...)
 	switch {
 	case a.scope == HostScope:
 		return target{}, nil
-	case a.kube.file != "" && a.kube.given("credential") != "":
+	case a.kube.file != "" && a.kube.firstGiven("credential") != "":
 		return target{}, errors.New("--credential and --kubeconfig both name a kubeconfig: give only one of them")
 	case a.Credential != "" && a.kube.file == "":
 		return a.remoteTarget(a.Credential)
-	case selecting != "" && a.kube.given("socket") != "":
-		return target{}, fmt.Errorf("--socket names an agent on this host, and --%s names a remote cluster: give only one of them", selecting)
-	case selecting != "":
+	case kubeconfigFlag != "" && a.kube.firstGiven("socket") != "":
+		return target{}, fmt.Errorf("--socket names an agent on this host, and --%s names a remote cluster: give only one of them", kubeconfigFlag)
+	case kubeconfigFlag != "":
 		return a.remoteTarget(a.kube.file)
-	case a.kube.global == nil || a.kube.given("socket") != "" || os.Getenv("TROUPE_SOCKET") != "":
+	case a.kube.global == nil || a.kube.firstGiven("socket") != "" || os.Getenv("TROUPE_SOCKET") != "":
 		return target{}, nil
 	case CanRunAgent && (mayExist(a.Socket) || mayExist(a.defaultDirs.Lockfile())): // a stopped agent counts
 		return a.targetOnNode(), nil

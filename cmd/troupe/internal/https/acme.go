@@ -51,7 +51,7 @@ var acmeFlags = []struct {
 func newHTTPSACME(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var agree bool
 	var limit int
-	given := make([]string, len(acmeFlags))
+	flagValues := make([]string, len(acmeFlags))
 	cmd := &cobra.Command{
 		Use:   "acme --directory URL --agree-to-terms",
 		Short: "Obtain certificates from an ACME CA, such as Let's Encrypt",
@@ -80,8 +80,8 @@ func newHTTPSACME(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 				certificate.KeyIssuer: string(certificate.ModeACME), certificate.KeyAgreeToTerms: strconv.FormatBool(agree), certificate.KeyNamespaceLimit: strconv.Itoa(limit),
 			}
 			for i, flag := range acmeFlags {
-				if values[flag.key] = given[i]; flag.file && given[i] != "" {
-					if values[flag.key], err = readSettingFile(given[i]); err != nil {
+				if values[flag.key] = flagValues[i]; flag.file && flagValues[i] != "" {
+					if values[flag.key], err = readSettingFile(flagValues[i]); err != nil {
 						return fmt.Errorf("--%s-file: %w", flag.key, err)
 					}
 				}
@@ -99,7 +99,7 @@ func newHTTPSACME(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 		if flag.file {
 			name += "-file"
 		}
-		cmd.Flags().StringVar(&given[i], name, "", flag.usage)
+		cmd.Flags().StringVar(&flagValues[i], name, "", flag.usage)
 	}
 	cmd.Flags().BoolVar(&agree, certificate.KeyAgreeToTerms, false, "Agree to the CA's terms of service (required)")
 	cmd.Flags().IntVar(&limit, certificate.KeyNamespaceLimit, certificate.DefaultNamespaceLimit, "Orders that one namespace may place in 24 hours, not counting renewals")

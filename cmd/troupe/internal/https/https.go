@@ -24,6 +24,9 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
+// The commands only read and write Secrets in kube-system: the settings, the local CA, and one
+// certificate.Record with the status of each certificate. The cluster's leader issues the certificates.
+
 // systemSecrets are the Secrets in kube-system, which hold all state of automatic HTTPS.
 type systemSecrets = sdk.Objects[*corev1.Secret]
 
@@ -198,6 +201,7 @@ func printLocalCA(ctx context.Context, secrets systemSecrets, out io.Writer) err
 	return err
 }
 
+// retryCertificates ends the backoff of failed certificates by clearing the failure in their records.
 func retryCertificates(ctx context.Context, secrets systemSecrets, out io.Writer) error {
 	records, err := certificateRecords(ctx, secrets)
 	if err != nil {

@@ -23,7 +23,7 @@ const maxPasswordBytes = 64 << 10
 
 func newImagePull(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var format, username string
-	var stdin bool
+	var passwordFromStdin bool
 	cmd := &cobra.Command{
 		Use:   "pull NAME...",
 		Short: "Pull images from their registries",
@@ -41,11 +41,11 @@ func newImagePull(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 			troupe image pull registry.example.com/web:1 --username alice --password-stdin < password`),
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if stdin != (username != "") {
+			if passwordFromStdin != (username != "") {
 				return errors.New("--username and --password-stdin must be used together")
 			}
 			password := ""
-			if stdin {
+			if passwordFromStdin {
 				b, err := io.ReadAll(io.LimitReader(streams.In, maxPasswordBytes))
 				if err != nil {
 					return fmt.Errorf("--password-stdin: %w", err)
@@ -59,20 +59,20 @@ func newImagePull(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 				return err
 			}
 			defer c.Close()
-			shown := &pullDisplay{out: streams.ErrOut, terminal: term.TTY{Out: streams.ErrOut}.IsTerminalOut()}
+			progress := &pullDisplay{out: streams.ErrOut, terminal: term.TTY{Out: streams.ErrOut}.IsTerminalOut()}
 			var pulled []*messages.Image
 			var failed []error
 			for _, image := range args {
-				m := &messages.PullImage{Name: image, Username: username, Password: password}
-				if !stdin {
-					if m.Username, m.Password, err = savedCredentials(image); err != nil {
+				request := &messages.PullImage{Name: image, Username: username, Password: password}
+				if !passwordFromStdin {
+					if request.Username, request.Password, err = savedCredentials(image); err != nil {
 						failed = append(failed, err)
 						continue
 					}
 				}
-				shown.begin(image)
-				i, err := c.PullImage(cmd.Context(), m, shown.step)
-				shown.end()
+				progress.begin(image)
+				i, err := c.PullImage(cmd.Context(), request, progress.update)
+				progress.end()
 				if err != nil {
 					failed = append(failed, err)
 					continue
@@ -90,7 +90,7 @@ func newImagePull(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 	}
 	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
 	cmd.Flags().StringVarP(&username, "username", "u", "", "User name for the registry; requires --password-stdin")
-	cmd.Flags().BoolVar(&stdin, "password-stdin", false, "Read the registry password from standard input")
+	cmd.Flags().BoolVar(&passwordFromStdin, "password-stdin", false, "Read the registry password from standard input")
 	return cmd
 }
 
@@ -115,32 +115,33 @@ func savedCredentials(image string) (username, password string, err error) {
 
 // pullDisplay shows the progress of a pull: one updating line on a terminal, otherwise a line per layer.
 type pullDisplay struct {
-	out      io.Writer
-	terminal bool
-	image    string
-	last     string
-	layers   int64
+	out        io.Writer
+	terminal   bool
+	image      string
+	lastLine   string
+	layersDone int64
 }
 
 func (d *pullDisplay) begin(image string) {
-	d.image, d.last, d.layers = image, "", 0
+	d.image, d.lastLine, d.layersDone = image, "", 0
 	if !d.terminal {
 		fmt.Fprintf(d.out, "pulling %s\n", image)
 	}
 }
 
-func (d *pullDisplay) step(s *messages.PullStep) {
+// update shows a progress report. LayersHere and BytesHere count what the node already has.
+func (d *pullDisplay) update(s *messages.PullStep) {
 	line := fmt.Sprintf("%s: %d of %d layers, %s of %s", d.image, s.LayersHere, s.Layers, megabytes(s.BytesHere), megabytes(s.Bytes))
-	if s.Layers == 0 || line == d.last {
+	if s.Layers == 0 || line == d.lastLine {
 		return
 	}
 	switch {
 	case d.terminal:
-		fmt.Fprintf(d.out, "\r\x1b[K%s", line)
-	case s.LayersHere > d.layers:
+		fmt.Fprintf(d.out, "\r\x1b[K%s", line) // overwrites the current line
+	case s.LayersHere > d.layersDone:
 		fmt.Fprintln(d.out, line)
 	}
-	d.last, d.layers = line, s.LayersHere
+	d.lastLine, d.layersDone = line, s.LayersHere
 }
 
 // end clears the line.

@@ -32,7 +32,7 @@ func TestAPullOnATerminalAndElsewhere(t *testing.T) {
 		d := &pullDisplay{out: &out, terminal: c.terminal}
 		d.begin("web:1")
 		for _, s := range append(steps, steps[len(steps)-1]) {
-			d.step(s)
+			d.update(s)
 		}
 		d.end()
 		if out.String() != c.want {

@@ -182,36 +182,37 @@ func saveImage(ctx context.Context, engine, name string) (*imagearchive.Archive,
 	}
 	archive, err := imagearchive.Read(stdout)
 	stdout.Close() // stops the engine if the archive could not be stored
-	failed := cmd.Wait()
-	if failed == nil {
+	saveErr := cmd.Wait()
+	if saveErr == nil {
 		return archive, err
 	}
 	if err == nil {
 		archive.Close()
 	}
 	if message := strings.TrimSpace(stderr.String()); message != "" {
-		failed = errors.New(message)
+		saveErr = errors.New(message)
 	} else {
-		failed = errors.Join(failed, err)
+		saveErr = errors.Join(saveErr, err)
 	}
-	return nil, fmt.Errorf("%s save: %w", engine, failed)
+	return nil, fmt.Errorf("%s save: %w", engine, saveErr)
 }
 
+// imageID matches a short image ID, as "docker images" prints it.
 var imageID = regexp.MustCompile(`^[0-9a-f]{12}$`)
 
 // selectImages returns the images for the given architectures. name, if set, replaces their names.
 func selectImages(all []imagearchive.Image, name string, architectures []string) (selected []imagearchive.Image, err error) {
-	var platforms []string
-	taken := map[[2]string]bool{}
+	var skippedPlatforms []string
+	seen := map[[2]string]bool{} // by name and architecture
 	for _, image := range all {
 		wrongOS := image.OS != "" && image.OS != "linux"
 		wrongArch := image.Arch != "" && !slices.Contains(architectures, image.Arch)
 		if wrongOS || wrongArch {
-			platforms = append(platforms, image.OS+"/"+image.Arch)
+			skippedPlatforms = append(skippedPlatforms, image.OS+"/"+image.Arch)
 			continue
 		}
 		if name != "" {
-			if !slices.Equal(all[0].Names, image.Names) || len(image.Names) == 0 && taken[[2]string{name, image.Arch}] {
+			if !slices.Equal(all[0].Names, image.Names) || len(image.Names) == 0 && seen[[2]string{name, image.Arch}] {
 				return nil, errors.New("the archive contains several images, so they cannot get one name: push it without --name")
 			}
 			image.Names = []string{name}
@@ -219,14 +220,14 @@ func selectImages(all []imagearchive.Image, name string, architectures []string)
 		if len(image.Names) == 0 {
 			return nil, errors.New("the archive does not name its image: specify a name with --name")
 		}
-		if key := [2]string{image.Names[0], image.Arch}; !taken[key] { // of several CPU variants, the first is the baseline
-			taken[key] = true
+		if key := [2]string{image.Names[0], image.Arch}; !seen[key] { // of several CPU variants, the first is the baseline
+			seen[key] = true
 			selected = append(selected, image)
 		}
 	}
 	if len(selected) == 0 {
 		return nil, fmt.Errorf("the image is for %s, but the cluster's nodes are linux/%s: build it with --platform linux/%s",
-			strings.Join(platforms, ", "), strings.Join(architectures, ", linux/"), architectures[0])
+			strings.Join(skippedPlatforms, ", "), strings.Join(architectures, ", linux/"), architectures[0])
 	}
 	return selected, nil
 }
@@ -236,7 +237,7 @@ func (o *imagePush) send(ctx context.Context, c *sdk.Client, image imagearchive.
 	sent := 0
 	pushed, err := c.PushImage(ctx, sdk.ImageUpload{
 		Names: image.Names, Config: image.Config,
-		Missing: func(indexes []int) {
+		Missing: func(indexes []int) { // receives the layers that the cluster lacks
 			var size int64
 			for _, i := range indexes {
 				if i < len(image.Layers) {

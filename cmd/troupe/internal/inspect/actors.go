@@ -26,10 +26,10 @@ const (
 
 // actorsOptions are the flags of "actors".
 type actorsOptions struct {
-	format          string
-	watch, all, hot bool
-	summary         bool
-	match           string
+	format               string
+	watch, allNodes, hot bool
+	summary              bool
+	match                string
 }
 
 // NewActors returns "troupe actors".
@@ -85,7 +85,7 @@ func NewActors(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 	cmd.Flags().StringVarP(&opts.format, "output", "o", "", "Output format: wide, name, json or yaml")
 	a.AddNodeFlag(cmd.PersistentFlags())
 	cmd.Flags().BoolVarP(&opts.watch, "watch", "w", false, "After listing the actors, watch for changes")
-	cmd.Flags().BoolVarP(&opts.all, "all-nodes", "A", false, "Show the actors of all nodes")
+	cmd.Flags().BoolVarP(&opts.allNodes, "all-nodes", "A", false, "Show the actors of all nodes")
 	cmd.Flags().BoolVar(&opts.hot, "hot", false, "Show only the actors with the longest mailboxes, the slowest messages and the most restarts, on all nodes unless --node is set")
 	cmd.Flags().BoolVar(&opts.summary, "summary", false, "Count the actors of each supervisor by state, and list only those that have failed or restarted")
 	cmd.AddCommand(&cobra.Command{
@@ -154,7 +154,7 @@ func showActors(ctx context.Context, a *connection.Agent, streams genericiooptio
 	defer c.Close()
 	q := &messages.ListActors{Match: opts.match}
 	list := func(ctx context.Context) ([]*messages.Actor, error) { return c.FindActors(ctx, q) }
-	if a.Node == "" && (opts.all || opts.hot) {
+	if a.Node == "" && (opts.allNodes || opts.hot) {
 		list = func(ctx context.Context) ([]*messages.Actor, error) {
 			return connection.FromAllNodes(ctx, c, streams.ErrOut, "its actors", func(c *sdk.Client, _ string) ([]*messages.Actor, error) { return c.FindActors(ctx, q) })
 		}
@@ -271,14 +271,14 @@ func completions(actors []*messages.Actor, prefix string) (all []string) {
 		return all
 	}
 	for _, a := range actors {
-		for at := len(a.Path); at > 0; {
-			at = strings.LastIndexByte(a.Path[:at], '/')
-			end := a.Path[at+1:]
-			if !strings.HasPrefix(end, prefix) {
+		for slash := len(a.Path); slash > 0; {
+			slash = strings.LastIndexByte(a.Path[:slash], '/')
+			suffix := a.Path[slash+1:]
+			if !strings.HasPrefix(suffix, prefix) {
 				continue
 			}
-			if path, err := resolveActor(actors, end); err == nil && path == a.Path {
-				all = append(all, end)
+			if path, err := resolveActor(actors, suffix); err == nil && path == a.Path {
+				all = append(all, suffix)
 				break
 			}
 		}

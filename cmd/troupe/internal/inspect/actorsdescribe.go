@@ -23,6 +23,7 @@ import (
 // containerLookupTimeout keeps "actors describe" usable on a node that cannot reach the control plane.
 const containerLookupTimeout = 2 * time.Second
 
+// limitActions describe what happens when an actor exceeds its restart limit.
 var limitActions = map[messages.ActorLimitAction]string{
 	messages.ActorLimitAction_ACTOR_LIMIT_ACTION_ESCALATE: "its supervisor fails",
 	messages.ActorLimitAction_ACTOR_LIMIT_ACTION_SUSPEND:  "it is retried with a growing delay",
@@ -36,7 +37,7 @@ func describeActor(w io.Writer, a *messages.Actor, container *corev1.ContainerSt
 	}
 	line("Actor", "%s", a.Path)
 	line("Node", "%s", a.Node)
-	line("Why", "%s", a.Why)
+	line("Why", "%s", a.Why) // the actor's purpose
 	line("State", "%s", a.State)
 	if a.RetryTime != nil {
 		line("Next retry", "%s", dueText(a.RetryTime, now))
@@ -133,6 +134,7 @@ func containerOfActor(ctx context.Context, c *sdk.Client, a *messages.Actor) (*c
 	ctx, cancel := context.WithTimeout(ctx, containerLookupTimeout)
 	defer cancel()
 	p, err := sdk.For[*corev1.Pod](c).Namespace(namespace).Get(ctx, name, metav1.GetOptions{ResourceVersion: "0"})
+	// A pod with another UID is a replacement of the same name.
 	if err != nil || !strings.HasPrefix("."+string(p.UID), uidSuffix) {
 		return nil, err
 	}

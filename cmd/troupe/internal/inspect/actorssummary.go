@@ -15,6 +15,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file prints "troupe actors --summary". An actor's kind is its path with * in place of run-time
+// names, such as node/pods/*. A family is a supervisor with one such child per object. A tree is all the
+// actors below one root, the first element of the path.
+
 const (
 	actorRunning = "Running"
 	// containerKind is the kind of a pod worker's children.

@@ -62,7 +62,7 @@ func TestSummaryOfManyFailuresFitsOneScreen(t *testing.T) {
 		a.Restarts, a.LastFailure = 1, "boom"
 	}
 	actors[len(actors)-1].State = "Failed"
-	out := summaryOf(t, actorsOptions{all: true}, actors)
+	out := summaryOf(t, actorsOptions{allNodes: true}, actors)
 	for _, want := range []string{"on 2 nodes: 1 Failed, 2011 Running", "LAST FAILURE\nn2:node/pods/default.web-499/nginx", "and 2004 more"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("missing %q in:\n%s", want, out)

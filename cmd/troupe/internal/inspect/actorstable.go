@@ -17,6 +17,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file prints the output of "troupe actors": the supervision tree, --hot and --watch. In a
+// messages.Actor, Why is the actor's purpose, Oldest is the age of its oldest queued message, and
+// Handling is the message that it is processing now.
+
 func printActors(w io.Writer, opts actorsOptions, actors []*messages.Actor) error {
 	switch opts.format {
 	case "", output.Wide:
@@ -34,7 +38,7 @@ func printActors(w io.Writer, opts actorsOptions, actors []*messages.Actor) erro
 	if opts.format == output.Wide {
 		head = append(head, "WHY", "PATH", "OLDEST", "HANDLED", "BUSY", "SLOWEST")
 	}
-	if opts.all {
+	if opts.allNodes {
 		head = append([]string{"NODE"}, head...)
 	}
 	return output.Table(w, append([][]string{head}, treeRows(opts, actors)...))
@@ -42,7 +46,7 @@ func printActors(w io.Writer, opts actorsOptions, actors []*messages.Actor) erro
 
 // pathOf is an actor's path as "actors restart" takes it.
 func pathOf(opts actorsOptions, a *messages.Actor) string {
-	if opts.all {
+	if opts.allNodes {
 		return a.Node + ":" + a.Path
 	}
 	return a.Path
@@ -64,7 +68,7 @@ func treeRows(opts actorsOptions, actors []*messages.Actor) [][]string {
 		if opts.format == output.Wide {
 			row = append(row, a.Why, pathOf(opts, a), formatProtoDuration(a.Oldest), strconv.FormatInt(a.Handled, 10), formatProtoDuration(a.Busy), slowestMessage(a))
 		}
-		if opts.all {
+		if opts.allNodes {
 			row = append([]string{a.Node}, row...)
 		}
 		out = append(out, row)
@@ -132,7 +136,7 @@ var hotLists = []struct {
 
 func printHot(w io.Writer, format string, actors []*messages.Actor) error {
 	if format != "" && format != output.Wide {
-		return printActors(w, actorsOptions{format: format, all: true}, actors)
+		return printActors(w, actorsOptions{format: format, allNodes: true}, actors)
 	}
 	for i, list := range hotLists {
 		hot := slices.SortedFunc(slices.Values(actors), func(a, b *messages.Actor) int {
@@ -173,7 +177,7 @@ func indent(text string) string {
 // The table's columns stay as wide as the first one made them.
 func watchActors(ctx context.Context, list func(context.Context) ([]*messages.Actor, error), w io.Writer, opts actorsOptions) error {
 	type id struct{ node, path string }
-	known := map[id]*messages.Actor{}
+	lastSeen := map[id]*messages.Actor{}
 	for first := true; ; first = false {
 		actors, err := list(ctx)
 		if err != nil {
@@ -182,18 +186,18 @@ func watchActors(ctx context.Context, list func(context.Context) ([]*messages.Ac
 		var changed []*messages.Actor
 		seen := map[id]bool{}
 		for _, a := range actors {
-			at := id{a.Node, a.Path}
-			seen[at] = true
-			if old, ok := known[at]; !ok || actorChanged(old, a) {
+			key := id{a.Node, a.Path}
+			seen[key] = true
+			if old, ok := lastSeen[key]; !ok || actorChanged(old, a) {
 				changed = append(changed, a)
 			}
-			known[at] = a
+			lastSeen[key] = a
 		}
-		for at, a := range known {
-			if !seen[at] {
+		for key, a := range lastSeen {
+			if !seen[key] {
 				a.State = "Gone"
 				changed = append(changed, a)
-				delete(known, at)
+				delete(lastSeen, key)
 			}
 		}
 		slices.SortFunc(changed, func(a, b *messages.Actor) int {

@@ -52,11 +52,11 @@ func NewDashboard(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 			if err != nil {
 				return fmt.Errorf("--port %d: %w", port, err)
 			}
-			at := fmt.Sprintf("http://%s/%s/", l.Addr(), key)
-			fmt.Fprintf(streams.Out, "%s\n", at)
+			pageURL := fmt.Sprintf("http://%s/%s/", l.Addr(), key)
+			fmt.Fprintf(streams.Out, "%s\n", pageURL)
 			if open {
 				go func() { // the command may block until the browser exits
-					browser := browserCommand(at)
+					browser := browserCommand(pageURL)
 					if err := browser.Run(); err != nil {
 						fmt.Fprintf(streams.ErrOut, "--open: %s: %v\n", browser.Args[0], err)
 					}
@@ -78,12 +78,12 @@ func DashboardHandler(a *connection.Agent, key string) (http.Handler, error) {
 	if err := a.Check(); err != nil {
 		return nil, err
 	}
-	page, to, err := a.ReverseProxy(dashboardPath)
+	proxy, upstreamURL, err := a.ReverseProxy(dashboardPath)
 	if err != nil {
 		return nil, err
 	}
-	c := http.Client{Transport: page.Transport}
-	response, err := c.Get(to.String())
+	c := http.Client{Transport: proxy.Transport}
+	response, err := c.Get(upstreamURL.String())
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +93,7 @@ func DashboardHandler(a *connection.Agent, key string) (http.Handler, error) {
 		return nil, fmt.Errorf("cannot load the dashboard from the agent: %s: %s", response.Status, strings.TrimSpace(string(body)))
 	}
 	mux := http.NewServeMux()
-	mux.Handle("GET /"+key+"/", http.StripPrefix("/"+key, page))
+	mux.Handle("GET /"+key+"/", http.StripPrefix("/"+key, proxy))
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "not found: use the full URL that \"troupe dashboard\" printed", http.StatusNotFound)
 	})

@@ -26,10 +26,10 @@ import (
 )
 
 type historyOptions struct {
-	since, until string
-	limit        uint32
-	all, spec    bool
-	output       string
+	since, until              string
+	limit                     uint32
+	allNamespaces, omitStatus bool
+	output                    string
 }
 
 // NewHistory returns "troupe history".
@@ -62,7 +62,7 @@ func NewHistory(a *connection.Agent, f cmdutil.Factory, streams genericiooptions
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			m, err := o.request(f, args, time.Now())
+			request, err := o.request(f, args, time.Now())
 			if err != nil {
 				return err
 			}
@@ -71,25 +71,25 @@ func NewHistory(a *connection.Agent, f cmdutil.Factory, streams genericiooptions
 				return err
 			}
 			defer c.Close()
-			if !o.spec {
-				l, err := c.Changes(cmd.Context(), m)
+			if !o.omitStatus {
+				history, err := c.Changes(cmd.Context(), request)
 				if err != nil {
 					return err
 				}
-				return o.print(streams.Out, streams.ErrOut, m.Key, l)
+				return o.print(streams.Out, streams.ErrOut, request.Key, history)
 			}
-			l, stopped, err := specChanges(cmd.Context(), c.Changes, m)
+			history, stopped, err := specChanges(cmd.Context(), c.Changes, request)
 			switch {
 			case err != nil:
 				return err
 			case stopped != nil:
 				fmt.Fprintf(streams.ErrOut, "Warning: the search stopped at %s; use --until %s to search older changes.\n",
 					formatLocalTime(stopped), stopped.AsTime().Format(time.RFC3339Nano))
-				if len(l.Changes) == 0 && o.output != output.JSON && o.output != output.YAML {
+				if len(history.Changes) == 0 && o.output != output.JSON && o.output != output.YAML {
 					return nil // do not print "No changes found": older ones may exist
 				}
 			}
-			return o.print(streams.Out, streams.ErrOut, m.Key, l)
+			return o.print(streams.Out, streams.ErrOut, request.Key, history)
 		},
 	}
 	kubectl.WithResourceCompletion(f, cmd)
@@ -97,8 +97,8 @@ func NewHistory(a *connection.Agent, f cmdutil.Factory, streams genericiooptions
 	flags.StringVar(&o.since, "since", "", "Show only changes after this time: 2h (ago), 22:00, \"yesterday 22:00\" or \"2026-01-31 22:00\"")
 	flags.StringVar(&o.until, "until", "", "Show only changes before this time: 2h (ago), 22:00, \"yesterday 22:00\" or \"2026-01-31 22:00\"")
 	flags.Uint32Var(&o.limit, "limit", 100, "Maximum number of changes to show; the most recent ones are selected")
-	flags.BoolVar(&o.spec, "spec", false, "Omit changes to the status of objects")
-	flags.BoolVarP(&o.all, "all-namespaces", "A", false, "Show changes in all namespaces")
+	flags.BoolVar(&o.omitStatus, "spec", false, "Omit changes to the status of objects")
+	flags.BoolVarP(&o.allNamespaces, "all-namespaces", "A", false, "Show changes in all namespaces")
 	flags.StringVarP(&o.output, "output", "o", "", "Output format: wide (all fields, not truncated), json or yaml (with the objects before and after each change)")
 	return cmd
 }
@@ -108,35 +108,35 @@ func (o historyOptions) request(f cmdutil.Factory, args []string, now time.Time)
 	if !slices.Contains([]string{"", output.Wide, output.JSON, output.YAML}, o.output) {
 		return nil, fmt.Errorf("-o %s: use wide, json or yaml", o.output)
 	}
-	kind, name, both := strings.Cut(args[0], "/")
+	kind, name, hasSlash := strings.Cut(args[0], "/")
 	switch {
-	case len(args) == 2 && both:
+	case len(args) == 2 && hasSlash:
 		return nil, fmt.Errorf("%s %s: use either TYPE/NAME or TYPE NAME", args[0], args[1])
 	case len(args) == 2:
 		name = args[1]
-	case both && name == "":
+	case hasSlash && name == "":
 		return nil, fmt.Errorf("%s: the name after the slash is missing", args[0])
 	}
 	mapping, err := mappingOf(f, kind)
 	if err != nil {
 		return nil, err
 	}
-	m := &messages.ListChanges{
+	query := &messages.ListChanges{
 		Key:   &messages.ObjectKey{Resource: mapping.Resource.GroupResource().String(), Name: name},
 		Limit: o.limit, Whole: o.output == output.JSON || o.output == output.YAML,
 	}
 	switch {
-	case o.all && name != "":
+	case o.allNamespaces && name != "":
 		return nil, errors.New("-A cannot be used with an object name: omit the name, or specify the namespace with -n")
-	case mapping.Scope.Name() == meta.RESTScopeNameNamespace && !o.all:
-		if m.Key.Namespace, _, err = f.ToRawKubeConfigLoader().Namespace(); err != nil {
+	case mapping.Scope.Name() == meta.RESTScopeNameNamespace && !o.allNamespaces:
+		if query.Key.Namespace, _, err = f.ToRawKubeConfigLoader().Namespace(); err != nil {
 			return nil, err
 		}
 	}
 	for _, t := range []struct {
 		flag, text string
 		to         **timestamppb.Timestamp
-	}{{"since", o.since, &m.Since}, {"until", o.until, &m.Until}} {
+	}{{"since", o.since, &query.Since}, {"until", o.until, &query.Until}} {
 		if t.text == "" {
 			continue
 		}
@@ -146,10 +146,10 @@ func (o historyOptions) request(f cmdutil.Factory, args []string, now time.Time)
 		}
 		*t.to = timestamppb.New(at)
 	}
-	if m.Since != nil && m.Until != nil && m.Until.AsTime().Before(m.Since.AsTime()) {
+	if query.Since != nil && query.Until != nil && query.Until.AsTime().Before(query.Since.AsTime()) {
 		return nil, fmt.Errorf("--until %s is before --since %s", o.until, o.since)
 	}
-	return m, nil
+	return query, nil
 }
 
 // mappingOf finds a type by any of its names.
@@ -169,14 +169,15 @@ func mappingOf(f cmdutil.Factory, kind string) (*meta.RESTMapping, error) {
 	return mapper.RESTMapping(gvk.GroupKind(), gvk.Version)
 }
 
-func (o historyOptions) print(w, errors io.Writer, key *messages.ObjectKey, l *messages.ChangeList) error {
+// print writes the changes as JSON, YAML or a table. The table has the oldest change first.
+func (o historyOptions) print(w, errOut io.Writer, key *messages.ObjectKey, history *messages.ChangeList) error {
 	if o.output == output.JSON || o.output == output.YAML {
-		return output.Value(w, o.output, historyDocument(l))
+		return output.Value(w, o.output, historyDocument(history))
 	}
-	for _, g := range slices.Backward(l.Gaps) {
-		fmt.Fprintf(errors, "Warning: the history is incomplete between %s and %s: %s\n", formatLocalTime(g.Since), formatLocalTime(g.Until), g.Reason)
+	for _, g := range slices.Backward(history.Gaps) {
+		fmt.Fprintf(errOut, "Warning: the history is incomplete between %s and %s: %s\n", formatLocalTime(g.Since), formatLocalTime(g.Until), g.Reason)
 	}
-	if len(l.Changes) == 0 {
+	if len(history.Changes) == 0 {
 		what := key.Resource
 		if key.Name != "" {
 			what += " " + key.Name
@@ -184,24 +185,24 @@ func (o historyOptions) print(w, errors io.Writer, key *messages.ObjectKey, l *m
 		if key.Namespace != "" {
 			what += " in namespace " + key.Namespace
 		}
-		fmt.Fprintf(errors, "No changes found for %s; the history begins at %s.\n", what, formatLocalTime(l.Begins))
+		fmt.Fprintf(errOut, "No changes found for %s; the history begins at %s.\n", what, formatLocalTime(history.Begins))
 		return nil
 	}
 	rows := [][]string{{"TIME", "WHO", "WHAT", "CHANGE"}}
 	if key.Name != "" {
 		rows[0] = []string{"TIME", "WHO", "CHANGE"}
 	}
-	for _, c := range slices.Backward(l.Changes) {
-		for i, change := range o.lines(c) {
+	for _, c := range slices.Backward(history.Changes) {
+		for i, change := range o.describeChange(c) {
 			row := []string{formatLocalTime(c.Time), formatAuthor(c.Author), c.Key.Name, change}
 			if key.Namespace == "" && c.Key.Namespace != "" {
 				row[2] = c.Key.Namespace + "/" + row[2]
 			}
-			if i > 0 {
+			if i > 0 { // a further field of the same change
 				row = []string{"", "", "", change}
 			}
 			if key.Name != "" {
-				row = slices.Delete(row, 2, 3)
+				row = slices.Delete(row, 2, 3) // a single object needs no WHAT column
 			}
 			rows = append(rows, row)
 		}
@@ -209,8 +210,8 @@ func (o historyOptions) print(w, errors io.Writer, key *messages.ObjectKey, l *m
 	if err := output.Table(w, rows); err != nil {
 		return err
 	}
-	if l.Before != 0 {
-		fmt.Fprintf(errors, "There are older changes: raise --limit, or use --until %q to see them.\n", l.Changes[len(l.Changes)-1].Time.AsTime().Local().Format(time.DateTime))
+	if history.Before != 0 { // there is another page
+		fmt.Fprintf(errOut, "There are older changes: raise --limit, or use --until %q to see them.\n", history.Changes[len(history.Changes)-1].Time.AsTime().Local().Format(time.DateTime))
 	}
 	return nil
 }
@@ -238,8 +239,8 @@ const (
 	maxValueLength = 60 // characters
 )
 
-// lines describes a change, with one line per field.
-func (o historyOptions) lines(c *messages.PastChange) (all []string) {
+// describeChange describes a change, with one line per field.
+func (o historyOptions) describeChange(c *messages.PastChange) (all []string) {
 	switch c.Verb {
 	case messages.PastVerb_PAST_VERB_CREATED:
 		return []string{"created"}
@@ -257,7 +258,7 @@ func (o historyOptions) lines(c *messages.PastChange) (all []string) {
 		if o.output != output.Wide && i == maxChangeLines-1 && len(fields) > maxChangeLines {
 			return append(all, fmt.Sprintf("and %d more fields (-o wide)", len(fields)-i))
 		}
-		all = append(all, o.line(f))
+		all = append(all, o.describeField(f))
 	}
 	return all
 }
@@ -266,7 +267,7 @@ func isStatusTimestamp(f *messages.FieldChange) bool {
 	return strings.HasPrefix(f.Path, "status.") && strings.HasSuffix(f.Path, "Time")
 }
 
-func (o historyOptions) line(f *messages.FieldChange) string {
+func (o historyOptions) describeField(f *messages.FieldChange) string {
 	switch {
 	case f.Secret && f.Old != nil && f.New != nil:
 		return f.Path + ": another value"
@@ -275,15 +276,15 @@ func (o historyOptions) line(f *messages.FieldChange) string {
 	case f.Secret:
 		return f.Path + ": removed"
 	case f.Old == nil:
-		return f.Path + ": " + o.value(f.GetNew())
+		return f.Path + ": " + o.formatValue(f.GetNew())
 	case f.New == nil:
-		return f.Path + ": " + o.value(f.GetOld()) + " → (none)"
+		return f.Path + ": " + o.formatValue(f.GetOld()) + " → (none)"
 	}
-	return f.Path + ": " + o.value(f.GetOld()) + " → " + o.value(f.GetNew())
+	return f.Path + ": " + o.formatValue(f.GetOld()) + " → " + o.formatValue(f.GetNew())
 }
 
-// value formats a JSON value on one line. Strings without control characters lose their quotes.
-func (o historyOptions) value(text string) string {
+// formatValue formats a JSON value on one line. Strings without control characters lose their quotes.
+func (o historyOptions) formatValue(text string) string {
 	var plain string
 	isControl := func(r rune) bool { return r < ' ' || r == 0x7f }
 	isString := json.Unmarshal([]byte(text), &plain) == nil
@@ -297,7 +298,7 @@ func (o historyOptions) value(text string) string {
 }
 
 // historyDocument returns the value for JSON and YAML output, with the newest change first.
-func historyDocument(l *messages.ChangeList) any {
+func historyDocument(history *messages.ChangeList) any {
 	type field struct {
 		Path   string          `json:"path"`
 		Old    json.RawMessage `json:"old,omitempty"`
@@ -332,11 +333,11 @@ func historyDocument(l *messages.ChangeList) any {
 		Begins time.Time `json:"begins"`
 		Gaps   []gap     `json:"gaps,omitempty"`
 		Items  []change  `json:"items"`
-	}{Begins: l.Begins.AsTime(), Items: []change{}}
-	for _, g := range l.Gaps {
+	}{Begins: history.Begins.AsTime(), Items: []change{}}
+	for _, g := range history.Gaps {
 		out.Gaps = append(out.Gaps, gap{g.Since.AsTime(), g.Until.AsTime(), g.Reason})
 	}
-	for _, c := range l.Changes {
+	for _, c := range history.Changes {
 		item := change{
 			Time: c.Time.AsTime(), Resource: c.Key.Resource, Namespace: c.Key.Namespace, Name: c.Key.Name, UID: c.Uid,
 			ResourceVersion: fmt.Sprint(c.Version), Verb: strings.ToLower(strings.TrimPrefix(c.Verb.String(), "PAST_VERB_")),

@@ -37,7 +37,7 @@ const (
 // topPage is the live overview of "troupe top".
 type topPage struct {
 	client     *sdk.Client
-	usage      metricsclient.Interface
+	metrics    metricsclient.Interface
 	byMem      bool   // sort pods by memory instead of CPU
 	filter     string // substring that pods and actors must match
 	typing     bool   // the user is editing the filter
@@ -50,8 +50,8 @@ type topPage struct {
 type topSample struct {
 	at        time.Time
 	nodes     []*corev1.Node
-	used      map[string]corev1.ResourceList // by node
-	forecasts map[string]forecast.Filling    // memory, by node
+	nodeUsage map[string]corev1.ResourceList // by node
+	forecasts map[string]forecast.Filling    // when memory will run out, by node
 	pods      []v1beta1.PodMetrics
 	actors    []*messages.Actor
 	events    []*corev1.Event
@@ -69,10 +69,10 @@ func runOverview(ctx context.Context, a *connection.Agent, streams genericioopti
 		return err
 	}
 	p := &topPage{client: c}
-	if p.usage, err = metricsclient.NewForConfig(config); err != nil {
+	if p.metrics, err = metricsclient.NewForConfig(config); err != nil {
 		return err
 	}
-	restricted, err := a.Restricted(ctx)
+	restricted, err := a.Restricted(ctx) // the user is not a cluster administrator
 	if restricted {
 		if _, err = p.sample(ctx); apierrors.IsForbidden(err) {
 			p.namespace, _, err = a.ToRawKubeConfigLoader().Namespace()
@@ -83,11 +83,11 @@ func runOverview(ctx context.Context, a *connection.Agent, streams genericioopti
 	}
 	in, out := fileOf(streams.In), fileOf(streams.Out)
 	if in == nil || out == nil || !term.IsTerminal(int(in.Fd())) || !term.IsTerminal(int(out.Fd())) {
-		now, err := p.sample(ctx)
+		latest, err := p.sample(ctx)
 		if err != nil {
 			return err
 		}
-		_, err = io.WriteString(streams.Out, strings.Join(p.draw(now, 0, 0), "\n")+"\n")
+		_, err = io.WriteString(streams.Out, strings.Join(p.draw(latest, 0, 0), "\n")+"\n")
 		return err
 	}
 	return p.run(ctx, in, out)
@@ -111,11 +111,11 @@ const (
 
 // run draws the page every two seconds, and after each key.
 func (p *topPage) run(ctx context.Context, in, out *os.File) error {
-	before, err := term.MakeRaw(int(in.Fd()))
+	terminalState, err := term.MakeRaw(int(in.Fd()))
 	if err != nil {
 		return err
 	}
-	defer term.Restore(int(in.Fd()), before) //nolint:errcheck // the command is exiting
+	defer term.Restore(int(in.Fd()), terminalState) //nolint:errcheck // the command is exiting
 	resized := make(chan os.Signal, 1)
 	restore, err := prepareScreen(out, resized)
 	if err != nil {
@@ -140,20 +140,20 @@ func (p *topPage) run(ctx context.Context, in, out *os.File) error {
 	defer cancel()
 	failed := make(chan error)
 	go p.poll(ctx, samples, failed)
-	var now topSample
+	var latest topSample
 	for {
 		width, height, err := term.GetSize(int(out.Fd()))
 		if err != nil {
 			return err
 		}
-		if !now.at.IsZero() || p.refreshErr != nil {
-			fmt.Fprint(out, cursorHome+strings.Join(p.draw(now, width, height), clearLineEnd+"\r\n")+clearLineEnd+clearBelow)
+		if !latest.at.IsZero() || p.refreshErr != nil {
+			fmt.Fprint(out, cursorHome+strings.Join(p.draw(latest, width, height), clearLineEnd+"\r\n")+clearLineEnd+clearBelow)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-resized:
-		case now = <-samples:
+		case latest = <-samples:
 			p.refreshErr = nil
 		case p.refreshErr = <-failed:
 		case key, ok := <-keys:
@@ -167,7 +167,7 @@ func (p *topPage) run(ctx context.Context, in, out *os.File) error {
 // poll sends a sample or an error every refreshInterval.
 func (p *topPage) poll(ctx context.Context, samples chan<- topSample, failed chan<- error) {
 	for {
-		now, err := p.sample(ctx)
+		latest, err := p.sample(ctx)
 		if err != nil {
 			select {
 			case failed <- err:
@@ -176,7 +176,7 @@ func (p *topPage) poll(ctx context.Context, samples chan<- topSample, failed cha
 			}
 		} else {
 			select {
-			case samples <- now:
+			case samples <- latest:
 			case <-ctx.Done():
 				return
 			}
@@ -191,17 +191,17 @@ func (p *topPage) poll(ctx context.Context, samples chan<- topSample, failed cha
 
 // Control keys.
 const (
-	interrupt = 3 // Ctrl-C
-	endOfText = 4 // Ctrl-D
-	backspace = 8
-	newline   = 13
-	escape    = 27
-	deletion  = 127
+	keyCtrlC     = 3 // Ctrl-C
+	keyCtrlD     = 4 // Ctrl-D
+	keyBackspace = 8
+	keyEnter     = 13
+	keyEscape    = 27
+	keyDelete    = 127
 )
 
 // handleKey applies a key press and reports whether to quit.
 func (p *topPage) handleKey(key byte) (end bool) {
-	if key == interrupt || key == endOfText {
+	if key == keyCtrlC || key == keyCtrlD {
 		return true
 	}
 	if !p.typing {
@@ -218,63 +218,63 @@ func (p *topPage) handleKey(key byte) (end bool) {
 		return false
 	}
 	switch {
-	case key == newline:
+	case key == keyEnter:
 		p.typing = false
-	case key == escape:
+	case key == keyEscape:
 		p.typing, p.filter = false, ""
-	case key == backspace || key == deletion:
+	case key == keyBackspace || key == keyDelete:
 		p.filter = p.filter[:max(0, len(p.filter)-1)]
-	case key > ' ' && key < deletion:
+	case key > ' ' && key < keyDelete:
 		p.filter += string(key)
 	}
 	return false
 }
 
 // sample queries the cluster. It omits data that a node fails to provide.
-func (p *topPage) sample(ctx context.Context) (l topSample, err error) {
+func (p *topPage) sample(ctx context.Context) (sample topSample, err error) {
 	if p.namespace != "" {
 		return p.sampleNamespace(ctx)
 	}
-	l = topSample{at: time.Now(), used: map[string]corev1.ResourceList{}, forecasts: map[string]forecast.Filling{}}
+	sample = topSample{at: time.Now(), nodeUsage: map[string]corev1.ResourceList{}, forecasts: map[string]forecast.Filling{}}
 	nodes, err := sdk.For[*corev1.Node](p.client).List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return l, err
+		return sample, err
 	}
-	l.nodes = nodes.Items
-	if used, err := p.usage.MetricsV1beta1().NodeMetricses().List(ctx, metav1.ListOptions{}); err == nil {
+	sample.nodes = nodes.Items
+	if used, err := p.metrics.MetricsV1beta1().NodeMetricses().List(ctx, metav1.ListOptions{}); err == nil {
 		for _, n := range used.Items {
-			l.used[n.Name] = n.Usage
+			sample.nodeUsage[n.Name] = n.Usage
 		}
 	}
-	if used, err := p.usage.MetricsV1beta1().PodMetricses("").List(ctx, metav1.ListOptions{}); err == nil {
-		l.pods = used.Items
+	if used, err := p.metrics.MetricsV1beta1().PodMetricses("").List(ctx, metav1.ListOptions{}); err == nil {
+		sample.pods = used.Items
 	}
 	histories, err := connection.FromAllNodes(ctx, p.client, io.Discard, "", func(c *sdk.Client, node string) ([]usageHistory, error) {
 		used, err := c.UsagePast(ctx, "")
 		return []usageHistory{{node, used}}, err
 	})
 	if err != nil {
-		return l, err
+		return sample, err
 	}
-	for _, n := range l.nodes {
-		for _, one := range histories {
-			if one.node == n.Name {
-				if f, growing := forecast.Memory(one.used, n.Status.Capacity.Memory().Value()); growing {
-					l.forecasts[n.Name] = f
+	for _, n := range sample.nodes {
+		for _, history := range histories {
+			if history.node == n.Name {
+				if f, growing := forecast.Memory(history.used, n.Status.Capacity.Memory().Value()); growing {
+					sample.forecasts[n.Name] = f
 				}
 			}
 		}
 	}
 	hot := &messages.ListActors{Hottest: hotRows}
-	if l.actors, err = connection.FromAllNodes(ctx, p.client, io.Discard, "", func(c *sdk.Client, _ string) ([]*messages.Actor, error) { return c.FindActors(ctx, hot) }); err != nil {
-		return l, err
+	if sample.actors, err = connection.FromAllNodes(ctx, p.client, io.Discard, "", func(c *sdk.Client, _ string) ([]*messages.Actor, error) { return c.FindActors(ctx, hot) }); err != nil {
+		return sample, err
 	}
 	events, err := sdk.For[*corev1.Event](p.client).List(ctx, metav1.ListOptions{FieldSelector: "type=" + corev1.EventTypeWarning})
 	if err != nil {
-		return l, err
+		return sample, err
 	}
-	l.events = events.Items
-	return l, nil
+	sample.events = events.Items
+	return sample, nil
 }
 
 type usageHistory struct {
@@ -283,10 +283,10 @@ type usageHistory struct {
 }
 
 // draw returns the page's lines, cropped to width and height. Zero means that there is no terminal.
-func (p *topPage) draw(l topSample, width, height int) []string {
-	title := fmt.Sprintf("%d nodes, %d pods measured, %s", len(l.nodes), len(l.pods), l.at.Format(time.TimeOnly))
+func (p *topPage) draw(sample topSample, width, height int) []string {
+	title := fmt.Sprintf("%d nodes, %d pods measured, %s", len(sample.nodes), len(sample.pods), sample.at.Format(time.TimeOnly))
 	if p.namespace != "" {
-		title = fmt.Sprintf("namespace %s, %d pods measured, %s", p.namespace, len(l.pods), l.at.Format(time.TimeOnly))
+		title = fmt.Sprintf("namespace %s, %d pods measured, %s", p.namespace, len(sample.pods), sample.at.Format(time.TimeOnly))
 	}
 	if height > 0 {
 		switch {
@@ -301,19 +301,20 @@ func (p *topPage) draw(l topSample, width, height int) []string {
 	if p.refreshErr != nil {
 		title = "Refresh failed: " + strings.Join(strings.Fields(p.refreshErr.Error()), " ")
 	}
-	pods, actors := p.podRows(l), p.actorRows(l)
-	warnings := warningRows(l)
+	pods, actors := p.podRows(sample), p.actorRows(sample)
+	warnings := warningRows(sample)
 	maxRows := pageRows
 	if height > 0 { // the other three tables share the space below the nodes
-		nodeLines := min(len(l.nodes)+1, height/3)
+		nodeLines := min(len(sample.nodes)+1, height/3)
+		// Subtract the title, and a blank line and a header for each of the three tables.
 		maxRows = max(1, (height-nodeLines-1-3*2)/3)
 	}
 	lines := []string{title}
 	for _, part := range []struct {
 		rows     [][]string
 		maxShown int
-	}{{p.nodeRows(l), max(maxRows, height/3)}, {pods, maxRows}, {actors, maxRows}, {warnings, maxRows}} {
-		if len(part.rows) < 2 {
+	}{{p.nodeRows(sample), max(maxRows, height/3)}, {pods, maxRows}, {actors, maxRows}, {warnings, maxRows}} {
+		if len(part.rows) < 2 { // only the header
 			continue
 		}
 		var b strings.Builder
@@ -335,15 +336,15 @@ func (p *topPage) draw(l topSample, width, height int) []string {
 	return lines
 }
 
-func (p *topPage) nodeRows(l topSample) [][]string {
+func (p *topPage) nodeRows(sample topSample) [][]string {
 	rows := [][]string{{"MACHINE", "STATE", "CPU", "CPU%", "MEMORY", "MEMORY%", "MEMORY IS FULL"}}
-	for _, n := range l.nodes {
+	for _, n := range sample.nodes {
 		state := "NotReady"
 		if nodecondition.IsReady(n) {
 			state = "Ready"
 		}
-		used, full := l.used[n.Name], "not soon"
-		if f, ok := l.forecasts[n.Name]; ok {
+		used, full := sample.nodeUsage[n.Name], "not soon"
+		if f, ok := sample.forecasts[n.Name]; ok {
 			full = strings.TrimPrefix(f.String(), "full ")
 		}
 		row := []string{n.Name, state, "<unknown>", "", "<unknown>", "", full}
@@ -364,14 +365,14 @@ func percent(part, whole int64) string {
 	return strconv.FormatInt(100*part/whole, 10) + "%"
 }
 
-func (p *topPage) podRows(l topSample) [][]string {
+func (p *topPage) podRows(sample topSample) [][]string {
 	used := func(m v1beta1.PodMetrics) (cpu, memory int64) {
 		for _, c := range m.Containers {
 			cpu, memory = cpu+c.Usage.Cpu().MilliValue(), memory+c.Usage.Memory().Value()
 		}
 		return cpu, memory
 	}
-	pods := slices.SortedFunc(slices.Values(l.pods), func(a, b v1beta1.PodMetrics) int {
+	pods := slices.SortedFunc(slices.Values(sample.pods), func(a, b v1beta1.PodMetrics) int {
 		cpuA, memoryA := used(a)
 		cpuB, memoryB := used(b)
 		if p.byMem {
@@ -390,9 +391,9 @@ func (p *topPage) podRows(l topSample) [][]string {
 }
 
 // actorRows sorts actors by their current delay, then by their slowest message.
-func (p *topPage) actorRows(l topSample) [][]string {
+func (p *topPage) actorRows(sample topSample) [][]string {
 	score := func(a *messages.Actor) time.Duration { return a.Oldest.AsDuration() + a.HandlingFor.AsDuration() }
-	actors := slices.SortedFunc(slices.Values(l.actors), func(a, b *messages.Actor) int {
+	actors := slices.SortedFunc(slices.Values(sample.actors), func(a, b *messages.Actor) int {
 		return cmp.Or(cmp.Compare(score(b), score(a)), cmp.Compare(b.Slowest.AsDuration(), a.Slowest.AsDuration()), strings.Compare(a.Path, b.Path))
 	})
 	rows := [][]string{{"ACTOR", "STATE", "MAILBOX", "OLDEST", "RESTARTS", "SLOWEST"}}
@@ -404,18 +405,18 @@ func (p *topPage) actorRows(l topSample) [][]string {
 	return rows
 }
 
-func warningRows(l topSample) [][]string {
+func warningRows(sample topSample) [][]string {
 	last := func(e *corev1.Event) time.Time {
 		if e.LastTimestamp.IsZero() {
 			return cmp.Or(e.EventTime.Time, e.CreationTimestamp.Time)
 		}
 		return e.LastTimestamp.Time
 	}
-	events := slices.SortedFunc(slices.Values(l.events), func(a, b *corev1.Event) int { return last(b).Compare(last(a)) })
+	events := slices.SortedFunc(slices.Values(sample.events), func(a, b *corev1.Event) int { return last(b).Compare(last(a)) })
 	rows := [][]string{{"WARNED", "OBJECT", "WHY"}}
 	for _, e := range events {
 		rows = append(rows, []string{
-			duration.HumanDuration(l.at.Sub(last(e))) + " ago", strings.ToLower(e.InvolvedObject.Kind) + "/" + e.InvolvedObject.Name,
+			duration.HumanDuration(sample.at.Sub(last(e))) + " ago", strings.ToLower(e.InvolvedObject.Kind) + "/" + e.InvolvedObject.Name,
 			output.Printable(e.Reason + ": " + e.Message),
 		})
 	}
@@ -424,16 +425,16 @@ func warningRows(l topSample) [][]string {
 
 // sampleNamespace is [topPage.sample] for a restricted user: the pods and warnings of one namespace.
 func (p *topPage) sampleNamespace(ctx context.Context) (topSample, error) {
-	l := topSample{at: time.Now()}
-	used, err := p.usage.MetricsV1beta1().PodMetricses(p.namespace).List(ctx, metav1.ListOptions{})
+	sample := topSample{at: time.Now()}
+	used, err := p.metrics.MetricsV1beta1().PodMetricses(p.namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return l, err
+		return sample, err
 	}
-	l.pods = used.Items
+	sample.pods = used.Items
 	events, err := sdk.For[*corev1.Event](p.client).Namespace(p.namespace).List(ctx, metav1.ListOptions{FieldSelector: "type=" + corev1.EventTypeWarning})
 	if err != nil {
-		return l, err
+		return sample, err
 	}
-	l.events = events.Items
-	return l, nil
+	sample.events = events.Items
+	return sample, nil
 }

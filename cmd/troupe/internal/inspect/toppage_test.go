@@ -35,7 +35,7 @@ func twoNodeSample() topSample {
 	at := time.Unix(1700000000, 0)
 	return topSample{
 		at: at, nodes: []*corev1.Node{node("n1", corev1.ConditionTrue), node("n2", corev1.ConditionUnknown)},
-		used:      map[string]corev1.ResourceList{"n1": amounts("1", "6Gi")},
+		nodeUsage: map[string]corev1.ResourceList{"n1": amounts("1", "6Gi")},
 		forecasts: map[string]forecast.Filling{"n1": {In: 40 * time.Minute, Grew: 1 << 30, Over: 15 * time.Minute, Left: 2 << 30}},
 		pods:      []v1beta1.PodMetrics{pod("idle", "1m", "10Mi"), pod("fat", "20m", "500Mi"), pod("busy", "700m", "10Mi")},
 		actors: []*messages.Actor{
@@ -107,7 +107,7 @@ func TestKeysOfTop(t *testing.T) {
 	if lines := p.draw(twoNodeSample(), 30, 12); len(lines) > 12 || lines[0] != "Refresh failed: no agent answ…" {
 		t.Errorf("%d lines: %q", len(lines), lines)
 	}
-	if !p.handleKey('q') || !p.handleKey(interrupt) {
+	if !p.handleKey('q') || !p.handleKey(keyCtrlC) {
 		t.Error("nothing ends it")
 	}
 }

@@ -23,6 +23,9 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
+// A trace is a tree of spans that the agents record. In a messages.Span, Who is an actor's path or
+// "api", What is the operation, Why is the caller of a request, and Objects are the keys that it wrote.
+
 // traceOptions are the flags of "trace".
 type traceOptions struct {
 	format, id string
@@ -196,25 +199,25 @@ func printTrace(w io.Writer, spans []*messages.Span, all bool, now time.Time) er
 			last = end
 		}
 	}
-	whole := last.Sub(first)
-	shown := func(s *messages.Span) bool { return all || isSignificant(s, whole) }
-	after := spansByParent(spans, shown)
-	fmt.Fprintf(w, "Trace %x, %s ago, %s in all\n\n", spans[0].Trace, duration.HumanDuration(now.Sub(first)), formatDuration(whole))
+	traceDuration := last.Sub(first)
+	shown := func(s *messages.Span) bool { return all || isSignificant(s, traceDuration) }
+	children := spansByParent(spans, shown)
+	fmt.Fprintf(w, "Trace %x, %s ago, %s in all\n\n", spans[0].Trace, duration.HumanDuration(now.Sub(first)), formatDuration(traceDuration))
 	table := [][]string{{"AT", "TOOK", "WAITED", "NODE", "STEP"}}
 	var draw func(parent string, depth int)
 	draw = func(parent string, depth int) {
-		for _, s := range after[parent] {
+		for _, s := range children[parent] {
 			table = append(table, []string{
-				formatDuration(s.Begin.AsTime().Sub(first)), formatDuration(spanDuration(s)), waited(s), s.Node, strings.Repeat("  ", depth) + describeSpan(s, all),
+				formatDuration(s.Begin.AsTime().Sub(first)), formatDuration(spanDuration(s)), formatMailboxWait(s), s.Node, strings.Repeat("  ", depth) + describeSpan(s, all),
 			})
 			draw(string(s.Span), depth+1)
 		}
 	}
-	draw("", 0)
+	draw("", 0) // root spans have an empty parent ID
 	if err := output.Table(w, table); err != nil {
 		return err
 	}
-	if hidden := len(spans) - len(table) + 1; hidden > 0 {
+	if hidden := len(spans) - len(table) + 1; hidden > 0 { // the table includes its header
 		fmt.Fprintf(w, "\n%d short steps are not shown: --all shows them.\n", hidden)
 	}
 	return nil
@@ -222,30 +225,30 @@ func printTrace(w io.Writer, spans []*messages.Span, all bool, now time.Time) er
 
 // spansByParent groups the shown spans by their nearest shown ancestor, in chronological order.
 func spansByParent(spans []*messages.Span, shown func(*messages.Span) bool) map[string][]*messages.Span {
-	by := spansByID(spans)
-	after := map[string][]*messages.Span{}
+	byID := spansByID(spans)
+	children := map[string][]*messages.Span{}
 	for _, s := range spans {
 		if !shown(s) {
 			continue
 		}
-		above := by[string(s.Parent)]
-		for above != nil && !shown(above) {
-			above = by[string(above.Parent)]
+		ancestor := byID[string(s.Parent)]
+		for ancestor != nil && !shown(ancestor) {
+			ancestor = byID[string(ancestor.Parent)]
 		}
-		after[string(above.GetSpan())] = append(after[string(above.GetSpan())], s)
+		children[string(ancestor.GetSpan())] = append(children[string(ancestor.GetSpan())], s)
 	}
-	for _, below := range after {
-		slices.SortStableFunc(below, func(a, b *messages.Span) int { return a.Begin.AsTime().Compare(b.Begin.AsTime()) })
+	for _, siblings := range children {
+		slices.SortStableFunc(siblings, func(a, b *messages.Span) int { return a.Begin.AsTime().Compare(b.Begin.AsTime()) })
 	}
-	return after
+	return children
 }
 
 func spansByID(spans []*messages.Span) map[string]*messages.Span {
-	by := make(map[string]*messages.Span, len(spans))
+	byID := make(map[string]*messages.Span, len(spans))
 	for _, s := range spans {
-		by[string(s.Span)] = s
+		byID[string(s.Span)] = s
 	}
-	return by
+	return byID
 }
 
 // relatedSpans returns the spans that wrote an object, the spans of its actors with their descendants,
@@ -253,19 +256,20 @@ func spansByID(spans []*messages.Span) map[string]*messages.Span {
 func relatedSpans(spans []*messages.Span, key string) []*messages.Span {
 	resource, name, _ := strings.Cut(key, "/")
 	kind, _, _ := strings.Cut(resource, ".") // without its group
-	own := "/" + kind + "/" + strings.ReplaceAll(name, "/", ".")
-	by := spansByID(spans)
+	// The path of an object's actor contains /RESOURCE/NAMESPACE.NAME.
+	actorPath := "/" + kind + "/" + strings.ReplaceAll(name, "/", ".")
+	byID := spansByID(spans)
 	keep := map[*messages.Span]bool{}
 	for _, s := range spans {
-		follows := false
-		for at := s; at != nil && !follows; at = by[string(at.Parent)] {
-			follows = strings.HasSuffix(at.Who, own) || strings.Contains(at.Who, own+".") || strings.Contains(at.Who, own+"/")
+		underActor := false
+		for ancestor := s; ancestor != nil && !underActor; ancestor = byID[string(ancestor.Parent)] {
+			underActor = strings.HasSuffix(ancestor.Who, actorPath) || strings.Contains(ancestor.Who, actorPath+".") || strings.Contains(ancestor.Who, actorPath+"/")
 		}
-		if !follows && !slices.Contains(s.Objects, key) {
+		if !underActor && !slices.Contains(s.Objects, key) {
 			continue
 		}
-		for at := s; at != nil && !keep[at]; at = by[string(at.Parent)] {
-			keep[at] = true
+		for ancestor := s; ancestor != nil && !keep[ancestor]; ancestor = byID[string(ancestor.Parent)] {
+			keep[ancestor] = true
 		}
 	}
 	return slices.DeleteFunc(spans, func(s *messages.Span) bool { return !keep[s] })
@@ -275,9 +279,9 @@ func spanDuration(s *messages.Span) time.Duration { return s.End.AsTime().Sub(s.
 
 // isSignificant reports whether a span is shown without --all: it is an API request, failed, took a
 // noticeable part of the trace, or wrote more than statuses and Events.
-func isSignificant(s *messages.Span, whole time.Duration) bool {
-	const visible = 100
-	slow := spanDuration(s) > whole/visible && spanDuration(s) > time.Millisecond
+func isSignificant(s *messages.Span, traceDuration time.Duration) bool {
+	const slowDivisor = 100 // a slow span takes more than 1% of the trace
+	slow := spanDuration(s) > traceDuration/slowDivisor && spanDuration(s) > time.Millisecond
 	if s.Who == "api" || s.Error != "" || slow {
 		return true
 	}
@@ -286,7 +290,7 @@ func isSignificant(s *messages.Span, whole time.Duration) bool {
 
 func isNonEvent(object string) bool { return !strings.HasPrefix(object, "events/") }
 
-func waited(s *messages.Span) string {
+func formatMailboxWait(s *messages.Span) string {
 	if s.Waited.AsDuration() == 0 {
 		return ""
 	}

@@ -16,7 +16,7 @@ import (
 // NewVersion returns "troupe version".
 func NewVersion(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var format string
-	var client bool
+	var clientOnly bool
 	cmd := &cobra.Command{
 		Use:   "version",
 		Short: "Print the client and agent versions",
@@ -45,19 +45,19 @@ func NewVersion(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 				return err
 			}
 			var err error
-			if !client {
+			if !clientOnly {
 				err = queryAgent()
 			}
-			var none connection.NoAgentError
+			var noAgent connection.NoAgentError
 			// A kubeconfig that the user did not select must not hide the client's version.
-			if err != nil && !errors.As(err, &none) && !a.Implicit() {
+			if err != nil && !errors.As(err, &noAgent) && !a.Implicit() {
 				return err
 			}
 			if format != "" {
 				return output.Value(streams.Out, format, out)
 			}
 			fmt.Fprintf(streams.Out, "Client: troupe %s, Kubernetes API %s, %s\n", out.Client.Troupe, out.Client.Kubernetes, out.Client.Go)
-			if client {
+			if clientOnly {
 				return nil
 			}
 			if out.Agent == nil {
@@ -69,6 +69,6 @@ func NewVersion(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 		},
 	}
 	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
-	cmd.Flags().BoolVar(&client, "client", false, "Print only the client version, without connecting to the agent")
+	cmd.Flags().BoolVar(&clientOnly, "client", false, "Print only the client version, without connecting to the agent")
 	return cmd
 }

@@ -27,7 +27,7 @@ import (
 // NewWhy returns "troupe why".
 func NewWhy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
 	var format, from, to string
-	var everywhere, cluster, exitCode bool
+	var allNamespaces, cluster, exitCode bool
 	cmd := &cobra.Command{
 		Use:   "why [TYPE NAME | TYPE/NAME | --cluster | --from POD --to SERVICE:PORT]",
 		Short: "Explain what is wrong with an object, or what it is waiting for",
@@ -57,15 +57,15 @@ func NewWhy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOS
 			troupe why --from web-3 --to db:5432`),
 		ValidArgsFunction: utilcomp.ResourceTypeAndNameCompletionFunc(f),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if everywhere && len(args) > 0 {
+			if allNamespaces && len(args) > 0 {
 				return cmdutil.UsageErrorf(cmd, "-A cannot be used with an object")
 			}
-			if cluster && (everywhere || len(args) > 0 || from != "" || to != "") {
+			if cluster && (allNamespaces || len(args) > 0 || from != "" || to != "") {
 				return cmdutil.UsageErrorf(cmd, "--cluster cannot be used with -A, --from, --to or an object")
 			}
 			var connection *messages.CheckConnection
 			if from != "" || to != "" {
-				if everywhere || len(args) > 0 {
+				if allNamespaces || len(args) > 0 {
 					return cmdutil.UsageErrorf(cmd, "--from and --to cannot be used with -A or an object")
 				}
 				var err error
@@ -100,7 +100,7 @@ func NewWhy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOS
 					err = printReasons(streams.Out, format, reasons)
 				}
 			default:
-				if everywhere {
+				if allNamespaces {
 					namespace = ""
 				}
 				var list *messages.ReasonList
@@ -110,13 +110,13 @@ func NewWhy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOS
 				}
 			}
 			if err == nil && exitCode {
-				cmdutil.CheckErr(verdict(reasons, complete))
+				cmdutil.CheckErr(exitCodeError(reasons, complete))
 			}
 			return err
 		},
 	}
 	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
-	cmd.Flags().BoolVarP(&everywhere, "all-namespaces", "A", false, "List the waiting objects of all namespaces")
+	cmd.Flags().BoolVarP(&allNamespaces, "all-namespaces", "A", false, "List the waiting objects of all namespaces")
 	cmd.Flags().StringVar(&from, "from", "", "Pod that opens the connection to check")
 	cmd.Flags().StringVar(&to, "to", "", "Destination of the connection to check: SERVICE:PORT or SERVICE.NAMESPACE:PORT")
 	cmd.Flags().BoolVar(&cluster, "cluster", false, "Explain the cluster as a whole: writes, state backups and expiring certificates")
@@ -143,8 +143,8 @@ func whyAll(ctx context.Context, c *sdk.Client, f cmdutil.Factory, namespace str
 
 // printList prints a line for each object of a list. An empty namespace stands for all.
 func printList(streams genericiooptions.IOStreams, format, namespace string, list *messages.ReasonList) error {
-	in, everywhere := " in namespace "+namespace, namespace == ""
-	if everywhere {
+	in, allNamespaces := " in namespace "+namespace, namespace == ""
+	if allNamespaces {
 		in = ""
 	}
 	if list.UnobservedNodes > 0 {
@@ -161,7 +161,7 @@ func printList(streams genericiooptions.IOStreams, format, namespace string, lis
 		return nil
 	}
 	head := []string{"OBJECT", "FOR", "WHY"}
-	if everywhere {
+	if allNamespaces {
 		head = append([]string{"NAMESPACE"}, head...)
 	}
 	rows := [][]string{head}
@@ -175,7 +175,7 @@ func printList(streams genericiooptions.IOStreams, format, namespace string, lis
 			kind = strings.ToLower(k.Kind)
 		}
 		row := []string{strings.TrimPrefix(kind+"/"+r.Name, "/"), age, rootcause.Text(r)}
-		if everywhere {
+		if allNamespaces {
 			row = append([]string{r.Namespace}, row...)
 		}
 		rows = append(rows, row)
@@ -207,6 +207,8 @@ func printReasons(w io.Writer, format string, reasons []*messages.Reason) error 
 	return err
 }
 
+// writeReason writes one explanation with any program output that it quotes, and then its causes and
+// notes as an indented tree.
 func writeReason(b *strings.Builder, r *messages.Reason, indent string) {
 	text, output := rootcause.SplitOutput(r)
 	writeWrapped(b, indent, indent+"    ", r.Subject+" "+text+formatTimes(r))

@@ -46,7 +46,7 @@ func printConnection(w io.Writer, format string, steps []*messages.Reason) error
 		mark := "ok"
 		switch step.State {
 		case messages.ReasonState_REASON_STATE_DONE:
-		case messages.ReasonState_REASON_STATE_SILENT:
+		case messages.ReasonState_REASON_STATE_SILENT: // the step could not be checked
 			mark, verdict = "unknown", "The first step that cannot be checked is: "+step.Name+"."
 		default:
 			mark, verdict = "FAILS", "The first step that fails is: "+step.Name+"."

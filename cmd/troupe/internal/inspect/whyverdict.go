@@ -12,11 +12,12 @@ import (
 // exitProblem differs from 1, so that a script can tell a problem from a check that could not run.
 const exitProblem = 2
 
-// verdict returns the error of --exit-code. complete is false if some objects or nodes were not examined.
-func verdict(reasons []*messages.Reason, complete bool) error {
+// exitCodeError returns the result of "troupe why --exit-code". complete is false if some objects or
+// nodes were not examined.
+func exitCodeError(reasons []*messages.Reason, complete bool) error {
 	switch {
 	case slices.ContainsFunc(reasons, isProblem):
-		return exec.CodeExitError{Err: errors.New(""), Code: exitProblem}
+		return exec.CodeExitError{Err: errors.New(""), Code: exitProblem} // exits without a message
 	case !complete:
 		return errors.New("no problem was found, but the check is incomplete: try again, or select one namespace or object")
 	}

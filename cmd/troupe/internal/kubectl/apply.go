@@ -60,55 +60,56 @@ func applyWithCRDs(f cmdutil.Factory, o *apply.ApplyOptions) error {
 	if o.DryRunStrategy != cmdutil.DryRunNone || o.ApplySet != nil { // a dry run creates no CRD, and an ApplySet needs a single pass
 		return o.Run()
 	}
-	read := &recordingValidator{Schema: o.Validator}
-	o.Validator = read
-	finish := o.PostProcessorFn
+	recorder := &recordingValidator{Schema: o.Validator}
+	o.Validator = recorder
+	// The post-processor prints and prunes, so it must wait until both passes are done.
+	postProcess := o.PostProcessorFn
 	o.PostProcessorFn = nil
-	failed := o.Run()
-	if failed == nil {
-		return finish()
+	firstPassErr := o.Run()
+	if firstPassErr == nil {
+		return postProcess()
 	}
-	first, err := o.GetObjects() // cached from the first pass
+	firstPass, err := o.GetObjects() // cached from the first pass
 	if err != nil {
-		return failed
+		return firstPassErr
 	}
-	late, others := read.deferred(first, failed)
-	if len(late) == 0 || !waitForKinds(o.Mapper, late) {
-		return failed
+	retryDocs, otherErrs := recorder.documentsToRetry(firstPass, firstPassErr)
+	if len(retryDocs) == 0 || !waitForKinds(o.Mapper, retryDocs) {
+		return firstPassErr
 	}
-	b := f.NewBuilder().Unstructured().Schema(read.Schema).ContinueOnError().NamespaceParam(o.Namespace).DefaultNamespace()
+	b := f.NewBuilder().Unstructured().Schema(recorder.Schema).ContinueOnError().NamespaceParam(o.Namespace).DefaultNamespace()
 	if o.EnforceNamespace {
 		b.RequireNamespace()
 	}
 	var text bytes.Buffer
-	for _, d := range late {
+	for _, d := range retryDocs {
 		text.Write(d.text)
 	}
-	rest, err := b.Stream(&text, "objects of new kinds").LabelSelectorParam(o.Selector).Flatten().Do().Infos()
+	secondPass, err := b.Stream(&text, "objects of new kinds").LabelSelectorParam(o.Selector).Flatten().Do().Infos()
 	if err != nil {
-		others = append(others, err)
+		otherErrs = append(otherErrs, err)
 	}
-	if len(rest) > 0 {
-		o.SetObjects(rest)
+	if len(secondPass) > 0 {
+		o.SetObjects(secondPass)
 		if err := o.Run(); err != nil {
-			others = append(others, err)
+			otherErrs = append(otherErrs, err)
 		}
 	}
-	if len(others) == 1 {
-		return others[0]
+	if len(otherErrs) == 1 {
+		return otherErrs[0]
 	}
-	if len(others) > 1 {
-		return utilerrors.NewAggregate(others)
+	if len(otherErrs) > 1 {
+		return utilerrors.NewAggregate(otherErrs)
 	}
-	o.SetObjects(append(first, rest...))
-	return finish()
+	o.SetObjects(append(firstPass, secondPass...))
+	return postProcess()
 }
 
 // recordingValidator records the documents that it validates. kubectl offers no other access to objects
 // of unknown kinds.
 type recordingValidator struct {
 	validation.Schema
-	all []document
+	documents []document
 }
 
 type document struct {
@@ -118,37 +119,37 @@ type document struct {
 
 // ValidateBytes implements [validation.Schema].
 func (d *recordingValidator) ValidateBytes(data []byte) error {
-	var is metav1.TypeMeta
-	if json.Unmarshal(data, &is) == nil {
-		d.all = append(d.all, document{schema.FromAPIVersionAndKind(is.APIVersion, is.Kind), bytes.Clone(data)})
+	var typeMeta metav1.TypeMeta
+	if json.Unmarshal(data, &typeMeta) == nil {
+		d.documents = append(d.documents, document{schema.FromAPIVersionAndKind(typeMeta.APIVersion, typeMeta.Kind), bytes.Clone(data)})
 	}
 	return d.Schema.ValidateBytes(data)
 }
 
-// deferred returns the documents whose CRDs the first pass applied, and the errors of that pass that
+// documentsToRetry returns the documents whose CRDs the first pass applied, and the errors of that pass that
 // have another cause.
-func (d *recordingValidator) deferred(first []*resource.Info, failed error) (late []document, others []error) {
-	defined, known := map[schema.GroupKind]bool{}, map[schema.GroupVersionKind]bool{}
-	for _, info := range first {
-		known[info.Mapping.GroupVersionKind] = true
+func (d *recordingValidator) documentsToRetry(firstPass []*resource.Info, firstPassErr error) (retryDocs []document, otherErrs []error) {
+	definedByCRD, alreadyServed := map[schema.GroupKind]bool{}, map[schema.GroupVersionKind]bool{}
+	for _, info := range firstPass {
+		alreadyServed[info.Mapping.GroupVersionKind] = true
 		u, ok := info.Object.(*unstructured.Unstructured)
 		if !ok || info.Mapping.Resource.GroupResource() != crdResource || u.GetUID() == "" { // a CRD without a UID was rejected
 			continue
 		}
 		group, _, _ := unstructured.NestedString(u.Object, "spec", "group")
 		kind, _, _ := unstructured.NestedString(u.Object, "spec", "names", "kind")
-		defined[schema.GroupKind{Group: group, Kind: kind}] = true
+		definedByCRD[schema.GroupKind{Group: group, Kind: kind}] = true
 	}
-	errs := []error{failed}
-	if all := utilerrors.Aggregate(nil); errors.As(failed, &all) {
+	errs := []error{firstPassErr}
+	if all := utilerrors.Aggregate(nil); errors.As(firstPassErr, &all) {
 		errs = utilerrors.Flatten(all).Errors()
 	}
-	others = slices.DeleteFunc(errs, func(err error) bool {
+	otherErrs = slices.DeleteFunc(errs, func(err error) bool {
 		var unknown *meta.NoKindMatchError
-		return errors.As(err, &unknown) && defined[unknown.GroupKind]
+		return errors.As(err, &unknown) && definedByCRD[unknown.GroupKind]
 	})
-	late = slices.DeleteFunc(d.all, func(d document) bool { return known[d.kind] || !defined[d.kind.GroupKind()] })
-	return late, others
+	retryDocs = slices.DeleteFunc(d.documents, func(d document) bool { return alreadyServed[d.kind] || !definedByCRD[d.kind.GroupKind()] })
+	return retryDocs, otherErrs
 }
 
 var crdResource = schema.GroupResource{Group: "apiextensions.k8s.io", Resource: "customresourcedefinitions"}

@@ -69,23 +69,24 @@ func (c *tarExecutor) Execute(u *url.URL, config *rest.Config, stdin io.Reader, 
 
 // ExecuteWithContext implements [exec.RemoteExecutor].
 func (c *tarExecutor) ExecuteWithContext(ctx context.Context, u *url.URL, config *rest.Config, stdin io.Reader, stdout, stderr io.Writer, tty bool, sizes remotecommand.TerminalSizeQueue) error {
+	// Uploads, and kubectl's "test -d" check of their destination, need no special handling.
 	if stdin != nil || u.Query().Get("command") == "test" {
 		return c.DefaultRemoteExecutor.ExecuteWithContext(ctx, u, config, stdin, stdout, stderr, tty, sizes)
 	}
 	c.downloading.Store(true)
 	// kubectl does not read the archive's trailing padding. Buffer it, so that tar can exit.
-	padding := make(chunkWriter, 64)
+	buffer := make(chunkWriter, 64)
 	copied := make(chan struct{})
 	go func() {
 		defer close(copied)
-		for chunk := range padding {
+		for chunk := range buffer {
 			if _, err := stdout.Write(chunk); err != nil {
 				return
 			}
 		}
 	}()
-	err := c.DefaultRemoteExecutor.ExecuteWithContext(ctx, u, config, stdin, padding, stderr, tty, sizes)
-	close(padding)
+	err := c.DefaultRemoteExecutor.ExecuteWithContext(ctx, u, config, stdin, buffer, stderr, tty, sizes)
+	close(buffer)
 	select {
 	case <-copied:
 	case <-c.readerDone:
@@ -98,6 +99,7 @@ func (c *tarExecutor) ExecuteWithContext(ctx context.Context, u *url.URL, config
 	return nil // wait reports the error
 }
 
+// chunkWriter queues a copy of each write.
 type chunkWriter chan []byte
 
 // Write implements [io.Writer].

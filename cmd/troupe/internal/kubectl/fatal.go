@@ -50,7 +50,7 @@ var unknownKind = regexp.MustCompile(`(no matches for kind "(\w+)" in version "(
 
 // addRemedy replaces the general advice in a match of unknownKind if the kind is well known.
 func addRemedy(match string) string {
-	m := unknownKind.FindStringSubmatch(match)
+	m := unknownKind.FindStringSubmatch(match) // 1: the error without advice, 2: kind, 3: apiVersion
 	if remedy := migration.Remedy(schema.FromAPIVersionAndKind(m[3], m[2]).GroupKind()); remedy != "" {
 		return m[1] + ": " + remedy
 	}

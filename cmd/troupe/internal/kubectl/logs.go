@@ -23,10 +23,10 @@ follows the pods that a workload creates later, until you interrupt it.`
 // NewLogs is kubectl's logs command, which also reads deleted pods and follows a workload across rollouts.
 func NewLogs(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
 	// kubectl's constructor hides its options, so the flags are bound again to options of our own.
-	model, o := logs.NewCmdLogs(f, streams), logs.NewLogsOptions(streams)
+	upstream, o := logs.NewCmdLogs(f, streams), logs.NewLogsOptions(streams)
 	var deleted bool
 	cmd := &cobra.Command{
-		Use: model.Use, DisableFlagsInUseLine: true, Short: model.Short, Long: model.Long + logsHelp, Example: model.Example, ValidArgsFunction: model.ValidArgsFunction,
+		Use: upstream.Use, DisableFlagsInUseLine: true, Short: upstream.Short, Long: upstream.Long + logsHelp, Example: upstream.Example, ValidArgsFunction: upstream.ValidArgsFunction,
 		Run: func(cmd *cobra.Command, args []string) { cmdutil.CheckErr(runLogs(cmd, f, o, args, deleted)) },
 	}
 	o.AddFlags(cmd)
@@ -34,13 +34,14 @@ func NewLogs(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Comma
 	return cmd
 }
 
+// runLogs handles deleted pods and following a workload itself, and leaves all other cases to kubectl.
 func runLogs(cmd *cobra.Command, f cmdutil.Factory, o *logs.LogsOptions, args []string, deleted bool) error {
-	lookup := o.Complete(f, cmd, args)
+	lookupErr := o.Complete(f, cmd, args)
 	name, isPod := podNameOf(o.ResourceArg)
-	missing := isPod && o.Options != nil && apierrors.IsNotFound(lookup)
+	podMissing := isPod && o.Options != nil && apierrors.IsNotFound(lookupErr)
 	switch {
-	case lookup != nil && !missing:
-		return lookup
+	case lookupErr != nil && !podMissing:
+		return lookupErr
 	case deleted && !isPod:
 		return cmdutil.UsageErrorf(cmd, "--deleted requires the name of a pod")
 	}
@@ -48,23 +49,23 @@ func runLogs(cmd *cobra.Command, f cmdutil.Factory, o *logs.LogsOptions, args []
 		return err
 	}
 	endless := o.Follow && !o.Previous && o.LimitBytes == 0
-	follows := endless && o.AllPods && replacesPods(o.Object)
-	if !missing && !deleted && !follows {
+	followsWorkload := endless && o.AllPods && replacesPods(o.Object)
+	if !podMissing && !deleted && !followsWorkload {
 		return o.RunLogsContext(cmd.Context())
 	}
 	client, err := f.KubernetesClientSet()
 	if err != nil {
 		return err
 	}
-	if follows {
+	if followsWorkload {
 		if err := checkAwake(o.Object); err != nil {
 			fmt.Fprintf(o.ErrOut, "Waiting for pods: %v\n", err)
 		}
 		return followWorkload(cmd, client, o)
 	}
 	err = printDeletedLogs(cmd.Context(), client.CoreV1().Pods(o.Namespace), name, o)
-	if missing && (apierrors.IsNotFound(err) || apierrors.IsForbidden(err)) {
-		return lookup
+	if podMissing && (apierrors.IsNotFound(err) || apierrors.IsForbidden(err)) {
+		return lookupErr
 	}
 	return err
 }
@@ -78,6 +79,8 @@ func podNameOf(arg string) (string, bool) {
 	return name, kind == "pod" || kind == "pods" || kind == "po"
 }
 
+// printDeletedLogs uses Troupe's query parameter "deleted" of the log subresource: "true" reads a
+// deleted pod's log, and "containers" lists that pod's containers.
 func printDeletedLogs(ctx context.Context, pods corev1client.PodInterface, name string, o *logs.LogsOptions) error {
 	options := *o.Options.(*corev1.PodLogOptions)
 	containers := []string{options.Container}

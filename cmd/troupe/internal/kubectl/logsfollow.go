@@ -46,7 +46,7 @@ type workloadLogs struct {
 	maxStreams int
 	fail       context.CancelCauseFunc
 
-	outMu sync.Mutex
+	outMu sync.Mutex // serializes the output of all containers
 
 	mu        sync.Mutex
 	followers map[podContainer]*containerLog
@@ -140,8 +140,8 @@ func (w *workloadLogs) update(ctx context.Context, pod *corev1.Pod, initial bool
 			w.followers[key] = c
 			go c.follow(ctx)
 		}
-		if run != c.run {
-			c.run = run
+		if run != c.containerID {
+			c.containerID = run
 			select {
 			case c.started <- struct{}{}:
 			default:
@@ -175,17 +175,19 @@ func (w *workloadLogs) remove(pod *corev1.Pod) {
 // containerLog follows one container across its restarts and across broken connections.
 type containerLog struct {
 	*workloadLogs
-	pod     string
-	run     string        // guarded by workloadLogs.mu
-	started chan struct{} // signals a new run
-	deleted chan struct{} // closed when the pod is gone
+	pod         string
+	containerID string        // guarded by workloadLogs.mu
+	started     chan struct{} // signals a new run
+	deleted     chan struct{} // closed when the pod is gone
 
-	request corev1.PodLogOptions
-	last    time.Time // the timestamp of the last printed line
-	printed int       // lines with that timestamp that were printed
-	repeats int       // lines with that timestamp in the current response
+	request            corev1.PodLogOptions
+	lastTime           time.Time // the timestamp of the last printed line
+	printedAtLastTime  int       // lines with that timestamp that were printed
+	receivedAtLastTime int       // lines with that timestamp in the current response
 }
 
+// follow reads the log each time the container starts, and retries after errors, until the pod is
+// deleted.
 func (c *containerLog) follow(ctx context.Context) {
 	var err error
 	for {
@@ -197,6 +199,7 @@ func (c *containerLog) follow(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-c.deleted:
+			// Lines may be unread: fetch them from the log that the node keeps of the deleted pod.
 			if err != nil || len(c.started) > 0 {
 				c.warn(c.read(ctx, true))
 			}
@@ -204,11 +207,11 @@ func (c *containerLog) follow(ctx context.Context) {
 		case <-c.started:
 		case <-retry:
 		}
-		previous := err
+		previousErr := err
 		switch err = c.read(ctx, false); {
 		case apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err):
 			c.fail(err)
-		case previous == nil && !apierrors.IsNotFound(err) && ctx.Err() == nil:
+		case previousErr == nil && !apierrors.IsNotFound(err) && ctx.Err() == nil: // warn once per outage
 			c.warn(err)
 		}
 	}
@@ -216,14 +219,14 @@ func (c *containerLog) follow(ctx context.Context) {
 
 // read prints the lines that follow the last printed one.
 func (c *containerLog) read(ctx context.Context, deleted bool) error {
-	if !c.last.IsZero() {
-		c.request.TailLines, c.request.SinceSeconds, c.request.SinceTime = nil, nil, &metav1.Time{Time: c.last}
+	if !c.lastTime.IsZero() {
+		c.request.TailLines, c.request.SinceSeconds, c.request.SinceTime = nil, nil, &metav1.Time{Time: c.lastTime}
 	}
 	request := c.pods.GetLogs(c.pod, &c.request)
 	if deleted {
 		request = request.Param("deleted", "true")
 	}
-	c.repeats = 0
+	c.receivedAtLastTime = 0
 	err := logs.DefaultConsumeRequest(ctx, request, c)
 	if err == nil {
 		c.request.TailLines = nil // the next run is printed from its start
@@ -240,15 +243,15 @@ func (c *containerLog) Write(line []byte) (int, error) {
 		return len(line), nil
 	}
 	switch {
-	case at.Before(c.last) && c.repeats == 0:
+	case at.Before(c.lastTime) && c.receivedAtLastTime == 0: // the response has not reached the last printed line
 		return len(line), nil
-	case !at.Equal(c.last):
-		c.last, c.printed, c.repeats = at, 0, 0
+	case !at.Equal(c.lastTime):
+		c.lastTime, c.printedAtLastTime, c.receivedAtLastTime = at, 0, 0
 	}
-	if c.repeats++; c.repeats <= c.printed {
+	if c.receivedAtLastTime++; c.receivedAtLastTime <= c.printedAtLastTime {
 		return len(line), nil
 	}
-	c.printed++
+	c.printedAtLastTime++
 	if c.options.Timestamps {
 		text = line
 	}

@@ -14,7 +14,7 @@ func TestFollowedLogResumesWithoutDuplicates(t *testing.T) {
 	c := &containerLog{workloadLogs: &workloadLogs{options: logs.NewLogsOptions(streams)}, pod: "web"}
 	c.request.Container = "app"
 	for _, response := range [][]string{{"1 a", "2 b"}, {"1 a", "2 b", "2 c", "3 d", "1 clock-step"}} {
-		c.repeats = 0
+		c.receivedAtLastTime = 0
 		for _, line := range response {
 			fraction, text, _ := strings.Cut(line, " ")
 			fmt.Fprintf(c, "2026-01-01T00:00:00.%sZ %s\n", fraction, text)

@@ -32,15 +32,15 @@ func parseTime(text string, now time.Time) (time.Time, bool) {
 	if d, ok := parseDuration(strings.TrimSuffix(text, " ago")); ok {
 		return now.Add(-d), true
 	}
-	word, rest, both := strings.Cut(text, " ")
+	word, rest, hasRest := strings.Cut(text, " ")
 	midnight := time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, now.Location())
 	if day, ok := parseDay(word, midnight); ok {
-		if !both {
+		if !hasRest {
 			return day, true
 		}
 		return parseTimeOfDay(strings.TrimSpace(rest), day)
 	}
-	if both {
+	if hasRest {
 		return now, false
 	}
 	at, ok := parseTimeOfDay(word, midnight)

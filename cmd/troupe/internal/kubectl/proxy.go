@@ -26,14 +26,14 @@ func NewProxy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.I
 	for _, name := range []string{"keepalive", "append-server-path"} {
 		cmdutil.CheckErr(flags.MarkDeprecated(name, "it has no effect in troupe"))
 	}
-	text := func(name string) string { return flags.Lookup(name).Value.String() }
+	flagValue := func(name string) string { return flags.Lookup(name).Value.String() }
 	cmd.Args = cobra.NoArgs
 	cmd.Run = nil
 	cmd.RunE = func(*cobra.Command, []string) error {
-		if flags.Changed("port") && text("unix-socket") != "" {
+		if flags.Changed("port") && flagValue("unix-socket") != "" {
 			return fmt.Errorf("--port and --unix-socket cannot be used together")
 		}
-		handler, err := ProxyHandler(a, text)
+		handler, err := ProxyHandler(a, flagValue)
 		if err != nil {
 			return err
 		}
@@ -41,11 +41,11 @@ func NewProxy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.I
 			return err
 		}
 		var l net.Listener
-		if path := text("unix-socket"); path != "" {
+		if path := flagValue("unix-socket"); path != "" {
 			l, err = (&proxy.Server{}).ListenUnix(path)
 		} else {
 			port, _ := flags.GetInt("port") // kubectl defines the flag as an int
-			l, err = (&proxy.Server{}).Listen(text("address"), port)
+			l, err = (&proxy.Server{}).Listen(flagValue("address"), port)
 		}
 		if err != nil {
 			return err
@@ -78,9 +78,9 @@ func ProxyHandler(a *connection.Agent, flag func(name string) string) (http.Hand
 		api = filter.HandlerFor(api)
 	}
 	slashed := func(prefix string) string { return strings.TrimSuffix(prefix, "/") + "/" }
-	under, files := slashed(flag("api-prefix")), slashed(flag("www-prefix"))
-	if !strings.HasPrefix(under, "/api") { // /api is part of the upstream path
-		api = http.StripPrefix(strings.TrimSuffix(under, "/"), api)
+	apiPrefix, staticPrefix := slashed(flag("api-prefix")), slashed(flag("www-prefix"))
+	if !strings.HasPrefix(apiPrefix, "/api") { // /api is part of the upstream path
+		api = http.StripPrefix(strings.TrimSuffix(apiPrefix, "/"), api)
 	}
 	dir := flag("www")
 	if dir != "" {
@@ -88,11 +88,11 @@ func ProxyHandler(a *connection.Agent, flag func(name string) string) (http.Hand
 			return nil, fmt.Errorf("--www: %w", err)
 		}
 	}
-	static := http.StripPrefix(files, http.FileServer(http.Dir(dir)))
+	static := http.StripPrefix(staticPrefix, http.FileServer(http.Dir(dir)))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		isAPI, isFile := strings.HasPrefix(r.URL.Path, under), dir != "" && strings.HasPrefix(r.URL.Path, files)
+		isAPI, isFile := strings.HasPrefix(r.URL.Path, apiPrefix), dir != "" && strings.HasPrefix(r.URL.Path, staticPrefix)
 		switch { // the longer prefix wins
-		case isFile && (!isAPI || len(files) > len(under)):
+		case isFile && (!isAPI || len(staticPrefix) > len(apiPrefix)):
 			static.ServeHTTP(w, r)
 		case isAPI:
 			api.ServeHTTP(w, r)

@@ -16,41 +16,44 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-// roll alternately scales the controller to up and the controller from down.
-func (u *rollingUpdate) roll(ctx context.Context, from, to string) error {
-	old, next, err := u.getControllers(ctx, from, to)
+// The steps of "troupe rolling-update". A controller here is a ReplicationController: old is being
+// replaced by next. Annotations on both record the progress, so that an interrupted command can resume.
+
+// roll alternately scales nextName up and oldName down, until nextName has all desired replicas.
+func (u *rollingUpdate) roll(ctx context.Context, oldName, nextName string) error {
+	old, next, err := u.getControllers(ctx, oldName, nextName)
 	if err != nil {
 		return err
 	}
-	wanted, err := strconv.ParseInt(next.Annotations[desiredReplicas], 10, 32)
+	wanted, err := strconv.ParseInt(next.Annotations[desiredReplicasAnnotation], 10, 32)
 	if err != nil {
-		return fmt.Errorf("replicationcontroller %s has no valid desired replica count: its annotation %s is %q", to, desiredReplicas, next.Annotations[desiredReplicas])
+		return fmt.Errorf("replicationcontroller %s has no valid desired replica count: its annotation %s is %q", nextName, desiredReplicasAnnotation, next.Annotations[desiredReplicasAnnotation])
 	}
 	desired := int32(wanted)
-	if old.Annotations[originalReplicas] == "" {
-		if err := u.annotate(ctx, from, map[string]string{originalReplicas: strconv.Itoa(int(*old.Spec.Replicas))}); err != nil {
+	if old.Annotations[originalReplicasAnnotation] == "" {
+		if err := u.annotate(ctx, oldName, map[string]string{originalReplicasAnnotation: strconv.Itoa(int(*old.Spec.Replicas))}); err != nil {
 			return err
 		}
 	}
 	fmt.Fprintf(u.out, "Scaling up %s from %d to %d, scaling down %s from %d to 0 (keep %d pods available, don't exceed %d pods)\n",
-		to, *next.Spec.Replicas, desired, from, *old.Spec.Replicas, desired, desired+1)
+		nextName, *next.Spec.Replicas, desired, oldName, *old.Spec.Replicas, desired, desired+1)
 	for deadline := time.Now().Add(u.timeout); *next.Spec.Replicas != desired || *old.Spec.Replicas != 0; {
 		moved := false
 		if n := scaleUpTarget(*old.Spec.Replicas, *next.Spec.Replicas, desired); n != *next.Spec.Replicas {
 			moved = true
-			if err := u.scale(ctx, to, *next.Spec.Replicas, n); err != nil {
+			if err := u.scale(ctx, nextName, *next.Spec.Replicas, n); err != nil {
 				return err
 			}
 			if err := pause(ctx, u.period); err != nil {
 				return err
 			}
 		}
-		if old, next, err = u.getControllers(ctx, from, to); err != nil {
+		if old, next, err = u.getControllers(ctx, oldName, nextName); err != nil {
 			return err
 		}
 		if n := scaleDownTarget(*old.Spec.Replicas, *next.Spec.Replicas, next.Status.AvailableReplicas, desired); n != *old.Spec.Replicas {
 			moved = true
-			if err := u.scale(ctx, from, *old.Spec.Replicas, n); err != nil {
+			if err := u.scale(ctx, oldName, *old.Spec.Replicas, n); err != nil {
 				return err
 			}
 		}
@@ -59,18 +62,18 @@ func (u *rollingUpdate) roll(ctx context.Context, from, to string) error {
 			deadline = time.Now().Add(u.timeout)
 		case time.Now().After(deadline):
 			return fmt.Errorf("the update of %s to %s made no progress for %s, and %d of %d pods are available: check the pods, then run the same command to resume, or use --rollback",
-				from, to, u.timeout, next.Status.AvailableReplicas, *next.Spec.Replicas)
+				oldName, nextName, u.timeout, next.Status.AvailableReplicas, *next.Spec.Replicas)
 		default:
 			if err := pause(ctx, u.interval); err != nil {
 				return err
 			}
 		}
-		if old, next, err = u.getControllers(ctx, from, to); err != nil {
+		if old, next, err = u.getControllers(ctx, oldName, nextName); err != nil {
 			return err
 		}
 	}
-	return u.waitFor(ctx, fmt.Sprintf("the pods of %s", to), func() (bool, error) {
-		next, err := u.controllers.Get(ctx, to, metav1.GetOptions{})
+	return u.waitFor(ctx, fmt.Sprintf("the pods of %s", nextName), func() (bool, error) {
+		next, err := u.controllers.Get(ctx, nextName, metav1.GetOptions{})
 		return err == nil && next.Status.AvailableReplicas >= desired, err
 	})
 }
@@ -91,62 +94,62 @@ func scaleDownTarget(old, next, available, desired int32) int32 {
 	return max(0, min(old, desired-available))
 }
 
-func (u *rollingUpdate) getControllers(ctx context.Context, from, to string) (old, next *corev1.ReplicationController, err error) {
-	if old, err = u.controllers.Get(ctx, from, metav1.GetOptions{}); err != nil {
+func (u *rollingUpdate) getControllers(ctx context.Context, oldName, nextName string) (old, next *corev1.ReplicationController, err error) {
+	if old, err = u.controllers.Get(ctx, oldName, metav1.GetOptions{}); err != nil {
 		return nil, nil, err
 	}
-	next, err = u.controllers.Get(ctx, to, metav1.GetOptions{})
+	next, err = u.controllers.Get(ctx, nextName, metav1.GetOptions{})
 	return old, next, err
 }
 
 // scale sets a controller's replicas and waits until its status matches.
-func (u *rollingUpdate) scale(ctx context.Context, name string, was, is int32) error {
-	way := "up"
-	if is < was {
-		way = "down"
+func (u *rollingUpdate) scale(ctx context.Context, name string, current, target int32) error {
+	direction := "up"
+	if target < current {
+		direction = "down"
 	}
-	fmt.Fprintf(u.out, "Scaling %s %s to %d\n", name, way, is)
+	fmt.Fprintf(u.out, "Scaling %s %s to %d\n", name, direction, target)
 	scaled, err := u.controllers.Modify(ctx, name, func(rc *corev1.ReplicationController) error {
-		rc.Spec.Replicas = &is
+		rc.Spec.Replicas = &target
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	return u.waitFor(ctx, fmt.Sprintf("replicationcontroller %s to have %d pods", name, is), func() (bool, error) {
+	return u.waitFor(ctx, fmt.Sprintf("replicationcontroller %s to have %d pods", name, target), func() (bool, error) {
 		rc, err := u.controllers.Get(ctx, name, metav1.GetOptions{})
-		return err == nil && rc.Status.ObservedGeneration >= scaled.Generation && rc.Status.Replicas == is, err
+		return err == nil && rc.Status.ObservedGeneration >= scaled.Generation && rc.Status.Replicas == target, err
 	})
 }
 
 // finish deletes the old controller, which has no pods any more.
-func (u *rollingUpdate) finish(ctx context.Context, from, to string) error {
-	if err := u.clearAnnotations(ctx, to); err != nil {
+func (u *rollingUpdate) finish(ctx context.Context, oldName, nextName string) error {
+	if err := u.clearAnnotations(ctx, nextName); err != nil {
 		return err
 	}
-	fmt.Fprintf(u.out, "Update succeeded. Deleting %s\n", from)
-	if err := u.controllers.Delete(ctx, from, metav1.DeleteOptions{}); err != nil {
+	fmt.Fprintf(u.out, "Update succeeded. Deleting %s\n", oldName)
+	if err := u.controllers.Delete(ctx, oldName, metav1.DeleteOptions{}); err != nil {
 		return err
 	}
-	fmt.Fprintf(u.out, "replicationcontroller/%s rolling updated\n", to)
+	fmt.Fprintf(u.out, "replicationcontroller/%s rolling updated\n", nextName)
 	return nil
 }
 
 // beginRename stores the new spec in an annotation of the old controller, then calls rename. An
 // interrupted command can then resume even if the new controller is already deleted.
-func (u *rollingUpdate) beginRename(ctx context.Context, from, to string) error {
-	next, err := u.controllers.Get(ctx, to, metav1.GetOptions{})
+func (u *rollingUpdate) beginRename(ctx context.Context, oldName, nextName string) error {
+	next, err := u.controllers.Get(ctx, nextName, metav1.GetOptions{})
 	if err != nil {
 		return err
 	}
 	spec, err := json.Marshal(next.Spec)
 	if err != nil {
-		return fmt.Errorf("record the new spec of %s: %w", from, err)
+		return fmt.Errorf("record the new spec of %s: %w", oldName, err)
 	}
-	if err := u.annotate(ctx, from, map[string]string{pendingSpec: string(spec), nextController: to}); err != nil {
+	if err := u.annotate(ctx, oldName, map[string]string{pendingSpecAnnotation: string(spec), nextControllerAnnotation: nextName}); err != nil {
 		return err
 	}
-	old, err := u.controllers.Get(ctx, from, metav1.GetOptions{})
+	old, err := u.controllers.Get(ctx, oldName, metav1.GetOptions{})
 	if err != nil {
 		return err
 	}
@@ -157,13 +160,13 @@ func (u *rollingUpdate) beginRename(ctx context.Context, from, to string) error 
 // adopts them.
 func (u *rollingUpdate) rename(ctx context.Context, old *corev1.ReplicationController) error {
 	var spec corev1.ReplicationControllerSpec
-	if err := json.Unmarshal([]byte(old.Annotations[pendingSpec]), &spec); err != nil {
-		return fmt.Errorf("the annotation %s of replicationcontroller %s: %w", pendingSpec, old.Name, err)
+	if err := json.Unmarshal([]byte(old.Annotations[pendingSpecAnnotation]), &spec); err != nil {
+		return fmt.Errorf("the annotation %s of replicationcontroller %s: %w", pendingSpecAnnotation, old.Name, err)
 	}
 	if spec.Template == nil || !slices.ContainsFunc(spec.Template.Spec.Containers, func(c corev1.Container) bool { return c.Image == u.image }) {
 		return fmt.Errorf("an update of %s to another image is complete except for the rename: run that update's command again, then this one", old.Name)
 	}
-	next := old.Annotations[nextController]
+	next := old.Annotations[nextControllerAnnotation]
 	fmt.Fprintf(u.out, "Update succeeded. Renaming %s to %s\n", next, old.Name)
 	err := u.controllers.Delete(ctx, next, metav1.DeleteOptions{PropagationPolicy: new(metav1.DeletePropagationOrphan)})
 	if err != nil && !errors.Is(err, sdk.ErrNotFound) {
@@ -190,7 +193,7 @@ func (u *rollingUpdate) rename(ctx context.Context, old *corev1.ReplicationContr
 }
 
 func deleteUpdateAnnotations(rc *corev1.ReplicationController) {
-	for _, a := range []string{sourceID, desiredReplicas, originalReplicas, nextController, pendingSpec} {
+	for _, a := range []string{sourceIDAnnotation, desiredReplicasAnnotation, originalReplicasAnnotation, nextControllerAnnotation, pendingSpecAnnotation} {
 		delete(rc.Annotations, a)
 	}
 }
@@ -212,9 +215,9 @@ func (u *rollingUpdate) annotate(ctx context.Context, name string, annotations m
 }
 
 // waitFor polls a condition until u.timeout. what describes the condition in the error.
-func (u *rollingUpdate) waitFor(ctx context.Context, what string, is func() (bool, error)) error {
+func (u *rollingUpdate) waitFor(ctx context.Context, what string, condition func() (bool, error)) error {
 	for deadline := time.Now().Add(u.timeout); ; {
-		if yes, err := is(); yes || err != nil {
+		if met, err := condition(); met || err != nil {
 			return err
 		}
 		if time.Now().After(deadline) {

@@ -26,20 +26,20 @@ import (
 )
 
 // These annotations let an interrupted update resume. The first four are those of kubectl up to 1.17.
-// pendingSpec holds the new spec on the old controller during the final rename.
+// pendingSpecAnnotation holds the new spec on the old controller during the final rename.
 const (
-	sourceID         = "kubectl.kubernetes.io/update-source-id"
-	desiredReplicas  = "kubectl.kubernetes.io/desired-replicas"
-	originalReplicas = "kubectl.kubernetes.io/original-replicas"
-	nextController   = "kubectl.kubernetes.io/next-controller-id"
-	pendingSpec      = "troupe.sh/rolling-update-becomes"
+	sourceIDAnnotation         = "kubectl.kubernetes.io/update-source-id"
+	desiredReplicasAnnotation  = "kubectl.kubernetes.io/desired-replicas"
+	originalReplicasAnnotation = "kubectl.kubernetes.io/original-replicas"
+	nextControllerAnnotation   = "kubectl.kubernetes.io/next-controller-id"
+	pendingSpecAnnotation      = "troupe.sh/rolling-update-becomes"
 )
 
 // rollingUpdate replaces one replication controller by another, a pod at a time.
 type rollingUpdate struct {
-	file, image, container, pullPolicy, key string
-	rollback                                bool
-	period, interval, timeout               time.Duration
+	file, image, container, pullPolicy, labelKey string
+	rollback                                     bool
+	period, interval, timeout                    time.Duration
 
 	controllers sdk.Objects[*corev1.ReplicationController]
 	pods        sdk.Objects[*corev1.Pod]
@@ -76,7 +76,7 @@ func NewRollingUpdate(a *connection.Agent, f cmdutil.Factory, streams genericioo
 			troupe rolling-update web-v1 web-v2 --rollback`),
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := u.check(len(args)); err != nil {
+			if err := u.validateFlags(len(args)); err != nil {
 				return err
 			}
 			namespace, enforce, err := f.ToRawKubeConfigLoader().Namespace()
@@ -108,7 +108,7 @@ func NewRollingUpdate(a *connection.Agent, f cmdutil.Factory, streams genericioo
 	flags.StringVar(&u.image, "image", "", "Container image for the new ReplicationController")
 	flags.StringVar(&u.container, "container", "", "With --image: the container to update, if the pods have several")
 	flags.StringVar(&u.pullPolicy, "image-pull-policy", "", "Pull policy for the new image; required if --image is the image that the pods already use")
-	flags.StringVar(&u.key, "deployment-label-key", "deployment", "With --image: the label key that distinguishes old pods from new pods")
+	flags.StringVar(&u.labelKey, "deployment-label-key", "deployment", "With --image: the label key that distinguishes old pods from new pods")
 	flags.BoolVar(&u.rollback, "rollback", false, "Roll back an update that is in progress")
 	flags.DurationVar(&u.period, "update-period", time.Minute, "Time to wait between steps of the update")
 	flags.DurationVar(&u.interval, "poll-interval", 3*time.Second, "Time between checks of whether a step is complete")
@@ -116,19 +116,19 @@ func NewRollingUpdate(a *connection.Agent, f cmdutil.Factory, streams genericioo
 	return cmd
 }
 
-func (u *rollingUpdate) check(names int) error {
-	ways := 0
+func (u *rollingUpdate) validateFlags(argCount int) error {
+	modes := 0
 	for _, given := range []bool{u.file != "", u.image != "", u.rollback} {
 		if given {
-			ways++
+			modes++
 		}
 	}
 	switch {
-	case ways != 1:
+	case modes != 1:
 		return errors.New("rolling-update: specify exactly one of --filename, --image and --rollback")
-	case u.file != "" && names > 1:
+	case u.file != "" && argCount > 1:
 		return errors.New("rolling-update: with --filename, the new controller's name comes from the file")
-	case u.key == "":
+	case u.labelKey == "":
 		return errors.New("rolling-update: --deployment-label-key is empty")
 	case u.interval <= 0:
 		return fmt.Errorf("rolling-update: --poll-interval %s must be greater than 0", u.interval)
@@ -154,12 +154,13 @@ func readController(f cmdutil.Factory, file, namespace string, enforce bool) (*c
 }
 
 // run starts, resumes or rolls back an update.
+// wanted is the controller from --filename, or nil.
 func (u *rollingUpdate) run(ctx context.Context, oldName, newName string, wanted *corev1.ReplicationController) error {
 	old, err := u.controllers.Get(ctx, oldName, metav1.GetOptions{})
 	if err != nil {
 		return err
 	}
-	if old.Annotations[pendingSpec] != "" { // only the rename remains
+	if old.Annotations[pendingSpecAnnotation] != "" { // only the rename remains
 		return u.rename(ctx, old)
 	}
 	name := newName
@@ -167,7 +168,7 @@ func (u *rollingUpdate) run(ctx context.Context, oldName, newName string, wanted
 	case wanted != nil:
 		name = wanted.Name
 	case name == "":
-		name = old.Annotations[nextController]
+		name = old.Annotations[nextControllerAnnotation]
 	}
 	if name == oldName {
 		return fmt.Errorf("the new controller has the same name as the old one, %s: choose another name", oldName)
@@ -182,7 +183,7 @@ func (u *rollingUpdate) run(ctx context.Context, oldName, newName string, wanted
 		}
 	}
 	source := fmt.Sprintf("%s:%s", old.Name, old.UID)
-	if next != nil && next.Annotations[sourceID] != source { // this also protects it from a rollback
+	if next != nil && next.Annotations[sourceIDAnnotation] != source { // this also protects it from a rollback
 		return fmt.Errorf("replicationcontroller %s exists and is not an update of %s: choose another name, or delete it", next.Name, old.Name)
 	}
 	if u.rollback {
@@ -218,7 +219,7 @@ func (u *rollingUpdate) run(ctx context.Context, oldName, newName string, wanted
 
 // rollBack runs the update in reverse, up to the old controller's original replica count.
 func (u *rollingUpdate) rollBack(ctx context.Context, old, next *corev1.ReplicationController, name string) error {
-	original, err := strconv.Atoi(old.Annotations[originalReplicas])
+	original, err := strconv.Atoi(old.Annotations[originalReplicasAnnotation])
 	switch {
 	case next == nil && name == "":
 		return fmt.Errorf("no update of %s is in progress", old.Name)
@@ -228,7 +229,7 @@ func (u *rollingUpdate) rollBack(ctx context.Context, old, next *corev1.Replicat
 		return fmt.Errorf("no update of %s to %s is in progress: the original replica count is not recorded", old.Name, next.Name)
 	}
 	fmt.Fprintf(u.out, "Setting %q replicas to %d\n", old.Name, original)
-	if err := u.annotate(ctx, old.Name, map[string]string{desiredReplicas: strconv.Itoa(original)}); err != nil {
+	if err := u.annotate(ctx, old.Name, map[string]string{desiredReplicasAnnotation: strconv.Itoa(original)}); err != nil {
 		return err
 	}
 	if err := u.roll(ctx, next.Name, old.Name); err != nil {
@@ -241,36 +242,37 @@ func (u *rollingUpdate) rollBack(ctx context.Context, old, next *corev1.Replicat
 func (u *rollingUpdate) withImage(old, next *corev1.ReplicationController, name string) (*corev1.ReplicationController, error) {
 	rc := &corev1.ReplicationController{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: old.Namespace, Labels: old.Labels}, Spec: *old.Spec.DeepCopy()}
 	containers := rc.Spec.Template.Spec.Containers
-	at := 0
+	index := 0
 	if u.container != "" {
-		at = slices.IndexFunc(containers, func(c corev1.Container) bool { return c.Name == u.container })
+		index = slices.IndexFunc(containers, func(c corev1.Container) bool { return c.Name == u.container })
 	} else if len(containers) > 1 {
 		return nil, fmt.Errorf("the pods of %s have %d containers: specify one with --container", old.Name, len(containers))
 	}
-	if at < 0 {
+	if index < 0 {
 		return nil, fmt.Errorf("the pods of %s have no container %s", old.Name, u.container)
 	}
 	if next != nil {
-		if had := next.Spec.Template.Spec.Containers[at].Image; had != u.image {
-			return nil, fmt.Errorf("an update of %s to the image %s is in progress: resume it with --image=%s, or use --rollback", old.Name, had, had)
+		if pendingImage := next.Spec.Template.Spec.Containers[index].Image; pendingImage != u.image {
+			return nil, fmt.Errorf("an update of %s to the image %s is in progress: resume it with --image=%s, or use --rollback", old.Name, pendingImage, pendingImage)
 		}
 		return next, nil
 	}
-	if containers[at].Image == u.image && u.pullPolicy == "" {
+	if containers[index].Image == u.image && u.pullPolicy == "" {
 		return nil, fmt.Errorf("the pods of %s already use the image %s: specify --image-pull-policy to replace them anyway", old.Name, u.image)
 	}
-	containers[at].Image = u.image
+	containers[index].Image = u.image
 	if u.pullPolicy != "" {
-		containers[at].ImagePullPolicy = corev1.PullPolicy(u.pullPolicy)
+		containers[index].ImagePullPolicy = corev1.PullPolicy(u.pullPolicy)
 	}
 	hash := fingerprint(old.ResourceVersion, rc.Spec.Template)
 	if rc.Name == "" {
 		rc.Name = old.Name + "-" + hash
 	}
-	rc.Spec.Selector[u.key], rc.Spec.Template.Labels[u.key] = hash, hash
+	rc.Spec.Selector[u.labelKey], rc.Spec.Template.Labels[u.labelKey] = hash, hash
 	return rc, nil
 }
 
+// fingerprint returns a short hash for use in a name or a label value.
 func fingerprint(version string, template *corev1.PodTemplateSpec) string {
 	sum := fnv.New32a()
 	fmt.Fprint(sum, version)
@@ -280,18 +282,18 @@ func fingerprint(version string, template *corev1.PodTemplateSpec) string {
 	return strconv.FormatUint(uint64(sum.Sum32()), 36)
 }
 
-// labelOldController adds the label u.key to the old controller's template, pods and selector, so that
+// labelOldController adds the label u.labelKey to the old controller's template, pods and selector, so that
 // it does not select the new pods. It also records the new controller's name.
 func (u *rollingUpdate) labelOldController(ctx context.Context, old *corev1.ReplicationController, next string) (*corev1.ReplicationController, error) {
 	value := fingerprint(string(old.UID), &corev1.PodTemplateSpec{}) + "-orig" // the same at each attempt
 	old, err := u.controllers.Modify(ctx, old.Name, func(rc *corev1.ReplicationController) error {
-		rc.Annotations = labels.Merge(rc.Annotations, map[string]string{nextController: next})
-		if rc.Spec.Selector[u.key] == "" { // first the template, so that new pods have it
-			rc.Spec.Template.Labels = labels.Merge(rc.Spec.Template.Labels, map[string]string{u.key: value})
+		rc.Annotations = labels.Merge(rc.Annotations, map[string]string{nextControllerAnnotation: next})
+		if rc.Spec.Selector[u.labelKey] == "" { // first the template, so that new pods have it
+			rc.Spec.Template.Labels = labels.Merge(rc.Spec.Template.Labels, map[string]string{u.labelKey: value})
 		}
 		return nil
 	})
-	if err != nil || old.Spec.Selector[u.key] != "" {
+	if err != nil || old.Spec.Selector[u.labelKey] != "" {
 		return old, err
 	}
 	if err := u.waitFor(ctx, fmt.Sprintf("replicationcontroller %s to use its new template", old.Name), func() (bool, error) {
@@ -309,14 +311,14 @@ func (u *rollingUpdate) labelOldController(ctx context.Context, old *corev1.Repl
 			continue
 		}
 		if _, err := u.pods.Modify(ctx, pod.Name, func(p *corev1.Pod) error {
-			p.Labels = labels.Merge(p.Labels, map[string]string{u.key: value})
+			p.Labels = labels.Merge(p.Labels, map[string]string{u.labelKey: value})
 			return nil
 		}); err != nil && !errors.Is(err, sdk.ErrNotFound) {
 			return nil, err
 		}
 	}
 	return u.controllers.Modify(ctx, old.Name, func(rc *corev1.ReplicationController) error {
-		rc.Spec.Selector = labels.Merge(rc.Spec.Selector, map[string]string{u.key: value})
+		rc.Spec.Selector = labels.Merge(rc.Spec.Selector, map[string]string{u.labelKey: value})
 		return nil
 	})
 }
@@ -331,7 +333,7 @@ func (u *rollingUpdate) create(ctx context.Context, old, wanted *corev1.Replicat
 		desired = *wanted.Spec.Replicas
 	}
 	next := wanted.DeepCopy()
-	next.Annotations = labels.Merge(next.Annotations, map[string]string{desiredReplicas: strconv.Itoa(int(desired)), sourceID: source})
+	next.Annotations = labels.Merge(next.Annotations, map[string]string{desiredReplicasAnnotation: strconv.Itoa(int(desired)), sourceIDAnnotation: source})
 	next.Spec.Replicas = new(int32)
 	return u.controllers.Create(ctx, next, metav1.CreateOptions{})
 }

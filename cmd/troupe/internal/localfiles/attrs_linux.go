@@ -10,12 +10,13 @@ import (
 	"github.com/troupe-sh/troupe/internal/volumetar"
 )
 
-// unreadable describes the metadata that Scan cannot read on this platform.
-const unreadable = ""
+// metadataWarning describes the metadata that Scan cannot read on this platform. Linux has none.
+const metadataWarning = ""
 
 // attrMax is the kernel's limit for an attribute, and for the list of their names.
 const attrMax = 64 << 10
 
+// readAttrs returns a file's extended attributes, except its SELinux label. It follows no symbolic link.
 func readAttrs(path string) (map[string]string, error) {
 	if n, err := unix.Llistxattr(path, nil); n == 0 || errors.Is(err, unix.ENOTSUP) {
 		return nil, nil

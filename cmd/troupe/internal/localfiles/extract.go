@@ -90,7 +90,7 @@ type extractor struct {
 	warnings    *volumetar.Warnings
 }
 
-const useArchive = " (a .tar file keeps them)"
+const archiveHint = " (a .tar file keeps them)"
 
 func (x *extractor) extract(ctx context.Context, r *volumetar.Reader) error {
 	for {
@@ -138,12 +138,12 @@ func (x *extractor) create(ctx context.Context, r *volumetar.Reader, e volumetar
 		err = x.writeFile(ctx, r, name, e.Size)
 	case volumetar.Symlink:
 		if err = os.Symlink(e.Target, name); err != nil && runtime.GOOS == "windows" {
-			x.warnings.Add("symbolic links were skipped, because they need Developer Mode"+useArchive, e.Path)
+			x.warnings.Add("symbolic links were skipped, because they need Developer Mode"+archiveHint, e.Path)
 			return nil
 		}
 	default:
 		if err = makeFIFO(name); errors.Is(err, errors.ErrUnsupported) {
-			x.warnings.Add("named pipes were skipped"+useArchive, e.Path)
+			x.warnings.Add("named pipes were skipped"+archiveHint, e.Path)
 			return nil
 		}
 	}
@@ -174,19 +174,19 @@ func (x *extractor) writeFile(ctx context.Context, r *volumetar.Reader, name str
 
 func (x *extractor) setMetadata(name string, e volumetar.Entry) {
 	if os.Lchown(name, int(e.UID), int(e.GID)) != nil { // first, because it clears setuid bits and capabilities
-		x.warnings.Add("owners were not kept, because that needs root on Linux or macOS"+useArchive, e.Path)
+		x.warnings.Add("owners were not kept, because that needs root on Linux or macOS"+archiveHint, e.Path)
 		if e.Type != volumetar.Directory {
 			e.Mode &^= volumetar.Setuid | volumetar.Setgid // they would apply to this user
 		}
 	}
 	if writeAttrs(name, e.Attrs) != nil {
-		x.warnings.Add("extended attributes were not kept, because that needs Linux, a file system that has them and for some root"+useArchive, e.Path)
+		x.warnings.Add("extended attributes were not kept, because that needs Linux, a file system that has them and for some root"+archiveHint, e.Path)
 	}
 	var err error
 	if e.Type != volumetar.Symlink {
 		err = os.Chmod(name, e.FileMode())
 	}
 	if errors.Join(err, setModified(name, e)) != nil || runtime.GOOS == "windows" {
-		x.warnings.Add("modes or times were not kept"+useArchive, e.Path)
+		x.warnings.Add("modes or times were not kept"+archiveHint, e.Path)
 	}
 }

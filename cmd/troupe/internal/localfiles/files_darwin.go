@@ -1,3 +1,4 @@
 package localfiles
 
-const unreadable = "the ACLs and extended attributes of macOS are not imported, and the files keep their numeric macOS owners"
+// metadataWarning tells the user what is lost when a macOS directory is imported into a volume.
+const metadataWarning = "the ACLs and extended attributes of macOS are not imported, and the files keep their numeric macOS owners"

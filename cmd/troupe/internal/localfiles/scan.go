@@ -48,8 +48,8 @@ func Scan(ctx context.Context, dir string, warnings *volumetar.Warnings) (*Direc
 	if err != nil {
 		return nil, err
 	}
-	if unreadable != "" {
-		warnings.Add(unreadable, dir)
+	if metadataWarning != "" {
+		warnings.Add(metadataWarning, dir)
 	}
 	d, firstNames := &Directory{root: root, warnings: warnings}, map[inode]string{}
 	err = filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
@@ -75,7 +75,7 @@ func Scan(ctx context.Context, dir string, warnings *volumetar.Warnings) (*Direc
 		d.files = append(d.files, file{e, s.inode})
 		return err
 	})
-	return d, explainRead(err)
+	return d, withPermissionHint(err)
 }
 
 func entryOf(root, path string, info fs.FileInfo, s stat) (e volumetar.Entry, err error) {
@@ -85,7 +85,7 @@ func entryOf(root, path string, info fs.FileInfo, s stat) (e volumetar.Entry, er
 	}
 	e = volumetar.Entry{Path: filepath.ToSlash(relative), Mode: volumetar.ModeOf(info.Mode()), UID: s.uid, GID: s.gid, Size: info.Size(), Modified: info.ModTime()}
 	switch info.Mode().Type() {
-	case 0:
+	case 0: // a regular file has no type bits
 		e.Type = volumetar.File
 	case fs.ModeDir:
 		e.Type = volumetar.Directory
@@ -111,16 +111,16 @@ func (d *Directory) Write(out io.Writer) error {
 	w := volumetar.NewWriter(out, d.warnings)
 	for _, f := range d.files {
 		path := filepath.Join(d.root, filepath.FromSlash(f.Path))
-		if err := add(w, f, path); errors.Is(err, volumetar.ErrChanged) || errors.Is(err, fs.ErrNotExist) {
+		if err := addToArchive(w, f, path); errors.Is(err, volumetar.ErrChanged) || errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("%s changed during the import: stop the application that writes to it, and import again", path)
 		} else if err != nil {
-			return explainRead(err)
+			return withPermissionHint(err)
 		}
 	}
 	return w.Close()
 }
 
-func add(w *volumetar.Writer, scanned file, path string) error {
+func addToArchive(w *volumetar.Writer, scanned file, path string) error {
 	if scanned.Type != volumetar.File {
 		return w.Add(scanned.Entry)
 	}
@@ -141,7 +141,7 @@ func add(w *volumetar.Writer, scanned file, path string) error {
 	return w.AddFile(scanned.Entry, f)
 }
 
-func explainRead(err error) error {
+func withPermissionHint(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("%w: run the command as root, or pipe \"sudo tar -C DIRECTORY -cS --xattrs .\" into it", err)
 	}

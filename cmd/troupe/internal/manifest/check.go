@@ -114,7 +114,7 @@ func check(cmd *cobra.Command, files resource.FilenameOptions, stdin io.Reader) 
 	trouped.Stdin = bytes.NewReader(request)
 	printed, err := trouped.Output()
 	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && len(exit.Stderr) > 0 {
-		if bytes.Contains(exit.Stderr, []byte("takes flags only")) {
+		if bytes.Contains(exit.Stderr, []byte("takes flags only")) { // the error of a trouped without this subcommand
 			return nil, fmt.Errorf("%s is older than this CLI, and cannot check manifests: upgrade it", trouped.Path)
 		}
 		return nil, errors.New(strings.TrimPrefix(strings.TrimSpace(string(exit.Stderr)), "trouped: "))

@@ -30,7 +30,7 @@ type AgentFlags struct {
 func AddAgentFlags(flags *pflag.FlagSet, only ...string) *AgentFlags {
 	f := &AgentFlags{flags: pflag.NewFlagSet("trouped", pflag.ContinueOnError), config: *config.Default()}
 	config.AddFlags(f.flags, &f.config, "socket") // omit --socket, which is a global flag
-	defaults.Unset(&f.config)
+	defaults.Unset(&f.config)                     // clears the pod and Service CIDRs, so that resolve can tell if they were specified
 	f.flags.StringVar(&f.file, "config", "", "Agent configuration file (YAML); flags override it, and \"troupe config schema\" lists its keys")
 	f.flags.VisitAll(func(fl *pflag.Flag) {
 		if len(only) == 0 || fl.Name == "config" || slices.Contains(only, fl.Name) {
@@ -50,11 +50,12 @@ func (f *AgentFlags) complete(socket string) error {
 
 // resolve completes the configuration with the name and the ranges that the agent will use.
 func (f *AgentFlags) resolve() error {
-	last, _, _ := f.config.Dirs().Read() // the agent and "troupe doctor" report a damaged file
-	defaults.Apply(&f.config, last)
+	saved, _, _ := f.config.Dirs().Read() // the agent and "troupe doctor" report a damaged file
+	defaults.Apply(&f.config, saved)
 	return f.config.Complete()
 }
 
+// load reads the configuration file. That overwrites the values of flags, so load then sets them again.
 func (f *AgentFlags) load(socket string) error {
 	given := changedFlags(f.flags)
 	if f.file != "" {
@@ -86,14 +87,14 @@ func (f *AgentFlags) locate(socket string) error {
 		return err
 	}
 	bothDirsSet := f.config.DataDir != "" && f.config.RunDir != ""
-	dirs, at, findErr := agentdirs.Find(f.config.Dirs(), f.config.Socket)
+	dirs, foundSocket, findErr := agentdirs.Find(f.config.Dirs(), f.config.Socket)
 	if findErr != nil && !errors.Is(findErr, agentdirs.ErrElsewhere) {
 		return findErr
 	}
 	if bothDirsSet && !f.flags.Changed("socket") { // explicit directories take precedence over an unknown TROUPE_SOCKET
 		findErr = nil
 	}
-	f.config.Socket = at
+	f.config.Socket = foundSocket
 	if err := errors.Join(f.flags.Set("data-dir", dirs.Data), f.flags.Set("run-dir", dirs.Run), f.resolve()); err != nil {
 		return err
 	}
@@ -110,8 +111,8 @@ func (f *AgentFlags) completeForStart(socket string) error {
 	if findErr != nil && !errors.Is(findErr, agentdirs.ErrElsewhere) {
 		return findErr
 	}
-	last, _, err := f.config.Dirs().Read()
-	if err != nil || last.Socket == "" { // no previous agent, or it recorded no socket
+	saved, _, err := f.config.Dirs().Read()
+	if err != nil || saved.Socket == "" { // no previous agent, or it recorded no socket
 		return err
 	}
 	if findErr != nil { // only a stopped agent can move to another socket
@@ -119,13 +120,13 @@ func (f *AgentFlags) completeForStart(socket string) error {
 			return errors.Join(err, findErr)
 		}
 	}
-	for flag, was := range map[string]string{
-		"name": last.Node, "containerd-namespace": last.ContainerdNamespace, "cgroup-parent": last.CgroupParent,
-		"pod-cidr": last.PodCIDR, "service-cidr": last.ServiceCIDR,
-		"cluster-domain": cmp.Or(last.ClusterDomain, f.config.ClusterDomain),
+	for flag, savedValue := range map[string]string{
+		"name": saved.Node, "containerd-namespace": saved.ContainerdNamespace, "cgroup-parent": saved.CgroupParent,
+		"pod-cidr": saved.PodCIDR, "service-cidr": saved.ServiceCIDR,
+		"cluster-domain": cmp.Or(saved.ClusterDomain, f.config.ClusterDomain),
 	} {
 		if !f.flags.Changed(flag) {
-			if err := f.flags.Set(flag, was); err != nil {
+			if err := f.flags.Set(flag, savedValue); err != nil {
 				return err
 			}
 		}

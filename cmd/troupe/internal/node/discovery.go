@@ -50,7 +50,7 @@ func consulAddress(dirs agentdirs.Dirs) (string, error) {
 	return "", nil
 }
 
-// consulFailure returns the text of the agent's ConsulFailing observation, or "".
+// consulFailure returns the message of the ConsulFailing problem that the agent reports, or "".
 func consulFailure(ctx context.Context, socket string) (string, error) {
 	conn, err := grpc.NewClient("unix:"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {

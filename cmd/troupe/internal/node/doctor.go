@@ -62,19 +62,20 @@ func NewDoctor(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 		if err := f.locate(explicitSocket(cmd, a)); err != nil && !errors.Is(err, agentdirs.ErrElsewhere) { // the socket may be for an agent that has never run
 			return err
 		}
-		s := f.subject()
+		s := f.doctorSubject()
 		a.Socket = s.Socket
 		// Wait for an agent that the keeper is restarting, rather than report it as missing.
 		starting, cancel := context.WithTimeout(cmd.Context(), checkTimeout)
 		_, _ = runningAgent(starting, s.Dirs) // Examine reports any problem
 		cancel()
-		found := doctor.Examine(cmd.Context(), doctor.Machine{Ask: func(ctx context.Context, s doctor.Subject) (out doctor.Agent, err error) {
+		// doctor.Machine probes this host, and calls Ask for the status of the running agent.
+		findings := doctor.Examine(cmd.Context(), doctor.Machine{Ask: func(ctx context.Context, s doctor.Subject) (out doctor.Agent, err error) {
 			return agentStatus(ctx, a, s)
 		}}, s)
-		if err := printFindings(streams.Out, format, found); err != nil {
+		if err := printFindings(streams.Out, format, findings); err != nil {
 			return err
 		}
-		if !doctor.Fit(found) {
+		if !doctor.Fit(findings) { // a check has failed
 			return cmdutil.ErrExit
 		}
 		return nil
@@ -82,22 +83,22 @@ func NewDoctor(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 	return cmd
 }
 
-// subject describes the agent of the completed flags. What it was last started with counts,
-// unless a flag or the file specifies otherwise.
-func (f *AgentFlags) subject() doctor.Subject {
+// doctorSubject returns the agent settings that the checks examine. The settings of the agent's last
+// start apply, unless a flag or the configuration file overrides them.
+func (f *AgentFlags) doctorSubject() doctor.Subject {
 	c := f.config
 	s := doctor.Subject{Dirs: c.Dirs(), Socket: c.Socket, Name: c.Name, Containerd: c.Containerd, Version: build.Version()}
-	last, known, _ := s.Dirs.Read() // the data check reports a damaged file
-	s.Network = clusternet.Options{Pods6: last.PodCIDR6, Services6: last.ServiceCIDR6, CNI: c.PodNetwork == config.CNINetwork || c.PodNetwork == "" && last.CNI}
+	saved, hasSaved, _ := s.Dirs.Read() // the data check reports a damaged file
+	s.Network = clusternet.Options{Pods6: saved.PodCIDR6, Services6: saved.ServiceCIDR6, CNI: c.PodNetwork == config.CNINetwork || c.PodNetwork == "" && saved.CNI}
 	s.SetRanges(c.PodCIDR, c.ServiceCIDR)
 	switch {
 	case s.Dirs.IsMember():
 		s.Role = doctor.Member
-	case known:
+	case hasSaved:
 		s.Role = doctor.SingleNode
 	}
-	if known && s.Containerd == "" {
-		s.Containerd, s.Private = last.Containerd, last.PrivateContainerd
+	if hasSaved && s.Containerd == "" {
+		s.Containerd, s.Private = saved.Containerd, saved.PrivateContainerd
 	}
 	setting := func(flag, given, recorded string) string {
 		if f.file != "" || f.flags.Changed(flag) {
@@ -105,9 +106,9 @@ func (f *AgentFlags) subject() doctor.Subject {
 		}
 		return cmp.Or(recorded, given)
 	}
-	s.Domain = setting("cluster-domain", c.ClusterDomain, last.ClusterDomain)
-	s.CNIConfDir, s.CNIBinDir = setting("cni-conf-dir", c.CNI.ConfDir, last.CNIConfDir), setting("cni-bin-dir", c.CNI.BinDir, last.CNIBinDir)
-	s.CNIChain = setting("cni-chain", c.CNI.Chain, last.CNIChain)
+	s.Domain = setting("cluster-domain", c.ClusterDomain, saved.ClusterDomain)
+	s.CNIConfDir, s.CNIBinDir = setting("cni-conf-dir", c.CNI.ConfDir, saved.CNIConfDir), setting("cni-bin-dir", c.CNI.BinDir, saved.CNIBinDir)
+	s.CNIChain = setting("cni-chain", c.CNI.Chain, saved.CNIChain)
 	running := config.Values{}
 	_ = running.Read(s.Dirs.RunningConfig()) // missing if no agent has run since the boot
 	s.ResolvConf = setting("resolv-conf", c.ResolvConf, running["resolvConf"])
@@ -134,12 +135,12 @@ func printFindings(w io.Writer, format string, all []doctor.Finding) error {
 func agentStatus(ctx context.Context, a *connection.Agent, s doctor.Subject) (out doctor.Agent, err error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	own, err := sdk.Dial(s.Socket)
+	agentClient, err := sdk.Dial(s.Socket)
 	if err != nil {
 		return out, err
 	}
-	defer own.Close()
-	v, err := own.Version(ctx)
+	defer agentClient.Close()
+	v, err := agentClient.Version(ctx)
 	if err != nil {
 		return out, err
 	}
@@ -165,7 +166,8 @@ func agentStatus(ctx context.Context, a *connection.Agent, s doctor.Subject) (ou
 	return out, nil
 }
 
-// clockSkew describes the skew that the agent has measured.
+// clockSkew describes the clock differences between nodes that the agent's clock actor has measured. It
+// returns "" if there are none or the query fails.
 func clockSkew(ctx context.Context, socket string) string {
 	conn, err := grpc.NewClient("unix:"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {

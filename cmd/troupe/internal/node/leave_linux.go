@@ -14,12 +14,12 @@ import (
 
 // localLeave implements "troupe leave" without a node name.
 type localLeave struct {
-	dirs    *AgentFlags
-	volumes volumeFlags
+	agentFlags *AgentFlags
+	volumes    volumeFlags
 }
 
 func (l *localLeave) addFlags(cmd *cobra.Command) {
-	l.dirs = AddAgentFlags(cmd.Flags(), "data-dir", "run-dir")
+	l.agentFlags = AddAgentFlags(cmd.Flags(), "data-dir", "run-dir")
 	l.volumes.add(cmd)
 }
 
@@ -31,7 +31,7 @@ func (l *localLeave) run(cmd *cobra.Command, a *connection.Agent, streams generi
 	if err := a.RestrictToHost(`"troupe leave" without a node name`); err != nil {
 		return err
 	}
-	d, err := newTakedown(l.dirs, explicitSocket(cmd, a), streams)
+	d, err := newTakedown(l.agentFlags, explicitSocket(cmd, a), streams)
 	if err == nil && o.purge {
 		err = d.applyVolumeFlags(l.volumes)
 	}

@@ -17,6 +17,8 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 )
 
+// Disaster recovery on a stopped agent. The journal is the Raft datastore, Troupe's counterpart of etcd.
+
 // NewRecover returns "troupe recover".
 func NewRecover(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var f *AgentFlags
@@ -40,7 +42,7 @@ func NewRecover(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 			if err := f.locate(explicitSocket(cmd, a)); err != nil {
 				return err
 			}
-			if taken, err := f.config.Dirs().Taken(); err != nil || taken {
+			if running, err := f.config.Dirs().Taken(); err != nil || running {
 				return errors.Join(err, fmt.Errorf("an agent is running on %s: stop it first, and make sure that the other servers are permanently lost", f.config.DataDir))
 			}
 			if err := RunOffline(cmd.Context(), f, streams, "--recover", fmt.Sprint("--force-new-cluster=", force)); err != nil {
@@ -73,27 +75,27 @@ func RunOffline(ctx context.Context, f *AgentFlags, streams genericiooptions.IOS
 // IsStopped reports whether the command addresses an agent of this host that has run before
 // and is stopped now. It locates the agent's directories in f.
 func IsStopped(cmd *cobra.Command, a *connection.Agent, f *AgentFlags) (bool, error) {
-	named := f.file != "" || f.flags.Changed("data-dir") || f.flags.Changed("run-dir")
-	remote := a.RemoteFlag()
-	if remote != "" && named {
-		return false, fmt.Errorf("--%s names a remote server, and --config, --data-dir and --run-dir name an agent on this host: give only one of them", remote)
+	dirsGiven := f.file != "" || f.flags.Changed("data-dir") || f.flags.Changed("run-dir")
+	remoteFlag := a.RemoteFlag()
+	if remoteFlag != "" && dirsGiven {
+		return false, fmt.Errorf("--%s names a remote server, and --config, --data-dir and --run-dir name an agent on this host: give only one of them", remoteFlag)
 	}
-	if !named && (remote != "" || os.Geteuid() != 0) {
+	if !dirsGiven && (remoteFlag != "" || os.Geteuid() != 0) {
 		return false, nil
 	}
 	if err := f.locate(explicitSocket(cmd, a)); err != nil {
-		if named {
+		if dirsGiven {
 			return false, err
 		}
 		return false, nil // the socket alone identifies the agent
 	}
-	if named {
+	if dirsGiven {
 		a.Socket = f.config.Socket
 	}
 	dirs := f.config.Dirs()
-	taken, err := dirs.Taken()
-	stopped := !taken && (named || exists(dirs.Lockfile()))
-	if err == nil && (named || stopped) {
+	running, err := dirs.Taken()
+	stopped := !running && (dirsGiven || exists(dirs.Lockfile()))
+	if err == nil && (dirsGiven || stopped) {
 		err = a.RestrictToHost("a restore to the agent's directories")
 	}
 	return stopped, err

@@ -65,7 +65,7 @@ func startService(ctx context.Context, a *connection.Agent, d agentdirs.Dirs, ve
 	if err != nil {
 		return fmt.Errorf("the troupe service has started, but: %w\n%s", err, serviceLog(ctx, started))
 	}
-	fmt.Fprintf(out, "service troupe started; %s\n", node.after(started))
+	fmt.Fprintf(out, "service troupe started; %s\n", node.stringWithElapsed(started))
 	return nil
 }
 

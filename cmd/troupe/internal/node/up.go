@@ -131,20 +131,23 @@ func NewUp(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Comma
 	return cmd
 }
 
+// run applies the flags to a running agent, or starts one: as the systemd service, detached, or in the
+// foreground. In the foreground, trouped replaces this process.
 func (u *upCommand) run(cmd *cobra.Command) (err error) {
 	f, socket := u.flags, explicitSocket(cmd, u.agent)
 	given := changedFlags(f.flags)
-	likeService := u.detach && u.restart && socket == ""
-	service := likeService && u.suitsService(given) && serviceInstalled(cmd.Context())
-	if service {
+	serviceCompatible := u.detach && u.restart && socket == ""
+	useService := serviceCompatible && u.flagsTargetService(given) && serviceInstalled(cmd.Context())
+	if useService {
 		f.file = serviceConfig
 	}
 	if cmd.Flags().Changed("restart") {
 		given["restart"] = strconv.FormatBool(u.restart)
 	}
-	invalid := f.completeForStart(socket)
-	if invalid != nil && !(u.detach && f.completeForRunningAgent()) {
-		return invalid
+	// Flags that are invalid alone may be valid together with those of a running agent.
+	flagsErr := f.completeForStart(socket)
+	if flagsErr != nil && !(u.detach && f.completeForRunningAgent()) {
+		return flagsErr
 	}
 	if u.join != "" {
 		if err := os.Setenv(agentdirs.JoinToken, u.join); err != nil { // other users can read arguments, but not the environment
@@ -155,7 +158,7 @@ func (u *upCommand) run(cmd *cobra.Command) (err error) {
 	if u.trouped, err = findAgent(); err != nil {
 		return err
 	}
-	if invalid == nil {
+	if flagsErr == nil {
 		u.preflight(cmd.Context())
 	}
 	ctx, cancel := u.withWait(cmd.Context())
@@ -164,8 +167,8 @@ func (u *upCommand) run(cmd *cobra.Command) (err error) {
 		return err
 	} else if pid != 0 && u.detach {
 		return u.update(ctx, pid, given)
-	} else if invalid != nil { // the agent has just exited
-		return invalid
+	} else if flagsErr != nil { // the agent has just exited
+		return flagsErr
 	} else if pid != 0 {
 		return fmt.Errorf("an agent with the run directory %s is already running as process %d: stop it with \"troupe down\", or choose other directories", u.dirs.Run, pid)
 	}
@@ -180,7 +183,7 @@ func (u *upCommand) run(cmd *cobra.Command) (err error) {
 	u.warnOfRename()
 	args := f.args()
 	switch {
-	case service:
+	case useService:
 		return u.startService(ctx, given)
 	case !u.detach:
 		return fmt.Errorf("run %s: %w", u.trouped, syscall.Exec(u.trouped, append([]string{u.trouped}, args...), os.Environ()))
@@ -195,9 +198,10 @@ func (u *upCommand) withWait(ctx context.Context) (context.Context, context.Canc
 	return context.WithTimeoutCause(ctx, u.wait, fmt.Errorf("its node is not Ready after %s", u.wait))
 }
 
-// suitsService reports whether the flags are meant for the systemd service. With a package, only
-// those of a node that joins without Consul are: other flags have always started a separate agent.
-func (u *upCommand) suitsService(given flagValues) bool {
+// flagsTargetService reports whether the flags are meant for the systemd service. A service from
+// install.sh takes all flags that do not select another agent's files. A service from a deb or rpm
+// package takes only the flags of a node that joins without Consul: other flags start a separate agent.
+func (u *upCommand) flagsTargetService(given flagValues) bool {
 	if given["config"]+given["data-dir"]+given["run-dir"] != "" {
 		return false
 	}
@@ -209,13 +213,13 @@ func (u *upCommand) suitsService(given flagValues) bool {
 // agent does not come up, the service is stopped and the file restored, so that the command can
 // be corrected and repeated.
 func (u *upCommand) startService(ctx context.Context, given flagValues) error {
-	service := &agentProcess{flags: flagValues{"config": serviceConfig}, dir: "/"}
-	next, err := service.with(given)
+	service := &agentProcess{flags: flagValues{"config": serviceConfig}, workDir: "/"}
+	next, err := service.mergeFlags(given)
 	if err != nil {
 		return err
 	}
-	stored, storedErr := service.flags.config(service.dir)
-	wanted, wantedErr := next.config(service.dir)
+	stored, storedErr := service.flags.config(service.workDir)
+	wanted, wantedErr := next.config(service.workDir)
 	if err := cmp.Or(storedErr, wantedErr); err != nil {
 		return err
 	}
@@ -225,7 +229,7 @@ func (u *upCommand) startService(ctx context.Context, given flagValues) error {
 	}
 	err = startService(ctx, u.agent, u.dirs, "start", u.join, u.Out)
 	nothingToUndo := u.join == "" && restore == nil
-	if err == nil || u.cameUp() || nothingToUndo {
+	if err == nil || u.agentHasStarted() || nothingToUndo {
 		return err
 	}
 	_, _, stopErr := systemctl(context.WithoutCancel(ctx), "stop", serviceName)
@@ -235,8 +239,8 @@ func (u *upCommand) startService(ctx context.Context, given flagValues) error {
 	return errors.Join(err, stopErr)
 }
 
-// cameUp reports whether an agent has finished starting, even if its node is not Ready.
-func (u *upCommand) cameUp() bool {
+// agentHasStarted reports whether an agent has finished starting, even if its node is not Ready.
+func (u *upCommand) agentHasStarted() bool {
 	pid, _ := u.dirs.PID() // 0 with an error
 	return pid != 0
 }
@@ -266,7 +270,7 @@ func isRestarting(d agentdirs.Dirs) (bool, error) {
 	if !exists(d.PIDFile()) {
 		return false, nil
 	}
-	return d.Taken()
+	return d.Taken() // whether the data directory is locked
 }
 
 // findAgent looks for trouped in this executable's directory, then on the PATH.
@@ -292,24 +296,24 @@ func exists(path string) bool {
 
 // startDetached runs the agent in a session of its own and returns when its
 // node is Ready.
-func startDetached(ctx context.Context, a *connection.Agent, d agentdirs.Dirs, agent *exec.Cmd, out io.Writer) error {
+func startDetached(ctx context.Context, a *connection.Agent, dirs agentdirs.Dirs, agent *exec.Cmd, out io.Writer) error {
 	started := time.Now()
-	if err := d.Own(); err != nil { // must precede the creation of the log file
+	if err := dirs.Own(); err != nil { // rejects unrelated files, so it must precede the creation of the log file
 		return err
 	}
-	if err := d.SetRemoved(""); err != nil { // clear the record of an earlier removal
+	if err := dirs.SetRemoved(""); err != nil { // clear the record of an earlier removal
 		return err
 	}
 	syscall.Umask(0o022) // as in the agent
-	if err := os.MkdirAll(d.Data, 0o755); err != nil {
+	if err := os.MkdirAll(dirs.Data, 0o755); err != nil {
 		return err
 	}
-	log, err := os.OpenFile(d.Log(), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
+	log, err := os.OpenFile(dirs.Log(), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
-	from, err := log.Seek(0, io.SeekEnd)
+	logOffset, err := log.Seek(0, io.SeekEnd)
 	if err != nil {
 		return err
 	}
@@ -318,28 +322,28 @@ func startDetached(ctx context.Context, a *connection.Agent, d agentdirs.Dirs, a
 	if err := agent.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", agent.Path, err)
 	}
-	fmt.Fprintf(out, "agent started: process %d, log %s\n", agent.Process.Pid, d.Log())
+	fmt.Fprintf(out, "agent started: process %d, log %s\n", agent.Process.Pid, dirs.Log())
 
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	go func() {
 		err := agent.Wait()
-		if starting, _ := isRestarting(d); starting {
+		if starting, _ := isRestarting(dirs); starting {
 			return // the keeper started an agent first, so wait for that one
 		}
 		fail(fmt.Errorf("it exited: %v", exitStatus(err)))
 	}()
-	node, err := waitReady(ctx, a, d)
+	node, err := waitReady(ctx, a, dirs)
 	if _, removed := errors.AsType[removedError](err); removed || isBlockedError(err) {
 		return err
 	}
 	if _, running := errors.AsType[notReadyError](err); running || err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return fmt.Errorf("the agent keeps running, but %w\nthe last lines of %s:\n%s", err, d.Log(), tail(d.Log(), from, logTail))
+		return fmt.Errorf("the agent keeps running, but %w\nthe last lines of %s:\n%s", err, dirs.Log(), tail(dirs.Log(), logOffset, logTail))
 	}
 	if err != nil {
-		return fmt.Errorf("the agent did not start: %w\nthe last lines of %s:\n%s", err, d.Log(), tail(d.Log(), from, logTail))
+		return fmt.Errorf("the agent did not start: %w\nthe last lines of %s:\n%s", err, dirs.Log(), tail(dirs.Log(), logOffset, logTail))
 	}
-	fmt.Fprintf(out, "%s\n", node.after(started))
+	fmt.Fprintf(out, "%s\n", node.stringWithElapsed(started))
 	return nil
 }
 
@@ -361,20 +365,20 @@ const pluginWait = 2 * time.Second
 
 // startedNode is a node whose agent has started.
 type startedNode struct {
-	name   string
-	awaits string // the message of the Ready condition if only a CNI configuration is missing
+	name       string
+	missingCNI string // the message of the Ready condition if only a CNI configuration is missing
 }
 
 func (n startedNode) String() string {
-	if n.awaits != "" {
-		return fmt.Sprintf("node %s starts only pods with hostNetwork, and becomes Ready once it has a CNI configuration: %s", n.name, strings.TrimPrefix(n.awaits, clusternet.PluginNotReady))
+	if n.missingCNI != "" {
+		return fmt.Sprintf("node %s starts only pods with hostNetwork, and becomes Ready once it has a CNI configuration: %s", n.name, strings.TrimPrefix(n.missingCNI, clusternet.PluginNotReady))
 	}
 	return fmt.Sprintf("node %s is Ready", n.name)
 }
 
-// after is String with the time that the node has taken to become Ready.
-func (n startedNode) after(started time.Time) string {
-	if n.awaits != "" {
+// stringWithElapsed is String with the time that the node has taken to become Ready.
+func (n startedNode) stringWithElapsed(started time.Time) string {
+	if n.missingCNI != "" {
 		return n.String()
 	}
 	return fmt.Sprintf("%s after %s", n, time.Since(started).Round(10*time.Millisecond))
@@ -383,46 +387,47 @@ func (n startedNode) after(started time.Time) string {
 // waitReady returns once the Node is Ready and its agent has started. The condition alone is not enough:
 // it stays true for some seconds after an agent is killed. It also returns if the node lacks only a CNI
 // configuration, because the user installs the network add-on next.
-func waitReady(ctx context.Context, a *connection.Agent, d agentdirs.Dirs) (startedNode, error) {
+func waitReady(ctx context.Context, a *connection.Agent, dirs agentdirs.Dirs) (startedNode, error) {
 	c, err := a.ToRESTConfig()
 	if err != nil {
 		return startedNode{}, err
 	}
-	nodes, err := kubernetes.NewForConfig(c)
+	kubeClient, err := kubernetes.NewForConfig(c)
 	if err != nil {
 		return startedNode{}, err
 	}
-	own, err := sdk.Dial(a.Socket)
+	agentClient, err := sdk.Dial(a.Socket)
 	if err != nil {
 		return startedNode{}, err
 	}
-	defer own.Close()
-	var awaitsSince time.Time
+	defer agentClient.Close()
+	var missingCNISince time.Time // when the node first reported a missing CNI configuration
+	// Each pass learns the node's name if needed, checks the agent's /readyz, and then checks the Node.
 	for name, message, connected := "", "", false; ; {
-		if reason, err := d.Removed(); reason != "" || err != nil {
+		if reason, err := dirs.Removed(); reason != "" || err != nil {
 			return startedNode{}, cmp.Or[error](err, removedError(reason))
 		}
 		if name == "" && a.Check() == nil {
-			if v, err := own.Version(ctx); err == nil {
+			if v, err := agentClient.Version(ctx); err == nil {
 				name = v.Node
 			}
 		}
 		if name != "" {
-			problem, ok := agentReadiness(ctx, nodes)
+			problem, ok := agentReadiness(ctx, kubeClient)
 			message = cmp.Or(problem, message)
 			connected = ok
 		}
 		if connected { // otherwise the local copy of the Node may be out of date
-			n, err := nodes.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
+			n, err := kubeClient.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
 			if err == nil {
 				ready, reason := nodeReadiness(n)
-				pid, err := d.PID()
+				pid, err := dirs.PID()
 				switch {
 				case err != nil || pid != 0 && ready:
 					return startedNode{name: name}, err
 				case pid != 0 && clusternet.AwaitsPlugin(n):
-					if message, awaitsSince = reason, cmp.Or(awaitsSince, time.Now()); time.Since(awaitsSince) >= pluginWait {
-						return startedNode{name: name, awaits: reason}, nil
+					if message, missingCNISince = reason, cmp.Or(missingCNISince, time.Now()); time.Since(missingCNISince) >= pluginWait {
+						return startedNode{name: name, missingCNI: reason}, nil
 					}
 				case pid != 0:
 					if message = reason; isBlocked(ctx, message) {

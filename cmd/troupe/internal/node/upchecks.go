@@ -22,6 +22,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// The checks of "troupe up" before and after it starts the agent. A member is a node of a multi-node
+// cluster, ranges are the pod and Service CIDRs, and doctor.Machine probes this host.
+
 // preflight prints what "troupe doctor" would find wrong with the host. It never stops the
 // command: many hosts that fail a check can still run some pods.
 func (u *upCommand) preflight(ctx context.Context) {
@@ -30,7 +33,7 @@ func (u *upCommand) preflight(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	for _, f := range doctor.Preflight(ctx, doctor.Machine{}, u.subject()) {
+	for _, f := range doctor.Preflight(ctx, doctor.Machine{}, u.doctorSubject()) {
 		if f.Check != doctor.AddressesCheck || u.join == "" { // see checkJoinedRanges
 			u.warn(f)
 		}
@@ -43,17 +46,18 @@ func (u *upCommand) checkJoinedRanges(ctx context.Context) {
 	if u.join == "" || u.dirs.Data == "" || !u.dirs.IsMember() {
 		return
 	}
-	if _, known, _ := u.dirs.Read(); !known { // the agent has failed before it recorded them
+	if _, hasSaved, _ := u.dirs.Read(); !hasSaved { // the agent has failed before it recorded them
 		return
 	}
-	if f := doctor.Addresses(ctx, doctor.Machine{}, u.subject()); f.Status != doctor.OK {
+	if f := doctor.Addresses(ctx, doctor.Machine{}, u.doctorSubject()); f.Status != doctor.OK {
 		u.warn(f)
 	}
 }
 
-// subject describes the node as it will be when the user reads the advice: it exists.
-func (u *upCommand) subject() doctor.Subject {
-	s := u.flags.subject()
+// doctorSubject returns the agent settings that the checks examine. It treats a new node as existing,
+// because the node will have started by the time the user reads the advice.
+func (u *upCommand) doctorSubject() doctor.Subject {
+	s := u.flags.doctorSubject()
 	s.CNIChain = u.flags.config.CNI.Chain // not that of the last start
 	s.ResolvConf = u.flags.config.ResolvConf
 	if s.Role == doctor.NewNode {
@@ -62,20 +66,20 @@ func (u *upCommand) subject() doctor.Subject {
 	if u.flags.config.Cluster != "" {
 		s.Role = doctor.Member
 	}
-	if last, known, _ := u.dirs.Read(); known && u.dirs.IsMember() { // the cluster's ranges override a member's flags
-		s.SetRanges(last.PodCIDR, last.ServiceCIDR)
+	if saved, hasSaved, _ := u.dirs.Read(); hasSaved && u.dirs.IsMember() { // the cluster's ranges override a member's flags
+		s.SetRanges(saved.PodCIDR, saved.ServiceCIDR)
 	}
 	return s
 }
 
-// warnOfRename explains what a single node loses by starting under another name. A member's
-// agent refuses to.
+// warnOfRename explains what a single-node cluster loses by starting under another name. In a multi-node
+// cluster, the agent refuses to start under another name.
 func (u *upCommand) warnOfRename() {
-	last, known, _ := u.dirs.Read()
+	saved, hasSaved, _ := u.dirs.Read()
 	name := u.flags.config.Name
-	renamed := known && name != last.Node
+	renamed := hasSaved && name != saved.Node
 	if renamed && u.join == "" && !u.dirs.IsMember() {
-		fmt.Fprintf(u.ErrOut, "Warning: this host was node %s and becomes node %s; existing local volumes can be used only with --name %[1]s\n", last.Node, name)
+		fmt.Fprintf(u.ErrOut, "Warning: this host was node %s and becomes node %s; existing local volumes can be used only with --name %[1]s\n", saved.Node, name)
 	}
 }
 

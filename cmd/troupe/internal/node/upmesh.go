@@ -15,7 +15,8 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/wireguard"
 )
 
-// applyWireGuard turns the mesh on if --wireguard was given, and waits until this node uses it.
+// applyWireGuard turns on the WireGuard mesh between nodes if --wireguard was given, and waits until
+// this node uses it.
 func (u *upCommand) applyWireGuard(cmd *cobra.Command) error {
 	if !cmd.Flags().Changed("wireguard") {
 		return nil
@@ -58,12 +59,12 @@ func (u *upCommand) warnOfExposure(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	own, err := u.agent.Client()
+	agentClient, err := u.agent.Client()
 	if err != nil {
 		return
 	}
-	defer own.Close()
-	v, err := own.Version(ctx)
+	defer agentClient.Close()
+	v, err := agentClient.Version(ctx)
 	if err != nil {
 		return
 	}

@@ -15,26 +15,28 @@ import (
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
-// rangeChanges adjusts the changes of ranges whose IPv4 part is in force. It drops those that change
-// nothing, and allows those that add a valid IPv6 range. last are the running agent's settings.
-func rangeChanges(changes []config.Change, wanted config.Values, last agentdirs.Settings) (kept []config.Change, _ error) {
-	inForce := map[string]struct {
+// rangeChanges filters the configuration changes for a running agent, whose settings are in running. A
+// change of --pod-cidr or --service-cidr normally requires stopping the pods (Change.Fixed). If its IPv4
+// range stays the same, the change is dropped when it adds nothing, and allowed when it adds an IPv6
+// range.
+func rangeChanges(changes []config.Change, wanted config.Values, running agentdirs.Settings) (kept []config.Change, _ error) {
+	currentRanges := map[string]struct {
 		ipv4 string
 		ipv6 netip.Prefix
-	}{"pod-cidr": {last.PodCIDR, last.PodCIDR6}, "service-cidr": {last.ServiceCIDR, last.ServiceCIDR6}}
+	}{"pod-cidr": {running.PodCIDR, running.PodCIDR6}, "service-cidr": {running.ServiceCIDR, running.ServiceCIDR6}}
 	for _, c := range changes {
-		was, isRange := inForce[c.Flag]
+		current, isRange := currentRanges[c.Flag]
 		switch ipv4, ipv6, err := config.ParseRanges(c.To); {
-		case !isRange || err != nil || ipv4.String() != was.ipv4:
-		case !ipv6.IsValid() || ipv6 == was.ipv6:
+		case !isRange || err != nil || ipv4.String() != current.ipv4: // keep the change as it is
+		case !ipv6.IsValid() || ipv6 == current.ipv6: // nothing new
 			continue
-		case was.ipv6.IsValid():
-			return nil, fmt.Errorf("%s: the cluster has the IPv6 range %s, which cannot change: specify that range, or omit the flag", c.Name(), was.ipv6)
-		default:
+		case current.ipv6.IsValid():
+			return nil, fmt.Errorf("%s: the cluster has the IPv6 range %s, which cannot change: specify that range, or omit the flag", c.Name(), current.ipv6)
+		default: // from IPv4 to dual-stack
 			var added clusternet.Options
 			_, added.Pods6, _ = config.ParseRanges(wanted["podCIDR"]) // an omitted flag has no IPv6 range
 			_, added.Services6, _ = config.ParseRanges(wanted["serviceCIDR"])
-			pods, _ := netip.ParsePrefix(last.PodCIDR)
+			pods, _ := netip.ParsePrefix(running.PodCIDR)
 			if err := added.Validate(pods); err != nil {
 				return nil, err
 			}
@@ -50,8 +52,8 @@ func (u *upCommand) warnOfIgnoredRanges() {
 	if !u.flags.config.NetworkOptions().DualStack() || u.dirs.Data == "" || !u.dirs.IsMember() {
 		return
 	}
-	last, known, _ := u.dirs.Read()
-	if _, err := os.Stat(filepath.Join(u.dirs.Data, "journal")); known && !last.PodCIDR6.IsValid() && errors.Is(err, fs.ErrNotExist) {
+	saved, hasSaved, _ := u.dirs.Read()
+	if _, err := os.Stat(filepath.Join(u.dirs.Data, "journal")); hasSaved && !saved.PodCIDR6.IsValid() && errors.Is(err, fs.ErrNotExist) {
 		fmt.Fprintln(u.ErrOut, "Warning: IPv6 ranges have no effect on a worker node: set them on a server")
 	}
 }

@@ -21,6 +21,10 @@ import (
 	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
+// This file implements "troupe up --detach" for an agent that is already running: it reads the agent's
+// flags from /proc, merges the new ones, restarts the agent if a setting changed, and rolls back on
+// failure.
+
 // flagValues are flags of trouped, by name.
 type flagValues map[string]string
 
@@ -101,11 +105,12 @@ func (v flagValues) checkResolvConf(dir string) error {
 type agentProcess struct {
 	pid      int
 	flags    flagValues
-	dir      string
+	workDir  string
 	env      []string
-	detached bool // by "troupe up --detach", or by the keeper after that
+	detached bool // started by "troupe up --detach", or restarted by the keeper process after that
 }
 
+// inspectAgent reads from /proc how the agent was started. A detached agent's stdout is its log file.
 func inspectAgent(pid int, d agentdirs.Dirs) (*agentProcess, error) {
 	proc := fmt.Sprintf("/proc/%d/", pid)
 	split := func(text []byte) []string { return strings.Split(strings.TrimSuffix(string(text), "\x00"), "\x00") }
@@ -117,16 +122,17 @@ func inspectAgent(pid int, d agentdirs.Dirs) (*agentProcess, error) {
 	if err := errors.Join(argsErr, envErr, dirErr, outputErr, flagsErr); err != nil {
 		return nil, fmt.Errorf("inspect the running agent, process %d: %w", pid, err)
 	}
-	p := &agentProcess{pid: pid, flags: flags, dir: dir, detached: strings.HasPrefix(output, d.Log())}
+	p := &agentProcess{pid: pid, flags: flags, workDir: dir, detached: strings.HasPrefix(output, d.Log())}
 	p.env = slices.DeleteFunc(split(env), func(v string) bool { return strings.HasPrefix(v, agentdirs.JoinToken+"=") })
 	if _, err := os.Stat(dir); err != nil { // it was deleted
-		p.dir = "/"
+		p.workDir = "/"
 	}
 	return p, nil
 }
 
-// with returns the agent's flags with the given ones in their place.
-func (p *agentProcess) with(given flagValues) (flagValues, error) {
+// mergeFlags returns the agent's flags, overridden by the given ones. Relative paths become absolute if
+// the agent has another working directory than this command.
+func (p *agentProcess) mergeFlags(given flagValues) (flagValues, error) {
 	cwd, err := os.Getwd()
 	if err != nil {
 		return nil, err
@@ -134,48 +140,49 @@ func (p *agentProcess) with(given flagValues) (flagValues, error) {
 	next := maps.Clone(p.flags)
 	for name, value := range given {
 		relativePath := value != "" && config.IsPath(name) && !filepath.IsAbs(value)
-		if relativePath && cwd != p.dir {
+		if relativePath && cwd != p.workDir {
 			value = filepath.Join(cwd, value)
 		}
 		next[name] = value
 	}
-	return next.withoutUnset(p.dir), nil
+	return next.withoutUnset(p.workDir), nil
 }
 
 // changes compares the settings in force with those that the flags next would give.
 func (p *agentProcess) changes(next flagValues, d agentdirs.Dirs) ([]config.Change, error) {
-	wanted, err := next.config(p.dir)
+	wanted, err := next.config(p.workDir)
 	if err != nil {
 		return nil, err
 	}
 	current := config.Default().Values()
 	if current.Read(d.RunningConfig()) != nil { // the agent could not write it
-		if current, err = p.flags.config(p.dir); err != nil {
+		if current, err = p.flags.config(p.workDir); err != nil {
 			return nil, err
 		}
 	}
-	last, known, err := d.Read()
+	saved, hasSaved, err := d.Read()
 	if err != nil {
 		return nil, err
 	}
 	resolved := map[string]string{ // the running agent's values, where it has filled in a default
-		"name": last.Node, "socket": last.Socket, "containerd": last.Containerd, "containerd-namespace": last.ContainerdNamespace,
-		"cgroup-parent": last.CgroupParent, "pod-cidr": last.PodCIDR, "service-cidr": last.ServiceCIDR, "cluster-domain": last.ClusterDomain,
+		"name": saved.Node, "socket": saved.Socket, "containerd": saved.Containerd, "containerd-namespace": saved.ContainerdNamespace,
+		"cgroup-parent": saved.CgroupParent, "pod-cidr": saved.PodCIDR, "service-cidr": saved.ServiceCIDR, "cluster-domain": saved.ClusterDomain,
 		"pod-network": config.BuiltinNetwork,
 	}
-	if last.CNI {
+	if saved.CNI {
 		resolved["pod-network"] = config.CNINetwork
 	}
 	changes := current.Changes(wanted)
 	if i := slices.IndexFunc(changes, func(c config.Change) bool { return c.Flag == "pod-network" }); i >= 0 {
 		changes[i].From = resolved["pod-network"]
 	}
-	if changes, err = rangeChanges(changes, wanted, last); err != nil {
+	if changes, err = rangeChanges(changes, wanted, saved); err != nil {
 		return nil, err
 	}
+	// Drop the changes that only spell out a value that the agent already uses.
 	return slices.DeleteFunc(changes, func(c config.Change) bool {
 		if c.Flag == "data-dir" || c.Flag == "run-dir" { // the paths may be spelled differently
-			return known && last.RunDir == d.Run
+			return hasSaved && saved.RunDir == d.Run
 		}
 		return c.Fixed && c.To == resolved[c.Flag]
 	}), nil
@@ -193,7 +200,7 @@ func (u *upCommand) update(ctx context.Context, pid int, given flagValues) error
 		return err
 	}
 	asService := running.flags["config"] == serviceConfig && !running.detached && serviceInstalled(ctx)
-	next, err := running.with(given)
+	next, err := running.mergeFlags(given)
 	if err != nil {
 		return err
 	}
@@ -203,26 +210,26 @@ func (u *upCommand) update(ctx context.Context, pid int, given flagValues) error
 			return err
 		}
 	}
-	var names []string
+	var changedSettings []string
 	for _, c := range changes {
-		if c.Fixed {
+		if c.Fixed { // a restart cannot apply it
 			return fmt.Errorf("%s cannot change from %q to %q while the agent is running, because its pods depend on it: omit it, or stop the agent and its pods with \"troupe down\" first", c.Name(), c.From, c.To)
 		}
-		names = append(names, c.Name())
+		changedSettings = append(changedSettings, c.Name())
 	}
 	if running.detached && (next["restart"] == "true") != (running.flags["restart"] == "true") {
-		names = append(names, "--restart")
+		changedSettings = append(changedSettings, "--restart")
 	}
 	if rejoin {
-		names = append(names, "--join")
+		changedSettings = append(changedSettings, "--join")
 	}
-	if len(names) > 0 {
-		if err := next.checkResolvConf(running.dir); err != nil {
+	if len(changedSettings) > 0 {
+		if err := next.checkResolvConf(running.workDir); err != nil {
 			return fmt.Errorf("%w; the agent keeps running with its previous settings", err)
 		}
 	}
 	switch {
-	case len(names) == 0:
+	case len(changedSettings) == 0:
 		node, err := waitReady(ctx, u.agent, u.dirs)
 		if isBlockedError(err) {
 			return err
@@ -233,11 +240,11 @@ func (u *upCommand) update(ctx context.Context, pid int, given flagValues) error
 		fmt.Fprintf(u.Out, "%s: the agent, process %d, runs already\n", node, pid)
 		return nil
 	case asService && next["config"] == serviceConfig:
-		return u.restartService(ctx, changes, given, names)
+		return u.restartService(ctx, changes, given, changedSettings)
 	case running.detached:
-		return u.restartDetached(ctx, running, next, names)
+		return u.restartDetached(ctx, running, next, changedSettings)
 	}
-	return fmt.Errorf("cannot apply %s: the agent, process %d, was not started by \"troupe up --detach\" with such flags: change its settings where it is started, and restart it there; pods keep running", strings.Join(names, ", "), pid)
+	return fmt.Errorf("cannot apply %s: the agent, process %d, was not started by \"troupe up --detach\" with such flags: change its settings where it is started, and restart it there; pods keep running", strings.Join(changedSettings, ", "), pid)
 }
 
 // checkJoin fails if the running agent is not a member of the token's cluster. It reports
@@ -255,12 +262,12 @@ func (u *upCommand) checkJoin(ctx context.Context) (needed bool, err error) {
 	return strings.TrimSpace(string(out)) == "true", err
 }
 
-func (u *upCommand) announceRestart(names []string) {
-	fmt.Fprintf(u.ErrOut, "restarting the agent to apply %s; pods keep running\n", strings.Join(names, ", "))
+func (u *upCommand) announceRestart(changedSettings []string) {
+	fmt.Fprintf(u.ErrOut, "restarting the agent to apply %s; pods keep running\n", strings.Join(changedSettings, ", "))
 }
 
 // restartDetached replaces the agent, and restores the previous one if the new one fails.
-func (u *upCommand) restartDetached(ctx context.Context, running *agentProcess, next flagValues, names []string) error {
+func (u *upCommand) restartDetached(ctx context.Context, running *agentProcess, next flagValues, changedSettings []string) error {
 	old, err := teardown.Find(u.dirs)
 	if err != nil {
 		return err
@@ -270,10 +277,10 @@ func (u *upCommand) restartDetached(ctx context.Context, running *agentProcess, 
 			return err
 		}
 		agent := exec.Command(u.trouped, flags.args()...)
-		agent.Dir, agent.Env = running.dir, env
+		agent.Dir, agent.Env = running.workDir, env
 		return startDetached(ctx, u.agent, u.dirs, agent, u.Out)
 	}
-	u.announceRestart(names)
+	u.announceRestart(changedSettings)
 	if err = restart(ctx, next, append(slices.Clone(running.env), os.Environ()...)); err == nil {
 		return nil
 	}
@@ -282,7 +289,7 @@ func (u *upCommand) restartDetached(ctx context.Context, running *agentProcess, 
 
 // restartService stores the given flags in the service's configuration file, and restores
 // that file if the agent fails with them.
-func (u *upCommand) restartService(ctx context.Context, changes []config.Change, given flagValues, names []string) error {
+func (u *upCommand) restartService(ctx context.Context, changes []config.Change, given flagValues, changedSettings []string) error {
 	restore, err := storeServiceFlags(slices.DeleteFunc(changes, func(c config.Change) bool {
 		_, isGiven := given[c.Flag]
 		return !isGiven // the file has it already
@@ -290,7 +297,7 @@ func (u *upCommand) restartService(ctx context.Context, changes []config.Change,
 	if err != nil {
 		return err
 	}
-	u.announceRestart(names)
+	u.announceRestart(changedSettings)
 	if err = startService(ctx, u.agent, u.dirs, "restart", u.join, u.Out); err == nil || restore == nil {
 		return err
 	}
@@ -319,7 +326,7 @@ func (u *upCommand) rollBack(ctx context.Context, failure error, restore func(co
 	if isBlockedError(failure) {
 		return failure // the host is at fault, not the settings
 	}
-	if u.cameUp() {
+	if u.agentHasStarted() {
 		return fmt.Errorf("%w\nthe agent keeps running with the new settings; the control plane may lack a quorum", failure)
 	}
 	ctx, cancel := u.withWait(context.WithoutCancel(ctx))

@@ -21,8 +21,8 @@ func TestAnEmptyFlagStaysOnlyAsAnOverride(t *testing.T) {
 		{flagValues{"name": "a", "resolv-conf": "/dev/null", "tls-san": "a.test"}, flagValues{"name": "a"}},
 		{flagValues{"config": "agent.yaml"}, flagValues{"config": "agent.yaml", "resolv-conf": ""}},
 	} {
-		p := agentProcess{flags: c.running, dir: dir}
-		if got, err := p.with(unset); err != nil || !maps.Equal(got, c.want) {
+		p := agentProcess{flags: c.running, workDir: dir}
+		if got, err := p.mergeFlags(unset); err != nil || !maps.Equal(got, c.want) {
 			t.Errorf("%v: got %v, %v; want %v", c.running, got, err, c.want)
 		}
 	}

@@ -76,13 +76,14 @@ func newAdd(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Comm
 	return cmd
 }
 
+// secret builds and validates the Secret that stores the destination. args are NAME and an optional URL.
 func (o addOptions) secret(args []string, stdin io.Reader) (_ *corev1.Secret, err error) {
 	if err := notify.CheckName(args[0]); err != nil {
 		return nil, err
 	}
 	values := map[string]string{notify.KeyFormat: o.format, notify.KeyMinSeverity: o.minSeverity, notify.KeyDashboardURL: o.dashboardURL, notify.KeyInterval: o.interval}
 	switch {
-	case (len(args) == 2) == (o.urlFile != ""):
+	case (len(args) == 2) == (o.urlFile != ""): // both or neither
 		return nil, errors.New("specify either a URL or --url-file")
 	case o.urlFile == "-" && o.tokenFile == "-":
 		return nil, errors.New("only one of --url-file and --token-file can read standard input")

@@ -52,26 +52,28 @@ func newList(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Com
 	}
 }
 
-func destinationRow(d notify.Destination, s troupev1.NotifierSpec) []string {
-	status, last, open, pending := "Untested", none, 0, 0
-	if s.Delivered != 0 {
-		status, last = "Working", duration.HumanDuration(time.Since(time.Unix(s.Delivered, 0)))+" ago"
+// destinationRow returns a row of "troupe notify ls". OPEN counts the unresolved problems, and PENDING
+// the messages that have not been delivered. Delivered and Resolved are Unix times, or 0 for not yet.
+func destinationRow(d notify.Destination, state troupev1.NotifierSpec) []string {
+	status, lastMessage, open, pending := "Untested", none, 0, 0
+	if state.Delivered != 0 {
+		status, lastMessage = "Working", duration.HumanDuration(time.Since(time.Unix(state.Delivered, 0)))+" ago"
 	}
-	if s.Error != "" {
+	if state.Error != "" {
 		status = "Failing"
 	}
-	if d.Format == notify.Ping {
-		d.MinSeverity, last = none, none
+	if d.Format == notify.Ping { // a heartbeat URL gets no messages
+		d.MinSeverity, lastMessage = none, none
 	}
-	for _, i := range s.Incidents {
-		if i.Reported != i.Severity {
+	for _, incident := range state.Incidents {
+		if incident.Reported != incident.Severity { // the current severity has not been delivered
 			pending++
 		}
-		if i.Resolved == 0 {
+		if incident.Resolved == 0 {
 			open++
 		} else {
 			pending++
 		}
 	}
-	return []string{d.Name, d.Format, d.MinSeverity, status, strconv.Itoa(open), strconv.Itoa(pending), last, cmp.Or(s.Error, none)}
+	return []string{d.Name, d.Format, d.MinSeverity, status, strconv.Itoa(open), strconv.Itoa(pending), lastMessage, cmp.Or(state.Error, none)}
 }

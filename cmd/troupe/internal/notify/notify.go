@@ -65,6 +65,8 @@ func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 	return cmd
 }
 
+// client manages destinations. Each is a Secret in kube-system. The leader sends the messages, and
+// records each destination's delivery state in a Notifier object.
 type client struct {
 	secrets corev1client.SecretInterface
 	rest    rest.Interface
@@ -120,6 +122,8 @@ func (c client) remove(ctx context.Context, secret *corev1.Secret) error {
 	return c.secrets.Delete(ctx, secret.Name, *metav1.NewPreconditionDeleteOptions(string(secret.UID)))
 }
 
+// test writes a random ID into the destination's Secret, which makes the leader send a test message. It
+// waits until the delivery state has the result for that ID.
 func (c client) test(ctx context.Context, secret *corev1.Secret) error {
 	id := rand.Text()
 	secret.StringData = map[string]string{notify.KeyTest: id}
