@@ -147,7 +147,8 @@ func (o *imagePush) open(ctx context.Context, source string) (*imagearchive.Arch
 	}
 	var failures []error
 	for _, engine := range []string{fromDocker, fromPodman} {
-		if _, err := exec.LookPath(engine); err != nil || o.from != "" && o.from != engine {
+		excluded := o.from != "" && o.from != engine
+		if _, err := exec.LookPath(engine); err != nil || excluded {
 			continue
 		}
 		archive, err := saveImage(ctx, engine, source)
@@ -167,7 +168,8 @@ func (o *imagePush) open(ctx context.Context, source string) (*imagearchive.Arch
 
 // saveImage exports an image from Docker or Podman.
 func saveImage(ctx context.Context, engine, name string) (*imagearchive.Archive, error) {
-	if !strings.ContainsAny(name[strings.LastIndex(name, "/")+1:], ":@") && !imageID.MatchString(name) {
+	hasTagOrDigest := strings.ContainsAny(name[strings.LastIndex(name, "/")+1:], ":@")
+	if !hasTagOrDigest && !imageID.MatchString(name) {
 		name += ":latest" // Docker would save every tag
 	}
 	cmd := exec.CommandContext(ctx, engine, "save", name)
@@ -212,7 +214,9 @@ func selectImages(all []imagearchive.Image, name string, architectures []string)
 			continue
 		}
 		if name != "" {
-			if !slices.Equal(all[0].Names, image.Names) || len(image.Names) == 0 && seen[[2]string{name, image.Arch}] {
+			namesDiffer := !slices.Equal(all[0].Names, image.Names)
+			secondUnnamed := len(image.Names) == 0 && seen[[2]string{name, image.Arch}]
+			if namesDiffer || secondUnnamed {
 				return nil, errors.New("the archive contains several images, so they cannot get one name: push it without --name")
 			}
 			image.Names = []string{name}

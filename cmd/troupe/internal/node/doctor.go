@@ -89,7 +89,8 @@ func (f *AgentFlags) doctorSubject() doctor.Subject {
 	c := f.config
 	s := doctor.Subject{Dirs: c.Dirs(), Socket: c.Socket, Name: c.Name, Containerd: c.Containerd, Version: build.Version()}
 	saved, hasSaved, _ := s.Dirs.Read() // the data check reports a damaged file
-	s.Network = clusternet.Options{Pods6: saved.PodCIDR6, Services6: saved.ServiceCIDR6, CNI: c.PodNetwork == config.CNINetwork || c.PodNetwork == "" && saved.CNI}
+	usesCNI := c.PodNetwork == config.CNINetwork || c.PodNetwork == "" && saved.CNI
+	s.Network = clusternet.Options{Pods6: saved.PodCIDR6, Services6: saved.ServiceCIDR6, CNI: usesCNI}
 	s.SetRanges(c.PodCIDR, c.ServiceCIDR)
 	switch {
 	case s.Dirs.IsMember():

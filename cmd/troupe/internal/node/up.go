@@ -337,7 +337,9 @@ func startDetached(ctx context.Context, a *connection.Agent, dirs agentdirs.Dirs
 	if _, removed := errors.AsType[removedError](err); removed || isBlockedError(err) {
 		return err
 	}
-	if _, running := errors.AsType[notReadyError](err); running || err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+	_, notReady := errors.AsType[notReadyError](err)
+	timedOut := err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded)
+	if notReady || timedOut {
 		return fmt.Errorf("the agent keeps running, but %w\nthe last lines of %s:\n%s", err, dirs.Log(), tail(dirs.Log(), logOffset, logTail))
 	}
 	if err != nil {

@@ -53,7 +53,10 @@ func (u *upCommand) warnOfIgnoredRanges() {
 		return
 	}
 	saved, hasSaved, _ := u.dirs.Read()
-	if _, err := os.Stat(filepath.Join(u.dirs.Data, "journal")); hasSaved && !saved.PodCIDR6.IsValid() && errors.Is(err, fs.ErrNotExist) {
+	_, err := os.Stat(filepath.Join(u.dirs.Data, "journal"))
+	isWorker := errors.Is(err, fs.ErrNotExist) // only servers have the journal, the Raft datastore
+	ipv4Only := hasSaved && !saved.PodCIDR6.IsValid()
+	if ipv4Only && isWorker {
 		fmt.Fprintln(u.ErrOut, "Warning: IPv6 ranges have no effect on a worker node: set them on a server")
 	}
 }

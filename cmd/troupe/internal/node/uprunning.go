@@ -217,7 +217,8 @@ func (u *upCommand) update(ctx context.Context, pid int, given flagValues) error
 		}
 		changedSettings = append(changedSettings, c.Name())
 	}
-	if running.detached && (next["restart"] == "true") != (running.flags["restart"] == "true") {
+	restartFlagChanged := (next["restart"] == "true") != (running.flags["restart"] == "true")
+	if running.detached && restartFlagChanged {
 		changedSettings = append(changedSettings, "--restart")
 	}
 	if rejoin {
