@@ -24,22 +24,22 @@ import (
 
 const historyChars = 2000 // length limit of a ReplicaSet's revision history annotation, as in Kubernetes
 
-// quiet discards what Kubernetes' helpers log about malformed annotations.
-var quiet klog.Logger
+// discardLogger discards what Kubernetes' helpers log about malformed annotations.
+var discardLogger klog.Logger
 
 // rollout is one reconcile pass over a Deployment and its ReplicaSets. It modifies copies of them. The
 // "current" ReplicaSet is what Kubernetes calls the new ReplicaSet.
 type rollout struct {
-	deployment *appsv1.Deployment
-	status     appsv1.DeploymentStatus // the status to write
-	stored     []*appsv1.ReplicaSet    // unmodified
-	sets       []*appsv1.ReplicaSet    // working copies, oldest first
-	current    *appsv1.ReplicaSet      // matches the Deployment's template; nil if none does
-	old        []*appsv1.ReplicaSet    // the others, oldest first
-	toCreate   *appsv1.ReplicaSet
-	toDelete   []*appsv1.ReplicaSet
-	now        time.Time
-	anchors    *wallclock.Anchors // for the progress deadline
+	deployment   *appsv1.Deployment
+	status       appsv1.DeploymentStatus // the status to write
+	stored       []*appsv1.ReplicaSet    // unmodified
+	sets         []*appsv1.ReplicaSet    // working copies, oldest first
+	current      *appsv1.ReplicaSet      // matches the Deployment's template; nil if none does
+	old          []*appsv1.ReplicaSet    // the others, oldest first
+	toCreate     *appsv1.ReplicaSet
+	toDelete     []*appsv1.ReplicaSet
+	now          time.Time
+	clockAnchors *wallclock.Anchors // for the progress deadline
 
 	failure   string                        // why creating the current ReplicaSet failed
 	nameTaken func(name string) bool        // reports whether a ReplicaSet with the name exists
@@ -47,7 +47,7 @@ type rollout struct {
 }
 
 func newRollout(d *appsv1.Deployment, sets []*appsv1.ReplicaSet, now time.Time) *rollout {
-	r := &rollout{deployment: d.DeepCopy(), stored: sets, now: now, anchors: &wallclock.Anchors{}}
+	r := &rollout{deployment: d.DeepCopy(), stored: sets, now: now, clockAnchors: &wallclock.Anchors{}}
 	for _, set := range sets {
 		r.sets = append(r.sets, set.DeepCopy())
 	}
@@ -57,16 +57,16 @@ func newRollout(d *appsv1.Deployment, sets []*appsv1.ReplicaSet, now time.Time) 
 }
 
 // forEachChanged calls call for each ReplicaSet that this pass modified.
-func (r *rollout) forEachChanged(call func(was, is *appsv1.ReplicaSet)) {
+func (r *rollout) forEachChanged(call func(was, updated *appsv1.ReplicaSet)) {
 	for _, was := range r.stored {
-		is := r.sets[slices.IndexFunc(r.sets, func(set *appsv1.ReplicaSet) bool { return set.UID == was.UID })]
-		if api.Same(was, is) {
+		updated := r.sets[slices.IndexFunc(r.sets, func(set *appsv1.ReplicaSet) bool { return set.UID == was.UID })]
+		if api.Same(was, updated) {
 			continue
 		}
-		if !equality.Semantic.DeepEqual(was.Spec, is.Spec) {
-			is.Generation = was.Generation + 1
+		if !equality.Semantic.DeepEqual(was.Spec, updated.Spec) {
+			updated.Generation = was.Generation + 1
 		}
-		call(was, is)
+		call(was, updated)
 	}
 }
 
@@ -110,9 +110,9 @@ func (r *rollout) syncPausedCondition() {
 	paused := condition != nil && condition.Reason == util.PausedDeployReason
 	switch {
 	case d.Spec.Paused && !paused:
-		r.progressing(&d.Status, corev1.ConditionUnknown, util.PausedDeployReason, "Deployment is paused")
+		r.setProgressing(&d.Status, corev1.ConditionUnknown, util.PausedDeployReason, "Deployment is paused")
 	case !d.Spec.Paused && paused:
-		r.progressing(&d.Status, corev1.ConditionUnknown, util.ResumedDeployReason, "Deployment is resumed")
+		r.setProgressing(&d.Status, corev1.ConditionUnknown, util.ResumedDeployReason, "Deployment is resumed")
 	}
 }
 
@@ -122,7 +122,7 @@ func (r *rollout) syncRevision() {
 	if r.current == nil {
 		return
 	}
-	util.SetNewReplicaSetAnnotations(klog.NewContext(context.Background(), quiet), d, r.current, r.nextRevision(), true, historyChars)
+	util.SetNewReplicaSetAnnotations(klog.NewContext(context.Background(), discardLogger), d, r.current, r.nextRevision(), true, historyChars)
 	r.current.Spec.MinReadySeconds = d.Spec.MinReadySeconds
 	util.SetDeploymentRevision(d, r.current.Annotations[util.RevisionAnnotation])
 	if !util.HasProgressDeadline(d) {
@@ -130,14 +130,14 @@ func (r *rollout) syncRevision() {
 	}
 	switch c := util.GetDeploymentCondition(d.Status, appsv1.DeploymentProgressing); {
 	case c == nil:
-		r.progressing(&d.Status, corev1.ConditionTrue, util.FoundNewRSReason, fmt.Sprintf("Found new replica set %q", r.current.Name))
+		r.setProgressing(&d.Status, corev1.ConditionTrue, util.FoundNewRSReason, fmt.Sprintf("Found new replica set %q", r.current.Name))
 	case c.Reason == util.FailedRSCreateReason: // a retry succeeded
-		r.progressing(&d.Status, corev1.ConditionTrue, util.NewReplicaSetReason, fmt.Sprintf("Created new replica set %q", r.current.Name))
+		r.setProgressing(&d.Status, corev1.ConditionTrue, util.NewReplicaSetReason, fmt.Sprintf("Created new replica set %q", r.current.Name))
 	}
 }
 
 func (r *rollout) nextRevision() string {
-	return strconv.FormatInt(util.MaxRevision(quiet, r.old)+1, 10)
+	return strconv.FormatInt(util.MaxRevision(discardLogger, r.old)+1, 10)
 }
 
 // create builds the current ReplicaSet. If its name is taken, create increments the collision count, so that
@@ -155,7 +155,7 @@ func (r *rollout) create() {
 		return
 	}
 	template.Labels = labelsutil.CloneAndAddLabel(template.Labels, appsv1.DefaultDeploymentUniqueLabelKey, hash)
-	made := &appsv1.ReplicaSet{
+	newSet := &appsv1.ReplicaSet{
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: d.Namespace, Name: name, Labels: template.Labels,
 			OwnerReferences: []metav1.OwnerReference{*metav1.NewControllerRef(d, appsv1.SchemeGroupVersion.WithKind("Deployment"))},
@@ -165,12 +165,12 @@ func (r *rollout) create() {
 			Selector: labelsutil.CloneSelectorAndAddLabel(d.Spec.Selector, appsv1.DefaultDeploymentUniqueLabelKey, hash),
 		},
 	}
-	size := r.allowedSize(append(slices.Clone(r.old), made), made)
-	made.Spec.Replicas = &size
-	util.SetNewReplicaSetAnnotations(klog.NewContext(context.Background(), quiet), d, made, r.nextRevision(), false, historyChars)
-	r.toCreate = made
+	size := r.allowedSize(append(slices.Clone(r.old), newSet), newSet)
+	newSet.Spec.Replicas = &size
+	util.SetNewReplicaSetAnnotations(klog.NewContext(context.Background(), discardLogger), d, newSet, r.nextRevision(), false, historyChars)
+	r.toCreate = newSet
 	if r.failure == "" && util.HasProgressDeadline(d) {
-		r.progressing(&d.Status, corev1.ConditionTrue, util.NewReplicaSetReason, fmt.Sprintf("Created new replica set %q", name))
+		r.setProgressing(&d.Status, corev1.ConditionTrue, util.NewReplicaSetReason, fmt.Sprintf("Created new replica set %q", name))
 	}
 }
 
@@ -210,7 +210,7 @@ func (r *rollout) annotateReplicas(set *appsv1.ReplicaSet) {
 // ReplicaSet.
 func (r *rollout) rescaled() bool {
 	return slices.ContainsFunc(controller.FilterActiveReplicaSets(r.all()), func(set *appsv1.ReplicaSet) bool {
-		wanted, ok := util.GetDesiredReplicasAnnotation(quiet, set)
+		wanted, ok := util.GetDesiredReplicasAnnotation(discardLogger, set)
 		return ok && wanted != *r.deployment.Spec.Replicas
 	})
 }
@@ -240,34 +240,34 @@ func (r *rollout) scale() {
 // scaleProportionally scales each ReplicaSet in proportion to its size.
 func (r *rollout) scaleProportionally(sets []*appsv1.ReplicaSet) {
 	d := r.deployment
-	most := int32(0)
+	maxTotal := int32(0)
 	if *d.Spec.Replicas > 0 {
-		most = *d.Spec.Replicas + util.MaxSurge(*d)
+		maxTotal = *d.Spec.Replicas + util.MaxSurge(*d)
 	}
-	rest := most - util.GetReplicaCountForReplicaSets(sets)
-	if rest > 0 {
+	toAdd := maxTotal - util.GetReplicaCountForReplicaSets(sets)
+	if toAdd > 0 {
 		sort.Sort(controller.ReplicaSetsBySizeNewer(sets))
 	} else {
 		sort.Sort(controller.ReplicaSetsBySizeOlder(sets))
 	}
 	sizes, added := make([]int32, len(sets)), int32(0)
 	for i, set := range sets {
-		share := util.GetReplicaSetProportion(quiet, set, *d, rest, added) // 0 if rest is 0
+		share := util.GetReplicaSetProportion(discardLogger, set, *d, toAdd, added) // 0 if rest is 0
 		sizes[i] = *set.Spec.Replicas + share
 		added += share
 	}
-	sizes[0] = max(sizes[0]+rest-added, 0) // the largest ReplicaSet gets the rounding remainder
+	sizes[0] = max(sizes[0]+toAdd-added, 0) // the largest ReplicaSet gets the rounding remainder
 	for i, set := range sets {
 		r.resize(set, sizes[i])
 	}
 }
 
 // scaleOldToZero scales the old ReplicaSets to zero and reports whether any changed.
-func (r *rollout) scaleOldToZero() (some bool) {
+func (r *rollout) scaleOldToZero() (changed bool) {
 	for _, set := range r.old {
-		some = r.resize(set, 0) || some
+		changed = r.resize(set, 0) || changed
 	}
-	return some
+	return changed
 }
 
 // recreate implements the Recreate strategy: new pods are created only after all old pods have terminated.
@@ -314,29 +314,29 @@ func (r *rollout) scaleCurrent() bool {
 // the required minimum. New pods that are not yet available count against maxUnavailable.
 func (r *rollout) scaleDownOld() bool {
 	d := r.deployment
-	needed := *d.Spec.Replicas - util.MaxUnavailable(*d)
-	missing := *r.current.Spec.Replicas - r.current.Status.AvailableReplicas
-	most := util.GetReplicaCountForReplicaSets(r.all()) - needed - missing
-	if most <= 0 {
+	minAvailable := *d.Spec.Replicas - util.MaxUnavailable(*d)
+	newUnavailable := *r.current.Spec.Replicas - r.current.Status.AvailableReplicas
+	maxScaleDown := util.GetReplicaCountForReplicaSets(r.all()) - minAvailable - newUnavailable
+	if maxScaleDown <= 0 {
 		return false
 	}
-	unhealthy := r.removeOldReplicas(most, func(set *appsv1.ReplicaSet) int32 { return *set.Spec.Replicas - set.Status.AvailableReplicas })
-	spare := util.GetAvailableReplicaCountForReplicaSets(r.all()) - needed
+	unhealthy := r.removeOldReplicas(maxScaleDown, func(set *appsv1.ReplicaSet) int32 { return *set.Spec.Replicas - set.Status.AvailableReplicas })
+	spare := util.GetAvailableReplicaCountForReplicaSets(r.all()) - minAvailable
 	healthy := r.removeOldReplicas(spare, func(set *appsv1.ReplicaSet) int32 { return *set.Spec.Replicas })
 	return unhealthy || healthy
 }
 
 // removeOldReplicas scales the old ReplicaSets down by up to count in total, oldest first, and each by at most
 // limit(set). It reports whether any changed.
-func (r *rollout) removeOldReplicas(count int32, limit func(*appsv1.ReplicaSet) int32) (some bool) {
+func (r *rollout) removeOldReplicas(count int32, limit func(*appsv1.ReplicaSet) int32) (changed bool) {
 	for _, set := range r.old {
 		if n := min(count, limit(set)); n > 0 {
 			r.resize(set, *set.Spec.Replicas-n)
 			count -= n
-			some = true
+			changed = true
 		}
 	}
-	return some
+	return changed
 }
 
 // finish cleans up if the rollout is complete.
@@ -364,24 +364,24 @@ func (r *rollout) cleanup() {
 func (r *rollout) computeStatus() {
 	d, all := r.deployment, r.all()
 	if r.failure != "" && util.HasProgressDeadline(d) {
-		r.progressing(&d.Status, corev1.ConditionFalse, util.FailedRSCreateReason, r.failure)
+		r.setProgressing(&d.Status, corev1.ConditionFalse, util.FailedRSCreateReason, r.failure)
 	}
-	ready := util.GetAvailableReplicaCountForReplicaSets(all)
+	available := util.GetAvailableReplicaCountForReplicaSets(all)
 	r.status = appsv1.DeploymentStatus{
 		ObservedGeneration: d.Generation, CollisionCount: d.Status.CollisionCount,
 		Replicas:            util.GetActualReplicaCountForReplicaSets(all),
 		UpdatedReplicas:     util.GetActualReplicaCountForReplicaSets([]*appsv1.ReplicaSet{r.current}),
 		ReadyReplicas:       util.GetReadyReplicaCountForReplicaSets(all),
-		AvailableReplicas:   ready,
-		UnavailableReplicas: max(0, util.GetReplicaCountForReplicaSets(all)-ready),
+		AvailableReplicas:   available,
+		UnavailableReplicas: max(0, util.GetReplicaCountForReplicaSets(all)-available),
 		TerminatingReplicas: util.GetTerminatingReplicaCountForReplicaSets(all),
 		Conditions:          slices.Clone(d.Status.Conditions),
 	}
-	has := r.condition(appsv1.DeploymentAvailable, corev1.ConditionTrue, util.MinimumReplicasAvailable, "Deployment has minimum availability.")
-	if ready < *d.Spec.Replicas-util.MaxUnavailable(*d) {
-		has = r.condition(appsv1.DeploymentAvailable, corev1.ConditionFalse, util.MinimumReplicasUnavailable, "Deployment does not have minimum availability.")
+	availability := r.condition(appsv1.DeploymentAvailable, corev1.ConditionTrue, util.MinimumReplicasAvailable, "Deployment has minimum availability.")
+	if available < *d.Spec.Replicas-util.MaxUnavailable(*d) {
+		availability = r.condition(appsv1.DeploymentAvailable, corev1.ConditionFalse, util.MinimumReplicasUnavailable, "Deployment does not have minimum availability.")
 	}
-	util.SetDeploymentCondition(&r.status, has)
+	util.SetDeploymentCondition(&r.status, availability)
 }
 
 func (r *rollout) condition(kind appsv1.DeploymentConditionType, status corev1.ConditionStatus, reason, message string) appsv1.DeploymentCondition {
@@ -389,7 +389,7 @@ func (r *rollout) condition(kind appsv1.DeploymentConditionType, status corev1.C
 	return appsv1.DeploymentCondition{Type: kind, Status: status, LastUpdateTime: at, LastTransitionTime: at, Reason: reason, Message: message}
 }
 
-func (r *rollout) progressing(s *appsv1.DeploymentStatus, status corev1.ConditionStatus, reason, message string) {
+func (r *rollout) setProgressing(s *appsv1.DeploymentStatus, status corev1.ConditionStatus, reason, message string) {
 	util.SetDeploymentCondition(s, r.condition(appsv1.DeploymentProgressing, status, reason, message))
 }
 
@@ -421,26 +421,26 @@ func (r *rollout) progress() {
 	if r.failure != "" {
 		return // computeStatus has already put the failure in the condition
 	}
-	was := util.GetDeploymentCondition(d.Status, appsv1.DeploymentProgressing)
-	if was != nil && was.Reason == util.NewRSAvailableReason && r.status.Replicas == r.status.UpdatedReplicas {
+	previous := util.GetDeploymentCondition(d.Status, appsv1.DeploymentProgressing)
+	if previous != nil && previous.Reason == util.NewRSAvailableReason && r.status.Replicas == r.status.UpdatedReplicas {
 		return // already complete
 	}
-	what := fmt.Sprintf("Deployment %q", d.Name)
+	subject := fmt.Sprintf("Deployment %q", d.Name)
 	if r.current != nil {
-		what = fmt.Sprintf("ReplicaSet %q", r.current.Name)
+		subject = fmt.Sprintf("ReplicaSet %q", r.current.Name)
 	}
 	switch {
 	case util.DeploymentComplete(d, &r.status):
-		r.progressing(&r.status, corev1.ConditionTrue, util.NewRSAvailableReason, what+" has successfully progressed.")
+		r.setProgressing(&r.status, corev1.ConditionTrue, util.NewRSAvailableReason, subject+" has successfully progressed.")
 	case util.DeploymentProgressing(d, &r.status): // always refreshed: the deadline counts from the last update
-		c := r.condition(appsv1.DeploymentProgressing, corev1.ConditionTrue, util.ReplicaSetUpdatedReason, what+" is progressing.")
-		if was != nil && was.Status == c.Status {
-			c.LastTransitionTime = was.LastTransitionTime
+		c := r.condition(appsv1.DeploymentProgressing, corev1.ConditionTrue, util.ReplicaSetUpdatedReason, subject+" is progressing.")
+		if previous != nil && previous.Status == c.Status {
+			c.LastTransitionTime = previous.LastTransitionTime
 		}
 		util.RemoveDeploymentCondition(&r.status, appsv1.DeploymentProgressing)
 		util.SetDeploymentCondition(&r.status, c)
 	case r.deadline() < 0:
-		r.progressing(&r.status, corev1.ConditionFalse, util.TimedOutReason, what+" has timed out progressing.")
+		r.setProgressing(&r.status, corev1.ConditionFalse, util.TimedOutReason, subject+" has timed out progressing.")
 	}
 }
 
@@ -455,7 +455,7 @@ func (r *rollout) deadline() time.Duration {
 	case c.Reason == util.NewRSAvailableReason, c.Reason == util.TimedOutReason:
 		return 0
 	}
-	rest := time.Duration(*d.Spec.ProgressDeadlineSeconds)*time.Second - r.anchors.Age(c.LastUpdateTime.Time, r.now)
+	rest := time.Duration(*d.Spec.ProgressDeadlineSeconds)*time.Second - r.clockAnchors.Age(c.LastUpdateTime.Time, r.now)
 	if rest >= 0 {
 		rest += time.Millisecond // wake up just after the deadline
 	}

@@ -139,9 +139,9 @@ func TestRecreatedPodsWaitForTheLastOldOne(t *testing.T) {
 
 func TestAScaledRolloutKeepsItsProportions(t *testing.T) {
 	for name, c := range map[string]struct {
-		was, is *appsv1.Deployment
-		sizes   []int32 // oldest first
-		want    []int32
+		was, updated *appsv1.Deployment
+		sizes        []int32 // oldest first
+		want         []int32
 	}{
 		"only one has pods, up":           {rolling(1, 10, 0, 1), rolling(1, 12, 0, 1), []int32{10}, []int32{12}},
 		"only one has pods, down":         {rolling(1, 10, 0, 1), rolling(1, 5, 0, 1), []int32{10}, []int32{5}},
@@ -164,7 +164,7 @@ func TestAScaledRolloutKeepsItsProportions(t *testing.T) {
 			util.SetReplicasAnnotations(s, *c.was.Spec.Replicas, *c.was.Spec.Replicas+util.MaxSurge(*c.was))
 			sets = append(sets, s)
 		}
-		r := reconcileOnce(c.is, epoch, sets...)
+		r := reconcileOnce(c.updated, epoch, sets...)
 		if got := sizes(r); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
 		}

@@ -51,6 +51,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 	}
 }
 
+// routePod maps the deletion of a pod, through its ReplicaSet, to its Deployment.
 func routePod(hub *journal.Hub, c journal.Changed) []api.Key {
 	if c.New != nil {
 		return nil
@@ -103,15 +104,15 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	if !ok {
 		return reconcile.Decision{}
 	}
-	var d reconcile.Decision
+	var decision reconcile.Decision
 	for _, n := range s.events {
-		d.Changes = append(d.Changes, command.Event(stored, reconcile.Lookup(s.hub), component, "", n.kind, n.reason, n.message, now))
+		decision.Changes = append(decision.Changes, command.Event(stored, reconcile.Lookup(s.hub), component, "", n.kind, n.reason, n.message, now))
 	}
 	s.events, s.eventsOnCommit = nil, map[api.Key]event{}
-	sets, claims := replicas.Claim[*appsv1.ReplicaSet](hub, stored, replicas.Selector(stored.Spec.Selector), replicaSets)
+	sets, ownershipChanges := replicas.Claim[*appsv1.ReplicaSet](hub, stored, replicas.Selector(stored.Spec.Selector), replicaSets)
 	r := newRollout(stored, sets, now)
 	s.progress.Sweep()
-	r.anchors = &s.progress
+	r.clockAnchors = &s.progress
 	if r.current != nil {
 		s.failure = ""
 	}
@@ -121,23 +122,23 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		return ok
 	}
 	r.hasPods = func(set *appsv1.ReplicaSet) bool { return hasPods(hub, set) }
-	d.Changes = append(d.Changes, claims...)
+	decision.Changes = append(decision.Changes, ownershipChanges...)
 	switch {
-	case len(claims) > 0: // commit adoptions and releases first
-		return d
+	case len(ownershipChanges) > 0: // commit adoptions and releases first
+		return decision
 	case s.backOff:
-		s.backOff, d.Again = false, retryAfter
+		s.backOff, decision.Again = false, retryAfter
 		r.computeStatus()
 	default:
 		r.advance()
-		d.Changes = append(d.Changes, s.changes(r, now)...)
+		decision.Changes = append(decision.Changes, s.changes(r, now)...)
 	}
-	d.Changes = append(d.Changes, s.deploymentChanges(r, stored, record.Seq)...)
+	decision.Changes = append(decision.Changes, s.deploymentChanges(r, stored, record.Seq)...)
 	if s.backOff {
-		d.Again = retryAfter
+		decision.Again = retryAfter
 	}
-	d.Again = cmp.Or(d.Again, r.deadline())
-	return d
+	decision.Again = cmp.Or(decision.Again, r.deadline())
+	return decision
 }
 
 // hasPods reports whether a ReplicaSet has non-terminal pods, terminating ones included.
@@ -161,11 +162,11 @@ func (s *state) changes(r *rollout, now time.Time) (changes []command.Change) {
 		}
 		key := api.KeyOf(prepared)
 		changes = append(changes, command.Change{Op: command.Create, Key: key, Object: prepared})
-		s.scaled(key, 0, *r.toCreate.Spec.Replicas)
+		s.queueScalingEvent(key, 0, *r.toCreate.Spec.Replicas)
 	}
-	r.forEachChanged(func(was, is *appsv1.ReplicaSet) {
-		changes = append(changes, command.Replace(was, is))
-		s.scaled(api.KeyOf(is), *was.Spec.Replicas, *is.Spec.Replicas)
+	r.forEachChanged(func(was, updated *appsv1.ReplicaSet) {
+		changes = append(changes, command.Replace(was, updated))
+		s.queueScalingEvent(api.KeyOf(updated), *was.Spec.Replicas, *updated.Spec.Replicas)
 	})
 	for _, set := range r.toDelete {
 		changes = append(changes, command.BeginDelete(set, now))
@@ -173,28 +174,29 @@ func (s *state) changes(r *rollout, now time.Time) (changes []command.Change) {
 	return changes
 }
 
-func (s *state) scaled(key api.Key, was, is int32) {
-	if was == is {
+// queueScalingEvent prepares the Event to record if the resize of a ReplicaSet is committed.
+func (s *state) queueScalingEvent(key api.Key, was, updated int32) {
+	if was == updated {
 		return
 	}
-	way := "up"
-	if is < was {
-		way = "down"
+	direction := "up"
+	if updated < was {
+		direction = "down"
 	}
-	s.eventsOnCommit[key] = event{corev1.EventTypeNormal, "ScalingReplicaSet", fmt.Sprintf("Scaled %s replica set %s from %d to %d", way, key.Name, was, is)}
+	s.eventsOnCommit[key] = event{corev1.EventTypeNormal, "ScalingReplicaSet", fmt.Sprintf("Scaled %s replica set %s from %d to %d", direction, key.Name, was, updated)}
 }
 
 // deploymentChanges returns the write to the Deployment itself, if one is needed.
 func (s *state) deploymentChanges(r *rollout, stored *appsv1.Deployment, version uint64) []command.Change {
-	is := r.deployment
-	is.Status = r.status
-	if api.Same(stored, is) {
+	updated := r.deployment
+	updated.Status = r.status
+	if api.Same(stored, updated) {
 		return nil
 	}
-	if equality.Semantic.DeepEqual(stored.Annotations, is.Annotations) {
-		return []command.Change{{Op: command.Status, Key: s.key, Object: is, UID: is.UID}}
+	if equality.Semantic.DeepEqual(stored.Annotations, updated.Annotations) {
+		return []command.Change{{Op: command.Status, Key: s.key, Object: updated, UID: updated.UID}}
 	}
-	return []command.Change{{Op: command.Update, Key: s.key, Object: is, UID: is.UID, Version: version}}
+	return []command.Change{{Op: command.Update, Key: s.key, Object: updated, UID: updated.UID, Version: version}}
 }
 
 // Answered implements [reconcile.Reviewer].

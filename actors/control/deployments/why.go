@@ -45,12 +45,12 @@ func (s *state) explainRollout(hub *journal.State, d *appsv1.Deployment, r *roll
 		pods = podsOf(hub, r.current)
 	}
 	ready, since, _ := reconcile.Unready(pods)
-	old := 0
-	var sets []*messages.Reason
+	oldPods := 0
+	var causes []*messages.Reason
 	for _, set := range r.old {
 		if n := len(podsOf(hub, set)); n > 0 {
-			old += n
-			sets = append(sets, why.Object(api.KeyOf(set)))
+			oldPods += n
+			causes = append(causes, why.Object(api.KeyOf(set)))
 		}
 	}
 	allAvailable := r.current != nil && r.current.Status.AvailableReplicas == int32(wanted)
@@ -58,20 +58,20 @@ func (s *state) explainRollout(hub *journal.State, d *appsv1.Deployment, r *roll
 	scaledToZero := len(pods) == 0 && wanted <= 0
 	if !complete && r.current != nil && !scaledToZero {
 		// The old pods remain only because the new ones are not available yet.
-		sets = []*messages.Reason{why.Object(api.KeyOf(r.current))}
+		causes = []*messages.Reason{why.Object(api.KeyOf(r.current))}
 	}
 	switch {
-	case complete && old == 0 && wanted == 0:
+	case complete && oldPods == 0 && wanted == 0:
 		return why.Done("is scaled to zero")
-	case complete && old == 0:
+	case complete && oldPods == 0:
 		return why.Since(why.Done("is complete: %s", reconcile.OfPods(ready, wanted)), since, time.Time{})
-	case old == 0 && len(pods) == wanted:
-		return s.withProgress(d, why.For(why.Waiting("PodsNotReady", "is not complete: %s", reconcile.OfPods(ready, wanted)), sets...))
-	case old == 0:
-		return s.withProgress(d, why.For(why.Waiting("Scaling", "is scaling to %s: %d %s ready", why.Count(wanted, "pod"), ready, why.Are(ready)), sets...))
+	case oldPods == 0 && len(pods) == wanted:
+		return s.withProgress(d, why.For(why.Waiting("PodsNotReady", "is not complete: %s", reconcile.OfPods(ready, wanted)), causes...))
+	case oldPods == 0:
+		return s.withProgress(d, why.For(why.Waiting("Scaling", "is scaling to %s: %d %s ready", why.Count(wanted, "pod"), ready, why.Are(ready)), causes...))
 	}
 	return s.withProgress(d, why.For(why.Waiting("RollingOut", "is rolling out: %d of %s with the new template %s ready, and %d with an old template %s still present",
-		ready, why.Count(wanted, "pod"), why.Are(ready), old, why.Are(old)), sets...))
+		ready, why.Count(wanted, "pod"), why.Are(ready), oldPods, why.Are(oldPods)), causes...))
 }
 
 // withProgress adds the time of the last progress to r, and marks r stuck if the progress deadline was

@@ -42,20 +42,20 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 	if ns := get(api.Key{Resource: "namespaces", Name: api.DNSService.Namespace}); ns == nil || ns.GetDeletionTimestamp() != nil {
 		return d
 	}
-	switch was, exists := get(api.DNSService).(*corev1.Service); {
+	switch stored, exists := get(api.DNSService).(*corev1.Service); {
 	case !exists:
-		is := s.complete(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: api.DNSService.Namespace, Name: api.DNSService.Name}})
-		d.Changes = []command.Change{{Op: command.Create, Key: api.DNSService, Object: is}}
-	case was.Spec.ClusterIP == s.address:
-		if is := s.complete(was.DeepCopy()); !equality.Semantic.DeepEqual(was, is) {
-			d.Changes = []command.Change{command.Replace(was, is)}
+		desired := s.setManagedFields(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: api.DNSService.Namespace, Name: api.DNSService.Name}})
+		d.Changes = []command.Change{{Op: command.Create, Key: api.DNSService, Object: desired}}
+	case stored.Spec.ClusterIP == s.address:
+		if desired := s.setManagedFields(stored.DeepCopy()); !equality.Semantic.DeepEqual(stored, desired) {
+			d.Changes = []command.Change{command.Replace(stored, desired)}
 		}
 	}
 	return d
 }
 
-// complete sets the fields of svc that the cluster owns.
-func (s *state) complete(svc *corev1.Service) *corev1.Service {
+// setManagedFields sets the fields of svc that the cluster owns.
+func (s *state) setManagedFields(svc *corev1.Service) *corev1.Service {
 	svc.TypeMeta = metav1.TypeMeta{APIVersion: "v1", Kind: "Service"}
 	metav1.SetMetaDataLabel(&svc.ObjectMeta, "k8s-app", "kube-dns")
 	metav1.SetMetaDataLabel(&svc.ObjectMeta, proxyNameLabel, "troupe-dns")

@@ -61,10 +61,10 @@ type reference struct {
 // Reset implements [reconcile.Follower].
 func (s *state) Reset() {
 	*s = state{hub: s.hub, now: s.now, dirty: map[api.Key]struct{}{}, ownerNamespaces: map[reference]string{}}
-	now := s.hub.Snapshot()
-	for _, k := range now.Kinds() {
+	snapshot := s.hub.Snapshot()
+	for _, k := range snapshot.Kinds() {
 		resource := k.GroupResource().String()
-		for _, record := range now.List(resource, "") {
+		for _, record := range snapshot.List(resource, "") {
 			object := reconcile.Object(record)
 			if resource == "events" {
 				s.events = append(s.events, event{record.Key, retainedSince(object.(*corev1.Event), s.now())})
@@ -85,16 +85,16 @@ func (s *state) Changed(changes []journal.Changed) {
 				s.events = append(s.events, event{c.New.Key, s.now()})
 			}
 		case c.New != nil:
-			now := reconcile.Object(c.New)
-			s.observe(c.New.Key, now)
-			if was := reconcile.Object(c.Old); was != nil && !equality.Semantic.DeepEqual(was.GetOwnerReferences(), now.GetOwnerReferences()) {
-				s.enqueueOwners(was) // former owners may no longer be blocked
+			current := reconcile.Object(c.New)
+			s.observe(c.New.Key, current)
+			if previous := reconcile.Object(c.Old); previous != nil && !equality.Semantic.DeepEqual(previous.GetOwnerReferences(), current.GetOwnerReferences()) {
+				s.enqueueOwners(previous) // former owners may no longer be blocked
 			}
 		default:
-			was := reconcile.Object(c.Old)
+			previous := reconcile.Object(c.Old)
 			delete(s.dirty, c.Old.Key)
-			s.enqueueDependents(was.GetUID())
-			s.enqueueOwners(was)
+			s.enqueueDependents(previous.GetUID())
+			s.enqueueOwners(previous)
 		}
 	}
 }
@@ -126,9 +126,9 @@ func pendingFinalizer(object api.Object) string {
 }
 
 func (s *state) dependentsOf(uid types.UID) (records []*journal.Record) {
-	now := s.hub.Snapshot()
-	for _, k := range now.Kinds() {
-		records = append(records, now.Index(api.OwnedBy(uid), k.GroupResource().String())...)
+	snapshot := s.hub.Snapshot()
+	for _, k := range snapshot.Kinds() {
+		records = append(records, snapshot.Index(api.OwnedBy(uid), k.GroupResource().String())...)
 	}
 	return records
 }
@@ -188,16 +188,16 @@ func (s *state) ownerInOtherNamespace(object api.Object, ref metav1.OwnerReferen
 		return false
 	}
 	named := reference{k, ref.Name, ref.UID}
-	in, known := s.ownerNamespaces[named]
+	ownerNamespace, known := s.ownerNamespaces[named]
 	if !known {
 		for _, ns := range s.hub.List("namespaces", "") {
 			if owner := reconcile.Lookup(s.hub)(k.Key(ns.Key.Name, ref.Name)); owner != nil && owner.GetUID() == ref.UID {
-				in = ns.Key.Name
+				ownerNamespace = ns.Key.Name
 			}
 		}
-		s.ownerNamespaces[named] = in
+		s.ownerNamespaces[named] = ownerNamespace
 	}
-	return in != "" && in != object.GetNamespace()
+	return ownerNamespace != "" && ownerNamespace != object.GetNamespace()
 }
 
 // Decide implements [reconcile.Decider].
@@ -242,8 +242,10 @@ func (s *state) expire(now time.Time, d *reconcile.Decision) {
 			continue
 		}
 		e := reconcile.Object(record).(*corev1.Event)
+		// A repeated Event is kept for eventTTL after its last occurrence. If the wall clock has jumped forward
+		// meanwhile, that timestamp may predate the jump and is shifted by it.
 		last := lastSeen(e).Round(0)
-		if shifted := last.Add(max(wallclock.Step(first.since, now), 0)); !shifted.After(now) { // it can predate the step
+		if shifted := last.Add(max(wallclock.Step(first.since, now), 0)); !shifted.After(now) { // unless that puts it in the future
 			last = shifted
 		}
 		if now.Sub(last) < eventTTL && !wallclock.IsFuture(last, now) { // it was repeated
@@ -283,17 +285,17 @@ func (s *state) collect(record *journal.Record, now time.Time) []command.Change 
 	update := func(o api.Object) command.Change {
 		return command.Change{Op: command.Update, Key: record.Key, Object: o, UID: object.GetUID(), Version: record.Seq}
 	}
-	if f := pendingFinalizer(object); f != "" {
-		if changes := s.orphanDependents(object, f); len(changes) > 0 {
+	if finalizer := pendingFinalizer(object); finalizer != "" {
+		if changes := s.orphanDependents(object, finalizer); len(changes) > 0 {
 			return changes
 		}
-		if f == metav1.FinalizerDeleteDependents && slices.ContainsFunc(s.dependentsOf(object.GetUID()), func(r *journal.Record) bool {
+		if finalizer == metav1.FinalizerDeleteDependents && slices.ContainsFunc(s.dependentsOf(object.GetUID()), func(r *journal.Record) bool {
 			return r.Key != record.Key && blocks(reconcile.Object(r), object.GetUID())
 		}) {
 			return nil // the dependents are queued, and deleting them queues this object again
 		}
 		freed := object.DeepCopyObject().(api.Object)
-		freed.SetFinalizers(slices.DeleteFunc(freed.GetFinalizers(), func(x string) bool { return x == f }))
+		freed.SetFinalizers(slices.DeleteFunc(freed.GetFinalizers(), func(x string) bool { return x == finalizer }))
 		changes := []command.Change{update(freed)}
 		if len(freed.GetFinalizers()) == 0 && !finishedElsewhere(object) {
 			changes = append(changes, command.Change{Op: command.Delete, Key: record.Key, UID: object.GetUID()})
@@ -304,41 +306,41 @@ func (s *state) collect(record *journal.Record, now time.Time) []command.Change 
 	if len(refs) == 0 {
 		return nil
 	}
-	var gone, going []types.UID
+	var deletedOwners, waitingOwners []types.UID
 	var changes []command.Change
 	for _, ref := range refs {
 		owner, known := s.owner(object, ref)
 		switch {
 		case known && owner == nil:
-			gone = append(gone, ref.UID)
+			deletedOwners = append(deletedOwners, ref.UID)
 		case owner != nil && pendingFinalizer(owner) == metav1.FinalizerDeleteDependents:
-			going = append(going, ref.UID)
+			waitingOwners = append(waitingOwners, ref.UID)
 		}
 		if owner == nil && s.ownerInOtherNamespace(object, ref) {
-			said := command.Event(object, reconcile.Lookup(s.hub), component, "", corev1.EventTypeWarning, "OwnerRefInvalidNamespace",
+			warning := command.Event(object, reconcile.Lookup(s.hub), component, "", corev1.EventTypeWarning, "OwnerRefInvalidNamespace",
 				fmt.Sprintf("ownerRef [%s/%s, namespace: %s, name: %s, uid: %s] does not exist in namespace %q",
 					ref.APIVersion, ref.Kind, object.GetNamespace(), ref.Name, ref.UID, object.GetNamespace()), now)
-			if said.Op == command.Create { // report it only once
-				changes = append(changes, said)
+			if warning.Op == command.Create { // report it only once
+				changes = append(changes, warning)
 			}
 		}
 	}
 	switch {
-	case len(gone)+len(going) == len(refs):
-		if len(going) > 0 {
+	case len(deletedOwners)+len(waitingOwners) == len(refs):
+		if len(waitingOwners) > 0 {
 			object = s.withForegroundDeletion(object)
 		}
-		updated, now := api.BeginDelete(object, nil, now)
-		if now {
+		updated, deleteNow := api.BeginDelete(object, nil, now)
+		if deleteNow {
 			return append(changes, command.Change{Op: command.Delete, Key: record.Key, UID: object.GetUID(), Version: record.Seq})
 		}
 		if updated != object {
 			return append(changes, update(updated))
 		}
-	case len(gone)+len(going) > 0: // it has other owners
+	case len(deletedOwners)+len(waitingOwners) > 0: // it has other owners
 		kept := object.DeepCopyObject().(api.Object)
 		kept.SetOwnerReferences(slices.DeleteFunc(kept.GetOwnerReferences(), func(r metav1.OwnerReference) bool {
-			return slices.Contains(gone, r.UID) || slices.Contains(going, r.UID)
+			return slices.Contains(deletedOwners, r.UID) || slices.Contains(waitingOwners, r.UID)
 		}))
 		return append(changes, update(kept))
 	}
@@ -353,20 +355,20 @@ func (s *state) withForegroundDeletion(object api.Object) api.Object {
 	if len(dependents) == 0 || object.GetDeletionTimestamp() != nil {
 		return object
 	}
-	waits := object.DeepCopyObject().(api.Object)
-	waits.SetFinalizers(append(slices.DeleteFunc(waits.GetFinalizers(), func(f string) bool {
+	updated := object.DeepCopyObject().(api.Object)
+	updated.SetFinalizers(append(slices.DeleteFunc(updated.GetFinalizers(), func(f string) bool {
 		return f == metav1.FinalizerOrphanDependents || f == metav1.FinalizerDeleteDependents
 	}), metav1.FinalizerDeleteDependents))
 	if slices.ContainsFunc(dependents, func(r *journal.Record) bool {
 		return pendingFinalizer(reconcile.Object(r)) == metav1.FinalizerDeleteDependents
 	}) {
-		refs := waits.GetOwnerReferences()
+		refs := updated.GetOwnerReferences()
 		for i := range refs {
 			refs[i].BlockOwnerDeletion = ptr.To(false)
 		}
-		waits.SetOwnerReferences(refs)
+		updated.SetOwnerReferences(refs)
 	}
-	return waits
+	return updated
 }
 
 // finishedElsewhere reports whether another actor completes the deletion: a pod must first be stopped by its

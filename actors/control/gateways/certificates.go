@@ -10,16 +10,18 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// certificatesPath is the actor path of the controller that issues TLS certificates.
 const certificatesPath = "control/controllers/certificates"
 
-// awaitedCertificates explains the first few TLS Secrets of a Gateway that are missing or being replaced.
+// awaitedCertificates returns, for "troupe why", the first few TLS Secrets of a Gateway that are missing or
+// being replaced. Each cause refers to the certificate controller, which explains the details.
 func (v *view) awaitedCertificates(replica *journal.State, o *object) (causes []*messages.Reason) {
-	if _, published := v.result.Configs[o.record.Key]; !published {
+	if _, published := v.result.Configs[o.record.Key]; !published { // not a Gateway that Troupe serves
 		return nil
 	}
-	g, seen := o.decoded.(*gatewayapi.Gateway), map[api.Key]bool{}
-	for _, l := range g.Spec.Listeners {
-		if key, ok := l.AutomaticSecret(g.Namespace); ok && !seen[key] && len(causes) < reconcile.Named && ingressindex.AwaitsCertificate(replica, key) {
+	gw, seen := o.decoded.(*gatewayapi.Gateway), map[api.Key]bool{}
+	for _, listener := range gw.Spec.Listeners {
+		if key, ok := listener.AutomaticSecret(gw.Namespace); ok && !seen[key] && len(causes) < reconcile.Named && ingressindex.AwaitsCertificate(replica, key) {
 			seen[key], causes = true, append(causes, why.Actor(certificatesPath, key))
 		}
 	}

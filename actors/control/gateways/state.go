@@ -50,11 +50,11 @@ type state struct {
 	hub       *journal.Hub
 	ingresses *ingressindex.Tracker
 
-	stale    bool      // something has changed since the last decision
-	eventsAt time.Time // when a delayed event is due; zero if none is
-	view     *view     // of the last decision; nil while there is nothing to do
-	settled  map[api.Key]settledStatus
-	reported map[event]bool
+	stale    bool                      // something has changed since the last decision
+	eventsAt time.Time                 // when a delayed event is due; zero if none is
+	view     *view                     // of the last decision; nil while there is nothing to do
+	upToDate map[api.Key]settledStatus // saves comparing unchanged statuses again
+	reported map[event]bool            // the current problems that already have an Event
 }
 
 // Reset implements [reconcile.Follower].
@@ -65,6 +65,7 @@ func (s *state) Changed(changes []journal.Changed) {
 	s.stale = s.stale || slices.ContainsFunc(changes, s.concerns)
 }
 
+// concerns reports whether a change can affect the next decision.
 func (s *state) concerns(c journal.Changed) bool {
 	key := cmp.Or(c.New, c.Old).Key
 	if s.view == nil {
@@ -74,11 +75,11 @@ func (s *state) concerns(c journal.Changed) bool {
 	case api.ConfigMaps:
 		return key == floating.Key || gatewayapi.IsConfig(key)
 	case "nodes":
-		return journal.Differ([]journal.Changed{c}, nodeAspect)
+		return journal.Differ([]journal.Changed{c}, nodeFingerprint)
 	case ingressapi.Classes, ingressapi.Ingresses:
 		return s.view.readIngresses
 	case "namespaces", "services", api.Secrets:
-		return s.view.read[key]
+		return s.view.dependencies[key]
 	}
 	return true
 }
@@ -101,14 +102,15 @@ func (s *state) reconcile(now time.Time) []command.Change {
 	if s.eventsAt = (time.Time{}); len(configs) == 0 && !replica.Any(gatewayapi.Classes) && s.view == nil {
 		return nil
 	}
-	s.view = observe(replica, configs, s.ingresses, s.view)
+	s.view = buildView(replica, configs, s.ingresses, s.view)
 	changes := slices.Concat(configChanges(configs, s.view.result.Configs), s.statusChanges(now), s.events(now))
 	if len(changes) == 0 && len(s.view.result.Classes) == 0 {
-		s.view, s.settled, s.reported = nil, nil, nil
+		s.view, s.upToDate, s.reported = nil, nil, nil
 	}
 	return changes
 }
 
+// storedConfigs returns the ConfigMaps that hold the published routes, one for each Gateway.
 func storedConfigs(replica *journal.State) (all []*corev1.ConfigMap) {
 	for _, r := range replica.List(api.ConfigMaps, metav1.NamespaceSystem) {
 		if gatewayapi.IsConfig(r.Key) {
@@ -118,6 +120,7 @@ func storedConfigs(replica *journal.State) (all []*corev1.ConfigMap) {
 	return all
 }
 
+// configChanges returns the writes that make the stored ConfigMaps match configs, which is keyed by Gateway.
 func configChanges(stored []*corev1.ConfigMap, configs map[api.Key]gateway.Config) (changes []command.Change) {
 	wanted := map[api.Key]map[string]string{}
 	for key, c := range configs {
@@ -125,15 +128,15 @@ func configChanges(stored []*corev1.ConfigMap, configs map[api.Key]gateway.Confi
 		hosts, _ := json.Marshal(c.Hosts)
 		wanted[gatewayapi.ConfigKey(key)] = map[string]string{gatewayapi.SummaryData: string(summary), gatewayapi.HostsData: string(hosts)}
 	}
-	for _, was := range stored {
-		key := api.KeyOf(was)
+	for _, current := range stored {
+		key := api.KeyOf(current)
 		switch data := wanted[key]; {
 		case data == nil:
-			changes = append(changes, command.Change{Op: command.Purge, Key: key, UID: was.UID})
-		case !maps.Equal(data, was.Data):
-			is := was.DeepCopy()
-			is.Data = data
-			changes = append(changes, command.Replace(was, is))
+			changes = append(changes, command.Change{Op: command.Purge, Key: key, UID: current.UID})
+		case !maps.Equal(data, current.Data):
+			updated := current.DeepCopy()
+			updated.Data = data
+			changes = append(changes, command.Replace(current, updated))
 		}
 		delete(wanted, key)
 	}

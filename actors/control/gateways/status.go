@@ -30,32 +30,32 @@ type settledStatus struct {
 // statusChanges returns the next writes of status. They are conditional on the version that was
 // read, so they cannot overwrite what another controller has written since.
 func (s *state) statusChanges(now time.Time) (changes []command.Change) {
-	settled := make(map[api.Key]settledStatus, len(s.settled))
+	settled := make(map[api.Key]settledStatus, len(s.upToDate))
 	for _, o := range s.view.objects {
-		key, wanted := o.record.Key, s.view.wanted(o)
+		key, wanted := o.record.Key, s.view.desiredStatus(o)
 		if wanted == nil {
 			continue
 		}
-		if known := s.settled[key]; known.record != o.record || !reflect.DeepEqual(known.wanted, wanted) {
+		if known := s.upToDate[key]; known.record != o.record || !reflect.DeepEqual(known.wanted, wanted) {
 			if len(changes) == maxStatusWrites {
 				continue
 			}
-			was := reconcile.Object(o.record).(*api.Custom)
-			if status := mergeStatus(was, wanted, now); !reflect.DeepEqual(status, was.Object["status"]) {
-				is := was.DeepCopyObject().(*api.Custom)
-				is.Object["status"] = status
-				changes = append(changes, command.Replace(was, is))
+			current := reconcile.Object(o.record).(*api.Custom)
+			if status := mergeStatus(current, wanted, now); !reflect.DeepEqual(status, current.Object["status"]) {
+				updated := current.DeepCopyObject().(*api.Custom)
+				updated.Object["status"] = status
+				changes = append(changes, command.Replace(current, updated))
 				continue
 			}
 		}
 		settled[key] = settledStatus{o.record, wanted}
 	}
-	s.settled = settled
+	s.upToDate = settled
 	return changes
 }
 
-// wanted returns Troupe's part of an object's status, or nil if the status is not Troupe's.
-func (v *view) wanted(o *object) any {
+// desiredStatus returns Troupe's part of an object's status, or nil if the status is not Troupe's.
+func (v *view) desiredStatus(o *object) any {
 	if o.err != nil {
 		return nil
 	}
@@ -96,7 +96,7 @@ func orphanStatus(g *gatewayapi.Gateway) (s gateway.GatewayStatus) {
 func mergeStatus(o *api.Custom, wanted any, now time.Time) any {
 	stored, stamp := o.Object["status"], stamper{o.GetGeneration(), metav1.NewTime(now)}
 	switch wanted := wanted.(type) {
-	case []metav1.Condition:
+	case []metav1.Condition: // of a GatewayClass
 		type feature struct {
 			Name string `json:"name"`
 		}
@@ -110,12 +110,12 @@ func mergeStatus(o *api.Custom, wanted any, now time.Time) any {
 		}
 		return convert[map[string]any](status)
 	case gateway.GatewayStatus:
-		was := convert[gateway.GatewayStatus](stored)
-		wanted.Conditions, wanted.Listeners = stamp.merge(was.Conditions, wanted.Conditions), slices.Clone(wanted.Listeners)
+		current := convert[gateway.GatewayStatus](stored)
+		wanted.Conditions, wanted.Listeners = stamp.merge(current.Conditions, wanted.Conditions), slices.Clone(wanted.Listeners)
 		for i, l := range wanted.Listeners {
 			var before []metav1.Condition
-			if k := slices.IndexFunc(was.Listeners, func(old gateway.ListenerStatus) bool { return old.Name == l.Name }); k >= 0 {
-				before = was.Listeners[k].Conditions
+			if k := slices.IndexFunc(current.Listeners, func(old gateway.ListenerStatus) bool { return old.Name == l.Name }); k >= 0 {
+				before = current.Listeners[k].Conditions
 			}
 			wanted.Listeners[i].Conditions = stamp.merge(before, l.Conditions)
 		}
@@ -124,7 +124,8 @@ func mergeStatus(o *api.Custom, wanted any, now time.Time) any {
 	return mergeParents(stored, wanted.([]gateway.ParentStatus), stamp)
 }
 
-// mergeParents keeps the entries of other controllers, and the order of all entries.
+// mergeParents returns a route's status with Troupe's entries in status.parents replaced by wanted. It keeps
+// the entries of other controllers, and the order of all entries.
 func mergeParents(stored any, wanted []gateway.ParentStatus, stamp stamper) any {
 	status, _ := stored.(map[string]any)
 	entries, _ := status["parents"].([]any)
@@ -137,11 +138,11 @@ func mergeParents(stored any, wanted []gateway.ParentStatus, stamp stamper) any 
 		parents = append(parents, convert[map[string]any](p))
 	}
 	for _, entry := range entries {
-		was := convert[gateway.ParentStatus](entry)
-		if was.ControllerName != gatewayapi.Controller {
+		current := convert[gateway.ParentStatus](entry)
+		if current.ControllerName != gatewayapi.Controller {
 			parents = append(parents, entry)
-		} else if i := slices.IndexFunc(rest, func(p gateway.ParentStatus) bool { return reflect.DeepEqual(p.ParentRef, was.ParentRef) }); i >= 0 {
-			add(rest[i], was.Conditions)
+		} else if i := slices.IndexFunc(rest, func(p gateway.ParentStatus) bool { return reflect.DeepEqual(p.ParentRef, current.ParentRef) }); i >= 0 {
+			add(rest[i], current.Conditions)
 			rest = slices.Delete(rest, i, i+1)
 		}
 	}
@@ -156,6 +157,7 @@ func mergeParents(stored any, wanted []gateway.ParentStatus, stamp stamper) any 
 	return map[string]any{"parents": parents}
 }
 
+// stamper holds the observedGeneration and lastTransitionTime for the conditions of one object.
 type stamper struct {
 	generation int64
 	now        metav1.Time

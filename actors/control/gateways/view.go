@@ -24,16 +24,17 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/gateway"
 )
 
-// view is one translation with what it was computed from.
+// view is one translation of the cluster's Gateway API objects into proxy configuration and statuses. It
+// records what the translation read, so that the controller can ignore changes of other objects.
 type view struct {
 	input   gateway.Input
 	result  gateway.Result
 	objects []*object // of Gateway API, sorted by resource and key
 	byKey   map[api.Key]*object
 
-	read          map[api.Key]bool // the Services, Secrets and Namespaces that the translation looked up
+	dependencies  map[api.Key]bool // the Services, Secrets and Namespaces that the translation looked up
 	readIngresses bool
-	keyPairs      map[string]error // by resourceVersion of the Secret
+	keyPairErrors map[string]error // cached results of TLS key pair validation, by resourceVersion of the Secret
 }
 
 // object is a decoded object of Gateway API. It is reused until its record changes.
@@ -44,33 +45,34 @@ type object struct {
 	err     error // possible only if the CRD does not validate; the object is then ignored
 }
 
-// observe translates the replica. previous, which may be nil, saves decoding.
-func observe(replica *journal.State, configs []*corev1.ConfigMap, ingresses *ingressindex.Tracker, previous *view) *view {
+// buildView translates a snapshot of the cluster state. configs are the ConfigMaps with the routes published
+// so far. previous, which may be nil, serves as a cache of decoded objects and validated key pairs.
+func buildView(replica *journal.State, configs []*corev1.ConfigMap, ingresses *ingressindex.Tracker, previous *view) *view {
 	if previous == nil {
 		previous = &view{}
 	}
-	v := &view{byKey: map[api.Key]*object{}, read: map[api.Key]bool{}, keyPairs: map[string]error{}}
-	knownPairs := previous.keyPairs
+	v := &view{byKey: map[api.Key]*object{}, dependencies: map[api.Key]bool{}, keyPairErrors: map[string]error{}}
+	knownPairs := previous.keyPairErrors
 	var hostsBelow map[string][]api.Key // nil until a wildcard needs it
 	v.input = gateway.Input{
-		Classes:   list[gatewayapi.ClassSpec](v, previous, replica, gatewayapi.Classes),
-		Gateways:  list[gatewayapi.GatewaySpec](v, previous, replica, gatewayapi.Gateways),
-		Routes:    list[gatewayapi.RouteSpec](v, previous, replica, gatewayapi.HTTPRoutes, gatewayapi.GRPCRoutes),
-		Grants:    list[gatewayapi.GrantSpec](v, previous, replica, gatewayapi.Grants),
+		Classes:   decodeAll[gatewayapi.ClassSpec](v, previous, replica, gatewayapi.Classes),
+		Gateways:  decodeAll[gatewayapi.GatewaySpec](v, previous, replica, gatewayapi.Gateways),
+		Routes:    decodeAll[gatewayapi.RouteSpec](v, previous, replica, gatewayapi.HTTPRoutes, gatewayapi.GRPCRoutes),
+		Grants:    decodeAll[gatewayapi.GrantSpec](v, previous, replica, gatewayapi.Grants),
 		Published: map[api.Key]gatewayapi.Summary{},
 		Lookup: func(key api.Key) api.Object {
-			v.read[key] = true
+			v.dependencies[key] = true
 			return reconcile.Lookup(replica)(key)
 		},
 		CheckKeyPair: func(s *corev1.Secret) error {
 			err, known := knownPairs[s.ResourceVersion]
 			if !known {
-				err, known = v.keyPairs[s.ResourceVersion]
+				err, known = v.keyPairErrors[s.ResourceVersion]
 			}
 			if !known {
 				err = ingress.CheckKeyPair(s)
 			}
-			v.keyPairs[s.ResourceVersion] = err
+			v.keyPairErrors[s.ResourceVersion] = err
 			return err
 		},
 		IngressOwner: func(namespace, hostname string) (owner api.Key) {
@@ -94,7 +96,7 @@ func observe(replica *journal.State, configs []*corev1.ConfigMap, ingresses *ing
 			}
 			return api.Key{}
 		},
-		Allocation: allocations(floating.Read(replica)),
+		Allocation: floatingAddressLookup(floating.Read(replica)),
 	}
 	for _, c := range configs {
 		if s, ok := gatewayapi.SummaryOf(c); ok {
@@ -102,7 +104,7 @@ func observe(replica *journal.State, configs []*corev1.ConfigMap, ingresses *ing
 		}
 	}
 	for _, r := range replica.List("nodes", "") {
-		if n, ready := nodeOf(reconcile.Object(r).(*corev1.Node)); ready {
+		if n, ready := proxyNodeOf(reconcile.Object(r).(*corev1.Node)); ready {
 			v.input.Nodes = append(v.input.Nodes, n)
 		}
 	}
@@ -128,7 +130,8 @@ func ingressesByDomain(index *ingressapi.Index) map[string][]api.Key {
 	return byDomain
 }
 
-func list[Spec any](v, previous *view, replica *journal.State, resources ...string) (all []*gatewayapi.Object[Spec]) {
+// decodeAll adds the objects of the resources to v, and returns those that could be decoded.
+func decodeAll[Spec any](v, previous *view, replica *journal.State, resources ...string) (all []*gatewayapi.Object[Spec]) {
 	for _, resource := range resources {
 		for _, r := range replica.List(resource, "") {
 			o := previous.byKey[r.Key]
@@ -146,7 +149,9 @@ func list[Spec any](v, previous *view, replica *journal.State, resources ...stri
 	return all
 }
 
-func allocations(table floating.Table) func(api.Key, string) gateway.Allocation {
+// floatingAddressLookup returns a function that finds a Gateway's floating addresses (virtual IPs that move
+// between nodes). It returns nil if the cluster has no pool of IPv4 addresses.
+func floatingAddressLookup(table floating.Table) func(api.Key, string) gateway.Allocation {
 	if !table.Pool.Has(clusternet.IPv4) {
 		return nil
 	}
@@ -165,7 +170,8 @@ func allocations(table floating.Table) func(api.Key, string) gateway.Allocation 
 	}
 }
 
-func nodeOf(n *corev1.Node) (out gateway.Node, ready bool) {
+// proxyNodeOf returns what a Node reports about its ingress proxy.
+func proxyNodeOf(n *corev1.Node) (out gateway.Node, ready bool) {
 	status := ingressapi.NodeStatusOf(n)
 	out = gateway.Node{Name: n.Name, Addresses: ingressapi.PublicAddresses(n), Ports: status.Ports, Conflicts: status.Conflicts}
 	if status.Disabled {
@@ -176,8 +182,8 @@ func nodeOf(n *corev1.Node) (out gateway.Node, ready bool) {
 	return out, nodecondition.InService(n)
 }
 
-// nodeAspect is what [observe] reads of a Node.
-func nodeAspect(o api.Object) string {
-	n, ready := nodeOf(o.(*corev1.Node))
+// nodeFingerprint returns what [buildView] reads of a Node, in a comparable form.
+func nodeFingerprint(o api.Object) string {
+	n, ready := proxyNodeOf(o.(*corev1.Node))
 	return fmt.Sprint(n, ready)
 }

@@ -22,7 +22,7 @@ import (
 // Explain implements [reconcile.Explainer].
 func (s *state) Explain(about api.Key, _ time.Time) *messages.Reason {
 	replica := s.hub.Snapshot()
-	v := observe(replica, storedConfigs(replica), s.ingresses, s.view)
+	v := buildView(replica, storedConfigs(replica), s.ingresses, s.view)
 	o := v.byKey[about]
 	if o == nil {
 		return nil

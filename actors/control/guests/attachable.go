@@ -53,7 +53,7 @@ var iqnPrefixes = []string{"iqn", "eui", "naa"}
 
 // mayAttach reports, without decoding a pod, whether it has a PVC or might have an inline iSCSI volume.
 func mayAttach(r *journal.Record) bool {
-	claims := api.Claiming(api.Key{Namespace: r.Key.Namespace})
-	return slices.ContainsFunc(r.Index, func(term string) bool { return strings.HasPrefix(term, claims) }) ||
+	pvcIndexPrefix := api.Claiming(api.Key{Namespace: r.Key.Namespace})
+	return slices.ContainsFunc(r.Index, func(term string) bool { return strings.HasPrefix(term, pvcIndexPrefix) }) ||
 		slices.ContainsFunc(iqnPrefixes, r.Mentions)
 }

@@ -15,12 +15,12 @@ import (
 	"github.com/troupe-sh/troupe/internal/memfile"
 )
 
-const requests = "certificatesigningrequests.certificates.k8s.io"
+const csrResource = "certificatesigningrequests.certificates.k8s.io"
 
 // certificates lists the guests that handle CertificateSigningRequests.
 var certificates = []Guest{
 	{
-		Name: "approver", Why: "approves kubelet certificate signing requests that qualify for automatic approval", Kinds: []string{requests},
+		Name: "approver", Why: "approves kubelet certificate signing requests that qualify for automatic approval", Kinds: []string{csrResource},
 		Account: "certificate-controller", Package: controllers + "certificates",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
 			c := approver.NewCSRApprovingController(ctx, h.Client, h.Informers.Certificates().V1().CertificateSigningRequests())
@@ -28,11 +28,11 @@ var certificates = []Guest{
 		},
 	},
 	{
-		Name: "signer", Why: "signs approved certificate signing requests", Kinds: []string{requests},
+		Name: "signer", Why: "signs approved certificate signing requests", Kinds: []string{csrResource},
 		Account: "certificate-controller", Package: controllers + "certificates", New: newSigner,
 	},
 	{
-		Name: "certificatecleaner", Why: "deletes old certificate signing requests", Kinds: []string{requests},
+		Name: "certificatecleaner", Why: "deletes old certificate signing requests", Kinds: []string{csrResource},
 		Account: "certificate-controller", Package: controllers + "certificates/cleaner",
 		New: func(_ context.Context, h Host) (func(context.Context), error) {
 			all := h.Informers.Certificates().V1().CertificateSigningRequests()
@@ -53,11 +53,11 @@ func newSigner(ctx context.Context, h Host) (func(context.Context), error) {
 		return nil, errors.New("this node has no CA to sign certificates with")
 	}
 	current := func() ([]byte, error) { return h.CA().PEM() }
-	text, err := current()
+	caPEM, err := current()
 	if err != nil {
 		return nil, err
 	}
-	ca, err := memfile.New(text)
+	ca, err := memfile.New(caPEM)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +74,7 @@ func newSigner(ctx context.Context, h Host) (func(context.Context), error) {
 		defer ca.Close() // the signers reload this file while they run
 		var running sync.WaitGroup
 		running.Go(func() {
-			if err := pki.FollowFile(ctx, h.Hub, ca.Name(), text, current); err != nil {
+			if err := pki.FollowFile(ctx, h.Hub, ca.Name(), caPEM, current); err != nil {
 				utilruntime.HandleErrorWithContext(ctx, err, "cannot switch the signer to the new CA")
 			}
 		})

@@ -12,32 +12,34 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 )
 
-// instance is one run of a guest, registered to be notified of its panics. These occur on the controller's own
-// goroutines, where only Kubernetes' crash handler can recover them.
+// instance is one run of a guest (an embedded Kubernetes controller), registered to be notified of its
+// panics. These occur on the controller's own goroutines, where only Kubernetes' crash handler can recover
+// them.
 type instance struct {
-	pkg    string // the controller's import path
-	failed func(*mailbox.Panic)
+	pkg     string // the controller's import path
+	onPanic func(*mailbox.Panic)
 }
 
+// instances is global because Kubernetes' panic handlers are.
 var instances struct {
 	sync.Mutex
-	now   []*instance
-	known map[string]bool // packages of all guests that ever ran, because goroutines can briefly outlive a guest
+	running       []*instance
+	knownPackages map[string]bool // packages of all guests that ever ran, because goroutines can briefly outlive a guest
 }
 
-// register subscribes l to panics in its package until end is called.
-func (l *instance) register() (end func()) {
+// register subscribes inst to panics in its package until unregister is called.
+func (inst *instance) register() (unregister func()) {
 	instances.Lock()
 	defer instances.Unlock()
-	if instances.known == nil {
-		instances.known = map[string]bool{}
+	if instances.knownPackages == nil {
+		instances.knownPackages = map[string]bool{}
 	}
-	instances.known[l.pkg] = true
-	instances.now = append(instances.now, l)
+	instances.knownPackages[inst.pkg] = true
+	instances.running = append(instances.running, inst)
 	return func() {
 		instances.Lock()
 		defer instances.Unlock()
-		instances.now = slices.DeleteFunc(instances.now, func(o *instance) bool { return o == l })
+		instances.running = slices.DeleteFunc(instances.running, func(o *instance) bool { return o == inst })
 	}
 }
 
@@ -66,12 +68,12 @@ func notifyGuests(p *mailbox.Panic) (found bool) {
 	stack := string(p.Stack)
 	instances.Lock()
 	defer instances.Unlock()
-	for within := range instances.known {
-		if strings.Contains(stack, "\n"+within+".") {
+	for pkg := range instances.knownPackages {
+		if strings.Contains(stack, "\n"+pkg+".") {
 			found = true
-			for _, l := range instances.now {
-				if l.pkg == within {
-					l.failed(p)
+			for _, inst := range instances.running {
+				if inst.pkg == pkg {
+					inst.onPanic(p)
 				}
 			}
 		}

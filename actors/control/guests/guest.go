@@ -30,8 +30,8 @@ type guest struct {
 
 // restartState is the back-off state, which survives restarts of the actor.
 type restartState struct {
-	began time.Time
-	pause time.Duration // the delay before the latest start
+	lastStart time.Time
+	delay     time.Duration // the delay before the latest start
 }
 
 const (
@@ -92,34 +92,34 @@ func (g *guest) Receive(ctx actor.Context) {
 func (g *guest) nextStartDelay() time.Duration {
 	p, now := g.restarts, g.work.Now()
 	switch {
-	case p.began.IsZero():
-	case now.Sub(p.began) > pauseMax+p.pause:
-		p.pause = pauseMin
+	case p.lastStart.IsZero():
+	case now.Sub(p.lastStart) > pauseMax+p.delay:
+		p.delay = pauseMin
 	default:
-		p.pause = backoff.Next(p.pause, pauseMin, pauseMax)
+		p.delay = backoff.Next(p.delay, pauseMin, pauseMax)
 	}
-	p.began = now
-	return p.pause
+	p.lastStart = now
+	return p.delay
 }
 
 func (g *guest) begin(ctx actor.Context) {
 	self, root := ctx.Self(), ctx.ActorSystem().Root
-	l := &instance{pkg: g.Package}
-	l.failed = func(p *mailbox.Panic) { root.Send(self, crashed{l, p}) }
-	g.instance = l
+	inst := &instance{pkg: g.Package}
+	inst.onPanic = func(p *mailbox.Panic) { root.Send(self, crashed{inst, p}) }
+	g.instance = inst
 	if g.Scheduled {
 		g.watchClock(ctx)
 	}
 	if g.FollowsCA && g.config.CA != nil {
 		g.watchCA(ctx)
 	}
-	queue := supervise.Beside(ctx)
-	g.work.Go(ctx, func(c context.Context) any { return ended{g.run(c, l, queue)} })
+	queue := supervise.Beside(ctx) // reports the controller's work queues with this actor's metrics
+	g.work.Go(ctx, func(c context.Context) any { return ended{g.run(c, inst, queue)} })
 }
 
 // watchClock stops the guest when the clock is stepped. Its family then starts it again.
 func (g *guest) watchClock(ctx actor.Context) {
-	if wallclock.Step(g.restarts.began, g.work.Now()) != 0 {
+	if wallclock.Step(g.restarts.lastStart, g.work.Now()) != 0 {
 		ctx.Stop(ctx.Self())
 		return
 	}
@@ -142,8 +142,8 @@ func (g *guest) watchCA(ctx actor.Context) {
 var errEnded = errors.New("the controller exited unexpectedly")
 
 // run runs the controller and returns after it and its informers have stopped.
-func (g *guest) run(ctx context.Context, l *instance, queue queues.Meter) error {
-	defer l.register()()
+func (g *guest) run(ctx context.Context, inst *instance, queue queues.Meter) error {
+	defer inst.register()()
 	host := Host{Hub: g.config.Hub, Informers: informers.New(g.config.Hub), Config: g.config.Client(ctx, g.Account), CA: g.config.CA, Now: g.work.Now}
 	var err error
 	if host.Client, err = kubernetes.NewForConfig(host.Config); err != nil {

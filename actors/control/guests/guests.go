@@ -84,13 +84,14 @@ func New(c Config) actor.Producer {
 		for _, g := range c.Guests {
 			kinds = append(append(kinds, g.Kinds...), g.Looks...)
 		}
-		f.changes = follow.Changes[journal.Changed]{What: "the objects of embedded controllers", Apply: f.changed, Begin: func(wake func()) (follow.Source[journal.Changed], func(actor.Context)) {
-			return follow.Hub(c.Hub, wake, kinds...), f.list
+		f.changes = follow.Changes[journal.Changed]{What: "the objects of embedded controllers", Apply: f.applyChanges, Begin: func(wake func()) (follow.Source[journal.Changed], func(actor.Context)) {
+			return follow.Hub(c.Hub, wake, kinds...), f.relist
 		}}
 		return f
 	}
 }
 
+// family is the supervisor actor, with one child for each running guest.
 type family struct {
 	config    Config
 	work      mailbox.Work
@@ -125,8 +126,8 @@ func (f *family) Receive(ctx actor.Context) {
 	}
 }
 
-// list starts over from the replica's current state.
-func (f *family) list(ctx actor.Context) {
+// relist starts over from the replica's current state.
+func (f *family) relist(ctx actor.Context) {
 	f.selected = map[string]map[api.Key]bool{}
 	for _, g := range f.config.Guests {
 		if g.Only == nil {
@@ -161,11 +162,11 @@ func (f *family) track(key api.Key, r *journal.Record) {
 
 // needed reports whether g has work.
 func (f *family) needed(g *Guest) bool {
-	now := f.config.Hub.Snapshot()
-	if len(f.selected[g.Name]) > 0 || g.Only == nil && slices.ContainsFunc(g.Kinds, now.Any) {
+	snapshot := f.config.Hub.Snapshot()
+	if len(f.selected[g.Name]) > 0 || g.Only == nil && slices.ContainsFunc(g.Kinds, snapshot.Any) {
 		return true
 	}
-	return g.Left != nil && g.Left(now)
+	return g.Left != nil && g.Left(snapshot)
 }
 
 // syncGuests starts the guests that are needed and stops the others.
@@ -182,7 +183,9 @@ func (f *family) syncGuests(ctx actor.Context) {
 	}
 }
 
-func (f *family) changed(ctx actor.Context, changes []journal.Changed) {
+// applyChanges starts the guests that new objects need, and schedules a check for idle guests after a
+// deletion.
+func (f *family) applyChanges(ctx actor.Context, changes []journal.Changed) {
 	created, gone := map[string]bool{}, false
 	for _, c := range changes {
 		f.track(cmp.Or(c.New, c.Old).Key, c.New)

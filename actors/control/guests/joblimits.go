@@ -17,9 +17,10 @@ import (
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
-// timedJobs shows a controller Jobs whose time limit expires by a [wallclock.Countdown]. The limit
-// is activeDeadlineSeconds until a Job finishes, and then ttlSecondsAfterFinished. Kubernetes'
-// controllers compare both with the wall clock, and accept no other clock.
+// timedJobs is a Job informer that keeps a jump of the wall clock from expiring a Job's time limit:
+// activeDeadlineSeconds until the Job finishes, and then ttlSecondsAfterFinished. Kubernetes' controllers
+// compare both with the wall clock and accept no other clock. So timedJobs measures each limit with a
+// [wallclock.Countdown], and returns copies of Jobs that are adjusted to expire with it.
 type timedJobs struct {
 	batchinformers.JobInformer
 	now func() time.Time

@@ -90,9 +90,9 @@ func newQuota(ctx context.Context, h Host) (func(context.Context), error) {
 		return nil, err
 	}
 	return func(ctx context.Context) {
-		var both sync.WaitGroup
-		both.Go(func() { c.Sync(ctx, resources, discoveryPeriod) })
+		var wg sync.WaitGroup
+		wg.Go(func() { c.Sync(ctx, resources, discoveryPeriod) })
 		c.Run(ctx, 5)
-		both.Wait()
+		wg.Wait()
 	}, nil
 }

@@ -30,9 +30,9 @@ func newScales(h Host) (s scales, err error) {
 // start.
 func (s scales) withRediscovery(run func(context.Context)) func(context.Context) {
 	return func(ctx context.Context) {
-		var both sync.WaitGroup
-		both.Go(func() { wait.Until(s.mapper.Reset, discoveryPeriod, ctx.Done()) })
+		var wg sync.WaitGroup
+		wg.Go(func() { wait.Until(s.mapper.Reset, discoveryPeriod, ctx.Done()) })
 		run(ctx)
-		both.Wait()
+		wg.Wait()
 	}
 }

@@ -50,9 +50,9 @@ func newAutoscaler(ctx context.Context, h Host) (func(context.Context), error) {
 		h.Informers.Autoscaling().V2().HorizontalPodAutoscalers(), pods,
 		scaleEvery, downscaleStabilization, tolerance, cpuInitializationPeriod, initialReadinessDelay)
 	return scales.withRediscovery(func(ctx context.Context) {
-		var both sync.WaitGroup
-		both.Go(func() { custom_metrics.PeriodicallyInvalidate(versions, time.Minute, ctx.Done()) })
+		var wg sync.WaitGroup
+		wg.Go(func() { custom_metrics.PeriodicallyInvalidate(versions, time.Minute, ctx.Done()) })
 		c.Run(ctx, 5)
-		both.Wait()
+		wg.Wait()
 	}), nil
 }

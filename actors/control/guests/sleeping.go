@@ -12,9 +12,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// awakeSets hides sleeping StatefulSets from their controller, which then neither re-creates their
-// pods nor updates their status. Showing it zero replicas instead would delete the PVCs of a
-// StatefulSet whose retention policy is whenScaled: Delete.
+// awakeSets hides sleeping StatefulSets (whose pods were stopped for being idle) from their controller,
+// which then neither re-creates their pods nor updates their status. Showing it zero replicas instead would
+// delete the PVCs of a StatefulSet whose retention policy is whenScaled: Delete.
 type awakeSets struct {
 	appsinformers.StatefulSetInformer
 	hub *journal.Hub

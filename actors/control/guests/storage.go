@@ -18,8 +18,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// storage lists the guests that bind, protect and attach volumes. Kubernetes' expand controller is omitted: it
-// has no plugins left, since each driver expands its own volumes.
+// storage lists the embedded Kubernetes controllers that bind, protect and attach volumes. Each runs while
+// an object of its Kinds exists, or while its Left function reports work. Kubernetes' expand controller is
+// omitted: it has no plugins left, since each driver expands its own volumes.
 var storage = []Guest{
 	{
 		Name: "binder", Why: "binds PersistentVolumeClaims to PersistentVolumes", Kinds: []string{api.Claims, api.Volumes},
@@ -72,11 +73,11 @@ var storage = []Guest{
 		Name: "attachdetach", Why: "attaches and detaches CSI volumes", Kinds: []string{api.CSINodes, api.Attachments},
 		Account: "attachdetach-controller", Package: controllers + "volume/attachdetach",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
-			core, own, timers := h.Informers.Core().V1(), h.Informers.Storage().V1(), attachdetach.DefaultTimerConfig
+			core, storageV1, timers := h.Informers.Core().V1(), h.Informers.Storage().V1(), attachdetach.DefaultTimerConfig
 			// A node announces volume support only when its first pod has a volume, so only polling finds that pod.
 			timers.DesiredStateOfWorldPopulatorLoopSleepPeriod, timers.DesiredStateOfWorldPopulatorListPodsRetryDuration = 15*time.Second, time.Second
 			c, err := attachdetach.NewAttachDetachController(ctx, h.Client, attachablePods{core.Pods(), h.Hub}, core.Nodes(), core.PersistentVolumeClaims(), core.PersistentVolumes(),
-				own.CSINodes(), own.CSIDrivers(), own.VolumeAttachments(), append(csi.ProbeVolumePlugins(), iscsi.ProbeVolumePlugins()...), nil, false, time.Minute, false, timers)
+				storageV1.CSINodes(), storageV1.CSIDrivers(), storageV1.VolumeAttachments(), append(csi.ProbeVolumePlugins(), iscsi.ProbeVolumePlugins()...), nil, false, time.Minute, false, timers)
 			return func(ctx context.Context) { c.Run(ctx) }, err
 		},
 	},

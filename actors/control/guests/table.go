@@ -20,7 +20,9 @@ import (
 // controllers is the import path prefix of Kubernetes' controllers.
 const controllers = "k8s.io/kubernetes/pkg/controller/"
 
-// All lists the agent's guests. Their worker counts are Kubernetes' defaults.
+// All lists the guests: the Kubernetes controllers that are embedded in the agent. Each runs while an object
+// of its Kinds exists, or while its Left function reports work. Their worker counts are Kubernetes'
+// defaults.
 var All = slices.Concat(workloads, policies, certificates, tokens, scaling, storage)
 
 // workloads lists the workload controllers.
@@ -68,8 +70,8 @@ var workloads = []Guest{
 
 // hasTrackedPods reports whether a pod has the Job tracking finalizer, which the guest must remove even after
 // the Job is deleted.
-func hasTrackedPods(now *journal.State) bool {
-	return slices.ContainsFunc(now.List("pods", ""), func(r *journal.Record) bool {
+func hasTrackedPods(snapshot *journal.State) bool {
+	return slices.ContainsFunc(snapshot.List("pods", ""), func(r *journal.Record) bool {
 		return r.Mentions(batchv1.JobTrackingFinalizer) && slices.Contains(reconcile.Object(r).GetFinalizers(), batchv1.JobTrackingFinalizer)
 	})
 }

@@ -23,23 +23,23 @@ import (
 // Why implements [why.Teller] for the kinds that guests manage, since Kubernetes' controllers do not explain
 // themselves.
 func (f *family) Why(about api.Key) *messages.Reason {
-	now := f.config.Hub.Snapshot()
-	object := reconcile.Lookup(now)(about)
+	snapshot := f.config.Hub.Snapshot()
+	object := reconcile.Lookup(snapshot)(about)
 	if object == nil {
 		return nil
 	}
-	if r := reconcile.Leaving(now, object); r != nil {
+	if r := reconcile.Leaving(snapshot, object); r != nil {
 		return r
 	}
 	switch o := object.(type) {
 	case *batchv1.Job:
-		return explainJob(now, o)
+		return explainJob(snapshot, o)
 	case *batchv1.CronJob:
 		return explainCronJob(o, f.work.Now())
 	case *appsv1.StatefulSet:
-		return rolledback.Explain(o, explainWorkload(now, o, int(*o.Spec.Replicas), int(o.Status.UpdatedReplicas), o.Status.ObservedGeneration < o.Generation))
+		return rolledback.Explain(o, explainWorkload(snapshot, o, int(*o.Spec.Replicas), int(o.Status.UpdatedReplicas), o.Status.ObservedGeneration < o.Generation))
 	case *appsv1.DaemonSet:
-		return rolledback.Explain(o, explainWorkload(now, o, int(o.Status.DesiredNumberScheduled), int(o.Status.UpdatedNumberScheduled), o.Status.ObservedGeneration < o.Generation))
+		return rolledback.Explain(o, explainWorkload(snapshot, o, int(o.Status.DesiredNumberScheduled), int(o.Status.UpdatedNumberScheduled), o.Status.ObservedGeneration < o.Generation))
 	case *capi.CertificateSigningRequest:
 		return explainCSR(o)
 	case *policyv1.PodDisruptionBudget:
@@ -53,26 +53,26 @@ func (f *family) Why(about api.Key) *messages.Reason {
 
 // explainCSR reports the status of a CertificateSigningRequest.
 func explainCSR(o *capi.CertificateSigningRequest) *messages.Reason {
-	is := map[capi.RequestConditionType]capi.CertificateSigningRequestCondition{}
+	conditions := map[capi.RequestConditionType]capi.CertificateSigningRequestCondition{}
 	for _, c := range o.Status.Conditions {
-		is[c.Type] = c
+		conditions[c.Type] = c
 	}
-	if c, ok := is[capi.CertificateDenied]; ok {
+	if c, ok := conditions[capi.CertificateDenied]; ok {
 		return why.Since(why.Done("was denied: %s", cmp.Or(c.Message, c.Reason)), c.LastTransitionTime.Time, time.Time{})
 	}
-	if c, ok := is[capi.CertificateFailed]; ok {
+	if c, ok := conditions[capi.CertificateFailed]; ok {
 		return why.Since(why.Stuck("SigningFailed", "cannot be signed: %s", cmp.Or(c.Message, c.Reason)), c.LastTransitionTime.Time, time.Time{})
 	}
 	if len(o.Status.Certificate) > 0 {
 		return why.Done("is signed")
 	}
-	if c, ok := is[capi.CertificateApproved]; ok {
+	if c, ok := conditions[capi.CertificateApproved]; ok {
 		return why.Since(why.Waiting("SigningPending", "is approved and waiting for signer %s", o.Spec.SignerName), c.LastTransitionTime.Time, time.Time{})
 	}
 	return why.Waiting("ApprovalPending", "is waiting for approval: run \"troupe certificate approve %s\"", advice.QuoteUntrusted(o.Name))
 }
 
-func explainJob(now *journal.State, o *batchv1.Job) *messages.Reason {
+func explainJob(snapshot *journal.State, o *batchv1.Job) *messages.Reason {
 	for _, c := range o.Status.Conditions {
 		if c.Status != corev1.ConditionTrue {
 			continue
@@ -86,12 +86,12 @@ func explainJob(now *journal.State, o *batchv1.Job) *messages.Reason {
 			return why.Since(why.Done("is suspended"), c.LastTransitionTime.Time, time.Time{})
 		}
 	}
-	_, since, others := reconcile.Unready(reconcile.NonTerminalPods(now, api.OwnedBy(o.GetUID())))
+	_, since, unreadyPods := reconcile.Unready(reconcile.NonTerminalPods(snapshot, api.OwnedBy(o.GetUID())))
 	r := why.Waiting("JobRunning", "is running: %s so far", why.Count(int(o.Status.Succeeded), "pod")+" succeeded")
 	if n := o.Spec.Completions; n != nil {
 		r = why.Waiting("JobRunning", "is running: %d of %s succeeded", o.Status.Succeeded, why.Count(int(*n), "pod"))
 	}
-	return why.For(why.Since(r, since, time.Time{}), others...)
+	return why.For(why.Since(r, since, time.Time{}), unreadyPods...)
 }
 
 func explainCronJob(o *batchv1.CronJob, now time.Time) *messages.Reason {
@@ -109,16 +109,16 @@ func explainCronJob(o *batchv1.CronJob, now time.Time) *messages.Reason {
 }
 
 // explainWorkload reports the rollout status of a StatefulSet or DaemonSet.
-func explainWorkload(now *journal.State, o api.Object, wanted, updated int, unseen bool) *messages.Reason {
-	pods := reconcile.NonTerminalPods(now, api.OwnedBy(o.GetUID()))
-	ready, since, others := reconcile.Unready(pods)
+func explainWorkload(snapshot *journal.State, o api.Object, wanted, updated int, unseen bool) *messages.Reason {
+	pods := reconcile.NonTerminalPods(snapshot, api.OwnedBy(o.GetUID()))
+	ready, since, unreadyPods := reconcile.Unready(pods)
 	switch {
 	case unseen:
 		return why.Waiting("ChangePending", "has a change that its controller has not observed yet")
 	case len(pods) != wanted:
-		return why.For(why.Since(why.Waiting("Scaling", "has %s, desired %d", why.Count(len(pods), "pod"), wanted), since, time.Time{}), others...)
+		return why.For(why.Since(why.Waiting("Scaling", "has %s, desired %d", why.Count(len(pods), "pod"), wanted), since, time.Time{}), unreadyPods...)
 	case ready < wanted:
-		return why.For(why.Since(why.Waiting("PodsNotReady", "has %s: %s", why.Count(wanted, "pod"), reconcile.OfPods(ready, wanted)), since, time.Time{}), others...)
+		return why.For(why.Since(why.Waiting("PodsNotReady", "has %s: %s", why.Count(wanted, "pod"), reconcile.OfPods(ready, wanted)), since, time.Time{}), unreadyPods...)
 	case updated < wanted:
 		return why.Waiting("RollingOut", "is rolling out: %d of %s have the new template", updated, why.Count(wanted, "pod"))
 	case wanted == 0:

@@ -12,8 +12,8 @@ import (
 	"github.com/troupe-sh/troupe/api/witness"
 )
 
-// withoutWitnesses hides witnesses from the DaemonSet controller. A taint would not be enough,
-// because many DaemonSets tolerate all taints.
+// withoutWitnesses hides witnesses (servers that vote but run no workloads) from the DaemonSet controller. A
+// taint would not be enough, because many DaemonSets tolerate all taints.
 type withoutWitnesses struct{ coreinformers.NodeInformer }
 
 // Lister implements [coreinformers.NodeInformer].

@@ -23,13 +23,13 @@ import (
 
 // nodeSummary is what the nodes report about their proxies.
 type nodeSummary struct {
-	serving   int      // Ready nodes with an open port
-	enabled   int      // nodes that do not have the ingress turned off
-	addresses []string // of the serving nodes, sorted
-	known     map[string]bool
-	conflicts bool
-	problems  []ingress.Problem
-	anonymous []string // the serving nodes whose proxy has no address in the pod network
+	serving         int             // Ready nodes with an open port
+	enabled         int             // nodes that do not have the ingress turned off
+	addresses       []string        // of the serving nodes, sorted
+	ownAddresses    map[string]bool // all nodes' addresses, and the ingress's floating addresses
+	hasPortConflict bool            // something else uses a port of the ingress on some node
+	problems        []ingress.Problem
+	unselectable    []string // the serving nodes whose proxy has no address in the pod network
 }
 
 // addresses returns the addresses that an Ingress's status lists.
@@ -40,62 +40,64 @@ func (s *state) addresses(nodes nodeSummary) (all []networkingv1.IngressLoadBala
 	return all
 }
 
-func summarize(hub *journal.Hub) nodeSummary {
-	sum := nodeSummary{known: map[string]bool{}}
-	holders := map[string][]string{} // nodes, by what uses which port
+// summarizeNodes collects the addresses and problems of the ingress proxies from all Nodes.
+func summarizeNodes(hub *journal.Hub) nodeSummary {
+	summary := nodeSummary{ownAddresses: map[string]bool{}}
+	nodesByConflict := map[string][]string{} // nodes, by what uses which port
 	conflicts := map[string]phrase.Text{}
 	failures := map[string][]string{}
 	for _, n := range reconcile.Objects[*corev1.Node](hub.List("nodes", "")) {
 		status := ingressapi.NodeStatusOf(n).ForIngresses()
 		for _, a := range n.Status.Addresses {
-			sum.known[a.Address] = true
+			summary.ownAddresses[a.Address] = true
 		}
 		if !status.Disabled {
-			sum.enabled++
+			summary.enabled++
 		}
 		if !nodecondition.InService(n) {
 			continue
 		}
 		if len(status.Ports) > 0 {
-			if sum.serving++; clusternet.OfNode(n).CNI && !clusternet.OfNode(n).NoNetworkPolicies && !ingressnet.ProxyAddress(n).IsValid() {
-				sum.anonymous = append(sum.anonymous, n.Name)
+			if summary.serving++; clusternet.OfNode(n).CNI && !clusternet.OfNode(n).NoNetworkPolicies && !ingressnet.ProxyAddress(n).IsValid() {
+				summary.unselectable = append(summary.unselectable, n.Name)
 			}
-			sum.addresses = append(sum.addresses, ingressapi.PublicAddresses(n)...)
+			summary.addresses = append(summary.addresses, ingressapi.PublicAddresses(n)...)
 		}
 		for port, holder := range status.Conflicts {
 			text := phrase.Format("port %d is not served because %s uses it", port, ingressapi.PortHolder(holder))
 			conflict := text.String()
 			conflicts[conflict] = text
-			holders[conflict], sum.conflicts = append(holders[conflict], n.Name), true
+			nodesByConflict[conflict], summary.hasPortConflict = append(nodesByConflict[conflict], n.Name), true
 		}
 		if status.Error != "" {
 			failures[status.Error] = append(failures[status.Error], n.Name)
 		}
 	}
-	slices.SortFunc(sum.addresses, ingressapi.CompareAddresses)
-	sum.addresses = slices.Compact(sum.addresses)
-	for _, conflict := range firstKeys(holders) {
-		sum.problems = append(sum.problems, ingress.Problem{Reason: "PortTaken", Blocks: true, Message: phrase.Format(
-			"on %s, %s: free the port, or turn the ingress off there with --ingress=false", nodeList(holders[conflict]), conflicts[conflict])})
+	slices.SortFunc(summary.addresses, ingressapi.CompareAddresses)
+	summary.addresses = slices.Compact(summary.addresses)
+	for _, conflict := range firstKeys(nodesByConflict) {
+		summary.problems = append(summary.problems, ingress.Problem{Reason: "PortTaken", Blocks: true, Message: phrase.Format(
+			"on %s, %s: free the port, or turn the ingress off there with --ingress=false", nodeList(nodesByConflict[conflict]), conflicts[conflict])})
 	}
 	for _, failure := range firstKeys(failures) {
-		sum.problems = append(sum.problems, ingress.Problem{Reason: "ProxyFailed", Blocks: true, Message: phrase.Format(
+		summary.problems = append(summary.problems, ingress.Problem{Reason: "ProxyFailed", Blocks: true, Message: phrase.Format(
 			"on %s, the proxy does not run: %s", nodeList(failures[failure]), failure)})
 	}
-	sum.useFloatingAddress(floating.Read(hub))
-	return sum
+	summary.useFloatingAddress(floating.Read(hub))
+	return summary
 }
 
 // policyProblems warns a namespace with NetworkPolicies about the proxies that no selector matches.
 // A proxy always reaches the pods on its own node.
-func (sum nodeSummary) policyProblems(replica *journal.State, namespace string) []ingress.Problem {
-	if len(sum.anonymous) == 0 || sum.enabled < 2 || len(replica.List(api.NetworkPolicies, namespace)) == 0 {
+func (summary nodeSummary) policyProblems(replica *journal.State, namespace string) []ingress.Problem {
+	if len(summary.unselectable) == 0 || summary.enabled < 2 || len(replica.List(api.NetworkPolicies, namespace)) == 0 {
 		return nil
 	}
 	return []ingress.Problem{{Reason: "ProxyNotSelectable", Message: phrase.Format(
-		"NetworkPolicies cannot select the proxy on %s by its labels, because the CNI plugin has not given the host the first address of its pod CIDR: admit the host's addresses with an ipBlock", nodeList(sum.anonymous))}}
+		"NetworkPolicies cannot select the proxy on %s by its labels, because the CNI plugin has not given the host the first address of its pod CIDR: admit the host's addresses with an ipBlock", nodeList(summary.unselectable))}}
 }
 
+// firstKeys returns the first sorted keys of m, as many as an explanation lists by name.
 func firstKeys(m map[string][]string) []string {
 	keys := slices.Sorted(maps.Keys(m))
 	return keys[:min(len(keys), reconcile.Named)]

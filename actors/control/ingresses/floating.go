@@ -11,9 +11,12 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
 
+// A floating address is a virtual IP from the cluster's pool that moves between nodes. This file decides
+// when the status of an Ingress lists such addresses.
+
 // useFloatingAddress replaces the nodes' addresses with the ingress's floating addresses, if the
 // cluster has a pool with IPv4 addresses. The nodes' addresses remain if those are exhausted.
-func (sum *nodeSummary) useFloatingAddress(t floating.Table) {
+func (summary *nodeSummary) useFloatingAddress(t floating.Table) {
 	if !t.Pool.Has(clusternet.IPv4) {
 		return
 	}
@@ -21,13 +24,13 @@ func (sum *nodeSummary) useFloatingAddress(t floating.Table) {
 	if problem.Reason != "" {
 		text := phrase.Format("it has no IPv6 address, because there is %s", problem.Message)
 		if len(addresses) == 0 {
-			text, addresses = phrase.Format("it uses the nodes' addresses, because there is %s", problem.Message), sum.addresses
+			text, addresses = phrase.Format("it uses the nodes' addresses, because there is %s", problem.Message), summary.addresses
 		}
-		sum.problems = append(sum.problems, ingress.Problem{Reason: problem.Reason, Message: text})
+		summary.problems = append(summary.problems, ingress.Problem{Reason: problem.Reason, Message: text})
 	}
-	sum.addresses = addresses // none while the first is about to be allocated
+	summary.addresses = addresses // none while the first is about to be allocated
 	for _, address := range addresses {
-		sum.known[address] = true
+		summary.ownAddresses[address] = true
 	}
 }
 
@@ -45,9 +48,9 @@ func floatingAddresses(t floating.Table) (addresses []string, problem floating.P
 
 // floatingAddressChanged reports whether a change of the address table concerns the Ingresses.
 func floatingAddressChanged(change journal.Changed) bool {
-	was, _ := floating.Decode(reconcile.Object(change.Old))
-	is, _ := floating.Decode(reconcile.Object(change.New))
-	before, problemBefore := floatingAddresses(was)
-	after, problemAfter := floatingAddresses(is)
-	return was.Pool.Has(clusternet.IPv4) != is.Pool.Has(clusternet.IPv4) || !slices.Equal(before, after) || problemBefore != problemAfter
+	old, _ := floating.Decode(reconcile.Object(change.Old))
+	updated, _ := floating.Decode(reconcile.Object(change.New))
+	before, problemBefore := floatingAddresses(old)
+	after, problemAfter := floatingAddresses(updated)
+	return old.Pool.Has(clusternet.IPv4) != updated.Pool.Has(clusternet.IPv4) || !slices.Equal(before, after) || problemBefore != problemAfter
 }

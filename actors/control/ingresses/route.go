@@ -15,12 +15,12 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Also returns the resources, besides Ingresses, whose changes [Controller.Route] looks at.
+// Also returns the resources that the controller watches besides Ingresses.
 func Also() []string {
 	return []string{ingressapi.Classes, ingressapi.Middlewares, ingressapi.LegacyMiddlewares, "nodes", "services", api.Secrets, api.ConfigMaps}
 }
 
-// Route returns the Ingresses that a change concerns.
+// Route maps a change of a watched object to the Ingresses that must be reconciled.
 func (c Controller) Route(change journal.Changed) (keys []api.Key) {
 	if !c.hub.Snapshot().Any(ingressapi.Ingresses) {
 		return nil
@@ -28,17 +28,17 @@ func (c Controller) Route(change journal.Changed) (keys []api.Key) {
 	record := cmp.Or(change.New, change.Old)
 	switch record.Key.Resource {
 	case ingressapi.Ingresses:
-		return c.rivals(change)
+		return c.competingIngresses(change)
 	case "services", api.Secrets:
-		return c.users(record.Key)
+		return c.ingressesUsing(record.Key)
 	case ingressapi.Middlewares, ingressapi.LegacyMiddlewares:
-		return c.users(ingressapi.MiddlewareIDKey(ingressapi.MiddlewareID(record.Key)))
+		return c.ingressesUsing(ingressapi.MiddlewareIDKey(ingressapi.MiddlewareID(record.Key)))
 	case api.ConfigMaps:
 		if record.Key != floating.Key || !floatingAddressChanged(change) {
 			return nil
 		}
 	case "nodes":
-		if !journal.Differ([]journal.Changed{change}, nodeAspect) {
+		if !journal.Differ([]journal.Changed{change}, nodeFingerprint) {
 			return nil
 		}
 	}
@@ -48,7 +48,7 @@ func (c Controller) Route(change journal.Changed) (keys []api.Key) {
 	return keys
 }
 
-func (c Controller) users(key api.Key) (keys []api.Key) {
+func (c Controller) ingressesUsing(key api.Key) (keys []api.Key) {
 	c.tracker.Read(func(_ *journal.State, index *ingressapi.Index) {
 		for _, ing := range index.Users(key) {
 			keys = append(keys, ingressapi.KeyOf(ing))
@@ -57,21 +57,21 @@ func (c Controller) users(key api.Key) (keys []api.Key) {
 	return keys
 }
 
-// nodeAspect is what [summarize] reads of a Node.
-func nodeAspect(o api.Object) string {
+// nodeFingerprint returns what [summarizeNodes] reads of a Node, in a comparable form.
+func nodeFingerprint(o api.Object) string {
 	n := o.(*corev1.Node)
 	return fmt.Sprint(nodecondition.InService(n), ingressapi.PublicAddresses(n), n.Annotations[ingressapi.NodeAnnotation])
 }
 
-// rivals returns the Ingresses that may gain or lose a host or a path through a change of another.
-func (c Controller) rivals(change journal.Changed) (keys []api.Key) {
-	was, _ := reconcile.Object(change.Old).(*networkingv1.Ingress)
-	is, _ := reconcile.Object(change.New).(*networkingv1.Ingress)
-	if was != nil && is != nil && ingressapi.SameRoutes(was, is) {
+// competingIngresses returns the Ingresses that may gain or lose a host or a path through a change of another.
+func (c Controller) competingIngresses(change journal.Changed) (keys []api.Key) {
+	old, _ := reconcile.Object(change.Old).(*networkingv1.Ingress)
+	updated, _ := reconcile.Object(change.New).(*networkingv1.Ingress)
+	if old != nil && updated != nil && ingressapi.SameRoutes(old, updated) {
 		return nil
 	}
 	c.tracker.Read(func(_ *journal.State, index *ingressapi.Index) {
-		for _, changed := range []*networkingv1.Ingress{was, is} {
+		for _, changed := range []*networkingv1.Ingress{old, updated} {
 			if changed == nil {
 				continue
 			}

@@ -46,7 +46,7 @@ func (c Controller) Decider(key api.Key) func(mailbox.Work) reconcile.Decider {
 type state struct {
 	Controller
 	key      api.Key
-	reported map[ingress.Problem]bool
+	reported map[ingress.Problem]bool // the current problems that already have an Event
 	// published is the status that this actor last wrote or found correct; nil if there was none.
 	published *networkingv1.IngressLoadBalancerStatus
 }
@@ -74,7 +74,7 @@ func (s *state) assess() (a assessment, ok bool) {
 		}
 	})
 	if a.served {
-		a.nodes = summarize(s.hub)
+		a.nodes = summarizeNodes(s.hub)
 		a.problems = slices.Concat(a.problems, a.nodes.problems, a.nodes.policyProblems(s.hub.Snapshot(), s.key.Namespace))
 	}
 	return a, true
@@ -82,20 +82,21 @@ func (s *state) assess() (a assessment, ok bool) {
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) (d reconcile.Decision) {
-	a, ok := s.assess()
+	assessed, ok := s.assess()
 	if !ok {
 		return d
 	}
-	d.Changes = s.status(a)
+	d.Changes = s.status(assessed)
 	reported := map[ingress.Problem]bool{}
-	for _, p := range a.problems {
-		if left := a.ing.CreationTimestamp.Add(serviceWait).Sub(now); p.Transient() && left > 0 {
+	for _, p := range assessed.problems {
+		if left := assessed.ing.CreationTimestamp.Add(serviceWait).Sub(now); p.Transient() && left > 0 {
 			d.Again = left
 			continue
 		}
 		if !s.reported[p] && !reported[p] {
-			// An event that exists is not repeated by each new leader. Conflicts with unnamed objects can have the same one.
-			e := command.Event(a.ing, reconcile.Lookup(s.hub), component, "", corev1.EventTypeWarning, p.Reason, p.Message.In(a.ing.Namespace), now)
+			// Only create Events, so that a new leader does not repeat them. Two problems can map to the same Event if
+			// their messages omit the name of the conflicting object.
+			e := command.Event(assessed.ing, reconcile.Lookup(s.hub), component, "", corev1.EventTypeWarning, p.Reason, p.Message.In(assessed.ing.Namespace), now)
 			if e.Op == command.Create && !slices.ContainsFunc(d.Changes, func(c command.Change) bool { return c.Key == e.Key }) {
 				d.Changes = append(d.Changes, e)
 			}
@@ -107,24 +108,24 @@ func (s *state) Decide(now time.Time) (d reconcile.Decision) {
 }
 
 // status returns the write that the Ingress's status needs, if any.
-func (s *state) status(a assessment) []command.Change {
-	current := a.ing.Status.LoadBalancer
+func (s *state) status(assessed assessment) []command.Change {
+	current := assessed.ing.Status.LoadBalancer
 	var want networkingv1.IngressLoadBalancerStatus
-	if a.served {
-		want.Ingress = s.addresses(a.nodes)
+	if assessed.served {
+		want.Ingress = s.addresses(assessed.nodes)
 	}
 	if equality.Semantic.DeepEqual(current, want) {
-		if s.published = nil; a.served {
+		if s.published = nil; assessed.served {
 			s.published = &want
 		}
 		return nil
 	}
-	if !s.ownsStatus(a, want) {
+	if !s.ownsStatus(assessed, want) {
 		return nil
 	}
-	updated := a.ing.DeepCopy()
+	updated := assessed.ing.DeepCopy()
 	updated.Status.LoadBalancer = want
-	return []command.Change{{Op: command.Status, Key: s.key, UID: a.ing.UID, Version: api.VersionOf(a.ing), Object: updated}}
+	return []command.Change{{Op: command.Status, Key: s.key, UID: assessed.ing.UID, Version: api.VersionOf(assessed.ing), Object: updated}}
 }
 
 // Answered implements [reconcile.Reviewer].
@@ -139,18 +140,18 @@ func (s *state) Answered(done []command.Change, results []command.Result, err er
 
 // ownsStatus reports whether the status may be replaced. Another controller may be serving an
 // Ingress without a class, or may have taken over one that was served here.
-func (s *state) ownsStatus(a assessment, want networkingv1.IngressLoadBalancerStatus) bool {
-	current := a.ing.Status.LoadBalancer
+func (s *state) ownsStatus(assessed assessment, want networkingv1.IngressLoadBalancerStatus) bool {
+	current := assessed.ing.Status.LoadBalancer
 	switch {
-	case a.served && (ingressapi.ClassOf(a.ing) != "" || len(current.Ingress) == 0):
+	case assessed.served && (ingressapi.ClassOf(assessed.ing) != "" || len(current.Ingress) == 0):
 		return true
 	case s.published != nil && equality.Semantic.DeepEqual(current, *s.published):
 		return true
-	case !a.served || s.published != nil:
+	case !assessed.served || s.published != nil:
 		return false
 	}
 	// A previous leader wrote it, if it points to the built-in ingress.
 	return slices.ContainsFunc(current.Ingress, func(i networkingv1.IngressLoadBalancerIngress) bool {
-		return a.nodes.known[i.IP] && !a.nodes.conflicts || slices.ContainsFunc(want.Ingress, func(w networkingv1.IngressLoadBalancerIngress) bool { return w.IP == i.IP })
+		return assessed.nodes.ownAddresses[i.IP] && !assessed.nodes.hasPortConflict || slices.ContainsFunc(want.Ingress, func(w networkingv1.IngressLoadBalancerIngress) bool { return w.IP == i.IP })
 	})
 }

@@ -24,19 +24,19 @@ const certificatesPath = "control/controllers/certificates"
 
 // Explain implements [reconcile.Explainer].
 func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
-	a, ok := s.assess()
+	assessed, ok := s.assess()
 	if !ok {
 		return nil
 	}
-	if r := reconcile.Leaving(s.hub.Snapshot(), a.ing); r != nil {
+	if r := reconcile.Leaving(s.hub.Snapshot(), assessed.ing); r != nil {
 		return r
 	}
-	if !a.served {
-		return explainUnserved(a, now)
+	if !assessed.served {
+		return explainUnserved(assessed, now)
 	}
 	var blocking, ignored []phrase.Text
 	var code string
-	for _, p := range a.problems {
+	for _, p := range assessed.problems {
 		if p.Blocks {
 			blocking, code = append(blocking, p.Message), cmp.Or(code, p.Reason)
 		} else {
@@ -44,8 +44,8 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 		}
 	}
 	var causes []*messages.Reason
-	for _, c := range ingressapi.Certificates(a.ing) {
-		if r := s.certificateReason(ingressapi.SecretKey(a.ing, c.Secret)); r != nil && len(causes) < reconcile.Named && !ingressindex.DefaultCovers(s.hub.Snapshot(), c) {
+	for _, c := range ingressapi.Certificates(assessed.ing) {
+		if r := s.certificateReason(ingressapi.SecretKey(assessed.ing, c.Secret)); r != nil && len(causes) < reconcile.Named && !ingressindex.DefaultCovers(s.hub.Snapshot(), c) {
 			causes = append(causes, r)
 		}
 	}
@@ -53,23 +53,23 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 		causes = nil
 	}
 	uncertified := len(causes) > 0
-	idle := s.idleServices(a)
-	causes = append(causes, idle...)
+	unready := s.unreadyServices(assessed)
+	causes = append(causes, unready...)
 
 	var r *messages.Reason
 	switch {
 	case len(blocking) > 0:
 		r = why.Stuck(why.Code(code), "has a problem: %s", phrase.Join(blocking, "; "))
-	case a.nodes.enabled == 0:
+	case assessed.nodes.enabled == 0:
 		r = why.Stuck("IngressDisabled", "is not served: the ingress is turned off on every node (--ingress=false)")
-	case a.nodes.serving == 0:
+	case assessed.nodes.serving == 0:
 		r = why.Waiting("ProxyPending", "is waiting for a node to start its proxy")
-	case len(idle) > 0:
-		r = why.Waiting("BackendNotReady", "is served by %s, but %s %s without a ready endpoint", why.Count(a.nodes.serving, "node"), why.Count(len(idle), "backend"), why.Are(len(idle)))
+	case len(unready) > 0:
+		r = why.Waiting("BackendNotReady", "is served by %s, but %s %s without a ready endpoint", why.Count(assessed.nodes.serving, "node"), why.Count(len(unready), "backend"), why.Are(len(unready)))
 	case uncertified:
-		r = why.Waiting("CertificatePending", "is served by %s, and is waiting for a certificate", why.Count(a.nodes.serving, "node"))
+		r = why.Waiting("CertificatePending", "is served by %s, and is waiting for a certificate", why.Count(assessed.nodes.serving, "node"))
 	default:
-		r = why.Done("is served by %s", why.Count(a.nodes.serving, "node"))
+		r = why.Done("is served by %s", why.Count(assessed.nodes.serving, "node"))
 	}
 	if len(ignored) > 0 {
 		why.Append(r, "; %s", phrase.Join(ignored, "; "))
@@ -85,8 +85,8 @@ func (s *state) certificateReason(secret api.Key) *messages.Reason {
 	return why.Actor(certificatesPath, secret)
 }
 
-// idleServices returns the first few existing Services of the Ingress that have no ready endpoint.
-func (s *state) idleServices(a assessment) (idle []*messages.Reason) {
+// unreadyServices returns the first few existing Services of the Ingress that have no ready endpoint.
+func (s *state) unreadyServices(a assessment) (unready []*messages.Reason) {
 	ready := map[string]bool{}
 	for _, record := range s.hub.List("endpointslices.discovery.k8s.io", s.key.Namespace) {
 		slice := reconcile.Object(record).(*discoveryv1.EndpointSlice)
@@ -96,11 +96,11 @@ func (s *state) idleServices(a assessment) (idle []*messages.Reason) {
 	}
 	for _, key := range ingressapi.ServiceKeys(a.ing) {
 		svc, exists := reconcile.Lookup(s.hub)(key).(*corev1.Service)
-		if exists && !ready[key.Name] && !sleep.WakesOnConnection(svc) && len(idle) < reconcile.Named {
-			idle = append(idle, why.Object(key))
+		if exists && !ready[key.Name] && !sleep.WakesOnConnection(svc) && len(unready) < reconcile.Named {
+			unready = append(unready, why.Object(key))
 		}
 	}
-	return idle
+	return unready
 }
 
 func explainUnserved(a assessment, now time.Time) *messages.Reason {

@@ -13,6 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
+// The built-in ingress reserves its ports, such as 80 and 443, on all nodes: that is its "claim". A
+// namespace that already used such a port through a hostPort or a Service, typically for another ingress
+// controller, gets an "exception" and can keep using it.
+
 const (
 	// exceptionGrace is how long an exception outlasts its last user, so that a controller can be reinstalled.
 	exceptionGrace = 10 * time.Minute
@@ -21,24 +25,24 @@ const (
 
 // nextClaim returns the claim for ports. A namespace gets an exception only at the moment when a
 // port enters the claim, so neither a new object nor an edit of an old one can take a port later.
-func (s *state) nextClaim(replica *journal.State, nodes []*corev1.Node, was ingressnet.Claim, ports []uint16, now time.Time) ingressnet.Claim {
-	is := ingressnet.Claim{Ports: ports, Exceptions: map[ingressnet.Exception]bool{}}
-	if added := slices.DeleteFunc(slices.Clone(ports), func(port uint16) bool { return slices.Contains(was.Ports, port) }); len(added) > 0 {
-		is.Exceptions = currentUsers(replica, nodes, added)
+func (s *state) nextClaim(replica *journal.State, nodes []*corev1.Node, stored ingressnet.Claim, ports []uint16, now time.Time) ingressnet.Claim {
+	desired := ingressnet.Claim{Ports: ports, Exceptions: map[ingressnet.Exception]bool{}}
+	if added := slices.DeleteFunc(slices.Clone(ports), func(port uint16) bool { return slices.Contains(stored.Ports, port) }); len(added) > 0 {
+		desired.Exceptions = currentUsers(replica, nodes, added)
 	}
-	unused := map[ingressnet.Exception]time.Time{}
-	for e := range was.Exceptions {
+	unusedSince := map[ingressnet.Exception]time.Time{}
+	for e := range stored.Exceptions {
 		if !isRequested(replica, e) {
-			unused[e] = cmp.Or(s.unused[e], now)
+			unusedSince[e] = cmp.Or(s.unusedSince[e], now)
 		}
-		if slices.Contains(ports, e.Port) && now.Sub(cmp.Or(unused[e], now)) < exceptionGrace {
-			is.Exceptions[e] = true
+		if slices.Contains(ports, e.Port) && now.Sub(cmp.Or(unusedSince[e], now)) < exceptionGrace {
+			desired.Exceptions[e] = true
 		}
 	}
-	if s.unused = unused; len(is.Exceptions) > 0 {
+	if s.unusedSince = unusedSince; len(desired.Exceptions) > 0 {
 		s.checkAt = now.Add(checkEvery)
 	}
-	return is
+	return desired
 }
 
 // currentUsers returns the namespaces that have one of the ports on a node whose proxy needs it
@@ -55,18 +59,18 @@ func currentUsers(replica *journal.State, nodes []*corev1.Node, ports []uint16) 
 	}
 	for _, o := range nodes {
 		n := ingressnet.NodeOf(o)
-		var open []uint16
+		var unserved []uint16
 		for _, port := range ports {
 			if slices.Contains(n.Serving, port) {
 				served[port] = true
 			} else if !n.Disabled {
-				open = append(open, port)
+				unserved = append(unserved, port)
 				addServices(port, func(svc *corev1.Service) bool { return n.UsedBy(svc, port) })
 			}
 		}
 		for _, record := range replica.Index(api.OnNode(n.Name), "pods") {
 			for _, port := range ingressnet.HostPorts(reconcile.Object(record).(*corev1.Pod)) {
-				if slices.Contains(open, port) {
+				if slices.Contains(unserved, port) {
 					users[ingressnet.Exception{Port: port, Namespace: record.Key.Namespace}] = true
 				}
 			}

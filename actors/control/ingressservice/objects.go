@@ -23,9 +23,11 @@ import (
 // maxEndpoints is Kubernetes' limit for one EndpointSlice. Pods on further nodes use another node's proxy.
 const maxEndpoints = 1000
 
-// service returns was, which may be nil, with the fields that the cluster owns.
-func service(was *corev1.Service, claim ingressnet.Claim, dualStack bool) *corev1.Service {
-	svc := was.DeepCopy()
+// desiredService returns the troupe-ingress Service: a copy of stored, which may be nil, with the managed
+// fields set. claim lists the ports that the ingress reserves on the nodes, and the namespaces exempt from
+// that.
+func desiredService(stored *corev1.Service, claim ingressnet.Claim, dualStack bool) *corev1.Service {
+	svc := stored.DeepCopy()
 	if svc == nil {
 		svc = &corev1.Service{
 			TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Service"},
@@ -67,10 +69,10 @@ func servedPorts(n *corev1.Node) []uint16 {
 }
 
 // endpointsOf returns the nodes' proxies of one family, by port.
-func endpointsOf(f clusternet.Family, nodes []*corev1.Node) map[uint16][]discoveryv1.Endpoint {
+func endpointsOf(family clusternet.Family, nodes []*corev1.Node) map[uint16][]discoveryv1.Endpoint {
 	endpoints := map[uint16][]discoveryv1.Endpoint{}
 	for _, n := range nodes {
-		address := ingressnet.EndpointOf(f, n)
+		address := ingressnet.EndpointOf(family, n)
 		if !address.IsValid() {
 			continue
 		}
@@ -88,27 +90,27 @@ func endpointsOf(f clusternet.Family, nodes []*corev1.Node) map[uint16][]discove
 // sliceChanges maintains one EndpointSlice per port and family, because a node may serve only some of the ports.
 func sliceChanges(replica *journal.State, svc *corev1.Service, nodes []*corev1.Node) (changes []command.Change) {
 	wanted := map[api.Key]bool{}
-	for _, f := range clusternet.ServiceFamilies(svc) {
-		endpoints := endpointsOf(f, nodes)
+	for _, family := range clusternet.ServiceFamilies(svc) {
+		endpoints := endpointsOf(family, nodes)
 		for _, port := range svc.Spec.Ports {
-			key := api.Key{Resource: endpointSlices, Namespace: svc.Namespace, Name: svc.Name + "-" + port.Name + clusternet.Select(f, "", "-ipv6")}
+			key := api.Key{Resource: endpointSlices, Namespace: svc.Namespace, Name: svc.Name + "-" + port.Name + clusternet.Select(family, "", "-ipv6")}
 			wanted[key] = true
-			was, exists := reconcile.Lookup(replica)(key).(*discoveryv1.EndpointSlice)
-			is := was.DeepCopy()
+			stored, exists := reconcile.Lookup(replica)(key).(*discoveryv1.EndpointSlice)
+			desired := stored.DeepCopy()
 			if !exists {
-				is = &discoveryv1.EndpointSlice{
+				desired = &discoveryv1.EndpointSlice{
 					TypeMeta:   metav1.TypeMeta{APIVersion: "discovery.k8s.io/v1", Kind: "EndpointSlice"},
-					ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}, AddressType: f.AddressType(),
+					ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}, AddressType: family.AddressType(),
 				}
 			}
-			is.Labels = labels.Merge(is.Labels, labels.Set{discoveryv1.LabelServiceName: svc.Name, discoveryv1.LabelManagedBy: svc.Name})
-			is.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(svc, corev1.SchemeGroupVersion.WithKind("Service"))}
-			is.Ports = []discoveryv1.EndpointPort{{Name: &port.Name, Protocol: &port.Protocol, Port: &port.Port}}
+			desired.Labels = labels.Merge(desired.Labels, labels.Set{discoveryv1.LabelServiceName: svc.Name, discoveryv1.LabelManagedBy: svc.Name})
+			desired.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(svc, corev1.SchemeGroupVersion.WithKind("Service"))}
+			desired.Ports = []discoveryv1.EndpointPort{{Name: &port.Name, Protocol: &port.Protocol, Port: &port.Port}}
 			all := endpoints[uint16(port.Port)]
-			if is.Endpoints = all[:min(len(all), maxEndpoints)]; !exists {
-				changes = append(changes, command.Change{Op: command.Create, Key: key, Object: is})
-			} else if !equality.Semantic.DeepEqual(was, is) {
-				changes = append(changes, command.Replace(was, is))
+			if desired.Endpoints = all[:min(len(all), maxEndpoints)]; !exists {
+				changes = append(changes, command.Change{Op: command.Create, Key: key, Object: desired})
+			} else if !equality.Semantic.DeepEqual(stored, desired) {
+				changes = append(changes, command.Replace(stored, desired))
 			}
 		}
 	}

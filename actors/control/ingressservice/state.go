@@ -44,8 +44,9 @@ type state struct {
 	stale   bool      // something has changed since the last decision
 	active  bool      // there is something to serve
 	checkAt time.Time // when the exceptions are checked again; zero if there are none
-	// unused has the time since which an exception's namespace has not asked for its port.
-	unused map[ingressnet.Exception]time.Time
+	// unusedSince records when a namespace with an exception (the right to keep using a port of the ingress)
+	// stopped requesting that port.
+	unusedSince map[ingressnet.Exception]time.Time
 }
 
 // Reset implements [reconcile.Follower].
@@ -88,23 +89,23 @@ func (s *state) Decide(now time.Time) (d reconcile.Decision) {
 }
 
 func (s *state) reconcile(replica *journal.State, ports []uint16, now time.Time) []command.Change {
-	was, exists := reconcile.Lookup(replica)(ingressnet.Service).(*corev1.Service)
+	stored, exists := reconcile.Lookup(replica)(ingressnet.Service).(*corev1.Service)
 	s.active, s.checkAt = len(ports) > 0, time.Time{}
 	switch {
-	case exists && (!ingressnet.IsManaged(was) || was.DeletionTimestamp != nil), !exists && !s.active:
+	case exists && (!ingressnet.IsManaged(stored) || stored.DeletionTimestamp != nil), !exists && !s.active:
 		return nil
 	case !s.active: // the garbage collector deletes its EndpointSlices
-		return []command.Change{{Op: command.Delete, Key: ingressnet.Service, UID: was.UID}}
+		return []command.Change{{Op: command.Delete, Key: ingressnet.Service, UID: stored.UID}}
 	}
 	nodes := reconcile.Objects[*corev1.Node](replica.List("nodes", ""))
-	is := service(was, s.nextClaim(replica, nodes, ingressnet.ClaimOf(was), ports, now), s.dualStack)
+	desired := desiredService(stored, s.nextClaim(replica, nodes, ingressnet.ClaimOf(stored), ports, now), s.dualStack)
 	switch {
 	case !exists:
-		return []command.Change{{Op: command.Create, Key: ingressnet.Service, Object: is}}
-	case !equality.Semantic.DeepEqual(was, is):
-		return []command.Change{command.Replace(was, is)}
+		return []command.Change{{Op: command.Create, Key: ingressnet.Service, Object: desired}}
+	case !equality.Semantic.DeepEqual(stored, desired):
+		return []command.Change{command.Replace(stored, desired)}
 	}
-	return sliceChanges(replica, was, nodes)
+	return sliceChanges(replica, stored, nodes)
 }
 
 // wantedPorts returns the sorted ports of the served Ingresses and Gateways.

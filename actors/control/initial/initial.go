@@ -25,17 +25,17 @@ var namespaces = []string{metav1.NamespaceDefault, "kube-node-lease", metav1.Nam
 // New returns the constructor of the decider, which follows namespaces. services are the ranges of
 // cluster IPs; invalid ones are ignored.
 func New(hub *journal.Hub, services ...netip.Prefix) func(mailbox.Work) reconcile.Decider {
-	return func(mailbox.Work) reconcile.Decider { return &founder{hub: hub, services: services} }
+	return func(mailbox.Work) reconcile.Decider { return &bootstrapper{hub: hub, services: services} }
 }
 
-type founder struct {
-	hub      *journal.Hub
-	services []netip.Prefix
-	settled  bool // the policy is reconciled once per leadership term, as Kubernetes does at each start
+type bootstrapper struct {
+	hub              *journal.Hub
+	services         []netip.Prefix
+	policyReconciled bool // the policy is reconciled once per leadership term, as Kubernetes does at each start
 }
 
 // Decide implements [reconcile.Decider].
-func (f *founder) Decide(time.Time) (d reconcile.Decision) {
+func (f *bootstrapper) Decide(time.Time) (d reconcile.Decision) {
 	for _, name := range namespaces {
 		key := api.Key{Resource: "namespaces", Name: name}
 		if _, ok := f.hub.Get(key); ok {
@@ -47,9 +47,9 @@ func (f *founder) Decide(time.Time) (d reconcile.Decision) {
 		}
 		d.Changes = append(d.Changes, command.Change{Op: command.Create, Key: key, Object: ns})
 	}
-	if len(d.Changes) == 0 && !f.settled {
+	if len(d.Changes) == 0 && !f.policyReconciled {
 		d.Changes = policy(f.hub, f.services)
-		f.settled = len(d.Changes) == 0
+		f.policyReconciled = len(d.Changes) == 0
 	}
 	return d
 }

@@ -28,20 +28,20 @@ func policy(hub *journal.Hub, services []netip.Prefix) (changes []command.Change
 	w := &writes{hub: hub}
 	roles := append(bootstrappolicy.ClusterRoles(), bootstrappolicy.ControllerRoles()...)
 	for i := range roles {
-		w.role(reconciliation.ClusterRoleRuleOwner{ClusterRole: &roles[i]})
+		w.reconcileRole(reconciliation.ClusterRoleRuleOwner{ClusterRole: &roles[i]})
 	}
 	bindings := append(bootstrappolicy.ClusterRoleBindings(), bootstrappolicy.ControllerRoleBindings()...)
 	for i := range bindings {
-		w.binding(reconciliation.ClusterRoleBindingAdapter{ClusterRoleBinding: &bindings[i]})
+		w.reconcileBinding(reconciliation.ClusterRoleBindingAdapter{ClusterRoleBinding: &bindings[i]})
 	}
-	in := bootstrappolicy.NamespaceRoles()
-	bound := bootstrappolicy.NamespaceRoleBindings()
+	namespaceRoles := bootstrappolicy.NamespaceRoles()
+	namespaceBindings := bootstrappolicy.NamespaceRoleBindings()
 	for _, namespace := range namespaces {
-		for i := range in[namespace] {
-			w.role(reconciliation.RoleRuleOwner{Role: &in[namespace][i]})
+		for i := range namespaceRoles[namespace] {
+			w.reconcileRole(reconciliation.RoleRuleOwner{Role: &namespaceRoles[namespace][i]})
 		}
-		for i := range bound[namespace] {
-			w.binding(reconciliation.RoleBindingAdapter{RoleBinding: &bound[namespace][i]})
+		for i := range namespaceBindings[namespace] {
+			w.reconcileBinding(reconciliation.RoleBindingAdapter{RoleBinding: &namespaceBindings[namespace][i]})
 		}
 	}
 	for _, class := range schedulingv1.SystemPriorityClasses() {
@@ -49,12 +49,12 @@ func policy(hub *journal.Hub, services []netip.Prefix) (changes []command.Change
 			w.create(class)
 		}
 	}
-	w.addresses(services)
+	w.ensureServiceCIDR(services)
 	return w.changes
 }
 
-// addresses publishes the ranges of cluster IPs for clients; Troupe does not read the object.
-func (w *writes) addresses(services []netip.Prefix) {
+// ensureServiceCIDR publishes the ranges of cluster IPs for clients; Troupe does not read the object.
+func (w *writes) ensureServiceCIDR(services []netip.Prefix) {
 	o := &networkingv1.ServiceCIDR{ObjectMeta: metav1.ObjectMeta{Name: defaultservicecidr.DefaultServiceCIDRName}}
 	for _, p := range services {
 		if p.IsValid() {
@@ -84,12 +84,12 @@ type writes struct {
 	changes []command.Change
 }
 
-func (w *writes) role(r reconciliation.RuleOwner) {
+func (w *writes) reconcileRole(r reconciliation.RuleOwner) {
 	_, err := (&reconciliation.ReconcileRoleOptions{Role: r, Client: roles{w}, Confirm: true}).Run()
 	must(r.GetObject(), err)
 }
 
-func (w *writes) binding(b reconciliation.RoleBinding) {
+func (w *writes) reconcileBinding(b reconciliation.RoleBinding) {
 	_, err := (&reconciliation.ReconcileRoleBindingOptions{RoleBinding: b, Client: bindings{w}, Confirm: true}).Run()
 	must(b.GetObject(), err)
 }

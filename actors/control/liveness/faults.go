@@ -13,6 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
+// A node can send heartbeats and still be unable to work: its disk has failed or stalled, its copy of the
+// cluster state is stale, or the leader cannot connect to it. The heartbeat then carries a fault. This file
+// decides when the leader marks such a node NotReady.
+
 // How long a node must report a fault before it is marked NotReady.
 const (
 	diskErrorGrace = 3 * time.Second
@@ -31,93 +35,93 @@ type reportedFault struct {
 	fresh bool
 }
 
-// report records the fault in a node's heartbeat.
-func (s *state) report(node string, f liveness.Fault, now time.Time) {
-	m := s.nodes[node]
-	if m == nil {
+// recordFault records the fault in a node's heartbeat.
+func (s *state) recordFault(node string, f liveness.Fault, now time.Time) {
+	tracked := s.nodes[node]
+	if tracked == nil {
 		return
 	}
-	if f.Reason != m.fault.Reason {
-		m.fault.since = now
+	if f.Reason != tracked.fault.Reason {
+		tracked.fault.since = now
 	}
-	if m.firstBeat.IsZero() {
-		m.firstBeat = now
+	if tracked.firstBeat.IsZero() {
+		tracked.firstBeat = now
 	}
-	m.fault.Fault, m.fault.fresh, m.lastBeat = f, true, now
+	tracked.fault.Fault, tracked.fault.fresh, tracked.lastBeat = f, true, now
 }
 
 // respondedLate restarts the timers of the faults that a slow leader causes.
 func (s *state) respondedLate(now time.Time) {
 	s.postponeTransfer(now)
-	for _, m := range s.nodes {
-		if !m.fault.OfDisk() {
-			m.fault.since = now
+	for _, tracked := range s.nodes {
+		if !tracked.fault.OfDisk() {
+			tracked.fault.since = now
 		}
 	}
 }
 
-// attributeFaults restarts the timers of faults that must not be acted on. Without a quorum of
+// deferDoubtfulFaults restarts the timers of faults that must not be acted on. Without a quorum of
 // working disks, a condition would be committed only after the fault has healed.
-func (s *state) attributeFaults(late bool, now time.Time) {
+func (s *state) deferDoubtfulFaults(leaderStalled bool, now time.Time) {
 	servers, broken, faulty := 0, 0, 0
-	for _, m := range s.nodes {
-		if !m.unreachableSince.IsZero() {
-			m.fault = reportedFault{}
+	for _, tracked := range s.nodes {
+		if !tracked.unreachableSince.IsZero() {
+			tracked.fault = reportedFault{}
 		}
-		if m.fault.Reason != "" {
+		if tracked.fault.Reason != "" {
 			faulty++
 		}
-		if m.server && m.unreachableSince.IsZero() {
+		if tracked.server && tracked.unreachableSince.IsZero() {
 			servers++
-			if m.fault.OfDisk() {
+			if tracked.fault.OfDisk() {
 				broken++
 			}
 		}
 	}
-	recovering := s.manyFaulty && !isMany(faulty, len(s.nodes)) // the others get time to follow
-	s.manyFaulty = isMany(faulty, len(s.nodes))
+	recovering := s.manyFaulty && !isMassFailure(faulty, len(s.nodes)) // the others get time to follow
+	s.manyFaulty = isMassFailure(faulty, len(s.nodes))
 	noDiskQuorum := broken > 0 && 2*broken >= servers
-	if late || recovering || s.singleNode() || noDiskQuorum {
-		for _, m := range s.nodes {
-			m.fault.since = now
+	if leaderStalled || recovering || s.singleNode() || noDiskQuorum {
+		for _, tracked := range s.nodes {
+			tracked.fault.since = now
 		}
 	}
 }
 
-// isMany reports whether n failures among all nodes are likely to have a common cause.
-func isMany(n, all int) bool { return n >= 3 && 3*n > all }
+// isMassFailure reports whether n failures among all nodes are likely to have a common cause.
+func isMassFailure(n, all int) bool { return n >= 3 && 3*n > all }
 
 // confirmedFault returns a node's fault once it has lasted long enough.
-func (s *state) confirmedFault(m *nodeState) (f liveness.Fault, ok bool) {
-	f, lasted := m.fault.Fault, m.lastSeen.Sub(m.fault.since)
+func (s *state) confirmedFault(tracked *nodeState) (f liveness.Fault, ok bool) {
+	f, lasted := tracked.fault.Fault, tracked.lastSeen.Sub(tracked.fault.since)
 	switch {
 	case f.Reason == liveness.DataDirectoryFailed:
 		return f, lasted >= diskErrorGrace
-	case lasted < m.patience.Silence, s.manyFaulty && lasted < s.patience.Hold:
+	case lasted < tracked.timeouts.Silence, s.manyFaulty && lasted < s.timeouts.Hold:
 		return f, false
 	case f.Reason == liveness.DataDirectoryStalled:
-		if limit := stallFailureFactor * m.patience.NotReady; lasted >= limit {
+		if limit := stallFailureFactor * tracked.timeouts.NotReady; lasted >= limit {
 			f = liveness.Fault{Reason: liveness.DataDirectoryFailed, Detail: fmt.Sprintf("a write has not returned for %s", limit)}
 		}
 		return f, lasted >= stallGrace
 	case f.Reason == liveness.UnreachableFromLeader:
-		return f, lasted >= m.patience.Lease // which has then expired on the node, so fencing kills nothing more
+		return f, lasted >= tracked.timeouts.Lease // which has then expired on the node, so fencing kills nothing more
 	}
 	return f, f.Reason == liveness.ReplicaStale && lasted >= staleGrace
 }
 
 // markFaulty returns the changes that mark a node NotReady for its fault, if that is due. The
 // node replaces the condition when it has recovered.
-func (s *state) markFaulty(n *corev1.Node, m *nodeState, last func(api.Key) api.Object, now time.Time) []command.Change {
-	f, ok := s.confirmedFault(m)
-	if !ok || !m.fault.fresh {
+func (s *state) markFaulty(n *corev1.Node, tracked *nodeState, lookup func(api.Key) api.Object, now time.Time) []command.Change {
+	f, ok := s.confirmedFault(tracked)
+	if !ok || !tracked.fault.fresh {
 		return nil
 	}
 	// A new leader counts a stall from zero, which must not lift the fence.
 	if marked := liveness.FaultOf(n).Reason; marked == f.Reason || marked == liveness.DataDirectoryFailed && f.OfDisk() {
 		return nil
 	}
-	m.fault.fresh = false
+	tracked.fault.fresh = false
 	stamp := metav1.NewTime(now.Truncate(time.Second))
 	ready := corev1.NodeCondition{
 		Type: corev1.NodeReady, Status: corev1.ConditionFalse, Reason: f.Reason, Message: f.Message(), LastHeartbeatTime: stamp, LastTransitionTime: stamp,
@@ -133,6 +137,6 @@ func (s *state) markFaulty(n *corev1.Node, m *nodeState, last func(api.Key) api.
 	}
 	return []command.Change{
 		{Op: command.Status, Key: api.KeyOf(n), Object: update, UID: n.UID, Version: api.VersionOf(n)},
-		command.Event(n, last, "node-controller", "", corev1.EventTypeWarning, f.Reason, fmt.Sprintf("Node %s is not ready: %s", n.Name, ready.Message), now),
+		command.Event(n, lookup, "node-controller", "", corev1.EventTypeWarning, f.Reason, fmt.Sprintf("Node %s is not ready: %s", n.Name, ready.Message), now),
 	}
 }

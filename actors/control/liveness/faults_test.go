@@ -27,7 +27,7 @@ func newFaultyWorld(t *testing.T, servers, workers int, reason string, faulty ..
 func (w *world) wantMarked(node int, reason string, leased bool) {
 	w.t.Helper()
 	n := w.nodes[node-1]
-	if got, lease := liveness.FaultOf(n).Reason, w.s.lease(n.Name, w.now); got != reason || lease > 0 != leased {
+	if got, lease := liveness.FaultOf(n).Reason, w.s.grantLease(n.Name, w.now); got != reason || lease > 0 != leased {
 		w.t.Errorf("%s has the reason %q and a lease of %s, want %q and leased=%t", n.Name, got, lease, reason, leased)
 	}
 }

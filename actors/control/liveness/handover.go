@@ -7,8 +7,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
-// A witness must be able to win an election, because it may have the longest log. It then hands
-// leadership to a server that is no witness, and keeps leading while none can take it.
+// A witness is a server that votes in Raft but runs no workloads. It must be able to win an election,
+// because it may have the longest log. It then hands leadership to a regular server, and keeps leading while
+// none can take it. A journal ID is a server's Raft ID.
 
 const (
 	// handOverRetry is the time between attempts. Writes wait during each.
@@ -19,8 +20,8 @@ const (
 )
 
 func (s *state) leadsAsWitness() bool {
-	own := s.nodes[s.self]
-	return own != nil && own.witness
+	leader := s.nodes[s.self]
+	return leader != nil && leader.witness
 }
 
 // beginHandOver returns the journal IDs of the servers that can take over now, if the leader is a
@@ -29,11 +30,11 @@ func (s *state) beginHandOver(responding []string, previous string, now time.Tim
 	if !s.leadsAsWitness() || now.Before(s.nextHandOver) {
 		return nil
 	}
-	for _, m := range s.nodes {
-		eligible := m.server && !m.witness && m.isHealthy(now)
-		recentLeader := m.journalID == previous && now.Sub(m.firstBeat) < previousLeaderWait
-		if eligible && slices.Contains(responding, m.journalID) && !recentLeader {
-			successors = append(successors, m.journalID)
+	for _, tracked := range s.nodes {
+		eligible := tracked.server && !tracked.witness && tracked.isHealthy(now)
+		recentLeader := tracked.journalID == previous && now.Sub(tracked.firstBeat) < previousLeaderWait
+		if eligible && slices.Contains(responding, tracked.journalID) && !recentLeader {
+			successors = append(successors, tracked.journalID)
 		}
 	}
 	if len(successors) > 0 {

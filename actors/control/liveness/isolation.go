@@ -18,8 +18,9 @@ import (
 const (
 	// overdueAfter is when a node's heartbeat counts as missing.
 	overdueAfter = 2 * liveness.Every
-	// transferShare is the fraction of a lease for which a leader stays isolated before a transfer.
-	transferShare = 5
+	// leaseDivisor sets the wait before an isolated leader transfers leadership: the lease duration divided by
+	// it.
+	leaseDivisor = 5
 	// returnWindow is the time after a transfer in which regaining leadership shows that the
 	// successors were isolated too.
 	returnWindow = time.Minute
@@ -45,53 +46,53 @@ func (m *nodeState) exchangesHeartbeats(now time.Time) bool {
 func (s *state) detectIsolation(responding []string, now time.Time) {
 	var affected []*nodeState
 	voters, affectedVoters, healthy := 0, 0, 0
-	for name, m := range s.nodes {
-		raftDown := m.server && !slices.Contains(responding, m.journalID)
-		if name == s.self || m.markedDown || raftDown {
+	for name, tracked := range s.nodes {
+		raftDown := tracked.server && !slices.Contains(responding, tracked.journalID)
+		if name == s.self || tracked.markedDown || raftDown {
 			continue // its failure has another cause
 		}
-		if m.server {
+		if tracked.server {
 			voters++
 		}
-		if m.exchangesHeartbeats(now) {
+		if tracked.exchangesHeartbeats(now) {
 			healthy++
 			continue
 		}
-		if affected = append(affected, m); m.server {
+		if affected = append(affected, tracked); tracked.server {
 			affectedVoters++
 		}
 	}
 	if 2*affectedVoters <= voters || affectedVoters == 1 && healthy > 0 {
-		s.isolation, s.returned = nil, s.returned && now.Sub(s.began) < returnWindow
+		s.isolation, s.regainedLeadership = nil, s.regainedLeadership && now.Sub(s.termStart) < returnWindow
 		return
 	}
 	if s.isolation == nil {
 		s.isolation = &isolation{since: now}
 		s.postponeTransfer(now)
 	}
-	if own := s.nodes[s.self]; own == nil || now.Sub(own.lastBeat) >= overdueAfter { // this agent is starting or overloaded
+	if leader := s.nodes[s.self]; leader == nil || now.Sub(leader.lastBeat) >= overdueAfter { // this agent is starting or overloaded
 		s.postponeTransfer(now)
 	}
 	s.isolation.widespread = len(affected) > max(healthy, 1)
-	if now.Sub(s.isolation.since) >= s.patience.Hold {
+	if now.Sub(s.isolation.since) >= s.timeouts.Hold {
 		return
 	}
-	for _, m := range affected {
-		m.lastSeen, m.unreachableSince, m.fault.since = now, time.Time{}, now
+	for _, tracked := range affected {
+		tracked.lastSeen, tracked.unreachableSince, tracked.fault.since = now, time.Time{}, now
 	}
 }
 
 // postponeTransfer restarts the wait before a transfer. All nodes get time to connect to a new leader.
 func (s *state) postponeTransfer(now time.Time) {
 	if s.isolation != nil {
-		connecting := max(s.began.Add(s.grace-s.patience.Silence).Sub(now), 0)
-		s.isolation.transferAt = now.Add(connecting + s.patience.Lease/transferShare)
+		connecting := max(s.termStart.Add(s.grace-s.timeouts.Silence).Sub(now), 0)
+		s.isolation.transferAt = now.Add(connecting + s.timeouts.Lease/leaseDivisor)
 	}
 }
 
 // beginTransfer reports whether to transfer leadership now.
 func (s *state) beginTransfer(now time.Time) bool {
-	if i := s.isolation; i == nil || !i.widespread || s.returned || now.Before(i.transferAt) {
+	if i := s.isolation; i == nil || !i.widespread || s.regainedLeadership || now.Before(i.transferAt) {
 		return false
 	}
 	s.postponeTransfer(now) // in case it fails
@@ -99,11 +100,11 @@ func (s *state) beginTransfer(now time.Time) bool {
 }
 
 // reportIsolation returns an event about the leader's Node, in time to commit it before a transfer.
-func (s *state) reportIsolation(n *corev1.Node, last func(api.Key) api.Object, now time.Time) []command.Change {
+func (s *state) reportIsolation(n *corev1.Node, lookup func(api.Key) api.Object, now time.Time) []command.Change {
 	i := s.isolation
 	if i == nil || i.reported || n.Name != s.self || i.transferAt.Sub(now) > tickEvery {
 		return nil
 	}
 	i.reported = true
-	return []command.Change{command.Event(n, last, "node-controller", "", corev1.EventTypeWarning, "LeaderIsolated", "As the leader, node "+n.Name+" "+isolationAdvice, now)}
+	return []command.Change{command.Event(n, lookup, "node-controller", "", corev1.EventTypeWarning, "LeaderIsolated", "As the leader, node "+n.Name+" "+isolationAdvice, now)}
 }

@@ -25,7 +25,7 @@ func TestAnIsolatedLeaderMarksNoNode(t *testing.T) {
 	} {
 		for _, inbound := range []bool{true, false} {
 			w := newFaultyWorld(t, c.servers, c.workers, "")
-			w.s.self, w.s.returned, w.responding = "n1", c.returned, c.responding
+			w.s.self, w.s.regainedLeadership, w.responding = "n1", c.returned, c.responding
 			w.run(5 * time.Second)
 			for _, node := range c.affected {
 				w.mute[node], w.faults[node] = inbound, liveness.Fault{Reason: liveness.UnreachableFromLeader}

@@ -8,7 +8,8 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 )
 
-// Leadership lets a leader step down that is isolated or a witness. An agent uses one value for all its terms.
+// Leadership lets the Raft leader step down if it is isolated (cannot exchange heartbeats with most servers)
+// or is a witness (a server that runs no workloads). An agent uses one value for all its terms.
 type Leadership struct {
 	// Responding returns the journal IDs of the other voters that respond to Raft. It must not block.
 	Responding func() []string
@@ -17,12 +18,12 @@ type Leadership struct {
 	// TransferTo makes one of the voters with these journal IDs the leader.
 	TransferTo func(context.Context, []string) error
 
-	lastTransfer atomic.Pointer[time.Time]
-	previous     atomic.Value
+	lastTransfer   atomic.Pointer[time.Time]
+	previousLeader atomic.Value // string: the journal (Raft) ID of the last other leader
 }
 
 // Follows records the journal ID of another server that has become the leader.
-func (l *Leadership) Follows(id string) { l.previous.Store(id) }
+func (l *Leadership) Follows(id string) { l.previousLeader.Store(id) }
 
 // transferredRecently reports whether this agent began a transfer within returnWindow.
 func (l *Leadership) transferredRecently(now time.Time) bool {
@@ -41,7 +42,7 @@ func (e *monitor) handOverIfWitness(ctx actor.Context) {
 	if l == nil || !e.state.leadsAsWitness() {
 		return
 	}
-	previous, _ := l.previous.Load().(string)
+	previous, _ := l.previousLeader.Load().(string)
 	if successors := e.state.beginHandOver(l.Responding(), previous, e.work.Now()); len(successors) > 0 {
 		e.config.Log.Info("transferring leadership, because this node is a witness")
 		e.work.Go(ctx, func(c context.Context) any { return transferred{l.TransferTo(c, successors)} })

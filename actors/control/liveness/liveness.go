@@ -35,8 +35,8 @@ const nodes = "nodes"
 // Config holds the actor's dependencies.
 type Config struct {
 	reconcile.Deps
-	Patience liveness.Patience
-	Epoch    journal.Epoch // of this term
+	Patience liveness.Patience // the cluster's failure timeouts
+	Epoch    journal.Epoch     // of this term
 	// Verify returns nil if this node is still the leader. A lease is safe only if no newer leader can have
 	// computed lease expiry without it.
 	Verify func(context.Context) error
@@ -51,11 +51,12 @@ func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		work := c.Kernel.New()
 		e := &monitor{config: c, work: work, writer: writer.New(c.Registry, work), state: newState(c.Patience), position: map[string]int{}}
-		e.changes = follow.Aspect(c.Hub, nodes, summarize, e.changed)
+		e.changes = follow.Aspect(c.Hub, nodes, summarize, e.nodesChanged)
 		return e
 	}
 }
 
+// monitor is the actor. It does the I/O, and leaves the decisions to state.
 type monitor struct {
 	config     Config
 	work       mailbox.Work
@@ -99,18 +100,18 @@ func (e *monitor) Receive(ctx actor.Context) {
 			e.begin(ctx)
 		}
 	case liveness.Heartbeat:
-		e.heard(ctx, m)
+		e.handleHeartbeat(ctx, m)
 	case gathered:
 		e.verify(ctx)
 	case verified:
-		e.answer(ctx, m)
+		e.respond(ctx, m)
 	case tick:
 		e.retryLater = false
 		e.transferIfIsolated(ctx)
 		e.handOverIfWitness(ctx)
 		e.state.tick(e.work.Now())
 		e.syncNodes(ctx)
-		e.work.After(ctx, e.state.next, tick{})
+		e.work.After(ctx, e.state.tickInterval, tick{})
 	case transferred:
 		if m.err != nil {
 			e.config.Log.Warn("this node remains the leader", "error", m.err)
@@ -133,9 +134,9 @@ func (e *monitor) Receive(ctx actor.Context) {
 
 func (e *monitor) begin(ctx actor.Context) {
 	e.changes.Follow(ctx)
-	e.state.self, e.state.returned = e.config.Node, e.config.Leadership.transferredRecently(e.work.Now())
+	e.state.self, e.state.regainedLeadership = e.config.Node, e.config.Leadership.transferredRecently(e.work.Now())
 	e.state.begin(e.nodes(), e.work.Now())
-	e.work.After(ctx, e.state.next, tick{})
+	e.work.After(ctx, e.state.tickInterval, tick{})
 }
 
 func (e *monitor) nodes() []*corev1.Node {
@@ -146,10 +147,10 @@ func (e *monitor) nodes() []*corev1.Node {
 	return all
 }
 
-// heard records a heartbeat. Only a node's latest heartbeat gets a response.
-func (e *monitor) heard(ctx actor.Context, m liveness.Heartbeat) {
-	e.state.heard(m.Node, e.work.Now())
-	e.state.report(m.Node, m.Fault, e.work.Now())
+// handleHeartbeat records a heartbeat. Only a node's latest heartbeat gets a response.
+func (e *monitor) handleHeartbeat(ctx actor.Context, m liveness.Heartbeat) {
+	e.state.markAlive(m.Node, e.work.Now())
+	e.state.recordFault(m.Node, m.Fault, e.work.Now())
 	from := m.Answer
 	if from == nil {
 		from = ctx.Sender()
@@ -182,7 +183,8 @@ func (e *monitor) verify(ctx actor.Context) {
 	e.work.Go(ctx, func(c context.Context) any { return verified{beats, began, verify(c)} })
 }
 
-func (e *monitor) answer(ctx actor.Context, v verified) {
+// respond acknowledges a batch of heartbeats. It grants leases only if the leadership check succeeded.
+func (e *monitor) respond(ctx actor.Context, v verified) {
 	now := e.work.Now()
 	if v.err != nil || now.Sub(v.began) > liveness.Every/2 {
 		e.state.respondedLate(now)
@@ -190,7 +192,7 @@ func (e *monitor) answer(ctx actor.Context, v verified) {
 	for _, b := range v.beats {
 		h := liveness.Heard{Number: b.number, Epoch: e.config.Epoch}
 		if v.err == nil {
-			h.Lease = e.state.lease(b.node, now)
+			h.Lease = e.state.grantLease(b.node, now)
 		}
 		ctx.Send(b.from, h)
 	}
@@ -219,10 +221,10 @@ func (e *monitor) committed(ctx actor.Context, m *command.Committed) {
 	for _, r := range results {
 		e.retryLater = e.retryLater || r.Err != nil
 	}
-	e.changed(ctx) // reread the Nodes, because a change may have been rejected
+	e.nodesChanged(ctx) // reread the Nodes, because a change may have been rejected
 }
 
-func (e *monitor) changed(ctx actor.Context) {
+func (e *monitor) nodesChanged(ctx actor.Context) {
 	e.state.observeNodes(e.nodes(), e.work.Now())
 	e.syncNodes(ctx)
 }

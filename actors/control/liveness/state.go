@@ -16,10 +16,15 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
+// A lease here is the leader's time-limited permission for a node to run at-most-once pods, which must never
+// run twice. The node kills them when its lease expires, and the leader then sets the LeaseEnded annotation
+// so that they can be replaced. Of the timeouts, Silence is the time without a heartbeat after which a node
+// is unreachable, and Hold limits how long evictions are suspended in a mass failure.
+
 const (
 	tickEvery = 500 * time.Millisecond
-	// tickAlone replaces tickEvery in a single-node cluster.
-	tickAlone = 5 * time.Second
+	// singleNodeTick replaces tickEvery in a single-node cluster.
+	singleNodeTick = 5 * time.Second
 	// maxTickDelay is how late a tick may be. A later tick means that the leader itself stalled and may have
 	// missed heartbeats.
 	maxTickDelay = time.Second
@@ -38,20 +43,20 @@ const (
 
 // state is the leader's view of node liveness. Its methods do no I/O; callers pass in the time.
 type state struct {
-	patience  liveness.Patience
-	begun     bool
-	began     time.Time
-	grace     time.Duration // after began, in which no node counts as unreachable
-	ticked    time.Time
-	next      time.Duration // the interval from ticked to the next tick
-	nodes     map[string]*nodeState
-	heldSince time.Time // when evictions were suspended for a mass failure; zero if they are not
+	timeouts     liveness.Patience
+	begun        bool
+	termStart    time.Time
+	grace        time.Duration // after termStart, in which no node counts as unreachable
+	lastTick     time.Time
+	tickInterval time.Duration // from lastTick to the next tick
+	nodes        map[string]*nodeState
+	heldSince    time.Time // when evictions were suspended for a mass failure; zero if they are not
 
 	manyFaulty bool // many nodes report a fault
 
-	self      string     // the leader's node
-	isolation *isolation // nil unless the leader is isolated
-	returned  bool       // leadership came back after a transfer, so another would not help
+	self               string     // the leader's node
+	isolation          *isolation // nil unless the leader is isolated
+	regainedLeadership bool       // leadership came back after a transfer, so another would not help
 
 	nextHandOver time.Time // the earliest time of a witness's next transfer
 }
@@ -60,35 +65,35 @@ type state struct {
 type nodeState struct {
 	lastSeen         time.Time // the last sign of life
 	unreachableSince time.Time // zero while the node is reachable
-	expires          time.Time // the latest time at which a lease of any leader can end
+	leaseExpiry      time.Time // the latest time at which a lease of any leader can end
 	markedDown       bool      // its Node is, or is about to be, tainted unreachable, fenced or marked LeaseEnded
 	recoveredAt      time.Time // when markedDown last became false
 	downBeforeTerm   bool      // it was tainted before this term and has shown no sign of life since
-	held             bool      // it is part of a mass failure, so its eviction is suspended
-	unknown          bool      // the Ready condition of its Node is Unknown
+	evictionHeld     bool      // it is part of a mass failure, so its eviction is suspended
+	readyUnknown     bool      // the Ready condition of its Node is Unknown
 
 	server    bool
-	journalID string
+	journalID string // its Raft ID; empty for a worker node
 	fault     reportedFault
 	lastBeat  time.Time // unlike lastSeen, only a heartbeat advances it
 	firstBeat time.Time // of this term; zero if there was none
-	witness   bool
+	witness   bool      // a server that votes but runs no workloads
 
-	patience liveness.Patience // the timeouts that apply to it
-	timeouts string            // their description; empty if they are the cluster's
-	remote   bool              // its Node should have liveness.OtherSiteAnnotation
-	recorded time.Duration     // every later leader waits for a lease of this length
+	timeouts      liveness.Patience // the timeouts that apply to it
+	timeoutsText  string            // their description; empty if they are the cluster's
+	remote        bool              // its Node should have liveness.OtherSiteAnnotation
+	recordedLease time.Duration     // every later leader waits for a lease of this length
 }
 
 func newState(p liveness.Patience) *state {
-	return &state{patience: p.Filled(), nodes: map[string]*nodeState{}}
+	return &state{timeouts: p.Filled(), nodes: map[string]*nodeState{}}
 }
 
 // begin starts a leadership term. No node is unreachable yet, and every node may just have received a lease
 // from the previous leader.
 func (s *state) begin(nodes []*corev1.Node, now time.Time) {
-	s.begun, s.began, s.ticked = true, now, now
-	s.grace = s.patience.Silence + time.Duration(len(nodes)/reconnectsPerSecond)*time.Second
+	s.begun, s.termStart, s.lastTick = true, now, now
+	s.grace = s.timeouts.Silence + time.Duration(len(nodes)/reconnectsPerSecond)*time.Second
 	s.observeNodes(nodes, now)
 	s.setTickInterval()
 	for _, n := range nodes {
@@ -104,25 +109,25 @@ func (s *state) observeNodes(nodes []*corev1.Node, now time.Time) {
 	exists, sites := map[string]bool{}, sitesOf(nodes, s.self)
 	for _, n := range nodes {
 		exists[n.Name] = true
-		m := s.nodes[n.Name]
-		if m == nil {
-			m = &nodeState{lastSeen: now, lastBeat: now, recorded: liveness.LongestLease(n), recoveredAt: s.began.Add(-leaseCooldown)}
-			m.expires = now.Add(max(s.patience.Lease, m.recorded))
-			s.nodes[n.Name] = m
+		tracked := s.nodes[n.Name]
+		if tracked == nil {
+			tracked = &nodeState{lastSeen: now, lastBeat: now, recordedLease: liveness.LongestLease(n), recoveredAt: s.termStart.Add(-leaseCooldown)}
+			tracked.leaseExpiry = now.Add(max(s.timeouts.Lease, tracked.recordedLease))
+			s.nodes[n.Name] = tracked
 		}
-		m.journalID = n.Annotations[api.JournalAnnotation]
-		m.server, m.witness = m.journalID != "", witness.Is(n)
-		m.patience, m.timeouts, m.remote = s.patience.For(n), s.patience.Describe(n), sites.isRemote(n)
+		tracked.journalID = n.Annotations[api.JournalAnnotation]
+		tracked.server, tracked.witness = tracked.journalID != "", witness.Is(n)
+		tracked.timeouts, tracked.timeoutsText, tracked.remote = s.timeouts.For(n), s.timeouts.Describe(n), sites.isRemote(n)
 		markedDown := hasUnreachableTaint(n) || liveness.Fenced(n) || n.Annotations[liveness.LeaseEnded] != ""
-		if m.markedDown && !markedDown {
-			m.recoveredAt = now
+		if tracked.markedDown && !markedDown {
+			tracked.recoveredAt = now
 		}
-		m.markedDown = markedDown
+		tracked.markedDown = markedDown
 		unknown := nodecondition.IsUnreachable(n)
-		if m.unknown && !unknown {
-			s.heard(n.Name, now) // only the node itself changes Ready from Unknown
+		if tracked.readyUnknown && !unknown {
+			s.markAlive(n.Name, now) // only the node itself changes Ready from Unknown
 		}
-		m.unknown = unknown
+		tracked.readyUnknown = unknown
 	}
 	for name := range s.nodes {
 		if !exists[name] {
@@ -155,22 +160,22 @@ func isUnreachableTaint(t corev1.Taint) bool {
 	return t.Key == corev1.TaintNodeUnreachable && t.Effect == corev1.TaintEffectNoExecute
 }
 
-// heard records that a node is alive. It ignores a name that has no Node.
-func (s *state) heard(node string, now time.Time) {
+// markAlive records that a node is alive. It ignores a name that has no Node.
+func (s *state) markAlive(node string, now time.Time) {
 	if m := s.nodes[node]; m != nil {
-		m.lastSeen, m.unreachableSince, m.downBeforeTerm, m.held = now, time.Time{}, false, false
+		m.lastSeen, m.unreachableSince, m.downBeforeTerm, m.evictionHeld = now, time.Time{}, false, false
 	}
 }
 
-// lease grants a node a lease in response to its heartbeat. It returns the duration, or 0 for no lease.
-func (s *state) lease(node string, now time.Time) time.Duration {
-	m := s.nodes[node]
-	if m == nil || !m.unreachableSince.IsZero() || m.markedDown || now.Sub(m.recoveredAt) < leaseCooldown {
+// grantLease grants a node a lease in response to its heartbeat. It returns the duration, or 0 for no lease.
+func (s *state) grantLease(node string, now time.Time) time.Duration {
+	tracked := s.nodes[node]
+	if tracked == nil || !tracked.unreachableSince.IsZero() || tracked.markedDown || now.Sub(tracked.recoveredAt) < leaseCooldown {
 		return 0
 	}
-	lease := min(m.patience.Lease, max(s.patience.Lease, m.recorded))
-	if until := now.Add(lease); until.After(m.expires) { // the keeper never shortens a lease
-		m.expires = until
+	lease := min(tracked.timeouts.Lease, max(s.timeouts.Lease, tracked.recordedLease))
+	if until := now.Add(lease); until.After(tracked.leaseExpiry) { // a node never shortens a lease that it holds
+		tracked.leaseExpiry = until
 	}
 	return lease
 }
@@ -179,9 +184,9 @@ func (s *state) lease(node string, now time.Time) time.Duration {
 func (s *state) singleNode() bool { return len(s.nodes) < 2 }
 
 func (s *state) setTickInterval() {
-	s.next = tickEvery
+	s.tickInterval = tickEvery
 	if s.singleNode() {
-		s.next = tickAlone
+		s.tickInterval = singleNodeTick
 	}
 }
 
@@ -190,128 +195,130 @@ func (s *state) tick(now time.Time) {
 	if !s.begun {
 		return
 	}
-	late := now.Sub(s.ticked) > s.next+maxTickDelay
-	s.ticked = now
+	leaderStalled := now.Sub(s.lastTick) > s.tickInterval+maxTickDelay
+	s.lastTick = now
 	s.setTickInterval()
-	for _, m := range s.nodes {
+	for _, tracked := range s.nodes {
 		switch {
-		case !m.unreachableSince.IsZero():
-		case late:
-			m.lastSeen = now
-		case now.Sub(m.lastSeen) >= m.patience.Silence && now.Sub(s.began) >= s.grace:
-			m.unreachableSince = now
+		case !tracked.unreachableSince.IsZero():
+		case leaderStalled:
+			tracked.lastSeen = now
+		case now.Sub(tracked.lastSeen) >= tracked.timeouts.Silence && now.Sub(s.termStart) >= s.grace:
+			tracked.unreachableSince = now
 		}
 	}
-	s.attributeFaults(late, now)
+	s.deferDoubtfulFaults(leaderStalled, now)
 	s.holdEvictions(now)
 }
 
 // holdEvictions suspends evictions when many nodes become unreachable together, because the network or the
 // leader is then the more likely cause. The hold ends when enough nodes are back, or after Patience.Hold.
 func (s *state) holdEvictions(now time.Time) {
-	all, silent, together := 0, 0, 0
-	for _, m := range s.nodes {
-		if m.downBeforeTerm {
+	all, unreachable, together := 0, 0, 0
+	for _, tracked := range s.nodes {
+		if tracked.downBeforeTerm {
 			continue
 		}
 		all++
-		if m.unreachableSince.IsZero() {
+		if tracked.unreachableSince.IsZero() {
 			continue
 		}
-		silent++
-		if now.Sub(m.unreachableSince) <= s.patience.Silence {
+		unreachable++
+		if now.Sub(tracked.unreachableSince) <= s.timeouts.Silence {
 			together++
 		}
 	}
-	if s.heldSince.IsZero() && isMany(together, all) {
+	if s.heldSince.IsZero() && isMassFailure(together, all) {
 		s.heldSince = now
 	}
 	if s.heldSince.IsZero() {
 		return
 	}
-	back := !isMany(silent, all)
-	if back || now.Sub(s.heldSince) >= s.patience.Hold {
+	recovered := !isMassFailure(unreachable, all)
+	if recovered || now.Sub(s.heldSince) >= s.timeouts.Hold {
 		s.heldSince = time.Time{}
-		for _, m := range s.nodes {
-			if back && m.held && !m.markedDown { // most nodes are back: give this one a full timeout to follow
-				m.lastSeen, m.unreachableSince = now, time.Time{}
+		for _, tracked := range s.nodes {
+			if recovered && tracked.evictionHeld && !tracked.markedDown { // most nodes are back: give this one a full timeout to follow
+				tracked.lastSeen, tracked.unreachableSince = now, time.Time{}
 			}
-			m.held = false
+			tracked.evictionHeld = false
 		}
 		return
 	}
-	for _, m := range s.nodes {
-		if !m.downBeforeTerm && !m.unreachableSince.IsZero() && m.unreachableSince.Sub(s.heldSince) >= -s.patience.Silence {
-			m.held = true
+	for _, tracked := range s.nodes {
+		if !tracked.downBeforeTerm && !tracked.unreachableSince.IsZero() && tracked.unreachableSince.Sub(s.heldSince) >= -s.timeouts.Silence {
+			tracked.evictionHeld = true
 		}
 	}
 }
 
 // decide returns each node's next change. No earlier change may be in flight.
-func (s *state) decide(nodes []*corev1.Node, last func(api.Key) api.Object, now time.Time) (changes []command.Change) {
+func (s *state) decide(nodes []*corev1.Node, lookup func(api.Key) api.Object, now time.Time) (changes []command.Change) {
 	for _, n := range nodes {
 		if len(changes) >= batchMax {
 			break
 		}
-		if m := s.nodes[n.Name]; m != nil {
-			m.recorded = liveness.LongestLease(n)
-			next := s.step(n, m, last, now)
+		if tracked := s.nodes[n.Name]; tracked != nil {
+			tracked.recordedLease = liveness.LongestLease(n)
+			next := s.syncFailureMarks(n, tracked, lookup, now)
 			if next == nil {
-				next = s.recordTimeouts(n, m, now)
+				next = s.recordTimeouts(n, tracked, now)
 			}
-			changes = append(append(changes, s.reportIsolation(n, last, now)...), next...)
+			changes = append(append(changes, s.reportIsolation(n, lookup, now)...), next...)
 		}
 	}
 	return changes
 }
 
-func (s *state) step(n *corev1.Node, m *nodeState, last func(api.Key) api.Object, now time.Time) []command.Change {
-	if changes := s.markFaulty(n, m, last, now); changes != nil {
+// syncFailureMarks returns the next change that records a node's failure or recovery in its Node. An
+// unreachable node first gets Unknown conditions, then the taint, and LeaseEnded once its lease has expired.
+func (s *state) syncFailureMarks(n *corev1.Node, tracked *nodeState, lookup func(api.Key) api.Object, now time.Time) []command.Change {
+	if changes := s.markFaulty(n, tracked, lookup, now); changes != nil {
 		return changes
 	}
-	_, leaseEnded := n.Annotations[liveness.LeaseEnded]
-	showsFailure := leaseEnded || hasUnreachableTaint(n) || liveness.Fenced(n)
-	if m.unreachableSince.IsZero() && !showsFailure {
+	_, markedLeaseEnded := n.Annotations[liveness.LeaseEnded]
+	showsFailure := markedLeaseEnded || hasUnreachableTaint(n) || liveness.Fenced(n)
+	if tracked.unreachableSince.IsZero() && !showsFailure {
 		return nil // the common case
 	}
 	key := api.KeyOf(n)
-	if !m.unreachableSince.IsZero() && !nodecondition.IsUnreachable(n) {
-		silent := n.DeepCopy()
-		setConditionsUnknown(&silent.Status, now)
+	if !tracked.unreachableSince.IsZero() && !nodecondition.IsUnreachable(n) {
+		unreachable := n.DeepCopy()
+		setConditionsUnknown(&unreachable.Status, now)
 		message := fmt.Sprintf("Node %s status is now: NodeNotReady", n.Name)
-		if m.held {
+		if tracked.evictionHeld {
 			message += "; many nodes became unreachable at the same time, so pod eviction is delayed"
 		}
 		return []command.Change{
-			{Op: command.Status, Key: key, Object: silent, UID: n.UID, Version: api.VersionOf(n)},
-			command.Event(n, last, "node-controller", "", corev1.EventTypeNormal, "NodeNotReady", message, now),
+			{Op: command.Status, Key: key, Object: unreachable, UID: n.UID, Version: api.VersionOf(n)},
+			command.Event(n, lookup, "node-controller", "", corev1.EventTypeNormal, "NodeNotReady", message, now),
 		}
 	}
-	confirmedDown := !m.unreachableSince.IsZero() && !m.held && now.Sub(m.unreachableSince) >= confirmDelay
-	fenced := liveness.Fenced(n) && m.markedDown
-	ended := (confirmedDown || fenced) && now.Sub(m.expires) >= liveness.Margin
-	if m.downBeforeTerm && !confirmedDown { // keep the taint until the node is seen or confirmed unreachable
+	confirmedDown := !tracked.unreachableSince.IsZero() && !tracked.evictionHeld && now.Sub(tracked.unreachableSince) >= confirmDelay
+	fenced := liveness.Fenced(n) && tracked.markedDown
+	leaseExpired := (confirmedDown || fenced) && now.Sub(tracked.leaseExpiry) >= liveness.Margin
+	if tracked.downBeforeTerm && !confirmedDown { // keep the taint until the node is seen or confirmed unreachable
 		return nil
 	}
 	stamp := metav1.NewTime(now.Truncate(time.Second))
-	is := n.DeepCopy()
+	updated := n.DeepCopy()
 	switch {
 	case confirmedDown && !hasUnreachableTaint(n):
-		is.Spec.Taints = append(is.Spec.Taints, corev1.Taint{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute, TimeAdded: &stamp})
+		updated.Spec.Taints = append(updated.Spec.Taints, corev1.Taint{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute, TimeAdded: &stamp})
 	case !confirmedDown:
-		is.Spec.Taints = slices.DeleteFunc(is.Spec.Taints, isUnreachableTaint)
+		updated.Spec.Taints = slices.DeleteFunc(updated.Spec.Taints, isUnreachableTaint)
 	}
 	switch {
-	case ended && n.Annotations[liveness.LeaseEnded] == "":
-		metav1.SetMetaDataAnnotation(&is.ObjectMeta, liveness.LeaseEnded, now.UTC().Format(time.RFC3339))
-	case m.unreachableSince.IsZero() && !liveness.Fenced(n):
-		delete(is.Annotations, liveness.LeaseEnded)
+	case leaseExpired && n.Annotations[liveness.LeaseEnded] == "":
+		metav1.SetMetaDataAnnotation(&updated.ObjectMeta, liveness.LeaseEnded, now.UTC().Format(time.RFC3339))
+	case tracked.unreachableSince.IsZero() && !liveness.Fenced(n):
+		delete(updated.Annotations, liveness.LeaseEnded)
 	}
-	if len(is.Spec.Taints) == len(n.Spec.Taints) && len(is.Annotations) == len(n.Annotations) {
+	if len(updated.Spec.Taints) == len(n.Spec.Taints) && len(updated.Annotations) == len(n.Annotations) {
 		return nil
 	}
-	m.markedDown = true // grant no lease until the replica shows otherwise
-	return []command.Change{command.Replace(n, is)}
+	tracked.markedDown = true // grant no lease until the replica shows otherwise
+	return []command.Change{command.Replace(n, updated)}
 }
 
 // setConditionsUnknown sets the conditions that a node reports to Unknown, with the reasons and messages of

@@ -48,9 +48,9 @@ func (w *world) run(d time.Duration) {
 		w.now = w.now.Add(tickEvery)
 		for _, n := range w.nodes {
 			if w.now.UnixMilli()%1000 == 0 && !w.mute[n.Name] {
-				w.s.heard(n.Name, w.now)
-				w.s.report(n.Name, w.faults[n.Name], w.now)
-				w.s.lease(n.Name, w.now)
+				w.s.markAlive(n.Name, w.now)
+				w.s.recordFault(n.Name, w.faults[n.Name], w.now)
+				w.s.grantLease(n.Name, w.now)
 			}
 		}
 		w.s.detectIsolation(w.responding, w.now)
@@ -137,25 +137,25 @@ func TestUnreachableNodeIsTainted(t *testing.T) {
 func TestOnlyHealthyNodesGetALease(t *testing.T) {
 	w := newWorld(t, 2)
 	w.run(2 * time.Second)
-	if got := w.s.lease("n2", w.now); got != 15*time.Second {
+	if got := w.s.grantLease("n2", w.now); got != 15*time.Second {
 		t.Errorf("a healthy node gets a lease of %v", got)
 	}
-	if got := w.s.lease("n9", w.now); got != 0 {
+	if got := w.s.grantLease("n9", w.now); got != 0 {
 		t.Errorf("an unknown node gets a lease of %v", got)
 	}
 	w.silence("n2")
 	w.run(8 * time.Second)
 	w.want("silent", "n2 Unknown away")
-	w.s.heard("n2", w.now)
-	if got := w.s.lease("n2", w.now); got != 0 {
+	w.s.markAlive("n2", w.now)
+	if got := w.s.grantLease("n2", w.now); got != 0 {
 		t.Errorf("a tainted node gets a lease of %v", got)
 	}
 	w.write()
 	w.want("heard again", "n2 Unknown")
-	if got := w.s.lease("n2", w.now.Add(leaseCooldown/2)); got != 0 {
+	if got := w.s.grantLease("n2", w.now.Add(leaseCooldown/2)); got != 0 {
 		t.Errorf("lease during the cooldown: %v", got)
 	}
-	if got := w.s.lease("n2", w.now.Add(leaseCooldown)); got != 15*time.Second {
+	if got := w.s.grantLease("n2", w.now.Add(leaseCooldown)); got != 15*time.Second {
 		t.Errorf("lease after the cooldown: %v", got)
 	}
 }

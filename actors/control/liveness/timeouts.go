@@ -13,7 +13,11 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
-// sites are the servers from which a node can be cut off.
+// A node at another site, reached over the WireGuard mesh, gets longer failure timeouts. These include a
+// longer lease, the time for which it may run at-most-once pods without hearing from the leader. Both facts
+// are stored in the Node, because a new leader must wait for its predecessor's leases to expire.
+
+// sites holds the node names of the leader and the servers, relative to which a node is local or remote.
 type sites struct {
 	leader  string // empty for a witness, which is about to transfer leadership
 	servers []string
@@ -50,32 +54,32 @@ func (s sites) isRemote(n *corev1.Node) bool {
 // recordTimeouts returns the change that updates the annotations from which other controllers and
 // later leaders learn a node's timeouts. A node that has failed keeps those that it had, whatever
 // the site of the next leader.
-func (s *state) recordTimeouts(n *corev1.Node, m *nodeState, now time.Time) []command.Change {
-	if !m.isHealthy(now) {
+func (s *state) recordTimeouts(n *corev1.Node, tracked *nodeState, now time.Time) []command.Change {
+	if !tracked.isHealthy(now) {
 		return nil
 	}
-	if m.remote == liveness.AtOtherSite(n) && s.leaseBound(n, m, m.patience.Lease, now) == m.recorded {
+	if tracked.remote == liveness.AtOtherSite(n) && s.leaseBound(n, tracked, tracked.timeouts.Lease, now) == tracked.recordedLease {
 		return nil
 	}
-	is := n.DeepCopy()
-	if delete(is.Annotations, liveness.OtherSiteAnnotation); m.remote {
-		metav1.SetMetaDataAnnotation(&is.ObjectMeta, liveness.OtherSiteAnnotation, "true")
+	updated := n.DeepCopy()
+	if delete(updated.Annotations, liveness.OtherSiteAnnotation); tracked.remote {
+		metav1.SetMetaDataAnnotation(&updated.ObjectMeta, liveness.OtherSiteAnnotation, "true")
 	}
-	bound := s.leaseBound(n, m, s.patience.For(is).Lease, now)
-	if delete(is.Annotations, liveness.LongestLeaseAnnotation); bound > 0 {
-		metav1.SetMetaDataAnnotation(&is.ObjectMeta, liveness.LongestLeaseAnnotation, bound.String())
+	bound := s.leaseBound(n, tracked, s.timeouts.For(updated).Lease, now)
+	if delete(updated.Annotations, liveness.LongestLeaseAnnotation); bound > 0 {
+		metav1.SetMetaDataAnnotation(&updated.ObjectMeta, liveness.LongestLeaseAnnotation, bound.String())
 	}
-	m.recorded = min(m.recorded, bound) // either value may be the one that the next leader finds
-	return []command.Change{command.Replace(n, is)}
+	tracked.recordedLease = min(tracked.recordedLease, bound) // either value may be the one that the next leader finds
+	return []command.Change{command.Replace(n, updated)}
 }
 
 // leaseBound returns the value of [liveness.LongestLeaseAnnotation] for a node that is to get
 // leases of the given length. It is lowered only when the rest of every earlier lease fits.
-func (s *state) leaseBound(n *corev1.Node, m *nodeState, lease time.Duration, now time.Time) time.Duration {
-	if recorded := liveness.LongestLease(n); recorded > lease && m.expires.Sub(now) > max(lease, s.patience.Lease) {
+func (s *state) leaseBound(n *corev1.Node, tracked *nodeState, lease time.Duration, now time.Time) time.Duration {
+	if recorded := liveness.LongestLease(n); recorded > lease && tracked.leaseExpiry.Sub(now) > max(lease, s.timeouts.Lease) {
 		return recorded
 	}
-	if lease > s.patience.Lease {
+	if lease > s.timeouts.Lease {
 		return lease
 	}
 	return 0
@@ -85,6 +89,6 @@ func (s *state) leaseBound(n *corev1.Node, m *nodeState, lease time.Duration, no
 // its Node shows no earlier failure.
 func (m *nodeState) isHealthy(now time.Time) bool {
 	recentHeartbeat := now.Sub(m.lastBeat) < overdueAfter && !m.firstBeat.IsZero()
-	showsFailure := m.markedDown || m.unknown
+	showsFailure := m.markedDown || m.readyUnknown
 	return recentHeartbeat && m.fault.Reason == "" && !showsFailure
 }

@@ -47,7 +47,7 @@ func (w *world) annotate(node int, key, value string) {
 
 func (w *world) wantLease(node string, want time.Duration) {
 	w.t.Helper()
-	if got := w.s.lease(node, w.now); got != want {
+	if got := w.s.grantLease(node, w.now); got != want {
 		w.t.Errorf("%s gets a lease of %s, want %s", node, got, want)
 	}
 }
@@ -122,7 +122,7 @@ func TestAGrantedLeaseOutlastsAShorterTimeout(t *testing.T) {
 			w := newWorld(t, 2)
 			w.annotate(2, liveness.LeaseAnnotation, "2m")
 			w.run(5 * time.Second)
-			expires := w.now.Add(w.s.lease("n2", w.now) + liveness.Margin)
+			expires := w.now.Add(w.s.grantLease("n2", w.now) + liveness.Margin)
 			w.annotate(2, liveness.LeaseAnnotation, "5s")
 			w.wantLease("n2", 5*time.Second)
 			w.run(failAfter)

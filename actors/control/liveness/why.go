@@ -9,38 +9,38 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Why implements [why.Teller], about a node.
+// Why implements [why.Teller]. It describes a node's heartbeats for "troupe why".
 func (e *monitor) Why(about api.Key) *messages.Reason {
 	return e.state.explain(about.Name, e.work.Now())
 }
 
 func (s *state) explain(node string, now time.Time) *messages.Reason {
-	m := s.nodes[node]
-	if m == nil {
+	tracked := s.nodes[node]
+	if tracked == nil {
 		return nil
 	}
-	return why.WithTimeouts(s.explainHeartbeats(m, now), m.timeouts)
+	return why.WithTimeouts(s.explainHeartbeats(tracked, now), tracked.timeoutsText)
 }
 
-func (s *state) explainHeartbeats(m *nodeState, now time.Time) *messages.Reason {
+func (s *state) explainHeartbeats(tracked *nodeState, now time.Time) *messages.Reason {
 	switch {
-	case m.downBeforeTerm:
+	case tracked.downBeforeTerm:
 		return why.Stuck("NodeUnreachable", "is unreachable: it has sent no heartbeat since before the current leader was elected")
-	case m.fault.Message() != "":
-		return why.Since(why.Warn(why.Waiting("NodeFault", "is sending heartbeats, but reports a fault: %s", m.fault.Message())), m.fault.since, time.Time{})
-	case m.unreachableSince.IsZero() && !m.unknown:
-		return why.Since(why.Done("is sending heartbeats"), m.lastSeen, time.Time{})
-	case m.unreachableSince.IsZero():
-		return why.Since(why.Waiting("NodeRecovering", "has resumed sending heartbeats and will report its status shortly"), m.lastSeen, time.Time{})
-	case m.held:
+	case tracked.fault.Message() != "":
+		return why.Since(why.Warn(why.Waiting("NodeFault", "is sending heartbeats, but reports a fault: %s", tracked.fault.Message())), tracked.fault.since, time.Time{})
+	case tracked.unreachableSince.IsZero() && !tracked.readyUnknown:
+		return why.Since(why.Done("is sending heartbeats"), tracked.lastSeen, time.Time{})
+	case tracked.unreachableSince.IsZero():
+		return why.Since(why.Waiting("NodeRecovering", "has resumed sending heartbeats and will report its status shortly"), tracked.lastSeen, time.Time{})
+	case tracked.evictionHeld:
 		r := why.Stuck("NodeUnreachable", "is unreachable along with many other nodes, which may be a network failure: the eviction of its pods is delayed")
-		return why.Since(r, m.lastSeen, s.heldSince.Add(s.patience.Hold))
+		return why.Since(r, tracked.lastSeen, s.heldSince.Add(s.timeouts.Hold))
 	}
-	if evictAt := m.unreachableSince.Add(confirmDelay + m.patience.Unreachable); m.timeouts != "" && now.Before(evictAt) {
-		return why.Since(why.Stuck("NodeUnreachable", "is unreachable: Services do not use its pods, which are replaced only when its failure timeouts have passed"), m.lastSeen, evictAt)
+	if evictAt := tracked.unreachableSince.Add(confirmDelay + tracked.timeouts.Unreachable); tracked.timeoutsText != "" && now.Before(evictAt) {
+		return why.Since(why.Stuck("NodeUnreachable", "is unreachable: Services do not use its pods, which are replaced only when its failure timeouts have passed"), tracked.lastSeen, evictAt)
 	}
-	if lease := m.expires.Add(liveness.Margin); now.Before(lease) {
-		return why.Since(why.Stuck("NodeUnreachable", "is unreachable: pods that can move are replaced, at-most-once pods only after its lease has expired"), m.lastSeen, lease)
+	if lease := tracked.leaseExpiry.Add(liveness.Margin); now.Before(lease) {
+		return why.Since(why.Stuck("NodeUnreachable", "is unreachable: pods that can move are replaced, at-most-once pods only after its lease has expired"), tracked.lastSeen, lease)
 	}
-	return why.Since(why.Stuck("NodeUnreachable", "is unreachable, and pods that can move are replaced"), m.lastSeen, time.Time{})
+	return why.Since(why.Stuck("NodeUnreachable", "is unreachable, and pods that can move are replaced"), tracked.lastSeen, time.Time{})
 }

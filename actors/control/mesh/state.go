@@ -19,13 +19,13 @@ func New(hub *journal.Hub) func(mailbox.Work) reconcile.Decider {
 
 type state struct{ hub *journal.Hub }
 
-// following maps each transitional phase to the next one.
-var following = map[troupev1.MeshPhase]troupev1.MeshPhase{troupev1.MeshPreparing: troupev1.MeshOn, troupev1.MeshStopping: troupev1.MeshOff}
+// nextPhase maps each transitional phase to the next one.
+var nextPhase = map[troupev1.MeshPhase]troupev1.MeshPhase{troupev1.MeshPreparing: troupev1.MeshOn, troupev1.MeshStopping: troupev1.MeshOff}
 
 // Decide implements [reconcile.Decider].
 func (s state) Decide(time.Time) (d reconcile.Decision) {
 	snapshot := s.hub.Snapshot()
-	if next, ok := following[meshstate.Phase(snapshot)]; ok && len(meshstate.Read(snapshot).Waiting()) == 0 {
+	if next, ok := nextPhase[meshstate.Phase(snapshot)]; ok && len(meshstate.Read(snapshot).Waiting()) == 0 {
 		d.Changes = append(d.Changes, meshstate.SetPhase(snapshot, next))
 	}
 	return d

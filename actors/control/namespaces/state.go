@@ -199,9 +199,9 @@ func (s *state) deleteBatch(now time.Time) (changes []command.Change) {
 		taken[key] = struct{}{}
 		object := reconcile.Object(record)
 		change := command.Change{Op: command.Delete, Key: key, UID: object.GetUID(), Version: record.Seq}
-		updated, gone := api.BeginDelete(object, nil, now)
+		updated, deleteNow := api.BeginDelete(object, nil, now)
 		switch {
-		case gone:
+		case deleteNow:
 		case updated == object:
 			continue // already terminating
 		default:

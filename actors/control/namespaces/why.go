@@ -25,11 +25,11 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 		return why.Since(why.Done("is active"), ns.CreationTimestamp.Time, time.Time{})
 	}
 	since := ns.DeletionTimestamp.Time
-	switch held, left, n := s.blockers(hub); {
-	case len(left) > 0:
-		return why.For(why.Since(why.Waiting("Deleting", "is being deleted: %s left in it", why.Count(n, "object")), since, time.Time{}), left...)
-	case len(held) > 0:
-		return explainFinalizers(held, since)
+	switch withFinalizers, remaining, n := s.blockers(hub); {
+	case len(remaining) > 0:
+		return why.For(why.Since(why.Waiting("Deleting", "is being deleted: %s left in it", why.Count(n, "object")), since, time.Time{}), remaining...)
+	case len(withFinalizers) > 0:
+		return explainFinalizers(withFinalizers, since)
 	}
 	if r := reconcile.Leaving(hub, ns); r != nil {
 		return r
@@ -72,13 +72,13 @@ func (s *state) blockers(hub *journal.State) (withFinalizers []api.Object, other
 }
 
 // explainFinalizers names the objects whose finalizers block the deletion.
-func explainFinalizers(held []api.Object, since time.Time) *messages.Reason {
-	first, more := held[0], ""
-	if len(held) > 1 {
-		more = ", and " + why.Count(len(held)-1, "object") + " more"
+func explainFinalizers(withFinalizers []api.Object, since time.Time) *messages.Reason {
+	first, more := withFinalizers[0], ""
+	if len(withFinalizers) > 1 {
+		more = ", and " + why.Count(len(withFinalizers)-1, "object") + " more"
 	}
 	r := why.Stuck("FinalizerPending", "is blocked from deletion by finalizer %s on %s %s%s", first.GetFinalizers()[0], why.Kind(api.KeyOf(first).Resource), phrase.Name(api.KeyOf(first)), more)
-	for _, o := range held[1:min(len(held), reconcile.Named)] {
+	for _, o := range withFinalizers[1:min(len(withFinalizers), reconcile.Named)] {
 		r = why.For(r, why.Object(api.KeyOf(o)))
 	}
 	return why.Since(r, since, time.Time{})

@@ -26,14 +26,14 @@ import (
 )
 
 // New returns the Decider factory for the Node with the given key.
-func New(hub *journal.Hub, key api.Key, patience liveness.Patience) func(mailbox.Work) reconcile.Decider {
-	return func(mailbox.Work) reconcile.Decider { return &state{hub: hub, key: key, patience: patience} }
+func New(hub *journal.Hub, key api.Key, timeouts liveness.Patience) func(mailbox.Work) reconcile.Decider {
+	return func(mailbox.Work) reconcile.Decider { return &state{hub: hub, key: key, timeouts: timeouts} }
 }
 
 type state struct {
 	hub         *journal.Hub
 	key         api.Key
-	patience    liveness.Patience
+	timeouts    liveness.Patience
 	nextWarning time.Time // the earliest time of the next NodeOutdated Event
 }
 

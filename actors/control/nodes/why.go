@@ -33,41 +33,41 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	if r == nil {
 		return why.Actor(why.Liveness, s.key)
 	}
-	return why.WithTimeouts(r, s.patience.Describe(node))
+	return why.WithTimeouts(r, s.timeouts.Describe(node))
 }
 
 // explainConditions returns nil for a node that is unreachable.
 func explainConditions(node *corev1.Node) *messages.Reason {
 	ready := corev1.NodeCondition{Status: corev1.ConditionUnknown}
-	var short []string
+	var lowResources []string
 	for _, c := range node.Status.Conditions {
 		switch {
 		case c.Type == corev1.NodeReady:
 			ready = c
 		case c.Status == corev1.ConditionTrue && pressures[c.Type] != "":
-			short = append(short, pressures[c.Type])
+			lowResources = append(lowResources, pressures[c.Type])
 		}
 	}
 	since := ready.LastTransitionTime.Time
-	var against []string
-	if len(short) > 0 {
-		against = append(against, "it is low on "+strings.Join(short, " and "))
+	var unschedulableReasons []string
+	if len(lowResources) > 0 {
+		unschedulableReasons = append(unschedulableReasons, "it is low on "+strings.Join(lowResources, " and "))
 	}
 	if node.Spec.Unschedulable {
-		against = append(against, fmt.Sprintf("it is cordoned (run \"troupe uncordon %s\" to undo that)", node.Name))
+		unschedulableReasons = append(unschedulableReasons, fmt.Sprintf("it is cordoned (run \"troupe uncordon %s\" to undo that)", node.Name))
 	}
 	switch {
 	case ready.Status == corev1.ConditionUnknown:
 		return nil
 	case ready.Status == corev1.ConditionFalse:
 		return why.Since(why.Stuck("NodeNotReady", "is not ready: %s", ready.Message), since, time.Time{})
-	case witness.Is(node) && len(short) > 0:
-		return why.Stuck("NodePressure", "is a witness, and is low on %s", strings.Join(short, " and "))
+	case witness.Is(node) && len(lowResources) > 0:
+		return why.Stuck("NodePressure", "is a witness, and is low on %s", strings.Join(lowResources, " and "))
 	case witness.Is(node):
 		return why.Since(why.Done("is ready, and is a witness: it votes and stores the cluster state, including Secrets, but runs no pods and serves no ingress"), since, time.Time{})
-	case len(against) > 0:
-		r := why.Stuck("NodePressure", "is ready, but accepts no new pods: %s", strings.Join(against, ", "))
-		if len(short) == 0 { // an administrator intends this
+	case len(unschedulableReasons) > 0:
+		r := why.Stuck("NodePressure", "is ready, but accepts no new pods: %s", strings.Join(unschedulableReasons, ", "))
+		if len(lowResources) == 0 { // an administrator intends this
 			r.Code, r.Severity = "NodeCordoned", messages.Severity_SEVERITY_INFO
 		}
 		return r

@@ -17,15 +17,16 @@ const (
 	maxBackoff = 5 * time.Minute
 )
 
-// destination is the state of one destination, which has at most one request in flight.
+// destination is the delivery state of one receiver of notifications, such as a Slack webhook. It has at
+// most one request in flight. A destination with the Ping format gets periodic pings instead of incidents.
 type destination struct {
-	settings     notify.Destination
+	settings     notify.Destination // from the destination's Secret
 	invalid      bool
-	spec         troupev1.NotifierSpec
-	unsavedSince time.Time // zero while the stored spec is current
+	spec         troupev1.NotifierSpec // the state that is stored in its Notifier object
+	unsavedSince time.Time             // zero while the stored spec is current
 
-	progress map[string]*progress // by the problem ID of an incident
-	opened   []opening            // within rateWindow
+	timers map[string]*incidentTimers // by the problem ID of an incident
+	opened []opening                  // within rateWindow
 
 	sending     bool
 	failures    int       // consecutive
@@ -33,11 +34,11 @@ type destination struct {
 	pausedUntil time.Time // nothing is sent before this
 }
 
-// progress is the part of an incident that a new leader can do without.
-type progress struct {
+// incidentTimers is the in-memory state of an incident, which a new leader can do without.
+type incidentTimers struct {
 	lastSeen, absentSince time.Time
 	milderSince           time.Time // since when an error has been only a warning
-	absent                time.Duration
+	absentFor             time.Duration
 	rejections            int
 	nextAttempt           time.Time
 }
@@ -54,9 +55,10 @@ type attempt struct {
 
 func newDestination(now time.Time, spec troupev1.NotifierSpec) *destination {
 	pause := min(max(time.Unix(spec.RetryAfter, 0).Sub(now), 0), notify.MaxRetryAfter) // the last leader's clock may have been wrong
-	return &destination{spec: spec, progress: map[string]*progress{}, pausedUntil: now.Add(pause)}
+	return &destination{spec: spec, timers: map[string]*incidentTimers{}, pausedUntil: now.Add(pause)}
 }
 
+// configure loads the settings from the destination's Secret. Correcting them ends the backoff.
 func (d *destination) configure(now time.Time, secret *corev1.Secret) {
 	settings, err := notify.DestinationOf(secret)
 	urlChanged := d.settings.URL != "" && d.settings.URL != settings.URL
@@ -66,7 +68,7 @@ func (d *destination) configure(now time.Time, secret *corev1.Secret) {
 		d.nextAttempt, d.pausedUntil = now, now
 	}
 	if settings.Format == notify.Ping {
-		d.remove(func(incident) bool { return true })
+		d.removeIncidents(func(incident) bool { return true })
 	}
 	if d.settings, d.invalid = settings, err != nil; d.invalid {
 		d.recordFailure(now, "invalid settings: "+err.Error())
@@ -82,58 +84,60 @@ func (d *destination) failTestIfPaused(now time.Time) {
 	}
 }
 
+// testRequested reports whether "troupe notify test" has set a test ID that has no result yet.
 func (d *destination) testRequested() bool {
 	return d.settings.Test != "" && d.settings.Test != d.spec.Test
 }
 
-func (d *destination) progressOf(i incident) *progress {
-	if d.progress[i.Problem] == nil {
-		d.progress[i.Problem] = &progress{}
+func (d *destination) timersOf(i incident) *incidentTimers {
+	if d.timers[i.Problem] == nil {
+		d.timers[i.Problem] = &incidentTimers{}
 	}
-	return d.progress[i.Problem]
+	return d.timers[i.Problem]
 }
 
 // nextMessage returns the message to send now. Those about nodes and the cluster go first.
-func (d *destination) nextMessage(p *plan, checksWork bool) (m notify.Message, ok bool) {
+func (d *destination) nextMessage(p *plan, checksHealthy bool) (m notify.Message, ok bool) {
 	switch {
-	case !p.reached(d.pausedUntil):
+	case !p.reachedOrRequeue(d.pausedUntil):
 		return m, false
 	case d.testRequested():
 		return testMessage(d.settings), true
-	case !p.reached(d.nextAttempt):
+	case !p.reachedOrRequeue(d.nextAttempt):
 		return m, false
 	case d.settings.Format == notify.Ping:
-		return notify.Message{Type: notify.TypePing}, checksWork
+		return notify.Message{Type: notify.TypePing}, checksHealthy
 	}
 	var pending []incident
-	for _, i := range d.spec.Incidents {
-		if (i.Reported != i.Severity || i.Resolved != 0) && p.reached(d.progressOf(i).nextAttempt) {
-			pending = append(pending, i)
+	for _, inc := range d.spec.Incidents {
+		if (inc.Reported != inc.Severity || inc.Resolved != 0) && p.reachedOrRequeue(d.timersOf(inc).nextAttempt) {
+			pending = append(pending, inc)
 		}
 	}
 	if len(pending) == 0 {
 		return m, false
 	}
-	urgent := slices.IndexFunc(pending, func(i incident) bool {
-		return scopesOf(i)[1] != objectsClass && i.Problem != summaryPrefix+string(objectsClass)
+	urgent := slices.IndexFunc(pending, func(inc incident) bool {
+		return scopesOf(inc)[1] != objectsClass && inc.Problem != summaryPrefix+string(objectsClass)
 	})
 	return d.messageOf(pending[max(urgent, 0)]), true
 }
 
-func (d *destination) attempted(now time.Time, a attempt) {
+// recordAttempt applies the outcome of a request.
+func (d *destination) recordAttempt(now time.Time, a attempt) {
 	d.sending = false
 	if a.skipped {
 		d.pausedUntil = now.Add(messageGap)
 		return
 	}
-	var about *incident // nil for a test, a ping, or an incident that has expired meanwhile
+	var subject *incident // nil for a test, a ping, or an incident that has expired meanwhile
 	if n := slices.IndexFunc(d.spec.Incidents, func(i incident) bool { return d.incidentID(i) == a.message.Incident }); n >= 0 {
-		about = &d.spec.Incidents[n]
+		subject = &d.spec.Incidents[n]
 	}
 	if a.failure == nil {
-		d.delivered(now, a.message, about)
+		d.delivered(now, a.message, subject)
 	} else {
-		d.failed(now, *a.failure, about)
+		d.failed(now, *a.failure, subject)
 	}
 	if a.message.Type == notify.TypeTest {
 		d.spec.Test, d.spec.TestError = a.settings.Test, d.spec.Error
@@ -141,7 +145,7 @@ func (d *destination) attempted(now time.Time, a attempt) {
 	d.failTestIfPaused(now)
 }
 
-func (d *destination) delivered(now time.Time, m notify.Message, about *incident) {
+func (d *destination) delivered(now time.Time, m notify.Message, subject *incident) {
 	if m.Type != notify.TypePing || d.spec.Delivered == 0 { // regular pings cause no writes
 		d.spec.Delivered = now.Unix()
 	}
@@ -150,24 +154,24 @@ func (d *destination) delivered(now time.Time, m notify.Message, about *incident
 	switch {
 	case d.settings.Format == notify.Ping:
 		d.nextAttempt = now.Add(d.settings.Interval)
-	case about == nil:
+	case subject == nil:
 	case m.Type == notify.TypeResolved:
-		d.remove(func(i incident) bool { return d.incidentID(i) == m.Incident })
+		d.removeIncidents(func(i incident) bool { return d.incidentID(i) == m.Incident })
 	default:
-		about.Reported = m.Severity
+		subject.Reported = m.Severity
 	}
 }
 
-func (d *destination) failed(now time.Time, f notify.Failure, about *incident) {
+func (d *destination) failed(now time.Time, f notify.Failure, subject *incident) {
 	d.recordFailure(now, f.Reason)
 	d.pausedUntil, d.spec.RetryAfter = now.Add(f.RetryAfter), 0
 	if f.RetryAfter > 0 {
 		d.spec.RetryAfter = d.pausedUntil.Unix() + 1
 	}
-	if f.Rejected && about != nil { // one message must not block the others
-		p := d.progressOf(*about)
-		p.rejections++
-		p.nextAttempt, d.nextAttempt = now.Add(backoff.Delay(p.rejections, time.Minute, maxBackoff)), now.Add(messageGap)
+	if f.Rejected && subject != nil { // one message must not block the others
+		timers := d.timersOf(*subject)
+		timers.rejections++
+		timers.nextAttempt, d.nextAttempt = now.Add(backoff.Delay(timers.rejections, time.Minute, maxBackoff)), now.Add(messageGap)
 		return
 	}
 	limit := maxBackoff

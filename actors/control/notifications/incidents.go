@@ -25,11 +25,13 @@ const (
 	keepUnreported = time.Hour
 )
 
+// incident is a problem as tracked for one destination, like an alert in Alertmanager. Since and Resolved
+// are Unix times, and Resolved is 0 while it is open. Reported is the severity that was last delivered.
 type incident = troupev1.Incident
 
 func incidentOf(s sighting) incident {
 	i := incident{
-		Problem: s.ID, Object: troupev1.Reference(s.Object), Severity: notify.Warning, Code: s.Code, Since: s.first.Unix(),
+		Problem: s.ID, Object: troupev1.Reference(s.Object), Severity: notify.Warning, Code: s.Code, Since: s.firstSeen.Unix(),
 		Text: oneLine(s.Text), NextStep: oneLine(s.NextStep), AffectedCount: int64(len(s.Affected)),
 	}
 	if s.Severity >= messages.Severity_SEVERITY_ERROR {
@@ -58,24 +60,24 @@ func (d *destination) updateIncidents(c check, seen sightings) {
 	ownFailure := problem.Cluster.Name + "/" + notify.Subject(d.settings.Name)
 	var waiting []incident
 	for _, p := range c.Problems {
-		i := incidentOf(seen[p.ID])
-		wanted := p.ID != ownFailure && (d.settings.MinSeverity == notify.Warning || i.Severity == notify.Error)
-		lasting := p.IsConfirmed() || seen[p.ID].observed >= reportAfter
-		if !d.refresh(c.now, i) && wanted && lasting {
-			if c.now.Sub(seen[p.ID].first) >= errorOverAfter { // an earlier incident may have that time in its ID
-				i.Since = c.now.Unix()
+		inc := incidentOf(seen[p.ID])
+		wanted := p.ID != ownFailure && (d.settings.MinSeverity == notify.Warning || inc.Severity == notify.Error)
+		lasting := p.IsConfirmed() || seen[p.ID].duration >= reportAfter
+		if !d.refreshIncident(c.now, inc) && wanted && lasting {
+			if c.now.Sub(seen[p.ID].firstSeen) >= errorOverAfter { // an earlier incident may have that time in its ID
+				inc.Since = c.now.Unix()
 			}
-			waiting = append(waiting, i)
+			waiting = append(waiting, inc)
 		}
 	}
-	for _, i := range d.applyLimits(c.now, waiting) {
-		d.spec.Incidents = append(d.spec.Incidents, i)
-		d.opened = append(d.opened, opening{c.now, scopesOf(i)})
-		d.progressOf(i).lastSeen = c.now
+	for _, inc := range d.applyLimits(c.now, waiting) {
+		d.spec.Incidents = append(d.spec.Incidents, inc)
+		d.opened = append(d.opened, opening{c.now, scopesOf(inc)})
+		d.timersOf(inc).lastSeen = c.now
 	}
 	for n := range d.spec.Incidents {
-		if i := &d.spec.Incidents[n]; i.Resolved == 0 {
-			d.resolveIfOver(c, i)
+		if inc := &d.spec.Incidents[n]; inc.Resolved == 0 {
+			d.resolveIfOver(c, inc)
 		}
 	}
 }
@@ -87,60 +89,62 @@ func (d *destination) find(problemID string) *incident {
 	return nil
 }
 
-// refresh records that a problem persists, and reports whether it has an incident. Only a change of
+// refreshIncident records that a problem persists, and reports whether it has an incident. Only a change of
 // severity is stored. A problem that has returned waits until its recovery is delivered.
-func (d *destination) refresh(now time.Time, current incident) bool {
-	i := d.find(current.Problem)
-	if i == nil {
+func (d *destination) refreshIncident(now time.Time, current incident) bool {
+	inc := d.find(current.Problem)
+	if inc == nil {
 		return false
 	}
-	p := d.progressOf(*i)
-	p.lastSeen = now
+	timers := d.timersOf(*inc)
+	timers.lastSeen = now
 	switch {
-	case i.Resolved != 0 || i.Severity != notify.Error || current.Severity == notify.Error:
-		p.milderSince = time.Time{}
-	case p.milderSince.IsZero():
-		p.milderSince = now
-	case now.Sub(p.milderSince) >= errorOverAfter: // or the next error would go unreported
-		i.Resolved = max(p.milderSince.Unix(), i.Since)
+	case inc.Resolved != 0 || inc.Severity != notify.Error || current.Severity == notify.Error:
+		timers.milderSince = time.Time{}
+	case timers.milderSince.IsZero():
+		timers.milderSince = now
+	case now.Sub(timers.milderSince) >= errorOverAfter: // or the next error would go unreported
+		inc.Resolved = max(timers.milderSince.Unix(), inc.Since)
 	}
-	if i.Resolved == 0 && i.Severity == notify.Warning && current.Severity == notify.Error {
-		current.Since, current.Reported = i.Since, i.Reported
-		*i = current
+	if inc.Resolved == 0 && inc.Severity == notify.Warning && current.Severity == notify.Error {
+		current.Since, current.Reported = inc.Since, inc.Reported
+		*inc = current
 	}
 	return true
 }
 
+// resolveIfOver resolves i once its problem has been absent for resolveAfter.
 func (d *destination) resolveIfOver(c check, i *incident) {
-	p, key := d.progressOf(*i), api.Key(i.Object)
+	timers, key := d.timersOf(*i), api.Key(i.Object)
 	switch {
-	case p.lastSeen.Equal(c.now), c.Undecided[key], d.isRateLimited(*i):
-		p.absentSince, p.absent = time.Time{}, 0
-	case p.absentSince.IsZero():
-		p.absentSince, p.milderSince = c.now, time.Time{}
+	case timers.lastSeen.Equal(c.now), c.Undecided[key], d.isRateLimited(*i):
+		timers.absentSince, timers.absentFor = time.Time{}, 0
+	case timers.absentSince.IsZero():
+		timers.absentSince, timers.milderSince = c.now, time.Time{}
 	default:
-		if p.absent += c.elapsed; p.absent >= resolveAfter {
+		if timers.absentFor += c.elapsed; timers.absentFor >= resolveAfter {
 			_, exists := c.replica.Get(key)
-			i.Resolved, i.Deleted = max(p.absentSince.Unix(), i.Since), !exists && key != problem.Cluster
+			i.Resolved, i.Deleted = max(timers.absentSince.Unix(), i.Since), !exists && key != problem.Cluster
 		}
 	}
 }
 
+// dropExpired gives up on old, resolved incidents while deliveries to the destination fail.
 func (d *destination) dropExpired(now time.Time) {
 	if d.spec.Error == "" {
 		return
 	}
-	d.remove(func(i incident) bool {
+	d.removeIncidents(func(i incident) bool {
 		age := now.Sub(time.Unix(i.Resolved, 0))
 		tooOld := age > keepReported || i.Reported == "" && age > keepUnreported
 		return i.Resolved != 0 && tooOld
 	})
 }
 
-func (d *destination) remove(selected func(incident) bool) {
+func (d *destination) removeIncidents(selected func(incident) bool) {
 	for _, i := range d.spec.Incidents {
 		if selected(i) {
-			delete(d.progress, i.Problem)
+			delete(d.timers, i.Problem)
 		}
 	}
 	d.spec.Incidents = slices.DeleteFunc(d.spec.Incidents, selected)

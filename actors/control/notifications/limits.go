@@ -13,8 +13,11 @@ import (
 	"github.com/troupe-sh/troupe/api/troupev1"
 )
 
-// A scope has a limited number of incidents, and opens at most twice as many in rateWindow. One
-// further incident, its summary, stands for its remaining problems.
+// This file keeps a large outage from flooding a destination. An incident is a problem that gets messages of
+// its own. Problems beyond the limits share one summary incident.
+
+// A scope is a namespace or a class of problems. It has a limited number of incidents, and opens at most
+// twice as many in rateWindow. One further incident, its summary, stands for its remaining problems.
 type scope string
 
 // Each problem is in one of these classes, so that workloads cannot displace nodes. It can also be
@@ -38,9 +41,10 @@ const (
 // scopes are an incident's namespace and class. Each can be empty.
 type scopes [2]scope
 
+// opening records that an incident was opened, for the rate limit.
 type opening struct {
-	at time.Time
-	in scopes
+	at     time.Time
+	scopes scopes
 }
 
 func (s scope) limit() int {
@@ -83,6 +87,8 @@ func (d *destination) applyLimits(now time.Time, waiting []incident) []incident 
 	return waiting
 }
 
+// admit returns the waiting incidents that fit the limit of s, and a summary of the rest. If they do not all
+// fit and s already has a summary, it returns none.
 func (d *destination) admit(now time.Time, s scope, waiting []incident) []incident {
 	free := s.limit()
 	for _, i := range d.spec.Incidents {
@@ -94,7 +100,7 @@ func (d *destination) admit(now time.Time, s scope, waiting []incident) []incide
 	switch {
 	case s == "" || len(waiting) <= free:
 		return waiting
-	case d.refresh(now, summaryOf(now, s, waiting)):
+	case d.refreshIncident(now, summaryOf(now, s, waiting)):
 		return nil // or each repair would cause a message about the next problem
 	}
 	return append(waiting[:free:free], summaryOf(now, s, waiting[free:]))
@@ -103,7 +109,7 @@ func (d *destination) admit(now time.Time, s scope, waiting []incident) []incide
 func (d *destination) openingsLeft(s scope) int {
 	left := 2 * s.limit()
 	for _, o := range d.opened {
-		if slices.Contains(o.in[:], s) {
+		if slices.Contains(o.scopes[:], s) {
 			left--
 		}
 	}
@@ -116,6 +122,7 @@ func (d *destination) isRateLimited(i incident) bool {
 	return i.Code == summaryCode && d.openingsLeft(scope(strings.TrimPrefix(i.Problem, summaryPrefix))) <= 0
 }
 
+// summaryOf returns the incident that stands for rest, the problems beyond the limit of s.
 func summaryOf(now time.Time, s scope, rest []incident) incident {
 	i := incident{Problem: summaryPrefix + string(s), Object: troupev1.Reference(problem.Cluster), Severity: notify.Warning, Code: summaryCode, Since: now.Unix()}
 	subject := "the cluster"

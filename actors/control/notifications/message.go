@@ -21,23 +21,23 @@ func (d *destination) incidentID(i incident) string {
 }
 
 // messageOf returns the next message of an incident, without the cluster's name.
-func (d *destination) messageOf(i incident) notify.Message {
-	id, key := d.incidentID(i), api.Key(i.Object)
+func (d *destination) messageOf(inc incident) notify.Message {
+	id, key := d.incidentID(inc), api.Key(inc.Object)
 	subject := key.Name
 	if key != problem.Cluster {
 		subject = oneLine(why.Kind(key.Resource) + " " + path.Join(key.Namespace, key.Name))
 	}
 	m := notify.Message{
-		ID: id + "-" + i.Severity, Type: notify.TypeProblem, Title: strings.ToUpper(i.Severity) + ": " + subject,
-		Incident: id, Severity: i.Severity, Code: i.Code, Object: i.Object, Text: i.Text, NextStep: i.NextStep, Command: whyCommand(i),
-		Affected: i.Affected, AffectedCount: i.AffectedCount, Link: dashboardLink(d.settings, key), Since: time.Unix(i.Since, 0).UTC(),
+		ID: id + "-" + inc.Severity, Type: notify.TypeProblem, Title: strings.ToUpper(inc.Severity) + ": " + subject,
+		Incident: id, Severity: inc.Severity, Code: inc.Code, Object: inc.Object, Text: inc.Text, NextStep: inc.NextStep, Command: whyCommand(inc),
+		Affected: inc.Affected, AffectedCount: inc.AffectedCount, Link: dashboardLink(d.settings, key), Since: time.Unix(inc.Since, 0).UTC(),
 	}
-	if i.Reported == i.Severity {
+	if inc.Reported == inc.Severity { // the problem was already delivered, so only its resolution remains
 		m.ID, m.Type, m.Title, m.NextStep = id+"-"+notify.TypeResolved, notify.TypeResolved, "RESOLVED: "+subject, ""
-		m.Resolved, m.Deleted = time.Unix(i.Resolved, 0).UTC(), i.Deleted
-		if i.Deleted {
+		m.Resolved, m.Deleted = time.Unix(inc.Resolved, 0).UTC(), inc.Deleted
+		if inc.Deleted {
 			m.Title, m.Link = m.Title+" was deleted", ""
-		} else if i.Code == summaryCode {
+		} else if inc.Code == summaryCode {
 			m.Title += " gets a message for each problem again"
 		}
 	}

@@ -76,8 +76,10 @@ type notifier struct {
 	cancelTimer context.CancelFunc
 }
 
+// due is the timer message: a check, write or delivery may be due.
 type due struct{}
 
+// checked is the result of checking the cluster for problems.
 type checked struct {
 	report problem.Report
 	err    error
@@ -95,20 +97,20 @@ func (a *notifier) Receive(ctx actor.Context) {
 	case follow.Woken:
 		a.secrets.Read(ctx, m)
 	case due:
-		a.act(ctx)
+		a.runPlan(ctx)
 	case checked:
 		if m.err != nil && !a.state.checkFailed {
 			a.config.Log.Warn("cannot check the cluster for problems, so notifications and pings pause", "error", m.err)
 		}
-		a.state.checked(a.work.Now(), m.report, m.err)
-		a.act(ctx)
+		a.state.recordCheck(a.work.Now(), m.report, m.err)
+		a.runPlan(ctx)
 	case attempt:
-		m.to.attempted(a.work.Now(), m)
-		a.act(ctx)
+		m.to.recordAttempt(a.work.Now(), m)
+		a.runPlan(ctx)
 	case *command.Committed:
 		if _, results, err, ok := a.writer.Committed(ctx, m); ok {
-			a.state.written(a.work.Now(), err == nil && !slices.ContainsFunc(results, func(r command.Result) bool { return r.Err != nil }))
-			a.act(ctx)
+			a.state.recordWrite(a.work.Now(), err == nil && !slices.ContainsFunc(results, func(r command.Result) bool { return r.Err != nil }))
+			a.runPlan(ctx)
 		}
 	case writer.Retry:
 		a.writer.Retry(ctx, m)
@@ -124,17 +126,18 @@ func (a *notifier) Receive(ctx actor.Context) {
 
 func (a *notifier) reload(ctx actor.Context) {
 	a.state.loadDestinations(a.work.Now())
-	a.act(ctx)
+	a.runPlan(ctx)
 }
 
-func (a *notifier) act(ctx actor.Context) {
+// runPlan starts the writes, check and deliveries that are due, and sets the timer for the next.
+func (a *notifier) runPlan(ctx actor.Context) {
 	p, config := a.state.decide(a.work.Now()), a.config
 	if len(p.changes) > 0 {
 		a.writer.Commit(ctx, p.changes...)
 	}
 	if p.check {
 		a.work.Go(ctx, func(c context.Context) any {
-			report, err := config.Problems(c, p.known)
+			report, err := config.Problems(c, p.recheck)
 			return checked{report, err}
 		})
 	}
@@ -142,8 +145,8 @@ func (a *notifier) act(ctx actor.Context) {
 		a.work.Go(ctx, func(c context.Context) any { return config.deliver(c, next) })
 	}
 	a.cancelTimer()
-	if p.again > 0 {
-		a.cancelTimer = a.work.After(ctx, p.again, due{})
+	if p.requeueAfter > 0 {
+		a.cancelTimer = a.work.After(ctx, p.requeueAfter, due{})
 	}
 }
 

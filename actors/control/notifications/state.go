@@ -47,18 +47,18 @@ type state struct {
 type plan struct {
 	changes  []command.Change
 	check    bool
-	known    []api.Key // for the check
+	recheck  []api.Key // objects that the check must examine even if they seem healthy
 	attempts []attempt
 
-	now   time.Time
-	again time.Duration // 0: no timer
+	now          time.Time
+	requeueAfter time.Duration // 0: no timer
 }
 
-// reached reports whether t has come, and otherwise schedules a decision for then.
-func (p *plan) reached(t time.Time) bool {
+// reachedOrRequeue reports whether t has come, and otherwise schedules a decision for then.
+func (p *plan) reachedOrRequeue(t time.Time) bool {
 	wait := t.Sub(p.now)
-	if wait > 0 && (p.again == 0 || wait < p.again) {
-		p.again = wait
+	if wait > 0 && (p.requeueAfter == 0 || wait < p.requeueAfter) {
+		p.requeueAfter = wait
 	}
 	return wait <= 0
 }
@@ -67,6 +67,8 @@ func hasDestinationName(r *journal.Record) bool {
 	return r != nil && r.Key.Namespace == metav1.NamespaceSystem && strings.HasPrefix(r.Key.Name, notify.SecretPrefix)
 }
 
+// loadDestinations reads the destinations from their Secrets. Each keeps its delivery state from memory, or
+// else resumes from its Notifier object.
 func (s *state) loadDestinations(now time.Time) {
 	previous, stored := s.destinations, storedNotifiers(s.replica)
 	s.destinations = nil
@@ -107,22 +109,22 @@ func storedNotifiers(replica *journal.Hub) (all []*troupev1.Notifier) {
 
 func (s *state) decide(now time.Time) plan {
 	p := plan{now: now}
-	if changes := s.unsavedChanges(now); len(changes) > 0 && !s.writing && p.reached(s.nextWrite) {
+	if changes := s.unsavedChanges(now); len(changes) > 0 && !s.writing && p.reachedOrRequeue(s.nextWrite) {
 		p.changes, s.writing = changes, true
 	}
-	if len(s.destinations) > 0 && !s.checking && p.reached(s.nextCheck) {
-		p.check, p.known, s.checking = true, s.knownObjects(), true
+	if len(s.destinations) > 0 && !s.checking && p.reachedOrRequeue(s.nextCheck) {
+		p.check, p.recheck, s.checking = true, s.knownObjects(), true
 	}
-	checksWork := !s.checkFailed && now.Sub(s.lastCheck) <= maxCheckGap
+	checksHealthy := !s.checkFailed && now.Sub(s.lastCheck) <= maxCheckGap
 	for _, d := range s.destinations {
 		if d.sending || d.invalid {
 			continue
 		}
-		awaitsSave := !d.unsavedSince.IsZero() && !p.reached(d.unsavedSince.Add(saveTimeout))
+		awaitsSave := !d.unsavedSince.IsZero() && !p.reachedOrRequeue(d.unsavedSince.Add(saveTimeout))
 		if awaitsSave {
 			continue
 		}
-		if m, ok := d.nextMessage(&p, checksWork); ok {
+		if m, ok := d.nextMessage(&p, checksHealthy); ok {
 			m.Cluster, m.Title = s.cluster, "["+s.cluster+"] "+m.Title
 			d.sending, p.attempts = true, append(p.attempts, attempt{to: d, settings: d.settings, message: m})
 		}
@@ -157,7 +159,7 @@ func (s *state) unsavedChanges(now time.Time) (changes []command.Change) {
 	return changes
 }
 
-func (s *state) written(now time.Time, succeeded bool) {
+func (s *state) recordWrite(now time.Time, succeeded bool) {
 	if s.writing = false; !succeeded {
 		s.nextWrite = now.Add(writeRetry)
 	}
@@ -183,13 +185,13 @@ func (s *state) knownObjects() (keys []api.Key) {
 	return slices.Compact(keys)
 }
 
-func (s *state) checked(now time.Time, report problem.Report, err error) {
+func (s *state) recordCheck(now time.Time, report problem.Report, err error) {
 	s.checking, s.checkFailed, s.nextCheck = false, err != nil, now.Add(checkInterval)
 	if err != nil {
 		return
 	}
 	c := check{Report: report, now: now, elapsed: min(now.Sub(s.lastCheck), maxCheckGap), replica: s.replica}
-	s.lastCheck, s.sightings = now, s.sightings.after(c)
+	s.lastCheck, s.sightings = now, s.sightings.updatedBy(c)
 	for _, d := range s.destinations {
 		if d.settings.Format != notify.Ping {
 			d.updateIncidents(c, s.sightings)

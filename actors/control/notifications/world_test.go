@@ -89,15 +89,15 @@ func (w *world) changeLeader() {
 
 func (w *world) act() {
 	p := w.state.decide(w.now)
-	if w.timer = (time.Time{}); p.again > 0 {
-		w.timer = w.now.Add(p.again)
+	if w.timer = (time.Time{}); p.requeueAfter > 0 {
+		w.timer = w.now.Add(p.requeueAfter)
 	}
 	if len(p.changes) > 0 {
 		w.outcomes = append(w.outcomes, func() { w.commit(p.changes) })
 	}
 	if p.check {
 		w.checks++
-		w.outcomes = append(w.outcomes, func() { w.state.checked(w.now, w.report(p.known), w.checkErr) })
+		w.outcomes = append(w.outcomes, func() { w.state.recordCheck(w.now, w.report(p.recheck), w.checkErr) })
 	}
 	for _, a := range p.attempts {
 		if w.requests++; w.respond != nil {
@@ -106,7 +106,7 @@ func (w *world) act() {
 		if a.failure == nil {
 			w.received[a.settings.Name] = append(w.received[a.settings.Name], a.message)
 		}
-		w.outcomes = append(w.outcomes, func() { a.to.attempted(w.now, a) })
+		w.outcomes = append(w.outcomes, func() { a.to.recordAttempt(w.now, a) })
 	}
 }
 
@@ -117,7 +117,7 @@ func (w *world) commit(changes []command.Change) {
 			w.store(c.Key, c.Object)
 		}
 	}
-	w.state.written(w.now, !w.readOnly)
+	w.state.recordWrite(w.now, !w.readOnly)
 }
 
 func (w *world) report(known []api.Key) problem.Report {

@@ -43,15 +43,15 @@ func HealthOfClaims(hub *journal.Hub, now time.Time) (all []ClaimHealth) {
 		if err != nil || v == nil || v.claim == nil || v.claim.Spec.VolumeName != key.Name {
 			continue
 		}
-		s, h := v.status, ClaimHealth{Claim: api.KeyOf(v.claim)}
+		status, h := v.status, ClaimHealth{Claim: api.KeyOf(v.claim)}
 		if v.options.BackupSchedule != nil {
-			h.Backup = &Health{s.BackedUp, v.backupError() != "", !now.Before(v.backupDeadline())}
-		} else if !s.BackedUp.IsZero() {
-			h.Backup = &Health{LastSuccess: s.BackedUp}
+			h.Backup = &Health{status.BackedUp, v.backupError() != "", !now.Before(v.backupDeadline())}
+		} else if !status.BackedUp.IsZero() {
+			h.Backup = &Health{LastSuccess: status.BackedUp}
 		}
 		if v.options.CopySchedule != nil {
-			failing := s.Trouble == failureReasons[copying] || s.CopyNewer || v.unavailable(s.Node, s.Copy.Node) != nil
-			h.Standby = &Health{s.Copied, failing, s.Trouble == noRecentCopy || !s.Copied.IsZero() && !now.Before(v.copyDeadline())}
+			failing := status.Trouble == failureReasons[copying] || status.CopyNewer || v.checkNodes(status.Node, status.Copy.Node) != nil
+			h.Standby = &Health{status.Copied, failing, status.Trouble == noRecentCopy || !status.Copied.IsZero() && !now.Before(v.copyDeadline())}
 		}
 		all = append(all, h)
 	}
@@ -60,16 +60,16 @@ func HealthOfClaims(hub *journal.Hub, now time.Time) (all []ClaimHealth) {
 
 // gracePeriod is how long after its due time a backup becomes overdue.
 func gracePeriod(interval time.Duration) time.Duration {
-	return min(max(interval, late), longestTransfer)
+	return min(max(interval, overdueAfter), longestTransfer)
 }
 
 func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
 
 // backupDeadline returns when the next backup becomes overdue. The volume must have a backup schedule.
 func (v *volume) backupDeadline() time.Time {
-	s, schedule := v.status, v.options.BackupSchedule
-	due := schedule.Next(latest(v.object.CreationTimestamp.Time, s.Rescheduled, s.Scheduled, s.BackedUp).UTC())
-	lastDuration := min(max(s.Scheduled.Sub(s.BackedUp), 0), 2*longestTransfer) // bounded, because a clock can have been wrong
+	status, schedule := v.status, v.options.BackupSchedule
+	due := schedule.Next(latest(v.pv.CreationTimestamp.Time, status.Rescheduled, status.Scheduled, status.BackedUp).UTC())
+	lastDuration := min(max(status.Scheduled.Sub(status.BackedUp), 0), 2*longestTransfer) // bounded, because a clock can have been wrong
 	return due.Add(gracePeriod(schedule.Next(due).Sub(due)) + lastDuration)
 }
 
@@ -106,19 +106,19 @@ func (v *volume) backupError() string {
 
 // expectsBackups is false while the volume is unavailable, which is then the problem to report.
 func (v *volume) expectsBackups() bool {
-	return v.claim != nil && v.options.BackupSchedule != nil && v.usable()
+	return v.claim != nil && v.options.BackupSchedule != nil && v.diskReachable()
 }
 
-// whyBackup returns nil unless scheduled backups fail or are overdue.
-func (v *volume) whyBackup(now time.Time) *messages.Reason {
+// explainBackup returns nil unless scheduled backups fail or are overdue.
+func (v *volume) explainBackup(now time.Time) *messages.Reason {
 	if !v.expectsBackups() {
 		return nil
 	}
 	last, retry := lastBackupText(v.status.BackedUp), phrase.AdminCommand("troupe volume backup -n "+v.claim.Namespace+" "+v.claim.Name)
 	if text := v.backupError(); text != "" {
 		r := why.Warn(why.Stuck(backupFailed, "cannot be backed up: %s; %s. After you correct the cause, test it with %s", text, last, retry))
-		if e := v.all[backingUp]; e != nil {
-			r.NextTry = why.Time(e.next)
+		if op := v.taskByKind[backingUp]; op != nil {
+			r.NextTry = why.Time(op.nextAttempt)
 		}
 		return r
 	}
@@ -133,5 +133,5 @@ func lastBackupText(t time.Time) string {
 	if t.IsZero() {
 		return "no backup has succeeded yet"
 	}
-	return "the last successful backup is from " + stamp(t)
+	return "the last successful backup is from " + formatTime(t)
 }

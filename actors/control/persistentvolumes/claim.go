@@ -52,13 +52,13 @@ func (c *claim) read() (*corev1.PersistentVolumeClaim, *storagev1.StorageClass) 
 
 // Decide implements [reconcile.Decider].
 func (c *claim) Decide(now time.Time) reconcile.Decision {
-	c.begin(now)
+	c.beginReconcile(now)
 	if pvc, class := c.read(); pvc != nil {
 		if changes := c.step(pvc, class); changes != nil {
 			return reconcile.Decision{Changes: changes}
 		}
 	}
-	return c.decision()
+	return c.scheduleTasks()
 }
 
 // step returns the next provisioning change. The PVC has the finalizer from before its disk is created until a
@@ -79,7 +79,7 @@ func (c *claim) step(pvc *corev1.PersistentVolumeClaim, class *storagev1.Storage
 	case hasFinalizer && !needed:
 		// Provisioning was abandoned, as for a deleted PVC. Remove the disk, unless its node is gone.
 		if done, _ := ensureTask(&c.tasks, removing, place.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
-			return call(ctx, c.disks, place.Node, messages.DisksClient.RemoveDisk, &messages.Disk{Id: place.Disk})
+			return callNode(ctx, c.disks, place.Node, messages.DisksClient.RemoveDisk, &messages.Disk{Id: place.Disk})
 		}); done != nil || get[*corev1.Node](c.hub, "nodes", "", place.Node) == nil {
 			return []command.Change{removeFinalizer(pvc, updated)}
 		}
@@ -96,7 +96,7 @@ func (c *claim) step(pvc *corev1.PersistentVolumeClaim, class *storagev1.Storage
 		// The scheduler has selected a node. Add the finalizer before creating the disk.
 		updated.Finalizers = append(updated.Finalizers, persistent.Finalizer)
 		return []command.Change{command.Replace(pvc, updated)}
-	case metav1.HasAnnotation(pvc.ObjectMeta, persistent.RefusedAnnotation) && c.reached(c.failedAt.Add(refusalTTL)):
+	case metav1.HasAnnotation(pvc.ObjectMeta, persistent.RefusedAnnotation) && c.reachedOrRequeue(c.failedAt.Add(refusalTTL)):
 		// No node is selected. Let the scheduler retry those on which provisioning failed.
 		delete(updated.Annotations, persistent.RefusedAnnotation)
 		return []command.Change{command.Replace(pvc, updated)}
@@ -109,7 +109,7 @@ func (c *claim) provision(pvc *corev1.PersistentVolumeClaim, class *storagev1.St
 	options, _ := volumepolicy.OptionsOf(class.Parameters, nil) // validated by the API
 	request := &messages.Disk{Id: place.Disk, Claim: pvc.Namespace + "/" + pvc.Name, Size: pvc.Spec.Resources.Requests.Storage().Value(), Thin: options.Thin}
 	created, creation := ensureTask(&c.tasks, provisioning, place.Node+place.Disk, func(ctx context.Context) (*messages.Disk, error) {
-		return call(ctx, c.disks, place.Node, messages.DisksClient.MakeDisk, request)
+		return callNode(ctx, c.disks, place.Node, messages.DisksClient.MakeDisk, request)
 	})
 	if creation.failedPermanently() { // let the scheduler select another node
 		c.failedAt, c.failure = c.now, creation.err.Error()

@@ -16,11 +16,15 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file runs the slow disk operations of the volume controllers in the background. Each reconcile calls
+// beginReconcile, requests the tasks that it still needs with ensureTask, and ends with scheduleTasks. A
+// later reconcile finds the result. Failed tasks are retried with backoff.
+
 // Disks calls f with a client for a node's Disks service.
 type Disks func(node string, f func(messages.DisksClient) error) error
 
-// call makes one RPC to a node's Disks service.
-func call[Q, A any](ctx context.Context, d Disks, node string, method func(messages.DisksClient, context.Context, Q, ...grpc.CallOption) (A, error), q Q) (a A, err error) {
+// callNode makes one RPC to a node's Disks service.
+func callNode[Q, A any](ctx context.Context, d Disks, node string, method func(messages.DisksClient, context.Context, Q, ...grpc.CallOption) (A, error), q Q) (a A, err error) {
 	if err := d(node, func(c messages.DisksClient) error { a, err = method(c, ctx, q); return err }); err != nil {
 		return a, nodeError{node, status.Convert(err)}
 	}
@@ -52,7 +56,7 @@ const (
 	searching    taskKind = "found"
 	fencing      taskKind = "fenced"
 	verifying    taskKind = "verified"
-	requesting   taskKind = "processed"
+	requesting   taskKind = "processed" // a step of a request, such as a move or a restore
 )
 
 // failureReasons holds the Event reason for each kind of failed task.
@@ -62,15 +66,15 @@ var failureReasons = map[taskKind]string{
 
 // task is a background operation on nodes, with its outcome.
 type task struct {
-	key      string
-	do       func(context.Context) (any, error)
-	wanted   bool // requested in the current reconcile
-	began    time.Time
-	result   any
-	err      error
-	failures int
-	next     time.Time // time of the next attempt; zero until it is scheduled
-	reported bool      // err was reported in an Event
+	key         string // identifies the inputs; a different key starts a new task
+	do          func(context.Context) (any, error)
+	wanted      bool // requested in the current reconcile
+	began       time.Time
+	result      any
+	err         error
+	failures    int
+	nextAttempt time.Time // time of the next attempt; zero until it is scheduled
+	reported    bool      // err was reported in an Event
 }
 
 const (
@@ -80,85 +84,85 @@ const (
 )
 
 // failedPermanently reports whether the task has a non-transient error or has run out of attempts.
-func (e *task) failedPermanently() bool {
+func (op *task) failedPermanently() bool {
 	transient := []codes.Code{codes.Unavailable, codes.Canceled, codes.Internal} // a stopping agent can cause any of these
-	return e.err != nil && (e.failures >= maxAttempts || !slices.Contains(transient, status.Code(e.err)))
+	return op.err != nil && (op.failures >= maxAttempts || !slices.Contains(transient, status.Code(op.err)))
 }
 
 // tasks holds one actor's tasks, which run one at a time. A restart loses them, so each must be idempotent.
 type tasks struct {
-	all     map[taskKind]*task
-	current *task
-	last    taskKind
-	now     time.Time
-	again   time.Duration
+	taskByKind   map[taskKind]*task
+	current      *task
+	lastKind     taskKind
+	now          time.Time // the time of the current reconcile
+	requeueAfter time.Duration
 }
 
-// begin starts a reconcile.
-func (all *tasks) begin(now time.Time) {
-	if all.now, all.again = now, 0; all.all == nil {
-		all.all = map[taskKind]*task{}
+// beginReconcile starts a reconcile.
+func (ts *tasks) beginReconcile(now time.Time) {
+	if ts.now, ts.requeueAfter = now, 0; ts.taskByKind == nil {
+		ts.taskByKind = map[taskKind]*task{}
 	}
-	for _, e := range all.all {
-		e.wanted = false
+	for _, op := range ts.taskByKind {
+		op.wanted = false
 	}
 }
 
-// reached reports whether t has been reached. If not, it schedules a reconcile for t.
-func (all *tasks) reached(t time.Time) bool {
-	rest := t.Sub(all.now)
-	if rest > 0 && (all.again == 0 || rest < all.again) {
-		all.again = rest
+// reachedOrRequeue reports whether t has been reached. If not, it schedules a reconcile for t.
+func (ts *tasks) reachedOrRequeue(t time.Time) bool {
+	rest := t.Sub(ts.now)
+	if rest > 0 && (ts.requeueAfter == 0 || rest < ts.requeueAfter) {
+		ts.requeueAfter = rest
 	}
 	return rest <= 0
 }
 
 // ensureTask requests a task and returns its result, which is nil until the task succeeds. A different key
 // replaces the existing task of that kind.
-func ensureTask[T any](all *tasks, c taskKind, key string, do func(context.Context) (*T, error)) (*T, *task) {
-	e := all.all[c]
-	if e == nil || e.key != key {
-		e = &task{key: key}
-		all.all[c] = e
+func ensureTask[T any](ts *tasks, kind taskKind, key string, do func(context.Context) (*T, error)) (*T, *task) {
+	op := ts.taskByKind[kind]
+	if op == nil || op.key != key {
+		op = &task{key: key}
+		ts.taskByKind[kind] = op
 	}
-	e.wanted, e.do = true, func(ctx context.Context) (any, error) { return do(ctx) }
-	result, _ := e.result.(*T)
-	return result, e
+	op.wanted, op.do = true, func(ctx context.Context) (any, error) { return do(ctx) }
+	result, _ := op.result.(*T)
+	return result, op
 }
 
 // taskKinds returns the kinds that have a task in round-robin order, ending with the one that ran last.
-func (all *tasks) taskKinds() []taskKind {
-	names := slices.Sorted(maps.Keys(all.all))
-	i := slices.Index(names, all.last) + 1
+func (ts *tasks) taskKinds() []taskKind {
+	names := slices.Sorted(maps.Keys(ts.taskByKind))
+	i := slices.Index(names, ts.lastKind) + 1
 	return slices.Concat(names[i:], names[:i])
 }
 
-// decision ends a reconcile that writes nothing. It drops the tasks that were not requested, and continues the
+// scheduleTasks ends a reconcile that writes nothing. It drops the tasks that were not requested, and continues the
 // running task or starts the next.
-func (all *tasks) decision() reconcile.Decision {
-	maps.DeleteFunc(all.all, func(_ taskKind, e *task) bool { return !e.wanted })
-	if all.all[all.last] != all.current {
-		all.current = nil
+func (ts *tasks) scheduleTasks() reconcile.Decision {
+	maps.DeleteFunc(ts.taskByKind, func(_ taskKind, op *task) bool { return !op.wanted })
+	if ts.taskByKind[ts.lastKind] != ts.current {
+		ts.current = nil
 	}
-	for _, c := range all.taskKinds() {
-		e := all.all[c]
-		if e.err != nil && e.next.IsZero() {
-			e.next = all.now.Add(backoff.Delay(e.failures, time.Second, retryMax))
+	for _, kind := range ts.taskKinds() {
+		op := ts.taskByKind[kind]
+		if op.err != nil && op.nextAttempt.IsZero() {
+			op.nextAttempt = ts.now.Add(backoff.Delay(op.failures, time.Second, retryMax))
 		}
-		if all.current == nil && e.result == nil && all.reached(e.next) {
-			all.current, all.last, e.began = e, c, all.now
+		if ts.current == nil && op.result == nil && ts.reachedOrRequeue(op.nextAttempt) {
+			ts.current, ts.lastKind, op.began = op, kind, ts.now
 		}
 	}
-	e := all.current
-	if e == nil {
-		return reconcile.Decision{Again: all.again}
+	op := ts.current
+	if op == nil {
+		return reconcile.Decision{Again: ts.requeueAfter}
 	}
-	return reconcile.Decision{Again: all.again, Task: &reconcile.Task{Name: fmt.Sprint(all.last, e.key, e.began), Do: e.do, Done: func(result any, err error) {
-		all.current, e.err, e.next, e.reported = nil, err, time.Time{}, false
+	return reconcile.Decision{Again: ts.requeueAfter, Task: &reconcile.Task{Name: fmt.Sprint(ts.lastKind, op.key, op.began), Do: op.do, Done: func(result any, err error) {
+		ts.current, op.err, op.nextAttempt, op.reported = nil, err, time.Time{}, false
 		if err == nil {
-			e.result = result
+			op.result = result
 		} else {
-			e.failures++
+			op.failures++
 		}
 	}}}
 }

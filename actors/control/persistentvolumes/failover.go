@@ -18,57 +18,61 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// Automatic failover switches a volume whose node has failed to its standby copy on another node. That is
+// safe only if the volume is fenced: its pods are at-most-once pods, which a node kills when its lease from
+// the leader expires. In the status, Copy is the standby's location and Copied the time of its data.
+
 // copyMargin is how long an update of a standby copy may be delayed without preventing automatic failover.
 const copyMargin = time.Minute
 
 // failOver submits a failover request if the volume fails over automatically.
 func (v *volume) failOver() []command.Change {
-	s := v.status
-	if v.unavailable(s.Node) == nil {
-		v.lost = time.Time{}
+	status := v.status
+	if v.checkNodes(status.Node) == nil {
+		v.nodeDownSince = time.Time{}
 		return nil
 	}
-	v.lost = cmp.Or(v.lost, v.now)
-	due := s.FailsOver() && v.reached(v.lost.Add(v.options.FailOverAfter))
+	v.nodeDownSince = cmp.Or(v.nodeDownSince, v.now)
+	due := status.FailsOver() && v.reachedOrRequeue(v.nodeDownSince.Add(v.options.FailOverAfter))
 	if !due || !v.standbyVerified || !v.fenced() {
 		return nil
 	}
 	// A pod must be waiting. One that is still scheduled tolerates the outage, or is not fenced yet.
 	podWaiting := len(v.scheduledPods()) == 0 && len(v.pods) > 0
-	if !podWaiting || !v.reached(v.failoverRequested.Add(refusalTTL/4)) {
+	if !podWaiting || !v.reachedOrRequeue(v.failoverRequested.Add(refusalTTL/4)) {
 		return nil
 	}
-	if v.failoverRequested = v.now; v.manualOnly() != nil || v.failoverObstacle() != nil {
-		v.reached(v.now.Add(refusalTTL / 4)) // changes of taints, labels and other volumes do not wake this actor
+	if v.failoverRequested = v.now; v.checkAutoFailover() != nil || v.failoverObstacle() != nil {
+		v.reachedOrRequeue(v.now.Add(refusalTTL / 4)) // changes of taints, labels and other volumes do not wake this actor
 		return nil
 	}
-	is := v.object.DeepCopy()
-	persistent.Ask(is, persistent.Request{ID: string(v.newID()), Verb: persistent.FailOver})
-	return []command.Change{command.Replace(v.object, is)}
+	updated := v.pv.DeepCopy()
+	persistent.Ask(updated, persistent.Request{ID: string(v.newID()), Verb: persistent.FailOver})
+	return []command.Change{command.Replace(v.pv, updated)}
 }
 
-// manualOnly returns why the volume of a lost node does not fail over automatically. The volumes
+// checkAutoFailover returns why the volume of a lost node does not fail over automatically. The volumes
 // of a pod fail over together or not at all.
-func (v *volume) manualOnly() error {
+func (v *volume) checkAutoFailover() error {
 	if err := v.checkCopy(v.status); err != nil {
 		return err
 	}
-	for _, other := range v.siblings() {
+	for _, other := range v.siblingVolumes() {
 		if other.Node != v.status.Copy.Node && v.checkCopy(other) != nil {
 			return errors.New("another volume of its pod does not")
 		}
 	}
-	if e := v.all[verifying]; e != nil && e.err != nil {
-		return fmt.Errorf("the check of the copy failed and is being retried: %w", e.err)
+	if op := v.taskByKind[verifying]; op != nil && op.err != nil {
+		return fmt.Errorf("the check of the copy failed and is being retried: %w", op.err)
 	}
 	return nil
 }
 
 // checkCopy returns why the standby copy in s must not take over automatically.
 func (v *volume) checkCopy(s persistent.Status) error {
-	failed := cmp.Or(v.lost, v.now)
-	if since := downSince(v.node(s.Node)); since != nil && since.Before(failed) {
-		failed = *since
+	failedAt := cmp.Or(v.nodeDownSince, v.now)
+	if since := downSince(v.node(s.Node)); since != nil && since.Before(failedAt) {
+		failedAt = *since
 	}
 	switch limit := v.maxCopyAge(s); {
 	case !s.FailsOver():
@@ -77,9 +81,9 @@ func (v *volume) checkCopy(s persistent.Status) error {
 		return errors.New("the copy has not been updated since the volume went back to older data")
 	case s.Copied.Equal(unknownTime):
 		return errStandbyRolledBack
-	case s.Copied.After(failed.Add(maxSkew)):
+	case s.Copied.After(failedAt.Add(maxSkew)):
 		return errors.New("a clock was wrong, so the age of the copy is unknown")
-	case failed.Sub(s.Copied) > limit:
+	case failedAt.Sub(s.Copied) > limit:
 		return fmt.Errorf("the copy is older than the limit of %s (troupe.sh/failover-max-age)", limit.Round(time.Second))
 	}
 	return nil
@@ -92,42 +96,42 @@ func (v *volume) maxCopyAge(s persistent.Status) time.Duration {
 	if o.MaxCopyAge > 0 || o.CopySchedule == nil {
 		return o.MaxCopyAge
 	}
-	return o.CopySchedule.Next(s.Copied.UTC()).Sub(s.Copied) + 2*s.CopyTook + cmp.Or(liveness.OwnSilence(v.node(s.Node)), v.detection) + copyMargin
+	return o.CopySchedule.Next(s.Copied.UTC()).Sub(s.Copied) + 2*s.CopyTook + cmp.Or(liveness.OwnSilence(v.node(s.Node)), v.failureDetectionTime) + copyMargin
 }
 
 // fenced reports whether it is certain that no pod uses the volume on its lost node.
 func (v *volume) fenced() bool {
-	p := presenceOf(v.node(v.status.Node))
+	p := availabilityOf(v.node(v.status.Node))
 	return p >= nodeOutOfService || p == nodeLeaseExpired && v.status.FailsOver()
 }
 
 // activateFailover sets Status.Fenced for a PVC that has turned on automatic failover. Only the node
 // knows when that is safe: a pod may have been force-deleted, or annotated after it started.
 func (v *volume) activateFailover() []command.Change {
-	s := &v.status
+	status := &v.status
 	wanted := v.options.FailOver && v.unfencedPod() == nil
-	if s.Fenced && !wanted {
-		s.Fenced = false
-		return v.save()
+	if status.Fenced && !wanted {
+		status.Fenced = false
+		return v.saveStatus()
 	}
-	if !wanted || s.FailsOver() || !v.usable() {
+	if !wanted || status.FailsOver() || !v.diskReachable() {
 		return nil
 	}
-	at, key := s.Place, s.Disk
+	place, key := status.Place, status.Disk
 	for _, p := range v.scheduledPods() {
 		key += fmt.Sprint(p.UID, p.Status.Phase)
 	}
 	if confirmed, _ := ensureTask(&v.tasks, fencing, key, func(ctx context.Context) (*messages.Disk, error) {
-		d, err := v.lookUp(ctx, at)
+		d, err := v.getDisk(ctx, place)
 		if err == nil && !d.GetFenced() {
-			err = fmt.Errorf("node %s does not confirm that its pods are fenced: re-create the pods, and upgrade the node if it runs an earlier release", at.Node)
+			err = fmt.Errorf("node %s does not confirm that its pods are fenced: re-create the pods, and upgrade the node if it runs an earlier release", place.Node)
 		}
 		return d, err
 	}); confirmed == nil {
 		return nil
 	}
-	s.Fenced = true
-	return v.save(v.event(corev1.EventTypeNormal, "FailoverActive", "Automatic failover is active: only at-most-once pods use the volume"))
+	status.Fenced = true
+	return v.saveStatus(v.event(corev1.EventTypeNormal, "FailoverActive", "Automatic failover is active: only at-most-once pods use the volume"))
 }
 
 func (v *volume) unfencedPod() *corev1.Pod {
@@ -140,15 +144,15 @@ func (v *volume) unfencedPod() *corev1.Pod {
 
 // failoverInactive returns what the user must do for the automatic failover that the PVC requests.
 func (v *volume) failoverInactive() error {
-	switch p, e := v.unfencedPod(), v.all[fencing]; {
+	switch p, op := v.unfencedPod(), v.taskByKind[fencing]; {
 	case v.claim == nil || !v.options.FailOver:
 	case v.status.Fenced && v.options.CopySchedule == nil:
 		return errors.New("it has no standby copy: set the annotation troupe.sh/copy-schedule")
 	case v.status.FailsOver():
 	case p != nil:
 		return fmt.Errorf(`pod %s started without fencing: re-create it, for example with "troupe delete pod -n %s %[1]s"`, p.Name, p.Namespace)
-	case e != nil && e.wanted:
-		return e.err
+	case op != nil && op.wanted:
+		return op.err
 	}
 	return nil
 }

@@ -18,33 +18,33 @@ import (
 // grow expands the volume to the PVC's request: first the disk, then the PersistentVolume, then the PVC's
 // status.
 func (v *volume) grow() []command.Change {
-	requested, has := *v.claim.Spec.Resources.Requests.Storage(), *v.object.Spec.Capacity.Storage()
+	requested, capacity := *v.claim.Spec.Resources.Requests.Storage(), *v.pv.Spec.Capacity.Storage()
 	switch {
-	case v.claim.Status.Phase != corev1.ClaimBound || !v.usable() || v.claim.Status.Capacity.Storage().Cmp(requested) >= 0:
+	case v.claim.Status.Phase != corev1.ClaimBound || !v.diskReachable() || v.claim.Status.Capacity.Storage().Cmp(requested) >= 0:
 		return nil
-	case has.Cmp(requested) >= 0:
+	case capacity.Cmp(requested) >= 0:
 		updated := v.claim.DeepCopy()
-		updated.Status.Capacity, updated.Status.Conditions = v.object.Spec.Capacity, slices.DeleteFunc(updated.Status.Conditions, awaitsRestart)
-		return []command.Change{command.Replace(v.claim, updated), v.event(corev1.EventTypeNormal, "VolumeResizeSuccessful", "The volume was resized to %s", &has)}
+		updated.Status.Capacity, updated.Status.Conditions = v.pv.Spec.Capacity, slices.DeleteFunc(updated.Status.Conditions, awaitsRestart)
+		return []command.Change{command.Replace(v.claim, updated), v.event(corev1.EventTypeNormal, "VolumeResizeSuccessful", "The volume was resized to %s", &capacity)}
 	}
-	at, key := v.status.Place, requested.String()
+	place, key := v.status.Place, requested.String()
 	for _, p := range v.scheduledPods() { // retry when pods change: expansion may have to wait for the last pod to stop
 		key += fmt.Sprint(p.UID, p.Status.Phase)
 	}
-	larger := &messages.Disk{Id: at.Disk, Size: requested.Value()}
-	unfit := volumepolicy.Unfit(v.claim)
+	larger := &messages.Disk{Id: place.Disk, Size: requested.Value()}
+	unfit := volumepolicy.Unfit(v.claim) // why the PVC is unsupported, or ""
 	grown, _ := ensureTask(&v.tasks, growing, key, func(ctx context.Context) (*messages.Disk, error) {
 		if unfit != "" {
 			return nil, errors.New(unfit)
 		}
-		return call(ctx, v.disks, at.Node, messages.DisksClient.GrowDisk, larger)
+		return callNode(ctx, v.disks, place.Node, messages.DisksClient.GrowDisk, larger)
 	})
 	switch {
 	case grown == nil:
 	case grown.Size >= larger.Size:
-		is := v.object.DeepCopy()
-		is.Spec.Capacity[corev1.ResourceStorage] = requested
-		return []command.Change{command.Replace(v.object, is)}
+		updated := v.pv.DeepCopy()
+		updated.Spec.Capacity[corev1.ResourceStorage] = requested
+		return []command.Change{command.Replace(v.pv, updated)}
 	case !slices.ContainsFunc(v.claim.Status.Conditions, awaitsRestart):
 		updated := v.claim.DeepCopy()
 		updated.Status.Conditions = append(updated.Status.Conditions, corev1.PersistentVolumeClaimCondition{

@@ -10,8 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 )
 
-// An import is a restore whose data comes from a client. The server that the client has called
-// fills the job's next disk, and reports in the request's [persistent.Upload].
+// An import replaces a volume's data with an upload from a client. The server that receives the upload
+// writes it to a new disk, and reports its progress in the request annotation ([persistent.Upload]). It
+// keeps incrementing Renewals there, so that this controller can detect if that server stops.
 
 // renewal is the last sign of life of an import's server, timed by this leader's clock.
 type renewal struct {
@@ -22,7 +23,7 @@ type renewal struct {
 
 // importObstacle returns why the running import must fail.
 func (v *volume) importObstacle() error {
-	r := persistent.RequestOf(v.object)
+	r := persistent.RequestOf(v.pv)
 	if r.ID != v.renewal.request || r.Upload.Renewals != v.renewal.count {
 		v.renewal = renewal{r.ID, r.Upload.Renewals, v.now}
 	}
@@ -31,10 +32,10 @@ func (v *volume) importObstacle() error {
 		return errors.New(r.Upload.Error)
 	case v.claim == nil:
 		return errors.New("the PVC was deleted")
-	case !r.Upload.Complete && v.reached(v.renewal.seen.Add(persistent.UploadTimeout)):
+	case !r.Upload.Complete && v.reachedOrRequeue(v.renewal.seen.Add(persistent.UploadTimeout)):
 		return errors.New("the server that received the data has stopped")
 	}
-	for _, p := range v.importHolders() {
+	for _, p := range v.podsBlockingImport() {
 		if p.DeletionTimestamp == nil {
 			return persistent.InUseError(p.Name)
 		}
@@ -42,17 +43,17 @@ func (v *volume) importObstacle() error {
 	return nil
 }
 
-// importHolders returns the pods that can have the data that the import replaces.
-func (v *volume) importHolders() []*corev1.Pod {
+// podsBlockingImport returns the pods that can have the data that the import replaces.
+func (v *volume) podsBlockingImport() []*corev1.Pod {
 	if v.status.Disk == "" {
 		return nil
 	}
-	return v.holders()
+	return v.mountingPods()
 }
 
 // awaitUpload switches to the new disk once it is complete.
 func (v *volume) awaitUpload() []command.Change {
-	if !persistent.RequestOf(v.object).Upload.Complete {
+	if !persistent.RequestOf(v.pv).Upload.Complete {
 		return nil
 	}
 	return v.switchDisk()

@@ -60,18 +60,18 @@ func removeFinalizer(old, updated api.Object) command.Change {
 	return c
 }
 
-// presence is a node's availability.
-type presence uint8
+// availability is the state of a node, ordered by the certainty that nothing runs there.
+type availability uint8
 
 const (
-	nodeReachable    presence = iota
-	nodeDown                  // unreachable, or its disk has failed; pods may still be running
-	nodeLeaseExpired          // no at-most-once pod is running there
-	nodeOutOfService          // an administrator added the out-of-service taint
-	nodeRemoved               // the Node was deleted
+	nodeReachable    availability = iota
+	nodeDown                      // unreachable, or its disk has failed; pods may still be running
+	nodeLeaseExpired              // no at-most-once pod is running there
+	nodeOutOfService              // an administrator added the out-of-service taint
+	nodeRemoved                   // the Node was deleted
 )
 
-func presenceOf(n *corev1.Node) presence {
+func availabilityOf(n *corev1.Node) availability {
 	switch {
 	case n == nil:
 		return nodeRemoved
@@ -164,7 +164,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 				}
 			}
 		case *corev1.Node:
-			if was, _ := reconcile.Object(c.Old).(*corev1.Node); c.New == nil || presenceOf(was) != presenceOf(o) || diskFailed(was) != diskFailed(o) {
+			if was, _ := reconcile.Object(c.Old).(*corev1.Node); c.New == nil || availabilityOf(was) != availabilityOf(o) || diskFailed(was) != diskFailed(o) {
 				return keysOf(hub, api.Volumes)
 			}
 		}

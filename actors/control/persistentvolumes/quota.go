@@ -15,10 +15,10 @@ import (
 // the kept volumes together exceed a ResourceQuota there. Every released volume runs this step,
 // because a release does not wake the actors of the older volumes.
 func (v *volume) enforceQuota() []command.Change {
-	if volumepolicy.KeptUntil(v.object, v.status).IsZero() {
+	if volumepolicy.KeptUntil(v.pv, v.status).IsZero() {
 		return nil
 	}
-	for _, record := range v.hub.List("resourcequotas", v.object.Spec.ClaimRef.Namespace) {
+	for _, record := range v.hub.List("resourcequotas", v.pv.Spec.ClaimRef.Namespace) {
 		volumes := reconcile.Objects[*corev1.PersistentVolume](v.hub.List(api.Volumes, ""))
 		quota := reconcile.Object(record).(*corev1.ResourceQuota)
 		if oldest := volumepolicy.OverQuota(quota, volumes); oldest != nil {

@@ -17,11 +17,15 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file disposes of a volume's disks. A disk is one instance of the data on one node. In the status,
+// Place is the current disk, Copy the standby copy and Replacement its successor. Waste lists disks to
+// delete, and Former lists replaced disks that are kept for a while so that users can recover them.
+
 // discard queues a disk for removal. Only the current disk may be removed after a pod has used it: after a
 // cluster restore from a snapshot, a disk recorded as a copy may hold the live data.
-func (v *volume) discard(at persistent.Place) {
-	if at.Live = at == v.status.Place; at.Disk != "" {
-		v.status.Waste = append(v.status.Waste, at)
+func (v *volume) discard(place persistent.Place) {
+	if place.Live = place == v.status.Place; place.Disk != "" {
+		v.status.Waste = append(v.status.Waste, place)
 	}
 }
 
@@ -52,15 +56,15 @@ func (v *volume) dropCopy() []command.Change {
 		return nil
 	}
 	v.discardCopy()
-	return v.save()
+	return v.saveStatus()
 }
 
-// sweep removes discarded disks from reachable nodes, and forgets those on removed nodes.
-func (v *volume) sweep() []command.Change {
-	for i, at := range v.status.Waste {
-		if p := presenceOf(v.node(at.Node)); p == nodeReachable {
-			if done, _ := ensureTask(&v.tasks, removing, at.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
-				return call(ctx, v.disks, at.Node, messages.DisksClient.RemoveDisk, v.disk(at))
+// removeDiscardedDisks removes discarded disks from reachable nodes, and forgets those on removed nodes.
+func (v *volume) removeDiscardedDisks() []command.Change {
+	for i, place := range v.status.Waste {
+		if p := availabilityOf(v.node(place.Node)); p == nodeReachable {
+			if done, _ := ensureTask(&v.tasks, removing, place.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
+				return callNode(ctx, v.disks, place.Node, messages.DisksClient.RemoveDisk, v.diskSpec(place))
 			}); done == nil {
 				return nil
 			}
@@ -68,41 +72,42 @@ func (v *volume) sweep() []command.Change {
 			continue
 		}
 		v.status.Waste = slices.Delete(v.status.Waste, i, i+1)
-		return v.save()
+		return v.saveStatus()
 	}
 	return nil
 }
 
-// shelve turns a former disk into a released PersistentVolume, as if its PVC had been deleted.
-func (v *volume) shelve() []command.Change {
-	s := &v.status
-	_, id, _ := strings.Cut(s.Former[0].Disk, "-")
+// retainFormerDisk turns a former disk into a released PersistentVolume, as if its PVC had been deleted.
+func (v *volume) retainFormerDisk() []command.Change {
+	status := &v.status
+	_, id, _ := strings.Cut(status.Former[0].Disk, "-")
 	// The name includes this volume's UID, since an undeleted disk can be shelved again.
-	name := fmt.Sprintf("former-%s-%.8s", id, v.object.UID)
+	name := fmt.Sprintf("former-%s-%.8s", id, v.pv.UID)
 	if get[*corev1.PersistentVolume](v.hub, api.Volumes, "", name) == nil {
-		former := &corev1.PersistentVolume{ObjectMeta: persistent.Meta(name), Spec: *v.object.Spec.DeepCopy()}
+		former := &corev1.PersistentVolume{ObjectMeta: persistent.Meta(name), Spec: *v.pv.Spec.DeepCopy()}
 		if former.Spec.ClaimRef == nil {
-			former.Spec.ClaimRef = &corev1.ObjectReference{Namespace: corev1.NamespaceDefault, Name: v.object.Name}
+			former.Spec.ClaimRef = &corev1.ObjectReference{Namespace: corev1.NamespaceDefault, Name: v.pv.Name}
 		}
 		former.Spec.ClaimRef.UID = v.newID() // never matches a PVC
-		return []command.Change{create(persistent.With(former, persistent.Status{Place: s.Former[0], Parameters: s.Parameters, Labels: s.Labels, Annotations: s.Annotations}))}
+		return []command.Change{create(persistent.With(former, persistent.Status{Place: status.Former[0], Parameters: status.Parameters, Labels: status.Labels, Annotations: status.Annotations}))}
 	}
-	s.Former = s.Former[1:]
-	return v.save()
+	status.Former = status.Former[1:]
+	return v.saveStatus()
 }
 
+// trim returns the unused space of a released volume to its node, once, and restarts the retention time.
 func (v *volume) trim() []command.Change {
-	at := v.status.Place
-	if !v.status.Trimmed.IsZero() || !v.usable() {
+	place := v.status.Place
+	if !v.status.Trimmed.IsZero() || !v.diskReachable() {
 		return nil
 	}
-	if done, _ := ensureTask(&v.tasks, trimming, at.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
-		return call(ctx, v.disks, at.Node, messages.DisksClient.TrimDisk, v.disk(at))
+	if done, _ := ensureTask(&v.tasks, trimming, place.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
+		return callNode(ctx, v.disks, place.Node, messages.DisksClient.TrimDisk, v.diskSpec(place))
 	}); done == nil {
 		return nil
 	}
 	v.status.Trimmed, v.status.Retention = v.now, persistent.Retention{}
-	return v.save()
+	return v.saveStatus()
 }
 
 // retentionStep is how often the retention time is recorded, and so the most that a change of leader adds to it.
@@ -111,36 +116,36 @@ const retentionStep = time.Hour
 // expire deletes a released volume at the end of its [persistent.Retention].
 func (v *volume) expire() []command.Change {
 	awaitsTrim := v.status.Trimmed.IsZero() && v.status.Disk != "" && v.options.KeepDeleted > 0 && v.node(v.status.Node) != nil
-	if awaitsTrim || volumepolicy.KeptUntil(v.object, v.status).IsZero() {
-		v.counting = time.Time{}
+	if awaitsTrim || volumepolicy.KeptUntil(v.pv, v.status).IsZero() {
+		v.retentionCountedTo = time.Time{}
 		return nil
 	}
 	r := &v.status.Retention
 	period := min(v.options.KeepDeleted-r.Elapsed, retentionStep)
 	if period <= 0 {
-		return []command.Change{command.BeginDelete(v.object, v.now)}
+		return []command.Change{command.BeginDelete(v.pv, v.now)}
 	}
-	if v.counting.IsZero() || v.counting.After(v.now) {
-		v.counting = v.now
+	if v.retentionCountedTo.IsZero() || v.retentionCountedTo.After(v.now) {
+		v.retentionCountedTo = v.now
 	}
-	if !v.reached(v.counting.Add(period)) { // both times have monotonic readings
+	if !v.reachedOrRequeue(v.retentionCountedTo.Add(period)) { // both times have monotonic readings
 		return nil
 	}
-	r.Elapsed, r.AsOf, v.counting = r.Elapsed+period, v.now, v.now
-	return v.save()
+	r.Elapsed, r.AsOf, v.retentionCountedTo = r.Elapsed+period, v.now, v.now
+	return v.saveStatus()
 }
 
 // finalize cleans up a deleted volume that has no PVC. The Retain policy keeps its disk.
 func (v *volume) finalize() []command.Change {
 	switch s := &v.status; {
 	case s.Disk != "":
-		if v.discardCopy(); v.object.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete {
+		if v.discardCopy(); v.pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete {
 			v.discard(s.Place)
 		}
 		s.Disk = ""
-		return v.save()
-	case len(s.Waste) == 0 && slices.Contains(v.object.Finalizers, persistent.Finalizer):
-		return []command.Change{removeFinalizer(v.object, v.object.DeepCopy())}
+		return v.saveStatus()
+	case len(s.Waste) == 0 && slices.Contains(v.pv.Finalizers, persistent.Finalizer):
+		return []command.Change{removeFinalizer(v.pv, v.pv.DeepCopy())}
 	}
 	return nil
 }

@@ -14,6 +14,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// A repository stores backups in an S3 bucket or in a directory on one node. A Secret in kube-system defines
+// it.
+
 func repositoriesIn(hub *journal.Hub) persistent.Repositories {
 	return func(name string) *corev1.Secret {
 		return get[*corev1.Secret](hub, api.Secrets, metav1.NamespaceSystem, persistent.RepositoryPrefix+name)
@@ -34,10 +37,11 @@ func openRepository(ctx context.Context, hub *journal.Hub, disks Disks, name, pa
 	if host == "" || host == node {
 		return r, nil
 	}
-	if err := unreachable(hub, host); err != nil {
+	if err := checkNodesAvailable(hub, host); err != nil {
 		return nil, err
 	}
-	ticket, err := call(ctx, disks, host, messages.DisksClient.CreateTicket, &messages.CreateTicket{
+	// The directory is on another node, which must issue a ticket that grants node access to it.
+	ticket, err := callNode(ctx, disks, host, messages.DisksClient.CreateTicket, &messages.CreateTicket{
 		Holder: node, To: &messages.CreateTicket_Folder{Folder: r.GetFolder()}, Root: r.Root,
 	})
 	r.Place = &messages.Repository_Ticket{Ticket: ticket}
@@ -47,13 +51,13 @@ func openRepository(ctx context.Context, hub *journal.Hub, disks Disks, name, pa
 // holdsBackups reports whether a volume was backed up to a location. It covers repositories that
 // were never verified, because a manifest or an earlier release created their Secret.
 func holdsBackups(hub *journal.Hub, location string) bool {
-	return slices.ContainsFunc(ownStatuses(hub), func(s persistent.Status) bool {
+	return slices.ContainsFunc(builtInVolumeStatuses(hub), func(s persistent.Status) bool {
 		return slices.ContainsFunc(s.LastBackups(repositoriesIn(hub)), func(b persistent.BackupRecord) bool { return b.Location == location })
 	})
 }
 
-// ownStatuses returns the statuses of all of Troupe's own volumes.
-func ownStatuses(hub *journal.Hub) (all []persistent.Status) {
+// builtInVolumeStatuses returns the statuses of all of Troupe's own volumes.
+func builtInVolumeStatuses(hub *journal.Hub) (all []persistent.Status) {
 	for _, r := range hub.List(api.Volumes, "") {
 		if v := reconcile.Object(r).(*corev1.PersistentVolume); persistent.Ours(v) {
 			s, _ := persistent.StatusOf(v) // the volume's actor reports the error

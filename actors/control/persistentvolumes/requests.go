@@ -20,6 +20,12 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file carries out requests to back up, move, restore, import, adopt or fail over a volume. A request
+// arrives as an annotation and becomes Status.Job (unrelated to a Kubernetes Job). Except for a backup, a
+// job prepares a target disk (Next), copies data to it (Filled), blocks new pods (Stopped, the "hold"),
+// deletes the running pods, and switches disks. Status.Copy is the standby copy on a second node, and
+// Status.Copied is the time of its data.
+
 const (
 	// stopMargin is how long a pod may take to terminate beyond its grace period.
 	stopMargin = 2 * time.Minute
@@ -28,123 +34,123 @@ const (
 	siblingsPoll = 200 * time.Millisecond
 )
 
-// accept turns the volume's request annotation into a job.
-func (v *volume) accept() []command.Change {
-	s, j := &v.status, &persistent.Job{Request: *persistent.RequestOf(v.object), Began: v.now}
-	switch s.Job = j; {
-	case s.Disk == "" && !j.Verb.Replaces():
-		return v.finish(errors.New("the volume has no data yet: restore it from a backup, or import its data"))
-	case j.Verb == persistent.Import: // held from the start, because a pod's writes would be lost
-		j.Next, j.Stopped, v.ending = v.newPlace(cmp.Or(j.Node, s.Node)), v.now, nil
-	case j.Verb == persistent.BackUp:
-	case j.Verb == persistent.Move && j.Node == s.Node:
-		return v.finish(fmt.Errorf("the volume is already on node %s", s.Node))
-	case j.Verb == persistent.Move && s.CopyNewer && v.claim != nil:
-		return v.finish(errors.New("the volume " + v.rolledBackAdvice().String()))
-	case j.Verb == persistent.Move && j.Node == s.Copy.Node && !s.Copied.IsZero():
-		j.Next = s.Copy
-	case j.Verb == persistent.Move, j.Verb == persistent.Restore:
-		j.Next = v.newPlace(cmp.Or(j.Node, s.Node))
-	case j.Verb == persistent.FailOver && s.Copied.IsZero():
-		return v.finish(errors.New(`the volume has no standby copy: restore a backup with "troupe volume restore --to NODE" instead`))
-	case j.Verb == persistent.FailOver:
-		j.Next = s.Copy
-	case j.Verb == persistent.Adopt && v.referenced(persistent.Place{Node: j.Node, Disk: j.Disk}):
-		return v.finish(fmt.Errorf("disk %s on node %s belongs to a volume: only orphaned data can be adopted", j.Disk, j.Node))
-	case j.Verb == persistent.Adopt:
-		j.Next, j.Filled = persistent.Place{Node: j.Node, Disk: j.Disk}, true
+// acceptRequest turns the volume's request annotation into a job.
+func (v *volume) acceptRequest() []command.Change {
+	status, job := &v.status, &persistent.Job{Request: *persistent.RequestOf(v.pv), Began: v.now}
+	switch status.Job = job; {
+	case status.Disk == "" && !job.Verb.Replaces():
+		return v.finishJob(errors.New("the volume has no data yet: restore it from a backup, or import its data"))
+	case job.Verb == persistent.Import: // held from the start, because a pod's writes would be lost
+		job.Next, job.Stopped, v.mayHaveMounted = v.newPlace(cmp.Or(job.Node, status.Node)), v.now, nil
+	case job.Verb == persistent.BackUp:
+	case job.Verb == persistent.Move && job.Node == status.Node:
+		return v.finishJob(fmt.Errorf("the volume is already on node %s", status.Node))
+	case job.Verb == persistent.Move && status.CopyNewer && v.claim != nil:
+		return v.finishJob(errors.New("the volume " + v.rolledBackAdvice().String()))
+	case job.Verb == persistent.Move && job.Node == status.Copy.Node && !status.Copied.IsZero():
+		job.Next = status.Copy
+	case job.Verb == persistent.Move, job.Verb == persistent.Restore:
+		job.Next = v.newPlace(cmp.Or(job.Node, status.Node))
+	case job.Verb == persistent.FailOver && status.Copied.IsZero():
+		return v.finishJob(errors.New(`the volume has no standby copy: restore a backup with "troupe volume restore --to NODE" instead`))
+	case job.Verb == persistent.FailOver:
+		job.Next = status.Copy
+	case job.Verb == persistent.Adopt && v.referenced(persistent.Place{Node: job.Node, Disk: job.Disk}):
+		return v.finishJob(fmt.Errorf("disk %s on node %s belongs to a volume: only orphaned data can be adopted", job.Disk, job.Node))
+	case job.Verb == persistent.Adopt:
+		job.Next, job.Filled = persistent.Place{Node: job.Node, Disk: job.Disk}, true
 	default:
-		return v.finish(fmt.Errorf("the annotation %s contains an unknown request: use \"troupe volume\" to set it", persistent.RequestAnnotation))
+		return v.finishJob(fmt.Errorf("the annotation %s contains an unknown request: use \"troupe volume\" to set it", persistent.RequestAnnotation))
 	}
-	return v.save()
+	return v.saveStatus()
 }
 
 // advanceJob performs the job's next step.
 func (v *volume) advanceJob() []command.Change {
-	j := v.status.Job
-	if r := persistent.RequestOf(v.object); r == nil || r.ID != j.ID {
-		return v.finish(errors.New("the request was canceled"))
+	job := v.status.Job
+	if r := persistent.RequestOf(v.pv); r == nil || r.ID != job.ID {
+		return v.finishJob(errors.New("the request was canceled"))
 	}
-	if !j.Checked && j.Verb.Replaces() && v.usable() {
-		return v.checkDisk(j)
+	if !job.Checked && job.Verb.Replaces() && v.diskReachable() {
+		return v.checkDisk(job)
 	}
-	if err := v.obstacle(j); err != nil {
-		return v.finish(err)
+	if err := v.checkJob(job); err != nil {
+		return v.finishJob(err)
 	}
-	if j.Verb == persistent.Import {
+	if job.Verb == persistent.Import {
 		if err := v.importObstacle(); err != nil {
-			return v.finish(err)
+			return v.finishJob(err)
 		}
 	}
 	switch {
-	case j.Verb == persistent.Import && len(v.importHolders()) > 0: // all are terminating
-		return v.stopHolders(j)
-	case j.Verb == persistent.BackUp:
-		repository := cmp.Or(j.Repository, v.options.BackupTo)
-		return v.runTransfer(j, "backup", v.backUp(repository, &messages.BackUpDisk{Keep: j.Keep}), func() []command.Change {
-			warnings := v.recordBackup(repository, j.Began)
-			return append(v.finish(nil), warnings...)
+	case job.Verb == persistent.Import && len(v.podsBlockingImport()) > 0: // all are terminating
+		return v.stopMountingPods(job)
+	case job.Verb == persistent.BackUp:
+		repository := cmp.Or(job.Repository, v.options.BackupTo)
+		return v.runTransfer(job, "backup", v.backUp(repository, &messages.BackUpDisk{Keep: job.Keep}), func() []command.Change {
+			warnings := v.recordBackup(repository, job.Began)
+			return append(v.finishJob(nil), warnings...)
 		})
-	case j.Next.Path == "":
+	case job.Next.Path == "": // the target disk is not prepared yet
 		prepare := v.makeDisk
-		if j.Verb == persistent.Adopt {
+		if job.Verb == persistent.Adopt {
 			prepare = v.findOrphan
 		}
-		made, e := ensureTask(&v.tasks, requesting, j.ID+"make", prepare(j.Next))
+		made, op := ensureTask(&v.tasks, requesting, job.ID+"make", prepare(job.Next))
 		if made == nil {
-			return v.failIfPermanent(e)
+			return v.failIfPermanent(op)
 		}
-		j.Next.Path = made.Path
-		return v.save()
-	case j.Verb == persistent.Import:
+		job.Next.Path = made.Path
+		return v.saveStatus()
+	case job.Verb == persistent.Import:
 		return v.awaitUpload()
-	case !j.Filled:
-		return v.runTransfer(j, "fill", v.filling(j), func() []command.Change { j.Filled = true; return v.save() })
-	case j.Stopped.IsZero():
-		return v.hold(j)
-	case len(v.holders()) > 0:
-		return v.stopHolders(j)
-	case j.Verb == persistent.Move:
-		return v.runTransfer(j, "rest", v.copyTo(j.Next, messages.CopyMode_COPY_MODE_FINAL), v.switchDisk)
+	case !job.Filled:
+		return v.runTransfer(job, "fill", v.initialTransfer(job), func() []command.Change { job.Filled = true; return v.saveStatus() })
+	case job.Stopped.IsZero():
+		return v.blockNewPods(job)
+	case len(v.mountingPods()) > 0:
+		return v.stopMountingPods(job)
+	case job.Verb == persistent.Move: // copy what the pods wrote since the first pass
+		return v.runTransfer(job, "rest", v.copyTo(job.Next, messages.CopyMode_COPY_MODE_FINAL), v.switchDisk)
 	}
 	return v.switchDisk()
 }
 
-// obstacle returns why j cannot continue, or nil.
-func (v *volume) obstacle(j *persistent.Job) error {
+// checkJob returns why job cannot continue, or nil.
+func (v *volume) checkJob(job *persistent.Job) error {
 	from := v.status.Node
-	switch gone := v.unavailable(from); {
-	case j.Verb == persistent.BackUp, j.Verb == persistent.Move && gone != nil:
-		return gone
-	case witness.Is(v.node(j.Next.Node)):
-		return fmt.Errorf("node %s is a witness, which stores no volumes: choose another node", j.Next.Node)
-	case j.Verb == persistent.FailOver && gone == nil && !j.Force && v.status.CopyNewer:
+	switch sourceErr := v.checkNodes(from); {
+	case job.Verb == persistent.BackUp, job.Verb == persistent.Move && sourceErr != nil:
+		return sourceErr
+	case witness.Is(v.node(job.Next.Node)):
+		return fmt.Errorf("node %s is a witness, which stores no volumes: choose another node", job.Next.Node)
+	case job.Verb == persistent.FailOver && sourceErr == nil && !job.Force && v.status.CopyNewer:
 		return fmt.Errorf("the copy lacks what was written since node %s went back to older data: add --force to use it", from)
-	case j.Verb == persistent.FailOver && gone == nil && !j.Force:
+	case job.Verb == persistent.FailOver && sourceErr == nil && !job.Force:
 		return fmt.Errorf("node %s is reachable and has newer data than the copy: use \"troupe volume move\" to lose no data, or add --force if the node's disk has failed", from)
-	case gone != nil && v.status.Disk != "" && !v.fenced():
+	case sourceErr != nil && v.status.Disk != "" && !v.fenced():
 		advice := liveness.Fencing(from).In("") // the PVC's users read it
-		if j.Next.Node == from {
+		if job.Next.Node == from {
 			advice += ", and choose another node with --to"
 		}
-		return fmt.Errorf("%w, and its pods may still be running: %s", gone, advice)
-	case gone != nil && j.Next.Node == from:
-		return fmt.Errorf("%w: choose another node with --to", gone)
+		return fmt.Errorf("%w, and its pods may still be running: %s", sourceErr, advice)
+	case sourceErr != nil && job.Next.Node == from:
+		return fmt.Errorf("%w: choose another node with --to", sourceErr)
 	}
-	if err := v.unavailable(j.Next.Node); err != nil || !j.Stopped.IsZero() {
+	if err := v.checkNodes(job.Next.Node); err != nil || !job.Stopped.IsZero() {
 		return err
 	}
 	for _, p := range v.scheduledPods() {
-		if metav1.GetControllerOf(p) == nil && p.DeletionTimestamp == nil && !waitsInPlace(j, p) {
+		if metav1.GetControllerOf(p) == nil && p.DeletionTimestamp == nil && !waitsInPlace(job, p) {
 			return fmt.Errorf("pod %s must be stopped and has no controller to re-create it: delete the pod first", p.Name)
 		}
-		if to := v.node(j.Next.Node); j.Verb == persistent.Move {
+		if to := v.node(job.Next.Node); job.Verb == persistent.Move {
 			if why := cmp.Or(placementObstacle(v.hub, to, p), resourceShortage(v.hub, to, p)); why != "" {
 				return phrase.Format("pod %s cannot run on node %s: %s", phrase.Name(api.KeyOf(p)), to.Name, why)
 			}
 		}
 	}
-	if j.Verb == persistent.FailOver && !j.Force {
+	if job.Verb == persistent.FailOver && !job.Force {
 		if err := v.failoverObstacle(); err != nil {
 			return fmt.Errorf("%w; fix that, or add --force", err)
 		}
@@ -154,8 +160,8 @@ func (v *volume) obstacle(j *persistent.Job) error {
 
 // waitsInPlace reports whether p, which no controller would re-create, can keep waiting for its
 // volume: it cannot have the missing disk, and the new disk is on its node.
-func waitsInPlace(j *persistent.Job, p *corev1.Pod) bool {
-	return j.Missing && p.Spec.NodeName == j.Next.Node && metav1.GetControllerOf(p) == nil
+func waitsInPlace(job *persistent.Job, p *corev1.Pod) bool {
+	return job.Missing && p.Spec.NodeName == job.Next.Node && metav1.GetControllerOf(p) == nil
 }
 
 // failoverObstacle returns why the volume's pods could not run on the standby copy's node. A failover would
@@ -167,7 +173,7 @@ func (v *volume) failoverObstacle() error {
 			return phrase.Format("pod %s cannot run on node %s: %s", phrase.Name(api.KeyOf(p)), to.Name, why)
 		}
 	}
-	for _, other := range v.siblings() {
+	for _, other := range v.siblingVolumes() {
 		if other.Node != to.Name && (other.Copy.Node != to.Name || other.Copied.IsZero()) {
 			return fmt.Errorf("its pod has another volume on node %s, which has no copy on node %s", other.Node, to.Name)
 		}
@@ -175,74 +181,75 @@ func (v *volume) failoverObstacle() error {
 	return nil
 }
 
-func (v *volume) filling(j *persistent.Job) transfer {
+// initialTransfer returns the transfer that fills the job's target disk while the pods still run.
+func (v *volume) initialTransfer(job *persistent.Job) transfer {
 	switch {
-	case j.Verb == persistent.Restore:
-		return v.restore(*j)
-	case j.Verb == persistent.FailOver:
+	case job.Verb == persistent.Restore:
+		return v.restore(*job)
+	case job.Verb == persistent.FailOver:
 		return v.findCopy()
-	case j.Next == v.status.Copy: // the standby copy must remain valid for a failover
-		return v.copyTo(j.Next, messages.CopyMode_COPY_MODE_PAUSED)
+	case job.Next == v.status.Copy: // the standby copy must remain valid for a failover
+		return v.copyTo(job.Next, messages.CopyMode_COPY_MODE_PAUSED)
 	}
-	return v.copyTo(j.Next, messages.CopyMode_COPY_MODE_ROUGH)
+	return v.copyTo(job.Next, messages.CopyMode_COPY_MODE_ROUGH)
 }
 
-// runTransfer runs one of j's transfers, and calls then when it has succeeded.
-func (v *volume) runTransfer(j *persistent.Job, which string, do transfer, then step) []command.Change {
-	done, e := ensureTask(&v.tasks, requesting, j.ID+which, do)
+// runTransfer runs one of job's transfers, and calls onSuccess when it has succeeded.
+func (v *volume) runTransfer(job *persistent.Job, phase string, do transfer, onSuccess step) []command.Change {
+	done, op := ensureTask(&v.tasks, requesting, job.ID+phase, do)
 	if done == nil {
-		return v.failIfPermanent(e)
+		return v.failIfPermanent(op)
 	}
-	addFigures(&j.Figures, done)
-	return then()
+	addFigures(&job.Figures, done)
+	return onSuccess()
 }
 
-// failIfPermanent fails the job if e has failed permanently. Otherwise the job keeps waiting.
-func (v *volume) failIfPermanent(e *task) []command.Change {
-	if !e.failedPermanently() {
+// failIfPermanent fails the job if op has failed permanently. Otherwise the job keeps waiting.
+func (v *volume) failIfPermanent(op *task) []command.Change {
+	if !op.failedPermanently() {
 		return nil
 	}
-	if j := v.status.Job; j.Verb == persistent.BackUp {
-		v.recordBackupError(cmp.Or(j.Repository, v.options.BackupTo), e.err)
+	if job := v.status.Job; job.Verb == persistent.BackUp {
+		v.recordBackupError(cmp.Or(job.Repository, v.options.BackupTo), op.err)
 	}
-	return v.finish(e.err)
+	return v.finishJob(op.err)
 }
 
-// hold blocks new pods from using the volume. A move first waits for the pod's other volumes, so that the pod
+// blockNewPods blocks new pods from using the volume. A move first waits for the pod's other volumes, so that the pod
 // stops only once.
-func (v *volume) hold(j *persistent.Job) []command.Change {
-	for _, other := range v.siblings() {
-		follows := other.Job != nil && other.Job.Next.Node == j.Next.Node
+func (v *volume) blockNewPods(job *persistent.Job) []command.Change {
+	for _, other := range v.siblingVolumes() {
+		follows := other.Job != nil && other.Job.Next.Node == job.Next.Node
 		switch {
-		case j.Verb != persistent.Move, other.Node == j.Next.Node, follows && other.Job.Filled:
+		case job.Verb != persistent.Move, other.Node == job.Next.Node, follows && other.Job.Filled:
 			continue
-		case !follows && v.reached(j.Began.Add(siblingsWait)):
-			return v.finish(fmt.Errorf("its pod has another volume, which stays on node %s", other.Node))
+		case !follows && v.reachedOrRequeue(job.Began.Add(siblingsWait)):
+			return v.finishJob(fmt.Errorf("its pod has another volume, which stays on node %s", other.Node))
 		}
-		v.reached(v.now.Add(siblingsPoll))
+		v.reachedOrRequeue(v.now.Add(siblingsPoll))
 		return nil
 	}
-	j.Stopped, v.ending = v.now, nil
-	return v.save()
+	job.Stopped, v.mayHaveMounted = v.now, nil
+	return v.saveStatus()
 }
 
-// holders returns the pods that may have the volume mounted. It excludes pods created during the hold: their
+// mountingPods returns the pods that may have the volume mounted. It excludes pods created during the hold: their
 // node does not mount the volume, and a controller that sets nodeName keeps creating them.
-func (v *volume) holders() []*corev1.Pod {
-	if v.ending == nil {
-		v.ending = map[types.UID]bool{}
+func (v *volume) mountingPods() []*corev1.Pod {
+	if v.mayHaveMounted == nil {
+		v.mayHaveMounted = map[types.UID]bool{}
 		for _, p := range v.scheduledPods() {
-			v.ending[p.UID] = !waitsInPlace(v.status.Job, p)
+			v.mayHaveMounted[p.UID] = !waitsInPlace(v.status.Job, p)
 		}
 	}
-	return slices.DeleteFunc(v.scheduledPods(), func(p *corev1.Pod) bool { return !v.ending[p.UID] })
+	return slices.DeleteFunc(v.scheduledPods(), func(p *corev1.Pod) bool { return !v.mayHaveMounted[p.UID] })
 }
 
-// stopHolders deletes the holders, and fails the job if one does not terminate in time.
-func (v *volume) stopHolders(j *persistent.Job) (changes []command.Change) {
-	for _, p := range v.holders() {
-		if v.reached(j.Stopped.Add(time.Duration(*p.Spec.TerminationGracePeriodSeconds)*time.Second + stopMargin)) {
-			return v.finish(fmt.Errorf("pod %s did not terminate in time: run \"troupe why pod %[1]s\" for the cause", p.Name))
+// stopMountingPods deletes the mountingPods, and fails the job if one does not terminate in time.
+func (v *volume) stopMountingPods(job *persistent.Job) (changes []command.Change) {
+	for _, p := range v.mountingPods() {
+		if v.reachedOrRequeue(job.Stopped.Add(time.Duration(*p.Spec.TerminationGracePeriodSeconds)*time.Second + stopMargin)) {
+			return v.finishJob(fmt.Errorf("pod %s did not terminate in time: run \"troupe why pod %[1]s\" for the cause", p.Name))
 		}
 		if p.DeletionTimestamp == nil {
 			changes = append(changes, command.BeginDelete(p, v.now))
@@ -253,60 +260,60 @@ func (v *volume) stopHolders(j *persistent.Job) (changes []command.Change) {
 
 // switchDisk makes the job's disk the volume's current disk.
 func (v *volume) switchDisk() []command.Change {
-	s, j := &v.status, v.status.Job
-	if j.Verb == persistent.Move {
-		v.discard(s.Place)
-	} else if s.Disk != "" && !j.Missing {
-		s.Former = append(s.Former, s.Place)
+	status, job := &v.status, v.status.Job
+	if job.Verb == persistent.Move {
+		v.discard(status.Place)
+	} else if status.Disk != "" && !job.Missing {
+		status.Former = append(status.Former, status.Place)
 	}
 	switch {
-	case j.Verb.Replaces() && !s.Copied.IsZero(): // it may hold newer data
-		s.Former = append(s.Former, s.Copy)
+	case job.Verb.Replaces() && !status.Copied.IsZero(): // it may hold newer data
+		status.Former = append(status.Former, status.Copy)
 		fallthrough
-	case j.Next == s.Copy:
+	case job.Next == status.Copy:
 		v.forgetCopy()
-	case j.Next.Node == s.Copy.Node, j.Verb != persistent.Move: // only a move continues the disk's generations
+	case job.Next.Node == status.Copy.Node, job.Verb != persistent.Move: // only a move continues the disk's generations
 		v.discardCopy()
 	}
 	v.discardReplacement()
-	s.Place, j.Figures.Paused = j.Next, v.now.Sub(j.Stopped)
-	changes := v.finish(nil)
+	status.Place, job.Figures.Paused = job.Next, v.now.Sub(job.Stopped)
+	changes := v.finishJob(nil)
 	for _, p := range v.scheduledPods() { // the scheduler may have bound pods before it saw the hold
-		if p.Spec.NodeName != s.Node && p.DeletionTimestamp == nil && metav1.GetControllerOf(p) != nil {
+		if p.Spec.NodeName != status.Node && p.DeletionTimestamp == nil && metav1.GetControllerOf(p) != nil {
 			changes = append(changes, command.BeginDelete(p, v.now))
 		}
 	}
 	return changes
 }
 
-// finish ends the job and records its outcome in the status and an Event.
-func (v *volume) finish(failed error) []command.Change {
-	s, j := &v.status, v.status.Job
-	s.Job, s.Outcome = nil, &persistent.Outcome{ID: j.ID, Figures: j.Figures}
-	v.compared = false
+// finishJob ends the job and records its outcome in the status and an Event.
+func (v *volume) finishJob(failed error) []command.Change {
+	status, job := &v.status, v.status.Job
+	status.Job, status.Outcome = nil, &persistent.Outcome{ID: job.ID, Figures: job.Figures}
+	v.generationsCompared = false
 	var outcomeEvent command.Change
-	switch at := stamp(j.Figures.Moment); {
+	switch at := formatTime(job.Figures.Moment); {
 	case failed != nil:
-		if s.Outcome.Error = failed.Error(); j.Next != s.Copy && j.Verb != persistent.Adopt {
-			v.discard(j.Next)
+		if status.Outcome.Error = failed.Error(); job.Next != status.Copy && job.Verb != persistent.Adopt {
+			v.discard(job.Next)
 		}
-		outcomeEvent = v.event(corev1.EventTypeWarning, "RequestFailed", "The %s failed, and the volume is unchanged: %v", cmp.Or(j.Verb, "request"), failed)
-	case j.Verb == persistent.BackUp:
-		outcomeEvent = v.event(corev1.EventTypeNormal, "BackedUp", "Backup %s was written and verified", j.Figures.Backup)
-	case j.Verb == persistent.Move:
-		outcomeEvent = v.event(corev1.EventTypeNormal, "Moved", "The volume was moved to node %s", s.Node)
-	case j.Verb == persistent.Adopt:
-		outcomeEvent = v.event(corev1.EventTypeNormal, "Adopted", "The volume now uses disk %s on node %s", s.Disk, s.Node)
-	case j.Verb == persistent.Import:
-		outcomeEvent = v.event(corev1.EventTypeNormal, "Imported", "User %q imported the volume's data on node %s", j.Upload.User, s.Node)
-	case j.Verb == persistent.Restore:
-		outcomeEvent = v.event(corev1.EventTypeNormal, "Restored", "The volume was restored to its state at %s from backup %s", at, j.Figures.Backup)
+		outcomeEvent = v.event(corev1.EventTypeWarning, "RequestFailed", "The %s failed, and the volume is unchanged: %v", cmp.Or(job.Verb, "request"), failed)
+	case job.Verb == persistent.BackUp:
+		outcomeEvent = v.event(corev1.EventTypeNormal, "BackedUp", "Backup %s was written and verified", job.Figures.Backup)
+	case job.Verb == persistent.Move:
+		outcomeEvent = v.event(corev1.EventTypeNormal, "Moved", "The volume was moved to node %s", status.Node)
+	case job.Verb == persistent.Adopt:
+		outcomeEvent = v.event(corev1.EventTypeNormal, "Adopted", "The volume now uses disk %s on node %s", status.Disk, status.Node)
+	case job.Verb == persistent.Import:
+		outcomeEvent = v.event(corev1.EventTypeNormal, "Imported", "User %q imported the volume's data on node %s", job.Upload.User, status.Node)
+	case job.Verb == persistent.Restore:
+		outcomeEvent = v.event(corev1.EventTypeNormal, "Restored", "The volume was restored to its state at %s from backup %s", at, job.Figures.Backup)
 	default:
-		outcomeEvent = v.event(corev1.EventTypeWarning, "FailedOver", "Failed over to the standby copy on node %s: data written after %s may be missing", s.Node, at)
+		outcomeEvent = v.event(corev1.EventTypeWarning, "FailedOver", "Failed over to the standby copy on node %s: data written after %s may be missing", status.Node, at)
 	}
-	is := persistent.With(v.object, *s)
-	if r := persistent.RequestOf(is); r != nil && r.ID == j.ID {
-		delete(is.Annotations, persistent.RequestAnnotation)
+	updated := persistent.With(v.pv, *status)
+	if r := persistent.RequestOf(updated); r != nil && r.ID == job.ID {
+		delete(updated.Annotations, persistent.RequestAnnotation)
 	}
-	return []command.Change{command.Replace(v.object, is), outcomeEvent}
+	return []command.Change{command.Replace(v.pv, updated), outcomeEvent}
 }

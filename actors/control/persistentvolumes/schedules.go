@@ -13,29 +13,32 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// usable reports whether the volume has a disk on a reachable node.
-func (v *volume) usable() bool { return v.status.Disk != "" && v.unavailable(v.status.Node) == nil }
+// diskReachable reports whether the volume has a disk on a reachable node.
+func (v *volume) diskReachable() bool {
+	return v.status.Disk != "" && v.checkNodes(v.status.Node) == nil
+}
 
-// Copies and backups are dated by their start on the leader's clock, so the data is at least that recent
-// regardless of the node's clock. Schedules use UTC unless they specify a time zone.
-func (v *volume) backUpOnTime() []command.Change {
-	s, o := &v.status, v.options
-	last := cmp.Or(s.Scheduled, v.object.CreationTimestamp.Time)
-	if o.BackupSchedule == nil || !v.usable() || !v.due(o.BackupSchedule, last) {
+// runScheduledBackup backs the volume up when its cron schedule is due. Copies and backups are dated by
+// their start on the leader's clock, so the data is at least that recent regardless of the node's clock.
+// Schedules use UTC unless they specify a time zone.
+func (v *volume) runScheduledBackup() []command.Change {
+	status, options := &v.status, v.options
+	last := cmp.Or(status.Scheduled, v.pv.CreationTimestamp.Time)
+	if options.BackupSchedule == nil || !v.diskReachable() || !v.scheduleDue(options.BackupSchedule, last) {
 		return nil
 	}
-	keep := backupsToKeep(o.BackupKeep, o.BackupSchedule.Next(last.UTC()), v.now)
-	key := fmt.Sprint(s.Scheduled, o.BackupTo, o.LongestPause, v.checkRepository(o.BackupTo)) // adding the repository ends the backoff
-	done, e := ensureTask(&v.tasks, backingUp, key, v.backUp(o.BackupTo, &messages.BackUpDisk{Scheduled: true, Keep: keep}))
+	keep := backupsToKeep(options.BackupKeep, options.BackupSchedule.Next(last.UTC()), v.now)
+	key := fmt.Sprint(status.Scheduled, options.BackupTo, options.LongestPause, v.checkRepository(options.BackupTo)) // adding the repository ends the backoff
+	done, op := ensureTask(&v.tasks, backingUp, key, v.backUp(options.BackupTo, &messages.BackUpDisk{Scheduled: true, Keep: keep}))
 	if done == nil {
 		return nil
 	}
-	s.Scheduled = v.now
-	warnings := v.recordBackup(o.BackupTo, e.began)
+	status.Scheduled = v.now // when the schedule last completed a backup
+	warnings := v.recordBackup(options.BackupTo, op.began)
 	if v.inFuture(last) {
-		warnings = append(warnings, v.event(corev1.EventTypeWarning, "ClockSkew", "The backup schedule was restarted, because its last recorded time, %s, is in the future: check the servers' clocks", stamp(last)))
+		warnings = append(warnings, v.event(corev1.EventTypeWarning, "ClockSkew", "The backup schedule was restarted, because its last recorded time, %s, is in the future: check the servers' clocks", formatTime(last)))
 	}
-	return v.save(append(warnings, v.event(corev1.EventTypeNormal, "BackedUp", "A backup was written to repository %s and verified", o.BackupTo))...)
+	return v.saveStatus(append(warnings, v.event(corev1.EventTypeNormal, "BackedUp", "A backup was written to repository %s and verified", options.BackupTo))...)
 }
 
 // maxSkew is the difference between the clocks of two leaders that counts as normal.
@@ -44,15 +47,15 @@ const maxSkew = time.Minute
 // inFuture reports whether the clock that recorded t was ahead of this leader's.
 func (v *volume) inFuture(t time.Time) bool { return t.After(v.now.Add(maxSkew)) }
 
-// due reports whether a schedule that last ran at last must run again.
-func (v *volume) due(schedule cron.Schedule, last time.Time) bool {
-	return v.inFuture(last) || v.reached(schedule.Next(last.UTC()))
+// scheduleDue reports whether a schedule that last ran at last must run again.
+func (v *volume) scheduleDue(schedule cron.Schedule, last time.Time) bool {
+	return v.inFuture(last) || v.reachedOrRequeue(schedule.Next(last.UTC()))
 }
 
 // backupsToKeep returns the retention for a backup that was planned for one time and runs at
 // another. A clock jump and its correction each cause a backup, and neither must remove an older one.
 func backupsToKeep(keep int32, planned, now time.Time) int32 {
-	if keep > 0 && (now.Before(planned) || now.Sub(planned) > late) {
+	if keep > 0 && (now.Before(planned) || now.Sub(planned) > overdueAfter) {
 		return min(keep, math.MaxInt32-2) + 2
 	}
 	return keep

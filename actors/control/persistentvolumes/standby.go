@@ -19,46 +19,51 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// A standby copy is a copy of a volume on a second node, updated on a schedule, for failover. In the status,
+// Copy is its location and Copied the time of its data. Replacement is a new copy that is built while Copy's
+// node is down. Each update raises the disks' generation number; CopyNewer means that the volume's own disk
+// has fallen behind the copy, which must then not be overwritten.
+
 const (
 	// replaceAfter is how long the node of a standby copy may be down before another node gets a copy.
 	replaceAfter = time.Minute
-	// late is the delay after which a copy or a backup is off its schedule.
-	late = 10 * time.Minute
+	// overdueAfter is the delay after which a copy or a backup is off its schedule.
+	overdueAfter = 10 * time.Minute
 
 	dataRolledBack = "DataRolledBack"
 )
 
 // maintainStandby creates, updates, replaces and removes the standby copy.
 func (v *volume) maintainStandby() []command.Change {
-	s, o := &v.status, v.options
-	standby := presenceOf(v.node(s.Copy.Node))
-	if standby == nodeReachable || s.Copy.Disk == "" {
-		v.standbyLost = time.Time{}
+	status, options := &v.status, v.options
+	standby := availabilityOf(v.node(status.Copy.Node))
+	if standby == nodeReachable || status.Copy.Disk == "" {
+		v.standbyDownSince = time.Time{}
 	}
 	switch {
-	case !v.usable(): // the copy may be all that there is
-		v.compared = false
+	case !v.diskReachable(): // the copy may be all that there is
+		v.generationsCompared = false
 		return nil
-	case s.Copy.Path != "" && !v.compared:
+	case status.Copy.Path != "" && !v.generationsCompared:
 		return v.compareGenerations()
-	case o.CopySchedule == nil, v.claim == nil:
+	case options.CopySchedule == nil, v.claim == nil:
 		return v.dropCopy()
-	case s.Copy.Disk == "":
-		return v.placeCopy(&s.Copy)
-	case s.CopyNewer && standby != nodeRemoved:
+	case status.Copy.Disk == "":
+		return v.placeCopy(&status.Copy)
+	case status.CopyNewer && standby != nodeRemoved:
 		return nil
 	case standby >= nodeOutOfService, v.copyRequestedElsewhere():
 		return v.dropCopy()
-	case s.Replacement.Disk != "" && (standby == nodeReachable && !v.siblingCopyOn(s.Replacement.Node) || v.unavailable(s.Replacement.Node) != nil):
-		return v.abandon(&s.Replacement)
-	case s.Replacement.Disk != "":
-		return v.updateCopy(&s.Replacement)
+	case status.Replacement.Disk != "" && (standby == nodeReachable && !v.siblingCopyOn(status.Replacement.Node) || v.checkNodes(status.Replacement.Node) != nil):
+		return v.abandonCopy(&status.Replacement)
+	case status.Replacement.Disk != "":
+		return v.updateCopy(&status.Replacement)
 	case standby != nodeReachable:
-		if v.standbyLost = cmp.Or(v.standbyLost, v.now); v.reached(v.standbyLost.Add(replaceAfter)) {
-			return v.placeCopy(&s.Replacement)
+		if v.standbyDownSince = cmp.Or(v.standbyDownSince, v.now); v.reachedOrRequeue(v.standbyDownSince.Add(replaceAfter)) {
+			return v.placeCopy(&status.Replacement)
 		}
-	case s.Copied.IsZero() || v.due(o.CopySchedule, s.Copied):
-		return v.updateCopy(&s.Copy)
+	case status.Copied.IsZero() || v.scheduleDue(options.CopySchedule, status.Copied):
+		return v.updateCopy(&status.Copy)
 	}
 	return nil
 }
@@ -67,25 +72,25 @@ func (v *volume) maintainStandby() []command.Change {
 func (v *volume) copyRequestedElsewhere() bool {
 	to := v.options.CopyTo
 	differs := to != "" && to != v.status.Copy.Node && to != v.status.Node
-	return differs && v.unavailable(to) == nil && !witness.Is(v.node(to))
+	return differs && v.checkNodes(to) == nil && !witness.Is(v.node(to))
 }
 
 // siblingCopyOn reports whether another volume of the pod has its standby copy on node. A pod can
 // fail over only if all its copies are on one node.
 func (v *volume) siblingCopyOn(node string) bool {
-	return slices.ContainsFunc(v.siblings(), func(other persistent.Status) bool { return other.Copy.Node == node })
+	return slices.ContainsFunc(v.siblingVolumes(), func(other persistent.Status) bool { return other.Copy.Node == node })
 }
 
-// placeCopy chooses a node for to: the configured one, else that of the pod's other copies, else
-// the next by name on which the pod could run.
-func (v *volume) placeCopy(to *persistent.Place) []command.Change {
+// placeCopy chooses a node for target: the configured one, else that of the pod's other copies, else the
+// next by name on which the pod could run.
+func (v *volume) placeCopy(target *persistent.Place) []command.Change {
 	var names []string
 	for _, key := range keysOf(v.hub, "nodes") {
 		names = append(names, key.Name)
 	}
 	own, _ := slices.BinarySearch(names, v.status.Node)
 	names = slices.Concat(names[own:], names[:own])
-	for _, other := range v.siblings() {
+	for _, other := range v.siblingVolumes() {
 		names = slices.Insert(names, 0, other.Copy.Node, other.Replacement.Node)
 	}
 	if named := v.options.CopyTo; named != "" && named != v.status.Node {
@@ -93,69 +98,70 @@ func (v *volume) placeCopy(to *persistent.Place) []command.Change {
 	}
 	for _, name := range names {
 		n := v.node(name)
-		eligible := name != v.status.Node && presenceOf(n) == nodeReachable && !witness.Is(n)
-		if eligible && v.reached(v.full[name].Add(refusalTTL)) &&
+		eligible := name != v.status.Node && availabilityOf(n) == nodeReachable && !witness.Is(n)
+		if eligible && v.reachedOrRequeue(v.noSpaceAt[name].Add(refusalTTL)) &&
 			(len(v.pods) > 0 || !n.Spec.Unschedulable) && // just after a failover there is no pod to check
 			!slices.ContainsFunc(v.pods, func(p *corev1.Pod) bool { return placementObstacle(v.hub, n, p) != "" }) {
-			*to = v.newPlace(name)
-			return v.save()
+			*target = v.newPlace(name)
+			return v.saveStatus()
 		}
 	}
-	v.reached(v.now.Add(refusalTTL / 4)) // changes of taints and labels do not wake this actor
+	v.reachedOrRequeue(v.now.Add(refusalTTL / 4)) // changes of taints and labels do not wake this actor
 	return nil
 }
 
 // updateCopy copies the volume to the status's Copy or Replacement.
-func (v *volume) updateCopy(to *persistent.Place) []command.Change {
-	if to.Path == "" {
-		return v.makeCopy(to)
+func (v *volume) updateCopy(target *persistent.Place) []command.Change {
+	if target.Path == "" {
+		return v.createCopyDisk(target)
 	}
 	s := &v.status
-	done, e := ensureTask(&v.tasks, copying, fmt.Sprint(to.Disk, s.Copied, v.options.LongestPause), v.copyTo(*to, messages.CopyMode_COPY_MODE_PAUSED))
+	done, op := ensureTask(&v.tasks, copying, fmt.Sprint(target.Disk, s.Copied, v.options.LongestPause), v.copyTo(*target, messages.CopyMode_COPY_MODE_PAUSED))
 	switch {
-	case errors.Is(e.err, errTargetGone):
-		return v.abandon(to)
-	case errors.Is(e.err, errStandbyRolledBack):
+	case errors.Is(op.err, errTargetGone):
+		return v.abandonCopy(target)
+	case errors.Is(op.err, errStandbyRolledBack):
 		return v.forgetCopyTime()
-	case status.Code(e.err) == codes.DataLoss:
-		if v.compared = false; to == &s.Replacement {
-			return v.abandon(to)
+	case status.Code(op.err) == codes.DataLoss:
+		if v.generationsCompared = false; target == &s.Replacement {
+			return v.abandonCopy(target)
 		}
 		return v.compareGenerations()
 	case done == nil:
 		return nil
 	}
-	s.Copied, s.CopyTook, s.Generation = e.began, done.Took.AsDuration(), done.Generation
-	if to == &s.Copy {
-		return v.save()
+	s.Copied, s.CopyTook, s.Generation = op.began, done.Took.AsDuration(), done.Generation
+	if target == &s.Copy {
+		return v.saveStatus()
 	}
 	old := s.Copy
 	old.Superseded = done.Generation
 	v.discard(old)
 	s.Copy, s.Replacement = s.Replacement, persistent.Place{}
-	return v.save(v.event(corev1.EventTypeNormal, "StandbyReplaced", "The standby copy is now on node %s, because node %s went down", s.Copy.Node, old.Node))
+	return v.saveStatus(v.event(corev1.EventTypeNormal, "StandbyReplaced", "The standby copy is now on node %s, because node %s went down", s.Copy.Node, old.Node))
 }
 
-func (v *volume) makeCopy(to *persistent.Place) []command.Change {
-	made, e := ensureTask(&v.tasks, copying, to.Disk, v.makeDisk(*to))
-	if e.failedPermanently() {
-		v.full[to.Node] = v.now
-		return append(v.abandon(to), v.failed(copying, e.err))
+// createCopyDisk creates the empty disk of a copy. A node that cannot do so is avoided for refusalTTL.
+func (v *volume) createCopyDisk(target *persistent.Place) []command.Change {
+	made, op := ensureTask(&v.tasks, copying, target.Disk, v.makeDisk(*target))
+	if op.failedPermanently() {
+		v.noSpaceAt[target.Node] = v.now
+		return append(v.abandonCopy(target), v.failureEvent(copying, op.err))
 	}
 	if made == nil {
 		return nil
 	}
-	to.Path = made.Path
-	return v.save()
+	target.Path = made.Path
+	return v.saveStatus()
 }
 
-// abandon discards the status's Copy or Replacement.
-func (v *volume) abandon(at *persistent.Place) []command.Change {
+// abandonCopy discards the status's Copy or Replacement.
+func (v *volume) abandonCopy(at *persistent.Place) []command.Change {
 	if at == &v.status.Copy {
 		return v.dropCopy()
 	}
 	v.discardReplacement()
-	return v.save()
+	return v.saveStatus()
 }
 
 // compareGenerations finds out whether the disk is older than its standby copy, as after the restore
@@ -165,35 +171,35 @@ func (v *volume) compareGenerations() []command.Change {
 		generation uint64 // of the copy
 		newer      bool
 	}
-	s, was, reachable := &v.status, v.status, v.unavailable(v.status.Copy.Node) == nil
-	found, _ := ensureTask(&v.tasks, copying, fmt.Sprint("compare", s.Disk, s.Copy.Disk, reachable), func(ctx context.Context) (*result, error) {
-		generation := was.Generation
+	status, recorded, reachable := &v.status, v.status, v.checkNodes(v.status.Copy.Node) == nil
+	found, _ := ensureTask(&v.tasks, copying, fmt.Sprint("compare", status.Disk, status.Copy.Disk, reachable), func(ctx context.Context) (*result, error) {
+		generation := recorded.Generation
 		if reachable {
-			standby, err := v.lookUp(ctx, was.Copy)
+			standby, err := v.getDisk(ctx, recorded.Copy)
 			if err != nil {
 				return nil, err
 			}
 			generation = max(generation, standby.GetGeneration())
 		}
-		primary, err := v.lookUp(ctx, was.Place)
+		primary, err := v.getDisk(ctx, recorded.Place)
 		if primary == nil {
-			return nil, cmp.Or(err, fmt.Errorf("its data is not on node %s", was.Node))
+			return nil, cmp.Or(err, fmt.Errorf("its data is not on node %s", recorded.Node))
 		}
 		return &result{generation, primary.Generation != nil && *primary.Generation < generation}, nil
 	})
 	switch {
 	case found == nil:
 		return nil
-	case found.newer == s.CopyNewer: // also once the write below has succeeded
-		v.compared = true
-		delete(v.all, copying) // the next comparison must not reuse this result
+	case found.newer == status.CopyNewer: // also once the write below has succeeded
+		v.generationsCompared = true
+		delete(v.taskByKind, copying) // the next comparison must not reuse this result
 		return v.maintainStandby()
 	}
-	if s.CopyNewer, s.Generation = found.newer, found.generation; !s.CopyNewer || v.claim == nil {
-		return v.save()
+	if status.CopyNewer, status.Generation = found.newer, found.generation; !status.CopyNewer || v.claim == nil {
+		return v.saveStatus()
 	}
 	v.discardReplacement()
-	return v.save(v.event(corev1.EventTypeWarning, dataRolledBack, "The volume %s", v.rolledBackAdvice()))
+	return v.saveStatus(v.event(corev1.EventTypeWarning, dataRolledBack, "The volume %s", v.rolledBackAdvice()))
 }
 
 func (v *volume) rolledBackAdvice() phrase.Text {
@@ -204,21 +210,21 @@ func (v *volume) rolledBackAdvice() phrase.Text {
 
 // standbyOverdue reports whether the volume should have a recent standby copy and has none.
 func (v *volume) standbyOverdue() bool {
-	s, schedule := v.status, v.options.CopySchedule
+	status, schedule := v.status, v.options.CopySchedule
 	switch {
-	case v.claim == nil || schedule == nil || s.Job != nil:
+	case v.claim == nil || schedule == nil || status.Job != nil:
 		return false
-	case v.unavailable(s.Copy.Node) != nil:
+	case v.checkNodes(status.Copy.Node) != nil:
 		return true
-	case s.Copied.IsZero():
-		e := v.all[copying]
-		return e != nil && v.reached(cmp.Or(e.began, v.now).Add(longestTransfer))
+	case status.Copied.IsZero():
+		op := v.taskByKind[copying]
+		return op != nil && v.reachedOrRequeue(cmp.Or(op.began, v.now).Add(longestTransfer))
 	}
-	tooOldForFailover := v.options.FailOver && v.usable() && v.reached(s.Copied.Add(v.maxCopyAge(s)))
-	return tooOldForFailover || v.reached(v.copyDeadline())
+	tooOldForFailover := v.options.FailOver && v.diskReachable() && v.reachedOrRequeue(status.Copied.Add(v.maxCopyAge(status)))
+	return tooOldForFailover || v.reachedOrRequeue(v.copyDeadline())
 }
 
 // copyDeadline returns when the next update of an existing standby copy becomes overdue.
 func (v *volume) copyDeadline() time.Time {
-	return v.options.CopySchedule.Next(v.status.Copied.UTC()).Add(late)
+	return v.options.CopySchedule.Next(v.status.Copied.UTC()).Add(overdueAfter)
 }

@@ -14,6 +14,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file detects a standby copy (a volume's copy on a second node) that is older than the status records,
+// as after the restore of a VM snapshot. A failover to it would lose more data than expected. Status.Copied
+// is the time of the copy's last update, and Status.Generation is that update's number.
+
 // unknownTime is the Status.Copied of a standby copy that went back to older data. For a leader of
 // any version, such a copy is due for an update and beyond the age limit.
 var unknownTime = time.Unix(0, 0).UTC()
@@ -28,12 +32,12 @@ func isBehind(standby *messages.Disk, s persistent.Status) bool {
 // verifyStandby compares the standby copy's disk with the status when its node returns and when the
 // volume's node fails. It includes the pod's other volumes, which must not fail over separately.
 func (v *volume) verifyStandby() []command.Change {
-	if !v.status.Copied.After(unknownTime) || v.unavailable(v.status.Copy.Node) != nil {
+	if !v.status.Copied.After(unknownTime) || v.checkNodes(v.status.Copy.Node) != nil {
 		return nil
 	}
 	all, key := []persistent.Status{v.status}, v.status.Copy.Disk
-	if !v.usable() {
-		all = append(all, slices.DeleteFunc(v.siblings(), func(s persistent.Status) bool { return s.Copy.Node != v.status.Copy.Node })...)
+	if !v.diskReachable() {
+		all = append(all, slices.DeleteFunc(v.siblingVolumes(), func(s persistent.Status) bool { return s.Copy.Node != v.status.Copy.Node })...)
 		for _, s := range all {
 			key += fmt.Sprint(s.Copy.Disk, s.Generation)
 		}
@@ -41,7 +45,7 @@ func (v *volume) verifyStandby() []command.Change {
 	behind, _ := ensureTask(&v.tasks, verifying, key, func(ctx context.Context) (*[]bool, error) {
 		var behind []bool
 		for _, s := range all {
-			standby, err := v.lookUp(ctx, s.Copy)
+			standby, err := v.getDisk(ctx, s.Copy)
 			if err != nil {
 				return nil, err
 			}
@@ -49,7 +53,7 @@ func (v *volume) verifyStandby() []command.Change {
 		}
 		return &behind, nil
 	})
-	if behind != nil && (*behind)[0] {
+	if behind != nil && (*behind)[0] { // index 0 is this volume
 		return v.forgetCopyTime()
 	}
 	v.standbyVerified = behind != nil && !slices.Contains(*behind, true)
@@ -58,5 +62,5 @@ func (v *volume) verifyStandby() []command.Change {
 
 func (v *volume) forgetCopyTime() []command.Change {
 	v.status.Copied = unknownTime
-	return v.save(v.event(corev1.EventTypeWarning, "StandbyRolledBack", "On node %s, %v", v.status.Copy.Node, errStandbyRolledBack))
+	return v.saveStatus(v.event(corev1.EventTypeWarning, "StandbyRolledBack", "On node %s, %v", v.status.Copy.Node, errStandbyRolledBack))
 }

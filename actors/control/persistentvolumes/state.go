@@ -31,7 +31,7 @@ import (
 // leader takes to mark a failed node as unreachable.
 func New(hub *journal.Hub, key api.Key, disks Disks, detection time.Duration) func(mailbox.Work) reconcile.Decider {
 	return func(w mailbox.Work) reconcile.Decider {
-		return &state{hub: hub, key: key, disks: disks, detection: detection, newID: w.NewUID, full: map[string]time.Time{}}
+		return &state{hub: hub, key: key, disks: disks, failureDetectionTime: detection, newID: w.NewUID, noSpaceAt: map[string]time.Time{}}
 	}
 }
 
@@ -42,25 +42,25 @@ type state struct {
 	disks Disks
 	newID func() types.UID
 	tasks
-	lost              time.Time            // since when the volume's node is down, by the leader's clock
+	nodeDownSince     time.Time            // since when the volume's node is down, by the leader's clock
 	failoverRequested time.Time            // the last automatic failover request
-	ending            map[types.UID]bool   // the pods that may have had the volume when it was held; nil: not known yet
-	full              map[string]time.Time // when each node last lacked space for a copy
+	mayHaveMounted    map[types.UID]bool   // the pods that may have had the volume mounted when a job blocked new ones; nil: not known yet
+	noSpaceAt         map[string]time.Time // when each node last lacked space for a copy
 
-	renewal  renewal // of the running import
-	searched search  // the last result of findDisk
+	renewal    renewal // of the running import
+	lastSearch search  // the last result of findDisk
 
-	detection   time.Duration
-	standbyLost time.Time // since when the node of the standby copy is down
-	compared    bool      // compareGenerations has run since the volume's node was last down
-	counting    time.Time // the start of the retention time that the status does not include yet
+	failureDetectionTime time.Duration
+	standbyDownSince     time.Time // since when the node of the standby copy is down
+	generationsCompared  bool      // compareGenerations has run since the volume's node was last down
+	retentionCountedTo   time.Time // the start of the retention time that the status does not include yet
 }
 
 // volume is a built-in volume as one reconcile sees it. A step modifies status and saves it. Tasks run
 // concurrently with the actor, so they must not read what steps modify.
 type volume struct {
 	*state
-	object  *corev1.PersistentVolume
+	pv      *corev1.PersistentVolume
 	status  persistent.Status
 	claim   *corev1.PersistentVolumeClaim // nil if the volume has no PVC
 	options volumepolicy.Options
@@ -79,7 +79,7 @@ func (s *state) read() (*volume, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := &volume{state: s, object: o, status: status}
+	v := &volume{state: s, pv: o, status: status}
 	var annotations map[string]string
 	if ref := o.Spec.ClaimRef; ref != nil {
 		if c := get[*corev1.PersistentVolumeClaim](s.hub, api.Claims, ref.Namespace, ref.Name); c != nil && c.UID == ref.UID {
@@ -92,7 +92,7 @@ func (s *state) read() (*volume, error) {
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
-	s.begin(now)
+	s.beginReconcile(now)
 	if v, err := s.read(); v != nil && err == nil {
 		for _, step := range append(v.steps(), v.reportFailures) {
 			if changes := step(); changes != nil {
@@ -100,37 +100,40 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 			}
 		}
 	}
-	return s.decision()
+	return s.scheduleTasks()
 }
 
 // step returns the changes to write now. A step without changes may request a task instead.
 type step func() []command.Change
 
+// steps returns the steps for the volume's current phase. A reconcile ends at the first that returns
+// changes.
 func (v *volume) steps() []step {
 	switch {
-	case len(v.status.Former) > 0:
-		return []step{v.shelve}
-	case v.status.Job != nil:
+	case len(v.status.Former) > 0: // a job has replaced disks that must be kept
+		return []step{v.retainFormerDisk}
+	case v.status.Job != nil: // a request, such as a move or a restore, is in progress
 		return []step{v.advanceJob}
-	case persistent.RequestOf(v.object) != nil:
-		return []step{v.accept}
+	case persistent.RequestOf(v.pv) != nil:
+		return []step{v.acceptRequest}
 	case v.claim != nil:
-		return []step{v.remember, v.findDisk, v.activateFailover, v.verifyStandby, v.failOver, v.grow, v.maintainStandby, v.backUpOnTime, v.sweep}
-	case v.object.DeletionTimestamp != nil:
-		return []step{v.finalize, v.sweep}
-	case v.object.Status.Phase == corev1.VolumeReleased:
-		return []step{v.expire, v.maintainStandby, v.trim, v.enforceQuota, v.sweep}
+		return []step{v.recordClaimMetadata, v.findDisk, v.activateFailover, v.verifyStandby, v.failOver, v.grow, v.maintainStandby, v.runScheduledBackup, v.removeDiscardedDisks}
+	case v.pv.DeletionTimestamp != nil:
+		return []step{v.finalize, v.removeDiscardedDisks}
+	case v.pv.Status.Phase == corev1.VolumeReleased:
+		return []step{v.expire, v.maintainStandby, v.trim, v.enforceQuota, v.removeDiscardedDisks}
 	}
-	return []step{v.sweep}
+	return []step{v.removeDiscardedDisks}
 }
 
-func (v *volume) save(more ...command.Change) []command.Change {
-	return append([]command.Change{command.Replace(v.object, persistent.With(v.object, v.status))}, more...)
+// saveStatus returns the write of v.status to the PersistentVolume, followed by more.
+func (v *volume) saveStatus(more ...command.Change) []command.Change {
+	return append([]command.Change{command.Replace(v.pv, persistent.With(v.pv, v.status))}, more...)
 }
 
 // event records an Event on the PVC, where users look, or on the volume if it has no PVC.
 func (v *volume) event(kind, reason, format string, args ...any) command.Change {
-	about := api.Object(v.object)
+	about := api.Object(v.pv)
 	if v.claim != nil {
 		about = v.claim
 	}
@@ -141,24 +144,24 @@ func (v *volume) event(kind, reason, format string, args ...any) command.Change 
 // event.
 func (v *volume) reportFailures() (events []command.Change) {
 	trouble, backupError := "", v.status.BackupError
-	for _, c := range v.taskKinds() {
-		e := v.all[c]
-		if !e.wanted || e.err == nil || failureReasons[c] == "" {
+	for _, kind := range v.taskKinds() {
+		op := v.taskByKind[kind]
+		if !op.wanted || op.err == nil || failureReasons[kind] == "" {
 			continue
 		}
-		if c == backingUp {
-			v.recordBackupError(v.options.BackupTo, e.err)
+		if kind == backingUp {
+			v.recordBackupError(v.options.BackupTo, op.err)
 		}
-		if trouble = max(trouble, failureReasons[c]); !e.reported {
-			e.reported = true
-			events = append(events, v.failed(c, e.err))
+		if trouble = max(trouble, failureReasons[kind]); !op.reported {
+			op.reported = true
+			events = append(events, v.failureEvent(kind, op.err))
 		}
 	}
 	if v.expectsBackups() {
-		v.reached(v.backupDeadline())
+		v.reachedOrRequeue(v.backupDeadline())
 	}
 	if trouble == "" {
-		trouble = v.whyBackup(v.now).GetCode()
+		trouble = v.explainBackup(v.now).GetCode()
 	}
 	if trouble == "" && v.standbyOverdue() {
 		trouble = noRecentCopy
@@ -169,7 +172,7 @@ func (v *volume) reportFailures() (events []command.Change) {
 	if v.status.CopyNewer {
 		trouble = dataRolledBack
 	}
-	if v.claim != nil && v.missing() {
+	if v.claim != nil && v.diskMissing() {
 		trouble = dataMissing
 	}
 	if v.claim != nil && diskFailed(v.node(v.status.Node)) { // its pod may still look healthy
@@ -177,44 +180,44 @@ func (v *volume) reportFailures() (events []command.Change) {
 	}
 	if trouble != v.status.Trouble || backupError != v.status.BackupError {
 		v.status.Trouble = trouble
-		return v.save(events...)
+		return v.saveStatus(events...)
 	}
 	return events
 }
 
-func (v *volume) failed(c taskKind, err error) command.Change {
-	return v.event(corev1.EventTypeWarning, failureReasons[c], "The volume cannot be %s: %v", c, err)
+func (v *volume) failureEvent(kind taskKind, err error) command.Change {
+	return v.event(corev1.EventTypeWarning, failureReasons[kind], "The volume cannot be %s: %v", kind, err)
 }
 
-// remember copies to the status what an undelete needs of the PVC, and notes a change of the backup schedule.
-func (v *volume) remember() []command.Change {
-	s, options := &v.status, volumepolicy.OptionsIn(v.claim.Annotations)
-	v.counting = time.Time{}
-	if maps.Equal(s.Labels, v.claim.Labels) && maps.Equal(s.Annotations, options) && s.Trimmed.IsZero() && s.Retention.Elapsed == 0 {
+// recordClaimMetadata copies to the status what an undelete needs of the PVC, and notes a change of the backup schedule.
+func (v *volume) recordClaimMetadata() []command.Change {
+	status, options := &v.status, volumepolicy.OptionsIn(v.claim.Annotations)
+	v.retentionCountedTo = time.Time{}
+	if maps.Equal(status.Labels, v.claim.Labels) && maps.Equal(status.Annotations, options) && status.Trimmed.IsZero() && status.Retention.Elapsed == 0 {
 		return nil
 	}
 	for _, name := range []string{"troupe.sh/backup-schedule", "troupe.sh/backup-to"} {
-		if s.Annotations[name] != options[name] {
-			s.Rescheduled, s.BackupError = v.now, ""
+		if status.Annotations[name] != options[name] {
+			status.Rescheduled, status.BackupError = v.now, ""
 		}
 	}
-	s.Labels, s.Annotations, s.Trimmed, s.Retention = v.claim.Labels, options, time.Time{}, persistent.Retention{}
-	return v.save()
+	status.Labels, status.Annotations, status.Trimmed, status.Retention = v.claim.Labels, options, time.Time{}, persistent.Retention{}
+	return v.saveStatus()
 }
 
 func (v *volume) node(name string) *corev1.Node { return get[*corev1.Node](v.hub, "nodes", "", name) }
 
-// unavailable returns an error if one of the nodes cannot be used.
-func (v *volume) unavailable(nodes ...string) error { return unreachable(v.hub, nodes...) }
+// checkNodes returns an error if one of the nodes cannot be used.
+func (v *volume) checkNodes(nodes ...string) error { return checkNodesAvailable(v.hub, nodes...) }
 
-func unreachable(hub *journal.Hub, nodes ...string) error {
+func checkNodesAvailable(hub *journal.Hub, nodes ...string) error {
 	for _, name := range nodes {
 		switch n := get[*corev1.Node](hub, "nodes", "", name); {
 		case n == nil:
 			return fmt.Errorf("node %q does not exist: run \"troupe get nodes\" to list the nodes", name)
 		case diskFailed(n):
 			return fmt.Errorf("the disk of node %s has failed", name)
-		case presenceOf(n) != nodeReachable:
+		case availabilityOf(n) != nodeReachable:
 			return fmt.Errorf("node %s is unreachable", name)
 		}
 	}
@@ -226,11 +229,11 @@ func (v *volume) scheduledPods() []*corev1.Pod {
 	return slices.DeleteFunc(slices.Clone(v.pods), func(p *corev1.Pod) bool { return p.Spec.NodeName == "" })
 }
 
-// siblings returns the statuses of the other built-in volumes that the volume's pods use.
-func (v *volume) siblings() (all []persistent.Status) {
+// siblingVolumes returns the statuses of the other built-in volumes that the volume's pods use.
+func (v *volume) siblingVolumes() (all []persistent.Status) {
 	for _, p := range v.pods {
 		for _, claim := range api.LastingClaimsOf(p) {
-			if other := volumeOf(v.hub, claim); other != nil && other.Name != v.object.Name && persistent.Ours(other) {
+			if other := volumeOf(v.hub, claim); other != nil && other.Name != v.pv.Name && persistent.Ours(other) {
 				s, _ := persistent.StatusOf(other) // that volume's actor reports the error
 				all = append(all, s)
 			}
@@ -239,6 +242,7 @@ func (v *volume) siblings() (all []persistent.Status) {
 	return all
 }
 
+// newPlace returns the location of a new disk on node, without creating the disk.
 func (v *volume) newPlace(node string) persistent.Place {
 	return persistent.Place{Node: node, Disk: "disk-" + string(v.newID())}
 }

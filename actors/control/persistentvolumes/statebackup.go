@@ -44,16 +44,17 @@ type stateBackup struct {
 
 // Decide implements [reconcile.Decider].
 func (b *stateBackup) Decide(now time.Time) reconcile.Decision {
-	b.begin(now)
+	b.beginReconcile(now)
 	secret, cluster := b.repository(), get[*corev1.Namespace](b.hub, "namespaces", "", metav1.NamespaceSystem)
 	if secret != nil && cluster != nil {
-		if changes := b.step(secret, string(cluster.UID)); changes != nil {
+		if changes := b.backUpIfDue(secret, string(cluster.UID)); changes != nil {
 			return reconcile.Decision{Changes: changes}
 		}
 	}
-	return b.decision()
+	return b.scheduleTasks()
 }
 
+// repository returns the Secret that defines the backup repository for the cluster state, or nil.
 func (b *stateBackup) repository() *corev1.Secret {
 	if b.config.Repository != "" {
 		return repositoriesIn(b.hub)(b.config.Repository)
@@ -70,13 +71,15 @@ func (b *stateBackup) repository() *corev1.Secret {
 	return persistent.StateRepository(all)
 }
 
-func (b *stateBackup) step(secret *corev1.Secret, cluster string) []command.Change {
-	s, name := persistent.RepositoryStatusOf(secret), persistent.RepositoryName(secret)
-	last := s.StateBackedUp
-	if s.Attached.After(last) {
-		last = s.Attached
+// backUpIfDue requests a backup once the interval has passed, and returns the writes that record its
+// outcome.
+func (b *stateBackup) backUpIfDue(secret *corev1.Secret, cluster string) []command.Change {
+	repoStatus, name := persistent.RepositoryStatusOf(secret), persistent.RepositoryName(secret)
+	last := repoStatus.StateBackedUp
+	if repoStatus.Attached.After(last) {
+		last = repoStatus.Attached
 	}
-	if s.ReadOnly || !last.After(b.now.Add(b.config.Interval)) && !b.reached(last.Add(b.config.Interval)) { // a time far ahead is from a wrong clock
+	if repoStatus.ReadOnly || !last.After(b.now.Add(b.config.Interval)) && !b.reachedOrRequeue(last.Add(b.config.Interval)) { // a time far ahead is from a wrong clock
 		return nil
 	}
 	settings := sha256.Sum256(fmt.Append(nil, secret.Data)) // new credentials end the backoff
@@ -84,7 +87,7 @@ func (b *stateBackup) step(secret *corev1.Secret, cluster string) []command.Chan
 	if !last.IsZero() {
 		keep = backupsToKeep(keep, last.Add(b.config.Interval), b.now)
 	}
-	done, e := ensureTask(&b.tasks, backingUp, fmt.Sprint(secret.UID, settings, last), func(ctx context.Context) (*messages.Transfer, error) {
+	done, op := ensureTask(&b.tasks, backingUp, fmt.Sprint(secret.UID, settings, last), func(ctx context.Context) (*messages.Transfer, error) {
 		to, err := openRepository(ctx, b.hub, b.disks, name, persistent.StatePath, b.node)
 		if err != nil {
 			return nil, err
@@ -93,23 +96,23 @@ func (b *stateBackup) step(secret *corev1.Secret, cluster string) []command.Chan
 		if err != nil {
 			return nil, err
 		}
-		return call(ctx, b.disks, b.node, messages.DisksClient.BackUpState, &messages.BackUpState{To: to, ImagesTo: images, ClusterUid: cluster, Keep: keep})
+		return callNode(ctx, b.disks, b.node, messages.DisksClient.BackUpState, &messages.BackUpState{To: to, ImagesTo: images, ClusterUid: cluster, Keep: keep})
 	})
 	var report command.Change
 	switch {
 	case done != nil:
-		s.Initialized, s.Attached, s.StateBackedUp, s.StateError = true, time.Time{}, e.began, ""
+		repoStatus.Initialized, repoStatus.Attached, repoStatus.StateBackedUp, repoStatus.StateError = true, time.Time{}, op.began, ""
 		report = event(b.hub, secret, corev1.EventTypeNormal, "StateBackedUp", "The cluster state was written to repository "+name+" and verified", b.now)
-		if s.ImagesError = fmt.Sprintf("%.800s", done.ImagesError); s.ImagesError != "" {
-			report = event(b.hub, secret, corev1.EventTypeWarning, "ImageBackupFailed", "The cluster state was written to repository "+name+", but not all cluster images: "+s.ImagesError, b.now)
+		if repoStatus.ImagesError = fmt.Sprintf("%.800s", done.ImagesError); repoStatus.ImagesError != "" {
+			report = event(b.hub, secret, corev1.EventTypeWarning, "ImageBackupFailed", "The cluster state was written to repository "+name+", but not all cluster images: "+repoStatus.ImagesError, b.now)
 		}
-	case e.err != nil && !e.reported:
-		e.reported, s.StateError = true, e.err.Error()
-		report = event(b.hub, secret, corev1.EventTypeWarning, "StateBackupFailed", fmt.Sprintf("The cluster state cannot be backed up to repository %s: %v", name, e.err), b.now)
+	case op.err != nil && !op.reported:
+		op.reported, repoStatus.StateError = true, op.err.Error()
+		report = event(b.hub, secret, corev1.EventTypeWarning, "StateBackupFailed", fmt.Sprintf("The cluster state cannot be backed up to repository %s: %v", name, op.err), b.now)
 	default:
 		return nil
 	}
 	updated := secret.DeepCopy()
-	persistent.SetRepositoryStatus(updated, s)
+	persistent.SetRepositoryStatus(updated, repoStatus)
 	return []command.Change{command.Replace(secret, updated), report}
 }

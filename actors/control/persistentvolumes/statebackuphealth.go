@@ -26,14 +26,14 @@ func (b *stateBackup) health(secret *corev1.Secret, now time.Time) *Health {
 	case !writable:
 		return &Health{Failing: true}
 	}
-	s := persistent.RepositoryStatusOf(secret)
+	repoStatus := persistent.RepositoryStatusOf(secret)
 	due := secret.CreationTimestamp.Time
-	if last := latest(s.StateBackedUp, s.Attached); !last.IsZero() {
+	if last := latest(repoStatus.StateBackedUp, repoStatus.Attached); !last.IsZero() {
 		due = last.Add(c.Interval)
-	} else if e := b.all[backingUp]; e != nil { // the first backup, possibly to a new location of an old repository
-		due = latest(due, e.began)
+	} else if op := b.taskByKind[backingUp]; op != nil { // the first backup, possibly to a new location of an old repository
+		due = latest(due, op.began)
 	}
-	return &Health{s.StateBackedUp, s.StateError != "" || s.ImagesError != "", now.After(due.Add(gracePeriod(c.Interval)))}
+	return &Health{repoStatus.StateBackedUp, repoStatus.StateError != "" || repoStatus.ImagesError != "", now.After(due.Add(gracePeriod(c.Interval)))}
 }
 
 // Explain implements [reconcile.Explainer]. The subject of its texts is "state backup".
@@ -58,7 +58,7 @@ func (b *stateBackup) Explain(_ api.Key, now time.Time) *messages.Reason {
 	default:
 		return why.Done("uses repository %s, and %s", name, last)
 	}
-	if n := get[*corev1.Node](b.hub, "nodes", "", persistent.NodeOf(s.Location)); n != nil && presenceOf(n) != nodeReachable {
+	if n := get[*corev1.Node](b.hub, "nodes", "", persistent.NodeOf(s.Location)); n != nil && availabilityOf(n) != nodeReachable {
 		why.For(r, why.Object(api.KeyOf(n)))
 	}
 	return why.Warn(r)

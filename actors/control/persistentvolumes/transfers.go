@@ -18,76 +18,81 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file builds the background tasks that make nodes copy, back up and restore a volume's data. A
+// [persistent.Place] is a disk on a node, and Status.Copy is the standby copy kept for failover.
+
 // transfer is a task that copies data.
 type transfer func(context.Context) (*messages.Transfer, error)
 
-// disk returns the desired state of the volume's disk at the given place.
-func (v *volume) disk(at persistent.Place) *messages.Disk {
+// diskSpec returns the desired state of the volume's disk at the given place.
+func (v *volume) diskSpec(at persistent.Place) *messages.Disk {
 	return &messages.Disk{
-		Id: at.Disk, Claim: persistent.ClaimOf(v.object), Size: v.object.Spec.Capacity.Storage().Value(), Thin: v.options.Thin,
+		Id: at.Disk, Claim: persistent.ClaimOf(v.pv), Size: v.pv.Spec.Capacity.Storage().Value(), Thin: v.options.Thin,
 		Live: at.Live, Generation: &at.Superseded,
 	}
 }
 
 func (v *volume) makeDisk(at persistent.Place) func(context.Context) (*messages.Disk, error) {
 	return func(ctx context.Context) (*messages.Disk, error) {
-		return call(ctx, v.disks, at.Node, messages.DisksClient.MakeDisk, v.disk(at))
+		return callNode(ctx, v.disks, at.Node, messages.DisksClient.MakeDisk, v.diskSpec(at))
 	}
 }
 
 var errTargetGone = errors.New("the destination disk no longer exists on its node")
 
+// copyTo returns the transfer that copies the volume to another node's disk. It expands that disk, gets a
+// ticket that authorizes the source node to write to it, and has the source node send the data.
 func (v *volume) copyTo(to persistent.Place, mode messages.CopyMode) transfer {
-	was, from := v.status, v.status.Place
+	recorded, from := v.status, v.status.Place
 	return func(ctx context.Context) (*messages.Transfer, error) {
-		target, err := call(ctx, v.disks, to.Node, messages.DisksClient.GrowDisk, v.disk(to))
+		target, err := callNode(ctx, v.disks, to.Node, messages.DisksClient.GrowDisk, v.diskSpec(to))
 		switch {
 		case status.Code(err) == codes.NotFound:
 			return nil, errTargetGone
 		case err != nil:
 			return nil, err
-		case to == was.Copy && isBehind(target, was): // an interrupted update would give the old data a new generation
+		case to == recorded.Copy && isBehind(target, recorded): // an interrupted update would give the old data a new generation
 			return nil, errStandbyRolledBack
 		}
-		ticket, err := call(ctx, v.disks, to.Node, messages.DisksClient.CreateTicket, &messages.CreateTicket{Holder: from.Node, To: &messages.CreateTicket_Disk{Disk: to.Disk}})
+		ticket, err := callNode(ctx, v.disks, to.Node, messages.DisksClient.CreateTicket, &messages.CreateTicket{Holder: from.Node, To: &messages.CreateTicket_Disk{Disk: to.Disk}})
 		if err != nil {
 			return nil, err
 		}
-		return call(ctx, v.disks, from.Node, messages.DisksClient.CopyDisk, &messages.CopyDisk{
-			Disk: from.Disk, To: ticket, Mode: mode, MinGeneration: max(was.Generation, target.GetGeneration()), LongestPause: durationpb.New(v.options.LongestPause),
+		return callNode(ctx, v.disks, from.Node, messages.DisksClient.CopyDisk, &messages.CopyDisk{
+			Disk: from.Disk, To: ticket, Mode: mode, MinGeneration: max(recorded.Generation, target.GetGeneration()), LongestPause: durationpb.New(v.options.LongestPause),
 		})
 	}
 }
 
 // findCopy makes sure that the standby copy exists, is as recent as recorded, and has the volume's size.
 func (v *volume) findCopy() transfer {
-	was := v.status
+	recorded := v.status
 	return func(ctx context.Context) (*messages.Transfer, error) {
-		standby, err := call(ctx, v.disks, was.Copy.Node, messages.DisksClient.GrowDisk, v.disk(was.Copy))
-		if err == nil && isBehind(standby, was) {
+		standby, err := callNode(ctx, v.disks, recorded.Copy.Node, messages.DisksClient.GrowDisk, v.diskSpec(recorded.Copy))
+		if err == nil && isBehind(standby, recorded) {
 			return nil, fmt.Errorf("%w: repeat the request to use it anyway", errStandbyRolledBack)
 		}
-		return &messages.Transfer{Moment: timestamppb.New(was.Copied)}, err
+		return &messages.Transfer{Moment: timestamppb.New(recorded.Copied)}, err
 	}
 }
 
-// backUp completes m and returns the transfer that writes the backup.
-func (v *volume) backUp(repository string, m *messages.BackUpDisk) transfer {
+// backUp completes request and returns the transfer that writes the backup.
+func (v *volume) backUp(repository string, request *messages.BackUpDisk) transfer {
 	node := v.status.Node
-	m.Disk, m.Volume, m.LongestPause = v.status.Disk, v.object.Name, durationpb.New(v.options.LongestPause)
+	request.Disk, request.Volume, request.LongestPause = v.status.Disk, v.pv.Name, durationpb.New(v.options.LongestPause)
 	for _, p := range v.scheduledPods() {
 		if hook, _ := persistent.HookOf(p); hook != nil {
-			m.Hooks = append(m.Hooks, hook)
+			request.Hooks = append(request.Hooks, hook)
 		}
 	}
 	return func(ctx context.Context) (_ *messages.Transfer, err error) {
 		if err := v.checkRepository(repository); err != nil {
 			return nil, err
 		}
-		if m.To, err = openRepository(ctx, v.hub, v.disks, repository, persistent.ClaimOf(v.object), node); err != nil {
+		if request.To, err = openRepository(ctx, v.hub, v.disks, repository, persistent.ClaimOf(v.pv), node); err != nil {
 			return nil, err
 		}
-		return call(ctx, v.disks, node, messages.DisksClient.BackUpDisk, m)
+		return callNode(ctx, v.disks, node, messages.DisksClient.BackUpDisk, request)
 	}
 }
 
@@ -107,13 +112,14 @@ func (v *volume) recordBackup(repository string, began time.Time) []command.Chan
 	return nil
 }
 
-func (v *volume) restore(j persistent.Job) transfer {
+// restore returns the transfer that writes a backup to the job's new disk.
+func (v *volume) restore(job persistent.Job) transfer {
 	return func(ctx context.Context) (*messages.Transfer, error) {
-		from, err := openRepository(ctx, v.hub, v.disks, cmp.Or(j.Repository, v.options.BackupTo), cmp.Or(j.Of, persistent.ClaimOf(v.object)), j.Next.Node)
+		from, err := openRepository(ctx, v.hub, v.disks, cmp.Or(job.Repository, v.options.BackupTo), cmp.Or(job.Of, persistent.ClaimOf(v.pv)), job.Next.Node)
 		if err != nil {
 			return nil, err
 		}
-		return call(ctx, v.disks, j.Next.Node, messages.DisksClient.RestoreDisk, &messages.RestoreDisk{Disk: j.Next.Disk, From: from, Backup: j.Backup})
+		return callNode(ctx, v.disks, job.Next.Node, messages.DisksClient.RestoreDisk, &messages.RestoreDisk{Disk: job.Next.Disk, From: from, Backup: job.Backup})
 	}
 }
 

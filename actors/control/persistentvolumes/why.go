@@ -20,6 +20,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file produces the output of "troupe why" for PVCs and PersistentVolumes. In a volume's status, Job is
+// the request in progress, Copy the standby copy on a second node, Copied the time of that copy's data, and
+// Waste the disks that await deletion.
+
 // Explain implements [reconcile.Explainer] for PVCs of any StorageClass.
 func (c *claim) Explain(api.Key, time.Time) *messages.Reason {
 	o, class := c.read()
@@ -38,16 +42,16 @@ func (c *claim) Explain(api.Key, time.Time) *messages.Reason {
 	case o.Status.Phase == corev1.ClaimBound:
 		return why.Actor(why.Volumes+"/"+o.Spec.VolumeName, c.key)
 	}
-	return why.Since(c.pending(o, class), o.CreationTimestamp.Time, time.Time{})
+	return why.Since(c.explainPending(o, class), o.CreationTimestamp.Time, time.Time{})
 }
 
-func (c *claim) pending(o *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) *messages.Reason {
-	node, ours := o.Annotations[storagehelpers.AnnSelectedNode], class != nil && class.Provisioner == persistent.Provisioner
+func (c *claim) explainPending(pvc *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) *messages.Reason {
+	node, ours := pvc.Annotations[storagehelpers.AnnSelectedNode], class != nil && class.Provisioner == persistent.Provisioner
 	switch pods := reconcile.NonTerminalPods(c.hub.Snapshot(), api.Claiming(c.key)); {
-	case o.Spec.VolumeName != "":
-		return why.Waiting("VolumeBinding", "is not bound to volume %s yet: the volume must be available and match the PVC", o.Spec.VolumeName)
+	case pvc.Spec.VolumeName != "":
+		return why.Waiting("VolumeBinding", "is not bound to volume %s yet: the volume must be available and match the PVC", pvc.Spec.VolumeName)
 	case class == nil:
-		return why.Stuck("ClassNotFound", "has no volume: no PersistentVolume matches it, and there is no StorageClass %q to provision one", storagehelpers.GetPersistentVolumeClaimClass(o))
+		return why.Stuck("ClassNotFound", "has no volume: no PersistentVolume matches it, and there is no StorageClass %q to provision one", storagehelpers.GetPersistentVolumeClaimClass(pvc))
 	case ours && node != "":
 		return why.Waiting("Provisioning", "is being provisioned on node %s", node)
 	case ours && c.failure != "":
@@ -67,7 +71,7 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 		return why.Stuck("InvalidVolume", "is not being reconciled: %v", phrase.Plain(err))
 	}
 	if v != nil {
-		return v.why(now)
+		return v.explain(now)
 	}
 	o := get[*corev1.PersistentVolume](s.hub, api.Volumes, "", s.key.Name)
 	switch {
@@ -81,40 +85,40 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	return why.Done("is %s", o.Status.Phase)
 }
 
-func (v *volume) why(now time.Time) *messages.Reason {
-	s := v.status
-	if v.claim != nil && s.Job == nil && v.missing() {
+func (v *volume) explain(now time.Time) *messages.Reason {
+	status := v.status
+	if v.claim != nil && status.Job == nil && v.diskMissing() {
 		return why.Stuck("DataMissing", "%s", v.missingAdvice())
 	}
-	for _, c := range v.taskKinds() {
-		if e := v.all[c]; e.err != nil && failureReasons[c] != "" && c != backingUp && c != copying {
-			return whyFailed(c, e)
+	for _, kind := range v.taskKinds() {
+		if op := v.taskByKind[kind]; op.err != nil && failureReasons[kind] != "" && kind != backingUp && kind != copying {
+			return explainFailedTask(kind, op)
 		}
 	}
-	backup := v.whyBackup(now)
-	switch until := volumepolicy.KeptUntil(v.object, s); {
-	case s.Job != nil && (s.Job.Verb != persistent.BackUp || backup == nil):
-		return why.Since(v.whyBusy(s.Job), s.Job.Began, time.Time{})
-	case v.object.DeletionTimestamp != nil && len(s.Waste) > 0:
-		return why.For(why.Waiting("Deleting", "is waiting for node %s to delete its data", s.Waste[0].Node), why.Object(api.Key{Resource: "nodes", Name: s.Waste[0].Node}))
-	case v.object.DeletionTimestamp != nil && v.claim != nil:
-		return why.Warn(why.Stuck("VolumeMarkedForDeletion", "will lose its data as soon as the PVC is deleted, because volume %s is marked for deletion", v.object.Name))
+	backup := v.explainBackup(now)
+	switch until := volumepolicy.KeptUntil(v.pv, status); {
+	case status.Job != nil && (status.Job.Verb != persistent.BackUp || backup == nil):
+		return why.Since(v.explainJob(status.Job), status.Job.Began, time.Time{})
+	case v.pv.DeletionTimestamp != nil && len(status.Waste) > 0:
+		return why.For(why.Waiting("Deleting", "is waiting for node %s to delete its data", status.Waste[0].Node), why.Object(api.Key{Resource: "nodes", Name: status.Waste[0].Node}))
+	case v.pv.DeletionTimestamp != nil && v.claim != nil:
+		return why.Warn(why.Stuck("VolumeMarkedForDeletion", "will lose its data as soon as the PVC is deleted, because volume %s is marked for deletion", v.pv.Name))
 	case !until.IsZero():
-		return why.Done("has no PVC and is retained until %s: run %s to recover it", stamp(until), phrase.AdminCommand("troupe volume undelete"))
+		return why.Done("has no PVC and is retained until %s: run %s to recover it", formatTime(until), phrase.AdminCommand("troupe volume undelete"))
 	case v.claim == nil:
 		return why.Done("has no PVC and is retained until you delete it")
-	case s.Disk == "":
+	case status.Disk == "":
 		r := why.Stuck("RestoreFailed", "has no data because its restore or import failed: repeat that, or delete the PVC")
-		if s.Outcome != nil && s.Outcome.Error != "" {
-			why.Append(r, "; the last error was: %s", s.Outcome.Error)
+		if status.Outcome != nil && status.Outcome.Error != "" {
+			why.Append(r, "; the last error was: %s", status.Outcome.Error)
 		}
 		return r
-	case !v.usable():
-		return v.whyLost()
-	case s.CopyNewer:
+	case !v.diskReachable():
+		return v.explainLostNode()
+	case status.CopyNewer:
 		return why.Stuck("DataRolledBack", "%s", v.rolledBackAdvice())
-	case v.all[copying] != nil && v.all[copying].err != nil:
-		return why.Warn(whyFailed(copying, v.all[copying]))
+	case v.taskByKind[copying] != nil && v.taskByKind[copying].err != nil:
+		return why.Warn(explainFailedTask(copying, v.taskByKind[copying]))
 	case backup != nil:
 		return backup
 	case v.failoverInactive() != nil:
@@ -122,97 +126,99 @@ func (v *volume) why(now time.Time) *messages.Reason {
 	case slices.ContainsFunc(v.claim.Status.Conditions, awaitsRestart):
 		return why.Warn(why.Stuck("ResizePending", "will be expanded when its pod is re-created: its node cannot expand a mounted file system"))
 	}
-	r := v.whyStandby()
-	if warning := s.BackupWarning(repositoriesIn(v.hub)); warning != "" {
+	r := v.explainStandby()
+	if warning := status.BackupWarning(repositoriesIn(v.hub)); warning != "" {
 		why.Append(r, "; %s", warning)
 	}
 	return r
 }
 
-func whyFailed(c taskKind, e *task) *messages.Reason {
-	return why.Since(why.Stuck(why.Code(failureReasons[c]), "cannot be %s: %v", c, phrase.Plain(e.err)), time.Time{}, e.next)
+func explainFailedTask(kind taskKind, op *task) *messages.Reason {
+	return why.Since(why.Stuck(why.Code(failureReasons[kind]), "cannot be %s: %v", kind, phrase.Plain(op.err)), time.Time{}, op.nextAttempt)
 }
 
-func (v *volume) whyBusy(j *persistent.Job) *messages.Reason {
+func (v *volume) explainJob(job *persistent.Job) *messages.Reason {
 	switch pods := v.scheduledPods(); {
-	case j.Verb == persistent.BackUp:
+	case job.Verb == persistent.BackUp:
 		return why.Waiting("BackingUp", "is being backed up")
-	case j.Verb == persistent.Import && (j.Next.Path != "" || len(pods) == 0):
-		return why.Waiting("ImportingData", "has an import in progress on node %s: its pods start when that is complete", j.Next.Node)
-	case j.Verb == persistent.Import:
+	case job.Verb == persistent.Import && (job.Next.Path != "" || len(pods) == 0):
+		return why.Waiting("ImportingData", "has an import in progress on node %s: its pods start when that is complete", job.Next.Node)
+	case job.Verb == persistent.Import:
 		return why.For(why.Waiting("StoppingPods", "has an import that is waiting for its pods to terminate"), why.Object(api.KeyOf(pods[0])))
-	case j.Verb == persistent.Adopt && (j.Stopped.IsZero() || len(pods) == 0):
-		return why.Waiting("AdoptingDisk", "is adopting disk %s on node %s", j.Disk, j.Node)
-	case j.Stopped.IsZero() || len(pods) == 0:
-		return why.Waiting("CopyingData", "has a %s in progress: its data is being copied to node %s", j.Verb, j.Next.Node)
+	case job.Verb == persistent.Adopt && (job.Stopped.IsZero() || len(pods) == 0):
+		return why.Waiting("AdoptingDisk", "is adopting disk %s on node %s", job.Disk, job.Node)
+	case job.Stopped.IsZero() || len(pods) == 0:
+		return why.Waiting("CopyingData", "has a %s in progress: its data is being copied to node %s", job.Verb, job.Next.Node)
 	default:
-		return why.For(why.Waiting("StoppingPods", "has a %s in progress and is waiting for its pods to terminate", j.Verb), why.Object(api.KeyOf(pods[0])))
+		return why.For(why.Waiting("StoppingPods", "has a %s in progress and is waiting for its pods to terminate", job.Verb), why.Object(api.KeyOf(pods[0])))
 	}
 }
 
-func (v *volume) whyStandby() *messages.Reason {
-	switch s := v.status; {
+func (v *volume) explainStandby() *messages.Reason {
+	switch status := v.status; {
 	case v.options.CopySchedule == nil:
-		return why.Done("is on node %s", s.Node)
+		return why.Done("is on node %s", status.Node)
 	case witness.Is(v.node(v.options.CopyTo)):
 		return why.Warn(why.Stuck("StandbyOnWitness", "cannot get the requested standby copy: node %s is a witness, which stores no volumes; set the annotation troupe.sh/copy-to to another node", v.options.CopyTo))
-	case s.Copy.Disk == "":
+	case status.Copy.Disk == "":
 		return why.Warn(why.Stuck("NoStandby", "has no standby copy: no other node has enough free space and can run its pod"))
-	case s.Replacement.Disk != "":
-		return why.Warn(why.Waiting("ReplacingStandby", "is getting a new standby copy on node %s, because node %s is down", s.Replacement.Node, s.Copy.Node))
-	case v.unavailable(s.Copy.Node) != nil && v.options.CopyTo != s.Copy.Node:
-		return why.Warn(why.Stuck("StandbyOutdated", "has a standby copy that is not being updated: %v; it is replaced after %s if another node has enough free space and can run its pod", phrase.Plain(v.unavailable(s.Copy.Node)), replaceAfter))
-	case v.unavailable(s.Copy.Node) != nil:
-		return why.Warn(why.Stuck("StandbyOutdated", "has a standby copy that is not being updated: %v; set the annotation troupe.sh/copy-to to use another node", phrase.Plain(v.unavailable(s.Copy.Node))))
-	case s.Trouble == noRecentCopy && s.Copied.IsZero():
-		return why.Warn(why.Stuck("StandbyOutdated", "still has no complete standby copy on node %s: check that node's disk and its connection to node %s", s.Copy.Node, s.Node))
-	case s.Trouble == noRecentCopy:
-		return why.Warn(why.Stuck("StandbyOutdated", "has a standby copy as of %s, and its update is overdue: a backup or the update itself is taking long", stamp(s.Copied)))
-	case s.Copied.IsZero():
-		return why.Waiting("CreatingStandby", "is getting its first standby copy on node %s", s.Copy.Node)
+	case status.Replacement.Disk != "":
+		return why.Warn(why.Waiting("ReplacingStandby", "is getting a new standby copy on node %s, because node %s is down", status.Replacement.Node, status.Copy.Node))
+	case v.checkNodes(status.Copy.Node) != nil && v.options.CopyTo != status.Copy.Node:
+		return why.Warn(why.Stuck("StandbyOutdated", "has a standby copy that is not being updated: %v; it is replaced after %s if another node has enough free space and can run its pod", phrase.Plain(v.checkNodes(status.Copy.Node)), replaceAfter))
+	case v.checkNodes(status.Copy.Node) != nil:
+		return why.Warn(why.Stuck("StandbyOutdated", "has a standby copy that is not being updated: %v; set the annotation troupe.sh/copy-to to use another node", phrase.Plain(v.checkNodes(status.Copy.Node))))
+	case status.Trouble == noRecentCopy && status.Copied.IsZero():
+		return why.Warn(why.Stuck("StandbyOutdated", "still has no complete standby copy on node %s: check that node's disk and its connection to node %s", status.Copy.Node, status.Node))
+	case status.Trouble == noRecentCopy:
+		return why.Warn(why.Stuck("StandbyOutdated", "has a standby copy as of %s, and its update is overdue: a backup or the update itself is taking long", formatTime(status.Copied)))
+	case status.Copied.IsZero():
+		return why.Waiting("CreatingStandby", "is getting its first standby copy on node %s", status.Copy.Node)
 	default:
-		return why.Done("is on node %s, with a standby copy as of %s on node %s", s.Node, stamp(s.Copied), s.Copy.Node)
+		return why.Done("is on node %s, with a standby copy as of %s on node %s", status.Node, formatTime(status.Copied), status.Copy.Node)
 	}
 }
 
-func (v *volume) whyLost() *messages.Reason {
-	s, since := v.status, time.Time{}
-	text := fmt.Sprintf("is on node %s, which is no longer in the cluster", s.Node)
-	n := v.node(s.Node)
+// explainLostNode describes the best way to recover a volume whose node is down, and what data that would
+// lose.
+func (v *volume) explainLostNode() *messages.Reason {
+	status, since := v.status, time.Time{}
+	text := fmt.Sprintf("is on node %s, which is no longer in the cluster", status.Node)
+	n := v.node(status.Node)
 	if diskFailed(n) {
-		text, since = fmt.Sprintf("is on node %s, whose disk has failed", s.Node), *downSince(n)
+		text, since = fmt.Sprintf("is on node %s, whose disk has failed", status.Node), *downSince(n)
 	} else if downSince(n) != nil {
-		text, since = fmt.Sprintf("is on node %s, which is unreachable", s.Node), *downSince(n)
+		text, since = fmt.Sprintf("is on node %s, which is unreachable", status.Node), *downSince(n)
 	}
 	lacks := func(at time.Time) string {
 		if since.After(at) && !at.Equal(unknownTime) {
-			return fmt.Sprintf("lacks data written after %s, %s before the node went down", stamp(at), since.Sub(at).Round(time.Second))
+			return fmt.Sprintf("lacks data written after %s, %s before the node went down", formatTime(at), since.Sub(at).Round(time.Second))
 		}
-		return "lacks data written after " + stamp(at)
+		return "lacks data written after " + formatTime(at)
 	}
-	var first phrase.Text
+	var fenceFirst phrase.Text
 	if !v.fenced() {
-		first = phrase.Format("%s; then ", liveness.Fencing(s.Node))
+		fenceFirst = phrase.Format("%s; then ", liveness.Fencing(status.Node))
 	}
-	named := "-n " + v.claim.Namespace + " " + v.claim.Name
-	failover := phrase.AdminCommand("troupe volume failover " + named)
+	pvcArgs := "-n " + v.claim.Namespace + " " + v.claim.Name
+	failover := phrase.AdminCommand("troupe volume failover " + pvcArgs)
 	r := why.Stuck("VolumeNodeLost", "%s, and has neither a standby copy nor a backup: bring the node back", text)
-	backups := s.LastBackups(repositoriesIn(v.hub))
+	backups := status.LastBackups(repositoriesIn(v.hub))
 	reachable := slices.IndexFunc(backups, v.restorable)
 	switch {
-	case !s.Copied.IsZero() && v.unavailable(s.Copy.Node) == nil && v.failoverObstacle() != nil:
-		r = why.Stuck("VolumeNodeLost", "%s; the copy on node %s %s, and cannot take over: %v", text, s.Copy.Node, lacks(s.Copied), phrase.Plain(v.failoverObstacle()))
-	case !s.Copied.IsZero() && v.options.FailOver && v.manualOnly() != nil:
+	case !status.Copied.IsZero() && v.checkNodes(status.Copy.Node) == nil && v.failoverObstacle() != nil:
+		r = why.Stuck("VolumeNodeLost", "%s; the copy on node %s %s, and cannot take over: %v", text, status.Copy.Node, lacks(status.Copied), phrase.Plain(v.failoverObstacle()))
+	case !status.Copied.IsZero() && v.options.FailOver && v.checkAutoFailover() != nil:
 		r = why.Stuck("VolumeNodeLost", "%s; the copy on node %s %s. The volume does not fail over automatically, because %v. Wait for the node, or %srun %s",
-			text, s.Copy.Node, lacks(s.Copied), phrase.Plain(v.manualOnly()), first, failover)
-	case !s.Copied.IsZero() && v.options.FailOver && v.unavailable(s.Copy.Node) == nil:
-		r = why.Warn(why.Waiting("FailoverPending", "%s; the copy on node %s %s, and takes over after %s, once no pod can still be running on the failed node", text, s.Copy.Node, lacks(s.Copied), v.options.FailOverAfter))
-	case !s.Copied.IsZero():
-		r = why.Stuck("VolumeNodeLost", "%s; the copy on node %s %s. Wait for the node, or %srun %s", text, s.Copy.Node, lacks(s.Copied), first, failover)
+			text, status.Copy.Node, lacks(status.Copied), phrase.Plain(v.checkAutoFailover()), fenceFirst, failover)
+	case !status.Copied.IsZero() && v.options.FailOver && v.checkNodes(status.Copy.Node) == nil:
+		r = why.Warn(why.Waiting("FailoverPending", "%s; the copy on node %s %s, and takes over after %s, once no pod can still be running on the failed node", text, status.Copy.Node, lacks(status.Copied), v.options.FailOverAfter))
+	case !status.Copied.IsZero():
+		r = why.Stuck("VolumeNodeLost", "%s; the copy on node %s %s. Wait for the node, or %srun %s", text, status.Copy.Node, lacks(status.Copied), fenceFirst, failover)
 	case reachable >= 0:
 		b := backups[reachable]
-		r = why.Stuck("VolumeNodeLost", "%s; the last backup %s. Wait for the node, or %srun %s", text, lacks(b.Time), first, phrase.AdminCommand("troupe volume restore "+named+" --from "+b.Repository+" --to NODE"))
-	case len(backups) > 0 && backups[0].Node() == s.Node:
+		r = why.Stuck("VolumeNodeLost", "%s; the last backup %s. Wait for the node, or %srun %s", text, lacks(b.Time), fenceFirst, phrase.AdminCommand("troupe volume restore "+pvcArgs+" --from "+b.Repository+" --to NODE"))
+	case len(backups) > 0 && backups[0].Node() == status.Node:
 		r = why.Stuck("VolumeNodeLost", "%s, and its backups are on that node too: bring the node back, or attach its backup disk to another node and run %s", text, phrase.AdminCommand("troupe volume repository "+backups[0].Repository+" NODE:/PATH"))
 	case len(backups) > 0:
 		r = why.Stuck("VolumeNodeLost", "%s, and its backups in repository %s%s are unavailable too: bring back the node or the repository", text, backups[0].Repository, phrase.Admin(" ("+backups[0].Location+")", ""))
@@ -227,10 +233,10 @@ func (v *volume) restorable(b persistent.BackupRecord) bool {
 		return false
 	}
 	node := persistent.NodeOf(persistent.LocationOf(secret))
-	return node == "" || v.unavailable(node) == nil
+	return node == "" || v.checkNodes(node) == nil
 }
 
-func stamp(t time.Time) string {
+func formatTime(t time.Time) string {
 	if t.Equal(unknownTime) {
 		return "an unknown time"
 	}

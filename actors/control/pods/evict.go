@@ -13,12 +13,13 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
-// decideOnNode decides about a pod whose Node exists.
+// decideOnNode marks a pod not ready if its node is unreachable, and evicts it when its toleration of the
+// node's NoExecute taints expires. version is the pod's resourceVersion.
 func (s *state) decideOnNode(pod *corev1.Pod, node *corev1.Node, version uint64, now time.Time) reconcile.Decision {
 	if api.Ended(pod.Status.Phase) && pod.DeletionTimestamp == nil {
 		return reconcile.Decision{}
 	}
-	left := s.timeLeft(pod, node, now)
+	left := s.timeUntilEviction(pod, node, now)
 	changes, wait := s.markNotReady(pod, node, version, now)
 	if left > 0 {
 		wait = min(wait, left)

@@ -11,6 +11,10 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 )
 
+// A pod on an unreachable node may still be running. This file decides whether a replacement could then
+// conflict with it. At-most-once pods cannot conflict: their node kills them when its lease from the leader
+// expires. persistent.Ours identifies Troupe's built-in, node-local volumes.
+
 // exclusiveUse describes what the pod holds that no second pod may use while it runs. Such a pod
 // stays on an unreachable node until the node is marked out of service. The result is empty if
 // there is nothing, or if the node's lease fences the pod.
@@ -33,7 +37,7 @@ func (s *state) exclusiveUse(pod *corev1.Pod) string {
 			return "its PVC " + key.Name
 		}
 	}
-	if owner := metav1.GetControllerOf(pod); owner != nil && owner.Kind == "StatefulSet" && !s.lostVolume(pod) {
+	if owner := metav1.GetControllerOf(pod); owner != nil && owner.Kind == "StatefulSet" && !s.volumeFailedOver(pod) {
 		return "its name"
 	}
 	return ""
@@ -48,8 +52,8 @@ func (s *state) localClaims(pod *corev1.Pod) []api.Key {
 	})
 }
 
-// lostVolume reports whether one of the pod's local volumes has failed over to another node.
-func (s *state) lostVolume(pod *corev1.Pod) bool {
+// volumeFailedOver reports whether one of the pod's local volumes has failed over to another node.
+func (s *state) volumeFailedOver(pod *corev1.Pod) bool {
 	return slices.ContainsFunc(api.LastingClaimsOf(pod), func(claim api.Key) bool {
 		v := s.volumeOf(claim)
 		return v != nil && persistent.Ours(v) && !isLocal(v, pod.Spec.NodeName)

@@ -20,12 +20,13 @@ func isOutOfService(n *corev1.Node) bool {
 	return !nodecondition.IsReady(n) && hasNoExecuteTaint(n, corev1.TaintNodeOutOfService)
 }
 
-// isFenced reports whether the pod was killed because its node's lease has expired.
+// isFenced reports whether the pod is known to have been killed. A node runs at-most-once pods only while it
+// holds a lease from the leader, which annotates the Node once that lease has expired.
 func isFenced(pod *corev1.Pod, n *corev1.Node) bool {
 	return api.AtMostOnce(pod) && n.Annotations[liveness.LeaseEnded] != ""
 }
 
-// marksFailure reports whether the control plane sets t on a node that has failed.
-func marksFailure(t corev1.Taint) bool {
+// isNodeFailureTaint reports whether the control plane sets t on a node that has failed.
+func isNodeFailureTaint(t corev1.Taint) bool {
 	return t.Key == corev1.TaintNodeUnreachable || t.Key == corev1.TaintNodeNotReady
 }

@@ -36,7 +36,9 @@ func (s *state) markNotReady(pod *corev1.Pod, node *corev1.Node, version uint64,
 	if s.outage.marked || s.outage.began.IsZero() {
 		return nil, forever
 	}
-	if wait := kubernetesDetection - s.patience.For(node).Silence - now.Sub(s.outage.seen); wait > 0 && s.hasOperator(pod) {
+	// Detecting the outage took the Silence timeout. An operator's pod waits for the rest of
+	// kubernetesDetection.
+	if wait := kubernetesDetection - s.timeouts.For(node).Silence - now.Sub(s.outage.seen); wait > 0 && s.hasOperator(pod) {
 		return nil, wait
 	}
 	s.outage.marked = true

@@ -39,27 +39,28 @@ type Forecast interface {
 }
 
 // New returns the decider for the pod named key.
-func New(hub *journal.Hub, key api.Key, patience liveness.Patience, forecast Forecast) func(mailbox.Work) reconcile.Decider {
-	return func(mailbox.Work) reconcile.Decider { return newState(hub, key, patience, forecast) }
+func New(hub *journal.Hub, key api.Key, timeouts liveness.Patience, forecast Forecast) func(mailbox.Work) reconcile.Decider {
+	return func(mailbox.Work) reconcile.Decider { return newState(hub, key, timeouts, forecast) }
 }
 
-func newState(hub *journal.Hub, key api.Key, patience liveness.Patience, forecast Forecast) *state {
-	return &state{hub: hub, key: key, patience: patience.Filled(), forecast: forecast}
+func newState(hub *journal.Hub, key api.Key, timeouts liveness.Patience, forecast Forecast) *state {
+	return &state{hub: hub, key: key, timeouts: timeouts.Filled(), forecast: forecast}
 }
 
-// awake is the number of pods that have an actor even if it is idle.
-const awake = 2000
+// maxIdleActors is the number of pods that have an actor even if it is idle.
+const maxIdleActors = 2000
 
-// Dormancy configures the family of pod actors. If beyond is 0, the default applies.
-func Dormancy(hub *journal.Hub, patience liveness.Patience, forecast Forecast, beyond int) family.Dormancy {
-	return family.Dormancy{Beyond: cmp.Or(beyond, awake), Decider: func(key api.Key) family.Sleeper {
-		return newState(hub, key, patience, forecast)
+// Dormancy makes idle pods go without an actor once there are more than beyond pods. If beyond is 0, the
+// default applies.
+func Dormancy(hub *journal.Hub, timeouts liveness.Patience, forecast Forecast, beyond int) family.Dormancy {
+	return family.Dormancy{Beyond: cmp.Or(beyond, maxIdleActors), Decider: func(key api.Key) family.Sleeper {
+		return newState(hub, key, timeouts, forecast)
 	}}
 }
 
-// Blank implements [family.Sleeper].
+// Blank implements [family.Sleeper]. It reports whether the state can be discarded without losing a timer.
 func (s *state) Blank() bool {
-	return s.lostAt.IsZero() && len(s.taints) == 0 && s.outage.began.IsZero()
+	return s.nodeMissingSince.IsZero() && len(s.taintFirstSeen) == 0 && s.outage.began.IsZero()
 }
 
 // Route returns the pods that a change of a Node affects. It releases the forecast when a node
@@ -101,14 +102,14 @@ func evictionInputs(record *journal.Record) string {
 type state struct {
 	hub      *journal.Hub
 	key      api.Key
-	patience liveness.Patience
+	timeouts liveness.Patience
 	forecast Forecast
 
-	lostAt   time.Time            // when its Node was found missing
-	taints   map[string]time.Time // when each NoExecute taint of its node was first seen
-	outage   outage
-	evictAt  time.Time // when its toleration expires; zero if no eviction is planned
-	obstacle string    // why it stays although its toleration has expired
+	nodeMissingSince time.Time            // when its Node was found missing
+	taintFirstSeen   map[string]time.Time // when each NoExecute taint of its node was first seen
+	outage           outage
+	evictAt          time.Time // when its toleration expires; zero if no eviction is planned
+	evictionBlocker  string    // why it stays although its toleration has expired
 }
 
 // Decide implements [reconcile.Decider].
@@ -119,20 +120,20 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	}
 	pod := reconcile.Object(record).(*corev1.Pod)
 	if pod.Spec.NodeName == "" {
-		s.lostAt = time.Time{}
+		s.nodeMissingSince = time.Time{}
 		if pod.DeletionTimestamp != nil && len(pod.Finalizers) == 0 {
 			return reconcile.Decision{Changes: []command.Change{{Op: command.Delete, Key: s.key, UID: pod.UID, Version: record.Seq}}} // no node has to stop it
 		}
 		return reconcile.Decision{}
 	}
 	if node, ok := s.hub.Get(api.Key{Resource: "nodes", Name: pod.Spec.NodeName}); ok {
-		s.lostAt = time.Time{}
+		s.nodeMissingSince = time.Time{}
 		return s.decideOnNode(pod, reconcile.Object(node).(*corev1.Node), record.Seq, now)
 	}
-	if s.lostAt.IsZero() {
-		s.lostAt = now
+	if s.nodeMissingSince.IsZero() {
+		s.nodeMissingSince = now
 	}
-	if rest := s.orphanTimeout(pod) - now.Sub(s.lostAt); rest > 0 {
+	if rest := s.orphanTimeout(pod) - now.Sub(s.nodeMissingSince); rest > 0 {
 		return reconcile.Decision{Again: rest}
 	}
 	return reconcile.Decision{Changes: s.abandon(pod, record.Seq, "Node "+pod.Spec.NodeName+" which was running pod "+pod.Name+" is gone", now)}
@@ -144,5 +145,5 @@ func (s *state) orphanTimeout(pod *corev1.Pod) time.Duration {
 	if !api.AtMostOnce(pod) {
 		return quarantine
 	}
-	return max(quarantine, max(s.patience.Lease, features.LongestLease(s.hub))+liveness.Margin)
+	return max(quarantine, max(s.timeouts.Lease, features.LongestLease(s.hub))+liveness.Margin)
 }

@@ -24,17 +24,17 @@ const (
 	obstacleRetry = 5 * time.Second
 )
 
-// timeLeft returns how long the pod stays on its node at least. It records when each taint was
+// timeUntilEviction returns how long the pod stays on its node at least. It records when each taint was
 // first seen, and what prevents an eviction that is due.
-func (s *state) timeLeft(pod *corev1.Pod, node *corev1.Node, now time.Time) time.Duration {
+func (s *state) timeUntilEviction(pod *corev1.Pod, node *corev1.Node, now time.Time) time.Duration {
 	left, seen := forever, map[string]time.Time{}
-	s.obstacle, s.evictAt = "", time.Time{}
+	s.evictionBlocker, s.evictAt = "", time.Time{}
 	for _, t := range node.Spec.Taints {
 		if t.Effect != corev1.TaintEffectNoExecute {
 			continue
 		}
 		name := t.Key + "=" + t.Value
-		since, ok := s.taints[name]
+		since, ok := s.taintFirstSeen[name]
 		if !ok {
 			since = now // TimeAdded can come from another clock
 		}
@@ -44,14 +44,14 @@ func (s *state) timeLeft(pod *corev1.Pod, node *corev1.Node, now time.Time) time
 			continue
 		}
 		rest := max(tolerated-now.Sub(since), 0)
-		if rest == 0 && marksFailure(t) {
-			if s.obstacle = s.replacementObstacle(pod, node, t, now); s.obstacle != "" {
+		if rest == 0 && isNodeFailureTaint(t) {
+			if s.evictionBlocker = s.replacementObstacle(pod, node, t, now); s.evictionBlocker != "" {
 				rest = obstacleRetry
 			}
 		}
 		left = min(left, rest)
 	}
-	if s.taints = seen; left != forever && s.obstacle == "" {
+	if s.taintFirstSeen = seen; left != forever && s.evictionBlocker == "" {
 		s.evictAt = now.Add(left)
 	}
 	return left
@@ -61,22 +61,22 @@ func (s *state) timeLeft(pod *corev1.Pod, node *corev1.Node, now time.Time) time
 // same rules as a table.
 func (s *state) toleration(pod *corev1.Pod, node *corev1.Node, t corev1.Taint) time.Duration {
 	unreachable := t.Key == corev1.TaintNodeUnreachable
-	own, explicit := explicitToleration(pod, t)
-	patience := s.patience.For(node)
-	timeout := patience.NotReady
+	tolerated, explicit := explicitToleration(pod, t)
+	timeouts := s.timeouts.For(node)
+	timeout := timeouts.NotReady
 	if unreachable {
-		timeout = patience.Unreachable
+		timeout = timeouts.Unreachable
 	}
 	switch stopped := s.isStopped(pod, node); {
-	case t.Key == witness.Taint && witness.Is(node):
+	case t.Key == witness.Taint && witness.Is(node): // a witness only votes, and runs no pods
 		return 0
-	case unreachable && !stopped && (api.AtMostOnce(pod) || s.exclusiveUse(pod) != ""):
+	case unreachable && !stopped && (api.AtMostOnce(pod) || s.exclusiveUse(pod) != ""): // a second instance would be unsafe
 		return forever
-	case explicit || !marksFailure(t):
-		return own
+	case explicit || !isNodeFailureTaint(t):
+		return tolerated
 	case stopped:
-		return min(s.patience.Unreachable, patience.Unreachable)
-	case isBare(pod) || len(s.localClaims(pod)) > 0:
+		return min(s.timeouts.Unreachable, timeouts.Unreachable)
+	case isBare(pod) || len(s.localClaims(pod)) > 0: // nothing could replace it on another node
 		return forever
 	case !unreachable && shutdown.Affects(pod):
 		return 0
@@ -108,7 +108,7 @@ func (s *state) isStopped(pod *corev1.Pod, node *corev1.Node) bool {
 	if api.Ended(pod.Status.Phase) || isFenced(pod, node) {
 		return true
 	}
-	return !api.AtMostOnce(pod) && s.lostVolume(pod) && s.exclusiveUse(pod) == ""
+	return !api.AtMostOnce(pod) && s.volumeFailedOver(pod) && s.exclusiveUse(pod) == ""
 }
 
 func canRunPods(node *journal.Record) bool {

@@ -23,39 +23,39 @@ func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 		return nil
 	}
 	node, _ := hub.Get(api.Key{Resource: "nodes", Name: pod.Spec.NodeName})
-	leaving := reconcile.Leaving(hub, pod)
+	deletionReason := reconcile.Leaving(hub, pod)
 	switch {
-	case leaving != nil && (pod.Spec.NodeName == "" || api.Ended(pod.Status.Phase)):
-		return leaving
+	case deletionReason != nil && (pod.Spec.NodeName == "" || api.Ended(pod.Status.Phase)):
+		return deletionReason
 	case pod.Spec.NodeName == "":
-		return s.unplaced(pod)
+		return s.explainUnscheduled(pod)
 	case node == nil && len(pod.Status.Conditions) == 0: // neither the scheduler nor a node has seen it
 		r := why.Stuck("NodeNotFound", "has the nodeName %s, but there is no such node, so the pod will be removed: correct or remove nodeName", pod.Spec.NodeName)
-		return why.Since(r, s.lostAt, s.lostAt.Add(s.orphanTimeout(pod)))
+		return why.Since(r, s.nodeMissingSince, s.nodeMissingSince.Add(s.orphanTimeout(pod)))
 	case node == nil:
 		r := why.Waiting("NodeDeleted", "was on node %s, which has been deleted: the pod will be removed shortly", pod.Spec.NodeName)
-		return why.Since(r, s.lostAt, s.lostAt.Add(s.orphanTimeout(pod)))
+		return why.Since(r, s.nodeMissingSince, s.nodeMissingSince.Add(s.orphanTimeout(pod)))
 	}
 	n := reconcile.Object(node).(*corev1.Node)
 	if nodecondition.IsUnreachable(n) {
 		return s.explainUnreachable(pod, n)
 	}
 	if api.Ended(pod.Status.Phase) && pod.DeletionTimestamp == nil {
-		return ended(pod)
+		return explainTerminated(pod)
 	}
 	if fault := liveness.FaultOf(n).Reason; fault != "" { // the node's own view may be stale
 		r := why.Since(why.Stuck("NodeNotReady", "is on node %s, which is not ready (%s)", n.Name, fault), nodecondition.Ready(n).LastTransitionTime.Time, s.evictAt)
 		return why.For(r, append(s.claimCauses(pod), why.Object(node.Key))...)
 	}
 	onNode := why.On(pod.Spec.NodeName, why.Actor(why.Pods, s.key))
-	if s.obstacle != "" {
-		r := why.Stuck("NodeNotReady", "stays on node %s, which is not ready, because a replacement could not run: %s", pod.Spec.NodeName, s.obstacle)
+	if s.evictionBlocker != "" {
+		r := why.Stuck("NodeNotReady", "stays on node %s, which is not ready, because a replacement could not run: %s", pod.Spec.NodeName, s.evictionBlocker)
 		return why.For(r, why.Object(node.Key), onNode)
 	}
 	return onNode
 }
 
-func (s *state) unplaced(pod *corev1.Pod) *messages.Reason {
+func (s *state) explainUnscheduled(pod *corev1.Pod) *messages.Reason {
 	var gates []string
 	for _, g := range pod.Spec.SchedulingGates {
 		gates = append(gates, g.Name)
@@ -84,8 +84,8 @@ func (s *state) explainUnreachable(pod *corev1.Pod, node *corev1.Node) *messages
 		r = why.Stuck("NodeUnreachable", "may still be running on node %s, which is unreachable, and no second pod may use %s: wait for the node, or %s", node.Name, exclusive, liveness.Fencing(node.Name))
 	case pod.DeletionTimestamp != nil && !s.isReplica(pod):
 		r = why.Stuck("NodeUnreachable", "is Terminating on node %s, which is unreachable and cannot confirm that it has stopped: wait for the node, or %s", node.Name, liveness.Fencing(node.Name))
-	case s.obstacle != "":
-		r = why.Stuck("NodeUnreachable", "stays on node %s, which is unreachable, because a replacement could not run: %s", node.Name, s.obstacle)
+	case s.evictionBlocker != "":
+		r = why.Stuck("NodeUnreachable", "stays on node %s, which is unreachable, because a replacement could not run: %s", node.Name, s.evictionBlocker)
 	case isBare(pod) && s.evictAt.IsZero():
 		r = why.Stuck("NodeUnreachable", "is on node %s, which is unreachable, and no controller would replace it: wait for the node, or %s", node.Name, liveness.Fencing(node.Name))
 	}
@@ -103,7 +103,7 @@ func (s *state) claimCauses(pod *corev1.Pod) (causes []*messages.Reason) {
 	return causes
 }
 
-func ended(pod *corev1.Pod) *messages.Reason {
+func explainTerminated(pod *corev1.Pod) *messages.Reason {
 	var at time.Time
 	for _, c := range pod.Status.ContainerStatuses {
 		if t := c.State.Terminated; t != nil && t.FinishedAt.After(at) {

@@ -120,13 +120,13 @@ func (s *state) advanceMoves(now time.Time) (d reconcile.Decision) {
 			d.Changes = append(d.Changes, s.finish(m, replacement, now)...)
 			return true
 		case m.Error == "" && !m.evicting:
-			m.Error = s.problem(m, replacement, now)
+			m.Error = s.abortReason(m, replacement, now)
 		}
 		switch {
 		case m.Error != "" && replacement != nil && replacement.DeletionTimestamp == nil:
 			d.Changes = append(d.Changes, command.BeginDelete(replacement, now))
 		case m.Error != "":
-			s.failed[m.owner] = now
+			s.lastFailure[m.owner] = now
 			d.Changes = append(d.Changes, s.finish(m, original, now)...)
 			return true
 		}
@@ -136,8 +136,8 @@ func (s *state) advanceMoves(now time.Time) (d reconcile.Decision) {
 	return d
 }
 
-// problem returns why a move must be abandoned, or "".
-func (s *state) problem(m *move, replacement *corev1.Pod, now time.Time) string {
+// abortReason returns why a move must be abandoned, or "".
+func (s *state) abortReason(m *move, replacement *corev1.Pod, now time.Time) string {
 	switch {
 	case replacement == nil || replacement.DeletionTimestamp != nil:
 		return "its replacement was deleted"

@@ -27,7 +27,7 @@ const safeToEvict = "cluster-autoscaler.kubernetes.io/safe-to-evict"
 
 // policy returns the planner's rules for the active run. An automatic run is more cautious.
 func (s *state) policy(now time.Time, maxMoves int) rebalance.Policy {
-	maps.DeleteFunc(s.failed, func(_ types.UID, at time.Time) bool { return now.Sub(at) >= autoBackoff })
+	maps.DeleteFunc(s.lastFailure, func(_ types.UID, at time.Time) bool { return now.Sub(at) >= autoBackoff })
 	p, settle := rebalance.Policy{MaxMoves: maxMoves}, time.Duration(0)
 	if s.run.ID == "" {
 		p.Tolerance, settle = autoTolerance, autoSettle
@@ -39,7 +39,7 @@ func (s *state) policy(now time.Time, maxMoves int) rebalance.Policy {
 		return !node.Spec.Unschedulable && nodecondition.IsReady(node) && settled(nodecondition.Ready(node).LastTransitionTime.Time)
 	}
 	p.Pinned = func(pod *corev1.Pod) string {
-		if reason := s.pinned(pod); reason != "" {
+		if reason := s.unmovableReason(pod); reason != "" {
 			return reason
 		}
 		if since, _ := reconcile.ReadySince(pod); !settled(since) {
@@ -50,8 +50,8 @@ func (s *state) policy(now time.Time, maxMoves int) rebalance.Policy {
 	return p
 }
 
-// pinned returns why a second copy of pod cannot or must not be started, or "".
-func (s *state) pinned(pod *corev1.Pod) string {
+// unmovableReason returns why a second copy of pod cannot or must not be started, or "".
+func (s *state) unmovableReason(pod *corev1.Pod) string {
 	ref, owner := metav1.GetControllerOfNoCopy(pod), ownerOf(s.hub, pod)
 	_, ready := reconcile.ReadySince(pod)
 	optedIn := pod.Annotations[rebalance.Annotation] == "true"
@@ -74,7 +74,7 @@ func (s *state) pinned(pod *corev1.Pod) string {
 		return "its Deployment allows no extra pod"
 	case !ready || !owner.steady:
 		return "its workload is not ready or is rolling out"
-	case !s.failed[ref.UID].IsZero():
+	case !s.lastFailure[ref.UID].IsZero():
 		return "a move of its workload failed"
 	case !s.withinBudget(pod):
 		return "its PodDisruptionBudget is not met"

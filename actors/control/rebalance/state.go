@@ -42,7 +42,7 @@ type Evict func(ctx context.Context, pod *corev1.Pod) error
 // New returns the constructor of the rebalancer's decider, which must be woken by ConfigMap changes.
 func New(hub *journal.Hub, plan rebalance.Planner, evict Evict) func(mailbox.Work) reconcile.Decider {
 	return func(mailbox.Work) reconcile.Decider {
-		return &state{hub: hub, plan: plan, evict: evict, failed: map[types.UID]time.Time{}}
+		return &state{hub: hub, plan: plan, evict: evict, lastFailure: map[types.UID]time.Time{}}
 	}
 }
 
@@ -53,9 +53,9 @@ type state struct {
 
 	recovered bool // moves includes those of the previous leader
 
-	run    *rebalance.Report       // nil: no run is active
-	moves  []*move                 // in progress
-	failed map[types.UID]time.Time // when a move last failed, by the pod's owner
+	run         *rebalance.Report       // nil if no run is active; its ID is empty for an automatic run
+	moves       []*move                 // in progress
+	lastFailure map[types.UID]time.Time // when a move last failed, by the pod's owner
 	// nextCheck is when the automatic policy next compares the loads.
 	nextCheck time.Time
 }
@@ -84,33 +84,33 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	if request != nil { // an automatic run must not replace the report before the client has read it
 		s.nextCheck = now.Add(autoInterval)
 	}
-	d := s.advanceMoves(now)
-	if len(d.Changes) > 0 {
-		return d
+	decision := s.advanceMoves(now)
+	if len(decision.Changes) > 0 {
+		return decision
 	}
 	if s.run == nil && automatic && len(s.moves) == 0 && !now.Before(s.nextCheck) {
 		s.run, s.nextCheck = &rebalance.Report{}, now.Add(autoInterval)
 	}
 	if s.run != nil && !s.run.Done && len(s.moves) == 0 {
-		if d.Changes = s.nextRound(now); len(d.Changes) > 0 {
-			return d
+		if decision.Changes = s.nextRound(now); len(decision.Changes) > 0 {
+			return decision
 		}
 	}
-	if d.Changes = s.publish(config); len(d.Changes) == 0 && s.run != nil && s.run.Done {
+	if decision.Changes = s.publish(config); len(decision.Changes) == 0 && s.run != nil && s.run.Done {
 		s.run = nil
 	}
 	switch {
 	case len(s.moves) > 0:
-		d.Again = pollInterval
+		decision.Again = pollInterval
 	case automatic:
-		d.Again = max(s.nextCheck.Sub(now), pollInterval)
+		decision.Again = max(s.nextCheck.Sub(now), pollInterval)
 	}
-	return d
+	return decision
 }
 
 // begin starts a requested run, or resumes the one that the previous leader reported.
 func (s *state) begin(request *rebalance.Request, stored *rebalance.Report, now time.Time) {
-	clear(s.failed)
+	clear(s.lastFailure)
 	switch {
 	case request.DryRun:
 		s.run = &rebalance.Report{ID: request.ID}

@@ -16,6 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
+// Cluster IPs, node ports and pod CIDRs are allocated while a batch of writes is staged, which rules out
+// races. There is no allocation table: a value is in use if a stored or staged object has it.
+
 // serviceAllocations tracks the cluster IPs and node ports that a batch allocates and releases.
 type serviceAllocations struct {
 	owners   map[string]api.Key // the Service for each IP or port, by index term (api.ServiceTerms)
@@ -38,15 +41,15 @@ func (b *batch) markReleased(prev api.Object) {
 func (b *batch) clusterIPAllocator(key api.Key) api.FreeAddress {
 	a := &b.allocations
 	return func(f clusternet.Family, seed uint64) (netip.Addr, bool) {
-		last := b.hub.Snapshot().Last(key.Resource)
-		stillExhausted := last != 0 && last == a.exhaustedAt[f] && !a.released
+		lastServiceChange := b.hub.Snapshot().Last(key.Resource)
+		stillExhausted := lastServiceChange != 0 && lastServiceChange == a.exhaustedAt[f] && !a.released
 		if a.full[f] || stillExhausted {
 			return netip.Addr{}, false
 		}
 		address, ok := b.config.Services.Of(f).Free(seed, b.allocatedToOthers(key))
 		a.full[f] = !ok
 		if !ok && len(a.owners) == 0 && !a.released {
-			a.exhaustedAt[f] = last
+			a.exhaustedAt[f] = lastServiceChange
 		}
 		return address, ok
 	}
@@ -79,21 +82,21 @@ func (b *batch) podCIDRs(ipv4 string) []string {
 
 // allocatePodCIDR returns the lowest subnet of the cluster's pod range that no Node uses.
 func (b *batch) allocatePodCIDR() (string, error) {
-	all := b.config.PodCIDR.Masked()
-	bits := max(cmp.Or(b.config.NodeBits, 24), all.Bits())
+	clusterRange := b.config.PodCIDR.Masked()
+	bits := max(cmp.Or(b.config.NodeBits, 24), clusterRange.Bits())
 	// One entry per subnet of that size. Existing Nodes may have larger or smaller subnets.
-	taken := make([]bool, 1<<(bits-all.Bits()))
-	number := func(p netip.Prefix) uint32 { a := p.Masked().Addr().As4(); return binary.BigEndian.Uint32(a[:]) }
-	take := func(node *corev1.Node) {
+	taken := make([]bool, 1<<(bits-clusterRange.Bits()))
+	baseAddress := func(p netip.Prefix) uint32 { a := p.Masked().Addr().As4(); return binary.BigEndian.Uint32(a[:]) }
+	markTaken := func(node *corev1.Node) {
 		p, err := netip.ParsePrefix(node.Spec.PodCIDR)
-		if err != nil || !p.Overlaps(all) {
+		if err != nil || !p.Overlaps(clusterRange) {
 			return
 		}
-		if p.Bits() < all.Bits() {
-			p = all
+		if p.Bits() < clusterRange.Bits() {
+			p = clusterRange
 		}
 		for i := range uint32(1) << max(bits-p.Bits(), 0) {
-			taken[(number(p)-number(all))>>(32-bits)+i] = true
+			taken[(baseAddress(p)-baseAddress(clusterRange))>>(32-bits)+i] = true
 		}
 	}
 	for _, record := range b.hub.List("nodes", "") {
@@ -101,16 +104,16 @@ func (b *batch) allocatePodCIDR() (string, error) {
 		if err != nil {
 			return "", apierrors.NewInternalError(err)
 		}
-		take(object.(*corev1.Node))
+		markTaken(object.(*corev1.Node))
 	}
 	for _, s := range b.staged {
 		if node, ok := s.object.(*corev1.Node); ok {
-			take(node)
+			markTaken(node)
 		}
 	}
 	if free := slices.Index(taken, false); free >= 0 {
-		first, _ := netip.AddrFromSlice(binary.BigEndian.AppendUint32(nil, number(all)+uint32(free)<<(32-bits)))
+		first, _ := netip.AddrFromSlice(binary.BigEndian.AppendUint32(nil, baseAddress(clusterRange)+uint32(free)<<(32-bits)))
 		return netip.PrefixFrom(first, bits).String(), nil
 	}
-	return "", apierrors.NewForbidden(schema.GroupResource{Resource: "nodes"}, "", fmt.Errorf("no free /%d is left in the pod range %s; start the first agent with a larger --pod-cidr, or raise --node-cidr-mask-size", bits, all))
+	return "", apierrors.NewForbidden(schema.GroupResource{Resource: "nodes"}, "", fmt.Errorf("no free /%d is left in the pod range %s; start the first agent with a larger --pod-cidr, or raise --node-cidr-mask-size", bits, clusterRange))
 }

@@ -65,25 +65,25 @@ func (r *Registry) buildBatch() *batch {
 		entry: journal.Entry{Epoch: r.config.Epoch, Base: hub.Seq(), Time: r.work.Now().UnixNano()},
 	}
 	for len(r.queue) > 0 {
-		q := r.queue[0]
-		overflows := q.commit != nil && (len(b.entry.Changes)+len(q.commit.Changes) > maxBatchChanges || b.size > maxBatchBytes)
+		req := r.queue[0]
+		overflows := req.commit != nil && (len(b.entry.Changes)+len(req.commit.Changes) > maxBatchChanges || b.size > maxBatchBytes)
 		if overflows && len(b.requests) > 0 {
 			break
 		}
-		if q.commit != nil && len(b.ids) > 0 && q.diskFull != b.diskFull {
+		if req.commit != nil && len(b.ids) > 0 && req.diskFull != b.diskFull {
 			break
 		}
 		r.queue = r.queue[1:]
-		b.requests = append(b.requests, q)
-		b.diskFull = b.diskFull || q.diskFull
+		b.requests = append(b.requests, req)
+		b.diskFull = b.diskFull || req.diskFull
 		switch {
-		case q.commit == nil:
+		case req.commit == nil:
 			b.replies = append(b.replies, &command.Synced{})
-		case q.commit.ID != "" && has(b.ids, q.commit.ID):
-			b.replies = append(b.replies, b.replies[b.ids[q.commit.ID]])
+		case req.commit.ID != "" && has(b.ids, req.commit.ID):
+			b.replies = append(b.replies, b.replies[b.ids[req.commit.ID]])
 		default:
-			b.ids[q.commit.ID] = len(b.replies)
-			b.replies = append(b.replies, b.stageCommit(q.commit))
+			b.ids[req.commit.ID] = len(b.replies)
+			b.replies = append(b.replies, b.stageCommit(req.commit))
 		}
 	}
 	return b
@@ -93,13 +93,13 @@ func has(m map[string]int, k string) bool { _, ok := m[k]; return ok }
 
 // fail replies to each commit with err, except that an already applied commit gets its original reply.
 func (b *batch) fail(ctx actor.Context, err error) {
-	for _, q := range b.requests {
+	for _, req := range b.requests {
 		switch {
-		case q.commit == nil:
-		case b.replayed[q.commit.ID] != nil:
-			respond(ctx, q, b.replayed[q.commit.ID])
+		case req.commit == nil:
+		case b.replayed[req.commit.ID] != nil:
+			respond(ctx, req, b.replayed[req.commit.ID])
 		default:
-			respond(ctx, q, &command.Committed{ID: q.commit.ID, Err: err})
+			respond(ctx, req, &command.Committed{ID: req.commit.ID, Err: err})
 		}
 	}
 }
@@ -107,9 +107,9 @@ func (b *batch) fail(ctx actor.Context, err error) {
 // syncs returns the batch's Sync requests. If the batch fails they must be requeued, because the earlier
 // writes that they wait for may still be unresolved.
 func (b *batch) syncs() (syncs []request) {
-	for _, q := range b.requests {
-		if q.commit == nil {
-			syncs = append(syncs, q)
+	for _, req := range b.requests {
+		if req.commit == nil {
+			syncs = append(syncs, req)
 		}
 	}
 	return syncs

@@ -37,9 +37,9 @@ func (b *batch) stageCommit(c *command.Commit) *command.Committed {
 	author := c.Author.Within()
 	author.Node = cmp.Or(author.Node, b.config.Node)
 	if parent := tracing.FromBinary(author.Trace); parent.Traced() {
-		own := parent.Next()
-		author.Trace = own.Binary()
-		b.spans[c] = own
+		commitSpan := parent.Next()
+		author.Trace = commitSpan.Binary()
+		b.spans[c] = commitSpan
 	}
 	b.author = &author
 	diskFullErrors := 0

@@ -86,11 +86,11 @@ func (r *Registry) Receive(ctx actor.Context) {
 	case *actor.Started:
 		r.settle(ctx)
 	case *command.Commit:
-		q := request{commit: m, sender: ctx.Sender(), trace: tracing.FromBinary(m.Author.Trace)}
-		if q.trace.Traced() {
-			q.receivedAt = r.work.Now()
+		req := request{commit: m, sender: ctx.Sender(), trace: tracing.FromBinary(m.Author.Trace)}
+		if req.trace.Traced() {
+			req.receivedAt = r.work.Now()
 		}
-		r.enqueue(ctx, q)
+		r.enqueue(ctx, req)
 	case *command.Sync:
 		r.enqueue(ctx, request{sender: ctx.Sender(), trace: tracing.Of(ctx).Context})
 	case settled:
@@ -99,7 +99,7 @@ func (r *Registry) Receive(ctx actor.Context) {
 		r.settle(ctx)
 	case gathered:
 		r.lingering = false
-		r.next(ctx)
+		r.proposeNextBatch(ctx)
 	case proposed:
 		r.proposed(ctx, m.err)
 	case *actor.Stopping, *actor.Restarting:
@@ -111,41 +111,41 @@ func (r *Registry) Receive(ctx actor.Context) {
 }
 
 // enqueue checks and queues a request, and starts a batch if none is in flight.
-func (r *Registry) enqueue(ctx actor.Context, q request) {
-	if len(r.queue) >= maxQueued && q.commit != nil {
-		respond(ctx, q, &command.Committed{ID: q.commit.ID, Err: apierrors.NewTooManyRequests("too many writes are waiting for the journal", retryAfter)})
+func (r *Registry) enqueue(ctx actor.Context, req request) {
+	if len(r.queue) >= maxQueued && req.commit != nil {
+		respond(ctx, req, &command.Committed{ID: req.commit.ID, Err: apierrors.NewTooManyRequests("too many writes are waiting for the journal", retryAfter)})
 		return
 	}
-	if q.commit != nil {
-		if q.commit.Term != "" && q.commit.Term != r.config.Epoch.String() {
-			respond(ctx, q, &command.Committed{ID: q.commit.ID, Err: apierrors.NewServiceUnavailable("the leadership term of this write has ended")})
+	if req.commit != nil {
+		if req.commit.Term != "" && req.commit.Term != r.config.Epoch.String() {
+			respond(ctx, req, &command.Committed{ID: req.commit.ID, Err: apierrors.NewServiceUnavailable("the leadership term of this write has ended")})
 			return
 		}
-		if err := checkCommitSize(q.commit); err != nil {
-			respond(ctx, q, &command.Committed{ID: q.commit.ID, Err: err})
+		if err := checkCommitSize(req.commit); err != nil {
+			respond(ctx, req, &command.Committed{ID: req.commit.ID, Err: err})
 			return
 		}
 	}
-	if q.commit == nil && r.hasQueuedSync(q.sender) {
+	if req.commit == nil && r.hasQueuedSync(req.sender) {
 		return // a retry, for which the queued Sync's reply suffices
 	}
-	r.queue = append(r.queue, q)
+	r.queue = append(r.queue, req)
 	tracing.Follow(ctx, tracing.Context{}) // a batch belongs to no single trace
-	r.next(ctx)
+	r.proposeNextBatch(ctx)
 }
 
 // hasQueuedSync reports whether the last queued request from sender is a Sync.
 func (r *Registry) hasQueuedSync(sender *actor.PID) bool {
-	for _, q := range slices.Backward(r.queue) {
-		if sender != nil && q.sender != nil && q.sender.Equal(sender) {
-			return q.commit == nil
+	for _, req := range slices.Backward(r.queue) {
+		if sender != nil && req.sender != nil && req.sender.Equal(sender) {
+			return req.commit == nil
 		}
 	}
 	return false
 }
 
-// next builds a batch from the queue and proposes it to the journal.
-func (r *Registry) next(ctx actor.Context) {
+// proposeNextBatch builds a batch from the queue and proposes it to the journal.
+func (r *Registry) proposeNextBatch(ctx actor.Context) {
 	for r.inFlight == nil && !r.awaitingBarrier && !r.lingering && len(r.queue) > 0 {
 		b := r.buildBatch()
 		j := r.config.Journal
@@ -194,14 +194,14 @@ func (r *Registry) proposed(ctx actor.Context, err error) {
 		b.fail(ctx, fmt.Errorf("%w: %w", journal.ErrUnknownOutcome, err))
 		panic(fmt.Errorf("propose: %w", err))
 	}
-	r.next(ctx)
+	r.proposeNextBatch(ctx)
 }
 
 // reply sends the replies of a batch that is durable.
 func (r *Registry) reply(ctx actor.Context, b *batch) {
-	for i, q := range b.requests {
+	for i, req := range b.requests {
 		r.recordSpan(ctx, b, i)
-		respond(ctx, q, b.replies[i])
+		respond(ctx, req, b.replies[i])
 	}
 	r.replyToDuplicates(ctx, func(id string) any {
 		if i, ok := b.ids[id]; ok {
@@ -234,13 +234,13 @@ func (r *Registry) handleDiskFull(ctx actor.Context, b *batch) {
 // replyToDuplicates removes the queued retries of commits that were in flight, and sends them the same
 // reply. Otherwise a commit that was reported as rejected could still be applied.
 func (r *Registry) replyToDuplicates(ctx actor.Context, replyFor func(id string) any) {
-	r.queue = slices.DeleteFunc(r.queue, func(q request) bool {
-		if q.commit == nil || q.commit.ID == "" {
+	r.queue = slices.DeleteFunc(r.queue, func(req request) bool {
+		if req.commit == nil || req.commit.ID == "" {
 			return false
 		}
-		m := replyFor(q.commit.ID)
+		m := replyFor(req.commit.ID)
 		if m != nil {
-			respond(ctx, q, m)
+			respond(ctx, req, m)
 		}
 		return m != nil
 	})
@@ -259,7 +259,7 @@ func (r *Registry) barrierDone(ctx actor.Context, err error) {
 		return
 	}
 	r.awaitingBarrier = false
-	r.next(ctx)
+	r.proposeNextBatch(ctx)
 }
 
 // failAll replies "outcome unknown" to the queued and in-flight commits.
@@ -268,16 +268,16 @@ func (r *Registry) failAll(ctx actor.Context) {
 		r.inFlight.fail(ctx, journal.ErrUnknownOutcome)
 		r.inFlight = nil
 	}
-	for _, q := range r.queue {
-		if q.commit != nil {
-			respond(ctx, q, &command.Committed{ID: q.commit.ID, Err: journal.ErrUnknownOutcome})
+	for _, req := range r.queue {
+		if req.commit != nil {
+			respond(ctx, req, &command.Committed{ID: req.commit.ID, Err: journal.ErrUnknownOutcome})
 		}
 	}
 	r.queue = nil
 }
 
-func respond(ctx actor.Context, q request, m any) {
-	if q.sender != nil {
-		ctx.Send(q.sender, m)
+func respond(ctx actor.Context, req request, m any) {
+	if req.sender != nil {
+		ctx.Send(req.sender, m)
 	}
 }

@@ -13,21 +13,22 @@ const (
 	statusSpanName = "reports" // the commit contains only status updates
 )
 
-// recordSpan records the span of request i if it is a traced commit, and makes the reply continue its trace.
+// recordSpan records the tracing span of the batch's request i if it is a traced commit. tracing.Follow sets
+// the trace context of the messages sent next, so that the reply continues the request's trace.
 func (r *Registry) recordSpan(ctx actor.Context, b *batch, i int) {
-	q := b.requests[i]
-	tracing.Follow(ctx, q.trace)
-	if q.receivedAt.IsZero() {
+	req := b.requests[i]
+	tracing.Follow(ctx, req.trace)
+	if req.receivedAt.IsZero() {
 		return
 	}
-	own := b.spans[q.commit]
-	if !own.Traced() {
+	commitSpan := b.spans[req.commit]
+	if !commitSpan.Traced() {
 		return // a duplicate of an earlier commit
 	}
-	s := spanOf(q.commit, b.replies[i].(*command.Committed))
-	s.Context, s.Parent, s.Who, s.Begin, s.End = own, q.trace.Span, ctx.Self().Id, q.receivedAt, r.work.Now()
+	s := spanOf(req.commit, b.replies[i].(*command.Committed))
+	s.Context, s.Parent, s.Who, s.Begin, s.End = commitSpan, req.trace.Span, ctx.Self().Id, req.receivedAt, r.work.Now()
 	tracing.Of(ctx).Spans.Add(s)
-	tracing.Follow(ctx, own)
+	tracing.Follow(ctx, commitSpan)
 }
 
 // spanOf returns a span with the commit's written objects and its last error.

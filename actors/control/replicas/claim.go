@@ -16,7 +16,7 @@ import (
 // Claim returns the objects of resource that owner controls, and the changes that adopt or release objects
 // according to selector. It takes a snapshot so that a concurrent change cannot make an object both owned and
 // orphaned, or neither.
-func Claim[T api.Object](hub *journal.State, owner api.Object, selector labels.Selector, resource string) (mine []T, changes []command.Change) {
+func Claim[T api.Object](hub *journal.State, owner api.Object, selector labels.Selector, resource string) (controlled []T, changes []command.Change) {
 	records := slices.Concat(hub.Index(api.OwnedBy(owner.GetUID()), resource), orphans(hub, owner.GetNamespace(), selector, resource))
 	slices.SortFunc(records, func(a, b *journal.Record) int { return a.Key.Compare(b.Key) })
 	for _, record := range slices.Compact(records) {
@@ -30,7 +30,7 @@ func Claim[T api.Object](hub *journal.State, owner api.Object, selector labels.S
 		terminating := object.GetDeletionTimestamp() != nil || owner.GetDeletionTimestamp() != nil
 		switch {
 		case owned && selected:
-			mine = append(mine, object)
+			controlled = append(controlled, object)
 		case owned && !terminating: // a terminating owner keeps its dependents, so they are deleted with it
 			freed := object.DeepCopyObject().(T)
 			freed.SetOwnerReferences(slices.DeleteFunc(freed.GetOwnerReferences(), func(o metav1.OwnerReference) bool { return o.UID == owner.GetUID() }))
@@ -41,7 +41,7 @@ func Claim[T api.Object](hub *journal.State, owner api.Object, selector labels.S
 			changes = append(changes, command.Replace(object, adopted))
 		}
 	}
-	return mine, changes
+	return controlled, changes
 }
 
 // orphans returns objects without a controller. The result includes all that match selector, and possibly
@@ -61,8 +61,8 @@ func controllerRef(owner api.Object) *metav1.OwnerReference {
 // Concerned returns the owners of type resource that a dependent's change affects: its old and new controller
 // and, for a new or relabeled orphan, every owner that selects it.
 func Concerned(hub *journal.Hub, c journal.Changed, resource string, selector func(owner api.Object) *metav1.LabelSelector) (keys []api.Key) {
-	was, is := reconcile.Object(c.Old), reconcile.Object(c.New)
-	for _, object := range []api.Object{was, is} {
+	old, updated := reconcile.Object(c.Old), reconcile.Object(c.New)
+	for _, object := range []api.Object{old, updated} {
 		if object == nil || orphaned(object) {
 			continue
 		}
@@ -70,11 +70,11 @@ func Concerned(hub *journal.Hub, c journal.Changed, resource string, selector fu
 			keys = append(keys, key)
 		}
 	}
-	if !orphaned(is) || orphaned(was) && maps.Equal(was.GetLabels(), is.GetLabels()) {
+	if !orphaned(updated) || orphaned(old) && maps.Equal(old.GetLabels(), updated.GetLabels()) {
 		return keys
 	}
-	for _, owner := range hub.List(resource, is.GetNamespace()) {
-		if matches(selector(reconcile.Object(owner)), is.GetLabels()) {
+	for _, owner := range hub.List(resource, updated.GetNamespace()) {
+		if matches(selector(reconcile.Object(owner)), updated.GetLabels()) {
 			keys = append(keys, owner.Key)
 		}
 	}

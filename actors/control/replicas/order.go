@@ -61,13 +61,13 @@ func rejectionBackoff(pods []*corev1.Pod, now time.Time) time.Duration {
 	return max(0, backoff.Delay(refused, rejectionBackoffMin, rejectionBackoffMax)-now.Sub(last))
 }
 
-// victims orders pods from the least to the most useful, by Kubernetes' criteria: unscheduled, not
+// sortForDeletion orders pods from the least to the most useful, by Kubernetes' criteria: unscheduled, not
 // running, not ready, lower deletion cost, on a node with more related pods, ready for less time,
 // restarted more often, newer.
 //
 // Unlike Kubernetes, it counts only the related pods that are left on a node when a pod's turn
 // comes. Otherwise a large scale-down would empty the fullest node and leave the others untouched.
-func victims(pods, related []*corev1.Pod) []*corev1.Pod {
+func sortForDeletion(pods, related []*corev1.Pod) []*corev1.Pod {
 	remaining := map[string]int{}
 	for _, pod := range related {
 		remaining[pod.Spec.NodeName]++
@@ -87,10 +87,10 @@ var phaseOrder = map[corev1.PodPhase]int{corev1.PodPending: 0, corev1.PodUnknown
 // compareValue orders pods by their progress, then by their deletion cost.
 func compareValue(a, b *corev1.Pod) int {
 	return cmp.Or(
-		cmp.Compare(flag(a.Spec.NodeName != ""), flag(b.Spec.NodeName != "")),
+		cmp.Compare(boolToInt(a.Spec.NodeName != ""), boolToInt(b.Spec.NodeName != "")),
 		cmp.Compare(phaseOrder[a.Status.Phase], phaseOrder[b.Status.Phase]),
-		cmp.Compare(flag(ready(a) != nil), flag(ready(b) != nil)),
-		cmp.Compare(cost(a), cost(b)),
+		cmp.Compare(boolToInt(readyCondition(a) != nil), boolToInt(readyCondition(b) != nil)),
+		cmp.Compare(deletionCost(a), deletionCost(b)),
 	)
 }
 
@@ -104,15 +104,15 @@ func compareAge(a, b *corev1.Pod) int {
 	)
 }
 
-func flag(b bool) int {
+func boolToInt(b bool) int {
 	if b {
 		return 1
 	}
 	return 0
 }
 
-// ready returns the pod's Ready condition if it is true, or nil.
-func ready(pod *corev1.Pod) *corev1.PodCondition {
+// readyCondition returns the pod's Ready condition if it is true, or nil.
+func readyCondition(pod *corev1.Pod) *corev1.PodCondition {
 	for i, c := range pod.Status.Conditions {
 		if c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue {
 			return &pod.Status.Conditions[i]
@@ -122,13 +122,13 @@ func ready(pod *corev1.Pod) *corev1.PodCondition {
 }
 
 func readySince(pod *corev1.Pod) time.Time {
-	if c := ready(pod); c != nil {
+	if c := readyCondition(pod); c != nil {
 		return c.LastTransitionTime.Time
 	}
 	return time.Time{}
 }
 
-func cost(pod *corev1.Pod) int32 {
+func deletionCost(pod *corev1.Pod) int32 {
 	n, err := strconv.ParseInt(pod.Annotations[corev1.PodDeletionCost], 10, 32)
 	if err != nil {
 		return 0 // absent; the API rejects invalid values

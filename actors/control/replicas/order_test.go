@@ -47,7 +47,7 @@ func TestScaleDownKeepsPodsSpread(t *testing.T) {
 	for i, node := range "aaaaabbb" {
 		pods = append(pods, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint("web-", i)}, Spec: corev1.PodSpec{NodeName: string(node)}})
 	}
-	if kept := victims(pods, pods)[6:]; kept[0].Spec.NodeName == kept[1].Spec.NodeName {
+	if kept := sortForDeletion(pods, pods)[6:]; kept[0].Spec.NodeName == kept[1].Spec.NodeName {
 		t.Errorf("both remaining pods are on node %s, want one on each node", kept[0].Spec.NodeName)
 	}
 }

@@ -32,13 +32,13 @@ func (e *series) events(s *state, about api.Object, reason string, now time.Time
 	if now.Sub(e.last) > seriesTimeout {
 		e.individual = 0
 	}
-	own := min(len(e.pending), maxIndividual-e.individual)
-	for _, message := range e.pending[:own] {
+	uncombined := min(len(e.pending), maxIndividual-e.individual)
+	for _, message := range e.pending[:uncombined] {
 		changes = append(changes, command.Event(about, reconcile.Lookup(s.hub), s.kind.Component, "", corev1.EventTypeNormal, reason, message, now))
 	}
-	if rest := e.pending[own:]; len(rest) > 0 {
+	if rest := e.pending[uncombined:]; len(rest) > 0 {
 		changes = append(changes, command.Combined(about, reconcile.Lookup(s.hub), s.kind.Component, corev1.EventTypeNormal, reason, rest[len(rest)-1], int32(len(rest)), now))
 	}
-	*e = series{individual: e.individual + own, last: now}
+	*e = series{individual: e.individual + uncombined, last: now}
 	return changes
 }

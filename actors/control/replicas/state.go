@@ -72,46 +72,46 @@ type event struct{ kind, reason, message string }
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
-	// One state for the object and its pods: a later one may lack pods that were deleted because
-	// the object was frozen in between.
+	// Read the object and its pods from one snapshot. A later one may lack pods that were deleted because the
+	// workload was put to sleep (frozen) in between, and they must not be re-created.
 	hub := s.hub.Snapshot()
 	object := reconcile.Lookup(hub)(s.key)
 	rs := s.kind.View(object)
 	if rs == nil {
 		return reconcile.Decision{}
 	}
-	var d reconcile.Decision
+	var decision reconcile.Decision
 	if s.failure != nil && len(s.events) == 0 && now.Sub(s.reportedAt) >= reconcile.Reminder {
 		s.events = []event{{corev1.EventTypeWarning, s.failure.Reason, s.failure.Message}}
 	}
 	for _, n := range s.events {
 		s.reportedAt = now
-		d.Changes = append(d.Changes, command.Event(object, reconcile.Lookup(s.hub), s.kind.Component, "", n.kind, n.reason, n.message, now))
+		decision.Changes = append(decision.Changes, command.Event(object, reconcile.Lookup(s.hub), s.kind.Component, "", n.kind, n.reason, n.message, now))
 	}
 	s.events = nil
-	d.Changes = append(d.Changes, s.created.events(s, object, "SuccessfulCreate", now)...)
-	d.Changes = append(d.Changes, s.deleted.events(s, object, "SuccessfulDelete", now)...)
+	decision.Changes = append(decision.Changes, s.created.events(s, object, "SuccessfulCreate", now)...)
+	decision.Changes = append(decision.Changes, s.deleted.events(s, object, "SuccessfulDelete", now)...)
 	if sleep.Frozen(object) {
-		return d
+		return decision
 	}
-	mine, claims := Claim[*corev1.Pod](hub, object, Selector(rs.Spec.Selector), "pods")
-	mine = WithoutSurge(mine)
-	d.Changes = append(d.Changes, claims...)
-	if len(claims) == 0 && rs.DeletionTimestamp == nil && !s.backOff {
-		d.Changes = append(d.Changes, s.scale(object, rs, mine, now)...)
+	controlled, ownershipChanges := Claim[*corev1.Pod](hub, object, Selector(rs.Spec.Selector), "pods")
+	controlled = WithoutSurge(controlled)
+	decision.Changes = append(decision.Changes, ownershipChanges...)
+	if len(ownershipChanges) == 0 && rs.DeletionTimestamp == nil && !s.backOff {
+		decision.Changes = append(decision.Changes, s.scale(object, rs, controlled, now)...)
 	}
 	if s.backOff {
-		s.backOff, d.Again = false, retryAfter
+		s.backOff, decision.Again = false, retryAfter
 	}
-	status, soon := s.status(rs, mine, now)
+	status, nextAvailable := s.status(rs, controlled, now)
 	if updated := s.kind.Tell(object, status); !api.Same(updated, object) {
-		d.Changes = append(d.Changes, command.Change{Op: command.Status, Key: s.key, Object: updated, UID: rs.UID})
+		decision.Changes = append(decision.Changes, command.Change{Op: command.Status, Key: s.key, Object: updated, UID: rs.UID})
 	}
-	d.Again = cmp.Or(d.Again, soon)
-	if left := rejectionBackoff(mine, now); left > 0 && (d.Again == 0 || left < d.Again) {
-		d.Again = left
+	decision.Again = cmp.Or(decision.Again, nextAvailable)
+	if left := rejectionBackoff(controlled, now); left > 0 && (decision.Again == 0 || left < decision.Again) {
+		decision.Again = left
 	}
-	return d
+	return decision
 }
 
 // Answered implements [reconcile.Reviewer].
@@ -159,14 +159,14 @@ func (s *state) recordFailure(reason, message string) {
 }
 
 // scale creates missing pods or deletes surplus pods.
-func (s *state) scale(object api.Object, rs *appsv1.ReplicaSet, mine []*corev1.Pod, now time.Time) (changes []command.Change) {
-	active := active(mine)
+func (s *state) scale(object api.Object, rs *appsv1.ReplicaSet, controlled []*corev1.Pod, now time.Time) (changes []command.Change) {
+	active := active(controlled)
 	wanted := int(*rs.Spec.Replicas)
 	if len(active) == wanted {
 		s.failure = nil // the rejected change is no longer needed
 	}
-	missing := wanted - len(active) - terminatingAtMostOnce(mine)
-	if missing > 0 && (rejectionBackoff(mine, now) > 0 || reconcile.Closing(s.hub, rs.Namespace)) {
+	missing := wanted - len(active) - terminatingAtMostOnce(controlled)
+	if missing > 0 && (rejectionBackoff(controlled, now) > 0 || reconcile.Closing(s.hub, rs.Namespace)) {
 		return nil // backing off, or the namespace is terminating
 	}
 	if missing > 0 {
@@ -174,7 +174,7 @@ func (s *state) scale(object api.Object, rs *appsv1.ReplicaSet, mine []*corev1.P
 	}
 	if surplus := len(active) - wanted; surplus > 0 {
 		size := 0
-		for i, pod := range victims(active, s.related(rs, active))[:min(surplus, batchPods)] {
+		for i, pod := range sortForDeletion(active, s.related(rs, active))[:min(surplus, batchPods)] {
 			if size += pod.Size(); i > 0 && size > batchBytes {
 				break
 			}
@@ -209,13 +209,13 @@ func (s *state) related(rs *appsv1.ReplicaSet, own []*corev1.Pod) (pods []*corev
 }
 
 // status returns the desired status and the time until the next pod becomes available, or 0.
-func (s *state) status(rs *appsv1.ReplicaSet, mine []*corev1.Pod, now time.Time) (appsv1.ReplicaSetStatus, time.Duration) {
-	var soon time.Duration
+func (s *state) status(rs *appsv1.ReplicaSet, controlled []*corev1.Pod, now time.Time) (appsv1.ReplicaSetStatus, time.Duration) {
+	var nextAvailable time.Duration
 	s.readySince.Sweep()
 	status := appsv1.ReplicaSetStatus{ObservedGeneration: rs.Generation, TerminatingReplicas: new(int32)}
 	template := labels.SelectorFromSet(rs.Spec.Template.Labels)
-	settle := time.Duration(rs.Spec.MinReadySeconds) * time.Second
-	for _, pod := range mine {
+	minReady := time.Duration(rs.Spec.MinReadySeconds) * time.Second
+	for _, pod := range controlled {
 		if api.Ended(pod.Status.Phase) {
 			continue
 		}
@@ -227,17 +227,17 @@ func (s *state) status(rs *appsv1.ReplicaSet, mine []*corev1.Pod, now time.Time)
 		if template.Matches(labels.Set(pod.Labels)) {
 			status.FullyLabeledReplicas++
 		}
-		c := ready(pod)
+		c := readyCondition(pod)
 		if c == nil {
 			continue
 		}
 		status.ReadyReplicas++
-		if settle == 0 {
+		if minReady == 0 {
 			status.AvailableReplicas++
-		} else if rest := settle - s.readySince.Age(c.LastTransitionTime.Time, now); rest <= 0 {
+		} else if rest := minReady - s.readySince.Age(c.LastTransitionTime.Time, now); rest <= 0 {
 			status.AvailableReplicas++
-		} else if soon == 0 || rest < soon {
-			soon = rest
+		} else if nextAvailable == 0 || rest < nextAvailable {
+			nextAvailable = rest
 		}
 	}
 	for _, c := range rs.Status.Conditions {
@@ -253,5 +253,5 @@ func (s *state) status(rs *appsv1.ReplicaSet, mine []*corev1.Pod, now time.Time)
 		}
 		status.Conditions = append(status.Conditions, *s.failure)
 	}
-	return status, soon
+	return status, nextAvailable
 }

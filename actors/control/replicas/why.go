@@ -23,26 +23,26 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	if r := reconcile.Leaving(hub, object); r != nil {
 		return r
 	}
-	mine, _ := Claim[*corev1.Pod](hub, object, Selector(rs.Spec.Selector), "pods")
-	have, wanted := active(WithoutSurge(slices.Clone(mine))), int(*rs.Spec.Replicas)
-	ready, since, others := reconcile.Unready(have)
-	switch wait := rejectionBackoff(mine, now); {
-	case s.failure != nil && len(have) != wanted:
-		r := why.Stuck("ReplicaFailure", "has %d of %s: %s", len(have), why.Count(wanted, "pod"), s.failure.Message)
+	controlled, _ := Claim[*corev1.Pod](hub, object, Selector(rs.Spec.Selector), "pods")
+	activePods, wanted := active(WithoutSurge(slices.Clone(controlled))), int(*rs.Spec.Replicas)
+	ready, since, unreadyPods := reconcile.Unready(activePods)
+	switch wait := rejectionBackoff(controlled, now); {
+	case s.failure != nil && len(activePods) != wanted:
+		r := why.Stuck("ReplicaFailure", "has %d of %s: %s", len(activePods), why.Count(wanted, "pod"), s.failure.Message)
 		return why.Since(r, s.failure.LastTransitionTime.Time, time.Time{})
-	case len(have) < wanted && wait > 0:
-		r := why.Stuck("PodsRejected", "has %d of %s: nodes rejected the latest pods, and it is backing off before it creates more", len(have), why.Count(wanted, "pod"))
+	case len(activePods) < wanted && wait > 0:
+		r := why.Stuck("PodsRejected", "has %d of %s: nodes rejected the latest pods, and it is backing off before it creates more", len(activePods), why.Count(wanted, "pod"))
 		return why.Since(r, time.Time{}, now.Add(wait))
-	case len(have) != wanted:
-		return why.For(why.Waiting("Scaling", "has %d pods, desired %d", len(have), wanted), terminatingPods(mine)...)
+	case len(activePods) != wanted:
+		return why.For(why.Waiting("Scaling", "has %d pods, desired %d", len(activePods), wanted), terminatingPods(controlled)...)
 	case ready < wanted:
-		return why.For(why.Since(why.Waiting("PodsNotReady", "has %s: %s", why.Count(wanted, "pod"), reconcile.OfPods(ready, wanted)), since, time.Time{}), others...)
+		return why.For(why.Since(why.Waiting("PodsNotReady", "has %s: %s", why.Count(wanted, "pod"), reconcile.OfPods(ready, wanted)), since, time.Time{}), unreadyPods...)
 	}
-	if ends := terminatingPods(mine); len(ends) > 0 {
-		return why.For(why.Waiting("PodsTerminating", "has terminating pods"), ends...)
+	if terminating := terminatingPods(controlled); len(terminating) > 0 {
+		return why.For(why.Waiting("PodsTerminating", "has terminating pods"), terminating...)
 	}
-	if settle := time.Duration(rs.Spec.MinReadySeconds) * time.Second; wanted > 0 && now.Sub(since) < settle {
-		return why.Since(why.Waiting("MinReadySeconds", "has %s, which must stay ready for %s (minReadySeconds) to count as available", why.Count(wanted, "pod"), settle), since, since.Add(settle))
+	if minReady := time.Duration(rs.Spec.MinReadySeconds) * time.Second; wanted > 0 && now.Sub(since) < minReady {
+		return why.Since(why.Waiting("MinReadySeconds", "has %s, which must stay ready for %s (minReadySeconds) to count as available", why.Count(wanted, "pod"), minReady), since, since.Add(minReady))
 	}
 	if wanted == 0 {
 		return why.Done("is scaled to zero")
@@ -51,8 +51,8 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 }
 
 // terminatingPods returns references to the first few terminating pods.
-func terminatingPods(mine []*corev1.Pod) (some []*messages.Reason) {
-	for _, pod := range mine {
+func terminatingPods(controlled []*corev1.Pod) (some []*messages.Reason) {
+	for _, pod := range controlled {
 		if pod.DeletionTimestamp != nil && !api.Ended(pod.Status.Phase) && len(some) < reconcile.Named {
 			some = append(some, why.Object(api.KeyOf(pod)))
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-var kind = replicas.Kind{Resource: "replicasets.apps", Component: "replicaset-controller", View: view, Tell: tell}
+var kind = replicas.Kind{Resource: "replicasets.apps", Component: "replicaset-controller", View: asReplicaSet, Tell: withStatus}
 
 // New returns the Decider factory for the ReplicaSet with the given key.
 func New(hub *journal.Hub, key api.Key) func(mailbox.Work) reconcile.Decider {
@@ -23,12 +23,12 @@ func New(hub *journal.Hub, key api.Key) func(mailbox.Work) reconcile.Decider {
 // Route maps a pod change to the affected ReplicaSets.
 func Route(hub *journal.Hub) func(journal.Changed) []api.Key { return replicas.Route(kind, hub) }
 
-func view(o api.Object) *appsv1.ReplicaSet {
+func asReplicaSet(o api.Object) *appsv1.ReplicaSet {
 	rs, _ := o.(*appsv1.ReplicaSet)
 	return rs
 }
 
-func tell(o api.Object, status appsv1.ReplicaSetStatus) api.Object {
+func withStatus(o api.Object, status appsv1.ReplicaSetStatus) api.Object {
 	rs := *o.(*appsv1.ReplicaSet) // shallow copy: nested data is not modified
 	rs.Status = status
 	return &rs

@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-var kind = replicas.Kind{Resource: "replicationcontrollers", Component: "replication-controller", View: view, Tell: withStatus}
+var kind = replicas.Kind{Resource: "replicationcontrollers", Component: "replication-controller", View: asReplicaSet, Tell: withStatus}
 
 // New returns the Decider factory for the ReplicationController with the given key.
 func New(hub *journal.Hub, key api.Key) func(mailbox.Work) reconcile.Decider {
@@ -25,8 +25,8 @@ func New(hub *journal.Hub, key api.Key) func(mailbox.Work) reconcile.Decider {
 // Route maps a pod change to the affected ReplicationControllers.
 func Route(hub *journal.Hub) func(journal.Changed) []api.Key { return replicas.Route(kind, hub) }
 
-// view converts a ReplicationController to a ReplicaSet.
-func view(o api.Object) *appsv1.ReplicaSet {
+// asReplicaSet converts a ReplicationController to a ReplicaSet.
+func asReplicaSet(o api.Object) *appsv1.ReplicaSet {
 	rc, ok := o.(*corev1.ReplicationController)
 	if !ok {
 		return nil

@@ -40,29 +40,29 @@ type progress struct {
 }
 
 // detectFailure returns nil unless the current template's pods keep crashing or are overdue.
-func (s *state) detectFailure(next *step) *failure {
-	if next.paused {
+func (s *state) detectFailure(pass *reconcilePass) *failure {
+	if pass.paused {
 		return nil
 	}
-	for _, pod := range next.updated {
+	for _, pod := range pass.updatedPods {
 		for _, c := range containerStatuses(pod) {
-			if f := crash(pod, c); f != nil {
+			if f := detectCrashLoop(pod, c); f != nil {
 				return f
 			}
 		}
 	}
-	deadline, overdue := s.overdue(next)
+	deadline, overdue := s.overdue(pass)
 	if !overdue {
 		return nil
 	}
 	f := &failure{cause: fmt.Sprintf("the rollout made no progress for %s", deadline)}
-	for _, pod := range next.updated {
+	for _, pod := range pass.updatedPods {
 		if !isReady(pod) {
-			f.blame(pod)
+			f.addPodCause(pod)
 			return f
 		}
 	}
-	if d, ok := next.Object.(*appsv1.Deployment); ok {
+	if d, ok := pass.Object.(*appsv1.Deployment); ok {
 		for _, c := range d.Status.Conditions {
 			if c.Type == appsv1.DeploymentReplicaFailure {
 				f.cause += ": " + shortDetail(c.Message)
@@ -72,8 +72,8 @@ func (s *state) detectFailure(next *step) *failure {
 	return f
 }
 
-// crash returns a failure if a container is not ready and has exited maxExits times.
-func crash(pod *corev1.Pod, c corev1.ContainerStatus) *failure {
+// detectCrashLoop returns a failure if a container is not ready and has exited maxExits times.
+func detectCrashLoop(pod *corev1.Pod, c corev1.ContainerStatus) *failure {
 	exit := c.State.Terminated
 	if exit == nil {
 		exit = c.LastTerminationState.Terminated
@@ -95,25 +95,25 @@ func crash(pod *corev1.Pod, c corev1.ContainerStatus) *failure {
 }
 
 // overdue returns the workload's progress deadline, and whether it has passed.
-func (s *state) overdue(next *step) (time.Duration, bool) {
-	if d, ok := next.Object.(*appsv1.Deployment); ok {
+func (s *state) overdue(pass *reconcilePass) (time.Duration, bool) {
+	if d, ok := pass.Object.(*appsv1.Deployment); ok {
 		c := timedOut(d)
-		if c == nil || d.Spec.ProgressDeadlineSeconds == nil || !c.LastUpdateTime.After(next.record.Since) { // left by an earlier template
+		if c == nil || d.Spec.ProgressDeadlineSeconds == nil || !c.LastUpdateTime.After(pass.record.Since) { // left by an earlier template
 			return 0, false
 		}
 		return time.Duration(*d.Spec.ProgressDeadlineSeconds) * time.Second, true
 	}
-	ready := countReady(next.updated)
-	asleep := next.GetAnnotations()[sleep.SinceAnnotation] != ""
-	if next.staged || asleep || next.desired == 0 || next.complete() {
+	ready := countReady(pass.updatedPods)
+	asleep := pass.GetAnnotations()[sleep.SinceAnnotation] != ""
+	if pass.heldByStrategy || asleep || pass.desired == 0 || pass.complete() {
 		s.progress = progress{}
 		return 0, false
 	}
 	if s.progress.since.IsZero() || ready > s.progress.ready {
-		s.progress = progress{ready, next.now}
+		s.progress = progress{ready, pass.now}
 	}
-	deadline := rollouts.Deadline(next.Object)
-	return deadline, !next.wakeAt(s.progress.since.Add(deadline))
+	deadline := rollouts.Deadline(pass.Object)
+	return deadline, !pass.requeueIfBefore(s.progress.since.Add(deadline))
 }
 
 func timedOut(d *appsv1.Deployment) *appsv1.DeploymentCondition {
@@ -125,8 +125,8 @@ func timedOut(d *appsv1.Deployment) *appsv1.DeploymentCondition {
 	return nil
 }
 
-// blame adds to f why pod is not ready.
-func (f *failure) blame(pod *corev1.Pod) {
+// addPodCause adds to f why pod is not ready.
+func (f *failure) addPodCause(pod *corev1.Pod) {
 	f.pod = api.KeyOf(pod)
 	for _, c := range pod.Status.Conditions {
 		if c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {

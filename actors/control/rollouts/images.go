@@ -13,6 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
+// Restoring the last good pod template does not help if its image tag now refers to a broken image. This
+// file records which images the good template ran, and pins moved tags to them in a rollback. The catalog
+// lists the cluster images, which were pushed to the cluster itself instead of a registry.
+
 // imageIDs maps image references, as a pod has them, to the imageID in the container's status.
 // That is REPOSITORY@DIGEST for an image from a registry, and the image's ID for any other.
 type imageIDs map[string]string
@@ -41,13 +45,13 @@ func containersOf(spec *corev1.PodSpec) (all []*corev1.Container) {
 	return all
 }
 
-// refreshGoodImages follows the pods of the good template to newer images under the same tags.
-// Those images have the same probation as a template.
-func (s *step) refreshGoodImages() {
+// refreshGoodImages updates the record when the good template's pods run newer images under the same tags.
+// Like a new template, those images must first stay ready for the probation period.
+func (s *reconcilePass) refreshGoodImages() {
 	if !s.complete() {
 		return
 	}
-	if images := imagesRunBy(s.pods...); !maps.Equal(images, s.record.GoodImages) && !s.wakeAt(s.lastReady().Add(probation)) {
+	if images := imagesRunBy(s.pods...); !maps.Equal(images, s.record.GoodImages) && !s.requeueIfBefore(s.lastReady().Add(probation)) {
 		s.record.GoodImages = images
 	}
 }
@@ -55,18 +59,18 @@ func (s *step) refreshGoodImages() {
 // pinMovedTags adds the digest that ran to each tag of the good template that now refers to another
 // image. It leaves the other tags alone, so that the remaining good pods need no replacement.
 // It returns the value of rollback.Images.
-func (s *step) pinMovedTags() string {
+func (s *reconcilePass) pinMovedTags() string {
 	catalog, _ := new(imageindex.Index).Read(s.hub) // pushes report an invalid one
-	r := s.record
-	r.Good = r.Good.DeepCopy()
+	rec := s.record
+	rec.Good = rec.Good.DeepCopy()
 	var notes []string
-	for _, c := range containersOf(&r.Good.Spec) {
-		tag, ran := c.Image, r.GoodImages[c.Image]
-		if ran == "" || strings.Contains(tag, "@") || !s.tagMoved(catalog, tag, ran) {
+	for _, c := range containersOf(&rec.Good.Spec) {
+		tag, goodID := c.Image, rec.GoodImages[c.Image]
+		if goodID == "" || strings.Contains(tag, "@") || !s.tagMoved(catalog, tag, goodID) {
 			continue
 		}
-		if pinned := pin(catalog, tag, ran); pinned != "" {
-			c.Image, r.GoodImages[pinned] = pinned, ran
+		if pinned := pinnedReference(catalog, tag, goodID); pinned != "" {
+			c.Image, rec.GoodImages[pinned] = pinned, goodID
 			notes = append(notes, fmt.Sprintf("; the tag %s has moved, so the template is pinned to the digest that ran and ignores later pushes", tag))
 		} else {
 			notes = append(notes, fmt.Sprintf("; the tag %s has moved and the image that ran cannot be restored, so new pods may fail until you push a working image", tag))
@@ -75,20 +79,20 @@ func (s *step) pinMovedTags() string {
 	return strings.Join(slices.Compact(notes), "")
 }
 
-// tagMoved reports whether tag is known to refer to another image than ran.
-func (s *step) tagMoved(catalog imagecatalog.Catalog, tag, ran string) bool {
+// tagMoved reports whether tag is known to refer to another image than goodID.
+func (s *reconcilePass) tagMoved(catalog imagecatalog.Catalog, tag, goodID string) bool {
 	if listed := entriesFor(catalog, tag); len(listed) > 0 {
-		return !slices.ContainsFunc(listed, func(e imagecatalog.Entry) bool { return e.ID.String() == ran })
+		return !slices.ContainsFunc(listed, func(e imagecatalog.Entry) bool { return e.ID.String() == goodID })
 	}
-	return slices.ContainsFunc(s.updated, func(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(s.updatedPods, func(pod *corev1.Pod) bool {
 		id := imagesRunBy(pod)[tag]
-		return id != "" && id != ran
+		return id != "" && id != goodID
 	})
 }
 
-// pin returns tag with the digest of the image ran, or "" if nodes could not get that image.
-func pin(catalog imagecatalog.Catalog, tag, ran string) string {
-	if _, d, pulled := strings.Cut(ran, "@"); pulled {
+// pinnedReference returns tag with the digest of the image goodID, or "" if nodes could not get that image.
+func pinnedReference(catalog imagecatalog.Catalog, tag, goodID string) string {
+	if _, d, pulled := strings.Cut(goodID, "@"); pulled {
 		if _, err := container.ImageName(tag + "@" + d); err != nil { // a node wrote d
 			return ""
 		}
@@ -98,7 +102,7 @@ func pin(catalog imagecatalog.Catalog, tag, ran string) string {
 		return ""
 	}
 	for _, e := range catalog.Images {
-		if pinned := tag + "@" + e.Manifest.String(); e.ID.String() == ran && len(entriesFor(catalog, pinned)) > 0 {
+		if pinned := tag + "@" + e.Manifest.String(); e.ID.String() == goodID && len(entriesFor(catalog, pinned)) > 0 {
 			return pinned
 		}
 	}

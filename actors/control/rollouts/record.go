@@ -42,7 +42,7 @@ type rollbackState struct {
 	Template string    `json:"template,omitempty"` // digest of the pod template when it was last seen
 	Since    time.Time `json:"since,omitzero"`     // when Template replaced another one
 
-	Good *corev1.PodTemplateSpec `json:"good,omitempty"`
+	Good *corev1.PodTemplateSpec `json:"good,omitempty"` // the last template known to work, which a rollback restores
 	// Candidate has rolled out completely, at CandidateSince, but its pods may still crash.
 	Candidate      *corev1.PodTemplateSpec `json:"candidate,omitempty"`
 	CandidateSince time.Time               `json:"candidateSince,omitzero"`

@@ -18,6 +18,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
+// This file restarts a workload's pods when one of its sources, the ConfigMaps and Secrets that the pods
+// use, changes. Like "kubectl rollout restart", it sets an annotation in the pod template.
+
 const (
 	// batchDelay lets the changes of one "apply" or Helm upgrade cause a single rollout.
 	batchDelay = 2 * time.Second
@@ -51,54 +54,54 @@ func watchedSources(o api.Object) []api.Key {
 }
 
 // watchConfig changes the pod template after the content of a source has changed.
-func (s *state) watchConfig(next *step) {
-	sources, changed := s.compareSources(next)
+func (s *state) watchConfig(pass *reconcilePass) {
+	sources, changed := s.compareSources(pass)
 	if len(changed) == 0 {
-		next.record.Sources, s.change = sources, nil
+		pass.record.Sources, s.pendingChange = sources, nil
 		return
 	}
-	if s.change == nil {
-		s.change = &configChange{since: next.now}
+	if s.pendingChange == nil {
+		s.pendingChange = &configChange{since: pass.now}
 	}
-	c := s.change
+	c := s.pendingChange
 	if !maps.Equal(c.sources, sources) {
-		c.sources, c.seen, c.template = sources, next.now, next.digest
+		c.sources, c.seen, c.template = sources, pass.now, pass.templateDigest
 	}
 	marker := strings.Join(changed, ", ")
 	switch {
-	case next.template.Annotations[rollouts.ConfigChangeAnnotation] == marker:
-		next.record.Sources = sources
-		next.event(corev1.EventTypeNormal, "ConfigChanged", "Restarting pods after a change of "+marker)
-	case next.wakeAt(c.since.Add(batchDelay)):
-	case next.replacedSince(c):
-		next.record.Sources = sources
+	case pass.template.Annotations[rollouts.ConfigChangeAnnotation] == marker: // the restart has been triggered
+		pass.record.Sources = sources
+		pass.event(corev1.EventTypeNormal, "ConfigChanged", "Restarting pods after a change of "+marker)
+	case pass.requeueIfBefore(c.since.Add(batchDelay)): // wait for further changes
+	case pass.replacedSince(c):
+		pass.record.Sources = sources
 	default:
-		template := next.template.DeepCopy()
+		template := pass.template.DeepCopy()
 		metav1.SetMetaDataAnnotation(&template.ObjectMeta, rollouts.ConfigChangeAnnotation, marker)
-		next.writes = append(next.writes, command.Replace(next.Object, next.withTemplate(template)))
+		pass.writes = append(pass.writes, command.Replace(pass.Object, pass.withTemplate(template)))
 	}
 }
 
 // replacedSince reports whether a template change that followed c replaces all pods anyway.
 func (w *workload) replacedSince(c *configChange) bool {
-	return w.digest != c.template && w.observed && !slices.ContainsFunc(w.updated, func(pod *corev1.Pod) bool {
+	return w.templateDigest != c.template && w.generationObserved && !slices.ContainsFunc(w.updatedPods, func(pod *corev1.Pod) bool {
 		return pod.CreationTimestamp.Time.Before(c.seen.Truncate(time.Second))
 	})
 }
 
 // compareSources returns the current digests, and "kind/name@resourceVersion" for each source
 // that differs from the record. A deleted source keeps its digest: new pods could not start without it.
-func (s *state) compareSources(next *step) (sources map[string]string, changed []string) {
+func (s *state) compareSources(pass *reconcilePass) (sources map[string]string, changed []string) {
 	sources = map[string]string{}
 	cached := s.digests
 	s.digests = map[api.Key]sourceDigest{}
-	for _, key := range watchedSources(next.Object) {
+	for _, key := range watchedSources(pass.Object) {
 		name := strings.TrimSuffix(key.Resource, "s") + "/" + key.Name
-		was, known := next.record.Sources[name]
-		stored, exists := next.hub.Get(key)
+		recorded, known := pass.record.Sources[name]
+		stored, exists := pass.hub.Get(key)
 		switch {
 		case !exists && known:
-			sources[name] = was
+			sources[name] = recorded
 		case !exists:
 			sources[name] = absent
 		default:
@@ -107,7 +110,7 @@ func (s *state) compareSources(next *step) (sources map[string]string, changed [
 				d = sourceDigest{stored.Seq, digestContent(stored)}
 			}
 			s.digests[key], sources[name] = d, d.digest
-			if known && was != d.digest && (was != absent || next.startedBefore(reconcile.Object(stored))) {
+			if known && recorded != d.digest && (recorded != absent || pass.startedBefore(reconcile.Object(stored))) {
 				changed = append(changed, fmt.Sprintf("%s@%d", name, stored.Seq))
 			}
 		}

@@ -17,6 +17,10 @@ import (
 	"github.com/troupe-sh/troupe/api/rollouts"
 )
 
+// Automatic rollback keeps its state in the workload's record. A pod template that has rolled out completely
+// is the Candidate, and becomes Good after its probation. When a later template fails, the decision to
+// restore Good is first stored in Last, and then carried out by finishRollback.
+
 const (
 	// probation is how long the pods of a complete rollout must run without a restart. A pod
 	// without a readiness probe is ready as soon as it starts, even if it crashes a moment later.
@@ -33,48 +37,48 @@ const (
 type output struct{ template, text string }
 
 // guardRollout tracks the last good template, and restores it when the current one fails.
-func (s *state) guardRollout(next *step) {
-	r := next.record
-	if next.finishRollback(); len(next.writes) > 0 {
+func (s *state) guardRollout(pass *reconcilePass) {
+	rec := pass.record
+	if pass.finishRollback(); len(pass.writes) > 0 {
 		return
 	}
-	if r.Template != next.digest {
-		if r.Template != "" {
-			r.Since = next.now.Truncate(time.Second)
+	if rec.Template != pass.templateDigest {
+		if rec.Template != "" {
+			rec.Since = pass.now.Truncate(time.Second)
 		}
-		if r.Candidate != nil {
-			r.promote(r.Candidate, r.CandidateImages)
+		if rec.Candidate != nil {
+			rec.promote(rec.Candidate, rec.CandidateImages)
 		}
-		r.Template, r.Skipped = next.digest, false
-		s.progress, s.output = progress{}, nil
+		rec.Template, rec.Skipped = pass.templateDigest, false
+		s.progress, s.failedOutput = progress{}, nil
 	}
-	if !next.observed {
+	if !pass.generationObserved {
 		return
 	}
-	if r.Good == nil { // the annotation was added together with a new template
-		r.Good, r.GoodImages = next.servingTemplate()
+	if rec.Good == nil { // the annotation was added together with a new template
+		rec.Good, rec.GoodImages = pass.servingTemplate()
 	}
-	if r.Good != nil && digest(r.Good) == next.digest {
-		next.refreshGoodImages()
+	if rec.Good != nil && digest(rec.Good) == pass.templateDigest {
+		pass.refreshGoodImages()
 		return
 	}
-	if next.proveTemplate() || r.Skipped {
+	if pass.promoteAfterProbation() || rec.Skipped {
 		return
 	}
-	failure := s.detectFailure(next)
+	failure := s.detectFailure(pass)
 	switch {
 	case failure == nil:
-	case r.Good == nil:
-		r.Skipped = true
-		next.event(corev1.EventTypeWarning, "RollbackSkipped", "Not rolling back, because no earlier pod template is known to work: "+failure.cause)
-	case slices.Contains(r.Failed, next.digest):
-		r.Skipped = true
-		next.event(corev1.EventTypeWarning, "RollbackSkipped", "Not rolling back, because this pod template was already rolled back once: "+failure.cause)
-	case s.readOutput(next, failure):
-		r.Failed = append(r.Failed[max(len(r.Failed)+1-maxFailed, 0):], next.digest)
-		r.dropCandidate()
-		r.Last = &rollback{Time: next.now.Truncate(time.Second), Template: next.digest, Revision: next.revision, Cause: failure.cause, Output: s.output.text}
-		r.Last.Images = next.pinMovedTags()
+	case rec.Good == nil:
+		rec.Skipped = true
+		pass.event(corev1.EventTypeWarning, "RollbackSkipped", "Not rolling back, because no earlier pod template is known to work: "+failure.cause)
+	case slices.Contains(rec.Failed, pass.templateDigest):
+		rec.Skipped = true
+		pass.event(corev1.EventTypeWarning, "RollbackSkipped", "Not rolling back, because this pod template was already rolled back once: "+failure.cause)
+	case s.readOutput(pass, failure): // false until the logs have been fetched
+		rec.Failed = append(rec.Failed[max(len(rec.Failed)+1-maxFailed, 0):], pass.templateDigest)
+		rec.dropCandidate()
+		rec.Last = &rollback{Time: pass.now.Truncate(time.Second), Template: pass.templateDigest, Revision: pass.revision, Cause: failure.cause, Output: s.failedOutput.text}
+		rec.Last.Images = pass.pinMovedTags()
 	}
 }
 
@@ -87,58 +91,58 @@ func (r *record) dropCandidate() {
 	r.Candidate, r.CandidateImages, r.CandidateSince = nil, nil, time.Time{}
 }
 
-// proveTemplate makes the current template the good one after its probation, and reports whether it did.
-func (s *step) proveTemplate() bool {
-	r := s.record
-	restarted := slices.ContainsFunc(s.updated, func(pod *corev1.Pod) bool {
+// promoteAfterProbation makes the current template the good one after its probation, and reports whether it did.
+func (s *reconcilePass) promoteAfterProbation() bool {
+	rec := s.record
+	restarted := slices.ContainsFunc(s.updatedPods, func(pod *corev1.Pod) bool {
 		return slices.ContainsFunc(containerStatuses(pod), func(c corev1.ContainerStatus) bool { return c.RestartCount > 0 })
 	})
 	switch {
 	case restarted:
-		r.dropCandidate()
-	case r.Candidate == nil && s.complete():
-		r.Candidate, r.CandidateImages, r.CandidateSince = s.template, imagesRunBy(s.pods...), s.now.Truncate(time.Second)
+		rec.dropCandidate()
+	case rec.Candidate == nil && s.complete():
+		rec.Candidate, rec.CandidateImages, rec.CandidateSince = s.template, imagesRunBy(s.pods...), s.now.Truncate(time.Second)
 	}
-	since, images := r.CandidateSince, r.CandidateImages
-	if r.Candidate == nil { // after a restart, the probation counts from when the last pod became ready
+	since, images := rec.CandidateSince, rec.CandidateImages
+	if rec.Candidate == nil { // after a restart, the probation counts from when the last pod became ready
 		if !s.complete() {
 			return false
 		}
 		since, images = s.lastReady(), imagesRunBy(s.pods...)
 	}
-	if s.wakeAt(since.Add(probation)) {
+	if s.requeueIfBefore(since.Add(probation)) {
 		return false
 	}
-	r.promote(s.template, images)
+	rec.promote(s.template, images)
 	return true
 }
 
 // readOutput fetches the failed container's last lines into s.output, and reports whether that is done.
-func (s *state) readOutput(next *step, f *failure) bool {
-	template := next.digest
-	if s.output != nil && s.output.template == template {
+func (s *state) readOutput(pass *reconcilePass, f *failure) bool {
+	template := pass.templateDigest
+	if s.failedOutput != nil && s.failedOutput.template == template {
 		return true
 	}
 	if s.logs == nil || f.container == "" {
-		s.output = &output{template: template}
+		s.failedOutput = &output{template: template}
 		return true
 	}
 	logs := s.logs
-	next.task = &reconcile.Task{
+	pass.task = &reconcile.Task{
 		Name: "read the output of template " + template,
 		Do:   func(ctx context.Context) (any, error) { return logs(ctx, f.pod, f.container, f.previous) },
 		Done: func(result any, _ error) { // an unreachable node must not prevent the rollback
 			text, _ := result.(string)
 			text = strings.ReplaceAll(strings.TrimSpace(text), "\n", " | ") // tables cut an event at its first line break
-			s.output = &output{template, strings.ToValidUTF8(text[max(len(text)-maxOutput, 0):], "")}
+			s.failedOutput = &output{template, strings.ToValidUTF8(text[max(len(text)-maxOutput, 0):], "")}
 		},
 	}
 	return false
 }
 
 // finishRollback carries out the recorded rollback, and forgets it once the workload has moved on.
-func (s *step) finishRollback() {
-	r, last := s.record, s.record.Last
+func (s *reconcilePass) finishRollback() {
+	rec, last := s.record, s.record.Last
 	if last == nil {
 		return
 	}
@@ -148,10 +152,10 @@ func (s *step) finishRollback() {
 	case !last.Applied && applied:
 		last.Applied = true
 		s.event(corev1.EventTypeWarning, "RolledBack", "Restored the last good pod template because "+last.Cause+last.Images+phrase.LastOutput(last.Output).String())
-	case !last.Applied && s.digest == last.Template && r.Good != nil:
+	case !last.Applied && s.templateDigest == last.Template && rec.Good != nil:
 		s.writes = append(s.writes, s.restore())
-	case !applied || s.digest != digest(r.Good):
-		r.Last = nil
+	case !applied || s.templateDigest != digest(rec.Good): // a user has removed the annotation or changed the template
+		rec.Last = nil
 	default:
 		s.deleteFailedPods()
 	}
@@ -159,7 +163,7 @@ func (s *step) finishRollback() {
 
 // restore returns the next write of a rollback. A Deployment is first marked as failed, which is
 // what makes a running "kubectl rollout status" exit with an error.
-func (s *step) restore() command.Change {
+func (s *reconcilePass) restore() command.Change {
 	last := s.record.Last
 	if d, ok := s.Object.(*appsv1.Deployment); ok && timedOut(d) == nil && s.now.Sub(last.Time) < markWindow {
 		failed, now := d.DeepCopy(), metav1.NewTime(s.now.Truncate(time.Second))
@@ -177,9 +181,9 @@ func (s *step) restore() command.Change {
 
 // deleteFailedPods deletes the failed template's pods that are not ready. The StatefulSet
 // controller would wait for them to become ready, and the OnDelete strategy never replaces them.
-func (s *step) deleteFailedPods() {
+func (s *reconcilePass) deleteFailedPods() {
 	last := s.record.Last
-	if api.KeyOf(s.Object).Resource == deployments || !s.observed || s.revision == last.Revision {
+	if api.KeyOf(s.Object).Resource == deployments || !s.generationObserved || s.revision == last.Revision {
 		return
 	}
 	for _, pod := range s.pods {

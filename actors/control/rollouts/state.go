@@ -17,45 +17,46 @@ import (
 
 const component = "rollout-controller"
 
-// state decides for one workload. Everything that must survive a change of leader is in its record.
+// state is the in-memory state of the actor that rolls back and restarts one workload. Everything that must
+// survive a change of leader is in its record, which is stored in a Secret.
 type state struct {
 	hub  *journal.Hub
 	logs Logs
 	key  api.Key
 
-	progress progress
-	output   *output
-	change   *configChange
-	digests  map[api.Key]sourceDigest
+	progress      progress
+	failedOutput  *output
+	pendingChange *configChange
+	digests       map[api.Key]sourceDigest
 }
 
 func newState(hub *journal.Hub, logs Logs, key api.Key) func(mailbox.Work) reconcile.Decider {
 	return func(mailbox.Work) reconcile.Decider { return &state{hub: hub, logs: logs, key: key} }
 }
 
-// step collects the outcome of one decision.
-type step struct {
+// reconcilePass holds the inputs of one reconcile, and collects its outcome.
+type reconcilePass struct {
 	*workload
 	hub    *journal.State
 	record *record // modified in place
 	now    time.Time
 
-	events []command.Change // written with the record
-	writes []command.Change // written only once the record is stored
-	task   *reconcile.Task
-	again  time.Duration
+	events       []command.Change // written with the record
+	writes       []command.Change // written only once the record is stored
+	task         *reconcile.Task
+	requeueAfter time.Duration
 }
 
-// wakeAt schedules another decision at t, and reports whether t is still ahead.
-func (s *step) wakeAt(t time.Time) bool {
+// requeueIfBefore schedules another decision at t, and reports whether t is still ahead.
+func (s *reconcilePass) requeueIfBefore(t time.Time) bool {
 	rest := t.Sub(s.now)
-	if rest > 0 && (s.again == 0 || rest < s.again) {
-		s.again = rest
+	if rest > 0 && (s.requeueAfter == 0 || rest < s.requeueAfter) {
+		s.requeueAfter = rest
 	}
 	return rest > 0
 }
 
-func (s *step) event(kind, reason, message string) {
+func (s *reconcilePass) event(kind, reason, message string) {
 	s.events = append(s.events, command.Event(s.Object, reconcile.Lookup(s.hub), component, "", kind, reason, message, s.now))
 }
 
@@ -65,38 +66,38 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	hub := s.hub.Snapshot()
 	stored, _ := hub.Get(s.key)
 	secret, _ := hub.Get(recordKey(s.key))
-	o, r := reconcile.Object(stored), recordIn(secret)
-	hasRollback := r != nil && r.Last != nil
-	if o != nil && !hasRollback && o.GetAnnotations()[rollouts.RolledBackAnnotation] != "" {
-		cleared := o.DeepCopyObject().(api.Object)
+	object, rec := reconcile.Object(stored), recordIn(secret)
+	hasRollback := rec != nil && rec.Last != nil
+	if object != nil && !hasRollback && object.GetAnnotations()[rollouts.RolledBackAnnotation] != "" {
+		cleared := object.DeepCopyObject().(api.Object)
 		delete(cleared.GetAnnotations(), rollouts.RolledBackAnnotation)
-		return reconcile.Decision{Changes: []command.Change{command.Replace(o, cleared)}}
+		return reconcile.Decision{Changes: []command.Change{command.Replace(object, cleared)}}
 	}
-	workloadGone := r != nil && (o == nil || o.GetUID() != r.UID)
+	workloadGone := rec != nil && (object == nil || object.GetUID() != rec.UID)
 	switch {
-	case r == nil && !optedIn(stored):
+	case rec == nil && !optedIn(stored):
 		return reconcile.Decision{}
-	case workloadGone, r != nil && !optedIn(stored) && !hasRollback:
+	case workloadGone, rec != nil && !optedIn(stored) && !hasRollback:
 		*s = state{hub: s.hub, logs: s.logs, key: s.key}
 		return reconcile.Decision{Changes: []command.Change{{Op: command.Delete, Key: secret.Key, Version: secret.Seq}}}
-	case o.GetDeletionTimestamp() != nil:
+	case object.GetDeletionTimestamp() != nil:
 		return reconcile.Decision{}
-	case r == nil:
-		r = &record{Workload: s.key, UID: o.GetUID()}
+	case rec == nil:
+		rec = &record{Workload: s.key, UID: object.GetUID()}
 	}
-	next := &step{workload: newWorkload(hub, o), hub: hub, record: r, now: now}
-	if rollouts.Enabled(o, rollouts.RollbackAnnotation) {
-		s.guardRollout(next)
+	pass := &reconcilePass{workload: newWorkload(hub, object), hub: hub, record: rec, now: now}
+	if rollouts.Enabled(object, rollouts.RollbackAnnotation) {
+		s.guardRollout(pass)
 	} else {
-		r.rollbackState = rollbackState{}
+		rec.rollbackState = rollbackState{}
 	}
-	if len(next.writes) == 0 {
-		s.watchConfig(next)
+	if len(pass.writes) == 0 {
+		s.watchConfig(pass)
 	}
-	if save := r.save(secret); len(save) > 0 {
-		return reconcile.Decision{Changes: append(save, next.events...)}
+	if save := rec.save(secret); len(save) > 0 {
+		return reconcile.Decision{Changes: append(save, pass.events...)}
 	}
-	return reconcile.Decision{Changes: next.writes, Task: next.task, Again: next.again}
+	return reconcile.Decision{Changes: pass.writes, Task: pass.task, Again: pass.requeueAfter}
 }
 
 // Explain implements [reconcile.Explainer].

@@ -31,16 +31,16 @@ var workloadResources = []string{deployments, statefulSets, daemonSets}
 // workload is a snapshot of a Deployment, StatefulSet or DaemonSet and its pods.
 type workload struct {
 	api.Object
-	template *corev1.PodTemplateSpec
-	digest   string // of template
+	template       *corev1.PodTemplateSpec
+	templateDigest string // of template
 
-	observed           bool // its controller has seen this generation
+	generationObserved bool // its controller has seen this generation
 	paused             bool
-	staged             bool // a partition or the OnDelete strategy holds the rollout back on purpose
+	heldByStrategy     bool // a partition or the OnDelete strategy holds the rollout back on purpose
 	desired, available int
 
-	pods    []*corev1.Pod // without terminating and finished pods
-	updated []*corev1.Pod // the pods that have the current template
+	pods        []*corev1.Pod // without terminating and finished pods
+	updatedPods []*corev1.Pod // the pods that have the current template
 
 	revisionLabel string // the pod label that names a revision
 	revision      string // the current template's value of revisionLabel; empty before its controller has created one
@@ -50,16 +50,16 @@ type workload struct {
 
 func newWorkload(hub *journal.State, o api.Object) *workload {
 	w := &workload{Object: o, template: rollouts.TemplateOf(o), revisionLabel: appsv1.ControllerRevisionHashLabelKey, templates: map[string]func() *corev1.PodTemplateSpec{}}
-	w.digest = digest(w.template)
+	w.templateDigest = digest(w.template)
 	switch o := o.(type) {
 	case *appsv1.Deployment:
-		w.observed, w.paused = o.Status.ObservedGeneration >= o.Generation, o.Spec.Paused
+		w.generationObserved, w.paused = o.Status.ObservedGeneration >= o.Generation, o.Spec.Paused
 		w.desired, w.available = int(*o.Spec.Replicas), int(o.Status.AvailableReplicas)
 		w.addReplicaSets(hub)
 	case *appsv1.StatefulSet:
 		strategy := o.Spec.UpdateStrategy
-		w.observed = o.Status.ObservedGeneration >= o.Generation
-		w.staged = strategy.Type == appsv1.OnDeleteStatefulSetStrategyType ||
+		w.generationObserved = o.Status.ObservedGeneration >= o.Generation
+		w.heldByStrategy = strategy.Type == appsv1.OnDeleteStatefulSetStrategyType ||
 			strategy.RollingUpdate != nil && strategy.RollingUpdate.Partition != nil && *strategy.RollingUpdate.Partition > 0
 		w.desired, w.available = int(*o.Spec.Replicas), int(o.Status.AvailableReplicas)
 		w.revision = o.Status.UpdateRevision
@@ -68,8 +68,8 @@ func newWorkload(hub *journal.State, o api.Object) *workload {
 		}
 		w.addPods(hub, o)
 	case *appsv1.DaemonSet:
-		w.observed = o.Status.ObservedGeneration >= o.Generation
-		w.staged = o.Spec.UpdateStrategy.Type == appsv1.OnDeleteDaemonSetStrategyType
+		w.generationObserved = o.Status.ObservedGeneration >= o.Generation
+		w.heldByStrategy = o.Spec.UpdateStrategy.Type == appsv1.OnDeleteDaemonSetStrategyType
 		w.desired, w.available = int(o.Status.DesiredNumberScheduled), int(o.Status.NumberAvailable)
 		var newest int64
 		for _, r := range owned[*appsv1.ControllerRevision](hub, o, revisions) {
@@ -82,7 +82,7 @@ func newWorkload(hub *journal.State, o api.Object) *workload {
 	}
 	for _, pod := range w.pods {
 		if w.revision != "" && pod.Labels[w.revisionLabel] == w.revision {
-			w.updated = append(w.updated, pod)
+			w.updatedPods = append(w.updatedPods, pod)
 		}
 	}
 	return w
@@ -100,7 +100,7 @@ func (w *workload) addReplicaSets(hub *journal.State) {
 		revision := template.Labels[w.revisionLabel]
 		delete(template.Labels, w.revisionLabel)
 		w.templates[revision] = func() *corev1.PodTemplateSpec { return &template }
-		if digest(&template) == w.digest {
+		if digest(&template) == w.templateDigest {
 			w.revision = revision
 		}
 	}
@@ -137,7 +137,7 @@ func owned[T api.Object](hub *journal.State, owner api.Object, resource string) 
 
 // complete reports whether all desired pods have the current template and are available.
 func (w *workload) complete() bool {
-	return len(w.pods) > 0 && len(w.updated) == len(w.pods) && w.available >= w.desired && countReady(w.pods) >= max(w.desired, 1)
+	return len(w.pods) > 0 && len(w.updatedPods) == len(w.pods) && w.available >= w.desired && countReady(w.pods) >= max(w.desired, 1)
 }
 
 // lastReady returns when the last pod of a complete workload became ready.
