@@ -86,7 +86,8 @@ func (s *state) concerns(c journal.Changed) bool {
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) (d reconcile.Decision) {
-	if s.stale || !s.eventsAt.IsZero() && !now.Before(s.eventsAt) {
+	eventDue := !s.eventsAt.IsZero() && !now.Before(s.eventsAt)
+	if s.stale || eventDue {
 		d.Changes = s.reconcile(now)
 		s.stale = len(d.Changes) > 0
 	}

@@ -152,6 +152,7 @@ func (s *state) ownsStatus(assessed assessment, want networkingv1.IngressLoadBal
 	}
 	// A previous leader wrote it, if it points to the built-in ingress.
 	return slices.ContainsFunc(current.Ingress, func(i networkingv1.IngressLoadBalancerIngress) bool {
-		return assessed.nodes.ownAddresses[i.IP] && !assessed.nodes.hasPortConflict || slices.ContainsFunc(want.Ingress, func(w networkingv1.IngressLoadBalancerIngress) bool { return w.IP == i.IP })
+		isOwnAddress := assessed.nodes.ownAddresses[i.IP] && !assessed.nodes.hasPortConflict
+		return isOwnAddress || slices.ContainsFunc(want.Ingress, func(w networkingv1.IngressLoadBalancerIngress) bool { return w.IP == i.IP })
 	})
 }

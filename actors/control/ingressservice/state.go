@@ -76,7 +76,8 @@ func (s *state) concerns(c journal.Changed) bool {
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) (d reconcile.Decision) {
-	if s.stale || !s.checkAt.IsZero() && !now.Before(s.checkAt) {
+	checkDue := !s.checkAt.IsZero() && !now.Before(s.checkAt)
+	if s.stale || checkDue {
 		s.ingresses.Read(func(replica *journal.State, index *ingressapi.Index) {
 			d.Changes = s.reconcile(replica, wantedPorts(replica, index), now)
 		})
@@ -91,8 +92,9 @@ func (s *state) Decide(now time.Time) (d reconcile.Decision) {
 func (s *state) reconcile(replica *journal.State, ports []uint16, now time.Time) []command.Change {
 	stored, exists := reconcile.Lookup(replica)(ingressnet.Service).(*corev1.Service)
 	s.active, s.checkAt = len(ports) > 0, time.Time{}
+	leaveAlone := exists && (!ingressnet.IsManaged(stored) || stored.DeletionTimestamp != nil)
 	switch {
-	case exists && (!ingressnet.IsManaged(stored) || stored.DeletionTimestamp != nil), !exists && !s.active:
+	case leaveAlone, !exists && !s.active:
 		return nil
 	case !s.active: // the garbage collector deletes its EndpointSlices
 		return []command.Change{{Op: command.Delete, Key: ingressnet.Service, UID: stored.UID}}

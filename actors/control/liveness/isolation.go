@@ -62,7 +62,9 @@ func (s *state) detectIsolation(responding []string, now time.Time) {
 			affectedVoters++
 		}
 	}
-	if 2*affectedVoters <= voters || affectedVoters == 1 && healthy > 0 {
+	reachesHalfOfVoters := 2*affectedVoters <= voters
+	singleVoterFault := affectedVoters == 1 && healthy > 0
+	if reachesHalfOfVoters || singleVoterFault {
 		s.isolation, s.regainedLeadership = nil, s.regainedLeadership && now.Sub(s.termStart) < returnWindow
 		return
 	}

@@ -246,7 +246,8 @@ func (s *state) holdEvictions(now time.Time) {
 		return
 	}
 	for _, tracked := range s.nodes {
-		if !tracked.downBeforeTerm && !tracked.unreachableSince.IsZero() && tracked.unreachableSince.Sub(s.heldSince) >= -s.timeouts.Silence {
+		failedWithOthers := !tracked.unreachableSince.IsZero() && tracked.unreachableSince.Sub(s.heldSince) >= -s.timeouts.Silence
+		if !tracked.downBeforeTerm && failedWithOthers {
 			tracked.evictionHeld = true
 		}
 	}

@@ -58,7 +58,9 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	syncTaint(update, corev1.TaintNodeDiskPressure, corev1.TaintEffectNoSchedule, status[corev1.NodeDiskPressure] == corev1.ConditionTrue, now)
 	syncTaint(update, corev1.TaintNodePIDPressure, corev1.TaintEffectNoSchedule, status[corev1.NodePIDPressure] == corev1.ConditionTrue, now)
 	syncTaint(update, corev1.TaintNodeUnschedulable, corev1.TaintEffectNoSchedule, node.Spec.Unschedulable, now)
-	if !witness.Sync(update) && len(update.Spec.Taints) == len(node.Spec.Taints) && slices.EqualFunc(update.Spec.Taints, node.Spec.Taints, func(a, b corev1.Taint) bool { return a.MatchTaint(&b) }) {
+	witnessChanged := witness.Sync(update)
+	sameTaints := len(update.Spec.Taints) == len(node.Spec.Taints) && slices.EqualFunc(update.Spec.Taints, node.Spec.Taints, func(a, b corev1.Taint) bool { return a.MatchTaint(&b) })
+	if !witnessChanged && sameTaints {
 		return s.warnIfOutdated(node, now)
 	}
 	return reconcile.Decision{Changes: []command.Change{{Op: command.Update, Key: s.key, Object: update, UID: node.UID, Version: record.Seq}}}

@@ -110,7 +110,8 @@ func (d *destination) nextMessage(p *plan, checksHealthy bool) (m notify.Message
 	}
 	var pending []incident
 	for _, inc := range d.spec.Incidents {
-		if (inc.Reported != inc.Severity || inc.Resolved != 0) && p.reachedOrRequeue(d.timersOf(inc).nextAttempt) {
+		undelivered := inc.Reported != inc.Severity || inc.Resolved != 0
+		if undelivered && p.reachedOrRequeue(d.timersOf(inc).nextAttempt) {
 			pending = append(pending, inc)
 		}
 	}

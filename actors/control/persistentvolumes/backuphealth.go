@@ -51,7 +51,8 @@ func HealthOfClaims(hub *journal.Hub, now time.Time) (all []ClaimHealth) {
 		}
 		if v.options.CopySchedule != nil {
 			failing := status.Trouble == failureReasons[copying] || status.CopyNewer || v.checkNodes(status.Node, status.Copy.Node) != nil
-			h.Standby = &Health{status.Copied, failing, status.Trouble == noRecentCopy || !status.Copied.IsZero() && !now.Before(v.copyDeadline())}
+			overdue := status.Trouble == noRecentCopy || !status.Copied.IsZero() && !now.Before(v.copyDeadline())
+			h.Standby = &Health{status.Copied, failing, overdue}
 		}
 		all = append(all, h)
 	}

@@ -54,9 +54,11 @@ func (v *volume) maintainStandby() []command.Change {
 		return nil
 	case standby >= nodeOutOfService, v.copyRequestedElsewhere():
 		return v.dropCopy()
-	case status.Replacement.Disk != "" && (standby == nodeReachable && !v.siblingCopyOn(status.Replacement.Node) || v.checkNodes(status.Replacement.Node) != nil):
-		return v.abandonCopy(&status.Replacement)
 	case status.Replacement.Disk != "":
+		noLongerNeeded := standby == nodeReachable && !v.siblingCopyOn(status.Replacement.Node)
+		if noLongerNeeded || v.checkNodes(status.Replacement.Node) != nil {
+			return v.abandonCopy(&status.Replacement)
+		}
 		return v.updateCopy(&status.Replacement)
 	case standby != nodeReachable:
 		if v.standbyDownSince = cmp.Or(v.standbyDownSince, v.now); v.reachedOrRequeue(v.standbyDownSince.Add(replaceAfter)) {

@@ -193,7 +193,8 @@ func (v *volume) failureEvent(kind taskKind, err error) command.Change {
 func (v *volume) recordClaimMetadata() []command.Change {
 	status, options := &v.status, volumepolicy.OptionsIn(v.claim.Annotations)
 	v.retentionCountedTo = time.Time{}
-	if maps.Equal(status.Labels, v.claim.Labels) && maps.Equal(status.Annotations, options) && status.Trimmed.IsZero() && status.Retention.Elapsed == 0 {
+	noRetention := status.Trimmed.IsZero() && status.Retention.Elapsed == 0
+	if maps.Equal(status.Labels, v.claim.Labels) && maps.Equal(status.Annotations, options) && noRetention {
 		return nil
 	}
 	for _, name := range []string{"troupe.sh/backup-schedule", "troupe.sh/backup-to"} {

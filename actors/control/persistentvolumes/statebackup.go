@@ -79,7 +79,8 @@ func (b *stateBackup) backUpIfDue(secret *corev1.Secret, cluster string) []comma
 	if repoStatus.Attached.After(last) {
 		last = repoStatus.Attached
 	}
-	if repoStatus.ReadOnly || !last.After(b.now.Add(b.config.Interval)) && !b.reachedOrRequeue(last.Add(b.config.Interval)) { // a time far ahead is from a wrong clock
+	clockWasWrong := last.After(b.now.Add(b.config.Interval))
+	if repoStatus.ReadOnly || !clockWasWrong && !b.reachedOrRequeue(last.Add(b.config.Interval)) {
 		return nil
 	}
 	settings := sha256.Sum256(fmt.Append(nil, secret.Data)) // new credentials end the backoff

@@ -88,7 +88,8 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	if len(decision.Changes) > 0 {
 		return decision
 	}
-	if s.run == nil && automatic && len(s.moves) == 0 && !now.Before(s.nextCheck) {
+	autoCheckDue := automatic && len(s.moves) == 0 && !now.Before(s.nextCheck)
+	if s.run == nil && autoCheckDue {
 		s.run, s.nextCheck = &rebalance.Report{}, now.Add(autoInterval)
 	}
 	if s.run != nil && !s.run.Done && len(s.moves) == 0 {

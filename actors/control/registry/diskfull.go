@@ -20,5 +20,6 @@ func allowedOnFullDisk(o api.Object, size int, prev staged) bool {
 	case *corev1.Event:
 		return o.InvolvedObject.Kind == "Node" || o.Reason == api.ReasonEvicted
 	}
-	return o.GetDeletionTimestamp() != nil || prev.object != nil && size <= len(prev.value)+maxGrowth
+	smallUpdate := prev.object != nil && size <= len(prev.value)+maxGrowth
+	return o.GetDeletionTimestamp() != nil || smallUpdate
 }

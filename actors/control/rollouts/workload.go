@@ -137,7 +137,8 @@ func owned[T api.Object](hub *journal.State, owner api.Object, resource string) 
 
 // complete reports whether all desired pods have the current template and are available.
 func (w *workload) complete() bool {
-	return len(w.pods) > 0 && len(w.updatedPods) == len(w.pods) && w.available >= w.desired && countReady(w.pods) >= max(w.desired, 1)
+	allUpdated := len(w.pods) > 0 && len(w.updatedPods) == len(w.pods)
+	return allUpdated && w.available >= w.desired && countReady(w.pods) >= max(w.desired, 1)
 }
 
 // lastReady returns when the last pod of a complete workload became ready.
