@@ -205,7 +205,7 @@ func vethPairs(_ context.Context, e *examination) Finding {
 
 func natRules(_ context.Context, e *examination) Finding {
 	return probeFinding(e.Nftables(), "nftables accepts NAT rules",
-		"modprobe nf_tables nft_chain_nat nft_masq nft_nat nft_ct nft_numgen nft_fib_ipv4 nft_reject_ipv4, or use a kernel with CONFIG_NF_TABLES, CONFIG_NFT_NAT, CONFIG_NFT_MASQ, CONFIG_NFT_CT, CONFIG_NFT_NUMGEN, CONFIG_NFT_FIB_IPV4 and CONFIG_NFT_REJECT")
+		"modprobe -a nf_tables nft_chain_nat nft_masq nft_nat nft_ct nft_numgen nft_fib_ipv4 nft_reject_ipv4, or use a kernel with CONFIG_NF_TABLES, CONFIG_NFT_NAT, CONFIG_NFT_MASQ, CONFIG_NFT_CT, CONFIG_NFT_NUMGEN, CONFIG_NFT_FIB_IPV4 and CONFIG_NFT_REJECT")
 }
 
 // firewalls looks for host firewalls that block pod traffic. The agent adds allow rules where it can.
