@@ -252,7 +252,11 @@ func (u *rollingUpdate) withImage(old, next *corev1.ReplicationController, name 
 		return nil, fmt.Errorf("the pods of %s have no container %s", old.Name, u.container)
 	}
 	if next != nil {
-		if pendingImage := next.Spec.Template.Spec.Containers[index].Image; pendingImage != u.image {
+		pending := next.Spec.Template.Spec.Containers
+		if index >= len(pending) {
+			return nil, fmt.Errorf("an update of %s to %s, which has fewer containers, is in progress: resume it with -f, or use --rollback", old.Name, next.Name)
+		}
+		if pendingImage := pending[index].Image; pendingImage != u.image {
 			return nil, fmt.Errorf("an update of %s to the image %s is in progress: resume it with --image=%s, or use --rollback", old.Name, pendingImage, pendingImage)
 		}
 		return next, nil
