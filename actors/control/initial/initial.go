@@ -6,6 +6,7 @@ package initial
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -32,6 +33,7 @@ type bootstrapper struct {
 	hub              *journal.Hub
 	services         []netip.Prefix
 	policyReconciled bool // the policy is reconciled once per leadership term, as Kubernetes does at each start
+	writingPolicy    bool // the changes in flight are those of the policy
 }
 
 // Decide implements [reconcile.Decider].
@@ -49,7 +51,19 @@ func (f *bootstrapper) Decide(time.Time) (d reconcile.Decision) {
 	}
 	if len(d.Changes) == 0 && !f.policyReconciled {
 		d.Changes = policy(f.hub, f.services)
-		f.policyReconciled = len(d.Changes) == 0
+		f.writingPolicy = len(d.Changes) > 0
+		f.policyReconciled = !f.writingPolicy
 	}
 	return d
+}
+
+// Answered implements [reconcile.Reviewer]. Comparing the default roles is expensive, so the policy is
+// checked again only if one of its writes failed.
+func (f *bootstrapper) Answered(_ []command.Change, results []command.Result, err error) {
+	if !f.writingPolicy {
+		return
+	}
+	rejected := slices.ContainsFunc(results, func(r command.Result) bool { return r.Err != nil })
+	f.writingPolicy = false
+	f.policyReconciled = err == nil && !rejected
 }
