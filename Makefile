@@ -50,7 +50,7 @@ fi
 endef
 
 .PHONY: all help build deb dist dist-check nfpm up demo down lab docs generate clean clean-cache
-.PHONY: unit test gate slowest format portable vet check vulncheck race integration sim e2e-quick e2e-consul
+.PHONY: unit test gate slowest format portable vet check vulncheck race integration sim sim-short e2e-core e2e-quick e2e-consul
 .PHONY: test-packages test-programs firewalld nginx images consul pebble oauth2-proxy previous operator kubectl alerts clients node-image conformance-suite flannel
 
 all: build
@@ -106,18 +106,18 @@ down: build ## stop the agent and its pods; PURGE=1 also deletes everything that
 # The test commands. CONTRIBUTING.md describes them.
 
 # The parts run one after another, because compilers would delay the timers of real clusters.
-test: test-packages ## unit and privileged tests, the simulation, and the end-to-end tests in test/e2e/quick.txt
-	@test/parts test build:540:30 test-programs:180:15 unit:540:135 sim:90:75 integration:210:120 e2e-quick:240:225
+test: test-packages ## unit tests, a short simulation, and the end-to-end tests in test/e2e/core.txt
+	@test/parts test build:420:30 unit:420:190 sim-short:30:30 e2e-core:210:110
 
-gate: ## what CI runs: test, check, race and e2e-consul
+gate: ## what CI runs: test, check, sim, integration, e2e-quick, race and e2e-consul
 	@.ci/run
 
 # $(call gotest,NAME) is "go test" with a summary of failures and skips. It records each
-# test's duration in RESULTS. "make check" runs vet. Only the toolchain gets the higher GOGC.
+# test's duration in RESULTS. "make check" runs vet. test/isolate unsets GOGC, so real agents run with the default.
 RESULTS  := .cache/results
 UNCACHED := $(if $(findstring -count,$(TESTFLAGS)),,-count=1)
-gotest = mkdir -p $(RESULTS) && go tool -modfile=tools/go.mod gotestsum --format pkgname --format-hide-empty-pkg --jsonfile $(RESULTS)/$(1).json -- \
-	-vet=off -toolexec 'env GOGC=400' -timeout 30m $(if $(RUN),-run '$(RUN)') $(TESTFLAGS)
+gotest = mkdir -p $(RESULTS) && $(TOOL) gotestsum --format pkgname --format-hide-empty-pkg --jsonfile $(RESULTS)/$(1).json -- \
+	-vet=off -timeout 30m $(if $(RUN),-run '$(RUN)') $(TESTFLAGS)
 
 # $(call roottest,NAME,TAG) runs privileged tests, with a further build tag. They are never cached,
 # because Go's test cache cannot see the kernel or installed programs.
@@ -167,8 +167,11 @@ dirs   = $(sort $(patsubst %/,%,$(dir $(1))))
 # $(call only,FILES) is the flag that selects the tests of FILES, unless RUN selects some.
 only = $(if $(RUN),,-run "^($$(grep -ohP '^func \K(Test|Fuzz|Example)\w*' $(1) | paste -sd'|'))$$")
 
+# These packages wait for real timeouts. They start first, so that the others compile meanwhile.
+SLOWEST := ./apiserver ./test/sdk
+
 unit: ## unit tests and architecture rules; needs no root
-	@$(call gotest,unit) -p 4 $(filter-out ./test/sim,$(PACKAGES))
+	@$(call gotest,unit) -p 4 $(SLOWEST) $(filter-out ./test/sim $(SLOWEST),$(PACKAGES))
 
 # "make unit" runs the other tests of these packages. The slowest package starts first.
 PRIVILEGED = $(filter-out ./test/e2e/% ./test/gatewayapi/% $(MEMBER)/%,$(call tagged,integration))
@@ -178,6 +181,8 @@ integration: test-packages build pebble firewalld nginx ## privileged tests of s
 
 # A race-enabled process sleeps for a second when it exits, and tests start many.
 RACE := export CGO_ENABLED=1 GORACE=atexit_sleep_ms=0;
+# With cgo, kustomize's Go plugins would need the slow external linker. Troupe's programs cannot load them.
+NO_PLUGINS := kustomize_disable_go_plugin_support
 # The race detector reports races inside hashicorp/raft. "make soak" runs the simulation with it.
 NO_RACE := ./cluster/journal/raftlog ./test/sim
 # The packages that start goroutines or synchronize them, and the SDK's tests. Actors do neither.
@@ -185,16 +190,22 @@ CONCURRENT = ./test/sdk $(call dirs,$(filter-out %_test.go %.pb.go ./test/% ./ex
 
 race: ## unit tests with the race detector, for the packages that share memory between goroutines
 	$(call install,gcc:gcc)
-	@$(RACE) $(call gotest,race) -race -p 3 $(filter-out $(NO_RACE),$(filter $(CONCURRENT),$(PACKAGES)))
+	@$(RACE) $(call gotest,race) -race -tags $(NO_PLUGINS) -p 3 $(SLOWEST) $(filter-out $(NO_RACE) $(SLOWEST),$(filter $(CONCURRENT),$(PACKAGES)))
 
 sim: ## simulate clusters with faults: SEEDS=n seeds starting at FROM=n, or one SEED=n with its trace
 	@$(call gotest,sim) $(UNCACHED) ./test/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS) -from=$(or $(FROM),1)) $(if $(POINTS),-points=$(POINTS))
+
+sim-short:
+	@$(call gotest,sim-short) ./test/sim -args -seeds=10 -points=10
 
 # End-to-end tests mostly wait, so more of them run at a time than there are cores. Package lab
 # limits the number of agents.
 E2E_FLAGS := -p 5 -parallel 4
 # $(call listed,FILE) selects the tests of a list whose lines start with a package and a test.
 listed = -run "^($$(awk '/^[a-z]/ {print $$2}' $(1) | paste -sd'|'))$$" $$(awk '/^[a-z]/ && !seen[$$1]++ {print "./test/e2e/" $$1}' $(1))
+
+e2e-core: test-packages build images kubectl ## the end-to-end tests in test/e2e/core.txt
+	@$(call roottest,e2e-core) $(E2E_FLAGS) $(call listed,test/e2e/core.txt)
 
 e2e-quick: test-packages build test-programs ## the end-to-end tests in test/e2e/quick.txt
 	@$(call roottest,e2e-quick) $(E2E_FLAGS) $(call listed,test/e2e/quick.txt)

@@ -9,7 +9,7 @@ import (
 )
 
 // TestTheQuickListNamesTestsThatRun keeps a renamed or retagged test from silently leaving
-// "make test": a pattern that matches nothing does not fail "go test".
+// the gate: a pattern that matches nothing does not fail "go test".
 func TestTheQuickListNamesTestsThatRun(t *testing.T) {
 	read := func(name string) string {
 		text, err := os.ReadFile(name)
@@ -18,7 +18,7 @@ func TestTheQuickListNamesTestsThatRun(t *testing.T) {
 		}
 		return string(text)
 	}
-	for line := range strings.Lines(read("../e2e/quick.txt")) {
+	for line := range strings.Lines(read("../e2e/core.txt") + read("../e2e/quick.txt")) {
 		fields := strings.Fields(line)
 		if len(fields) == 0 || strings.HasPrefix(line, "#") {
 			continue

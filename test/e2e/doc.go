@@ -2,7 +2,7 @@
 // real containers through the CLI and the API. The tests are in the directories
 // below, one package per subject. They need root, the build tag "integration",
 // test/isolate, and the programs and images that "make e2e" builds. "make test" runs
-// the tests that quick.txt lists.
+// the tests that core.txt lists, and the gate adds those of quick.txt.
 //
 // A test that neither stops a process nor changes node-wide state takes a namespace
 // on its package's shared node ([Shared]). Other tests start a node ([Start]) or a
