@@ -7,7 +7,7 @@
 //	image       the file system image, if there is one
 //	root/data   the directory that pods mount; the image is mounted at root
 //	pods/UID    one file per pod that uses the disk, containing the name of the PVC;
-//	            an at-most-once pod also has the empty file pods/UID.fenced
+//	            an at-most-once pod (see [User.Fenced]) also has the empty file pods/UID.fenced
 //	transit     changes being transferred from or to another node
 package disk
 
@@ -74,16 +74,16 @@ func Records(dir string) (all []Record, err error) {
 	}
 	for _, e := range entries {
 		file := filepath.Join(dir, e.Name(), recordFile)
-		text, failed := os.ReadFile(file)
-		if !e.IsDir() || errors.Is(failed, fs.ErrNotExist) {
+		text, readErr := os.ReadFile(file)
+		if !e.IsDir() || errors.Is(readErr, fs.ErrNotExist) {
 			continue
 		}
 		var r Record
-		if failed == nil {
-			failed = json.Unmarshal(text, &r)
+		if readErr == nil {
+			readErr = json.Unmarshal(text, &r)
 		}
-		if failed != nil {
-			r, err = Record{}, errors.Join(err, fmt.Errorf("read %s: %w", file, failed))
+		if readErr != nil {
+			r, err = Record{}, errors.Join(err, fmt.Errorf("read %s: %w", file, readErr))
 		}
 		r.ID = e.Name()
 		all = append(all, r)
@@ -105,8 +105,8 @@ type disk struct {
 	usage       measuredUsage // of a plain disk
 
 	// The state of package mirror between copies. Only the running job accesses it.
-	sent     mirror.Memory
-	received string
+	senderCache     mirror.Memory // the receiver's files after the last copy that this disk sent
+	receivedVersion string        // identifies the last copy that this disk received
 }
 
 func (d *disk) path(name string) string { return filepath.Join(d.dir, name) }
@@ -136,6 +136,7 @@ type backend interface {
 	used() (n int64, known bool)
 	// allocated returns the bytes that the disk occupies on the host's file system.
 	allocated() int64
+	// reserve allocates size bytes on the host in advance, and trim releases the unused part.
 	reserve(size int64) error
 	trim() error
 	remove() error

@@ -166,7 +166,7 @@ func TestTheNextAgentFindsTheSameFileSystem(t *testing.T) {
 	must(t, err)
 	defer f.Close()
 	_ = unix.Unmount(filepath.Dir(s.Path("a")), unix.MNT_DETACH)
-	next := Open(s.dir, s.cgroups, s.log)
+	next := Open(s.dir, s.cgroupParent, s.log)
 	id, _ := next.Of(user)
 	must(t, next.Use(id, user, func() error { return errors.New("it is given anew") }))
 	_, err = f.WriteString("not synced")
@@ -177,7 +177,7 @@ func TestTheNextAgentFindsTheSameFileSystem(t *testing.T) {
 
 func TestPausedPodAlwaysResumes(t *testing.T) {
 	s := newStore(t)
-	group, file := cgroup.Path(s.cgroups, "guaranteed", string(user.Pod)), filepath.Join(s.Path("a"), "file")
+	group, file := cgroup.Path(s.cgroupParent, "guaranteed", string(user.Pod)), filepath.Join(s.Path("a"), "file")
 	procs := filepath.Join("/sys/fs/cgroup/freezer", group, "cgroup.procs")
 	if cgroup.Unified() {
 		procs = strings.Replace(procs, "freezer/", "", 1)
@@ -187,7 +187,7 @@ func TestPausedPodAlwaysResumes(t *testing.T) {
 	defer func() {
 		must(t, pod.Process.Kill(), cgroup.Thaw(group))
 		_ = pod.Wait()
-		must(t, cgroup.Remove("/"+s.cgroups))
+		must(t, cgroup.Remove("/"+s.cgroupParent))
 	}()
 	writes := func(within time.Duration) bool {
 		was, _ := os.ReadFile(file)
@@ -215,7 +215,7 @@ func TestPausedPodAlwaysResumes(t *testing.T) {
 		t.Errorf("a pause that is too long: %v", err)
 	}
 	must(t, cgroup.Freeze(t.Context(), group)) // as if the agent had died during a pause
-	Open(s.dir, s.cgroups, s.log)
+	Open(s.dir, s.cgroupParent, s.log)
 	s.Watchdog = os.Executable
 	must(t, pause(time.Minute, func() {}))
 
@@ -223,7 +223,7 @@ func TestPausedPodAlwaysResumes(t *testing.T) {
 	must(t, err)
 	for signal, longest := range map[unix.Signal]string{unix.SIGSTOP: "1s", unix.SIGKILL: "1h"} {
 		var output strings.Builder
-		agent := exec.Command(self, "agent", s.dir, s.cgroups, longest, strconv.Itoa(int(signal)))
+		agent := exec.Command(self, "agent", s.dir, s.cgroupParent, longest, strconv.Itoa(int(signal)))
 		agent.Stderr = &output
 		must(t, agent.Start())
 		for errors.Is(unix.Waitid(unix.P_PID, agent.Process.Pid, &unix.Siginfo{}, unix.WSTOPPED|unix.WEXITED|unix.WNOWAIT, nil), unix.EINTR) {

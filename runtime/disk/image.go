@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// image is an ext4 file system in a loop-mounted file.
+// image is the backend that stores a disk as an ext4 file system in file, loop-mounted at root.
 type image struct{ file, root string }
 
 const (
@@ -36,12 +36,12 @@ func (i image) create(size int64) error {
 	}
 	// A new file reads as zeros, so nothing has to be cleared. "-T default" avoids the layout for tiny file systems,
 	// which would not suit the volume after an expansion.
-	return e2fs(nil, "mkfs.ext4", "-q", "-F", "-T", "default", "-b", strconv.Itoa(blockSize), "-I", "256", "-m", "0",
+	return runE2fsprogs(nil, "mkfs.ext4", "-q", "-F", "-T", "default", "-b", strconv.Itoa(blockSize), "-I", "256", "-m", "0",
 		"-E", "nodiscard,lazy_itable_init=1,lazy_journal_init=1", i.file)
 }
 
-// e2fs runs a program of e2fsprogs. The program inherits lock, so the lock is held even if the agent dies.
-func e2fs(lock *os.File, program string, args ...string) error {
+// runE2fsprogs runs a program of e2fsprogs. The program inherits lock, so the lock is held even if the agent dies.
+func runE2fsprogs(lock *os.File, program string, args ...string) error {
 	for _, name := range []string{program, "/usr/sbin/" + program, "/sbin/" + program} {
 		if path, err := exec.LookPath(name); err == nil {
 			c := exec.Command(path, args...)
@@ -56,8 +56,8 @@ func e2fs(lock *os.File, program string, args ...string) error {
 }
 
 func (i image) mounted() bool {
-	is, err := mountinfo.Mounted(i.root)
-	return is && err == nil
+	mounted, err := mountinfo.Mounted(i.root)
+	return mounted && err == nil
 }
 
 func (i image) mount() error {
@@ -67,7 +67,7 @@ func (i image) mount() error {
 	if err := os.MkdirAll(i.root, 0o700); err != nil {
 		return err
 	}
-	device, err := attach(i.file)
+	device, err := attachLoop(i.file)
 	if err != nil {
 		return fmt.Errorf("attach a loop device for %s: %w", i.file, err)
 	}
@@ -92,8 +92,9 @@ func (i image) unmount() error {
 	return nil
 }
 
+// grow enlarges the file and its file system. It returns errMounted if that must wait for an unmount.
 func (i image) grow(size int64) error {
-	if is, err := os.Stat(i.file); err != nil || is.Size() < size {
+	if info, err := os.Stat(i.file); err != nil || info.Size() < size {
 		if err := os.Truncate(i.file, size); err != nil {
 			return err
 		}
@@ -113,7 +114,7 @@ func (i image) grow(size int64) error {
 	}
 	check := func() error {
 		var exit *exec.ExitError
-		if err := e2fs(lock, "e2fsck", "-f", "-p", i.file); err != nil && (!errors.As(err, &exit) || exit.ExitCode() != 1) { // 1: errors were corrected
+		if err := runE2fsprogs(lock, "e2fsck", "-f", "-p", i.file); err != nil && (!errors.As(err, &exit) || exit.ExitCode() != 1) { // 1: errors were corrected
 			return fmt.Errorf("%w: %w", errDamaged, err)
 		}
 		return nil
@@ -121,14 +122,14 @@ func (i image) grow(size int64) error {
 	if err := check(); err != nil {
 		return err
 	}
-	if err := e2fs(lock, "resize2fs", i.file); err != nil {
+	if err := runE2fsprogs(lock, "resize2fs", i.file); err != nil {
 		return errors.Join(err, check())
 	}
 	return nil
 }
 
 func (i image) growMounted(size int64) error {
-	device, err := attach(i.file)
+	device, err := attachLoop(i.file)
 	if err != nil {
 		return err
 	}
@@ -143,12 +144,14 @@ func (i image) growMounted(size int64) error {
 	return errMounted
 }
 
-func (i image) statfs() (own unix.Statfs_t, mounted bool) {
-	var around unix.Statfs_t
-	if unix.Statfs(i.root, &own) != nil || unix.Statfs(filepath.Dir(i.root), &around) != nil || own.Fsid == around.Fsid {
+// statfs returns the statistics of the image's file system. The image is mounted if root is on another file system
+// than its parent.
+func (i image) statfs() (stat unix.Statfs_t, mounted bool) {
+	var parent unix.Statfs_t
+	if unix.Statfs(i.root, &stat) != nil || unix.Statfs(filepath.Dir(i.root), &parent) != nil || stat.Fsid == parent.Fsid {
 		return unix.Statfs_t{}, false
 	}
-	return own, true
+	return stat, true
 }
 
 func (i image) used() (int64, bool) {
@@ -157,9 +160,9 @@ func (i image) used() (int64, bool) {
 }
 
 func (i image) allocated() int64 {
-	var is unix.Stat_t
-	_ = unix.Stat(i.file, &is) // a missing file counts as 0
-	return is.Blocks * 512
+	var stat unix.Stat_t
+	_ = unix.Stat(i.file, &stat) // a missing file counts as 0
+	return stat.Blocks * 512     // stat(2) counts 512-byte blocks
 }
 
 func (i image) reserve(size int64) error {

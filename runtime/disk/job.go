@@ -26,7 +26,8 @@ const (
 // ErrInterrupted means that another job or a pod interrupted a job.
 var ErrInterrupted = errors.New("interrupted by another operation or by a pod")
 
-// job is a running call of [Store.Work]. A disk has at most one, and a new job cancels the running one.
+// job is a running call of [Store.Work], such as a backup, a restore or a copy between nodes. A disk has at most
+// one, and a new job cancels the running one.
 type job struct {
 	cancel context.CancelCauseFunc
 	done   chan struct{}
@@ -45,10 +46,10 @@ func (d *disk) interrupt() {
 // Work gives a job access to its mounted disk.
 type Work struct {
 	Record
-	Path     string
-	Scratch  tree.Scratch
-	Sent     *mirror.Memory
-	Received *string
+	Path     string         // the directory with the volume's files
+	Scratch  tree.Scratch   // for temporary files
+	Sent     *mirror.Memory // the state that a mirror.Sender keeps between copies
+	Received *string        // the version that a mirror.Receiver keeps between copies
 
 	Moment time.Time     // the start of the pause, or of the job if there was no pause
 	Paused time.Duration // how long pods were paused
@@ -62,17 +63,17 @@ func (s *Store) Work(ctx context.Context, id string, a Access, f func(context.Co
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var d *disk
-	if err := s.withDisk(id, func(found *disk) error { d = found; return s.begin(d, a, cancel) }); err != nil {
+	if err := s.withDisk(id, func(found *disk) error { d = found; return s.beginJob(d, a, cancel) }); err != nil {
 		return err
 	}
-	defer s.end(d)
+	defer s.endJob(d)
 	_, spare, err := s.freeSpace()
 	if err != nil {
 		return err
 	}
 	err = f(ctx, &Work{
 		Record: d.currentRecord(), Path: d.path(dataDir), Scratch: tree.Scratch{Dir: d.path(transitDir), Spare: spare},
-		Sent: &d.sent, Received: &d.received, Moment: time.Now(), store: s, disk: d,
+		Sent: &d.senderCache, Received: &d.receivedVersion, Moment: time.Now(), store: s, disk: d,
 	})
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -83,8 +84,9 @@ func (s *Store) Work(ctx context.Context, id string, a Access, f func(context.Co
 	return err
 }
 
-func (s *Store) begin(d *disk, a Access, cancel context.CancelCauseFunc) error {
-	if a != Fill || !d.record.Load().Live {
+// beginJob checks that d allows the access, mounts d and registers the job. The caller holds d.mu.
+func (s *Store) beginJob(d *disk, a Access, cancel context.CancelCauseFunc) error {
+	if a != Fill || !d.record.Load().Live { // a Fill that is rejected below must not cancel the running job
 		d.interrupt()
 	}
 	switch {
@@ -106,7 +108,7 @@ func (s *Store) begin(d *disk, a Access, cancel context.CancelCauseFunc) error {
 	return nil
 }
 
-func (s *Store) end(d *disk) {
+func (s *Store) endJob(d *disk) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	close(d.job.done)
@@ -126,14 +128,14 @@ func (w *Work) SetGeneration(n uint64) error {
 
 // Pause calls f while the pods that use the disk are frozen. After longest, it thaws them and fails.
 func (w *Work) Pause(ctx context.Context, longest time.Duration, f func(context.Context) error) (err error) {
-	w.store.pause.Lock() // one pause at a time, because a pod may use two disks
-	defer w.store.pause.Unlock()
+	w.store.pauseMu.Lock() // one pause at a time, because a pod may use two disks
+	defer w.store.pauseMu.Unlock()
 	if w.store.closed {
 		return ErrInterrupted
 	}
 	w.disk.mu.Lock()
 	defer w.disk.mu.Unlock()
-	groups, err := w.groups()
+	groups, err := w.podCgroups()
 	if err != nil {
 		return err
 	}
@@ -163,7 +165,7 @@ func (w *Work) Pause(ctx context.Context, longest time.Duration, f func(context.
 	if err == nil {
 		err = f(ctx)
 	}
-	if now, _ := w.groups(); ctx.Err() != nil {
+	if now, _ := w.podCgroups(); ctx.Err() != nil {
 		err = context.Cause(ctx)
 	} else if !slices.Equal(now, groups) { // a pod has started or stopped
 		err = ErrInterrupted
@@ -191,8 +193,9 @@ func (s *Store) startWatchdog(longest time.Duration, groups []string) (dog *watc
 	return dog
 }
 
-func (w *Work) groups() (groups []string, err error) {
-	all, err := cgroup.Pods(w.store.cgroups)
+// podCgroups returns the sorted cgroups of the pods that use the disk.
+func (w *Work) podCgroups() (groups []string, err error) {
+	all, err := cgroup.Pods(w.store.cgroupParent)
 	for _, pod := range w.store.podsOf(w.disk) {
 		if group, ok := all[string(pod)]; ok {
 			groups = append(groups, group)
@@ -204,14 +207,14 @@ func (w *Work) groups() (groups []string, err error) {
 
 // Close waits for a running pause and prevents new ones. Disks stay mounted.
 func (s *Store) Close() {
-	s.pause.Lock()
-	defer s.pause.Unlock()
+	s.pauseMu.Lock()
+	defer s.pauseMu.Unlock()
 	s.closed = true
 }
 
 // Closed reports whether Close has been called.
 func (s *Store) Closed() bool {
-	s.pause.Lock()
-	defer s.pause.Unlock()
+	s.pauseMu.Lock()
+	defer s.pauseMu.Unlock()
 	return s.closed
 }

@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// attach opens the loop device of file, and creates it if there is none. A second device would let the file system
+// attachLoop opens the loop device of file, and creates it if there is none. A second device would let the file system
 // be mounted twice, which corrupts it. To prevent that across processes, the device holds a lock on the file.
-func attach(file string) (*os.File, error) {
+func attachLoop(file string) (*os.File, error) {
 	f, err := os.OpenFile(file, os.O_RDWR, 0)
 	if err != nil {
 		return nil, err
@@ -36,6 +36,7 @@ func attach(file string) (*os.File, error) {
 	return nil, errors.New("another program, such as a running resize2fs, holds a lock on the file")
 }
 
+// newLoop attaches f to a free loop device, which detaches itself when its last user closes it.
 func newLoop(f *os.File) (*os.File, error) {
 	control, err := os.OpenFile("/dev/loop-control", os.O_RDWR, 0)
 	if err != nil {
@@ -60,17 +61,17 @@ func newLoop(f *os.File) (*os.File, error) {
 // findLoop opens the loop device that f backs, or returns nil. It compares inodes, because a device's backing path
 // belongs to the mount namespace that attached it.
 func findLoop(f *os.File) *os.File {
-	var own unix.Stat_t
-	if unix.Fstat(int(f.Fd()), &own) != nil {
+	var backing unix.Stat_t
+	if unix.Fstat(int(f.Fd()), &backing) != nil {
 		return nil
 	}
 	inUse, _ := filepath.Glob("/sys/block/loop*/loop") // fails only for a bad pattern
-	for _, at := range inUse {
-		device, err := openBlockDevice(strings.Split(at, "/")[3], os.O_RDONLY)
+	for _, sysPath := range inUse {
+		device, err := openBlockDevice(strings.Split(sysPath, "/")[3], os.O_RDONLY)
 		if err != nil {
 			continue
 		}
-		if is, err := unix.IoctlLoopGetStatus64(int(device.Fd())); err == nil && is.Inode == own.Ino && is.Device == own.Dev {
+		if status, err := unix.IoctlLoopGetStatus64(int(device.Fd())); err == nil && status.Inode == backing.Ino && status.Device == backing.Dev {
 			return device
 		}
 		_ = device.Close()

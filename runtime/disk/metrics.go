@@ -34,7 +34,7 @@ func (*Store) Describe(to chan<- *prometheus.Desc) {
 // Collect implements [prometheus.Collector]. It reports only disks that pods use.
 func (s *Store) Collect(to chan<- prometheus.Metric) {
 	reported := map[string]bool{}
-	for _, d := range s.all() {
+	for _, d := range s.allDisks() {
 		var stat unix.Statfs_t
 		claim := d.record.Load().Claim
 		if reported[claim] || len(s.podsOf(d)) == 0 || unix.Statfs(d.path(dataDir), &stat) != nil {

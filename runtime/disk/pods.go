@@ -62,6 +62,8 @@ func (s *Store) Use(id string, u User, prepare func() error) error {
 	})
 }
 
+// addUser mounts d, marks it as holding live data, and records the pod in d's pods directory. The caller holds
+// d.mu.
 func (s *Store) addUser(d *disk, u User, prepare func() error) error {
 	if !d.record.Load().Live { // no pod has used the disk yet
 		d.interrupt() // an incoming copy must not overwrite the pod's data
@@ -89,8 +91,9 @@ func (s *Store) addUser(d *disk, u User, prepare func() error) error {
 	return atomicfile.WriteSync(filepath.Join(d.path(podsDir), string(u.Pod)), []byte(u.Claim), 0o600)
 }
 
+// mount applies a pending expansion, and mounts d.
 func (s *Store) mount(d *disk) error {
-	if err := d.grow(); errors.Is(err, errDamaged) {
+	if err := d.applyPendingExpansion(); errors.Is(err, errDamaged) {
 		return err
 	} else if err != nil {
 		s.log.Warn("cannot expand a volume; using it at its old size", "claim", d.record.Load().Claim, "error", err)

@@ -19,16 +19,16 @@ type project struct {
 }
 
 const (
-	quotaGet   = 0x800007 // Q_GETQUOTA
-	quotaSet   = 0x800008 // Q_SETQUOTA
-	quotaState = 0x5808   // Q_XGETQSTATV
-	ofProjects = 2        // PRJQUOTA
-	enforced   = 1 << 5   // FS_QUOTA_PDQ_ENFD
-	limitsSet  = 1 | 4    // QIF_LIMITS
+	quotaGet          = 0x800007 // Q_GETQUOTA
+	quotaSet          = 0x800008 // Q_SETQUOTA
+	quotaState        = 0x5808   // Q_XGETQSTATV
+	quotaTypeProject  = 2        // PRJQUOTA
+	flagQuotaEnforced = 1 << 5   // FS_QUOTA_PDQ_ENFD
+	limitsSet         = 1 | 4    // QIF_LIMITS
 
-	ioctlGetAttrs = 0x801c581f // FS_IOC_FSGETXATTR
-	ioctlSetAttrs = 0x401c5820 // FS_IOC_FSSETXATTR
-	inherited     = 0x200      // FS_XFLAG_PROJINHERIT
+	ioctlGetAttrs      = 0x801c581f // FS_IOC_FSGETXATTR
+	ioctlSetAttrs      = 0x401c5820 // FS_IOC_FSSETXATTR
+	flagInheritProject = 0x200      // FS_XFLAG_PROJINHERIT
 
 	// bytesPerInode is as in an image, to which the volume may be moved.
 	bytesPerInode = 16 << 10
@@ -36,7 +36,7 @@ const (
 
 // quota is struct if_dqblk.
 type quota struct {
-	kibibytes, _, used uint64
+	limitKiB, _, used  uint64
 	maxFiles, _, files uint64
 	_, _               uint64
 	valid              uint32
@@ -48,7 +48,7 @@ func quotactl(dir string, command uintptr, id uint32, argument unsafe.Pointer) e
 		return err
 	}
 	defer f.Close()
-	if _, _, errno := unix.Syscall6(unix.SYS_QUOTACTL_FD, f.Fd(), command<<8|ofProjects, uintptr(id), uintptr(argument), 0, 0); errno != 0 {
+	if _, _, errno := unix.Syscall6(unix.SYS_QUOTACTL_FD, f.Fd(), command<<8|quotaTypeProject, uintptr(id), uintptr(argument), 0, 0); errno != 0 {
 		return fmt.Errorf("quota of project %d in %s: %w", id, dir, errno)
 	}
 	return nil
@@ -56,18 +56,19 @@ func quotactl(dir string, command uintptr, id uint32, argument unsafe.Pointer) e
 
 // freeProject returns an unused project ID, or 0 if the file system of dir does not enforce project quotas.
 func freeProject(dir string) uint32 {
+	// struct fs_quota_statv
 	state := struct {
 		version, _ int8
 		flags      uint16
 		_          [156]byte
 	}{version: 1}
-	if quotactl(dir, quotaState, 0, unsafe.Pointer(&state)) != nil || state.flags&enforced == 0 {
+	if quotactl(dir, quotaState, 0, unsafe.Pointer(&state)) != nil || state.flags&flagQuotaEnforced == 0 {
 		return 0
 	}
 	for range 100 {
 		id := 1<<30 + rand.Uint32N(1<<30) // far above manually assigned IDs
 		var q quota
-		if err := quotactl(dir, quotaGet, id, unsafe.Pointer(&q)); errors.Is(err, unix.ENOENT) || err == nil && q.kibibytes+q.files == 0 {
+		if err := quotactl(dir, quotaGet, id, unsafe.Pointer(&q)); errors.Is(err, unix.ENOENT) || err == nil && q.limitKiB+q.files == 0 {
 			return id
 		}
 	}
@@ -75,6 +76,7 @@ func freeProject(dir string) uint32 {
 }
 
 func (p project) create(size int64) error {
+	// struct fsxattr
 	var attrs struct {
 		flags, _, _, project uint32
 		_                    [12]byte
@@ -82,12 +84,12 @@ func (p project) create(size int64) error {
 	if err := errors.Join(os.Mkdir(p.root, 0o700), ioctl(p.root, ioctlGetAttrs, unsafe.Pointer(&attrs))); err != nil {
 		return err
 	}
-	attrs.flags, attrs.project = attrs.flags|inherited, p.id
+	attrs.flags, attrs.project = attrs.flags|flagInheritProject, p.id
 	return errors.Join(ioctl(p.root, ioctlSetAttrs, unsafe.Pointer(&attrs)), p.grow(size))
 }
 
 func (p project) grow(size int64) error {
-	q := quota{kibibytes: uint64(size >> 10), maxFiles: uint64(size / bytesPerInode), valid: limitsSet}
+	q := quota{limitKiB: uint64(size >> 10), maxFiles: uint64(size / bytesPerInode), valid: limitsSet}
 	return quotactl(filepath.Dir(p.root), quotaSet, p.id, unsafe.Pointer(&q))
 }
 
@@ -103,7 +105,7 @@ func (p project) allocated() int64 {
 }
 
 func (p project) remove() error {
-	_ = p.grow(0) // quotas may have been switched off since
+	_ = p.grow(0) // removes the limits; quotas may have been switched off since
 	return nil
 }
 

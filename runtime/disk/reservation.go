@@ -18,16 +18,16 @@ type reservation struct {
 func (s *Store) watchReservations() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.watching || len(s.pods) == 0 {
+	if s.checkScheduled || len(s.pods) == 0 {
 		return
 	}
-	s.watching = true
+	s.checkScheduled = true
 	time.AfterFunc(s.checkEvery, func() {
-		for _, d := range s.all() {
+		for _, d := range s.allDisks() {
 			s.restoreReservation(d)
 		}
 		s.mu.Lock()
-		s.watching = false
+		s.checkScheduled = false
 		s.mu.Unlock()
 		s.watchReservations()
 	})

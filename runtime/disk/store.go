@@ -35,13 +35,13 @@ type Store struct {
 	// Watchdog returns the path of the program that runs package watchdog. Set it before the first pause.
 	Watchdog func() (string, error)
 
-	dir     string
-	cgroups string // the parent of the pods' cgroups
-	log     *slog.Logger
-	plain   bool // new disks are plain directories
+	dir          string
+	cgroupParent string // the parent of the pods' cgroups
+	log          *slog.Logger
+	plain        bool // new disks are plain directories
 
-	pause  sync.Mutex // held while pods are paused; lock before disk.mu
-	closed bool
+	pauseMu sync.Mutex // held while pods are paused; lock before disk.mu
+	closed  bool
 
 	spaceMu sync.Mutex // held from checking free space to reserving it; lock after disk.mu
 
@@ -49,15 +49,16 @@ type Store struct {
 	disks map[string]*disk
 	pods  map[types.UID]map[string]*disk // by pod and PVC name
 
-	watching   bool // a check of the reservations is scheduled; under mu
-	checkEvery time.Duration
+	checkScheduled bool // a check of the reservations is scheduled; under mu
+	checkEvery     time.Duration
 }
 
 // Open finds the disks in dir. It mounts none.
 func Open(dir, cgroups string, log *slog.Logger) *Store {
-	s := &Store{dir: dir, cgroups: cgroups, log: log, disks: map[string]*disk{}, pods: map[types.UID]map[string]*disk{}, checkEvery: reservationInterval}
+	s := &Store{dir: dir, cgroupParent: cgroups, log: log, disks: map[string]*disk{}, pods: map[types.UID]map[string]*disk{}, checkEvery: reservationInterval}
 	s.plain = userns.RunningInUserNS()
 	records, err := Records(dir)
+	// Records returns an unreadable record without a size. Such a disk is skipped.
 	for _, r := range records {
 		if r.Size > 0 {
 			d := &disk{dir: filepath.Join(dir, r.ID)}
@@ -78,7 +79,7 @@ func Open(dir, cgroups string, log *slog.Logger) *Store {
 // Path returns the directory of a disk that pods mount.
 func (s *Store) Path(id string) string { return filepath.Join(s.dir, id, dataDir) }
 
-func (s *Store) all() []*disk {
+func (s *Store) allDisks() []*disk {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Collect(maps.Values(s.disks))
@@ -92,7 +93,7 @@ func (s *Store) lookup(id string) *disk {
 
 // List returns the records of all disks with their current usage, sorted by ID.
 func (s *Store) List() (all []Record) {
-	for _, d := range s.all() {
+	for _, d := range s.allDisks() {
 		all = append(all, d.currentRecord())
 	}
 	slices.SortFunc(all, func(a, b Record) int { return strings.Compare(a.ID, b.ID) })
@@ -123,7 +124,10 @@ func checkID(id string) error {
 	return nil
 }
 
-func rounded(size int64) int64 { return (max(size, minSize) + blockSize - 1) / blockSize * blockSize }
+// roundUpSize returns size in whole blocks, and at least minSize.
+func roundUpSize(size int64) int64 {
+	return (max(size, minSize) + blockSize - 1) / blockSize * blockSize
+}
 
 // Make creates an empty disk, unless the disk exists.
 func (s *Store) Make(r Record) (Record, error) {
@@ -136,7 +140,7 @@ func (s *Store) Make(r Record) (Record, error) {
 	if d != nil {
 		return d.currentRecord(), nil
 	}
-	r.Size, r.Project, r.Plain = rounded(r.Size), 0, s.plain
+	r.Size, r.Project, r.Plain = roundUpSize(r.Size), 0, s.plain
 	if !r.Plain {
 		r.Project = freeProject(s.dir)
 	}
@@ -160,19 +164,20 @@ func (s *Store) Make(r Record) (Record, error) {
 	return r, nil
 }
 
+// create creates the disk's directories and storage. It saves the record last, which marks the disk as complete.
 func (d *disk) create() error {
-	r, l := d.record.Load(), d.backend()
+	r, storage := d.record.Load(), d.backend()
 	if err := errors.Join(os.MkdirAll(d.path(podsDir), 0o700), os.Mkdir(d.path(transitDir), 0o700)); err != nil {
 		return err
 	}
-	if err := l.create(r.Size); err != nil {
+	if err := storage.create(r.Size); err != nil {
 		return err
 	}
-	if err := errors.Join(d.reserve(r.Size), l.mount()); err != nil {
+	if err := errors.Join(d.reserve(r.Size), storage.mount()); err != nil {
 		return err
 	}
 	data := d.path(dataDir)
-	if err := errors.Join(os.Mkdir(data, 0o700), os.Chmod(data, 0o777), atomicfile.SyncDir(data), l.unmount(), atomicfile.SyncDir(filepath.Dir(d.dir))); err != nil {
+	if err := errors.Join(os.Mkdir(data, 0o700), os.Chmod(data, 0o777), atomicfile.SyncDir(data), storage.unmount(), atomicfile.SyncDir(filepath.Dir(d.dir))); err != nil {
 		return err
 	}
 	return d.updateRecord(func(*Record) {})
@@ -193,7 +198,8 @@ func (s *Store) checkFits(d *disk, size int64) error {
 		return err
 	}
 	free -= spare + spare/5 // the free space at which DiskPressure clears
-	for _, other := range s.all() {
+	// Space that is promised to other disks but not yet allocated is not available either.
+	for _, other := range s.allDisks() {
 		if r := other.record.Load(); other != d && !r.Thin && !r.Trimmed {
 			free -= max(r.Size-other.backend().allocated(), 0)
 		}
@@ -237,7 +243,7 @@ func (s *Store) reserve(d *disk, size int64) error {
 
 // Grow expands a disk: immediately if possible, and otherwise before its next mount.
 func (s *Store) Grow(id string, size int64) (r Record, err error) {
-	size = rounded(size)
+	size = roundUpSize(size)
 	err = s.withDisk(id, func(d *disk) error {
 		defer func() { r = d.currentRecord() }()
 		if size <= d.record.Load().Size {
@@ -249,12 +255,13 @@ func (s *Store) Grow(id string, size int64) (r Record, err error) {
 		if err := d.updateRecord(func(r *Record) { r.Wanted = size }); err != nil {
 			return err
 		}
-		return d.grow()
+		return d.applyPendingExpansion()
 	})
 	return r, err
 }
 
-func (d *disk) grow() error {
+// applyPendingExpansion grows the disk to Record.Wanted. The expansion stays pending if it needs an unmount.
+func (d *disk) applyPendingExpansion() error {
 	size := d.record.Load().Wanted
 	if size == 0 {
 		return nil
@@ -281,10 +288,11 @@ func (s *Store) Trim(id string) error {
 	})
 }
 
-// Remove removes a disk with its data, if it is there. The disk stays if it may hold data that
-// the caller does not know of: it is live and known is not, or it has reached known's generation.
+// Remove removes a disk with its data, if it exists. known is the caller's view of the disk. Remove silently keeps
+// a disk that may hold data that the caller is unaware of: a pod has used it although known.Live is false, or it
+// has reached a nonzero known.Generation.
 func (s *Store) Remove(known Record) error {
-	id, stays := known.ID, false
+	id, keep := known.ID, false
 	if err := checkID(id); err != nil {
 		return err
 	}
@@ -292,7 +300,7 @@ func (s *Store) Remove(known Record) error {
 		r := d.record.Load()
 		becameLive := r.Live && !known.Live
 		reachedGeneration := known.Generation > 0 && r.Generation >= known.Generation
-		if stays = becameLive || reachedGeneration; stays {
+		if keep = becameLive || reachedGeneration; keep {
 			return nil
 		}
 		if d.interrupt(); len(s.podsOf(d)) > 0 {
@@ -307,7 +315,7 @@ func (s *Store) Remove(known Record) error {
 		d.removed = true
 		return nil
 	})
-	if stays || err != nil && !errors.Is(err, ErrNotFound) {
+	if keep || err != nil && !errors.Is(err, ErrNotFound) {
 		return err
 	}
 	s.spaceMu.Lock() // Make may be creating the disk
@@ -320,8 +328,8 @@ func (s *Store) Remove(known Record) error {
 
 // erase unmounts and deletes the directory of an incomplete or removed disk.
 func erase(dir string) error {
-	if half := (image{root: filepath.Join(dir, rootDir)}); half.mounted() {
-		if err := half.unmount(); err != nil {
+	if leftover := (image{root: filepath.Join(dir, rootDir)}); leftover.mounted() {
+		if err := leftover.unmount(); err != nil {
 			return err
 		}
 	}

@@ -92,25 +92,25 @@ type Host struct {
 	// PluginRange is the pod range if CNI plugins provide the pod network. Their interfaces have addresses in it.
 	PluginRange netip.Prefix
 
-	dataDir string
-	addr    netip.Addr
-	seen    atomic.Pointer[Facts] // the last result of Facts
+	dataDir        string
+	configuredAddr netip.Addr
+	lastFacts      atomic.Pointer[Facts] // the last result of Facts
 }
 
 // New returns a Host whose pods are stored below dataDir. A valid addr overrides the detected address.
-func New(dataDir string, addr netip.Addr) *Host { return &Host{dataDir: dataDir, addr: addr} }
+func New(dataDir string, addr netip.Addr) *Host { return &Host{dataDir: dataDir, configuredAddr: addr} }
 
 // Facts reads the host's current state.
 func (h *Host) Facts(context.Context) (Facts, error) {
 	f := Facts{
-		OS: runtime.GOOS, Arch: runtime.GOARCH, CPUs: int64(runtime.NumCPU()), Addr: h.addr,
+		OS: runtime.GOOS, Arch: runtime.GOARCH, CPUs: int64(runtime.NumCPU()), Addr: h.configuredAddr,
 		OSImage:    osImage(),
 		MachineID:  readTrimmed("/etc/machine-id"),
 		SystemUUID: cmp.Or(readTrimmed("/sys/class/dmi/id/product_uuid"), readTrimmed("/etc/machine-id")),
 		BootID:     readTrimmed("/proc/sys/kernel/random/boot_id"),
 	}
 	if h.ExclusiveCores {
-		f.CPUReserved = 100
+		f.CPUReserved = 100 // millicores
 	}
 	var u unix.Utsname
 	var fs unix.Statfs_t
@@ -139,7 +139,7 @@ func (h *Host) Facts(context.Context) (Facts, error) {
 	if f.Addr6, err = h.address6(f.Addr); err != nil {
 		return Facts{}, err
 	}
-	h.seen.Store(&f)
+	h.lastFacts.Store(&f)
 	return f, nil
 }
 
@@ -156,7 +156,7 @@ func (f *Facts) applyLimits(group string) {
 // Addrs returns the IPv4 address of the last Facts, followed by the IPv6 address if there is one. It
 // returns none without an IPv4 address, and may be called concurrently with Facts.
 func (h *Host) Addrs() []netip.Addr {
-	switch f := h.seen.Load(); {
+	switch f := h.lastFacts.Load(); {
 	case f == nil || !f.Addr.IsValid():
 		return nil
 	case f.Addr6.IsValid():
@@ -173,7 +173,7 @@ func (h *Host) Behind() (netip.Addr, error) {
 	if err != nil {
 		return netip.Addr{}, fmt.Errorf("list addresses: %w", err)
 	}
-	if !h.addr.IsValid() || slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return a.IP.Equal(h.addr.AsSlice()) }) {
+	if !h.configuredAddr.IsValid() || slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return a.IP.Equal(h.configuredAddr.AsSlice()) }) {
 		return netip.Addr{}, nil
 	}
 	return h.address()
@@ -255,11 +255,11 @@ func (h *Host) address() (netip.Addr, error) {
 	if err != nil {
 		return netip.Addr{}, fmt.Errorf("list routes: %w", err)
 	}
-	first := 0
+	defaultLink := 0
 	for _, r := range routes {
 		if r.Dst == nil || r.Dst.IP.IsUnspecified() {
 			if r.LinkIndex > 0 {
-				first = r.LinkIndex
+				defaultLink = r.LinkIndex
 				break
 			}
 		}
@@ -269,12 +269,12 @@ func (h *Host) address() (netip.Addr, error) {
 		return netip.Addr{}, fmt.Errorf("list addresses: %w", err)
 	}
 	slices.SortStableFunc(addrs, func(a, b netlink.Addr) int {
-		return cmp.Compare(rank(a, first), rank(b, first))
+		return cmp.Compare(interfaceRank(a, defaultLink), interfaceRank(b, defaultLink))
 	})
 	for _, a := range addrs {
 		addr, ok := netip.AddrFromSlice(a.IP.To4())
-		isPlugins := h.PluginRange.Contains(addr) && a.LinkIndex != first
-		onHostInterface := rank(a, first) < loopback && !isOwnInterface(a.Label) && !isPlugins
+		ownedByCNI := h.PluginRange.Contains(addr) && a.LinkIndex != defaultLink
+		onHostInterface := interfaceRank(a, defaultLink) < loopbackRank && !isOwnInterface(a.Label) && !ownedByCNI
 		if ok && addr.IsGlobalUnicast() && onHostInterface {
 			return addr, nil
 		}
@@ -282,15 +282,17 @@ func (h *Host) address() (netip.Addr, error) {
 	return netip.Addr{}, nil
 }
 
-const loopback = 1 << 30
+// loopbackRank sorts after every interface index.
+const loopbackRank = 1 << 30
 
-// rank returns the sort key of a's interface: first comes first, then the others by index, and loopback last.
-func rank(a netlink.Addr, first int) int {
+// interfaceRank returns the sort key of a's interface: defaultLink comes first, then the others by index, and
+// loopback last.
+func interfaceRank(a netlink.Addr, defaultLink int) int {
 	switch a.LinkIndex {
-	case first:
+	case defaultLink:
 		return 0
 	case 1: // lo has index 1 in every network namespace
-		return loopback
+		return loopbackRank
 	}
 	return a.LinkIndex
 }

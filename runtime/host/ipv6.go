@@ -11,23 +11,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// unstable are the flags of an IPv6 address that cannot be the node's. A floating address is deprecated.
-const unstable = unix.IFA_F_TEMPORARY | unix.IFA_F_DEPRECATED | unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
+// unstableFlags are the flags of an IPv6 address that cannot be the node's. They also exclude floating addresses,
+// which move between nodes and are marked as deprecated.
+const unstableFlags = unix.IFA_F_TEMPORARY | unix.IFA_F_DEPRECATED | unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
 
-// address6 returns the IPv6 address of a node with the IPv4 address own; it is invalid if there is none.
-func (h *Host) address6(own netip.Addr) (netip.Addr, error) {
+// address6 returns the IPv6 address of a node with the address ipv4; it is invalid if there is none.
+func (h *Host) address6(ipv4 netip.Addr) (netip.Addr, error) {
 	if !h.DualStack {
 		return netip.Addr{}, nil
 	}
 	if h.Advertise6.IsValid() {
 		return h.Advertise6, nil
 	}
-	private, err := h.Behind()
+	private, err := h.Behind() // behind NAT, only the private address is on an interface
 	if err != nil {
 		return netip.Addr{}, err
 	}
 	var last netip.Addr
-	if f := h.seen.Load(); f != nil {
+	if f := h.lastFacts.Load(); f != nil {
 		last = f.Addr6
 	}
 	addrs, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
@@ -37,7 +38,7 @@ func (h *Host) address6(own netip.Addr) (netip.Addr, error) {
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return netip.Addr{}, fmt.Errorf("list addresses: %w", err)
 	}
-	return selectIPv6(addrs, cmp.Or(private, own), last), nil
+	return selectIPv6(addrs, cmp.Or(private, ipv4), last), nil
 }
 
 // selectIPv6 selects a stable global address on the interface that has ipv4. It keeps last for as long as
@@ -51,7 +52,7 @@ func selectIPv6(addrs []netlink.Addr, ipv4, last netip.Addr) netip.Addr {
 	var static, dynamic []netip.Addr
 	for _, a := range addrs {
 		addr := prefixOf(a.IPNet).Addr()
-		stableGlobal := addr.Is6() && addr.IsGlobalUnicast() && a.Flags&unstable == 0
+		stableGlobal := addr.Is6() && addr.IsGlobalUnicast() && a.Flags&unstableFlags == 0
 		switch {
 		case a.LinkIndex != addrs[at].LinkIndex || !stableGlobal:
 		case addr == last:

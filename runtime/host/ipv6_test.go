@@ -49,7 +49,7 @@ func TestSelectIPv6(t *testing.T) {
 
 func TestADualStackNodeReservesIPv6Listeners(t *testing.T) {
 	r := Reservations{Ranges: api.Ranges{Pods6: netip.MustParsePrefix("fd77:1::/56")}}
-	got := r.reachable(endpoints("[::]:22", "0.0.0.0:23", "[::1]:25", "[fd77:1::1]:80", "[fe80::1]:80", "[2001:db8::1]:81"))
+	got := r.claimableEndpoints(endpoints("[::]:22", "0.0.0.0:23", "[::1]:25", "[fd77:1::1]:80", "[fe80::1]:80", "[2001:db8::1]:81"))
 	if want := endpoints("0.0.0.0:22", "[::]:22", "0.0.0.0:23", "[2001:db8::1]:81"); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}

@@ -93,17 +93,17 @@ func networks(family int) ([]Network, error) {
 	}
 	var routed []Network
 	err = netlink.RouteListFilteredIter(family, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
-		to, name := prefixOf(r.Dst), names[r.LinkIndex]
+		destination, name := prefixOf(r.Dst), names[r.LinkIndex]
 		for i, a := range subnets {
-			subnets[i].Uplink = a.Uplink || to.Bits() <= 0 && a.Interface == name
+			subnets[i].Uplink = a.Uplink || destination.Bits() <= 0 && a.Interface == name
 		}
 		isOwn := r.Protocol == sandboxProtocol || r.Protocol == podRouteProtocol || isOwnInterface(name)
-		isDefault := to.Bits() < shortestNetwork
+		isDefault := destination.Bits() < shortestNetwork
 		if r.Type != unix.RTN_UNICAST || isOwn || isDefault {
 			return true
 		}
-		if !slices.ContainsFunc(subnets, func(a Network) bool { return a.Prefix.Masked() == to }) {
-			routed = append(routed, Network{Prefix: to, Interface: name, Routed: true})
+		if !slices.ContainsFunc(subnets, func(a Network) bool { return a.Prefix.Masked() == destination }) {
+			routed = append(routed, Network{Prefix: destination, Interface: name, Routed: true})
 		}
 		return true
 	})

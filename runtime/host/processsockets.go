@@ -21,7 +21,7 @@ func ListenersOf(pid uint32) (tcp, udp []netip.AddrPort, err error) {
 	}
 	defer namespace.Close()
 	// sock_diag, which is many times cheaper than /proc/PID/net/tcp, reports the caller's namespace.
-	err = thread.Apart(func() (err error) {
+	err = thread.Apart(func() (err error) { // on a separate OS thread
 		if !isOwnNamespace(namespace) {
 			if err := unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET); err != nil {
 				return fmt.Errorf("join the network namespace of process %d: %w", pid, err)
@@ -30,7 +30,7 @@ func ListenersOf(pid uint32) (tcp, udp []netip.AddrPort, err error) {
 		if tcp, err = tcpListeners(); err != nil {
 			return err
 		}
-		udp, err = sockets("udp", unconnected)
+		udp, err = sockets("udp", udpUnconnected)
 		return err
 	})
 	return tcp, udp, err

@@ -18,14 +18,16 @@ import (
 )
 
 const (
-	// maxListeners bounds the annotation for each protocol; the lowest ports are kept.
+	// maxListeners bounds, for each protocol, the Node annotation that publishes the endpoints; the lowest ports are
+	// kept.
 	maxListeners = 1000
 	// resolveEvery is how long the addresses of a peer's host name are reused.
 	resolveEvery = time.Minute
 	resolveWait  = time.Second
 )
 
-// Reservations finds the endpoints that Services must not take over from this host.
+// Reservations finds the addresses and ports that this host's own programs use, such as sshd's. A Service must not
+// take them over with an external IP or a node port.
 type Reservations struct {
 	Ranges  api.Ranges
 	APIPort uint16 // reserved on all addresses, also while nothing listens there
@@ -38,10 +40,10 @@ type Reservations struct {
 	ConsulHost string
 	ConsulPort uint16
 
-	mu       sync.Mutex
-	udp      map[netip.AddrPort]bool // of the previous scan; nil before the first
-	consul   []netip.Addr
-	resolved time.Time
+	mu               sync.Mutex
+	previousUDP      map[netip.AddrPort]bool // of the previous scan; nil before the first
+	consul           []netip.Addr
+	consulResolvedAt time.Time
 }
 
 // Scan returns the endpoints as they are now, sorted.
@@ -52,16 +54,16 @@ func (r *Reservations) Scan(ctx context.Context) (api.Reserved, error) {
 	if r.dualStack() {
 		family = netlink.FAMILY_ALL
 	}
-	links, err := netlink.AddrList(nil, family)
+	addrs, err := netlink.AddrList(nil, family)
 	if err != nil {
 		return api.Reserved{}, fmt.Errorf("list addresses: %w", err)
 	}
 	var out api.Reserved
-	for _, a := range links {
+	for _, a := range addrs {
 		// Temporary addresses change often, and accept no connections that anyone depends on.
 		addr := prefixOf(a.IPNet).Addr()
 		temporary := !addr.Is4() && a.Flags&unix.IFA_F_TEMPORARY != 0
-		if r.external(addr) && !isFloating(a) && !temporary {
+		if r.claimable(addr) && !isFloating(a) && !temporary {
 			out.Addresses = append(out.Addresses, addr)
 		}
 	}
@@ -75,10 +77,11 @@ func (r *Reservations) Scan(ctx context.Context) (api.Reserved, error) {
 	if err != nil {
 		return api.Reserved{}, err
 	}
-	udp, err := sockets("udp", unconnected)
+	udp, err := sockets("udp", udpUnconnected)
 	if err != nil {
 		return api.Reserved{}, err
 	}
+	// The endpoints that the cluster itself depends on.
 	cluster := []netip.AddrPort{netip.AddrPortFrom(netip.IPv6Unspecified(), r.APIPort)}
 	if r.KubeletPort != nil && r.KubeletPort() != 0 { // its clients send their tokens
 		cluster = append(cluster, netip.AddrPortFrom(netip.IPv6Unspecified(), uint16(r.KubeletPort())))
@@ -86,27 +89,27 @@ func (r *Reservations) Scan(ctx context.Context) (api.Reserved, error) {
 	for _, addr := range r.consulAddrs(ctx) {
 		cluster = append(cluster, netip.AddrPortFrom(addr, r.ConsulPort))
 	}
-	udp = r.lasting(udp)
-	out.TCP, out.UDP, out.Cluster = append(r.reachable(tcp), r.atLocalhost(tcp)...), append(r.reachable(udp), r.atLocalhost(udp)...), r.reachable(cluster)
+	udp = r.dropTransientUDP(udp)
+	out.TCP, out.UDP, out.Cluster = append(r.claimableEndpoints(tcp), r.atLocalhost(tcp)...), append(r.claimableEndpoints(udp), r.atLocalhost(udp)...), r.claimableEndpoints(cluster)
 	return out, nil
 }
 
 func (r *Reservations) dualStack() bool { return r.Ranges.Pods6.IsValid() }
 
-// isFloating reports whether a is a floating address. IPv6 addresses have no labels, so a
-// floating one is a deprecated /128.
+// isFloating reports whether a is a floating address, which moves between nodes. IPv6 addresses have no labels, so
+// a floating one is a deprecated /128.
 func isFloating(a netlink.Addr) bool {
 	return a.Label == floating.InterfaceLabel || prefixOf(a.IPNet).Bits() == 128 && a.Flags&unix.IFA_F_DEPRECATED != 0
 }
 
-// external reports whether a Service could claim addr.
-func (r *Reservations) external(addr netip.Addr) bool {
+// claimable reports whether a Service could claim addr.
+func (r *Reservations) claimable(addr netip.Addr) bool {
 	familyEnabled := addr.Is4() || r.dualStack()
 	return familyEnabled && addr.IsGlobalUnicast() && r.Ranges.Containing(addr.String()) == ""
 }
 
-// reachable keeps the endpoints that a Service could take over, and sorts them by port.
-func (r *Reservations) reachable(all []netip.AddrPort) (out []netip.AddrPort) {
+// claimableEndpoints keeps the endpoints that a Service could take over, and sorts them by port.
+func (r *Reservations) claimableEndpoints(all []netip.AddrPort) (out []netip.AddrPort) {
 	for _, e := range all {
 		switch addr := e.Addr().Unmap(); {
 		case addr.IsUnspecified(): // also [::], which accepts IPv4 by default
@@ -116,7 +119,7 @@ func (r *Reservations) reachable(all []netip.AddrPort) (out []netip.AddrPort) {
 			}
 		case addr == r.Private:
 			out = append(out, netip.AddrPortFrom(addr, e.Port()), netip.AddrPortFrom(r.Public, e.Port()))
-		case r.external(addr):
+		case r.claimable(addr):
 			out = append(out, netip.AddrPortFrom(addr, e.Port()))
 		}
 	}
@@ -130,20 +133,20 @@ func (r *Reservations) reachable(all []netip.AddrPort) (out []netip.AddrPort) {
 	return out[:min(len(out), maxListeners)]
 }
 
-// lasting drops the UDP sockets that the previous scan did not see. Clients use unconnected
+// dropTransientUDP drops the UDP sockets that the previous scan did not see. Clients use unconnected
 // sockets too, and each would otherwise cause two writes of the Node.
-func (r *Reservations) lasting(udp []netip.AddrPort) []netip.AddrPort {
-	before := r.udp
-	r.udp = map[netip.AddrPort]bool{}
+func (r *Reservations) dropTransientUDP(udp []netip.AddrPort) []netip.AddrPort {
+	before := r.previousUDP
+	r.previousUDP = map[netip.AddrPort]bool{}
 	for _, e := range udp {
-		r.udp[e] = true
+		r.previousUDP[e] = true
 	}
 	return slices.DeleteFunc(udp, func(e netip.AddrPort) bool { return before != nil && !before[e] })
 }
 
 // consulAddrs resolves ConsulHost. While that fails, the last known addresses stay reserved.
 func (r *Reservations) consulAddrs(ctx context.Context) []netip.Addr {
-	if r.ConsulHost != "" && time.Since(r.resolved) >= resolveEvery {
+	if r.ConsulHost != "" && time.Since(r.consulResolvedAt) >= resolveEvery {
 		ctx, cancel := context.WithTimeout(ctx, resolveWait)
 		defer cancel()
 		network := "ip4"
@@ -153,7 +156,7 @@ func (r *Reservations) consulAddrs(ctx context.Context) []netip.Addr {
 		if addrs, err := net.DefaultResolver.LookupNetIP(ctx, network, r.ConsulHost); err == nil {
 			r.consul = addrs
 		}
-		r.resolved = time.Now()
+		r.consulResolvedAt = time.Now()
 	}
 	return r.consul
 }

@@ -46,7 +46,7 @@ func TestOnlyWhatAServiceCouldTakeIsReserved(t *testing.T) {
 		Ranges: api.Ranges{Services: netip.MustParsePrefix("10.96.0.0/16")},
 		Public: netip.MustParseAddr("203.0.113.5"), Private: netip.MustParseAddr("192.0.2.1"),
 	}
-	got := r.reachable(endpoints("192.0.2.1:80", "[::]:22", "0.0.0.0:22", "127.0.0.1:25", "10.96.0.10:53", "[::ffff:192.0.2.2]:443", "[2001:db8::1]:81"))
+	got := r.claimableEndpoints(endpoints("192.0.2.1:80", "[::]:22", "0.0.0.0:22", "127.0.0.1:25", "10.96.0.10:53", "[::ffff:192.0.2.2]:443", "[2001:db8::1]:81"))
 	if want := endpoints("0.0.0.0:22", "192.0.2.1:80", "203.0.113.5:80", "192.0.2.2:443"); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
@@ -59,7 +59,7 @@ func TestShortLivedUDPSocketsAreNotReserved(t *testing.T) {
 		{endpoints("0.0.0.0:123", "0.0.0.0:40000", "0.0.0.0:51820"), endpoints("0.0.0.0:123")},
 		{endpoints("0.0.0.0:51820"), endpoints("0.0.0.0:51820")},
 	} {
-		if got := r.lasting(scan.open); !slices.Equal(got, scan.want) {
+		if got := r.dropTransientUDP(scan.open); !slices.Equal(got, scan.want) {
 			t.Errorf("scan %d: got %v, want %v", i, got, scan.want)
 		}
 	}

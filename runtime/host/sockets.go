@@ -17,8 +17,8 @@ import (
 
 // Socket states in /proc/net.
 const (
-	tcpListen   = "0A"
-	unconnected = "07"
+	tcpListen      = "0A"
+	udpUnconnected = "07"
 )
 
 // tcpListeners prefers sock_diag, which can skip connections. Reading /proc/net/tcp walks the

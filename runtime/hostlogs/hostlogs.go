@@ -21,8 +21,8 @@ import (
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 )
 
-// names are the directories that are mounted.
-var names = []string{"pods", "containers"}
+// mountedDirs are the directories that are mounted.
+var mountedDirs = []string{"pods", "containers"}
 
 // record is what [Unmount] has to undo. It is written before the mounts.
 type record struct {
@@ -76,7 +76,7 @@ func Mount(dataDir, dir string) error {
 	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		return fmt.Errorf("%s is locked by another process: %w", dir, err)
 	}
-	missing := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return isMounted(dataDir, dir, name) })
+	missing := slices.DeleteFunc(slices.Clone(mountedDirs), func(name string) bool { return isMounted(dataDir, dir, name) })
 	for _, name := range missing {
 		if target := filepath.Join(dir, name); isOrphaned(target) {
 			_ = unix.Unmount(target, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) // checkUnused reports a mount that stays
@@ -133,8 +133,8 @@ func checkUnused(path string) (exists bool, err error) {
 // isMounted reports whether name in dir is this agent's mount.
 func isMounted(dataDir, dir, name string) bool {
 	ours, err := os.Stat(source(dataDir, name))
-	there, failed := os.Lstat(filepath.Join(dir, name))
-	return err == nil && failed == nil && os.SameFile(ours, there)
+	target, targetErr := os.Lstat(filepath.Join(dir, name))
+	return err == nil && targetErr == nil && os.SameFile(ours, target)
 }
 
 // isOrphaned reports whether path is a bind mount of a deleted directory, as after "rm -r DATA/logs".
@@ -150,7 +150,7 @@ func Unmount(dataDir string) error {
 	if r.Dir == "" {
 		return nil
 	}
-	for _, name := range names {
+	for _, name := range mountedDirs {
 		target := filepath.Join(r.Dir, name)
 		if isMounted(dataDir, r.Dir, name) || isOrphaned(target) {
 			if err := unix.Unmount(target, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil {

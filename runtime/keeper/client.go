@@ -33,34 +33,34 @@ type Config struct {
 	RestartMax time.Duration
 }
 
-// Client is the agent's connection to the keeper. It starts and restarts the keeper, and holds the FIFOs open
-// so that no output is lost in between. It is safe for concurrent use. Requests wait while the keeper
-// restarts.
+// Client is the agent's connection to the keeper, the process that writes container logs and outlives the agent.
+// It starts and restarts the keeper, and holds the containers' output FIFOs open so that no output is lost in
+// between. It is safe for concurrent use. Requests wait while the keeper restarts.
 type Client struct {
 	cfg    Config
 	cancel context.CancelFunc
 	done   chan struct{} // closed when watch has returned
 
-	mu    sync.Mutex
-	held  map[string][]int // container ID → descriptors of its FIFOs, never read
-	agent *Agent           // registered with each new keeper; may be nil
+	mu        sync.Mutex
+	heldFIFOs map[string][]int // container ID → descriptors of its FIFOs, never read
+	agent     *Agent           // registered with each new keeper; may be nil
 	// sockets holds duplicates of the listening sockets by name, to be sent to each new keeper.
-	sockets map[string]int
-	lost    time.Time           // when a keeper last exited unexpectedly
-	leased  map[string]struct{} // containers that need the node's lease
-	until   int64               // the lease's expiry, in BootClock time
+	sockets        map[string]int
+	lastKeeperExit time.Time           // when a keeper last exited unexpectedly
+	leased         map[string]struct{} // containers that the keeper kills when the node's lease from the leader expires
+	leaseExpiry    int64               // the lease's expiry, in BootClock time
 }
 
 const (
-	startTimeout    = 30 * time.Second // allows for an overloaded host
-	retryFirst      = 10 * time.Millisecond
-	responseTimeout = 20 * time.Second // longer than the keeper's drain timeout
-	keeperLogMax    = 1 << 20
-	attachAgain     = 50 * time.Millisecond // when the keeper is being replaced
+	startTimeout     = 30 * time.Second // allows for an overloaded host
+	retryFirst       = 10 * time.Millisecond
+	responseTimeout  = 20 * time.Second // longer than the keeper's drain timeout
+	keeperLogMax     = 1 << 20
+	attachRetryDelay = 50 * time.Millisecond // when the keeper is being replaced
 )
 
-// errGone means that the keeper is unreachable, perhaps only briefly.
-var errGone = errors.New("the keeper is not responding")
+// errUnreachable means that the keeper is unreachable, perhaps only briefly.
+var errUnreachable = errors.New("the keeper is not responding")
 
 // Start finds the running keeper or starts one. One that was started from
 // another file than Path, or speaks another protocol, is replaced without
@@ -78,11 +78,11 @@ func Start(ctx context.Context, cfg Config) (*Client, error) {
 		}
 	}
 	watching, cancel := context.WithCancel(context.Background())
-	c := &Client{cfg: cfg, cancel: cancel, done: make(chan struct{}), held: map[string][]int{}, sockets: map[string]int{}, leased: map[string]struct{}{}}
-	conn, err := c.ensure(ctx)
+	c := &Client{cfg: cfg, cancel: cancel, done: make(chan struct{}), heldFIFOs: map[string][]int{}, sockets: map[string]int{}, leased: map[string]struct{}{}}
+	conn, err := c.ensureRunning(ctx)
 	if err != nil {
 		cancel()
-		c.release()
+		c.closeDescriptors()
 		return nil, err
 	}
 	go c.watch(watching, conn)
@@ -93,7 +93,7 @@ func Start(ctx context.Context, cfg Config) (*Client, error) {
 func (c *Client) Close() error {
 	c.cancel()
 	<-c.done
-	c.release()
+	c.closeDescriptors()
 	return nil
 }
 
@@ -102,7 +102,7 @@ func (c *Client) Close() error {
 func (c *Client) Stop(ctx context.Context) error {
 	c.cancel()
 	<-c.done
-	defer c.release()
+	defer c.closeDescriptors()
 	conn, err := dial(ctx, c.cfg.RunDir)
 	if err != nil {
 		return nil // no keeper is running
@@ -145,8 +145,8 @@ func (c *Client) Forget(ctx context.Context, id string) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	CloseAll(c.held[id])
-	delete(c.held, id)
+	CloseAll(c.heldFIFOs[id])
+	delete(c.heldFIFOs, id)
 	delete(c.leased, id)
 	return nil
 }
@@ -160,20 +160,20 @@ func (c *Client) Attach(ctx context.Context, id string, attached func()) error {
 		if err == nil {
 			if _, err = exchange(ctx, conn, Request{Op: OpAttach, ContainerID: id}); err == nil {
 				attached()
-				err = errors.Join(errGone, awaitClose(ctx, conn))
+				err = errors.Join(errUnreachable, awaitClose(ctx, conn))
 			}
 			conn.Close()
 		}
 		if ctx.Err() != nil {
 			return nil
 		}
-		if !errors.Is(err, errGone) {
+		if !errors.Is(err, errUnreachable) {
 			return fmt.Errorf("attach to output of container %s: %w", id, err)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(attachAgain):
+		case <-time.After(attachRetryDelay):
 		}
 	}
 }
@@ -200,7 +200,7 @@ func (c *Client) Guard(ctx context.Context, a Agent) error {
 		return nil // the next keeper gets the sockets when it starts
 	}
 	defer conn.Close()
-	if err := c.sendSockets(ctx, conn); !errors.Is(err, errGone) {
+	if err := c.sendSockets(ctx, conn); !errors.Is(err, errUnreachable) {
 		return err
 	}
 	return nil
@@ -220,7 +220,7 @@ func (c *Client) Extend(ctx context.Context, sent time.Time, d time.Duration) er
 		return nil // already expired
 	}
 	c.mu.Lock()
-	c.until = max(c.until, now+left.Nanoseconds())
+	c.leaseExpiry = max(c.leaseExpiry, now+left.Nanoseconds())
 	needed := len(c.leased) > 0
 	c.mu.Unlock()
 	if !needed {
@@ -237,7 +237,7 @@ func (c *Client) LeaseLeft() time.Duration {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return time.Duration(c.until - now)
+	return time.Duration(c.leaseExpiry - now)
 }
 
 // addLeased records that a container needs the lease, and reports whether that is new.
@@ -252,7 +252,7 @@ func (c *Client) addLeased(id string) (fresh bool) {
 // sendLease sends the lease's current expiry to the keeper.
 func (c *Client) sendLease(ctx context.Context) error {
 	c.mu.Lock()
-	until := c.until
+	until := c.leaseExpiry
 	c.mu.Unlock()
 	if until == 0 {
 		return nil // the node has had no lease yet
@@ -275,7 +275,7 @@ func (c *Client) request(ctx context.Context, q Request) (Response, error) {
 	defer cancel()
 	for wait := retryFirst; ; wait = backoff.Next(wait, retryFirst, time.Second) {
 		a, err := requestOnce(ctx, c.cfg.RunDir, q)
-		if !errors.Is(err, errGone) {
+		if !errors.Is(err, errUnreachable) {
 			return a, err
 		}
 		select {
@@ -298,7 +298,7 @@ func requestOnce(ctx context.Context, runDir string, q Request) (Response, error
 func dial(ctx context.Context, runDir string) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", Socket(runDir))
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errGone, err)
+		return nil, fmt.Errorf("%w: %w", errUnreachable, err)
 	}
 	return conn, nil
 }
@@ -310,7 +310,7 @@ func exchange(ctx context.Context, conn net.Conn, q Request) (Response, error) {
 		return Response{}, err
 	}
 	if _, err := conn.Write(append(b, '\n')); err != nil {
-		return Response{}, fmt.Errorf("%w: %w", errGone, err)
+		return Response{}, fmt.Errorf("%w: %w", errUnreachable, err)
 	}
 	return readResponse(conn)
 }
@@ -319,7 +319,7 @@ func exchange(ctx context.Context, conn net.Conn, q Request) (Response, error) {
 func readResponse(conn net.Conn) (Response, error) {
 	line, err := bufio.NewReader(conn).ReadBytes('\n')
 	if err != nil {
-		return Response{}, fmt.Errorf("%w: %w", errGone, err)
+		return Response{}, fmt.Errorf("%w: %w", errUnreachable, err)
 	}
 	var a Response
 	if err := json.Unmarshal(line, &a); err != nil {
@@ -352,8 +352,8 @@ func awaitClose(ctx context.Context, conn net.Conn) error {
 	return nil
 }
 
-// ensure starts or replaces the keeper as needed, and returns a connection that closes when it exits.
-func (c *Client) ensure(ctx context.Context) (net.Conn, error) {
+// ensureRunning starts or replaces the keeper as needed, and returns a connection that closes when it exits.
+func (c *Client) ensureRunning(ctx context.Context) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	if conn, err := dial(ctx, c.cfg.RunDir); err == nil {
@@ -370,7 +370,7 @@ func (c *Client) ensure(ctx context.Context) (net.Conn, error) {
 		}
 		conn.Close()
 		// If the keeper has exited meanwhile, start a new one.
-		if err != nil && (ctx.Err() != nil || !errors.Is(err, errGone)) {
+		if err != nil && (ctx.Err() != nil || !errors.Is(err, errUnreachable)) {
 			return nil, fmt.Errorf("contact the running keeper: %w", err)
 		}
 	}
@@ -409,11 +409,11 @@ func (c *Client) registerAgent(ctx context.Context, conn net.Conn) error {
 // isCurrent reports whether the keeper on conn has the expected binary and protocol version. It also opens the
 // FIFOs of that keeper's containers and records which need the lease.
 func (c *Client) isCurrent(ctx context.Context, conn net.Conn) (bool, error) {
-	a, err := exchange(ctx, conn, Request{Op: OpList})
+	response, err := exchange(ctx, conn, Request{Op: OpList})
 	if err != nil {
 		return false, err
 	}
-	for _, l := range a.Logs {
+	for _, l := range response.Logs {
 		if l.Lease != "" {
 			c.addLeased(l.ContainerID)
 		}
@@ -427,7 +427,7 @@ func (c *Client) isCurrent(ctx context.Context, conn net.Conn) (bool, error) {
 	}
 	running, err := os.Stat(fmt.Sprintf("/proc/%d/exe", peer))
 	if os.IsNotExist(err) {
-		return false, fmt.Errorf("%w: process %d has exited", errGone, peer)
+		return false, fmt.Errorf("%w: process %d has exited", errUnreachable, peer)
 	}
 	if err != nil {
 		return false, fmt.Errorf("find the running keeper's executable: %w", err)
@@ -436,7 +436,7 @@ func (c *Client) isCurrent(ctx context.Context, conn net.Conn) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("find the keeper's executable: %w", err)
 	}
-	return a.Version == Version && os.SameFile(running, ours), nil
+	return response.Version == Version && os.SameFile(running, ours), nil
 }
 
 func peerPID(conn net.Conn) (int32, error) {
@@ -484,14 +484,15 @@ func (c *Client) spawn(ctx context.Context) error {
 	}
 	go func() { _ = cmd.Wait() }() // only reaps it; watch detects the exit on the socket
 	defer context.AfterFunc(ctx, func() { _ = r.SetReadDeadline(time.Unix(1, 0)) })()
-	said, err := io.ReadAll(r)
-	if err == nil && string(said) == "ok" {
+	// The keeper writes "ok" or an error message to the pipe, and closes it.
+	status, err := io.ReadAll(r)
+	if err == nil && string(status) == "ok" {
 		return nil
 	}
 	if err == nil {
 		err = errors.New("it exited")
-		if len(said) > 0 {
-			err = errors.New(string(said))
+		if len(status) > 0 {
+			err = errors.New(string(status))
 		}
 	}
 	return fmt.Errorf("start the keeper %s: %w; see %s", c.cfg.Path, err, c.logPath())
@@ -511,7 +512,7 @@ func (c *Client) watch(ctx context.Context, conn net.Conn) {
 			return
 		}
 		c.mu.Lock()
-		c.lost = time.Now()
+		c.lastKeeperExit = time.Now()
 		c.mu.Unlock()
 		if time.Since(since) > 2*c.cfg.RestartMax {
 			wait = 0
@@ -525,7 +526,7 @@ func (c *Client) watch(ctx context.Context, conn net.Conn) {
 			if ctx.Err() != nil {
 				return
 			}
-			conn, err = c.ensure(ctx)
+			conn, err = c.ensureRunning(ctx)
 		}
 	}
 }
@@ -535,7 +536,7 @@ func (c *Client) watch(ctx context.Context, conn net.Conn) {
 func (c *Client) holdFIFOs(l Log) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if _, ok := c.held[l.ContainerID]; ok {
+	if _, ok := c.heldFIFOs[l.ContainerID]; ok {
 		return nil
 	}
 	var fds []int
@@ -547,17 +548,17 @@ func (c *Client) holdFIFOs(l Log) error {
 		}
 		fds = append(fds, fd)
 	}
-	c.held[l.ContainerID] = fds
+	c.heldFIFOs[l.ContainerID] = fds
 	return nil
 }
 
-func (c *Client) release() {
+func (c *Client) closeDescriptors() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, fds := range c.held {
+	for _, fds := range c.heldFIFOs {
 		CloseAll(fds)
 	}
-	clear(c.held)
+	clear(c.heldFIFOs)
 	for _, fd := range c.sockets {
 		unix.Close(fd)
 	}

@@ -15,7 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// SocketsMax is the maximum number of held sockets.
+// SocketsMax is the maximum number of listening sockets that the keeper holds open while the agent restarts. They
+// are passed over its unix socket as SCM_RIGHTS messages.
 const SocketsMax = 16
 
 // returnTimeout limits Take and Return, so that a hung keeper does not block the agent's startup or exit.
@@ -32,24 +33,24 @@ func Take(ctx context.Context, runDir string) map[string]*os.File {
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	q, err := json.Marshal(Request{Op: OpTake})
+	request, err := json.Marshal(Request{Op: OpTake})
 	if err != nil {
 		return nil
 	}
-	if _, err := conn.Write(append(q, '\n')); err != nil {
+	if _, err := conn.Write(append(request, '\n')); err != nil {
 		return nil
 	}
 	// The descriptors arrive with the first byte, and the response fits in one read.
 	line, control := make([]byte, 4096), make([]byte, unix.CmsgSpace(4*SocketsMax))
-	n, controls, _, _, err := conn.(*net.UnixConn).ReadMsgUnix(line, control)
-	fds := Received(control[:controls])
-	var a Response
-	if err != nil || json.Unmarshal(line[:n], &a) != nil || len(a.Sockets) != len(fds) {
+	n, controlLen, _, _, err := conn.(*net.UnixConn).ReadMsgUnix(line, control)
+	fds := Received(control[:controlLen])
+	var response Response
+	if err != nil || json.Unmarshal(line[:n], &response) != nil || len(response.Sockets) != len(fds) {
 		CloseAll(fds)
 		return nil
 	}
 	all := map[string]*os.File{}
-	for i, name := range a.Sockets {
+	for i, name := range response.Sockets {
 		all[name] = os.NewFile(uintptr(fds[i]), name)
 	}
 	return all
@@ -132,9 +133,9 @@ func (c *Client) sendSockets(ctx context.Context, conn net.Conn) error {
 		return err
 	}
 	if _, _, err := conn.(*net.UnixConn).WriteMsgUnix(append(q, '\n'), rights, nil); err != nil {
-		return fmt.Errorf("%w: %w", errGone, err)
+		return fmt.Errorf("%w: %w", errUnreachable, err)
 	}
-	if _, err = readResponse(conn); err != nil && !errors.Is(err, errGone) {
+	if _, err = readResponse(conn); err != nil && !errors.Is(err, errUnreachable) {
 		c.cfg.Log.Debug("the keeper holds no sockets", "error", err) // an older keeper
 		return nil
 	}
@@ -147,7 +148,7 @@ func (c *Client) Return(ctx context.Context) bool {
 	c.cancel() // start no new keeper, which would miss the request
 	<-c.done
 	c.mu.Lock()
-	lost := c.lost
+	lost := c.lastKeeperExit
 	c.mu.Unlock()
 	if !lost.IsZero() && time.Since(lost) < shutdownWindow {
 		return false
@@ -155,7 +156,7 @@ func (c *Client) Return(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, returnTimeout)
 	defer cancel()
 	_, err := requestOnce(ctx, c.cfg.RunDir, Request{Op: OpReturn})
-	return !errors.Is(err, errGone) // a keeper without OpReturn restarts the agent as after a crash
+	return !errors.Is(err, errUnreachable) // a keeper without OpReturn restarts the agent as after a crash
 }
 
 // shutdownWindow is how soon after the keeper's exit the agent's exit counts as part of the same shutdown.

@@ -25,21 +25,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const removeWait = time.Minute
+const removeTimeout = time.Minute
 
-// ahead unpacks the layers of one pull early. containerd creates a layer's snapshot only when the layer below is
+// earlyUnpacker unpacks the layers of one pull early. containerd creates a layer's snapshot only when the layer below is
 // complete, so each layer is unpacked into a spare snapshot, and the two directories are swapped later.
-type ahead struct {
+type earlyUnpacker struct {
 	snapshots snapshots.Snapshotter
 	log       *slog.Logger
 	ctx       context.Context //nolint:containedctx // the pull's, because a download's context ends before its layer is unpacked
-	cores     chan struct{}
+	cores     chan struct{}   // a semaphore for unpacking stored layers
 	running   sync.WaitGroup
 
-	mu  sync.Mutex
-	all map[digest.Digest]*layer
+	mu     sync.Mutex
+	layers map[digest.Digest]*layer
 }
 
+// layer is a layer that is being unpacked into dir, the directory of a spare snapshot.
 type layer struct {
 	done chan struct{} // closed once the other fields are set
 	dir  string
@@ -52,8 +53,8 @@ type aheadKey struct{}
 // Ahead returns a context whose pulls unpack layers early, if the client uses [Store] and [Differ]. The
 // snapshotter must be overlayfs. ctx must have a lease, which owns any snapshots that a crash leaves behind.
 func Ahead(ctx context.Context, s snapshots.Snapshotter, log *slog.Logger) (_ context.Context, end func()) {
-	own, cancel := context.WithCancel(ctx)
-	a := &ahead{snapshots: s, log: log, ctx: own, cores: make(chan struct{}, runtime.GOMAXPROCS(0)), all: map[digest.Digest]*layer{}}
+	pullCtx, cancel := context.WithCancel(ctx)
+	a := &earlyUnpacker{snapshots: s, log: log, ctx: pullCtx, cores: make(chan struct{}, runtime.GOMAXPROCS(0)), layers: map[digest.Digest]*layer{}}
 	return context.WithValue(ctx, aheadKey{}, a), func() {
 		a.mu.Lock()
 		cancel()
@@ -62,18 +63,18 @@ func Ahead(ctx context.Context, s snapshots.Snapshotter, log *slog.Logger) (_ co
 	}
 }
 
-func aheadOf(ctx context.Context) *ahead {
-	a, _ := ctx.Value(aheadKey{}).(*ahead)
+func unpackerFrom(ctx context.Context) *earlyUnpacker {
+	a, _ := ctx.Value(aheadKey{}).(*earlyUnpacker)
 	return a
 }
 
 // Stored starts unpacking a layer that is already in the content store.
 func Stored(ctx context.Context, store content.Provider, d ocispec.Descriptor) {
-	a := aheadOf(ctx)
+	a := unpackerFrom(ctx)
 	if a == nil {
 		return
 	}
-	a.begin(d, func() {}, func(dir string) (unpacked, error) {
+	a.startUnpack(d, func() {}, func(dir string) (unpacked, error) {
 		a.cores <- struct{}{}
 		defer func() { <-a.cores }()
 		blob, err := store.ReaderAt(a.ctx, d)
@@ -85,33 +86,33 @@ func Stored(ctx context.Context, store content.Provider, d ocispec.Descriptor) {
 	})
 }
 
-// begin fills a spare snapshot in the background. It calls onDone when that has finished, failed or was skipped.
-func (a *ahead) begin(d ocispec.Descriptor, onDone func(), fill func(dir string) (unpacked, error)) {
+// startUnpack fills a spare snapshot in the background. It calls onDone when that has finished, failed or was skipped.
+func (a *earlyUnpacker) startUnpack(d ocispec.Descriptor, onDone func(), fill func(dir string) (unpacked, error)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.all[d.Digest] != nil || a.ctx.Err() != nil {
+	if a.layers[d.Digest] != nil || a.ctx.Err() != nil {
 		onDone()
 		return
 	}
 	l := &layer{done: make(chan struct{})}
-	a.all[d.Digest] = l
+	a.layers[d.Digest] = l
 	a.running.Go(func() {
 		key := "troupe-layer-" + rand.Text()
-		if l.dir, l.err = a.spare(key); l.err == nil {
+		if l.dir, l.err = a.prepareSpare(key); l.err == nil {
 			l.unpacked, l.err = fill(l.dir)
 		}
 		onDone()
 		close(l.done)
 		if l.err == nil {
-			<-a.ctx.Done()
+			<-a.ctx.Done() // keep the snapshot for swapInto until the pull ends
 		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(a.ctx), removeWait)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(a.ctx), removeTimeout)
 		defer cancel()
 		_ = a.snapshots.Remove(ctx, key) // otherwise it is collected with the lease
 	})
 }
 
-func (a *ahead) spare(key string) (dir string, err error) {
+func (a *earlyUnpacker) prepareSpare(key string) (dir string, err error) {
 	mounts, err := a.snapshots.Prepare(a.ctx, key, "")
 	if err != nil {
 		return "", err
@@ -143,14 +144,14 @@ func writableDir(mounts []mount.Mount) (string, error) {
 }
 
 // take removes and returns a layer, or nil. An image may list a layer twice, but it can be swapped in only once.
-func (a *ahead) take(d digest.Digest) *layer {
+func (a *earlyUnpacker) take(d digest.Digest) *layer {
 	if a == nil {
 		return nil
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	l := a.all[d]
-	delete(a.all, d)
+	l := a.layers[d]
+	delete(a.layers, d)
 	return l
 }
 
@@ -173,7 +174,7 @@ func (s *Differ) Apply(ctx context.Context, d ocispec.Descriptor, mounts []mount
 }
 
 func (s *Differ) apply(ctx context.Context, d ocispec.Descriptor, mounts []mount.Mount, opts ...diff.ApplyOpt) (ocispec.Descriptor, error) {
-	a := aheadOf(ctx)
+	a := unpackerFrom(ctx)
 	if l := a.take(d.Digest); l != nil {
 		err := l.swapInto(mounts)
 		if err == nil {
@@ -184,6 +185,7 @@ func (s *Differ) apply(ctx context.Context, d ocispec.Descriptor, mounts []mount
 	return s.DiffService.Apply(ctx, d, mounts, opts...)
 }
 
+// swapInto waits until l is unpacked, and atomically exchanges its directory with that of containerd's snapshot.
 func (l *layer) swapInto(mounts []mount.Mount) error {
 	<-l.done
 	dir, err := swappableDir(mounts)

@@ -12,8 +12,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// A cluster image has no registry to fall back to. Its manifest digest takes the place of the
-// repository in requests, and a transfer may be slow as long as it makes progress.
+// A cluster image is stored only on the cluster's nodes, so it has no registry to fall back to. Its manifest
+// digest takes the place of the repository in requests, and a transfer may be slow as long as it makes progress.
 
 // ErrNoCopy means that none of the nodes that responded has a blob.
 var ErrNoCopy = errors.New("no reachable node has a copy")
@@ -29,14 +29,14 @@ func ClusterImage(repository string) (manifest digest.Digest, ok bool) {
 func (p *Peers) Fetch(ctx context.Context, d ocispec.Descriptor, progress func(int64)) error {
 	failure := ErrNoCopy
 	for {
-		node := p.nearest(ctx, d)
+		node := p.firstNodeWith(ctx, d)
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 		if node == "" {
 			return failure
 		}
-		err := p.copy(ctx, node, d, progress)
+		err := p.download(ctx, node, d, progress)
 		if err == nil {
 			return nil
 		}

@@ -51,14 +51,14 @@ func proof(layer digest.Digest, node string) string {
 // Serve returns a handler that serves layers to the cluster's nodes, and passes other requests to next.
 func Serve(next http.Handler, nodeOf func(*http.Request) string, open Open) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		name, ours := strings.CutPrefix(r.URL.Path, route)
+		clientProof, ours := strings.CutPrefix(r.URL.Path, route)
 		if !ours || nodeOf(r) == "" {
 			next.ServeHTTP(w, r)
 			return
 		}
 		client, repository := nodeOf(r), r.URL.Query().Get("repository")
 		blob, err := open(r.Context(), repository, func(layer digest.Digest) bool {
-			return hmac.Equal([]byte(name), []byte(proof(layer, client)))
+			return hmac.Equal([]byte(clientProof), []byte(proof(layer, client)))
 		})
 		if err != nil {
 			http.NotFound(w, r)
@@ -97,11 +97,11 @@ func NewPeers(self string, nodes map[string]http.RoundTripper, repository string
 func (p *Peers) Bring(ctx context.Context, d ocispec.Descriptor, progress func(int64)) bool {
 	p.slots <- struct{}{}
 	defer func() { <-p.slots }()
-	node := p.nearest(ctx, d)
+	node := p.firstNodeWith(ctx, d)
 	if node == "" {
 		return false
 	}
-	err := p.copy(ctx, node, d, progress)
+	err := p.download(ctx, node, d, progress)
 	if err != nil && ctx.Err() == nil {
 		p.failed.Store(node, true)
 		p.log.Warn("cannot fetch a layer from another node; falling back to the registry", "peer", node, "layer", d.Digest, "error", err)
@@ -109,13 +109,13 @@ func (p *Peers) Bring(ctx context.Context, d ocispec.Descriptor, progress func(i
 	return err == nil
 }
 
-// nearest returns the first node to respond that it has the layer, or "".
-func (p *Peers) nearest(ctx context.Context, d ocispec.Descriptor) string {
+// firstNodeWith returns the first node to respond that it has the layer, or "".
+func (p *Peers) firstNodeWith(ctx context.Context, d ocispec.Descriptor) string {
 	answers, asked := make(chan string, len(p.nodes)), 0
 	for node := range p.nodes {
 		if _, failed := p.failed.Load(node); !failed {
 			asked++
-			go func() { answers <- p.ifHas(ctx, node, d) }()
+			go func() { answers <- p.probeNode(ctx, node, d) }()
 		}
 	}
 	for range asked {
@@ -126,37 +126,38 @@ func (p *Peers) nearest(ctx context.Context, d ocispec.Descriptor) string {
 	return ""
 }
 
-func (p *Peers) ifHas(ctx context.Context, node string, d ocispec.Descriptor) string {
+// probeNode returns node if it has the blob, and otherwise "". An unreachable node is not tried again.
+func (p *Peers) probeNode(ctx context.Context, node string, d ocispec.Descriptor) string {
 	timeout, _ := p.timeouts(d.Size)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	answer, err := p.request(ctx, http.MethodHead, node, d)
+	response, err := p.request(ctx, http.MethodHead, node, d)
 	if err != nil {
 		p.failed.Store(node, true)
 		return ""
 	}
-	if answer.Body.Close(); answer.StatusCode != http.StatusOK {
+	if response.Body.Close(); response.StatusCode != http.StatusOK {
 		return ""
 	}
 	return node
 }
 
-func (p *Peers) copy(ctx context.Context, node string, d ocispec.Descriptor, progress func(int64)) error {
+func (p *Peers) download(ctx context.Context, node string, d ocispec.Descriptor, progress func(int64)) error {
 	_, timeout := p.timeouts(d.Size)
-	within, cancel := context.WithTimeout(ctx, timeout)
+	transferCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	idle := time.AfterFunc(idleTimeout, cancel)
 	defer idle.Stop()
-	answer, err := p.request(within, http.MethodGet, node, d)
+	response, err := p.request(transferCtx, http.MethodGet, node, d)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	if answer.StatusCode != http.StatusOK {
-		return fmt.Errorf("unexpected response %s", answer.Status)
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("unexpected response %s", response.Status)
 	}
 	ref := "troupe-peer-" + rand.Text() // unique, so that no download resumes from this one's partial data
-	body := io.TeeReader(io.LimitReader(answer.Body, d.Size), &progressCounter{idle: idle, progress: progress})
+	body := io.TeeReader(io.LimitReader(response.Body, d.Size), &progressCounter{idle: idle, progress: progress})
 	if err = content.WriteBlob(ctx, p.store, ref, body, d); err != nil {
 		_ = p.store.Abort(ctx, ref) // otherwise it is collected with the lease
 	}

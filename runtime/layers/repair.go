@@ -29,7 +29,7 @@ import (
 func Repair(ctx context.Context, s snapshots.Snapshotter, differ diff.Applier, layer rootfs.Layer, below []digest.Digest) (restored int, err error) {
 	key := "troupe-repair-" + rand.Text()
 	remove := func(key string) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWait)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout)
 		defer cancel()
 		_ = s.Remove(ctx, key) // otherwise it is collected with the lease
 	}
@@ -104,6 +104,7 @@ func restoreEntries(fresh, damaged string) (restored int, err error) {
 	return restored, nil
 }
 
+// restore makes the path damaged equal to the path fresh, and returns the number of files that it changed.
 func restore(fresh, damaged string) (restored int, err error) {
 	want, err := describe(fresh)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -22,21 +22,22 @@ func (s Store) Writer(ctx context.Context, opts ...content.WriterOpt) (content.W
 		}
 	}
 	w, err := s.Store.Writer(ctx, opts...)
-	a := aheadOf(ctx)
+	a := unpackerFrom(ctx)
 	if err != nil || a == nil || !images.IsLayerType(wanted.Desc.MediaType) {
 		return w, err
 	}
 	if status, err := w.Status(); err == nil && status.Offset == 0 { // a resumed download lacks the start of the layer
-		w = &tee{Writer: w, ahead: a, layer: wanted.Desc}
+		w = &tee{Writer: w, unpacker: a, layer: wanted.Desc}
 	}
 	return w, nil
 }
 
+// tee writes a layer to the content store, and also pipes it to a background unpack.
 type tee struct {
 	content.Writer
-	ahead *ahead
-	layer ocispec.Descriptor
-	pipe  *io.PipeWriter // created by the first Write, because most writers are queued at first
+	unpacker *earlyUnpacker
+	layer    ocispec.Descriptor
+	pipe     *io.PipeWriter // created by the first Write, because most writers are queued at first
 }
 
 // Write implements [content.Writer].
@@ -44,7 +45,7 @@ func (t *tee) Write(p []byte) (int, error) {
 	if t.pipe == nil {
 		var r *io.PipeReader
 		r, t.pipe = io.Pipe()
-		t.ahead.begin(t.layer, func() { r.Close() }, func(dir string) (unpacked, error) { return unpack(t.ahead.ctx, dir, r) })
+		t.unpacker.startUnpack(t.layer, func() { r.Close() }, func(dir string) (unpacked, error) { return unpack(t.unpacker.ctx, dir, r) })
 	}
 	_, _ = t.pipe.Write(p) // fails if unpacking was abandoned
 	n, err := t.Writer.Write(p)

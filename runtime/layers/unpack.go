@@ -34,20 +34,20 @@ type unpacked struct {
 
 // unpack extracts a layer into dir in overlayfs format. It rejects a layer that depends on lower layers: a
 // directory that the layer does not list inherits its owner and mode from them.
-func unpack(ctx context.Context, dir string, packed io.Reader) (u unpacked, err error) {
+func unpack(ctx context.Context, dir string, compressed io.Reader) (u unpacked, err error) {
 	if _, err := os.Stat(dir); err != nil { // containerd may be in another mount namespace
 		return u, err
 	}
 	plain, into := io.Pipe() // decompresses while files are written
 	defer plain.Close()
 	go func() {
-		into.CloseWithError(decompress(bufio.NewWriterSize(into, chunk), bufio.NewReaderSize(packed, chunk)))
+		into.CloseWithError(decompress(bufio.NewWriterSize(into, chunk), bufio.NewReaderSize(compressed, chunk)))
 	}()
 	sum := digest.Canonical.Digester()
 	summed := io.TeeReader(bufio.NewReaderSize(plain, chunk), sum.Hash())
-	dirs, kept := map[string]bool{"/": true}, 0
+	dirs, headerBytes := map[string]bool{"/": true}, 0
 	_, err = archive.Apply(ctx, dir, summed, archive.WithConvertWhiteout(archive.OverlayConvertWhiteout), archive.WithFilter(func(h *tar.Header) (bool, error) {
-		if kept += trimHeader(h); kept > maxHeaderBytes {
+		if headerBytes += trimHeader(h); headerBytes > maxHeaderBytes {
 			return false, errors.New("the layer has too many entries")
 		}
 		name := path.Clean("/" + h.Name)
@@ -70,16 +70,16 @@ func unpack(ctx context.Context, dir string, packed io.Reader) (u unpacked, err 
 // trimHeader drops the fields that extraction does not need, and estimates the memory of the rest. It clones the
 // strings, which may otherwise keep much longer ones alive.
 func trimHeader(h *tar.Header) (size int) {
-	own := func(s string) string {
-		size += len(s) + 64
+	cloneAndCount := func(s string) string {
+		size += len(s) + 64 // an estimate of the overhead per string
 		return strings.Clone(s)
 	}
 	records := map[string]string{}
 	for key, value := range h.PAXRecords {
-		records[own(key)] = own(value)
+		records[cloneAndCount(key)] = cloneAndCount(value)
 	}
 	*h = tar.Header{
-		Typeflag: h.Typeflag, Name: own(h.Name), Linkname: own(h.Linkname), Size: h.Size, Mode: h.Mode, Uid: h.Uid, Gid: h.Gid,
+		Typeflag: h.Typeflag, Name: cloneAndCount(h.Name), Linkname: cloneAndCount(h.Linkname), Size: h.Size, Mode: h.Mode, Uid: h.Uid, Gid: h.Gid,
 		ModTime: h.ModTime, AccessTime: h.AccessTime, Devmajor: h.Devmajor, Devminor: h.Devminor, PAXRecords: records,
 	}
 	return size

@@ -10,7 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// verifyWindowMost is the largest window that the program zstd accepts by default.
+// maxVerifyWindow is the largest window that the program zstd accepts by default.
 const maxVerifyWindow = 128 << 20
 
 // ErrWrongContent means that a layer is not the tar file that an image's configuration lists.

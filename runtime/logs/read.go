@@ -59,9 +59,9 @@ var errLimit = errors.New("limit reached")
 // Read writes the log at path to w. If w has a Flush method, Read calls it whenever it has caught up. The
 // error is fs.ErrNotExist for a missing log, or ctx.Err() after cancellation.
 func Read(ctx context.Context, path string, o Options, w io.Writer) error {
-	r := &reader{path: path, options: o, w: bufio.NewWriterSize(w, 32<<10), left: math.MaxInt64, atLineStart: true}
+	r := &reader{path: path, options: o, w: bufio.NewWriterSize(w, 32<<10), bytesLeft: math.MaxInt64, atLineStart: true}
 	if o.Limit > 0 {
-		r.left = o.Limit
+		r.bytesLeft = o.Limit
 	}
 	r.flusher, _ = w.(interface{ Flush() })
 	if o.Follow {
@@ -76,8 +76,8 @@ func Read(ctx context.Context, path string, o Options, w io.Writer) error {
 		r.watcher = watcher
 	}
 	err := r.run(ctx)
-	if r.f != nil {
-		r.f.Close()
+	if r.file != nil {
+		r.file.Close()
 	}
 	if err == nil || errors.Is(err, errLimit) {
 		err = r.flush()
@@ -91,14 +91,14 @@ type reader struct {
 	options Options
 	watcher *fsnotify.Watcher
 
-	f    *os.File
-	st   fs.FileInfo // of f
-	in   *bufio.Reader
-	part []byte // an entry whose end is not written yet
+	file         *os.File
+	fileInfo     fs.FileInfo // of f
+	in           *bufio.Reader
+	partialEntry []byte // an entry whose end is not written yet
 
 	w           *bufio.Writer
 	flusher     interface{ Flush() }
-	left        int64 // bytes that may still be written
+	bytesLeft   int64 // bytes that may still be written
 	atLineStart bool  // the next entry begins a line
 }
 
@@ -124,7 +124,7 @@ func (r *reader) run(ctx context.Context) error {
 				later.Close()
 				return err
 			}
-			if err := r.use(later); err != nil {
+			if err := r.switchTo(later); err != nil {
 				return err
 			}
 			continue
@@ -159,52 +159,54 @@ func (r *reader) seekStart() error {
 		return fmt.Errorf("log %s: %w", r.path, fs.ErrNotExist)
 	}
 	// For Tail, go back from the newest file until there are enough lines.
-	at, offset := 0, int64(0)
+	start, offset := 0, int64(0)
 	if want := r.options.Tail; want >= 0 {
-		for at = len(files) - 1; ; at-- {
+		for start = len(files) - 1; ; start-- {
 			var found int64
-			if offset, found, err = tail(files[at], want); err != nil {
+			if offset, found, err = tail(files[start], want); err != nil {
 				break
 			}
-			if want -= found; want <= 0 || at == 0 {
+			if want -= found; want <= 0 || start == 0 {
 				break
 			}
 		}
 	}
-	for at < len(files)-1 && err == nil && !r.options.Since.IsZero() {
+	// For Since, skip the files that were last written before that time.
+	for start < len(files)-1 && err == nil && !r.options.Since.IsZero() {
 		var st fs.FileInfo
-		if st, err = files[at].Stat(); err != nil || !st.ModTime().Before(r.options.Since) {
+		if st, err = files[start].Stat(); err != nil || !st.ModTime().Before(r.options.Since) {
 			break
 		}
-		at, offset = at+1, 0
+		start, offset = start+1, 0
 	}
 	for i, f := range files {
-		if i != at || err != nil {
+		if i != start || err != nil {
 			f.Close()
 		}
 	}
 	if err != nil {
 		return err
 	}
-	if _, err := files[at].Seek(offset, io.SeekStart); err != nil {
-		files[at].Close()
+	if _, err := files[start].Seek(offset, io.SeekStart); err != nil {
+		files[start].Close()
 		return err
 	}
-	return r.use(files[at])
+	return r.switchTo(files[start])
 }
 
-func (r *reader) use(f *os.File) error {
-	if r.f != nil {
-		r.f.Close()
+// switchTo closes the current file, and continues with f.
+func (r *reader) switchTo(f *os.File) error {
+	if r.file != nil {
+		r.file.Close()
 	}
-	r.part = r.part[:0]
+	r.partialEntry = r.partialEntry[:0]
 	st, err := f.Stat()
 	if err != nil {
 		f.Close()
-		r.f = nil
+		r.file = nil
 		return err
 	}
-	r.f, r.st = f, st
+	r.file, r.fileInfo = f, st
 	if r.in == nil {
 		r.in = bufio.NewReaderSize(nil, 64<<10)
 	}
@@ -215,7 +217,7 @@ func (r *reader) use(f *os.File) error {
 // open opens a consistent set of the log's files, oldest first.
 func (r *reader) open() ([]*os.File, error) {
 	for {
-		before, err := stat(r.path)
+		before, err := statIfExists(r.path)
 		if err != nil {
 			return nil, err
 		}
@@ -232,7 +234,7 @@ func (r *reader) open() ([]*os.File, error) {
 			}
 			files = append(files, f)
 		}
-		after, e := stat(r.path)
+		after, e := statIfExists(r.path)
 		if err = errors.Join(err, e); err == nil && sameFile(before, after) {
 			return files, nil
 		}
@@ -246,7 +248,7 @@ func (r *reader) open() ([]*os.File, error) {
 	}
 }
 
-func stat(path string) (fs.FileInfo, error) {
+func statIfExists(path string) (fs.FileInfo, error) {
 	st, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -285,11 +287,11 @@ func Files(path string) ([]string, error) {
 
 // openNext opens the file after the current one. It returns nil if there is none.
 func (r *reader) openNext() (*os.File, error) {
-	st, err := stat(r.path)
+	st, err := statIfExists(r.path)
 	if err != nil {
 		return nil, err
 	}
-	if st == nil || os.SameFile(st, r.st) {
+	if st == nil || os.SameFile(st, r.fileInfo) {
 		return nil, nil // st is nil during a rotation or after removal
 	}
 	files, err := r.open()
@@ -299,7 +301,7 @@ func (r *reader) openNext() (*os.File, error) {
 	// If rotation has deleted the current file, continue with the oldest.
 	next := 0
 	for i, f := range files {
-		if st, e := f.Stat(); e == nil && os.SameFile(st, r.st) {
+		if st, e := f.Stat(); e == nil && os.SameFile(st, r.fileInfo) {
 			next = i + 1
 		}
 	}
@@ -350,14 +352,14 @@ func (r *reader) drain(ctx context.Context) error {
 		}
 		piece, err := r.in.ReadSlice('\n')
 		switch {
-		case err == nil && len(r.part) == 0:
-			err = r.entry(piece)
+		case err == nil && len(r.partialEntry) == 0:
+			err = r.writeEntry(piece)
 		case err == nil:
-			r.part = append(r.part, piece...)
-			err = r.entry(r.part)
-			r.part = r.part[:0]
+			r.partialEntry = append(r.partialEntry, piece...)
+			err = r.writeEntry(r.partialEntry)
+			r.partialEntry = r.partialEntry[:0]
 		case errors.Is(err, io.EOF) || errors.Is(err, bufio.ErrBufferFull):
-			r.part = append(r.part, piece...)
+			r.partialEntry = append(r.partialEntry, piece...)
 			if errors.Is(err, io.EOF) {
 				return nil
 			}
@@ -369,8 +371,8 @@ func (r *reader) drain(ctx context.Context) error {
 	}
 }
 
-// entry writes a line "TIME STREAM TAG TEXT" if the options select it. It skips malformed lines.
-func (r *reader) entry(line []byte) error {
+// writeEntry writes a line "TIME STREAM TAG TEXT" if the options select it. It skips malformed lines.
+func (r *reader) writeEntry(line []byte) error {
 	stamp, rest, _ := bytes.Cut(line, []byte{' '})
 	stream, rest, _ := bytes.Cut(rest, []byte{' '})
 	tag, text, ok := bytes.Cut(rest, []byte{' '})
@@ -387,7 +389,7 @@ func (r *reader) entry(line []byte) error {
 		}
 	}
 	r.atLineStart = true
-	if len(tag) > 0 && tag[0] == 'P' {
+	if len(tag) > 0 && tag[0] == 'P' { // a partial line, which the next entry continues
 		text = bytes.TrimSuffix(text, []byte{'\n'})
 		r.atLineStart = false
 	}
@@ -395,14 +397,14 @@ func (r *reader) entry(line []byte) error {
 }
 
 func (r *reader) write(b []byte) error {
-	if int64(len(b)) > r.left {
-		b = b[:r.left]
+	if int64(len(b)) > r.bytesLeft {
+		b = b[:r.bytesLeft]
 	}
-	r.left -= int64(len(b))
+	r.bytesLeft -= int64(len(b))
 	if _, err := r.w.Write(b); err != nil {
 		return err
 	}
-	if r.left == 0 {
+	if r.bytesLeft == 0 {
 		return errLimit
 	}
 	return nil

@@ -42,11 +42,12 @@ func Validate(definition *unstructured.Unstructured) (errs field.ErrorList) {
 	return errs
 }
 
+// sharedWith returns the other namespaces whose pods can use a NetworkAttachmentDefinition.
 func sharedWith(definition api.Object) []string {
 	return strings.FieldsFunc(definition.GetAnnotations()[ShareAnnotation], func(r rune) bool { return r == ',' || r == ' ' })
 }
 
-func allows(definition api.Object, namespace string) bool {
+func usableFromNamespace(definition api.Object, namespace string) bool {
 	shared := sharedWith(definition)
 	return definition.GetNamespace() == namespace || slices.Contains(shared, namespace) || slices.Contains(shared, "*")
 }

@@ -68,7 +68,7 @@ func resolve(text string, pod *corev1.Pod, get Lookup) (attachments []container.
 		key := api.Key{Resource: Resource, Namespace: cmp.Or(r.Namespace, pod.Namespace), Name: r.Name}
 		network := key.Namespace + "/" + key.Name
 		definition, ok := get(key).(*api.Custom)
-		if !ok || !allows(definition, pod.Namespace) {
+		if !ok || !usableFromNamespace(definition, pod.Namespace) {
 			return nil, fmt.Errorf("the network %s does not exist, or the namespace %s is not allowed to use it: correct the name, or ask an administrator to define or share the network", network, pod.Namespace)
 		}
 		c, err := parseConfig(&definition.Unstructured)

@@ -1,5 +1,5 @@
 // Package nodemetrics measures a node's work under kubelet's metric names, which Kubernetes
-// dashboards and alerts query. It wraps the ports that the node's actors call.
+// dashboards and alerts query. It wraps the runtime and volume interfaces that the node's actors call.
 package nodemetrics
 
 import (
@@ -20,9 +20,9 @@ type Metrics struct {
 	probes                      *probeMetrics
 }
 
-// New registers the metrics of /metrics with own, and those of /metrics/probes with probes.
+// New registers the metrics of /metrics with registry, and those of /metrics/probes with probes.
 // pods returns the pods that are bound to the node.
-func New(own, probes prometheus.Registerer, pods func() ([]*corev1.Pod, error)) *Metrics {
+func New(registry, probes prometheus.Registerer, pods func() ([]*corev1.Pod, error)) *Metrics {
 	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
 		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
 	}
@@ -42,7 +42,7 @@ func New(own, probes prometheus.Registerer, pods func() ([]*corev1.Pod, error)) 
 	for _, s := range evictionSignals {
 		m.evictions.WithLabelValues(s.name) // rate() misses the first increment of a series that starts at 1
 	}
-	own.MustRegister(m.operations, m.operationErrors, m.operationSeconds, m.storageErrors, m.storageSeconds, m.evictions, m.pods)
+	registry.MustRegister(m.operations, m.operationErrors, m.operationSeconds, m.storageErrors, m.storageSeconds, m.evictions, m.pods)
 	probes.MustRegister(m.probes)
 	return m
 }

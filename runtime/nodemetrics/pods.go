@@ -16,9 +16,9 @@ var volumesDesc = prometheus.NewDesc("volume_manager_total_volumes", "Volumes th
 // podMetrics are derived from the node's pods at each scrape, so they cost nothing otherwise.
 // They miss a pod that is created and deleted between two scrapes.
 type podMetrics struct {
-	list    func() ([]*corev1.Pod, error)
-	since   time.Time // an earlier agent has counted the pods that started before
-	mounted sync.Map  // from a pod's UID to its number of volumes
+	list       func() ([]*corev1.Pod, error)
+	agentStart time.Time // an earlier agent has counted the pods that started before
+	mounted    sync.Map  // from a pod's UID to its number of volumes
 
 	mu           sync.Mutex
 	startSeconds prometheus.Histogram
@@ -26,7 +26,7 @@ type podMetrics struct {
 }
 
 func newPodMetrics(list func() ([]*corev1.Pod, error)) *podMetrics {
-	return &podMetrics{list: list, since: time.Now().Truncate(time.Second), startSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
+	return &podMetrics{list: list, agentStart: time.Now().Truncate(time.Second), startSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
 		Name: "kubelet_pod_start_duration_seconds", Help: "Whole seconds from a pod's start time until all its containers had started.",
 		Buckets: []float64{0.5, 1, 2, 3, 5, 10, 30, 60, 120, 300, 900, 3600},
 	})}
@@ -54,7 +54,7 @@ func (m *podMetrics) Collect(to chan<- prometheus.Metric) {
 		}
 		if m.counted.Has(p.UID) {
 			counted.Insert(p.UID)
-		} else if took, ok := startDuration(p); ok && !p.Status.StartTime.Time.Before(m.since) {
+		} else if took, ok := startDuration(p); ok && !p.Status.StartTime.Time.Before(m.agentStart) {
 			counted.Insert(p.UID)
 			m.startSeconds.Observe(took.Seconds())
 		}

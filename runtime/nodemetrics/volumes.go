@@ -17,7 +17,7 @@ type Volumes interface {
 	Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (map[string][]container.Mount, error)
 	Teardown(ctx context.Context, uid types.UID) error
 	Pods(ctx context.Context) ([]types.UID, error)
-	Again(uid types.UID) (time.Duration, bool)
+	Again(uid types.UID) (time.Duration, bool) // the time until Setup must renew the pod's tokens, if it has any
 }
 
 // Volumes returns v with Setup and Teardown measured.

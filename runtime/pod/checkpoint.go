@@ -2,8 +2,8 @@ package pod
 
 import "time"
 
-// ContainerCheckpoint is the part of a container worker's state that neither the runtime nor the pod's
-// status records. A restarted worker resumes from it. It is stored as JSON.
+// ContainerCheckpoint is the state of a container worker, the actor that manages one container, that neither the
+// runtime nor the pod's status records. A restarted worker resumes from it. It is stored as JSON.
 type ContainerCheckpoint struct {
 	// Attempt identifies the container that runs or is about to start.
 	Attempt uint32 `json:"attempt"`

@@ -43,12 +43,12 @@ func Environment(p *corev1.Pod, c *corev1.Container, in Setting) (env []string, 
 				continue
 			}
 		}
-		if _, again := values[v.Name]; !again {
+		if _, duplicate := values[v.Name]; !duplicate {
 			names = append(names, v.Name)
 		}
 		values[v.Name] = value
 	}
-	if _, own := values["HOSTNAME"]; !own {
+	if _, hasHostname := values["HOSTNAME"]; !hasHostname {
 		host := kernelHostname(p, in.Machine)
 		if p.Spec.HostNetwork {
 			host = in.Machine.Name
@@ -140,7 +140,7 @@ func resolveValueFrom(p *corev1.Pod, c *corev1.Container, from *corev1.EnvVarSou
 			return "", false, unlessOptional(err, ref.Optional)
 		}
 		value, ok := m.Data[ref.Key]
-		return value, ok, unknownKey(ok, ref.Optional, ref.Key, "ConfigMap", p.Namespace, ref.Name)
+		return value, ok, missingKeyError(ok, ref.Optional, ref.Key, "ConfigMap", p.Namespace, ref.Name)
 	case from.SecretKeyRef != nil:
 		ref := from.SecretKeyRef
 		m, err := in.Sources.Secret(ref.Name)
@@ -148,13 +148,13 @@ func resolveValueFrom(p *corev1.Pod, c *corev1.Container, from *corev1.EnvVarSou
 			return "", false, unlessOptional(err, ref.Optional)
 		}
 		value, ok := m.Data[ref.Key]
-		return string(value), ok, unknownKey(ok, ref.Optional, ref.Key, "Secret", p.Namespace, ref.Name)
+		return string(value), ok, missingKeyError(ok, ref.Optional, ref.Key, "Secret", p.Namespace, ref.Name)
 	}
 	return "", true, nil
 }
 
-func unknownKey(known bool, optional *bool, key, kind, namespace, name string) error {
-	if known || optional != nil && *optional {
+func missingKeyError(found bool, optional *bool, key, kind, namespace, name string) error {
+	if found || optional != nil && *optional {
 		return nil
 	}
 	return fmt.Errorf("couldn't find key %s in %s %s/%s", key, kind, namespace, name)
@@ -208,7 +208,7 @@ func Field(p *corev1.Pod, f *corev1.ObjectFieldSelector, m Machine, addrs ...net
 			addrs, missing = m.addrs(), "node "+m.Name+" has no IP address"
 		}
 		var texts []string
-		for _, a := range valid(addrs...) {
+		for _, a := range validAddrs(addrs...) {
 			texts = append(texts, a.String())
 		}
 		switch {

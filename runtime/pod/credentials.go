@@ -52,11 +52,11 @@ func Credentials(image string, pullSecrets []*corev1.Secret, keys *Keyring) ([]c
 	for _, s := range pullSecrets {
 		copies = append(copies, *s)
 	}
-	machine := &credentialprovider.BasicDockerKeyring{}
+	nodeKeyring := &credentialprovider.BasicDockerKeyring{}
 	if keys != nil {
-		machine = &keys.ring
+		nodeKeyring = &keys.ring
 	}
-	keyring, err := secrets.MakeDockerKeyring(copies, machine)
+	keyring, err := secrets.MakeDockerKeyring(copies, nodeKeyring)
 	if err != nil {
 		return anonymous, fmt.Errorf("read the pod's imagePullSecrets: %w", err)
 	}

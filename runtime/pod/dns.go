@@ -17,9 +17,9 @@ import (
 // omitted has kubelet's warnings for the entries that exceed the limits of resolv.conf.
 func DNS(p *corev1.Pod, m Machine) (d container.DNS, omitted []string) {
 	if p.Spec.DNSPolicy != corev1.DNSNone {
-		own := m.dns()
-		d = container.DNS{Servers: slices.Clone(own.Servers), Options: slices.Clone(own.Options)}
-		for _, s := range own.Searches {
+		hostDNS := m.dns()
+		d = container.DNS{Servers: slices.Clone(hostDNS.Servers), Options: slices.Clone(hostDNS.Options)}
+		for _, s := range hostDNS.Searches {
 			if s = strings.TrimSuffix(s, "."); s != "" {
 				d.Searches = append(d.Searches, s)
 			}

@@ -67,14 +67,14 @@ const (
 // Unhealthy returns the message and the grace period for killing a container that failed a probe. The probe's own
 // grace period overrides the pod's, unless the pod is being deleted.
 func Unhealthy(p *corev1.Pod, c *corev1.Container, kind ProbeKind) (why string, grace time.Duration) {
-	what, then := "Container", ""
+	subject, suffix := "Container", ""
 	switch {
 	case PartOf(p, c.Name).Role == Sidecar:
-		what = "Init container"
+		subject = "Init container"
 	case RestartsUnhealthy(p, c):
-		then = ", will be restarted"
+		suffix = ", will be restarted"
 	}
-	why = fmt.Sprintf("%s %s failed %s probe%s", what, c.Name, strings.ToLower(string(kind)), then)
+	why = fmt.Sprintf("%s %s failed %s probe%s", subject, c.Name, strings.ToLower(string(kind)), suffix)
 	grace = Grace(p)
 	if probe := ProbeOf(c, kind); probe != nil && probe.TerminationGracePeriodSeconds != nil && p.DeletionGracePeriodSeconds == nil {
 		grace = time.Duration(*probe.TerminationGracePeriodSeconds) * time.Second

@@ -18,6 +18,7 @@ func ContainerID(uid types.UID, name string, attempt uint32) string {
 	if len(id) <= maxIDLength && !strings.Contains(id, "--") {
 		return id
 	}
+	// containerd rejects long IDs and consecutive separators, so hash the name.
 	h := fnv.New64a()
 	h.Write([]byte(name))
 	return fmt.Sprintf("%s.%016x.%d", uid, h.Sum64(), attempt)

@@ -36,8 +36,8 @@ type Machine struct {
 	Confinement   Confinement
 }
 
-// handler returns the handler of a RuntimeClass.
-func (m Machine) handler(class string) (string, error) {
+// runtimeHandler returns the handler of a RuntimeClass.
+func (m Machine) runtimeHandler(class string) (string, error) {
 	if m.Shared != nil {
 		all, _, err := m.Shared(api.RuntimeClasses)
 		if err != nil {

@@ -25,8 +25,8 @@ func Attachments(p *corev1.Pod, m Machine) ([]container.Attachment, error) {
 
 // NetworkStatus returns the value of [netattach.StatusAnnotation]. It is empty if the sandbox is nil or has
 // no additional interfaces.
-func NetworkStatus(b *container.Sandbox) string {
-	if b == nil || len(b.Attached) == 0 {
+func NetworkStatus(sandbox *container.Sandbox) string {
+	if sandbox == nil || len(sandbox.Attached) == 0 {
 		return ""
 	}
 	type network struct {
@@ -36,8 +36,8 @@ func NetworkStatus(b *container.Sandbox) string {
 		MAC       string       `json:"mac,omitempty"`
 		Default   bool         `json:"default,omitempty"`
 	}
-	all := []network{{Name: "default", Interface: "eth0", IPs: valid(b.Addr, b.Addr6), Default: true}}
-	for _, a := range b.Attached {
+	all := []network{{Name: "default", Interface: "eth0", IPs: validAddrs(sandbox.Addr, sandbox.Addr6), Default: true}}
+	for _, a := range sandbox.Attached {
 		all = append(all, network{Name: a.Network, Interface: a.Interface, IPs: a.IPs, MAC: a.MAC})
 	}
 	text, _ := json.Marshal(all) // strings and addresses always encode
@@ -50,12 +50,12 @@ func IPs(p *corev1.Pod, m Machine, sandbox ...netip.Addr) (ips []corev1.PodIP) {
 	if p.Spec.HostNetwork {
 		sandbox = m.addrs()
 	}
-	for _, a := range valid(sandbox...) {
+	for _, a := range validAddrs(sandbox...) {
 		ips = append(ips, corev1.PodIP{IP: a.String()})
 	}
 	return ips
 }
 
-func valid(addrs ...netip.Addr) []netip.Addr {
+func validAddrs(addrs ...netip.Addr) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return !a.IsValid() })
 }

@@ -69,19 +69,19 @@ func (g Grant) Equal(other Grant) bool { return equality.Semantic.DeepEqual(g, o
 // In returns a copy of r with its CPU and memory replaced by those of g.
 func (g Grant) In(r corev1.ResourceRequirements) *corev1.ResourceRequirements {
 	r = *r.DeepCopy()
-	for _, of := range []struct {
+	for _, pair := range []struct {
 		list *corev1.ResourceList
 		has  corev1.ResourceList
 	}{{&r.Requests, g.Requests}, {&r.Limits, g.Limits}} {
 		for _, name := range resizable {
-			q, ok := of.has[name]
+			q, ok := pair.has[name]
 			switch {
 			case !ok:
-				delete(*of.list, name)
-			case *of.list == nil:
-				*of.list = corev1.ResourceList{name: q}
+				delete(*pair.list, name)
+			case *pair.list == nil:
+				*pair.list = corev1.ResourceList{name: q}
 			default:
-				(*of.list)[name] = q
+				(*pair.list)[name] = q
 			}
 		}
 	}
@@ -139,17 +139,17 @@ func Allocated(p *corev1.Pod) *corev1.Pod {
 	if r := p.Status.Resources; r != nil && spec.Resources != nil && !equality.Semantic.DeepEqual(p.Status.AllocatedResources, spec.Resources.Requests) {
 		spec.Resources = &corev1.ResourceRequirements{Requests: p.Status.AllocatedResources, Limits: r.Limits}
 	}
-	for _, of := range []struct {
+	for _, group := range []struct {
 		containers []corev1.Container
 		statuses   []corev1.ContainerStatus
 	}{{spec.Containers, p.Status.ContainerStatuses}, {spec.InitContainers, p.Status.InitContainerStatuses}} {
-		for i := range of.containers {
-			c := &of.containers[i]
-			at := slices.IndexFunc(of.statuses, func(s corev1.ContainerStatus) bool { return s.Name == c.Name })
-			if at < 0 || of.statuses[at].Resources == nil || equality.Semantic.DeepEqual(of.statuses[at].AllocatedResources, c.Resources.Requests) {
+		for i := range group.containers {
+			c := &group.containers[i]
+			at := slices.IndexFunc(group.statuses, func(s corev1.ContainerStatus) bool { return s.Name == c.Name })
+			if at < 0 || group.statuses[at].Resources == nil || equality.Semantic.DeepEqual(group.statuses[at].AllocatedResources, c.Resources.Requests) {
 				continue // limits need no capacity, so they count as granted if the requests are
 			}
-			c.Resources.Requests, c.Resources.Limits = of.statuses[at].AllocatedResources, of.statuses[at].Resources.Limits
+			c.Resources.Requests, c.Resources.Limits = group.statuses[at].AllocatedResources, group.statuses[at].Resources.Limits
 		}
 	}
 	return WithResources(p, &spec)

@@ -113,8 +113,8 @@ func hugePages(list corev1.ResourceList) map[string]int64 {
 	return pages
 }
 
-// extended returns the extended resources in list, which device plugins may provide.
-func extended(list corev1.ResourceList) map[string]int64 {
+// extendedResources returns the extended resources in list, which device plugins may provide.
+func extendedResources(list corev1.ResourceList) map[string]int64 {
 	var all map[string]int64
 	for name, q := range list {
 		if !fit.Extended(name) || q.IsZero() {

@@ -55,7 +55,7 @@ func SandboxSpec(p *corev1.Pod, m Machine) (container.SandboxSpec, error) {
 	}
 	if name := p.Spec.RuntimeClassName; name != nil && *name != "" {
 		var err error
-		if s.RuntimeClass, err = m.handler(*name); err != nil {
+		if s.RuntimeClass, err = m.runtimeHandler(*name); err != nil {
 			return s, err
 		}
 	}
@@ -186,7 +186,7 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 		Grace:                  max(Grace(p), MinGrace),
 		Lease:                  api.AtMostOnce(p),
 		Target:                 PartOf(p, c.Name).Target,
-		Wants:                  extended(c.Resources.Limits),
+		Wants:                  extendedResources(c.Resources.Limits),
 		Init:                   PartOf(p, c.Name).Role == Init,
 	}, nil
 }

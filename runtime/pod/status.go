@@ -258,7 +258,7 @@ func containerStatuses(f Facts) []corev1.ContainerStatus {
 	}
 	for i, c := range all {
 		if c.State.Terminated == nil {
-			all[i] = lost(c)
+			all[i] = markLost(c)
 		}
 	}
 	return all
@@ -290,13 +290,13 @@ func initStatuses(f Facts) []corev1.ContainerStatus {
 	for i, begun := len(all)-1, false; i >= 0; i-- {
 		begun = begun || i == 0 || everStarted(all[i])
 		if begun && all[i].State.Terminated == nil {
-			all[i] = lost(all[i])
+			all[i] = markLost(all[i])
 		}
 	}
 	return all
 }
 
-func lost(c corev1.ContainerStatus) corev1.ContainerStatus {
+func markLost(c corev1.ContainerStatus) corev1.ContainerStatus {
 	c.State = corev1.ContainerState{Terminated: Lost("", time.Time{})}
 	c.Ready = false
 	return c
@@ -329,26 +329,27 @@ func initDone(p *corev1.Pod, c corev1.ContainerStatus) bool {
 // phase derives the pod's phase from its containers' statuses.
 func phase(f Facts, s *corev1.PodStatus) corev1.PodPhase {
 	p := f.Pod
-	var unknown, running, waiting, stopped, final, succeeded, pending, failed int
+	// pendingInit and failedInit count init containers. notRestarting and succeeded are subsets of stopped.
+	var unknown, running, waiting, stopped, notRestarting, succeeded, pendingInit, failedInit int
 	for i := range p.Spec.InitContainers {
 		c := &p.Spec.InitContainers[i]
 		s, ok := podutil.GetContainerStatus(s.InitContainerStatuses, c.Name)
-		end := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated)
+		lastExit := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated)
 		switch sidecar := PartOf(p, c.Name).Role == Sidecar; {
 		case sidecar && !ok:
 			unknown++
 		case sidecar && s.State.Running != nil:
 			running++
 			if !f.Begun && !initDone(p, s) {
-				pending++
+				pendingInit++
 			}
-		case sidecar && end == nil:
+		case sidecar && lastExit == nil:
 			waiting++
 		case sidecar: // an exited sidecar does not affect the phase
-		case s.State.Running != nil || end == nil:
-			pending++
-		case end.ExitCode != 0 && !Restarts(p, c, end.ExitCode):
-			failed++
+		case s.State.Running != nil || lastExit == nil:
+			pendingInit++
+		case lastExit.ExitCode != 0 && !Restarts(p, c, lastExit.ExitCode):
+			failedInit++
 		}
 	}
 	for i := range p.Spec.Containers {
@@ -362,7 +363,7 @@ func phase(f Facts, s *corev1.PodStatus) corev1.PodPhase {
 		case s.State.Terminated != nil:
 			stopped++
 			if !Restarts(p, c, s.State.Terminated.ExitCode) {
-				final++
+				notRestarting++
 			}
 			if s.State.Terminated.ExitCode == 0 {
 				succeeded++
@@ -370,7 +371,7 @@ func phase(f Facts, s *corev1.PodStatus) corev1.PodPhase {
 		case s.State.Waiting != nil && s.LastTerminationState.Terminated != nil:
 			stopped++
 			if !Restarts(p, c, s.LastTerminationState.Terminated.ExitCode) {
-				final++
+				notRestarting++
 			}
 		case s.State.Waiting != nil:
 			waiting++
@@ -379,15 +380,15 @@ func phase(f Facts, s *corev1.PodStatus) corev1.PodPhase {
 		}
 	}
 	switch {
-	case failed > 0:
+	case failedInit > 0:
 		return corev1.PodFailed
-	case pending > 0 || waiting > 0:
+	case pendingInit > 0 || waiting > 0:
 		return corev1.PodPending
 	case running > 0 && unknown == 0:
 		return corev1.PodRunning
 	case running > 0 || unknown > 0 || stopped == 0:
 		return corev1.PodPending
-	case !f.Ending && stopped != final:
+	case !f.Ending && stopped != notRestarting:
 		return corev1.PodRunning // in the process of restarting
 	case stopped == succeeded:
 		return corev1.PodSucceeded
@@ -419,12 +420,12 @@ func conditions(f Facts, s *corev1.PodStatus) []corev1.PodCondition {
 	if ready.Status == corev1.ConditionTrue {
 		ready = applyReadinessGates(f.Pod, all, ready)
 	}
-	own := []corev1.PodCondition{
+	nodeOwned := []corev1.PodCondition{
 		{Type: corev1.PodReadyToStartContainers, Status: conditionStatus(f.Sandbox != nil && f.Sandbox.Ready)},
 		initializedCondition(f, s), ready, containers,
 		{Type: corev1.PodScheduled, Status: corev1.ConditionTrue},
 	}
-	for _, c := range own {
+	for _, c := range nodeOwned {
 		c.ObservedGeneration = f.Pod.Generation
 		c.LastTransitionTime = Time(f.Now)
 		for _, from := range []*corev1.PodStatus{f.Old, &f.Pod.Status} {
@@ -466,7 +467,7 @@ func initializedCondition(f Facts, s *corev1.PodStatus) corev1.PodCondition {
 		return c
 	}
 	_, before := podutil.GetPodCondition(f.Old, corev1.PodInitialized)
-	if before != nil && before.Status == corev1.ConditionTrue || slices.ContainsFunc(s.ContainerStatuses, begun) {
+	if before != nil && before.Status == corev1.ConditionTrue || slices.ContainsFunc(s.ContainerStatuses, runningOrTerminated) {
 		return c
 	}
 	if message := conditionMessage(unknown, "incomplete", incomplete); message != "" {
@@ -475,7 +476,9 @@ func initializedCondition(f Facts, s *corev1.PodStatus) corev1.PodCondition {
 	return c
 }
 
-func begun(c corev1.ContainerStatus) bool { return c.State.Running != nil || c.State.Terminated != nil }
+func runningOrTerminated(c corev1.ContainerStatus) bool {
+	return c.State.Running != nil || c.State.Terminated != nil
+}
 
 // conditionMessage lists the containers that a condition waits for.
 func conditionMessage(unknown []string, what string, others []string) string {

@@ -43,7 +43,7 @@ type Ending struct {
 	Signaled []string      // the containers that were sent their stop signal
 }
 
-// Messages between a pod worker and its parent, the workers actor.
+// Messages between a pod worker, the actor that manages one pod on a node, and its parent, the workers actor.
 type (
 	// Hello is a child's request to its parent at every start or restart. The reply is Keep for a pod worker, and Run
 	// for a container worker.
@@ -101,7 +101,7 @@ type (
 	}
 )
 
-// Messages between a pod worker and its container workers.
+// Messages between a pod worker and its children, the container workers, which manage one container each.
 type (
 	// Run gives a container worker its container and that container's existing state.
 	Run struct {
@@ -147,7 +147,7 @@ type (
 		SkipHook bool // its preStop hook is not started
 	}
 
-	// Seen is Look for one container.
+	// Seen is an observation of one container's runtime state. Like Look, it may be stale.
 	Seen struct{ Found []container.Container }
 
 	// ContainerReport is a container worker's update to its pod worker.
@@ -193,7 +193,7 @@ type (
 	Rest struct{}
 )
 
-// Messages of the proxy actor.
+// Messages of the proxy actor, which does kube-proxy's job.
 type (
 	// Withdraw waits until none of this node's Service rules routes to a pod, except as a fallback for a Service with
 	// no other endpoint. The reply is Withdrawn, immediately if the pod backs no Service.

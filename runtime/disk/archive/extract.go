@@ -36,7 +36,7 @@ type Extractor struct {
 	Entries, Bytes int64
 	Warnings       volumetar.Warnings
 
-	parent tree.Entry // the directory being filled, with the time to give back to it
+	parent tree.Entry // the directory being filled, with the modification time to restore
 }
 
 var fileTypes = map[volumetar.Type]uint32{
@@ -49,7 +49,7 @@ func (x *Extractor) Extract(ctx context.Context, archive io.Reader) error {
 	for {
 		e, err := r.Next()
 		if err == io.EOF {
-			return errors.Join(x.leave(), x.Tree.Sync())
+			return errors.Join(x.leaveDir(), x.Tree.Sync())
 		}
 		if err != nil {
 			return err
@@ -61,14 +61,14 @@ func (x *Extractor) Extract(ctx context.Context, archive io.Reader) error {
 			return fmt.Errorf("entry %.200q: the files, with their holes, exceed the volume's size by more than %d TiB: leave out large sparse files, or use a larger PVC", e.Path, maxHoles>>40)
 		}
 		x.Bytes += e.Size
-		if err := x.extract(ctx, r, x.permitted(e)); err != nil {
+		if err := x.extract(ctx, r, x.sanitizedEntry(e)); err != nil {
 			return fmt.Errorf("entry %.200q: %w", e.Path, err)
 		}
 	}
 }
 
-// permitted converts e, without what the client cannot set.
-func (x *Extractor) permitted(e volumetar.Entry) tree.Entry {
+// sanitizedEntry converts e, and drops with a warning the metadata that the client must not or cannot set.
+func (x *Extractor) sanitizedEntry(e volumetar.Entry) tree.Entry {
 	const needsAdmin = "setuid and setgid bits, file capabilities and other privileged attributes were dropped, because only a cluster administrator can import them"
 	if special := uint32(volumetar.Setuid | volumetar.Setgid); !x.Privileged && e.Type != volumetar.Directory && e.Mode&special != 0 {
 		e.Mode &^= special
@@ -98,14 +98,15 @@ func (x *Extractor) permitted(e volumetar.Entry) tree.Entry {
 	return converted
 }
 
+// extract creates the file for e, with its content from r.
 func (x *Extractor) extract(ctx context.Context, r *volumetar.Reader, e tree.Entry) error {
 	switch e.Path {
 	case ".":
-		return errors.Join(x.leave(), x.Tree.Finish(e))
+		return errors.Join(x.leaveDir(), x.Tree.Finish(e))
 	case e.SameAs: // how tar stores a file that was named twice
 		return nil
 	}
-	if err := x.enter(path.Dir(e.Path)); err != nil {
+	if err := x.enterDir(path.Dir(e.Path)); err != nil {
 		return err
 	}
 	if err := x.removeEarlier(e); err != nil {
@@ -143,23 +144,23 @@ func (x *Extractor) removeEarlier(e tree.Entry) error {
 	return nil
 }
 
-// enter prepares dir for new files. Creating them changes its time, which leave restores.
-func (x *Extractor) enter(dir string) error {
+// enterDir prepares dir for new files. Creating them changes its modification time, which leaveDir restores.
+func (x *Extractor) enterDir(dir string) error {
 	if dir == x.parent.Path {
 		return nil
 	}
-	if err := x.leave(); err != nil {
+	if err := x.leaveDir(); err != nil {
 		return err
 	}
 	parent, err := x.Tree.Stat(dir)
 	if errors.Is(err, fs.ErrNotExist) { // an archive need not list directories
 		parent = tree.Entry{Path: dir, Mode: unix.S_IFDIR | 0o755, Modified: time.Now().UnixNano()}
-		if err := x.enter(path.Dir(dir)); err != nil {
+		if err := x.enterDir(path.Dir(dir)); err != nil {
 			return err
 		}
 		x.Entries++
 		if err = x.Tree.Make(parent); err == nil {
-			err = errors.Join(x.Tree.Finish(parent), x.leave())
+			err = errors.Join(x.Tree.Finish(parent), x.leaveDir())
 		}
 	}
 	if tree.Vanished(err) || err == nil && parent.Type() != unix.S_IFDIR {
@@ -169,7 +170,7 @@ func (x *Extractor) enter(dir string) error {
 	return err
 }
 
-func (x *Extractor) leave() error {
+func (x *Extractor) leaveDir() error {
 	parent := x.parent
 	if x.parent = (tree.Entry{}); parent.Path == "" {
 		return nil

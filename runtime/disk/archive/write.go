@@ -14,42 +14,43 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-const changed = "files changed or disappeared while they were read"
+const changedWarning = "files changed or disappeared while they were read"
 
 // Write writes entries, the result of [tree.Tree.Scan], as an archive. Pods can modify the tree
 // meanwhile. The archive gets its end marker only if ctx has not ended.
 func Write(ctx context.Context, out io.Writer, t *tree.Tree, entries []tree.Entry, warnings *volumetar.Warnings) error {
 	w := volumetar.NewWriter(out, warnings)
-	// For a file whose first name has vanished: the name under which it was written, or "".
-	renamed := map[string]string{}
+	// The content of hard-linked files is written once, under the first path. If that path has vanished, the next link
+	// takes over. replacementPath maps the vanished path to that link, or to "" until one is written.
+	replacementPath := map[string]string{}
 	for _, e := range entries {
-		first := e.Path
+		firstPath := e.Path
 		if e.SameAs != "" {
-			first = e.SameAs
-			if name, ok := renamed[first]; ok {
+			firstPath = e.SameAs
+			if name, ok := replacementPath[firstPath]; ok {
 				e.SameAs = name
 			}
 		}
-		switch err := add(w, t, e); {
+		switch err := addEntry(w, t, e); {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case tree.Vanished(err):
-			renamed[first] = ""
-			warnings.Add(changed, e.Path)
+			replacementPath[firstPath] = ""
+			warnings.Add(changedWarning, e.Path)
 			continue
 		case errors.Is(err, volumetar.ErrChanged):
-			warnings.Add(changed, e.Path)
+			warnings.Add(changedWarning, e.Path)
 		case err != nil:
 			return fmt.Errorf("file %.200q: %w", e.Path, err)
 		}
-		if e.HasContent() && first != e.Path {
-			renamed[first] = e.Path
+		if e.HasContent() && firstPath != e.Path {
+			replacementPath[firstPath] = e.Path
 		}
 	}
 	return w.Close()
 }
 
-func add(w *volumetar.Writer, t *tree.Tree, e tree.Entry) error {
+func addEntry(w *volumetar.Writer, t *tree.Tree, e tree.Entry) error {
 	converted := volumetar.Entry{Path: e.Path, Mode: e.Mode &^ unix.S_IFMT, UID: e.UID, GID: e.GID, Modified: time.Unix(0, e.Modified), Target: e.Target, Attrs: e.Attrs}
 	switch {
 	case e.HasContent():

@@ -37,19 +37,21 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answers := make(chan struct{}, 1)
+	// After the order, the agent sends true to confirm each pause or resume request. Anything else, including EOF,
+	// cancels the operation.
+	confirmations := make(chan struct{}, 1)
 	go func() {
 		defer cancel()
-		for yes := false; decoder.Decode(&yes) == nil && yes; {
-			answers <- struct{}{}
+		for confirmed := false; decoder.Decode(&confirmed) == nil && confirmed; {
+			confirmations <- struct{}{}
 		}
 	}()
-	report, err := execute(ctx, o, func(question order.Report) error {
-		if err := encoder.Encode(question); err != nil {
+	report, err := execute(ctx, o, func(request order.Report) error {
+		if err := encoder.Encode(request); err != nil {
 			return err
 		}
 		select {
-		case <-answers:
+		case <-confirmations:
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()
@@ -61,11 +63,12 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 	return encoder.Encode(report)
 }
 
-func execute(ctx context.Context, o order.Order, ask func(order.Report) error) (report order.Report, err error) {
+// execute performs o. askAgent sends a request to pause or resume the pods, and waits for its confirmation.
+func execute(ctx context.Context, o order.Order, askAgent func(order.Report) error) (report order.Report, err error) {
 	if o.Verb == order.Verify {
 		return verify(ctx, o)
 	}
-	r, err := open(ctx, o)
+	r, err := openRepository(ctx, o)
 	if errors.Is(err, repo.ErrRepositoryNotInitialized) && o.Verb == order.List {
 		return report, nil
 	}
@@ -81,7 +84,7 @@ func execute(ctx context.Context, o order.Order, ask func(order.Report) error) (
 	case err != nil:
 		return report, fmt.Errorf("list the backups: %w", err)
 	case o.Verb == order.BackUp:
-		return backUp(ctx, r, o, all, ask)
+		return backUp(ctx, r, o, all, askAgent)
 	case o.Verb == order.Restore:
 		return restore(ctx, r, o, all)
 	}
@@ -91,10 +94,11 @@ func execute(ctx context.Context, o order.Order, ask func(order.Report) error) (
 	return report, nil
 }
 
-// owner is the user and host name that Kopia records in snapshots.
-const owner = "troupe"
+// snapshotOwner is the user and host name that Kopia records in snapshots.
+const snapshotOwner = "troupe"
 
-func open(ctx context.Context, o order.Order) (repo.Repository, error) {
+// openRepository opens the Kopia repository of o. It initializes a missing repository if o writes to it.
+func openRepository(ctx context.Context, o order.Order) (repo.Repository, error) {
 	direct, err := storageOf(ctx, o)
 	if err != nil {
 		return nil, err
@@ -102,9 +106,10 @@ func open(ctx context.Context, o order.Order) (repo.Repository, error) {
 	storage := newBufferedStorage(direct)
 	config := filepath.Join(o.Private, "kopia.config")
 	writes := o.Verb == order.BackUp || o.Verb == order.Verify && !o.ReadOnly
-	options := &repo.ConnectOptions{ClientOptions: repo.ClientOptions{Hostname: owner, Username: owner, ReadOnly: !writes}}
+	options := &repo.ConnectOptions{ClientOptions: repo.ClientOptions{Hostname: snapshotOwner, Username: snapshotOwner, ReadOnly: !writes}}
 	err = repo.Connect(ctx, config, storage, o.Key, options) // no cache, so that reading back verifies the storage
 	if errors.Is(err, repo.ErrRepositoryNotInitialized) && o.Bucket != nil {
+		// A missing bucket or vanished backups must not pass for a new repository.
 		if _, err := findInBucket(ctx, o, 1); err != nil {
 			return nil, err
 		}

@@ -46,7 +46,7 @@ type fixture struct {
 func newFixture(t *testing.T, o order.Order) *fixture {
 	t.Helper()
 	o.Verb, o.Key, o.Private, o.Scratch, o.Disk, o.Volume = order.BackUp, "key", t.TempDir(), tree.Scratch{Dir: t.TempDir()}, "disk", "one"
-	r, err := open(t.Context(), o)
+	r, err := openRepository(t.Context(), o)
 	must(t, err)
 	return &fixture{t, o, r, func(order.Report) error { return nil }}
 }

@@ -26,9 +26,9 @@ type bucket struct {
 	options      s3.Options
 	provider     aws.CredentialsProvider
 
-	mu      sync.Mutex
-	current blob.Storage
-	signed  aws.Credentials // of current
+	mu                 sync.Mutex
+	current            blob.Storage
+	currentCredentials aws.Credentials // of current
 }
 
 // renewBefore leaves a request time to finish before its credentials expire.
@@ -60,14 +60,14 @@ func (b *bucket) storage(ctx context.Context) (blob.Storage, error) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.current == nil || c.AccessKeyID != b.signed.AccessKeyID || c.SessionToken != b.signed.SessionToken {
+	if b.current == nil || c.AccessKeyID != b.currentCredentials.AccessKeyID || c.SessionToken != b.currentCredentials.SessionToken {
 		o := b.options
 		o.AccessKeyID, o.SecretAccessKey, o.SessionToken = c.AccessKeyID, c.SecretAccessKey, c.SessionToken
 		next, err := s3.New(ctx, &o, true)
 		if err != nil {
 			return nil, err
 		}
-		b.current, b.signed = next, c
+		b.current, b.currentCredentials = next, c
 	}
 	return b.current, nil
 }

@@ -14,16 +14,17 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-// capture stores a point-in-time copy of a volume. Settled files (see [tree.Entry.Settled]) are read while pods
-// run. The others are copied to a local spool file while the pods are paused, and uploaded afterwards.
+// capture stores a point-in-time copy of a volume. Settled files, whose last write is old enough for any further
+// change to be detected, are read while pods run. The others are copied to a local spool file while the pods are
+// paused, and uploaded afterwards.
 type capture struct {
-	to      repo.RepositoryWriter
-	tree    *tree.Tree
-	scratch tree.Scratch
-	ask     func(order.Report) error
+	writer   repo.RepositoryWriter
+	tree     *tree.Tree
+	scratch  tree.Scratch
+	askAgent func(order.Report) error // sends a pause or resume request, and waits for its confirmation
 
-	items  []item
-	moment time.Time
+	items    []item // the volume's files; Object is set once the content is uploaded
+	pausedAt time.Time
 }
 
 func (c *capture) run(ctx context.Context) error {
@@ -37,12 +38,12 @@ func (c *capture) run(ctx context.Context) error {
 		return err
 	}
 	defer spool.Close()
-	if err := c.ask(order.Report{Pause: true}); err != nil {
+	if err := c.askAgent(order.Report{Pause: true}); err != nil {
 		return err
 	}
-	c.moment = time.Now()
+	c.pausedAt = time.Now()
 	offsets, err := c.spoolRemaining(ctx, spool)
-	if err := errors.Join(err, c.ask(order.Report{Resume: true})); err != nil {
+	if err := errors.Join(err, c.askAgent(order.Report{Resume: true})); err != nil {
 		return err
 	}
 	return forEachFile(ctx, c.items, func(ctx context.Context, it *item) error {
@@ -72,6 +73,7 @@ func (c *capture) scan(ctx context.Context) error {
 	return err
 }
 
+// storeSettled rescans the volume, and uploads the settled files that are not stored yet.
 func (c *capture) storeSettled(ctx context.Context) error {
 	if err := errors.Join(c.tree.Settle(), c.scan(ctx)); err != nil {
 		return err
@@ -83,8 +85,8 @@ func (c *capture) storeSettled(ctx context.Context) error {
 		f, err := c.tree.File(it.Entry.Path, os.O_RDONLY)
 		if err == nil {
 			defer f.Close()
-			_, _, _ = tree.Data(f, 0) // waits for a write in progress
-			err = tree.Still(f, it.Entry)
+			_, _, _ = tree.Data(f, 0)     // waits for a write in progress
+			err = tree.Still(f, it.Entry) // checks that the file was not replaced since the scan
 		}
 		if tree.Vanished(err) {
 			return nil
@@ -97,7 +99,7 @@ func (c *capture) storeSettled(ctx context.Context) error {
 }
 
 func (c *capture) store(ctx context.Context, it *item, from io.ReaderAt, offset int64) error {
-	id, _, err := store(ctx, c.to, io.NewSectionReader(from, offset, it.Entry.Size), it.Entry.Size)
+	id, _, err := writeObject(ctx, c.writer, io.NewSectionReader(from, offset, it.Entry.Size), it.Entry.Size)
 	it.Object, it.fresh = id.String(), true
 	return err
 }
@@ -107,13 +109,13 @@ func (c *capture) spoolRemaining(ctx context.Context, spool *os.File) (map[strin
 	if err := c.scan(ctx); err != nil {
 		return nil, err
 	}
-	const page = 4096
+	const page = 4096 // a reflink needs an aligned offset
 	offsets, end := map[string]int64{}, int64(0)
 	for _, it := range c.items {
 		if !it.Entry.HasContent() || it.Object != "" {
 			continue
 		}
-		if err := c.copy(it.Entry, spool, end); err != nil {
+		if err := c.copyToSpool(it.Entry, spool, end); err != nil {
 			return nil, err
 		}
 		offsets[it.Entry.Path], end = end, end+(it.Entry.Size+page-1)/page*page
@@ -121,7 +123,8 @@ func (c *capture) spoolRemaining(ctx context.Context, spool *os.File) (map[strin
 	return offsets, spool.Truncate(end)
 }
 
-func (c *capture) copy(e tree.Entry, to *os.File, offset int64) error {
+// copyToSpool copies a file to an offset in the spool, skipping holes.
+func (c *capture) copyToSpool(e tree.Entry, to *os.File, offset int64) error {
 	f, err := c.tree.File(e.Path, os.O_RDONLY)
 	if err != nil {
 		return err

@@ -55,7 +55,7 @@ func FuzzRestore(f *testing.F) {
 		treetest.Populate(t, dir)
 		treetest.CheckAllocation(t, listing, func() {
 			if items, err := decodeListing(bytes.NewReader(listing)); err == nil {
-				_ = fill(t.Context(), fixedRepository{}, dir, items) // Confined checks the effects
+				_ = restoreFiles(t.Context(), fixedRepository{}, dir, items) // Confined checks the effects
 			}
 		})
 	})

@@ -43,10 +43,10 @@ type item struct {
 
 // forEachFile calls f concurrently for the items that have content.
 func forEachFile(ctx context.Context, items []item, f func(context.Context, *item) error) error {
-	all, groupCtx := errgroup.WithContext(ctx)
+	group, groupCtx := errgroup.WithContext(ctx)
 	var next atomic.Int64
 	for range concurrentFiles { // a goroutine for each small file would spend much of its time growing its stack
-		all.Go(func() error {
+		group.Go(func() error {
 			for i := next.Add(1) - 1; i < int64(len(items)) && groupCtx.Err() == nil; i = next.Add(1) - 1 {
 				it := &items[i]
 				if !it.Entry.HasContent() {
@@ -59,7 +59,7 @@ func forEachFile(ctx context.Context, items []item, f func(context.Context, *ite
 			return nil
 		})
 	}
-	return errors.Join(all.Wait(), ctx.Err())
+	return errors.Join(group.Wait(), ctx.Err())
 }
 
 // bufferSize is the unit in which files are read and written.
@@ -67,8 +67,8 @@ const bufferSize = 1 << 20
 
 var buffers = sync.Pool{New: func() any { return new([bufferSize]byte) }}
 
-// store writes content as an object. If size is known, it is the length of content; otherwise 0.
-func store(ctx context.Context, w repo.RepositoryWriter, content io.Reader, size int64) (object.ID, int64, error) {
+// writeObject writes content as an object. If size is known, it is the length of content; otherwise 0.
+func writeObject(ctx context.Context, w repo.RepositoryWriter, content io.Reader, size int64) (object.ID, int64, error) {
 	options := object.WriterOptions{Compressor: compressor, MetadataCompressor: compressor}
 	if size > bufferSize { // a smaller file is usually one chunk, which would only be copied once more
 		options.AsyncWrites = 2
@@ -149,7 +149,7 @@ func writeRoot(ctx context.Context, w repo.RepositoryWriter, items []item) (*sna
 		}
 		out.CloseWithError(err)
 	}()
-	id, size, err := store(ctx, w, listing, 0)
+	id, size, err := writeObject(ctx, w, listing, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -166,48 +166,49 @@ func writeRoot(ctx context.Context, w repo.RepositoryWriter, items []item) (*sna
 
 // writeDirs writes the items as Kopia directories and returns the topmost. Kopia garbage-collects objects that no
 // directory refers to.
-func writeDirs(ctx context.Context, w repo.RepositoryWriter, items []item) (last *snapshot.DirEntry, err error) {
-	objects, within := map[string]string{}, map[string][]*snapshot.DirEntry{}
+func writeDirs(ctx context.Context, w repo.RepositoryWriter, items []item) (entry *snapshot.DirEntry, err error) {
+	objects, children := map[string]string{}, map[string][]*snapshot.DirEntry{}
 	for _, it := range items {
-		objects[it.Entry.Path] = it.Object + objects[it.Entry.SameAs]
+		objects[it.Entry.Path] = it.Object + objects[it.Entry.SameAs] // a hard link has no Object, and shares its target's
 	}
+	// In reverse order, a directory follows its contents, and the root comes last.
 	for _, it := range slices.Backward(items) {
 		e := it.Entry
-		last = &snapshot.DirEntry{
+		entry = &snapshot.DirEntry{
 			Name: path.Base(e.Path), Permissions: snapshot.Permissions(e.Mode & 0o777), FileSize: e.Size,
 			ModTime: fs.UTCTimestamp(e.Modified), UserID: e.UID, GroupID: e.GID,
 		}
-		if !utf8.ValidString(last.Name) { // JSON could encode two such names identically
-			last.Name = strconv.QuoteToASCII(last.Name)
+		if !utf8.ValidString(entry.Name) { // JSON could encode two such names identically
+			entry.Name = strconv.QuoteToASCII(entry.Name)
 		}
 		switch e.Type() {
 		case unix.S_IFREG:
-			last.Type = snapshot.EntryTypeFile
-			last.ObjectID, err = object.ParseID(objects[e.Path])
+			entry.Type = snapshot.EntryTypeFile
+			entry.ObjectID, err = object.ParseID(objects[e.Path])
 		case unix.S_IFLNK:
-			last.Type = snapshot.EntryTypeSymlink
-			last.ObjectID, last.FileSize, err = store(ctx, w, strings.NewReader(e.Target), 0)
+			entry.Type = snapshot.EntryTypeSymlink
+			entry.ObjectID, entry.FileSize, err = writeObject(ctx, w, strings.NewReader(e.Target), 0)
 		case unix.S_IFDIR:
-			err = writeDir(ctx, w, last, within[e.Path])
-			delete(within, e.Path)
+			err = writeDir(ctx, w, entry, children[e.Path])
+			delete(children, e.Path)
 		default:
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
-		within[path.Dir(e.Path)] = append(within[path.Dir(e.Path)], last)
+		children[path.Dir(e.Path)] = append(children[path.Dir(e.Path)], entry)
 	}
-	return last, nil
+	return entry, nil
 }
 
-func writeDir(ctx context.Context, w repo.RepositoryWriter, folder *snapshot.DirEntry, within []*snapshot.DirEntry) (err error) {
+func writeDir(ctx context.Context, w repo.RepositoryWriter, dir *snapshot.DirEntry, children []*snapshot.DirEntry) (err error) {
 	var b snapshotfs.DirManifestBuilder
-	for _, e := range within {
+	for _, e := range children {
 		b.AddEntry(e)
 	}
-	m := b.Build(folder.ModTime, "")
-	folder.Type, folder.DirSummary = snapshot.EntryTypeDirectory, m.Summary
-	folder.ObjectID, err = snapshotfs.WriteDirManifest(ctx, w, folder.Name, m, compressor)
+	m := b.Build(dir.ModTime, "")
+	dir.Type, dir.DirSummary = snapshot.EntryTypeDirectory, m.Summary
+	dir.ObjectID, err = snapshotfs.WriteDirManifest(ctx, w, dir.Name, m, compressor)
 	return err
 }

@@ -22,7 +22,7 @@ func restore(ctx context.Context, r repo.Repository, o order.Order, all []*snaps
 	}
 	items, err := readListing(ctx, r, all[i].RootEntry)
 	if err == nil {
-		err = fill(ctx, r, o.Path, items)
+		err = restoreFiles(ctx, r, o.Path, items)
 	}
 	if err != nil {
 		return order.Report{}, fmt.Errorf("restore backup %s: %w", o.Backup, err)
@@ -31,7 +31,8 @@ func restore(ctx context.Context, r repo.Repository, o order.Order, all []*snaps
 	return order.Report{Backups: []order.Backup{b}, Sent: b.Bytes}, nil
 }
 
-func fill(ctx context.Context, r repo.Repository, dir string, items []item) error {
+// restoreFiles creates the items in dir, writes their content, and then sets their metadata, children first.
+func restoreFiles(ctx context.Context, r repo.Repository, dir string, items []item) error {
 	t, err := tree.Open(dir)
 	if err != nil {
 		return err

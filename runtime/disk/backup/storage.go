@@ -44,7 +44,7 @@ const (
 type bufferedStorage struct {
 	blob.Storage
 
-	mu     sync.Mutex // guards block.read, and adding to blocks
+	mu     sync.Mutex // guards block.requestedBytes, and adding to blocks
 	blocks *lru.Cache[blockID, *block]
 }
 
@@ -56,7 +56,7 @@ type blockID struct {
 // block is a range of a pack. It overlaps the next block by smallRead, so it contains every
 // small read that starts in it.
 type block struct {
-	read int64 // bytes that were requested
+	requestedBytes int64 // bytes that were requested
 
 	fetching sync.Mutex
 	fetched  bool
@@ -93,7 +93,7 @@ func (s *bufferedStorage) GetBlob(ctx context.Context, id blob.ID, offset, lengt
 
 // readAhead records a read of length bytes. It returns the block's data, or nil if the read must go to the storage.
 func (s *bufferedStorage) readAhead(ctx context.Context, id blockID, length int64) ([]byte, error) {
-	b, dense := s.record(id, length)
+	b, dense := s.recordRead(id, length)
 	b.fetching.Lock()
 	defer b.fetching.Unlock()
 	if dense && !b.fetched {
@@ -110,7 +110,8 @@ func (s *bufferedStorage) readAhead(ctx context.Context, id blockID, length int6
 	return b.data, nil
 }
 
-func (s *bufferedStorage) record(id blockID, length int64) (b *block, dense bool) {
+// recordRead counts a read of a block. dense reports whether the block is now worth fetching whole.
+func (s *bufferedStorage) recordRead(id blockID, length int64) (b *block, dense bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	b, ok := s.blocks.Get(id)
@@ -118,10 +119,10 @@ func (s *bufferedStorage) record(id blockID, length int64) (b *block, dense bool
 		b = &block{}
 		s.blocks.Add(id, b)
 	}
-	b.read += length
-	nearby := b.read
+	b.requestedBytes += length
+	nearby := b.requestedBytes
 	if previous, ok := s.blocks.Peek(blockID{id.pack, id.index - 1}); ok {
-		nearby += previous.read
+		nearby += previous.requestedBytes
 	}
 	return b, nearby >= denseBytes
 }

@@ -28,7 +28,9 @@ const (
 	listLimit = 1000
 )
 
-// verify checks the location of o, and initializes the repository o.Path below it.
+// verify checks that a backup location is usable with the key of o. A location is a directory or bucket prefix
+// with one Kopia repository per PVC. Unless o is read-only, verify also initializes the repository o.Path below
+// it, which is for the cluster state. It reports that repository's backups.
 func verify(ctx context.Context, o order.Order) (report order.Report, err error) {
 	found := o.Found
 	if o.Bucket != nil {
@@ -43,13 +45,13 @@ func verify(ctx context.Context, o order.Order) (report order.Report, err error)
 	if err := checkKey(ctx, o, found); err != nil {
 		return report, err
 	}
-	state := below(o, o.Path)
+	stateOrder := orderForRepository(o, o.Path)
 	if !o.ReadOnly && o.Bucket != nil { // the agent has probed a directory itself
-		if err := probe(ctx, state); err != nil {
+		if err := probe(ctx, stateOrder); err != nil {
 			return report, fmt.Errorf("%w: %w", order.ErrNotWritable, err)
 		}
 	}
-	r, err := open(ctx, state)
+	r, err := openRepository(ctx, stateOrder)
 	if errors.Is(err, repo.ErrRepositoryNotInitialized) || errors.Is(err, repo.ErrInvalidPassword) {
 		return report, nil // the key opens the backups of a PVC, which is enough to restore those
 	}
@@ -64,8 +66,8 @@ func verify(ctx context.Context, o order.Order) (report order.Report, err error)
 	return report, err
 }
 
-// below returns o for the repository at a path below the location.
-func below(o order.Order, path string) order.Order {
+// orderForRepository returns o for the repository at a path below the location.
+func orderForRepository(o order.Order, path string) order.Order {
 	if o.Bucket == nil {
 		o.URL += "/" + path
 		return o
@@ -79,7 +81,7 @@ func below(o order.Order, path string) order.Order {
 func checkKey(ctx context.Context, o order.Order, repositories []string) (failed error) {
 	o.Verb = order.List
 	for _, path := range repositories[:min(len(repositories), keyTries)] {
-		switch r, err := open(ctx, below(o, path)); {
+		switch r, err := openRepository(ctx, orderForRepository(o, path)); {
 		case err == nil:
 			return r.Close(ctx)
 		case errors.Is(err, repo.ErrInvalidPassword):

@@ -20,35 +20,35 @@ import (
 )
 
 // backUp creates a backup. The backup is listed, and older ones expire, only after it has been read back.
-func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snapshot.Manifest, ask func(order.Report) error) (order.Report, error) {
+func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snapshot.Manifest, askAgent func(order.Report) error) (order.Report, error) {
 	t, err := tree.Open(o.Path)
 	if err != nil {
 		return order.Report{}, err
 	}
 	defer t.Close()
-	c := &capture{tree: t, scratch: o.Scratch, ask: ask}
+	c := &capture{tree: t, scratch: o.Scratch, askAgent: askAgent}
 	if n := len(older); n > 0 && older[n-1].Tags[diskTag] == o.Disk { // stamps are comparable only within one disk
 		c.items, _ = readListing(ctx, r, older[n-1].RootEntry) // after an error, all files are read
 	}
-	var m *snapshot.Manifest
+	var manifest *snapshot.Manifest
 	var sent atomic.Int64
 	session := repo.WriteSessionOptions{Purpose: "backup", OnUpload: func(n int64) { sent.Add(n) }}
 	if err := repo.WriteSession(ctx, r, session, func(ctx context.Context, w repo.RepositoryWriter) (err error) {
-		c.to = w
-		if m, err = write(ctx, c, o); err != nil {
+		c.writer = w
+		if manifest, err = uploadSnapshot(ctx, c, o); err != nil {
 			return err
 		}
-		if n := len(older); n > 0 && sequence(m) <= sequence(older[n-1]) {
-			m.Tags[sequenceTag] = strconv.FormatInt(sequence(older[n-1])+1, 10)
+		if n := len(older); n > 0 && sequence(manifest) <= sequence(older[n-1]) {
+			manifest.Tags[sequenceTag] = strconv.FormatInt(sequence(older[n-1])+1, 10)
 		}
-		if _, err := snapshot.SaveSnapshot(ctx, w, m); err != nil {
+		if _, err := snapshot.SaveSnapshot(ctx, w, manifest); err != nil {
 			return err
 		}
 		return expire(ctx, w, o, older)
 	}); err != nil {
 		return order.Report{}, err
 	}
-	report := order.Report{Backups: []order.Backup{backupOf(m)}, Sent: sent.Load()}
+	report := order.Report{Backups: []order.Backup{backupOf(manifest)}, Sent: sent.Load()}
 	// Do not fail from here on: each retry would expire another older backup.
 	if err := repo.DirectWriteSession(ctx, r.(repo.DirectRepository), repo.WriteSessionOptions{Purpose: "maintenance"}, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
 		return snapshotmaintenance.Run(ctx, w, maintenance.ModeAuto, true, maintenance.SafetyFull)
@@ -58,23 +58,24 @@ func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snap
 	return report, nil
 }
 
-func write(ctx context.Context, c *capture, o order.Order) (*snapshot.Manifest, error) {
+// uploadSnapshot uploads the volume's files, reads them back, and returns the manifest for the caller to save.
+func uploadSnapshot(ctx context.Context, c *capture, o order.Order) (*snapshot.Manifest, error) {
 	if err := c.run(ctx); err != nil {
 		return nil, err
 	}
-	root, err := writeRoot(ctx, c.to, c.items)
+	root, err := writeRoot(ctx, c.writer, c.items)
 	if err != nil {
 		return nil, err
 	}
-	if err := c.to.Flush(ctx); err != nil {
+	if err := c.writer.Flush(ctx); err != nil {
 		return nil, err
 	}
 	if err := readBack(ctx, c, root, o); err != nil {
 		return nil, fmt.Errorf("the backup cannot be read back, so the repository may be damaged: back up to another repository: %w", err)
 	}
 	m := &snapshot.Manifest{
-		Source: snapshot.SourceInfo{Host: owner, UserName: owner, Path: "/" + o.Claim}, RootEntry: root,
-		StartTime: fs.UTCTimestampFromTime(c.moment), EndTime: fs.UTCTimestampFromTime(time.Now()),
+		Source: snapshot.SourceInfo{Host: snapshotOwner, UserName: snapshotOwner, Path: "/" + o.Claim}, RootEntry: root,
+		StartTime: fs.UTCTimestampFromTime(c.pausedAt), EndTime: fs.UTCTimestampFromTime(time.Now()),
 		Tags: map[string]string{volumeTag: o.Volume, diskTag: o.Disk, sizeTag: strconv.FormatInt(o.Size, 10), scheduledTag: strconv.FormatBool(o.Scheduled)},
 	}
 	if o.Images != "" {
@@ -92,15 +93,16 @@ func write(ctx context.Context, c *capture, o order.Order) (*snapshot.Manifest, 
 // A scheduled backup reads back one in sampleOneIn unchanged files.
 const sampleOneIn = 16
 
+// readBack verifies that the listing and the files can be read from the repository.
 func readBack(ctx context.Context, c *capture, root *snapshot.DirEntry, o order.Order) error {
-	if _, err := readListing(ctx, c.to, root); err != nil {
+	if _, err := readListing(ctx, c.writer, root); err != nil {
 		return err
 	}
 	return forEachFile(ctx, c.items, func(ctx context.Context, it *item) error {
 		if o.Scheduled && !it.fresh && rand.N(sampleOneIn) != 0 {
 			return nil
 		}
-		return it.read(ctx, c.to, func([]byte, int64) error { return nil })
+		return it.read(ctx, c.writer, func([]byte, int64) error { return nil })
 	})
 }
 

@@ -27,8 +27,8 @@ import (
 const (
 	loopMajor = 7
 	markerDir = "lost+found"
-	// pause limits how often the mount table is read while many pods start.
-	pause = 20 * time.Millisecond
+	// minInterval limits how often the mount table is read while many pods start.
+	minInterval = 20 * time.Millisecond
 )
 
 // Keep restores the order of the volumes that are mounted at dir/ID/root after each change of the
@@ -40,14 +40,15 @@ func Keep(ctx context.Context, dir string, log *slog.Logger) error {
 		return fmt.Errorf("open the mount table: %w", err)
 	}
 	defer unix.Close(table)
+	// Closing this pipe wakes the poll below when ctx ends.
 	var done [2]int
 	if err := unix.Pipe2(done[:], unix.O_CLOEXEC); err != nil {
 		return fmt.Errorf("create a pipe: %w", err)
 	}
 	defer unix.Close(done[0])
 	context.AfterFunc(ctx, func() { unix.Close(done[1]) })
-	for failing := false; ctx.Err() == nil; time.Sleep(pause) {
-		err := restore(dir)
+	for failing := false; ctx.Err() == nil; time.Sleep(minInterval) {
+		err := restoreOrder(dir)
 		if err != nil && !failing {
 			log.Warn("cannot reorder the mount table; a VM snapshot that freezes file systems may hang", slog.Any("error", err))
 		}
@@ -60,8 +61,9 @@ func Keep(ctx context.Context, dir string, log *slog.Logger) error {
 	return nil
 }
 
-// restore moves the marker of each volume that would be frozen too late to the end of the table.
-func restore(dir string) error {
+// restoreOrder re-creates the extra mount of each volume that would be frozen too late, which puts it last in the
+// table.
+func restoreOrder(dir string) error {
 	if volumes, _ := os.ReadDir(dir); len(volumes) == 0 {
 		return nil
 	}
@@ -88,15 +90,15 @@ func restore(dir string) error {
 // the last entry of the file system that holds their image.
 func misplaced(mounts []*mountinfo.Info, dir string) (roots []string) {
 	type device struct{ major, minor int }
-	devices, last := map[int]device{}, map[device]int{}
+	devices, lastIndex := map[int]device{}, map[device]int{}
 	for i, m := range mounts {
 		devices[m.ID] = device{m.Major, m.Minor}
-		last[devices[m.ID]] = i
+		lastIndex[devices[m.ID]] = i
 	}
 	for _, m := range mounts {
 		isVolume := m.Major == loopMajor && filepath.Dir(filepath.Dir(m.Mountpoint)) == dir
 		// The image file is next to the mount point, and so on the parent mount.
-		if isVolume && last[devices[m.ID]] < last[devices[m.Parent]] {
+		if isVolume && lastIndex[devices[m.ID]] < lastIndex[devices[m.Parent]] {
 			roots = append(roots, m.Mountpoint)
 		}
 	}

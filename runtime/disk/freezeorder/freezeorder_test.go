@@ -104,7 +104,7 @@ func TestVolumesAreFrozenBeforeTheFileSystemOfTheirImages(t *testing.T) {
 	defer func() { cancel(); must(t, <-stopped) }()
 	for binds := 2; binds <= 4; binds++ {
 		bind(binds)
-		for deadline := time.Now().Add(timeout); len(misplaced(table(), dir)) > 0; time.Sleep(pause) {
+		for deadline := time.Now().Add(timeout); len(misplaced(table(), dir)) > 0; time.Sleep(minInterval) {
 			if time.Now().After(deadline) {
 				t.Fatal("the order was not restored")
 			}

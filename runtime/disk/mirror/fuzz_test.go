@@ -27,7 +27,7 @@ func encoded(f *testing.F, values ...any) []byte {
 		if err := encoder.Encode(v); err != nil {
 			f.Fatal(err)
 		}
-		if s, ok := v.(step); ok && s.Length > 0 && s.Length <= block {
+		if s, ok := v.(step); ok && s.Length > 0 && s.Length <= blockSize {
 			out.Write(bytes.Repeat([]byte("x"), s.Length))
 		}
 	}
@@ -67,15 +67,15 @@ func FuzzReceive(f *testing.F) {
 	end := encoded(f, step{Op: endConsistent})
 	for _, path := range []string{"dir/new", "file", "../new", "to-dir/secret", "to-file"} {
 		e := ownEntry(path, unix.S_IFREG|0o644)
-		pass := encoded(f, step{Op: create, Entry: e}, step{Op: write, Length: 8}, step{Op: overwrite}, step{Op: finish, Entry: e}, step{Op: endPass})
+		pass := encoded(f, step{Op: opCreate, Entry: e}, step{Op: opWrite, Length: 8}, step{Op: opOverwrite}, step{Op: opFinish, Entry: e}, step{Op: endPass})
 		add(pass, end)
 		add(pass) // the connection breaks
-		add(encoded(f, step{Op: remove, Entry: e}, step{Op: endConsistent}))
+		add(encoded(f, step{Op: opRemove, Entry: e}, step{Op: endConsistent}))
 	}
-	add(encoded(f, step{Op: write, Length: 8}, step{Op: endConsistent})) // no file is open
-	add(encoded(f, step{Op: write, Length: 1 << 40}))
-	add(encoded(f, step{Op: write, Length: -1}))
-	add(encoded(f, step{Op: create}))
+	add(encoded(f, step{Op: opWrite, Length: 8}, step{Op: endConsistent})) // no file is open
+	add(encoded(f, step{Op: opWrite, Length: 1 << 40}))
+	add(encoded(f, step{Op: opWrite, Length: -1}))
+	add(encoded(f, step{Op: opCreate}))
 	add(encoded(f, step{Op: endInconsistent}))
 	add(hugeMessage)
 	f.Fuzz(func(t *testing.T, stream []byte, consistent bool) {
@@ -113,7 +113,7 @@ func FuzzReceive(f *testing.F) {
 func FuzzSend(f *testing.F) {
 	root := file{Entry: *ownEntry(".", unix.S_IFDIR|0o755)}
 	for _, path := range []string{"file", "dir", "", "../outside/secret", "to-dir/secret", "to-file"} {
-		f.Add(encoded(f, answer{Files: 2}, root, file{*ownEntry(path, unix.S_IFREG|0o644), map[int64]xxh3.Uint128{0: {Lo: 1}, -block: {}}}))
+		f.Add(encoded(f, answer{Files: 2}, root, file{*ownEntry(path, unix.S_IFREG|0o644), map[int64]xxh3.Uint128{0: {Lo: 1}, -blockSize: {}}}))
 	}
 	f.Add(encoded(f, answer{Files: 1 << 40}, root))
 	f.Add(encoded(f, answer{Files: -1}))
@@ -124,12 +124,12 @@ func FuzzSend(f *testing.F) {
 		before := treetest.Describe(t, dir)
 		s := Sender{Tree: root, Memory: &Memory{}}
 		var err error
-		treetest.CheckAllocation(t, response, func() { err = s.greet(gob.NewDecoder(bytes.NewReader(response)), io.Discard) })
+		treetest.CheckAllocation(t, response, func() { err = s.handshake(gob.NewDecoder(bytes.NewReader(response)), io.Discard) })
 		if err != nil {
 			return
 		}
 		var sent bytes.Buffer
-		if err := s.pass(t.Context(), &sent); err != nil {
+		if err := s.runPass(t.Context(), &sent); err != nil {
 			t.Fatal(err)
 		}
 		end, err := readPass(bufio.NewReader(&sent), func(_ step, data []byte) error {

@@ -24,14 +24,14 @@ import (
 const Protocol = "troupe-mirror/1"
 
 const (
-	block  = 64 << 10
-	buffer = 1 << 20
+	blockSize  = 64 << 10 // the unit in which files are hashed and sent
+	bufferSize = 1 << 20
 )
 
 // greeting is the sender's first message. Version is the result of its previous copy, or "" if unknown.
 type greeting struct {
 	Version string
-	Seed    uint64
+	Seed    uint64 // of the block hashes
 }
 
 // answer is the receiver's response to the greeting, and to the end of the copy.
@@ -51,11 +51,11 @@ type op uint8
 
 // Within a pass, removals and truncations come first, to free space. A partly applied pass can be applied again.
 const (
-	remove    op = iota + 1
-	create       // also opens a regular file and sets its size
-	write        // fills a hole of the open file
-	overwrite    // replaces a block of the open file; without data, punches a hole
-	finish
+	opRemove    op = iota + 1 // deletes a file or a directory tree
+	opCreate                  // also opens a regular file and sets its size
+	opWrite                   // fills a hole of the open file
+	opOverwrite               // replaces a block of the open file; without data, punches a hole
+	opFinish                  // sets a file's metadata
 	endPass
 	endInconsistent // ends a copy that is not point-in-time consistent
 	endConsistent
@@ -84,8 +84,8 @@ func readBlocks(ctx context.Context, t *tree.Tree, e tree.Entry, data []byte, ea
 		if err != nil {
 			return err
 		}
-		for at = start - start%block; at < min(end, e.Size); at += block {
-			part := data[:min(block, e.Size-at)]
+		for at = start - start%blockSize; at < min(end, e.Size); at += blockSize {
+			part := data[:min(blockSize, e.Size-at)]
 			n, err := f.ReadAt(part, at)
 			if err != nil && !errors.Is(err, io.EOF) {
 				return err
@@ -96,5 +96,5 @@ func readBlocks(ctx context.Context, t *tree.Tree, e tree.Entry, data []byte, ea
 			}
 		}
 	}
-	return tree.Still(f, e)
+	return tree.Still(f, e) // fails if the file was replaced since the scan
 }

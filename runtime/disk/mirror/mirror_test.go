@@ -117,7 +117,7 @@ func TestInterruptedPassCanBeReplayed(t *testing.T) {
 	for range 300 {
 		var log bytes.Buffer
 		treetest.Stir(r, p.from, 25)
-		must(t, p.sender.pass(t.Context(), &log))
+		must(t, p.sender.runPass(t.Context(), &log))
 		_, _ = applyPass(bufio.NewReader(bytes.NewReader(log.Bytes()[:r.IntN(log.Len()+1)])), p.receiver.Tree)
 		for range 2 {
 			must(t, os.Mkdir(p.receiver.path(committedDir), 0o700), os.WriteFile(p.receiver.path(committedDir+"/0000"), log.Bytes(), 0o600), p.receiver.Recover())
@@ -141,7 +141,7 @@ func TestOnlyChangedBlocksAreSent(t *testing.T) {
 			*p.sender.Memory = Memory{}
 		}
 		mapped[1<<20]++ // the same page, again and again
-		if must(t, p.copy(unbroken)); p.sender.Sent != block {
+		if must(t, p.copy(unbroken)); p.sender.Sent != blockSize {
 			t.Errorf("round %d: %d bytes are sent for one", round, p.sender.Sent)
 		}
 		p.has(treetest.Describe(t, p.from))

@@ -12,13 +12,13 @@ import (
 
 // pass scans the tree once, and emits the steps that bring the receiver up to date.
 type pass struct {
-	tree    *tree.Tree
-	memory  *Memory
-	out     *stepWriter
-	data    []byte
-	touched map[string]bool // the paths that need a finish step
-	bytes   int64           // the total size of all files
-	sent    int64
+	tree        *tree.Tree
+	remote      *Memory // the files that the receiver has, updated as steps are emitted
+	out         *stepWriter
+	blockBuffer []byte
+	needsFinish map[string]bool // the paths whose metadata must be set at the end of the pass
+	totalBytes  int64           // the total size of all files
+	sentBytes   int64
 }
 
 func (p *pass) run(ctx context.Context) error {
@@ -26,7 +26,7 @@ func (p *pass) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p.bytes, p.data, p.touched = tree.Bytes(entries), make([]byte, block), map[string]bool{}
+	p.totalBytes, p.blockBuffer, p.needsFinish = tree.Bytes(entries), make([]byte, blockSize), map[string]bool{}
 	p.removeStale(entries)
 	for _, e := range entries {
 		if err := p.syncEntry(ctx, e); err != nil {
@@ -34,8 +34,8 @@ func (p *pass) run(ctx context.Context) error {
 		}
 	}
 	for _, e := range slices.Backward(entries) {
-		if p.touched[e.Path] {
-			p.out.emit(step{Op: finish, Entry: &e}, nil)
+		if p.needsFinish[e.Path] {
+			p.out.emit(step{Op: opFinish, Entry: &e}, nil)
 		}
 	}
 	p.out.emit(step{Op: endPass}, nil)
@@ -44,72 +44,75 @@ func (p *pass) run(ctx context.Context) error {
 
 // removeStale removes the files that were deleted or changed their kind, and truncates those that have shrunk.
 func (p *pass) removeStale(entries []tree.Entry) {
-	has, stays := p.memory.files, make(map[string]bool, len(entries))
+	remoteFiles, kept := p.remote.files, make(map[string]bool, len(entries))
 	for _, e := range entries {
-		was, ok := has[e.Path]
-		linkTargetStays := e.SameAs == "" || stays[e.SameAs]
-		stays[e.Path] = ok && e.SameKind(was.Entry) && linkTargetStays
+		previous, ok := remoteFiles[e.Path]
+		linkTargetStays := e.SameAs == "" || kept[e.SameAs]
+		kept[e.Path] = ok && e.SameKind(previous.Entry) && linkTargetStays
 	}
-	for at := range has {
-		if stays[at] {
+	for name := range remoteFiles {
+		if kept[name] {
 			continue
 		}
-		if delete(has, at); stays[path.Dir(at)] {
-			p.out.emit(step{Op: remove, Entry: &tree.Entry{Path: at}}, nil)
-			p.touched[path.Dir(at)] = true
+		// Removal is recursive, so only the topmost stale path needs a step.
+		if delete(remoteFiles, name); kept[path.Dir(name)] {
+			p.out.emit(step{Op: opRemove, Entry: &tree.Entry{Path: name}}, nil)
+			p.needsFinish[path.Dir(name)] = true
 		}
 	}
 	for _, e := range entries {
-		if e.HasContent() && e.Size < has[e.Path].Entry.Size {
-			p.out.emit(step{Op: create, Entry: &e}, nil)
+		if e.HasContent() && e.Size < remoteFiles[e.Path].Entry.Size {
+			p.out.emit(step{Op: opCreate, Entry: &e}, nil)
 		}
 	}
 }
 
 // syncEntry emits the steps that create or update one file.
 func (p *pass) syncEntry(ctx context.Context, e tree.Entry) error {
-	was, there := p.memory.files[e.Path]
-	is := file{e, was.Blocks}
-	read := e.HasContent() && !e.Unchanged(was.Entry)
-	if read || !there {
-		p.out.emit(step{Op: create, Entry: &e}, nil)
+	previous, exists := p.remote.files[e.Path]
+	current := file{e, previous.Blocks}
+	mayHaveChanged := e.HasContent() && !e.Unchanged(previous.Entry)
+	if mayHaveChanged || !exists {
+		p.out.emit(step{Op: opCreate, Entry: &e}, nil)
 	}
-	if !there {
-		p.touched[path.Dir(e.Path)] = true
+	if !exists {
+		p.needsFinish[path.Dir(e.Path)] = true
 	}
-	if read || !e.Like(was.Entry) {
-		p.touched[e.Path] = true
+	if mayHaveChanged || !e.Like(previous.Entry) { // Like compares the metadata
+		p.needsFinish[e.Path] = true
 	}
-	if read {
-		is.Blocks = map[int64]xxh3.Uint128{}
-		if err := p.syncContent(ctx, was, is); tree.Vanished(err) {
-			is.Entry.Stamp = tree.Stamp{} // the next pass handles the file
+	if mayHaveChanged {
+		current.Blocks = map[int64]xxh3.Uint128{}
+		if err := p.syncContent(ctx, previous, current); tree.Vanished(err) {
+			current.Entry.Stamp = tree.Stamp{} // the next pass handles the file
 		} else if err != nil {
 			return err
 		}
 	}
-	p.memory.files[e.Path] = is
+	p.remote.files[e.Path] = current
 	return p.out.err
 }
 
-func (p *pass) syncContent(ctx context.Context, was, is file) error {
-	err := readBlocks(ctx, p.tree, is.Entry, p.data, func(offset int64, data []byte) error {
-		sum := xxh3.Hash128Seed(data, p.memory.seed)
-		is.Blocks[offset] = sum
-		switch old, had := was.Blocks[offset]; {
+// syncContent sends the blocks whose hashes differ from previous, and fills current.Blocks. Blocks that no longer
+// exist become holes.
+func (p *pass) syncContent(ctx context.Context, previous, current file) error {
+	err := readBlocks(ctx, p.tree, current.Entry, p.blockBuffer, func(offset int64, data []byte) error {
+		sum := xxh3.Hash128Seed(data, p.remote.seed)
+		current.Blocks[offset] = sum
+		switch old, had := previous.Blocks[offset]; {
 		case !had:
-			p.out.emit(step{Op: write, Offset: offset}, data)
+			p.out.emit(step{Op: opWrite, Offset: offset}, data)
 		case old != sum:
-			p.out.emit(step{Op: overwrite, Offset: offset}, data)
+			p.out.emit(step{Op: opOverwrite, Offset: offset}, data)
 		default:
 			return nil
 		}
-		p.sent += int64(len(data))
+		p.sentBytes += int64(len(data))
 		return p.out.err
 	})
-	for offset := range was.Blocks {
-		if _, has := is.Blocks[offset]; !has && offset < is.Entry.Size {
-			p.out.emit(step{Op: overwrite, Offset: offset}, nil)
+	for offset := range previous.Blocks {
+		if _, has := current.Blocks[offset]; !has && offset < current.Entry.Size {
+			p.out.emit(step{Op: opOverwrite, Offset: offset}, nil)
 		}
 	}
 	return err

@@ -41,10 +41,10 @@ func (r Receiver) Receive(ctx context.Context, conn io.ReadWriteCloser) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
-	in, out := bufio.NewReaderSize(conn, buffer), gob.NewEncoder(conn)
-	err := r.greet(ctx, in, out)
+	in, out := bufio.NewReaderSize(conn, bufferSize), gob.NewEncoder(conn)
+	err := r.handshake(ctx, in, out)
 	if err == nil {
-		err = r.passes(in)
+		err = r.receivePasses(in)
 	}
 	if err != nil {
 		// Drain the input: closing with unread data would reset the connection and lose the error message.
@@ -57,20 +57,22 @@ func (r Receiver) Receive(ctx context.Context, conn io.ReadWriteCloser) error {
 	return out.Encode(answer{Version: *r.Version})
 }
 
-func (r Receiver) greet(ctx context.Context, in *bufio.Reader, out *gob.Encoder) error {
+// handshake responds to the sender's greeting. Unless the sender already knows the tree's version, the response
+// lists all files with their block hashes. The version stays empty until the copy completes.
+func (r Receiver) handshake(ctx context.Context, in *bufio.Reader, out *gob.Encoder) error {
 	var g greeting
 	if err := errors.Join(gob.NewDecoder(in).Decode(&g), r.Recover()); err != nil {
 		return err
 	}
-	has := *r.Version
-	if *r.Version = ""; has != "" && has == g.Version {
-		return out.Encode(answer{Version: has})
+	version := *r.Version
+	if *r.Version = ""; version != "" && version == g.Version {
+		return out.Encode(answer{Version: version})
 	}
 	entries, err := r.Tree.Scan(ctx)
 	if err != nil {
 		return err
 	}
-	files, data := make([]file, len(entries)), make([]byte, block)
+	files, data := make([]file, len(entries)), make([]byte, blockSize)
 	for i, e := range entries {
 		if files[i].Entry = e; !e.HasContent() {
 			continue
@@ -90,7 +92,9 @@ func (r Receiver) greet(ctx context.Context, in *bufio.Reader, out *gob.Encoder)
 	return err
 }
 
-func (r Receiver) passes(in *bufio.Reader) error {
+// receivePasses receives the rest of the copy. Passes are applied directly if there is no consistent copy to
+// protect.
+func (r Receiver) receivePasses(in *bufio.Reader) error {
 	if _, err := os.Stat(r.path(consistentFile)); !errors.Is(err, fs.ErrNotExist) {
 		return r.receiveAtomically(in)
 	}
@@ -116,7 +120,7 @@ func (r Receiver) receiveAtomically(in *bufio.Reader) error {
 		return err
 	}
 	for n := 0; ; n++ {
-		switch end, err := r.log(in, filepath.Join(dir, fmt.Sprintf("%04d", n))); {
+		switch end, err := r.logPass(in, filepath.Join(dir, fmt.Sprintf("%04d", n))); {
 		case err != nil:
 			return err
 		case end == endInconsistent:
@@ -133,7 +137,8 @@ func (r Receiver) receiveAtomically(in *bufio.Reader) error {
 	}
 }
 
-func (r Receiver) log(in *bufio.Reader, name string) (op, error) {
+// logPass durably writes one pass to the file name, and returns the pass's end marker.
+func (r Receiver) logPass(in *bufio.Reader, name string) (op, error) {
 	f, err := os.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
 		return 0, err
@@ -174,7 +179,7 @@ func (r Receiver) replay(name string) error {
 		return err
 	}
 	defer f.Close()
-	if _, err := applyPass(bufio.NewReaderSize(f, buffer), r.Tree); err != nil {
+	if _, err := applyPass(bufio.NewReaderSize(f, bufferSize), r.Tree); err != nil {
 		return err
 	}
 	if err := r.Tree.Sync(); err != nil {

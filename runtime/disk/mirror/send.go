@@ -48,7 +48,7 @@ func (s *Sender) Send(ctx context.Context, conn io.ReadWriteCloser) error {
 	defer cancel(nil)
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
 	in := gob.NewDecoder(bufio.NewReader(conn))
-	if err := s.greet(in, conn); err != nil {
+	if err := s.handshake(in, conn); err != nil {
 		return err
 	}
 	var last answer
@@ -58,7 +58,7 @@ func (s *Sender) Send(ctx context.Context, conn io.ReadWriteCloser) error {
 		result <- err
 		cancel(err)
 	}()
-	err := s.passes(ctx, connWriter{conn})
+	err := s.sendPasses(ctx, connWriter{conn})
 	if err == nil || errors.Is(err, ErrBroken) {
 		err = <-result
 	}
@@ -74,10 +74,10 @@ type connWriter struct{ to io.Writer }
 // Write implements [io.Writer].
 func (w connWriter) Write(b []byte) (int, error) {
 	n, err := w.to.Write(b)
-	return n, broken(err)
+	return n, wrapConnError(err)
 }
 
-func broken(err error) error {
+func wrapConnError(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -86,44 +86,47 @@ func broken(err error) error {
 
 func readAnswer(in *gob.Decoder, a *answer) error {
 	if err := in.Decode(a); err != nil || a.Error == "" {
-		return broken(err)
+		return wrapConnError(err)
 	}
 	return fmt.Errorf("the other node reported: %s", a.Error)
 }
 
-// greet performs the handshake, and loads the receiver's file list unless s.Memory is current.
-func (s *Sender) greet(in *gob.Decoder, conn io.Writer) error {
+// handshake performs the handshake, and loads the receiver's file list unless s.Memory is current.
+func (s *Sender) handshake(in *gob.Decoder, conn io.Writer) error {
 	m := s.Memory
-	left := m.version
-	if m.version = ""; left == "" {
+	cachedVersion := m.version
+	// The cache is invalid until this copy completes.
+	if m.version = ""; cachedVersion == "" {
 		m.seed = rand.Uint64()
 	}
-	if err := gob.NewEncoder(connWriter{conn}).Encode(greeting{left, m.seed}); err != nil {
+	if err := gob.NewEncoder(connWriter{conn}).Encode(greeting{cachedVersion, m.seed}); err != nil {
 		return err
 	}
 	var a answer
-	if err := readAnswer(in, &a); err != nil || left != "" && a.Version == left {
+	if err := readAnswer(in, &a); err != nil || cachedVersion != "" && a.Version == cachedVersion {
 		return err
 	}
 	m.files = map[string]file{}
 	for range min(a.Files, tree.MostFiles) {
 		var f file
 		if err := in.Decode(&f); err != nil {
-			return broken(err)
+			return wrapConnError(err)
 		}
-		f.Entry.Stamp = tree.Stamp{}
+		f.Entry.Stamp = tree.Stamp{} // the receiver's inode and ctime cannot show that a local file is unchanged
 		m.files[f.Entry.Path] = f
 	}
 	return nil
 }
 
-func (s *Sender) passes(ctx context.Context, to io.Writer) error {
+// sendPasses sends the changes in one or more passes, and then a marker that states whether the copy is
+// consistent.
+func (s *Sender) sendPasses(ctx context.Context, to io.Writer) error {
 	for range maxPasses {
 		before := s.Sent
 		if err := s.Tree.Settle(); err != nil {
 			return err
 		}
-		if err := s.pass(ctx, to); err != nil {
+		if err := s.runPass(ctx, to); err != nil {
 			return err
 		}
 		if s.Idle || s.Sent-before < smallPassBytes {
@@ -136,7 +139,7 @@ func (s *Sender) passes(ctx context.Context, to io.Writer) error {
 	case s.Pause == nil:
 		end = endInconsistent
 	default:
-		if err := s.pausedPass(ctx, to); err != nil {
+		if err := s.sendPausedPass(ctx, to); err != nil {
 			return err
 		}
 	}
@@ -145,20 +148,22 @@ func (s *Sender) passes(ctx context.Context, to io.Writer) error {
 	return out.flush()
 }
 
-func (s *Sender) pass(ctx context.Context, to io.Writer) error {
-	p := &pass{tree: s.Tree, memory: s.Memory, out: newStepWriter(to)}
+func (s *Sender) runPass(ctx context.Context, to io.Writer) error {
+	p := &pass{tree: s.Tree, remote: s.Memory, out: newStepWriter(to)}
 	err := p.run(ctx)
-	s.Bytes, s.Sent = p.bytes, s.Sent+p.sent
+	s.Bytes, s.Sent = p.totalBytes, s.Sent+p.sentBytes
 	return err
 }
 
-func (s *Sender) pausedPass(ctx context.Context, to io.Writer) error {
+// sendPausedPass spools the last pass to a local file while the writers are paused, and sends it after they
+// resume.
+func (s *Sender) sendPausedPass(ctx context.Context, to io.Writer) error {
 	f, err := s.Scratch.Temp()
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if err := s.Pause(ctx, func(ctx context.Context) error { return s.pass(ctx, tree.Spool{File: f, In: s.Scratch}) }); err != nil {
+	if err := s.Pause(ctx, func(ctx context.Context) error { return s.runPass(ctx, tree.Spool{File: f, In: s.Scratch}) }); err != nil {
 		return err
 	}
 	if _, err := f.Seek(0, io.SeekStart); err != nil {

@@ -22,7 +22,7 @@ type stepWriter struct {
 }
 
 func newStepWriter(w io.Writer) *stepWriter {
-	to := bufio.NewWriterSize(w, buffer)
+	to := bufio.NewWriterSize(w, bufferSize)
 	return &stepWriter{to: to, encoder: gob.NewEncoder(to)}
 }
 
@@ -39,15 +39,15 @@ func (s *stepWriter) flush() error { return cmp.Or(s.err, s.to.Flush()) }
 
 // readPass calls each for every step of one pass, including the end marker, and returns that marker.
 func readPass(in *bufio.Reader, each func(step, []byte) error) (op, error) {
-	decoder, data := gob.NewDecoder(in), make([]byte, block)
+	decoder, data := gob.NewDecoder(in), make([]byte, blockSize)
 	for {
 		var s step
 		if err := decoder.Decode(&s); err != nil {
 			return 0, err
 		}
-		needsEntry := s.Op == remove || s.Op == create || s.Op == finish
-		validOp := s.Op >= remove && s.Op <= endConsistent
-		validLength := s.Length >= 0 && s.Length <= block
+		needsEntry := s.Op == opRemove || s.Op == opCreate || s.Op == opFinish
+		validOp := s.Op >= opRemove && s.Op <= endConsistent
+		validLength := s.Length >= 0 && s.Length <= blockSize
 		if !validOp || !validLength || needsEntry != (s.Entry != nil) {
 			return 0, fmt.Errorf("step %d is not part of protocol %s", s.Op, Protocol)
 		}
@@ -67,29 +67,31 @@ func applyPass(in *bufio.Reader, t *tree.Tree) (op, error) {
 	return end, errors.Join(err, a.close())
 }
 
+// applier executes a sender's steps on the receiver's tree.
 type applier struct {
 	tree    *tree.Tree
-	file    *os.File
-	written int // since the last flush
+	file    *os.File // the target of writes, opened by the last opCreate
+	written int      // since the last flush
 }
 
 func (a *applier) apply(s step, data []byte) error {
 	switch s.Op {
-	case remove:
+	case opRemove:
 		return a.tree.Remove(s.Entry.Path)
-	case create:
+	case opCreate:
 		return a.create(*s.Entry)
-	case finish:
+	case opFinish:
 		return a.tree.Finish(*s.Entry)
-	case overwrite:
+	case opOverwrite:
+		// a.write skips pages of zeros. If data has any, or is empty, the old block must be cleared first.
 		if tree.Dense(data) {
 			return a.write(data, s.Offset)
 		}
-		if err := unix.Fallocate(int(a.file.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, s.Offset, block); err != nil {
+		if err := unix.Fallocate(int(a.file.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, s.Offset, blockSize); err != nil {
 			return fmt.Errorf("punch a hole: %w", err)
 		}
 		return a.write(data, s.Offset)
-	case write:
+	case opWrite:
 		return a.write(data, s.Offset)
 	}
 	return nil
@@ -106,7 +108,7 @@ func (a *applier) create(e tree.Entry) (err error) {
 }
 
 func (a *applier) write(data []byte, offset int64) error {
-	if a.written += len(data); a.written > 8*buffer {
+	if a.written += len(data); a.written > 8*bufferSize {
 		a.written = 0
 		tree.Flush(a.file)
 	}

@@ -21,7 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-// Archives implements [volumedata.DiskDataServer].
+// Archives implements [volumedata.DiskDataServer]. It imports and exports the files of a volume as a tar stream.
 type Archives struct {
 	volumedata.UnimplementedDiskDataServer
 	Store *disk.Store
@@ -66,20 +66,20 @@ func (a Archives) ImportDisk(stream importStream) error {
 	if target == nil {
 		return status.Error(codes.InvalidArgument, "the first message must name the disk")
 	}
-	x := &archive.Extractor{Privileged: target.Privileged}
+	extractor := &archive.Extractor{Privileged: target.Privileged}
 	err = a.Store.Work(stream.Context(), target.Id, disk.Fill, func(ctx context.Context, w *disk.Work) (err error) {
-		if x.Tree, err = tree.Open(w.Path); err != nil {
+		if extractor.Tree, err = tree.Open(w.Path); err != nil {
 			return err
 		}
-		defer x.Tree.Close()
+		defer extractor.Tree.Close()
 		if err := stream.Send(&volumedata.ImportStep{Credit: volumedata.Window}); err != nil {
 			return err
 		}
-		x.Capacity, x.Check = w.Size, func() error { return nil }
+		extractor.Capacity, extractor.Check = w.Size, func() error { return nil }
 		if w.Plain || w.Thin { // nothing else keeps the data from filling the node's disk
-			x.Check = func() error { return w.Scratch.Room(0) }
+			extractor.Check = func() error { return w.Scratch.Room(0) }
 		}
-		err = x.Extract(ctx, newUpload(ctx, stream))
+		err = extractor.Extract(ctx, newUpload(ctx, stream))
 		var stat unix.Statfs_t
 		outOfInodes := errors.Is(err, unix.ENOSPC) && unix.Statfs(w.Path, &stat) == nil && stat.Files > 0 && stat.Ffree == 0
 		if outOfInodes {
@@ -93,10 +93,11 @@ func (a Archives) ImportDisk(stream importStream) error {
 	if err != nil {
 		return archiveStatus(err)
 	}
-	return stream.Send(&volumedata.ImportStep{Result: &volumedata.ImportResult{Entries: x.Entries, Bytes: x.Bytes, Warnings: x.Warnings.Lines()}})
+	return stream.Send(&volumedata.ImportStep{Result: &volumedata.ImportResult{Entries: extractor.Entries, Bytes: extractor.Bytes, Warnings: extractor.Warnings.Lines()}})
 }
 
-// upload reads the data of an import, and returns one credit for each part.
+// upload reads the data of an import. For flow control, the client can send one part per credit, and upload
+// returns a credit for each part that it consumes.
 type upload struct {
 	ctx    context.Context
 	stream importStream
@@ -151,7 +152,7 @@ func (u *upload) Read(b []byte) (int, error) {
 
 // ExportDisk implements [volumedata.DiskDataServer].
 func (a Archives) ExportDisk(m *volumedata.DiskName, stream grpc.ServerStreamingServer[volumedata.ExportPart]) error {
-	const live = "a pod uses the volume, so the export is not a consistent snapshot: stop the pod first if it runs a database"
+	const inUseWarning = "a pod uses the volume, so the export is not a consistent snapshot: stop the pod first if it runs a database"
 	return archiveStatus(a.Store.View(stream.Context(), m.Id, func(ctx context.Context, dir string) error {
 		t, err := tree.Open(dir)
 		if err != nil {
@@ -160,7 +161,7 @@ func (a Archives) ExportDisk(m *volumedata.DiskName, stream grpc.ServerStreaming
 		defer t.Close()
 		first, last := &volumedata.ExportPart{}, &volumedata.ExportPart{}
 		if len(a.Store.Users(m.Id)) > 0 {
-			first.Warnings = []string{live}
+			first.Warnings = []string{inUseWarning}
 		}
 		entries, err := t.Scan(ctx)
 		if err != nil {
@@ -179,7 +180,7 @@ func (a Archives) ExportDisk(m *volumedata.DiskName, stream grpc.ServerStreaming
 			return err
 		}
 		if last.Warnings = warnings.Lines(); first.Warnings == nil && len(a.Store.Users(m.Id)) > 0 {
-			last.Warnings = append(last.Warnings, live)
+			last.Warnings = append(last.Warnings, inUseWarning)
 		}
 		return stream.Send(last)
 	}))

@@ -23,14 +23,14 @@ func (s *Server) ListBackups(ctx context.Context, r *messages.Repository) (*mess
 	if _, err := os.Stat(r.GetFolder()); r.GetFolder() != "" && errors.Is(err, os.ErrNotExist) {
 		return &messages.BackupList{}, toStatus(checkMounted(r.GetFolder(), r.GetRoot()))
 	}
-	report, err := s.run(ctx, r, order.Order{Verb: order.List}, nil)
+	report, err := s.runBackupProcess(ctx, r, order.Order{Verb: order.List}, nil)
 	return &messages.BackupList{Backups: backupsOf(report)}, toStatus(err)
 }
 
 func backupsOf(report order.Report) (all []*messages.Backup) {
 	for _, b := range report.Backups {
 		backup := &messages.Backup{Id: b.ID, Moment: timestamppb.New(b.Moment), Bytes: b.Bytes, Size: b.Size, Scheduled: b.Scheduled}
-		if b.Size == 0 { // the backup of a volume has its size
+		if b.Size == 0 { // a backup of the cluster state; only those of volumes have a size
 			backup.ClusterUid, backup.Images = b.Volume, b.Images
 		}
 		all = append(all, backup)
@@ -40,13 +40,13 @@ func backupsOf(report order.Report) (all []*messages.Backup) {
 
 // BackUpDisk implements [messages.DisksServer].
 func (s *Server) BackUpDisk(ctx context.Context, m *messages.BackUpDisk) (*messages.Transfer, error) {
-	unlock, err := s.backups.lock(ctx, s.namespaceOf(m.Disk))
+	unlock, err := s.backupLocks.lock(ctx, s.namespaceOf(m.Disk))
 	if err != nil {
 		return nil, toStatus(err)
 	}
 	defer unlock()
 	return s.transfer(ctx, m.Disk, disk.Read, func(ctx context.Context, w *disk.Work) (order.Report, error) {
-		return s.run(ctx, m.To, order.Order{
+		return s.runBackupProcess(ctx, m.To, order.Order{
 			Verb: order.BackUp, Path: w.Path, Scratch: w.Scratch,
 			Claim: w.Claim, Volume: m.Volume, Disk: w.ID, Size: w.Size, Scheduled: m.Scheduled, Keep: int(m.Keep),
 		}, func(f func(context.Context) error) error {
@@ -58,10 +58,11 @@ func (s *Server) BackUpDisk(ctx context.Context, m *messages.BackUpDisk) (*messa
 // RestoreDisk implements [messages.DisksServer].
 func (s *Server) RestoreDisk(ctx context.Context, m *messages.RestoreDisk) (*messages.Transfer, error) {
 	return s.transfer(ctx, m.Disk, disk.Fill, func(ctx context.Context, w *disk.Work) (order.Report, error) {
-		return s.run(ctx, m.From, order.Order{Verb: order.Restore, Path: w.Path, Backup: m.Backup}, nil)
+		return s.runBackupProcess(ctx, m.From, order.Order{Verb: order.Restore, Path: w.Path, Backup: m.Backup}, nil)
 	})
 }
 
+// transfer waits for a free slot, runs the backup or restore f with the disk mounted, and converts its report.
 func (s *Server) transfer(ctx context.Context, id string, a disk.Access, f func(context.Context, *disk.Work) (order.Report, error)) (done *messages.Transfer, err error) {
 	select {
 	case s.slots <- struct{}{}:
@@ -85,11 +86,11 @@ func (s *Server) transfer(ctx context.Context, id string, a disk.Access, f func(
 	return done, toStatus(err)
 }
 
-// pause calls its argument while the pods of a disk are paused.
-type pause func(func(context.Context) error) error
+// pauseFunc calls its argument while the pods of a disk are paused.
+type pauseFunc func(func(context.Context) error) error
 
-// run executes o in a troupe-backup process.
-func (s *Server) run(ctx context.Context, r *messages.Repository, o order.Order, p pause) (report order.Report, err error) {
+// runBackupProcess executes o in a troupe-backup process.
+func (s *Server) runBackupProcess(ctx context.Context, r *messages.Repository, o order.Order, whilePaused pauseFunc) (report order.Report, err error) {
 	program, err := s.config.Program()
 	if err := errors.Join(err, os.MkdirAll(s.config.RunDir, 0o700)); err != nil {
 		return report, err
@@ -107,16 +108,16 @@ func (s *Server) run(ctx context.Context, r *messages.Repository, o order.Order,
 		}
 	}
 	var stderr bytes.Buffer
-	c := exec.CommandContext(ctx, program, "serve")
-	c.Stderr = &stderr
-	in, inErr := c.StdinPipe()
-	out, outErr := c.StdoutPipe()
-	if err := errors.Join(inErr, outErr, c.Start()); err != nil {
+	cmd := exec.CommandContext(ctx, program, "serve")
+	cmd.Stderr = &stderr
+	in, inErr := cmd.StdinPipe()
+	out, outErr := cmd.StdoutPipe()
+	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
 		return report, err
 	}
-	report, err = runProtocol(json.NewEncoder(in), json.NewDecoder(out), o, p, cancel)
+	report, err = runProtocol(json.NewEncoder(in), json.NewDecoder(out), o, whilePaused, cancel)
 	cancel(err)
-	exitErr := c.Wait()
+	exitErr := cmd.Wait()
 	switch cause := context.Cause(ctx); {
 	case err == nil:
 		return report, nil
@@ -129,9 +130,11 @@ func (s *Server) run(ctx context.Context, r *messages.Repository, o order.Order,
 
 var errNoResult = errors.New("troupe-backup exited without reporting a result")
 
-func runProtocol(encoder *json.Encoder, decoder *json.Decoder, o order.Order, p pause, fail func(error)) (report order.Report, err error) {
-	exchange := func(word any) error {
-		if report = (order.Report{}); encoder.Encode(word) != nil || decoder.Decode(&report) != nil {
+// runProtocol sends o to troupe-backup and returns the final report. If troupe-backup requests a pause,
+// runProtocol pauses the pods until it requests the resume. fail kills the process if the pause times out.
+func runProtocol(encoder *json.Encoder, decoder *json.Decoder, o order.Order, whilePaused pauseFunc, fail func(error)) (report order.Report, err error) {
+	exchange := func(message any) error {
+		if report = (order.Report{}); encoder.Encode(message) != nil || decoder.Decode(&report) != nil {
 			return errNoResult
 		}
 		if report.Error != "" {
@@ -142,11 +145,11 @@ func runProtocol(encoder *json.Encoder, decoder *json.Decoder, o order.Order, p 
 	if err := exchange(o); err != nil || !report.Pause {
 		return report, err
 	}
-	if err = p(func(paused context.Context) error {
+	if err = whilePaused(func(paused context.Context) error {
 		defer context.AfterFunc(paused, func() { fail(context.Cause(paused)) })()
-		return exchange(true)
+		return exchange(true) // confirm the pause, and wait for the resume request
 	}); err == nil {
-		err = exchange(true)
+		err = exchange(true) // confirm the resume, and wait for the result
 	}
 	return report, err
 }

@@ -19,12 +19,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-// generationHeader carries the sender's [disk.Record.Generation].
+// generationHeader carries the sender's [disk.Record.Generation], a counter that each copy increments.
 const generationHeader = "Troupe-Generation"
 
 var errRolledBack = errors.New(`the volume's data is older than its standby copy: run "troupe why pvc NAME" for the next steps`)
 
-// CopyDisk implements [messages.DisksServer].
+// CopyDisk implements [messages.DisksServer]. It sends a volume's data to another node, to move the volume or to
+// update its standby copy.
 func (s *Server) CopyDisk(ctx context.Context, m *messages.CopyDisk) (done *messages.Transfer, err error) {
 	began, access := time.Now(), disk.Read
 	if m.Mode == messages.CopyMode_COPY_MODE_FINAL {
@@ -63,7 +64,8 @@ func (s *Server) CopyDisk(ctx context.Context, m *messages.CopyDisk) (done *mess
 	return done, toStatus(err)
 }
 
-// connect opens a mirror connection to the receiver that a ticket grants access to.
+// connect opens a mirror connection to another node with an HTTP upgrade. The ticket, which that node issued,
+// authorizes the request and selects the destination disk.
 func (s *Server) connect(ctx context.Context, to *messages.Ticket, generation uint64) (io.ReadWriteCloser, error) {
 	transport, err := s.config.To(to.GetNode())
 	if err != nil {
@@ -75,26 +77,26 @@ func (s *Server) connect(ctx context.Context, to *messages.Ticket, generation ui
 		return nil, err
 	}
 	r.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {mirror.Protocol}, generationHeader: {strconv.FormatUint(generation, 10)}}
-	answer, err := transport.RoundTrip(r)
+	response, err := transport.RoundTrip(r)
 	if err != nil {
 		return nil, fmt.Errorf("node %s %w: %w", to.GetNode(), errUnavailable, err)
 	}
-	if conn, ok := answer.Body.(io.ReadWriteCloser); ok {
+	if conn, ok := response.Body.(io.ReadWriteCloser); ok {
 		return conn, nil
 	}
-	defer answer.Body.Close()
-	if answer.StatusCode == http.StatusGone {
+	defer response.Body.Close()
+	if response.StatusCode == http.StatusGone {
 		return nil, fmt.Errorf("node %s %w for this transfer: the transfer ticket is no longer valid", to.GetNode(), errUnavailable)
 	}
-	why, _ := io.ReadAll(io.LimitReader(answer.Body, 1024)) // a partial message is still useful
+	why, _ := io.ReadAll(io.LimitReader(response.Body, 1024)) // a partial message is still useful
 	return nil, fmt.Errorf("node %s: %s", to.GetNode(), strings.TrimSpace(string(why)))
 }
 
-// receiver returns a handler that receives copies into a disk.
-func (s *Server) receiver(id string) http.HandlerFunc {
-	return func(answer http.ResponseWriter, r *http.Request) {
+// copyReceiver returns a handler that receives copies into a disk.
+func (s *Server) copyReceiver(id string) http.HandlerFunc {
+	return func(response http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Upgrade") != mirror.Protocol {
-			http.Error(answer, "this node uses protocol "+mirror.Protocol+": run the same Troupe version on both nodes", http.StatusUpgradeRequired)
+			http.Error(response, "this node uses protocol "+mirror.Protocol+": run the same Troupe version on both nodes", http.StatusUpgradeRequired)
 			return
 		}
 		if err := s.config.Store.Work(r.Context(), id, disk.Fill, func(ctx context.Context, w *disk.Work) error {
@@ -107,7 +109,7 @@ func (s *Server) receiver(id string) http.HandlerFunc {
 			if err := w.SetGeneration(generation); err != nil {
 				return err
 			}
-			conn, _, err := http.NewResponseController(answer).Hijack()
+			conn, _, err := http.NewResponseController(response).Hijack()
 			if err != nil {
 				return err
 			}
@@ -117,7 +119,7 @@ func (s *Server) receiver(id string) http.HandlerFunc {
 			}
 			return nil
 		}); err != nil {
-			http.Error(answer, err.Error(), http.StatusConflict)
+			http.Error(response, err.Error(), http.StatusConflict)
 		}
 	}
 }

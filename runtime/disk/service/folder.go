@@ -25,8 +25,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
-// webdavHandler serves the repository in dir by WebDAV, below prefix. Local backups use it too, because Kopia's
-// own file system storage does not fsync.
+// webdavHandler serves the backup repository in dir to Kopia by WebDAV, below prefix. Local backups use it too,
+// because Kopia's own file system storage does not fsync.
 func webdavHandler(dir string, root *messages.RepositoryRoot, prefix string) (http.Handler, error) {
 	if err := checkMounted(dir, root); err != nil {
 		return nil, err
@@ -39,7 +39,7 @@ func webdavHandler(dir string, root *messages.RepositoryRoot, prefix string) (ht
 		return nil, fmt.Errorf("stat %s: %w", dir, err)
 	}
 	room := tree.Scratch{Dir: dir, Spare: host.StorageLeast(int64(stat.Blocks) * stat.Bsize)}
-	files := &webdav.Handler{Prefix: prefix, FileSystem: durable{webdav.Dir(dir)}, LockSystem: webdav.NewMemLS()}
+	files := &webdav.Handler{Prefix: prefix, FileSystem: syncingDir{webdav.Dir(dir)}, LockSystem: webdav.NewMemLS()}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == "COPY" { // Kopia does not use it, and it would bypass the free space check
 			http.Error(w, "COPY is not supported", http.StatusMethodNotAllowed)
@@ -58,13 +58,13 @@ func webdavHandler(dir string, root *messages.RepositoryRoot, prefix string) (ht
 	}), nil
 }
 
-// durable is a WebDAV file system that syncs each file when it is renamed.
-type durable struct{ webdav.Dir }
+// syncingDir is a WebDAV file system that syncs each file when it is renamed.
+type syncingDir struct{ webdav.Dir }
 
 // Rename implements [webdav.FileSystem]. Kopia finishes every upload with a rename.
-func (d durable) Rename(ctx context.Context, from, to string) error {
-	at := func(name string) string { return filepath.Join(string(d.Dir), path.Clean("/"+name)) }
-	f, err := os.Open(at(from))
+func (d syncingDir) Rename(ctx context.Context, from, to string) error {
+	hostPath := func(name string) string { return filepath.Join(string(d.Dir), path.Clean("/"+name)) }
+	f, err := os.Open(hostPath(from))
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (d durable) Rename(ctx context.Context, from, to string) error {
 	if err := d.Dir.Rename(ctx, from, to); err != nil {
 		return err
 	}
-	return atomicfile.SyncDir(filepath.Dir(at(to)))
+	return atomicfile.SyncDir(filepath.Dir(hostPath(to)))
 }
 
 // serveRepository serves a local or remote repository directory at a secret loopback URL until ctx ends. It passes
@@ -83,7 +83,7 @@ func (s *Server) serveRepository(ctx context.Context, r *messages.Repository, fa
 	var h http.Handler
 	var err error
 	prefix := "/" + rand.Text()
-	if t := r.GetTicket(); t != nil {
+	if t := r.GetTicket(); t != nil { // the directory is on another node, which issued this access token
 		prefix = ticketPath + t.Secret
 		h, err = s.proxy(ctx, t.Node, fail)
 	} else {
@@ -108,6 +108,7 @@ func (s *Server) serveRepository(ctx context.Context, r *messages.Repository, fa
 	return "http://" + l.Addr().String() + prefix, nil
 }
 
+// proxy returns a handler that forwards Kopia's requests to the node that has the repository directory.
 func (s *Server) proxy(ctx context.Context, node string, fail func(error)) (http.Handler, error) {
 	transport, err := s.config.To(node)
 	if err != nil {

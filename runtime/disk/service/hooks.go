@@ -28,9 +28,9 @@ func (s *Server) withHooks(ctx context.Context, hooks []*messages.BackupHook, f 
 	if len(hooks) == 0 {
 		return f()
 	}
-	h, note := hooks[0], filepath.Join(s.config.RunDir, rand.Text()+pendingHookExt)
+	h, pendingFile := hooks[0], filepath.Join(s.config.RunDir, rand.Text()+pendingHookExt)
 	text, err := proto.Marshal(h)
-	if err := errors.Join(err, os.WriteFile(note, text, 0o600)); err != nil {
+	if err := errors.Join(err, os.WriteFile(pendingFile, text, 0o600)); err != nil {
 		return err
 	}
 	if err = s.runHook(ctx, h, "before", h.Before); err == nil {
@@ -40,7 +40,7 @@ func (s *Server) withHooks(ctx context.Context, hooks []*messages.BackupHook, f 
 	if afterErr != nil && s.config.Store.Closed() { // the agent is stopping, so the next one must run it
 		return errors.Join(err, afterErr)
 	}
-	return errors.Join(err, afterErr, os.Remove(note))
+	return errors.Join(err, afterErr, os.Remove(pendingFile))
 }
 
 // Recover deletes the temporary files of interrupted backups, and starts their pending after commands. Call it
@@ -49,8 +49,8 @@ func (s *Server) Recover(ctx context.Context) {
 	if err := os.RemoveAll(s.config.Store.StagingDir()); err != nil {
 		s.config.Log.Warn("cannot remove the temporary files of an interrupted backup", "error", err)
 	}
-	left, _ := os.ReadDir(s.config.RunDir) // usually it does not exist
-	for _, f := range left {
+	leftovers, _ := os.ReadDir(s.config.RunDir) // usually it does not exist
+	for _, f := range leftovers {
 		file, h := filepath.Join(s.config.RunDir, f.Name()), &messages.BackupHook{}
 		go func() {
 			var err error
@@ -65,8 +65,8 @@ func (s *Server) Recover(ctx context.Context) {
 }
 
 // runHook runs a command in the hook's container. It does nothing if the container is not running.
-func (s *Server) runHook(ctx context.Context, h *messages.BackupHook, when string, words []string) error {
-	if len(words) == 0 {
+func (s *Server) runHook(ctx context.Context, h *messages.BackupHook, when string, command []string) error {
+	if len(command) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, hookTimeout)
@@ -75,7 +75,7 @@ func (s *Server) runHook(ctx context.Context, h *messages.BackupHook, when strin
 	if i := slices.IndexFunc(all, func(c container.Container) bool {
 		return c.Sandbox == h.PodUid && c.Name == h.Container && c.State == container.Running
 	}); i >= 0 {
-		_, err = probe.New(s.config.Runtime).Command(ctx, all[i].ID, words)
+		_, err = probe.New(s.config.Runtime).Command(ctx, all[i].ID, command)
 	}
 	if err != nil {
 		return fmt.Errorf("troupe.sh/%s-backup in container %s: %w", when, h.Container, err)

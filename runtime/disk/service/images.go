@@ -16,7 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
-// Images are the cluster images of a server. apiserver/clusterimages implements it and documents the methods.
+// Images are a server's cluster images: container images that the cluster stores itself, without a registry.
+// apiserver/clusterimages implements it and documents the methods.
 type Images interface {
 	Used() ([]imagecatalog.Entry, error)
 	Export(ctx context.Context, entries []imagecatalog.Entry, dir string, hasRoom func(int64) error) ([]imagecatalog.Entry, error)
@@ -33,10 +34,11 @@ func (s *Server) backUpImages(ctx context.Context, m *messages.BackUpState) (id 
 	if err != nil || len(entries) == 0 {
 		return "", err
 	}
-	listed, err := s.run(ctx, m.ImagesTo, order.Order{Verb: order.List}, nil)
+	listed, err := s.runBackupProcess(ctx, m.ImagesTo, order.Order{Verb: order.List}, nil)
 	if err != nil {
 		return "", err
 	}
+	// Image backups reuse the fields of volume backups: Volume is the cluster's UID, and Disk the images' fingerprint.
 	var last order.Backup
 	for _, b := range listed.Backups {
 		if b.Volume == m.ClusterUid {
@@ -46,12 +48,12 @@ func (s *Server) backUpImages(ctx context.Context, m *messages.BackUpState) (id 
 	if last.Disk == fingerprint(entries) {
 		return last.ID, nil
 	}
-	err = staged(s.config.Store.StagingDir(), func(dir string) error {
-		exported, incomplete := s.config.Images.Export(ctx, entries, dir, s.config.Store.HasRoom)
+	err = withTempDir(s.config.Store.StagingDir(), func(dir string) error {
+		exported, exportErr := s.config.Images.Export(ctx, entries, dir, s.config.Store.HasRoom)
 		if len(exported) == 0 || last.Disk == fingerprint(exported) {
-			return incomplete
+			return exportErr
 		}
-		report, err := s.run(ctx, m.ImagesTo, order.Order{
+		report, err := s.runBackupProcess(ctx, m.ImagesTo, order.Order{
 			Verb: order.BackUp, Path: dir, Scratch: tree.Scratch{Dir: s.config.Store.StagingDir()},
 			Claim: "images", Volume: m.ClusterUid, Disk: fingerprint(exported), Scheduled: true, Keep: int(m.Keep),
 		}, func(f func(context.Context) error) error { return f(ctx) }) // nothing writes to dir
@@ -61,7 +63,7 @@ func (s *Server) backUpImages(ctx context.Context, m *messages.BackUpState) (id 
 		for _, b := range report.Backups {
 			last = b
 		}
-		return errors.Join(incomplete, err)
+		return errors.Join(exportErr, err)
 	})
 	return last.ID, err
 }
@@ -80,6 +82,7 @@ func (s *Server) RestoreImages(ctx context.Context, m *messages.RestoreImages) (
 	if s.config.State == nil {
 		return nil, toStatus(errors.New("only a server node can restore cluster images"))
 	}
+	// A repository directory on another node requires a ticket, an access token that this call obtains from that node.
 	if m.From.GetFolder() != "" && m.Node != s.config.Node {
 		if err := s.config.Disks(m.Node, func(c messages.DisksClient) error {
 			ticket, err := c.CreateTicket(ctx, &messages.CreateTicket{Holder: s.config.Node, To: &messages.CreateTicket_Folder{Folder: m.From.GetFolder()}, Root: m.From.Root})
@@ -89,7 +92,7 @@ func (s *Server) RestoreImages(ctx context.Context, m *messages.RestoreImages) (
 			return nil, toStatus(fmt.Errorf("open the repository on node %s: %w", m.Node, err))
 		}
 	}
-	listed, err := s.run(ctx, m.From, order.Order{Verb: order.List}, nil)
+	listed, err := s.runBackupProcess(ctx, m.From, order.Order{Verb: order.List}, nil)
 	if err != nil {
 		return nil, toStatus(err)
 	}
@@ -98,11 +101,11 @@ func (s *Server) RestoreImages(ctx context.Context, m *messages.RestoreImages) (
 		return nil, toStatus(fmt.Errorf("the repository has no image backup %q", m.Backup))
 	}
 	restored := &messages.ImagesRestored{}
-	return restored, toStatus(staged(s.config.Store.StagingDir(), func(dir string) error {
+	return restored, toStatus(withTempDir(s.config.Store.StagingDir(), func(dir string) error {
 		if err := s.config.Store.HasRoom(listed.Backups[i].Bytes); err != nil {
 			return err
 		}
-		if _, err := s.run(ctx, m.From, order.Order{Verb: order.Restore, Path: dir, Backup: m.Backup}, nil); err != nil {
+		if _, err := s.runBackupProcess(ctx, m.From, order.Order{Verb: order.Restore, Path: dir, Backup: m.Backup}, nil); err != nil {
 			return err
 		}
 		files, err := os.OpenRoot(dir) // a link in the backup must not lead to the host's files

@@ -42,10 +42,12 @@ func checkMounted(dir string, root *messages.RepositoryRoot) error {
 	return err
 }
 
-// VerifyRepository implements [messages.DisksServer].
+// VerifyRepository implements [messages.DisksServer]. It checks that a backup location is accessible with the
+// given key, and lists the backups of the cluster state there.
 func (s *Server) VerifyRepository(ctx context.Context, m *messages.VerifyRepository) (_ *messages.RepositoryVerified, err error) {
 	r, root := m.GetRepository(), m.GetRepository().GetRoot()
 	o := order.Order{Verb: order.Verify, ReadOnly: m.ReadOnly}
+	// The repository's path relative to the location. Only one of the directory and the bucket is set.
 	o.Path = strings.Trim(strings.TrimPrefix(r.GetFolder()+r.GetBucket().GetPrefix(), root.GetPath()), "/")
 	if dir := r.GetFolder(); dir != "" {
 		if o.Found, err = findRepositories(root); err != nil {
@@ -59,9 +61,10 @@ func (s *Server) VerifyRepository(ctx context.Context, m *messages.VerifyReposit
 				return nil, toStatus(fmt.Errorf("%w: %w", order.ErrNotWritable, err))
 			}
 		}
+		// Serve the whole location, so that troupe-backup can try the key on the repositories in it.
 		r = &messages.Repository{Key: r.Key, Place: &messages.Repository_Folder{Folder: root.GetPath()}}
 	}
-	report, err := s.run(ctx, r, o, nil)
+	report, err := s.runBackupProcess(ctx, r, o, nil)
 	return &messages.RepositoryVerified{Created: report.Created, StateBackups: backupsOf(report)}, toStatus(err)
 }
 

@@ -1,5 +1,6 @@
-// Package service exposes a node's disks. The leader and clients use the gRPC service
-// Disks. Other nodes transfer data over HTTP, authorized by a ticket.
+// Package service exposes a node's disks, which hold the data of built-in volumes. The leader and clients use the
+// gRPC service Disks. Other nodes transfer data over HTTP, authorized by a ticket: a secret that grants one node
+// access to one disk or backup directory.
 package service
 
 import (
@@ -40,10 +41,10 @@ type Config struct {
 // Server implements [messages.DisksServer].
 type Server struct {
 	messages.UnimplementedDisksServer
-	config  Config
-	tickets tickets
-	backups namespaceLocks
-	slots   chan struct{} // a semaphore for backups and restores
+	config      Config
+	tickets     tickets
+	backupLocks namespaceLocks
+	slots       chan struct{} // a semaphore for backups and restores
 }
 
 // maxTransfers limits a node's concurrent backups and restores, because schedules tend to coincide.
@@ -51,7 +52,7 @@ const maxTransfers = 2
 
 // New returns a Server.
 func New(c Config) *Server {
-	return &Server{config: c, tickets: tickets{all: map[string]*ticket{}}, slots: make(chan struct{}, maxTransfers)}
+	return &Server{config: c, tickets: tickets{bySecret: map[string]*ticket{}}, slots: make(chan struct{}, maxTransfers)}
 }
 
 // errUnavailable means that another node cannot be reached or no longer accepts a ticket.
@@ -75,7 +76,7 @@ func toStatus(err error) error {
 	return status.Error(code, err.Error())
 }
 
-func (s *Server) disk(r disk.Record) *messages.Disk {
+func (s *Server) diskMessage(r disk.Record) *messages.Disk {
 	return &messages.Disk{
 		Id: r.ID, Claim: r.Claim, Size: r.Size, Thin: r.Thin, Used: r.Used, Live: r.Live, Path: s.config.Store.Path(r.ID),
 		Generation: &r.Generation, Fenced: s.config.Store.Fenced(r.ID), Available: r.Available(),
@@ -86,7 +87,7 @@ func (s *Server) disk(r disk.Record) *messages.Disk {
 func (s *Server) ListDisks(context.Context, *emptypb.Empty) (*messages.DiskList, error) {
 	list := &messages.DiskList{}
 	for _, r := range s.config.Store.List() {
-		list.Disks = append(list.Disks, s.disk(r))
+		list.Disks = append(list.Disks, s.diskMessage(r))
 	}
 	return list, nil
 }
@@ -94,13 +95,13 @@ func (s *Server) ListDisks(context.Context, *emptypb.Empty) (*messages.DiskList,
 // MakeDisk implements [messages.DisksServer].
 func (s *Server) MakeDisk(_ context.Context, m *messages.Disk) (*messages.Disk, error) {
 	r, err := s.config.Store.Make(disk.Record{ID: m.Id, Claim: m.Claim, Size: m.Size, Thin: m.Thin})
-	return s.disk(r), toStatus(err)
+	return s.diskMessage(r), toStatus(err)
 }
 
 // GrowDisk implements [messages.DisksServer].
 func (s *Server) GrowDisk(_ context.Context, m *messages.Disk) (*messages.Disk, error) {
 	r, err := s.config.Store.Grow(m.Id, m.Size)
-	return s.disk(r), toStatus(err)
+	return s.diskMessage(r), toStatus(err)
 }
 
 // TrimDisk implements [messages.DisksServer].

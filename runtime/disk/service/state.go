@@ -35,12 +35,14 @@ func (s *Server) BackUpState(ctx context.Context, m *messages.BackUpState) (done
 	if s.config.State == nil {
 		return nil, toStatus(errors.New("only a server node can back up the cluster state"))
 	}
-	err = staged(s.config.RunDir, func(dir string) error {
+	err = withTempDir(s.config.RunDir, func(dir string) error {
 		if err := s.saveState(ctx, dir); err != nil {
 			return err
 		}
 		images, imagesErr := s.backUpImages(ctx, m) // a failure must not prevent the state backup
-		report, err := s.run(ctx, m.To, order.Order{
+		// State backups reuse the fields of volume backups. With a random Disk, no file counts as unchanged since the last
+		// backup.
+		report, err := s.runBackupProcess(ctx, m.To, order.Order{
 			Verb: order.BackUp, Path: dir, Scratch: tree.Scratch{Dir: s.config.RunDir},
 			Claim: "state", Volume: m.ClusterUid, Disk: rand.Text(), Scheduled: true, Keep: int(m.Keep), Images: images,
 		}, func(f func(context.Context) error) error { return f(ctx) }) // nothing writes to dir
@@ -72,8 +74,8 @@ func (s *Server) saveState(ctx context.Context, dir string) error {
 
 // FetchState implements [messages.DisksServer].
 func (s *Server) FetchState(m *messages.FetchState, to grpc.ServerStreamingServer[messages.SnapshotPart]) error {
-	return toStatus(staged(s.config.RunDir, func(dir string) error {
-		if _, err := s.run(to.Context(), m.From, order.Order{Verb: order.Restore, Path: dir, Backup: m.Backup}, nil); err != nil {
+	return toStatus(withTempDir(s.config.RunDir, func(dir string) error {
+		if _, err := s.runBackupProcess(to.Context(), m.From, order.Order{Verb: order.Restore, Path: dir, Backup: m.Backup}, nil); err != nil {
 			return err
 		}
 		files, err := os.OpenRoot(dir) // a link in the backup must not lead to the host's files
@@ -102,13 +104,13 @@ func (s *Server) FetchState(m *messages.FetchState, to grpc.ServerStreamingServe
 			if err != nil {
 				return err
 			}
-			keys = nil
+			keys = nil // only the first part carries the keys
 		}
 	}))
 }
 
-// staged calls f with a temporary directory in parent, which [Server.Recover] clears after a crash.
-func staged(parent string, f func(dir string) error) error {
+// withTempDir calls f with a temporary directory in parent, which [Server.Recover] clears after a crash.
+func withTempDir(parent string, f func(dir string) error) error {
 	dir := filepath.Join(parent, "state-"+rand.Text())
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err

@@ -15,24 +15,24 @@ import (
 // ticketPath is the URL path prefix of other nodes' requests. The ticket's secret follows it.
 const ticketPath = "/troupe/disks/"
 
-const ticketIdle = time.Hour
+const ticketIdleTimeout = time.Hour
 
 // ticket grants one node access to one disk or repository directory.
 type ticket struct {
-	holder  string
-	handler http.Handler
-	used    time.Time
+	holder   string
+	handler  http.Handler
+	lastUsed time.Time
 }
 
 type tickets struct {
-	mu  sync.Mutex
-	all map[string]*ticket // by secret
+	mu       sync.Mutex
+	bySecret map[string]*ticket // by secret
 }
 
 // CreateTicket implements [messages.DisksServer].
 func (s *Server) CreateTicket(_ context.Context, m *messages.CreateTicket) (*messages.Ticket, error) {
 	secret := rand.Text()
-	t := &ticket{holder: m.Holder, used: time.Now(), handler: s.receiver(m.GetDisk())}
+	t := &ticket{holder: m.Holder, lastUsed: time.Now(), handler: s.copyReceiver(m.GetDisk())}
 	if m.GetFolder() != "" {
 		var err error
 		if t.handler, err = webdavHandler(m.GetFolder(), m.GetRoot(), ticketPath+secret); err != nil {
@@ -41,19 +41,21 @@ func (s *Server) CreateTicket(_ context.Context, m *messages.CreateTicket) (*mes
 	}
 	s.tickets.mu.Lock()
 	defer s.tickets.mu.Unlock()
-	maps.DeleteFunc(s.tickets.all, func(_ string, t *ticket) bool { return time.Since(t.used) > ticketIdle })
-	s.tickets.all[secret] = t
+	maps.DeleteFunc(s.tickets.bySecret, func(_ string, t *ticket) bool { return time.Since(t.lastUsed) > ticketIdleTimeout })
+	s.tickets.bySecret[secret] = t
 	return &messages.Ticket{Node: s.config.Node, Secret: secret}, nil
 }
 
-func (all *tickets) find(secret, holder string) http.Handler {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	t := all.all[secret]
-	if t == nil || holder == "" || t.holder != holder || time.Since(t.used) > ticketIdle {
+// find returns the handler of a ticket and postpones its expiry. It returns nil unless the ticket is valid and
+// belongs to the node holder.
+func (ts *tickets) find(secret, holder string) http.Handler {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	t := ts.bySecret[secret]
+	if t == nil || holder == "" || t.holder != holder || time.Since(t.lastUsed) > ticketIdleTimeout {
 		return nil
 	}
-	t.used = time.Now()
+	t.lastUsed = time.Now()
 	return t.handler
 }
 

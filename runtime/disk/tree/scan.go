@@ -17,43 +17,46 @@ import (
 // MostFiles is the maximum number of files in a scan. Each takes about 400 bytes of memory.
 const MostFiles = 5_000_000
 
-// tick exceeds the lag of the kernel's coarse clock for file timestamps.
-const tick = 25 * time.Millisecond
+// clockLag exceeds the lag of the kernel's coarse clock for file timestamps.
+const clockLag = 25 * time.Millisecond
 
-// Settle makes later scans give a [Stamp] to the files that were last changed before this call. It syncs the file
-// system, because a write through a memory mapping updates the file's time only if the page was clean.
+// Settle makes later scans give a [Stamp], the inode and ctime by which changes are detected, to the files that
+// were last changed before this call. It syncs the file system, because a write through a memory mapping updates
+// the file's time only if the page was clean.
 func (t *Tree) Settle() error {
-	time.Sleep(tick)
-	t.settled = time.Now().Add(-tick).UnixNano()
+	time.Sleep(clockLag)
+	t.settledBefore = time.Now().Add(-clockLag).UnixNano()
 	return t.Sync()
 }
 
 // Scan lists all entries, each directory before its contents.
 func (t *Tree) Scan(ctx context.Context) ([]Entry, error) {
-	s := &scan{Tree: t, linked: map[uint64]int{}, buffer: make([]byte, attrMax)}
+	s := &scan{Tree: t, firstLink: map[uint64]int{}, buffer: make([]byte, attrMax)}
 	err := s.visit(ctx, t.root, ".", ".")
-	return s.all, err
+	return s.entries, err
 }
 
+// scan is the state of one call of [Tree.Scan].
 type scan struct {
 	*Tree
-	all    []Entry
-	linked map[uint64]int // the first entry of each inode with several names
-	buffer []byte
+	entries   []Entry
+	firstLink map[uint64]int // the first entry of each inode with several names
+	buffer    []byte
 }
 
-func (s *scan) visit(ctx context.Context, in *os.File, name, at string) error {
-	if len(s.all) == MostFiles {
+// visit appends the file name in parent, and everything below it. relPath is its path from the tree's root.
+func (s *scan) visit(ctx context.Context, parent *os.File, name, relPath string) error {
+	if len(s.entries) == MostFiles {
 		return fmt.Errorf("the volume exceeds the limit of %d files that can be copied: spread the files over several PVCs", MostFiles)
 	}
-	e, err := s.entry(in, name, at)
+	e, err := s.readEntry(parent, name, relPath)
 	if err != nil {
 		return err
 	}
-	if s.all = append(s.all, e); e.Type() != unix.S_IFDIR {
+	if s.entries = append(s.entries, e); e.Type() != unix.S_IFDIR {
 		return context.Cause(ctx)
 	}
-	dir, err := s.open(at, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOATIME)
+	dir, err := s.open(relPath, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOATIME)
 	if errors.Is(err, unix.EXDEV) {
 		return nil // a nested mount is not part of the volume
 	}
@@ -67,41 +70,41 @@ func (s *scan) visit(ctx context.Context, in *os.File, name, at string) error {
 	}
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		if err := s.visit(ctx, dir, name, path.Join(at, name)); err != nil && !Vanished(err) {
+		if err := s.visit(ctx, dir, name, path.Join(relPath, name)); err != nil && !Vanished(err) {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *scan) entry(in *os.File, name, at string) (e Entry, err error) {
+func (s *scan) readEntry(parent *os.File, name, relPath string) (e Entry, err error) {
 	var st unix.Stat_t
-	if err := unix.Fstatat(int(in.Fd()), name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
-		return e, pathError("stat", at, err)
+	if err := unix.Fstatat(int(parent.Fd()), name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
+		return e, pathError("stat", relPath, err)
 	}
-	e = Entry{Path: at, Mode: st.Mode, UID: st.Uid, GID: st.Gid, Modified: st.Mtim.Nano(), Device: st.Rdev}
-	if e.Attrs, err = attrs(fdPath(in)+"/"+name, s.buffer); err != nil {
-		return e, pathError("read the attributes of", at, err)
+	e = Entry{Path: relPath, Mode: st.Mode, UID: st.Uid, GID: st.Gid, Modified: st.Mtim.Nano(), Device: st.Rdev}
+	if e.Attrs, err = attrs(fdPath(parent)+"/"+name, s.buffer); err != nil {
+		return e, pathError("read the attributes of", relPath, err)
 	}
 	switch e.Type() {
 	case unix.S_IFLNK:
-		n, err := unix.Readlinkat(int(in.Fd()), name, s.buffer)
+		n, err := unix.Readlinkat(int(parent.Fd()), name, s.buffer)
 		if errors.Is(err, unix.EINVAL) { // no longer a symbolic link
 			err = unix.ENOENT
 		}
 		if err != nil {
-			return e, pathError("read", at, err)
+			return e, pathError("read", relPath, err)
 		}
 		e.Target = string(s.buffer[:n])
 	case unix.S_IFREG:
-		if e.Size = st.Size; st.Ctim.Nano() < s.settled {
+		if e.Size = st.Size; st.Ctim.Nano() < s.settledBefore {
 			e.Stamp = Stamp{st.Ino, st.Ctim.Nano()}
 		}
-		if first, ok := s.linked[st.Ino]; ok {
-			e = s.all[first]
-			e.Path, e.SameAs = at, e.Path
+		if first, ok := s.firstLink[st.Ino]; ok {
+			e = s.entries[first]
+			e.Path, e.SameAs = relPath, e.Path
 		} else if st.Nlink > 1 {
-			s.linked[st.Ino] = len(s.all)
+			s.firstLink[st.Ino] = len(s.entries)
 		}
 	}
 	return e, nil

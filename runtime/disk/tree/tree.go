@@ -32,7 +32,7 @@ type Entry struct {
 // change might not be detected.
 type Stamp struct {
 	Inode   uint64
-	Changed int64
+	Changed int64 // ctime in Unix nanoseconds
 }
 
 // Type returns the file type, such as unix.S_IFREG.
@@ -71,8 +71,8 @@ func Bytes(entries []Entry) (n int64) {
 
 // Tree is an open directory tree.
 type Tree struct {
-	root    *os.File
-	settled int64 // Unix nanoseconds; files last changed before this get a stamp
+	root          *os.File
+	settledBefore int64 // Unix nanoseconds; files last changed before this get a stamp
 }
 
 // Open opens the tree whose root is dir.

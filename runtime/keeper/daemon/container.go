@@ -18,18 +18,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// container collects the output of one container.
+// container collects the output of one container. Data moves from each FIFO through a write-ahead file (journal)
+// to the log, so that the next keeper process can resume without loss.
 type container struct {
-	want    keeper.Log
-	state   string // path of its state files, without the extension
-	log     *slog.Logger
-	buffers bufferPool
+	spec      keeper.Log
+	statePath string // path of its state files, without the extension
+	log       *slog.Logger
+	buffers   bufferPool
 
-	mu       sync.Mutex // guards what follows, and the position in each stream's journal
-	file     *logFile
-	lost     int64 // bytes dropped since the last successful write
-	lostWhy  error
-	attached int // number of attached clients
+	mu        sync.Mutex // guards what follows, and the position in each stream's journal
+	file      *logFile
+	lostBytes int64 // bytes dropped since the last successful write
+	lossCause error
+	attached  int // number of attached clients
 
 	streams []*stream
 }
@@ -58,21 +59,21 @@ type buffers struct {
 }
 
 func newBufferPool(n int) bufferPool {
-	t := make(bufferPool, n)
+	pool := make(bufferPool, n)
 	for range n {
-		t <- &buffers{}
+		pool <- &buffers{}
 	}
-	return t
+	return pool
 }
 
 // follow opens a container's FIFOs and log and starts copying. It resumes from an earlier keeper's state.
-func follow(want keeper.Log, state string, t bufferPool, log *slog.Logger) (*container, error) {
-	want.MaxSize = cmp.Or(want.MaxSize, keeper.DefaultMaxSize)
-	want.MaxFiles = cmp.Or(want.MaxFiles, keeper.DefaultMaxFiles)
-	c := &container{want: want, state: state, buffers: t, log: log.With("container", want.ContainerID)}
+func follow(spec keeper.Log, state string, pool bufferPool, log *slog.Logger) (*container, error) {
+	spec.MaxSize = cmp.Or(spec.MaxSize, keeper.DefaultMaxSize)
+	spec.MaxFiles = cmp.Or(spec.MaxFiles, keeper.DefaultMaxFiles)
+	c := &container{spec: spec, statePath: state, buffers: pool, log: log.With("container", spec.ContainerID)}
 	if err := c.open(); err != nil {
 		c.close()
-		return nil, fmt.Errorf("collect the output of container %s: %w", want.ContainerID, err)
+		return nil, fmt.Errorf("collect the output of container %s: %w", spec.ContainerID, err)
 	}
 	for _, s := range c.streams {
 		go s.run()
@@ -82,11 +83,11 @@ func follow(want keeper.Log, state string, t bufferPool, log *slog.Logger) (*con
 
 func (c *container) open() error {
 	var err error
-	if c.file, err = openLog(c.want.Path, c.want.MaxSize, c.want.MaxFiles); err != nil {
+	if c.file, err = openLog(c.spec.Path, c.spec.MaxSize, c.spec.MaxFiles); err != nil {
 		return err
 	}
 	size := c.file.size
-	for i, path := range c.want.FIFOs() {
+	for i, path := range c.spec.FIFOs() {
 		s := &stream{c: c, name: [...]string{"stdout", "stderr"}[i], done: make(chan struct{})}
 		if s.fifo, err = openFIFO(path); err != nil {
 			return err
@@ -95,7 +96,7 @@ func (c *container) open() error {
 		if s.raw, err = s.fifo.SyscallConn(); err != nil {
 			return err
 		}
-		if s.journal, err = openJournal(c.state+"."+s.name, size, c.file.cut); err != nil {
+		if s.journal, err = openJournal(c.statePath+"."+s.name, size, c.file.truncate); err != nil {
 			return err
 		}
 	}
@@ -192,10 +193,10 @@ func (c *container) forget() error {
 	}
 	for _, s := range c.streams {
 		<-s.done
-		s.flush(atEnd)
+		s.flush(flushAtEOF)
 	}
 	c.close()
-	return removeState(c.state)
+	return removeState(c.statePath)
 }
 
 func removeState(state string) error {
@@ -208,13 +209,13 @@ func removeState(state string) error {
 	return errors.Join(errs...)
 }
 
-// save persists c.want for the next keeper.
+// save persists c.spec for the next keeper.
 func (c *container) save() error {
-	b, err := json.Marshal(c.want)
+	b, err := json.Marshal(c.spec)
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(c.state+".json", b, 0o600)
+	return atomicfile.Write(c.statePath+".json", b, 0o600)
 }
 
 // wake interrupts run's wait for data.
@@ -226,8 +227,8 @@ func (s *stream) wake() {
 // run copies the FIFO to the log until s.stop is set.
 func (s *stream) run() {
 	defer close(s.done)
-	s.flush(inLines) // data that the previous keeper left in the journal
-	flood := pace{rate: s.c.want.Rate}
+	s.flush(flushWholeLines) // data that the previous keeper left in the journal
+	limiter := rateLimiter{rate: s.c.spec.Rate}
 	for {
 		var eofWaiters []chan<- struct{}
 		s.mu.Lock()
@@ -238,8 +239,8 @@ func (s *stream) run() {
 			return
 		}
 		n := s.await(eofWaiters)
-		s.flush(inLines)
-		time.Sleep(flood.after(n, time.Now()))
+		s.flush(flushWholeLines)
+		time.Sleep(limiter.delayAfter(n, time.Now()))
 	}
 }
 
@@ -264,7 +265,7 @@ func (s *stream) await(eofWaiters []chan<- struct{}) (moved int) {
 			}
 			// EOF: the FIFO is empty, and its writer has exited or not yet started.
 			s.compactIdle()
-			s.flush(atEnd)
+			s.flush(flushAtEOF)
 			for _, ch := range eofWaiters {
 				close(ch)
 			}
@@ -282,7 +283,7 @@ func (s *stream) await(eofWaiters []chan<- struct{}) (moved int) {
 	}
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		// The poller has rejected a file that it accepted before, so the keeper cannot continue.
-		panic(fmt.Errorf("wait for %s of container %s: %w", s.name, s.c.want.ContainerID, err))
+		panic(fmt.Errorf("wait for %s of container %s: %w", s.name, s.c.spec.ContainerID, err))
 	}
 	_ = s.fifo.SetReadDeadline(time.Time{}) // cannot fail: the FIFO stays open until run returns
 	return 0
@@ -298,7 +299,7 @@ func (s *stream) flush(m flushMode) {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
 	if s.c.attached > 0 {
-		m = live
+		m = flushAttached
 	}
 	for {
 		data, err := s.journal.read(b.raw[:])
@@ -315,19 +316,19 @@ func (s *stream) flush(m flushMode) {
 		}
 		s.c.write(s, now, text, int64(used))
 	}
-	if err := s.journal.compact(compactAt); err != nil {
+	if err := s.journal.compact(compactThreshold); err != nil {
 		s.c.log.Warn("cannot compact the log's write journal", "error", err)
 	}
 }
 
 // compactIdle shrinks the journal of an idle stream.
 func (s *stream) compactIdle() {
-	if s.journal.end < compactNow {
+	if s.journal.end < idleCompactThreshold {
 		return
 	}
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
-	if err := s.journal.compact(compactNow); err != nil {
+	if err := s.journal.compact(idleCompactThreshold); err != nil {
 		s.c.log.Warn("cannot compact the log's write journal", "error", err)
 	}
 }
@@ -335,9 +336,9 @@ func (s *stream) compactIdle() {
 // write appends text, the entries for the next used bytes of s, to the log. On failure it drops them and
 // reports the loss in a later entry, because a full disk must not block a container. The caller holds c.mu.
 func (c *container) write(s *stream, now time.Time, text []byte, used int64) {
-	if c.lost > 0 {
+	if c.lostBytes > 0 {
 		notice, _ := appendEntries(nil, now, "stderr",
-			fmt.Appendf(nil, "troupe-keeper: %d bytes of output lost: %v\n", c.lost, c.lostWhy), atEnd)
+			fmt.Appendf(nil, "troupe-keeper: %d bytes of output lost: %v\n", c.lostBytes, c.lossCause), flushAtEOF)
 		text = append(notice, text...)
 	}
 	err := func() error {
@@ -358,7 +359,7 @@ func (c *container) write(s *stream, now time.Time, text []byte, used int64) {
 	}()
 	if err == nil {
 		s.journal.finishWrite()
-		c.lost = 0
+		c.lostBytes = 0
 		return
 	}
 	c.recordLoss(used, err)
@@ -369,11 +370,11 @@ func (c *container) write(s *stream, now time.Time, text []byte, used int64) {
 
 // recordLoss counts dropped output. The caller holds c.mu.
 func (c *container) recordLoss(n int64, why error) {
-	if c.lost == 0 {
+	if c.lostBytes == 0 {
 		c.log.Warn("output lost", "error", why)
 	}
-	c.lost += n
-	c.lostWhy = why
+	c.lostBytes += n
+	c.lossCause = why
 }
 
 // discard drops a chunk from the FIFO when the journal cannot take it. It reports whether to read again.

@@ -9,8 +9,8 @@ import (
 // the last marked as partial.
 const maxLine = 16 << 10
 
-// textSize limits one write to the log. Each line gets a prefix, so short lines expand greatly.
-const textSize = 256 << 10
+// maxWriteSize limits one write to the log. Each line gets a prefix, so short lines expand greatly.
+const maxWriteSize = 256 << 10
 
 // stampFormat has a fixed width: a write that is done again has the same length.
 const stampFormat = "2006-01-02T15:04:05.000000000Z"
@@ -19,13 +19,14 @@ const stampFormat = "2006-01-02T15:04:05.000000000Z"
 type flushMode uint8
 
 const (
-	inLines flushMode = iota // keep it until its newline arrives
-	atEnd                    // write it, because the stream has ended
-	live                     // write it and keep carriage returns, because a client is attached
+	flushWholeLines flushMode = iota // keep it until its newline arrives
+	flushAtEOF                       // write it, because the stream has ended
+	flushAttached                    // write it and keep carriage returns, because a client is attached
 )
 
-// appendEntries appends the lines of data to dst as CRI log entries, and returns the number of bytes consumed.
-// It stops once dst reaches textSize.
+// appendEntries appends the lines of data to dst as CRI log entries, "TIME STREAM TAG TEXT", and returns the
+// number of bytes consumed. The tag is F for a full line and P for a partial one. It stops once dst reaches
+// maxWriteSize.
 func appendEntries(dst []byte, now time.Time, stream string, data []byte, m flushMode) ([]byte, int) {
 	stamp := now.UTC().AppendFormat(make([]byte, 0, len(stampFormat)), stampFormat)
 	entry := func(tag byte, line []byte) {
@@ -37,13 +38,13 @@ func appendEntries(dst []byte, now time.Time, stream string, data []byte, m flus
 		dst = append(dst, '\n')
 	}
 	used := 0
-	for used < len(data) && len(dst) < textSize {
+	for used < len(data) && len(dst) < maxWriteSize {
 		rest := data[used:]
 		i := bytes.IndexByte(rest[:min(len(rest), maxLine+1)], '\n')
 		switch {
 		case i >= 0:
 			line := rest[:i]
-			if m != live && i > 0 && line[i-1] == '\r' { // strip a terminal's CR, as containerd does
+			if m != flushAttached && i > 0 && line[i-1] == '\r' { // strip a terminal's CR, as containerd does
 				line = line[:i-1]
 			}
 			entry('F', line)
@@ -51,7 +52,7 @@ func appendEntries(dst []byte, now time.Time, stream string, data []byte, m flus
 		case len(rest) > maxLine:
 			entry('P', rest[:maxLine])
 			used += maxLine
-		case m != inLines:
+		case m != flushWholeLines:
 			entry('P', rest)
 			used = len(data)
 		default:

@@ -28,18 +28,18 @@ const (
 
 // guard restarts the agent unless it was stopped deliberately.
 type guard struct {
-	log  *slog.Logger
-	drop func() // closes the sockets that are held for the agent
+	log          *slog.Logger
+	closeSockets func() // closes the sockets that are held for the agent
 
 	mu          sync.Mutex
-	release     context.CancelFunc // stops supervising the current agent
+	cancelWatch context.CancelFunc // stops supervising the current agent
 	started     time.Time          // time of the last restart
 	wait        time.Duration      // delay before the next restart
 	plannedExit bool               // the next exit is planned and causes no backoff
 }
 
 func newGuard(log *slog.Logger, drop func()) *guard {
-	return &guard{log: log, drop: drop, release: func() {}}
+	return &guard{log: log, closeSockets: drop, cancelWatch: func() {}}
 }
 
 // watch supervises a, in place of any earlier agent, until ctx is done.
@@ -54,9 +54,9 @@ func (g *guard) watch(ctx context.Context, a keeper.Agent) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	g.mu.Lock()
-	g.release()
-	g.release, g.plannedExit = cancel, false
-	g.drop() // the new agent has already taken the sockets that it needs
+	g.cancelWatch()
+	g.cancelWatch, g.plannedExit = cancel, false
+	g.closeSockets() // the new agent has already taken the sockets that it needs
 	g.mu.Unlock()
 	g.log.Info("supervising the agent", "pid", a.PID)
 	go func() {
@@ -86,7 +86,7 @@ func (g *guard) dropSockets(ctx context.Context) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if ctx.Err() == nil {
-		g.drop()
+		g.closeSockets()
 	}
 }
 
@@ -115,7 +115,7 @@ func (g *guard) restart(ctx context.Context, a keeper.Agent) {
 			return
 		case <-time.After(wait):
 		}
-		if _, err := os.Stat(a.PIDFile); err != nil {
+		if _, err := os.Stat(a.PIDFile); err != nil { // a deliberate stop removes the PID file
 			g.log.Info("the agent shut down cleanly", "pid", a.PID)
 			g.dropSockets(ctx)
 			return

@@ -22,18 +22,18 @@ type journal struct {
 // header is stored at the start of the journal file.
 type header struct {
 	pos int64 // data up to here is in the log
-	// The pending write: logLen bytes at log offset logAt, which advance pos to next.
-	logAt, logLen, next int64
-	// cut is 1 + the size of the data after a compaction in progress, or 0.
-	cut int64
+	// The pending write: logLen bytes at log offset logAt, which advance pos to nextPos.
+	logAt, logLen, nextPos int64
+	// truncateMark is 1 + the size of the data after a compaction in progress, or 0.
+	truncateMark int64
 }
 
 const (
-	dataAt = 4096 // the header has its own page, so rewriting it needs no free space
+	dataOffset = 4096 // the header has its own page, so rewriting it needs no free space
 
-	fillSize   = 64 << 10  // as much as a FIFO holds
-	compactAt  = 256 << 10 // consumed bytes that trigger a compaction
-	compactNow = 16 << 10  // the same for an idle stream
+	fillSize             = 64 << 10  // as much as a FIFO holds
+	compactThreshold     = 256 << 10 // consumed bytes that trigger a compaction
+	idleCompactThreshold = 16 << 10  // the same for an idle stream
 )
 
 // openJournal opens or creates a journal. It calls cutLog to truncate a partial write to the log, whose size
@@ -51,29 +51,30 @@ func openJournal(path string, logSize int64, cutLog func(int64) error) (*journal
 	return j, nil
 }
 
+// recover initializes a new file, or loads the header and resolves an interrupted compaction or log write.
 func (j *journal) recover(logSize int64, cutLog func(int64) error) error {
 	st, err := j.f.Stat()
 	if err != nil {
 		return err
 	}
-	if st.Size() < dataAt {
-		if err := j.f.Truncate(dataAt); err != nil {
+	if st.Size() < dataOffset {
+		if err := j.f.Truncate(dataOffset); err != nil {
 			return err
 		}
-		return j.put(j.head)
+		return j.writeHeader(j.head)
 	}
-	var b [40]byte
+	var b [40]byte // the header's five int64 fields
 	if _, err := j.f.ReadAt(b[:], 0); err != nil {
 		return err
 	}
-	for i, v := range []*int64{&j.head.pos, &j.head.logAt, &j.head.logLen, &j.head.next, &j.head.cut} {
+	for i, v := range []*int64{&j.head.pos, &j.head.logAt, &j.head.logLen, &j.head.nextPos, &j.head.truncateMark} {
 		*v = int64(binary.LittleEndian.Uint64(b[8*i:]))
 	}
-	j.end = st.Size() - dataAt
+	j.end = st.Size() - dataOffset
 	h := &j.head
-	if h.cut > 0 && h.cut-1 <= j.end {
-		j.end = h.cut - 1
-		if err := j.f.Truncate(dataAt + j.end); err != nil {
+	if h.truncateMark > 0 && h.truncateMark-1 <= j.end {
+		j.end = h.truncateMark - 1
+		if err := j.f.Truncate(dataOffset + j.end); err != nil {
 			return err
 		}
 	}
@@ -84,7 +85,7 @@ func (j *journal) recover(logSize int64, cutLog func(int64) error) error {
 				return err
 			}
 		} else {
-			h.pos = h.next
+			h.pos = h.nextPos
 		}
 	}
 	if h.pos < 0 || h.pos > j.end {
@@ -96,7 +97,7 @@ func (j *journal) recover(logSize int64, cutLog func(int64) error) error {
 // fill moves what the FIFO holds into the journal. It returns 0 when the FIFO
 // is empty and nobody has it open for writing, EAGAIN when it is only empty.
 func (j *journal) fill(fifo int) (int64, error) {
-	off := dataAt + j.end
+	off := dataOffset + j.end
 	for {
 		n, err := unix.Splice(fifo, nil, int(j.f.Fd()), &off, fillSize, unix.SPLICE_F_NONBLOCK|unix.SPLICE_F_MOVE)
 		if err == unix.EINTR {
@@ -115,7 +116,7 @@ func (j *journal) pending() int64 { return j.end - j.head.pos }
 // read returns what is not yet in the log, as far as buf holds it.
 func (j *journal) read(buf []byte) ([]byte, error) {
 	n := min(j.pending(), int64(len(buf)))
-	m, err := j.f.ReadAt(buf[:n], dataAt+j.head.pos)
+	m, err := j.f.ReadAt(buf[:n], dataOffset+j.head.pos)
 	if int64(m) == n {
 		err = nil
 	}
@@ -124,25 +125,26 @@ func (j *journal) read(buf []byte) ([]byte, error) {
 
 // beginWrite records the next write to the log: size bytes at offset at, which consume used bytes of data.
 func (j *journal) beginWrite(at, size, used int64) error {
-	j.head = header{pos: j.head.pos, logAt: at, logLen: size, next: j.head.pos + used}
-	return j.put(j.head)
+	j.head = header{pos: j.head.pos, logAt: at, logLen: size, nextPos: j.head.pos + used}
+	return j.writeHeader(j.head)
 }
 
 // finishWrite marks the pending write as complete, in memory only. On recovery, the log's size proves it.
-func (j *journal) finishWrite() { j.head.pos = j.head.next }
+func (j *journal) finishWrite() { j.head.pos = j.head.nextPos }
 
 // commit makes pos final without regard to the log's size.
 func (j *journal) commit(pos int64) error {
 	j.head = header{pos: pos}
-	return j.put(j.head)
+	return j.writeHeader(j.head)
 }
 
 // checkpoint stores pos before rotation, after which the log's size no longer proves the last write.
-func (j *journal) checkpoint() error { return j.put(header{pos: j.head.pos}) }
+func (j *journal) checkpoint() error { return j.writeHeader(header{pos: j.head.pos}) }
 
 // compact drops the consumed data once there are threshold bytes of it.
 func (j *journal) compact(threshold int64) error {
 	rest := j.pending()
+	// The pending data moves to the start of the file. It must not overwrite itself, or a crash would lose it.
 	if j.head.pos < threshold || rest > j.head.pos {
 		return nil
 	}
@@ -150,23 +152,23 @@ func (j *journal) compact(threshold int64) error {
 	if _, err := j.read(buf); err != nil {
 		return err
 	}
-	if _, err := j.f.WriteAt(buf, dataAt); err != nil {
+	if _, err := j.f.WriteAt(buf, dataOffset); err != nil {
 		return err
 	}
-	j.head = header{cut: rest + 1}
-	if err := j.put(j.head); err != nil {
+	j.head = header{truncateMark: rest + 1}
+	if err := j.writeHeader(j.head); err != nil {
 		return err
 	}
-	if err := j.f.Truncate(dataAt + rest); err != nil {
+	if err := j.f.Truncate(dataOffset + rest); err != nil {
 		return err
 	}
 	j.end = rest
 	return j.commit(0)
 }
 
-func (j *journal) put(h header) error {
+func (j *journal) writeHeader(h header) error {
 	var b [40]byte
-	for i, v := range []int64{h.pos, h.logAt, h.logLen, h.next, h.cut} {
+	for i, v := range []int64{h.pos, h.logAt, h.logLen, h.nextPos, h.truncateMark} {
 		binary.LittleEndian.PutUint64(b[8*i:], uint64(v))
 	}
 	_, err := j.f.WriteAt(b[:], 0)

@@ -58,7 +58,7 @@ func (s *crashTest) crash(where string, m diskState) {
 		s.t.Fatal(err)
 	}
 	defer log.close()
-	j, err := openJournal(jpath, log.size, log.cut)
+	j, err := openJournal(jpath, log.size, log.truncate)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -99,9 +99,9 @@ func next(t *testing.T, j *journal, final bool) ([]byte, int64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := inLines
+	m := flushWholeLines
 	if final {
-		m = atEnd
+		m = flushAtEOF
 	}
 	text, used := appendEntries(nil, time.Now(), "stdout", data, m)
 	return text, int64(used)
@@ -119,7 +119,7 @@ func TestCrashBetweenAnyTwoSteps(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	j, err := openJournal(filepath.Join(dir, "j"), 0, log.cut)
+	j, err := openJournal(filepath.Join(dir, "j"), 0, log.truncate)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -170,8 +170,8 @@ func TestCrashBetweenAnyTwoSteps(t *testing.T) {
 func (s *crashTest) compact() {
 	s.t.Helper()
 	m := s.files()
-	rest := m.journal[dataAt+s.j.head.pos:]
-	copy(m.journal[dataAt:], rest)
+	rest := m.journal[dataOffset+s.j.head.pos:]
+	copy(m.journal[dataOffset:], rest)
 	s.crash("rest copied to the front", m)
 
 	path := filepath.Join(s.dir, "half")
@@ -184,7 +184,7 @@ func (s *crashTest) compact() {
 	}
 	half := &journal{f: f}
 	defer half.close()
-	if err := half.put(header{cut: int64(len(rest)) + 1}); err != nil {
+	if err := half.writeHeader(header{truncateMark: int64(len(rest)) + 1}); err != nil {
 		s.t.Fatal(err)
 	}
 	b, err := os.ReadFile(path)
@@ -192,7 +192,7 @@ func (s *crashTest) compact() {
 		s.t.Fatal(err)
 	}
 	s.crash("cut announced", diskState{b, m.log})
-	s.crash("cut", diskState{b[:dataAt+len(rest)], m.log})
+	s.crash("cut", diskState{b[:dataOffset+len(rest)], m.log})
 
 	if err := s.j.compact(1); err != nil {
 		s.t.Fatal(err)
@@ -210,7 +210,7 @@ func TestExternallyTruncatedLogIsNotRepaired(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := j.f.WriteAt([]byte("abc\ndef\n"), dataAt); err != nil {
+	if _, err := j.f.WriteAt([]byte("abc\ndef\n"), dataOffset); err != nil {
 		t.Fatal(err)
 	}
 	j.end = 8
@@ -239,14 +239,14 @@ func TestEntries(t *testing.T) {
 	}{
 		"lines":                        {data: "a\nb c\n\n", want: at + "F a\n" + at + "F b c\n" + at + "F \n"},
 		"an unfinished line waits":     {data: "a\nb", want: at + "F a\n", left: "b"},
-		"an unfinished line ends":      {data: "a\nb", manner: atEnd, want: at + "F a\n" + at + "P b\n"},
+		"an unfinished line ends":      {data: "a\nb", manner: flushAtEOF, want: at + "F a\n" + at + "P b\n"},
 		"a terminal's line":            {data: "a\r\n\r\n", want: at + "F a\n" + at + "F \n"},
 		"the longest line":             {data: long + "\n", want: at + "F " + long + "\n"},
 		"a longer line":                {data: long + "rest\n", want: at + "P " + long + "\n" + at + "F rest\n"},
 		"a longer line unfinished":     {data: long + "rest", want: at + "P " + long + "\n", left: "rest"},
 		"as long as one can be, waits": {data: long, left: long},
-		"nothing":                      {manner: atEnd},
-		"somebody looks on":            {data: "a\r\nb\r", manner: live, want: at + "F a\r\n" + at + "P b\r\n"},
+		"nothing":                      {manner: flushAtEOF},
+		"somebody looks on":            {data: "a\r\nb\r", manner: flushAttached, want: at + "F a\r\n" + at + "P b\r\n"},
 	} {
 		got, used := appendEntries(nil, now, "stdout", []byte(c.data), c.manner)
 		if string(got) != c.want || c.data[used:] != c.left {
@@ -266,17 +266,17 @@ func FuzzEntries(f *testing.F) {
 			off += n
 			for {
 				var used int
-				m := inLines
+				m := flushWholeLines
 				if off == len(data) {
-					m = atEnd
+					m = flushAtEOF
 				}
 				log, used = appendEntries(log[:len(log):len(log)], time.Now(), "stdout", rest, m)
 				rest = rest[used:]
-				if used == 0 || len(log) >= textSize {
+				if used == 0 || len(log) >= maxWriteSize {
 					break
 				}
 			}
-			if len(log) >= textSize {
+			if len(log) >= maxWriteSize {
 				return
 			}
 		}

@@ -30,19 +30,20 @@ const (
 	checkEvery = time.Second
 )
 
-// lease tracks the node's lease and the containers that may run only while it is valid.
+// lease tracks the node's lease: the leader's time-limited permission to run at-most-once pods. Their containers
+// are killed when it expires, because the leader may then start the pods on another node.
 type lease struct {
-	file string
-	boot string
-	log  *slog.Logger
-	wake chan struct{}
+	file   string
+	bootID string
+	log    *slog.Logger
+	wake   chan struct{}
 
 	saving sync.Mutex // held by extend, which must not block enforce while it writes
 
-	mu    sync.Mutex
-	until int64
-	held  map[string]string // control groups, by container ID
-	over  bool              // the expiry was logged
+	mu           sync.Mutex
+	expiry       int64             // in keeper.BootClock time
+	cgroupByID   map[string]string // control groups, by container ID
+	expiryLogged bool              // the expiry was logged
 }
 
 // openLease loads an earlier keeper's lease, unless the host has rebooted since.
@@ -51,13 +52,13 @@ func openLease(file string, log *slog.Logger) (*lease, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &lease{file: file, boot: strings.TrimSpace(string(boot)), log: log, wake: make(chan struct{}, 1), held: map[string]string{}}
+	l := &lease{file: file, bootID: strings.TrimSpace(string(boot)), log: log, wake: make(chan struct{}, 1), cgroupByID: map[string]string{}}
 	b, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	if was, until, ok := strings.Cut(strings.TrimSpace(string(b)), " "); ok && was == l.boot {
-		if l.until, err = strconv.ParseInt(until, 10, 64); err != nil {
+	if savedBootID, until, ok := strings.Cut(strings.TrimSpace(string(b)), " "); ok && savedBootID == l.bootID {
+		if l.expiry, err = strconv.ParseInt(until, 10, 64); err != nil {
 			return nil, fmt.Errorf("%s: %w: remove the file; at-most-once pods start when the node gets its next lease", file, err)
 		}
 	}
@@ -68,18 +69,18 @@ func openLease(file string, log *slog.Logger) (*lease, error) {
 func (l *lease) extend(until int64) error {
 	l.saving.Lock()
 	defer l.saving.Unlock()
-	if until <= l.until {
+	if until <= l.expiry {
 		return nil
 	}
-	if err := atomicfile.Write(l.file, fmt.Appendf(nil, "%s %d\n", l.boot, until), 0o600); err != nil {
+	if err := atomicfile.Write(l.file, fmt.Appendf(nil, "%s %d\n", l.bootID, until), 0o600); err != nil {
 		return fmt.Errorf("save the node's lease: %w", err)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.over {
+	if l.expiryLogged {
 		l.log.Info("the node has a lease again")
 	}
-	l.until, l.over = until, false
+	l.expiry, l.expiryLogged = until, false
 	l.notify()
 	return nil
 }
@@ -92,47 +93,47 @@ func (l *lease) notify() {
 	}
 }
 
-// hold registers a container if it needs the lease.
-func (l *lease) hold(want keeper.Log) {
-	if want.Lease == "" {
+// register registers a container if it needs the lease.
+func (l *lease) register(spec keeper.Log) {
+	if spec.Lease == "" {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.held[want.ContainerID] = want.Lease
+	l.cgroupByID[spec.ContainerID] = spec.Lease
 	l.notify()
 }
 
-func (l *lease) drop(id string) {
+func (l *lease) unregister(id string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.held, id)
+	delete(l.cgroupByID, id)
 }
 
 // checkStart returns an error if a container must not start now.
 func (l *lease) checkStart(id string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if _, ok := l.held[id]; !ok {
+	if _, ok := l.cgroupByID[id]; !ok {
 		return fmt.Errorf("container %s is not registered as requiring the node's lease", id)
 	}
-	left, err := l.left()
+	left, err := l.remaining()
 	if err == nil && left <= 0 {
 		err = errors.New("this node has no lease: its heartbeats have not reached the leader recently, so the pod may be running on another node; the container starts when heartbeats resume")
 	}
 	return err
 }
 
-// left returns the time until expiry. The caller holds l.mu.
-func (l *lease) left() (time.Duration, error) {
+// remaining returns the time until expiry. The caller holds l.mu.
+func (l *lease) remaining() (time.Duration, error) {
 	now, err := keeper.BootClock()
-	return time.Duration(l.until - now), err
+	return time.Duration(l.expiry - now), err
 }
 
 // enforce kills the registered containers whenever the lease is expired.
 func (l *lease) enforce(ctx context.Context) {
 	for {
-		wait := l.step()
+		wait := l.killIfExpired()
 		select {
 		case <-ctx.Done():
 			return
@@ -142,14 +143,14 @@ func (l *lease) enforce(ctx context.Context) {
 	}
 }
 
-// step kills the containers if the lease has expired, and returns the time until the next check.
-func (l *lease) step() time.Duration {
+// killIfExpired kills the containers if the lease has expired, and returns the time until the next check.
+func (l *lease) killIfExpired() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.held) == 0 {
-		return time.Hour // hold wakes enforce earlier
+	if len(l.cgroupByID) == 0 {
+		return time.Hour // register wakes enforce earlier
 	}
-	left, err := l.left()
+	left, err := l.remaining()
 	if err != nil {
 		l.log.Error("cannot read the lease clock; killing the containers that require the node's lease", "error", err)
 		left = 0 // treat the lease as expired
@@ -157,11 +158,11 @@ func (l *lease) step() time.Duration {
 	if left > 0 {
 		return min(left, checkEvery)
 	}
-	if !l.over {
-		l.over = true
-		l.log.Warn("the node's lease expired; killing the containers that require it", "containers", len(l.held))
+	if !l.expiryLogged {
+		l.expiryLogged = true
+		l.log.Warn("the node's lease expired; killing the containers that require it", "containers", len(l.cgroupByID))
 	}
-	for id, group := range l.held {
+	for id, group := range l.cgroupByID {
 		if err := kill(group); err != nil {
 			l.log.Error("cannot kill a container", "container", id, "error", err)
 		}
@@ -169,13 +170,13 @@ func (l *lease) step() time.Duration {
 	return killEvery
 }
 
-const cgroups = "/sys/fs/cgroup"
+const cgroupRoot = "/sys/fs/cgroup"
 
 // kill kills all processes in and below a cgroup, in every hierarchy. A missing cgroup is not an error.
 func kill(group string) error {
-	roots := []string{cgroups} // cgroup v2
-	if _, err := os.Stat(filepath.Join(cgroups, "cgroup.controllers")); err != nil {
-		if roots, err = filepath.Glob(filepath.Join(cgroups, "*")); err != nil {
+	roots := []string{cgroupRoot} // cgroup v2
+	if _, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.controllers")); err != nil {
+		if roots, err = filepath.Glob(filepath.Join(cgroupRoot, "*")); err != nil {
 			return err
 		}
 	}

@@ -66,7 +66,7 @@ func (l *logFile) write(text []byte) error {
 	return nil
 }
 
-func (l *logFile) cut(size int64) error {
+func (l *logFile) truncate(size int64) error {
 	if err := l.f.Truncate(size); err != nil {
 		return err
 	}

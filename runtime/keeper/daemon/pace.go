@@ -9,27 +9,28 @@ const (
 	paceStep  = 20 * time.Millisecond // the shortest pause: it costs less to read much at once
 )
 
-// pace is a stream's rate limiter. The bytes read so far use up its budget up to the time until.
-type pace struct {
-	rate  int64 // bytes a second
-	until time.Time
+// rateLimiter is a token bucket for one stream.
+type rateLimiter struct {
+	rate       int64     // bytes a second
+	spentUntil time.Time // when the bytes read so far would have been read at exactly rate
 }
 
-// after returns how long to pause after reading n more bytes.
-func (p *pace) after(n int, now time.Time) time.Duration {
+// delayAfter returns how long to pause after reading n more bytes.
+func (p *rateLimiter) delayAfter(n int, now time.Time) time.Duration {
 	if p.rate <= 0 {
 		return 0
 	}
-	if full := now.Add(-p.takes(paceBurst)); p.until.Before(full) {
-		p.until = full
+	// An idle stream saves up at most paceBurst bytes.
+	if earliest := now.Add(-p.timeToRead(paceBurst)); p.spentUntil.Before(earliest) {
+		p.spentUntil = earliest
 	}
-	p.until = p.until.Add(p.takes(n))
-	if ahead := p.until.Sub(now); ahead >= paceStep {
+	p.spentUntil = p.spentUntil.Add(p.timeToRead(n))
+	if ahead := p.spentUntil.Sub(now); ahead >= paceStep {
 		return ahead
 	}
 	return 0
 }
 
-func (p *pace) takes(bytes int) time.Duration {
+func (p *rateLimiter) timeToRead(bytes int) time.Duration {
 	return time.Duration(int64(bytes) * int64(time.Second) / p.rate)
 }

@@ -6,7 +6,7 @@ import (
 )
 
 func TestRateLimitAppliesOnlyAfterTheBurst(t *testing.T) {
-	var p pace
+	var p rateLimiter
 	now := time.Unix(1000, 0)
 	for _, c := range []struct {
 		rate, mib int
@@ -16,7 +16,7 @@ func TestRateLimitAppliesOnlyAfterTheBurst(t *testing.T) {
 		now = now.Add(time.Hour)
 		from := now
 		for range c.mib * 16 {
-			now = now.Add(p.after(64<<10, now))
+			now = now.Add(p.delayAfter(64<<10, now))
 		}
 		if got := now.Sub(from).Round(100 * time.Millisecond); got != c.want {
 			t.Errorf("%d MiB at %d a second wait for %s", c.mib, c.rate, got)

@@ -50,9 +50,9 @@ type server struct {
 	dir     string // state files
 	log     *slog.Logger
 	buffers bufferPool
-	guard   *guard
-	sockets *sockets
-	lease   *lease
+	guard   *guard   // restarts the agent
+	sockets *sockets // the agent's listening sockets
+	lease   *lease   // kills at-most-once containers when the node's lease expires
 	stop    context.CancelFunc
 
 	mu         sync.Mutex
@@ -95,7 +95,7 @@ func Run(ctx context.Context, c Config) error {
 	if err := os.Remove(socket); err != nil && !os.IsNotExist(err) {
 		return err
 	}
-	old := unix.Umask(0o177)
+	old := unix.Umask(0o177) // creates the socket with mode 0600
 	l, err := net.Listen("unix", socket)
 	unix.Umask(old)
 	if err != nil {
@@ -170,27 +170,27 @@ func (s *server) resume() error {
 }
 
 func (s *server) resumeOne(id string) error {
-	var want keeper.Log
+	var spec keeper.Log
 	b, err := os.ReadFile(filepath.Join(s.dir, id+".json"))
 	if err != nil {
 		return err
 	}
-	if err := json.Unmarshal(b, &want); err != nil {
+	if err := json.Unmarshal(b, &spec); err != nil {
 		return fmt.Errorf("read %s.json: %w", id, err)
 	}
-	if want.ContainerID != id {
-		return fmt.Errorf("%s.json belongs to container %q", id, want.ContainerID)
+	if spec.ContainerID != id {
+		return fmt.Errorf("%s.json belongs to container %q", id, spec.ContainerID)
 	}
 	state := filepath.Join(s.dir, id)
-	if _, err := os.Stat(want.Stdout); os.IsNotExist(err) {
-		return errors.Join(fmt.Errorf("its FIFO %s was removed", want.Stdout), removeState(state))
+	if _, err := os.Stat(spec.Stdout); os.IsNotExist(err) {
+		return errors.Join(fmt.Errorf("its FIFO %s was removed", spec.Stdout), removeState(state))
 	}
-	c, err := follow(want, state, s.buffers, s.log)
+	c, err := follow(spec, state, s.buffers, s.log)
 	if err != nil {
 		return err
 	}
 	s.containers[id] = c
-	s.lease.hold(want)
+	s.lease.register(spec)
 	return nil
 }
 
@@ -211,30 +211,30 @@ func (s *server) serve(ctx context.Context, conn *receiver) {
 	in := bufio.NewScanner(conn)
 	in.Buffer(nil, requestMax)
 	for in.Scan() {
-		var q keeper.Request
-		a := keeper.Response{Version: keeper.Version}
+		var request keeper.Request
+		response := keeper.Response{Version: keeper.Version}
 		var toSend []int
 		received := conn.takeFDs()
-		err := json.Unmarshal(in.Bytes(), &q)
+		err := json.Unmarshal(in.Bytes(), &request)
 		switch {
 		case err != nil:
-		case q.Op == keeper.OpAttach:
+		case request.Op == keeper.OpAttach:
 			detach()
-			detach, err = s.attach(q.ContainerID)
-		case q.Op == keeper.OpHold:
-			err, received = s.sockets.hold(q.Sockets, received), nil
+			detach, err = s.attach(request.ContainerID)
+		case request.Op == keeper.OpHold:
+			err, received = s.sockets.hold(request.Sockets, received), nil
 			if err == nil {
-				s.guard.log.Info("holding the agent's listening sockets", "names", q.Sockets)
+				s.guard.log.Info("holding the agent's listening sockets", "names", request.Sockets)
 			}
-		case q.Op == keeper.OpTake:
-			a.Sockets, toSend = s.sockets.take()
+		case request.Op == keeper.OpTake:
+			response.Sockets, toSend = s.sockets.take()
 		default:
-			a.Logs, err = s.handle(ctx, q)
+			response.Logs, err = s.handle(ctx, request)
 		}
 		if err != nil {
-			a.Error = err.Error()
+			response.Error = err.Error()
 		}
-		b, err := json.Marshal(a)
+		b, err := json.Marshal(response)
 		if err != nil {
 			panic(err) // plain strings and numbers
 		}
@@ -251,25 +251,25 @@ func (s *server) serve(ctx context.Context, conn *receiver) {
 		if err != nil {
 			return
 		}
-		if q.Op == keeper.OpStop {
+		if request.Op == keeper.OpStop {
 			s.stop()
 			return
 		}
 	}
 }
 
-func (s *server) handle(ctx context.Context, q keeper.Request) ([]keeper.Log, error) {
-	switch q.Op {
+func (s *server) handle(ctx context.Context, request keeper.Request) ([]keeper.Log, error) {
+	switch request.Op {
 	case keeper.OpPing, keeper.OpStop:
 		return nil, nil
 	case keeper.OpFollow:
-		if q.Log == nil {
+		if request.Log == nil {
 			return nil, errors.New("follow: no log given")
 		}
-		return nil, s.follow(*q.Log)
+		return nil, s.follow(*request.Log)
 	case keeper.OpDrain, keeper.OpForget:
 		s.mu.Lock()
-		c := s.containers[q.ContainerID]
+		c := s.containers[request.ContainerID]
 		s.mu.Unlock()
 		if c == nil {
 			return nil, nil
@@ -277,32 +277,32 @@ func (s *server) handle(ctx context.Context, q keeper.Request) ([]keeper.Log, er
 		ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 		defer cancel()
 		c.drain(ctx)
-		if q.Op == keeper.OpDrain {
+		if request.Op == keeper.OpDrain {
 			return nil, nil
 		}
 		return nil, s.forget(c)
 	case keeper.OpGuard:
-		if q.Agent == nil {
+		if request.Agent == nil {
 			return nil, errors.New("guard: no agent given")
 		}
-		return nil, s.guard.watch(ctx, *q.Agent)
+		return nil, s.guard.watch(ctx, *request.Agent)
 	case keeper.OpReturn:
 		s.guard.expectExit()
 		return nil, nil
 	case keeper.OpLease:
-		return nil, s.lease.extend(q.Until)
+		return nil, s.lease.extend(request.Until)
 	case keeper.OpMay:
-		return nil, s.lease.checkStart(q.ContainerID)
+		return nil, s.lease.checkStart(request.ContainerID)
 	case keeper.OpList:
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		var logs []keeper.Log
 		for _, id := range slices.Sorted(maps.Keys(s.containers)) {
-			logs = append(logs, s.containers[id].want)
+			logs = append(logs, s.containers[id].spec)
 		}
 		return logs, nil
 	}
-	return nil, fmt.Errorf("operation %q is not known to this keeper", q.Op)
+	return nil, fmt.Errorf("operation %q is not known to this keeper", request.Op)
 }
 
 func (s *server) attach(id string) (detach func(), err error) {
@@ -314,19 +314,19 @@ func (s *server) attach(id string) (detach func(), err error) {
 	return func() {}, fmt.Errorf("the output of container %s is not being collected", id)
 }
 
-func (s *server) follow(want keeper.Log) error {
-	if err := want.Check(); err != nil {
+func (s *server) follow(spec keeper.Log) error {
+	if err := spec.Check(); err != nil {
 		return err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c := s.containers[want.ContainerID]; c != nil {
-		if c.want.Path == want.Path && slices.Equal(c.want.FIFOs(), want.FIFOs()) {
+	if c := s.containers[spec.ContainerID]; c != nil {
+		if c.spec.Path == spec.Path && slices.Equal(c.spec.FIFOs(), spec.FIFOs()) {
 			return nil
 		}
-		return fmt.Errorf("the output of container %s is already being collected, from %v to %s", want.ContainerID, c.want.FIFOs(), c.want.Path)
+		return fmt.Errorf("the output of container %s is already being collected, from %v to %s", spec.ContainerID, c.spec.FIFOs(), c.spec.Path)
 	}
-	c, err := follow(want, filepath.Join(s.dir, want.ContainerID), s.buffers, s.log)
+	c, err := follow(spec, filepath.Join(s.dir, spec.ContainerID), s.buffers, s.log)
 	if err != nil {
 		return err
 	}
@@ -334,8 +334,8 @@ func (s *server) follow(want keeper.Log) error {
 		c.halt()
 		return err
 	}
-	s.containers[want.ContainerID] = c
-	s.lease.hold(want)
+	s.containers[spec.ContainerID] = c
+	s.lease.register(spec)
 	return nil
 }
 
@@ -343,10 +343,10 @@ func (s *server) follow(want keeper.Log) error {
 func (s *server) forget(c *container) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.containers[c.want.ContainerID] != c {
+	if s.containers[c.spec.ContainerID] != c {
 		return nil // forgotten by another request meanwhile
 	}
-	delete(s.containers, c.want.ContainerID)
-	s.lease.drop(c.want.ContainerID)
+	delete(s.containers, c.spec.ContainerID)
+	s.lease.unregister(c.spec.ContainerID)
 	return c.forget()
 }

@@ -49,7 +49,7 @@ func (s *sockets) drop() { _ = s.hold(nil, nil) }
 type receiver struct {
 	*net.UnixConn
 	control []byte
-	got     []int
+	fds     []int
 }
 
 func newReceiver(c *net.UnixConn) *receiver {
@@ -60,14 +60,14 @@ func newReceiver(c *net.UnixConn) *receiver {
 func (r *receiver) Read(b []byte) (int, error) {
 	n, control, _, _, err := r.ReadMsgUnix(b, r.control)
 	if control > 0 {
-		r.got = append(r.got, keeper.Received(r.control[:control])...)
+		r.fds = append(r.fds, keeper.Received(r.control[:control])...)
 	}
 	return n, err
 }
 
 // takeFDs returns the descriptors received since its last call.
 func (r *receiver) takeFDs() []int {
-	got := r.got
-	r.got = nil
+	got := r.fds
+	r.fds = nil
 	return slices.Clip(got)
 }

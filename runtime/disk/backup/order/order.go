@@ -23,7 +23,8 @@ const (
 	Verify  Verb = "verify" // URL is the location, and Path the repository to initialize below it
 )
 
-// Errors about a location that both the agent and troupe-backup report.
+// Errors that both the agent and troupe-backup report about a location: the directory or bucket prefix that
+// contains the Kopia repositories.
 var (
 	ErrVanished = errors.New(`held backups and now has none: mount its disk or put the backups back; ` +
 		`to start with an empty repository, run "troupe volume repository NAME LOCATION --reinitialize"`)
@@ -34,7 +35,7 @@ var (
 // Order is a request to troupe-backup. Closing standard input cancels it.
 type Order struct {
 	Verb    Verb
-	Key     string
+	Key     string           // the repository's encryption password
 	URL     string           // of a directory that is served by WebDAV
 	Bucket  *messages.Bucket // the alternative to URL
 	Private string           // an empty in-memory directory for Kopia's configuration
@@ -48,10 +49,11 @@ type Order struct {
 	Scratch tree.Scratch
 	Backup  string // to restore
 
-	Claim, Volume, Disk string
-	Size                int64
-	Scheduled           bool
-	Keep                int
+	// For BackUp: what is backed up, and how long backups are retained.
+	Claim, Volume, Disk string // the PVC, its volume, and the instance of the data on this node
+	Size                int64  // the volume's capacity in bytes
+	Scheduled           bool   // started by a schedule, not by a user
+	Keep                int    // the number of backups to retain; 0 retains all
 	Images              string // of a state backup: the ID of the backup of its cluster images
 }
 
@@ -63,16 +65,16 @@ type Report struct {
 	Warning string
 	Error   string
 	Backups []Backup // all backups, or the one that was written or restored
-	Sent    int64
-	Created bool // Verify found an empty location
+	Sent    int64    // bytes transferred
+	Created bool     // Verify found an empty location
 }
 
 // Backup describes a point-in-time copy of a volume.
 type Backup struct {
 	ID           string
-	Volume, Disk string
-	Images       string
-	Moment       time.Time
-	Bytes, Size  int64
+	Volume, Disk string    // as in Order
+	Images       string    // as in Order
+	Moment       time.Time // when the data was captured
+	Bytes, Size  int64     // the total size of the files, and the volume's capacity
 	Scheduled    bool
 }
