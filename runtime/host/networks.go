@@ -95,7 +95,8 @@ func networks(family int) ([]Network, error) {
 	err = netlink.RouteListFilteredIter(family, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
 		destination, name := prefixOf(r.Dst), names[r.LinkIndex]
 		for i, a := range subnets {
-			subnets[i].Uplink = a.Uplink || destination.Bits() <= 0 && a.Interface == name
+			hasDefaultRoute := destination.Bits() <= 0 && a.Interface == name
+			subnets[i].Uplink = a.Uplink || hasDefaultRoute
 		}
 		isOwn := r.Protocol == sandboxProtocol || r.Protocol == podRouteProtocol || isOwnInterface(name)
 		isDefault := destination.Bits() < shortestNetwork

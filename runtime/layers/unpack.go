@@ -51,7 +51,9 @@ func unpack(ctx context.Context, dir string, compressed io.Reader) (u unpacked, 
 			return false, errors.New("the layer has too many entries")
 		}
 		name := path.Clean("/" + h.Name)
-		if !dirs[path.Dir(name)] || dirs[name] && h.Typeflag != tar.TypeDir {
+		parentListed := dirs[path.Dir(name)]
+		replacesDir := dirs[name] && h.Typeflag != tar.TypeDir
+		if !parentListed || replacesDir {
 			return false, fmt.Errorf("%q depends on the layers below", name)
 		}
 		if h.Typeflag == tar.TypeDir {

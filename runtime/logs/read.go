@@ -380,7 +380,8 @@ func (r *reader) writeEntry(line []byte) error {
 	if !ok || err != nil {
 		return nil
 	}
-	if at.Before(r.options.Since) || r.options.Stream != "" && r.options.Stream != string(stream) {
+	otherStream := r.options.Stream != "" && r.options.Stream != string(stream)
+	if at.Before(r.options.Since) || otherStream {
 		return nil
 	}
 	if r.atLineStart && r.options.Timestamps {

@@ -212,7 +212,8 @@ func Status(f Facts) *corev1.PodStatus {
 	if f.Heals && !f.Ending && api.Ended(s.Phase) {
 		s.Phase = corev1.PodRunning
 	}
-	if f.Ended && s.Phase != corev1.PodSucceeded || f.Failure.Reason != "" {
+	stoppedWithoutSuccess := f.Ended && s.Phase != corev1.PodSucceeded
+	if stoppedWithoutSuccess || f.Failure.Reason != "" {
 		s.Phase = corev1.PodFailed
 	}
 	if f.Held && api.Ended(s.Phase) {
@@ -467,7 +468,8 @@ func initializedCondition(f Facts, s *corev1.PodStatus) corev1.PodCondition {
 		return c
 	}
 	_, before := podutil.GetPodCondition(f.Old, corev1.PodInitialized)
-	if before != nil && before.Status == corev1.ConditionTrue || slices.ContainsFunc(s.ContainerStatuses, runningOrTerminated) {
+	wasInitialized := before != nil && before.Status == corev1.ConditionTrue
+	if wasInitialized || slices.ContainsFunc(s.ContainerStatuses, runningOrTerminated) {
 		return c
 	}
 	if message := conditionMessage(unknown, "incomplete", incomplete); message != "" {

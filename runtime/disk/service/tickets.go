@@ -52,7 +52,8 @@ func (ts *tickets) find(secret, holder string) http.Handler {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	t := ts.bySecret[secret]
-	if t == nil || holder == "" || t.holder != holder || time.Since(t.lastUsed) > ticketIdleTimeout {
+	isHolder := t != nil && holder != "" && t.holder == holder
+	if !isHolder || time.Since(t.lastUsed) > ticketIdleTimeout {
 		return nil
 	}
 	t.lastUsed = time.Now()

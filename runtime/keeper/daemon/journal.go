@@ -80,7 +80,8 @@ func (j *journal) recover(logSize int64, cutLog func(int64) error) error {
 	}
 	if h.logLen > 0 {
 		// A log shorter than logAt was truncated externally and needs no repair.
-		if h.logAt <= logSize && logSize < h.logAt+h.logLen {
+		writeIncomplete := h.logAt <= logSize && logSize < h.logAt+h.logLen
+		if writeIncomplete {
 			if err := cutLog(h.logAt); err != nil {
 				return err
 			}
