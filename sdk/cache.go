@@ -52,10 +52,10 @@ func (c Change[T]) Object() T {
 // object once and in order, but they may miss an object that was both created and
 // deleted during the outage.
 type Cache[T Object] struct {
-	follower follower[T]
-	indexes  map[string]func(T) []string
-	synced   chan struct{}
-	ended    chan struct{}
+	source  resumableWatch[T]
+	indexes map[string]func(T) []string
+	synced  chan struct{}
+	ended   chan struct{}
 
 	// handlersMu is held while a change is applied and delivered, and while a handler is added.
 	handlersMu sync.Mutex
@@ -71,23 +71,23 @@ type Cache[T Object] struct {
 
 // indexKey identifies the objects with a namespace, a label or a value of a custom index. The prefixes
 // below keep labels and custom indexes of the same name apart.
-type indexKey struct{ what, value string }
+type indexKey struct{ index, value string }
 
 const (
-	ofNamespace = "namespace"
-	ofLabel     = "label "
-	ofIndex     = "index "
+	namespaceIndex    = "namespace"
+	labelIndexPrefix  = "label "
+	customIndexPrefix = "index "
 )
 
 // NewCache returns an empty cache of objects. Call [Cache.Run] to fill it.
 func NewCache[T Object](objects Objects[T], o CacheOptions[T]) *Cache[T] {
 	return &Cache[T]{
-		follower: follower[T]{objects: objects, options: metav1.ListOptions{LabelSelector: o.LabelSelector, FieldSelector: o.FieldSelector}},
-		indexes:  o.Indexes,
-		synced:   make(chan struct{}),
-		ended:    make(chan struct{}),
-		objects:  map[types.NamespacedName]T{},
-		indexed:  map[indexKey]map[types.NamespacedName]T{},
+		source:  resumableWatch[T]{objects: objects, options: metav1.ListOptions{LabelSelector: o.LabelSelector, FieldSelector: o.FieldSelector}},
+		indexes: o.Indexes,
+		synced:  make(chan struct{}),
+		ended:   make(chan struct{}),
+		objects: map[types.NamespacedName]T{},
+		indexed: map[indexKey]map[types.NamespacedName]T{},
 	}
 }
 
@@ -117,7 +117,7 @@ func (c *Cache[T]) WaitSynced(ctx context.Context) error {
 	case <-c.synced:
 		return nil
 	case <-c.ended:
-		return fmt.Errorf("the %s cache has stopped: %w", c.follower.objects.kind.Kind, c.Err())
+		return fmt.Errorf("the %s cache has stopped: %w", c.source.objects.kind.Kind, c.Err())
 	case <-ctx.Done():
 		if err := c.Err(); err != nil {
 			return fmt.Errorf("%w: %w", context.Cause(ctx), err)
@@ -151,26 +151,26 @@ func (c *Cache[T]) Run(ctx context.Context) (err error) {
 	c.started = true
 	c.mu.Unlock()
 	if again {
-		return fmt.Errorf("the %s cache has already been run: create a new cache", c.follower.objects.kind.Kind)
+		return fmt.Errorf("the %s cache has already been run: create a new cache", c.source.objects.kind.Kind)
 	}
 	defer func() {
 		c.setErr(err)
 		close(c.ended)
 	}()
-	ctx, cancel := c.follower.objects.client.conn.untilClosed(ctx)
+	ctx, cancel := c.source.objects.client.conn.untilClosed(ctx)
 	defer cancel()
 	for {
-		err := c.follow(ctx)
+		err := c.watchOnce(ctx)
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case errors.Is(err, ErrGone):
-			c.follower.version = "" // relist, and compare with the cached objects
+			c.source.version = "" // relist, and compare with the cached objects
 		case !isTransient(err):
 			return err
 		}
 		c.setErr(err)
-		if err := c.follower.backOff(ctx); err != nil {
+		if err := c.source.backOff(ctx); err != nil {
 			return err
 		}
 	}
@@ -183,15 +183,15 @@ func (c *Cache[T]) setErr(err error) {
 	c.err = err
 }
 
-// follow opens one watch and applies its events until it ends.
-func (c *Cache[T]) follow(ctx context.Context) error {
-	s, err := c.follower.open(ctx)
+// watchOnce opens one watch and applies its events until it ends.
+func (c *Cache[T]) watchOnce(ctx context.Context) error {
+	s, err := c.source.open(ctx)
 	if err != nil {
 		return err
 	}
 	defer s.close()
 	var listed map[types.NamespacedName]bool // the initial objects so far; nil after the last one
-	if c.follower.version == "" {
+	if c.source.version == "" {
 		listed = map[types.NamespacedName]bool{}
 	} else {
 		c.setErr(nil)
@@ -214,9 +214,9 @@ func (c *Cache[T]) follow(ctx context.Context) error {
 				listed[key] = true
 			}
 		}
-		c.follower.advance(e)
+		c.source.advance(e)
 		if listed == nil {
-			c.advanceTo(c.follower.version)
+			c.advanceTo(c.source.version)
 		}
 	}
 }
@@ -297,16 +297,16 @@ func (c *Cache[T]) applyChange(change Change[T], key types.NamespacedName) {
 
 // indexKeys returns the keys under which an object is indexed.
 func (c *Cache[T]) indexKeys(object T) []indexKey {
-	sets := []indexKey{{ofNamespace, object.GetNamespace()}}
+	keys := []indexKey{{namespaceIndex, object.GetNamespace()}}
 	for k, v := range object.GetLabels() {
-		sets = append(sets, indexKey{ofLabel + k, v})
+		keys = append(keys, indexKey{labelIndexPrefix + k, v})
 	}
 	for name, values := range c.indexes {
 		for _, v := range values(object) {
-			sets = append(sets, indexKey{ofIndex + name, v})
+			keys = append(keys, indexKey{customIndexPrefix + name, v})
 		}
 	}
-	return sets
+	return keys
 }
 
 // Get returns a cached object and reports whether it exists. Use an empty namespace for
@@ -333,14 +333,14 @@ func (c *Cache[T]) List(namespace string, selector labels.Selector) []T {
 		}
 	}
 	if namespace != "" {
-		narrow(indexKey{ofNamespace, namespace})
+		narrow(indexKey{namespaceIndex, namespace})
 	}
 	requirements, _ := selector.Requirements()
 	for _, r := range requirements {
 		switch r.Operator() {
 		case selection.Equals, selection.DoubleEquals, selection.In:
 			if len(r.Values()) == 1 {
-				narrow(indexKey{ofLabel + r.Key(), r.Values().UnsortedList()[0]})
+				narrow(indexKey{labelIndexPrefix + r.Key(), r.Values().UnsortedList()[0]})
 			}
 		}
 	}
@@ -359,7 +359,7 @@ func (c *Cache[T]) List(namespace string, selector labels.Selector) []T {
 func (c *Cache[T]) ByIndex(index, value string) []T {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	found := slices.Collect(maps.Values(c.indexed[indexKey{ofIndex + index, value}]))
+	found := slices.Collect(maps.Values(c.indexed[indexKey{customIndexPrefix + index, value}]))
 	sortByName(found)
 	return found
 }

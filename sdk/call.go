@@ -44,6 +44,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file has what all object calls share: protobuf encoding, API warnings, and the retries of writes.
+
 // scheme has the Go types of the built-in kinds.
 var scheme = func() *runtime.Scheme {
 	s := runtime.NewScheme()
@@ -120,13 +122,13 @@ const outcomeTimeout = time.Minute
 // maxRequestBytes is the largest gRPC message that an agent accepts.
 const maxRequestBytes = 4 << 20
 
-// write repeats call with one idempotency key until its outcome is known. content holds the
+// writeIdempotently repeats call with one idempotency key until its outcome is known. content holds the
 // arguments that distinguish the write from others to the same object. call's parameter again
 // reports that an earlier attempt may have been applied.
-func write[A any](ctx context.Context, c *Client, what string, content [][]byte, call func(ctx context.Context, id string, again bool, o ...grpc.CallOption) (A, error)) (none A, _ error) {
+func writeIdempotently[A any](ctx context.Context, c *Client, operation string, content [][]byte, call func(ctx context.Context, id string, again bool, o ...grpc.CallOption) (A, error)) (none A, _ error) {
 	// gRPC would report this with the same code as throttling.
 	if slices.ContainsFunc(content, func(part []byte) bool { return len(part) >= maxRequestBytes }) {
-		return none, statusError(http.StatusRequestEntityTooLarge, metav1.StatusReasonRequestEntityTooLarge, what+": the request exceeds the API's limit of 3 MiB")
+		return none, statusError(http.StatusRequestEntityTooLarge, metav1.StatusReasonRequestEntityTooLarge, operation+": the request exceeds the API's limit of 3 MiB")
 	}
 	id := cmp.Or(idOf(ctx), string(uuid.NewUUID()))
 	key := requestKey(ctx, id, content)
@@ -135,23 +137,24 @@ func write[A any](ctx context.Context, c *Client, what string, content [][]byte,
 	maybeApplied := false // by an earlier attempt
 	for wait := minRetryDelay; ; wait = min(2*wait, maxRetryDelay) {
 		var server peer.Peer // set once the request has been sent
-		a, err := call(retryCtx, key, maybeApplied, grpc.Peer(&server))
+		response, err := call(retryCtx, key, maybeApplied, grpc.Peer(&server))
 		if err == nil {
-			return a, nil
+			return response, nil
 		}
 		internal := isInternalError(err)
 		err = c.translateError(ctx, err)
 		sent := maybeApplied || server.Addr != nil
+		// The empty cases retry, and so does an error that matches no case, such as a lost connection.
 		var refused *Error
 		switch {
 		case internal, sent && errors.Is(err, ErrClosed):
-			return a, &outcomeUnknownError{what, id, err}
+			return response, &outcomeUnknownError{operation, id, err}
 		case errors.Is(err, ErrOutcomeUnknown):
 		case maybeApplied && (errors.Is(err, ErrUnavailable) || errors.Is(err, ErrTooManyRequests)):
 		case maybeApplied && (errors.Is(err, ErrUnauthorized) || errors.Is(err, errors.ErrUnsupported)):
-			return a, &outcomeUnknownError{what, id, err} // the key was not looked up
-		case !sent, errors.As(err, &refused), errors.Is(err, errors.ErrUnsupported):
-			return a, err
+			return response, &outcomeUnknownError{operation, id, err} // the key was not looked up
+		case !sent, errors.As(err, &refused), errors.Is(err, errors.ErrUnsupported): // a definite failure
+			return response, err
 		}
 		if !maybeApplied {
 			maybeApplied = true
@@ -159,7 +162,7 @@ func write[A any](ctx context.Context, c *Client, what string, content [][]byte,
 		}
 		select {
 		case <-retryCtx.Done():
-			return a, &outcomeUnknownError{what, id, err}
+			return response, &outcomeUnknownError{operation, id, err}
 		case <-time.After(wait):
 		}
 	}

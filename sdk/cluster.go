@@ -52,7 +52,7 @@ func (c *Credential) Dial(ctx context.Context) (net.Conn, error) {
 func (c *Credential) dialers() (dialers []dialFunc) {
 	for _, address := range c.Servers {
 		dialers = append(dialers, func(ctx context.Context) (net.Conn, error) {
-			d := net.Dialer{Timeout: connectWait}
+			d := net.Dialer{Timeout: connectTimeout}
 			return d.DialContext(ctx, "tcp", address)
 		})
 	}
@@ -168,7 +168,7 @@ func (c *Client) RestoreSnapshot(ctx context.Context, r io.Reader) (*messages.Sn
 func (c *Client) RestoreSealedSnapshot(ctx context.Context, r io.Reader, sealKeys []byte) (*messages.SnapshotRestored, error) {
 	ctx, cancel := context.WithCancel(ctx) // closes the stream on an early return
 	defer cancel()
-	up, err := messages.NewMembersClient(c.conn).RestoreSnapshot(ctx)
+	upload, err := messages.NewMembersClient(c.conn).RestoreSnapshot(ctx)
 	if err != nil {
 		return nil, c.translateError(ctx, err)
 	}
@@ -176,7 +176,7 @@ func (c *Client) RestoreSealedSnapshot(ctx context.Context, r io.Reader, sealKey
 	for {
 		n, err := r.Read(part)
 		if n > 0 {
-			if err := up.Send(&messages.SnapshotPart{Data: part[:n], SealKeys: sealKeys}); err != nil {
+			if err := upload.Send(&messages.SnapshotPart{Data: part[:n], SealKeys: sealKeys}); err != nil {
 				break // the response carries the server's error
 			}
 			sealKeys = nil
@@ -188,6 +188,6 @@ func (c *Client) RestoreSealedSnapshot(ctx context.Context, r io.Reader, sealKey
 			return nil, err
 		}
 	}
-	done, err := up.CloseAndRecv()
+	done, err := upload.CloseAndRecv()
 	return done, c.translateError(ctx, err)
 }

@@ -87,7 +87,7 @@ func (e *Error) Causes() []metav1.StatusCause {
 	return e.status.Details.Causes
 }
 
-func (e *Error) caused(by metav1.CauseType) bool {
+func (e *Error) hasCause(by metav1.CauseType) bool {
 	return slices.ContainsFunc(e.Causes(), func(c metav1.StatusCause) bool { return c.Type == by })
 }
 
@@ -119,9 +119,9 @@ func (e *Error) Is(kind error) bool {
 	case metav1.StatusReasonGone, metav1.StatusReasonExpired:
 		return kind == ErrGone
 	case metav1.StatusReasonTimeout:
-		// A resource version that the server never reaches comes from a different journal.
-		return kind == ErrOutcomeUnknown && e.caused(causeOutcomeUnknown) ||
-			kind == ErrGone && e.caused(metav1.CauseTypeResourceVersionTooLarge)
+		// A resource version that the server never reaches comes from a different datastore.
+		return kind == ErrOutcomeUnknown && e.hasCause(causeOutcomeUnknown) ||
+			kind == ErrGone && e.hasCause(metav1.CauseTypeResourceVersionTooLarge)
 	case reasonSlowClient:
 		return kind == errSlowClient
 	}
@@ -130,12 +130,12 @@ func (e *Error) Is(kind error) bool {
 
 // outcomeUnknownError reports a write that may have been applied. err is the last attempt's error.
 type outcomeUnknownError struct {
-	what, id string
-	err      error
+	operation, id string
+	err           error
 }
 
 func (u *outcomeUnknownError) Error() string {
-	return fmt.Sprintf("%s: the outcome of the write is unknown: %v; check the object, or retry with sdk.WithID(ctx, %q)", u.what, u.err, u.id)
+	return fmt.Sprintf("%s: the outcome of the write is unknown: %v; check the object, or retry with sdk.WithID(ctx, %q)", u.operation, u.err, u.id)
 }
 
 func (u *outcomeUnknownError) Is(kind error) bool { return kind == ErrOutcomeUnknown }

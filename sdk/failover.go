@@ -16,6 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file decides whether a failed gRPC call is repeated on another server. That depends on how far
+// the call got, and on whether it changes anything.
+
 // callStage is how far a failed call got.
 type callStage int
 
@@ -60,12 +63,12 @@ func (f *callFailure) blamesServer() bool {
 
 // repeatable reports whether it is both safe and useful to repeat the call on another server.
 func (f *callFailure) repeatable() bool {
-	rejectedByObjectAPI := len(f.status.Details()) > 0
+	rejectedByObjectAPI := len(f.status.Details()) > 0 // it attaches a Kubernetes Status
 	safe := f.stage == notSent || f.isQuery() || rejectedByObjectAPI
 	return safe && f.status.Code() == codes.Unavailable && f.blamesServer()
 }
 
-// observe classifies the result of a call to a server, and moves on if that server is at fault.
+// observe classifies the result of a call to a server, and switches to the next server if that one is at fault.
 func (p *serverPool) observe(index int, method string, stage callStage, err error) error {
 	s := status.Convert(err)
 	if s.Code() != codes.Unavailable && s.Code() != codes.DeadlineExceeded {
@@ -73,7 +76,7 @@ func (p *serverPool) observe(index int, method string, stage callStage, err erro
 	}
 	f := &callFailure{s, method, stage}
 	if f.blamesServer() {
-		p.skip(index)
+		p.failOverFrom(index)
 	}
 	return f
 }

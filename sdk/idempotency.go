@@ -46,6 +46,8 @@ func requestKey(ctx context.Context, id string, content [][]byte) string {
 // the same key, and cannot have been produced by change. Functions cannot be compared, but the
 // output of a function that only sets fields is recognizable: applying it again has no effect.
 func (o Objects[T]) checkKeyReuse(ctx context.Context, readVersion string, result T, change func(T) error) error {
+	// A result that is newer than the version that Modify read comes from this call. Any other result may
+	// be the replayed response to an earlier call.
 	order, err := resourceversion.CompareResourceVersion(result.GetResourceVersion(), readVersion)
 	if wrote := err == nil && order > 0; wrote || idOf(ctx) == "" {
 		return nil
@@ -58,8 +60,8 @@ func (o Objects[T]) checkKeyReuse(ctx context.Context, readVersion string, resul
 	if !changed {
 		return nil
 	}
-	_, cumulative := apply(once)
-	if order == 0 { // defaults or admission may have reverted the change
+	_, cumulative := apply(once) // like an increment, it has an effect each time
+	if order == 0 {              // defaults or admission may have reverted the change
 		admitted, err := o.Update(WithID(ctx, ""), once, metav1.UpdateOptions{DryRun: []string{metav1.DryRunAll}})
 		if err == nil {
 			admitted.SetManagedFields(result.GetManagedFields())

@@ -62,7 +62,8 @@ func (o Objects[T]) Namespace(name string) Objects[T] {
 // newObject returns an empty object.
 func newObject[T Object]() T { return reflect.New(reflect.TypeFor[T]().Elem()).Interface().(T) }
 
-func (o Objects[T]) place(name, subresource string) *messages.ObjectPlace {
+// objectRef identifies the target of a request. An empty name stands for the collection.
+func (o Objects[T]) objectRef(name, subresource string) *messages.ObjectPlace {
 	return &messages.ObjectPlace{
 		Group: o.kind.Group, Version: o.kind.Version, Kind: o.kind.Kind,
 		Namespace: o.namespace, Name: name, Subresource: subresource,
@@ -115,10 +116,10 @@ func (o Objects[T]) Create(ctx context.Context, object T, options metav1.CreateO
 	if err != nil {
 		return created, err
 	}
-	in := o.scopedTo(object)
-	m, err := write(ctx, o.client, in.describeCall("create", object.GetName()+object.GetGenerateName()), [][]byte{data, encoded},
-		func(ctx context.Context, id string, _ bool, how ...grpc.CallOption) (*messages.Object, error) {
-			return o.client.objects.CreateObject(ctx, &messages.CreateObject{Place: in.place("", ""), Object: data, Options: encoded, Id: id}, how...)
+	scoped := o.scopedTo(object)
+	m, err := writeIdempotently(ctx, o.client, scoped.describeCall("create", object.GetName()+object.GetGenerateName()), [][]byte{data, encoded},
+		func(ctx context.Context, id string, _ bool, callOptions ...grpc.CallOption) (*messages.Object, error) {
+			return o.client.objects.CreateObject(ctx, &messages.CreateObject{Place: scoped.objectRef("", ""), Object: data, Options: encoded, Id: id}, callOptions...)
 		})
 	if err != nil {
 		return created, err
@@ -135,7 +136,7 @@ func (o Objects[T]) Get(ctx context.Context, name string, options metav1.GetOpti
 	if name == "" {
 		return found, fmt.Errorf("get %s: %w", o.kind.Kind, errNoName)
 	}
-	m, err := o.client.objects.GetObject(ctx, &messages.GetObject{Place: o.place(name, ""), Options: encoded})
+	m, err := o.client.objects.GetObject(ctx, &messages.GetObject{Place: o.objectRef(name, ""), Options: encoded})
 	if err != nil {
 		return found, o.client.translateError(ctx, err)
 	}
@@ -171,9 +172,9 @@ func (o Objects[T]) update(ctx context.Context, object T, subresource string, op
 }
 
 func (o Objects[T]) put(ctx context.Context, name, subresource string, data, options []byte) (*messages.Object, error) {
-	return write(ctx, o.client, o.describeCall("update", name), [][]byte{data, options},
-		func(ctx context.Context, id string, _ bool, how ...grpc.CallOption) (*messages.Object, error) {
-			return o.client.objects.UpdateObject(ctx, &messages.UpdateObject{Place: o.place(name, subresource), Object: data, Options: options, Id: id}, how...)
+	return writeIdempotently(ctx, o.client, o.describeCall("update", name), [][]byte{data, options},
+		func(ctx context.Context, id string, _ bool, callOptions ...grpc.CallOption) (*messages.Object, error) {
+			return o.client.objects.UpdateObject(ctx, &messages.UpdateObject{Place: o.objectRef(name, subresource), Object: data, Options: options, Id: id}, callOptions...)
 		})
 }
 
@@ -226,11 +227,11 @@ func (o Objects[T]) Patch(ctx context.Context, name string, kind types.PatchType
 	if sub == "scale" {
 		return patched, invalidArgumentf("patch %s %s: the scale subresource is a separate object: use UpdateScale, or patch the spec", o.kind.Kind, name)
 	}
-	m, err := write(ctx, o.client, o.describeCall("patch", name), [][]byte{[]byte(kind), patch, encoded},
-		func(ctx context.Context, id string, _ bool, how ...grpc.CallOption) (*messages.Object, error) {
+	m, err := writeIdempotently(ctx, o.client, o.describeCall("patch", name), [][]byte{[]byte(kind), patch, encoded},
+		func(ctx context.Context, id string, _ bool, callOptions ...grpc.CallOption) (*messages.Object, error) {
 			return o.client.objects.PatchObject(ctx, &messages.PatchObject{
-				Place: o.place(name, sub), Type: string(kind), Patch: patch, Options: encoded, Id: id,
-			}, how...)
+				Place: o.objectRef(name, sub), Type: string(kind), Patch: patch, Options: encoded, Id: id,
+			}, callOptions...)
 		})
 	if err != nil {
 		return patched, err
@@ -283,9 +284,9 @@ func (o Objects[T]) Delete(ctx context.Context, name string, options metav1.Dele
 	if name == "" {
 		return fmt.Errorf("delete %s: %w", o.kind.Kind, errNoName)
 	}
-	m, err := write(ctx, o.client, o.describeCall("delete", name), [][]byte{encoded},
-		func(ctx context.Context, id string, again bool, how ...grpc.CallOption) (*messages.Object, error) {
-			m, err := o.client.objects.DeleteObject(ctx, &messages.DeleteObject{Place: o.place(name, ""), Options: encoded, Id: id}, how...)
+	m, err := writeIdempotently(ctx, o.client, o.describeCall("delete", name), [][]byte{encoded},
+		func(ctx context.Context, id string, again bool, callOptions ...grpc.CallOption) (*messages.Object, error) {
+			m, err := o.client.objects.DeleteObject(ctx, &messages.DeleteObject{Place: o.objectRef(name, ""), Options: encoded, Id: id}, callOptions...)
 			if again && errors.Is(o.client.translateError(ctx, err), ErrNotFound) {
 				return &messages.Object{}, nil // assume that an earlier attempt deleted it
 			}
@@ -306,15 +307,15 @@ func (o Objects[T]) DeleteCollection(ctx context.Context, options metav1.DeleteO
 	if err != nil {
 		return err
 	}
-	those, err := selected.Marshal()
+	encodedSelector, err := selected.Marshal()
 	if err != nil {
 		return err
 	}
-	_, err = write(ctx, o.client, o.describeCall("delete all", ""), [][]byte{encoded, those},
-		func(ctx context.Context, id string, _ bool, how ...grpc.CallOption) ([]byte, error) {
+	_, err = writeIdempotently(ctx, o.client, o.describeCall("delete all", ""), [][]byte{encoded, encodedSelector},
+		func(ctx context.Context, id string, _ bool, callOptions ...grpc.CallOption) ([]byte, error) {
 			ctx = metadata.AppendToOutgoingContext(ctx, "idempotency-key", id)
 			return o.client.receiveList(ctx, func() (grpc.ServerStreamingClient[messages.ListPart], error) {
-				return o.client.objects.DeleteObjects(ctx, &messages.DeleteObjects{Place: o.place("", ""), Options: encoded, Selected: those}, how...)
+				return o.client.objects.DeleteObjects(ctx, &messages.DeleteObjects{Place: o.objectRef("", ""), Options: encoded, Selected: encodedSelector}, callOptions...)
 			})
 		})
 	return err
@@ -327,7 +328,7 @@ func (o Objects[T]) Scale(ctx context.Context, name string) (*autoscalingv1.Scal
 	if err != nil {
 		return nil, err
 	}
-	m, err := o.client.objects.GetObject(ctx, &messages.GetObject{Place: o.place(name, "scale"), Options: encoded})
+	m, err := o.client.objects.GetObject(ctx, &messages.GetObject{Place: o.objectRef(name, "scale"), Options: encoded})
 	if err != nil {
 		return nil, o.client.translateError(ctx, err)
 	}
@@ -375,9 +376,9 @@ func (c *Client) Bind(ctx context.Context, pod *corev1.Pod, node string) error {
 	if err != nil {
 		return err
 	}
-	m, err := write(ctx, c, o.describeCall("bind", pod.Name)+" to "+node, [][]byte{data},
-		func(ctx context.Context, id string, _ bool, how ...grpc.CallOption) (*messages.Object, error) {
-			return c.objects.CreateObject(ctx, &messages.CreateObject{Place: o.place(pod.Name, "binding"), Object: data, Options: encoded, Id: id}, how...)
+	m, err := writeIdempotently(ctx, c, o.describeCall("bind", pod.Name)+" to "+node, [][]byte{data},
+		func(ctx context.Context, id string, _ bool, callOptions ...grpc.CallOption) (*messages.Object, error) {
+			return c.objects.CreateObject(ctx, &messages.CreateObject{Place: o.objectRef(pod.Name, "binding"), Object: data, Options: encoded, Id: id}, callOptions...)
 		})
 	if err != nil {
 		return err
@@ -402,7 +403,7 @@ func (o Objects[T]) List(ctx context.Context, options metav1.ListOptions) (*List
 		return nil, err
 	}
 	data, err := o.client.receiveList(ctx, func() (grpc.ServerStreamingClient[messages.ListPart], error) {
-		return o.client.objects.ListObjects(ctx, &messages.ListObjects{Place: o.place("", ""), Options: encoded})
+		return o.client.objects.ListObjects(ctx, &messages.ListObjects{Place: o.objectRef("", ""), Options: encoded})
 	})
 	if err != nil {
 		return nil, o.client.translateError(ctx, err)

@@ -91,7 +91,7 @@ func (s *podStream) url(scheme string) *url.URL {
 }
 
 func (s *podStream) dial(context.Context, string, string) (net.Conn, error) {
-	conn, err := s.client.call(s.ctx)
+	conn, err := s.client.dialRaw(s.ctx)
 	if err == nil {
 		s.conn.Store(&conn)
 		context.AfterFunc(s.ctx, func() { conn.Close() })

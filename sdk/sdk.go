@@ -78,9 +78,9 @@ const (
 	partSize         = 256 << 10 // how much of an archive one message carries
 	maxResponseBytes = 32 << 20
 
-	minRetryDelay = 50 * time.Millisecond // doubles with each retry or reconnection
-	maxRetryDelay = time.Second
-	connectWait   = 5 * time.Second // for an agent that does not accept the connection
+	minRetryDelay  = 50 * time.Millisecond // doubles with each retry or reconnection
+	maxRetryDelay  = time.Second
+	connectTimeout = 5 * time.Second // for an agent that does not accept the connection
 )
 
 var userAgent = filepath.Base(os.Args[0]) + "/troupe-sdk"
@@ -88,8 +88,8 @@ var userAgent = filepath.Base(os.Args[0]) + "/troupe-sdk"
 // Client is a connection to one agent. Create it with [Dial] or [DialCluster]. It is
 // safe for concurrent use.
 type Client struct {
-	target   string // the socket path or the server addresses
-	call     func(context.Context) (net.Conn, error)
+	target   string                                  // the socket path or the server addresses
+	dialRaw  func(context.Context) (net.Conn, error) // opens a connection for logs and exec
 	conn     *serverPool
 	agent    messages.AgentClient
 	disks    messages.DisksClient
@@ -117,21 +117,21 @@ func dial(where string, call dialFunc, trust credentials.TransportCredentials, o
 }
 
 // dialServers returns a client that fails over between servers.
-func dialServers(where string, servers []dialFunc, trust credentials.TransportCredentials, options ...grpc.DialOption) (*Client, error) {
-	if remote := trust.Info().SecurityProtocol == "tls"; remote {
+func dialServers(target string, servers []dialFunc, creds credentials.TransportCredentials, options ...grpc.DialOption) (*Client, error) {
+	if remote := creds.Info().SecurityProtocol == "tls"; remote {
 		options = append(options, keepaliveFor(len(servers)))
 	}
-	calls := backoff.Config{BaseDelay: minRetryDelay, Multiplier: 2, Jitter: 0.2, MaxDelay: maxRetryDelay}
+	reconnectBackoff := backoff.Config{BaseDelay: minRetryDelay, Multiplier: 2, Jitter: 0.2, MaxDelay: maxRetryDelay}
 	conn, err := newServerPool(servers, append([]grpc.DialOption{
-		grpc.WithTransportCredentials(trust),
-		grpc.WithConnectParams(grpc.ConnectParams{Backoff: calls, MinConnectTimeout: connectWait}),
+		grpc.WithTransportCredentials(creds),
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnectBackoff, MinConnectTimeout: connectTimeout}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
 		grpc.WithUserAgent(userAgent),
 	}, options...))
 	if err != nil {
-		return nil, fmt.Errorf("agent at %q: %w", where, err)
+		return nil, fmt.Errorf("agent at %q: %w", target, err)
 	}
-	c := &Client{target: where, call: conn.dial}
+	c := &Client{target: target, dialRaw: conn.dial}
 	c.conn, c.agent, c.objects = conn, messages.NewAgentClient(conn), messages.NewObjectsClient(conn)
 	c.usages, c.disks = messages.NewUsagesClient(conn), messages.NewDisksClient(conn)
 	c.upgrades = messages.NewUpgradesClient(conn)
@@ -144,23 +144,23 @@ func dialServers(where string, servers []dialFunc, trust credentials.TransportCr
 // one closes both.
 func (c *Client) On(node string) *Client {
 	on := *c
-	there := toNode{c.conn, node}
-	on.agent, on.usages = messages.NewAgentClient(there), messages.NewUsagesClient(there)
-	on.disks, on.upgrades = messages.NewDisksClient(there), messages.NewUpgradesClient(there)
+	routed := nodeRoutedConn{c.conn, node}
+	on.agent, on.usages = messages.NewAgentClient(routed), messages.NewUsagesClient(routed)
+	on.disks, on.upgrades = messages.NewDisksClient(routed), messages.NewUpgradesClient(routed)
 	return &on
 }
 
-// toNode adds the target node to the metadata of each call.
-type toNode struct {
+// nodeRoutedConn adds the target node to the metadata of each call.
+type nodeRoutedConn struct {
 	grpc.ClientConnInterface
 	node string
 }
 
-func (t toNode) Invoke(ctx context.Context, method string, args, reply any, o ...grpc.CallOption) error {
+func (t nodeRoutedConn) Invoke(ctx context.Context, method string, args, reply any, o ...grpc.CallOption) error {
 	return t.ClientConnInterface.Invoke(metadata.AppendToOutgoingContext(ctx, nodeKey, t.node), method, args, reply, o...)
 }
 
-func (t toNode) NewStream(ctx context.Context, d *grpc.StreamDesc, method string, o ...grpc.CallOption) (grpc.ClientStream, error) {
+func (t nodeRoutedConn) NewStream(ctx context.Context, d *grpc.StreamDesc, method string, o ...grpc.CallOption) (grpc.ClientStream, error) {
 	return t.ClientConnInterface.NewStream(metadata.AppendToOutgoingContext(ctx, nodeKey, t.node), d, method, o...)
 }
 
@@ -229,7 +229,7 @@ func (c *Client) Images(ctx context.Context) ([]*messages.Image, error) {
 func (c *Client) LoadImage(ctx context.Context, archive io.Reader) ([]*messages.Image, error) {
 	ctx, cancel := context.WithCancel(ctx) // abort on a read error, so that a partial archive does not look complete
 	defer cancel()
-	up, err := c.agent.LoadImage(ctx)
+	upload, err := c.agent.LoadImage(ctx)
 	if err != nil {
 		return nil, c.translateError(ctx, err)
 	}
@@ -237,7 +237,7 @@ func (c *Client) LoadImage(ctx context.Context, archive io.Reader) ([]*messages.
 	for {
 		n, err := archive.Read(buf) // io.ReadFull would hide the io.ErrUnexpectedEOF of a decompressor
 		if n > 0 {
-			if up.Send(&messages.ImagePart{Data: buf[:n]}) != nil {
+			if upload.Send(&messages.ImagePart{Data: buf[:n]}) != nil {
 				break // the response carries the server's error
 			}
 		}
@@ -248,7 +248,7 @@ func (c *Client) LoadImage(ctx context.Context, archive io.Reader) ([]*messages.
 			return nil, err
 		}
 	}
-	l, err := up.CloseAndRecv()
+	l, err := upload.CloseAndRecv()
 	return l.GetImages(), c.translateError(ctx, err)
 }
 
@@ -258,12 +258,12 @@ func (c *Client) LoadImage(ctx context.Context, archive io.Reader) ([]*messages.
 func (c *Client) PullImage(ctx context.Context, m *messages.PullImage, progress func(*messages.PullStep)) (*messages.Image, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	down, err := c.agent.PullImage(ctx, m)
+	steps, err := c.agent.PullImage(ctx, m)
 	if err != nil {
 		return nil, c.translateError(ctx, err)
 	}
 	for {
-		s, err := down.Recv()
+		s, err := steps.Recv()
 		switch {
 		case err != nil:
 			return nil, c.translateError(ctx, err)

@@ -102,8 +102,8 @@ func (p *serverPool) pick(ctx context.Context) int {
 	return picked
 }
 
-// skip sends later calls to the server after the given one, unless they have already moved.
-func (p *serverPool) skip(index int) {
+// failOverFrom sends later calls to the server after the given one, unless they have already moved.
+func (p *serverPool) failOverFrom(index int) {
 	p.current.CompareAndSwap(int64(index), int64((index+1)%len(p.servers)))
 }
 
@@ -182,7 +182,7 @@ func (s *serverConn) reconnect(ctx context.Context, err error, p *peer.Peer) boo
 	}
 	conn.Close()
 	s.ResetConnectBackoff()
-	ctx, cancel := context.WithTimeout(ctx, connectWait) // the handshake can still fail
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout) // the handshake can still fail
 	defer cancel()
 	for {
 		state := s.GetState()
@@ -196,6 +196,7 @@ func (s *serverConn) reconnect(ctx context.Context, err error, p *peer.Peer) boo
 	}
 }
 
+// unary is a gRPC interceptor that repeats an unsent call once, if the server is reachable again.
 func (s *serverConn) unary(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption) error {
 	var p peer.Peer
 	err := invoke(ctx, method, request, reply, conn, append(o, grpc.Peer(&p))...)
@@ -205,6 +206,7 @@ func (s *serverConn) unary(ctx context.Context, method string, request, reply an
 	return invoke(ctx, method, request, reply, conn, o...)
 }
 
+// stream is like unary, for streaming calls.
 func (s *serverConn) stream(ctx context.Context, d *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, o ...grpc.CallOption) (grpc.ClientStream, error) {
 	stream, err := open(ctx, d, conn, method, o...)
 	if !s.reconnect(ctx, err, &peer.Peer{}) { // a stream that was sent fails later

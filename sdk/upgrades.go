@@ -20,7 +20,7 @@ func (c *Client) Installation(ctx context.Context) (*messages.Installation, erro
 func (c *Client) StageRelease(ctx context.Context, archive io.Reader, checksum string) (*messages.Installation, error) {
 	ctx, cancel := context.WithCancel(ctx) // aborts the call after a read error
 	defer cancel()
-	up, err := c.upgrades.StageRelease(ctx)
+	upload, err := c.upgrades.StageRelease(ctx)
 	if err != nil {
 		return nil, c.translateError(ctx, err)
 	}
@@ -31,8 +31,8 @@ func (c *Client) StageRelease(ctx context.Context, archive io.Reader, checksum s
 			return nil, readErr
 		}
 		// The cause of a failed Send comes with the response.
-		if up.Send(&messages.ReleasePart{Data: part[:n], Archive: checksum}) != nil || readErr != nil {
-			i, err := up.CloseAndRecv()
+		if upload.Send(&messages.ReleasePart{Data: part[:n], Archive: checksum}) != nil || readErr != nil {
+			i, err := upload.CloseAndRecv()
 			return i, c.translateError(ctx, err)
 		}
 		checksum = ""

@@ -49,6 +49,7 @@ func (c *Client) FailOverVolume(ctx context.Context, namespace, claim string, o 
 	return c.runForVolumeGroup(ctx, namespace, claim, persistent.Request{Verb: persistent.FailOver, Force: o.Force}, o.OnResult)
 }
 
+// runForVolumeGroup runs r concurrently on all volumes that must stay on one node with the PVC.
 func (c *Client) runForVolumeGroup(ctx context.Context, namespace, claim string, r persistent.Request, onResult func(*VolumeResult)) (results []*VolumeResult, err error) {
 	group, err := c.volumeGroup(ctx, namespace, claim)
 	if err != nil {
@@ -73,7 +74,8 @@ func (c *Client) runForVolumeGroup(ctx context.Context, namespace, claim string,
 	return results, err
 }
 
-// volumeGroup returns a PVC's volume, and the volumes on its node that shared pods connect to it.
+// volumeGroup returns a PVC's volume, and the volumes on its node that a pod mounts together with
+// it, transitively.
 func (c *Client) volumeGroup(ctx context.Context, namespace, claim string) ([]managedVolume, error) {
 	first, err := c.volumeOf(ctx, namespace, claim)
 	if err != nil {

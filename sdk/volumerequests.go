@@ -99,7 +99,7 @@ func (c *Client) runVolumeRequest(ctx context.Context, volume *corev1.Persistent
 		if busy := persistent.RequestOf(pv); busy != nil && busy.ID != r.ID {
 			return classifiedf(ErrConflict, "PVC %s has a %s in progress: wait for it, or stop it with \"troupe volume cancel\"", fullName, busy.Verb)
 		}
-		persistent.Ask(pv, r)
+		persistent.Ask(pv, r) // sets the annotation that the volume's controller acts on
 		return nil
 	}); err != nil {
 		return nil, err
@@ -115,7 +115,7 @@ func (c *Client) runVolumeRequest(ctx context.Context, volume *corev1.Persistent
 	}
 	f := s.Outcome.Figures
 	result := &VolumeResult{Claim: claim.Name, Node: s.Node, Backup: f.Backup, Bytes: f.Bytes, Sent: f.Sent, Duration: f.Took, Paused: f.Paused}
-	if f.Moment.Unix() != 0 { // the epoch marks a standby copy that was rolled back
+	if f.Moment.Unix() != 0 { // the Unix epoch marks a standby copy that was rolled back
 		result.AsOf = f.Moment
 	}
 	result.Warning = s.BackupWarning(func(name string) *corev1.Secret {

@@ -30,26 +30,27 @@ type ImportOptions struct {
 // After an error, one call of archive's Read method can still be in progress. The error wraps
 // [errors.ErrUnsupported] if the server runs a release without this call.
 func (c *Client) ImportVolume(ctx context.Context, namespace, claim string, archive io.Reader, o ImportOptions) (*volumedata.ImportResult, error) {
-	call, cancel := context.WithCancel(ctx)
+	callCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := volumedata.NewVolumeDataClient(c.conn).ImportVolume(call)
+	stream, err := volumedata.NewVolumeDataClient(c.conn).ImportVolume(callCtx)
 	if err != nil {
 		return nil, c.translateError(ctx, err)
 	}
 	target := &volumedata.VolumeTarget{Claim: &volumedata.ClaimName{Namespace: namespace, Name: claim}, Node: o.Node, Replace: o.Replace, DryRun: o.DryRun}
 	_ = stream.Send(&volumedata.ImportPart{Part: &volumedata.ImportPart_Volume{Volume: target}}) // Recv returns the reason
-	credit, unreadable := make(chan struct{}, volumedata.Window), make(chan error, 1)
+	// Flow control: the server grants credit, and each unit allows one more message.
+	credit, readErr := make(chan struct{}, volumedata.Window), make(chan error, 1)
 	go func() {
-		if err := sendArchive(call, stream, archive, credit); err != nil {
-			unreadable <- err
+		if err := sendArchive(callCtx, stream, archive, credit); err != nil {
+			readErr <- err
 			_ = stream.CloseSend() // without the end message. The server responds once it has released the volume.
 		}
 	}()
 	for {
 		step, err := stream.Recv()
 		switch {
-		case err != nil && len(unreadable) > 0:
-			return nil, <-unreadable
+		case err != nil && len(readErr) > 0:
+			return nil, <-readErr
 		case err != nil:
 			return nil, c.translateError(ctx, err)
 		case step.Result != nil:
@@ -61,7 +62,8 @@ func (c *Client) ImportVolume(ctx context.Context, namespace, claim string, arch
 	}
 }
 
-// sendArchive returns only the errors of archive.
+// sendArchive sends one part per unit of credit, and then the end message. It returns only errors
+// from reading archive.
 func sendArchive(ctx context.Context, stream grpc.BidiStreamingClient[volumedata.ImportPart, volumedata.ImportStep], archive io.Reader, credit <-chan struct{}) error {
 	for ended := false; ; {
 		select {
@@ -96,7 +98,7 @@ type VolumeExport struct {
 	cancel context.CancelFunc
 	client *Client
 	stream grpc.ServerStreamingClient[volumedata.ExportPart]
-	rest   []byte
+	unread []byte
 }
 
 // ExportVolume reads the data of a PersistentVolumeClaim. The user must be able to get the PVC, and
@@ -105,8 +107,8 @@ type VolumeExport struct {
 //
 // Close the result. The error wraps [errors.ErrUnsupported] if the server runs a release without this call.
 func (c *Client) ExportVolume(ctx context.Context, namespace, claim string) (*VolumeExport, error) {
-	call, cancel := context.WithCancel(ctx)
-	stream, err := volumedata.NewVolumeDataClient(c.conn).ExportVolume(call, &volumedata.ClaimName{Namespace: namespace, Name: claim})
+	callCtx, cancel := context.WithCancel(ctx)
+	stream, err := volumedata.NewVolumeDataClient(c.conn).ExportVolume(callCtx, &volumedata.ClaimName{Namespace: namespace, Name: claim})
 	e := &VolumeExport{ctx: ctx, cancel: cancel, client: c, stream: stream}
 	if err == nil {
 		err = e.receive()
@@ -121,7 +123,7 @@ func (c *Client) ExportVolume(ctx context.Context, namespace, claim string) (*Vo
 func (e *VolumeExport) receive() error {
 	part, err := e.stream.Recv()
 	if err == nil {
-		e.rest, e.Bytes = part.Data, max(e.Bytes, part.Bytes)
+		e.unread, e.Bytes = part.Data, max(e.Bytes, part.Bytes)
 		warn(e.ctx, part.Warnings)
 	}
 	return err
@@ -129,7 +131,7 @@ func (e *VolumeExport) receive() error {
 
 // Read implements [io.Reader].
 func (e *VolumeExport) Read(b []byte) (int, error) {
-	for len(e.rest) == 0 {
+	for len(e.unread) == 0 {
 		switch err := e.receive(); {
 		case err == io.EOF:
 			return 0, err
@@ -140,8 +142,8 @@ func (e *VolumeExport) Read(b []byte) (int, error) {
 			return 0, e.client.translateError(e.ctx, err)
 		}
 	}
-	n := copy(b, e.rest)
-	e.rest = e.rest[n:]
+	n := copy(b, e.unread)
+	e.unread = e.unread[n:]
 	return n, nil
 }
 

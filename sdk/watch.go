@@ -45,24 +45,24 @@ func (o Objects[T]) Watch(ctx context.Context, options metav1.ListOptions) iter.
 	return func(yield func(Event[T], error) bool) {
 		ctx, cancel := o.client.conn.untilClosed(ctx)
 		defer cancel()
-		f := follower[T]{objects: o, options: options, version: options.ResourceVersion}
-		f.start()
+		w := resumableWatch[T]{objects: o, options: options, version: options.ResourceVersion}
+		w.normalizeVersion()
 		if seconds := options.TimeoutSeconds; seconds != nil && *seconds > 0 {
 			// Not a deadline, which gRPC would pass on: the server could then end the stream first.
 			var expire context.CancelCauseFunc
 			ctx, expire = context.WithCancelCause(ctx)
 			defer time.AfterFunc(time.Duration(min(*seconds, math.MaxInt32))*time.Second, func() { expire(errWatchTimeout) }).Stop()
 		}
-		f.options.TimeoutSeconds = nil
+		w.options.TimeoutSeconds = nil
 		for {
-			s, err := f.open(ctx)
+			s, err := w.open(ctx)
 			if err == nil {
-				err = f.deliver(s, yield)
+				err = w.deliver(s, yield)
 				if err == nil || errors.Is(context.Cause(ctx), errWatchTimeout) {
 					return
 				}
 			}
-			if err = f.awaitRetry(ctx, err); err != nil {
+			if err = w.awaitRetry(ctx, err); err != nil {
 				yield(Event[T]{}, err)
 				return
 			}
@@ -73,56 +73,56 @@ func (o Objects[T]) Watch(ctx context.Context, options metav1.ListOptions) iter.
 var errWatchTimeout = fmt.Errorf("no server was serving the watch when its timeout expired: %w", context.DeadlineExceeded)
 
 // deliver yields the events of s, and closes it. It returns nil if the consumer has stopped.
-func (f *follower[T]) deliver(s *stream[T], yield func(Event[T], error) bool) error {
+func (w *resumableWatch[T]) deliver(s *stream[T], yield func(Event[T], error) bool) error {
 	defer s.close()
 	for {
 		e, err := s.next()
 		if err != nil {
 			return err
 		}
-		f.advance(e)
-		if wanted := e.Type != watch.Bookmark || f.options.AllowWatchBookmarks; wanted && !yield(e, nil) {
+		w.advance(e)
+		if wanted := e.Type != watch.Bookmark || w.options.AllowWatchBookmarks; wanted && !yield(e, nil) {
 			return nil
 		}
 	}
 }
 
-// follower tracks the resource version from which an interrupted watch resumes.
-type follower[T Object] struct {
-	objects Objects[T]
-	options metav1.ListOptions
-	version string // of the last event; empty until all initial objects have arrived
-	wait    time.Duration
+// resumableWatch tracks the resource version from which an interrupted watch resumes.
+type resumableWatch[T Object] struct {
+	objects    Objects[T]
+	options    metav1.ListOptions
+	version    string // of the last event; empty until all initial objects have arrived
+	retryDelay time.Duration
 }
 
-// start treats the resource version "0" as unset.
-func (f *follower[T]) start() {
-	if f.version == "0" {
-		f.version = ""
+// normalizeVersion treats the resource version "0" as unset.
+func (w *resumableWatch[T]) normalizeVersion() {
+	if w.version == "0" {
+		w.version = ""
 	}
 }
 
 // open begins to watch where the last watch ended.
-func (f *follower[T]) open(ctx context.Context) (*stream[T], error) {
-	options := f.options
+func (w *resumableWatch[T]) open(ctx context.Context) (*stream[T], error) {
+	options := w.options
 	options.AllowWatchBookmarks = true
-	options.ResourceVersion, options.ResourceVersionMatch, options.SendInitialEvents = f.version, "", nil
-	if f.version == "" {
+	options.ResourceVersion, options.ResourceVersionMatch, options.SendInitialEvents = w.version, "", nil
+	if w.version == "" {
 		yes := true
 		options.SendInitialEvents, options.ResourceVersionMatch = &yes, metav1.ResourceVersionMatchNotOlderThan
 	}
-	s, err := f.objects.open(ctx, options)
+	s, err := w.objects.open(ctx, options)
 	if err == nil {
-		f.wait = 0
+		w.retryDelay = 0
 	}
 	return s, err
 }
 
 // advance records the resource version of e. Initial objects have arbitrary older versions, so only the
 // bookmark that follows them counts.
-func (f *follower[T]) advance(e Event[T]) {
-	if f.version != "" || isInitialEventsEnd(e) {
-		f.version = e.Object.GetResourceVersion()
+func (w *resumableWatch[T]) advance(e Event[T]) {
+	if w.version != "" || isInitialEventsEnd(e) {
+		w.version = e.Object.GetResourceVersion()
 	}
 }
 
@@ -132,26 +132,26 @@ func isInitialEventsEnd[T Object](e Event[T]) bool {
 }
 
 // awaitRetry waits until a watch that ended with err can be reopened. It returns an error if it cannot.
-func (f *follower[T]) awaitRetry(ctx context.Context, err error) error {
+func (w *resumableWatch[T]) awaitRetry(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	switch {
 	case !isTransient(err):
 		return err
-	case f.version == "":
-		return fmt.Errorf("watch %s: interrupted while receiving the initial objects: %w", f.objects.kind.Kind, err)
+	case w.version == "":
+		return fmt.Errorf("watch %s: interrupted while receiving the initial objects: %w", w.objects.kind.Kind, err)
 	}
-	return f.backOff(ctx)
+	return w.backOff(ctx)
 }
 
 // backOff sleeps for a delay that doubles with each call, until a watch opens.
-func (f *follower[T]) backOff(ctx context.Context) error {
-	f.wait = min(max(minRetryDelay, 2*f.wait), maxRetryDelay)
+func (w *resumableWatch[T]) backOff(ctx context.Context) error {
+	w.retryDelay = min(max(minRetryDelay, 2*w.retryDelay), maxRetryDelay)
 	select {
 	case <-ctx.Done():
 		return context.Cause(ctx)
-	case <-time.After(f.wait):
+	case <-time.After(w.retryDelay):
 		return nil
 	}
 }
@@ -166,22 +166,22 @@ func isTransient(err error) bool {
 	return false
 }
 
-// window is the number of events that the agent may send ahead of the consumer.
-const window = 256
+// watchWindow is the number of events that the agent may send ahead of the consumer.
+const watchWindow = 256
 
 // watchingHeader is the response header with which the agent confirms that a watch is established.
 const watchingHeader = "troupe-watching"
 
 // stream is one watch of an agent.
 type stream[T Object] struct {
-	objects Objects[T]
-	ctx     context.Context //nolint:containedctx // a watch is a long-running call
-	cancel  context.CancelFunc
-	call    messages.Objects_WatchObjectsClient
-	arrived chan *messages.ObjectChanged // closed when the stream ends
-	ended   error                        // the cause; valid once arrived is closed
-	taken   uint32                       // consumed events that have not been credited to the agent's window yet
-	initial []Event[T]                   // received, but not yet returned by next
+	objects    Objects[T]
+	ctx        context.Context //nolint:containedctx // a watch is a long-running call
+	cancel     context.CancelFunc
+	call       messages.Objects_WatchObjectsClient
+	events     chan *messages.ObjectChanged // closed when the stream ends
+	endErr     error                        // the cause; valid once events is closed
+	uncredited uint32                       // consumed events that have not been credited to the agent's window yet
+	initial    []Event[T]                   // received, but not yet returned by next
 }
 
 // open starts a watch, with failover. It receives the initial objects before it returns, because
@@ -193,7 +193,7 @@ func (o Objects[T]) open(ctx context.Context, options metav1.ListOptions) (*stre
 	}
 	var s *stream[T]
 	err = o.client.conn.withFailover(func() error {
-		s = &stream[T]{objects: o, arrived: make(chan *messages.ObjectChanged, window)}
+		s = &stream[T]{objects: o, events: make(chan *messages.ObjectChanged, watchWindow)}
 		s.ctx, s.cancel = context.WithCancel(ctx)
 		err := s.start(encoded)
 		if err == nil && options.SendInitialEvents != nil {
@@ -216,7 +216,7 @@ func (s *stream[T]) start(options []byte) (err error) {
 		return err
 	}
 	// After a failed Send or Header, Recv returns the reason.
-	_ = s.call.Send(&messages.WatchObjects{Place: s.objects.place("", ""), Options: options, More: window})
+	_ = s.call.Send(&messages.WatchObjects{Place: s.objects.objectRef("", ""), Options: options, More: watchWindow})
 	if header, _ := s.call.Header(); len(header.Get(watchingHeader)) == 0 {
 		if _, err := s.call.Recv(); err != nil {
 			return err
@@ -239,19 +239,19 @@ func (s *stream[T]) receiveInitial() error {
 }
 
 // read receives messages independently of the consumer, so that the agent can always deliver the error
-// that ends a watch. arrived has capacity for a whole window.
+// that ends a watch. s.events has capacity for a whole window.
 func (s *stream[T]) read() {
-	defer close(s.arrived)
+	defer close(s.events)
 	for {
 		m, err := s.call.Recv()
 		if err != nil {
-			s.ended = err
+			s.endErr = err
 			return
 		}
 		select {
-		case s.arrived <- m:
+		case s.events <- m:
 		case <-s.ctx.Done(): // the send blocks only if the agent exceeds the window
-			s.ended = s.ctx.Err()
+			s.endErr = s.ctx.Err()
 			return
 		}
 	}
@@ -284,14 +284,14 @@ func (s *stream[T]) translate(ctx context.Context, err error) error {
 
 // receive waits for the next event from the server.
 func (s *stream[T]) receive() (Event[T], error) {
-	m, ok := <-s.arrived
+	m, ok := <-s.events
 	if !ok {
-		return Event[T]{}, s.ended
+		return Event[T]{}, s.endErr
 	}
-	if s.taken++; s.taken == window/2 {
+	if s.uncredited++; s.uncredited == watchWindow/2 {
 		// read reports connection errors.
-		_ = s.call.Send(&messages.WatchObjects{More: s.taken})
-		s.taken = 0
+		_ = s.call.Send(&messages.WatchObjects{More: s.uncredited})
+		s.uncredited = 0
 	}
 	e := Event[T]{Type: watch.EventType(m.Type), Object: newObject[T]()}
 	if err := decode(m.Object, e.Object); err != nil {

@@ -30,14 +30,14 @@ type Ref struct {
 func InSpec(spec *corev1.PodSpec) (refs []Ref) {
 	add := func(host string, port int, where string) {
 		host = strings.ToLower(host)
-		known := slices.ContainsFunc(refs, func(r Ref) bool { return r.Host == host && r.Port == port })
-		if !known && len(refs) < maxRefs && host != "" && host[0] >= 'a' && host != "localhost" && len(validation.IsDNS1123Subdomain(host)) == 0 {
+		duplicate := slices.ContainsFunc(refs, func(r Ref) bool { return r.Host == host && r.Port == port })
+		if !duplicate && len(refs) < maxRefs && host != "" && host[0] >= 'a' && host != "localhost" && len(validation.IsDNS1123Subdomain(host)) == 0 {
 			refs = append(refs, Ref{host, port, where})
 		}
 	}
 	scan := func(text, where string) {
 		for word := range strings.FieldsFuncSeq(text, func(r rune) bool { return strings.ContainsRune(" \t\r\n\"',;=()", r) }) {
-			host, port := address(word)
+			host, port := parseAddress(word)
 			add(host, port, where)
 		}
 	}
@@ -61,8 +61,8 @@ func InSpec(spec *corev1.PodSpec) (refs []Ref) {
 	return refs
 }
 
-// address returns no host unless word is a URL or HOST:PORT.
-func address(word string) (host string, port int) {
+// parseAddress returns no host unless word is a URL or HOST:PORT.
+func parseAddress(word string) (host string, port int) {
 	scheme, rest, isURL := strings.Cut(word, "://")
 	if !isURL {
 		rest = word
@@ -76,7 +76,7 @@ func address(word string) (host string, port int) {
 	switch {
 	case err == nil && (isURL || number >= minPort):
 		return host, int(number)
-	case !isURL || scheme == "s3" || scheme == "gs" || scheme == "file":
+	case !isURL || scheme == "s3" || scheme == "gs" || scheme == "file": // these schemes name a bucket or a file, not a host
 		return "", 0
 	case !hasPort && scheme == "http":
 		return host, 80

@@ -3,7 +3,7 @@
 //
 // The catalog maps names to digests. It is stored as one ClusterImage object per entry, with a copy
 // in an annotation of the namespace kube-system. While a node is too old for the objects, the
-// annotation is the catalog itself; see [Catalog.CopyOf]. Both are part of every node's feed, and
+// annotation is the catalog itself; see [Catalog.CopyOf]. Both are part of every node's watch stream, and
 // neither worker nodes nor API clients can write them. A node therefore learns each digest from the
 // control plane, and verifies what other nodes send it.
 package imagecatalog
@@ -118,7 +118,7 @@ func Parse(value string) (Catalog, error) {
 		return Catalog{}, fmt.Errorf(`the annotation %[1]s of the namespace kube-system is invalid: %[2]w; `+
 			`remove it with "troupe annotate namespace kube-system %[1]s-" and push the images again`, Annotation, err)
 	}
-	slices.SortFunc(c.Images, compare)
+	slices.SortFunc(c.Images, compareNameAndArch)
 	return c, nil
 }
 
@@ -155,7 +155,7 @@ func (c Catalog) Fitting(entries []Entry) []Entry {
 func (c Catalog) Trimmed(expendable func(Entry) bool) Catalog {
 	oldest := c.Without(func(e Entry) bool { return !expendable(e) }).Images
 	slices.SortStableFunc(oldest, func(a, b Entry) int { return cmp.Compare(a.Loaded, b.Loaded) })
-	rank := make(map[Entry]int, len(oldest))
+	rank := make(map[Entry]int, len(oldest)) // 1 for the oldest; 0 for an entry that must stay
 	for i, e := range oldest {
 		rank[e] = i + 1
 	}
@@ -165,13 +165,13 @@ func (c Catalog) Trimmed(expendable func(Entry) bool) Catalog {
 	return without(sort.Search(len(oldest), func(n int) bool { return without(n).Fits() }))
 }
 
-func compare(a, b Entry) int {
+func compareNameAndArch(a, b Entry) int {
 	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Arch, b.Arch))
 }
 
 // Get returns the entry with exactly that name and architecture.
 func (c Catalog) Get(name, arch string) (Entry, bool) {
-	i, found := slices.BinarySearchFunc(c.Images, Entry{Name: name, Arch: arch}, compare)
+	i, found := slices.BinarySearchFunc(c.Images, Entry{Name: name, Arch: arch}, compareNameAndArch)
 	if !found {
 		return Entry{}, false
 	}
@@ -181,8 +181,8 @@ func (c Catalog) Get(name, arch string) (Entry, bool) {
 // With returns c with the entries added. Each replaces an entry of its name and architecture.
 func (c Catalog) With(entries ...Entry) Catalog {
 	c.Images = slices.Grow(slices.Clip(c.Images), len(entries)) // copies c.Images if there are entries
-	for _, e := range slices.SortedStableFunc(slices.Values(entries), compare) {
-		if i, found := slices.BinarySearchFunc(c.Images, e, compare); found {
+	for _, e := range slices.SortedStableFunc(slices.Values(entries), compareNameAndArch) {
+		if i, found := slices.BinarySearchFunc(c.Images, e, compareNameAndArch); found {
 			c.Images[i] = e
 		} else {
 			c.Images = slices.Insert(c.Images, i, e)

@@ -14,6 +14,7 @@ import (
 // Object returns the ClusterImage that stores e. Its name depends only on e's name and
 // architecture, and must not change between versions of Troupe.
 func (e Entry) Object() *troupev1.ClusterImage {
+	// The name is a readable prefix, such as "web-1" for web:1, and a hash that makes it unique.
 	words := strings.FieldsFunc(fmt.Sprintf("%.40s", strings.ToLower(path.Base(e.Name))), func(c rune) bool {
 		return (c < 'a' || c > 'z') && (c < '0' || c > '9')
 	})
@@ -23,19 +24,20 @@ func (e Entry) Object() *troupev1.ClusterImage {
 
 // Diff returns the entries that after adds or changes, and the entries of c whose names it drops.
 func (c Catalog) Diff(after Catalog) (written, dropped []Entry) {
-	was, is := c.Images, after.Images
-	for len(was) > 0 && len(is) > 0 {
-		switch order := compare(was[0], is[0]); {
+	// Both lists are sorted, so one merge pass finds the differences.
+	oldImages, newImages := c.Images, after.Images
+	for len(oldImages) > 0 && len(newImages) > 0 {
+		switch order := compareNameAndArch(oldImages[0], newImages[0]); {
 		case order < 0:
-			dropped, was = append(dropped, was[0]), was[1:]
+			dropped, oldImages = append(dropped, oldImages[0]), oldImages[1:]
 		case order > 0:
-			written, is = append(written, is[0]), is[1:]
+			written, newImages = append(written, newImages[0]), newImages[1:]
 		default:
-			if was[0] != is[0] {
-				written = append(written, is[0])
+			if oldImages[0] != newImages[0] {
+				written = append(written, newImages[0])
 			}
-			was, is = was[1:], is[1:]
+			oldImages, newImages = oldImages[1:], newImages[1:]
 		}
 	}
-	return append(written, is...), append(dropped, was...)
+	return append(written, newImages...), append(dropped, oldImages...)
 }

@@ -10,6 +10,9 @@ import (
 	"k8s.io/utils/ptr"
 )
 
+// This file decides whether an Ingress path is matched exactly, by prefix or as a regular expression.
+// It follows the annotations of ingress-nginx and Traefik.
+
 // Expression returns the RE2 expression that must match at the start of a request's path, or ""
 // if path is literal.
 func Expression(ing *networkingv1.Ingress, path networkingv1.HTTPIngressPath) string {
@@ -39,6 +42,8 @@ func IsExact(ing *networkingv1.Ingress, path networkingv1.HTTPIngressPath) bool 
 	return ptr.Deref(path.PathType, "") == networkingv1.PathTypeExact || pathMatcher(ing, path) == "Path"
 }
 
+// pathMatcher returns the Traefik matcher, such as "PathRegexp", that an annotation selects for an
+// ImplementationSpecific path, or "".
 func pathMatcher(ing *networkingv1.Ingress, path networkingv1.HTTPIngressPath) string {
 	if ptr.Deref(path.PathType, "") != networkingv1.PathTypeImplementationSpecific || path.Path == "" {
 		return ""

@@ -19,20 +19,20 @@ import (
 // The oldest served Ingress that claims a host, or the wildcard that covers it, owns the host
 // for its namespace. Nobody owns the host "".
 type Index struct {
-	classes ClassSet
-	all     map[api.Key]*networkingv1.Ingress
-	served  map[api.Key]bool
-	claims  map[string][]api.Key         // served Ingresses by host, oldest first
-	covered map[string]map[string]bool   // claimed hosts by the wildcard that covers them
-	users   map[api.Key]map[api.Key]bool // served Ingresses by their Services and Sources
+	classes         ClassSet
+	ingresses       map[api.Key]*networkingv1.Ingress
+	served          map[api.Key]bool
+	claims          map[string][]api.Key         // served Ingresses by host, oldest first
+	hostsByWildcard map[string]map[string]bool   // claimed hosts by the wildcard that covers them
+	users           map[api.Key]map[api.Key]bool // served Ingresses by their Services and Sources
 
 	paths           map[Path][]api.Key // served Ingresses by path, oldest first
-	namespaceClaims map[hostClaim]int  // how many of claims are of a namespace
+	namespaceClaims map[hostClaim]int  // the number of served Ingresses per host and namespace
 
 	classAnnotations map[string]map[string]string
-	shares           map[api.Key]NamespaceSet // by served Ingress
+	sharedWith       map[api.Key]NamespaceSet // the ShareAnnotation of each served Ingress
 	middlewares      map[string][]*Middleware // by ID, oldest first
-	ledgers          map[string]*ledger       // by namespace
+	ledgers          map[string]*ledger       // each namespace's usage of NamespaceLimit
 }
 
 // IndexResources are what an [Index] must see, with the classes first.
@@ -41,11 +41,11 @@ var IndexResources = []string{Classes, Ingresses, Middlewares, LegacyMiddlewares
 // NewIndex returns an empty index.
 func NewIndex() *Index {
 	return &Index{
-		classes: ClassSet{}, all: map[api.Key]*networkingv1.Ingress{}, served: map[api.Key]bool{},
-		claims: map[string][]api.Key{}, covered: map[string]map[string]bool{}, users: map[api.Key]map[api.Key]bool{},
+		classes: ClassSet{}, ingresses: map[api.Key]*networkingv1.Ingress{}, served: map[api.Key]bool{},
+		claims: map[string][]api.Key{}, hostsByWildcard: map[string]map[string]bool{}, users: map[api.Key]map[api.Key]bool{},
 		paths: map[Path][]api.Key{}, namespaceClaims: map[hostClaim]int{},
 		classAnnotations: map[string]map[string]string{},
-		shares:           map[api.Key]NamespaceSet{}, middlewares: map[string][]*Middleware{}, ledgers: map[string]*ledger{},
+		sharedWith:       map[api.Key]NamespaceSet{}, middlewares: map[string][]*Middleware{}, ledgers: map[string]*ledger{},
 	}
 }
 
@@ -55,13 +55,13 @@ func (x *Index) See(key api.Key, o api.Object) (hosts []string) {
 	switch key.Resource {
 	case Ingresses:
 		ing, _ := o.(*networkingv1.Ingress)
-		if was := x.all[key]; was != nil && ing != nil && SameRoutes(was, ing) {
-			x.all[key] = ing
+		if was := x.ingresses[key]; was != nil && ing != nil && SameRoutes(was, ing) {
+			x.ingresses[key] = ing
 			return nil
 		}
 		hosts = x.unclaim(key)
-		if delete(x.all, key); ing != nil {
-			x.all[key] = ing
+		if delete(x.ingresses, key); ing != nil {
+			x.ingresses[key] = ing
 			hosts = append(hosts, x.claim(key)...)
 		}
 	case Middlewares, LegacyMiddlewares:
@@ -74,7 +74,7 @@ func (x *Index) See(key api.Key, o api.Object) (hosts []string) {
 			x.classes[name], x.classAnnotations[name] = class.Spec.Controller, class.Annotations
 		}
 		reconfigured := !maps.Equal(was, x.classAnnotations[name])
-		for key, ing := range x.all {
+		for key, ing := range x.ingresses {
 			if x.Serves(ing) != x.served[key] || reconfigured && cmp.Or(ClassOf(ing), Class) == name {
 				hosts = append(append(hosts, x.unclaim(key)...), x.claim(key)...)
 			}
@@ -88,21 +88,22 @@ func SameRoutes(a, b *networkingv1.Ingress) bool {
 	return a.UID == b.UID && maps.Equal(a.Annotations, b.Annotations) && equality.Semantic.DeepEqual(a.Spec, b.Spec)
 }
 
+// claim adds a stored Ingress to the lookup tables if the built-in ingress serves it. It returns the affected hosts.
 func (x *Index) claim(key api.Key) []string {
-	ing := x.all[key]
+	ing := x.ingresses[key]
 	if !x.Serves(ing) {
 		return nil
 	}
-	x.served[key], x.shares[key] = true, parseNamespaces(ing.Annotations[ShareAnnotation])
-	x.charge(key, charge{ing.CreationTimestamp.Time, CostOf(ing), AuthSecret(ing), Certificates(ing)})
+	x.served[key], x.sharedWith[key] = true, parseNamespaces(ing.Annotations[ShareAnnotation])
+	x.addCost(key, charge{ing.CreationTimestamp.Time, CostOf(ing), AuthSecret(ing), Certificates(ing)})
 	for _, host := range Hosts(ing) {
 		addByAge(x, x.claims, host, key)
 		x.namespaceClaims[hostClaim{host, key.Namespace}]++
 		if wildcard := Wildcard(host); wildcard != "" {
-			addMember(x.covered, wildcard, host)
+			addMember(x.hostsByWildcard, wildcard, host)
 		}
 	}
-	for _, used := range uses(ing) {
+	for _, used := range referencedKeys(ing) {
 		addMember(x.users, used, key)
 	}
 	for _, path := range Paths(ing) {
@@ -111,24 +112,25 @@ func (x *Index) claim(key api.Key) []string {
 	return x.Affected(ing)
 }
 
+// unclaim undoes claim, and returns the affected hosts. x.ingresses must still hold the version that was claimed.
 func (x *Index) unclaim(key api.Key) []string {
 	if !x.served[key] {
 		return nil
 	}
-	ing := x.all[key]
+	ing := x.ingresses[key]
 	delete(x.served, key)
-	delete(x.shares, key)
-	x.refund(key)
+	delete(x.sharedWith, key)
+	x.removeCost(key)
 	for _, host := range Hosts(ing) {
 		claim := hostClaim{host, key.Namespace}
 		if x.namespaceClaims[claim]--; x.namespaceClaims[claim] == 0 {
 			delete(x.namespaceClaims, claim)
 		}
 		if removeByAge(x, x.claims, host, key); len(x.claims[host]) == 0 {
-			removeMember(x.covered, Wildcard(host), host)
+			removeMember(x.hostsByWildcard, Wildcard(host), host)
 		}
 	}
-	for _, used := range uses(ing) {
+	for _, used := range referencedKeys(ing) {
 		removeMember(x.users, used, key)
 	}
 	for _, path := range Paths(ing) {
@@ -137,7 +139,8 @@ func (x *Index) unclaim(key api.Key) []string {
 	return x.Affected(ing)
 }
 
-func uses(ing *networkingv1.Ingress) []api.Key {
+// referencedKeys returns the Secrets, ConfigMap, Services and Middlewares that ing depends on.
+func referencedKeys(ing *networkingv1.Ingress) []api.Key {
 	keys := append(Sources(ing), ServiceKeys(ing)...)
 	for _, name := range strings.SplitN(ing.Annotations[MiddlewaresAnnotation], ",", MaxMiddlewares) {
 		if id, _, ok := strings.Cut(name, "@"); ok {
@@ -151,7 +154,7 @@ func uses(ing *networkingv1.Ingress) []api.Key {
 func (x *Index) Affected(ing *networkingv1.Ingress) []string {
 	hosts := Hosts(ing)
 	for _, host := range hosts {
-		hosts = append(hosts, slices.Sorted(maps.Keys(x.covered[host]))...)
+		hosts = append(hosts, slices.Sorted(maps.Keys(x.hostsByWildcard[host]))...)
 	}
 	return hosts
 }
@@ -175,7 +178,7 @@ func (x *Index) Ingress(key api.Key) *networkingv1.Ingress {
 	if !x.served[key] {
 		return nil
 	}
-	return x.all[key]
+	return x.ingresses[key]
 }
 
 // Len returns the number of served Ingresses.
@@ -191,7 +194,7 @@ func (x *Index) Served() []*networkingv1.Ingress {
 // NoneBefore reports whether no served Ingress was created before t.
 func (x *Index) NoneBefore(t time.Time) bool {
 	for key := range x.served {
-		if x.all[key].CreationTimestamp.Time.Before(t) {
+		if x.ingresses[key].CreationTimestamp.Time.Before(t) {
 			return false
 		}
 	}
@@ -209,7 +212,7 @@ func (x *Index) Users(key api.Key) []*networkingv1.Ingress {
 func (x *Index) resolve(keys []api.Key) []*networkingv1.Ingress {
 	all := make([]*networkingv1.Ingress, len(keys))
 	for i, key := range keys {
-		all[i] = x.all[key]
+		all[i] = x.ingresses[key]
 	}
 	return all
 }
@@ -217,8 +220,8 @@ func (x *Index) resolve(keys []api.Key) []*networkingv1.Ingress {
 // Owner returns the Ingress that owns host for its namespace, or nil.
 func (x *Index) Owner(host string) (owner *networkingv1.Ingress) {
 	for _, name := range []string{host, Wildcard(host)} {
-		if keys := x.claims[name]; name != "" && len(keys) > 0 && (owner == nil || CompareAge(x.all[keys[0]], owner) < 0) {
-			owner = x.all[keys[0]]
+		if keys := x.claims[name]; name != "" && len(keys) > 0 && (owner == nil || CompareAge(x.ingresses[keys[0]], owner) < 0) {
+			owner = x.ingresses[keys[0]]
 		}
 	}
 	return owner
@@ -227,7 +230,7 @@ func (x *Index) Owner(host string) (owner *networkingv1.Ingress) {
 // Allows reports whether ing may use host: no other namespace owns the host, or the owner shares it.
 func (x *Index) Allows(ing *networkingv1.Ingress, host string) bool {
 	owner := x.Owner(host)
-	return owner == nil || owner.Namespace == ing.Namespace || x.shares[KeyOf(owner)].Has(ing.Namespace)
+	return owner == nil || owner.Namespace == ing.Namespace || x.sharedWith[KeyOf(owner)].Has(ing.Namespace)
 }
 
 // NamespaceSet is the value of an annotation that lists namespaces.

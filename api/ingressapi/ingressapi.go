@@ -132,15 +132,17 @@ func Certificates(ing *networkingv1.Ingress) (all []Certificate) {
 		}
 		entries = make([]networkingv1.IngressTLS, 1)
 	}
-	named := func(hosts []string) []string {
+	withoutEmpty := func(hosts []string) []string {
 		return slices.Clip(slices.DeleteFunc(hosts, func(host string) bool { return host == "" }))
 	}
-	allHosts, forAllHosts, automatic := named(Hosts(ing)), map[string]bool{}, map[string]bool{}
+	// To avoid duplicates, forAllHosts records the Secrets of entries without hosts, and automatic the
+	// hosts of entries without a Secret.
+	allHosts, forAllHosts, automatic := withoutEmpty(Hosts(ing)), map[string]bool{}, map[string]bool{}
 	for _, entry := range entries {
 		hosts := allHosts
 		switch {
 		case len(entry.Hosts) > 0:
-			hosts = named(slices.Clone(entry.Hosts))
+			hosts = withoutEmpty(slices.Clone(entry.Hosts))
 		case forAllHosts[entry.SecretName]:
 			continue
 		default:

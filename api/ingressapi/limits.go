@@ -14,6 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/internal/pattern"
 )
 
+// This file limits each namespace's share of the ingress route table, which every node holds in memory.
+
 // Cost is what objects add to the route table of every node.
 type Cost struct {
 	Rules       int // paths, hosts, and pairs of a host and a certificate
@@ -97,17 +99,19 @@ type ledger struct {
 	total        Cost
 	passwords    map[string]map[api.Key]bool // the users of each Secret for basic authentication
 	certificates map[string]map[api.Key]bool // the users of each TLS Secret
-	refused      map[api.Key]string          // nil until it is needed
+	refused      map[api.Key]string          // caches Index.Refused; nil after a change
 }
 
+// charge is the ledger's entry for one Ingress or Middleware.
 type charge struct {
-	created      time.Time
-	cost         Cost
-	passwords    string // the name of a Secret, or ""
-	certificates []Certificate
+	created        time.Time
+	cost           Cost
+	passwordSecret string // the name of a Secret, or ""
+	certificates   []Certificate
 }
 
-func (x *Index) charge(key api.Key, c charge) {
+// addCost enters an object in its namespace's ledger.
+func (x *Index) addCost(key api.Key, c charge) {
 	l := x.ledgers[key.Namespace]
 	if l == nil {
 		l = &ledger{charges: map[api.Key]charge{}, passwords: map[string]map[api.Key]bool{}, certificates: map[string]map[api.Key]bool{}}
@@ -117,15 +121,15 @@ func (x *Index) charge(key api.Key, c charge) {
 	for _, certificate := range c.certificates {
 		addMember(l.certificates, certificate.Secret, key)
 	}
-	if c.passwords != "" {
-		addMember(l.passwords, c.passwords, key)
+	if c.passwordSecret != "" {
+		addMember(l.passwords, c.passwordSecret, key)
 	}
 }
 
-func (x *Index) refund(key api.Key) {
+func (x *Index) removeCost(key api.Key) {
 	l := x.ledgers[key.Namespace]
 	l.total, l.refused = l.total.Plus(l.charges[key].cost, -1), nil
-	removeMember(l.passwords, l.charges[key].passwords, key)
+	removeMember(l.passwords, l.charges[key].passwordSecret, key)
 	for _, certificate := range l.charges[key].certificates {
 		removeMember(l.certificates, certificate.Secret, key)
 	}
@@ -180,13 +184,13 @@ func (x *Index) Refused(namespace string) map[api.Key]string {
 
 // CheckLimit returns an error if storing ing would raise its namespace's cost beyond the limit.
 func (x *Index) CheckLimit(ing *networkingv1.Ingress) error {
-	var total, was Cost
+	var total, oldCost Cost
 	if l := x.ledgers[ing.Namespace]; l != nil {
-		total, was = l.total, l.charges[KeyOf(ing)].cost
+		total, oldCost = l.total, l.charges[KeyOf(ing)].cost
 	}
-	is := CostOf(ing)
-	excess := total.Plus(was, -1).Plus(is, 1).Excess()
-	noIncrease := is.Rules <= was.Rules && is.Bytes <= was.Bytes && is.Expressions <= was.Expressions
+	newCost := CostOf(ing)
+	excess := total.Plus(oldCost, -1).Plus(newCost, 1).Excess()
+	noIncrease := newCost.Rules <= oldCost.Rules && newCost.Bytes <= oldCost.Bytes && newCost.Expressions <= oldCost.Expressions
 	if excess == "" || noIncrease {
 		return nil
 	}

@@ -102,12 +102,13 @@ func (x *Index) Middleware(key api.Key) *Middleware {
 	return nil
 }
 
+// seeMiddleware replaces a Middleware and its cost in the index, or removes both if o is nil.
 func (x *Index) seeMiddleware(key api.Key, o api.Object) {
 	id := MiddlewareID(key)
 	all := x.middlewares[id]
 	if was := x.Middleware(key); was != nil {
 		all = slices.DeleteFunc(all, func(m *Middleware) bool { return m == was })
-		x.refund(key)
+		x.removeCost(key)
 	}
 	if custom, ok := o.(*api.Custom); ok {
 		m := DecodeMiddleware(custom)
@@ -118,9 +119,9 @@ func (x *Index) seeMiddleware(key api.Key, o api.Object) {
 		slices.SortFunc(all, func(a, b *Middleware) int { return cmp.Or(a.created.Compare(b.created), a.Key.Compare(b.Key)) })
 		c := charge{created: m.created, cost: m.cost}
 		if m.Spec.BasicAuth != nil {
-			c.passwords = m.Spec.BasicAuth.Secret
+			c.passwordSecret = m.Spec.BasicAuth.Secret
 		}
-		x.charge(key, c)
+		x.addCost(key, c)
 	}
 	if x.middlewares[id] = all; len(all) == 0 {
 		delete(x.middlewares, id)

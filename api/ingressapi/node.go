@@ -49,8 +49,8 @@ func (s NodeStatus) Annotation() string {
 	return string(text)
 }
 
-// PortHolder returns a value of [NodeStatus.Conflicts] for the users who can list Nodes. It can
-// name an object of any namespace.
+// PortHolder returns a value of [NodeStatus.Conflicts] for the users who can list Nodes. Other users get
+// a generic description, because the value can name an object of any namespace.
 func PortHolder(holder string) phrase.Text {
 	return phrase.About(api.Key{Resource: "nodes"}, holder, "a pod, a Service or a host process")
 }
@@ -59,11 +59,11 @@ func PortHolder(holder string) phrase.Text {
 // excluded from load balancers has none.
 func PublicAddresses(n *corev1.Node) []string {
 	if !clusternet.OfNode(n).IPv6 { // a cloud provider may report IPv6 addresses nevertheless
-		all, _ := outermost(n, func(string) bool { return true })
+		all, _ := externalOrInternal(n, func(string) bool { return true })
 		return all
 	}
-	all, external := outermost(n, isIPv4)
-	ipv6, external6 := outermost(n, isIPv6)
+	all, external := externalOrInternal(n, isIPv4)
+	ipv6, external6 := externalOrInternal(n, isIPv6)
 	for _, ip := range ipv6 {
 		// The clients of an external IPv4 address would not reach a private IPv6 address in the same DNS name.
 		if !external || external6 || !clusternet.IPv6.First(ip).IsPrivate() {
@@ -76,9 +76,9 @@ func PublicAddresses(n *corev1.Node) []string {
 // BalancerAddresses returns the addresses at which a node serves LoadBalancer Services: for each of
 // its families, the external addresses, or else the internal ones.
 func BalancerAddresses(n *corev1.Node) []string {
-	all, _ := outermost(n, isIPv4)
+	all, _ := externalOrInternal(n, isIPv4)
 	if clusternet.OfNode(n).IPv6 {
-		ipv6, _ := outermost(n, isIPv6)
+		ipv6, _ := externalOrInternal(n, isIPv6)
 		all = append(all, ipv6...)
 	}
 	return all
@@ -93,8 +93,8 @@ func isIPv6(ip string) bool { return strings.Contains(ip, ":") }
 
 func isIPv4(ip string) bool { return !isIPv6(ip) }
 
-// outermost returns the external addresses that match, or else the internal ones.
-func outermost(n *corev1.Node, matches func(ip string) bool) (all []string, external bool) {
+// externalOrInternal returns the external addresses that match, or else the internal ones.
+func externalOrInternal(n *corev1.Node, matches func(ip string) bool) (all []string, external bool) {
 	if _, excluded := n.Labels[corev1.LabelNodeExcludeBalancers]; excluded {
 		return nil, false
 	}

@@ -61,7 +61,7 @@ func Paths(ing *networkingv1.Ingress) (all []Path) {
 func (x *Index) Sharers(p Path) iter.Seq[*networkingv1.Ingress] {
 	return func(yield func(*networkingv1.Ingress) bool) {
 		for _, key := range x.paths[p] {
-			if !yield(x.all[key]) {
+			if !yield(x.ingresses[key]) {
 				return
 			}
 		}
@@ -75,19 +75,20 @@ func (x *Index) Contested(host, namespace string) bool {
 
 type hostClaim struct{ host, namespace string }
 
-// search finds ing among keys, which are sorted by age.
-func (x *Index) search(keys []api.Key, ing *networkingv1.Ingress) (int, bool) {
-	return slices.BinarySearchFunc(keys, ing, func(k api.Key, ing *networkingv1.Ingress) int { return CompareAge(x.all[k], ing) })
+// searchByAge finds ing among keys, which are sorted by age.
+func (x *Index) searchByAge(keys []api.Key, ing *networkingv1.Ingress) (int, bool) {
+	return slices.BinarySearchFunc(keys, ing, func(k api.Key, ing *networkingv1.Ingress) int { return CompareAge(x.ingresses[k], ing) })
 }
 
+// addByAge inserts the key of an Ingress into lists[list], which is sorted oldest first.
 func addByAge[K comparable](x *Index, lists map[K][]api.Key, list K, key api.Key) {
-	if i, found := x.search(lists[list], x.all[key]); !found {
+	if i, found := x.searchByAge(lists[list], x.ingresses[key]); !found {
 		lists[list] = slices.Insert(lists[list], i, key)
 	}
 }
 
 func removeByAge[K comparable](x *Index, lists map[K][]api.Key, list K, key api.Key) {
-	if i, found := x.search(lists[list], x.all[key]); found {
+	if i, found := x.searchByAge(lists[list], x.ingresses[key]); found {
 		lists[list] = slices.Delete(lists[list], i, i+1)
 	}
 	if len(lists[list]) == 0 {

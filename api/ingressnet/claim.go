@@ -1,5 +1,5 @@
 // Package ingressnet defines the built-in ingress's place in the cluster network: its Service, the
-// ports that it keeps against other objects, and its identity in NetworkPolicies. It does no I/O.
+// ports that it reserves on the nodes, and its identity in NetworkPolicies. It does no I/O.
 package ingressnet
 
 import (
@@ -21,7 +21,8 @@ var Service = api.Key{Resource: "services", Namespace: metav1.NamespaceSystem, N
 // YieldAnnotation of [Service] lists the [Exception]s, separated by commas.
 const YieldAnnotation = "troupe.sh/yield-ports"
 
-// Claim is the TCP ports that the ingress keeps on every node where it is not turned off.
+// Claim lists the TCP ports that the ingress reserves on every node where it is not turned off. Pods
+// and Services cannot use those host ports without an [Exception].
 type Claim struct {
 	Ports      []uint16
 	Exceptions map[Exception]bool
@@ -73,8 +74,8 @@ func (c Claim) Yields(port uint16, namespace string) bool {
 	return c.Exceptions[Exception{port, namespace}]
 }
 
-// Keeps reports whether the ingress keeps a port of a node against the objects of a namespace.
-// A port that the proxy serves is kept also while the claim is missing.
+// Keeps reports whether the ingress reserves a node's port, so that the namespace's objects cannot use it.
+// A port that the proxy serves is reserved even while the claim is missing.
 func (c Claim) Keeps(n Node, port uint16, namespace string) bool {
 	claimedOrServed := slices.Contains(c.Ports, port) || slices.Contains(n.Serving, port)
 	return !n.Disabled && !c.Yields(port, namespace) && claimedOrServed

@@ -12,16 +12,17 @@ import (
 	"github.com/troupe-sh/troupe/api/nodeaddress"
 )
 
-// Node is what port conflicts depend on in a Node object.
+// Node holds the parts of a Node object that decide whether a pod or a Service conflicts with the
+// ports of the node's ingress proxy.
 type Node struct {
 	Name     string
-	Disabled bool
+	Disabled bool         // the ingress is turned off on this node
 	Serving  []uint16     // the proxy's open ports
-	Floating []netip.Addr // that it holds for the ingress and for Gateways
+	Floating []netip.Addr // the virtual IPs that the node holds for the ingress and for Gateways
 	NAT      nodeaddress.NAT
 
-	published []netip.Addr // in the Node's status
-	host      []netip.Addr // on its interfaces, which includes those of load balancer add-ons
+	statusAddresses    []netip.Addr // in the Node's status
+	interfaceAddresses []netip.Addr // on its interfaces, which includes those of load balancer add-ons
 }
 
 // NodeOf reads a Node, which may be nil.
@@ -31,12 +32,13 @@ func NodeOf(o api.Object) Node {
 		return Node{}
 	}
 	status := ingressapi.NodeStatusOf(n)
-	out := Node{Name: n.Name, Disabled: status.Disabled, Serving: status.Ports, NAT: nodeaddress.NATOf(n), host: api.ReservedOf(n).Addresses}
+	out := Node{Name: n.Name, Disabled: status.Disabled, Serving: status.Ports, NAT: nodeaddress.NATOf(n), interfaceAddresses: api.ReservedOf(n).Addresses}
 	for _, a := range n.Status.Addresses {
 		if addr := parseAddr(a.Address); addr.IsValid() {
-			out.published = append(out.published, addr)
+			out.statusAddresses = append(out.statusAddresses, addr)
 		}
 	}
+	// A grant assigns a virtual IP to the node. Skip those of Services and of the API server.
 	for _, g := range floating.GrantsOf(n) {
 		if _, isService := g.Owner.Service(); !isService && g.Owner != floating.API {
 			out.Floating = append(out.Floating, g.Address)
@@ -48,19 +50,20 @@ func NodeOf(o api.Object) Node {
 // Covers reports whether addr, an external address of svc, is one at which the node's proxy serves.
 // An address that a load balancer add-on has put on the host for svc is not.
 func (n Node) Covers(svc *corev1.Service, addr netip.Addr) bool {
-	return slices.Contains(n.published, addr) || slices.Contains(n.Floating, addr) || slices.Contains(n.host, addr) && IsExternalIP(svc, addr)
+	return slices.Contains(n.statusAddresses, addr) || slices.Contains(n.Floating, addr) || slices.Contains(n.interfaceAddresses, addr) && IsExternalIP(svc, addr)
 }
 
 // UsedBy reports whether svc has a TCP port of the node as a node port, at an external IP or in
 // its load balancer status.
 func (n Node) UsedBy(svc *corev1.Service, port uint16) bool {
 	covers := func(ip string) bool { return n.Covers(svc, parseAddr(ip)) }
-	return hasNodePort(svc, port) || hasPort(svc, port) && slices.ContainsFunc(svc.Spec.ExternalIPs, covers) || n.balances(svc, port)
+	return hasNodePort(svc, port) || hasPort(svc, port) && slices.ContainsFunc(svc.Spec.ExternalIPs, covers) || n.inLoadBalancerStatus(svc, port)
 }
 
-func (n Node) balances(svc *corev1.Service, port uint16) bool {
+// inLoadBalancerStatus reports whether the status of svc publishes the TCP port at an address of the node.
+func (n Node) inLoadBalancerStatus(svc *corev1.Service, port uint16) bool {
 	return hasPort(svc, port) && slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, func(i corev1.LoadBalancerIngress) bool {
-		return slices.Contains(n.published, parseAddr(i.IP)) &&
+		return slices.Contains(n.statusAddresses, parseAddr(i.IP)) &&
 			(len(i.Ports) == 0 || slices.ContainsFunc(i.Ports, func(p corev1.PortStatus) bool { return p.Port == int32(port) && p.Protocol == corev1.ProtocolTCP }))
 	})
 }

@@ -31,7 +31,7 @@ func ParseEndpoint(text string, defaultPort uint16) (Endpoint, error) {
 		badPort := hasPort && err != nil
 		numericName := strings.Trim(e.Name, "0123456789.") == ""
 		if badPort || len(validation.IsDNS1123Subdomain(e.Name)) > 0 || numericName {
-			e.Port = 0
+			e.Port = 0 // rejected below
 		}
 	}
 	switch e.Addr = e.Addr.Unmap(); {

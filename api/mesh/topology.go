@@ -30,8 +30,8 @@ type Topology struct {
 
 // Version orders the states of a cluster.
 type Version struct {
-	Incarnation uint64 `json:"incarnation"`
-	Sequence    uint64 `json:"sequence"`
+	Incarnation uint64 `json:"incarnation"` // incremented by a restore or a recovery
+	Sequence    uint64 `json:"sequence"`    // the cluster's resourceVersion
 }
 
 // Before reports whether v is older than other.
@@ -92,6 +92,7 @@ func (t Topology) Waiting() (nodes []string) {
 	return nodes
 }
 
+// completed reports whether p has reached the state that the current phase requires.
 func (t Topology) completed(p Peer) bool {
 	switch t.Phase {
 	case troupev1.MeshPreparing:

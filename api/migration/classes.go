@@ -14,6 +14,9 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 )
 
+// This file warns about StorageClasses and IngressClasses that are missing, or whose controller comes
+// with k3s and is not installed here.
+
 const (
 	localPathClass       = "local-path"
 	localPathProvisioner = "rancher.io/local-path"
@@ -44,7 +47,7 @@ func claimWarnings(c Cluster, path string, spec *corev1.PersistentVolumeClaimSpe
 }
 
 func provisionerWarnings(c Cluster, path string, class *storagev1.StorageClass) []string {
-	if class.Provisioner != localPathProvisioner || runs(c, localPathProgram) {
+	if class.Provisioner != localPathProvisioner || isInstalled(c, localPathProgram) {
 		return nil
 	}
 	remedy := "re-create the class with the provisioner " + persistent.Provisioner
@@ -74,7 +77,7 @@ func ingressWarnings(c Cluster, ing *networkingv1.Ingress) []string {
 }
 
 func controllerWarnings(c Cluster, path string, class *networkingv1.IngressClass) []string {
-	if class.Spec.Controller != traefikController || runs(c, traefik) {
+	if class.Spec.Controller != traefikController || isInstalled(c, traefik) {
 		return nil
 	}
 	remedy := "re-create the class with the controller " + ingressapi.Controller

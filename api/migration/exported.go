@@ -31,7 +31,7 @@ func ExportWarnings(c Cluster, services api.ServiceRange, o api.Object) []string
 				`unless you also create its PersistentVolume, remove spec.volumeName and copy the data with "troupe volume import"`)
 		}
 	case *corev1.PersistentVolume:
-		if o.Annotations[storagehelpers.AnnDynamicallyProvisioned] == localPathProvisioner && !runs(c, localPathProgram) {
+		if o.Annotations[storagehelpers.AnnDynamicallyProvisioned] == localPathProvisioner && !isInstalled(c, localPathProgram) {
 			found = append(found, `metadata.annotations: the directory belongs to another cluster's local-path-provisioner: leave this object out, and copy the data with "troupe volume import"`)
 		}
 		if ref := o.Spec.ClaimRef; ref != nil && ref.UID != "" {
@@ -56,8 +56,8 @@ func ExportWarnings(c Cluster, services api.ServiceRange, o api.Object) []string
 			found = append(found, `this is a node of k3s: leave this object out, and add the host with "troupe up"`)
 		}
 	}
-	if spec, at := api.PodSpecOf(o); spec != nil && spec.NodeName != "" && c.Get(api.Key{Resource: "nodes", Name: spec.NodeName}) == nil {
-		found = append(found, fmt.Sprintf("%s.nodeName: the node %q does not exist, so the pod does not run: remove the field, or give a node that name", at, spec.NodeName))
+	if spec, specPath := api.PodSpecOf(o); spec != nil && spec.NodeName != "" && c.Get(api.Key{Resource: "nodes", Name: spec.NodeName}) == nil {
+		found = append(found, fmt.Sprintf("%s.nodeName: the node %q does not exist, so the pod does not run: remove the field, or give a node that name", specPath, spec.NodeName))
 	}
 	return found
 }

@@ -20,7 +20,7 @@ const (
 
 // addon is a kind that another cluster's add-on defines.
 type addon struct {
-	// program implements the kind, as in [runs]. If it is empty, the CRD is all that Troupe checks for.
+	// program implements the kind, as in [isInstalled]. If it is empty, the CRD is all that Troupe checks for.
 	program string
 	remedy  string
 }
@@ -107,12 +107,12 @@ func Remedy(kind schema.GroupKind) string { return addonOf(kind).remedy }
 // customWarnings reports a custom resource whose CRD exists, but on which nothing acts.
 func customWarnings(c Cluster, o *api.Custom) []string {
 	if ingressapi.IsMiddleware(o.Resource) {
-		if err := ingressapi.DecodeMiddleware(o).Err; err != nil && !runs(c, traefik) {
+		if err := ingressapi.DecodeMiddleware(o).Err; err != nil && !isInstalled(c, traefik) {
 			return []string{fmt.Sprintf("spec: %v, so the routes that use this Middleware respond with status 503: change it, or remove it from their Ingresses (docs/apps/ingress-annotations.md)", err)}
 		}
 		return nil
 	}
-	if a := addonOf(o.GroupVersionKind().GroupKind()); a.program != "" && !runs(c, a.program) {
+	if a := addonOf(o.GroupVersionKind().GroupKind()); a.program != "" && !isInstalled(c, a.program) {
 		return []string{"this object has no effect: " + a.remedy}
 	}
 	return nil

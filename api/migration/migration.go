@@ -33,7 +33,7 @@ func Warnings(c Cluster, o api.Object) []string {
 	case *api.Custom:
 		return customWarnings(c, o)
 	case *corev1.ConfigMap:
-		if o.Namespace == metav1.NamespaceSystem && o.Name == "coredns-custom" && !runs(c, "coredns") {
+		if o.Namespace == metav1.NamespaceSystem && o.Name == "coredns-custom" && !isInstalled(c, "coredns") {
 			return []string{"Troupe has no CoreDNS, so this ConfigMap has no effect: set custom records and upstream resolvers in the agent's configuration (docs/apps/dns.md)"}
 		}
 	case *corev1.Node:
@@ -75,8 +75,9 @@ func serviceLBWarnings(meta *metav1.ObjectMeta) (found []string) {
 	return found
 }
 
-// runs reports whether a Deployment or DaemonSet has a container of program, judging by the image's name.
-func runs(c Cluster, program string) bool {
+// isInstalled reports whether a Deployment or DaemonSet has a container of program, judging by the image's name.
+// k3s' own packaged images do not count.
+func isInstalled(c Cluster, program string) bool {
 	return slices.ContainsFunc(slices.Concat(c.Mentioning("deployments.apps", program), c.Mentioning("daemonsets.apps", program)), func(o api.Object) bool {
 		spec, _ := api.PodSpecOf(o)
 		return slices.ContainsFunc(spec.Containers, func(container corev1.Container) bool {

@@ -11,22 +11,22 @@ import (
 // policyWarnings reports a NetworkPolicy that admits Traefik's pods, but not the built-in ingress in their place.
 func policyWarnings(c Cluster, policy *networkingv1.NetworkPolicy) []string {
 	const builtIn = "troupe-ingress"
-	var at string
+	var fieldPath string
 	for i, rule := range policy.Spec.Ingress {
 		for j, peer := range rule.From {
 			switch {
 			case namesApp(peer.PodSelector, builtIn):
 				return nil
-			case at == "" && namesApp(peer.PodSelector, traefik):
-				at = fmt.Sprintf("spec.ingress[%d].from[%d].podSelector", i, j)
+			case fieldPath == "" && namesApp(peer.PodSelector, traefik):
+				fieldPath = fmt.Sprintf("spec.ingress[%d].from[%d].podSelector", i, j)
 			}
 		}
 	}
-	if at == "" || runs(c, traefik) {
+	if fieldPath == "" || isInstalled(c, traefik) {
 		return nil
 	}
 	return []string{fmt.Sprintf("%s: Traefik is not installed, and the policy blocks the built-in ingress of other nodes: "+
-		"admit the pods with the label app.kubernetes.io/name=%s in kube-system", at, builtIn)}
+		"admit the pods with the label app.kubernetes.io/name=%s in kube-system", fieldPath, builtIn)}
 }
 
 // namesApp reports whether selector asks for pods of an application by one of the usual labels.

@@ -23,26 +23,28 @@ var k3sImages = map[string]string{
 	"k3s-upgrade":              `you upgrade with "troupe upgrade"`,
 }
 
+// workloadWarnings reports what a pod or pod template expects of k3s: its images, RuntimeClasses, host
+// paths, StorageClasses and node labels.
 func workloadWarnings(c Cluster, o api.Object) (found []string) {
-	spec, at := api.PodSpecOf(o)
+	spec, specPath := api.PodSpecOf(o)
 	if spec == nil {
 		return nil
 	}
 	for i, container := range spec.Containers {
 		if instead := k3sImages[imageName(container.Image)]; instead != "" {
-			return []string{fmt.Sprintf("%s.containers[%d].image: this is a component of k3s: leave this object out; in Troupe, %s", at, i, instead)}
+			return []string{fmt.Sprintf("%s.containers[%d].image: this is a component of k3s: leave this object out; in Troupe, %s", specPath, i, instead)}
 		}
 	}
 	if name := spec.RuntimeClassName; name != nil && *name != "" && c.Get(api.Key{Resource: "runtimeclasses.node.k8s.io", Name: *name}) == nil {
 		found = append(found, fmt.Sprintf("%s.runtimeClassName: the RuntimeClass %q does not exist, so the pods are rejected: "+
-			"create it, and name its handler in the agent's setting runtimes (docs/apps/devices.md)", at, *name))
+			"create it, and name its handler in the agent's setting runtimes (docs/apps/devices.md)", specPath, *name))
 	}
 	for i, v := range spec.Volumes {
 		switch {
 		case v.HostPath != nil:
-			found = append(found, hostPathWarnings(fmt.Sprintf("%s.volumes[%d].hostPath.path", at, i), v.HostPath.Path)...)
+			found = append(found, hostPathWarnings(fmt.Sprintf("%s.volumes[%d].hostPath.path", specPath, i), v.HostPath.Path)...)
 		case v.Ephemeral != nil && v.Ephemeral.VolumeClaimTemplate != nil:
-			found = append(found, claimWarnings(c, fmt.Sprintf("%s.volumes[%d].ephemeral.volumeClaimTemplate.spec", at, i), &v.Ephemeral.VolumeClaimTemplate.Spec)...)
+			found = append(found, claimWarnings(c, fmt.Sprintf("%s.volumes[%d].ephemeral.volumeClaimTemplate.spec", specPath, i), &v.Ephemeral.VolumeClaimTemplate.Spec)...)
 		}
 	}
 	if set, ok := o.(*appsv1.StatefulSet); ok {
@@ -50,7 +52,7 @@ func workloadWarnings(c Cluster, o api.Object) (found []string) {
 			found = append(found, claimWarnings(c, fmt.Sprintf("spec.volumeClaimTemplates[%d].spec", i), &set.Spec.VolumeClaimTemplates[i].Spec)...)
 		}
 	}
-	return append(found, nodeLabelWarnings(c, at, spec)...)
+	return append(found, nodeLabelWarnings(c, specPath, spec)...)
 }
 
 func volumeWarnings(pv *corev1.PersistentVolume) []string {
@@ -75,17 +77,17 @@ var k3sPaths = []struct{ dir, remedy string }{
 	{"/etc/rancher", `Troupe stores nothing there; use a ServiceAccount for API access, or move the files elsewhere`},
 }
 
-func hostPathWarnings(at, hostPath string) []string {
+func hostPathWarnings(fieldPath, hostPath string) []string {
 	for _, p := range k3sPaths {
 		if strings.HasPrefix(path.Clean(hostPath)+"/", p.dir+"/") {
-			return []string{fmt.Sprintf("%s: %s belongs to k3s: %s", at, p.dir, p.remedy)}
+			return []string{fmt.Sprintf("%s: %s belongs to k3s: %s", fieldPath, p.dir, p.remedy)}
 		}
 	}
 	return nil
 }
 
 // nodeLabelWarnings reports the node selectors and affinities that need a label of k3s which no node has.
-func nodeLabelWarnings(c Cluster, at string, spec *corev1.PodSpec) (found []string) {
+func nodeLabelWarnings(c Cluster, specPath string, spec *corev1.PodSpec) (found []string) {
 	check := func(field, key string, values []string) {
 		remedy := k3sLabelRemedy(key, values)
 		if remedy == "" || slices.ContainsFunc(c.Mentioning("nodes", key), func(node api.Object) bool {
@@ -97,7 +99,7 @@ func nodeLabelWarnings(c Cluster, at string, spec *corev1.PodSpec) (found []stri
 		if len(values) > 0 {
 			key += "=" + strings.Join(values, "|")
 		}
-		found = append(found, fmt.Sprintf("%s.%s: no node has k3s' label %s: %s", at, field, key, remedy))
+		found = append(found, fmt.Sprintf("%s.%s: no node has k3s' label %s: %s", specPath, field, key, remedy))
 	}
 	for _, key := range slices.Sorted(maps.Keys(spec.NodeSelector)) {
 		check("nodeSelector", key, []string{spec.NodeSelector[key]})

@@ -68,7 +68,7 @@ type Destination struct {
 	Test         string        // the ID of the last requested test
 }
 
-// Subject is the name of a destination among the causes of the cluster's reason.
+// Subject is how "troupe why --cluster" refers to a destination.
 func Subject(name string) string { return "notification destination " + name }
 
 // NewSecret returns the Secret of a destination, without the empty values.

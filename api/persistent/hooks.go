@@ -26,14 +26,14 @@ func HookOf(p *corev1.Pod) (h *messages.BackupHook, errs field.ErrorList) {
 	if p.Annotations[beforeBackup] == "" && p.Annotations[afterBackup] == "" || len(p.Spec.Containers) == 0 {
 		return nil, nil
 	}
-	at := field.NewPath("metadata", "annotations")
+	fieldPath := field.NewPath("metadata", "annotations")
 	command := func(key string) (words []string) {
 		text := p.Annotations[key]
 		if text != "" && !jsonArray.MatchString(text) {
 			return []string{"sh", "-c", text}
 		}
 		if text != "" && json.Unmarshal([]byte(text), &words) != nil {
-			errs = append(errs, field.Invalid(at.Key(key), text, `must be a shell command line or a JSON array such as ["redis-cli", "save"]`))
+			errs = append(errs, field.Invalid(fieldPath.Key(key), text, `must be a shell command line or a JSON array such as ["redis-cli", "save"]`))
 		}
 		return words
 	}
@@ -41,7 +41,7 @@ func HookOf(p *corev1.Pod) (h *messages.BackupHook, errs field.ErrorList) {
 	if named, ok := p.Annotations[backupContainer]; ok {
 		h.Container = named
 		if !slices.ContainsFunc(slices.Concat(p.Spec.Containers, p.Spec.InitContainers), func(c corev1.Container) bool { return c.Name == named }) {
-			errs = append(errs, field.Invalid(at.Key(backupContainer), named, "must be the name of a container of the pod"))
+			errs = append(errs, field.Invalid(fieldPath.Key(backupContainer), named, "must be the name of a container of the pod"))
 		}
 	}
 	return h, errs

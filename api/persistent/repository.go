@@ -126,39 +126,40 @@ var errLocation = errors.New("must be /DIRECTORY, NODE:/DIRECTORY or s3:https://
 
 // RepositoryOf returns the location of the backups of a PVC, given as NAMESPACE/NAME. For a directory, it also
 // returns the node.
-func RepositoryOf(s *corev1.Secret, claim string) (r *messages.Repository, node string, err error) {
-	value := func(key string) string { return strings.TrimSpace(string(s.Data[key])) }
-	wrong := func(key string, err error) error {
-		return fmt.Errorf("repository %s: %s: %w", RepositoryName(s), key, err)
+func RepositoryOf(secret *corev1.Secret, claim string) (repo *messages.Repository, node string, err error) {
+	value := func(key string) string { return strings.TrimSpace(string(secret.Data[key])) }
+	invalid := func(key string, err error) error {
+		return fmt.Errorf("repository %s: %s: %w", RepositoryName(secret), key, err)
 	}
-	r = &messages.Repository{Key: value(Key), Root: &messages.RepositoryRoot{Initialized: RepositoryStatusOf(s).Initialized}}
-	if r.Key == "" {
-		return nil, "", wrong(Key, errors.New("must not be empty: backups are encrypted with it"))
+	repo = &messages.Repository{Key: value(Key), Root: &messages.RepositoryRoot{Initialized: RepositoryStatusOf(secret).Initialized}}
+	if repo.Key == "" {
+		return nil, "", invalid(Key, errors.New("must not be empty: backups are encrypted with it"))
 	}
+	// The leading slash keeps ".." from leaving the repository.
 	claim = path.Clean("/" + claim)
-	node, rest, _ := strings.Cut(value(Location), ":")
+	node, rest, _ := strings.Cut(value(Location), ":") // node is "s3" for a bucket
 	if NodeOf(value(Location)) != "" {
-		r.Place, r.Root.Path = &messages.Repository_Folder{Folder: path.Join(rest, claim)}, path.Clean(rest)
-		return r, node, nil
+		repo.Place, repo.Root.Path = &messages.Repository_Folder{Folder: path.Join(rest, claim)}, path.Clean(rest)
+		return repo, node, nil
 	}
 	u, err := url.Parse(rest)
 	if err != nil || node != "s3" {
-		return nil, "", wrong(Location, errLocation)
+		return nil, "", invalid(Location, errLocation)
 	}
 	isHTTP := u.Scheme == "http" || u.Scheme == "https"
 	namesBucket := u.Host != "" && strings.Trim(u.Path, "/") != ""
 	hasUserOrQuery := u.User != nil || u.RawQuery != ""
 	if !isHTTP || !namesBucket || hasUserOrQuery {
-		return nil, "", wrong(Location, errLocation)
+		return nil, "", invalid(Location, errLocation)
 	}
 	if (value(AccessKey) == "") != (value(SecretKey) == "") {
-		return nil, "", wrong(AccessKey, errors.New("must be set together with secretKey: set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither to use each node's own AWS credentials"))
+		return nil, "", invalid(AccessKey, errors.New("must be set together with secretKey: set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither to use each node's own AWS credentials"))
 	}
 	bucket, prefix, _ := strings.Cut(strings.Trim(u.Path, "/"), "/")
-	r.Place = &messages.Repository_Bucket{Bucket: &messages.Bucket{
+	repo.Place = &messages.Repository_Bucket{Bucket: &messages.Bucket{
 		Endpoint: u.Host, Plain: u.Scheme == "http", Name: bucket, Prefix: path.Join("/", prefix, claim)[1:] + "/",
 		Region: value(Region), AccessKey: value(AccessKey), SecretKey: value(SecretKey), SessionToken: value(SessionToken),
 	}}
-	r.Root.Path = strings.TrimPrefix(path.Join("/", prefix)[1:]+"/", "/")
-	return r, "", nil
+	repo.Root.Path = strings.TrimPrefix(path.Join("/", prefix)[1:]+"/", "/")
+	return repo, "", nil
 }

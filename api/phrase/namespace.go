@@ -6,9 +6,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// In returns t for an Event, a status or an API warning in a namespace. All of that namespace's
+// In renders t for an Event, a status or an API warning in a namespace. All of that namespace's
 // users can read those, so it has no parts for administrators and none about objects elsewhere.
 func (t Text) In(namespace string) string {
+	// Render the last part, then recurse into the parts before it.
 	text := t.text
 	if t.kind == messages.TextKind_TEXT_KIND_ADMIN {
 		text = t.fallback
@@ -21,7 +22,8 @@ func (t Text) In(namespace string) string {
 	return text
 }
 
-// Placeholder replaces the name of an object of namespace in a text about an object of the namespace own.
+// Placeholder returns the text to show instead of a hidden object's name. namespace is that object's
+// namespace, and own is the namespace of the object that the sentence is about.
 func Placeholder(namespace, own string) string {
 	if namespace != own && namespace != "" && own != "" {
 		return "(in another namespace)"

@@ -14,12 +14,13 @@ import (
 )
 
 // Text is an immutable sequence of parts. It is comparable, and the zero Text is empty.
+// It is a linked list: the fields describe the last part, and before holds the earlier ones.
 type Text struct {
 	before any // the preceding Text, or nil; a slice would not be comparable
 
-	kind           messages.TextKind
-	text, fallback string
-	object         api.Key
+	kind           messages.TextKind // decides who can see text
+	text, fallback string            // other users see fallback
+	object         api.Key           // for a reference: the object that the user must be able to read
 }
 
 const plain = messages.TextKind_TEXT_KIND_PLAIN
@@ -67,7 +68,7 @@ func LastOutput(line string) Text {
 // Notifications omit it. It must end its sentence.
 func Output(text string) Text { return Text{kind: messages.TextKind_TEXT_KIND_LOG, text: text} }
 
-var verb = regexp.MustCompile(`%[^a-zA-Z%]*[a-zA-Z%]`)
+var formatVerb = regexp.MustCompile(`%[^a-zA-Z%]*[a-zA-Z%]`)
 
 // Format is [fmt.Sprintf], without argument indexes and '*'. An argument's type decides who sees it:
 //   - A Text keeps its parts.
@@ -75,26 +76,27 @@ var verb = regexp.MustCompile(`%[^a-zA-Z%]*[a-zA-Z%]`)
 //   - An error can name anything, so it is for administrators. Use [Plain] to show it to all.
 //   - Any other value is plain.
 func Format(format string, args ...any) (t Text) {
-	if !slices.ContainsFunc(args, func(arg any) bool { _, ok := typed(arg); return ok }) {
+	if !slices.ContainsFunc(args, func(arg any) bool { _, ok := asText(arg); return ok }) {
 		return Plain(fmt.Sprintf(format, args...))
 	}
 	end := 0
-	for _, at := range verb.FindAllStringIndex(format, -1) {
-		t, end = t.concat(Plain(format[end:at[0]])), at[1]
+	for _, match := range formatVerb.FindAllStringIndex(format, -1) {
+		t, end = t.concat(Plain(format[end:match[0]])), match[1]
 		if format[end-1] == '%' || len(args) == 0 {
 			t = t.concat(Plain("%"))
 			continue
 		}
-		part, ok := typed(args[0])
+		part, ok := asText(args[0])
 		if !ok {
-			part = Plain(fmt.Sprintf(format[at[0]:end], args[0]))
+			part = Plain(fmt.Sprintf(format[match[0]:end], args[0]))
 		}
 		t, args = t.concat(part), args[1:]
 	}
 	return t.concat(Plain(format[end:]))
 }
 
-func typed(arg any) (Text, bool) {
+// asText converts the argument types that [Format] treats specially. It returns false for other types.
+func asText(arg any) (Text, bool) {
 	switch arg := arg.(type) {
 	case Text:
 		return arg, true
@@ -112,7 +114,7 @@ func Join[T Text | api.Key](all []T, separator string) (t Text) {
 		if i > 0 {
 			t = t.concat(Plain(separator))
 		}
-		next, _ := typed(item)
+		next, _ := asText(item)
 		t = t.concat(next)
 	}
 	return t

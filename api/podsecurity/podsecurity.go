@@ -33,26 +33,26 @@ type Verdict struct {
 
 // Concerns reports whether Pod Security applies to the request's resource.
 func Concerns(r api.Attributes) bool {
-	what := r.GetResource().GroupResource()
-	return what == corev1.Resource("namespaces") || rules.PodSpecExtractor.HasPodSpec(what)
+	resource := r.GetResource().GroupResource()
+	return resource == corev1.Resource("namespaces") || baseAdmission.PodSpecExtractor.HasPodSpec(resource)
 }
 
 // Judge checks a request for a namespace, pod or workload. The request's objects must be in version v1.
 func Judge(ctx context.Context, c Cluster, r api.Attributes) Verdict {
-	a := rules // a copy
+	a := baseAdmission // a copy
 	a.NamespaceGetter, a.PodLister = c, c
-	answer := a.Validate(ctx, r)
-	v := Verdict{Warnings: answer.Warnings, Audit: answer.AuditAnnotations[api.AuditViolationsAnnotationKey]}
-	if !answer.Allowed {
-		v.Err = &apierrors.StatusError{ErrStatus: *answer.Result.DeepCopy()}
+	response := a.Validate(ctx, r)
+	v := Verdict{Warnings: response.Warnings, Audit: response.AuditAnnotations[api.AuditViolationsAnnotationKey]}
+	if !response.Allowed {
+		v.Err = &apierrors.StatusError{ErrStatus: *response.Result.DeepCopy()}
 	}
 	return v
 }
 
 // MayCreate returns an error if the namespace's policy forbids a pod that a controller wants to create.
-func MayCreate(in *corev1.Namespace, p *corev1.Pod) error {
+func MayCreate(namespace *corev1.Namespace, p *corev1.Pod) error {
 	name := cmp.Or(p.Name, p.GenerateName)
-	return Judge(context.Background(), singleNamespace{in}, &api.AttributesRecord{
+	return Judge(context.Background(), singleNamespace{namespace}, &api.AttributesRecord{
 		Name: name, Namespace: p.Namespace, Operation: admissionv1.Create, Object: p,
 		Kind: corev1.SchemeGroupVersion.WithKind("Pod"), Resource: corev1.SchemeGroupVersion.WithResource("pods"),
 	}).Err
@@ -69,7 +69,8 @@ func (a singleNamespace) GetNamespace(context.Context, string) (*corev1.Namespac
 // ListPods implements [admission.PodLister].
 func (singleNamespace) ListPods(context.Context, string) ([]*corev1.Pod, error) { return nil, nil }
 
-var rules = func() admission.Admission {
+// baseAdmission is Kubernetes' admission logic with its default configuration, not yet bound to a [Cluster].
+var baseAdmission = func() admission.Admission {
 	config, err := load.LoadFromData(nil)
 	if err != nil {
 		panic(fmt.Errorf("defaults of Pod Security: %w", err))

@@ -12,31 +12,32 @@ import (
 // the wire types of key and value, and lets them extend beyond the entry.
 var errMapEntry = errors.New("a map entry is not valid protobuf")
 
-// Protobuf checks the quantities in an encoded message of type t. It parses like Kubernetes' decoder, which
-// accepts numbers that the protobuf library rejects, and stops where that decoder would fail.
+// Protobuf returns [ErrEndless] if an encoded message of type t has a resource.Quantity that is too
+// expensive to parse. It parses like Kubernetes' decoder, which accepts numbers that the protobuf
+// library rejects, and stops where that decoder would fail.
 func Protobuf(t reflect.Type, data []byte) error {
 	for len(data) > 0 {
 		tag, rest, ok := varint(data)
 		length := uint64(0)
-		switch tag & 7 {
-		case 0:
+		switch tag & 7 { // the wire type
+		case 0: // varint
 			if ok {
 				_, rest, ok = varint(rest)
 			}
-		case 1:
+		case 1: // fixed 64 bits
 			length = 8
-		case 2:
+		case 2: // length-delimited: a string or a nested message
 			if ok {
 				length, rest, ok = varint(rest)
 			}
 		case 3, 4: // start and end of a group
-		case 5:
+		case 5: // fixed 32 bits
 			length = 4
 		default:
 			ok = false
 		}
 		ok = ok && length <= uint64(len(rest))
-		inMapOfMessages := t.Kind() == reflect.Map && message(t.Elem()) != nil
+		inMapOfMessages := t.Kind() == reflect.Map && messageType(t.Elem()) != nil
 		if inMapOfMessages && (!ok || tag&7 != 2) {
 			return errMapEntry
 		} else if !ok {
@@ -47,14 +48,14 @@ func Protobuf(t reflect.Type, data []byte) error {
 		if tag&7 != 2 {
 			continue
 		}
-		if t == quantity {
-			if number == 1 && unsafeNumber.Match(value) {
+		if t == quantityType {
+			if number == 1 && unsafeNumber.Match(value) { // field 1 is the Quantity's text
 				return ErrEndless
 			}
 			continue
 		}
-		if of := fieldsOf(t)[number]; of != nil {
-			if err := Protobuf(of, value); err != nil {
+		if nested := fieldsOf(t)[number]; nested != nil {
+			if err := Protobuf(nested, value); err != nil {
 				return err
 			}
 		}
@@ -72,13 +73,13 @@ func fieldsOf(t reflect.Type) map[int32]reflect.Type {
 	}
 	fields := map[int32]reflect.Type{}
 	if t.Kind() == reflect.Map {
-		fields[2] = message(t.Elem())
+		fields[2] = messageType(t.Elem())
 	}
 	for i := 0; t.Kind() == reflect.Struct && i < t.NumField(); i++ {
 		f := t.Field(i)
 		if parts := strings.Split(f.Tag.Get("protobuf"), ","); len(parts) > 1 {
 			if number, err := strconv.ParseInt(parts[1], 10, 32); err == nil {
-				fields[int32(number)] = message(f.Type)
+				fields[int32(number)] = messageType(f.Type)
 			}
 		}
 	}
@@ -86,9 +87,9 @@ func fieldsOf(t reflect.Type) map[int32]reflect.Type {
 	return fields
 }
 
-// message is the type of the messages that a field of type t holds; nil if it
+// messageType returns the type of the messages that a field of type t holds; nil if it
 // holds none.
-func message(t reflect.Type) reflect.Type {
+func messageType(t reflect.Type) reflect.Type {
 	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
 		t = t.Elem()
 	}
@@ -98,6 +99,7 @@ func message(t reflect.Type) reflect.Type {
 	return nil
 }
 
+// varint decodes the protobuf varint at the start of b, ignoring overflow.
 func varint(b []byte) (v uint64, rest []byte, ok bool) {
 	for i := range min(len(b), 10) {
 		v |= uint64(b[i]&0x7f) << (7 * i)

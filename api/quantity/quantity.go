@@ -22,8 +22,9 @@ import (
 var ErrEndless = errors.New("the number has too many digits or too large an exponent")
 
 var (
+	// unsafeNumber matches an exponent of four or more digits, or a mantissa of 300 or more characters.
 	unsafeNumber = regexp.MustCompile(`^[+-]?([0-9]*\.?[0-9]*[eE][+-]?[0-9]{4,}$|[0-9.]{300})`)
-	quantity     = reflect.TypeFor[resource.Quantity]()
+	quantityType = reflect.TypeFor[resource.Quantity]()
 )
 
 // Decoder wraps d to reject objects with an unsafe quantity. types creates the objects of the kinds that d
@@ -40,21 +41,21 @@ type decoder struct {
 // Decode implements [runtime.Decoder].
 func (d decoder) Decode(data []byte, defaults *schema.GroupVersionKind, into runtime.Object) (runtime.Object, *schema.GroupVersionKind, error) {
 	var raw runtime.Unknown
-	if _, is, err := d.Decoder.Decode(data, defaults, &raw); err == nil { // otherwise the final Decode reports the error
+	if _, kind, err := d.Decoder.Decode(data, defaults, &raw); err == nil { // otherwise the final Decode reports the error
 		var types []reflect.Type
 		if into != nil {
 			types = append(types, reflect.TypeOf(into))
 		}
-		if o, err := d.types.New(*is); err == nil {
+		if o, err := d.types.New(*kind); err == nil {
 			types = append(types, reflect.TypeOf(o))
 		}
 		check := JSON
-		if bytes.HasPrefix(data, []byte("k8s\x00")) {
+		if bytes.HasPrefix(data, []byte("k8s\x00")) { // the magic number of Kubernetes' protobuf encoding
 			check = func(t reflect.Type, _ []byte) error { return Protobuf(deref(t), raw.Raw) }
 		}
 		for _, t := range types {
 			if err := check(t, data); err != nil {
-				return nil, is, err
+				return nil, kind, err
 			}
 		}
 	}
@@ -124,7 +125,7 @@ func walk(d *json.Decoder, t reflect.Type) (path string, err error) {
 		return "", err
 	}
 	if token != json.Delim('{') && token != json.Delim('[') {
-		if n := strings.TrimSpace(fmt.Sprint(token)); t == quantity && unsafeNumber.MatchString(n) {
+		if n := strings.TrimSpace(fmt.Sprint(token)); t == quantityType && unsafeNumber.MatchString(n) {
 			return "", fmt.Errorf("%.40s: %w", n, ErrEndless)
 		}
 		return "", nil

@@ -21,6 +21,7 @@ func Of(r *messages.Reason) *messages.Reason {
 	return r
 }
 
+// explains reports whether cause is a better summary of the problem than its parent.
 func explains(cause, parent *messages.Reason) bool {
 	if (parent.Resource == "persistentvolumeclaims" || parent.Resource == "pods") && cause.Resource == "nodes" {
 		return false // the parent's text names the node, and also how to recover
@@ -33,11 +34,11 @@ const maxText = 500
 
 // Text describes the root cause of r. It omits the middle of a long text, whose end usually has the error.
 func Text(r *messages.Reason) string {
-	at := Of(r)
-	if at == r {
+	root := Of(r)
+	if root == r {
 		return shorten(r.Text)
 	}
-	return shorten(at.Subject + " " + at.Text)
+	return shorten(root.Subject + " " + root.Text)
 }
 
 func shorten(text string) string {

@@ -19,43 +19,43 @@ import (
 )
 
 // Prepare treats o like a client's create request: it applies defaults, resets the fields that clients cannot set,
-// and runs Kubernetes' validation. It returns a new object. The registry later assigns the UID, creationTimestamp
+// and runs Kubernetes' validation. It returns a new object. The storage layer later assigns the UID, creationTimestamp
 // and generated name.
 func Prepare(o api.Object) (api.Object, error) {
-	k := api.KindOf(o)
-	if k == nil {
+	kind := api.KindOf(o)
+	if kind == nil {
 		return nil, fmt.Errorf("prepare %T: no such kind", o)
 	}
-	strategy := strategies[k]
+	strategy := strategies[kind]
 	if strategy == nil {
 		return nil, fmt.Errorf("prepare %s: the kind has no create strategy; add it to package api/strategy", api.KeyOf(o))
 	}
-	c := o.DeepCopyObject().(api.Object)
-	generate := c.GetName() == "" && c.GetGenerateName() != ""
+	defaulted := o.DeepCopyObject().(api.Object)
+	generate := defaulted.GetName() == "" && defaulted.GetGenerateName() != ""
 	if generate {
-		c.SetName(api.GeneratedName(c.GetGenerateName(), "00000")) // a placeholder for validation
+		defaulted.SetName(api.GeneratedName(defaulted.GetGenerateName(), "00000")) // a placeholder for validation
 	}
-	kubescheme.Scheme.Default(c)
-	in, err := kubescheme.Scheme.UnsafeConvertToVersion(c, runtime.InternalGroupVersioner)
+	kubescheme.Scheme.Default(defaulted)
+	internal, err := kubescheme.Scheme.UnsafeConvertToVersion(defaulted, runtime.InternalGroupVersioner)
 	if err != nil {
 		return nil, fmt.Errorf("prepare %s: %w", api.KeyOf(o), err)
 	}
 	ctx := genericapirequest.WithRequestInfo(genericapirequest.WithNamespace(context.Background(), o.GetNamespace()), &genericapirequest.RequestInfo{
-		APIGroup: k.Group, APIVersion: k.Version, Resource: k.Resource, Namespace: o.GetNamespace(),
+		APIGroup: kind.Group, APIVersion: kind.Version, Resource: kind.Resource, Namespace: o.GetNamespace(),
 	}) // some validations read the RequestInfo
-	strategy.PrepareForCreate(ctx, in)
-	if errs := strategy.Validate(ctx, in); len(errs) > 0 {
-		return nil, apierrors.NewInvalid(k.GroupKind(), cmp.Or(o.GetName(), o.GetGenerateName()), errs)
+	strategy.PrepareForCreate(ctx, internal)
+	if errs := strategy.Validate(ctx, internal); len(errs) > 0 {
+		return nil, apierrors.NewInvalid(kind.GroupKind(), cmp.Or(o.GetName(), o.GetGenerateName()), errs)
 	}
-	strategy.Canonicalize(in)
-	out := k.New()
-	if err := kubescheme.Scheme.Convert(in, out, nil); err != nil {
+	strategy.Canonicalize(internal)
+	out := kind.New()
+	if err := kubescheme.Scheme.Convert(internal, out, nil); err != nil {
 		return nil, fmt.Errorf("prepare %s: %w", api.KeyOf(o), err)
 	}
 	if generate {
 		out.SetName("")
 	}
-	out.GetObjectKind().SetGroupVersionKind(k.GroupVersionKind)
+	out.GetObjectKind().SetGroupVersionKind(kind.GroupVersionKind)
 	return out, nil
 }
 

@@ -13,7 +13,7 @@ const Notifiers = "notifiers." + Group
 // Notifier stores the delivery state of the notification destination with the same name (api/notify).
 type Notifier = Object[NotifierSpec]
 
-// NotifierSpec is what a destination was told, and what it is still to be told.
+// NotifierSpec records which notifications a destination has received, and which are pending.
 type NotifierSpec struct {
 	Destination  string     `json:"destinationUID" doc:"The UID of the destination's Secret."`
 	Incidents    []Incident `json:"incidents,omitempty" doc:"The problems that are open, or whose recovery is not yet delivered."`

@@ -30,8 +30,8 @@ type Options struct {
 	CopyTo         string        // a node; empty: any
 	BackupSchedule cron.Schedule // nil: only on request
 	BackupTo       string        // a repository
-	BackupKeep     int32
-	LongestPause   time.Duration
+	BackupKeep     int32         // the number of backups to retain
+	LongestPause   time.Duration // how long a backup or a copy may pause the pod
 }
 
 // KeepDeleted is the parameter for [Options.KeepDeleted].
@@ -40,7 +40,7 @@ const KeepDeleted = "keepDeleted"
 // option is a StorageClass parameter, a PVC annotation, or both. The annotation takes precedence.
 type option struct {
 	parameter, annotation string
-	read                  func(o *Options, text string) error
+	parse                 func(o *Options, text string) error
 }
 
 var options = []option{
@@ -50,19 +50,19 @@ var options = []option{
 		}
 		return nil
 	}},
-	{KeepDeleted, "", func(o *Options, text string) error { return duration(&o.KeepDeleted, text) }},
-	{persistent.FailoverAfterParameter, "troupe.sh/failover-after", func(o *Options, text string) error { o.FailOver = true; return duration(&o.FailOverAfter, text) }},
+	{KeepDeleted, "", func(o *Options, text string) error { return parseDuration(&o.KeepDeleted, text) }},
+	{persistent.FailoverAfterParameter, "troupe.sh/failover-after", func(o *Options, text string) error { o.FailOver = true; return parseDuration(&o.FailOverAfter, text) }},
 	{"", "troupe.sh/failover-max-age", func(o *Options, text string) error {
-		if duration(&o.MaxCopyAge, text) != nil || o.MaxCopyAge == 0 {
+		if parseDuration(&o.MaxCopyAge, text) != nil || o.MaxCopyAge == 0 {
 			return errors.New("must be a positive duration such as 30s, 5m or 7d")
 		}
 		return nil
 	}},
-	{"copySchedule", "troupe.sh/copy-schedule", func(o *Options, text string) error { return schedule(&o.CopySchedule, text) }},
-	{"copyTo", "troupe.sh/copy-to", func(o *Options, text string) error { return name(&o.CopyTo, text, "a node") }},
-	{"backupSchedule", "troupe.sh/backup-schedule", func(o *Options, text string) error { return schedule(&o.BackupSchedule, text) }},
+	{"copySchedule", "troupe.sh/copy-schedule", func(o *Options, text string) error { return parseSchedule(&o.CopySchedule, text) }},
+	{"copyTo", "troupe.sh/copy-to", func(o *Options, text string) error { return parseName(&o.CopyTo, text, "a node") }},
+	{"backupSchedule", "troupe.sh/backup-schedule", func(o *Options, text string) error { return parseSchedule(&o.BackupSchedule, text) }},
 	{persistent.BackupToParameter, persistent.BackupToAnnotation, func(o *Options, text string) error {
-		return name(&o.BackupTo, text, `a repository: "troupe volume repository" lists and creates them`)
+		return parseName(&o.BackupTo, text, `a repository: "troupe volume repository" lists and creates them`)
 	}},
 	{"backupKeep", "troupe.sh/backup-keep", func(o *Options, text string) error {
 		n, err := strconv.ParseInt(text, 10, 32)
@@ -72,7 +72,7 @@ var options = []option{
 		o.BackupKeep = int32(n)
 		return nil
 	}},
-	{"longestPause", "troupe.sh/longest-pause", func(o *Options, text string) error { return duration(&o.LongestPause, text) }},
+	{"longestPause", "troupe.sh/longest-pause", func(o *Options, text string) error { return parseDuration(&o.LongestPause, text) }},
 }
 
 // OptionsOf parses a StorageClass's parameters and a PVC's annotations.
@@ -83,26 +83,26 @@ func OptionsOf(parameters, annotations map[string]string) (Options, error) {
 
 func readOptions(parameters, annotations map[string]string) (o Options, errs field.ErrorList) {
 	o = Options{KeepDeleted: 7 * 24 * time.Hour, BackupTo: persistent.DefaultRepository, BackupKeep: 7, LongestPause: 20 * time.Second}
-	var known []string
-	for _, each := range options {
-		if each.parameter != "" {
-			known = append(known, each.parameter)
+	var supported []string
+	for _, opt := range options {
+		if opt.parameter != "" {
+			supported = append(supported, opt.parameter)
 		}
-		text, said := parameters[each.parameter]
-		at := field.NewPath("parameters").Key(each.parameter)
-		if own, ok := annotations[each.annotation]; ok {
-			text, said, at = own, true, field.NewPath("metadata", "annotations").Key(each.annotation)
+		text, isSet := parameters[opt.parameter]
+		fieldPath := field.NewPath("parameters").Key(opt.parameter)
+		if override, ok := annotations[opt.annotation]; ok {
+			text, isSet, fieldPath = override, true, field.NewPath("metadata", "annotations").Key(opt.annotation)
 		}
-		if !said {
+		if !isSet {
 			continue
 		}
-		if err := each.read(&o, strings.TrimSpace(text)); err != nil {
-			errs = append(errs, field.Invalid(at, text, err.Error()))
+		if err := opt.parse(&o, strings.TrimSpace(text)); err != nil {
+			errs = append(errs, field.Invalid(fieldPath, text, err.Error()))
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(parameters)) {
-		if !slices.Contains(known, key) {
-			errs = append(errs, field.NotSupported(field.NewPath("parameters"), key, known))
+		if !slices.Contains(supported, key) {
+			errs = append(errs, field.NotSupported(field.NewPath("parameters"), key, supported))
 		}
 	}
 	return o, errs
@@ -110,16 +110,16 @@ func readOptions(parameters, annotations map[string]string) (o Options, errs fie
 
 // OptionsIn returns the PVC annotations that set options.
 func OptionsIn(annotations map[string]string) map[string]string {
-	own := map[string]string{}
-	for _, each := range options {
-		if text, ok := annotations[each.annotation]; ok {
-			own[each.annotation] = text
+	selected := map[string]string{}
+	for _, opt := range options {
+		if text, ok := annotations[opt.annotation]; ok {
+			selected[opt.annotation] = text
 		}
 	}
-	return own
+	return selected
 }
 
-func duration(to *time.Duration, text string) error {
+func parseDuration(to *time.Duration, text string) error {
 	d, err := model.ParseDuration(text)
 	if err != nil {
 		return errors.New("must be a duration such as 30s, 5m or 7d")
@@ -128,7 +128,7 @@ func duration(to *time.Duration, text string) error {
 	return nil
 }
 
-func schedule(to *cron.Schedule, text string) error {
+func parseSchedule(to *cron.Schedule, text string) error {
 	if text == "never" {
 		return nil
 	}
@@ -140,9 +140,9 @@ func schedule(to *cron.Schedule, text string) error {
 	return nil
 }
 
-func name(to *string, text, of string) error {
+func parseName(to *string, text, kind string) error {
 	if len(validation.IsDNS1123Subdomain(text)) > 0 {
-		return errors.New("must be the name of " + of)
+		return errors.New("must be the name of " + kind)
 	}
 	*to = text
 	return nil

@@ -20,9 +20,11 @@ func KeptUntil(v *corev1.PersistentVolume, s persistent.Status) time.Time {
 		v.Spec.ClaimRef == nil || v.Spec.ClaimRef.UID == "" || v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
 		return time.Time{}
 	}
+	// Prefer the measured retention time, which a wrong clock does not affect.
 	if r := s.Retention; r.Elapsed > 0 {
 		return r.AsOf.Add(o.KeepDeleted - r.Elapsed)
 	}
+	// The node trims a released volume, so Trimmed shows when the node was reachable.
 	if s.Trimmed.After(v.Status.LastPhaseTransitionTime.Time) {
 		return s.Trimmed.Add(o.KeepDeleted)
 	}
@@ -42,10 +44,10 @@ func OverQuota(q *corev1.ResourceQuota, volumes []*corev1.PersistentVolume) (old
 	var used corev1.ResourceList
 	for _, v := range keptVolumes(q.Namespace, volumes) {
 		usage := quota.Mask(usageOf(v), quota.ResourceNames(q.Spec.Hard))
-		first := len(used) == 0
+		newest := len(used) == 0
 		used = quota.Add(used, usage)
 		fits, _ := quota.LessThanOrEqual(quota.Mask(used, quota.ResourceNames(usage)), q.Spec.Hard)
-		if s, _ := persistent.StatusOf(v); !fits && !first && !s.Trimmed.IsZero() && s.Job == nil && persistent.RequestOf(v) == nil {
+		if s, _ := persistent.StatusOf(v); !fits && !newest && !s.Trimmed.IsZero() && s.Job == nil && persistent.RequestOf(v) == nil {
 			oldest = v
 		}
 	}

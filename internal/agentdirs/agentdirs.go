@@ -37,19 +37,19 @@ var (
 // Own rejects directories that contain unrelated files before an agent first uses them,
 // because "troupe down --purge" would delete those files.
 func (d Dirs) Own() error {
-	s, known, err := d.Read()
+	settings, hasSettings, err := d.Read()
 	if err != nil {
 		return err
 	}
 	// An agent whose settings file is lost has left its lock and its key, which a single node keeps in "api".
 	hasKey := exists(filepath.Join(d.Data, "pki", "machine.key")) || exists(filepath.Join(d.Data, "api", "machine.key"))
-	used := !known && exists(d.Lockfile()) && hasKey
-	if !known && !used {
+	settingsLost := !hasSettings && exists(d.Lockfile()) && hasKey
+	if !hasSettings && !settingsLost {
 		if err := checkEntries("--data-dir", d.Data, dataEntries); err != nil {
 			return err
 		}
 	}
-	if s.RunDir == d.Run || used && exists(filepath.Join(d.Run, "keeper.sock")) {
+	if settings.RunDir == d.Run || settingsLost && exists(filepath.Join(d.Run, "keeper.sock")) {
 		return nil
 	}
 	return checkEntries("--run-dir", d.Run, runEntries)
@@ -60,13 +60,14 @@ func exists(path string) bool {
 	return err == nil
 }
 
-func checkEntries(flag, dir string, known []string) error {
+// checkEntries returns an error if dir has an entry that is not an agent's. flag names dir in that error.
+func checkEntries(flag, dir string, allowed []string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("%s: %w", flag, err)
 	}
 	for _, e := range entries {
-		if !slices.Contains(known, e.Name()) && !strings.HasPrefix(e.Name(), "seal.key.new-") && !isVolumesDir(filepath.Join(dir, e.Name())) {
+		if !slices.Contains(allowed, e.Name()) && !strings.HasPrefix(e.Name(), "seal.key.new-") && !isVolumesDir(filepath.Join(dir, e.Name())) {
 			return fmt.Errorf("%s %s contains %q, which does not belong to an agent and which \"troupe down\" would delete: use a dedicated directory, such as %s",
 				flag, dir, e.Name(), filepath.Join(dir, "troupe"))
 		}
@@ -117,7 +118,7 @@ func (d Dirs) RunningConfig() string { return filepath.Join(d.Run, "config.json"
 // Failures is the file that counts the agent's consecutive early exits.
 func (d Dirs) Failures() string { return filepath.Join(d.Run, "failures") }
 
-// Upgrade is the directory with the state of an upgrade's trial.
+// Upgrade is the directory with the state of an upgrade that can still be rolled back.
 func (d Dirs) Upgrade() string { return filepath.Join(d.Run, "upgrade") }
 
 // Containerd is the directory for the configuration, state and socket of the private containerd,
@@ -155,11 +156,11 @@ func (d Dirs) Taken() (bool, error) {
 		return false, err
 	}
 	defer f.Close()
-	held := unix.Flock_t{Type: unix.F_WRLCK}
-	if err := unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &held); err != nil {
+	lock := unix.Flock_t{Type: unix.F_WRLCK}
+	if err := unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock); err != nil {
 		return false, fmt.Errorf("data directory %s: %w", d.Data, err)
 	}
-	return held.Type != unix.F_UNLCK, nil
+	return lock.Type != unix.F_UNLCK, nil
 }
 
 // WritePID writes the PID file and returns a function that removes it. The process keeps the
@@ -193,8 +194,9 @@ func (d Dirs) WritePID() (remove func(), err error) {
 	}, nil
 }
 
-// TakePID is like [Dirs.PID], but also removes the file, locked or not, so that the keeper does
-// not restart the agent. The file of an agent that starts concurrently remains for the next call.
+// TakePID is like [Dirs.PID], but also removes the file, locked or not, so that the keeper (the
+// agent's watchdog process) does not restart the agent.
+// The file of an agent that starts concurrently remains for the next call.
 func (d Dirs) TakePID() (pid int, err error) {
 	err = d.withPIDLock(func() error {
 		if pid, err = d.PID(); err != nil {
@@ -261,6 +263,7 @@ func IsAgent(pid int) bool {
 	if err != nil {
 		return false
 	}
+	// The format is "PID (COMMAND) STATE ...", and COMMAND can contain parentheses.
 	open, end := strings.IndexByte(string(stat), '('), strings.LastIndexByte(string(stat), ')')
 	if open < 0 || end < open || end+2 >= len(stat) {
 		return false
@@ -312,13 +315,13 @@ func (d Dirs) writeSettings(f settingsFile) error {
 	if err != nil {
 		return err
 	}
-	return replace(d.settingsPath(), b)
+	return writeDurably(d.settingsPath(), b)
 }
 
 // Read returns the settings of the directory's last agent, and false if there was none.
 func (d Dirs) Read() (Settings, bool, error) {
-	f, known, err := d.readSettings()
-	return f.Settings, known, err
+	f, found, err := d.readSettings()
+	return f.Settings, found, err
 }
 
 func (d Dirs) readSettings() (settingsFile, bool, error) {
@@ -339,5 +342,5 @@ func (d Dirs) readSettings() (settingsFile, bool, error) {
 	return s.withoutLegacyGuard(), true, nil
 }
 
-// replace writes a file atomically and durably.
-func replace(path string, b []byte) error { return atomicfile.WriteSync(path, b, 0o644) }
+// writeDurably writes a file atomically and durably.
+func writeDurably(path string, b []byte) error { return atomicfile.WriteSync(path, b, 0o644) }

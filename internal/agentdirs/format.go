@@ -12,7 +12,7 @@ import (
 type Format struct {
 	// Features are names of package cluster/features. An agent must implement all of them.
 	Features []string `json:"features,omitempty"`
-	// Version is the version of an agent that does.
+	// Version is the version of an agent that implements them.
 	Version string `json:"version,omitempty"`
 }
 
@@ -22,6 +22,7 @@ type settingsFile struct {
 	Requires Format `json:"requires,omitzero"`
 }
 
+// withLegacyGuard keeps old agents from using a data directory whose features they lack.
 // Agents that predate [Format] ignore the field requires. They do refuse to start, before they
 // change anything, if serviceCIDR differs from their own, and they print its value. So a directory
 // that has requirements stores a note after the CIDR.
@@ -47,11 +48,11 @@ func (d Dirs) Format() (Format, error) {
 // Require adds features to the directory's format, on behalf of an agent of that version. Only the
 // agent that holds the lock may call it, after [Dirs.Write].
 func (d Dirs) Require(version string, features ...string) error {
-	f, known, err := d.readSettings()
+	f, found, err := d.readSettings()
 	if err != nil {
 		return err
 	}
-	if !known {
+	if !found {
 		return fmt.Errorf("%s is missing: restart the agent to write it again", d.settingsPath())
 	}
 	all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(f.Requires.Features, features))))

@@ -15,6 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// An agent writes an owner file, SOCKET.json, that names its directories. Commands such as "troupe down"
+// use it to find the directories from the socket.
+
 // ownerFile returns the path of the file that records which agent owns socket, even while it is down.
 func ownerFile(socket string) (string, error) {
 	path, err := resolve(socket)
@@ -34,13 +37,13 @@ func (d Dirs) Tell(socket string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	return replace(path, append(b, '\n'))
+	return writeDurably(path, append(b, '\n'))
 }
 
 // Forget deletes a stopped agent's socket and its owner file, if they belong to d.
 func (d Dirs) Forget(socket string) error {
-	owner, known, err := At(socket)
-	if err != nil || !known || owner != d {
+	owner, found, err := At(socket)
+	if err != nil || !found || owner != d {
 		return err
 	}
 	path, err := ownerFile(socket)
@@ -119,9 +122,9 @@ func Listener(socket string) int {
 var ErrElsewhere = errors.New("specify the agent with --data-dir and --run-dir")
 
 // Find completes an agent's directories and socket from the files that the agent wrote. Any
-// argument may be empty. Find fails if the arguments belong to different agents. If they only
-// might, it returns the likeliest agent and [ErrElsewhere].
-func Find(given Dirs, socket string) (d Dirs, at string, err error) {
+// argument may be empty. Find fails if the arguments belong to different agents. If it cannot
+// confirm that the socket belongs to the directories, it returns the likeliest agent and [ErrElsewhere].
+func Find(given Dirs, socket string) (d Dirs, socketPath string, err error) {
 	lookup := socket
 	if lookup == "" && given.Run != "" {
 		lookup = given.Socket()

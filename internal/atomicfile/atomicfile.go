@@ -63,14 +63,14 @@ func overwriteIfFull(path string, text []byte, err error) error {
 	if !errors.Is(err, unix.ENOSPC) && !errors.Is(err, unix.EDQUOT) {
 		return err
 	}
-	over := overwrite(path, text)
+	overwriteErr := overwrite(path, text)
 	switch {
-	case over == nil:
+	case overwriteErr == nil:
 		return nil
-	case errors.Is(over, fs.ErrNotExist):
+	case errors.Is(overwriteErr, fs.ErrNotExist):
 		return err
 	}
-	return fmt.Errorf("%w; overwriting in place also failed: %w", err, over)
+	return fmt.Errorf("%w; overwriting in place also failed: %w", err, overwriteErr)
 }
 
 // overwrite writes text into the file's allocated blocks. A concurrent reader may see trailing blank lines.

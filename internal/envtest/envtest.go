@@ -23,7 +23,7 @@ const (
 	runVariable = "TROUPE_TEST_RUN"
 )
 
-var kept = regexp.MustCompile(`^(PATH|TERM|TMPDIR|GO[A-Z0-9]+|CGO_.*|SSL_CERT_.*|TROUPE_TEST_.*|PUBLISHED_MANIFESTS)$`)
+var keptVariables = regexp.MustCompile(`^(PATH|TERM|TMPDIR|GO[A-Z0-9]+|CGO_.*|SSL_CERT_.*|TROUPE_TEST_.*|PUBLISHED_MANIFESTS)$`)
 
 // Run runs a package's tests with an empty home directory and with only the variables that the Go
 // toolchain and the tests need. It returns the exit code.
@@ -52,7 +52,7 @@ func clean(home string) error {
 	}
 	set["HOME"], set[cleanVariable] = home, "1"
 	for _, variable := range os.Environ() {
-		if name, _, _ := strings.Cut(variable, "="); !kept.MatchString(name) {
+		if name, _, _ := strings.Cut(variable, "="); !keptVariables.MatchString(name) {
 			err = errors.Join(err, os.Unsetenv(name))
 		}
 	}

@@ -44,7 +44,7 @@ func (w *writer) Write(text []byte) (int, error) {
 	}
 	r := record{bytes.Clone(text), make(chan struct{})}
 	w.queue <- r
-	if pending == 1 {
+	if pending == 1 { // wait only if there is no backlog
 		select {
 		case <-r.written:
 		case <-time.After(maxWait):

@@ -35,43 +35,43 @@ type transport struct {
 // RoundTrip implements [http.RoundTripper].
 func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancel(r.Context())
-	in := r.Clone(request.WithUser(ctx, t.identity))
-	in.RequestURI, in.RemoteAddr = r.URL.RequestURI(), "127.0.0.1:0"
-	if in.Body == nil {
-		in.Body = http.NoBody
+	serverRequest := r.Clone(request.WithUser(ctx, t.identity))
+	serverRequest.RequestURI, serverRequest.RemoteAddr = r.URL.RequestURI(), "127.0.0.1:0"
+	if serverRequest.Body == nil {
+		serverRequest.Body = http.NoBody
 	}
-	from, to := io.Pipe()
-	w := &writer{header: http.Header{}, body: to, begun: make(chan struct{})}
+	bodyReader, bodyWriter := io.Pipe()
+	w := &writer{header: http.Header{}, body: bodyWriter, headerWritten: make(chan struct{})}
 	go func() {
 		defer cancel()
-		defer in.Body.Close()
+		defer serverRequest.Body.Close()
 		defer func() {
 			switch p := recover(); p {
 			case nil:
 				w.WriteHeader(http.StatusOK)
-				to.Close()
+				bodyWriter.Close()
 			case http.ErrAbortHandler: // the handler aborted its response
 				w.WriteHeader(http.StatusInternalServerError)
-				to.CloseWithError(io.ErrUnexpectedEOF)
+				bodyWriter.CloseWithError(io.ErrUnexpectedEOF)
 			default:
 				panic(p)
 			}
 		}()
-		t.handler().ServeHTTP(w, in)
+		t.handler().ServeHTTP(w, serverRequest)
 	}()
 	select {
-	case <-w.begun:
+	case <-w.headerWritten:
 	case <-ctx.Done():
 		select {
-		case <-w.begun: // the response began too, so return it
+		case <-w.headerWritten: // the response began too, so return it
 		default:
-			from.CloseWithError(ctx.Err())
+			bodyReader.CloseWithError(ctx.Err())
 			return nil, ctx.Err()
 		}
 	}
 	return &http.Response{
 		Status: http.StatusText(w.code), StatusCode: w.code, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
-		Header: w.sent, Body: &body{from, cancel}, ContentLength: -1, Request: r,
+		Header: w.sentHeader, Body: &body{bodyReader, cancel}, ContentLength: -1, Request: r,
 	}, nil
 }
 
@@ -80,10 +80,10 @@ type writer struct {
 	header http.Header
 	body   *io.PipeWriter
 
-	once  sync.Once
-	begun chan struct{} // closed once code and sent are set
-	code  int
-	sent  http.Header
+	once          sync.Once
+	headerWritten chan struct{} // closed once code and sentHeader are set
+	code          int
+	sentHeader    http.Header
 }
 
 // Header implements [http.ResponseWriter].
@@ -95,8 +95,8 @@ func (w *writer) WriteHeader(code int) {
 		return // informational: the final status follows
 	}
 	w.once.Do(func() {
-		w.code, w.sent = code, maps.Clone(w.header)
-		close(w.begun)
+		w.code, w.sentHeader = code, maps.Clone(w.header)
+		close(w.headerWritten)
 	})
 }
 

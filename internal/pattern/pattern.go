@@ -48,6 +48,7 @@ func Size(expression string) (int, error) {
 // parseCost counts what is expensive to parse, without parsing.
 func parseCost(expression string) int {
 	cost := len(expression) + unicodeClassSize*(strings.Count(expression, `\p`)+strings.Count(expression, `\P`))
+	// Treat each "-" after the first "[" as a range, and charge for those that may end outside ASCII.
 	_, rest, _ := strings.Cut(expression, "[")
 	for rest != "" {
 		if _, rest, _ = strings.Cut(rest, "-"); strings.HasPrefix(rest, `\x{`) || rest != "" && rest[0] >= utf8.RuneSelf {

@@ -12,6 +12,7 @@ var quoted = regexp.MustCompile(`(?s)\\Q.*?(\\E|$)|\\.|\[\^?\]?(\[:\^?\w+:\]|\\.
 // LiteralPrefix returns short text with which every match of an expression, valid or not, would begin.
 func LiteralPrefix(expression string) string {
 	const maxLength = 64
+	// An alternation outside all parentheses, as in "a|b", leaves no common prefix.
 	depth := 0
 	for _, c := range quoted.ReplaceAllString(expression, "") {
 		switch c {
@@ -25,6 +26,7 @@ func LiteralPrefix(expression string) string {
 			}
 		}
 	}
+	// The prefix ends at the first metacharacter. The added "$" ensures that there is one.
 	end := strings.IndexAny(expression+"$", `\.+*?()|[]{}^$`)
 	if end < len(expression) && strings.IndexByte("*?{", expression[end]) >= 0 { // the preceding character is optional
 		_, size := utf8.DecodeLastRuneInString(expression[:end])

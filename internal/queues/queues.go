@@ -19,24 +19,26 @@ type Meter interface {
 	Handled(time.Duration) // how long an item was processed
 }
 
-var _ = provide()
+var _ = registerProvider()
 
-func provide() bool {
+func registerProvider() bool {
 	workqueue.SetProvider(provider{}) // only the first call takes effect
 	return true
 }
 
 var (
-	creating sync.Mutex
-	current  atomic.Pointer[Meter] // the Meter of the running call of Of
+	// client-go has one global provider, which it calls while it creates a queue. Calls of Of are
+	// serialized so that the provider knows which Meter the queue belongs to.
+	creating     sync.Mutex
+	currentMeter atomic.Pointer[Meter] // the Meter of the running call of Of
 )
 
 // Of calls f, and attaches m to the named queues that f creates.
 func Of(m Meter, f func()) {
 	creating.Lock()
 	defer creating.Unlock()
-	current.Store(&m)
-	defer current.Store(nil)
+	currentMeter.Store(&m)
+	defer currentMeter.Store(nil)
 	f()
 }
 
@@ -51,32 +53,34 @@ func (noopMetric) Dec()            {}
 func (noopMetric) Set(float64)     {}
 func (noopMetric) Observe(float64) {}
 
-type depth struct{ Meter }
+// depthMetric reports the changes of a queue's depth to a Meter.
+type depthMetric struct{ Meter }
 
-func (d depth) Inc() { d.Added() }
-func (d depth) Dec() { d.Taken() }
+func (d depthMetric) Inc() { d.Added() }
+func (d depthMetric) Dec() { d.Taken() }
 
-type observed func(time.Duration)
+// durationMetric passes a histogram's observations to a method of a Meter.
+type durationMetric func(time.Duration)
 
-func (o observed) Observe(seconds float64) { o(time.Duration(seconds * float64(time.Second))) }
+func (o durationMetric) Observe(seconds float64) { o(time.Duration(seconds * float64(time.Second))) }
 
 func (provider) NewDepthMetric(string) workqueue.GaugeMetric {
-	if m := current.Load(); m != nil {
-		return depth{*m}
+	if m := currentMeter.Load(); m != nil {
+		return depthMetric{*m}
 	}
 	return noopMetric{}
 }
 
 func (provider) NewLatencyMetric(string) workqueue.HistogramMetric {
-	if m := current.Load(); m != nil {
-		return observed((*m).Waited)
+	if m := currentMeter.Load(); m != nil {
+		return durationMetric((*m).Waited)
 	}
 	return noopMetric{}
 }
 
 func (provider) NewWorkDurationMetric(string) workqueue.HistogramMetric {
-	if m := current.Load(); m != nil {
-		return observed((*m).Handled)
+	if m := currentMeter.Load(); m != nil {
+		return durationMetric((*m).Handled)
 	}
 	return noopMetric{}
 }

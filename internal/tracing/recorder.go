@@ -19,16 +19,16 @@ type Recorder struct {
 	now    func() time.Time
 	export func(Span)
 
-	mu     sync.Mutex
-	spans  []Span // a ring once it is full
-	next   int
-	budget float64
-	since  time.Time
+	mu         sync.Mutex
+	spans      []Span  // a ring once it is full
+	next       int     // the index of the oldest span, which is overwritten next
+	tokens     float64 // a token bucket; each new trace takes one
+	refilledAt time.Time
 }
 
 // New returns a Recorder. export may be nil, and must not block.
 func New(now func() time.Time, export func(Span)) *Recorder {
-	return &Recorder{now: now, export: export, budget: traceBurst, since: now(), spans: make([]Span, 0, initialSpans)}
+	return &Recorder{now: now, export: export, tokens: traceBurst, refilledAt: now(), spans: make([]Span, 0, initialSpans)}
 }
 
 // Begin starts a trace and returns the context of its first span. Above the rate limit it returns the zero
@@ -38,18 +38,19 @@ func (r *Recorder) Begin() Context { return r.begin(1) }
 // Spare is Begin for background work. It leaves half of the burst for clients' requests.
 func (r *Recorder) Spare() Context { return r.begin(traceBurst / 2) }
 
-func (r *Recorder) begin(least float64) Context {
+// begin refills the token bucket, and starts a trace if it holds at least minTokens.
+func (r *Recorder) begin(minTokens float64) Context {
 	if r == nil {
 		return Context{}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.now()
-	r.budget, r.since = min(traceBurst, r.budget+now.Sub(r.since).Seconds()*tracesPerSecond), now
-	if r.budget < least {
+	r.tokens, r.refilledAt = min(traceBurst, r.tokens+now.Sub(r.refilledAt).Seconds()*tracesPerSecond), now
+	if r.tokens < minTokens {
 		return Context{}
 	}
-	r.budget--
+	r.tokens--
 	return Begin()
 }
 

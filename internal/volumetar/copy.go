@@ -17,6 +17,7 @@ func Copy(dst io.Writer, src io.Reader, progress io.Writer) error {
 		if _, err := r.Next(); err == io.EOF {
 			return nil
 		} else if err != nil {
+			// Fill the current block, and add two blocks of garbage where the end marker would be.
 			_, _ = dst.Write(bytes.Repeat([]byte("!"), len(padding(out.n))+2*blockSize)) // err is the cause to report
 			return err
 		}

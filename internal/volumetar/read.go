@@ -77,6 +77,7 @@ func (r *Reader) Next() (Entry, error) {
 	}
 }
 
+// finish reads what follows the end marker. It returns io.EOF if the archive had entries and only zeros follow.
 func (r *Reader) finish() error {
 	if !r.started { // which is what tar writes when it cannot read its source
 		return errors.New("the archive has no files: check the command that created it")
@@ -125,6 +126,7 @@ func (r *Reader) entryOf(h *tar.Header) (e Entry, err error) {
 	return e, nil
 }
 
+// localPath cleans an entry's name, and rejects one that could leave the root.
 func localPath(name string) (string, error) {
 	switch {
 	case path.IsAbs(name), slices.Contains(strings.Split(name, "/"), ".."):

@@ -12,9 +12,10 @@ const page = 4096
 
 var zeros [page]byte
 
-// WriteSparse writes data where f has a hole, and keeps the hole where data has pages of zeros.
+// WriteSparse writes data at offset, but skips pages of zeros so that the file stays sparse. That
+// range of f must be a hole.
 func WriteSparse(f io.WriterAt, data []byte, offset int64) error {
-	from := 0
+	from := 0 // the start of the data that is not written yet
 	for at := 0; at < len(data); at += page {
 		part := data[at:min(at+page, len(data))]
 		if !bytes.Equal(part, zeros[:len(part)]) {

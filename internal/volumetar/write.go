@@ -106,6 +106,7 @@ func (w *Writer) copyExtent(f *os.File, x extent) error {
 // Close writes the end marker. Do not call it after an error.
 func (w *Writer) Close() error { return tar.NewWriter(w.out).Close() }
 
+// padding returns the zeros that round size up to a whole tar block.
 func padding(size int64) []byte { return make([]byte, -size&(blockSize-1)) }
 
 // extent is a range of a file that is stored in the archive.
@@ -136,6 +137,7 @@ func extentsOf(f *os.File, size int64, limit int) (extents []extent) {
 	return extents
 }
 
+// appendExtent appends x, or merges it into the last extent if at most gap bytes separate them.
 func appendExtent(extents []extent, x extent, gap int64) []extent {
 	if last := len(extents) - 1; last >= 0 && x.start-extents[last].end <= gap {
 		extents[last].end = x.end

@@ -4,6 +4,7 @@ package volumedata
 const (
 	// PartSize is the most data that one message carries.
 	PartSize = 256 << 10
-	// Window is the most credit that the sender of an import has at any time.
+	// Window is the flow control limit of an import: the most messages that the client may send
+	// before the server grants more.
 	Window = 32
 )

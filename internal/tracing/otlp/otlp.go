@@ -64,6 +64,7 @@ func (e *Exporter) Export(s tracing.Span) {
 	if s.Why != "" {
 		attributes = append(attributes, semconv.UserName(s.Why))
 	}
+	// SpanStub builds a finished OpenTelemetry span with the IDs that Troupe has already assigned.
 	stub := tracetest.SpanStub{
 		Name: s.What, SpanContext: contextOf(s.Trace, s.Span), SpanKind: trace.SpanKindInternal,
 		StartTime: s.Begin, EndTime: s.End, Attributes: attributes, Resource: e.resource,
