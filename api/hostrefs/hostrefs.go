@@ -31,7 +31,11 @@ func InSpec(spec *corev1.PodSpec) (refs []Ref) {
 	add := func(host string, port int, where string) {
 		host = strings.ToLower(host)
 		duplicate := slices.ContainsFunc(refs, func(r Ref) bool { return r.Host == host && r.Port == port })
-		if !duplicate && len(refs) < maxRefs && host != "" && host[0] >= 'a' && host != "localhost" && len(validation.IsDNS1123Subdomain(host)) == 0 {
+		if duplicate || len(refs) >= maxRefs {
+			return
+		}
+		startsWithLetter := host != "" && host[0] >= 'a' // excludes IPv4 addresses
+		if startsWithLetter && host != "localhost" && len(validation.IsDNS1123Subdomain(host)) == 0 {
 			refs = append(refs, Ref{host, port, where})
 		}
 	}
@@ -93,5 +97,6 @@ func Service(host, namespace, domain string) (api.Key, bool) {
 	if len(labels) > 1 {
 		namespace = labels[1]
 	}
-	return api.Key{Resource: "services", Namespace: namespace, Name: labels[0]}, len(labels) < 3 || labels[2] == "svc" || labels[2] == "svc."+domain
+	inCluster := len(labels) < 3 || labels[2] == "svc" || labels[2] == "svc."+domain
+	return api.Key{Resource: "services", Namespace: namespace, Name: labels[0]}, inCluster
 }

@@ -220,7 +220,9 @@ func (x *Index) resolve(keys []api.Key) []*networkingv1.Ingress {
 // Owner returns the Ingress that owns host for its namespace, or nil.
 func (x *Index) Owner(host string) (owner *networkingv1.Ingress) {
 	for _, name := range []string{host, Wildcard(host)} {
-		if keys := x.claims[name]; name != "" && len(keys) > 0 && (owner == nil || CompareAge(x.ingresses[keys[0]], owner) < 0) {
+		keys := x.claims[name]
+		claimed := name != "" && len(keys) > 0
+		if claimed && (owner == nil || CompareAge(x.ingresses[keys[0]], owner) < 0) {
 			owner = x.ingresses[keys[0]]
 		}
 	}

@@ -18,7 +18,9 @@ import (
 func OfAgent(n *corev1.Node) (own []corev1.NodeAddress) {
 	hasHost := false
 	for _, a := range n.Status.Addresses {
-		if isMesh := mesh.IsOwn(n, a); isMesh || !hasHost && a.Type == corev1.NodeInternalIP {
+		isMesh := mesh.IsOwn(n, a)
+		firstInternal := !hasHost && a.Type == corev1.NodeInternalIP
+		if isMesh || firstInternal {
 			own, hasHost = append(own, a), hasHost || !isMesh
 		}
 	}

@@ -16,8 +16,10 @@ import (
 // removed automatically. The retention period starts only once the volume's node is reachable.
 func KeptUntil(v *corev1.PersistentVolume, s persistent.Status) time.Time {
 	o, err := OptionsOf(s.Parameters, nil)
-	if err != nil || v.Status.Phase != corev1.VolumeReleased || v.Status.LastPhaseTransitionTime == nil ||
-		v.Spec.ClaimRef == nil || v.Spec.ClaimRef.UID == "" || v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
+	released := v.Status.Phase == corev1.VolumeReleased && v.Status.LastPhaseTransitionTime != nil
+	wasBound := v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != ""
+	deletable := v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete
+	if err != nil || !released || !wasBound || !deletable {
 		return time.Time{}
 	}
 	// Prefer the measured retention time, which a wrong clock does not affect.
@@ -47,7 +49,10 @@ func OverQuota(q *corev1.ResourceQuota, volumes []*corev1.PersistentVolume) (old
 		newest := len(used) == 0
 		used = quota.Add(used, usage)
 		fits, _ := quota.LessThanOrEqual(quota.Mask(used, quota.ResourceNames(usage)), q.Spec.Hard)
-		if s, _ := persistent.StatusOf(v); !fits && !newest && !s.Trimmed.IsZero() && s.Job == nil && persistent.RequestOf(v) == nil {
+		s, _ := persistent.StatusOf(v)
+		excess := !fits && !newest
+		nodeWasReachable := !s.Trimmed.IsZero()
+		if excess && nodeWasReachable && s.Job == nil && persistent.RequestOf(v) == nil {
 			oldest = v
 		}
 	}

@@ -51,7 +51,9 @@ func parseCost(expression string) int {
 	// Treat each "-" after the first "[" as a range, and charge for those that may end outside ASCII.
 	_, rest, _ := strings.Cut(expression, "[")
 	for rest != "" {
-		if _, rest, _ = strings.Cut(rest, "-"); strings.HasPrefix(rest, `\x{`) || rest != "" && rest[0] >= utf8.RuneSelf {
+		_, rest, _ = strings.Cut(rest, "-")
+		endsOutsideASCII := rest != "" && rest[0] >= utf8.RuneSelf
+		if strings.HasPrefix(rest, `\x{`) || endsOutsideASCII {
 			cost += wideRangeSize
 		}
 	}
