@@ -41,6 +41,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/uuid"
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -135,7 +136,7 @@ func writeIdempotently[A any](ctx context.Context, c *Client, operation string, 
 	retryCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	maybeApplied := false // by an earlier attempt
-	for wait := minRetryDelay; ; wait = min(2*wait, maxRetryDelay) {
+	for wait := minRetryDelay; ; wait = backoff.Next(wait, minRetryDelay, maxRetryDelay) {
 		var server peer.Peer // set once the request has been sent
 		response, err := call(retryCtx, key, maybeApplied, grpc.Peer(&server))
 		if err == nil {

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
 
+	"github.com/troupe-sh/troupe/internal/backoff"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -147,7 +148,7 @@ func (w *resumableWatch[T]) awaitRetry(ctx context.Context, err error) error {
 
 // backOff sleeps for a delay that doubles with each call, until a watch opens.
 func (w *resumableWatch[T]) backOff(ctx context.Context) error {
-	w.retryDelay = min(max(minRetryDelay, 2*w.retryDelay), maxRetryDelay)
+	w.retryDelay = backoff.Next(w.retryDelay, minRetryDelay, maxRetryDelay)
 	select {
 	case <-ctx.Done():
 		return context.Cause(ctx)
