@@ -27,14 +27,14 @@ import (
 // not support, and the admission plugins (quotas, webhooks, policies).
 type admission struct {
 	store      *storage.Store
-	rules      *rules.Chain
+	plugins    *rules.Chain
 	log        *slog.Logger
 	authorizer authorizer.Authorizer
 	audiences  []string // of tokens for this API
 
 	network     clusternet.Options
 	externalIPs ExternalIPs
-	features    []Admission
+	features    []Admission // hooks that Troupe's features register
 }
 
 var (
@@ -50,12 +50,12 @@ func (a admission) Admit(ctx context.Context, req kadmission.Attributes, o kadmi
 	if a.isReplay(ctx, req) {
 		return nil
 	}
-	if entersNamespace(req) && !a.namespaceActive(req.GetNamespace()) { // check first, or the plugins would report a missing object in the namespace
-		if _, err := a.mayCreate(ctx, req); err != nil {
+	if createsInNamespace(req) && !a.namespaceActive(req.GetNamespace()) { // check first, or the plugins would report a missing object in the namespace
+		if _, err := a.requireActiveNamespace(ctx, req); err != nil {
 			return err
 		}
 	}
-	if err := a.rules.Admit(ctx, req, o); err != nil {
+	if err := a.plugins.Admit(ctx, req, o); err != nil {
 		return err
 	}
 	keepRequiredFeatures(req)
@@ -79,7 +79,7 @@ func (a admission) isReplay(ctx context.Context, req kadmission.Attributes) bool
 		a.store.CarriedOut(ctx, o, kind.Key(req.GetNamespace(), req.GetName()))
 }
 
-func entersNamespace(req kadmission.Attributes) bool {
+func createsInNamespace(req kadmission.Attributes) bool {
 	return req.GetOperation() == kadmission.Create && req.GetNamespace() != "" && req.GetResource().Resource != "namespaces"
 }
 
@@ -100,7 +100,7 @@ func (a admission) Validate(ctx context.Context, req kadmission.Attributes, o ka
 		return nil
 	}
 	if err == nil {
-		err = a.rules.Validate(ctx, req, o)
+		err = a.plugins.Validate(ctx, req, o)
 	}
 	if err != nil || object == nil {
 		return err
@@ -122,7 +122,7 @@ func (a admission) validateBuiltIn(ctx context.Context, req kadmission.Attribute
 func (a admission) checkBuiltIn(ctx context.Context, req kadmission.Attributes) (api.Object, error) {
 	switch req.GetOperation() {
 	case kadmission.Delete:
-		return nil, cmp.Or(mayDelete(req), a.keepLongLease(req), a.checkFeatures(ctx, req), protectRevocation(req))
+		return nil, cmp.Or(protectSystemNamespaces(req), a.protectNodeWithLongLease(req), a.runFeatureChecks(ctx, req), protectRevocation(req))
 	case kadmission.Connect:
 		return nil, nil
 	}
@@ -137,22 +137,22 @@ func (a admission) checkBuiltIn(ctx context.Context, req kadmission.Attributes) 
 			return nil, apierrors.NewInternalError(err)
 		}
 	}
-	var in *corev1.Namespace
+	var namespace *corev1.Namespace
 	var err error
 	creates := req.GetOperation() == kadmission.Create
-	if entersNamespace(req) {
-		in, err = a.mayCreate(ctx, req)
+	if createsInNamespace(req) {
+		namespace, err = a.requireActiveNamespace(ctx, req)
 	}
 	if err == nil {
-		err = a.mayHaveToken(ctx, req)
+		err = a.restrictNodeTokenRequest(ctx, req)
 	}
 	if err == nil {
-		err = cmp.Or(mayCertify(req), mayMount(req), keepsLease(req), checkNodeAnnotations(req), a.keepOffWitnesses(req),
-			a.checkFeatures(ctx, req), protectRevocation(req), protectTroupeGroup(req), a.authorizeBackupHooks(ctx, req),
+		err = cmp.Or(rejectNodeIdentityCSR(req), restrictNodeWrites(req), protectAtMostOnce(req), checkNodeAnnotations(req), a.keepOffWitnesses(req),
+			a.runFeatureChecks(ctx, req), protectRevocation(req), protectTroupeGroup(req), a.authorizeBackupHooks(ctx, req),
 			a.checkControllerSelector(req))
 	}
 	if err == nil && o != nil {
-		err = a.checkPodSecurity(ctx, req, o, in)
+		err = a.checkPodSecurity(ctx, req, o, namespace)
 	}
 	warnAboutAnnotations(ctx, req, o)
 	if err != nil || o == nil {
@@ -180,16 +180,16 @@ const ephemeralContainers = "ephemeralcontainers"
 // undeletable are the namespaces that the cluster itself needs.
 var undeletable = map[string]bool{metav1.NamespaceDefault: true, metav1.NamespaceSystem: true, metav1.NamespacePublic: true}
 
-func mayDelete(req kadmission.Attributes) error {
+func protectSystemNamespaces(req kadmission.Attributes) error {
 	if req.GetResource().Resource == "namespaces" && req.GetSubresource() == "" && undeletable[req.GetName()] {
 		return apierrors.NewForbidden(req.GetResource().GroupResource(), req.GetName(), fmt.Errorf("this namespace may not be deleted"))
 	}
 	return nil
 }
 
-// keepsLease forbids turning off at-most-once on a scheduled pod with PVCs: the pod may have been given a volume
+// protectAtMostOnce forbids turning off at-most-once on a scheduled pod with PVCs: the pod may have been given a volume
 // only because it runs under a lease.
-func keepsLease(req kadmission.Attributes) error {
+func protectAtMostOnce(req kadmission.Attributes) error {
 	old, _ := req.GetOldObject().(*core.Pod)
 	updated, _ := req.GetObject().(*core.Pod)
 	if old == nil || updated == nil || old.Spec.NodeName == "" {
@@ -203,16 +203,16 @@ func keepsLease(req kadmission.Attributes) error {
 	return kadmission.NewForbidden(req, fmt.Errorf("the annotation %s of a scheduled pod with PVCs must remain \"true\", or the pod could run twice: re-create the pod instead", api.AtMostOnceAnnotation))
 }
 
-// mayCreate returns the request's namespace, and an error if it is missing or terminating. The registry checks
-// this too, but a dry run does not reach the registry.
-func (a admission) mayCreate(ctx context.Context, req kadmission.Attributes) (*corev1.Namespace, error) {
+// requireActiveNamespace returns the request's namespace, and an error if it is missing or terminating. The registry (the actor
+// that orders all writes) checks this too, but a dry run does not reach it.
+func (a admission) requireActiveNamespace(ctx context.Context, req kadmission.Attributes) (*corev1.Namespace, error) {
 	o, err := a.store.Get(ctx, api.Key{Resource: "namespaces", Name: req.GetNamespace()})
 	if err != nil {
 		return nil, err
 	}
-	in := o.(*corev1.Namespace)
-	if req.GetSubresource() != "" || in.DeletionTimestamp == nil {
-		return in, nil
+	namespace := o.(*corev1.Namespace)
+	if req.GetSubresource() != "" || namespace.DeletionTimestamp == nil {
+		return namespace, nil
 	}
 	refused := kadmission.NewForbidden(req, fmt.Errorf("unable to create new content in namespace %s because it is being terminated", req.GetNamespace()))
 	if s, ok := refused.(*apierrors.StatusError); ok {
@@ -220,11 +220,11 @@ func (a admission) mayCreate(ctx context.Context, req kadmission.Attributes) (*c
 			Type: corev1.NamespaceTerminatingCause, Message: fmt.Sprintf("namespace %s is being terminated", req.GetNamespace()), Field: "metadata.namespace",
 		})
 	}
-	return in, refused
+	return namespace, refused
 }
 
 // AdmitPods runs the pods that actors are about to create through the same admission as a
 // client's pods.
-func (s *Server) AdmitPods(ctx context.Context, changes []command.Change) (may, refused []command.Change, why []command.Result) {
-	return s.admission.rules.Pods(ctx, changes)
+func (s *Server) AdmitPods(ctx context.Context, changes []command.Change) (admitted, refused []command.Change, reasons []command.Result) {
+	return s.admission.plugins.Pods(ctx, changes)
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
-// fixedNodeAnnotations are those that an update must not change, with the next step.
+// fixedNodeAnnotations are the annotations that an update must not change, each with advice for the error message.
 var fixedNodeAnnotations = []struct{ name, advice string }{
 	{witness.Annotation, `to change a node's role, run "troupe leave" and join it with another token`},
 	{liveness.LongestLeaseAnnotation, "it keeps at-most-once pods from running twice; set " + liveness.LeaseAnnotation + " instead"},
@@ -44,7 +44,7 @@ func checkNodeAnnotations(req kadmission.Attributes) error {
 	switch {
 	case !liveness.TimeoutsChanged(old, updated.Annotations):
 		return nil
-	case strings.HasPrefix(nameOf(req.GetUserInfo()), pki.NodeUserPrefix):
+	case strings.HasPrefix(userName(req.GetUserInfo()), pki.NodeUserPrefix):
 		return kadmission.NewForbidden(req, errors.New("a node cannot set failure timeouts: ask an administrator"))
 	case req.GetSubresource() != "":
 		return kadmission.NewForbidden(req, errors.New("failure timeouts cannot be set through a subresource: update the Node itself"))
@@ -55,9 +55,10 @@ func checkNodeAnnotations(req kadmission.Attributes) error {
 	return nil
 }
 
-// keepLongLease rejects the deletion of a Node whose lease an upgrade has extended beyond the time
-// for which the at-most-once pods of a deleted Node wait.
-func (a admission) keepLongLease(req kadmission.Attributes) error {
+// protectNodeWithLongLease protects at-most-once pods, which run only while their node holds a lease from the leader. After a Node
+// is deleted, they are replaced only once the cluster's longest lease has expired. An upgrade can extend a node's lease
+// beyond that time, so deleting such a Node is rejected.
+func (a admission) protectNodeWithLongLease(req kadmission.Attributes) error {
 	stored, ok := req.GetOldObject().(*core.Node)
 	if !ok || stored == nil || stored.Annotations[liveness.LeaseEnded] != "" {
 		return nil
@@ -71,7 +72,7 @@ func (a admission) keepLongLease(req kadmission.Attributes) error {
 		lease, corev1.TaintNodeOutOfService))
 }
 
-// keepOffWitnesses rejects a new pod or a binding that names a witness.
+// keepOffWitnesses rejects a new pod or a binding that names a witness: a server that votes but runs no workloads.
 func (a admission) keepOffWitnesses(req kadmission.Attributes) error {
 	var name string
 	switch o := req.GetObject().(type) {

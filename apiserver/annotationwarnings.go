@@ -19,7 +19,7 @@ func warnAboutAnnotations(ctx context.Context, req kadmission.Attributes, o api.
 	if custom, ok := req.GetObject().(*unstructured.Unstructured); ok {
 		o = custom
 	}
-	if o == nil || req.GetSubresource() != "" || strings.HasPrefix(nameOf(req.GetUserInfo()), "system:serviceaccount:kube-system:") {
+	if o == nil || req.GetSubresource() != "" || strings.HasPrefix(userName(req.GetUserInfo()), "system:serviceaccount:kube-system:") {
 		return
 	}
 	_, isPod := o.(*corev1.Pod)

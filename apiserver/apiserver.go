@@ -87,21 +87,21 @@ type Config struct {
 	Done <-chan struct{}
 	Log  *slog.Logger
 
-	Admission []Admission // of the features
+	Admission []Admission // hooks that Troupe's features add to admission
 }
 
 // Request limits.
 const (
-	maxReads        = 400              // concurrent reads, excluding watches and streams; see Limit
-	maxWrites       = 200              // concurrent writes
-	maxWatches      = 1000             // watches and streams of one user; see LimitWatches
-	maxBody         = 3 << 20          // bytes of a request's body
-	requestTimeout  = 60 * time.Second // of anything but watches and streams
-	writeTimeout    = 60 * time.Second // how long a client may block a write of a response or stream
-	logWriteTimeout = 4 * time.Hour    // the same for logs, which people read in a pager; as in Kubernetes
-	watchAtLeast    = 30 * time.Minute // how long a watch without a timeout lasts, up to twice that
-	headerTimeout   = 10 * time.Second
-	idleTimeout     = 2 * time.Minute
+	maxReads         = 400              // concurrent reads, excluding watches and streams; see Limit
+	maxWrites        = 200              // concurrent writes
+	maxWatches       = 1000             // watches and streams of one user; see LimitWatches
+	maxBody          = 3 << 20          // bytes of a request's body
+	requestTimeout   = 60 * time.Second // of anything but watches and streams
+	writeTimeout     = 60 * time.Second // how long a client may block a write of a response or stream
+	logWriteTimeout  = 4 * time.Hour    // the same for logs, which people read in a pager; as in Kubernetes
+	minWatchDuration = 30 * time.Minute // how long a watch without a timeout lasts, up to twice that
+	headerTimeout    = 10 * time.Second
+	idleTimeout      = 2 * time.Minute
 )
 
 // Server answers the REST API.
@@ -112,59 +112,59 @@ type Server struct {
 	container *restful.Container
 	mux       routeMux
 	// equivalent finds a resource under its other groups and versions.
-	equivalent    runtime.EquivalentResourceRegistry
-	requests      *requests
-	denials       podDenials
-	directory     *directory
-	custom        *ondemand.Part      // the server of custom resources
-	aggregator    *aggregation.Server // proxies to extension API servers
-	limiter       limiter
-	metricsPublic atomic.Bool // metrics need no authentication
-	authorizer    *rights.Judge
-	tokens        authenticator.Request // nil if this node cannot verify tokens
-	oidc          oidc.Authenticator
-	admission     admission
-	sessions      *sessions.Store
+	equivalent      runtime.EquivalentResourceRegistry
+	requestMetrics  *requestMetrics
+	denials         podDenials
+	discovery       *apiDiscovery
+	customResources *ondemand.Part      // the server of custom resources
+	aggregator      *aggregation.Server // proxies to extension API servers
+	limiter         limiter
+	metricsPublic   atomic.Bool // metrics need no authentication
+	authorizer      *rights.Judge
+	tokens          authenticator.Request // nil if this node cannot verify tokens
+	oidc            oidc.Authenticator
+	admission       admission
+	sessions        *sessions.Store
 }
 
 // New builds the handlers. Nothing runs until a request comes, or Start is called.
 func New(c Config) (*Server, error) {
-	boundCopies()
-	g := &Server{
+	limitJSONPatchCopies()
+	s := &Server{
 		config: c,
 		codecs: serializer.NewCodecFactory(kubescheme.Scheme,
 			serializer.WithStreamingCollectionEncodingToJSON(), serializer.WithStreamingCollectionEncodingToProtobuf()),
-		container:  restful.NewContainer(),
-		equivalent: runtime.NewEquivalentResourceRegistry(),
-		requests:   newRequests(),
+		container:      restful.NewContainer(),
+		equivalent:     runtime.NewEquivalentResourceRegistry(),
+		requestMetrics: newRequestMetrics(),
 	}
-	g.authorizer = g.newAuthorizer()
-	g.container.Router(&router{})
-	g.container.DoNotRecover(true) // withRecovery handles panics
-	g.container.ServiceErrorHandler(func(e restful.ServiceError, req *restful.Request, resp *restful.Response) {
-		g.unknown(resp.ResponseWriter, req.Request, e.Code)
+	s.authorizer = s.newAuthorizer()
+	s.container.Router(&router{})
+	s.container.DoNotRecover(true) // withRecovery handles panics
+	s.container.ServiceErrorHandler(func(e restful.ServiceError, req *restful.Request, resp *restful.Response) {
+		s.serveUnrouted(resp.ResponseWriter, req.Request, e.Code)
 	})
-	if err := g.install(); err != nil {
+	if err := s.install(); err != nil {
 		return nil, fmt.Errorf("install the API: %w", err)
 	}
-	unknown := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { g.unknown(w, r, http.StatusNotFound) })
-	mux := &g.mux
-	mux.Handle("/api", g.container)
-	mux.Handle("/api/", g.container)
-	mux.Handle("/apis", g.afterExtensionsReady(g.readOnly(g.directory.serve())))
-	mux.Handle("/apis/{$}", g.afterExtensionsReady(g.readOnly(g.directory.serve())))
-	mux.Handle("/apis/{group}", g.afterExtensionsReady(g.readOnly(g.directory.group(unknown))))
-	mux.Handle("/apis/{group}/{$}", g.afterExtensionsReady(g.readOnly(g.directory.group(unknown))))
-	mux.Handle("/apis/", g.withAggregation(http.HandlerFunc(g.container.Dispatch))) // Dispatch also passes unknown paths to the error handler
-	mux.Handle(serviceaccount.OpenIDConfigPath, g.container)
-	mux.Handle(serviceaccount.JWKSPath, g.container)
-	mux.HandleFunc("GET /version", g.version)
-	mux.HandleFunc("GET /livez", ok)
-	mux.HandleFunc("GET /healthz", g.ready)
-	mux.HandleFunc("GET /readyz", g.ready)
-	g.installOpenAPI(mux)
-	g.installProfiles(mux)
-	if err := g.installIssuer(); err != nil {
+	unknown := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serveUnrouted(w, r, http.StatusNotFound) })
+	mux := &s.mux
+	mux.Handle("/api", s.container)
+	mux.Handle("/api/", s.container)
+	mux.Handle("/apis", s.afterExtensionsReady(s.readOnly(s.discovery.serve())))
+	mux.Handle("/apis/{$}", s.afterExtensionsReady(s.readOnly(s.discovery.serve())))
+	mux.Handle("/apis/{group}", s.afterExtensionsReady(s.readOnly(s.discovery.group(unknown))))
+	mux.Handle("/apis/{group}/{$}", s.afterExtensionsReady(s.readOnly(s.discovery.group(unknown))))
+	mux.Handle("/apis/", s.withAggregation(http.HandlerFunc(s.container.Dispatch))) // Dispatch also passes unknown paths to the error handler
+	mux.Handle(serviceaccount.OpenIDConfigPath, s.container)
+	mux.Handle(serviceaccount.JWKSPath, s.container)
+	mux.HandleFunc("GET /version", s.version)
+	mux.HandleFunc("GET /livez", serveOK)
+	mux.HandleFunc("GET /healthz", s.ready)
+	mux.HandleFunc("GET /readyz", s.ready)
+	s.installOpenAPI(mux)
+	s.installProfiles(mux)
+	if err := s.installIssuer(); err != nil {
 		return nil, err
 	}
 	for path, h := range c.Metrics {
@@ -174,24 +174,24 @@ func New(c Config) (*Server, error) {
 		mux.Handle(pattern, h)
 	}
 	if c.Also[sources.Path] != nil {
-		mux.HandleFunc("POST "+dashboardlink.Path, g.createDashboardLink)
+		mux.HandleFunc("POST "+dashboardlink.Path, s.createDashboardLink)
 		mux.Handle(sources.SignInPath, c.Also[sources.Path]) // separate routes, because they are public
 		mux.Handle("POST "+sources.SignOutPath, c.Also[sources.Path])
 	}
 	mux.Handle("/", unknown)
-	g.handler = g.filtered(g.withLeaderRequired(mux))
-	return g, nil
+	s.handler = s.withFilterChain(s.withLeaderRequired(mux))
+	return s, nil
 }
 
 // Start starts the custom resource server and the aggregator, each as soon as it is needed.
 func (s *Server) Start() {
-	s.custom.Start()
+	s.customResources.Start()
 	s.aggregator.Start()
 }
 
 // Close stops the server's background work.
 func (s *Server) Close() {
-	s.custom.Close()
+	s.customResources.Close()
 	s.aggregator.Close()
 	s.oidc.Close()
 }
@@ -209,23 +209,23 @@ var requestInfos = &request.RequestInfoFactory{
 var longRunning = genericfilters.BasicLongRunningRequestCheck(
 	sets.NewString("watch", "proxy"), sets.NewString("attach", "exec", "log", "portforward", "proxy"))
 
-// filtered wraps h in the filter chain. The last filter listed runs first.
-func (s *Server) filtered(h http.Handler) http.Handler {
+// withFilterChain wraps h in the filter chain. The last filter listed runs first.
+func (s *Server) withFilterChain(h http.Handler) http.Handler {
 	if s.authorizer == nil {
 		s.authorizer = s.newAuthorizer()
 	}
 	h = withVerbatim(h)
 	h = withBatches(h)
-	h = s.withPatchesRefused(h)
+	h = s.withPatchErrors(h)
 	h = withBodyChecks(h)
 	h = withIdempotencyKey(h)
 	h = s.withTrace(h)
 	h = withClient(h)
-	h = s.withPast(h)
+	h = s.withHistoricalReads(h)
 	h = s.withDeletedLogs(h)
 	h = s.withAuthorization(h)
 	h = s.withLimit(h)
-	h = s.impersonated(h)
+	h = s.withImpersonation(h)
 	h = s.withAudit(h)
 	h = s.withAuthentication(h)
 	h = s.withDashboardSessions(h)
@@ -249,9 +249,9 @@ func (s *Server) Handler(grpc http.Handler) http.Handler {
 	if grpc == nil {
 		return s.handler
 	}
-	calls := withoutImpersonatedPrefix(s.withCallAuditInfo(s.withAuthentication(s.withAudit(withCallAuditStatus(s.impersonatedCall(s.withCallLimit(withCallReadDeadline(grpc))))))))
+	calls := withoutImpersonatedPrefix(s.withCallAuditInfo(s.withAuthentication(s.withAudit(withCallAuditStatus(s.withCallImpersonation(s.withCallLimit(withCallReadDeadline(grpc))))))))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if isCall(r) {
+		if isGRPC(r) {
 			calls.ServeHTTP(newTimeoutWriter(w, writeTimeout), r)
 			return
 		}

@@ -14,8 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/tokens"
 )
 
-// root is the user on the unix socket, which only root can open.
-var root = &user.DefaultInfo{Name: "root", Groups: []string{user.SystemPrivilegedGroup, user.AllAuthenticated}}
+// rootUser is the user on the unix socket, which only root can open.
+var rootUser = &user.DefaultInfo{Name: "root", Groups: []string{user.SystemPrivilegedGroup, user.AllAuthenticated}}
 
 // Identify returns the user of a TLS connection, or an error if its certificate is not accepted.
 type Identify func(*tls.ConnectionState) (user.Info, error)
@@ -34,8 +34,8 @@ func (s *Server) withAuthentication(h http.Handler) http.Handler {
 		}
 		if err != nil {
 			s.withAudit(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				if isCall(r) {
-					refuseCall(w, http.StatusUnauthorized, codes.Unauthenticated, err)
+				if isGRPC(r) {
+					rejectGRPC(w, http.StatusUnauthorized, codes.Unauthenticated, err)
 					return
 				}
 				writeStatus(w, apierrors.NewUnauthorized(err.Error()).Status())
@@ -51,29 +51,29 @@ func (s *Server) withAuthentication(h http.Handler) http.Handler {
 // token. With neither, the user is anonymous on a TLS port and [Config.Local] on the unix socket.
 func (s *Server) authenticate(r *http.Request) (who user.Info, err error) {
 	if r.TLS != nil {
-		if who, err = s.config.Identify(r.TLS); err == nil && nameOf(who) != user.Anonymous {
+		if who, err = s.config.Identify(r.TLS); err == nil && userName(who) != user.Anonymous {
 			return who, nil
 		}
 	} else if who = s.config.Local; who == nil {
-		who = root
+		who = rootUser
 	}
-	check := s.tokens
-	if check == nil {
-		check = tokens.None
+	tokenAuthenticator := s.tokens
+	if tokenAuthenticator == nil {
+		tokenAuthenticator = tokens.None
 	}
-	shown, ok, wrong := check.AuthenticateRequest(r)
+	response, ok, tokenErr := tokenAuthenticator.AuthenticateRequest(r)
 	switch {
 	case ok:
-		return &byToken{Info: shown.User}, nil
-	case wrong != nil:
-		return nil, fmt.Errorf("invalid bearer token: %w", wrong)
+		return &tokenUser{Info: response.User}, nil
+	case tokenErr != nil:
+		return nil, fmt.Errorf("invalid bearer token: %w", tokenErr)
 	}
 	return who, err
 }
 
-// byToken is a user who is authenticated by a token or impersonated in a gRPC call, and who
+// tokenUser is a user who is authenticated by a token or impersonated in a gRPC call, and who
 // does not get the permissions of the socket or connection that the request came on.
-type byToken struct {
+type tokenUser struct {
 	user.Info
 	impersonated bool
 }
@@ -81,11 +81,11 @@ type byToken struct {
 // ByToken reports whether the request's user comes from a token or from gRPC impersonation.
 func ByToken(ctx context.Context) bool {
 	who, _ := request.UserFrom(ctx)
-	_, is := who.(*byToken)
+	_, is := who.(*tokenUser)
 	return is
 }
 
-func nameOf(who user.Info) string {
+func userName(who user.Info) string {
 	if who == nil {
 		return user.Anonymous
 	}

@@ -15,8 +15,8 @@ import (
 var anonymousUser = &user.DefaultInfo{Name: user.Anonymous, Groups: []string{user.AllUnauthenticated}}
 
 func TestAnonymousClientsReachOnlyPublicPaths(t *testing.T) {
-	g := &Server{requests: newRequests(), config: Config{Local: anonymousUser, Log: slog.New(slog.DiscardHandler)}}
-	h := g.filtered(http.HandlerFunc(ok))
+	g := &Server{requestMetrics: newRequestMetrics(), config: Config{Local: anonymousUser, Log: slog.New(slog.DiscardHandler)}}
+	h := g.withFilterChain(http.HandlerFunc(serveOK))
 	for _, q := range []struct {
 		method, path string
 		code         int
@@ -40,7 +40,7 @@ func TestAnonymousClientsReachOnlyPublicPaths(t *testing.T) {
 func TestAnIncompleteAnonymousCallTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ended := make(chan error, 1)
-		g := &Server{requests: newRequests(), config: Config{Local: anonymousUser, Log: slog.New(slog.DiscardHandler)}}
+		g := &Server{requestMetrics: newRequestMetrics(), config: Config{Local: anonymousUser, Log: slog.New(slog.DiscardHandler)}}
 		dial := serveOnPipes(t, g.Server(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			_, err := io.ReadAll(r.Body)
 			ended <- err
@@ -66,7 +66,7 @@ func TestMetricsAuthorization(t *testing.T) {
 		path             string
 		code, whenPublic int
 	}{
-		{root, "/metrics", http.StatusOK, http.StatusOK},
+		{rootUser, "/metrics", http.StatusOK, http.StatusOK},
 		{monitor, "/metrics", http.StatusOK, http.StatusOK},
 		{machine, "/metrics", http.StatusForbidden, http.StatusOK}, // metrics name all users' objects
 		{anonymousUser, "/metrics", http.StatusForbidden, http.StatusOK},
@@ -84,8 +84,8 @@ func TestMetricsAuthorization(t *testing.T) {
 		{anonymousUser, "/api/v1/pods", http.StatusForbidden, http.StatusForbidden},
 		{monitor, "/api/v1/pods", http.StatusForbidden, http.StatusForbidden},
 	} {
-		g := &Server{requests: newRequests(), config: Config{Local: q.who, Metrics: map[string]http.Handler{"/metrics": nil}, Log: slog.New(slog.DiscardHandler)}}
-		h := g.filtered(http.HandlerFunc(ok))
+		g := &Server{requestMetrics: newRequestMetrics(), config: Config{Local: q.who, Metrics: map[string]http.Handler{"/metrics": nil}, Log: slog.New(slog.DiscardHandler)}}
+		h := g.withFilterChain(http.HandlerFunc(serveOK))
 		for public, want := range map[bool]int{false: q.code, true: q.whenPublic} {
 			g.PublicMetrics(public)
 			w := httptest.NewRecorder()

@@ -22,30 +22,31 @@ func (s *Server) withAuthorization(h http.Handler) http.Handler {
 			h.ServeHTTP(w, r)
 			return
 		}
-		asked, err := filters.GetAuthorizerAttributes(r.Context())
+		attributes, err := filters.GetAuthorizerAttributes(r.Context())
 		if err != nil {
 			writeStatus(w, apierrors.NewInternalError(err).Status())
 			return
 		}
-		decision, reason, err := s.authorizer.Authorize(r.Context(), asked)
-		if decision == authorizer.DecisionAllow && opensStream(asked) { // otherwise read access would allow exec over WebSocket
-			asked = creates{asked}
-			decision, reason, err = s.authorizer.Authorize(r.Context(), asked)
+		decision, reason, err := s.authorizer.Authorize(r.Context(), attributes)
+		if decision == authorizer.DecisionAllow && opensStream(attributes) { // otherwise read access would allow exec over WebSocket
+			attributes = asCreateVerb{attributes}
+			decision, reason, err = s.authorizer.Authorize(r.Context(), attributes)
 		}
 		if decision == authorizer.DecisionAllow { // even with an error
 			audit.AddAuditAnnotations(r.Context(), "authorization.k8s.io/decision", "allow", "authorization.k8s.io/reason", reason)
 			h.ServeHTTP(w, r)
 			return
 		}
-		s.recordDenial(asked)
+		s.recordDenial(attributes)
 		if reason == "" && err != nil {
 			reason = err.Error()
 		}
-		if reason == "" && r.TLS == nil && rights.IsMachine(asked.GetUser()) {
+		// The user of a worker node's unix socket is the node itself. Explain why it has few permissions.
+		if reason == "" && r.TLS == nil && rights.IsMachine(attributes.GetUser()) {
 			reason = rights.OfMachine
 		}
 		audit.AddAuditAnnotations(r.Context(), "authorization.k8s.io/decision", "forbid", "authorization.k8s.io/reason", reason)
-		writeStatus(w, responsewriters.ForbiddenStatusError(asked, reason).Status())
+		writeStatus(w, responsewriters.ForbiddenStatusError(attributes, reason).Status())
 	})
 }
 
@@ -54,16 +55,16 @@ func opensStream(a authorizer.Attributes) bool {
 	return a.GetVerb() == "get" && a.GetAPIGroup() == "" && a.GetResource() == "pods" && slices.Contains([]string{"attach", "exec", "portforward"}, a.GetSubresource())
 }
 
-// creates authorizes a request with the verb create.
-type creates struct{ authorizer.Attributes }
+// asCreateVerb authorizes a request with the verb create.
+type asCreateVerb struct{ authorizer.Attributes }
 
 // GetVerb implements [authorizer.Attributes].
-func (creates) GetVerb() string { return "create" }
+func (asCreateVerb) GetVerb() string { return "create" }
 
 func (s *Server) newAuthorizer() *rights.Judge {
-	c := rights.Config{MayGet: s.config.MayGet, Metrics: func(path string) (are, public bool) {
-		_, are = s.config.Metrics[path]
-		return are, s.metricsPublic.Load()
+	c := rights.Config{MayGet: s.config.MayGet, Metrics: func(path string) (isMetricsPath, public bool) {
+		_, isMetricsPath = s.config.Metrics[path]
+		return isMetricsPath, s.metricsPublic.Load()
 	}}
 	if s.config.Store != nil {
 		c.Objects, c.Mounts = s.config.Store.Hub(), s.isVolumeRequest
@@ -72,7 +73,7 @@ func (s *Server) newAuthorizer() *rights.Judge {
 }
 
 // PublicMetrics sets whether anonymous clients can read the metrics.
-func (s *Server) PublicMetrics(are bool) { s.metricsPublic.Store(are) }
+func (s *Server) PublicMetrics(public bool) { s.metricsPublic.Store(public) }
 
 // Everything returns a 403 error unless the request's user is a cluster administrator.
 func (s *Server) Everything(ctx context.Context) *apierrors.StatusError {

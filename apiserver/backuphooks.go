@@ -33,5 +33,5 @@ func (a admission) authorizeBackupHooks(ctx context.Context, req kadmission.Attr
 	if decision == authorizer.DecisionAllow {
 		return nil
 	}
-	return kadmission.NewForbidden(req, fmt.Errorf("a backup hook runs a command in the pod, and user %q cannot create pods/exec: get that permission, or set the annotation when the pod is created", nameOf(req.GetUserInfo())))
+	return kadmission.NewForbidden(req, fmt.Errorf("a backup hook runs a command in the pod, and user %q cannot create pods/exec: get that permission, or set the annotation when the pod is created", userName(req.GetUserInfo())))
 }

@@ -26,7 +26,7 @@ func withBatches(h http.Handler) http.Handler {
 			return
 		}
 		if info.Verb == "watch" && !strings.Contains(r.Header.Get("Accept"), "Table") {
-			r = r.WithContext(storage.WithBundles(r.Context()))
+			r = r.WithContext(storage.WithBundles(r.Context())) // lets the store send several events together
 		}
 		b := &batched{ResponseWriter: w}
 		defer b.send()

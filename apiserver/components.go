@@ -11,8 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
 
-// components serves componentstatuses. It lists only the journal, because the scheduler and the controllers are
-// actors on its leader, not processes.
+// components serves componentstatuses. It lists only the journal (the Raft datastore), because the scheduler and the
+// controllers are actors on its leader, not processes.
 func components(store *storage.Store) rest.Storage {
 	return componentstatus.NewStorage(func() map[string]componentstatus.Server {
 		return map[string]componentstatus.Server{"journal": journalCheck{store}}

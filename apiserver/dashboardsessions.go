@@ -30,6 +30,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
 
+// Browsers sign in to the dashboard with a link from "troupe dashboard link". The server stores the credential that
+// requested the link in a Secret, and authenticates it again for each request with the session's cookie.
+
 const (
 	maxDashboardBody = 4 << 10 // bytes
 	// sessionLookupTimeout is short because the lookup precedes the concurrency limits.
@@ -87,7 +90,7 @@ func (s *Server) withDashboardSessions(h http.Handler) http.Handler {
 			h.ServeHTTP(w, r)
 			return
 		}
-		if r.ContentLength != 0 { // an anonymous client must not hold a seat for long
+		if r.ContentLength != 0 { // an anonymous client must not hold a concurrency slot for long
 			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(headerTimeout))
 			r.Body = http.MaxBytesReader(w, r.Body, maxDashboardBody)
 		}
@@ -110,8 +113,8 @@ func isImpersonationHeader(name string, _ []string) bool {
 func (s *Server) credentialOf(r *http.Request) sessions.Credential {
 	c := sessions.Credential{Impersonation: r.Header.Clone()}
 	maps.DeleteFunc(c.Impersonation, func(name string, values []string) bool { return !isImpersonationHeader(name, values) })
-	who, err := s.authenticate(r.Clone(r.Context())) // which removes the token
-	switch _, hasToken := who.(*byToken); {
+	who, err := s.authenticate(r.Clone(r.Context())) // on a clone, because authentication removes the token
+	switch _, hasToken := who.(*tokenUser); {
 	case err != nil:
 	case hasToken:
 		c.Authorization = r.Header.Get("Authorization")
@@ -120,7 +123,7 @@ func (s *Server) credentialOf(r *http.Request) sessions.Credential {
 			c.Certificates = append(c.Certificates, certificate.Raw)
 		}
 	default:
-		c.Root = who == root
+		c.Root = who == rootUser
 	}
 	return c
 }
@@ -129,7 +132,7 @@ func (s *Server) credentialOf(r *http.Request) sessions.Credential {
 // apply to sessions. It never returns a node or the anonymous user.
 func (s *Server) userOf(ctx context.Context, c sessions.Credential) (user.Info, bool) {
 	if c.Root {
-		return root, true
+		return rootUser, true
 	}
 	r := &http.Request{Header: http.Header{"Authorization": {c.Authorization}}, TLS: &tls.ConnectionState{}}
 	for _, der := range c.Certificates {
@@ -194,7 +197,7 @@ func (s *Server) newDashboardLink(ctx context.Context) (*dashboardlink.Link, *ap
 		return nil, apierrors.NewBadRequest("a sign-in link needs a user's certificate, a bearer token or a server's unix socket")
 	}
 	owner := who.GetName()
-	if namespace, _, err := serviceaccount.SplitUsername(owner); err == nil { // a tenant can create any number of them
+	if namespace, _, err := serviceaccount.SplitUsername(owner); err == nil { // group ServiceAccounts by namespace: a tenant can create any number of them
 		owner = serviceaccount.MakeNamespaceGroupName(namespace)
 	}
 	code, err := s.sessions.CreateLink(ctx, owner, c)

@@ -51,11 +51,11 @@ func (s *Server) withDeletedLogs(h http.Handler) http.Handler {
 			return
 		}
 		if err := s.serveDeletedLog(w, r, info.Namespace, info.Name); err != nil {
-			var known apierrors.APIStatus
-			if !errors.As(err, &known) {
-				known = apierrors.NewInternalError(err)
+			var apiErr apierrors.APIStatus
+			if !errors.As(err, &apiErr) {
+				apiErr = apierrors.NewInternalError(err)
 			}
-			writeStatus(w, known.Status())
+			writeStatus(w, apiErr.Status())
 		}
 	})
 }
@@ -66,7 +66,7 @@ func (s *Server) serveDeletedLog(w http.ResponseWriter, r *http.Request, namespa
 		return err
 	}
 	c := deletedlogs.Container{Namespace: namespace, Pod: name, UID: r.Header.Get(deletedUIDHeader), Name: options.Container}
-	if c.UID != "" && s.Everything(r.Context()) == nil { // forwarded by a server
+	if c.UID != "" && s.Everything(r.Context()) == nil { // forwarded by a server; the header requires cluster-admin permissions
 		return s.copyDeletedLog(w, r, c, options)
 	}
 	pod, err := s.deletedPod(r.Context(), namespace, name)
@@ -83,7 +83,7 @@ func (s *Server) serveDeletedLog(w http.ResponseWriter, r *http.Request, namespa
 	if c.UID, c.Name = string(pod.UID), options.Container; c.Name == "" {
 		c.Name = defaultContainerOf(pod)
 	}
-	if _, err := containerOf(pod, c.Name); err != nil {
+	if _, err := resolveContainerName(pod, c.Name); err != nil {
 		return err
 	}
 	if relay, ok := s.config.Streams.(*Relay); ok {
@@ -134,7 +134,7 @@ func (s *Server) deletedPod(ctx context.Context, namespace, name string) (*corev
 // defaultContainerOf selects a container as kubectl does.
 func defaultContainerOf(pod *corev1.Pod) string {
 	named := pod.Annotations["kubectl.kubernetes.io/default-container"]
-	if _, err := containerOf(pod, named); named != "" && err == nil {
+	if _, err := resolveContainerName(pod, named); named != "" && err == nil {
 		return named
 	}
 	return pod.Spec.Containers[0].Name

@@ -36,9 +36,9 @@ func (s *Server) recordDenial(a authorizer.Attributes) {
 	if err != nil || len(name) != 1 || len(uid) != 1 {
 		return
 	}
-	own := strings.Clone // the attributes are substrings of the whole request line
+	clone := strings.Clone // the attributes are substrings of the whole request line
 	s.denials.Add(podIdentity{namespace, account, name[0], uid[0]},
-		deniedRequest{own(a.GetVerb()), own(a.GetAPIGroup()), own(a.GetResource()), own(a.GetSubresource()), own(a.GetNamespace()), own(a.GetName())}, time.Now())
+		deniedRequest{clone(a.GetVerb()), clone(a.GetAPIGroup()), clone(a.GetResource()), clone(a.GetSubresource()), clone(a.GetNamespace()), clone(a.GetName())}, time.Now())
 }
 
 // ObserveDenials reports to "troupe why", for each pod, its most frequent request that is still forbidden.
@@ -62,6 +62,7 @@ func (s *Server) ObserveDenials(ctx context.Context) (found []*messages.Observat
 	return found, nil
 }
 
+// denialReason explains a denied request and how to grant it. It is a warning if the denials persist.
 func denialReason(pod podIdentity, f repeats.Failure[deniedRequest]) *messages.Reason {
 	d := f.Key
 	resource := strings.TrimSuffix(strings.TrimSuffix(d.resource+"."+d.group, ".")+"/"+d.subresource, "/")

@@ -21,23 +21,23 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// directory serves API discovery: legacy for the core group, and named for all other groups, whether built-in,
+// apiDiscovery serves API discovery: legacy for the core group, and named for all other groups, whether built-in,
 // custom or aggregated.
-type directory struct {
+type apiDiscovery struct {
 	codecs        serializer.CodecFactory
 	legacy, named aggregated.ResourceManager
 
 	mu     sync.Mutex
-	tag    string // the ETag of the document that groups was built from
+	etag   string // the ETag of the document that groups was built from
 	groups []metav1.APIGroup
 }
 
-func newDirectory(codecs serializer.CodecFactory) *directory {
-	return &directory{codecs: codecs, legacy: aggregated.NewResourceManager("api"), named: aggregated.NewResourceManager("apis")}
+func newAPIDiscovery(codecs serializer.CodecFactory) *apiDiscovery {
+	return &apiDiscovery{codecs: codecs, legacy: aggregated.NewResourceManager("api"), named: aggregated.NewResourceManager("apis")}
 }
 
 // add registers a built-in group version.
-func (d *directory) add(gv schema.GroupVersion, resources []apidiscovery.APIResourceDiscovery) {
+func (d *apiDiscovery) add(gv schema.GroupVersion, resources []apidiscovery.APIResourceDiscovery) {
 	into := d.named
 	if gv.Group == "" {
 		into = d.legacy
@@ -47,23 +47,23 @@ func (d *directory) add(gv schema.GroupVersion, resources []apidiscovery.APIReso
 }
 
 // install serves discovery of the core group at /api.
-func (d *directory) install(into *restful.Container) {
+func (d *apiDiscovery) install(into *restful.Container) {
 	addresses := discovery.DefaultAddresses{DefaultAddress: "localhost"}
 	into.Add(aggregated.WrapAggregatedDiscoveryToHandler(
 		discovery.NewLegacyRootAPIHandler(addresses, d.codecs, "/api"), d.legacy, nil).GenerateWebService("/api", metav1.APIVersions{}))
 }
 
-// others returns the manager for the custom resource server and the aggregator. It ignores their initial
+// forExtensions returns the manager for the custom resource server and the aggregator. It ignores their initial
 // registration of their own groups, which are built in.
-func (d *directory) others() aggregated.ResourceManager { return others{d.named} }
+func (d *apiDiscovery) forExtensions() aggregated.ResourceManager { return extensionDiscovery{d.named} }
 
-type others struct{ aggregated.ResourceManager }
+type extensionDiscovery struct{ aggregated.ResourceManager }
 
 // AddGroupVersion implements [aggregated.ResourceManager].
-func (others) AddGroupVersion(string, apidiscovery.APIVersionDiscovery) {}
+func (extensionDiscovery) AddGroupVersion(string, apidiscovery.APIVersionDiscovery) {}
 
 // serve handles /apis: aggregated discovery, or an APIGroupList for older clients.
-func (d *directory) serve() http.Handler {
+func (d *apiDiscovery) serve() http.Handler {
 	return aggregated.WrapAggregatedDiscoveryToHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		groups, err := d.list(r)
 		if err != nil {
@@ -75,7 +75,7 @@ func (d *directory) serve() http.Handler {
 }
 
 // group handles /apis/{group}. Unknown groups go to otherwise.
-func (d *directory) group(otherwise http.Handler) http.Handler {
+func (d *apiDiscovery) group(otherwise http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		groups, err := d.list(r)
 		if err != nil {
@@ -93,10 +93,10 @@ func (d *directory) group(otherwise http.Handler) http.Handler {
 }
 
 // list returns the named groups, which it rebuilds whenever the aggregated discovery document changes.
-func (d *directory) list(r *http.Request) ([]metav1.APIGroup, error) {
+func (d *apiDiscovery) list(r *http.Request) ([]metav1.APIGroup, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	header, document := getInProcess(d.named, r, "/apis", http.Header{"Accept": {clientdiscovery.AcceptV2}, "If-None-Match": {d.tag}})
+	header, document := getInProcess(d.named, r, "/apis", http.Header{"Accept": {clientdiscovery.AcceptV2}, "If-None-Match": {d.etag}})
 	if len(document) == 0 {
 		return d.groups, nil
 	}
@@ -105,14 +105,14 @@ func (d *directory) list(r *http.Request) ([]metav1.APIGroup, error) {
 		return nil, fmt.Errorf("decode the API group list: %w", err)
 	}
 	groups := make([]metav1.APIGroup, 0, len(all.Items))
-	for _, of := range all.Items {
-		g := metav1.APIGroup{Name: of.Name}
-		for _, v := range of.Versions {
-			g.Versions = append(g.Versions, metav1.GroupVersionForDiscovery{GroupVersion: of.Name + "/" + v.Version, Version: v.Version})
+	for _, group := range all.Items {
+		g := metav1.APIGroup{Name: group.Name}
+		for _, v := range group.Versions {
+			g.Versions = append(g.Versions, metav1.GroupVersionForDiscovery{GroupVersion: group.Name + "/" + v.Version, Version: v.Version})
 		}
 		g.PreferredVersion = g.Versions[0]
 		groups = append(groups, g)
 	}
-	d.tag, d.groups = header.Get("ETag"), groups
+	d.etag, d.groups = header.Get("ETag"), groups
 	return groups, nil
 }

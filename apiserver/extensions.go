@@ -13,31 +13,31 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/aggregation"
 )
 
-// unknown handles a request that matches no built-in route. It may be for a custom resource.
-func (s *Server) unknown(w http.ResponseWriter, r *http.Request, code int) {
+// serveUnrouted handles a request that matches no built-in route. It may be for a custom resource.
+func (s *Server) serveUnrouted(w http.ResponseWriter, r *http.Request, code int) {
 	if code != http.StatusNotFound || !strings.HasPrefix(r.URL.Path, "/apis/") {
-		s.refuse(w, r, code)
+		s.writeUnsupported(w, r, code)
 		return
 	}
-	after(s.custom.Wait, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if h := s.custom.Handler(); h != nil {
+	serveAfter(s.customResources.Wait, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if h := s.customResources.Handler(); h != nil {
 			h.ServeHTTP(w, r)
 			return
 		}
-		s.refuse(w, r, code)
+		s.writeUnsupported(w, r, code)
 	})).ServeHTTP(w, r)
 }
 
 // withAggregation proxies requests for aggregated APIs, and passes the rest to h.
 func (s *Server) withAggregation(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		of := s.aggregator.For(versionAt(r.URL.Path))
-		if of == nil {
+		apiService := s.aggregator.For(groupVersionOfPath(r.URL.Path))
+		if apiService == nil {
 			h.ServeHTTP(w, r)
 			return
 		}
-		withMetricsFallback(after(s.aggregator.Wait, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			h, why := s.aggregator.Handler(), aggregation.Unavailable(of)
+		withMetricsFallback(serveAfter(s.aggregator.Wait, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			h, why := s.aggregator.Handler(), aggregation.Unavailable(apiService)
 			if h == nil && why == "" {
 				why = "this node does not proxy requests to extension API servers: send the request to a server node"
 			}
@@ -50,8 +50,8 @@ func (s *Server) withAggregation(h http.Handler) http.Handler {
 	})
 }
 
-// versionAt returns the group version in an /apis or /openapi/v3/apis path, or the zero value.
-func versionAt(path string) schema.GroupVersion {
+// groupVersionOfPath returns the group version in an /apis or /openapi/v3/apis path, or the zero value.
+func groupVersionOfPath(path string) schema.GroupVersion {
 	path = strings.TrimPrefix(path, "/openapi/v3")
 	if steps := strings.SplitN(path, "/", 5); len(steps) >= 4 && steps[1] == "apis" {
 		return schema.GroupVersion{Group: steps[2], Version: steps[3]}
@@ -62,10 +62,10 @@ func versionAt(path string) schema.GroupVersion {
 // afterExtensionsReady delays requests until the custom resource server and the aggregator have started, if they
 // are needed.
 func (s *Server) afterExtensionsReady(h http.Handler) http.Handler {
-	return after(s.custom.Wait, after(s.aggregator.Wait, h))
+	return serveAfter(s.customResources.Wait, serveAfter(s.aggregator.Wait, h))
 }
 
-func after(wait func(context.Context) error, h http.Handler) http.Handler {
+func serveAfter(wait func(context.Context) error, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := wait(r.Context()); err != nil {
 			writeStatus(w, apierrors.NewServiceUnavailable(err.Error()).Status())
@@ -79,7 +79,7 @@ func after(wait func(context.Context) error, h http.Handler) http.Handler {
 func (s *Server) readOnly(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {
-			s.refuse(w, r, http.StatusMethodNotAllowed)
+			s.writeUnsupported(w, r, http.StatusMethodNotAllowed)
 			return
 		}
 		h.ServeHTTP(w, r)
@@ -87,12 +87,12 @@ func (s *Server) readOnly(h http.Handler) http.Handler {
 }
 
 // getInProcess sends a GET for path to h. The returned body is nil unless the status is 200.
-func getInProcess(h http.Handler, r *http.Request, path string, ask http.Header) (http.Header, []byte) {
-	question := r.Clone(r.Context())
-	question.URL.Path, question.URL.RawQuery = path, ""
-	question.Method, question.Header = http.MethodGet, maps.Clone(ask)
+func getInProcess(h http.Handler, r *http.Request, path string, header http.Header) (http.Header, []byte) {
+	req := r.Clone(r.Context())
+	req.URL.Path, req.URL.RawQuery = path, ""
+	req.Method, req.Header = http.MethodGet, maps.Clone(header)
 	w := &responseRecorder{header: http.Header{}}
-	h.ServeHTTP(w, question)
+	h.ServeHTTP(w, req)
 	if w.code != http.StatusOK {
 		return w.header, nil
 	}

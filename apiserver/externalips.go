@@ -37,8 +37,8 @@ func RejectExternalIPs(req kadmission.Attributes, reserved func(ip string) strin
 	old, _ := req.GetOldObject().(*core.Service)
 	var errs field.ErrorList
 	for i, ip := range externalIPsOf(svc) {
-		if in := reserved(ip); in != "" && !slices.Contains(externalIPsOf(old), ip) {
-			errs = append(errs, field.Invalid(field.NewPath("spec", "externalIPs").Index(i), ip, "must not be in "+in))
+		if reservedRange := reserved(ip); reservedRange != "" && !slices.Contains(externalIPsOf(old), ip) {
+			errs = append(errs, field.Invalid(field.NewPath("spec", "externalIPs").Index(i), ip, "must not be in "+reservedRange))
 		}
 	}
 	if len(errs) > 0 {

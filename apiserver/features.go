@@ -19,6 +19,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/netattach"
 )
 
+// A cluster feature is a capability that older agents lack. Its first use is recorded in an annotation of the kube-system
+// Namespace ([features.Holder]), and from then on every agent must support it.
+
 // gateFeatures records the features that o requires of every agent, and rejects o if a node lacks one.
 func (a admission) gateFeatures(ctx context.Context, req kadmission.Attributes, o api.Object) (err error) {
 	switch o := o.(type) {
@@ -52,6 +55,7 @@ func (a admission) gateFeatures(ctx context.Context, req kadmission.Attributes, 
 	return err
 }
 
+// enableFeature records that the cluster requires f. A dry run only checks that all nodes support it.
 func (a admission) enableFeature(ctx context.Context, req kadmission.Attributes, f features.Feature) error {
 	if req.IsDryRun() {
 		_, err := features.Enable(a.store.Hub(), f)

@@ -30,6 +30,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// withIdempotencyKey passes the Idempotency-Key header to the store, so that a retried write is applied only once.
 func withIdempotencyKey(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if key := r.Header.Get("Idempotency-Key"); key != "" {
@@ -55,8 +56,8 @@ func withClient(h http.Handler) http.Handler {
 // pastHeader requests objects as of a past time, in RFC 3339 format.
 const pastHeader = "Troupe-At"
 
-// withPast serves a request with the header Troupe-At from the history.
-func (s *Server) withPast(h http.Handler) http.Handler {
+// withHistoricalReads serves a request with the header Troupe-At from the history.
+func (s *Server) withHistoricalReads(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		text := r.Header.Get(pastHeader)
 		info, ok := request.RequestInfoFrom(r.Context())
@@ -71,7 +72,7 @@ func (s *Server) withPast(h http.Handler) http.Handler {
 			writeStatus(w, apierrors.NewBadRequest(fmt.Sprintf("%s: %q is not a valid time: use the format 2006-01-02T15:04:05Z", pastHeader, text)).Status())
 		case at.After(time.Now()):
 			writeStatus(w, apierrors.NewBadRequest(fmt.Sprintf("%s: %s is in the future", pastHeader, text)).Status())
-		case unsupportedVerb || info.Subresource != "" || !stored(info):
+		case unsupportedVerb || info.Subresource != "" || !isStoredResource(info):
 			writeStatus(w, apierrors.NewBadRequest(fmt.Sprintf("%s %s: past states support only get and list of stored objects", info.Verb, r.URL.Path)).Status())
 		default:
 			if err := s.authorizePast(r.Context(), info, at); err != nil {
@@ -83,8 +84,8 @@ func (s *Server) withPast(h http.Handler) http.Handler {
 	})
 }
 
-// stored reports whether a request is for a stored built-in kind or a possible custom resource.
-func stored(info *request.RequestInfo) bool {
+// isStoredResource reports whether a request is for a stored built-in kind or a possible custom resource.
+func isStoredResource(info *request.RequestInfo) bool {
 	resource := schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}.String()
 	return api.KindFor(resource) != nil || api.IsCustom(resource)
 }
@@ -129,7 +130,7 @@ func (c codecs) DecoderToVersion(d runtime.Decoder, v runtime.GroupVersioner) ru
 // and as long as a REST body for calls about objects.
 func withCallReadDeadline(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if who, _ := request.UserFrom(r.Context()); nameOf(who) == user.Anonymous {
+		if who, _ := request.UserFrom(r.Context()); userName(who) == user.Anonymous {
 			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(headerTimeout))
 		} else if isObjectsCall(r) && r.URL.Path != messages.Objects_WatchObjects_FullMethodName {
 			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(requestTimeout))
@@ -138,13 +139,13 @@ func withCallReadDeadline(h http.Handler) http.Handler {
 	})
 }
 
-// isCall reports whether r is a gRPC call.
-func isCall(r *http.Request) bool {
+// isGRPC reports whether r is a gRPC call.
+func isGRPC(r *http.Request) bool {
 	return r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc")
 }
 
-// refuseCall ends a gRPC call before it reaches the gRPC server.
-func refuseCall(w http.ResponseWriter, httpStatus int, code codes.Code, err error) {
+// rejectGRPC ends a gRPC call before it reaches the gRPC server.
+func rejectGRPC(w http.ResponseWriter, httpStatus int, code codes.Code, err error) {
 	w.Header().Set("Content-Type", "application/grpc")
 	w.Header().Set("Grpc-Status", strconv.Itoa(int(code)))
 	w.Header().Set("Grpc-Message", url.PathEscape(err.Error()))
@@ -160,27 +161,27 @@ func isObjectsCall(r *http.Request) bool {
 // is aborted, so that the client cannot mistake it for a complete one.
 func (s *Server) withRecovery(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		answer := &statusWriter{ResponseWriter: w}
-		answered := s.requests.begin(r)
+		response := &statusWriter{ResponseWriter: w}
+		recordMetrics := s.requestMetrics.begin(r)
 		defer func() {
 			p := recover()
-			if p != nil && !answer.started {
-				answer.code = http.StatusInternalServerError
+			if p != nil && !response.started {
+				response.code = http.StatusInternalServerError
 			}
-			answered(answer.code)
+			recordMetrics(response.code)
 			switch p {
 			case nil:
 			case http.ErrAbortHandler:
 				panic(p) // makes net/http abort the response
 			default:
 				s.config.Log.Error("request panicked", "method", r.Method, "path", r.URL.Path, "error", fmt.Sprint(p), "stack", string(debug.Stack()))
-				if answer.started {
+				if response.started {
 					panic(http.ErrAbortHandler)
 				}
 				writeStatus(w, apierrors.NewInternalError(fmt.Errorf("%s %s hit a bug in the agent; see the agent's log", r.Method, r.URL.Path)).Status())
 			}
 		}()
-		h.ServeHTTP(responsewriter.WrapForHTTP1Or2(answer), r)
+		h.ServeHTTP(responsewriter.WrapForHTTP1Or2(response), r)
 	})
 }
 
@@ -220,8 +221,8 @@ func (b *statusWriter) begin() {
 // Unwrap is for [http.NewResponseController].
 func (b *statusWriter) Unwrap() http.ResponseWriter { return b.ResponseWriter }
 
-// refuse writes the Status for a request with an unsupported path, method or media type.
-func (s *Server) refuse(w http.ResponseWriter, r *http.Request, code int) {
+// writeUnsupported writes the Status for a request with an unsupported path, method or media type.
+func (s *Server) writeUnsupported(w http.ResponseWriter, r *http.Request, code int) {
 	info, err := requestInfos.NewRequestInfo(r)
 	status := metav1.Status{Status: metav1.StatusFailure, Code: int32(code), Reason: metav1.StatusReasonNotFound, Message: "nothing is served at " + r.URL.Path}
 	switch {
@@ -275,7 +276,7 @@ func writeStatus(w http.ResponseWriter, s metav1.Status) {
 	_ = json.NewEncoder(w).Encode(s) // fails only if the client is gone
 }
 
-func ok(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "ok") }
+func serveOK(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "ok") }
 
 func (s *Server) ready(w http.ResponseWriter, _ *http.Request) {
 	if s.config.Ready != nil {

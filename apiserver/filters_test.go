@@ -72,8 +72,8 @@ func TestARequestHonoursItsTimeout(t *testing.T) {
 }
 
 func TestAHandlerPanicReturns500(t *testing.T) {
-	g := &Server{requests: newRequests(), config: Config{Log: slog.New(slog.NewTextHandler(io.Discard, nil))}}
-	h := g.filtered(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("a bug") }))
+	g := &Server{requestMetrics: newRequestMetrics(), config: Config{Log: slog.New(slog.NewTextHandler(io.Discard, nil))}}
+	h := g.withFilterChain(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("a bug") }))
 	code, body, _ := ask(h, "/api/v1/pods")
 	if code != http.StatusInternalServerError || !strings.Contains(body, "GET /api/v1/pods hit a bug in the agent; see the agent's log") || strings.Contains(body, "a bug\"") {
 		t.Errorf("unexpected response %d %s", code, body)
@@ -81,13 +81,13 @@ func TestAHandlerPanicReturns500(t *testing.T) {
 }
 
 func TestAPanicAbortsAStartedResponse(t *testing.T) {
-	g := &Server{requests: newRequests(), config: Config{Log: slog.New(slog.DiscardHandler)}}
+	g := &Server{requestMetrics: newRequestMetrics(), config: Config{Log: slog.New(slog.DiscardHandler)}}
 	for name, begin := range map[string]func(http.ResponseWriter) error{
 		"a part":      func(w http.ResponseWriter) error { _, err := io.WriteString(w, "half"); return err },
 		"a code":      func(w http.ResponseWriter) error { w.WriteHeader(http.StatusOK); return nil },
 		"the headers": func(w http.ResponseWriter) error { return http.NewResponseController(w).Flush() },
 	} {
-		s := httptest.NewServer(g.filtered(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		s := httptest.NewServer(g.withFilterChain(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			panic(fmt.Sprint("a bug: ", begin(w)))
 		})))
 		answer, err := s.Client().Get(s.URL + "/api/v1/pods")
@@ -105,9 +105,9 @@ func TestAPanicAbortsAStartedResponse(t *testing.T) {
 
 func TestAPanicInPatchCodeReturns400AndIsLogged(t *testing.T) {
 	var log bytes.Buffer
-	g := &Server{requests: newRequests(), config: Config{Log: slog.New(slog.NewTextHandler(&log, nil))}}
-	h := g.filtered(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
-		panic("index out of range\n" + patchCode[0] + ".Patch.Apply()")
+	g := &Server{requestMetrics: newRequestMetrics(), config: Config{Log: slog.New(slog.NewTextHandler(&log, nil))}}
+	h := g.withFilterChain(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		panic("index out of range\n" + patchPackages[0] + ".Patch.Apply()")
 	}))
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, httptest.NewRequest(http.MethodPatch, "/api/v1/namespaces/default/pods/p", nil))

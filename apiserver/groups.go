@@ -29,23 +29,24 @@ import (
 
 // install sets up admission and storage, and registers the API groups and discovery.
 func (s *Server) install() error {
-	own := loopback.Config(s.Handles, root, "troupe-apiserver")
-	client, err := kubernetes.NewForConfig(own)
+	loopbackConfig := loopback.Config(s.Handles, rootUser, "troupe-apiserver")
+	client, err := kubernetes.NewForConfig(loopbackConfig)
 	if err != nil {
 		return err
 	}
-	around := storage.Around{Authorizer: s.authorizer, Client: client}
+	storageDeps := storage.Around{Authorizer: s.authorizer, Client: client}
 	if tokens := s.config.Tokens; tokens != nil {
-		around.Tokens, around.Audiences = tokens, tokens.Audiences()
+		storageDeps.Tokens, storageDeps.Audiences = tokens, tokens.Audiences()
 		s.sessions = newSessions(s.config.Store, client)
+		// Known reads the local replica; Get is a consistent read.
 		if s.tokens, err = tokens.Authenticator(s.config.Store.Known, s.config.Store.Get, client.CoreV1(), &s.oidc); err != nil {
 			return err
 		}
 	}
 	s.admission = admission{store: s.config.Store, log: s.config.Log, authorizer: s.authorizer, audiences: s.audiences(), network: s.config.Network, externalIPs: s.config.ExternalIPs}
 	s.admission.features = append([]Admission{{Check: s.checkSessionSecret}}, s.config.Admission...)
-	s.admission.rules = rules.New(rules.Config{Hub: s.config.Store.Hub(), API: own, Authorizer: s.authorizer, Done: s.config.Done, BuiltIn: s.admission.validateBuiltIn})
-	storages, err := s.config.Store.Storages(around)
+	s.admission.plugins = rules.New(rules.Config{Hub: s.config.Store.Hub(), API: loopbackConfig, Authorizer: s.authorizer, Done: s.config.Done, BuiltIn: s.admission.validateBuiltIn})
+	storages, err := s.config.Store.Storages(storageDeps)
 	if err != nil {
 		return err
 	}
@@ -57,14 +58,14 @@ func (s *Server) install() error {
 	core["componentstatuses"] = components(s.config.Store)
 	maps.Copy(storages, s.reviews())
 	groups := map[string]map[schema.GroupVersion]map[string]rest.Storage{}
-	for gv, of := range storages {
+	for gv, resources := range storages {
 		if groups[gv.Group] == nil {
 			groups[gv.Group] = map[schema.GroupVersion]map[string]rest.Storage{}
 		}
-		groups[gv.Group][gv] = of
+		groups[gv.Group][gv] = resources
 	}
-	d := newDirectory(s.codecs)
-	s.directory = d
+	d := newAPIDiscovery(s.codecs)
+	s.discovery = d
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
 		if err := s.installGroup(d, groups[name], kubescheme.Scheme, s.codecs, &lazyConverter{group: name}); err != nil {
 			return err
@@ -74,21 +75,21 @@ func (s *Server) install() error {
 		return err
 	}
 	d.install(s.container)
-	unknown := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.refuse(w, r, http.StatusNotFound) })
-	s.custom = customresources.New(customresources.Config{
-		Hub: s.config.Store.Hub(), Storage: s.config.Store.Options(), Client: own, Admit: s.admission, Authorizer: s.authorizer, MaxBody: maxBody,
-		Discovery: d.others(), Unknown: unknown, Log: s.config.Log,
+	unknown := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.writeUnsupported(w, r, http.StatusNotFound) })
+	s.customResources = customresources.New(customresources.Config{
+		Hub: s.config.Store.Hub(), Storage: s.config.Store.Options(), Client: loopbackConfig, Admit: s.admission, Authorizer: s.authorizer, MaxBody: maxBody,
+		Discovery: d.forExtensions(), Unknown: unknown, Log: s.config.Log,
 	})
 	s.aggregator = aggregation.New(aggregation.Config{
-		Hub: s.config.Store.Hub(), Storage: s.config.Store.Options(), Client: own, Authorizer: s.authorizer,
-		Discovery: d.others(), Unknown: unknown, Identity: s.config.FrontProxy, Log: s.config.Log,
+		Hub: s.config.Store.Hub(), Storage: s.config.Store.Options(), Client: loopbackConfig, Authorizer: s.authorizer,
+		Discovery: d.forExtensions(), Unknown: unknown, Identity: s.config.FrontProxy, Log: s.config.Log,
 	})
 	return nil
 }
 
 // installGroup registers the routes and discovery entries of all versions of a group.
-func (s *Server) installGroup(d *directory, versions map[schema.GroupVersion]map[string]rest.Storage, scheme *runtime.Scheme, factory serializer.CodecFactory,
-	structure managedfields.TypeConverter,
+func (s *Server) installGroup(d *apiDiscovery, versions map[schema.GroupVersion]map[string]rest.Storage, scheme *runtime.Scheme, factory serializer.CodecFactory,
+	typeConverter managedfields.TypeConverter,
 ) error {
 	ordered := slices.Collect(maps.Keys(versions))
 	preferred := scheme.PrioritizedVersionsForGroup(ordered[0].Group)
@@ -99,11 +100,11 @@ func (s *Server) installGroup(d *directory, versions map[schema.GroupVersion]map
 	for _, gv := range ordered {
 		for path := range versions[gv] {
 			served[path] = append(served[path], gv.Version)
-			s.requests.served.Insert(gv.Group + "/" + gv.Version + "/" + path)
+			s.requestMetrics.served.Insert(gv.Group + "/" + gv.Version + "/" + path)
 		}
 	}
 	for _, gv := range ordered {
-		resources, err := s.installVersion(gv, versions[gv], served, scheme, factory, structure)
+		resources, err := s.installVersion(gv, versions[gv], served, scheme, factory, typeConverter)
 		if err != nil {
 			return err
 		}
@@ -114,7 +115,7 @@ func (s *Server) installGroup(d *directory, versions map[schema.GroupVersion]map
 
 // installVersion registers the routes of one group version.
 func (s *Server) installVersion(gv schema.GroupVersion, storages map[string]rest.Storage, served map[string][]string, scheme *runtime.Scheme, factory serializer.CodecFactory,
-	structure managedfields.TypeConverter,
+	typeConverter managedfields.TypeConverter,
 ) ([]apidiscovery.APIResourceDiscovery, error) {
 	root := "/apis"
 	if gv.Group == corev1.GroupName {
@@ -134,11 +135,11 @@ func (s *Server) installVersion(gv schema.GroupVersion, storages map[string]rest
 		UnsafeConvertor:             runtime.UnsafeObjectConvertor(scheme),
 		Defaulter:                   scheme,
 		Namer:                       runtime.Namer(meta.NewAccessor()),
-		TypeConverter:               structure,
+		TypeConverter:               typeConverter,
 		EquivalentResourceRegistry:  s.equivalent,
 		Authorizer:                  s.authorizer,
 		Admit:                       s.admission,
-		MinRequestTimeout:           watchAtLeast,
+		MinRequestTimeout:           minWatchDuration,
 		MaxRequestBodyBytes:         maxBody,
 	}
 	if gv == troupev1.GroupVersion {

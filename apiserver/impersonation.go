@@ -27,8 +27,8 @@ func impersonates(r *http.Request) bool {
 	return false
 }
 
-// impersonated lets an authorized user send a REST request as another user ("kubectl --as").
-func (s *Server) impersonated(h http.Handler) http.Handler {
+// withImpersonation lets an authorized user send a REST request as another user ("kubectl --as").
+func (s *Server) withImpersonation(h http.Handler) http.Handler {
 	as := impersonation.WithConstrainedImpersonation(h, s.authorizer, s.codecs)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if impersonates(r) {
@@ -51,10 +51,10 @@ func withoutImpersonatedPrefix(h http.Handler) http.Handler {
 	})
 }
 
-// impersonatedCall is impersonated for gRPC. It requires the verb "impersonate", because the
+// withCallImpersonation is withImpersonation for gRPC. It requires the verb "impersonate", because the
 // constrained forms name API verbs, which a call does not have. Like a user with a token, the
 // impersonated user gets none of the permissions of the connection.
-func (s *Server) impersonatedCall(h http.Handler) http.Handler {
+func (s *Server) withCallImpersonation(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !impersonates(r) {
 			h.ServeHTTP(w, r)
@@ -69,11 +69,11 @@ func (s *Server) impersonatedCall(h http.Handler) http.Handler {
 		next := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			allowed = true
 			who, _ := request.UserFrom(r.Context())
-			h.ServeHTTP(w, r.WithContext(request.WithUser(r.Context(), &byToken{Info: who, impersonated: true})))
+			h.ServeHTTP(w, r.WithContext(request.WithUser(r.Context(), &tokenUser{Info: who, impersonated: true})))
 		})
 		refusal := &responseRecorder{header: http.Header{}}
 		if impersonation.WithImpersonation(next, s.authorizer, s.codecs).ServeHTTP(refusal, r); !allowed {
-			refuseCall(w, http.StatusForbidden, codes.PermissionDenied, statusMessage(refusal.body))
+			rejectGRPC(w, http.StatusForbidden, codes.PermissionDenied, statusMessage(refusal.body))
 		}
 	})
 }
@@ -81,7 +81,7 @@ func (s *Server) impersonatedCall(h http.Handler) http.Handler {
 // Impersonated returns the user as whom a gRPC call is made; nil without impersonation.
 func Impersonated(ctx context.Context) user.Info {
 	who, _ := request.UserFrom(ctx)
-	if as, ok := who.(*byToken); ok && as.impersonated {
+	if as, ok := who.(*tokenUser); ok && as.impersonated {
 		return as.Info
 	}
 	return nil

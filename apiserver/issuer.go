@@ -18,9 +18,9 @@ func (s *Server) installIssuer() error {
 	if s.config.Tokens == nil {
 		return nil
 	}
-	about, err := s.config.Tokens.Metadata()
+	metadata, err := s.config.Tokens.Metadata()
 	if err == nil {
-		routes.NewOpenIDMetadataServer(about).Install(s.container)
+		routes.NewOpenIDMetadataServer(metadata).Install(s.container)
 	}
 	return err
 }

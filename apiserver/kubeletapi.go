@@ -16,7 +16,7 @@ import (
 // KubeletPages returns the endpoints of a node's kubelet API, by path. They read only the
 // local replica, so they work without a leader.
 func (s *Server) KubeletPages(node string) map[string]http.Handler {
-	pages := map[string]http.Handler{healthzPath: http.HandlerFunc(ok)}
+	pages := map[string]http.Handler{healthzPath: http.HandlerFunc(serveOK)}
 	for _, path := range kubelet.Paths {
 		if page := s.config.Metrics[path]; page != nil {
 			pages[path] = page
@@ -52,7 +52,7 @@ func (s *Server) ReviewKubelet(ctx context.Context, node string, q kubelet.Reque
 	switch {
 	case err != nil:
 		return kubelet.Decision{Reason: err.Error()}
-	case nameOf(who) == user.Anonymous:
+	case userName(who) == user.Anonymous:
 		return kubelet.Decision{Reason: "the request has no valid bearer token or client certificate"}
 	}
 	for _, subresource := range q.Subresources {

@@ -23,18 +23,18 @@ import (
 // retryAfterSeconds is sent with a 429 response.
 const retryAfterSeconds = 1
 
-// level is a group of clients with its own seats, like a priority level in Kubernetes.
-type level uint8
+// priorityLevel is a group of clients with its own seats (concurrency slots), as in Kubernetes' API Priority and Fairness.
+type priorityLevel uint8
 
 const (
-	tenantLevel    level = iota
-	systemLevel          // nodes, and the service accounts of kube-system
-	anonymousLevel       // health checks, public metrics and joining
+	tenantLevel    priorityLevel = iota
+	systemLevel                  // nodes, and the service accounts of kube-system
+	anonymousLevel               // health checks, public metrics and joining
 )
 
 // client identifies the sender of a request for the limits.
 type client struct {
-	level level
+	level priorityLevel
 	user  string
 	// flow is the unit of fairness. It is the user, except that the service accounts of a
 	// namespace share one flow, because a tenant can create any number of them.
@@ -57,10 +57,10 @@ func clientOf(r *http.Request) (c client, exempt bool) {
 	if r.Context().Value(exemptKey{}) != nil || who != nil && slices.Contains(who.GetGroups(), user.SystemPrivilegedGroup) {
 		return client{}, true
 	}
-	c.user = fmt.Sprintf("user %q", nameOf(who))
-	namespace, _, err := serviceaccount.SplitUsername(nameOf(who))
+	c.user = fmt.Sprintf("user %q", userName(who))
+	namespace, _, err := serviceaccount.SplitUsername(userName(who))
 	switch {
-	case nameOf(who) == user.Anonymous:
+	case userName(who) == user.Anonymous:
 		host, _, _ := net.SplitHostPort(r.RemoteAddr) // empty for the unix socket
 		c.level, c.user = anonymousLevel, "anonymous clients at "+host
 	case namespace == metav1.NamespaceSystem || slices.Contains(who.GetGroups(), user.NodesGroup):
@@ -77,7 +77,7 @@ const grpcCall = streaming + 1
 
 // counter names one count of seats in use.
 type counter struct {
-	level level
+	level priorityLevel
 	kind  int
 	owner string // a user or flow; empty for the whole level
 }
@@ -163,9 +163,9 @@ func (s *Server) withLimit(h http.Handler) http.Handler {
 			if info.Verb == "deletecollection" {
 				seats = storage.DeleteCollectionWorkers // each has a write in the registry's queue
 			}
-			release, err := s.limiter.acquire(c, kindOf(r, info), seats)
+			release, err := s.limiter.acquire(c, requestKind(r, info), seats)
 			if err != nil {
-				s.requests.rejected.Add(1)
+				s.requestMetrics.rejected.Add(1)
 				w.Header().Set("Retry-After", strconv.Itoa(retryAfterSeconds))
 				writeStatus(w, apierrors.NewTooManyRequests(err.Error(), retryAfterSeconds).Status())
 				return
@@ -183,7 +183,7 @@ func (s *Server) withCallLimit(h http.Handler) http.Handler {
 		if c, exempt := clientOf(r); !exempt {
 			release, err := s.limiter.acquire(c, grpcCall, 1)
 			if err != nil {
-				refuseCall(w, http.StatusOK, codes.ResourceExhausted, err)
+				rejectGRPC(w, http.StatusOK, codes.ResourceExhausted, err)
 				return
 			}
 			defer release()

@@ -36,9 +36,9 @@ type flooded struct {
 
 func withFlooded(t *testing.T, test func(*flooded)) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &flooded{t: t, done: make(chan struct{}), Server: &Server{requests: newRequests(), config: Config{Log: slog.New(slog.DiscardHandler)}}}
+		f := &flooded{t: t, done: make(chan struct{}), Server: &Server{requestMetrics: newRequestMetrics(), config: Config{Log: slog.New(slog.DiscardHandler)}}}
 		block := http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-f.done })
-		f.Server.handler = f.filtered(block)
+		f.Server.handler = f.withFilterChain(block)
 		f.handler = f.Handler(block)
 		defer f.drain()
 		test(f)
@@ -114,7 +114,7 @@ func TestTheClusterWorksWhileTenantsHoldEverySeat(t *testing.T) {
 			for i, served := range []int{1, 1, 0} {
 				f.open(person(fmt.Sprint("user", i)), line, 1, served)
 			}
-			f.open(root, line, 5, 5)
+			f.open(rootUser, line, 5, 5)
 			f.open(person("system:node:n2", user.NodesGroup), line, 2, 1)
 			f.open(serviceAccount("kube-system", "csi"), line, 2, 1)
 		}
@@ -150,7 +150,7 @@ func TestWatchesAreLimitedPerUserAndNamespace(t *testing.T) {
 			f.open(serviceAccount("team", fmt.Sprint("a", i)), slowWatch, 4, served)
 		}
 		f.open(serviceAccount("other", "a"), slowWatch, 4, 3)
-		f.open(root, slowWatch, 10, 10)
+		f.open(rootUser, slowWatch, 10, 10)
 	})
 }
 
@@ -160,6 +160,6 @@ func TestCallsThatSendNoMessageAreLimited(t *testing.T) {
 		f.LimitWatches(1)
 		f.open(serviceAccount("team", "a"), slowCall, 10, 4)
 		f.open(person("ann"), slowCall, 1, 1)
-		f.open(root, slowCall, 10, 10)
+		f.open(rootUser, slowCall, 10, 10)
 	})
 }

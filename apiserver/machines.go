@@ -19,21 +19,23 @@ import (
 	"github.com/troupe-sh/troupe/cluster/rights"
 )
 
-// mayHaveToken rejects a node's TokenRequest unless [rights.Token] allows it.
-func (a admission) mayHaveToken(ctx context.Context, req kadmission.Attributes) error {
+// These checks restrict what a node's identity can do, like Kubernetes' Node authorizer and NodeRestriction plugin.
+
+// restrictNodeTokenRequest rejects a node's TokenRequest unless [rights.Token] allows it.
+func (a admission) restrictNodeTokenRequest(ctx context.Context, req kadmission.Attributes) error {
 	node, isNode := nodeidentifier.NewDefaultNodeIdentifier().NodeIdentity(req.GetUserInfo())
 	if !isNode || req.GetResource().Resource != "serviceaccounts" || req.GetSubresource() != "token" {
 		return nil
 	}
-	asked := &authenticationv1.TokenRequest{}
-	if err := kubescheme.Scheme.Convert(req.GetObject(), asked, nil); err != nil {
+	tokenRequest := &authenticationv1.TokenRequest{}
+	if err := kubescheme.Scheme.Convert(req.GetObject(), tokenRequest, nil); err != nil {
 		return apierrors.NewInternalError(err)
 	}
 	state, err := a.store.State(ctx)
 	if err != nil {
 		return err
 	}
-	if why := rights.Token(state, node, req.GetNamespace(), asked.Spec, a.audiences); why != nil {
+	if why := rights.Token(state, node, req.GetNamespace(), tokenRequest.Spec, a.audiences); why != nil {
 		return kadmission.NewForbidden(req, why)
 	}
 	return nil
@@ -51,8 +53,8 @@ func (s *Server) isVolumeRequest(a authorizer.Attributes) bool {
 	return rights.Mounts(hub, node, a.GetVerb(), api.Key{Resource: resource, Namespace: a.GetNamespace(), Name: a.GetName()}, a.GetSubresource())
 }
 
-// mayMount limits a node's writes to Nodes, CSINodes and PVCs to the changes that [rights.Mounted] allows.
-func mayMount(req kadmission.Attributes) error {
+// restrictNodeWrites limits a node's writes to Nodes, CSINodes and PVCs to the changes that [rights.Mounted] allows.
+func restrictNodeWrites(req kadmission.Attributes) error {
 	node, isNode := nodeidentifier.NewDefaultNodeIdentifier().NodeIdentity(req.GetUserInfo())
 	resource := req.GetResource().GroupResource().String()
 	if !isNode || slices.Contains(req.GetUserInfo().GetGroups(), pki.MastersGroup) || !slices.Contains([]string{"nodes", api.CSINodes, api.Claims}, resource) {
@@ -74,18 +76,18 @@ func mayMount(req kadmission.Attributes) error {
 	return nil
 }
 
-// mayCertify rejects a CertificateSigningRequest with a node's identity URI, because the certificate's holder
+// rejectNodeIdentityCSR rejects a CertificateSigningRequest with a node's identity URI, because the certificate's holder
 // could impersonate that node.
-func mayCertify(req kadmission.Attributes) error {
+func rejectNodeIdentityCSR(req kadmission.Attributes) error {
 	r, ok := req.GetObject().(*certificates.CertificateSigningRequest)
 	if !ok {
 		return nil
 	}
-	asked, err := certificates.ParseCSR(r.Spec.Request)
+	csr, err := certificates.ParseCSR(r.Spec.Request)
 	if err != nil {
 		return nil //nolint:nilerr // Kubernetes' own rules say what is wrong with it
 	}
-	for _, u := range asked.URIs {
+	for _, u := range csr.URIs {
 		if pki.Names(u) {
 			return apierrors.NewInvalid(certificates.Kind("CertificateSigningRequest"), r.Name, field.ErrorList{
 				field.Forbidden(field.NewPath("spec", "request"), "the URI "+u.String()+" identifies a node, and nodes get their certificates when they join: remove it"),

@@ -34,15 +34,15 @@ var metricsScheme = func() *runtime.Scheme {
 }()
 
 // installMetrics serves metrics.k8s.io/v1beta1 like metrics-server, for the pods and nodes in core.
-func (s *Server) installMetrics(d *directory, core map[string]rest.Storage) error {
+func (s *Server) installMetrics(d *apiDiscovery, core map[string]rest.Storage) error {
 	gv := v1beta1.SchemeGroupVersion
 	codecs := serializer.NewCodecFactory(metricsScheme)
-	pods := &metricsOf[metrics.PodMetrics]{
+	pods := &metricsStorage[metrics.PodMetrics]{
 		server: s, objects: core["pods"].(reader), resource: gv.WithResource("pods").GroupResource(), kind: "PodMetrics", singular: "pod", namespaced: true,
 		new: func() runtime.Object { return &metrics.PodMetrics{} }, list: func() runtime.Object { return &metrics.PodMetricsList{} },
 		node: nodeOfPod, measured: podMetrics, row: podRow,
 	}
-	nodes := &metricsOf[metrics.NodeMetrics]{
+	nodes := &metricsStorage[metrics.NodeMetrics]{
 		server: s, objects: core["nodes"].(reader), resource: gv.WithResource("nodes").GroupResource(), kind: "NodeMetrics", singular: "node",
 		new: func() runtime.Object { return &metrics.NodeMetrics{} }, list: func() runtime.Object { return &metrics.NodeMetricsList{} },
 		node: nameOfNode, measured: nodeMetrics, row: nodeRow,
@@ -57,8 +57,8 @@ type reader interface {
 	rest.Lister
 }
 
-// metricsOf serves PodMetrics or NodeMetrics. Objects without a measurement are omitted.
-type metricsOf[M any] struct {
+// metricsStorage serves PodMetrics or NodeMetrics. Objects without a measurement are omitted.
+type metricsStorage[M any] struct {
 	server     *Server
 	objects    reader
 	resource   schema.GroupResource
@@ -72,25 +72,25 @@ type metricsOf[M any] struct {
 }
 
 // New implements [rest.Storage].
-func (m *metricsOf[M]) New() runtime.Object { return m.new() }
+func (m *metricsStorage[M]) New() runtime.Object { return m.new() }
 
 // NewList implements [rest.Lister].
-func (m *metricsOf[M]) NewList() runtime.Object { return m.list() }
+func (m *metricsStorage[M]) NewList() runtime.Object { return m.list() }
 
 // Destroy implements [rest.Storage].
-func (m *metricsOf[M]) Destroy() {}
+func (m *metricsStorage[M]) Destroy() {}
 
 // Kind implements [rest.KindProvider].
-func (m *metricsOf[M]) Kind() string { return m.kind }
+func (m *metricsStorage[M]) Kind() string { return m.kind }
 
 // NamespaceScoped implements [rest.Scoper].
-func (m *metricsOf[M]) NamespaceScoped() bool { return m.namespaced }
+func (m *metricsStorage[M]) NamespaceScoped() bool { return m.namespaced }
 
 // GetSingularName implements [rest.SingularNameProvider].
-func (m *metricsOf[M]) GetSingularName() string { return m.singular }
+func (m *metricsStorage[M]) GetSingularName() string { return m.singular }
 
 // Get implements [rest.Getter].
-func (m *metricsOf[M]) Get(ctx context.Context, name string, o *metav1.GetOptions) (runtime.Object, error) {
+func (m *metricsStorage[M]) Get(ctx context.Context, name string, o *metav1.GetOptions) (runtime.Object, error) {
 	object, err := m.objects.Get(ctx, name, o)
 	if apierrors.IsNotFound(err) {
 		return nil, apierrors.NewNotFound(m.resource, name)
@@ -110,7 +110,7 @@ func (m *metricsOf[M]) Get(ctx context.Context, name string, o *metav1.GetOption
 }
 
 // List implements [rest.Lister].
-func (m *metricsOf[M]) List(ctx context.Context, o *internalversion.ListOptions) (runtime.Object, error) {
+func (m *metricsStorage[M]) List(ctx context.Context, o *internalversion.ListOptions) (runtime.Object, error) {
 	objects, err := m.objects.List(ctx, o)
 	if err != nil {
 		return nil, err
@@ -155,14 +155,14 @@ func (m *metricsOf[M]) List(ctx context.Context, o *internalversion.ListOptions)
 }
 
 // lookup returns the metrics of an object.
-func (m *metricsOf[M]) lookup(object runtime.Object, usage map[string]*pod.Usage) (one M, ok bool) {
+func (m *metricsStorage[M]) lookup(object runtime.Object, usage map[string]*pod.Usage) (one M, ok bool) {
 	if on := usage[m.node(object)]; on != nil {
 		return m.measured(object, on)
 	}
 	return one, false
 }
 
-func (m *metricsOf[M]) usage(ctx context.Context, nodes ...string) (map[string]*pod.Usage, error) {
+func (m *metricsStorage[M]) usage(ctx context.Context, nodes ...string) (map[string]*pod.Usage, error) {
 	usage, err := m.server.config.Usage(ctx, nodes)
 	if err != nil {
 		return nil, apierrors.NewServiceUnavailable(fmt.Sprintf("metrics for %s are unavailable: %v; try again", m.resource.Resource, err))
@@ -171,7 +171,7 @@ func (m *metricsOf[M]) usage(ctx context.Context, nodes ...string) (map[string]*
 }
 
 // ConvertToTable implements [rest.TableConvertor], with metrics-server's columns.
-func (m *metricsOf[M]) ConvertToTable(_ context.Context, object, _ runtime.Object) (*metav1.Table, error) {
+func (m *metricsStorage[M]) ConvertToTable(_ context.Context, object, _ runtime.Object) (*metav1.Table, error) {
 	t := &metav1.Table{ColumnDefinitions: []metav1.TableColumnDefinition{
 		{Name: "Name", Type: "string", Format: "name", Description: "Name of the resource"},
 		{Name: string(corev1.ResourceCPU), Type: "string", Format: "quantity"},

@@ -18,7 +18,7 @@ import (
 // metrics and extension responds with a server error, builtIn serves it instead.
 func withMetricsFallback(extension, builtIn http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method != http.MethodGet || versionAt(r.URL.Path) != v1beta1.SchemeGroupVersion {
+		if r.Method != http.MethodGet || groupVersionOfPath(r.URL.Path) != v1beta1.SchemeGroupVersion {
 			extension.ServeHTTP(w, r)
 			return
 		}
@@ -68,8 +68,9 @@ func (s *successWriter) Flush() {
 	}
 }
 
-// WithSource implements [aggregated.ResourceManager].
-func (o others) WithSource(source aggregated.Source) aggregated.ResourceManager {
+// WithSource implements [aggregated.ResourceManager]. The entries that are registered through its result pass the filter
+// of [freshMetrics].
+func (o extensionDiscovery) WithSource(source aggregated.Source) aggregated.ResourceManager {
 	return freshMetrics{o.ResourceManager.WithSource(source)}
 }
 

@@ -23,10 +23,10 @@ func keepAgentAddresses(req kadmission.Attributes) {
 	if stored.Annotations[pki.MachineAnnotation] == "" && stored.Annotations[cloudapi.AnnotationAlphaProvidedIPAddr] == "" {
 		return // other nodes do not route to it, and it expects no cloud controller
 	}
-	own := nodeaddress.OfAgent(&corev1.Node{
+	agentAddresses := nodeaddress.OfAgent(&corev1.Node{
 		Spec: corev1.NodeSpec{PodCIDRs: stored.Spec.PodCIDRs}, Status: corev1.NodeStatus{Addresses: versionedAddresses(stored)},
 	})
-	all := nodeaddress.Prepend(own, versionedAddresses(updated))
+	all := nodeaddress.Prepend(agentAddresses, versionedAddresses(updated))
 	updated.Status.Addresses = nil
 	for _, a := range all {
 		updated.Status.Addresses = append(updated.Status.Addresses, core.NodeAddress{Type: core.NodeAddressType(a.Type), Address: a.Address})

@@ -55,7 +55,7 @@ func (p *nodeProxy) Connect(ctx context.Context, id string, in runtime.Object, a
 		return nil, invalid
 	}
 	key := api.Key{Resource: "nodes", Name: name}
-	node, err := p.store.Known(ctx, key) // metrics must stay available without a leader
+	node, err := p.store.Known(ctx, key) // from the local replica: metrics must stay available without a leader
 	if apierrors.IsNotFound(err) {
 		node, err = p.store.Get(ctx, key)
 	}
@@ -95,14 +95,14 @@ var podLists = map[string]func(*corev1.Pod) bool{
 }
 
 // podsOn lists the pods that are bound to a node and pass the filter.
-func podsOn(state *journal.State, node string, which func(*corev1.Pod) bool) (*corev1.PodList, error) {
+func podsOn(state *journal.State, node string, include func(*corev1.Pod) bool) (*corev1.PodList, error) {
 	list := &corev1.PodList{Items: []corev1.Pod{}}
 	for _, r := range state.Index(api.OnNode(node), "pods") {
 		o, err := r.Object()
 		if err != nil {
 			return nil, err
 		}
-		if pod := o.(*corev1.Pod); which(pod) {
+		if pod := o.(*corev1.Pod); include(pod) {
 			list.Items = append(list.Items, *pod)
 		}
 	}

@@ -43,8 +43,8 @@ func documentedGroups() (groups []string) {
 	return groups
 }
 
-// read returns a copy of an embedded document, compressed.
-func read(name string) []byte {
+// readEmbedded returns a copy of an embedded document, compressed.
+func readEmbedded(name string) []byte {
 	data, err := documents.ReadFile("openapi/" + name)
 	if err != nil {
 		panic(fmt.Errorf("embedded OpenAPI documents: %w", err))
@@ -55,7 +55,7 @@ func read(name string) []byte {
 // compressed opens a compressed document. Reading it cannot fail.
 type compressed func() io.Reader
 
-// embedded is an embedded document. Unlike [read], it does not copy the document to the heap.
+// embedded is an embedded document. Unlike [readEmbedded], it does not copy the document to the heap.
 func embedded(name string) compressed {
 	return func() io.Reader {
 		f, err := documents.Open("openapi/" + name)
@@ -72,35 +72,35 @@ func embeddedV3(group, extension string) compressed {
 
 func inMemory(data []byte) compressed { return func() io.Reader { return bytes.NewReader(data) } }
 
-// places is the OpenAPI v3 index: the URL of each group version's document.
-type places map[string]place
+// v3Index is the OpenAPI v3 index: the URL of each group version's document.
+type v3Index map[string]v3IndexEntry
 
-type place struct {
+type v3IndexEntry struct {
 	URL string `json:"serverRelativeURL"`
 }
 
 func (s *Server) installOpenAPI(mux *routeMux) {
 	hub := s.config.Store.Hub()
-	mux.Handle("GET /openapi/v2", s.afterExtensionsReady(&whole{
-		built: document("v2", embedded("v2.json.gz"), embedded("v2.pb.gz")), hub: hub, aggregator: s.aggregator.Handler, log: s.config.Log,
+	mux.Handle("GET /openapi/v2", s.afterExtensionsReady(&openAPIV2{
+		builtIn: documentHandler("v2", embedded("v2.json.gz"), embedded("v2.pb.gz")), hub: hub, aggregator: s.aggregator.Handler, log: s.config.Log,
 		merged: ondemand.Cache[http.Handler]{Idle: documentIdle},
 		parts:  ondemand.Cache[[]byte]{Idle: documentIdle},
 	}))
-	places := places{}
+	builtInIndex := v3Index{}
 	for _, group := range documentedGroups() {
 		data := embeddedV3(group, ".json.gz")
-		mux.Handle("GET /openapi/v3/"+group, s.withAggregation(document("v3", data, embeddedV3(group, ".pb.gz"))))
-		places[group] = place{v3URL(group, hash(data()))}
+		mux.Handle("GET /openapi/v3/"+group, s.withAggregation(documentHandler("v3", data, embeddedV3(group, ".pb.gz"))))
+		builtInIndex[group] = v3IndexEntry{v3URL(group, hash(data()))}
 	}
 	custom := &customV3{
 		hub: hub, log: s.config.Log, salt: s.config.Version.GitVersion,
-		notFound:  http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.refuse(w, r, http.StatusNotFound) }),
+		notFound:  http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.writeUnsupported(w, r, http.StatusNotFound) }),
 		documents: ondemand.Cache[http.Handler]{Idle: documentIdle},
 	}
 	mux.Handle("/openapi/v3/", s.withAggregation(custom))
 	mux.Handle("GET /openapi/v3", s.afterExtensionsReady(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		all := custom.places()
-		maps.Copy(all, places)
+		all := custom.index()
+		maps.Copy(all, builtInIndex)
 		s.addAggregated(r, all)
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(map[string]any{"paths": all}) // fails only if the client is gone
@@ -108,19 +108,19 @@ func (s *Server) installOpenAPI(mux *routeMux) {
 }
 
 // addAggregated adds the OpenAPI v3 documents of extension API servers to the index.
-func (s *Server) addAggregated(r *http.Request, all places) {
+func (s *Server) addAggregated(r *http.Request, all v3Index) {
 	h := s.aggregator.Handler()
 	if h == nil {
 		return
 	}
-	var own struct {
-		Paths places `json:"paths"`
+	var extensionIndex struct {
+		Paths v3Index `json:"paths"`
 	}
-	if _, body := getInProcess(h, r, "/openapi/v3", http.Header{"Accept": {"application/json"}}); json.Unmarshal(body, &own) != nil {
+	if _, body := getInProcess(h, r, "/openapi/v3", http.Header{"Accept": {"application/json"}}); json.Unmarshal(body, &extensionIndex) != nil {
 		return
 	}
-	for group, at := range own.Paths {
-		if _, ok := all[group]; !ok || s.aggregator.For(versionAt("/"+group)) != nil {
+	for group, at := range extensionIndex.Paths {
+		if _, ok := all[group]; !ok || s.aggregator.For(groupVersionOfPath("/"+group)) != nil {
 			all[group] = at
 		}
 	}
@@ -136,15 +136,15 @@ func encodingOf(r *http.Request, version string) string {
 	return jsonEncoding
 }
 
-// hash requires a reader that cannot fail.
+// hash returns a short digest for ETags and URLs. Reading r must not fail.
 func hash(r io.Reader) string {
 	sum := sha256.New()
 	_, _ = io.Copy(sum, r)
 	return strings.ToUpper(hex.EncodeToString(sum.Sum(nil)[:16]))
 }
 
-// document serves an OpenAPI document in the encoding that the client prefers.
-func document(version string, asJSON, asProto compressed) http.Handler {
+// documentHandler serves an OpenAPI document in the encoding that the client prefers.
+func documentHandler(version string, asJSON, asProto compressed) http.Handler {
 	tag := `"` + hash(asJSON()) + `"`
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()

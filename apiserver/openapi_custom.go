@@ -52,11 +52,11 @@ func revisionOf(salt string, crds []customresources.Published) string {
 
 func v3URL(path, hash string) string { return "/openapi/v3/" + path + "?hash=" + hash }
 
-// places returns the entries of the v3 index.
-func (d *customV3) places() places {
-	all := places{}
+// v3Index returns the entries of the v3 index.
+func (d *customV3) index() v3Index {
+	all := v3Index{}
 	for path, crds := range d.groupVersions() {
-		all[path] = place{v3URL(path, revisionOf(d.salt, crds))}
+		all[path] = v3IndexEntry{v3URL(path, revisionOf(d.salt, crds))}
 	}
 	return all
 }
@@ -76,7 +76,7 @@ func (d *customV3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	encoding := encodingOf(r, "v3")
 	h, err := d.documents.Get(path+" "+encoding, revision, func() (http.Handler, error) {
-		data, err := customresources.V3(crds, versionAt("/"+path).Version, func(crd customresources.Published, err error) {
+		data, err := customresources.V3(crds, groupVersionOfPath("/"+path).Version, func(crd customresources.Published, err error) {
 			d.log.Warn("omitting a CustomResourceDefinition from OpenAPI v3", "crd", crd.Name(), "error", err)
 		})
 		if err == nil && encoding != jsonEncoding {
@@ -85,8 +85,8 @@ func (d *customV3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return nil, err
 		}
-		packed, err := pack(data)
-		return document("v3", inMemory(packed), inMemory(packed)), err
+		packed, err := gzipBytes(data)
+		return documentHandler("v3", inMemory(packed), inMemory(packed)), err
 	})
 	if err != nil {
 		writeStatus(w, apierrors.NewInternalError(err).Status())

@@ -20,11 +20,11 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// whole serves the single OpenAPI v2 document. If there are CRDs or extension API servers, it
+// openAPIV2 serves the single OpenAPI v2 document. If there are CRDs or extension API servers, it
 // merges their descriptions into the built-in document when a client requests it. The description
 // of each CRD is cached separately, so a change to one CRD does not rebuild the others.
-type whole struct {
-	built      http.Handler
+type openAPIV2 struct {
+	builtIn    http.Handler
 	hub        *journal.Hub
 	aggregator func() http.Handler // returns nil while there are no extension API servers
 	log        *slog.Logger
@@ -37,7 +37,7 @@ type whole struct {
 }
 
 // ServeHTTP implements [http.Handler].
-func (d *whole) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (d *openAPIV2) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h, err := d.handler(r)
 	if err != nil {
 		writeStatus(w, apierrors.NewInternalError(err).Status())
@@ -46,7 +46,7 @@ func (d *whole) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.ServeHTTP(w, r)
 }
 
-func (d *whole) handler(r *http.Request) (http.Handler, error) {
+func (d *openAPIV2) handler(r *http.Request) (http.Handler, error) {
 	encoding, merge := encodingOf(r, "v2"), mergeProto
 	if encoding == jsonEncoding {
 		merge = mergeJSON
@@ -57,7 +57,7 @@ func (d *whole) handler(r *http.Request) (http.Handler, error) {
 	}
 	crds := customresources.AllPublished(d.hub.Snapshot())
 	if len(aggregated) == 0 && len(crds) == 0 {
-		return d.built, nil
+		return d.builtIn, nil
 	}
 	custom, err := d.customParts(crds, encoding) // on every request, which keeps them cached
 	if err != nil {
@@ -66,19 +66,19 @@ func (d *whole) handler(r *http.Request) (http.Handler, error) {
 	return d.merged.Get(encoding, revisionOf(hash(bytes.NewReader(aggregated)), crds), func() (http.Handler, error) {
 		var parts [][]byte
 		if len(aggregated) > 0 {
-			part, err := pack(aggregated)
+			part, err := gzipBytes(aggregated)
 			if err != nil {
 				return nil, err
 			}
 			parts = append(parts, part)
 		}
 		data, err := merge(append(parts, custom...))
-		return document("v2", inMemory(data), inMemory(data)), err
+		return documentHandler("v2", inMemory(data), inMemory(data)), err
 	})
 }
 
 // customParts returns a compressed document for each CRD, and a last document with their parameters.
-func (d *whole) customParts(crds []customresources.Published, encoding string) (parts [][]byte, err error) {
+func (d *openAPIV2) customParts(crds []customresources.Published, encoding string) (parts [][]byte, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.parameters == nil {
@@ -86,12 +86,12 @@ func (d *whole) customParts(crds []customresources.Published, encoding string) (
 	}
 	for _, crd := range crds {
 		part, err := d.parts.Get(crd.Name()+" "+encoding, crd.Revision(), func() ([]byte, error) {
-			own, err := crd.V2()
+			crdSpec, err := crd.V2()
 			if err != nil {
 				return nil, err
 			}
-			maps.Copy(d.parameters, own.Parameters)
-			return encodeV2(spec.SwaggerProps{Paths: own.Paths, Definitions: own.Definitions}, encoding)
+			maps.Copy(d.parameters, crdSpec.Parameters)
+			return encodeV2(spec.SwaggerProps{Paths: crdSpec.Paths, Definitions: crdSpec.Definitions}, encoding)
 		})
 		if err != nil {
 			d.log.Warn("omitting a CustomResourceDefinition from OpenAPI v2", "crd", crd.Name(), "error", err)
@@ -114,13 +114,13 @@ func encodeV2(part spec.SwaggerProps, encoding string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return pack(data)
+	return gzipBytes(data)
 }
 
 // mergeProto puts compressed documents before the built-in document. Concatenated gzip files
 // decompress as one, and concatenated protobuf messages decode as one whose lists are joined.
 func mergeProto(parts [][]byte) ([]byte, error) {
-	return bytes.Join(append(parts, read("v2.pb.gz")), nil), nil
+	return bytes.Join(append(parts, readEmbedded("v2.pb.gz")), nil), nil
 }
 
 // mergeJSON adds the paths, definitions and parameters of compressed documents to the built-in
@@ -131,7 +131,7 @@ func mergeJSON(parts [][]byte) ([]byte, error) {
 		Swagger, Info                  json.RawMessage
 		Paths, Definitions, Parameters entries
 	}
-	for _, part := range append(parts, read("v2.json.gz")) {
+	for _, part := range append(parts, readEmbedded("v2.json.gz")) {
 		z, err := gzip.NewReader(bytes.NewReader(part))
 		if err != nil {
 			return nil, err
@@ -141,10 +141,10 @@ func mergeJSON(parts [][]byte) ([]byte, error) {
 		}
 	}
 	// The result is written entry by entry, because it can be tens of megabytes before compression.
-	return packStream(func(w io.Writer) {
+	return gzipStream(func(w io.Writer) {
 		write := func(parts ...[]byte) {
 			for _, part := range parts {
-				_, _ = w.Write(part) // packStream reports the error
+				_, _ = w.Write(part) // gzipStream reports the error
 			}
 		}
 		section := func(name string, section entries) {
@@ -166,13 +166,13 @@ func mergeJSON(parts [][]byte) ([]byte, error) {
 	})
 }
 
-// pack compresses data with gzip.
-func pack(data []byte) ([]byte, error) {
-	return packStream(func(w io.Writer) { _, _ = w.Write(data) })
+// gzipBytes compresses data with gzip.
+func gzipBytes(data []byte) ([]byte, error) {
+	return gzipStream(func(w io.Writer) { _, _ = w.Write(data) })
 }
 
-// packStream compresses what write writes, and returns the first error of those writes.
-func packStream(write func(io.Writer)) ([]byte, error) {
+// gzipStream compresses what write writes, and returns the first error of those writes.
+func gzipStream(write func(io.Writer)) ([]byte, error) {
 	var b bytes.Buffer
 	z, err := gzip.NewWriterLevel(&b, gzip.BestSpeed)
 	if err != nil {

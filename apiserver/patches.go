@@ -14,16 +14,16 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// patchCode lists the packages that apply patches. They panic on some inputs.
-var patchCode = []string{"gopkg.in/evanphx/json-patch", "k8s.io/apimachinery/pkg/util/strategicpatch", "k8s.io/apimachinery/third_party/forked/golang/json"}
+// patchPackages lists the packages that apply patches. They panic on some inputs.
+var patchPackages = []string{"gopkg.in/evanphx/json-patch", "k8s.io/apimachinery/pkg/util/strategicpatch", "k8s.io/apimachinery/third_party/forked/golang/json"}
 
-// boundCopies limits the data that a JSON patch can copy to maxBody, for the whole process. Copying a value into
+// limitJSONPatchCopies limits the data that a JSON patch can copy to maxBody, for the whole process. Copying a value into
 // itself doubles it, and thirty such operations fit in one line.
-var boundCopies = sync.OnceFunc(func() { jsonpatch.AccumulatedCopySizeLimit = maxBody })
+var limitJSONPatchCopies = sync.OnceFunc(func() { jsonpatch.AccumulatedCopySizeLimit = maxBody })
 
-// withPatchesRefused responds with 400 to a patch that cannot be applied. Kubernetes' handlers respond with 500 to
+// withPatchErrors responds with 400 to a patch that cannot be applied. Kubernetes' handlers respond with 500 to
 // some of these, and panic on others.
-func (s *Server) withPatchesRefused(h http.Handler) http.Handler {
+func (s *Server) withPatchErrors(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodPatch {
 			h.ServeHTTP(w, r)
@@ -32,12 +32,12 @@ func (s *Server) withPatchesRefused(h http.Handler) http.Handler {
 		if strings.Contains(r.Header.Get("Content-Type"), "json") { // not YAML, which is applied in another way
 			r.Body = &patchBody{ReadCloser: r.Body}
 		}
-		answer := &patchWriter{ResponseWriter: w}
+		response := &patchWriter{ResponseWriter: w}
 		defer func() {
 			p := recover()
 			text := fmt.Sprint(p) // with the stack, where a handler's goroutine panicked
-			for _, in := range patchCode {
-				if p != nil && strings.Contains(text, in) {
+			for _, pkg := range patchPackages {
+				if p != nil && strings.Contains(text, pkg) {
 					s.config.Log.Warn("rejected a patch that caused a panic in Kubernetes' patch code", "path", r.URL.Path, "type", r.Header.Get("Content-Type"), "error", text)
 					writeStatus(w, notApplied("it causes a panic in Kubernetes' patch code"))
 					return
@@ -46,9 +46,9 @@ func (s *Server) withPatchesRefused(h http.Handler) http.Handler {
 			if p != nil {
 				panic(p)
 			}
-			s.finishPatch(answer)
+			s.finishPatch(response)
 		}()
-		h.ServeHTTP(answer, r)
+		h.ServeHTTP(response, r)
 	})
 }
 
@@ -124,11 +124,11 @@ func (s *Server) finishPatch(p *patchWriter) {
 	}
 	code, body := http.StatusInternalServerError, p.body.Bytes()
 	object, _, err := s.codecs.UniversalDeserializer().Decode(body, nil, nil)
-	is, ok := object.(*metav1.Status)
-	encoding, known := runtime.SerializerInfoForMediaType(s.codecs.SupportedMediaTypes(), p.Header().Get("Content-Type"))
+	original, ok := object.(*metav1.Status)
+	encoding, canEncode := runtime.SerializerInfoForMediaType(s.codecs.SupportedMediaTypes(), p.Header().Get("Content-Type"))
 	isStatus := err == nil && ok
-	if isStatus && known && is.Reason == metav1.StatusReasonUnknown {
-		status := notApplied(is.Message)
+	if isStatus && canEncode && original.Reason == metav1.StatusReasonUnknown {
+		status := notApplied(original.Message)
 		status.APIVersion, status.Kind = "v1", "Status"
 		if refused, err := runtime.Encode(encoding.Serializer, &status); err == nil {
 			code, body = int(status.Code), refused

@@ -37,7 +37,7 @@ type timeoutWriter struct {
 
 	mu      sync.Mutex
 	writing bool // outside a write the response may be finished, and must not be touched
-	late    *time.Timer
+	timer   *time.Timer
 }
 
 func newTimeoutWriter(w http.ResponseWriter, timeout time.Duration) *timeoutWriter {
@@ -61,10 +61,10 @@ func (p *timeoutWriter) Flush() {
 func (p *timeoutWriter) begin() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.writing = true; p.late == nil {
-		p.late = time.AfterFunc(p.timeout, p.giveUp)
+	if p.writing = true; p.timer == nil {
+		p.timer = time.AfterFunc(p.timeout, p.abortWrite)
 	} else {
-		p.late.Reset(p.timeout)
+		p.timer.Reset(p.timeout)
 	}
 }
 
@@ -72,10 +72,10 @@ func (p *timeoutWriter) end() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.writing = false
-	p.late.Stop()
+	p.timer.Stop()
 }
 
-func (p *timeoutWriter) giveUp() {
+func (p *timeoutWriter) abortWrite() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.writing {

@@ -46,8 +46,8 @@ func serveFiltered(t *testing.T, h http.HandlerFunc) (dial func() net.Conn) {
 
 // serveWithGRPC is serveFiltered with a gRPC handler.
 func serveWithGRPC(t *testing.T, h http.HandlerFunc, grpc http.Handler) (dial func() net.Conn) {
-	g := &Server{requests: newRequests(), config: Config{Log: slog.New(slog.NewTextHandler(io.Discard, nil))}}
-	g.handler = g.filtered(h)
+	g := &Server{requestMetrics: newRequestMetrics(), config: Config{Log: slog.New(slog.NewTextHandler(io.Discard, nil))}}
+	g.handler = g.withFilterChain(h)
 	return serveOnPipes(t, g.Server(grpc))
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/api/volumepolicy"
 )
 
-// Admission is a feature's part in admission. Each function can be nil.
+// Admission holds the hooks that one of Troupe's features adds to admission. Each function can be nil.
 type Admission struct {
 	// Mutate runs after all other mutations, including those of webhooks.
 	Mutate func(context.Context, kadmission.Attributes)
@@ -50,7 +50,7 @@ func (a admission) permissions(ctx context.Context, req kadmission.Attributes) P
 	}
 }
 
-func (a admission) checkFeatures(ctx context.Context, req kadmission.Attributes) (err error) {
+func (a admission) runFeatureChecks(ctx context.Context, req kadmission.Attributes) (err error) {
 	for _, f := range a.features {
 		if f.Check != nil && err == nil {
 			err = f.Check(req)

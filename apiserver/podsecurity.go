@@ -15,22 +15,22 @@ import (
 	"github.com/troupe-sh/troupe/api/podsecurity"
 )
 
-// checkPodSecurity checks the request's object o against the Pod Security labels of its namespace. in is that
+// checkPodSecurity checks the request's object o against the Pod Security labels of its namespace. ns is that
 // namespace, or nil if it has not been read.
-func (a admission) checkPodSecurity(ctx context.Context, req kadmission.Attributes, o api.Object, in *corev1.Namespace) error {
+func (a admission) checkPodSecurity(ctx context.Context, req kadmission.Attributes, o api.Object, ns *corev1.Namespace) error {
 	r := podSecurityRequest{req, o}
 	if !podsecurity.Concerns(r) {
 		return nil
 	}
-	v := podsecurity.Judge(ctx, podSecurityCluster{a, in}, r)
-	for _, w := range v.Warnings {
+	verdict := podsecurity.Judge(ctx, podSecurityCluster{a, ns}, r)
+	for _, w := range verdict.Warnings {
 		warning.AddWarning(ctx, "", w)
 	}
-	if v.Audit != "" { // in the agent's log too: there may be no audit log
-		audit.AddAuditAnnotation(ctx, "pod-security.kubernetes.io/audit-violations", v.Audit)
-		a.log.Info("Pod Security audit violation", "user", r.GetUserName(), "object", api.KeyOf(o), "violation", v.Audit)
+	if verdict.Audit != "" { // in the agent's log too: there may be no audit log
+		audit.AddAuditAnnotation(ctx, "pod-security.kubernetes.io/audit-violations", verdict.Audit)
+		a.log.Info("Pod Security audit violation", "user", r.GetUserName(), "object", api.KeyOf(o), "violation", verdict.Audit)
 	}
-	return v.Err
+	return verdict.Err
 }
 
 // podSecurityRequest adapts a request for Pod Security, which needs v1 objects.
@@ -45,7 +45,7 @@ func (j podSecurityRequest) GetOperation() admissionv1.Operation {
 }
 
 // GetUserName implements Pod Security's Attributes.
-func (j podSecurityRequest) GetUserName() string { return nameOf(j.GetUserInfo()) }
+func (j podSecurityRequest) GetUserName() string { return userName(j.GetUserInfo()) }
 
 // GetObject implements Pod Security's Attributes.
 func (j podSecurityRequest) GetObject() (runtime.Object, error) { return j.object, nil }
@@ -59,13 +59,13 @@ func (j podSecurityRequest) GetOldObject() (runtime.Object, error) {
 // podSecurityCluster reads namespaces and pods from the store.
 type podSecurityCluster struct {
 	admission
-	in *corev1.Namespace
+	namespace *corev1.Namespace
 }
 
 // GetNamespace implements [podsecurity.Cluster].
 func (t podSecurityCluster) GetNamespace(ctx context.Context, name string) (*corev1.Namespace, error) {
-	if t.in != nil {
-		return t.in, nil
+	if t.namespace != nil {
+		return t.namespace, nil
 	}
 	o, err := t.store.Get(ctx, api.Key{Resource: "namespaces", Name: name})
 	if err != nil {

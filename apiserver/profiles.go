@@ -9,7 +9,7 @@ import (
 func (s *Server) installProfiles(mux *routeMux) {
 	for name, serve := range map[string]http.HandlerFunc{"": pprof.Index, "profile": pprof.Profile, "trace": pprof.Trace} {
 		mux.HandleFunc("GET /debug/pprof/"+name, func(w http.ResponseWriter, r *http.Request) {
-			if err := s.Everything(r.Context()); err != nil {
+			if err := s.Everything(r.Context()); err != nil { // requires cluster-admin permissions
 				writeStatus(w, err.Status())
 				return
 			}

@@ -33,33 +33,33 @@ import (
 
 // proxies returns the subresources pods/proxy and services/proxy. The agent connects directly, because every node
 // can reach every pod and Service.
-func proxies(d *storage.Store, to http.RoundTripper) map[string]rest.Storage {
-	if to == nil {
-		to = &http.Transport{
+func proxies(store *storage.Store, transport http.RoundTripper) map[string]rest.Storage {
+	if transport == nil {
+		transport = &http.Transport{
 			DialContext:       (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
 			TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // as in Kubernetes: a pod has no identity to verify
 			DisableKeepAlives: true,                                  // each request goes to the service's next pod
 		}
 	}
 	return map[string]rest.Storage{
-		"pods/proxy": &proxied{
-			to: to, options: func() runtime.Object { return &core.PodProxyOptions{} },
-			find: func(ctx context.Context, name, port string) (string, error) {
-				o, err := d.Get(ctx, api.Key{Resource: "pods", Namespace: request.NamespaceValue(ctx), Name: name})
+		"pods/proxy": &proxySubresource{
+			transport: transport, options: func() runtime.Object { return &core.PodProxyOptions{} },
+			resolveHost: func(ctx context.Context, name, port string) (string, error) {
+				o, err := store.Get(ctx, api.Key{Resource: "pods", Namespace: request.NamespaceValue(ctx), Name: name})
 				if err != nil {
 					return "", err
 				}
 				return podHost(o.(*corev1.Pod), port)
 			},
 		},
-		"services/proxy": &proxied{
-			to: to, options: func() runtime.Object { return &core.ServiceProxyOptions{} },
-			find: func(ctx context.Context, name, port string) (string, error) {
-				o, err := d.Get(ctx, api.Key{Resource: "services", Namespace: request.NamespaceValue(ctx), Name: name})
+		"services/proxy": &proxySubresource{
+			transport: transport, options: func() runtime.Object { return &core.ServiceProxyOptions{} },
+			resolveHost: func(ctx context.Context, name, port string) (string, error) {
+				o, err := store.Get(ctx, api.Key{Resource: "services", Namespace: request.NamespaceValue(ctx), Name: name})
 				if err != nil {
 					return "", err
 				}
-				return serviceHost(ctx, d, o.(*corev1.Service), port)
+				return serviceHost(ctx, store, o.(*corev1.Service), port)
 			},
 		},
 	}
@@ -89,14 +89,14 @@ func podHost(pod *corev1.Pod, port string) (string, error) {
 }
 
 // serviceHost returns the address of a Service's port, given by name or number.
-func serviceHost(ctx context.Context, d *storage.Store, s *corev1.Service, port string) (string, error) {
+func serviceHost(ctx context.Context, store *storage.Store, s *corev1.Service, port string) (string, error) {
 	for _, p := range s.Spec.Ports {
 		number := strconv.Itoa(int(p.Port))
 		isDefault := port == "" && len(s.Spec.Ports) == 1
 		selected := port == p.Name || port == number || isDefault
 		if p.Protocol == corev1.ProtocolTCP && selected {
 			if _, err := netip.ParseAddr(s.Spec.ClusterIP); err != nil {
-				return endpointHost(ctx, d, s, p.Name)
+				return endpointHost(ctx, store, s, p.Name)
 			}
 			return net.JoinHostPort(s.Spec.ClusterIP, number), nil
 		}
@@ -106,8 +106,8 @@ func serviceHost(ctx context.Context, d *storage.Store, s *corev1.Service, port 
 
 // endpointHost returns the address of a random ready pod of a headless Service. As in Kubernetes, endpoints other
 // than pods are ignored.
-func endpointHost(ctx context.Context, d *storage.Store, s *corev1.Service, portName string) (string, error) {
-	all, err := informers.Listers(d.Hub()).Discovery().V1().EndpointSlices().Lister().EndpointSlices(s.Namespace).
+func endpointHost(ctx context.Context, store *storage.Store, s *corev1.Service, portName string) (string, error) {
+	all, err := informers.Listers(store.Hub()).Discovery().V1().EndpointSlices().Lister().EndpointSlices(s.Namespace).
 		List(labels.SelectorFromSet(labels.Set{discoveryv1.LabelServiceName: s.Name}))
 	if err != nil {
 		return "", err
@@ -115,16 +115,16 @@ func endpointHost(ctx context.Context, d *storage.Store, s *corev1.Service, port
 	type backend struct{ pod, port string }
 	var ready []backend
 	for _, slice := range all {
-		at := slices.IndexFunc(slice.Ports, func(p discoveryv1.EndpointPort) bool { return p.Port != nil && ptr.Deref(p.Name, "") == portName })
+		portIndex := slices.IndexFunc(slice.Ports, func(p discoveryv1.EndpointPort) bool { return p.Port != nil && ptr.Deref(p.Name, "") == portName })
 		for _, e := range slice.Endpoints {
 			isPod := e.TargetRef != nil && e.TargetRef.Kind == "Pod"
-			if at >= 0 && ptr.Deref(e.Conditions.Ready, true) && isPod {
-				ready = append(ready, backend{e.TargetRef.Name, strconv.Itoa(int(*slice.Ports[at].Port))})
+			if portIndex >= 0 && ptr.Deref(e.Conditions.Ready, true) && isPod {
+				ready = append(ready, backend{e.TargetRef.Name, strconv.Itoa(int(*slice.Ports[portIndex].Port))})
 			}
 		}
 	}
 	for _, i := range rand.Perm(len(ready)) {
-		o, err := d.Get(ctx, api.Key{Resource: "pods", Namespace: s.Namespace, Name: ready[i].pod})
+		o, err := store.Get(ctx, api.Key{Resource: "pods", Namespace: s.Namespace, Name: ready[i].pod})
 		if err == nil {
 			return podHost(o.(*corev1.Pod), ready[i].port)
 		}
@@ -135,36 +135,36 @@ func endpointHost(ctx context.Context, d *storage.Store, s *corev1.Service, port
 	return "", apierrors.NewServiceUnavailable(fmt.Sprintf("service %s has no cluster IP and no ready pod", s.Name))
 }
 
-// proxied implements a proxy subresource.
-type proxied struct {
-	to      http.RoundTripper
-	options func() runtime.Object
-	find    func(ctx context.Context, name, port string) (host string, err error)
+// proxySubresource implements a proxy subresource.
+type proxySubresource struct {
+	transport   http.RoundTripper
+	options     func() runtime.Object
+	resolveHost func(ctx context.Context, name, port string) (host string, err error)
 }
 
 // New implements [rest.Storage].
-func (p *proxied) New() runtime.Object { return p.options() }
+func (p *proxySubresource) New() runtime.Object { return p.options() }
 
 // Destroy implements [rest.Storage].
-func (p *proxied) Destroy() {}
+func (p *proxySubresource) Destroy() {}
 
 // NewConnectOptions implements [rest.Connecter].
-func (p *proxied) NewConnectOptions() (runtime.Object, bool, string) {
+func (p *proxySubresource) NewConnectOptions() (runtime.Object, bool, string) {
 	return p.options(), true, "path"
 }
 
 // ConnectMethods implements [rest.Connecter].
-func (p *proxied) ConnectMethods() []string {
+func (p *proxySubresource) ConnectMethods() []string {
 	return []string{http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete, http.MethodOptions}
 }
 
 // Connect implements [rest.Connecter]. The id is NAME, NAME:PORT or SCHEME:NAME:PORT.
-func (p *proxied) Connect(ctx context.Context, id string, in runtime.Object, r rest.Responder) (http.Handler, error) {
+func (p *proxySubresource) Connect(ctx context.Context, id string, in runtime.Object, r rest.Responder) (http.Handler, error) {
 	scheme, name, port, ok := utilnet.SplitSchemeNamePort(id)
 	if !ok {
 		return nil, apierrors.NewBadRequest(fmt.Sprintf("invalid target %q: use NAME, NAME:PORT or https:NAME:PORT", id))
 	}
-	host, err := p.find(ctx, name, port)
+	host, err := p.resolveHost(ctx, name, port)
 	if err != nil {
 		return nil, err
 	}
@@ -175,6 +175,6 @@ func (p *proxied) Connect(ctx context.Context, id string, in runtime.Object, r r
 	case *core.ServiceProxyOptions:
 		at.Path = utilnet.JoinPreservingTrailingSlash("", o.Path)
 	}
-	handler := proxy.NewUpgradeAwareHandler(at, p.to, true, false, proxy.NewErrorResponder(r))
+	handler := proxy.NewUpgradeAwareHandler(at, p.transport, true, false, proxy.NewErrorResponder(r))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler.ServeHTTP(linger.ResponseWriter(w), r) }), nil
 }

@@ -13,13 +13,13 @@ import (
 	"k8s.io/apiserver/pkg/endpoints/request"
 )
 
-// requests holds the request metrics, with kube-apiserver's names and labels. Only resources that are served
+// requestMetrics holds the request metrics, with kube-apiserver's names and labels. Only resources that are served
 // become label values, never arbitrary paths.
-type requests struct {
-	served  sets.Set[string] // GROUP/VERSION/RESOURCE, or with /SUBRESOURCE
-	total   *prometheus.CounterVec
-	took    [2]*prometheus.HistogramVec // the same under two names
-	running [3]atomic.Int64
+type requestMetrics struct {
+	served    sets.Set[string] // GROUP/VERSION/RESOURCE, or with /SUBRESOURCE
+	total     *prometheus.CounterVec
+	durations [2]*prometheus.HistogramVec // the same under two names
+	inFlight  [3]atomic.Int64
 	// rejected counts the requests that exceeded a concurrency limit.
 	rejected atomic.Int64
 }
@@ -43,22 +43,22 @@ var (
 	streamingDesc = prometheus.NewDesc("apiserver_longrunning_requests", "Number of open watches and streams.", nil, nil)
 )
 
-func newRequests() *requests {
-	q := &requests{
+func newRequestMetrics() *requestMetrics {
+	q := &requestMetrics{
 		served: sets.New[string](),
 		total: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "apiserver_request_total", Help: "Number of API requests, by verb, resource and response code.",
 		}, append(requestLabels[:len(requestLabels):len(requestLabels)], "code")),
 	}
 	for i, name := range []string{"apiserver_request_duration_seconds", "apiserver_request_sli_duration_seconds"} {
-		q.took[i] = prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		q.durations[i] = prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: name, Help: "Latency of API requests in seconds, excluding watches and streams.", Buckets: latencies,
 		}, requestLabels)
 	}
 	return q
 }
 
-func kindOf(r *http.Request, info *request.RequestInfo) int {
+func requestKind(r *http.Request, info *request.RequestInfo) int {
 	switch {
 	case longRunning(r, info):
 		return streaming
@@ -69,23 +69,23 @@ func kindOf(r *http.Request, info *request.RequestInfo) int {
 }
 
 // begin counts a request as in flight. Call answered with the response's status code, or 0 if none was written.
-func (q *requests) begin(r *http.Request) (answered func(code int)) {
+func (q *requestMetrics) begin(r *http.Request) (answered func(code int)) {
 	info, _ := request.RequestInfoFrom(r.Context())
-	kind, came := kindOf(r, info), time.Now()
-	q.running[kind].Add(1)
+	kind, came := requestKind(r, info), time.Now()
+	q.inFlight[kind].Add(1)
 	return func(code int) {
-		q.running[kind].Add(-1)
+		q.inFlight[kind].Add(-1)
 		switch {
 		case code == 0 && kind == streaming:
 			code = http.StatusSwitchingProtocols // the connection was hijacked
 		case code == 0:
 			code = http.StatusOK
 		}
-		q.note(r, info, kind, code, time.Since(came))
+		q.observe(r, info, kind, code, time.Since(came))
 	}
 }
 
-func (q *requests) note(r *http.Request, info *request.RequestInfo, kind, code int, took time.Duration) {
+func (q *requestMetrics) observe(r *http.Request, info *request.RequestInfo, kind, code int, took time.Duration) {
 	scope := metrics.CleanScope(info)
 	verb := metrics.CleanVerb(metrics.CanonicalVerb(strings.ToUpper(r.Method), scope), r, info)
 	if !methods.Has(verb) {
@@ -101,7 +101,7 @@ func (q *requests) note(r *http.Request, info *request.RequestInfo, kind, code i
 		labels = []string{verb, info.APIGroup, info.APIVersion, info.Resource, info.Subresource, scope}
 	}
 	if kind != streaming {
-		for _, h := range q.took {
+		for _, h := range q.durations {
 			h.WithLabelValues(labels...).Observe(took.Seconds())
 		}
 	}
@@ -113,14 +113,14 @@ func (s *Server) Describe(to chan<- *prometheus.Desc) { prometheus.DescribeByCol
 
 // Collect implements [prometheus.Collector].
 func (s *Server) Collect(to chan<- prometheus.Metric) {
-	q := s.requests
+	q := s.requestMetrics
 	q.total.Collect(to)
-	for _, h := range q.took {
+	for _, h := range q.durations {
 		h.Collect(to)
 	}
 	for kind, name := range []string{"readOnly", "mutating"} {
-		to <- prometheus.MustNewConstMetric(runningDesc, prometheus.GaugeValue, float64(q.running[kind].Load()), name)
+		to <- prometheus.MustNewConstMetric(runningDesc, prometheus.GaugeValue, float64(q.inFlight[kind].Load()), name)
 	}
 	to <- prometheus.MustNewConstMetric(rejectedDesc, prometheus.CounterValue, float64(q.rejected.Load()))
-	to <- prometheus.MustNewConstMetric(streamingDesc, prometheus.GaugeValue, float64(q.running[streaming].Load()))
+	to <- prometheus.MustNewConstMetric(streamingDesc, prometheus.GaugeValue, float64(q.inFlight[streaming].Load()))
 }

@@ -10,14 +10,14 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
-// protectRevocation rejects a request that would delete or change the record of a revocation,
+// protectRevocation rejects a request that would delete or change a Secret that records revoked credentials,
 // directly or through the garbage collector. Labels and annotations can change.
 func protectRevocation(req kadmission.Attributes) error {
-	was, _ := req.GetOldObject().(*core.Secret)
-	if was == nil || was.Namespace != core.NamespaceSystem || !pki.IsRevocation(was.Name, was.Data) {
+	old, _ := req.GetOldObject().(*core.Secret)
+	if old == nil || old.Namespace != core.NamespaceSystem || !pki.IsRevocation(old.Name, old.Data) {
 		return nil
 	}
-	if is, _ := req.GetObject().(*core.Secret); is != nil && reflect.DeepEqual(is.Data, was.Data) && len(is.OwnerReferences) == 0 && was.DeletionTimestamp == nil {
+	if updated, _ := req.GetObject().(*core.Secret); updated != nil && reflect.DeepEqual(updated.Data, old.Data) && len(updated.OwnerReferences) == 0 && old.DeletionTimestamp == nil {
 		return nil
 	}
 	return kadmission.NewForbidden(req, errors.New(`it records a revocation, which is permanent: to restore access, run "troupe credential create"`))

@@ -11,16 +11,16 @@ import (
 )
 
 const (
-	routesKept   = 256
-	longestShape = 1 << 10
+	routeCacheSize = 256
+	maxShapeBytes  = 1 << 10
 )
 
 // router caches go-restful's route selection by request shape, because go-restful tries hundreds of routes per
 // request. All routes must be registered before the first request.
 type router struct {
-	once   sync.Once
-	words  sets.Set[string] // the path segments of all routes
-	chosen *lru.Cache
+	once     sync.Once
+	segments sets.Set[string] // the path segments of all routes
+	cache    *lru.Cache
 }
 
 // shape holds the parts of a request that determine its route.
@@ -33,30 +33,31 @@ type chosenRoute struct {
 
 // SelectRoute implements [restful.RouteSelector].
 func (r *router) SelectRoute(services []*restful.WebService, req *http.Request) (*restful.WebService, *restful.Route, error) {
-	r.once.Do(func() { r.learn(services) })
+	r.once.Do(func() { r.initialize(services) })
+	// Mask the names of objects and namespaces, so that requests for different objects share a cache entry.
 	parts := strings.Split(req.URL.Path, "/")
 	for i, part := range parts {
-		if !r.words.Has(part) {
+		if !r.segments.Has(part) {
 			parts[i] = "*"
 		}
 	}
 	s := shape{strings.Clone(req.Method), strings.Join(parts, "/"), req.Header.Get("Accept"), req.Header.Get("Content-Type")}
-	if found, ok := r.chosen.Get(s); ok {
+	if found, ok := r.cache.Get(s); ok {
 		c := found.(chosenRoute)
 		return c.service, c.route, nil
 	}
 	service, route, err := restful.CurlyRouter{}.SelectRoute(services, req)
-	if err == nil && len(s.path)+len(s.accept)+len(s.content) <= longestShape {
-		r.chosen.Add(s, chosenRoute{service, route})
+	if err == nil && len(s.path)+len(s.accept)+len(s.content) <= maxShapeBytes {
+		r.cache.Add(s, chosenRoute{service, route})
 	}
 	return service, route, err
 }
 
-func (r *router) learn(services []*restful.WebService) {
-	r.words, r.chosen = sets.New(""), lru.New(routesKept)
+func (r *router) initialize(services []*restful.WebService) {
+	r.segments, r.cache = sets.New(""), lru.New(routeCacheSize)
 	for _, service := range services {
 		for _, route := range service.Routes() {
-			r.words.Insert(strings.Split(route.Path, "/")...)
+			r.segments.Insert(strings.Split(route.Path, "/")...)
 		}
 	}
 }

@@ -35,7 +35,7 @@ func TestTheRouterChoosesAsTheLibraryDoes(t *testing.T) {
 			t.Fatalf("%s %s %v: %v, %v; want %v, %v", r.Method, path, r.Header, got, gotErr, want, wantErr)
 		}
 	}
-	if ours.chosen.Len() < 10 {
-		t.Errorf("%d routes are remembered", ours.chosen.Len())
+	if ours.cache.Len() < 10 {
+		t.Errorf("%d routes are remembered", ours.cache.Len())
 	}
 }

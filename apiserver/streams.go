@@ -21,10 +21,10 @@ import (
 )
 
 // streams returns the pod subresources that the pod's node serves.
-func streams(d *storage.Store, s Streams) map[string]rest.Storage {
+func streams(store *storage.Store, s Streams) map[string]rest.Storage {
 	return map[string]rest.Storage{
 		"pods/log": &stream[core.PodLogOptions, corev1.PodLogOptions]{
-			store: d, methods: []string{http.MethodGet},
+			store: store, methods: []string{http.MethodGet},
 			options: func() runtime.Object { return &core.PodLogOptions{} },
 			prepare: func(pod *corev1.Pod, o *corev1.PodLogOptions) (err error) {
 				in := &core.PodLogOptions{}
@@ -34,34 +34,34 @@ func streams(d *storage.Store, s Streams) map[string]rest.Storage {
 				if errs := validation.ValidatePodLogOptions(in, false); len(errs) > 0 {
 					return apierrors.NewInvalid(core.Kind("PodLogOptions"), pod.Name, errs)
 				}
-				o.Container, err = containerOf(pod, o.Container)
+				o.Container, err = resolveContainerName(pod, o.Container)
 				return err
 			},
 			serve: s.ServeLog,
 		},
 		"pods/exec": &stream[core.PodExecOptions, corev1.PodExecOptions]{
-			store: d, methods: []string{http.MethodGet, http.MethodPost},
+			store: store, methods: []string{http.MethodGet, http.MethodPost},
 			options: func() runtime.Object { return &core.PodExecOptions{} },
 			prepare: func(pod *corev1.Pod, o *corev1.PodExecOptions) (err error) {
 				if len(o.Command) == 0 {
 					return apierrors.NewBadRequest("exec requires a command")
 				}
-				o.Container, err = containerOf(pod, o.Container)
+				o.Container, err = resolveContainerName(pod, o.Container)
 				return err
 			},
 			serve: s.ServeExec,
 		},
 		"pods/attach": &stream[core.PodAttachOptions, corev1.PodAttachOptions]{
-			store: d, methods: []string{http.MethodGet, http.MethodPost},
+			store: store, methods: []string{http.MethodGet, http.MethodPost},
 			options: func() runtime.Object { return &core.PodAttachOptions{} },
 			prepare: func(pod *corev1.Pod, o *corev1.PodAttachOptions) (err error) {
-				o.Container, err = containerOf(pod, o.Container)
+				o.Container, err = resolveContainerName(pod, o.Container)
 				return err
 			},
 			serve: s.ServeAttach,
 		},
 		"pods/portforward": &stream[core.PodPortForwardOptions, corev1.PodPortForwardOptions]{
-			store: d, methods: []string{http.MethodGet, http.MethodPost},
+			store: store, methods: []string{http.MethodGet, http.MethodPost},
 			options: func() runtime.Object { return &core.PodPortForwardOptions{} },
 			prepare: func(*corev1.Pod, *corev1.PodPortForwardOptions) error { return nil },
 			serve:   s.ServePortForward,
@@ -112,8 +112,8 @@ func (s *stream[In, Out]) Connect(ctx context.Context, name string, in runtime.O
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, pod, out) }), nil
 }
 
-// containerOf validates a container name. An empty name selects the pod's only container.
-func containerOf(pod *corev1.Pod, name string) (string, error) {
+// resolveContainerName validates a container name. An empty name selects the pod's only container.
+func resolveContainerName(pod *corev1.Pod, name string) (string, error) {
 	var names, all []string
 	for _, c := range pod.Spec.Containers {
 		names = append(names, c.Name)

@@ -20,7 +20,8 @@ func UpdatesSystemNamespace(req kadmission.Attributes) (stored, updated *core.Na
 	return stored, updated, stored != nil && updated != nil && stored.Name == metav1.NamespaceSystem
 }
 
-// keepRequiredFeatures lets the list only grow. checkRequiredFeatures validates the additions.
+// keepRequiredFeatures restores entries that an update removes from kube-system's list of the features that every agent
+// must support. checkRequiredFeatures validates the additions.
 func keepRequiredFeatures(req kadmission.Attributes) {
 	stored, updated, ok := UpdatesSystemNamespace(req)
 	if !ok {

@@ -21,23 +21,23 @@ func (s *Server) withTrace(h http.Handler) http.Handler {
 			h.ServeHTTP(w, r)
 			return
 		}
-		from, sampled := tracing.FromHeader(r.Header.Get("Traceparent"))
-		own := from.Next()
+		parent, sampled := tracing.FromHeader(r.Header.Get("Traceparent"))
+		span := parent.Next()
 		if !sampled {
-			own = s.config.Spans.Begin()
-			if own.Traced() && from.Traced() { // keep the client's trace ID, so that it can look the trace up
-				own.Trace = from.Trace
+			span = s.config.Spans.Begin()
+			if span.Traced() && parent.Traced() { // keep the client's trace ID, so that it can look the trace up
+				span.Trace = parent.Trace
 			}
 		}
-		if !own.Traced() {
+		if !span.Traced() {
 			h.ServeHTTP(w, r)
 			return
 		}
 		begin := time.Now()
-		h.ServeHTTP(w, r.WithContext(tracing.Into(r.Context(), own)))
+		h.ServeHTTP(w, r.WithContext(tracing.Into(r.Context(), span)))
 		who, _ := request.UserFrom(r.Context())
 		s.config.Spans.Add(tracing.Span{
-			Context: own, Parent: from.Span, Who: "api", What: r.Method + " " + target(info), Why: nameOf(who), Begin: begin, End: time.Now(),
+			Context: span, Parent: parent.Span, Who: "api", What: r.Method + " " + target(info), Why: userName(who), Begin: begin, End: time.Now(),
 		})
 	})
 }

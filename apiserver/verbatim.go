@@ -35,10 +35,10 @@ func withVerbatim(h http.Handler) http.Handler {
 		}
 		empty := &emptyListWriter{ResponseWriter: w, found: found}
 		h.ServeHTTP(empty, r.WithContext(ctx))
-		if !empty.holds {
+		if !empty.buffering {
 			return
 		}
-		list, err := fill(empty.body.Bytes(), found.Records)
+		list, err := fillList(empty.body.Bytes(), found.Records)
 		if err != nil {
 			writeStatus(w, apierrors.NewInternalError(err).Status())
 			return
@@ -56,7 +56,7 @@ func listedAsStored(r *http.Request) *api.Kind {
 	if info.Verb != "list" || !plainProtobuf || r.Header.Get(pastHeader) != "" {
 		return nil
 	}
-	if a := audit.AuditContextFrom(r.Context()); a != nil && a.GetEventLevel() == auditapi.LevelRequestResponse {
+	if a := audit.AuditContextFrom(r.Context()); a != nil && a.GetEventLevel() == auditapi.LevelRequestResponse { // the audit event needs the decoded items
 		return nil
 	}
 	kind := api.KindFor(schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}.String())
@@ -69,21 +69,21 @@ func listedAsStored(r *http.Request) *api.Kind {
 // emptyListWriter holds back a list that lacks its items, and passes any other response through.
 type emptyListWriter struct {
 	http.ResponseWriter
-	found *storage.Verbatim
-	holds bool
-	body  bytes.Buffer
+	found     *storage.Verbatim
+	buffering bool
+	body      bytes.Buffer
 }
 
 // WriteHeader implements [http.ResponseWriter].
 func (w *emptyListWriter) WriteHeader(code int) {
-	if w.holds = code == http.StatusOK && len(w.found.Records) > 0; !w.holds {
+	if w.buffering = code == http.StatusOK && len(w.found.Records) > 0; !w.buffering {
 		w.ResponseWriter.WriteHeader(code)
 	}
 }
 
 // Write implements [http.ResponseWriter].
 func (w *emptyListWriter) Write(p []byte) (int, error) {
-	if w.holds {
+	if w.buffering {
 		return w.body.Write(p)
 	}
 	return w.ResponseWriter.Write(p)
@@ -95,7 +95,9 @@ type verbatimList struct {
 	records    []*journal.Record
 }
 
-func fill(empty []byte, records []*journal.Record) (*verbatimList, error) {
+// fillList adds records to the encoding of an empty list. Protobuf puts the list's length before its content, so the items
+// are encoded once here only to measure them.
+func fillList(empty []byte, records []*journal.Record) (*verbatimList, error) {
 	before, list, after, err := api.OpenEnvelope(empty)
 	if err != nil {
 		return nil, fmt.Errorf("fill a list: %w", err)
@@ -115,12 +117,12 @@ func (*verbatimList) Identifier() runtime.Identifier { return "verbatim" }
 
 // Encode implements [runtime.Encoder]. It ignores write errors, which mean that the client is gone.
 func (f *verbatimList) Encode(_ runtime.Object, w io.Writer) error {
-	_, gone := io.WriteString(w, api.Magic) // a separate write, which lets the rest be compressed
+	_, writeErr := io.WriteString(w, api.Magic) // a separate write, which lets the rest be compressed
 	part := f.head
-	for i := 0; i < len(f.records) && gone == nil; i++ {
-		part, _ = api.AppendItem(part, f.records[i].Value, f.records[i].Seq) // already succeeded in fill
+	for i := 0; i < len(f.records) && writeErr == nil; i++ {
+		part, _ = api.AppendItem(part, f.records[i].Value, f.records[i].Seq) // already succeeded in fillList
 		if len(part) >= 8*batchBytes {
-			_, gone = w.Write(part)
+			_, writeErr = w.Write(part)
 			part = part[:0]
 		}
 	}

@@ -32,5 +32,5 @@ func (s *Server) authorizePast(ctx context.Context, info *request.RequestInfo, a
 	case v.CanRead(key):
 		return apierrors.NewForbidden(resource, info.Name, fmt.Errorf("the namespace %q was created after %s: specify a later time", info.Namespace, at.Format(time.RFC3339)))
 	}
-	return s.Everything(ctx)
+	return s.Everything(ctx) // nil only for a cluster administrator
 }

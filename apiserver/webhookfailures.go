@@ -8,5 +8,5 @@ import (
 
 // ObserveWebhooks reports the admission webhooks that this server fails to call, for "troupe why".
 func (s *Server) ObserveWebhooks(context.Context) ([]*messages.Observation, error) {
-	return s.admission.rules.FailingWebhooks(), nil
+	return s.admission.plugins.FailingWebhooks(), nil
 }

@@ -27,13 +27,13 @@ type storedCheckpoint struct {
 }
 
 func (d *Dir) checkpointsOf(uid types.UID) string {
-	return filepath.Join(d.pods, string(uid), checkpointsDir)
+	return filepath.Join(d.podsDir, string(uid), checkpointsDir)
 }
 
 // SaveCheckpoint replaces a container's checkpoint. It writes nothing once ctx is cancelled, so a
 // worker that has failed cannot overwrite what its successor reads or writes.
 func (d *Dir) SaveCheckpoint(ctx context.Context, uid types.UID, name string, c pod.ContainerCheckpoint) error {
-	boot, now, err := clock()
+	boot, now, err := bootClock()
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func (d *Dir) Checkpoint(_ context.Context, uid types.UID, name string) (pod.Con
 	if err := json.Unmarshal(b, &stored); err != nil {
 		return pod.ContainerCheckpoint{}, fmt.Errorf("read %s: %w", file, err)
 	}
-	boot, now, err := clock()
+	boot, now, err := bootClock()
 	if err != nil || boot != stored.Boot {
 		return pod.ContainerCheckpoint{}, err
 	}

@@ -19,31 +19,31 @@ import (
 const linkNameMax = 251
 
 // linkDir is DATA/logs/containers, which has the contents of the kubelet's /var/log/containers.
-func (d *Dir) linkDir() string { return filepath.Join(filepath.Dir(d.logs), "containers") }
+func (d *Dir) linkDir() string { return filepath.Join(filepath.Dir(d.logsDir), "containers") }
 
 // linkOf returns the link for the log file at path, and its target. The target is relative, so
 // it resolves wherever a log shipper mounts the two directories.
 func (d *Dir) linkOf(path string) (link, target string, ok bool) {
-	rel, _ := strings.CutPrefix(path, d.logs+"/")
+	rel, _ := strings.CutPrefix(path, d.logsDir+"/")
 	parts := strings.Split(rel, "/") // NAMESPACE_POD_UID, CONTAINER, ATTEMPT.log
 	if len(parts) != 3 {
 		return "", "", false
 	}
-	owner, container := strings.Split(parts[0], "_"), parts[1]
+	podParts, container := strings.Split(parts[0], "_"), parts[1] // podParts has the pod's namespace, name and UID
 	attempt, err := strconv.ParseUint(strings.TrimSuffix(parts[2], ".log"), 10, 32)
-	if len(owner) != 3 || err != nil {
+	if len(podParts) != 3 || err != nil {
 		return "", "", false
 	}
-	id := pod.HexID(pod.ContainerID(types.UID(owner[2]), container, uint32(attempt)))
-	name := owner[1] + "_" + owner[0] + "_" + container + "-" + id
-	return filepath.Join(d.linkDir(), name[:min(len(name), linkNameMax)]+".log"), filepath.Join("..", filepath.Base(d.logs), rel), true
+	id := pod.HexID(pod.ContainerID(types.UID(podParts[2]), container, uint32(attempt)))
+	name := podParts[1] + "_" + podParts[0] + "_" + container + "-" + id
+	return filepath.Join(d.linkDir(), name[:min(len(name), linkNameMax)]+".log"), filepath.Join("..", filepath.Base(d.logsDir), rel), true
 }
 
 // LinkLog creates the link by which log shippers find the log file at path. A failure is only
 // logged, because the container can run without the link.
 func (d *Dir) LinkLog(path string) {
 	link, target, ok := d.linkOf(path)
-	if now, _ := os.Readlink(link); !ok || now == target {
+	if currentTarget, _ := os.Readlink(link); !ok || currentTarget == target {
 		return
 	}
 	_ = os.Remove(link) // the attempts of a container share a name that was cut
@@ -61,16 +61,16 @@ func (d *Dir) RelinkLogs() {
 	}); err != nil {
 		d.log.Warn("cannot remove stale links to container logs", slog.Any("error", err))
 	}
-	files, _ := fs.Glob(os.DirFS(d.logs), "*/*/*.log") // the pattern is valid
+	files, _ := fs.Glob(os.DirFS(d.logsDir), "*/*/*.log") // the pattern is valid
 	for _, file := range files {
-		d.LinkLog(filepath.Join(d.logs, file))
+		d.LinkLog(filepath.Join(d.logsDir, file))
 	}
 }
 
 // unlinkLog removes the link to the log file at path.
 func (d *Dir) unlinkLog(path string) error {
 	link, target, ok := d.linkOf(path)
-	if now, _ := os.Readlink(link); !ok || now != target {
+	if currentTarget, _ := os.Readlink(link); !ok || currentTarget != target {
 		return nil
 	}
 	return os.RemoveAll(link)
@@ -91,7 +91,7 @@ func (d *Dir) unlink(matches func(target string) bool) error {
 	}
 	for _, e := range entries {
 		link := filepath.Join(d.linkDir(), e.Name())
-		if target, failed := os.Readlink(link); failed == nil && matches(target) {
+		if target, readErr := os.Readlink(link); readErr == nil && matches(target) {
 			err = errors.Join(err, os.RemoveAll(link))
 		}
 	}

@@ -39,37 +39,38 @@ const (
 
 // Dir manages DATA/pods/UID/grace, DATA/pods/UID/checkpoints and DATA/logs/pods.
 type Dir struct {
-	pods, logs string
-	log        *slog.Logger
+	podsDir, logsDir string
+	log              *slog.Logger
 
 	checkpointMu sync.Mutex // orders a failed worker's last write before its successor's read
 }
 
 // New returns the Dir of an agent's data directory.
 func New(dataDir string, log *slog.Logger) *Dir {
-	return &Dir{pods: filepath.Join(dataDir, "pods"), logs: LogDir(dataDir), log: log}
+	return &Dir{podsDir: filepath.Join(dataDir, "pods"), logsDir: LogDir(dataDir), log: log}
 }
 
 // LogDir returns the directory of pod logs, for pod.Machine.LogDir.
 func LogDir(dataDir string) string { return filepath.Join(dataDir, "logs", "pods") }
 
-// grace is the content of a pod's grace file. End counts from boot, so it is invalid after a reboot.
-type grace struct {
+// graceRecord is the content of a pod's grace file, which tracks its termination. End is when the grace period expires,
+// as a time since boot, so it is invalid after a reboot. Hooked and Signaled are those of [pod.Ending].
+type graceRecord struct {
 	Boot     string        `json:"boot"`
 	End      time.Duration `json:"end"`
 	Hooked   []string      `json:"hooked,omitempty"`
 	Signaled []string      `json:"signaled,omitempty"`
 }
 
-func (d *Dir) graceFile(uid types.UID) string { return filepath.Join(d.pods, string(uid), "grace") }
+func (d *Dir) graceFile(uid types.UID) string { return filepath.Join(d.podsDir, string(uid), "grace") }
 
 // SaveEnding stores the progress of a pod's termination.
 func (d *Dir) SaveEnding(_ context.Context, uid types.UID, end pod.Ending) error {
-	boot, now, err := clock()
+	boot, now, err := bootClock()
 	if err != nil {
 		return err
 	}
-	b, err := json.Marshal(grace{Boot: boot, End: now + end.Left, Hooked: end.Hooked, Signaled: end.Signaled})
+	b, err := json.Marshal(graceRecord{Boot: boot, End: now + end.Left, Hooked: end.Hooked, Signaled: end.Signaled})
 	if err != nil {
 		return err
 	}
@@ -89,19 +90,19 @@ func (d *Dir) Ending(_ context.Context, uid types.UID) (pod.Ending, bool, error)
 	if err != nil {
 		return pod.Ending{}, false, err
 	}
-	var g grace
+	var g graceRecord
 	if err := json.Unmarshal(b, &g); err != nil {
 		return pod.Ending{}, false, fmt.Errorf("read %s: %w", d.graceFile(uid), err)
 	}
-	boot, now, err := clock()
+	boot, now, err := bootClock()
 	if err != nil || boot != g.Boot {
 		return pod.Ending{}, false, err
 	}
 	return pod.Ending{Left: max(g.End-now, 0), Hooked: g.Hooked, Signaled: g.Signaled}, true, nil
 }
 
-// clock returns the boot ID and the time since boot.
-func clock() (string, time.Duration, error) {
+// bootClock returns the boot ID and the time since boot.
+func bootClock() (string, time.Duration, error) {
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
 		return "", 0, err
@@ -115,16 +116,16 @@ func clock() (string, time.Duration, error) {
 
 // Pods returns the pods that have records or logs.
 func (d *Dir) Pods(context.Context) ([]types.UID, error) {
-	logging, err := logs.Pods(d.logs)
+	podsWithLogs, err := logs.Pods(d.logsDir)
 	if err != nil {
 		return nil, err
 	}
 	all := map[types.UID]bool{}
-	for _, uid := range logging {
+	for _, uid := range podsWithLogs {
 		all[types.UID(uid)] = true
 	}
 	for _, pattern := range []string{"grace*", checkpointsDir} {
-		records, err := filepath.Glob(filepath.Join(d.pods, "*", pattern))
+		records, err := filepath.Glob(filepath.Join(d.podsDir, "*", pattern))
 		if err != nil {
 			return nil, err
 		}
@@ -141,7 +142,7 @@ func (d *Dir) Remove(_ context.Context, uid types.UID) error {
 		return fmt.Errorf("remove the files of pod %q: invalid UID", uid)
 	}
 	file := d.graceFile(uid)
-	errs := []error{d.unlinkPod(uid), logs.RemovePod(d.logs, string(uid)), os.RemoveAll(d.checkpointsOf(uid))}
+	errs := []error{d.unlinkPod(uid), logs.RemovePod(d.logsDir, string(uid)), os.RemoveAll(d.checkpointsOf(uid))}
 	for _, f := range []string{file, file + ".new"} {
 		if err := os.Remove(f); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)

@@ -17,20 +17,20 @@ import (
 // Used returns the disk usage of a pod's volumes and logs. It excludes mounts, such as images, subPaths and host
 // paths.
 func (d *Dir) Used(ctx context.Context, uid types.UID) (pod.Files, error) {
-	f := pod.Files{Volumes: map[string]int64{}, Logs: map[string]int64{}}
-	dirs, err := logs.Of(d.logs, string(uid))
-	errs := []error{err, walk(ctx, filepath.Join(d.pods, string(uid)), func(path []string, size int64) {
-		if f.All += size; len(path) > 2 && path[0] == "volumes" { // volumes/PLUGIN/NAME
-			f.Volumes[path[2]] += size
+	usage := pod.Files{Volumes: map[string]int64{}, Logs: map[string]int64{}}
+	dirs, err := logs.Of(d.logsDir, string(uid))
+	errs := []error{err, walk(ctx, filepath.Join(d.podsDir, string(uid)), func(path []string, size int64) {
+		if usage.All += size; len(path) > 2 && path[0] == "volumes" { // volumes/PLUGIN/NAME
+			usage.Volumes[path[2]] += size
 		}
 	})}
 	for _, dir := range dirs {
 		errs = append(errs, walk(ctx, dir, func(path []string, size int64) {
-			f.All += size
-			f.Logs[path[0]] += size
+			usage.All += size
+			usage.Logs[path[0]] += size
 		}))
 	}
-	return f, errors.Join(errs...)
+	return usage, errors.Join(errs...)
 }
 
 // walk calls found for each file below dir on the same mount, with its path split into at most four parts. A file
@@ -43,8 +43,8 @@ func walk(ctx context.Context, dir string, found func(path []string, size int64)
 	if err != nil {
 		return err
 	}
-	var failed error
-	linked := map[uint64]bool{}
+	var entryErr error
+	countedInodes := map[uint64]bool{}
 	err = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		var info unix.Statx_t
 		if err == nil {
@@ -53,18 +53,18 @@ func walk(ctx context.Context, dir string, found func(path []string, size int64)
 		switch {
 		case errors.Is(err, fs.ErrNotExist): // deleted during the walk
 		case err != nil:
-			failed = err
+			entryErr = err
 		case info.Mnt_id != top.Mnt_id && e.IsDir():
 			return fs.SkipDir
-		case info.Mnt_id == top.Mnt_id && !linked[info.Ino]:
+		case info.Mnt_id == top.Mnt_id && !countedInodes[info.Ino]:
 			if info.Nlink > 1 && !e.IsDir() {
-				linked[info.Ino] = true
+				countedInodes[info.Ino] = true
 			}
 			found(strings.SplitN(strings.TrimPrefix(path[len(dir):], "/"), "/", 4), int64(info.Blocks)*512)
 		}
 		return ctx.Err()
 	})
-	return errors.Join(err, failed)
+	return errors.Join(err, entryErr)
 }
 
 // stat includes the mount ID, because a bind mount can have the same device as its parent.

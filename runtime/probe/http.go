@@ -37,6 +37,7 @@ func (p *Prober) httpGet(ctx context.Context, t pod.Target, get *corev1.HTTPGetA
 	return httpprobe.DoHTTPProbe(request.WithContext(ctx), errorRecorder{client, body})
 }
 
+// errorRecorder copies the body of an error response to body while Kubernetes' prober reads it.
 type errorRecorder struct {
 	client *http.Client
 	body   io.Writer

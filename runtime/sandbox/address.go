@@ -29,17 +29,17 @@ type addresses struct {
 	dir string
 	now func() time.Time
 
-	mu    sync.Mutex
-	owner map[netip.Addr]string
-	byID  map[string]netip.Addr
-	freed map[netip.Addr]time.Time
-	last  netip.Addr
+	mu            sync.Mutex
+	owner         map[netip.Addr]string // the sandbox ID of each allocated address
+	byID          map[string]netip.Addr
+	releasedAt    map[netip.Addr]time.Time
+	lastAllocated netip.Addr // the next search starts after it
 }
 
 func openAddresses(dir string) (*addresses, error) {
 	a := &addresses{
 		dir: dir, now: time.Now,
-		owner: map[netip.Addr]string{}, byID: map[string]netip.Addr{}, freed: map[netip.Addr]time.Time{},
+		owner: map[netip.Addr]string{}, byID: map[string]netip.Addr{}, releasedAt: map[netip.Addr]time.Time{},
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
@@ -66,7 +66,7 @@ func openAddresses(dir string) (*addresses, error) {
 			if err != nil {
 				return nil, err
 			}
-			a.freed[addr] = info.ModTime()
+			a.releasedAt[addr] = info.ModTime()
 			continue
 		}
 		a.owner[addr], a.byID[id] = id, addr
@@ -87,7 +87,7 @@ func (a *addresses) allocatePodIP(id string, cidr netip.Prefix) (netip.Addr, err
 		return netip.Addr{}, errNotConfigured
 	}
 	first := gateway(cidr).Next()
-	addr := a.last.Next()
+	addr := a.lastAllocated.Next()
 	if !usable(cidr, addr) || addr.Less(first) {
 		addr = first
 	}
@@ -97,11 +97,11 @@ func (a *addresses) allocatePodIP(id string, cidr netip.Prefix) (netip.Addr, err
 			addr = first
 		} else {
 			if _, owned := a.owner[addr]; !owned {
-				at, wasFreed := a.freed[addr]
+				at, wasFreed := a.releasedAt[addr]
 				if !wasFreed || a.now().Sub(at) >= reuseDelay {
 					return addr, a.take(addr, id)
 				}
-				if !oldest.IsValid() || at.Before(a.freed[oldest]) {
+				if !oldest.IsValid() || at.Before(a.releasedAt[oldest]) {
 					oldest = addr
 				}
 			}
@@ -130,8 +130,8 @@ func (a *addresses) take(addr netip.Addr, id string) error {
 	if err := a.link(addr, id); err != nil {
 		return err
 	}
-	delete(a.freed, addr)
-	a.owner[addr], a.byID[id], a.last = id, addr, addr
+	delete(a.releasedAt, addr)
+	a.owner[addr], a.byID[id], a.lastAllocated = id, addr, addr
 	return nil
 }
 
@@ -162,7 +162,7 @@ func (a *addresses) release(id string) error {
 	}
 	delete(a.owner, addr)
 	delete(a.byID, id)
-	a.freed[addr] = a.now()
+	a.releasedAt[addr] = a.now()
 	return nil
 }
 

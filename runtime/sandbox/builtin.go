@@ -18,7 +18,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// builtinNetwork connects each pod to the host with a routed veth pair. Both ends have permanent
+// builtinNetwork, the default [podNetwork], connects each pod to the host with a routed veth pair. Both ends have
+// permanent
 // neighbour entries, so a new pod does not wait for ARP or NDP.
 type builtinNetwork struct{ *Store }
 
@@ -44,32 +45,32 @@ func podMAC(a netip.Addr) net.HardwareAddr {
 
 func (builtinNetwork) hostPlan(n network, f clusternet.Family) hostPlan {
 	return hostPlan{
-		family: f, own: gateway(n.podCIDR(f)), dns: clusternet.Select(f, n.DNS, netip.Addr{}),
+		family: f, hostAddr: gateway(n.podCIDR(f)), dns: clusternet.Select(f, n.DNS, netip.Addr{}),
 		pods:     cmp.Or(clusternet.Select(f, n.ClusterCIDR, n.ClusterCIDR6), n.podCIDR(f)).Masked(),
 		services: clusternet.Select(f, n.ServiceCIDR, n.ServiceCIDR6).Masked(),
 	}
 }
 
-func (b builtinNetwork) usesPlugins() bool { return b.c.CNI.Chain != "" }
+func (b builtinNetwork) usesPlugins() bool { return b.config.CNI.Chain != "" }
 
-func (b builtinNetwork) list() (*cni.List, error) {
+func (b builtinNetwork) loadPlugins() (*cni.List, error) {
 	if !b.usesPlugins() {
 		return nil, nil
 	}
-	return b.checked(cni.LoadChain(b.c.CNI.Chain))
+	return b.requireInstalled(cni.LoadChain(b.config.CNI.Chain))
 }
 
-// assign allocates the IPv4 address and derives the IPv6 one. It replaces an address from an earlier
+// assignAddresses allocates the IPv4 address and derives the IPv6 one. It replaces an address from an earlier
 // pod CIDR, unless a process still uses it.
-func (b builtinNetwork) assign(r *record, n network, alive func() uint32) (err error) {
+func (b builtinNetwork) assignAddresses(r *record, n network, livePID func() uint32) (err error) {
 	id, cidr := r.Spec.ID, n.PodCIDR
 	if r.Addr, err = b.addresses.allocatePodIP(id, cidr); err != nil {
 		return err
 	}
 	outsideCIDR := n.configured() && !usable(cidr, r.Addr)
-	if outsideCIDR && alive() == 0 && !cgroup.Busy(b.Paths(r.Spec).Cgroup) {
-		b.c.Log.Info("a sandbox's IP is outside the pod CIDR; allocating a new one", "sandbox", id, "address", r.Addr, "network", cidr)
-		for _, undo := range []func(id string) error{b.unwire, b.unpin, b.addresses.release} {
+	if outsideCIDR && livePID() == 0 && !cgroup.Busy(b.Paths(r.Spec).Cgroup) {
+		b.config.Log.Info("a sandbox's IP is outside the pod CIDR; allocating a new one", "sandbox", id, "address", r.Addr, "network", cidr)
+		for _, undo := range []func(id string) error{b.deleteVeth, b.unpin, b.addresses.release} {
 			if err := undo(id); err != nil {
 				return err
 			}
@@ -80,14 +81,14 @@ func (b builtinNetwork) assign(r *record, n network, alive func() uint32) (err e
 	}
 	if n.PodCIDR6.IsValid() {
 		r.Addr6 = n.IPv6Of(r.Addr)
-	} else if r.Addr6.IsValid() && !(pinned(NetworkNamespace(b.c.RunDir, id)) && b.connected(*r)) { // an intact sandbox keeps its address until IPv6 is configured again
+	} else if r.Addr6.IsValid() && !(pinned(NetworkNamespace(b.config.RunDir, id)) && b.connected(*r)) { // an intact sandbox keeps its address until IPv6 is configured again
 		r.Addr6 = netip.Addr{}
 	}
 	return nil
 }
 
 func (b builtinNetwork) setUpPod(pod *netlink.Handle, r record, n network) error {
-	eth, err := b.pair(pod, r, n.mtu)
+	eth, err := b.ensureVethPair(pod, r, n.mtu)
 	if err != nil {
 		return fmt.Errorf("veth pair %s: %w", hostLink(r.Spec.ID), err)
 	}
@@ -95,7 +96,7 @@ func (b builtinNetwork) setUpPod(pod *netlink.Handle, r record, n network) error
 		return fmt.Errorf("link %s up: %w", podLink, err)
 	}
 	addRoute := pod.RouteReplace
-	if r.Plugins != nil && len(r.Plugins.Attached) > 0 { // a repair keeps their default route
+	if r.Plugins != nil && len(r.Plugins.Attached) > 0 { // a repair must not replace the default route of an additional interface
 		addRoute = pod.RouteAdd
 	}
 	for _, addr := range r.addrs() {
@@ -120,7 +121,7 @@ func addPodAddress(pod *netlink.Handle, eth netlink.Link, addr netip.Addr, r rec
 		return fmt.Errorf("neighbour %v: %w", via, err)
 	}
 	if f == clusternet.IPv4 { // an IPv6 link-local gateway needs no route
-		if err := pod.RouteReplace(&netlink.Route{LinkIndex: index, Scope: netlink.SCOPE_LINK, Dst: hostNet(via)}); err != nil {
+		if err := pod.RouteReplace(&netlink.Route{LinkIndex: index, Scope: netlink.SCOPE_LINK, Dst: singleIPNet(via)}); err != nil {
 			return fmt.Errorf("route to %v of the pod: %w", via, err)
 		}
 	}
@@ -153,8 +154,8 @@ func (b builtinNetwork) setUpHost(r record, n network) error {
 			return fmt.Errorf("neighbour %v: %w", addr, err)
 		}
 		if err := b.host.RouteReplace(&netlink.Route{
-			LinkIndex: index, Scope: netlink.SCOPE_LINK, Dst: hostNet(addr),
-			Src: gateway(n.podCIDR(clusternet.FamilyOf(addr))).AsSlice(), Protocol: protocol,
+			LinkIndex: index, Scope: netlink.SCOPE_LINK, Dst: singleIPNet(addr),
+			Src: gateway(n.podCIDR(clusternet.FamilyOf(addr))).AsSlice(), Protocol: routeProtocol,
 		}); err != nil {
 			return fmt.Errorf("route to %v: %w", addr, err)
 		}
@@ -162,8 +163,8 @@ func (b builtinNetwork) setUpHost(r record, n network) error {
 	return nil
 }
 
-// pair finds or creates the veth pair and returns the pod's end.
-func (b builtinNetwork) pair(pod *netlink.Handle, r record, mtu int) (netlink.Link, error) {
+// ensureVethPair finds or creates the veth pair and returns the pod's end.
+func (b builtinNetwork) ensureVethPair(pod *netlink.Handle, r record, mtu int) (netlink.Link, error) {
 	name := hostLink(r.Spec.ID)
 	eth, err := pod.LinkByName(podLink)
 	if err == nil {
@@ -184,7 +185,7 @@ func (b builtinNetwork) pair(pod *netlink.Handle, r record, mtu int) (netlink.Li
 	veth.PeerNamespace = netlink.NsFd(b.hostNS)
 	err = pod.LinkAdd(veth)
 	if errors.Is(err, unix.EEXIST) { // the host's end belongs to a lost namespace
-		if err := b.unwire(r.Spec.ID); err != nil {
+		if err := b.deleteVeth(r.Spec.ID); err != nil {
 			return nil, err
 		}
 		err = pod.LinkAdd(veth)
@@ -192,8 +193,8 @@ func (b builtinNetwork) pair(pod *netlink.Handle, r record, mtu int) (netlink.Li
 	return veth, err
 }
 
-// prepare passes the veth pair to the chained plugins as their prevResult.
-func (b builtinNetwork) prepare(l cni.List, r record) (cni.List, error) {
+// preparePlugins passes the veth pair to the chained plugins as their prevResult.
+func (b builtinNetwork) preparePlugins(l cni.List, r record) (cni.List, error) {
 	veth := cni.Veth{
 		HostName: hostLink(r.Spec.ID), HostMAC: gatewayMAC.String(), Name: podLink, MAC: podMAC(r.Addr).String(),
 		Namespace: b.plugins.NamespacePath(r.Spec.ID), Addrs: r.addrs(),
@@ -204,15 +205,16 @@ func (b builtinNetwork) prepare(l cni.List, r record) (cni.List, error) {
 	return l.After(veth)
 }
 
-// accept rejects a changed MAC address, because the host's neighbour entries have the original one.
-func (b builtinNetwork) accept(r *record, l cni.List, result cni.Result) error {
+// applyPluginResult rejects a changed MAC address, because the host's neighbour entries have the original one.
+func (b builtinNetwork) applyPluginResult(r *record, l cni.List, result cni.Result) error {
 	if result.MAC != "" && result.MAC != podMAC(r.Addr).String() {
 		return fmt.Errorf("a chained plugin changed the MAC address of %s, which the built-in network does not support: remove \"mac\" from %s", podLink, l.File)
 	}
 	return nil
 }
 
-// connected restores missing routes, so that a flushed routing table does not restart pods.
+// connected reports whether the pod's link is up and routed. It first restores missing routes, so that a flushed routing
+// table does not restart pods.
 func (b builtinNetwork) connected(r record) bool {
 	link, err := b.host.LinkByName(hostLink(r.Spec.ID))
 	if err != nil || link.Attrs().Flags&net.FlagUp == 0 || link.Attrs().OperState == netlink.OperDown {
@@ -230,7 +232,7 @@ func (b builtinNetwork) connected(r record) bool {
 		return false
 	}
 	if err := b.setUpHost(r, n); err != nil {
-		b.c.Log.Warn("failed to restore the route to a pod", "sandbox", r.Spec.ID, "error", err)
+		b.config.Log.Warn("failed to restore the route to a pod", "sandbox", r.Spec.ID, "error", err)
 	}
 	return routed(r.Addr) // a restart would not repair IPv6 alone
 }
@@ -239,8 +241,8 @@ func (b builtinNetwork) lacksIPv6(r record) bool {
 	return !r.Addr6.IsValid() && b.network().IPv6Of(r.Addr).IsValid()
 }
 
-// unwire removes a sandbox's pair, and with it the routes.
-func (s *Store) unwire(id string) error {
+// deleteVeth removes a sandbox's pair, and with it the routes.
+func (s *Store) deleteVeth(id string) error {
 	link, err := s.host.LinkByName(hostLink(id))
 	if isLinkNotFound(err) {
 		return nil

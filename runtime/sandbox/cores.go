@@ -18,10 +18,12 @@ func wholeCores(s container.SandboxSpec) int {
 	return int(quota / period)
 }
 
+// openCores returns the allocator of exclusive CPUs, the counterpart of kubelet's static CPU manager policy, initialized
+// with the existing sandboxes. It returns nil if the feature is off.
 func (s *Store) openCores() (*cgroup.Cores, error) {
-	if !s.c.ExclusiveCores {
-		if err := cgroup.ShareCores(s.c.CgroupParent); err != nil { // the previous agent may have assigned exclusive CPUs
-			s.c.Log.Warn("cannot reset the cpusets of running pods; they stay restricted to some cores until they stop", "error", err)
+	if !s.config.ExclusiveCores {
+		if err := cgroup.ShareCores(s.config.CgroupParent); err != nil { // the previous agent may have assigned exclusive CPUs
+			s.config.Log.Warn("cannot reset the cpusets of running pods; they stay restricted to some cores until they stop", "error", err)
 		}
 		return nil, nil
 	}
@@ -29,22 +31,23 @@ func (s *Store) openCores() (*cgroup.Cores, error) {
 	if err != nil {
 		return nil, err
 	}
-	wants := map[string]int{}
+	cpusByCgroup := map[string]int{}
 	for _, e := range entries {
-		if rec, _, err := s.read(e.Name()); err == nil { // a sandbox with an unreadable record is re-created
-			wants[s.Paths(rec.Spec).Cgroup] = wholeCores(rec.Spec)
+		if rec, _, err := s.readRecord(e.Name()); err == nil { // a sandbox with an unreadable record is re-created
+			cpusByCgroup[s.Paths(rec.Spec).Cgroup] = wholeCores(rec.Spec)
 		}
 	}
-	cores, err := cgroup.OpenCores(s.c.CgroupParent, wants, s.c.Log)
+	cores, err := cgroup.OpenCores(s.config.CgroupParent, cpusByCgroup, s.config.Log)
 	if err != nil {
 		return nil, fmt.Errorf("exclusiveCores: %w; fix that cgroup, or turn the setting off", err)
 	}
 	return cores, nil
 }
 
-func (s *Store) giveCores(spec container.SandboxSpec) error {
+func (s *Store) assignExclusiveCPUs(spec container.SandboxSpec) error {
 	return s.cores.Give(s.Paths(spec).Cgroup, wholeCores(spec))
 }
 
-// Expect must be called before the runtime creates a container's cgroup; see [cgroup.Cores.Expect].
+// Expect announces a container's cgroup to the allocator of exclusive CPUs. It must be called before the runtime creates
+// that cgroup; see [cgroup.Cores.Expect].
 func (s *Store) Expect(group string) error { return s.cores.Expect(group) }

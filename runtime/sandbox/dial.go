@@ -34,8 +34,8 @@ func (s *Store) Dial(ctx context.Context, id string, port uint16) (conn net.Conn
 	if p := s.Paths(spec); p.Net == "" {
 		err = dial()
 	} else {
-		err = thread.Apart(func() error {
-			if err := join(p.Net, unix.CLONE_NEWNET); err != nil {
+		err = thread.Apart(func() error { // on a dedicated OS thread, because it changes namespaces
+			if err := joinNamespace(p.Net, unix.CLONE_NEWNET); err != nil {
 				return err
 			}
 			return dial()

@@ -51,6 +51,8 @@ func keepRouterAdvertisements() error {
 	return nil
 }
 
+// keepAccepting raises a link's accept_ra from 1 (accept unless forwarding) to 2 (always accept). It skips a link that
+// already forwards, and so ignores advertisements.
 func keepAccepting(link string) error {
 	accepts, err := sysctl(ipv6Conf + link + "/accept_ra")
 	if err != nil {

@@ -13,15 +13,15 @@ import (
 )
 
 const (
-	// protocol marks the routes that this package owns.
-	protocol = 116
+	// routeProtocol marks the routes that this package owns.
+	routeProtocol = 116
 	// serviceTable has the host's own route to Services. Its rule precedes that of the table main.
 	serviceTable    = 116
 	servicePriority = 32000
 	// unreachableMetric lets every other route to the same prefix win.
 	unreachableMetric = 1 << 16
-	// label marks this package's addresses on lo.
-	label = "lo:troupe"
+	// addressLabel marks this package's addresses on lo.
+	addressLabel = "lo:troupe"
 
 	// ipv6Link does for IPv6 what lo does for IPv4. The kernel rejects packets on IPv6 routes through lo,
 	// and IPv6 addresses have no labels. It is a veth pair, because not every kernel has dummy links.
@@ -29,23 +29,24 @@ const (
 	ipv6Peer = "troupe.peer"
 )
 
-// hostPlan is what the host needs in one IP family, in addition to forwarding. Invalid fields are left out.
+// hostPlan lists the addresses and routes that the host needs for the pod network in one IP family. A zero field means
+// that the address or route is not needed.
 type hostPlan struct {
 	family   clusternet.Family
-	own      netip.Addr   // the host's address in the pod network
+	hostAddr netip.Addr   // the host's address in the pod network
 	dns      netip.Addr   // of the cluster DNS
 	pods     netip.Prefix // unreachable, except where a pod or another node has a route
 	services netip.Prefix // routed for the host, and otherwise unreachable
 }
 
 func (p hostPlan) addresses() (all []*netlink.Addr) {
-	if p.own.IsValid() {
-		own := singleAddress(p.own)
-		own.Label = clusternet.Select(p.family, label, "")
+	if p.hostAddr.IsValid() {
+		own := singleAddress(p.hostAddr)
+		own.Label = clusternet.Select(p.family, addressLabel, "")
 		all = append(all, own)
 	}
 	if p.dns.IsValid() { // with the scope host, it is never the source of an outgoing packet
-		all = append(all, &netlink.Addr{IPNet: hostNet(p.dns), Label: label, Scope: unix.RT_SCOPE_HOST})
+		all = append(all, &netlink.Addr{IPNet: singleIPNet(p.dns), Label: addressLabel, Scope: unix.RT_SCOPE_HOST})
 	}
 	return all
 }
@@ -90,7 +91,7 @@ func (s *Store) applied(p hostPlan) (bool, error) {
 			return false, err
 		}
 	}
-	routes, err := s.host.RouteListFiltered(family, &netlink.Route{Protocol: protocol}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
+	routes, err := s.host.RouteListFiltered(family, &netlink.Route{Protocol: routeProtocol}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return false, err
 	}
@@ -157,7 +158,7 @@ func (s *Store) setAddresses(link netlink.Link, p hostPlan) error {
 		return err
 	}
 	for _, a := range addrs {
-		ours := a.Label == label || p.linkName() == ipv6Link
+		ours := a.Label == addressLabel || p.linkName() == ipv6Link
 		if ours && !slices.ContainsFunc(wanted, func(w *netlink.Addr) bool { return a.IP.Equal(w.IP) }) {
 			if err := s.host.AddrDel(link, &a); err != nil {
 				return err
@@ -170,11 +171,11 @@ func (s *Store) setAddresses(link netlink.Link, p hostPlan) error {
 func (s *Store) setUnreachable(p hostPlan) error {
 	wanted := p.unreachable()
 	for _, to := range wanted {
-		if err := s.host.RouteReplace(&netlink.Route{Dst: ipNet(to), Type: unix.RTN_UNREACHABLE, Protocol: protocol, Priority: unreachableMetric}); err != nil {
+		if err := s.host.RouteReplace(&netlink.Route{Dst: ipNet(to), Type: unix.RTN_UNREACHABLE, Protocol: routeProtocol, Priority: unreachableMetric}); err != nil {
 			return fmt.Errorf("unreachable route to %v: %w", to, err)
 		}
 	}
-	routes, err := s.host.RouteListFiltered(netlinkFamily(p.family), &netlink.Route{Protocol: protocol, Type: unix.RTN_UNREACHABLE}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TYPE)
+	routes, err := s.host.RouteListFiltered(netlinkFamily(p.family), &netlink.Route{Protocol: routeProtocol, Type: unix.RTN_UNREACHABLE}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TYPE)
 	if err != nil {
 		return err
 	}
@@ -191,7 +192,7 @@ func (s *Store) setUnreachable(p hostPlan) error {
 
 // routeServices lets the host connect to cluster IPs: without a route, connect fails before the Service rules
 // can translate the address. The route is in a table that only the host's own packets use, so that a pod's
-// packets to an unused cluster IP stay unreachable. Without p.own, the kernel selects the source address.
+// packets to an unused cluster IP stay unreachable. Without p.hostAddr, the kernel selects the source address.
 func (s *Store) routeServices(link netlink.Link, p hostPlan) error {
 	rules, err := s.host.RuleList(netlinkFamily(p.family))
 	if err != nil {
@@ -208,8 +209,8 @@ func (s *Store) routeServices(link netlink.Link, p hostPlan) error {
 		return nil
 	}
 	err = s.host.RouteReplace(&netlink.Route{
-		LinkIndex: link.Attrs().Index, Dst: ipNet(p.services), Src: p.own.AsSlice(),
-		Scope: netlink.SCOPE_LINK, Protocol: protocol, Table: serviceTable,
+		LinkIndex: link.Attrs().Index, Dst: ipNet(p.services), Src: p.hostAddr.AsSlice(),
+		Scope: netlink.SCOPE_LINK, Protocol: routeProtocol, Table: serviceTable,
 	})
 	if err != nil || slices.ContainsFunc(rules, p.isServiceRule) {
 		return err

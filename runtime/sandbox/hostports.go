@@ -8,21 +8,22 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// hostPorts sets the host port rules of a sandbox to those in its record.
-func (s *Store) hostPorts(r record) error {
+// syncHostPorts sets the host port rules of a sandbox to those in its record.
+func (s *Store) syncHostPorts(r record) error {
 	ports := r.Spec.HostPorts
 	if r.Spec.HostNetwork || r.Plugins != nil && r.Plugins.HostPorts {
 		ports = nil
 	}
 	resolver := slices.ContainsFunc(ports, func(p container.HostPort) bool { return p.HostPort == dnsPort }) && hostHasResolver()
-	err := s.c.HostPorts.Lead(container.Published{
-		Pod: r.Spec.ID, Addr: r.Addr, Addr6: r.Addr6, CNI: s.c.CNI.ConfDir != "", Ports: ports, DNS: s.network().DNS, HostResolver: resolver,
+	// Lead installs the rules that forward the ports to the pod, replacing its earlier ones.
+	err := s.config.HostPorts.Lead(container.Published{
+		Pod: r.Spec.ID, Addr: r.Addr, Addr6: r.Addr6, CNI: s.config.CNI.ConfDir != "", Ports: ports, DNS: s.network().DNS, HostResolver: resolver,
 	})
-	if err != nil || !slices.ContainsFunc(ports, fromLoopback) {
+	if err != nil || !slices.ContainsFunc(ports, reachableFromLoopback) {
 		return err
 	}
 	if err := s.routeLocalnet(r); err != nil {
-		s.c.Log.Warn("cannot make a pod's host ports reachable from 127.0.0.1", "sandbox", r.Spec.ID, "error", err)
+		s.config.Log.Warn("cannot make a pod's host ports reachable from 127.0.0.1", "sandbox", r.Spec.ID, "error", err)
 	}
 	return nil
 }
@@ -38,7 +39,7 @@ func (s *Store) routeLocalnet(r record) error {
 	if err != nil {
 		return err
 	}
-	if r.Plugins != nil && s.c.CNI.ConfDir != "" {
+	if r.Plugins != nil && s.config.CNI.ConfDir != "" {
 		peer, err := s.host.LinkByIndex(r.Plugins.HostLink)
 		if err != nil || peer.Attrs().Index != link.Attrs().Index && peer.Attrs().MasterIndex != link.Attrs().Index {
 			return nil
@@ -49,25 +50,25 @@ func (s *Store) routeLocalnet(r record) error {
 	return setSysctl("net/ipv4/conf/"+link.Attrs().Name+"/route_localnet", "1")
 }
 
-func fromLoopback(p container.HostPort) bool {
+func reachableFromLoopback(p container.HostPort) bool {
 	return !p.HostIP.IsValid() || p.HostIP.IsUnspecified() || p.HostIP.IsLoopback()
 }
 
 // restoreHostPorts restores a sandbox's rules, unless it is being changed or removed.
 func (s *Store) restoreHostPorts(id string) {
-	unlock, _ := s.busy.tryLock(id)
+	unlock, _ := s.sandboxLocks.tryLock(id)
 	if unlock == nil {
 		return
 	}
 	defer unlock()
-	rec, _, err := s.read(id)
+	rec, _, err := s.readRecord(id)
 	if errors.Is(err, fs.ErrNotExist) || rec.Plugins != nil && !rec.Plugins.Done {
 		return
 	}
 	if err == nil {
-		err = s.hostPorts(rec)
+		err = s.syncHostPorts(rec)
 	}
 	if err != nil {
-		s.c.Log.Warn("cannot set up a pod's host ports; they may be unreachable", "sandbox", id, "error", err)
+		s.config.Log.Warn("cannot set up a pod's host ports; they may be unreachable", "sandbox", id, "error", err)
 	}
 }

@@ -16,18 +16,18 @@ func (s *Store) AddIPv6(_ context.Context, id string) (container.Sandbox, error)
 	if !validID(id) {
 		return container.Sandbox{}, fmt.Errorf("sandbox ID %q: %w", id, container.ErrInvalid)
 	}
-	defer s.busy.lock(id)()
-	rec, _, err := s.read(id)
+	defer s.sandboxLocks.lock(id)()
+	rec, _, err := s.readRecord(id)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), err == nil && !s.ready(rec):
 		err = container.ErrNotReady
-	case err == nil && s.pods.lacksIPv6(rec):
+	case err == nil && s.podNetwork.lacksIPv6(rec):
 		err = s.addIPv6(&rec, s.network())
 	}
 	if err != nil {
 		return container.Sandbox{}, fmt.Errorf("add an IPv6 address to sandbox %s: %w", id, err)
 	}
-	return s.view(rec, true), nil
+	return s.toSandbox(rec, true), nil
 }
 
 func (s *Store) addIPv6(r *record, n network) error {
@@ -42,16 +42,16 @@ func (s *Store) addIPv6(r *record, n network) error {
 	if err != nil {
 		return err
 	}
-	if err := s.pods.setUpHost(*r, n); err != nil {
+	if err := s.podNetwork.setUpHost(*r, n); err != nil {
 		return err
 	}
 	if len(r.Spec.HostPorts) > 0 {
-		if err := s.hostPorts(*r); err != nil {
+		if err := s.syncHostPorts(*r); err != nil {
 			return err
 		}
 	}
 	if err := s.appendHostsEntry(*r, r.Addr6); err != nil {
 		return err
 	}
-	return s.write(*r)
+	return s.writeRecord(*r)
 }

@@ -8,17 +8,17 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 )
 
-// liberal is the sysctl that makes conntrack accept out-of-window TCP packets, like kube-proxy's
+// tcpBeLiberalSysctl is the sysctl that makes conntrack accept out-of-window TCP packets, like kube-proxy's
 // conntrack.tcpBeLiberal. Before Linux 6.1 they would otherwise skip reverse NAT, and their receiver would
 // reset the connection.
-const liberal = "net/netfilter/nf_conntrack_tcp_be_liberal"
+const tcpBeLiberalSysctl = "net/netfilter/nf_conntrack_tcp_be_liberal"
 
 // fixedKernel is the first version that does not need the sysctl.
 var fixedKernel = version.MustParseGeneric("6.1")
 
-// wantsLiberal reports whether the host, whose file system is root, needs the sysctl and has no operator's
+// needsTCPBeLiberal reports whether the host, whose file system is root, needs the sysctl and has no operator's
 // setting for it in a sysctl file.
-func wantsLiberal(root fs.FS) bool {
+func needsTCPBeLiberal(root fs.FS) bool {
 	release, err := fs.ReadFile(root, "proc/sys/kernel/osrelease")
 	if err != nil {
 		return false
@@ -36,7 +36,7 @@ func wantsLiberal(root fs.FS) bool {
 			}
 			for line := range strings.Lines(string(text)) {
 				key, _, _ := strings.Cut(strings.TrimLeft(line, " \t-"), "=")
-				if strings.ReplaceAll(strings.TrimSpace(key), ".", "/") == liberal {
+				if strings.ReplaceAll(strings.TrimSpace(key), ".", "/") == tcpBeLiberalSysctl {
 					return false
 				}
 			}
@@ -45,11 +45,11 @@ func wantsLiberal(root fs.FS) bool {
 	return true
 }
 
-// beLiberal sets the sysctl if needed. It does not exist until conntrack is loaded, in which case a later call
+// ensureTCPBeLiberal sets the sysctl if needed. It does not exist until conntrack is loaded, in which case a later call
 // sets it.
-func beLiberal() error {
-	if _, err := os.Stat("/proc/sys/" + liberal); err != nil || !wantsLiberal(os.DirFS("/")) {
+func ensureTCPBeLiberal() error {
+	if _, err := os.Stat("/proc/sys/" + tcpBeLiberalSysctl); err != nil || !needsTCPBeLiberal(os.DirFS("/")) {
 		return nil
 	}
-	return setSysctl(liberal, "1")
+	return setSysctl(tcpBeLiberalSysctl, "1")
 }

@@ -19,7 +19,7 @@ func TestLiberalConntrackOnlyOnOldUnconfiguredKernels(t *testing.T) {
 		root := fstest.MapFS{
 			"proc/sys/kernel/osrelease": {Data: []byte(test.release)}, test.file: {Data: []byte(test.text)},
 		}
-		if got := wantsLiberal(root); got != test.want {
+		if got := needsTCPBeLiberal(root); got != test.want {
 			t.Errorf("%s: wantsLiberal wrongly returned %v", name, got)
 		}
 	}

@@ -16,8 +16,8 @@ func (s *Store) Limit(_ context.Context, id string, r container.Resources) error
 	if !validID(id) {
 		return fmt.Errorf("limit sandbox %q: %w", id, container.ErrInvalid)
 	}
-	defer s.busy.lock(id)()
-	rec, _, err := s.read(id)
+	defer s.sandboxLocks.lock(id)()
+	rec, _, err := s.readRecord(id)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !s.ready(rec) {
 		return fmt.Errorf("limit sandbox %s: %w", id, container.ErrNotReady)
 	}
@@ -26,12 +26,12 @@ func (s *Store) Limit(_ context.Context, id string, r container.Resources) error
 	}
 	rec.Spec.Resources = r
 	if err == nil {
-		err = s.giveCores(rec.Spec)
+		err = s.assignExclusiveCPUs(rec.Spec)
 	}
 	if err != nil {
 		return fmt.Errorf("limit sandbox %s: %w", id, err)
 	}
-	if err := s.write(rec); err != nil {
+	if err := s.writeRecord(rec); err != nil {
 		return fmt.Errorf("limit sandbox %s: %w", id, err)
 	}
 	return nil

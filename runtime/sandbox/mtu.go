@@ -25,20 +25,20 @@ func (s *Store) defaultMTU() (int, error) {
 	return 1500, nil
 }
 
-// limitMTU applies a new MTU to the pods that are running. before is the previous one, or 0.
+// limitMTU applies a new MTU to the pods that are running. oldMTU is the previous one, or 0.
 //
 // It sets the MTU of a pod's routes and not of its link, which would drop the larger packets
 // that the peers of open connections keep sending. A pod that fails still has path MTU discovery.
-func (s *Store) limitMTU(mtu, before int) {
+func (s *Store) limitMTU(mtu, oldMTU int) {
 	n := s.network()
-	pinned, _ := os.ReadDir(pinDir(s.c.RunDir, "")) // it is missing until the first pod
+	pinned, _ := os.ReadDir(pinDir(s.config.RunDir, "")) // it is missing until the first pod
 	for _, entry := range pinned {
 		link, err := s.host.LinkByName(hostLink(entry.Name()))
 		if err != nil {
 			continue
 		}
 		needsLimit := link.Attrs().MTU > mtu
-		hadLimit := before != 0 && link.Attrs().MTU > before
+		hadLimit := oldMTU != 0 && link.Attrs().MTU > oldMTU
 		if !needsLimit && !hadLimit {
 			continue
 		}
@@ -48,7 +48,7 @@ func (s *Store) limitMTU(mtu, before int) {
 		}
 		err = s.inPod(entry.Name(), func(pod *netlink.Handle) error { return setRouteMTU(pod, n, limit) })
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			s.c.Log.Warn("cannot change the MTU of a running pod", "pod_uid", entry.Name(), "mtu", mtu, "error", err)
+			s.config.Log.Warn("cannot change the MTU of a running pod", "pod_uid", entry.Name(), "mtu", mtu, "error", err)
 		}
 	}
 }

@@ -27,21 +27,21 @@ const podLink = "eth0"
 type podNetwork interface {
 	// hostPlan returns what the host needs in one family.
 	hostPlan(n network, f clusternet.Family) hostPlan
-	// list returns the plugins that run for the interface, or nil if there are none.
-	list() (*cni.List, error)
-	// usesPlugins reports whether list can return any. It reads no file.
+	// loadPlugins returns the plugins that run for the interface, or nil if there are none.
+	loadPlugins() (*cni.List, error)
+	// usesPlugins reports whether loadPlugins can return any. It reads no file.
 	usesPlugins() bool
 
-	// assign sets the addresses of r that are known before its namespaces exist.
-	assign(r *record, n network, alive func() uint32) error
+	// assignAddresses sets the addresses of r that are known before its namespaces exist.
+	assignAddresses(r *record, n network, livePID func() uint32) error
 	// setUpPod runs in the sandbox's network namespace.
 	setUpPod(pod *netlink.Handle, r record, n network) error
 	// setUpHost runs in the host's network namespace, after setUpPod.
 	setUpHost(r record, n network) error
-	// prepare adapts the result of list to a sandbox.
-	prepare(l cni.List, r record) (cni.List, error)
-	// accept updates r from the result of the plugins in l. It runs before additional interfaces are added.
-	accept(r *record, l cni.List, result cni.Result) error
+	// preparePlugins adapts the result of loadPlugins to a sandbox.
+	preparePlugins(l cni.List, r record) (cni.List, error)
+	// applyPluginResult updates r from the result of the plugins in l. It runs before additional interfaces are added.
+	applyPluginResult(r *record, l cni.List, result cni.Result) error
 
 	// connected reports whether the sandbox's interface is intact.
 	connected(r record) bool
@@ -111,17 +111,17 @@ func (s *Store) Configure(_ context.Context, n container.Network) error {
 		return err
 	}
 	s.mu.Lock()
-	before := s.net.mtu
+	oldMTU := s.net.mtu
 	err := s.configure(network{Network: n, mtu: n.MTU})
 	mtu := s.net.mtu
 	s.mu.Unlock()
 	if err != nil {
 		return fmt.Errorf("configure pod network %v: %w", n.PodCIDR, err)
 	}
-	if mtu != before && (before != 0 || n.MTU != 0) {
-		s.limitMTU(mtu, before)
+	if mtu != oldMTU && (oldMTU != 0 || n.MTU != 0) {
+		s.limitMTU(mtu, oldMTU)
 	}
-	_, err = s.pods.list()
+	_, err = s.podNetwork.loadPlugins()
 	return err
 }
 
@@ -129,12 +129,12 @@ func (s *Store) Configure(_ context.Context, n container.Network) error {
 func (s *Store) IPv6() bool { return s.network().PodCIDR6.IsValid() }
 
 func (s *Store) configure(n network) (err error) {
-	if err := beLiberal(); err != nil {
+	if err := ensureTCPBeLiberal(); err != nil {
 		return err
 	}
 	for _, f := range n.families() {
-		plan := s.pods.hostPlan(n, f)
-		if s.net.podCIDR(f).IsValid() && plan == s.pods.hostPlan(s.net, f) {
+		plan := s.podNetwork.hostPlan(n, f)
+		if s.net.podCIDR(f).IsValid() && plan == s.podNetwork.hostPlan(s.net, f) {
 			if applied, err := s.applied(plan); err == nil && applied {
 				continue
 			}
@@ -150,21 +150,21 @@ func (s *Store) configure(n network) (err error) {
 	return err
 }
 
-// restore repairs what Configure set up, because network managers remove what they did not create.
-func (s *Store) restore() error {
+// restoreHostNetwork repairs what Configure set up, because network managers remove what they did not create.
+func (s *Store) restoreHostNetwork() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.net.configured() {
 		return nil
 	}
-	if err := beLiberal(); err != nil {
+	if err := ensureTCPBeLiberal(); err != nil {
 		return err
 	}
 	for _, f := range s.net.families() {
-		plan := s.pods.hostPlan(s.net, f)
+		plan := s.podNetwork.hostPlan(s.net, f)
 		applied, err := s.applied(plan)
 		if err == nil && !applied {
-			s.c.Log.Warn("restoring sysctls, addresses, rules or routes of the pod network that were removed", "pod_cidr", s.net.podCIDR(f))
+			s.config.Log.Warn("restoring sysctls, addresses, rules or routes of the pod network that were removed", "pod_cidr", s.net.podCIDR(f))
 			err = s.apply(plan)
 		}
 		switch {
@@ -172,7 +172,7 @@ func (s *Store) restore() error {
 		case f == clusternet.IPv4:
 			return err
 		default: // an error would stop the node from managing its pods
-			s.c.Log.Warn("failed to restore the IPv6 pod network", "error", err)
+			s.config.Log.Warn("failed to restore the IPv6 pod network", "error", err)
 		}
 	}
 	return nil
@@ -212,12 +212,12 @@ func (s *Store) setUpPod(r record, n network) error {
 	if err := pod.LinkSetUp(lo); err != nil {
 		return fmt.Errorf("loopback: %w", err)
 	}
-	return s.pods.setUpPod(pod, r, n)
+	return s.podNetwork.setUpPod(pod, r, n)
 }
 
 // inPod calls f with a handle in the network namespace of a sandbox.
 func (s *Store) inPod(id string, f func(pod *netlink.Handle) error) error {
-	ns, err := netns.GetFromPath(NetworkNamespace(s.c.RunDir, id))
+	ns, err := netns.GetFromPath(NetworkNamespace(s.config.RunDir, id))
 	if err != nil {
 		return err
 	}
@@ -239,7 +239,7 @@ func netlinkFamily(f clusternet.Family) int {
 	return clusternet.Select(f, netlink.FAMILY_V4, netlink.FAMILY_V6)
 }
 
-func hostNet(a netip.Addr) *net.IPNet { return ipNet(netip.PrefixFrom(a, a.BitLen())) }
+func singleIPNet(a netip.Addr) *net.IPNet { return ipNet(netip.PrefixFrom(a, a.BitLen())) }
 
 func ipNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
@@ -248,7 +248,7 @@ func ipNet(p netip.Prefix) *net.IPNet {
 // singleAddress is an address without a subnet. In IPv6 it is usable immediately, because it skips
 // duplicate address detection.
 func singleAddress(a netip.Addr) *netlink.Addr {
-	return &netlink.Addr{IPNet: hostNet(a), Flags: clusternet.Select(clusternet.FamilyOf(a), 0, unix.IFA_F_NODAD|unix.IFA_F_NOPREFIXROUTE)}
+	return &netlink.Addr{IPNet: singleIPNet(a), Flags: clusternet.Select(clusternet.FamilyOf(a), 0, unix.IFA_F_NODAD|unix.IFA_F_NOPREFIXROUTE)}
 }
 
 // sysctl reads a setting of the host's network namespace.

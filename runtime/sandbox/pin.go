@@ -19,11 +19,12 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// pins are the namespaces that a sandbox may pin, by file name.
+// pins are the namespaces that a sandbox may pin, by file name. A pin is a bind mount of a namespace, which keeps it
+// alive without a pause process.
 var pins = []struct {
-	name string
-	flag int
-	of   func(Paths) string
+	name   string
+	flag   int
+	pathIn func(Paths) string
 }{
 	{"net", unix.CLONE_NEWNET, func(p Paths) string { return p.Net }},
 	{"ipc", unix.CLONE_NEWIPC, func(p Paths) string { return p.IPC }},
@@ -32,17 +33,17 @@ var pins = []struct {
 }
 
 // pin creates and configures the missing namespaces, and pins them with bind mounts.
-func (s *Store) pin(r record, n network, alive func() uint32) error {
+func (s *Store) pin(r record, n network, livePID func() uint32) error {
 	p := s.Paths(r.Spec)
 	dir := s.pinDir(r.Spec.ID)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	if err := s.repin(p, alive); err != nil {
+	if err := s.repin(p, livePID); err != nil {
 		return err
 	}
 	if lostUserNamespace(p) {
-		if err := errors.Join(s.unwire(r.Spec.ID), s.unpin(r.Spec.ID), os.MkdirAll(dir, 0o755)); err != nil {
+		if err := errors.Join(s.deleteVeth(r.Spec.ID), s.unpin(r.Spec.ID), os.MkdirAll(dir, 0o755)); err != nil {
 			return err
 		}
 	}
@@ -57,7 +58,7 @@ func (s *Store) pin(r record, n network, alive func() uint32) error {
 	if err := thread.Apart(func() error { return s.enter(r, p, n) }); err != nil || p.Net == "" {
 		return err
 	}
-	return s.pods.setUpHost(r, n)
+	return s.podNetwork.setUpHost(r, n)
 }
 
 // lostUserNamespace reports whether all namespaces must be created again, because a user namespace and those
@@ -67,15 +68,15 @@ func lostUserNamespace(p Paths) bool {
 }
 
 // repin pins lost namespaces again from a process that still is in them.
-func (s *Store) repin(p Paths, alive func() uint32) error {
+func (s *Store) repin(p Paths, livePID func() uint32) error {
 	var pid uint32
 	for _, ns := range pins {
-		path := ns.of(p)
+		path := ns.pathIn(p)
 		if path == "" || pinned(path) {
 			continue
 		}
 		if pid == 0 {
-			if pid = alive(); pid == 0 {
+			if pid = livePID(); pid == 0 {
 				return nil
 			}
 		}
@@ -93,15 +94,15 @@ func (s *Store) repin(p Paths, alive func() uint32) error {
 // enter creates or joins the sandbox's namespaces and configures them from inside. It must run on a thread
 // that is discarded afterwards.
 func (s *Store) enter(r record, p Paths, n network) error {
-	var missing int
+	var missing int // CLONE_NEW* flags of the namespaces to create
 	for _, ns := range pins {
-		path := ns.of(p)
+		path := ns.pathIn(p)
 		switch {
 		case path == "":
 		case !pinned(path):
 			missing |= ns.flag
 		case ns.flag != unix.CLONE_NEWUSER: // the thread keeps the host's privileges
-			if err := join(path, ns.flag); err != nil {
+			if err := joinNamespace(path, ns.flag); err != nil {
 				return err
 			}
 		}
@@ -129,7 +130,7 @@ func (s *Store) enter(r record, p Paths, n network) error {
 	}
 	for _, ns := range pins {
 		if missing&ns.flag != 0 {
-			if err := bind("/proc/thread-self/ns/"+ns.name, ns.of(p)); err != nil {
+			if err := bind("/proc/thread-self/ns/"+ns.name, ns.pathIn(p)); err != nil {
 				return fmt.Errorf("pin %s namespace: %w", ns.name, err)
 			}
 		}
@@ -137,7 +138,7 @@ func (s *Store) enter(r record, p Paths, n network) error {
 	return nil
 }
 
-func join(path string, flag int) error {
+func joinNamespace(path string, flag int) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err

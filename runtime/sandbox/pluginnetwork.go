@@ -11,13 +11,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/cni"
 )
 
-// pluginNetwork leaves a pod's first interface and its addresses to CNI plugins.
+// pluginNetwork is the [podNetwork] that leaves a pod's first interface and its addresses to CNI plugins.
 type pluginNetwork struct{ *Store }
 
 // hostPlan has no address or route in the pod range, which belongs to the plugins.
 func (p pluginNetwork) hostPlan(n network, f clusternet.Family) hostPlan {
 	plan := hostPlan{family: f, dns: clusternet.Select(f, n.DNS, netip.Addr{})}
-	if !p.c.CNI.NoServiceRoutes {
+	if !p.config.CNI.NoServiceRoutes {
 		plan.services = clusternet.Select(f, n.ServiceCIDR, n.ServiceCIDR6).Masked()
 	}
 	return plan
@@ -25,23 +25,26 @@ func (p pluginNetwork) hostPlan(n network, f clusternet.Family) hostPlan {
 
 func (pluginNetwork) usesPlugins() bool { return true }
 
-func (p pluginNetwork) list() (*cni.List, error) { return p.checked(cni.LoadFirst(p.c.CNI.ConfDir)) }
+func (p pluginNetwork) loadPlugins() (*cni.List, error) {
+	return p.requireInstalled(cni.LoadFirst(p.config.CNI.ConfDir))
+}
 
-// assign drops the addresses of a sandbox that needs a new ADD.
-func (p pluginNetwork) assign(r *record, _ network, _ func() uint32) error {
+// assignAddresses drops the addresses of a sandbox that needs a new ADD.
+func (p pluginNetwork) assignAddresses(r *record, _ network, _ func() uint32) error {
 	if r.Plugins == nil {
 		r.Addr, r.Addr6 = netip.Addr{}, netip.Addr{}
 	}
 	return nil
 }
 
-func (pluginNetwork) setUpPod(*netlink.Handle, record, network) error { return nil }
-func (pluginNetwork) setUpHost(record, network) error                 { return nil }
-func (pluginNetwork) prepare(l cni.List, _ record) (cni.List, error)  { return l, nil }
-func (pluginNetwork) lacksIPv6(record) bool                           { return false }
+func (pluginNetwork) setUpPod(*netlink.Handle, record, network) error       { return nil }
+func (pluginNetwork) setUpHost(record, network) error                       { return nil }
+func (pluginNetwork) preparePlugins(l cni.List, _ record) (cni.List, error) { return l, nil }
+func (pluginNetwork) lacksIPv6(record) bool                                 { return false }
 
-// accept takes the first address of each family.
-func (p pluginNetwork) accept(r *record, l cni.List, result cni.Result) error {
+// applyPluginResult records the first address of each family from the plugins' result, and the host's end of a veth pair. It also
+// adds the routes to the cluster's ranges.
+func (p pluginNetwork) applyPluginResult(r *record, l cni.List, result cni.Result) error {
 	for _, addr := range result.IPs {
 		if own := clusternet.Select(clusternet.FamilyOf(addr), &r.Addr, &r.Addr6); !own.IsValid() && addr.IsGlobalUnicast() {
 			*own = addr
@@ -55,7 +58,7 @@ func (p pluginNetwork) accept(r *record, l cni.List, result cni.Result) error {
 		if err != nil {
 			return fmt.Errorf("the CNI plugins reported success, but the pod has no interface %s: %w", podLink, err)
 		}
-		if slices.Contains([]string{"macvlan", "ipvlan", "vlan", "device"}, eth.Type()) && !p.c.CNI.NoServiceRoutes {
+		if slices.Contains([]string{"macvlan", "ipvlan", "vlan", "device"}, eth.Type()) && !p.config.CNI.NoServiceRoutes {
 			r.Plugins.Warning = fmt.Sprintf("%s has the type %s, so its traffic can bypass the host, and with it cluster IPs and the cluster DNS: "+
 				"use a plugin such as bridge or ptp, and attach this network as an additional one", podLink, eth.Type())
 		}

@@ -36,8 +36,8 @@ type noPodNetwork struct{ error }
 // Unwrap returns [container.ErrNoPodNetwork].
 func (noPodNetwork) Unwrap() error { return container.ErrNoPodNetwork }
 
-// checked returns a loaded list if its plugins are installed.
-func (s *Store) checked(l cni.List, err error) (*cni.List, error) {
+// requireInstalled returns a loaded list if its plugins are installed.
+func (s *Store) requireInstalled(l cni.List, err error) (*cni.List, error) {
 	if err == nil {
 		err = s.plugins.Check(l)
 	}
@@ -48,28 +48,28 @@ func (s *Store) checked(l cni.List, err error) (*cni.List, error) {
 }
 
 // keepsInterfaces reports whether a sandbox still has the interfaces that it was created with.
-func (s *Store) keepsInterfaces(old record, alive func() uint32) bool {
+func (s *Store) keepsInterfaces(old record, livePID func() uint32) bool {
 	if !old.Addr.IsValid() || old.Plugins != nil && !old.Plugins.Done {
 		return false
 	}
 	p := s.Paths(old.Spec)
-	namespacesIntact := s.repin(p, alive) == nil && pinned(p.Net) && !lostUserNamespace(p)
-	return namespacesIntact && s.pods.connected(old)
+	namespacesIntact := s.repin(p, livePID) == nil && pinned(p.Net) && !lostUserNamespace(p)
+	return namespacesIntact && s.podNetwork.connected(old)
 }
 
 // pluginPlan lists the networks for which a sandbox needs an ADD.
 type pluginPlan struct {
-	networks []cni.Network
-	first    bool // networks[0] is for the pod's first interface; the others are attachments
+	networks   []cni.Network
+	hasPrimary bool // networks[0] is for the pod's first interface; the others are attachments
 }
 
 func (s *Store) planPlugins(r record, n network) (plan pluginPlan, _ error) {
-	list, err := s.pods.list()
+	loadPlugins, err := s.podNetwork.loadPlugins()
 	if err != nil {
 		return plan, err
 	}
-	if plan.first = list != nil; plan.first {
-		l, err := s.pods.prepare(*list, r)
+	if plan.hasPrimary = loadPlugins != nil; plan.hasPrimary {
+		l, err := s.podNetwork.preparePlugins(*loadPlugins, r)
 		if err != nil {
 			return plan, err
 		}
@@ -94,16 +94,16 @@ func (s *Store) planPlugins(r record, n network) (plan pluginPlan, _ error) {
 
 // resetInterfaces undoes an earlier attempt to attach a sandbox. Plugins get a new network namespace,
 // unless a process is still in the old one.
-func (s *Store) resetInterfaces(ctx context.Context, old record, id string, alive func() uint32) error {
+func (s *Store) resetInterfaces(ctx context.Context, old record, id string, livePID func() uint32) error {
 	if len(old.Spec.HostPorts) > 0 { // the old address may go to another pod
-		if err := s.hostPorts(record{Spec: container.SandboxSpec{ID: id}}); err != nil {
+		if err := s.syncHostPorts(record{Spec: container.SandboxSpec{ID: id}}); err != nil {
 			return err
 		}
 	}
 	if err := s.plugins.Abandon(ctx, id); err != nil || !exists(s.pinDir(id)) {
 		return err
 	}
-	if err := s.unwire(id); err != nil || alive() != 0 {
+	if err := s.deleteVeth(id); err != nil || livePID() != 0 {
 		return err
 	}
 	return s.unpin(id)
@@ -114,12 +114,12 @@ func (s *Store) attach(ctx context.Context, r *record, plan pluginPlan) error {
 	sandbox := cni.Sandbox{ID: r.Spec.ID, Pod: r.Spec.Pod, Namespace: s.Paths(r.Spec).Net}
 	err := s.plugins.Attach(ctx, sandbox, plan.networks, func(i int, result cni.Result) error {
 		n := plan.networks[i]
-		if i > 0 || !plan.first {
+		if i > 0 || !plan.hasPrimary {
 			r.Plugins.Attached = append(r.Plugins.Attached, container.Attached{Network: n.Name, Interface: n.Interface, MAC: result.MAC, IPs: result.IPs})
 			return nil
 		}
 		r.Plugins.HostPorts = n.List.Declares(cni.PortMappings)
-		return s.pods.accept(r, n.List, result)
+		return s.podNetwork.applyPluginResult(r, n.List, result)
 	})
 	if err != nil {
 		return err
@@ -128,7 +128,7 @@ func (s *Store) attach(ctx context.Context, r *record, plan pluginPlan) error {
 		return err
 	}
 	r.Plugins.Done = true
-	return s.write(*r)
+	return s.writeRecord(*r)
 }
 
 // detach calls DEL for a sandbox that is being removed. It first marks the sandbox as not ready, because
@@ -137,7 +137,7 @@ func (s *Store) detach(ctx context.Context, id string, r record) error {
 	var err error
 	if r.Plugins != nil && r.Plugins.Done {
 		r.Plugins.Done = false
-		err = s.write(r)
+		err = s.writeRecord(r)
 	}
 	if detachErr := s.plugins.Detach(ctx, id); detachErr != nil {
 		return errors.Join(detachErr, err)

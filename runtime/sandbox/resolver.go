@@ -16,6 +16,8 @@ func hostHasResolver() bool {
 	return listsResolver(string(udp) + string(udp6))
 }
 
+// listsResolver reports whether table, in the format of /proc/net/udp, has a socket on port 53 of 127.0.0.1 or of all
+// addresses. The second column is ADDRESS:PORT in hex, with the address as 32-bit words in host byte order.
 func listsResolver(table string) bool {
 	var wanted []string
 	for _, address := range []string{"127.0.0.1", "0.0.0.0", "::"} {

@@ -52,15 +52,15 @@ type Config struct {
 
 // Store manages a node's sandboxes. It is safe for concurrent use.
 type Store struct {
-	c         Config
-	host      *netlink.Handle // in the host's network namespace
-	hostNS    int             // a descriptor of that namespace
-	busy      locks
-	pods      podNetwork
-	plugins   *cni.Plugins
-	addresses *addresses
-	cores     *cgroup.Cores // nil without ExclusiveCores
-	strays    sync.Map      // unexpected directory entries that were already logged
+	config       Config
+	host         *netlink.Handle // in the host's network namespace
+	hostNS       int             // a descriptor of that namespace
+	sandboxLocks locks
+	podNetwork   podNetwork
+	plugins      *cni.Plugins
+	addresses    *addresses
+	cores        *cgroup.Cores // nil without ExclusiveCores
+	strays       sync.Map      // unexpected directory entries that were already logged
 
 	allocating sync.Mutex // held from choosing a range of user IDs until it is recorded
 
@@ -99,7 +99,7 @@ func validID(id string) bool { return len(id) <= 128 && validName.MatchString(id
 // Open loads the existing sandboxes. It must be called in the host's network namespace.
 func Open(c Config) (*Store, error) {
 	c.CgroupParent = cmp.Or(c.CgroupParent, "/troupe")
-	s := &Store{c: c}
+	s := &Store{config: c}
 	for _, dir := range []string{s.pinDir(""), s.podDir("")} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return nil, fmt.Errorf("open sandboxes: %w", err)
@@ -116,9 +116,9 @@ func Open(c Config) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open sandboxes: %w", err)
 	}
-	s.pods = builtinNetwork{s}
+	s.podNetwork = builtinNetwork{s}
 	if c.CNI.ConfDir != "" {
-		s.pods = pluginNetwork{s}
+		s.podNetwork = pluginNetwork{s}
 		if err := s.plugins.ShareNetnsDir(); err != nil { // before a plugin's daemon mounts it
 			return nil, fmt.Errorf("open sandboxes: %w", err)
 		}
@@ -140,8 +140,8 @@ func (s *Store) Close() {
 	_ = unix.Close(s.hostNS)
 }
 
-func (s *Store) podDir(id string) string { return filepath.Join(s.c.DataDir, "pods", id) }
-func (s *Store) pinDir(id string) string { return pinDir(s.c.RunDir, id) }
+func (s *Store) podDir(id string) string { return filepath.Join(s.config.DataDir, "pods", id) }
+func (s *Store) pinDir(id string) string { return pinDir(s.config.RunDir, id) }
 
 func pinDir(runDir, id string) string { return filepath.Join(runDir, "netns", id) }
 
@@ -155,10 +155,10 @@ func (s *Store) Paths(spec container.SandboxSpec) Paths {
 		ResolvConf: filepath.Join(s.podDir(spec.ID), "resolv.conf"),
 		Hostname:   filepath.Join(s.podDir(spec.ID), "hostname"),
 		Shm:        "/dev/shm",
-		Cgroup:     cgroup.Path(s.c.CgroupParent, qos(spec), spec.ID),
+		Cgroup:     cgroup.Path(s.config.CgroupParent, qos(spec), spec.ID),
 	}
 	if !spec.HostNetwork {
-		p.Net = NetworkNamespace(s.c.RunDir, spec.ID)
+		p.Net = NetworkNamespace(s.config.RunDir, spec.ID)
 		p.UTS = filepath.Join(s.pinDir(spec.ID), "uts")
 	}
 	if spec.UserNamespace {
@@ -175,27 +175,27 @@ func qos(spec container.SandboxSpec) string {
 	return cmp.Or(spec.QOS, "BestEffort")
 }
 
-// Run creates or repairs a sandbox. alive returns the PID of a process in it, or 0. Lost pins are restored
+// Run creates or repairs a sandbox. livePID returns the PID of a process in it, or 0. Lost pins are restored
 // from that process, so that containers need not restart.
-func (s *Store) Run(ctx context.Context, spec container.SandboxSpec, alive func() uint32) (container.Sandbox, error) {
+func (s *Store) Run(ctx context.Context, spec container.SandboxSpec, livePID func() uint32) (container.Sandbox, error) {
 	if !validID(spec.ID) {
 		return container.Sandbox{}, fmt.Errorf("sandbox ID %q: %w", spec.ID, container.ErrInvalid)
 	}
-	defer s.busy.lock(spec.ID)()
-	rec, err := s.run(ctx, spec, alive)
+	defer s.sandboxLocks.lock(spec.ID)()
+	rec, err := s.run(ctx, spec, livePID)
 	if errors.Is(err, container.ErrNoPodNetwork) { // it concerns the node, not this sandbox
 		return container.Sandbox{}, err
 	}
 	if err != nil {
 		return container.Sandbox{}, fmt.Errorf("sandbox %s: %w", spec.ID, err)
 	}
-	return s.view(rec, true), nil
+	return s.toSandbox(rec, true), nil
 }
 
-func (s *Store) run(ctx context.Context, spec container.SandboxSpec, alive func() uint32) (record, error) {
-	old, oldRaw, err := s.read(spec.ID)
+func (s *Store) run(ctx context.Context, spec container.SandboxSpec, livePID func() uint32) (record, error) {
+	old, oldRaw, err := s.readRecord(spec.ID)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.c.Log.Warn("re-creating a sandbox whose record is unreadable", "sandbox", spec.ID, "error", err)
+		s.config.Log.Warn("re-creating a sandbox whose record is unreadable", "sandbox", spec.ID, "error", err)
 	}
 	rec := record{Spec: spec, HostRoot: old.HostRoot}
 	if spec.UserNamespace && (spec.HostNetwork || spec.HostIPC || spec.HostPID) {
@@ -205,42 +205,43 @@ func (s *Store) run(ctx context.Context, spec container.SandboxSpec, alive func(
 	var plan pluginPlan
 	var reset bool
 	if !spec.HostNetwork {
-		if plan, reset, err = s.planNetwork(&rec, old, n, alive); err != nil {
+		if plan, reset, err = s.planNetwork(&rec, old, n, livePID); err != nil {
 			return rec, err
 		}
 	}
 	// The host port rules may have been flushed. A pod without host ports has none.
 	finish := func() error {
 		if len(spec.HostPorts)+len(old.Spec.HostPorts) == 0 {
-			return s.giveCores(spec)
+			return s.assignExclusiveCPUs(spec)
 		}
-		return errors.Join(s.giveCores(spec), s.hostPorts(rec))
+		return errors.Join(s.assignExclusiveCPUs(spec), s.syncHostPorts(rec))
 	}
+	// Fast path: the sandbox is unchanged and intact.
 	if raw, err := json.Marshal(rec); err == nil && bytes.Equal(raw, oldRaw) && s.ready(rec) {
 		// An agent that was killed while it killed a container may have lifted the limit.
 		if err := cgroup.LimitCPU(s.Paths(spec).Cgroup, spec.Resources.CPUQuota); err != nil {
-			s.c.Log.Warn("cannot restore the CPU limit of a pod; it keeps running without one", "pod", spec.ID, "error", err)
+			s.config.Log.Warn("cannot restore the CPU limit of a pod; it keeps running without one", "pod", spec.ID, "error", err)
 		}
 		return rec, finish()
 	}
 	if !spec.HostNetwork && !n.configured() { // the address was not checked, and may be of an earlier pod CIDR
 		return rec, errNotConfigured
 	}
-	if err := s.create(&rec); err != nil {
+	if err := s.createRecord(&rec); err != nil {
 		return rec, err
 	}
 	if reset {
-		if err := s.resetInterfaces(ctx, old, spec.ID, alive); err != nil {
+		if err := s.resetInterfaces(ctx, old, spec.ID, livePID); err != nil {
 			return rec, err
 		}
 	}
-	group := make(chan error, 1)
-	go func() { group <- cgroup.Make(s.Paths(spec).Cgroup, spec.Resources) }()
+	cgroupCreated := make(chan error, 1)
+	go func() { cgroupCreated <- cgroup.Make(s.Paths(spec).Cgroup, spec.Resources) }()
 	err = s.writeFiles(rec)
 	if err == nil {
-		err = s.pin(rec, n, alive)
+		err = s.pin(rec, n, livePID)
 	}
-	if err := errors.Join(err, <-group); err != nil {
+	if err := errors.Join(err, <-cgroupCreated); err != nil {
 		return rec, err
 	}
 	if len(plan.networks) > 0 {
@@ -253,18 +254,18 @@ func (s *Store) run(ctx context.Context, spec container.SandboxSpec, alive func(
 
 // planNetwork sets the addresses of r that are already known, and returns the plugins that must be called.
 // reset means that what plugins did earlier must be undone first. An intact sandbox needs neither.
-func (s *Store) planNetwork(r *record, old record, n network, alive func() uint32) (plan pluginPlan, reset bool, err error) {
+func (s *Store) planNetwork(r *record, old record, n network, livePID func() uint32) (plan pluginPlan, reset bool, err error) {
 	r.Addr, r.Addr6 = old.Addr, old.Addr6
-	involvesPlugins := old.Plugins != nil || s.pods.usesPlugins() || len(r.Spec.Attachments) > 0 || s.plugins.Has(r.Spec.ID)
+	involvesPlugins := old.Plugins != nil || s.podNetwork.usesPlugins() || len(r.Spec.Attachments) > 0 || s.plugins.Has(r.Spec.ID)
 	if involvesPlugins {
-		if reset = !s.keepsInterfaces(old, alive); !reset {
+		if reset = !s.keepsInterfaces(old, livePID); !reset {
 			r.Plugins = old.Plugins
 		}
 	}
-	if err := s.pods.assign(r, n, alive); err != nil {
+	if err := s.podNetwork.assignAddresses(r, n, livePID); err != nil {
 		return plan, false, err
 	}
-	if r.Plugins != nil && r.Addr != old.Addr { // assign has replaced the namespace
+	if r.Plugins != nil && r.Addr != old.Addr { // assignAddresses has replaced the namespace
 		r.Plugins, reset = nil, true
 	}
 	if !reset {
@@ -280,23 +281,23 @@ func (s *Store) planNetwork(r *record, old record, n network, alive func() uint3
 	return plan, true, err
 }
 
-// create writes the record of a sandbox that is about to be created or repaired.
-func (s *Store) create(r *record) (err error) {
+// createRecord writes the record of a sandbox that is about to be created or repaired.
+func (s *Store) createRecord(r *record) (err error) {
 	if r.Spec.UserNamespace && r.HostRoot == 0 {
 		s.allocating.Lock()
 		defer s.allocating.Unlock()
-		if r.HostRoot, err = s.freeIDs(); err != nil {
+		if r.HostRoot, err = s.findFreeIDRange(); err != nil {
 			return err
 		}
 	}
 	if err := os.MkdirAll(s.podDir(r.Spec.ID), 0o755); err != nil {
 		return err
 	}
-	return s.write(*r)
+	return s.writeRecord(*r)
 }
 
-// write does not sync: after a power failure the sandbox is re-created anyway.
-func (s *Store) write(r record) error {
+// writeRecord does not sync: after a power failure the sandbox is re-created anyway.
+func (s *Store) writeRecord(r record) error {
 	raw, err := json.Marshal(r)
 	if err != nil {
 		return err
@@ -304,9 +305,9 @@ func (s *Store) write(r record) error {
 	return atomicfile.Write(s.recordPath(r.Spec.ID), raw, 0o600)
 }
 
-func (s *Store) view(r record, ready bool) container.Sandbox {
+func (s *Store) toSandbox(r record, ready bool) container.Sandbox {
 	view := container.Sandbox{
-		ID: r.Spec.ID, Pod: r.Spec.Pod, Addr: r.Addr, Addr6: r.Addr6, Ready: ready, LacksIPv6: ready && s.pods.lacksIPv6(r), Resources: r.Spec.Resources,
+		ID: r.Spec.ID, Pod: r.Spec.Pod, Addr: r.Addr, Addr6: r.Addr6, Ready: ready, LacksIPv6: ready && s.podNetwork.lacksIPv6(r), Resources: r.Spec.Resources,
 	}
 	if r.Plugins != nil {
 		view.Attached, view.Warning = r.Plugins.Attached, r.Plugins.Warning
@@ -316,7 +317,7 @@ func (s *Store) view(r record, ready bool) container.Sandbox {
 
 func (s *Store) recordPath(id string) string { return filepath.Join(s.podDir(id), "sandbox.json") }
 
-func (s *Store) read(id string) (record, []byte, error) {
+func (s *Store) readRecord(id string) (record, []byte, error) {
 	var r record
 	raw, err := os.ReadFile(s.recordPath(id))
 	if err != nil {
@@ -330,7 +331,7 @@ func (s *Store) read(id string) (record, []byte, error) {
 
 // Spec returns a sandbox's spec and whether it is ready. The error is ErrNotFound for an unknown ID.
 func (s *Store) Spec(id string) (container.SandboxSpec, bool, error) {
-	rec, _, err := s.read(id)
+	rec, _, err := s.readRecord(id)
 	if errors.Is(err, fs.ErrNotExist) {
 		return container.SandboxSpec{}, false, fmt.Errorf("sandbox %s: %w", id, container.ErrNotFound)
 	}
@@ -359,13 +360,13 @@ func (s *Store) ready(r record) bool {
 			return false
 		}
 	}
-	return cgroup.Exists(p.Cgroup) && (r.Spec.HostNetwork || s.pods.connected(r))
+	return cgroup.Exists(p.Cgroup) && (r.Spec.HostNetwork || s.podNetwork.connected(r))
 }
 
 // List returns all sandboxes, including partly created or removed ones. It also repairs the host's part of the
 // pod network.
 func (s *Store) List() ([]container.Sandbox, error) {
-	if err := s.restore(); err != nil {
+	if err := s.restoreHostNetwork(); err != nil {
 		return nil, fmt.Errorf("inspect the pod network: %w", err)
 	}
 	s.plugins.RetryAbandoned()
@@ -379,7 +380,7 @@ func (s *Store) List() ([]container.Sandbox, error) {
 			found[e.Name()] = true
 		}
 	}
-	groups, err := cgroup.Pods(s.c.CgroupParent)
+	groups, err := cgroup.Pods(s.config.CgroupParent)
 	if err != nil {
 		return nil, fmt.Errorf("list sandboxes: %w", err)
 	}
@@ -389,26 +390,26 @@ func (s *Store) List() ([]container.Sandbox, error) {
 	for _, id := range slices.Concat(s.addresses.owners(), s.plugins.Sandboxes()) {
 		found[id] = true
 	}
-	if err := s.hostPorts(record{}); err != nil {
-		s.c.Log.Warn("cannot delete host port rules that belong to no pod", "error", err)
+	if err := s.syncHostPorts(record{}); err != nil {
+		s.config.Log.Warn("cannot delete host port rules that belong to no pod", "error", err)
 	}
 	var all []container.Sandbox
 	for _, id := range slices.Sorted(maps.Keys(found)) {
 		if !validID(id) {
-			if _, told := s.strays.LoadOrStore(id, true); !told {
-				s.c.Log.Warn("unexpected entry in the sandbox directories: remove it manually", "name", id, "directories", []string{s.pinDir(""), s.podDir("")})
+			if _, logged := s.strays.LoadOrStore(id, true); !logged {
+				s.config.Log.Warn("unexpected entry in the sandbox directories: remove it manually", "name", id, "directories", []string{s.pinDir(""), s.podDir("")})
 			}
 			continue
 		}
-		rec, _, err := s.read(id)
+		rec, _, err := s.readRecord(id)
 		switch {
 		case err == nil:
 			rec.Spec.ID = id
-			whole := s.ready(rec)
-			if whole && len(rec.Spec.HostPorts) > 0 {
+			isReady := s.ready(rec)
+			if isReady && len(rec.Spec.HostPorts) > 0 {
 				s.restoreHostPorts(id)
 			}
-			all = append(all, s.view(rec, whole))
+			all = append(all, s.toSandbox(rec, isReady))
 		case groups[id] == "" && !s.addresses.has(id) && !s.plugins.Has(id) && !exists(s.pinDir(id)):
 			// A directory with only volumes is not a sandbox.
 		default:
@@ -428,7 +429,7 @@ func (s *Store) Remove(ctx context.Context, id string) error {
 	if !validID(id) {
 		return fmt.Errorf("remove sandbox %q: %w", id, container.ErrInvalid)
 	}
-	defer s.busy.lock(id)()
+	defer s.sandboxLocks.lock(id)()
 	if err := s.remove(ctx, id); err != nil {
 		return fmt.Errorf("remove sandbox %s: %w", id, err)
 	}
@@ -437,27 +438,27 @@ func (s *Store) Remove(ctx context.Context, id string) error {
 
 func (s *Store) remove(ctx context.Context, id string) error {
 	// Delete the record last, so that an interrupted Remove is retried.
-	rec, _, err := s.read(id)
+	rec, _, err := s.readRecord(id)
 	if err != nil || len(rec.Spec.HostPorts) > 0 { // without a record, assume that it has host ports
-		if err := s.hostPorts(record{Spec: container.SandboxSpec{ID: id}}); err != nil {
+		if err := s.syncHostPorts(record{Spec: container.SandboxSpec{ID: id}}); err != nil {
 			return err
 		}
 	}
 	if err := s.detach(ctx, id, rec); err != nil {
 		return err
 	}
-	if err := s.unwire(id); err != nil {
+	if err := s.deleteVeth(id); err != nil {
 		return err
 	}
 	if err := s.unpin(id); err != nil {
 		return err
 	}
 	classes := []string{qos(rec.Spec)}
-	if err != nil {
+	if err != nil { // the record is unreadable, so the QoS class is unknown
 		classes = cgroup.Classes
 	}
 	for _, class := range classes {
-		group := cgroup.Path(s.c.CgroupParent, class, id)
+		group := cgroup.Path(s.config.CgroupParent, class, id)
 		if err := errors.Join(cgroup.Remove(group), cgroup.Weigh(group)); err != nil {
 			return err
 		}

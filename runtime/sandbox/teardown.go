@@ -33,7 +33,7 @@ func Teardown() error {
 			return err
 		}
 		for _, a := range addrs {
-			if a.Label == label {
+			if a.Label == addressLabel {
 				if err := netlink.AddrDel(l, &a); err != nil {
 					return fmt.Errorf("remove address %v from lo: %w", a.IPNet, err)
 				}
@@ -60,7 +60,7 @@ func removeRoutes(family int) error {
 		}
 	}
 	// List all tables, because Service routes have their own.
-	routes, err := netlink.RouteListFiltered(family, &netlink.Route{Protocol: protocol}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
+	routes, err := netlink.RouteListFiltered(family, &netlink.Route{Protocol: routeProtocol}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return err
 	}

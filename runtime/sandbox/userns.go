@@ -24,23 +24,23 @@ const (
 
 // HostRoot is the host ID of user and group 0 of a sandbox: 0 without a user namespace.
 func (s *Store) HostRoot(id string) (uint32, error) {
-	rec, _, err := s.read(id)
+	rec, _, err := s.readRecord(id)
 	if err != nil {
 		return 0, fmt.Errorf("sandbox %s: %w", id, err)
 	}
 	return rec.HostRoot, nil
 }
 
-// freeIDs returns the first ID of a range that no sandbox's record has. The caller holds
+// findFreeIDRange returns the first ID of a range that no sandbox's record has. The caller holds
 // s.allocating until it has written its own record.
-func (s *Store) freeIDs() (uint32, error) {
+func (s *Store) findFreeIDRange() (uint32, error) {
 	pods, err := os.ReadDir(s.podDir(""))
 	if err != nil {
 		return 0, err
 	}
 	used := map[uint32]bool{}
 	for _, pod := range pods {
-		if rec, _, err := s.read(pod.Name()); err == nil {
+		if rec, _, err := s.readRecord(pod.Name()); err == nil {
 			used[rec.HostRoot] = true
 		}
 	}
@@ -85,7 +85,7 @@ func enterUserOwned(hostRoot uint32, pin string) error {
 	dir := fmt.Sprintf("/proc/%d/ns/", child.Pid)
 	for _, ns := range pins {
 		if ns.flag != unix.CLONE_NEWUSER {
-			err = errors.Join(err, join(dir+ns.name, ns.flag))
+			err = errors.Join(err, joinNamespace(dir+ns.name, ns.flag))
 		}
 	}
 	if err != nil {

@@ -14,7 +14,7 @@ const maxBootstrap = 10 << 20
 
 // readBootstrap takes the start parameters from the message that containerd 2.3 and later write to
 // standard input. Earlier versions write nothing or the runtime's options, and c keeps its flags.
-func (c *call) readBootstrap(in io.Reader) error {
+func (c *invocation) readBootstrap(in io.Reader) error {
 	input, err := io.ReadAll(io.LimitReader(in, maxBootstrap))
 	if err != nil {
 		return fmt.Errorf("read the bootstrap parameters: %w", err)
@@ -30,7 +30,7 @@ func (c *call) readBootstrap(in io.Reader) error {
 }
 
 // announce tells containerd where the shim listens, in the protocol of its request.
-func (c call) announce(out io.Writer, address string) error {
+func (c invocation) announce(out io.Writer, address string) error {
 	if c.bootstrap {
 		const taskAPI = 2
 		return writeResponse(out, &bootstrap.BootstrapResult{Version: taskAPI, Address: address, Protocol: "ttrpc"})

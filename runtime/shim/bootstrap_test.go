@@ -10,10 +10,10 @@ import (
 )
 
 func TestBothStartProtocols(t *testing.T) {
-	flags := call{namespace: "ns", id: "c1", address: "/run/c.sock", ttrpcAddress: "/run/c.ttrpc"}
+	flags := invocation{namespace: "ns", id: "c1", address: "/run/c.sock", ttrpcAddress: "/run/c.ttrpc"}
 	params := &bootstrap.BootstrapParams{Namespace: "ns", InstanceID: "c1", ContainerdGrpcAddress: "/run/c.sock", ContainerdTtrpcAddress: "/run/c.ttrpc"}
 	for name, test := range map[string]struct {
-		flags     call
+		flags     invocation
 		stdin     proto.Message
 		bootstrap bool
 	}{

@@ -46,9 +46,11 @@ func (b bundle) config() (c config, err error) {
 	return c, nil
 }
 
-// ownPIDs reports whether the container has its own PID namespace, so that all its processes exit with the
+// hasOwnPIDNamespace reports whether the container has its own PID namespace, so that all its processes exit with the
 // main one.
-func (c config) ownPIDs() bool { return slices.Contains(c.Linux.Namespaces, namespace{Type: "pid"}) }
+func (c config) hasOwnPIDNamespace() bool {
+	return slices.Contains(c.Linux.Namespaces, namespace{Type: "pid"})
+}
 
 func (b bundle) mountRoot(mounts []*types.Mount) error {
 	if err := os.MkdirAll(b.file("rootfs"), 0o711); err != nil {

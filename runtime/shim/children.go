@@ -22,7 +22,7 @@ type exit struct {
 	at   time.Time
 }
 
-func bySignal(s unix.Signal) uint32 { return 128 + uint32(s) }
+func signalExitCode(s unix.Signal) uint32 { return 128 + uint32(s) }
 
 // codeUnknown is containerd's code for an exit that was not observed.
 const codeUnknown = 255
@@ -30,29 +30,29 @@ const codeUnknown = 255
 // children reaps the shim's child processes: runc, and the container processes that are reparented when runc
 // exits. No other code may wait for a child.
 type children struct {
-	mu       sync.Mutex // held while reaping, so an awaited PID cannot be reused under this lock
-	awaited  map[int]chan exit
-	adopting int          // number of adopt calls in progress
-	early    map[int]exit // exits of unknown children during those calls
+	mu         sync.Mutex        // held while reaping, so an awaited PID cannot be reused under this lock
+	awaited    map[int]chan exit // by PID; receives the exit status
+	adopting   int               // number of adopt calls in progress
+	earlyExits map[int]exit      // exits of unknown children during those calls
 }
 
-// reap makes this process a child subreaper and starts reaping.
-func reap() (*children, error) {
+// startReaper makes this process a child subreaper and starts reaping.
+func startReaper() (*children, error) {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return nil, fmt.Errorf("become a child subreaper: %w", err)
 	}
-	c := &children{awaited: map[int]chan exit{}, early: map[int]exit{}}
+	c := &children{awaited: map[int]chan exit{}, earlyExits: map[int]exit{}}
 	ended := make(chan os.Signal, 1)
 	signal.Notify(ended, unix.SIGCHLD)
 	go func() {
 		for range ended {
-			c.collect()
+			c.reapExited()
 		}
 	}()
 	return c, nil
 }
 
-func (c *children) collect() {
+func (c *children) reapExited() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for {
@@ -63,13 +63,13 @@ func (c *children) collect() {
 		}
 		e := exit{uint32(status.ExitStatus()), time.Now()}
 		if status.Signaled() {
-			e.code = bySignal(status.Signal())
+			e.code = signalExitCode(status.Signal())
 		}
 		if to, ok := c.awaited[pid]; ok {
 			to <- e
 			delete(c.awaited, pid)
 		} else if c.adopting > 0 {
-			c.early[pid] = e
+			c.earlyExits[pid] = e
 		}
 	}
 }
@@ -123,14 +123,15 @@ func (c *children) adopt(spawn func() (pid int, err error)) (*child, error) {
 	pid, err := spawn()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e, seen := c.early[pid]
+	e, seen := c.earlyExits[pid]
 	if c.adopting--; c.adopting == 0 {
-		clear(c.early)
+		clear(c.earlyExits)
 	}
 	if err != nil {
 		return nil, err
 	}
 	adopted := &child{pid, make(chan exit, 1)}
+	// WNOWAIT only checks whether the process is still a child. ECHILD means that it is not, usually because it was reaped.
 	switch err := unix.Waitid(unix.P_PID, pid, new(unix.Siginfo), unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil); {
 	case !errors.Is(err, unix.ECHILD):
 		c.awaited[pid] = adopted.ended

@@ -34,7 +34,7 @@ type publisher struct {
 	client *ttrpc.Client // used by one event's goroutine at a time
 }
 
-func publish(address, namespace string) *publisher {
+func newPublisher(address, namespace string) *publisher {
 	p := &publisher{address: address, namespace: namespace, last: make(chan struct{})}
 	close(p.last)
 	return p
@@ -52,11 +52,12 @@ func (p *publisher) send(topic string, event proto.Message) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	before, over := p.last, make(chan struct{})
-	p.last = over
+	// Each event's goroutine waits for that of the previous event, which keeps them in order.
+	previousDone, done := p.last, make(chan struct{})
+	p.last = done
 	go func() {
-		defer close(over)
-		<-before
+		defer close(done)
+		<-previousDone
 		err := p.forward(e)
 		for try := 1; err != nil && try < sendTries; try++ {
 			time.Sleep(min(time.Duration(try-1), 1) * time.Second) // the first retry is immediate, as the connection may be stale

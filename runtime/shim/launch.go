@@ -30,14 +30,14 @@ const (
 )
 
 // start finds or spawns the shim of the container's group, and writes its address to out.
-func (c call) start(out io.Writer) error {
+func (c invocation) start(out io.Writer) error {
 	b := bundle(c.bundle)
 	socket, err := c.socket()
 	if err != nil {
 		return err
 	}
 	listener := -1
-	if err := ifDead(socket, func() (err error) {
+	if err := ifNoListener(socket, func() (err error) {
 		listener, err = listen(socket)
 		return err
 	}); err != nil {
@@ -57,15 +57,15 @@ func (c call) start(out io.Writer) error {
 
 // socket returns the socket path of the container's group. It differs from that of containerd's own shim, so
 // that a pod started with that shim can continue with this one.
-func (c call) socket() (string, error) {
+func (c invocation) socket() (string, error) {
 	config, err := bundle(c.bundle).config()
 	name := filepath.Join("troupe", c.address, c.namespace, cmp.Or(config.Annotations[groupAnnotation], c.id))
 	return fmt.Sprintf("%s/%x", socketDir, sha256.Sum256([]byte(name))), err
 }
 
-// ifDead removes socket and calls f, unless a process listens there. A lock excludes concurrent calls by other
+// ifNoListener removes socket and calls f, unless a process listens there. A lock excludes concurrent calls by other
 // shims.
-func ifDead(socket string, f func() error) error {
+func ifNoListener(socket string, f func() error) error {
 	if err := os.MkdirAll(socketDir, 0o700); err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func listen(socket string) (int, error) {
 }
 
 // spawn re-executes this program as the shim's server. Its stderr goes to containerd's log.
-func (c call) spawn(listener int) error {
+func (c invocation) spawn(listener int) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -120,9 +120,9 @@ func (c call) spawn(listener int) error {
 }
 
 // serve serves the Task API until containerd shuts the shim down.
-func (c call) serve() error {
+func (c invocation) serve() error {
 	limitMemory()
-	inherited := os.NewFile(3, "listener")
+	inherited := os.NewFile(3, "listener") // passed by spawn, after the three standard streams
 	listener, err := net.FileListener(inherited)
 	if err := errors.Join(err, inherited.Close()); err != nil {
 		return err
@@ -131,14 +131,14 @@ func (c call) serve() error {
 	if err != nil {
 		return err
 	}
-	children, err := reap()
+	children, err := startReaper()
 	if err != nil {
 		return err
 	}
 	signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE) // the log FIFO closes when its container is deleted
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
 	defer stop()
-	s := newService(c.namespace, children, publish(cmp.Or(c.ttrpcAddress, c.address+".ttrpc"), c.namespace), listener.Addr().String())
+	s := newService(c.namespace, children, newPublisher(cmp.Or(c.ttrpcAddress, c.address+".ttrpc"), c.namespace), listener.Addr().String())
 	task.RegisterTTRPCTaskService(server, s)
 	failed := make(chan error, 1)
 	go func() { failed <- server.Serve(context.Background(), listener) }()
@@ -155,9 +155,9 @@ func (c call) serve() error {
 
 // delete cleans up a container after its shim has died. containerd calls it for every container, so usually
 // nothing is left.
-func (c call) delete(out io.Writer) error {
+func (c invocation) delete(out io.Writer) error {
 	if b := bundle(c.bundle); !b.removed() {
-		children, err := reap()
+		children, err := startReaper()
 		if err != nil {
 			return err
 		}
@@ -165,8 +165,8 @@ func (c call) delete(out io.Writer) error {
 			fmt.Fprintln(os.Stderr, err) // containerd proceeds regardless
 		}
 		if socket, err := c.socket(); err == nil {
-			_ = ifDead(socket, func() error { return nil }) // otherwise the group's next shim removes the socket
+			_ = ifNoListener(socket, func() error { return nil }) // otherwise the group's next shim removes the socket
 		}
 	}
-	return writeResponse(out, &task.DeleteResponse{ExitStatus: bySignal(unix.SIGKILL), ExitedAt: timestamppb.Now()})
+	return writeResponse(out, &task.DeleteResponse{ExitStatus: signalExitCode(unix.SIGKILL), ExitedAt: timestamppb.Now()})
 }

@@ -11,12 +11,13 @@ const (
 	laterGCPercent = 25
 )
 
-// limitMemory configures the garbage collector for a process of which every pod has one.
+// limitMemory tunes the garbage collector for a small footprint, because every pod has its own shim.
 //
 // Starting a container allocates less than 1 MiB, and a collection frees less of that than it
 // needs for its own bookkeeping. So the first collection is postponed, and the shim of an idle
 // pod never has one. A shim that keeps allocating, as for exec probes, then collects often.
 func limitMemory() {
 	debug.SetGCPercent(firstGCPercent)
+	// The cleanup of this unreachable object runs after the first collection.
 	runtime.AddCleanup(new(*int), func(percent int) { debug.SetGCPercent(percent) }, laterGCPercent)
 }

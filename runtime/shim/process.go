@@ -19,19 +19,19 @@ import (
 
 // process is a container's main process or an exec process.
 type process struct {
-	runc    runc
-	events  *publisher
-	execID  string // empty for the main process
-	spec    []byte // OCI process spec of an exec process
-	streams streams
-	ownPIDs bool // the container's other processes end with this one
+	runc               runc
+	events             *publisher
+	execID             string // empty for the main process
+	spec               []byte // OCI process spec of an exec process
+	streams            streams
+	hasOwnPIDNamespace bool // the container's other processes end with this one
 
 	lifecycle   sync.Mutex      // orders kill and delete after start; status reads do not take it
-	starting    context.Context //nolint:containedctx // a start outlives its request, because interrupting it leaves the outcome unknown
+	startCtx    context.Context //nolint:containedctx // a start outlives its request, because interrupting it leaves the outcome unknown
 	cancelStart context.CancelFunc
 	abandoned   bool // it is being deleted, and will not be started
 	running     atomic.Pointer[running]
-	ending      sync.Once
+	exitOnce    sync.Once
 	ended       chan struct{}
 	exit        exit // valid once ended is closed
 }
@@ -41,7 +41,7 @@ const startGrace = 5 * time.Second
 
 func newProcess(r runc, e *publisher, execID string, s streams) *process {
 	p := &process{runc: r, events: e, execID: execID, streams: s, ended: make(chan struct{})}
-	p.starting, p.cancelStart = context.WithCancel(context.Background())
+	p.startCtx, p.cancelStart = context.WithCancel(context.Background())
 	return p
 }
 
@@ -89,15 +89,15 @@ func (p *process) start() error {
 	if p.abandoned || p.status() == states.Status_STOPPED {
 		return status.Error(codes.FailedPrecondition, "the process was killed before it started")
 	}
-	files, err := p.streams.open(p.starting)
+	files, err := p.streams.open(p.startCtx)
 	if err != nil {
 		return err
 	}
-	started, err := p.runc.start(p.starting, p.spec, files)
+	started, err := p.runc.start(p.startCtx, p.spec, files)
 	if err != nil {
 		files.close()
-		if p.starting.Err() != nil { // it may have begun to run
-			p.reportExit(exit{bySignal(unix.SIGKILL), time.Now()})
+		if p.startCtx.Err() != nil { // it may have begun to run
+			p.reportExit(exit{signalExitCode(unix.SIGKILL), time.Now()})
 			return status.Error(codes.FailedPrecondition, "the process was killed while starting")
 		}
 		if p.execID != "" {
@@ -116,7 +116,7 @@ func (p *process) start() error {
 
 func (p *process) await(started *child) {
 	e := <-started.ended
-	if p.execID == "" && !p.ownPIDs {
+	if p.execID == "" && !p.hasOwnPIDNamespace {
 		if err := p.runc.killAll(unix.SIGKILL); err != nil {
 			log.Printf("container %s: kill the remaining processes: %v", p.runc.id, err)
 		}
@@ -126,7 +126,7 @@ func (p *process) await(started *child) {
 
 // setExit records the exit status. Only the first call has an effect.
 func (p *process) setExit(e exit) {
-	p.ending.Do(func() {
+	p.exitOnce.Do(func() {
 		p.exit = e
 		close(p.ended)
 	})
@@ -156,10 +156,10 @@ func (p *process) kill(s unix.Signal, all bool) error {
 	case states.Status_STOPPED:
 		return errFinished
 	case states.Status_CREATED:
-		p.reportExit(exit{bySignal(s), time.Now()})
+		p.reportExit(exit{signalExitCode(s), time.Now()})
 		return nil
 	}
-	kernelKillsAll := s == unix.SIGKILL && p.ownPIDs
+	kernelKillsAll := s == unix.SIGKILL && p.hasOwnPIDNamespace
 	if all && p.execID == "" && !kernelKillsAll {
 		err := p.runc.killAll(s)
 		if err == nil || !errors.Is(p.runc.children.signal(p.running.Load().child, 0), unix.ESRCH) {

@@ -27,7 +27,7 @@ type runc struct {
 	namespace string
 	bundle    bundle
 	id        string
-	view      viewSpec
+	view      viewSpec // the host paths of the minimal mount namespace that runc runs in
 }
 
 // environment returns the environment of the shim and of runc. Neither benefits from a second CPU, which only
@@ -38,8 +38,8 @@ func environment() []string {
 	}), "GOMAXPROCS=1")
 }
 
-// withFiles calls f with a temporary directory for one runc invocation.
-func (r runc) withFiles(f func(dir string) error) error {
+// withTempDir calls f with a temporary directory for one runc invocation.
+func (r runc) withTempDir(f func(dir string) error) error {
 	dir, err := os.MkdirTemp(string(r.bundle), "runc")
 	if err != nil {
 		return err
@@ -60,7 +60,7 @@ func (r runc) call(ctx context.Context, dir string, files *stdio, args ...string
 	}
 	defer null.Close()
 	attr := &syscall.ProcAttr{Dir: dir, Env: environment()}
-	for _, f := range files.theirs {
+	for _, f := range files.processEnds {
 		attr.Files = append(attr.Files, cmp.Or(f, null).Fd())
 	}
 	root, log := filepath.Join(runcRoot, r.namespace), filepath.Join(dir, "log")
@@ -71,13 +71,13 @@ func (r runc) call(ctx context.Context, dir string, files *stdio, args ...string
 	run := func() {
 		end, err = r.children.run(ctx, path, append([]string{"--root", root, "--log", log, "--log-format", "json"}, args...), attr)
 	}
-	needs := append([]string{root}, r.view.own...)
+	needs := append([]string{root}, r.view.bundlePaths...)
 	if args[0] == "run" {
-		needs = append(needs, r.view.paths...)
+		needs = append(needs, r.view.startPaths...)
 	}
 	// A view is only an optimization. Use the host's mounts if there can be no view, or if runc failed there
 	// before opening its log, as when its libraries are outside the view.
-	viewed := r.view.blank != "" && view.Runs(path) && view.In(ctx, r.view.blank, needs, run) == nil
+	viewed := r.view.blankNamespace != "" && view.Runs(path) && view.In(ctx, r.view.blankNamespace, needs, run) == nil
 	_, statErr := os.Stat(log)
 	failedWithoutLog := statErr != nil && (err != nil || end.code != 0)
 	if !viewed || failedWithoutLog {
@@ -90,16 +90,16 @@ func (r runc) call(ctx context.Context, dir string, files *stdio, args ...string
 	return lastError(log, fmt.Errorf("runc %s exited with code %d", args[0], end.code))
 }
 
-// lastError returns the last error in a runc log, or otherwise if there is none.
-func lastError(log string, otherwise error) error {
+// lastError returns the last error in a runc log, or fallback if there is none.
+func lastError(log string, fallback error) error {
 	text, _ := os.ReadFile(log) // runc may have ended before it wrote one
 	for line := range bytes.Lines(text) {
 		var entry struct{ Level, Msg string }
 		if json.Unmarshal(line, &entry) == nil && (entry.Level == "error" || entry.Level == "fatal") {
-			otherwise = errors.New(strings.TrimSpace(entry.Msg))
+			fallback = errors.New(strings.TrimSpace(entry.Msg))
 		}
 	}
-	return otherwise
+	return fallback
 }
 
 // start runs the container or, given a process spec, an exec process in it.
@@ -109,7 +109,7 @@ func (r runc) start(ctx context.Context, process []byte, files *stdio) (started 
 			return nil, err
 		}
 	}
-	err = r.withFiles(func(dir string) error {
+	err = r.withTempDir(func(dir string) error {
 		args := []string{"run", "--bundle", string(r.bundle)}
 		if process != nil {
 			args = []string{"exec", "--process", filepath.Join(dir, "process")}
@@ -150,26 +150,26 @@ func (r runc) start(ctx context.Context, process []byte, files *stdio) (started 
 	return started, err
 }
 
-func (r runc) do(args ...string) error {
-	return r.withFiles(func(dir string) error { return r.call(context.Background(), dir, &stdio{}, args...) })
+func (r runc) callWithoutIO(args ...string) error {
+	return r.withTempDir(func(dir string) error { return r.call(context.Background(), dir, &stdio{}, args...) })
 }
 
 // delete deletes the container, if runc knows it. It avoids --force for an exited container, because that
 // takes 100 ms.
 func (r runc) delete(ended bool) error {
-	if ended && r.do("delete", r.id) == nil {
+	if ended && r.callWithoutIO("delete", r.id) == nil {
 		return nil
 	}
-	return r.do("delete", "--force", r.id)
+	return r.callWithoutIO("delete", "--force", r.id)
 }
 
 func (r runc) killAll(s syscall.Signal) error {
-	return r.do("kill", "--all", r.id, strconv.Itoa(int(s)))
+	return r.callWithoutIO("kill", "--all", r.id, strconv.Itoa(int(s)))
 }
 
 // update applies OCI resources, given as JSON.
 func (r runc) update(ctx context.Context, resources []byte) error {
-	return r.withFiles(func(dir string) error {
+	return r.withTempDir(func(dir string) error {
 		file := filepath.Join(dir, "resources")
 		if err := os.WriteFile(file, resources, 0o600); err != nil {
 			return err

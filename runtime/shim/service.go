@@ -68,10 +68,10 @@ func (s *service) add(p *process) error {
 func (s *service) forget(id, execID string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for n, p := range s.processes {
-		if n.id == id && (execID == "" || n.execID == execID) {
-			delete(s.processes, n)
-			if n.execID != execID {
+	for key, p := range s.processes {
+		if key.id == id && (execID == "" || key.execID == execID) {
+			delete(s.processes, key)
+			if key.execID != execID {
 				s.discards.Go(p.discard)
 			}
 		}
@@ -102,7 +102,7 @@ func (s *service) Create(_ context.Context, r *task.CreateTaskRequest) (*task.Cr
 		return nil, err
 	}
 	p := newProcess(runc{s.children, s.namespace, b, r.ID, config.viewSpec(b)}, s.events, "", streams{r.Stdin, r.Stdout, r.Stderr, r.Terminal})
-	p.ownPIDs = config.ownPIDs()
+	p.hasOwnPIDNamespace = config.hasOwnPIDNamespace()
 	p.lifecycle.Lock()
 	defer p.lifecycle.Unlock()
 	if err := s.add(p); err != nil {
@@ -119,14 +119,14 @@ func (s *service) Create(_ context.Context, r *task.CreateTaskRequest) (*task.Cr
 
 // Exec implements [task.TTRPCTaskService].
 func (s *service) Exec(_ context.Context, r *task.ExecProcessRequest) (*emptypb.Empty, error) {
-	first, err := s.running(r.ID)
+	mainProcess, err := s.running(r.ID)
 	if err != nil {
 		return nil, err
 	}
 	if r.ExecID == "" || len(r.Spec.GetValue()) == 0 {
 		return nil, status.Error(codes.InvalidArgument, "a process needs an ID and a specification")
 	}
-	p := newProcess(first.runc, s.events, r.ExecID, streams{r.Stdin, r.Stdout, r.Stderr, r.Terminal})
+	p := newProcess(mainProcess.runc, s.events, r.ExecID, streams{r.Stdin, r.Stdout, r.Stderr, r.Terminal})
 	p.spec = r.Spec.Value
 	return &emptypb.Empty{}, s.add(p)
 }
@@ -204,12 +204,12 @@ func (s *service) Delete(_ context.Context, r *task.DeleteRequest) (*task.Delete
 		return nil, err
 	}
 	s.forget(r.ID, r.ExecID)
-	p.setExit(exit{bySignal(unix.SIGKILL), time.Now()}) // if it was never started
-	gone := &task.DeleteResponse{Pid: p.pid(), ExitStatus: p.exit.code, ExitedAt: timestamppb.New(p.exit.at)}
+	p.setExit(exit{signalExitCode(unix.SIGKILL), time.Now()}) // if it was never started
+	response := &task.DeleteResponse{Pid: p.pid(), ExitStatus: p.exit.code, ExitedAt: timestamppb.New(p.exit.at)}
 	if r.ExecID == "" {
-		s.events.send("/tasks/delete", &events.TaskDelete{ContainerID: r.ID, Pid: gone.Pid, ExitStatus: gone.ExitStatus, ExitedAt: gone.ExitedAt})
+		s.events.send("/tasks/delete", &events.TaskDelete{ContainerID: r.ID, Pid: response.Pid, ExitStatus: response.ExitStatus, ExitedAt: response.ExitedAt})
 	}
-	return gone, nil
+	return response, nil
 }
 
 // ResizePty implements [task.TTRPCTaskService].
@@ -251,11 +251,11 @@ func (s *service) Pids(_ context.Context, r *task.PidsRequest) (*task.PidsRespon
 
 // Connect implements [task.TTRPCTaskService].
 func (s *service) Connect(_ context.Context, r *task.ConnectRequest) (*task.ConnectResponse, error) {
-	answer := &task.ConnectResponse{ShimPid: uint32(os.Getpid())}
+	response := &task.ConnectResponse{ShimPid: uint32(os.Getpid())}
 	if p, err := s.find(r.ID, ""); err == nil {
-		answer.TaskPid = p.pid()
+		response.TaskPid = p.pid()
 	}
-	return answer, nil
+	return response, nil
 }
 
 // Shutdown implements [task.TTRPCTaskService]. containerd asks for it after each container.

@@ -15,7 +15,7 @@ func TestTheShimOutlivesTheExecStartsOfADeletedContainer(t *testing.T) {
 	p.lifecycle.Lock() // as a start does while runc runs
 	go func() {
 		defer p.lifecycle.Unlock()
-		<-p.starting.Done()
+		<-p.startCtx.Done()
 		killed.Store(true)
 	}()
 	s.forget("container", "")

@@ -21,8 +21,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// call is one invocation by containerd.
-type call struct {
+// invocation is one invocation by containerd.
+type invocation struct {
 	namespace    string
 	address      string // containerd's gRPC socket
 	ttrpcAddress string // containerd's socket for events
@@ -31,7 +31,7 @@ type call struct {
 	bootstrap    bool   // containerd uses the bootstrap protocol
 }
 
-// ttrpcAddressEnv is the environment variable with [call.ttrpcAddress].
+// ttrpcAddressEnv is the environment variable with [invocation.ttrpcAddress].
 const ttrpcAddressEnv = "TTRPC_ADDRESS"
 
 // Run performs the action that containerd requests with args and standard input, and writes the response to out.
@@ -41,7 +41,7 @@ func Run(args []string, out io.Writer) error {
 }
 
 func run(args []string, in io.Reader, out io.Writer) error {
-	c := call{ttrpcAddress: os.Getenv(ttrpcAddressEnv)}
+	c := invocation{ttrpcAddress: os.Getenv(ttrpcAddressEnv)}
 	flags := flag.NewFlagSet("shim", flag.ContinueOnError)
 	flags.SetOutput(io.Discard)
 	flags.StringVar(&c.namespace, "namespace", "", "")

@@ -21,7 +21,7 @@ func TestViewSpecListsThePathsThatRuncNeeds(t *testing.T) {
 			t.Fatal(err)
 		}
 		c, err := b.config()
-		if s := c.viewSpec(b); err != nil || !slices.Equal(s.paths, want) || (s.blank == "") != (want == nil) {
+		if s := c.viewSpec(b); err != nil || !slices.Equal(s.startPaths, want) || (s.blankNamespace == "") != (want == nil) {
 			t.Errorf("%s: unexpected view %+v, %v", rest, s, err)
 		}
 	}

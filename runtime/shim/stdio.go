@@ -28,13 +28,13 @@ type streams struct {
 // stdio copies between the FIFOs and the process's pipes or terminal. The process does not get the FIFOs
 // themselves, because reopening one, as through /dev/stdin, would block without a peer.
 type stdio struct {
-	terminal bool
-	fifos    [3]*os.File
-	writer   *os.File    // prevents EOF on stdin when a client disconnects
-	readers  []*os.File  // keep output buffered while there is no other reader
-	theirs   [3]*os.File // the process's ends of the pipes
-	ours     [3]*os.File // the other ends, or the terminal
-	copying  sync.WaitGroup
+	terminal      bool
+	fifos         [3]*os.File // like the other arrays, indexed by stdin, stdout and stderr
+	stdinHolder   *os.File    // prevents EOF on stdin when a client disconnects
+	outputHolders []*os.File  // keep output buffered while there is no other reader
+	processEnds   [3]*os.File // the process's ends of the pipes
+	shimEnds      [3]*os.File // the other ends, or the terminal
+	copying       sync.WaitGroup
 }
 
 func (s streams) open(ctx context.Context) (_ *stdio, err error) {
@@ -61,7 +61,7 @@ func (s streams) open(ctx context.Context) (_ *stdio, err error) {
 		if i == unix.Stdin {
 			pipe[0], pipe[1] = pipe[1], pipe[0]
 		}
-		files.ours[i], files.theirs[i] = pollable(pipe[0], "pipe"), os.NewFile(uintptr(pipe[1]), "pipe")
+		files.shimEnds[i], files.processEnds[i] = pollable(pipe[0], "pipe"), os.NewFile(uintptr(pipe[1]), "pipe")
 	}
 	return files, nil
 }
@@ -69,14 +69,14 @@ func (s streams) open(ctx context.Context) (_ *stdio, err error) {
 func (s *stdio) openFIFO(ctx context.Context, i int, path string) (err error) {
 	if i == unix.Stdin {
 		if s.fifos[i], err = os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0); err == nil {
-			s.writer, err = os.OpenFile(path, os.O_WRONLY|unix.O_NONBLOCK, 0)
+			s.stdinHolder, err = os.OpenFile(path, os.O_WRONLY|unix.O_NONBLOCK, 0)
 		}
 		return err
 	}
 	// Wait for the reader. If it opened the FIFO after a short process had exited, it would block forever.
-	for late := time.Now().Add(readerWait); ; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(readerWait); ; time.Sleep(time.Millisecond) {
 		s.fifos[i], err = os.OpenFile(path, os.O_WRONLY|unix.O_NONBLOCK, 0)
-		if !errors.Is(err, unix.ENXIO) || ctx.Err() != nil || time.Now().After(late) {
+		if !errors.Is(err, unix.ENXIO) || ctx.Err() != nil || time.Now().After(deadline) {
 			break
 		}
 	}
@@ -84,7 +84,7 @@ func (s *stdio) openFIFO(ctx context.Context, i int, path string) (err error) {
 		return err
 	}
 	reader, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0)
-	s.readers = append(s.readers, reader)
+	s.outputHolders = append(s.outputHolders, reader)
 	return err
 }
 
@@ -94,19 +94,21 @@ func pollable(fd int, name string) *os.File {
 	return os.NewFile(uintptr(fd), name)
 }
 
-func (s *stdio) attach(console *os.File) { s.ours[unix.Stdin], s.ours[unix.Stdout] = console, console }
+func (s *stdio) attach(console *os.File) {
+	s.shimEnds[unix.Stdin], s.shimEnds[unix.Stdout] = console, console
+}
 
 // dropOutput discards the output of a failed start attempt.
 func (s *stdio) dropOutput() {
-	for _, f := range s.ours[unix.Stdout:] {
+	for _, f := range s.shimEnds[unix.Stdout:] {
 		_, _ = io.CopyN(io.Discard, f, unread(f)) // at worst it precedes the next attempt's output
 	}
 }
 
 // copy starts copying for a running process. EOF on stdin hangs up a terminal.
 func (s *stdio) copy(ended <-chan struct{}) {
-	closeAll(s.theirs[:]...)
-	if from, to := s.fifos[unix.Stdin], s.ours[unix.Stdin]; from != nil {
+	closeAll(s.processEnds[:]...)
+	if from, to := s.fifos[unix.Stdin], s.shimEnds[unix.Stdin]; from != nil {
 		go func() {
 			if _, err := io.Copy(to, from); err == nil || !s.terminal { // it fails when the process reads no more
 				to.Close()
@@ -114,8 +116,8 @@ func (s *stdio) copy(ended <-chan struct{}) {
 		}()
 	}
 	for i := unix.Stdout; i <= unix.Stderr; i++ {
-		if s.ours[i] != nil {
-			s.copying.Go(func() { forward(s.fifos[i], s.ours[i], ended) })
+		if s.shimEnds[i] != nil {
+			s.copying.Go(func() { forward(s.fifos[i], s.shimEnds[i], ended) })
 		}
 	}
 }
@@ -129,6 +131,7 @@ func forward(fifo, from *os.File, ended <-chan struct{}) {
 	defer closeAll(fifo, from)
 	for last := false; ; {
 		_, err := io.Copy(to, from)
+		// finish sets the deadline. Copy what is already buffered, then stop.
 		if errors.Is(err, os.ErrDeadlineExceeded) && from.SetReadDeadline(time.Time{}) == nil {
 			_, _ = io.CopyN(to, from, unread(from)) // fails when its reader has left
 		}
@@ -157,28 +160,28 @@ func (s *stdio) resize(width, height uint32) error {
 	if !s.terminal {
 		return nil
 	}
-	return resize(s.ours[unix.Stdout], width, height)
+	return resize(s.shimEnds[unix.Stdout], width, height)
 }
 
 // endInput lets stdin reach EOF once all clients have closed it.
-func (s *stdio) endInput() { closeAll(s.writer) }
+func (s *stdio) endInput() { closeAll(s.stdinHolder) }
 
 // finish waits up to drainTimeout for EOF on the output of an exited process. A slow reader still gets what
 // was written until then.
 func (s *stdio) finish() {
 	waitAtMost(&s.copying, drainTimeout)
-	for _, f := range s.ours[unix.Stdout:] {
+	for _, f := range s.shimEnds[unix.Stdout:] {
 		_ = f.SetReadDeadline(time.Now()) // unless it is closed, or there is none
 	}
-	closeAll(append(s.readers, s.writer, s.fifos[unix.Stdin])...)
+	closeAll(append(s.outputHolders, s.stdinHolder, s.fifos[unix.Stdin])...)
 	if !s.terminal {
-		closeAll(s.ours[unix.Stdin])
+		closeAll(s.shimEnds[unix.Stdin])
 	}
 }
 
 // close closes all files after a failed start.
 func (s *stdio) close() {
-	for _, files := range [][]*os.File{s.theirs[:], s.ours[:], s.fifos[:], s.readers, {s.writer}} {
+	for _, files := range [][]*os.File{s.processEnds[:], s.shimEnds[:], s.fifos[:], s.outputHolders, {s.stdinHolder}} {
 		closeAll(files...)
 	}
 }

@@ -33,7 +33,7 @@ func (s *Streams) ServeAttach(w http.ResponseWriter, r *http.Request, p *corev1.
 		writeError(w, err)
 		return
 	}
-	path, err := s.path(p, name, id)
+	path, err := s.logPath(p, name, id)
 	if err != nil {
 		writeError(w, err)
 		return
@@ -42,7 +42,7 @@ func (s *Streams) ServeAttach(w http.ResponseWriter, r *http.Request, p *corev1.
 	// A client may send input to a container without stdin. It is ignored.
 	var stdin io.WriteCloser
 	if o.Stdin && c.Stdin {
-		if stdin, err = s.c.Runtime.Stdin(r.Context(), id); err != nil {
+		if stdin, err = s.config.Runtime.Stdin(r.Context(), id); err != nil {
 			writeError(w, apierrors.NewInternalError(fmt.Errorf("attach to container %q in pod %q: %w", name, p.Name, err)))
 			return
 		}
@@ -80,21 +80,21 @@ func (s *Streams) copyOutput(ctx context.Context, id, path string, outputs map[s
 		}
 		return nil
 	}
-	live, cancel := context.WithCancel(ctx)
+	attachCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	all, ctx := errgroup.WithContext(ctx)
-	var begun []<-chan struct{}
+	readers, ctx := errgroup.WithContext(ctx)
+	var readersStarted []<-chan struct{}
 	for stream, w := range outputs {
-		settled := make(chan struct{})
-		begun = append(begun, settled)
-		all.Go(func() error {
-			return logs.Read(ctx, path, logs.Options{Follow: true, Ended: ended, Stream: stream, Begun: settled}, w)
+		started := make(chan struct{})
+		readersStarted = append(readersStarted, started)
+		readers.Go(func() error {
+			return logs.Read(ctx, path, logs.Options{Follow: true, Ended: ended, Stream: stream, Begun: started}, w)
 		})
 	}
 	go func() {
-		for _, settled := range begun { // otherwise a flushed partial line could precede the readers' start position
+		for _, started := range readersStarted { // otherwise a flushed partial line could precede the readers' start position
 			select {
-			case <-settled:
+			case <-started:
 			case <-ctx.Done():
 				return
 			}
@@ -102,11 +102,11 @@ func (s *Streams) copyOutput(ctx context.Context, id, path string, outputs map[s
 		// Input waits for this: a line-buffered log drops the carriage returns from the replies.
 		acceptInput := sync.OnceFunc(func() { close(ready) })
 		defer acceptInput()
-		if err := s.c.Attach(live, id, acceptInput); err != nil {
-			s.c.Log.Warn("cannot attach to unbuffered output; showing complete lines only", "container", id, "error", err)
+		if err := s.config.Attach(attachCtx, id, acceptInput); err != nil {
+			s.config.Log.Warn("cannot attach to unbuffered output; showing complete lines only", "container", id, "error", err)
 		}
 	}()
-	return all.Wait()
+	return readers.Wait()
 }
 
 // either returns a channel that is closed when a or b is, unless ctx is done first.
@@ -138,15 +138,15 @@ func (s *Streams) copyInput(ctx context.Context, ready <-chan struct{}, detached
 		return
 	}
 	// This must also happen after the client has disconnected.
-	if err := s.c.Runtime.CloseStdin(context.WithoutCancel(ctx), id); err != nil {
-		s.c.Log.Debug("cannot close standard input", "container", id, "error", err)
+	if err := s.config.Runtime.CloseStdin(context.WithoutCancel(ctx), id); err != nil {
+		s.config.Log.Debug("cannot close standard input", "container", id, "error", err)
 	}
 }
 
 func (s *Streams) resize(ctx context.Context, id string, sizes <-chan remotecommand.TerminalSize) {
 	for size := range sizes {
-		if err := s.c.Runtime.Resize(ctx, id, container.Size{Width: size.Width, Height: size.Height}); err != nil {
-			s.c.Log.Debug("cannot resize the terminal", "container", id, "error", err)
+		if err := s.config.Runtime.Resize(ctx, id, container.Size{Width: size.Width, Height: size.Height}); err != nil {
+			s.config.Log.Debug("cannot resize the terminal", "container", id, "error", err)
 		}
 	}
 }

@@ -24,8 +24,8 @@ const (
 	creationTimeout = remotecommand.DefaultStreamCreationTimeout
 )
 
-// action handles a client's streams. It reports an exit code as a [utilexec.ExitError].
-type action func(ctx context.Context, in io.Reader, out, errs io.WriteCloser, resize <-chan remotecommand.TerminalSize) error
+// streamHandler handles a client's streams. It reports an exit code as a [utilexec.ExitError].
+type streamHandler func(ctx context.Context, in io.Reader, out, errs io.WriteCloser, resize <-chan remotecommand.TerminalSize) error
 
 // ServeExec runs a process in a container. As in Kubernetes, a client that disconnects closes the
 // process's standard input and does not kill it.
@@ -68,7 +68,7 @@ func (s *Streams) ServeExec(w http.ResponseWriter, r *http.Request, p *corev1.Po
 func (s *Streams) exec(ctx context.Context, id string, spec container.ExecSpec) error {
 	result := make(chan error, 1)
 	go func() {
-		code, err := s.c.Runtime.Exec(context.WithoutCancel(ctx), id, spec)
+		code, err := s.config.Runtime.Exec(context.WithoutCancel(ctx), id, spec)
 		if err == nil && code != 0 {
 			err = utilexec.CodeExitError{Err: fmt.Errorf("command terminated with exit code %d", code), Code: code}
 		}
@@ -99,7 +99,7 @@ func sizes(ctx context.Context, in <-chan remotecommand.TerminalSize) <-chan con
 }
 
 // serve opens the client's streams and connects do to them.
-func serve(w http.ResponseWriter, r *http.Request, o *remotecommand.Options, do action) {
+func serve(w http.ResponseWriter, r *http.Request, o *remotecommand.Options, do streamHandler) {
 	if !o.Stdin && !o.Stdout && !o.Stderr {
 		writeError(w, apierrors.NewBadRequest("you must specify at least 1 of stdin, stdout, stderr"))
 		return
@@ -115,7 +115,7 @@ func serve(w http.ResponseWriter, r *http.Request, o *remotecommand.Options, do 
 }
 
 // ExecInContainer implements [remotecommand.Executor].
-func (do action) ExecInContainer(ctx context.Context, _, _, _ string, _ []string, in io.Reader, out, errs io.WriteCloser, _ bool, resize <-chan remotecommand.TerminalSize, _ time.Duration) error {
+func (do streamHandler) ExecInContainer(ctx context.Context, _, _, _ string, _ []string, in io.Reader, out, errs io.WriteCloser, _ bool, resize <-chan remotecommand.TerminalSize, _ time.Duration) error {
 	err := do(ctx, in, out, errs, resize)
 	// remotecommand looks at the error itself, not at what it wraps.
 	if exit, ok := errors.AsType[utilexec.CodeExitError](err); ok {

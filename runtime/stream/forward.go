@@ -44,24 +44,24 @@ func (s *Streams) forward(w http.ResponseWriter, r *http.Request, p *corev1.Pod,
 	}
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel() // ends the connections of a client that has gone
-	portforward.ServePortForward(w, r.WithContext(ctx), forwarder{s.c.Runtime, ctx}, p.Name, string(p.UID),
+	portforward.ServePortForward(w, r.WithContext(ctx), forwarder{s.config.Runtime, ctx}, p.Name, string(p.UID),
 		&portforward.V4Options{Ports: o.Ports}, idleTimeout, creationTimeout, portforward.SupportedProtocols)
 }
 
 // forwarder dials the pod for one client.
 type forwarder struct {
-	runtime container.Runtime
-	client  context.Context // canceled when the client disconnects
+	runtime   container.Runtime
+	clientCtx context.Context // canceled when the client disconnects
 }
 
 // PortForward implements [portforward.PortForwarder].
 func (f forwarder) PortForward(_ context.Context, _, uid string, port int32, client io.ReadWriteCloser) error {
-	conn, err := f.runtime.Dial(f.client, uid, uint16(port))
+	conn, err := f.runtime.Dial(f.clientCtx, uid, uint16(port))
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	defer context.AfterFunc(f.client, func() { conn.Close() })()
+	defer context.AfterFunc(f.clientCtx, func() { conn.Close() })()
 	go func() {
 		// Pass on a half-close: the client may still be reading.
 		_, _ = io.Copy(conn, client)
@@ -70,7 +70,7 @@ func (f forwarder) PortForward(_ context.Context, _, uid string, port int32, cli
 		}
 	}()
 	_, err = io.Copy(client, conn)
-	if f.client.Err() != nil {
+	if f.clientCtx.Err() != nil {
 		return nil // the client has disconnected
 	}
 	return err

@@ -20,10 +20,10 @@ import (
 // serveLogSocket sends a log over a WebSocket: an empty message, and then chunks of the log.
 func (s *Streams) serveLogSocket(w http.ResponseWriter, r *http.Request, path string, o logs.Options) {
 	protocols := wsstream.NewDefaultReaderProtocols()
-	asked := websocket.Subprotocols(r)
-	if len(asked) > 0 && !slices.ContainsFunc(asked, func(p string) bool { _, ok := protocols[p]; return ok }) { // wsstream would wait for ever
-		known := slices.DeleteFunc(slices.Sorted(maps.Keys(protocols)), func(p string) bool { return p == "" })
-		writeError(w, apierrors.NewBadRequest(fmt.Sprintf("WebSocket subprotocol %s is not supported for logs: request %s, or no subprotocol", strings.Join(asked, ", "), strings.Join(known, " or "))))
+	requested := websocket.Subprotocols(r)
+	if len(requested) > 0 && !slices.ContainsFunc(requested, func(p string) bool { _, ok := protocols[p]; return ok }) { // wsstream would wait for ever
+		supported := slices.DeleteFunc(slices.Sorted(maps.Keys(protocols)), func(p string) bool { return p == "" })
+		writeError(w, apierrors.NewBadRequest(fmt.Sprintf("WebSocket subprotocol %s is not supported for logs: request %s, or no subprotocol", strings.Join(requested, ", "), strings.Join(supported, " or "))))
 		return
 	}
 	ctx, cancel := context.WithCancel(r.Context())
@@ -32,6 +32,6 @@ func (s *Streams) serveLogSocket(w http.ResponseWriter, r *http.Request, path st
 	defer from.Close()
 	go func() { to.CloseWithError(logs.Read(ctx, path, o, to)) }()
 	if err := wsstream.NewReader(from, true, protocols).Copy(linger.ResponseWriter(w), r); err != nil && ctx.Err() == nil {
-		s.c.Log.Debug("log stream ended early", "path", path, "error", err)
+		s.config.Log.Debug("log stream ended early", "path", path, "error", err)
 	}
 }

@@ -41,7 +41,7 @@ type Config struct {
 
 // Streams serves the streaming requests for a node's containers.
 type Streams struct {
-	c           Config
+	config      Config
 	unsubscribe func()
 
 	mu       sync.Mutex
@@ -50,7 +50,7 @@ type Streams struct {
 
 // New returns a Streams that is subscribed to the runtime's events until Close.
 func New(c Config) *Streams {
-	s := &Streams{c: c, watchers: map[string]map[chan struct{}]bool{}}
+	s := &Streams{config: c, watchers: map[string]map[chan struct{}]bool{}}
 	s.unsubscribe = c.Runtime.Subscribe(s.onEvent)
 	return s
 }
@@ -58,6 +58,7 @@ func New(c Config) *Streams {
 // Close unsubscribes from the runtime. It does not close open streams.
 func (s *Streams) Close() { s.unsubscribe() }
 
+// onEvent wakes the watchers of the event's container. A Gap means that events may have been lost, so it wakes all.
 func (s *Streams) onEvent(e container.Event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,7 +96,7 @@ func (s *Streams) watchExit(ctx context.Context, id string) <-chan struct{} {
 		}()
 		for {
 			// While the runtime is unavailable, assume that the container runs. A Gap event follows the reconnect.
-			c, err := s.c.Runtime.Container(ctx, id)
+			c, err := s.config.Runtime.Container(ctx, id)
 			if errors.Is(err, container.ErrNotFound) || err == nil && c.State == container.Exited {
 				break
 			}
@@ -113,8 +114,8 @@ func (s *Streams) watchExit(ctx context.Context, id string) <-chan struct{} {
 
 // drain waits until the log of an exited container is complete. A failure is only logged.
 func (s *Streams) drain(ctx context.Context, id string) {
-	if err := s.c.Drain(ctx, id); err != nil && ctx.Err() == nil {
-		s.c.Log.Warn("end of log may be missing", "container", id, "error", err)
+	if err := s.config.Drain(ctx, id); err != nil && ctx.Err() == nil {
+		s.config.Log.Warn("end of log may be missing", "container", id, "error", err)
 	}
 }
 
@@ -130,7 +131,7 @@ func (s *Streams) ServeLog(w http.ResponseWriter, r *http.Request, p *corev1.Pod
 		writeError(w, err)
 		return
 	}
-	path, err := s.path(p, name, id)
+	path, err := s.logPath(p, name, id)
 	if err != nil {
 		writeError(w, err)
 		return
@@ -138,14 +139,14 @@ func (s *Streams) ServeLog(w http.ResponseWriter, r *http.Request, p *corev1.Pod
 	options := logs.OptionsOf(o, time.Now())
 	if options.Follow {
 		options.Ended = s.watchExit(r.Context(), id)
-	} else if state := status(p, name).State; state.Running == nil || o.Previous {
+	} else if state := containerStatus(p, name).State; state.Running == nil || o.Previous {
 		s.drain(r.Context(), id)
 	}
 	if wsstream.IsWebSocketRequest(r) {
 		s.serveLogSocket(w, r, path, options)
 		return
 	}
-	out := &body{ResponseWriter: w}
+	out := &logResponse{ResponseWriter: w}
 	err = logs.Read(r.Context(), path, options, out)
 	switch {
 	case err == nil:
@@ -156,18 +157,18 @@ func (s *Streams) ServeLog(w http.ResponseWriter, r *http.Request, p *corev1.Pod
 	case !out.begun:
 		writeError(w, apierrors.NewInternalError(err))
 	default:
-		s.c.Log.Warn("cannot read a container log to its end", "pod", p.Namespace+"/"+p.Name, "container", name, "error", err)
+		s.config.Log.Warn("cannot read a container log to its end", "pod", p.Namespace+"/"+p.Name, "container", name, "error", err)
 		panic(http.ErrAbortHandler) // so that the client sees that the log is truncated
 	}
 }
 
-// body is a response whose status is sent with its first byte or flush.
-type body struct {
+// logResponse is a response whose status is sent with its first byte or flush.
+type logResponse struct {
 	http.ResponseWriter
 	begun bool
 }
 
-func (b *body) begin() {
+func (b *logResponse) begin() {
 	if !b.begun {
 		b.begun = true
 		b.Header().Set("Content-Type", "text/plain")
@@ -176,26 +177,26 @@ func (b *body) begin() {
 }
 
 // Write implements [io.Writer].
-func (b *body) Write(p []byte) (int, error) {
+func (b *logResponse) Write(p []byte) (int, error) {
 	b.begin()
 	return b.ResponseWriter.Write(p)
 }
 
 // Flush sends what was written.
-func (b *body) Flush() {
+func (b *logResponse) Flush() {
 	b.begin()
 	// A writer that cannot flush sends when its buffer is full.
 	_ = http.NewResponseController(b.ResponseWriter).Flush()
 }
 
-// path returns the log path of a container of p.
-func (s *Streams) path(p *corev1.Pod, name, id string) (string, error) {
+// logPath returns the log path of a container of p.
+func (s *Streams) logPath(p *corev1.Pod, name, id string) (string, error) {
 	attempt := strings.TrimPrefix(path.Ext(id), ".")
 	n, err := strconv.ParseUint(attempt, 10, 32)
 	if err != nil {
 		return "", apierrors.NewInternalError(fmt.Errorf("container ID %q of container %q in pod %q has no attempt number", id, name, p.Name))
 	}
-	return pod.LogPath(p, name, pod.Machine{LogDir: s.c.LogDir}, uint32(n)), nil
+	return pod.LogPath(p, name, pod.Machine{LogDir: s.config.LogDir}, uint32(n)), nil
 }
 
 // defaultContainer is the annotation that selects the container if a request names none.
@@ -221,10 +222,10 @@ func containerName(p *corev1.Pod, name string) (string, error) {
 	return name, nil
 }
 
-// status returns a container's status, which defaults to ContainerCreating.
-func status(p *corev1.Pod, name string) corev1.ContainerStatus {
-	for _, of := range [][]corev1.ContainerStatus{p.Status.ContainerStatuses, p.Status.InitContainerStatuses, p.Status.EphemeralContainerStatuses} {
-		for _, c := range of {
+// containerStatus returns a container's status, which defaults to ContainerCreating.
+func containerStatus(p *corev1.Pod, name string) corev1.ContainerStatus {
+	for _, statuses := range [][]corev1.ContainerStatus{p.Status.ContainerStatuses, p.Status.InitContainerStatuses, p.Status.EphemeralContainerStatuses} {
+		for _, c := range statuses {
 			if c.Name == name {
 				return c
 			}
@@ -239,7 +240,7 @@ func status(p *corev1.Pod, name string) corev1.ContainerStatus {
 // logContainerID returns the runtime ID of the container whose log is requested: the running one, or else the
 // last that ran. The messages match kubelet's.
 func logContainerID(p *corev1.Pod, name string, previous bool) (string, error) {
-	c := status(p, name)
+	c := containerStatus(p, name)
 	last := ""
 	if t := c.LastTerminationState.Terminated; t != nil {
 		last = pod.RuntimeID(p.UID, name, t.ContainerID)
@@ -258,13 +259,13 @@ func logContainerID(p *corev1.Pod, name string, previous bool) (string, error) {
 	case c.State.Terminated != nil || c.LastTerminationState.Terminated != nil:
 		return "", apierrors.NewBadRequest(fmt.Sprintf("container %q in pod %q is terminated", name, p.Name))
 	}
-	return "", waiting(p, c)
+	return "", waitingError(p, c)
 }
 
 // runningContainerID returns the runtime ID of a running container. That includes one that is reported as
 // waiting during its postStart hook.
 func runningContainerID(p *corev1.Pod, name string) (string, error) {
-	c := status(p, name)
+	c := containerStatus(p, name)
 	last := c.LastTerminationState.Terminated
 	hasLiveContainer := c.ContainerID != "" && (last == nil || last.ContainerID != c.ContainerID)
 	switch {
@@ -276,10 +277,10 @@ func runningContainerID(p *corev1.Pod, name string) (string, error) {
 			Message: fmt.Sprintf("container not found (%q): it has terminated with exit code %d", name, c.State.Terminated.ExitCode),
 		}}
 	}
-	return "", waiting(p, c)
+	return "", waitingError(p, c)
 }
 
-func waiting(p *corev1.Pod, c corev1.ContainerStatus) error {
+func waitingError(p *corev1.Pod, c corev1.ContainerStatus) error {
 	text := fmt.Sprintf("container %q in pod %q is waiting to start", c.Name, p.Name)
 	switch w := c.State.Waiting; {
 	case w == nil:
@@ -296,11 +297,11 @@ func waiting(p *corev1.Pod, c corev1.ContainerStatus) error {
 
 // writeError writes err as a Kubernetes Status.
 func writeError(w http.ResponseWriter, err error) {
-	var known apierrors.APIStatus
-	if !errors.As(err, &known) {
-		known = apierrors.NewInternalError(err)
+	var apiErr apierrors.APIStatus
+	if !errors.As(err, &apiErr) {
+		apiErr = apierrors.NewInternalError(err)
 	}
-	st := known.Status()
+	st := apiErr.Status()
 	st.TypeMeta = metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}
 	b, err := json.Marshal(st)
 	if err != nil {

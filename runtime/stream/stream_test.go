@@ -512,12 +512,12 @@ func TestAttachHoldsInputUntilOutputIsUnbuffered(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			l := newLab(t)
 			l.put(t, 1, "")
-			path, err := l.streams.path(l.pod, "c", running)
+			path, err := l.streams.logPath(l.pod, "c", running)
 			if err != nil {
 				t.Fatal(err)
 			}
 			ready := make(chan struct{})
-			l.streams.c.Attach = func(ctx context.Context, _ string, attached func()) error {
+			l.streams.config.Attach = func(ctx context.Context, _ string, attached func()) error {
 				select {
 				case <-ready:
 					t.Error("input is accepted while the log is line-buffered")

@@ -20,7 +20,7 @@ import (
 
 // serveWebSocket serves v5.channel.k8s.io, which kubectl prefers and which can signal EOF on stdin.
 // cri-streaming supports only up to v4.
-func serveWebSocket(w http.ResponseWriter, r *http.Request, o *remotecommand.Options, do action) {
+func serveWebSocket(w http.ResponseWriter, r *http.Request, o *remotecommand.Options, do streamHandler) {
 	channels := make([]wsstream.ChannelType, 5) // all ignored unless asked for
 	for i, want := range map[int]bool{
 		remotecommand.StreamStdOut: o.Stdout, remotecommand.StreamStdErr: o.Stderr, remotecommand.StreamErr: true,

@@ -27,8 +27,8 @@ type Writer struct {
 	claim, path string
 	users       []int64 // see [health.Volume]
 	hostPath    string  // the name of a hostPath volume
-	dataPath    string
-	since       time.Time
+	dataPath    string  // the mount path at which a long-running pod is expected to store data, or ""
+	mountedAt   time.Time
 }
 
 // ClaimFault is a fault of a PVC's volume or a hostPath volume on this node.
@@ -44,7 +44,7 @@ func (s *Storage) recordWriters(p *corev1.Pod, mounts map[string]external.Mount)
 	var writers []Writer
 	since := time.Now()
 	if earlier, ok := s.writers.Load(p.UID); ok {
-		since = earlier.([]Writer)[0].since
+		since = earlier.([]Writer)[0].mountedAt
 	}
 	for _, v := range p.Spec.Volumes {
 		claim, m := api.ClaimOf(p, &v), mounts[v.Name]
@@ -53,14 +53,14 @@ func (s *Storage) recordWriters(p *corev1.Pod, mounts map[string]external.Mount)
 		if !isClaimOrHostPath || !mountedWritable {
 			continue
 		}
-		w := Writer{Pod: api.KeyOf(p), UID: p.UID, claim: claim, path: m.Path, users: writingUsers(p, v.Name), since: since}
+		w := Writer{Pod: api.KeyOf(p), UID: p.UID, claim: claim, path: m.Path, users: writingUsers(p, v.Name), mountedAt: since}
 		switch {
-		case len(w.users) == 0, v.HostPath != nil && slices.Contains(w.users, 0):
+		case len(w.users) == 0, v.HostPath != nil && slices.Contains(w.users, 0): // nothing writes, or root does; hostPath volumes are checked only for permissions
 			continue
 		case v.HostPath != nil:
 			w.hostPath = v.Name
 		case v.PersistentVolumeClaim != nil && p.Spec.RestartPolicy == corev1.RestartPolicyAlways:
-			used, _ := uses(p, v)
+			used, _ := mountsAndDevices(p, v)
 			w.dataPath = used[len(used)-1].MountPath // those of init containers come first
 		}
 		writers = append(writers, w)
@@ -90,13 +90,13 @@ func writingUsers(p *corev1.Pod, volume string) (users []int64) {
 
 // Faults checks the volumes that pods have mounted for writing. It returns in time even if a mount hangs.
 func (s *Storage) Faults() []ClaimFault {
-	var claims []ClaimFault
+	var faults []ClaimFault
 	var volumes []health.Volume
 	byClaim := map[api.Key][]Writer{}
 	for _, writers := range s.writers.Range {
 		for _, w := range writers.([]Writer) {
 			if w.hostPath != "" {
-				claims = append(claims, ClaimFault{HostPath: w.hostPath, Writers: []Writer{w}})
+				faults = append(faults, ClaimFault{HostPath: w.hostPath, Writers: []Writer{w}})
 				volumes = append(volumes, health.Volume{Path: w.path, Users: w.users, HostPath: true})
 				continue
 			}
@@ -109,17 +109,17 @@ func (s *Storage) Faults() []ClaimFault {
 		v := health.Volume{Path: writers[0].path}
 		for _, w := range writers {
 			v.Users = append(v.Users, w.users...)
-			if time.Since(w.since) >= firstWriteWithin {
+			if time.Since(w.mountedAt) >= firstWriteWithin {
 				v.DataPath = cmp.Or(v.DataPath, w.dataPath)
 			}
 		}
-		if id, ok := s.Disks.Of(disk.User{Pod: writers[0].UID, Claim: claim.Name}); ok {
+		if id, ok := s.Disks.Of(disk.User{Pod: writers[0].UID, Claim: claim.Name}); ok { // a built-in volume
 			v.Own, v.HostDir = true, func() string { return s.Disks.GrowsIn(id) }
 		}
-		claims, volumes = append(claims, ClaimFault{Claim: claim, Writers: writers}), append(volumes, v)
+		faults, volumes = append(faults, ClaimFault{Claim: claim, Writers: writers}), append(volumes, v)
 	}
 	for i, fault := range s.checker.Check(volumes) {
-		claims[i].Fault = fault
+		faults[i].Fault = fault
 	}
-	return slices.DeleteFunc(claims, func(c ClaimFault) bool { return c.Fault == nil })
+	return slices.DeleteFunc(faults, func(c ClaimFault) bool { return c.Fault == nil })
 }

@@ -54,7 +54,7 @@ func needsStorage(v corev1.Volume) bool {
 func (s *Storage) setup(ctx context.Context, p *corev1.Pod, all map[string]external.Mount) (errs []error) {
 	var others []corev1.Volume
 	for _, v := range p.Spec.Volumes {
-		if mounts, devices := uses(p, v); !needsStorage(v) || len(mounts)+len(devices) == 0 {
+		if mounts, devices := mountsAndDevices(p, v); !needsStorage(v) || len(mounts)+len(devices) == 0 {
 			continue
 		}
 		path, err := s.mountBuiltIn(ctx, p, v)
@@ -88,7 +88,7 @@ func claimedReadOnly(v corev1.Volume) bool {
 	return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly
 }
 
-func uses(p *corev1.Pod, v corev1.Volume) (mounts []corev1.VolumeMount, devices []corev1.VolumeDevice) {
+func mountsAndDevices(p *corev1.Pod, v corev1.Volume) (mounts []corev1.VolumeMount, devices []corev1.VolumeDevice) {
 	for _, c := range containers(p) {
 		mounts, devices = append(mounts, c.VolumeMounts...), append(devices, c.VolumeDevices...)
 	}
@@ -100,7 +100,7 @@ func uses(p *corev1.Pod, v corev1.Volume) (mounts []corev1.VolumeMount, devices 
 func podForMounter(p *corev1.Pod, volumes []corev1.Volume) *corev1.Pod {
 	var c corev1.Container
 	for _, v := range volumes {
-		mounts, devices := uses(p, v)
+		mounts, devices := mountsAndDevices(p, v)
 		c.VolumeMounts, c.VolumeDevices = append(c.VolumeMounts, mounts...), append(c.VolumeDevices, devices...)
 	}
 	return &corev1.Pod{
@@ -112,23 +112,24 @@ func podForMounter(p *corev1.Pod, volumes []corev1.Volume) *corev1.Pod {
 	}
 }
 
-// mountBuiltIn mounts v if it is a built-in volume. Otherwise it returns an empty path.
+// mountBuiltIn mounts v if it is a built-in volume, whose data is a "disk" in the node's [disk.Store]. Otherwise it
+// returns an empty path. It skips the API if the pod already uses the disk and has been granted it since boot.
 func (s *Storage) mountBuiltIn(ctx context.Context, p *corev1.Pod, v corev1.Volume) (path string, err error) {
 	user := disk.User{Pod: p.UID, Namespace: p.Namespace, Claim: api.ClaimOf(p, &v), Fenced: api.AtMostOnce(p)}
-	id, known := s.Disks.Of(user)
-	if !known && (user.Claim == "" || s.External.Has(p.UID, v.Name)) {
+	id, hasDisk := s.Disks.Of(user)
+	if !hasDisk && (user.Claim == "" || s.External.Has(p.UID, v.Name)) {
 		return "", nil
 	}
-	granted := filepath.Join(s.RunDir, string(p.UID), user.Claim)
+	grantFile := filepath.Join(s.RunDir, string(p.UID), user.Claim)
 	g := grant{disk: id, busy: func() bool { return false }}
-	if _, err := os.Stat(granted); err != nil || !known {
+	if _, err := os.Stat(grantFile); err != nil || !hasDisk {
 		if g, err = s.findGrant(ctx, p, v); g.disk == "" || err != nil {
 			return "", err
 		}
-		if known && g.disk != id {
+		if hasDisk && g.disk != id {
 			return "", errors.New("the volume's data was replaced after this pod mounted it")
 		}
-		if err := errors.Join(os.MkdirAll(filepath.Dir(granted), 0o700), os.WriteFile(granted, []byte(g.volume), 0o600)); err != nil {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(grantFile), 0o700), os.WriteFile(grantFile, []byte(g.volume), 0o600)); err != nil {
 			return "", err
 		}
 	}
@@ -151,17 +152,17 @@ func (s *Storage) mountBuiltIn(ctx context.Context, p *corev1.Pod, v corev1.Volu
 
 // volumeName returns the name of the PersistentVolume that [Storage.mountBuiltIn] has mounted for v.
 func (s *Storage) volumeName(ctx context.Context, p *corev1.Pod, v corev1.Volume) (string, error) {
-	granted := filepath.Join(s.RunDir, string(p.UID), api.ClaimOf(p, &v))
-	if name, err := os.ReadFile(granted); err != nil || len(name) > 0 {
+	grantFile := filepath.Join(s.RunDir, string(p.UID), api.ClaimOf(p, &v))
+	if name, err := os.ReadFile(grantFile); err != nil || len(name) > 0 {
 		return string(name), err
 	}
 	ctx, cancel := context.WithTimeout(ctx, claimWait) // earlier releases left the file empty
 	defer cancel()
-	bound, err := s.volumeOf(ctx, p, v)
+	bound, err := s.boundVolume(ctx, p, v)
 	if err != nil {
 		return "", err
 	}
-	return bound.Name, os.WriteFile(granted, []byte(bound.Name), 0o600)
+	return bound.Name, os.WriteFile(grantFile, []byte(bound.Name), 0o600)
 }
 
 // writable implements the part of [kvolume.Mounter] that is needed to apply fsGroup.
@@ -190,12 +191,12 @@ func (s *Storage) release(ctx context.Context, uid types.UID) error {
 func (s *Storage) findGrant(ctx context.Context, p *corev1.Pod, v corev1.Volume) (g grant, err error) {
 	ctx, cancel := context.WithTimeout(ctx, claimWait)
 	defer cancel()
-	bound, err := s.volumeOf(ctx, p, v)
+	bound, err := s.boundVolume(ctx, p, v)
 	if err != nil || !persistent.Ours(bound) {
 		return g, err
 	}
 	status, err := persistent.StatusOf(bound)
-	switch _, devices := uses(p, v); {
+	switch _, devices := mountsAndDevices(p, v); {
 	case err != nil:
 		return g, err
 	case len(devices) > 0:
@@ -218,7 +219,7 @@ func (s *Storage) findGrant(ctx context.Context, p *corev1.Pod, v corev1.Volume)
 	return g, nil
 }
 
-func (s *Storage) volumeOf(ctx context.Context, p *corev1.Pod, v corev1.Volume) (*corev1.PersistentVolume, error) {
+func (s *Storage) boundVolume(ctx context.Context, p *corev1.Pod, v corev1.Volume) (*corev1.PersistentVolume, error) {
 	claim, err := s.API.PersistentVolumeClaims(p.Namespace).Get(ctx, api.ClaimOf(p, &v), metav1.GetOptions{})
 	if err == nil && v.Ephemeral != nil {
 		err = ephemeral.VolumeIsForPod(p, claim)

@@ -30,8 +30,8 @@ const (
 	projectedPlugin   = "kubernetes.io~projected"
 )
 
-// plugin returns the plugin directory of a configMap, secret, downwardAPI or projected volume, and otherwise "".
-func plugin(vol corev1.Volume) string {
+// filePluginDir returns the plugin directory of a configMap, secret, downwardAPI or projected volume, and otherwise "".
+func filePluginDir(vol corev1.Volume) string {
 	switch {
 	case vol.ConfigMap != nil:
 		return configMapPlugin
@@ -142,11 +142,11 @@ func (v *Volumes) write(p *corev1.Pod, vol corev1.Volume, path string, files Pay
 			return err
 		}
 	}
-	has, err := exists(filepath.Join(path, "..data"))
+	hasData, err := exists(filepath.Join(path, "..data"))
 	if err != nil {
 		return err
 	}
-	if !has {
+	if !hasData {
 		if err := unix.Chmod(path, 0o777); err != nil {
 			return fmt.Errorf("chmod %s: %w", path, err)
 		}

@@ -69,7 +69,7 @@ func put(t *testing.T, v *Volumes, p *corev1.Pod, s api.Sources) string {
 		t.Fatal(err)
 	}
 	vol := p.Spec.Volumes[0]
-	return filepath.Join(v.dir, string(p.UID), "volumes", plugin(vol), vol.Name)
+	return filepath.Join(v.dir, string(p.UID), "volumes", filePluginDir(vol), vol.Name)
 }
 
 // tree describes a volume's visible files: their paths, modes and content.

@@ -31,8 +31,8 @@ var publishedPlugins = []string{emptyDirPlugin, configMapPlugin, secretPlugin, d
 type kubeletView struct {
 	mu      sync.Mutex
 	volumes map[types.UID]map[string]string // PLUGIN/NAME → the volume's directory
-	readers map[types.UID]bool
-	dir     string // KUBELET/pods; empty while nothing is published
+	readers map[types.UID]bool              // pods that mount the kubelet directory; see readsPodDirs
+	dir     string                          // KUBELET/pods; empty while nothing is published
 }
 
 // publish notes the volumes of p, and publishes them if there is a reader. Failures are only
@@ -42,27 +42,27 @@ func (v *Volumes) publish(ctx context.Context, p *corev1.Pod, paths map[string]e
 		return
 	}
 	volumes := v.publishable(ctx, p, paths)
-	k := &v.view
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.volumes == nil {
-		k.volumes, k.readers = map[types.UID]map[string]string{}, map[types.UID]bool{}
+	view := &v.view
+	view.mu.Lock()
+	defer view.mu.Unlock()
+	if view.volumes == nil {
+		view.volumes, view.readers = map[types.UID]map[string]string{}, map[types.UID]bool{}
 	}
-	k.volumes[p.UID] = volumes
-	newReader := !k.readers[p.UID] && readsPodDirs(p, v.Storage.External.PodsDir())
+	view.volumes[p.UID] = volumes
+	newReader := !view.readers[p.UID] && readsPodDirs(p, v.Storage.External.PodsDir())
 	if newReader {
-		k.readers[p.UID] = true
+		view.readers[p.UID] = true
 	}
 	var err error
 	switch {
-	case k.dir != "":
-		err = k.bind(p.UID)
+	case view.dir != "":
+		err = view.bind(p.UID)
 	case newReader:
-		if k.dir, err = v.Storage.External.TakePodsDir(); err != nil {
+		if view.dir, err = v.Storage.External.TakePodsDir(); err != nil {
 			break
 		}
-		for uid := range k.volumes {
-			err = errors.Join(err, k.bind(uid))
+		for uid := range view.volumes {
+			err = errors.Join(err, view.bind(uid))
 		}
 	}
 	if err != nil {
@@ -102,7 +102,7 @@ func readsPodDirs(p *corev1.Pod, podsDir string) bool {
 		if !strings.HasPrefix(podsDir+"/", path) && !strings.HasPrefix(path, podsDir+"/") {
 			return false
 		}
-		mounts, _ := uses(p, vol)
+		mounts, _ := mountsAndDevices(p, vol)
 		return slices.ContainsFunc(mounts, func(m corev1.VolumeMount) bool {
 			return m.MountPropagation == nil || *m.MountPropagation != corev1.MountPropagationBidirectional
 		})
@@ -118,23 +118,23 @@ func (k *kubeletView) bind(uid types.UID) error {
 	return err
 }
 
-// withdraw removes a pod from the view, and all pods if it was the last reader.
-func (v *Volumes) withdraw(uid types.UID) error {
+// unpublish removes a pod from the view, and all pods if it was the last reader.
+func (v *Volumes) unpublish(uid types.UID) error {
 	if v.Storage == nil {
 		return nil
 	}
-	k := &v.view
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	delete(k.volumes, uid)
-	delete(k.readers, uid)
-	if k.dir != "" && len(k.readers) == 0 {
-		for other := range k.volumes {
-			if err := unbindPod(filepath.Join(k.dir, string(other))); err != nil {
+	view := &v.view
+	view.mu.Lock()
+	defer view.mu.Unlock()
+	delete(view.volumes, uid)
+	delete(view.readers, uid)
+	if view.dir != "" && len(view.readers) == 0 {
+		for other := range view.volumes {
+			if err := unbindPod(filepath.Join(view.dir, string(other))); err != nil {
 				v.Storage.Log.Warn("cannot remove a pod's volumes from the kubelet directory", slog.Any("error", err))
 			}
 		}
-		k.dir = ""
+		view.dir = ""
 	}
 	// The agent may have published the pod before it was restarted.
 	if dir := external.DirOf(filepath.Dir(v.dir)); dir != "" {

@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// remove unmounts everything below dir and deletes it. It deletes no file while any mount remains, because a mount
+// unmountAndRemove unmounts everything below dir and deletes it. It deletes no file while any mount remains, because a mount
 // may expose the host's files.
-func remove(dir string) error {
+func unmountAndRemove(dir string) error {
 	if prune(dir, 2) { // the levels are PLUGIN/VOLUME
 		return nil
 	}

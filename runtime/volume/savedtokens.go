@@ -28,9 +28,9 @@ const (
 // a boot without the API. Call it before Setup.
 func (v *Volumes) SaveTokens(c Cipher) { v.tokens.cipher = c }
 
-// savedToken returns the path of the copy for a source of a projected volume.
-func (v *Volumes) savedToken(p *corev1.Pod, vol corev1.Volume, source int) string {
-	return filepath.Join(v.dir, string(p.UID), pluginsDir, plugin(vol), vol.Name, "token-"+strconv.Itoa(source))
+// savedTokenPath returns the path of the copy for a source of a projected volume.
+func (v *Volumes) savedTokenPath(p *corev1.Pod, vol corev1.Volume, source int) string {
+	return filepath.Join(v.dir, string(p.UID), pluginsDir, filePluginDir(vol), vol.Name, "token-"+strconv.Itoa(source))
 }
 
 // save ignores errors: a full disk must not keep a new token from its pod, and the next renewal tries again.

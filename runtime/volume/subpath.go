@@ -30,9 +30,9 @@ func bindFile(root, sub, at string) error {
 		return fmt.Errorf("open %s: %w", root, err)
 	}
 	defer unix.Close(base)
-	fd, err := open(base, sub)
+	fd, err := openConfined(base, sub)
 	if errors.Is(err, unix.ENOENT) {
-		if err := remove(at); err != nil {
+		if err := unmountAndRemove(at); err != nil {
 			return err
 		}
 		return os.MkdirAll(at, 0o755)
@@ -54,7 +54,7 @@ func bindTo(fd int, at string) error {
 		if have.Dev == want.Dev && have.Ino == want.Ino {
 			return nil // bound already
 		}
-		if err := remove(at); err != nil {
+		if err := unmountAndRemove(at); err != nil {
 			return err
 		}
 	} else if !errors.Is(err, fs.ErrNotExist) {
@@ -97,11 +97,11 @@ func openBeneath(root, sub string) (int, error) {
 	parts := strings.Split(sub, "/")
 	for i, part := range parts {
 		path := strings.Join(parts[:i+1], "/")
-		fd, err := open(base, path)
+		fd, err := openConfined(base, path)
 		if errors.Is(err, unix.ENOENT) {
 			if err = unix.Mkdirat(parent, part, 0o700); err == nil || errors.Is(err, unix.EEXIST) {
 				made := err == nil
-				if fd, err = open(base, path); err == nil && made {
+				if fd, err = openConfined(base, path); err == nil && made {
 					err = unix.Chmod(fmt.Sprintf("/proc/self/fd/%d", fd), st.Mode&0o7777)
 				}
 			}
@@ -123,7 +123,7 @@ func openBeneath(root, sub string) (int, error) {
 	return parent, nil
 }
 
-func open(base int, path string) (int, error) {
+func openConfined(base int, path string) (int, error) {
 	for {
 		fd, err := unix.Openat2(base, path, &unix.OpenHow{
 			Flags:   unix.O_PATH | unix.O_CLOEXEC,

@@ -35,13 +35,13 @@ const (
 // token is a cached service account token.
 type token struct {
 	text     string
-	renew    time.Time
+	renewAt  time.Time
 	restored bool // from before the boot, so it may have expired
 }
 
 // fresh reports whether t needs no renewal. A step of the clock can invalidate a token.
 func (t token) fresh(now time.Time) bool {
-	return now.Before(t.renew) && wallclock.Step(t.renew, now) == 0
+	return now.Before(t.renewAt) && wallclock.Step(t.renewAt, now) == 0
 }
 
 // tokenCache holds tokens by pod and file path.
@@ -50,8 +50,8 @@ type tokenCache struct {
 	now    func() time.Time
 	cipher Cipher // nil: tokens are not saved
 
-	mu  sync.Mutex
-	all map[types.UID]map[string]token
+	mu    sync.Mutex
+	byPod map[types.UID]map[string]token
 }
 
 // Again returns the time until Setup must be called again to renew a pod's tokens, or false if it has none.
@@ -60,9 +60,9 @@ func (v *Volumes) Again(uid types.UID) (time.Duration, bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	first := time.Time{}
-	for _, t := range h.all[uid] {
-		if first.IsZero() || t.renew.Before(first) {
-			first = t.renew
+	for _, t := range h.byPod[uid] {
+		if first.IsZero() || t.renewAt.Before(first) {
+			first = t.renewAt
 		}
 	}
 	return max(first.Sub(h.now()), time.Second), !first.IsZero()
@@ -73,9 +73,9 @@ func (v *Volumes) OldTokens() (n int) {
 	h := &v.tokens
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, ofPod := range h.all {
+	for _, ofPod := range h.byPod {
 		for _, t := range ofPod {
-			if h.isOld(t.text) {
+			if h.signedByRetiringKey(t.text) {
 				n++
 			}
 		}
@@ -83,41 +83,43 @@ func (v *Volumes) OldTokens() (n int) {
 	return n
 }
 
-func (h *tokenCache) isOld(token string) bool { return h.issuer != nil && h.issuer.Old(token) }
+func (h *tokenCache) signedByRetiringKey(token string) bool {
+	return h.issuer != nil && h.issuer.Old(token)
+}
 
-func (h *tokenCache) keep(uid types.UID, path string, t token) {
+func (h *tokenCache) put(uid types.UID, path string, t token) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.all[uid] == nil {
-		h.all[uid] = map[string]token{}
+	if h.byPod[uid] == nil {
+		h.byPod[uid] = map[string]token{}
 	}
-	h.all[uid][path] = t
+	h.byPod[uid][path] = t
 }
 
 func (h *tokenCache) forget(uid types.UID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	delete(h.all, uid)
+	delete(h.byPod, uid)
 }
 
 // get returns p's token for the file at path, and renews it after four fifths of its lifetime.
 // A restarted agent takes over the token in the file and renews it soon. After a boot the file
 // is gone: if the API is unavailable then, get returns the token that was saved on disk.
-func (h *tokenCache) get(ctx context.Context, p *corev1.Pod, path, saved string, source *corev1.ServiceAccountTokenProjection) (string, error) {
+func (h *tokenCache) get(ctx context.Context, p *corev1.Pod, path, savedPath string, source *corev1.ServiceAccountTokenProjection) (string, error) {
 	h.mu.Lock()
-	t, has := h.all[p.UID][path]
+	t, hasToken := h.byPod[p.UID][path]
 	h.mu.Unlock()
-	if !has {
+	if !hasToken {
 		text, err := os.ReadFile(path)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return "", err
 		}
-		if has = len(text) > 0; has {
-			t = token{text: string(text), renew: h.now().Add(rand.N(renewJitter))}
-			h.keep(p.UID, path, t)
+		if hasToken = len(text) > 0; hasToken {
+			t = token{text: string(text), renewAt: h.now().Add(rand.N(renewJitter))}
+			h.put(p.UID, path, t)
 		}
 	}
-	if has && t.fresh(h.now()) && !h.isOld(t.text) {
+	if hasToken && t.fresh(h.now()) && !h.signedByRetiringKey(t.text) {
 		return t.text, nil
 	}
 	if h.issuer == nil {
@@ -125,23 +127,23 @@ func (h *tokenCache) get(ctx context.Context, p *corev1.Pod, path, saved string,
 	}
 	text, life, err := h.issuer.Token(ctx, p, source)
 	switch {
-	case err == nil && h.isOld(text): // that server has not switched to the new key yet
-		t = token{text: text, renew: h.now()}
+	case err == nil && h.signedByRetiringKey(text): // that server has not switched to the new key yet
+		t = token{text: text, renewAt: h.now()}
 	case err == nil:
-		t = token{text: text, renew: h.now().Add(min(life*4/5, maxTokenAge) - rand.N(renewJitter))}
-		h.save(saved, text)
-	case !has:
-		if text = h.load(saved); text == "" {
+		t = token{text: text, renewAt: h.now().Add(min(life*4/5, maxTokenAge) - rand.N(renewJitter))}
+		h.save(savedPath, text)
+	case !hasToken: // the request failed, as in the cases below
+		if text = h.load(savedPath); text == "" {
 			return "", err
 		}
 		t = token{text: text, restored: true}
 		fallthrough
-	case t.restored:
-		t.renew = h.now().Add(renewJitter/2 + rand.N(renewJitter/2))
-	default:
-		t.renew = h.now().Add(renewRetryDelay/2 + rand.N(renewRetryDelay/2))
+	case t.restored: // it may have expired, so retry soon
+		t.renewAt = h.now().Add(renewJitter/2 + rand.N(renewJitter/2))
+	default: // keep the current token for now
+		t.renewAt = h.now().Add(renewRetryDelay/2 + rand.N(renewRetryDelay/2))
 	}
-	h.keep(p.UID, path, t)
+	h.put(p.UID, path, t)
 	return t.text, nil
 }
 
@@ -164,7 +166,7 @@ func (v *Volumes) projectTokens(ctx context.Context, p *corev1.Pod, vol corev1.V
 		if s.ServiceAccountToken == nil {
 			continue
 		}
-		text, err := v.tokens.get(ctx, p, filepath.Join(at, s.ServiceAccountToken.Path), v.savedToken(p, vol, i), s.ServiceAccountToken)
+		text, err := v.tokens.get(ctx, p, filepath.Join(at, s.ServiceAccountToken.Path), v.savedTokenPath(p, vol, i), s.ServiceAccountToken)
 		if err != nil {
 			return err
 		}

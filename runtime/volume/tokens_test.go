@@ -135,13 +135,13 @@ func TestASavedTokenIsUsedAfterABootWithoutTheAPI(t *testing.T) {
 	v.SaveTokens(cipher)
 	p := aPod([]corev1.Volume{projected(corev1.VolumeProjection{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token", Audience: "bank"}})})
 	dir := put(t, v, p, api.Sources{})
-	saved := v.savedToken(p, p.Spec.Volumes[0], 0)
+	saved := v.savedTokenPath(p, p.Spec.Volumes[0], 0)
 	if text, err := os.ReadFile(saved); err != nil || bytes.Contains(text, []byte("bank")) {
 		t.Fatalf("the copy is %q, %v", text, err)
 	}
 	boot := func() {
 		v.tokens.forget(p.UID)
-		if err := remove(dir); err != nil {
+		if err := unmountAndRemove(dir); err != nil {
 			t.Fatal(err)
 		}
 	}

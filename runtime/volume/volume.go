@@ -57,7 +57,7 @@ type Volumes struct {
 
 // New returns the Volumes of node m, stored under dataDir. If t is nil, no service account token can be requested.
 func New(dataDir string, m pod.Machine, t Tokens) *Volumes {
-	return &Volumes{dir: filepath.Join(dataDir, "pods"), machine: m, tokens: tokenCache{issuer: t, now: time.Now, all: map[types.UID]map[string]token{}}}
+	return &Volumes{dir: filepath.Join(dataDir, "pods"), machine: m, tokens: tokenCache{issuer: t, now: time.Now, byPod: map[types.UID]map[string]token{}}}
 }
 
 const (
@@ -151,19 +151,19 @@ func (v *Volumes) setup(ctx context.Context, p *corev1.Pod, vol corev1.Volume, s
 		return path, v.emptyDir(p, vol, path)
 	case vol.HostPath != nil:
 		here := corev1.HostPathVolumeSource{Path: v.machine.HostPath(vol.HostPath.Path), Type: vol.HostPath.Type}
-		return here.Path, hostPath(&here)
+		return here.Path, ensureHostPath(&here)
 	case vol.Image != nil:
 		return "", nil // the runtime mounts it for each container
 	case vol.VolumeSource == corev1.VolumeSource{}:
 		return "", errors.New("no volume source is specified")
-	case plugin(vol) == "":
+	case filePluginDir(vol) == "":
 		return "", fmt.Errorf("this volume type is %w: use a persistentVolumeClaim", ErrUnsupported)
 	}
 	files, err := Files(p, vol, s, v.machine)
 	if err != nil {
 		return "", err
 	}
-	path := filepath.Join(v.dir, string(p.UID), volumesDir, plugin(vol), vol.Name)
+	path := filepath.Join(v.dir, string(p.UID), volumesDir, filePluginDir(vol), vol.Name)
 	if err := v.projectTokens(ctx, p, vol, path, files); err != nil {
 		return "", err
 	}
@@ -263,8 +263,8 @@ func tmpfsOptions(p *corev1.Pod, e *corev1.EmptyDirVolumeSource) string {
 	return "size=" + strconv.FormatInt(size, 10)
 }
 
-// hostPath checks the type of a hostPath volume, and creates a missing path if the type allows that.
-func hostPath(h *corev1.HostPathVolumeSource) error {
+// ensureHostPath checks the type of a hostPath volume, and creates a missing path if the type allows that.
+func ensureHostPath(h *corev1.HostPathVolumeSource) error {
 	want := ptr.Deref(h.Type, corev1.HostPathUnset)
 	st, err := os.Stat(h.Path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -321,10 +321,10 @@ func (v *Volumes) mount(p *corev1.Pod, c corev1.Container, i int, paths map[stri
 		return out, fmt.Errorf("the pod has no volume %q", m.Name)
 	}
 	// Volumes whose files the agent maintains are always read-only.
-	files := slices.ContainsFunc(p.Spec.Volumes, func(vol corev1.Volume) bool {
-		return vol.Name == m.Name && plugin(vol) != ""
+	agentWritesFiles := slices.ContainsFunc(p.Spec.Volumes, func(vol corev1.Volume) bool {
+		return vol.Name == m.Name && filePluginDir(vol) != ""
 	})
-	out.ReadOnly = out.ReadOnly || files
+	out.ReadOnly = out.ReadOnly || agentWritesFiles
 	out.Relabel = pod.SELinux(p, &c) != container.SELinux{} && v.managed(p, m.Name, from.Path)
 	if m.RecursiveReadOnly != nil && *m.RecursiveReadOnly == corev1.RecursiveReadOnlyEnabled {
 		return out, fmt.Errorf("recursiveReadOnly: Enabled is %w", ErrUnsupported)
@@ -353,7 +353,7 @@ func (v *Volumes) mount(p *corev1.Pod, c corev1.Container, i int, paths map[stri
 	}
 	at := filepath.Join(v.dir, string(p.UID), subpathsDir, m.Name, c.Name, strconv.Itoa(i))
 	bindSubPath := bind
-	if files {
+	if agentWritesFiles {
 		bindSubPath = bindFile
 	}
 	if err := bindSubPath(out.HostPath, sub, at); err != nil {
@@ -408,16 +408,16 @@ func (v *Volumes) Teardown(ctx context.Context, uid types.UID) error {
 		return fmt.Errorf("invalid pod UID %q", uid)
 	}
 	v.tokens.forget(uid)
-	if err := v.withdraw(uid); err != nil {
+	if err := v.unpublish(uid); err != nil {
 		return err
 	}
-	if err := v.removeOwn(ctx, uid); err != nil || v.Storage == nil { // first, because it unmounts the subPaths of Storage volumes
+	if err := v.removeOwnedDirs(ctx, uid); err != nil || v.Storage == nil { // first, because it unmounts the subPaths of Storage volumes
 		return err
 	}
 	return v.Storage.release(ctx, uid)
 }
 
-func (v *Volumes) removeOwn(ctx context.Context, uid types.UID) error {
+func (v *Volumes) removeOwnedDirs(ctx context.Context, uid types.UID) error {
 	dir, err := filepath.EvalSymlinks(filepath.Join(v.dir, string(uid)))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -429,7 +429,7 @@ func (v *Volumes) removeOwn(ctx context.Context, uid types.UID) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := remove(filepath.Join(dir, sub)); err != nil {
+		if err := unmountAndRemove(filepath.Join(dir, sub)); err != nil {
 			return fmt.Errorf("tear down volumes of pod %s: %w", uid, err)
 		}
 	}

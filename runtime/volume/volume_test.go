@@ -32,7 +32,7 @@ func volumes(t *testing.T) (*Volumes, string) {
 	}
 	dir := t.TempDir()
 	t.Cleanup(func() {
-		if err := remove(filepath.Join(dir, "pods")); err != nil {
+		if err := unmountAndRemove(filepath.Join(dir, "pods")); err != nil {
 			t.Error(err)
 		}
 	})

@@ -20,23 +20,23 @@ type Dir struct {
 	now     func() time.Time
 	message func(containerID string) string
 
-	mu      sync.Mutex
-	ends    map[types.UID]ending
-	logs    map[types.UID]map[string]bool // by path
-	removed []string
+	mu           sync.Mutex
+	terminations map[types.UID]termination
+	logs         map[types.UID]map[string]bool // by path
+	removed      []string
 
 	checkpoints map[types.UID]map[string]checkpoint // by container name
 }
 
-type ending struct {
+type termination struct {
 	pod.Ending
-	at time.Time
+	graceDeadline time.Time
 }
 
 // New returns an empty Dir. message supplies a container's termination message.
 func New(now func() time.Time, message func(containerID string) string) *Dir {
 	return &Dir{
-		now: now, message: message, ends: map[types.UID]ending{}, logs: map[types.UID]map[string]bool{},
+		now: now, message: message, terminations: map[types.UID]termination{}, logs: map[types.UID]map[string]bool{},
 		checkpoints: map[types.UID]map[string]checkpoint{},
 	}
 }
@@ -55,7 +55,7 @@ func (d *Dir) PutLog(uid types.UID, path string) {
 func (d *Dir) Reboot() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.ends = map[types.UID]ending{}
+	d.terminations = map[types.UID]termination{}
 	clear(d.checkpoints)
 }
 
@@ -70,7 +70,7 @@ func (d *Dir) Removed() []string {
 func (d *Dir) SaveEnding(_ context.Context, uid types.UID, end pod.Ending) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.ends[uid] = ending{end, d.now().Add(end.Left)}
+	d.terminations[uid] = termination{end, d.now().Add(end.Left)}
 	return nil
 }
 
@@ -78,8 +78,8 @@ func (d *Dir) SaveEnding(_ context.Context, uid types.UID, end pod.Ending) error
 func (d *Dir) Ending(_ context.Context, uid types.UID) (pod.Ending, bool, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	end, ok := d.ends[uid]
-	end.Left = max(end.at.Sub(d.now()), 0)
+	end, ok := d.terminations[uid]
+	end.Left = max(end.graceDeadline.Sub(d.now()), 0)
 	return end.Ending, ok, nil
 }
 
@@ -88,7 +88,7 @@ func (d *Dir) Pods(context.Context) ([]types.UID, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	all := map[types.UID]bool{}
-	for uid := range d.ends {
+	for uid := range d.terminations {
 		all[uid] = true
 	}
 	for uid := range d.checkpoints {
@@ -104,7 +104,7 @@ func (d *Dir) Pods(context.Context) ([]types.UID, error) {
 func (d *Dir) Remove(_ context.Context, uid types.UID) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	delete(d.ends, uid)
+	delete(d.terminations, uid)
 	delete(d.checkpoints, uid)
 	delete(d.logs, uid)
 	return nil

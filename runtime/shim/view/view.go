@@ -25,11 +25,11 @@ import (
 // Annotation is the OCI annotation that gives the shim the link from [Blank].
 const Annotation = "troupe.sh/blank-mounts"
 
-// stage is where a view's root is put together, the one directory of a blank namespace.
-const stage = "/stage"
+// stagingDir is where a view's root is put together, the one directory of a blank namespace.
+const stagingDir = "/stage"
 
-// system lists the directories that every view has, if they exist on the host.
-var system = []string{"/bin", "/dev", "/etc", "/lib", "/lib64", "/proc", "/sbin", "/sys", "/usr"}
+// systemDirs lists the directories that every view has, if they exist on the host.
+var systemDirs = []string{"/bin", "/dev", "/etc", "/lib", "/lib64", "/proc", "/sbin", "/sys", "/usr"}
 
 // Runs reports whether a program can run in a view: it must be an ELF binary in a system directory. A script
 // might call programs elsewhere.
@@ -49,7 +49,7 @@ func Runs(program string) bool {
 }
 
 func inSystemDir(path string) bool {
-	return slices.ContainsFunc(system, func(dir string) bool { return strings.HasPrefix(path, dir+"/") })
+	return slices.ContainsFunc(systemDirs, func(dir string) bool { return strings.HasPrefix(path, dir+"/") })
 }
 
 // Blank creates an empty mount namespace and a symlink to it, which is valid while the returned file is open.
@@ -65,7 +65,7 @@ func Blank(link string) (blank *os.File, err error) {
 			func() error { return unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") },
 			func() error { return unix.Mount("blank", "/proc", "tmpfs", 0, "mode=755") }, // any directory would do
 			func() error { return unix.Chdir("/proc") },
-			func() error { return unix.Mkdir("."+stage, 0o755) },
+			func() error { return unix.Mkdir("."+stagingDir, 0o755) },
 			func() error { return unix.PivotRoot(".", ".") },
 			func() error { return unix.Unmount(".", unix.MNT_DETACH) },
 		)
@@ -94,19 +94,19 @@ func In(ctx context.Context, link string, paths []string, f func()) error {
 	}
 	defer blank.Close()
 	var parts []part
-	taken, over := make(chan error, 1), make(chan struct{})
-	defer close(over)
+	cloned, returned := make(chan error, 1), make(chan struct{})
+	defer close(returned)
 	go func() { // a file system may hang
 		var err error
 		parts, err = cloneParts(paths)
-		taken <- err
-		<-over
+		cloned <- err
+		<-returned
 		for _, p := range parts {
 			p.tree.Close()
 		}
 	}()
 	select {
-	case err = <-taken:
+	case err = <-cloned:
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
@@ -122,14 +122,16 @@ func In(ctx context.Context, link string, paths []string, f func()) error {
 	})
 }
 
-// part is what is at a path: a symbolic link, or a copy of the mounts there.
+// part is one host path to reproduce in a view: either a symbolic link or a detached copy of the mounts there.
 type part struct {
-	path string
-	link string
-	tree *os.File
-	dir  bool
+	path       string
+	linkTarget string
+	tree       *os.File
+	isDir      bool
 }
 
+// cloneParts clones the system directories and paths, skipping any that is below another. The caller must close the
+// returned trees, even after an error.
 func cloneParts(paths []string) (parts []part, err error) {
 	for _, path := range paths {
 		// A symlink's target would be missing or empty in the view.
@@ -137,7 +139,7 @@ func cloneParts(paths []string) (parts []part, err error) {
 			return nil, fmt.Errorf("cannot bind %s into the mount namespace: it must be an absolute path other than / without symbolic links", path)
 		}
 	}
-	for _, path := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(system, paths)))) {
+	for _, path := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(systemDirs, paths)))) {
 		if slices.ContainsFunc(parts, func(above part) bool { return strings.HasPrefix(path, above.path+"/") }) {
 			continue
 		}
@@ -148,9 +150,9 @@ func cloneParts(paths []string) (parts []part, err error) {
 		case err != nil:
 			return parts, err
 		}
-		p := part{path: path, dir: info.IsDir()}
+		p := part{path: path, isDir: info.IsDir()}
 		if info.Mode()&fs.ModeSymlink != 0 {
-			p.link, err = os.Readlink(path)
+			p.linkTarget, err = os.Readlink(path)
 		} else {
 			p.tree, err = cloneTree(path)
 		}
@@ -170,32 +172,33 @@ func cloneTree(path string) (*os.File, error) {
 	return os.NewFile(uintptr(fd), path), nil
 }
 
+// enter moves the calling thread into a copy of the blank namespace, with a new root that contains parts.
 func enter(blank *os.File, parts []part) error {
 	steps := []func() error{
 		func() error { return unix.Unshare(unix.CLONE_FS) }, // setns fails while other threads share this state
 		func() error { return unix.Setns(int(blank.Fd()), unix.CLONE_NEWNS) },
 		func() error { return unix.Unshare(unix.CLONE_NEWNS) },
 		func() error { return unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") },
-		func() error { return unix.Mount("view", stage, "tmpfs", 0, "mode=755") },
+		func() error { return unix.Mount("view", stagingDir, "tmpfs", 0, "mode=755") },
 	}
 	for _, p := range parts {
 		steps = append(steps, p.place)
 	}
 	// Move the mount over the root, because pivot_root scans every thread on the host.
 	return runSteps(append(steps,
-		func() error { return unix.Mount("", stage, "", unix.MS_REC|unix.MS_SLAVE, "") },
-		func() error { return unix.Chdir(stage) },
+		func() error { return unix.Mount("", stagingDir, "", unix.MS_REC|unix.MS_SLAVE, "") },
+		func() error { return unix.Chdir(stagingDir) },
 		func() error { return unix.Mount(".", "/", "", unix.MS_MOVE, "") },
 		func() error { return unix.Chroot(".") },
 	)...)
 }
 
 func (p part) place() error {
-	at := stage + p.path
+	at := stagingDir + p.path
 	switch {
 	case p.tree == nil:
-		return os.Symlink(p.link, at)
-	case p.dir:
+		return os.Symlink(p.linkTarget, at)
+	case p.isDir:
 		if err := os.MkdirAll(at, 0o755); err != nil {
 			return err
 		}

@@ -17,12 +17,12 @@ const (
 	OwnerLink   = "troupe" // a symbolic link to the agent's data directory
 )
 
-// link is the symbolic link from the data directory to the kubelet directory that the agent owns.
-const link = "kubelet"
+// kubeletLink is the symbolic link from the data directory to the kubelet directory that the agent owns.
+const kubeletLink = "kubelet"
 
 // DirOf returns the kubelet directory that an agent owns, or "".
 func DirOf(dataDir string) string {
-	dir, _ := os.Readlink(filepath.Join(dataDir, link))
+	dir, _ := os.Readlink(filepath.Join(dataDir, kubeletLink))
 	if owner, _ := os.Readlink(filepath.Join(dir, OwnerLink)); owner != dataDir {
 		return ""
 	}
@@ -33,7 +33,7 @@ func DirOf(dataDir string) string {
 // unmount the other's volumes.
 func acquireDir(dir, dataDir string) error {
 	if DirOf(dataDir) != dir {
-		if pods, _ := os.ReadDir(filepath.Join(dataDir, link, PodsDir)); len(pods) > 0 {
+		if pods, _ := os.ReadDir(filepath.Join(dataDir, kubeletLink, PodsDir)); len(pods) > 0 {
 			return fmt.Errorf("kubeletDir is now %s, but pods have volumes in %s: change it back, or drain the node first", dir, DirOf(dataDir))
 		}
 		owner, _ := os.Readlink(filepath.Join(dir, OwnerLink))
@@ -43,7 +43,7 @@ func acquireDir(dir, dataDir string) error {
 		if owner != dataDir && inUse {
 			return fmt.Errorf("%s belongs to a kubelet or another agent: choose a separate directory with --kubelet-dir", dir)
 		}
-		if err := errors.Join(os.MkdirAll(dir, 0o750), relink(dataDir, filepath.Join(dir, OwnerLink)), relink(dir, filepath.Join(dataDir, link))); err != nil {
+		if err := errors.Join(os.MkdirAll(dir, 0o750), relink(dataDir, filepath.Join(dir, OwnerLink)), relink(dir, filepath.Join(dataDir, kubeletLink))); err != nil {
 			return err
 		}
 	}

@@ -56,15 +56,15 @@ type Config struct {
 
 // Volumes manages the external volumes of a node's pods.
 type Volumes struct {
-	config Config
-	life   context.Context
+	config   Config
+	lifetime context.Context
 
 	mu      sync.Mutex
 	mounter *rpc.Client // nil until first needed
 }
 
 // New returns Volumes without starting the mounter. The mounter stops when ctx ends, but its mounts remain.
-func New(ctx context.Context, c Config) *Volumes { return &Volumes{config: c, life: ctx} }
+func New(ctx context.Context, c Config) *Volumes { return &Volumes{config: c, lifetime: ctx} }
 
 // Expect starts the mounter if p mounts the plugin registration directory, as a CSI driver does.
 func (v *Volumes) Expect(p *corev1.Pod) error {
@@ -109,7 +109,7 @@ func (v *Volumes) Has(uid types.UID, name string) bool {
 
 // Unmount unmounts a pod's external volumes, if it has any.
 func (v *Volumes) Unmount(ctx context.Context, uid types.UID) error {
-	_, dirErr := os.Stat(filepath.Join(v.config.DataDir, link, PodsDir, string(uid)))
+	_, dirErr := os.Stat(filepath.Join(v.config.DataDir, kubeletLink, PodsDir, string(uid)))
 	if _, err := os.Stat(v.config.Record(uid)); errors.Is(err, fs.ErrNotExist) && errors.Is(dirErr, fs.ErrNotExist) {
 		return nil
 	}
@@ -118,7 +118,7 @@ func (v *Volumes) Unmount(ctx context.Context, uid types.UID) error {
 
 // Pods returns the pods that have a directory in the kubelet directory.
 func (v *Volumes) Pods() (uids []types.UID) {
-	entries, _ := os.ReadDir(filepath.Join(v.config.DataDir, link, PodsDir)) // usually it does not exist
+	entries, _ := os.ReadDir(filepath.Join(v.config.DataDir, kubeletLink, PodsDir)) // usually it does not exist
 	for _, e := range entries {
 		uids = append(uids, types.UID(e.Name()))
 	}

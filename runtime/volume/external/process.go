@@ -35,7 +35,7 @@ func (v *Volumes) ensureMounter() (*rpc.Client, error) {
 	if err := errors.Join(acquireDir(c.Dir, c.DataDir), os.MkdirAll(c.RunDir, 0o700), os.RemoveAll(c.Settings.API())); err != nil {
 		return nil, err
 	}
-	l, err := new(net.ListenConfig).Listen(v.life, "unix", c.Settings.API())
+	l, err := new(net.ListenConfig).Listen(v.lifetime, "unix", c.Settings.API())
 	if err != nil {
 		return nil, err
 	}
@@ -44,24 +44,25 @@ func (v *Volumes) ensureMounter() (*rpc.Client, error) {
 		return nil, errors.Join(err, l.Close())
 	}
 	server := &http.Server{Handler: c.API, ReadHeaderTimeout: time.Minute}
-	context.AfterFunc(v.life, func() { _ = server.Close() })
+	context.AfterFunc(v.lifetime, func() { _ = server.Close() })
 	go func() { _ = server.Serve(l) }() // until it is closed
 	go v.supervise(wait)
 	return v.mounter, nil
 }
 
+// supervise restarts the mounter with backoff whenever it exits. wait blocks until the current process exits.
 func (v *Volumes) supervise(wait func() error) {
 	for pause := time.Duration(0); ; {
-		began, ended := time.Now(), wait()
+		began, exitErr := time.Now(), wait()
 		if pause = backoff.Next(pause, time.Second, maxRestartDelay); time.Since(began) > maxRestartDelay {
 			pause = time.Second
 		}
 		select {
-		case <-v.life.Done():
+		case <-v.lifetime.Done():
 			return
 		case <-time.After(pause):
 		}
-		v.config.Log.Warn("the mounter exited; restarting it", "error", ended)
+		v.config.Log.Warn("the mounter exited; restarting it", "error", exitErr)
 		v.mu.Lock()
 		next, err := v.start()
 		v.mu.Unlock()
@@ -79,8 +80,8 @@ func (v *Volumes) start() (wait func() error, err error) {
 	}
 	ours, theirs := os.NewFile(uintptr(pair[0]), "mounter"), os.NewFile(uintptr(pair[1]), "agent")
 	defer theirs.Close()
-	settings, _ := json.Marshal(v.config.Settings)                                // strings always encode
-	c := exec.CommandContext(v.life, "/proc/self/exe", Command, string(settings)) // this version, whatever was installed since
+	settings, _ := json.Marshal(v.config.Settings)                                    // strings always encode
+	c := exec.CommandContext(v.lifetime, "/proc/self/exe", Command, string(settings)) // this version, whatever was installed since
 	c.Args[0], c.Stdin = "troupe-mounter", theirs
 	stderr, err := c.StderrPipe()
 	if err := errors.Join(err, c.Start()); err != nil {
@@ -88,12 +89,12 @@ func (v *Volumes) start() (wait func() error, err error) {
 	}
 	v.mounter = jsonrpc.NewClient(ours)
 	return func() error {
-		v.log(stderr)
+		v.forwardLog(stderr)
 		return errors.Join(c.Wait(), ours.Close())
 	}, nil
 }
 
-func (v *Volumes) log(stderr io.Reader) {
+func (v *Volumes) forwardLog(stderr io.Reader) {
 	for lines := bufio.NewReader(stderr); ; {
 		line, err := lines.ReadString('\n')
 		if err != nil {
@@ -104,6 +105,6 @@ func (v *Volumes) log(stderr io.Reader) {
 		if line[0] == 'I' || strings.Contains(line, "UnmountVolume") && strings.Contains(line, "no volume plugin matched name") { // 'I' is klog's info level
 			level = slog.LevelDebug
 		}
-		v.config.Log.Log(v.life, level, "mounter", "said", strings.TrimSpace(line))
+		v.config.Log.Log(v.lifetime, level, "mounter", "said", strings.TrimSpace(line))
 	}
 }

@@ -24,36 +24,36 @@ import (
 type Volumes struct {
 	machine pod.Machine
 
-	mu     sync.Mutex
-	have   map[types.UID]map[string]string // volume/path → content
-	fail   int
-	setups int
+	mu           sync.Mutex
+	filesByPod   map[types.UID]map[string]string // volume/path → content
+	failuresLeft int
+	setups       int
 }
 
 // New returns an empty Volumes.
 func New(m pod.Machine) *Volumes {
-	return &Volumes{machine: m, have: map[types.UID]map[string]string{}}
+	return &Volumes{machine: m, filesByPod: map[types.UID]map[string]string{}}
 }
 
 // Fail makes the next n calls fail.
 func (v *Volumes) Fail(n int) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.fail = n
+	v.failuresLeft = n
 }
 
 // Put simulates the leftover volumes of a pod.
 func (v *Volumes) Put(uid types.UID) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.have[uid] = map[string]string{}
+	v.filesByPod[uid] = map[string]string{}
 }
 
 // Files returns the content of a pod's files by volume/path, or nil if its volumes are not set up.
 func (v *Volumes) Files(uid types.UID) map[string]string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return maps.Clone(v.have[uid])
+	return maps.Clone(v.filesByPod[uid])
 }
 
 // File returns the content of a file in a pod's volume, or "" if it does not exist.
@@ -68,9 +68,9 @@ func (v *Volumes) Setups() int {
 	return v.setups
 }
 
-func (v *Volumes) call() error {
-	if v.fail > 0 {
-		v.fail--
+func (v *Volumes) injectedFailure() error {
+	if v.failuresLeft > 0 {
+		v.failuresLeft--
 		return errors.New("MountVolume.SetUp failed for volume \"v\" : no such device")
 	}
 	return nil
@@ -81,7 +81,7 @@ func (v *Volumes) Setup(_ context.Context, p *corev1.Pod, s api.Sources) (map[st
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.setups++
-	if err := v.call(); err != nil {
+	if err := v.injectedFailure(); err != nil {
 		return nil, err
 	}
 	files := map[string]string{}
@@ -94,7 +94,7 @@ func (v *Volumes) Setup(_ context.Context, p *corev1.Pod, s api.Sources) (map[st
 			files[vol.Name+"/"+path] = string(f.Data)
 		}
 	}
-	v.have[p.UID] = files
+	v.filesByPod[p.UID] = files
 	mounts := map[string][]container.Mount{}
 	for _, c := range p.Spec.Containers {
 		mounts[c.Name] = []container.Mount{{HostPath: "/pods/" + string(p.UID), ContainerPath: "/data"}}
@@ -111,10 +111,10 @@ func (v *Volumes) Setup(_ context.Context, p *corev1.Pod, s api.Sources) (map[st
 func (v *Volumes) Teardown(_ context.Context, uid types.UID) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if err := v.call(); err != nil {
+	if err := v.injectedFailure(); err != nil {
 		return err
 	}
-	delete(v.have, uid)
+	delete(v.filesByPod, uid)
 	return nil
 }
 
@@ -125,5 +125,5 @@ func (v *Volumes) Again(types.UID) (time.Duration, bool) { return 0, false }
 func (v *Volumes) Pods(context.Context) ([]types.UID, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return slices.Sorted(maps.Keys(v.have)), nil
+	return slices.Sorted(maps.Keys(v.filesByPod)), nil
 }

@@ -27,10 +27,10 @@ type Fault struct {
 // sample is one measurement of a volume.
 type sample struct {
 	err      error
-	fs       unix.Statfs_t
-	root     unix.Stat_t
-	empty    bool // measured only if the root directory denies writes, or data is expected
-	hostFull bool
+	fs       unix.Statfs_t // of the volume's file system
+	root     unix.Stat_t   // of its root directory
+	empty    bool          // measured only if the root directory denies writes, or data is expected
+	hostFull bool          // the host file system that backs the volume is full
 }
 
 func (s sample) readOnly() bool { return s.fs.Flags&unix.ST_RDONLY != 0 }
@@ -65,8 +65,8 @@ func (s sample) fault(users []int64, wasWritable bool) *Fault {
 	return nil
 }
 
-// advice returns a fault of v that can be intended, or nil.
-func (s sample) advice(v Volume) *Fault {
+// advisoryFault returns a fault of v that can be intended, or nil.
+func (s sample) advisoryFault(v Volume) *Fault {
 	switch {
 	case s.err != nil || s.readOnly() || s.root.Mode&unix.S_IFMT != unix.S_IFDIR:
 	case v.HostPath && s.deniesAllWrites(v.Users):
@@ -79,7 +79,8 @@ func (s sample) advice(v Volume) *Fault {
 	return nil
 }
 
-// deniesAllWrites reports whether users cannot write to any subdirectory either.
+// deniesAllWrites reports whether users can write neither to the root directory nor below it, because it is empty or only
+// its owner can enter it.
 func (s sample) deniesAllWrites(users []int64) bool {
 	return s.deniesWrites(users) && (s.empty || s.root.Mode&0o011 == 0)
 }

@@ -100,7 +100,7 @@ func (p *probe) run(v Volume) {
 		return
 	}
 	p.wasWritable = p.wasWritable || s.err == nil && !s.readOnly()
-	if p.fault = s.advice(v); !v.HostPath {
+	if p.fault = s.advisoryFault(v); !v.HostPath {
 		p.fault = cmp.Or(s.fault(v.Users, p.wasWritable), p.fault)
 	}
 }

@@ -81,7 +81,7 @@ func TestAdvisoryFaults(t *testing.T) {
 		{Volume{HostPath: true, Users: []int64{1000}}, "VolumePermissionDenied"},
 		{Volume{HostPath: true, Users: []int64{1000, 0}}, ""},
 	} {
-		if f := s.advice(c.volume); codeOf(f) != c.want || f != nil && !f.Advisory {
+		if f := s.advisoryFault(c.volume); codeOf(f) != c.want || f != nil && !f.Advisory {
 			t.Errorf("%+v: got %v, want %q", c.volume, f, c.want)
 		}
 	}

@@ -72,14 +72,14 @@ func (m *mounter) Mount(p *corev1.Pod, mounts *map[string]external.Mount) (err e
 
 // Unmount returns when a pod's volumes are unmounted and its directory is removed.
 func (m *mounter) Unmount(uid types.UID, done *bool) error {
-	why := m.pods.drop(uid)
-	if why == nil {
+	err := m.pods.drop(uid)
+	if err == nil {
 		*done = wait.PollUntilContextTimeout(m.ctx, tick, callTimeout, false, func(context.Context) (bool, error) {
-			why = m.removePodDir(uid)
-			return why == nil, nil
+			err = m.removePodDir(uid)
+			return err == nil, nil
 		}) == nil
 	}
-	return why
+	return err
 }
 
 // removePodDir removes a pod's directory once the manager has unmounted its volumes. It never deletes volume data.
@@ -92,15 +92,15 @@ func (m *mounter) removePodDir(uid types.UID) error {
 	if len(mounts) > 0 || !m.manager.ReconcilerStatesHasBeenSynced() || m.manager.HasPossiblyMountedVolumesForPod(volumetypes.UniquePodName(uid)) {
 		return fmt.Errorf("volumes in %s are not unmounted yet: check that their driver is running, and see the agent's log", dir)
 	}
-	var folders []string
+	var removable []string
 	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error { // a missed entry makes the removal of its parent fail
 		if err == nil && (e.IsDir() || e.Name() == "vol_data.json") {
-			folders = append(folders, path)
+			removable = append(removable, path)
 		}
 		return nil
 	})
-	for _, folder := range slices.Backward(folders) {
-		if err := os.Remove(folder); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	for _, path := range slices.Backward(removable) {
+		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -110,7 +110,7 @@ func (m *mounter) removePodDir(uid types.UID) error {
 // reportVolumesInUse maintains the Node's status.volumesInUse, which keeps volumes from being detached. The
 // manager mounts an attachable volume only after it has been reported.
 func (m *mounter) reportVolumesInUse() {
-	reported := []corev1.UniqueVolumeName{"nothing yet"}
+	reported := []corev1.UniqueVolumeName{"nothing yet"} // matches no real list, which forces the first patch
 	wait.UntilWithContext(m.ctx, func(ctx context.Context) {
 		if !m.manager.ReconcilerStatesHasBeenSynced() {
 			return
@@ -122,7 +122,7 @@ func (m *mounter) reportVolumesInUse() {
 			})
 			if _, err := m.host.client.CoreV1().Nodes().PatchStatus(ctx, m.host.Node, patch); err != nil {
 				klog.ErrorS(err, "cannot report the volumes in use")
-				reported = []corev1.UniqueVolumeName{"not known"}
+				reported = []corev1.UniqueVolumeName{"not known"} // forces another patch
 				time.Sleep(2 * time.Second)
 				return
 			}
@@ -132,12 +132,13 @@ func (m *mounter) reportVolumesInUse() {
 	}, tick)
 }
 
+// refresh periodically makes the volume manager reprocess every pod. The canceled context keeps it from waiting.
 func (m *mounter) refresh() {
-	now, cancel := context.WithCancel(m.ctx)
+	canceled, cancel := context.WithCancel(m.ctx)
 	cancel()
 	wait.Until(func() {
 		for _, p := range m.pods.GetPods() {
-			_ = m.manager.WaitForAttachAndMount(now, p) // the only way to make the manager reread a pod's PVCs
+			_ = m.manager.WaitForAttachAndMount(canceled, p) // the only way to make the manager reread a pod's PVCs
 		}
 	}, refreshEvery, m.ctx.Done())
 }

@@ -67,10 +67,10 @@ func Serve(ctx context.Context, s external.Settings, conn io.ReadWriteCloser) er
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	known := config.NewSourcesReady(func(sets.Set[string]) bool { return true })
+	sourcesReady := config.NewSourcesReady(func(sets.Set[string]) bool { return true })
 	m := &mounter{ctx: ctx, host: h, pods: pods, manager: manager}
-	go manager.Run(ctx, known)
-	go func() { <-h.registered; drivers.Run(ctx, known, ctx.Done()) }()
+	go manager.Run(ctx, sourcesReady)
+	go func() { <-h.registered; drivers.Run(ctx, sourcesReady, ctx.Done()) }()
 	go m.reportVolumesInUse()
 	go m.refresh()
 	server := rpc.NewServer()
