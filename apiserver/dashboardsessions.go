@@ -49,7 +49,12 @@ func (s *Server) Sessions() *sessions.Store { return s.sessions }
 // checkSessionSecret keeps a user who can write Secrets from creating a session for someone else.
 func (s *Server) checkSessionSecret(req kadmission.Attributes) error {
 	secret, ok := req.GetObject().(*core.Secret)
-	if !ok || secret.Type != sessions.SecretType || req.GetNamespace() != metav1.NamespaceSystem || s.Everything(request.WithUser(context.Background(), req.GetUserInfo())) == nil {
+	isSession := ok && secret.Type == sessions.SecretType && req.GetNamespace() == metav1.NamespaceSystem
+	if !isSession {
+		return nil
+	}
+	isAdmin := s.Everything(request.WithUser(context.Background(), req.GetUserInfo())) == nil
+	if isAdmin {
 		return nil
 	}
 	return kadmission.NewForbidden(req, errors.New(`this type of Secret is reserved for the dashboard: run "troupe dashboard link"`))

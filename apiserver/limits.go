@@ -54,7 +54,9 @@ func withoutLimits(h http.Handler) http.Handler {
 // exempt, so that an administrator can always stop a flood.
 func clientOf(r *http.Request) (c client, exempt bool) {
 	who, _ := request.UserFrom(r.Context())
-	if r.Context().Value(exemptKey{}) != nil || who != nil && slices.Contains(who.GetGroups(), user.SystemPrivilegedGroup) {
+	inProcess := r.Context().Value(exemptKey{}) != nil
+	inSystemMasters := who != nil && slices.Contains(who.GetGroups(), user.SystemPrivilegedGroup)
+	if inProcess || inSystemMasters {
 		return client{}, true
 	}
 	c.user = fmt.Sprintf("user %q", userName(who))

@@ -188,7 +188,9 @@ func (l *lazyConverter) get() (managedfields.TypeConverter, error) {
 	l.once.Do(func() {
 		all := map[string]*spec.Schema{}
 		for _, group := range documentedGroups() {
-			if !strings.HasPrefix(group, "apis/"+l.group+"/") && (l.group != "" || !strings.HasPrefix(group, "api/")) {
+			matchesNamedGroup := strings.HasPrefix(group, "apis/"+l.group+"/")
+			matchesCoreGroup := l.group == "" && strings.HasPrefix(group, "api/")
+			if !matchesNamedGroup && !matchesCoreGroup {
 				continue
 			}
 			z, err := gzip.NewReader(embeddedV3(group, ".json.gz")())

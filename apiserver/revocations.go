@@ -17,7 +17,9 @@ func protectRevocation(req kadmission.Attributes) error {
 	if old == nil || old.Namespace != core.NamespaceSystem || !pki.IsRevocation(old.Name, old.Data) {
 		return nil
 	}
-	if updated, _ := req.GetObject().(*core.Secret); updated != nil && reflect.DeepEqual(updated.Data, old.Data) && len(updated.OwnerReferences) == 0 && old.DeletionTimestamp == nil {
+	updated, _ := req.GetObject().(*core.Secret) // nil for a deletion
+	keepsData := updated != nil && reflect.DeepEqual(updated.Data, old.Data)
+	if keepsData && len(updated.OwnerReferences) == 0 && old.DeletionTimestamp == nil {
 		return nil
 	}
 	return kadmission.NewForbidden(req, errors.New(`it records a revocation, which is permanent: to restore access, run "troupe credential create"`))

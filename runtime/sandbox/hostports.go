@@ -11,7 +11,8 @@ import (
 // syncHostPorts sets the host port rules of a sandbox to those in its record.
 func (s *Store) syncHostPorts(r record) error {
 	ports := r.Spec.HostPorts
-	if r.Spec.HostNetwork || r.Plugins != nil && r.Plugins.HostPorts {
+	handledByPlugin := r.Plugins != nil && r.Plugins.HostPorts
+	if r.Spec.HostNetwork || handledByPlugin {
 		ports = nil
 	}
 	resolver := slices.ContainsFunc(ports, func(p container.HostPort) bool { return p.HostPort == dnsPort }) && hostHasResolver()
@@ -41,7 +42,8 @@ func (s *Store) routeLocalnet(r record) error {
 	}
 	if r.Plugins != nil && s.config.CNI.ConfDir != "" {
 		peer, err := s.host.LinkByIndex(r.Plugins.HostLink)
-		if err != nil || peer.Attrs().Index != link.Attrs().Index && peer.Attrs().MasterIndex != link.Attrs().Index {
+		isVethOrItsBridge := err == nil && (peer.Attrs().Index == link.Attrs().Index || peer.Attrs().MasterIndex == link.Attrs().Index)
+		if !isVethOrItsBridge {
 			return nil
 		}
 	} else if link.Attrs().Name != hostLink(r.Spec.ID) {
@@ -62,7 +64,8 @@ func (s *Store) restoreHostPorts(id string) {
 	}
 	defer unlock()
 	rec, _, err := s.readRecord(id)
-	if errors.Is(err, fs.ErrNotExist) || rec.Plugins != nil && !rec.Plugins.Done {
+	attachIncomplete := rec.Plugins != nil && !rec.Plugins.Done
+	if errors.Is(err, fs.ErrNotExist) || attachIncomplete {
 		return
 	}
 	if err == nil {

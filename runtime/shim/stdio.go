@@ -45,7 +45,8 @@ func (s streams) open(ctx context.Context) (_ *stdio, err error) {
 		}
 	}()
 	for i, path := range []string{s.in, s.out, s.err} {
-		if path == "" || s.terminal && i == unix.Stderr {
+		mergedIntoTerminal := s.terminal && i == unix.Stderr
+		if path == "" || mergedIntoTerminal {
 			continue
 		}
 		if err := files.openFIFO(ctx, i, path); err != nil {

@@ -102,7 +102,9 @@ func (v *Volumes) forwardLog(stderr io.Reader) {
 		}
 		level := slog.LevelWarn
 		// At startup the mounter complains about the volumes that the agent publishes next to its own.
-		if line[0] == 'I' || strings.Contains(line, "UnmountVolume") && strings.Contains(line, "no volume plugin matched name") { // 'I' is klog's info level
+		aboutPublishedVolume := strings.Contains(line, "UnmountVolume") && strings.Contains(line, "no volume plugin matched name")
+		isKlogInfo := line[0] == 'I'
+		if isKlogInfo || aboutPublishedVolume {
 			level = slog.LevelDebug
 		}
 		v.config.Log.Log(v.lifetime, level, "mounter", "said", strings.TrimSpace(line))
