@@ -9,9 +9,9 @@ import (
 
 // Filter manages the kernel's NetworkPolicy rules of one IP family, which package policyset computes.
 type Filter interface {
-	// Change replaces the rules atomically; after an error, nothing has changed. If was is nil,
-	// any existing rules are replaced. If is is nil, they are removed.
-	Change(ctx context.Context, was, is *policyset.Rules) error
+	// Change replaces the previous rules atomically; after an error, nothing has changed. If previous is nil,
+	// any existing rules are replaced. If desired is nil, they are removed.
+	Change(ctx context.Context, previous, desired *policyset.Rules) error
 	// Watch calls changed at least once when another program has changed the rules, or may have.
 	Watch(changed func()) (stop func(), err error)
 }

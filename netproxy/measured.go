@@ -75,6 +75,7 @@ func (m *Measured) Change(ctx context.Context, c ruleset.Change) error {
 		return err
 	}
 	m.last.Store(time.Now().UnixNano())
+	// Each edit has an old value (Was) and a new one (Is). nil means absent.
 	rules, elements := 0, 0
 	for _, e := range c.Chains {
 		if e.Is != nil {

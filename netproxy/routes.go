@@ -30,7 +30,7 @@ type Routes interface {
 	Watch(changed func()) (stop func(), err error)
 }
 
-// Messages between the routes actor and the machine actor.
+// Messages between the routes actor, which maintains [Routes], and the machine actor, which manages this node's Node.
 type (
 	// AskMTU requests a PodMTU. The machine actor sends it when it starts.
 	AskMTU struct{}

@@ -11,7 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// Messages between the proxy actor and its per-Service actors.
+// Messages between the proxy actor, which writes the node's Service rules as kube-proxy does, and its
+// per-Service actors, each of which computes the rules of one Service.
 type (
 	// Hello is sent by a Service's actor when it starts or restarts. The reply is Work, once there is any.
 	Hello struct{}

@@ -47,6 +47,8 @@ func main() {
 	os.Exit(run(os.Args[1:]))
 }
 
+// run returns the exit code. Depending on args, this process is one of the agent's helper processes, a
+// one-off check, or the agent itself.
 func run(args []string) (code int) {
 	if len(args) == 2 && args[0] == external.Command {
 		return mount(args[1])
@@ -99,6 +101,7 @@ func run(args []string) (code int) {
 		return 0
 	}
 	if !o.Recover && o.Restore.File == "" {
+		// During an upgrade, Launch replaces this process with the new release's agent.
 		if err := upgrade.Launch(o.Dirs()); err != nil {
 			fmt.Fprintln(journald.Stderr(), "trouped:", err)
 			return 1

@@ -28,11 +28,13 @@ func parse(args []string) (*settings.Settings, error) { return parseWith(args, d
 func parseWith(args []string, recorded func(dirs agentdirs.Dirs, join string) agentdirs.Settings) (*settings.Settings, error) {
 	o := &settings.Settings{Config: *config.Default()}
 	defaults.Unset(&o.Config)
+	// Again reloads the configuration, with the running node's name and ranges as the defaults.
 	o.Again = func() (*settings.Settings, error) {
 		return parseWith(args, func(agentdirs.Dirs, string) agentdirs.Settings {
 			return agentdirs.Settings{Node: o.Name, PodCIDR: o.PodCIDR, ServiceCIDR: o.ServiceCIDR}
 		})
 	}
+	// A first pass finds only --config, because the file supplies the defaults of the other flags.
 	var file string
 	find := pflag.NewFlagSet("trouped", pflag.ContinueOnError)
 	find.ParseErrorsAllowlist.UnknownFlags = true
@@ -75,7 +77,7 @@ func parseWith(args []string, recorded func(dirs agentdirs.Dirs, join string) ag
 			return nil, fmt.Errorf("cannot read the host name: %w; set the node name with --name", err)
 		}
 	}
-	o.Given = o.Values()
+	o.Given = o.Values() // before complete resolves the remaining defaults
 	return o, complete(o)
 }
 

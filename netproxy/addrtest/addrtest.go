@@ -59,6 +59,7 @@ func (f Family) Prefix(p netip.Prefix) netip.Prefix {
 	if f == IPv4 || !p.Addr().Is4() {
 		return p
 	}
+	// The bits that Addr inserts before the IPv4 byte in which the prefix ends.
 	skipped := [...]int{24, 32, 40, 96}[max(p.Bits()-1, 0)/8]
 	return netip.PrefixFrom(f.Addr(p.Addr()), p.Bits()+skipped)
 }

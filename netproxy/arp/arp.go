@@ -1,6 +1,8 @@
 // Package arp holds and announces floating addresses on a Linux host, and probes other hosts. It uses
 // ARP for IPv4, and Neighbor Discovery (package ndp) for IPv6.
 //
+// A floating address is a virtual IP that moves between nodes. A claim is a node's broadcast that it holds one.
+//
 // The kernel has the floating addresses, so it answers requests for them, also while the agent is
 // down. This package sends only announcements and probes. It opens a socket for a family on an
 // interface when it first sends there, and keeps it.
@@ -35,9 +37,9 @@ type Host struct {
 
 	mu      sync.Mutex
 	sockets map[socketKey]*packet.Conn
-	claims  []floating.Claim
+	claims  []floating.Claim // received since the last call of Claims
 	wake    func()
-	probes  map[*probe]bool
+	probes  map[*probe]bool                 // in progress
 	macs    map[netip.Addr]net.HardwareAddr // of the targets that answered the last probe
 }
 
@@ -56,7 +58,8 @@ func NewDualStack(own, own6 netip.Addr) *Host {
 	return h
 }
 
-// attachmentFor returns where a floating address belongs.
+// attachmentFor returns the interface for a floating address: the one in its subnet, or else the one
+// with the node's own address of that family.
 func (h *Host) attachmentFor(all attachments, a netip.Addr) (attachment, error) {
 	for _, candidate := range append([]netip.Addr{a}, h.own...) {
 		if at, ok := all.containing(candidate); ok && candidate.Is4() == a.Is4() {
@@ -167,6 +170,7 @@ func (h *Host) read(key socketKey, p protocol, socket *packet.Conn) {
 	socket.Close()
 }
 
+// receive passes a frame's sender to the running probes, and queues the frame's claim, if any.
 func (h *Host) receive(p protocol, from net.HardwareAddr, frame []byte) {
 	sender, c := p.decode(frame)
 	var wake func()

@@ -11,6 +11,9 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 )
 
+// A node broadcasts a claim when it holds a floating address (a virtual IP). The higher generation wins;
+// generation 0 is a query for the holder.
+//
 // A claim is an ordinary ARP request, followed by claimMagic and the generation. Both fit into
 // the padding of a minimal Ethernet frame, which other hosts ignore.
 const (

@@ -16,6 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 )
 
+// This file adds floating addresses (virtual IPs that move between nodes) to the host's interfaces. An
+// address's lease is its lifetime in the kernel, which removes the address unless it is renewed.
+
 // loopback is always the first interface of its network namespace.
 var loopback = &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: 1, Name: "lo"}}
 
@@ -65,6 +68,7 @@ func (p placement) kernelAddress(leaseSeconds int) *netlink.Addr {
 	return a
 }
 
+// placements returns the floating addresses that the kernel has, with their interfaces.
 func (h *Host) placements() (found []placement, _ error) {
 	all, err := listAddresses(h.families)
 	for _, a := range all {
@@ -101,6 +105,7 @@ func (h *Host) Hold(_ context.Context, grants []floating.Grant) error {
 		if err != nil {
 			errs = append(errs, fmt.Errorf("add the address %s: %w", g.Address, err))
 		}
+		// Remove a granted address from another interface only if it was added to the right one.
 		stale = slices.DeleteFunc(stale, func(s placement) bool { return s.address == g.Address && (s == p || err != nil) })
 	}
 	for _, p := range stale {

@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 )
 
-// A target is silent after probeAttempts requests, probeInterval apart. The target's kernel
+// A target is unreachable after probeAttempts requests, probeInterval apart. The target's kernel
 // replies, so its load does not matter, and a pause of this process only delays the result.
 const (
 	probeAttempts = 7

@@ -46,7 +46,7 @@ func (t *Table) Read(context.Context) (ruleset.Rules, error) {
 	for name, c := range out.Chains {
 		c.Rules = slices.Clone(c.Rules)
 		for i := range c.Rules {
-			c.Rules[i].Do = nil
+			c.Rules[i].Do = nil // like the real table, return no statements
 		}
 		out.Chains[name] = c
 	}
@@ -61,7 +61,7 @@ func (t *Table) Change(_ context.Context, c ruleset.Change) error {
 		return t.fail
 	}
 	next := clone(t.rules)
-	if e := c.Chains["prerouting"]; e.Was == nil && e.Is != nil {
+	if e := c.Chains["prerouting"]; e.Was == nil && e.Is != nil { // a change that adds this base chain re-creates the table
 		next = ruleset.NewRules()
 	}
 	if err := next.Apply(c); err != nil {

@@ -11,7 +11,7 @@ import (
 // or lacks them.
 type Firewalls struct {
 	mu         sync.Mutex
-	state      netproxy.Admission // Left and Mute
+	state      netproxy.Admission // the blocking firewalls (Left) and the need to poll (Mute) that Admit reports
 	allowed    bool
 	err        error
 	admitCalls int

@@ -57,7 +57,7 @@ func (r *Routes) Links(context.Context) ([]pathset.Link, error) {
 func (r *Routes) Read(context.Context) (pathset.Paths, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.paths.Apply(pathset.Change{}), r.fail
+	return r.paths.Apply(pathset.Change{}), r.fail // an empty change makes a copy
 }
 
 // Change implements [netproxy.Routes].

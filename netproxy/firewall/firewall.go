@@ -36,7 +36,8 @@ type Firewalls struct {
 // process.
 func New(ns int) *Firewalls { return &Firewalls{ns: ns} }
 
-// Admit implements [netproxy.Firewalls].
+// Admit implements [netproxy.Firewalls]. It adds the missing allow rules. In its result, Made lists the
+// firewalls that got rules, and Left those that could not be changed.
 func (f *Firewalls) Admit(ctx context.Context, p netproxy.Passage) (netproxy.Admission, error) {
 	return f.run(ctx, operation{passage: p})
 }
@@ -63,7 +64,7 @@ type operation struct {
 	families []clusternet.Family // the IP families that the current table filters
 }
 
-// forFamily returns w for a table of a netfilter family.
+// forFamily returns op for a table of a netfilter family.
 func (w operation) forFamily(family byte) operation {
 	w.families = map[byte][]clusternet.Family{
 		unix.NFPROTO_IPV4: {clusternet.IPv4}, unix.NFPROTO_IPV6: {clusternet.IPv6}, unix.NFPROTO_INET: {clusternet.IPv4, clusternet.IPv6},
@@ -79,7 +80,7 @@ func (w operation) wanted(h hook) []allowRule {
 	return allowRules(h, w.passage, w.families...)
 }
 
-// podRanges returns the pod ranges in the families of w.
+// podRanges returns the pod ranges in the families of op.
 func (w operation) podRanges() (ranges []string) {
 	for _, f := range w.families {
 		if pods := clusternet.Select(f, w.passage.Pods, w.passage.Pods6); pods.IsValid() {
@@ -160,6 +161,7 @@ func (w operation) forEachEdit(c chains, change func(name string, e edit, wanted
 	}
 }
 
+// syncTable updates the allow rules in the base chains of an nftables table.
 func (w operation) syncTable(t *table, done *netproxy.Admission) {
 	w.forEachEdit(t.chains, func(name string, e edit, wanted []allowRule) {
 		chain := fmt.Sprintf("chain %s of table %v", name, t)

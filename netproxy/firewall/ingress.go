@@ -19,7 +19,7 @@ const richRulePrefix = `rule priority="30117" `
 func isIngressRule(r rule) bool { return strings.HasPrefix(r.tag, ingressPrefix) }
 
 // ingressPorts opens the ingress's ports in firewalld's default zone, until its next reload, and
-// closes those that are no longer needed.
+// closes those that are no longer needed. It reports added rules in result.Made, and a failure in result.Left.
 func (f *Firewalls) ingressPorts(ctx context.Context, w operation, done *netproxy.Admission) {
 	const program = "firewall-cmd"
 	if w.dryRun || len(w.passage.Ingress) == 0 && f.noRichRules.Load() {

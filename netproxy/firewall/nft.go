@@ -22,6 +22,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
+// This file reads other programs' nftables firewalls over netlink, and writes Troupe's allow rules into them.
+
 // table is an nftables table, as read from the kernel.
 type table struct {
 	family byte
@@ -146,7 +148,7 @@ func readChain(ad *netlink.AttributeDecoder) (table, name string, c chain) {
 		case unix.NFTA_CHAIN_TYPE:
 			kind = ad.String()
 		case unix.NFTA_CHAIN_POLICY:
-			c.drops = ad.Uint32() == 0
+			c.drops = ad.Uint32() == 0 // NF_DROP
 		case unix.NFTA_CHAIN_HOOK:
 			nested(ad, func(ad *netlink.AttributeDecoder) {
 				if ad.Type() == unix.NFTA_HOOK_HOOKNUM {
@@ -308,6 +310,7 @@ func matchPrefix(at uint32, p netip.Prefix) []expr.Any {
 
 // headerExprs returns the address and protocol matches, which nft and iptables encode identically.
 func (p allowRule) headerExprs() []expr.Any {
+	// The offsets of the addresses in the IPv4 and the IPv6 header.
 	src, dst := clusternet.Select[uint32](p.family, 12, 8), clusternet.Select[uint32](p.family, 16, 24)
 	all := slices.Concat(matchPrefix(src, p.from), matchPrefix(dst, p.to))
 	if p.proto != 0 {

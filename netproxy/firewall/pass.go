@@ -16,6 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
+// This file defines the allow rules that Troupe adds to a host firewall, and the comments that identify them.
+
 // connMatch is a condition on a packet's conntrack entry.
 type connMatch uint8
 
@@ -26,7 +28,8 @@ const (
 	connService               // marked as a connection to a Service
 )
 
-// mark and markMask match both conntrack marks of Service connections, ruleset.Plain and ruleset.Masked.
+// serviceMark and serviceMarkMask match both conntrack marks of Service connections, ruleset.Plain and
+// ruleset.Masked (masqueraded).
 const (
 	mark     = ruleset.Plain & ruleset.Masked
 	markMask = ^(ruleset.Plain ^ ruleset.Masked) & ruleset.TagMask
@@ -72,6 +75,7 @@ func podRules(h hook, p netproxy.Passage, f clusternet.Family) []allowRule {
 	case h == output:
 		return []allowRule{{to: pods}, {conn: connService}}
 	}
+	// The input hook: traffic to the host itself.
 	all := []allowRule{{from: pods, conn: connEstablished}, {conn: connService}, {from: pods, proto: ruleset.TCP, port: pathset.Port}}
 	if f.Has(p.DNS) {
 		dns := netip.PrefixFrom(p.DNS, p.DNS.BitLen())
@@ -83,7 +87,7 @@ func podRules(h hook, p netproxy.Passage, f clusternet.Family) []allowRule {
 	if f == clusternet.IPv6 { // unlike ARP, neighbour discovery passes the firewall
 		return append(all, allowRule{from: pods, proto: unix.IPPROTO_ICMPV6})
 	}
-	if p.Mesh != 0 { // agents connect to each other over IPv4
+	if p.Mesh != 0 { // with WireGuard, agents connect to each other from the IPv4 pod network
 		all = append(all,
 			allowRule{from: pods, proto: ruleset.TCP, port: p.Mesh, agent: true}, allowRule{from: pods, proto: ruleset.TCP, port: p.Mesh + 1, agent: true},
 			allowRule{from: pods, proto: ruleset.UDP, port: mesh.ProbePort, agent: true}, allowRule{from: pods, proto: unix.IPPROTO_ICMP, agent: true})

@@ -13,6 +13,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy"
 )
 
+// This file handles the firewalls that are changed through their CLIs: firewalld and iptables-legacy. A
+// firewall that gets allow rules is added to result.Made, and one that cannot be changed to result.Left.
+
 // commandTimeout limits each run of a firewall's CLI.
 const commandTimeout = 20 * time.Second
 
@@ -80,7 +83,7 @@ func (w operation) syncLegacy(ctx context.Context, family string, done *netproxy
 		return // running iptables would create the table
 	}
 	needed := len(w.wanted(input)) > 0
-	done.Mute = done.Mute || needed
+	done.Mute = done.Mute || needed // the caller must poll
 	program, err := legacyProgram(ctx, family+"tables")
 	if err != nil && !needed {
 		return // without the program, no rules can have been added

@@ -2,6 +2,9 @@ package firewall
 
 import "slices"
 
+// This file decides whether a chain of a host firewall denies by default, and where in that chain Troupe's
+// allow rules belong. It does no I/O, and serves both nftables and iptables-legacy.
+
 // hook is the number of the netfilter hook to which a chain is attached.
 type hook int8
 

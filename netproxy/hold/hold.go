@@ -1,4 +1,5 @@
-// Package hold defines how a node holds the first packet of a connection to a sleeping Service.
+// Package hold defines how a node holds the first packet of a connection to a sleeping Service, whose
+// workload is scaled to zero until a client connects.
 //
 // The packet waits in a kernel queue before any address translation. A released packet passes the
 // Service rules and the NetworkPolicies like a new one, so no proxy is on the connection's path.

@@ -9,7 +9,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// Table is a [netproxy.Table] that tracks which hold chains the kernel has.
+// Table is a [netproxy.Table] that tracks which hold chains the kernel has. A hold chain is an nftables
+// chain that queues new connections to a port of a Service that is scaled to zero, while its pods start.
 type Table struct {
 	netproxy.Table
 	check func() error
@@ -77,7 +78,7 @@ func (t *Table) Change(ctx context.Context, c ruleset.Change) error {
 	present := map[string]bool{}
 	for name, e := range c.Chains {
 		if ruleset.IsHoldChain(name) {
-			present[name] = e.Is != nil
+			present[name] = e.Is != nil // Is, the new chain, is nil for a deletion
 		}
 	}
 	if len(present) > 0 && t.Supported() != nil {
@@ -95,6 +96,7 @@ func (t *Table) Change(ctx context.Context, c ruleset.Change) error {
 	return nil
 }
 
+// record adds the chains that are true in present, removes the others, and calls the Notify function.
 func (t *Table) record(present map[string]bool) {
 	if len(present) == 0 {
 		return

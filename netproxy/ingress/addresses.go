@@ -12,12 +12,13 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
-// addressSet is the part of a [Plan] that computes [table.Addresses].
+// addressSet is the part of a [Plan] that computes [table.Addresses]: the ingress's own published
+// addresses, and those of the pods that are trusted proxies in front of it.
 type addressSet struct {
 	trusted   []api.Key                // Services
 	published map[api.Key][]netip.Addr // in the status of each served Ingress
-	counts    map[netip.Addr]int       // over published
-	flushed   table.Addresses
+	counts    map[netip.Addr]int       // how often each address occurs in published
+	flushed   table.Addresses          // as of the last Flush
 }
 
 // ParseTrustedProxies splits a validated list into addresses or ranges, and Services as NAMESPACE/NAME.

@@ -96,6 +96,7 @@ func (o *options) restrictsByAnnotation() bool {
 	return o.refused || o.basicAuth || o.authServer != nil || len(o.sources.Allow)+len(o.sources.Deny) > 0
 }
 
+// report records a problem with an annotation. If the annotation may restrict access, the Ingress fails closed.
 func (o *options) report(reason string, restricts bool, message string) {
 	if restricts {
 		o.refused = true

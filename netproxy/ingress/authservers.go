@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+// authURL captures the scheme, host and URI of a forward authentication server. Each can use nginx variables.
 var authURL = regexp.MustCompile(`^(https?|\$scheme)://(\$[a-z_]+|[^/?$]+)(([/?]|\$request_uri).*)?$`)
 
 // parseAuthServer parses the URL of an authentication server.
@@ -56,7 +57,8 @@ func parseSSONamespaces(v string) ([]string, error) {
 	return names, nil
 }
 
-// addForwardAuth adds a filter that reaches only what a pod of the namespace could.
+// addForwardAuth adds a filter that has an authentication server approve each request. So that it cannot
+// bypass NetworkPolicies, it reaches only the servers that a pod of the namespace could.
 func (t *translation) addForwardAuth(auth table.ForwardAuth) {
 	server := &auth.Server
 	name, portText, _ := strings.Cut(server.Host, ":")

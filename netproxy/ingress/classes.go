@@ -11,7 +11,7 @@ import (
 )
 
 // classAnnotations are the annotations of ingress-nginx that an IngressClass can have, besides
-// [ownAnnotations]. They refer to no other object and do not change the cost of an Ingress.
+// [ownAnnotations]. They refer to no other object, and do not count towards a namespace's limits.
 var classAnnotations = []string{
 	"allowlist-source-range", "whitelist-source-range", "denylist-source-range", "ssl-redirect", "force-ssl-redirect",
 	"proxy-body-size", "proxy-connect-timeout", "proxy-send-timeout", "proxy-read-timeout", "enable-access-log",
@@ -34,5 +34,6 @@ func (o *options) applyClass(class string, index *ingressapi.Index) {
 			o.report("UnsupportedAnnotation", accessControl.MatchString(key) && !harmlessValue.MatchString(value), fmt.Sprintf("annotation %s is not supported on the IngressClass %s", key, class))
 		}
 	}
+	// Keep the class's ranges apart, so that the Ingress's annotations, which are parsed next, cannot replace them.
 	o.classSources, o.sources = o.sources, table.SourceRanges{}
 }

@@ -17,11 +17,12 @@ import (
 )
 
 // gatewaySet is the part of a [Plan] that comes from Gateways. The leader has translated each
-// Gateway into hosts; the plan adds the endpoints and certificates that those refer to.
+// Gateway into hosts of the proxy's route table, and stored them in a ConfigMap. The plan adds the
+// endpoints and certificates that those hosts refer to.
 type gatewaySet struct {
-	served  map[api.Key]*servedGateway // by ConfigMap
-	flushed map[api.Key]map[hostID]*hostEntry
-	dirty   map[api.Key]bool
+	served  map[api.Key]*servedGateway        // by ConfigMap
+	flushed map[api.Key]map[hostID]*hostEntry // as of the last Flush
+	dirty   map[api.Key]bool                  // changed since the last Flush
 }
 
 type servedGateway struct {
@@ -30,6 +31,7 @@ type servedGateway struct {
 	hosts []table.Host
 }
 
+// hostID identifies a host of the table. A scope is a group of hosts that a listener serves: here, those of one Gateway port.
 type hostID struct{ scope, name string }
 
 func newGatewaySet() gatewaySet {
@@ -69,7 +71,7 @@ func (p *Plan) flushGateways(u *table.Update) (changed bool) {
 		}
 		for id, old := range was {
 			if p.countUses(old.references, -1); is[id] == nil {
-				u.Hosts = append(u.Hosts, table.Host{Scope: id.scope, Name: id.name})
+				u.Hosts = append(u.Hosts, table.Host{Scope: id.scope, Name: id.name}) // an empty host is a deletion
 			}
 		}
 		if s.flushed[key] = is; len(is) == 0 {
@@ -136,7 +138,7 @@ func (s gatewaySet) addListeners(listeners []table.Listener) []table.Listener {
 			if slices.Contains(ports, l.Port) {
 				scopes = []string{gateway.Scope(g.Gateway(), l.Port)}
 			}
-			if !g.Address.IsValid() {
+			if !g.Address.IsValid() { // the Gateway shares the nodes' addresses
 				l.Scopes = append(l.Scopes, scopes...)
 				continue
 			}

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// scope is the scope of the hosts that Ingresses define.
+	// ingressScope names the group of hosts that Ingresses define in the proxy's route table. Gateways have their own.
 	scope = "ingress"
 	// maxHostCertificates limits the certificates among which each handshake chooses.
 	maxHostCertificates = 8
@@ -29,7 +29,7 @@ type hostEntry struct {
 // buildHost merges the rules and certificates of the Ingresses that may use a host.
 func (p *Plan) buildHost(name string) *hostEntry {
 	h := &hostEntry{Host: table.Host{Scope: scope, Name: name}}
-	claimants := p.index.Claimants(name)
+	claimants := p.index.Claimants(name) // the Ingresses that name the host, oldest first
 	if len(claimants) == 0 {
 		return h
 	}
@@ -44,9 +44,11 @@ func (p *Plan) buildHost(name string) *hostEntry {
 			rules, secure = append(rules, t.rules[name]...), p.addCertificates(h, ing, t) || secure
 		}
 	}
+	// The first match wins: sort by kind of rule, then longest path first, then HTTP-only rules first.
 	slices.SortStableFunc(rules, func(a, b rankedRule) int {
 		return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(b.length, a.length), trueFirst(a.Match.PlainText)-trueFirst(b.Match.PlainText))
 	})
+	// If an Ingress with access control exceeds its namespace's limit, that namespace's other rules fail closed.
 	closed := map[string]bool{}
 	for _, r := range rules {
 		closed[r.Route.Namespace] = closed[r.Route.Namespace] || r.closesNamespace

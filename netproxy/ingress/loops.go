@@ -12,7 +12,8 @@ import (
 	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
-// loopID differs between clusters, so that one cluster's ingress can be a backend of another's.
+// loopID returns the name that the proxies put into the CDN-Loop header to detect forwarding loops. It
+// differs between clusters, so that one cluster's ingress can be a backend of another's.
 func (p *Plan) loopID() string {
 	var uid string
 	if system := p.lookup(api.Key{Resource: namespaces, Name: metav1.NamespaceSystem}); system != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+// crdProvider ends a reference to a Traefik Middleware object in the annotation router.middlewares.
 const crdProvider = "@kubernetescrd"
 
 // includeMiddlewares adds the Middlewares that an Ingress's annotation lists.
@@ -28,6 +29,7 @@ func (t *translation) includeMiddlewares(names []string) {
 	}
 }
 
+// include adds a reference to m's filters and, if m is a chain, to those of its members.
 func (t *translation) include(m *ingressapi.Middleware) error {
 	switch {
 	case len(t.middlewares) == ingressapi.MaxMiddlewares:
@@ -52,7 +54,8 @@ func (t *translation) include(m *ingressapi.Middleware) error {
 	return nil
 }
 
-// aboutMiddleware restricts text, which can quote the spec of a Middleware, if that is in another namespace.
+// redactIfForeign marks text, which can quote the spec of a Middleware, as confidential if that is in another
+// namespace. Readers without access to the Middleware get a generic message.
 func (t *translation) aboutMiddleware(key api.Key, text phrase.Text) phrase.Text {
 	if key.Namespace == t.key.Namespace {
 		return text

@@ -17,6 +17,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+// translateMiddleware converts a Traefik Middleware into filters of the built-in proxy. If it is invalid,
+// the routes that use it respond with status 503.
 func (c cluster) translateMiddleware(m *ingressapi.Middleware) *translation {
 	t := c.newTranslation(m.Key)
 	err := m.Err

@@ -13,7 +13,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
-// addAnnotationFilters adds the filters in the order of nginx's phases.
+// addAnnotationFilters converts an Ingress's parsed annotations into filters of the proxy, in the order
+// of nginx's phases.
 func (t *translation) addAnnotationFilters(ing *networkingv1.Ingress, o *options) {
 	t.ssoNamespaces = o.ssoNamespaces
 	t.addSourceRanges(o.classSources)
@@ -44,7 +45,7 @@ func (t *translation) addAnnotationFilters(ing *networkingv1.Ingress, o *options
 
 func (t *translation) addAccessFilters(ing *networkingv1.Ingress, o *options) {
 	sources, exempt := o.sources, []netip.Prefix(nil)
-	if o.satisfyAny && (o.basicAuth || o.authServer != nil) {
+	if o.satisfyAny && (o.basicAuth || o.authServer != nil) { // "satisfy: any": allowed addresses skip authentication
 		sources.Allow, exempt = nil, sources.Allow
 	}
 	t.addSourceRanges(sources)

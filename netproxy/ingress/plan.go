@@ -27,8 +27,9 @@ const (
 // Resources are what a [Plan] must see. Of the pods it needs only those of its node.
 var Resources = slices.Concat(ingressapi.IndexResources, []string{services, endpointSlices, api.Secrets, api.ConfigMaps, pods, namespaces, api.NetworkPolicies})
 
-// Plan turns changes of objects into updates of the table. A change costs time in proportion
-// to the hosts and backends that it affects.
+// Plan turns changes of objects into updates of the ingress proxy's route table. [Plan.See] marks the
+// entries that a change affects as dirty, and [Plan.Flush] recomputes only those. Backends, certificates and
+// passwords are reference-counted, and stay in the table while a host or a filter uses them.
 type Plan struct {
 	cluster
 	sourceSet
@@ -48,9 +49,9 @@ type Plan struct {
 	hosts        map[string]*hostEntry
 	backends     map[api.Key]map[servicePort]*backendEntry // by Service
 	certificates map[api.Key]int                           // how many hosts use a Secret
-	challenges   map[string]string
-	routed       map[types.UID]int // how many backends have a pod as a ready endpoint
-	wasEndpoint  map[api.Key]bool  // the existing pods of this node that a backend has listed
+	challenges   map[string]string                         // ACME key authorizations by token
+	routed       map[types.UID]int                         // how many backends have a pod as a ready endpoint
+	wasEndpoint  map[api.Key]bool                          // the existing pods of this node that a backend has listed
 
 	// What the next Flush recomputes.
 	dirtyHosts    map[string]bool
@@ -59,7 +60,7 @@ type Plan struct {
 }
 
 type backendEntry struct {
-	users int // rules
+	users int // how many rules and filters use it
 	spec  *table.Backend
 	ready []types.UID
 }
@@ -128,6 +129,7 @@ func (p *Plan) touchHosts(hosts []string) {
 	}
 }
 
+// markHostsUsing marks the hosts of the Ingresses that refer to an object.
 func (p *Plan) touchUsers(key api.Key) {
 	for _, ing := range p.index.Users(key) {
 		p.touchHosts(ingressapi.Hosts(ing))
@@ -261,6 +263,7 @@ func count[K comparable](counts map[K]int, key K, n int) bool {
 	return before == 0 || before+n == 0
 }
 
+// flushBackend recomputes a backend, and adds it to u if it has changed. An unused one is deleted.
 func (p *Plan) flushBackend(port servicePort, u *table.Update) {
 	b := p.backends[port.service][port]
 	if port.clientNamespace != "" {
@@ -343,6 +346,7 @@ func addressOf(e discoveryv1.Endpoint) netip.Addr {
 	return netip.Addr{}
 }
 
+// recordLocalEndpoint remembers an endpoint's pod for [Plan.WasEndpoint], if it is on this node.
 func (p *Plan) noteEndpoint(e discoveryv1.Endpoint) {
 	if e.TargetRef == nil || ptr.Deref(e.NodeName, "") != p.node {
 		return

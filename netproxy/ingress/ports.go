@@ -11,6 +11,9 @@ import (
 	"github.com/troupe-sh/troupe/api/ingressnet"
 )
 
+// The ingress proxy competes with hostPorts and exposed Services for a node's ports, such as 80 and 443. This
+// file finds the object to which the proxy must leave a port.
+
 // HostProcess is the holder of a port on which the proxy cannot listen.
 const HostProcess = "a host process"
 
@@ -38,9 +41,10 @@ func (u portUsers) seeService(key api.Key, o api.Object) {
 // Holder names the pod or Service that has a port of the node, or returns "". previous is what
 // it returned last, possibly before a restart. nodes lists all nodes, and is called only if needed.
 //
-// An object against which the ingress keeps the port is no holder, unless it is a pod that already
-// runs. A LoadBalancer's status is not enough, because it drops a node's address while the node
-// restarts. Until the leader has claimed the port, the previous holder and the objects' ages decide.
+// The leader reserves ports for the ingress ([ingressnet.Claim]), and can exempt namespaces. An object that
+// the reservation excludes is no holder, unless it is a pod that already runs. A LoadBalancer's status is
+// not enough, because it drops a node's address while the node restarts. Until the port is reserved, a
+// LoadBalancer therefore holds it if it did so before, or if no Ingress or Gateway is older.
 func (p *Plan) Holder(port uint16, previous string, nodes func() []*corev1.Node) string {
 	claim := sync.OnceValue(func() ingressnet.Claim { return ingressnet.ClaimOf(p.lookup(ingressnet.Service)) })
 	own := sync.OnceValue(func() ingressnet.Node { return ingressnet.NodeOf(p.lookup(api.Key{Resource: "nodes", Name: p.node})) })
@@ -71,7 +75,7 @@ func (p *Plan) Holder(port uint16, previous string, nodes func() []*corev1.Node)
 		}
 		created := svc.CreationTimestamp.Time
 		predatesIngress := func() bool { return p.index.NoneBefore(created) && p.gateways.noneBefore(created) }
-		if claim().Yields(port, key.Namespace) || previous == name || predatesIngress() {
+		if claim().Yields(port, key.Namespace) || previous == name || predatesIngress() { // Yields: the namespace is exempt
 			return name
 		}
 	}

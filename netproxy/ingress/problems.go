@@ -53,7 +53,7 @@ func ProblemsWith(ing *networkingv1.Ingress, index *ingressapi.Index, lookup Loo
 		return policies[namespace]
 	}}
 	t := c.translateIngress(ing)
-	if index.Refused(ing.Namespace)[t.key] != "" {
+	if index.Refused(ing.Namespace)[t.key] != "" { // it exceeds its namespace's limit
 		return mostSevere(t.problems)
 	}
 	problems := slices.Concat(HostProblems(ing, index), t.problems, t.filterProblems(list), t.authRouteProblems(ing, t.ssoNamespaces), takenPaths(ing, index), certificateProblems(ing, index, lookup, checkKeyPair))
@@ -176,7 +176,7 @@ func (t *translation) authRouteProblems(ing *networkingv1.Ingress, ssoNamespaces
 	}
 	for _, other := range claimants {
 		switch {
-		case ingressapi.KeyOf(other) == ingressapi.KeyOf(ing), other.Annotations[ingressapi.NginxPrefix+"auth-url"] != "", !t.index.Allows(other, host):
+		case ingressapi.KeyOf(other) == ingressapi.KeyOf(ing), other.Annotations[ingressapi.NginxPrefix+"auth-url"] != "", !t.index.Allows(other, host): // cannot serve the authentication request
 		case other.Namespace == ing.Namespace, other.Namespace == t.key.Namespace, slices.Contains(ssoNamespaces, other.Namespace):
 			return nil
 		default:
@@ -190,6 +190,7 @@ func (t *translation) authRouteProblems(ing *networkingv1.Ingress, ssoNamespaces
 	return []Problem{{AuthServerUnreachable, phrase.Format("forward authentication fails with status 500: %s", cause), true}}
 }
 
+// authServiceProblem explains why an authentication server's Service is unreachable, or returns "".
 func (c cluster) authServiceProblem(port servicePort, list List) string {
 	name := port.service.Namespace + "/" + port.service.Name
 	problem := "the Service " + name + " has no ready endpoint"

@@ -29,6 +29,7 @@ type rankedRule struct {
 	closesNamespace bool
 }
 
+// rank orders the kinds of rules of a host. Lower ranks are matched first.
 type rank uint8
 
 const (
@@ -50,6 +51,7 @@ type ruleBuilder struct {
 	protects bool
 }
 
+// translateIngress converts an Ingress into rules, filters and certificates of the proxy's route table.
 func (c cluster) translateIngress(ing *networkingv1.Ingress) *translation {
 	t, o := c.newTranslation(ingressapi.KeyOf(ing)), parseOptions(ing, c.index)
 	t.rules, t.certificates, t.problems = map[string][]rankedRule{}, map[string][]string{}, append(t.problems, o.problems...)
@@ -79,8 +81,8 @@ func (c cluster) translateIngress(ing *networkingv1.Ingress) *translation {
 	return t
 }
 
-// closeHosts stands in for the rules of an Ingress that exceeds the limit. If the Ingress restricts
-// access, no other rule of its namespace may get its requests.
+// addOverLimitRules adds a 503 rule for each host of an Ingress that exceeds its namespace's limit. If the
+// Ingress restricts access, no other rule of its namespace may get its requests.
 func (b ruleBuilder) closeHosts() {
 	certificates := ingressapi.Certificates(b.ing)
 	b.addCertificates(certificates[:min(len(certificates), maxHostCertificates)])
@@ -134,6 +136,7 @@ func (b ruleBuilder) newRule(host string, rank rank) rankedRule {
 	return r
 }
 
+// pathRule returns the rule for one path of the Ingress.
 func (b ruleBuilder) pathRule(host string, path networkingv1.HTTPIngressPath) rankedRule {
 	o, r := b.options, b.newRule(host, otherPath)
 	r.Route.Path, r.Match.Path, r.length = cmp.Or(path.Path, "/"), cmp.Or(path.Path, "/"), len(strings.TrimRight(path.Path, "/"))
@@ -151,7 +154,7 @@ func (b ruleBuilder) pathRule(host string, path networkingv1.HTTPIngressPath) ra
 		if found {
 			problem.Message, problem.Blocks = phrase.Format("%s; the Ingress restricts access, so the path responds with status 503", problem.Message), true
 		} else if !strings.HasSuffix(r.Match.Path, "/") && (o.forTraefik || ptr.Deref(path.PathType, "") != networkingv1.PathTypePrefix) {
-			r.Match.PathType = table.PathText
+			r.Match.PathType = table.PathText // a string prefix: /admin also matches /administrator
 		}
 	}
 	if found {
@@ -204,6 +207,7 @@ func (b ruleBuilder) yieldHTTPS(host string) {
 	}
 }
 
+// setBackend points r at its Service, with protocol and session affinity, unless the proxy itself responds.
 func (b ruleBuilder) setBackend(r *rankedRule, backend networkingv1.IngressBackend) {
 	if r.Status != 0 || r.Redirect != nil {
 		return
@@ -219,6 +223,7 @@ func (b ruleBuilder) setBackend(r *rankedRule, backend networkingv1.IngressBacke
 	}
 	if ref.Protocol = ptr.Deref(b.options.protocol, ref.Protocol); b.options.affinity {
 		ref.Affinity = new(b.options.cookie)
+		// The cookie's path defaults to the rule's, or to "/" if that is an expression or invalid in a cookie.
 		if r.Match.PathType == table.PathRegexp || setCookieField(ref.Affinity, &ref.Affinity.Path, cmp.Or(ref.Affinity.Path, r.Match.Path, "/")) != nil {
 			ref.Affinity.Path = cmp.Or(ref.Affinity.Path, "/")
 		}

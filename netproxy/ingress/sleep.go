@@ -13,12 +13,13 @@ import (
 )
 
 // backend returns the table's entry for a port, and the pods that are its ready endpoints. While
-// a Service that can sleep has no usable endpoint, its cluster IP takes their place: the node
-// holds connections to that address and wakes the workload.
+// a Service that can sleep (scale to zero when idle) has no usable endpoint, its cluster IP takes their
+// place: the node holds connections to that address and wakes the workload. Such a backend is Tracked,
+// which makes the proxy report its idle time.
 func (p *Plan) backend(port servicePort) (*table.Backend, []types.UID) {
 	endpoints, ready := p.endpoints(port)
 	svc, ok := p.lookup(port.service).(*corev1.Service)
-	if !ok || sleep.MarkerOf(svc).Phase == "" {
+	if !ok || sleep.MarkerOf(svc).Phase == "" { // the Service never sleeps
 		return &table.Backend{Endpoints: endpoints}, ready
 	}
 	if p.subjectToPolicies(port) {

@@ -13,16 +13,17 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
-// sourceSet is the part of a [Plan] that keeps the translations of Ingresses and Middlewares
-// current. An object is translated once, however many hosts use it.
+// sourceSet is the part of a [Plan] that caches the translations of Ingresses and Traefik Middlewares (the
+// sources) into the proxy's rules and filters. An object is translated once, however many hosts use it. The
+// observe and mark methods flag what a change affects as dirty, and flushSources recomputes it.
 type sourceSet struct {
 	translations map[api.Key]*translation
 	readers      setMap[api.Key, api.Key]      // the translations that depend on a key
-	refused      map[string]map[api.Key]string // as of the last Flush, by namespace
+	refused      map[string]map[api.Key]string // the limit that each object exceeded at the last Flush, by namespace
 	passwords    map[passwordSource]int        // how many chains use them
 
 	networkPolicies map[string][]*networkingv1.NetworkPolicy // by namespace, sorted by name
-	guarded         setMap[string, servicePort]              // the backends with a client, by both namespaces
+	guarded         setMap[string, servicePort]              // authentication backends that NetworkPolicies can restrict, by the client's and the Service's namespace
 
 	dirtySources   map[api.Key]bool
 	dirtyPasswords map[passwordSource]bool
@@ -51,7 +52,8 @@ func (m setMap[K, V]) set(key K, member V, present bool) {
 	}
 }
 
-// seeSource records a change of an object that the index holds.
+// observeSource records a changed Ingress, IngressClass or Middleware. The change can also alter the size
+// limits of the namespace's Secrets, or those of all namespaces for a class.
 func (p *Plan) seeSource(key api.Key, o api.Object) {
 	passwordLimit, certificateLimit := p.index.MaxPasswordBytes(key.Namespace), p.index.MaxCertificateBytes(key.Namespace)
 	hosts := p.index.See(key, o)

@@ -18,7 +18,7 @@ type cluster struct {
 	policies func(namespace string) []*networkingv1.NetworkPolicy
 }
 
-// translation is one Ingress or Middleware in the terms of the table. The nodes serve it and the
+// translation is one Ingress or Traefik Middleware as entries of the proxy's route table. The nodes serve it and the
 // leader reports its problems, so both come from the same code.
 type translation struct {
 	cluster
@@ -71,6 +71,7 @@ func (t *translation) get(key api.Key) api.Object {
 
 func (t *translation) add(f table.Filter) { t.filters = append(t.filters, f) }
 
+// refuse records a blocking problem, and makes the object's routes fail closed.
 func (t *translation) refuse(reason string, err error) {
 	t.refused = true
 	t.problems = append(t.problems, Problem{reason, phrase.Format("%s; the routes respond with status 503", phrase.Plain(err)), true})

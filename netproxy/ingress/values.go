@@ -16,6 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+// This file parses the values of Ingress annotations. The errors are advice for the Ingress's author.
+
 func parseBool(v string) (bool, error) {
 	b, err := strconv.ParseBool(v)
 	if err != nil {
@@ -100,7 +102,7 @@ func parseSize(v string) (int64, error) {
 	if m := size.FindStringSubmatch(v); m != nil {
 		n, _ := strconv.ParseInt(m[1], 10, 64) // 18 digits always fit
 		shift := map[string]int{"k": 10, "m": 20, "g": 30}[strings.ToLower(m[2])]
-		if n<<shift>>shift == n {
+		if n<<shift>>shift == n { // no overflow
 			return n << shift, nil
 		}
 	}

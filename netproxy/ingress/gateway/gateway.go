@@ -88,6 +88,7 @@ func Scope(gateway api.Key, port uint16) string {
 	return fmt.Sprintf("gateway/%s/%s:%d", gateway.Namespace, gateway.Name, port)
 }
 
+// translation is the state of one pass over the [Input].
 type translation struct {
 	Input
 	gateways map[api.Key]*gateway
@@ -100,7 +101,7 @@ type translation struct {
 type gateway struct {
 	*gatewayapi.Gateway
 	refusal    problem // why it is not accepted
-	requested  string
+	requested  string  // the address in spec.addresses, if any
 	allocation Allocation
 	shared     bool    // it uses the nodes' addresses
 	unplaced   problem // why it has no address
@@ -114,6 +115,7 @@ type gateway struct {
 func Translate(in Input) Result {
 	t := newTranslation(in, nil)
 	result := t.run()
+	// If a Gateway's routes exceed its size limit, translate again with a quota for each namespace.
 	if shares := t.fairShares(); len(shares) > 0 {
 		return newTranslation(in, shares).run()
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+// listener is a Gateway's listener, with its problems and the routes that are attached to it.
 type listener struct {
 	gatewayapi.Listener
 	gateway *gateway
@@ -97,8 +98,8 @@ func (t *translation) certificates(namespace string, refs []gatewayapi.Reference
 	return names, problem{}
 }
 
-// resolveConflicts decides which listeners get the nodes' addresses. Those that are published keep
-// them, so that editing an older Gateway takes nothing from a newer one. Then the oldest wins.
+// resolveConflicts decides which listeners get the nodes' addresses. Those that the previous translation
+// published keep them, so that editing an older Gateway takes nothing from a newer one. Then the oldest wins.
 func (t *translation) resolveConflicts(gateways []*gateway) {
 	var incumbents, newcomers, shared []*listener
 	for _, g := range gateways {
@@ -139,7 +140,8 @@ func (t *translation) resolveConflicts(gateways []*gateway) {
 	}
 }
 
-// coveredIngress names an Ingress of a third namespace below a wildcard that g does not serve yet.
+// coveredIngress returns an Ingress, outside g's namespace and the given one, with a host that a wildcard
+// hostname covers. It returns the zero Key if there is none, or if g already serves the wildcard.
 func (t *translation) coveredIngress(g *gateway, namespace, hostname string) api.Key {
 	if !strings.HasPrefix(hostname, "*") {
 		return api.Key{}
@@ -184,6 +186,7 @@ func (t *translation) allows(l *listener, r *gatewayapi.Route) bool {
 	return false
 }
 
+// config returns what the nodes need to serve the Gateway's accepted listeners.
 func (g *gateway) config() Config {
 	c := Config{Summary: gatewayapi.Summary{Namespace: g.Namespace, Name: g.Name, Requested: g.requested, Address: g.allocation.Address, Address6: g.allocation.Address6}}
 	s := &c.Summary
@@ -216,6 +219,7 @@ func (g *gateway) config() Config {
 // host returns the table's entry for a hostname. A listener without a certificate serves no routes.
 func (l *listener) host(hostname string) table.Host {
 	g := l.gateway
+	// Unlike an Ingress's wildcard, a Gateway's matches several labels. The table writes that as "**".
 	h := table.Host{Scope: Scope(g.Key, l.Port), Name: strings.Replace(hostname, "*", "**", 1), Certificates: l.secrets}
 	if l.badCertificate.none() {
 		for _, r := range slices.SortedStableFunc(slices.Values(l.hosts[hostname]), compareRules) {

@@ -48,7 +48,8 @@ func (t *translation) attach(r *gatewayapi.Route) (status RouteStatus) {
 	return status
 }
 
-// attachTo returns why the Gateway takes nothing of the route, or else why it omits a hostname.
+// attachTo adds a route's rules to the matching listeners of one Gateway. refusal is why the Gateway rejects
+// the whole route, and partial is why it omits a hostname.
 func (t *translation) attachTo(g *gateway, ref gatewayapi.ParentRef, r *gatewayapi.Route, rules *ruleSet) (refusal, partial problem) {
 	if refusal = t.overLimit(r.Namespace); !refusal.none() {
 		return refusal, partial
@@ -65,6 +66,8 @@ func (t *translation) attachTo(g *gateway, ref gatewayapi.ParentRef, r *gatewaya
 	if listeners = slices.DeleteFunc(listeners, func(l *listener) bool { return !t.allows(l, r) }); len(listeners) == 0 {
 		return problemf("NotAllowedByListeners", "no listener of the Gateway %s allows the kind %s from the namespace %s: change its allowedRoutes", name, r.Kind, r.Namespace), partial
 	}
+	// The rules are copied for each hostname on each listener. Every copy counts towards the namespace's quota,
+	// and towards the size of the ConfigMap in which the nodes get the Gateway.
 	matched, size := map[*listener][]string{}, 0
 	for _, l := range listeners {
 		for _, hostname := range hostnamesOn(l, r) {

@@ -53,7 +53,8 @@ type rankedRule struct {
 	rank rank
 }
 
-// rank is compared element by element, and the higher value wins.
+// rank is compared element by element, and the higher value wins. It follows Gateway API's precedence. For
+// HTTP: path type, path length, presence of a method, number of headers, number of query parameters.
 type rank [5]int
 
 // The first element of a rank.
@@ -66,6 +67,8 @@ const (
 
 func compareRules(a, b rankedRule) int { return slices.Compare(b.rank[:], a.rank[:]) }
 
+// translateRules converts an HTTPRoute or GRPCRoute into one rule of the proxy for each match, and
+// charges them to the namespace's quota.
 func (t *translation) translateRules(r *gatewayapi.Route) *ruleSet {
 	set := &ruleSet{}
 	if !t.overLimit(r.Namespace).none() {

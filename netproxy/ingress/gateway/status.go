@@ -133,6 +133,8 @@ func (g *gateway) listenerProblem() problem {
 	return problem{}
 }
 
+// status computes the conditions and addresses of a Gateway, which is Programmed if any of its listeners is.
+// cmp.Or selects the first of several problems that is set.
 func (t *translation) status(g *gateway) (s GatewayStatus) {
 	nodes := t.Nodes
 	if !g.shared {

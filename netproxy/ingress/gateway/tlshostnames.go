@@ -9,7 +9,8 @@ import (
 
 // assignTLSHostnames decides which HTTPS listeners may get automatic certificates. Gateways with
 // addresses of their own can serve the same hostname, but only one namespace gets its certificate.
-// A published hostname stays with its Gateway, also through an invalid edit. Then the oldest wins.
+// A Gateway keeps the hostnames that the previous translation gave it, also through an invalid edit. Any
+// other hostname goes to the oldest Gateway.
 func (t *translation) assignTLSHostnames(gateways []*gateway) {
 	owners := map[string]string{} // namespaces by hostname
 	var newcomers []*listener

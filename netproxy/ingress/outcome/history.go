@@ -27,7 +27,7 @@ type Sample struct {
 	Path      uint64 // a hash
 	Endpoint  uint64 // identifies the endpoint; 0 if the proxy itself responded
 	Filters   uint64 // identifies the version of the rule's filters
-	Request   string // describes a request that failed for its client, which a [Success] with status 401 also does
+	Request   string // describes a request that failed for its client, including a [Success] with status 401; otherwise empty
 	Status    uint16
 	Method    uint8 // identifies the method
 	FromPage  bool  // a web page made the request
@@ -36,7 +36,8 @@ type Sample struct {
 	Rewritten bool
 }
 
-// History holds a rule's latest requests, starting with one that did not succeed. It is safe for concurrent use.
+// History holds the latest requests to a routing rule of the ingress proxy, to diagnose a rule that does not
+// work. It is empty until a request fails, so healthy rules cost little. It is safe for concurrent use.
 type History struct {
 	active    atomic.Bool // samples is not empty
 	succeeded atomic.Bool // at any time
@@ -65,7 +66,7 @@ func (h *History) Add(s Sample) {
 		h.succeeded.Store(true)
 	}
 	switch {
-	case h.successes > len(h.samples):
+	case h.successes > len(h.samples): // no failure is left among the samples
 		h.replace(nil)
 	case len(h.samples) < maxSamples:
 		h.replace(append(h.samples, s))
@@ -109,6 +110,7 @@ func (h *History) Judge(route table.Route, namedHost bool, now time.Time, curren
 	} else if h.since.IsZero() {
 		h.since = v.failed[0].At
 	}
+	// If the rule works as a whole, look for individual requests that keep failing.
 	partial := len(v.failed) == 0
 	if partial {
 		v = judgeRequests(h.samples)

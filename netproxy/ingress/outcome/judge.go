@@ -6,6 +6,9 @@ import (
 	"slices"
 )
 
+// This file has the heuristics that tell a broken routing rule of the ingress proxy from occasional
+// errors and from scanners, given samples of the rule's latest requests.
+
 const (
 	minFailures = 3
 	// The shares of failed requests at which a problem starts, ends and is an error.
@@ -29,10 +32,11 @@ type ruleFacts struct {
 	reported            bool // the previous verdict was a problem
 }
 
-// judge takes samples in the order of time.
+// judge returns the most severe verdict on server failures, rejections, and advisory outcomes, which can
+// be intended (such as rate limiting). samples are oldest first.
 func judge(samples []Sample, rule ruleFacts) (worst verdict) {
 	samples = slices.DeleteFunc(slices.Clone(samples), func(s Sample) bool { return s.Kind == Declined })
-	for len(samples) > 0 && samples[0].Kind == Success && samples[0].Request != "" { // they must not dilute later failures
+	for len(samples) > 0 && samples[0].Kind == Success && samples[0].Request != "" { // leading 401s must not dilute later failures
 		samples = samples[1:]
 	}
 	advisory := judgeShare(samples, Kind.isAdvisory, false)
@@ -55,13 +59,15 @@ func alwaysRedirectsInternally(samples []Sample, rule ruleFacts) bool {
 		if s.Kind == Success {
 			return false
 		}
-		if s.Kind == InternalRedirect && (s.Entry || !rule.succeeded) {
+		if s.Kind == InternalRedirect && (s.Entry || !rule.succeeded) { // Entry: a request for the rule's own path
 			count++
 		}
 	}
 	return count >= minFailures
 }
 
+// judgeFailureRate rates a rule by the share of samples for which fails is true. A problem that is already
+// reported has a lower threshold, so that it does not flap.
 func judgeShare(samples []Sample, fails func(Kind) bool, reported bool) verdict {
 	v, end := verdict{total: len(samples)}, 0
 	for i, s := range samples {
@@ -93,7 +99,8 @@ func recovered(failed []Sample, earlier int, after []Sample) bool {
 		})
 }
 
-// judgeRejections looks at the rejections since the last other outcome.
+// judgeRejections rates the unbroken run of rejections (such as 403 or 404) at the end of samples. Any client
+// can provoke those, so the severity is Info unless they suggest a misconfiguration.
 func judgeRejections(samples []Sample, rule ruleFacts) (v verdict) {
 	start, entries, paths := len(samples), 0, map[uint64]bool{}
 	for ; start > 0 && samples[start-1].Kind.isRejection(); start-- {
@@ -106,7 +113,7 @@ func judgeRejections(samples []Sample, rule ruleFacts) (v verdict) {
 	}
 	v.failed, v.total = samples[start:], len(samples)-start
 	switch s := typical(v.failed); {
-	case len(paths) > maxUserPaths, s.Kind == Denied, s.Status == http.StatusForbidden:
+	case len(paths) > maxUserPaths, s.Kind == Denied, s.Status == http.StatusForbidden: // a scan, or intended access control
 	case s.Status == http.StatusNotFound: // many APIs serve nothing at their root
 		if !rule.succeeded && (rule.prefixed || s.Rewritten) {
 			v.severity = Warning

@@ -17,9 +17,10 @@ func judgeRequests(samples []Sample) verdict {
 	}
 	var failed []Sample
 	worked, failures := map[request]bool{}, map[request]int{}
+	// Going from newest to oldest, collect the failures of requests that have not succeeded since.
 	for _, s := range slices.Backward(samples) {
 		switch r := (request{s.Path, s.Method}); {
-		case s.Request == "":
+		case s.Request == "": // only failed requests have a description
 			worked[r] = worked[r] || s.Kind == Success
 		case !worked[r]:
 			failed = append(failed, s)
@@ -27,6 +28,7 @@ func judgeRequests(samples []Sample) verdict {
 		}
 	}
 	if len(failed) == 1 || len(failures) > maxUserPaths { // a typo or a scan
+		// Keep only repeated failures, and those of requests that a web page made.
 		failed = slices.DeleteFunc(failed, func(s Sample) bool { return !s.FromPage && failures[request{s.Path, s.Method}] == 1 })
 	}
 	slices.Reverse(failed)

@@ -17,10 +17,10 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
-// ports are the agent's copies of the listening sockets.
+// ports are the agent's copies of the ingress proxy's listening sockets. They stay open while the proxy restarts.
 type ports struct {
 	address netip.Addr
-	reclaim time.Duration
+	reclaim time.Duration // how long a port must stay free after a host process has used it, so that the process can restart
 	open    map[uint16]*net.TCPListener
 	usedAt  map[uint16]time.Time // when a host process was last seen on a port
 }

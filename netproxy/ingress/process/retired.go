@@ -18,7 +18,8 @@ import (
 // retiredTimeout bounds how long a retired proxy can delay an update of the current one.
 const retiredTimeout = 5 * time.Second
 
-// retiredSet holds the proxies that accept no more connections but still have clients.
+// retiredSet holds the ingress proxy processes that were replaced or stopped. They accept no more
+// connections, and exit when their clients have left.
 type retiredSet struct {
 	mu       sync.Mutex
 	sessions map[string]*session // by path

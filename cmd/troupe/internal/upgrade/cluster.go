@@ -24,7 +24,8 @@ const queryTimeout = 10 * time.Second
 // upgradeAnnotation mirrors liveness.UpgradeAnnotation, which the CLI does not import.
 const upgradeAnnotation = "troupe.sh/upgrade-timeout"
 
-// cluster is what an upgrade does to the nodes.
+// cluster is what an upgrade does to the nodes. stage uploads a release to a node. startTrial restarts
+// the node's agent with it, on trial: the node rolls itself back unless the new agent becomes healthy.
 type cluster interface {
 	// nodes returns the names, roles and versions of the nodes.
 	nodes(ctx context.Context) ([]node, error)
@@ -67,7 +68,7 @@ func (a agents) nodes(ctx context.Context) (all []node, err error) {
 			n.restarting = o.Annotations[upgradeAnnotation] != "" && !nodecondition.IsUnreachable(o)
 			if single || n.name == members.GetLeader() {
 				n.role = leader
-			} else if o.Annotations[api.JournalAnnotation] != "" {
+			} else if o.Annotations[api.JournalAnnotation] != "" { // only servers store the journal, the Raft datastore
 				n.role = follower
 			}
 			if strings.Contains(n.version, "+troupe") || o.Annotations[api.AddressAnnotation] != "" { // other Nodes have no agent

@@ -23,12 +23,12 @@ const (
 
 func (r role) String() string { return [...]string{"follower", "leader", "worker"}[r] }
 
-// node is a member of the cluster, with its response to a query.
+// node is a member of the cluster, with its response to the query for its installation.
 type node struct {
 	name         string
 	role         role
 	version      string // as its Node reports it
-	restarting   bool   // its Node shows that it is on trial
+	restarting   bool   // its Node shows that it is trying a new release
 	installation *messages.Installation
 	err          error // of the query
 }
@@ -43,6 +43,7 @@ const (
 	blocked // it is unreachable or unhealthy
 )
 
+// step is what the upgrade does with one node.
 type step struct {
 	node
 	action  action

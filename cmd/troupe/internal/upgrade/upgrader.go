@@ -31,6 +31,8 @@ const (
 	uploadStalled = 75 * time.Second
 )
 
+// upgrader runs one "troupe upgrade". It uploads the release to the nodes, then starts a trial on each in
+// turn: the agent restarts with the release, and the node rolls itself back unless it becomes healthy.
 type upgrader struct {
 	cluster           cluster
 	out, progress     io.Writer

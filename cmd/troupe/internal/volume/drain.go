@@ -50,10 +50,10 @@ func NewDrain(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.I
 type volumeDrain struct {
 	volumes
 	helper  *drain.Helper
-	sources map[string]*corev1.Node
-	targets []*corev1.Node
-	evicted map[string]bool // the pods that the drain removes, by NAMESPACE/NAME
-	count   map[string]int  // volumes, by node
+	sources map[string]*corev1.Node // the nodes being drained, by name
+	targets []*corev1.Node          // the nodes that can receive volumes
+	evicted map[string]bool         // the pods that the drain removes, by NAMESPACE/NAME
+	count   map[string]int          // volumes, by node
 }
 
 // drain moves the volumes of controlled pods first, so that each pod stops only once. Pods without

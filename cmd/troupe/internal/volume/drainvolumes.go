@@ -20,6 +20,8 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
+// This file plans "troupe drain --move-volumes": which volumes move together, and to which nodes.
+
 // volumeGroup is the volumes that must be on one node because pods share them, and those pods.
 type volumeGroup struct {
 	volumes []managedVolume
@@ -55,7 +57,7 @@ func (d *volumeDrain) findVolumes(ctx context.Context) (groups []*volumeGroup, e
 		g.collect(persistent.ClaimOf(o.PersistentVolume), pending, users)
 		stays := slices.IndexFunc(g.pods, func(pod *corev1.Pod) bool { return pod.Spec.NodeName != "" && !d.evicted[pod.Namespace+"/"+pod.Name] })
 		switch {
-		case len(g.volumes) == 0, len(g.pods) == 0 && d.helper.PodSelector != "":
+		case len(g.volumes) == 0, len(g.pods) == 0 && d.helper.PodSelector != "": // nothing to move, or not selected
 		case stays >= 0:
 			fmt.Fprintf(d.ErrOut, "Warning: PVC %s stays, because pod %s is not drained\n", persistent.ClaimOf(o.PersistentVolume), g.pods[stays].Name)
 		default:
@@ -84,6 +86,7 @@ func (d *volumeDrain) futurePods(ctx context.Context, claim *corev1.ObjectRefere
 	return podsUsing(claim.Name, sets.Items, deployments.Items), nil
 }
 
+// podsUsing returns a pod for each template that mounts the PVC, directly or through a volumeClaimTemplate.
 func podsUsing(claim string, sets []appsv1.StatefulSet, deployments []appsv1.Deployment) (pods []*corev1.Pod) {
 	add := func(t corev1.PodTemplateSpec, generated bool) {
 		if generated || slices.ContainsFunc(t.Spec.Volumes, func(v corev1.Volume) bool {

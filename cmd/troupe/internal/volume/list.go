@@ -22,7 +22,8 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-// volumeRow describes a PVC, or retained or orphaned data of a former PVC.
+// volumeRow is a row of "troupe volume ls": a PVC, or retained or orphaned data of a former PVC. A disk
+// is one copy of a volume's data on a node. It is orphaned if no PersistentVolume refers to it.
 type volumeRow struct {
 	Namespace string    `json:"namespace"`
 	Claim     string    `json:"claim"`
@@ -110,6 +111,7 @@ func (r volumeRow) cells() []string {
 	return cells
 }
 
+// rows returns a row for each PVC of the namespace, and for the data that no PVC is bound to.
 func (v *volumes) rows(ctx context.Context) (rows []volumeRow, err error) {
 	data, err := v.authorizedRows(ctx)
 	if err != nil {
@@ -177,7 +179,7 @@ func (v *volumes) volumeRows(ctx context.Context) (map[string]volumeRow, error) 
 		} else if s.Disk == "" {
 			r.Warning = "it has no data until a restore or import succeeds, so no pod can use it"
 		}
-		for _, at := range s.Places() {
+		for _, at := range s.Places() { // the disks of a volume are not orphaned
 			delete(rows, at.Node+"/"+at.Disk)
 		}
 		rows[o.Name] = r

@@ -62,7 +62,8 @@ func (v *volumes) restoreMissing(ctx context.Context, from, to string) error {
 	return nil
 }
 
-// nodeDisks has an entry for each node of the cluster, which is nil if the node is unreachable.
+// nodeDisks lists the disks (copies of volumes' data) on each node of the cluster. The entry of an
+// unreachable node is nil.
 type nodeDisks map[string]*messages.DiskList
 
 func (n nodeDisks) has(at persistent.Place) bool {
@@ -80,7 +81,7 @@ func (n nodeDisks) newerData(o managedVolume, all []managedVolume) error {
 			refers := func(o managedVolume) bool {
 				return slices.ContainsFunc(o.status.Places(), func(at persistent.Place) bool { return at.Node == node && at.Disk == d.Id })
 			}
-			if d.Live && d.Claim == persistent.ClaimOf(o.PersistentVolume) && !slices.ContainsFunc(all, refers) {
+			if d.Live && d.Claim == persistent.ClaimOf(o.PersistentVolume) && !slices.ContainsFunc(all, refers) { // Live: a pod has used it
 				return fmt.Errorf("node %s has orphaned data of it: run \"troupe volume adopt %s\", or \"troupe volume restore %[2]s\" to use a backup anyway", node, named)
 			}
 		}

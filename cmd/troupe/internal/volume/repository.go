@@ -114,6 +114,7 @@ func (v *volumes) listRepositories(ctx context.Context) error {
 	return output.Table(v.Out, rows)
 }
 
+// setRepository verifies a backup location, and stores it with its encryption key in a Secret in kube-system.
 func (v *volumes) setRepository(ctx context.Context, name, location string, o repositoryOptions) error {
 	here, err := v.client.Version(ctx)
 	key, unread := readKey(o.keyFile)
@@ -186,6 +187,7 @@ func (v *volumes) verifyRepository(ctx context.Context, s *corev1.Secret, o repo
 	}
 	status = persistent.RepositoryStatus{Initialized: true, ReadOnly: o.readOnly}
 	own, err := v.clusterUID(ctx)
+	// With only other clusters' snapshots there, a restore is likely. Attached postpones the next state backup.
 	if all := verified.StateBackups; isNew && len(all) > 0 && !slices.ContainsFunc(all, func(b *messages.Backup) bool { return b.ClusterUid == own }) {
 		status.Attached = time.Now()
 	}
