@@ -31,7 +31,8 @@ func listAttachments(families ...clusternet.Family) (all attachments, err error)
 		return nil, err
 	}
 	for _, a := range addresses {
-		if a.LinkIndex == loopback.Index || a.IP.To4() == nil && !isOwnIPv6(a) {
+		unusableIPv6 := a.IP.To4() == nil && !isOwnIPv6(a)
+		if a.LinkIndex == loopback.Index || unusableIPv6 {
 			continue
 		}
 		link, err := netlink.LinkByIndex(a.LinkIndex)
@@ -41,7 +42,11 @@ func listAttachments(families ...clusternet.Family) (all attachments, err error)
 		if err != nil {
 			return nil, fmt.Errorf("read interface %d: %w", a.LinkIndex, err)
 		}
-		if l := link.Attrs(); l.Flags&net.FlagUp != 0 && l.RawFlags&unix.IFF_NOARP == 0 && len(l.HardwareAddr) == len(broadcast) {
+		l := link.Attrs()
+		isUp := l.Flags&net.FlagUp != 0
+		usesARP := l.RawFlags&unix.IFF_NOARP == 0
+		isEthernet := len(l.HardwareAddr) == len(broadcast)
+		if isUp && usesARP && isEthernet {
 			i := net.Interface{Index: l.Index, Name: l.Name, HardwareAddr: l.HardwareAddr}
 			if l.RawFlags&unix.IFF_RUNNING != 0 {
 				i.Flags = net.FlagRunning

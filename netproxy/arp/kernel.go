@@ -72,7 +72,9 @@ func (p placement) kernelAddress(leaseSeconds int) *netlink.Addr {
 func (h *Host) placements() (found []placement, _ error) {
 	all, err := listAddresses(h.families)
 	for _, a := range all {
-		if p := prefixOf(a); a.LinkIndex == loopback.Index && a.Label == floating.InterfaceLabel || floating.IsKernelAddress6(p.Bits(), a.Flags) {
+		p := prefixOf(a)
+		isFloatingIPv4 := a.LinkIndex == loopback.Index && a.Label == floating.InterfaceLabel
+		if isFloatingIPv4 || floating.IsKernelAddress6(p.Bits(), a.Flags) {
 			found = append(found, placement{p.Addr(), a.LinkIndex})
 		}
 	}

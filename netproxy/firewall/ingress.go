@@ -22,7 +22,8 @@ func isIngressRule(r rule) bool { return strings.HasPrefix(r.tag, ingressPrefix)
 // closes those that are no longer needed. It reports added rules in result.Made, and a failure in result.Left.
 func (f *Firewalls) ingressPorts(ctx context.Context, w operation, done *netproxy.Admission) {
 	const program = "firewall-cmd"
-	if w.dryRun || len(w.passage.Ingress) == 0 && f.noRichRules.Load() {
+	nothingToSync := len(w.passage.Ingress) == 0 && f.noRichRules.Load()
+	if w.dryRun || nothingToSync {
 		return
 	}
 	var wanted []string

@@ -162,7 +162,8 @@ func parseRule(words []string) (r rule) {
 	for i := 0; i < len(words); i++ {
 		word := words[i]
 		if quoted || strings.HasPrefix(word, `"`) {
-			quoted = !strings.HasSuffix(word, `"`) || !quoted && word == `"`
+			loneOpeningQuote := !quoted && word == `"`
+			quoted = !strings.HasSuffix(word, `"`) || loneOpeningQuote
 			continue
 		}
 		next := ""

@@ -78,7 +78,8 @@ func parseOptions(ing *networkingv1.Ingress, index *ingressapi.Index) *options {
 				o.report("InvalidAnnotation", accessControl.MatchString(name), fmt.Sprintf("annotation %s has the invalid value %.80q (%v)", key, value, err))
 			}
 		} else if prefix != "" {
-			harmless := harmlessValue.MatchString(value) || key == ingressapi.NginxPrefix+"auth-snippet" && redundantAuthSnippet.MatchString(value)
+			redundantSnippet := key == ingressapi.NginxPrefix+"auth-snippet" && redundantAuthSnippet.MatchString(value)
+			harmless := harmlessValue.MatchString(value) || redundantSnippet
 			o.report("UnsupportedAnnotation", accessControl.MatchString(name) && !harmless, fmt.Sprintf("annotation %s is not supported", key))
 		}
 	}

@@ -41,7 +41,9 @@ func (p *Plan) buildHost(name string) *hostEntry {
 	for _, ing := range claimants {
 		if p.index.Allows(ing, name) {
 			t := p.translations[ingressapi.KeyOf(ing)]
-			rules, secure = append(rules, t.rules[name]...), p.addCertificates(h, ing, t) || secure
+			rules = append(rules, t.rules[name]...)
+			namesCertificate := p.addCertificates(h, ing, t)
+			secure = secure || namesCertificate
 		}
 	}
 	// The first match wins: sort by kind of rule, then longest path first, then HTTP-only rules first.

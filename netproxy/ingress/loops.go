@@ -32,5 +32,7 @@ func (p *Plan) isPodAddress(addr netip.Addr, node string) bool {
 		return false
 	}
 	cidr := clusternet.FamilyOf(addr).PodCIDR(n)
-	return cidr.Contains(addr) && cidr.Masked().Addr().Next().Less(addr) && p.hostAddresses.counts[addr] == 0
+	afterNodeAddresses := cidr.Masked().Addr().Next().Less(addr)
+	assignedToHost := p.hostAddresses.counts[addr] != 0
+	return cidr.Contains(addr) && afterNodeAddresses && !assignedToHost
 }

@@ -75,10 +75,11 @@ func (p *Plan) familyOf(service api.Key) clusternet.Family {
 		return clusternet.IPv4
 	}
 	families := clusternet.ServiceFamilies(svc)
-	if len(families) == 1 || len(svc.Spec.Selector) > 0 || slices.ContainsFunc(p.slices[service], func(key api.Key) bool {
+	hasPrimaryEndpoints := func(key api.Key) bool {
 		slice, ok := p.lookup(key).(*discoveryv1.EndpointSlice)
 		return ok && isOfFamily(slice, families[0]) && len(slice.Endpoints) > 0
-	}) {
+	}
+	if len(families) == 1 || len(svc.Spec.Selector) > 0 || slices.ContainsFunc(p.slices[service], hasPrimaryEndpoints) {
 		return families[0]
 	}
 	return families[1]

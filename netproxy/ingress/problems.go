@@ -124,7 +124,8 @@ func takenPaths(ing *networkingv1.Ingress, index *ingressapi.Index) (problems []
 				break
 			}
 			own, older := optionsOf(ing), optionsOf(other)
-			if index.Allows(other, path.Host()) && !isCanary(other) && own.httpOnly() == older.httpOnly() && own.priority == older.priority {
+			samePrecedence := own.httpOnly() == older.httpOnly() && own.priority == older.priority
+			if index.Allows(other, path.Host()) && !isCanary(other) && samePrecedence {
 				problems = append(problems, Problem{"PathTaken", phrase.Format("%.400s is not served: the older Ingress %s has the same one", path, ingressapi.KeyOf(other)), true})
 				break
 			}
@@ -148,7 +149,9 @@ func (t *translation) filterProblems(list List) (problems []Problem) {
 		unreachable(t.authServiceProblem(port, list))
 	}
 	for _, f := range t.filters {
-		if auth := f.ForwardAuth; auth != nil && auth.Server.Host != "" && auth.Server.Backend == "" && !auth.Server.External {
+		auth := f.ForwardAuth
+		outsideCluster := auth != nil && auth.Server.Host != "" && auth.Server.Backend == ""
+		if outsideCluster && !auth.Server.External { // External: the NetworkPolicies allow egress to it
 			if owner := t.index.Owner(auth.Server.Host); owner == nil || owner.Namespace != t.key.Namespace {
 				unreachable(fmt.Sprintf("the NetworkPolicies of the namespace %s do not allow its pods to reach %.300s: allow egress to 0.0.0.0/0, or name a Service", t.key.Namespace, auth.Server.Host))
 			}

@@ -55,7 +55,8 @@ type ruleBuilder struct {
 func (c cluster) translateIngress(ing *networkingv1.Ingress) *translation {
 	t, o := c.newTranslation(ingressapi.KeyOf(ing)), parseOptions(ing, c.index)
 	t.rules, t.certificates, t.problems = map[string][]rankedRule{}, map[string][]string{}, append(t.problems, o.problems...)
-	b := ruleBuilder{t, ing, o, slices.ContainsFunc(ing.Spec.TLS, func(entry networkingv1.IngressTLS) bool { return len(entry.Hosts) == 0 }), false}
+	hostlessTLS := slices.ContainsFunc(ing.Spec.TLS, func(entry networkingv1.IngressTLS) bool { return len(entry.Hosts) == 0 })
+	b := ruleBuilder{translation: t, ing: ing, options: o, hostlessTLS: hostlessTLS}
 	if t.refused {
 		b.closeHosts()
 		return t

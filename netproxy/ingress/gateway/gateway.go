@@ -236,7 +236,8 @@ func (t *translation) place(g *gateway) {
 func (t *translation) permits(kind, namespace, targetKind string, target api.Key) bool {
 	return namespace == target.Namespace || slices.ContainsFunc(t.grants[target.Namespace], func(g *gatewayapi.Grant) (from bool) {
 		for _, f := range g.Spec.From {
-			from = from || f.Group == gatewayapi.Group && f.Kind == kind && f.Namespace == namespace
+			coversSource := f.Group == gatewayapi.Group && f.Kind == kind && f.Namespace == namespace
+			from = from || coversSource
 		}
 		for _, to := range g.Spec.To {
 			coversKind := to.Group == "" && to.Kind == targetKind

@@ -223,7 +223,8 @@ func (g *gateway) addresses(nodes []Node, ports []uint16) (all []Address) {
 	}
 	var values []string
 	for _, n := range nodes {
-		if len(ports) > 0 && !slices.ContainsFunc(ports, func(port uint16) bool { return !slices.Contains(n.Ports, port) }) {
+		lacksPort := func(port uint16) bool { return !slices.Contains(n.Ports, port) }
+		if len(ports) > 0 && !slices.ContainsFunc(ports, lacksPort) {
 			values = append(values, n.Addresses...)
 		}
 	}

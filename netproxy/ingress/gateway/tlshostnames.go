@@ -27,7 +27,8 @@ func (t *translation) assignTLSHostnames(gateways []*gateway) {
 	}
 	for _, l := range newcomers {
 		namespace := l.gateway.Namespace
-		if cmp.Or(owners[l.Hostname], owners[ingressapi.Wildcard(l.Hostname)], namespace) == namespace && t.IngressOwner(namespace, l.Hostname).Name == "" {
+		owner := cmp.Or(owners[l.Hostname], owners[ingressapi.Wildcard(l.Hostname)], namespace)
+		if owner == namespace && t.IngressOwner(namespace, l.Hostname).Name == "" {
 			l.ownsTLSHostname, owners[l.Hostname] = true, namespace
 		}
 	}

@@ -104,7 +104,7 @@ func (h *History) Judge(route table.Route, namedHost bool, now time.Time, curren
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.remove(func(s Sample) bool { return now.Sub(s.At) > maxAge || !current(s) })
-	v := judge(h.samples, ruleFacts{namedHost, len(route.Path) > 1, h.succeeded.Load(), !h.since.IsZero()})
+	v := judge(h.samples, ruleFacts{namedHost: namedHost, prefixed: len(route.Path) > 1, succeeded: h.succeeded.Load(), reported: !h.since.IsZero()})
 	if v.severity == Info {
 		h.since = time.Time{}
 	} else if h.since.IsZero() {
@@ -119,7 +119,8 @@ func (h *History) Judge(route table.Route, namedHost bool, now time.Time, curren
 		return nil, Sample{}
 	}
 	s := typical(v.failed)
-	rejectsOnlySome := s.Kind == Rejected && (partial || s.Method >= WebSocket)
+	webSocketOrPreflight := s.Method >= WebSocket
+	rejectsOnlySome := s.Kind == Rejected && (partial || webSocketOrPreflight)
 	if s.Kind == Success || rejectsOnlySome {
 		s.Kind = Declined
 	}

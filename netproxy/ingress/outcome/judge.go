@@ -108,7 +108,8 @@ func judgeRejections(samples []Sample, rule ruleFacts) (v verdict) {
 			entries++
 		}
 	}
-	if len(samples)-start < minFailures || rule.succeeded && entries < minFailures {
+	onlySubpathsFail := rule.succeeded && entries < minFailures
+	if len(samples)-start < minFailures || onlySubpathsFail {
 		return v
 	}
 	v.failed, v.total = samples[start:], len(samples)-start

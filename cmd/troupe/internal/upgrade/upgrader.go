@@ -96,7 +96,8 @@ func (u *upgrader) survey(ctx context.Context) ([]node, error) {
 		n := &nodes[i]
 		group.Go(func() error {
 			n.installation, n.err = u.cluster.installation(ctx, n.name)
-			if n.restarting && n.err != nil || n.installation.GetTrial().GetState() == messages.Trial_RUNNING {
+			downForUpgrade := n.restarting && n.err != nil
+			if downForUpgrade || n.installation.GetTrial().GetState() == messages.Trial_RUNNING {
 				u.report(n.name, "waiting for an upgrade that is in progress")
 				n.installation, n.err = u.awaitTrial(ctx, n.name)
 			}

@@ -48,7 +48,9 @@ func (d *volumeDrain) findVolumes(ctx context.Context) (groups []*volumeGroup, e
 	}
 	pending := map[string]managedVolume{}
 	for _, o := range all {
-		if d.count[o.status.Node]++; d.sources[o.status.Node] != nil && o.Status.Phase == corev1.VolumeBound && o.DeletionTimestamp == nil {
+		d.count[o.status.Node]++
+		onDrainedNode := d.sources[o.status.Node] != nil
+		if onDrainedNode && o.Status.Phase == corev1.VolumeBound && o.DeletionTimestamp == nil {
 			pending[persistent.ClaimOf(o.PersistentVolume)] = o
 		}
 	}
@@ -111,9 +113,10 @@ func podsUsing(claim string, sets []appsv1.StatefulSet, deployments []appsv1.Dep
 func (g *volumeGroup) collect(claim string, pending map[string]managedVolume, users map[string][]*corev1.Pod) {
 	o, ok := pending[claim]
 	delete(pending, claim)
-	if !ok || slices.ContainsFunc(users[claim], func(pod *corev1.Pod) bool {
+	isEphemeralVolumeOf := func(pod *corev1.Pod) bool {
 		return !slices.ContainsFunc(api.LastingClaimsOf(pod), func(key api.Key) bool { return key.Name == o.Spec.ClaimRef.Name })
-	}) {
+	}
+	if !ok || slices.ContainsFunc(users[claim], isEphemeralVolumeOf) {
 		return
 	}
 	g.volumes = append(g.volumes, o)

@@ -190,7 +190,10 @@ func chooseStateBackup(all []*messages.Backup, id, own string) (*messages.Backup
 	if len(all) == 0 {
 		return nil, errors.New("holds no state snapshot: check its location")
 	}
-	all = slices.DeleteFunc(slices.Clone(all), func(b *messages.Backup) bool { return !strings.HasPrefix(b.Id, id) || id == "" && b.ClusterUid == own })
+	all = slices.DeleteFunc(slices.Clone(all), func(b *messages.Backup) bool {
+		excludedByDefault := id == "" && b.ClusterUid == own
+		return !strings.HasPrefix(b.Id, id) || excludedByDefault
+	})
 	switch {
 	case id != "" && len(all) != 1:
 		return nil, fmt.Errorf("has %d snapshots whose ID starts with %s", len(all), id)
