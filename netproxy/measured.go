@@ -19,10 +19,10 @@ type Measured struct {
 
 // totals are shared by the tables of a node.
 type totals struct {
-	tables   []*Measured
-	took     prometheus.Histogram
-	failures prometheus.Counter
-	last     atomic.Int64
+	tables        []*Measured
+	syncDuration  prometheus.Histogram
+	failures      prometheus.Counter
+	lastSyncNanos atomic.Int64
 }
 
 var (
@@ -34,7 +34,7 @@ var (
 // Measure wraps t with metrics.
 func Measure(t Table) *Measured {
 	return (&totals{
-		took: prometheus.NewHistogram(prometheus.HistogramOpts{
+		syncDuration: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "kubeproxy_sync_proxy_rules_duration_seconds", Help: "Time taken by each transaction that changes the Service rules.",
 			Buckets: prometheus.ExponentialBuckets(0.001, 4, 8),
 		}),
@@ -69,12 +69,12 @@ func (m *Measured) Read(ctx context.Context) (ruleset.Rules, error) {
 func (m *Measured) Change(ctx context.Context, c ruleset.Change) error {
 	begun := time.Now()
 	err := m.Table.Change(ctx, c)
-	m.took.Observe(time.Since(begun).Seconds())
+	m.syncDuration.Observe(time.Since(begun).Seconds())
 	if err != nil {
 		m.failures.Inc()
 		return err
 	}
-	m.last.Store(time.Now().UnixNano())
+	m.lastSyncNanos.Store(time.Now().UnixNano())
 	// Each edit has an old value (Was) and a new one (Is). nil means absent.
 	rules, elements := 0, 0
 	for _, e := range c.Chains {
@@ -109,7 +109,7 @@ func (m *Measured) Collect(to chan<- prometheus.Metric) {
 	}
 	to <- prometheus.MustNewConstMetric(rulesDesc, prometheus.GaugeValue, float64(rules))
 	to <- prometheus.MustNewConstMetric(elementsDesc, prometheus.GaugeValue, float64(elements))
-	to <- prometheus.MustNewConstMetric(lastDesc, prometheus.GaugeValue, float64(m.last.Load())/1e9)
-	m.took.Collect(to)
+	to <- prometheus.MustNewConstMetric(lastDesc, prometheus.GaugeValue, float64(m.lastSyncNanos.Load())/1e9)
+	m.syncDuration.Collect(to)
 	m.failures.Collect(to)
 }

@@ -62,7 +62,7 @@ func run(args []string) (code int) {
 	if len(args) > 0 && args[0] == checkreport.Command {
 		return checkManifests(args[1:])
 	}
-	o, err := parse(args)
+	opts, err := parse(args)
 	if errors.Is(err, pflag.ErrHelp) {
 		return 0
 	}
@@ -70,15 +70,15 @@ func run(args []string) (code int) {
 		fmt.Fprintln(journald.Stderr(), "trouped:", err)
 		return exitSettings
 	}
-	if o.CheckData {
-		if err := json.NewEncoder(os.Stdout).Encode(datadir.Check(o.Dirs())); err != nil {
+	if opts.CheckData {
+		if err := json.NewEncoder(os.Stdout).Encode(datadir.Check(opts.Dirs())); err != nil {
 			fmt.Fprintln(journald.Stderr(), "trouped:", err)
 			return 1
 		}
 		return 0
 	}
-	if o.CheckJoin {
-		newServers, err := datadir.CheckJoin(o)
+	if opts.CheckJoin {
+		newServers, err := datadir.CheckJoin(opts)
 		if err != nil {
 			fmt.Fprintln(journald.Stderr(), "trouped:", err)
 			return exitSettings
@@ -86,23 +86,23 @@ func run(args []string) (code int) {
 		fmt.Println(newServers)
 		return 0
 	}
-	if p := o.ImageCredentialProvider; p.Config != "" && !o.Recover && o.Restore.File == "" { // before a join spends its token
+	if p := opts.ImageCredentialProvider; p.Config != "" && !opts.Recover && opts.Restore.File == "" { // before a join spends its token
 		if err := helper.Validate(p.Config, p.BinDir); err != nil {
 			fmt.Fprintln(journald.Stderr(), "trouped: --image-credential-provider-config:", err)
 			return exitSettings
 		}
 	}
-	if o.CheckUpgrade {
-		if err := cmp.Or(datadir.CheckUpgrade(o), upgrade.CheckPrograms()); err != nil {
+	if opts.CheckUpgrade {
+		if err := cmp.Or(datadir.CheckUpgrade(opts), upgrade.CheckPrograms()); err != nil {
 			fmt.Fprintln(journald.Stderr(), "trouped:", err)
 			return exitSettings
 		}
 		fmt.Println(build.Version())
 		return 0
 	}
-	if !o.Recover && o.Restore.File == "" {
+	if !opts.Recover && opts.Restore.File == "" {
 		// During an upgrade, Launch replaces this process with the new release's agent.
-		if err := upgrade.Launch(o.Dirs()); err != nil {
+		if err := upgrade.Launch(opts.Dirs()); err != nil {
 			fmt.Fprintln(journald.Stderr(), "trouped:", err)
 			return 1
 		}
@@ -110,7 +110,7 @@ func run(args []string) (code int) {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
 	service, began := servicemanager.UnderSystemd(), time.Now()
-	err = daemon.Run(ctx, o, service, hangups())
+	err = daemon.Run(ctx, opts, service, hangups())
 	if err != nil {
 		fmt.Fprintln(journald.Stderr(), "trouped:", err)
 	}
@@ -125,7 +125,7 @@ func run(args []string) (code int) {
 	case errors.As(err, &refused):
 		return exitSettings
 	}
-	service.BackOff(ctx, o.Dirs(), time.Since(began), err)
+	service.BackOff(ctx, opts.Dirs(), time.Since(began), err)
 	if err != nil {
 		return 1
 	}

@@ -32,8 +32,8 @@ const maxFrame = 256
 
 // Host is this host's side of ARP and NDP. Its methods may be called concurrently.
 type Host struct {
-	own      []netip.Addr
-	families []clusternet.Family // in which it holds addresses
+	nodeAddrs []netip.Addr
+	families  []clusternet.Family // in which it holds addresses
 
 	mu      sync.Mutex
 	sockets map[socketKey]*packet.Conn
@@ -48,20 +48,20 @@ type socketKey struct{ link, etherType int }
 // New returns a Host that holds IPv4 addresses. An address outside all of the host's subnets is
 // announced on the interface that has the address own.
 func New(own netip.Addr) *Host {
-	return &Host{own: []netip.Addr{own}, families: []clusternet.Family{clusternet.IPv4}, sockets: map[socketKey]*packet.Conn{}, probes: map[*probe]bool{}}
+	return &Host{nodeAddrs: []netip.Addr{own}, families: []clusternet.Family{clusternet.IPv4}, sockets: map[socketKey]*packet.Conn{}, probes: map[*probe]bool{}}
 }
 
 // NewDualStack is like [New] for both families.
 func NewDualStack(own, own6 netip.Addr) *Host {
 	h := New(own)
-	h.own, h.families = append(h.own, own6), append(h.families, clusternet.IPv6)
+	h.nodeAddrs, h.families = append(h.nodeAddrs, own6), append(h.families, clusternet.IPv6)
 	return h
 }
 
 // attachmentFor returns the interface for a floating address: the one in its subnet, or else the one
 // with the node's own address of that family.
 func (h *Host) attachmentFor(all attachments, a netip.Addr) (attachment, error) {
-	for _, candidate := range append([]netip.Addr{a}, h.own...) {
+	for _, candidate := range append([]netip.Addr{a}, h.nodeAddrs...) {
 		if at, ok := all.containing(candidate); ok && candidate.Is4() == a.Is4() {
 			return at, nil
 		}
@@ -89,7 +89,7 @@ func (h *Host) announce(all attachments, c floating.Claim) error {
 	if err != nil {
 		return err
 	}
-	frame, to, err := protocolOf(c.Address).claim(at.HardwareAddr, at.own.Addr(), c)
+	frame, to, err := protocolOf(c.Address).claim(at.HardwareAddr, at.prefix.Addr(), c)
 	if err == nil {
 		err = h.send(at, to, frame)
 	}
@@ -134,7 +134,7 @@ func (h *Host) send(at attachment, to net.HardwareAddr, frame []byte) error {
 func (h *Host) socket(at attachment) (*packet.Conn, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	p := protocolOf(at.own.Addr())
+	p := protocolOf(at.prefix.Addr())
 	key := socketKey{at.Index, p.etherType}
 	if socket := h.sockets[key]; socket != nil {
 		return socket, nil
@@ -176,7 +176,7 @@ func (h *Host) receive(p protocol, from net.HardwareAddr, frame []byte) {
 	var wake func()
 	h.mu.Lock()
 	for probe := range h.probes {
-		probe.heard(sender, from)
+		probe.recordReply(sender, from)
 	}
 	if c.Address.IsValid() && h.wake != nil && len(h.claims) < maxClaims {
 		if h.claims = append(h.claims, c); len(h.claims) == 1 {

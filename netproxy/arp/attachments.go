@@ -19,7 +19,7 @@ import (
 // attachment is an Ethernet interface with one of its addresses.
 type attachment struct {
 	net.Interface
-	own netip.Prefix
+	prefix netip.Prefix
 }
 
 type attachments []attachment
@@ -54,7 +54,7 @@ func listAttachments(families ...clusternet.Family) (all attachments, err error)
 			all = append(all, attachment{i, subnetOf(link, prefixOf(a))})
 		}
 	}
-	slices.SortStableFunc(all, func(a, b attachment) int { return b.own.Bits() - a.own.Bits() })
+	slices.SortStableFunc(all, func(a, b attachment) int { return b.prefix.Bits() - a.prefix.Bits() })
 	return all, nil
 }
 
@@ -91,7 +91,7 @@ func familiesOf(addresses []netip.Addr) (families []clusternet.Family) {
 
 // containing returns the attachment whose subnet contains a.
 func (all attachments) containing(a netip.Addr) (attachment, bool) {
-	if i := slices.IndexFunc(all, func(at attachment) bool { return at.own.Contains(a) }); i >= 0 {
+	if i := slices.IndexFunc(all, func(at attachment) bool { return at.prefix.Contains(a) }); i >= 0 {
 		return all[i], true
 	}
 	return attachment{}, false
@@ -104,7 +104,7 @@ func (at attachment) check() error {
 	if !at.hasCarrier() {
 		return fmt.Errorf("interface %s has no carrier", at.Name)
 	}
-	if at.own.Addr().Is6() {
+	if at.prefix.Addr().Is6() {
 		return nil
 	}
 	for _, name := range []string{"all", at.Name} {

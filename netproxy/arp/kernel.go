@@ -100,7 +100,7 @@ func (h *Host) Hold(_ context.Context, grants []floating.Grant) error {
 		errs = append(errs, err)
 	}
 	for _, g := range grants {
-		p, err := h.place(links, g.Address)
+		p, err := h.placementFor(links, g.Address)
 		if err == nil {
 			err = netlink.AddrReplace(nil, p.kernelAddress(g.LeaseSeconds))
 		}
@@ -118,12 +118,12 @@ func (h *Host) Hold(_ context.Context, grants []floating.Grant) error {
 	return errors.Join(errs...)
 }
 
-func (h *Host) place(links attachments, a netip.Addr) (placement, error) {
+func (h *Host) placementFor(links attachments, a netip.Addr) (placement, error) {
 	if a.Is4() {
 		return placement{a, loopback.Index}, nil
 	}
 	at, err := h.attachmentFor(links, a)
-	if slices.ContainsFunc(links, func(at attachment) bool { return at.own.Addr() == a }) { // replacing it would deprecate it, and later remove it
+	if slices.ContainsFunc(links, func(at attachment) bool { return at.prefix.Addr() == a }) { // replacing it would deprecate it, and later remove it
 		err = errors.New("it is this host's own address: take it out of --address-pool")
 	}
 	return placement{a, at.Index}, err

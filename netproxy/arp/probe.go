@@ -26,7 +26,7 @@ type probe struct {
 	done     chan struct{} // closed when nothing is pending
 }
 
-func (p *probe) heard(sender netip.Addr, mac net.HardwareAddr) {
+func (p *probe) recordReply(sender netip.Addr, mac net.HardwareAddr) {
 	if _, ok := p.pending[sender]; !ok {
 		return
 	}
@@ -50,8 +50,8 @@ func (h *Host) Probe(ctx context.Context, targets []netip.Addr) (map[netip.Addr]
 		if at, ok := all.containing(target); !ok {
 			results[target] = floating.ProbeResult{}
 		} else if at.hasCarrier() {
-			own := slices.ContainsFunc(all, func(at attachment) bool { return at.own.Addr() == target })
-			if results[target] = (floating.ProbeResult{Subnet: at.own.Masked(), Answered: own}); !own {
+			isLocal := slices.ContainsFunc(all, func(at attachment) bool { return at.prefix.Addr() == target })
+			if results[target] = (floating.ProbeResult{Subnet: at.prefix.Masked(), Answered: isLocal}); !isLocal {
 				p.pending[target] = at
 			}
 		}
@@ -61,10 +61,10 @@ func (h *Host) Probe(ctx context.Context, targets []netip.Addr) (map[netip.Addr]
 	}
 	h.mu.Lock()
 	h.probes[p] = true
-	known := h.macs
+	knownMACs := h.macs
 	h.mu.Unlock()
 
-	err = h.repeat(ctx, p, known)
+	err = h.sendRequests(ctx, p, knownMACs)
 
 	h.mu.Lock()
 	delete(h.probes, p)
@@ -79,17 +79,17 @@ func (h *Host) Probe(ctx context.Context, targets []netip.Addr) (map[netip.Addr]
 	return results, nil
 }
 
-// repeat sends the requests. The first is unicast if the target is known, so that healthy
+// sendRequests sends the requests. The first is unicast if the target is known, so that healthy
 // nodes cause no broadcasts.
-func (h *Host) repeat(ctx context.Context, p *probe, known map[netip.Addr]net.HardwareAddr) error {
+func (h *Host) sendRequests(ctx context.Context, p *probe, knownMACs map[netip.Addr]net.HardwareAddr) error {
 	for attempt := range probeAttempts {
 		h.mu.Lock()
 		pending := maps.Clone(p.pending)
 		h.mu.Unlock()
 		for target, at := range pending {
-			frame, to, err := protocolOf(target).request(at.HardwareAddr, at.own.Addr(), target)
-			if attempt == 0 && known[target] != nil {
-				to = known[target]
+			frame, to, err := protocolOf(target).request(at.HardwareAddr, at.prefix.Addr(), target)
+			if attempt == 0 && knownMACs[target] != nil {
+				to = knownMACs[target]
 			}
 			if err == nil {
 				err = h.send(at, to, frame)

@@ -17,16 +17,16 @@ type Filter struct {
 }
 
 // Change implements [netproxy.Filter].
-func (f *Filter) Change(_ context.Context, was, is *policyset.Rules) error {
+func (f *Filter) Change(_ context.Context, previous, desired *policyset.Rules) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
 	case f.err != nil:
 		return f.err
-	case was != nil && is != nil && was != f.rules:
+	case previous != nil && desired != nil && previous != f.rules:
 		return netproxy.ErrDiffers
 	}
-	f.rules = is
+	f.rules = desired
 	return nil
 }
 

@@ -23,12 +23,12 @@ func (f *Firewalls) Admit(context.Context, netproxy.Passage) (netproxy.Admission
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.admitCalls++
-	done := f.state
-	if !f.allowed && f.err == nil && len(done.Left) == 0 {
+	result := f.state
+	if !f.allowed && f.err == nil && len(result.Left) == 0 {
 		f.allowed = true
-		done.Made = []string{"the firewall"}
+		result.Made = []string{"the firewall"}
 	}
-	return done, f.err
+	return result, f.err
 }
 
 // Watch implements [netproxy.Firewalls].
@@ -52,7 +52,7 @@ func (f *Firewalls) Load(left []netproxy.Barrier, mute bool, err error) {
 }
 
 // Room returns whether the firewall has the allow rules, and the number of calls to Admit.
-func (f *Firewalls) Room() (room bool, looks int) {
+func (f *Firewalls) Room() (allowed bool, admitCalls int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.allowed, f.admitCalls

@@ -94,8 +94,8 @@ func (r *Routes) validate(p pathset.Paths) error {
 		if i < 0 {
 			return fmt.Errorf("route to %v: link %s: not found", pods, route.Link)
 		}
-		on := func(p netip.Prefix) bool { return p.Masked().Contains(route.Via) && p.Addr() != route.Via }
-		if route.Via.Is4() && !slices.ContainsFunc(r.links[i].Prefixes, on) { // IPv6 routes have the flag onlink
+		reachesGateway := func(p netip.Prefix) bool { return p.Masked().Contains(route.Via) && p.Addr() != route.Via }
+		if route.Via.Is4() && !slices.ContainsFunc(r.links[i].Prefixes, reachesGateway) { // IPv6 routes have the flag onlink
 			return fmt.Errorf("route to %v: next hop %v has invalid gateway", pods, route.Via)
 		}
 	}

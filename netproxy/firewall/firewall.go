@@ -39,18 +39,18 @@ func New(ns int) *Firewalls { return &Firewalls{ns: ns} }
 // Admit implements [netproxy.Firewalls]. It adds the missing allow rules. In its result, Made lists the
 // firewalls that got rules, and Left those that could not be changed.
 func (f *Firewalls) Admit(ctx context.Context, p netproxy.Passage) (netproxy.Admission, error) {
-	return f.run(ctx, operation{passage: p})
+	return f.run(ctx, operation{required: p})
 }
 
 // Look is a dry run of Admit. In its result, Made lists the firewalls that lack the allow rules.
 func (f *Firewalls) Look(ctx context.Context, p netproxy.Passage) (netproxy.Admission, error) {
-	return f.run(ctx, operation{passage: p, dryRun: true})
+	return f.run(ctx, operation{required: p, dryRun: true})
 }
 
 // Remove removes the rules that Admit added. pods6 is the IPv6 pod range, if there is one.
 func (f *Firewalls) Remove(ctx context.Context, pods netip.Prefix, pods6 ...netip.Prefix) error {
-	done, err := f.run(ctx, operation{passage: netproxy.Passage{Pods: pods, Pods6: cmp.Or(pods6...)}, remove: true})
-	for _, b := range done.Left {
+	result, err := f.run(ctx, operation{required: netproxy.Passage{Pods: pods, Pods6: cmp.Or(pods6...)}, remove: true})
+	for _, b := range result.Left {
 		err = errors.Join(err, errors.New(b.String()))
 	}
 	return err
@@ -58,32 +58,32 @@ func (f *Firewalls) Remove(ctx context.Context, pods netip.Prefix, pods6 ...neti
 
 // operation is one run of Admit, Look or Remove over all firewalls.
 type operation struct {
-	passage  netproxy.Passage
+	required netproxy.Passage
 	remove   bool // remove all of Troupe's rules
 	dryRun   bool
 	families []clusternet.Family // the IP families that the current table filters
 }
 
 // forFamily returns op for a table of a netfilter family.
-func (w operation) forFamily(family byte) operation {
-	w.families = map[byte][]clusternet.Family{
+func (op operation) forFamily(family byte) operation {
+	op.families = map[byte][]clusternet.Family{
 		unix.NFPROTO_IPV4: {clusternet.IPv4}, unix.NFPROTO_IPV6: {clusternet.IPv6}, unix.NFPROTO_INET: {clusternet.IPv4, clusternet.IPv6},
 	}[family]
-	return w
+	return op
 }
 
 // wanted returns the rules that a chain at the hook needs if it denies by default.
-func (w operation) wanted(h hook) []allowRule {
-	if w.remove {
+func (op operation) wanted(h hook) []allowRule {
+	if op.remove {
 		return nil
 	}
-	return allowRules(h, w.passage, w.families...)
+	return allowRules(h, op.required, op.families...)
 }
 
 // podRanges returns the pod ranges in the families of op.
-func (w operation) podRanges() (ranges []string) {
-	for _, f := range w.families {
-		if pods := clusternet.Select(f, w.passage.Pods, w.passage.Pods6); pods.IsValid() {
+func (op operation) podRanges() (ranges []string) {
+	for _, f := range op.families {
+		if pods := clusternet.Select(f, op.required.Pods, op.required.Pods6); pods.IsValid() {
 			ranges = append(ranges, pods.String())
 		}
 	}
@@ -91,14 +91,14 @@ func (w operation) podRanges() (ranges []string) {
 }
 
 // traffic describes what the rules accept.
-func (w operation) traffic() string {
-	if ranges := w.podRanges(); len(ranges) > 0 {
+func (op operation) traffic() string {
+	if ranges := op.podRanges(); len(ranges) > 0 {
 		return "traffic from and to the pod network " + strings.Join(ranges, " and ")
 	}
-	return fmt.Sprintf("IPv6 traffic to the ingress's TCP ports %v", w.passage.Ingress)
+	return fmt.Sprintf("IPv6 traffic to the ingress's TCP ports %v", op.required.Ingress)
 }
 
-func (f *Firewalls) run(ctx context.Context, w operation) (done netproxy.Admission, err error) {
+func (f *Firewalls) run(ctx context.Context, op operation) (result netproxy.Admission, err error) {
 	err = f.inNamespace(func() error {
 		conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
 		if err != nil {
@@ -112,23 +112,23 @@ func (f *Firewalls) run(ctx context.Context, w operation) (done netproxy.Admissi
 		for _, t := range all {
 			if t.name == firewalldTable {
 				if t.family == unix.NFPROTO_INET {
-					for _, pods := range w.forFamily(t.family).podRanges() {
-						w.syncTrustedZone(ctx, pods, &done)
+					for _, pods := range op.forFamily(t.family).podRanges() {
+						op.syncTrustedZone(ctx, pods, &result)
 					}
-					f.ingressPorts(ctx, w, &done)
+					f.syncIngressPorts(ctx, op, &result)
 				}
 				continue
 			}
-			w.forFamily(t.family).syncTable(t, &done)
+			op.forFamily(t.family).syncTable(t, &result)
 		}
-		w.forFamily(unix.NFPROTO_IPV4).syncLegacy(ctx, "ip", &done)
-		w.forFamily(unix.NFPROTO_IPV6).syncLegacy(ctx, "ip6", &done)
+		op.forFamily(unix.NFPROTO_IPV4).syncLegacy(ctx, "ip", &result)
+		op.forFamily(unix.NFPROTO_IPV6).syncLegacy(ctx, "ip6", &result)
 		return nil
 	})
 	if err != nil {
-		return done, fmt.Errorf("inspect the host's firewalls: %w", err)
+		return result, fmt.Errorf("inspect the host's firewalls: %w", err)
 	}
-	return done, nil
+	return result, nil
 }
 
 // inNamespace runs do on a thread in the network namespace.
@@ -145,16 +145,16 @@ func (f *Firewalls) inNamespace(do func() error) error {
 }
 
 // forEachEdit calls change for each base chain that differs from the desired state.
-func (w operation) forEachEdit(c chains, change func(name string, e edit, wanted []allowRule)) {
+func (op operation) forEachEdit(c chains, change func(name string, e edit, wanted []allowRule)) {
 	for _, name := range slices.Sorted(maps.Keys(c)) {
 		base := c[name]
-		if base.hook == none {
+		if base.hook == noHook {
 			continue
 		}
-		if w.dryRun { // only the agent knows the ports of the ingress, the kubelet API and the mesh
+		if op.dryRun { // only the agent knows the ports of the ingress, the kubelet API and the mesh
 			base.rules = slices.DeleteFunc(slices.Clone(base.rules), func(r rule) bool { return isIngressRule(r) || isAgentRule(r) })
 		}
-		wanted := w.wanted(base.hook)
+		wanted := op.wanted(base.hook)
 		if e, ok := c.planEdit(base, tags(wanted)); ok {
 			change(name, e, wanted)
 		}
@@ -162,28 +162,28 @@ func (w operation) forEachEdit(c chains, change func(name string, e edit, wanted
 }
 
 // syncTable updates the allow rules in the base chains of an nftables table.
-func (w operation) syncTable(t *table, done *netproxy.Admission) {
-	w.forEachEdit(t.chains, func(name string, e edit, wanted []allowRule) {
+func (op operation) syncTable(t *table, result *netproxy.Admission) {
+	op.forEachEdit(t.chains, func(name string, e edit, wanted []allowRule) {
 		chain := fmt.Sprintf("chain %s of table %v", name, t)
-		remedy := "add rules there that accept " + w.traffic()
+		remedy := "add rules there that accept " + op.traffic()
 		if t.owned {
-			done.Left = append(done.Left, netproxy.Barrier{
+			result.Left = append(result.Left, netproxy.Barrier{
 				Firewall: chain, Why: "it denies traffic by default, and only the process that owns it can change it", Remedy: remedy,
 			})
 			return
 		}
-		if !w.dryRun {
+		if !op.dryRun {
 			conn, err := nftables.New()
 			if err == nil {
 				err = t.apply(conn, name, e, wanted)
 			}
 			if err != nil {
-				done.Left = append(done.Left, netproxy.Barrier{Firewall: chain, Why: err.Error(), Remedy: remedy})
+				result.Left = append(result.Left, netproxy.Barrier{Firewall: chain, Why: err.Error(), Remedy: remedy})
 				return
 			}
 		}
 		if e.insert {
-			done.Made = append(done.Made, chain)
+			result.Made = append(result.Made, chain)
 		}
 	})
 }
@@ -204,12 +204,12 @@ func (f *Firewalls) Watch(changed func()) (stop func(), err error) {
 // isFirewallChange reports whether m is a change to a table, chain or rule outside Troupe's tables. The
 // first attribute of each such message is the table's name.
 func isFirewallChange(m netlink.Message) bool {
-	if m.Header.Type>>8 != unix.NFNL_SUBSYS_NFTABLES || len(m.Data) < header || !slices.Contains(families, m.Data[0]) {
+	if m.Header.Type>>8 != unix.NFNL_SUBSYS_NFTABLES || len(m.Data) < nfgenHeaderLen || !slices.Contains(families, m.Data[0]) {
 		return false
 	}
 	switch m.Header.Type & 0xff {
 	case unix.NFT_MSG_NEWTABLE, unix.NFT_MSG_DELTABLE, unix.NFT_MSG_NEWCHAIN, unix.NFT_MSG_DELCHAIN, unix.NFT_MSG_NEWRULE, unix.NFT_MSG_DELRULE:
-		ad, err := netlink.NewAttributeDecoder(m.Data[header:])
+		ad, err := netlink.NewAttributeDecoder(m.Data[nfgenHeaderLen:])
 		return err == nil && ad.Next() && !strings.HasPrefix(ad.String(), ownTablePrefix)
 	}
 	return false

@@ -11,23 +11,23 @@ import (
 )
 
 // ingressPrefix begins the comments of the rules for the ingress's ports.
-const ingressPrefix = prefix + "ingress-"
+const ingressPrefix = tagPrefix + "ingress-"
 
 // richRulePrefix marks Troupe's rich rules in firewalld. A positive priority puts them behind the zone's deny rules.
 const richRulePrefix = `rule priority="30117" `
 
 func isIngressRule(r rule) bool { return strings.HasPrefix(r.tag, ingressPrefix) }
 
-// ingressPorts opens the ingress's ports in firewalld's default zone, until its next reload, and
+// syncIngressPorts opens the ingress's ports in firewalld's default zone, until its next reload, and
 // closes those that are no longer needed. It reports added rules in result.Made, and a failure in result.Left.
-func (f *Firewalls) ingressPorts(ctx context.Context, w operation, done *netproxy.Admission) {
+func (f *Firewalls) syncIngressPorts(ctx context.Context, op operation, result *netproxy.Admission) {
 	const program = "firewall-cmd"
-	nothingToSync := len(w.passage.Ingress) == 0 && f.noRichRules.Load()
-	if w.dryRun || nothingToSync {
+	nothingToSync := len(op.required.Ingress) == 0 && f.noRichRules.Load()
+	if op.dryRun || nothingToSync {
 		return
 	}
 	var wanted []string
-	for _, port := range w.passage.Ingress {
+	for _, port := range op.required.Ingress {
 		wanted = append(wanted, fmt.Sprintf(`%sport port="%d" protocol="tcp" accept`, richRulePrefix, port))
 	}
 	listed, err := run(ctx, "", program, "--list-rich-rules")
@@ -51,10 +51,10 @@ func (f *Firewalls) ingressPorts(ctx context.Context, w operation, done *netprox
 	f.noRichRules.Store(err == nil && len(wanted) == 0)
 	switch {
 	case err != nil:
-		done.Left = append(done.Left, netproxy.Barrier{
+		result.Left = append(result.Left, netproxy.Barrier{
 			Firewall: "firewalld", Why: err.Error(), Remedy: program + " --permanent --add-service=http --add-service=https && " + program + " --reload",
 		})
 	case added:
-		done.Made = append(done.Made, "the default zone of firewalld")
+		result.Made = append(result.Made, "the default zone of firewalld")
 	}
 }

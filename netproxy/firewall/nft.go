@@ -51,7 +51,7 @@ func (t table) managedByIptables(chain string) bool {
 // ownTablePrefix starts the names of Troupe's tables.
 const ownTablePrefix = "troupe"
 
-const header = 4 // bytes before a message's attributes
+const nfgenHeaderLen = 4 // bytes before a message's attributes
 
 // Flags of tables, which the package unix lacks.
 const (
@@ -86,8 +86,8 @@ func readTables(conn *netlink.Conn) (all []*table, err error) {
 		return nil, err
 	}
 	err = dump(conn, unix.NFT_MSG_GETCHAIN, func(family byte, ad *netlink.AttributeDecoder) {
-		of, name, c := readChain(ad)
-		if t := byName[key(family, of)]; t != nil {
+		tableName, name, c := readChain(ad)
+		if t := byName[key(family, tableName)]; t != nil {
 			t.chains[name] = c
 		}
 	})
@@ -95,8 +95,8 @@ func readTables(conn *netlink.Conn) (all []*table, err error) {
 		return nil, err
 	}
 	err = dump(conn, unix.NFT_MSG_GETRULE, func(family byte, ad *netlink.AttributeDecoder) {
-		of, name, r := readRule(ad)
-		if t := byName[key(family, of)]; t != nil {
+		tableName, name, r := readRule(ad)
+		if t := byName[key(family, tableName)]; t != nil {
 			c := t.chains[name]
 			c.rules = append(c.rules, r)
 			t.chains[name] = c
@@ -122,7 +122,7 @@ func dump(conn *netlink.Conn, kind int, f func(family byte, ad *netlink.Attribut
 			return err
 		}
 		for _, m := range all {
-			ad, err := netlink.NewAttributeDecoder(m.Data[header:])
+			ad, err := netlink.NewAttributeDecoder(m.Data[nfgenHeaderLen:])
 			if err != nil {
 				return err
 			}
@@ -137,7 +137,7 @@ func dump(conn *netlink.Conn, kind int, f func(family byte, ad *netlink.Attribut
 }
 
 func readChain(ad *netlink.AttributeDecoder) (table, name string, c chain) {
-	c.hook = none
+	c.hook = noHook
 	kind := ""
 	for ad.Next() {
 		switch ad.Type() {
@@ -150,7 +150,7 @@ func readChain(ad *netlink.AttributeDecoder) (table, name string, c chain) {
 		case unix.NFTA_CHAIN_POLICY:
 			c.drops = ad.Uint32() == 0 // NF_DROP
 		case unix.NFTA_CHAIN_HOOK:
-			nested(ad, func(ad *netlink.AttributeDecoder) {
+			forEachNested(ad, func(ad *netlink.AttributeDecoder) {
 				if ad.Type() == unix.NFTA_HOOK_HOOKNUM {
 					c.hook = hook(ad.Uint32())
 				}
@@ -158,12 +158,12 @@ func readChain(ad *netlink.AttributeDecoder) (table, name string, c chain) {
 		}
 	}
 	if kind == string(nftables.ChainTypeNAT) || !slices.Contains([]hook{input, forward, output}, c.hook) {
-		c.hook = none // such chains do not deny traffic by default
+		c.hook = noHook // such chains do not deny traffic by default
 	}
 	return table, name, c
 }
 
-func nested(ad *netlink.AttributeDecoder, f func(*netlink.AttributeDecoder)) {
+func forEachNested(ad *netlink.AttributeDecoder, f func(*netlink.AttributeDecoder)) {
 	ad.Nested(func(ad *netlink.AttributeDecoder) error {
 		for ad.Next() {
 			f(ad)
@@ -184,15 +184,15 @@ func readRule(ad *netlink.AttributeDecoder) (table, chain string, r rule) {
 		case unix.NFTA_RULE_USERDATA:
 			r.tag = tagOf(netproxy.Comment(ad.Bytes()))
 		case unix.NFTA_RULE_EXPRESSIONS:
-			nested(ad, func(ad *netlink.AttributeDecoder) {
+			forEachNested(ad, func(ad *netlink.AttributeDecoder) {
 				name := ""
-				nested(ad, func(ad *netlink.AttributeDecoder) {
+				forEachNested(ad, func(ad *netlink.AttributeDecoder) {
 					switch ad.Type() {
 					case unix.NFTA_EXPR_NAME:
 						name = ad.String()
 						r.decodeExprName(name)
 					case unix.NFTA_EXPR_DATA:
-						nested(ad, func(ad *netlink.AttributeDecoder) { r.decodeExprData(name, ad) })
+						forEachNested(ad, func(ad *netlink.AttributeDecoder) { r.decodeExprData(name, ad) })
 					}
 				})
 			})
@@ -233,9 +233,9 @@ func (r *rule) decodeExprData(name string, ad *netlink.AttributeDecoder) {
 	case name == "lookup" && ad.Type() == unix.NFTA_LOOKUP_DREG && ad.Uint32() == unix.NFT_REG_VERDICT:
 		r.action = dynamic
 	case name == "immediate" && ad.Type() == unix.NFTA_IMMEDIATE_DATA:
-		nested(ad, func(ad *netlink.AttributeDecoder) {
+		forEachNested(ad, func(ad *netlink.AttributeDecoder) {
 			if ad.Type() == unix.NFTA_DATA_VERDICT {
-				nested(ad, r.decodeVerdict)
+				forEachNested(ad, r.decodeVerdict)
 			}
 		})
 	}
@@ -330,18 +330,18 @@ func (p allowRule) nativeExprs(family byte) (all []expr.Any) {
 			&expr.Payload{DestRegister: r1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
 			&expr.Cmp{Op: expr.CmpOpEq, Register: r1, Data: binary.BigEndian.AppendUint16(nil, p.port)})
 	}
-	has := func(key expr.CtKey, mask uint32, op expr.CmpOp, value uint32) {
+	matchConntrack := func(key expr.CtKey, mask uint32, op expr.CmpOp, value uint32) {
 		all = append(all, &expr.Ct{Register: r1, Key: key},
 			&expr.Bitwise{SourceRegister: r1, DestRegister: r1, Len: 4, Mask: native(mask), Xor: native(0)},
 			&expr.Cmp{Op: op, Register: r1, Data: native(value)})
 	}
 	switch p.conn {
 	case connEstablished:
-		has(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED, expr.CmpOpNeq, 0)
+		matchConntrack(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED, expr.CmpOpNeq, 0)
 	case connDNAT:
-		has(expr.CtKeySTATUS, destinationNAT, expr.CmpOpNeq, 0)
+		matchConntrack(expr.CtKeySTATUS, destinationNAT, expr.CmpOpNeq, 0)
 	case connService:
-		has(expr.CtKeyMARK, markMask, expr.CmpOpEq, mark)
+		matchConntrack(expr.CtKeyMARK, serviceMarkMask, expr.CmpOpEq, serviceMark)
 	}
 	return all
 }
@@ -379,7 +379,7 @@ func (p allowRule) iptablesExprs() []expr.Any {
 	case connDNAT:
 		state(xtDNAT)
 	case connService:
-		info := xt.Unknown(slices.Concat(native(mark), native(markMask), make([]byte, 8))) // the last 8 bytes are the invert flag and padding
+		info := xt.Unknown(slices.Concat(native(serviceMark), native(serviceMarkMask), make([]byte, 8))) // the last 8 bytes are the invert flag and padding
 		all = append(all, &expr.Match{Name: "connmark", Rev: 1, Info: &info})
 	}
 	return all

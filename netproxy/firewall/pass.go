@@ -31,8 +31,8 @@ const (
 // serviceMark and serviceMarkMask match both conntrack marks of Service connections, ruleset.Plain and
 // ruleset.Masked (masqueraded).
 const (
-	mark     = ruleset.Plain & ruleset.Masked
-	markMask = ^(ruleset.Plain ^ ruleset.Masked) & ruleset.TagMask
+	serviceMark     = ruleset.Plain & ruleset.Masked
+	serviceMarkMask = ^(ruleset.Plain ^ ruleset.Masked) & ruleset.TagMask
 )
 
 // allowRule accepts the packets that match all of its conditions.
@@ -120,16 +120,16 @@ func (p allowRule) args() string {
 	case connDNAT:
 		b.WriteString("-m conntrack --ctstate DNAT ")
 	case connService:
-		fmt.Fprintf(&b, "-m connmark --mark %#x/%#x ", mark, markMask)
+		fmt.Fprintf(&b, "-m connmark --mark %#x/%#x ", serviceMark, serviceMarkMask)
 	}
 	return b.String()
 }
 
-// prefix starts the comment of each of Troupe's rules. iptables prints such comments without quotes.
-const prefix = "troupe-"
+// tagPrefix starts the comment of each of Troupe's rules. iptables prints such comments without quotes.
+const tagPrefix = "troupe-"
 
 // agentPrefix begins the comments of the rules for the kubelet API and the mesh.
-const agentPrefix = prefix + "kubelet-"
+const agentPrefix = tagPrefix + "kubelet-"
 
 func isAgentRule(r rule) bool { return strings.HasPrefix(r.tag, agentPrefix) }
 
@@ -142,7 +142,7 @@ func (p allowRule) tag() string {
 	if p.ingress { // a rule without this infix covers only IPv4, and is replaced
 		return ingressPrefix + "ip46-" + hex.EncodeToString(sum[:4])
 	}
-	return prefix + hex.EncodeToString(sum[:4])
+	return tagPrefix + hex.EncodeToString(sum[:4])
 }
 
 func tags(all []allowRule) (out []string) {
@@ -154,7 +154,7 @@ func tags(all []allowRule) (out []string) {
 
 // tagOf returns comment if it marks one of Troupe's rules, and "" otherwise.
 func tagOf(comment string) string {
-	if strings.HasPrefix(comment, prefix) {
+	if strings.HasPrefix(comment, tagPrefix) {
 		return comment
 	}
 	return ""

@@ -39,28 +39,28 @@ const firewalldTable = "firewalld"
 
 // syncTrustedZone adds a pod range to firewalld's trusted zone, or removes it unless the permanent
 // configuration has it.
-func (w operation) syncTrustedZone(ctx context.Context, pods string, done *netproxy.Admission) {
+func (op operation) syncTrustedZone(ctx context.Context, pods string, result *netproxy.Admission) {
 	const program, zone = "firewall-cmd", "--zone=trusted"
 	trusts, err := queryResult(run(ctx, "", program, zone, "--query-source="+pods))
 	switch {
-	case err != nil && w.remove:
+	case err != nil && op.remove:
 		return // firewalld is not running, so its runtime configuration is gone
 	case err != nil:
-	case w.remove && trusts:
+	case op.remove && trusts:
 		var permanent bool
 		if permanent, err = queryResult(run(ctx, "", program, "--permanent", zone, "--query-source="+pods)); err == nil && !permanent {
 			_, err = run(ctx, "", program, zone, "--remove-source="+pods)
 		}
-	case !w.remove && !trusts:
-		if !w.dryRun {
+	case !op.remove && !trusts:
+		if !op.dryRun {
 			_, err = run(ctx, "", program, zone, "--add-source="+pods)
 		}
-		if name := "zone trusted of firewalld"; err == nil && !slices.Contains(done.Made, name) {
-			done.Made = append(done.Made, name)
+		if name := "zone trusted of firewalld"; err == nil && !slices.Contains(result.Made, name) {
+			result.Made = append(result.Made, name)
 		}
 	}
 	if err != nil {
-		done.Left = append(done.Left, netproxy.Barrier{
+		result.Left = append(result.Left, netproxy.Barrier{
 			Firewall: "firewalld", Why: err.Error(),
 			Remedy: fmt.Sprintf("%s --permanent %s --add-source=%s && %[1]s --reload", program, zone, pods),
 		})
@@ -77,13 +77,13 @@ func queryResult(_ string, err error) (bool, error) {
 
 // syncLegacy updates the rules in iptables-legacy. The kernel stores them separately from nftables, and
 // sends no notifications for them. family is "ip" or "ip6".
-func (w operation) syncLegacy(ctx context.Context, family string, done *netproxy.Admission) {
+func (op operation) syncLegacy(ctx context.Context, family string, result *netproxy.Admission) {
 	names, err := os.ReadFile("/proc/thread-self/net/" + family + "_tables_names")
 	if err != nil || !slices.Contains(strings.Fields(string(names)), "filter") {
 		return // running iptables would create the table
 	}
-	needed := len(w.wanted(input)) > 0
-	done.Mute = done.Mute || needed // the caller must poll
+	needed := len(op.wanted(input)) > 0
+	result.Mute = result.Mute || needed // the caller must poll
 	program, err := legacyProgram(ctx, family+"tables")
 	if err != nil && !needed {
 		return // without the program, no rules can have been added
@@ -92,10 +92,10 @@ func (w operation) syncLegacy(ctx context.Context, family string, done *netproxy
 	if err == nil {
 		listing, err = run(ctx, "", program, "-w", "-S")
 	}
-	c := parse(listing)
+	c := parseListing(listing)
 	var script strings.Builder
 	var made []string
-	w.forEachEdit(c, func(name string, e edit, wanted []allowRule) {
+	op.forEachEdit(c, func(name string, e edit, wanted []allowRule) {
 		for _, i := range slices.Backward(e.remove) {
 			fmt.Fprintf(&script, "-D %s %d\n", name, i+1)
 		}
@@ -106,17 +106,17 @@ func (w operation) syncLegacy(ctx context.Context, family string, done *netproxy
 			}
 		}
 	})
-	if err == nil && script.Len() > 0 && !w.dryRun {
+	if err == nil && script.Len() > 0 && !op.dryRun {
 		_, err = run(ctx, "*filter\n"+script.String()+"COMMIT\n", program+"-restore", "-w", "--noflush")
 	}
 	if err != nil {
-		done.Left = append(done.Left, netproxy.Barrier{
+		result.Left = append(result.Left, netproxy.Barrier{
 			Firewall: "table filter of " + family + "tables-legacy", Why: err.Error(),
-			Remedy: "add rules to the FORWARD and INPUT chains that accept " + w.traffic(),
+			Remedy: "add rules to the FORWARD and INPUT chains that accept " + op.traffic(),
 		})
 		return
 	}
-	done.Made = append(done.Made, made...)
+	result.Made = append(result.Made, made...)
 }
 
 // legacyProgram returns the name of the iptables binary that uses the legacy backend.
@@ -132,8 +132,8 @@ func legacyProgram(ctx context.Context, plain string) (string, error) {
 	return plain, err
 }
 
-// parse reads what "iptables -S" prints.
-func parse(listing string) chains {
+// parseListing reads what "iptables -S" prints.
+func parseListing(listing string) chains {
 	hooks := map[string]hook{"INPUT": input, "FORWARD": forward, "OUTPUT": output}
 	c := chains{}
 	for line := range strings.Lines(listing) {
@@ -142,16 +142,16 @@ func parse(listing string) chains {
 			continue
 		}
 		name := words[1]
-		of := c[name]
+		current := c[name]
 		switch words[0] {
 		case "-N":
-			of.hook = none
+			current.hook = noHook
 		case "-P":
-			of.hook, of.drops = hooks[name], slices.Contains(words, "DROP")
+			current.hook, current.drops = hooks[name], slices.Contains(words, "DROP")
 		case "-A":
-			of.rules = append(of.rules, parseRule(words[2:]))
+			current.rules = append(current.rules, parseRule(words[2:]))
 		}
-		c[name] = of
+		c[name] = current
 	}
 	return c
 }
@@ -172,7 +172,7 @@ func parseRule(words []string) (r rule) {
 		}
 		switch word {
 		case "-j", "-g":
-			r.action, r.to = target(word, next)
+			r.action, r.to = parseTarget(word, next)
 			r.logs = next == "LOG" || next == "NFLOG"
 			i++
 		case "--comment":
@@ -187,7 +187,7 @@ func parseRule(words []string) (r rule) {
 	return r
 }
 
-func target(how, name string) (verdict, string) {
+func parseTarget(flag, name string) (verdict, string) {
 	switch name {
 	case "ACCEPT":
 		return accept, ""
@@ -198,7 +198,7 @@ func target(how, name string) (verdict, string) {
 	case "NFQUEUE", "QUEUE":
 		return dynamic, ""
 	}
-	if how == "-g" {
+	if flag == "-g" {
 		return goTo, name
 	}
 	return jump, name // targets such as LOG and MARK act like empty chains

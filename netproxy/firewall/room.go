@@ -10,7 +10,7 @@ type hook int8
 
 // The hooks at which a firewall filters packets.
 const (
-	none    hook = -1 // not a base chain at one of these hooks
+	noHook  hook = -1 // not a base chain at one of these hooks
 	input   hook = 1
 	forward hook = 2
 	output  hook = 3

@@ -32,7 +32,7 @@ func TestAllowRulePlacement(t *testing.T) {
 		"no longer needed":         {"-P FORWARD ACCEPT\n-A FORWARD -m comment --comment troupe-1 -j ACCEPT", "without [0]"},
 		"partly loaded firewall":   {"-P FORWARD DROP\n-A FORWARD -j gone", "before 1, without []"},
 	} {
-		c := parse(test.rules)
+		c := parseListing(test.rules)
 		got := "nothing to do"
 		if e, ok := c.planEdit(c["FORWARD"], []string{"troupe-1"}); ok {
 			got = fmt.Sprintf("without %v", e.remove)
@@ -51,7 +51,7 @@ func TestUnwantedAllowRulesAreRemoved(t *testing.T) {
 		"-P FORWARD DROP": "[] false",
 		"-P FORWARD DROP\n-A FORWARD -i lo -j DROP\n-A FORWARD -m comment --comment troupe-1 -j ACCEPT": "[1] true",
 	} {
-		c := parse(rules)
+		c := parseListing(rules)
 		e, ok := c.planEdit(c["FORWARD"], nil)
 		if got := fmt.Sprint(e.remove, " ", ok); got != want || e.insert {
 			t.Errorf("%s: %+v %v, want %s", rules, e, ok, want)

@@ -32,10 +32,10 @@ type Ports struct {
 }
 
 type port struct {
-	service string
-	number  uint16
-	local   atomic.Int64
-	server  *http.Server
+	service        string
+	number         uint16
+	localEndpoints atomic.Int64
+	server         *http.Server
 }
 
 // New returns Ports with no listeners.
@@ -47,7 +47,7 @@ func (all *Ports) Set(service string, c ruleset.HealthCheck) {
 	defer all.mu.Unlock()
 	if p := all.open[service]; p != nil {
 		if p.number == c.Port {
-			p.local.Store(int64(c.Local))
+			p.localEndpoints.Store(int64(c.Local))
 			return
 		}
 		p.server.Close()
@@ -57,7 +57,7 @@ func (all *Ports) Set(service string, c ruleset.HealthCheck) {
 		return
 	}
 	p := &port{service: service, number: c.Port}
-	p.local.Store(int64(c.Local))
+	p.localEndpoints.Store(int64(c.Local))
 	p.server = &http.Server{Addr: ":" + strconv.Itoa(int(c.Port)), Handler: p, ReadTimeout: clientTimeout, WriteTimeout: clientTimeout}
 	all.open[service] = p
 	go p.serve(all.log)
@@ -78,7 +78,7 @@ func (p *port) serve(log *slog.Logger) {
 
 // ServeHTTP implements [http.Handler].
 func (p *port) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
-	local := p.local.Load()
+	local := p.localEndpoints.Load()
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("X-Load-Balancing-Endpoint-Weight", strconv.FormatInt(local, 10))
 	if local == 0 {

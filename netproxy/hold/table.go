@@ -13,7 +13,7 @@ import (
 // chain that queues new connections to a port of a Service that is scaled to zero, while its pods start.
 type Table struct {
 	netproxy.Table
-	check func() error
+	checkQueueSupport func() error
 
 	mu        sync.Mutex
 	supported bool
@@ -23,7 +23,7 @@ type Table struct {
 
 // Track wraps t. check returns an error if the kernel rejects [ruleset.Queue].
 func Track(t netproxy.Table, check func() error) *Table {
-	return &Table{Table: t, check: check, chains: map[string]bool{}}
+	return &Table{Table: t, checkQueueSupport: check, chains: map[string]bool{}}
 }
 
 // Supported returns an error if the table cannot hold connections.
@@ -31,7 +31,7 @@ func (t *Table) Supported() (err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.supported {
-		err = t.check()
+		err = t.checkQueueSupport()
 		t.supported = err == nil
 	}
 	return err

@@ -36,18 +36,18 @@ func ParseTrustedProxies(list string) (ranges []netip.Prefix, proxies []api.Key)
 // Trust makes the endpoints of Services trusted proxies.
 func (p *Plan) Trust(proxies []api.Key) { p.addresses.trusted = proxies }
 
-// noteAddresses reads the status of the Ingress with a key, which may be gone.
-func (p *Plan) noteAddresses(key api.Key) {
+// recordStatusAddresses reads the status of the Ingress with a key, which may be gone.
+func (p *Plan) recordStatusAddresses(key api.Key) {
 	s := &p.addresses
 	for _, addr := range s.published[key] {
-		count(s.counts, addr, -1)
+		adjustCount(s.counts, addr, -1)
 	}
 	delete(s.published, key)
 	if ing := p.index.Ingress(key); ing != nil {
 		for _, entry := range ing.Status.LoadBalancer.Ingress {
 			if addr, err := netip.ParseAddr(entry.IP); err == nil {
 				s.published[key] = append(s.published[key], addr)
-				count(s.counts, addr, 1)
+				adjustCount(s.counts, addr, 1)
 			}
 		}
 	}
@@ -55,26 +55,26 @@ func (p *Plan) noteAddresses(key api.Key) {
 
 // flushAddresses sets u.Addresses, and reports whether they have changed.
 func (p *Plan) flushAddresses(u *table.Update) (changed bool) {
-	s, is := &p.addresses, &u.Addresses
-	is.Ingress = slices.SortedFunc(maps.Keys(s.counts), netip.Addr.Compare)
+	s, current := &p.addresses, &u.Addresses
+	current.Ingress = slices.SortedFunc(maps.Keys(s.counts), netip.Addr.Compare)
 	for _, service := range s.trusted {
 		for _, key := range p.slices[service] {
 			if slice, ok := p.lookup(key).(*discoveryv1.EndpointSlice); ok {
 				for _, e := range slice.Endpoints { // a tunnel forwards requests even while it is not ready
 					if addr := addressOf(e); addr.IsValid() {
-						is.TrustedPods = append(is.TrustedPods, addr)
+						current.TrustedPods = append(current.TrustedPods, addr)
 						// The pod can connect over IPv6, even if its Service has only IPv4.
 						if mapped := p.network.Addr(addr); mapped.IsValid() && !p.network.CNI {
-							is.TrustedPods = append(is.TrustedPods, mapped)
+							current.TrustedPods = append(current.TrustedPods, mapped)
 						}
 					}
 				}
 			}
 		}
 	}
-	slices.SortFunc(is.TrustedPods, netip.Addr.Compare)
-	is.TrustedPods = slices.Compact(is.TrustedPods)
-	changed = !slices.Equal(is.Ingress, s.flushed.Ingress) || !slices.Equal(is.TrustedPods, s.flushed.TrustedPods)
-	s.flushed = *is
+	slices.SortFunc(current.TrustedPods, netip.Addr.Compare)
+	current.TrustedPods = slices.Compact(current.TrustedPods)
+	changed = !slices.Equal(current.Ingress, s.flushed.Ingress) || !slices.Equal(current.TrustedPods, s.flushed.TrustedPods)
+	s.flushed = *current
 	return changed
 }

@@ -73,7 +73,7 @@ func (t *translation) addForwardAuth(auth table.ForwardAuth) {
 	if service, ok := t.serviceNamed(name, server.TLS); ok {
 		backend, _, err := resolveBackend(service.Namespace, networkingv1.IngressBackend{
 			Service: &networkingv1.IngressServiceBackend{Name: service.Name, Port: networkingv1.ServiceBackendPort{Number: int32(port)}},
-		}, t.get)
+		}, t.lookupDependency)
 		if err != nil {
 			t.refuse(backendReason(err), fmt.Errorf("forward authentication at %.300s: %w", server.Host, err))
 			return
@@ -83,10 +83,10 @@ func (t *translation) addForwardAuth(auth table.ForwardAuth) {
 		}
 		server.Backend, t.uses.backends = backend.String(), append(t.uses.backends, backend)
 	} else if name != "" {
-		t.reads[policiesKey(t.key.Namespace)] = true
+		t.dependencies[policiesKey(t.key.Namespace)] = true
 		server.External = t.canReachInternet(t.key.Namespace, int32(port))
 	}
-	t.add(table.Filter{ForwardAuth: &auth})
+	t.addFilter(table.Filter{ForwardAuth: &auth})
 }
 
 // serviceNamed returns the Service that a pod of the namespace would find under a host name.

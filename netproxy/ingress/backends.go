@@ -30,7 +30,7 @@ type servicePort struct {
 }
 
 func (p servicePort) String() string {
-	return p.service.Namespace + "/" + p.service.Name + ":" + p.port + when(p.clientNamespace != "", " for "+p.clientNamespace)
+	return p.service.Namespace + "/" + p.service.Name + ":" + p.port + stringIf(p.clientNamespace != "", " for "+p.clientNamespace)
 }
 
 // indexIn returns the index of the port in an EndpointSlice, or -1.

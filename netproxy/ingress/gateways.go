@@ -38,8 +38,8 @@ func newGatewaySet() gatewaySet {
 	return gatewaySet{map[api.Key]*servedGateway{}, map[api.Key]map[hostID]*hostEntry{}, map[api.Key]bool{}}
 }
 
-// seeConfig reads a changed ConfigMap. The leader repairs one that cannot be decoded.
-func (p *Plan) seeConfig(key api.Key) {
+// observeGatewayConfig reads a changed ConfigMap. The leader repairs one that cannot be decoded.
+func (p *Plan) observeGatewayConfig(key api.Key) {
 	if !gatewayapi.IsConfig(key) {
 		return
 	}
@@ -58,23 +58,23 @@ func (p *Plan) seeConfig(key api.Key) {
 func (p *Plan) flushGateways(u *table.Update) (changed bool) {
 	s := &p.gateways
 	for _, key := range slices.SortedFunc(maps.Keys(s.dirty), api.Key.Compare) {
-		was, is := s.flushed[key], map[hostID]*hostEntry{}
+		previous, current := s.flushed[key], map[hostID]*hostEntry{}
 		if g := s.served[key]; g != nil {
 			for _, h := range g.hosts {
 				id, entry := hostID{h.Scope, h.Name}, gatewayHost(h)
-				if old := was[id]; old == nil || !reflect.DeepEqual(old.Host, h) {
+				if old := previous[id]; old == nil || !reflect.DeepEqual(old.Host, h) {
 					u.Hosts = append(u.Hosts, h)
 				}
-				is[id] = entry
-				p.countUses(entry.references, 1)
+				current[id] = entry
+				p.adjustRefCounts(entry.references, 1)
 			}
 		}
-		for id, old := range was {
-			if p.countUses(old.references, -1); is[id] == nil {
+		for id, old := range previous {
+			if p.adjustRefCounts(old.references, -1); current[id] == nil {
 				u.Hosts = append(u.Hosts, table.Host{Scope: id.scope, Name: id.name}) // an empty host is a deletion
 			}
 		}
-		if s.flushed[key] = is; len(is) == 0 {
+		if s.flushed[key] = current; len(current) == 0 {
 			delete(s.flushed, key)
 		}
 	}

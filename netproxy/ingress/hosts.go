@@ -15,7 +15,7 @@ import (
 
 const (
 	// ingressScope names the group of hosts that Ingresses define in the proxy's route table. Gateways have their own.
-	scope = "ingress"
+	ingressScope = "ingress"
 	// maxHostCertificates limits the certificates among which each handshake chooses.
 	maxHostCertificates = 8
 )
@@ -28,7 +28,7 @@ type hostEntry struct {
 
 // buildHost merges the rules and certificates of the Ingresses that may use a host.
 func (p *Plan) buildHost(name string) *hostEntry {
-	h := &hostEntry{Host: table.Host{Scope: scope, Name: name}}
+	h := &hostEntry{Host: table.Host{Scope: ingressScope, Name: name}}
 	claimants := p.index.Claimants(name) // the Ingresses that name the host, oldest first
 	if len(claimants) == 0 {
 		return h
@@ -37,13 +37,13 @@ func (p *Plan) buildHost(name string) *hostEntry {
 		h.Owner = owner.Namespace
 	}
 	var rules []rankedRule
-	secure := false
+	hasTLS := false
 	for _, ing := range claimants {
 		if p.index.Allows(ing, name) {
 			t := p.translations[ingressapi.KeyOf(ing)]
 			rules = append(rules, t.rules[name]...)
 			namesCertificate := p.addCertificates(h, ing, t)
-			secure = secure || namesCertificate
+			hasTLS = hasTLS || namesCertificate
 		}
 	}
 	// The first match wins: sort by kind of rule, then longest path first, then HTTP-only rules first.
@@ -59,7 +59,7 @@ func (p *Plan) buildHost(name string) *hostEntry {
 		if closed[r.Route.Namespace] {
 			r.Status = http.StatusServiceUnavailable
 		}
-		r.RequireHTTPS = r.RequireHTTPS || secure && r.followsHostTLS
+		r.RequireHTTPS = r.RequireHTTPS || hasTLS && r.followsHostTLS
 		if h.Rules = append(h.Rules, r.Rule); r.backend != (servicePort{}) {
 			h.backends = append(h.backends, r.backend)
 		}

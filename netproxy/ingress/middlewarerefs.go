@@ -39,7 +39,7 @@ func (t *translation) include(m *ingressapi.Middleware) error {
 			m.Key.Namespace, m.Key.Name, ingressapi.ShareHeadersAnnotation, t.key.Namespace)
 	}
 	t.middlewares = append(t.middlewares, m)
-	if t.add(table.Filter{Include: chainName(m.Key)}); m.Spec.Chain == nil {
+	if t.addFilter(table.Filter{Include: chainName(m.Key)}); m.Spec.Chain == nil {
 		return nil
 	}
 	for _, ref := range m.Spec.Chain.Middlewares {
@@ -48,7 +48,7 @@ func (t *translation) include(m *ingressapi.Middleware) error {
 			err = t.include(next)
 		}
 		if err != nil {
-			return t.aboutMiddleware(m.Key, phrase.Plain(err))
+			return t.redactIfForeign(m.Key, phrase.Plain(err))
 		}
 	}
 	return nil
@@ -56,7 +56,7 @@ func (t *translation) include(m *ingressapi.Middleware) error {
 
 // redactIfForeign marks text, which can quote the spec of a Middleware, as confidential if that is in another
 // namespace. Readers without access to the Middleware get a generic message.
-func (t *translation) aboutMiddleware(key api.Key, text phrase.Text) phrase.Text {
+func (t *translation) redactIfForeign(key api.Key, text phrase.Text) phrase.Text {
 	if key.Namespace == t.key.Namespace {
 		return text
 	}
@@ -111,7 +111,7 @@ func (t *translation) chainedMiddleware(namespace, name string) (*ingressapi.Mid
 }
 
 func (t *translation) middlewareIn(namespace, id string) *ingressapi.Middleware {
-	t.reads[ingressapi.MiddlewareIDKey(id)] = true
+	t.dependencies[ingressapi.MiddlewareIDKey(id)] = true
 	for _, m := range t.index.Middlewares(id) {
 		if m.Key.Namespace == namespace {
 			return m

@@ -40,20 +40,20 @@ func (t *translation) addMiddleware(m *ingressapi.Middleware) error {
 		if err != nil || oneOf(to.Scheme, "http", "https") != nil {
 			return errors.New("redirectScheme needs the scheme http or https, and a valid port or none")
 		}
-		t.add(table.Filter{RedirectScheme: &table.RedirectScheme{Scheme: to.Scheme, Port: uint16(port), Permanent: to.Permanent}})
+		t.addFilter(table.Filter{RedirectScheme: &table.RedirectScheme{Scheme: to.Scheme, Port: uint16(port), Permanent: to.Permanent}})
 	case s.RedirectRegex != nil:
 		to := s.RedirectRegex
-		t.add(table.Filter{RedirectURL: &table.RedirectURL{Replacement: table.Replacement{Pattern: to.Regex, Template: to.Replacement}, Permanent: to.Permanent}})
+		t.addFilter(table.Filter{RedirectURL: &table.RedirectURL{Replacement: table.Replacement{Pattern: to.Regex, Template: to.Replacement}, Permanent: to.Permanent}})
 	case s.StripPrefix != nil:
-		t.add(table.Filter{StripPrefix: &table.StripPrefix{Prefixes: s.StripPrefix.Prefixes}})
+		t.addFilter(table.Filter{StripPrefix: &table.StripPrefix{Prefixes: s.StripPrefix.Prefixes}})
 	case s.StripPrefixRegex != nil:
-		t.add(table.Filter{StripPrefix: &table.StripPrefix{Patterns: s.StripPrefixRegex.Regex}})
+		t.addFilter(table.Filter{StripPrefix: &table.StripPrefix{Patterns: s.StripPrefixRegex.Regex}})
 	case s.AddPrefix != nil && s.AddPrefix.Prefix != "":
-		t.add(table.Filter{AddPrefix: s.AddPrefix.Prefix})
+		t.addFilter(table.Filter{AddPrefix: s.AddPrefix.Prefix})
 	case s.ReplacePath != nil:
-		t.add(table.Filter{ReplacePath: &table.Replacement{Pattern: "^.+", Template: strings.ReplaceAll(s.ReplacePath.Path, "$", "$$")}})
+		t.addFilter(table.Filter{ReplacePath: &table.Replacement{Pattern: "^.+", Template: strings.ReplaceAll(s.ReplacePath.Path, "$", "$$")}})
 	case s.ReplacePathRegex != nil:
-		t.add(table.Filter{ReplacePath: &table.Replacement{Pattern: s.ReplacePathRegex.Regex, Template: s.ReplacePathRegex.Replacement}})
+		t.addFilter(table.Filter{ReplacePath: &table.Replacement{Pattern: s.ReplacePathRegex.Regex, Template: s.ReplacePathRegex.Replacement}})
 	case s.IPAllowList != nil, s.IPWhiteList != nil:
 		return t.addAllowList(cmp.Or(s.IPAllowList, s.IPWhiteList))
 	case s.BasicAuth != nil:
@@ -70,11 +70,11 @@ func (t *translation) addMiddleware(m *ingressapi.Middleware) error {
 		return t.addHeaders(s.Headers)
 	case s.Compress != nil:
 		if c := s.Compress; len(c.Encodings) == 0 || slices.Contains(c.Encodings, "gzip") {
-			t.add(table.Filter{Compress: &table.Compress{MinBytes: c.MinResponseBodyBytes, Include: c.IncludedContentTypes, Exclude: c.ExcludedContentTypes}})
+			t.addFilter(table.Filter{Compress: &table.Compress{MinBytes: c.MinResponseBodyBytes, Include: c.IncludedContentTypes, Exclude: c.ExcludedContentTypes}})
 		}
 	case s.Buffering != nil:
 		if limit := s.Buffering.MaxRequestBodyBytes; limit > 0 {
-			t.add(table.Filter{MaxBodyBytes: limit})
+			t.addFilter(table.Filter{MaxBodyBytes: limit})
 		}
 	default:
 		return errors.New("its spec is empty")
@@ -93,7 +93,7 @@ func (t *translation) addAllowList(s *ingressapi.IPAllowList) error {
 		return errors.New("rejectStatusCode is not a status code")
 	}
 	forwarded := s.IPStrategy.Depth > 0 || len(s.IPStrategy.ExcludedIPs) > 0
-	t.add(table.Filter{Sources: &table.SourceRanges{Allow: ranges, Forwarded: forwarded, Status: s.RejectStatusCode}})
+	t.addFilter(table.Filter{Sources: &table.SourceRanges{Allow: ranges, Forwarded: forwarded, Status: s.RejectStatusCode}})
 	return nil
 }
 
@@ -123,7 +123,7 @@ func (t *translation) addRateLimit(s *ingressapi.RateLimit) error {
 	if limit.Header = http.CanonicalHeaderKey(s.SourceCriterion.RequestHeaderName); s.SourceCriterion.RequestHost {
 		limit.Header = "Host"
 	}
-	t.add(table.Filter{RateLimit: limit})
+	t.addFilter(table.Filter{RateLimit: limit})
 	return nil
 }
 
@@ -141,7 +141,7 @@ func parsePeriod(v intstr.IntOrString) (time.Duration, error) {
 
 func (t *translation) addHeaders(s *ingressapi.Headers) error {
 	if s.SSLRedirect && !s.IsDevelopment {
-		t.add(table.Filter{RedirectScheme: &table.RedirectScheme{Scheme: "https", Permanent: !s.SSLTemporaryRedirect}})
+		t.addFilter(table.Filter{RedirectScheme: &table.RedirectScheme{Scheme: "https", Permanent: !s.SSLTemporaryRedirect}})
 	}
 	if len(s.AccessControlAllowOriginList)+len(s.AccessControlAllowOriginListRegex) > 0 {
 		cors := &table.CORS{
@@ -151,15 +151,15 @@ func (t *translation) addHeaders(s *ingressapi.Headers) error {
 		if s.AccessControlMaxAge != nil {
 			cors.MaxAge = strconv.Itoa(*s.AccessControlMaxAge)
 		}
-		t.add(table.Filter{CORS: cors})
+		t.addFilter(table.Filter{CORS: cors})
 	}
-	hsts := when(s.STSSeconds > 0 && !s.IsDevelopment,
-		"max-age="+strconv.Itoa(s.STSSeconds)+when(s.STSIncludeSubdomains, "; includeSubDomains")+when(s.STSPreload, "; preload"))
+	hsts := stringIf(s.STSSeconds > 0 && !s.IsDevelopment,
+		"max-age="+strconv.Itoa(s.STSSeconds)+stringIf(s.STSIncludeSubdomains, "; includeSubDomains")+stringIf(s.STSPreload, "; preload"))
 	security := map[string]string{
-		"Strict-Transport-Security":           when(s.ForceSTSHeader, hsts),
-		"X-Frame-Options":                     cmp.Or(s.CustomFrameOptionsValue, when(s.FrameDeny, "DENY")),
-		"X-Content-Type-Options":              when(s.ContentTypeNosniff, "nosniff"),
-		"X-Xss-Protection":                    cmp.Or(s.CustomBrowserXSSValue, when(s.BrowserXSSFilter, "1; mode=block")),
+		"Strict-Transport-Security":           stringIf(s.ForceSTSHeader, hsts),
+		"X-Frame-Options":                     cmp.Or(s.CustomFrameOptionsValue, stringIf(s.FrameDeny, "DENY")),
+		"X-Content-Type-Options":              stringIf(s.ContentTypeNosniff, "nosniff"),
+		"X-Xss-Protection":                    cmp.Or(s.CustomBrowserXSSValue, stringIf(s.BrowserXSSFilter, "1; mode=block")),
 		"Content-Security-Policy":             s.ContentSecurityPolicy,
 		"Content-Security-Policy-Report-Only": s.ContentSecurityPolicyReportOnly,
 		"Referrer-Policy":                     s.ReferrerPolicy,
@@ -169,11 +169,11 @@ func (t *translation) addHeaders(s *ingressapi.Headers) error {
 	maps.DeleteFunc(security, func(_, value string) bool { return value == "" })
 	request, requestErr := headerModifier(s.CustomRequestHeaders)
 	response, responseErr := headerModifier(s.CustomResponseHeaders, security)
-	t.add(table.Filter{Headers: &table.Headers{Request: request, Response: response, HSTS: hsts}})
+	t.addFilter(table.Filter{Headers: &table.Headers{Request: request, Response: response, HSTS: hsts}})
 	return cmp.Or(requestErr, responseErr)
 }
 
-func when(condition bool, value string) string {
+func stringIf(condition bool, value string) string {
 	if condition {
 		return value
 	}

@@ -138,16 +138,16 @@ var nginxAnnotations = map[string]annotationParser{
 	"proxy-http-version":      func(_ *options, v string) error { return oneOf(v, "1.1") },
 
 	// These tune nginx, or select what the proxy does anyway.
-	"proxy-buffer-size": accept, "proxy-buffers-number": accept, "proxy-busy-buffers-size": accept, "proxy-max-temp-file-size": accept,
-	"client-body-buffer-size": accept, "preserve-trailing-slash": accept, "affinity-mode": accept, "session-cookie-change-on-failure": accept,
-	"auth-always-set-cookie": accept, "auth-cache-key": accept, "auth-cache-duration": accept,
-	"auth-keepalive": accept, "auth-keepalive-requests": accept, "auth-keepalive-timeout": accept, "auth-keepalive-share-vars": accept,
+	"proxy-buffer-size": ignoreValue, "proxy-buffers-number": ignoreValue, "proxy-busy-buffers-size": ignoreValue, "proxy-max-temp-file-size": ignoreValue,
+	"client-body-buffer-size": ignoreValue, "preserve-trailing-slash": ignoreValue, "affinity-mode": ignoreValue, "session-cookie-change-on-failure": ignoreValue,
+	"auth-always-set-cookie": ignoreValue, "auth-cache-key": ignoreValue, "auth-cache-duration": ignoreValue,
+	"auth-keepalive": ignoreValue, "auth-keepalive-requests": ignoreValue, "auth-keepalive-timeout": ignoreValue, "auth-keepalive-share-vars": ignoreValue,
 }
 
 // redundantAuthSnippet matches the snippets that only set headers which the proxy sends anyway.
 var redundantAuthSnippet = regexp.MustCompile(`^(\s*proxy_set_header\s+X-Forwarded-(Host\s+\$(http_)?host|Method\s+\$request_method|Proto\s+\$scheme|(Uri|URI)\s+\$request_uri)\s*;)+$`)
 
-func accept(*options, string) error { return nil }
+func ignoreValue(*options, string) error { return nil }
 
 func checkBool(_ *options, v string) error {
 	_, err := parseBool(v)

@@ -19,18 +19,18 @@ func (t *translation) addAnnotationFilters(ing *networkingv1.Ingress, o *options
 	t.ssoNamespaces = o.ssoNamespaces
 	t.addSourceRanges(o.classSources)
 	if o.hsts != "" {
-		t.add(table.Filter{Headers: &table.Headers{HSTS: o.hsts}})
+		t.addFilter(table.Filter{Headers: &table.Headers{HSTS: o.hsts}})
 	}
 	if o.compress {
-		t.add(table.Filter{Compress: &table.Compress{}})
+		t.addFilter(table.Filter{Compress: &table.Compress{}})
 	}
 	if o.enableCORS {
-		t.add(table.Filter{CORS: &o.cors})
+		t.addFilter(table.Filter{CORS: &o.cors})
 	}
 	limit := func(requests int, period time.Duration) {
 		if requests > 0 {
 			burst := min(int64(requests)*int64(cmp.Or(o.burstFactor, 5)), 1<<30) + 1 // nginx counts the excess over one request
-			t.add(table.Filter{RateLimit: &table.RateLimit{
+			t.addFilter(table.Filter{RateLimit: &table.RateLimit{
 				Interval: period / time.Duration(requests), Burst: int(burst), Exempt: o.unlimited, Status: http.StatusServiceUnavailable,
 			}})
 		}
@@ -39,7 +39,7 @@ func (t *translation) addAnnotationFilters(ing *networkingv1.Ingress, o *options
 	limit(o.perMinute, time.Minute)
 	t.addAccessFilters(ing, o)
 	if o.forwardedPrefix != "" {
-		t.add(table.Filter{Headers: &table.Headers{Request: &table.HeaderModifier{Set: map[string]string{"X-Forwarded-Prefix": o.forwardedPrefix}}}})
+		t.addFilter(table.Filter{Headers: &table.Headers{Request: &table.HeaderModifier{Set: map[string]string{"X-Forwarded-Prefix": o.forwardedPrefix}}}})
 	}
 }
 
@@ -65,7 +65,7 @@ func (t *translation) addAccessFilters(ing *networkingv1.Ingress, o *options) {
 
 func (t *translation) addSourceRanges(sources table.SourceRanges) {
 	if len(sources.Allow)+len(sources.Deny) > 0 {
-		t.add(table.Filter{Sources: &sources})
+		t.addFilter(table.Filter{Sources: &sources})
 	}
 }
 

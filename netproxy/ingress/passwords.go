@@ -48,7 +48,7 @@ func (s passwordSource) String() string { return certificateName(s.secret) + " a
 
 func (t *translation) addBasicAuth(source passwordSource, auth table.BasicAuth) {
 	auth.Passwords, t.uses.passwords = source.String(), append(t.uses.passwords, source)
-	t.add(table.Filter{BasicAuth: &auth})
+	t.addFilter(table.Filter{BasicAuth: &auth})
 }
 
 // load returns the users who can log in, or nil if the Secret is unusable.

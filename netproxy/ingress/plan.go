@@ -60,9 +60,9 @@ type Plan struct {
 }
 
 type backendEntry struct {
-	users int // how many rules and filters use it
-	spec  *table.Backend
-	ready []types.UID
+	refCount  int // how many rules and filters use it
+	spec      *table.Backend
+	readyPods []types.UID
 }
 
 // NewPlan returns an empty plan for a node. lookup must show every object that See has been given.
@@ -88,61 +88,61 @@ func (p *Plan) Listeners() []table.Listener {
 	if p.index.Len() == 0 {
 		return p.gateways.addListeners(nil)
 	}
-	return p.gateways.addListeners([]table.Listener{{Port: ingressapi.HTTPPort, Scopes: []string{scope}}, {Port: ingressapi.HTTPSPort, TLS: true, Scopes: []string{scope}}})
+	return p.gateways.addListeners([]table.Listener{{Port: ingressapi.HTTPPort, Scopes: []string{ingressScope}}, {Port: ingressapi.HTTPSPort, TLS: true, Scopes: []string{ingressScope}}})
 }
 
 // See records a changed object, or its deletion if o is nil. For Secrets, ConfigMaps and Namespaces, o is not used.
 func (p *Plan) See(key api.Key, o api.Object) {
 	switch key.Resource {
 	case ingressapi.Ingresses, ingressapi.Classes, ingressapi.Middlewares, ingressapi.LegacyMiddlewares:
-		p.seeSource(key, o)
+		p.observeSource(key, o)
 	case api.NetworkPolicies:
-		p.seePolicy(key, o)
+		p.observePolicy(key, o)
 	case nodes:
-		p.seeNode(key.Name, o)
+		p.observeNode(key.Name, o)
 	case namespaces:
-		p.touchGuarded(key.Name)
+		p.markPolicyBackends(key.Name)
 	case services:
-		p.ports.seeService(key, o)
-		p.touchBackends(key)
-		p.touchReaders(key)
+		p.ports.observeService(key, o)
+		p.markBackends(key)
+		p.markDependents(key)
 	case endpointSlices:
-		p.seeSlice(key, o)
+		p.observeSlice(key, o)
 	case api.Secrets:
-		p.touchPasswords(key)
-		if p.touchUsers(key); p.certificates[key] > 0 {
+		p.markPasswords(key)
+		if p.markHostsUsing(key); p.certificates[key] > 0 {
 			p.dirtySecrets[key] = true
 		}
 	case api.ConfigMaps:
-		p.seeConfig(key)
+		p.observeGatewayConfig(key)
 	case pods:
 		p.SeeLabels(key.Namespace)
-		if p.ports.seePod(key, o); o == nil {
+		if p.ports.observePod(key, o); o == nil {
 			delete(p.wasEndpoint, key)
 		}
 	}
 }
 
-func (p *Plan) touchHosts(hosts []string) {
+func (p *Plan) markHosts(hosts []string) {
 	for _, host := range hosts {
 		p.dirtyHosts[host] = true
 	}
 }
 
 // markHostsUsing marks the hosts of the Ingresses that refer to an object.
-func (p *Plan) touchUsers(key api.Key) {
+func (p *Plan) markHostsUsing(key api.Key) {
 	for _, ing := range p.index.Users(key) {
-		p.touchHosts(ingressapi.Hosts(ing))
+		p.markHosts(ingressapi.Hosts(ing))
 	}
 }
 
-func (p *Plan) seeSlice(key api.Key, o api.Object) {
+func (p *Plan) observeSlice(key api.Key, o api.Object) {
 	if service, ok := p.sliceOwner[key]; ok {
 		delete(p.sliceOwner, key)
 		if p.slices[service] = slices.DeleteFunc(p.slices[service], func(k api.Key) bool { return k == key }); len(p.slices[service]) == 0 {
 			delete(p.slices, service)
 		}
-		p.touchBackends(service)
+		p.markBackends(service)
 	}
 	if o == nil {
 		return
@@ -150,10 +150,10 @@ func (p *Plan) seeSlice(key api.Key, o api.Object) {
 	service := api.Key{Resource: services, Namespace: key.Namespace, Name: o.GetLabels()[discoveryv1.LabelServiceName]}
 	i, _ := slices.BinarySearchFunc(p.slices[service], key, api.Key.Compare)
 	p.sliceOwner[key], p.slices[service] = service, slices.Insert(p.slices[service], i, key)
-	p.touchBackends(service)
+	p.markBackends(service)
 }
 
-func (p *Plan) touchBackends(service api.Key) {
+func (p *Plan) markBackends(service api.Key) {
 	for port := range p.backends[service] {
 		p.dirtyBackends[port] = true
 	}
@@ -211,24 +211,24 @@ func (p *Plan) addAll(u *table.Update) {
 }
 
 func (p *Plan) flushHost(name string, u *table.Update) {
-	was, is := p.hosts[name], p.buildHost(name)
-	staysAbsent := was == nil && is.Empty()
-	unchanged := was != nil && reflect.DeepEqual(was.Host, is.Host)
+	previous, current := p.hosts[name], p.buildHost(name)
+	staysAbsent := previous == nil && current.Empty()
+	unchanged := previous != nil && reflect.DeepEqual(previous.Host, current.Host)
 	if staysAbsent || unchanged {
 		return
 	}
-	u.Hosts = append(u.Hosts, is.Host)
-	if p.hosts[name] = is; is.Empty() {
+	u.Hosts = append(u.Hosts, current.Host)
+	if p.hosts[name] = current; current.Empty() {
 		delete(p.hosts, name)
 	}
-	p.countUses(is.references, 1)
-	if was != nil {
-		p.countUses(was.references, -1)
+	p.adjustRefCounts(current.references, 1)
+	if previous != nil {
+		p.adjustRefCounts(previous.references, -1)
 	}
 }
 
-// countUses adds n uses to shared entries, and marks those that enter or leave the table.
-func (p *Plan) countUses(uses references, n int) {
+// adjustRefCounts adds n uses to shared entries, and marks those that enter or leave the table.
+func (p *Plan) adjustRefCounts(uses references, n int) {
 	for _, port := range uses.backends {
 		if p.backends[port.service] == nil {
 			p.backends[port.service] = map[servicePort]*backendEntry{}
@@ -238,24 +238,24 @@ func (p *Plan) countUses(uses references, n int) {
 			b = &backendEntry{}
 			p.backends[port.service][port] = b
 		}
-		if b.users += n; b.users == 0 || b.spec == nil {
+		if b.refCount += n; b.refCount == 0 || b.spec == nil {
 			p.dirtyBackends[port] = true
 		}
 	}
 	for _, key := range uses.secrets {
-		if count(p.certificates, key, n) {
+		if adjustCount(p.certificates, key, n) {
 			p.dirtySecrets[key] = true
 		}
 	}
 	for _, source := range uses.passwords {
-		if count(p.passwords, source, n) {
+		if adjustCount(p.passwords, source, n) {
 			p.dirtyPasswords[source] = true
 		}
 	}
 }
 
-// count adds n to a key's count, and reports whether the key has entered or left counts.
-func count[K comparable](counts map[K]int, key K, n int) bool {
+// adjustCount adds n to a key's count, and reports whether the key has entered or left counts.
+func adjustCount[K comparable](counts map[K]int, key K, n int) bool {
 	before := counts[key]
 	if counts[key] += n; before+n == 0 {
 		delete(counts, key)
@@ -267,15 +267,15 @@ func count[K comparable](counts map[K]int, key K, n int) bool {
 func (p *Plan) flushBackend(port servicePort, u *table.Update) {
 	b := p.backends[port.service][port]
 	if port.clientNamespace != "" {
-		p.guarded.set(port.clientNamespace, port, b.users > 0)
-		p.guarded.set(port.service.Namespace, port, b.users > 0)
+		p.policyBackends.set(port.clientNamespace, port, b.refCount > 0)
+		p.policyBackends.set(port.service.Namespace, port, b.refCount > 0)
 	}
-	for _, uid := range b.ready {
+	for _, uid := range b.readyPods {
 		if p.routed[uid]--; p.routed[uid] == 0 {
 			delete(p.routed, uid)
 		}
 	}
-	if b.users == 0 {
+	if b.refCount == 0 {
 		if delete(p.backends[port.service], port); len(p.backends[port.service]) == 0 {
 			delete(p.backends, port.service)
 		}
@@ -283,8 +283,8 @@ func (p *Plan) flushBackend(port servicePort, u *table.Update) {
 		return
 	}
 	var spec *table.Backend
-	spec, b.ready = p.backend(port)
-	for _, uid := range b.ready {
+	spec, b.readyPods = p.backend(port)
+	for _, uid := range b.readyPods {
 		p.routed[uid]++
 	}
 	if b.spec == nil || !slices.Equal(b.spec.Endpoints, spec.Endpoints) || b.spec.Tracked != spec.Tracked {
@@ -313,7 +313,7 @@ func (p *Plan) endpoints(port servicePort) (ready []table.Endpoint, uids []types
 			if !addr.IsValid() || port.clientNamespace != "" && !p.canReach(port.clientNamespace, e, *slice.Ports[i].Port) {
 				continue
 			}
-			p.noteEndpoint(e)
+			p.recordLocalEndpoint(e)
 			endpoint := table.Endpoint{Address: netip.AddrPortFrom(addr, uint16(*slice.Ports[i].Port)), Terminating: ptr.Deref(e.Conditions.Terminating, false)}
 			if endpoint.External = !p.isPodAddress(addr, ptr.Deref(e.NodeName, "")); !endpoint.External {
 				endpoint.Source = source
@@ -347,7 +347,7 @@ func addressOf(e discoveryv1.Endpoint) netip.Addr {
 }
 
 // recordLocalEndpoint remembers an endpoint's pod for [Plan.WasEndpoint], if it is on this node.
-func (p *Plan) noteEndpoint(e discoveryv1.Endpoint) {
+func (p *Plan) recordLocalEndpoint(e discoveryv1.Endpoint) {
 	if e.TargetRef == nil || ptr.Deref(e.NodeName, "") != p.node {
 		return
 	}

@@ -30,27 +30,27 @@ type hostSet struct {
 // SetNetwork must be called before the plan sees an object. With CNI, it must then see the Nodes too.
 func (p *Plan) SetNetwork(n PodNetwork) { p.network = n }
 
-// seeNode recomputes all backends when a host's addresses change, which is rare.
-func (p *Plan) seeNode(name string, o api.Object) {
-	var is []netip.Addr
+// observeNode recomputes all backends when a host's addresses change, which is rare.
+func (p *Plan) observeNode(name string, o api.Object) {
+	var current []netip.Addr
 	if n, ok := o.(*corev1.Node); ok {
-		is = ingressapi.NodeStatusOf(n).Addresses
+		current = ingressapi.NodeStatusOf(n).Addresses
 	}
 	s := p.hostAddresses
-	if slices.Equal(s.byNode[name], is) {
+	if slices.Equal(s.byNode[name], current) {
 		return
 	}
 	for _, addr := range s.byNode[name] {
-		count(s.counts, addr, -1)
+		adjustCount(s.counts, addr, -1)
 	}
-	for _, addr := range is {
-		count(s.counts, addr, 1)
+	for _, addr := range current {
+		adjustCount(s.counts, addr, 1)
 	}
-	if s.byNode[name] = is; len(is) == 0 {
+	if s.byNode[name] = current; len(current) == 0 {
 		delete(s.byNode, name)
 	}
 	for service := range p.backends {
-		p.touchBackends(service)
+		p.markBackends(service)
 	}
 }
 

@@ -23,7 +23,7 @@ type portUsers struct {
 	services map[api.Key]*corev1.Service
 }
 
-func (u portUsers) seePod(key api.Key, o api.Object) {
+func (u portUsers) observePod(key api.Key, o api.Object) {
 	delete(u.pods, key)
 	pod, ok := o.(*corev1.Pod)
 	if ok && len(ingressnet.HostPorts(pod)) > 0 {
@@ -31,7 +31,7 @@ func (u portUsers) seePod(key api.Key, o api.Object) {
 	}
 }
 
-func (u portUsers) seeService(key api.Key, o api.Object) {
+func (u portUsers) observeService(key api.Key, o api.Object) {
 	delete(u.services, key)
 	if svc, ok := o.(*corev1.Service); ok && ingressnet.IsExposed(svc) {
 		u.services[key] = svc
@@ -46,9 +46,9 @@ func (u portUsers) seeService(key api.Key, o api.Object) {
 // not enough, because it drops a node's address while the node restarts. Until the port is reserved, a
 // LoadBalancer therefore holds it if it did so before, or if no Ingress or Gateway is older.
 func (p *Plan) Holder(port uint16, previous string, nodes func() []*corev1.Node) string {
-	claim := sync.OnceValue(func() ingressnet.Claim { return ingressnet.ClaimOf(p.lookup(ingressnet.Service)) })
-	own := sync.OnceValue(func() ingressnet.Node { return ingressnet.NodeOf(p.lookup(api.Key{Resource: "nodes", Name: p.node})) })
-	permitted := func(key api.Key) bool { return !claim().Keeps(own(), port, key.Namespace) }
+	reservation := sync.OnceValue(func() ingressnet.Claim { return ingressnet.ClaimOf(p.lookup(ingressnet.Service)) })
+	thisNode := sync.OnceValue(func() ingressnet.Node { return ingressnet.NodeOf(p.lookup(api.Key{Resource: "nodes", Name: p.node})) })
+	permitted := func(key api.Key) bool { return !reservation().Keeps(thisNode(), port, key.Namespace) }
 	for _, key := range slices.SortedFunc(maps.Keys(p.ports.pods), api.Key.Compare) {
 		if pod := p.ports.pods[key]; slices.Contains(ingressnet.HostPorts(pod), port) && (permitted(key) || hasSandbox(pod)) {
 			return "the hostPort of pod " + key.Namespace + "/" + key.Name
@@ -75,7 +75,7 @@ func (p *Plan) Holder(port uint16, previous string, nodes func() []*corev1.Node)
 		}
 		created := svc.CreationTimestamp.Time
 		predatesIngress := func() bool { return p.index.NoneBefore(created) && p.gateways.noneBefore(created) }
-		if claim().Yields(port, key.Namespace) || previous == name || predatesIngress() { // Yields: the namespace is exempt
+		if reservation().Yields(port, key.Namespace) || previous == name || predatesIngress() { // Yields: the namespace is exempt
 			return name
 		}
 	}

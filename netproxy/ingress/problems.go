@@ -63,7 +63,7 @@ func ProblemsWith(ing *networkingv1.Ingress, index *ingressapi.Index, lookup Loo
 		}
 		included := c.translateMiddleware(m)
 		for _, p := range slices.Concat(included.problems, included.filterProblems(list), included.authRouteProblems(ing, t.ssoNamespaces)) {
-			problems = append(problems, Problem{InvalidMiddleware, t.aboutMiddleware(m.Key, phrase.Format("Middleware %s/%s: %s", m.Key.Namespace, m.Key.Name, p.Message)), p.Blocks})
+			problems = append(problems, Problem{InvalidMiddleware, t.redactIfForeign(m.Key, phrase.Format("Middleware %s/%s: %s", m.Key.Namespace, m.Key.Name, p.Message)), p.Blocks})
 		}
 	}
 	return mostSevere(problems)
@@ -150,8 +150,8 @@ func (t *translation) filterProblems(list List) (problems []Problem) {
 	}
 	for _, f := range t.filters {
 		auth := f.ForwardAuth
-		outsideCluster := auth != nil && auth.Server.Host != "" && auth.Server.Backend == ""
-		if outsideCluster && !auth.Server.External { // External: the NetworkPolicies allow egress to it
+		notAService := auth != nil && auth.Server.Host != "" && auth.Server.Backend == ""
+		if notAService && !auth.Server.External { // External: the NetworkPolicies allow egress to it
 			if owner := t.index.Owner(auth.Server.Host); owner == nil || owner.Namespace != t.key.Namespace {
 				unreachable(fmt.Sprintf("the NetworkPolicies of the namespace %s do not allow its pods to reach %.300s: allow egress to 0.0.0.0/0, or name a Service", t.key.Namespace, auth.Server.Host))
 			}

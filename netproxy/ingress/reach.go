@@ -21,7 +21,7 @@ import (
 // some pod of the Ingress's namespace could make the same connection. The namespace's users choose their
 // pods' labels, so that hypothetical pod is assumed to have whichever labels allow the most.
 
-// policiesKey stands for all NetworkPolicies of a namespace among a translation's dependencies, [translation.reads].
+// policiesKey stands for all NetworkPolicies of a namespace among a translation's dependencies, [translation.dependencies].
 func policiesKey(namespace string) api.Key {
 	return api.Key{Resource: api.NetworkPolicies, Namespace: namespace}
 }

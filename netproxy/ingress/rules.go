@@ -47,8 +47,8 @@ type ruleBuilder struct {
 	options *options
 	// hostlessTLS is set if the Ingress has a certificate for its rules without a host.
 	hostlessTLS bool
-	// protects is set if the Ingress has access control of its own.
-	protects bool
+	// hasAccessControl is set if the Ingress has access control of its own.
+	hasAccessControl bool
 }
 
 // translateIngress converts an Ingress into rules, filters and certificates of the proxy's route table.
@@ -58,7 +58,7 @@ func (c cluster) translateIngress(ing *networkingv1.Ingress) *translation {
 	hostlessTLS := slices.ContainsFunc(ing.Spec.TLS, func(entry networkingv1.IngressTLS) bool { return len(entry.Hosts) == 0 })
 	b := ruleBuilder{translation: t, ing: ing, options: o, hostlessTLS: hostlessTLS}
 	if t.refused {
-		b.closeHosts()
+		b.addOverLimitRules()
 		return t
 	}
 	if b.addCertificates(ingressapi.Certificates(ing)); isCanary(ing) {
@@ -68,7 +68,7 @@ func (c cluster) translateIngress(ing *networkingv1.Ingress) *translation {
 		t.addAnnotationFilters(ing, o)
 		t.includeMiddlewares(o.middlewares)
 	}
-	b.protects = t.refused || o.restrictsByAnnotation() || slices.ContainsFunc(t.middlewares, controlsAccess)
+	b.hasAccessControl = t.refused || o.restrictsByAnnotation() || slices.ContainsFunc(t.middlewares, controlsAccess)
 	for _, rule := range ing.Spec.Rules {
 		for _, path := range ingressapi.PathsOf(rule) {
 			t.rules[rule.Host] = append(t.rules[rule.Host], b.pathRule(rule.Host, path))
@@ -84,7 +84,7 @@ func (c cluster) translateIngress(ing *networkingv1.Ingress) *translation {
 
 // addOverLimitRules adds a 503 rule for each host of an Ingress that exceeds its namespace's limit. If the
 // Ingress restricts access, no other rule of its namespace may get its requests.
-func (b ruleBuilder) closeHosts() {
+func (b ruleBuilder) addOverLimitRules() {
 	certificates := ingressapi.Certificates(b.ing)
 	b.addCertificates(certificates[:min(len(certificates), maxHostCertificates)])
 	for _, host := range ingressapi.Hosts(b.ing) {
@@ -139,42 +139,42 @@ func (b ruleBuilder) newRule(host string, rank rank) rankedRule {
 
 // pathRule returns the rule for one path of the Ingress.
 func (b ruleBuilder) pathRule(host string, path networkingv1.HTTPIngressPath) rankedRule {
-	o, r := b.options, b.newRule(host, otherPath)
-	r.Route.Path, r.Match.Path, r.length = cmp.Or(path.Path, "/"), cmp.Or(path.Path, "/"), len(strings.TrimRight(path.Path, "/"))
+	opts, rule := b.options, b.newRule(host, otherPath)
+	rule.Route.Path, rule.Match.Path, rule.length = cmp.Or(path.Path, "/"), cmp.Or(path.Path, "/"), len(strings.TrimRight(path.Path, "/"))
 	if ingressapi.IsExact(b.ing, path) {
-		r.Match.PathType, r.rank = table.PathExact, exactPath
+		rule.Match.PathType, rule.rank = table.PathExact, exactPath
 	}
-	if o.priority != 0 {
-		r.rank, r.length = otherPath, priorityAsLength(o.priority, host)
+	if opts.priority != 0 {
+		rule.rank, rule.length = otherPath, priorityAsLength(opts.priority, host)
 	}
 	if expression := ingressapi.Expression(b.ing, path); expression != "" {
-		r.Match.PathType, r.Match.Path = table.PathRegexp, expression
+		rule.Match.PathType, rule.Match.Path = table.PathRegexp, expression
 	}
-	problem, found := pathProblem(b.ing, path)
-	if b.protects && r.Match.PathType == table.PathPrefix { // an open route must not get what the original controller protects
-		if found {
+	problem, hasProblem := pathProblem(b.ing, path)
+	if b.hasAccessControl && rule.Match.PathType == table.PathPrefix { // an open route must not get what the original controller protects
+		if hasProblem {
 			problem.Message, problem.Blocks = phrase.Format("%s; the Ingress restricts access, so the path responds with status 503", problem.Message), true
-		} else if !strings.HasSuffix(r.Match.Path, "/") && (o.forTraefik || ptr.Deref(path.PathType, "") != networkingv1.PathTypePrefix) {
-			r.Match.PathType = table.PathText // a string prefix: /admin also matches /administrator
+		} else if !strings.HasSuffix(rule.Match.Path, "/") && (opts.forTraefik || ptr.Deref(path.PathType, "") != networkingv1.PathTypePrefix) {
+			rule.Match.PathType = table.PathText // a string prefix: /admin also matches /administrator
 		}
 	}
-	if found {
+	if hasProblem {
 		b.problems = append(b.problems, problem)
 	}
-	switch target := o.rewriteTarget; {
+	switch target := opts.rewriteTarget; {
 	case problem.Blocks: // a less specific rule must not serve what this path was meant for
-		prefix := pattern.LiteralPrefix(r.Route.Path)
-		if r.Match.PathType, r.Match.Path, r.Status = table.PathRegexp, "(?i)"+prefix, http.StatusServiceUnavailable; !o.restricts() {
-			r.length = len(prefix)
+		prefix := pattern.LiteralPrefix(rule.Route.Path)
+		if rule.Match.PathType, rule.Match.Path, rule.Status = table.PathRegexp, "(?i)"+prefix, http.StatusServiceUnavailable; !opts.restricts() {
+			rule.length = len(prefix)
 		}
-	case target == "" || !ingressapi.Rewrites(b.ing, path) || r.Redirect != nil:
+	case target == "" || !ingressapi.Rewrites(b.ing, path) || rule.Redirect != nil:
 	case isURL(target):
-		r.Redirect = &table.Redirect{Status: http.StatusFound, URL: target, KeepQuery: true}
+		rule.Redirect = &table.Redirect{Status: http.StatusFound, URL: target, KeepQuery: true}
 	default:
-		r.Rewrite = &table.Rewrite{Host: o.upstreamHost, Path: &table.PathRewrite{Value: target}}
+		rule.Rewrite = &table.Rewrite{Host: opts.upstreamHost, Path: &table.PathRewrite{Value: target}}
 	}
-	b.setBackend(&r, path.Backend)
-	return r
+	b.setBackend(&rule, path.Backend)
+	return rule
 }
 
 // addHostRules adds the rules for the default backend and for app-root.
@@ -213,7 +213,7 @@ func (b ruleBuilder) setBackend(r *rankedRule, backend networkingv1.IngressBacke
 	if r.Status != 0 || r.Redirect != nil {
 		return
 	}
-	port, spec, err := resolveBackend(b.ing.Namespace, backend, b.get)
+	port, spec, err := resolveBackend(b.ing.Namespace, backend, b.lookupDependency)
 	ref := table.BackendRef{Name: port.String(), Weight: 1, Protocol: protocolOf(spec)}
 	if svc, ok := b.lookup(port.service).(*corev1.Service); ok {
 		err = applyTraefikService(&ref, svc, spec, b.options)

@@ -18,12 +18,12 @@ import (
 // observe and mark methods flag what a change affects as dirty, and flushSources recomputes it.
 type sourceSet struct {
 	translations map[api.Key]*translation
-	readers      setMap[api.Key, api.Key]      // the translations that depend on a key
-	refused      map[string]map[api.Key]string // the limit that each object exceeded at the last Flush, by namespace
+	dependents   setMap[api.Key, api.Key]      // the translations that depend on a key
+	overLimit    map[string]map[api.Key]string // the limit that each object exceeded at the last Flush, by namespace
 	passwords    map[passwordSource]int        // how many chains use them
 
 	networkPolicies map[string][]*networkingv1.NetworkPolicy // by namespace, sorted by name
-	guarded         setMap[string, servicePort]              // authentication backends that NetworkPolicies can restrict, by the client's and the Service's namespace
+	policyBackends  setMap[string, servicePort]              // authentication backends that NetworkPolicies can restrict, by the client's and the Service's namespace
 
 	dirtySources   map[api.Key]bool
 	dirtyPasswords map[passwordSource]bool
@@ -31,8 +31,8 @@ type sourceSet struct {
 
 func newSourceSet() sourceSet {
 	return sourceSet{
-		translations: map[api.Key]*translation{}, readers: setMap[api.Key, api.Key]{}, refused: map[string]map[api.Key]string{},
-		passwords: map[passwordSource]int{}, networkPolicies: map[string][]*networkingv1.NetworkPolicy{}, guarded: setMap[string, servicePort]{},
+		translations: map[api.Key]*translation{}, dependents: setMap[api.Key, api.Key]{}, overLimit: map[string]map[api.Key]string{},
+		passwords: map[passwordSource]int{}, networkPolicies: map[string][]*networkingv1.NetworkPolicy{}, policyBackends: setMap[string, servicePort]{},
 		dirtySources: map[api.Key]bool{}, dirtyPasswords: map[passwordSource]bool{},
 	}
 }
@@ -54,13 +54,13 @@ func (m setMap[K, V]) set(key K, member V, present bool) {
 
 // observeSource records a changed Ingress, IngressClass or Middleware. The change can also alter the size
 // limits of the namespace's Secrets, or those of all namespaces for a class.
-func (p *Plan) seeSource(key api.Key, o api.Object) {
+func (p *Plan) observeSource(key api.Key, o api.Object) {
 	passwordLimit, certificateLimit := p.index.MaxPasswordBytes(key.Namespace), p.index.MaxCertificateBytes(key.Namespace)
 	hosts := p.index.See(key, o)
 	if certificateLimit != p.index.MaxCertificateBytes(key.Namespace) || key.Resource == ingressapi.Classes {
 		for _, ing := range p.index.Served() {
 			if key.Namespace == "" || ing.Namespace == key.Namespace {
-				p.touchHosts(ingressapi.Hosts(ing))
+				p.markHosts(ingressapi.Hosts(ing))
 			}
 		}
 	}
@@ -71,12 +71,12 @@ func (p *Plan) seeSource(key api.Key, o api.Object) {
 			}
 		}
 	}
-	switch p.touchHosts(hosts); {
+	switch p.markHosts(hosts); {
 	case ingressapi.IsMiddleware(key.Resource):
 		p.dirtySources[key] = true
-		p.touchReaders(ingressapi.MiddlewareIDKey(ingressapi.MiddlewareID(key)))
+		p.markDependents(ingressapi.MiddlewareIDKey(ingressapi.MiddlewareID(key)))
 	case key.Resource == ingressapi.Ingresses:
-		if p.noteAddresses(key); len(hosts) > 0 {
+		if p.recordStatusAddresses(key); len(hosts) > 0 {
 			p.dirtySources[key] = true
 		}
 	case len(hosts) > 0: // an IngressClass has changed which Ingresses are served, or how
@@ -89,9 +89,9 @@ func (p *Plan) seeSource(key api.Key, o api.Object) {
 	}
 }
 
-func (p *Plan) touchReaders(key api.Key) { maps.Copy(p.dirtySources, p.readers[key]) }
+func (p *Plan) markDependents(key api.Key) { maps.Copy(p.dirtySources, p.dependents[key]) }
 
-func (p *Plan) touchPasswords(secret api.Key) {
+func (p *Plan) markPasswords(secret api.Key) {
 	for _, layout := range passwordLayouts {
 		if source := (passwordSource{secret, layout}); p.passwords[source] > 0 {
 			p.dirtyPasswords[source] = true
@@ -99,7 +99,7 @@ func (p *Plan) touchPasswords(secret api.Key) {
 	}
 }
 
-func (p *Plan) seePolicy(key api.Key, o api.Object) {
+func (p *Plan) observePolicy(key api.Key, o api.Object) {
 	all := slices.DeleteFunc(p.networkPolicies[key.Namespace], func(policy *networkingv1.NetworkPolicy) bool { return policy.Name == key.Name })
 	if policy, ok := o.(*networkingv1.NetworkPolicy); ok {
 		i, _ := slices.BinarySearchFunc(all, key.Name, func(policy *networkingv1.NetworkPolicy, name string) int { return strings.Compare(policy.Name, name) })
@@ -108,16 +108,18 @@ func (p *Plan) seePolicy(key api.Key, o api.Object) {
 	if p.networkPolicies[key.Namespace] = all; len(all) == 0 {
 		delete(p.networkPolicies, key.Namespace)
 	}
-	p.touchReaders(policiesKey(key.Namespace))
-	p.touchGuarded(key.Namespace)
+	p.markDependents(policiesKey(key.Namespace))
+	p.markPolicyBackends(key.Namespace)
 }
 
-func (p *Plan) touchGuarded(namespace string) { maps.Copy(p.dirtyBackends, p.guarded[namespace]) }
+func (p *Plan) markPolicyBackends(namespace string) {
+	maps.Copy(p.dirtyBackends, p.policyBackends[namespace])
+}
 
 // SeeLabels records that the labels of a pod in a namespace may have changed. It takes the place
 // of [Plan.See] for the pods of other nodes.
 func (p *Plan) SeeLabels(namespace string) {
-	for port := range p.guarded[namespace] {
+	for port := range p.policyBackends[namespace] {
 		if port.service.Namespace == namespace && p.subjectToPolicies(port) {
 			p.dirtyBackends[port] = true
 		}
@@ -131,17 +133,17 @@ func (p *Plan) flushSources(u *table.Update) {
 		changed[key.Namespace] = true
 	}
 	for namespace := range changed {
-		p.followLimit(namespace)
+		p.markLimitChanges(namespace)
 	}
 	for key := range p.dirtySources {
-		was, is := p.translations[key], p.translate(key)
-		if p.translations[key] = is; is == nil {
+		previous, current := p.translations[key], p.translate(key)
+		if p.translations[key] = current; current == nil {
 			delete(p.translations, key)
 		}
-		p.track(was, -1)
-		p.track(is, 1)
-		if p.noteAddresses(key); !reflect.DeepEqual(was.chain(), is.chain()) {
-			u.Chains[chainName(key)] = is.chain()
+		p.indexTranslation(previous, -1)
+		p.indexTranslation(current, 1)
+		if p.recordStatusAddresses(key); !reflect.DeepEqual(previous.chain(), current.chain()) {
+			u.Chains[chainName(key)] = current.chain()
 		}
 	}
 	if u.Reset {
@@ -159,33 +161,33 @@ func (p *Plan) flushSources(u *table.Update) {
 	p.dirtySources, p.dirtyPasswords = map[api.Key]bool{}, map[passwordSource]bool{}
 }
 
-// followLimit marks the objects that have entered or left their namespace's limit.
-func (p *Plan) followLimit(namespace string) {
-	was, is := p.refused[namespace], p.index.Refused(namespace)
-	for _, refused := range []map[api.Key]string{was, is} {
+// markLimitChanges marks the objects that have entered or left their namespace's limit.
+func (p *Plan) markLimitChanges(namespace string) {
+	previous, current := p.overLimit[namespace], p.index.Refused(namespace)
+	for _, refused := range []map[api.Key]string{previous, current} {
 		for key := range refused {
-			if was[key] != is[key] {
+			if previous[key] != current[key] {
 				p.dirtySources[key] = true
 			}
 		}
 	}
-	if p.refused[namespace] = is; is == nil {
-		delete(p.refused, namespace)
+	if p.overLimit[namespace] = current; current == nil {
+		delete(p.overLimit, namespace)
 	}
 }
 
-// track adds a translation to the plan's indexes, or removes it if n is -1. t may be nil.
-func (p *Plan) track(t *translation, n int) {
+// indexTranslation adds a translation to the plan's indexes, or removes it if n is -1. t may be nil.
+func (p *Plan) indexTranslation(t *translation, n int) {
 	if t == nil {
 		return
 	}
-	for key := range t.reads {
-		p.readers.set(key, t.key, n > 0)
+	for key := range t.dependencies {
+		p.dependents.set(key, t.key, n > 0)
 	}
 	for host := range t.rules {
 		p.dirtyHosts[host] = true
 	}
-	p.countUses(t.uses, n)
+	p.adjustRefCounts(t.uses, n)
 }
 
 func (p *Plan) addAllSources(u *table.Update) {

@@ -22,8 +22,8 @@ type cluster struct {
 // leader reports its problems, so both come from the same code.
 type translation struct {
 	cluster
-	key   api.Key
-	reads map[api.Key]bool // what it depends on, besides its own object
+	key          api.Key
+	dependencies map[api.Key]bool // what it depends on, besides its own object
 
 	filters     []table.Filter
 	uses        references // of the filters
@@ -45,7 +45,7 @@ type references struct {
 }
 
 func (c cluster) newTranslation(key api.Key) *translation {
-	t := &translation{cluster: c, key: key, reads: map[api.Key]bool{}}
+	t := &translation{cluster: c, key: key, dependencies: map[api.Key]bool{}}
 	if excess := c.index.Refused(key.Namespace)[key]; excess != "" {
 		t.refuse("LimitExceeded", fmt.Errorf("it does not fit into its namespace's limit of %s", excess))
 	}
@@ -63,13 +63,13 @@ func (c cluster) translate(key api.Key) *translation {
 	return nil
 }
 
-// get looks up an object on which the translation depends.
-func (t *translation) get(key api.Key) api.Object {
-	t.reads[key] = true
+// lookupDependency looks up an object on which the translation depends.
+func (t *translation) lookupDependency(key api.Key) api.Object {
+	t.dependencies[key] = true
 	return t.lookup(key)
 }
 
-func (t *translation) add(f table.Filter) { t.filters = append(t.filters, f) }
+func (t *translation) addFilter(f table.Filter) { t.filters = append(t.filters, f) }
 
 // refuse records a blocking problem, and makes the object's routes fail closed.
 func (t *translation) refuse(reason string, err error) {

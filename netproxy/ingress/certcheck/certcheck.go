@@ -21,9 +21,9 @@ import (
 const Expired = "CertificateExpired"
 
 const (
-	maxNotice = 14 * 24 * time.Hour
-	maxNames  = 3 // in a message
-	maxChain  = 5 // certificates that are tried with the key
+	maxExpiryNotice = 14 * 24 * time.Hour
+	maxNames        = 3 // in a message
+	maxChain        = 5 // certificates that are tried with the key
 	// timestampsOID is the extension in which public CAs prove certificate transparency (RFC 6962).
 	timestampsOID = "1.3.6.1.4.1.11129.2.4.2"
 )
@@ -119,7 +119,7 @@ func (s *Summary) Check(host string, now time.Time) *Flaw {
 		return fatal(Expired, "depends on the CA certificate %.64q, which expired on %s: put the current chain in tls.crt", s.issuer, formatTime(s.issuerExpiry))
 	case s.lacksIssuer:
 		return &Flaw{Code: "CertificateChainIncomplete", Text: fmt.Sprintf("lacks the intermediate certificate %.64q, so many clients reject it: put the full chain in tls.crt", s.issuer)}
-	case s.notAfter.Sub(now) < min(s.notAfter.Sub(s.notBefore)/10, maxNotice):
+	case s.notAfter.Sub(now) < min(s.notAfter.Sub(s.notBefore)/10, maxExpiryNotice):
 		return &Flaw{Code: "CertificateExpiresSoon", Text: fmt.Sprintf("expires on %s: renew it", formatTime(s.notAfter))}
 	}
 	return nil

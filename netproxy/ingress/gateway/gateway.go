@@ -100,15 +100,15 @@ type translation struct {
 // gateway is a Gateway of one of Troupe's classes.
 type gateway struct {
 	*gatewayapi.Gateway
-	refusal    problem // why it is not accepted
-	requested  string  // the address in spec.addresses, if any
-	allocation Allocation
-	shared     bool    // it uses the nodes' addresses
-	unplaced   problem // why it has no address
-	listeners  []*listener
-	neighbors  []*listener // the accepted listeners on its address, including its own
-	// used and wanted are the bytes of the accepted rules and of all rules, by the routes' namespace.
-	used, wanted map[string]int
+	refusal           problem // why it is not accepted
+	requestedAddress  string  // the address in spec.addresses, if any
+	allocation        Allocation
+	usesNodeAddresses bool    // it uses the nodes' addresses
+	addressProblem    problem // why it has no address
+	listeners         []*listener
+	neighbors         []*listener // the accepted listeners on its address, including its own
+	// usedBytes and wantedBytes are the bytes of the accepted rules and of all rules, by the routes' namespace.
+	usedBytes, wantedBytes map[string]int
 }
 
 // Translate computes the status and the route table of all Gateways.
@@ -163,9 +163,9 @@ func (t *translation) run() Result {
 	for _, g := range gateways {
 		result.Gateways[g.Key] = t.status(g)
 		// A published Gateway keeps its ConfigMap, and so its floating address, through an invalid edit.
-		if was, published := t.Published[g.Key]; published || g.refusal.none() {
-			if !g.refusal.none() {
-				g.requested = was.Requested
+		if previous, published := t.Published[g.Key]; published || g.refusal.isZero() {
+			if !g.refusal.isZero() {
+				g.requestedAddress = previous.Requested
 			}
 			result.Configs[g.Key] = g.config()
 		}
@@ -180,7 +180,7 @@ func oldestFirst[Spec any](all []*gatewayapi.Object[Spec]) []*gatewayapi.Object[
 }
 
 func (t *translation) newGateway(spec *gatewayapi.Gateway, classRefusal problem) *gateway {
-	g := &gateway{Gateway: spec, refusal: cmp.Or(classRefusal, checkGateway(spec.Spec), t.chargeListeners(spec)), used: map[string]int{}, wanted: map[string]int{}}
+	g := &gateway{Gateway: spec, refusal: cmp.Or(classRefusal, checkGateway(spec.Spec), t.chargeListeners(spec)), usedBytes: map[string]int{}, wantedBytes: map[string]int{}}
 	for _, l := range spec.Spec.Listeners {
 		g.listeners = append(g.listeners, t.newListener(g, l))
 	}
@@ -188,10 +188,10 @@ func (t *translation) newGateway(spec *gatewayapi.Gateway, classRefusal problem)
 		g.refusal = cmp.Or(g.refusal, g.listenerProblem())
 	}
 	if len(spec.Spec.Addresses) > 0 {
-		g.requested = spec.Spec.Addresses[0].Value
+		g.requestedAddress = spec.Spec.Addresses[0].Value
 	}
-	if g.refusal.none() {
-		t.place(g)
+	if g.refusal.isZero() {
+		t.assignAddress(g)
 	}
 	return g
 }
@@ -208,41 +208,41 @@ func checkGateway(spec gatewayapi.GatewaySpec) problem {
 	return problem{}
 }
 
-// place selects the Gateway's address. A Gateway that is served on the nodes' addresses when the
+// assignAddress selects the Gateway's address. A Gateway that is served on the nodes' addresses when the
 // cluster gets a pool stays there until it has an address of its own.
-func (t *translation) place(g *gateway) {
-	was := t.Published[g.Key]
+func (t *translation) assignAddress(g *gateway) {
+	previous := t.Published[g.Key]
 	switch {
-	case t.Allocation == nil && g.requested != "":
-		g.unplaced = problemf("AddressNotUsable", "the cluster has no address pool for %s: set --address-pool, or remove spec.addresses", g.requested)
+	case t.Allocation == nil && g.requestedAddress != "":
+		g.addressProblem = problemf("AddressNotUsable", "the cluster has no address pool for %s: set --address-pool, or remove spec.addresses", g.requestedAddress)
 	case t.Allocation == nil:
-		g.shared = true
+		g.usesNodeAddresses = true
 	default:
-		switch g.allocation = t.Allocation(g.Key, g.requested); {
+		switch g.allocation = t.Allocation(g.Key, g.requestedAddress); {
 		case g.allocation.Address.IsValid():
-		case !was.Address.IsValid() && len(was.Listeners) > 0:
-			g.shared = true
+		case !previous.Address.IsValid() && len(previous.Listeners) > 0:
+			g.usesNodeAddresses = true
 		case g.allocation.Problem.Empty():
-			g.unplaced = problemf(Pending, "waiting for a floating address")
-		case g.requested != "":
-			g.unplaced = problemf("AddressNotUsable", "%s", g.allocation.Problem)
+			g.addressProblem = problemf(Pending, "waiting for a floating address")
+		case g.requestedAddress != "":
+			g.addressProblem = problemf("AddressNotUsable", "%s", g.allocation.Problem)
 		default:
-			g.unplaced = problemf("AddressNotAssigned", "%s", g.allocation.Problem)
+			g.addressProblem = problemf("AddressNotAssigned", "%s", g.allocation.Problem)
 		}
 	}
 }
 
 // permits reports whether an object of a kind in a namespace may refer to a Service or Secret.
 func (t *translation) permits(kind, namespace, targetKind string, target api.Key) bool {
-	return namespace == target.Namespace || slices.ContainsFunc(t.grants[target.Namespace], func(g *gatewayapi.Grant) (from bool) {
+	return namespace == target.Namespace || slices.ContainsFunc(t.grants[target.Namespace], func(g *gatewayapi.Grant) (sourceGranted bool) {
 		for _, f := range g.Spec.From {
 			coversSource := f.Group == gatewayapi.Group && f.Kind == kind && f.Namespace == namespace
-			from = from || coversSource
+			sourceGranted = sourceGranted || coversSource
 		}
 		for _, to := range g.Spec.To {
 			coversKind := to.Group == "" && to.Kind == targetKind
 			coversName := to.Name == "" || to.Name == target.Name
-			if from && coversKind && coversName {
+			if sourceGranted && coversKind && coversName {
 				return true
 			}
 		}

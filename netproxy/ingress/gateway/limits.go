@@ -65,12 +65,12 @@ func (q quotas) overLimit(namespace string) problem {
 
 // reserve takes bytes of a Gateway's ConfigMap for a namespace's route.
 func (q quotas) reserve(g *gateway, namespace string, bytes int) problem {
-	g.wanted[namespace] += bytes
-	if share, full := q.shares[g.Key]; full && g.used[namespace]+bytes > share {
+	g.wantedBytes[namespace] += bytes
+	if share, full := q.shares[g.Key]; full && g.usedBytes[namespace]+bytes > share {
 		return problemf(tooManyRules, "the rules of the Gateway %s/%s would exceed %d KiB, and this namespace has used its share: attach the route to another Gateway",
 			g.Namespace, g.Name, maxRuleBytes>>10)
 	}
-	g.used[namespace] += bytes
+	g.usedBytes[namespace] += bytes
 	return problem{}
 }
 
@@ -79,7 +79,7 @@ func (q quotas) reserve(g *gateway, namespace string, bytes int) problem {
 func (t *translation) fairShares() map[api.Key]int {
 	shares := map[api.Key]int{}
 	for key, g := range t.gateways {
-		left, wanted := maxRuleBytes, slices.Sorted(maps.Values(g.wanted))
+		left, wanted := maxRuleBytes, slices.Sorted(maps.Values(g.wantedBytes))
 		for i, bytes := range wanted {
 			if share := left / (len(wanted) - i); bytes > share {
 				shares[key] = share

@@ -36,7 +36,7 @@ type listener struct {
 	hostnames map[string][]string
 }
 
-func (l *listener) accepted() bool { return l.refusal.none() && l.conflict.none() }
+func (l *listener) accepted() bool { return l.refusal.isZero() && l.conflict.isZero() }
 
 func (l *listener) binding() gatewayapi.Binding {
 	return gatewayapi.Binding{Port: l.Port, Hostname: l.Hostname}
@@ -103,13 +103,13 @@ func (t *translation) certificates(namespace string, refs []gatewayapi.Reference
 func (t *translation) resolveConflicts(gateways []*gateway) {
 	var incumbents, newcomers, shared []*listener
 	for _, g := range gateways {
-		was := t.Published[g.Key]
+		previous := t.Published[g.Key]
 		for _, l := range g.listeners {
 			switch {
 			case !l.accepted():
-			case !g.shared:
+			case !g.usesNodeAddresses:
 				g.neighbors = append(g.neighbors, l)
-			case !was.Address.IsValid() && slices.Contains(was.Listeners, l.binding()):
+			case !previous.Address.IsValid() && slices.Contains(previous.Listeners, l.binding()):
 				incumbents = append(incumbents, l)
 			default:
 				newcomers = append(newcomers, l)
@@ -131,7 +131,7 @@ func (t *translation) resolveConflicts(gateways []*gateway) {
 		}
 	}
 	for _, g := range gateways {
-		if !g.shared {
+		if !g.usesNodeAddresses {
 			continue
 		}
 		if g.neighbors = shared; !slices.ContainsFunc(g.listeners, (*listener).accepted) {
@@ -188,11 +188,11 @@ func (t *translation) allows(l *listener, r *gatewayapi.Route) bool {
 
 // config returns what the nodes need to serve the Gateway's accepted listeners.
 func (g *gateway) config() Config {
-	c := Config{Summary: gatewayapi.Summary{Namespace: g.Namespace, Name: g.Name, Requested: g.requested, Address: g.allocation.Address, Address6: g.allocation.Address6}}
+	c := Config{Summary: gatewayapi.Summary{Namespace: g.Namespace, Name: g.Name, Requested: g.requestedAddress, Address: g.allocation.Address, Address6: g.allocation.Address6}}
 	s := &c.Summary
 	s.TLSHostnames = g.tlsHostnames()
 	for _, l := range g.listeners {
-		if !l.accepted() || !g.unplaced.none() || !g.refusal.none() {
+		if !l.accepted() || !g.addressProblem.isZero() || !g.refusal.isZero() {
 			continue
 		}
 		s.Listeners = append(s.Listeners, l.binding())
@@ -205,7 +205,7 @@ func (g *gateway) config() Config {
 			if h := l.host(hostname); !h.Empty() {
 				c.Hosts = append(c.Hosts, h)
 			}
-			if g.shared && hostname != "" {
+			if g.usesNodeAddresses && hostname != "" {
 				s.Hostnames = append(s.Hostnames, hostname)
 			}
 		}
@@ -221,7 +221,7 @@ func (l *listener) host(hostname string) table.Host {
 	g := l.gateway
 	// Unlike an Ingress's wildcard, a Gateway's matches several labels. The table writes that as "**".
 	h := table.Host{Scope: Scope(g.Key, l.Port), Name: strings.Replace(hostname, "*", "**", 1), Certificates: l.secrets}
-	if l.badCertificate.none() {
+	if l.badCertificate.isZero() {
 		for _, r := range slices.SortedStableFunc(slices.Values(l.hosts[hostname]), compareRules) {
 			h.Rules = append(h.Rules, r.Rule)
 		}

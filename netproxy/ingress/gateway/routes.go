@@ -39,7 +39,7 @@ func (t *translation) attach(r *gatewayapi.Route) (status RouteStatus) {
 		}
 		t.report(r.Key, "", refusal, rules.badRef)
 		conditions := []metav1.Condition{refusal.condition(r.Namespace, Accepted), rules.badRef.condition(r.Namespace, resolvedRefs)}
-		if partial = cmp.Or(rules.unsupported, partial); refusal.none() && !partial.none() {
+		if partial = cmp.Or(rules.unsupported, partial); refusal.isZero() && !partial.isZero() {
 			t.report(r.Key, "", partial)
 			conditions = append(conditions, partial.negativeCondition(r.Namespace, PartiallyInvalid, ""))
 		}
@@ -51,7 +51,7 @@ func (t *translation) attach(r *gatewayapi.Route) (status RouteStatus) {
 // attachTo adds a route's rules to the matching listeners of one Gateway. refusal is why the Gateway rejects
 // the whole route, and partial is why it omits a hostname.
 func (t *translation) attachTo(g *gateway, ref gatewayapi.ParentRef, r *gatewayapi.Route, rules *ruleSet) (refusal, partial problem) {
-	if refusal = t.overLimit(r.Namespace); !refusal.none() {
+	if refusal = t.overLimit(r.Namespace); !refusal.isZero() {
 		return refusal, partial
 	}
 	name := g.Namespace + "/" + g.Name
@@ -74,7 +74,7 @@ func (t *translation) attachTo(g *gateway, ref gatewayapi.ParentRef, r *gatewaya
 			if rules.copies++; rules.copies > 1 { // translateRules has charged for the first
 				t.charge(r.Namespace, rules.cost)
 			}
-			if refusal = t.overLimit(r.Namespace); !refusal.none() {
+			if refusal = t.overLimit(r.Namespace); !refusal.isZero() {
 				return refusal, problem{}
 			}
 			if owner := t.foreignIngress(g, r, hostname); owner.Name != "" {
@@ -93,7 +93,7 @@ func (t *translation) attachTo(g *gateway, ref gatewayapi.ParentRef, r *gatewaya
 	if len(matched) == 0 {
 		return cmp.Or(partial, problemf("NoMatchingListenerHostname", "none of its hostnames matches a listener of the Gateway %s", name)), problem{}
 	}
-	if refusal = t.reserve(g, r.Namespace, size); !refusal.none() {
+	if refusal = t.reserve(g, r.Namespace, size); !refusal.isZero() {
 		return refusal, problem{}
 	}
 	for l, hostnames := range matched {
@@ -117,7 +117,7 @@ func hostnamesOn(l *listener, r *gatewayapi.Route) (all []string) {
 
 // foreignIngress names the Ingress that owns a hostname or a name below it, unless it permits the Gateway's or the route's namespace.
 func (t *translation) foreignIngress(g *gateway, r *gatewayapi.Route, hostname string) api.Key {
-	if !g.shared {
+	if !g.usesNodeAddresses {
 		return api.Key{}
 	}
 	if t.IngressOwner(g.Namespace, hostname).Name == "" {

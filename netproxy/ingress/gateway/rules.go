@@ -45,7 +45,7 @@ type ruleSet struct {
 }
 
 // allUnsupported reports whether the route is refused because none of its rules is supported.
-func (s *ruleSet) allUnsupported() bool { return s.valid == 0 && !s.unsupported.none() }
+func (s *ruleSet) allUnsupported() bool { return s.valid == 0 && !s.unsupported.isZero() }
 
 // rankedRule is a rule with its precedence. Among equal ranks, the older route and the earlier rule win.
 type rankedRule struct {
@@ -71,7 +71,7 @@ func compareRules(a, b rankedRule) int { return slices.Compare(b.rank[:], a.rank
 // charges them to the namespace's quota.
 func (t *translation) translateRules(r *gatewayapi.Route) *ruleSet {
 	set := &ruleSet{}
-	if !t.overLimit(r.Namespace).none() {
+	if !t.overLimit(r.Namespace).isZero() {
 		return set
 	}
 	for i, spec := range r.Spec.Rules {
@@ -117,7 +117,7 @@ func (t *translation) backend(r *gatewayapi.Route, ref gatewayapi.BackendRef, se
 	out := table.BackendRef{Weight: ptr.Deref(ref.Weight, 1)}
 	key := api.Key{Resource: "services", Namespace: cmp.Or(ref.Namespace, r.Namespace), Name: ref.Name}
 	port, p := t.servicePort(r, ref, key)
-	if !p.none() {
+	if !p.isZero() {
 		out.Status, set.badRef = failureStatus(r), cmp.Or(set.badRef, p)
 		return out
 	}

@@ -87,7 +87,7 @@ type Problem struct {
 // report adds problems to those of an object, unless they repeat an earlier one.
 func (t *translation) report(key api.Key, prefix string, problems ...problem) {
 	for _, p := range problems {
-		if !p.none() && !slices.ContainsFunc(t.problems[key], func(known Problem) bool { return strings.HasSuffix(known.Message.String(), p.message.String()) }) {
+		if !p.isZero() && !slices.ContainsFunc(t.problems[key], func(known Problem) bool { return strings.HasSuffix(known.Message.String(), p.message.String()) }) {
 			t.problems[key] = append(t.problems[key], Problem{p.reason, phrase.Format("%s%s", prefix, p.message)})
 		}
 	}
@@ -97,11 +97,11 @@ func problemf(reason, format string, args ...any) problem {
 	return problem{reason, phrase.Format(format, args...)}
 }
 
-func (p problem) none() bool { return p.reason == "" }
+func (p problem) isZero() bool { return p.reason == "" }
 
 // condition returns a condition, for an object in namespace, that is true unless there is a problem.
 func (p problem) condition(namespace, kind string) metav1.Condition {
-	if p.none() {
+	if p.isZero() {
 		return metav1.Condition{Type: kind, Status: metav1.ConditionTrue, Reason: kind}
 	}
 	return metav1.Condition{Type: kind, Status: metav1.ConditionFalse, Reason: p.reason, Message: p.message.In(namespace)}
@@ -109,15 +109,15 @@ func (p problem) condition(namespace, kind string) metav1.Condition {
 
 // negativeCondition returns a condition that is true if there is a problem.
 func (p problem) negativeCondition(namespace, kind, otherwise string) metav1.Condition {
-	if p.none() {
+	if p.isZero() {
 		return metav1.Condition{Type: kind, Status: metav1.ConditionFalse, Reason: otherwise}
 	}
 	return metav1.Condition{Type: kind, Status: metav1.ConditionTrue, Reason: p.reason, Message: p.message.In(namespace)}
 }
 
-// invalid turns a problem into that of a Programmed condition.
-func (p problem) invalid() problem {
-	if !p.none() {
+// asInvalid turns a problem into that of a Programmed condition.
+func (p problem) asInvalid() problem {
+	if !p.isZero() {
 		p.reason = "Invalid"
 	}
 	return p
@@ -137,50 +137,50 @@ func (g *gateway) listenerProblem() problem {
 // cmp.Or selects the first of several problems that is set.
 func (t *translation) status(g *gateway) (s GatewayStatus) {
 	nodes := t.Nodes
-	if !g.shared {
+	if !g.usesNodeAddresses {
 		nodes = slices.DeleteFunc(slices.Clone(nodes), func(n Node) bool { return n.Name != g.allocation.Node })
 	}
-	blocked := cmp.Or(g.refusal.invalid(), g.unplaced)
+	gatewayProblem := cmp.Or(g.refusal.asInvalid(), g.addressProblem)
 	var ports []uint16
-	var unserved problem
+	var firstListenerProblem problem
 	for _, l := range g.listeners {
-		programmed := cmp.Or(l.refusal, l.conflict, l.badCertificate, g.refusal).invalid()
-		if programmed.none() && !blocked.none() {
-			programmed = problem{Pending, blocked.message}
+		notProgrammed := cmp.Or(l.refusal, l.conflict, l.badCertificate, g.refusal).asInvalid()
+		if notProgrammed.isZero() && !gatewayProblem.isZero() {
+			notProgrammed = problem{Pending, gatewayProblem.message}
 		}
-		if programmed.none() {
-			if programmed = t.portProblem(l.Port, nodes); programmed.none() {
+		if notProgrammed.isZero() {
+			if notProgrammed = t.portProblem(l.Port, nodes); notProgrammed.isZero() {
 				ports = append(ports, l.Port)
 			}
 		}
-		if !programmed.none() {
-			unserved = cmp.Or(unserved, problemf(programmed.reason, "listener %s: %s", l.Name, programmed.message))
+		if !notProgrammed.isZero() {
+			firstListenerProblem = cmp.Or(firstListenerProblem, problemf(notProgrammed.reason, "listener %s: %s", l.Name, notProgrammed.message))
 		}
 		prefix := "listener " + l.Name + ": "
 		t.report(g.Key, prefix, l.refusal, l.conflict, cmp.Or(l.badCertificate, l.badKinds))
-		if programmed.message != blocked.message { // which is the whole Gateway's problem
-			t.report(g.Key, prefix, programmed)
+		if notProgrammed.message != gatewayProblem.message { // which is the whole Gateway's problem
+			t.report(g.Key, prefix, notProgrammed)
 		}
-		s.Listeners = append(s.Listeners, l.status(programmed))
+		s.Listeners = append(s.Listeners, l.status(notProgrammed))
 	}
 	if len(ports) == 0 {
-		blocked = cmp.Or(blocked, unserved)
+		gatewayProblem = cmp.Or(gatewayProblem, firstListenerProblem)
 	}
 	accepted := g.refusal.condition(g.Namespace, Accepted)
-	if p := g.listenerProblem(); g.refusal.none() && !p.none() {
+	if p := g.listenerProblem(); g.refusal.isZero() && !p.isZero() {
 		accepted.Reason, accepted.Message = p.reason, p.message.In(g.Namespace)
 	}
-	t.report(g.Key, "", cmp.Or(g.refusal, g.listenerProblem()), blocked)
-	s.Conditions = []metav1.Condition{accepted, blocked.condition(g.Namespace, Programmed)}
+	t.report(g.Key, "", cmp.Or(g.refusal, g.listenerProblem()), gatewayProblem)
+	s.Conditions = []metav1.Condition{accepted, gatewayProblem.condition(g.Namespace, Programmed)}
 	s.Addresses = g.addresses(nodes, ports)
 	return s
 }
 
-func (l *listener) status(programmed problem) ListenerStatus {
+func (l *listener) status(notProgrammed problem) ListenerStatus {
 	namespace := l.gateway.Namespace
 	s := ListenerStatus{Name: l.Name, SupportedKinds: []RouteKind{}, AttachedRoutes: l.attached, Conditions: []metav1.Condition{
 		cmp.Or(l.refusal, l.conflict).condition(namespace, Accepted), l.conflict.negativeCondition(namespace, Conflicted, "NoConflicts"),
-		cmp.Or(l.badCertificate, l.badKinds).condition(namespace, resolvedRefs), programmed.condition(namespace, Programmed),
+		cmp.Or(l.badCertificate, l.badKinds).condition(namespace, resolvedRefs), notProgrammed.condition(namespace, Programmed),
 	}}
 	for _, kind := range l.kinds {
 		s.SupportedKinds = append(s.SupportedKinds, RouteKind{gatewayapi.Group, kind})

@@ -20,7 +20,7 @@ func (t *translation) assignTLSHostnames(gateways []*gateway) {
 			case l.Protocol != "HTTPS" || l.Hostname == "":
 			case published:
 				l.ownsTLSHostname, owners[l.Hostname] = true, g.Namespace
-			case l.accepted() && g.refusal.none() && g.unplaced.none():
+			case l.accepted() && g.refusal.isZero() && g.addressProblem.isZero():
 				newcomers = append(newcomers, l)
 			}
 		}

@@ -39,34 +39,34 @@ type Sample struct {
 // History holds the latest requests to a routing rule of the ingress proxy, to diagnose a rule that does not
 // work. It is empty until a request fails, so healthy rules cost little. It is safe for concurrent use.
 type History struct {
-	active    atomic.Bool // samples is not empty
-	succeeded atomic.Bool // at any time
+	active        atomic.Bool // samples is not empty
+	everSucceeded atomic.Bool // at any time
 
-	mu        sync.Mutex
-	samples   []Sample // a ring
-	oldest    int
-	successes int       // in a row
-	since     time.Time // of the problem that Judge last reported
+	mu            sync.Mutex
+	samples       []Sample // a ring
+	oldest        int
+	successStreak int       // in a row
+	problemSince  time.Time // of the problem that Judge last reported
 }
 
 // Active reports whether h has samples.
 func (h *History) Active() bool { return h.active.Load() }
 
 // Wants reports whether a sample of a kind would change h. It takes no lock.
-func (h *History) Wants(k Kind) bool { return k != Success || h.Active() || !h.succeeded.Load() }
+func (h *History) Wants(k Kind) bool { return k != Success || h.Active() || !h.everSucceeded.Load() }
 
 // Add records a request.
 func (h *History) Add(s Sample) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.successes++; s.Kind != Success || s.Request != "" {
-		h.successes = 0
+	if h.successStreak++; s.Kind != Success || s.Request != "" {
+		h.successStreak = 0
 	}
-	if s.Kind == Success && h.successes <= 1 {
-		h.succeeded.Store(true)
+	if s.Kind == Success && h.successStreak <= 1 {
+		h.everSucceeded.Store(true)
 	}
 	switch {
-	case h.successes > len(h.samples): // no failure is left among the samples
+	case h.successStreak > len(h.samples): // no failure is left among the samples
 		h.replace(nil)
 	case len(h.samples) < maxSamples:
 		h.replace(append(h.samples, s))
@@ -77,7 +77,7 @@ func (h *History) Add(s Sample) {
 
 func (h *History) replace(samples []Sample) {
 	if h.samples, h.oldest = samples, 0; len(samples) == 0 {
-		h.samples, h.since = nil, time.Time{}
+		h.samples, h.problemSince = nil, time.Time{}
 	}
 	h.active.Store(len(samples) > 0)
 }
@@ -104,11 +104,11 @@ func (h *History) Judge(route table.Route, namedHost bool, now time.Time, curren
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.remove(func(s Sample) bool { return now.Sub(s.At) > maxAge || !current(s) })
-	v := judge(h.samples, ruleFacts{namedHost: namedHost, prefixed: len(route.Path) > 1, succeeded: h.succeeded.Load(), reported: !h.since.IsZero()})
+	v := judge(h.samples, ruleFacts{namedHost: namedHost, hasPathPrefix: len(route.Path) > 1, everSucceeded: h.everSucceeded.Load(), reported: !h.problemSince.IsZero()})
 	if v.severity == Info {
-		h.since = time.Time{}
-	} else if h.since.IsZero() {
-		h.since = v.failed[0].At
+		h.problemSince = time.Time{}
+	} else if h.problemSince.IsZero() {
+		h.problemSince = v.failed[0].At
 	}
 	// If the rule works as a whole, look for individual requests that keep failing.
 	partial := len(v.failed) == 0
@@ -118,14 +118,14 @@ func (h *History) Judge(route table.Route, namedHost bool, now time.Time, curren
 	if len(v.failed) == 0 {
 		return nil, Sample{}
 	}
-	s := typical(v.failed)
+	s := mostCommon(v.failed)
 	webSocketOrPreflight := s.Method >= WebSocket
 	rejectsOnlySome := s.Kind == Rejected && (partial || webSocketOrPreflight)
 	if s.Kind == Success || rejectsOnlySome {
 		s.Kind = Declined
 	}
 	return &Finding{
-		Route: route, Kind: s.Kind, Severity: v.severity, Status: int(s.Status), Failed: len(v.failed), Total: v.total, Since: h.since, Rewritten: s.Rewritten,
+		Route: route, Kind: s.Kind, Severity: v.severity, Status: int(s.Status), Failed: len(v.failed), Total: v.total, Since: h.problemSince, Rewritten: s.Rewritten,
 		Requests: examples(v.failed), Method: s.Method,
 	}, s
 }

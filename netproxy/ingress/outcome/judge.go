@@ -13,8 +13,8 @@ const (
 	minFailures = 3
 	// The shares of failed requests at which a problem starts, ends and is an error.
 	startShare, endShare, errorShare = 0.2, 0.1, 0.5
-	// coincidence is the probability below which a run of successes is taken for a recovery.
-	coincidence = 0.001
+	// recoverySignificance is the probability below which a run of successes is taken for a recovery.
+	recoverySignificance = 0.001
 	// maxUserPaths separates users from scanners, which try many paths.
 	maxUserPaths = 3
 )
@@ -27,9 +27,9 @@ type verdict struct {
 }
 
 type ruleFacts struct {
-	namedHost, prefixed bool
-	succeeded           bool // for any request so far
-	reported            bool // the previous verdict was a problem
+	namedHost, hasPathPrefix bool
+	everSucceeded            bool // for any request so far
+	reported                 bool // the previous verdict was a problem
 }
 
 // judge returns the most severe verdict on server failures, rejections, and advisory outcomes, which can
@@ -39,12 +39,12 @@ func judge(samples []Sample, rule ruleFacts) (worst verdict) {
 	for len(samples) > 0 && samples[0].Kind == Success && samples[0].Request != "" { // leading 401s must not dilute later failures
 		samples = samples[1:]
 	}
-	advisory := judgeShare(samples, Kind.isAdvisory, false)
+	advisory := judgeFailureRate(samples, Kind.isAdvisory, false)
 	advisory.severity = Info
 	if len(advisory.failed) > 0 && alwaysRedirectsInternally(samples, rule) {
 		advisory.severity = Warning
 	}
-	for _, v := range []verdict{judgeShare(samples, Kind.isFailure, rule.reported), judgeRejections(samples, rule), advisory} {
+	for _, v := range []verdict{judgeFailureRate(samples, Kind.isFailure, rule.reported), judgeRejections(samples, rule), advisory} {
 		if len(worst.failed) == 0 || v.severity > worst.severity {
 			worst = v
 		}
@@ -59,7 +59,7 @@ func alwaysRedirectsInternally(samples []Sample, rule ruleFacts) bool {
 		if s.Kind == Success {
 			return false
 		}
-		if s.Kind == InternalRedirect && (s.Entry || !rule.succeeded) { // Entry: a request for the rule's own path
+		if s.Kind == InternalRedirect && (s.Entry || !rule.everSucceeded) { // Entry: a request for the rule's own path
 			count++
 		}
 	}
@@ -68,21 +68,21 @@ func alwaysRedirectsInternally(samples []Sample, rule ruleFacts) bool {
 
 // judgeFailureRate rates a rule by the share of samples for which fails is true. A problem that is already
 // reported has a lower threshold, so that it does not flap.
-func judgeShare(samples []Sample, fails func(Kind) bool, reported bool) verdict {
-	v, end := verdict{total: len(samples)}, 0
+func judgeFailureRate(samples []Sample, fails func(Kind) bool, reported bool) verdict {
+	v, afterLastFailure := verdict{total: len(samples)}, 0
 	for i, s := range samples {
 		if fails(s.Kind) {
-			v.failed, end = append(v.failed, s), i+1
+			v.failed, afterLastFailure = append(v.failed, s), i+1
 		}
 	}
 	switch share := float64(len(v.failed)) / float64(v.total); {
-	case end == 0, share < endShare, share < startShare && !reported, recovered(v.failed, end, samples[end:]):
+	case afterLastFailure == 0, share < endShare, share < startShare && !reported, recovered(v.failed, afterLastFailure, samples[afterLastFailure:]):
 		return verdict{}
-	case len(v.failed) < minFailures && end < len(samples):
+	case len(v.failed) < minFailures && afterLastFailure < len(samples):
 		return verdict{}
 	case len(v.failed) < minFailures:
 		v.severity = Info
-	case share < errorShare, typical(v.failed).Kind == TooLarge:
+	case share < errorShare, mostCommon(v.failed).Kind == TooLarge:
 		v.severity = Warning
 	default:
 		v.severity = Error
@@ -93,7 +93,7 @@ func judgeShare(samples []Sample, fails func(Kind) bool, reported bool) verdict 
 // recovered reports whether a path that failed has worked since, and the requests after the last
 // failure are too many for the failure rate among the earlier ones.
 func recovered(failed []Sample, earlier int, after []Sample) bool {
-	return math.Pow(1-float64(len(failed))/float64(earlier), float64(len(after))) < coincidence &&
+	return math.Pow(1-float64(len(failed))/float64(earlier), float64(len(after))) < recoverySignificance &&
 		slices.ContainsFunc(after, func(s Sample) bool {
 			return slices.ContainsFunc(failed, func(f Sample) bool { return f.Path == s.Path })
 		})
@@ -102,21 +102,21 @@ func recovered(failed []Sample, earlier int, after []Sample) bool {
 // judgeRejections rates the unbroken run of rejections (such as 403 or 404) at the end of samples. Any client
 // can provoke those, so the severity is Info unless they suggest a misconfiguration.
 func judgeRejections(samples []Sample, rule ruleFacts) (v verdict) {
-	start, entries, paths := len(samples), 0, map[uint64]bool{}
+	start, atRulePath, paths := len(samples), 0, map[uint64]bool{}
 	for ; start > 0 && samples[start-1].Kind.isRejection(); start-- {
 		if paths[samples[start-1].Path] = true; samples[start-1].Entry {
-			entries++
+			atRulePath++
 		}
 	}
-	onlySubpathsFail := rule.succeeded && entries < minFailures
+	onlySubpathsFail := rule.everSucceeded && atRulePath < minFailures
 	if len(samples)-start < minFailures || onlySubpathsFail {
 		return v
 	}
 	v.failed, v.total = samples[start:], len(samples)-start
-	switch s := typical(v.failed); {
+	switch s := mostCommon(v.failed); {
 	case len(paths) > maxUserPaths, s.Kind == Denied, s.Status == http.StatusForbidden: // a scan, or intended access control
 	case s.Status == http.StatusNotFound: // many APIs serve nothing at their root
-		if !rule.succeeded && (rule.prefixed || s.Rewritten) {
+		if !rule.everSucceeded && (rule.hasPathPrefix || s.Rewritten) {
 			v.severity = Warning
 		}
 	case rule.namedHost || s.Kind == Abandoned: // an app rightly rejects the hosts that scanners make up
@@ -125,8 +125,8 @@ func judgeRejections(samples []Sample, rule ruleFacts) (v verdict) {
 	return v
 }
 
-// typical returns the latest sample of the most frequent kind and status.
-func typical(samples []Sample) (found Sample) {
+// mostCommon returns the latest sample of the most frequent kind and status.
+func mostCommon(samples []Sample) (found Sample) {
 	counts, most := map[Sample]int{}, 0
 	for _, s := range samples {
 		class := Sample{Kind: s.Kind, Status: s.Status}

@@ -19,10 +19,10 @@ import (
 
 // ports are the agent's copies of the ingress proxy's listening sockets. They stay open while the proxy restarts.
 type ports struct {
-	address netip.Addr
-	reclaim time.Duration // how long a port must stay free after a host process has used it, so that the process can restart
-	open    map[uint16]*net.TCPListener
-	usedAt  map[uint16]time.Time // when a host process was last seen on a port
+	address      netip.Addr
+	reclaimDelay time.Duration // how long a port must stay free after a host process has used it, so that the process can restart
+	open         map[uint16]*net.TCPListener
+	usedAt       map[uint16]time.Time // when a host process was last seen on a port
 }
 
 // adjust opens the listeners' ports and closes all others.
@@ -54,7 +54,7 @@ func (p *ports) listen(port uint16) error {
 	if p.open[port] != nil {
 		return nil
 	}
-	if at, used := p.usedAt[port]; used && time.Since(at) < p.reclaim {
+	if at, used := p.usedAt[port]; used && time.Since(at) < p.reclaimDelay {
 		if inUse(port) {
 			p.usedAt[port] = time.Now()
 		}

@@ -50,7 +50,7 @@ type Config struct {
 type Proxy struct {
 	config  Config
 	current atomic.Pointer[session] // nil while no proxy has the table
-	lost    atomic.Pointer[func()]
+	onExit  atomic.Pointer[func()]
 	retired retiredSet
 
 	mu    sync.Mutex // serializes Apply and Stop
@@ -59,13 +59,13 @@ type Proxy struct {
 
 // New returns a Proxy.
 func New(c Config) *Proxy {
-	return &Proxy{config: c, ports: ports{address: c.Address, reclaim: c.Reclaim, open: map[uint16]*net.TCPListener{}, usedAt: map[uint16]time.Time{}}}
+	return &Proxy{config: c, ports: ports{address: c.Address, reclaimDelay: c.Reclaim, open: map[uint16]*net.TCPListener{}, usedAt: map[uint16]time.Time{}}}
 }
 
 // Watch implements [ingress.Proxy].
 func (p *Proxy) Watch(lost func()) (stop func()) {
-	p.lost.Store(&lost)
-	return func() { p.lost.CompareAndSwap(&lost, nil) }
+	p.onExit.Store(&lost)
+	return func() { p.onExit.CompareAndSwap(&lost, nil) }
 }
 
 // Apply implements [ingress.Proxy].
@@ -131,7 +131,7 @@ func (p *Proxy) connect(ctx context.Context, u *table.Update) (applied ingress.A
 		return applied, fmt.Errorf("%w; see %s", err, p.logPath())
 	}
 	p.current.Store(s)
-	go p.watch(s)
+	go p.reportExit(s)
 	err = p.retired.add(ctx, running)
 	p.retired.updateBackends(ctx, u)
 	return applied, err
@@ -167,9 +167,9 @@ func (p *Proxy) update(ctx context.Context, s *session, u *table.Update) error {
 	return nil
 }
 
-func (p *Proxy) watch(s *session) {
+func (p *Proxy) reportExit(s *session) {
 	<-s.done
-	if lost := p.lost.Load(); p.current.CompareAndSwap(s, nil) && lost != nil {
+	if lost := p.onExit.Load(); p.current.CompareAndSwap(s, nil) && lost != nil {
 		(*lost)()
 	}
 }

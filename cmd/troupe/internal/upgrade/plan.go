@@ -37,8 +37,8 @@ type node struct {
 type action int
 
 const (
-	done    action = iota
-	restart        // the command upgrades it
+	upToDate action = iota
+	restart         // the command upgrades it
 	byHand
 	blocked // it is unreachable or unhealthy
 )
@@ -67,20 +67,20 @@ func newPlan(nodes []node, r *release) (p plan, err error) {
 }
 
 func stepFor(n node, r *release) (step, error) {
-	s, i := step{node: n}, n.installation
-	s.archive = r.archives[i.GetArchitecture()]
+	s, installed := step{node: n}, n.installation
+	s.archive = r.archives[installed.GetArchitecture()]
 	switch {
 	case errors.Is(n.err, errors.ErrUnsupported):
 		s.action, s.advice = byHand, "its version is older than this command: install the release there with install.sh or the package manager, as it was installed"
 	case n.err != nil:
 		s.action, s.advice = blocked, fmt.Sprintf("it does not respond (%v): start it, or remove it from the cluster", n.err)
-	case runsRelease(i, r):
-	case i.GetMethod() != messages.Installation_SCRIPT:
-		s.action, s.advice = byHand, manualCommand(i, r)
+	case runsRelease(installed, r):
+	case installed.GetMethod() != messages.Installation_SCRIPT:
+		s.action, s.advice = byHand, manualCommand(installed, r)
 	case s.archive == nil:
-		return s, fmt.Errorf("%s has no archive for linux/%s, which node %s needs: add it to the TARGETS of \"make dist\"", r.source, i.GetArchitecture(), n.name)
-	case i.GetProblem() != "":
-		s.action, s.advice = blocked, fmt.Sprintf("%s; see \"troupe why node %s\"", i.GetProblem(), n.name)
+		return s, fmt.Errorf("%s has no archive for linux/%s, which node %s needs: add it to the TARGETS of \"make dist\"", r.source, installed.GetArchitecture(), n.name)
+	case installed.GetProblem() != "":
+		s.action, s.advice = blocked, fmt.Sprintf("%s; see \"troupe why node %s\"", installed.GetProblem(), n.name)
 	default:
 		s.action = restart
 	}
@@ -122,7 +122,7 @@ func (p plan) runnable() (steps []step, reason string) {
 	for _, s := range p {
 		switch {
 		case s.role == worker:
-		case s.action == blocked || s.action == done && s.installation.GetProblem() != "":
+		case s.action == blocked || s.action == upToDate && s.installation.GetProblem() != "":
 			return nil, "server " + s.name + " is not healthy, and restarting another could cost the quorum"
 		case errors.Is(s.err, errors.ErrUnsupported):
 			return nil, "server " + s.name + " is too old to keep the pods of a restarting node"
@@ -146,7 +146,7 @@ func (p plan) print(w io.Writer, r *release) error {
 	runnable, _ := p.runnable()
 	rows := [][]string{{"NODE", "ROLE", "VERSION", "ACTION"}}
 	for _, s := range p {
-		text := [...]string{done: "none", restart: "wait", byHand: "upgrade by hand", blocked: "repair"}[s.action]
+		text := [...]string{upToDate: "none", restart: "wait", byHand: "upgrade by hand", blocked: "repair"}[s.action]
 		if slices.ContainsFunc(runnable, func(other step) bool { return other.name == s.name }) {
 			text = "upgrade to " + r.version
 		}
@@ -155,8 +155,8 @@ func (p plan) print(w io.Writer, r *release) error {
 	return output.Table(w, rows)
 }
 
-// leftOver describes the nodes that the command cannot upgrade now. It is empty if there are none.
-func (p plan) leftOver() string {
+// describeRemaining describes the nodes that the command cannot upgrade now. It is empty if there are none.
+func (p plan) describeRemaining() string {
 	runnable, reason := p.runnable()
 	var lines, waiting []string
 	for _, s := range p {

@@ -51,7 +51,7 @@ func (u *upgrader) report(node, progress string) {
 }
 
 func (u *upgrader) run(ctx context.Context, r *release) error {
-	nodes, err := u.survey(ctx)
+	nodes, err := u.queryNodes(ctx)
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func (u *upgrader) run(ctx context.Context, r *release) error {
 			return err
 		}
 	}
-	switch rest := p.leftOver(); {
+	switch rest := p.describeRemaining(); {
 	case rest != "" && u.dryRun:
 		fmt.Fprintln(u.progress, "Warning:", rest)
 	case rest != "":
@@ -84,8 +84,8 @@ func (u *upgrader) run(ctx context.Context, r *release) error {
 	return nil
 }
 
-// survey queries every node, after any trial that an earlier run has started is over.
-func (u *upgrader) survey(ctx context.Context) ([]node, error) {
+// queryNodes queries every node, after any trial that an earlier run has started is over.
+func (u *upgrader) queryNodes(ctx context.Context) ([]node, error) {
 	nodes, err := u.cluster.nodes(ctx)
 	if err != nil {
 		return nil, err
@@ -116,7 +116,7 @@ func (u *upgrader) apply(ctx context.Context, steps []step, r *release) error {
 		return fmt.Errorf("%w; no node was restarted", err)
 	}
 	for upgraded := 0; len(steps) > 0; upgraded++ {
-		next, err := u.next(ctx, steps)
+		next, err := u.nextStep(ctx, steps)
 		if err == nil {
 			err = u.upgradeNode(ctx, steps[next], r)
 		}
@@ -173,9 +173,9 @@ func (u *upgrader) stage(ctx context.Context, s step) error {
 	return nil
 }
 
-// next returns the index of the step to take. Before a server's restart, it waits until all servers
+// nextStep returns the index of the step to take. Before a server's restart, it waits until all servers
 // are healthy, and selects the leader last, which may have changed.
-func (u *upgrader) next(ctx context.Context, steps []step) (index int, err error) {
+func (u *upgrader) nextStep(ctx context.Context, steps []step) (index int, err error) {
 	if steps[0].role == worker {
 		return 0, nil
 	}
@@ -184,7 +184,7 @@ func (u *upgrader) next(ctx context.Context, steps []step) (index int, err error
 		if err != nil {
 			return err
 		}
-		leads := ""
+		leaderName := ""
 		for _, n := range nodes {
 			if n.role == worker {
 				continue
@@ -193,10 +193,10 @@ func (u *upgrader) next(ctx context.Context, steps []step) (index int, err error
 				return fmt.Errorf("server %s is not healthy, and restarting another could cost the quorum: %w", n.name, cmp.Or(err, errors.New(i.GetProblem())))
 			}
 			if n.role == leader {
-				leads = n.name
+				leaderName = n.name
 			}
 		}
-		index = max(0, slices.IndexFunc(steps, func(s step) bool { return s.role != worker && s.name != leads }))
+		index = max(0, slices.IndexFunc(steps, func(s step) bool { return s.role != worker && s.name != leaderName }))
 		return nil
 	})
 	return index, err
@@ -210,22 +210,22 @@ func (u *upgrader) upgradeNode(ctx context.Context, s step, r *release) error {
 	if startErr != nil && !errors.Is(startErr, sdk.ErrNoAgent) { // a response can be lost in the restart
 		return fmt.Errorf("node %s: %w", s.name, startErr)
 	}
-	i, err := u.awaitTrial(ctx, s.name)
-	switch trial := i.GetTrial(); {
+	installed, err := u.awaitTrial(ctx, s.name)
+	switch trial := installed.GetTrial(); {
 	case err != nil:
 		return fmt.Errorf("node %s has not reported a result: %w. It keeps or rolls back the release by itself; see \"troupe why node %s\"", s.name, err, s.name)
-	case i.GetRunningArchive() == s.archive.checksum:
+	case installed.GetRunningArchive() == s.archive.checksum:
 		if trial.GetMessage() != "" {
 			fmt.Fprintf(u.progress, "Warning: node %s: %s\n", s.name, trial.GetMessage())
 		}
 		fmt.Fprintf(u.out, "node/%s upgraded to %s\n", s.name, r.version)
 		return nil
 	case trial.GetState() == messages.Trial_ROLLED_BACK:
-		return fmt.Errorf("node %s rolled back to %s: %s", s.name, i.GetVersion(), trial.GetMessage())
+		return fmt.Errorf("node %s rolled back to %s: %s", s.name, installed.GetVersion(), trial.GetMessage())
 	case startErr != nil:
 		return fmt.Errorf("node %s: %w", s.name, startErr)
 	}
-	return fmt.Errorf("node %s runs %s again, because its host restarted during the upgrade", s.name, i.GetVersion())
+	return fmt.Errorf("node %s runs %s again, because its host restarted during the upgrade", s.name, installed.GetVersion())
 }
 
 // awaitTrial returns the node's installation once it has no trial running.

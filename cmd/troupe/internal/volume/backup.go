@@ -39,7 +39,7 @@ func (v *volumes) newBackup() *cobra.Command {
 		if err == nil {
 			fmt.Fprintf(v.Out, "backup %s of %s is written and read back: %s; %s stored; paused for %s\n",
 				r.Backup, claim, formatTransfer(r.Bytes, r.Duration), humanize.Bytes(uint64(r.Sent)), r.Paused.Round(time.Millisecond))
-			v.warnOfClaim(v.namespace, claim, r.Warning)
+			v.warnAboutPVC(v.namespace, claim, r.Warning)
 		}
 		return err
 	})

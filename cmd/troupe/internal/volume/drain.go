@@ -49,11 +49,11 @@ func NewDrain(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.I
 // volumeDrain moves the local volumes off the nodes that are being drained.
 type volumeDrain struct {
 	volumes
-	helper  *drain.Helper
-	sources map[string]*corev1.Node // the nodes being drained, by name
-	targets []*corev1.Node          // the nodes that can receive volumes
-	evicted map[string]bool         // the pods that the drain removes, by NAMESPACE/NAME
-	count   map[string]int          // volumes, by node
+	helper         *drain.Helper
+	sources        map[string]*corev1.Node // the nodes being drained, by name
+	targets        []*corev1.Node          // the nodes that can receive volumes
+	evicted        map[string]bool         // the pods that the drain removes, by NAMESPACE/NAME
+	volumesPerNode map[string]int          // volumes, by node
 }
 
 // drain moves the volumes of controlled pods first, so that each pod stops only once. Pods without
@@ -95,16 +95,16 @@ func (d *volumeDrain) drain(cmd *cobra.Command, f cmdutil.Factory, args []string
 			return err
 		}
 	}
-	var held []*volumeGroup
+	var usedByBarePods []*volumeGroup
 	for _, g := range groups {
 		if g.hasBarePod() {
-			held = append(held, g)
+			usedByBarePods = append(usedByBarePods, g)
 		} else if err := d.move(ctx, g); err != nil {
 			return err
 		}
 	}
 	evictPods()
-	for _, g := range held {
+	for _, g := range usedByBarePods {
 		g.pods = nil
 		if err := d.move(ctx, g); err != nil {
 			return err
@@ -176,7 +176,7 @@ func (d *volumeDrain) move(ctx context.Context, g *volumeGroup) error {
 		for _, o := range g.volumes {
 			fmt.Fprintf(d.Out, "PVC %s would move to %s (dry run)\n", persistent.ClaimOf(o.PersistentVolume), targets[0])
 		}
-		d.count[targets[0]] += len(g.volumes)
+		d.volumesPerNode[targets[0]] += len(g.volumes)
 		return nil
 	}
 	if err := d.awaitBudgets(ctx, g.pods); err != nil {
@@ -188,7 +188,7 @@ func (d *volumeDrain) move(ctx context.Context, g *volumeGroup) error {
 		moved, err := d.client.MoveVolume(ctx, claim.Namespace, claim.Name, sdk.MoveOptions{Node: target, OnResult: func(r *sdk.VolumeResult) {
 			fmt.Fprintf(d.Out, "PVC %s/%s moved to %s: %s\n", claim.Namespace, r.Claim, r.Node, formatTransfer(r.Sent, r.Duration))
 		}})
-		if d.count[target] += len(moved); err == nil {
+		if d.volumesPerNode[target] += len(moved); err == nil {
 			return nil
 		}
 		if failures = errors.Join(failures, fmt.Errorf("to node %s: %w", target, err)); len(moved) > 0 || ctx.Err() != nil {

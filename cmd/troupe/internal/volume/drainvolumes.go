@@ -41,30 +41,30 @@ func (d *volumeDrain) findVolumes(ctx context.Context) (groups []*volumeGroup, e
 	if err != nil {
 		return nil, err
 	}
-	d.namespace, d.count = metav1.NamespaceAll, map[string]int{}
+	d.namespace, d.volumesPerNode = metav1.NamespaceAll, map[string]int{}
 	users, err := d.podsByPVC(ctx)
 	if err != nil {
 		return nil, err
 	}
 	pending := map[string]managedVolume{}
-	for _, o := range all {
-		d.count[o.status.Node]++
-		onDrainedNode := d.sources[o.status.Node] != nil
-		if onDrainedNode && o.Status.Phase == corev1.VolumeBound && o.DeletionTimestamp == nil {
-			pending[persistent.ClaimOf(o.PersistentVolume)] = o
+	for _, pv := range all {
+		d.volumesPerNode[pv.status.Node]++
+		onDrainedNode := d.sources[pv.status.Node] != nil
+		if onDrainedNode && pv.Status.Phase == corev1.VolumeBound && pv.DeletionTimestamp == nil {
+			pending[persistent.ClaimOf(pv.PersistentVolume)] = pv
 		}
 	}
-	for _, o := range all {
+	for _, pv := range all {
 		g := &volumeGroup{}
-		g.collect(persistent.ClaimOf(o.PersistentVolume), pending, users)
-		stays := slices.IndexFunc(g.pods, func(pod *corev1.Pod) bool { return pod.Spec.NodeName != "" && !d.evicted[pod.Namespace+"/"+pod.Name] })
+		g.collect(persistent.ClaimOf(pv.PersistentVolume), pending, users)
+		undrainedPod := slices.IndexFunc(g.pods, func(pod *corev1.Pod) bool { return pod.Spec.NodeName != "" && !d.evicted[pod.Namespace+"/"+pod.Name] })
 		switch {
 		case len(g.volumes) == 0, len(g.pods) == 0 && d.helper.PodSelector != "": // nothing to move, or not selected
-		case stays >= 0:
-			fmt.Fprintf(d.ErrOut, "Warning: PVC %s stays, because pod %s is not drained\n", persistent.ClaimOf(o.PersistentVolume), g.pods[stays].Name)
+		case undrainedPod >= 0:
+			fmt.Fprintf(d.ErrOut, "Warning: PVC %s stays, because pod %s is not drained\n", persistent.ClaimOf(pv.PersistentVolume), g.pods[undrainedPod].Name)
 		default:
 			if g.podsToPlace = g.pods; len(g.pods) == 0 {
-				if g.podsToPlace, err = d.futurePods(ctx, o.Spec.ClaimRef); err != nil {
+				if g.podsToPlace, err = d.futurePods(ctx, pv.Spec.ClaimRef); err != nil {
 					return nil, err
 				}
 			}
@@ -111,15 +111,15 @@ func podsUsing(claim string, sets []appsv1.StatefulSet, deployments []appsv1.Dep
 
 // collect moves a PVC's volume from pending into g, together with the other volumes of its pods.
 func (g *volumeGroup) collect(claim string, pending map[string]managedVolume, users map[string][]*corev1.Pod) {
-	o, ok := pending[claim]
+	pv, ok := pending[claim]
 	delete(pending, claim)
 	isEphemeralVolumeOf := func(pod *corev1.Pod) bool {
-		return !slices.ContainsFunc(api.LastingClaimsOf(pod), func(key api.Key) bool { return key.Name == o.Spec.ClaimRef.Name })
+		return !slices.ContainsFunc(api.LastingClaimsOf(pod), func(key api.Key) bool { return key.Name == pv.Spec.ClaimRef.Name })
 	}
 	if !ok || slices.ContainsFunc(users[claim], isEphemeralVolumeOf) {
 		return
 	}
-	g.volumes = append(g.volumes, o)
+	g.volumes = append(g.volumes, pv)
 	for _, pod := range users[claim] {
 		if !slices.Contains(g.pods, pod) {
 			g.pods = append(g.pods, pod)
@@ -169,7 +169,7 @@ func (d *volumeDrain) rankTargets(ctx context.Context, g *volumeGroup) (names []
 		return 1
 	}
 	slices.SortStableFunc(names, func(a, b string) int {
-		return cmp.Or(cmp.Compare(siblings[a], siblings[b]), cmp.Compare(lacksCopy(a), lacksCopy(b)), cmp.Compare(d.count[a], d.count[b]))
+		return cmp.Or(cmp.Compare(siblings[a], siblings[b]), cmp.Compare(lacksCopy(a), lacksCopy(b)), cmp.Compare(d.volumesPerNode[a], d.volumesPerNode[b]))
 	})
 	return names, nil
 }

@@ -49,7 +49,7 @@ func (v *volumes) newExport() *cobra.Command {
 		began := time.Now()
 		warn := func(warning string) {
 			bar.erase()
-			v.warnOfClaim(v.namespace, claim, warning)
+			v.warnAboutPVC(v.namespace, claim, warning)
 		}
 		archive, err := v.client.ExportVolume(sdk.WithWarnings(ctx, warn), v.namespace, claim)
 		if err != nil {

@@ -69,7 +69,7 @@ func (v *volumes) newImport() *cobra.Command {
 			return err
 		}
 		for _, warning := range append(warnings.Lines(), result.Warnings...) {
-			v.warnOfClaim(v.namespace, claim, warning)
+			v.warnAboutPVC(v.namespace, claim, warning)
 		}
 		fmt.Fprintf(v.Out, "%s was imported on %s: %s\n", claim, result.Node, formatTransfer(result.Bytes, time.Since(began)))
 		if result.Replaced && o.Replace {

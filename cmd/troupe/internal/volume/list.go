@@ -77,7 +77,7 @@ func (v *volumes) newList() *cobra.Command {
 			}
 			err = output.Table(v.Out, table)
 			for _, r := range rows {
-				v.warnOfClaim(r.Namespace, r.Claim, r.Warning)
+				v.warnAboutPVC(r.Namespace, r.Claim, r.Warning)
 			}
 			return err
 		}),
@@ -113,7 +113,7 @@ func (r volumeRow) cells() []string {
 
 // rows returns a row for each PVC of the namespace, and for the data that no PVC is bound to.
 func (v *volumes) rows(ctx context.Context) (rows []volumeRow, err error) {
-	data, err := v.authorizedRows(ctx)
+	rowsByVolume, err := v.authorizedRows(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -121,25 +121,25 @@ func (v *volumes) rows(ctx context.Context) (rows []volumeRow, err error) {
 	if err != nil {
 		return nil, err
 	}
-	for c, err := range v.pvcs().All(ctx, metav1.ListOptions{}) {
+	for pvc, err := range v.pvcs().All(ctx, metav1.ListOptions{}) {
 		if err != nil {
 			return nil, err
 		}
-		r, ours := data[c.Spec.VolumeName]
-		if ours && c.Status.Phase == corev1.ClaimBound {
-			delete(data, r.Volume)
+		r, ours := rowsByVolume[pvc.Spec.VolumeName]
+		if ours && pvc.Status.Phase == corev1.ClaimBound {
+			delete(rowsByVolume, r.Volume)
 		} else {
 			r = volumeRow{
-				Namespace: c.Namespace, Claim: c.Name, Status: string(c.Status.Phase), Volume: c.Spec.VolumeName,
-				Size: cmp.Or(c.Status.Capacity.Storage().Value(), c.Spec.Resources.Requests.Storage().Value()),
+				Namespace: pvc.Namespace, Claim: pvc.Name, Status: string(pvc.Status.Phase), Volume: pvc.Spec.VolumeName,
+				Size: cmp.Or(pvc.Status.Capacity.Storage().Value(), pvc.Spec.Resources.Requests.Storage().Value()),
 			}
 		}
-		for _, p := range pods[c.Namespace+"/"+c.Name] {
+		for _, p := range pods[pvc.Namespace+"/"+pvc.Name] {
 			r.Pods = append(r.Pods, p.Name)
 		}
 		rows = append(rows, r)
 	}
-	for _, r := range data {
+	for _, r := range rowsByVolume {
 		if v.namespace == metav1.NamespaceAll || r.Namespace == v.namespace {
 			rows = append(rows, r)
 		}
@@ -163,26 +163,26 @@ func (v *volumes) volumeRows(ctx context.Context) (map[string]volumeRow, error) 
 		return nil, err
 	}
 	volumes, err := listManagedVolumes(ctx, v.client)
-	for _, o := range volumes {
-		s := o.status
-		disk := rows[s.Node+"/"+s.Disk]
+	for _, pv := range volumes {
+		status := pv.status
+		disk := rows[status.Node+"/"+status.Disk]
 		r := volumeRow{
-			Status: cmp.Or(s.Trouble, string(o.Status.Phase)), Volume: o.Name, Node: s.Node, Path: s.Path, Size: o.Spec.Capacity.Storage().Value(), Used: disk.Used, Available: disk.Available,
-			BackedUp: s.BackedUp, CopyOn: s.Copy.Node, Copied: s.Copied, KeptUntil: volumepolicy.KeptUntil(o.PersistentVolume, s),
+			Status: cmp.Or(status.Trouble, string(pv.Status.Phase)), Volume: pv.Name, Node: status.Node, Path: status.Path, Size: pv.Spec.Capacity.Storage().Value(), Used: disk.Used, Available: disk.Available,
+			BackedUp: status.BackedUp, CopyOn: status.Copy.Node, Copied: status.Copied, KeptUntil: volumepolicy.KeptUntil(pv.PersistentVolume, status),
 		}
-		r.Namespace, r.Claim, _ = strings.Cut(persistent.ClaimOf(o.PersistentVolume), "/")
-		r.Warning = s.BackupWarning(v.knownRepositories(ctx))
-		if s.Job != nil {
-			r.Status = statusByVerb[s.Job.Verb]
-		} else if o.Status.Phase == corev1.VolumeReleased {
+		r.Namespace, r.Claim, _ = strings.Cut(persistent.ClaimOf(pv.PersistentVolume), "/")
+		r.Warning = status.BackupWarning(v.knownRepositories(ctx))
+		if status.Job != nil {
+			r.Status = statusByVerb[status.Job.Verb]
+		} else if pv.Status.Phase == corev1.VolumeReleased {
 			r.Status, r.Warning = "Deleted", ""
-		} else if s.Disk == "" {
+		} else if status.Disk == "" {
 			r.Warning = "it has no data until a restore or import succeeds, so no pod can use it"
 		}
-		for _, at := range s.Places() { // the disks of a volume are not orphaned
+		for _, at := range status.Places() { // the disks of a volume are not orphaned
 			delete(rows, at.Node+"/"+at.Disk)
 		}
-		rows[o.Name] = r
+		rows[pv.Name] = r
 	}
 	return rows, err
 }

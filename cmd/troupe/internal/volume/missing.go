@@ -30,23 +30,23 @@ func (v *volumes) restoreMissing(ctx context.Context, from, to string) error {
 	if err != nil {
 		return err
 	}
-	here, err := v.client.Version(ctx)
+	localAgent, err := v.client.Version(ctx)
 	if err != nil {
 		return err
 	}
 	missing, failed := 0, 0
-	for _, o := range all {
-		if o.Status.Phase != corev1.VolumeBound || disks.has(o.status.Place) {
+	for _, pv := range all {
+		if pv.Status.Phase != corev1.VolumeBound || disks.has(pv.status.Place) {
 			continue
 		}
-		r := sdk.RestoreOptions{Of: persistent.ClaimOf(o.PersistentVolume), Repository: from, Node: to}
-		if _, member := disks[o.status.Node]; !member {
-			r.Node = cmp.Or(to, here.Node)
+		r := sdk.RestoreOptions{Of: persistent.ClaimOf(pv.PersistentVolume), Repository: from, Node: to}
+		if _, member := disks[pv.status.Node]; !member {
+			r.Node = cmp.Or(to, localAgent.Node)
 		}
 		missing++
-		err := disks.newerData(o, all)
+		err := disks.checkNoNewerData(pv, all)
 		if err == nil {
-			err = v.restoreNewest(ctx, o, r)
+			err = v.restoreNewest(ctx, pv, r)
 		}
 		if err != nil {
 			failed++
@@ -70,11 +70,11 @@ func (n nodeDisks) has(at persistent.Place) bool {
 	return slices.ContainsFunc(n[at.Node].GetDisks(), func(d *messages.Disk) bool { return d.Id == at.Disk })
 }
 
-// newerData fails if the cluster may have data of o that is newer than a backup.
-func (n nodeDisks) newerData(o managedVolume, all []managedVolume) error {
-	s, named := o.status, "-n "+o.Spec.ClaimRef.Namespace+" "+o.Spec.ClaimRef.Name
+// checkNoNewerData fails if the cluster may have data of o that is newer than a backup.
+func (n nodeDisks) checkNoNewerData(o managedVolume, all []managedVolume) error {
+	s, pvcArgs := o.status, "-n "+o.Spec.ClaimRef.Namespace+" "+o.Spec.ClaimRef.Name
 	if list, member := n[s.Node]; member && list == nil {
-		return fmt.Errorf("its node %s is unreachable: \"troupe why pvc %s\" lists the options", s.Node, named)
+		return fmt.Errorf("its node %s is unreachable: \"troupe why pvc %s\" lists the options", s.Node, pvcArgs)
 	}
 	for _, node := range slices.Sorted(maps.Keys(n)) {
 		for _, d := range n[node].GetDisks() {
@@ -82,12 +82,12 @@ func (n nodeDisks) newerData(o managedVolume, all []managedVolume) error {
 				return slices.ContainsFunc(o.status.Places(), func(at persistent.Place) bool { return at.Node == node && at.Disk == d.Id })
 			}
 			if d.Live && d.Claim == persistent.ClaimOf(o.PersistentVolume) && !slices.ContainsFunc(all, refers) { // Live: a pod has used it
-				return fmt.Errorf("node %s has orphaned data of it: run \"troupe volume adopt %s\", or \"troupe volume restore %[2]s\" to use a backup anyway", node, named)
+				return fmt.Errorf("node %s has orphaned data of it: run \"troupe volume adopt %s\", or \"troupe volume restore %[2]s\" to use a backup anyway", node, pvcArgs)
 			}
 		}
 	}
 	if !s.Copied.IsZero() && n.has(s.Copy) {
-		return fmt.Errorf("node %s has a standby copy of it: run \"troupe volume failover --force %s\", or \"troupe volume restore %[2]s\" to use a backup anyway", s.Copy.Node, named)
+		return fmt.Errorf("node %s has a standby copy of it: run \"troupe volume failover --force %s\", or \"troupe volume restore %[2]s\" to use a backup anyway", s.Copy.Node, pvcArgs)
 	}
 	return nil
 }
@@ -128,20 +128,20 @@ func (v *volumes) restoreNewest(ctx context.Context, o managedVolume, r sdk.Rest
 		slices.Sort(names)
 	}
 	var newest *messages.Backup
-	var unlisted error
+	var listErr error
 	for _, name := range slices.Compact(names) {
 		backups, err := v.client.VolumeBackups(ctx, claim.Namespace, claim.Name, name)
 		all := backups.Items
-		unlisted = errors.Join(unlisted, err)
+		listErr = errors.Join(listErr, err)
 		if n := len(all); n > 0 && (newest == nil || all[n-1].Moment.AsTime().After(newest.Moment.AsTime())) {
 			newest, r.Repository, r.Backup = all[n-1], name, all[n-1].Id
 		}
 	}
 	switch {
 	case newest == nil:
-		return cmp.Or(unlisted, errors.New("it has no backup: name another repository with --from, or delete the PVC to start with an empty volume"))
-	case unlisted != nil:
-		fmt.Fprintf(v.ErrOut, "Warning: %s may have a newer backup: %v\n", r.Of, unlisted)
+		return cmp.Or(listErr, errors.New("it has no backup: name another repository with --from, or delete the PVC to start with an empty volume"))
+	case listErr != nil:
+		fmt.Fprintf(v.ErrOut, "Warning: %s may have a newer backup: %v\n", r.Of, listErr)
 	}
 	v.awaitStaleRequest(ctx, o.Name)
 	result, err := v.client.RestoreVolume(ctx, claim.Namespace, claim.Name, r)

@@ -42,7 +42,7 @@ func (v *volumes) newMove() *cobra.Command {
 		_, err = v.client.MoveVolume(ctx, v.namespace, claim, sdk.MoveOptions{Node: to, OnResult: func(r *sdk.VolumeResult) {
 			fmt.Fprintf(v.Out, "%s is on %s: %s; held for %s\n", r.Claim, r.Node, formatTransfer(r.Sent, r.Duration), r.Paused.Round(time.Millisecond))
 			stopped = time.Now().Add(-r.Paused)
-			v.warnOfClaim(v.namespace, r.Claim, r.Warning)
+			v.warnAboutPVC(v.namespace, r.Claim, r.Warning)
 		}})
 		if err != nil || timeout == 0 || !podReturns {
 			return err

@@ -116,40 +116,40 @@ func (v *volumes) listRepositories(ctx context.Context) error {
 
 // setRepository verifies a backup location, and stores it with its encryption key in a Secret in kube-system.
 func (v *volumes) setRepository(ctx context.Context, name, location string, o repositoryOptions) error {
-	here, err := v.client.Version(ctx)
-	key, unread := readKey(o.keyFile)
-	if err := errors.Join(err, unread, persistent.CheckRepositoryName(name)); err != nil {
+	localAgent, err := v.client.Version(ctx)
+	key, keyErr := readKey(o.keyFile)
+	if err := errors.Join(err, keyErr, persistent.CheckRepositoryName(name)); err != nil {
 		return err
 	}
 	if strings.HasPrefix(location, "/") {
-		location = here.Node + ":" + location
+		location = localAgent.Node + ":" + location
 	}
-	s := &corev1.Secret{
+	secret := &corev1.Secret{
 		ObjectMeta: metav1.ObjectMeta{Name: persistent.RepositoryPrefix + name}, Type: persistent.RepositoryType,
 		Data: map[string][]byte{persistent.Location: []byte(location), persistent.Key: key},
 	}
 	if persistent.NodeOf(location) == "" {
-		v.addS3Credentials(s)
+		v.addS3Credentials(secret)
 	}
-	was, err := v.repositories().Get(ctx, s.Name, metav1.GetOptions{})
+	existing, err := v.repositories().Get(ctx, secret.Name, metav1.GetOptions{})
 	isNew := apierrors.IsNotFound(err)
 	switch {
 	case isNew:
 	case err != nil:
 		return err
-	case o.keyFile != "" && !bytes.Equal(bytes.TrimSpace(was.Data[persistent.Key]), key):
-		return errOtherKey(was)
+	case o.keyFile != "" && !bytes.Equal(bytes.TrimSpace(existing.Data[persistent.Key]), key):
+		return errOtherKey(existing)
 	default:
-		s.Data[persistent.Key] = was.Data[persistent.Key]
+		secret.Data[persistent.Key] = existing.Data[persistent.Key]
 		if !o.reinitialize {
-			s.Annotations = was.Annotations
+			secret.Annotations = existing.Annotations
 		}
 	}
-	status, err := v.verifyRepository(ctx, s, o, isNew)
+	status, err := v.verifyRepository(ctx, secret, o, isNew)
 	if err != nil {
 		return fmt.Errorf("%s cannot be used: %w", location, err)
 	}
-	if err := v.saveRepository(ctx, s, status); err != nil {
+	if err := v.saveRepository(ctx, secret, status); err != nil {
 		return err
 	}
 	fmt.Fprintf(v.Out, "repository %s is at %s\n", name, location)
@@ -186,9 +186,9 @@ func (v *volumes) verifyRepository(ctx context.Context, s *corev1.Secret, o repo
 		fmt.Fprintf(v.ErrOut, "Warning: %s held no backups; an empty repository was created there.\n", persistent.LocationOf(s))
 	}
 	status = persistent.RepositoryStatus{Initialized: true, ReadOnly: o.readOnly}
-	own, err := v.clusterUID(ctx)
+	thisCluster, err := v.clusterUID(ctx)
 	// With only other clusters' snapshots there, a restore is likely. Attached postpones the next state backup.
-	if all := verified.StateBackups; isNew && len(all) > 0 && !slices.ContainsFunc(all, func(b *messages.Backup) bool { return b.ClusterUid == own }) {
+	if all := verified.StateBackups; isNew && len(all) > 0 && !slices.ContainsFunc(all, func(b *messages.Backup) bool { return b.ClusterUid == thisCluster }) {
 		status.Attached = time.Now()
 	}
 	return status, err
@@ -199,12 +199,12 @@ func (v *volumes) saveRepository(ctx context.Context, s *corev1.Secret, status p
 	persistent.SetRepositoryStatus(s, status)
 	_, err := v.repositories().Create(ctx, s, metav1.CreateOptions{})
 	if apierrors.IsAlreadyExists(err) {
-		_, err = v.repositories().Modify(ctx, s.Name, func(was *corev1.Secret) error {
-			if !bytes.Equal(bytes.TrimSpace(was.Data[persistent.Key]), bytes.TrimSpace(s.Data[persistent.Key])) {
-				return errOtherKey(was)
+		_, err = v.repositories().Modify(ctx, s.Name, func(existing *corev1.Secret) error {
+			if !bytes.Equal(bytes.TrimSpace(existing.Data[persistent.Key]), bytes.TrimSpace(s.Data[persistent.Key])) {
+				return errOtherKey(existing)
 			}
-			was.Data = s.Data
-			persistent.SetRepositoryStatus(was, status)
+			existing.Data = s.Data
+			persistent.SetRepositoryStatus(existing, status)
 			return nil
 		})
 	}

@@ -39,10 +39,10 @@ func (v *volumes) newRestore() *cobra.Command {
 		}
 		return err
 	})
-	missing, one := cmd.Flags().Bool("missing", false, "Restore every PVC, in all namespaces, whose node has left the cluster or no longer has its data"), cmd.RunE
+	missing, restoreOne := cmd.Flags().Bool("missing", false, "Restore every PVC, in all namespaces, whose node has left the cluster or no longer has its data"), cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if !*missing {
-			return one(cmd, args)
+			return restoreOne(cmd, args)
 		}
 		if len(args) > 0 || o.Backup != "" || o.Of != "" {
 			return errors.New("--missing restores the newest backup of each PVC: it takes no PVC, --backup or --of")

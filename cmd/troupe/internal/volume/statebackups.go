@@ -52,14 +52,14 @@ func (v *volumes) newStateBackups() *cobra.Command {
 				fmt.Fprintf(v.ErrOut, "No state snapshots in repository %s.\n", name)
 				return nil
 			}
-			own, err := v.clusterUID(ctx)
+			thisCluster, err := v.clusterUID(ctx)
 			if err != nil {
 				return err
 			}
 			rows := [][]string{{"BACKUP", "AS OF", "SIZE", "CLUSTER"}}
 			for _, b := range all {
 				cluster := b.ClusterUid
-				if cluster == own {
+				if cluster == thisCluster {
 					cluster += " (this cluster)"
 				}
 				rows = append(rows, []string{b.Id, b.Moment.AsTime().Local().Format(time.DateTime), output.BinarySize(b.Bytes), cluster})
@@ -143,11 +143,11 @@ func (v *volumes) restoreState(ctx context.Context, repository, id string, skipI
 	if err != nil {
 		return err
 	}
-	own, err := v.clusterUID(ctx)
+	thisCluster, err := v.clusterUID(ctx)
 	if err != nil {
 		return err
 	}
-	b, err := chooseStateBackup(all, id, own)
+	b, err := chooseStateBackup(all, id, thisCluster)
 	if err != nil {
 		return fmt.Errorf("repository %s %w; \"troupe snapshot backups %[1]s\" lists its snapshots", repository, err)
 	}
@@ -186,12 +186,12 @@ func (v *volumes) restoreImages(ctx context.Context, repository *corev1.Secret, 
 
 // chooseStateBackup picks the backup with an ID prefix, or else the newest of the only other cluster.
 // This cluster's own are never the default: those of a fresh node are newer than the lost cluster's.
-func chooseStateBackup(all []*messages.Backup, id, own string) (*messages.Backup, error) {
+func chooseStateBackup(all []*messages.Backup, id, thisCluster string) (*messages.Backup, error) {
 	if len(all) == 0 {
 		return nil, errors.New("holds no state snapshot: check its location")
 	}
 	all = slices.DeleteFunc(slices.Clone(all), func(b *messages.Backup) bool {
-		excludedByDefault := id == "" && b.ClusterUid == own
+		excludedByDefault := id == "" && b.ClusterUid == thisCluster
 		return !strings.HasPrefix(b.Id, id) || excludedByDefault
 	})
 	switch {
@@ -212,16 +212,16 @@ func (v *volumes) reattach(ctx context.Context, working *corev1.Secret) error {
 	if err != nil {
 		return err
 	}
-	named := func(s *corev1.Secret) bool { return s.Name == working.Name }
-	same := slices.DeleteFunc(slices.Clone(all), func(s *corev1.Secret) bool {
+	hasSameName := func(s *corev1.Secret) bool { return s.Name == working.Name }
+	withSameKey := slices.DeleteFunc(slices.Clone(all), func(s *corev1.Secret) bool {
 		return !bytes.Equal(bytes.TrimSpace(s.Data[persistent.Key]), bytes.TrimSpace(working.Data[persistent.Key]))
 	})
 	s := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: working.Name}, Type: working.Type, Data: working.Data}
 	switch {
-	case slices.ContainsFunc(same, named):
-	case len(same) == 1:
-		s.Name = same[0].Name
-	case slices.ContainsFunc(all, named):
+	case slices.ContainsFunc(withSameKey, hasSameName):
+	case len(withSameKey) == 1:
+		s.Name = withSameKey[0].Name
+	case slices.ContainsFunc(all, hasSameName):
 		s.Name += "-restored"
 	}
 	status := persistent.RepositoryStatusOf(working)

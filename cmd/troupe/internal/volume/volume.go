@@ -112,8 +112,8 @@ func (v *volumes) newCancel() *cobra.Command {
 	})
 }
 
-// warnOfClaim prints a warning about a PVC, unless it is empty.
-func (v *volumes) warnOfClaim(namespace, claim, warning string) {
+// warnAboutPVC prints a warning about a PVC, unless it is empty.
+func (v *volumes) warnAboutPVC(namespace, claim, warning string) {
 	if warning != "" {
 		fmt.Fprintf(v.ErrOut, "Warning: PVC %s/%s: %s\n", namespace, claim, warning)
 	}

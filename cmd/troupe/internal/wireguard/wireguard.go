@@ -67,7 +67,7 @@ func Set(ctx context.Context, c *sdk.Client, enabled bool, wait time.Duration, s
 	}
 	var last *messages.MeshStatus // nil until the request is accepted
 	for deadline, reported := time.Now().Add(wait), time.Now(); ; {
-		next, err := advance(ctx, c, enabled, last != nil)
+		next, err := requestOrPoll(ctx, c, enabled, last != nil)
 		switch {
 		case err == nil:
 			last = next
@@ -92,7 +92,7 @@ func Set(ctx context.Context, c *sdk.Client, enabled bool, wait time.Duration, s
 	}
 }
 
-func advance(ctx context.Context, c *sdk.Client, enabled, accepted bool) (*messages.MeshStatus, error) {
+func requestOrPoll(ctx context.Context, c *sdk.Client, enabled, accepted bool) (*messages.MeshStatus, error) {
 	if accepted {
 		return c.Mesh(ctx, false)
 	}
