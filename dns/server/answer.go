@@ -93,7 +93,7 @@ func isMetaType(qtype uint16) bool {
 }
 
 // resolve fills in m from the zone, and forwards names that are outside it.
-func (s *Server) resolve(m, q *dns.Msg, do bool, from netip.Addr) {
+func (s *Server) resolve(m, q *dns.Msg, dnssecOK bool, from netip.Addr) {
 	requested := q.Question[0]
 	name := requested.Name
 	a, inZone := s.zone.Load().Lookup(name, requested.Qtype)
@@ -106,14 +106,14 @@ func (s *Server) resolve(m, q *dns.Msg, do bool, from netip.Addr) {
 			return
 		}
 	}
-	forwarded := question{name: dns.CanonicalName(name), qtype: requested.Qtype, do: do, cd: q.CheckingDisabled, ad: q.AuthenticatedData}
+	forwarded := question{name: dns.CanonicalName(name), qtype: requested.Qtype, dnssecOK: dnssecOK, checkingDisabled: q.CheckingDisabled, authenticatedData: q.AuthenticatedData}
 	found, err := s.routes.Load().find(forwarded.name).resolve(forwarded, s.config.Clients.Contains(from))
 	if err != nil || found.Rcode > 0xf || found.Rcode == dns.RcodeFormatError { // these codes concern the upstream query, not the client's
 		m.Rcode, m.Answer = dns.RcodeServerFailure, nil
 		return
 	}
 	m.Rcode = found.Rcode
-	m.AuthenticatedData = !inZone && found.AuthenticatedData && (do || q.AuthenticatedData)
+	m.AuthenticatedData = !inZone && found.AuthenticatedData && (dnssecOK || q.AuthenticatedData)
 	m.Answer = shuffled(append(slices.Clip(m.Answer), found.records(found.Answer, name)...), requested.Qtype)
 	m.Ns = found.records(found.Ns, name)
 	m.Extra = append(m.Extra, found.records(found.Extra, name)...)

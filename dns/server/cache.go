@@ -25,15 +25,15 @@ const (
 
 // question holds the parts of a query that are forwarded. It is the cache key.
 type question struct {
-	name       string // canonical
-	qtype      uint16
-	do, cd, ad bool // the DNSSEC flags
+	name                                          string // canonical
+	qtype                                         uint16
+	dnssecOK, checkingDisabled, authenticatedData bool // the DNSSEC flags
 }
 
 // message returns a query with a random ID and without EDNS.
 func (q question) message() *dns.Msg {
 	m := new(dns.Msg).SetQuestion(q.name, q.qtype)
-	m.CheckingDisabled, m.AuthenticatedData = q.cd, q.ad
+	m.CheckingDisabled, m.AuthenticatedData = q.checkingDisabled, q.authenticatedData
 	return m
 }
 

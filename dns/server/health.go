@@ -8,10 +8,12 @@ import (
 	"github.com/miekg/dns"
 )
 
+// This file tracks the results of forwarded queries, to report upstream resolvers that mostly fail.
+
 const (
-	outcomeWindow = 5 * time.Minute
-	outcomeNames  = 8
-	minFailures   = 3
+	outcomeWindow   = 5 * time.Minute
+	maxOutcomeNames = 8
+	minFailures     = 3
 )
 
 // outcome is the latest result of forwarding one name.
@@ -35,7 +37,7 @@ func (all outcomes) with(name string, response *dns.Msg, now time.Time) outcomes
 	if i := slices.IndexFunc(all, func(o outcome) bool { return o.name == name }); i >= 0 {
 		o.failures += all[i].failures
 		all = slices.Delete(all, i, i+1)
-	} else if len(all) == outcomeNames {
+	} else if len(all) == maxOutcomeNames {
 		all = slices.Delete(all, 0, 1)
 	}
 	if o.responded && !isFailure(response) {

@@ -17,6 +17,8 @@ type lookups struct {
 	searched, failed repeats.Counter[netip.Addr, string]
 }
 
+// record notes a failed A query: as the start of a search if the name has the form NAME.NAMESPACE.svc.DOMAIN,
+// or as a failed lookup if the client has started a search for it.
 func (l *lookups) record(client netip.Addr, response *dns.Msg) {
 	if response.Rcode != dns.RcodeNameError && response.Rcode != dns.RcodeServerFailure || len(response.Question) != 1 || response.Question[0].Qtype != dns.TypeA {
 		return
@@ -42,6 +44,6 @@ func (s *Server) InZone(name string) bool {
 	if z == nil {
 		return false
 	}
-	a, own := z.Lookup(dns.Fqdn(name), dns.TypeA)
-	return own && a.Rcode == dns.RcodeSuccess && a.Alias == ""
+	a, inZone := z.Lookup(dns.Fqdn(name), dns.TypeA)
+	return inZone && a.Rcode == dns.RcodeSuccess && a.Alias == ""
 }

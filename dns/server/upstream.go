@@ -37,7 +37,7 @@ type upstream struct {
 func (u *upstream) query(ctx context.Context, q question) (*dns.Msg, error) {
 	request := q.message()
 	if u.supportsEDNS() {
-		request.SetEdns0(udpSize, q.do)
+		request.SetEdns0(udpSize, q.dnssecOK)
 	}
 	m, err := exchange(ctx, u.addr, request)
 	retry := err == nil && request.IsEdns0() != nil && rejectsFormat(m)

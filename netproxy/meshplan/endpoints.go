@@ -7,8 +7,10 @@ import (
 	"github.com/troupe-sh/troupe/api/mesh"
 )
 
+// This file finds the UDP endpoints at which to try a WireGuard handshake with a peer.
+
 // candidates returns the endpoints at which a peer may be, the most promising first: on a network
-// of this host, where it says that it is, at its public addresses, and in a routed private network.
+// of this host, at its announced endpoints, at its public addresses, and in a routed private network.
 func (p *Plan) candidates(l *link) (all []netip.AddrPort) {
 	add := func(addr netip.Addr, port uint16) {
 		if at := netip.AddrPortFrom(addr, port); p.canSendTo(addr) && !slices.Contains(all, at) {
@@ -24,13 +26,13 @@ func (p *Plan) candidates(l *link) (all []netip.AddrPort) {
 	}
 	addNetworks(p.onLink)
 	for _, e := range endpoints(l.Announcement) {
-		for _, addr := range append([]netip.Addr{e.Addr}, p.names[e.Name]...) {
+		for _, addr := range append([]netip.Addr{e.Addr}, p.resolvedNames[e.Name]...) {
 			add(addr, e.Port)
 		}
 	}
 	addNetworks(mesh.IsPublic)
 	if l.Server {
-		for _, addr := range p.hints {
+		for _, addr := range p.serverHints {
 			add(addr, l.Port)
 		}
 	}
@@ -75,13 +77,13 @@ func (p *Plan) Names() (names []string) {
 
 // Resolved records the addresses of one of [Plan.Names].
 func (p *Plan) Resolved(name string, addrs []netip.Addr) {
-	p.names[name] = addrs[:min(len(addrs), mesh.MaxAddresses)]
+	p.resolvedNames[name] = addrs[:min(len(addrs), mesh.MaxAddresses)]
 }
 
 // Hint adds an address at which a server may be, as from "troupe reconnect".
 func (p *Plan) Hint(addr netip.Addr) {
-	if !slices.Contains(p.hints, addr) {
-		p.hints = append([]netip.Addr{addr}, p.hints[:min(len(p.hints), mesh.MaxAddresses-1)]...)
+	if !slices.Contains(p.serverHints, addr) {
+		p.serverHints = append([]netip.Addr{addr}, p.serverHints[:min(len(p.serverHints), mesh.MaxAddresses-1)]...)
 	}
 }
 
@@ -89,8 +91,8 @@ func (p *Plan) Hint(addr netip.Addr) {
 func (p *Plan) Learned() map[string]netip.AddrPort {
 	learned := map[string]netip.AddrPort{}
 	for name, l := range p.links {
-		if l.worked.IsValid() && l.removed.IsZero() {
-			learned[name] = l.worked
+		if l.lastGoodEndpoint.IsValid() && l.removedAt.IsZero() {
+			learned[name] = l.lastGoodEndpoint
 		}
 	}
 	return learned
@@ -98,10 +100,10 @@ func (p *Plan) Learned() map[string]netip.AddrPort {
 
 // Nearby returns the servers that this node last reached at their own address on a private network.
 func (p *Plan) Nearby() (servers []string) {
-	for _, l := range p.sorted() {
-		addr := l.worked.Addr()
+	for _, l := range p.sortedLinks() {
+		addr := l.lastGoodEndpoint.Addr()
 		own := slices.ContainsFunc(l.Networks, func(n netip.Prefix) bool { return n.Addr() == addr })
-		if l.Server && l.removed.IsZero() && own && (addr.IsPrivate() || p.onLink(addr)) {
+		if l.Server && l.removedAt.IsZero() && own && (addr.IsPrivate() || p.onLink(addr)) {
 			servers = append(servers, l.Node)
 		}
 	}

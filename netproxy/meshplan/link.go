@@ -31,93 +31,95 @@ const (
 // link is the direct connection to one peer, and the path that its traffic takes.
 type link struct {
 	mesh.Peer
-	created time.Time
-	removed time.Time // when its Node was deleted
+	createdAt time.Time
+	removedAt time.Time // when its Node was deleted
 
-	observed bool // the interface was read since created
-	device   DevicePeer
-	received time.Time // when device.Received last grew
+	observed     bool // the interface was read since createdAt
+	device       DevicePeer
+	lastReceived time.Time // when device.Received last grew
 
-	up        bool
-	probed    time.Time
-	replied   time.Time
-	missed    int // probes since replied
-	roundTrip time.Duration
+	up           bool
+	lastProbe    time.Time
+	lastReply    time.Time
+	missedProbes int // probes since lastReply
+	roundTrip    time.Duration
 
-	largeReplied time.Time
-	largeMissed  int
+	lastLargeReply time.Time
+	largeMissed    int
 
-	worked    netip.AddrPort // the endpoint at which the link was last up
-	attempts  int            // since then
-	attempted time.Time
+	lastGoodEndpoint netip.AddrPort // the endpoint at which the link was last up
+	attempts         int            // since then
+	lastAttempt      time.Time
 
-	reaches  []netip.Addr // the peer's last report
-	reported time.Time
+	reaches    []netip.Addr // the nodes to which the peer last reported a direct link
+	lastReport time.Time
 
 	via              *link // the relay; nil if traffic takes this link
 	relayedRoundTrip time.Duration
 }
 
+// observe records the peer's state on the WireGuard interface. It marks the link as down after too many missed
+// probes, and remembers the endpoint of a healthy link.
 func (l *link) observe(now time.Time, device DevicePeer) {
 	if device.Received > l.device.Received {
-		l.received = now
+		l.lastReceived = now
 	}
 	l.device = device
-	if l.missed >= downMisses && now.Sub(l.replied) >= downAfter {
+	if l.missedProbes >= downMisses && now.Sub(l.lastReply) >= downAfter {
 		l.up = false
 	}
-	if l.up && l.missed == 0 && device.Endpoint.IsValid() {
-		l.worked, l.attempts = device.Endpoint, 0
+	if l.up && l.missedProbes == 0 && device.Endpoint.IsValid() {
+		l.lastGoodEndpoint, l.attempts = device.Endpoint, 0
 	}
 }
 
 // overdue reports whether a probe before the latest one has no reply.
-func (l *link) overdue() bool { return l.missed > 1 }
+func (l *link) overdue() bool { return l.missedProbes > 1 }
 
 // urgent reports whether the link may be about to fail, or to come up for the first time.
 func (l *link) urgent(now time.Time) bool {
 	failing := l.up && l.overdue()
-	starting := !l.up && now.Sub(l.created) < downAfter
+	starting := !l.up && now.Sub(l.createdAt) < downAfter
 	return failing || starting
 }
 
-// dueProbe reports whether to probe the link now, and counts the probe.
-func (l *link) dueProbe(now time.Time) bool {
+// startProbeIfDue reports whether to probe the link now, and counts the probe.
+func (l *link) startProbeIfDue(now time.Time) bool {
 	every := probeEvery
 	if l.urgent(now) {
 		every = urgentEvery
 	}
-	if now.Sub(l.probed) < every*3/4 { // steps are not punctual
+	if now.Sub(l.lastProbe) < every*3/4 { // steps are not punctual
 		return false
 	}
-	l.probed = now
-	l.missed++
+	l.lastProbe = now
+	l.missedProbes++
 	return true
 }
 
-// dueLargeProbe reports whether a large probe accompanies each small one.
-func (l *link) dueLargeProbe(now time.Time) bool {
-	return l.up && now.Sub(l.largeReplied) >= largeEvery
+// needsLargeProbe reports whether a large probe accompanies each small one.
+func (l *link) needsLargeProbe(now time.Time) bool {
+	return l.up && now.Sub(l.lastLargeReply) >= largeEvery
 }
 
-// dueAttempt reports whether to start over with another endpoint. That discards the session, so it
+// needsNewAttempt reports whether to start over with another endpoint. That discards the session, so it
 // waits while packets of the peer arrive.
-func (l *link) dueAttempt(now time.Time) bool {
+func (l *link) needsNewAttempt(now time.Time) bool {
 	every := attemptEvery
-	if now.Sub(cmp.Or(l.replied, l.created)) > eagerTime {
+	if now.Sub(cmp.Or(l.lastReply, l.createdAt)) > eagerTime {
 		every = slowAttemptEvery
 	}
-	return !l.up && now.Sub(l.attempted) >= every && now.Sub(l.received) >= attemptEvery
+	return !l.up && now.Sub(l.lastAttempt) >= every && now.Sub(l.lastReceived) >= attemptEvery
 }
 
 // nextEndpoint begins an attempt. Every other attempt goes to the endpoint that worked last.
 func (l *link) nextEndpoint(now time.Time, candidates []netip.AddrPort) netip.AddrPort {
 	turn := l.attempts
-	l.attempts, l.attempted = turn+1, now
-	if l.worked.IsValid() {
-		candidates = slices.DeleteFunc(candidates, func(at netip.AddrPort) bool { return at == l.worked })
+	l.attempts, l.lastAttempt = turn+1, now
+	if l.lastGoodEndpoint.IsValid() {
+		candidates = slices.DeleteFunc(candidates, func(at netip.AddrPort) bool { return at == l.lastGoodEndpoint })
 		if turn%2 == 0 || len(candidates) == 0 {
-			return l.worked
+			return l.lastGoodEndpoint
 		}
 		turn /= 2
 	}

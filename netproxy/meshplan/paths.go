@@ -34,8 +34,8 @@ func (p Path) Works() bool { return p.Kind == Direct || p.Kind == Relayed }
 
 // Paths returns the paths to all peers, sorted by name.
 func (p *Plan) Paths(now time.Time) (paths []Path) {
-	for _, l := range p.sorted() {
-		if !l.removed.IsZero() {
+	for _, l := range p.sortedLinks() {
+		if !l.removedAt.IsZero() {
 			continue
 		}
 		path := Path{Peer: l.Node, Server: l.Server}
@@ -45,7 +45,7 @@ func (p *Plan) Paths(now time.Time) (paths []Path) {
 		case l.via != nil:
 			path.Kind, path.Relay = Relayed, l.via.Node
 			path.Endpoint, path.Handshake, path.RoundTrip = l.via.device.Endpoint, l.via.device.Handshake, l.relayedRoundTrip
-		case now.Sub(l.created) >= 2*downAfter:
+		case now.Sub(l.createdAt) >= 2*downAfter:
 			path.Kind = Down
 		}
 		if path.LosesLarge = l.up && l.largeMissed >= largeMisses; !l.up {

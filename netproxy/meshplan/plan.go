@@ -6,6 +6,9 @@
 // accepts a node's addresses only from the peer to which it routes them, so both ends must select
 // the same relay. They do so without a leader, because each relay reports its links in its probe
 // replies, and the conditions are symmetric.
+//
+// A node has two addresses in its pod CIDR. Its link address is always routed over the direct link, so
+// probes use it. Its mesh address takes the same path as its pods, which can be through a relay.
 package meshplan
 
 import (
@@ -20,12 +23,12 @@ import (
 )
 
 const (
-	// guestTime is how long a joining node can complete a handshake before it is a member.
-	guestTime = 30 * time.Second
+	// joinWindow is how long a joining node can complete a handshake before it is a member.
+	joinWindow = 30 * time.Second
 	// revokeDelay lets a node that leaves the cluster receive the last responses.
 	revokeDelay = 3 * time.Second
-	// reportLife outlasts a restart of the relay's agent.
-	reportLife = 30 * time.Second
+	// reportTTL outlasts a restart of the relay's agent.
+	reportTTL = 30 * time.Second
 )
 
 // Plan is one node's view of the mesh.
@@ -33,18 +36,18 @@ type Plan struct {
 	// Mapping derives the peers' IPv6 pod CIDRs, which take the same paths. It is zero in an IPv4 cluster.
 	Mapping clusternet.Mapping
 
-	self   mesh.Peer
-	links  map[string]*link        // by node
-	byAddr map[netip.Addr]*link    // by mesh address and by link address
-	relays []*link                 // in order of preference
-	guests map[mesh.Key]time.Time  // the expiry times of joining nodes' keys
-	names  map[string][]netip.Addr // the addresses of endpoints' DNS names
-	hints  []netip.Addr            // addresses at which a server may be reachable
+	self          mesh.Peer
+	links         map[string]*link        // by node
+	byAddr        map[netip.Addr]*link    // by mesh address and by link address
+	relays        []*link                 // in order of preference
+	joiningKeys   map[mesh.Key]time.Time  // the expiry times of joining nodes' keys
+	resolvedNames map[string][]netip.Addr // the addresses of endpoints' DNS names
+	serverHints   []netip.Addr            // addresses at which a server may be reachable
 }
 
 // New returns a plan without peers.
 func New() *Plan {
-	return &Plan{links: map[string]*link{}, guests: map[mesh.Key]time.Time{}, names: map[string][]netip.Addr{}}
+	return &Plan{links: map[string]*link{}, joiningKeys: map[mesh.Key]time.Time{}, resolvedNames: map[string][]netip.Addr{}}
 }
 
 // Update sets the nodes. self has this node's current announcement. learned has the endpoints that
@@ -59,43 +62,44 @@ func (p *Plan) Update(now time.Time, self mesh.Peer, peers []mesh.Peer, learned 
 		}
 		l := p.links[peer.Node]
 		if l == nil || l.PublicKey != peer.PublicKey || l.Pods != peer.Pods {
-			l = &link{created: now, worked: learned[peer.Node]}
+			l = &link{createdAt: now, lastGoodEndpoint: learned[peer.Node]}
 		}
-		l.Peer, l.removed, current[peer.Node] = peer, time.Time{}, l
+		l.Peer, l.removedAt, current[peer.Node] = peer, time.Time{}, l
 	}
 	for name, l := range p.links {
 		replaced := current[name] != nil || slices.ContainsFunc(peers, func(peer mesh.Peer) bool {
 			return peer.Node == name || peer.PublicKey == l.PublicKey || peer.Pods.Overlaps(l.Pods)
 		})
 		if !replaced {
-			l.removed, current[name] = cmp.Or(l.removed, now), l
+			l.removedAt, current[name] = cmp.Or(l.removedAt, now), l
 		}
 	}
 	p.links = current
-	p.index()
+	p.reindex()
 }
 
-func (p *Plan) index() {
+// reindex rebuilds byAddr and relays. Designated relays are preferred to server nodes.
+func (p *Plan) reindex() {
 	p.byAddr, p.relays = map[netip.Addr]*link{}, nil
-	for _, l := range p.sorted() {
+	for _, l := range p.sortedLinks() {
 		p.byAddr[mesh.Address(l.Pods)], p.byAddr[mesh.LinkAddress(l.Pods)] = l, l
-		if l.removed.IsZero() && l.Relay {
+		if l.removedAt.IsZero() && l.Relay {
 			p.relays = append(p.relays, l)
 		}
 	}
-	for _, l := range p.sorted() {
-		if l.removed.IsZero() && l.Server && !l.Relay {
+	for _, l := range p.sortedLinks() {
+		if l.removedAt.IsZero() && l.Server && !l.Relay {
 			p.relays = append(p.relays, l)
 		}
 	}
 }
 
-func (p *Plan) sorted() []*link {
+func (p *Plan) sortedLinks() []*link {
 	return slices.SortedFunc(maps.Values(p.links), func(a, b *link) int { return cmp.Compare(a.Node, b.Node) })
 }
 
 // AddGuest lets a joining node complete a handshake. A guest has no allowed IPs.
-func (p *Plan) AddGuest(now time.Time, key mesh.Key) { p.guests[key] = now.Add(guestTime) }
+func (p *Plan) AddGuest(now time.Time, key mesh.Key) { p.joiningKeys[key] = now.Add(joinWindow) }
 
 // DevicePeer is a peer as the WireGuard interface has it.
 type DevicePeer struct {
@@ -135,7 +139,7 @@ type Step struct {
 // needed, because it has not left Raft's configuration yet.
 func (p *Plan) Step(now time.Time, device map[mesh.Key]DevicePeer, keep func(mesh.Peer) bool) Step {
 	p.expire(now, keep)
-	links := p.sorted()
+	links := p.sortedLinks()
 	for _, l := range links {
 		if !l.observed {
 			p.adopt(now, l, device)
@@ -144,7 +148,7 @@ func (p *Plan) Step(now time.Time, device map[mesh.Key]DevicePeer, keep func(mes
 	}
 	step, allowed := Step{Next: probeEvery}, map[*link][]netip.Prefix{}
 	for _, l := range links {
-		l.via = p.route(now, l)
+		l.via = p.selectRelay(now, l)
 		allowed[l] = append(allowed[l], netip.PrefixFrom(mesh.LinkAddress(l.Pods), 32))
 		next := cmp.Or(l.via, l)
 		allowed[next] = append(allowed[next], l.Pods)
@@ -153,12 +157,12 @@ func (p *Plan) Step(now time.Time, device map[mesh.Key]DevicePeer, keep func(mes
 		}
 		step.Routes = append(step.Routes, l.Pods)
 	}
-	step.Changes = p.changes(now, links, allowed, device)
+	step.Changes = p.peerChanges(now, links, allowed, device)
 	needsRelay := slices.ContainsFunc(links, func(l *link) bool { return !l.up || l.overdue() })
 	for _, l := range links {
-		if l.dueProbe(now) {
+		if l.startProbeIfDue(now) {
 			step.Probes = append(step.Probes, Probe{To: mesh.LinkAddress(l.Pods), Report: needsRelay && (l.Server || l.Relay), Echo: l.overdue()})
-			if l.dueLargeProbe(now) {
+			if l.needsLargeProbe(now) {
 				step.Probes = append(step.Probes, Probe{To: mesh.LinkAddress(l.Pods), Large: true})
 			}
 			if l.via != nil {
@@ -172,16 +176,17 @@ func (p *Plan) Step(now time.Time, device map[mesh.Key]DevicePeer, keep func(mes
 	return step
 }
 
+// expire forgets expired keys of joining nodes, and the links of deleted nodes after revokeDelay.
 func (p *Plan) expire(now time.Time, keep func(mesh.Peer) bool) {
-	maps.DeleteFunc(p.guests, func(_ mesh.Key, until time.Time) bool { return now.After(until) })
+	maps.DeleteFunc(p.joiningKeys, func(_ mesh.Key, until time.Time) bool { return now.After(until) })
 	for name, l := range p.links {
 		switch {
-		case l.removed.IsZero():
+		case l.removedAt.IsZero():
 		case l.Server && keep(l.Peer):
-			l.removed = now
-		case now.Sub(l.removed) >= revokeDelay:
+			l.removedAt = now
+		case now.Sub(l.removedAt) >= revokeDelay:
 			delete(p.links, name)
-			p.index()
+			p.reindex()
 		}
 	}
 }
@@ -190,33 +195,35 @@ func (p *Plan) expire(now time.Time, keep func(mesh.Peer) bool) {
 func (p *Plan) adopt(now time.Time, l *link, device map[mesh.Key]DevicePeer) {
 	for _, relay := range p.relays {
 		if relay != l && slices.Contains(device[relay.PublicKey].Allowed, l.Pods) {
-			l.via, relay.reported = relay, now
+			l.via, relay.lastReport = relay, now
 			relay.reaches = append(relay.reaches, mesh.Address(l.Pods))
 		}
 	}
 	if l.observed = true; l.via == nil && !device[l.PublicKey].Handshake.IsZero() {
-		l.up, l.replied = true, now
+		l.up, l.lastReply = true, now
 	}
 }
 
-// route returns the relay for l, or nil for the direct link.
-func (p *Plan) route(now time.Time, l *link) *link {
-	if l.up || l.via == nil && now.Sub(l.created) < attemptEvery {
+// selectRelay returns the relay for l, or nil for the direct link.
+func (p *Plan) selectRelay(now time.Time, l *link) *link {
+	if l.up || l.via == nil && now.Sub(l.createdAt) < attemptEvery {
 		return nil
 	}
 	for _, relay := range p.relays {
-		reporting := relay.up && now.Sub(relay.reported) < reportLife
+		reporting := relay.up && now.Sub(relay.lastReport) < reportTTL
 		if relay != l && reporting && slices.Contains(relay.reaches, mesh.Address(l.Pods)) {
 			return relay
 		}
 	}
-	if relay := l.via; slices.Contains(p.relays, relay) && relay.up && now.Sub(relay.reported) >= reportLife {
+	if relay := l.via; slices.Contains(p.relays, relay) && relay.up && now.Sub(relay.lastReport) >= reportTTL {
 		return relay // only its agent is down
 	}
 	return nil
 }
 
-func (p *Plan) changes(now time.Time, links []*link, allowed map[*link][]netip.Prefix, device map[mesh.Key]DevicePeer) (changes []Change) {
+// peerChanges returns the changes that give the interface the desired peers and allowed IPs. It re-creates a
+// peer whose link is due for a handshake at another endpoint.
+func (p *Plan) peerChanges(now time.Time, links []*link, allowed map[*link][]netip.Prefix, device map[mesh.Key]DevicePeer) (changes []Change) {
 	wanted, keys := map[netip.Prefix]bool{}, map[mesh.Key]bool{}
 	for l, prefixes := range allowed {
 		keys[l.PublicKey] = true
@@ -224,7 +231,7 @@ func (p *Plan) changes(now time.Time, links []*link, allowed map[*link][]netip.P
 			wanted[prefix] = true
 		}
 	}
-	for key := range p.guests {
+	for key := range p.joiningKeys {
 		if peer, exists := device[key]; !keys[key] && (!exists || len(peer.Allowed) > 0) {
 			changes = append(changes, Change{Key: key, Add: true, Replace: true})
 		}
@@ -236,13 +243,13 @@ func (p *Plan) changes(now time.Time, links []*link, allowed map[*link][]netip.P
 		}
 	}
 	for _, l := range links {
-		is, exists := device[l.PublicKey]
+		actual, exists := device[l.PublicKey]
 		c := Change{Key: l.PublicKey, Add: true, Allow: allowed[l]}
-		c.Replace = slices.ContainsFunc(is.Allowed, func(prefix netip.Prefix) bool { return !wanted[prefix] })
-		if !exists || l.dueAttempt(now) {
+		c.Replace = slices.ContainsFunc(actual.Allowed, func(prefix netip.Prefix) bool { return !wanted[prefix] })
+		if !exists || l.needsNewAttempt(now) {
 			c.Remove, c.Endpoint = exists, l.nextEndpoint(now, p.candidates(l))
 		}
-		isMissing := func(prefix netip.Prefix) bool { return !slices.Contains(is.Allowed, prefix) }
+		isMissing := func(prefix netip.Prefix) bool { return !slices.Contains(actual.Allowed, prefix) }
 		if !exists || c.Remove || c.Replace || slices.ContainsFunc(c.Allow, isMissing) {
 			changes = append(changes, c)
 		}
@@ -270,15 +277,15 @@ func (p *Plan) Replied(now time.Time, r Reply) (changed bool) {
 		l.relayedRoundTrip = r.RoundTrip
 		return false
 	case r.Large:
-		l.largeReplied, l.largeMissed = now, 0
+		l.lastLargeReply, l.largeMissed = now, 0
 		return false
-	case !r.Echo && l.dueLargeProbe(now):
+	case !r.Echo && l.needsLargeProbe(now):
 		l.largeMissed++
 	}
 	changed = !l.up || r.Report && !slices.Equal(l.reaches, r.Reaches)
-	l.up, l.replied, l.missed, l.roundTrip = true, now, 0, r.RoundTrip
+	l.up, l.lastReply, l.missedProbes, l.roundTrip = true, now, 0, r.RoundTrip
 	if r.Report {
-		l.reaches, l.reported = r.Reaches, now
+		l.reaches, l.lastReport = r.Reaches, now
 	}
 	return changed
 }

@@ -1,5 +1,8 @@
 // Package ndp encodes and decodes the IPv6 packets with which netproxy/arp announces and probes
 // floating addresses by Neighbor Discovery (RFC 4861). It does no I/O.
+//
+// A floating address is a virtual IP that moves between nodes. A claim announces that the sender holds
+// such an address; a claim with generation 0 is only a query.
 package ndp
 
 import (
@@ -101,6 +104,8 @@ func Decode(packet []byte) (advertised netip.Addr, c floating.Claim) {
 	return advertised, c
 }
 
+// claimIn returns the claim among a message's options, if any. An option's second byte is its length in units
+// of 8 bytes.
 func claimIn(target netip.Addr, options []byte) floating.Claim {
 	for len(options) >= 8*claimUnits && options[1] > 0 {
 		if generation, ok := bytes.CutPrefix(options, append([]byte{claimOption, claimUnits}, claimMagic...)); ok {

@@ -27,7 +27,9 @@ var closedStates = map[uint8]string{
 	nl.TCP_CONNTRACK_LAST_ACK: "last_ack", nl.TCP_CONNTRACK_TIME_WAIT: "time_wait", nl.TCP_CONNTRACK_CLOSE: "close",
 }
 
-// Idle implements [hold.Kernel]. It streams the entries, so its memory does not grow with their number.
+// Idle implements [hold.Kernel]. For each Service address, it returns the time since its last TCP
+// connection closed, or 0 while one is open. It streams conntrack's entries,
+// so its memory does not grow with their number.
 func (Kernel) Idle(context.Context) (map[netip.AddrPort]time.Duration, error) {
 	timeouts := map[uint8]time.Duration{}
 	for state, name := range closedStates {
@@ -53,9 +55,9 @@ func (Kernel) Idle(context.Context) (map[netip.AddrPort]time.Duration, error) {
 			return parseErr == nil
 		}
 		// The kernel rounds the remainder down to seconds, and the result must not be too long.
-		closed := max(timeouts[f.state]-f.remaining-time.Second, 0)
-		if known, ok := idle[f.to]; !ok || closed < known {
-			idle[f.to] = closed
+		sinceClose := max(timeouts[f.state]-f.remaining-time.Second, 0)
+		if shortest, ok := idle[f.to]; !ok || sinceClose < shortest {
+			idle[f.to] = sinceClose
 		}
 		return true
 	})

@@ -1,5 +1,6 @@
 // Package nfqueue implements [hold.Kernel] with netfilter's packet queue and connection tracking,
-// in the process's network namespace.
+// in the process's network namespace. The first packet (SYN) of a connection to a Service that is
+// scaled to zero waits in the queue until the agent releases, refuses or discards it.
 package nfqueue
 
 import (

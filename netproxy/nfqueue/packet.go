@@ -32,6 +32,8 @@ func parseIP(packet []byte) (from, to netip.Addr, protocol byte, payload []byte)
 	skip := func(b []byte, n int) []byte { return b[min(n, len(b)):] }
 	switch {
 	case len(packet) >= header4 && packet[0]>>4 == 4:
+		// The source is at byte 12, the destination at 16 and the protocol at 9. Byte 0 ends with the header's length
+		// in words.
 		return netip.AddrFrom4([4]byte(packet[12:])), netip.AddrFrom4([4]byte(packet[16:])), packet[9], skip(packet, int(packet[0]&0x0f)*4)
 	case len(packet) >= header6 && packet[0]>>4 == 6:
 		protocol, payload = packet[6], packet[header6:]

@@ -15,7 +15,7 @@ func declareValueByteOrder(m *netlink.Message) error {
 		return nil
 	}
 	var valueType uint32
-	err := attributes(m.Data[header:], func(ad *netlink.AttributeDecoder) {
+	err := forEachAttribute(m.Data[nfgenmsgLen:], func(ad *netlink.AttributeDecoder) {
 		if ad.Type() == unix.NFTA_SET_DATA_TYPE {
 			valueType = ad.Uint32()
 		}

@@ -12,21 +12,24 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
+// This file encodes a change of the Service table as nftables messages. In each edit, Was is the old value and
+// Is the new one; nil means absent. A "store" is a session affinity map.
+
 // maxAffinityClients is the capacity of a session affinity map.
 const maxAffinityClients = 1 << 16
 
-// chunk is the number of elements in one message. Their attribute is limited to 64 KiB, and the
+// elementsPerMessage is the number of elements in one message. Their attribute is limited to 64 KiB, and the
 // largest element, an IPv6 front with the longest chain name, has 180 bytes.
-const chunk = 320
+const elementsPerMessage = 320
 
 func concat(types ...nftables.SetDatatype) nftables.SetDatatype {
 	return nftables.MustConcatSetType(types...)
 }
 
-// bases has, for each family, the maps that always exist.
-var bases = [...]map[ruleset.Map]nftables.Set{ipv4: ipv4.bases(), ipv6: ipv6.bases()}
+// baseMaps has, for each family, the maps that always exist.
+var baseMaps = [...]map[ruleset.Map]nftables.Set{ipv4: ipv4.baseMaps(), ipv6: ipv6.baseMaps()}
 
-func (f family) bases() map[ruleset.Map]nftables.Set {
+func (f family) baseMaps() map[ruleset.Map]nftables.Set {
 	return map[ruleset.Map]nftables.Set{
 		ruleset.Services:  {IsMap: true, DataType: nftables.TypeVerdict, KeyType: concat(f.addrType(), nftables.TypeInetProto, nftables.TypeInetService)},
 		ruleset.NodePorts: {IsMap: true, DataType: nftables.TypeVerdict, KeyType: concat(nftables.TypeInetProto, nftables.TypeInetService)},
@@ -39,13 +42,13 @@ func (f family) backendType() nftables.SetDatatype {
 	return concat(f.addrType(), nftables.TypeInetService)
 }
 
-func (t *Table) setOf(m ruleset.Map) *nftables.Set {
-	s := bases[t.family][m]
+func (t *Table) baseMap(m ruleset.Map) *nftables.Set {
+	s := baseMaps[t.family][m]
 	s.Table, s.Name = t.table, string(m)
 	return &s
 }
 
-func (t *Table) storeOf(name string, s ruleset.Store) *nftables.Set {
+func (t *Table) affinityMap(name string, s ruleset.Store) *nftables.Set {
 	return &nftables.Set{
 		Table: t.table, Name: name, IsMap: true, Dynamic: true, HasTimeout: true, Timeout: s.Timeout, Size: maxAffinityClients,
 		KeyType: t.family.addrType(), DataType: nftables.TypeMark,
@@ -56,12 +59,13 @@ func (t *Table) storeOf(name string, s ruleset.Store) *nftables.Set {
 // and elements that refer to them.
 func (t *Table) encode(conn *nftables.Conn, c ruleset.Change) error {
 	table := t.table
+	// Every table has this chain, so a change that creates it builds the table from scratch.
 	if e := c.Chains["prerouting"]; e.Was == nil && e.Is != nil {
 		conn.AddTable(table)
 		conn.DelTable(table) // discard any irreparable remains
 		conn.AddTable(table)
-		for _, m := range slices.Sorted(maps.Keys(bases[t.family])) {
-			if err := conn.AddSet(t.setOf(m), nil); err != nil {
+		for _, m := range slices.Sorted(maps.Keys(baseMaps[t.family])) {
+			if err := conn.AddSet(t.baseMap(m), nil); err != nil {
 				return err
 			}
 		}
@@ -70,7 +74,7 @@ func (t *Table) encode(conn *nftables.Conn, c ruleset.Change) error {
 	for _, name := range stores {
 		// A store is never updated, because its name includes its timeout.
 		if e := c.Stores[name]; e.Is != nil && e.Was == nil {
-			if err := conn.AddSet(t.storeOf(name, *e.Is), nil); err != nil {
+			if err := conn.AddSet(t.affinityMap(name, *e.Is), nil); err != nil {
 				return err
 			}
 		}
@@ -155,18 +159,18 @@ func (t *Table) encodeElements(conn *nftables.Conn, edits map[ruleset.Key]rulese
 	}
 	maps := []ruleset.Map{ruleset.Services, ruleset.NodePorts, ruleset.Slots, ruleset.Hairpin}
 	for _, m := range maps {
-		for part := range slices.Chunk(del[m], chunk) {
+		for part := range slices.Chunk(del[m], elementsPerMessage) {
 			for i := range part { // the key suffices, and a value that another program wrote may not be encodable
 				part[i] = nftables.SetElement{Key: part[i].Key}
 			}
-			if err := conn.SetDeleteElements(t.setOf(m), part); err != nil {
+			if err := conn.SetDeleteElements(t.baseMap(m), part); err != nil {
 				return err
 			}
 		}
 	}
 	for _, m := range maps {
-		for part := range slices.Chunk(add[m], chunk) {
-			if err := conn.SetAddElements(t.setOf(m), part); err != nil {
+		for part := range slices.Chunk(add[m], elementsPerMessage) {
+			if err := conn.SetAddElements(t.baseMap(m), part); err != nil {
 				return err
 			}
 		}
@@ -175,32 +179,34 @@ func (t *Table) encodeElements(conn *nftables.Conn, edits map[ruleset.Key]rulese
 }
 
 func elementOf(k ruleset.Key, v ruleset.Value) nftables.SetElement {
-	e := nftables.SetElement{Key: keyOf(k)}
+	e := nftables.SetElement{Key: encodeKey(k)}
 	switch k.Map {
 	case ruleset.Services, ruleset.NodePorts:
 		e.VerdictData = &expr.Verdict{Kind: expr.VerdictGoto, Chain: v.Chain}
 	case ruleset.Slots:
-		e.Val = backendOf(v.Backend)
+		e.Val = encodeBackend(v.Backend)
 	}
 	return e
 }
 
-// keyOf encodes a key for the kernel, with each field padded to a multiple of four bytes.
-func keyOf(k ruleset.Key) []byte {
+// encodeKey encodes a key for the kernel, with each field padded to a multiple of four bytes.
+func encodeKey(k ruleset.Key) []byte {
 	switch k.Map {
 	case ruleset.Services:
-		return slices.Concat(k.Addr.Bytes(), []byte{k.Proto, 0, 0, 0}, padded(k.Port))
+		return slices.Concat(k.Addr.Bytes(), []byte{k.Proto, 0, 0, 0}, paddedPort(k.Port))
 	case ruleset.NodePorts:
-		return slices.Concat([]byte{k.Proto, 0, 0, 0}, padded(k.Port))
+		return slices.Concat([]byte{k.Proto, 0, 0, 0}, paddedPort(k.Port))
 	case ruleset.Slots:
-		return native(k.Mark)
+		return nativeUint32(k.Mark)
 	default: // Hairpin
-		return slices.Concat(native(k.Mark), k.Addr.Bytes())
+		return slices.Concat(nativeUint32(k.Mark), k.Addr.Bytes())
 	}
 }
 
-func native(v uint32) []byte { return binaryutil.NativeEndian.PutUint32(v) }
+func nativeUint32(v uint32) []byte { return binaryutil.NativeEndian.PutUint32(v) }
 
-func padded(port uint16) []byte { return append(binary.BigEndian.AppendUint16(nil, port), 0, 0) }
+func paddedPort(port uint16) []byte { return append(binary.BigEndian.AppendUint16(nil, port), 0, 0) }
 
-func backendOf(b ruleset.Backend) []byte { return slices.Concat(b.Addr.Bytes(), padded(b.Port)) }
+func encodeBackend(b ruleset.Backend) []byte {
+	return slices.Concat(b.Addr.Bytes(), paddedPort(b.Port))
+}

@@ -64,7 +64,7 @@ func (t *portsTable) addExcluded(conn *nftables.Conn) error {
 		return err
 	}
 	conn.FlushSet(set)
-	for part := range slices.Chunk(t.excluded, chunk) {
+	for part := range slices.Chunk(t.excluded, elementsPerMessage) {
 		elements := make([]nftables.SetElement, len(part))
 		for i, a := range part {
 			elements[i].Key = a.AsSlice()
@@ -75,7 +75,7 @@ func (t *portsTable) addExcluded(conn *nftables.Conn) error {
 	}
 	if !hasRule {
 		conn.InsertRule(&nftables.Rule{Table: t.table, Chain: t.chain(portsChain), UserData: []byte(excludedName), Exprs: []expr.Any{
-			t.destination(r0), &expr.Lookup{SourceRegister: r0, SetName: excludedName}, &expr.Verdict{Kind: expr.VerdictReturn},
+			t.destination(reg0), &expr.Lookup{SourceRegister: reg0, SetName: excludedName}, &expr.Verdict{Kind: expr.VerdictReturn},
 		}})
 	}
 	return nil

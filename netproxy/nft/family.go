@@ -51,11 +51,11 @@ func (f family) table(name string) *nftables.Table {
 
 func (f family) addrType() nftables.SetDatatype { return layouts[f].addrType }
 
-// bytes returns the length of an address.
-func (f family) bytes() uint32 { return layouts[f].addrType.Bytes }
+// addrLen returns the length of an address.
+func (f family) addrLen() uint32 { return layouts[f].addrType.Bytes }
 
-// words returns the number of registers that an address fills.
-func (f family) words() uint32 { return f.bytes() / unix.NFT_REG32_SIZE }
+// addrRegisters returns the number of registers that an address fills.
+func (f family) addrRegisters() uint32 { return f.addrLen() / unix.NFT_REG32_SIZE }
 
 // source loads the packet's source address.
 func (f family) source(register uint32) *expr.Payload { return f.address(layouts[f].srcAt, register) }
@@ -66,7 +66,7 @@ func (f family) destination(register uint32) *expr.Payload {
 }
 
 func (f family) address(at, register uint32) *expr.Payload {
-	return &expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: at, Len: f.bytes()}
+	return &expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: at, Len: f.addrLen()}
 }
 
 // protocol loads the transport protocol. In IPv6, extension headers can precede it.

@@ -14,7 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/policyset"
 )
 
-// Links binds the pod links of CNI plugins to their pods' addresses. It has a table of the family
+// Links keeps pods from evading NetworkPolicies with other addresses: a "bound" link (the host's end of a
+// veth pair from a CNI plugin) passes only its pod's addresses. It has a table of the family
 // inet for routed links, and one of the family bridge for the ports of bridges.
 type Links struct{ routed, bridged socket }
 
@@ -126,17 +127,19 @@ func (t linkTable) bound(d policyset.Direction, f family) *nftables.Set {
 	return &nftables.Set{Table: t.table, Name: fmt.Sprintf("bound-%s-%s", d, f), KeyType: nftables.TypeIFName, KeyByteOrder: binaryutil.NativeEndian}
 }
 
+// rules returns the rules of one direction. They accept a pod's own addresses and drop the rest on bound
+// links. On a bridge, ARP and IPv6 neighbour discovery pass too.
 func (t linkTable) rules(d policyset.Direction) (rules [][]expr.Any) {
-	link := &expr.Meta{Key: [...]expr.MetaKey{policyset.Ingress: expr.MetaKeyOIFNAME, policyset.Egress: expr.MetaKeyIIFNAME}[d], Register: r0}
+	link := &expr.Meta{Key: [...]expr.MetaKey{policyset.Ingress: expr.MetaKeyOIFNAME, policyset.Egress: expr.MetaKeyIIFNAME}[d], Register: reg0}
 	dropBound := func(f family) []expr.Any {
-		return []expr.Any{link, &expr.Lookup{SourceRegister: r0, SetName: t.bound(d, f).Name}, drop}
+		return []expr.Any{link, &expr.Lookup{SourceRegister: reg0, SetName: t.bound(d, f).Name}, drop}
 	}
 	for _, f := range []family{ipv4, ipv6} {
-		rules = append(rules, append(t.carries(f),
-			link, podAddress(f, d, r0+unix.IFNAMSIZ/unix.NFT_REG32_SIZE), &expr.Lookup{SourceRegister: r0, SetName: t.addresses(f).Name}, accept))
+		rules = append(rules, append(t.matchFamily(f),
+			link, podAddress(f, d, reg0+unix.IFNAMSIZ/unix.NFT_REG32_SIZE), &expr.Lookup{SourceRegister: reg0, SetName: t.addresses(f).Name}, accept))
 	}
 	if !t.bridged {
-		return append(rules, append(t.carries(ipv4), dropBound(ipv4)...), append(t.carries(ipv6), dropBound(ipv6)...))
+		return append(rules, append(t.matchFamily(ipv4), dropBound(ipv4)...), append(t.matchFamily(ipv6), dropBound(ipv6)...))
 	}
 	// A pod can receive, but not send, router advertisements and redirects from a link-local address.
 	discovery := [...][][2]byte{
@@ -144,28 +147,28 @@ func (t linkTable) rules(d policyset.Direction) (rules [][]expr.Any) {
 		policyset.Egress:  {{listenerQuery, routerSolicitation}, {neighborSolicitation, neighborAdvertisement}, {listenerReportV2, listenerReportV2}},
 	}
 	for _, types := range discovery[d] {
-		rules = append(rules, slices.Concat(t.carries(ipv6), icmpv6Types(types[0], types[1]), []expr.Any{accept}))
+		rules = append(rules, slices.Concat(t.matchFamily(ipv6), icmpv6Types(types[0], types[1]), []expr.Any{accept}))
 	}
 	return append(rules,
 		append(etherType(unix.ETH_P_ARP), accept),
-		append(t.carries(ipv6), dropBound(ipv6)...),
-		append(t.carries(ipv6), accept),
+		append(t.matchFamily(ipv6), dropBound(ipv6)...),
+		append(t.matchFamily(ipv6), accept),
 		dropBound(ipv4), // and every other protocol: a frame with a VLAN tag would bypass br_netfilter
 	)
 }
 
-// carries matches the packets of a family.
-func (t linkTable) carries(f family) []expr.Any {
+// matchFamily matches the packets of a family.
+func (t linkTable) matchFamily(f family) []expr.Any {
 	if t.bridged {
 		return etherType([...]uint16{ipv4: unix.ETH_P_IP, ipv6: unix.ETH_P_IPV6}[f])
 	}
-	return []expr.Any{&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: r0}, &expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: []byte{f.number()}}}
+	return []expr.Any{&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: reg0}, &expr.Cmp{Op: expr.CmpOpEq, Register: reg0, Data: []byte{f.number()}}}
 }
 
 func etherType(protocol uint16) []expr.Any {
 	const etherTypeAt = 12
 	return []expr.Any{
-		&expr.Payload{DestRegister: r0, Base: expr.PayloadBaseLLHeader, Offset: etherTypeAt, Len: 2},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: binaryutil.BigEndian.PutUint16(protocol)},
+		&expr.Payload{DestRegister: reg0, Base: expr.PayloadBaseLLHeader, Offset: etherTypeAt, Len: 2},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: reg0, Data: binaryutil.BigEndian.PutUint16(protocol)},
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
+// This file encodes the rules of the NetworkPolicy table as nftables expressions.
+
 var (
 	accept = &expr.Verdict{Kind: expr.VerdictAccept}
 	drop   = &expr.Verdict{Kind: expr.VerdictDrop}
@@ -45,46 +47,46 @@ func peerAddress(f family, d policyset.Direction, register uint32) expr.Any {
 // icmpv6Types matches a range of ICMPv6 types.
 func icmpv6Types(first, last byte) []expr.Any {
 	return append(ipv6.exprs(ruleset.Over{Proto: unix.IPPROTO_ICMPV6}),
-		&expr.Payload{DestRegister: r0, Base: expr.PayloadBaseTransportHeader, Len: 1},
-		&expr.Range{Op: expr.CmpOpEq, Register: r0, FromData: []byte{first}, ToData: []byte{last}})
+		&expr.Payload{DestRegister: reg0, Base: expr.PayloadBaseTransportHeader, Len: 1},
+		&expr.Range{Op: expr.CmpOpEq, Register: reg0, FromData: []byte{first}, ToData: []byte{last}})
 }
 
 // hookRules returns the rules for every forwarded packet. The first accepts established
 // connections and their ICMP errors.
 func (f *Filter) hookRules(d policyset.Direction) [][]expr.Any {
 	rules := [][]expr.Any{{
-		&expr.Ct{Register: r0, Key: expr.CtKeySTATE}, masked(r0, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED, 0),
-		&expr.Cmp{Op: expr.CmpOpNeq, Register: r0, Data: native(0)}, accept,
+		&expr.Ct{Register: reg0, Key: expr.CtKeySTATE}, maskRegister(reg0, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED, 0),
+		&expr.Cmp{Op: expr.CmpOpNeq, Register: reg0, Data: nativeUint32(0)}, accept,
 	}}
 	if f.family == ipv6 {
 		// Neighbour discovery between pods on a bridge. A routed packet never has this hop limit.
 		const hopLimitAt = 7
 		rules = append(rules, slices.Concat(icmpv6Types(neighborSolicitation, neighborAdvertisement), []expr.Any{
-			&expr.Payload{DestRegister: r0, Base: expr.PayloadBaseNetworkHeader, Offset: hopLimitAt, Len: 1},
-			&expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: []byte{255}}, accept,
+			&expr.Payload{DestRegister: reg0, Base: expr.PayloadBaseNetworkHeader, Offset: hopLimitAt, Len: 1},
+			&expr.Cmp{Op: expr.CmpOpEq, Register: reg0, Data: []byte{255}}, accept,
 		}))
 	}
 	if d == policyset.Egress {
 		// A pod that sent from another address would get that address's rules. [Links] covers CNI plugins.
 		rules = append(rules, append(f.family.exprs(ruleset.FromPodLink{}),
-			&expr.Fib{Register: r0, FlagSADDR: true, FlagIIF: true, ResultOIF: true},
-			&expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: native(0)}, drop,
+			&expr.Fib{Register: reg0, FlagSADDR: true, FlagIIF: true, ResultOIF: true},
+			&expr.Cmp{Op: expr.CmpOpEq, Register: reg0, Data: nativeUint32(0)}, drop,
 		))
 	}
 	return append(rules,
-		[]expr.Any{f.family.source(r0), f.family.destination(r0 + f.family.words()), &expr.Lookup{SourceRegister: r0, SetName: f.selfOf(d).Name}, accept},
-		[]expr.Any{podAddress(f.family, d, r0), &expr.Lookup{SourceRegister: r0, IsDestRegSet: true, SetName: f.isolatedOf(d).Name}},
+		[]expr.Any{f.family.source(reg0), f.family.destination(reg0 + f.family.addrRegisters()), &expr.Lookup{SourceRegister: reg0, SetName: f.selfTrafficSet(d).Name}, accept},
+		[]expr.Any{podAddress(f.family, d, reg0), &expr.Lookup{SourceRegister: reg0, IsDestRegSet: true, SetName: f.isolatedPodsMap(d).Name}},
 	)
 }
 
 func (f *Filter) filterExprs(r policyset.Rule) (out []expr.Any) {
-	port := &expr.Payload{DestRegister: r0 + f.family.words(), Base: expr.PayloadBaseTransportHeader, Offset: portAt, Len: 2}
+	port := &expr.Payload{DestRegister: reg0 + f.family.addrRegisters(), Base: expr.PayloadBaseTransportHeader, Offset: destPortOffset, Len: 2}
 	if r.Peers != "" {
-		out = append(out, peerAddress(f.family, r.Direction, r0), &expr.Lookup{SourceRegister: r0, SetName: r.Peers})
+		out = append(out, peerAddress(f.family, r.Direction, reg0), &expr.Lookup{SourceRegister: reg0, SetName: r.Peers})
 	}
 	if r.Block.First.IsValid() {
-		out = append(out, peerAddress(f.family, r.Direction, r0),
-			&expr.Range{Op: expr.CmpOpEq, Register: r0, FromData: r.Block.First.AsSlice(), ToData: r.Block.Last.AsSlice()})
+		out = append(out, peerAddress(f.family, r.Direction, reg0),
+			&expr.Range{Op: expr.CmpOpEq, Register: reg0, FromData: r.Block.First.AsSlice(), ToData: r.Block.Last.AsSlice()})
 	}
 	if r.Proto != 0 {
 		out = append(out, f.family.exprs(ruleset.Over{Proto: r.Proto})...)
@@ -94,7 +96,7 @@ func (f *Filter) filterExprs(r policyset.Rule) (out []expr.Any) {
 		out = append(out, port, &expr.Range{Op: expr.CmpOpEq, Register: port.DestRegister, FromData: put(r.Ports[0]), ToData: put(r.Ports[1])})
 	}
 	if r.Named != "" {
-		out = append(out, f.family.destination(r0), port, &expr.Lookup{SourceRegister: r0, SetName: r.Named})
+		out = append(out, f.family.destination(reg0), port, &expr.Lookup{SourceRegister: reg0, SetName: r.Named})
 	}
 	switch {
 	case r.Drop:

@@ -14,7 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// Cut implements [netproxy.Table].
+// Cut implements [netproxy.Table]. It deletes the conntrack entries that flows select, so that their
+// next packets are translated by the current Service rules.
 func (t *Table) Cut(_ context.Context, flows []ruleset.Flow) error {
 	if len(flows) == 0 {
 		return nil
@@ -27,7 +28,7 @@ func (t *Table) Cut(_ context.Context, flows []ruleset.Flow) error {
 	f := flowFilter{flows: make(map[ruleset.Flow]bool, len(flows)), local: local}
 	for _, flow := range flows {
 		if flow.Astray.IsValid() {
-			f.astray = append(f.astray, flow.Astray)
+			f.untranslatedTo = append(f.untranslatedTo, flow.Astray)
 			continue
 		}
 		f.flows[flow] = true
@@ -67,9 +68,9 @@ func (f family) openConntrack(ns int) (handle *netlink.Handle, local map[ruleset
 
 // flowFilter matches the conntrack entries of flows.
 type flowFilter struct {
-	flows  map[ruleset.Flow]bool
-	astray []netip.Prefix
-	local  map[ruleset.Addr]bool
+	flows          map[ruleset.Flow]bool
+	untranslatedTo []netip.Prefix
+	local          map[ruleset.Addr]bool
 }
 
 // MatchConntrackFlow implements [netlink.CustomConntrackFilter]. The source of an entry's reply direction
@@ -80,7 +81,8 @@ func (f flowFilter) MatchConntrackFlow(e *netlink.ConntrackFlow) bool {
 	if !ok || !ok2 {
 		return false
 	}
-	if from == to && !f.local[to] && slices.ContainsFunc(f.astray, func(p netip.Prefix) bool { return p.Contains(to.IP()) }) {
+	// The reply comes from the original destination, so no rule has translated the connection.
+	if from == to && !f.local[to] && slices.ContainsFunc(f.untranslatedTo, func(p netip.Prefix) bool { return p.Contains(to.IP()) }) {
 		return true
 	}
 	backend := ruleset.Backend{Addr: from, Port: e.Reverse.SrcPort}
@@ -92,6 +94,7 @@ func (f flowFilter) MatchConntrackFlow(e *netlink.ConntrackFlow) bool {
 			return true
 		}
 	}
+	// A zero field of a Flow is a wildcard, so look up each combination that could select this entry.
 	for _, flow := range []ruleset.Flow{
 		{Addr: to, Port: e.Forward.DstPort},
 		{Addr: to, Port: e.Forward.DstPort, Backend: backend},

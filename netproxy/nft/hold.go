@@ -11,8 +11,11 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
+// This file encodes the rules that queue new connections to a Service that is scaled to zero (see
+// netproxy/nfqueue).
+
 func markedExprs(mark uint32) []expr.Any {
-	return []expr.Any{&expr.Meta{Key: expr.MetaKeyMARK, Register: r0}, &expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: native(mark)}}
+	return []expr.Any{&expr.Meta{Key: expr.MetaKeyMARK, Register: reg0}, &expr.Cmp{Op: expr.CmpOpEq, Register: reg0, Data: nativeUint32(mark)}}
 }
 
 // queueExpressions are the ways to encode [ruleset.Queue], best first. Some kernels have only

@@ -16,9 +16,9 @@ import (
 // kernel never evaluates the rules again for such a client, unless its conntrack entry is deleted.
 func keepsSourcePort(p container.HostPort) bool { return protocols[p.Protocol] != unix.IPPROTO_TCP }
 
-// deleteStaleFlows deletes the conntrack entries that bypass a pod's rules after they have changed from was to is.
-func (t *portsTable) deleteStaleFlows(was, is container.Published) error {
-	if !slices.ContainsFunc(slices.Concat(was.Ports, is.Ports), keepsSourcePort) {
+// deleteStaleFlows deletes the conntrack entries that bypass a pod's rules after they have changed from previous to desired.
+func (t *portsTable) deleteStaleFlows(previous, desired container.Published) error {
+	if !slices.ContainsFunc(slices.Concat(previous.Ports, desired.Ports), keepsSourcePort) {
 		return nil
 	}
 	handle, local, err := t.openConntrack(t.ns)
@@ -26,7 +26,7 @@ func (t *portsTable) deleteStaleFlows(was, is container.Published) error {
 		return err
 	}
 	defer handle.Close()
-	_, err = handle.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(t.number()), staleHostFlows{was, is, local})
+	_, err = handle.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(t.number()), staleHostFlows{previous, desired, local})
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return fmt.Errorf("delete conntrack entries: %w", err)
 	}
@@ -34,8 +34,8 @@ func (t *portsTable) deleteStaleFlows(was, is container.Published) error {
 }
 
 type staleHostFlows struct {
-	was, is container.Published
-	local   map[ruleset.Addr]bool
+	previous, desired container.Published
+	local             map[ruleset.Addr]bool
 }
 
 // MatchConntrackFlow implements [netlink.CustomConntrackFilter]. It matches flows to one of the
@@ -45,15 +45,15 @@ func (f staleHostFlows) MatchConntrackFlow(e *netlink.ConntrackFlow) bool {
 	replier, ok2 := addrOf(e.Reverse.SrcIP)
 	to, backend := dst.IP(), replier.IP()
 	toHost := f.local[dst] || to.IsLoopback()
-	if !ok || !ok2 || isService(e) || !toHost || to == f.is.DNS {
+	if !ok || !ok2 || isService(e) || !toHost || to == f.desired.DNS {
 		return false
 	}
 	receives := func(p container.HostPort) bool {
 		samePort := protocols[p.Protocol] == e.Forward.Protocol && p.HostPort == e.Forward.DstPort
 		return keepsSourcePort(p) && samePort && (p.HostIP == to || !hasHostIP(p))
 	}
-	if i := slices.IndexFunc(f.is.Ports, receives); i >= 0 {
-		return backend != f.is.Addr || e.Reverse.SrcPort != f.is.Ports[i].ContainerPort
+	if i := slices.IndexFunc(f.desired.Ports, receives); i >= 0 {
+		return backend != f.desired.Addr || e.Reverse.SrcPort != f.desired.Ports[i].ContainerPort
 	}
-	return backend == f.was.Addr && slices.ContainsFunc(f.was.Ports, receives)
+	return backend == f.previous.Addr && slices.ContainsFunc(f.previous.Ports, receives)
 }

@@ -17,8 +17,8 @@ func TestStaleHostFlows(t *testing.T) {
 		ports = append(ports, container.HostPort{Protocol: protocol, HostPort: 53, ContainerPort: 80})
 	}
 	filter := staleHostFlows{
-		is:    container.Published{Addr: netip.MustParseAddr(pod), Ports: ports, DNS: netip.MustParseAddr(dns)},
-		local: map[ruleset.Addr]bool{{192, 0, 2, 1}: true, {10, 96, 0, 10}: true},
+		desired: container.Published{Addr: netip.MustParseAddr(pod), Ports: ports, DNS: netip.MustParseAddr(dns)},
+		local:   map[ruleset.Addr]bool{{192, 0, 2, 1}: true, {10, 96, 0, 10}: true},
 	}
 	for name, c := range map[string]struct {
 		proto       uint8

@@ -48,7 +48,8 @@ func NewHostPorts(ns int) *HostPorts {
 	return h
 }
 
-// Lead implements [container.HostPorts], in one transaction for each family.
+// Lead implements [container.HostPorts]. It forwards exactly the pod's host ports to the pod,
+// in one transaction for each family.
 func (h *HostPorts) Lead(pod container.Published) error {
 	if err := validateHostPorts(pod); err != nil {
 		return fmt.Errorf("host ports: %w", err)
@@ -107,6 +108,8 @@ func (f family) published(pod container.Published) container.Published {
 	return p
 }
 
+// sync replaces a pod's rules unless they are up to date. It creates the table for the first pod and deletes
+// it after the last.
 func (t *portsTable) sync(p container.Published) (changed bool, err error) {
 	conn, err := nftables.New(nftables.WithNetNSFd(t.ns))
 	if err != nil {

@@ -45,11 +45,11 @@ func (t *portsTable) baseRules(p container.Published) map[ruleset.Hook][][]expr.
 			except(p)
 		}
 	case p.CNI:
-		postrouting = append(postrouting, slices.Concat(fromLoopback, translated(false), t.exprs(ruleset.To{Prefix: loopback, Not: true}), []expr.Any{&expr.Masq{}}))
+		postrouting = append(postrouting, slices.Concat(fromLoopback, matchTranslated(false), t.exprs(ruleset.To{Prefix: loopback, Not: true}), []expr.Any{&expr.Masq{}}))
 	default:
 		postrouting = append(postrouting, append(fromLoopback,
-			&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: r0},
-			&expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: []byte(container.LinkPrefix)}, // compares only the prefix
+			&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: reg0},
+			&expr.Cmp{Op: expr.CmpOpEq, Register: reg0, Data: []byte(container.LinkPrefix)}, // compares only the prefix
 			&expr.Masq{},
 		))
 	}
@@ -101,6 +101,8 @@ func hasHostIP(p container.HostPort) bool { return p.HostIP.IsValid() && !p.Host
 // isDNS reports whether p asks for port 53 on all addresses.
 func isDNS(p container.HostPort) bool { return p.HostPort == ruleset.DNSPort && !hasHostIP(p) }
 
+// portRule returns the DNAT rule of one host port. Port 53 on all addresses spares the loopback addresses on
+// which the host's own resolver may listen.
 func (t *portsTable) portRule(pod container.Published, p container.HostPort) []expr.Any {
 	var to []expr.Any
 	switch {
@@ -110,10 +112,10 @@ func (t *portsTable) portRule(pod container.Published, p container.HostPort) []e
 	case pod.HostResolver:
 		to = t.exprs(ruleset.To{Prefix: loopback, Not: true})
 	default: // stub resolvers use the other loopback addresses, such as 127.0.0.53
-		to = []expr.Any{t.destination(r0), &expr.Range{Op: expr.CmpOpNeq, Register: r0, FromData: []byte{127, 0, 0, 2}, ToData: []byte{127, 255, 255, 255}}}
+		to = []expr.Any{t.destination(reg0), &expr.Range{Op: expr.CmpOpNeq, Register: reg0, FromData: []byte{127, 0, 0, 2}, ToData: []byte{127, 255, 255, 255}}}
 	}
 	addr, _ := ruleset.AddrOf(pod.Addr) // valid, because the pod has ports in this family
-	return slices.Concat(t.exprs(ruleset.Over{Proto: protocols[p.Protocol]}), to, toPort(p.HostPort), t.translate(ruleset.Backend{Addr: addr, Port: p.ContainerPort}))
+	return slices.Concat(t.exprs(ruleset.Over{Proto: protocols[p.Protocol]}), to, matchDestinationPort(p.HostPort), t.translate(ruleset.Backend{Addr: addr, Port: p.ContainerPort}))
 }
 
 // hostPrefix returns the prefix that contains only a.

@@ -10,6 +10,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
+// This file encodes the statements of ruleset/local.go (cluster DNS and loopback traffic) as nftables
+// expressions. A match loads a value into a register and compares it; the parameter not inverts it.
+
 const (
 	checksumAt     = 10     // in the IPv4 header
 	directionReply = 1      // IP_CT_DIR_REPLY
@@ -17,49 +20,50 @@ const (
 	loopbackIndex  = 1      // of the interface lo, in every network namespace
 )
 
-func toPort(port uint16) []expr.Any {
+func matchDestinationPort(port uint16) []expr.Any {
 	return []expr.Any{
-		&expr.Payload{DestRegister: r0, Base: expr.PayloadBaseTransportHeader, Offset: portAt, Len: 2},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: binary.BigEndian.AppendUint16(nil, port)},
+		&expr.Payload{DestRegister: reg0, Base: expr.PayloadBaseTransportHeader, Offset: destPortOffset, Len: 2},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: reg0, Data: binary.BigEndian.AppendUint16(nil, port)},
 	}
 }
 
-func reply(not bool) []expr.Any {
+func matchReply(not bool) []expr.Any {
 	return []expr.Any{
-		&expr.Ct{Register: r0, Key: expr.CtKeyDIRECTION},
-		&expr.Cmp{Op: equal(not), Register: r0, Data: []byte{directionReply}},
+		&expr.Ct{Register: reg0, Key: expr.CtKeyDIRECTION},
+		&expr.Cmp{Op: compareOp(not), Register: reg0, Data: []byte{directionReply}},
 	}
 }
 
-func fromPodLink() []expr.Any {
+func matchFromPodLink() []expr.Any {
 	return []expr.Any{
 		&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: unix.NFT_REG_1},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: unix.NFT_REG_1, Data: []byte(container.LinkPrefix)}, // compares only the prefix
 	}
 }
 
-func spoofed() []expr.Any {
+// matchSpoofed matches packets whose source has no route through the interface on which they arrived.
+func matchSpoofed() []expr.Any {
 	return []expr.Any{
-		&expr.Fib{Register: r0, FlagSADDR: true, FlagIIF: true, ResultOIF: true},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: native(0)},
+		&expr.Fib{Register: reg0, FlagSADDR: true, FlagIIF: true, ResultOIF: true},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: reg0, Data: nativeUint32(0)},
 	}
 }
 
-func fromNetwork() []expr.Any {
-	return []expr.Any{&expr.Meta{Key: expr.MetaKeyIIF, Register: r0}, &expr.Cmp{Op: expr.CmpOpNeq, Register: r0, Data: native(loopbackIndex)}}
+func matchFromNetwork() []expr.Any {
+	return []expr.Any{&expr.Meta{Key: expr.MetaKeyIIF, Register: reg0}, &expr.Cmp{Op: expr.CmpOpNeq, Register: reg0, Data: nativeUint32(loopbackIndex)}}
 }
 
-func translated(not bool) []expr.Any {
+func matchTranslated(not bool) []expr.Any {
 	return []expr.Any{
-		&expr.Ct{Register: r0, Key: expr.CtKeySTATUS}, masked(r0, statusDNAT, 0),
-		&expr.Cmp{Op: equal(!not), Register: r0, Data: native(0)},
+		&expr.Ct{Register: reg0, Key: expr.CtKeySTATUS}, maskRegister(reg0, statusDNAT, 0),
+		&expr.Cmp{Op: compareOp(!not), Register: reg0, Data: nativeUint32(0)},
 	}
 }
 
 func (f family) translate(to ruleset.Backend) []expr.Any {
 	return []expr.Any{
-		&expr.Immediate{Register: r0, Data: to.Addr.Bytes()},
-		&expr.Immediate{Register: r0 + f.words(), Data: binary.BigEndian.AppendUint16(nil, to.Port)},
+		&expr.Immediate{Register: reg0, Data: to.Addr.Bytes()},
+		&expr.Immediate{Register: reg0 + f.addrRegisters(), Data: binary.BigEndian.AppendUint16(nil, to.Port)},
 		f.dnat(),
 	}
 }
@@ -67,9 +71,9 @@ func (f family) translate(to ruleset.Backend) []expr.Any {
 // setAddress overwrites the address at an offset of the IPv4 header, and corrects the checksums.
 func setAddress(at uint32, a ruleset.Addr) []expr.Any {
 	return []expr.Any{
-		&expr.Immediate{Register: r0, Data: a.Bytes()},
+		&expr.Immediate{Register: reg0, Data: a.Bytes()},
 		&expr.Payload{
-			OperationType: expr.PayloadWrite, SourceRegister: r0, Base: expr.PayloadBaseNetworkHeader, Offset: at, Len: 4,
+			OperationType: expr.PayloadWrite, SourceRegister: reg0, Base: expr.PayloadBaseNetworkHeader, Offset: at, Len: 4,
 			CsumType: expr.CsumTypeInet, CsumOffset: checksumAt, CsumFlags: unix.NFT_PAYLOAD_L4CSUM_PSEUDOHDR,
 		},
 	}

@@ -16,7 +16,8 @@ import (
 )
 
 // Read implements [netproxy.Table]. It decodes netlink directly, because the nftables library fails on
-// sets of unknown types, which another program may have added.
+// sets of unknown types, which another program may have added. If the table cannot be repaired by
+// incremental changes, it returns empty rules, so that the next change re-creates the table.
 func (t *Table) Read(context.Context) (ruleset.Rules, error) {
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: t.ns})
 	if err != nil {
@@ -27,13 +28,13 @@ func (t *Table) Read(context.Context) (ruleset.Rules, error) {
 		return ruleset.Rules{}, err
 	}
 	r := reader{family: t.family, conn: conn, rules: ruleset.NewRules(), repairable: true}
-	for _, read := range []func() error{r.tables, r.chains, r.tags, r.sets} {
+	for _, read := range []func() error{r.checkTableFlags, r.readChains, r.readRuleTags, r.readSets} {
 		if err := read(); err != nil {
 			return ruleset.Rules{}, fmt.Errorf("read table %s: %w", t.describe(), err)
 		}
 	}
-	for m := range bases[t.family] {
-		r.repairable = r.repairable && r.bases[m]
+	for m := range baseMaps[t.family] {
+		r.repairable = r.repairable && r.validBaseMaps[m]
 	}
 	for _, h := range []ruleset.Hook{ruleset.Prerouting, ruleset.Output, ruleset.Postrouting} {
 		r.repairable = r.repairable && r.rules.Chains[h.String()].Hook == h
@@ -54,12 +55,12 @@ func (t *Table) Count(_ context.Context, chains []string) (map[string]uint64, er
 	r, all := reader{family: t.family, conn: conn}, map[string]uint64{}
 	for _, chain := range chains {
 		rules, err := r.dump(unix.NFT_MSG_GETRULE,
-			netlink.Attribute{Type: unix.NFTA_RULE_TABLE, Data: text(TableName)}, netlink.Attribute{Type: unix.NFTA_RULE_CHAIN, Data: text(chain)})
+			netlink.Attribute{Type: unix.NFTA_RULE_TABLE, Data: cString(TableName)}, netlink.Attribute{Type: unix.NFTA_RULE_CHAIN, Data: cString(chain)})
 		if err != nil {
 			return nil, fmt.Errorf("read chain %s of table %s: %w", chain, t.describe(), err)
 		}
 		for _, m := range rules {
-			if n, ok := counter(m.Data[header:]); ok {
+			if n, ok := counter(m.Data[nfgenmsgLen:]); ok {
 				all[chain] += n
 			}
 		}
@@ -69,12 +70,12 @@ func (t *Table) Count(_ context.Context, chains []string) (map[string]uint64, er
 
 // counter returns the packet count of a rule, or false if the rule has no counter.
 func counter(rule []byte) (n uint64, ok bool) {
-	inside := func(ad *netlink.AttributeDecoder, of uint16, f func(*netlink.AttributeDecoder)) {
-		if ad.Type() == of {
-			nested(ad, f)
+	inside := func(ad *netlink.AttributeDecoder, attrType uint16, f func(*netlink.AttributeDecoder)) {
+		if ad.Type() == attrType {
+			forEachNested(ad, f)
 		}
 	}
-	err := attributes(rule, func(ad *netlink.AttributeDecoder) {
+	err := forEachAttribute(rule, func(ad *netlink.AttributeDecoder) {
 		inside(ad, unix.NFTA_RULE_EXPRESSIONS, func(ad *netlink.AttributeDecoder) {
 			name := ""
 			inside(ad, unix.NFTA_LIST_ELEM, func(ad *netlink.AttributeDecoder) {
@@ -95,12 +96,13 @@ func counter(rule []byte) (n uint64, ok bool) {
 	return n, ok && err == nil
 }
 
+// reader collects the content of the Service table from netlink dumps.
 type reader struct {
-	family     family
-	conn       *netlink.Conn
-	rules      ruleset.Rules
-	bases      map[ruleset.Map]bool // the base maps that exist with the expected type
-	repairable bool
+	family        family
+	conn          *netlink.Conn
+	rules         ruleset.Rules
+	validBaseMaps map[ruleset.Map]bool // the base maps that exist with the expected type
+	repairable    bool
 }
 
 // dump returns all objects of a kind that match the attributes.
@@ -122,10 +124,10 @@ func (r *reader) dump(kind int, attributes ...netlink.Attribute) ([]netlink.Mess
 	return all, err
 }
 
-func text(s string) []byte { return append([]byte(s), 0) }
+func cString(s string) []byte { return append([]byte(s), 0) }
 
-// attributes calls f for each attribute and returns the decoder's error.
-func attributes(data []byte, f func(*netlink.AttributeDecoder)) error {
+// forEachAttribute calls f for each attribute and returns the decoder's error.
+func forEachAttribute(data []byte, f func(*netlink.AttributeDecoder)) error {
 	ad, err := netlink.NewAttributeDecoder(data)
 	if err != nil {
 		return err
@@ -137,8 +139,8 @@ func attributes(data []byte, f func(*netlink.AttributeDecoder)) error {
 	return ad.Err()
 }
 
-// nested calls f for each attribute inside the current one.
-func nested(ad *netlink.AttributeDecoder, f func(*netlink.AttributeDecoder)) {
+// forEachNested calls f for each attribute inside the current one.
+func forEachNested(ad *netlink.AttributeDecoder, f func(*netlink.AttributeDecoder)) {
 	ad.Nested(func(ad *netlink.AttributeDecoder) error {
 		for ad.Next() {
 			f(ad)
@@ -147,10 +149,10 @@ func nested(ad *netlink.AttributeDecoder, f func(*netlink.AttributeDecoder)) {
 	})
 }
 
-const header = 4 // bytes before a message's attributes
+const nfgenmsgLen = 4 // bytes before a message's attributes
 
-// tables marks the table as irreparable if it has a flag, such as dormant.
-func (r *reader) tables() error {
+// checkTableFlags marks the table as irreparable if it has a flag, such as dormant.
+func (r *reader) checkTableFlags() error {
 	all, err := r.dump(unix.NFT_MSG_GETTABLE)
 	if err != nil {
 		return err
@@ -158,7 +160,7 @@ func (r *reader) tables() error {
 	for _, m := range all {
 		var name string
 		var flags uint32
-		err := attributes(m.Data[header:], func(ad *netlink.AttributeDecoder) {
+		err := forEachAttribute(m.Data[nfgenmsgLen:], func(ad *netlink.AttributeDecoder) {
 			switch ad.Type() {
 			case unix.NFTA_TABLE_NAME:
 				name = ad.String()
@@ -174,24 +176,25 @@ func (r *reader) tables() error {
 	return nil
 }
 
-func (r *reader) chains() error {
-	all, err := r.dump(unix.NFT_MSG_GETCHAIN, netlink.Attribute{Type: unix.NFTA_CHAIN_TABLE, Data: text(TableName)})
+// readChains records the chains. An unknown base chain makes the table irreparable.
+func (r *reader) readChains() error {
+	all, err := r.dump(unix.NFT_MSG_GETCHAIN, netlink.Attribute{Type: unix.NFTA_CHAIN_TABLE, Data: cString(TableName)})
 	if err != nil {
 		return err
 	}
 	for _, m := range all {
-		var of, name, kind string
+		var tableName, name, kind string
 		var hook, priority int32 = -1, 0
-		err := attributes(m.Data[header:], func(ad *netlink.AttributeDecoder) {
+		err := forEachAttribute(m.Data[nfgenmsgLen:], func(ad *netlink.AttributeDecoder) {
 			switch ad.Type() {
 			case unix.NFTA_CHAIN_TABLE:
-				of = ad.String()
+				tableName = ad.String()
 			case unix.NFTA_CHAIN_NAME:
 				name = ad.String()
 			case unix.NFTA_CHAIN_TYPE:
 				kind = ad.String()
 			case unix.NFTA_CHAIN_HOOK:
-				nested(ad, func(ad *netlink.AttributeDecoder) {
+				forEachNested(ad, func(ad *netlink.AttributeDecoder) {
 					switch ad.Type() {
 					case unix.NFTA_HOOK_HOOKNUM:
 						hook = ad.Int32()
@@ -204,7 +207,7 @@ func (r *reader) chains() error {
 		if err != nil {
 			return err
 		}
-		if of != TableName {
+		if tableName != TableName {
 			continue
 		}
 		c := ruleset.Chain{}
@@ -220,18 +223,19 @@ func (r *reader) chains() error {
 	return nil
 }
 
-func (r *reader) tags() error {
-	all, err := r.dump(unix.NFT_MSG_GETRULE, netlink.Attribute{Type: unix.NFTA_RULE_TABLE, Data: text(TableName)})
+// readRuleTags records the tag of each rule: a hash in its comment, by which rules are compared.
+func (r *reader) readRuleTags() error {
+	all, err := r.dump(unix.NFT_MSG_GETRULE, netlink.Attribute{Type: unix.NFTA_RULE_TABLE, Data: cString(TableName)})
 	if err != nil {
 		return err
 	}
 	for _, m := range all {
-		var of, chain string
+		var tableName, chain string
 		var rule ruleset.Rule
-		err := attributes(m.Data[header:], func(ad *netlink.AttributeDecoder) {
+		err := forEachAttribute(m.Data[nfgenmsgLen:], func(ad *netlink.AttributeDecoder) {
 			switch ad.Type() {
 			case unix.NFTA_RULE_TABLE:
-				of = ad.String()
+				tableName = ad.String()
 			case unix.NFTA_RULE_CHAIN:
 				chain = ad.String()
 			case unix.NFTA_RULE_USERDATA:
@@ -241,7 +245,7 @@ func (r *reader) tags() error {
 		if err != nil {
 			return err
 		}
-		if of != TableName {
+		if tableName != TableName {
 			continue
 		}
 		c := r.rules.Chains[chain]
@@ -251,28 +255,30 @@ func (r *reader) tags() error {
 	return nil
 }
 
-func (r *reader) sets() error {
-	all, err := r.dump(unix.NFT_MSG_GETSET, netlink.Attribute{Type: unix.NFTA_SET_TABLE, Data: text(TableName)})
+// readSets records the base maps with their elements. Any other set counts as a session affinity map, with a
+// zero timeout if its type is wrong.
+func (r *reader) readSets() error {
+	all, err := r.dump(unix.NFT_MSG_GETSET, netlink.Attribute{Type: unix.NFTA_SET_TABLE, Data: cString(TableName)})
 	if err != nil {
 		return err
 	}
-	r.bases = map[ruleset.Map]bool{}
+	r.validBaseMaps = map[ruleset.Map]bool{}
 	for _, m := range all {
-		var of, name string
-		var flags, key, data uint32
+		var tableName, name string
+		var flags, keyLen, dataLen uint32
 		var timeout time.Duration
-		err := attributes(m.Data[header:], func(ad *netlink.AttributeDecoder) {
+		err := forEachAttribute(m.Data[nfgenmsgLen:], func(ad *netlink.AttributeDecoder) {
 			switch ad.Type() {
 			case unix.NFTA_SET_TABLE:
-				of = ad.String()
+				tableName = ad.String()
 			case unix.NFTA_SET_NAME:
 				name = ad.String()
 			case unix.NFTA_SET_FLAGS:
 				flags = ad.Uint32()
 			case unix.NFTA_SET_KEY_LEN:
-				key = ad.Uint32()
+				keyLen = ad.Uint32()
 			case unix.NFTA_SET_DATA_LEN:
-				data = ad.Uint32()
+				dataLen = ad.Uint32()
 			case unix.NFTA_SET_TIMEOUT:
 				timeout = time.Duration(ad.Uint64()) * time.Millisecond
 			}
@@ -280,13 +286,13 @@ func (r *reader) sets() error {
 		switch {
 		case err != nil:
 			return err
-		case of != TableName || flags&unix.NFT_SET_ANONYMOUS != 0: // an anonymous set is deleted with its rule
+		case tableName != TableName || flags&unix.NFT_SET_ANONYMOUS != 0: // an anonymous set is deleted with its rule
 			continue
 		}
-		base, ok := bases[r.family][ruleset.Map(name)]
+		base, ok := baseMaps[r.family][ruleset.Map(name)]
 		if !ok {
 			s := ruleset.Store{}
-			if flags == unix.NFT_SET_MAP|unix.NFT_SET_TIMEOUT|unix.NFT_SET_EVAL && key == r.family.bytes() && data == unix.NFT_REG32_SIZE {
+			if flags == unix.NFT_SET_MAP|unix.NFT_SET_TIMEOUT|unix.NFT_SET_EVAL && keyLen == r.family.addrLen() && dataLen == unix.NFT_REG32_SIZE {
 				s.Timeout = timeout
 			}
 			r.rules.Stores[name] = s
@@ -296,28 +302,28 @@ func (r *reader) sets() error {
 		if base.IsMap {
 			want = unix.NFT_SET_MAP
 		}
-		if flags != want || key != base.KeyType.Bytes {
+		if flags != want || keyLen != base.KeyType.Bytes {
 			continue
 		}
-		r.bases[ruleset.Map(name)] = true
-		if err := r.elements(ruleset.Map(name)); err != nil {
+		r.validBaseMaps[ruleset.Map(name)] = true
+		if err := r.readElements(ruleset.Map(name)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (r *reader) elements(m ruleset.Map) error {
+func (r *reader) readElements(m ruleset.Map) error {
 	all, err := r.dump(unix.NFT_MSG_GETSETELEM,
-		netlink.Attribute{Type: unix.NFTA_SET_ELEM_LIST_TABLE, Data: text(TableName)},
-		netlink.Attribute{Type: unix.NFTA_SET_ELEM_LIST_SET, Data: text(string(m))})
+		netlink.Attribute{Type: unix.NFTA_SET_ELEM_LIST_TABLE, Data: cString(TableName)},
+		netlink.Attribute{Type: unix.NFTA_SET_ELEM_LIST_SET, Data: cString(string(m))})
 	if err != nil {
 		return err
 	}
 	for _, msg := range all {
-		err := attributes(msg.Data[header:], func(ad *netlink.AttributeDecoder) {
+		err := forEachAttribute(msg.Data[nfgenmsgLen:], func(ad *netlink.AttributeDecoder) {
 			if ad.Type() == unix.NFTA_SET_ELEM_LIST_ELEMENTS {
-				nested(ad, func(ad *netlink.AttributeDecoder) { r.element(m, ad) })
+				forEachNested(ad, func(ad *netlink.AttributeDecoder) { r.element(m, ad) })
 			}
 		})
 		if err != nil {
@@ -330,12 +336,12 @@ func (r *reader) elements(m ruleset.Map) error {
 func (r *reader) element(m ruleset.Map, ad *netlink.AttributeDecoder) {
 	var key, data []byte
 	var v ruleset.Value
-	nested(ad, func(ad *netlink.AttributeDecoder) {
+	forEachNested(ad, func(ad *netlink.AttributeDecoder) {
 		switch ad.Type() {
 		case unix.NFTA_SET_ELEM_KEY:
-			nested(ad, func(ad *netlink.AttributeDecoder) { key = ad.Bytes() })
+			forEachNested(ad, func(ad *netlink.AttributeDecoder) { key = ad.Bytes() })
 		case unix.NFTA_SET_ELEM_DATA:
-			nested(ad, func(ad *netlink.AttributeDecoder) {
+			forEachNested(ad, func(ad *netlink.AttributeDecoder) {
 				if ad.Type() == unix.NFTA_DATA_VERDICT {
 					v.Chain = verdict(ad)
 				} else {
@@ -348,7 +354,7 @@ func (r *reader) element(m ruleset.Map, ad *netlink.AttributeDecoder) {
 	if !ok {
 		return
 	}
-	if m == ruleset.Slots && len(data) == int(r.family.bytes())+4 {
+	if m == ruleset.Slots && len(data) == int(r.family.addrLen())+4 {
 		v.Backend = r.family.backendFrom(data)
 	}
 	r.rules.Elements[k] = v
@@ -358,7 +364,7 @@ func (r *reader) element(m ruleset.Map, ad *netlink.AttributeDecoder) {
 // cannot be the name of a chain.
 func verdict(ad *netlink.AttributeDecoder) (chain string) {
 	var code int32
-	nested(ad, func(ad *netlink.AttributeDecoder) {
+	forEachNested(ad, func(ad *netlink.AttributeDecoder) {
 		switch ad.Type() {
 		case unix.NFTA_VERDICT_CODE:
 			code = ad.Int32()
@@ -374,12 +380,12 @@ func verdict(ad *netlink.AttributeDecoder) (chain string) {
 
 func (f family) keyFrom(m ruleset.Map, b []byte) (k ruleset.Key, ok bool) {
 	k.Map = m
-	if len(b) != int(bases[f][m].KeyType.Bytes) {
+	if len(b) != int(baseMaps[f][m].KeyType.Bytes) {
 		return k, false
 	}
 	switch m {
 	case ruleset.Services:
-		k.Addr, k.Proto, k.Port = f.addrFrom(b), b[f.bytes()], binary.BigEndian.Uint16(b[f.bytes()+4:])
+		k.Addr, k.Proto, k.Port = f.addrFrom(b), b[f.addrLen()], binary.BigEndian.Uint16(b[f.addrLen()+4:])
 	case ruleset.NodePorts:
 		k.Proto, k.Port = b[0], binary.BigEndian.Uint16(b[4:])
 	case ruleset.Slots:
@@ -393,11 +399,11 @@ func (f family) keyFrom(m ruleset.Map, b []byte) (k ruleset.Key, ok bool) {
 // addrFrom decodes the address at the start of b. Unlike [ruleset.AddrOf], it keeps an IPv4-mapped
 // address in its family, so that such an element of another program can be deleted.
 func (f family) addrFrom(b []byte) (a ruleset.Addr) {
-	copy(a[:], b[:f.bytes()])
+	copy(a[:], b[:f.addrLen()])
 	a[len(a)-1] = byte(f)
 	return a
 }
 
 func (f family) backendFrom(b []byte) ruleset.Backend {
-	return ruleset.Backend{Addr: f.addrFrom(b), Port: binary.BigEndian.Uint16(b[f.bytes():])}
+	return ruleset.Backend{Addr: f.addrFrom(b), Port: binary.BigEndian.Uint16(b[f.addrLen():])}
 }

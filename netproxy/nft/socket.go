@@ -106,7 +106,7 @@ func (s *socket) transact(encode func(*nftables.Conn) error) error {
 func encodeBatch(encode func(*nftables.Conn) error) (batch []netlink.Message, err error) {
 	conn, err := nftables.New(nftables.WithTestDial(func(sent []netlink.Message) ([]netlink.Message, error) {
 		batch = sent
-		return nil, errCaught
+		return nil, errBatchCaptured
 	}))
 	if err != nil {
 		return nil, err
@@ -114,7 +114,7 @@ func encodeBatch(encode func(*nftables.Conn) error) (batch []netlink.Message, er
 	if err := encode(conn); err != nil {
 		return nil, err
 	}
-	if err := conn.Flush(); err != nil && !errors.Is(err, errCaught) {
+	if err := conn.Flush(); err != nil && !errors.Is(err, errBatchCaptured) {
 		return nil, err
 	}
 	if len(batch) < 3 {
@@ -134,9 +134,9 @@ func encodeBatch(encode func(*nftables.Conn) error) (batch []netlink.Message, er
 	return batch, nil
 }
 
-// errCaught aborts the library's Flush. After an error other than ENOBUFS, Flush would wait for a response
+// errBatchCaptured aborts the library's Flush. After an error other than ENOBUFS, Flush would wait for a response
 // to each message.
-var errCaught = fmt.Errorf("caught: %w", unix.ENOBUFS)
+var errBatchCaptured = fmt.Errorf("caught: %w", unix.ENOBUFS)
 
 // send sends a transaction and waits for its result.
 func send(conn *netlink.Conn, batch []netlink.Message) error {

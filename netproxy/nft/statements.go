@@ -14,12 +14,12 @@ import (
 
 // The first registers, of four bytes each. An IPv6 address fills four of them.
 const (
-	r0 = unix.NFT_REG32_00 + iota
-	r1
+	reg0 = unix.NFT_REG32_00 + iota
+	reg1
 )
 
-// portAt is the offset of the destination port in the headers of TCP, UDP and SCTP.
-const portAt = 2
+// destPortOffset is the offset of the destination port in the headers of TCP, UDP and SCTP.
+const destPortOffset = 2
 
 func (t *Table) exprsOf(r ruleset.Rule) (out []expr.Any, err error) {
 	for _, s := range r.Do {
@@ -36,62 +36,64 @@ func (t *Table) exprsOf(r ruleset.Rule) (out []expr.Any, err error) {
 	return out, nil
 }
 
+// exprs translates one match or action of package ruleset into nftables expressions. That package documents
+// what each statement means.
 func (f family) exprs(s ruleset.Statement) []expr.Any {
 	switch s := s.(type) {
 	case ruleset.From:
-		return f.within(f.source(r0), s.Prefix, s.Not)
+		return f.matchPrefix(f.source(reg0), s.Prefix, s.Not)
 	case ruleset.To:
-		return f.within(f.destination(r0), s.Prefix, s.Not)
+		return f.matchPrefix(f.destination(reg0), s.Prefix, s.Not)
 	case ruleset.Meant:
-		return f.within(&expr.Ct{Register: r0, Key: expr.CtKeyDST}, s.Prefix, false)
+		return f.matchPrefix(&expr.Ct{Register: reg0, Key: expr.CtKeyDST}, s.Prefix, false)
 	case ruleset.FromMachine:
-		return local(&expr.Fib{Register: r0, FlagSADDR: true, ResultADDRTYPE: true}, s.Not)
+		return matchLocalAddress(&expr.Fib{Register: reg0, FlagSADDR: true, ResultADDRTYPE: true}, s.Not)
 	case ruleset.ToMachine:
-		return local(&expr.Fib{Register: r0, FlagDADDR: true, ResultADDRTYPE: true}, s.Not)
+		return matchLocalAddress(&expr.Fib{Register: reg0, FlagDADDR: true, ResultADDRTYPE: true}, s.Not)
 	case ruleset.Over:
 		return []expr.Any{
-			&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: r0},
-			&expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: []byte{s.Proto}},
+			&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: reg0},
+			&expr.Cmp{Op: expr.CmpOpEq, Register: reg0, Data: []byte{s.Proto}},
 		}
 	case ruleset.Tagged:
 		return []expr.Any{
-			loadMark(r0), masked(r0, ruleset.TagMask, 0),
-			&expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: native(s.Tag)},
+			loadMark(reg0), maskRegister(reg0, ruleset.TagMask, 0),
+			&expr.Cmp{Op: expr.CmpOpEq, Register: reg0, Data: nativeUint32(s.Tag)},
 		}
 	case ruleset.Returns:
-		return []expr.Any{loadMark(r0), f.source(r1), &expr.Lookup{SourceRegister: r0, SetName: string(ruleset.Hairpin)}}
+		return []expr.Any{loadMark(reg0), f.source(reg1), &expr.Lookup{SourceRegister: reg0, SetName: string(ruleset.Hairpin)}}
 	case ruleset.Dispatch:
 		return f.dispatch(s.In)
 	case ruleset.Count:
 		return []expr.Any{&expr.Counter{}}
 	case ruleset.Pick:
 		return []expr.Any{
-			&expr.Numgen{Register: r0, Modulus: s.Of, Type: unix.NFT_NG_INCREMENTAL, Offset: s.First},
-			setMark(r0),
+			&expr.Numgen{Register: reg0, Modulus: s.Of, Type: unix.NFT_NG_INCREMENTAL, Offset: s.First},
+			setMark(reg0),
 		}
 	case ruleset.Recall:
-		return []expr.Any{f.source(r0), lookup(s.Store, r0, r0), setMark(r0)}
+		return []expr.Any{f.source(reg0), lookup(s.Store, reg0, reg0), setMark(reg0)}
 	case ruleset.MarkIs:
-		return []expr.Any{loadMark(r0), &expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: native(s.Mark)}}
+		return []expr.Any{loadMark(reg0), &expr.Cmp{Op: expr.CmpOpEq, Register: reg0, Data: nativeUint32(s.Mark)}}
 	case ruleset.Keep:
 		return f.changeClient(unix.NFT_DYNSET_OP_UPDATE, s.Store, s.ID)
 	case ruleset.Learn:
 		// An update would keep the previous backend.
 		return slices.Concat(f.changeClient(dynsetDelete, s.Store, s.ID), f.changeClient(unix.NFT_DYNSET_OP_ADD, s.Store, s.ID))
 	case ruleset.Forward:
-		return []expr.Any{loadMark(r0), masked(r0, ruleset.SlotMask, 0), lookup(string(ruleset.Slots), r0, r0), f.dnat()}
+		return []expr.Any{loadMark(reg0), maskRegister(reg0, ruleset.SlotMask, 0), lookup(string(ruleset.Slots), reg0, reg0), f.dnat()}
 	case ruleset.ToPort:
-		return toPort(s.Port)
+		return matchDestinationPort(s.Port)
 	case ruleset.Reply:
-		return reply(s.Not)
+		return matchReply(s.Not)
 	case ruleset.FromPodLink:
-		return fromPodLink()
+		return matchFromPodLink()
 	case ruleset.Spoofed:
-		return spoofed()
+		return matchSpoofed()
 	case ruleset.FromNetwork:
-		return fromNetwork()
+		return matchFromNetwork()
 	case ruleset.Translated:
-		return translated(s.Not)
+		return matchTranslated(s.Not)
 	case ruleset.Translate:
 		return f.translate(s.To)
 	case ruleset.SetSource:
@@ -121,34 +123,34 @@ func (f family) exprs(s ruleset.Statement) []expr.Any {
 
 const dynsetDelete = 2 // NFT_DYNSET_OP_DELETE, which package unix lacks
 
-// within compares the address that load puts into r0.
-func (f family) within(load expr.Any, p netip.Prefix, not bool) []expr.Any {
+// matchPrefix compares the address that load puts into reg0.
+func (f family) matchPrefix(load expr.Any, p netip.Prefix, not bool) []expr.Any {
 	return []expr.Any{
 		load,
-		&expr.Bitwise{SourceRegister: r0, DestRegister: r0, Len: f.bytes(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen()), Xor: make([]byte, f.bytes())},
-		&expr.Cmp{Op: equal(not), Register: r0, Data: p.Masked().Addr().AsSlice()},
+		&expr.Bitwise{SourceRegister: reg0, DestRegister: reg0, Len: f.addrLen(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen()), Xor: make([]byte, f.addrLen())},
+		&expr.Cmp{Op: compareOp(not), Register: reg0, Data: p.Masked().Addr().AsSlice()},
 	}
 }
 
 func (f family) dispatch(in ruleset.Map) []expr.Any {
-	protocol := r0 + f.words()
-	port := &expr.Payload{DestRegister: protocol + 1, Base: expr.PayloadBaseTransportHeader, Offset: portAt, Len: 2}
+	protocol := reg0 + f.addrRegisters()
+	port := &expr.Payload{DestRegister: protocol + 1, Base: expr.PayloadBaseTransportHeader, Offset: destPortOffset, Len: 2}
 	if in == ruleset.NodePorts {
 		return []expr.Any{f.protocol(protocol), port, lookup(string(in), protocol, unix.NFT_REG_VERDICT)}
 	}
-	return []expr.Any{f.destination(r0), f.protocol(protocol), port, lookup(string(in), r0, unix.NFT_REG_VERDICT)}
+	return []expr.Any{f.destination(reg0), f.protocol(protocol), port, lookup(string(in), reg0, unix.NFT_REG_VERDICT)}
 }
 
-// dnat translates the destination to the address in r0 and the port that follows it.
+// dnat translates the destination to the address in reg0 and the port that follows it.
 func (f family) dnat() *expr.NAT {
-	return &expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(f.number()), RegAddrMin: r0, RegProtoMin: r0 + f.words(), Specified: true}
+	return &expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(f.number()), RegAddrMin: reg0, RegProtoMin: reg0 + f.addrRegisters(), Specified: true}
 }
 
-func local(load *expr.Fib, not bool) []expr.Any {
-	return []expr.Any{load, &expr.Cmp{Op: equal(not), Register: r0, Data: native(unix.RTN_LOCAL)}}
+func matchLocalAddress(load *expr.Fib, not bool) []expr.Any {
+	return []expr.Any{load, &expr.Cmp{Op: compareOp(not), Register: reg0, Data: nativeUint32(unix.RTN_LOCAL)}}
 }
 
-func equal(not bool) expr.CmpOp {
+func compareOp(not bool) expr.CmpOp {
 	if not {
 		return expr.CmpOpNeq
 	}
@@ -161,8 +163,8 @@ func setMark(register uint32) *expr.Ct {
 	return &expr.Ct{Register: register, SourceRegister: true, Key: expr.CtKeyMARK}
 }
 
-func masked(register, mask, xor uint32) *expr.Bitwise {
-	return &expr.Bitwise{SourceRegister: register, DestRegister: register, Len: 4, Mask: native(mask), Xor: native(xor)}
+func maskRegister(register, mask, xor uint32) *expr.Bitwise {
+	return &expr.Bitwise{SourceRegister: register, DestRegister: register, Len: 4, Mask: nativeUint32(mask), Xor: nativeUint32(xor)}
 }
 
 func lookup(name string, from, to uint32) *expr.Lookup {
@@ -171,9 +173,9 @@ func lookup(name string, from, to uint32) *expr.Lookup {
 
 // changeClient applies op to the element of a store that maps the packet's source to a backend's ID.
 func (f family) changeClient(op uint32, store string, id uint32) []expr.Any {
-	value := r0 + f.words()
+	value := reg0 + f.addrRegisters()
 	return []expr.Any{
-		f.source(r0), &expr.Immediate{Register: value, Data: native(id)},
-		&expr.Dynset{SrcRegKey: r0, SrcRegData: value, SetName: store, Operation: op},
+		f.source(reg0), &expr.Immediate{Register: value, Data: nativeUint32(id)},
+		&expr.Dynset{SrcRegKey: reg0, SrcRegData: value, SetName: store, Operation: op},
 	}
 }

@@ -12,17 +12,21 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
+// NetworkPolicies identify a node's ingress proxy by the node's address in the pod network. Service traffic
+// that is masqueraded into the tunnel would get that address too, and with it the proxy's access. The chain in
+// this file gives such traffic the network address of the node's pod CIDR instead.
+
 // encodeTunnelSource applies a change of [policyset.Rules.ProxyCIDR]. Its chain runs just before
 // the Service rules masquerade, and the first translation of a connection wins.
-func (f *Filter) encodeTunnelSource(conn *nftables.Conn, was, is netip.Prefix) {
-	if was == is {
+func (f *Filter) encodeTunnelSource(conn *nftables.Conn, previous, desired netip.Prefix) {
+	if previous == desired {
 		return
 	}
 	chain := conn.AddChain(&nftables.Chain{
 		Table: f.table, Name: "tunnel-source", Type: nftables.ChainTypeNAT,
 		Hooknum: nftables.ChainHookPostrouting, Priority: nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource - 1),
 	})
-	if conn.FlushChain(chain); !is.IsValid() {
+	if conn.FlushChain(chain); !desired.IsValid() {
 		conn.DelChain(chain)
 		return
 	}
@@ -31,13 +35,14 @@ func (f *Filter) encodeTunnelSource(conn *nftables.Conn, was, is netip.Prefix) {
 		&expr.Cmp{Op: expr.CmpOpEq, Register: unix.NFT_REG_1, Data: []byte(pathset.TunnelPrefix)}, // compares only the prefix
 	}
 	snat := []expr.Any{
-		&expr.Immediate{Register: r0, Data: is.Addr().AsSlice()},
-		&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(f.family.number()), RegAddrMin: r0, FullyRandom: true},
+		&expr.Immediate{Register: reg0, Data: desired.Addr().AsSlice()},
+		&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(f.family.number()), RegAddrMin: reg0, FullyRandom: true},
 	}
 	for _, masqueraded := range [][]expr.Any{
+		// A connection that the Service rules have marked for masquerading.
 		f.family.exprs(ruleset.Tagged{Tag: ruleset.Masked}),
 		// An external client that has a route to cluster IPs.
-		slices.Concat(f.family.exprs(ruleset.Tagged{Tag: ruleset.Plain}), f.family.exprs(ruleset.From{Prefix: is, Not: true}), f.family.exprs(ruleset.FromMachine{Not: true})),
+		slices.Concat(f.family.exprs(ruleset.Tagged{Tag: ruleset.Plain}), f.family.exprs(ruleset.From{Prefix: desired, Not: true}), f.family.exprs(ruleset.FromMachine{Not: true})),
 	} {
 		conn.AddRule(&nftables.Rule{Table: f.table, Chain: chain, Exprs: slices.Concat(toTunnel, masqueraded, snat)})
 	}

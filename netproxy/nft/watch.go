@@ -26,10 +26,10 @@ func (s *socket) Watch(changed func()) (stop func(), err error) {
 // each message about a table or its content is the table's name.
 func (s *socket) isForeignChange(m netlink.Message) bool {
 	isObjectChange := m.Header.Type>>8 == unix.NFNL_SUBSYS_NFTABLES && m.Header.Type&0xff != unix.NFT_MSG_NEWGEN
-	if !isObjectChange || len(m.Data) < header || m.Data[0] != s.family.number() {
+	if !isObjectChange || len(m.Data) < nfgenmsgLen || m.Data[0] != s.family.number() {
 		return false
 	}
-	ad, err := netlink.NewAttributeDecoder(m.Data[header:])
+	ad, err := netlink.NewAttributeDecoder(m.Data[nfgenmsgLen:])
 	if err != nil || !ad.Next() || ad.Type() != unix.NFTA_TABLE_NAME || ad.String() != s.name {
 		return false
 	}

@@ -6,6 +6,9 @@ import (
 	"strings"
 )
 
+// Some networks drop packets with pod addresses. This file plans the probes that show whether a node can use
+// direct routes or needs the VXLAN tunnel. Package netproxy/route sends them.
+
 // Question describes a probe: can packets with pod addresses travel to another node on the same link, and
 // back?
 type Question struct {
@@ -28,13 +31,13 @@ const (
 // after own, which spreads the probes over the nodes. A joining node is skipped, because its firewall may
 // still drop the probe.
 func Questions(own Machine, others []Machine, links []Link) (all []Question) {
-	under := underlay(own.Addr, links)
+	nodeLink := underlay(own.Addr, links)
 	for _, m := range others {
-		routable := under.onLink(m.Addr) && m.Addr != own.Addr && !m.Pods.Overlaps(own.Pods)
+		routable := nodeLink.onLink(m.Addr) && m.Addr != own.Addr && !m.Pods.Overlaps(own.Pods)
 		canRespond := m.Agent.IsValid() && !m.Joining
 		usesMesh := m.Meshed || own.Meshed
 		if routable && canRespond && !usesMesh {
-			all = append(all, Question{Link: under.link.Name, From: Hop(own.Pods), To: m})
+			all = append(all, Question{Link: nodeLink.link.Name, From: Hop(own.Pods), To: m})
 		}
 	}
 	slices.SortFunc(all, func(a, b Question) int { return strings.Compare(a.To.Name, b.To.Name) })

@@ -132,58 +132,58 @@ type Desired struct {
 // Node objects, so routing is symmetric. Nodes report their own addresses, so a node that claims another's
 // address must not displace that node's route.
 func For(own Machine, others []Machine, links []Link) Desired {
-	w := Desired{Paths: None(), Unreached: map[string]string{}}
-	under := underlay(own.Addr, links)
+	desired := Desired{Paths: None(), Unreached: map[string]string{}}
+	nodeLink := underlay(own.Addr, links)
 	others = slices.SortedFunc(slices.Values(others), func(a, b Machine) int { return cmp.Compare(a.Name, b.Name) })
-	taken := claims{&own}
+	taken := podCIDROwners{&own}
 	for i, m := range others {
 		if own.Meshed || m.Meshed {
 			continue
 		}
 		if m.Addr == own.Addr {
-			w.Unreached[m.Name] = fmt.Sprintf("its address %v is also the address of node %s", m.Addr, own.Name)
+			desired.Unreached[m.Name] = fmt.Sprintf("its address %v is also the address of node %s", m.Addr, own.Name)
 			continue
 		}
 		at, holder := taken.find(m.Pods)
 		if holder != nil {
-			w.Unreached[m.Name] = fmt.Sprintf("its pod CIDR %v overlaps that of node %s, %v", m.Pods, holder.Name, holder.Pods)
+			desired.Unreached[m.Name] = fmt.Sprintf("its pod CIDR %v overlaps that of node %s, %v", m.Pods, holder.Name, holder.Pods)
 			continue
 		}
-		if m.Pods.Contains(under.addr) { // the route would replace the one to this node's LAN
-			w.Unreached[m.Name] = fmt.Sprintf("its pod CIDR %v includes this node's address %v", m.Pods, under.addr)
+		if m.Pods.Contains(nodeLink.addr) { // the route would replace the one to this node's LAN
+			desired.Unreached[m.Name] = fmt.Sprintf("its pod CIDR %v includes this node's address %v", m.Pods, nodeLink.addr)
 			continue
 		}
 		taken = slices.Insert(taken, at, &others[i])
 		var direct hop
-		if under.onLink(m.Addr) && !own.Tunnelled && !m.Tunnelled {
-			direct = hop{under.link, m.Addr}
+		if nodeLink.onLink(m.Addr) && !own.Tunnelled && !m.Tunnelled {
+			direct = hop{nodeLink.link, m.Addr}
 		}
-		w.addRoute(m, m.Pods, Hop(own.Pods), direct)
+		desired.addRoute(m, m.Pods, Hop(own.Pods), direct)
 		if own.Pods6.IsValid() && m.Pods6.IsValid() {
-			w.addRoute(m, m.Pods6, Hop(own.Pods6), directIPv6(own, m, direct, links))
+			desired.addRoute(m, m.Pods6, Hop(own.Pods6), directIPv6(own, m, direct, links))
 		}
 	}
-	floor := 0
+	minMTU := 0
 	if own.Pods6.IsValid() {
-		floor = MinMTU6 // the tunnel's packets are fragmented if the link carries less
+		minMTU = MinMTU6 // the tunnel's packets are fragmented if the link carries less
 	}
-	if len(w.Paths.Ends) > 0 {
-		tunnel := &Tunnel{Local: under.addr, MAC: EndOf(own.Addr), Own: Hop(own.Pods), Own6: Hop(own.Pods6), MTU: max(under.link.MTU-Overhead, floor), Up: true}
-		w.Paths.Tunnel = tunnel
-		w.limitMTU(tunnel.MTU)
+	if len(desired.Paths.Ends) > 0 {
+		tunnel := &Tunnel{Local: nodeLink.addr, MAC: EndOf(own.Addr), Own: Hop(own.Pods), Own6: Hop(own.Pods6), MTU: max(nodeLink.link.MTU-Overhead, minMTU), Up: true}
+		desired.Paths.Tunnel = tunnel
+		desired.limitMTU(tunnel.MTU)
 	}
 	if all := append(others, own); slices.ContainsFunc(all, func(m Machine) bool { return m.Meshed }) {
 		for _, m := range all {
-			w.limitMTU(m.MeshMTU)
+			desired.limitMTU(m.MeshMTU)
 		}
 	}
-	if i := slices.IndexFunc(links, func(l Link) bool { return l.Default }); i >= 0 && w.MTU > 0 {
-		w.limitMTU(links[i].MTU) // or every full packet to the outside would be too large
+	if i := slices.IndexFunc(links, func(l Link) bool { return l.Default }); i >= 0 && desired.MTU > 0 {
+		desired.limitMTU(links[i].MTU) // or every full packet to the outside would be too large
 	}
-	if w.MTU > 0 {
-		w.MTU = max(w.MTU, floor)
+	if desired.MTU > 0 {
+		desired.MTU = max(desired.MTU, minMTU)
 	}
-	return w
+	return desired
 }
 
 // hop is the next hop of a direct route. The zero value stands for the tunnel.
@@ -210,11 +210,11 @@ func (w *Desired) addRoute(m Machine, pods netip.Prefix, src netip.Addr, direct 
 // limitMTU lowers w.MTU to mtu. In both, 0 means no limit.
 func (w *Desired) limitMTU(mtu int) { w.MTU = min(cmp.Or(w.MTU, mtu), cmp.Or(mtu, w.MTU)) }
 
-// claims are nodes whose pod CIDRs do not overlap, sorted by address.
-type claims []*Machine
+// podCIDROwners are nodes whose pod CIDRs do not overlap, sorted by address.
+type podCIDROwners []*Machine
 
 // find returns the position of pods, and a node whose pod CIDR overlaps it, if there is one.
-func (c claims) find(pods netip.Prefix) (at int, holder *Machine) {
+func (c podCIDROwners) find(pods netip.Prefix) (at int, holder *Machine) {
 	at, _ = slices.BinarySearchFunc(c, pods.Masked().Addr(), func(m *Machine, a netip.Addr) int { return m.Pods.Masked().Addr().Compare(a) })
 	for _, neighbour := range c[max(at-1, 0):min(at+1, len(c))] {
 		if neighbour.Pods.Overlaps(pods) {
@@ -236,8 +236,8 @@ func (u uplink) onLink(a netip.Addr) bool { return u.addr.IsValid() && u.network
 // underlay returns the link that has the node's address. Behind NAT no link has it, and the result is the
 // link of the default route.
 func underlay(own netip.Addr, links []Link) uplink {
-	const usual = 1500
-	u := uplink{link: Link{MTU: usual}}
+	const defaultMTU = 1500
+	u := uplink{link: Link{MTU: defaultMTU}}
 	for _, l := range links {
 		for _, p := range l.Prefixes {
 			if p.Addr() == own {

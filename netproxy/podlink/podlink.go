@@ -20,8 +20,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/policyset"
 )
 
-// otherEnforcer is the next step for a network on which the built-in policies cannot work.
-const otherEnforcer = "use the bridge or ptp plugin, or a plugin that enforces policies itself together with --network-policies=false"
+// unsupportedNetworkAdvice is the next step for a network on which the built-in policies cannot work.
+const unsupportedNetworkAdvice = "use the bridge or ptp plugin, or a plugin that enforces policies itself together with --network-policies=false"
 
 // Inspector inspects pods from the network namespace of the calling thread.
 type Inspector struct {
@@ -47,11 +47,11 @@ func (i Inspector) Inspect(_ context.Context, sandbox string, addrs [2]netip.Add
 	}
 	routes, err := netlink.RouteGet(addrs[clusternet.IPv4].AsSlice())
 	if err != nil || len(routes) == 0 || routes[0].LinkIndex != routed.Attrs().Index {
-		return policyset.Link{}, errors.New("the host does not route to pods through their interfaces, so their traffic can bypass its packet filter: " + otherEnforcer)
+		return policyset.Link{}, errors.New("the host does not route to pods through their interfaces, so their traffic can bypass its packet filter: " + unsupportedNetworkAdvice)
 	}
 	filters, _ := netlink.FilterList(link, netlink.HANDLE_MIN_INGRESS) // a kernel without traffic control has none
 	if slices.ContainsFunc(filters, func(f netlink.Filter) bool { return f.Type() == "bpf" }) {
-		return policyset.Link{}, errors.New("pod interfaces have BPF programs, which can bypass the host's packet filter: " + otherEnforcer)
+		return policyset.Link{}, errors.New("pod interfaces have BPF programs, which can bypass the host's packet filter: " + unsupportedNetworkAdvice)
 	}
 	return policyset.Link{Name: link.Attrs().Name, Bridged: master != 0, Addrs: addrs}, nil
 }
@@ -63,20 +63,20 @@ func hostEnd(path string, addr netip.Addr) (netlink.Link, error) {
 		return nil, fmt.Errorf("open a pod's network namespace: %w", err)
 	}
 	defer ns.Close()
-	own, err := linkWith(ns, addr)
+	podEnd, err := linkWith(ns, addr)
 	if err != nil {
 		return nil, err
 	}
-	if own.Type() != "veth" {
-		return nil, fmt.Errorf("pod interfaces of type %s bypass the host's packet filter: %s", own.Type(), otherEnforcer)
+	if podEnd.Type() != "veth" {
+		return nil, fmt.Errorf("pod interfaces of type %s bypass the host's packet filter: %s", podEnd.Type(), unsupportedNetworkAdvice)
 	}
 	// An index is unique only within a namespace, so the host's link must also point back to the pod.
-	peer, peerErr := netlink.LinkByIndex(own.Attrs().ParentIndex)
+	peer, peerErr := netlink.LinkByIndex(podEnd.Attrs().ParentIndex)
 	id, err := netlink.GetNetNsIdByFd(int(ns))
-	paired := peerErr == nil && peer.Type() == "veth" && peer.Attrs().ParentIndex == own.Attrs().Index
+	paired := peerErr == nil && peer.Type() == "veth" && peer.Attrs().ParentIndex == podEnd.Attrs().Index
 	knownNamespace := err == nil && id >= 0
 	if !paired || !knownNamespace || peer.Attrs().NetNsID != id {
-		return nil, errors.New("pod interfaces lead to another network namespace than the host's: " + otherEnforcer)
+		return nil, errors.New("pod interfaces lead to another network namespace than the host's: " + unsupportedNetworkAdvice)
 	}
 	return peer, nil
 }
@@ -106,7 +106,7 @@ func linkWith(ns netns.NsHandle, addr netip.Addr) (netlink.Link, error) {
 func checkBridge(master netlink.Link, addrs [2]netip.Addr) error {
 	switch bridge, ok := master.(*netlink.Bridge); {
 	case !ok:
-		return fmt.Errorf("pods are attached to a device of type %s, which bypasses the host's packet filter: %s", master.Type(), otherEnforcer)
+		return fmt.Errorf("pods are attached to a device of type %s, which bypasses the host's packet filter: %s", master.Type(), unsupportedNetworkAdvice)
 	case bridge.VlanFiltering != nil && *bridge.VlanFiltering:
 		return fmt.Errorf("the bridge %s filters VLANs, whose traffic bypasses the host's packet filter: remove \"vlan\" from the CNI configuration", bridge.Name)
 	}

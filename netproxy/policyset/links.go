@@ -14,7 +14,8 @@ type Link struct {
 	Name    string
 	Bridged bool          // it is a port of a bridge; otherwise the host routes its traffic
 	Addrs   [2]netip.Addr // the pod's, by family; the IPv6 one can be invalid
-	// Bound has the directions and families in which only the pod's address passes.
+	// Bound has the directions and families in which only the pod's address passes. It is indexed
+	// by [Direction] and then by family (IPv4, IPv6).
 	Bound [2][2]bool
 }
 

@@ -13,20 +13,24 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
+// This file keeps the address sets for the pod selectors and named ports of NetworkPolicies up to date as pods
+// change.
+
 // query selects the pods of a [Set].
 type query struct {
 	namespace        string // "": any
 	namespaces, pods labels.Selector
 	port             string // if set, selects pods with this named port, and the members include its number
 	protocol         corev1.Protocol
-	kind             members // used only if port is empty
+	kind             memberKind // used only if port is empty
 }
 
+// name returns the name of the query's set. Equal queries share one set.
 func (q query) name() string {
 	if q.port != "" {
-		return nameOf("port/"+q.port, string(q.protocol))
+		return hashedName("port/"+q.port, string(q.protocol))
 	}
-	return nameOf([...]string{podAddresses: "pods", proxyAddresses: "proxies", proxyPorts: "proxy-ports"}[q.kind], fmt.Sprintf("%q %q %v %q %v", q.namespace, q.namespaces, q.namespaces.Empty(), q.pods, q.pods.Empty()))
+	return hashedName([...]string{podAddresses: "pods", proxyAddresses: "proxies", proxyPorts: "proxy-ports"}[q.kind], fmt.Sprintf("%q %q %v %q %v", q.namespace, q.namespaces, q.namespaces.Empty(), q.pods, q.pods.Empty()))
 }
 
 // peer holds the fields of a pod that policies match on. addr is invalid unless the pod has its own IP.
@@ -57,19 +61,19 @@ type group struct {
 
 // update records a pod's state, nil if it was deleted, and reports whether its membership changed.
 func (g *group) update(uid types.UID, p *peer, namespaces map[string]labels.Set) bool {
-	var is netip.AddrPort
+	var current netip.AddrPort
 	if p != nil && p.addr.IsValid() && g.selects(p, namespaces) {
-		is = g.member(p)
+		current = g.member(p)
 	}
-	was := g.members[uid]
-	if is == was {
+	previous := g.members[uid]
+	if current == previous {
 		return false
 	}
-	if g.members[uid] = is; !is.IsValid() {
+	if g.members[uid] = current; !current.IsValid() {
 		delete(g.members, uid)
 	}
-	g.addHolders(was, -1)
-	g.addHolders(is, 1)
+	g.addHolders(previous, -1)
+	g.addHolders(current, 1)
 	return true
 }
 
@@ -78,16 +82,17 @@ func (g *group) selects(p *peer, namespaces map[string]labels.Set) bool {
 	return inNamespace && g.pods.Matches(p.labels) && g.namespaces.Matches(namespaces[p.namespace])
 }
 
-func (g *group) addHolders(member netip.AddrPort, more int) {
+func (g *group) addHolders(member netip.AddrPort, delta int) {
 	if !member.IsValid() {
 		return
 	}
-	if g.holders[member] += more; g.holders[member] == 0 {
+	if g.holders[member] += delta; g.holders[member] == 0 {
 		delete(g.holders, member)
 	}
 	g.touched = append(g.touched, member)
 }
 
+// member returns the set element for p. It is invalid if p is the wrong kind of peer or lacks the named port.
 func (g *group) member(p *peer) netip.AddrPort {
 	switch {
 	case g.port != "":
@@ -112,8 +117,8 @@ func (g *group) set() Set {
 		slices.SortFunc(g.touched, netip.AddrPort.Compare)
 		next, rest := make([]netip.AddrPort, 0, len(g.holders)), g.sorted
 		for _, member := range slices.Compact(g.touched) {
-			i, was := slices.BinarySearchFunc(rest, member, netip.AddrPort.Compare)
-			if next, rest = append(next, rest[:i]...), rest[i:]; was {
+			i, existed := slices.BinarySearchFunc(rest, member, netip.AddrPort.Compare)
+			if next, rest = append(next, rest[:i]...), rest[i:]; existed {
 				rest = rest[1:]
 			}
 			if g.holders[member] > 0 {

@@ -44,7 +44,7 @@ type Plan struct {
 	namespaces map[string]labels.Set
 	uids       map[api.Key]types.UID
 	peers      map[types.UID]*peer
-	local      map[types.UID]*localPod
+	localPods  map[types.UID]*localPod
 	groups     map[string]*group // the groups that the last rules use, by set name
 	rules      *Rules            // cached; nil if they must be recomputed
 
@@ -63,7 +63,7 @@ type localPod struct {
 func NewPlan() *Plan {
 	return &Plan{
 		policies: map[string]map[string]*policy{}, namespaces: map[string]labels.Set{}, uids: map[api.Key]types.UID{},
-		peers: map[types.UID]*peer{}, local: map[types.UID]*localPod{}, proxies: map[string][]types.UID{},
+		peers: map[types.UID]*peer{}, localPods: map[types.UID]*localPod{}, proxies: map[string][]types.UID{},
 	}
 }
 
@@ -71,8 +71,8 @@ func NewPlan() *Plan {
 func (p *Plan) Reset() {
 	fresh := NewPlan()
 	fresh.Scope = p.Scope
-	for uid := range p.local {
-		fresh.local[uid], fresh.peers[uid] = &localPod{}, p.peers[uid]
+	for uid := range p.localPods {
+		fresh.localPods[uid], fresh.peers[uid] = &localPod{}, p.peers[uid]
 	}
 	*p = *fresh
 }
@@ -82,7 +82,7 @@ func (p *Plan) Any() bool { return len(p.policies) > 0 }
 
 // Selected reports whether a policy isolates the given local pod.
 func (p *Plan) Selected(uid types.UID) bool {
-	return p.local[uid] != nil && len(p.local[uid].policies) > 0
+	return p.localPods[uid] != nil && len(p.localPods[uid].policies) > 0
 }
 
 // See records the current state of an object of [Resources]. o is nil if the object was deleted.
@@ -90,40 +90,40 @@ func (p *Plan) See(key api.Key, o api.Object) {
 	switch key.Resource {
 	case api.NetworkPolicies:
 		np, _ := o.(*networkingv1.NetworkPolicy)
-		p.seePolicy(key, np)
+		p.updatePolicy(key, np)
 	case "namespaces":
-		p.seeNamespace(key.Name, o)
+		p.updateNamespace(key.Name, o)
 	case "nodes":
 		n, _ := o.(*corev1.Node)
-		p.seeNode(key.Name, n)
+		p.updateNode(key.Name, n)
 	default:
 		pod, _ := o.(*corev1.Pod)
-		p.seePod(key, pod)
+		p.updatePod(key, pod)
 	}
 }
 
 // Arrive records that a pod has a sandbox on this node. addr is invalid if it has none in the plan's family.
 func (p *Plan) Arrive(pod *corev1.Pod, addr netip.Addr) {
 	if !addr.IsValid() {
-		if p.local[pod.UID] != nil {
+		if p.localPods[pod.UID] != nil {
 			p.Depart(pod.UID)
 		}
 		return
 	}
-	for uid := range p.local {
+	for uid := range p.localPods {
 		if uid != pod.UID && p.peers[uid].addr == addr { // the Depart of the address's previous pod was missed
 			p.Depart(uid)
 		}
 	}
-	is := peerOf(pod, addr)
+	updated := peerOf(pod, addr)
 	if known := p.peers[pod.UID]; known != nil && p.uids[api.KeyOf(pod)] == pod.UID {
-		is.labels = known.labels // pod may be stale, and the watch does not repeat label changes
+		updated.labels = known.labels // pod may be stale, and the watch does not repeat label changes
 	}
-	if p.local[pod.UID] == nil {
-		p.local[pod.UID] = &localPod{}
+	if p.localPods[pod.UID] == nil {
+		p.localPods[pod.UID] = &localPod{}
 		delete(p.peers, pod.UID)
 	}
-	p.setPeer(pod.UID, is)
+	p.setPeer(pod.UID, updated)
 }
 
 // Depart records that a pod no longer has a sandbox on this node.
@@ -131,52 +131,54 @@ func (p *Plan) Depart(uid types.UID) {
 	if p.Selected(uid) {
 		p.rules = nil
 	}
-	delete(p.local, uid)
+	delete(p.localPods, uid)
 	p.setPeer(uid, nil)
 }
 
-func (p *Plan) seePolicy(key api.Key, np *networkingv1.NetworkPolicy) {
-	in := p.policies[key.Namespace]
-	if in == nil {
-		in = map[string]*policy{}
-		p.policies[key.Namespace] = in
+// updatePolicy recompiles a policy, or deletes it if np is nil. It invalidates the cached rules if the old or
+// the new version selects a local pod.
+func (p *Plan) updatePolicy(key api.Key, np *networkingv1.NetworkPolicy) {
+	byName := p.policies[key.Namespace]
+	if byName == nil {
+		byName = map[string]*policy{}
+		p.policies[key.Namespace] = byName
 	}
-	was := in[key.Name]
+	previous := byName[key.Name]
 	if np != nil {
-		in[key.Name] = compile(np, p.Family)
-	} else if delete(in, key.Name); len(in) == 0 {
+		byName[key.Name] = compile(np, p.Family)
+	} else if delete(byName, key.Name); len(byName) == 0 {
 		delete(p.policies, key.Namespace)
 	}
-	is := in[key.Name]
-	for uid, r := range p.local {
-		if i := slices.Index(r.policies, was); i >= 0 {
-			*r, p.rules = localPod{policies: slices.Delete(r.policies, i, i+1)}, nil
+	updated := byName[key.Name]
+	for uid, local := range p.localPods {
+		if i := slices.Index(local.policies, previous); i >= 0 {
+			*local, p.rules = localPod{policies: slices.Delete(local.policies, i, i+1)}, nil
 		}
-		if pod := p.peers[uid]; is != nil && pod.namespace == key.Namespace && is.selects.Matches(pod.labels) {
-			*r, p.rules = localPod{policies: append(r.policies, is)}, nil
+		if pod := p.peers[uid]; updated != nil && pod.namespace == key.Namespace && updated.podSelector.Matches(pod.labels) {
+			*local, p.rules = localPod{policies: append(local.policies, updated)}, nil
 		}
 	}
 }
 
-func (p *Plan) seeNamespace(name string, o api.Object) {
-	was := p.namespaces[name]
+func (p *Plan) updateNamespace(name string, o api.Object) {
+	previousLabels := p.namespaces[name]
 	if delete(p.namespaces, name); o != nil {
 		p.namespaces[name] = o.GetLabels()
 	}
-	if len(p.groups) == 0 || maps.Equal(was, p.namespaces[name]) {
+	if len(p.groups) == 0 || maps.Equal(previousLabels, p.namespaces[name]) {
 		return
 	}
 	for uid, pod := range p.peers {
 		if pod.namespace == name {
-			p.regroup(uid, pod)
+			p.updateGroups(uid, pod)
 		}
 	}
 }
 
-func (p *Plan) seePod(key api.Key, pod *corev1.Pod) {
-	if was, ok := p.uids[key]; ok && (pod == nil || pod.UID != was) {
-		if delete(p.uids, key); p.local[was] == nil {
-			p.setPeer(was, nil)
+func (p *Plan) updatePod(key api.Key, pod *corev1.Pod) {
+	if previousUID, ok := p.uids[key]; ok && (pod == nil || pod.UID != previousUID) {
+		if delete(p.uids, key); p.localPods[previousUID] == nil {
+			p.setPeer(previousUID, nil)
 		}
 	}
 	if pod == nil {
@@ -187,37 +189,39 @@ func (p *Plan) seePod(key api.Key, pod *corev1.Pod) {
 	if p.Family == clusternet.IPv6 {
 		addr = p.Address(addr, api.PeerAddressOf(clusternet.IPv6, pod))
 	}
-	if p.local[pod.UID] != nil {
+	if p.localPods[pod.UID] != nil {
 		addr = p.peers[pod.UID].addr
 	}
 	p.setPeer(pod.UID, peerOf(pod, addr))
 }
 
-func (p *Plan) setPeer(uid types.UID, is *peer) {
-	if is.equal(p.peers[uid]) {
+// setPeer records a pod's address and labels; nil deletes it. For a local pod, it also recomputes which
+// policies select it.
+func (p *Plan) setPeer(uid types.UID, updated *peer) {
+	if updated.equal(p.peers[uid]) {
 		return
 	}
-	if p.peers[uid] = is; is == nil {
+	if p.peers[uid] = updated; updated == nil {
 		delete(p.peers, uid)
 	}
-	p.regroup(uid, is)
-	r := p.local[uid]
-	if r == nil {
+	p.updateGroups(uid, updated)
+	local := p.localPods[uid]
+	if local == nil {
 		return
 	}
-	was := len(r.policies)
-	*r = localPod{}
-	for _, policy := range p.policies[is.namespace] {
-		if policy.selects.Matches(is.labels) {
-			r.policies = append(r.policies, policy)
+	previousCount := len(local.policies)
+	*local = localPod{}
+	for _, policy := range p.policies[updated.namespace] {
+		if policy.podSelector.Matches(updated.labels) {
+			local.policies = append(local.policies, policy)
 		}
 	}
-	if was+len(r.policies) > 0 {
+	if previousCount+len(local.policies) > 0 {
 		p.rules = nil
 	}
 }
 
-func (p *Plan) regroup(uid types.UID, pod *peer) {
+func (p *Plan) updateGroups(uid types.UID, pod *peer) {
 	for _, g := range p.groups {
 		if g.update(uid, pod, p.namespaces) {
 			p.rules = nil
@@ -237,7 +241,7 @@ func (p *Plan) Rules() *Rules {
 	}
 	all := &Rules{Isolated: [2]map[netip.Addr]string{{}, {}}, Chains: map[string][]Rule{}, Sets: map[string]Set{}, ProxyCIDR: p.proxyCIDR}
 	used := map[*policy]bool{}
-	for uid, r := range p.local {
+	for uid, r := range p.localPods {
 		for _, d := range Directions {
 			if all.Chains[r.chains[d]] == nil && !r.addChain(d, all, used) {
 				continue
@@ -273,7 +277,7 @@ func (r *localPod) addChain(d Direction, all *Rules, used map[*policy]bool) (iso
 	}
 	slices.Sort(entries)
 	if r.chains[d] == "" {
-		r.chains[d] = nameOf("isolated", strings.Join(entries, " "))
+		r.chains[d] = hashedName("isolated", strings.Join(entries, " "))
 	}
 	rules := make([]Rule, 0, len(entries)+1)
 	for _, entry := range entries {

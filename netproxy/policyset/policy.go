@@ -19,39 +19,39 @@ import (
 
 // policy is a NetworkPolicy as the chains of one IP family.
 type policy struct {
-	family  clusternet.Family
-	selects labels.Selector
-	entry   [2]string // its chain for each direction in which it isolates
-	chains  map[string][]Rule
-	sets    map[string]query
+	family      clusternet.Family
+	podSelector labels.Selector
+	entry       [2]string // its chain for each direction in which it isolates
+	chains      map[string][]Rule
+	sets        map[string]query
 }
 
 func compile(np *networkingv1.NetworkPolicy, f clusternet.Family) *policy {
-	p := &policy{family: f, selects: selector(&np.Spec.PodSelector), chains: map[string][]Rule{}, sets: map[string]query{}}
+	p := &policy{family: f, podSelector: selector(&np.Spec.PodSelector), chains: map[string][]Rule{}, sets: map[string]query{}}
 	if slices.Contains(np.Spec.PolicyTypes, networkingv1.PolicyTypeIngress) {
 		var rules []Rule
 		for _, r := range np.Spec.Ingress {
 			rules = append(rules, p.allow(Ingress, np.Namespace, r.From, r.Ports)...)
 		}
-		p.entry[Ingress] = p.chain("ingress/"+np.Namespace+"/"+np.Name, rules)
+		p.entry[Ingress] = p.addChain("ingress/"+np.Namespace+"/"+np.Name, rules)
 	}
 	if slices.Contains(np.Spec.PolicyTypes, networkingv1.PolicyTypeEgress) {
 		var rules []Rule
 		for _, r := range np.Spec.Egress {
 			rules = append(rules, p.allow(Egress, np.Namespace, r.To, r.Ports)...)
 		}
-		p.entry[Egress] = p.chain("egress/"+np.Namespace+"/"+np.Name, rules)
+		p.entry[Egress] = p.addChain("egress/"+np.Namespace+"/"+np.Name, rules)
 	}
 	return p
 }
 
-func (p *policy) chain(what string, rules []Rule) string {
-	name := nameOf(what, fmt.Sprint(rules))
+func (p *policy) addChain(what string, rules []Rule) string {
+	name := hashedName(what, fmt.Sprint(rules))
 	p.chains[name] = rules
 	return name
 }
 
-func (p *policy) set(q query) string {
+func (p *policy) addSet(q query) string {
 	name := q.name()
 	p.sets[name] = q
 	return name
@@ -61,7 +61,7 @@ func (p *policy) set(q query) string {
 func (p *policy) allow(d Direction, namespace string, peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) (rules []Rule) {
 	jump := ""
 	if len(ports) > 0 {
-		jump = p.ports(ports)
+		jump = p.addPortsChain(ports)
 	}
 	if len(peers) == 0 {
 		return []Rule{{Jump: jump}}
@@ -77,14 +77,14 @@ func (p *policy) allow(d Direction, namespace string, peers []networkingv1.Netwo
 		if peer.NamespaceSelector == nil {
 			q.namespace = namespace
 		}
-		rules = append(rules, Rule{Direction: d, Peers: p.set(q), Jump: jump})
+		rules = append(rules, Rule{Direction: d, Peers: p.addSet(q), Jump: jump})
 		rules = append(rules, p.allowProxies(d, q, jump)...)
 	}
 	return rules
 }
 
-// ports adds a chain that accepts traffic to the given ports, and returns its name.
-func (p *policy) ports(ports []networkingv1.NetworkPolicyPort) string {
+// addPortsChain adds a chain that accepts traffic to the given ports, and returns its name.
+func (p *policy) addPortsChain(ports []networkingv1.NetworkPolicyPort) string {
 	var rules []Rule
 	for _, port := range ports {
 		protocol := ptr.Deref(port.Protocol, corev1.ProtocolTCP)
@@ -95,13 +95,13 @@ func (p *policy) ports(ports []networkingv1.NetworkPolicyPort) string {
 			continue
 		case port.Port == nil:
 		case port.Port.Type == intstr.String:
-			r.Named = p.set(query{namespaces: labels.Everything(), pods: labels.Everything(), port: port.Port.StrVal, protocol: protocol})
+			r.Named = p.addSet(query{namespaces: labels.Everything(), pods: labels.Everything(), port: port.Port.StrVal, protocol: protocol})
 		default:
 			r.Ports = [2]uint16{uint16(port.Port.IntVal), uint16(ptr.Deref(port.EndPort, port.Port.IntVal))}
 		}
 		rules = append(rules, r)
 	}
-	return p.chain("ports", rules)
+	return p.addChain("ports", rules)
 }
 
 // selector compiles s. A nil selector matches everything, and an invalid one matches nothing.

@@ -15,11 +15,14 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// members is the kind of peers that a query selects.
-type members uint8
+// The ingress proxy runs on the host, not in a pod. This file presents each node's proxy as synthetic pods, so
+// that NetworkPolicies can select it by namespace and labels like any ingress controller.
+
+// memberKind is the kind of peers that a query selects.
+type memberKind uint8
 
 const (
-	podAddresses members = iota
+	podAddresses memberKind = iota
 	proxyAddresses
 	// proxyPorts keeps an egress rule from opening the host's other ports, which have the proxy's address.
 	proxyPorts
@@ -32,21 +35,21 @@ func (p *policy) allowProxies(d Direction, q query, jump string) []Rule {
 	}
 	if d == Ingress {
 		q.kind = proxyAddresses
-		return []Rule{{Direction: d, Peers: p.set(q), Jump: jump}}
+		return []Rule{{Direction: d, Peers: p.addSet(q), Jump: jump}}
 	}
 	q.kind = proxyPorts
-	return []Rule{{Direction: d, Proto: ruleset.TCP, Named: p.set(q), Jump: jump}}
+	return []Rule{{Direction: d, Proto: ruleset.TCP, Named: p.addSet(q), Jump: jump}}
 }
 
-// seeNode makes each open port of a node's ingress proxy a peer. n is nil if the node is gone.
-func (p *Plan) seeNode(name string, n *corev1.Node) {
+// updateNode makes each open port of a node's ingress proxy a peer. n is nil if the node is gone.
+func (p *Plan) updateNode(name string, n *corev1.Node) {
 	var uids []types.UID
 	if n != nil {
 		for _, port := range ingressapi.NodeStatusOf(n).Ports {
 			addr := ingressnet.ProxyAddressOf(p.Family, n)
-			uid, is := types.UID(fmt.Sprintf("ingress/%s/%d", name, port)), peerOf(ingressnet.ProxyPod(port), addr)
-			is.proxyPort, uids = port, append(uids, uid)
-			p.setPeer(uid, is)
+			uid, proxy := types.UID(fmt.Sprintf("ingress/%s/%d", name, port)), peerOf(ingressnet.ProxyPod(port), addr)
+			proxy.proxyPort, uids = port, append(uids, uid)
+			p.setPeer(uid, proxy)
 		}
 	}
 	for _, uid := range p.proxies[name] {

@@ -81,8 +81,8 @@ func Difference(was, is Set) (removed, added []netip.AddrPort) {
 	return append(removed, a...), append(added, b...)
 }
 
-// nameOf returns the name of a chain or set: a readable prefix and a hash of the content.
-func nameOf(what, content string) string {
+// hashedName returns the name of a chain or set: a readable prefix and a hash of the content.
+func hashedName(what, content string) string {
 	const longest = 96 // the kernel allows 255 bytes, but every map element repeats the name
 	sum := sha256.Sum256([]byte(what + "\x00" + content))
 	return fmt.Sprintf("%.*s-%x", longest, what, sum[:12])

@@ -16,15 +16,16 @@ import (
 )
 
 const (
-	// askTOS marks probe packets, so that the probe's temporary route affects no other traffic. It is the
+	// probeTOS marks probe packets, so that the probe's temporary route affects no other traffic. It is the
 	// obsolete "maximize reliability" value of RFC 1349.
-	askTOS = 0x04
+	probeTOS = 0x04
 	// askTimeout allows for one retransmission of the SYN, which TCP sends after a second.
 	askTimeout = 1500 * time.Millisecond
 )
 
 // Ask implements [netproxy.Routes]. It connects to a closed port at the other node's address in the pod
-// network. A refused connection shows that the path works.
+// network. A refused connection shows that the path works. If only the node's agent responds, at the
+// node's own address, the network drops packets with pod addresses.
 func (r *Routes) Ask(ctx context.Context, q pathset.Question) (pathset.Answer, error) {
 	link, err := r.handle.LinkByName(q.Link)
 	if err != nil {
@@ -32,7 +33,7 @@ func (r *Routes) Ask(ctx context.Context, q pathset.Question) (pathset.Answer, e
 	}
 	to := pathset.Hop(q.To.Pods)
 	route := &netlink.Route{
-		Dst: ipNet(netip.PrefixFrom(to, 32)), Gw: q.To.Addr.AsSlice(), Src: q.From.AsSlice(), LinkIndex: link.Attrs().Index, Protocol: Protocol, Tos: askTOS,
+		Dst: ipNet(netip.PrefixFrom(to, 32)), Gw: q.To.Addr.AsSlice(), Src: q.From.AsSlice(), LinkIndex: link.Attrs().Index, Protocol: Protocol, Tos: probeTOS,
 	}
 	if err := r.handle.RouteReplace(route); err != nil {
 		return pathset.Silent, fmt.Errorf("probe node %s: route to %v: %w", q.To.Name, to, err)
@@ -56,7 +57,7 @@ func (r *Routes) reaches(ctx context.Context, from netip.Addr, to netip.AddrPort
 	if from.IsValid() {
 		d.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(from, 0))
 		d.Control = func(_, _ string, c syscall.RawConn) (err error) {
-			failed := c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_TOS, askTOS) })
+			failed := c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_TOS, probeTOS) })
 			return errors.Join(failed, err)
 		}
 	}

@@ -138,6 +138,8 @@ func (r *Routes) lostSize(ctx context.Context, to netip.Addr) (size int) {
 	return size
 }
 
+// onlySmallEchoReturns sends one ping of size bytes and an empty one, and reports whether only the empty one
+// gets a reply.
 func onlySmallEchoReturns(c *net.IPConn, id, size int) (small bool) {
 	buffer := make([]byte, size)
 	for _, data := range [][]byte{buffer[echoHeaders:], nil} { // in this order, a rate limit drops the small one

@@ -41,10 +41,10 @@ const (
 
 // Routes implements [netproxy.Routes].
 type Routes struct {
-	ns       int
-	handle   *netlink.Handle
-	families []clusternet.Family
-	tunnel   atomic.Int32 // the index of the tunnel's link, as last seen; 0: none
+	ns          int
+	handle      *netlink.Handle
+	families    []clusternet.Family
+	tunnelIndex atomic.Int32 // the index of the tunnel's link, as last seen; 0: none
 }
 
 // Open is [OpenFor] an IPv4 cluster.
@@ -104,7 +104,7 @@ func (r *Routes) Links(context.Context) ([]pathset.Link, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
-	first, err := r.defaultLink()
+	defaultIndex, err := r.defaultLink()
 	if err != nil {
 		return nil, err
 	}
@@ -119,12 +119,12 @@ func (r *Routes) Links(context.Context) ([]pathset.Link, error) {
 			if err != nil {
 				return nil, fmt.Errorf("read link %d: %w", a.LinkIndex, err)
 			}
-			at := link.Attrs()
-			createdByTroupe := strings.HasPrefix(at.Name, pathset.TunnelPrefix) || isPodLink(at.Name)
-			if at.Flags&net.FlagUp == 0 || at.Flags&net.FlagLoopback != 0 || createdByTroupe {
+			attrs := link.Attrs()
+			createdByTroupe := strings.HasPrefix(attrs.Name, pathset.TunnelPrefix) || isPodLink(attrs.Name)
+			if attrs.Flags&net.FlagUp == 0 || attrs.Flags&net.FlagLoopback != 0 || createdByTroupe {
 				continue
 			}
-			l = &pathset.Link{Name: at.Name, MTU: at.MTU, Default: at.Index == first}
+			l = &pathset.Link{Name: attrs.Name, MTU: attrs.MTU, Default: attrs.Index == defaultIndex}
 			links[a.LinkIndex] = l
 		}
 		l.Prefixes = append(l.Prefixes, prefixOf(a.IPNet))
@@ -217,20 +217,20 @@ func metricOf(to netip.Prefix) int {
 func (r *Routes) tunnelLink() (netlink.Link, error) {
 	link, err := r.handle.LinkByName(pathset.TunnelName)
 	if isLinkGone(err) {
-		r.tunnel.Store(0)
+		r.tunnelIndex.Store(0)
 		return nil, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read link %s: %w", pathset.TunnelName, err)
 	}
-	r.tunnel.Store(int32(link.Attrs().Index))
+	r.tunnelIndex.Store(int32(link.Attrs().Index))
 	return link, nil
 }
 
 func (r *Routes) readTunnel(p *pathset.Paths, link netlink.Link) error {
-	at := link.Attrs()
-	p.Tunnel = &pathset.Tunnel{MTU: at.MTU, Up: at.Flags&net.FlagUp != 0, Local: netip.IPv4Unspecified()}
-	copy(p.Tunnel.MAC[:], at.HardwareAddr)
+	attrs := link.Attrs()
+	p.Tunnel = &pathset.Tunnel{MTU: attrs.MTU, Up: attrs.Flags&net.FlagUp != 0, Local: netip.IPv4Unspecified()}
+	copy(p.Tunnel.MAC[:], attrs.HardwareAddr)
 	if v, ok := link.(*netlink.Vxlan); ok && v.VxlanId == pathset.VNI && v.Port == pathset.Port && !v.Learning && len(v.Group) == 0 {
 		p.Tunnel.Local = addrOf(v.SrcAddr) // otherwise Local stays 0.0.0.0, which is never desired, so the link is re-created
 	}
@@ -239,7 +239,7 @@ func (r *Routes) readTunnel(p *pathset.Paths, link netlink.Link) error {
 		return err
 	}
 	p.Tunnel.Own, p.Tunnel.Own6 = soleAddress(addrs, clusternet.IPv4), soleAddress(addrs, clusternet.IPv6)
-	neighbours, err := ofAllFamilies(r, func(family int) ([]netlink.Neigh, error) { return r.handle.NeighList(at.Index, family) })
+	neighbours, err := ofAllFamilies(r, func(family int) ([]netlink.Neigh, error) { return r.handle.NeighList(attrs.Index, family) })
 	if err != nil {
 		return err
 	}
@@ -248,11 +248,11 @@ func (r *Routes) readTunnel(p *pathset.Paths, link netlink.Link) error {
 			p.Neighbours[addrOf(n.IP)] = macOf(n.HardwareAddr)
 		}
 	}
-	ends, err := retryDump(func() ([]netlink.Neigh, error) { return r.handle.NeighList(at.Index, unix.AF_BRIDGE) })
+	fdbEntries, err := retryDump(func() ([]netlink.Neigh, error) { return r.handle.NeighList(attrs.Index, unix.AF_BRIDGE) })
 	if err != nil {
 		return err
 	}
-	for _, n := range ends {
+	for _, n := range fdbEntries {
 		p.Ends[macOf(n.HardwareAddr)] = addrOf(n.IP)
 	}
 	return nil
@@ -267,7 +267,8 @@ func soleAddress(addrs []netlink.Addr, f clusternet.Family) netip.Addr {
 	return addrOf(addrs[0].IP)
 }
 
-// Change implements [netproxy.Routes].
+// Change implements [netproxy.Routes]. In each edit of c, Was is the old value and Is the desired one;
+// nil means absent. c.Ends are the tunnel's FDB entries.
 func (r *Routes) Change(_ context.Context, c pathset.Change) error {
 	for pods, e := range c.Routes { // delete first, so that no traffic goes to removed nodes
 		if e.Is == nil {
@@ -293,7 +294,7 @@ func (r *Routes) Change(_ context.Context, c pathset.Change) error {
 		}
 	}
 	if len(c.Neighbours)+len(c.Ends) > 0 {
-		if err := r.changeEnds(c, ipv6Err == nil); err != nil {
+		if err := r.changeFDBAndNeighbours(c, ipv6Err == nil); err != nil {
 			return fmt.Errorf("link %s: %w", pathset.TunnelName, err)
 		}
 	}
@@ -302,10 +303,10 @@ func (r *Routes) Change(_ context.Context, c pathset.Change) error {
 
 // changeRoutes adds and replaces routes. One that fails does not hold back the others.
 func (r *Routes) changeRoutes(c pathset.Change) error {
-	links, lacking := map[string]int{}, map[netip.Addr]error{}
+	links, missingSources := map[string]int{}, map[netip.Addr]error{}
 	var errs []error
 	for pods, e := range c.Routes {
-		if e.Is == nil || lacking[e.Is.Src] != nil {
+		if e.Is == nil || missingSources[e.Is.Src] != nil {
 			continue
 		}
 		if _, ok := links[e.Is.Link]; !ok {
@@ -325,43 +326,44 @@ func (r *Routes) changeRoutes(c pathset.Change) error {
 		if tunnelHop || directIPv6Hop {
 			route.Flags = int(netlink.FLAG_ONLINK)
 		}
-		if err := r.handle.RouteReplace(route); errors.Is(err, unix.EINVAL) && r.lacks(e.Is.Src) {
-			lacking[e.Is.Src] = fmt.Errorf("route to %v: the host does not have its pod network address %v yet: %w", pods, e.Is.Src, container.ErrNotReady)
+		if err := r.handle.RouteReplace(route); errors.Is(err, unix.EINVAL) && r.lacksAddress(e.Is.Src) {
+			missingSources[e.Is.Src] = fmt.Errorf("route to %v: the host does not have its pod network address %v yet: %w", pods, e.Is.Src, container.ErrNotReady)
 		} else if err != nil {
 			errs = append(errs, fmt.Errorf("route to %v via %v: %w", pods, e.Is.Via, err))
 		}
 	}
-	return errors.Join(slices.AppendSeq(errs, maps.Values(lacking))...)
+	return errors.Join(slices.AppendSeq(errs, maps.Values(missingSources))...)
 }
 
-// lacks reports whether no interface has addr, which the kernel then rejects as a route's source.
-func (r *Routes) lacks(addr netip.Addr) bool {
+// lacksAddress reports whether no interface has addr, which the kernel then rejects as a route's source.
+func (r *Routes) lacksAddress(addr netip.Addr) bool {
 	addrs, err := r.addresses(nil)
 	return err == nil && !slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return addrOf(a.IP) == addr })
 }
 
+// changeTunnel creates, re-creates, updates or deletes the VXLAN link.
 func (r *Routes) changeTunnel(c pathset.Change) error {
 	link, err := r.tunnelLink()
 	if err != nil {
 		return err
 	}
-	is := c.Tunnel.Is
-	obsolete := is == nil || c.Tunnel.Was == nil || c.Remade()
+	desired := c.Tunnel.Is
+	obsolete := desired == nil || c.Tunnel.Was == nil || c.Remade()
 	if link != nil && obsolete {
 		if err := r.handle.LinkDel(link); err != nil && !isLinkGone(err) {
 			return fmt.Errorf("remove: %w", err)
 		}
 		link = nil
 	}
-	if is == nil {
+	if desired == nil {
 		return nil
 	}
 	if link == nil {
 		attrs := netlink.NewLinkAttrs()
-		attrs.Name, attrs.MTU, attrs.HardwareAddr = pathset.TunnelName, is.MTU, is.MAC[:]
+		attrs.Name, attrs.MTU, attrs.HardwareAddr = pathset.TunnelName, desired.MTU, desired.MAC[:]
 		v := &netlink.Vxlan{LinkAttrs: attrs, VxlanId: pathset.VNI, Port: pathset.Port}
-		if is.Local.IsValid() {
-			v.SrcAddr = is.Local.AsSlice()
+		if desired.Local.IsValid() {
+			v.SrcAddr = desired.Local.AsSlice()
 		}
 		if err := r.handle.LinkAdd(v); err != nil {
 			return fmt.Errorf("create a VXLAN link with VNI %d on UDP port %d (the vxlan kernel module is required, and no other link may use the same VNI and port): %w", pathset.VNI, pathset.Port, err)
@@ -370,18 +372,18 @@ func (r *Routes) changeTunnel(c pathset.Change) error {
 			return errors.Join(err, netlink.LinkNotFoundError{})
 		}
 	}
-	if err := r.handle.LinkSetMTU(link, is.MTU); err != nil {
-		return fmt.Errorf("MTU %d: %w", is.MTU, err)
+	if err := r.handle.LinkSetMTU(link, desired.MTU); err != nil {
+		return fmt.Errorf("MTU %d: %w", desired.MTU, err)
 	}
-	if macOf(link.Attrs().HardwareAddr) != is.MAC { // setting even the same one flushes the neighbours
-		if err := r.handle.LinkSetHardwareAddr(link, is.MAC[:]); err != nil {
-			return fmt.Errorf("hardware address %v: %w", is.MAC, err)
+	if macOf(link.Attrs().HardwareAddr) != desired.MAC { // setting even the same one flushes the neighbours
+		if err := r.handle.LinkSetHardwareAddr(link, desired.MAC[:]); err != nil {
+			return fmt.Errorf("hardware address %v: %w", desired.MAC, err)
 		}
 	}
-	if err := r.setSysctls(is.Own6.IsValid()); err != nil {
+	if err := r.setSysctls(desired.Own6.IsValid()); err != nil {
 		return err
 	}
-	if err := r.setAddress(link, is.Own); err != nil {
+	if err := r.setAddress(link, desired.Own); err != nil {
 		return err
 	}
 	if err := r.handle.LinkSetUp(link); err != nil {
@@ -454,8 +456,8 @@ func (r *Routes) inNamespace(f func() error) error {
 	})
 }
 
-// changeEnds changes the FDB entries and the neighbours, those of IPv6 only if ipv6 is set.
-func (r *Routes) changeEnds(c pathset.Change, ipv6 bool) error {
+// changeFDBAndNeighbours changes the FDB entries and the neighbours, those of IPv6 only if ipv6 is set.
+func (r *Routes) changeFDBAndNeighbours(c pathset.Change, ipv6 bool) error {
 	link, err := r.handle.LinkByName(pathset.TunnelName)
 	if err != nil {
 		return err

@@ -53,16 +53,18 @@ func (r *Routes) isRelevant(m netlink.Message) bool {
 		if len(data) < rtmsg {
 			return false
 		}
+		// In struct rtmsg, byte 0 is the family, 1 the prefix length, 4 the table and 5 the protocol.
 		isDefault := data[0] == unix.AF_INET && data[1] == 0 && data[4] == unix.RT_TABLE_MAIN
 		return data[5] == Protocol || isDefault
 	case unix.RTM_NEWADDR, unix.RTM_DELADDR:
+		// In struct ifaddrmsg, byte 0 is the family and 3 the scope. The link's index starts at byte 4, as in ndmsg.
 		if len(data) >= ifaddrmsg && data[0] == unix.AF_INET6 { // ::1 comes and goes with HasIPv6
 			return data[3] != unix.RT_SCOPE_LINK
 		}
 		const lo = 1 // always the first link of its network namespace
 		return len(data) >= ifaddrmsg && binary.NativeEndian.Uint32(data[4:]) != lo
 	case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:
-		return len(data) >= ndmsg && r.tunnel.Load() != 0 && binary.NativeEndian.Uint32(data[4:]) == uint32(r.tunnel.Load())
+		return len(data) >= ndmsg && r.tunnelIndex.Load() != 0 && binary.NativeEndian.Uint32(data[4:]) == uint32(r.tunnelIndex.Load())
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
 		if len(data) < ifinfomsg {
 			return false

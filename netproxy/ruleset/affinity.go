@@ -7,7 +7,8 @@ import (
 )
 
 // The statements of session affinity. A [Store] maps each client to the ID of its backend, because
-// a backend's slot changes when other endpoints come and go.
+// a backend's slot changes when other endpoints come and go. (A slot is the number under which the
+// table stores a backend. A connection's conntrack mark carries the selected slot.)
 type (
 	// Recall sets the connection's mark to the ID of its client's backend, if the store has the client.
 	Recall struct{ Store string }
@@ -64,11 +65,11 @@ func affinityRules(store string, backends []Backend, firstMark uint32, pick Rule
 	rules := []Rule{rule(Count{}, Recall{store})}
 	for i, b := range backends {
 		id := b.affinityID()
-		rules = append(rules, rule(MarkIs{id}, Keep{store, id}, Pick{First: firstMark + uint32(i), Of: 1}, Goto{forward}))
+		rules = append(rules, rule(MarkIs{id}, Keep{store, id}, Pick{First: firstMark + uint32(i), Of: 1}, Goto{forwardChain}))
 	}
 	rules = append(rules, pick)
 	for i, b := range backends {
-		rules = append(rules, rule(MarkIs{firstMark + uint32(i)}, Learn{store, b.affinityID()}, Goto{forward}))
+		rules = append(rules, rule(MarkIs{firstMark + uint32(i)}, Learn{store, b.affinityID()}, Goto{forwardChain}))
 	}
-	return append(rules, rule(Goto{forward})) // the store is full, so the choice lasts for one connection
+	return append(rules, rule(Goto{forwardChain})) // the store is full, so the choice lasts for one connection
 }

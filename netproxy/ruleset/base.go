@@ -16,7 +16,8 @@ const (
 	SCTP = 132
 )
 
-// The conntrack mark of a Service connection consists of a tag and a slot number. It does not affect
+// The conntrack mark of a Service connection consists of a tag and a slot number, which identifies
+// the selected backend. It does not affect
 // routing, and other connections keep the marks that other programs give them.
 const (
 	TagMask  uint32 = 0xff000000
@@ -28,9 +29,9 @@ const (
 
 // The chains that all ports share.
 const (
-	forward = "forward" // translates to the backend in the mark's slot
-	refuse  = "refuse"  // rejects the connection, because there is no endpoint
-	discard = "discard" // drops the packet: its source is not allowed, or only other nodes have endpoints
+	forwardChain = "forward" // translates to the backend in the mark's slot
+	refuseChain  = "refuse"  // rejects the connection, because there is no endpoint
+	discardChain = "discard" // drops the packet: its source is not allowed, or only other nodes have endpoints
 )
 
 // Env is the node and the IP family that the rules are for. All its addresses are of that family.
@@ -47,7 +48,7 @@ type Env struct {
 	// DNS is where the node's DNS server listens, at the cluster DNS address. If it is invalid,
 	// the table has no rules for DNS and for loopback addresses.
 	DNS netip.AddrPort
-	// Localhost allows the rules that rewrite packets to or from 127.0.0.1, and so fronts at that address.
+	// Localhost allows the rules that rewrite packets to or from 127.0.0.1, and so frontends at that address.
 	Localhost bool
 	// CNI means that plugins create the pods' interfaces, and masquerade traffic that leaves the cluster.
 	CNI bool
@@ -55,10 +56,10 @@ type Env struct {
 	OtherProxy bool
 }
 
-// fronts returns a port's frontends on this node. It omits external frontends on a port of e.Agents, which
+// frontends returns a port's frontends on this node. It omits external frontends on a port of e.Agents, which
 // could cut a node off, and external addresses in the pod or Service range, which belong to other objects.
 // Behind NAT, it repeats the frontends of e.Public at e.Private.
-func (e Env) fronts(port Port) []Front {
+func (e Env) frontends(port Port) []Front {
 	port.Fronts = slices.DeleteFunc(slices.Clone(port.Fronts), func(f Front) bool {
 		if f.Way == Inside || f.Way == InsideLocal {
 			return false
@@ -133,19 +134,19 @@ func (e Env) addDispatch(r Rules) {
 	r.append("services", Dispatch{Services})
 	r.append("services", ToMachine{}, Goto{"machine"})
 	if e.ServiceCIDR.IsValid() {
-		r.append("services", To{Prefix: e.ServiceCIDR}, Goto{refuse})
+		r.append("services", To{Prefix: e.ServiceCIDR}, Goto{refuseChain})
 	}
-	// Of these addresses only 127.0.0.1 has node ports, as fronts of their own.
+	// Of these addresses only 127.0.0.1 has node ports, as frontends of their own.
 	for _, p := range Unroutable(e.Family) {
 		r.append("machine", To{Prefix: p}, Return{})
 	}
 	r.append("machine", Dispatch{NodePorts})
 	// Without a protocol match, the nft command cannot load a saved copy of a rule that translates a port.
 	for _, protocol := range []uint8{TCP, UDP, SCTP} {
-		r.append(forward, Over{protocol}, Forward{})
+		r.append(forwardChain, Over{protocol}, Forward{})
 	}
-	r.Chains[refuse] = Chain{Rules: []Rule{rule(Over{TCP}, Reset{}), rule(Unreachable{})}}
-	r.Chains[discard] = Chain{Rules: []Rule{rule(Drop{})}}
+	r.Chains[refuseChain] = Chain{Rules: []Rule{rule(Over{TCP}, Reset{}), rule(Unreachable{})}}
+	r.Chains[discardChain] = Chain{Rules: []Rule{rule(Drop{})}}
 }
 
 func (r Rules) append(chain string, do ...Statement) {

@@ -8,6 +8,9 @@ import (
 	"slices"
 )
 
+// A slot is the number under which the table stores one backend of a Service port. Round-robin counts through
+// consecutive slots, so each port needs a contiguous block. This file allocates those blocks.
+
 // block is a range of slots. Its size is a power of two, and its base is a multiple of its size.
 type block struct{ base, size uint32 }
 
@@ -36,6 +39,7 @@ func (b *slotAllocator) allocate(n int) (block, error) {
 		return out, nil
 	}
 	base := (b.next + size - 1) / size * size
+	// If the unused slots have run out, split a larger free block.
 	if base > SlotMask || base+size-1 > SlotMask {
 		for i, larger := range b.free[class:] {
 			if len(larger) > 0 {
@@ -62,7 +66,7 @@ func (b *slotAllocator) releaseRange(from, to uint32) {
 	for from < to {
 		size := uint32(1) << (bits.Len32(to-from) - 1)
 		if from != 0 {
-			size = min(size, from&-from)
+			size = min(size, from&-from) // the lowest set bit, which keeps the block aligned
 		}
 		b.release(block{from, size})
 		from += size

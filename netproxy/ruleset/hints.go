@@ -9,7 +9,7 @@ import (
 
 // hint records whether an endpoint has topology hints (trafficDistribution) of one level, and whether they
 // name this node or its zone.
-type hint struct{ given, ours bool }
+type hint struct{ present, matchesNode bool }
 
 // hintsOf returns an endpoint's node hint and zone hint.
 func hintsOf(e discoveryv1.Endpoint, node, zone string) [2]hint {
@@ -24,10 +24,10 @@ func hintsOf(e discoveryv1.Endpoint, node, zone string) [2]hint {
 // kube-proxy, hints apply only if every ready endpoint has them.
 func nearest(all []candidate) []candidate {
 	for level := range 2 {
-		if slices.ContainsFunc(all, func(c candidate) bool { return c.ready && !c.hints[level].given }) {
+		if slices.ContainsFunc(all, func(c candidate) bool { return c.ready && !c.hints[level].present }) {
 			continue
 		}
-		if near := slices.DeleteFunc(slices.Clone(all), func(c candidate) bool { return !c.ready || !c.hints[level].ours }); len(near) > 0 {
+		if near := slices.DeleteFunc(slices.Clone(all), func(c candidate) bool { return !c.ready || !c.hints[level].matchesNode }); len(near) > 0 {
 			return near
 		}
 	}

@@ -6,6 +6,9 @@ import (
 	"strings"
 )
 
+// This file has the rules for Services that scale to zero. Such a port "holds" a new connection: its first
+// packet waits in a netfilter queue while the agent starts the workload.
+
 const (
 	holdChain = "hld-" // passes first packets to the agent
 
@@ -53,6 +56,7 @@ func (port Port) holding() bool { return port.Holds && len(port.Any) == 0 }
 
 // holdEntry returns the first chain for w while the port holds connections.
 func (port Port) holdEntry(w Way) string {
+	// These frontends must check loadBalancerSourceRanges first.
 	if w == Balanced || w == BalancedLocal {
 		return sourcesChain + port.Name
 	}
@@ -62,7 +66,7 @@ func (port Port) holdEntry(w Way) string {
 // renderHold adds the chains of a holding port. A client outside the source ranges is dropped
 // before the queue, so it cannot wake the workload.
 func (port Port) renderHold(to Rules) {
-	to.Chains[port.HoldChain()] = Chain{Rules: []Rule{rule(Marked{RefuseMark}, Goto{refuse}), rule(Queue{})}}
+	to.Chains[port.HoldChain()] = Chain{Rules: []Rule{rule(Marked{RefuseMark}, Goto{refuseChain}), rule(Queue{})}}
 	if !slices.ContainsFunc(port.Fronts, func(f Front) bool { return port.holdEntry(f.Way) != port.HoldChain() }) {
 		return
 	}
@@ -70,7 +74,7 @@ func (port Port) renderHold(to Rules) {
 	for _, source := range port.Sources {
 		rules = append(rules, rule(From{Prefix: source}, Goto{port.HoldChain()}))
 	}
-	to.Chains[sourcesChain+port.Name] = Chain{Rules: append(rules, rule(Goto{discard}))}
+	to.Chains[sourcesChain+port.Name] = Chain{Rules: append(rules, rule(Goto{discardChain}))}
 }
 
 // WithoutQueue returns a hold chain that refuses connections, for a kernel that has no queue.
@@ -78,7 +82,7 @@ func (port Port) renderHold(to Rules) {
 func (c Chain) WithoutQueue() Chain {
 	c.Rules = slices.Clone(c.Rules)
 	for i := range c.Rules {
-		c.Rules[i].Do = []Statement{Goto{refuse}}
+		c.Rules[i].Do = []Statement{Goto{refuseChain}}
 	}
 	return c
 }

@@ -4,6 +4,10 @@ import (
 	"fmt"
 )
 
+// This file has the rules for node-local addresses: the cluster DNS address, and node ports at 127.0.0.1.
+// Tagged{Masked} matches Service connections that are marked for masquerading, and Meant matches a
+// connection's destination before NAT.
+
 // DNSPort is the port of the cluster DNS address that clients query.
 const DNSPort = 53
 
@@ -77,6 +81,7 @@ func (e Env) addLocal(r Rules) {
 	case e.OtherProxy:
 		addHostDNS(r, dns)
 	default:
+		// The DNS address serves as the stand-in for 127.0.0.1: see addLocalhost.
 		arriving = append(arriving, rule(To{Prefix: Localhost.prefix()}, Reply{}, Tagged{Masked}, SetDestination{dns}, Return{}))
 		addLocalhost(r, dns)
 	}
@@ -107,7 +112,7 @@ func (e Env) addDNS(r Rules, server Backend) {
 func addLocalhost(r Rules, standIn Addr) {
 	localhost := Localhost.prefix()
 	r.prepend("prerouting", rule(To{Prefix: loopback}, Return{}))
-	r.prepend(forward, rule(From{Prefix: localhost}, Tagged{Masked}, SetSource{standIn})) // a connection's first packet
+	r.prepend(forwardChain, rule(From{Prefix: localhost}, Tagged{Masked}, SetSource{standIn})) // a connection's first packet
 	r.Chains[LoopbackOutput.String()] = Chain{LoopbackOutput, []Rule{
 		rule(From{Prefix: localhost}, Tagged{Masked}, Reply{Not: true}, SetSource{standIn}),
 	}}

@@ -12,6 +12,9 @@ import (
 
 // Plan is the desired state of the table. It allocates slots to the endpoints of Services, and resolves
 // conflicts between Services that claim the same frontend.
+//
+// A frontend is an address and port at which clients reach a Service. A slot is the number under which
+// the table stores one backend, and each Service port has a block of consecutive slots.
 type Plan struct {
 	env          Env
 	base         Rules
@@ -37,8 +40,9 @@ type allocation struct {
 }
 
 // span is a range of indexes in allocation.order.
-type span struct{ at, n int }
+type span struct{ start, count int }
 
+// claim is a Service's request for a frontend. since is the Service's creation time.
 type claim struct {
 	service string
 	since   time.Time
@@ -161,7 +165,7 @@ func (p *Plan) Set(name string, s Service) (Change, []Lost, error) {
 	s.Ports = slices.Clone(s.Ports)
 	for i := range s.Ports {
 		port := &s.Ports[i]
-		port.Fronts = p.env.fronts(*port)
+		port.Fronts = p.env.frontends(*port)
 		if err := p.assignSlots(*port); err != nil {
 			errs = append(errs, fmt.Errorf("port %d of service %s: %w", port.Fronts[0].Port, name, err))
 			port.Any, port.Local = nil, nil
@@ -208,38 +212,38 @@ func (p *Plan) renderService(s Service) Rules {
 
 // assignSlots assigns slots to a port's endpoints.
 func (p *Plan) assignSlots(port Port) error {
-	at := p.ports[port.Name]
-	if at == nil {
-		at = p.adopt(port.Name)
+	alloc := p.ports[port.Name]
+	if alloc == nil {
+		alloc = p.adopt(port.Name)
 	}
 	var before []Backend
-	if at != nil {
-		before = at.order
+	if alloc != nil {
+		before = alloc.order
 	}
-	order, anyone, local := layout(before, port)
+	order, cluster, local := layout(before, port)
 	if len(order) == 0 {
 		p.releaseSlots(port.Name)
 		return nil
 	}
-	if at == nil || len(order) > int(at.size) {
+	if alloc == nil || len(order) > int(alloc.size) {
 		b, err := p.blocks.allocate(len(order))
 		if err != nil {
 			p.releaseSlots(port.Name)
 			return err
 		}
 		p.releaseSlots(port.Name)
-		at = &allocation{block: b}
+		alloc = &allocation{block: b}
 	}
-	at.order, at.any, at.local = order, anyone, local
-	at.filled = max(at.filled, len(order))
-	p.ports[port.Name] = at
+	alloc.order, alloc.any, alloc.local = order, cluster, local
+	alloc.filled = max(alloc.filled, len(order))
+	p.ports[port.Name] = alloc
 	return nil
 }
 
 // releaseSlots frees the slots of a port.
 func (p *Plan) releaseSlots(port string) {
-	if at := p.ports[port]; at != nil {
-		p.blocks.release(at.block)
+	if alloc := p.ports[port]; alloc != nil {
+		p.blocks.release(alloc.block)
 		delete(p.ports, port)
 	}
 }
@@ -251,22 +255,22 @@ func (p *Plan) adopt(port string) *allocation {
 		return nil
 	}
 	delete(p.kernelBlocks, port)
-	at := &allocation{block: b}
+	alloc := &allocation{block: b}
 	for slot := b.base; slot < b.end(); slot++ {
 		backend, ok := p.kernelSlots[slot]
 		if !ok {
 			break
 		}
-		at.order = append(at.order, backend)
+		alloc.order = append(alloc.order, backend)
 	}
-	at.filled = len(at.order)
-	p.ports[port] = at
-	return at
+	alloc.filled = len(alloc.order)
+	p.ports[port] = alloc
+	return alloc
 }
 
 // layout returns a port's backends in slot order, and the spans for port.Any and port.Local. If port.Local
 // is empty, backends keep their positions in before where possible.
-func layout(before []Backend, port Port) (order []Backend, anyone, local span) {
+func layout(before []Backend, port Port) (order []Backend, cluster, local span) {
 	all := backends(port.Any)
 	if !slices.ContainsFunc(port.Fronts, func(f Front) bool { return f.Way != InsideLocal }) {
 		all = nil // no frontend uses port.Any
@@ -336,9 +340,9 @@ func (port Port) firstChain(w Way) string {
 	case port.holding():
 		return port.holdEntry(w)
 	case len(port.Any) == 0:
-		return refuse
+		return refuseChain
 	case w == InsideLocal && len(port.Local) == 0:
-		return discard
+		return discardChain
 	}
 	return map[Way]string{
 		Inside: anyChain, InsideLocal: localChain, Outside: maskedChain,
@@ -352,8 +356,8 @@ func (p *Plan) render(port Port, to Rules) {
 	if port.holding() {
 		port.renderHold(to)
 	}
-	at := p.ports[port.Name]
-	if at == nil {
+	alloc := p.ports[port.Name]
+	if alloc == nil {
 		return
 	}
 	used := map[Way]bool{}
@@ -362,17 +366,17 @@ func (p *Plan) render(port Port, to Rules) {
 	}
 	outsideLocal := used[OutsideLocal] || used[BalancedLocal]
 	if used[Inside] || outsideLocal {
-		at.renderRoundRobin(anyChain, port, at.any, Plain, to)
+		alloc.renderRoundRobin(anyChain, port, alloc.any, Plain, to)
 	}
 	if used[Outside] || used[Balanced] || outsideLocal {
-		at.renderRoundRobin(maskedChain, port, at.any, Masked, to)
+		alloc.renderRoundRobin(maskedChain, port, alloc.any, Masked, to)
 	}
-	if at.local.n > 0 {
-		at.renderRoundRobin(localChain, port, at.local, Plain, to)
+	if alloc.local.count > 0 {
+		alloc.renderRoundRobin(localChain, port, alloc.local, Plain, to)
 	}
 	if outsideLocal {
-		rest := discard
-		if at.local.n > 0 {
+		rest := discardChain
+		if alloc.local.count > 0 {
 			rest = localChain + port.Name
 		}
 		var rules []Rule
@@ -391,42 +395,43 @@ func (p *Plan) render(port Port, to Rules) {
 		for _, source := range port.Sources {
 			rules = append(rules, rule(From{Prefix: source}, Goto{target + port.Name}))
 		}
-		to.Chains[sourcesChain+port.Name] = Chain{Rules: append(rules, rule(Goto{discard}))}
+		to.Chains[sourcesChain+port.Name] = Chain{Rules: append(rules, rule(Goto{discardChain}))}
 	}
-	at.renderSlots(port, to)
+	alloc.renderSlots(port, to)
 }
 
 // renderRoundRobin adds a chain that balances connections over a span of the port's endpoints.
-func (at *allocation) renderRoundRobin(kind string, port Port, r span, tag uint32, to Rules) {
-	next := Pick{First: tag | (at.base + uint32(r.at)), Of: uint32(r.n)}
-	suffix := blockText(at.block)
+func (alloc *allocation) renderRoundRobin(kind string, port Port, r span, tag uint32, to Rules) {
+	next := Pick{First: tag | (alloc.base + uint32(r.start)), Of: uint32(r.count)}
+	suffix := blockText(alloc.block)
 	if port.Affinity == 0 {
-		to.Chains[kind+port.Name] = Chain{Rules: []Rule{tagged(suffix, Count{}, next, Goto{forward})}}
+		to.Chains[kind+port.Name] = Chain{Rules: []Rule{ruleWithTagSuffix(suffix, Count{}, next, Goto{forwardChain})}}
 		return
 	}
 	store := port.storeName(kind)
 	to.Stores[store] = Store{port.Affinity}
-	to.Chains[kind+port.Name] = Chain{Rules: affinityRules(store, at.order[r.at:r.at+r.n], next.First, tagged(suffix, next))}
+	to.Chains[kind+port.Name] = Chain{Rules: affinityRules(store, alloc.order[r.start:r.start+r.count], next.First, ruleWithTagSuffix(suffix, next))}
 }
 
 // renderSlots adds the port's elements of the Slots map and the Hairpin set.
-func (at *allocation) renderSlots(port Port, to Rules) {
-	self := map[Backend]bool{}
+func (alloc *allocation) renderSlots(port Port, to Rules) {
+	canHairpin := map[Backend]bool{}
 	for _, e := range slices.Concat(port.Any, port.Local) {
-		self[e.Backend] = e.Self
+		canHairpin[e.Backend] = e.Self
 	}
-	turn := at.any
-	if turn.n == 0 {
-		turn = at.local
+	// The filled slots beyond the current backends repeat the backends of this span.
+	filler := alloc.any
+	if filler.count == 0 {
+		filler = alloc.local
 	}
-	for i := range at.filled {
-		b := at.order[turn.at+i%turn.n]
-		if i < len(at.order) {
-			b = at.order[i]
+	for i := range alloc.filled {
+		b := alloc.order[filler.start+i%filler.count]
+		if i < len(alloc.order) {
+			b = alloc.order[i]
 		}
-		slot := at.base + uint32(i)
+		slot := alloc.base + uint32(i)
 		to.Elements[Key{Map: Slots, Mark: slot}] = Value{Backend: b}
-		if self[b] {
+		if canHairpin[b] {
 			to.Elements[Key{Map: Hairpin, Mark: Plain | slot, Addr: b.Addr}] = Value{}
 		}
 	}
@@ -434,7 +439,7 @@ func (at *allocation) renderSlots(port Port, to Rules) {
 
 // claimFronts updates a Service's claims to frontends, and adds the resulting changes to edits. The oldest
 // Service wins a conflict.
-func (p *Plan) claimFronts(name string, old, now Service, edits map[Key]Edit[Value]) (lost []Lost) {
+func (p *Plan) claimFronts(name string, old, updated Service, edits map[Key]Edit[Value]) (lost []Lost) {
 	wanted := map[Key]claim{}
 	touched := map[Key]bool{}
 	for _, port := range old.Ports {
@@ -442,10 +447,10 @@ func (p *Plan) claimFronts(name string, old, now Service, edits map[Key]Edit[Val
 			touched[f.key(port.Proto)] = true
 		}
 	}
-	for _, port := range now.Ports {
+	for _, port := range updated.Ports {
 		for _, f := range port.Fronts {
 			key := f.key(port.Proto)
-			wanted[key] = claim{name, now.Since, port.entry(f)}
+			wanted[key] = claim{name, updated.Since, port.entryChain(f)}
 			touched[key] = true
 		}
 	}
@@ -487,8 +492,8 @@ func loses(claims []claim, service, to string) bool {
 
 // staleFlows returns the UDP flows whose conntrack entries must be deleted when a port changes. UDP has no
 // close, so an active client would otherwise keep sending to a removed backend.
-func staleFlows(was, is Port) (flows []Flow) {
-	if was.Proto != UDP && is.Proto != UDP {
+func staleFlows(previous, current Port) (flows []Flow) {
+	if previous.Proto != UDP && current.Proto != UDP {
 		return nil
 	}
 	fronts := func(p Port) map[Key]Front {
@@ -498,13 +503,13 @@ func staleFlows(was, is Port) (flows []Flow) {
 		}
 		return out
 	}
-	before, now := fronts(was), fronts(is)
+	before, now := fronts(previous), fronts(current)
 	serves := map[Backend]bool{}
-	for _, e := range slices.Concat(is.Any, is.Local) {
+	for _, e := range slices.Concat(current.Any, current.Local) {
 		serves[e.Backend] = true
 	}
 	var gone []Backend
-	for _, e := range slices.Concat(was.Any, was.Local) {
+	for _, e := range slices.Concat(previous.Any, previous.Local) {
 		if !serves[e.Backend] && !slices.Contains(gone, e.Backend) {
 			gone = append(gone, e.Backend)
 		}
@@ -513,9 +518,9 @@ func staleFlows(was, is Port) (flows []Flow) {
 	maps.Copy(all, now)
 	for _, key := range slices.SortedFunc(maps.Keys(all), Key.compare) {
 		f := Flow{Proto: UDP, Addr: key.Addr, Port: key.Port}
-		_, a := before[key]
-		_, b := now[key]
-		if a != b {
+		_, existed := before[key]
+		_, exists := now[key]
+		if existed != exists {
 			flows = append(flows, f) // the frontend was added or removed, so all its flows are stale
 			continue
 		}

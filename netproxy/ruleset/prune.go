@@ -7,7 +7,7 @@ import (
 )
 
 // Pruned returns a copy of s with only the endpoints that are still ready in current. A port that has none
-// keeps those that serve while they terminate.
+// keeps those that serve while they terminate (Leaving). It never adds an endpoint.
 func (s Service) Pruned(current []*discoveryv1.EndpointSlice) Service {
 	ready, draining := map[Addr]bool{}, map[Addr]bool{}
 	for _, slice := range current {

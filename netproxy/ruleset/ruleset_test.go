@@ -400,7 +400,7 @@ func TestChangesAreMinimal(t *testing.T) {
 	}
 	c = set(t, p, a)
 	for k := range c.Elements {
-		if k.Map == Services && c.Elements[k].Is.Chain != refuse {
+		if k.Map == Services && c.Elements[k].Is.Chain != refuseChain {
 			t.Errorf("%v%s without endpoints", k, c.Elements[k].Is.text(Services))
 		}
 	}

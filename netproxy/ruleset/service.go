@@ -93,15 +93,15 @@ const (
 )
 
 // Compute is [ComputeFor] for IPv4.
-func Compute(s *corev1.Service, slicesOf []*discoveryv1.EndpointSlice, node, zone string) Service {
-	return ComputeFor(clusternet.IPv4, s, slicesOf, node, zone)
+func Compute(s *corev1.Service, endpointSlices []*discoveryv1.EndpointSlice, node, zone string) Service {
+	return ComputeFor(clusternet.IPv4, s, endpointSlices, node, zone)
 }
 
 // ComputeFor turns a Service and its EndpointSlices into what it needs in one family's table, on a
 // node in a zone. A Service without a cluster IP of the family, such as a headless one, needs nothing.
-func ComputeFor(f clusternet.Family, s *corev1.Service, slicesOf []*discoveryv1.EndpointSlice, node, zone string) Service {
+func ComputeFor(f clusternet.Family, s *corev1.Service, endpointSlices []*discoveryv1.EndpointSlice, node, zone string) Service {
 	out := Service{Since: s.CreationTimestamp.Time}
-	if _, others := s.Labels[proxyNameLabel]; others || s.Spec.Type == corev1.ServiceTypeExternalName {
+	if _, otherProxy := s.Labels[proxyNameLabel]; otherProxy || s.Spec.Type == corev1.ServiceTypeExternalName {
 		return out
 	}
 	ips := clusterIPs(f, s)
@@ -109,7 +109,7 @@ func ComputeFor(f clusternet.Family, s *corev1.Service, slicesOf []*discoveryv1.
 		return out
 	}
 	affinity := affinityOf(s)
-	limited := len(s.Spec.LoadBalancerSourceRanges) > 0 // without a range of this family, no client of it is allowed
+	hasSourceRanges := len(s.Spec.LoadBalancerSourceRanges) > 0 // without a range of this family, no client of it is allowed
 	insideLocal := s.Spec.InternalTrafficPolicy != nil && *s.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal
 	outsideLocal := s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 	for _, sp := range s.Spec.Ports {
@@ -118,17 +118,17 @@ func ComputeFor(f clusternet.Family, s *corev1.Service, slicesOf []*discoveryv1.
 			continue
 		}
 		p := Port{Name: portName(s, sp), Proto: proto, Affinity: affinity}
-		p.addFronts(ips, sp.Port, pick(insideLocal, InsideLocal, Inside))
-		p.addFronts(addrs(f, s.Spec.ExternalIPs), sp.Port, pick(outsideLocal, OutsideLocal, Outside))
-		balanced := pick(outsideLocal, OutsideLocal, Outside)
-		if limited {
-			balanced, p.Sources = pick(outsideLocal, BalancedLocal, Balanced), sourcesOf(f, s)
+		p.addFronts(ips, sp.Port, byTrafficPolicy(insideLocal, InsideLocal, Inside))
+		p.addFronts(addrs(f, s.Spec.ExternalIPs), sp.Port, byTrafficPolicy(outsideLocal, OutsideLocal, Outside))
+		balanced := byTrafficPolicy(outsideLocal, OutsideLocal, Outside)
+		if hasSourceRanges {
+			balanced, p.Sources = byTrafficPolicy(outsideLocal, BalancedLocal, Balanced), sourcesOf(f, s)
 		}
 		p.addFronts(ingressIPs(f, s, sp), sp.Port, balanced)
 		if sp.NodePort != 0 {
-			p.addFronts([]Addr{{}}, sp.NodePort, pick(outsideLocal, OutsideLocal, Outside))
+			p.addFronts([]Addr{{}}, sp.NodePort, byTrafficPolicy(outsideLocal, OutsideLocal, Outside))
 		}
-		p.selectEndpoints(endpoints(f, sp, slicesOf, node, zone), insideLocal || outsideLocal)
+		p.selectEndpoints(endpoints(f, sp, endpointSlices, node, zone), insideLocal || outsideLocal)
 		out.Ports = append(out.Ports, p)
 		if out.Check.Port = uint16(s.Spec.HealthCheckNodePort); out.Check.Port != 0 && slices.ContainsFunc(p.Local, func(e Endpoint) bool { return !e.Leaving }) {
 			out.Check.Local = max(out.Check.Local, len(p.Local))
@@ -137,11 +137,11 @@ func ComputeFor(f clusternet.Family, s *corev1.Service, slicesOf []*discoveryv1.
 	return out
 }
 
-func pick(local bool, if_, else_ Way) Way {
+func byTrafficPolicy(local bool, ifLocal, ifCluster Way) Way {
 	if local {
-		return if_
+		return ifLocal
 	}
-	return else_
+	return ifCluster
 }
 
 // addFronts adds a frontend for each address. An existing frontend keeps its Way.
@@ -182,9 +182,9 @@ func serving(all []candidate) (out []Endpoint) {
 }
 
 // endpoints returns the unique endpoints of a Service port, sorted with local endpoints first.
-func endpoints(f clusternet.Family, sp corev1.ServicePort, slicesOf []*discoveryv1.EndpointSlice, node, zone string) []candidate {
+func endpoints(f clusternet.Family, sp corev1.ServicePort, endpointSlices []*discoveryv1.EndpointSlice, node, zone string) []candidate {
 	byBackend := map[Backend]candidate{}
-	for _, s := range slicesOf {
+	for _, s := range endpointSlices {
 		if _, headless := s.Labels[headlessLabel]; headless || s.AddressType != f.AddressType() {
 			continue
 		}

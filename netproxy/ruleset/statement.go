@@ -139,9 +139,9 @@ func text(do []Statement) string {
 const version = "1"
 
 // rule returns a Rule that is tagged with a hash of its statements.
-func rule(do ...Statement) Rule { return tagged("", do...) }
+func rule(do ...Statement) Rule { return ruleWithTagSuffix("", do...) }
 
-func tagged(suffix string, do ...Statement) Rule {
+func ruleWithTagSuffix(suffix string, do ...Statement) Rule {
 	sum := sha256.Sum256([]byte(version + text(do)))
 	return Rule{Tag: hex.EncodeToString(sum[:8]) + suffix, Do: do}
 }

@@ -25,6 +25,7 @@ func (e Env) addTunnelGuard(r Rules) {
 		r.append(tunnelPortChain, From{Prefix: e.ClusterCIDR}, Drop{})
 	}
 	r.append(tunnelPortChain, FromPodLink{}, Drop{}) // with a forged source
+	// Every connection to a Service has one of these two tags in its conntrack mark.
 	r.append(tunnelPortChain, Tagged{Plain}, Drop{}) // a Service whose endpoint is a node
 	r.append(tunnelPortChain, Tagged{Masked}, Drop{})
 }

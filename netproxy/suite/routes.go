@@ -33,12 +33,12 @@ var Link = pathset.Link{Name: "eth0", MTU: 1500, Prefixes: []netip.Prefix{netip.
 
 var self = pathset.Machine{Name: "self", Addr: netip.MustParseAddr("192.0.2.1"), Pods: netip.MustParsePrefix("10.64.0.0/24")}
 
-// near shares the link with self, far does not.
-func near(n int) pathset.Machine {
+// onLinkNode shares the link with self, far does not.
+func onLinkNode(n int) pathset.Machine {
 	return pathset.Machine{Name: fmt.Sprint("near", n), Addr: netip.AddrFrom4([4]byte{192, 0, 2, byte(n)}), Pods: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 64, byte(n), 0}), 24)}
 }
 
-func far(n int) pathset.Machine {
+func tunnelledNode(n int) pathset.Machine {
 	return pathset.Machine{Name: fmt.Sprint("far", n), Addr: netip.AddrFrom4([4]byte{198, 51, 100, byte(n)}), Pods: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 65, byte(n), 0}), 24)}
 }
 
@@ -84,23 +84,23 @@ func RunRoutes(t *testing.T, subject func(t *testing.T) RoutesSubject) {
 			seed := rand.Uint64()
 			t.Logf("seed %d", seed)
 			r := rand.New(rand.NewPCG(seed, 0))
-			there := map[string]pathset.Machine{}
+			nodes := map[string]pathset.Machine{}
 			for range 60 {
-				m := near(2 + r.IntN(4))
+				m := onLinkNode(2 + r.IntN(4))
 				if r.IntN(2) == 0 {
-					m = far(2 + r.IntN(4))
+					m = tunnelledNode(2 + r.IntN(4))
 				}
-				switch _, ok := there[m.Name]; {
+				switch _, ok := nodes[m.Name]; {
 				case ok && r.IntN(2) == 0:
-					delete(there, m.Name)
+					delete(nodes, m.Name)
 				default:
 					if r.IntN(3) == 0 { // the node's address changes
 						m.Addr = netip.AddrFrom4([4]byte{203, 0, 113, m.Addr.As4()[3]})
 					}
-					there[m.Name] = m
+					nodes[m.Name] = m
 				}
 				var others []pathset.Machine
-				for _, o := range there {
+				for _, o := range nodes {
 					others = append(others, o)
 				}
 				reconcile(t, s, desired(others...))
@@ -108,27 +108,27 @@ func RunRoutes(t *testing.T, subject func(t *testing.T) RoutesSubject) {
 			reconcile(t, s, desired())
 		},
 		"a tunnel that is sent from elsewhere is made anew": func(t *testing.T, s RoutesSubject) {
-			reconcile(t, s, desired(near(2), far(2), far(3)))
-			moved := desired(near(2), far(2), far(3))
+			reconcile(t, s, desired(onLinkNode(2), tunnelledNode(2), tunnelledNode(3)))
+			moved := desired(onLinkNode(2), tunnelledNode(2), tunnelledNode(3))
 			moved.Tunnel.Local, moved.Tunnel.MTU = netip.Addr{}, 1400
 			reconcile(t, s, moved)
 		},
 		"what others do is repaired": func(t *testing.T, s RoutesSubject) {
-			want := desired(near(2), near(3), far(2), far(3))
+			want := desired(onLinkNode(2), onLinkNode(3), tunnelledNode(2), tunnelledNode(3))
 			reconcile(t, s, want)
-			for what, do := range map[string]func(){
-				"a route gone":                  func() { s.RemoveRoute(t, near(2).Pods) },
-				"a route elsewhere":             func() { s.LeadRoute(t, near(2).Pods, near(3).Addr) },
-				"a route too many":              func() { s.LeadRoute(t, near(9).Pods, near(9).Addr) },
-				"a route of the tunnel gone":    func() { s.RemoveRoute(t, far(2).Pods) },
+			for what, tamper := range map[string]func(){
+				"a route gone":                  func() { s.RemoveRoute(t, onLinkNode(2).Pods) },
+				"a route elsewhere":             func() { s.LeadRoute(t, onLinkNode(2).Pods, onLinkNode(3).Addr) },
+				"a route too many":              func() { s.LeadRoute(t, onLinkNode(9).Pods, onLinkNode(9).Addr) },
+				"a route of the tunnel gone":    func() { s.RemoveRoute(t, tunnelledNode(2).Pods) },
 				"the tunnel gone":               func() { s.RemoveTunnel(t) },
 				"the tunnel down":               func() { s.StopTunnel(t) },
-				"a far end gone":                func() { s.RemoveEnd(t, pathset.EndOf(far(2).Addr)) },
-				"a far end elsewhere":           func() { s.LeadEnd(t, pathset.EndOf(far(2).Addr), far(3).Addr) },
-				"a far end too many":            func() { s.LeadEnd(t, pathset.EndOf(far(9).Addr), far(9).Addr) },
-				"a neighbour of a far end gone": func() { s.RemoveHop(t, pathset.Hop(far(2).Pods)) },
+				"a far end gone":                func() { s.RemoveEnd(t, pathset.EndOf(tunnelledNode(2).Addr)) },
+				"a far end elsewhere":           func() { s.LeadEnd(t, pathset.EndOf(tunnelledNode(2).Addr), tunnelledNode(3).Addr) },
+				"a far end too many":            func() { s.LeadEnd(t, pathset.EndOf(tunnelledNode(9).Addr), tunnelledNode(9).Addr) },
+				"a neighbour of a far end gone": func() { s.RemoveHop(t, pathset.Hop(tunnelledNode(2).Pods)) },
 			} {
-				do()
+				tamper()
 				if pathset.Diff(read(t, s), want).Empty() {
 					t.Errorf("%s: nothing to repair", what)
 				}
@@ -136,22 +136,22 @@ func RunRoutes(t *testing.T, subject func(t *testing.T) RoutesSubject) {
 			}
 		},
 		"what others do is heard": func(t *testing.T, s RoutesSubject) {
-			reconcile(t, s, desired(near(2), far(2)))
-			for what, do := range map[string]func(){
-				"a route gone":    func() { s.RemoveRoute(t, near(2).Pods) },
-				"a far end gone":  func() { s.RemoveEnd(t, pathset.EndOf(far(2).Addr)) },
+			reconcile(t, s, desired(onLinkNode(2), tunnelledNode(2)))
+			for what, tamper := range map[string]func(){
+				"a route gone":    func() { s.RemoveRoute(t, onLinkNode(2).Pods) },
+				"a far end gone":  func() { s.RemoveEnd(t, pathset.EndOf(tunnelledNode(2).Addr)) },
 				"the tunnel gone": func() { s.RemoveTunnel(t) },
 				"a link changed":  func() { s.SetMTU(t, 1400) },
 			} {
-				reconcile(t, s, desired(near(2), far(2)))
-				heard := make(chan struct{}, 100)
-				stop, err := s.Routes.Watch(func() { heard <- struct{}{} })
+				reconcile(t, s, desired(onLinkNode(2), tunnelledNode(2)))
+				notified := make(chan struct{}, 100)
+				stop, err := s.Routes.Watch(func() { notified <- struct{}{} })
 				if err != nil {
 					t.Fatal(err)
 				}
-				do()
+				tamper()
 				select {
-				case <-heard:
+				case <-notified:
 				case <-time.After(3 * time.Minute):
 					t.Errorf("%s: not heard", what)
 				}
@@ -159,15 +159,15 @@ func RunRoutes(t *testing.T, subject func(t *testing.T) RoutesSubject) {
 			}
 		},
 		"a route over a link that is not there is refused": func(t *testing.T, s RoutesSubject) {
-			p := desired(near(2))
-			p.Routes[near(2).Pods] = pathset.Route{Link: "eth9", Via: near(2).Addr, Src: pathset.Hop(self.Pods)}
+			p := desired(onLinkNode(2))
+			p.Routes[onLinkNode(2).Pods] = pathset.Route{Link: "eth9", Via: onLinkNode(2).Addr, Src: pathset.Hop(self.Pods)}
 			if err := s.Routes.Change(ctx, pathset.Diff(pathset.None(), p)); err == nil {
 				t.Error("no error")
 			}
 		},
 		"a route by a hop that no link leads to is refused": func(t *testing.T, s RoutesSubject) {
-			p := desired(near(2))
-			p.Routes[near(2).Pods] = pathset.Route{Link: "eth0", Via: netip.MustParseAddr("198.51.100.1"), Src: pathset.Hop(self.Pods)}
+			p := desired(onLinkNode(2))
+			p.Routes[onLinkNode(2).Pods] = pathset.Route{Link: "eth0", Via: netip.MustParseAddr("198.51.100.1"), Src: pathset.Hop(self.Pods)}
 			if err := s.Routes.Change(ctx, pathset.Diff(pathset.None(), p)); err == nil {
 				t.Error("no error")
 			}

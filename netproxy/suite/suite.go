@@ -48,7 +48,7 @@ func Run(t *testing.T, subject func(t *testing.T) Subject) { RunIn(t, addrtest.I
 // RunIn runs the suite on a table of one family.
 func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subject) {
 	f := fixtures{family}
-	ctx, env, front, service := context.Background(), f.env(), f.front, f.service
+	ctx, env, clusterIP, service := context.Background(), f.env(), f.clusterIP, f.service
 	for name, test := range map[string]func(t *testing.T, s Subject){
 		"an empty one": func(t *testing.T, s Subject) {
 			r, err := s.Table.Read(ctx)
@@ -59,14 +59,14 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 		"what is read is what was written": func(t *testing.T, s Subject) {
 			seed := rand.Uint64()
 			t.Logf("seed %d", seed)
-			w := f.newWorld(rand.New(rand.NewPCG(seed, 0)))
+			w := f.newRandomChanges(rand.New(rand.NewPCG(seed, 0)))
 			w.begin(t, s.Table)
 			for range 60 {
 				w.step(t, s.Table)
 			}
 		},
 		"a table that stands is gone on with": func(t *testing.T, s Subject) {
-			w := f.newWorld(rand.New(rand.NewPCG(1, 2)))
+			w := f.newRandomChanges(rand.New(rand.NewPCG(1, 2)))
 			w.begin(t, s.Table)
 			for range 20 {
 				w.step(t, s.Table)
@@ -76,8 +76,8 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 				t.Fatal(err)
 			}
 			again := ruleset.NewPlan(env, kernel)
-			for name, asked := range w.services {
-				if _, _, err := again.Set(name, asked); err != nil {
+			for name, svc := range w.services {
+				if _, _, err := again.Set(name, svc); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -88,13 +88,13 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 		},
 		"a change of what is not there changes nothing": func(t *testing.T, s Subject) {
 			p := ruleset.NewPlan(env, ruleset.NewRules())
-			set(t, p, "default/a", service(1, 2))
+			setService(t, p, "default/a", service(1, 2))
 			if err := s.Table.Change(ctx, p.Repair(ruleset.NewRules())); err != nil {
 				t.Fatal(err)
 			}
 			before := p.Wanted()
-			s.RemoveOne(t, front(1))
-			c := set(t, p, "default/a", ruleset.Service{})
+			s.RemoveOne(t, clusterIP(1))
+			c := setService(t, p, "default/a", ruleset.Service{})
 			if err := s.Table.Change(ctx, c); !errors.Is(err, netproxy.ErrDiffers) {
 				t.Fatalf("error %v", err)
 			}
@@ -102,7 +102,7 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 			if err != nil {
 				t.Fatal(err)
 			}
-			delete(before.Elements, ruleset.Key{Map: ruleset.Services, Addr: front(1), Proto: ruleset.TCP, Port: 80})
+			delete(before.Elements, ruleset.Key{Map: ruleset.Services, Addr: clusterIP(1), Proto: ruleset.TCP, Port: 80})
 			checkEqual(t, got, before)
 			if err := s.Table.Change(ctx, p.Repair(got)); err != nil {
 				t.Fatalf("repair: %v", err)
@@ -111,8 +111,8 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 		},
 		"connections are counted": func(t *testing.T, s Subject) {
 			p := ruleset.NewPlan(env, ruleset.NewRules())
-			set(t, p, "default/a", service(1, 2))
-			set(t, p, "default/b", service(2, 2))
+			setService(t, p, "default/a", service(1, 2))
+			setService(t, p, "default/b", service(2, 2))
 			if err := s.Table.Change(ctx, p.Repair(ruleset.NewRules())); err != nil {
 				t.Fatal(err)
 			}
@@ -121,7 +121,7 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 				t.Fatalf("chains that count: %q and %q", a, b)
 			}
 			for range 3 {
-				s.Connect(t, front(1))
+				s.Connect(t, clusterIP(1))
 			}
 			n, err := s.Table.Count(ctx, []string{a[0], "services", b[0], "none"})
 			if err != nil || len(n) != 2 || n[a[0]] != 3 || n[b[0]] != 0 {
@@ -130,18 +130,18 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 		},
 		"what others do is repaired": func(t *testing.T, s Subject) {
 			p := ruleset.NewPlan(env, ruleset.NewRules())
-			set(t, p, "default/a", service(1, 2))
-			set(t, p, "default/b", service(2, 2))
+			setService(t, p, "default/a", service(1, 2))
+			setService(t, p, "default/b", service(2, 2))
 			if err := s.Table.Change(ctx, p.Repair(ruleset.NewRules())); err != nil {
 				t.Fatal(err)
 			}
-			for _, what := range []func(){
-				func() { s.RemoveOne(t, front(1)) },
-				func() { s.Lead(t, front(9), "refuse") },
-				func() { s.RemoveOne(t, front(1)); s.Lead(t, front(1), "refuse") },
+			for _, tamper := range []func(){
+				func() { s.RemoveOne(t, clusterIP(1)) },
+				func() { s.Lead(t, clusterIP(9), "refuse") },
+				func() { s.RemoveOne(t, clusterIP(1)); s.Lead(t, clusterIP(1), "refuse") },
 				func() { s.Remove(t) },
 			} {
-				what()
+				tamper()
 				got, err := s.Table.Read(ctx)
 				if err != nil {
 					t.Fatal(err)
@@ -161,20 +161,20 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 			if err := s.Table.Change(ctx, p.Repair(ruleset.NewRules())); err != nil {
 				t.Fatal(err)
 			}
-			heard := make(chan struct{}, 100)
-			stop, err := s.Table.Watch(func() { heard <- struct{}{} })
+			notified := make(chan struct{}, 100)
+			stop, err := s.Table.Watch(func() { notified <- struct{}{} })
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer stop()
 			for n := range 5 {
-				if err := s.Table.Change(ctx, set(t, p, fmt.Sprint("default/", n), service(n, 3))); err != nil {
+				if err := s.Table.Change(ctx, setService(t, p, fmt.Sprint("default/", n), service(n, 3))); err != nil {
 					t.Fatal(err)
 				}
 			}
 			s.Remove(t)
 			select {
-			case <-heard:
+			case <-notified:
 			case <-time.After(3 * time.Minute):
 				t.Fatal("not heard")
 			}
@@ -184,12 +184,12 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 		},
 		"a removed table is made anew": func(t *testing.T, s Subject) {
 			p := ruleset.NewPlan(env, ruleset.NewRules())
-			set(t, p, "default/a", service(1, 2))
+			setService(t, p, "default/a", service(1, 2))
 			if err := s.Table.Change(ctx, p.Repair(ruleset.NewRules())); err != nil {
 				t.Fatal(err)
 			}
 			s.Remove(t)
-			if err := s.Table.Change(ctx, set(t, p, "default/a", service(1, 3))); !errors.Is(err, netproxy.ErrDiffers) {
+			if err := s.Table.Change(ctx, setService(t, p, "default/a", service(1, 3))); !errors.Is(err, netproxy.ErrDiffers) {
 				t.Errorf("error %v", err)
 			}
 			if err := s.Table.Change(ctx, p.Repair(ruleset.NewRules())); err != nil {
@@ -202,7 +202,7 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 	}
 }
 
-func set(t *testing.T, p *ruleset.Plan, name string, s ruleset.Service) ruleset.Change {
+func setService(t *testing.T, p *ruleset.Plan, name string, s ruleset.Service) ruleset.Change {
 	t.Helper()
 	c, _, err := p.Set(name, s)
 	if err != nil {
@@ -227,13 +227,13 @@ func checkEqual(t *testing.T, got, want ruleset.Rules) {
 	}
 }
 
-func (f fixtures) front(n int) ruleset.Addr { return f.addr(10, 96, 0, byte(10+n)) }
+func (f fixtures) clusterIP(n int) ruleset.Addr { return f.addr(10, 96, 0, byte(10+n)) }
 
 // service returns a Service with n endpoints.
 func (f fixtures) service(id, n int) ruleset.Service {
 	p := ruleset.Port{
 		Name:  fmt.Sprintf("%012x-default/s%d/tcp/80", id, id),
-		Proto: ruleset.TCP, Fronts: []ruleset.Front{{Addr: f.front(id), Port: 80}},
+		Proto: ruleset.TCP, Fronts: []ruleset.Front{{Addr: f.clusterIP(id), Port: 80}},
 	}
 	for i := range n {
 		p.Any = append(p.Any, ruleset.Endpoint{
@@ -243,19 +243,19 @@ func (f fixtures) service(id, n int) ruleset.Service {
 	return ruleset.Service{Ports: []ruleset.Port{p}}
 }
 
-// world applies random Service changes to a plan and a table.
-type world struct {
+// randomChanges applies random Service changes to a plan and a table.
+type randomChanges struct {
 	fixtures
 	r        *rand.Rand
 	plan     *ruleset.Plan
 	services map[string]ruleset.Service
 }
 
-func (f fixtures) newWorld(r *rand.Rand) *world {
-	return &world{fixtures: f, r: r, plan: ruleset.NewPlan(f.env(), ruleset.NewRules()), services: map[string]ruleset.Service{}}
+func (f fixtures) newRandomChanges(r *rand.Rand) *randomChanges {
+	return &randomChanges{fixtures: f, r: r, plan: ruleset.NewPlan(f.env(), ruleset.NewRules()), services: map[string]ruleset.Service{}}
 }
 
-func (w *world) begin(t *testing.T, table netproxy.Table) {
+func (w *randomChanges) begin(t *testing.T, table netproxy.Table) {
 	w.plan.Settle()
 	if err := table.Change(context.Background(), w.plan.Repair(ruleset.NewRules())); err != nil {
 		t.Fatal(err)
@@ -263,7 +263,7 @@ func (w *world) begin(t *testing.T, table netproxy.Table) {
 	checkTable(t, table, w.plan)
 }
 
-func (w *world) step(t *testing.T, table netproxy.Table) {
+func (w *randomChanges) step(t *testing.T, table netproxy.Table) {
 	id := w.r.IntN(8)
 	s := w.service(id, w.r.IntN(7))
 	p := &s.Ports[0]
@@ -287,7 +287,7 @@ func (w *world) step(t *testing.T, table netproxy.Table) {
 	}
 	name := fmt.Sprint("default/s", id)
 	w.services[name] = s
-	c := set(t, w.plan, name, s)
+	c := setService(t, w.plan, name, s)
 	if err := table.Change(context.Background(), c); err != nil {
 		t.Fatalf("%v\nchains %v\nelements %v", err, c.Chains, c.Elements)
 	}

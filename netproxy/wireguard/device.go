@@ -105,15 +105,15 @@ func create(c Config) (netlink.Link, error) {
 
 // configure writes only what differs, because a new key or port interrupts the traffic.
 func (d *Device) configure(c Config, link netlink.Link) error {
-	is, err := d.client.Device(d.name)
+	actual, err := d.client.Device(d.name)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errUnusable, err)
 	}
 	var change wgtypes.Config
-	if key := wgtypes.Key(c.PrivateKey); is.PublicKey != key.PublicKey() {
+	if key := wgtypes.Key(c.PrivateKey); actual.PublicKey != key.PublicKey() {
 		change.PrivateKey = &key
 	}
-	if port := int(c.Port); is.ListenPort != port {
+	if port := int(c.Port); actual.ListenPort != port {
 		if d.userspace { // the process has given up root
 			return errUnusable
 		}
@@ -138,12 +138,12 @@ func (d *Device) Implementation() string {
 
 // Peers returns the interface's peers.
 func (d *Device) Peers() (map[mesh.Key]meshplan.DevicePeer, error) {
-	is, err := d.client.Device(d.name)
+	actual, err := d.client.Device(d.name)
 	if err != nil {
 		return nil, fmt.Errorf("read the WireGuard interface %s: %w", pathset.MeshName, err)
 	}
-	peers := make(map[mesh.Key]meshplan.DevicePeer, len(is.Peers))
-	for _, p := range is.Peers {
+	peers := make(map[mesh.Key]meshplan.DevicePeer, len(actual.Peers))
+	for _, p := range actual.Peers {
 		peer := meshplan.DevicePeer{Received: p.ReceiveBytes}
 		if p.LastHandshakeTime.Unix() > 0 {
 			peer.Handshake = p.LastHandshakeTime
@@ -193,7 +193,7 @@ func (d *Device) Apply(changes []meshplan.Change) error {
 
 // Remove removes the interface with its routes and rules, and ends troupe-wireguard.
 func Remove(runDir string) error {
-	guardErr := errors.Join(setGuard(clusternet.IPv4, netip.Prefix{}), setGuard(clusternet.IPv6, netip.Prefix{}))
+	guardErr := errors.Join(setPlaintextGuard(clusternet.IPv4, netip.Prefix{}), setPlaintextGuard(clusternet.IPv6, netip.Prefix{}))
 	if err := errors.Join(guardErr, removeLink(runDir), removeRoutes()); err != nil {
 		return fmt.Errorf("remove the WireGuard interface %s: %w", pathset.MeshName, err)
 	}

@@ -15,9 +15,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// setGuard makes the host drop packets with a source in cluster that come neither from the mesh, nor
+// setPlaintextGuard makes the host drop packets with a source in cluster that come neither from the mesh, nor
 // from a local pod, nor from the host itself. An invalid prefix removes the family's rule.
-func setGuard(f clusternet.Family, cluster netip.Prefix) error {
+func setPlaintextGuard(f clusternet.Family, cluster netip.Prefix) error {
 	guardTable := &nftables.Table{Family: clusternet.Select(f, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6), Name: "troupe-mesh"}
 	guardChain := &nftables.Chain{
 		Table: guardTable, Name: "unencrypted", Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPrerouting, Priority: nftables.ChainPriorityRaw,
@@ -51,6 +51,7 @@ func setGuard(f clusternet.Family, cluster netip.Prefix) error {
 
 func guardRule(f clusternet.Family, cluster netip.Prefix) []expr.Any {
 	const register = unix.NFT_REG_1
+	// The source address starts at byte 12 of an IPv4 header, and at byte 8 of an IPv6 header.
 	sourceOffset, size := clusternet.Select[uint32](f, 12, 8), uint32(f.Bits()/8)
 	rule := []expr.Any{
 		&expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: sourceOffset, Len: size},

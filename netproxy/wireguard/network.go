@@ -61,6 +61,8 @@ type layout struct {
 	sources map[netip.Prefix]netip.Addr // by the destination of a route
 }
 
+// layout4 gives the interface two addresses: the mesh address for ordinary traffic, and the link address for
+// the probes of direct links.
 func (n Network) layout4() layout {
 	l := layout{
 		family: clusternet.IPv4, cluster: n.Cluster, sources: map[netip.Prefix]netip.Addr{},
@@ -121,7 +123,7 @@ func (l layout) apply(link netlink.Link, exclusive bool, linkErr error) error {
 	if !exclusive {
 		guarded = netip.Prefix{}
 	}
-	if err := errors.Join(err, Confine(l.cluster), setGuard(l.family, guarded)); err != nil {
+	if err := errors.Join(err, Confine(l.cluster), setPlaintextGuard(l.family, guarded)); err != nil {
 		return fmt.Errorf("WireGuard interface %s: %w", pathset.MeshName, err)
 	}
 	return nil

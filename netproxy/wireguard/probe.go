@@ -24,6 +24,7 @@ import (
 
 // A probe is a UDP datagram with one byte of flags and an 8-byte timestamp of the sender. Its reply
 // repeats both, and adds the IPv4 addresses of a report. A large probe and its reply are padded instead.
+// A report lists the nodes to which the replying node has a direct link, and so can relay.
 const (
 	flagReply  = 1 << 0
 	flagReport = 1 << 1
@@ -112,7 +113,7 @@ func (p *Prober) readUDP() {
 		}
 		packet, from := buffer[:n], source.Addr().Unmap()
 		if packet[0]&flagReply != 0 {
-			p.replied(from, packet)
+			p.handleReply(from, packet)
 		} else if reaches, ok := p.handler.Requested(from, packet[0]&flagReport != 0); ok {
 			reply := append([]byte{packet[0] | flagReply}, packet[1:headerSize]...)
 			if packet[0]&flagLarge != 0 {
@@ -140,12 +141,12 @@ func (p *Prober) readICMP() {
 		if echo, ok := message.Body.(*icmp.Echo); ok && echo.ID == p.echoID && len(echo.Data) == headerSize {
 			from, _ := netip.AddrFromSlice(source.(*net.IPAddr).IP.To4())
 			echo.Data[0] = flagReply | flagEcho // the kernel sends no report
-			p.replied(from, echo.Data)
+			p.handleReply(from, echo.Data)
 		}
 	}
 }
 
-func (p *Prober) replied(from netip.Addr, packet []byte) {
+func (p *Prober) handleReply(from netip.Addr, packet []byte) {
 	r := meshplan.Reply{From: from, Report: packet[0]&flagReport != 0, Large: packet[0]&flagLarge != 0, Echo: packet[0]&flagEcho != 0}
 	if r.RoundTrip = time.Since(p.epoch) - time.Duration(binary.BigEndian.Uint64(packet[1:])); r.RoundTrip < 0 || r.RoundTrip > maxRoundTrip {
 		return

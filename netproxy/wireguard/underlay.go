@@ -18,25 +18,25 @@ import (
 const overhead = 40 + 8 + 32
 
 // Underlay returns the addresses at which other nodes may reach this host, and the MTU inside the
-// tunnel. They are own, the others of its interface, and the public ones of all interfaces.
-func Underlay(own netip.Addr) (networks []netip.Prefix, mtu int, err error) {
+// tunnel. The addresses are nodeIP, the other addresses of its interface, and all public addresses.
+func Underlay(nodeIP netip.Addr) (networks []netip.Prefix, mtu int, err error) {
 	addrs, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return nil, 0, fmt.Errorf("list addresses: %w", err)
 	}
-	first := slices.IndexFunc(addrs, func(a netlink.Addr) bool { return prefixOf(a.IPNet).Addr() == own })
-	if first < 0 {
-		return nil, 0, fmt.Errorf("the host does not have its address %v", own)
+	nodeIPIndex := slices.IndexFunc(addrs, func(a netlink.Addr) bool { return prefixOf(a.IPNet).Addr() == nodeIP })
+	if nodeIPIndex < 0 {
+		return nil, 0, fmt.Errorf("the host does not have its address %v", nodeIP)
 	}
-	link, err := netlink.LinkByIndex(addrs[first].LinkIndex)
+	link, err := netlink.LinkByIndex(addrs[nodeIPIndex].LinkIndex)
 	if err != nil {
-		return nil, 0, fmt.Errorf("read the interface of %v: %w", own, err)
+		return nil, 0, fmt.Errorf("read the interface of %v: %w", nodeIP, err)
 	}
-	const loopback = 1 // the index of the interface, which has the floating addresses
+	const loopback = 1 // the index of lo, which has the virtual IPs that move between nodes
 	const unusable = unix.IFA_F_TEMPORARY | unix.IFA_F_DEPRECATED | unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
 	for _, a := range addrs {
 		p, sameLink := prefixOf(a.IPNet), a.LinkIndex == link.Attrs().Index
-		if p.Addr() == own || a.Flags&unusable != 0 || a.LinkIndex == loopback {
+		if p.Addr() == nodeIP || a.Flags&unusable != 0 || a.LinkIndex == loopback {
 			continue
 		}
 		onOwnLink := sameLink && p.Addr().IsGlobalUnicast()
@@ -45,7 +45,7 @@ func Underlay(own netip.Addr) (networks []netip.Prefix, mtu int, err error) {
 		}
 	}
 	slices.SortFunc(networks, netip.Prefix.Compare)
-	networks = slices.Insert(networks, 0, prefixOf(addrs[first].IPNet))
+	networks = slices.Insert(networks, 0, prefixOf(addrs[nodeIPIndex].IPNet))
 	return networks[:min(len(networks), mesh.MaxAddresses)], min(max(link.Attrs().MTU-overhead, mesh.MinMTU), mesh.MaxMTU), nil
 }
 

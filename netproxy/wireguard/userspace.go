@@ -50,6 +50,7 @@ func startUserspace(c Config) error {
 		return err
 	}
 	go func() { _ = cmd.Wait() }() // the interface disappears with the process
+	// The program signals success by closing its stderr without writing to it.
 	output, err := io.ReadAll(messages)
 	text := strings.TrimSpace(string(output))
 	switch {

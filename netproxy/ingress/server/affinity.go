@@ -10,6 +10,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+// This file implements sticky sessions: a cookie keeps a client's requests at one endpoint.
+
 // affinityID is an endpoint's value of the affinity cookie. It is the same on all nodes, and for all ports of a pod.
 func affinityID(addr netip.AddrPort, external bool) string {
 	if !external {

@@ -6,6 +6,10 @@ import (
 	"strings"
 )
 
+// This file detects scripts and stylesheets that an app serves with the wrong content type, such as its index
+// page in place of a missing file. The status is 200, but the page is broken, so the request is reported as
+// failed (failedrequests.go).
+
 // assetTypes maps the extensions of a page's files to a part of the content type without which a browser
 // refuses them. Any type but HTML will do for a classic script.
 var assetTypes = map[string]string{".js": "", ".mjs": "script", ".css": "text/css", ".wasm": "application/wasm"}
@@ -21,8 +25,8 @@ func (x *exchange) assetType() (required string, isAsset bool) {
 	return required, !strings.Contains(x.r.Header.Get("Accept"), "text/html")
 }
 
-// refusedType returns the content type of a successful response that a browser refuses, or "".
-func (x *exchange) refusedType() string {
+// wrongAssetType returns the content type of a successful response that a browser refuses, or "".
+func (x *exchange) wrongAssetType() string {
 	required, isAsset := x.assetType()
 	if !isAsset || x.status != http.StatusOK {
 		return ""

@@ -22,6 +22,7 @@ const (
 // passwordFormats omits plain text, so that a hash in an unknown format is not taken for the password.
 var passwordFormats = []htpasswd.PasswdParser{htpasswd.AcceptMd5, htpasswd.AcceptSha, htpasswd.AcceptBcrypt, htpasswd.AcceptSsha, htpasswd.AcceptCryptSha}
 
+// requirePassword returns the filter for HTTP basic authentication.
 func requirePassword(spec *table.BasicAuth) filter {
 	challenge := "Basic realm=" + strconv.Quote(spec.Realm)
 	return func(x *exchange) bool {
@@ -39,7 +40,7 @@ func requirePassword(spec *table.BasicAuth) filter {
 			delete(x.header, "Authorization")
 		}
 		if spec.UserHeader != "" {
-			removeHeaders(x.header, func(name string) bool { return name == dashed(spec.UserHeader) })
+			removeHeaders(x.header, func(name string) bool { return name == dashedName(spec.UserHeader) })
 			x.header.Set(spec.UserHeader, user)
 		}
 		return true
@@ -59,14 +60,16 @@ func newPasswordFile(_ string, text *table.Passwords) (*passwordFile, error) {
 	return &passwordFile{users: users, valid: map[[sha256.Size]byte]bool{}}, err
 }
 
+// allows reports whether the password is the user's. A namespace computes one hash at a time, so that wrong
+// passwords cannot occupy all cores.
 func (f *passwordFile) allows(x *exchange, user, password string) bool {
 	login := sha256.Sum256([]byte(user + ":" + password))
 	if f.remembers(login) {
 		return true
 	}
 	select {
-	case x.tenant.hashing <- struct{}{}:
-		defer func() { <-x.tenant.hashing }()
+	case x.tenant.hashSlots <- struct{}{}:
+		defer func() { <-x.tenant.hashSlots }()
 	case <-x.r.Context().Done():
 		return false
 	}

@@ -17,11 +17,11 @@ import (
 
 // certificate returns the certificate of the most specific host that has one.
 func (l *listener) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	now := l.server.snapshot.Load()
-	for h := range now.candidates(now.scopes(l.port, localAddr(hello.Conn)), strings.ToLower(hello.ServerName)) {
+	routes := l.server.snapshot.Load()
+	for h := range routes.matchingHosts(routes.scopes(l.port, localAddr(hello.Conn)), strings.ToLower(hello.ServerName)) {
 		var first *tls.Certificate
 		for _, name := range h.certificates {
-			c := now.certificates[name].get()
+			c := routes.certificates[name].get()
 			if c != nil && (len(h.certificates) == 1 || hello.SupportsCertificate(c) == nil) {
 				return c, nil
 			}
@@ -33,7 +33,7 @@ func (l *listener) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, er
 			return first, nil
 		}
 	}
-	if c := now.certificates[table.DefaultCertificate].get(); c != nil {
+	if c := routes.certificates[table.DefaultCertificate].get(); c != nil {
 		return c, nil
 	}
 	return l.server.fallback.get()

@@ -37,6 +37,7 @@ func compileChain(name string, spec *table.Chain) (*chain, error) {
 	return c, nil
 }
 
+// compileFilter compiles the one field of f that is set. id identifies the filter's rate limit counters.
 func compileFilter(f table.Filter, id, namespace string) (filter, error) {
 	switch {
 	case f.Include != "":

@@ -10,9 +10,9 @@ import (
 
 // client is the origin of a request: the peer of the connection, or whom a trusted proxy names.
 type client struct {
-	addr   netip.Addr
-	text   []string // the value of X-Forwarded-For and X-Real-Ip
-	secure bool     // it uses HTTPS
+	addr       netip.Addr
+	addrHeader []string // the value of X-Forwarded-For and X-Real-Ip
+	secure     bool     // it uses HTTPS
 
 	proxied   bool // the peer is a trusted proxy
 	forwarded bool // addr is from X-Forwarded-For
@@ -27,7 +27,7 @@ func (s *snapshot) trusts(addr netip.Addr) bool {
 // clientOf reads X-Forwarded-For from the right, because a client can write anything to the left
 // of its own address.
 func (s *snapshot) clientOf(r *http.Request, p *peer) client {
-	c := client{addr: p.addr, text: p.text, secure: r.TLS != nil, proxied: s.trusts(p.addr)}
+	c := client{addr: p.addr, addrHeader: p.addrHeader, secure: r.TLS != nil, proxied: s.trusts(p.addr)}
 	if !c.proxied {
 		return c
 	}
@@ -35,7 +35,7 @@ func (s *snapshot) clientOf(r *http.Request, p *peer) client {
 		i := strings.LastIndexByte(rest, ',')
 		c.addr, c.forwarded, rest = parseForwardedFor(rest[i+1:]), true, rest[:max(i, 0)]
 	}
-	c.text = []string{c.addr.String()}
+	c.addrHeader = []string{c.addr.String()}
 	switch scheme, _, _ := strings.Cut(r.Header.Get("X-Forwarded-Proto"), ","); strings.ToLower(strings.TrimSpace(scheme)) {
 	case "https", "wss":
 		c.secure = true

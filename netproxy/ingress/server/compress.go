@@ -28,8 +28,9 @@ func (x *exchange) startCompression(response *http.Response) *gzip.Writer {
 	if addVary(h, "Accept-Encoding"); x.r.Method == http.MethodHead || !acceptsGzip(x.r.Header) {
 		return nil
 	}
+	// Send the body uncompressed if the namespace already uses all of its compressors.
 	select {
-	case x.tenant.compressing <- struct{}{}:
+	case x.tenant.compressorSlots <- struct{}{}:
 	default:
 		return nil
 	}
@@ -47,7 +48,7 @@ func (x *exchange) startCompression(response *http.Response) *gzip.Writer {
 func (x *exchange) endCompression(w *gzip.Writer) {
 	w.Reset(nil)
 	compressors.Put(w)
-	<-x.tenant.compressing
+	<-x.tenant.compressorSlots
 }
 
 func compressible(spec *table.Compress, response *http.Response) bool {

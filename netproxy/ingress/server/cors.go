@@ -22,9 +22,11 @@ func newCORS(spec *table.CORS) (filter, error) {
 	return cors{spec, patterns}.filter, err
 }
 
+// filter arranges for the CORS headers to be added to the response. It answers a preflight request itself, and
+// then returns false.
 func (c cors) filter(x *exchange) bool {
 	origin := x.header.Get("Origin")
-	allowed := c.allowedOrigin(origin, &x.budget)
+	allowed := c.allowedOrigin(origin, &x.regexpBudget)
 	if !x.withinBudget() {
 		return false
 	}

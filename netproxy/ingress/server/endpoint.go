@@ -33,10 +33,10 @@ var backendProbes = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Int
 
 // backend is a compiled [table.Backend].
 type backend struct {
-	endpoints []*endpoint
-	turn      atomic.Uint32
-	usage     *usage
-	tracked   bool
+	endpoints  []*endpoint
+	roundRobin atomic.Uint32
+	usage      *usage
+	tracked    bool
 }
 
 // endpoint holds the connections to one address. The backends that list the address share it.
@@ -48,12 +48,12 @@ type endpoint struct {
 	backends int    // that list it; guarded by Server.mu
 
 	// users counts the requests in flight, plus one while the endpoint is in the table.
-	users     atomic.Int64
-	drained   chan struct{} // closed when users has reached zero
-	suspended atomic.Pointer[time.Time]
-	// doubtful is set after a failed connection, and for a new address that no readiness check covers, until a probe succeeds.
-	doubtful atomic.Bool
-	spoken   atomic.Pointer[spoken] // nil until it has been probed
+	users          atomic.Int64
+	drained        chan struct{} // closed when users has reached zero
+	suspendedUntil atomic.Pointer[time.Time]
+	// needsProbe is set after a failed connection, and for a new address that no readiness check covers, until a probe succeeds.
+	needsProbe        atomic.Bool
+	detectedProtocols atomic.Pointer[supportedProtocols] // nil until it has been probed
 
 	mu         sync.Mutex
 	transports map[transportKey]*http.Transport
@@ -86,7 +86,7 @@ func (b *backend) pick(affinity []string, tried []*endpoint, now time.Time) (fal
 			return b.endpoints[i]
 		}
 	}
-	first := uint(b.turn.Add(1))
+	first := uint(b.roundRobin.Add(1))
 	for i := range uint(len(b.endpoints)) {
 		e := b.endpoints[(first+i)%uint(len(b.endpoints))]
 		if slices.Contains(tried, e) {
@@ -101,15 +101,16 @@ func (b *backend) pick(affinity []string, tried []*endpoint, now time.Time) (fal
 }
 
 func (e *endpoint) available(now time.Time) bool {
-	until := e.suspended.Load()
+	until := e.suspendedUntil.Load()
 	return until == nil || now.After(*until)
 }
 
 func (e *endpoint) suspend() {
-	e.suspended.Store(new(time.Now().Add(suspension)))
-	e.doubtful.Store(true)
+	e.suspendedUntil.Store(new(time.Now().Add(suspension)))
+	e.needsProbe.Store(true)
 }
 
+// enter counts a request in flight. It returns false if the endpoint has been removed and has drained.
 func (e *endpoint) enter() bool {
 	for {
 		n := e.users.Load()
@@ -122,6 +123,7 @@ func (e *endpoint) enter() bool {
 	}
 }
 
+// leave drops one of e.users. The last one closes the idle connections and completes the drain.
 func (e *endpoint) leave() {
 	if e.users.Add(-1) > 0 {
 		return
@@ -218,7 +220,7 @@ func (s *endpointSet) acquire(spec *table.Backend) *backend {
 			e = &endpoint{spec: want, address: want.Address.String(), id: affinityID(want.Address, want.External), drained: make(chan struct{})}
 			s.created++
 			e.serial = s.created
-			e.doubtful.Store(want.External)
+			e.needsProbe.Store(want.External)
 			e.users.Store(1)
 			s.active[want] = e
 		}

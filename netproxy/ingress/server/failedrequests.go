@@ -15,6 +15,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+// This file describes failed requests for the diagnosis of broken routes (findings.go). It also covers
+// "unrouted" requests, which match a host but none of its rules.
+
 const (
 	maxSampledPath     = 200 // bytes
 	maxUnroutedObjects = 10  // of one host
@@ -22,15 +25,15 @@ const (
 
 var sampledMethods = []string{http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete, http.MethodOptions}
 
-// method returns the value for [outcome.Sample.Method].
-func (x *exchange) method() uint8 {
+// sampledMethod returns the value for [outcome.Sample.Method].
+func (x *exchange) sampledMethod() uint8 {
 	switch {
 	case x.upgrade != "" && strings.EqualFold(x.upgrade, "websocket"):
 		return outcome.WebSocket
 	case x.r.Method == http.MethodOptions && x.r.Header.Get("Access-Control-Request-Method") != "":
 		return outcome.Preflight
 	}
-	if _, isAsset := x.assetType(); isAsset && x.status != http.StatusNotModified { // which does not show that it works
+	if _, isAsset := x.assetType(); isAsset && x.status != http.StatusNotModified { // a 304 does not show that the content type is right
 		return outcome.Asset
 	}
 	return uint8(slices.Index(sampledMethods, x.r.Method) + 1)
@@ -39,19 +42,19 @@ func (x *exchange) method() uint8 {
 // failedForClient reports whether the client did not get what it requested, even if the rule works.
 func (x *exchange) failedForClient(kind outcome.Kind) bool {
 	switch {
-	case kind != outcome.Success, x.status >= http.StatusBadRequest, x.refusedType() != "":
+	case kind != outcome.Success, x.status >= http.StatusBadRequest, x.wrongAssetType() != "":
 		return true
 	case x.upgrade != "":
-		return x.status != http.StatusSwitchingProtocols && x.method() == outcome.WebSocket
+		return x.status != http.StatusSwitchingProtocols && x.sampledMethod() == outcome.WebSocket
 	}
-	return x.r.Method == http.MethodOptions && x.method() == outcome.Preflight &&
+	return x.r.Method == http.MethodOptions && x.sampledMethod() == outcome.Preflight &&
 		(x.status >= http.StatusMultipleChoices || x.w.Header().Get("Access-Control-Allow-Origin") == "")
 }
 
 // deniedByFilter reports whether a filter has rejected credentials, or a preflight, which never has any.
 func (x *exchange) deniedByFilter() bool {
 	deniedByProxy := x.endpoint == nil && (x.status == http.StatusUnauthorized || x.status == http.StatusForbidden)
-	return deniedByProxy && (x.r.Header.Get("Authorization") != "" || x.method() == outcome.Preflight)
+	return deniedByProxy && (x.r.Header.Get("Authorization") != "" || x.sampledMethod() == outcome.Preflight)
 }
 
 // describeFailure adds a failed request to s. It omits queries, which can hold secrets.
@@ -69,10 +72,11 @@ func (x *exchange) describeFailure(s *outcome.Sample) {
 			result += " to " + (&url.URL{Scheme: to.Scheme, Host: to.Host, Path: to.Path}).String()
 		}
 	}
-	if refused := x.refusedType(); refused != "" {
+	if refused := x.wrongAssetType(); refused != "" {
 		result += " as " + refused
 	}
 	s.Request = fmt.Sprintf("%.16s %.80s (%.100s)", method, path, result)
+	// WebSockets and preflights count as requests of a web page, as does one with a Referer on this host.
 	s.FromPage = s.Method >= outcome.WebSocket || strings.Contains(x.r.Referer(), "//"+x.r.Host+"/")
 }
 
@@ -80,12 +84,12 @@ func (x *exchange) describeFailure(s *outcome.Sample) {
 func (u *rule) isFallback() bool { return u.Status == http.StatusNotFound && u.Route.Kind == "Gateway" }
 
 // recordUnrouted adds a request that matches no rule to the history of its host.
-func (x *exchange) recordUnrouted(now *snapshot) {
-	for h := range now.candidates(now.scopes(x.listener.port, x.peer.local), x.host) {
+func (x *exchange) recordUnrouted(routes *snapshot) {
+	for h := range routes.matchingHosts(routes.scopes(x.listener.port, x.peer.local), x.host) {
 		if len(h.rules) == 0 && !h.named {
 			continue
 		}
-		s := outcome.Sample{At: x.start, Kind: outcome.Unrouted, Status: http.StatusNotFound, Path: maphash.String(pathSeed, x.requested.path), Method: x.method()}
+		s := outcome.Sample{At: x.start, Kind: outcome.Unrouted, Status: http.StatusNotFound, Path: maphash.String(pathSeed, x.requested.path), Method: x.sampledMethod()}
 		if x.describeFailure(&s); s.Request != "" {
 			h.unrouted.Add(s)
 		}
@@ -93,8 +97,8 @@ func (x *exchange) recordUnrouted(now *snapshot) {
 	}
 }
 
-// judgeUnrouted returns the findings about requests that match no rule of h.
-func (h *host) judgeUnrouted() []outcome.Finding {
+// diagnoseUnrouted returns the findings about requests that match no rule of h.
+func (h *host) diagnoseUnrouted() []outcome.Finding {
 	if !h.unrouted.Active() {
 		return nil
 	}
@@ -103,12 +107,12 @@ func (h *host) judgeUnrouted() []outcome.Finding {
 		return nil
 	}
 	f.OnlyExact = !slices.ContainsFunc(h.rules, func(r *rule) bool { return !r.isFallback() && r.Match.PathType != table.PathExact })
-	return h.forEachObject(*f)
+	return h.findingPerObject(*f)
 }
 
-// forEachObject returns a copy of f for each object with a rule for h. If several namespaces share
+// findingPerObject returns a copy of f for each object with a rule for h. If several namespaces share
 // h, it returns none, because the traffic could be meant for any of them.
-func (h *host) forEachObject(f outcome.Finding) (all []outcome.Finding) {
+func (h *host) findingPerObject(f outcome.Finding) (all []outcome.Finding) {
 	for _, r := range h.rules {
 		if r.isFallback() {
 			continue

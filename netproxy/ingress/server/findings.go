@@ -13,6 +13,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+// This file diagnoses broken routes for the agent. A finding is one problem of one route. The evidence is test
+// connections to suspect endpoints, and the samples of recent requests that outcomes.go records.
+
 const (
 	// probeTimeout allows for one lost SYN. With protocolProbeTimeout, it stays below the agent's timeout.
 	probeTimeout         = 1200 * time.Millisecond
@@ -22,19 +25,19 @@ const (
 
 // Findings returns the rules that do not work.
 func (s *Server) Findings(ctx context.Context) (all []outcome.Finding) {
-	now := s.snapshot.Load()
-	down := now.probeDoubtful(ctx)
+	routes := s.snapshot.Load()
+	down := routes.probeSuspectEndpoints(ctx)
 	ctx, cancel := context.WithTimeout(ctx, protocolProbeTimeout)
 	defer cancel()
-	for _, h := range now.hosts {
-		all = append(all, h.judgeUnrouted()...)
-		all = append(all, now.judgeHandshakes(h)...)
+	for _, h := range routes.hosts {
+		all = append(all, h.diagnoseUnrouted()...)
+		all = append(all, routes.diagnoseHandshakes(h)...)
 		for _, r := range h.rules {
-			f := now.judgeEndpoints(r, down)
+			f := routes.diagnoseEndpoints(r, down)
 			if f != nil {
 				r.history.Forget(outcome.Abandoned) // those clients waited for a connection
 			} else if r.history.Active() {
-				f = now.judgeRequests(ctx, r, h.named)
+				f = routes.diagnoseRequests(ctx, r, h.named)
 			}
 			if f != nil {
 				all = append(all, *f)
@@ -44,17 +47,18 @@ func (s *Server) Findings(ctx context.Context) (all []outcome.Finding) {
 	return all
 }
 
-// isTemporary reports whether e is a terminating pod, or the address at which a connection wakes a workload.
+// isTemporary reports whether e is a terminating pod, or the address at which a connection starts a workload
+// that is scaled to zero.
 func (e *endpoint) isTemporary() bool { return e.spec.Terminating || e.spec.MinConnect > 0 }
 
-// probeDoubtful connects to the doubtful endpoints, and returns those that fail.
-func (s *snapshot) probeDoubtful(ctx context.Context) map[*endpoint]outcome.Kind {
+// probeSuspectEndpoints connects to the endpoints that have needsProbe set, and returns those that fail.
+func (s *snapshot) probeSuspectEndpoints(ctx context.Context) map[*endpoint]outcome.Kind {
 	probed, down := map[*endpoint]bool{}, map[*endpoint]outcome.Kind{}
 	var mu sync.Mutex
 	var probes sync.WaitGroup
 	for _, b := range s.backends {
 		for _, e := range b.endpoints {
-			if !e.doubtful.Load() || e.isTemporary() || probed[e] || len(probed) == maxProbes {
+			if !e.needsProbe.Load() || e.isTemporary() || probed[e] || len(probed) == maxProbes {
 				continue
 			}
 			probed[e] = true
@@ -82,11 +86,12 @@ func (e *endpoint) probe(ctx context.Context) outcome.Kind {
 		return outcome.Unreachable
 	}
 	conn.Close()
-	e.doubtful.Store(false)
+	e.needsProbe.Store(false)
 	return outcome.Success
 }
 
-func (s *snapshot) judgeEndpoints(r *rule, down map[*endpoint]outcome.Kind) *outcome.Finding {
+// diagnoseEndpoints returns a finding for the first backend of r that has an endpoint in down, or nil.
+func (s *snapshot) diagnoseEndpoints(r *rule, down map[*endpoint]outcome.Kind) *outcome.Finding {
 	for _, ref := range r.Backends {
 		b := s.backends[ref.Name]
 		if len(down) == 0 || b == nil || ref.Weight == 0 {
@@ -108,10 +113,12 @@ func (s *snapshot) judgeEndpoints(r *rule, down map[*endpoint]outcome.Kind) *out
 	return nil
 }
 
-func (s *snapshot) judgeRequests(ctx context.Context, r *rule, named bool) *outcome.Finding {
+// diagnoseRequests returns a finding if r's recent requests show a problem, or nil. It ignores samples from
+// replaced filters and removed endpoints. named is false for the catch-all host.
+func (s *snapshot) diagnoseRequests(ctx context.Context, r *rule, named bool) *outcome.Finding {
 	f, sample := r.history.Judge(r.Route, named, time.Now(), func(sample outcome.Sample) bool {
 		_, e := s.findEndpoint(r, sample.Endpoint)
-		return sample.Filters == s.filtersOf(r) && (sample.Endpoint == 0 || e != nil)
+		return sample.Filters == s.chainSerial(r) && (sample.Endpoint == 0 || e != nil)
 	})
 	ref, e := s.findEndpoint(r, sample.Endpoint)
 	if f == nil || e == nil {
@@ -121,7 +128,7 @@ func (s *snapshot) judgeRequests(ctx context.Context, r *rule, named bool) *outc
 	allFailed := f.Failed == f.Total && f.Kind != outcome.Declined
 	suggestsWrongProtocol := f.Kind == outcome.Reset || f.Status == http.StatusBadRequest
 	if allFailed && !e.isTemporary() && suggestsWrongProtocol {
-		if kind := e.protocols(ctx).mismatch(ref.Protocol, f.Kind); kind != outcome.Success {
+		if kind := e.detectProtocols(ctx).mismatch(ref.Protocol, f.Kind); kind != outcome.Success {
 			f.Kind, f.Severity = kind, outcome.Error
 		}
 	}

@@ -36,10 +36,10 @@ func (x *exchange) forward() {
 		return
 	}
 	affinity := x.affinity(ref.Affinity)
-	e, others := x.listener.server.enterEndpoint(ref.Name, affinity, nil, x.start)
+	e, hasOtherEndpoints := x.listener.server.enterEndpoint(ref.Name, affinity, nil, x.start)
 	if e == nil {
-		if now := x.listener.server.snapshot.Load(); now != x.table && !x.subrequest {
-			x.dispatch(now) // an update may have moved the route to another backend
+		if latest := x.listener.server.snapshot.Load(); latest != x.table && !x.subrequest {
+			x.dispatch(latest) // an update may have moved the route to another backend
 			return
 		}
 		x.err = errNoEndpoint
@@ -52,7 +52,7 @@ func (x *exchange) forward() {
 		restoreWebSocketNames(x.header)
 	}
 	var response *http.Response
-	if response, x.err = x.roundTrip(ref, x.upgrade != "", others); x.err != nil {
+	if response, x.err = x.roundTrip(ref, x.upgrade != "", hasOtherEndpoints); x.err != nil {
 		x.respond(x.failureStatus())
 		return
 	}

@@ -23,15 +23,16 @@ import (
 
 const authTimeout = 30 * time.Second
 
-// forwardAuth is a compiled [table.ForwardAuth].
+// forwardAuth is a compiled [table.ForwardAuth]: a filter that lets an authentication server decide
+// about each request, like ingress-nginx's auth-url. subrequest.go sends the request to that server.
 type forwardAuth struct {
 	*table.ForwardAuth
-	namespace       string
-	requestHeaders  map[string]bool
-	responseHeaders map[string]bool
-	headerPattern   *pattern.Pattern // nil: none
-	warnings        rate.Sometimes
-	ownUntil        atomic.Pointer[time.Time] // until then, the server's name is known to lead to the ingress
+	namespace           string
+	requestHeaders      map[string]bool
+	responseHeaders     map[string]bool
+	headerPattern       *pattern.Pattern // nil: none
+	warnings            rate.Sometimes
+	leadsToIngressUntil atomic.Pointer[time.Time] // until then, the server's name is known to lead to the ingress
 }
 
 func newForwardAuth(namespace string, spec *table.ForwardAuth) (_ filter, err error) {
@@ -48,11 +49,12 @@ func newForwardAuth(namespace string, spec *table.ForwardAuth) (_ filter, err er
 func headerSet(names []string) map[string]bool {
 	set := map[string]bool{}
 	for _, name := range names {
-		set[dashed(name)] = true
+		set[dashedName(name)] = true
 	}
 	return set
 }
 
+// filter returns true if the request may proceed. Otherwise it has responded to the client.
 func (a *forwardAuth) filter(x *exchange) bool {
 	if x.subrequest || x.table.isAuthRequest(x.r.Header) {
 		x.err = errors.New("the URL of the authentication server requires forward authentication itself")
@@ -119,8 +121,8 @@ func (a *forwardAuth) request(ctx context.Context, x *exchange) (*http.Request, 
 		return nil, err
 	}
 	scheme := x.forwardedScheme()
-	own := map[string]string{
-		"X-Forwarded-For": x.client.text[0], "X-Real-Ip": x.client.text[0],
+	proxyHeaders := map[string]string{
+		"X-Forwarded-For": x.client.addrHeader[0], "X-Real-Ip": x.client.addrHeader[0],
 		"X-Forwarded-Method": x.r.Method, "X-Forwarded-Proto": scheme, "X-Forwarded-Host": x.r.Host, "X-Forwarded-Uri": x.target.String(),
 		"X-Original-Method": x.r.Method, "X-Scheme": scheme, "X-Original-Uri": x.requested.String(),
 		"X-Original-Url": scheme + "://" + x.r.Host + x.requested.String(), "X-Auth-Request-Redirect": x.expand(a.ReturnTo, nil, nil),
@@ -129,10 +131,10 @@ func (a *forwardAuth) request(ctx context.Context, x *exchange) (*http.Request, 
 	r.Header = x.header.Clone()
 	removeHopHeaders(r.Header)
 	removeHeaders(r.Header, func(name string) bool {
-		_, replaced := own[name]
+		_, replaced := proxyHeaders[name]
 		return replaced || len(a.requestHeaders) > 0 && !a.requestHeaders[name]
 	})
-	for name, value := range own {
+	for name, value := range proxyHeaders {
 		if value != "" {
 			r.Header.Set(name, value)
 		}
@@ -143,13 +145,13 @@ func (a *forwardAuth) request(ctx context.Context, x *exchange) (*http.Request, 
 // copyIdentity replaces the headers in which the server tells the backend about the user.
 func (a *forwardAuth) copyIdentity(x *exchange, from http.Header) {
 	isIdentity := func(name string) bool {
-		return a.responseHeaders[name] || a.headerPattern != nil && a.headerPattern.Match(name, &x.budget)
+		return a.responseHeaders[name] || a.headerPattern != nil && a.headerPattern.Match(name, &x.regexpBudget)
 	}
 	removeHeaders(x.header, func(name string) bool {
 		return isIdentity(name) && !isForwardingHeader(name) // the proxy has set those
 	})
 	for name, values := range from {
-		if isIdentity(dashed(name)) {
+		if isIdentity(dashedName(name)) {
 			x.header[name] = values
 		}
 	}
@@ -163,6 +165,7 @@ func (a *forwardAuth) copyCookies(x *exchange, from http.Header) {
 	x.onResponse = append(x.onResponse, func(h http.Header) { h["Set-Cookie"] = append(h["Set-Cookie"], cookies...) })
 }
 
+// relay passes the authentication server's refusal on to the client.
 func (a *forwardAuth) relay(x *exchange, server *url.URL, response *recorder) {
 	h := x.w.Header()
 	maps.Copy(h, response.header)

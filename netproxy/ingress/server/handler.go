@@ -26,18 +26,18 @@ const (
 
 // exchange is one request and its response.
 type exchange struct {
-	listener   *listener
-	w          http.ResponseWriter
-	r          *http.Request
-	peer       *peer
-	client     client
-	start      time.Time
-	host       string // normalized
-	requested  target
-	budget     pattern.Budget
-	subrequest bool   // to an authentication server
-	prepared   bool   // the request's headers have become those for a backend
-	upgrade    string // the protocol that the client wants to switch to
+	listener     *listener
+	w            http.ResponseWriter
+	r            *http.Request
+	peer         *peer
+	client       client
+	start        time.Time
+	host         string // normalized
+	requested    target
+	regexpBudget pattern.Budget
+	subrequest   bool   // to an authentication server
+	prepared     bool   // the request's headers have become those for a backend
+	upgrade      string // the protocol that the client wants to switch to
 
 	routing
 
@@ -67,10 +67,10 @@ type routing struct {
 
 // ServeHTTP implements [http.Handler].
 func (l *listener) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	x := exchange{listener: l, w: w, r: r, peer: peerOf(r), start: time.Now(), host: normalizeHost(r.Host), requested: targetOf(r.URL), budget: matchBudget}
-	now := l.server.snapshot.Load()
-	x.client = now.clientOf(r, x.peer)
-	defer x.finish(now)
+	x := exchange{listener: l, w: w, r: r, peer: peerOf(r), start: time.Now(), host: normalizeHost(r.Host), requested: targetOf(r.URL), regexpBudget: matchBudget}
+	routes := l.server.snapshot.Load()
+	x.client = routes.clientOf(r, x.peer)
+	defer x.finish(routes)
 	if r.ContentLength != 0 {
 		x.body = newRequestBody(w, r, l.server.config.Limits.Stall)
 	}
@@ -81,24 +81,24 @@ func (l *listener) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		x.respond(http.StatusBadRequest)
 	case r.URL.Opaque != "", r.Host == "" && r.ProtoAtLeast(1, 1):
 		x.respond(http.StatusBadRequest)
-	case x.answerChallenge(now):
-	case now.looped(r.Header):
+	case x.answerChallenge(routes):
+	case routes.looped(r.Header):
 		x.respond(http.StatusLoopDetected)
 	default:
-		x.dispatch(now)
+		x.dispatch(routes)
 	}
 }
 
 // dispatch serves the request by a snapshot's rule.
-func (x *exchange) dispatch(now *snapshot) {
-	found := now.route(now.scopes(x.listener.port, x.peer.local), x)
+func (x *exchange) dispatch(routes *snapshot) {
+	found := routes.route(routes.scopes(x.listener.port, x.peer.local), x)
 	if x.routing = (routing{}); !x.withinBudget() {
 		return
 	}
-	if found == nil || now.isAuthRequest(x.r.Header) && !found.names(x.host) {
+	if found == nil || routes.isAuthRequest(x.r.Header) && !found.isForExactHost(x.host) {
 		x.listener.server.unmatched.Add(1)
 		if found == nil {
-			x.recordUnrouted(now)
+			x.recordUnrouted(routes)
 		}
 		x.respond(http.StatusNotFound)
 		return
@@ -106,28 +106,28 @@ func (x *exchange) dispatch(now *snapshot) {
 	if !x.prepared {
 		x.upgrade, x.prepared = x.prepareHeaders(), true
 	}
-	if x.begin(now, found); now.isAuthRequest(x.r.Header) {
+	if x.selectRule(routes, found); routes.isAuthRequest(x.r.Header) {
 		x.serveAuthRule(strings.Fields(x.r.Header.Get(authNamespacesHeader)))
 	} else {
 		x.serveRule()
 	}
 }
 
-// begin selects a rule. Filters work on a copy of the headers, because the request may be dispatched again.
-func (x *exchange) begin(now *snapshot, r *rule) {
-	x.routing = routing{rule: r, table: now, target: x.requested, header: x.r.Header, backendHost: x.r.Host}
+// selectRule selects a rule. Filters work on a copy of the headers, because the request may be dispatched again.
+func (x *exchange) selectRule(routes *snapshot, r *rule) {
+	x.routing = routing{rule: r, table: routes, target: x.requested, header: x.r.Header, backendHost: x.r.Host}
 	if r.Chain != "" {
 		x.header = x.header.Clone()
 	}
 }
 
 // finish releases what the exchange holds, and logs it. It must be deferred directly.
-func (x *exchange) finish(now *snapshot) {
+func (x *exchange) finish(routes *snapshot) {
 	x.leaveEndpoint()
 	if x.body != nil {
 		x.body.detach()
 	}
-	if now.settings.AccessLog || x.rule != nil && x.rule.AccessLog {
+	if routes.settings.AccessLog || x.rule != nil && x.rule.AccessLog {
 		x.log()
 	}
 	if failure := recover(); failure != nil {
@@ -140,27 +140,27 @@ func (x *exchange) finish(now *snapshot) {
 
 // answerChallenge answers a pending ACME challenge. Other tokens are left to the routes,
 // because they may belong to another issuer.
-func (x *exchange) answerChallenge(now *snapshot) bool {
+func (x *exchange) answerChallenge(routes *snapshot) bool {
 	token, ok := strings.CutPrefix(x.requested.path, challengePath)
-	if !ok || now.challenges[token] == "" {
+	if !ok || routes.challenges[token] == "" {
 		return false
 	}
 	x.w.Header().Set("Content-Type", "text/plain")
 	x.writeHeader(http.StatusOK)
-	_, _ = io.WriteString(x.w, now.challenges[token]) // the client may have left
+	_, _ = io.WriteString(x.w, routes.challenges[token]) // the client may have left
 	return true
 }
 
 func (x *exchange) serveRule() {
-	switch u := x.rule; {
+	switch matched := x.rule; {
 	// Another issuer's HTTP-01 challenge must be answered before the host has a certificate.
-	case u.RequireHTTPS && !x.client.secure && !strings.HasPrefix(x.target.path, challengePath):
+	case matched.RequireHTTPS && !x.client.secure && !strings.HasPrefix(x.target.path, challengePath):
 		x.redirect(&table.Redirect{Status: http.StatusPermanentRedirect, Scheme: "https"})
-	case u.Chain != "" && !x.runChain(u.Chain), !x.limitBody(u.MaxBodyBytes): // they have responded
-	case u.Status != 0:
-		x.respond(u.Status)
-	case u.Redirect != nil:
-		x.redirect(u.Redirect)
+	case matched.Chain != "" && !x.runChain(matched.Chain), !x.limitBody(matched.MaxBodyBytes): // they have responded
+	case matched.Status != 0:
+		x.respond(matched.Status)
+	case matched.Redirect != nil:
+		x.redirect(matched.Redirect)
 	default:
 		x.forward()
 	}
@@ -177,7 +177,7 @@ func (x *exchange) limitBody(limit int64) bool {
 
 // withinBudget responds and returns false if a regular expression could not be evaluated.
 func (x *exchange) withinBudget() bool {
-	return !x.budget.Exhausted() || x.refuse(http.StatusRequestURITooLong)
+	return !x.regexpBudget.Exhausted() || x.refuse(http.StatusRequestURITooLong)
 }
 
 // refuse responds, and returns a filter's result for that.

@@ -12,6 +12,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/outcome"
 )
 
+// This file counts the TLS handshakes in which clients reject a host's certificate, so that [Server.Findings]
+// can report a certificate that clients do not trust.
+
 const (
 	minRejections   = 3
 	maxRejectionAge = 10 * time.Minute
@@ -26,7 +29,7 @@ type rejections struct {
 
 // tlsHost returns the host for a server name if that has a certificate of its own, or nil.
 func (s *snapshot) tlsHost(port uint16, local netip.Addr, name string) *host {
-	for h := range s.candidates(s.scopes(port, local), strings.ToLower(name)) {
+	for h := range s.matchingHosts(s.scopes(port, local), strings.ToLower(name)) {
 		if h.named && len(h.certificates) > 0 {
 			return h
 		}
@@ -51,14 +54,14 @@ func (l *listener) recordRejection(conn net.Conn, state http.ConnState) {
 	if err := secure.Handshake(); err == nil || !rejectsCertificate(err) { // it returns the stored result
 		return
 	}
-	now := l.server.snapshot.Load()
-	h := now.tlsHost(l.port, localAddr(conn), secure.ConnectionState().ServerName)
+	routes := l.server.snapshot.Load()
+	h := routes.tlsHost(l.port, localAddr(conn), secure.ConnectionState().ServerName)
 	if h == nil {
 		return
 	}
 	for {
 		old := h.rejections.Load()
-		if h.rejections.CompareAndSwap(old, &rejections{now.rejectionCount(h, old) + 1, time.Now(), now.certificates[h.certificates[0]].get()}) {
+		if h.rejections.CompareAndSwap(old, &rejections{routes.rejectionCount(h, old) + 1, time.Now(), routes.certificates[h.certificates[0]].get()}) {
 			return
 		}
 	}
@@ -83,11 +86,11 @@ func (l *listener) clearRejections(local netip.Addr, name string) {
 	}
 }
 
-// judgeHandshakes reports only [outcome.Info], because any client can abort a handshake.
-func (s *snapshot) judgeHandshakes(h *host) []outcome.Finding {
+// diagnoseHandshakes reports only [outcome.Info], because any client can abort a handshake.
+func (s *snapshot) diagnoseHandshakes(h *host) []outcome.Finding {
 	n := s.rejectionCount(h, h.rejections.Load())
 	if n < minRejections {
 		return nil
 	}
-	return h.forEachObject(outcome.Finding{Kind: outcome.CertificateRejected, Failed: n, Total: n})
+	return h.findingPerObject(outcome.Finding{Kind: outcome.CertificateRejected, Failed: n, Total: n})
 }

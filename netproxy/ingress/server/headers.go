@@ -41,12 +41,13 @@ func (x *exchange) prepareHeaders() (upgrade string) {
 		h["User-Agent"] = emptyValue // keeps net/http from adding its own
 	}
 
-	client, scheme := x.client.text[0], x.client.scheme()
+	client, scheme := x.client.addrHeader[0], x.client.scheme()
 	if x.client.addr.Is6() {
 		client = `"[` + client + `]"`
 	}
+	// One allocation holds the values of both X-Forwarded-Host and Forwarded.
 	values := []string{x.r.Host, "for=" + client + `;host="` + x.r.Host + `";proto=` + scheme[0]}
-	h["X-Forwarded-For"], h["X-Real-Ip"] = x.client.text, x.client.text
+	h["X-Forwarded-For"], h["X-Real-Ip"] = x.client.addrHeader, x.client.addrHeader
 	if h["X-Forwarded-Proto"], h["Forwarded"] = scheme, values[1:]; h["X-Forwarded-Host"] == nil {
 		h["X-Forwarded-Host"] = values[:1:1]
 	}
@@ -61,12 +62,14 @@ func describesURL(name string) bool {
 	return name == "X-Forwarded-Host" || name == "X-Forwarded-Port" || name == "X-Forwarded-Prefix"
 }
 
-// dashed returns the canonical name with dashes for underscores, which CGI-style servers do not tell apart.
-func dashed(name string) string { return http.CanonicalHeaderKey(strings.ReplaceAll(name, "_", "-")) }
+// dashedName returns the canonical name with dashes for underscores, which CGI-style servers do not tell apart.
+func dashedName(name string) string {
+	return http.CanonicalHeaderKey(strings.ReplaceAll(name, "_", "-"))
+}
 
-// removeHeaders removes the headers whose [dashed] names match.
+// removeHeaders removes the headers whose [dashedName] names match.
 func removeHeaders(h http.Header, matches func(name string) bool) {
-	maps.DeleteFunc(h, func(name string, _ []string) bool { return matches(dashed(name)) })
+	maps.DeleteFunc(h, func(name string, _ []string) bool { return matches(dashedName(name)) })
 }
 
 // restoreWebSocketNames undoes net/http's spelling of these names, which some peers do not accept.
@@ -85,7 +88,7 @@ func isForwardingHeader(name string) bool {
 	if name == "" || name[0] != 'X' {
 		return name == "Forwarded" || name == "Proxy"
 	}
-	switch dashed(name) {
+	switch dashedName(name) {
 	case "X-Real-Ip", "X-Scheme", "X-Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Port", "X-Forwarded-Proto", "X-Forwarded-Protocol",
 		"X-Forwarded-Scheme", "X-Forwarded-Ssl", "X-Forwarded-Server", "X-Forwarded-Prefix", "X-Forwarded-Client-Cert", "X-Original-Forwarded-For":
 		return true

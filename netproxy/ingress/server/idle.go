@@ -5,6 +5,8 @@ import (
 	"time"
 )
 
+// This file measures how long each backend has had no request, so that idle workloads can be scaled to zero.
+
 // usage records the requests to a backend, including upgraded connections and streams. It passes
 // from one version of the backend to the next. Untracked backends have one too, because a stream
 // can be older than the tracking. A nil usage records nothing.

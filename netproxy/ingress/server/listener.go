@@ -72,12 +72,12 @@ func (l *listener) Accept() (net.Conn, error) {
 			pauseAfterAcceptError()
 			continue
 		}
-		now := l.server.snapshot.Load()
+		routes := l.server.snapshot.Load()
 		remote, _ := tcp.RemoteAddr().(*net.TCPAddr)
 		source := remote.AddrPort().Addr().Unmap().WithZone("")
-		balancer := contains(now.settings.ProxyProtocolFrom, source)
-		counted := clientKey(source, now.settings.ClusterRanges)
-		if !l.server.clients.admit(counted, now.settings, balancer || now.trusts(source)) {
+		balancer := contains(routes.settings.ProxyProtocolFrom, source)
+		counted := clientKey(source, routes.settings.ClusterRanges)
+		if !l.server.clients.admit(counted, routes.settings, balancer || routes.trusts(source)) {
 			tcp.Close()
 			continue
 		}
@@ -86,7 +86,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		if balancer {
 			conn = proxyproto.NewConn(conn, proxyproto.WithPolicy(proxyproto.USE), proxyproto.SetReadHeaderTimeout(l.server.config.Limits.Header))
 		}
-		if now.listeners[l.port].TLS {
+		if routes.listeners[l.port].TLS {
 			conn = tls.Server(conn, l.tls)
 		}
 		return conn, nil
@@ -108,6 +108,7 @@ func (l *listener) stopAccepting() {
 	l.socket.Close()
 }
 
+// shutdown lets the clients of a closed listener finish, within [Limits.Linger] and then [Limits.Shutdown].
 func (l *listener) shutdown() {
 	<-l.stopped
 	limits := l.server.config.Limits
@@ -148,6 +149,8 @@ type clientCounter struct {
 	rejected uint64
 }
 
+// admit counts a new connection, unless it exceeds a limit. A load balancer is exempt from the limit per
+// client.
 func (c *clientCounter) admit(source netip.Addr, limits table.Settings, balancer bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -217,11 +220,11 @@ func closeWrite(conn any) error {
 // peer is the client of a connection. It is computed for the first request, because the PROXY
 // protocol header is not available earlier.
 type peer struct {
-	listener *listener
-	local    netip.Addr // to which the client connected
-	once     sync.Once
-	addr     netip.Addr
-	text     []string // the value of X-Forwarded-For and X-Real-Ip
+	listener   *listener
+	local      netip.Addr // to which the client connected
+	once       sync.Once
+	addr       netip.Addr
+	addrHeader []string // the value of X-Forwarded-For and X-Real-Ip
 }
 
 type peerKey struct{}
@@ -231,7 +234,7 @@ func peerOf(r *http.Request) *peer {
 	p.once.Do(func() {
 		remote, _ := netip.ParseAddrPort(r.RemoteAddr) // the zero address is in no allowed range
 		p.addr = remote.Addr().Unmap().WithZone("")
-		p.text = []string{p.addr.String()}
+		p.addrHeader = []string{p.addr.String()}
 		if r.TLS != nil {
 			p.listener.clearRejections(p.local, r.TLS.ServerName)
 		}

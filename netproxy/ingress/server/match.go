@@ -18,31 +18,32 @@ import (
 
 // host is a compiled [table.Host].
 type host struct {
-	scope        string
+	scope string
+	// named is false for the catch-all host, which matches every name.
 	named        bool
 	owner        string
 	certificates []string
 	rules        []*rule
 	// byPath has the rules with a prefix or an exact path, by that path without a trailing slash.
 	// The other rules are in patterns. Both keep the order of rules.
-	byPath     map[string][]*rule
-	patterns   []*rule
-	longest    int                        // of the keys of byPath
-	unrouted   *outcome.History           // kept while the rules do not change
-	rejections atomic.Pointer[rejections] // nil after a successful handshake
+	byPath      map[string][]*rule
+	patterns    []*rule
+	longestPath int                        // of the keys of byPath
+	unrouted    *outcome.History           // kept while the rules do not change
+	rejections  atomic.Pointer[rejections] // nil after a successful handshake
 }
 
 // rule is a compiled [table.Rule].
 type rule struct {
 	table.Rule
-	position int // in its host
-	pattern  *pattern.Pattern
-	headers  []valueMatcher
-	query    []valueMatcher
-	weight   uint64           // the sum over Backends
-	turn     atomic.Uint64    // selects among Backends
-	stats    *routeStats      // shared by the rules of a route, and kept across updates
-	history  *outcome.History // kept while the rule does not change
+	position   int // in its host
+	pattern    *pattern.Pattern
+	headers    []valueMatcher
+	query      []valueMatcher
+	weight     uint64           // the sum over Backends
+	roundRobin atomic.Uint64    // selects among Backends
+	stats      *routeStats      // shared by the rules of a route, and kept across updates
+	history    *outcome.History // kept while the rule does not change
 }
 
 type valueMatcher struct {
@@ -98,7 +99,7 @@ func compileHost(h table.Host, previous *host, log *slog.Logger) *host {
 		}
 		key := strings.TrimRight(r.Match.Path, "/")
 		compiled.byPath[key] = append(compiled.byPath[key], r)
-		compiled.longest = max(compiled.longest, len(key))
+		compiled.longestPath = max(compiled.longestPath, len(key))
 	}
 	compiled.unrouted = new(outcome.History)
 	if previous != nil && slices.EqualFunc(previous.rules, compiled.rules, func(a, b *rule) bool { return a.history == b.history }) {
@@ -162,7 +163,7 @@ func (h *host) match(x *exchange, namespace string) (best *rule) {
 			}
 		}
 	}
-	for end := 0; end <= min(len(path), h.longest); end++ {
+	for end := 0; end <= min(len(path), h.longestPath); end++ {
 		if end == len(path) || path[end] == '/' {
 			consider(h.byPath[path[:end]])
 		}
@@ -179,11 +180,11 @@ func (u *rule) matches(x *exchange, query *url.Values) bool {
 		u.Match.PathType == table.PathText && !strings.HasPrefix(path, u.Match.Path),
 		u.Match.Method != "" && r.Method != u.Match.Method,
 		u.Match.PlainText && r.TLS != nil, u.Match.Insecure && x.client.secure,
-		u.pattern != nil && !u.pattern.Match(path, &x.budget):
+		u.pattern != nil && !u.pattern.Match(path, &x.regexpBudget):
 		return false
 	}
 	for _, m := range u.headers {
-		if !m.matches(r.Header[m.name], &x.budget) {
+		if !m.matches(r.Header[m.name], &x.regexpBudget) {
 			return false
 		}
 	}
@@ -191,7 +192,7 @@ func (u *rule) matches(x *exchange, query *url.Values) bool {
 		*query = r.URL.Query()
 	}
 	for _, m := range u.query {
-		if !m.matches((*query)[m.name], &x.budget) {
+		if !m.matches((*query)[m.name], &x.regexpBudget) {
 			return false
 		}
 	}
@@ -208,7 +209,8 @@ func (u *rule) pickBackend() *table.BackendRef {
 	}
 	// Multiples of the golden ratio spread evenly, so short runs of requests also follow the weights.
 	const goldenRatio = 0x9e3779b97f4a7c15
-	point := uint64(float64(u.turn.Add(1)*goldenRatio>>11) / (1 << 53) * float64(u.weight))
+	// The top 53 bits of the product give a fraction in [0, 1), which is scaled to the total weight.
+	point := uint64(float64(u.roundRobin.Add(1)*goldenRatio>>11) / (1 << 53) * float64(u.weight))
 	for i := range u.Backends {
 		weight := uint64(u.Backends[i].Weight)
 		if point < weight {

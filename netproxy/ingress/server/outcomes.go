@@ -12,6 +12,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/outcome"
 )
 
+// This file classifies responses and samples them into each rule's history, from which findings.go diagnoses
+// broken routes.
+
 // minAbandonedWait is how long a client must have waited for its leaving to count against the app.
 const minAbandonedWait = 1500 * time.Millisecond
 
@@ -22,8 +25,8 @@ func (x *exchange) recordOutcome(latency time.Duration) {
 	if x.subrequest || x.rule.history == nil {
 		return
 	}
-	kind, counts := x.classify(latency)
-	if !counts {
+	kind, relevant := x.classify(latency)
+	if !relevant {
 		if x.rule.isFallback() {
 			x.recordUnrouted(x.table)
 		}
@@ -37,10 +40,10 @@ func (x *exchange) recordOutcome(latency time.Duration) {
 		return
 	}
 	s := outcome.Sample{
-		At: x.start.Add(latency), Kind: kind, Status: uint16(x.status), Path: maphash.String(pathSeed, x.requested.path), Filters: x.table.filtersOf(x.rule),
+		At: x.start.Add(latency), Kind: kind, Status: uint16(x.status), Path: maphash.String(pathSeed, x.requested.path), Filters: x.table.chainSerial(x.rule),
 		Entry: strings.TrimRight(x.requested.path, "/") == strings.TrimRight(x.rule.Match.Path, "/"), Rewritten: x.target.path != x.requested.path,
 	}
-	if s.Method = x.method(); failed {
+	if s.Method = x.sampledMethod(); failed {
 		x.describeFailure(&s)
 	}
 	if x.endpoint != nil {
@@ -49,8 +52,8 @@ func (x *exchange) recordOutcome(latency time.Duration) {
 	x.rule.history.Add(s)
 }
 
-// filtersOf returns the serial number of a rule's chain, or 0.
-func (s *snapshot) filtersOf(r *rule) uint64 {
+// chainSerial returns the serial number of a rule's chain, or 0.
+func (s *snapshot) chainSerial(r *rule) uint64 {
 	if c := s.chains[r.Chain]; c != nil {
 		return c.serial
 	}
@@ -59,7 +62,7 @@ func (s *snapshot) filtersOf(r *rule) uint64 {
 
 // classify returns false for a response that tells nothing about the rule, or whose cause the
 // stored objects show for as long as it lasts, such as a backend without endpoints.
-func (x *exchange) classify(latency time.Duration) (_ outcome.Kind, counts bool) {
+func (x *exchange) classify(latency time.Duration) (_ outcome.Kind, relevant bool) {
 	switch status := x.status; {
 	case x.refusal != outcome.Success:
 		return x.refusal, !errors.Is(x.err, errNoEndpoint)
@@ -75,10 +78,10 @@ func (x *exchange) classify(latency time.Duration) (_ outcome.Kind, counts bool)
 	case x.endpoint.isTemporary(), status == http.StatusNotImplemented, status == http.StatusHTTPVersionNotSupported:
 		return 0, false
 	case status == statusClientClosed:
-		if counts = latency >= minAbandonedWait && (x.body == nil || x.body.complete()); counts {
-			x.endpoint.doubtful.Store(true) // the proxy may still have been connecting
+		if relevant = latency >= minAbandonedWait && (x.body == nil || x.body.complete()); relevant {
+			x.endpoint.needsProbe.Store(true) // the proxy may still have been connecting
 		}
-		return outcome.Abandoned, counts
+		return outcome.Abandoned, relevant
 	case x.err != nil: // [Server.Findings] tests whether connections still fail
 		return classifyError(x.err), status >= http.StatusInternalServerError && !errors.As(x.err, new(connectError))
 	case status >= http.StatusInternalServerError:
@@ -99,6 +102,8 @@ func classifyError(err error) outcome.Kind {
 	return outcome.Reset
 }
 
+// classifyRedirect detects redirects that a browser cannot follow: to a cluster-internal address, to the same
+// URL, or to a path that no rule serves. Any other redirect is a success.
 func (x *exchange) classifyRedirect() outcome.Kind {
 	h := x.w.Header()
 	if x.r.Method != http.MethodGet && x.r.Method != http.MethodHead || h.Get("Location") == "" {

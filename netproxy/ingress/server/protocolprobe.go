@@ -9,18 +9,22 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+// This file detects which protocols an endpoint speaks, to explain a route that fails because it uses the
+// wrong one.
+
 const (
 	// http2Greeting is the client's preface and an empty SETTINGS frame.
 	http2Greeting = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00"
 	settingsFrame = 4
 )
 
-// spoken is what an endpoint has responded to. The errors of failed requests cannot tell that: they
+// supportedProtocols are those in which an endpoint has responded. The errors of failed requests cannot tell that: they
 // depend on timing, and many TLS servers respond to plain text with status 400.
-type spoken struct{ tls, http1, http2 bool }
+type supportedProtocols struct{ tls, http1, http2 bool }
 
-// mismatch returns Success if the protocol does not explain why all requests ended as failure.
-func (s spoken) mismatch(used table.Protocol, failure outcome.Kind) outcome.Kind {
+// mismatch returns the outcome that names the protocol to use instead of used. failure is how the
+// requests have failed. It returns Success if the protocol does not explain that.
+func (s supportedProtocols) mismatch(used table.Protocol, failure outcome.Kind) outcome.Kind {
 	usedTLS, usedHTTP2 := used == table.HTTP1TLS || used == table.H2, used == table.H2C || used == table.H2
 	switch {
 	case s.tls && !usedTLS:
@@ -34,9 +38,9 @@ func (s spoken) mismatch(used table.Protocol, failure outcome.Kind) outcome.Kind
 	return outcome.Success
 }
 
-// protocols probes e, until one attempt has finished in time.
-func (e *endpoint) protocols(ctx context.Context) (s spoken) {
-	if known := e.spoken.Load(); known != nil {
+// detectProtocols probes e. It caches the first result that is complete before ctx expires.
+func (e *endpoint) detectProtocols(ctx context.Context) (s supportedProtocols) {
+	if known := e.detectedProtocols.Load(); known != nil {
 		return *known
 	}
 	secure := tls.Dialer{NetDialer: e.dialer(), Config: &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2", "http/1.1"}}}
@@ -44,13 +48,14 @@ func (e *endpoint) protocols(ctx context.Context) (s spoken) {
 		s.tls, s.http1, s.http2 = true, true, conn.(*tls.Conn).ConnectionState().NegotiatedProtocol == "h2"
 		conn.Close()
 	} else {
+		// The fourth byte of an HTTP/2 frame is its type.
 		s.http2 = e.greet(ctx, http2Greeting)[3] == settingsFrame
 		s.http1 = e.greet(ctx, "OPTIONS * HTTP/1.1\r\nHost: _\r\nConnection: close\r\n\r\n") == [4]byte{'H', 'T', 'T', 'P'}
 	}
 	if ctx.Err() != nil {
-		return spoken{}
+		return supportedProtocols{}
 	}
-	e.spoken.Store(&s)
+	e.detectedProtocols.Store(&s)
 	return s
 }
 

@@ -26,6 +26,7 @@ type bucketKey struct {
 	burst                 int
 }
 
+// bucketSet holds the token buckets of one namespace.
 type bucketSet struct {
 	mu     sync.Mutex
 	byHash map[uint64]*rate.Limiter
@@ -63,7 +64,7 @@ func rateLimitSubnet(addr netip.Addr, clusterRanges []netip.Prefix) netip.Prefix
 func limitRate(id string, spec *table.RateLimit) filter {
 	retryAfter := strconv.Itoa(int(math.Ceil(spec.Interval.Seconds())))
 	return func(x *exchange) bool {
-		key := bucketKey{x.rule.Chain, id, x.client.text[0], spec.Interval, spec.Burst}
+		key := bucketKey{x.rule.Chain, id, x.client.addrHeader[0], spec.Interval, spec.Burst}
 		switch {
 		case spec.Header == "Host":
 			key.source = x.host

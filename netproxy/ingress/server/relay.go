@@ -32,6 +32,7 @@ func (x *exchange) relay(response *http.Response) {
 		h.Add("Trailer", name)
 	}
 	modifyHeaders(h, x.rule.ResponseHeaders)
+	// An event stream may never end, so it must not delay the endpoint's drain.
 	if strings.HasPrefix(h.Get("Content-Type"), "text/event-stream") {
 		x.leaveEndpoint()
 	}
@@ -70,8 +71,8 @@ func (x *exchange) copyBody(response *http.Response, compressor *gzip.Writer) er
 		}
 		last := readErr == io.EOF
 		// An HTTP/2 client can stall one stream by flow control while it reads the connection.
-		guard := x.r.ProtoMajor == 2 && (!last || x.sent > 0)
-		if guard {
+		needsDeadline := x.r.ProtoMajor == 2 && (!last || x.sent > 0)
+		if needsDeadline {
 			x.setWriteDeadline(time.Now().Add(x.listener.server.config.Limits.Stall))
 		}
 		x.sent += int64(n)
@@ -79,7 +80,7 @@ func (x *exchange) copyBody(response *http.Response, compressor *gzip.Writer) er
 			return err
 		}
 		flusher.Flush()
-		if guard {
+		if needsDeadline {
 			x.setWriteDeadline(time.Time{})
 		}
 	}

@@ -28,7 +28,7 @@ func (x *exchange) rewrite(rewrite *table.PathRewrite) bool {
 	case x.rule.pattern == nil:
 		return x.setPath(escapePath(rewrite.Value))
 	}
-	groups := x.rule.pattern.Groups(x.target.path, &x.budget)
+	groups := x.rule.pattern.Groups(x.target.path, &x.regexpBudget)
 	return x.setPath(x.expand(escapePath(x.rewriteQuery(rewrite.Value, groups)), groups, escapePath))
 }
 
@@ -66,8 +66,8 @@ func (x *exchange) expand(template string, groups []string, escape func(string) 
 	return placeholder.ReplaceAllStringFunc(template, func(name string) (value string) {
 		switch n := int(name[1] - '0'); {
 		case size > maxExpansion:
-			x.budget = -1
-		case n > 9:
+			x.regexpBudget = -1 // exhausted, so withinBudget refuses the request
+		case n > 9: // a letter follows the $
 			value = x.variable(name[1:])
 		case n < len(groups):
 			value = escape(groups[n])
@@ -77,6 +77,7 @@ func (x *exchange) expand(template string, groups []string, escape func(string) 
 	})
 }
 
+// variable returns the value of an nginx variable.
 func (x *exchange) variable(name string) string {
 	switch name {
 	case "scheme", "pass_access_scheme":
@@ -92,7 +93,7 @@ func (x *exchange) variable(name string) string {
 	case "request_method":
 		return x.r.Method
 	}
-	return x.client.text[0] // remote_addr
+	return x.client.addrHeader[0] // remote_addr
 }
 
 // redirect responds with a redirect.
@@ -100,7 +101,7 @@ func (x *exchange) redirect(to *table.Redirect) {
 	if to.URL != "" {
 		var groups []string
 		if x.rule.pattern != nil {
-			groups = x.rule.pattern.Groups(x.target.path, &x.budget)
+			groups = x.rule.pattern.Groups(x.target.path, &x.regexpBudget)
 		}
 		template, query := to.URL, ""
 		if to.KeepQuery {

@@ -8,7 +8,8 @@ import (
 	"github.com/pires/go-proxyproto"
 )
 
-// scopes returns the scopes that a port serves at one of the node's addresses.
+// scopes returns the scopes that a port serves at one of the node's addresses. A scope names a
+// group of virtual hosts in the route table; a request is matched only against the hosts in these groups.
 func (s *snapshot) scopes(port uint16, local netip.Addr) []string {
 	l := s.listeners[port]
 	if scopes, ok := l.ScopesAt[local]; ok {

@@ -129,9 +129,9 @@ func (s *Server) isRetired() bool {
 
 // evict removes the ready endpoints at addr from all backends. s.mu must be held.
 func (s *Server) evict(addr netip.Addr) {
-	now := s.snapshot.Load()
-	u := &table.Update{Settings: now.settings, Challenges: now.challenges, LoopID: now.loopID, Addresses: now.addresses, Backends: map[string]*table.Backend{}}
-	for name, b := range now.backends {
+	routes := s.snapshot.Load()
+	u := &table.Update{Settings: routes.settings, Challenges: routes.challenges, LoopID: routes.loopID, Addresses: routes.addresses, Backends: map[string]*table.Backend{}}
+	for name, b := range routes.backends {
 		rest := &table.Backend{Tracked: b.tracked}
 		for _, e := range b.endpoints {
 			if e.spec.Terminating || e.spec.Address.Addr() != addr {
@@ -147,7 +147,7 @@ func (s *Server) evict(addr netip.Addr) {
 
 // swap replaces the snapshot. s.mu must be held.
 func (s *Server) swap(u *table.Update) {
-	next, released := s.snapshot.Load().with(u, &s.endpoints, s.config.Log)
+	next, released := s.snapshot.Load().withUpdate(u, &s.endpoints, s.config.Log)
 	s.snapshot.Store(next)
 	s.endpoints.release(released)
 }

@@ -36,8 +36,8 @@ type hostKind uint8
 
 const (
 	exactHost hostKind = iota
-	oneLabel
-	anyLabels
+	oneLabel           // *.example.org
+	anyLabels          // **.example.org
 )
 
 func keyOf(h table.Host) hostKey {
@@ -50,8 +50,8 @@ func keyOf(h table.Host) hostKey {
 	return hostKey{h.Scope, exactHost, h.Name}
 }
 
-// with returns s after u, and the backends that u replaced or deleted.
-func (s *snapshot) with(u *table.Update, endpoints *endpointSet, log *slog.Logger) (next *snapshot, released []*backend) {
+// withUpdate returns s after u, and the backends that u replaced or deleted.
+func (s *snapshot) withUpdate(u *table.Update, endpoints *endpointSet, log *slog.Logger) (next *snapshot, released []*backend) {
 	next = &snapshot{
 		settings: u.Settings, challenges: u.Challenges, loopID: u.LoopID, addresses: u.Addresses, listeners: editable(s.listeners, true, false),
 		hosts:        editable(s.hosts, len(u.Hosts) > 0, u.Reset),
@@ -116,8 +116,8 @@ func editable[K comparable, V any](m map[K]V, changed, reset bool) map[K]V {
 	return m
 }
 
-// candidates yields the hosts that match name, the most specific first.
-func (s *snapshot) candidates(scopes []string, name string) iter.Seq[*host] {
+// matchingHosts yields the hosts that match name, the most specific first.
+func (s *snapshot) matchingHosts(scopes []string, name string) iter.Seq[*host] {
 	return func(yield func(*host) bool) {
 		try := func(kind hostKind, name string) bool {
 			for _, scope := range scopes {
@@ -143,11 +143,12 @@ func (s *snapshot) candidates(scopes []string, name string) iter.Seq[*host] {
 	}
 }
 
-// route returns the rule for a request, or nil.
+// route returns the rule for a request, or nil. It falls back from specific hosts to wildcards, but
+// after a host with an owner, only rules of that namespace can match.
 func (s *snapshot) route(scopes []string, x *exchange) *rule {
 	owner := ""
 	var claim *host // a named host without an owner keeps its requests in its scope
-	for h := range s.candidates(scopes, x.host) {
+	for h := range s.matchingHosts(scopes, x.host) {
 		if claim != nil && h.scope != claim.scope {
 			continue
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
-// markEvery is how often a route's counters are copied. Recent counts are taken from the last copy but one.
-const markEvery = 30 * time.Second
+// checkpointInterval is how often a route's counters are copied. Recent counts are taken from the last copy but one.
+const checkpointInterval = 30 * time.Second
 
 // routeStats counts the requests of one route. It allocates its counters with the first request.
 type routeStats struct {
@@ -20,10 +20,11 @@ type routeStats struct {
 
 type counters struct {
 	total           table.Counts
-	previous, fresh mark
+	previous, fresh checkpoint
 }
 
-type mark struct {
+// checkpoint is a copy of a route's totals at one time.
+type checkpoint struct {
 	at     time.Time
 	counts table.Counts
 }
@@ -42,12 +43,13 @@ func (s *routeStats) observe(status int, now time.Time, latency time.Duration) {
 	c.total.LatencySum += latency
 }
 
+// advance rotates the checkpoints once the newer one is checkpointInterval old.
 func (c *counters) advance(now time.Time) {
 	switch age := now.Sub(c.fresh.at); {
-	case age >= 2*markEvery: // there was no request in the last period
-		c.previous, c.fresh = mark{now.Add(-markEvery), c.total}, mark{now, c.total}
-	case age >= markEvery:
-		c.previous, c.fresh = c.fresh, mark{c.fresh.at.Add(markEvery), c.total}
+	case age >= 2*checkpointInterval: // there was no request in the last period
+		c.previous, c.fresh = checkpoint{now.Add(-checkpointInterval), c.total}, checkpoint{now, c.total}
+	case age >= checkpointInterval:
+		c.previous, c.fresh = c.fresh, checkpoint{c.fresh.at.Add(checkpointInterval), c.total}
 	}
 }
 
@@ -111,7 +113,7 @@ type logEntry struct {
 func (x *exchange) log() {
 	r := x.r
 	entry := logEntry{
-		Time: x.start.UTC(), Client: x.client.text[0], Method: r.Method, Scheme: x.client.scheme()[0], Host: r.Host, URI: r.RequestURI, Protocol: r.Proto,
+		Time: x.start.UTC(), Client: x.client.addrHeader[0], Method: r.Method, Scheme: x.client.scheme()[0], Host: r.Host, URI: r.RequestURI, Protocol: r.Proto,
 		Status: x.status, Bytes: x.sent, Seconds: time.Since(x.start).Round(time.Microsecond).Seconds(), UserAgent: r.UserAgent(), Referer: r.Referer(),
 	}
 	if x.rule != nil {

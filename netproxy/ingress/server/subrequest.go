@@ -12,6 +12,10 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+// This file delivers the request of a forward authentication filter to its server: to a Service's backend,
+// through one of this proxy's own rules, or to an external address. Throughout, x is the client's exchange and
+// sub is the one with the authentication server.
+
 const (
 	maxAuthBody = 256 << 10
 	// ownNameTTL is how long the proxy remembers that a name leads to the ingress.
@@ -23,7 +27,7 @@ const (
 func (a *forwardAuth) send(x *exchange, r *http.Request) (response *recorder, err error) {
 	response = &recorder{header: http.Header{}}
 	sub := &exchange{
-		listener: x.listener, w: response, r: r, peer: x.peer, client: x.client, start: x.start, budget: x.budget,
+		listener: x.listener, w: response, r: r, peer: x.peer, client: x.client, start: x.start, regexpBudget: x.regexpBudget,
 		host: normalizeHost(r.Host), requested: targetOf(r.URL), subrequest: true,
 	}
 	sub.client.secure = true // the request does not leave the proxy, so it needs no redirect to HTTPS
@@ -32,20 +36,20 @@ func (a *forwardAuth) send(x *exchange, r *http.Request) (response *recorder, er
 		if failure := recover(); failure != nil && failure != http.ErrAbortHandler {
 			panic(failure) // a bug, which the client's exchange logs
 		}
-		x.budget, err = sub.budget, sub.err
+		x.regexpBudget, err = sub.regexpBudget, sub.err
 	}()
 	if a.Server.Backend != "" {
 		ref := table.BackendRef{Name: a.Server.Backend, Weight: 1}
 		if a.Server.TLS {
 			ref.Protocol = table.HTTP1TLS
 		}
-		sub.begin(x.table, adHocRule(ref))
+		sub.selectRule(x.table, adHocRule(ref))
 		sub.forward()
 	} else if found := a.findRule(x, sub); found != nil && a.isLocal(x, sub, found) {
-		sub.begin(x.table, found)
+		sub.selectRule(x.table, found)
 		sub.serveAuthRule(a.namespaces(x))
 	} else {
-		sub.begin(x.table, adHocRule())
+		sub.selectRule(x.table, adHocRule())
 		a.sendByName(x, sub, found)
 	}
 	return response, nil
@@ -65,7 +69,7 @@ func (a *forwardAuth) findRule(x, sub *exchange) *rule {
 		return nil
 	}
 	found := x.table.route(x.table.scopes(x.listener.port, x.peer.local), sub)
-	if found == nil || found.isDefaultBackend() || sub.budget.Exhausted() {
+	if found == nil || found.isDefaultBackend() || sub.regexpBudget.Exhausted() {
 		return nil
 	}
 	return found
@@ -91,14 +95,14 @@ func (x *exchange) serveAuthRule(namespaces []string) {
 // claim an unused host or add a rule without one, and must not thereby replace a server.
 func (a *forwardAuth) isLocal(x, sub *exchange, found *rule) bool {
 	if found.Route.Namespace == a.namespace {
-		return found.names(sub.host) || sub.host == x.host
+		return found.isForExactHost(sub.host) || sub.host == x.host
 	}
 	return sub.host == x.host && x.rule.Route.Namespace == a.namespace && x.rule.Route.Host != "" && found.Route.Host != "" // the host is shared
 }
 
-// names reports whether a rule is for exactly host. A catch-all rule must not answer for an
+// isForExactHost reports whether a rule is for exactly host. A catch-all rule must not answer for an
 // authentication server whose Ingress is missing.
-func (u *rule) names(host string) bool { return u.Route.Host == host && !u.isDefaultBackend() }
+func (u *rule) isForExactHost(host string) bool { return u.Route.Host == host && !u.isDefaultBackend() }
 
 func (u *rule) isDefaultBackend() bool { return u.Route.Kind == "Ingress" && u.Route.Path == "" }
 
@@ -112,8 +116,8 @@ func (a *forwardAuth) sendByName(x, sub *exchange, found *rule) {
 		return
 	case a.sendExternal(x.tenant, sub):
 		return
-	case found != nil && found.names(sub.host):
-		sub.begin(sub.table, found)
+	case found != nil && found.isForExactHost(sub.host):
+		sub.selectRule(sub.table, found)
 		sub.serveAuthRule(a.namespaces(x))
 		return
 	}
@@ -122,13 +126,13 @@ func (a *forwardAuth) sendByName(x, sub *exchange, found *rule) {
 
 // sendExternal returns false, and sends nothing, if the server's name leads to the ingress.
 func (a *forwardAuth) sendExternal(t *tenant, sub *exchange) bool {
-	if until := a.ownUntil.Load(); until != nil && sub.start.Before(*until) {
+	if until := a.leadsToIngressUntil.Load(); until != nil && sub.start.Before(*until) {
 		return false
 	}
 	guarded := sub.r.WithContext(httptrace.WithClientTrace(sub.r.Context(), reuseGuard))
 	response, err := t.externalTransport(sub.listener.server, a.Server.SkipVerify).RoundTrip(guarded)
 	if errors.Is(err, errOwnIngress) {
-		a.ownUntil.Store(new(sub.start.Add(ownNameTTL)))
+		a.leadsToIngressUntil.Store(new(sub.start.Add(ownNameTTL)))
 		return false
 	}
 	if sub.err = err; err == nil {

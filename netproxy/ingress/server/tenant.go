@@ -9,9 +9,9 @@ const maxCompressors = 32
 
 // tenant bounds the resources that the filters of one namespace use while they serve requests.
 type tenant struct {
-	hashing     chan struct{} // password checks occupy at most one core
-	compressing chan struct{}
-	buckets     bucketSet
+	hashSlots       chan struct{} // password checks occupy at most one core
+	compressorSlots chan struct{}
+	buckets         bucketSet
 
 	externalOnce sync.Once
 	external     map[bool]*http.Transport // by whether it skips the verification of certificates
@@ -32,7 +32,7 @@ func tenantsOf(chains map[string]*chain, previous map[string]*tenant) map[string
 		if t := previous[c.namespace]; t != nil {
 			tenants[c.namespace] = t
 		} else if tenants[c.namespace] == nil {
-			tenants[c.namespace] = &tenant{hashing: make(chan struct{}, 1), compressing: make(chan struct{}, maxCompressors)}
+			tenants[c.namespace] = &tenant{hashSlots: make(chan struct{}, 1), compressorSlots: make(chan struct{}, maxCompressors)}
 		}
 	}
 	return tenants

@@ -9,6 +9,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
+// This file has the filters that redirect a request or change its path. A filter returns true to pass the
+// request on, and false if it has responded.
+
 func redirectScheme(spec *table.RedirectScheme) filter {
 	return func(x *exchange) bool {
 		_, portText, _ := strings.Cut(x.r.Host[strings.LastIndexByte(x.r.Host, ']')+1:], ":")
@@ -26,7 +29,7 @@ func redirectURL(spec *table.RedirectURL) (filter, error) {
 	p, err := pattern.Compile(spec.Pattern, pattern.Anywhere)
 	return func(x *exchange) bool {
 		from := x.client.scheme()[0] + "://" + x.r.Host + x.target.canonicalPath() + x.target.query
-		to, _ := p.ReplaceAll(from, spec.Template, &x.budget)
+		to, _ := p.ReplaceAll(from, spec.Template, &x.regexpBudget)
 		if to != from {
 			x.redirectTo(redirectStatus(x.r.Method, spec.Permanent), to)
 		}
@@ -60,7 +63,7 @@ func stripPrefix(spec *table.StripPrefix) (filter, error) {
 			}
 		}
 		for _, p := range patterns {
-			if groups := p.Groups(x.target.path, &x.budget); groups != nil && groups[0] != "" {
+			if groups := p.Groups(x.target.path, &x.regexpBudget); groups != nil && groups[0] != "" {
 				return strip(x, groups[0])
 			}
 		}
@@ -71,7 +74,7 @@ func stripPrefix(spec *table.StripPrefix) (filter, error) {
 func replacePath(spec *table.Replacement) (filter, error) {
 	p, err := pattern.Compile(spec.Pattern, pattern.Anywhere)
 	return func(x *exchange) bool {
-		path, matched := p.ReplaceAll(x.target.canonicalPath(), spec.Template, &x.budget)
+		path, matched := p.ReplaceAll(x.target.canonicalPath(), spec.Template, &x.regexpBudget)
 		if !matched {
 			return true
 		}
