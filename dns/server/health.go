@@ -56,7 +56,10 @@ func (all outcomes) mostlyFail(now time.Time) bool {
 			recent, failedNames, failures, last = recent+1, failedNames+min(o.failures, 1), failures+o.failures, o
 		}
 	}
-	return last.failures > 0 && failures >= minFailures && 2*failedNames > recent && (failedNames > 1 || !last.responded)
+	keepsFailing := last.failures > 0 && failures >= minFailures
+	mostNamesFail := 2*failedNames > recent
+	resolverAtFault := failedNames > 1 || !last.responded
+	return keepsFailing && mostNamesFail && resolverAtFault
 }
 
 // FailingUpstream is a set of resolvers whose queries mostly fail.

@@ -20,7 +20,9 @@ type lookups struct {
 // record notes a failed A query: as the start of a search if the name has the form NAME.NAMESPACE.svc.DOMAIN,
 // or as a failed lookup if the client has started a search for it.
 func (l *lookups) record(client netip.Addr, response *dns.Msg) {
-	if response.Rcode != dns.RcodeNameError && response.Rcode != dns.RcodeServerFailure || len(response.Question) != 1 || response.Question[0].Qtype != dns.TypeA {
+	unresolved := response.Rcode == dns.RcodeNameError || response.Rcode == dns.RcodeServerFailure
+	isTypeA := len(response.Question) == 1 && response.Question[0].Qtype == dns.TypeA
+	if !unresolved || !isTypeA {
 		return
 	}
 	name, now := strings.TrimSuffix(strings.ToLower(response.Question[0].Name), "."), time.Now()

@@ -24,7 +24,9 @@ type Link struct {
 func (l Link) Bind(ipv4 *Rules, dualStack bool) Link {
 	for _, d := range Directions {
 		isolated := ipv4.Isolated[d][l.Addrs[clusternet.IPv4]] != ""
-		l.Bound[d] = [2]bool{isolated || d == Egress, isolated || d == Egress && dualStack}
+		bindIPv4 := isolated || d == Egress
+		bindIPv6 := isolated || d == Egress && dualStack
+		l.Bound[d] = [2]bool{bindIPv4, bindIPv6}
 	}
 	return l
 }

@@ -154,8 +154,9 @@ type clientCounter struct {
 func (c *clientCounter) admit(source netip.Addr, limits table.Settings, balancer bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if limits.MaxConnections > 0 && c.total >= limits.MaxConnections ||
-		limits.MaxClientConnections > 0 && !balancer && c.bySource[source] >= limits.MaxClientConnections {
+	atTotalLimit := limits.MaxConnections > 0 && c.total >= limits.MaxConnections
+	atClientLimit := limits.MaxClientConnections > 0 && !balancer && c.bySource[source] >= limits.MaxClientConnections
+	if atTotalLimit || atClientLimit {
 		c.rejected++
 		return false
 	}
