@@ -219,7 +219,8 @@ func (r ServiceRange) Reallocate(s, old *corev1.Service, taken func(term string)
 			kept[p] = true
 		}
 	}
-	granted := map[int32]int32{} // by request
+	// A new port outside the range is a placeholder for any free port; see [PortRange.Placeholder].
+	granted := map[int32]int32{} // the allocated port, by placeholder
 	none := false                // no port is free
 	grant := func(at *field.Path, port *int32) {
 		switch p := *port; {
@@ -248,7 +249,7 @@ func (r ServiceRange) Reallocate(s, old *corev1.Service, taken func(term string)
 	for i := range s.Spec.Ports {
 		port := &s.Spec.Ports[i].NodePort
 		if *port == 0 && hasNodePorts(s) { // it did not come through the API server
-			*port = -int32(i) - 1
+			*port = -int32(i) - 1 // a unique placeholder
 		}
 		grant(spec.Child("ports").Index(i).Child("nodePort"), port)
 	}
@@ -274,7 +275,8 @@ var (
 // Free returns an unallocated address.
 func (r ServiceRange) Free(seed uint64, taken func(term string) bool) (netip.Addr, bool) {
 	size := r.size()
-	n, ok := pick(seed, min(max(16, (size+2)/16), 256), size, func(n uint32) bool {
+	reserved := min(max(16, (size+2)/16), 256) // Kubernetes' band for explicitly requested addresses
+	n, ok := pick(seed, reserved, size, func(n uint32) bool {
 		a := r.nth(n + 1)
 		return a != r.DNS() && !taken(AddressTerm(a.String()))
 	})

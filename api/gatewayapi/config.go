@@ -96,8 +96,9 @@ func (s Summary) Ports() (ports []uint16) {
 
 // Owns reports whether an Ingress for host would take requests, a hostname or a certificate from the Gateway.
 func (s Summary) Owns(host string) bool {
-	return slices.ContainsFunc(s.Hostnames, func(own string) bool { return host != "" && (Covers(own, host) || ingressapi.Wildcard(own) == host) }) ||
-		slices.ContainsFunc(s.TLSHostnames, func(own string) bool { return host != "" && (own == host || ingressapi.Wildcard(own) == host) })
+	overlapsRoute := func(own string) bool { return Covers(own, host) || ingressapi.Wildcard(own) == host }
+	overlapsCertificate := func(own string) bool { return own == host || ingressapi.Wildcard(own) == host }
+	return host != "" && (slices.ContainsFunc(s.Hostnames, overlapsRoute) || slices.ContainsFunc(s.TLSHostnames, overlapsCertificate))
 }
 
 // PortProtocol returns the protocol of the listeners on a port, or "" if the port is not available.

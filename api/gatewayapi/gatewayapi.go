@@ -227,6 +227,7 @@ func Unsettled(o *api.Custom) bool {
 		all = append(all, p.Conditions...)
 	}
 	return len(all) == 0 || slices.ContainsFunc(all, func(c metav1.Condition) bool {
-		return (c.Status == metav1.ConditionTrue) == (c.Type == "Conflicted" || c.Type == "PartiallyInvalid")
+		trueMeansProblem := c.Type == "Conflicted" || c.Type == "PartiallyInvalid"
+		return (c.Status == metav1.ConditionTrue) == trueMeansProblem
 	})
 }

@@ -47,8 +47,9 @@ func (q *inquiry) isUnusedPodAddress(ip netip.Addr) bool {
 	}
 	return slices.ContainsFunc(q.list("nodes", ""), func(r *journal.Record) bool {
 		cidr, err := netip.ParsePrefix(reconcile.Object(r).(*corev1.Node).Spec.PodCIDR)
-		return err == nil && cidr.Contains(ip) && cidr.Addr().Next().Less(ip) && // the first two are the node's
-			!slices.ContainsFunc(reconcile.NonTerminalPods(q.hub, api.OnNode(r.Key.Name)), func(p *corev1.Pod) bool { return p.Status.PodIP == ip.String() })
+		assignable := err == nil && cidr.Contains(ip) && cidr.Addr().Next().Less(ip) // the first two addresses are the node's
+		hasIP := func(p *corev1.Pod) bool { return p.Status.PodIP == ip.String() }
+		return assignable && !slices.ContainsFunc(reconcile.NonTerminalPods(q.hub, api.OnNode(r.Key.Name)), hasIP)
 	})
 }
 

@@ -154,5 +154,6 @@ func (q *inquiry) isStaleVolumeWarning(e *corev1.Event, o api.Object, r *message
 	if c, ok := o.(*corev1.PersistentVolumeClaim); ok {
 		s, _ = volumeStatus(q.hub, c)
 	}
-	return s.Outcome != nil && s.Outcome.Error == "" || s.Scheduled.Unix() > eventTime(e).Unix()
+	lastRequestSucceeded := s.Outcome != nil && s.Outcome.Error == ""
+	return lastRequestSucceeded || s.Scheduled.Unix() > eventTime(e).Unix()
 }

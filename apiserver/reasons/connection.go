@@ -130,7 +130,8 @@ func (c *connection) checkDNS(ctx context.Context) *messages.Reason {
 	}
 	full := c.key.Name + "." + c.key.Namespace + ".svc." + domain
 	name, absolute := strings.CutSuffix(strings.ToLower(host), ".")
-	if name != full && (absolute || !slices.ContainsFunc(config.Searches, func(s string) bool { return name+"."+strings.TrimSuffix(s, ".") == full })) {
+	completesName := func(search string) bool { return name+"."+strings.TrimSuffix(search, ".") == full }
+	if name != full && (absolute || !slices.ContainsFunc(config.Searches, completesName)) {
 		return why.Stuck("ServiceNotFound", "%s is not the name of a Service with the pod's search path: the full name has the form SERVICE.NAMESPACE.svc.%s", host, domain)
 	}
 	if c.service, _ = c.object(c.key).(*corev1.Service); c.service == nil {

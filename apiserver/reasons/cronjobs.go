@@ -62,17 +62,18 @@ func runFailure(cron *batchv1.CronJob, now time.Time) *messages.Reason {
 	}
 	started, succeeded := ptr.Deref(cron.Status.LastScheduleTime, metav1.Time{}).Time, ptr.Deref(cron.Status.LastSuccessfulTime, metav1.Time{}).Time
 	next := func(after time.Time) time.Time { return schedule.Next(latest(after, lastWrite(cron)).Local()) }
+	successMayGoUnrecorded := ptr.Deref(cron.Spec.JobTemplate.Spec.TTLSecondsAfterFinished, minJobTTL) < minJobTTL
 	switch due := next(started); {
 	case due.IsZero():
 		return why.Warn(why.Stuck("NeverScheduled", "never runs, because no date matches its schedule %q: correct the schedule, or suspend the CronJob", cron.Spec.Schedule))
 	case now.Sub(due) > runStartTimeout:
 		return why.Since(why.Warn(why.Waiting("RunMissed", "did not start the run that was due at %s%s", runTime(due), missedBecause(cron))), due, time.Time{})
-	case !succeeded.Before(started) || started.After(now) || ptr.Deref(cron.Spec.JobTemplate.Spec.TTLSecondsAfterFinished, minJobTTL) < minJobTTL:
+	case !succeeded.Before(started) || started.After(now) || successMayGoUnrecorded:
 		return nil
 	case len(cron.Status.Active) == 0:
 		r := why.Stuck("RunFailed", "has recorded no success for its run of %s: to see why, keep failed Jobs with failedJobsHistoryLimit and ttlSecondsAfterFinished", runTime(started))
 		return why.Since(r, started, time.Time{})
-	case !next(next(succeeded)).After(started):
+	case !next(next(succeeded)).After(started): // the active run is at least the second since the last success
 		r := why.Waiting("RunUnfinished", "has started another run, but none has succeeded since the one due at %s: check whether its Jobs fail, hang, or outlast the interval (concurrencyPolicy is %s)", runTime(next(succeeded)), cron.Spec.ConcurrencyPolicy)
 		return why.Since(why.Warn(r), next(succeeded), time.Time{})
 	}

@@ -76,7 +76,8 @@ func (q *inquiry) warnings(o api.Object, r *messages.Reason) (shown []*corev1.Ev
 	unexplained := r.State == waiting && len(r.Causes) == 0
 	for _, e := range events {
 		at := eventTime(e)
-		switch {
+		predatesWait := r.Since != nil && at.Before(r.Since.AsTime().Truncate(time.Second))
+		switch { // an empty case skips the event
 		case e.Type != corev1.EventTypeWarning, healthy && !q.isRecent(at), q.shows(r, api.KeyOf(o), q.eventText(e)):
 		case q.isStaleVolumeWarning(e, o, r):
 		case q.isSettledNodeWarning(o, e):
@@ -87,7 +88,7 @@ func (q *inquiry) warnings(o api.Object, r *messages.Reason) (shown []*corev1.Ev
 			if !slices.Contains(livePodReasons, e.Reason) {
 				shown = append(shown, e)
 			}
-		case slices.Contains(liveResources, resource) && (!unexplained || r.Since != nil && at.Before(r.Since.AsTime().Truncate(time.Second))):
+		case slices.Contains(liveResources, resource) && (!unexplained || predatesWait):
 		case !superseded(e, events, healthy):
 			shown = append(shown, e)
 		}

@@ -68,7 +68,8 @@ func (q *inquiry) addHints(ctx context.Context, r *messages.Reason, o api.Object
 		}
 	}
 	for _, p := range pods[:min(len(pods), maxHintPods)] {
-		if found := q.podHints(ctx, p, !needsAttention(r) || !q.brief && !hasOutput(r)); len(found) > 0 {
+		withLogs := !needsAttention(r) || !q.brief && !hasOutput(r)
+		if found := q.podHints(ctx, p, withLogs); len(found) > 0 {
 			hints = append(hints, found...)
 			break
 		}

@@ -53,6 +53,7 @@ func (s *Server) ListReasons(ctx context.Context, m *messages.ListReasons) (*mes
 		limit++
 	}
 	list := &messages.ReasonList{More: int64(max(len(keys)-limit, 0)), Unchecked: int64(max(len(others)-maxListedServices, 0))}
+	// keys gets three sections: the suspects, the Services that seem healthy, and the candidates for hints.
 	suspected := min(len(keys), limit)
 	keys = append(keys[:suspected], others[:min(len(others), maxListedServices)]...)
 	checked := len(keys)
@@ -68,7 +69,7 @@ func (s *Server) ListReasons(ctx context.Context, m *messages.ListReasons) (*mes
 	responded := slices.DeleteFunc(all[suspected:], func(r *messages.Reason) bool { return r.State == silent })
 	list.Unchecked += int64(len(all) - suspected - len(responded))
 	all = all[:suspected+len(responded)]
-	told := map[api.Key]bool{}
+	told := map[api.Key]bool{} // objects that another entry covers, and that get none of their own
 	for _, r := range all {
 		if r.Resource != services && r.State != done {
 			causes(r, told)
@@ -78,7 +79,8 @@ func (s *Server) ListReasons(ctx context.Context, m *messages.ListReasons) (*mes
 		}
 	}
 	for _, r := range all {
-		if r.State != messages.ReasonState_REASON_STATE_DONE && !told[why.KeyOf(r)] && !told[api.Key{Namespace: r.Namespace}] && !repeats(r, told) {
+		covered := told[why.KeyOf(r)] || told[api.Key{Namespace: r.Namespace}]
+		if r.State != messages.ReasonState_REASON_STATE_DONE && !covered && !repeats(r, told) {
 			list.Reasons = append(list.Reasons, r)
 		}
 	}

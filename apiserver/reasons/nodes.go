@@ -41,7 +41,8 @@ func (q *inquiry) nodeFails(n *corev1.Node) bool {
 	if len(q.brokenPaths()[n.Name]) > 0 || awaitsCloud(n) {
 		return true
 	}
-	return q.viewer.CanList("pods", "") && int64(len(q.hub.Index(api.OnNode(n.Name), "pods"))) >= min(podAddresses(n), cmp.Or(n.Status.Allocatable.Pods().Value(), math.MaxInt64))
+	podLimit := min(podAddresses(n), cmp.Or(n.Status.Allocatable.Pods().Value(), math.MaxInt64))
+	return q.viewer.CanList("pods", "") && int64(len(q.hub.Index(api.OnNode(n.Name), "pods"))) >= podLimit
 }
 
 func (d *diagnosis) refineNode(ctx context.Context, r *messages.Reason, n *corev1.Node) {

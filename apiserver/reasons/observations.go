@@ -106,7 +106,8 @@ func (q *inquiry) observationsOn(ctx context.Context, node string) nodeObservati
 	}
 	query, _ := q.observations.LoadOrStore(node, sync.OnceValue(func() nodeObservations {
 		list, err := q.listObservations(ctx, node)
-		n := nodeObservations{map[api.Key][]*messages.Observation{}, list.GetIncomplete() || err != nil && status.Code(err) != codes.Unimplemented}
+		failed := err != nil && status.Code(err) != codes.Unimplemented // an older agent lacks the call
+		n := nodeObservations{about: map[api.Key][]*messages.Observation{}, incomplete: list.GetIncomplete() || failed}
 		for _, o := range list.GetObservations() {
 			if key := (api.Key{Resource: o.Resource, Namespace: o.Namespace, Name: o.Name}); o.Reason != nil {
 				n.about[key] = append(n.about[key], o)

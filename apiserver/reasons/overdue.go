@@ -83,9 +83,10 @@ func probeBudget(c *corev1.Container) (budget time.Duration) {
 
 // isSlowStep reports whether a pod waits for an image, for data, or for another object.
 func isSlowStep(r *messages.Reason, p *corev1.Pod) bool {
-	return p.Spec.NodeName == "" || r.Code == "PreviousPodStopping" ||
-		r.Code == "Mounting" && slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil || v.Ephemeral != nil }) ||
-		slices.ContainsFunc(r.Causes, func(c *messages.Reason) bool { return c.Code == "ImagePending" || c.Resource != "" })
+	isPVC := func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil || v.Ephemeral != nil }
+	isImageOrObject := func(c *messages.Reason) bool { return c.Code == "ImagePending" || c.Resource != "" }
+	mountingPVC := r.Code == "Mounting" && slices.ContainsFunc(p.Spec.Volumes, isPVC)
+	return p.Spec.NodeName == "" || r.Code == "PreviousPodStopping" || mountingPVC || slices.ContainsFunc(r.Causes, isImageOrObject)
 }
 
 // flagOverdueDeletion makes it a problem that a pod outlasts its grace period.

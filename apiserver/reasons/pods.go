@@ -228,8 +228,12 @@ func startupAdvice(p *corev1.Pod, c *corev1.Container, t *corev1.ContainerStateT
 		}) {
 			return "; that was before the pod became ready" + advice
 		}
-	case t.FinishedAt.Unix()-t.StartedAt.Unix() <= int64(probe.InitialDelaySeconds+probe.FailureThreshold*probe.PeriodSeconds+probe.TimeoutSeconds)+ptr.Deref(p.Spec.TerminationGracePeriodSeconds, 0):
-		return "; that was soon after its start" + advice
+	default:
+		earliestFailure := int64(probe.InitialDelaySeconds + probe.FailureThreshold*probe.PeriodSeconds + probe.TimeoutSeconds)
+		gracePeriod := ptr.Deref(p.Spec.TerminationGracePeriodSeconds, 0)
+		if ranSeconds := t.FinishedAt.Unix() - t.StartedAt.Unix(); ranSeconds <= earliestFailure+gracePeriod {
+			return "; that was soon after its start" + advice
+		}
 	}
 	return ""
 }

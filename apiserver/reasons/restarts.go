@@ -22,5 +22,6 @@ func keepsRestarting(c *corev1.ContainerStatus, now time.Time) bool {
 	if t.StartedAt.Unix() > 0 { // a container that failed to start has no such time
 		ran = t.FinishedAt.Sub(t.StartedAt.Time)
 	}
-	return ran < repeatWindow && (c.State.Running == nil || now.Sub(c.State.Running.StartedAt.Time).Abs() < max(minStableRun, 2*ran))
+	stable := c.State.Running != nil && now.Sub(c.State.Running.StartedAt.Time).Abs() >= max(minStableRun, 2*ran)
+	return ran < repeatWindow && !stable
 }

@@ -29,7 +29,8 @@ func (d *diagnosis) addRolloutConflict(r *messages.Reason, p *corev1.Pod) {
 		}
 		other := reconcile.Object(record).(*corev1.Pod)
 		name, otherRevision := deploymentOfPod(other)
-		if name != deployment || other.Spec.NodeName == "" || other.DeletionTimestamp != nil || other.Status.Phase == corev1.PodFailed || other.Status.Phase == corev1.PodSucceeded {
+		occupiesNode := other.Spec.NodeName != "" && other.DeletionTimestamp == nil && !api.Ended(other.Status.Phase)
+		if name != deployment || !occupiesNode {
 			continue
 		}
 		conflict := d.schedulingConflict(r.Text, p, other)

@@ -50,7 +50,8 @@ func (q *inquiry) readyEndpointsOf(f clusternet.Family, svc *corev1.Service, por
 	}
 	for _, record := range records {
 		slice, ok := reconcile.Object(record).(*discoveryv1.EndpointSlice)
-		if !ok || slice.Namespace != svc.Namespace || slice.Labels[discoveryv1.LabelServiceName] != svc.Name || (slice.AddressType == discoveryv1.AddressTypeIPv6) != (f == clusternet.IPv6) {
+		belongsToService := ok && slice.Namespace == svc.Namespace && slice.Labels[discoveryv1.LabelServiceName] == svc.Name
+		if !belongsToService || (slice.AddressType == discoveryv1.AddressTypeIPv6) != (f == clusternet.IPv6) {
 			continue
 		}
 		number := port.Port // a headless Service translates nothing
