@@ -17,6 +17,9 @@ import (
 	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
+// This file allocates cluster IPs and node ports for the registry, the actor that orders all writes. There is no
+// allocation bitmap: a value is taken if a stored Service is indexed under its term (see [Indexes]).
+
 // The default range of node ports, as in Kubernetes.
 const (
 	NodePortFirst = 30000
@@ -213,28 +216,28 @@ func (r ServiceRange) Reallocate(s, old *corev1.Service, taken func(term string)
 	for _, p := range nodePorts(s) {
 		used[p] = true
 	}
-	kept := map[int32]bool{}
+	oldPorts := map[int32]bool{}
 	if old != nil {
 		for _, p := range nodePorts(old) {
-			kept[p] = true
+			oldPorts[p] = true
 		}
 	}
 	// A new port outside the range is a placeholder for any free port; see [PortRange.Placeholder].
 	granted := map[int32]int32{} // the allocated port, by placeholder
-	none := false                // no port is free
+	exhausted := false           // no port is free
 	grant := func(at *field.Path, port *int32) {
 		switch p := *port; {
 		case p == 0:
 		case granted[p] != 0:
 			*port = granted[p]
-		case r.NodePorts.Check(int(p)) != nil && !kept[p]:
+		case r.NodePorts.Check(int(p)) != nil && !oldPorts[p]:
 			var free int32
-			if !none {
+			if !exhausted {
 				var ok bool
 				free, ok = r.NodePorts.pick(seed.Sum64()+uint64(len(granted)), func(n int32) bool { return !used[n] && !taken(NodePortTerm(n)) })
-				none = !ok
+				exhausted = !ok
 			}
-			if none {
+			if exhausted {
 				first, last := r.NodePorts.bounds()
 				errs = append(errs, field.Invalid(at, 0, fmt.Sprintf("failed to allocate a nodePort: every port from %d to %d is taken; delete unused Services", first, last)))
 				return
@@ -283,16 +286,16 @@ func (r ServiceRange) Free(seed uint64, taken func(term string) bool) (netip.Add
 	return r.nth(n + 1), ok
 }
 
-// pick returns a free number below size. Numbers below kept are used last.
-func pick(seed uint64, kept, size uint32, free func(n uint32) bool) (uint32, bool) {
-	kept = min(kept, size)
-	first := uint32(seed % uint64(max(size-kept, 1)))
-	for i := range size - kept {
-		if n := kept + (first+i)%(size-kept); free(n) {
+// pick returns a free number below size. Numbers below reserved are used last.
+func pick(seed uint64, reserved, size uint32, free func(n uint32) bool) (uint32, bool) {
+	reserved = min(reserved, size)
+	first := uint32(seed % uint64(max(size-reserved, 1)))
+	for i := range size - reserved {
+		if n := reserved + (first+i)%(size-reserved); free(n) {
 			return n, true
 		}
 	}
-	for n := range kept {
+	for n := range reserved {
 		if free(n) {
 			return n, true
 		}

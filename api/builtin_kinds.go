@@ -102,17 +102,17 @@ const (
 )
 
 // ours declares a kind that Troupe's actors implement.
-func ours[T any](gv schema.GroupVersion, resource string, in bool) *Kind {
+func ours[T any](gv schema.GroupVersion, resource string, isNamespaced bool) *Kind {
 	name := reflect.TypeFor[T]().Name()
 	return &Kind{
-		GroupVersionKind: gv.WithKind(name), Resource: resource, Singular: strings.ToLower(name), Namespaced: in,
+		GroupVersionKind: gv.WithKind(name), Resource: resource, Singular: strings.ToLower(name), Namespaced: isNamespaced,
 		New: func() Object { return any(new(T)).(Object) },
 	}
 }
 
 // theirs declares a kind that is left to Kubernetes' code. idle is its [Kind.Idle].
-func theirs[T any](gv schema.GroupVersion, resource string, in bool, idle string) *Kind {
-	k := ours[T](gv, resource, in)
+func theirs[T any](gv schema.GroupVersion, resource string, isNamespaced bool, idle string) *Kind {
+	k := ours[T](gv, resource, isNamespaced)
 	k.Idle, k.upstream = idle, true
 	return k
 }

@@ -89,16 +89,16 @@ func Decode(key Key, value []byte, seq uint64) (Object, error) {
 // faster than a comparison by reflection.
 func Same(a, b Object) bool {
 	if _, ok := a.(message); !ok {
-		one, err := Encode(a)
-		other, also := Encode(b)
-		return err == nil && also == nil && bytes.Equal(one, other) && a.GetResourceVersion() == b.GetResourceVersion()
+		encodedA, errA := Encode(a)
+		encodedB, errB := Encode(b)
+		return errA == nil && errB == nil && bytes.Equal(encodedA, encodedB) && a.GetResourceVersion() == b.GetResourceVersion()
 	}
 	if a.(message).Size() != b.(message).Size() {
 		return false
 	}
-	one, err := a.(message).Marshal()
-	other, also := b.(message).Marshal()
-	return err == nil && also == nil && bytes.Equal(one, other)
+	encodedA, errA := a.(message).Marshal()
+	encodedB, errB := b.(message).Marshal()
+	return errA == nil && errB == nil && bytes.Equal(encodedA, encodedB)
 }
 
 func unmarshal(k *Kind, value []byte, into Object) error {

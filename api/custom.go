@@ -48,14 +48,14 @@ func Named(k Key) Object {
 
 // kind derives the kind from the object, without its CRD.
 func (c *Custom) kind() *Kind {
-	return custom(c.Resource, c.GroupVersionKind(), c.GetNamespace() != "")
+	return customKind(c.Resource, c.GroupVersionKind(), c.GetNamespace() != "")
 }
 
-func custom(resource string, gvk schema.GroupVersionKind, in bool) *Kind {
+func customKind(resource string, gvk schema.GroupVersionKind, isNamespaced bool) *Kind {
 	plural, group, _ := strings.Cut(resource, ".")
 	gvk.Group = group
 	return &Kind{
-		GroupVersionKind: gvk, Resource: plural, Singular: strings.ToLower(gvk.Kind), Namespaced: in,
+		GroupVersionKind: gvk, Resource: plural, Singular: strings.ToLower(gvk.Kind), Namespaced: isNamespaced,
 		New: func() Object { return &Custom{Resource: resource} },
 	}
 }
@@ -72,7 +72,7 @@ func Defined(o Object) *Kind {
 			gvk.Version = v.Name
 		}
 	}
-	k := custom(d.Name, gvk, d.Spec.Scope == apiextensionsv1.NamespaceScoped)
+	k := customKind(d.Name, gvk, d.Spec.Scope == apiextensionsv1.NamespaceScoped)
 	if d.Spec.Names.Singular != "" {
 		k.Singular = d.Spec.Names.Singular
 	}

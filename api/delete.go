@@ -24,23 +24,23 @@ func BeginDelete(o Object, grace *int64, now time.Time) (updated Object, gone bo
 		period = podGrace(p, grace)
 	}
 	finalized := len(o.GetFinalizers()) == 0
-	was, wasPeriod := o.GetDeletionTimestamp(), o.GetDeletionGracePeriodSeconds()
+	oldDeadline, oldPeriod := o.GetDeletionTimestamp(), o.GetDeletionGracePeriodSeconds()
 	switch {
-	case was == nil:
+	case oldDeadline == nil:
 		if period == 0 && finalized {
 			return o, true
 		}
 		at := metav1.NewTime(now.Add(time.Duration(period) * time.Second).Truncate(time.Second))
 		return markDeleted(o, at, period, o.GetGeneration() > 0), false
 
-	case wasPeriod == nil || *wasPeriod == 0:
+	case oldPeriod == nil || *oldPeriod == 0:
 		return o, finalized // it waits only for its finalizers
 
-	case grace != nil && period < *wasPeriod: // grace can only be shortened
+	case grace != nil && period < *oldPeriod: // grace can only be shortened
 		if period == 0 && finalized {
 			return o, true
 		}
-		at := metav1.NewTime(was.Add(time.Duration(period-*wasPeriod) * time.Second))
+		at := metav1.NewTime(oldDeadline.Add(time.Duration(period-*oldPeriod) * time.Second))
 		if at.Time.Before(now) {
 			at = metav1.NewTime(now.Truncate(time.Second))
 			period = min(period, 1) // overdue, but the node must still finish the deletion
@@ -68,11 +68,11 @@ func podGrace(p *corev1.Pod, grace *int64) int64 {
 }
 
 // markDeleted returns a copy of o with a deletion timestamp and grace period.
-func markDeleted(o Object, at metav1.Time, period int64, bump bool) Object {
+func markDeleted(o Object, at metav1.Time, period int64, bumpGeneration bool) Object {
 	c := o.DeepCopyObject().(Object)
 	c.SetDeletionTimestamp(&at)
 	c.SetDeletionGracePeriodSeconds(&period)
-	if bump {
+	if bumpGeneration {
 		c.SetGeneration(o.GetGeneration() + 1)
 	}
 	return c

@@ -27,8 +27,8 @@ func AtMostOnce(p *corev1.Pod) bool { return p.Annotations[AtMostOnceAnnotation]
 // even if a node or a restarted pod worker reports from an older status.
 func MayFollow(old, updated Object) error {
 	before, ok := old.(*corev1.Pod)
-	after, same := updated.(*corev1.Pod)
-	if !ok || !same || !Ended(before.Status.Phase) || after.Status.Phase == before.Status.Phase {
+	after, isPod := updated.(*corev1.Pod)
+	if !ok || !isPod || !Ended(before.Status.Phase) || after.Status.Phase == before.Status.Phase {
 		return nil
 	}
 	return fmt.Errorf("the pod is %s (%s) and cannot become %s", before.Status.Phase, before.Status.Reason, after.Status.Phase)

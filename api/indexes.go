@@ -7,6 +7,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
+// The journal (Troupe's datastore) has secondary indexes, like those of an informer. A term is an index key, such
+// as "node=NAME".
+
 // Indexes returns the terms under which the journal indexes o: [OnNode] for a bound pod, [Claiming] for its PVCs,
 // [Orphans] for a pod or ReplicaSet without a controller, [ServiceTerms] for a Service's exclusive allocations,
 // [OutsideTerms] for what other Services can also request, [ReservedTerm] for a node's reserved ports, and
@@ -18,11 +21,11 @@ func Indexes(o Object) []string {
 		if o.Spec.NodeName != "" {
 			terms = append(terms, OnNode(o.Spec.NodeName))
 		}
-		terms = append(append(terms, orphan(o)...), storageTerms(o)...)
+		terms = append(append(terms, orphanTerms(o)...), storageTerms(o)...)
 	case *corev1.Node:
 		terms = ReservedOf(o).terms()
 	case *appsv1.ReplicaSet:
-		terms = append(terms, orphan(o)...)
+		terms = append(terms, orphanTerms(o)...)
 	case *corev1.Service:
 		terms = append(append(terms, ServiceTerms(o)...), OutsideTerms(o)...)
 	}
@@ -32,7 +35,7 @@ func Indexes(o Object) []string {
 	return terms
 }
 
-func orphan(o Object) []string {
+func orphanTerms(o Object) []string {
 	if metav1.GetControllerOfNoCopy(o) != nil {
 		return nil
 	}

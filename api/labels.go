@@ -25,6 +25,8 @@ func LabelsIn(value []byte) Pairs { return pairsIn(value, objectMetadata, metada
 // SelectorIn is [LabelsIn] for the selector of a service.
 func SelectorIn(value []byte) Pairs { return pairsIn(value, objectSpec, specSelector) }
 
+// pairsIn returns the consecutive entries of a map field within a top-level part of an encoded object, such as its
+// metadata.
 func pairsIn(value []byte, part, field protowire.Number) Pairs {
 	_, object, _, _ := OpenEnvelope(value)
 	_, message, _, _ := cutField(object, part)

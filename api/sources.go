@@ -38,10 +38,10 @@ func (s Sources) Secret(name string) (*corev1.Secret, error) {
 
 // Equal tells whether both are the same objects in the same versions.
 func (s Sources) Equal(o Sources) bool {
-	return same(s.ConfigMaps, o.ConfigMaps) && same(s.Secrets, o.Secrets)
+	return sameVersions(s.ConfigMaps, o.ConfigMaps) && sameVersions(s.Secrets, o.Secrets)
 }
 
-func same[T Object](a, b map[string]T) bool {
+func sameVersions[T Object](a, b map[string]T) bool {
 	return maps.EqualFunc(a, b, func(was, is T) bool {
 		return is.GetUID() == was.GetUID() && is.GetResourceVersion() == was.GetResourceVersion()
 	})

@@ -7,6 +7,7 @@ import (
 	"github.com/troupe-sh/troupe/api/troupev1"
 )
 
+// troupeKinds returns the built-in kinds of the API group troupe.sh, which are stored as JSON.
 func troupeKinds() (all []*Kind) {
 	for _, k := range troupev1.Kinds {
 		all = append(all, &Kind{

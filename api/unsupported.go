@@ -28,9 +28,9 @@ const (
 
 // rule is the verdict on a field and all below it.
 type rule struct {
-	verdict verdict
-	advice  string   // what to do instead, or what happens instead
-	unless  []string // values that are equivalent to omitting the field
+	verdict        verdict
+	advice         string   // what to do instead, or what happens instead
+	harmlessValues []string // values that are equivalent to omitting the field
 }
 
 const (
@@ -315,15 +315,15 @@ func UnsupportedWith(network clusternet.Options, o Object) (warnings []string, e
 func rejectIPv6Addresses(e *corev1.Endpoints) (errs field.ErrorList) {
 	for i, s := range e.Subsets {
 		at := field.NewPath("subsets").Index(i)
-		look := func(at *field.Path, addresses []corev1.EndpointAddress) {
+		check := func(at *field.Path, addresses []corev1.EndpointAddress) {
 			for i, a := range addresses {
 				if strings.Contains(a.IP, ":") {
 					errs = append(errs, field.Forbidden(at.Index(i).Child("ip"), "not supported by Troupe: "+onlyIPv4))
 				}
 			}
 		}
-		look(at.Child("addresses"), s.Addresses)
-		look(at.Child("notReadyAddresses"), s.NotReadyAddresses)
+		check(at.Child("addresses"), s.Addresses)
+		check(at.Child("notReadyAddresses"), s.NotReadyAddresses)
 	}
 	return errs
 }
@@ -419,7 +419,7 @@ func (p plan) walk(v reflect.Value, at *field.Path, visit func(*field.Path, rule
 			continue
 		}
 		emptyList := f.Kind() == reflect.Slice && f.Len() == 0
-		sameAsOmitted := len(s.rule.unless) > 0 && slices.Contains(s.rule.unless, fmt.Sprint(reflect.Indirect(f)))
+		sameAsOmitted := len(s.rule.harmlessValues) > 0 && slices.Contains(s.rule.harmlessValues, fmt.Sprint(reflect.Indirect(f)))
 		if emptyList || sameAsOmitted {
 			continue
 		}

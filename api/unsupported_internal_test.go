@@ -86,8 +86,8 @@ to pod templates.
 
 func row(path string, r *rule) string {
 	advice := r.advice
-	if len(r.unless) > 0 {
-		advice += " [" + strings.Join(r.unless, ", ") + "]"
+	if len(r.harmlessValues) > 0 {
+		advice += " [" + strings.Join(r.harmlessValues, ", ") + "]"
 	}
 	return strings.ReplaceAll(fmt.Sprintf("| `%s` | %s | %s |\n", path, map[verdict]string{acts: "supported", ignores: "ignored", refuses: "rejected"}[r.verdict], advice), "|  |", "| |")
 }

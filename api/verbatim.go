@@ -8,6 +8,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
+// This file works on stored objects in their protobuf encoding, so that lists can be served without decoding them.
+
 // Field numbers in Kubernetes' protobuf encoding, the same for all kinds.
 const (
 	envelopeType    = 1
@@ -29,21 +31,21 @@ func AppendItem(list, value []byte, seq uint64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	first, metadata, rest, err := cutField(object, objectMetadata)
+	beforeMetadata, metadata, afterMetadata, err := cutField(object, objectMetadata)
 	if err != nil {
 		return nil, err
 	}
-	before, _, after, err := cutField(metadata, metadataVersion)
+	beforeVersion, _, afterVersion, err := cutField(metadata, metadataVersion)
 	if err != nil {
 		return nil, err
 	}
 	version := strconv.AppendUint(make([]byte, 0, 20), seq, 10)
-	size := len(before) + protowire.SizeBytes(len(version)) + len(after)
+	size := len(beforeVersion) + protowire.SizeBytes(len(version)) + len(afterVersion)
 	list = protowire.AppendTag(list, listItems, protowire.BytesType)
-	list = protowire.AppendVarint(list, uint64(len(first)+protowire.SizeBytes(size)+len(rest)))
-	list = protowire.AppendVarint(append(list, first...), uint64(size))
-	list = protowire.AppendBytes(append(list, before...), version)
-	return append(append(list, after...), rest...), nil
+	list = protowire.AppendVarint(list, uint64(len(beforeMetadata)+protowire.SizeBytes(size)+len(afterMetadata)))
+	list = protowire.AppendVarint(append(list, beforeMetadata...), uint64(size))
+	list = protowire.AppendBytes(append(list, beforeVersion...), version)
+	return append(append(list, afterVersion...), afterMetadata...), nil
 }
 
 // OpenEnvelope splits an envelope around its object. The results omit [Magic] and the object's length prefix.

@@ -15,7 +15,7 @@ import (
 // maxKeys bounds the work for one map of labels or annotations.
 const maxKeys = 10
 
-var names = slices.Sorted(maps.Keys(kindsOf))
+var knownNames = slices.Sorted(maps.Keys(kindsOf))
 
 // Finding is a label or an annotation that has no effect.
 type Finding struct {
@@ -27,7 +27,7 @@ type Finding struct {
 
 // Check returns the findings of an object and of the templates in it. It is cheap if there are none.
 func Check(o api.Object) (found []Finding) {
-	places := appendPlaces(make([]place, 0, 4), o)
+	places := appendPlaces(make([]metadataSite, 0, 4), o)
 	for i, p := range places {
 		for _, field := range []struct {
 			name string
@@ -47,11 +47,11 @@ func Check(o api.Object) (found []Finding) {
 }
 
 // doubtfulKeys returns the first keys that seem to be meant for Troupe and are not valid here.
-func (p place) doubtfulKeys(field string, all map[string]string) (keys []string) {
+func (p metadataSite) doubtfulKeys(field string, all map[string]string) (keys []string) {
 	for key := range all {
-		given, name, ok := strings.Cut(key, "/")
-		valid := given == domain && (field == "annotation" && p.accepts(name) || slices.Contains(setByTroupe, name))
-		if ok && !valid && resemblesDomain(strings.ToLower(given)) {
+		keyDomain, name, ok := strings.Cut(key, "/")
+		valid := keyDomain == domain && (field == "annotation" && p.accepts(name) || slices.Contains(setByTroupe, name))
+		if ok && !valid && resemblesDomain(strings.ToLower(keyDomain)) {
 			keys = append(keys, key)
 		}
 	}
@@ -64,7 +64,7 @@ func resemblesDomain(given string) bool {
 }
 
 // accepts reports whether an annotation can have an effect here. An operator can pass any on.
-func (p place) accepts(name string) bool {
+func (p metadataSite) accepts(name string) bool {
 	kinds, known := kindsOf[name]
 	if name == "yield-ports" && p.GetName() != "troupe-ingress" {
 		return false
@@ -73,12 +73,12 @@ func (p place) accepts(name string) bool {
 }
 
 // advise returns how to correct a doubtful key, or "" if it does no harm.
-func (p place) advise(field, key string, places []place) (advice string, problem bool) {
+func (p metadataSite) advise(field, key string, places []metadataSite) (advice string, problem bool) {
 	_, given, _ := strings.Cut(strings.ToLower(key), "/")
-	ours := field == "annotation" && strings.HasPrefix(key, prefix)
+	hasTroupePrefix := field == "annotation" && strings.HasPrefix(key, prefix)
 	name := nearest(given)
-	if name == "" && ours {
-		valid := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return p.kind == "" || !p.accepts(name) })
+	if name == "" && hasTroupePrefix {
+		valid := slices.DeleteFunc(slices.Clone(knownNames), func(name string) bool { return p.kind == "" || !p.accepts(name) })
 		related := slices.DeleteFunc(slices.Clone(valid), func(name string) bool { return !sharesWord(name, given) })
 		switch {
 		case len(related) > 0:
@@ -88,15 +88,15 @@ func (p place) advise(field, key string, places []place) (advice string, problem
 		}
 		return "it is unknown; remove it", false
 	}
-	isSet := slices.ContainsFunc(places, func(other place) bool { return other.accepts(name) && other.GetAnnotations()[prefix+name] != "" })
-	if name == "" || isSet && key == prefix+name {
+	setCorrectly := slices.ContainsFunc(places, func(other metadataSite) bool { return other.accepts(name) && other.GetAnnotations()[prefix+name] != "" })
+	if name == "" || setCorrectly && key == prefix+name {
 		return "", false
 	}
 	var steps []string
 	if key != prefix+name {
 		steps = append(steps, "rename it to "+prefix+name)
 	}
-	switch target := slices.IndexFunc(places, func(other place) bool { return other.accepts(name) }); {
+	switch target := slices.IndexFunc(places, func(other metadataSite) bool { return other.accepts(name) }); {
 	case p.accepts(name):
 		if field == "label" {
 			steps = append(steps, "move it to "+p.path+".annotations")
@@ -113,14 +113,14 @@ func (p place) advise(field, key string, places []place) (advice string, problem
 		steps = append(steps, "move it to the annotations of the "+strings.Join(kindsOf[name], " or "))
 	}
 	// Operators put the same annotations on everything that they create.
-	spread := key == prefix+name && !p.accepts(name) && metav1.GetControllerOfNoCopy(places[0].Object) != nil
-	return strings.Join(steps, " and "), !isSet && !spread
+	copiedByOperator := key == prefix+name && !p.accepts(name) && metav1.GetControllerOfNoCopy(places[0].Object) != nil
+	return strings.Join(steps, " and "), !setCorrectly && !copiedByOperator
 }
 
 // nearest returns the annotation of which given is a misspelling, or "".
 func nearest(given string) (best string) {
 	limit := 2 + len(given)/6
-	for _, name := range names {
+	for _, name := range knownNames {
 		if d := spelling.Distance(given, name, limit); d < limit {
 			best, limit = name, d
 		}

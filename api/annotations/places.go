@@ -12,16 +12,16 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// place is the metadata of an object or of a template in it.
-type place struct {
+// metadataSite is the metadata of an object or of a template in it.
+type metadataSite struct {
 	metav1.Object
 	kind string // empty for an operator's custom resource
 	path string
 }
 
 // appendPlaces appends the object's own metadata first.
-func appendPlaces(places []place, o api.Object) []place {
-	places = append(places, place{o, kindOf(o), "metadata"})
+func appendPlaces(places []metadataSite, o api.Object) []metadataSite {
+	places = append(places, metadataSite{o, kindOf(o), "metadata"})
 	var template *corev1.PodTemplateSpec
 	var volumes []corev1.Volume
 	path := "spec.template.metadata"
@@ -39,20 +39,20 @@ func appendPlaces(places []place, o api.Object) []place {
 	case *appsv1.StatefulSet:
 		template = &o.Spec.Template
 		for i := range o.Spec.VolumeClaimTemplates {
-			places = append(places, place{&o.Spec.VolumeClaimTemplates[i], pvc, "spec.volumeClaimTemplates[].metadata"})
+			places = append(places, metadataSite{&o.Spec.VolumeClaimTemplates[i], pvc, "spec.volumeClaimTemplates[].metadata"})
 		}
 	case *batchv1.Job:
 		template = &o.Spec.Template
 	case *batchv1.CronJob:
-		places = append(places, place{&o.Spec.JobTemplate, "Job", "spec.jobTemplate.metadata"})
+		places = append(places, metadataSite{&o.Spec.JobTemplate, "Job", "spec.jobTemplate.metadata"})
 		template, path = &o.Spec.JobTemplate.Spec.Template, "spec.jobTemplate.spec.template.metadata"
 	}
 	if template != nil {
-		places, volumes = append(places, place{template, pod, path}), template.Spec.Volumes
+		places, volumes = append(places, metadataSite{template, pod, path}), template.Spec.Volumes
 	}
 	for i := range volumes {
 		if e := volumes[i].Ephemeral; e != nil && e.VolumeClaimTemplate != nil {
-			places = append(places, place{e.VolumeClaimTemplate, pvc, "volumes[].ephemeral.volumeClaimTemplate.metadata"})
+			places = append(places, metadataSite{e.VolumeClaimTemplate, pvc, "volumes[].ephemeral.volumeClaimTemplate.metadata"})
 		}
 	}
 	return places

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Issuer is the port through which certificates are obtained. Each call is one short step;
+// Issuer is the interface through which certificates are obtained. Each call is one short step;
 // the caller owns the schedule and stores the state in between. An error is an [*Error] if
 // more is known than its text.
 type Issuer interface {

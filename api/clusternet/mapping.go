@@ -23,6 +23,7 @@ func (m Mapping) Addr(a netip.Addr) netip.Addr {
 	}
 	from, to := a.As4(), m.Pods6.Masked().Addr().As16()
 	number := binary.BigEndian.Uint32(from[:])
+	// Copy the subnet bits one by one, because neither prefix needs to end at a byte boundary.
 	for i := range m.subnetBits() {
 		if at := m.Pods6.Bits() + i; number>>(31-m.Pods4.Bits()-i)&1 == 1 {
 			to[at/8] |= 0x80 >> (at % 8)

@@ -18,6 +18,7 @@ type Node struct {
 	NoNetworkPolicies bool // another program enforces NetworkPolicies
 }
 
+// word pairs an item of the comma-separated [Annotation] with the field of [Node] that it sets.
 type word struct {
 	text string
 	set  *bool

@@ -14,35 +14,35 @@ import (
 )
 
 // Event returns the change that records a Kubernetes Event about an object. A repetition within an hour increments
-// the count of the existing Event: the name derives from the object, component, kind, reason and message, and last
+// the count of the existing Event: the name derives from the object, component, type, reason and message, and lookup
 // returns the object stored under a key, or nil.
 //
 // component should be the name of the matching Kubernetes component, because tools filter by it. instance is the
 // reportingInstance, where Kubernetes sets one.
 //
 // The name sorts before the names of a node's Events, whose suffix is a timestamp. Clients sort the Events of one
-// second by name, and Scheduled must appear before Started.
-func Event(about api.Object, last func(api.Key) api.Object, component, instance, kind, reason, message string, now time.Time) Change {
+// second by name, and Scheduled must appear before Started. The hash is shifted so that it begins with 0.
+func Event(about api.Object, lookup func(api.Key) api.Object, component, instance, eventType, reason, message string, now time.Time) Change {
 	const longest = 1024 // of a message, as in Kubernetes
 	message = shorten.Bytes(message, longest)
 	namespace := cmp.Or(about.GetNamespace(), metav1.NamespaceDefault)
 	sum := fnv.New64a()
-	fmt.Fprintf(sum, "%s\x00%s\x00%s\x00%s\x00%s", about.GetUID(), component, kind, reason, message)
+	fmt.Fprintf(sum, "%s\x00%s\x00%s\x00%s\x00%s", about.GetUID(), component, eventType, reason, message)
 	key := api.Key{Resource: "events", Namespace: namespace, Name: fmt.Sprintf("%s.%016x", about.GetName(), sum.Sum64()>>4)}
 	stamp := metav1.NewTime(now.Truncate(time.Second))
-	if was, ok := last(key).(*corev1.Event); ok && was != nil {
-		again := was.DeepCopy()
-		again.Count++
-		again.LastTimestamp = stamp
-		again.ReportingInstance = instance
-		return Change{Op: Update, Key: key, Object: again}
+	if existing, ok := lookup(key).(*corev1.Event); ok && existing != nil {
+		updated := existing.DeepCopy()
+		updated.Count++
+		updated.LastTimestamp = stamp
+		updated.ReportingInstance = instance
+		return Change{Op: Update, Key: key, Object: updated}
 	}
 	k := api.KindOf(about)
 	return Change{Op: Create, Key: key, Object: &corev1.Event{
 		TypeMeta:       metav1.TypeMeta{APIVersion: "v1", Kind: "Event"},
 		ObjectMeta:     metav1.ObjectMeta{Namespace: namespace, Name: key.Name},
 		InvolvedObject: corev1.ObjectReference{APIVersion: k.GroupVersion().String(), Kind: k.Kind, Namespace: about.GetNamespace(), Name: about.GetName(), UID: about.GetUID(), ResourceVersion: about.GetResourceVersion()},
-		Reason:         reason, Message: message, Type: kind,
+		Reason:         reason, Message: message, Type: eventType,
 		Source: corev1.EventSource{Component: component}, ReportingController: component, ReportingInstance: instance,
 		FirstTimestamp: stamp, LastTimestamp: stamp, Count: 1,
 	}}
@@ -50,9 +50,9 @@ func Event(about api.Object, last func(api.Key) api.Object, component, instance,
 
 // Combined returns one [Event] for several with the same reason, as Kubernetes aggregates them: it counts all and
 // has the last message.
-func Combined(about api.Object, last func(api.Key) api.Object, component, kind, reason, message string, times int32, now time.Time) Change {
+func Combined(about api.Object, lookup func(api.Key) api.Object, component, eventType, reason, message string, times int32, now time.Time) Change {
 	const combined = "(combined from similar events): "
-	c := Event(about, last, component, "", kind, reason, combined, now)
+	c := Event(about, lookup, component, "", eventType, reason, combined, now)
 	e := c.Object.(*corev1.Event)
 	e.Message, e.Count = combined+message, e.Count+times-1
 	return c

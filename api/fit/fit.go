@@ -92,13 +92,13 @@ func (u Used[K]) Add(key K, d Demand) {
 }
 
 // Change replaces a pod's demand, and reports whether that frees some of any resource.
-func (u Used[K]) Change(key K, d Demand) (more bool) {
+func (u Used[K]) Change(key K, d Demand) (freed bool) {
 	for name, n := range u.pods[key].Requests {
-		more = more || d.Requests[name] < n
+		freed = freed || d.Requests[name] < n
 	}
 	u.Remove(key)
 	u.Add(key, d)
-	return more
+	return freed
 }
 
 // Remove releases a pod's demand.
@@ -119,8 +119,8 @@ type Lack struct {
 func (u Used[K]) Lacks(d Demand, allocatable corev1.ResourceList) (lacks []Lack) {
 	for _, name := range d.names {
 		n := d.Requests[name]
-		if all := Amount(name, allocatable[name]); n > 0 && u.Taken[name]+n > all {
-			lacks = append(lacks, Lack{name, n, u.Taken[name], all})
+		if capacity := Amount(name, allocatable[name]); n > 0 && u.Taken[name]+n > capacity {
+			lacks = append(lacks, Lack{name, n, u.Taken[name], capacity})
 		}
 	}
 	return lacks

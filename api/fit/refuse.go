@@ -13,20 +13,21 @@ import (
 	"github.com/troupe-sh/troupe/api/witness"
 )
 
+// Kubelet's status reasons for a rejected pod.
 const (
-	outOf = "OutOf" // followed by a resource name
-	os    = "PodOSNotSupported"
+	reasonOutOf = "OutOf" // followed by a resource name
+	reasonOS    = "PodOSNotSupported"
 )
 
 // Reasons that are named after the scheduler's plugins.
 const (
-	affinity = "NodeAffinity"
-	ports    = "NodePorts"
-	taints   = "TaintToleration"
+	reasonAffinity = "NodeAffinity"
+	reasonPorts    = "NodePorts"
+	reasonTaints   = "TaintToleration"
 )
 
-// onWitness is the reason for a pod that was bound to a witness.
-const onWitness = "NodeIsWitness"
+// reasonWitness is the reason for a pod that was bound to a witness, a server that votes in Raft but runs no pods.
+const reasonWitness = "NodeIsWitness"
 
 // Reasons for pods that a node cannot confine as they ask.
 const (
@@ -38,7 +39,7 @@ const (
 func Refused(pod *corev1.Pod) bool {
 	reason := pod.Status.Reason
 	return pod.Status.Phase == corev1.PodFailed && pod.Status.StartTime == nil &&
-		(strings.HasPrefix(reason, outOf) || slices.Contains([]string{os, affinity, ports, taints, SysctlForbidden, AppArmor, onWitness}, reason))
+		(strings.HasPrefix(reason, reasonOutOf) || slices.Contains([]string{reasonOS, reasonAffinity, reasonPorts, reasonTaints, SysctlForbidden, AppArmor, reasonWitness}, reason))
 }
 
 // Refusal is the reason why a node rejects a pod that is bound to it.
@@ -48,31 +49,31 @@ type Refusal struct{ Reason, Message string }
 // nil if the node admits the pod.
 func Refuse[K comparable](pod *corev1.Pod, node *corev1.Node, used Used[K]) *Refusal {
 	if witness.Is(node) {
-		return &Refusal{onWitness, "Node " + node.Name + " is a witness, which runs no pods"}
+		return &Refusal{reasonWitness, "Node " + node.Name + " is a witness, which runs no pods"}
 	}
-	if own := pod.Spec.OS; own != nil && string(own.Name) != node.Status.NodeInfo.OperatingSystem {
-		return &Refusal{os, "Failed to admit pod as the OS field doesn't match node OS"}
+	if podOS := pod.Spec.OS; podOS != nil && string(podOS.Name) != node.Status.NodeInfo.OperatingSystem {
+		return &Refusal{reasonOS, "Failed to admit pod as the OS field doesn't match node OS"}
 	}
 	d := Of(pod)
 	for _, l := range used.Lacks(d, node.Status.Allocatable) {
 		if _, known := node.Status.Allocatable[l.Name]; !known && Extended(l.Name) {
 			continue // a cluster-level resource, which nodes do not track
 		}
-		return &Refusal{outOf + string(l.Name), fmt.Sprintf("Node didn't have enough resource: %s, requested: %d, used: %d, capacity: %d", l.Name, l.Requested, l.Used, l.Capacity)}
+		return &Refusal{reasonOutOf + string(l.Name), fmt.Sprintf("Node didn't have enough resource: %s, requested: %d, used: %d, capacity: %d", l.Name, l.Requested, l.Used, l.Capacity)}
 	}
 	if ok, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(node); err != nil || !ok {
-		return predicate(affinity, Affinity)
+		return predicateFailure(reasonAffinity, Affinity)
 	}
 	if used.Occupied(d) {
-		return predicate(ports, Ports)
+		return predicateFailure(reasonPorts, Ports)
 	}
 	if _, found := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), node.Spec.Taints, pod.Spec.Tolerations, blocksAdmission, false); found {
-		return predicate(taints, Taints)
+		return predicateFailure(reasonTaints, Taints)
 	}
 	return nil
 }
 
-func predicate(name, why string) *Refusal {
+func predicateFailure(name, why string) *Refusal {
 	return &Refusal{name, strings.Join([]string{"Predicate", name, "failed:", why}, " ")}
 }
 

@@ -73,24 +73,24 @@ func AnnotationWarnings(svc *corev1.Service, hasPool bool) (warnings []string) {
 	var field string
 	for _, r := range RequestsOf(svc) {
 		if r.Address != "" {
-			used, field = append(used, r.Address), cmp.Or(field, r.field())
+			used, field = append(used, r.Address), cmp.Or(field, r.addressSource())
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(svc.Annotations)) {
 		prefix, name, _ := strings.Cut(key, "/")
 		isMetalLB := prefix+"/" == metalLB || prefix+"/" == oldMetalLB
-		requests := key == kubeVIPAddresses || isMetalLB && name == metalLBAddresses
+		requestsAddress := key == kubeVIPAddresses || isMetalLB && name == metalLBAddresses
 		var text string
 		switch {
 		case !isMetalLB && prefix+"/" != kubeVIP, name == "ip-allocated-from-pool", name == "vipHost": // the add-ons write these two
 			continue
 		case isMetalLB && name == "address-pool":
 			text = "ignores it, because the cluster has at most one pool; request an address with " + metalLB + metalLBAddresses
-		case !requests && (!isMetalLB || name != metalLBSharing):
+		case !requestsAddress && (!isMetalLB || name != metalLBSharing):
 			text = "ignores it; to leave the Service to an add-on, set spec.loadBalancerClass"
 		case !hasPool:
 			text = "ignores it and uses the nodes' addresses; set --address-pool on a server"
-		case !requests || usesAll(svc.Annotations[key], used) || len(used) == 0 && strings.TrimSpace(svc.Annotations[key]) == "":
+		case !requestsAddress || usesAll(svc.Annotations[key], used) || len(used) == 0 && strings.TrimSpace(svc.Annotations[key]) == "":
 			continue
 		case len(used) == 0:
 			text = "does not use DHCP or families that the Service lacks, and chooses an address of the pool; specify one address for each of the Service's ipFamilies"

@@ -8,6 +8,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
+// A floating address is a virtual IP that one node at a time holds and announces, as in MetalLB's layer 2 mode.
+// This file defines what the leader and the nodes exchange about such addresses.
+
 // The metadata of a Node that concerns floating addresses.
 const (
 	// GrantsAnnotation holds the node's [Grant]s as JSON. The leader writes it.

@@ -11,6 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/api/phrase"
 )
 
+// This file decides whether LoadBalancer Services can share a floating address, as with MetalLB's allow-shared-ip.
+
 // sharing is what decides whether Services can have the same address. It is zero if a Service does not share.
 type sharing struct {
 	namespace, key string
@@ -96,7 +98,7 @@ func (t Table) ServiceProblem(r Request, lookup func(api.Key) api.Object) Proble
 			obstacle = otherNamespace
 		}
 		if joinable[a.Address.String()] = obstacle == ""; obstacle != "" && r.Address != "" {
-			problem.Message = phrase.Format("%s %s cannot be shared with %s: %s; change that, or choose another address", r.field(), a.Address, a.Owner.Describe(), obstacle)
+			problem.Message = phrase.Format("%s %s cannot be shared with %s: %s; change that, or choose another address", r.addressSource(), a.Address, a.Owner.Describe(), obstacle)
 		}
 	}
 	for _, ok := range joinable {

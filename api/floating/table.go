@@ -102,17 +102,17 @@ func RequestsOf(svc *corev1.Service) (all []Request) {
 // is malformed, or in none of the owner's families, belongs to the primary one, which reports it.
 func requestedIn(f clusternet.Family, families []clusternet.Family, text string) string {
 	a, err := netip.ParseAddr(text)
-	switch known := err == nil && slices.Contains(families, clusternet.FamilyOf(a)); {
-	case known && f.Has(a):
+	switch inOwnersFamilies := err == nil && slices.Contains(families, clusternet.FamilyOf(a)); {
+	case inOwnersFamilies && f.Has(a):
 		return a.String()
-	case !known && f == families[0]:
+	case !inOwnersFamilies && f == families[0]:
 		return text
 	}
 	return ""
 }
 
-// field names the source of r.Address in a message.
-func (r Request) field() string {
+// addressSource names the source of r.Address in a message.
+func (r Request) addressSource() string {
 	if strings.HasPrefix(string(r.Owner), gatewayPrefix) {
 		return "the address"
 	}
@@ -253,13 +253,13 @@ func (t Table) Problem(r Request) Problem {
 	}
 	switch a, _ := netip.ParseAddr(r.Address); { // no pool contains the zero Addr
 	case !t.Pool.Contains(a):
-		return Problem{NotInPool, phrase.Format("%s %q is not in the address pool %s; choose an address of the pool, or remove the field", r.field(), r.Address, t.Pool)}
+		return Problem{NotInPool, phrase.Format("%s %q is not in the address pool %s; choose an address of the pool, or remove the field", r.addressSource(), r.Address, t.Pool)}
 	case !pool.Contains(a):
-		return Problem{NotInPool, phrase.Format("%s %s is not an %s address; change it or spec.ipFamilies", r.field(), a, r.Family)}
+		return Problem{NotInPool, phrase.Format("%s %s is not an %s address; change it or spec.ipFamilies", r.addressSource(), a, r.Family)}
 	case owners[a] != "":
-		return Problem{AddressTaken, phrase.Format("%s %s is allocated to %s; choose another address, or remove the field", r.field(), a, owners[a].Describe())}
+		return Problem{AddressTaken, phrase.Format("%s %s is allocated to %s; choose another address, or remove the field", r.addressSource(), a, owners[a].Describe())}
 	case slices.Contains(t.InUse, a):
-		return Problem{AddressTaken, phrase.Format("%s %s is used by a host on the network or is in a Service's externalIPs; choose another address, or free this one", r.field(), a)}
+		return Problem{AddressTaken, phrase.Format("%s %s is used by a host on the network or is in a Service's externalIPs; choose another address, or free this one", r.addressSource(), a)}
 	}
 	return Problem{}
 }

@@ -34,8 +34,8 @@ const (
 	window           = 15 * time.Minute // older samples are ignored
 	minPeriod        = 90 * time.Second // a shorter period shows no trend
 	minPoints        = 5
-	horizon          = 12 * time.Hour
-	minGrowthDivisor = 100 // growth below 1% of the capacity is ignored
+	horizon          = 12 * time.Hour // exhaustion further ahead is not reported
+	minGrowthDivisor = 100            // growth below 1% of the capacity is ignored
 )
 
 // Full predicts when usage reaches capacity. points must be sorted by time. It returns false if usage does not
@@ -73,10 +73,11 @@ func Steady(points []Point) (f Filling, growing bool) {
 		return f, false
 	}
 	f.Grew = int64(median(slopes) * f.Over.Seconds())
+	// Growth is steady if its rate into the last third of the points is at least half of that out of the first.
 	third := len(points) / 3
 	begin, middle, end := points[:third+1], points[third:len(points)-third], points[len(points)-third-1:]
-	before, now := rate(begin, middle), rate(middle, end)
-	return f, f.Grew > 0 && before > 0 && now >= before/2
+	earlierRate, laterRate := rate(begin, middle), rate(middle, end)
+	return f, f.Grew > 0 && earlierRate > 0 && laterRate >= earlierRate/2
 }
 
 // rate returns the growth per second between two groups of points. Older points are spaced further apart.
@@ -87,11 +88,11 @@ func rate(from, to []Point) float64 {
 // until sets f.Left and f.In. It returns false if the growth is too small to report.
 func (f Filling) until(used, capacity int64) (Filling, bool) {
 	f.Left = max(0, capacity-used)
-	left := float64(f.Left) / float64(max(1, f.Grew)) * f.Over.Seconds()
-	if f.Grew < capacity/minGrowthDivisor || left > horizon.Seconds() {
+	secondsLeft := float64(f.Left) / float64(max(1, f.Grew)) * f.Over.Seconds()
+	if f.Grew < capacity/minGrowthDivisor || secondsLeft > horizon.Seconds() {
 		return f, false
 	}
-	f.In = time.Duration(left * float64(time.Second))
+	f.In = time.Duration(secondsLeft * float64(time.Second))
 	return f, true
 }
 

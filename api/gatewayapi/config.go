@@ -15,6 +15,9 @@ import (
 	"github.com/troupe-sh/troupe/api/ingressapi"
 )
 
+// The leader translates each Gateway and its routes into a ConfigMap in kube-system, from which the nodes
+// configure their ingress proxies. This file defines that ConfigMap.
+
 const configPrefix = "troupe-gateway-"
 
 // The keys of a Gateway's ConfigMap.

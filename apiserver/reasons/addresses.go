@@ -17,6 +17,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file recognizes wrong addresses and unresolvable names in the errors of a pod, for "troupe why".
+
 var (
 	connectError   = regexp.MustCompile(`(?i)connection refused|ECONNREFUSED|EHOSTUNREACH|no route to host|host is unreachable|connect.*timed out|dial .*timeout`)
 	loopbackTarget = regexp.MustCompile(`(\blocalhost|\b127\.0\.0\.1|[\[( ]::1)[\])"]*(:|,? port )\d`)
@@ -41,6 +43,7 @@ func (q *inquiry) addressMistake(p *corev1.Pod, line string) string {
 	return ""
 }
 
+// isUnusedPodAddress reports whether ip is in a node's pod CIDR, but no pod on that node has it.
 func (q *inquiry) isUnusedPodAddress(ip netip.Addr) bool {
 	if !q.viewer.CanList("nodes", "") || !q.viewer.CanList("pods", "") {
 		return false
@@ -49,7 +52,7 @@ func (q *inquiry) isUnusedPodAddress(ip netip.Addr) bool {
 		cidr, err := netip.ParsePrefix(reconcile.Object(r).(*corev1.Node).Spec.PodCIDR)
 		assignable := err == nil && cidr.Contains(ip) && cidr.Addr().Next().Less(ip) // the first two addresses are the node's
 		hasIP := func(p *corev1.Pod) bool { return p.Status.PodIP == ip.String() }
-		return assignable && !slices.ContainsFunc(reconcile.NonTerminalPods(q.hub, api.OnNode(r.Key.Name)), hasIP)
+		return assignable && !slices.ContainsFunc(reconcile.NonTerminalPods(q.snapshot, api.OnNode(r.Key.Name)), hasIP)
 	})
 }
 

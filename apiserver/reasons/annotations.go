@@ -35,6 +35,6 @@ func addIgnoredAnnotations(r *messages.Reason, o api.Object) {
 		}
 	}
 	if len(found) > 0 {
-		finish(r) // sort the causes and propagate their severity again
+		rollUpCauses(r) // sort the causes and propagate their severity again
 	}
 }

@@ -11,12 +11,15 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file redacts the output of "troupe why". A reason's text consists of typed parts (plain text, log output,
+// references to objects), so that each part can be checked against the user's permissions.
+
 // certificatesActor explains a TLS Secret by the state of its certificate, which the events of the Ingress report too.
 const certificatesActor = "control/controllers/certificates"
 
-// render reduces r and its causes to what the user can read, and renders their texts from the
+// renderForUser reduces r and its causes to what the user can read, and renders their texts from the
 // remaining parts. about is the object that r belongs to if r is about a part of one, such as a container.
-func (q *inquiry) render(r *messages.Reason, about api.Key) {
+func (q *inquiry) renderForUser(r *messages.Reason, about api.Key) {
 	if r.Resource != "" {
 		about = why.KeyOf(r)
 		if !q.viewer.CanRead(about) && (r.Resource != api.Secrets || !strings.HasPrefix(r.Actor, certificatesActor)) {
@@ -33,18 +36,18 @@ func (q *inquiry) render(r *messages.Reason, about api.Key) {
 	if !q.canReadLogs(about) {
 		r.Output = nil
 	}
-	why.SetText(r, q.authorize(why.TextOf(r), about))
-	r.Text = line(r.Text)
+	why.SetText(r, q.redactText(why.TextOf(r), about))
+	r.Text = printableLine(r.Text)
 	for _, p := range r.Parts {
 		p.Text = printable(p.Text)
 	}
 	for _, c := range slices.Concat(r.Causes, r.Notes) {
-		q.render(c, about)
+		q.renderForUser(c, about)
 	}
 }
 
-// authorize replaces each part of text that the user cannot read with its fallback.
-func (q *inquiry) authorize(text phrase.Text, about api.Key) phrase.Text {
+// redactText replaces each part of text that the user cannot read with its fallback.
+func (q *inquiry) redactText(text phrase.Text, about api.Key) phrase.Text {
 	parts := text.Parts()
 	for i, p := range parts {
 		allowed, fallback := q.viewer.Unrestricted(), p.Fallback

@@ -16,7 +16,7 @@ import (
 func (s *Server) Explain(ctx context.Context, keys []api.Key) ([]*messages.Reason, error) {
 	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
 	defer cancel()
-	q := s.inquire(ctx)
+	q := s.newInquiry(ctx)
 	defer q.close()
 	end, err := q.viewer.BeginCall()
 	if err != nil {
@@ -28,7 +28,7 @@ func (s *Server) Explain(ctx context.Context, keys []api.Key) ([]*messages.Reaso
 			return nil, err
 		}
 	}
-	q.brief = true
+	q.forList = true
 	return q.explainAll(ctx, keys)
 }
 
@@ -36,7 +36,7 @@ func (s *Server) Explain(ctx context.Context, keys []api.Key) ([]*messages.Reaso
 func (q *inquiry) explainAll(ctx context.Context, keys []api.Key) ([]*messages.Reason, error) {
 	all := make([]*messages.Reason, len(keys))
 	var group errgroup.Group
-	group.SetLimit(listAtOnce)
+	group.SetLimit(maxConcurrentExplains)
 	for i, key := range keys {
 		group.Go(func() (err error) {
 			defer func() { // a server recovers only the goroutine of its handler

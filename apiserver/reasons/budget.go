@@ -17,6 +17,7 @@ const (
 // time that each has used beyond its objects' allowance. A nil budget has no limit.
 type scanBudget map[string]time.Duration
 
+// charge records the time that checking one object took. Cluster-scoped objects are not limited.
 func (b scanBudget) charge(namespace string, took time.Duration) {
 	if b != nil && namespace != "" {
 		b[namespace] += took - budgetPerObject
@@ -31,7 +32,7 @@ func (b scanBudget) overruns() (all []*messages.Reason) {
 		if b.exhausted(namespace) {
 			r := why.Silent("CheckIncomplete", "takes too long to check, so its problems can go unreported: look for very large pod specs or NetworkPolicies")
 			r.Resource, r.Name = namespaces, namespace
-			all = append(all, finished(r))
+			all = append(all, rolledUp(r))
 		}
 	}
 	return all

@@ -20,6 +20,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file adds storage failures to the output of "troupe why". A built-in volume keeps its data on one node, and
+// can have backups and a standby copy on a second node. [persistent.Status] records their state.
+
 // The codes of a PVC that pods can use, but whose data is not protected as requested.
 var (
 	backupCodes  = []string{"BackingUp", "BackupFailed", "BackupOverdue"}
@@ -30,7 +33,7 @@ var (
 func VolumeSubject(claim string) string { return "the volume of PVC " + claim }
 
 // dropBackupCauses removes the state of backups and standby copies from the causes of pods. It must
-// run before [finish], which would pass their severity on.
+// run before [rollUpCauses], which would pass their severity on.
 func dropBackupCauses(r *messages.Reason) {
 	if r.Resource == "pods" {
 		r.Causes = slices.DeleteFunc(r.Causes, func(c *messages.Reason) bool {
@@ -50,7 +53,7 @@ func (d *diagnosis) refineStorage(ctx context.Context, r *messages.Reason, o api
 			d.attributeToClaim(r, claim)
 		}
 	case *corev1.PersistentVolumeClaim:
-		if s, ok := volumeStatus(d.hub, o); ok {
+		if s, ok := volumeStatus(d.snapshot, o); ok {
 			d.addLostNode(ctx, r, d.nodesNeeded(r.Code, s)...)
 		}
 	}
@@ -89,16 +92,16 @@ func (q *inquiry) nodesNeeded(code string, s persistent.Status) []string {
 }
 
 // addLostNode adds the first of nodes that is down as a cause, without raising the severity of r.
-// Unlike [diagnosis.follow] it repeats a node, so that each of a workload's PVCs is grouped under it.
+// Unlike [diagnosis.explainFailing] it repeats a node, so that each of a workload's PVCs is grouped under it.
 func (d *diagnosis) addLostNode(ctx context.Context, r *messages.Reason, nodes ...string) {
 	for _, name := range nodes {
 		key := api.Key{Resource: "nodes", Name: name}
-		if !d.exists(key) || !isNodeLost(d.hub, name) || !d.viewer.CanRead(key) {
+		if !d.exists(key) || !isNodeLost(d.snapshot, name) || !d.viewer.CanRead(key) {
 			continue
 		}
-		causes := []*messages.Reason{d.why(ctx, key)}
+		causes := []*messages.Reason{d.askActors(ctx, key)}
 		if r.Severity < messages.Severity_SEVERITY_ERROR {
-			markWaiting(causes)
+			downgradeToWarning(causes)
 		}
 		r.Causes = append(r.Causes, causes...)
 		return
@@ -122,8 +125,8 @@ func volumeStatus(hub *journal.State, c *corev1.PersistentVolumeClaim) (persiste
 	return s, true
 }
 
-// troubled reports whether a PVC lacks a volume that it needs, or its volume is busy or failing.
-func troubled(hub *journal.State, c *corev1.PersistentVolumeClaim) bool {
+// pvcMayHaveProblem reports whether a PVC lacks a volume that it needs, or its volume is busy or failing.
+func pvcMayHaveProblem(hub *journal.State, c *corev1.PersistentVolumeClaim) bool {
 	if _, ok := hub.Get(api.Key{Resource: api.Volumes, Name: c.Spec.VolumeName}); !ok || c.Status.Phase != corev1.ClaimBound || len(c.Status.Conditions) > 0 {
 		return !awaitsConsumer(hub, c)
 	}
@@ -147,12 +150,12 @@ func (q *inquiry) isStaleVolumeWarning(e *corev1.Event, o api.Object, r *message
 		return false
 	case e.Reason == "FailedOver":
 		return !q.isRecent(eventTime(e))
-	case e.Reason != "RequestFailed", r.State != done && r.Code != "Notice": // a failed request leaves the volume unchanged, so it explains nothing else
+	case e.Reason != "RequestFailed", r.State != stateDone && r.Code != "Notice": // a failed request leaves the volume unchanged, so it explains nothing else
 		return true
 	}
 	var s persistent.Status
 	if c, ok := o.(*corev1.PersistentVolumeClaim); ok {
-		s, _ = volumeStatus(q.hub, c)
+		s, _ = volumeStatus(q.snapshot, c)
 	}
 	lastRequestSucceeded := s.Outcome != nil && s.Outcome.Error == ""
 	return lastRequestSucceeded || s.Scheduled.Unix() > eventTime(e).Unix()

@@ -27,6 +27,7 @@ func (q *inquiry) clockSkew(key api.Key) phrase.Text {
 	return q.skews()[key]
 }
 
+// addClockSkew adds a warning to r, the explanation of key, if key is a Node with a wrong clock.
 func (q *inquiry) addClockSkew(r *messages.Reason, key api.Key) {
 	if skew := q.clockSkew(key); !skew.Empty() {
 		addProblem(r, "ClockSkew", "its clock is skewed", why.Of("its host", why.Warn(why.Stuck("ClockSkew", "%s: synchronize the clocks (NTP)", skew))))

@@ -14,10 +14,11 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// explainCluster serves "troupe why" for the cluster as a whole. Only administrators can request it.
 func (s *Server) explainCluster(ctx context.Context) (*messages.Reason, error) {
 	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
 	defer cancel()
-	q := s.inquire(ctx)
+	q := s.newInquiry(ctx)
 	defer q.close()
 	if !q.viewer.Unrestricted() {
 		return nil, status.Error(codes.PermissionDenied, "explaining the cluster requires the ClusterRole cluster-admin and a connection to a server node")
@@ -29,11 +30,11 @@ func (s *Server) explainCluster(ctx context.Context) (*messages.Reason, error) {
 // problem, which the cause's name identifies.
 func (q *inquiry) diagnoseCluster(ctx context.Context) *messages.Reason {
 	r := why.Of(problem.Cluster.Name, why.Done("has no known problem"))
-	causes := q.observed(ctx, problem.Cluster)
+	causes := q.observedFailures(ctx, problem.Cluster)
 	if q.deps.Leader() != "" {
 		q.resolveNodes(ctx, causes)
 		causes = append(causes, q.failingWebhooks(ctx)...)
-	} else if !q.brief { // a list reports this as its error
+	} else if !q.forList { // a list reports this as its error
 		causes = append(causes, why.Of("the control plane", why.Stuck("NoLeader",
 			`has no leader, so all writes fail, and electing one requires a quorum of servers: start or reconnect those that "troupe members" shows as down`)))
 	}

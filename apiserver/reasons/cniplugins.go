@@ -39,7 +39,7 @@ func (d *diagnosis) forwardingNotes(_ context.Context, o api.Object) []*messages
 		return nil
 	}
 	var names []string
-	for _, node := range NodesWithMode(d.hub, func(n clusternet.Node) bool { return n.NoServiceRules }) {
+	for _, node := range NodesWithMode(d.snapshot, func(n clusternet.Node) bool { return n.NoServiceRules }) {
 		names = append(names, node.Name)
 	}
 	if len(names) == 0 {
@@ -52,7 +52,7 @@ func (d *diagnosis) forwardingNotes(_ context.Context, o api.Object) []*messages
 // refineDuplicateIP reports an address that a plugin has also assigned on another node.
 func (d *diagnosis) refineDuplicateIP(_ context.Context, r *messages.Reason, o api.Object) {
 	p, ok := o.(*corev1.Pod)
-	if !ok || d.brief || p.Spec.HostNetwork || api.Ended(p.Status.Phase) {
+	if !ok || d.forList || p.Spec.HostNetwork || api.Ended(p.Status.Phase) {
 		return
 	}
 	node, ok := d.object(nodeKey(p.Spec.NodeName)).(*corev1.Node)
@@ -75,11 +75,11 @@ func (d *diagnosis) refineDuplicateIP(_ context.Context, r *messages.Reason, o a
 // is none that the user can read.
 func (q *inquiry) podInItsCIDR(ip netip.Addr) *corev1.Pod {
 	f := clusternet.FamilyOf(ip)
-	for _, node := range NodesWithMode(q.hub, func(n clusternet.Node) bool { return n.CNI }) {
+	for _, node := range NodesWithMode(q.snapshot, func(n clusternet.Node) bool { return n.CNI }) {
 		if !f.PodCIDR(node).Contains(ip) {
 			continue
 		}
-		for _, p := range reconcile.NonTerminalPods(q.hub, api.OnNode(node.Name)) {
+		for _, p := range reconcile.NonTerminalPods(q.snapshot, api.OnNode(node.Name)) {
 			if !p.Spec.HostNetwork && f.PodIP(&p.Status) == ip && q.viewer.CanRead(api.KeyOf(p)) {
 				return p
 			}

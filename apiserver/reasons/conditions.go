@@ -48,12 +48,13 @@ func failedCondition(o api.Object) *metav1.Condition {
 	return nil
 }
 
+// refineConditions marks an otherwise healthy reason as stuck if a status condition of o reports a failure.
 func refineConditions(r *messages.Reason, o api.Object) {
-	if r.State != done {
+	if r.State != stateDone {
 		return
 	}
 	if c := failedCondition(o); c != nil {
-		why.SetState(r, stuck, "ConditionFailed")
+		why.SetState(r, stateStuck, "ConditionFailed")
 		why.SetText(r, phrase.Format("has the condition %s=%s: %s", c.Type, c.Status, cmp.Or(c.Message, c.Reason, "no reason is given")))
 		r.Since = why.Time(c.LastTransitionTime.Time)
 	}

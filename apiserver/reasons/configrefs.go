@@ -35,6 +35,7 @@ type configRef struct {
 	optional bool
 }
 
+// configRefs returns the ConfigMaps and Secrets that c uses through its environment and its mounts.
 func configRefs(p *corev1.Pod, c *corev1.Container) (refs []configRef) {
 	add := func(resource, name, key string, use configUse, optional *bool) {
 		refs = append(refs, configRef{api.Key{Resource: resource, Namespace: p.Namespace, Name: name}, key, use, ptr.Deref(optional, false)})

@@ -15,6 +15,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file finds the ConfigMaps and Secrets that were deleted or changed after a container started, for "troupe
+// why". The pod's status shows neither.
+
 // usedConfig yields the references that the user can follow, of a long-running pod's containers that have started.
 func (q *inquiry) usedConfig(p *corev1.Pod) iter.Seq2[*corev1.ContainerStatus, configRef] {
 	return func(yield func(*corev1.ContainerStatus, configRef) bool) {
@@ -82,8 +85,8 @@ func (q *inquiry) mayBeStale(p *corev1.Pod, c *corev1.ContainerStatus, ref confi
 	if q.withoutOutput || ref.use == inVolume || c.State.Running == nil { // a check for problems ignores INFO
 		return false
 	}
-	source, ok := q.hub.Get(ref.source)
-	pod, _ := q.hub.Get(api.KeyOf(p))
+	source, ok := q.snapshot.Get(ref.source)
+	pod, _ := q.snapshot.Get(api.KeyOf(p))
 	return ok && (source.Seq > pod.Seq || lastWrite(q.object(ref.source)).After(c.State.Running.StartedAt.Time))
 }
 

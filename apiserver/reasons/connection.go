@@ -22,11 +22,14 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file implements "troupe why --from". Each step returns why.Done if it passes, why.Stuck if it would break
+// the connection, or why.Silent if it cannot decide. The check stops at the first step that does not pass.
+
 // connection follows a connection from a pod to a Service. Each step fills in the fields that the next needs.
 type connection struct {
 	*inquiry
-	request *messages.CheckConnection
-	key     api.Key // of the Service
+	request    *messages.CheckConnection
+	serviceKey api.Key // of the Service
 
 	client    *corev1.Pod
 	service   *corev1.Service
@@ -46,16 +49,16 @@ func (s *Server) CheckConnection(ctx context.Context, m *messages.CheckConnectio
 	}
 	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
 	defer cancel()
-	c := &connection{inquiry: s.inquire(ctx), request: m}
+	c := &connection{inquiry: s.newInquiry(ctx), request: m}
 	defer c.close()
 	end, err := c.viewer.BeginCall()
 	if err != nil {
 		return nil, err
 	}
 	defer end()
-	c.key = parseHost(m.Host, m.Namespace)
+	c.serviceKey = parseHost(m.Host, m.Namespace)
 	source := api.Key{Resource: "pods", Namespace: m.Namespace, Name: m.Pod}
-	for _, key := range []api.Key{source, c.key, {Resource: "pods", Namespace: c.key.Namespace}} {
+	for _, key := range []api.Key{source, c.serviceKey, {Resource: "pods", Namespace: c.serviceKey.Namespace}} {
 		if err := c.viewer.Require(key); err != nil {
 			return nil, err
 		}
@@ -83,8 +86,8 @@ func (s *Server) CheckConnection(ctx context.Context, m *messages.CheckConnectio
 			continue
 		}
 		r.Name, r.Subject = step.name, step.name
-		c.render(r, source)
-		if check.Steps = append(check.Steps, r); r.State != done {
+		c.renderForUser(r, source)
+		if check.Steps = append(check.Steps, r); r.State != stateDone {
 			break
 		}
 	}
@@ -128,14 +131,14 @@ func (c *connection) checkDNS(ctx context.Context) *messages.Reason {
 	case !slices.Contains(config.Nameservers, c.deps.ClusterDNS.String()):
 		return why.Stuck("ClusterDNSBypassed", "the pod has dnsPolicy %s and does not use cluster DNS (%s): set dnsPolicy to ClusterFirst", spec.DNSPolicy, c.deps.ClusterDNS)
 	}
-	full := c.key.Name + "." + c.key.Namespace + ".svc." + domain
+	full := c.serviceKey.Name + "." + c.serviceKey.Namespace + ".svc." + domain
 	name, absolute := strings.CutSuffix(strings.ToLower(host), ".")
 	completesName := func(search string) bool { return name+"."+strings.TrimSuffix(search, ".") == full }
 	if name != full && (absolute || !slices.ContainsFunc(config.Searches, completesName)) {
 		return why.Stuck("ServiceNotFound", "%s is not the name of a Service with the pod's search path: the full name has the form SERVICE.NAMESPACE.svc.%s", host, domain)
 	}
-	if c.service, _ = c.object(c.key).(*corev1.Service); c.service == nil {
-		return why.Stuck("ServiceNotFound", "%s does not resolve: there is no Service %s in the namespace %s%s", host, c.key.Name, c.key.Namespace, c.suggestNamespace())
+	if c.service, _ = c.object(c.serviceKey).(*corev1.Service); c.service == nil {
+		return why.Stuck("ServiceNotFound", "%s does not resolve: there is no Service %s in the namespace %s%s", host, c.serviceKey.Name, c.serviceKey.Namespace, c.suggestNamespace())
 	}
 	switch failure := c.dnsServerFailure(ctx); {
 	case failure != nil:
@@ -151,7 +154,7 @@ func (c *connection) checkDNS(ctx context.Context) *messages.Reason {
 // suggestNamespace names a Service of the same name in another namespace that the user can list.
 func (c *connection) suggestNamespace() string {
 	for _, record := range c.list(services, "") {
-		if key := record.Key; key.Name == c.key.Name && c.viewer.CanList(services, key.Namespace) {
+		if key := record.Key; key.Name == c.serviceKey.Name && c.viewer.CanList(services, key.Namespace) {
 			return fmt.Sprintf("; use %s.%s for the one in the namespace %[2]s", key.Name, key.Namespace)
 		}
 	}
@@ -202,15 +205,15 @@ func (c *connection) checkEndpoints(ctx context.Context) *messages.Reason {
 	}
 	c.endpoints = c.readyEndpointsOf(family, c.service, c.port)
 	if len(c.endpoints) == 0 {
-		cause := c.diagnose(ctx, c.key)
-		if cause.State == done { // it may be asleep, for example
-			return why.For(why.Silent("NoReadyEndpoints", "Service %s has no ready endpoint at the moment", c.key.Name), cause)
+		cause := c.diagnose(ctx, c.serviceKey)
+		if cause.State == stateDone { // it may be asleep, for example
+			return why.For(why.Silent("NoReadyEndpoints", "Service %s has no ready endpoint at the moment", c.serviceKey.Name), cause)
 		}
-		return why.For(why.Stuck("NoReadyEndpoints", "Service %s has no ready endpoint for port %d", c.key.Name, c.port.Port), cause)
+		return why.For(why.Stuck("NoReadyEndpoints", "Service %s has no ready endpoint for port %d", c.serviceKey.Name, c.port.Port), cause)
 	}
 	if node := c.client.Spec.NodeName; !c.headless() && ptr.Deref(c.service.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal {
 		if c.endpoints = slices.DeleteFunc(c.endpoints, func(e endpoint) bool { return e.node != node }); len(c.endpoints) == 0 {
-			return why.Stuck("NoLocalEndpoints", "Service %s has internalTrafficPolicy Local, and no ready endpoint on the client's node %s", c.key.Name, node)
+			return why.Stuck("NoLocalEndpoints", "Service %s has internalTrafficPolicy Local, and no ready endpoint on the client's node %s", c.serviceKey.Name, node)
 		}
 	}
 	if remote := func(e endpoint) bool { return e.node != c.client.Spec.NodeName }; c.toIngress() {
@@ -223,7 +226,7 @@ func (c *connection) checkEndpoints(ctx context.Context) *messages.Reason {
 
 // toIngress reports whether the endpoints are ingress proxies, of which a pod prefers its own node's.
 func (c *connection) toIngress() bool {
-	return c.key == ingressnet.Service && ingressnet.IsManaged(c.service)
+	return c.serviceKey == ingressnet.Service && ingressnet.IsManaged(c.service)
 }
 
 // clientAddress returns the client's address in the family of an endpoint.
@@ -231,8 +234,8 @@ func (c *connection) clientAddress(e endpoint) string {
 	return e.family().PodIP(&c.client.Status).String()
 }
 
-// exempt reports whether no policy applies: a pod can always reach itself, and it and its node can always reach each other.
-func (c *connection) exempt(e endpoint) bool {
+// exemptFromPolicies reports whether no policy applies: a pod can always reach itself, and it and its node can always reach each other.
+func (c *connection) exemptFromPolicies(e endpoint) bool {
 	if e.address == c.clientAddress(e) || e.address == c.client.Status.HostIP || slices.Contains(c.client.Status.HostIPs, corev1.HostIP{IP: e.address}) {
 		return true
 	}
@@ -248,36 +251,36 @@ func (e endpoint) String() string {
 }
 
 func (c *connection) checkEgress(context.Context) *messages.Reason {
-	i := c.isolationOf(c.client, networkingv1.PolicyTypeEgress)
+	egress := c.isolationOf(c.client, networkingv1.PolicyTypeEgress)
 	for _, e := range c.endpoints {
 		if c.toIngress() {
 			e.pod = ingressnet.ProxyPod(uint16(e.port))
 		}
-		if !c.exempt(e) && !i.allows(e.target, c.isPeer(e.pod, e.address)) {
-			return why.Stuck("EgressDenied", "pod %s is isolated by %s, and no egress rule allows %s%s", c.client.Name, c.policyNames(i), e, c.familyHint(i, c.client.Namespace, e))
+		if !c.exemptFromPolicies(e) && !egress.allows(e.target, c.peerMatcher(e.pod, e.address)) {
+			return why.Stuck("EgressDenied", "pod %s is isolated by %s, and no egress rule allows %s%s", c.client.Name, c.policyNames(egress), e, c.familyHint(egress, c.client.Namespace, e))
 		}
 	}
 	if !c.viewer.CanList(networkPolicies, c.client.Namespace) {
 		return why.Done("no NetworkPolicy blocks the connection")
 	}
-	if len(i.policies) == 0 {
+	if len(egress.policies) == 0 {
 		return why.Done("no NetworkPolicy restricts the client")
 	}
-	return why.Done("the connection is allowed under %s", c.policyNames(i))
+	return why.Done("the connection is allowed under %s", c.policyNames(egress))
 }
 
 func (c *connection) checkIngress(context.Context) *messages.Reason {
 	r := why.Done("no NetworkPolicy restricts the endpoints")
 	for _, e := range c.endpoints {
-		switch i := c.isolationOf(e.pod, networkingv1.PolicyTypeIngress); {
-		case len(i.policies) == 0:
-		case c.exempt(e) || i.allows(e.target, c.isPeer(c.client, c.clientAddress(e))):
-			r = why.Done("the connection is allowed under %s", c.policyNames(i))
+		switch ingress := c.isolationOf(e.pod, networkingv1.PolicyTypeIngress); {
+		case len(ingress.policies) == 0:
+		case c.exemptFromPolicies(e) || ingress.allows(e.target, c.peerMatcher(c.client, c.clientAddress(e))):
+			r = why.Done("the connection is allowed under %s", c.policyNames(ingress))
 		default:
-			return why.Stuck("IngressDenied", "the endpoint is isolated by %s, and no ingress rule allows pod %s to reach %s%s", c.policyNames(i), c.client.Name, e, c.familyHint(i, c.key.Namespace, e))
+			return why.Stuck("IngressDenied", "the endpoint is isolated by %s, and no ingress rule allows pod %s to reach %s%s", c.policyNames(ingress), c.client.Name, e, c.familyHint(ingress, c.serviceKey.Namespace, e))
 		}
 	}
-	if !c.viewer.CanList(networkPolicies, c.key.Namespace) {
+	if !c.viewer.CanList(networkPolicies, c.serviceKey.Namespace) {
 		return why.Done("no NetworkPolicy blocks the connection")
 	}
 	return r

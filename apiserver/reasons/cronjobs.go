@@ -17,20 +17,22 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file explains CronJobs for "troupe why": suspension, missed runs and failed Jobs.
+
 const (
-	runStartTimeout = 30 * time.Second
+	runStartTimeout = 30 * time.Second // a run that starts no Job within it counts as missed
 	// minJobTTL is the ttlSecondsAfterFinished below which a Job can be gone before its CronJob records its success.
 	minJobTTL = 10
 )
 
 func (d *diagnosis) refineCronJob(ctx context.Context, r *messages.Reason, cron *batchv1.CronJob) {
 	if ptr.Deref(cron.Spec.Suspend, false) {
-		why.SetState(r, waiting, "Suspended")
+		why.SetState(r, stateWaiting, "Suspended")
 		why.Append(r, ", and starts no Jobs until spec.suspend is false")
 		return
 	}
-	if slices.ContainsFunc(r.Causes, func(c *messages.Reason) bool { return finished(c).State == stuck && needsAttention(c) }) {
-		why.SetState(r, stuck, "JobStuck")
+	if slices.ContainsFunc(r.Causes, func(c *messages.Reason) bool { return rolledUp(c).State == stateStuck && needsAttention(c) }) {
+		why.SetState(r, stateStuck, "JobStuck")
 		why.SetText(r, phrase.Plain("has a Job that is stuck"))
 		return
 	}
@@ -40,7 +42,7 @@ func (d *diagnosis) refineCronJob(ctx context.Context, r *messages.Reason, cron 
 		why.SetText(r, why.TextOf(failure))
 	}
 	if job != nil {
-		addProblem(r, "JobFailed", "its last Job failed", d.follow(ctx, api.KeyOf(job))...)
+		addProblem(r, "JobFailed", "its last Job failed", d.explainFailing(ctx, api.KeyOf(job))...)
 	}
 }
 
@@ -61,9 +63,9 @@ func runFailure(cron *batchv1.CronJob, now time.Time) *messages.Reason {
 		return why.Stuck("NeverScheduled", "has an unusable schedule (%s): correct its schedule or timeZone", phrase.Plain(err))
 	}
 	started, succeeded := ptr.Deref(cron.Status.LastScheduleTime, metav1.Time{}).Time, ptr.Deref(cron.Status.LastSuccessfulTime, metav1.Time{}).Time
-	next := func(after time.Time) time.Time { return schedule.Next(latest(after, lastWrite(cron)).Local()) }
+	nextRun := func(after time.Time) time.Time { return schedule.Next(latest(after, lastWrite(cron)).Local()) }
 	successMayGoUnrecorded := ptr.Deref(cron.Spec.JobTemplate.Spec.TTLSecondsAfterFinished, minJobTTL) < minJobTTL
-	switch due := next(started); {
+	switch due := nextRun(started); {
 	case due.IsZero():
 		return why.Warn(why.Stuck("NeverScheduled", "never runs, because no date matches its schedule %q: correct the schedule, or suspend the CronJob", cron.Spec.Schedule))
 	case now.Sub(due) > runStartTimeout:
@@ -73,9 +75,9 @@ func runFailure(cron *batchv1.CronJob, now time.Time) *messages.Reason {
 	case len(cron.Status.Active) == 0:
 		r := why.Stuck("RunFailed", "has recorded no success for its run of %s: to see why, keep failed Jobs with failedJobsHistoryLimit and ttlSecondsAfterFinished", runTime(started))
 		return why.Since(r, started, time.Time{})
-	case !next(next(succeeded)).After(started): // the active run is at least the second since the last success
-		r := why.Waiting("RunUnfinished", "has started another run, but none has succeeded since the one due at %s: check whether its Jobs fail, hang, or outlast the interval (concurrencyPolicy is %s)", runTime(next(succeeded)), cron.Spec.ConcurrencyPolicy)
-		return why.Since(why.Warn(r), next(succeeded), time.Time{})
+	case !nextRun(nextRun(succeeded)).After(started): // the active run is at least the second since the last success
+		r := why.Waiting("RunUnfinished", "has started another run, but none has succeeded since the one due at %s: check whether its Jobs fail, hang, or outlast the interval (concurrencyPolicy is %s)", runTime(nextRun(succeeded)), cron.Spec.ConcurrencyPolicy)
+		return why.Since(why.Warn(r), nextRun(succeeded), time.Time{})
 	}
 	return nil
 }
@@ -94,7 +96,7 @@ func missedBecause(cron *batchv1.CronJob) string {
 
 // lastFailedJob returns the CronJob's most recent failed Job, unless a later one has succeeded.
 func (q *inquiry) lastFailedJob(cron *batchv1.CronJob) *batchv1.Job {
-	failed := slices.DeleteFunc(owned[*batchv1.Job](q.hub, cron, "jobs.batch"), func(j *batchv1.Job) bool { return !jobHas(j, batchv1.JobFailed) })
+	failed := slices.DeleteFunc(owned[*batchv1.Job](q.snapshot, cron, "jobs.batch"), func(j *batchv1.Job) bool { return !jobHas(j, batchv1.JobFailed) })
 	if len(failed) == 0 || q.isOutdatedFailure(newest(failed)) {
 		return nil
 	}
@@ -118,7 +120,7 @@ func (q *inquiry) isOutdatedFailure(o api.Object) bool {
 	if at := cron.Status.LastSuccessfulTime; at != nil && at.After(failed) && !at.After(q.now) {
 		return true
 	}
-	return slices.ContainsFunc(owned[*batchv1.Job](q.hub, cron, "jobs.batch"), func(other *batchv1.Job) bool {
+	return slices.ContainsFunc(owned[*batchv1.Job](q.snapshot, cron, "jobs.batch"), func(other *batchv1.Job) bool {
 		return jobHas(other, batchv1.JobComplete) && other.CreationTimestamp.After(job.CreationTimestamp.Time)
 	})
 }

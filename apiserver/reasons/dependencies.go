@@ -16,14 +16,16 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file checks whether a pod can reach the Services whose host names appear in its spec, for "troupe why".
+
 // dependency is a Service that a pod's spec names.
 type dependency struct {
 	hostrefs.Ref
 	service *corev1.Service
 }
 
-// dependencies returns those that the user could check with "why --from". A pod's own Service is
-// none: the pod usually advertises that address.
+// dependencies returns the Services of p that the user could check with "why --from". A pod's own Service is
+// omitted: the pod usually advertises that address.
 func (q *inquiry) dependencies(p *corev1.Pod) (all []dependency) {
 	if p.Status.PodIP == "" || api.Ended(p.Status.Phase) || p.DeletionTimestamp != nil {
 		return nil
@@ -55,22 +57,22 @@ func selectsPod(svc *corev1.Service, p *corev1.Pod) bool {
 // if the Service works. It reads only stored objects.
 func (q *inquiry) unreachableDependencies(p *corev1.Pod) (causes []*messages.Reason) {
 	for _, d := range q.dependencies(p) {
-		if r := q.obstacle(p, d); r != nil && len(causes) < reconcile.Named {
+		if r := q.connectionObstacle(p, d); r != nil && len(causes) < reconcile.Named {
 			causes = append(causes, why.Of(d.Where, why.Warn(why.Stuck(why.Code(r.Code), "names %s, but %s", d.Host, why.TextOf(r)))))
 		}
 	}
 	return causes
 }
 
-// obstacle returns the step of a connection that fails because of the client, or nil.
-func (q *inquiry) obstacle(p *corev1.Pod, d dependency) *messages.Reason {
+// connectionObstacle returns the step of a connection that fails because of the client, or nil.
+func (q *inquiry) connectionObstacle(p *corev1.Pod, d dependency) *messages.Reason {
 	fallsBackToHost := p.Spec.DNSPolicy == corev1.DNSClusterFirst && p.Spec.HostNetwork
 	usesHostDNS := p.Spec.DNSConfig == nil && (p.Spec.DNSPolicy == corev1.DNSDefault || fallsBackToHost)
 	hasPort := d.Port == 0 || slices.ContainsFunc(d.service.Spec.Ports, func(p corev1.ServicePort) bool { return int(p.Port) == d.Port })
 	if !usesHostDNS && hasPort && len(q.list(networkPolicies, p.Namespace))+len(q.list(networkPolicies, d.service.Namespace)) == 0 {
 		return nil
 	}
-	c := &connection{inquiry: q, client: p, service: d.service, key: api.KeyOf(d.service), request: &messages.CheckConnection{Host: d.Host}}
+	c := &connection{inquiry: q, client: p, service: d.service, serviceKey: api.KeyOf(d.service), request: &messages.CheckConnection{Host: d.Host}}
 	if d.Port != 0 {
 		c.request.Port = strconv.Itoa(d.Port)
 	}
@@ -80,9 +82,9 @@ func (q *inquiry) obstacle(p *corev1.Pod, d dependency) *messages.Reason {
 	}
 	for _, step := range steps {
 		switch r := step(context.Background()); r.State { // these steps query no node
-		case stuck:
+		case stateStuck:
 			return r
-		case silent:
+		case stateUnknown:
 			return nil
 		}
 		if c.endpoints == nil && c.port != nil {
@@ -101,10 +103,10 @@ func (d *diagnosis) addDependencies(ctx context.Context, r *messages.Reason, p *
 	})
 	addProblem(r, "DependencyUnreachable", "it cannot connect to a Service", d.unreachableDependencies(p)...)
 	for _, needed := range d.dependencies(p) {
-		if svc := needed.service; len(svc.Spec.Selector) > 0 && !served(d.hub, svc) && !sleepingService(svc) {
+		if svc := needed.service; len(svc.Spec.Selector) > 0 && !hasReadyEndpoint(d.snapshot, svc) && !sleepingService(svc) {
 			r.Notes = append(r.Notes, why.Of(needed.Where, why.Done("names the Service %s, which has no ready endpoint", api.KeyOf(svc))))
 			if appFails {
-				why.For(r, d.follow(ctx, api.KeyOf(svc))...)
+				why.For(r, d.explainFailing(ctx, api.KeyOf(svc))...)
 			}
 		}
 	}

@@ -44,10 +44,10 @@ func (c *connection) checkSecondFamily(ctx context.Context) *messages.Reason {
 		return why.Done("pod %s has no %s address, so it uses only %s", c.client.Name, families[1], families[0])
 	}
 	if len(c.readyEndpointsOf(families[1], c.service, c.port)) == 0 {
-		return why.Stuck("NoEndpointsOfFamily", "Service %s has no ready %s endpoint", c.key.Name, families[1])
+		return why.Stuck("NoEndpointsOfFamily", "Service %s has no ready %s endpoint", c.serviceKey.Name, families[1])
 	}
 	for _, step := range []func(context.Context) *messages.Reason{other.checkEndpoints, other.checkEgress, other.checkIngress, other.checkSocket} {
-		if r := step(ctx); r.State != done {
+		if r := step(ctx); r.State != stateDone {
 			why.Append(r, " (in %s; %s works)", families[1], families[0])
 			return r
 		}

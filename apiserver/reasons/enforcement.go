@@ -29,7 +29,7 @@ func NetworkPolicies() Explainer {
 		refine: (*diagnosis).refineEnforcement,
 		notes:  (*diagnosis).enforcementNotes,
 		suspects: func(q *inquiry) func(api.Object) bool {
-			failing := sync.OnceValue(func() bool { return len(findEnforcementGaps(q.hub).problems) > 0 })
+			failing := sync.OnceValue(func() bool { return len(findEnforcementGaps(q.snapshot).problems) > 0 })
 			return func(o api.Object) bool {
 				_, isPolicy := o.(*networkingv1.NetworkPolicy)
 				return isPolicy && failing()
@@ -95,7 +95,7 @@ func (d *diagnosis) refineEnforcement(_ context.Context, r *messages.Reason, o a
 	if !ok {
 		return
 	}
-	problems := findEnforcementGaps(d.hub).problems
+	problems := findEnforcementGaps(d.snapshot).problems
 	var causes []*messages.Reason
 	for _, node := range slices.Sorted(maps.Keys(problems)) {
 		if len(causes) < reconcile.Named && (!d.viewer.CanList("pods", policy.Namespace) || d.selectsPodOn(policy, node)) {
@@ -106,7 +106,7 @@ func (d *diagnosis) refineEnforcement(_ context.Context, r *messages.Reason, o a
 }
 
 func (q *inquiry) selectsPodOn(policy *networkingv1.NetworkPolicy, node string) bool {
-	return slices.ContainsFunc(reconcile.NonTerminalPods(q.hub, api.OnNode(node)), func(p *corev1.Pod) bool {
+	return slices.ContainsFunc(reconcile.NonTerminalPods(q.snapshot, api.OnNode(node)), func(p *corev1.Pod) bool {
 		return p.Namespace == policy.Namespace && !p.Spec.HostNetwork && selects(&policy.Spec.PodSelector, p.Labels)
 	})
 }
@@ -118,7 +118,7 @@ func (d *diagnosis) enforcementNotes(_ context.Context, o api.Object) (notes []*
 	}
 	switch o := o.(type) {
 	case *networkingv1.NetworkPolicy:
-		if nodes := findEnforcementGaps(d.hub).delegated; len(nodes) > 0 {
+		if nodes := findEnforcementGaps(d.snapshot).delegated; len(nodes) > 0 {
 			note("%s", delegationText(nodes))
 		}
 	case *corev1.Pod:

@@ -14,7 +14,7 @@ import (
 // EventMessage returns the message of e as "why" shows it to viewer.
 func EventMessage(viewer *rights.Viewer, e *corev1.Event) string {
 	q := &inquiry{viewer: viewer}
-	return q.authorize(q.eventText(e), api.Key{Namespace: e.Namespace}).String()
+	return q.redactText(q.eventText(e), api.Key{Namespace: e.Namespace}).String()
 }
 
 // eventText marks the log line in the message of e. An Event stores only a string, and any

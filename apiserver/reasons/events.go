@@ -19,6 +19,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file selects the Warning events that "troupe why" shows as causes.
+
 const maxWarnings = 3 // of one object
 
 // An event outlives its cause. Where an actor or a condition reports the same failure from the
@@ -72,13 +74,13 @@ func (q *inquiry) events(o api.Object) (all []*corev1.Event) {
 // warnings returns the newest warning of each reason that adds to r, which is the reason of o.
 func (q *inquiry) warnings(o api.Object, r *messages.Reason) (shown []*corev1.Event) {
 	resource, events := api.KeyOf(o).Resource, q.events(o)
-	healthy := r.State == done || r.Code == "Notice"
-	unexplained := r.State == waiting && len(r.Causes) == 0
+	healthy := r.State == stateDone || r.Code == "Notice"
+	unexplained := r.State == stateWaiting && len(r.Causes) == 0
 	for _, e := range events {
 		at := eventTime(e)
 		predatesWait := r.Since != nil && at.Before(r.Since.AsTime().Truncate(time.Second))
 		switch { // an empty case skips the event
-		case e.Type != corev1.EventTypeWarning, healthy && !q.isRecent(at), q.shows(r, api.KeyOf(o), q.eventText(e)):
+		case e.Type != corev1.EventTypeWarning, healthy && !q.isRecent(at), q.alreadyShows(r, api.KeyOf(o), q.eventText(e)):
 		case q.isStaleVolumeWarning(e, o, r):
 		case q.isSettledNodeWarning(o, e):
 		case len(shown) == maxWarnings || slices.ContainsFunc(shown, func(other *corev1.Event) bool { return other.Reason == e.Reason }):
@@ -113,13 +115,14 @@ func superseded(warning *corev1.Event, events []*corev1.Event, healthy bool) boo
 	})
 }
 
+// addWarnings adds the relevant Warning events of o as causes to r, the explanation of o.
 func (q *inquiry) addWarnings(r *messages.Reason, o api.Object) {
 	p, isPod := o.(*corev1.Pod)
 	var causes []*messages.Reason
 	for _, e := range q.warnings(o, r) {
 		cause := why.Warn(why.Waiting("WarningEvent", "reports: %s", q.eventText(e)))
-		if r.State == waiting && len(r.Causes) == 0 && !isPod { // the warning is the only explanation
-			why.SetState(cause, stuck, "WarningEvent")
+		if r.State == stateWaiting && len(r.Causes) == 0 && !isPod { // the warning is the only explanation
+			why.SetState(cause, stateStuck, "WarningEvent")
 		}
 		if isPod && podutil.IsPodReady(p) && !eventTime(e).After(podutil.GetPodReadyCondition(p.Status).LastTransitionTime.Time) {
 			cause.Severity = messages.Severity_SEVERITY_INFO // the pod has become ready all the same
@@ -141,7 +144,7 @@ func (q *inquiry) warnedObjects(namespace string) map[api.Key]bool {
 			continue
 		}
 		about := e.InvolvedObject
-		if k := q.hub.KindNamed(schema.FromAPIVersionAndKind(about.APIVersion, about.Kind).GroupKind()); k != nil {
+		if k := q.snapshot.KindNamed(schema.FromAPIVersionAndKind(about.APIVersion, about.Kind).GroupKind()); k != nil {
 			warned[k.Key(about.Namespace, about.Name)] = true
 		}
 	}

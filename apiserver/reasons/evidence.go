@@ -15,6 +15,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file adds evidence to a container's failure in "troupe why": its last log lines, and the ports on which it
+// listens.
+
 // addEvidence completes the cause that an actor or an observer reported for a container that has not exited.
 func (d *diagnosis) addEvidence(ctx context.Context, cause *messages.Reason, p *corev1.Pod, c *corev1.ContainerStatus) {
 	spec := containerSpec(p, c.Name)
@@ -57,7 +60,7 @@ func appendDetail(r *messages.Reason, format string, args ...any) {
 // addListeners adds what a pod listens on, if that is not the port of a probe.
 func (d *diagnosis) addListeners(ctx context.Context, r *messages.Reason, p *corev1.Pod, c *corev1.Container, probe *corev1.Probe) {
 	port := probedPort(c, probe)
-	if port == 0 || !socketsShowAll(p, corev1.ProtocolTCP) {
+	if port == 0 || !socketsAreConclusive(p, corev1.ProtocolTCP) {
 		return
 	}
 	if list, err := d.sockets(ctx, p); err == nil {

@@ -8,10 +8,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Explainer is a feature's part in explanations. Each feature builds its own in a file of this
+// Explainer holds a feature's hooks into "troupe why". Each feature builds its own in a file of this
 // package, so that all output passes the same authorization. Every field is optional.
 type Explainer struct {
-	// actor returns the path of the actor that manages an object, if it is not the child of a family.
+	// actor returns the path of the actor that manages an object, or "" for the default of [walk.ownActor].
 	actor func(api.Key) string
 	// answer can replace the answer of an object's own actor.
 	answer func(w *walk, ctx context.Context, about api.Key, own *messages.Reason) *messages.Reason

@@ -14,6 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/outcome"
 )
 
+// This file words the advice of "troupe why" for HTTP requests that the ingress proxy saw an app reject.
+
 // requestAdvice continues a sentence about an app that declines some requests. cors names the proxy's setting for CORS.
 func requestAdvice(f outcome.Finding, cors string) string {
 	switch {

@@ -16,6 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/gateway"
 )
 
+// This file checks Gateway API objects for "troupe why". The leader translates each Gateway of the built-in
+// ingress into a ConfigMap ([gatewayapi.ConfigKey]), so a Gateway without one is taken to be another controller's.
+
 // decodeGatewaySpec returns the zero Spec for an invalid object, which its actor reports.
 func decodeGatewaySpec[Spec any](record *journal.Record) (spec Spec) {
 	data, _ := json.Marshal(reconcile.Object(record).(*api.Custom).Object) // it was decoded from JSON
@@ -26,20 +29,21 @@ func decodeGatewaySpec[Spec any](record *journal.Record) (spec Spec) {
 }
 
 // routeSpec is zero unless o is a route.
-func (t *traffic) routeSpec(o api.Object) gatewayapi.RouteSpec {
+func (t *routeChecker) routeSpec(o api.Object) gatewayapi.RouteSpec {
 	if c, ok := o.(*api.Custom); ok && (c.Resource == gatewayapi.HTTPRoutes || c.Resource == gatewayapi.GRPCRoutes) {
 		return parseOnce(t, api.KeyOf(o), decodeGatewaySpec[gatewayapi.RouteSpec])
 	}
 	return gatewayapi.RouteSpec{}
 }
 
+// routeParent is a route's parentRef, with the key of the Gateway that it names.
 type routeParent struct {
 	gatewayapi.ParentRef
 	key api.Key
 }
 
 // parents returns the Gateways of a route that the user can read.
-func (t *traffic) parents(o api.Object) (all []routeParent) {
+func (t *routeChecker) parents(o api.Object) (all []routeParent) {
 	for _, ref := range t.routeSpec(o).ParentRefs {
 		route := &gatewayapi.Route{Key: api.KeyOf(o)}
 		route.Namespace = o.GetNamespace()
@@ -52,7 +56,7 @@ func (t *traffic) parents(o api.Object) (all []routeParent) {
 
 // listenerCertificates returns the certificates that a Gateway's listeners serve for hostnames, or
 // for their own if there are none. It reads only the Secrets that the Gateway is permitted to use.
-func (t *traffic) listenerCertificates(p routeParent, hostnames []string) (all []servedCertificate) {
+func (t *routeChecker) listenerCertificates(p routeParent, hostnames []string) (all []servedCertificate) {
 	permitted := parseOnce(t, gatewayapi.ConfigKey(p.key), func(record *journal.Record) []gatewayapi.SecretName {
 		summary, _ := gatewayapi.SummaryOf(reconcile.Object(record))
 		return summary.Secrets
@@ -87,7 +91,7 @@ func (t *traffic) listenerCertificates(p routeParent, hostnames []string) (all [
 }
 
 // unclaimedGateways explains a Gateway, or those of a route, that the controller of another class has not accepted.
-func (t *traffic) unclaimedGateways(o api.Object) (causes []*messages.Reason) {
+func (t *routeChecker) unclaimedGateways(o api.Object) (causes []*messages.Reason) {
 	for _, p := range append(t.parents(o), routeParent{key: api.KeyOf(o)}) {
 		g, ok := t.object(p.key).(*api.Custom)
 		if !ok || p.key.Resource != gatewayapi.Gateways || t.exists(gatewayapi.ConfigKey(p.key)) || t.now.Sub(g.GetCreationTimestamp().Time) < time.Minute {

@@ -19,6 +19,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file groups failing objects by root cause, so that one failure, such as a lost node, causes one
+// notification.
+
 const (
 	// replacementWindow is how long after a node's failure a new pod is taken for a replacement of one of its pods.
 	replacementWindow = 6 * time.Minute
@@ -74,6 +77,7 @@ func prominence(key api.Key) int {
 	return slices.Index([]string{"deployments.apps", "statefulsets.apps", "ingresses.networking.k8s.io"}, key.Resource)
 }
 
+// grouping is the state of one call of [inquiry.groupByCause].
 type grouping struct {
 	*inquiry
 	failingNodes []*messages.Reason
@@ -81,6 +85,8 @@ type grouping struct {
 	breaksOthers map[string]bool // by problem ID: it causes an error of another object
 }
 
+// add records each root cause of r as a problem, and lists affected under it. The most severe cause supplies a
+// problem's text.
 func (g grouping) add(affected api.Key, r *messages.Reason) {
 	for _, o := range g.origins(r, affected) {
 		id := o.object.Resource + "/" + o.object.Namespace + "/" + o.object.Name
@@ -184,7 +190,7 @@ func (q *inquiry) topOwner(key api.Key) api.Key {
 			break
 		}
 		ref := metav1.GetControllerOfNoCopy(o)
-		kind := q.hub.KindNamed(schema.FromAPIVersionAndKind(ref.APIVersion, ref.Kind).GroupKind())
+		kind := q.snapshot.KindNamed(schema.FromAPIVersionAndKind(ref.APIVersion, ref.Kind).GroupKind())
 		if kind == nil || !q.exists(kind.Key(key.Namespace, ref.Name)) {
 			break
 		}

@@ -53,7 +53,7 @@ func (q *inquiry) hintCandidates(namespace string, suspects []api.Key) (keys []a
 
 // addHints adds the hints about an object and its pods to its finished reason.
 func (q *inquiry) addHints(ctx context.Context, r *messages.Reason, o api.Object) {
-	if o == nil || o.GetDeletionTimestamp() != nil || r.State == silent || !q.viewer.CanList("pods", o.GetNamespace()) {
+	if o == nil || o.GetDeletionTimestamp() != nil || r.State == stateUnknown || !q.viewer.CanList("pods", o.GetNamespace()) {
 		return
 	}
 	pods := slices.DeleteFunc(q.podsBehind(o), func(p *corev1.Pod) bool { return p.DeletionTimestamp != nil })
@@ -63,19 +63,19 @@ func (q *inquiry) addHints(ctx context.Context, r *messages.Reason, o api.Object
 	case *batchv1.CronJob, *batchv1.Job:
 		pods = pods[:min(len(pods), 1)] // earlier runs are over
 	case *corev1.Service, *networkingv1.Ingress:
-		if q.brief { // the list has their workloads
+		if q.forList { // the list has their workloads
 			pods = nil
 		}
 	}
 	for _, p := range pods[:min(len(pods), maxHintPods)] {
-		withLogs := !needsAttention(r) || !q.brief && !hasOutput(r)
+		withLogs := !needsAttention(r) || !q.forList && !hasOutput(r)
 		if found := q.podHints(ctx, p, withLogs); len(found) > 0 {
 			hints = append(hints, found...)
 			break
 		}
 	}
 	addProblem(r, "Notice", "it may need attention", hints...)
-	finish(r)
+	rollUpCauses(r)
 }
 
 func (q *inquiry) podHints(ctx context.Context, p *corev1.Pod, withLogs bool) (hints []*messages.Reason) {
@@ -105,7 +105,7 @@ func (q *inquiry) podsBehind(o api.Object) (pods []*corev1.Pod) {
 	case *corev1.Pod:
 		return []*corev1.Pod{o}
 	case *appsv1.ReplicaSet, *appsv1.StatefulSet, *appsv1.DaemonSet, *corev1.ReplicationController, *batchv1.Job:
-		return slices.DeleteFunc(owned[*corev1.Pod](q.hub, o, "pods"), func(p *corev1.Pod) bool { return p.Namespace != o.GetNamespace() })
+		return slices.DeleteFunc(owned[*corev1.Pod](q.snapshot, o, "pods"), func(p *corev1.Pod) bool { return p.Namespace != o.GetNamespace() })
 	case *corev1.Service:
 		for i := range min(len(o.Spec.Ports), 1) {
 			for _, e := range q.readyEndpoints(o, &o.Spec.Ports[i]) {
@@ -115,9 +115,9 @@ func (q *inquiry) podsBehind(o api.Object) (pods []*corev1.Pod) {
 			}
 		}
 	case *appsv1.Deployment:
-		parts = owned[api.Object](q.hub, o, "replicasets.apps")
+		parts = owned[api.Object](q.snapshot, o, "replicasets.apps")
 	case *batchv1.CronJob:
-		parts = owned[api.Object](q.hub, o, "jobs.batch")
+		parts = owned[api.Object](q.snapshot, o, "jobs.batch")
 	case *networkingv1.Ingress:
 		backends := ingressapi.ServiceKeys(o)
 		for _, key := range backends[:min(len(backends), maxBackends)] {

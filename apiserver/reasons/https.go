@@ -21,12 +21,12 @@ func (q *inquiry) awaitsCertificate(o api.Object) bool {
 	switch o := o.(type) {
 	case *networkingv1.Ingress:
 		return q.ingresses().Serves(o) && slices.ContainsFunc(ingressapi.Certificates(o), func(c ingressapi.Certificate) bool {
-			return ingressindex.AwaitsCertificate(q.hub, ingressapi.SecretKey(o, c.Secret)) && !ingressindex.DefaultCovers(q.hub, c)
+			return ingressindex.AwaitsCertificate(q.snapshot, ingressapi.SecretKey(o, c.Secret)) && !ingressindex.DefaultCovers(q.snapshot, c)
 		})
 	case *api.Custom:
 		return slices.ContainsFunc(gatewayapi.ListenersOf(o), func(l gatewayapi.Listener) bool {
 			key, ok := l.AutomaticSecret(o.GetNamespace())
-			return ok && ingressindex.AwaitsCertificate(q.hub, key)
+			return ok && ingressindex.AwaitsCertificate(q.snapshot, key)
 		})
 	}
 	return false

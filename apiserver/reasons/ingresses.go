@@ -25,8 +25,8 @@ import (
 // Ingress returns the explainer of Ingresses, Gateways and routes.
 func Ingress() Explainer {
 	parsed := lru.New(maxParsedRecords)
-	begin := func(q *inquiry) *traffic {
-		return &traffic{q, parsed, sync.OnceValue(q.proxyNodes), map[string][]api.Key{}}
+	begin := func(q *inquiry) *routeChecker {
+		return &routeChecker{q, parsed, sync.OnceValue(q.proxyNodes), map[string][]api.Key{}}
 	}
 	return Explainer{
 		suspects: func(q *inquiry) func(api.Object) bool { return begin(q).suspectTest() },
@@ -52,22 +52,24 @@ func routesTraffic(o api.Object) bool {
 
 const maxParsedRecords = 8192
 
-// traffic checks Ingresses, Gateways and routes for an inquiry. It is not safe for concurrent use.
-type traffic struct {
+// routeChecker checks Ingresses, Gateways and routes for an inquiry. It is not safe for concurrent use.
+type routeChecker struct {
 	*inquiry
 	parsed        *lru.Cache // of parsedRecord by key; outlives the inquiry
 	proxies       func() []*corev1.Node
 	secretsByHost map[string][]api.Key
 }
 
+// parsedRecord caches what was parsed from one version of a stored object. The weak pointer identifies that
+// version without keeping it in memory.
 type parsedRecord struct {
 	version weak.Pointer[journal.Record]
 	value   any
 }
 
 // parseOnce calls parse once for each version of an object. It returns the zero T if the object does not exist.
-func parseOnce[T any](t *traffic, key api.Key, parse func(*journal.Record) T) (value T) {
-	record, ok := t.hub.Get(key)
+func parseOnce[T any](t *routeChecker, key api.Key, parse func(*journal.Record) T) (value T) {
+	record, ok := t.snapshot.Get(key)
 	if !ok {
 		return value
 	}
@@ -79,8 +81,9 @@ func parseOnce[T any](t *traffic, key api.Key, parse func(*journal.Record) T) (v
 	return value
 }
 
-func (t *traffic) suspectTest() func(api.Object) bool {
-	hub, index := t.hub, t.ingresses
+// suspectTest returns a cheap test for the Ingresses, Gateways and routes that may have a problem.
+func (t *routeChecker) suspectTest() func(api.Object) bool {
+	hub, index := t.snapshot, t.ingresses
 	checkKeyPair := func(s *corev1.Secret) error { return t.tlsSecret(api.KeyOf(s)).err }
 	proxyTrouble := sync.OnceValue(func() bool {
 		return slices.ContainsFunc(hub.List("nodes", ""), func(r *journal.Record) bool {
@@ -111,7 +114,7 @@ func (t *traffic) suspectTest() func(api.Object) bool {
 }
 
 // refine adds failing backends and certificates. They precede the proxies' observations, which they may explain.
-func (t *traffic) refine(ctx context.Context, d *diagnosis, r *messages.Reason, o api.Object) {
+func (t *routeChecker) refine(ctx context.Context, d *diagnosis, r *messages.Reason, o api.Object) {
 	var observations []*messages.Reason
 	slices.SortStableFunc(r.Causes, worstFirst)
 	r.Causes = slices.DeleteFunc(r.Causes, func(c *messages.Reason) bool {
@@ -120,7 +123,7 @@ func (t *traffic) refine(ctx context.Context, d *diagnosis, r *messages.Reason, 
 		}
 		return c.Resource == ""
 	})
-	if r.State == done {
+	if r.State == stateDone {
 		addProblem(r, "NotServed", "nothing serves it", t.unclaimedGateways(o)...)
 	}
 	causes := t.blockedBackends(o)
@@ -128,7 +131,7 @@ func (t *traffic) refine(ctx context.Context, d *diagnosis, r *messages.Reason, 
 	for _, b := range t.backends(o) {
 		backends = append(backends, b.service)
 	}
-	causes = append(causes, d.follow(ctx, backends...)...)
+	causes = append(causes, d.explainFailing(ctx, backends...)...)
 	for _, c := range observations {
 		causes = append(causes, d.traceObservation(ctx, c)...)
 	}
@@ -138,7 +141,7 @@ func (t *traffic) refine(ctx context.Context, d *diagnosis, r *messages.Reason, 
 	r.Notes = append(r.Notes, notes...)
 
 	// A mistake in an Ingress or a route does not follow from these causes, so a summary must show it first.
-	if r.State == stuck && len(r.Causes) > 0 && r.Resource != gatewayapi.Gateways {
+	if r.State == stateStuck && len(r.Causes) > 0 && r.Resource != gatewayapi.Gateways {
 		own := why.Of("it", why.Stuck(why.Code(r.Code), "%s", why.TextOf(r)))
 		own.Severity, r.Causes = r.Severity, slices.Insert(r.Causes, 0, own)
 		why.SetText(r, phrase.Plain("has several problems"))

@@ -27,33 +27,34 @@ import (
 )
 
 const (
-	done    = messages.ReasonState_REASON_STATE_DONE
-	waiting = messages.ReasonState_REASON_STATE_WAITING
-	stuck   = messages.ReasonState_REASON_STATE_STUCK
-	silent  = messages.ReasonState_REASON_STATE_SILENT
+	// The states of a reason: healthy, making progress, unable to progress, and of unknown status.
+	stateDone    = messages.ReasonState_REASON_STATE_DONE
+	stateWaiting = messages.ReasonState_REASON_STATE_WAITING
+	stateStuck   = messages.ReasonState_REASON_STATE_STUCK
+	stateUnknown = messages.ReasonState_REASON_STATE_SILENT
 
 	statusUnknown    = "StatusUnknown"
 	agentUnreachable = "AgentUnreachable"
 
-	// recently is how long a restart or a warning counts against an object that is otherwise healthy.
-	recently = 10 * time.Minute
+	// recentWindow is how long a restart or a warning counts against an object that is otherwise healthy.
+	recentWindow = 10 * time.Minute
 )
 
-// inquiry is one client request. An actor knows only what it is waiting for, so the inquiry adds
+// inquiry is one request of "troupe why". An actor knows only what it is waiting for, so the inquiry adds
 // the failures that are recorded in statuses and events or that show in a pod's sockets. It then
 // removes what the user cannot read.
 type inquiry struct {
 	*agents
-	hub    *journal.State
-	viewer *rights.Viewer
-	now    time.Time
-	brief  bool // for a list: no logs, and fewer pods of each Service
+	snapshot *journal.State // this node's replica of the cluster state, when the request began
+	viewer   *rights.Viewer
+	now      time.Time
+	forList  bool // for a list: no logs, and fewer pods of each Service
 	// withoutOutput omits all output of containers and probes, for texts that leave the cluster.
 	withoutOutput bool
 	withHints     bool
-	// settled, if not nil, reports that an earlier inquiry found nothing wrong with this version of an object.
-	settled func(*journal.Record) bool
-	budget  scanBudget
+	// knownHealthy, if not nil, reports that an earlier inquiry found nothing wrong with this version of an object.
+	knownHealthy func(*journal.Record) bool
+	budget       scanBudget
 
 	skews     func() map[api.Key]phrase.Text // see clockSkews
 	servers   func() []string
@@ -68,21 +69,21 @@ type inquiry struct {
 	lists   map[api.Key][]*journal.Record
 }
 
-// inquire begins an inquiry, which the caller must close.
-func (s *Server) inquire(ctx context.Context) *inquiry {
+// newInquiry begins an inquiry, which the caller must close.
+func (s *Server) newInquiry(ctx context.Context) *inquiry {
 	if s.deps.Viewer == nil {
-		return s.inquireAs(ctx, rights.Unrestricted())
+		return s.newInquiryAs(ctx, rights.Unrestricted())
 	}
-	return s.inquireAs(ctx, s.deps.Viewer(ctx))
+	return s.newInquiryAs(ctx, s.deps.Viewer(ctx))
 }
 
-func (s *Server) inquireAs(ctx context.Context, viewer *rights.Viewer) *inquiry {
+func (s *Server) newInquiryAs(ctx context.Context, viewer *rights.Viewer) *inquiry {
 	q := &inquiry{
-		agents: &agents{deps: s.deps, open: map[string]Agent{}},
-		server: s,
-		hub:    s.deps.Hub().Snapshot(), viewer: viewer, now: time.Now(), lists: map[api.Key][]*journal.Record{},
+		agents:   &agents{deps: s.deps, connections: map[string]Agent{}},
+		server:   s,
+		snapshot: s.deps.Hub().Snapshot(), viewer: viewer, now: time.Now(), lists: map[api.Key][]*journal.Record{},
 	}
-	q.ingresses = sync.OnceValue(func() *ingressapi.Index { return ingressindex.Build(q.hub) })
+	q.ingresses = sync.OnceValue(func() *ingressapi.Index { return ingressindex.Build(q.snapshot) })
 	q.servers = sync.OnceValue(q.serverNames)
 	q.brokenPaths = sync.OnceValue(func() brokenPaths { return q.findBrokenPaths(ctx, q.nodeNames()) })
 	q.skews = sync.OnceValue(func() map[api.Key]phrase.Text { return s.deps.clockSkews(ctx) })
@@ -91,7 +92,7 @@ func (s *Server) inquireAs(ctx context.Context, viewer *rights.Viewer) *inquiry 
 
 // object returns nil if the object does not exist.
 func (q *inquiry) object(key api.Key) api.Object {
-	record, _ := q.hub.Get(key)
+	record, _ := q.snapshot.Get(key)
 	return reconcile.Object(record)
 }
 
@@ -102,13 +103,13 @@ func (q *inquiry) list(resource, namespace string) []*journal.Record {
 	key := api.Key{Resource: resource, Namespace: namespace}
 	records, ok := q.lists[key]
 	if !ok {
-		records = q.hub.List(resource, namespace)
+		records = q.snapshot.List(resource, namespace)
 		q.lists[key] = records
 	}
 	return records
 }
 
-func (q *inquiry) isRecent(t time.Time) bool { return q.now.Sub(t).Abs() < recently }
+func (q *inquiry) isRecent(t time.Time) bool { return q.now.Sub(t).Abs() < recentWindow }
 
 // explain returns the complete reason of an object, as the user is allowed to see it.
 func (q *inquiry) explain(ctx context.Context, key api.Key) *messages.Reason {
@@ -116,7 +117,7 @@ func (q *inquiry) explain(ctx context.Context, key api.Key) *messages.Reason {
 	if q.withHints {
 		q.addHints(ctx, r, q.object(key))
 	}
-	q.render(r, key)
+	q.renderForUser(r, key)
 	q.noteLastChange(ctx, r)
 	if needsAttention(r) {
 		r.NextStep = nextStep(r, rootcause.Of(r))
@@ -124,23 +125,23 @@ func (q *inquiry) explain(ctx context.Context, key api.Key) *messages.Reason {
 	return r
 }
 
-// diagnose returns the complete reason of an object. The caller must pass it to [inquiry.render].
+// diagnose returns the complete reason of an object. The caller must pass it to [inquiry.renderForUser].
 func (q *inquiry) diagnose(ctx context.Context, key api.Key) *messages.Reason {
 	if key == problem.Cluster {
-		return finished(q.diagnoseCluster(ctx))
+		return rolledUp(q.diagnoseCluster(ctx))
 	}
-	r := q.why(ctx, key)
+	r := q.askActors(ctx, key)
 	d := &diagnosis{inquiry: q, seen: map[api.Key]bool{}}
 	d.refine(ctx, r)
 	for _, e := range q.deps.Explainers {
-		if e.notes != nil && !q.brief {
+		if e.notes != nil && !q.forList {
 			r.Notes = append(r.Notes, e.notes(d, ctx, q.object(key))...)
 		}
 		if e.refineRoot != nil {
 			e.refineRoot(r, q.object(key))
 		}
 	}
-	finish(r)
+	rollUpCauses(r)
 	addIgnoredAnnotations(r, q.object(key))
 	return r
 }
@@ -148,8 +149,8 @@ func (q *inquiry) diagnose(ctx context.Context, key api.Key) *messages.Reason {
 // diagnosis refines one tree of reasons.
 type diagnosis struct {
 	*inquiry
-	seen map[api.Key]bool
-	logs int // read so far
+	seen     map[api.Key]bool
+	logsRead int // read so far
 
 	history map[api.Key][]*messages.PastChange // see sourceChanges
 }
@@ -166,11 +167,11 @@ func (d *diagnosis) refine(ctx context.Context, r *messages.Reason) {
 	if first {
 		d.addClockSkew(r, key)
 	}
-	if o == nil || !first || r.State == silent {
+	if o == nil || !first || r.State == stateUnknown {
 		return
 	}
 	if o.GetDeletionTimestamp() == nil {
-		if observed := d.observed(ctx, key); slices.ContainsFunc(observed, needsAttention) {
+		if observed := d.observedFailures(ctx, key); slices.ContainsFunc(observed, needsAttention) {
 			addProblem(r, "NotWorking", "it does not work properly", observed...)
 		} else {
 			addProblem(r, "Notice", "it may need attention", observed...)
@@ -206,14 +207,14 @@ func (d *diagnosis) refine(ctx context.Context, r *messages.Reason) {
 	d.addWarnings(r, o)
 }
 
-// follow explains objects that the actors did not name, and returns the first few that have a problem.
-func (d *diagnosis) follow(ctx context.Context, keys ...api.Key) (causes []*messages.Reason) {
+// explainFailing explains objects that the actors did not name, and returns the first few that have a problem.
+func (d *diagnosis) explainFailing(ctx context.Context, keys ...api.Key) (causes []*messages.Reason) {
 	for _, key := range keys {
 		if d.seen[key] || len(causes) == reconcile.Named || ctx.Err() != nil {
 			continue
 		}
-		c := d.why(ctx, key)
-		if d.refine(ctx, c); c.State != done {
+		c := d.askActors(ctx, key)
+		if d.refine(ctx, c); c.State != stateDone {
 			causes = append(causes, c)
 		}
 	}
@@ -225,25 +226,25 @@ func addProblem(r *messages.Reason, code why.Code, summary string, causes ...*me
 	if len(causes) == 0 {
 		return
 	}
-	if r.State == done {
+	if r.State == stateDone {
 		r.Since = causes[0].Since
-		why.SetState(r, waiting, code)
+		why.SetState(r, stateWaiting, code)
 		why.Append(r, ", but %s", summary)
 	}
 	r.Causes = append(r.Causes, causes...)
 }
 
-// shows reports whether the user already sees text in r or in one of its causes, so that adding it
+// alreadyShows reports whether the user already sees text in r or in one of its causes, so that adding it
 // would be a repetition. It ignores hidden parts, which a user could otherwise guess with events.
-func (q *inquiry) shows(r *messages.Reason, about api.Key, text phrase.Text) bool {
+func (q *inquiry) alreadyShows(r *messages.Reason, about api.Key, text phrase.Text) bool {
 	asEvent := proto.CloneOf(r)
 	wordAsEvent(asEvent, about.Namespace)
 	return slices.ContainsFunc([]*messages.Reason{proto.CloneOf(r), asEvent}, func(r *messages.Reason) bool {
-		q.render(r, about)
-		return contains(r, line(text.String())) || contains(r, line(q.authorize(text, about).String()))
+		q.renderForUser(r, about)
+		return containsText(r, printableLine(text.String())) || containsText(r, printableLine(q.redactText(text, about).String()))
 	})
 }
 
-func contains(r *messages.Reason, text string) bool {
-	return strings.Contains(r.Text, text) || slices.ContainsFunc(r.Causes, func(c *messages.Reason) bool { return contains(c, text) })
+func containsText(r *messages.Reason, text string) bool {
+	return strings.Contains(r.Text, text) || slices.ContainsFunc(r.Causes, func(c *messages.Reason) bool { return containsText(c, text) })
 }

@@ -17,6 +17,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file uses the change history to tell the user of "troupe why" who changed what before a problem began.
+
 const (
 	changeWindow      = 24 * time.Hour // before a problem
 	configWindow      = time.Hour      // before the last change
@@ -44,8 +46,8 @@ func (q *inquiry) changes(ctx context.Context, key api.Key, since, until time.Ti
 // began, and a change of their configuration shortly before that, which a restart would otherwise hide.
 // r must be rendered, so that the note depends only on what the user sees.
 func (q *inquiry) noteLastChange(ctx context.Context, r *messages.Reason) {
-	isProblem := needsAttention(r) || r.State == stuck
-	if q.brief || !isProblem && r.Code != "Notice" {
+	isProblem := needsAttention(r) || r.State == stateStuck
+	if q.forList || !isProblem && r.Code != "Notice" {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
@@ -54,10 +56,10 @@ func (q *inquiry) noteLastChange(ctx context.Context, r *messages.Reason) {
 	if since := rootcause.Of(r).Since; since != nil {
 		began = since.AsTime().Add(time.Second) // it can be rounded down
 	}
-	keys := q.involved(r, nil)
+	keys := q.appendInvolved(r, nil)
 	if !isProblem && q.viewer.CanList("pods", r.Namespace) { // a hint has no pod among its causes
 		if pods := q.podsBehind(q.object(why.KeyOf(r))); len(pods) > 0 {
-			keys = q.involved(why.Object(api.KeyOf(newest(pods))), keys)
+			keys = q.appendInvolved(why.Object(api.KeyOf(newest(pods))), keys)
 		}
 	}
 	last, at := q.lastChange(ctx, keys, began.Add(-changeWindow), began, isProblem)
@@ -70,7 +72,7 @@ func (q *inquiry) noteLastChange(ctx context.Context, r *messages.Reason) {
 		notes = append(notes, config)
 	}
 	for _, note := range notes {
-		q.render(finished(note), why.KeyOf(r))
+		q.renderForUser(rolledUp(note), why.KeyOf(r))
 		r.Notes = append(r.Notes, note)
 	}
 }
@@ -88,8 +90,8 @@ func (q *inquiry) lastChange(ctx context.Context, keys []api.Key, after, until t
 	return note, after
 }
 
-// involved appends the readable namespaced objects of r and its causes, with the ConfigMaps and Secrets of their pods.
-func (q *inquiry) involved(r *messages.Reason, keys []api.Key) []api.Key {
+// appendInvolved appends the readable namespaced objects of r and its causes, with the ConfigMaps and Secrets of their pods.
+func (q *inquiry) appendInvolved(r *messages.Reason, keys []api.Key) []api.Key {
 	if key := why.KeyOf(r); key.Resource != "" && key.Namespace != "" {
 		candidates := []api.Key{q.topOwner(key)}
 		if p, ok := q.object(key).(*corev1.Pod); ok {
@@ -102,7 +104,7 @@ func (q *inquiry) involved(r *messages.Reason, keys []api.Key) []api.Key {
 		}
 	}
 	for _, c := range r.Causes {
-		keys = q.involved(c, keys)
+		keys = q.appendInvolved(c, keys)
 	}
 	return keys
 }

@@ -23,28 +23,31 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file implements "troupe why" without an object. A full explanation queries actors and nodes, so cheap tests
+// on the stored state first select the "suspects" that are worth explaining.
+
 const (
-	maxListed         = 50  // objects that are explained
-	maxListedServices = 200 // Services that seem healthy and are checked all the same
-	listAtOnce        = 8
+	maxListed             = 50  // objects that are explained
+	maxListedServices     = 200 // Services that seem healthy and are checked all the same
+	maxConcurrentExplains = 8
 )
 
 // ListReasons implements [messages.WhyServer].
 func (s *Server) ListReasons(ctx context.Context, m *messages.ListReasons) (*messages.ReasonList, error) {
 	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
 	defer cancel()
-	q := s.inquire(ctx)
+	q := s.newInquiry(ctx)
 	defer q.close()
 	end, err := q.viewer.BeginCall()
 	if err != nil {
 		return nil, err
 	}
 	defer end()
-	q.brief = true
+	q.forList = true
 	if err := q.authorizeList(m.Namespace); err != nil {
 		return nil, err
 	}
-	keys, others := q.suspects(ctx, m.Namespace)
+	keys, otherServices := q.suspects(ctx, m.Namespace)
 	if ctx.Err() != nil {
 		return nil, status.Error(codes.DeadlineExceeded, "the objects could not be examined in time: select one namespace or object")
 	}
@@ -52,11 +55,11 @@ func (s *Server) ListReasons(ctx context.Context, m *messages.ListReasons) (*mes
 	if slices.Contains(keys, problem.Cluster) { // which is always checked
 		limit++
 	}
-	list := &messages.ReasonList{More: int64(max(len(keys)-limit, 0)), Unchecked: int64(max(len(others)-maxListedServices, 0))}
+	list := &messages.ReasonList{More: int64(max(len(keys)-limit, 0)), Unchecked: int64(max(len(otherServices)-maxListedServices, 0))}
 	// keys gets three sections: the suspects, the Services that seem healthy, and the candidates for hints.
-	suspected := min(len(keys), limit)
-	keys = append(keys[:suspected], others[:min(len(others), maxListedServices)]...)
-	checked := len(keys)
+	suspectsEnd := min(len(keys), limit)
+	keys = append(keys[:suspectsEnd], otherServices[:min(len(otherServices), maxListedServices)]...)
+	servicesEnd := len(keys)
 	if q.withHints = m.Namespace != ""; q.withHints && list.More == 0 {
 		keys = append(keys, q.hintCandidates(m.Namespace, keys)...)
 	}
@@ -65,22 +68,22 @@ func (s *Server) ListReasons(ctx context.Context, m *messages.ListReasons) (*mes
 		return nil, err
 	}
 	// Only the suspects count as problems, so that a list agrees with the notifications.
-	all = all[:checked+len(slices.DeleteFunc(all[checked:], needsAttention))]
-	responded := slices.DeleteFunc(all[suspected:], func(r *messages.Reason) bool { return r.State == silent })
-	list.Unchecked += int64(len(all) - suspected - len(responded))
-	all = all[:suspected+len(responded)]
-	told := map[api.Key]bool{} // objects that another entry covers, and that get none of their own
+	all = all[:servicesEnd+len(slices.DeleteFunc(all[servicesEnd:], needsAttention))]
+	responded := slices.DeleteFunc(all[suspectsEnd:], func(r *messages.Reason) bool { return r.State == stateUnknown })
+	list.Unchecked += int64(len(all) - suspectsEnd - len(responded))
+	all = all[:suspectsEnd+len(responded)]
+	reportedElsewhere := map[api.Key]bool{} // objects that another entry covers, and that get none of their own
 	for _, r := range all {
-		if r.Resource != services && r.State != done {
-			causes(r, told)
+		if r.Resource != services && r.State != stateDone {
+			collectCauseKeys(r, reportedElsewhere)
 		}
 		if r.Resource == namespaces && r.State != messages.ReasonState_REASON_STATE_DONE {
-			told[api.Key{Namespace: r.Name}] = true // everything in it is being deleted
+			reportedElsewhere[api.Key{Namespace: r.Name}] = true // everything in it is being deleted
 		}
 	}
 	for _, r := range all {
-		covered := told[why.KeyOf(r)] || told[api.Key{Namespace: r.Namespace}]
-		if r.State != messages.ReasonState_REASON_STATE_DONE && !covered && !repeats(r, told) {
+		covered := reportedElsewhere[why.KeyOf(r)] || reportedElsewhere[api.Key{Namespace: r.Namespace}]
+		if r.State != messages.ReasonState_REASON_STATE_DONE && !covered && !onlyRepeatsPods(r, reportedElsewhere) {
 			list.Reasons = append(list.Reasons, r)
 		}
 	}
@@ -89,7 +92,7 @@ func (s *Server) ListReasons(ctx context.Context, m *messages.ListReasons) (*mes
 	}
 	slices.SortStableFunc(list.Reasons, worstFirst)
 	if q.viewer.Unrestricted() {
-		list.UnobservedNodes = int64(q.unobserved(ctx, q.nodeNames()))
+		list.UnobservedNodes = int64(q.countUnobserved(ctx, q.nodeNames()))
 	}
 	return list, nil
 }
@@ -110,26 +113,26 @@ const (
 // apiService has the API servers as its endpoints, so it has no pods to check.
 var apiService = api.Key{Resource: services, Namespace: metav1.NamespaceDefault, Name: "kubernetes"}
 
-// repeats reports whether a Service waits only for pods that other entries already report.
-func repeats(r *messages.Reason, told map[api.Key]bool) bool {
+// onlyRepeatsPods reports whether a Service waits only for pods that other entries already report.
+func onlyRepeatsPods(r *messages.Reason, reportedElsewhere map[api.Key]bool) bool {
 	return r.Resource == services && len(r.Causes) > 0 &&
-		!slices.ContainsFunc(r.Causes, func(c *messages.Reason) bool { return !told[why.KeyOf(c)] })
+		!slices.ContainsFunc(r.Causes, func(c *messages.Reason) bool { return !reportedElsewhere[why.KeyOf(c)] })
 }
 
-// causes records the objects among the causes of r.
-func causes(r *messages.Reason, told map[api.Key]bool) {
+// collectCauseKeys records the objects among the causes of r.
+func collectCauseKeys(r *messages.Reason, reportedElsewhere map[api.Key]bool) {
 	for _, c := range r.Causes {
 		if c.Resource != "" && c.Resource != "nodes" { // a node keeps its own row
-			told[why.KeyOf(c)] = true
+			reportedElsewhere[why.KeyOf(c)] = true
 		}
-		causes(c, told)
+		collectCauseKeys(c, reportedElsewhere)
 	}
 }
 
 // suspects returns the objects that the user can list and whose stored state suggests a problem,
 // oldest first. It also returns the other Services, whose stored state cannot show a wrong targetPort.
 func (q *inquiry) suspects(ctx context.Context, namespace string) (keys, otherServices []api.Key) {
-	hub, warned, observed := q.hub, q.warnedObjects(namespace), q.observedObjects(ctx)
+	hub, warned, observed := q.snapshot, q.warnedObjects(namespace), q.observedObjects(ctx)
 	type suspect struct {
 		key   api.Key
 		since time.Time
@@ -162,23 +165,23 @@ func (q *inquiry) suspects(ctx context.Context, namespace string) (keys, otherSe
 			if !q.viewer.CanList(resource, record.Key.Namespace) && (resource != namespaces || !q.viewer.CanRead(record.Key)) {
 				continue
 			}
-			knownHealthy := q.settled != nil && q.settled(record) && !warned[record.Key]
+			knownHealthy := q.knownHealthy != nil && q.knownHealthy(record) && !warned[record.Key]
 			if knownHealthy || q.budget.exhausted(record.Key.Namespace) || ctx.Err() != nil {
 				continue
 			}
 			began := time.Now()
 			o := reconcile.Object(record)
-			failing := observed[record.Key] || q.fails(o) || !q.clockSkew(record.Key).Empty() || warned[record.Key] && len(q.warnings(o, why.Done(""))) > 0
+			failing := observed[record.Key] || q.statusShowsFailure(o) || !q.clockSkew(record.Key).Empty() || warned[record.Key] && len(q.warnings(o, why.Done(""))) > 0
 			if p, ok := o.(*corev1.Pod); ok && failing && reportedByOwner(p) {
 				// The owner reports a pod that is not ready. Of its other failing pods, one stands for all that are alike.
-				group := podGroup{metav1.GetControllerOfNoCopy(p).UID, q.concern(p, q.observed(ctx, record.Key))}
+				group := podGroup{metav1.GetControllerOfNoCopy(p).UID, q.podConcernOf(p, q.observedFailures(ctx, record.Key))}
 				ready, _, _ := reconcile.Unready([]*corev1.Pod{p})
 				if failing = !represented[group] && (ready > 0 || api.Ended(p.Status.Phase)); failing {
 					represented[group] = true
 				}
 			}
 			stillFailing := failing && !q.isOutdatedFailure(o)
-			if stillFailing || waits(hub, o) || suspected(o) {
+			if stillFailing || seemsToWait(hub, o) || suspected(o) {
 				since := o.GetCreationTimestamp().Time
 				if at := o.GetDeletionTimestamp(); at != nil {
 					since = at.Time
@@ -200,13 +203,13 @@ func (q *inquiry) suspects(ctx context.Context, namespace string) (keys, otherSe
 	return keys, append(otherServices, sleeping...)
 }
 
-// fails reports whether the status of o records a failure that o is not waiting on.
-func (q *inquiry) fails(o api.Object) bool {
+// statusShowsFailure reports whether the status of o records a failure that o is not waiting on.
+func (q *inquiry) statusShowsFailure(o api.Object) bool {
 	switch o := o.(type) {
 	case *corev1.Node:
 		return q.nodeFails(o)
 	case *corev1.Pod:
-		return q.concern(o, nil) != noConcern
+		return q.podConcernOf(o, nil) != noConcern
 	case *appsv1.DaemonSet:
 		return matchesNoNode(o)
 	case *batchv1.CronJob:
@@ -215,13 +218,13 @@ func (q *inquiry) fails(o api.Object) bool {
 	return failedCondition(o) != nil || len(q.unservedWebhooks(o)) > 0
 }
 
-// waits reports whether an object's stored state suggests that it is waiting for something.
-func waits(hub *journal.State, o api.Object) bool {
+// seemsToWait reports whether an object's stored state suggests that it is waiting for something.
+func seemsToWait(hub *journal.State, o api.Object) bool {
 	if o.GetDeletionTimestamp() != nil || rolledback.Is(o) {
 		return true
 	}
 	if claim, ok := o.(*corev1.PersistentVolumeClaim); ok { // its owner knows nothing of backups
-		return troubled(hub, claim)
+		return pvcMayHaveProblem(hub, claim)
 	}
 	if reportedByOwner(o) {
 		return false
@@ -237,7 +240,7 @@ func waits(hub *journal.State, o api.Object) bool {
 			return (c.Type == batchv1.JobComplete || c.Type == batchv1.JobSuspended) && c.Status == corev1.ConditionTrue
 		})
 	case *corev1.Service:
-		return len(o.Spec.Selector) > 0 && o.Spec.Type != corev1.ServiceTypeExternalName && !served(hub, o) && !sleepingService(o)
+		return len(o.Spec.Selector) > 0 && o.Spec.Type != corev1.ServiceTypeExternalName && !hasReadyEndpoint(hub, o) && !sleepingService(o)
 	}
 	return lacksReplicas(o)
 }
@@ -263,8 +266,8 @@ func lacksReplicas(o api.Object) bool {
 	return false
 }
 
-// served reports whether a Service has a ready endpoint.
-func served(hub *journal.State, s *corev1.Service) bool {
+// hasReadyEndpoint reports whether a Service has a ready endpoint.
+func hasReadyEndpoint(hub *journal.State, s *corev1.Service) bool {
 	record, _ := hub.Get(api.Key{Resource: "endpoints", Namespace: s.Namespace, Name: s.Name})
 	//lint:ignore SA1019 Troupe maintains Endpoints for every Service
 	e, ok := reconcile.Object(record).(*corev1.Endpoints)

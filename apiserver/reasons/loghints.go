@@ -16,6 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/outcome"
 )
 
+// This file searches the logs of seemingly healthy containers for errors, which "troupe why" shows as hints.
+
 const (
 	searchedLogLines = 50
 	maxErrorLines    = 5
@@ -87,7 +89,7 @@ func currentErrors(log string, completed bool, now time.Time) (lines []string, s
 	for text := range strings.Lines(log) {
 		stamp, text, _ := strings.Cut(text, " ")
 		at, err := time.Parse(time.RFC3339Nano, stamp)
-		tooOld := !completed && now.Sub(at) > recently
+		tooOld := !completed && now.Sub(at) > recentWindow
 		if text = logLine(text); err != nil || text == "" || tooOld {
 			continue
 		}

@@ -38,6 +38,7 @@ func Mesh(view func(ctx context.Context, node string) *messages.MeshNode) Explai
 	}}
 }
 
+// exposure returns a note if a node outside the mesh sends unencrypted pod traffic from a public address.
 func (d *diagnosis) exposure(n *corev1.Node) []*messages.Reason {
 	if addr := mesh.Exposed(n); addr.IsValid() && len(d.nodeNames()) > 1 {
 		return []*messages.Reason{why.Of("the pod network", why.Done(`is not encrypted, and uses the public address %s: run "troupe wireguard on"`, addr.String()))}

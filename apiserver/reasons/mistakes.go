@@ -17,6 +17,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file recognizes common mistakes in a container's start error or log, for "troupe why". Each function named
+// after a kind of mistake returns advice, or "" if it does not apply.
+
 var (
 	// runc looks for the executable before the container starts, and reports a failure as a start error.
 	lookupError = regexp.MustCompile(`exec: "((?:[^"\\]|\\.)*)": .*?(executable file not found|no such file or directory|permission denied|is a directory)`)
@@ -127,24 +130,24 @@ func accessMistake(p *corev1.Pod, c *corev1.Container, line string) string {
 	if deniedBind.MatchString(line) && len(files) == 0 { // with a path, it can be a Unix socket
 		return "it may be binding a privileged port: use a port from 1024, or run it as root with the capability NET_BIND_SERVICE"
 	}
-	var m *corev1.VolumeMount
-	var v *corev1.Volume
+	var mount *corev1.VolumeMount
+	var volume *corev1.Volume
 	if len(files) > 0 { // the first can be the program that reports the error
-		m, v = mountOf(p, c, files[len(files)-1][1])
+		mount, volume = mountOf(p, c, files[len(files)-1][1])
 	}
 	switch {
-	case readOnly && m != nil && (m.ReadOnly || isConfigVolume(v)):
-		return fmt.Sprintf("volume %s at %s is read-only: make the app write elsewhere, such as to an emptyDir", m.Name, m.MountPath)
-	case readOnly && m == nil && c.SecurityContext != nil && ptr.Deref(c.SecurityContext.ReadOnlyRootFilesystem, false):
+	case readOnly && mount != nil && (mount.ReadOnly || isConfigVolume(volume)):
+		return fmt.Sprintf("volume %s at %s is read-only: make the app write elsewhere, such as to an emptyDir", mount.Name, mount.MountPath)
+	case readOnly && mount == nil && c.SecurityContext != nil && ptr.Deref(c.SecurityContext.ReadOnlyRootFilesystem, false):
 		return "it has readOnlyRootFilesystem: mount an emptyDir where the app writes"
-	case readOnly || m == nil:
+	case readOnly || mount == nil:
 		return ""
-	case isConfigVolume(v):
-		return fmt.Sprintf("it was denied access to volume %s: check the volume's defaultMode, which must be 0755 for a script, and the pod's fsGroup", m.Name)
-	case v.HostPath == nil && (p.Spec.SecurityContext == nil || p.Spec.SecurityContext.FSGroup == nil):
-		return fmt.Sprintf("it was denied access to volume %s: set securityContext.fsGroup on the pod, or change the files' owner", m.Name)
+	case isConfigVolume(volume):
+		return fmt.Sprintf("it was denied access to volume %s: check the volume's defaultMode, which must be 0755 for a script, and the pod's fsGroup", mount.Name)
+	case volume.HostPath == nil && (p.Spec.SecurityContext == nil || p.Spec.SecurityContext.FSGroup == nil):
+		return fmt.Sprintf("it was denied access to volume %s: set securityContext.fsGroup on the pod, or change the files' owner", mount.Name)
 	}
-	return fmt.Sprintf("it was denied access to volume %s: compare the files' owner and mode with the container's user", m.Name)
+	return fmt.Sprintf("it was denied access to volume %s: compare the files' owner and mode with the container's user", mount.Name)
 }
 
 // serviceLinkMistake recognizes the value of a variable such as REDIS_PORT, which a Service of that name sets to a URL.
@@ -164,7 +167,7 @@ func isConfigVolume(v *corev1.Volume) bool {
 	return v.ConfigMap != nil || v.Secret != nil || v.Projected != nil
 }
 
-func absolute(c *corev1.Container, file string) string {
+func resolvePath(c *corev1.Container, file string) string {
 	if strings.Contains(file, "/") && !path.IsAbs(file) {
 		return path.Join(c.WorkingDir, file)
 	}
@@ -175,7 +178,7 @@ func absolute(c *corev1.Container, file string) string {
 func mountOf(p *corev1.Pod, c *corev1.Container, file string) (mount *corev1.VolumeMount, volume *corev1.Volume) {
 	for i, m := range c.VolumeMounts {
 		isDeeper := mount == nil || len(m.MountPath) > len(mount.MountPath)
-		if v := volumeNamed(p, m.Name); v != nil && strings.HasPrefix(absolute(c, file)+"/", path.Clean(m.MountPath)+"/") && isDeeper {
+		if v := volumeNamed(p, m.Name); v != nil && strings.HasPrefix(resolvePath(c, file)+"/", path.Clean(m.MountPath)+"/") && isDeeper {
 			mount, volume = &c.VolumeMounts[i], v
 		}
 	}
@@ -202,7 +205,7 @@ func (q *inquiry) mountedText(p *corev1.Pod, c *corev1.Container, file string) s
 	if !ok || !q.viewer.CanRead(key) {
 		return ""
 	}
-	name := path.Join(".", m.SubPath, strings.TrimPrefix(absolute(c, file), path.Clean(m.MountPath)))
+	name := path.Join(".", m.SubPath, strings.TrimPrefix(resolvePath(c, file), path.Clean(m.MountPath)))
 	if i := slices.IndexFunc(v.ConfigMap.Items, func(item corev1.KeyToPath) bool { return item.Path == name }); i >= 0 {
 		name = v.ConfigMap.Items[i].Key
 	}

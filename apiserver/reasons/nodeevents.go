@@ -32,6 +32,7 @@ func (q *inquiry) isSettledNodeWarning(o api.Object, e *corev1.Event) bool {
 	return ok && (!q.isRecent(eventTime(e)) || slices.Contains(liveNodeReasons, e.Reason) || slices.Contains(notedNodeReasons, e.Reason))
 }
 
+// addNodeNotes adds the newest recent event of each of notedNodeReasons to r, as a note that is not a problem.
 func (q *inquiry) addNodeNotes(r *messages.Reason, n *corev1.Node) {
 	noted := map[string]bool{}
 	for _, e := range q.events(n) {

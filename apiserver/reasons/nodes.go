@@ -22,6 +22,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file explains why a Ready node fails or does not accept pods, for "troupe why".
+
 // allocatedPercent of a resource leaves too little for most pods.
 const allocatedPercent = 95
 
@@ -36,13 +38,14 @@ var (
 
 func nodeKey(name string) api.Key { return api.Key{Resource: "nodes", Name: name} }
 
-// nodeFails is the cheap test for lists. They omit taints and allocation, which are normal for years.
+// nodeFails is the cheap test for whether a list of problems must examine n.
+// Lists omit taints and allocation, which are normal for years.
 func (q *inquiry) nodeFails(n *corev1.Node) bool {
 	if len(q.brokenPaths()[n.Name]) > 0 || awaitsCloud(n) {
 		return true
 	}
-	podLimit := min(podAddresses(n), cmp.Or(n.Status.Allocatable.Pods().Value(), math.MaxInt64))
-	return q.viewer.CanList("pods", "") && int64(len(q.hub.Index(api.OnNode(n.Name), "pods"))) >= podLimit
+	podLimit := min(podAddressCapacity(n), cmp.Or(n.Status.Allocatable.Pods().Value(), math.MaxInt64))
+	return q.viewer.CanList("pods", "") && int64(len(q.snapshot.Index(api.OnNode(n.Name), "pods"))) >= podLimit
 }
 
 func (d *diagnosis) refineNode(ctx context.Context, r *messages.Reason, n *corev1.Node) {
@@ -53,7 +56,7 @@ func (d *diagnosis) refineNode(ctx context.Context, r *messages.Reason, n *corev
 	d.addBrokenPaths(ctx, r, n.Name)
 	addProblem(r, "ConditionFailed", "it reports a failure", failingNodeConditions(n)...)
 	refineCloudNode(r, n, d.now)
-	limits := taints(n)
+	limits := taintCauses(n)
 	if d.viewer.CanList("pods", "") {
 		limits = append(limits, d.exhaustedResources(n)...)
 	}
@@ -78,7 +81,7 @@ func isPositive(t corev1.NodeConditionType) bool {
 	})
 }
 
-func taints(n *corev1.Node) (all []*messages.Reason) {
+func taintCauses(n *corev1.Node) (all []*messages.Reason) {
 	for _, t := range n.Spec.Taints {
 		if t.Effect != corev1.TaintEffectPreferNoSchedule && !slices.Contains(ownTaints, t.Key) && t.Key != cloudapi.TaintExternalCloudProvider {
 			all = append(all, why.Of("taint "+t.ToString(), why.Waiting("NodeTainted", `excludes pods that do not tolerate it: add a toleration, or run "troupe taint nodes %s %s:%s-"`, n.Name, t.Key, t.Effect)))
@@ -87,29 +90,30 @@ func taints(n *corev1.Node) (all []*messages.Reason) {
 	return all
 }
 
-// podAddresses excludes the first and the last address of the pod CIDR, and the node's own.
+// podAddressCapacity excludes the first and the last address of the pod CIDR, and the node's own.
 // CNI plugins have their own allocators.
-func podAddresses(n *corev1.Node) int64 {
+func podAddressCapacity(n *corev1.Node) int64 {
 	if cidr, err := netip.ParsePrefix(n.Spec.PodCIDR); err == nil && cidr.Addr().Is4() && !clusternet.OfNode(n).CNI {
 		return 1<<(32-cidr.Bits()) - 3
 	}
 	return math.MaxInt64
 }
 
+// exhaustedResources returns a cause for each resource of n that is used up, or nearly so.
 func (q *inquiry) exhaustedResources(n *corev1.Node) (all []*messages.Reason) {
 	var pods []*corev1.Pod
 	var addresses int64
-	for _, record := range q.hub.Index(api.OnNode(n.Name), "pods") {
+	for _, record := range q.snapshot.Index(api.OnNode(n.Name), "pods") {
 		if p, ok := reconcile.Object(record).(*corev1.Pod); ok && !api.Ended(p.Status.Phase) {
 			if pods = append(pods, p); !p.Spec.HostNetwork {
 				addresses++
 			}
 		}
 	}
-	if limit := podAddresses(n); addresses >= limit {
+	if limit := podAddressCapacity(n); addresses >= limit {
 		r := why.Waiting("PodAddressesExhausted", "has %d addresses for %s: add a node, and set maxPods to at most %d", limit, why.Count(int(addresses), "pod"), limit)
 		if addresses > limit { // the scheduler does not count addresses, so the others cannot start
-			why.SetState(r, stuck, "PodAddressesExhausted")
+			why.SetState(r, stateStuck, "PodAddressesExhausted")
 		}
 		all = append(all, why.Of("pod CIDR "+n.Spec.PodCIDR, r))
 	}

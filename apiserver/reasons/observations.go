@@ -25,11 +25,15 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// An observation is a failure that a node measures and that no API object records, such as a full volume or
+// failing HTTP requests. This file serves this node's observations, and collects those of other nodes for "troupe
+// why".
+
 const (
 	observerTimeout = 2 * time.Second
 	// observationTTL bounds the work that clients can cause on a node.
-	observationTTL = time.Second
-	nodesAtOnce    = 64
+	observationTTL     = time.Second
+	maxConcurrentNodes = 64
 )
 
 // Observer returns the failures that this node measures now. It runs only on request, must return
@@ -95,7 +99,7 @@ func callObserver(ctx context.Context, observer Observer) (_ []*messages.Observa
 
 // nodeObservations are the observations of one node, by object.
 type nodeObservations struct {
-	about      map[api.Key][]*messages.Observation
+	byObject   map[api.Key][]*messages.Observation
 	incomplete bool
 }
 
@@ -107,10 +111,10 @@ func (q *inquiry) observationsOn(ctx context.Context, node string) nodeObservati
 	query, _ := q.observations.LoadOrStore(node, sync.OnceValue(func() nodeObservations {
 		list, err := q.listObservations(ctx, node)
 		failed := err != nil && status.Code(err) != codes.Unimplemented // an older agent lacks the call
-		n := nodeObservations{about: map[api.Key][]*messages.Observation{}, incomplete: list.GetIncomplete() || failed}
+		n := nodeObservations{byObject: map[api.Key][]*messages.Observation{}, incomplete: list.GetIncomplete() || failed}
 		for _, o := range list.GetObservations() {
 			if key := (api.Key{Resource: o.Resource, Namespace: o.Namespace, Name: o.Name}); o.Reason != nil {
-				n.about[key] = append(n.about[key], o)
+				n.byObject[key] = append(n.byObject[key], o)
 			}
 		}
 		return n
@@ -140,7 +144,7 @@ func (q *inquiry) listObservations(ctx context.Context, node string) (*messages.
 func (q *inquiry) observationsOnAll(ctx context.Context, nodes []string) []nodeObservations {
 	all := make([]nodeObservations, len(nodes))
 	var queries errgroup.Group
-	queries.SetLimit(nodesAtOnce)
+	queries.SetLimit(maxConcurrentNodes)
 	for _, node := range nodes {
 		if _, begun := q.observations.Load(node); !begun {
 			queries.Go(func() error { q.observationsOn(ctx, node); return nil })
@@ -160,6 +164,7 @@ func (q *inquiry) nodeNames() (names []string) {
 	return names
 }
 
+// serverNames returns this node and the control plane nodes. This node can appear twice.
 func (q *inquiry) serverNames() []string {
 	const label = "node-role.kubernetes.io/control-plane"
 	names := []string{q.deps.Node}
@@ -189,11 +194,11 @@ func (q *inquiry) observingNodes(key api.Key) []string {
 	return nil
 }
 
-// observed returns the failures of an object that nodes measure. Of those with the same code, it keeps a few.
-func (q *inquiry) observed(ctx context.Context, key api.Key) (causes []*messages.Reason) {
+// observedFailures returns the failures of an object that nodes measure. Of those with the same code, it keeps a few.
+func (q *inquiry) observedFailures(ctx context.Context, key api.Key) (causes []*messages.Reason) {
 	nodes, object, perCode := q.observingNodes(key), q.object(key), map[string]int{}
 	for i, n := range q.observationsOnAll(ctx, nodes) {
-		for _, o := range n.about[key] {
+		for _, o := range n.byObject[key] {
 			otherUID := o.Uid != "" && object != nil && o.Uid != string(object.GetUID())
 			if otherUID || perCode[o.Reason.Code] == reconcile.Named {
 				continue
@@ -220,25 +225,25 @@ func (q *inquiry) hasReadyWriter(key api.Key, node string) bool {
 	if p, ok := q.object(key).(*corev1.Pod); ok {
 		return containersReady(p)
 	}
-	return slices.ContainsFunc(reconcile.NonTerminalPods(q.hub, api.OnNode(node)), func(p *corev1.Pod) bool { return containersReady(p) && slices.Contains(api.ClaimsOf(p), key) })
+	return slices.ContainsFunc(reconcile.NonTerminalPods(q.snapshot, api.OnNode(node)), func(p *corev1.Pod) bool { return containersReady(p) && slices.Contains(api.ClaimsOf(p), key) })
 }
 
 // observedObjects returns the objects of which any node measures a failure.
 func (q *inquiry) observedObjects(ctx context.Context) map[api.Key]bool {
 	keys := map[api.Key]bool{}
 	for _, n := range q.observationsOnAll(ctx, q.nodeNames()) {
-		for key := range n.about {
+		for key := range n.byObject {
 			keys[key] = true
 		}
 	}
 	return keys
 }
 
-// unobserved counts the nodes that did not deliver all of their measurements.
-func (q *inquiry) unobserved(ctx context.Context, nodes []string) int {
+// countUnobserved counts the nodes that did not deliver all of their measurements.
+func (q *inquiry) countUnobserved(ctx context.Context, nodes []string) int {
 	return len(slices.DeleteFunc(q.observationsOnAll(ctx, nodes), func(n nodeObservations) bool { return !n.incomplete }))
 }
 
 func (q *inquiry) fullyObserved(ctx context.Context, key api.Key) bool {
-	return q.unobserved(ctx, q.observingNodes(key)) == 0
+	return q.countUnobserved(ctx, q.observingNodes(key)) == 0
 }

@@ -15,6 +15,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file decides when "troupe why" treats a normal wait, such as for a pod to start or stop, as a problem.
+
 // How long one step in the life of a pod can take before that is a problem.
 const (
 	stepTimeout     = 2 * time.Minute
@@ -41,7 +43,7 @@ func lastWrite(o api.Object) time.Time {
 func flagOverdueStart(r *messages.Reason, p *corev1.Pod, now time.Time) {
 	isBatch := p.Spec.RestartPolicy != corev1.RestartPolicyAlways
 	batchStarted := isBatch && p.Status.Phase != corev1.PodPending
-	if r.State == done || !lacksReplicas(p) || batchStarted || needsAttention(finished(r)) {
+	if r.State == stateDone || !lacksReplicas(p) || batchStarted || needsAttention(rolledUp(r)) {
 		return
 	}
 	progress, timeout := p.CreationTimestamp.Time, stepTimeout
@@ -91,7 +93,7 @@ func isSlowStep(r *messages.Reason, p *corev1.Pod) bool {
 
 // flagOverdueDeletion makes it a problem that a pod outlasts its grace period.
 func flagOverdueDeletion(r *messages.Reason, p *corev1.Pod, now time.Time) {
-	if late := now.Sub(p.DeletionTimestamp.Time); late > stepTimeout && !needsAttention(finished(r)) {
+	if late := now.Sub(p.DeletionTimestamp.Time); late > stepTimeout && !needsAttention(rolledUp(r)) {
 		why.Append(r, ", although its grace period ended %s ago", duration.HumanDuration(late))
 		escalate(r, "TerminatingTooLong")
 	}
@@ -100,8 +102,8 @@ func flagOverdueDeletion(r *messages.Reason, p *corev1.Pod, now time.Time) {
 // escalate turns r into an error, together with what it is waiting for, which thus stays its root cause.
 func escalate(r *messages.Reason, code why.Code) {
 	root := rootcause.Of(r)
-	why.SetState(root, stuck, why.Code(root.Code))
-	why.SetState(r, stuck, code)
+	why.SetState(root, stateStuck, why.Code(root.Code))
+	why.SetState(r, stateStuck, code)
 }
 
 // flagMissingPods reports a StatefulSet or DaemonSet that waits for no pod, and yet lacks some.
@@ -112,8 +114,8 @@ func flagMissingPods(r *messages.Reason, o api.Object, now time.Time) {
 		timeout += seconds(o.Spec.MinReadySeconds)
 	case *appsv1.DaemonSet:
 		timeout += seconds(o.Spec.MinReadySeconds)
-		if r.State == done && matchesNoNode(o) {
-			why.SetState(r, stuck, "NoMatchingNode")
+		if r.State == stateDone && matchesNoNode(o) {
+			why.SetState(r, stateStuck, "NoMatchingNode")
 			why.Append(why.Warn(r), ", because no node matches: compare its nodeSelector, affinity and tolerations with the nodes' labels and taints")
 		}
 		if r.Code == "Scaling" && o.Status.CurrentNumberScheduled >= o.Status.DesiredNumberScheduled {

@@ -16,6 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// Nodes probe each other over the pod network. This file turns the failed probes into causes for "troupe why".
+
 // brokenPaths holds the failed probes of the pod network, under each end and then the other.
 type brokenPaths map[string]map[string]*messages.Reason
 
@@ -27,7 +29,7 @@ func (q *inquiry) findBrokenPaths(ctx context.Context, nodes []string) brokenPat
 	}
 	paths := brokenPaths{}
 	for i, n := range q.observationsOnAll(ctx, nodes) {
-		for key, found := range n.about {
+		for key, found := range n.byObject {
 			if from, to := nodes[i], key.Name; key.Resource == "nodes" && from != to && isReady(from) && isReady(to) {
 				paths.add(from, to, found[0].Reason)
 				paths.add(to, from, found[0].Reason)
@@ -44,9 +46,9 @@ func (b brokenPaths) add(end, other string, r *messages.Reason) {
 	b[end][other] = r
 }
 
-// center returns the node with the most broken paths, among those that such paths connect to node.
+// likeliestCulprit returns the node with the most broken paths, among those that such paths connect to node.
 // A probe cannot tell which end is at fault, so the whole outage is attributed to that node.
-func (b brokenPaths) center(node string) string {
+func (b brokenPaths) likeliestCulprit(node string) string {
 	connected, seen := []string{node}, map[string]bool{node: true}
 	for i := 0; i < len(connected); i++ {
 		for peer := range b[connected[i]] {
@@ -58,9 +60,10 @@ func (b brokenPaths) center(node string) string {
 	return slices.MaxFunc(connected, func(x, y string) int { return cmp.Or(cmp.Compare(len(b[x]), len(b[y])), cmp.Compare(x, y)) })
 }
 
+// addBrokenPaths adds the failed probes between node and its peers to r, the explanation of node.
 func (d *diagnosis) addBrokenPaths(ctx context.Context, r *messages.Reason, node string) {
 	all := d.brokenPaths()
-	paths, center := all[node], all.center(node)
+	paths, center := all[node], all.likeliestCulprit(node)
 	if len(paths) == 1 && paths[center] != nil && len(all[center]) > 1 { // clearly the other end's fault
 		r.Notes = append(r.Notes, why.Of(paths[center].Name, why.Done("%s", why.TextOf(paths[center]))))
 		return
@@ -69,12 +72,12 @@ func (d *diagnosis) addBrokenPaths(ctx context.Context, r *messages.Reason, node
 	for _, peer := range slices.Sorted(maps.Keys(paths))[:min(len(paths), reconcile.Named)] {
 		causes = append(causes, proto.CloneOf(paths[peer]))
 	}
-	addProblem(r, "PeerUnreachable", "traffic between its pods and those of other nodes fails", append(causes, d.follow(ctx, nodeKey(center))...)...)
+	addProblem(r, "PeerUnreachable", "traffic between its pods and those of other nodes fails", append(causes, d.explainFailing(ctx, nodeKey(center))...)...)
 }
 
 // nodeFailure returns the first failure that a node observes of itself and that matches, or nil.
 func (q *inquiry) nodeFailure(ctx context.Context, node string, matches func(*messages.Reason) bool) *messages.Reason {
-	for _, o := range q.observationsOn(ctx, node).about[nodeKey(node)] {
+	for _, o := range q.observationsOn(ctx, node).byObject[nodeKey(node)] {
 		if matches(o.Reason) {
 			return failedStep("on node "+node+", ", o.Reason)
 		}
@@ -96,11 +99,11 @@ func (c *connection) dnsServerFailure(ctx context.Context) *messages.Reason {
 
 // checkNetwork returns nil if the connection stays on a node whose Service rules are current.
 func (c *connection) checkNetwork(ctx context.Context) *messages.Reason {
-	own := c.client.Spec.NodeName
-	if r := c.nodeFailure(ctx, own, func(r *messages.Reason) bool { return r.Code == "ServiceRulesFailed" }); r != nil && !c.headless() {
+	clientNode := c.client.Spec.NodeName
+	if r := c.nodeFailure(ctx, clientNode, func(r *messages.Reason) bool { return r.Code == "ServiceRulesFailed" }); r != nil && !c.headless() {
 		return r
 	}
-	nodes := []string{own}
+	nodes := []string{clientNode}
 	for _, e := range c.endpoints[:min(len(c.endpoints), maxEndpoints)] {
 		if e.pod != nil && !e.pod.Spec.HostNetwork && !slices.Contains(nodes, e.pod.Spec.NodeName) {
 			nodes = append(nodes, e.pod.Spec.NodeName)
@@ -109,12 +112,12 @@ func (c *connection) checkNetwork(ctx context.Context) *messages.Reason {
 	if len(nodes) == 1 {
 		return nil
 	}
-	paths := c.findBrokenPaths(ctx, nodes)[own]
+	paths := c.findBrokenPaths(ctx, nodes)[clientNode]
 	for _, node := range nodes {
 		if r := paths[node]; r != nil {
 			return failedStep("", r)
 		}
-		if r := c.nodeFailure(ctx, node, func(r *messages.Reason) bool { return r.Code == "ForwardingBlocked" }); r != nil && (node != own || !c.client.Spec.HostNetwork) {
+		if r := c.nodeFailure(ctx, node, func(r *messages.Reason) bool { return r.Code == "ForwardingBlocked" }); r != nil && (node != clientNode || !c.client.Spec.HostNetwork) {
 			return r
 		}
 	}

@@ -21,6 +21,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
+// This file explains a pod's crashes, restarts and failed probes for "troupe why", from its status, events and
+// logs.
+
 const (
 	logLines      = 10
 	maxLogLine    = 300 // characters
@@ -77,23 +80,23 @@ func lastExit(c *corev1.ContainerStatus) *corev1.ContainerStateTerminated {
 
 // failedExit returns the exit of a container that has failed, or that recently failed and was restarted.
 func (q *inquiry) failedExit(p *corev1.Pod, c *corev1.ContainerStatus) *corev1.ContainerStateTerminated {
-	t := lastExit(c)
+	exit := lastExit(c)
 	switch {
-	case t == nil || p.Status.Phase == corev1.PodSucceeded:
+	case exit == nil || p.Status.Phase == corev1.PodSucceeded:
 		return nil
 	case c.State.Terminated != nil:
-		if t.ExitCode == 0 {
+		if exit.ExitCode == 0 {
 			return nil
 		}
-		return t
-	case !q.isRecent(t.FinishedAt.Time) && !keepsRestarting(c, q.now) || t.Reason == pod.ReasonUnknown || t.Reason == pod.ReasonStatusUnknown: // as after a reboot
+		return exit
+	case !q.isRecent(exit.FinishedAt.Time) && !keepsRestarting(c, q.now) || exit.Reason == pod.ReasonUnknown || exit.Reason == pod.ReasonStatusUnknown: // as after a reboot
 		return nil
 	}
-	killing := q.killedBecause(p, c.Name, t)
+	killing := q.killedBecause(p, c.Name, exit)
 	killedForFailure := strings.Contains(killing, " probe") || killing == failedHook
-	crashed := killing == "" && (t.ExitCode != 0 || mustKeepRunning(p, c.Name))
+	crashed := killing == "" && (exit.ExitCode != 0 || mustKeepRunning(p, c.Name))
 	if killedForFailure || crashed {
-		return t
+		return exit
 	}
 	return nil
 }
@@ -109,8 +112,8 @@ const (
 	majorConcern
 )
 
-// concern finds what the status of a pod's owner may not show. observed are the measurements of its node.
-func (q *inquiry) concern(p *corev1.Pod, observed []*messages.Reason) podConcern {
+// podConcernOf finds what the status of a pod's owner may not show. observed are the measurements of its node.
+func (q *inquiry) podConcernOf(p *corev1.Pod, observed []*messages.Reason) podConcern {
 	if p.Status.Phase == corev1.PodFailed {
 		owner := metav1.GetControllerOfNoCopy(p)
 		if owner == nil || owner.Kind != "Job" && slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return q.isRecent(c.LastTransitionTime.Time) }) {
@@ -137,9 +140,10 @@ func (q *inquiry) concern(p *corev1.Pod, observed []*messages.Reason) podConcern
 	return noConcern
 }
 
+// refinePod adds to r, which the pod's actors reported, the causes that they do not track.
 func (d *diagnosis) refinePod(ctx context.Context, r *messages.Reason, p *corev1.Pod) {
-	if p.Status.Phase == corev1.PodFailed && r.State == done {
-		why.SetState(r, stuck, "PodFailed")
+	if p.Status.Phase == corev1.PodFailed && r.State == stateDone {
+		why.SetState(r, stateStuck, "PodFailed")
 	}
 	for _, c := range containerStatuses(p) {
 		if i := slices.IndexFunc(r.Causes, func(cause *messages.Reason) bool { return cause.Name == "container "+c.Name }); i >= 0 {
@@ -167,38 +171,39 @@ func (d *diagnosis) refinePod(ctx context.Context, r *messages.Reason, p *corev1
 
 // addExit adds or completes the cause for a container's last exit, if that was a failure.
 func (d *diagnosis) addExit(ctx context.Context, r *messages.Reason, p *corev1.Pod, c *corev1.ContainerStatus) {
-	name, spec, t := "container "+c.Name, containerSpec(p, c.Name), lastExit(c)
-	if t == nil {
+	name, spec, exit := "container "+c.Name, containerSpec(p, c.Name), lastExit(c)
+	if exit == nil {
 		return
 	}
 	var cause *messages.Reason
 	if i := slices.IndexFunc(r.Causes, func(c *messages.Reason) bool { return c.Name == name && c.Code == why.CrashLoopBackOff }); i >= 0 {
 		cause = r.Causes[i]
 	} else if d.failedExit(p, c) != nil {
-		cause = why.Of(name, why.Since(exitReason(c, t, d.now), t.FinishedAt.Time, time.Time{}))
+		cause = why.Of(name, why.Since(exitReason(c, exit, d.now), exit.FinishedAt.Time, time.Time{}))
 		addProblem(r, "ContainerRestarted", "a container was restarted recently", cause)
 	} else {
 		return
 	}
-	if kind := d.fatalProbe(p, c.Name, t); kind != "" {
+	if kind := d.fatalProbe(p, c.Name, exit); kind != "" {
 		appendDetail(cause, ": it was killed because it failed its %s probe%s", strings.ToLower(string(kind)), d.lastProbeFailure(p, c.Name, kind))
 		if c.State.Running != nil {
 			d.addListeners(ctx, cause, p, spec, pod.ProbeOf(spec, kind))
 		}
 		if kind == pod.Liveness && !strings.Contains(d.lastProbeFailure(p, c.Name, kind).String(), "statuscode: 4") { // such a response comes from an app that has started
-			appendDetail(cause, "%s", startupAdvice(p, spec, t))
+			appendDetail(cause, "%s", startupAdvice(p, spec, exit))
 		}
-	} else if detail := d.exitDetail(p, spec, t); detail != "" && !d.shows(cause, api.KeyOf(p), phrase.Plain(detail)) {
+	} else if detail := d.exitDetail(p, spec, exit); detail != "" && !d.alreadyShows(cause, api.KeyOf(p), phrase.Plain(detail)) {
 		appendDetail(cause, ": %s", detail)
 	}
 	d.addLastLines(ctx, cause, p, c.Name, c.State.Running != nil)
-	if t.Reason == pod.ReasonStartError {
-		d.addMistake(cause, p, spec, t.Message)
+	if exit.Reason == pod.ReasonStartError {
+		d.addMistake(cause, p, spec, exit.Message)
 	} else {
 		d.addMistake(cause, p, spec, "")
 	}
 }
 
+// exitReason describes a container's last exit. Its severity rises if the container keeps restarting.
 func exitReason(c *corev1.ContainerStatus, t *corev1.ContainerStateTerminated, now time.Time) *messages.Reason {
 	code := fmt.Sprintf("with code %d", t.ExitCode)
 	if t.Reason != "" && t.Reason != "Error" && t.Reason != "Completed" {
@@ -210,7 +215,7 @@ func exitReason(c *corev1.ContainerStatus, t *corev1.ContainerStateTerminated, n
 	r := why.Waiting("ContainerRestarted", "has been restarted %s, and last exited %s", why.Count(max(int(c.RestartCount), 1), "time"), code)
 	switch repeats := keepsRestarting(c, now); {
 	case repeats && c.RestartCount >= crashRestarts:
-		why.SetState(r, stuck, "ContainerRestarted")
+		why.SetState(r, stateStuck, "ContainerRestarted")
 	case repeats || !c.Ready:
 		why.Warn(r)
 	}
@@ -307,10 +312,10 @@ func (q *inquiry) lastContainerEvent(p *corev1.Pod, container, reason, prefix st
 
 // readLog returns printable log lines, or nil if they are unavailable to the user.
 func (d *diagnosis) readLog(ctx context.Context, query LogQuery) (lines []string) {
-	if d.deps.Log == nil || d.brief || d.logs == maxLogs || !d.viewer.CanReadLogs(query.Pod) {
+	if d.deps.Log == nil || d.forList || d.logsRead == maxLogs || !d.viewer.CanReadLogs(query.Pod) {
 		return nil
 	}
-	d.logs++
+	d.logsRead++
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
 	for text := range strings.Lines(d.deps.Log(ctx, query)) {
@@ -323,5 +328,5 @@ func (d *diagnosis) readLog(ctx context.Context, query LogQuery) (lines []string
 
 // logLine shortens a line of a log and makes it printable.
 func logLine(text string) string {
-	return line(shorten.Runes(text, maxLogLine))
+	return printableLine(shorten.Runes(text, maxLogLine))
 }

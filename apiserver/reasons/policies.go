@@ -19,6 +19,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
 
+// This file evaluates NetworkPolicies against the stored objects, so that "troupe why" can name one that blocks a
+// connection. It does not enforce them.
+
 const networkPolicies = "networkpolicies.networking.k8s.io"
 
 // target is the destination of a connection after Service translation.
@@ -81,8 +84,8 @@ func (i isolation) allows(to target, matches func(namespace string, peer network
 	})
 }
 
-// isPeer returns the matcher of [isolation.allows] for one end of a connection. p can be nil.
-func (q *inquiry) isPeer(p *corev1.Pod, address string) func(string, networkingv1.NetworkPolicyPeer) bool {
+// peerMatcher returns the matcher of [isolation.allows] for one end of a connection. p can be nil.
+func (q *inquiry) peerMatcher(p *corev1.Pod, address string) func(string, networkingv1.NetworkPolicyPeer) bool {
 	return func(namespace string, peer networkingv1.NetworkPolicyPeer) bool {
 		if peer.IPBlock != nil {
 			contains := func(cidr string) bool {
@@ -116,7 +119,7 @@ func (q *inquiry) peerExists(namespace string, peer networkingv1.NetworkPolicyPe
 	}
 	hasProxy := !q.viewer.CanRead(ingressnet.Service) || q.object(ingressnet.Service) != nil
 	switch {
-	case peer.IPBlock != nil, hasProxy && q.isPeer(ingressnet.ProxyPod(ingressapi.HTTPPort), "")(namespace, peer):
+	case peer.IPBlock != nil, hasProxy && q.peerMatcher(ingressnet.ProxyPod(ingressapi.HTTPPort), "")(namespace, peer):
 		return true
 	case peer.NamespaceSelector == nil:
 		return hasPod(namespace)

@@ -21,6 +21,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file implements the leader's recurring check of the whole cluster, which feeds notifications and metrics.
+// An earlier problem stays "undecided" until a check has enough evidence to call it resolved.
+
 const (
 	checkTimeout = 30 * time.Second
 
@@ -31,9 +34,9 @@ const (
 
 // checks is what one check of the whole cluster passes on to the next.
 type checks struct {
-	mu       sync.Mutex
-	examined map[api.Key]examination
-	scanned  uint64 // the version of the cluster state at the last check
+	mu             sync.Mutex
+	examined       map[api.Key]examination
+	scannedVersion uint64 // the version of the cluster state at the last check
 
 	last atomic.Pointer[datedReport]
 }
@@ -68,15 +71,15 @@ func (s *Server) Problems(ctx context.Context, known []api.Key) (_ problem.Repor
 	}()
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	q := s.inquireAs(ctx, rights.Unrestricted())
+	q := s.newInquiryAs(ctx, rights.Unrestricted())
 	defer q.close()
-	q.brief, q.withoutOutput, q.budget = true, true, scanBudget{}
+	q.forList, q.withoutOutput, q.budget = true, true, scanBudget{}
 
-	due, examined := s.checks.plan(ctx, q, known)
+	toExamine, examined := s.checks.plan(ctx, q, known)
 	if ctx.Err() != nil {
 		return problem.Report{}, fmt.Errorf("the objects could not be examined in time: %w", ctx.Err())
 	}
-	reasons, err := q.explainAll(ctx, due)
+	reasons, err := q.explainAll(ctx, toExamine)
 	if err != nil {
 		return problem.Report{}, err
 	}
@@ -84,7 +87,7 @@ func (s *Server) Problems(ctx context.Context, known []api.Key) (_ problem.Repor
 		return problem.Report{}, errors.New("there is no leader")
 	}
 	decided := map[api.Key]bool{}
-	for i, key := range due {
+	for i, key := range toExamine {
 		r, e := reasons[i], examination{at: q.now, endpoints: q.endpointsVersion(key)}
 		switch {
 		case r.Code == statusUnknown:
@@ -112,16 +115,16 @@ func (s *Server) Problems(ctx context.Context, known []api.Key) (_ problem.Repor
 			report.Undecided[key] = true
 		}
 	}
-	s.checks.examined, s.checks.scanned = examined, q.hub.Seq()
+	s.checks.examined, s.checks.scannedVersion = examined, q.snapshot.Seq()
 	s.checks.last.Store(&datedReport{report, time.Now()})
 	return report, nil
 }
 
 // plan returns the objects to examine now, and the earlier results that still matter. Beyond the
 // limits, objects take turns, and a Service whose endpoints have changed goes first.
-func (c *checks) plan(ctx context.Context, q *inquiry, known []api.Key) (due []api.Key, examined map[api.Key]examination) {
-	q.settled = func(r *journal.Record) bool {
-		if r.Seq > c.scanned || !slices.Contains(passiveResources, r.Key.Resource) {
+func (c *checks) plan(ctx context.Context, q *inquiry, known []api.Key) (toExamine []api.Key, examined map[api.Key]examination) {
+	q.knownHealthy = func(r *journal.Record) bool {
+		if r.Seq > c.scannedVersion || !slices.Contains(passiveResources, r.Key.Resource) {
 			return false
 		}
 		_, suspected := c.examined[r.Key]
@@ -155,23 +158,23 @@ func (c *checks) plan(ctx context.Context, q *inquiry, known []api.Key) (due []a
 		}
 		slices.SortStableFunc(turns, func(a, b turn) int { return cmp.Or(cmp.Compare(a.rank, b.rank), a.at.Compare(b.at)) })
 		for _, t := range turns[:min(len(turns), limit)] {
-			due = append(due, t.key)
+			toExamine = append(toExamine, t.key)
 		}
 	}
 	take(slices.Concat(known, suspects), suspectsPerCheck)
 	take(otherServices, servicesPerCheck)
-	return due, examined
+	return toExamine, examined
 }
 
 func (q *inquiry) exists(key api.Key) bool {
-	_, ok := q.hub.Get(key)
+	_, ok := q.snapshot.Get(key)
 	return ok || key == problem.Cluster
 }
 
 // endpointsVersion is 0 unless key is a Service with Endpoints.
 func (q *inquiry) endpointsVersion(key api.Key) uint64 {
 	if key.Resource == services {
-		if record, ok := q.hub.Get(api.Key{Resource: "endpoints", Namespace: key.Namespace, Name: key.Name}); ok {
+		if record, ok := q.snapshot.Get(api.Key{Resource: "endpoints", Namespace: key.Namespace, Name: key.Name}); ok {
 			return record.Seq
 		}
 	}

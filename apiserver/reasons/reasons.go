@@ -41,9 +41,9 @@ type Deps struct {
 	Agent func(node string) (Agent, error)
 	// InTurn makes queries sequential and disables the overall timeout, for simulations.
 	InTurn bool
-	// Explainers are those of the features.
+	// Explainers add the diagnoses of features, such as the ingress.
 	Explainers []Explainer
-	// Observers returns those of this node; nil: it has none.
+	// Observers returns this node's sources of measured failures; nil: it has none.
 	Observers func() []Observer
 
 	// Viewer returns what the user of a call can read; nil: everything.
@@ -66,13 +66,13 @@ type Agent interface {
 
 // agents caches the connections of one explanation.
 type agents struct {
-	deps Deps
-	mu   sync.Mutex
-	open map[string]Agent
+	deps        Deps
+	mu          sync.Mutex
+	connections map[string]Agent
 }
 
 func (a *agents) close() {
-	for _, other := range a.open {
+	for _, other := range a.connections {
 		other.Close()
 	}
 }
@@ -83,14 +83,14 @@ func (a *agents) connect(node string) (Agent, error) {
 	if a.deps.Agent == nil {
 		return nil, errors.New("this is a single-node cluster")
 	}
-	if a.open[node] == nil {
+	if a.connections[node] == nil {
 		other, err := a.deps.Agent(node)
 		if err != nil {
 			return nil, err
 		}
-		a.open[node] = other
+		a.connections[node] = other
 	}
-	return a.open[node], nil
+	return a.connections[node], nil
 }
 
 // ask queries an actor on any node.
@@ -121,12 +121,12 @@ func (d Deps) Why(ctx context.Context, key api.Key) *messages.Reason {
 		ctx, cancel = context.WithTimeout(ctx, explainTimeout)
 		defer cancel()
 	}
-	to := &agents{deps: d, open: map[string]Agent{}}
+	to := &agents{deps: d, connections: map[string]Agent{}}
 	defer to.close()
-	return to.why(ctx, key)
+	return to.askActors(ctx, key)
 }
 
-func (a *agents) why(ctx context.Context, key api.Key) *messages.Reason {
+func (a *agents) askActors(ctx context.Context, key api.Key) *messages.Reason {
 	r := why.Object(key)
 	a.walk(ctx, r, false)
 	if why.Open(r) {
@@ -134,7 +134,7 @@ func (a *agents) why(ctx context.Context, key api.Key) *messages.Reason {
 		r.Resource, r.Namespace, r.Name = key.Resource, key.Namespace, key.Name
 	}
 	dropBackupCauses(r)
-	finish(r)
+	rollUpCauses(r)
 	return r
 }
 
@@ -169,7 +169,7 @@ func (s *Server) GetReason(ctx context.Context, m *messages.GetReason) (*message
 	key := kind.Key(m.Namespace, m.Name)
 	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
 	defer cancel()
-	q := s.inquire(ctx)
+	q := s.newInquiry(ctx)
 	defer q.close()
 	end, err := q.viewer.BeginCall()
 	if err != nil {
@@ -179,7 +179,7 @@ func (s *Server) GetReason(ctx context.Context, m *messages.GetReason) (*message
 	if err := q.viewer.Require(key); err != nil {
 		return nil, err
 	}
-	if _, ok := q.hub.Get(key); !ok {
+	if _, ok := q.snapshot.Get(key); !ok {
 		return nil, status.Errorf(codes.NotFound, "%s %q not found", m.Resource, m.Name)
 	}
 	q.withHints = true

@@ -19,6 +19,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/outcome"
 )
 
+// The ingress proxy classifies its failed requests into findings. This file words them for "troupe why".
+
 const (
 	backendUnreachable = "BackendUnreachable"
 	protocolMismatch   = "ProtocolMismatch"
@@ -65,7 +67,7 @@ func explainFinding(f outcome.Finding) *messages.Reason {
 	r := why.Stuck(code, "%s: %s", count, cause)
 	switch f.Severity {
 	case outcome.Info:
-		why.SetState(r, waiting, code)
+		why.SetState(r, stateWaiting, code)
 	case outcome.Warning:
 		why.Warn(r)
 	}

@@ -90,7 +90,7 @@ func (q *inquiry) schedulingConflict(failures string, p, other *corev1.Pod) stri
 			return "holds the host port " + port
 		}
 	}
-	if strings.Contains(failures, "anti-affinity") && (repels(p, other) || repels(other, p)) {
+	if strings.Contains(failures, "anti-affinity") && (hasAntiAffinityTo(p, other) || hasAntiAffinityTo(other, p)) {
 		return "excludes it by required pod anti-affinity"
 	}
 	for _, key := range api.ClaimsOf(p) {
@@ -113,7 +113,7 @@ func hostPortsOf(p *corev1.Pod) (ports []string) {
 	return ports
 }
 
-func repels(p, other *corev1.Pod) bool {
+func hasAntiAffinityTo(p, other *corev1.Pod) bool {
 	a := p.Spec.Affinity
 	return a != nil && a.PodAntiAffinity != nil && slices.ContainsFunc(a.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution, func(t corev1.PodAffinityTerm) bool {
 		selector, err := metav1.LabelSelectorAsSelector(t.LabelSelector)

@@ -23,6 +23,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
 
+// This file finds out why the backends of an Ingress or a Gateway API route fail, for "troupe why".
+
 // routeBackend is a Service port to which an Ingress or a route sends requests.
 type routeBackend struct {
 	service api.Key
@@ -30,7 +32,7 @@ type routeBackend struct {
 }
 
 // backends returns the first backends of an Ingress or a route whose Services exist and are visible to the user.
-func (t *traffic) backends(o api.Object) (all []routeBackend) {
+func (t *routeChecker) backends(o api.Object) (all []routeBackend) {
 	add := func(namespace, name string, port networkingv1.ServiceBackendPort) {
 		b := routeBackend{api.Key{Resource: services, Namespace: namespace, Name: name}, port}
 		if len(all) < maxBackends && !slices.Contains(all, b) && t.exists(b.service) && t.viewer.CanRead(b.service) {
@@ -55,13 +57,14 @@ func (t *traffic) backends(o api.Object) (all []routeBackend) {
 }
 
 // isBuiltIn reports whether the built-in proxy serves an Ingress or a route.
-func (t *traffic) isBuiltIn(o api.Object) bool {
+func (t *routeChecker) isBuiltIn(o api.Object) bool {
 	if ing, ok := o.(*networkingv1.Ingress); ok {
 		return t.ingresses().Serves(ing)
 	}
 	return slices.ContainsFunc(t.parents(o), func(p routeParent) bool { return t.exists(gatewayapi.ConfigKey(p.key)) })
 }
 
+// proxyNodes returns the nodes in service on which the built-in ingress proxy listens.
 func (q *inquiry) proxyNodes() []*corev1.Node {
 	return slices.DeleteFunc(reconcile.Objects[*corev1.Node](q.list("nodes", "")), func(n *corev1.Node) bool {
 		return !nodecondition.InService(n) || len(ingressapi.NodeStatusOf(n).Ports) == 0
@@ -69,7 +72,7 @@ func (q *inquiry) proxyNodes() []*corev1.Node {
 }
 
 // blockedBackends explains the backends with a pod that NetworkPolicies close to another node's proxy.
-func (t *traffic) blockedBackends(o api.Object) (causes []*messages.Reason) {
+func (t *routeChecker) blockedBackends(o api.Object) (causes []*messages.Reason) {
 	for _, b := range t.backends(o) {
 		namespace := b.service.Namespace
 		if len(t.list(networkPolicies, namespace)) == 0 || len(causes) == reconcile.Named || !t.isBuiltIn(o) ||
@@ -86,14 +89,16 @@ func (t *traffic) blockedBackends(o api.Object) (causes []*messages.Reason) {
 	return causes
 }
 
-func (t *traffic) blockedForProxy(endpoints []endpoint) *messages.Reason {
+// blockedForProxy explains the first endpoint that NetworkPolicies close to the proxy of another node, or returns
+// nil.
+func (t *routeChecker) blockedForProxy(endpoints []endpoint) *messages.Reason {
 	for _, e := range endpoints[:min(len(endpoints), maxEndpointsBrief)] {
 		i := t.isolationOf(e.pod, networkingv1.PolicyTypeIngress)
-		if i.allows(e.target, t.isPeer(ingressnet.ProxyPod(ingressapi.HTTPPort), "")) {
+		if i.allows(e.target, t.peerMatcher(ingressnet.ProxyPod(ingressapi.HTTPPort), "")) {
 			continue
 		}
 		if slices.ContainsFunc(t.proxies(), func(n *corev1.Node) bool {
-			return n.Name != e.pod.Spec.NodeName && !i.allows(e.target, t.isPeer(nil, ingressnet.ProxyAddressOf(e.family(), n).String()))
+			return n.Name != e.pod.Spec.NodeName && !i.allows(e.target, t.peerMatcher(nil, ingressnet.ProxyAddressOf(e.family(), n).String()))
 		}) {
 			return why.Stuck("ProxyDenied", "is blocked by %s: the ingress proxies of other nodes cannot reach port %d of pod %s; allow ingress from the pods with the label app.kubernetes.io/name=%s in the namespace %s",
 				t.policyNames(i), e.port, e.pod.Name, ingressnet.Service.Name, ingressnet.Service.Namespace)
@@ -147,5 +152,5 @@ func (d *diagnosis) traceObservation(ctx context.Context, observation *messages.
 		}
 	}
 	suspects = slices.DeleteFunc(suspects, func(key api.Key) bool { return !d.exists(key) || !d.viewer.CanRead(key) })
-	return slices.DeleteFunc(d.follow(ctx, suspects...), func(c *messages.Reason) bool { return !needsAttention(finished(c)) })
+	return slices.DeleteFunc(d.explainFailing(ctx, suspects...), func(c *messages.Reason) bool { return !needsAttention(rolledUp(c)) })
 }

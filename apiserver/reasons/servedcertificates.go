@@ -19,6 +19,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/certcheck"
 )
 
+// This file repeats the ingress proxy's choice of a certificate for each host, so that "troupe why" can report one
+// that clients would reject.
+
 const maxCheckedHosts = 100 // of one Ingress
 
 type tlsSecret struct {
@@ -35,7 +38,7 @@ type servedCertificate struct {
 	host   string
 }
 
-func (t *traffic) tlsSecret(key api.Key) tlsSecret {
+func (t *routeChecker) tlsSecret(key api.Key) tlsSecret {
 	return parseOnce(t, key, func(record *journal.Record) tlsSecret {
 		secret := reconcile.Object(record).(*corev1.Secret)
 		summary, err := certcheck.Summarize(ingress.CertificateIn(secret))
@@ -44,7 +47,7 @@ func (t *traffic) tlsSecret(key api.Key) tlsSecret {
 }
 
 // selectCertificate returns at most one certificate, as the proxy selects it: the first that covers host, or else the first.
-func (t *traffic) selectCertificate(host string, secrets []api.Key) (selected []servedCertificate) {
+func (t *routeChecker) selectCertificate(host string, secrets []api.Key) (selected []servedCertificate) {
 	for _, key := range secrets {
 		switch s := t.tlsSecret(key); {
 		case s.Summary == nil:
@@ -58,7 +61,7 @@ func (t *traffic) selectCertificate(host string, secrets []api.Key) (selected []
 }
 
 // hostSecrets returns the Secrets that the Ingresses of a host name for it, in the proxy's order.
-func (t *traffic) hostSecrets(host string) (secrets []api.Key) {
+func (t *routeChecker) hostSecrets(host string) (secrets []api.Key) {
 	if known, ok := t.secretsByHost[host]; ok {
 		return known
 	}
@@ -81,7 +84,7 @@ func (t *traffic) hostSecrets(host string) (secrets []api.Key) {
 }
 
 // ingressCertificates also returns the hosts that have no certificate although ing uses TLS.
-func (t *traffic) ingressCertificates(ing *networkingv1.Ingress) (all []servedCertificate, bare []string) {
+func (t *routeChecker) ingressCertificates(ing *networkingv1.Ingress) (all []servedCertificate, bare []string) {
 	hosts := ingressapi.Hosts(ing)
 	if !slices.ContainsFunc(hosts, func(host string) bool { return host == "" || host[0] == '*' }) {
 		hosts = nil // those that only spec.tls lists get no requests
@@ -123,10 +126,10 @@ func explainBareHost(ing *networkingv1.Ingress, host string) *messages.Reason {
 
 // checkCertificates explains the certificates of an Ingress, a Gateway or a route. The actors report
 // missing and invalid Secrets.
-func (t *traffic) checkCertificates(o api.Object) (causes, notes []*messages.Reason) {
+func (t *routeChecker) checkCertificates(o api.Object) (causes, notes []*messages.Reason) {
 	add := func(r *messages.Reason) {
 		to := &causes
-		if r.State == done {
+		if r.State == stateDone {
 			to = &notes
 		}
 		if len(*to) < reconcile.Named && !slices.ContainsFunc(*to, sameFinding(r)) {
@@ -158,15 +161,15 @@ func (t *traffic) checkCertificates(o api.Object) (causes, notes []*messages.Rea
 }
 
 // explainCertificate returns a problem, a note or nil.
-func (t *traffic) explainCertificate(c servedCertificate) *messages.Reason {
+func (t *routeChecker) explainCertificate(c servedCertificate) *messages.Reason {
 	switch flaw := c.Check(c.host, t.now); {
-	case flaw == nil && (c.Trust == "" || t.brief):
+	case flaw == nil && (c.Trust == "" || t.forList):
 		return nil
 	case flaw == nil && c.automatic:
 		return why.Done("was created by automatic HTTPS because no Secret had that name, with a certificate that %s", c.Trust)
 	case flaw == nil:
 		return why.Done("holds a certificate that %s", c.Trust)
-	case flaw.Code != certcheck.Expired && ingressindex.AwaitsCertificate(t.hub, c.secret):
+	case flaw.Code != certcheck.Expired && ingressindex.AwaitsCertificate(t.snapshot, c.secret):
 		return nil // automatic HTTPS reports a replacement that fails
 	case flaw.Fatal:
 		return why.Stuck(why.Code(flaw.Code), "holds a certificate that %s", flaw.Text)

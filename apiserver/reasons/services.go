@@ -20,6 +20,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file checks a Service's ready endpoints for "troupe why": whether they listen on the target port, and
+// whether NetworkPolicies admit any client.
+
 const (
 	endpointSlices = "endpointslices.discovery.k8s.io"
 
@@ -44,7 +47,7 @@ func (q *inquiry) readyEndpoints(svc *corev1.Service, port *corev1.ServicePort) 
 
 // readyEndpointsOf returns the endpoints that the Service rules of a family use for a port, sorted by address.
 func (q *inquiry) readyEndpointsOf(f clusternet.Family, svc *corev1.Service, port *corev1.ServicePort) (all []endpoint) {
-	records := q.hub.Index(api.OwnedBy(svc.UID), endpointSlices)
+	records := q.snapshot.Index(api.OwnedBy(svc.UID), endpointSlices)
 	if len(svc.Spec.Selector) == 0 {
 		records = q.list(endpointSlices, svc.Namespace)
 	}
@@ -93,7 +96,7 @@ func (q *inquiry) checkSockets(ctx context.Context, endpoints []endpoint) (c soc
 	errs := make([]error, len(endpoints))
 	var queries sync.WaitGroup
 	for i, e := range endpoints {
-		if e.pod != nil && socketsShowAll(e.pod, e.protocol) {
+		if e.pod != nil && socketsAreConclusive(e.pod, e.protocol) {
 			queries.Go(func() { lists[i], errs[i] = q.sockets(ctx, e.pod) })
 		}
 	}
@@ -137,7 +140,7 @@ func (d *diagnosis) refineService(ctx context.Context, r *messages.Reason, svc *
 		return
 	}
 	limit := maxEndpoints
-	if d.brief {
+	if d.forList {
 		limit = maxEndpointsBrief
 	}
 	var causes []*messages.Reason
@@ -162,13 +165,13 @@ func (d *diagnosis) refineService(ctx context.Context, r *messages.Reason, svc *
 		}
 	}
 	addProblem(r, "ConnectionsFail", "connections can fail", causes...)
-	if unchecked && r.State == done {
+	if unchecked && r.State == stateDone {
 		why.Append(r, "; the sockets of some pods could not be checked")
 	}
 }
 
-// servesWithout reports whether r is about a Service that has ready pods besides the pod of cause.
-func servesWithout(r, cause *messages.Reason) bool {
+// hasOtherReadyPods reports whether r is about a Service that has ready pods besides the pod of cause.
+func hasOtherReadyPods(r, cause *messages.Reason) bool {
 	return r.Resource == services && r.Code == "PodsNotReady" && cause.Resource == "pods"
 }
 

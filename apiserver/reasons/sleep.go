@@ -16,6 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file explains scale to zero for "troupe why". An idle workload "sleeps" without pods, and nodes hold new
+// connections to its Services until it wakes. A marker on each such Service records the phase.
+
 const sleepActor = "control/controllers/sleep"
 
 var sleepResources = []string{"deployments.apps", "replicasets.apps", "statefulsets.apps", services}
@@ -66,7 +69,7 @@ func holdProblem(o api.Object) string {
 // addHoldProblem continues the reason of a node that cannot hold connections. It applies only to the
 // object of an inquiry, because the problem is not a cause for the node's pods.
 func addHoldProblem(r *messages.Reason, o api.Object) {
-	if problem := holdProblem(o); problem != "" && r.State != silent {
+	if problem := holdProblem(o); problem != "" && r.State != stateUnknown {
 		addProblem(r, "CannotHoldConnections", "no workload can scale to zero", why.Of("its agent", why.Warn(why.Stuck("CannotHoldConnections", "cannot hold connections: %s", problem))))
 	}
 }
@@ -91,7 +94,7 @@ func (q *inquiry) sleepSuspects() func(api.Object) bool {
 			return false
 		}
 		// Every other obstacle removes the markers of the workload's Services.
-		return brokenNode() || !slices.ContainsFunc(q.hub.Selecting(o.GetNamespace(), podLabels(o)), func(r *journal.Record) bool {
+		return brokenNode() || !slices.ContainsFunc(q.snapshot.Selecting(o.GetNamespace(), podLabels(o)), func(r *journal.Record) bool {
 			svc := reconcile.Object(r).(*corev1.Service)
 			return sleep.Selects(svc, podLabels(o)) && sleep.MarkerOf(svc).Phase != ""
 		})

@@ -48,9 +48,9 @@ func (d Deps) listSockets(ctx context.Context, m *messages.ListSockets) (*messag
 	return &messages.SocketList{Tcp: format(tcp), Udp: format(udp)}, nil
 }
 
-// socketsShowAll reports whether the socket table of a pod decides which connections it accepts.
+// socketsAreConclusive reports whether the socket table of a pod decides which connections it accepts.
 // That is not so if the pod can redirect packets, or if its runtime may have a network stack of its own.
-func socketsShowAll(p *corev1.Pod, protocol corev1.Protocol) bool {
+func socketsAreConclusive(p *corev1.Pod, protocol corev1.Protocol) bool {
 	return protocol != corev1.ProtocolSCTP && p.Spec.RuntimeClassName == nil &&
 		!slices.ContainsFunc(slices.Concat(p.Spec.InitContainers, p.Spec.Containers), func(c corev1.Container) bool {
 			s := c.SecurityContext

@@ -18,6 +18,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file finds likely mistakes in valid specs, which "troupe why" shows as hints.
+
 // variableUse matches an escaped dollar sign, $(NAME), and a shell's $NAME or ${NAME}.
 var variableUse = regexp.MustCompile(`\$\$|\$\(([A-Z_][A-Z0-9_]*)\)|\$\{?([A-Z_][A-Z0-9_]*)`)
 
@@ -27,6 +29,7 @@ func unexpandedVariable(c *corev1.Container) *messages.Reason {
 	for i, e := range slices.Backward(c.Env) {
 		position[e.Name] = i
 	}
+	// at is the index in env of the text. match[1] is a name in $(NAME), and match[2] one in shell syntax.
 	check := func(where, text string, at int, hasShell bool) *messages.Reason {
 		for _, match := range variableUse.FindAllStringSubmatch(text, -1) {
 			name := match[1] + match[2]
@@ -102,7 +105,7 @@ func (q *inquiry) selectorHints(o api.Object, pods []*corev1.Pod) []*messages.Re
 		if svc, ok := q.object(key).(*corev1.Service); ok && selectsPod(svc, pods[0]) {
 			return nil
 		}
-		for _, svc := range reconcile.Objects[*corev1.Service](q.hub.Selecting(o.Namespace, pods[0].Labels)) {
+		for _, svc := range reconcile.Objects[*corev1.Service](q.snapshot.Selecting(o.Namespace, pods[0].Labels)) {
 			if svc.Spec.ClusterIP == corev1.ClusterIPNone && selectsPod(svc, pods[0]) {
 				return hint("serviceName", "NoPodNames", "is %s, but its headless Service is %s, so its pods have no DNS names: make the two agree", key.Name, svc.Name)
 			}

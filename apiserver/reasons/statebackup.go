@@ -25,13 +25,13 @@ func (q *inquiry) addStateBackup(ctx context.Context, cluster *messages.Reason) 
 	if r == nil { // an unreachable leader is a problem of its own
 		return
 	}
-	if r = why.Of("state backup", r); r.State == done {
+	if r = why.Of("state backup", r); r.State == stateDone {
 		cluster.Notes = append(cluster.Notes, r)
 		return
 	}
 	q.walk(ctx, r, false)
-	if cluster.State == done {
-		why.SetState(cluster, waiting, "ClusterDegraded")
+	if cluster.State == stateDone {
+		why.SetState(cluster, stateWaiting, "ClusterDegraded")
 		why.SetText(cluster, phrase.Plain("needs attention"))
 	}
 	cluster.Causes = append(cluster.Causes, r)

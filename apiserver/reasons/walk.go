@@ -30,9 +30,9 @@ const (
 // been queried yet.
 type walk struct {
 	*agents
-	localOnly bool // query only this node's actors, and leave the other reasons open
-	seen      map[question]bool
-	left      int
+	localOnly   bool // query only this node's actors, and leave the other reasons open
+	seen        map[question]bool
+	queriesLeft int
 }
 
 // question is a query to an actor about an object. An empty actor means the one that manages the object.
@@ -45,21 +45,21 @@ func questionFor(r *messages.Reason) question { return question{r.Node, r.Actor,
 
 // walk resolves the open reasons in root, and those in the responses.
 func (a *agents) walk(ctx context.Context, root *messages.Reason, localOnly bool) {
-	w := &walk{agents: a, localOnly: localOnly, seen: map[question]bool{}, left: maxQueries}
-	open := w.open([]*messages.Reason{root})
-	for depth := 0; len(open) > 0 && depth < maxDepth && ctx.Err() == nil; depth++ {
-		w.askAll(ctx, open)
-		open = w.open(open)
+	w := &walk{agents: a, localOnly: localOnly, seen: map[question]bool{}, queriesLeft: maxQueries}
+	nextUnresolved := w.nextUnresolved([]*messages.Reason{root})
+	for depth := 0; len(nextUnresolved) > 0 && depth < maxDepth && ctx.Err() == nil; depth++ {
+		w.askAll(ctx, nextUnresolved)
+		nextUnresolved = w.nextUnresolved(nextUnresolved)
 	}
 }
 
-// open returns the open reasons to query next. No question is repeated, so cycles terminate.
-func (w *walk) open(answered []*messages.Reason) (open []*messages.Reason) {
-	var look func(r *messages.Reason)
-	look = func(r *messages.Reason) {
+// nextUnresolved returns the open reasons to query next. No question is repeated, so cycles terminate.
+func (w *walk) nextUnresolved(answered []*messages.Reason) (open []*messages.Reason) {
+	var visit func(r *messages.Reason)
+	visit = func(r *messages.Reason) {
 		if !why.Open(r) {
 			for _, c := range r.Causes {
-				look(c)
+				visit(c)
 			}
 			return
 		}
@@ -67,14 +67,14 @@ func (w *walk) open(answered []*messages.Reason) (open []*messages.Reason) {
 		if w.localOnly && (r.Actor == "" || onOtherNode) {
 			return
 		}
-		if q := questionFor(r); w.left > 0 && !w.seen[q] {
+		if q := questionFor(r); w.queriesLeft > 0 && !w.seen[q] {
 			w.seen[q] = true
-			w.left--
+			w.queriesLeft--
 			open = append(open, r)
 		}
 	}
 	for _, r := range answered {
-		look(r)
+		visit(r)
 	}
 	return open
 }
@@ -83,21 +83,21 @@ func (w *walk) open(answered []*messages.Reason) (open []*messages.Reason) {
 func (w *walk) askAll(ctx context.Context, open []*messages.Reason) {
 	if w.deps.InTurn {
 		for _, r := range open {
-			w.fill(ctx, r)
+			w.resolve(ctx, r)
 		}
 		return
 	}
 	var asking errgroup.Group
 	asking.SetLimit(maxConcurrentQueries)
 	for _, r := range open {
-		asking.Go(func() error { w.fill(ctx, r); return nil })
+		asking.Go(func() error { w.resolve(ctx, r); return nil })
 	}
 	_ = asking.Wait() // none returns an error
 }
 
-// fill replaces an open reason with the actor's response. It keeps the reason's object unless the response names
+// resolve replaces an open reason with the actor's response. It keeps the reason's object unless the response names
 // one.
-func (w *walk) fill(ctx context.Context, r *messages.Reason) {
+func (w *walk) resolve(ctx context.Context, r *messages.Reason) {
 	about, causes := why.KeyOf(r), r.Causes
 	answer := w.answer(ctx, r)
 	for _, e := range w.deps.Explainers {
@@ -113,6 +113,9 @@ func (w *walk) fill(ctx context.Context, r *messages.Reason) {
 	}
 }
 
+// answer queries the actor that r names. If r names only an object, it tries these actors on the leader: the
+// object's own, then that of the embedded Kubernetes controllers (or of the pods without an actor), then the garbage
+// collector.
 func (w *walk) answer(ctx context.Context, r *messages.Reason) *messages.Reason {
 	q := questionFor(r)
 	if q.actor != "" {
@@ -189,21 +192,21 @@ func (w *walk) ownActor(key api.Key) string {
 	return fmt.Sprintf("control/controllers/%s/%s", resource, name)
 }
 
-// finish drops the causes that are done or unresolved, and sorts the rest, worst first. A reason
+// rollUpCauses drops the causes that are done or unresolved, and sorts the rest, worst first. A reason
 // inherits the highest severity of its causes, and is stuck if it waits for a stuck or silent one.
-func finish(r *messages.Reason) {
+func rollUpCauses(r *messages.Reason) {
 	if why.Open(r) {
 		return
 	}
-	r.Subject, r.Text = line(subject(r)), line(r.Text)
+	r.Subject, r.Text = printableLine(subject(r)), printableLine(r.Text)
 	for _, c := range slices.Concat(r.Causes, r.Notes) {
-		finish(c)
+		rollUpCauses(c)
 	}
 	r.Causes = slices.DeleteFunc(r.Causes, func(c *messages.Reason) bool {
 		return why.Open(c) || c.State == messages.ReasonState_REASON_STATE_DONE
 	})
 	for _, c := range r.Causes {
-		if servesWithout(r, c) { // before r inherits the severity, which is never lowered again
+		if hasOtherReadyPods(r, c) { // before r inherits the severity, which is never lowered again
 			limitToWarning(c)
 		}
 		r.Severity = max(r.Severity, c.Severity)
@@ -213,13 +216,13 @@ func finish(r *messages.Reason) {
 	if len(r.Causes) > 0 && r.Causes[0].Since != nil && inheritsSince {
 		r.Since = r.Causes[0].Since // the owner knows only when its pods were created
 	}
-	if r.State == messages.ReasonState_REASON_STATE_WAITING && slices.ContainsFunc(r.Causes, func(c *messages.Reason) bool { return badness(c) > 1 }) {
+	if r.State == messages.ReasonState_REASON_STATE_WAITING && slices.ContainsFunc(r.Causes, func(c *messages.Reason) bool { return stateRank(c) > 1 }) {
 		r.State = messages.ReasonState_REASON_STATE_STUCK
 	}
 }
 
-// line is [printable] without spaces at the ends.
-func line(text string) string { return strings.TrimSpace(printable(text)) }
+// printableLine is [printable] without spaces at the ends.
+func printableLine(text string) string { return strings.TrimSpace(printable(text)) }
 
 // printable collapses whitespace into single spaces, and escapes what could control a terminal.
 func printable(text string) string {
@@ -240,10 +243,11 @@ func printable(text string) string {
 }
 
 func worstFirst(a, b *messages.Reason) int {
-	return cmp.Or(cmp.Compare(b.Severity, a.Severity), cmp.Compare(badness(b), badness(a)))
+	return cmp.Or(cmp.Compare(b.Severity, a.Severity), cmp.Compare(stateRank(b), stateRank(a)))
 }
 
-func badness(r *messages.Reason) int {
+// stateRank ranks the state of r for sorting. A rank above 1 is worse than a normal wait.
+func stateRank(r *messages.Reason) int {
 	switch r.State {
 	case messages.ReasonState_REASON_STATE_STUCK:
 		return 3

@@ -62,18 +62,19 @@ func (q *inquiry) webhookServiceDefect(key api.Key, port int32) phrase.Text {
 	return phrase.Text{}
 }
 
+// refineWebhooks adds the webhooks of o whose Services cannot take calls to r, the explanation of o.
 func (d *diagnosis) refineWebhooks(ctx context.Context, r *messages.Reason, o api.Object) {
 	for _, w := range d.unservedWebhooks(o) {
 		cause := why.Of("webhook "+w.name, why.Stuck("WebhookUnavailable",
 			"rejects every write that it matches, because its Service %s %s: repair the Service, or delete the configuration", w.service, w.defect))
 		if d.exists(w.service) {
-			why.For(cause, d.follow(ctx, w.service)...)
+			why.For(cause, d.explainFailing(ctx, w.service)...)
 		}
 		r.Causes = slices.DeleteFunc(r.Causes, func(c *messages.Reason) bool { return c.Name == cause.Name }) // its failed calls
 		why.For(r, cause)
 	}
 	if len(r.Causes) > 0 {
-		why.SetState(r, stuck, "WritesRejected")
+		why.SetState(r, stateStuck, "WritesRejected")
 		why.SetText(r, phrase.Plain("blocks writes"))
 	}
 }
@@ -82,7 +83,7 @@ func (d *diagnosis) refineWebhooks(ctx context.Context, r *messages.Reason, o ap
 func (q *inquiry) failingWebhooks(ctx context.Context) (all []*messages.Reason) {
 	for _, resource := range webhookResources {
 		for _, record := range q.list(resource, "") {
-			if key := record.Key; len(q.unservedWebhooks(q.object(key))) > 0 || len(q.observed(ctx, key)) > 0 {
+			if key := record.Key; len(q.unservedWebhooks(q.object(key))) > 0 || len(q.observedFailures(ctx, key)) > 0 {
 				all = append(all, q.diagnose(ctx, key))
 			}
 		}

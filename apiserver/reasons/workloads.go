@@ -17,6 +17,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file extends a workload's explanation in "troupe why" with the failures of its pods.
+
 // owned returns the objects of a resource that o owns.
 func owned[T api.Object](hub *journal.State, o api.Object, resource string) (all []T) {
 	for _, record := range hub.Index(api.OwnedBy(o.GetUID()), resource) {
@@ -34,10 +36,10 @@ func newest[T api.Object](objects []T) T {
 
 // podsOf returns the pods that o owns, for a Deployment through its ReplicaSets.
 func (q *inquiry) podsOf(o api.Object) []*corev1.Pod {
-	pods := owned[*corev1.Pod](q.hub, o, "pods")
+	pods := owned[*corev1.Pod](q.snapshot, o, "pods")
 	if _, ok := o.(*appsv1.Deployment); ok {
-		for _, set := range owned[*appsv1.ReplicaSet](q.hub, o, "replicasets.apps") {
-			pods = append(pods, owned[*corev1.Pod](q.hub, set, "pods")...)
+		for _, set := range owned[*appsv1.ReplicaSet](q.snapshot, o, "replicasets.apps") {
+			pods = append(pods, owned[*corev1.Pod](q.snapshot, set, "pods")...)
 		}
 	}
 	return pods
@@ -52,7 +54,7 @@ func (q *inquiry) hasWorkingPod(ctx context.Context, key api.Key) bool {
 			ready, _, _ := reconcile.Unready([]*corev1.Pod{p})
 			return ready > 0 &&
 				!slices.ContainsFunc(p.Status.ContainerStatuses, func(c corev1.ContainerStatus) bool { return keepsRestarting(&c, q.now) }) &&
-				!slices.ContainsFunc(q.observed(ctx, api.KeyOf(p)), func(r *messages.Reason) bool { return isErrorSeverity(r.Severity) })
+				!slices.ContainsFunc(q.observedFailures(ctx, api.KeyOf(p)), func(r *messages.Reason) bool { return isErrorSeverity(r.Severity) })
 		})
 	}
 	return false
@@ -61,12 +63,12 @@ func (q *inquiry) hasWorkingPod(ctx context.Context, key api.Key) bool {
 // refineWorkload adds an exceeded progress deadline, and the pods that fail although they count as ready.
 func (d *diagnosis) refineWorkload(ctx context.Context, r *messages.Reason, o api.Object) {
 	if deployment, ok := o.(*appsv1.Deployment); ok {
-		if r.State != done && r.Code != why.RolledBack && slices.ContainsFunc(deployment.Status.Conditions, func(c appsv1.DeploymentCondition) bool { return c.Reason == "ProgressDeadlineExceeded" }) {
+		if r.State != stateDone && r.Code != why.RolledBack && slices.ContainsFunc(deployment.Status.Conditions, func(c appsv1.DeploymentCondition) bool { return c.Reason == "ProgressDeadlineExceeded" }) {
 			why.Append(r, "; its progress deadline has passed")
 		}
 	}
 	flagMissingPods(r, o, d.now)
-	if len(r.Causes) == 0 || !needsAttention(finished(r)) {
+	if len(r.Causes) == 0 || !needsAttention(rolledUp(r)) {
 		if causes := d.followFailingPods(ctx, d.podsOf(o)); len(causes) > 0 {
 			code, summary := summarizePod(causes[0])
 			addProblem(r, code, summary, causes...)
@@ -100,31 +102,31 @@ func (d *diagnosis) followFailingPods(ctx context.Context, pods []*corev1.Pod) [
 	for _, p := range pods {
 		if key := api.KeyOf(p); p.DeletionTimestamp == nil && !d.seen[key] {
 			var observed []*messages.Reason
-			mentions := func(n nodeObservations) bool { return n.about[key] != nil }
+			mentions := func(n nodeObservations) bool { return n.byObject[key] != nil }
 			if mentions(d.observationsOn(ctx, p.Spec.NodeName)) || slices.ContainsFunc(servers, mentions) {
-				observed = d.observed(ctx, key)
+				observed = d.observedFailures(ctx, key)
 			}
-			if concerns[key] = d.concern(p, observed); concerns[key] != noConcern {
+			if concerns[key] = d.podConcernOf(p, observed); concerns[key] != noConcern {
 				keys = append(keys, key)
 			}
 		}
 	}
 	slices.SortStableFunc(keys, func(a, b api.Key) int { return cmp.Compare(concerns[b], concerns[a]) })
-	return d.follow(ctx, keys[:min(len(keys), reconcile.Named)]...)
+	return d.explainFailing(ctx, keys[:min(len(keys), reconcile.Named)]...)
 }
 
 // refineJob adds the last pod that failed, and the running pods that have a problem.
 func (d *diagnosis) refineJob(ctx context.Context, r *messages.Reason, job *batchv1.Job) {
-	if r.State == done {
+	if r.State == stateDone {
 		return
 	}
-	pods := owned[*corev1.Pod](d.hub, job, "pods")
+	pods := owned[*corev1.Pod](d.snapshot, job, "pods")
 	causes := d.followFailingPods(ctx, pods)
 	if failed := slices.DeleteFunc(pods, func(p *corev1.Pod) bool { return p.Status.Phase != corev1.PodFailed }); len(failed) > 0 {
-		causes = append(causes, d.follow(ctx, api.KeyOf(newest(failed)))...)
+		causes = append(causes, d.explainFailing(ctx, api.KeyOf(newest(failed)))...)
 	}
 	if !jobHas(job, batchv1.JobFailed) { // the Job retries by itself
-		markWaiting(causes)
+		downgradeToWarning(causes)
 	}
 	r.Causes = append(r.Causes, causes...)
 	if d.isOutdatedFailure(job) {
@@ -133,14 +135,15 @@ func (d *diagnosis) refineJob(ctx context.Context, r *messages.Reason, job *batc
 	}
 }
 
-func markWaiting(reasons []*messages.Reason) {
+func downgradeToWarning(reasons []*messages.Reason) {
 	downgrade(messages.Severity_SEVERITY_WARNING, reasons...)
 }
 
+// downgrade caps the severity of reasons and their causes, and turns stuck ones into waiting ones.
 func downgrade(atMost messages.Severity, reasons ...*messages.Reason) {
 	for _, r := range reasons {
-		if r.State == stuck {
-			r.State = waiting
+		if r.State == stateStuck {
+			r.State = stateWaiting
 		}
 		r.Severity = min(r.Severity, atMost)
 		downgrade(atMost, r.Causes...)
@@ -162,9 +165,9 @@ func podLabels(o api.Object) map[string]string {
 	return o.GetLabels()
 }
 
-// finished returns r after [finish], which propagates the state of its causes.
-func finished(r *messages.Reason) *messages.Reason {
-	finish(r)
+// rolledUp returns r after [rollUpCauses], which propagates the state of its causes.
+func rolledUp(r *messages.Reason) *messages.Reason {
+	rollUpCauses(r)
 	return r
 }
 

@@ -49,31 +49,31 @@ func (r replica) ListClusterRoleBindings(context.Context) ([]*rbacv1.ClusterRole
 	return list[*rbacv1.ClusterRoleBinding](r, "clusterrolebindings", "")
 }
 
-func resource(name string) schema.GroupResource {
+func rbacResource(name string) schema.GroupResource {
 	return schema.GroupResource{Group: rbacv1.GroupName, Resource: name}
 }
 
-func get[T api.Object](from Objects, of, namespace, name string) (none T, err error) {
-	record, ok := from.Get(api.Key{Resource: resource(of).String(), Namespace: namespace, Name: name})
+func get[T api.Object](from Objects, plural, namespace, name string) (none T, err error) {
+	record, ok := from.Get(api.Key{Resource: rbacResource(plural).String(), Namespace: namespace, Name: name})
 	if !ok {
-		return none, apierrors.NewNotFound(resource(of), name)
+		return none, apierrors.NewNotFound(rbacResource(plural), name)
 	}
-	return as[T](record)
+	return decodeAs[T](record)
 }
 
-func list[T api.Object](from Objects, of, namespace string) ([]T, error) {
-	records := from.List(resource(of).String(), namespace)
+func list[T api.Object](from Objects, plural, namespace string) ([]T, error) {
+	records := from.List(rbacResource(plural).String(), namespace)
 	all := make([]T, len(records))
 	for i, record := range records {
 		var err error
-		if all[i], err = as[T](record); err != nil {
+		if all[i], err = decodeAs[T](record); err != nil {
 			return nil, err
 		}
 	}
 	return all, nil
 }
 
-func as[T api.Object](record *journal.Record) (none T, err error) {
+func decodeAs[T api.Object](record *journal.Record) (none T, err error) {
 	o, err := record.Object()
 	if err != nil {
 		return none, fmt.Errorf("read %s: %w", record.Key, err)

@@ -67,8 +67,8 @@ func (j *Judge) Authorize(ctx context.Context, a authorizer.Attributes) (authori
 	}
 	decision, reason, err := j.roles.Authorize(ctx, a)
 	if decision != authorizer.DecisionAllow && readsPodMetrics(a) {
-		if ofPods, reason, _ := j.roles.Authorize(ctx, coreGroup{a}); ofPods == authorizer.DecisionAllow {
-			return ofPods, reason, nil
+		if podDecision, reason, _ := j.roles.Authorize(ctx, coreGroup{a}); podDecision == authorizer.DecisionAllow {
+			return podDecision, reason, nil
 		}
 	}
 	return decision, reason, err
@@ -86,21 +86,21 @@ type coreGroup struct{ authorizer.Attributes }
 // GetAPIGroup implements [authorizer.Attributes].
 func (coreGroup) GetAPIGroup() string { return "" }
 
-// public lists the paths that need no authentication, as in Kubernetes.
-var public = []string{"/healthz", "/livez", "/readyz", "/version"}
+// publicPaths lists the paths that need no authentication, as in Kubernetes.
+var publicPaths = []string{"/healthz", "/livez", "/readyz", "/version"}
 
 // allowedWithoutRole returns the reason why a request needs no role, or "" if it needs one. Anonymous clients get
 // only a few short responses, because a request holds a concurrency slot until its client has read the response.
 func (j *Judge) allowedWithoutRole(a authorizer.Attributes) string {
-	who, gets := a.GetUser(), a.GetVerb() == "get"
-	monitor := gets && who != nil && slices.Contains(who.GetGroups(), Monitors)
+	who, isGet := a.GetUser(), a.GetVerb() == "get"
+	monitor := isGet && who != nil && slices.Contains(who.GetGroups(), Monitors)
 	if !a.IsResourceRequest() {
 		if j.config.Metrics != nil {
-			if are, public := j.config.Metrics(a.GetPath()); are {
-				return when(monitor || gets && public, "metrics")
+			if isMetrics, public := j.config.Metrics(a.GetPath()); isMetrics {
+				return reasonIf(monitor || isGet && public, "metrics")
 			}
 		}
-		return when(gets && (nameOf(who) != user.Anonymous || slices.Contains(public, a.GetPath())), "public")
+		return reasonIf(isGet && (nameOf(who) != user.Anonymous || slices.Contains(publicPaths, a.GetPath())), "public")
 	}
 	switch {
 	case monitor && j.readsNodeMetrics(a):
@@ -113,11 +113,11 @@ func (j *Judge) allowedWithoutRole(a authorizer.Attributes) string {
 		return "a pod's token"
 	case j.config.Mounts != nil && j.config.Mounts(a):
 		return "a pod's volume"
-	case j.config.MayGet == nil || !gets || a.GetName() == "" || a.GetSubresource() != "":
+	case j.config.MayGet == nil || !isGet || a.GetName() == "" || a.GetSubresource() != "":
 		return ""
 	}
 	resource := schema.GroupResource{Group: a.GetAPIGroup(), Resource: a.GetResource()}.String()
-	return when(j.config.MayGet(who, api.Key{Resource: resource, Namespace: a.GetNamespace(), Name: a.GetName()}), "the machine's own")
+	return reasonIf(j.config.MayGet(who, api.Key{Resource: resource, Namespace: a.GetNamespace(), Name: a.GetName()}), "the machine's own")
 }
 
 // readsNodeMetrics reports whether a requests a metrics page through nodes/proxy. The other
@@ -127,8 +127,8 @@ func (j *Judge) readsNodeMetrics(a authorizer.Attributes) bool {
 	if !ok || a.GetResource() != "nodes" || a.GetSubresource() != "proxy" || j.config.Metrics == nil {
 		return false
 	}
-	are, _ := j.config.Metrics(page)
-	return are
+	isMetrics, _ := j.config.Metrics(page)
+	return isMetrics
 }
 
 // IsSelfReview reports whether a resource is one of the reviews that every authenticated user
@@ -145,8 +145,8 @@ func wantsToken(a authorizer.Attributes) bool {
 	return isNode && a.GetVerb() == "create" && a.GetAPIGroup() == "" && a.GetResource() == "serviceaccounts" && a.GetSubresource() == "token"
 }
 
-func when(is bool, why string) string {
-	if is {
+func reasonIf(allowed bool, why string) string {
+	if allowed {
 		return why
 	}
 	return ""

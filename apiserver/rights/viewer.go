@@ -188,18 +188,18 @@ func (v *Viewer) ActorPath(path string) (shown string, own bool) {
 	if v.unrestricted {
 		return path, true
 	}
-	parts, fixed := strings.Split(path, "/"), 2 // node/pods/NAMESPACE.NAME
+	parts, nameIndex := strings.Split(path, "/"), 2 // node/pods/NAMESPACE.NAME
 	if strings.HasPrefix(path, "control/controllers/") {
-		fixed = 3
+		nameIndex = 3
 	}
-	if len(parts) <= fixed {
+	if len(parts) <= nameIndex {
 		return path, false
 	}
-	namespace, _, named := strings.Cut(parts[fixed], ".")
+	namespace, _, named := strings.Cut(parts[nameIndex], ".")
 	if named && slices.ContainsFunc(api.Kinds(), func(k *api.Kind) bool {
-		return k.Namespaced && k.GroupResource().Resource == parts[fixed-1] && v.CanList(k.GroupResource().String(), namespace)
+		return k.Namespaced && k.GroupResource().Resource == parts[nameIndex-1] && v.CanList(k.GroupResource().String(), namespace)
 	}) {
 		return path, true
 	}
-	return strings.Join(parts[:fixed], "/"), false
+	return strings.Join(parts[:nameIndex], "/"), false
 }

@@ -11,13 +11,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// measureWait is the timeout for the runtime's stats, which come from local files.
-const measureWait = 10 * time.Second
+// statsTimeout is the timeout for the runtime's stats, which come from local files.
+const statsTimeout = 10 * time.Second
 
 // statsGatherer returns a Gatherer for the metrics that collect derives from the runtime's stats.
 func (c Config) statsGatherer(collect func(all []container.Stats, to chan<- prometheus.Metric)) prometheus.Gatherer {
 	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
-		ctx, cancel := context.WithTimeout(context.Background(), measureWait)
+		ctx, cancel := context.WithTimeout(context.Background(), statsTimeout)
 		defer cancel()
 		all, err := c.Stats(ctx)
 		if err != nil {
@@ -45,8 +45,8 @@ type series struct {
 	value func(*container.Stats) float64
 }
 
-func (s series) emit(to chan<- prometheus.Metric, one *container.Stats, labels ...string) {
-	to <- prometheus.MustNewConstMetric(s.Desc, s.kind, s.value(one), labels...)
+func (s series) emit(to chan<- prometheus.Metric, stats *container.Stats, labels ...string) {
+	to <- prometheus.MustNewConstMetric(s.Desc, s.kind, s.value(stats), labels...)
 }
 
 // cadvisorLabels are the labels that kubelet uses. "name" is the runtime's container ID.
@@ -56,16 +56,16 @@ func labelsOf(s *container.Stats, more ...string) []string {
 	return append([]string{s.Name, s.Group, s.Image, s.ContainerID, s.Pod.Namespace, s.Pod.Name}, more...)
 }
 
-func cadvisor(name, help string, more ...string) *prometheus.Desc {
+func cadvisorDesc(name, help string, more ...string) *prometheus.Desc {
 	return prometheus.NewDesc(name, help, append(cadvisorLabels[:len(cadvisorLabels):len(cadvisorLabels)], more...), nil)
 }
 
-func counter(name, help string, of func(*container.Stats) float64) series {
-	return series{cadvisor(name, help), prometheus.CounterValue, of}
+func counter(name, help string, value func(*container.Stats) float64) series {
+	return series{cadvisorDesc(name, help), prometheus.CounterValue, value}
 }
 
-func gauge(name, help string, of func(*container.Stats) float64) series {
-	return series{cadvisor(name, help), prometheus.GaugeValue, of}
+func gauge(name, help string, value func(*container.Stats) float64) series {
+	return series{cadvisorDesc(name, help), prometheus.GaugeValue, value}
 }
 
 // cgroupMetrics are the cAdvisor metrics of every cgroup.
@@ -91,11 +91,11 @@ var cgroupMetrics = []series{
 }
 
 var (
-	startedOf = gauge("container_start_time_seconds", "Container start time, in seconds since the Unix epoch.", func(s *container.Stats) float64 { return seconds(s.StartedAt) })
-	quotaOf   = gauge("container_spec_cpu_quota", "CPU quota per CFS period, in microseconds.", func(s *container.Stats) float64 { return float64(s.CPUQuota) })
-	periodOf  = gauge("container_spec_cpu_period", "Length of the CFS period, in microseconds.", func(s *container.Stats) float64 { return float64(s.CPUPeriod) })
+	startTimeSeries = gauge("container_start_time_seconds", "Container start time, in seconds since the Unix epoch.", func(s *container.Stats) float64 { return seconds(s.StartedAt) })
+	cpuQuotaSeries  = gauge("container_spec_cpu_quota", "CPU quota per CFS period, in microseconds.", func(s *container.Stats) float64 { return float64(s.CPUQuota) })
+	cpuPeriodSeries = gauge("container_spec_cpu_period", "Length of the CFS period, in microseconds.", func(s *container.Stats) float64 { return float64(s.CPUPeriod) })
 
-	faultsDesc = cadvisor("container_memory_failures_total", "Number of page faults.", "failure_type", "scope")
+	faultsDesc = cadvisorDesc("container_memory_failures_total", "Number of page faults.", "failure_type", "scope")
 	coresDesc  = prometheus.NewDesc("machine_cpu_cores", "Number of logical CPUs of the node.", nil, nil)
 	memoryDesc = prometheus.NewDesc("machine_memory_bytes", "Total memory of the node, in bytes.", nil, nil)
 )
@@ -103,31 +103,31 @@ var (
 // diskMetrics are reported per block device, and linkMetrics per network interface.
 var diskMetrics = []struct {
 	*prometheus.Desc
-	of func(container.DiskCounts) uint64
+	value func(container.DiskCounts) uint64
 }{
-	{cadvisor("container_fs_reads_total", "Number of read operations on the device.", "device"), func(d container.DiskCounts) uint64 { return d.Reads }},
-	{cadvisor("container_fs_writes_total", "Number of write operations on the device.", "device"), func(d container.DiskCounts) uint64 { return d.Writes }},
-	{cadvisor("container_fs_reads_bytes_total", "Bytes read from the device.", "device"), func(d container.DiskCounts) uint64 { return d.ReadBytes }},
-	{cadvisor("container_fs_writes_bytes_total", "Bytes written to the device.", "device"), func(d container.DiskCounts) uint64 { return d.WrittenBytes }},
+	{cadvisorDesc("container_fs_reads_total", "Number of read operations on the device.", "device"), func(d container.DiskCounts) uint64 { return d.Reads }},
+	{cadvisorDesc("container_fs_writes_total", "Number of write operations on the device.", "device"), func(d container.DiskCounts) uint64 { return d.Writes }},
+	{cadvisorDesc("container_fs_reads_bytes_total", "Bytes read from the device.", "device"), func(d container.DiskCounts) uint64 { return d.ReadBytes }},
+	{cadvisorDesc("container_fs_writes_bytes_total", "Bytes written to the device.", "device"), func(d container.DiskCounts) uint64 { return d.WrittenBytes }},
 }
 
 var linkMetrics = func() (all []linkSeries) {
-	for what, of := range map[string]func(container.Traffic) uint64{
+	for suffix, value := range map[string]func(container.Traffic) uint64{
 		"bytes_total":           func(t container.Traffic) uint64 { return t.Bytes },
 		"packets_total":         func(t container.Traffic) uint64 { return t.Packets },
 		"errors_total":          func(t container.Traffic) uint64 { return t.Errors },
 		"packets_dropped_total": func(t container.Traffic) uint64 { return t.Dropped },
 	} {
 		all = append(all,
-			linkSeries{cadvisor("container_network_receive_"+what, "Receive counter of the pod's network interface.", "interface"), func(l container.Link) uint64 { return of(l.Received) }},
-			linkSeries{cadvisor("container_network_transmit_"+what, "Transmit counter of the pod's network interface.", "interface"), func(l container.Link) uint64 { return of(l.Sent) }})
+			linkSeries{cadvisorDesc("container_network_receive_"+suffix, "Receive counter of the pod's network interface.", "interface"), func(l container.Link) uint64 { return value(l.Received) }},
+			linkSeries{cadvisorDesc("container_network_transmit_"+suffix, "Transmit counter of the pod's network interface.", "interface"), func(l container.Link) uint64 { return value(l.Sent) }})
 	}
 	return all
 }()
 
 type linkSeries struct {
 	*prometheus.Desc
-	of func(container.Link) uint64
+	value func(container.Link) uint64
 }
 
 // collectCadvisor emits the metrics of kubelet's /metrics/cadvisor.
@@ -138,29 +138,29 @@ func collectCadvisor(all []container.Stats, to chan<- prometheus.Metric) {
 	for i := range all {
 		s := &all[i]
 		labels := labelsOf(s)
-		for _, one := range cgroupMetrics {
-			one.emit(to, s, labels...)
+		for _, metric := range cgroupMetrics {
+			metric.emit(to, s, labels...)
 		}
 		if !s.StartedAt.IsZero() {
-			startedOf.emit(to, s, labels...)
+			startTimeSeries.emit(to, s, labels...)
 		}
 		if s.CPUQuota > 0 {
-			quotaOf.emit(to, s, labels...)
-			periodOf.emit(to, s, labels...)
+			cpuQuotaSeries.emit(to, s, labels...)
+			cpuPeriodSeries.emit(to, s, labels...)
 		}
 		put(faultsDesc, prometheus.CounterValue, float64(s.PageFaults), labelsOf(s, "pgfault", "hierarchy")...)
 		put(faultsDesc, prometheus.CounterValue, float64(s.MajorFaults), labelsOf(s, "pgmajfault", "hierarchy")...)
 		for _, d := range s.Disks {
-			for _, one := range diskMetrics {
-				put(one.Desc, prometheus.CounterValue, float64(one.of(d)), labelsOf(s, d.Device)...)
+			for _, metric := range diskMetrics {
+				put(metric.Desc, prometheus.CounterValue, float64(metric.value(d)), labelsOf(s, d.Device)...)
 			}
 		}
 		for _, l := range s.Links {
-			for _, one := range linkMetrics {
-				put(one.Desc, prometheus.CounterValue, float64(one.of(l)), labelsOf(s, l.Name)...)
+			for _, metric := range linkMetrics {
+				put(metric.Desc, prometheus.CounterValue, float64(metric.value(l)), labelsOf(s, l.Name)...)
 			}
 		}
-		if s.Pod.UID == "" {
+		if s.Pod.UID == "" { // the node itself
 			put(memoryDesc, prometheus.GaugeValue, float64(s.MemoryLimit))
 		}
 	}

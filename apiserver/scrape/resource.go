@@ -12,18 +12,18 @@ var resourceLabels = map[string][]string{"node": nil, "pod": {"namespace", "pod"
 // resourceMetrics are the metrics that metrics-server and autoscalers read, by scope.
 var resourceMetrics = func() map[string][]series {
 	all := map[string][]series{}
-	for of, labels := range resourceLabels {
-		all[of] = []series{
+	for scope, labels := range resourceLabels {
+		all[scope] = []series{
 			{
-				prometheus.NewDesc(of+"_cpu_usage_seconds_total", "Total CPU time consumed by the "+of+", in seconds.", labels, nil),
+				prometheus.NewDesc(scope+"_cpu_usage_seconds_total", "Total CPU time consumed by the "+scope+", in seconds.", labels, nil),
 				prometheus.CounterValue, func(s *container.Stats) float64 { return s.CPU.Seconds() },
 			},
 			{
-				prometheus.NewDesc(of+"_memory_working_set_bytes", "Memory working set of the "+of+", in bytes.", labels, nil),
+				prometheus.NewDesc(scope+"_memory_working_set_bytes", "Memory working set of the "+scope+", in bytes.", labels, nil),
 				prometheus.GaugeValue, func(s *container.Stats) float64 { return float64(s.WorkingSet) },
 			},
 			{
-				prometheus.NewDesc(of+"_swap_usage_bytes", "Swap usage of the "+of+", in bytes.", labels, nil),
+				prometheus.NewDesc(scope+"_swap_usage_bytes", "Swap usage of the "+scope+", in bytes.", labels, nil),
 				prometheus.GaugeValue, func(s *container.Stats) float64 { return float64(s.Swap) },
 			},
 		}
@@ -35,22 +35,22 @@ var resourceMetrics = func() map[string][]series {
 	return all
 }()
 
-// resources emits the metrics of kubelet's /metrics/resource.
-func resources(all []container.Stats, to chan<- prometheus.Metric) {
+// collectResources emits the metrics of kubelet's /metrics/resource.
+func collectResources(all []container.Stats, to chan<- prometheus.Metric) {
 	for i := range all {
 		s := &all[i]
-		of, labels := "node", []string(nil)
+		scope, labels := "node", []string(nil)
 		switch {
 		case s.Name != "":
-			of, labels = "container", []string{s.Pod.Namespace, s.Pod.Name, s.Name}
+			scope, labels = "container", []string{s.Pod.Namespace, s.Pod.Name, s.Name}
 		case s.Pod.UID != "":
-			of, labels = "pod", []string{s.Pod.Namespace, s.Pod.Name}
+			scope, labels = "pod", []string{s.Pod.Namespace, s.Pod.Name}
 		}
-		for _, one := range resourceMetrics[of] {
-			one.emit(to, s, labels...)
+		for _, metric := range resourceMetrics[scope] {
+			metric.emit(to, s, labels...)
 		}
 	}
-	to <- prometheus.MustNewConstMetric(scrapedDesc, prometheus.GaugeValue, 0)
+	to <- prometheus.MustNewConstMetric(scrapeErrorDesc, prometheus.GaugeValue, 0)
 }
 
-var scrapedDesc = prometheus.NewDesc("resource_scrape_error", "1 if a measurement failed, otherwise 0.", nil, nil)
+var scrapeErrorDesc = prometheus.NewDesc("resource_scrape_error", "1 if a measurement failed, otherwise 0.", nil, nil)

@@ -45,7 +45,7 @@ func New(c Config) map[string]http.Handler {
 		"/metrics":          c.page(c.Own),
 		"/metrics/cadvisor": c.page(c.statsGatherer(collectCadvisor)),
 		"/metrics/probes":   c.page(c.Probes),
-		"/metrics/resource": c.page(c.statsGatherer(resources)),
+		"/metrics/resource": c.page(c.statsGatherer(collectResources)),
 		"/metrics/state":    newStates(c.Replica),
 		"/metrics/targets":  http.HandlerFunc(c.targets),
 		"/stats/summary":    http.HandlerFunc(c.summary),

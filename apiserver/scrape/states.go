@@ -21,12 +21,12 @@ import (
 // metrics between scrapes.
 type states struct {
 	replica func() *journal.Hub
-	kinds   func() []described
+	kinds   func() []resourceFamilies
 	slots   chan struct{} // limits concurrent scrapes
 }
 
-// described holds the metric families of a resource.
-type described struct {
+// resourceFamilies holds the metric families of a resource.
+type resourceFamilies struct {
 	resource string // as in api.Key
 	families []generator.FamilyGenerator
 }
@@ -35,25 +35,25 @@ type described struct {
 const maxStateScrapes = 2
 
 func newStates(replica func() *journal.Hub) *states {
-	return &states{replica: replica, kinds: sync.OnceValue(describe), slots: make(chan struct{}, maxStateScrapes)}
+	return &states{replica: replica, kinds: sync.OnceValue(builtInFamilies), slots: make(chan struct{}, maxStateScrapes)}
 }
 
-// describe collects the metric families that kube-state-metrics has for the built-in kinds.
-func describe() (all []described) {
+// builtInFamilies collects the metric families that kube-state-metrics has for the built-in kinds.
+func builtInFamilies() (all []resourceFamilies) {
 	for _, k := range api.Kinds() {
 		b := builder.NewBuilder()
 		b.WithFamilyGeneratorFilter(generator.NewCompositeFamilyGeneratorFilter())
 		if b.WithEnabledResources([]string{k.Resource}) != nil {
 			continue // kube-state-metrics does not cover this kind
 		}
-		b.WithGenerateStoresFunc(func(families []generator.FamilyGenerator, of any, _ func(clientset.Interface, string, string) cache.ListerWatcher, _ bool, _ int64) []cache.Store {
-			d := described{resource: k.GroupResource().String()}
+		b.WithGenerateStoresFunc(func(families []generator.FamilyGenerator, expectedType any, _ func(clientset.Interface, string, string) cache.ListerWatcher, _ bool, _ int64) []cache.Store {
+			d := resourceFamilies{resource: k.GroupResource().String()}
 			for _, f := range families {
 				if !f.OptIn {
 					d.families = append(d.families, f)
 				}
 			}
-			if fmt.Sprintf("%T", of) == fmt.Sprintf("%T", k.New()) { // the name could also belong to another group or version
+			if fmt.Sprintf("%T", expectedType) == fmt.Sprintf("%T", k.New()) { // the name could also belong to another group or version
 				all = append(all, d)
 			}
 			return nil
@@ -73,16 +73,16 @@ func (s *states) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-	packed := strings.Contains(r.Header.Get("Accept-Encoding"), "gzip")
-	if packed {
+	useGzip := strings.Contains(r.Header.Get("Accept-Encoding"), "gzip")
+	if useGzip {
 		w.Header().Set("Content-Encoding", "gzip")
 	}
 	state := s.replica().Snapshot()
-	p := newPacker()
+	p := newCompressor()
 	for _, k := range s.kinds() {
-		sheets, err := k.write(r.Context(), p, state.List(k.resource, ""))
-		for i := 0; i < len(sheets) && err == nil; i++ {
-			err = sheets[i].send(w, p, packed)
+		buffers, err := k.write(r.Context(), p, state.List(k.resource, ""))
+		for i := 0; i < len(buffers) && err == nil; i++ {
+			err = buffers[i].send(w, p, useGzip)
 		}
 		if err != nil {
 			panic(http.ErrAbortHandler) // a partial response must not look complete
@@ -90,12 +90,12 @@ func (s *states) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// write returns one sheet per family, because the format requires a metric's samples to be contiguous. Each object
+// write returns one buffer per family, because the format requires a metric's samples to be contiguous. Each object
 // is decoded once and not cached, since nothing else may need it.
-func (k described) write(ctx context.Context, p *packer, records []*journal.Record) ([]sheet, error) {
-	sheets := make([]sheet, len(k.families))
+func (k resourceFamilies) write(ctx context.Context, p *compressor, records []*journal.Record) ([]gzipBuffer, error) {
+	buffers := make([]gzipBuffer, len(k.families))
 	for i, f := range k.families {
-		sheets[i].text = append(sheets[i].text, head(f)...)
+		buffers[i].text = append(buffers[i].text, familyHeader(f)...)
 	}
 	for _, r := range records {
 		if err := ctx.Err(); err != nil {
@@ -106,22 +106,22 @@ func (k described) write(ctx context.Context, p *packer, records []*journal.Reco
 			continue // the object's controller reports the error
 		}
 		for i := range k.families {
-			sheets[i].text = k.families[i].Generate(o).AppendBytes(sheets[i].text)
-			if err := sheets[i].compressIfFull(p); err != nil {
+			buffers[i].text = k.families[i].Generate(o).AppendBytes(buffers[i].text)
+			if err := buffers[i].compressIfFull(p); err != nil {
 				return nil, err
 			}
 		}
 	}
-	return sheets, nil
+	return buffers, nil
 }
 
-var escaped = strings.NewReplacer(`\`, `\\`, "\n", `\n`)
+var helpEscaper = strings.NewReplacer(`\`, `\\`, "\n", `\n`)
 
-// head returns a family's HELP and TYPE lines. Types that exist only in OpenMetrics become gauges.
-func head(f generator.FamilyGenerator) string {
+// familyHeader returns a family's HELP and TYPE lines. Types that exist only in OpenMetrics become gauges.
+func familyHeader(f generator.FamilyGenerator) string {
 	kind := f.Type
 	if kind != metric.Counter {
 		kind = metric.Gauge
 	}
-	return fmt.Sprintf("# HELP %s %s\n# TYPE %[1]s %[3]s\n", f.Name, escaped.Replace(f.Help), kind)
+	return fmt.Sprintf("# HELP %s %s\n# TYPE %[1]s %[3]s\n", f.Name, helpEscaper.Replace(f.Help), kind)
 }

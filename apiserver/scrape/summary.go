@@ -31,8 +31,10 @@ func (c Config) summary(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(s) // fails only if the client is gone
 }
 
+// summarize builds the summary from the runtime's stats, which have one entry for the node (no pod UID), one for
+// each pod (no container name), and one for each container.
 func (c Config) summarize(ctx context.Context) (*v1alpha1.Summary, error) {
-	ctx, cancel := context.WithTimeout(ctx, measureWait)
+	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 	defer cancel()
 	all, err := c.Stats(ctx)
 	if err != nil {
@@ -42,60 +44,60 @@ func (c Config) summarize(ctx context.Context) (*v1alpha1.Summary, error) {
 	if err != nil {
 		rates = &pod.Usage{} // right after a start there are counters, but no rates yet
 	}
-	s := &v1alpha1.Summary{Pods: []v1alpha1.PodStats{}}
+	summary := &v1alpha1.Summary{Pods: []v1alpha1.PodStats{}}
 	pods := map[string]int{} // index in s.Pods by UID
-	for _, one := range all {
-		at := metav1.NewTime(one.At)
-		switch used := rates.Pods[types.UID(one.Pod.UID)]; {
-		case one.Pod.UID == "":
-			s.Node = v1alpha1.NodeStats{
-				NodeName: c.Node, StartTime: metav1.NewTime(one.StartedAt), CPU: cpu(one, rates.Node.CPU, rates.Node.Window > 0), Memory: memory(one), Swap: swap(one), Network: network(one),
+	for _, stats := range all {
+		at := metav1.NewTime(stats.At)
+		switch used := rates.Pods[types.UID(stats.Pod.UID)]; {
+		case stats.Pod.UID == "":
+			summary.Node = v1alpha1.NodeStats{
+				NodeName: c.Node, StartTime: metav1.NewTime(stats.StartedAt), CPU: cpu(stats, rates.Node.CPU, rates.Node.Window > 0), Memory: memory(stats), Swap: swap(stats), Network: network(stats),
 			}
 			if disk, err := c.Disk(ctx); err == nil {
-				fs := &v1alpha1.FsStats{Time: at, CapacityBytes: number(disk.Size), AvailableBytes: number(disk.Free), UsedBytes: number(disk.Size - disk.Free)}
-				s.Node.Fs, s.Node.Runtime = fs, &v1alpha1.RuntimeStats{ImageFs: fs}
+				fs := &v1alpha1.FsStats{Time: at, CapacityBytes: nonNegative(disk.Size), AvailableBytes: nonNegative(disk.Free), UsedBytes: nonNegative(disk.Size - disk.Free)}
+				summary.Node.Fs, summary.Node.Runtime = fs, &v1alpha1.RuntimeStats{ImageFs: fs}
 			}
-		case one.Name == "":
-			var cores int64
+		case stats.Name == "":
+			var nanoCores int64
 			for _, c := range used.Containers {
-				cores += c.CPU
+				nanoCores += c.CPU
 			}
-			pods[one.Pod.UID] = len(s.Pods)
-			s.Pods = append(s.Pods, v1alpha1.PodStats{
-				PodRef:     v1alpha1.PodReference{Name: one.Pod.Name, Namespace: one.Pod.Namespace, UID: one.Pod.UID},
-				Containers: []v1alpha1.ContainerStats{}, CPU: cpu(one, cores, used.Window > 0), Memory: memory(one), Swap: swap(one), Network: network(one),
-				ProcessStats: &v1alpha1.ProcessStats{ProcessCount: &one.Processes},
+			pods[stats.Pod.UID] = len(summary.Pods)
+			summary.Pods = append(summary.Pods, v1alpha1.PodStats{
+				PodRef:     v1alpha1.PodReference{Name: stats.Pod.Name, Namespace: stats.Pod.Namespace, UID: stats.Pod.UID},
+				Containers: []v1alpha1.ContainerStats{}, CPU: cpu(stats, nanoCores, used.Window > 0), Memory: memory(stats), Swap: swap(stats), Network: network(stats),
+				ProcessStats: &v1alpha1.ProcessStats{ProcessCount: &stats.Processes},
 			})
 		default:
-			var cores int64
+			var nanoCores int64
 			for _, c := range used.Containers {
-				if c.Name == one.Name {
-					cores = c.CPU
+				if c.Name == stats.Name {
+					nanoCores = c.CPU
 				}
 			}
-			p := &s.Pods[pods[one.Pod.UID]] // a pod precedes its containers
-			started := metav1.NewTime(one.StartedAt)
+			p := &summary.Pods[pods[stats.Pod.UID]] // a pod precedes its containers
+			started := metav1.NewTime(stats.StartedAt)
 			if p.StartTime.IsZero() || started.Before(&p.StartTime) {
 				p.StartTime = started
 			}
 			p.Containers = append(p.Containers, v1alpha1.ContainerStats{
-				Name: one.Name, StartTime: started, CPU: cpu(one, cores, used.Window > 0), Memory: memory(one), Swap: swap(one),
+				Name: stats.Name, StartTime: started, CPU: cpu(stats, nanoCores, used.Window > 0), Memory: memory(stats), Swap: swap(stats),
 			})
 		}
 	}
-	return s, nil
+	return summary, nil
 }
 
-func number(n int64) *uint64 {
+func nonNegative(n int64) *uint64 {
 	u := uint64(max(n, 0))
 	return &u
 }
 
 // cpu returns CPU stats, with the rate if it is known.
 func cpu(s container.Stats, rate int64, known bool) *v1alpha1.CPUStats {
-	c := &v1alpha1.CPUStats{Time: metav1.NewTime(s.At), UsageCoreNanoSeconds: number(int64(s.CPU))}
+	c := &v1alpha1.CPUStats{Time: metav1.NewTime(s.At), UsageCoreNanoSeconds: nonNegative(int64(s.CPU))}
 	if known {
-		c.UsageNanoCores = number(rate)
+		c.UsageNanoCores = nonNegative(rate)
 	}
 	return c
 }
@@ -105,7 +107,7 @@ func memory(s container.Stats) *v1alpha1.MemoryStats {
 		Time: metav1.NewTime(s.At), UsageBytes: &s.Memory, WorkingSetBytes: &s.WorkingSet, RSSBytes: &s.RSS, PageFaults: &s.PageFaults, MajorPageFaults: &s.MajorFaults,
 	}
 	if s.MemoryLimit > 0 {
-		m.AvailableBytes = number(int64(s.MemoryLimit) - int64(s.WorkingSet))
+		m.AvailableBytes = nonNegative(int64(s.MemoryLimit) - int64(s.WorkingSet))
 	}
 	return m
 }

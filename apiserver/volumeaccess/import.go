@@ -53,13 +53,13 @@ func (s *Server) ImportVolume(stream importStream) error {
 }
 
 func (s *Server) runImport(ctx context.Context, target *volumedata.VolumeTarget, u *upload) (*volumedata.ImportResult, error) {
-	if err := features.Check(s.c.Hub, features.VolumeImport); err != nil {
+	if err := features.Check(s.config.Hub, features.VolumeImport); err != nil {
 		return nil, err
 	}
 	if !target.DryRun {
 		s.awaitExpansion(ctx, target.Claim)
 	}
-	j := &job{volumes: s.c.API.PersistentVolumes(), id: rand.Text()}
+	j := &job{volumes: s.config.API.PersistentVolumes(), id: rand.Text()}
 	var v volume
 	raced := func(err error) bool { return apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) }
 	if err := retry.OnError(writeRetries, raced, func() (err error) {
@@ -114,7 +114,7 @@ func (s *Server) submit(ctx context.Context, v volume, target *volumedata.Volume
 			return "", err
 		}
 		persistent.Ask(pv, r)
-		_, err = s.c.API.PersistentVolumes().Create(ctx, pv, metav1.CreateOptions{DryRun: dryRun})
+		_, err = s.config.API.PersistentVolumes().Create(ctx, pv, metav1.CreateOptions{DryRun: dryRun})
 		return pv.Name, err
 	}
 	if err := s.checkReplaceable(ctx, v, target.Replace); err != nil {
@@ -125,14 +125,14 @@ func (s *Server) submit(ctx context.Context, v volume, target *volumedata.Volume
 		v.pv.Spec.Capacity[corev1.ResourceStorage] = requested
 	}
 	persistent.Ask(v.pv, r)
-	_, err = s.c.API.PersistentVolumes().Update(ctx, v.pv, metav1.UpdateOptions{DryRun: dryRun})
+	_, err = s.config.API.PersistentVolumes().Update(ctx, v.pv, metav1.UpdateOptions{DryRun: dryRun})
 	return v.pv.Name, err
 }
 
 // newVolume returns a volume without a disk for a pending PVC. No pod can start on it until an import has succeeded.
 func (s *Server) newVolume(claim *corev1.PersistentVolumeClaim, node string) (_ *corev1.PersistentVolume, err error) {
 	className := storagehelpers.GetPersistentVolumeClaimClass(claim)
-	class, _ := reconcile.Lookup(s.c.Hub)(api.Key{Resource: api.StorageClasses, Name: className}).(*storagev1.StorageClass)
+	class, _ := reconcile.Lookup(s.config.Hub)(api.Key{Resource: api.StorageClasses, Name: className}).(*storagev1.StorageClass)
 	switch unfit := volumepolicy.Unfit(claim); {
 	case class == nil:
 		return nil, fmt.Errorf("its StorageClass %q does not exist: create the class first", className)
@@ -143,7 +143,7 @@ func (s *Server) newVolume(claim *corev1.PersistentVolumeClaim, node string) (_ 
 	case claim.Annotations[storagehelpers.AnnSelectedNode] != "":
 		return nil, errors.New("it is being provisioned for a pod: stop the pod, wait until the PVC is bound, and import again")
 	}
-	if node, err = selectNode(s.c.Hub, claim, class, node); err != nil {
+	if node, err = selectNode(s.config.Hub, claim, class, node); err != nil {
 		return nil, err
 	}
 	initial := persistent.Status{Place: persistent.Place{Node: node}, Parameters: maps.Clone(class.Parameters), Labels: claim.Labels, Annotations: volumepolicy.OptionsIn(claim.Annotations)}
@@ -161,7 +161,7 @@ func (s *Server) checkReplaceable(ctx context.Context, v volume, replace bool) e
 	case v.status.Disk == "":
 		return nil
 	}
-	for _, p := range reconcile.NonTerminalPods(s.c.Hub.Snapshot(), api.Claiming(api.KeyOf(v.claim))) {
+	for _, p := range reconcile.NonTerminalPods(s.config.Hub.Snapshot(), api.Claiming(api.KeyOf(v.claim))) {
 		if p.Spec.NodeName != "" && p.DeletionTimestamp == nil {
 			return persistent.InUseError(p.Name)
 		}

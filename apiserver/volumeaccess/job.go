@@ -16,6 +16,11 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 )
 
+// The server and the volume's actor (its controller on the leader) coordinate an import through the
+// PersistentVolume. The server stores a request and renews it like a lease. The actor creates an empty disk (one
+// instance of the volume's data on a node). The server fills it and reports the result, and the actor records the
+// outcome.
+
 const (
 	pollInterval  = 100 * time.Millisecond
 	renewInterval = persistent.UploadTimeout / 3
@@ -32,8 +37,8 @@ type job struct {
 	id      string
 }
 
-// endedError is the failure of a request that the volume's actor has finished.
-type endedError struct{ error }
+// requestFailedError is the failure of a request that the volume's actor has finished.
+type requestFailedError struct{ error }
 
 // errImported is a request that the actor has finished with success.
 var errImported = errors.New("the import is complete")
@@ -59,7 +64,7 @@ func (j *job) run(ctx context.Context, fill func(context.Context, persistent.Pla
 	switch {
 	case errors.Is(outcome, errImported):
 		return nil
-	case errors.As(outcome, &endedError{}):
+	case errors.As(outcome, &requestFailedError{}):
 		return fmt.Errorf("%w; the volume is unchanged", outcome)
 	case err != nil:
 		return fmt.Errorf("%w; the volume is unchanged", err)
@@ -71,7 +76,7 @@ func (j *job) run(ctx context.Context, fill func(context.Context, persistent.Pla
 func (j *job) read(ctx context.Context) (*corev1.PersistentVolume, persistent.Status, error) {
 	pv, err := j.volumes.Get(ctx, j.volume, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		err = endedError{errors.New("the volume was deleted")}
+		err = requestFailedError{errors.New("the volume was deleted")}
 	}
 	if err != nil {
 		return nil, persistent.Status{}, err
@@ -82,7 +87,7 @@ func (j *job) read(ctx context.Context) (*corev1.PersistentVolume, persistent.St
 	case s.Outcome == nil || s.Outcome.ID != j.id:
 		err = errWithdrawn
 	case s.Outcome.Error != "":
-		err = endedError{errors.New(s.Outcome.Error)}
+		err = requestFailedError{errors.New(s.Outcome.Error)}
 	default:
 		err = errImported
 	}
@@ -92,8 +97,9 @@ func (j *job) read(ctx context.Context) (*corev1.PersistentVolume, persistent.St
 // errWithdrawn is a request that is gone without an outcome of its own.
 var errWithdrawn = errors.New("the request was canceled, or followed by another")
 
+// isFinal reports whether err means that the request is over, so that retrying cannot help.
 func isFinal(err error) bool {
-	return errors.Is(err, errImported) || errors.Is(err, errWithdrawn) || errors.As(err, &endedError{})
+	return errors.Is(err, errImported) || errors.Is(err, errWithdrawn) || errors.As(err, &requestFailedError{})
 }
 
 func (j *job) update(ctx context.Context, change func(*persistent.Upload)) error {
@@ -131,6 +137,7 @@ func poll(ctx context.Context, f func(context.Context) (done bool, err error)) e
 	})
 }
 
+// awaitDisk waits until the actor has created the disk to fill, and returns its location.
 func (j *job) awaitDisk(ctx context.Context) (next persistent.Place, err error) {
 	err = poll(ctx, func(ctx context.Context) (bool, error) {
 		_, s, err := j.read(ctx)

@@ -39,27 +39,27 @@ func selectNode(hub *journal.Hub, claim *corev1.PersistentVolumeClaim, class *st
 		}
 		return requested, nil
 	}
-	pod, known := consumerOf(hub, claim)
-	if nodes = slices.DeleteFunc(nodes, func(n *corev1.Node) bool { return !accepts(n, pod) }); len(nodes) == 0 {
+	pod, hasConsumer := consumerOf(hub, claim)
+	if nodes = slices.DeleteFunc(nodes, func(n *corev1.Node) bool { return !canRunPod(n, pod) }); len(nodes) == 0 {
 		return "", errors.New("no Ready node accepts its pods: choose a node with --to")
 	}
-	related, all := map[string]int{}, map[string]int{}
+	relatedCount, volumeCount := map[string]int{}, map[string]int{}
 	for _, pv := range reconcile.Objects[*corev1.PersistentVolume](hub.List(api.Volumes, "")) {
 		s, err := persistent.StatusOf(pv)
 		ref := pv.Spec.ClaimRef
 		if err != nil || ref == nil || pv.Status.Phase == corev1.VolumeReleased {
 			continue
 		}
-		if all[s.Node]++; ref.Namespace == claim.Namespace && (!known || mounts(pod, ref.Name)) {
-			related[s.Node]++
+		if volumeCount[s.Node]++; ref.Namespace == claim.Namespace && (!hasConsumer || mounts(pod, ref.Name)) {
+			relatedCount[s.Node]++
 		}
 	}
 	return slices.MinFunc(nodes, func(a, b *corev1.Node) int {
-		return cmp.Or(cmp.Compare(related[b.Name], related[a.Name]), cmp.Compare(all[a.Name], all[b.Name]), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(cmp.Compare(relatedCount[b.Name], relatedCount[a.Name]), cmp.Compare(volumeCount[a.Name], volumeCount[b.Name]), cmp.Compare(a.Name, b.Name))
 	}).Name, nil
 }
 
-func accepts(n *corev1.Node, p *corev1.Pod) bool {
+func canRunPod(n *corev1.Node, p *corev1.Pod) bool {
 	if p.Spec.NodeName != "" {
 		return p.Spec.NodeName == n.Name
 	}

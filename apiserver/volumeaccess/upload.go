@@ -11,6 +11,9 @@ import (
 	"github.com/troupe-sh/troupe/messages/volumedata"
 )
 
+// This file relays a volume import from the client to the volume's node. Flow control is by credit: the node
+// grants a number of parts, and the client must not send more.
+
 // idleTimeout is how long a client can hold a volume without sending anything.
 const idleTimeout = 5 * time.Minute
 

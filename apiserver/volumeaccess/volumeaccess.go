@@ -44,20 +44,20 @@ type Config struct {
 // Server implements [volumedata.VolumeDataServer].
 type Server struct {
 	volumedata.UnimplementedVolumeDataServer
-	c Config
+	config Config
 }
 
 // New returns a Server.
-func New(c Config) *Server { return &Server{c: c} }
+func New(c Config) *Server { return &Server{config: c} }
 
 // authorize requires the verbs on the PVC, and the permission to create pods in its namespace.
 // Such a user can mount the PVC anyway, whereas one who can only read objects cannot.
 func (s *Server) authorize(ctx context.Context, claim *volumedata.ClaimName, verbs ...string) (v *rights.Viewer, end func(), err error) {
 	audit.AddAuditAnnotation(ctx, auditedClaim, claim.GetNamespace()+"/"+claim.GetName())
-	if s.c.Worker {
+	if s.config.Worker {
 		return nil, nil, status.Error(codes.PermissionDenied, rights.OfMachine)
 	}
-	v = s.c.Viewer(ctx)
+	v = s.config.Viewer(ctx)
 	for _, verb := range verbs {
 		if err := v.RequireVerb(verb, api.Key{Resource: api.Claims, Namespace: claim.GetNamespace(), Name: claim.GetName()}); err != nil {
 			return nil, nil, err
@@ -86,12 +86,12 @@ func provisionedName(claim *corev1.PersistentVolumeClaim) string { return "pvc-"
 var errNotManaged = fmt.Errorf("it is not a volume of the provisioner %s: copy its data through a pod, for example with \"troupe cp\"", persistent.Provisioner)
 
 func (s *Server) lookUp(ctx context.Context, name *volumedata.ClaimName) (v volume, err error) {
-	if v.claim, err = s.c.API.PersistentVolumeClaims(name.Namespace).Get(ctx, name.Name, metav1.GetOptions{}); apierrors.IsNotFound(err) {
+	if v.claim, err = s.config.API.PersistentVolumeClaims(name.Namespace).Get(ctx, name.Name, metav1.GetOptions{}); apierrors.IsNotFound(err) {
 		return v, errors.New(`it does not exist: "troupe get pvc" lists the PVCs`)
 	} else if err != nil {
 		return v, err
 	}
-	pv, err := s.c.API.PersistentVolumes().Get(ctx, cmp.Or(v.claim.Spec.VolumeName, provisionedName(v.claim)), metav1.GetOptions{})
+	pv, err := s.config.API.PersistentVolumes().Get(ctx, cmp.Or(v.claim.Spec.VolumeName, provisionedName(v.claim)), metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err) && v.claim.Spec.VolumeName == "":
 		return v, nil
@@ -109,7 +109,7 @@ func (s *Server) lookUp(ctx context.Context, name *volumedata.ClaimName) (v volu
 
 // onNode calls f with a client for a node's disks.
 func (s *Server) onNode(node string, f func(volumedata.DiskDataClient) error) error {
-	conn, err := s.c.Connect(node)
+	conn, err := s.config.Connect(node)
 	if err != nil {
 		return fmt.Errorf("node %s: %w", node, err)
 	}
@@ -162,14 +162,14 @@ func (s *Server) export(name *volumedata.ClaimName, stream grpc.ServerStreamingS
 	if v.status.Disk == "" {
 		return fmt.Errorf("it has no data yet: \"troupe why pvc %s\" shows the reason", name.Name)
 	}
-	s.c.Log.Info("exporting a volume", "claim", persistent.ClaimOf(v.pv), "user", userOf(ctx))
+	s.config.Log.Info("exporting a volume", "claim", persistent.ClaimOf(v.pv), "user", userOf(ctx))
 	return s.onNode(v.status.Node, func(disks volumedata.DiskDataClient) error {
 		parts, err := disks.ExportDisk(ctx, &volumedata.DiskName{Id: v.status.Disk})
 		for err == nil {
 			var part *volumedata.ExportPart
 			if part, err = parts.Recv(); err == nil {
 				if err := stream.Send(part); err != nil {
-					s.c.Log.Info("stopped an export, because its client has disconnected or reads no data", "claim", persistent.ClaimOf(v.pv))
+					s.config.Log.Info("stopped an export, because its client has disconnected or reads no data", "claim", persistent.ClaimOf(v.pv))
 					return err
 				}
 			}
