@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// The directories from which container runtimes load CNI plugins. Troupe reads neither.
+// The directories from which container runtimes load CNI plugins. Troupe's built-in pod network reads neither.
 const (
 	CNIConfigDir = "/etc/cni/net.d"
 	CNIBinDir    = "/opt/cni/bin"

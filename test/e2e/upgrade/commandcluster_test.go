@@ -170,13 +170,13 @@ func TestUpgradeCommandUnderLoad(t *testing.T) {
 	check()
 }
 
-// TestUpgradeFromThePreviousVersion follows docs/operate/upgrades.md from a7c0cfc: install.sh once
+// TestUpgradeFromTheEarliestVersion follows docs/operate/upgrades.md from a7c0cfc: install.sh once
 // on each node, and "troupe upgrade" from then on.
-func TestUpgradeFromThePreviousVersion(t *testing.T) {
+func TestUpgradeFromTheEarliestVersion(t *testing.T) {
 	t.Parallel()
 	c := startInstalledCluster(t, lab.SlowFailureDetection, func(h *lab.Host) { // that version's install.sh copied the programs into PREFIX/bin
 		h.Options.Programs = filepath.Join(h.Prefix(), "bin")
-		h.Exec("sh", "-ec", `mkdir -p "$1"; cp -L "$0"/* "$1"`, previous(t), h.Options.Programs)
+		h.Exec("sh", "-ec", `mkdir -p "$1"; cp -L "$0"/* "$1"`, earliest(t), h.Options.Programs)
 	})
 	laptop := newLaptop(t, c)
 	check := startLoad(t, c, laptop)

@@ -24,7 +24,7 @@ func TestTheImageCatalogMigrates(t *testing.T) {
 	c.Containerd = nil // a shared one would have the layers already
 	for i, role := range []string{"", "node"} {
 		h := c.Host(fmt.Sprint("m", i+1))
-		h.Options.Programs = previous(t)
+		h.Options.Programs = earliest(t)
 		if role != "" {
 			c.Invite(h, role)
 		}
@@ -74,8 +74,8 @@ func TestTheImageCatalogMigrates(t *testing.T) {
 	push("upgraded", 1)
 	expect(3, 3)
 
-	install(worker, previous(t))
-	install(server, previous(t))
+	install(worker, earliest(t))
+	install(server, earliest(t))
 	push("downgraded", 1)
 	server.Troupe("image", "rm", "mixed:0", "upgraded:0")
 	install(server, current)

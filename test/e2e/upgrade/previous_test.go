@@ -20,22 +20,28 @@ import (
 // current is the value of [lab.Options.Programs] for this checkout's programs.
 const current = ""
 
-// newFeature is a feature that the previous version lacks.
+// newFeature is a feature that the earliest version lacks.
 const newFeature = features.ClusterImageObjects
 
 // requireNewFeature is the command that records newFeature, as its first use would.
 var requireNewFeature = []string{"annotate", "--overwrite", "namespace", features.Holder.Name, features.Annotation + "=" + string(newFeature)}
 
-// previous returns the directory with the programs of the version in test/previous/build.
-func previous(t *testing.T) string {
+// previous returns the directory with the programs of the previous release.
+func previous(t *testing.T) string { return builtBy(t, "previous") }
+
+// earliest returns the directory with the programs of the earliest version that can share a cluster with this one.
+func earliest(t *testing.T) string { return builtBy(t, "earliest") }
+
+// builtBy returns the directory below bin that a make target fills.
+func builtBy(t *testing.T, target string) string {
 	t.Helper()
 	root, err := lab.Root()
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir := filepath.Join(root, "bin", "previous")
+	dir := filepath.Join(root, "bin", target)
 	if _, err := os.Stat(filepath.Join(dir, "trouped")); err != nil {
-		t.Fatalf("%v: run \"make previous\"", err)
+		t.Fatalf("%v: run \"make %s\"", err, target)
 	}
 	return dir
 }
@@ -80,7 +86,7 @@ func expectRefusal(t *testing.T, h *lab.Host, want string, args ...string) {
 	}
 }
 
-// expectDowngradeRefused starts the previous agent on the node, and then the current one again.
+// expectDowngradeRefused starts the earliest agent on the node, and then the current one again.
 func expectDowngradeRefused(t *testing.T, h *lab.Host) {
 	t.Helper()
 	lab.Eventually(t, e2e.Timeout, h.Name+" has recorded its format", func() error {
@@ -91,10 +97,10 @@ func expectDowngradeRefused(t *testing.T, h *lab.Host) {
 		return err
 	})
 	h.End()
-	h.Options.Programs = previous(t)
+	h.Options.Programs = earliest(t)
 	_, said, code := h.TryUp()
 	if code == 0 || !strings.Contains(said, "is too old for the data directory") {
-		t.Fatalf("the previous agent on %s: exit code %d: %s", h.Name, code, said)
+		t.Fatalf("the earliest agent on %s: exit code %d: %s", h.Name, code, said)
 	}
 	t.Log(said)
 	h.Options.Programs = current

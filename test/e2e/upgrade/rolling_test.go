@@ -21,7 +21,7 @@ func TestRollingUpgrade(t *testing.T) {
 	c.Settings = lab.SlowFailureDetection
 	for i, role := range []string{"", "server", "server", "node"} {
 		h := c.Host(fmt.Sprintf("m%d", i+1))
-		h.Options.Programs = previous(t)
+		h.Options.Programs = earliest(t)
 		if role != "" {
 			c.Invite(h, role)
 		}
@@ -68,8 +68,8 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 
 	// No new feature is in use, so the nodes can go back.
-	change(worker, previous(t))
-	change(last, previous(t))
+	change(worker, earliest(t))
+	change(last, earliest(t))
 	expectRefusal(t, first, "nodes m3, m4 do not support", requireNewFeature...)
 	first.Troupe("credential", "revoke", "--user", "leaked") // both versions support these
 	first.Troupe("ca", "rotate")
@@ -80,10 +80,10 @@ func TestRollingUpgrade(t *testing.T) {
 	expectDowngradeRefused(t, last)
 	expectDowngradeRefused(t, worker)
 	late := c.Host("late")
-	late.Options.Programs = previous(t)
+	late.Options.Programs = earliest(t)
 	c.Invite(late, "node")
 	if _, said, code := late.TryUp(); code == 0 || !strings.Contains(said, "too old for the cluster, which uses "+string(newFeature)) {
-		t.Errorf("the previous agent joins: exit code %d: %s", code, said)
+		t.Errorf("the earliest agent joins: exit code %d: %s", code, said)
 	}
 	startPod(t, first, worker.Name)
 

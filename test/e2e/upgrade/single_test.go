@@ -16,11 +16,11 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// startPreviousNode starts a single node of the previous version with two pods, a kubeconfig and a
+// startEarliestNode starts a single node of the earliest version with two pods, a kubeconfig and a
 // ServiceAccount token. check verifies that the pods were not restarted and the credentials work.
-func startPreviousNode(t *testing.T, network *lab.Switch) (h *lab.Host, check func()) {
+func startEarliestNode(t *testing.T, network *lab.Switch) (h *lab.Host, check func()) {
 	t.Helper()
-	h = e2e.NewHost(t, lab.Options{Name: "m1", Switch: network, Containerd: lab.StartContainerd(t), Programs: previous(t)})
+	h = e2e.NewHost(t, lab.Options{Name: "m1", Switch: network, Containerd: lab.StartContainerd(t), Programs: earliest(t)})
 	h.Options.Flags = []string{"--advertise", h.Addr.String()}
 	h.Up()
 	h.LoadImages("busybox", "troupe-test")
@@ -53,7 +53,7 @@ func startPreviousNode(t *testing.T, network *lab.Switch) (h *lab.Host, check fu
 func TestAnUpgradedSingleNodeAcceptsASecondNode(t *testing.T) {
 	t.Parallel()
 	network := lab.NewSwitch(t)
-	first, check := startPreviousNode(t, network)
+	first, check := startEarliestNode(t, network)
 	install(first, current)
 	check()
 
@@ -70,7 +70,7 @@ func TestAnUpgradedSingleNodeAcceptsASecondNode(t *testing.T) {
 		e2e.WaitHTTP(t, second, "http://"+p.Status.PodIP+":8080/")
 	}
 
-	for _, programs := range []string{previous(t), current} {
+	for _, programs := range []string{earliest(t), current} {
 		install(first, programs)
 		startPod(t, first, second.Name)
 		check()
@@ -79,8 +79,8 @@ func TestAnUpgradedSingleNodeAcceptsASecondNode(t *testing.T) {
 
 func TestASingleNodeCanBeDowngradedUntilItUsesANewFeature(t *testing.T) {
 	t.Parallel()
-	h, check := startPreviousNode(t, lab.NewSwitch(t))
-	for _, programs := range []string{current, previous(t), current} {
+	h, check := startEarliestNode(t, lab.NewSwitch(t))
+	for _, programs := range []string{current, earliest(t), current} {
 		install(h, programs)
 		awaitVersion(t, h, h)
 		startPod(t, h, h.Name)
