@@ -8,27 +8,28 @@ import (
 	"github.com/troupe-sh/troupe/dns/custom"
 )
 
-// With returns z with records for names outside the cluster domain, in place of those that it had.
+// With returns a copy of z whose custom records, for names outside the cluster domain, are replaced by records.
 func (z *Zone) With(records custom.Records) *Zone {
 	next := *z
 	next.custom = records
 	return &next
 }
 
-// outside finds a name that is not in the cluster domain.
-func (z *Zone) outside(name string) (node, bool) {
+// lookupOutsideDomain looks up a name outside the cluster domain: first in the custom records, then as a reverse
+// (PTR) name. It returns false if the zone does not answer for the name.
+func (z *Zone) lookupOutsideDomain(name string) (nameRecords, bool) {
 	record, ok := z.custom.Find(name)
 	if !ok {
-		return z.reverseNode(name)
+		return z.lookupReverse(name)
 	}
-	n := node{apex: name, exists: true}
+	n := nameRecords{apex: name, exists: true}
 	if record.Alias != "" {
 		n.alias = &dns.CNAME{Hdr: header(name, dns.TypeCNAME), Target: record.Alias}
 	}
-	for _, inFamily := range []func(netip.Addr) bool{netip.Addr.Is4, netip.Addr.Is6} { // node.records needs them sorted by type
+	for _, inFamily := range []func(netip.Addr) bool{netip.Addr.Is4, netip.Addr.Is6} { // nameRecords.records needs them sorted by type
 		for _, a := range record.Addresses {
 			if inFamily(a) {
-				n.set = append(n.set, addressRecord(name, a))
+				n.rrs = append(n.rrs, addressRecord(name, a))
 			}
 		}
 	}

@@ -73,7 +73,7 @@ type Answer struct {
 // Lookup answers a query of class IN. It returns false if the name is outside the zone.
 func (z *Zone) Lookup(name string, qtype uint16) (Answer, bool) {
 	canonical := dns.CanonicalName(name)
-	n, ok := z.node(canonical)
+	n, ok := z.find(canonical)
 	if !ok {
 		return Answer{}, false
 	}
@@ -85,40 +85,40 @@ func (z *Zone) Lookup(name string, qtype uint16) (Answer, bool) {
 }
 
 // followAliases builds the answer for n, following CNAMEs while their targets are in the zone.
-func (z *Zone) followAliases(n node, name string, qtype uint16) Answer {
-	var a Answer
+func (z *Zone) followAliases(n nameRecords, name string, qtype uint16) Answer {
+	var answer Answer
 	seen := []string{name}
 	for n.alias != nil && qtype != dns.TypeCNAME && qtype != dns.TypeANY {
-		a.Answer = append(a.Answer, n.alias)
+		answer.Answer = append(answer.Answer, n.alias)
 		target := n.alias.Target
 		if slices.Contains(seen, target) || len(seen) > maxAliases {
 			return Answer{Rcode: dns.RcodeServerFailure}
 		}
 		seen = append(seen, target)
-		next, own := z.node(target)
-		if !own {
-			a.Alias = target
-			return a
+		next, inZone := z.find(target)
+		if !inZone {
+			answer.Alias = target
+			return answer
 		}
 		n = next
 	}
 	found := n.records(qtype)
 	switch {
 	case len(found) > 0:
-		if a.Answer == nil {
-			a.Answer = found
+		if answer.Answer == nil {
+			answer.Answer = found
 		} else {
-			a.Answer = append(a.Answer, found...)
+			answer.Answer = append(answer.Answer, found...)
 		}
 		if qtype == dns.TypeSRV {
-			a.Extra = n.targets
+			answer.Extra = n.targets
 		}
 	case n.exists:
-		a.Ns = []dns.RR{z.soa(n.apex)}
+		answer.Ns = []dns.RR{z.soa(n.apex)}
 	default:
-		a.Rcode, a.Ns = dns.RcodeNameError, []dns.RR{z.soa(n.apex)}
+		answer.Rcode, answer.Ns = dns.RcodeNameError, []dns.RR{z.soa(n.apex)}
 	}
-	return a
+	return answer
 }
 
 // withQueryCase returns records with the owner name spelled as in the query.
@@ -133,81 +133,82 @@ func withQueryCase(name, canonical string, records []dns.RR) []dns.RR {
 	return out
 }
 
-// node holds the records of one name.
-type node struct {
+// nameRecords holds the records of one name.
+type nameRecords struct {
 	apex    string // the owner name of the SOA record in negative responses
 	exists  bool   // the name has records or subdomains
 	alias   *dns.CNAME
-	set     []dns.RR // all other records, grouped by type
+	rrs     []dns.RR // all other records, grouped by type
 	targets []dns.RR // the address records of the SRV targets
 }
 
-func (n node) records(qtype uint16) []dns.RR {
+// records returns the records that answer a query of type qtype.
+func (n nameRecords) records(qtype uint16) []dns.RR {
 	if n.alias != nil && (qtype == dns.TypeANY || qtype == dns.TypeCNAME) {
 		return []dns.RR{n.alias}
 	}
 	if qtype == dns.TypeANY {
-		return n.set
+		return n.rrs
 	}
 	hasType := func(r dns.RR) bool { return r.Header().Rrtype == qtype }
-	from := slices.IndexFunc(n.set, hasType) // set is grouped by type
+	from := slices.IndexFunc(n.rrs, hasType) // rrs is grouped by type
 	if from < 0 {
 		return nil
 	}
 	to := from
-	for to < len(n.set) && hasType(n.set[to]) {
+	for to < len(n.rrs) && hasType(n.rrs[to]) {
 		to++
 	}
-	return n.set[from:to:to]
+	return n.rrs[from:to:to]
 }
 
-// node looks up a canonical name. It returns false if the name is outside the zone.
-func (z *Zone) node(name string) (node, bool) {
+// find looks up a canonical name. It returns false if the name is outside the zone.
+func (z *Zone) find(name string) (nameRecords, bool) {
 	path, below := strings.CutSuffix(name, z.apex)
 	if !below || path != "" && path[len(path)-1] != '.' {
-		return z.outside(name)
+		return z.lookupOutsideDomain(name)
 	}
 	if path == "" {
-		return node{apex: z.apex, exists: true, set: []dns.RR{z.soa(z.apex), &dns.NS{Hdr: header(z.apex, dns.TypeNS), Ns: z.server()}}}, true
+		return nameRecords{apex: z.apex, exists: true, rrs: []dns.RR{z.soa(z.apex), &dns.NS{Hdr: header(z.apex, dns.TypeNS), Ns: z.server()}}}, true
 	}
-	n := z.clusterNode(path[:len(path)-1], name)
+	n := z.lookupInDomain(path[:len(path)-1], name)
 	n.apex = z.apex
 	return n, true
 }
 
-// clusterNode looks up name, whose labels before the cluster domain are path.
-func (z *Zone) clusterNode(path, name string) node {
+// lookupInDomain looks up name, whose labels before the cluster domain are path.
+func (z *Zone) lookupInDomain(path, name string) nameRecords {
 	rest, top := cutLastLabel(path)
 	switch top {
 	case "dns-version":
 		if rest == "" {
-			return node{exists: true, set: []dns.RR{&dns.TXT{Hdr: header(name, dns.TypeTXT), Txt: []string{version}}}}
+			return nameRecords{exists: true, rrs: []dns.RR{&dns.TXT{Hdr: header(name, dns.TypeTXT), Txt: []string{version}}}}
 		}
 	case "dns":
 		switch rest {
 		case "":
-			return node{exists: true}
+			return nameRecords{exists: true}
 		case "ns":
-			return node{exists: true, set: []dns.RR{addressRecord(name, z.options.Server)}}
+			return nameRecords{exists: true, rrs: []dns.RR{addressRecord(name, z.options.Server)}}
 		}
 	case "pod", "svc":
 		if rest == "" {
-			return node{exists: true}
+			return nameRecords{exists: true}
 		}
 		rest, namespace := cutLastLabel(rest)
 		_, exists := z.namespaces.Get([]byte(namespace))
 		switch {
 		case rest == "":
-			return node{exists: exists}
+			return nameRecords{exists: exists}
 		case top == "pod":
-			return podNode(rest, name, exists)
+			return podRecords(rest, name, exists)
 		}
 		rest, service := cutLastLabel(rest)
 		if s, ok := z.services.Get(key(namespace, service)); ok {
-			return s.node(rest)
+			return s.find(rest)
 		}
 	}
-	return node{}
+	return nameRecords{}
 }
 
 // cutLastLabel splits off the last label of path. An escaped dot needs no special handling, because
@@ -219,11 +220,11 @@ func cutLastLabel(path string) (rest, last string) {
 	return "", path
 }
 
-// podNode returns the address that a label such as 10-244-0-7 encodes. It does not check that a pod
+// podRecords returns the address that a label such as 10-244-0-7 encodes. It does not check that a pod
 // has this address.
-func podNode(label, name string, exists bool) node {
+func podRecords(label, name string, exists bool) nameRecords {
 	if !exists || strings.Contains(label, ".") { // more than one label
-		return node{}
+		return nameRecords{}
 	}
 	separator := ":"
 	if strings.Count(label, "-") == 3 && !strings.Contains(label, "--") {
@@ -231,9 +232,9 @@ func podNode(label, name string, exists bool) node {
 	}
 	a, err := netip.ParseAddr(strings.ReplaceAll(label, "-", separator))
 	if err != nil || a.Zone() != "" {
-		return node{}
+		return nameRecords{}
 	}
-	return node{exists: true, set: []dns.RR{addressRecord(name, a)}}
+	return nameRecords{exists: true, rrs: []dns.RR{addressRecord(name, a)}}
 }
 
 func header(name string, rrtype uint16) dns.RR_Header {
@@ -279,17 +280,17 @@ func reverseKey(a netip.Addr, o owner) []byte {
 	return append(k, 0, byte(o.index>>8), byte(o.index))
 }
 
-// reverseNode looks up a reverse name. An unused address belongs to the zone only if it is in
+// lookupReverse looks up a reverse name. An unused address belongs to the zone only if it is in
 // Options.Own.
-func (z *Zone) reverseNode(name string) (node, bool) {
+func (z *Zone) lookupReverse(name string) (nameRecords, bool) {
 	a, bits, ok := parseReverse(name)
 	if !ok {
-		return node{}, false
+		return nameRecords{}, false
 	}
-	n := node{exists: bits < a.BitLen()}
+	n := nameRecords{exists: bits < a.BitLen()} // a partial address has subdomains, but no records
 	if !n.exists {
-		n.set = z.ptrRecords(a, name)
-		n.exists = len(n.set) > 0
+		n.rrs = z.ptrRecords(a, name)
+		n.exists = len(n.rrs) > 0
 	}
 	for _, p := range z.options.Own {
 		if bits >= p.Bits() && p.Contains(a) {
@@ -298,27 +299,27 @@ func (z *Zone) reverseNode(name string) (node, bool) {
 		}
 	}
 	n.apex = reverseApex(a, bits) // outside the cluster's ranges, so other servers have names for it too
-	return n, len(n.set) > 0
+	return n, len(n.rrs) > 0
 }
 
 // ptrRecords returns the PTR records of the Services that have an address, or else of its endpoints.
 func (z *Zone) ptrRecords(a netip.Addr, name string) (found []dns.RR) {
 	b := a.As16()
 	var targets []string
-	services := false
+	isClusterIP := false
 	z.reverse.Root().WalkPrefix(append(b[:], 0), func(_ []byte, o owner) bool {
 		s, ok := z.services.Get(o.service)
-		if !ok || !s.exists() || services && o.slice != nil {
+		if !ok || !s.hasSubdomains() || isClusterIP && o.slice != nil {
 			return false
 		}
 		target := s.apex
 		switch {
 		case o.slice == nil:
-			services = true
+			isClusterIP = true
 		case !s.ready(o.slice.Endpoints[o.index]):
 			return false
 		default:
-			target = label(o.slice.Endpoints[o.index], a) + "." + s.apex
+			target = endpointLabel(o.slice.Endpoints[o.index], a) + "." + s.apex
 		}
 		if !slices.Contains(targets, target) {
 			targets = append(targets, target)
@@ -465,6 +466,7 @@ func serviceKey(o *discoveryv1.EndpointSlice) []byte {
 
 func byName(a, b *discoveryv1.EndpointSlice) int { return strings.Compare(a.Name, b.Name) }
 
+// attach adds a slice to its service, and its addresses to the reverse index. detach undoes that.
 func (e *Edit) attach(o *discoveryv1.EndpointSlice) {
 	k := serviceKey(o)
 	s, ok := e.services.Get(k)

@@ -61,23 +61,23 @@ var hierarchy = sync.OnceValues(func() ([]cgroup1.Subsystem, error) {
 // unmounted reports whether a controller's directory is not a cgroup mount. systemd leaves such empty
 // directories in containers.
 func unmounted(s cgroup1.Subsystem) bool {
-	at, ok := s.(interface{ Path(path string) string })
-	var is unix.Statfs_t
-	return ok && unix.Statfs(at.Path("/"), &is) == nil && is.Type != unix.CGROUP_SUPER_MAGIC
+	controller, ok := s.(interface{ Path(path string) string })
+	var stat unix.Statfs_t
+	return ok && unix.Statfs(controller.Path("/"), &stat) == nil && stat.Type != unix.CGROUP_SUPER_MAGIC
 }
 
 // Make creates a pod's cgroup or updates its limits.
 func Make(group string, r container.Resources) error {
 	// The BestEffort class as a whole gets only the CPU that the others leave.
 	if parent := path.Dir(group); path.Base(parent) == bestEffort {
-		if err := apply(parent, container.Resources{CPUShares: 2}); err != nil {
+		if err := createOrUpdate(parent, container.Resources{CPUShares: 2}); err != nil { // the kernel's minimum
 			return err
 		}
 	}
-	return errors.Join(apply(group, r), Weigh(group))
+	return errors.Join(createOrUpdate(group, r), Weigh(group))
 }
 
-func apply(group string, r container.Resources) error {
+func createOrUpdate(group string, r container.Resources) error {
 	res := OCI(group, r)
 	if Unified() {
 		_, err := cgroup2.NewManager(mountpoint, group, cgroup2.ToResources(res))
@@ -281,6 +281,7 @@ func removeTree(dir string) error {
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+	// Kill the remaining processes, so that the caller's next attempt can succeed.
 	procs, readErr := read(filepath.Join(dir, "cgroup.procs"))
 	if readErr != nil && !errors.Is(readErr, fs.ErrNotExist) {
 		return readErr
@@ -358,6 +359,7 @@ func hostWorkingSet(file string) (int64, error) {
 	return max(0, kib[0]-kib[1]-kib[2]) << 10, nil
 }
 
+// workingSet returns memory usage minus inactive file pages, as kubelet computes it.
 func workingSet(dir, used, inactive string) (int64, error) {
 	all, err := readInt(filepath.Join(dir, used))
 	if err != nil {

@@ -28,31 +28,33 @@ func Weigh(group string) error { return weigh(mountpoint, Unified(), group) }
 
 func weigh(root string, unified bool, pod string) error {
 	class := path.Dir(pod)
-	if !slices.Contains(Classes[:2], path.Base(class)) {
+	if !slices.Contains(Classes[:2], path.Base(class)) { // BestEffort keeps the minimum weight that Make sets
 		return nil
 	}
-	dir, file, least, most := filepath.Join(root, "cpu", class), "cpu.shares", int64(2), int64(1<<18)
+	// The bounds are those that the kernel accepts.
+	dir, file, minWeight, maxWeight := filepath.Join(root, "cpu", class), "cpu.shares", int64(2), int64(1<<18)
 	if unified {
-		dir, file, least, most = filepath.Join(root, class), "cpu.weight", 1, 10_000
+		dir, file, minWeight, maxWeight = filepath.Join(root, class), "cpu.weight", 1, 10_000
 	}
 	weightsMu.Lock()
 	defer weightsMu.Unlock()
-	// An operator may have set cpu.idle, which excludes a weight, or given the parent a higher weight.
+	// Update the class, then its parent. An operator may have set cpu.idle, which excludes a weight, or given the
+	// parent a higher weight.
 	for _, group := range []string{dir, filepath.Dir(dir)} {
-		var below map[string]int64
+		var childWeights map[string]int64
 		if group == dir {
-			below = reweigh(dir, path.Base(pod), file)
+			childWeights = reweigh(dir, path.Base(pod), file)
 		} else {
-			below = weightsBelow(group, file)
+			childWeights = weightsBelow(group, file)
 		}
 		var want int64
-		for _, weight := range below {
+		for _, weight := range childWeights {
 			want += weight
 		}
-		want = min(max(want, least), most)
+		want = min(max(want, minWeight), maxWeight)
 		idle, _ := readInt(filepath.Join(group, "cpu.idle"))
-		has, _ := readInt(filepath.Join(group, file))
-		keepParentWeight := group != dir && (has >= want || path.Dir(class) == "/")
+		current, _ := readInt(filepath.Join(group, file))
+		keepParentWeight := group != dir && (current >= want || path.Dir(class) == "/")
 		if idle == 1 || keepParentWeight {
 			continue
 		}

@@ -2,19 +2,19 @@ package cgroup
 
 import "slices"
 
-// Exclusive returns the CPUs that a pod's group has for itself.
+// Exclusive returns the CPUs that are assigned exclusively to a pod's cgroup.
 func (c *Cores) Exclusive(group string) []int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.own[group].List()
+	return c.exclusive[group].List()
 }
 
 // Assignable returns the CPUs that can be exclusive: all except the first, which is always shared.
 func (c *Cores) Assignable() ([]int, error) {
-	all, err := cpusOf(c.parent)
+	all, err := effectiveCPUs(c.parent)
 	if err != nil || all.IsEmpty() {
 		return nil, err
 	}
-	first := bySiblings(all)[0].List()[0]
+	first := groupByCore(all)[0].List()[0]
 	return slices.DeleteFunc(all.List(), func(cpu int) bool { return cpu == first }), nil
 }

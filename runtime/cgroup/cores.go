@@ -19,15 +19,15 @@ type Cores struct {
 	parent string
 	log    *slog.Logger
 
-	mu     sync.Mutex
-	wants  map[string]int // exclusive CPUs requested, by pod cgroup; 0 means shared
-	own    map[string]cpuset.CPUSet
-	shared cpuset.CPUSet // empty if the cgroups need reconciling
+	mu        sync.Mutex
+	requested map[string]int           // exclusive CPUs requested, by pod cgroup; 0 means shared
+	exclusive map[string]cpuset.CPUSet // assigned CPUs, by pod cgroup; nil before the first reconcile
+	shared    cpuset.CPUSet            // empty if the cgroups need reconciling
 }
 
 // OpenCores adopts the pods below parent. wants maps each pod's cgroup to its number of exclusive CPUs.
 func OpenCores(parent string, wants map[string]int, log *slog.Logger) (*Cores, error) {
-	c := &Cores{parent: parent, wants: wants, log: log}
+	c := &Cores{parent: parent, requested: wants, log: log}
 	if err := enableCPUSets(parent); err != nil {
 		return nil, err
 	}
@@ -36,15 +36,15 @@ func OpenCores(parent string, wants map[string]int, log *slog.Logger) (*Cores, e
 
 // ShareCores undoes all exclusive assignments below parent. It does nothing if parent has no cpuset.
 func ShareCores(parent string) error {
-	all, err := cpusOf(parent)
+	all, err := effectiveCPUs(parent)
 	if err != nil {
 		return nil
 	}
 	groups, err := Pods(parent)
 	for _, group := range groups {
-		has, _ := cpusOf(group)
-		if class, _ := cpusOf(path.Dir(group)); !has.IsEmpty() && !has.Equals(class) {
-			err = errors.Join(err, confine(group, class.Intersection(all)))
+		podCPUs, _ := effectiveCPUs(group)
+		if classCPUs, _ := effectiveCPUs(path.Dir(group)); !podCPUs.IsEmpty() && !podCPUs.Equals(classCPUs) {
+			err = errors.Join(err, confine(group, classCPUs.Intersection(all)))
 		}
 	}
 	return err
@@ -58,9 +58,9 @@ func (c *Cores) Give(group string, n int) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	had := c.wants[group]
-	c.wants[group] = n
-	if n == 0 && had == 0 && !c.shared.IsEmpty() {
+	previousCount := c.requested[group]
+	c.requested[group] = n
+	if n == 0 && previousCount == 0 && !c.shared.IsEmpty() {
 		return confine(group, c.shared)
 	}
 	return c.reconcile(group)
@@ -74,7 +74,7 @@ func (c *Cores) Expect(group string) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return inherit(group)
+	return inheritCPUSet(group)
 }
 
 // Release frees the CPUs of a removed cgroup.
@@ -84,19 +84,19 @@ func (c *Cores) Release(group string) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	had := c.wants[group]
-	delete(c.wants, group)
-	if had == 0 && !c.shared.IsEmpty() {
+	previousCount := c.requested[group]
+	delete(c.requested, group)
+	if previousCount == 0 && !c.shared.IsEmpty() {
 		return nil
 	}
 	return c.reconcile("")
 }
 
-// reconcile updates the cpusets of all pods. Failures of cgroups other than the named one are only logged, so
-// that one pod does not block another.
-func (c *Cores) reconcile(named string) error {
+// reconcile updates the cpusets of all pods. Failures of cgroups other than requester are only logged, so that
+// one pod does not block another.
+func (c *Cores) reconcile(requester string) error {
 	c.shared = cpuset.New()
-	all, err := cpusOf(c.parent)
+	all, err := effectiveCPUs(c.parent)
 	if err == nil && all.IsEmpty() {
 		err = errors.New("its cpuset is empty")
 	}
@@ -106,55 +106,55 @@ func (c *Cores) reconcile(named string) error {
 	if err != nil {
 		return fmt.Errorf("read the CPUs of cgroup %s: %w", c.parent, err)
 	}
-	if c.own == nil { // recover the previous agent's assignments
-		c.own = map[string]cpuset.CPUSet{}
-		for group := range c.wants {
-			c.own[group], _ = cpusOf(group) // empty for a missing cgroup
+	if c.exclusive == nil { // recover the previous agent's assignments
+		c.exclusive = map[string]cpuset.CPUSet{}
+		for group := range c.requested {
+			c.exclusive[group], _ = effectiveCPUs(group) // empty for a missing cgroup
 		}
 	}
 	var shared cpuset.CPUSet
-	c.own, shared = divide(bySiblings(all), c.wants, c.own)
-	whole := true
-	for group := range c.wants {
-		cpus, has := c.own[group]
-		if !has {
+	c.exclusive, shared = assignCPUs(groupByCore(all), c.requested, c.exclusive)
+	allApplied := true
+	for group := range c.requested {
+		cpus, isExclusive := c.exclusive[group]
+		if !isExclusive {
 			cpus = shared
 		}
-		failed := confine(group, cpus)
-		if whole = whole && failed == nil; group == named {
-			err = failed
-		} else if failed != nil {
-			c.log.Warn("cannot update the cpuset of a pod; retrying when the next pod starts or stops", "error", failed)
+		confineErr := confine(group, cpus)
+		if allApplied = allApplied && confineErr == nil; group == requester {
+			err = confineErr
+		} else if confineErr != nil {
+			c.log.Warn("cannot update the cpuset of a pod; retrying when the next pod starts or stops", "error", confineErr)
 		}
 	}
-	if whole {
+	if allApplied {
 		c.shared = shared
 	}
 	return err
 }
 
-// divide keeps valid assignments and gives free CPUs to the other pods that want them. all is grouped by
+// assignCPUs keeps valid assignments and gives free CPUs to the other pods that want them. all is grouped by
 // physical core. The first CPU is always shared, because it tends to serve the host's interrupts.
-func divide(all []cpuset.CPUSet, wants map[string]int, had map[string]cpuset.CPUSet) (own map[string]cpuset.CPUSet, shared cpuset.CPUSet) {
-	own, shared = map[string]cpuset.CPUSet{}, cpuset.New().Union(all...)
+func assignCPUs(all []cpuset.CPUSet, wants map[string]int, previous map[string]cpuset.CPUSet) (exclusive map[string]cpuset.CPUSet, shared cpuset.CPUSet) {
+	exclusive, shared = map[string]cpuset.CPUSet{}, cpuset.New().Union(all...)
 	first := cpuset.New(all[0].List()[0])
 	groups := slices.DeleteFunc(slices.Sorted(maps.Keys(wants)), func(group string) bool { return wants[group] == 0 })
 	for _, group := range groups {
-		if has := had[group]; has.Size() == wants[group] && has.IsSubsetOf(shared.Difference(first)) {
-			own[group], shared = has, shared.Difference(has)
+		if cpus := previous[group]; cpus.Size() == wants[group] && cpus.IsSubsetOf(shared.Difference(first)) {
+			exclusive[group], shared = cpus, shared.Difference(cpus)
 		}
 	}
 	for _, group := range groups {
-		if own[group].IsEmpty() && wants[group] < shared.Size() {
-			own[group] = pick(all, shared.Difference(first), wants[group])
-			shared = shared.Difference(own[group])
+		if exclusive[group].IsEmpty() && wants[group] < shared.Size() {
+			exclusive[group] = pickCPUs(all, shared.Difference(first), wants[group])
+			shared = shared.Difference(exclusive[group])
 		}
 	}
-	return own, shared
+	return exclusive, shared
 }
 
-// pick takes n of the free CPUs: whole cores while they fit, then threads of those that are split already.
-func pick(all []cpuset.CPUSet, free cpuset.CPUSet, n int) cpuset.CPUSet {
+// pickCPUs takes n of the free CPUs: whole cores while they fit, then threads of those that are split already.
+func pickCPUs(all []cpuset.CPUSet, free cpuset.CPUSet, n int) cpuset.CPUSet {
 	var taken, split, whole []int
 	for _, core := range slices.Backward(all) {
 		switch {

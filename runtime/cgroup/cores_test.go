@@ -11,7 +11,7 @@ import (
 
 func TestNoCoreHasTwoOwners(t *testing.T) {
 	all := []cpuset.CPUSet{cpuset.New(0, 4), cpuset.New(1, 5), cpuset.New(2, 6), cpuset.New(3, 7)}
-	if own, _ := divide(all, map[string]int{"a": 1, "b": 2}, nil); own["a"].String() != "4" || own["b"].String() != "3,7" {
+	if own, _ := assignCPUs(all, map[string]int{"a": 1, "b": 2}, nil); own["a"].String() != "4" || own["b"].String() != "3,7" {
 		t.Errorf("cores are split without need: %v", own)
 	}
 	dice := rand.New(rand.NewPCG(1, 2))
@@ -22,7 +22,7 @@ func TestNoCoreHasTwoOwners(t *testing.T) {
 			delete(wants, changed)
 		}
 		var shared cpuset.CPUSet
-		own, shared = divide(all, wants, had)
+		own, shared = assignCPUs(all, wants, had)
 		seen := shared.List()
 		for pod, n := range wants {
 			seen = append(seen, own[pod].List()...)

@@ -18,7 +18,7 @@ import (
 func enableCPUSets(parent string) error {
 	for _, class := range Classes {
 		group := path.Join("/", parent, class)
-		if err := apply(group, container.Resources{}); err != nil {
+		if err := createOrUpdate(group, container.Resources{}); err != nil {
 			return err
 		}
 		if !Unified() {
@@ -32,7 +32,7 @@ func enableCPUSets(parent string) error {
 			}
 		}
 	}
-	_, err := cpusOf(parent)
+	_, err := effectiveCPUs(parent)
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("cgroup %s has no cpuset controller", parent)
 	}
@@ -41,8 +41,8 @@ func enableCPUSets(parent string) error {
 
 func cpusetDir(group string) string { return dirOf("cpuset", group) }
 
-// cpusOf returns a cgroup's effective CPUs.
-func cpusOf(group string) (cpuset.CPUSet, error) {
+// effectiveCPUs returns a cgroup's effective CPUs.
+func effectiveCPUs(group string) (cpuset.CPUSet, error) {
 	if Unified() {
 		return readCPUs(filepath.Join(cpusetDir(group), "cpuset.cpus.effective"))
 	}
@@ -57,8 +57,8 @@ func readCPUs(file string) (cpuset.CPUSet, error) {
 	return cpuset.Parse(strings.TrimSpace(string(raw)))
 }
 
-// bySiblings groups CPUs that are threads of one core.
-func bySiblings(cpus cpuset.CPUSet) (cores []cpuset.CPUSet) {
+// groupByCore groups CPUs that are threads of one core.
+func groupByCore(cpus cpuset.CPUSet) (cores []cpuset.CPUSet) {
 	for !cpus.IsEmpty() {
 		cpu := cpus.List()[0]
 		siblings, _ := readCPUs(fmt.Sprintf("/sys/devices/system/cpu/cpu%d/topology/thread_siblings_list", cpu)) // if unknown, assume no siblings
@@ -80,9 +80,9 @@ func widenClasses(parent string, all cpuset.CPUSet) (err error) {
 	return err
 }
 
-// inherit creates a v1 cpuset with its parent's CPUs and memory nodes. A missing parent is left for the
+// inheritCPUSet creates a v1 cpuset with its parent's CPUs and memory nodes. A missing parent is left for the
 // runtime to report.
-func inherit(group string) error {
+func inheritCPUSet(group string) error {
 	dir := cpusetDir(group)
 	err := os.Mkdir(dir, 0o755)
 	if errors.Is(err, fs.ErrExist) {
@@ -120,13 +120,13 @@ func confine(group string, cpus cpuset.CPUSet) (err error) {
 // at all times.
 func confineTree(dir string, cpus cpuset.CPUSet) error {
 	file := filepath.Join(dir, "cpuset.cpus")
-	had, err := readCPUs(file)
+	current, err := readCPUs(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err == nil && !cpus.IsSubsetOf(had) {
-		had = had.Union(cpus)
-		err = write(file, had.String())
+	if err == nil && !cpus.IsSubsetOf(current) {
+		current = current.Union(cpus)
+		err = write(file, current.String())
 	}
 	below, _ := os.ReadDir(dir) // it may have gone
 	for _, group := range below {
@@ -134,7 +134,7 @@ func confineTree(dir string, cpus cpuset.CPUSet) error {
 			err = confineTree(filepath.Join(dir, group.Name()), cpus)
 		}
 	}
-	if err != nil || had.Equals(cpus) {
+	if err != nil || current.Equals(cpus) {
 		return err
 	}
 	return write(file, cpus.String())

@@ -14,14 +14,14 @@ import (
 // Freeze freezes a cgroup and waits until all its processes have stopped. The caller must call Thaw, even
 // after an error. A missing cgroup is not an error.
 func Freeze(ctx context.Context, group string) error {
-	set := filepath.Join(mountpoint, "freezer", group, "freezer.state")
-	request, stateFile, frozen := "FROZEN", set, "FROZEN"
+	controlFile := filepath.Join(mountpoint, "freezer", group, "freezer.state")
+	request, stateFile, frozen := "FROZEN", controlFile, "FROZEN"
 	if Unified() {
-		set, stateFile = filepath.Join(mountpoint, group, "cgroup.freeze"), filepath.Join(mountpoint, group, "cgroup.events")
+		controlFile, stateFile = filepath.Join(mountpoint, group, "cgroup.freeze"), filepath.Join(mountpoint, group, "cgroup.events")
 		request, frozen = "1", "frozen 1"
 	}
 	for round := 1; ; round++ {
-		if err := write(set, request); err != nil {
+		if err := write(controlFile, request); err != nil {
 			return fmt.Errorf("freeze cgroup %s: %w", group, err)
 		}
 		state, err := os.ReadFile(stateFile)

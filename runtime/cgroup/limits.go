@@ -35,7 +35,7 @@ func limits(root string, unified bool, group string) (l container.Limits) {
 	}
 
 	l.OOMKills, _ = readKey(file("memory", group, memoryEvents), "oom_kill")
-	if bytes, _ := readInt(file("memory", group, memoryMax)); limit(uint64(bytes)) > 0 {
+	if bytes, _ := readInt(file("memory", group, memoryMax)); zeroIfUnlimited(uint64(bytes)) > 0 {
 		pages, _ := readKey(file("memory", group, "memory.stat"), "workingset_refault_file")
 		l.Memory, l.Refaulted = bytes, pages*int64(os.Getpagesize())
 	}

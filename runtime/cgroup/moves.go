@@ -21,8 +21,8 @@ var moves struct {
 	until time.Time // zero unless keepMoving is running
 }
 
-// ExpectMove spares the runtime's upcoming move that wait, by repeatedly moving this process into its own
-// cgroup for a short time.
+// ExpectMove is called before the runtime moves a container's process into its cgroup. It avoids the RCU wait by
+// repeatedly moving the agent into the cgroup that it is already in, for the duration moveFor.
 func ExpectMove() {
 	moves.Lock()
 	defer moves.Unlock()
@@ -32,10 +32,11 @@ func ExpectMove() {
 	moves.until = time.Now().Add(moveFor)
 }
 
+// keepMoving repeats the no-op move until moves.until, or until a write fails.
 func keepMoving() {
-	own := ownProcsFile()
+	procsFile := ownProcsFile()
 	for more := true; more; time.Sleep(moveEvery) {
-		err := write(own, "0")
+		err := write(procsFile, "0") // PID 0 means the writing process
 		moves.Lock()
 		if more = err == nil && time.Now().Before(moves.until); !more {
 			moves.until = time.Time{}

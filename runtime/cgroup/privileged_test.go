@@ -34,7 +34,7 @@ func TestContainersFollowTheCoresOfTheirPods(t *testing.T) {
 	log := slog.New(slog.NewTextHandler(t.Output(), nil))
 	cores, err := OpenCores(parent, map[string]int{}, log)
 	must(err)
-	all, err := cpusOf(parent)
+	all, err := effectiveCPUs(parent)
 	must(err)
 	run := func(class, uid string, n int) string {
 		pod := Path(parent, class, uid)
@@ -49,7 +49,7 @@ func TestContainersFollowTheCoresOfTheirPods(t *testing.T) {
 	}
 	runsOn := func(pod string, want cpuset.CPUSet) {
 		t.Helper()
-		if got, err := cpusOf(path.Join(pod, "c")); err != nil || !got.Equals(want) {
+		if got, err := effectiveCPUs(path.Join(pod, "c")); err != nil || !got.Equals(want) {
 			t.Errorf("%s runs on %s, not on %s: %v", pod, got, want, err)
 		}
 	}
@@ -59,7 +59,7 @@ func TestContainersFollowTheCoresOfTheirPods(t *testing.T) {
 	greedy := run("Guaranteed", "z", all.Size()-1)
 	late := run("Guaranteed", "a", all.Size()-1)
 	after := run("BestEffort", "after", 0)
-	cores, err = OpenCores(parent, cores.wants, log) // as after an agent restart
+	cores, err = OpenCores(parent, cores.requested, log) // as after an agent restart
 	must(err)
 	runsOn(greedy, all.Difference(first))
 	for _, pod := range []string{before, late, after} {

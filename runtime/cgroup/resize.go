@@ -13,9 +13,9 @@ import (
 // Spare returns container.ErrInUse if limit would lower a cgroup's memory limit to or below its usage. The
 // kernel would refuse that or OOM-kill. The message matches kubelet's.
 func Spare(group string, limit int64) error {
-	dir, limitFile, used := filepath.Join(mountpoint, "memory", group), "memory.limit_in_bytes", "memory.usage_in_bytes"
+	dir, limitFile, usageFile := filepath.Join(mountpoint, "memory", group), "memory.limit_in_bytes", "memory.usage_in_bytes"
 	if Unified() {
-		dir, limitFile, used = filepath.Join(mountpoint, group), "memory.max", "memory.current"
+		dir, limitFile, usageFile = filepath.Join(mountpoint, group), "memory.max", "memory.current"
 	}
 	current, err := readInt(filepath.Join(dir, limitFile))
 	switch {
@@ -26,7 +26,7 @@ func Spare(group string, limit int64) error {
 	case err == nil && limit >= current:
 		return nil
 	}
-	use, err := readInt(filepath.Join(dir, used))
+	use, err := readInt(filepath.Join(dir, usageFile))
 	if err == nil && use >= limit {
 		err = fmt.Errorf("memory limit (%d) below current usage (%d): %w", limit, use, container.ErrInUse)
 	}
@@ -38,5 +38,5 @@ func Resize(group string, r container.Resources) error {
 	if err := Spare(group, r.Memory); err != nil {
 		return err
 	}
-	return errors.Join(apply(group, r), Weigh(group))
+	return errors.Join(createOrUpdate(group, r), Weigh(group))
 }

@@ -25,9 +25,9 @@ func Stats(group string) (c container.Counts, err error) {
 		return c, fmt.Errorf("cgroup %s: %w", group, fs.ErrNotExist)
 	}
 	if Unified() {
-		c, err = stats2(group)
+		c, err = statsV2(group)
 	} else {
-		c, err = stats1(group)
+		c, err = statsV1(group)
 	}
 	if err != nil {
 		return c, fmt.Errorf("read the statistics of cgroup %s: %w", group, err)
@@ -51,7 +51,7 @@ func Stats(group string) (c container.Counts, err error) {
 	return c, nil
 }
 
-func stats2(group string) (c container.Counts, err error) {
+func statsV2(group string) (c container.Counts, err error) {
 	m, err := cgroup2.Load(path.Join("/", group))
 	if err != nil {
 		return c, err
@@ -68,7 +68,7 @@ func stats2(group string) (c container.Counts, err error) {
 		RSS: memory.GetAnon(), Cache: memory.GetFile(), Mapped: memory.GetFileMapped(), Swap: memory.GetSwapUsage(), PeakMemory: memory.GetMaxUsage(),
 		PageFaults: memory.GetPgfault(), MajorFaults: memory.GetPgmajfault(),
 		LimitHits: s.GetMemoryEvents().GetMax(), OOMKills: s.GetMemoryEvents().GetOomKill(),
-		Processes: s.GetPids().GetCurrent(), MemoryLimit: limit(memory.GetUsageLimit()),
+		Processes: s.GetPids().GetCurrent(), MemoryLimit: zeroIfUnlimited(memory.GetUsageLimit()),
 	}
 	if raw, err := os.ReadFile(filepath.Join(mountpoint, group, "cpu.max")); err == nil { // the root has none
 		if f := strings.Fields(string(raw)); len(f) == 2 && f[0] != "max" {
@@ -84,7 +84,7 @@ func stats2(group string) (c container.Counts, err error) {
 	return c, nil
 }
 
-func stats1(group string) (c container.Counts, err error) {
+func statsV1(group string) (c container.Counts, err error) {
 	g, err := cgroup1.Load(cgroup1.StaticPath(group), cgroup1.WithHierarchy(hierarchy))
 	if err != nil {
 		return c, err
@@ -102,7 +102,7 @@ func stats1(group string) (c container.Counts, err error) {
 		Swap: saturatingSub(memory.GetSwap().GetUsage(), memory.GetUsage().GetUsage()), PeakMemory: memory.GetUsage().GetMax(),
 		PageFaults: memory.GetTotalPgFault(), MajorFaults: memory.GetTotalPgMajFault(),
 		LimitHits: memory.GetUsage().GetFailcnt(), OOMKills: s.GetMemoryOomControl().GetOomKill(),
-		Processes: s.GetPids().GetCurrent(), MemoryLimit: limit(memory.GetUsage().GetLimit()),
+		Processes: s.GetPids().GetCurrent(), MemoryLimit: zeroIfUnlimited(memory.GetUsage().GetLimit()),
 	}
 	cpuDir := filepath.Join(mountpoint, "cpu", group)
 	if quota, err := readInt(filepath.Join(cpuDir, "cpu.cfs_quota_us")); err == nil && quota > 0 {
@@ -144,8 +144,8 @@ func microseconds(n uint64) time.Duration { return time.Duration(n) * time.Micro
 // saturatingSub returns a-b, or 0 if b is larger, as it can be when they were read at different times.
 func saturatingSub(a, b uint64) uint64 { return a - min(a, b) }
 
-// limit maps "unlimited" to 0. v1 reports it as nearly MaxInt64, and v2 as MaxUint64.
-func limit(n uint64) uint64 {
+// zeroIfUnlimited maps "unlimited" to 0. v1 reports it as nearly MaxInt64, and v2 as MaxUint64.
+func zeroIfUnlimited(n uint64) uint64 {
 	if n > math.MaxInt64-1<<20 {
 		return 0
 	}

@@ -10,13 +10,14 @@ import (
 	"github.com/containernetworking/cni/libcni"
 )
 
-// caller calls the plugins of one attempt.
+// caller runs the CNI commands ADD and DEL for one attempt to attach a sandbox to its networks.
 type caller struct {
 	attempt *attempt
 	cni     *libcni.CNIConfig
 }
 
-// caller finds the plugins in the current directories first, then in those that were set at the time of ADD.
+// caller returns the caller for an attempt. It finds plugins in the configured directories first, then in those
+// that were configured at the time of ADD.
 func (r *record) caller(a *attempt) caller {
 	c := r.plugins.config
 	dirs := slices.Clone(c.BinDirs)
@@ -28,7 +29,7 @@ func (r *record) caller(a *attempt) caller {
 	return caller{a, libcni.NewCNIConfigWithCacheDir(dirs, r.plugins.dir(r.id), &executor{timeout: cmp.Or(c.Timeout, a.Timeout), lock: r.lock})}
 }
 
-// arguments returns the arguments that containerd passes.
+// arguments returns the CNI runtime arguments, which match those that containerd's CRI plugin passes.
 func (c caller) arguments(n Network) *libcni.RuntimeConf {
 	a := c.attempt
 	conf := &libcni.RuntimeConf{

@@ -20,32 +20,32 @@ const PortMappings = "portMappings"
 // PodNetwork returns a list as the network of a pod's first interface. It has the capability arguments
 // that containerd passes, and the node's pod CIDRs as ipRanges.
 func PodNetwork(l List, name string, spec container.SandboxSpec, cgroup string, podCIDRs []netip.Prefix) (Network, error) {
-	all := map[string]any{"cgroupPath": cgroup}
+	capabilityArgs := map[string]any{"cgroupPath": cgroup}
 	if len(spec.Annotations) > 0 {
-		all["io.kubernetes.cri.pod-annotations"] = spec.Annotations
+		capabilityArgs["io.kubernetes.cri.pod-annotations"] = spec.Annotations
 	}
 	if d := spec.DNS; len(d.Servers)+len(d.Searches)+len(d.Options) > 0 {
-		all["dns"] = map[string][]string{"servers": d.Servers, "searches": d.Searches, "options": d.Options}
+		capabilityArgs["dns"] = map[string][]string{"servers": d.Servers, "searches": d.Searches, "options": d.Options}
 	}
 	if len(spec.HostPorts) > 0 {
-		all[PortMappings] = portMappings(spec.HostPorts)
+		capabilityArgs[PortMappings] = portMappings(spec.HostPorts)
 	}
 	var ranges [][]map[string]netip.Prefix
 	for _, cidr := range podCIDRs {
 		ranges = append(ranges, []map[string]netip.Prefix{{"subnet": cidr}})
 	}
-	all["ipRanges"] = ranges
+	capabilityArgs["ipRanges"] = ranges
 	if l.Declares("bandwidth") {
 		limits, err := bandwidth(spec.Annotations)
 		if err != nil {
 			return Network{}, err
 		}
 		if len(limits) > 0 {
-			all["bandwidth"] = limits
+			capabilityArgs["bandwidth"] = limits
 		}
 	}
 	n := Network{Name: l.Name, Interface: name, List: l, Capabilities: map[string]any{}}
-	for capability, value := range all {
+	for capability, value := range capabilityArgs {
 		if l.Declares(capability) {
 			n.Capabilities[capability] = value
 		}

@@ -56,11 +56,11 @@ type Plugins struct {
 	config Config
 	locks  *locker.Locker // by sandbox ID
 
-	life       context.Context // of the background retries
-	stop       context.CancelFunc
-	background sync.WaitGroup
+	backgroundCtx context.Context // of the background retries
+	stop          context.CancelFunc
+	background    sync.WaitGroup
 
-	netnsDir sync.Mutex // held while NetnsDir becomes a shared mount
+	netnsDirMu sync.Mutex // held while NetnsDir becomes a shared mount
 
 	mu       sync.Mutex
 	attached map[string]bool      // sandboxes with an attempt that is not abandoned
@@ -70,7 +70,7 @@ type Plugins struct {
 // Open reads the attempts that earlier agents recorded. It calls no plugin.
 func Open(c Config) (*Plugins, error) {
 	p := &Plugins{config: c, locks: locker.New(), attached: map[string]bool{}, retries: map[string]time.Time{}}
-	ids, err := p.recorded()
+	ids, err := p.recordedSandboxes()
 	if err != nil {
 		return nil, fmt.Errorf("read the CNI attachments: %w", err)
 	}
@@ -79,12 +79,12 @@ func Open(c Config) (*Plugins, error) {
 		if err != nil {
 			return nil, fmt.Errorf("read the CNI attachments: %w", err)
 		}
-		p.index(id, attempts)
+		p.updateIndex(id, attempts)
 		if _, abandoned := p.retries[id]; abandoned || len(attempts) == 0 {
 			p.retries[id] = time.Time{}
 		}
 	}
-	p.life, p.stop = context.WithCancel(context.Background())
+	p.backgroundCtx, p.stop = context.WithCancel(context.Background())
 	return p, nil
 }
 
@@ -132,7 +132,7 @@ func (p *Plugins) Attach(ctx context.Context, sandbox Sandbox, networks []Networ
 		if a.Complete = err == nil; a.Complete {
 			return r.save()
 		}
-		if !reused {
+		if !reused { // a reused container ID also owes the earlier attempt's DELs
 			a.Networks = networks[:called]
 		}
 		if ctx.Err() != nil {
@@ -166,7 +166,7 @@ func (r *record) begin(a *attempt) (reused bool) {
 
 // add runs an attempt, and returns the number of networks for which it called ADD.
 func (r *record) add(ctx context.Context, a *attempt, namespace string, accept func(int, Result) error) (called int, _ error) {
-	if err := r.plugins.publish(namespace, a.Netns); err != nil {
+	if err := r.plugins.mountNetns(namespace, a.Netns); err != nil {
 		return 0, err
 	}
 	for i, n := range a.Networks {
@@ -219,7 +219,7 @@ func (r *record) abandon(ctx context.Context) (delErr, err error) {
 	if delErr = r.caller(a).delete(ctx); delErr != nil {
 		r.plugins.config.Log.Warn("failed to detach a pod from a CNI network; retrying in the background", "pod", a.podName(), "error", delErr)
 	}
-	if err := unpublish(a.Netns); err != nil {
+	if err := unmountNetns(a.Netns); err != nil {
 		return delErr, errors.Join(err, r.save())
 	}
 	a.Abandoned, a.Netns = true, "" // the path may lead to a newer namespace

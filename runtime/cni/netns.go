@@ -18,8 +18,8 @@ func (p *Plugins) NamespacePath(id string) string {
 // ShareNetnsDir makes the directory of network namespaces a shared mount, as "ip netns" does. A plugin's
 // daemon that mounts the directory with HostToContainer propagation then sees later namespaces too.
 func (p *Plugins) ShareNetnsDir() error {
-	p.netnsDir.Lock()
-	defer p.netnsDir.Unlock()
+	p.netnsDirMu.Lock()
+	defer p.netnsDirMu.Unlock()
 	dir := p.config.NetnsDir
 	share := func() error { return unix.Mount("", dir, "", unix.MS_SHARED, "") }
 	err := os.MkdirAll(dir, 0o755)
@@ -37,9 +37,9 @@ func (p *Plugins) ShareNetnsDir() error {
 	return nil
 }
 
-// publish mounts a network namespace at path.
-func (p *Plugins) publish(namespace, path string) error {
-	if err := errors.Join(p.ShareNetnsDir(), unpublish(path)); err != nil {
+// mountNetns mounts a network namespace at path.
+func (p *Plugins) mountNetns(namespace, path string) error {
+	if err := errors.Join(p.ShareNetnsDir(), unmountNetns(path)); err != nil {
 		return err
 	}
 	err := os.WriteFile(path, nil, 0o444)
@@ -52,7 +52,7 @@ func (p *Plugins) publish(namespace, path string) error {
 	return nil
 }
 
-func unpublish(path string) error {
+func unmountNetns(path string) error {
 	for isNamespace(path) {
 		if err := unix.Unmount(path, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil {
 			return fmt.Errorf("unmount %s: %w", path, err)

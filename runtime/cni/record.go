@@ -17,7 +17,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// attempt holds everything that DEL needs, so that it depends on no configuration file or flag.
+// attempt is one try to attach a sandbox to its CNI networks. It is stored on disk with everything that DEL
+// needs, so that cleanup depends on no configuration file or flag.
 type attempt struct {
 	ContainerID string
 	Pod         container.Pod
@@ -33,7 +34,7 @@ type attempt struct {
 
 func (a *attempt) podName() string { return a.Pod.Namespace + "/" + a.Pod.Name }
 
-// record is the locked directory of one sandbox.
+// record holds the stored attempts of one sandbox while its directory is locked.
 type record struct {
 	plugins  *Plugins
 	id       string
@@ -54,8 +55,8 @@ func (r *record) current() *attempt {
 func (p *Plugins) dir(id string) string  { return filepath.Join(p.config.DataDir, "cni", id) }
 func (p *Plugins) file(id string) string { return filepath.Join(p.dir(id), "attempts.json") }
 
-// recorded returns the IDs of the sandboxes that have a directory.
-func (p *Plugins) recorded() (ids []string, _ error) {
+// recordedSandboxes returns the IDs of the sandboxes that have a directory.
+func (p *Plugins) recordedSandboxes() (ids []string, _ error) {
 	entries, err := os.ReadDir(p.dir(""))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -98,7 +99,7 @@ func (p *Plugins) withRecord(ctx context.Context, id string, f func(*record) err
 		return err
 	}
 	if err = f(r); len(r.attempts) == 0 {
-		p.index(id, nil)
+		p.updateIndex(id, nil)
 		err = errors.Join(err, os.RemoveAll(p.dir(id)))
 	}
 	return err
@@ -146,15 +147,15 @@ func (r *record) save() error {
 	if err == nil {
 		err = atomicfile.WriteSync(r.plugins.file(r.id), raw, 0o600)
 	}
-	r.plugins.index(r.id, r.attempts)
+	r.plugins.updateIndex(r.id, r.attempts)
 	if err != nil {
 		return fmt.Errorf("record the CNI attachments: %w", err)
 	}
 	return nil
 }
 
-// index updates attached and retries from the attempts of a sandbox.
-func (p *Plugins) index(id string, attempts []*attempt) {
+// updateIndex updates attached and retries from the attempts of a sandbox.
+func (p *Plugins) updateIndex(id string, attempts []*attempt) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.attached, id)

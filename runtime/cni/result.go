@@ -15,22 +15,22 @@ type Result struct {
 	IPs []netip.Addr
 }
 
-// parseResult extracts the interface name from the result of a network. As in containerd, an address
+// parseResult extracts the MAC and IPs of interface ifName from a CNI result. As in containerd, an address
 // without an interface index belongs to that interface.
-func parseResult(raw types.Result, name string) (r Result, _ error) {
+func parseResult(raw types.Result, ifName string) (r Result, _ error) {
 	result, err := types100.NewResultFromResult(raw)
 	if err != nil {
 		return r, fmt.Errorf("a plugin returned an invalid result: %w", err)
 	}
 	for _, link := range result.Interfaces {
-		if mac, err := net.ParseMAC(link.Mac); err == nil && link.Name == name && link.Sandbox != "" {
+		if mac, err := net.ParseMAC(link.Mac); err == nil && link.Name == ifName && link.Sandbox != "" {
 			r.MAC = mac.String()
 		}
 	}
 	for _, ip := range result.IPs {
 		i := ip.Interface
 		hasIndex := i != nil && *i >= 0
-		if hasIndex && (*i >= len(result.Interfaces) || result.Interfaces[*i].Name != name) {
+		if hasIndex && (*i >= len(result.Interfaces) || result.Interfaces[*i].Name != ifName) {
 			continue
 		}
 		if addr, ok := netip.AddrFromSlice(ip.Address.IP); ok {

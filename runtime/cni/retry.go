@@ -14,6 +14,9 @@ import (
 	"github.com/troupe-sh/troupe/internal/backoff"
 )
 
+// An attempt to attach a sandbox is abandoned when the sandbox no longer uses it. If its CNI DEL failed, the
+// plugins may still hold addresses, so this file retries the DEL with backoff.
+
 const (
 	retryMin = 15 * time.Second
 	retryMax = time.Hour
@@ -38,14 +41,14 @@ func retryDelay(retries int) time.Duration {
 func (p *Plugins) RetryAbandoned() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for id, due := range p.retries {
-		if p.life.Err() != nil || time.Now().Before(due) {
+	for id, retryAt := range p.retries {
+		if p.backgroundCtx.Err() != nil || time.Now().Before(retryAt) {
 			continue
 		}
 		p.retries[id] = time.Now().Add(retryMax) // until save sets it
 		p.background.Go(func() {
-			err := p.withRecord(p.life, id, func(r *record) error { return r.retry(p.life) })
-			if err != nil && p.life.Err() == nil {
+			err := p.withRecord(p.backgroundCtx, id, func(r *record) error { return r.retry(p.backgroundCtx) })
+			if err != nil && p.backgroundCtx.Err() == nil {
 				p.config.Log.Warn("failed to detach a pod from a CNI network; retrying in the background", "record", p.dir(id), "error", err)
 			}
 		})
@@ -86,7 +89,7 @@ func DetachAll(ctx context.Context, dataDir string, log *slog.Logger) error {
 		return err
 	}
 	defer p.Close()
-	ids, err := p.recorded()
+	ids, err := p.recordedSandboxes()
 	if err != nil {
 		return err
 	}

@@ -187,14 +187,16 @@ type Spec struct {
 	Resources              Resources
 	Stdin                  bool
 	TTY                    bool
-	LogPath                string // CRI-format log, written by the keeper
+	LogPath                string // CRI-format log, written by the keeper (the log collector process)
 	Hash                   string // of the container's spec in the pod, to detect changes
 	Grant                  string // Resources as the pod spec states them; stored, and replaced by Update
 	Security               Security
 	TerminationMessagePath string         // where the termination message file is mounted
 	StopSignal             syscall.Signal // 0 selects the image's
 	Grace                  time.Duration  // its pod's termination grace period; see [Container.Grace]
-	Lease                  bool           // needs the node's lease: Start fails without it, and expiry kills the container
+	// Lease marks a container of an at-most-once pod, which may run only while the node holds a time-limited lease
+	// from the control plane.
+	Lease bool // Start fails without the lease, and its expiry kills the container
 
 	// Target names the container whose PID namespace this one joins, and with which it therefore exits. It is
 	// ignored with SharePID or HostPID.
@@ -263,7 +265,7 @@ type Container struct {
 	TerminationMessagePath string         // on the host
 	StopSignal             syscall.Signal // from the spec or the image; SIGTERM by default
 
-	// Grace is its time to exit if its pod's object no longer exists. It is 0 under a lease.
+	// Grace is the termination grace period to use if the Pod object no longer exists. It is 0 with [Spec.Lease].
 	Grace time.Duration
 }
 

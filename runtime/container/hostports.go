@@ -7,8 +7,8 @@ const LinkPrefix = "trp"
 
 // HostPorts forwards ports of the host to pods.
 type HostPorts interface {
-	// Lead sets a pod's host ports to those in p, and leaves correct rules untouched. It also deletes
-	// rules that belong to no pod, such as those from a saved copy of the host's firewall.
+	// Lead installs the forwarding rules for exactly the host ports in p, and leaves correct rules untouched. It
+	// also deletes rules that belong to no pod, such as those from a saved copy of the host's firewall.
 	Lead(p Published) error
 }
 

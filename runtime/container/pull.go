@@ -34,25 +34,26 @@ type Progress struct {
 	blobs map[string]*blob
 }
 
-type blob struct{ size, here int64 }
+type blob struct{ size, storedBytes int64 }
 
-// Step is a snapshot of a pull's progress. The totals grow as the pull discovers layers.
+// Step is a snapshot of a pull's progress. LayersHere and BytesHere count what the node already has. The totals
+// grow as the pull discovers layers.
 type Step struct {
 	Layers, LayersHere int
 	Bytes, BytesHere   int64
 }
 
 // Expect registers a blob, which may already be stored.
-func (p *Progress) Expect(digest string, size int64, here bool) {
+func (p *Progress) Expect(digest string, size int64, stored bool) {
 	if p == nil {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	b := p.at(digest)
+	b := p.ensureBlob(digest)
 	b.size = size
-	if here {
-		b.here = size
+	if stored {
+		b.storedBytes = size
 	}
 }
 
@@ -63,10 +64,10 @@ func (p *Progress) Here(digest string, bytes int64) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.at(digest).here = bytes
+	p.ensureBlob(digest).storedBytes = bytes
 }
 
-func (p *Progress) at(digest string) *blob {
+func (p *Progress) ensureBlob(digest string) *blob {
 	b := p.blobs[digest]
 	if b == nil {
 		if p.blobs == nil {
@@ -92,8 +93,8 @@ func (p *Progress) Step() Step {
 		}
 		s.Layers++
 		s.Bytes += b.size
-		s.BytesHere += min(b.here, b.size)
-		if b.here >= b.size {
+		s.BytesHere += min(b.storedBytes, b.size)
+		if b.storedBytes >= b.size {
 			s.LayersHere++
 		}
 	}

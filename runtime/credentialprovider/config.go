@@ -44,7 +44,7 @@ func Load(config, binDir string, log *slog.Logger) (*Providers, error) {
 			if p.TokenAttributes != nil {
 				return nil, fmt.Errorf("%s: provider %s: service account tokens for plugins are not supported: remove tokenAttributes, so that the plugin uses the node's identity", file, p.Name)
 			}
-			all.plugins = append(all.plugins, &plugin{config: p, binDir: binDir, turn: make(chan struct{}, 1)})
+			all.plugins = append(all.plugins, &plugin{config: p, binDir: binDir, lock: make(chan struct{}, 1)})
 		}
 	}
 	return all, nil

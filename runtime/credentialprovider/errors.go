@@ -16,12 +16,13 @@ const (
 	minSecretSize = 4   // a shorter value would match ordinary words
 )
 
-// runFailure matches the library's error for a plugin that has failed: the cause, then its standard error.
+// runFailure matches the error of kubelet's credential provider library for a failed plugin. Its groups are the
+// cause and the plugin's standard error.
 var runFailure = regexp.MustCompile(`(?s)error execing credential provider plugin \S+ for image \S+: (exit status \d+|signal: [^:]+|fork/exec \S+ [^:]+): (.*)`)
 
-// describe turns the library's error into one that pods' owners may read. It never includes the
+// sanitizeError turns the library's error into one that pods' owners may read. It never includes the
 // plugin's standard output, parts of which the library quotes.
-func describe(message string, secrets []string) error {
+func sanitizeError(message string, secrets []string) error {
 	if m := runFailure.FindStringSubmatch(message); m != nil {
 		lines := strings.Split(strings.TrimSpace(redact(m[2], secrets)), "\n")
 		if last := printable(lines[len(lines)-1]); last != "" {

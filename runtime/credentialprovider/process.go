@@ -16,6 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
+// Each credential provider plugin is run by a helper: a child process of the agent that isolates kubelet's
+// plugin library. This file has their protocol and the agent's side of it.
+
 // Command is the only argument with which the agent's program runs as a helper. Its standard
 // input is a socket that carries JSON: a [Setup], then repository names, each with a [Response].
 const Command = "image-credential-provider"
@@ -65,7 +68,7 @@ func startHelper(setup Setup) (*process, error) {
 
 // call sends one request. After an error, the process must be stopped.
 func (p *process) call(ctx context.Context, repository string) (r Response, err error) {
-	finish := context.AfterFunc(ctx, func() { _ = p.conn.SetDeadline(time.Unix(1, 0)) })
+	stopInterrupt := context.AfterFunc(ctx, func() { _ = p.conn.SetDeadline(time.Unix(1, 0)) }) // a past deadline interrupts I/O
 	requests := json.NewEncoder(p.conn)
 	if p.setup != nil {
 		err, p.setup = requests.Encode(p.setup), nil
@@ -76,7 +79,7 @@ func (p *process) call(ctx context.Context, repository string) (r Response, err 
 	if err == nil {
 		err = json.NewDecoder(p.conn).Decode(&r)
 	}
-	if !finish() {
+	if !stopInterrupt() {
 		return Response{}, ctx.Err()
 	}
 	return r, err

@@ -29,7 +29,7 @@ type plugin struct {
 	binDir   string
 	timeouts atomic.Int64 // how often it has hung
 
-	turn   chan struct{} // holding its slot guards the fields below
+	lock   chan struct{} // a mutex that can be awaited with a context; guards the fields below
 	helper *process      // nil while none is running
 	issued []string      // the most recent passwords, which its errors must not contain
 }
@@ -75,22 +75,24 @@ func (all *Providers) Credentials(ctx context.Context, name, image string) ([]co
 // Close stops the helper processes. It waits for the requests that are running.
 func (all *Providers) Close() {
 	for _, p := range all.plugins {
-		p.turn <- struct{}{}
+		p.lock <- struct{}{}
 		p.stopHelper()
-		<-p.turn
+		<-p.lock
 	}
 }
 
+// lookUp requests credentials from the plugin's helper process, which it starts if needed. Its errors complete
+// the sentence "credential provider NAME ...".
 func (p *plugin) lookUp(ctx context.Context, repository string, timeout time.Duration) (auths []container.Auth, err error) {
-	hung, timeouts := fmt.Errorf("did not finish within %s", timeout), p.timeouts.Load()
+	errTimeout, timeoutsBefore := fmt.Errorf("did not finish within %s", timeout), p.timeouts.Load()
 	select {
-	case p.turn <- struct{}{}:
-		defer func() { <-p.turn }()
+	case p.lock <- struct{}{}:
+		defer func() { <-p.lock }()
 	case <-ctx.Done():
 		return nil, fmt.Errorf("was canceled: %w", ctx.Err())
 	}
-	if p.timeouts.Load() != timeouts {
-		return nil, hung // otherwise each waiting request would add a timeout of its own
+	if p.timeouts.Load() != timeoutsBefore { // the plugin timed out while this request was waiting
+		return nil, errTimeout // otherwise each waiting request would add a timeout of its own
 	}
 	if p.helper == nil || p.helper.hasExited() {
 		p.stopHelper()
@@ -98,29 +100,29 @@ func (p *plugin) lookUp(ctx context.Context, repository string, timeout time.Dur
 			return nil, fmt.Errorf("could not be started: %w", err)
 		}
 	}
-	limited, cancel := context.WithTimeout(ctx, timeout)
+	callCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	response, err := p.helper.call(limited, repository)
+	response, err := p.helper.call(callCtx, repository)
 	if err != nil || response.Fatal {
 		p.stopHelper()
 	}
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return nil, fmt.Errorf("was canceled: %w", ctx.Err())
-	case err != nil && limited.Err() != nil:
+	case err != nil && callCtx.Err() != nil:
 		p.timeouts.Add(1)
-		return nil, hung
+		return nil, errTimeout
 	case err != nil:
 		return nil, fmt.Errorf("lost its helper process: %w", err)
 	case response.Error != "":
-		return nil, describe(response.Error, p.secrets())
+		return nil, sanitizeError(response.Error, p.secrets())
 	case len(response.Auths) == 0:
 		return nil, fmt.Errorf("returned no credentials for %s", repository)
 	}
 	for _, a := range response.Auths {
 		a.Provider = p.config.Name
 		auths = append(auths, a)
-		p.remember(a.Password)
+		p.rememberPassword(a.Password)
 	}
 	return auths, nil
 }
@@ -132,7 +134,7 @@ func (p *plugin) stopHelper() {
 	}
 }
 
-func (p *plugin) remember(password string) {
+func (p *plugin) rememberPassword(password string) {
 	const keep = 16
 	if !slices.Contains(p.issued, password) {
 		p.issued = append(p.issued[max(0, len(p.issued)+1-keep):], password)

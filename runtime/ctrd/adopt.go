@@ -16,14 +16,15 @@ func (r *Runtime) adopt(ctx context.Context) error {
 		return fmt.Errorf("list containers: %w", translateError(err))
 	}
 	for _, c := range all {
-		k := r.remember(c)
-		state := r.stateOf(c.ID, k)
-		k.maybePartial.Store(state.startedAt.IsZero() && !k.internal)
-		if k.log.Path == "" || state.exit != nil {
+		cached := r.ensureCached(c)
+		state := r.readState(c.ID, cached)
+		// The previous agent may have exited in the middle of starting it.
+		cached.mayHaveLeftovers.Store(state.startedAt.IsZero() && !cached.isSandboxInit)
+		if cached.log.Path == "" || state.exit != nil {
 			continue
 		}
-		if err := r.c.Logs.Follow(ctx, k.log); err != nil {
-			r.c.Log.Warn("cannot collect the output of a container", "container", c.ID, "error", err)
+		if err := r.config.Logs.Follow(ctx, cached.log); err != nil {
+			r.config.Log.Warn("cannot collect the output of a container", "container", c.ID, "error", err)
 		}
 	}
 	return r.removeOrphanedSnapshots(ctx)
@@ -34,11 +35,12 @@ func (r *Runtime) adopt(ctx context.Context) error {
 func (r *Runtime) removeOrphanedSnapshots(ctx context.Context) error {
 	var orphans []string
 	err := r.snapshots.Walk(ctx, func(_ context.Context, info snapshots.Info) error {
+		// A rootfs snapshot is named after its container. An image volume's snapshot has the ID in labelOwner.
 		if r.cache.get(cmp.Or(info.Labels[labelOwner], info.Name)) == nil {
 			orphans = append(orphans, info.Name)
 		}
 		return nil
-	}, fmt.Sprintf("labels.%q==true", labelRoot))
+	}, fmt.Sprintf("labels.%q==true", labelManagedSnapshot))
 	if err != nil {
 		return fmt.Errorf("list snapshots: %w", translateError(err))
 	}

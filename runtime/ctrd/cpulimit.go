@@ -21,30 +21,30 @@ type cpuLimits struct {
 }
 
 // lift removes the CPU limits of a container that is about to be killed, and of its pod.
-func (l *cpuLimits) lift(id string, k *cachedContainer) {
-	k.lifted.Store(true)
-	if err := errors.Join(cgroup.LimitCPU(k.cgroup, 0), cgroup.LimitCPU(path.Dir(k.cgroup), 0)); err != nil {
+func (l *cpuLimits) lift(id string, cached *cachedContainer) {
+	cached.cpuLimitLifted.Store(true)
+	if err := errors.Join(cgroup.LimitCPU(cached.cgroup, 0), cgroup.LimitCPU(path.Dir(cached.cgroup), 0)); err != nil {
 		l.log.Warn("cannot lift the CPU limit of a terminating container", "container", id, "error", err)
 	}
 }
 
-// restore restores a pod's CPU limit after a container has exited.
-func (l *cpuLimits) restore(k *cachedContainer) {
+// restore restores a pod's CPU limit after a container has exited, unless another one is still being killed.
+func (l *cpuLimits) restore(cached *cachedContainer) {
 	l.restoring.Lock()
 	defer l.restoring.Unlock()
-	if !k.lifted.Swap(false) {
+	if !cached.cpuLimitLifted.Swap(false) {
 		return
 	}
-	for _, other := range l.cache.inSandbox(k.sandbox) {
-		if other.lifted.Load() {
+	for _, other := range l.cache.inSandbox(cached.sandbox) {
+		if other.cpuLimitLifted.Load() {
 			return // that container's exit restores the limit
 		}
 	}
-	box, _, err := l.sandboxes.Spec(k.sandbox)
+	sandboxSpec, _, err := l.sandboxes.Spec(cached.sandbox)
 	if err == nil {
-		err = cgroup.LimitCPU(l.sandboxes.Paths(box).Cgroup, box.Resources.CPUQuota)
+		err = cgroup.LimitCPU(l.sandboxes.Paths(sandboxSpec).Cgroup, sandboxSpec.Resources.CPUQuota)
 	}
 	if err != nil && !errors.Is(err, container.ErrNotFound) { // the sandbox may just have been removed
-		l.log.Warn("cannot restore the CPU limit of a pod; it keeps running without one", "pod", k.sandbox, "error", err)
+		l.log.Warn("cannot restore the CPU limit of a pod; it keeps running without one", "pod", cached.sandbox, "error", err)
 	}
 }

@@ -13,7 +13,7 @@
 //	DATA/pods/<sandbox>/containers/<id>/images     images mounted as volumes
 //	DATA/pods/<sandbox>/containers/<id>/binds.json in a user namespace: the sources of bind mounts
 //	RUN/idmapped/<id>                              in a user namespace: mounts staged during the start
-//	RUN/io/<id>/{stdin,stdout,stderr}              FIFOs, read by the keeper
+//	RUN/io/<id>/{stdin,stdout,stderr}              FIFOs, read by the keeper (the log collector)
 //	RUN/blank-mounts                               see [view.Blank]
 package ctrd
 
@@ -83,26 +83,26 @@ type Config struct {
 
 // Runtime is a [container.Runtime]. Connect makes one.
 type Runtime struct {
-	c           Config
-	client      *client.Client
-	blobs       content.Store // the raw store, without the client's wrappers
-	containers  containers.Store
-	tasks       tasks.TasksClient
-	snapshots   snapshots.Snapshotter
-	snapshotter string
-	sandboxes   *sandbox.Store
-	images      *images
-	events      *events
-	groups      shimGroups
-	starts      startLimiter
-	cache       containerCache
-	strays      sync.Map // IDs of tasks without a container record, which containerd lists but does not manage
-	limits      cpuLimits
-	appArmor    appArmorHost
-	rateLimits  rateLimits
-	shimFailed  atomic.Bool // Troupe's shim cannot start on this host
-	oomFloor    int         // oom_score_adj cannot go below
-	blank       *os.File    // the mount namespace from [view.Blank]; may be nil
+	config       Config
+	client       *client.Client
+	blobs        content.Store // the raw store, without the client's wrappers
+	containers   containers.Store
+	tasks        tasks.TasksClient
+	snapshots    snapshots.Snapshotter
+	snapshotter  string
+	sandboxes    *sandbox.Store
+	images       *images
+	events       *events
+	shimGroups   shimGroups
+	startLimiter startLimiter
+	cache        containerCache
+	strays       sync.Map // IDs of tasks without a container record, which containerd lists but does not manage
+	cpuLimits    cpuLimits
+	appArmor     appArmorHost
+	rateLimits   rateLimits
+	shimFailed   atomic.Bool // Troupe's shim cannot start on this host
+	oomFloor     int         // oom_score_adj cannot go below
+	blankMountNS *os.File    // the mount namespace from [view.Blank]; may be nil
 }
 
 var _ container.Runtime = (*Runtime)(nil)
@@ -124,18 +124,19 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 			return nil, err
 		}
 	}
+	// The client takes these wrappers as options, but they need its connection, so they are filled in afterwards.
 	store, differ, records := &boundedStore{}, &layers.Differ{}, &provenImages{}
 	cl, err := client.New(c.Address, client.WithDefaultNamespace(c.Namespace), client.WithTimeout(time.Second),
 		client.WithServices(client.WithContentStore(store), client.WithDiffService(differ), client.WithImageStore(records)))
 	if err != nil {
 		return nil, err
 	}
-	r := &Runtime{c: c, client: cl, blobs: contentproxy.NewContentStore(cl.Conn()), appArmor: hostAppArmor()}
+	r := &Runtime{config: c, client: cl, blobs: contentproxy.NewContentStore(cl.Conn()), appArmor: hostAppArmor()}
 	blobs := &durableBlobs{Store: r.blobs, leases: cl.LeasesService(), log: c.Log}
 	store.Store = layers.Store{Store: blobs}
 	differ.DiffService = client.NewDiffServiceFromClient(diff.NewDiffClient(cl.Conn().(grpc.ClientConnInterface)))
 	records.Store = client.NewImageStoreFromClient(imagesapi.NewImagesClient(cl.Conn().(grpc.ClientConnInterface)))
-	r.cache.groups = &r.groups
+	r.cache.groups = &r.shimGroups
 	defer func() {
 		if err != nil {
 			r.Close()
@@ -165,11 +166,11 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 		return nil, err
 	}
 	if c.ShimPath != "" {
-		if r.blank, err = view.Blank(r.blankLink()); err != nil {
+		if r.blankMountNS, err = view.Blank(r.blankMountNSPath()); err != nil {
 			c.Log.Warn("cannot create a blank mount namespace; pod startup will slow down as the number of pods grows", "error", err)
 		}
 	}
-	r.limits = cpuLimits{sandboxes: r.sandboxes, cache: &r.cache, log: c.Log}
+	r.cpuLimits = cpuLimits{sandboxes: r.sandboxes, cache: &r.cache, log: c.Log}
 	r.images = newImages(cl, r.snapshotter, r.snapshots)
 	// Subscribe first, so that no change during adoption is missed.
 	if r.events, err = r.listen(ctx); err != nil {
@@ -189,14 +190,14 @@ func (r *Runtime) Close() error {
 	if r.sandboxes != nil {
 		r.sandboxes.Close()
 	}
-	r.blank.Close()
+	r.blankMountNS.Close()
 	return r.client.Close()
 }
 
-func (r *Runtime) blankLink() string { return filepath.Join(r.c.RunDir, "blank-mounts") }
+func (r *Runtime) blankMountNSPath() string { return filepath.Join(r.config.RunDir, "blank-mounts") }
 
 func (r *Runtime) withNamespace(ctx context.Context) context.Context {
-	return namespaces.WithNamespace(ctx, r.c.Namespace)
+	return namespaces.WithNamespace(ctx, r.config.Namespace)
 }
 
 // Version implements [container.Runtime].

@@ -27,20 +27,20 @@ func (in *specInput) devices(s *specs.Spec) error {
 		}
 		s.Linux.Devices = all
 	}
-	for _, asked := range in.Devices {
-		d, err := deviceAt(asked.HostPath)
+	for _, requested := range in.Devices {
+		d, err := deviceAt(requested.HostPath)
 		if err != nil {
-			return fmt.Errorf("device %s: %w: %w", asked.HostPath, err, container.ErrInvalid)
+			return fmt.Errorf("device %s: %w: %w", requested.HostPath, err, container.ErrInvalid)
 		}
-		d.Path = cmp.Or(asked.ContainerPath, asked.HostPath)
+		d.Path = cmp.Or(requested.ContainerPath, requested.HostPath)
 		s.Linux.Devices = slices.DeleteFunc(s.Linux.Devices, func(o specs.LinuxDevice) bool { return o.Path == d.Path })
 		if userns.RunningInUserNS() { // runc cannot call mknod there, and would look for d.Path on the host
-			s.Mounts = append(s.Mounts, specs.Mount{Destination: d.Path, Type: "bind", Source: asked.HostPath, Options: []string{"bind"}})
+			s.Mounts = append(s.Mounts, specs.Mount{Destination: d.Path, Type: "bind", Source: requested.HostPath, Options: []string{"bind"}})
 		} else {
 			s.Linux.Devices = append(s.Linux.Devices, *d)
 		}
 		s.Linux.Resources.Devices = append(s.Linux.Resources.Devices, specs.LinuxDeviceCgroup{
-			Allow: true, Type: d.Type, Major: &d.Major, Minor: &d.Minor, Access: cmp.Or(asked.Access, "rwm"),
+			Allow: true, Type: d.Type, Major: &d.Major, Minor: &d.Minor, Access: cmp.Or(requested.Access, "rwm"),
 		})
 	}
 	return in.injectCDIDevices(s)
@@ -66,12 +66,12 @@ func (in *specInput) injectCDIDevices(s *specs.Spec) error {
 	if len(names) == 0 {
 		return nil
 	}
-	known, err := cdi.NewCache(cdi.WithSpecDirs(in.cdiDirs...), cdi.WithAutoRefresh(false))
+	cache, err := cdi.NewCache(cdi.WithSpecDirs(in.cdiDirs...), cdi.WithAutoRefresh(false))
 	if err == nil {
-		_, err = known.InjectDevices(s, names...)
+		_, err = cache.InjectDevices(s, names...)
 	}
 	if err != nil {
-		return fmt.Errorf("using the specs in %s: %w", strings.Join(in.cdiDirs, " and "), errors.Join(err, known.Refresh()))
+		return fmt.Errorf("using the specs in %s: %w", strings.Join(in.cdiDirs, " and "), errors.Join(err, cache.Refresh()))
 	}
 	return nil
 }

@@ -29,9 +29,9 @@ const (
 
 // events translates containerd's events and delivers them to subscribers.
 type events struct {
-	r      *Runtime
-	cancel context.CancelFunc
-	done   sync.WaitGroup
+	runtime *Runtime
+	cancel  context.CancelFunc
+	done    sync.WaitGroup
 
 	mu          sync.Mutex
 	subscribers map[int]func(container.Event)
@@ -42,15 +42,15 @@ type events struct {
 
 // listen subscribes to containerd's events and returns once the subscription is active.
 func (r *Runtime) listen(ctx context.Context) (*events, error) {
-	life, cancel := context.WithCancel(r.withNamespace(context.Background()))
-	e := &events{r: r, cancel: cancel, subscribers: map[int]func(container.Event){}, wake: make(chan struct{}, 1)}
-	first, err := e.open(ctx, life)
+	lifetimeCtx, cancel := context.WithCancel(r.withNamespace(context.Background()))
+	e := &events{runtime: r, cancel: cancel, subscribers: map[int]func(container.Event){}, wake: make(chan struct{}, 1)}
+	first, err := e.open(ctx, lifetimeCtx)
 	if err != nil {
 		cancel()
 		return nil, err
 	}
-	e.done.Go(func() { e.run(life, first) })
-	e.done.Go(func() { e.deliver(life) })
+	e.done.Go(func() { e.run(lifetimeCtx, first) })
+	e.done.Go(func() { e.deliver(lifetimeCtx) })
 	return e, nil
 }
 
@@ -68,12 +68,12 @@ type stream struct {
 
 // open subscribes. containerd does not acknowledge subscriptions, so open publishes a probe event until it
 // receives it.
-func (e *events) open(ctx, life context.Context) (stream, error) {
+func (e *events) open(ctx, lifetimeCtx context.Context) (stream, error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	streamCtx, cancel := context.WithCancel(life)
-	service := e.r.client.EventService()
-	ns := e.r.c.Namespace
+	streamCtx, cancel := context.WithCancel(lifetimeCtx)
+	service := e.runtime.client.EventService()
+	ns := e.runtime.config.Namespace
 	filter := func(topic string) string { return fmt.Sprintf("namespace==%q,topic==%q", ns, topic) }
 	s := stream{cancel: cancel}
 	s.events, s.errs = service.Subscribe(streamCtx,
@@ -83,7 +83,7 @@ func (e *events) open(ctx, life context.Context) (stream, error) {
 	tick := time.NewTicker(helloEvery)
 	defer tick.Stop()
 	for {
-		if err := service.Publish(e.r.withNamespace(ctx), topicHello, &apievents.ContainerUpdate{ID: nonce}); err != nil {
+		if err := service.Publish(e.runtime.withNamespace(ctx), topicHello, &apievents.ContainerUpdate{ID: nonce}); err != nil {
 			cancel()
 			return stream{}, fmt.Errorf("publish an event: %w", translateError(err))
 		}
@@ -110,45 +110,45 @@ func (e *events) open(ctx, life context.Context) (stream, error) {
 }
 
 // run receives events, and resubscribes after failures, until life is done.
-func (e *events) run(life context.Context, s stream) {
+func (e *events) run(lifetimeCtx context.Context, s stream) {
 	for {
-		e.receive(life, s)
+		e.receive(lifetimeCtx, s)
 		s.cancel()
 		for wait := reconnectMin; ; wait = backoff.Next(wait, reconnectMin, reconnectMax) {
-			if life.Err() != nil {
+			if lifetimeCtx.Err() != nil {
 				return
 			}
 			var err error
-			attempt, cancel := context.WithTimeout(life, 10*time.Second)
-			if s, err = e.open(attempt, life); err == nil {
+			attempt, cancel := context.WithTimeout(lifetimeCtx, 10*time.Second)
+			if s, err = e.open(attempt, lifetimeCtx); err == nil {
 				cancel()
 				break
 			}
 			cancel()
-			e.r.c.Log.Debug("containerd is not responding", "error", err)
+			e.runtime.config.Log.Debug("containerd is not responding", "error", err)
 			select {
-			case <-life.Done():
+			case <-lifetimeCtx.Done():
 				return
 			case <-time.After(wait):
 			}
 		}
-		e.r.c.Log.Info("reconnected to containerd")
-		e.r.images.invalidate()
+		e.runtime.config.Log.Info("reconnected to containerd")
+		e.runtime.images.invalidate()
 		e.emit(container.Event{Kind: container.Gap, At: time.Now()})
 	}
 }
 
-func (e *events) receive(life context.Context, s stream) {
+func (e *events) receive(lifetimeCtx context.Context, s stream) {
 	for {
 		select {
 		case got := <-s.events:
 			e.handle(got)
 		case err := <-s.errs:
-			if life.Err() == nil {
-				e.r.c.Log.Warn("lost the connection to containerd; reconnecting", "error", err)
+			if lifetimeCtx.Err() == nil {
+				e.runtime.config.Log.Warn("lost the connection to containerd; reconnecting", "error", err)
 			}
 			return
-		case <-life.Done():
+		case <-lifetimeCtx.Done():
 			return
 		}
 	}
@@ -166,29 +166,29 @@ func (e *events) handle(got *coreevents.Envelope) {
 			return // an exec process
 		}
 		at := v.ExitedAt.AsTime()
-		if k := e.r.cache.get(v.ContainerID); k != nil {
-			if k.sandbox != "" && !k.internal && e.r.stateOf(v.ContainerID, k).startedAt.IsZero() {
+		if cached := e.runtime.cache.get(v.ContainerID); cached != nil {
+			if cached.sandbox != "" && !cached.isSandboxInit && e.runtime.readState(v.ContainerID, cached).startedAt.IsZero() {
 				return // it exited before it was started; the next Start re-creates the task
 			}
-			e.r.recordExit(v.ContainerID, k, v.ExitStatus, at)
-			if k.internal {
-				e.emit(container.Event{Kind: container.Removed, ContainerID: k.sandbox, At: at}) // the sandbox has lost its init process
+			e.runtime.recordExit(v.ContainerID, cached, v.ExitStatus, at)
+			if cached.isSandboxInit {
+				e.emit(container.Event{Kind: container.Removed, ContainerID: cached.sandbox, At: at}) // the sandbox has lost its init process
 				return
 			}
-			if k.exitReported.Swap(true) {
+			if cached.exitReported.Swap(true) {
 				return
 			}
 		}
 		e.emit(container.Event{Kind: container.ContainerExited, ContainerID: v.ContainerID, ExitCode: v.ExitStatus, At: at})
 	case *apievents.ContainerDelete:
-		k := e.r.cache.get(v.ID)
-		e.r.cache.forget(v.ID)
-		if k != nil && k.internal {
+		cached := e.runtime.cache.get(v.ID)
+		e.runtime.cache.forget(v.ID)
+		if cached != nil && cached.isSandboxInit {
 			return
 		}
 		e.emit(container.Event{Kind: container.Removed, ContainerID: v.ID, At: got.Timestamp})
 	case *apievents.ImageCreate, *apievents.ImageUpdate, *apievents.ImageDelete:
-		e.r.images.invalidate()
+		e.runtime.images.invalidate()
 	}
 }
 
@@ -203,10 +203,10 @@ func (e *events) emit(event container.Event) {
 	}
 }
 
-func (e *events) deliver(life context.Context) {
+func (e *events) deliver(lifetimeCtx context.Context) {
 	for {
 		select {
-		case <-life.Done():
+		case <-lifetimeCtx.Done():
 			return
 		case <-e.wake:
 		}
@@ -218,10 +218,10 @@ func (e *events) deliver(life context.Context) {
 			}
 			event := e.queue[0]
 			e.queue = e.queue[1:]
-			to := maps.Clone(e.subscribers)
+			subscribers := maps.Clone(e.subscribers)
 			e.mu.Unlock()
-			for _, id := range slices.Sorted(maps.Keys(to)) {
-				to[id](event)
+			for _, id := range slices.Sorted(maps.Keys(subscribers)) {
+				subscribers[id](event)
 			}
 		}
 	}

@@ -28,6 +28,8 @@ func (r *Runtime) Exec(ctx context.Context, id string, e container.ExecSpec) (in
 	return code, nil
 }
 
+// exec runs a command with the user, environment and capabilities of the container's main process. It waits for
+// the exit and the remaining output, and returns the exit code.
 func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (int, error) {
 	process, err := r.processOf(ctx, id)
 	if err != nil {
@@ -47,13 +49,13 @@ func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (in
 
 	execID := "exec-" + rand.Text()
 	// For calls that must happen even after ctx is canceled.
-	after := context.WithoutCancel(ctx)
-	runs, ended := make(chan struct{}), make(chan struct{})
+	detachedCtx := context.WithoutCancel(ctx)
+	processStarted, ended := make(chan struct{}), make(chan struct{})
 	defer close(ended)
 	stdin := e.Stdin
 	if stdin != nil {
-		stdin = &execStdin{Reader: e.Stdin, runs: runs, ended: ended, end: func() {
-			_, _ = r.tasks.CloseIO(after, &tasks.CloseIORequest{ContainerID: id, ExecID: execID, Stdin: true})
+		stdin = &execStdin{Reader: e.Stdin, processStarted: processStarted, ended: ended, closeIO: func() {
+			_, _ = r.tasks.CloseIO(detachedCtx, &tasks.CloseIORequest{ContainerID: id, ExecID: execID, Stdin: true})
 		}}
 	}
 	stdout, stderr := e.Stdout, e.Stderr
@@ -84,31 +86,31 @@ func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (in
 	// fail kills and deletes the process. If that fails, the process is removed with the container.
 	fail := func(err error) (int, error) {
 		stdio.Cancel()
-		clean, cancel := context.WithTimeout(after, cleanTimeout)
+		cleanupCtx, cancel := context.WithTimeout(detachedCtx, cleanupTimeout)
 		defer cancel()
 		if ctx.Err() != nil {
 			err = ctx.Err()
 		}
-		if _, err := r.tasks.Kill(clean, &tasks.KillRequest{ContainerID: id, ExecID: execID, Signal: uint32(syscall.SIGKILL)}); err == nil {
-			_, _ = wait(clean)
+		if _, err := r.tasks.Kill(cleanupCtx, &tasks.KillRequest{ContainerID: id, ExecID: execID, Signal: uint32(syscall.SIGKILL)}); err == nil {
+			_, _ = wait(cleanupCtx)
 		}
-		_ = remove(clean)
+		_ = remove(cleanupCtx)
 		return 0, commandError(translateError(err))
 	}
-	starting, started := withGracePeriod(ctx)
-	defer started()
-	if _, err := r.tasks.Exec(starting, &tasks.ExecProcessRequest{
+	startCtx, cancelStart := withGracePeriod(ctx)
+	defer cancelStart()
+	if _, err := r.tasks.Exec(startCtx, &tasks.ExecProcessRequest{
 		ContainerID: id, ExecID: execID, Spec: spec,
 		Stdin: fifos.Stdin, Stdout: fifos.Stdout, Stderr: fifos.Stderr, Terminal: e.TTY,
 	}); err != nil {
 		return fail(err)
 	}
-	if _, err := r.tasks.Start(starting, &tasks.StartRequest{ContainerID: id, ExecID: execID}); err != nil {
+	if _, err := r.tasks.Start(startCtx, &tasks.StartRequest{ContainerID: id, ExecID: execID}); err != nil {
 		return fail(err)
 	}
-	close(runs)
+	close(processStarted)
 	if e.Resize != nil {
-		go r.resizeExec(after, id, execID, e.Resize, ended)
+		go r.resizeExec(detachedCtx, id, execID, e.Resize, ended)
 	}
 	code, err := wait(ctx)
 	if err != nil {
@@ -121,7 +123,7 @@ func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (in
 	}()
 	out.awaitReader(ctx, copied)
 	// Deleting the process closes its end of the FIFOs. The timeout covers a shim that hangs.
-	bounded, cancel := context.WithTimeout(ctx, maxShimDrain+cleanTimeout)
+	bounded, cancel := context.WithTimeout(ctx, maxShimDrain+cleanupTimeout)
 	defer cancel()
 	if err := remove(bounded); err != nil && !errors.Is(translateError(err), container.ErrNotFound) {
 		return fail(fmt.Errorf("the process exited with code %d but could not be deleted: %w", code, fromGRPC(err)))
@@ -146,31 +148,31 @@ func (r *Runtime) processOf(ctx context.Context, id string) (*specs.Process, err
 // maxShimDrain is how long the shim of containerd 2.x waits for output that a background process holds open.
 const maxShimDrain = 10 * time.Second
 
-// cleanTimeout limits the cleanup after a failure or cancellation.
-const cleanTimeout = 10 * time.Second
+// cleanupTimeout limits the cleanup after a failure or cancellation.
+const cleanupTimeout = 10 * time.Second
 
-// withGracePeriod returns a context that is canceled cleanTimeout after ctx. A start must not be interrupted,
+// withGracePeriod returns a context that is canceled cleanupTimeout after ctx. A start must not be interrupted,
 // because killing runc midway leaks a process.
 func withGracePeriod(ctx context.Context) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	stop := context.AfterFunc(ctx, func() { time.AfterFunc(cleanTimeout, cancel) })
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(cleanupTimeout, cancel) })
 	return longer, func() { stop(); cancel() }
 }
 
-// execStdin calls end when its reader is exhausted. The shim keeps stdin open until CloseIO, which must wait
+// execStdin calls closeIO when its reader is exhausted. The shim keeps stdin open until CloseIO, which must wait
 // until the process runs.
 type execStdin struct {
 	io.Reader
-	runs, ended <-chan struct{}
-	end         func()
+	processStarted, ended <-chan struct{}
+	closeIO               func()
 }
 
 func (i *execStdin) Read(p []byte) (int, error) {
 	n, err := i.Reader.Read(p)
 	if err != nil {
 		select {
-		case <-i.runs:
-			i.end()
+		case <-i.processStarted:
+			i.closeIO()
 		case <-i.ended:
 		}
 	}
@@ -189,7 +191,7 @@ func (r *Runtime) resizeExec(ctx context.Context, id, execID string, sizes <-cha
 				ContainerID: id, ExecID: execID, Width: uint32(size.Width), Height: uint32(size.Height),
 			})
 			if err != nil {
-				r.c.Log.Debug("cannot resize the terminal", "container", id, "error", err)
+				r.config.Log.Debug("cannot resize the terminal", "container", id, "error", err)
 			}
 		case <-ended:
 			return

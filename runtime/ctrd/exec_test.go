@@ -65,12 +65,12 @@ func TestExecTimesOutIfTheShimHangs(t *testing.T) {
 		timeout, most time.Duration // a timeout of 0 means no deadline
 		said          string
 	}{
-		"nobody in a hurry": {false, 0, maxShimDrain + 2*cleanTimeout, "exec in container c: the process exited with code 3 but could not be deleted: context deadline exceeded"},
-		"a probe":           {false, time.Second, time.Second + cleanTimeout, "exec in container c: context deadline exceeded"},
-		"its start":         {true, time.Second, time.Second + 2*cleanTimeout, "exec in container c: context deadline exceeded"},
+		"nobody in a hurry": {false, 0, maxShimDrain + 2*cleanupTimeout, "exec in container c: the process exited with code 3 but could not be deleted: context deadline exceeded"},
+		"a probe":           {false, time.Second, time.Second + cleanupTimeout, "exec in container c: context deadline exceeded"},
+		"its start":         {true, time.Second, time.Second + 2*cleanupTimeout, "exec in container c: context deadline exceeded"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := &Runtime{c: Config{Namespace: "t", RunDir: t.TempDir()}, containers: anyContainer{}, tasks: hungTasks{early: c.early}}
+			r := &Runtime{config: Config{Namespace: "t", RunDir: t.TempDir()}, containers: anyContainer{}, tasks: hungTasks{early: c.early}}
 			synctest.Test(t, func(t *testing.T) {
 				ctx, since := t.Context(), time.Now()
 				if c.timeout > 0 {

@@ -16,6 +16,7 @@ type group struct {
 	members map[string]bool // by container ID; true if it has a task
 }
 
+// get returns a sandbox's group, and creates it if needed. The caller must hold g.mu.
 func (g *shimGroups) get(sandbox string) *group {
 	if g.all == nil {
 		g.all = map[string]*group{}
@@ -67,7 +68,8 @@ func (g *shimGroups) forget(sandbox string) {
 	delete(g.all, sandbox)
 }
 
-// lockForCreate waits until a task may be created, and returns the unlock function.
+// lockForCreate waits until a task may be created, and returns the unlock function. The first task starts the
+// shim, so it locks exclusively; later tasks are created concurrently.
 func (g *shimGroups) lockForCreate(sandbox string) (done func()) {
 	g.mu.Lock()
 	s := g.get(sandbox)

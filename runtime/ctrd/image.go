@@ -50,14 +50,14 @@ type images struct {
 // image is an image configuration with all names that refer to it.
 type image struct {
 	container.Image
-	names      []string // as containerd has them
-	targets    []digest.Digest
-	imported   map[string]bool // names and digests that were not pulled
-	config     ocispec.ImageConfig
-	chain      string // chain ID of the layers: the parent snapshot of each rootfs
-	layers     []digest.Digest
-	diffIDs    []digest.Digest
-	stopSignal string
+	recordNames []string // as containerd has them
+	targets     []digest.Digest
+	imported    map[string]bool // names and digests that were not pulled
+	config      ocispec.ImageConfig
+	chainID     string // chain ID of the layers: the parent snapshot of each rootfs
+	layers      []digest.Digest
+	diffIDs     []digest.Digest
+	stopSignal  string
 
 	once          sync.Once
 	passwd, group []byte
@@ -125,7 +125,7 @@ func (i *images) all(ctx context.Context) (map[string]*image, error) {
 	}
 	fresh := map[string]*image{}
 	for _, record := range list {
-		if record.Labels[labelForeign] != "" {
+		if record.Labels[labelForeignArch] != "" {
 			continue
 		}
 		img := old[record.Target.Digest]
@@ -137,17 +137,17 @@ func (i *images) all(ctx context.Context) (map[string]*image, error) {
 				return nil, fmt.Errorf("image %s: %w", record.Name, translateError(err))
 			}
 		}
-		at := fresh[img.ID]
-		if at == nil {
-			at = &image{Image: img.Image, config: img.config, chain: img.chain, layers: img.layers, diffIDs: img.diffIDs, stopSignal: img.stopSignal}
-			at.Names, at.Digests, at.At = nil, nil, time.Time{}
-			at.Pulled, at.imported = map[string][]string{}, map[string]bool{}
-			fresh[img.ID] = at
+		merged := fresh[img.ID]
+		if merged == nil {
+			merged = &image{Image: img.Image, config: img.config, chainID: img.chainID, layers: img.layers, diffIDs: img.diffIDs, stopSignal: img.stopSignal}
+			merged.Names, merged.Digests, merged.At = nil, nil, time.Time{}
+			merged.Pulled, merged.imported = map[string][]string{}, map[string]bool{}
+			fresh[img.ID] = merged
 		}
-		at.addName(record)
+		merged.addName(record)
 	}
 	for _, img := range fresh {
-		slices.Sort(img.names)
+		slices.Sort(img.recordNames)
 		slices.Sort(img.Names)
 		slices.Sort(img.Digests)
 		img.Names, img.Digests = slices.Compact(img.Names), slices.Compact(img.Digests)
@@ -157,7 +157,7 @@ func (i *images) all(ctx context.Context) (map[string]*image, error) {
 }
 
 func (img *image) addName(record coreimages.Image) {
-	img.names = append(img.names, record.Name)
+	img.recordNames = append(img.recordNames, record.Name)
 	img.targets = append(img.targets, record.Target.Digest)
 	if record.UpdatedAt.After(img.At) {
 		img.At = record.UpdatedAt
@@ -175,7 +175,7 @@ func (img *image) addName(record coreimages.Image) {
 		img.Digests = append(img.Digests, named.Name()+"@"+index.String())
 	}
 	for _, n := range []string{named.String(), digested} {
-		switch by := record.Labels[labelPulled]; {
+		switch by := record.Labels[labelPulledBy]; {
 		case by == "":
 			img.imported[n] = true
 			delete(img.Pulled, n)
@@ -210,7 +210,7 @@ func (i *images) read(ctx context.Context, record coreimages.Image) (*image, err
 	img := &image{
 		Image:      container.Image{ID: manifest.Config.Digest.String(), User: config.Config.User, Size: manifest.Config.Size},
 		config:     config.Config,
-		chain:      identity.ChainID(config.RootFS.DiffIDs).String(),
+		chainID:    identity.ChainID(config.RootFS.DiffIDs).String(),
 		diffIDs:    config.RootFS.DiffIDs,
 		stopSignal: config.Config.StopSignal,
 	}
@@ -244,7 +244,7 @@ func (i *images) find(ctx context.Context, name string) (*image, error) {
 
 // unpack makes the snapshots of an image's layers.
 func (i *images) unpack(ctx context.Context, img *image) error {
-	record, err := i.client.ImageService().Get(ctx, img.names[0])
+	record, err := i.client.ImageService().Get(ctx, img.recordNames[0])
 	if err != nil {
 		return err
 	}
@@ -264,8 +264,8 @@ func (i *images) withUnpacked(ctx context.Context, img *image, snapshot func() (
 }
 
 const (
-	usersWait  = 5 * time.Minute // a large image may have to be unpacked
-	removeWait = 10 * time.Second
+	readUsersTimeout = 5 * time.Minute // a large image may have to be unpacked
+	removeTimeout    = 10 * time.Second
 )
 
 // user resolves a container's user. The image's passwd and group files are read only once.
@@ -281,11 +281,11 @@ func (i *images) user(ctx context.Context, img *image, sec container.Security) (
 // readUsers reads an image's passwd and group files. It ignores the cancellation of ctx, because other callers
 // share the result and its snapshot must be removed.
 func (i *images) readUsers(ctx context.Context, img *image) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), usersWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), readUsersTimeout)
 	defer cancel()
 	key := "troupe-users-" + rand.Text()
 	mounts, err := i.withUnpacked(ctx, img, func() ([]mount.Mount, error) {
-		return i.snapshots.View(ctx, key, img.chain, snapshots.WithLabels(map[string]string{labelRoot: "true", labelKeep: "true"}))
+		return i.snapshots.View(ctx, key, img.chainID, snapshots.WithLabels(map[string]string{labelManagedSnapshot: "true", labelGCRoot: "true"}))
 	})
 	if err != nil {
 		return err
@@ -298,9 +298,9 @@ func (i *images) readUsers(ctx context.Context, img *image) error {
 		img.group, err = readImageFile(dir, "etc/group")
 		return err
 	})
-	clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWait)
+	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout)
 	defer cancel()
-	return errors.Join(err, i.snapshots.Remove(clean, key))
+	return errors.Join(err, i.snapshots.Remove(cleanupCtx, key))
 }
 
 // accountsMax is far more than any image's accounts need.
@@ -326,10 +326,10 @@ func readImageFile(root, name string) ([]byte, error) {
 	return os.ReadFile(path)
 }
 
-func (img *image) view() container.Image {
-	v := img.Image
-	v.Names, v.Digests, v.Pulled = slices.Clone(v.Names), slices.Clone(v.Digests), maps.Clone(v.Pulled)
-	return v
+func (img *image) clone() container.Image {
+	status := img.Image
+	status.Names, status.Digests, status.Pulled = slices.Clone(status.Names), slices.Clone(status.Digests), maps.Clone(status.Pulled)
+	return status
 }
 
 // Image implements [container.Runtime].
@@ -338,7 +338,7 @@ func (r *Runtime) Image(ctx context.Context, name string) (container.Image, erro
 	if err != nil {
 		return container.Image{}, err
 	}
-	return img.view(), nil
+	return img.clone(), nil
 }
 
 // Images implements [container.Runtime].
@@ -349,20 +349,22 @@ func (r *Runtime) Images(ctx context.Context) ([]container.Image, error) {
 	}
 	var out []container.Image
 	for _, id := range slices.Sorted(maps.Keys(all)) {
-		out = append(out, all[id].view())
+		out = append(out, all[id].clone())
 	}
 	return out, nil
 }
 
 // Import implements [container.Runtime].
 func (r *Runtime) Import(ctx context.Context, archive io.Reader) ([]container.Image, error) {
-	held, _, err := r.importImages(r.withNamespace(ctx), archive, func(string) {})
+	imported, _, err := r.importImages(r.withNamespace(ctx), archive, func(string) {})
 	if err != nil {
 		return nil, fmt.Errorf("import images: %w", err)
 	}
-	return held, nil
+	return imported, nil
 }
 
+// importImages loads an archive into containerd, and returns its images and their name records. It calls
+// beforeNaming with each name before any is reassigned. If an image is unusable, the old names are restored.
 func (r *Runtime) importImages(ctx context.Context, archive io.Reader, beforeNaming func(name string)) ([]container.Image, []coreimages.Image, error) {
 	began := time.Now()
 	plain, err := decompress(archive)
@@ -373,11 +375,11 @@ func (r *Runtime) importImages(ctx context.Context, archive io.Reader, beforeNam
 	if err != nil {
 		return nil, nil, errors.Join(err, plain.Close())
 	}
-	within := limitArchive(plain, func() (int64, error) {
+	limited := limitArchive(plain, func() (int64, error) {
 		disk, err := diskOf(root)
 		return disk.Free, err
 	})
-	defer within.Close()
+	defer limited.Close()
 	before, err := r.client.ImageService().List(ctx)
 	if err != nil {
 		return nil, nil, translateError(err)
@@ -387,22 +389,22 @@ func (r *Runtime) importImages(ctx context.Context, archive io.Reader, beforeNam
 		return nil, nil, translateError(err)
 	}
 	defer func() {
-		clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWait)
+		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout)
 		defer cancel()
-		if err := done(clean); err != nil {
-			r.c.Log.Warn("cannot remove the containerd lease of an image import", "error", err)
+		if err := done(cleanupCtx); err != nil {
+			r.config.Log.Warn("cannot remove the containerd lease of an image import", "error", err)
 		}
 	}()
-	had := map[string]coreimages.Image{}
+	previousByName := map[string]coreimages.Image{}
 	for _, record := range before {
-		had[record.Name] = record
+		previousByName[record.Name] = record
 	}
-	records, err := r.client.Import(ctx, within, client.WithImageRefTranslator(archiveName),
-		client.WithImageLabels(map[string]string{}), // drops the replaced image's labels, such as labelPulled
+	records, err := r.client.Import(ctx, limited, client.WithImageRefTranslator(archiveName),
+		client.WithImageLabels(map[string]string{}), // drops the replaced image's labels, such as labelPulledBy
 		client.WithSkipDigestRef(func(name string) bool { // called for each name before any is reassigned
 			beforeNaming(name)
-			if was, ok := had[name]; ok {
-				r.protectFromGC(ctx, was)
+			if previous, ok := previousByName[name]; ok {
+				r.protectFromGC(ctx, previous)
 			}
 			return true
 		}))
@@ -422,33 +424,33 @@ func (r *Runtime) importImages(ctx context.Context, archive io.Reader, beforeNam
 	if len(records) == 0 {
 		return nil, nil, fmt.Errorf("the archive contains no image name: %w: save the image with a name", container.ErrInvalid)
 	}
-	held, err := r.prepareImported(ctx, records, began)
+	imported, err := r.prepareImported(ctx, records, began)
 	if err != nil {
-		return nil, nil, errors.Join(err, r.rollBackNames(ctx, records, had))
+		return nil, nil, errors.Join(err, r.rollBackNames(ctx, records, previousByName))
 	}
-	return held, records, nil
+	return imported, records, nil
 }
 
 // protectFromGC adds an image that is about to lose its name to the lease of ctx, so that a rollback is
 // possible. containerd deletes unnamed images.
 func (r *Runtime) protectFromGC(ctx context.Context, record coreimages.Image) {
 	id, _ := leases.FromContext(ctx)
-	held := leases.Resource{ID: record.Target.Digest.String(), Type: "content"}
-	if err := r.client.LeasesService().AddResource(ctx, leases.Lease{ID: id}, held); err != nil {
-		r.c.Log.Warn("cannot protect an image that an import replaces from garbage collection", "image", record.Name, "error", err)
+	resource := leases.Resource{ID: record.Target.Digest.String(), Type: "content"}
+	if err := r.client.LeasesService().AddResource(ctx, leases.Lease{ID: id}, resource); err != nil {
+		r.config.Log.Warn("cannot protect an image that an import replaces from garbage collection", "image", record.Name, "error", err)
 	}
 }
 
 // prepareImported unpacks images and reads their users, so that the first container need not wait. It repairs
 // images that were unpacked before the import began.
 func (r *Runtime) prepareImported(ctx context.Context, records []coreimages.Image, began time.Time) ([]container.Image, error) {
-	held := map[string]container.Image{}
+	imported := map[string]container.Image{}
 	for _, record := range records {
 		img, err := r.images.find(ctx, record.Name)
 		if err != nil {
 			return nil, err
 		}
-		if _, seen := held[img.ID]; seen {
+		if _, seen := imported[img.ID]; seen {
 			continue
 		}
 		if err := r.repair(ctx, record, began, nil); err != nil {
@@ -457,21 +459,21 @@ func (r *Runtime) prepareImported(ctx context.Context, records []coreimages.Imag
 		if _, err := r.images.user(ctx, img, container.Security{User: "0"}); err != nil {
 			return nil, err
 		}
-		held[img.ID] = img.view()
+		imported[img.ID] = img.clone()
 	}
-	return slices.SortedFunc(maps.Values(held), func(a, b container.Image) int { return cmp.Compare(a.ID, b.ID) }), nil
+	return slices.SortedFunc(maps.Values(imported), func(a, b container.Image) int { return cmp.Compare(a.ID, b.ID) }), nil
 }
 
 // rollBackNames restores the previous image names after an import of unusable images.
-func (r *Runtime) rollBackNames(ctx context.Context, records []coreimages.Image, had map[string]coreimages.Image) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWait)
+func (r *Runtime) rollBackNames(ctx context.Context, records []coreimages.Image, previousByName map[string]coreimages.Image) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout)
 	defer cancel()
 	defer r.images.invalidate()
 	var errs []error
 	for _, record := range records {
 		var err error
-		if was, ok := had[record.Name]; ok {
-			_, err = r.client.ImageService().Update(ctx, was, "target", "labels")
+		if previous, ok := previousByName[record.Name]; ok {
+			_, err = r.client.ImageService().Update(ctx, previous, "target", "labels")
 		} else {
 			err = r.client.ImageService().Delete(ctx, record.Name)
 		}
@@ -494,22 +496,22 @@ func archiveName(ref string) string {
 	return full
 }
 
-// RemoveImage implements [container.Runtime]. Containers keep their roots.
+// RemoveImage implements [container.Runtime]. Existing containers keep their root file systems.
 func (r *Runtime) RemoveImage(ctx context.Context, name string) error {
 	ctx = r.withNamespace(ctx)
 	img, err := r.images.find(ctx, name)
 	if err != nil {
 		return fmt.Errorf("remove: %w", err)
 	}
-	doomed := img.names
+	toDelete := img.recordNames
 	if full, err := container.ImageName(name); err == nil && slices.Contains(img.Names, full) {
-		doomed = slices.DeleteFunc(slices.Clone(img.names), func(n string) bool {
+		toDelete = slices.DeleteFunc(slices.Clone(img.recordNames), func(n string) bool {
 			same, err := container.ImageName(n)
 			return err != nil || same != full
 		})
 	}
 	defer r.images.invalidate()
-	for _, n := range doomed {
+	for _, n := range toDelete {
 		if err := r.client.ImageService().Delete(ctx, n); err != nil && !errdefs.IsNotFound(err) {
 			return fmt.Errorf("remove image %s: %w", n, translateError(err))
 		}

@@ -25,16 +25,18 @@ import (
 	"github.com/troupe-sh/troupe/runtime/layers"
 )
 
-// This file stores the node's copies of cluster images; apiserver/clusterimages decides which.
+// Cluster images are images that users load or push into the cluster instead of a registry. The control plane
+// lists them in a catalog, and nodes fetch them from each other. This file stores this node's copies in
+// containerd; apiserver/clusterimages decides which to store.
 
 const (
-	// labelMark holds the Mark of an imagecatalog.Copy.
+	// labelMark holds a copy's Mark, which identifies the catalog that listed it.
 	labelMark = "troupe.sh/catalog"
-	// labelIndex holds the Index of an imagecatalog.Entry, on a record whose target is the manifest.
+	// labelIndex holds the digest of the image's OCI index, on a record whose target is the manifest.
 	labelIndex = "troupe.sh/index"
-	// labelForeign holds the architecture of an image that this node stores but cannot run. The
+	// labelForeignArch holds the architecture of an image that this node stores but cannot run. The
 	// record's name is the image's name, "#" and the architecture.
-	labelForeign = "troupe.sh/foreign-architecture"
+	labelForeignArch = "troupe.sh/foreign-architecture"
 
 	// resumeWithin is how long the blobs of an interrupted transfer are kept.
 	resumeWithin = time.Hour
@@ -51,13 +53,13 @@ func recordName(e imagecatalog.Entry) string {
 // beforeNaming with each name, after it has read the archive and before it changes any name.
 func (r *Runtime) Load(ctx context.Context, archive io.Reader, beforeNaming func(name string)) ([]container.Image, []imagecatalog.Entry, error) {
 	ctx = r.withNamespace(ctx)
-	held, records, err := r.importImages(ctx, archive, beforeNaming)
+	imported, records, err := r.importImages(ctx, archive, beforeNaming)
 	if err != nil {
 		return nil, nil, fmt.Errorf("import images: %w", err)
 	}
 	var entries []imagecatalog.Entry
 	for _, record := range records {
-		e, err := r.describe(ctx, record)
+		e, err := r.catalogEntry(ctx, record)
 		if errors.Is(err, container.ErrInvalid) {
 			continue // no pod can refer to that name
 		}
@@ -66,7 +68,7 @@ func (r *Runtime) Load(ctx context.Context, archive io.Reader, beforeNaming func
 		}
 		entries = append(entries, e)
 	}
-	return held, entries, nil
+	return imported, entries, nil
 }
 
 // lastManifest remembers the last manifest that was read through it.
@@ -83,10 +85,10 @@ func (l *lastManifest) ReaderAt(ctx context.Context, d ocispec.Descriptor) (cont
 	return l.Provider.ReaderAt(ctx, d)
 }
 
-// describe returns the entry for a record. Of an index it takes the manifest that this node runs.
-func (r *Runtime) describe(ctx context.Context, record coreimages.Image) (imagecatalog.Entry, error) {
+// catalogEntry returns the entry for a record. Of an index it takes the manifest that this node runs.
+func (r *Runtime) catalogEntry(ctx context.Context, record coreimages.Image) (imagecatalog.Entry, error) {
 	name, arch := record.Name, goruntime.GOARCH
-	if foreign := record.Labels[labelForeign]; foreign != "" {
+	if foreign := record.Labels[labelForeignArch]; foreign != "" {
 		name, arch = name[:max(0, len(name)-len(foreign)-1)], foreign
 	}
 	if full, err := container.ImageName(name); err != nil || full != name {
@@ -107,7 +109,7 @@ func (r *Runtime) describe(ctx context.Context, record coreimages.Image) (imagec
 
 // indexOf returns the digest in a copy's labelIndex, if any.
 func indexOf(record coreimages.Image) digest.Digest {
-	if d := digest.Digest(record.Labels[labelIndex]); record.Labels[labelPulled] == "" && d.Validate() == nil {
+	if d := digest.Digest(record.Labels[labelIndex]); record.Labels[labelPulledBy] == "" && d.Validate() == nil {
 		return d
 	}
 	return ""
@@ -131,10 +133,10 @@ func (r *Runtime) Copies(ctx context.Context, only ...imagecatalog.Entry) ([]ima
 	}
 	var copies []imagecatalog.Copy
 	for _, record := range records {
-		if record.Labels[labelPulled] != "" {
+		if record.Labels[labelPulledBy] != "" {
 			continue
 		}
-		switch e, err := r.describe(ctx, record); {
+		switch e, err := r.catalogEntry(ctx, record); {
 		case err == nil:
 			copies = append(copies, imagecatalog.Copy{Entry: e, Mark: record.Labels[labelMark]})
 		case !errdefs.IsNotFound(err) && !errors.Is(err, errDamaged) && !errors.Is(err, container.ErrInvalid):
@@ -163,7 +165,7 @@ func (r *Runtime) recordsOf(ctx context.Context, entries []imagecatalog.Entry) (
 func (r *Runtime) MarkCopy(ctx context.Context, c imagecatalog.Copy) error {
 	ctx = r.withNamespace(ctx)
 	record, err := r.client.ImageService().Get(ctx, recordName(c.Entry))
-	if err == nil && record.Labels[labelPulled] == "" {
+	if err == nil && record.Labels[labelPulledBy] == "" {
 		record.Labels = map[string]string{labelMark: c.Mark}
 		_, err = r.client.ImageService().Update(ctx, record, "labels."+labelMark)
 	}
@@ -178,7 +180,7 @@ func (r *Runtime) RemoveCopy(ctx context.Context, c imagecatalog.Copy) error {
 	ctx = r.withNamespace(ctx)
 	defer r.images.invalidate()
 	record, err := r.client.ImageService().Get(ctx, recordName(c.Entry))
-	if err == nil && record.Labels[labelPulled] == "" && record.Labels[labelMark] == c.Mark {
+	if err == nil && record.Labels[labelPulledBy] == "" && record.Labels[labelMark] == c.Mark {
 		err = r.client.ImageService().Delete(ctx, record.Name)
 	}
 	if err != nil && !errdefs.IsNotFound(err) {
@@ -200,7 +202,7 @@ func (r *Runtime) NameCopy(ctx context.Context, c imagecatalog.Copy) error {
 		record.Labels[labelIndex] = c.Index.String()
 	}
 	if c.Arch != goruntime.GOARCH {
-		record.Labels[labelForeign] = c.Arch
+		record.Labels[labelForeignArch] = c.Arch
 	}
 	if _, err = r.client.ImageService().Update(ctx, record, "target", "labels"); errdefs.IsNotFound(err) {
 		_, err = r.client.ImageService().Create(ctx, record)
@@ -221,7 +223,7 @@ func (r *Runtime) Unpack(ctx context.Context, name string) (container.Image, err
 	if _, err := r.images.user(ctx, img, container.Security{User: "0"}); err != nil {
 		return container.Image{}, err
 	}
-	return img.view(), nil
+	return img.clone(), nil
 }
 
 func (r *Runtime) readManifest(ctx context.Context, d digest.Digest) (ocispec.Descriptor, ocispec.Manifest, error) {
@@ -258,19 +260,19 @@ func (r *Runtime) ClusterBlob(ctx context.Context, manifest digest.Digest, wante
 func (r *Runtime) withTransferLease(ctx context.Context, transfer func(context.Context) error) error {
 	ctx = r.withNamespace(ctx)
 	service := r.client.LeasesService()
-	lease, err := service.Create(ctx, leases.WithRandomID(), leases.WithExpiration(leaseFor))
+	lease, err := service.Create(ctx, leases.WithRandomID(), leases.WithExpiration(blobLeaseTTL))
 	if err != nil {
 		return translateError(err)
 	}
 	err = transfer(leases.WithLease(ctx, lease.ID))
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout)
 	defer cancel()
 	var cleanup error
 	if err != nil && !errors.Is(err, container.ErrInvalid) {
 		cleanup = r.keepBlobs(ctx, lease)
 	}
 	if cleanup = errors.Join(cleanup, service.Delete(ctx, lease)); cleanup != nil {
-		r.c.Log.Warn("cannot release the containerd lease of an image transfer", "error", cleanup)
+		r.config.Log.Warn("cannot release the containerd lease of an image transfer", "error", cleanup)
 	}
 	return err
 }
@@ -278,13 +280,13 @@ func (r *Runtime) withTransferLease(ctx context.Context, transfer func(context.C
 // keepBlobs copies the complete blobs of a lease to one that expires after resumeWithin.
 func (r *Runtime) keepBlobs(ctx context.Context, from leases.Lease) error {
 	service := r.client.LeasesService()
-	held, err := service.ListResources(ctx, from)
-	held = slices.DeleteFunc(held, func(r leases.Resource) bool { return r.Type != "content" })
-	if err != nil || len(held) == 0 {
+	resources, err := service.ListResources(ctx, from)
+	resources = slices.DeleteFunc(resources, func(r leases.Resource) bool { return r.Type != "content" })
+	if err != nil || len(resources) == 0 {
 		return err
 	}
 	to, err := service.Create(ctx, leases.WithRandomID(), leases.WithExpiration(resumeWithin))
-	for _, resource := range held {
+	for _, resource := range resources {
 		if err == nil {
 			err = service.AddResource(ctx, to, resource)
 		}
@@ -292,8 +294,8 @@ func (r *Runtime) keepBlobs(ctx context.Context, from leases.Lease) error {
 	return err
 }
 
-// retain adds a stored blob to the lease of ctx. It reports false if the blob is not stored.
-func (r *Runtime) retain(ctx context.Context, d digest.Digest) (bool, error) {
+// leaseBlob adds a stored blob to the lease of ctx. It reports false if the blob is not stored.
+func (r *Runtime) leaseBlob(ctx context.Context, d digest.Digest) (bool, error) {
 	_, err := r.blobs.Info(ctx, d)
 	if err == nil {
 		id, _ := leases.FromContext(ctx)
@@ -308,23 +310,23 @@ func (r *Runtime) retain(ctx context.Context, d digest.Digest) (bool, error) {
 	return err == nil, translateError(err)
 }
 
-// available returns how many bytes of images the disk still takes.
-func (r *Runtime) available(ctx context.Context) (int64, error) {
+// availableDiskBytes returns the free space for images, less the reserve.
+func (r *Runtime) availableDiskBytes(ctx context.Context) (int64, error) {
 	disk, err := r.ImageDisk(ctx)
 	return max(0, disk.Free-diskReserve), err
 }
 
-// FetchCopy downloads the missing blobs of an image from other nodes, and then calls name, which
-// is to call NameCopy. It tries the groups of peers in order.
-func (r *Runtime) FetchCopy(ctx context.Context, e imagecatalog.Entry, groups []layers.Nodes, p *container.Progress, name func() error) error {
+// FetchCopy downloads the missing blobs of an image from other nodes, and then calls assignName, which must call
+// NameCopy. It tries the groups of peers in order.
+func (r *Runtime) FetchCopy(ctx context.Context, e imagecatalog.Entry, groups []layers.Nodes, p *container.Progress, assignName func() error) error {
 	var peers []*layers.Peers
 	for _, nodes := range groups {
-		peers = append(peers, layers.NewPeers(r.c.Node, nodes, e.Manifest.String(), r.client.ContentStore(), r.c.Log))
+		peers = append(peers, layers.NewPeers(r.config.Node, nodes, e.Manifest.String(), r.client.ContentStore(), r.config.Log))
 	}
-	return r.storeCopy(ctx, e, p, name, func(ctx context.Context, d ocispec.Descriptor, came func(int64)) error {
+	return r.storeCopy(ctx, e, p, assignName, func(ctx context.Context, d ocispec.Descriptor, onProgress func(int64)) error {
 		failure := layers.ErrNoCopy
 		for _, group := range peers {
-			err := group.Fetch(ctx, d, came)
+			err := group.Fetch(ctx, d, onProgress)
 			if err == nil {
 				return nil
 			}
@@ -337,8 +339,8 @@ func (r *Runtime) FetchCopy(ctx context.Context, e imagecatalog.Entry, groups []
 }
 
 // ImportCopy is FetchCopy from files that are named by the hexadecimal part of their digests.
-func (r *Runtime) ImportCopy(ctx context.Context, e imagecatalog.Entry, blobs fs.FS, name func() error) error {
-	return r.storeCopy(ctx, e, nil, name, func(ctx context.Context, d ocispec.Descriptor, _ func(int64)) error {
+func (r *Runtime) ImportCopy(ctx context.Context, e imagecatalog.Entry, blobs fs.FS, assignName func() error) error {
+	return r.storeCopy(ctx, e, nil, assignName, func(ctx context.Context, d ocispec.Descriptor, _ func(int64)) error {
 		if err := d.Digest.Validate(); err != nil {
 			return err
 		}
@@ -351,10 +353,12 @@ func (r *Runtime) ImportCopy(ctx context.Context, e imagecatalog.Entry, blobs fs
 	})
 }
 
-// blobSource writes a blob to the content store, and reports its progress to came.
-type blobSource func(ctx context.Context, d ocispec.Descriptor, came func(bytes int64)) error
+// blobSource writes a blob to the content store, and reports the bytes so far to onProgress.
+type blobSource func(ctx context.Context, d ocispec.Descriptor, onProgress func(bytes int64)) error
 
-func (r *Runtime) storeCopy(ctx context.Context, e imagecatalog.Entry, p *container.Progress, name func() error, from blobSource) error {
+// storeCopy stores an image's missing blobs. It calls assignName while a containerd lease still protects them
+// from garbage collection.
+func (r *Runtime) storeCopy(ctx context.Context, e imagecatalog.Entry, p *container.Progress, assignName func() error, from blobSource) error {
 	return r.withTransferLease(ctx, func(ctx context.Context) error {
 		if err := r.fetchBlob(ctx, from, ocispec.Descriptor{Digest: e.Manifest, Size: e.ManifestSize}, nil); err != nil {
 			return err
@@ -374,27 +378,27 @@ func (r *Runtime) storeCopy(ctx context.Context, e imagecatalog.Entry, p *contai
 		if err := r.linkBlobs(ctx, target, m); err != nil {
 			return translateError(err)
 		}
-		return name()
+		return assignName()
 	})
 }
 
 func (r *Runtime) fetchBlob(ctx context.Context, from blobSource, d ocispec.Descriptor, p *container.Progress) error {
-	came := func(bytes int64) { p.Here(d.Digest.String(), bytes) }
-	if stored, err := r.retain(ctx, d.Digest); stored || err != nil {
-		came(d.Size)
+	onProgress := func(bytes int64) { p.Here(d.Digest.String(), bytes) }
+	if stored, err := r.leaseBlob(ctx, d.Digest); stored || err != nil {
+		onProgress(d.Size)
 		return err
 	}
-	free, err := r.available(ctx)
+	free, err := r.availableDiskBytes(ctx)
 	if err != nil {
 		return err
 	}
 	if d.Size > free {
 		return fmt.Errorf("blob %s has %d bytes, but only %d are available on the node's disk", d.Digest, d.Size, free)
 	}
-	if err := from(ctx, d, came); err != nil {
+	if err := from(ctx, d, onProgress); err != nil {
 		return err
 	}
-	came(d.Size)
+	onProgress(d.Size)
 	return nil
 }
 

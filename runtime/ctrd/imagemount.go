@@ -39,14 +39,14 @@ func (r *Runtime) mountImages(ctx context.Context, in *specInput, dir string) ([
 		if err != nil {
 			return nil, err
 		}
-		at := filepath.Join(dir, digest.Digest(img.ID).Encoded())
+		mountPoint := filepath.Join(dir, digest.Digest(img.ID).Encoded())
 		if !slices.Contains(mounted, img.ID) {
-			if err := r.mountImage(ctx, in.ID, img, at); err != nil {
+			if err := r.mountImage(ctx, in.ID, img, mountPoint); err != nil {
 				return nil, fmt.Errorf("mount image %s: %w", m.Image, translateError(err))
 			}
 			mounted = append(mounted, img.ID)
 		}
-		part, err := continuity.RootPath(at, m.SubPath)
+		part, err := continuity.RootPath(mountPoint, m.SubPath)
 		if err == nil {
 			_, err = os.Lstat(part)
 		}
@@ -59,35 +59,35 @@ func (r *Runtime) mountImages(ctx context.Context, in *specInput, dir string) ([
 }
 
 // mountImage mounts an image where it is not mounted yet.
-func (r *Runtime) mountImage(ctx context.Context, id string, img *image, at string) error {
-	key := imageKey(id, at)
+func (r *Runtime) mountImage(ctx context.Context, id string, img *image, mountPoint string) error {
+	key := imageKey(id, mountPoint)
 	mounts, err := r.images.withUnpacked(ctx, img, func() ([]mount.Mount, error) {
-		return r.snapshots.View(ctx, key, img.chain, snapshots.WithLabels(map[string]string{
-			labelRoot: "true", labelKeep: "true", labelOwner: id,
+		return r.snapshots.View(ctx, key, img.chainID, snapshots.WithLabels(map[string]string{
+			labelManagedSnapshot: "true", labelGCRoot: "true", labelOwner: id,
 		}))
 	})
-	made := err == nil
+	created := err == nil
 	if errdefs.IsAlreadyExists(err) {
 		mounts, err = r.snapshots.Mounts(ctx, key)
 	}
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(at, 0o700); err != nil { // keeps the host's users from reaching the image's binaries
+	if err := os.MkdirAll(mountPoint, 0o700); err != nil { // keeps the host's users from reaching the image's binaries
 		return err
 	}
-	if made { // any existing mount belongs to a deleted snapshot
-		err = mount.UnmountAll(at, unix.MNT_DETACH)
-	} else if there, check := mountinfo.Mounted(at); there || check != nil {
-		return check
+	if created { // any existing mount belongs to a deleted snapshot
+		err = mount.UnmountAll(mountPoint, unix.MNT_DETACH)
+	} else if mounted, checkErr := mountinfo.Mounted(mountPoint); mounted || checkErr != nil {
+		return checkErr
 	}
 	if err != nil {
 		return err
 	}
-	return mount.All(mounts, at)
+	return mount.All(mounts, mountPoint)
 }
 
-func imageKey(id, at string) string { return id + "-image-" + filepath.Base(at) }
+func imageKey(id, mountPoint string) string { return id + "-image-" + filepath.Base(mountPoint) }
 
 // removeState removes a container's state directory and image volumes.
 func (r *Runtime) removeState(ctx context.Context, sandbox, id string) error {

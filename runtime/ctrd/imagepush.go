@@ -23,17 +23,18 @@ import (
 	"github.com/troupe-sh/troupe/runtime/layers"
 )
 
-// Receive stores a pushed image and then calls name, which is to call NameCopy. The entry has
-// no name, architecture or time.
+// Receive stores an image that a client pushes directly to the cluster, and requests only the missing layers. It
+// then calls assignName, which must call NameCopy to keep the image from garbage collection. The catalog entry
+// that it passes has no name, architecture or time.
 //
 // Layers are matched by diff ID, so a stored layer is reused however it is compressed. The
 // manifest is therefore written here. The image keeps its ID.
-func (r *Runtime) Receive(ctx context.Context, u layers.Upload, name func(imagecatalog.Entry) error) error {
+func (r *Runtime) Receive(ctx context.Context, upload layers.Upload, assignName func(imagecatalog.Entry) error) error {
 	return r.withTransferLease(ctx, func(ctx context.Context) error {
 		stored := map[digest.Digest]ocispec.Descriptor{}
-		reusable := r.reusableLayers(ctx, u)
+		reusable := r.reusableLayers(ctx, upload)
 		var missing []int
-		for i, id := range u.DiffIDs {
+		for i, id := range upload.DiffIDs {
 			if _, seen := stored[id]; seen {
 				continue
 			}
@@ -48,29 +49,30 @@ func (r *Runtime) Receive(ctx context.Context, u layers.Upload, name func(imagec
 				missing = append(missing, i)
 			}
 		}
-		if err := u.Request(missing); err != nil {
+		if err := upload.Request(missing); err != nil {
 			return err
 		}
 		for _, i := range missing {
-			d, err := r.writeLayer(ctx, u.Next(), u.DiffIDs[i])
+			d, err := r.writeLayer(ctx, upload.Next(), upload.DiffIDs[i])
 			if err != nil {
-				return fmt.Errorf("layer %d of %d: %w", i+1, len(u.DiffIDs), translateError(err))
+				return fmt.Errorf("layer %d of %d: %w", i+1, len(upload.DiffIDs), translateError(err))
 			}
-			stored[u.DiffIDs[i]] = d
+			stored[upload.DiffIDs[i]] = d
 		}
 		m := ocispec.Manifest{Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: ocispec.MediaTypeImageManifest, Layers: []ocispec.Descriptor{}}
-		for _, id := range u.DiffIDs {
+		for _, id := range upload.DiffIDs {
 			m.Layers = append(m.Layers, stored[id])
 		}
-		target, err := r.writeManifest(ctx, &m, u.Config)
+		target, err := r.writeManifest(ctx, &m, upload.Config)
 		if err != nil {
 			return translateError(err)
 		}
-		return name(entryOf(target, m))
+		return assignName(entryOf(target, m))
 	})
 }
 
-// reusableLayers returns the diff IDs for which a push can use a stored layer.
+// reusableLayers returns the diff IDs for which a push can use a stored layer. A restricted client may reuse
+// only the layers of the images in Upload.Own. It must send the others, to prove that it has their content.
 func (r *Runtime) reusableLayers(ctx context.Context, u layers.Upload) map[digest.Digest]bool {
 	reusable := map[digest.Digest]bool{}
 	add := func(diffIDs []digest.Digest) {
@@ -122,7 +124,7 @@ func (r *Runtime) findLayer(ctx context.Context, diffID digest.Digest) (ocispec.
 		return ocispec.Descriptor{}, err
 	}
 	for _, info := range candidates {
-		if stored, err := r.retain(ctx, info.Digest); err != nil {
+		if stored, err := r.leaseBlob(ctx, info.Digest); err != nil {
 			return ocispec.Descriptor{}, err
 		} else if !stored || verifyBlob(ctx, r.blobs, info.Digest) != nil {
 			continue // the client sends it again
@@ -152,7 +154,7 @@ func layerMediaType(layer *bufio.Reader) string {
 // writeLayer stores a layer as it arrives, if its uncompressed content has that diff ID.
 func (r *Runtime) writeLayer(ctx context.Context, layer io.Reader, diffID digest.Digest) (ocispec.Descriptor, error) {
 	var d ocispec.Descriptor
-	free, err := r.available(ctx)
+	free, err := r.availableDiskBytes(ctx)
 	if err != nil {
 		return d, err
 	}
@@ -181,7 +183,7 @@ func (r *Runtime) writeLayer(ctx context.Context, layer io.Reader, diffID digest
 	d.Digest, d.Size = copied.digester.Digest(), copied.size
 	err = w.Commit(ctx, d.Size, d.Digest, content.WithLabels(map[string]string{labels.LabelUncompressed: diffID.String()}))
 	if errdefs.IsAlreadyExists(fromGRPC(err)) {
-		_, err = r.retain(ctx, d.Digest)
+		_, err = r.leaseBlob(ctx, d.Digest)
 	}
 	return d, err
 }

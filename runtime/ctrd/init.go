@@ -17,23 +17,22 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// A pod that shares process IDs needs a process 1 that outlives its
-// containers: the keeper's binary in a container of its own, with nothing else
-// in it. Its namespace is pinned like the others, so that containers join it by
-// a path that stays.
+// A pod with shareProcessNamespace needs a PID 1 that outlives its containers, like Kubernetes' pause container.
+// It is "troupe-keeper init" in an otherwise empty container. Its PID namespace is pinned (bind-mounted to a
+// file), so that containers join it by a stable path.
 
 const initBinary = "/troupe-keeper"
 
 func initID(sandbox string) string { return sandbox + "-init" }
 
 func (r *Runtime) initPin(sandbox string) string {
-	return filepath.Join(r.c.RunDir, "netns", sandbox, "pid")
+	return filepath.Join(r.config.RunDir, "netns", sandbox, "pid")
 }
 
 // initRuns reports whether a sandbox's init process is running, without querying containerd.
 func (r *Runtime) initRuns(sandbox string) bool {
-	k := r.cache.get(initID(sandbox))
-	return k != nil && r.stateOf(initID(sandbox), k).exit == nil
+	cached := r.cache.get(initID(sandbox))
+	return cached != nil && r.readState(initID(sandbox), cached).exit == nil
 }
 
 // initNS returns the path of the PID namespace of a sandbox's init process.
@@ -47,7 +46,7 @@ func (r *Runtime) initNS(ctx context.Context, sandbox string) (string, error) {
 
 // runInit starts a sandbox's init process unless it is running.
 func (r *Runtime) runInit(ctx context.Context, s container.SandboxSpec) error {
-	if r.c.KeeperPath == "" {
+	if r.config.KeeperPath == "" {
 		return fmt.Errorf("the path of troupe-keeper is not configured: %w", container.ErrInvalid)
 	}
 	id := initID(s.ID)
@@ -66,21 +65,21 @@ func (r *Runtime) runInit(ctx context.Context, s container.SandboxSpec) error {
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return err
 	}
-	runtime, hostRoot, err := r.runtimeFor(s, false)
+	runtime, rootHostUID, err := r.runtimeForSandbox(s, false)
 	if err != nil {
 		return err
 	}
-	if err := os.Chown(root, int(hostRoot), int(hostRoot)); err != nil { // runc creates mount points there
+	if err := os.Chown(root, int(rootHostUID), int(rootHostUID)); err != nil { // runc creates mount points there
 		return err
 	}
 	in := specInput{
 		Spec: container.Spec{
 			ID: id, Sandbox: s.ID, Command: []string{initBinary, "init"},
-			Mounts:   []container.Mount{{HostPath: r.c.KeeperPath, ContainerPath: initBinary, ReadOnly: true}},
+			Mounts:   []container.Mount{{HostPath: r.config.KeeperPath, ContainerPath: initBinary, ReadOnly: true}},
 			Security: container.Security{ReadOnlyRoot: true, NoNewPrivs: true, MaskedPaths: true},
 		},
-		box: s, paths: r.sandboxes.Paths(s), oomFloor: r.oomFloor, group: r.groups.join(s.ID, id), blank: r.blankLink(),
-		user: specs.User{AdditionalGids: []uint32{0}}, hostRoot: hostRoot, rlimits: r.rlimits(),
+		sandboxSpec: s, paths: r.sandboxes.Paths(s), oomFloor: r.oomFloor, shimGroup: r.shimGroups.join(s.ID, id), blankMountNS: r.blankMountNSPath(),
+		user: specs.User{AdditionalGids: []uint32{0}}, rootHostUID: rootHostUID, rlimits: r.rlimits(),
 	}
 	oci, err := in.oci()
 	if err != nil {
@@ -94,14 +93,14 @@ func (r *Runtime) runInit(ctx context.Context, s container.SandboxSpec) error {
 	record := containers.Container{
 		ID: id, Spec: spec, Runtime: runtime,
 		Labels: map[string]string{
-			labelSandbox: s.ID, labelInternal: "true", labelGroup: in.group, labelCgroup: in.cgroup(),
+			labelSandbox: s.ID, labelSandboxInit: "true", labelGroup: in.shimGroup, labelCgroup: in.cgroup(),
 		},
 	}
 	if _, err := r.containers.Create(ctx, record); err != nil && !errdefs.IsAlreadyExists(err) {
 		return translateError(err)
 	}
-	k := r.remember(record)
-	if err := r.createTask(ctx, id, k); err != nil {
+	cached := r.ensureCached(record)
+	if err := r.createTask(ctx, id, cached); err != nil {
 		return translateError(err)
 	}
 	started, err := r.tasks.Start(ctx, &tasks.StartRequest{ContainerID: id})

@@ -17,35 +17,35 @@ import (
 
 // cachedContainer is the in-memory state of a container, which saves calls to containerd.
 type cachedContainer struct {
-	pod     container.Pod
-	name    string
-	sandbox string
-	group   string
-	cgroup  string
-	image   string
-	log     keeper.Log // Path is empty if output is not collected
-	stdin   bool
-	tty     bool
-	// mountLabel: the SELinux label of its root; empty: none.
+	pod       container.Pod
+	name      string
+	sandbox   string // empty if another containerd client created the container
+	shimGroup string // see shimGroups
+	cgroup    string
+	image     string
+	log       keeper.Log // for the keeper (the log collector process); Path is empty if output is not collected
+	stdin     bool
+	tty       bool
+	// mountLabel is the SELinux label of its rootfs, if any.
 	mountLabel string
-	// hostRoot: the host ID of its root, if it needs ID-mapped mounts.
-	hostRoot uint32
-	// internal marks the sandbox's init, which is not a container of the pod.
-	internal bool
+	// rootHostUID is the host UID of its root user, or 0 if it needs no ID-mapped mounts.
+	rootHostUID uint32
+	// isSandboxInit marks the sandbox's PID 1 (like a pause container), which is not a container of the pod.
+	isSandboxInit bool
 	// usesRunc means that its PID is that of a host process.
 	usesRunc bool
-	// ownShim: its record names Troupe's shim.
-	ownShim bool
+	// usesTroupeShim means that its record names Troupe's shim instead of containerd's.
+	usesTroupeShim bool
 	// pid is its main process, if this agent started it and has not seen it exit.
 	pid atomic.Uint32
-	// root holds the rootfs mounts from Create, for the first start attempt.
-	root atomic.Pointer[[]mount.Mount]
+	// rootfs holds the rootfs mounts from Create, for the first start attempt.
+	rootfs atomic.Pointer[[]mount.Mount]
 	// starting is set during Start, when a start marker without a task does not mean that the task was lost.
 	starting atomic.Bool
-	// maybePartial means that task creation may have been interrupted and left state behind.
-	maybePartial atomic.Bool
-	// lifted means that its pod's CPU limit is lifted until it exits.
-	lifted atomic.Bool
+	// mayHaveLeftovers means that task creation may have been interrupted and left state behind.
+	mayHaveLeftovers atomic.Bool
+	// cpuLimitLifted means that its pod's CPU limit is lifted until it exits.
+	cpuLimitLifted atomic.Bool
 	// exitReported: subscribers know that its current task has exited.
 	exitReported atomic.Bool
 }
@@ -58,8 +58,8 @@ type containerCache struct {
 	all map[string]*cachedContainer
 }
 
-// add stores k unless id has an entry, and returns the stored entry.
-func (m *containerCache) add(id string, k *cachedContainer) *cachedContainer {
+// add stores cached unless id has an entry, and returns the stored entry.
+func (m *containerCache) add(id string, cached *cachedContainer) *cachedContainer {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if old := m.all[id]; old != nil {
@@ -68,9 +68,9 @@ func (m *containerCache) add(id string, k *cachedContainer) *cachedContainer {
 	if m.all == nil {
 		m.all = map[string]*cachedContainer{}
 	}
-	m.all[id] = k
-	m.groups.add(k.sandbox, k.group, id)
-	return k
+	m.all[id] = cached
+	m.groups.add(cached.sandbox, cached.shimGroup, id)
+	return cached
 }
 
 // get returns nil for an unknown container.
@@ -82,11 +82,11 @@ func (m *containerCache) get(id string) *cachedContainer {
 
 func (m *containerCache) forget(id string) {
 	m.mu.Lock()
-	k := m.all[id]
+	cached := m.all[id]
 	delete(m.all, id)
 	m.mu.Unlock()
-	if k != nil {
-		m.groups.remove(k.sandbox, id)
+	if cached != nil {
+		m.groups.remove(cached.sandbox, id)
 	}
 }
 
@@ -98,42 +98,42 @@ func (m *containerCache) list() map[string]*cachedContainer {
 
 func (m *containerCache) inSandbox(id string) map[string]*cachedContainer {
 	in := m.list()
-	maps.DeleteFunc(in, func(_ string, k *cachedContainer) bool { return k.sandbox != id })
+	maps.DeleteFunc(in, func(_ string, cached *cachedContainer) bool { return cached.sandbox != id })
 	return in
 }
 
-// remember returns the cache entry for a container record, and creates it if needed.
-func (r *Runtime) remember(c containers.Container) *cachedContainer {
-	k := &cachedContainer{
+// ensureCached returns the cache entry for a container record, and creates it if needed.
+func (r *Runtime) ensureCached(c containers.Container) *cachedContainer {
+	cached := &cachedContainer{
 		pod:  container.Pod{Namespace: c.Labels[labelNamespace], Name: c.Labels[labelPod], UID: c.Labels[labelUID]},
-		name: c.Labels[labelName], sandbox: c.Labels[labelSandbox], group: c.Labels[labelGroup], cgroup: c.Labels[labelCgroup], image: c.Labels[labelImage],
-		stdin: c.Labels[labelStdin] != "", tty: c.Labels[labelTTY] != "", internal: c.Labels[labelInternal] != "",
-		usesRunc: isRunc(c.Runtime), ownShim: filepath.Base(c.Runtime.Name) == container.Shim, mountLabel: c.Labels[labelMountLabel],
+		name: c.Labels[labelName], sandbox: c.Labels[labelSandbox], shimGroup: c.Labels[labelGroup], cgroup: c.Labels[labelCgroup], image: c.Labels[labelImage],
+		stdin: c.Labels[labelStdin] != "", tty: c.Labels[labelTTY] != "", isSandboxInit: c.Labels[labelSandboxInit] != "",
+		usesRunc: isRunc(c.Runtime), usesTroupeShim: filepath.Base(c.Runtime.Name) == container.Shim, mountLabel: c.Labels[labelMountLabel],
 	}
 	if id, err := strconv.ParseUint(c.Labels[labelHostRoot], 10, 32); err == nil {
-		k.hostRoot = uint32(id)
+		cached.rootHostUID = uint32(id)
 	}
-	if path := c.Labels[labelLog]; path != "" && r.c.Logs != nil {
-		k.log = keeper.Log{ContainerID: c.ID, Stdout: filepath.Join(r.ioDir(c.ID), "stdout"), Path: path, TTY: k.tty}
-		k.log.Rate, _ = strconv.ParseInt(c.Labels[labelLogRate], 10, 64) // older agents did not write this label
-		if !k.tty {
-			k.log.Stderr = filepath.Join(r.ioDir(c.ID), "stderr")
+	if path := c.Labels[labelLog]; path != "" && r.config.Logs != nil {
+		cached.log = keeper.Log{ContainerID: c.ID, Stdout: filepath.Join(r.ioDir(c.ID), "stdout"), Path: path, TTY: cached.tty}
+		cached.log.Rate, _ = strconv.ParseInt(c.Labels[labelLogRate], 10, 64) // older agents did not write this label
+		if !cached.tty {
+			cached.log.Stderr = filepath.Join(r.ioDir(c.ID), "stderr")
 		}
 		if c.Labels[labelLease] != "" {
-			k.log.Lease = k.cgroup
+			cached.log.Lease = cached.cgroup // the keeper kills this cgroup if the node's lease expires
 		}
 	}
-	return r.cache.add(c.ID, k)
+	return r.cache.add(c.ID, cached)
 }
 
 // lookup returns a container's cache entry, and queries containerd on a miss.
 func (r *Runtime) lookup(ctx context.Context, id string) (*cachedContainer, error) {
-	if k := r.cache.get(id); k != nil {
-		return k, nil
+	if cached := r.cache.get(id); cached != nil {
+		return cached, nil
 	}
 	c, err := r.containers.Get(ctx, id)
 	if err != nil {
 		return nil, translateError(err)
 	}
-	return r.remember(c), nil
+	return r.ensureCached(c), nil
 }

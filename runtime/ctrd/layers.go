@@ -17,14 +17,17 @@ import (
 	"github.com/troupe-sh/troupe/runtime/layers"
 )
 
+// Nodes share the layers of pulled images with each other, to save downloads from the registry. beforeFetch is
+// the receiving side, and Layer the serving side.
+
 // beforeFetch returns a handler that records each layer in p and tries to fetch it from other nodes before the
 // registry.
 func (r *Runtime) beforeFetch(proof *pullProof, p *container.Progress) coreimages.HandlerFunc {
-	var machines map[string]http.RoundTripper
-	if r.c.Peers != nil {
-		machines = r.c.Peers()
+	var nodes map[string]http.RoundTripper
+	if r.config.Peers != nil {
+		nodes = r.config.Peers()
 	}
-	peers := layers.NewPeers(r.c.Node, machines, repositoryOf(proof.name), r.blobs, r.c.Log)
+	peers := layers.NewPeers(r.config.Node, nodes, repositoryOf(proof.name), r.blobs, r.config.Log)
 	return func(ctx context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
 		if !coreimages.IsLayerType(d.MediaType) {
 			return nil, nil
@@ -33,18 +36,18 @@ func (r *Runtime) beforeFetch(proof *pullProof, p *container.Progress) coreimage
 		p.Expect(d.Digest.String(), d.Size, err == nil)
 		if err != nil {
 			if !peers.Bring(ctx, d, func(bytes int64) { p.Here(d.Digest.String(), bytes) }) {
-				return nil, nil
+				return nil, nil // no peer sent it, so containerd downloads it from the registry
 			}
-			proof.received.Store(d.Digest, true)
+			proof.received.Store(d.Digest, true) // so that pullProof does not download it again
 		}
 		p.Here(d.Digest.String(), d.Size)
-		layers.Stored(ctx, r.blobs, d)
+		layers.Stored(ctx, r.blobs, d) // starts unpacking it early
 		return nil, nil
 	}
 }
 
-// Layer implements [layers.Open]. The repository must match, or a manifest in any registry could obtain the
-// layers of a private image.
+// Layer implements [layers.Open]: it opens a stored layer for another node. The repository must match, or a
+// manifest in any registry could obtain the layers of a private image.
 func (r *Runtime) Layer(ctx context.Context, repository string, wanted func(digest.Digest) bool) (content.ReaderAt, error) {
 	ctx = r.withNamespace(ctx)
 	all, err := r.images.all(ctx)
@@ -56,7 +59,7 @@ func (r *Runtime) Layer(ctx context.Context, repository string, wanted func(dige
 			continue
 		}
 		if i := slices.IndexFunc(img.layers, wanted); i >= 0 {
-			// A manifest can list any blob as a layer, also one of a private image. Only the diff IDs are proven.
+			// A manifest can list any blob as a layer, even one of a private image. A pull verifies only the diff IDs.
 			if slices.Contains(img.diffIDs, r.diffIDOf(ctx, img.layers[i])) {
 				return r.blobs.ReaderAt(ctx, ocispec.Descriptor{Digest: img.layers[i]})
 			}

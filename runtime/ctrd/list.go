@@ -19,8 +19,8 @@ import (
 func (r *Runtime) Container(ctx context.Context, id string) (container.Container, error) {
 	ctx = r.withNamespace(ctx)
 	var p *task.Process
-	var asked errgroup.Group // query concurrently, because this call is part of a pod's startup time
-	asked.Go(func() (err error) {
+	var taskQuery errgroup.Group // query concurrently, because this call is part of a pod's startup time
+	taskQuery.Go(func() (err error) {
 		p, err = r.task(ctx, id)
 		return err
 	})
@@ -28,20 +28,20 @@ func (r *Runtime) Container(ctx context.Context, id string) (container.Container
 	if err != nil {
 		return container.Container{}, fmt.Errorf("container %s: %w", id, translateError(err))
 	}
-	if err = asked.Wait(); errors.Is(err, container.ErrNotFound) { // it may have been started since
+	if err = taskQuery.Wait(); errors.Is(err, container.ErrNotFound) { // it may have been started since
 		p, err = r.task(ctx, id)
 	}
 	if err != nil && !errors.Is(err, container.ErrNotFound) {
 		return container.Container{}, fmt.Errorf("container %s: %w", id, err)
 	}
-	return r.view(c, p), nil
+	return r.containerStatus(c, p), nil
 }
 
 // Containers implements [container.Runtime]. It includes containers that other clients created in the
 // namespace.
 func (r *Runtime) Containers(ctx context.Context) ([]container.Container, error) {
 	ctx = r.withNamespace(ctx)
-	// Tasks first: one that is made in between shows as created, not as lost.
+	// List tasks first, so that a container created between the two lists shows as created, not as lost.
 	procs, err := r.tasks.List(ctx, &tasks.ListTasksRequest{})
 	if err != nil {
 		return nil, fmt.Errorf("list containers: %w", translateError(err))
@@ -59,17 +59,17 @@ func (r *Runtime) Containers(ctx context.Context) ([]container.Container, error)
 	seen := map[string]bool{}
 	for _, c := range records {
 		seen[c.ID] = true
-		p, k := byID[c.ID], r.remember(c)
-		if k.internal {
+		p, cached := byID[c.ID], r.ensureCached(c)
+		if cached.isSandboxInit {
 			continue
 		}
-		if p == nil && !r.stateOf(c.ID, k).startedAt.IsZero() {
-			// Started between the two lists, or gone: ask for it alone.
+		if p == nil && !r.readState(c.ID, cached).startedAt.IsZero() {
+			// Its task was started between the two lists, or no longer exists: query it individually.
 			if p, err = r.task(ctx, c.ID); err != nil && !errors.Is(err, container.ErrNotFound) {
 				return nil, fmt.Errorf("list containers: %w", err)
 			}
 		}
-		all = append(all, r.view(c, p))
+		all = append(all, r.containerStatus(c, p))
 	}
 	strays, err := r.listStrays(ctx, procs.Tasks, seen)
 	if err != nil {
@@ -78,40 +78,42 @@ func (r *Runtime) Containers(ctx context.Context) ([]container.Container, error)
 	return append(all, strays...), nil
 }
 
-// view computes a container's state from its record, its task (which may be nil) and its state directory.
-func (r *Runtime) view(c containers.Container, p *task.Process) container.Container {
-	v, k := fromRecord(c), r.remember(c)
-	dir := r.stateDir(k.sandbox, c.ID)
-	if c.Labels[labelMessage] != "" {
-		v.TerminationMessagePath = dir.message()
+// containerStatus computes a container's state from its record, its task (which may be nil) and its state directory.
+func (r *Runtime) containerStatus(record containers.Container, process *task.Process) container.Container {
+	status, cached := fromRecord(record), r.ensureCached(record)
+	dir := r.stateDir(cached.sandbox, record.ID)
+	if record.Labels[labelMessage] != "" {
+		status.TerminationMessagePath = dir.message()
 	}
-	state := r.stateOf(c.ID, k)
-	isRunning := p != nil && running(p)
-	lacksMarker := state.startedAt.IsZero() && k.sandbox != ""
-	if isRunning && lacksMarker && !k.starting.Load() {
+	state := r.readState(record.ID, cached)
+	isRunning := process != nil && running(process)
+	// The start marker is a file that Start writes. Containers of other containerd clients have no sandbox and never
+	// get a marker.
+	lacksMarker := state.startedAt.IsZero() && cached.sandbox != ""
+	if isRunning && lacksMarker && !cached.starting.Load() {
 		// The response to its start was lost.
 		if err := dir.markStarted(); err != nil {
-			r.c.Log.Warn("cannot record the start of a container", "container", c.ID, "error", err)
+			r.config.Log.Warn("cannot record the start of a container", "container", record.ID, "error", err)
 		}
-		state = r.stateOf(c.ID, k)
+		state = r.readState(record.ID, cached)
 	}
-	v.StartedAt = state.startedAt
-	isStopped := p != nil && p.Status == task.Status_STOPPED
-	foreignOrStarted := k.sandbox == "" || !state.startedAt.IsZero()
+	status.StartedAt = state.startedAt
+	isStopped := process != nil && process.Status == task.Status_STOPPED
+	foreignOrStarted := cached.sandbox == "" || !state.startedAt.IsZero()
 	if isStopped && state.exit == nil && foreignOrStarted {
-		state.exit = r.recordExit(c.ID, k, p.ExitStatus, p.ExitedAt.AsTime())
+		state.exit = r.recordExit(record.ID, cached, process.ExitStatus, process.ExitedAt.AsTime())
 	}
-	begun := !state.startedAt.IsZero() && !k.starting.Load()
-	unresponsive := p != nil && p.Status == task.Status_UNKNOWN
+	begun := !state.startedAt.IsZero() && !cached.starting.Load()
+	unresponsive := process != nil && process.Status == task.Status_UNKNOWN
 	switch {
 	case state.exit != nil:
-		v.State, v.ExitKnown = container.Exited, true
-		v.ExitCode, v.OOMKilled, v.FinishedAt = state.exit.Code, state.exit.OOM, state.exit.At
+		status.State, status.ExitKnown = container.Exited, true
+		status.ExitCode, status.OOMKilled, status.FinishedAt = state.exit.Code, state.exit.OOM, state.exit.At
 	// containerd reports UNKNOWN if the shim does not respond within two seconds. Assume that the container runs.
 	case isRunning, unresponsive && begun:
-		v.State, v.PID = container.Running, p.Pid
-	case p == nil && begun:
-		v.State = container.Exited // the host rebooted, or the task was deleted externally
+		status.State, status.PID = container.Running, process.Pid
+	case process == nil && begun:
+		status.State = container.Exited // the host rebooted, or the task was deleted externally
 	}
-	return v
+	return status
 }

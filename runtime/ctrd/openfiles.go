@@ -49,6 +49,6 @@ func listenerPID(socket string) int {
 
 // rlimits returns the resource limits of a new container. Its exec processes get the same.
 func (r *Runtime) rlimits() []specs.POSIXRlimit {
-	files := openFilesLimit(r.c.Address)
+	files := openFilesLimit(r.config.Address)
 	return []specs.POSIXRlimit{{Type: "RLIMIT_NOFILE", Soft: files, Hard: files}}
 }

@@ -18,10 +18,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// PrivateConfig holds the directories of Troupe's private containerd.
+// PrivateConfig holds the directories of the private containerd, which the agent runs for its own use.
 type PrivateConfig struct {
-	RunDir  string // socket, state, process ID, under containerd/
-	DataDir string // images and roots, under containerd/
+	RunDir  string // holds the socket, state and PID file, under containerd/
+	DataDir string // holds images and snapshots, under containerd/
 	Log     *slog.Logger
 }
 

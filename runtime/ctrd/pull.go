@@ -34,12 +34,12 @@ import (
 )
 
 const (
-	// labelPulled holds the fingerprints of the credentials that pulled an image name. An import removes it.
-	labelPulled = "troupe.sh/pulled"
+	// labelPulledBy holds the fingerprints of the credentials that pulled an image name. An import removes it.
+	labelPulledBy = "troupe.sh/pulled"
 
 	layersAtOnce = 3
 	stallMax     = 5 * time.Minute // longest time without progress, as in containerd's CRI plugin
-	leaseFor     = 24 * time.Hour  // how long the blobs of a crashed agent's pull are kept
+	blobLeaseTTL = 24 * time.Hour  // how long the blobs of a crashed agent's pull are kept
 )
 
 // Pull implements [container.Runtime]. The containerd lease that holds the blobs is named after the image, so
@@ -77,21 +77,22 @@ func quiet(ctx context.Context) context.Context {
 	return log.WithLogger(ctx, logrus.NewEntry(l))
 }
 
-func (r *Runtime) pull(ctx context.Context, full string, auth container.Auth, p *container.Progress, repair bool) error {
+// pull downloads and unpacks an image, and records which credentials pulled it.
+func (r *Runtime) pull(ctx context.Context, fullName string, auth container.Auth, p *container.Progress, repair bool) error {
 	began := time.Now()
-	lease := fmt.Sprintf("troupe-pull-%x", sha256.Sum256([]byte(full)))
-	_, err := r.client.LeasesService().Create(ctx, leases.WithID(lease), leases.WithExpiration(leaseFor))
+	lease := fmt.Sprintf("troupe-pull-%x", sha256.Sum256([]byte(fullName)))
+	_, err := r.client.LeasesService().Create(ctx, leases.WithID(lease), leases.WithExpiration(blobLeaseTTL))
 	if err != nil && !errdefs.IsAlreadyExists(fromGRPC(err)) {
 		return translateError(err)
 	}
 	defer func() {
-		clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWait)
+		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout)
 		defer cancel()
-		if err := r.client.LeasesService().Delete(clean, leases.Lease{ID: lease}); err != nil && !errdefs.IsNotFound(fromGRPC(err)) {
-			r.c.Log.Warn("cannot remove the containerd lease of an image pull", "image", full, "error", err)
+		if err := r.client.LeasesService().Delete(cleanupCtx, leases.Lease{ID: lease}); err != nil && !errdefs.IsNotFound(fromGRPC(err)) {
+			r.config.Log.Warn("cannot remove the containerd lease of an image pull", "image", fullName, "error", err)
 		}
 	}()
-	before, err := r.client.ImageService().Get(ctx, full)
+	before, err := r.client.ImageService().Get(ctx, fullName)
 	if err != nil && !errdefs.IsNotFound(err) {
 		return translateError(err)
 	}
@@ -107,29 +108,31 @@ func (r *Runtime) pull(ctx context.Context, full string, auth container.Auth, p 
 	resolver := docker.NewResolver(docker.ResolverOptions{
 		Headers: http.Header{"User-Agent": {"troupe"}},
 		Hosts: config.ConfigureHosts(ctx, config.HostOptions{
-			HostDir:      config.HostDirFromRoot(r.c.CertsDir),
+			HostDir:      config.HostDirFromRoot(r.config.CertsDir),
 			Credentials:  func(string) (string, string, error) { return auth.Username, auth.Password, nil },
 			UpdateClient: func(c *http.Client) error { m.measure(c, limited); return nil },
 		}),
 	})
-	proof := &pullProof{Resolver: resolver, runtime: r, name: full, auth: auth}
+	// The proof keeps a registry from gaining access to stored private layers by only listing their digests.
+	proof := &pullProof{Resolver: resolver, runtime: r, name: fullName, auth: auth}
 	unpacking := ctx
-	if r.snapshotter == "overlayfs" && !userns.RunningInUserNS() { // where overlayfs has another whiteout format
+	// Unpack layers early, except in a user namespace, where overlayfs has another whiteout format.
+	if r.snapshotter == "overlayfs" && !userns.RunningInUserNS() {
 		var end func()
-		unpacking, end = layers.Ahead(ctx, r.snapshots, r.c.Log)
+		unpacking, end = layers.Ahead(ctx, r.snapshots, r.config.Log)
 		defer end()
 	}
-	pulled, err := r.client.Pull(context.WithValue(unpacking, pullProofKey{}, proof), full,
+	pulled, err := r.client.Pull(context.WithValue(unpacking, pullProofKey{}, proof), fullName,
 		client.WithResolver(proof),
 		client.WithPullUnpack,
 		client.WithPullSnapshotter(r.snapshotter),
 		client.WithMaxConcurrentDownloads(layersAtOnce),
-		client.WithPullLabel(labelPulled, auth.Fingerprint()),
+		client.WithPullLabel(labelPulledBy, auth.Fingerprint()),
 		client.WithImageHandler(r.beforeFetch(proof, p)),
 	)
 	if err == nil && repair {
 		err = r.repair(ctx, pulled.Metadata(), began, func(layer ocispec.Descriptor) error {
-			fetcher, err := resolver.Fetcher(ctx, full)
+			fetcher, err := resolver.Fetcher(ctx, fullName)
 			if err == nil {
 				_, err = remotes.FetchHandler(r.client.ContentStore(), fetcher)(ctx, layer)
 			}
@@ -142,24 +145,24 @@ func (r *Runtime) pull(ctx context.Context, full string, auth container.Auth, p 
 		}
 		return pullError(err)
 	}
-	if was := before.Labels[labelPulled]; was != "" && before.Target.Digest == pulled.Target().Digest {
-		return r.mergeFingerprints(ctx, pulled.Metadata(), was)
+	if earlierFingerprints := before.Labels[labelPulledBy]; earlierFingerprints != "" && before.Target.Digest == pulled.Target().Digest {
+		return r.mergeFingerprints(ctx, pulled.Metadata(), earlierFingerprints)
 	}
 	return nil
 }
 
-// mergeFingerprints adds the fingerprints of earlier pulls to a record's labelPulled.
-func (r *Runtime) mergeFingerprints(ctx context.Context, record coreimages.Image, was string) error {
+// mergeFingerprints adds the fingerprints of earlier pulls to a record's labelPulledBy.
+func (r *Runtime) mergeFingerprints(ctx context.Context, record coreimages.Image, earlier string) error {
 	const most = 32 // a label has 4,096 bytes
-	all := strings.Split(was, ",")
-	for _, f := range strings.Split(record.Labels[labelPulled], ",") {
+	all := strings.Split(earlier, ",")
+	for _, f := range strings.Split(record.Labels[labelPulledBy], ",") {
 		if !slices.Contains(all, f) {
 			all = append(all, f)
 		}
 	}
 	all = all[max(0, len(all)-most):]
-	record.Labels[labelPulled] = strings.Join(all, ",")
-	_, err := r.client.ImageService().Update(ctx, record, "labels."+labelPulled)
+	record.Labels[labelPulledBy] = strings.Join(all, ",")
+	_, err := r.client.ImageService().Update(ctx, record, "labels."+labelPulledBy)
 	return translateError(err)
 }
 
@@ -216,38 +219,39 @@ func (m *meter) watchStall(limit time.Duration, onStall func(time.Duration)) (st
 	return func() { close(done) }
 }
 
-func (m *meter) count(requests int) {
+// recordActivity resets the stall timer, and adds delta to the number of open requests.
+func (m *meter) recordActivity(delta int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.active += requests
+	m.active += delta
 	m.last = time.Now()
 }
 
 // measure wraps a client's transport in wrap and in the meter. containerd may pass the same
 // client again, or a copy of it.
 func (m *meter) measure(c *http.Client, wrap func(http.RoundTripper) http.RoundTripper) {
-	if _, ok := c.Transport.(*measured); !ok {
-		c.Transport = &measured{m, wrap(c.Transport)}
+	if _, ok := c.Transport.(*measuredTransport); !ok {
+		c.Transport = &measuredTransport{m, wrap(c.Transport)}
 	}
 }
 
-type measured struct {
+type measuredTransport struct {
 	*meter
 	next http.RoundTripper
 }
 
 // RoundTrip implements [http.RoundTripper].
-func (m *measured) RoundTrip(r *http.Request) (*http.Response, error) {
-	m.count(1)
+func (m *measuredTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	m.recordActivity(1)
 	response, err := m.next.RoundTrip(r)
 	if err != nil {
-		m.count(-1)
+		m.recordActivity(-1)
 		return nil, err
 	}
 	body := &measuredBody{ReadCloser: response.Body, meter: m.meter, blob: blobOf(r)}
 	if from, ok := strings.CutPrefix(response.Header.Get("Content-Range"), "bytes "); ok {
 		from, _, _ = strings.Cut(from, "-")
-		body.at, _ = strconv.ParseInt(from, 10, 64)
+		body.offset, _ = strconv.ParseInt(from, 10, 64)
 	}
 	response.Body = body
 	return response, nil
@@ -274,19 +278,19 @@ func blobOf(r *http.Request) string {
 
 type measuredBody struct {
 	io.ReadCloser
-	meter *meter
-	blob  string
-	at    int64
-	once  sync.Once
+	meter  *meter
+	blob   string
+	offset int64
+	once   sync.Once
 }
 
 // Read implements [io.Reader].
 func (b *measuredBody) Read(to []byte) (int, error) {
 	n, err := b.ReadCloser.Read(to)
 	if n > 0 {
-		b.meter.count(0)
-		if b.at += int64(n); b.blob != "" {
-			b.meter.progress.Here(b.blob, b.at)
+		b.meter.recordActivity(0)
+		if b.offset += int64(n); b.blob != "" {
+			b.meter.progress.Here(b.blob, b.offset)
 		}
 	}
 	return n, err
@@ -294,7 +298,7 @@ func (b *measuredBody) Read(to []byte) (int, error) {
 
 // Close implements [io.Closer].
 func (b *measuredBody) Close() error {
-	b.once.Do(func() { b.meter.count(-1) })
+	b.once.Do(func() { b.meter.recordActivity(-1) })
 	return b.ReadCloser.Close()
 }
 

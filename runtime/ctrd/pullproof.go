@@ -56,7 +56,7 @@ func (p *pullProof) check(ctx context.Context, record coreimages.Image) error {
 	if err != nil {
 		return err
 	}
-	configs, diffIDs, err := p.accessible(ctx)
+	configs, proven, err := p.accessible(ctx)
 	if err != nil || configs[manifest.Config.Digest] {
 		return err
 	}
@@ -74,13 +74,13 @@ func (p *pullProof) check(ctx context.Context, record coreimages.Image) error {
 		return fmt.Errorf("the manifest has %d layers and the configuration %d: %w", len(blobs), len(listed), container.ErrInvalid)
 	}
 	for i, diffID := range listed {
-		if diffIDs[diffID] || p.hasReceived(blobs[i]) && p.runtime.diffIDOf(ctx, blobs[i].Digest) == diffID {
+		if proven[diffID] || p.hasReceived(blobs[i]) && p.runtime.diffIDOf(ctx, blobs[i].Digest) == diffID {
 			continue
 		}
 		if err := p.download(ctx, blobs[i], func(layer *bufio.Reader) error { return layers.Verify(layer, diffID) }); err != nil {
 			return fmt.Errorf("download layer %d of %d: %w", i+1, len(listed), err)
 		}
-		diffIDs[diffID] = true
+		proven[diffID] = true
 	}
 	return nil
 }
@@ -103,8 +103,8 @@ func (p *pullProof) accessible(ctx context.Context) (configs, diffIDs map[digest
 // canUse reports whether img was imported, is public, was pulled with the same credentials, or is
 // from the repository that has just accepted these credentials.
 func (p *pullProof) canUse(img *image) bool {
-	for name, by := range img.Pulled {
-		if slices.Contains(by, container.Anyone) || slices.Contains(by, p.auth.Fingerprint()) || repositoryOf(name) == repositoryOf(p.name) {
+	for name, fingerprints := range img.Pulled {
+		if slices.Contains(fingerprints, container.Anyone) || slices.Contains(fingerprints, p.auth.Fingerprint()) || repositoryOf(name) == repositoryOf(p.name) {
 			return true
 		}
 	}

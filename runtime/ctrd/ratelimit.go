@@ -46,17 +46,17 @@ func (l *rateLimits) until(q quota) time.Time {
 // record starts or extends the pause that a response asks for.
 func (l *rateLimits) record(q quota, response *http.Response) {
 	now := time.Now()
-	length, asked := retryAfter(response.Header, now)
+	length, hasRetryAfter := retryAfter(response.Header, now)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	last := l.pauses[q]
-	if response.StatusCode != http.StatusTooManyRequests && (response.StatusCode != http.StatusServiceUnavailable || !asked) {
+	if response.StatusCode != http.StatusTooManyRequests && (response.StatusCode != http.StatusServiceUnavailable || !hasRetryAfter) {
 		if !last.until.After(now) {
 			delete(l.pauses, q)
 		}
 		return
 	}
-	if !asked {
+	if !hasRetryAfter {
 		if last.until.After(now) { // a concurrent request has started the pause
 			return
 		}

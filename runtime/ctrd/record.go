@@ -17,37 +17,37 @@ import (
 
 // Labels of a container record, from which a restarted agent recovers the container.
 const (
-	labelSandbox   = "troupe.sh/sandbox"
-	labelNamespace = "troupe.sh/pod-namespace"
-	labelPod       = "troupe.sh/pod-name"
-	labelUID       = "troupe.sh/pod-uid"
-	labelName      = "troupe.sh/container"
-	labelAttempt   = "troupe.sh/attempt"
-	labelHash      = "troupe.sh/hash"
-	labelGrant     = "troupe.sh/grant" // see container.Spec.Grant
-	labelImage     = "troupe.sh/image"
-	labelImageID   = "troupe.sh/image-id"
-	labelImageRef  = "troupe.sh/image-ref"
-	labelLog       = "troupe.sh/log-path"
-	labelLogRate   = "troupe.sh/log-rate"
-	labelMessage   = "troupe.sh/message"
-	labelStop      = "troupe.sh/stop-signal"
-	labelGrace     = "troupe.sh/grace-period"
-	labelGroup     = "troupe.sh/shim-group"
-	labelCgroup    = "troupe.sh/cgroup"
-	labelLease     = "troupe.sh/lease" // it runs only under the node's lease
-	labelStdin     = "troupe.sh/stdin"
-	labelTTY       = "troupe.sh/tty"
-	labelInternal  = "troupe.sh/internal"
-	labelMounted   = "troupe.sh/mounted-image-" // followed by an index
+	labelSandbox     = "troupe.sh/sandbox"
+	labelNamespace   = "troupe.sh/pod-namespace"
+	labelPod         = "troupe.sh/pod-name"
+	labelUID         = "troupe.sh/pod-uid"
+	labelName        = "troupe.sh/container"
+	labelAttempt     = "troupe.sh/attempt"
+	labelHash        = "troupe.sh/hash"
+	labelGrant       = "troupe.sh/grant" // the container's resources, as the pod spec states them
+	labelImage       = "troupe.sh/image"
+	labelImageID     = "troupe.sh/image-id"
+	labelImageRef    = "troupe.sh/image-ref"
+	labelLog         = "troupe.sh/log-path"
+	labelLogRate     = "troupe.sh/log-rate"
+	labelMessage     = "troupe.sh/message"
+	labelStop        = "troupe.sh/stop-signal"
+	labelGrace       = "troupe.sh/grace-period"
+	labelGroup       = "troupe.sh/shim-group"
+	labelCgroup      = "troupe.sh/cgroup"
+	labelLease       = "troupe.sh/lease" // of an at-most-once pod: it runs only while the node holds its lease
+	labelStdin       = "troupe.sh/stdin"
+	labelTTY         = "troupe.sh/tty"
+	labelSandboxInit = "troupe.sh/internal"       // the sandbox's PID 1, not a container of the pod
+	labelMounted     = "troupe.sh/mounted-image-" // followed by an index
 
-	labelHostRoot   = "troupe.sh/host-root" // the host ID of its root, in a user namespace
+	labelHostRoot   = "troupe.sh/host-root" // the host UID of its root user, in a user namespace
 	labelMountLabel = "troupe.sh/selinux-mount-label"
 
-	// labelRoot marks snapshots of ours. They are removed with their container,
-	// and not by containerd's garbage collector before it is recorded.
-	labelRoot = "troupe.sh/root"
-	labelKeep = "containerd.io/gc.root"
+	// labelManagedSnapshot marks the snapshots that Troupe created and removes itself.
+	labelManagedSnapshot = "troupe.sh/root"
+	// labelGCRoot keeps containerd from collecting a snapshot that no container record refers to.
+	labelGCRoot = "containerd.io/gc.root"
 
 	// groupAnnotation makes shims serve several containers.
 	groupAnnotation = "io.containerd.runc.v2.group"
@@ -61,16 +61,16 @@ func (p *plan) labels() map[string]string {
 	l := map[string]string{
 		labelSandbox: p.Sandbox, labelNamespace: p.Pod.Namespace, labelPod: p.Pod.Name, labelUID: p.Pod.UID,
 		labelName: p.Name, labelAttempt: strconv.FormatUint(uint64(p.Attempt), 10), labelHash: p.Hash,
-		labelGrant: p.Grant, labelImage: p.Image, labelImageID: p.from.ID, labelImageRef: p.from.Ref(p.Image), labelLog: p.LogPath, labelStop: p.stopSignal(),
-		labelGrace: p.Grace.String(), labelGroup: p.group, labelCgroup: p.cgroup(), labelLogRate: strconv.FormatUint(logRate(p.Resources), 10),
+		labelGrant: p.Grant, labelImage: p.Image, labelImageID: p.storedImage.ID, labelImageRef: p.storedImage.Ref(p.Image), labelLog: p.LogPath, labelStop: p.stopSignal(),
+		labelGrace: p.Grace.String(), labelGroup: p.shimGroup, labelCgroup: p.cgroup(), labelLogRate: strconv.FormatUint(logRate(p.Resources), 10),
 	}
-	for key, set := range map[string]bool{labelStdin: p.Stdin, labelTTY: p.TTY, labelLease: p.Lease, labelMessage: p.message != ""} {
+	for key, set := range map[string]bool{labelStdin: p.Stdin, labelTTY: p.TTY, labelLease: p.Lease, labelMessage: p.messageFile != ""} {
 		if set {
 			l[key] = "true"
 		}
 	}
-	if p.hostRoot != 0 {
-		l[labelHostRoot] = strconv.FormatUint(uint64(p.hostRoot), 10)
+	if p.rootHostUID != 0 {
+		l[labelHostRoot] = strconv.FormatUint(uint64(p.rootHostUID), 10)
 	}
 	for i, id := range p.mounted {
 		l[labelMounted+strconv.Itoa(i)] = id
@@ -83,7 +83,7 @@ func (p *plan) stopSignal() string {
 	if p.StopSignal != 0 {
 		return strconv.Itoa(int(p.StopSignal))
 	}
-	return p.from.stopSignal
+	return p.storedImage.stopSignal
 }
 
 // fromRecord decodes a container record, which another client may have created.

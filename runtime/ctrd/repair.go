@@ -48,7 +48,7 @@ func (r *Runtime) repair(ctx context.Context, record coreimages.Image, began tim
 		restored, err := layers.Repair(ctx, r.snapshots, r.client.DiffService(), layer, diffIDs[:i])
 		if restored > 0 {
 			r.images.invalidate() // the image's users were read from damaged files
-			r.c.Log.Warn("repaired a damaged image layer", "image", record.Name, "layer", blob.Digest, "files", restored)
+			r.config.Log.Warn("repaired a damaged image layer", "image", record.Name, "layer", blob.Digest, "files", restored)
 		}
 		if err != nil {
 			return fmt.Errorf("check layer %s: %w", blob.Digest, err)

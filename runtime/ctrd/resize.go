@@ -26,7 +26,8 @@ func (r *Runtime) Update(ctx context.Context, id string, res container.Resources
 	return nil
 }
 
-// update stores grant only after the limits are applied, so that a crash in between leads to a retry.
+// update resizes a running container in place. grant is its resources as the pod spec states them. It is stored
+// in a label only after the limits are applied, so that a crash in between leads to a retry.
 func (r *Runtime) update(ctx context.Context, id string, res container.Resources, grant string) error {
 	c, err := r.containers.Get(ctx, id)
 	if err != nil {
@@ -39,8 +40,8 @@ func (r *Runtime) update(ctx context.Context, id string, res container.Resources
 	if err != nil {
 		return err
 	}
-	group := r.remember(c).cgroup
-	if err := cgroup.Spare(group, res.Memory); err != nil {
+	group := r.ensureCached(c).cgroup
+	if err := cgroup.Spare(group, res.Memory); err != nil { // rejects a memory limit at or below the current usage
 		return err
 	}
 	oci := cgroup.OCI(path.Dir(group), res)

@@ -17,7 +17,7 @@ import (
 func (r *Runtime) Configure(ctx context.Context, n container.Network) error {
 	before := r.sandboxes.IPv6()
 	err := r.sandboxes.Configure(ctx, n)
-	if !before && r.sandboxes.IPv6() { // existing sandboxes may lack IPv6 now
+	if !before && r.sandboxes.IPv6() { // existing sandboxes may lack IPv6 now; a Gap makes subscribers list them again
 		r.events.emit(container.Event{Kind: container.Gap, At: time.Now()})
 	}
 	return err
@@ -30,10 +30,10 @@ func (r *Runtime) AddIPv6(ctx context.Context, id string) (container.Sandbox, er
 
 // RunSandbox implements [container.Runtime].
 func (r *Runtime) RunSandbox(ctx context.Context, s container.SandboxSpec) (container.Sandbox, error) {
-	if _, err := r.runtimeOf(s.RuntimeClass, false); err != nil {
+	if _, err := r.runtimeForHandler(s.RuntimeClass, false); err != nil {
 		return container.Sandbox{}, fmt.Errorf("sandbox %s: %w", s.ID, err)
 	}
-	done := r.starts.acquire(ctx, forSandbox)
+	done := r.startLimiter.acquire(ctx, prioritySandbox)
 	sb, err := r.sandboxes.Run(ctx, s, func() uint32 { return r.runningPID(ctx, s.ID) })
 	done()
 	if err != nil {
@@ -71,7 +71,7 @@ func (r *Runtime) RemoveSandbox(ctx context.Context, id string) error {
 		ids[c.ID] = true
 	}
 	// A container that was removed externally still has its state directory.
-	dir := filepath.Join(r.c.DataDir, "pods", id, "containers")
+	dir := filepath.Join(r.config.DataDir, "pods", id, "containers")
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove sandbox %s: %w", id, err)
@@ -98,15 +98,15 @@ func (r *Runtime) RemoveSandbox(ctx context.Context, id string) error {
 	if err := os.RemoveAll(dir); err != nil {
 		return fmt.Errorf("remove sandbox %s: %w", id, err)
 	}
-	if r.c.Devices != nil {
-		if err := r.c.Devices.Release(id); err != nil {
+	if r.config.Devices != nil {
+		if err := r.config.Devices.Release(id); err != nil {
 			return fmt.Errorf("remove sandbox %s: %w", id, err)
 		}
 	}
 	if err := r.sandboxes.Remove(ctx, id); err != nil {
 		return err
 	}
-	r.groups.forget(id)
+	r.shimGroups.forget(id)
 	r.events.emit(container.Event{Kind: container.Removed, ContainerID: id, At: time.Now()})
 	return nil
 }
@@ -116,7 +116,8 @@ func (r *Runtime) Dial(ctx context.Context, sandbox string, port uint16) (net.Co
 	return r.sandboxes.Dial(ctx, sandbox, port)
 }
 
-// Sandboxes implements [container.Runtime].
+// Sandboxes implements [container.Runtime]. A sandbox with a shared PID namespace is ready only while its PID 1
+// runs.
 func (r *Runtime) Sandboxes(context.Context) ([]container.Sandbox, error) {
 	all, err := r.sandboxes.List()
 	for i, b := range all {

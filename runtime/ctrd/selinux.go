@@ -42,8 +42,8 @@ func setSELinux(s *specs.Spec, spec container.Spec, labels func(options []string
 	return nil
 }
 
-// podLevel is two categories derived from the sandbox's ID, so that all containers of a pod
-// can use its volumes, also after the agent has restarted.
+// podLevel returns an MCS level with two distinct categories. They are derived from the sandbox's ID, so that
+// all containers of a pod can use its volumes, also after the agent has restarted.
 func podLevel(sandbox string) string {
 	const categories = 1024
 	h := fnv.New32a()
@@ -56,7 +56,7 @@ func podLevel(sandbox string) string {
 // relabeled lists the paths that get the container's mount label: the pod's own files, as
 // opposed to those that it shares with the host, and the mounts that ask for it.
 func (p *plan) relabeled(dataDir, runDir string) (paths []string) {
-	for _, path := range []string{p.paths.Shm, p.paths.Hosts, p.paths.ResolvConf, p.paths.Hostname, p.message, p.volumes} {
+	for _, path := range []string{p.paths.Shm, p.paths.Hosts, p.paths.ResolvConf, p.paths.Hostname, p.messageFile, p.volumesDir} {
 		if strings.HasPrefix(path, dataDir+"/") || strings.HasPrefix(path, runDir+"/") {
 			paths = append(paths, path)
 		}
@@ -73,7 +73,7 @@ func (r *Runtime) relabel(p *plan, mountLabel string) error {
 	if mountLabel == "" {
 		return nil
 	}
-	for _, path := range p.relabeled(r.c.DataDir, r.c.RunDir) {
+	for _, path := range p.relabeled(r.config.DataDir, r.config.RunDir) {
 		if err := label.Relabel(path, mountLabel, false); err != nil && !errors.Is(err, unix.ENOTSUP) && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("set the SELinux label of %s: %w", path, err)
 		}
@@ -81,7 +81,7 @@ func (r *Runtime) relabel(p *plan, mountLabel string) error {
 	return nil
 }
 
-// withMountLabel has all files of a container's root carry its mount label.
+// withMountLabel adds the SELinux context option to the mounts of a rootfs.
 func withMountLabel(root []mount.Mount, mountLabel string) []mount.Mount {
 	if mountLabel != "" {
 		for i := range root {

@@ -10,9 +10,9 @@ import (
 
 // signalDirectly signals the main process without runc, whose cost grows with the host's mounts. It returns
 // false if the result might differ from runc's; the caller then uses containerd.
-func (k *cachedContainer) signalDirectly(sig syscall.Signal) bool {
-	pid := int(k.pid.Load())
-	if pid == 0 || !k.usesRunc {
+func (cached *cachedContainer) signalDirectly(sig syscall.Signal) bool {
+	pid := int(cached.pid.Load())
+	if pid == 0 || !cached.usesRunc {
 		return false
 	}
 	fd, err := unix.PidfdOpen(pid, 0)
@@ -21,5 +21,5 @@ func (k *cachedContainer) signalDirectly(sig syscall.Signal) bool {
 	}
 	defer unix.Close(fd)
 	// Check after opening the pidfd, because the PID may have been reused.
-	return cgroup.Holds(k.cgroup, pid) && unix.PidfdSendSignal(fd, sig, nil, 0) == nil
+	return cgroup.Holds(cached.cgroup, pid) && unix.PidfdSendSignal(fd, sig, nil, 0) == nil
 }

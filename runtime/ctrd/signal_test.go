@@ -28,9 +28,9 @@ func TestOnlyAContainersOwnProcessIsSignaledDirectly(t *testing.T) {
 	must(cgroup.Make(group, container.Resources{}))
 	sleep := exec.CommandContext(t.Context(), "sleep", "60")
 	must(sleep.Start())
-	k := &cachedContainer{cgroup: group, usesRunc: true}
-	k.pid.Store(uint32(sleep.Process.Pid))
-	if k.signalDirectly(syscall.SIGUSR1) {
+	cached := &cachedContainer{cgroup: group, usesRunc: true}
+	cached.pid.Store(uint32(sleep.Process.Pid))
+	if cached.signalDirectly(syscall.SIGUSR1) {
 		t.Error("another process with its number got a signal")
 	}
 	controller := "pids"
@@ -38,10 +38,10 @@ func TestOnlyAContainersOwnProcessIsSignaledDirectly(t *testing.T) {
 		controller = ""
 	}
 	must(os.WriteFile(filepath.Join("/sys/fs/cgroup", controller, group, "cgroup.procs"), []byte(strconv.Itoa(sleep.Process.Pid)), 0))
-	if k.usesRunc = false; k.signalDirectly(syscall.SIGUSR1) {
+	if cached.usesRunc = false; cached.signalDirectly(syscall.SIGUSR1) {
 		t.Error("the process of another runtime got a signal")
 	}
-	if k.usesRunc = true; !k.signalDirectly(syscall.SIGTERM) {
+	if cached.usesRunc = true; !cached.signalDirectly(syscall.SIGTERM) {
 		t.Fatal("it got no signal")
 	}
 	if err := sleep.Wait(); sleep.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGTERM {

@@ -30,22 +30,22 @@ import (
 // specInput is everything that a container's OCI specification is made of.
 type specInput struct {
 	container.Spec
-	box      container.SandboxSpec
-	paths    sandbox.Paths
-	image    ocispec.ImageConfig
-	user     specs.User
-	message  string // the host file for TerminationMessagePath
-	pidNS    string // of the pod's process 1, or of the container's target; empty: its own
-	group    string
-	blank    string // see [view.Annotation]
-	oomFloor int
-	rlimits  []specs.POSIXRlimit
-	profiles string // directory of seccomp profiles
-	cdiDirs  []string
-	volumes  string // directory for what the image declares as its volumes
-	hostRoot uint32 // the host ID of its root; 0: it has no user namespace
-	appArmor appArmorHost
-	seLinux  func(options []string) (process, files string, err error)
+	sandboxSpec  container.SandboxSpec
+	paths        sandbox.Paths
+	image        ocispec.ImageConfig
+	user         specs.User
+	messageFile  string // the host file for TerminationMessagePath
+	pidNS        string // of the pod's process 1, or of the container's target; empty: its own
+	shimGroup    string
+	blankMountNS string // path of an empty mount namespace for Troupe's shim; see [view.Annotation]
+	oomFloor     int
+	rlimits      []specs.POSIXRlimit
+	seccompDir   string // directory of seccomp profiles
+	cdiDirs      []string
+	volumesDir   string // directory for what the image declares as its volumes
+	rootHostUID  uint32 // the host UID of its root user; 0 without a user namespace
+	appArmor     appArmorHost
+	seLinux      func(options []string) (process, files string, err error)
 }
 
 // defaultCaps are what Docker and Kubernetes leave to a container.
@@ -103,7 +103,7 @@ func (in *specInput) oci() (*specs.Spec, error) {
 		},
 	}
 	maps.Copy(s.Annotations, in.Annotations)
-	s.Annotations[groupAnnotation], s.Annotations[view.Annotation] = in.group, in.blank
+	s.Annotations[groupAnnotation], s.Annotations[view.Annotation] = in.shimGroup, in.blankMountNS
 	in.userNamespace(s)
 	if err := in.mounts(s); err != nil {
 		return nil, err
@@ -139,8 +139,8 @@ func (in *specInput) env() []string {
 	if in.TTY {
 		all = append(all, "TERM=xterm")
 	}
-	if in.box.Hostname != "" {
-		all = append(all, "HOSTNAME="+in.box.Hostname)
+	if in.sandboxSpec.Hostname != "" {
+		all = append(all, "HOSTNAME="+in.sandboxSpec.Hostname)
 	}
 	var out []string
 	at := map[string]int{}
@@ -170,7 +170,7 @@ func (in *specInput) namespaces() []specs.LinuxNamespace {
 			ns = append(ns, specs.LinuxNamespace{Type: kind, Path: path})
 		}
 	}
-	if !in.box.HostPID {
+	if !in.sandboxSpec.HostPID {
 		ns = append(ns, specs.LinuxNamespace{Type: specs.PIDNamespace, Path: in.pidNS})
 	}
 	slices.SortFunc(ns, func(a, b specs.LinuxNamespace) int { return cmp.Compare(a.Type, b.Type) })
@@ -191,30 +191,30 @@ func (in *specInput) mounts(s *specs.Spec) error {
 		{Destination: "/sys", Type: "sysfs", Source: "sysfs", Options: []string{"nosuid", "noexec", "nodev", sys}},
 		{Destination: "/sys/fs/cgroup", Type: "cgroup", Source: "cgroup", Options: []string{"nosuid", "noexec", "nodev", "relatime", sys}},
 	}
-	own := []container.Mount{
+	podFiles := []container.Mount{
 		{HostPath: in.paths.Shm, ContainerPath: "/dev/shm"},
 		{HostPath: in.paths.Hosts, ContainerPath: "/etc/hosts", ReadOnly: in.Security.ReadOnlyRoot},
 		{HostPath: in.paths.ResolvConf, ContainerPath: "/etc/resolv.conf", ReadOnly: in.Security.ReadOnlyRoot},
 		{HostPath: in.paths.Hostname, ContainerPath: "/etc/hostname", ReadOnly: in.Security.ReadOnlyRoot},
 	}
-	if in.message != "" {
-		own = append(own, container.Mount{HostPath: in.message, ContainerPath: in.TerminationMessagePath})
+	if in.messageFile != "" {
+		podFiles = append(podFiles, container.Mount{HostPath: in.messageFile, ContainerPath: in.TerminationMessagePath})
 	}
 	// The container's mounts replace default mounts at the same path.
-	asked := map[string]bool{}
+	requested := map[string]bool{}
 	for _, m := range in.Mounts {
-		asked[path.Clean(m.ContainerPath)] = true
+		requested[path.Clean(m.ContainerPath)] = true
 	}
-	s.Mounts = slices.DeleteFunc(s.Mounts, func(m specs.Mount) bool { return asked[m.Destination] })
-	own = slices.DeleteFunc(own, func(m container.Mount) bool { return asked[path.Clean(m.ContainerPath)] })
+	s.Mounts = slices.DeleteFunc(s.Mounts, func(m specs.Mount) bool { return requested[m.Destination] })
+	podFiles = slices.DeleteFunc(podFiles, func(m container.Mount) bool { return requested[path.Clean(m.ContainerPath)] })
 	taken := map[string]bool{}
 	for _, m := range s.Mounts {
 		taken[m.Destination] = true
 	}
-	for _, m := range slices.Concat(own, in.Mounts) {
+	for _, m := range slices.Concat(podFiles, in.Mounts) {
 		taken[path.Clean(m.ContainerPath)] = true
 	}
-	binds := slices.Concat(in.declaredVolumes(taken), own, in.Mounts)
+	binds := slices.Concat(in.declaredVolumes(taken), podFiles, in.Mounts)
 	// A mount inside another comes after it.
 	slices.SortStableFunc(binds, func(a, b container.Mount) int {
 		return cmp.Compare(strings.Count(path.Clean(a.ContainerPath), "/"), strings.Count(path.Clean(b.ContainerPath), "/"))
@@ -258,9 +258,9 @@ func (in *specInput) seccomp(s *specs.Spec) error {
 		s.Linux.Seccomp.Architectures = slices.DeleteFunc(s.Linux.Seccomp.Architectures, func(a specs.Arch) bool { return a == specs.ArchX32 })
 	case local:
 		if !filepath.IsLocal(file) {
-			return fmt.Errorf("seccomp profile %q: %w: must be a path inside %s", file, container.ErrInvalid, in.profiles)
+			return fmt.Errorf("seccomp profile %q: %w: must be a path inside %s", file, container.ErrInvalid, in.seccompDir)
 		}
-		file = filepath.Join(in.profiles, file)
+		file = filepath.Join(in.seccompDir, file)
 		raw, err := os.ReadFile(file)
 		if err == nil {
 			s.Linux.Seccomp = &specs.LinuxSeccomp{}
@@ -277,12 +277,12 @@ func (in *specInput) seccomp(s *specs.Spec) error {
 
 // capabilities applies AddCaps and DropCaps to the default set.
 func capabilities(sec container.Security) ([]string, error) {
-	mine, err := cap.Current()
+	agentCaps, err := cap.Current()
 	if err != nil {
 		return nil, fmt.Errorf("read the agent's capabilities: %w", err)
 	}
 	if sec.Privileged {
-		return mine, nil
+		return agentCaps, nil
 	}
 	known := cap.Known()
 	set := map[string]bool{}
@@ -317,7 +317,7 @@ func capabilities(sec container.Security) ([]string, error) {
 	}
 	// The agent can grant only the capabilities that it has.
 	var out []string
-	for _, c := range mine {
+	for _, c := range agentCaps {
 		if set[c] {
 			out = append(out, c)
 		}
@@ -329,11 +329,11 @@ func capabilities(sec container.Security) ([]string, error) {
 // oomFloor is the lowest oom_score_adj that a container can get. Without CAP_SYS_RESOURCE in
 // the initial user namespace, that is the agent's own.
 func oomFloor() (int, error) {
-	mine, err := cap.Current()
+	agentCaps, err := cap.Current()
 	if err != nil {
 		return 0, fmt.Errorf("read the agent's capabilities: %w", err)
 	}
-	if slices.Contains(mine, "CAP_SYS_RESOURCE") && !userns.RunningInUserNS() {
+	if slices.Contains(agentCaps, "CAP_SYS_RESOURCE") && !userns.RunningInUserNS() {
 		return -1000, nil
 	}
 	raw, err := os.ReadFile("/proc/self/oom_score_adj")

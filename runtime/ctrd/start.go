@@ -17,6 +17,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
+// Starting a container involves the keeper, a process that outlives the agent and collects container logs.
+// Containers of at-most-once pods (those with log.Lease set) may run only while the node holds a lease from the
+// control plane, and the keeper kills them when it expires.
+
 // Start implements [container.Runtime].
 func (r *Runtime) Start(ctx context.Context, id string) error {
 	if err := r.start(r.withNamespace(ctx), id); err != nil {
@@ -26,47 +30,47 @@ func (r *Runtime) Start(ctx context.Context, id string) error {
 }
 
 func (r *Runtime) start(ctx context.Context, id string) error {
-	k, err := r.lookup(ctx, id)
+	cached, err := r.lookup(ctx, id)
 	if err != nil {
 		return err
 	}
-	if !k.starting.CompareAndSwap(false, true) {
+	if !cached.starting.CompareAndSwap(false, true) {
 		return fmt.Errorf("it is already starting: %w", container.ErrBusy)
 	}
-	defer k.starting.Store(false)
-	if _, err := os.Stat(string(r.stateDir(k.sandbox, id))); errors.Is(err, fs.ErrNotExist) {
+	defer cached.starting.Store(false)
+	if _, err := os.Stat(string(r.stateDir(cached.sandbox, id))); errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("its state directory is missing: %w", container.ErrNotReady)
 	}
-	defer r.starts.acquire(ctx, forContainer)()
-	cgroup.ExpectMove()
-	release, err := r.makeIO(id, k)
+	defer r.startLimiter.acquire(ctx, priorityContainer)()
+	cgroup.ExpectMove() // speeds up runc's move of the process into its cgroup
+	release, err := r.makeIO(id, cached)
 	if err != nil {
 		return err
 	}
 	defer release()
 	followed := make(chan error, 1)
-	follow := func() { followed <- r.follow(ctx, k) } // even if it is running, because the keeper may have lost it
-	if k.log.Lease == "" {
+	follow := func() { followed <- r.collectLogs(ctx, cached) } // even if it is running, because the keeper may have lost it
+	if cached.log.Lease == "" {
 		go follow()
 	} else {
 		follow() // the keeper must know it before it starts, to kill it when the lease expires
 	}
-	err = r.run(ctx, id, k)
+	err = r.run(ctx, id, cached)
 	return cmp.Or(err, <-followed)
 }
 
 // run creates and starts the task, unless an earlier call did. The start marker is written between the two
 // steps: a container with the marker has had a task, and one without it has never run.
-func (r *Runtime) run(ctx context.Context, id string, k *cachedContainer) error {
-	dir := r.stateDir(k.sandbox, id)
+func (r *Runtime) run(ctx context.Context, id string, cached *cachedContainer) error {
+	dir := r.stateDir(cached.sandbox, id)
 	_, err := os.Stat(dir.started())
-	made := err == nil // by an earlier call
-	if !made {
-		if made, err = r.ensureTask(ctx, id, k); err != nil {
+	taskExisted := err == nil // by an earlier call
+	if !taskExisted {
+		if taskExisted, err = r.ensureTask(ctx, id, cached); err != nil {
 			return err
 		}
 	}
-	if made {
+	if taskExisted {
 		switch p, err := r.task(ctx, id); {
 		case errors.Is(err, container.ErrNotFound):
 			return fmt.Errorf("it has already run and its task no longer exists: %w", container.ErrNotReady)
@@ -80,36 +84,36 @@ func (r *Runtime) run(ctx context.Context, id string, k *cachedContainer) error 
 			return fmt.Errorf("it has exited: %w", container.ErrNotReady)
 		}
 	}
-	if err := r.checkLease(ctx, id, k); err != nil {
+	if err := r.checkLease(ctx, id, cached); err != nil {
 		return errors.Join(err, r.deleteTask(ctx, id))
 	}
 	if err := errors.Join(removeIfExists(dir.started()), dir.markStarted()); err != nil { // the marker's mtime is the start time
 		return err
 	}
-	return r.startTask(ctx, id, k)
+	return r.startTask(ctx, id, cached)
 }
 
 // ensureTask creates the task. It reports whether the task already existed, as after a lost response.
-func (r *Runtime) ensureTask(ctx context.Context, id string, k *cachedContainer) (made bool, err error) {
+func (r *Runtime) ensureTask(ctx context.Context, id string, cached *cachedContainer) (existed bool, err error) {
 	// Check first: without a lease, the keeper kills every process in the cgroup.
-	if err := r.checkLease(ctx, id, k); err != nil {
+	if err := r.checkLease(ctx, id, cached); err != nil {
 		return false, err
 	}
-	err = r.createTask(ctx, id, k)
+	err = r.createTask(ctx, id, cached)
 	if errdefs.IsAlreadyExists(err) {
 		return true, nil
 	}
 	if err != nil {
-		return false, cmp.Or(r.checkLease(ctx, id, k), commandError(translateError(err)))
+		return false, cmp.Or(r.checkLease(ctx, id, cached), commandError(translateError(err)))
 	}
 	return false, nil
 }
 
 // startTask starts the task. After a definite failure, it deletes the task and the start marker.
-func (r *Runtime) startTask(ctx context.Context, id string, k *cachedContainer) error {
+func (r *Runtime) startTask(ctx context.Context, id string, cached *cachedContainer) error {
 	started, err := r.tasks.Start(ctx, &tasks.StartRequest{ContainerID: id})
 	if err == nil {
-		k.pid.Store(started.Pid)
+		cached.pid.Store(started.Pid)
 		return nil
 	}
 	err = translateError(err)
@@ -119,24 +123,24 @@ func (r *Runtime) startTask(ctx context.Context, id string, k *cachedContainer) 
 	if errors.Is(err, container.ErrGone) || ctx.Err() != nil {
 		return err // it may be running; the next Start or Remove finds out
 	}
-	clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanTimeout)
+	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
-	left := r.groups.lockForDelete(k.sandbox, id)
-	failed := r.deleteTask(clean, id)
-	if left(); failed != nil {
-		if p, gone := r.task(clean, id); gone == nil && running(p) {
+	unlock := r.shimGroups.lockForDelete(cached.sandbox, id)
+	deleteErr := r.deleteTask(cleanupCtx, id)
+	if unlock(); deleteErr != nil {
+		if p, lookupErr := r.task(cleanupCtx, id); lookupErr == nil && running(p) {
 			return err // only the response was late; keep the marker so that the exit is reported
 		}
 	}
-	return errors.Join(commandError(err), removeIfExists(r.stateDir(k.sandbox, id).started()))
+	return errors.Join(commandError(err), removeIfExists(r.stateDir(cached.sandbox, id).started()))
 }
 
 // checkLease returns ErrBusy if the container must wait for the node's lease.
-func (r *Runtime) checkLease(ctx context.Context, id string, k *cachedContainer) error {
-	if k.log.Lease == "" {
+func (r *Runtime) checkLease(ctx context.Context, id string, cached *cachedContainer) error {
+	if cached.log.Lease == "" {
 		return nil
 	}
-	if err := r.c.Logs.May(ctx, id); err != nil {
+	if err := r.config.Logs.May(ctx, id); err != nil {
 		return fmt.Errorf("%w: %w", container.ErrBusy, err)
 	}
 	return nil

@@ -37,7 +37,7 @@ func (s *slowTasks) Delete(context.Context, *tasks.DeleteTaskRequest, ...grpc.Ca
 
 // Without the start marker, the container's exit would be ignored and it would run twice.
 func TestStartTimeoutKeepsTheStartMarker(t *testing.T) {
-	r := &Runtime{c: Config{DataDir: t.TempDir()}, tasks: &slowTasks{now: task.Status_CREATED}}
+	r := &Runtime{config: Config{DataDir: t.TempDir()}, tasks: &slowTasks{now: task.Status_CREATED}}
 	mark := r.stateDir("p", "c").started()
 	if err := errors.Join(os.MkdirAll(filepath.Dir(mark), 0o755), touch(mark, 0o644)); err != nil {
 		t.Fatal(err)

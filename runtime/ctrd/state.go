@@ -16,7 +16,7 @@ import (
 type stateDir string
 
 func (r *Runtime) stateDir(sandbox, id string) stateDir {
-	return stateDir(filepath.Join(r.c.DataDir, "pods", sandbox, "containers", id))
+	return stateDir(filepath.Join(r.config.DataDir, "pods", sandbox, "containers", id))
 }
 
 func (d stateDir) file(name string) string { return filepath.Join(string(d), name) }
@@ -69,12 +69,12 @@ type exit struct {
 	OOM  bool
 }
 
-func (r *Runtime) stateOf(id string, k *cachedContainer) state {
+func (r *Runtime) readState(id string, cached *cachedContainer) state {
 	var s state
-	if k.sandbox == "" {
+	if cached.sandbox == "" { // created by another containerd client, so it has no state directory
 		return s
 	}
-	dir := r.stateDir(k.sandbox, id)
+	dir := r.stateDir(cached.sandbox, id)
 	if info, err := os.Stat(dir.started()); err == nil {
 		s.startedAt = info.ModTime()
 	}
@@ -89,22 +89,22 @@ func (r *Runtime) stateOf(id string, k *cachedContainer) state {
 
 // recordExit persists a container's exit status, so that it survives a reboot. It detects an OOM kill from the
 // cgroup, which still exists.
-func (r *Runtime) recordExit(id string, k *cachedContainer, code uint32, at time.Time) *exit {
+func (r *Runtime) recordExit(id string, cached *cachedContainer, code uint32, at time.Time) *exit {
 	e := &exit{Code: code, At: at}
-	k.pid.Store(0)
-	if k.sandbox == "" {
+	cached.pid.Store(0)
+	if cached.sandbox == "" {
 		return e
 	}
-	r.limits.restore(k)
-	if kills, err := cgroup.OOMKills(k.cgroup); err == nil {
+	r.cpuLimits.restore(cached)
+	if kills, err := cgroup.OOMKills(cached.cgroup); err == nil {
 		e.OOM = kills > 0 && code != 0
 	}
 	raw, err := json.Marshal(e)
 	if err == nil {
-		err = atomicfile.Write(r.stateDir(k.sandbox, id).exit(), raw, 0o644)
+		err = atomicfile.Write(r.stateDir(cached.sandbox, id).exit(), raw, 0o644)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the container may just have been removed
-		r.c.Log.Warn("cannot record the exit of a container", "container", id, "error", err)
+		r.config.Log.Warn("cannot record the exit of a container", "container", id, "error", err)
 	}
 	return e
 }

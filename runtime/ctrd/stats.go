@@ -17,7 +17,7 @@ import (
 
 // Stats implements [container.Runtime]. It reads the cgroups and does not call containerd.
 func (r *Runtime) Stats(context.Context) ([]container.Stats, error) {
-	machine, err := cgroup.Stats("/")
+	host, err := cgroup.Stats("/")
 	if err != nil {
 		return nil, err
 	}
@@ -29,58 +29,58 @@ func (r *Runtime) Stats(context.Context) ([]container.Stats, error) {
 	if err := unix.Sysinfo(&info); err != nil {
 		return nil, err
 	}
-	out := []container.Stats{{Group: "/", StartedAt: machine.At.Add(-time.Duration(info.Uptime) * time.Second), Counts: machine, Links: links}}
+	out := []container.Stats{{Group: "/", StartedAt: host.At.Add(-time.Duration(info.Uptime) * time.Second), Counts: host, Links: links}}
 	all := r.cache.list()
 	pods := map[string]bool{}
 	for _, id := range slices.Sorted(maps.Keys(all)) {
-		k := all[id]
-		if k.cgroup == "" || k.internal {
+		cached := all[id]
+		if cached.cgroup == "" || cached.isSandboxInit {
 			continue
 		}
-		state := r.stateOf(id, k)
+		state := r.readState(id, cached)
 		if state.exit != nil {
 			continue
 		}
-		counts, err := cgroup.Stats(k.cgroup)
-		if gone(err) {
+		counts, err := cgroup.Stats(cached.cgroup)
+		if cgroupIsGone(err) {
 			continue // not started, or removed just now
 		}
 		if err != nil {
 			return nil, err
 		}
-		if !pods[k.sandbox] {
-			pods[k.sandbox] = true
-			whole, err := r.podStats(k)
+		if !pods[cached.sandbox] {
+			pods[cached.sandbox] = true
+			podStats, err := r.podStats(cached)
 			if err != nil {
 				return nil, err
 			}
-			out = append(out, whole...)
+			out = append(out, podStats...)
 		}
 		out = append(out, container.Stats{
-			Pod: k.pod, Name: k.name, ContainerID: id, Image: k.image, Group: k.cgroup, StartedAt: state.startedAt, Counts: counts,
+			Pod: cached.pod, Name: cached.name, ContainerID: id, Image: cached.image, Group: cached.cgroup, StartedAt: state.startedAt, Counts: counts,
 		})
 	}
 	return out, nil
 }
 
-// podStats returns the stats of k's pod. It reads the network counters through k, as all containers share
+// podStats returns the stats of a container's pod. It reads the network counters through that container, as all share
 // them.
-func (r *Runtime) podStats(k *cachedContainer) ([]container.Stats, error) {
-	group := path.Dir(k.cgroup)
+func (r *Runtime) podStats(cached *cachedContainer) ([]container.Stats, error) {
+	group := path.Dir(cached.cgroup)
 	counts, err := cgroup.Stats(group)
-	if gone(err) {
+	if cgroupIsGone(err) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	links, err := cgroup.Links(k.cgroup)
-	if err != nil && !gone(err) {
+	links, err := cgroup.Links(cached.cgroup)
+	if err != nil && !cgroupIsGone(err) {
 		return nil, err
 	}
-	return []container.Stats{{Pod: k.pod, Group: group, Counts: counts, Links: links}}, nil
+	return []container.Stats{{Pod: cached.pod, Group: group, Counts: counts, Links: links}}, nil
 }
 
-func gone(err error) bool {
+func cgroupIsGone(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ESRCH)
 }

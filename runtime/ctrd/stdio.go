@@ -15,10 +15,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-func (r *Runtime) ioDir(id string) string { return filepath.Join(r.c.RunDir, "io", id) }
+// A container's standard streams are FIFOs. The shim writes the output to them, and the keeper (the log
+// collector process, which outlives the agent) copies it to the log files.
 
-func (r *Runtime) stdin(id string, k *cachedContainer) string {
-	if !k.stdin {
+func (r *Runtime) ioDir(id string) string { return filepath.Join(r.config.RunDir, "io", id) }
+
+func (r *Runtime) stdinPath(id string, cached *cachedContainer) string {
+	if !cached.stdin {
 		return ""
 	}
 	return filepath.Join(r.ioDir(id), "stdin")
@@ -34,7 +37,7 @@ func logRate(r container.Resources) uint64 {
 
 // makeIO creates the FIFOs and holds the output FIFOs open until release. The shim waits for a reader when it
 // opens them, and must not have to wait for the keeper.
-func (r *Runtime) makeIO(id string, k *cachedContainer) (release func(), err error) {
+func (r *Runtime) makeIO(id string, cached *cachedContainer) (release func(), err error) {
 	if err := os.MkdirAll(r.ioDir(id), 0o700); err != nil {
 		return nil, err
 	}
@@ -44,7 +47,7 @@ func (r *Runtime) makeIO(id string, k *cachedContainer) (release func(), err err
 			f.Close()
 		}
 	}
-	for _, fifo := range []string{k.log.Stdout, k.log.Stderr, r.stdin(id, k)} {
+	for _, fifo := range []string{cached.log.Stdout, cached.log.Stderr, r.stdinPath(id, cached)} {
 		if fifo == "" {
 			continue
 		}
@@ -52,7 +55,7 @@ func (r *Runtime) makeIO(id string, k *cachedContainer) (release func(), err err
 			release()
 			return nil, fmt.Errorf("create FIFO %s: %w", fifo, err)
 		}
-		if fifo == r.stdin(id, k) {
+		if fifo == r.stdinPath(id, cached) {
 			continue // the shim does not wait for a writer, and closing ours could send EOF
 		}
 		f, err := os.OpenFile(fifo, os.O_RDWR|unix.O_NONBLOCK, 0)
@@ -70,19 +73,19 @@ func (r *Runtime) removeIO(ctx context.Context, id string) error {
 	if _, err := os.Stat(r.ioDir(id)); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if r.c.Logs != nil {
-		if err := r.c.Logs.Forget(ctx, id); err != nil {
+	if r.config.Logs != nil {
+		if err := r.config.Logs.Forget(ctx, id); err != nil {
 			return fmt.Errorf("stop log collection: %w", err)
 		}
 	}
 	return os.RemoveAll(r.ioDir(id))
 }
 
-func (r *Runtime) follow(ctx context.Context, k *cachedContainer) error {
-	if k.log.Path == "" {
+func (r *Runtime) collectLogs(ctx context.Context, cached *cachedContainer) error {
+	if cached.log.Path == "" {
 		return nil
 	}
-	if err := r.c.Logs.Follow(ctx, k.log); err != nil {
+	if err := r.config.Logs.Follow(ctx, cached.log); err != nil {
 		return fmt.Errorf("start log collection: %w", err)
 	}
 	return nil
@@ -90,14 +93,14 @@ func (r *Runtime) follow(ctx context.Context, k *cachedContainer) error {
 
 // Stdin implements [container.Runtime].
 func (r *Runtime) Stdin(ctx context.Context, id string) (io.WriteCloser, error) {
-	k, err := r.lookup(r.withNamespace(ctx), id)
-	if err == nil && !k.stdin {
+	cached, err := r.lookup(r.withNamespace(ctx), id)
+	if err == nil && !cached.stdin {
 		err = fmt.Errorf("stdin is not enabled: %w", container.ErrInvalid)
 	}
 	var f *os.File
 	if err == nil {
 		// The shim reads it for as long as the container runs.
-		f, err = os.OpenFile(r.stdin(id, k), os.O_WRONLY|unix.O_NONBLOCK, 0)
+		f, err = os.OpenFile(r.stdinPath(id, cached), os.O_WRONLY|unix.O_NONBLOCK, 0)
 		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENXIO) {
 			err = container.ErrNotReady
 		}

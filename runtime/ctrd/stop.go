@@ -31,24 +31,25 @@ func (r *Runtime) Signal(ctx context.Context, id string, sig syscall.Signal) err
 	return fmt.Errorf("signal container %s: %w", id, translateError(err))
 }
 
-// kill sends a signal to a container's first process, SIGKILL to all of them.
+// kill sends a signal to a container's main process, or SIGKILL to all its processes. For SIGKILL it lifts the
+// CPU limit until the exit, because throttled processes exit slowly.
 func (r *Runtime) kill(ctx context.Context, id string, sig syscall.Signal) error {
 	if sig != syscall.SIGKILL {
-		if k := r.cache.get(id); k != nil && k.signalDirectly(sig) {
+		if cached := r.cache.get(id); cached != nil && cached.signalDirectly(sig) {
 			return nil
 		}
 		_, err := r.tasks.Kill(ctx, &tasks.KillRequest{ContainerID: id, Signal: uint32(sig)})
 		return fromGRPC(err)
 	}
-	k, err := r.lookup(ctx, id)
-	limited := err == nil && k.cgroup != ""
+	cached, err := r.lookup(ctx, id)
+	limited := err == nil && cached.cgroup != ""
 	if limited {
-		r.limits.lift(id, k)
+		r.cpuLimits.lift(id, cached)
 	}
 	_, err = r.tasks.Kill(ctx, &tasks.KillRequest{ContainerID: id, Signal: uint32(sig), All: true})
-	if limited && !cgroup.Busy(k.cgroup) { // it has already exited, so there may be no exit event to restore the limit
-		k.lifted.Store(true)
-		r.limits.restore(k)
+	if limited && !cgroup.Busy(cached.cgroup) { // it has already exited, so there may be no exit event to restore the limit
+		cached.cpuLimitLifted.Store(true)
+		r.cpuLimits.restore(cached)
 	}
 	return fromGRPC(err)
 }
@@ -62,19 +63,19 @@ func (r *Runtime) Remove(ctx context.Context, id string) error {
 }
 
 func (r *Runtime) remove(ctx context.Context, id string) error {
-	k, err := r.lookup(ctx, id)
+	cached, err := r.lookup(ctx, id)
 	if errors.Is(err, container.ErrNotFound) {
-		k = &cachedContainer{} // its task, snapshot or files may remain
-		err = r.recordStray(ctx, id)
+		cached = &cachedContainer{} // its task, snapshot or files may remain
+		err = r.createRecordForStrayTask(ctx, id)
 	}
 	if err != nil {
 		return err
 	}
-	if err := r.removeTask(ctx, id, k); err != nil {
+	if err := r.removeTask(ctx, id, cached); err != nil {
 		return err
 	}
-	if k.maybePartial.Load() {
-		r.killOrphanedShim(ctx, k)
+	if cached.mayHaveLeftovers.Load() {
+		r.killOrphanedShim(ctx, cached)
 	}
 	if err := r.containers.Delete(ctx, id); err != nil && !errdefs.IsNotFound(err) {
 		return translateError(err)
@@ -82,14 +83,14 @@ func (r *Runtime) remove(ctx context.Context, id string) error {
 	if err := r.snapshots.Remove(ctx, id); err != nil && !errdefs.IsNotFound(err) {
 		return fmt.Errorf("remove the root file system: %w", translateError(err))
 	}
-	if err := errors.Join(r.removeIO(ctx, id), r.unstage(id)); err != nil {
+	if err := errors.Join(r.removeIO(ctx, id), r.unstageIDMappedMounts(id)); err != nil {
 		return err
 	}
-	if k.sandbox != "" {
-		if err := r.removeState(ctx, k.sandbox, id); err != nil {
+	if cached.sandbox != "" {
+		if err := r.removeState(ctx, cached.sandbox, id); err != nil {
 			return err
 		}
-		if err := r.forgetTarget(k.sandbox, id); err != nil {
+		if err := r.unpinTargetNS(cached.sandbox, id); err != nil {
 			return err
 		}
 	}

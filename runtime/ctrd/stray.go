@@ -25,12 +25,12 @@ func (r *Runtime) listStrays(ctx context.Context, listed []*task.Process, seen m
 	if len(suspect) == 0 {
 		return nil, nil
 	}
-	now, err := r.tasks.List(ctx, &tasks.ListTasksRequest{}) // excludes containers that were removed between the two lists
+	relisted, err := r.tasks.List(ctx, &tasks.ListTasksRequest{}) // excludes containers that were removed between the two lists
 	if err != nil {
 		return nil, translateError(err)
 	}
 	var all []container.Container
-	for _, p := range now.Tasks {
+	for _, p := range relisted.Tasks {
 		if !suspect[p.ID] {
 			continue
 		}
@@ -44,8 +44,8 @@ func (r *Runtime) listStrays(ctx context.Context, listed []*task.Process, seen m
 	return all, nil
 }
 
-// recordStray creates a placeholder record for a stray task, which containerd needs to delete it.
-func (r *Runtime) recordStray(ctx context.Context, id string) error {
+// createRecordForStrayTask creates a placeholder record for a stray task, which containerd needs to delete it.
+func (r *Runtime) createRecordForStrayTask(ctx context.Context, id string) error {
 	if _, listed := r.strays.LoadAndDelete(id); !listed {
 		return nil
 	}

@@ -13,7 +13,7 @@ import (
 // of that namespace, because a PID could be reused before the container starts, possibly under a later agent.
 
 func (r *Runtime) targetPin(sandbox, id string) string {
-	return filepath.Join(r.c.RunDir, "netns", sandbox, "pid-"+id)
+	return filepath.Join(r.config.RunDir, "netns", sandbox, "pid-"+id)
 }
 
 // targetNS pins the PID namespace of a container's target and returns its path.
@@ -45,8 +45,8 @@ func (r *Runtime) targetNS(ctx context.Context, s container.Spec) (string, error
 	return "", fmt.Errorf("target container %q: %w", s.Target, container.ErrNoTarget)
 }
 
-// forgetTarget removes what targetNS made.
-func (r *Runtime) forgetTarget(sandbox, id string) error {
+// unpinTargetNS removes what targetNS made.
+func (r *Runtime) unpinTargetNS(sandbox, id string) error {
 	pin := r.targetPin(sandbox, id)
 	if err := unpin(pin); err != nil {
 		return err

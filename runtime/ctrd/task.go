@@ -35,58 +35,58 @@ func running(p *task.Process) bool {
 }
 
 // createTask creates a container's task. The first task of a group starts the shim.
-func (r *Runtime) createTask(ctx context.Context, id string, k *cachedContainer) error {
+func (r *Runtime) createTask(ctx context.Context, id string, cached *cachedContainer) error {
 	var mounts []mount.Mount
-	if made := k.root.Swap(nil); made != nil {
-		mounts = *made
-	} else if !k.internal {
+	if prepared := cached.rootfs.Swap(nil); prepared != nil { // cached by Create for the first attempt only
+		mounts = *prepared
+	} else if !cached.isSandboxInit {
 		var err error
 		if mounts, err = r.snapshots.Mounts(ctx, id); err != nil {
 			return fmt.Errorf("get the root file system: %w", translateError(err))
 		}
 	}
-	if k.hostRoot != 0 {
+	if cached.rootHostUID != 0 { // the pod has a user namespace
 		defer func() {
-			if err := r.unstage(id); err != nil { // tried again when the container is removed
-				r.c.Log.Warn("cannot remove staged ID-mapped mounts", "container", id, "error", err)
+			if err := r.unstageIDMappedMounts(id); err != nil { // tried again when the container is removed
+				r.config.Log.Warn("cannot remove staged ID-mapped mounts", "container", id, "error", err)
 			}
 		}()
 		var err error
-		if mounts, err = r.stage(id, k, mounts); err != nil {
+		if mounts, err = r.stageIDMappedMounts(id, cached, mounts); err != nil {
 			return err
 		}
 	}
 	request := &tasks.CreateTaskRequest{
-		ContainerID: id, Rootfs: mount.ToProto(withMountLabel(mounts, k.mountLabel)), Terminal: k.tty,
-		Stdin: r.stdin(id, k), Stdout: k.log.Stdout, Stderr: k.log.Stderr,
+		ContainerID: id, Rootfs: mount.ToProto(withMountLabel(mounts, cached.mountLabel)), Terminal: cached.tty,
+		Stdin: r.stdinPath(id, cached), Stdout: cached.log.Stdout, Stderr: cached.log.Stderr,
 	}
-	if k.stdin && request.Stdout == "" {
+	if cached.stdin && request.Stdout == "" {
 		request.Stdout = os.DevNull // the shim needs output streams if there is stdin
-		if !k.tty {
+		if !cached.tty {
 			request.Stderr = os.DevNull
 		}
 	}
-	defer r.groups.lockForCreate(k.sandbox)()
-	err := r.requestTask(ctx, k, request)
-	if err == nil || !k.ownShim {
+	defer r.shimGroups.lockForCreate(cached.sandbox)()
+	err := r.requestTask(ctx, cached, request)
+	if err == nil || !cached.usesTroupeShim {
 		return err
 	}
-	if conclusive(ctx, err) || errors.Is(translateError(err), container.ErrGone) {
+	if retryIsPointless(ctx, err) || errors.Is(translateError(err), container.ErrGone) {
 		return err
 	}
-	return r.fallBack(ctx, k, request, err)
+	return r.fallBack(ctx, cached, request, err)
 }
 
 // fallBack creates a task with containerd's shim after Troupe's shim failed with cause. If that
 // shim starts, it runs all new containers until the agent restarts.
-func (r *Runtime) fallBack(ctx context.Context, k *cachedContainer, request *tasks.CreateTaskRequest, cause error) error {
+func (r *Runtime) fallBack(ctx context.Context, cached *cachedContainer, request *tasks.CreateTaskRequest, cause error) error {
 	request.RuntimePath = defaultRuntime
-	err := r.requestTask(ctx, k, request)
+	err := r.requestTask(ctx, cached, request)
 	if err != nil && !strings.Contains(err.Error(), runcFailed) {
 		return cause
 	}
 	if !r.shimFailed.Swap(true) {
-		r.c.Log.Warn("cannot start Troupe's shim; using containerd's default shim until the agent restarts, so containers start more slowly", "shim", r.c.ShimPath, "error", cause)
+		r.config.Log.Warn("cannot start Troupe's shim; using containerd's default shim until the agent restarts, so containers start more slowly", "shim", r.config.ShimPath, "error", cause)
 	}
 	return err
 }
@@ -94,35 +94,35 @@ func (r *Runtime) fallBack(ctx context.Context, k *cachedContainer, request *tas
 // runcFailed is in the error of a shim that works, but whose runc could not create the container.
 const runcFailed = "OCI runtime create failed"
 
-// conclusive reports whether another attempt to create a task is pointless.
-func conclusive(ctx context.Context, err error) bool {
+// retryIsPointless reports whether another attempt to create a task is pointless.
+func retryIsPointless(ctx context.Context, err error) bool {
 	return errdefs.IsAlreadyExists(err) || strings.Contains(err.Error(), runcFailed) || ctx.Err() != nil
 }
 
 // requestTask sends request to containerd, and retries while the group's shim is exiting.
-func (r *Runtime) requestTask(ctx context.Context, k *cachedContainer, request *tasks.CreateTaskRequest) error {
+func (r *Runtime) requestTask(ctx context.Context, cached *cachedContainer, request *tasks.CreateTaskRequest) error {
 	id := request.ContainerID
 	for try := 0; ; try++ {
-		if err := r.sandboxes.Expect(k.cgroup); err != nil {
+		if err := r.sandboxes.Expect(cached.cgroup); err != nil { // prepares the container's cpuset
 			return err
 		}
 		_, err := r.tasks.Create(ctx, request)
 		err = fromGRPC(err)
 		if err == nil {
-			k.maybePartial.Store(false)
-			k.exitReported.Store(false)
-			r.groups.markHasTask(k.sandbox, id)
+			cached.mayHaveLeftovers.Store(false)
+			cached.exitReported.Store(false)
+			r.shimGroups.markHasTask(cached.sandbox, id)
 			return nil
 		}
-		cleared, clearErr := r.clearLeftovers(ctx, id, k, err)
+		cleared, clearErr := r.clearLeftovers(ctx, id, cached, err)
 		switch {
 		case clearErr != nil:
 			return clearErr
 		case cleared && try < shimTries:
 			continue
-		case conclusive(ctx, err) || try == shimTries:
+		case retryIsPointless(ctx, err) || try == shimTries:
 			if errors.Is(translateError(err), container.ErrGone) || ctx.Err() != nil {
-				k.maybePartial.Store(true)
+				cached.mayHaveLeftovers.Store(true)
 			}
 			return err
 		}
@@ -140,7 +140,7 @@ const (
 )
 
 // removeTask kills and deletes a task.
-func (r *Runtime) removeTask(ctx context.Context, id string, k *cachedContainer) error {
+func (r *Runtime) removeTask(ctx context.Context, id string, cached *cachedContainer) error {
 	p, err := r.task(ctx, id)
 	if err != nil && !errors.Is(err, container.ErrNotFound) { // even without a task, a shim may remain
 		return err
@@ -155,11 +155,11 @@ func (r *Runtime) removeTask(ctx context.Context, id string, k *cachedContainer)
 		}
 		// containerd's event can arrive after the container's state is deleted, or be lost with the shim.
 		killed := err == nil && running(p)
-		if killed && !k.internal && !k.exitReported.Swap(true) {
+		if killed && !cached.isSandboxInit && !cached.exitReported.Swap(true) {
 			r.events.emit(container.Event{Kind: container.ContainerExited, ContainerID: id, ExitCode: exit.ExitStatus, At: exit.ExitedAt.AsTime()})
 		}
 	}
-	r.starts.yield(ctx)
-	defer r.groups.lockForDelete(k.sandbox, id)()
+	r.startLimiter.yield(ctx)
+	defer r.shimGroups.lockForDelete(cached.sandbox, id)()
 	return r.deleteTask(ctx, id)
 }

@@ -36,7 +36,7 @@ var (
 
 // clearLeftovers removes the remains of an interrupted start if cause, the error from creating the task,
 // indicates any. That includes a task that exited before it was started.
-func (r *Runtime) clearLeftovers(ctx context.Context, id string, k *cachedContainer, cause error) (cleared bool, err error) {
+func (r *Runtime) clearLeftovers(ctx context.Context, id string, cached *cachedContainer, cause error) (cleared bool, err error) {
 	if errdefs.IsAlreadyExists(cause) {
 		p, err := r.task(ctx, id)
 		lookupFailed := err != nil && !errors.Is(err, container.ErrNotFound)
@@ -44,12 +44,12 @@ func (r *Runtime) clearLeftovers(ctx context.Context, id string, k *cachedContai
 		if lookupFailed || taskAlive {
 			return false, err
 		}
-		r.c.Log.Info("cleaning up after an interrupted container start", "container", id, "left", "a shim without a task")
+		r.config.Log.Info("cleaning up after an interrupted container start", "container", id, "left", "a shim without a task")
 		return true, r.deleteTask(ctx, id)
 	}
-	if left := bundleLeft.FindStringSubmatch(cause.Error()); left != nil && strings.HasSuffix(left[1], "/"+r.c.Namespace+"/"+id) {
-		r.c.Log.Info("cleaning up after an interrupted container start", "container", id, "left", left[1])
-		r.killOrphanedShim(ctx, k)
+	if left := bundleLeft.FindStringSubmatch(cause.Error()); left != nil && strings.HasSuffix(left[1], "/"+r.config.Namespace+"/"+id) {
+		r.config.Log.Info("cleaning up after an interrupted container start", "container", id, "left", left[1])
+		r.killOrphanedShim(ctx, cached)
 		if err := mount.UnmountRecursive(filepath.Join(left[1], "rootfs"), 0); err != nil {
 			return false, fmt.Errorf("clean up after an interrupted start: %w", err)
 		}
@@ -67,11 +67,11 @@ func (r *Runtime) deleteTask(ctx context.Context, id string) error {
 	return nil
 }
 
-// killOrphanedShim kills the shim of k's group if no member has a task. containerd may have lost track of that
+// killOrphanedShim kills the shim of a container's group if no member has a task. containerd may have lost track of that
 // shim, which may be waiting for a containerd that has exited.
-func (r *Runtime) killOrphanedShim(ctx context.Context, k *cachedContainer) {
-	for id, other := range r.cache.inSandbox(k.sandbox) {
-		if other.group != k.group {
+func (r *Runtime) killOrphanedShim(ctx context.Context, cached *cachedContainer) {
+	for id, other := range r.cache.inSandbox(cached.sandbox) {
+		if other.shimGroup != cached.shimGroup {
 			continue
 		}
 		if _, err := r.task(ctx, id); !errors.Is(err, container.ErrNotFound) {
@@ -84,15 +84,15 @@ func (r *Runtime) killOrphanedShim(ctx context.Context, k *cachedContainer) {
 	}
 	for _, e := range entries {
 		pid, err := strconv.Atoi(e.Name())
-		if err != nil || !r.isShim(pid, k.group) {
+		if err != nil || !r.isShim(pid, cached.shimGroup) {
 			continue
 		}
 		fd, err := unix.PidfdOpen(pid, 0)
 		if err != nil {
 			continue
 		}
-		if r.isShim(pid, k.group) { // check again after opening the pidfd, to rule out PID reuse
-			r.c.Log.Info("stopping an orphaned shim", "pid", pid, "group", k.group)
+		if r.isShim(pid, cached.shimGroup) { // check again after opening the pidfd, to rule out PID reuse
+			r.config.Log.Info("stopping an orphaned shim", "pid", pid, "group", cached.shimGroup)
 			if unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0) == nil {
 				// Wait for the exit, or the next shim would find the socket in use.
 				_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, int(time.Second/time.Millisecond))
@@ -113,5 +113,5 @@ func (r *Runtime) isShim(pid int, group string) bool {
 		i := slices.Index(args, flag)
 		return i >= 0 && i+1 < len(args) && args[i+1] == value
 	}
-	return has("-namespace", r.c.Namespace) && has("-id", group) && has("-address", r.c.Address)
+	return has("-namespace", r.config.Namespace) && has("-id", group) && has("-address", r.config.Address)
 }

@@ -18,8 +18,8 @@ const (
 
 // Priorities of the waiters, highest first.
 const (
-	forContainer = iota
-	forSandbox
+	priorityContainer = iota
+	prioritySandbox
 )
 
 // startLimiter limits concurrent starts to the number of CPUs plus one. The first of many pods are then ready
@@ -27,8 +27,8 @@ const (
 type startLimiter struct {
 	mu         sync.Mutex
 	taken      int
-	waiting    [2][]chan struct{}
-	lastActive time.Time // when a slot was last requested or released
+	waiting    [2][]chan struct{} // a queue for each priority; closing a channel grants a slot
+	lastActive time.Time          // when a slot was last requested or released
 }
 
 // yield briefly delays a removal while starts are in progress. Both contend for containerd's database and
@@ -46,45 +46,47 @@ func (t *startLimiter) busy() bool {
 }
 
 // acquire waits until a slot is free or ctx is done, and returns the release function.
-func (t *startLimiter) acquire(ctx context.Context, what int) (done func()) {
-	mine := make(chan struct{})
+func (t *startLimiter) acquire(ctx context.Context, priority int) (done func()) {
+	granted := make(chan struct{})
 	t.mu.Lock()
-	t.waiting[what] = append(t.waiting[what], mine)
+	t.waiting[priority] = append(t.waiting[priority], granted)
 	t.mu.Unlock()
 	t.releaseAndGrant(0)
 	select {
-	case <-mine:
+	case <-granted:
 	case <-ctx.Done():
-		if t.dequeue(what, mine) {
+		if t.dequeue(priority, granted) {
 			return func() {}
 		}
 	}
-	late := time.AfterFunc(slotTimeout, func() { t.releaseAndGrant(1) })
+	autoRelease := time.AfterFunc(slotTimeout, func() { t.releaseAndGrant(1) })
 	return func() {
-		if late.Stop() {
+		if autoRelease.Stop() {
 			t.releaseAndGrant(1)
 		}
 	}
 }
 
-func (t *startLimiter) dequeue(what int, mine chan struct{}) (waited bool) {
+// dequeue removes a waiter. It returns false if the waiter has already been granted a slot.
+func (t *startLimiter) dequeue(priority int, waiter chan struct{}) (waited bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	i := slices.Index(t.waiting[what], mine)
+	i := slices.Index(t.waiting[priority], waiter)
 	if i >= 0 {
-		t.waiting[what] = slices.Delete(t.waiting[what], i, i+1)
+		t.waiting[priority] = slices.Delete(t.waiting[priority], i, i+1)
 	}
 	return i >= 0
 }
 
-func (t *startLimiter) releaseAndGrant(back int) {
+// releaseAndGrant frees the given number of slots, and grants all free slots to waiters by priority.
+func (t *startLimiter) releaseAndGrant(released int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.taken, t.lastActive = t.taken-back, time.Now()
-	for what := range t.waiting {
-		for ; t.taken <= runtime.NumCPU() && len(t.waiting[what]) > 0; t.taken++ {
-			close(t.waiting[what][0])
-			t.waiting[what] = t.waiting[what][1:]
+	t.taken, t.lastActive = t.taken-released, time.Now()
+	for priority := range t.waiting {
+		for ; t.taken <= runtime.NumCPU() && len(t.waiting[priority]) > 0; t.taken++ {
+			close(t.waiting[priority][0])
+			t.waiting[priority] = t.waiting[priority][1:]
 		}
 	}
 }

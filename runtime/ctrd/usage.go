@@ -19,30 +19,30 @@ func (r *Runtime) Usage(context.Context) ([]container.Usage, error) {
 	all := r.cache.list()
 	var out []container.Usage
 	for _, id := range slices.Sorted(maps.Keys(all)) {
-		k := all[id]
-		if k.cgroup == "" || k.internal {
+		cached := all[id]
+		if cached.cgroup == "" || cached.isSandboxInit {
 			continue
 		}
-		state := r.stateOf(id, k)
+		state := r.readState(id, cached)
 		if state.exit != nil {
 			continue
 		}
-		use, err := cgroup.Usage(k.cgroup)
+		use, err := cgroup.Usage(cached.cgroup)
 		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENODEV) {
 			continue // not started, or removed just now
 		}
 		if err != nil {
 			return nil, fmt.Errorf("usage of container %s: %w", id, err)
 		}
-		out = append(out, container.Usage{ContainerID: id, Pod: k.pod, Name: k.name, StartedAt: state.startedAt, Use: use, Limits: r.limitsOf(k)})
+		out = append(out, container.Usage{ContainerID: id, Pod: cached.pod, Name: cached.name, StartedAt: state.startedAt, Use: use, Limits: r.limitsOf(cached)})
 	}
 	return out, nil
 }
 
-func (r *Runtime) limitsOf(k *cachedContainer) container.Limits {
-	limits := cgroup.Limits(k.cgroup)
+func (r *Runtime) limitsOf(cached *cachedContainer) container.Limits {
+	limits := cgroup.Limits(cached.cgroup)
 	var shm unix.Statfs_t
-	if unix.Statfs(r.sandboxes.Paths(container.SandboxSpec{ID: k.sandbox}).Shm, &shm) == nil { // a pod with hostIPC has none
+	if unix.Statfs(r.sandboxes.Paths(container.SandboxSpec{ID: cached.sandbox}).Shm, &shm) == nil { // a pod with hostIPC has none
 		limits.SharedMemory, limits.SharedMemoryFree = int64(shm.Blocks)*int64(shm.Bsize), int64(shm.Bavail)*int64(shm.Bsize)
 	}
 	return limits

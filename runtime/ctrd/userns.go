@@ -28,33 +28,33 @@ import (
 // mounts. The agent stages them in RUN/idmapped/<id> while the task is created, and the
 // specification and the root's mounts refer to the staged paths.
 
-func (r *Runtime) stagingDir(id string) string { return filepath.Join(r.c.RunDir, "idmapped", id) }
+func (r *Runtime) stagingDir(id string) string { return filepath.Join(r.config.RunDir, "idmapped", id) }
 
-// userRuntime is what runs a container whose root is hostRoot on the host. It is containerd's
-// shim, which gives the pipes of the standard streams to that user.
-func (r *Runtime) userRuntime(handler string, hostRoot uint32) (containers.RuntimeInfo, error) {
-	program := r.c.Runtimes[handler]
+// userNamespaceRuntime returns the runtime for a container whose root user maps to rootHostUID. It is always
+// containerd's shim, which makes that user the owner of the standard streams' pipes.
+func (r *Runtime) userNamespaceRuntime(handler string, rootHostUID uint32) (containers.RuntimeInfo, error) {
+	program := r.config.Runtimes[handler]
 	if program != "" && !filepath.IsAbs(program) {
 		return containers.RuntimeInfo{}, fmt.Errorf("runtime class handler %q: %w: hostUsers: false needs runc or a runc-compatible runtime", handler, container.ErrInvalid)
 	}
-	o, err := typeurl.MarshalAny(&options.Options{BinaryName: program, IoUid: hostRoot, IoGid: hostRoot})
+	o, err := typeurl.MarshalAny(&options.Options{BinaryName: program, IoUid: rootHostUID, IoGid: rootHostUID})
 	return containers.RuntimeInfo{Name: defaultRuntime, Options: o}, err
 }
 
 // userNamespace has the container join its pod's user namespace, if there is one.
 func (in *specInput) userNamespace(s *specs.Spec) {
-	if in.hostRoot == 0 {
+	if in.rootHostUID == 0 {
 		return
 	}
-	ids := []specs.LinuxIDMapping{{HostID: in.hostRoot, Size: sandbox.IDsPerPod}}
+	ids := []specs.LinuxIDMapping{{HostID: in.rootHostUID, Size: sandbox.IDsPerPod}}
 	s.Linux.UIDMappings, s.Linux.GIDMappings = ids, ids
 	s.Linux.Namespaces = append(s.Linux.Namespaces, specs.LinuxNamespace{Type: specs.UserNamespace, Path: in.paths.User})
-	s.Linux.Sysctl = maps.Clone(in.box.Sysctls)
+	s.Linux.Sysctl = maps.Clone(in.sandboxSpec.Sysctls)
 	maps.DeleteFunc(s.Linux.Sysctl, func(key, _ string) bool { return !sandbox.IPCSysctl(key) })
 }
 
 // redirectBinds returns mounts with the bind mounts' sources in the staging directory, and
-// records the real sources for stage.
+// records the real sources for stageIDMappedMounts.
 func (r *Runtime) redirectBinds(p *plan, mounts []specs.Mount) ([]specs.Mount, error) {
 	mounts = slices.Clone(mounts)
 	var sources []string
@@ -71,14 +71,14 @@ func (r *Runtime) redirectBinds(p *plan, mounts []specs.Mount) ([]specs.Mount, e
 	return mounts, os.WriteFile(p.dir.binds(), raw, 0o600)
 }
 
-// stage creates the ID-mapped mounts of a container and returns its root's mounts on them.
-// The caller calls unstage, also after an error.
-func (r *Runtime) stage(id string, k *cachedContainer, root []mount.Mount) ([]mount.Mount, error) {
-	box, _, err := r.sandboxes.Spec(k.sandbox)
+// stageIDMappedMounts creates the ID-mapped mounts of a container, and returns its rootfs mounts rewritten to
+// use them. The caller must call unstageIDMappedMounts, also after an error.
+func (r *Runtime) stageIDMappedMounts(id string, cached *cachedContainer, root []mount.Mount) ([]mount.Mount, error) {
+	sandboxSpec, _, err := r.sandboxes.Spec(cached.sandbox)
 	if err != nil {
 		return nil, err
 	}
-	raw, err := os.ReadFile(r.stateDir(k.sandbox, id).binds())
+	raw, err := os.ReadFile(r.stateDir(cached.sandbox, id).binds())
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +86,8 @@ func (r *Runtime) stage(id string, k *cachedContainer, root []mount.Mount) ([]mo
 	if err := json.Unmarshal(raw, &sources); err != nil {
 		return nil, err
 	}
-	dir, owner := r.stagingDir(id), int(k.hostRoot)
+	dir, owner := r.stagingDir(id), int(cached.rootHostUID)
+	// sources[i] is mounted at dir/i. The bind mounts come first, and the rootfs layers are appended.
 	add := func(source string) string {
 		sources = append(sources, source)
 		return filepath.Join(dir, strconv.Itoa(len(sources)-1))
@@ -108,30 +109,30 @@ func (r *Runtime) stage(id string, k *cachedContainer, root []mount.Mount) ([]mo
 			}
 		}
 	}
-	if err := errors.Join(err, r.unstage(id), os.MkdirAll(filepath.Dir(dir), 0o711), os.Mkdir(dir, 0o710), os.Chown(dir, 0, owner)); err != nil {
+	if err := errors.Join(err, r.unstageIDMappedMounts(id), os.MkdirAll(filepath.Dir(dir), 0o711), os.Mkdir(dir, 0o710), os.Chown(dir, 0, owner)); err != nil {
 		return nil, err
 	}
-	users, err := os.Open(r.sandboxes.Paths(box).User)
+	userNS, err := os.Open(r.sandboxes.Paths(sandboxSpec).User)
 	if err != nil {
 		return nil, err
 	}
-	defer users.Close()
+	defer userNS.Close()
 	for i, source := range sources {
-		if err := mountIDMapped(source, filepath.Join(dir, strconv.Itoa(i)), users); err != nil {
+		if err := mountIDMapped(source, filepath.Join(dir, strconv.Itoa(i)), userNS); err != nil {
 			return nil, fmt.Errorf("mount %s with the pod's user IDs: %w: hostUsers: false needs Linux 6.3 and file systems that support ID-mapped mounts", source, err)
 		}
 	}
 	return root, nil
 }
 
-func mountIDMapped(source, target string, users *os.File) error {
+func mountIDMapped(source, target string, userNS *os.File) error {
 	tree, err := unix.OpenTree(unix.AT_FDCWD, source, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_RECURSIVE)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(tree)
 	// As a slave, so that unmounting the copy cannot unmount anything below source.
-	attr := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_IDMAP, Userns_fd: uint64(users.Fd()), Propagation: unix.MS_SLAVE}
+	attr := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_IDMAP, Userns_fd: uint64(userNS.Fd()), Propagation: unix.MS_SLAVE}
 	var st unix.Stat_t
 	if err := errors.Join(unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH|unix.AT_RECURSIVE, &attr), unix.Fstat(tree, &st)); err != nil {
 		return err
@@ -147,9 +148,9 @@ func mountIDMapped(source, target string, users *os.File) error {
 	return unix.MoveMount(tree, "", unix.AT_FDCWD, target, unix.MOVE_MOUNT_F_EMPTY_PATH)
 }
 
-// unstage removes a container's staged mounts; its task has copies of its own. It never
+// unstageIDMappedMounts removes a container's staged mounts; its task has copies of its own. It never
 // deletes recursively, because the mounts show the pod's volumes.
-func (r *Runtime) unstage(id string) error {
+func (r *Runtime) unstageIDMappedMounts(id string) error {
 	dir := r.stagingDir(id)
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -35,7 +35,7 @@ func (in *specInput) declaredVolumes(taken map[string]bool) []container.Mount {
 	}
 	var all []container.Mount
 	for i, at := range slices.Sorted(maps.Keys(places)) {
-		all = append(all, container.Mount{HostPath: filepath.Join(in.volumes, strconv.Itoa(i)), ContainerPath: at})
+		all = append(all, container.Mount{HostPath: filepath.Join(in.volumesDir, strconv.Itoa(i)), ContainerPath: at})
 	}
 	return all
 }
@@ -43,23 +43,23 @@ func (in *specInput) declaredVolumes(taken map[string]bool) []container.Mount {
 // fillVolumes creates and populates the VOLUME directories among mounts, unless they exist. The rootfs
 // snapshot must exist.
 func (r *Runtime) fillVolumes(ctx context.Context, in *specInput, mounts []specs.Mount) error {
-	at := map[string]string{} // container path → host directory
+	hostDirs := map[string]string{} // container path → host directory
 	for _, m := range mounts {
-		if strings.HasPrefix(m.Source, in.volumes+"/") {
-			at[m.Destination] = filepath.Join(in.volumes+".new", filepath.Base(m.Source))
+		if strings.HasPrefix(m.Source, in.volumesDir+"/") {
+			hostDirs[m.Destination] = filepath.Join(in.volumesDir+".new", filepath.Base(m.Source))
 		}
 	}
-	if len(at) == 0 {
+	if len(hostDirs) == 0 {
 		return nil
 	}
-	if _, err := os.Lstat(in.volumes); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Lstat(in.volumesDir); !errors.Is(err, fs.ErrNotExist) {
 		return err // keep existing volumes, which may have been written to
 	}
-	if err := os.RemoveAll(in.volumes + ".new"); err != nil {
+	if err := os.RemoveAll(in.volumesDir + ".new"); err != nil {
 		return err
 	}
 	// The mode keeps the host's users from reaching the image's binaries.
-	if err := os.Mkdir(in.volumes+".new", 0o700); err != nil {
+	if err := os.Mkdir(in.volumesDir+".new", 0o700); err != nil {
 		return err
 	}
 	root, err := r.snapshots.Mounts(ctx, in.ID)
@@ -67,9 +67,9 @@ func (r *Runtime) fillVolumes(ctx context.Context, in *specInput, mounts []specs
 		return translateError(err)
 	}
 	err = mount.WithReadonlyTempMount(ctx, root, func(root string) error {
-		for _, place := range slices.Sorted(maps.Keys(at)) {
-			if err := in.fill(root, place, at[place]); err != nil {
-				return fmt.Errorf("%s: %w", place, err)
+		for _, containerPath := range slices.Sorted(maps.Keys(hostDirs)) {
+			if err := in.fill(root, containerPath, hostDirs[containerPath]); err != nil {
+				return fmt.Errorf("%s: %w", containerPath, err)
 			}
 		}
 		return nil
@@ -77,13 +77,13 @@ func (r *Runtime) fillVolumes(ctx context.Context, in *specInput, mounts []specs
 	if err != nil {
 		return err
 	}
-	return os.Rename(in.volumes+".new", in.volumes)
+	return os.Rename(in.volumesDir+".new", in.volumesDir)
 }
 
 // fill copies a directory of the image. If the image lacks it, fill creates an empty one for the container's
 // user.
-func (in *specInput) fill(root, place, to string) error {
-	from, err := continuity.RootPath(root, place)
+func (in *specInput) fill(root, containerPath, to string) error {
+	from, err := continuity.RootPath(root, containerPath)
 	if err != nil {
 		return fmt.Errorf("%w: %w", container.ErrInvalid, err)
 	}

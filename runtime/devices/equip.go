@@ -15,7 +15,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// Equip implements [container.Devices].
+// Equip implements [container.Devices]. It allocates devices for the container's extended resources, and adds
+// the device files, mounts and environment that their plugins require to the spec.
 func (p *Plugins) Equip(ctx context.Context, s container.Spec) (container.Spec, error) {
 	for _, resource := range slices.Sorted(maps.Keys(s.Wants)) {
 		if err := p.equip(ctx, resource, &s); err != nil {
@@ -49,21 +50,21 @@ func (p *Plugins) equip(ctx context.Context, resource string, s *container.Spec)
 	if err != nil {
 		return err
 	}
-	answer, err := client.Allocate(ctx, &pluginapi.AllocateRequest{ContainerRequests: []*pluginapi.ContainerAllocateRequest{{DevicesIds: ids}}})
+	response, err := client.Allocate(ctx, &pluginapi.AllocateRequest{ContainerRequests: []*pluginapi.ContainerAllocateRequest{{DevicesIds: ids}}})
 	if err != nil {
 		return fmt.Errorf("allocate %v from the device plugin: %w", ids, err)
 	}
-	if len(answer.GetContainerResponses()) == 0 {
+	if len(response.GetContainerResponses()) == 0 {
 		return fmt.Errorf("allocate %v from the device plugin: empty response", ids)
 	}
-	needs := answer.GetContainerResponses()[0]
-	applyAllocation(s, needs)
+	allocation := response.GetContainerResponses()[0]
+	applyAllocation(s, allocation)
 	if client.options.GetPreStartRequired() {
 		if _, err := client.PreStartContainer(ctx, &pluginapi.PreStartContainerRequest{DevicesIds: ids}); err != nil {
 			return fmt.Errorf("call PreStartContainer of the device plugin for %v: %w", ids, err)
 		}
 	}
-	for _, m := range needs.GetMounts() { // plugins expect missing host paths to be created, as containerd does for kubelet
+	for _, m := range allocation.GetMounts() { // plugins expect missing host paths to be created, as containerd does for kubelet
 		if _, err := os.Stat(m.GetHostPath()); errors.Is(err, fs.ErrNotExist) && filepath.IsAbs(m.GetHostPath()) {
 			if err := os.MkdirAll(m.GetHostPath(), 0o755); err != nil {
 				return err
@@ -76,19 +77,19 @@ func (p *Plugins) equip(ctx context.Context, resource string, s *container.Spec)
 // assign selects and records a container's devices. No lock is held during the call of GetPreferredAllocation, so
 // a preferred device is used only if it is still free afterwards.
 func (p *Plugins) assign(ctx context.Context, client *plugin, resource string, s container.Spec) ([]string, error) {
-	n := int(s.Wants[resource])
+	count := int(s.Wants[resource])
 	p.mu.Lock()
-	held, free := p.ledger.available(resource, s, client.healthy)
+	reusable, free := p.ledger.available(resource, s, client.healthy)
 	p.mu.Unlock()
 	var preferred []string
-	if client.options.GetGetPreferredAllocationAvailable() && len(held) < n && n < len(held)+len(free) {
-		answer, err := client.GetPreferredAllocation(ctx, &pluginapi.PreferredAllocationRequest{ContainerRequests: []*pluginapi.ContainerPreferredAllocationRequest{
-			{AvailableDeviceIDs: slices.Concat(held, free), MustIncludeDeviceIDs: held, AllocationSize: int32(n)},
+	if client.options.GetGetPreferredAllocationAvailable() && len(reusable) < count && count < len(reusable)+len(free) {
+		response, err := client.GetPreferredAllocation(ctx, &pluginapi.PreferredAllocationRequest{ContainerRequests: []*pluginapi.ContainerPreferredAllocationRequest{
+			{AvailableDeviceIDs: slices.Concat(reusable, free), MustIncludeDeviceIDs: reusable, AllocationSize: int32(count)},
 		}})
 		if err != nil {
 			return nil, fmt.Errorf("get the device plugin's preferred allocation: %w", err)
 		}
-		for _, r := range answer.GetContainerResponses() {
+		for _, r := range response.GetContainerResponses() {
 			preferred = r.GetDeviceIDs()
 		}
 	}
@@ -103,10 +104,10 @@ func (p *Plugins) assign(ctx context.Context, client *plugin, resource string, s
 			others = append(others, id)
 		}
 	}
-	if ids = append(ids, others...); len(ids) < n {
-		return nil, fmt.Errorf("%d requested, but only %d are healthy and free", n, len(ids))
+	if ids = append(ids, others...); len(ids) < count {
+		return nil, fmt.Errorf("%d requested, but only %d are healthy and free", count, len(ids))
 	}
-	return ids[:n], p.ledger.grant(resource, s, ids[:n])
+	return ids[:count], p.ledger.grant(resource, s, ids[:count])
 }
 
 // applyAllocation merges a plugin's response into s, without modifying slices that s may share. The container's

@@ -67,34 +67,34 @@ func (l *ledger) addResource(resource string) error {
 	return l.set(resource, nil)
 }
 
-// available returns the healthy devices that a container can use. held are already its own or reusable from its
+// available returns the healthy devices that a container can use. reusable are already assigned to it or to its
 // pod's init containers; free are unassigned.
-func (l *ledger) available(resource string, s container.Spec, healthy map[string]bool) (held, free []string) {
-	var own, passed []string
+func (l *ledger) available(resource string, s container.Spec, healthy map[string]bool) (reusable, free []string) {
+	var own, fromInit []string
 	taken := map[string]bool{}
 	for _, g := range l.grants[resource] {
 		switch {
 		case g.belongsTo(s):
 			own = g.Devices
 		case g.Sandbox == s.Sandbox && g.Init:
-			passed = append(passed, g.Devices...)
+			fromInit = append(fromInit, g.Devices...)
 		default:
 			for _, id := range g.Devices {
 				taken[id] = true
 			}
 		}
 	}
-	held = slices.DeleteFunc(slices.Clone(own), func(id string) bool { return !healthy[id] })
+	reusable = slices.DeleteFunc(slices.Clone(own), func(id string) bool { return !healthy[id] })
 	for _, id := range slices.Sorted(maps.Keys(healthy)) {
 		switch {
 		case !healthy[id] || taken[id] || slices.Contains(own, id):
-		case slices.Contains(passed, id):
-			held = append(held, id)
+		case slices.Contains(fromInit, id):
+			reusable = append(reusable, id)
 		default:
 			free = append(free, id)
 		}
 	}
-	return held, free
+	return reusable, free
 }
 
 func (l *ledger) grant(resource string, s container.Spec, ids []string) error {

@@ -21,8 +21,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// holdAddr is how long a freed address stays unused, as in production.
-const holdAddr = time.Minute
+// addrReuseDelay is how long a freed address stays unused, as in production.
+const addrReuseDelay = time.Minute
 
 // Options inject the clock. Nil fields default to package time.
 type Options struct {
@@ -71,26 +71,26 @@ type Fault struct {
 
 // Runtime is a [container.Runtime]. New makes one.
 type Runtime struct {
-	o Options
+	clock Options
 
-	mu          sync.Mutex
-	network     container.Network
-	sandboxes   map[string]*sandbox
-	containers  map[string]*process
-	records     map[string]record    // by full name
-	contents    map[string]content   // by image ID
-	behaviours  map[string]Behaviour // by image name as asked for
-	offers      map[string]Offer     // by full name
-	disk        container.Disk
-	registries  map[string]bool // hosts
-	unreachable bool            // applies to all registries
-	script      func(container.Spec) (Behaviour, bool)
-	faults      []Fault
-	half        bool // the current call has a Half fault
-	gone        bool
-	freed       map[netip.Addr]time.Time
-	nextPID     uint32
-	calls       map[string]int
+	mu           sync.Mutex
+	network      container.Network
+	sandboxes    map[string]*sandbox
+	containers   map[string]*process
+	records      map[string]record    // by full name
+	contents     map[string]content   // by image ID
+	behaviours   map[string]Behaviour // by image name as asked for
+	offers       map[string]Offer     // by full name
+	disk         container.Disk
+	registries   map[string]bool // hosts
+	unreachable  bool            // applies to all registries
+	script       func(container.Spec) (Behaviour, bool)
+	faults       []Fault
+	interrupted  bool // the current call has a Half fault
+	disconnected bool
+	freed        map[netip.Addr]time.Time
+	nextPID      uint32
+	calls        map[string]int
 
 	subscribers map[int]func(container.Event)
 	nextSub     int
@@ -129,7 +129,7 @@ func New(o Options) *Runtime {
 		}
 	}
 	return &Runtime{
-		o:           o,
+		clock:       o,
 		sandboxes:   map[string]*sandbox{},
 		containers:  map[string]*process{},
 		records:     map[string]record{},
@@ -145,13 +145,13 @@ func New(o Options) *Runtime {
 	}
 }
 
-// begin locks r and takes the method's next fault. The method returns err instead of doing its work, or late
-// after doing it.
-func (r *Runtime) begin(method string) (late, err error) {
+// beginCall locks r and takes the method's next injected fault. The method must return err instead of doing its
+// work, or errAfterEffect after doing it. It must always call unlockAndDeliver.
+func (r *Runtime) beginCall(method string) (errAfterEffect, err error) {
 	r.mu.Lock()
-	r.half = false
+	r.interrupted = false
 	r.calls[method]++
-	if r.gone {
+	if r.disconnected {
 		return nil, fmt.Errorf("%s: %w", method, container.ErrGone)
 	}
 	i := slices.IndexFunc(r.faults, func(f Fault) bool { return f.Method == method })
@@ -160,7 +160,7 @@ func (r *Runtime) begin(method string) (late, err error) {
 	}
 	f := r.faults[i]
 	r.faults = slices.Delete(r.faults, i, i+1)
-	if r.half = f.Half; f.Done || f.Half && interruptible[method] {
+	if r.interrupted = f.Half; f.Done || f.Half && interruptible[method] {
 		return f.Err, nil
 	}
 	return nil, f.Err
@@ -169,8 +169,8 @@ func (r *Runtime) begin(method string) (late, err error) {
 // interruptible are the methods whose partial effects are observable.
 var interruptible = map[string]bool{"RunSandbox": true, "RemoveSandbox": true, "Create": true, "Remove": true}
 
-// end delivers the queued events and unlocks r.
-func (r *Runtime) end() {
+// unlockAndDeliver delivers the queued events and unlocks r.
+func (r *Runtime) unlockAndDeliver() {
 	if r.delivering {
 		r.mu.Unlock()
 		return // the call that is delivering also takes these events, in order
@@ -192,23 +192,23 @@ func (r *Runtime) end() {
 }
 
 func (r *Runtime) emit(e container.Event) {
-	if !r.gone {
-		e.At = r.o.Now()
+	if !r.disconnected {
+		e.At = r.clock.Now()
 		r.queue = append(r.queue, e)
 	}
 }
 
 // Version implements [container.Runtime].
 func (r *Runtime) Version(context.Context) (string, error) {
-	late, err := r.begin("Version")
-	defer r.end()
-	return "fake://1", cmp.Or(err, late)
+	errAfterEffect, err := r.beginCall("Version")
+	defer r.unlockAndDeliver()
+	return "fake://1", cmp.Or(err, errAfterEffect)
 }
 
 // Configure implements [container.Runtime].
 func (r *Runtime) Configure(_ context.Context, n container.Network) error {
-	late, err := r.begin("Configure")
-	defer r.end()
+	errAfterEffect, err := r.beginCall("Configure")
+	defer r.unlockAndDeliver()
 	if err != nil {
 		return err
 	}
@@ -219,7 +219,7 @@ func (r *Runtime) Configure(_ context.Context, n container.Network) error {
 		r.emit(container.Event{Kind: container.Gap})
 	}
 	r.network = n
-	return late
+	return errAfterEffect
 }
 
 // Network returns the network that was last configured.
@@ -231,8 +231,8 @@ func (r *Runtime) Network() container.Network {
 
 // RunSandbox implements [container.Runtime].
 func (r *Runtime) RunSandbox(_ context.Context, s container.SandboxSpec) (container.Sandbox, error) {
-	late, err := r.begin("RunSandbox")
-	defer r.end()
+	errAfterEffect, err := r.beginCall("RunSandbox")
+	defer r.unlockAndDeliver()
 	if err != nil {
 		return container.Sandbox{}, err
 	}
@@ -240,7 +240,7 @@ func (r *Runtime) RunSandbox(_ context.Context, s container.SandboxSpec) (contai
 	if !ok {
 		b = &sandbox{}
 		if !s.HostNetwork {
-			if b.addr, err = r.allocate(); err != nil {
+			if b.addr, err = r.allocatePodIP(); err != nil {
 				return container.Sandbox{}, fmt.Errorf("sandbox %s: %w", s.ID, err)
 			}
 		}
@@ -249,17 +249,17 @@ func (r *Runtime) RunSandbox(_ context.Context, s container.SandboxSpec) (contai
 	if b.ready {
 		s.Attachments = b.spec.Attachments
 	}
-	b.spec, b.ready, b.addr6 = s, !r.half, cmp.Or(r.network.IPv6Of(b.addr), b.addr6)
-	if late != nil {
-		return container.Sandbox{}, late
+	b.spec, b.ready, b.addr6 = s, !r.interrupted, cmp.Or(r.network.IPv6Of(b.addr), b.addr6)
+	if errAfterEffect != nil {
+		return container.Sandbox{}, errAfterEffect
 	}
-	return r.view(b), nil
+	return r.sandboxStatus(b), nil
 }
 
 // AddIPv6 implements [container.Runtime].
 func (r *Runtime) AddIPv6(_ context.Context, id string) (container.Sandbox, error) {
-	late, err := r.begin("AddIPv6")
-	defer r.end()
+	errAfterEffect, err := r.beginCall("AddIPv6")
+	defer r.unlockAndDeliver()
 	if err != nil {
 		return container.Sandbox{}, err
 	}
@@ -267,13 +267,14 @@ func (r *Runtime) AddIPv6(_ context.Context, id string) (container.Sandbox, erro
 	if !ok || !b.ready {
 		return container.Sandbox{}, fmt.Errorf("add an IPv6 address to sandbox %s: %w", id, container.ErrNotReady)
 	}
-	if b.addr6 = cmp.Or(b.addr6, r.network.IPv6Of(b.addr)); late != nil {
-		return container.Sandbox{}, late
+	if b.addr6 = cmp.Or(b.addr6, r.network.IPv6Of(b.addr)); errAfterEffect != nil {
+		return container.Sandbox{}, errAfterEffect
 	}
-	return r.view(b), nil
+	return r.sandboxStatus(b), nil
 }
 
-func (r *Runtime) allocate() (netip.Addr, error) {
+// allocatePodIP returns the lowest free IP. It skips the network, node and broadcast addresses.
+func (r *Runtime) allocatePodIP() (netip.Addr, error) {
 	cidr := r.network.PodCIDR
 	if !cidr.IsValid() {
 		return netip.Addr{}, fmt.Errorf("the pod network is not configured yet: %w", container.ErrNotReady)
@@ -283,7 +284,7 @@ func (r *Runtime) allocate() (netip.Addr, error) {
 		used[b.addr] = true
 	}
 	for a := cidr.Masked().Addr().Next().Next(); cidr.Contains(a) && cidr.Contains(a.Next()); a = a.Next() {
-		if at, ok := r.freed[a]; used[a] || ok && r.o.Now().Sub(at) < holdAddr {
+		if at, ok := r.freed[a]; used[a] || ok && r.clock.Now().Sub(at) < addrReuseDelay {
 			continue
 		}
 		delete(r.freed, a)
@@ -292,7 +293,7 @@ func (r *Runtime) allocate() (netip.Addr, error) {
 	return netip.Addr{}, fmt.Errorf("no free pod IP in %v: %w", cidr, container.ErrBusy)
 }
 
-func (r *Runtime) view(b *sandbox) container.Sandbox {
+func (r *Runtime) sandboxStatus(b *sandbox) container.Sandbox {
 	view := container.Sandbox{
 		ID: b.spec.ID, Pod: b.spec.Pod, Addr: b.addr, Addr6: b.addr6, Ready: b.ready, Resources: b.spec.Resources,
 		LacksIPv6: b.ready && !b.addr6.IsValid() && r.network.IPv6Of(b.addr).IsValid(),
@@ -312,8 +313,8 @@ func (r *Runtime) view(b *sandbox) container.Sandbox {
 
 // LimitSandbox implements [container.Runtime].
 func (r *Runtime) LimitSandbox(_ context.Context, id string, res container.Resources) error {
-	late, err := r.begin("LimitSandbox")
-	defer r.end()
+	errAfterEffect, err := r.beginCall("LimitSandbox")
+	defer r.unlockAndDeliver()
 	if err != nil {
 		return err
 	}
@@ -322,13 +323,13 @@ func (r *Runtime) LimitSandbox(_ context.Context, id string, res container.Resou
 		return fmt.Errorf("limit sandbox %s: %w", id, container.ErrNotReady)
 	}
 	b.spec.Resources = res
-	return late
+	return errAfterEffect
 }
 
 // Update implements [container.Runtime].
 func (r *Runtime) Update(_ context.Context, id string, res container.Resources, grant string) error {
-	late, err := r.begin("Update")
-	defer r.end()
+	errAfterEffect, err := r.beginCall("Update")
+	defer r.unlockAndDeliver()
 	if err != nil {
 		return err
 	}
@@ -342,18 +343,18 @@ func (r *Runtime) Update(_ context.Context, id string, res container.Resources, 
 		return fmt.Errorf("update container %s: memory limit (%d) below current usage (%d): %w", id, res.Memory, c.behaviour.Memory, container.ErrInUse)
 	}
 	c.spec.Resources, c.Grant = res, grant
-	return late
+	return errAfterEffect
 }
 
 // RemoveSandbox implements [container.Runtime].
 func (r *Runtime) RemoveSandbox(_ context.Context, id string) error {
-	late, err := r.begin("RemoveSandbox")
-	defer r.end()
+	errAfterEffect, err := r.beginCall("RemoveSandbox")
+	defer r.unlockAndDeliver()
 	if err != nil {
 		return err
 	}
 	r.removeSandbox(id)
-	return late
+	return errAfterEffect
 }
 
 func (r *Runtime) removeSandbox(id string) {
@@ -361,40 +362,40 @@ func (r *Runtime) removeSandbox(id string) {
 	if !ok {
 		return
 	}
-	for _, c := range r.sorted() {
+	for _, c := range r.sortedContainers() {
 		if c.Sandbox == id {
 			r.remove(c)
 		}
 	}
-	if r.half {
+	if r.interrupted {
 		b.ready = false
 		return
 	}
 	delete(r.sandboxes, id)
 	if b.addr.IsValid() {
-		r.freed[b.addr] = r.o.Now()
+		r.freed[b.addr] = r.clock.Now()
 	}
 	r.emit(container.Event{Kind: container.Removed, ContainerID: id})
 }
 
 // Sandboxes implements [container.Runtime].
 func (r *Runtime) Sandboxes(context.Context) ([]container.Sandbox, error) {
-	late, err := r.begin("Sandboxes")
-	defer r.end()
-	if err := cmp.Or(err, late); err != nil {
+	errAfterEffect, err := r.beginCall("Sandboxes")
+	defer r.unlockAndDeliver()
+	if err := cmp.Or(err, errAfterEffect); err != nil {
 		return nil, err
 	}
 	var all []container.Sandbox
 	for _, id := range slices.Sorted(maps.Keys(r.sandboxes)) {
-		all = append(all, r.view(r.sandboxes[id]))
+		all = append(all, r.sandboxStatus(r.sandboxes[id]))
 	}
 	return all, nil
 }
 
 // Create implements [container.Runtime].
 func (r *Runtime) Create(_ context.Context, s container.Spec) error {
-	late, err := r.begin("Create")
-	defer r.end()
+	errAfterEffect, err := r.beginCall("Create")
+	defer r.unlockAndDeliver()
 	if err != nil {
 		return err
 	}
@@ -404,9 +405,9 @@ func (r *Runtime) Create(_ context.Context, s container.Spec) error {
 				return fmt.Errorf("create container %s: %w", s.ID, err)
 			}
 		}
-		return late
+		return errAfterEffect
 	}
-	image, ok := r.find(s.Image)
+	image, ok := r.findImage(s.Image)
 	if !ok {
 		return fmt.Errorf("create container %s: image %q: %w", s.ID, s.Image, container.ErrNotFound)
 	}
@@ -415,7 +416,7 @@ func (r *Runtime) Create(_ context.Context, s container.Spec) error {
 		if m.Image == "" {
 			continue
 		}
-		i, ok := r.find(m.Image)
+		i, ok := r.findImage(m.Image)
 		if !ok {
 			return fmt.Errorf("create container %s: image %q: %w", s.ID, m.Image, container.ErrNotFound)
 		}
@@ -425,27 +426,27 @@ func (r *Runtime) Create(_ context.Context, s container.Spec) error {
 	if b, ok := r.sandboxes[s.Sandbox]; !ok || !b.ready {
 		return fmt.Errorf("create container %s: sandbox %s: %w", s.ID, s.Sandbox, container.ErrNotReady)
 	}
-	how := r.behaviour(s)
-	if how.FailCreate != nil {
-		return fmt.Errorf("create container %s: %w", s.ID, how.FailCreate)
+	behaviour := r.behaviour(s)
+	if behaviour.FailCreate != nil {
+		return fmt.Errorf("create container %s: %w", s.ID, behaviour.FailCreate)
 	}
 	target, err := r.target(s)
 	if err != nil {
 		return fmt.Errorf("create container %s: %w", s.ID, err)
 	}
-	how.StopSignal = cmp.Or(s.StopSignal, how.StopSignal, syscall.SIGTERM)
+	behaviour.StopSignal = cmp.Or(s.StopSignal, behaviour.StopSignal, syscall.SIGTERM)
 	r.containers[s.ID] = &process{
 		Container: container.Container{
 			ID: s.ID, Sandbox: s.Sandbox, Pod: s.Pod, Name: s.Name, Attempt: s.Attempt, Hash: s.Hash, Grant: s.Grant,
-			Image: s.Image, ImageID: image.ID, ImageRef: image.Ref(s.Image), Mounted: slices.Compact(mounted), State: container.Created, CreatedAt: r.o.Now(),
-			LogPath: s.LogPath, StopSignal: how.StopSignal,
+			Image: s.Image, ImageID: image.ID, ImageRef: image.Ref(s.Image), Mounted: slices.Compact(mounted), State: container.Created, CreatedAt: r.clock.Now(),
+			LogPath: s.LogPath, StopSignal: behaviour.StopSignal,
 		},
-		spec: s, behaviour: how, target: target,
+		spec: s, behaviour: behaviour, target: target,
 	}
 	if !s.Lease {
 		r.containers[s.ID].Grace = s.Grace
 	}
-	return late
+	return errAfterEffect
 }
 
 // target returns the ID of the container whose PID namespace s joins, if any.
@@ -453,7 +454,7 @@ func (r *Runtime) target(s container.Spec) (string, error) {
 	if box := r.sandboxes[s.Sandbox]; s.Target == "" || box.spec.SharePID || box.spec.HostPID {
 		return "", nil
 	}
-	for _, c := range r.sorted() {
+	for _, c := range r.sortedContainers() {
 		if c.Sandbox == s.Sandbox && c.Name == s.Target && c.State == container.Running {
 			return c.ID, nil
 		}
@@ -472,8 +473,8 @@ func (r *Runtime) behaviour(s container.Spec) Behaviour {
 
 // Start implements [container.Runtime].
 func (r *Runtime) Start(_ context.Context, id string) error {
-	late, err := r.begin("Start")
-	defer r.end()
+	errAfterEffect, err := r.beginCall("Start")
+	defer r.unlockAndDeliver()
 	if err != nil {
 		return err
 	}
@@ -482,7 +483,7 @@ func (r *Runtime) Start(_ context.Context, id string) error {
 	case !ok:
 		return fmt.Errorf("start container %s: %w", id, container.ErrNotFound)
 	case c.State == container.Running:
-		return late
+		return errAfterEffect
 	case c.State == container.Exited:
 		return fmt.Errorf("start container %s: it has exited: %w", id, container.ErrNotReady)
 	case !r.sandboxes[c.Sandbox].ready:
@@ -493,18 +494,18 @@ func (r *Runtime) Start(_ context.Context, id string) error {
 		return fmt.Errorf("start container %s: target container %q: %w", id, c.spec.Target, container.ErrNoTarget)
 	}
 	r.nextPID++
-	c.State, c.PID, c.StartedAt = container.Running, r.nextPID, r.o.Now()
-	if how := c.behaviour; how.Exits {
-		r.exitLater(c, how.ExitAfter, how.ExitCode, how.OOM)
+	c.State, c.PID, c.StartedAt = container.Running, r.nextPID, r.clock.Now()
+	if behaviour := c.behaviour; behaviour.Exits {
+		r.exitLater(c, behaviour.ExitAfter, behaviour.ExitCode, behaviour.OOM)
 	}
-	return late
+	return errAfterEffect
 }
 
 // exitLater ends a process after d.
 func (r *Runtime) exitLater(c *process, d time.Duration, code uint32, oom bool) {
-	c.cancel = append(c.cancel, r.o.AfterFunc(d, func() {
+	c.cancel = append(c.cancel, r.clock.AfterFunc(d, func() {
 		r.mu.Lock()
-		defer r.end()
+		defer r.unlockAndDeliver()
 		r.exit(c, code, oom)
 	}))
 }
@@ -519,9 +520,9 @@ func (r *Runtime) exit(c *process, code uint32, oom bool) {
 	}
 	r.halt(c)
 	c.State, c.ExitCode, c.ExitKnown, c.OOMKilled, c.PID = container.Exited, code, true, oom, 0
-	c.FinishedAt = r.o.Now()
+	c.FinishedAt = r.clock.Now()
 	r.emit(container.Event{Kind: container.ContainerExited, ContainerID: c.ID, ExitCode: code})
-	for _, other := range r.sorted() {
+	for _, other := range r.sortedContainers() {
 		if other.target == c.ID {
 			r.exit(other, 137, false)
 		}
@@ -534,10 +535,10 @@ func (r *Runtime) halt(c *process) {
 		cancel()
 	}
 	c.cancel = nil
-	c.cpu = c.used(r.o.Now())
+	c.cpu = c.cpuTime(r.clock.Now())
 }
 
-func (c *process) used(now time.Time) time.Duration {
+func (c *process) cpuTime(now time.Time) time.Duration {
 	if c.State != container.Running {
 		return c.cpu
 	}
@@ -546,8 +547,8 @@ func (c *process) used(now time.Time) time.Duration {
 
 // Signal implements [container.Runtime].
 func (r *Runtime) Signal(_ context.Context, id string, sig syscall.Signal) error {
-	late, err := r.begin("Signal")
-	defer r.end()
+	errAfterEffect, err := r.beginCall("Signal")
+	defer r.unlockAndDeliver()
 	if err != nil {
 		return err
 	}
@@ -556,38 +557,38 @@ func (r *Runtime) Signal(_ context.Context, id string, sig syscall.Signal) error
 		return fmt.Errorf("signal container %s: %w", id, container.ErrNotFound)
 	}
 	if c.State != container.Running {
-		return late
+		return errAfterEffect
 	}
 	c.signals = append(c.signals, sig)
-	switch how := c.behaviour; {
+	switch behaviour := c.behaviour; {
 	case sig == syscall.SIGKILL:
 		r.exit(c, 137, false)
-	case (sig == how.StopSignal || sig == syscall.SIGTERM) && !how.IgnoreTERM:
-		if how.TermAfter > 0 {
-			r.exitLater(c, how.TermAfter, how.TermCode, false)
+	case (sig == behaviour.StopSignal || sig == syscall.SIGTERM) && !behaviour.IgnoreTERM:
+		if behaviour.TermAfter > 0 {
+			r.exitLater(c, behaviour.TermAfter, behaviour.TermCode, false)
 		} else {
-			r.exit(c, how.TermCode, false)
+			r.exit(c, behaviour.TermCode, false)
 		}
 	}
-	return late
+	return errAfterEffect
 }
 
 // Remove implements [container.Runtime].
 func (r *Runtime) Remove(_ context.Context, id string) error {
-	late, err := r.begin("Remove")
-	defer r.end()
+	errAfterEffect, err := r.beginCall("Remove")
+	defer r.unlockAndDeliver()
 	if err != nil {
 		return err
 	}
 	if c, ok := r.containers[id]; ok {
 		r.remove(c)
 	}
-	return late
+	return errAfterEffect
 }
 
 func (r *Runtime) remove(c *process) {
 	r.exit(c, 137, false)
-	if r.half {
+	if r.interrupted {
 		return
 	}
 	delete(r.containers, c.ID)
@@ -596,9 +597,9 @@ func (r *Runtime) remove(c *process) {
 
 // Container implements [container.Runtime].
 func (r *Runtime) Container(_ context.Context, id string) (container.Container, error) {
-	late, err := r.begin("Container")
-	defer r.end()
-	if err := cmp.Or(err, late); err != nil {
+	errAfterEffect, err := r.beginCall("Container")
+	defer r.unlockAndDeliver()
+	if err := cmp.Or(err, errAfterEffect); err != nil {
 		return container.Container{}, err
 	}
 	c, ok := r.containers[id]
@@ -610,19 +611,19 @@ func (r *Runtime) Container(_ context.Context, id string) (container.Container, 
 
 // Containers implements [container.Runtime].
 func (r *Runtime) Containers(context.Context) ([]container.Container, error) {
-	late, err := r.begin("Containers")
-	defer r.end()
-	if err := cmp.Or(err, late); err != nil {
+	errAfterEffect, err := r.beginCall("Containers")
+	defer r.unlockAndDeliver()
+	if err := cmp.Or(err, errAfterEffect); err != nil {
 		return nil, err
 	}
 	var all []container.Container
-	for _, c := range r.sorted() {
+	for _, c := range r.sortedContainers() {
 		all = append(all, c.Container)
 	}
 	return all, nil
 }
 
-func (r *Runtime) sorted() []*process {
+func (r *Runtime) sortedContainers() []*process {
 	return slices.SortedFunc(maps.Values(r.containers), func(a, b *process) int { return strings.Compare(a.ID, b.ID) })
 }
 
@@ -643,45 +644,45 @@ func (r *Runtime) Subscribe(f func(container.Event)) (stop func()) {
 
 // Exec implements [container.Runtime].
 func (r *Runtime) Exec(ctx context.Context, id string, e container.ExecSpec) (int, error) {
-	late, err := r.begin("Exec")
+	errAfterEffect, err := r.beginCall("Exec")
 	if err != nil {
-		r.end()
+		r.unlockAndDeliver()
 		return 0, err
 	}
 	c, ok := r.containers[id]
 	running := ok && c.State == container.Running
-	r.end()
+	r.unlockAndDeliver()
 	switch {
 	case !ok:
 		return 0, fmt.Errorf("exec in container %s: %w", id, container.ErrNotFound)
 	case !running:
 		return 0, fmt.Errorf("exec in container %s: %w", id, container.ErrNotReady)
 	case c.behaviour.Exec == nil:
-		return 0, late
+		return 0, errAfterEffect
 	}
 	code, err := c.behaviour.Exec(ctx, e)
-	return code, cmp.Or(err, late)
+	return code, cmp.Or(err, errAfterEffect)
 }
 
 // Dial implements [container.Runtime]. It refuses the connection unless a running container has
 // Behaviour.Dial.
 func (r *Runtime) Dial(_ context.Context, sandbox string, port uint16) (net.Conn, error) {
-	late, err := r.begin("Dial")
+	errAfterEffect, err := r.beginCall("Dial")
 	_, ok := r.sandboxes[sandbox]
 	var dial func(uint16) (net.Conn, error)
-	for _, c := range r.sorted() {
+	for _, c := range r.sortedContainers() {
 		if c.Sandbox == sandbox && c.State == container.Running && c.behaviour.Dial != nil {
 			dial = c.behaviour.Dial
 		}
 	}
-	r.end()
+	r.unlockAndDeliver()
 	switch {
 	case err != nil:
 		return nil, err
 	case !ok:
 		return nil, fmt.Errorf("sandbox %s: %w", sandbox, container.ErrNotFound)
-	case late != nil:
-		return nil, late
+	case errAfterEffect != nil:
+		return nil, errAfterEffect
 	case dial == nil:
 		return nil, fmt.Errorf("sandbox %s: port %d: %w", sandbox, port, syscall.ECONNREFUSED)
 	}
@@ -716,8 +717,8 @@ func (r *Runtime) Resize(_ context.Context, id string, _ container.Size) error {
 
 // requireRunning implements a method that only checks that the container is running.
 func (r *Runtime) requireRunning(method, id string) error {
-	late, err := r.begin(method)
-	defer r.end()
+	errAfterEffect, err := r.beginCall(method)
+	defer r.unlockAndDeliver()
 	if err != nil {
 		return err
 	}
@@ -728,23 +729,23 @@ func (r *Runtime) requireRunning(method, id string) error {
 	case c.State != container.Running:
 		return fmt.Errorf("container %s: %w", id, container.ErrNotReady)
 	}
-	return late
+	return errAfterEffect
 }
 
 // Usage implements [container.Runtime].
 func (r *Runtime) Usage(context.Context) ([]container.Usage, error) {
-	late, err := r.begin("Usage")
-	defer r.end()
-	if err := cmp.Or(err, late); err != nil {
+	errAfterEffect, err := r.beginCall("Usage")
+	defer r.unlockAndDeliver()
+	if err := cmp.Or(err, errAfterEffect); err != nil {
 		return nil, err
 	}
 	var all []container.Usage
-	for _, c := range r.sorted() {
+	for _, c := range r.sortedContainers() {
 		if c.State == container.Running {
-			now := r.o.Now()
+			now := r.clock.Now()
 			all = append(all, container.Usage{
 				ContainerID: c.ID, Pod: c.Pod, Name: c.Name, StartedAt: c.StartedAt,
-				Use: container.Use{CPU: c.used(now), Memory: c.behaviour.Memory, At: now},
+				Use: container.Use{CPU: c.cpuTime(now), Memory: c.behaviour.Memory, At: now},
 			})
 		}
 	}
@@ -783,9 +784,9 @@ func (r *Runtime) Stats(ctx context.Context) ([]container.Stats, error) {
 
 // Written implements [container.Runtime].
 func (r *Runtime) Written(_ context.Context, id string) (int64, error) {
-	late, err := r.begin("Written")
-	defer r.end()
-	if err := cmp.Or(err, late); err != nil {
+	errAfterEffect, err := r.beginCall("Written")
+	defer r.unlockAndDeliver()
+	if err := cmp.Or(err, errAfterEffect); err != nil {
 		return 0, err
 	}
 	c, ok := r.containers[id]

@@ -19,7 +19,7 @@ import (
 // record is a name, or name@digest, of an image.
 type record struct {
 	id     string
-	pulled []string // the fingerprints that it was pulled with; nil: imported
+	pulled []string // fingerprints of the credentials that pulled it; nil if it was imported
 	at     time.Time
 }
 
@@ -28,61 +28,62 @@ type content struct{ size int64 }
 
 // Image implements [container.Runtime].
 func (r *Runtime) Image(_ context.Context, name string) (container.Image, error) {
-	late, err := r.begin("Image")
-	defer r.end()
-	if err := cmp.Or(err, late); err != nil {
+	errAfterEffect, err := r.beginCall("Image")
+	defer r.unlockAndDeliver()
+	if err := cmp.Or(err, errAfterEffect); err != nil {
 		return container.Image{}, err
 	}
-	i, ok := r.find(name)
+	i, ok := r.findImage(name)
 	if !ok {
 		return container.Image{}, fmt.Errorf("image %q: %w", name, container.ErrNotFound)
 	}
 	return i, nil
 }
 
-// find looks up an image by ID, name or digest.
-func (r *Runtime) find(name string) (container.Image, bool) {
-	full, _ := container.ImageName(name)
-	for _, i := range r.present() {
-		if i.ID == name || slices.Contains(i.Names, full) || slices.Contains(i.Digests, full) {
+// findImage looks up an image by ID, name or digest.
+func (r *Runtime) findImage(name string) (container.Image, bool) {
+	fullName, _ := container.ImageName(name)
+	for _, i := range r.storedImages() {
+		if i.ID == name || slices.Contains(i.Names, fullName) || slices.Contains(i.Digests, fullName) {
 			return i, true
 		}
 	}
 	return container.Image{}, false
 }
 
-// present returns the stored images, sorted by ID.
-func (r *Runtime) present() []container.Image {
+// storedImages returns the stored images, sorted by ID.
+func (r *Runtime) storedImages() []container.Image {
 	byID := map[string]*container.Image{}
-	for _, full := range slices.Sorted(maps.Keys(r.records)) {
-		rec := r.records[full]
-		i := byID[rec.id]
-		if i == nil {
-			i = &container.Image{ID: rec.id, Size: r.contents[rec.id].size, Pulled: map[string][]string{}}
-			byID[rec.id] = i
+	for _, fullName := range slices.Sorted(maps.Keys(r.records)) {
+		rec := r.records[fullName]
+		img := byID[rec.id]
+		if img == nil {
+			img = &container.Image{ID: rec.id, Size: r.contents[rec.id].size, Pulled: map[string][]string{}}
+			byID[rec.id] = img
 		}
-		if rec.at.After(i.At) {
-			i.At = rec.at
+		if rec.at.After(img.At) {
+			img.At = rec.at
 		}
-		if !strings.Contains(full, "@") {
-			i.Names = append(i.Names, full)
+		if !strings.Contains(fullName, "@") {
+			img.Names = append(img.Names, fullName)
 		}
-		i.Digests = append(i.Digests, digested(full, rec.id))
+		img.Digests = append(img.Digests, digestReference(fullName, rec.id))
 	}
-	for _, i := range byID {
-		i.Digests = slices.Compact(slices.Sorted(slices.Values(i.Digests)))
+	// Fill in Pulled. Names and digests that were imported are left out, because any pod may use them.
+	for _, img := range byID {
+		img.Digests = slices.Compact(slices.Sorted(slices.Values(img.Digests)))
 		imported := map[string]bool{}
-		for full, rec := range r.records {
-			if rec.id == i.ID && rec.pulled == nil {
-				imported[full], imported[digested(full, i.ID)] = true, true
+		for fullName, rec := range r.records {
+			if rec.id == img.ID && rec.pulled == nil {
+				imported[fullName], imported[digestReference(fullName, img.ID)] = true, true
 			}
 		}
-		for full, rec := range r.records {
-			for _, n := range []string{full, digested(full, i.ID)} {
-				if rec.id == i.ID && !imported[n] {
-					all := append(slices.Clone(i.Pulled[n]), rec.pulled...)
+		for fullName, rec := range r.records {
+			for _, n := range []string{fullName, digestReference(fullName, img.ID)} {
+				if rec.id == img.ID && !imported[n] {
+					all := append(slices.Clone(img.Pulled[n]), rec.pulled...)
 					slices.Sort(all)
-					i.Pulled[n] = slices.Compact(all)
+					img.Pulled[n] = slices.Compact(all)
 				}
 			}
 		}
@@ -94,9 +95,9 @@ func (r *Runtime) present() []container.Image {
 	return all
 }
 
-// digested returns a name with the image's digest in place of its tag.
-func digested(full, id string) string {
-	repo, _, _ := strings.Cut(full, "@")
+// digestReference returns a name with the image's digest in place of its tag.
+func digestReference(fullName, id string) string {
+	repo, _, _ := strings.Cut(fullName, "@")
 	if at := strings.LastIndex(repo, ":"); at > strings.LastIndex(repo, "/") {
 		repo = repo[:at]
 	}
@@ -105,18 +106,18 @@ func digested(full, id string) string {
 
 // Images implements [container.Runtime].
 func (r *Runtime) Images(context.Context) ([]container.Image, error) {
-	late, err := r.begin("Images")
-	defer r.end()
-	if err := cmp.Or(err, late); err != nil {
+	errAfterEffect, err := r.beginCall("Images")
+	defer r.unlockAndDeliver()
+	if err := cmp.Or(err, errAfterEffect); err != nil {
 		return nil, err
 	}
-	return r.present(), nil
+	return r.storedImages(), nil
 }
 
 // Import implements [container.Runtime]. It reads the format of "docker save".
 func (r *Runtime) Import(_ context.Context, archive io.Reader) ([]container.Image, error) {
-	late, err := r.begin("Import")
-	defer r.end()
+	errAfterEffect, err := r.beginCall("Import")
+	defer r.unlockAndDeliver()
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +130,7 @@ func (r *Runtime) Import(_ context.Context, archive io.Reader) ([]container.Imag
 	if err != nil {
 		return nil, fmt.Errorf("import images: %w: %w", err, container.ErrInvalid)
 	}
-	var held []container.Image
+	var imported []container.Image
 	for _, d := range manifest {
 		id := "sha256:" + strings.TrimPrefix(strings.TrimSuffix(d.Config, ".json"), "sha256:")
 		for _, tag := range d.RepoTags {
@@ -137,37 +138,37 @@ func (r *Runtime) Import(_ context.Context, archive io.Reader) ([]container.Imag
 			if err != nil {
 				return nil, fmt.Errorf("import images: %w", err)
 			}
-			r.add(name, id, int64(len(raw)), nil)
+			r.nameImage(name, id, int64(len(raw)), nil)
 		}
-		if i, ok := r.find(id); ok {
-			held = append(held, i)
+		if i, ok := r.findImage(id); ok {
+			imported = append(imported, i)
 		}
 	}
-	return held, late
+	return imported, errAfterEffect
 }
 
-// add points a name to an image.
-func (r *Runtime) add(full, id string, size int64, pulled []string) {
-	if old := r.records[full]; old.id == id && old.pulled != nil && pulled != nil {
+// nameImage points a name to an image.
+func (r *Runtime) nameImage(fullName, id string, size int64, pulled []string) {
+	if old := r.records[fullName]; old.id == id && old.pulled != nil && pulled != nil {
 		pulled = append(slices.Clone(old.pulled), pulled...)
 	}
-	r.records[full] = record{id: id, pulled: pulled, at: r.o.Now()}
+	r.records[fullName] = record{id: id, pulled: pulled, at: r.clock.Now()}
 	r.contents[id] = content{size: size}
 }
 
 // RemoveImage implements [container.Runtime].
 func (r *Runtime) RemoveImage(_ context.Context, name string) error {
-	late, err := r.begin("RemoveImage")
-	defer r.end()
+	errAfterEffect, err := r.beginCall("RemoveImage")
+	defer r.unlockAndDeliver()
 	if err != nil {
 		return err
 	}
-	i, ok := r.find(name)
+	i, ok := r.findImage(name)
 	if !ok {
 		return fmt.Errorf("remove image %q: %w", name, container.ErrNotFound)
 	}
-	full, _ := container.ImageName(name)
-	one := slices.Contains(i.Names, full)
-	maps.DeleteFunc(r.records, func(n string, rec record) bool { return rec.id == i.ID && (!one || n == full) })
-	return late
+	fullName, _ := container.ImageName(name)
+	onlyThisName := slices.Contains(i.Names, fullName) // an ID or a digest removes all names
+	maps.DeleteFunc(r.records, func(n string, rec record) bool { return rec.id == i.ID && (!onlyThisName || n == fullName) })
+	return errAfterEffect
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// Offer is an image that the registry has.
+// Offer is an image in the simulated registry, from which Pull downloads.
 type Offer struct {
 	Version   string // changing it gives the same name a different image
 	Behaviour Behaviour
@@ -22,33 +22,33 @@ type Offer struct {
 
 // Offer publishes an image, creating its registry if needed, and returns the image's ID.
 func (r *Runtime) Offer(name string, o Offer) string {
-	full, err := container.ImageName(name)
+	fullName, err := container.ImageName(name)
 	if err != nil {
 		panic(err)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	o.Size = cmp.Or(o.Size, 1<<20)
-	r.offers[full], r.registries[host(full)] = o, true
-	r.behaviours[name], r.behaviours[full], r.behaviours[o.id(full)] = o.Behaviour, o.Behaviour, o.Behaviour
-	return o.id(full)
+	r.offers[fullName], r.registries[host(fullName)] = o, true
+	r.behaviours[name], r.behaviours[fullName], r.behaviours[o.id(fullName)] = o.Behaviour, o.Behaviour, o.Behaviour
+	return o.id(fullName)
 }
 
-func host(full string) string {
-	h, _, _ := strings.Cut(full, "/")
+func host(fullName string) string {
+	h, _, _ := strings.Cut(fullName, "/")
 	return h
 }
 
-func (o Offer) id(full string) string {
-	return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(full+" "+o.Version)))
+func (o Offer) id(fullName string) string {
+	return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(fullName+" "+o.Version)))
 }
 
 // Withdraw takes an image out of the registry.
 func (r *Runtime) Withdraw(name string) {
-	full, _ := container.ImageName(name)
+	fullName, _ := container.ImageName(name)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.offers, full)
+	delete(r.offers, fullName)
 }
 
 // SetRegistry sets whether registries are reachable.
@@ -67,65 +67,66 @@ func (r *Runtime) SetDisk(d container.Disk) {
 
 // ImageDisk implements [container.Runtime].
 func (r *Runtime) ImageDisk(context.Context) (container.Disk, error) {
-	late, err := r.begin("ImageDisk")
-	defer r.end()
-	return r.disk, cmp.Or(err, late)
+	errAfterEffect, err := r.beginCall("ImageDisk")
+	defer r.unlockAndDeliver()
+	return r.disk, cmp.Or(err, errAfterEffect)
 }
 
 // Pull implements [container.Runtime].
 func (r *Runtime) Pull(ctx context.Context, name string, auth container.Auth, p *container.Progress) (container.Image, error) {
-	full, err := container.ImageName(name)
+	fullName, err := container.ImageName(name)
 	if err != nil {
 		return container.Image{}, err
 	}
-	late, err := r.begin("Pull")
-	o, ok := r.offers[full]
-	id := o.id(full)
+	errAfterEffect, err := r.beginCall("Pull")
+	offered, ok := r.offers[fullName]
+	id := offered.id(fullName)
 	if !ok { // by digest
 		for n, offer := range r.offers {
-			if digested(n, offer.id(n)) == full {
-				o, ok, id = offer, true, offer.id(n)
+			if digestReference(n, offer.id(n)) == fullName {
+				offered, ok, id = offer, true, offer.id(n)
 			}
 		}
 	}
 	switch {
 	case err != nil:
 	case ctx.Err() != nil:
-		err = fmt.Errorf("pull %s: %w", full, ctx.Err())
-	case r.unreachable || !r.registries[host(full)]:
-		err = fmt.Errorf("pull %s: %w", full, container.ErrUnreachable)
-	case o.Auth != (container.Auth{}) && o.Auth != auth:
-		err = fmt.Errorf("pull %s: %w", full, container.ErrDenied)
+		err = fmt.Errorf("pull %s: %w", fullName, ctx.Err())
+	case r.unreachable || !r.registries[host(fullName)]:
+		err = fmt.Errorf("pull %s: %w", fullName, container.ErrUnreachable)
+	case offered.Auth != (container.Auth{}) && offered.Auth != auth:
+		err = fmt.Errorf("pull %s: %w", fullName, container.ErrDenied)
 	case !ok:
-		err = fmt.Errorf("pull %s: %w", full, container.ErrNotFound)
+		err = fmt.Errorf("pull %s: %w", fullName, container.ErrNotFound)
 	}
-	_, here := r.find(id)
-	r.end()
+	_, stored := r.findImage(id)
+	r.unlockAndDeliver()
 	if err != nil {
 		return container.Image{}, err
 	}
-	p.Expect(id, o.Size, here)
-	for n := int64(1); n <= 4 && !here && o.Takes > 0; n++ {
-		if err := r.wait(ctx, o.Takes/4); err != nil {
-			return container.Image{}, fmt.Errorf("pull %s: %w", full, err)
+	p.Expect(id, offered.Size, stored)
+	// Simulate the download in four steps, so that tests can observe progress.
+	for n := int64(1); n <= 4 && !stored && offered.Takes > 0; n++ {
+		if err := r.wait(ctx, offered.Takes/4); err != nil {
+			return container.Image{}, fmt.Errorf("pull %s: %w", fullName, err)
 		}
-		p.Here(id, o.Size*n/4)
+		p.Here(id, offered.Size*n/4)
 	}
 	r.mu.Lock()
-	defer r.end()
-	if r.gone {
-		return container.Image{}, fmt.Errorf("pull %s: %w", full, container.ErrGone)
+	defer r.unlockAndDeliver()
+	if r.disconnected {
+		return container.Image{}, fmt.Errorf("pull %s: %w", fullName, container.ErrGone)
 	}
-	p.Here(id, o.Size)
-	r.add(full, id, o.Size, []string{auth.Fingerprint()})
-	i, _ := r.find(id)
-	return i, late
+	p.Here(id, offered.Size)
+	r.nameImage(fullName, id, offered.Size, []string{auth.Fingerprint()})
+	i, _ := r.findImage(id)
+	return i, errAfterEffect
 }
 
 // wait lets time pass, unless ctx ends.
 func (r *Runtime) wait(ctx context.Context, d time.Duration) error {
 	passed := make(chan struct{})
-	cancel := r.o.AfterFunc(d, func() { close(passed) })
+	cancel := r.clock.AfterFunc(d, func() { close(passed) })
 	defer cancel()
 	select {
 	case <-passed:

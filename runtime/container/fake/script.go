@@ -12,16 +12,16 @@ import (
 
 // AddImage makes an image present under name, and gives its containers a behaviour.
 func (r *Runtime) AddImage(name string, b Behaviour) container.Image {
-	full, err := container.ImageName(name)
+	fullName, err := container.ImageName(name)
 	if err != nil {
 		panic(err)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	id := fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(full)))
-	r.add(full, id, 1<<20, nil)
-	r.behaviours[name], r.behaviours[full], r.behaviours[id] = b, b, b
-	i, _ := r.find(id)
+	id := fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(fullName)))
+	r.nameImage(fullName, id, 1<<20, nil)
+	r.behaviours[name], r.behaviours[fullName], r.behaviours[id] = b, b, b
+	i, _ := r.findImage(id)
 	return i
 }
 
@@ -42,7 +42,7 @@ func (r *Runtime) Inject(f Fault) {
 // Exit makes a container exit, as if it were killed from the host.
 func (r *Runtime) Exit(id string, code uint32) {
 	r.mu.Lock()
-	defer r.end()
+	defer r.unlockAndDeliver()
 	if c, ok := r.containers[id]; ok {
 		r.exit(c, code, false)
 	}
@@ -51,7 +51,7 @@ func (r *Runtime) Exit(id string, code uint32) {
 // OOM simulates an OOM kill of a container.
 func (r *Runtime) OOM(id string) {
 	r.mu.Lock()
-	defer r.end()
+	defer r.unlockAndDeliver()
 	if c, ok := r.containers[id]; ok {
 		r.exit(c, 137, true)
 	}
@@ -60,7 +60,7 @@ func (r *Runtime) OOM(id string) {
 // RemoveBehind removes a container as another client of the runtime would.
 func (r *Runtime) RemoveBehind(id string) {
 	r.mu.Lock()
-	defer r.end()
+	defer r.unlockAndDeliver()
 	if c, ok := r.containers[id]; ok {
 		r.remove(c)
 	}
@@ -79,15 +79,15 @@ func (r *Runtime) BreakSandbox(id string) {
 func (r *Runtime) Disconnect() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.gone = true
+	r.disconnected = true
 }
 
 // Reconnect undoes Disconnect and emits a Gap.
 func (r *Runtime) Reconnect() {
 	r.mu.Lock()
-	defer r.end()
-	if r.gone {
-		r.gone = false
+	defer r.unlockAndDeliver()
+	if r.disconnected {
+		r.disconnected = false
 		r.emit(container.Event{Kind: container.Gap})
 	}
 }
@@ -96,7 +96,7 @@ func (r *Runtime) Reconnect() {
 // addresses and images remain.
 func (r *Runtime) Reboot() {
 	r.mu.Lock()
-	defer r.end()
+	defer r.unlockAndDeliver()
 	for _, c := range r.containers {
 		if c.State == container.Running {
 			r.halt(c)
@@ -107,7 +107,7 @@ func (r *Runtime) Reboot() {
 		b.ready = false
 	}
 	r.queue = nil
-	r.gone = false
+	r.disconnected = false
 	r.emit(container.Event{Kind: container.Gap})
 }
 
@@ -153,7 +153,7 @@ func (r *Runtime) All() []container.Container {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	all := make([]container.Container, 0, len(r.containers))
-	for _, c := range r.sorted() {
+	for _, c := range r.sortedContainers() {
 		all = append(all, c.Container)
 	}
 	return all
@@ -165,7 +165,7 @@ func (r *Runtime) AllSandboxes() []container.Sandbox {
 	defer r.mu.Unlock()
 	all := make([]container.Sandbox, 0, len(r.sandboxes))
 	for _, id := range slices.Sorted(maps.Keys(r.sandboxes)) {
-		all = append(all, r.view(r.sandboxes[id]))
+		all = append(all, r.sandboxStatus(r.sandboxes[id]))
 	}
 	return all
 }

@@ -20,10 +20,10 @@ import (
 type Registry struct {
 	inner http.Handler
 
-	mu    sync.Mutex
-	auth  map[string]container.Auth // required credentials, by repository
-	asked []string                  // METHOD PATH
-	hold  chan struct{}             // if not nil, blob requests wait until it is closed
+	mu       sync.Mutex
+	auth     map[string]container.Auth // required credentials, by repository
+	requests []string                  // METHOD PATH
+	hold     chan struct{}             // if not nil, blob requests wait until it is closed
 }
 
 // NewRegistry returns an empty registry.
@@ -83,7 +83,7 @@ func (r *Registry) Hold() (release func()) {
 func (r *Registry) Asked(method, part string) (n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, a := range r.asked {
+	for _, a := range r.requests {
 		if m, path, _ := strings.Cut(a, " "); m == method && strings.Contains(path, part) {
 			n++
 		}
@@ -92,28 +92,28 @@ func (r *Registry) Asked(method, part string) (n int) {
 }
 
 // ServeHTTP implements [http.Handler].
-func (r *Registry) ServeHTTP(w http.ResponseWriter, q *http.Request) {
+func (r *Registry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	r.mu.Lock()
-	r.asked = append(r.asked, q.Method+" "+q.URL.Path)
+	r.requests = append(r.requests, req.Method+" "+req.URL.Path)
 	hold := r.hold
 	var want container.Auth
 	for repo, a := range r.auth {
-		if strings.HasPrefix(q.URL.Path, "/v2/"+repo+"/") {
+		if strings.HasPrefix(req.URL.Path, "/v2/"+repo+"/") {
 			want = a
 		}
 	}
 	r.mu.Unlock()
-	if user, password, _ := q.BasicAuth(); want != (container.Auth{}) && want != (container.Auth{Username: user, Password: password}) {
+	if user, password, _ := req.BasicAuth(); want != (container.Auth{}) && want != (container.Auth{Username: user, Password: password}) {
 		w.Header().Set("WWW-Authenticate", `Basic realm="registry"`)
 		w.WriteHeader(http.StatusUnauthorized)
 		return
 	}
-	if hold != nil && strings.Contains(q.URL.Path, "/blobs/") {
+	if hold != nil && strings.Contains(req.URL.Path, "/blobs/") {
 		select {
 		case <-hold:
-		case <-q.Context().Done():
+		case <-req.Context().Done():
 			return
 		}
 	}
-	r.inner.ServeHTTP(w, q)
+	r.inner.ServeHTTP(w, req)
 }

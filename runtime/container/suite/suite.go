@@ -48,7 +48,7 @@ const (
 	ArchivedFull = "docker.io/suite/other:1"
 )
 
-// Commands that the suite runs in containers, for fakes to know them by.
+// Commands that the suite runs in containers. They are exported so that a fake runtime can recognize them.
 var (
 	Forever  = []string{"/bin/sh", "-c", "while :; do sleep 1; done"}
 	Exit3    = []string{"/bin/sh", "-c", "exit 3"}
@@ -65,13 +65,14 @@ var Network = container.Network{
 // waitTimeout limits every wait in the suite.
 const waitTimeout = 3 * time.Minute
 
+// fixture is one test case's runtime, with the events that it has emitted.
 type fixture struct {
 	*testing.T
 	Subject
-	ctx  context.Context
-	mu   sync.Mutex
-	seen []container.Event
-	news chan struct{}
+	ctx          context.Context
+	mu           sync.Mutex
+	events       []container.Event
+	eventArrived chan struct{}
 }
 
 // Run runs the suite. fresh must return a runtime that contains only Subject.Image.
@@ -105,7 +106,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Subject) {
 		t.Run(c.name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 4*waitTimeout)
 			defer cancel()
-			s := &fixture{T: t, Subject: fresh(t), ctx: ctx, news: make(chan struct{}, 1)}
+			s := &fixture{T: t, Subject: fresh(t), ctx: ctx, eventArrived: make(chan struct{}, 1)}
 			s.must(s.Runtime.Configure(ctx, Network))
 			defer s.Runtime.Subscribe(s.recordEvent)()
 			c.test(s)
@@ -130,10 +131,10 @@ func (s *fixture) wantError(what string, err, want error) {
 
 func (s *fixture) recordEvent(e container.Event) {
 	s.mu.Lock()
-	s.seen = append(s.seen, e)
+	s.events = append(s.events, e)
 	s.mu.Unlock()
 	select {
-	case s.news <- struct{}{}:
+	case s.eventArrived <- struct{}{}:
 	default:
 	}
 }
@@ -141,22 +142,22 @@ func (s *fixture) recordEvent(e container.Event) {
 // awaitEvent waits for an event and returns it.
 func (s *fixture) awaitEvent(kind container.EventKind, id string) container.Event {
 	s.Helper()
-	late := time.After(waitTimeout)
+	deadline := time.After(waitTimeout)
 	for {
 		s.mu.Lock()
-		i := slices.IndexFunc(s.seen, func(e container.Event) bool { return e.Kind == kind && e.ContainerID == id })
+		i := slices.IndexFunc(s.events, func(e container.Event) bool { return e.Kind == kind && e.ContainerID == id })
 		var e container.Event
 		if i >= 0 {
-			e = s.seen[i]
+			e = s.events[i]
 		}
-		seen := slices.Clone(s.seen)
+		seen := slices.Clone(s.events)
 		s.mu.Unlock()
 		if i >= 0 {
 			return e
 		}
 		select {
-		case <-s.news:
-		case <-late:
+		case <-s.eventArrived:
+		case <-deadline:
 			s.Fatalf("no event %d of %s; heard %+v", kind, id, seen)
 		}
 	}
@@ -165,7 +166,7 @@ func (s *fixture) awaitEvent(kind container.EventKind, id string) container.Even
 func (s *fixture) countEvents(kind container.EventKind, id string) (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, e := range s.seen {
+	for _, e := range s.events {
 		if e.Kind == kind && e.ContainerID == id {
 			n++
 		}
@@ -239,12 +240,12 @@ func idempotence(s *fixture) {
 	if n := s.countEvents(container.ContainerExited, "c1"); n != 1 {
 		s.Errorf("exit told %d times", n)
 	}
-	boxes, err := s.Runtime.Sandboxes(s.ctx)
+	sandboxes, err := s.Runtime.Sandboxes(s.ctx)
 	s.must(err)
 	all, err := s.Runtime.Containers(s.ctx)
 	s.must(err)
-	if len(boxes)+len(all) > 0 {
-		s.Errorf("left: %+v, %+v", boxes, all)
+	if len(sandboxes)+len(all) > 0 {
+		s.Errorf("left: %+v, %+v", sandboxes, all)
 	}
 }
 
@@ -275,7 +276,7 @@ func signals(s *fixture) {
 	s.sandbox("p1")
 	s.start("p1", "c1", OnTERM7)
 	s.start("p1", "c2", Forever)
-	s.ready("c1")
+	s.awaitTERMHandler("c1")
 	s.must(s.Runtime.Signal(s.ctx, "c1", syscall.SIGTERM))
 	if e := s.awaitEvent(container.ContainerExited, "c1"); e.ExitCode != 7 {
 		s.Errorf("on SIGTERM: %+v", e)
@@ -292,32 +293,32 @@ func signals(s *fixture) {
 func stopSignals(s *fixture) {
 	s.sandbox("p1")
 	for id, want := range map[string]syscall.Signal{"c1": syscall.SIGUSR1, "c2": syscall.Signal(37)} {
-		made := s.spec("p1", id, Forever)
-		made.StopSignal, made.Grace = want, time.Minute
-		s.must(s.Runtime.Create(s.ctx, made))
+		spec := s.spec("p1", id, Forever)
+		spec.StopSignal, spec.Grace = want, time.Minute
+		s.must(s.Runtime.Create(s.ctx, spec))
 		if got := s.container(id).StopSignal; got != want {
 			s.Errorf("stop signal %d, want %d", got, want)
 		}
-		if got := s.container(id).Grace; got != made.Grace {
-			s.Errorf("grace period %v, want %v", got, made.Grace)
+		if got := s.container(id).Grace; got != spec.Grace {
+			s.Errorf("grace period %v, want %v", got, spec.Grace)
 		}
 	}
 }
 
 func targets(s *fixture) {
 	s.sandbox("p1")
-	look := s.spec("p1", "look", Forever)
-	look.Name, look.Target = "look", "main"
-	s.wantError("create beside nobody", s.Runtime.Create(s.ctx, look), container.ErrNoTarget)
+	debugger := s.spec("p1", "look", Forever)
+	debugger.Name, debugger.Target = "look", "main"
+	s.wantError("create beside nobody", s.Runtime.Create(s.ctx, debugger), container.ErrNoTarget)
 	s.must(s.Runtime.Create(s.ctx, s.spec("p1", "c1", Forever)))
-	s.wantError("create before its start", s.Runtime.Create(s.ctx, look), container.ErrNoTarget)
+	s.wantError("create before its start", s.Runtime.Create(s.ctx, debugger), container.ErrNoTarget)
 	s.must(s.Runtime.Start(s.ctx, "c1"))
-	s.must(s.Runtime.Create(s.ctx, look))
+	s.must(s.Runtime.Create(s.ctx, debugger))
 	// The target is replaced before this container starts.
 	s.must(s.Runtime.Remove(s.ctx, "c1"))
-	s.wantError("create again", s.Runtime.Create(s.ctx, look), container.ErrNoTarget)
+	s.wantError("create again", s.Runtime.Create(s.ctx, debugger), container.ErrNoTarget)
 	s.start("p1", "c2", Forever)
-	s.must(s.Runtime.Create(s.ctx, look))
+	s.must(s.Runtime.Create(s.ctx, debugger))
 	s.must(s.Runtime.Start(s.ctx, "look"))
 	if c := s.container("look"); c.State != container.Running {
 		s.Errorf("started: %+v", c)
@@ -329,16 +330,16 @@ func targets(s *fixture) {
 	}
 }
 
-// ready waits until OnTERM7 has set its trap: it runs its loop then.
-func (s *fixture) ready(id string) {
+// awaitTERMHandler waits until OnTERM7 has installed its trap, which sets bit 0x4000 (SIGTERM) of SigCgt.
+func (s *fixture) awaitTERMHandler(id string) {
 	s.Helper()
-	for late := time.Now().Add(waitTimeout); ; {
+	for deadline := time.Now().Add(waitTimeout); ; {
 		code, err := s.Runtime.Exec(s.ctx, id, container.ExecSpec{Command: []string{"/bin/sh", "-c", "grep -q '^SigCgt:.*[4567cdef]...$' /proc/1/status"}})
 		s.must(err)
 		if code == 0 {
 			return
 		}
-		if time.Now().After(late) {
+		if time.Now().After(deadline) {
 			s.Fatal("its trap is never set")
 		}
 	}
@@ -422,43 +423,43 @@ func adoption(s *fixture) {
 	s.start("p1", "c2", Exit3)
 	s.must(s.Runtime.Create(s.ctx, s.spec("p1", "c3", Exit3)))
 	s.awaitEvent(container.ContainerExited, "c2")
-	was, err := s.Runtime.Containers(s.ctx)
+	containersBefore, err := s.Runtime.Containers(s.ctx)
 	s.must(err)
 
-	again := s.Again(s.T)
-	s.must(again.Configure(s.ctx, Network))
-	defer again.Subscribe(s.recordEvent)()
-	is, err := again.Containers(s.ctx)
+	restarted := s.Again(s.T)
+	s.must(restarted.Configure(s.ctx, Network))
+	defer restarted.Subscribe(s.recordEvent)()
+	containersAfter, err := restarted.Containers(s.ctx)
 	s.must(err)
-	if !cmp.Equal(is, was) || len(is) != 3 {
-		s.Errorf("containers: %s", cmp.Diff(was, is))
+	if !cmp.Equal(containersAfter, containersBefore) || len(containersAfter) != 3 {
+		s.Errorf("containers: %s", cmp.Diff(containersBefore, containersAfter))
 	}
-	boxes, err := again.Sandboxes(s.ctx)
+	sandboxes, err := restarted.Sandboxes(s.ctx)
 	s.must(err)
-	if len(boxes) != 1 || !reflect.DeepEqual(boxes[0], before) {
-		s.Errorf("sandboxes %+v, was %+v", boxes, before)
+	if len(sandboxes) != 1 || !reflect.DeepEqual(sandboxes[0], before) {
+		s.Errorf("sandboxes %+v, was %+v", sandboxes, before)
 	}
-	same, err := again.RunSandbox(s.ctx, pod("p1"))
+	same, err := restarted.RunSandbox(s.ctx, pod("p1"))
 	s.must(err)
 	if !reflect.DeepEqual(same, before) {
 		s.Errorf("sandbox %+v, was %+v", same, before)
 	}
-	s.must(again.Start(s.ctx, "c1"))
-	s.must(again.Create(s.ctx, s.spec("p1", "c3", Exit3)))
-	s.must(again.Start(s.ctx, "c3"))
+	s.must(restarted.Start(s.ctx, "c1"))
+	s.must(restarted.Create(s.ctx, s.spec("p1", "c3", Exit3)))
+	s.must(restarted.Start(s.ctx, "c3"))
 	s.awaitEvent(container.ContainerExited, "c3")
-	s.must(again.Signal(s.ctx, "c1", syscall.SIGKILL))
+	s.must(restarted.Signal(s.ctx, "c1", syscall.SIGKILL))
 	s.awaitEvent(container.ContainerExited, "c1")
-	s.must(again.RemoveSandbox(s.ctx, "p1"))
+	s.must(restarted.RemoveSandbox(s.ctx, "p1"))
 }
 
 func sandboxRepair(s *fixture) {
 	before := s.sandbox("p1")
 	s.Break(s.T, "p1")
-	boxes, err := s.Runtime.Sandboxes(s.ctx)
+	sandboxes, err := s.Runtime.Sandboxes(s.ctx)
 	s.must(err)
-	if len(boxes) != 1 || boxes[0].Ready {
-		s.Errorf("broken: %+v", boxes)
+	if len(sandboxes) != 1 || sandboxes[0].Ready {
+		s.Errorf("broken: %+v", sandboxes)
 	}
 	s.wantError("create in it", s.Runtime.Create(s.ctx, s.spec("p1", "c1", Forever)), container.ErrNotReady)
 	if after := s.sandbox("p1"); !reflect.DeepEqual(after, before) {
@@ -475,10 +476,10 @@ func gainsIPv6(s *fixture) {
 	dual.PodCIDR6, dual.ClusterCIDR6 = netip.MustParsePrefix("fd88:0:0:3::/64"), netip.MustParsePrefix("fd88::/56")
 	s.must(s.Runtime.Configure(s.ctx, dual))
 	s.awaitEvent(container.Gap, "")
-	boxes, err := s.Runtime.Sandboxes(s.ctx)
+	sandboxes, err := s.Runtime.Sandboxes(s.ctx)
 	s.must(err)
-	if len(boxes) != 1 || !boxes[0].Ready || !boxes[0].LacksIPv6 || boxes[0].Addr6.IsValid() {
-		s.Errorf("before AddIPv6: %+v", boxes)
+	if len(sandboxes) != 1 || !sandboxes[0].Ready || !sandboxes[0].LacksIPv6 || sandboxes[0].Addr6.IsValid() {
+		s.Errorf("before AddIPv6: %+v", sandboxes)
 	}
 	after, err := s.Runtime.AddIPv6(s.ctx, "p1")
 	if before.Addr6 = dual.IPv6Of(before.Addr); err != nil || !reflect.DeepEqual(after, before) || s.container("c1").State != container.Running {
@@ -555,9 +556,9 @@ func refused(s *fixture) {
 	s.wantError("standard input of a container made without", err, container.ErrInvalid)
 	_, err = s.Runtime.Dial(s.ctx, "p1", 80)
 	s.wantError("connection where nobody listens", err, syscall.ECONNREFUSED)
-	made := s.spec("p1", "c2", Forever)
-	made.Stdin = true
-	s.must(s.Runtime.Create(s.ctx, made))
+	spec := s.spec("p1", "c2", Forever)
+	spec.Stdin = true
+	s.must(s.Runtime.Create(s.ctx, spec))
 	_, err = s.Runtime.Stdin(s.ctx, "c2")
 	s.wantError("standard input before the start", err, container.ErrNotReady)
 	s.must(s.Runtime.Start(s.ctx, "c2"))
@@ -572,10 +573,10 @@ func images(s *fixture) {
 	before, err := s.Runtime.Images(s.ctx)
 	s.must(err)
 	for range 2 {
-		held, err := s.Runtime.Import(s.ctx, s.Archive(s.T))
+		imported, err := s.Runtime.Import(s.ctx, s.Archive(s.T))
 		s.must(err)
-		if len(held) != 1 || !slices.Equal(held[0].Names, []string{ArchivedFull}) || held[0].Size == 0 {
-			s.Fatalf("imported %+v", held)
+		if len(imported) != 1 || !slices.Equal(imported[0].Names, []string{ArchivedFull}) || imported[0].Size == 0 {
+			s.Fatalf("imported %+v", imported)
 		}
 	}
 	img, err := s.Runtime.Image(s.ctx, Archived)
@@ -714,20 +715,20 @@ func (s *fixture) stats(c container.Container) {
 	if len(all) != 3 {
 		s.Fatalf("stats of %+v", all)
 	}
-	machine, pod, one := all[0], all[1], all[2]
-	if machine.Pod.UID != "" || machine.Group != "/" || pod.Pod != c.Pod || pod.Name != "" || pod.Group != path.Dir(one.Group) {
-		s.Errorf("of the machine %+v, of the pod %+v", machine, pod)
+	host, pod, ctr := all[0], all[1], all[2]
+	if host.Pod.UID != "" || host.Group != "/" || pod.Pod != c.Pod || pod.Name != "" || pod.Group != path.Dir(ctr.Group) {
+		s.Errorf("of the machine %+v, of the pod %+v", host, pod)
 	}
-	if one.Pod != c.Pod || one.Name != c.Name || one.ContainerID != c.ID || one.Image != c.Image || !one.StartedAt.Equal(c.StartedAt) {
-		s.Errorf("of %+v: %+v", c, one)
+	if ctr.Pod != c.Pod || ctr.Name != c.Name || ctr.ContainerID != c.ID || ctr.Image != c.Image || !ctr.StartedAt.Equal(c.StartedAt) {
+		s.Errorf("of %+v: %+v", c, ctr)
 	}
-	for _, of := range all {
-		if of.CPU <= 0 || of.Memory == 0 || of.WorkingSet == 0 || of.WorkingSet > of.Memory || of.Processes == 0 && of.Group != "/" || of.At.IsZero() {
-			s.Errorf("nothing is counted: %+v", of)
+	for _, entry := range all {
+		if entry.CPU <= 0 || entry.Memory == 0 || entry.WorkingSet == 0 || entry.WorkingSet > entry.Memory || entry.Processes == 0 && entry.Group != "/" || entry.At.IsZero() {
+			s.Errorf("nothing is counted: %+v", entry)
 		}
 	}
-	if len(pod.Links) != 1 || pod.Links[0].Name != "eth0" || len(one.Links) != 0 {
-		s.Errorf("the pod's network: %+v, the container's: %+v", pod.Links, one.Links)
+	if len(pod.Links) != 1 || pod.Links[0].Name != "eth0" || len(ctr.Links) != 0 {
+		s.Errorf("the pod's network: %+v, the container's: %+v", pod.Links, ctr.Links)
 	}
 }
 
@@ -740,7 +741,7 @@ func usage(s *fixture) {
 	s.start("p1", "c2", Exit3)
 	s.must(s.Runtime.Create(s.ctx, s.spec("p1", "c3", Exit3)))
 	s.awaitEvent(container.ContainerExited, "c2")
-	for late := time.Now().Add(waitTimeout); ; {
+	for deadline := time.Now().Add(waitTimeout); ; {
 		all, err := s.Runtime.Usage(s.ctx)
 		s.must(err)
 		if len(all) != 1 || all[0].ContainerID != "c1" {
@@ -758,7 +759,7 @@ func usage(s *fixture) {
 			s.stats(c)
 			return
 		}
-		if time.Now().After(late) {
+		if time.Now().After(deadline) {
 			s.Fatalf("nothing used: %+v", all)
 		}
 	}
@@ -783,15 +784,15 @@ func resources(s *fixture) {
 		s.must(s.Runtime.LimitSandbox(s.ctx, "p1", more))
 		s.must(s.Runtime.Update(s.ctx, "c1", more, "second"))
 	}
-	found := s.Again(s.T)
-	after, err := found.Container(s.ctx, "c1")
+	restarted := s.Again(s.T)
+	after, err := restarted.Container(s.ctx, "c1")
 	s.must(err)
 	if after.Grant != "second" || after.PID != before.PID || after.State != container.Running {
 		s.Errorf("it was %+v, is %+v", before, after)
 	}
-	boxes, err := found.Sandboxes(s.ctx)
+	sandboxes, err := restarted.Sandboxes(s.ctx)
 	s.must(err)
-	if len(boxes) != 1 || !reflect.DeepEqual(boxes[0].Resources, more) {
-		s.Errorf("sandboxes %+v", boxes)
+	if len(sandboxes) != 1 || !reflect.DeepEqual(sandboxes[0].Resources, more) {
+		s.Errorf("sandboxes %+v", sandboxes)
 	}
 }
