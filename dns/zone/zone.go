@@ -165,7 +165,8 @@ func (n nameRecords) records(qtype uint16) []dns.RR {
 // find looks up a canonical name. It returns false if the name is outside the zone.
 func (z *Zone) find(name string) (nameRecords, bool) {
 	path, below := strings.CutSuffix(name, z.apex)
-	if !below || path != "" && path[len(path)-1] != '.' {
+	splitsLabel := path != "" && path[len(path)-1] != '.' // as in mycluster.local.
+	if !below || splitsLabel {
 		return z.lookupOutsideDomain(name)
 	}
 	if path == "" {
@@ -309,7 +310,8 @@ func (z *Zone) ptrRecords(a netip.Addr, name string) (found []dns.RR) {
 	isClusterIP := false
 	z.reverse.Root().WalkPrefix(append(b[:], 0), func(_ []byte, o owner) bool {
 		s, ok := z.services.Get(o.service)
-		if !ok || !s.hasSubdomains() || isClusterIP && o.slice != nil {
+		hiddenByService := isClusterIP && o.slice != nil
+		if !ok || !s.hasSubdomains() || hiddenByService {
 			return false
 		}
 		target := s.apex

@@ -167,7 +167,8 @@ func (e *events) handle(got *coreevents.Envelope) {
 		}
 		at := v.ExitedAt.AsTime()
 		if cached := e.runtime.cache.get(v.ContainerID); cached != nil {
-			if cached.sandbox != "" && !cached.isSandboxInit && e.runtime.readState(v.ContainerID, cached).startedAt.IsZero() {
+			isPodContainer := cached.sandbox != "" && !cached.isSandboxInit
+			if isPodContainer && e.runtime.readState(v.ContainerID, cached).startedAt.IsZero() {
 				return // it exited before it was started; the next Start re-creates the task
 			}
 			e.runtime.recordExit(v.ContainerID, cached, v.ExitStatus, at)

@@ -53,5 +53,6 @@ func (r *Runtime) runtimeForSandbox(sandboxSpec container.SandboxSpec, leased bo
 // isRunc reports whether runtime uses the standard runc binary.
 func isRunc(runtime containers.RuntimeInfo) bool {
 	noOptions := runtime.Options == nil || runtime.Options.GetTypeUrl() == ""
-	return filepath.Base(runtime.Name) == container.Shim || runtime.Name == defaultRuntime && noOptions
+	isPlainDefault := runtime.Name == defaultRuntime && noOptions
+	return filepath.Base(runtime.Name) == container.Shim || isPlainDefault
 }

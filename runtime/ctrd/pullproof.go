@@ -74,7 +74,11 @@ func (p *pullProof) check(ctx context.Context, record coreimages.Image) error {
 		return fmt.Errorf("the manifest has %d layers and the configuration %d: %w", len(blobs), len(listed), container.ErrInvalid)
 	}
 	for i, diffID := range listed {
-		if proven[diffID] || p.hasReceived(blobs[i]) && p.runtime.diffIDOf(ctx, blobs[i].Digest) == diffID {
+		if proven[diffID] {
+			continue
+		}
+		sentInThisPull := p.hasReceived(blobs[i]) && p.runtime.diffIDOf(ctx, blobs[i].Digest) == diffID
+		if sentInThisPull {
 			continue
 		}
 		if err := p.download(ctx, blobs[i], func(layer *bufio.Reader) error { return layers.Verify(layer, diffID) }); err != nil {

@@ -50,7 +50,9 @@ func (l *rateLimits) record(q quota, response *http.Response) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	last := l.pauses[q]
-	if response.StatusCode != http.StatusTooManyRequests && (response.StatusCode != http.StatusServiceUnavailable || !hasRetryAfter) {
+	tooManyRequests := response.StatusCode == http.StatusTooManyRequests
+	retryLater := response.StatusCode == http.StatusServiceUnavailable && hasRetryAfter
+	if !tooManyRequests && !retryLater {
 		if !last.until.After(now) {
 			delete(l.pauses, q)
 		}

@@ -25,7 +25,8 @@ func (r *Runtime) repair(ctx context.Context, record coreimages.Image, began tim
 		return err
 	}
 	top, err := r.snapshots.Stat(ctx, identity.ChainID(diffIDs).String())
-	if errdefs.IsNotFound(err) || err == nil && top.Created.After(began) {
+	justUnpacked := err == nil && top.Created.After(began)
+	if errdefs.IsNotFound(err) || justUnpacked {
 		return nil
 	}
 	if err != nil {

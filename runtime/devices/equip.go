@@ -82,7 +82,8 @@ func (p *Plugins) assign(ctx context.Context, client *plugin, resource string, s
 	reusable, free := p.ledger.available(resource, s, client.healthy)
 	p.mu.Unlock()
 	var preferred []string
-	if client.options.GetGetPreferredAllocationAvailable() && len(reusable) < count && count < len(reusable)+len(free) {
+	hasChoice := len(reusable) < count && count < len(reusable)+len(free)
+	if client.options.GetGetPreferredAllocationAvailable() && hasChoice {
 		response, err := client.GetPreferredAllocation(ctx, &pluginapi.PreferredAllocationRequest{ContainerRequests: []*pluginapi.ContainerPreferredAllocationRequest{
 			{AvailableDeviceIDs: slices.Concat(reusable, free), MustIncludeDeviceIDs: reusable, AllocationSize: int32(count)},
 		}})

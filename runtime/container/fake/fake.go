@@ -160,7 +160,9 @@ func (r *Runtime) beginCall(method string) (errAfterEffect, err error) {
 	}
 	f := r.faults[i]
 	r.faults = slices.Delete(r.faults, i, i+1)
-	if r.interrupted = f.Half; f.Done || f.Half && interruptible[method] {
+	r.interrupted = f.Half
+	partlyDone := f.Half && interruptible[method]
+	if f.Done || partlyDone {
 		return f.Err, nil
 	}
 	return nil, f.Err
@@ -284,7 +286,10 @@ func (r *Runtime) allocatePodIP() (netip.Addr, error) {
 		used[b.addr] = true
 	}
 	for a := cidr.Masked().Addr().Next().Next(); cidr.Contains(a) && cidr.Contains(a.Next()); a = a.Next() {
-		if at, ok := r.freed[a]; used[a] || ok && r.clock.Now().Sub(at) < addrReuseDelay {
+		if used[a] {
+			continue
+		}
+		if freedAt, ok := r.freed[a]; ok && r.clock.Now().Sub(freedAt) < addrReuseDelay {
 			continue
 		}
 		delete(r.freed, a)

@@ -723,7 +723,9 @@ func (s *fixture) stats(c container.Container) {
 		s.Errorf("of %+v: %+v", c, ctr)
 	}
 	for _, entry := range all {
-		if entry.CPU <= 0 || entry.Memory == 0 || entry.WorkingSet == 0 || entry.WorkingSet > entry.Memory || entry.Processes == 0 && entry.Group != "/" || entry.At.IsZero() {
+		badMemory := entry.Memory == 0 || entry.WorkingSet == 0 || entry.WorkingSet > entry.Memory
+		lacksProcesses := entry.Processes == 0 && entry.Group != "/"
+		if entry.CPU <= 0 || badMemory || lacksProcesses || entry.At.IsZero() {
 			s.Errorf("nothing is counted: %+v", entry)
 		}
 	}
