@@ -109,7 +109,7 @@ func (e *events) open(ctx, lifetimeCtx context.Context) (stream, error) {
 	}
 }
 
-// run receives events, and resubscribes after failures, until life is done.
+// run receives events, and resubscribes after failures, until lifetimeCtx is done.
 func (e *events) run(lifetimeCtx context.Context, s stream) {
 	for {
 		e.receive(lifetimeCtx, s)
