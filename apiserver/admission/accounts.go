@@ -17,7 +17,7 @@ import (
 const accountWait = 10 * time.Second
 
 // defaultAccountsEnabled reports whether namespaces get a default ServiceAccount and the CA certificate. The
-// control tree that creates them also creates kube-system.
+// controllers that create them also create kube-system, so that namespace shows that they run.
 func defaultAccountsEnabled(s *journal.State) bool {
 	_, ok := s.Get(api.Key{Resource: "namespaces", Name: metav1.NamespaceSystem})
 	return ok
@@ -35,12 +35,12 @@ func waitForDefaultAccount(ctx context.Context, hub *journal.Hub, a kadmission.A
 	}
 	ctx, cancel := context.WithTimeout(ctx, accountWait)
 	defer cancel()
-	own := api.Key{Resource: "serviceaccounts", Namespace: a.GetNamespace(), Name: serviceaccount.DefaultServiceAccountName}
+	accountKey := api.Key{Resource: "serviceaccounts", Namespace: a.GetNamespace(), Name: serviceaccount.DefaultServiceAccountName}
 	// If the account does not appear, the plugin reports it.
 	_ = hub.Until(ctx, func(s *journal.State) bool {
-		_, made := s.Get(own)
-		return made || isTerminating(s, a.GetNamespace())
-	}, own.Resource, "namespaces")
+		_, exists := s.Get(accountKey)
+		return exists || isTerminating(s, a.GetNamespace())
+	}, accountKey.Resource, "namespaces")
 }
 
 // isTerminating reports whether a namespace is being deleted, and so gets no new account.

@@ -45,7 +45,7 @@ type Config struct {
 // Chain runs the admission plugins. It is safe for concurrent use.
 type Chain struct {
 	config  Config
-	members []*member
+	plugins []*lazyPlugin
 
 	failures webhookFailures
 }
@@ -55,9 +55,9 @@ var (
 	_ kadmission.ValidationInterface = (*Chain)(nil)
 )
 
-// member is a part with its lazily created plugin.
-type member struct {
-	part
+// lazyPlugin is a plugin's description (see parts.go) with its instance, which is created on first use.
+type lazyPlugin struct {
+	pluginSpec
 	plugin func() (kadmission.Interface, error)
 }
 
@@ -68,12 +68,12 @@ func New(c Config) *Chain {
 	}
 	chain := &Chain{config: c}
 	sharedInformers := sync.OnceValue(func() kinformers.SharedInformerFactory { return informers.New(c.Hub) })
-	for _, p := range parts {
-		chain.members = append(chain.members, &member{p, sync.OnceValues(func() (kadmission.Interface, error) {
+	for _, p := range pluginSpecs {
+		chain.plugins = append(chain.plugins, &lazyPlugin{p, sync.OnceValues(func() (kadmission.Interface, error) {
 			if !p.needsInformers {
-				return chain.start(p, informers.Listers(c.Hub))
+				return chain.initPlugin(p, informers.Listers(c.Hub))
 			}
-			plugin, err := chain.start(p, sharedInformers())
+			plugin, err := chain.initPlugin(p, sharedInformers())
 			sharedInformers().Start(c.Done)
 			return plugin, err
 		})})
@@ -81,8 +81,8 @@ func New(c Config) *Chain {
 	return chain
 }
 
-// start creates and initializes a plugin.
-func (c *Chain) start(p part, objects kinformers.SharedInformerFactory) (kadmission.Interface, error) {
+// initPlugin creates and initializes a plugin.
+func (c *Chain) initPlugin(p pluginSpec, objects kinformers.SharedInformerFactory) (kadmission.Interface, error) {
 	client, err := kubernetes.NewForConfig(c.config.API)
 	if err != nil {
 		return nil, err
@@ -101,7 +101,7 @@ func (c *Chain) start(p part, objects kinformers.SharedInformerFactory) (kadmiss
 		initializer.New(client, unstructured, objects, c.config.Authorizer, utilfeature.DefaultFeatureGate,
 			compatibility.DefaultBuildEffectiveVersion(), c.config.Done, restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(client.Discovery()))),
 		webhook.NewPluginInitializer(nil, reach.New(c.config.Hub)),
-		quotas{evaluators},
+		quotaInitializer{evaluators},
 	})
 }
 
@@ -112,20 +112,20 @@ var quotaResources = func() *serverstorage.ResourceConfig {
 	return r
 }()
 
-// concerns reports whether the plugin applies to a resource in the given state.
-func (p *part) concerns(resource string, now *journal.State) bool {
+// appliesTo reports whether the plugin applies to a resource in the given state.
+func (p *pluginSpec) appliesTo(resource string, state *journal.State) bool {
 	if len(p.resources) > 0 && !slices.Contains(p.resources, resource) {
 		return false
 	}
-	configured := len(p.enabledBy) == 0 || slices.ContainsFunc(p.enabledBy, now.Any)
-	return configured && (p.enabledIf == nil || p.enabledIf(now))
+	configured := len(p.enabledBy) == 0 || slices.ContainsFunc(p.enabledBy, state.Any)
+	return configured && (p.enabledIf == nil || p.enabledIf(state))
 }
 
 // forEachPlugin calls yield for each plugin that applies to a request, until one fails.
 func (c *Chain) forEachPlugin(ctx context.Context, a kadmission.Attributes, yield func(kadmission.Interface) error) error {
-	resource, now := a.GetResource().GroupResource().String(), c.config.Hub.Snapshot()
-	for _, m := range c.members {
-		if !m.concerns(resource, now) {
+	resource, state := a.GetResource().GroupResource().String(), c.config.Hub.Snapshot()
+	for _, m := range c.plugins {
+		if !m.appliesTo(resource, state) {
 			continue
 		}
 		plugin, err := m.plugin()

@@ -9,11 +9,11 @@ import (
 	evaluators "k8s.io/kubernetes/pkg/quota/v1/evaluator/core"
 )
 
-// quotas passes the quota configuration to the plugins that want it.
-type quotas struct{ quota.Configuration }
+// quotaInitializer passes the quota configuration to the plugins that want it.
+type quotaInitializer struct{ quota.Configuration }
 
 // Initialize implements [kadmission.PluginInitializer].
-func (q quotas) Initialize(p kadmission.Interface) {
+func (q quotaInitializer) Initialize(p kadmission.Interface) {
 	if wants, ok := p.(initializer.WantsQuotaConfiguration); ok {
 		wants.SetQuotaConfiguration(q)
 	}
@@ -21,6 +21,6 @@ func (q quotas) Initialize(p kadmission.Interface) {
 
 // Evaluators implements [quota.Configuration]. The ResourceClaim evaluator needs no informers, because no
 // DeviceClass maps to an extended resource in Troupe.
-func (q quotas) Evaluators() []quota.Evaluator {
+func (q quotaInitializer) Evaluators() []quota.Evaluator {
 	return append(q.Configuration.Evaluators(), evaluators.NewResourceClaimEvaluator(nil, extendedresourcecache.NewExtendedResourceCache(klog.Background()), nil, nil))
 }

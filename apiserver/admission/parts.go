@@ -25,8 +25,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// part is one of Kubernetes' admission plugins.
-type part struct {
+// pluginSpec describes one of Kubernetes' admission plugins, and when it runs.
+type pluginSpec struct {
 	name      string
 	register  func(*kadmission.Plugins)
 	resources []string // the resources that the plugin checks; empty: all
@@ -48,29 +48,29 @@ const (
 	validatingHooks    = "validatingwebhookconfigurations.admissionregistration.k8s.io"
 	mutatingPolicies   = "mutatingadmissionpolicies.admissionregistration.k8s.io"
 	validatingPolicies = "validatingadmissionpolicies.admissionregistration.k8s.io"
-	requests           = "certificatesigningrequests.certificates.k8s.io"
-	claims             = "persistentvolumeclaims"
+	csrResource        = "certificatesigningrequests.certificates.k8s.io"
+	pvcResource        = "persistentvolumeclaims"
 	storageClasses     = "storageclasses.storage.k8s.io"
 )
 
-// parts lists the plugins in Kubernetes' order. The API server implements namespace lifecycle and Pod Security
+// pluginSpecs lists the plugins in Kubernetes' order. The API server implements namespace lifecycle and Pod Security
 // itself.
 //
 // DefaultTolerationSeconds is omitted because the eviction delay for an unreachable node is a cluster setting,
 // which a toleration on each pod would override. TaintNodesByCondition is omitted because a node registers only
 // when it can run pods.
-var parts = []part{
+var pluginSpecs = []pluginSpec{
 	{name: limitranger.PluginName, register: limitranger.Register, enabledBy: []string{"limitranges"}},
 	{name: serviceaccount.PluginName, register: serviceaccount.Register, resources: []string{"pods"}, enabledIf: defaultAccountsEnabled, wait: waitForDefaultAccount},
 	{name: priority.PluginName, register: priority.Register, resources: []string{"pods", "priorityclasses.scheduling.k8s.io"}},
-	{name: setdefault.PluginName, register: setdefault.Register, resources: []string{claims}, enabledBy: []string{storageClasses}},
-	{name: storageobjectinuseprotection.PluginName, register: storageobjectinuseprotection.Register, resources: []string{claims, "persistentvolumes", "volumeattributesclasses.storage.k8s.io"}},
-	{name: resize.PluginName, register: resize.Register, resources: []string{claims}},
+	{name: setdefault.PluginName, register: setdefault.Register, resources: []string{pvcResource}, enabledBy: []string{storageClasses}},
+	{name: storageobjectinuseprotection.PluginName, register: storageobjectinuseprotection.Register, resources: []string{pvcResource, "persistentvolumes", "volumeattributesclasses.storage.k8s.io"}},
+	{name: resize.PluginName, register: resize.Register, resources: []string{pvcResource}},
 	{name: runtimeclass.PluginName, register: runtimeclass.Register, resources: []string{"pods"}},
 	{name: podresize.PluginName, register: podresize.Register, resources: []string{"pods"}},
-	{name: approval.PluginName, register: approval.Register, resources: []string{requests}},
-	{name: signing.PluginName, register: signing.Register, resources: []string{requests}},
-	{name: subjectrestriction.PluginName, register: subjectrestriction.Register, resources: []string{requests}},
+	{name: approval.PluginName, register: approval.Register, resources: []string{csrResource}},
+	{name: signing.PluginName, register: signing.Register, resources: []string{csrResource}},
+	{name: subjectrestriction.PluginName, register: subjectrestriction.Register, resources: []string{csrResource}},
 	{name: defaultingressclass.PluginName, register: defaultingressclass.Register, resources: []string{"ingresses.networking.k8s.io"}, enabledBy: []string{"ingressclasses.networking.k8s.io"}},
 	{name: mutating.PluginName, register: mutating.Register, enabledBy: []string{mutatingPolicies}, needsInformers: true, perPod: true},
 	{name: mutatingwebhook.PluginName, register: mutatingwebhook.Register, enabledBy: []string{mutatingHooks}, needsInformers: true, perPod: true},

@@ -22,92 +22,94 @@ import (
 	"github.com/troupe-sh/troupe/api/kubescheme"
 )
 
-// Pods admits the pods that an actor creates, with the same steps as a client's create request. Pods of one owner
-// come from one template, so the first result is reused for all of them unless a webhook, policy or quota could
-// tell them apart.
+// Pods admits the pods that Troupe's own controllers create, which bypass the REST API, with the same steps as a
+// client's create request. refusals[i] holds the error for refused[i].
+//
+// Pods of one owner come from one template, so the first result is reused for all of them unless a webhook, policy
+// or quota could tell them apart.
 //
 // In a namespace with a quota, only one pod is admitted per call, and the actor retries the others. A recount of
 // the quota's usage would miss pods that are admitted but not yet written.
-func (c *Chain) Pods(ctx context.Context, changes []command.Change) (may, refused []command.Change, why []command.Result) {
-	now := c.config.Hub.Snapshot()
-	each := slices.ContainsFunc(c.members, func(m *member) bool { return m.perPod && m.concerns("pods", now) })
-	var first struct {
-		like *corev1.Pod
-		is   *corev1.Pod
-		err  error
+func (c *Chain) Pods(ctx context.Context, changes []command.Change) (admitted, refused []command.Change, refusals []command.Result) {
+	state := c.config.Hub.Snapshot()
+	admitEach := slices.ContainsFunc(c.plugins, func(m *lazyPlugin) bool { return m.perPod && m.appliesTo("pods", state) })
+	var cached struct {
+		input  *corev1.Pod
+		result *corev1.Pod
+		err    error
 	}
-	counted := map[string]bool{} // namespaces with a quota in which a pod has been processed
+	quotaCharged := map[string]bool{} // namespaces with a quota in which a pod has been processed
 	for _, change := range changes {
 		pod, ok := change.Object.(*corev1.Pod)
 		if !ok || change.Op != command.Create {
-			may = append(may, change)
+			admitted = append(admitted, change)
 			continue
 		}
-		if counted[pod.Namespace] {
+		if quotaCharged[pod.Namespace] {
 			continue
 		}
-		counted[pod.Namespace] = each && len(now.List("resourcequotas", pod.Namespace)) > 0
-		if each || first.like == nil || pod.Name != "" || !sameOwner(first.like, pod) {
-			first.like = pod
-			first.is, first.err = c.pod(ctx, pod)
-			if !each && first.err == nil && pod.Name == "" { // the registry gives each copy its identity
-				first.is.Name, first.is.UID = "", ""
+		quotaCharged[pod.Namespace] = admitEach && len(state.List("resourcequotas", pod.Namespace)) > 0
+		if admitEach || cached.input == nil || pod.Name != "" || !sameOwner(cached.input, pod) {
+			cached.input = pod
+			cached.result, cached.err = c.admitPod(ctx, pod)
+			if !admitEach && cached.err == nil && pod.Name == "" { // the registry gives each copy its identity
+				cached.result.Name, cached.result.UID = "", ""
 			}
 		}
-		if first.err != nil {
-			refused, why = append(refused, change), append(why, command.Result{Err: first.err})
+		if cached.err != nil {
+			refused, refusals = append(refused, change), append(refusals, command.Result{Err: cached.err})
 			continue
 		}
-		change.Key, change.Object = api.KeyOf(first.is), first.is // safe to share: the registry does not modify it
-		may = append(may, change)
+		change.Key, change.Object = api.KeyOf(cached.result), cached.result // safe to share: the registry does not modify it
+		admitted = append(admitted, change)
 	}
-	return may, refused, why
+	return admitted, refused, refusals
 }
 
 func sameOwner(a, b *corev1.Pod) bool {
-	of, is := metav1.GetControllerOfNoCopy(a), metav1.GetControllerOfNoCopy(b)
-	return of != nil && is != nil && of.UID == is.UID
+	ownerA, ownerB := metav1.GetControllerOfNoCopy(a), metav1.GetControllerOfNoCopy(b)
+	return ownerA != nil && ownerB != nil && ownerA.UID == ownerB.UID
 }
 
-// objects gives plugins the scheme for converting objects.
-var objects = kadmission.NewObjectInterfacesFromScheme(kubescheme.Scheme)
+// objectInterfaces gives plugins the scheme for converting objects.
+var objectInterfaces = kadmission.NewObjectInterfacesFromScheme(kubescheme.Scheme)
 
-// pod returns the pod to store. It follows Kubernetes' create handler: mutating admission,
+// admitPod returns the pod to store. It follows Kubernetes' create handler: mutating admission,
 // name generation, the pod strategy, then validating admission.
-func (c *Chain) pod(ctx context.Context, pod *corev1.Pod) (*corev1.Pod, error) {
-	in := &core.Pod{}
-	if err := kubescheme.Scheme.Convert(pod.DeepCopy(), in, nil); err != nil {
+func (c *Chain) admitPod(ctx context.Context, pod *corev1.Pod) (*corev1.Pod, error) {
+	internal := &core.Pod{}
+	if err := kubescheme.Scheme.Convert(pod.DeepCopy(), internal, nil); err != nil {
 		return nil, err
 	}
 	ctx = request.WithRequestInfo(request.WithNamespace(ctx, pod.Namespace), &request.RequestInfo{
 		IsResourceRequest: true, Verb: "create", APIVersion: "v1", Resource: "pods", Namespace: pod.Namespace,
 	})
 	attributes := func() kadmission.Attributes {
-		return kadmission.NewAttributesRecord(in, nil, corev1.SchemeGroupVersion.WithKind("Pod"), pod.Namespace, in.Name,
-			corev1.SchemeGroupVersion.WithResource("pods"), "", kadmission.Create, &metav1.CreateOptions{}, false, controllerOf(pod))
+		return kadmission.NewAttributesRecord(internal, nil, corev1.SchemeGroupVersion.WithKind("Pod"), pod.Namespace, internal.Name,
+			corev1.SchemeGroupVersion.WithResource("pods"), "", kadmission.Create, &metav1.CreateOptions{}, false, controllerUser(pod))
 	}
-	if err := c.Admit(ctx, attributes(), objects); err != nil {
+	if err := c.Admit(ctx, attributes(), objectInterfaces); err != nil {
 		return nil, err
 	}
-	rest.FillObjectMetaSystemFields(in)
-	generated := in.Name == "" && in.GenerateName != ""
+	rest.FillObjectMetaSystemFields(internal)
+	generated := internal.Name == "" && internal.GenerateName != ""
 	if generated {
-		in.Name = podregistry.Strategy.GenerateName(in.GenerateName)
+		internal.Name = podregistry.Strategy.GenerateName(internal.GenerateName)
 	}
-	err := rest.BeforeCreate(podregistry.Strategy, ctx, in)
+	err := rest.BeforeCreate(podregistry.Strategy, ctx, internal)
 	if err == nil {
 		err = c.config.BuiltIn(ctx, attributes())
 	}
 	if err == nil {
-		err = c.Validate(ctx, attributes(), objects)
+		err = c.Validate(ctx, attributes(), objectInterfaces)
 	}
 	if err != nil && generated {
-		return nil, withoutGeneratedName(err, in)
+		return nil, withoutGeneratedName(err, internal)
 	} else if err != nil {
 		return nil, err
 	}
 	out := &corev1.Pod{}
-	if err := kubescheme.Scheme.Convert(in, out, nil); err != nil {
+	if err := kubescheme.Scheme.Convert(internal, out, nil); err != nil {
 		return nil, err
 	}
 	kubescheme.Scheme.Default(out)
@@ -116,8 +118,8 @@ func (c *Chain) pod(ctx context.Context, pod *corev1.Pod) (*corev1.Pod, error) {
 	return out, nil
 }
 
-// controllerOf returns the user that would create pod in Kubernetes.
-func controllerOf(pod *corev1.Pod) user.Info {
+// controllerUser returns the user that would create pod in Kubernetes.
+func controllerUser(pod *corev1.Pod) user.Info {
 	account := "replicaset-controller"
 	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.Kind == "ReplicationController" {
 		account = "replication-controller"

@@ -16,15 +16,16 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// addWakeProbe gives a new pod of a workload that can sleep a TCP readiness probe, unless it has
-// a probe already. Without one the pod is ready before it listens, and resets the held connections.
-func addWakeProbe(hub *journal.State, a kadmission.Attributes) {
+// addWakeProbe gives a new pod of a scale-to-zero workload a TCP readiness probe, unless it has a probe already.
+// Connections to a sleeping workload are held until a pod is ready. Without a probe the pod would be ready before
+// it listens, and would reset them.
+func addWakeProbe(state *journal.State, a kadmission.Attributes) {
 	pod, ok := a.GetObject().(*core.Pod)
-	if !ok || a.GetOperation() != kadmission.Create || !features.IsEnabled(hub, features.ScaleToZero) || !ownerOptedIn(hub, a.GetNamespace(), pod) {
+	if !ok || a.GetOperation() != kadmission.Create || !features.IsEnabled(state, features.ScaleToZero) || !ownerOptedIn(state, a.GetNamespace(), pod) {
 		return
 	}
 	var targets []intstr.IntOrString
-	for _, record := range hub.Selecting(a.GetNamespace(), pod.Labels) {
+	for _, record := range state.Selecting(a.GetNamespace(), pod.Labels) {
 		o, _ := record.Object() // the Service's controller reports an error
 		if svc, ok := o.(*corev1.Service); ok && sleep.MarkerOf(svc).Phase != "" && sleep.CanWake(svc) && sleep.Selects(svc, pod.Labels) {
 			for _, port := range svc.Spec.Ports {
@@ -42,22 +43,22 @@ func addWakeProbe(hub *journal.State, a kadmission.Attributes) {
 }
 
 // ownerOptedIn reports whether pod belongs to a Deployment or StatefulSet with [sleep.AfterAnnotation].
-// A Service's marker does not show this, because the Service may select other workloads too.
-func ownerOptedIn(hub *journal.State, namespace string, pod *core.Pod) bool {
-	workload := findController(hub, namespace, pod, "StatefulSet", "statefulsets.apps")
-	if set := findController(hub, namespace, pod, "ReplicaSet", "replicasets.apps"); set != nil {
-		workload = findController(hub, namespace, set, "Deployment", "deployments.apps")
+// A Service's sleep marker does not show this, because the Service may select other workloads too.
+func ownerOptedIn(state *journal.State, namespace string, pod *core.Pod) bool {
+	workload := findController(state, namespace, pod, "StatefulSet", "statefulsets.apps")
+	if set := findController(state, namespace, pod, "ReplicaSet", "replicasets.apps"); set != nil {
+		workload = findController(state, namespace, set, "Deployment", "deployments.apps")
 	}
 	return workload != nil && sleep.After(workload) > 0
 }
 
 // findController returns the controller of o if it exists and is of the given kind, or else nil.
-func findController(hub *journal.State, namespace string, o metav1.Object, kind, resource string) api.Object {
+func findController(state *journal.State, namespace string, o metav1.Object, kind, resource string) api.Object {
 	ref := metav1.GetControllerOfNoCopy(o)
 	if ref == nil || ref.Kind != kind {
 		return nil
 	}
-	record, ok := hub.Get(api.Key{Resource: resource, Namespace: namespace, Name: ref.Name})
+	record, ok := state.Get(api.Key{Resource: resource, Namespace: namespace, Name: ref.Name})
 	if !ok {
 		return nil
 	}
@@ -85,6 +86,7 @@ func probeTarget(containers []core.Container, targets []intstr.IntOrString) (*co
 			return &containers[i], target
 		}
 	}
+	// No container declares a target port: probe the first numeric one, unless any container has a probe.
 	i := slices.IndexFunc(targets, func(t intstr.IntOrString) bool { return t.Type == intstr.Int })
 	if i < 0 || len(containers) == 0 || slices.ContainsFunc(containers, probed) {
 		return nil, intstr.IntOrString{}

@@ -21,12 +21,14 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Without further requests, a recovery goes unnoticed. A brief outage is therefore forgotten before
-// it causes a notification.
+// This file remembers failed calls of admission webhooks, for "troupe why" and notifications.
+
+// Without further requests, a recovery goes unnoticed. An outage shorter than briefOutage is therefore reported
+// only for briefRetention, too short to cause a notification, and a longer one for lastingRetention.
 const (
-	briefOutage   = 10 * time.Second
-	briefMemory   = 30 * time.Second
-	lastingMemory = 5 * time.Minute
+	briefOutage      = 10 * time.Second
+	briefRetention   = 30 * time.Second
+	lastingRetention = 5 * time.Minute
 )
 
 // callFailure matches the plugins' error, which does not wrap its cause.
@@ -47,17 +49,18 @@ type webhookFailure struct {
 	cause       string
 }
 
+// isCurrent reports whether the failure is still to be reported.
 func (f webhookFailure) isCurrent(now time.Time) bool {
-	return now.Sub(f.last) < briefMemory || f.last.Sub(f.first) >= briefOutage && now.Sub(f.last) < lastingMemory
+	return now.Sub(f.last) < briefRetention || f.last.Sub(f.first) >= briefOutage && now.Sub(f.last) < lastingRetention
 }
 
 // webhookFailures holds the webhooks whose failed calls have rejected requests on this server.
 type webhookFailures struct {
-	mu  sync.Mutex
-	all map[webhookID]webhookFailure
+	mu        sync.Mutex
+	byWebhook map[webhookID]webhookFailure
 }
 
-// recordCall takes the result of any plugin, and returns err.
+// recordCall records err, the result of plugin, if that is one of the two webhook plugins. It returns err unchanged.
 func (c *Chain) recordCall(ctx context.Context, plugin kadmission.Interface, a kadmission.Attributes, err error) error {
 	resource := mutatingHooks
 	switch plugin.(type) {
@@ -74,11 +77,13 @@ func (c *Chain) recordCall(ctx context.Context, plugin kadmission.Interface, a k
 	return err
 }
 
+// record stores a failed call, and forgets the failures that have expired or whose class of request now succeeded.
+// resource is that of the webhook configurations, mutating or validating.
 func (w *webhookFailures) record(resource string, request requestClass, err error, seq uint64, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	maps.DeleteFunc(w.all, func(id webhookID, f webhookFailure) bool {
-		expired := now.Sub(f.last) >= lastingMemory
+	maps.DeleteFunc(w.byWebhook, func(id webhookID, f webhookFailure) bool {
+		expired := now.Sub(f.last) >= lastingRetention
 		recovered := err == nil && id.resource == resource && f.request == request
 		return expired || recovered
 	})
@@ -87,13 +92,13 @@ func (w *webhookFailures) record(resource string, request requestClass, err erro
 	}
 	if match := callFailure.FindStringSubmatch(err.Error()); match != nil {
 		id, f := webhookID{resource, match[1]}, webhookFailure{now, now, seq, request, match[2]}
-		if earlier, ok := w.all[id]; ok {
+		if earlier, ok := w.byWebhook[id]; ok {
 			f.first = earlier.first
 		}
-		if w.all == nil {
-			w.all = map[webhookID]webhookFailure{}
+		if w.byWebhook == nil {
+			w.byWebhook = map[webhookID]webhookFailure{}
 		}
-		w.all[id] = f
+		w.byWebhook[id] = f
 	}
 }
 
@@ -105,7 +110,7 @@ func (c *Chain) FailingWebhooks() []*messages.Observation {
 func (w *webhookFailures) observe(state *journal.State, now time.Time) (found []*messages.Observation) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for id, f := range w.all {
+	for id, f := range w.byWebhook {
 		for _, record := range state.List(id.resource, "") {
 			if o, err := record.Object(); err == nil && f.isCurrent(now) && record.Seq <= f.seq && hasWebhook(o, id.name) {
 				r := why.Stuck("WebhookCallFailed", "cannot be called, so writes of %s are rejected: check its server, address and caBundle, or delete the configuration%s",

@@ -26,7 +26,7 @@ func TestWebhookFailuresEnd(t *testing.T) {
 	} {
 		now = now.Add(briefOutage)
 		w.record(mutatingHooks, requestClass{resource: c.resource}, c.err, 1, now)
-		if f := w.all[webhookID{mutatingHooks, "a.example"}]; f.isCurrent(now) != c.now || f.isCurrent(now.Add(time.Minute)) != c.afterOneMinute {
+		if f := w.byWebhook[webhookID{mutatingHooks, "a.example"}]; f.isCurrent(now) != c.now || f.isCurrent(now.Add(time.Minute)) != c.afterOneMinute {
 			t.Errorf("after %s: %+v", c.name, f)
 		}
 	}

@@ -21,14 +21,14 @@ import (
 
 // ListActors implements [messages.AgentServer].
 func (s *Server) ListActors(_ context.Context, q *messages.ListActors) (*messages.ActorList, error) {
-	like, err := pathMatcher(q.GetMatch())
+	matches, err := pathMatcher(q.GetMatch())
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
 	var found []supervise.Status
-	for _, t := range s.d.Trees() {
+	for _, t := range s.deps.Trees() {
 		for _, a := range t.Actors() {
-			if like(a.Path) {
+			if matches(a.Path) {
 				found = append(found, a)
 			}
 		}
@@ -40,7 +40,7 @@ func (s *Server) ListActors(_ context.Context, q *messages.ListActors) (*message
 	l := &messages.ActorList{Actors: make([]*messages.Actor, len(found))}
 	for i, a := range found {
 		l.Actors[i] = toActor(a)
-		l.Actors[i].Node = s.d.Version.GetNode()
+		l.Actors[i].Node = s.deps.Version.GetNode()
 	}
 	return l, nil
 }
@@ -51,28 +51,28 @@ func pathMatcher(match string) (func(path string) bool, error) {
 		return func(path string) bool { return strings.Contains(path, match) }, nil
 	}
 	pattern := strings.NewReplacer(regexp.QuoteMeta("**"), ".*", regexp.QuoteMeta("*"), "[^/]*").Replace(regexp.QuoteMeta(match))
-	like, err := regexp.Compile("^" + pattern + "$")
+	compiled, err := regexp.Compile("^" + pattern + "$")
 	if err != nil {
 		return nil, fmt.Errorf("match %q: %w", match, err)
 	}
-	return like.MatchString, nil
+	return compiled.MatchString, nil
 }
 
 // hottest returns the union of the top n actors by oldest queued message, mailbox length, slowest message and
 // restarts. Zero values do not count.
 func hottest(all []supervise.Status, n int) []supervise.Status {
 	hot := map[string]supervise.Status{}
-	for _, heat := range []func(supervise.Status) int64{
+	for _, metric := range []func(supervise.Status) int64{
 		func(a supervise.Status) int64 { return int64(a.Oldest) },
 		func(a supervise.Status) int64 { return int64(a.Mailbox) },
 		func(a supervise.Status) int64 { return int64(max(a.Slowest, a.HandlingFor)) },
 		func(a supervise.Status) int64 { return int64(a.Restarts) },
 	} {
 		slices.SortFunc(all, func(a, b supervise.Status) int {
-			return cmp.Or(cmp.Compare(heat(b), heat(a)), strings.Compare(a.Path, b.Path))
+			return cmp.Or(cmp.Compare(metric(b), metric(a)), strings.Compare(a.Path, b.Path))
 		})
 		for _, a := range all[:n] {
-			if heat(a) > 0 {
+			if metric(a) > 0 {
 				hot[a.Path] = a
 			}
 		}

@@ -67,25 +67,25 @@ type Deps struct {
 type Server struct {
 	messages.UnimplementedAgentServer
 	messages.UnimplementedUsagesServer
-	d    Deps
+	deps Deps
 	grpc *grpc.Server
 }
 
 // New returns a Server.
 func New(d Deps) *Server {
-	s := &Server{d: d}
+	s := &Server{deps: d}
 	s.grpc = grpc.NewServer(
 		grpc.MaxRecvMsgSize(maxMessage),
-		grpc.UnaryInterceptor(func(ctx context.Context, req any, info *grpc.UnaryServerInfo, h grpc.UnaryHandler) (answer any, err error) {
-			defer s.recovered(info.FullMethod, &err)
-			if err := s.allowed(ctx, info.FullMethod); err != nil {
+		grpc.UnaryInterceptor(func(ctx context.Context, req any, info *grpc.UnaryServerInfo, h grpc.UnaryHandler) (response any, err error) {
+			defer s.recoverPanic(info.FullMethod, &err)
+			if err := s.authorize(ctx, info.FullMethod); err != nil {
 				return nil, err
 			}
 			return h(ctx, req)
 		}),
 		grpc.StreamInterceptor(func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, h grpc.StreamHandler) (err error) {
-			defer s.recovered(info.FullMethod, &err)
-			if err := s.allowed(stream.Context(), info.FullMethod); err != nil {
+			defer s.recoverPanic(info.FullMethod, &err)
+			if err := s.authorize(stream.Context(), info.FullMethod); err != nil {
 				return err
 			}
 			return h(srv, stream)
@@ -96,19 +96,20 @@ func New(d Deps) *Server {
 	return s
 }
 
-func (s *Server) allowed(ctx context.Context, method string) error {
-	if s.d.Allow == nil {
+func (s *Server) authorize(ctx context.Context, method string) error {
+	if s.deps.Allow == nil {
 		return nil
 	}
-	if err := s.d.Allow(ctx, method); err != nil {
+	if err := s.deps.Allow(ctx, method); err != nil {
 		return status.Error(codes.PermissionDenied, err.Error())
 	}
 	return nil
 }
 
-func (s *Server) recovered(method string, err *error) {
+// recoverPanic, when deferred, turns a handler's panic into a gRPC error.
+func (s *Server) recoverPanic(method string, err *error) {
 	if p := recover(); p != nil {
-		s.d.Log.Error("request handler panicked", "method", method, "error", p, "stack", string(debug.Stack()))
+		s.deps.Log.Error("request handler panicked", "method", method, "error", p, "stack", string(debug.Stack()))
 		*err = status.Errorf(codes.Internal, "%s: internal error in the agent; see its log for details", method)
 	}
 }
@@ -125,13 +126,13 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // GetVersion implements [messages.AgentServer].
 func (s *Server) GetVersion(context.Context, *messages.GetVersion) (*messages.Version, error) {
-	return s.d.Version, nil
+	return s.deps.Version, nil
 }
 
 // RestartActor implements [messages.AgentServer].
 func (s *Server) RestartActor(ctx context.Context, m *messages.RestartActor) (*messages.ActorRestarted, error) {
 	audit.AddAuditAnnotation(ctx, "troupe.sh/actor", m.Path)
-	for _, t := range s.d.Trees() {
+	for _, t := range s.deps.Trees() {
 		switch err := t.Fail(m.Path); {
 		case err == nil:
 			return &messages.ActorRestarted{}, nil
@@ -143,29 +144,29 @@ func (s *Server) RestartActor(ctx context.Context, m *messages.RestartActor) (*m
 }
 
 // LoadImage implements [messages.AgentServer].
-func (s *Server) LoadImage(up grpc.ClientStreamingServer[messages.ImagePart, messages.ImageList]) error {
-	loaded, warning, err := s.load(up.Context(), &archiveReader{up: up})
+func (s *Server) LoadImage(stream grpc.ClientStreamingServer[messages.ImagePart, messages.ImageList]) error {
+	loaded, warning, err := s.load(stream.Context(), &archiveReader{stream: stream})
 	if err != nil {
 		return runtimeStatus("load image", err)
 	}
-	answer := withWarning(list(loaded), warning)
+	response := withWarning(toImageList(loaded), warning)
 	var names []string
-	for _, i := range answer.Images {
+	for _, i := range response.Images {
 		names = append(names, firstName(i))
 	}
-	audit.AddAuditAnnotation(up.Context(), auditedImage, strings.Join(names, " "))
-	return up.SendAndClose(answer)
+	audit.AddAuditAnnotation(stream.Context(), auditedImage, strings.Join(names, " "))
+	return stream.SendAndClose(response)
 }
 
 // archiveReader reads an image archive from a gRPC stream.
 type archiveReader struct {
-	up   grpc.ClientStreamingServer[messages.ImagePart, messages.ImageList]
-	rest []byte
+	stream grpc.ClientStreamingServer[messages.ImagePart, messages.ImageList]
+	rest   []byte
 }
 
 func (p *archiveReader) Read(b []byte) (int, error) {
 	for len(p.rest) == 0 {
-		m, err := p.up.Recv()
+		m, err := p.stream.Recv()
 		if err != nil {
 			return 0, err // io.EOF: the archive is complete
 		}
@@ -180,21 +181,21 @@ var _ io.Reader = (*archiveReader)(nil)
 
 // ListImages implements [messages.AgentServer].
 func (s *Server) ListImages(ctx context.Context, _ *messages.ListImages) (*messages.ImageList, error) {
-	present, err := s.d.Runtime.Images(ctx)
+	present, err := s.deps.Runtime.Images(ctx)
 	if err != nil {
 		return nil, runtimeStatus("list images", err)
 	}
-	return list(present), nil
+	return toImageList(present), nil
 }
 
 // PullImage implements [messages.AgentServer].
-func (s *Server) PullImage(m *messages.PullImage, down grpc.ServerStreamingServer[messages.PullStep]) error {
-	audit.AddAuditAnnotation(down.Context(), auditedImage, m.Name)
+func (s *Server) PullImage(m *messages.PullImage, stream grpc.ServerStreamingServer[messages.PullStep]) error {
+	audit.AddAuditAnnotation(stream.Context(), auditedImage, m.Name)
 	auth := container.Auth{Username: m.Username, Password: m.Password}
-	pulled, err := s.d.Pull(down.Context(), m.Name, auth, func(now container.Step) {
+	pulled, err := s.deps.Pull(stream.Context(), m.Name, auth, func(progress container.Step) {
 		// A failed send cancels the call's context, and with it the pull.
-		_ = down.Send(&messages.PullStep{
-			Layers: int64(now.Layers), LayersHere: int64(now.LayersHere), Bytes: now.Bytes, BytesHere: now.BytesHere,
+		_ = stream.Send(&messages.PullStep{
+			Layers: int64(progress.Layers), LayersHere: int64(progress.LayersHere), Bytes: progress.Bytes, BytesHere: progress.BytesHere,
 		})
 	})
 	if errors.Is(err, container.ErrNotFound) {
@@ -203,11 +204,11 @@ func (s *Server) PullImage(m *messages.PullImage, down grpc.ServerStreamingServe
 	if err != nil {
 		return runtimeStatus(fmt.Sprintf("image %q", m.Name), err)
 	}
-	warning, err := s.pulled(down.Context(), m.Name)
+	warning, err := s.withdrawPulledName(stream.Context(), m.Name)
 	if err != nil {
 		return runtimeStatus(fmt.Sprintf("remove the cluster image %q", m.Name), err)
 	}
-	return down.Send(&messages.PullStep{Image: withWarning(list([]container.Image{pulled}), warning).Images[0]})
+	return stream.Send(&messages.PullStep{Image: withWarning(toImageList([]container.Image{pulled}), warning).Images[0]})
 }
 
 // RemoveImage implements [messages.AgentServer].
@@ -218,10 +219,10 @@ func (s *Server) RemoveImage(ctx context.Context, m *messages.RemoveImage) (*mes
 
 // SetLogLevel implements [messages.AgentServer].
 func (s *Server) SetLogLevel(_ context.Context, m *messages.SetLogLevel) (*messages.LogLevelSet, error) {
-	if s.d.Level == nil {
+	if s.deps.Level == nil {
 		return nil, status.Error(codes.Unimplemented, "this agent's log level cannot be changed")
 	}
-	before, next := s.d.Level.Level(), s.d.Level.Level()
+	before, next := s.deps.Level.Level(), s.deps.Level.Level()
 	if m.Level != "" {
 		if i := slices.Index(levels, m.Level); i < 0 {
 			return nil, status.Errorf(codes.InvalidArgument, "invalid log level %q: use one of %s", m.Level, strings.Join(levels, ", "))
@@ -230,16 +231,16 @@ func (s *Server) SetLogLevel(_ context.Context, m *messages.SetLogLevel) (*messa
 		}
 	}
 	if next != before {
-		s.d.Level.Set(min(before, next)) // log the change at the more verbose level
-		s.d.Log.Info("log level changed", "from", before, "to", next)
-		s.d.Level.Set(next)
+		s.deps.Level.Set(min(before, next)) // log the change at the more verbose level
+		s.deps.Log.Info("log level changed", "from", before, "to", next)
+		s.deps.Level.Set(next)
 	}
 	return &messages.LogLevelSet{Level: strings.ToLower(next.String()), Before: strings.ToLower(before.String())}, nil
 }
 
 var levels = []string{"debug", "info", "warn", "error"}
 
-func list(images []container.Image) *messages.ImageList {
+func toImageList(images []container.Image) *messages.ImageList {
 	l := &messages.ImageList{}
 	for _, i := range images {
 		l.Images = append(l.Images, &messages.Image{Id: i.ID, Names: i.Names, Digests: i.Digests, Size: i.Size})

@@ -18,18 +18,18 @@ var idPrefix = regexp.MustCompile(`^(?:sha256:)?([0-9a-f]{6,63})$`)
 
 // removeByNameOrPrefix removes the named image, or else the only one on this node whose ID starts with that name.
 func (s *Server) removeByNameOrPrefix(ctx context.Context, m *messages.RemoveImage) (*messages.ImageRemoved, error) {
-	removed, missing := s.removeImage(ctx, m)
+	removed, byNameErr := s.removeImage(ctx, m)
 	match := idPrefix.FindStringSubmatch(m.Name)
-	if status.Code(missing) != codes.NotFound || match == nil {
-		return removed, missing
+	if status.Code(byNameErr) != codes.NotFound || match == nil {
+		return removed, byNameErr
 	}
-	images, err := s.d.Runtime.Images(ctx)
+	images, err := s.deps.Runtime.Images(ctx)
 	if err != nil {
 		return nil, runtimeStatus("list images", err)
 	}
 	switch images = slices.DeleteFunc(images, func(i container.Image) bool { return !strings.HasPrefix(i.ID, "sha256:"+match[1]) }); len(images) {
 	case 0:
-		return nil, missing
+		return nil, byNameErr
 	case 1:
 		return s.removeImage(ctx, &messages.RemoveImage{Name: images[0].ID, NodeOnly: m.NodeOnly})
 	}

@@ -13,52 +13,58 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// Catalog records cluster images. apiserver/clusterimages implements it and documents the methods.
+// Catalog records the cluster images: pushed or loaded images that nodes get from each other instead of from a
+// registry. apiserver/clusterimages implements it.
 type Catalog interface {
+	// Load imports an archive and, on a server, adds its images to the catalog.
 	Load(ctx context.Context, archive io.Reader) (images []container.Image, warning string, err error)
+	// Withdraw removes the images that a tag, digest or ID selects from the catalog.
 	Withdraw(ctx context.Context, name string) (removed bool, warning string, err error)
+	// WithdrawName removes only the image with exactly that name.
 	WithdrawName(ctx context.Context, name string) (warning string, err error)
+	// CopiesDeleted reports that this node's copies may have been deleted or overwritten.
 	CopiesDeleted()
 }
 
 func (s *Server) load(ctx context.Context, archive io.Reader) (images []container.Image, warning string, err error) {
-	if s.d.Catalog != nil {
-		return s.d.Catalog.Load(ctx, archive)
+	if s.deps.Catalog != nil {
+		return s.deps.Catalog.Load(ctx, archive)
 	}
-	images, err = s.d.Runtime.Import(ctx, archive)
+	images, err = s.deps.Runtime.Import(ctx, archive)
 	return images, "", err
 }
 
-// namesNode reports whether the client chose the node, as with --node. Such a pull or removal
+// targetsOneNode reports whether the client chose the node, as with --node. Such a pull or removal
 // affects only that node.
-func namesNode(ctx context.Context) bool {
+func targetsOneNode(ctx context.Context) bool {
 	return cmp.Or(metadata.ValueFromIncomingContext(ctx, nodeHeader)...) != ""
 }
 
-// pulled makes a name that was pulled refer to the registry's image on every node.
-func (s *Server) pulled(ctx context.Context, name string) (warning string, err error) {
-	if s.d.Catalog == nil {
+// withdrawPulledName removes a pulled name from the catalog, so that it refers to the registry's image on every node.
+func (s *Server) withdrawPulledName(ctx context.Context, name string) (warning string, err error) {
+	if s.deps.Catalog == nil {
 		return "", nil
 	}
-	defer s.d.Catalog.CopiesDeleted()
-	if namesNode(ctx) {
+	defer s.deps.Catalog.CopiesDeleted()
+	if targetsOneNode(ctx) {
 		return "", nil
 	}
-	return s.d.Catalog.WithdrawName(ctx, name)
+	return s.deps.Catalog.WithdrawName(ctx, name)
 }
 
+// removeImage removes an image from this node and, unless the request is for one node only, from the catalog.
 func (s *Server) removeImage(ctx context.Context, m *messages.RemoveImage) (*messages.ImageRemoved, error) {
 	result, withdrawn := &messages.ImageRemoved{}, false
-	if s.d.Catalog != nil {
-		defer s.d.Catalog.CopiesDeleted()
+	if s.deps.Catalog != nil {
+		defer s.deps.Catalog.CopiesDeleted()
 	}
-	if s.d.Catalog != nil && !m.NodeOnly && !namesNode(ctx) {
+	if s.deps.Catalog != nil && !m.NodeOnly && !targetsOneNode(ctx) {
 		var err error
-		if withdrawn, result.Warning, err = s.d.Catalog.Withdraw(ctx, m.Name); err != nil {
+		if withdrawn, result.Warning, err = s.deps.Catalog.Withdraw(ctx, m.Name); err != nil {
 			return nil, runtimeStatus(fmt.Sprintf("remove the cluster image %q (add --node to remove only one node's copy)", m.Name), err)
 		}
 	}
-	switch err := s.d.Runtime.RemoveImage(ctx, m.Name); {
+	switch err := s.deps.Runtime.RemoveImage(ctx, m.Name); {
 	case err == nil, withdrawn && errors.Is(err, container.ErrNotFound):
 		return result, nil
 	case errors.Is(err, container.ErrNotFound), errors.Is(err, container.ErrInvalid):

@@ -32,9 +32,9 @@ func (c *recordingCatalog) CopiesDeleted() { c.calls = append(c.calls, "deleted"
 func TestACallForOneNodeWithdrawsNoClusterImage(t *testing.T) {
 	for node, want := range map[string][]string{"": {"withdraw name", "deleted", "withdraw", "deleted"}, "n1": {"deleted", "deleted"}} {
 		catalog, runtime := &recordingCatalog{}, fake.New(fake.Options{})
-		s := &Server{d: Deps{Catalog: catalog, Runtime: runtime}}
+		s := &Server{deps: Deps{Catalog: catalog, Runtime: runtime}}
 		ctx := metadata.NewIncomingContext(t.Context(), metadata.Pairs("troupe-node", node))
-		if _, err := s.pulled(ctx, "web:1"); err != nil {
+		if _, err := s.withdrawPulledName(ctx, "web:1"); err != nil {
 			t.Fatal(err)
 		}
 		_, _ = s.removeImage(ctx, &messages.RemoveImage{Name: "web:1"}) // the node has no copy

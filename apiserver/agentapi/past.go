@@ -13,9 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// GetUsagePast implements [messages.UsagesServer].
+// GetUsagePast implements [messages.UsagesServer]. It returns the recent CPU and memory samples of a pod, or of
+// the node if no UID is given.
 func (s *Server) GetUsagePast(ctx context.Context, m *messages.GetUsagePast) (*messages.UsagePast, error) {
-	p, err := s.d.UsagePast(ctx, types.UID(m.PodUid))
+	p, err := s.deps.UsagePast(ctx, types.UID(m.PodUid))
 	if err != nil {
 		return nil, status.Errorf(codes.Unavailable, "usage history is unavailable: %v; try again", err)
 	}
@@ -31,9 +32,10 @@ func (s *Server) GetUsagePast(ctx context.Context, m *messages.GetUsagePast) (*m
 	return out, nil
 }
 
-// ListConnections implements [messages.UsagesServer].
+// ListConnections implements [messages.UsagesServer]. It returns this node's count of new connections to each
+// Service, with the period of the count.
 func (s *Server) ListConnections(ctx context.Context, m *messages.ListConnections) (*messages.ConnectionsList, error) {
-	all, err := s.d.Connections(ctx, m.Services)
+	all, err := s.deps.Connections(ctx, m.Services)
 	if err != nil {
 		return nil, status.Errorf(codes.Unavailable, "connection counts are unavailable: %v; try again", err)
 	}

@@ -34,8 +34,8 @@ type Relay struct {
 
 // localOrForward reports whether a call is for this node. If not, it forwards the call or writes an error.
 func (s *Server) localOrForward(w http.ResponseWriter, r *http.Request) bool {
-	node, own := r.Header.Get(nodeHeader), s.d.Version.GetNode()
-	if node == "" || node == own {
+	node, localNode := r.Header.Get(nodeHeader), s.deps.Version.GetNode()
+	if node == "" || node == localNode {
 		return true
 	}
 	ctx := r.Context()
@@ -43,42 +43,42 @@ func (s *Server) localOrForward(w http.ResponseWriter, r *http.Request) bool {
 	if r.TLS != nil {
 		from.AuthInfo = credentials.TLSInfo{State: *r.TLS}
 	}
-	switch err := s.allowed(peer.NewContext(ctx, from), "/"+messages.Agent_ServiceDesc.ServiceName+"/"); {
+	switch err := s.authorize(peer.NewContext(ctx, from), "/"+messages.Agent_ServiceDesc.ServiceName+"/"); {
 	case err != nil:
-		refuse(w, codes.PermissionDenied, err.Error())
+		writeGRPCError(w, codes.PermissionDenied, err.Error())
 		return false
-	case s.d.Relay == nil:
-		refuse(w, codes.NotFound, fmt.Sprintf("node %q not found: this is a single-node cluster, and its node is %q", node, own))
+	case s.deps.Relay == nil:
+		writeGRPCError(w, codes.NotFound, fmt.Sprintf("node %q not found: this is a single-node cluster, and its node is %q", node, localNode))
 		return false
 	case r.Header.Get(relayedHeader) != "":
-		refuse(w, codes.Unavailable, fmt.Sprintf("node %s forwarded the request to node %s instead of node %s: try again", r.Header.Get(relayedHeader), own, node))
+		writeGRPCError(w, codes.Unavailable, fmt.Sprintf("node %s forwarded the request to node %s instead of node %s: try again", r.Header.Get(relayedHeader), localNode, node))
 		return false
 	}
-	address, err := s.d.Relay.Address(node)
+	address, err := s.deps.Relay.Address(node)
 	if err != nil {
-		refuse(w, codes.NotFound, err.Error())
+		writeGRPCError(w, codes.NotFound, err.Error())
 		return false
 	}
 	proxy := &httputil.ReverseProxy{
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.SetURL(&url.URL{Scheme: "https", Host: address})
-			p.Out.Header.Set(relayedHeader, own)
+			p.Out.Header.Set(relayedHeader, localNode)
 			p.Out.Header.Set("Te", "trailers") // gRPC requires this hop-by-hop header
 		},
 		// No FlushInterval: streams are flushed anyway, and the headers of an error must end the stream.
-		Transport: s.d.Relay.Transport,
-		ErrorLog:  slog.NewLogLogger(s.d.Log.Handler(), slog.LevelDebug),
+		Transport: s.deps.Relay.Transport,
+		ErrorLog:  slog.NewLogLogger(s.deps.Log.Handler(), slog.LevelDebug),
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
-			refuse(w, codes.Unavailable, fmt.Sprintf("node %s is not responding at %s: %v", node, address, err))
+			writeGRPCError(w, codes.Unavailable, fmt.Sprintf("node %s is not responding at %s: %v", node, address, err))
 		},
 	}
 	proxy.ServeHTTP(w, r.WithContext(listener.Want(r.Context(), node)))
 	return false
 }
 
-// refuse answers a call with an error and nothing else
+// writeGRPCError answers a call with an error and nothing else
 // (https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md#responses).
-func refuse(w http.ResponseWriter, code codes.Code, message string) {
+func writeGRPCError(w http.ResponseWriter, code codes.Code, message string) {
 	h := w.Header()
 	h.Set("Content-Type", "application/grpc")
 	h.Set("Grpc-Status", strconv.Itoa(int(code)))

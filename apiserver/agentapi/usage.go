@@ -17,7 +17,7 @@ import (
 
 // GetUsage implements [messages.AgentServer].
 func (s *Server) GetUsage(ctx context.Context, _ *messages.GetUsage) (*messages.MachineUsage, error) {
-	u, err := s.d.Usage(ctx)
+	u, err := s.deps.Usage(ctx)
 	if err != nil {
 		return nil, status.Errorf(codes.Unavailable, "the node's resource usage is unavailable: %v; try again", err)
 	}
@@ -28,11 +28,11 @@ func (s *Server) GetUsage(ctx context.Context, _ *messages.GetUsage) (*messages.
 func EncodeUsage(u *pod.Usage) *messages.MachineUsage {
 	m := &messages.MachineUsage{Machine: encodeRates(u.Node)}
 	for uid, p := range u.Pods {
-		one := &messages.PodUsage{Uid: string(uid), Time: timestamppb.New(p.At), Window: durationpb.New(p.Window)}
+		podUsage := &messages.PodUsage{Uid: string(uid), Time: timestamppb.New(p.At), Window: durationpb.New(p.Window)}
 		for _, c := range p.Containers {
-			one.Containers = append(one.Containers, &messages.ContainerUsage{Name: c.Name, Rates: encodeRates(c.Rates)})
+			podUsage.Containers = append(podUsage.Containers, &messages.ContainerUsage{Name: c.Name, Rates: encodeRates(c.Rates)})
 		}
-		m.Pods = append(m.Pods, one)
+		m.Pods = append(m.Pods, podUsage)
 	}
 	slices.SortFunc(m.Pods, func(a, b *messages.PodUsage) int { return cmp.Compare(a.Uid, b.Uid) })
 	return m
@@ -46,11 +46,11 @@ func encodeRates(r pod.Rates) *messages.Rates {
 func DecodeUsage(m *messages.MachineUsage) *pod.Usage {
 	u := &pod.Usage{Node: decodeRates(m.GetMachine()), Pods: map[types.UID]pod.PodUsage{}}
 	for _, p := range m.GetPods() {
-		one := pod.PodUsage{At: p.GetTime().AsTime(), Window: p.GetWindow().AsDuration()}
+		podUsage := pod.PodUsage{At: p.GetTime().AsTime(), Window: p.GetWindow().AsDuration()}
 		for _, c := range p.GetContainers() {
-			one.Containers = append(one.Containers, pod.ContainerUsage{Name: c.GetName(), Rates: decodeRates(c.GetRates())})
+			podUsage.Containers = append(podUsage.Containers, pod.ContainerUsage{Name: c.GetName(), Rates: decodeRates(c.GetRates())})
 		}
-		u.Pods[types.UID(p.GetUid())] = one
+		u.Pods[types.UID(p.GetUid())] = podUsage
 	}
 	return u
 }

@@ -56,20 +56,20 @@ type Server struct {
 // New returns a Server that is not yet started.
 func New(c Config) *Server {
 	return &Server{hub: c.Hub, Part: ondemand.New(ondemand.Config{
-		What: "the API aggregator", Hub: c.Hub, Resource: api.APIServices, Log: c.Log, Begin: c.begin,
-		Needed: func(now *journal.State) bool {
+		What: "the API aggregator", Hub: c.Hub, Resource: api.APIServices, Log: c.Log, Begin: c.start,
+		Needed: func(state *journal.State) bool {
 			if c.Identity == nil {
 				return false
 			}
-			return slices.ContainsFunc(now.List(api.APIServices, ""), func(r *journal.Record) bool {
-				s := service(r)
+			return slices.ContainsFunc(state.List(api.APIServices, ""), func(r *journal.Record) bool {
+				s := decodeAPIService(r)
 				return s != nil && s.Spec.Service != nil
 			})
 		},
 	})}
 }
 
-func service(r *journal.Record) *apiregistrationv1.APIService {
+func decodeAPIService(r *journal.Record) *apiregistrationv1.APIService {
 	o, err := r.Object()
 	if err != nil {
 		return nil // not expected: the record was decoded when it was written
@@ -87,16 +87,16 @@ func (s *Server) For(gv schema.GroupVersion) *apiregistrationv1.APIService {
 	if !ok {
 		return nil
 	}
-	if of := service(r); of != nil && of.Spec.Service != nil {
-		return of
+	if apiService := decodeAPIService(r); apiService != nil && apiService.Spec.Service != nil {
+		return apiService
 	}
 	return nil
 }
 
 // Unavailable returns why the server behind an APIService is unavailable, or "" if it is available.
-func Unavailable(of *apiregistrationv1.APIService) string {
-	what := fmt.Sprintf("%s/%s is served by the service %s in namespace %s, which ", of.Spec.Group, of.Spec.Version, of.Spec.Service.Name, of.Spec.Service.Namespace)
-	switch c := helper.GetAPIServiceConditionByType(of, apiregistrationv1.Available); {
+func Unavailable(apiService *apiregistrationv1.APIService) string {
+	what := fmt.Sprintf("%s/%s is served by the service %s in namespace %s, which ", apiService.Spec.Group, apiService.Spec.Version, apiService.Spec.Service.Name, apiService.Spec.Service.Namespace)
+	switch c := helper.GetAPIServiceConditionByType(apiService, apiregistrationv1.Available); {
 	case c == nil:
 		return what + "has not been checked yet: try again"
 	case c.Status != apiregistrationv1.ConditionTrue:
@@ -108,10 +108,10 @@ func Unavailable(of *apiregistrationv1.APIService) string {
 // discoveryHook is the post-start hook after which the aggregator knows all servers and their resources.
 const discoveryHook = "apiservice-discovery-controller"
 
-// begin starts the aggregator and its discovery and availability controllers. As in Kubernetes, every API server
+// start starts the aggregator and its discovery and availability controllers. As in Kubernetes, every API server
 // runs them.
-func (own *Config) begin(ctx context.Context) (http.Handler, error) {
-	server, err := own.build(ctx)
+func (cfg *Config) start(ctx context.Context) (http.Handler, error) {
+	server, err := cfg.build(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -123,8 +123,8 @@ func (own *Config) begin(ctx context.Context) (http.Handler, error) {
 }
 
 // identityFile returns the path of a file that has the current [Config.Identity] until ctx ends.
-func (own *Config) identityFile(ctx context.Context) (string, error) {
-	identity, err := own.Identity()
+func (cfg *Config) identityFile(ctx context.Context) (string, error) {
+	identity, err := cfg.Identity()
 	if err != nil {
 		return "", err
 	}
@@ -134,37 +134,37 @@ func (own *Config) identityFile(ctx context.Context) (string, error) {
 	}
 	context.AfterFunc(ctx, func() { file.Close() })
 	go func() {
-		if err := pki.FollowFile(ctx, own.Hub, file.Name(), identity, own.Identity); err != nil {
-			own.Log.Error("cannot switch the front proxy to the new CA: restart the agent", "error", err)
+		if err := pki.FollowFile(ctx, cfg.Hub, file.Name(), identity, cfg.Identity); err != nil {
+			cfg.Log.Error("cannot switch the front proxy to the new CA: restart the agent", "error", err)
 		}
 	}()
 	return file.Name(), nil
 }
 
-func (own *Config) build(ctx context.Context) (*apiserver.APIAggregator, error) {
+func (cfg *Config) build(ctx context.Context) (*apiserver.APIAggregator, error) {
 	c := genericapiserver.NewRecommendedConfig(scheme.Codecs)
 	c.ExternalAddress = "localhost:443"
-	c.LoopbackClientConfig = own.Client
+	c.LoopbackClientConfig = cfg.Client
 	c.EffectiveVersion = compatibility.DefaultBuildEffectiveVersion()
 	c.BuildHandlerChainFunc = func(h http.Handler, _ *genericapiserver.Config) http.Handler { return h } // Troupe's filters have already run
-	c.RESTOptionsGetter = own.Storage
+	c.RESTOptionsGetter = cfg.Storage
 	c.MergedResourceConfig = serverstorage.NewResourceConfig()
 	c.MergedResourceConfig.EnableVersions(apiregistrationv1.SchemeGroupVersion)
-	c.Authorization.Authorizer = own.Authorizer
-	c.AggregatedDiscoveryGroupManager = own.Discovery
-	c.SharedInformerFactory = informers.New(own.Hub)
+	c.Authorization.Authorizer = cfg.Authorizer
+	c.AggregatedDiscoveryGroupManager = cfg.Discovery
+	c.SharedInformerFactory = informers.New(cfg.Hub)
 	c.EnableMetrics, c.EnableProfiling, c.EnableIndex = false, false, false
 	c.SkipOpenAPIInstallation = true // the aggregator has its own
 	namer := openapinamer.NewDefinitionNamer(scheme.Scheme)
 	c.OpenAPIConfig = genericapiserver.DefaultOpenAPIConfig(openapi.GetOpenAPIDefinitions, namer)
 	c.OpenAPIV3Config = genericapiserver.DefaultOpenAPIV3Config(openapi.GetOpenAPIDefinitions, namer)
-	file, err := own.identityFile(ctx)
+	file, err := cfg.identityFile(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("create the front proxy's client certificate: %w", err)
 	}
 	config := apiserver.Config{GenericConfig: c, ExtraConfig: apiserver.ExtraConfig{
 		ProxyClientCertFile: file, ProxyClientKeyFile: file,
-		ServiceResolver: reach.New(own.Hub), RejectForwardingRedirects: true,
+		ServiceResolver: reach.New(cfg.Hub), RejectForwardingRedirects: true,
 	}}
-	return config.Complete().NewWithDelegate(genericapiserver.NewEmptyDelegateWithCustomHandler(own.Unknown))
+	return config.Complete().NewWithDelegate(genericapiserver.NewEmptyDelegateWithCustomHandler(cfg.Unknown))
 }

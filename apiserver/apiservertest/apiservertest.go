@@ -79,13 +79,13 @@ type Server struct {
 
 	GitVersion string // the version that the API server reports, read by [Server.Up]
 
-	t       TB
-	log     *slog.Logger
-	past    string // the directory of the history
-	streams apiserver.Streams
-	control func(actors.ControlDeps, ...supervise.Node) supervise.Node
-	guests  []guests.Guest
-	usage   atomic.Pointer[pod.Usage]
+	t           TB
+	log         *slog.Logger
+	historyDir  string // the directory of the history
+	streams     apiserver.Streams
+	controlTree func(actors.ControlDeps, ...supervise.Node) supervise.Node
+	guests      []guests.Guest
+	usage       atomic.Pointer[pod.Usage]
 
 	dashboard  func(sources.Config) http.Handler
 	replacedCA atomic.Pointer[pki.CA] // nil: CA signs
@@ -98,7 +98,7 @@ type Server struct {
 // Node is the node name that the server reports.
 const Node = "n1"
 
-const answerTimeout = time.Minute
+const responseTimeout = time.Minute
 
 // Option configures a server before it starts.
 type Option func(*Server)
@@ -114,7 +114,7 @@ func WithDashboard(dashboard func(sources.Config) http.Handler) Option {
 func Start(t TB, streams apiserver.Streams, options ...Option) *Server {
 	t.Helper()
 	s := prepare(t, streams, actors.Registry)
-	s.begin(options...)
+	s.start(options...)
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceDefault}})
 	return s
 }
@@ -135,18 +135,19 @@ func startControl(t TB, streams apiserver.Streams, run []guests.Guest, options [
 	t.Helper()
 	s := prepare(t, streams, actors.Control)
 	s.guests = run
-	s.begin(options...)
-	made := make(chan struct{}, 1)
+	s.start(options...)
+	// Wait until the controllers have created the built-in objects, of which this PriorityClass is the last.
+	changed := make(chan struct{}, 1)
 	last := api.KeyOf(&schedulingv1.PriorityClass{ObjectMeta: metav1.ObjectMeta{Name: scheduling.SystemNodeCritical}})
-	cursor := s.Journal.Hub().Subscribe(s.Journal.Hub().Seq(), func() { made <- struct{}{} }, last.Resource)
+	cursor := s.Journal.Hub().Subscribe(s.Journal.Hub().Seq(), func() { changed <- struct{}{} }, last.Resource)
 	defer cursor.Close()
-	for deadline := time.After(answerTimeout); ; {
+	for deadline := time.After(responseTimeout); ; {
 		if _, ok := s.Journal.Hub().Get(last); ok {
 			return s
 		}
 		_, _, _ = cursor.Next(1)
 		select {
-		case <-made:
+		case <-changed:
 		case <-deadline:
 			t.Fatal("the control tree does not make what every cluster has")
 		}
@@ -196,14 +197,14 @@ func prepare(t TB, streams apiserver.Streams, control func(actors.ControlDeps, .
 		t.Fatal(err)
 	}
 	return &Server{
-		CA:      ca,
-		Tokens:  issuer,
-		Journal: model.New(model.Options{Decode: api.Decode}),
-		Audit:   auditlog.New(log),
-		Socket:  filepath.Join(t.TempDir(), "s"),
-		Runtime: fake.New(fake.Options{}),
-		past:    t.TempDir(),
-		t:       t, streams: streams, control: control, log: log,
+		CA:         ca,
+		Tokens:     issuer,
+		Journal:    model.New(model.Options{Decode: api.Decode}),
+		Audit:      auditlog.New(log),
+		Socket:     filepath.Join(t.TempDir(), "s"),
+		Runtime:    fake.New(fake.Options{}),
+		historyDir: t.TempDir(),
+		t:          t, streams: streams, controlTree: control, log: log,
 
 		GitVersion: "v1.36.3+troupe",
 	}
@@ -221,7 +222,7 @@ func (s *Server) ReplaceCA(ca *pki.CA) {
 	}
 }
 
-func (s *Server) begin(options ...Option) {
+func (s *Server) start(options ...Option) {
 	for _, apply := range options {
 		apply(s)
 	}
@@ -233,12 +234,12 @@ func (s *Server) begin(options ...Option) {
 // Up starts an agent on the journal and listens at the socket.
 func (s *Server) Up() {
 	s.t.Helper()
-	past, err := history.Open(history.Options{Dir: s.past, Hub: s.Journal.Hub, Log: s.log, Limits: history.Limits{Age: time.Hour, Bytes: 1 << 30}})
+	historyStore, err := history.Open(history.Options{Dir: s.historyDir, Hub: s.Journal.Hub, Log: s.log, Limits: history.Limits{Age: time.Hour, Bytes: 1 << 30}})
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	s.agent = agent.New(agent.Config{
-		History: past, Dashboard: s.dashboard,
+		History: historyStore, Dashboard: s.dashboard,
 		Features: agent.Features{
 			builtin.Ingress(nodeingress.Deps{}), builtin.ScaleToZero(nil), builtin.NetworkPolicies(), builtin.NetworkAttachments(),
 			// The actors of these need a host.
@@ -247,7 +248,7 @@ func (s *Server) Up() {
 			{Admission: builtin.ClusterImages(nil).Admission},
 		},
 		Shared:  actors.Shared{System: supervise.NewSystem(s.log), Node: Node, Network: network, Kernel: mailbox.Real(), Log: s.log},
-		Replica: s.Journal.Hub, Journal: s.Journal, Decides: s.control, Spans: tracing.New(time.Now, nil),
+		Replica: s.Journal.Hub, Journal: s.Journal, Decides: s.controlTree, Spans: tracing.New(time.Now, nil),
 		Fell: func(tree string, err error) { s.t.Errorf("the %s tree fell: %v", tree, err) },
 	})
 	s.agent.Lead(actors.ControlDeps{
@@ -391,7 +392,7 @@ func (s *Server) HTTP() *http.Client {
 
 // commit retries until the outcome is known, which can take a while on a busy host.
 func (s *Server) commit(changes ...command.Change) (*command.Committed, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), answerTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), responseTimeout)
 	defer cancel()
 	commit := &command.Commit{ID: string(uuid.NewUUID()), Author: command.Author{Actor: "test"}, Changes: changes}
 	done, err := s.Commit(ctx, commit)
@@ -408,10 +409,10 @@ func (s *Server) commit(changes ...command.Change) (*command.Committed, error) {
 func (s *Server) Churn(o *corev1.ConfigMap, n int) {
 	s.t.Helper()
 	s.Must(o)
-	const at = 500
+	const batchSize = 500
 	for done := 0; done < n; {
 		var changes []command.Change
-		for range min(at, n-done) {
+		for range min(batchSize, n-done) {
 			done++
 			c := o.DeepCopy()
 			c.Data["turn"] = fmt.Sprint(done)

@@ -23,9 +23,9 @@ type Config struct {
 
 // Log is the audit log. It is disabled while it has no policy, or if it is nil.
 type Log struct {
-	log *slog.Logger
-	mu  sync.Mutex // serializes Set
-	now atomic.Pointer[state]
+	log     *slog.Logger
+	mu      sync.Mutex // serializes Set
+	current atomic.Pointer[state]
 }
 
 type state struct {
@@ -40,7 +40,7 @@ func New(log *slog.Logger) *Log { return &Log{log: log} }
 func (l *Log) Set(c Config) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	old, next := l.now.Load(), (*state)(nil)
+	old, next := l.current.Load(), (*state)(nil)
 	if c.Policy != nil {
 		next = &state{policy: policy.NewPolicyRuleEvaluator(c.Policy)}
 		if old != nil && old.file.File == c.File {
@@ -53,7 +53,7 @@ func (l *Log) Set(c Config) error {
 			next.file = f
 		}
 	}
-	l.now.Store(next)
+	l.current.Store(next)
 	if old != nil && (next == nil || next.file != old.file) {
 		old.file.close()
 	}
@@ -64,20 +64,20 @@ func (l *Log) Set(c Config) error {
 func (l *Log) Close() { _ = l.Set(Config{}) }
 
 // On tells whether there is a policy.
-func (l *Log) On() bool { return l != nil && l.now.Load() != nil }
+func (l *Log) On() bool { return l != nil && l.current.Load() != nil }
 
 // ProcessEvents implements [sink.Sink].
 func (l *Log) ProcessEvents(events ...*audit.Event) bool {
-	s := l.now.Load()
+	s := l.current.Load()
 	if s == nil {
 		return true
 	}
 	for _, e := range events {
-		if o := e.ObjectRef; o != nil && e.ResponseStatus != nil && confidential(o.APIGroup, o.Resource, o.Subresource) {
+		if o := e.ObjectRef; o != nil && e.ResponseStatus != nil && holdsSecrets(o.APIGroup, o.Resource, o.Subresource) {
 			// The error message could quote the request body.
 			e.ResponseStatus = &metav1.Status{Status: e.ResponseStatus.Status, Reason: e.ResponseStatus.Reason, Code: e.ResponseStatus.Code}
 		}
-		s.file.add(e)
+		s.file.enqueue(e)
 	}
 	return true
 }
@@ -85,18 +85,19 @@ func (l *Log) ProcessEvents(events ...*audit.Event) bool {
 // EvaluatePolicyRule implements [sink.PolicyRuleEvaluator]. Requests whose bodies hold secrets are capped at the
 // Metadata level, regardless of the policy.
 func (l *Log) EvaluatePolicyRule(a authorizer.Attributes) sink.RequestAuditConfig {
-	s := l.now.Load()
+	s := l.current.Load()
 	if s == nil {
 		return sink.RequestAuditConfig{Level: audit.LevelNone}
 	}
 	c := s.policy.EvaluatePolicyRule(a)
-	if audit.LevelMetadata.Less(c.Level) && confidential(a.GetAPIGroup(), a.GetResource(), a.GetSubresource()) {
+	if audit.LevelMetadata.Less(c.Level) && holdsSecrets(a.GetAPIGroup(), a.GetResource(), a.GetSubresource()) {
 		c.Level = audit.LevelMetadata
 	}
 	return c
 }
 
-func confidential(group, resource, subresource string) bool {
+// holdsSecrets reports whether a resource's request or response bodies contain secrets or tokens.
+func holdsSecrets(group, resource, subresource string) bool {
 	switch resource {
 	case "secrets":
 		return group == ""

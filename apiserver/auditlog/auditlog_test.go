@@ -44,14 +44,14 @@ func TestEventsLostToAFullDiskAreCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var said bytes.Buffer
 		d := &disk{full: errors.New("no space left")}
-		f := begin(File{Path: "a"}, d, slog.New(slog.NewTextHandler(&said, nil)))
+		f := startWriter(File{Path: "a"}, d, slog.New(slog.NewTextHandler(&said, nil)))
 		for range 3 {
-			f.add(event("lost"))
+			f.enqueue(event("lost"))
 		}
 		synctest.Wait()
 		d.full = nil
-		f.add(event("first"))
-		f.add(event("second"))
+		f.enqueue(event("first"))
+		f.enqueue(event("second"))
 		f.close()
 		lines := strings.Split(strings.TrimSpace(d.String()), "\n")
 		if n := len(lines); n < 3 || !strings.Contains(lines[n-2], `"verb":"first"`) || !strings.Contains(lines[n-1], `"verb":"second"`) || lines[n-2][0] != '{' {
@@ -67,16 +67,16 @@ func TestABlockedDiskDoesNotBlockRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var said bytes.Buffer
 		d := &disk{blocked: make(chan struct{})}
-		f := begin(File{Path: "a"}, d, slog.New(slog.NewTextHandler(&said, nil)))
+		f := startWriter(File{Path: "a"}, d, slog.New(slog.NewTextHandler(&said, nil)))
 		large := event("large")
 		large.RequestObject = &runtime.Unknown{Raw: make([]byte, 1<<20)}
 		for i := range 2 * maxQueuedBytes / eventSize {
-			f.add(event("small"))
+			f.enqueue(event("small"))
 			if i%1000 == 0 {
-				f.add(large)
+				f.enqueue(large)
 			}
 		}
-		if waits := f.waiting.Load(); waits > maxQueuedBytes+2<<20 {
+		if waits := f.queuedBytes.Load(); waits > maxQueuedBytes+2<<20 {
 			t.Errorf("%d bytes wait", waits)
 		}
 		at := time.Now()

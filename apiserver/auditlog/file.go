@@ -37,12 +37,12 @@ const (
 // file is an open log file with its write queue.
 type file struct {
 	File
-	queue   sink.Backend
-	end     chan struct{} // closed to drain and stop the queue
-	out     io.WriteCloser
-	torn    bool // the last line is incomplete
-	log     *slog.Logger
-	waiting atomic.Int64
+	queue       sink.Backend
+	stop        chan struct{} // closed to drain and stop the queue
+	out         io.WriteCloser
+	torn        bool // the last line is incomplete
+	log         *slog.Logger
+	queuedBytes atomic.Int64
 
 	mu         sync.Mutex
 	lost       int
@@ -55,27 +55,27 @@ func open(f File, log *slog.Logger) (*file, error) {
 		return nil, fmt.Errorf("audit log: %w", err)
 	}
 	// With O_NONBLOCK, a pipe without a reader fails instead of blocking.
-	try, err := os.OpenFile(f.Path, os.O_CREATE|os.O_WRONLY|os.O_APPEND|unix.O_NONBLOCK, 0o600)
+	probe, err := os.OpenFile(f.Path, os.O_CREATE|os.O_WRONLY|os.O_APPEND|unix.O_NONBLOCK, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("audit log: %w", err)
 	}
-	if err := try.Close(); err != nil {
+	if err := probe.Close(); err != nil {
 		return nil, fmt.Errorf("audit log: %w", err)
 	}
-	return begin(f, &lumberjack.Logger{Filename: f.Path, MaxSize: f.MaxSize, MaxAge: f.MaxAge, MaxBackups: f.MaxBackups}, log), nil
+	return startWriter(f, &lumberjack.Logger{Filename: f.Path, MaxSize: f.MaxSize, MaxAge: f.MaxAge, MaxBackups: f.MaxBackups}, log), nil
 }
 
-func begin(f File, out io.WriteCloser, log *slog.Logger) *file {
-	w := &file{File: f, end: make(chan struct{}), out: out, log: log}
+func startWriter(f File, out io.WriteCloser, log *slog.Logger) *file {
+	w := &file{File: f, stop: make(chan struct{}), out: out, log: log}
 	w.queue = buffered.NewBackend(
 		accountingBackend{jsonlog.NewBackend(w, jsonlog.FormatJson, auditv1.SchemeGroupVersion), w},
 		buffered.BatchConfig{BufferSize: maxQueuedBytes/eventSize + 1, MaxBatchSize: 1})
-	_ = w.queue.Run(w.end) // which never fails
+	_ = w.queue.Run(w.stop) // which never fails
 	return w
 }
 
-// size estimates the memory of a queued event.
-func size(e *audit.Event) int64 {
+// estimateSize estimates the memory of a queued event.
+func estimateSize(e *audit.Event) int64 {
 	n := eventSize
 	if e.RequestObject != nil {
 		n += len(e.RequestObject.Raw)
@@ -86,16 +86,16 @@ func size(e *audit.Event) int64 {
 	return int64(n)
 }
 
-func (f *file) add(e *audit.Event) {
-	if f.waiting.Load() >= maxQueuedBytes {
-		f.lose(fmt.Errorf("the write queue is full (%d MiB)", maxQueuedBytes>>20))
+func (f *file) enqueue(e *audit.Event) {
+	if f.queuedBytes.Load() >= maxQueuedBytes {
+		f.recordLoss(fmt.Errorf("the write queue is full (%d MiB)", maxQueuedBytes>>20))
 		return
 	}
-	f.waiting.Add(size(e))
+	f.queuedBytes.Add(estimateSize(e))
 	f.queue.ProcessEvents(e)
 }
 
-// accountingBackend subtracts processed events from file.waiting.
+// accountingBackend subtracts processed events from file.queuedBytes.
 type accountingBackend struct {
 	sink.Backend
 	f *file
@@ -105,7 +105,7 @@ type accountingBackend struct {
 func (w accountingBackend) ProcessEvents(events ...*audit.Event) bool {
 	done := w.Backend.ProcessEvents(events...)
 	for _, e := range events {
-		w.f.waiting.Add(-size(e))
+		w.f.queuedBytes.Add(-estimateSize(e))
 	}
 	return done
 }
@@ -120,7 +120,7 @@ func (f *file) Write(line []byte) (int, error) {
 	n, err := f.out.Write(whole)
 	if err != nil {
 		f.torn = f.torn || n > 0
-		f.lose(err)
+		f.recordLoss(err)
 		return len(line), nil
 	}
 	f.torn = false
@@ -128,10 +128,10 @@ func (f *file) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-func (f *file) lose(why error) {
+func (f *file) recordLoss(cause error) {
 	f.mu.Lock()
 	f.lost++
-	f.lastErr = why
+	f.lastErr = cause
 	f.mu.Unlock()
 	f.reportLost(false)
 }
@@ -149,19 +149,19 @@ func (f *file) reportLost(last bool) {
 
 // close flushes the queue, waiting at most closeWait.
 func (f *file) close() {
-	close(f.end)
+	close(f.stop)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		f.queue.Shutdown()
 		if err := f.out.Close(); err != nil {
-			f.lose(err)
+			f.recordLoss(err)
 		}
 	}()
 	select {
 	case <-done:
 	case <-time.After(closeWait):
-		f.lose(fmt.Errorf("%d KiB were still unwritten at shutdown", f.waiting.Load()>>10))
+		f.recordLoss(fmt.Errorf("%d KiB were still unwritten at shutdown", f.queuedBytes.Load()>>10))
 	}
 	f.reportLost(true)
 }

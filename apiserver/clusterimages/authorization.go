@@ -33,9 +33,9 @@ func requirePush(user Permissions, entries []imagecatalog.Entry) error {
 }
 
 // idsOf returns the distinct IDs of the images in a scope.
-func idsOf(c imagecatalog.Catalog, in scope) (ids []digest.Digest) {
+func idsOf(c imagecatalog.Catalog, inScope scope) (ids []digest.Digest) {
 	for _, e := range c.Images {
-		if in(e) {
+		if inScope(e) {
 			ids = append(ids, e.ID)
 		}
 	}

@@ -23,7 +23,7 @@ const catalogFile = "catalog.json"
 
 // Used returns the cluster images that are in use.
 func (s *Service) Used() ([]imagecatalog.Entry, error) {
-	catalog, _ := s.read()
+	catalog, _ := s.readCatalog()
 	if len(catalog.Images) == 0 {
 		return nil, nil
 	}
@@ -31,11 +31,11 @@ func (s *Service) Used() ([]imagecatalog.Entry, error) {
 }
 
 // Export writes images to dir, and returns those that are complete. The error names the others.
-// It calls hasRoom with the size of each blob before it writes the blob.
-func (s *Service) Export(ctx context.Context, entries []imagecatalog.Entry, dir string, hasRoom func(int64) error) (exported []imagecatalog.Entry, incomplete error) {
+// It calls checkFreeSpace with the size of each blob before it writes the blob.
+func (s *Service) Export(ctx context.Context, entries []imagecatalog.Entry, dir string, checkFreeSpace func(int64) error) (exported []imagecatalog.Entry, incomplete error) {
 	for _, e := range entries {
 		// FetchCopy gets the blobs that this server lacks, and protects all from garbage collection.
-		if err := s.c.Store.FetchCopy(ctx, e, s.peerGroups(), nil, func() error { return s.exportImage(ctx, e, dir, hasRoom) }); err != nil {
+		if err := s.config.Store.FetchCopy(ctx, e, s.peerGroups(), nil, func() error { return s.exportImage(ctx, e, dir, checkFreeSpace) }); err != nil {
 			incomplete = errors.Join(incomplete, fmt.Errorf("image %s: %w", e.Name, err))
 			continue
 		}
@@ -51,8 +51,8 @@ func (s *Service) Export(ctx context.Context, entries []imagecatalog.Entry, dir 
 	return exported, incomplete
 }
 
-func (s *Service) exportImage(ctx context.Context, e imagecatalog.Entry, dir string, hasRoom func(int64) error) error {
-	if err := s.exportBlob(ctx, e, e.Manifest, dir, hasRoom); err != nil {
+func (s *Service) exportImage(ctx context.Context, e imagecatalog.Entry, dir string, checkFreeSpace func(int64) error) error {
+	if err := s.exportBlob(ctx, e, e.Manifest, dir, checkFreeSpace); err != nil {
 		return err
 	}
 	var m ocispec.Manifest
@@ -62,14 +62,14 @@ func (s *Service) exportImage(ctx context.Context, e imagecatalog.Entry, dir str
 	}
 	for _, d := range append(m.Layers, m.Config) {
 		if err == nil {
-			err = s.exportBlob(ctx, e, d.Digest, dir, hasRoom)
+			err = s.exportBlob(ctx, e, d.Digest, dir, checkFreeSpace)
 		}
 	}
 	return err
 }
 
-func (s *Service) exportBlob(ctx context.Context, e imagecatalog.Entry, d digest.Digest, dir string, hasRoom func(int64) error) error {
-	blob, err := s.c.Store.ClusterBlob(ctx, e.Manifest, func(other digest.Digest) bool { return other == d })
+func (s *Service) exportBlob(ctx context.Context, e imagecatalog.Entry, d digest.Digest, dir string, checkFreeSpace func(int64) error) error {
+	blob, err := s.config.Store.ClusterBlob(ctx, e.Manifest, func(other digest.Digest) bool { return other == d })
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func (s *Service) exportBlob(ctx context.Context, e imagecatalog.Entry, d digest
 	if _, err := os.Stat(file); err == nil { // another image has the same layer
 		return nil
 	}
-	if err := hasRoom(blob.Size()); err != nil {
+	if err := checkFreeSpace(blob.Size()); err != nil {
 		return err
 	}
 	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE, 0o600)
@@ -88,7 +88,7 @@ func (s *Service) exportBlob(ctx context.Context, e imagecatalog.Entry, d digest
 	verifier := d.Verifier()
 	_, err = io.CopyBuffer(io.MultiWriter(f, verifier), io.NewSectionReader(blob, 0, blob.Size()), make([]byte, 1<<20))
 	if err = errors.Join(err, f.Close()); err == nil && !verifier.Verified() {
-		err = fmt.Errorf(`blob %s is damaged on node %s: repair it there with "troupe image load"`, d, s.c.Node)
+		err = fmt.Errorf(`blob %s is damaged on node %s: repair it there with "troupe image load"`, d, s.config.Node)
 	}
 	if err != nil {
 		return errors.Join(err, os.Remove(file))
@@ -107,13 +107,13 @@ func (s *Service) Import(ctx context.Context, files fs.FS) (names []string, err 
 	if err != nil {
 		return nil, fmt.Errorf("the backup's %s is invalid: %w", catalogFile, errors.Unwrap(err))
 	}
-	defer s.c.Loaded()
+	defer s.config.Loaded()
 	for _, e := range saved.Images {
-		catalog, _ := s.read()
+		catalog, _ := s.readCatalog()
 		if listed, ok := catalog.Get(e.Name, e.Arch); ok && listed.Manifest != e.Manifest {
 			e = e.Untagged()
 		}
-		if err := s.c.Store.ImportCopy(ctx, e, files, func() error { return s.publishAndName(ctx, []imagecatalog.Entry{e}, allImages) }); err != nil {
+		if err := s.config.Store.ImportCopy(ctx, e, files, func() error { return s.publishAndName(ctx, []imagecatalog.Entry{e}, allImages) }); err != nil {
 			return nil, fmt.Errorf("image %s: %w", e.Name, err)
 		}
 		names = append(names, e.Name)

@@ -63,8 +63,8 @@ func newCluster(t *testing.T, listed []imagecatalog.Entry, names ...string) *clu
 			return func() layers.Nodes {
 				all := layers.Nodes{}
 				for _, other := range c.nodes {
-					if other != n && other.service.c.Server == servers {
-						all[other.service.c.Node] = other
+					if other != n && other.service.config.Server == servers {
+						all[other.service.config.Node] = other
 					}
 				}
 				return all
@@ -126,7 +126,7 @@ func (c *cluster) refresh(nodes ...*node) {
 		TypeMeta: kind("Namespace"), ObjectMeta: metav1.ObjectMeta{Name: imagecatalog.Holder.Name, Annotations: map[string]string{imagecatalog.Annotation: catalog}},
 	}}
 	for _, n := range c.nodes {
-		objects = append(objects, &corev1.Node{TypeMeta: kind("Node"), ObjectMeta: metav1.ObjectMeta{Name: n.service.c.Node}, Status: c.nodeStatus})
+		objects = append(objects, &corev1.Node{TypeMeta: kind("Node"), ObjectMeta: metav1.ObjectMeta{Name: n.service.config.Node}, Status: c.nodeStatus})
 	}
 	for _, e := range inObjects {
 		objects = append(objects, e.Object())

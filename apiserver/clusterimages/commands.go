@@ -23,29 +23,32 @@ import (
 // Load imports an archive. On a server its images become cluster images. If that fails, they
 // stay on this node, and the warning gives the reason.
 func (s *Service) Load(ctx context.Context, archive io.Reader) (images []container.Image, warning string, err error) {
-	defer s.c.Loaded()
+	defer s.config.Loaded()
 	var names []string
+	// Lock each name of the archive before the store assigns it, and hold all until Load returns. Names must be
+	// locked in one step to avoid deadlocks, so each callback releases the earlier names and locks them again.
 	unlock := func() {}
 	defer func() { unlock() }()
-	images, entries, err := s.c.Store.Load(ctx, archive, func(name string) {
+	images, entries, err := s.config.Store.Load(ctx, archive, func(name string) {
 		unlock() // no name has changed yet
 		s.keepReplaced(ctx, imagecatalog.Entry{Name: name, Arch: runtime.GOARCH}, allImages)
 		names = append(names, name)
-		unlock, _ = s.names.lock(ctx, names...) // if ctx has ended, the import fails too
+		unlock, _ = s.nameLocks.lock(ctx, names...) // if ctx has ended, the import fails too
 	})
 	if err != nil {
 		return nil, "", err
 	}
-	var unshared error
-	if s.c.Server {
-		if unshared = s.verify(ctx); unshared == nil {
-			unshared = s.share(ctx, entries)
+	var publishErr error
+	if s.config.Server {
+		if publishErr = s.awaitCurrentReplica(ctx); publishErr == nil {
+			publishErr = s.publishAndMark(ctx, entries)
 		}
-		if unshared == nil {
+		if publishErr == nil {
 			return images, "", nil
 		}
 	}
-	catalog, mark := s.read()
+	// The catalog was not updated: this is a worker node, or publishing failed. Work out what that means for pods.
+	catalog, mark := s.readCatalog()
 	unlisted, overridden := false, []string{}
 	for _, e := range entries {
 		switch listed, ok := catalog.Get(e.Name, e.Arch); {
@@ -54,20 +57,20 @@ func (s *Service) Load(ctx context.Context, archive io.Reader) (images []contain
 		case listed.ID != e.ID:
 			overridden = append(overridden, e.Name)
 		default: // the copy is to be deleted with the cluster image
-			if err := s.c.Store.MarkCopy(ctx, imagecatalog.Copy{Entry: e, Mark: mark}); err != nil {
+			if err := s.config.Store.MarkCopy(ctx, imagecatalog.Copy{Entry: e, Mark: mark}); err != nil {
 				return nil, "", err
 			}
 		}
 	}
 	switch kept := strings.Join(overridden, ", "); {
-	case kept != "" && s.c.Server:
-		warning = fmt.Sprintf("pods keep using the cluster image %s until you load it again: %v", kept, unshared)
+	case kept != "" && s.config.Server:
+		warning = fmt.Sprintf("pods keep using the cluster image %s until you load it again: %v", kept, publishErr)
 	case kept != "":
 		warning = fmt.Sprintf(`pods keep using the cluster image %s: replace it with "troupe image push" on a server`, kept)
-	case unlisted && s.c.Server:
-		warning = fmt.Sprintf("the image is available only on node %s: %v", s.c.Node, unshared)
+	case unlisted && s.config.Server:
+		warning = fmt.Sprintf("the image is available only on node %s: %v", s.config.Node, publishErr)
 	case unlisted:
-		warning = fmt.Sprintf(`the image is available only on the worker node %s: use "troupe image push" on a server to make it available on every node`, s.c.Node)
+		warning = fmt.Sprintf(`the image is available only on the worker node %s: use "troupe image push" on a server to make it available on every node`, s.config.Node)
 	}
 	return images, warning, nil
 }
@@ -78,7 +81,7 @@ func (s *Service) Load(ctx context.Context, archive io.Reader) (images []contain
 // should still act on this node's copy.
 func (s *Service) Withdraw(ctx context.Context, name string) (removed bool, warning string, err error) {
 	full, _ := container.ImageName(name)
-	catalog, _ := s.read()
+	catalog, _ := s.readCatalog()
 	ids := map[digest.Digest]bool{}
 	for _, e := range catalog.Images {
 		if e.ID.String() == name || strings.Contains(full, "@") && e.Matches(full) {
@@ -96,14 +99,14 @@ func (s *Service) WithdrawName(ctx context.Context, name string) (warning string
 }
 
 func (s *Service) withdraw(ctx context.Context, name string, matches func(imagecatalog.Entry) bool) (removed bool, warning string, err error) {
-	if catalog, _ := s.read(); !slices.ContainsFunc(catalog.Images, matches) {
+	if catalog, _ := s.readCatalog(); !slices.ContainsFunc(catalog.Images, matches) {
 		return false, "", nil
 	}
-	if !s.c.Server {
+	if !s.config.Server {
 		return false, fmt.Sprintf(`pods keep using the cluster image %s: remove it with "troupe image rm" on a server`, name), nil
 	}
-	if err = s.verify(ctx); err == nil {
-		err = s.update(ctx, func(c imagecatalog.Catalog) imagecatalog.Catalog { return c.Without(matches) })
+	if err = s.awaitCurrentReplica(ctx); err == nil {
+		err = s.updateCatalog(ctx, func(c imagecatalog.Catalog) imagecatalog.Catalog { return c.Without(matches) })
 	}
 	var status apierrors.APIStatus
 	switch {
@@ -114,8 +117,8 @@ func (s *Service) withdraw(ctx context.Context, name string, matches func(imagec
 	case errors.As(err, &status) && status.Status().Code == http.StatusInsufficientStorage: // removing images frees space
 		return false, fmt.Sprintf("%s is still listed as a cluster image because the disk is full: repeat the command when there is free space", name), nil
 	}
-	return false, fmt.Sprintf("%s is still a cluster image, and only node %s was changed; repeat the command later: %v", name, s.c.Node, err), nil
+	return false, fmt.Sprintf("%s is still a cluster image, and only node %s was changed; repeat the command later: %v", name, s.config.Node, err), nil
 }
 
 // CopiesDeleted reports that a command may have deleted or overwritten copies on this node.
-func (s *Service) CopiesDeleted() { s.c.Deleted() }
+func (s *Service) CopiesDeleted() { s.config.Deleted() }

@@ -12,7 +12,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/layers"
 )
 
-// This file and sync.go implement the ports of the actors node/images and node/imagecopies.
+// This file and sync.go do the I/O for the actors node/images and node/imagecopies. This one downloads cluster
+// images from other nodes, and decides which local copies garbage collection must keep.
 
 const (
 	groupSize = 32 // worker nodes that are queried concurrently
@@ -30,7 +31,7 @@ func (s *Service) Fetch(ctx context.Context, e imagecatalog.Entry, p *container.
 	if err != nil {
 		return container.Image{}, err
 	}
-	return s.c.Store.Unpack(ctx, e.Name)
+	return s.config.Store.Unpack(ctx, e.Name)
 }
 
 // Replicate downloads an image without unpacking it.
@@ -41,8 +42,8 @@ func (s *Service) Replicate(ctx context.Context, e imagecatalog.Entry) error {
 func (s *Service) download(ctx context.Context, e imagecatalog.Entry, p *container.Progress) error {
 	groups := s.peerGroups()
 	for attempt := 1; ; attempt++ {
-		err := s.c.Store.FetchCopy(ctx, e, groups, p, func() error {
-			return s.ifListed(ctx, e, func(mark string) error { return s.c.Store.NameCopy(ctx, imagecatalog.Copy{Entry: e, Mark: mark}) })
+		err := s.config.Store.FetchCopy(ctx, e, groups, p, func() error {
+			return s.ifListed(ctx, e, func(mark string) error { return s.config.Store.NameCopy(ctx, imagecatalog.Copy{Entry: e, Mark: mark}) })
 		})
 		if !errors.Is(err, layers.ErrNoCopy) {
 			return err
@@ -58,14 +59,15 @@ func (s *Service) download(ctx context.Context, e imagecatalog.Entry, p *contain
 	}
 }
 
-// ifListed calls f with the catalog's mark, unless the catalog has replaced or dropped e.
+// ifListed locks e's name and calls f with the catalog's mark (see [Service.readCatalog]), unless the catalog has
+// replaced or dropped e.
 func (s *Service) ifListed(ctx context.Context, e imagecatalog.Entry, f func(mark string) error) error {
-	unlock, err := s.names.lock(ctx, e.Name)
+	unlock, err := s.nameLocks.lock(ctx, e.Name)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	catalog, mark := s.read()
+	catalog, mark := s.readCatalog()
 	if listed, _ := catalog.Get(e.Name, e.Arch); listed.Manifest != e.Manifest || listed.Index != e.Index {
 		return fmt.Errorf("the cluster image %s was replaced during the download: %w", e.Name, container.ErrBusy)
 	}
@@ -74,8 +76,8 @@ func (s *Service) ifListed(ctx context.Context, e imagecatalog.Entry, f func(mar
 
 // peerGroups returns all other nodes. The servers come first, because they store every image.
 func (s *Service) peerGroups() []layers.Nodes {
-	groups := []layers.Nodes{s.c.Servers(), {}}
-	for node, transport := range s.c.Workers() {
+	groups := []layers.Nodes{s.config.Servers(), {}}
+	for node, transport := range s.config.Workers() {
 		if len(groups[len(groups)-1]) == groupSize {
 			groups = append(groups, layers.Nodes{})
 		}
@@ -89,16 +91,16 @@ func (s *Service) peerGroups() []layers.Nodes {
 // stale. A worker node keeps them unless a server confirms that it has a copy or that no workload
 // refers to them.
 func (s *Service) Protected(ctx context.Context) (map[string]bool, error) {
-	copies, err := s.c.Store.Copies(ctx)
+	copies, err := s.config.Store.Copies(ctx)
 	if err != nil || len(copies) == 0 {
 		return nil, err
 	}
 	entries := entriesOf(copies)
 	switch {
-	case !s.c.Server:
+	case !s.config.Server:
 		entries = s.withoutExpendable(ctx, entries)
-	case s.singleNode() || s.verify(ctx) == nil: // a single node cannot verify while its disk is full
-		unused, err := s.unused()
+	case s.singleNode() || s.awaitCurrentReplica(ctx) == nil: // a single node cannot verify while its disk is full
+		unused, err := s.unusedFunc()
 		if err != nil {
 			return nil, err
 		}
@@ -118,11 +120,11 @@ func entriesOf(copies []imagecatalog.Copy) (entries []imagecatalog.Entry) {
 	return entries
 }
 
-// unused returns a function that reports whether no workload needs a copy: none refers to it, or
+// unusedFunc returns a function that reports whether no workload needs a copy: none refers to it, or
 // its name was pushed again.
-func (s *Service) unused() (func(imagecatalog.Entry) bool, error) {
-	catalog, _ := s.read()
-	inUse, err := s.inUse()
+func (s *Service) unusedFunc() (func(imagecatalog.Entry) bool, error) {
+	catalog, _ := s.readCatalog()
+	inUse, err := s.inUseFunc()
 	return func(e imagecatalog.Entry) bool {
 		listed, ok := catalog.Get(e.Name, e.Arch)
 		if ok && listed.ID != e.ID {
@@ -132,18 +134,19 @@ func (s *Service) unused() (func(imagecatalog.Entry) bool, error) {
 	}, err
 }
 
+// withoutExpendable drops the entries that any server stores or reports as unused.
 func (s *Service) withoutExpendable(ctx context.Context, entries []imagecatalog.Entry) []imagecatalog.Entry {
-	for node, transport := range s.c.Servers() {
+	for node, transport := range s.config.Servers() {
 		if len(entries) == 0 {
 			break
 		}
-		all, err := requestStatus(ctx, node, transport, statusRequest{Images: entries, Usage: true})
+		statuses, err := requestStatus(ctx, node, transport, statusRequest{Images: entries, Usage: true})
 		if err != nil {
 			continue // the images stay
 		}
 		var needed []imagecatalog.Entry
 		for i, e := range entries {
-			if !all[i].Stored && !all[i].Unused {
+			if !statuses[i].Stored && !statuses[i].Unused {
 				needed = append(needed, e)
 			}
 		}
@@ -154,7 +157,7 @@ func (s *Service) withoutExpendable(ctx context.Context, entries []imagecatalog.
 
 // InUse returns those of the entries that a workload refers to.
 func (s *Service) InUse(entries []imagecatalog.Entry) ([]imagecatalog.Entry, error) {
-	inUse, err := s.inUse()
+	inUse, err := s.inUseFunc()
 	if err != nil {
 		return nil, err
 	}

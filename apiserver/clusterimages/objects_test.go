@@ -27,7 +27,7 @@ func TestANewImageCostsOneObjectAndOneReadOfACopy(t *testing.T) {
 		_, err := n.service.Sync(t.Context(), forUnlisted(false))
 		c.must(err)
 		n.copiesRead = 0
-		c.must(n.service.share(t.Context(), []imagecatalog.Entry{web}))
+		c.must(n.service.publishAndMark(t.Context(), []imagecatalog.Entry{web}))
 		v, err := n.service.Sync(t.Context(), forUnlisted(false), web)
 		c.must(err)
 		if len(c.written) != writes || c.written[0].Resource != troupev1.ClusterImages || n.copiesRead != 1 || len(v.Copies) != size+1 || len(v.Catalog.Images) != size+1 {
@@ -38,7 +38,7 @@ func TestANewImageCostsOneObjectAndOneReadOfACopy(t *testing.T) {
 
 func TestTheLimitOfObjects(t *testing.T) {
 	c, n := migratedCluster(t, imagecatalog.MaxObjects)
-	c.must(n.service.share(t.Context(), []imagecatalog.Entry{web}))
+	c.must(n.service.publishAndMark(t.Context(), []imagecatalog.Entry{web}))
 	if !c.lists(web) || c.lists(entry("app:0", "1")) || len(c.catalog.Images) != imagecatalog.MaxObjects {
 		t.Errorf("%d images after the writes %v", len(c.catalog.Images), c.written)
 	}
@@ -47,7 +47,7 @@ func TestTheLimitOfObjects(t *testing.T) {
 func TestAnOlderNodeReturnsTheCatalogToTheAnnotation(t *testing.T) {
 	c, n := migratedCluster(t, 2)
 	c.nodeStatus.NodeInfo.KubeletVersion, c.nodeStatus.DeclaredFeatures = "v1.36.8+troupe.old", []string{"Troupe/clusterImages"}
-	c.must(n.service.share(t.Context(), []imagecatalog.Entry{web}))
+	c.must(n.service.publishAndMark(t.Context(), []imagecatalog.Entry{web}))
 	if len(c.written) != 1 || c.catalog.InObjects() || c.catalog.ID != "id" || len(c.catalog.Images) != 3 {
 		t.Errorf("wrote %v: %+v", c.written, c.catalog)
 	}

@@ -49,10 +49,10 @@ func (s *Service) Serve(next http.Handler, sender func(*http.Request) string, pu
 			return pulled(ctx, repository, wanted)
 		}
 		// The manifest digests of private images are no secret: they appear in pod statuses.
-		if c, _ := s.read(); !slices.ContainsFunc(c.Images, func(e imagecatalog.Entry) bool { return e.Manifest == manifest }) {
+		if c, _ := s.readCatalog(); !slices.ContainsFunc(c.Images, func(e imagecatalog.Entry) bool { return e.Manifest == manifest }) {
 			return nil, container.ErrNotFound
 		}
-		return s.c.Store.ClusterBlob(ctx, manifest, wanted)
+		return s.config.Store.ClusterBlob(ctx, manifest, wanted)
 	}
 	return layers.Serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != statusRoute || sender(r) == "" {
@@ -64,7 +64,7 @@ func (s *Service) Serve(next http.Handler, sender func(*http.Request) string, pu
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		all, err := s.status(r.Context(), q)
+		all, err := s.localStatus(r.Context(), q)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
@@ -73,37 +73,38 @@ func (s *Service) Serve(next http.Handler, sender func(*http.Request) string, pu
 	}), sender, open)
 }
 
-func (s *Service) status(ctx context.Context, q statusRequest) ([]imageStatus, error) {
-	changing := s.names.locked() // before the copies are listed: a push writes the catalog first
-	copies, err := s.c.Store.Copies(ctx, q.Images...)
+// localStatus returns this node's status of each image in q, in the same order.
+func (s *Service) localStatus(ctx context.Context, q statusRequest) ([]imageStatus, error) {
+	changing := s.nameLocks.locked() // before the copies are listed: a push writes the catalog first
+	copies, err := s.config.Store.Copies(ctx, q.Images...)
 	if err != nil {
 		return nil, err
 	}
-	held := map[[2]string]imagecatalog.Entry{}
+	localCopies := map[[2]string]imagecatalog.Entry{}
 	for _, c := range copies {
-		held[[2]string{c.Name, c.Arch}] = c.Entry
+		localCopies[[2]string{c.Name, c.Arch}] = c.Entry
 	}
 	needsCurrentState := q.Usage || q.Mark != ""
-	current := s.c.Server && needsCurrentState && s.c.Verify(ctx) == nil
+	replicaCurrent := s.config.Server && needsCurrentState && s.config.Verify(ctx) == nil
 	unused := func(imagecatalog.Entry) bool { return false }
-	if q.Usage && current {
-		if unused, err = s.unused(); err != nil {
+	if q.Usage && replicaCurrent {
+		if unused, err = s.unusedFunc(); err != nil {
 			return nil, err
 		}
 	}
-	catalog, mark := s.read()
-	all := make([]imageStatus, len(q.Images))
+	catalog, mark := s.readCatalog()
+	statuses := make([]imageStatus, len(q.Images))
 	for i, e := range q.Images {
-		own := held[[2]string{e.Name, e.Arch}]
+		local := localCopies[[2]string{e.Name, e.Arch}]
 		_, listed := catalog.Get(e.Name, e.Arch)
-		all[i] = imageStatus{
-			Stored:  own.Name != "" && own.Manifest == e.Manifest,
-			Absent:  own.ID != e.ID && !slices.Contains(changing, e.Name),
+		statuses[i] = imageStatus{
+			Stored:  local.Name != "" && local.Manifest == e.Manifest,
+			Absent:  local.ID != e.ID && !slices.Contains(changing, e.Name),
 			Unused:  unused(e),
-			Removed: current && q.Mark != "" && q.Mark == mark && !listed,
+			Removed: replicaCurrent && q.Mark != "" && q.Mark == mark && !listed,
 		}
 	}
-	return all, nil
+	return statuses, nil
 }
 
 func requestStatus(ctx context.Context, node string, transport http.RoundTripper, q statusRequest) ([]imageStatus, error) {

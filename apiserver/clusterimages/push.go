@@ -38,23 +38,23 @@ const (
 type pushStream = grpc.BidiStreamingServer[messages.PushPart, messages.PushStep]
 
 func (s *Service) requireServer() error {
-	if s.c.Server {
+	if s.config.Server {
 		return nil
 	}
-	return status.Errorf(codes.FailedPrecondition, "node %s is a worker node: run the command on a server, or with an administrator's kubeconfig", s.c.Node)
+	return status.Errorf(codes.FailedPrecondition, "node %s is a worker node: run the command on a server, or with an administrator's kubeconfig", s.config.Node)
 }
 
 // ListClusterImages implements [messages.ImagesServer]. It lists the images that the user can push.
 func (s *Service) ListClusterImages(ctx context.Context, _ *messages.ListClusterImages) (*messages.ClusterImageList, error) {
-	user := s.c.Permissions(ctx)
+	user := s.config.Permissions(ctx)
 	if err := cmp.Or(user.RequireSomePush(ctx), s.requireServer()); err != nil {
 		return nil, err
 	}
-	inUse, err := s.inUse()
+	inUse, err := s.inUseFunc()
 	if err != nil {
 		return nil, err
 	}
-	catalog, _ := s.read()
+	catalog, _ := s.readCatalog()
 	list := &messages.ClusterImageList{Architectures: s.architectures()}
 	for _, e := range catalog.Images {
 		if !user.CanPush(e.Name) {
@@ -73,10 +73,11 @@ func toMessage(e imagecatalog.Entry) *messages.ClusterImage {
 	}
 }
 
-// PushImage implements [messages.ImagesServer].
+// PushImage implements [messages.ImagesServer]. The client sends a header with the image's names and configuration,
+// is told which layers this server lacks, and uploads those. The server then adds the image to the catalog.
 func (s *Service) PushImage(stream pushStream) error {
 	ctx := stream.Context()
-	user := s.c.Permissions(ctx)
+	user := s.config.Permissions(ctx)
 	if err := cmp.Or(user.RequireSomePush(ctx), s.requireServer()); err != nil {
 		return err
 	}
@@ -92,15 +93,15 @@ func (s *Service) PushImage(stream pushStream) error {
 	if err := requirePush(user, entries); err != nil {
 		return err
 	}
-	own := func(e imagecatalog.Entry) bool { return user.CanPush(e.Name) }
+	canPush := func(e imagecatalog.Entry) bool { return user.CanPush(e.Name) }
 	_, catalog, _ := s.readForUpdate()
-	setLoaded(entries)
-	if !s.withEntries(catalog, entries, own).Fits() { // before the upload
+	setLoadTime(entries)
+	if !s.withEntries(catalog, entries, canPush).Fits() { // before the upload
 		return status.Error(codes.ResourceExhausted, imagecatalog.ErrFull.Error())
 	}
-	err = s.c.Store.Receive(ctx, layers.Upload{
+	err = s.config.Store.Receive(ctx, layers.Upload{
 		Config: first.GetHeader().Config, DiffIDs: config.RootFS.DiffIDs,
-		Restricted: !user.Unrestricted(), Own: idsOf(catalog, own),
+		Restricted: !user.Unrestricted(), Own: idsOf(catalog, canPush),
 		Request: func(missing []int) error {
 			step := &messages.PushStep{}
 			for _, i := range missing {
@@ -110,15 +111,15 @@ func (s *Service) PushImage(stream pushStream) error {
 		},
 		Next: func() io.Reader { return &layerReader{stream: stream} },
 	}, func(stored imagecatalog.Entry) error {
-		if err := requirePush(s.c.Permissions(ctx), entries); err != nil { // a role may have changed during the upload
+		if err := requirePush(s.config.Permissions(ctx), entries); err != nil { // a role may have changed during the upload
 			return err
 		}
 		for i, e := range entries {
 			entries[i] = stored
 			entries[i].Name, entries[i].Arch = e.Name, e.Arch
-			s.keepReplaced(ctx, entries[i], own)
+			s.keepReplaced(ctx, entries[i], canPush)
 		}
-		return s.publishAndName(ctx, entries, own)
+		return s.publishAndName(ctx, entries, canPush)
 	})
 	switch {
 	case status.Code(err) == codes.PermissionDenied:
@@ -128,8 +129,8 @@ func (s *Service) PushImage(stream pushStream) error {
 	case err != nil:
 		return status.Error(codes.Aborted, err.Error())
 	}
-	s.c.Loaded()
-	return stream.Send(&messages.PushStep{Pushed: s.result(ctx, entries)})
+	s.config.Loaded()
+	return stream.Send(&messages.PushStep{Pushed: s.finishPush(ctx, entries)})
 }
 
 // parseHeader returns an entry with only the name and the architecture for each name.
@@ -165,9 +166,10 @@ func parseHeader(h *messages.PushHeader) (entries []imagecatalog.Entry, config o
 	return entries, config, nil
 }
 
-// publishAndName writes the catalog first, so a push that cannot be recorded changes no name.
+// publishAndName adds entries to the catalog, and then tags their images in the local store. In that order, a push
+// that cannot be recorded changes no tag.
 func (s *Service) publishAndName(ctx context.Context, entries []imagecatalog.Entry, removable scope) error {
-	unlock, err := s.names.lock(ctx, namesOf(entries)...)
+	unlock, err := s.nameLocks.lock(ctx, namesOf(entries)...)
 	if err != nil {
 		return err
 	}
@@ -175,15 +177,15 @@ func (s *Service) publishAndName(ctx context.Context, entries []imagecatalog.Ent
 	mark, err := s.publish(ctx, entries, removable)
 	for _, e := range entries {
 		if err == nil {
-			err = s.c.Store.NameCopy(context.WithoutCancel(ctx), imagecatalog.Copy{Entry: e, Mark: mark})
+			err = s.config.Store.NameCopy(context.WithoutCancel(ctx), imagecatalog.Copy{Entry: e, Mark: mark})
 		}
 	}
 	return err
 }
 
-// result waits for a second server to store the image, so that the image survives the loss of
+// finishPush waits for a second server to store the image, so that the image survives the loss of
 // this server once the push has returned.
-func (s *Service) result(ctx context.Context, entries []imagecatalog.Entry) *messages.ImagePushed {
+func (s *Service) finishPush(ctx context.Context, entries []imagecatalog.Entry) *messages.ImagePushed {
 	pushed := &messages.ImagePushed{}
 	for _, e := range entries {
 		pushed.Images = append(pushed.Images, toMessage(e))
@@ -191,15 +193,15 @@ func (s *Service) result(ctx context.Context, entries []imagecatalog.Entry) *mes
 	e := entries[0]
 	ctx, cancel := context.WithTimeout(ctx, copyTimeout+time.Duration(e.Size/copyRate)*time.Second)
 	defer cancel()
-	servers := maps.Clone(s.c.Servers())
+	servers := maps.Clone(s.config.Servers())
 	maps.DeleteFunc(servers, func(node string, _ http.RoundTripper) bool { return s.isWitness(node) })
-	pushed.Nodes = []string{s.c.Node}
+	pushed.Nodes = []string{s.config.Node}
 	if other := awaitCopy(ctx, servers, e); other != "" {
 		pushed.Nodes = append(pushed.Nodes, other)
 	} else if len(servers) > 0 {
-		pushed.Warnings = append(pushed.Warnings, fmt.Sprintf("only server %s has confirmed a copy: the others are unreachable or short of disk space", s.c.Node))
+		pushed.Warnings = append(pushed.Warnings, fmt.Sprintf("only server %s has confirmed a copy: the others are unreachable or short of disk space", s.config.Node))
 	}
-	catalog, _ := s.read()
+	catalog, _ := s.readCatalog()
 	lacking := slices.DeleteFunc(s.architectures(), func(arch string) bool {
 		_, ok := catalog.Get(e.Name, arch)
 		return ok

@@ -18,30 +18,31 @@ import (
 // needs the tag's current image, that image is listed under its digest. A failure does not stop
 // the caller, who may be replacing an image of which no node has a copy.
 func (s *Service) keepReplaced(ctx context.Context, next imagecatalog.Entry, removable scope) {
-	catalog, _ := s.read()
+	catalog, _ := s.readCatalog()
 	old, listed := catalog.Get(next.Name, next.Arch)
-	if !s.c.Server || !listed || old.Manifest == next.Manifest || strings.Contains(old.Name, "@") {
+	if !s.config.Server || !listed || old.Manifest == next.Manifest || strings.Contains(old.Name, "@") {
 		return
 	}
 	if err := s.keepIfUsed(ctx, old.Untagged(), removable); err != nil {
-		s.c.Log.Warn("cannot keep a replaced cluster image for rollbacks", "image", old.Digested(), "error", err)
+		s.config.Log.Warn("cannot keep a replaced cluster image for rollbacks", "image", old.Digested(), "error", err)
 	}
 }
 
-// keepIfUsed also drops the replaced images that are no longer in use, so that they do not pile up.
+// keepIfUsed adds e to the catalog if a workload or a rollback needs it. It then drops the replaced images that are
+// no longer in use, so that they do not pile up.
 func (s *Service) keepIfUsed(ctx context.Context, e imagecatalog.Entry, removable scope) error {
-	inUse, err := s.inUse()
+	inUse, err := s.inUseFunc()
 	if err != nil || !inUse(e) {
 		return err
 	}
-	if err := s.verify(ctx); err != nil {
+	if err := s.awaitCurrentReplica(ctx); err != nil {
 		return err
 	}
-	if err := s.c.Store.FetchCopy(ctx, e, s.peerGroups(), nil, func() error { return s.publishAndName(ctx, []imagecatalog.Entry{e}, removable) }); err != nil {
+	if err := s.config.Store.FetchCopy(ctx, e, s.peerGroups(), nil, func() error { return s.publishAndName(ctx, []imagecatalog.Entry{e}, removable) }); err != nil {
 		return err
 	}
-	return s.update(ctx, func(c imagecatalog.Catalog) imagecatalog.Catalog {
-		inUse, err := s.inUse() // as of the replica that c is from
+	return s.updateCatalog(ctx, func(c imagecatalog.Catalog) imagecatalog.Catalog {
+		inUse, err := s.inUseFunc() // as of the replica that c is from
 		return c.Without(func(other imagecatalog.Entry) bool {
 			return err == nil && other.Replaced && removable(other) && !inUse(other)
 		})

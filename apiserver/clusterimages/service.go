@@ -1,6 +1,10 @@
 // Package clusterimages distributes the images that users push or load. On servers it
 // writes the catalog (api/imagecatalog) and serves messages/images.proto. On every node it
 // exchanges images with other nodes, for the actors node/images and node/imagecopies.
+//
+// The catalog lists the cluster's images. It is stored in ClusterImage objects, or in an annotation that older
+// agents can read. A copy is such an image in one node's store. Its mark identifies the catalog that listed it,
+// and a node deletes the copy only when that same catalog has dropped the name.
 package clusterimages
 
 import (
@@ -81,11 +85,11 @@ type Config struct {
 // Service is one node's part in the distribution of cluster images.
 type Service struct {
 	messages.UnimplementedImagesServer
-	c Config
+	config Config
 
 	// A name is locked while it is changed in the store, together with the catalog lookup or
 	// write that justifies the change. Otherwise a download could undo a concurrent load.
-	names nameLocks
+	nameLocks nameLocks
 
 	mu    sync.Mutex
 	index imageindex.Index
@@ -95,14 +99,14 @@ type Service struct {
 }
 
 // New returns a Service.
-func New(c Config) *Service { return &Service{c: c, index: imageindex.Index{Worker: !c.Server}} }
+func New(c Config) *Service { return &Service{config: c, index: imageindex.Index{Worker: !c.Server}} }
 
-// read returns the catalog in this node's replica, and the mark for copies of its images. An
+// readCatalog returns the catalog in this node's replica, and the mark for copies of its images. An
 // invalid catalog reads as empty; writes report it.
 //
 // The mark changes when the cluster is restored from a snapshot. Nodes then keep the images that
 // the restored catalog lacks.
-func (s *Service) read() (c imagecatalog.Catalog, mark string) {
+func (s *Service) readCatalog() (c imagecatalog.Catalog, mark string) {
 	state, c, _ := s.readState()
 	if c.ID != "" {
 		mark = fmt.Sprintf("%s/%d", c.ID, state.Incarnation())
@@ -113,7 +117,7 @@ func (s *Service) read() (c imagecatalog.Catalog, mark string) {
 func (s *Service) readState() (*journal.State, imagecatalog.Catalog, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	state := s.c.Hub().Snapshot()
+	state := s.config.Hub().Snapshot()
 	c, err := s.index.Read(state)
 	return state, c, err
 }
@@ -133,7 +137,7 @@ func (s *Service) readForUpdate() (*journal.State, imagecatalog.Catalog, error) 
 
 // Resolve looks up an image reference, as a pod has it, for this node.
 func (s *Service) Resolve(name string) imagecatalog.Source {
-	c, _ := s.read()
+	c, _ := s.readCatalog()
 	if len(c.Images) == 0 {
 		return imagecatalog.Source{}
 	}
@@ -141,12 +145,12 @@ func (s *Service) Resolve(name string) imagecatalog.Source {
 	return c.Resolve(full, runtime.GOARCH)
 }
 
-// verify returns once this server's replica is current, or fails after quorumTimeout.
-func (s *Service) verify(ctx context.Context) error {
+// awaitCurrentReplica returns once this server's replica is current, or fails after quorumTimeout.
+func (s *Service) awaitCurrentReplica(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
 	for {
-		err := s.c.Verify(ctx)
+		err := s.config.Verify(ctx)
 		if err == nil {
 			return nil
 		}
@@ -163,16 +167,16 @@ func noResponse(cause error) error {
 }
 
 func (s *Service) singleNode() bool {
-	return s.c.Server && s.c.Hub().Snapshot().Count("nodes") == 1
+	return s.config.Server && s.config.Hub().Snapshot().Count("nodes") == 1
 }
 
-// update applies change to the catalog, and returns once this node's replica shows the result.
+// updateCatalog applies change to the catalog, and returns once this node's replica shows the result.
 // change must be idempotent: it is applied again after a conflict or an unknown outcome.
-func (s *Service) update(ctx context.Context, change func(imagecatalog.Catalog) imagecatalog.Catalog) error {
+func (s *Service) updateCatalog(ctx context.Context, change func(imagecatalog.Catalog) imagecatalog.Catalog) error {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	for {
-		err := s.c.Verify(ctx)
+		err := s.config.Verify(ctx)
 		if err == nil {
 			var done bool
 			if done, err = s.tryUpdate(ctx, change); done || err != nil && !retriable(err) {
@@ -192,6 +196,7 @@ func retriable(err error) bool {
 		apierrors.IsServiceUnavailable(err) || apierrors.IsTooManyRequests(err) || errors.Is(err, journal.ErrUnknownOutcome)
 }
 
+// tryUpdate is one attempt of updateCatalog. If it returns false and no error, the attempt must be repeated.
 func (s *Service) tryUpdate(ctx context.Context, change func(imagecatalog.Catalog) imagecatalog.Catalog) (done bool, err error) {
 	state, before, err := s.readForUpdate()
 	if err != nil {
@@ -206,20 +211,20 @@ func (s *Service) tryUpdate(ctx context.Context, change func(imagecatalog.Catalo
 			return false, err
 		}
 	}
-	if s.c.Verify(ctx) != nil {
+	if s.config.Verify(ctx) != nil {
 		return false, nil
 	}
-	state, now, _ := s.readState()
-	if !now.InObjects() || !before.InObjects() {
+	state, after, _ := s.readState()
+	if !after.InObjects() || !before.InObjects() {
 		return !before.InObjects(), nil // else the catalog has left the objects meanwhile
 	}
-	err = s.updateCopy(ctx, state, now)
+	err = s.updateAnnotation(ctx, state, after)
 	return err == nil, err
 }
 
-// updateCopy writes the annotation before a push is acknowledged. The leader's controller does that
+// updateAnnotation writes the annotation before a push is acknowledged. The leader's controller does that
 // too, but a downgraded leader would not, and would then delete the image everywhere.
-func (s *Service) updateCopy(ctx context.Context, state *journal.State, c imagecatalog.Catalog) error {
+func (s *Service) updateAnnotation(ctx context.Context, state *journal.State, c imagecatalog.Catalog) error {
 	if features.IsEnabled(state, features.ClusterImageObjects) {
 		return nil
 	}
@@ -234,6 +239,7 @@ func (s *Service) updateCopy(ctx context.Context, state *journal.State, c imagec
 	return s.commit(ctx, changes)
 }
 
+// changesFor returns the writes that turn the catalog before into after, in the form in which it is stored.
 func changesFor(state *journal.State, before, after imagecatalog.Catalog) ([]command.Change, error) {
 	switch {
 	case slices.Equal(before.Images, after.Images):
@@ -252,11 +258,11 @@ func changesFor(state *journal.State, before, after imagecatalog.Catalog) ([]com
 }
 
 func (s *Service) commit(ctx context.Context, changes []command.Change) error {
-	author := command.Author{Actor: "node/imagecopies", Node: s.c.Node}
+	author := command.Author{Actor: "node/imagecopies", Node: s.config.Node}
 	if user, ok := request.UserFrom(ctx); ok {
-		author = command.Author{User: user.GetName(), Node: s.c.Node}
+		author = command.Author{User: user.GetName(), Node: s.config.Node}
 	}
-	result, err := s.c.Commit(ctx, &command.Commit{ID: rand.Text(), Author: author, Changes: changes})
+	result, err := s.config.Commit(ctx, &command.Commit{ID: rand.Text(), Author: author, Changes: changes})
 	if err != nil {
 		return err
 	}
@@ -270,9 +276,9 @@ func (s *Service) commit(ctx context.Context, changes []command.Change) error {
 
 // publish adds entries to the catalog, sets their time, and returns the mark for their copies.
 func (s *Service) publish(ctx context.Context, entries []imagecatalog.Entry, removable scope) (mark string, err error) {
-	setLoaded(entries)
+	setLoadTime(entries)
 	var dropped []imagecatalog.Entry
-	err = s.update(ctx, func(before imagecatalog.Catalog) imagecatalog.Catalog {
+	err = s.updateCatalog(ctx, func(before imagecatalog.Catalog) imagecatalog.Catalog {
 		after := s.withEntries(before, entries, removable)
 		_, trimmed := before.Diff(after)
 		for _, e := range trimmed {
@@ -285,10 +291,10 @@ func (s *Service) publish(ctx context.Context, entries []imagecatalog.Entry, rem
 	if err != nil {
 		return "", err
 	}
-	catalog, mark := s.read()
+	catalog, mark := s.readCatalog()
 	for _, e := range dropped {
 		if _, kept := catalog.Get(e.Name, e.Arch); !kept {
-			s.c.Log.Info("removed the oldest unused cluster image to make space in the catalog", "image", e.Name, "architecture", e.Arch)
+			s.config.Log.Info("removed the oldest unused cluster image to make space in the catalog", "image", e.Name, "architecture", e.Arch)
 		}
 	}
 	return mark, nil
@@ -299,36 +305,36 @@ func (s *Service) withEntries(c imagecatalog.Catalog, entries []imagecatalog.Ent
 	if c = c.With(entries...); c.Fits() {
 		return c
 	}
-	inUse, err := s.inUse()
+	inUse, err := s.inUseFunc()
 	return c.Trimmed(func(e imagecatalog.Entry) bool {
 		return err == nil && time.Since(time.Unix(e.Loaded, 0)) > keptWhenFull && removable(e) && !inUse(e)
 	})
 }
 
-func setLoaded(entries []imagecatalog.Entry) {
+func setLoadTime(entries []imagecatalog.Entry) {
 	for i := range entries {
 		entries[i].Loaded = time.Now().Unix()
 	}
 }
 
-// share publishes images that are named in the store, and marks them. The caller has locked the names.
-func (s *Service) share(ctx context.Context, entries []imagecatalog.Entry) error {
+// publishAndMark publishes images that are named in the store, and marks them. The caller has locked the names.
+func (s *Service) publishAndMark(ctx context.Context, entries []imagecatalog.Entry) error {
 	mark, err := s.publish(ctx, entries, allImages)
 	for _, e := range entries {
 		if err == nil {
-			err = s.c.Store.MarkCopy(ctx, imagecatalog.Copy{Entry: e, Mark: mark})
+			err = s.config.Store.MarkCopy(ctx, imagecatalog.Copy{Entry: e, Mark: mark})
 		}
 	}
 	return err
 }
 
-// inUse returns a function that reports whether a pod or a pod template refers to an image, or an
+// inUseFunc returns a function that reports whether a pod or a pod template refers to an image, or an
 // automatic rollback would return to it.
 // It reads every workload, so it is called only on request and when copies are missing or about to
 // be deleted.
-func (s *Service) inUse() (func(imagecatalog.Entry) bool, error) {
-	state := s.c.Hub().Snapshot()
-	written, normalized := map[string]bool{}, map[string]bool{}
+func (s *Service) inUseFunc() (func(imagecatalog.Entry) bool, error) {
+	state := s.config.Hub().Snapshot()
+	references, normalized := map[string]bool{}, map[string]bool{}
 	for _, resource := range imagecatalog.Workloads {
 		for _, r := range state.List(resource, "") {
 			o, err := r.Object()
@@ -336,27 +342,27 @@ func (s *Service) inUse() (func(imagecatalog.Entry) bool, error) {
 				return nil, fmt.Errorf("read %s: %w", r.Key, err)
 			}
 			for _, image := range imagecatalog.ImagesOf(o) {
-				written[image] = true
+				references[image] = true
 			}
 		}
 	}
-	for image := range written {
+	for image := range references {
 		if full, err := container.ImageName(image); err == nil {
 			normalized[full] = true
 		}
 	}
-	good, err := rollbackImages(state)
+	rollbackIDs, err := rollbackImages(state)
 	if err != nil {
 		return nil, err
 	}
 	return func(e imagecatalog.Entry) bool {
-		return good[e.ID.String()] || slices.ContainsFunc(e.References(), func(r string) bool { return normalized[r] })
+		return rollbackIDs[e.ID.String()] || slices.ContainsFunc(e.References(), func(r string) bool { return normalized[r] })
 	}, nil
 }
 
 // isWitness reports whether a node is a witness, which downloads no copies.
 func (s *Service) isWitness(node string) bool {
-	r, ok := s.c.Hub().Get(api.Key{Resource: "nodes", Name: node})
+	r, ok := s.config.Hub().Get(api.Key{Resource: "nodes", Name: node})
 	if !ok {
 		return false
 	}
@@ -368,10 +374,10 @@ func (s *Service) isWitness(node string) bool {
 // architectures returns those of the nodes that run pods, sorted.
 func (s *Service) architectures() []string {
 	var all []string
-	if !s.isWitness(s.c.Node) {
+	if !s.isWitness(s.config.Node) {
 		all = append(all, runtime.GOARCH)
 	}
-	for _, r := range s.c.Hub().List("nodes", "") {
+	for _, r := range s.config.Hub().List("nodes", "") {
 		if o, err := r.Object(); err == nil && o.GetLabels()[corev1.LabelArchStable] != "" && !s.isWitness(r.Key.Name) {
 			all = append(all, o.GetLabels()[corev1.LabelArchStable])
 		}

@@ -11,47 +11,48 @@ import (
 	"github.com/troupe-sh/troupe/runtime/layers"
 )
 
-// Sync carries out the changes that plan returns for the node's copies, and returns the inventory.
-// If entries are given, it rereads only their copies and takes the others from the last inventory.
+// Sync reconciles this node's copies of cluster images with the catalog: it takes an inventory of both, applies the
+// changes that plan returns for it, and returns the inventory. If only is given, it rereads just those images'
+// copies and takes the others from the last inventory.
 //
 // A replica can be stale, for example after a restart without quorum. A server therefore verifies
 // its replica and plans again, and a worker node has a server confirm each removal.
 func (s *Service) Sync(ctx context.Context, plan func(imagecopies.Inventory) imagecopies.Changes, only ...imagecatalog.Entry) (imagecopies.Inventory, error) {
-	v, err := s.inventory(ctx, only)
+	inventory, err := s.inventory(ctx, only)
 	if err != nil {
-		return v, err
+		return inventory, err
 	}
-	changes := plan(v)
+	changes := plan(inventory)
 	affected := slices.Concat(entriesOf(changes.Mark), entriesOf(changes.Remove), changes.Publish)
 	names := namesOf(affected)
 	if len(names) == 0 {
-		return v, nil
+		return inventory, nil
 	}
-	unlock, err := s.names.lock(ctx, names...)
+	unlock, err := s.nameLocks.lock(ctx, names...)
 	defer unlock()
-	if err == nil && s.c.Server {
-		err = s.verify(ctx)
+	if err == nil && s.config.Server {
+		err = s.awaitCurrentReplica(ctx)
 	}
 	if err == nil {
-		v, err = s.inventory(ctx, affected)
+		inventory, err = s.inventory(ctx, affected)
 	}
 	if err != nil {
-		return v, err
+		return inventory, err
 	}
 	reread := copyOfAny(affected)
-	locked := v // whatever changed another name also starts another pass
-	locked.Copies = slices.DeleteFunc(slices.Clone(v.Copies), func(c imagecatalog.Copy) bool { return !reread(c) })
-	err = s.apply(ctx, plan(locked), v.Mark)
-	v.Catalog, v.Mark = s.read()
-	return v, err
+	locked := inventory // whatever changed another name also starts another pass
+	locked.Copies = slices.DeleteFunc(slices.Clone(inventory.Copies), func(c imagecatalog.Copy) bool { return !reread(c) })
+	err = s.apply(ctx, plan(locked), inventory.Mark)
+	inventory.Catalog, inventory.Mark = s.readCatalog()
+	return inventory, err
 }
 
 func (s *Service) inventory(ctx context.Context, only []imagecatalog.Entry) (v imagecopies.Inventory, err error) {
-	v.Server, v.SingleNode = s.c.Server && !s.isWitness(s.c.Node), s.singleNode()
-	v.Catalog, v.Mark = s.read()
+	v.Server, v.SingleNode = s.config.Server && !s.isWitness(s.config.Node), s.singleNode()
+	v.Catalog, v.Mark = s.readCatalog()
 	s.copiesMu.Lock()
 	defer s.copiesMu.Unlock()
-	if v.Copies, err = s.c.Store.Copies(ctx, only...); err != nil {
+	if v.Copies, err = s.config.Store.Copies(ctx, only...); err != nil {
 		return v, err
 	}
 	if len(only) > 0 {
@@ -70,24 +71,25 @@ func copyOfAny(entries []imagecatalog.Entry) func(imagecatalog.Copy) bool {
 	}
 }
 
+// apply labels copies with mark, which identifies the current catalog, deletes copies, and publishes local images.
 func (s *Service) apply(ctx context.Context, changes imagecopies.Changes, mark string) (err error) {
-	if !s.c.Server && len(changes.Remove) > 0 {
+	if !s.config.Server && len(changes.Remove) > 0 {
 		changes.Remove, err = s.confirmRemoved(ctx, changes.Remove, mark)
 	}
 	for _, c := range changes.Mark {
-		err = errors.Join(err, s.c.Store.MarkCopy(ctx, imagecatalog.Copy{Entry: c.Entry, Mark: mark}))
+		err = errors.Join(err, s.config.Store.MarkCopy(ctx, imagecatalog.Copy{Entry: c.Entry, Mark: mark}))
 	}
 	for _, c := range changes.Remove {
-		err = errors.Join(err, s.c.Store.RemoveCopy(ctx, c))
+		err = errors.Join(err, s.config.Store.RemoveCopy(ctx, c))
 	}
 	if len(changes.Publish) == 0 {
 		return err
 	}
-	if unshared := s.share(ctx, changes.Publish); unshared != nil {
-		return errors.Join(err, unshared)
+	if publishErr := s.publishAndMark(ctx, changes.Publish); publishErr != nil {
+		return errors.Join(err, publishErr)
 	}
 	for _, e := range changes.Publish {
-		s.c.Log.Info(`converted a loaded image to a cluster image; "troupe image rm" removes it`, "image", e.Name, "id", e.ID)
+		s.config.Log.Info(`converted a loaded image to a cluster image; "troupe image rm" removes it`, "image", e.Name, "id", e.ID)
 	}
 	return err
 }
@@ -95,20 +97,20 @@ func (s *Service) apply(ctx context.Context, changes imagecopies.Changes, mark s
 // confirmRemoved returns those of the copies that a server's current catalog has dropped. It also
 // returns an error unless that is all of them, so that the pass is repeated.
 func (s *Service) confirmRemoved(ctx context.Context, copies []imagecatalog.Copy, mark string) (confirmed []imagecatalog.Copy, err error) {
-	for node, transport := range s.c.Servers() {
-		all, err := requestStatus(ctx, node, transport, statusRequest{Images: entriesOf(copies), Mark: mark})
+	for node, transport := range s.config.Servers() {
+		statuses, err := requestStatus(ctx, node, transport, statusRequest{Images: entriesOf(copies), Mark: mark})
 		if err != nil {
 			continue
 		}
-		var open []imagecatalog.Copy
+		var unconfirmed []imagecatalog.Copy
 		for i, c := range copies {
-			if all[i].Removed {
+			if statuses[i].Removed {
 				confirmed = append(confirmed, c)
 			} else {
-				open = append(open, c)
+				unconfirmed = append(unconfirmed, c)
 			}
 		}
-		if copies = open; len(copies) == 0 {
+		if copies = unconfirmed; len(copies) == 0 {
 			return confirmed, nil
 		}
 	}
@@ -119,38 +121,39 @@ func (s *Service) confirmRemoved(ctx context.Context, copies []imagecatalog.Copy
 // pull these names from their registries again. It removes none unless every node has responded.
 // An entry that is in use stays: the registry's image of that name may be a third party's.
 func (s *Service) Expire(ctx context.Context, entries []imagecatalog.Entry) error {
-	servers := s.c.Servers()
+	servers := s.config.Servers()
 	if entries = absentFrom(ctx, servers, entries); len(entries) == 0 {
 		return nil
 	}
-	if err := s.verify(ctx); err != nil {
+	if err := s.awaitCurrentReplica(ctx); err != nil {
 		return err
 	}
-	inUse, err := s.inUse()
+	inUse, err := s.inUseFunc()
 	if err != nil {
 		return err
 	}
 	entries = slices.DeleteFunc(slices.Clone(entries), inUse)
-	workers := s.c.Workers()
-	for _, r := range s.c.Hub().List("nodes", "") {
-		if node := r.Key.Name; node != s.c.Node && servers[node] == nil && workers[node] == nil {
+	workers := s.config.Workers()
+	// A node that cannot be queried may have a copy.
+	for _, r := range s.config.Hub().List("nodes", "") {
+		if node := r.Key.Name; node != s.config.Node && servers[node] == nil && workers[node] == nil {
 			return nil
 		}
 	}
 	// The servers come last, because a worker node may delete its copy once a server has one.
 	entries = absentFrom(ctx, servers, absentFrom(ctx, workers, entries))
-	here, err := s.status(ctx, statusRequest{Images: entries})
+	local, err := s.localStatus(ctx, statusRequest{Images: entries})
 	if err != nil {
 		return err
 	}
-	if entries = onlyAbsent(entries, here); len(entries) == 0 {
+	if entries = onlyAbsent(entries, local); len(entries) == 0 {
 		return nil
 	}
-	err = s.update(ctx, func(c imagecatalog.Catalog) imagecatalog.Catalog {
+	err = s.updateCatalog(ctx, func(c imagecatalog.Catalog) imagecatalog.Catalog {
 		return c.Without(func(e imagecatalog.Entry) bool { return slices.Contains(entries, e) }) // not one that was pushed since
 	})
 	if err == nil {
-		s.c.Log.Info("removed cluster images of which no node has a copy", "images", namesOf(entries))
+		s.config.Log.Info("removed cluster images of which no node has a copy", "images", namesOf(entries))
 	}
 	return err
 }
@@ -161,18 +164,18 @@ func absentFrom(ctx context.Context, nodes layers.Nodes, entries []imagecatalog.
 		if len(entries) == 0 {
 			break
 		}
-		all, err := requestStatus(ctx, node, nodes[node], statusRequest{Images: entries})
+		statuses, err := requestStatus(ctx, node, nodes[node], statusRequest{Images: entries})
 		if err != nil {
 			return nil
 		}
-		entries = onlyAbsent(entries, all)
+		entries = onlyAbsent(entries, statuses)
 	}
 	return entries
 }
 
-func onlyAbsent(entries []imagecatalog.Entry, all []imageStatus) (absent []imagecatalog.Entry) {
+func onlyAbsent(entries []imagecatalog.Entry, statuses []imageStatus) (absent []imagecatalog.Entry) {
 	for i, e := range entries {
-		if all[i].Absent {
+		if statuses[i].Absent {
 			absent = append(absent, e)
 		}
 	}

@@ -91,8 +91,8 @@ func TestAnEntryExpiresOnlyIfNoNodeHasACopy(t *testing.T) {
 		"a workload uses it":    {func(c *cluster) { c.used = []string{"web:1"} }, true},
 		"a server is down":      {func(c *cluster) { c.nodes[1].down = true }, true},
 		"a worker is down":      {func(c *cluster) { c.nodes[2].down = true }, true},
-		"a Node is no member":   {func(c *cluster) { c.nodes[0].service.c.Workers = c.nodes[2].service.c.Workers }, true},
-		"a push is in progress": {func(c *cluster) { _, _ = c.nodes[1].service.names.lock(t.Context(), web.Name) }, true},
+		"a Node is no member":   {func(c *cluster) { c.nodes[0].service.config.Workers = c.nodes[2].service.config.Workers }, true},
+		"a push is in progress": {func(c *cluster) { _, _ = c.nodes[1].service.nameLocks.lock(t.Context(), web.Name) }, true},
 		"it was pushed again":   {func(c *cluster) { c.catalog.Images[0].Loaded++ }, true},
 	} {
 		c := newCluster(t, []imagecatalog.Entry{web}, "s1", "s2", "worker")

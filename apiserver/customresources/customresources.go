@@ -49,7 +49,7 @@ type Config struct {
 func New(c Config) *ondemand.Part {
 	return ondemand.New(ondemand.Config{
 		What: "the custom resource server", Hub: c.Hub, Resource: api.Definitions, Log: c.Log,
-		Needed: func(now *journal.State) bool { return now.Any(api.Definitions) }, Begin: c.begin,
+		Needed: func(now *journal.State) bool { return now.Any(api.Definitions) }, Begin: c.start,
 	})
 }
 
@@ -58,10 +58,10 @@ const (
 	discoveryHook = "start-apiextensions-controllers" // after this hook, discovery lists all CRDs
 )
 
-// begin starts Kubernetes' apiextensions server. Its controllers maintain the names and conditions of CRDs, and
+// start starts Kubernetes' apiextensions server. Its controllers maintain the names and conditions of CRDs, and
 // delete the objects of a deleted CRD. Every API server runs them, which is safe because each write has a
 // resourceVersion precondition.
-func (c *Config) begin(ctx context.Context) (http.Handler, error) {
+func (c *Config) start(ctx context.Context) (http.Handler, error) {
 	server, err := c.build()
 	if err != nil {
 		return nil, err
@@ -79,12 +79,12 @@ func (c *Config) begin(ctx context.Context) (http.Handler, error) {
 	return rt, ondemand.Begun(ctx, server.GenericAPIServer.Handler.NonGoRestfulMux, discoveryHook)
 }
 
-// outlines is the transport of Kubernetes' controllers, which need no schemas. The one that
+// schemalessTransport is the transport of Kubernetes' controllers, which need no schemas. The one that
 // reports non-structural schemas has nothing to find, because the v1 API rejects those.
-type outlines struct{ http.RoundTripper }
+type schemalessTransport struct{ http.RoundTripper }
 
 // RoundTrip implements [http.RoundTripper].
-func (t outlines) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t schemalessTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return t.RoundTripper.RoundTrip(r.WithContext(storage.WithOutlines(r.Context())))
 }
 
@@ -92,29 +92,29 @@ func (c *Config) webhookAuth() webhook.AuthenticationInfoResolverWrapper {
 	return webhook.NewDefaultAuthenticationInfoResolverWrapper(nil, nil, c.Client, noop.NewTracerProvider())
 }
 
-func (own *Config) build() (*apiextensions.CustomResourceDefinitions, error) {
+func (cfg *Config) build() (*apiextensions.CustomResourceDefinitions, error) {
 	c := genericapiserver.NewRecommendedConfig(apiextensions.Codecs)
 	c.ExternalAddress = "localhost:443"
-	c.LoopbackClientConfig = rest.CopyConfig(own.Client)
-	c.LoopbackClientConfig.Transport = outlines{own.Client.Transport}
+	c.LoopbackClientConfig = rest.CopyConfig(cfg.Client)
+	c.LoopbackClientConfig.Transport = schemalessTransport{cfg.Client.Transport}
 	c.EffectiveVersion = compatibility.DefaultBuildEffectiveVersion()
 	c.BuildHandlerChainFunc = func(h http.Handler, _ *genericapiserver.Config) http.Handler { return h } // Troupe's filters have already run
-	c.RESTOptionsGetter = own.Storage
+	c.RESTOptionsGetter = cfg.Storage
 	c.MergedResourceConfig = apiextensions.DefaultAPIResourceConfigSource()
-	c.AdmissionControl = own.Admit
-	c.Authorization.Authorizer = own.Authorizer
-	c.MaxRequestBodyBytes = own.MaxBody
-	c.AggregatedDiscoveryGroupManager = own.Discovery
+	c.AdmissionControl = cfg.Admit
+	c.Authorization.Authorizer = cfg.Authorizer
+	c.MaxRequestBodyBytes = cfg.MaxBody
+	c.AggregatedDiscoveryGroupManager = cfg.Discovery
 	c.EnableMetrics, c.EnableProfiling, c.EnableIndex = false, false, false
 	c.DisabledPostStartHooks.Insert(syncedHook)
 	namer := openapinamer.NewDefinitionNamer(apiextensions.Scheme)
 	c.SkipOpenAPIInstallation = true // also disables the controllers that build every CRD's document in advance
 	c.OpenAPIV3Config = genericapiserver.DefaultOpenAPIV3Config(openapi.GetOpenAPIDefinitions, namer)
 	config := apiextensions.Config{GenericConfig: c, ExtraConfig: apiextensions.ExtraConfig{
-		CRDRESTOptionsGetter: own.Storage,
+		CRDRESTOptionsGetter: cfg.Storage,
 		MasterCount:          1,
-		ServiceResolver:      reach.New(own.Hub),
-		AuthResolverWrapper:  own.webhookAuth(),
+		ServiceResolver:      reach.New(cfg.Hub),
+		AuthResolverWrapper:  cfg.webhookAuth(),
 	}}
-	return config.Complete().New(genericapiserver.NewEmptyDelegateWithCustomHandler(own.Unknown))
+	return config.Complete().New(genericapiserver.NewEmptyDelegateWithCustomHandler(cfg.Unknown))
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// definition is a stored CRD whose schemas are not decoded.
+// definition is a stored CRD. Only its outline, the CRD without its schemas, is decoded.
 type definition struct {
 	record  *journal.Record
 	outline *apiextensionsv1.CustomResourceDefinition
@@ -19,7 +19,7 @@ type definition struct {
 	revision string
 }
 
-func lookup(state *journal.State, name string) (definition, bool) {
+func lookupCRD(state *journal.State, name string) (definition, bool) {
 	record, ok := state.Get(api.Key{Resource: api.Definitions, Name: name})
 	if !ok {
 		return definition{}, false
@@ -40,8 +40,8 @@ func definitionOf(state *journal.State, record *journal.Record) (definition, boo
 	}, "/")}, true
 }
 
-// whole decodes the CRD with its schemas. The result is shared, and must not be modified.
-func (d definition) whole() (*apiextensionsv1.CustomResourceDefinition, error) {
+// withSchemas decodes the CRD with its schemas. The result is shared, and must not be modified.
+func (d definition) withSchemas() (*apiextensionsv1.CustomResourceDefinition, error) {
 	o, err := d.record.Object()
 	if err != nil {
 		return nil, err

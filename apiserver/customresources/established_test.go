@@ -25,7 +25,7 @@ func TestOnlyASingleNodeSkipsTheDelayAfterANewCRD(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// early returns by how much noPause backdates a CRD.
+	// early returns by how much skipNewCRDDelay backdates a CRD.
 	early := func(ago time.Duration) time.Duration {
 		t.Helper()
 		was := time.Now().Add(-ago)
@@ -33,14 +33,14 @@ func TestOnlyASingleNodeSkipsTheDelayAfterANewCRD(t *testing.T) {
 		d.Status.Conditions = []apiextensionsv1.CustomResourceDefinitionCondition{{
 			Type: apiextensionsv1.Established, Status: apiextensionsv1.ConditionTrue, LastTransitionTime: metav1.NewTime(was),
 		}}
-		shown := s.noPause(s.noPause(d))
+		shown := s.skipNewCRDDelay(s.skipNewCRDDelay(d))
 		if !d.Status.Conditions[0].LastTransitionTime.Time.Equal(was) {
 			t.Error("the shared CRD was modified")
 		}
 		return was.Sub(shown.Status.Conditions[0].LastTransitionTime.Time)
 	}
 	join("n1")
-	if got := early(0); got != pause {
+	if got := early(0); got != newCRDDelay {
 		t.Errorf("single node: backdated by %s, want the whole pause", got)
 	}
 	if got := early(time.Minute); got != 0 {

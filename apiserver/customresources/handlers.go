@@ -50,7 +50,7 @@ func (rt *router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		rt.discovery.ServeHTTP(w, r)
 		return
 	}
-	crd, ok := lookup(rt.config.Hub.Snapshot(), info.Resource+"."+info.APIGroup)
+	crd, ok := lookupCRD(rt.config.Hub.Snapshot(), info.Resource+"."+info.APIGroup)
 	if !ok || !crd.serves(info.APIVersion) {
 		rt.config.Unknown.ServeHTTP(w, r)
 		return
@@ -75,7 +75,7 @@ func (rt *router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (rt *router) cancelOnChange(ctx context.Context, cancel context.CancelFunc, crd definition) {
 	name, revision := crd.outline.Name, crd.revision
 	changed := func(state *journal.State) bool {
-		current, _ := lookup(state, name)
+		current, _ := lookupCRD(state, name)
 		return current.revision != revision
 	}
 	if rt.config.Hub.Until(ctx, changed, api.Definitions) == nil {
@@ -85,12 +85,12 @@ func (rt *router) cancelOnChange(ctx context.Context, cancel context.CancelFunc,
 
 // newHandler builds the storage, validators and CEL programs of one revision of a CRD.
 func (c *Config) newHandler(crd definition) (http.Handler, error) {
-	whole, err := crd.whole()
+	whole, err := crd.withSchemas()
 	if err != nil {
 		return nil, err
 	}
-	own := *whole
-	informer := &singleCRD{config: c, crd: &own}
+	handlerCRD := *whole
+	informer := &singleCRD{config: c, crd: &handlerCRD}
 	// The nil arguments serve discovery and informer events, and this handler gets neither. An
 	// empty static OpenAPI spec suffices for server-side apply: a CRD's own spec includes ObjectMeta.
 	h, err := apiextensions.NewCustomResourceDefinitionHandler(nil, nil, informer, c.Unknown, c.Storage, c.Admit, nil,
@@ -99,10 +99,10 @@ func (c *Config) newHandler(crd definition) (http.Handler, error) {
 		return nil, err
 	}
 	// This call makes the handler build everything now. From then on it reads no schema.
-	if _, err := h.GetCustomResourceListerCollectionDeleter(&own); err != nil {
+	if _, err := h.GetCustomResourceListerCollectionDeleter(&handlerCRD); err != nil {
 		return nil, err
 	}
-	own = *crd.outline // the handler keeps a pointer into own
+	handlerCRD = *crd.outline // the handler keeps a pointer into own
 	informer.revision = crd.revision
 	return h, nil
 }
@@ -128,8 +128,8 @@ func (s *singleCRD) List(labels.Selector) ([]*apiextensionsv1.CustomResourceDefi
 // Get implements [listers.CustomResourceDefinitionLister]. The handler calls it for each request,
 // and gets the current conditions, such as Terminating.
 func (s *singleCRD) Get(name string) (*apiextensionsv1.CustomResourceDefinition, error) {
-	if current, ok := lookup(s.config.Hub.Snapshot(), name); ok && current.revision == s.revision {
-		return s.config.noPause(current.outline), nil
+	if current, ok := lookupCRD(s.config.Hub.Snapshot(), name); ok && current.revision == s.revision {
+		return s.config.skipNewCRDDelay(current.outline), nil
 	}
 	return s.crd, nil
 }

@@ -56,7 +56,7 @@ func builderOptions() builder.Options {
 // V2 describes all served versions in OpenAPI v2. It leaves out the definitions that CRDs share with
 // the built-in kinds, such as ObjectMeta.
 func (p Published) V2() (*spec.Swagger, error) {
-	crd, err := p.whole()
+	crd, err := p.withSchemas()
 	if err != nil {
 		return nil, err
 	}
@@ -99,13 +99,13 @@ func V3(crds []Published, version string, skipped func(Published, error)) ([]byt
 }
 
 func (p Published) mergeV3(others []*spec3.OpenAPI, version string) (*spec3.OpenAPI, error) {
-	crd, err := p.whole()
+	crd, err := p.withSchemas()
 	if err != nil {
 		return nil, err
 	}
-	own, err := builder.BuildOpenAPIV3(crd, version, builderOptions())
+	document, err := builder.BuildOpenAPIV3(crd, version, builderOptions())
 	if err != nil {
 		return nil, err
 	}
-	return builder.MergeSpecsV3(append(others, own)...)
+	return builder.MergeSpecsV3(append(others, document)...)
 }

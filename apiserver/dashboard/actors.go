@@ -36,8 +36,8 @@ const (
 	maxUnfolded  = 30  // children of a family that are shown without a click
 	treePageSize = 300 // rows, so that a whole tree fits on one page
 
-	// recently is how long a restart of an actor is reported.
-	recently = time.Hour
+	// restartReportPeriod is how long a restart of an actor is reported.
+	restartReportPeriod = time.Hour
 )
 
 // The mailbox length and the duration from which an actor counts as behind.
@@ -46,58 +46,59 @@ const (
 	longWait    = 5 * time.Second
 )
 
-func ofActor(a *messages.Actor) state {
-	at := time.Time{}
+// actorState rates an actor's health by its failures and its mailbox.
+func actorState(a *messages.Actor) state {
+	failedAt := time.Time{}
 	if t := a.GetLastFailureTime(); t != nil {
-		at = t.AsTime()
+		failedAt = t.AsTime()
 	}
 	oldest, handling := a.GetOldest().AsDuration(), a.GetHandlingFor().AsDuration()
 	switch {
 	case a.State == "Failed":
-		return state{bad, "Failed", a.LastFailure, at}
+		return state{levelBad, "Failed", a.LastFailure, failedAt}
 	case handling >= longWait:
-		return state{bad, "Blocked", fmt.Sprintf("has been handling %s for %s; %s", a.Handling, took(handling), waiting(a)), time.Now().Add(-handling)}
+		return state{levelBad, "Blocked", fmt.Sprintf("has been handling %s for %s; %s", a.Handling, formatDuration(handling), describeMailbox(a)), time.Now().Add(-handling)}
 	case a.Mailbox >= longMailbox, oldest >= longWait:
-		return state{poor, "Behind", waiting(a), time.Now().Add(-oldest)}
-	case !at.IsZero() && time.Since(at) < recently:
-		return state{poor, "Restarted", a.LastFailure, at}
+		return state{levelPoor, "Behind", describeMailbox(a), time.Now().Add(-oldest)}
+	case !failedAt.IsZero() && time.Since(failedAt) < restartReportPeriod:
+		return state{levelPoor, "Restarted", a.LastFailure, failedAt}
 	case a.State == "Running":
-		return state{Level: good, Word: a.State}
+		return state{Level: levelGood, Word: a.State}
 	case a.State == "Stopped":
-		return state{Level: done, Word: a.State}
+		return state{Level: levelDone, Word: a.State}
 	}
-	return state{Level: busy, Word: a.State}
+	return state{Level: levelBusy, Word: a.State}
 }
 
-func waiting(a *messages.Actor) string {
-	s := count(int(a.Mailbox), "message") + " waiting"
+func describeMailbox(a *messages.Actor) string {
+	s := countOf(int(a.Mailbox), "message") + " waiting"
 	if d := a.GetOldest().AsDuration(); d > 0 {
-		s += ", the oldest for " + took(d)
+		s += ", the oldest for " + formatDuration(d)
 	}
 	return s
 }
 
-// slowest lists the actors of all nodes that took longest to handle a message.
-func (p *Page) slowest(ctx context.Context) *table {
-	const most = 8
+// slowestActors lists the actors of all nodes that took longest to handle a message.
+func (p *Page) slowestActors(ctx context.Context) *table {
+	const maxRows = 8
 	t := table{Caption: "Slowest on all nodes", Columns: []column{
 		{Name: "Actor"}, {Name: "State", Class: "status"}, {Name: "Longest", Class: "number"}, {Name: "Message"}, {Name: "Mean", Class: "number"}, {Name: "Node"},
 	}}
-	all := p.hot(ctx)
+	all := p.busiestActors(ctx)
 	slices.SortStableFunc(all, func(a, b *messages.Actor) int {
 		return cmp.Compare(max(b.GetSlowest().AsDuration(), b.GetHandlingFor().AsDuration()), max(a.GetSlowest().AsDuration(), a.GetHandlingFor().AsDuration()))
 	})
-	for _, a := range all[:min(len(all), most)] {
+	for _, a := range all[:min(len(all), maxRows)] {
 		if a.GetSlowest().AsDuration() == 0 {
 			break
 		}
-		s := ofActor(a)
+		s := actorState(a)
 		t.Rows = append(t.Rows, []cell{
-			{Text: a.Path, Link: query("actors", "node", a.Node, "at", a.Path)},
-			{State: &s, More: short(s.Why, 100)},
-			{Text: took(a.Slowest.AsDuration())},
+			{Text: a.Path, Link: pageURL("actors", "node", a.Node, "at", a.Path)},
+			{State: &s, More: abbreviate(s.Why, 100)},
+			{Text: formatDuration(a.Slowest.AsDuration())},
 			{Text: a.SlowestMessage},
-			{Text: mean(a)},
+			{Text: meanHandlingTime(a)},
 			{Text: a.Node},
 		})
 	}
@@ -107,124 +108,127 @@ func (p *Page) slowest(ctx context.Context) *table {
 	return &t
 }
 
-func mean(a *messages.Actor) string {
+func meanHandlingTime(a *messages.Actor) string {
 	if a.GetHandled() == 0 {
 		return ""
 	}
-	return took(a.GetBusy().AsDuration() / time.Duration(a.Handled))
+	return formatDuration(a.GetBusy().AsDuration() / time.Duration(a.Handled))
 }
 
 // branch is an actor with its descendants.
 type branch struct {
 	*messages.Actor
-	state    state
-	below    []*branch
-	all      int // the number of descendants
-	worst    level
-	waiting  int64 // queued messages, including the descendants'
-	restarts int64
+	state       state
+	children    []*branch
+	descendants int // the number of descendants
+	worst       level
+	queued      int64 // queued messages, including the descendants'
+	restarts    int64
 }
 
-// trees builds supervision trees from an unsorted list of actors.
-func trees(actors []*messages.Actor) []*branch {
+// buildTrees builds supervision trees from an unsorted list of actors.
+func buildTrees(actors []*messages.Actor) []*branch {
 	// A supervisor's path is a prefix of its children's, so it sorts before them.
 	actors = slices.SortedFunc(slices.Values(actors), func(a, b *messages.Actor) int { return strings.Compare(a.Path, b.Path) })
-	known := make(map[string]*branch, len(actors))
+	byPath := make(map[string]*branch, len(actors))
 	var roots []*branch
 	for _, a := range actors {
-		b := &branch{Actor: a, state: ofActor(a), waiting: a.Mailbox, restarts: a.Restarts}
+		b := &branch{Actor: a, state: actorState(a), queued: a.Mailbox, restarts: a.Restarts}
 		b.worst = b.state.Level
-		known[a.Path] = b
-		if above := known[parent(a.Path)]; above != nil {
-			above.below = append(above.below, b)
+		byPath[a.Path] = b
+		if supervisor := byPath[parent(a.Path)]; supervisor != nil {
+			supervisor.children = append(supervisor.children, b)
 		} else {
 			roots = append(roots, b)
 		}
 	}
 	for _, b := range roots {
-		b.count()
+		b.computeTotals()
 	}
 	return roots
 }
 
 func parent(path string) string { return path[:max(0, strings.LastIndexByte(path, '/'))] }
 
-func (b *branch) count() {
-	for _, c := range b.below {
-		c.count()
-		b.all += 1 + c.all
-		b.waiting += c.waiting
+// computeTotals computes the totals and the worst level of b and of each descendant.
+func (b *branch) computeTotals() {
+	for _, c := range b.children {
+		c.computeTotals()
+		b.descendants += 1 + c.descendants
+		b.queued += c.queued
 		b.restarts += c.restarts
-		if rank(c.worst) > rank(b.worst) {
+		if severityRank(c.worst) > severityRank(b.worst) {
 			b.worst = c.worst
 		}
 	}
 }
 
+// actors builds the Actors page. Its parameters are node, at (the path of a subtree's root), q (a search) and open
+// (the expanded families). A family is a supervisor with one child per object, such as one per pod.
 func (p *Page) actors(r *http.Request) (view, error) {
-	asked := r.URL.Query()
-	a := actors{Node: cmp.Or(asked.Get("node"), p.Node), At: asked.Get("at"), Search: asked.Get("q"), Open: asked["open"]}
-	for _, n := range decoded[*corev1.Node](p.Hub.List("nodes", "")) {
-		a.Nodes = append(a.Nodes, n.Name)
+	params := r.URL.Query()
+	page := actors{Node: cmp.Or(params.Get("node"), p.Node), At: params.Get("at"), Search: params.Get("q"), Open: params["open"]}
+	for _, n := range decodeAll[*corev1.Node](p.Hub.List("nodes", "")) {
+		page.Nodes = append(page.Nodes, n.Name)
 	}
-	if !slices.Contains(a.Nodes, p.Node) {
-		a.Nodes = append(a.Nodes, p.Node)
+	if !slices.Contains(page.Nodes, p.Node) {
+		page.Nodes = append(page.Nodes, p.Node)
 	}
-	v := view{"actors", "Actors on " + a.Node, &a}
-	all, err := p.actorsOn(r.Context(), a.Node, &messages.ListActors{})
+	v := view{"actors", "Actors on " + page.Node, &page}
+	all, err := p.actorsOn(r.Context(), page.Node, &messages.ListActors{})
 	if err != nil {
-		a.Error = fmt.Sprintf("Cannot list the actors of node %s: %v", a.Node, err)
+		page.Error = fmt.Sprintf("Cannot list the actors of node %s: %v", page.Node, err)
 		return v, nil
 	}
-	if a.At == "" && a.Search == "" && asked.Get("from") == "" {
-		a.Slow = p.slowest(r.Context())
+	if page.At == "" && page.Search == "" && params.Get("from") == "" {
+		page.Slow = p.slowestActors(r.Context())
 	}
-	roots := trees(all)
+	roots := buildTrees(all)
 	var queued, restarted int64
 	for _, b := range roots {
-		queued, restarted = queued+b.waiting, restarted+b.restarts
+		queued, restarted = queued+b.queued, restarted+b.restarts
 	}
-	a.Totals = fmt.Sprintf("%s, %s in mailboxes, %s since the agent started", count(len(all), "actor"), count(int(queued), "message"), count(int(restarted), "restart"))
-	if a.At != "" {
-		i := slices.IndexFunc(all, func(m *messages.Actor) bool { return m.Path == a.At })
+	page.Totals = fmt.Sprintf("%s, %s in mailboxes, %s since the agent started", countOf(len(all), "actor"), countOf(int(queued), "message"), countOf(int(restarted), "restart"))
+	if page.At != "" {
+		i := slices.IndexFunc(all, func(m *messages.Actor) bool { return m.Path == page.At })
 		if i < 0 {
-			return v, missing{fmt.Errorf("actor %s does not exist on node %s", a.At, a.Node)}
+			return v, notFound{fmt.Errorf("actor %s does not exist on node %s", page.At, page.Node)}
 		}
-		a.Self, a.State = all[i], ofActor(all[i])
-		for path := parent(a.At); path != ""; path = parent(path) {
-			a.Above = append([]cell{{Text: path[strings.LastIndexByte(path, '/')+1:], Link: query("actors", "node", a.Node, "at", path)}}, a.Above...)
+		page.Self, page.State = all[i], actorState(all[i])
+		for path := parent(page.At); path != ""; path = parent(path) {
+			page.Above = append([]cell{{Text: path[strings.LastIndexByte(path, '/')+1:], Link: pageURL("actors", "node", page.Node, "at", path)}}, page.Above...)
 		}
-		roots = at(roots, a.At)
+		roots = childrenAt(roots, page.At)
 	}
-	a.Table = table{Caption: "Supervision tree", Class: "tree", Empty: "This actor has no children.", Columns: []column{
+	page.Table = table{Caption: "Supervision tree", Class: "tree", Empty: "This actor has no children.", Columns: []column{
 		{Name: "Actor"}, {Name: "State"}, {Name: "Mailbox", Class: "number"}, {Name: "Restarts", Class: "number"}, {Name: "Handled", Class: "number minor"}, {Name: "Mean", Class: "number minor"}, {Name: "Description", Class: "text minor"},
 	}}
-	var rows []leaf
-	if search := words(a.Search); len(search) > 0 {
+	var rows []treeRow
+	if search := searchWords(page.Search); len(search) > 0 {
 		walk(roots, func(b *branch) {
 			if matches(search, b.Path, b.state.Word, b.Why) {
-				rows = append(rows, leaf{branch: b, name: b.Path})
+				rows = append(rows, treeRow{branch: b, name: b.Path})
 			}
 		})
-		a.Table.Empty = "No matching actors."
+		page.Table.Empty = "No matching actors."
 	} else {
-		rows = a.treeRows(roots, 0)
+		rows = page.treeRows(roots, 0)
 	}
 	size := treePageSize
-	if a.At != "" || a.Search != "" {
+	if page.At != "" || page.Search != "" {
 		size = pageSize
 	}
-	rows, a.Pages = paginateBy(size, "actors", asked, rows)
+	rows, page.Pages = paginateBy(size, "actors", params, rows)
 	for _, l := range rows {
-		a.Table.Rows = append(a.Table.Rows, l.row(a.Node))
+		page.Table.Rows = append(page.Table.Rows, l.row(page.Node))
 	}
 	return v, nil
 }
 
-func at(roots []*branch, path string) (below []*branch) {
+func childrenAt(roots []*branch, path string) (below []*branch) {
 	walk(roots, func(b *branch) {
 		if b.Path == path {
-			below = b.below
+			below = b.children
 		}
 	})
 	return below
@@ -233,12 +237,12 @@ func at(roots []*branch, path string) (below []*branch) {
 func walk(roots []*branch, do func(*branch)) {
 	for _, b := range roots {
 		do(b)
-		walk(b.below, do)
+		walk(b.children, do)
 	}
 }
 
-// leaf is a row of the tree.
-type leaf struct {
+// treeRow is a row of the tree.
+type treeRow struct {
 	*branch
 	depth int
 	name  string
@@ -252,18 +256,19 @@ type fold struct {
 }
 
 // foldable reports whether b is a family: an outermost one, or one with too many children to show.
+// An actor's kind is its path with * in place of object names.
 func (b *branch) foldable() bool {
-	family := slices.ContainsFunc(b.below, func(c *branch) bool { return strings.HasSuffix(c.Kind, "*") })
-	return family && (!strings.Contains(b.Kind, "*") || len(b.below) > maxUnfolded)
+	family := slices.ContainsFunc(b.children, func(c *branch) bool { return strings.HasSuffix(c.Kind, "*") })
+	return family && (!strings.Contains(b.Kind, "*") || len(b.children) > maxUnfolded)
 }
 
 // treeRows flattens a tree. A collapsed family shows only its first children that need attention.
-func (a *actors) treeRows(branches []*branch, depth int) (rows []leaf) {
+func (a *actors) treeRows(branches []*branch, depth int) (rows []treeRow) {
 	for _, b := range branches {
-		l, children := leaf{branch: b, depth: depth, name: b.Path[strings.LastIndexByte(b.Path, '/')+1:]}, b.below
+		l, children := treeRow{branch: b, depth: depth, name: b.Path[strings.LastIndexByte(b.Path, '/')+1:]}, b.children
 		if b.foldable() {
 			if l.fold = a.foldOf(b.Path); !l.fold.Open {
-				children = slices.DeleteFunc(slices.Clone(children), func(c *branch) bool { return rank(c.worst) < rank(poor) })
+				children = slices.DeleteFunc(slices.Clone(children), func(c *branch) bool { return severityRank(c.worst) < severityRank(levelPoor) })
 				children = children[:min(len(children), maxUnfolded)]
 			}
 		}
@@ -272,6 +277,7 @@ func (a *actors) treeRows(branches []*branch, depth int) (rows []leaf) {
 	return rows
 }
 
+// foldOf returns whether the family at path is expanded, and the link that toggles it.
 func (a *actors) foldOf(path string) *fold {
 	open := slices.DeleteFunc(slices.Clone(a.Open), func(other string) bool { return other == path })
 	f := &fold{Open: len(open) < len(a.Open)}
@@ -288,24 +294,24 @@ func (a *actors) foldOf(path string) *fold {
 }
 
 // row returns the cells of l. Those of a collapsed family include the mailboxes and restarts below it.
-func (l leaf) row(node string) []cell {
-	name := cell{Text: l.name, Link: query("actors", "node", node, "at", l.Path), Depth: min(l.depth, 6), Fold: l.fold}
+func (l treeRow) row(node string) []cell {
+	name := cell{Text: l.name, Link: pageURL("actors", "node", node, "at", l.Path), Depth: min(l.depth, 6), Fold: l.fold}
 	s, mailbox, restarts := l.state, l.Mailbox, l.Restarts
 	if l.fold != nil && !l.fold.Open {
-		name.More, mailbox, restarts = count(l.all, "actor")+" below", l.waiting, l.restarts
+		name.More, mailbox, restarts = countOf(l.descendants, "actor")+" below", l.queued, l.restarts
 	}
 	if !s.needsAttention() {
 		s.Why = ""
-	} else if s.Why = short(s.Why, 100); s.Why != "" && !s.Since.IsZero() {
+	} else if s.Why = abbreviate(s.Why, 100); s.Why != "" && !s.Since.IsZero() {
 		s.Why += " (" + age(s.Since) + " ago)"
 	}
 	return []cell{
 		name,
 		stateCell(s),
-		{Text: number(int(mailbox))},
-		{Text: number(int(restarts))},
-		{Text: number(int(l.Handled))},
-		{Text: mean(l.Actor)},
+		{Text: formatInt(int(mailbox))},
+		{Text: formatInt(int(restarts))},
+		{Text: formatInt(int(l.Handled))},
+		{Text: meanHandlingTime(l.Actor)},
 		{Text: l.Why},
 	}
 }

@@ -82,7 +82,7 @@ func (p *Page) restricted() bool { return !p.Hub.viewer.Unrestricted() }
 // which agents to query, and never render it.
 func (p *Page) nodeToQuery(name string) *corev1.Node {
 	if record, ok := p.Hub.state.Get(api.Key{Resource: "nodes", Name: name}); ok {
-		if nodes := decoded[*corev1.Node]([]*journal.Record{record}); len(nodes) > 0 {
+		if nodes := decodeAll[*corev1.Node]([]*journal.Record{record}); len(nodes) > 0 {
 			return nodes[0]
 		}
 	}
@@ -91,7 +91,7 @@ func (p *Page) nodeToQuery(name string) *corev1.Node {
 
 // nodesToQuery is [Page.nodeToQuery] for all nodes.
 func (p *Page) nodesToQuery() []*corev1.Node {
-	return decoded[*corev1.Node](p.Hub.state.List("nodes", ""))
+	return decodeAll[*corev1.Node](p.Hub.state.List("nodes", ""))
 }
 
 // replica is the part of a [journal.State] that one user can read.

@@ -49,9 +49,9 @@ func (p *Page) backupRepository(c *corev1.PersistentVolumeClaim) string {
 // volumeOption returns a PVC's annotation, or else the StorageClass parameter that its volume records.
 func (p *Page) volumeOption(c *corev1.PersistentVolumeClaim, annotation, parameter, fallback string) string {
 	if text := c.Annotations[annotation]; text != "" {
-		return short(text, 100)
+		return abbreviate(text, 100)
 	}
-	volume, ok := p.get(api.Key{Resource: api.Volumes, Name: c.Spec.VolumeName}).(*corev1.PersistentVolume)
+	volume, ok := p.getObject(api.Key{Resource: api.Volumes, Name: c.Spec.VolumeName}).(*corev1.PersistentVolume)
 	if !ok {
 		return "not set on the PVC"
 	}
@@ -68,7 +68,7 @@ func (p *Page) repositories() table {
 	records := slices.DeleteFunc(p.Hub.List(api.Secrets, metav1.NamespaceSystem), func(r *journal.Record) bool {
 		return !strings.HasPrefix(r.Key.Name, persistent.RepositoryPrefix)
 	})
-	for _, secret := range decoded[*corev1.Secret](records) {
+	for _, secret := range decodeAll[*corev1.Secret](records) {
 		if secret.Type != persistent.RepositoryType {
 			continue
 		}
@@ -77,7 +77,7 @@ func (p *Page) repositories() table {
 			last = timeCell(status.StateBackedUp)
 		}
 		if cause := cmp.Or(status.StateError, status.ImagesError); cause != "" {
-			failure = stateCell(state{Level: poor, Word: "Failed", Why: cause})
+			failure = stateCell(state{Level: levelPoor, Word: "Failed", Why: cause})
 		}
 		t.Rows = append(t.Rows, []cell{{Text: persistent.RepositoryName(secret)}, last, failure})
 	}

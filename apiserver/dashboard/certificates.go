@@ -25,12 +25,12 @@ type certificateUse struct {
 }
 
 func (p *Page) certificateUses(namespace string) (all []certificateUse) {
-	for _, ing := range decoded[*networkingv1.Ingress](p.Hub.List(ingressResource, namespace)) {
+	for _, ing := range decodeAll[*networkingv1.Ingress](p.Hub.List(ingressResource, namespace)) {
 		for _, c := range ingressapi.Certificates(ing) {
 			all = append(all, certificateUse{ing, ingressapi.SecretKey(ing, c.Secret), c.Hosts})
 		}
 	}
-	for _, gateway := range decoded[*api.Custom](p.Hub.List(gatewayapi.Gateways, namespace)) {
+	for _, gateway := range decodeAll[*api.Custom](p.Hub.List(gatewayapi.Gateways, namespace)) {
 		for _, l := range gatewayapi.ListenersOf(gateway) {
 			for _, ref := range l.TLS.CertificateRefs {
 				if key, ok := ref.Secret(gateway.GetNamespace()); ok {
@@ -44,19 +44,19 @@ func (p *Page) certificateUses(namespace string) (all []certificateUse) {
 
 // listCertificates is the page of the TLS certificates. A row has the state of its Ingress or Gateway.
 func (p *Page) listCertificates(r *http.Request) view {
-	asked := r.URL.Query()
-	search := p.parse(asked.Get("q"))
+	params := r.URL.Query()
+	search := p.parseSearch(params.Get("q"))
 	found := slices.DeleteFunc(p.certificateUses(search.namespace), func(u certificateUse) bool {
-		return !search.labelled(u.by) || len(search.words) > 0 && !matches(search.words, append([]string{u.by.GetNamespace() + "/" + u.by.GetName(), u.secret.Name}, u.hosts...)...)
+		return !search.matchesLabels(u.by) || len(search.words) > 0 && !matches(search.words, append([]string{u.by.GetNamespace() + "/" + u.by.GetName(), u.secret.Name}, u.hosts...)...)
 	})
-	shown, pages := paginate(certificatesPage, asked, found)
+	shown, pages := paginate(certificatesPage, params, found)
 	var users []api.Object
 	for _, u := range shown {
 		users = append(users, u.by)
 	}
 	users = slices.Compact(users)
 	states := statesOf(r.Context(), p, users)
-	t := table{Caption: "Certificates", Empty: noneFound("certificates", asked.Get("q")), Columns: []column{
+	t := table{Caption: "Certificates", Empty: noneFound("certificates", params.Get("q")), Columns: []column{
 		{Name: "Hosts"}, {Name: "Used by"}, {Name: "State", Class: "status"}, {Name: "Expires"}, {Name: "Issuer"}, {Name: "Secret"},
 	}}
 	for _, u := range shown {
@@ -65,10 +65,10 @@ func (p *Page) listCertificates(r *http.Request) view {
 		leaf, cause := p.leafCertificate(u.secret)
 		expires, issuer := cell{Text: "unknown", More: cause}, cell{}
 		if leaf != nil {
-			issuer.Text = short(cmp.Or(leaf.Issuer.CommonName, leaf.Issuer.String()), 60)
+			issuer.Text = abbreviate(cmp.Or(leaf.Issuer.CommonName, leaf.Issuer.String()), 60)
 			expires = cell{Text: "in " + duration.HumanDuration(time.Until(leaf.NotAfter)), More: leaf.NotAfter.UTC().Format(time.DateOnly)}
 			if time.Now().After(leaf.NotAfter) { // "why" does not check what another controller serves
-				expires.Text, s.Level, s.Word = age(leaf.NotAfter)+" ago", bad, "Expired"
+				expires.Text, s.Level, s.Word = age(leaf.NotAfter)+" ago", levelBad, "Expired"
 			}
 		}
 		if len(u.hosts) == 0 {
@@ -76,7 +76,7 @@ func (p *Page) listCertificates(r *http.Request) view {
 		}
 		t.Rows = append(t.Rows, []cell{textItems(u.hosts), usedBy, stateCell(s), expires, issuer, p.reference(u.secret)})
 	}
-	return view{"list", t.Caption, list{Search: asked.Get("q"), Hint: "host, name, ns:NAMESPACE or label=value", Table: t, Pages: pages}}
+	return view{"list", t.Caption, list{Search: params.Get("q"), Hint: "host, name, ns:NAMESPACE or label=value", Table: t, Pages: pages}}
 }
 
 // leafCertificate returns the first certificate of a TLS Secret, or the cause why it cannot.
@@ -84,7 +84,7 @@ func (p *Page) leafCertificate(key api.Key) (leaf *x509.Certificate, cause strin
 	if !p.Hub.viewer.CanRead(key) {
 		return nil, "you cannot read the Secret"
 	}
-	secret, ok := p.get(key).(*corev1.Secret)
+	secret, ok := p.getObject(key).(*corev1.Secret)
 	if !ok {
 		return nil, "the Secret does not exist"
 	}

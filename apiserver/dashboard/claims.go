@@ -28,7 +28,7 @@ func (p *Page) claimDetails(ctx context.Context, claims []*corev1.PersistentVolu
 		namespaces[c.Namespace] = true
 	}
 	for namespace := range namespaces {
-		for _, o := range decoded[*corev1.Pod](p.Hub.List(podResource, namespace)) {
+		for _, o := range decodeAll[*corev1.Pod](p.Hub.List(podResource, namespace)) {
 			for _, claim := range api.ClaimsOf(o) {
 				if !api.Ended(o.Status.Phase) {
 					d.pods[claim] = append(d.pods[claim], api.KeyOf(o))
@@ -63,12 +63,12 @@ func (d claimDetails) volume(c *corev1.PersistentVolumeClaim) *messages.VolumeSu
 func volumeUsage(c *corev1.PersistentVolumeClaim, v *messages.VolumeSummary) cell {
 	capacity := cmp.Or(v.GetSize(), c.Status.Capacity.Storage().Value(), c.Spec.Resources.Requests.Storage().Value())
 	if c.Status.Phase != corev1.ClaimBound {
-		return cell{Text: size(capacity), More: "requested"}
+		return cell{Text: formatBytes(capacity), More: "requested"}
 	}
 	if v == nil || v.Used == nil || capacity == 0 {
-		return cell{Text: size(capacity), More: "usage unknown"}
+		return cell{Text: formatBytes(capacity), More: "usage unknown"}
 	}
-	return cell{Bar: usageBar(*v.Used, persistent.UsableSize(capacity, *v.Used, v.Available), size(*v.Used)+" of "+size(capacity))}
+	return cell{Bar: usageBar(*v.Used, persistent.UsableSize(capacity, *v.Used, v.Available), formatBytes(*v.Used)+" of "+formatBytes(capacity))}
 }
 
 func lastBackup(v *messages.VolumeSummary) cell {

@@ -15,15 +15,15 @@ var defaultCustomColumns = []apiextensionsv1.CustomResourceColumnDefinition{{Nam
 
 // customRow returns a table of one object with the columns of its CRD.
 func (p *Page) customRow(c *api.Custom) (*metav1.Table, error) {
-	named := defaultCustomColumns
-	if d, ok := p.get(api.Key{Resource: api.Definitions, Name: c.Resource}).(*apiextensionsv1.CustomResourceDefinition); ok {
+	columns := defaultCustomColumns
+	if d, ok := p.getObject(api.Key{Resource: api.Definitions, Name: c.Resource}).(*apiextensionsv1.CustomResourceDefinition); ok {
 		for _, v := range d.Spec.Versions {
 			if v.Name == c.GroupVersionKind().Version && len(v.AdditionalPrinterColumns) > 0 {
-				named = v.AdditionalPrinterColumns
+				columns = v.AdditionalPrinterColumns
 			}
 		}
 	}
-	table, err := tableconvertor.New(named)
+	table, err := tableconvertor.New(columns)
 	if err != nil {
 		return nil, err
 	}

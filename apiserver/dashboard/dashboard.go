@@ -74,8 +74,8 @@ type view struct {
 	Body     any
 }
 
-// missing is the error for a page or object that does not exist.
-type missing struct{ error }
+// notFound is the error for a page or object that does not exist.
+type notFound struct{ error }
 
 // ServeHTTP implements [http.Handler].
 func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -118,14 +118,14 @@ func (p *Page) servePage(w http.ResponseWriter, r *http.Request, name string) {
 	v, err := p.view(r, name)
 	if err != nil {
 		code = http.StatusInternalServerError
-		if errors.As(err, &missing{}) {
+		if errors.As(err, &notFound{}) {
 			code = http.StatusNotFound
 		} else if errors.As(err, &forbidden{}) {
 			code = http.StatusForbidden
 		}
 		v = view{Template: "error", Title: http.StatusText(code), Body: err.Error()}
 	}
-	b, err := p.draw(r, name, v)
+	b, err := p.render(r, name, v)
 	p.respond(w, r, code, b, err)
 }
 
@@ -182,7 +182,7 @@ type frame struct {
 	Time       time.Time
 }
 
-func (p *Page) draw(r *http.Request, name string, v view) ([]byte, error) {
+func (p *Page) render(r *http.Request, name string, v view) ([]byte, error) {
 	section := name
 	if key, ok := p.parseKey(r.URL.Query().Get("of")); ok {
 		section = key.Resource

@@ -33,33 +33,33 @@ func lastSeen(e *corev1.Event) time.Time {
 
 func newestFirst(events []*corev1.Event) {
 	slices.SortStableFunc(events, func(a, b *corev1.Event) int {
-		// Times have a resolution of one second.
+		// Times have a resolution of one second, so resource versions, compared as numbers, break ties.
 		return cmp.Or(lastSeen(b).Compare(lastSeen(a)), cmp.Compare(len(b.ResourceVersion), len(a.ResourceVersion)), cmp.Compare(b.ResourceVersion, a.ResourceVersion))
 	})
 }
 
 // eventRow returns the cells for [eventColumns].
 func (p *Page) eventRow(e *corev1.Event) []cell {
-	s, n := state{Level: done, Word: cmp.Or(e.Reason, e.Type)}, max(1, e.Count)
+	s, n := state{Level: levelDone, Word: cmp.Or(e.Reason, e.Type)}, max(1, e.Count)
 	if e.Type == corev1.EventTypeWarning {
-		s.Level, s.Why = poor, e.Type
+		s.Level, s.Why = levelPoor, e.Type
 	}
 	if e.Series != nil {
 		n = max(n, e.Series.Count)
 	}
-	return []cell{stateCell(s), timeCell(lastSeen(e)), {Text: number(int(n))}, {Text: short(p.Hub.eventMessage(e), maxEventMessage)}}
+	return []cell{stateCell(s), timeCell(lastSeen(e)), {Text: formatInt(int(n))}, {Text: abbreviate(p.Hub.eventMessage(e), maxEventMessage)}}
 }
 
 func (p *Page) listEvents(r *http.Request) view {
-	asked := r.URL.Query()
-	search := p.parse(asked.Get("q"))
-	events := slices.DeleteFunc(decoded[*corev1.Event](p.Hub.List(eventResource, search.namespace)), func(e *corev1.Event) bool {
+	params := r.URL.Query()
+	search := p.parseSearch(params.Get("q"))
+	events := slices.DeleteFunc(decodeAll[*corev1.Event](p.Hub.List(eventResource, search.namespace)), func(e *corev1.Event) bool {
 		about := e.InvolvedObject
-		return !search.labelled(e) || len(search.words) > 0 && !matches(search.words, e.Namespace+"/"+about.Name, about.Kind, e.Type, e.Reason, p.Hub.eventMessage(e))
+		return !search.matchesLabels(e) || len(search.words) > 0 && !matches(search.words, e.Namespace+"/"+about.Name, about.Kind, e.Type, e.Reason, p.Hub.eventMessage(e))
 	})
 	newestFirst(events)
-	shown, pages := paginate(eventResource, asked, events)
-	t := table{Caption: "Events", Empty: noneFound("events in the last hour", asked.Get("q")), Columns: slices.Insert(eventColumns(), 3, column{Name: "Object"})}
+	shown, pages := paginate(eventResource, params, events)
+	t := table{Caption: "Events", Empty: noneFound("events in the last hour", params.Get("q")), Columns: slices.Insert(eventColumns(), 3, column{Name: "Object"})}
 	for _, e := range shown {
 		about := e.InvolvedObject
 		subject := cell{Text: about.Name, More: about.Kind}
@@ -71,7 +71,7 @@ func (p *Page) listEvents(r *http.Request) view {
 		}
 		t.Rows = append(t.Rows, slices.Insert(p.eventRow(e), 3, subject))
 	}
-	return view{"list", "Events", list{Search: asked.Get("q"), Hint: "warning, object, reason, message or ns:NAMESPACE", Table: t, Pages: pages}}
+	return view{"list", "Events", list{Search: params.Get("q"), Hint: "warning, object, reason, message or ns:NAMESPACE", Table: t, Pages: pages}}
 }
 
 // events returns the table of the events about o. It decodes only the events that contain its UID.
@@ -82,7 +82,7 @@ func (p *Page) events(o api.Object) table {
 		uid, namespace = types.UID(o.GetName()), metav1.NamespaceDefault
 	}
 	records := slices.DeleteFunc(p.Hub.List(eventResource, namespace), func(r *journal.Record) bool { return !bytes.Contains(r.Value, []byte(uid)) })
-	events := slices.DeleteFunc(decoded[*corev1.Event](records), func(e *corev1.Event) bool { return e.InvolvedObject.UID != uid })
+	events := slices.DeleteFunc(decodeAll[*corev1.Event](records), func(e *corev1.Event) bool { return e.InvolvedObject.UID != uid })
 	newestFirst(events)
 	for _, e := range events[:min(len(events), maxObjectEvents)] {
 		t.Rows = append(t.Rows, p.eventRow(e))

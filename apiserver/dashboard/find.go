@@ -8,10 +8,10 @@ import (
 // find is the page of all objects whose name contains the words of a search.
 type find struct {
 	Search string
-	Groups []found
+	Groups []kindMatches
 }
 
-type found struct {
+type kindMatches struct {
 	Kind, Link string
 	Count      int
 	Names      []cell
@@ -22,13 +22,13 @@ const maxFound = 10 // of each kind
 func (p *Page) find(r *http.Request) (view, error) {
 	text := strings.TrimSpace(r.URL.Query().Get("q"))
 	f := find{Search: text}
-	search := words(text)
+	search := searchWords(text)
 	for _, k := range p.Hub.Kinds() {
 		if len(search) == 0 || k.Kind == "Event" {
 			continue
 		}
 		resource := k.GroupResource().String()
-		g := found{Kind: plural(k), Link: query(resource, "q", text)}
+		g := kindMatches{Kind: plural(k), Link: pageURL(resource, "q", text)}
 		for _, r := range p.Hub.List(resource, "") {
 			if !matches(search, r.Key.Namespace+"/"+r.Key.Name) {
 				continue

@@ -38,25 +38,26 @@ type changes struct {
 
 // readChanges queries the history. Unless all is set, it omits status updates and, in a list of several objects,
 // controllers' changes, which would drown out the rest.
-func (p *Page) readChanges(ctx context.Context, ask *messages.ListChanges, all bool, search []string, most int) (changes, error) {
+func (p *Page) readChanges(ctx context.Context, req *messages.ListChanges, all bool, search []string, maxRows int) (changes, error) {
 	ctx, cancel := context.WithTimeout(ctx, 4*nodeTimeout)
 	defer cancel()
-	single := ask.Key.GetName() != ""
+	single := req.Key.GetName() != ""
 	c := changes{All: all, Table: table{Caption: "History", Empty: "No recorded changes.", Columns: []column{{Name: "Time", Class: "nowrap"}, {Name: "Author", Class: "text"}, {Name: "Change", Class: "text"}}}}
 	if !single {
 		c.Table.Columns = slices.Insert(c.Table.Columns, 0, column{Name: "Object"})
 	}
 	for range maxReads {
-		ask.Limit = changesRead
-		l, err := messages.NewHistoryClient(p.Calls).ListChanges(ctx, ask)
-		if err != nil && ask.Before > 0 && len(c.Table.Rows) > 0 {
+		req.Limit = changesRead
+		l, err := messages.NewHistoryClient(p.Calls).ListChanges(ctx, req)
+		if err != nil && req.Before > 0 && len(c.Table.Rows) > 0 {
 			break // show the rows so far, with a link to the rest
 		}
 		if err != nil {
 			return c, err
 		}
-		p.addChanges(&c, l, single, search, most)
-		if ask.Before, _ = strconv.ParseUint(c.More, 10, 64); ask.Before == 0 || len(c.Table.Rows) == most {
+		p.addChanges(&c, l, single, search, maxRows)
+		// c.More is the cursor of the next older page, or empty at the start of the history.
+		if req.Before, _ = strconv.ParseUint(c.More, 10, 64); req.Before == 0 || len(c.Table.Rows) == maxRows {
 			break
 		}
 	}
@@ -66,29 +67,29 @@ func (p *Page) readChanges(ctx context.Context, ask *messages.ListChanges, all b
 // addChanges appends the matching changes of l to c, up to limit rows.
 func (p *Page) addChanges(c *changes, l *messages.ChangeList, single bool, search []string, limit int) {
 	before := l.Before
-	for _, m := range l.Changes {
-		who, what := author(m.Author), changedFields(m, c.All)
-		if !c.All && !single && byController(m) {
+	for _, change := range l.Changes {
+		who, lines := author(change.Author), changedFields(change, c.All)
+		if !c.All && !single && byController(change) {
 			continue
 		}
-		if len(what) == 0 || !matches(search, m.Key.GetNamespace()+"/"+m.Key.GetName(), m.Key.GetResource(), who, strings.Join(what, " ")) {
+		if len(lines) == 0 || !matches(search, change.Key.GetNamespace()+"/"+change.Key.GetName(), change.Key.GetResource(), who, strings.Join(lines, " ")) {
 			continue
 		}
 		if len(c.Table.Rows) == limit {
-			before = m.Version + 1
+			before = change.Version + 1
 			break
 		}
-		if n := len(what); n > maxFields {
-			what = append(what[:maxFields], fmt.Sprintf("and %d more", n-maxFields))
+		if n := len(lines); n > maxFields {
+			lines = append(lines[:maxFields], fmt.Sprintf("and %d more", n-maxFields))
 		}
-		row := []cell{timeCell(m.Time.AsTime()), {Text: who}, {Lines: what}}
+		row := []cell{timeCell(change.Time.AsTime()), {Text: who}, {Lines: lines}}
 		if !single {
-			k := api.Key{Resource: m.Key.GetResource(), Namespace: m.Key.GetNamespace(), Name: m.Key.GetName()}
-			one := cell{Text: k.Name, More: k.Resource}
+			k := api.Key{Resource: change.Key.GetResource(), Namespace: change.Key.GetNamespace(), Name: change.Key.GetName()}
+			objectCell := cell{Text: k.Name, More: k.Resource}
 			if p.Hub.Snapshot().KindFor(k.Resource) != nil {
-				one.Link, one.More = linkTo(k), p.kindAndNamespace(k)
+				objectCell.Link, objectCell.More = linkTo(k), p.kindAndNamespace(k)
 			}
-			row = slices.Insert(row, 0, one)
+			row = slices.Insert(row, 0, objectCell)
 		}
 		c.Table.Rows = append(c.Table.Rows, row)
 	}
@@ -98,10 +99,10 @@ func (p *Page) addChanges(c *changes, l *messages.ChangeList, single bool, searc
 	}
 	c.Notes = nil
 	for _, g := range l.Gaps {
-		c.Notes = append(c.Notes, fmt.Sprintf("Individual changes between %s and %s were not recorded: %s", moment(g.Since.AsTime()), moment(g.Until.AsTime()), g.Reason))
+		c.Notes = append(c.Notes, fmt.Sprintf("Individual changes between %s and %s were not recorded: %s", formatTime(g.Since.AsTime()), formatTime(g.Until.AsTime()), g.Reason))
 	}
 	if l.Begins != nil {
-		c.Notes = append(c.Notes, "The history begins "+moment(l.Begins.AsTime())+".")
+		c.Notes = append(c.Notes, "The history begins "+formatTime(l.Begins.AsTime())+".")
 	}
 }
 
@@ -111,13 +112,13 @@ func byController(m *messages.PastChange) bool {
 	return user == "" || strings.HasPrefix(user, "system:serviceaccount:kube-system:") || m.Key.GetResource() == eventResource
 }
 
-func moment(t time.Time) string { return t.UTC().Format("Jan 2 15:04 UTC") }
+func formatTime(t time.Time) string { return t.UTC().Format("Jan 2 15:04 UTC") }
 
 // author returns a short description of a change's author.
 func author(a *messages.Author) string {
 	who := cmp.Or(a.GetUser(), a.GetActor(), "unknown")
 	if by := a.GetClient(); by != "" && a.GetUser() != "" {
-		who += " (" + short(by, 40) + ")"
+		who += " (" + abbreviate(by, 40) + ")"
 	}
 	if a.GetActor() != "" && a.GetNode() != "" {
 		who += " on " + a.GetNode()
@@ -144,11 +145,11 @@ func changedFields(m *messages.PastChange, all bool) (lines []string) {
 		case f.Secret:
 			line += "changed (secret)"
 		case f.Old == nil:
-			line += "= " + short(f.GetNew(), 120)
+			line += "= " + abbreviate(f.GetNew(), 120)
 		case f.New == nil:
-			line += "removed, was " + short(f.GetOld(), 120)
+			line += "removed, was " + abbreviate(f.GetOld(), 120)
 		default:
-			line += short(f.GetOld(), 80) + " → " + short(f.GetNew(), 80)
+			line += abbreviate(f.GetOld(), 80) + " → " + abbreviate(f.GetNew(), 80)
 		}
 		lines = append(lines, line)
 	}
@@ -157,22 +158,22 @@ func changedFields(m *messages.PastChange, all bool) (lines []string) {
 
 // listChanges builds the history page for all objects.
 func (p *Page) listChanges(r *http.Request) (view, error) {
-	asked := r.URL.Query()
-	s := p.parse(asked.Get("q"))
-	before, _ := strconv.ParseUint(asked.Get("before"), 10, 64) // 0 selects the latest changes
-	all := asked.Get("all") != ""
+	params := r.URL.Query()
+	s := p.parseSearch(params.Get("q"))
+	before, _ := strconv.ParseUint(params.Get("before"), 10, 64) // 0 selects the latest changes
+	all := params.Get("all") != ""
 	c, err := p.readChanges(r.Context(), &messages.ListChanges{Key: &messages.ObjectKey{Namespace: s.namespace}, Before: before}, all, s.words, pageSize)
 	if err != nil {
 		c.Notes = []string{"The history is unavailable: " + status.Convert(err).Message()}
 	}
 	c.Table.Caption, c.Namespace = "Changes", p.namespace
-	c.Search, c.Hint = asked.Get("q"), "name, author, field or ns:NAMESPACE"
+	c.Search, c.Hint = params.Get("q"), "name, author, field or ns:NAMESPACE"
 	if c.More != "" {
-		c.More = query("changes", "ns", p.namespace, "q", c.Search, "all", asked.Get("all"), "before", c.More)
+		c.More = pageURL("changes", "ns", p.namespace, "q", c.Search, "all", params.Get("all"), "before", c.More)
 	}
-	c.Status = query("changes", "ns", p.namespace, "q", c.Search, "all", "yes")
+	c.Status = pageURL("changes", "ns", p.namespace, "q", c.Search, "all", "yes")
 	if all {
-		c.Status = query("changes", "ns", p.namespace, "q", c.Search)
+		c.Status = pageURL("changes", "ns", p.namespace, "q", c.Search)
 	}
 	return view{"changes", "Changes", c}, nil
 }

@@ -14,8 +14,8 @@ import (
 
 // listImages is the page of the images that were pushed to the cluster, newest first.
 func (p *Page) listImages(r *http.Request) view {
-	asked := r.URL.Query()
-	t := table{Caption: "Pushed images", Empty: noneFound("pushed images", asked.Get("q")), Columns: []column{
+	params := r.URL.Query()
+	t := table{Caption: "Pushed images", Empty: noneFound("pushed images", params.Get("q")), Columns: []column{
 		{Name: "Image"}, {Name: "Architecture"}, {Name: "ID"}, {Name: "Size", Class: "number"}, {Name: "In use"}, {Name: "Pushed", Class: "nowrap"},
 	}}
 	ctx, cancel := context.WithTimeout(r.Context(), 4*nodeTimeout)
@@ -24,17 +24,17 @@ func (p *Page) listImages(r *http.Request) view {
 	if err != nil {
 		t.Empty = "Cannot list the images: " + status.Convert(err).Message()
 	}
-	search := words(asked.Get("q"))
+	search := searchWords(params.Get("q"))
 	found := slices.DeleteFunc(all.GetImages(), func(m *messages.ClusterImage) bool { return !matches(search, m.Name, m.Architecture, m.Id) })
-	slices.SortStableFunc(found, by(func(m *messages.ClusterImage) int64 { return -m.Loaded.GetSeconds() }))
-	shown, pages := paginate(imagesPage, asked, found)
+	slices.SortStableFunc(found, compareBy(func(m *messages.ClusterImage) int64 { return -m.Loaded.GetSeconds() }))
+	shown, pages := paginate(imagesPage, params, found)
 	for _, m := range shown {
 		_, id, _ := strings.Cut(m.Id, ":")
 		inUse := "no"
 		if m.InUse {
 			inUse = "yes"
 		}
-		t.Rows = append(t.Rows, []cell{textItems([]string{m.Name}), {Text: m.Architecture}, {Text: fmt.Sprintf("%.12s", id)}, {Text: size(m.Size)}, {Text: inUse}, timeCell(m.Loaded.AsTime())})
+		t.Rows = append(t.Rows, []cell{textItems([]string{m.Name}), {Text: m.Architecture}, {Text: fmt.Sprintf("%.12s", id)}, {Text: formatBytes(m.Size)}, {Text: inUse}, timeCell(m.Loaded.AsTime())})
 	}
-	return view{"list", t.Caption, list{Search: asked.Get("q"), Hint: "name, architecture or ID", Table: t, Pages: pages}}
+	return view{"list", t.Caption, list{Search: params.Get("q"), Hint: "name, architecture or ID", Table: t, Pages: pages}}
 }

@@ -47,7 +47,7 @@ func routesOf(ing *networkingv1.Ingress) (all []route) {
 // hostCells returns the hosts of ing, and marks those for which it configures TLS.
 func hostCells(ing *networkingv1.Ingress) []cell {
 	certificates := ingressapi.Certificates(ing)
-	return limited(ingressapi.Hosts(ing), func(host string) cell {
+	return limitedCells(ingressapi.Hosts(ing), func(host string) cell {
 		c, wildcard := cell{Text: cmp.Or(host, "*")}, ingressapi.Wildcard(host)
 		if slices.ContainsFunc(certificates, func(cert ingressapi.Certificate) bool {
 			byWildcard := wildcard != "" && slices.Contains(cert.Hosts, wildcard)
@@ -97,7 +97,7 @@ func (p *Page) describeIngress(ctx context.Context, v *object, ing *networkingv1
 	v.Facts.add("Class", cell{Text: ingressapi.ClassOf(ing)})
 	t, all := table{Caption: "Routes", Empty: "No routes.", Columns: []column{{Name: "Host"}, {Name: "Path"}, {Name: "Service"}, {Name: "Port"}}}, routesOf(ing)
 	if len(all) > pageSize {
-		t.Caption = fmt.Sprintf("Routes (the first %d of %s)", pageSize, number(len(all)))
+		t.Caption = fmt.Sprintf("Routes (the first %d of %s)", pageSize, formatInt(len(all)))
 	}
 	for _, r := range all[:min(len(all), pageSize)] {
 		t.Rows = append(t.Rows, []cell{{Text: r.host}, {Text: r.path}, p.reference(r.service), {Text: r.port}})
@@ -140,7 +140,7 @@ func errorCell(c routes.Counts) cell {
 	if c.Requests() == 0 {
 		return cell{}
 	}
-	return cell{Text: fmt.Sprintf("%.1f%%", 100*float64(c.Errors())/float64(c.Requests())), More: "of " + count(int(c.Requests()), "request")}
+	return cell{Text: fmt.Sprintf("%.1f%%", 100*float64(c.Errors())/float64(c.Requests())), More: "of " + countOf(int(c.Requests()), "request")}
 }
 
 // routeTraffic is the traffic of a route on all nodes.
@@ -172,7 +172,7 @@ func (p *Page) traffic(ctx context.Context, ing *networkingv1.Ingress) table {
 }
 
 func (r routeTraffic) row(name string) []cell {
-	row := []cell{{Text: name}, {Text: formatRate(r.perSecond), More: number(int(r.total)) + " in total"}}
+	row := []cell{{Text: name}, {Text: formatRate(r.perSecond), More: formatInt(int(r.total)) + " in total"}}
 	if r.recent.Requests() == 0 {
 		return append(row, cell{}, cell{}, cell{})
 	}

@@ -33,10 +33,11 @@ type list struct {
 	Namespace string // the selected one, which the filter keeps
 }
 
+// list builds the list page of a resource. Kinds without a page of their own get the columns of "troupe get".
 func (p *Page) list(r *http.Request, resource string) (view, error) {
 	k := p.Hub.KindFor(resource)
 	if k == nil {
-		return view{}, missing{fmt.Errorf("%q is neither a dashboard page nor a resource type", resource)}
+		return view{}, notFound{fmt.Errorf("%q is neither a dashboard page nor a resource type", resource)}
 	}
 	switch resource {
 	case podResource:
@@ -58,20 +59,20 @@ func (p *Page) list(r *http.Request, resource string) (view, error) {
 	case "deployments.apps", "statefulsets.apps", "daemonsets.apps", replicaSetResource, "replicationcontrollers":
 		return p.workloads().page(p, r, k), nil
 	}
-	asked := r.URL.Query()
-	search := p.parse(asked.Get("q"))
+	params := r.URL.Query()
+	search := p.parseSearch(params.Get("q"))
 	if !k.Namespaced {
 		search.namespace = ""
 	}
 	var records []*journal.Record
 	for _, r := range p.Hub.List(resource, search.namespace) {
-		if matches(search.words, r.Key.Namespace+"/"+r.Key.Name) && search.chosen(r) {
+		if matches(search.words, r.Key.Namespace+"/"+r.Key.Name) && search.recordMatchesLabels(r) {
 			records = append(records, r)
 		}
 	}
-	shown, pages := paginate(resource, asked, records)
-	t, err := p.printed(r.Context(), k, decoded[api.Object](shown))
-	return view{"list", plural(k), list{Search: asked.Get("q"), Hint: "name, ns:NAMESPACE or label=value", Table: t, Pages: pages}}, err
+	shown, pages := paginate(resource, params, records)
+	t, err := p.genericTable(r.Context(), k, decodeAll[api.Object](shown))
+	return view{"list", plural(k), list{Search: params.Get("q"), Hint: "name, ns:NAMESPACE or label=value", Table: t, Pages: pages}}, err
 }
 
 // listing describes the list of a kind. Every such list starts with the name and the state, and
@@ -84,31 +85,33 @@ type listing[T api.Object] struct {
 	hint       string                                        // what searchable returns
 }
 
+// page filters, sorts and paginates the objects of kind k according to the request.
 func (l listing[T]) page(p *Page, r *http.Request, k *api.Kind) view {
-	asked, resource := r.URL.Query(), k.GroupResource().String()
-	search := p.parse(asked.Get("q"))
-	found := slices.DeleteFunc(decoded[T](p.Hub.List(resource, search.namespace)), func(o T) bool {
-		return !search.labelled(o) || len(search.words) > 0 && !matches(search.words, append(l.searchable(o), o.GetNamespace()+"/"+o.GetName(), searchablePhase(o))...)
+	params, resource := r.URL.Query(), k.GroupResource().String()
+	search := p.parseSearch(params.Get("q"))
+	found := slices.DeleteFunc(decodeAll[T](p.Hub.List(resource, search.namespace)), func(o T) bool {
+		return !search.matchesLabels(o) || len(search.words) > 0 && !matches(search.words, append(l.searchable(o), o.GetNamespace()+"/"+o.GetName(), searchablePhase(o))...)
 	})
 	t := table{
-		Caption: plural(k), Empty: noneFound(plural(k), asked.Get("q")),
+		Caption: plural(k), Empty: noneFound(plural(k), params.Get("q")),
 		Columns: slices.Concat([]column{{Name: "Name", Sort: "name"}, {Name: "State", Class: "status"}}, l.columns, []column{{Name: "Age", Sort: "age", Class: "number"}}),
 	}
-	sortRows(asked, t.Columns, found, map[string]func(a, b T) int{
-		"name": by(T.GetName),
+	sortRows(params, t.Columns, found, map[string]func(a, b T) int{
+		"name": compareBy(T.GetName),
 		"age":  func(a, b T) int { return b.GetCreationTimestamp().Compare(a.GetCreationTimestamp().Time) },
 	})
-	shown, pages := paginate(cmp.Or(l.name, resource), asked, found)
+	shown, pages := paginate(cmp.Or(l.name, resource), params, found)
 	states, cells := statesOf(r.Context(), p, shown), l.cells(r.Context(), shown)
 	for i, o := range shown {
 		t.Rows = append(t.Rows, slices.Concat([]cell{nameCell(o), stateCell(states[i])}, cells[i], []cell{{Text: age(o.GetCreationTimestamp().Time)}}))
 	}
-	return view{"list", t.Caption, list{Search: asked.Get("q"), Sort: asked.Get("sort"), Hint: "name, " + l.hint + ", ns:NAMESPACE or label=value", Table: t, Pages: pages}}
+	return view{"list", t.Caption, list{Search: params.Get("q"), Sort: params.Get("sort"), Hint: "name, " + l.hint + ", ns:NAMESPACE or label=value", Table: t, Pages: pages}}
 }
 
-// searchablePhase leaves out words such as Ready, which "why" can replace with Stuck in the row.
+// searchablePhase returns the status word that a search can match. It leaves out words such as Ready, because the
+// row shows Stuck instead if "troupe why" finds a problem.
 func searchablePhase(o api.Object) string {
-	if phase := phaseOf(o); phase.Level != good {
+	if phase := phaseOf(o); phase.Level != levelGood {
 		return phase.Word
 	}
 	return ""
@@ -126,7 +129,7 @@ func nameCell(o api.Object) cell {
 	return cell{Text: o.GetName(), Link: linkTo(api.KeyOf(o)), More: o.GetNamespace()}
 }
 
-func stateCell(s state) cell { return cell{State: &s, More: short(s.Why, 160)} }
+func stateCell(s state) cell { return cell{State: &s, More: abbreviate(s.Why, 160)} }
 
 // search is a parsed filter: words, and the values that certain fields must have.
 type search struct {
@@ -135,8 +138,8 @@ type search struct {
 	labels          labels.Set
 }
 
-// parse parses a filter. Its ns: takes precedence over the selected namespace.
-func (p *Page) parse(text string) (s search) {
+// parseSearch parses a filter. Its ns: takes precedence over the selected namespace.
+func (p *Page) parseSearch(text string) (s search) {
 	s.namespace = p.namespace
 	for _, w := range strings.Fields(text) {
 		if v, ok := strings.CutPrefix(w, "ns:"); ok {
@@ -155,15 +158,15 @@ func (p *Page) parse(text string) (s search) {
 	return s
 }
 
-func (s search) chosen(r *journal.Record) bool {
+func (s search) recordMatchesLabels(r *journal.Record) bool {
 	if len(s.labels) == 0 {
 		return true
 	}
 	o, err := r.Object()
-	return err == nil && s.labelled(o)
+	return err == nil && s.matchesLabels(o)
 }
 
-func (s search) labelled(o api.Object) bool {
+func (s search) matchesLabels(o api.Object) bool {
 	all := o.GetLabels()
 	for name, v := range s.labels {
 		if has, ok := all[name]; !ok || has != v {
@@ -173,14 +176,14 @@ func (s search) labelled(o api.Object) bool {
 	return true
 }
 
-// printed returns objects of one kind in the columns of "get". It adds a column for the state if
+// genericTable returns objects of one kind in the columns of "get". It adds a column for the state if
 // "why" reports a problem with any of them.
-func (p *Page) printed(ctx context.Context, k *api.Kind, objects []api.Object) (table, error) {
+func (p *Page) genericTable(ctx context.Context, k *api.Kind, objects []api.Object) (table, error) {
 	t := table{Caption: plural(k), Empty: "No matching objects."}
 	states := statesOf(ctx, p, objects)
 	withState := slices.ContainsFunc(states, func(s state) bool { return s.Why != "" })
 	for i, o := range objects {
-		printed, err := p.row(k, o)
+		printed, err := p.printObject(k, o)
 		if err != nil {
 			return t, fmt.Errorf("%s: %w", api.KeyOf(o), err)
 		}
@@ -198,7 +201,7 @@ func (p *Page) printed(ctx context.Context, k *api.Kind, objects []api.Object) (
 					c.Class = "number"
 				}
 				if j < len(r.Cells) && r.Cells[j] != nil {
-					value.Text = short(fmt.Sprint(r.Cells[j]), 100)
+					value.Text = abbreviate(fmt.Sprint(r.Cells[j]), 100)
 				}
 				columns, row = append(columns, c), append(row, value)
 			}
@@ -211,8 +214,8 @@ func (p *Page) printed(ctx context.Context, k *api.Kind, objects []api.Object) (
 	return t, nil
 }
 
-// row is a table of one object.
-func (p *Page) row(k *api.Kind, o api.Object) (*metav1.Table, error) {
+// printObject returns a table of one object.
+func (p *Page) printObject(k *api.Kind, o api.Object) (*metav1.Table, error) {
 	if c, ok := o.(*api.Custom); ok {
 		return p.customRow(c)
 	}

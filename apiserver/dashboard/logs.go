@@ -57,7 +57,7 @@ type logLine struct {
 }
 
 func logsLink(pod api.Key, container string) string {
-	return query("logs", "of", pod.String(), "container", container)
+	return pageURL("logs", "of", pod.String(), "container", container)
 }
 
 // logsCell links to the log of a container, or of the default container if it is empty.
@@ -68,52 +68,54 @@ func (p *Page) logsCell(o *corev1.Pod, container string) cell {
 	return cell{}
 }
 
+// logs builds the log page of the pod in the parameter "of", which may have been deleted.
 func (p *Page) logs(r *http.Request) (view, error) {
-	asked := r.URL.Query()
-	key, ok := p.parseKey(asked.Get("of"))
+	params := r.URL.Query()
+	key, ok := p.parseKey(params.Get("of"))
 	// The names become part of a request path.
 	if !ok || key.Resource != podResource || len(validation.IsDNS1123Label(key.Namespace))+len(validation.IsDNS1123Subdomain(key.Name)) > 0 {
-		return view{}, missing{fmt.Errorf("invalid pod reference %q: use pods/NAMESPACE/NAME", asked.Get("of"))}
+		return view{}, notFound{fmt.Errorf("invalid pod reference %q: use pods/NAMESPACE/NAME", params.Get("of"))}
 	}
 	if v := p.Hub.viewer; !v.CanReadLogs(key) {
 		return view{}, forbidden{errors.New(status.Convert(v.Deny(fmt.Sprintf("get pods/log in the namespace %q", key.Namespace))).Message())}
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), logTimeout)
 	defer cancel()
-	l := &logs{Pod: key, PodLink: linkTo(key), Previous: asked.Get("previous") != "", Search: asked.Get("q"), Tail: defaultLogLines, Choices: logLineChoices}
-	if n, err := strconv.Atoi(asked.Get("lines")); err == nil && slices.Contains(logLineChoices, n) {
-		l.Tail = n
+	page := &logs{Pod: key, PodLink: linkTo(key), Previous: params.Get("previous") != "", Search: params.Get("q"), Tail: defaultLogLines, Choices: logLineChoices}
+	if n, err := strconv.Atoi(params.Get("lines")); err == nil && slices.Contains(logLineChoices, n) {
+		page.Tail = n
 	}
 	var names []string
-	o, exists := p.get(key).(*corev1.Pod)
+	o, exists := p.getObject(key).(*corev1.Pod)
 	if exists {
 		for _, c := range allContainers(o) {
 			names = append(names, c.Name)
 		}
-		l.Container = cmp.Or(asked.Get("container"), defaultContainer(o))
+		page.Container = cmp.Or(params.Get("container"), defaultContainer(o))
 	} else {
+		// With this option the log subresource returns the names of a deleted pod's containers.
 		text, err := p.PodLog(ctx, key, url.Values{"deleted": {"containers"}})
 		if names = strings.Fields(text); err != nil || len(names) == 0 {
-			return view{}, missing{fmt.Errorf("%s not found, and no log of a deleted pod is available", key)}
+			return view{}, notFound{fmt.Errorf("%s not found, and no log of a deleted pod is available", key)}
 		}
 		if len(names) > 1 {
 			names = slices.Insert(names, 0, "") // only the API knows which is the default
 		}
-		l.Deleted, l.Container = true, cmp.Or(asked.Get("container"), names[0])
+		page.Deleted, page.Container = true, cmp.Or(params.Get("container"), names[0])
 	}
-	if !slices.Contains(names, l.Container) {
-		return view{}, missing{fmt.Errorf("pod %s has no container %q: use one of %s", key.Name, l.Container, strings.TrimPrefix(strings.Join(names, ", "), ", "))}
+	if !slices.Contains(names, page.Container) {
+		return view{}, notFound{fmt.Errorf("pod %s has no container %q: use one of %s", key.Name, page.Container, strings.TrimPrefix(strings.Join(names, ", "), ", "))}
 	}
 	for _, name := range names {
-		l.Containers = append(l.Containers, menuEntry{cmp.Or(name, "(default)"), l.link(name, ""), name == l.Container})
+		page.Containers = append(page.Containers, menuEntry{cmp.Or(name, "(default)"), page.link(name, ""), name == page.Container})
 	}
-	l.Runs = []menuEntry{{"Current", l.link(l.Container, ""), !l.Previous}, {"Previous", l.link(l.Container, "yes"), l.Previous}}
-	if exists && l.Previous && containerStatus(o, l.Container).LastTerminationState.Terminated == nil {
-		l.Note = "This container has not been restarted, so it has no previous log."
-	} else if err := l.read(ctx, p.PodLog); err != nil {
-		l.Error = "Cannot read the log: " + err.Error()
+	page.Runs = []menuEntry{{"Current", page.link(page.Container, ""), !page.Previous}, {"Previous", page.link(page.Container, "yes"), page.Previous}}
+	if exists && page.Previous && containerStatus(o, page.Container).LastTerminationState.Terminated == nil {
+		page.Note = "This container has not been restarted, so it has no previous log."
+	} else if err := page.read(ctx, p.PodLog); err != nil {
+		page.Error = "Cannot read the log: " + err.Error()
 	}
-	return view{"logs", key.Name + " · Logs", l}, nil
+	return view{"logs", key.Name + " · Logs", page}, nil
 }
 
 // defaultContainer prefers an init container that holds up the pod, and otherwise selects as kubectl does.
@@ -137,7 +139,7 @@ func (l *logs) link(container, previous string) string {
 	if l.Tail != defaultLogLines {
 		lines = strconv.Itoa(l.Tail)
 	}
-	return query("logs", "of", l.Pod.String(), "container", container, "previous", previous, "lines", lines, "q", l.Search)
+	return pageURL("logs", "of", l.Pod.String(), "container", container, "previous", previous, "lines", lines, "q", l.Search)
 }
 
 // read fills in Lines and Note.
@@ -158,7 +160,7 @@ func (l *logs) read(ctx context.Context, podLog PodLog) error {
 			break
 		}
 	}
-	search, total := words(l.Search), 0
+	search, total := searchWords(l.Search), 0
 	for raw := range strings.Lines(text) {
 		total++
 		if line := parseLogLine(raw); matches(search, line.Text) {
@@ -170,13 +172,13 @@ func (l *logs) read(ctx context.Context, podLog PodLog) error {
 	case total == 0:
 		l.Note = "The log is empty."
 	case len(search) > 0:
-		l.Note = fmt.Sprintf("%s of the last %s. Times are in UTC.", number(len(l.Lines)), count(total, "line"))
+		l.Note = fmt.Sprintf("%s of the last %s. Times are in UTC.", formatInt(len(l.Lines)), countOf(total, "line"))
 	case tail < l.Tail:
-		l.Note = fmt.Sprintf("Only the last %s: a page holds at most %s. “troupe logs” prints the whole log.", count(total, "line"), size(maxLogBytes))
+		l.Note = fmt.Sprintf("Only the last %s: a page holds at most %s. “troupe logs” prints the whole log.", countOf(total, "line"), formatBytes(maxLogBytes))
 	case total >= tail:
-		l.Note = fmt.Sprintf("The last %s. Times are in UTC. “troupe logs” prints the whole log.", count(total, "line"))
+		l.Note = fmt.Sprintf("The last %s. Times are in UTC. “troupe logs” prints the whole log.", countOf(total, "line"))
 	default:
-		l.Note = count(total, "line") + ". Times are in UTC."
+		l.Note = countOf(total, "line") + ". Times are in UTC."
 	}
 	return nil
 }

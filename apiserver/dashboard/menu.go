@@ -56,7 +56,7 @@ func (p *Page) menu(current string) (groups []menuGroup) {
 			if p.authorizeList(page) != nil {
 				continue
 			}
-			entry := menuEntry{Text: pageTitles[page], Link: query("./"+page, "ns", p.namespace), Current: page == current}
+			entry := menuEntry{Text: pageTitles[page], Link: pageURL("./"+page, "ns", p.namespace), Current: page == current}
 			if entry.Text == "" {
 				entry.Text = plural(p.Hub.KindFor(page))
 			}

@@ -19,63 +19,66 @@ import (
 
 // nodeSummary is a node with its state and resource usage.
 type nodeSummary struct {
-	node    *corev1.Node
-	state   state // provisional: see [triage]
-	warning state // about memory
-	pods    int
-	usage   pod.Rates // unknown if Window is 0
-	cpu     int64     // capacity in nanocores
-	memory  int64     // capacity in bytes
-	past    *messages.UsagePast
-	full    *forecast.Filling // nil unless memory is forecast to run out
+	node           *corev1.Node
+	state          state // provisional: see [triage]
+	warning        state // about memory
+	pods           int
+	usage          pod.Rates // unknown if Window is 0
+	cpuCapacity    int64     // capacity in nanocores
+	memoryCapacity int64     // capacity in bytes
+	history        *messages.UsagePast
+	memoryForecast *forecast.Filling // nil unless memory is forecast to run out
 }
 
-// fullness returns the larger of the CPU and memory utilization.
-func (m nodeSummary) fullness() float64 {
-	if m.usage.Window == 0 || m.cpu == 0 || m.memory == 0 {
+// utilization returns the larger of the CPU and memory utilization.
+func (m nodeSummary) utilization() float64 {
+	if m.usage.Window == 0 || m.cpuCapacity == 0 || m.memoryCapacity == 0 {
 		return 0
 	}
-	return max(float64(m.usage.CPU)/float64(m.cpu), float64(m.usage.Memory)/float64(m.memory))
+	return max(float64(m.usage.CPU)/float64(m.cpuCapacity), float64(m.usage.Memory)/float64(m.memoryCapacity))
 }
 
-func (m nodeSummary) severity() int { return max(rank(m.state.Level), rank(m.warning.Level)) }
+func (m nodeSummary) severity() int {
+	return max(severityRank(m.state.Level), severityRank(m.warning.Level))
+}
 
 // withWarning returns the more severe of s and the node's memory warning.
 func (m nodeSummary) withWarning(s state) state {
-	if rank(m.warning.Level) > rank(s.Level) {
+	if severityRank(m.warning.Level) > severityRank(s.Level) {
 		return m.warning
 	}
 	return s
 }
 
+// summarizeNodes collects the nodes' state, usage and usage history, and forecasts their memory use.
 func (p *Page) summarizeNodes(ctx context.Context, nodes []*corev1.Node) []nodeSummary {
 	var usage map[string]*pod.Usage
-	var asking sync.WaitGroup
-	asking.Go(func() { usage = p.usage(ctx, nodes) })
+	var queries sync.WaitGroup
+	queries.Go(func() { usage = p.usage(ctx, nodes) })
 	var names []string
 	for _, n := range nodes {
 		if nodecondition.IsReady(n) {
 			names = append(names, n.Name)
 		}
 	}
-	pasts := queryNodes(names, func(node string) (*messages.UsagePast, error) { return p.usageHistory(ctx, node, "") })
+	histories := queryNodes(names, func(node string) (*messages.UsagePast, error) { return p.usageHistory(ctx, node, "") })
 	states := triage(ctx, p, nodes)
-	asking.Wait()
+	queries.Wait()
 	all := make([]nodeSummary, 0, len(nodes))
 	for i, n := range nodes {
-		m := nodeSummary{
+		summary := nodeSummary{
 			node: n, state: states[i], pods: len(p.Hub.Index(api.OnNode(n.Name), "pods")),
-			cpu: n.Status.Capacity.Cpu().MilliValue() * 1e6, memory: n.Status.Capacity.Memory().Value(),
+			cpuCapacity: n.Status.Capacity.Cpu().MilliValue() * 1e6, memoryCapacity: n.Status.Capacity.Memory().Value(),
 		}
 		if u := usage[n.Name]; u != nil {
-			m.usage = u.Node
+			summary.usage = u.Node
 		}
-		m.past = pasts[n.Name]
-		if f, ok := forecast.Memory(m.past, m.memory); ok {
-			m.full = &f
+		summary.history = histories[n.Name]
+		if f, ok := forecast.Memory(summary.history, summary.memoryCapacity); ok {
+			summary.memoryForecast = &f
 		}
-		m.warning = p.memoryState(m)
-		all = append(all, m)
+		summary.warning = p.memoryState(summary)
+		all = append(all, summary)
 	}
 	return all
 }
@@ -84,8 +87,8 @@ func (p *Page) summarizeNodes(ctx context.Context, nodes []*corev1.Node) []nodeS
 const criticalTimeToFull = 30 * time.Minute
 
 // memoryWarnings returns the nodes that are low on memory or will be soon.
-func memoryWarnings(machines []nodeSummary) (all []problem) {
-	for _, m := range machines {
+func memoryWarnings(summaries []nodeSummary) (all []problem) {
+	for _, m := range summaries {
 		if m.warning.needsAttention() {
 			all = append(all, problem{State: m.warning, Name: m.node.Name, Kind: "Node", Link: linkTo(api.KeyOf(m.node))})
 		}
@@ -95,29 +98,29 @@ func memoryWarnings(machines []nodeSummary) (all []problem) {
 
 // memoryState returns a node's memory warning, or the zero state.
 func (p *Page) memoryState(m nodeSummary) state {
-	b := usageBar(m.usage.Memory, m.memory, "")
+	b := usageBar(m.usage.Memory, m.memoryCapacity, "")
 	switch {
-	case m.full != nil:
-		s := state{Level: poor, Word: "Memory filling up", Why: m.full.String() + p.growthCause(m)}
-		if m.full.In < criticalTimeToFull {
-			s.Level = bad
+	case m.memoryForecast != nil:
+		s := state{Level: levelPoor, Word: "Memory filling up", Why: m.memoryForecast.String() + p.growthCause(m)}
+		if m.memoryForecast.In < criticalTimeToFull {
+			s.Level = levelBad
 		}
 		return s
-	case b != nil && m.usage.Window > 0 && b.Level != good:
-		return state{Level: b.Level, Word: "Low memory", Why: fmt.Sprintf("%s of %s used", size(m.usage.Memory), size(m.memory))}
+	case b != nil && m.usage.Window > 0 && b.Level != levelGood:
+		return state{Level: b.Level, Word: "Low memory", Why: fmt.Sprintf("%s of %s used", formatBytes(m.usage.Memory), formatBytes(m.memoryCapacity))}
 	}
 	return state{}
 }
 
 // growthCause returns a clause that names the pod behind a node's memory growth.
 func (p *Page) growthCause(m nodeSummary) string {
-	for _, g := range m.past.GetGrowing() {
-		if g.Bytes < m.full.Grew/4 && (!g.Steady || g.Bytes < m.memory/100) {
+	for _, g := range m.history.GetGrowing() {
+		if g.Bytes < m.memoryForecast.Grew/4 && (!g.Steady || g.Bytes < m.memoryCapacity/100) {
 			continue
 		}
-		for _, o := range decoded[*corev1.Pod](p.Hub.Index(api.OnNode(m.node.Name), "pods")) {
+		for _, o := range decodeAll[*corev1.Pod](p.Hub.Index(api.OnNode(m.node.Name), "pods")) {
 			if string(o.UID) == g.PodUid {
-				return fmt.Sprintf("; pod %s in %s grew by %s", o.Name, o.Namespace, size(g.Bytes))
+				return fmt.Sprintf("; pod %s in %s grew by %s", o.Name, o.Namespace, formatBytes(g.Bytes))
 			}
 		}
 	}
@@ -137,13 +140,13 @@ func nodeColumns() []column {
 }
 
 // nodeRows returns the rows for [nodeColumns].
-func (p *Page) nodeRows(ctx context.Context, machines []nodeSummary) (rows [][]cell) {
-	nodes := make([]*corev1.Node, len(machines))
-	for i, m := range machines {
+func (p *Page) nodeRows(ctx context.Context, summaries []nodeSummary) (rows [][]cell) {
+	nodes := make([]*corev1.Node, len(summaries))
+	for i, m := range summaries {
 		nodes[i] = m.node
 	}
 	for i, s := range statesOf(ctx, p, nodes) {
-		rows = append(rows, machines[i].row(s))
+		rows = append(rows, summaries[i].row(s))
 	}
 	return rows
 }
@@ -152,12 +155,12 @@ func (m nodeSummary) row(s state) []cell {
 	cpu, memory := cell{Text: "unknown"}, cell{Text: "unknown"}
 	if m.usage.Window > 0 {
 		cpu = cell{
-			Plot: newPlot("CPU", m.past.GetTimes(), m.past.GetNanocores(), m.cpu, cores, cpuBar),
-			Bar:  cpuBar(m.usage.CPU, m.cpu, cores(m.usage.CPU)+" of "+cores(m.cpu)),
+			Plot: newPlot("CPU", m.history.GetTimes(), m.history.GetNanocores(), m.cpuCapacity, formatCores, cpuBar),
+			Bar:  cpuBar(m.usage.CPU, m.cpuCapacity, formatCores(m.usage.CPU)+" of "+formatCores(m.cpuCapacity)),
 		}
 		memory = cell{
-			Plot: newPlot("Memory", m.past.GetTimes(), m.past.GetMemory(), m.memory, size, usageBar),
-			Bar:  usageBar(m.usage.Memory, m.memory, size(m.usage.Memory)+" of "+size(m.memory)),
+			Plot: newPlot("Memory", m.history.GetTimes(), m.history.GetMemory(), m.memoryCapacity, formatBytes, usageBar),
+			Bar:  usageBar(m.usage.Memory, m.memoryCapacity, formatBytes(m.usage.Memory)+" of "+formatBytes(m.memoryCapacity)),
 		}
 	}
 	version := strings.TrimPrefix(m.node.Status.NodeInfo.KubeletVersion, "v")
@@ -165,7 +168,7 @@ func (m nodeSummary) row(s state) []cell {
 		{Text: m.node.Name, Link: linkTo(api.KeyOf(m.node))},
 		stateCell(m.withWarning(s)),
 		cpu, memory,
-		{Text: number(m.pods), Link: query("pods", "q", "on:"+m.node.Name)},
+		{Text: formatInt(m.pods), Link: pageURL("pods", "q", "on:"+m.node.Name)},
 		{Text: version},
 		{Text: age(m.node.CreationTimestamp.Time)},
 	}
@@ -173,33 +176,33 @@ func (m nodeSummary) row(s state) []cell {
 
 // listNodes builds the Nodes page.
 func (p *Page) listNodes(r *http.Request) view {
-	asked := r.URL.Query()
-	search := words(asked.Get("q"))
+	params := r.URL.Query()
+	search := searchWords(params.Get("q"))
 	var nodes []*corev1.Node
-	for _, n := range decoded[*corev1.Node](p.Hub.List("nodes", "")) {
+	for _, n := range decodeAll[*corev1.Node](p.Hub.List("nodes", "")) {
 		if matches(search, n.Name, phaseOf(n).Word) {
 			nodes = append(nodes, n)
 		}
 	}
-	machines := p.summarizeNodes(r.Context(), nodes)
+	summaries := p.summarizeNodes(r.Context(), nodes)
 	t := table{Caption: "Nodes", Columns: nodeColumns(), Empty: "No matching nodes."}
-	sortRows(asked, t.Columns, machines, map[string]func(a, b nodeSummary) int{
-		"name":   by(func(m nodeSummary) string { return m.node.Name }),
-		"state":  by(func(m nodeSummary) int { return -m.severity() }),
-		"cpu":    by(func(m nodeSummary) int64 { return m.usage.CPU }),
-		"memory": by(func(m nodeSummary) int64 { return m.usage.Memory }),
-		"pods":   by(func(m nodeSummary) int { return m.pods }),
+	sortRows(params, t.Columns, summaries, map[string]func(a, b nodeSummary) int{
+		"name":   compareBy(func(m nodeSummary) string { return m.node.Name }),
+		"state":  compareBy(func(m nodeSummary) int { return -m.severity() }),
+		"cpu":    compareBy(func(m nodeSummary) int64 { return m.usage.CPU }),
+		"memory": compareBy(func(m nodeSummary) int64 { return m.usage.Memory }),
+		"pods":   compareBy(func(m nodeSummary) int { return m.pods }),
 		"age":    func(a, b nodeSummary) int { return b.node.CreationTimestamp.Compare(a.node.CreationTimestamp.Time) },
 	})
-	shown, pages := paginate("nodes", asked, machines)
+	shown, pages := paginate("nodes", params, summaries)
 	t.Rows = p.nodeRows(r.Context(), shown)
-	return view{"list", "Nodes", list{Search: asked.Get("q"), Sort: asked.Get("sort"), Hint: "name or state", Table: t, Pages: pages}}
+	return view{"list", "Nodes", list{Search: params.Get("q"), Sort: params.Get("sort"), Hint: "name or state", Table: t, Pages: pages}}
 }
 
 // describeNode adds a node's system, usage and pods to its page.
 func (p *Page) describeNode(ctx context.Context, v *object, n *corev1.Node) {
 	m, info := p.summarizeNodes(ctx, []*corev1.Node{n})[0], n.Status.NodeInfo
-	v.Plots = plots(m.past, m.cpu, m.memory)
+	v.Plots = plots(m.history, m.cpuCapacity, m.memoryCapacity)
 	v.State, v.Warning = m.withWarning(v.State), m.warning.Why
 	for _, a := range n.Status.Addresses {
 		if a.Type == corev1.NodeInternalIP {
@@ -211,5 +214,5 @@ func (p *Page) describeNode(ctx context.Context, v *object, n *corev1.Node) {
 	for _, t := range n.Spec.Taints {
 		v.Facts.add("Taint", cell{Text: t.ToString()})
 	}
-	v.Tables = append(v.Tables, p.related(ctx, "Pods on this node", p.Hub.Index(api.OnNode(n.Name), podResource)))
+	v.Tables = append(v.Tables, p.relatedTable(ctx, "Pods on this node", p.Hub.Index(api.OnNode(n.Name), podResource)))
 }

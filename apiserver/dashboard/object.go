@@ -62,60 +62,61 @@ const (
 	maxSource  = 64 << 10 // bytes
 )
 
+// object builds the page of the object in the parameter "of". A deleted object still has a page with its history.
 func (p *Page) object(r *http.Request) (view, error) {
-	ctx, of := r.Context(), r.URL.Query().Get("of")
-	key, ok := p.parseKey(of)
+	ctx, ref := r.Context(), r.URL.Query().Get("of")
+	key, ok := p.parseKey(ref)
 	if !ok {
-		return view{}, missing{fmt.Errorf("invalid object reference %q: use KIND/NAMESPACE/NAME, such as pods/default/web", of)}
+		return view{}, notFound{fmt.Errorf("invalid object reference %q: use KIND/NAMESPACE/NAME, such as pods/default/web", ref)}
 	}
-	o, k := p.get(key), p.Hub.KindFor(key.Resource)
-	v := &object{Kind: k.Kind, Namespace: p.reference(api.Key{Resource: "namespaces", Name: key.Namespace}), Name: key.Name, Trace: traceLink(key)}
-	page := view{"object", key.Name + " · " + k.Kind, v}
+	o, k := p.getObject(key), p.Hub.KindFor(key.Resource)
+	body := &object{Kind: k.Kind, Namespace: p.reference(api.Key{Resource: "namespaces", Name: key.Namespace}), Name: key.Name, Trace: traceLink(key)}
+	page := view{"object", key.Name + " · " + k.Kind, body}
 	history, err := p.readChanges(ctx, &messages.ListChanges{Key: &messages.ObjectKey{Resource: key.Resource, Namespace: key.Namespace, Name: key.Name}}, false, nil, maxChanges)
 	if err != nil {
 		history.Notes = []string{"The history is unavailable: " + status.Convert(err).Message()}
 	}
-	v.History = history
+	body.History = history
 	if o == nil {
 		if len(history.Table.Rows) == 0 {
-			return view{}, missing{fmt.Errorf("%s not found", key)}
+			return view{}, notFound{fmt.Errorf("%s not found", key)}
 		}
-		v.State = state{Level: done, Word: "Deleted"}
+		body.State = state{Level: levelDone, Word: "Deleted"}
 		if key.Resource == podResource && p.Hub.viewer.CanReadLogs(key) {
-			v.Logs = logsLink(key, "")
+			body.Logs = logsLink(key, "")
 		}
 		return page, nil
 	}
 	why := p.why(ctx, key)
-	if v.State = stateOf(o, why); verdictOf(why).Level != good {
+	if body.State = stateOf(o, why); verdictOf(why).Level != levelGood {
 		tree := p.reasonOf(why, maxCauseDepth)
 		tree.Subject.Link = "" // this page
-		v.Why = &tree
-	} else if v.State.Word != "" && key.Resource != "namespaces" {
-		v.Summary, v.Notes = why.Subject+" "+why.Text, notesOf(why)
+		body.Why = &tree
+	} else if body.State.Word != "" && key.Resource != "namespaces" {
+		body.Summary, body.Notes = why.Subject+" "+why.Text, notesOf(why)
 	}
 	switch o := o.(type) {
 	case *corev1.Pod:
-		p.describePod(ctx, v, o, why)
+		p.describePod(ctx, body, o, why)
 	case *corev1.Node:
-		p.describeNode(ctx, v, o)
+		p.describeNode(ctx, body, o)
 	case *corev1.Service:
-		p.describeService(ctx, v, o)
+		p.describeService(ctx, body, o)
 	case *networkingv1.Ingress:
-		p.describeIngress(ctx, v, o)
+		p.describeIngress(ctx, body, o)
 	case *corev1.PersistentVolumeClaim:
-		p.describeClaim(ctx, v, o)
+		p.describeClaim(ctx, body, o)
 	case *appsv1.Deployment, *appsv1.ReplicaSet, *appsv1.StatefulSet, *appsv1.DaemonSet, *corev1.ReplicationController, *batchv1.Job, *batchv1.CronJob:
-		p.describeWorkload(ctx, v, o)
+		p.describeWorkload(ctx, body, o)
 	}
-	p.describeMetadata(v, o)
-	v.Tables = append(v.Tables, p.owned(ctx, o)...)
+	p.describeMetadata(body, o)
+	body.Tables = append(body.Tables, p.ownedTables(ctx, o)...)
 	if c := conditions(o); len(c.Rows) > 0 {
-		v.Tables = append(v.Tables, c)
+		body.Tables = append(body.Tables, c)
 	}
-	v.Tables = append(v.Tables, p.events(o))
-	if v.Source, err = source(o); err != nil {
-		v.Source = "Cannot show the object as YAML: " + err.Error()
+	body.Tables = append(body.Tables, p.events(o))
+	if body.Source, err = redactedYAML(o); err != nil {
+		body.Source = "Cannot show the object as YAML: " + err.Error()
 	}
 	return page, nil
 }
@@ -133,7 +134,7 @@ func (p *Page) describeMetadata(v *object, o api.Object) {
 		pair := name + "=" + o.GetLabels()[name]
 		label := cell{Text: pair}
 		if p.Hub.viewer.CanList(resource, o.GetNamespace()) {
-			label.Link = query(resource, "q", pair)
+			label.Link = pageURL(resource, "q", pair)
 		}
 		labels = append(labels, label)
 	}
@@ -176,10 +177,10 @@ func conditions(o api.Object) table {
 	return t
 }
 
-// owned returns a table for each kind of the objects that o owns, directly or through ReplicaSets.
-func (p *Page) owned(ctx context.Context, o api.Object) (all []table) {
+// ownedTables returns a table for each kind of the objects that o owns, directly or through ReplicaSets.
+func (p *Page) ownedTables(ctx context.Context, o api.Object) (all []table) {
 	owners := []types.UID{o.GetUID()}
-	for _, set := range decoded[api.Object](p.Hub.Index(api.OwnedBy(o.GetUID()), replicaSetResource)) {
+	for _, set := range decodeAll[api.Object](p.Hub.Index(api.OwnedBy(o.GetUID()), replicaSetResource)) {
 		owners = append(owners, set.GetUID())
 	}
 	for _, k := range p.Hub.Kinds() {
@@ -188,20 +189,20 @@ func (p *Page) owned(ctx context.Context, o api.Object) (all []table) {
 			records = append(records, p.Hub.Index(api.OwnedBy(uid), k.GroupResource().String())...)
 		}
 		if len(records) > 0 {
-			all = append(all, p.related(ctx, plural(k)+" that it owns", records))
+			all = append(all, p.relatedTable(ctx, plural(k)+" that it owns", records))
 		}
 	}
 	return all
 }
 
-// related returns a table of objects of one kind. Those whose status looks unhealthy come first.
-func (p *Page) related(ctx context.Context, caption string, records []*journal.Record) table {
+// relatedTable returns a table of objects of one kind. Those whose status looks unhealthy come first.
+func (p *Page) relatedTable(ctx context.Context, caption string, records []*journal.Record) table {
 	t := table{Caption: caption, Empty: "None.", Columns: []column{{Name: "Name"}, {Name: "State", Class: "status"}, {Name: "Age", Class: "number"}}}
 	if len(records) > maxRelated {
-		t.Caption = fmt.Sprintf("%s (the first %d of %s)", caption, maxRelated, number(len(records)))
+		t.Caption = fmt.Sprintf("%s (the first %d of %s)", caption, maxRelated, formatInt(len(records)))
 	}
-	objects := decoded[api.Object](records)
-	slices.SortStableFunc(objects, by(func(o api.Object) int { return -rank(phaseOf(o).Level) }))
+	objects := decodeAll[api.Object](records)
+	slices.SortStableFunc(objects, compareBy(func(o api.Object) int { return -severityRank(phaseOf(o).Level) }))
 	objects = objects[:min(len(objects), maxRelated)]
 	if len(objects) > 0 && records[0].Key.Resource == podResource {
 		pods := make([]*corev1.Pod, len(objects))
@@ -224,8 +225,8 @@ func (p *Page) related(ctx context.Context, caption string, records []*journal.R
 // lastApplied is the annotation in which kubectl stores a copy of the object.
 const lastApplied = "kubectl.kubernetes.io/last-applied-configuration"
 
-// source returns an object as YAML, with a Secret's values redacted.
-func source(o api.Object) (string, error) {
+// redactedYAML returns an object as YAML, with a Secret's values redacted.
+func redactedYAML(o api.Object) (string, error) {
 	o = o.DeepCopyObject().(api.Object)
 	o.SetManagedFields(nil)
 	if a := o.GetAnnotations(); a != nil {
@@ -234,7 +235,7 @@ func source(o api.Object) (string, error) {
 	if s, ok := o.(*corev1.Secret); ok {
 		s.StringData = map[string]string{}
 		for name, v := range s.Data {
-			s.StringData[name] = fmt.Sprintf("(%s, not shown)", size(int64(len(v))))
+			s.StringData[name] = fmt.Sprintf("(%s, not shown)", formatBytes(int64(len(v))))
 		}
 		s.Data = nil
 	}

@@ -60,7 +60,7 @@ type total struct {
 
 func (p *Page) overview(r *http.Request) (view, error) {
 	ctx := r.Context()
-	nodes := decoded[*corev1.Node](p.Hub.List(nodeResource, ""))
+	nodes := decodeAll[*corev1.Node](p.Hub.List(nodeResource, ""))
 	o := overview{Namespace: p.namespace, Nodes: len(nodes), Restricted: p.restricted(), Totals: p.totals()}
 	var actorWarnings []problem
 	var queries sync.WaitGroup
@@ -68,17 +68,17 @@ func (p *Page) overview(r *http.Request) (view, error) {
 	if !p.restricted() {
 		queries.Go(func() { actorWarnings = p.actorWarnings(ctx) })
 	}
-	machines := p.summarizeNodes(ctx, nodes)
+	summaries := p.summarizeNodes(ctx, nodes)
 	queries.Wait()
-	warnings := append(memoryWarnings(machines), actorWarnings...)
-	slices.SortStableFunc(warnings, by(func(w problem) int { return -rank(w.State.Level) }))
+	warnings := append(memoryWarnings(summaries), actorWarnings...)
+	slices.SortStableFunc(warnings, compareBy(func(w problem) int { return -severityRank(w.State.Level) }))
 	o.Warnings, o.Headline = warnings[:min(len(warnings), maxWarnings)], o.headline(len(warnings))
-	slices.SortStableFunc(machines, func(a, b nodeSummary) int {
-		return cmp.Or(cmp.Compare(b.severity(), a.severity()), cmp.Compare(b.fullness(), a.fullness()))
+	slices.SortStableFunc(summaries, func(a, b nodeSummary) int {
+		return cmp.Or(cmp.Compare(b.severity(), a.severity()), cmp.Compare(b.utilization(), a.utilization()))
 	})
 	o.Machines = table{
 		Caption: "Nodes", Columns: unsorted(nodeColumns()), Empty: "No node has joined yet.",
-		Rows: p.nodeRows(ctx, machines[:min(len(machines), maxOverviewNodes)]),
+		Rows: p.nodeRows(ctx, summaries[:min(len(summaries), maxOverviewNodes)]),
 	}
 	return view{"overview", "Overview", o}, nil
 }
@@ -95,7 +95,7 @@ func (p *Page) listProblems(ctx context.Context, o *overview) {
 	o.More, o.Unchecked, o.Unobserved = int(list.More), int(list.Unchecked), int(list.UnobservedNodes)
 	for _, r := range list.Reasons {
 		key := why.KeyOf(r)
-		entry := problem{State: stateOf(p.get(key), r), Name: "Cluster", Notes: notesOf(r), NextStep: r.NextStep}
+		entry := problem{State: stateOf(p.getObject(key), r), Name: "Cluster", Notes: notesOf(r), NextStep: r.NextStep}
 		if r.Resource == "" {
 			entry.State.Why, entry.Causes = r.Text, p.reasonOf(r, maxCauseDepth).Causes
 		} else {
@@ -113,21 +113,21 @@ func (o *overview) headline(warnings int) string {
 	var parts []string
 	waiting := 0
 	for _, p := range o.Problems {
-		if p.State.Level == busy {
+		if p.State.Level == levelBusy {
 			waiting++
 		}
 	}
 	if n := len(o.Problems) - waiting; n > 0 {
-		parts = append(parts, count(n, "problem"))
+		parts = append(parts, countOf(n, "problem"))
 	}
 	if waiting > 0 {
-		parts = append(parts, number(waiting)+" waiting")
+		parts = append(parts, formatInt(waiting)+" waiting")
 	}
 	if o.More > 0 {
-		parts = append(parts, number(o.More)+" not explained")
+		parts = append(parts, formatInt(o.More)+" not explained")
 	}
 	if warnings > 0 {
-		parts = append(parts, count(warnings, "warning"))
+		parts = append(parts, countOf(warnings, "warning"))
 	}
 	return strings.Join(parts, ", ")
 }
@@ -144,24 +144,24 @@ func (p *Page) kindAndNamespace(k api.Key) string {
 	return kind + " in " + k.Namespace
 }
 
-// hottest is how many of its busiest actors each node reports.
-const hottest = 20
+// busiestPerNode is how many of its busiest actors each node reports.
+const busiestPerNode = 20
 
 // actorWarnings returns the actors that have failed or are behind.
 func (p *Page) actorWarnings(ctx context.Context) (all []problem) {
-	for _, a := range p.hot(ctx) {
-		if s := ofActor(a); s.needsAttention() {
-			all = append(all, problem{State: s, Name: a.Path, Kind: "Actor on " + a.Node, Link: query("actors", "node", a.Node, "at", a.Path)})
+	for _, a := range p.busiestActors(ctx) {
+		if s := actorState(a); s.needsAttention() {
+			all = append(all, problem{State: s, Name: a.Path, Kind: "Actor on " + a.Node, Link: pageURL("actors", "node", a.Node, "at", a.Path)})
 		}
 	}
 	return all
 }
 
-// hot returns the busiest and most often restarted actors of all reachable nodes.
-func (p *Page) hot(ctx context.Context) (all []*messages.Actor) {
+// busiestActors returns the busiest and most often restarted actors of all reachable nodes.
+func (p *Page) busiestActors(ctx context.Context) (all []*messages.Actor) {
 	names := p.readyNodes()
 	found := queryNodes(names, func(node string) ([]*messages.Actor, error) {
-		return p.actorsOn(ctx, node, &messages.ListActors{Hottest: hottest})
+		return p.actorsOn(ctx, node, &messages.ListActors{Hottest: busiestPerNode})
 	})
 	for _, node := range names {
 		for _, a := range found[node] {
@@ -172,24 +172,25 @@ func (p *Page) hot(ctx context.Context) (all []*messages.Actor) {
 	return all
 }
 
+// totals counts the objects of each kind except Node. Pods come first, broken down by status.
 func (p *Page) totals() []total {
-	pods, n := decoded[*corev1.Pod](p.Hub.List(podResource, p.namespace)), map[level]int{}
+	pods, n := decodeAll[*corev1.Pod](p.Hub.List(podResource, p.namespace)), map[level]int{}
 	for _, o := range pods {
 		n[phaseOf(o).Level]++
 	}
-	t := total{len(pods), "Pods", query(podResource, "ns", p.namespace), nil}
-	for _, part := range []state{{Level: good, Word: "ready"}, {Level: busy, Word: "not ready"}, {Level: done, Word: "completed"}} {
+	t := total{len(pods), "Pods", pageURL(podResource, "ns", p.namespace), nil}
+	for _, part := range []state{{Level: levelGood, Word: "ready"}, {Level: levelBusy, Word: "not ready"}, {Level: levelDone, Word: "completed"}} {
 		if n[part.Level] > 0 {
-			t.Parts = append(t.Parts, number(n[part.Level])+" "+part.Word)
+			t.Parts = append(t.Parts, formatInt(n[part.Level])+" "+part.Word)
 		}
 	}
 	var others []total
 	for _, k := range p.Hub.Kinds() {
 		resource := k.GroupResource().String()
 		if n := p.Hub.Count(resource, p.namespace); n > 0 && resource != podResource && resource != nodeResource {
-			others = append(others, total{Count: n, What: plural(k), Link: query(resource, "ns", p.namespace)})
+			others = append(others, total{Count: n, What: plural(k), Link: pageURL(resource, "ns", p.namespace)})
 		}
 	}
-	slices.SortFunc(others, by(func(t total) string { return t.What }))
+	slices.SortFunc(others, compareBy(func(t total) string { return t.What }))
 	return append([]total{t}, others...)
 }

@@ -30,41 +30,43 @@ func (p plot) Area() string {
 	return fmt.Sprintf("%sV%dH0Z", p.Line, plotHeight)
 }
 
-// newPlot plots values against times. capacity is 0 if unknown. It returns nil for fewer than three samples.
-func newPlot(caption string, times, values []int64, capacity int64, words func(int64) string, share func(now, capacity int64, text string) *bar) *plot {
+// newPlot plots values against times, in Unix seconds. capacity is 0 if unknown. The plot has the colour of the bar
+// that newBar returns for the latest value. It returns nil for fewer than three samples.
+func newPlot(caption string, times, values []int64, capacity int64, format func(int64) string, newBar func(latest, capacity int64, text string) *bar) *plot {
 	if len(times) < 3 || len(times) != len(values) {
 		return nil
 	}
 	first, last := times[0], times[len(times)-1]
-	most := values[0]
+	peak := values[0]
 	for _, v := range values {
-		most = max(most, v)
+		peak = max(peak, v)
 	}
 	top := capacity
 	if capacity == 0 {
-		top = cmp.Or(most+most/5, 1)
+		top = cmp.Or(peak+peak/5, 1)
 	}
-	top = max(top, most)
-	var d strings.Builder
+	top = max(top, peak)
+	var path strings.Builder
 	for i, v := range values {
 		x := (times[i] - first) * plotWidth / max(1, last-first)
-		fmt.Fprintf(&d, "%c%d %.1f", "ML"[min(i, 1)], x, plotHeight*(1-float64(v)/float64(top)))
+		// The SVG path moves (M) to the first point, and draws a line (L) to each other one. y grows downwards.
+		fmt.Fprintf(&path, "%c%d %.1f", "ML"[min(i, 1)], x, plotHeight*(1-float64(v)/float64(top)))
 	}
-	now := values[len(values)-1]
-	p := &plot{Caption: caption, Now: words(now), Top: words(top), Since: time.Unix(first, 0), Line: d.String(), Level: good}
+	latest := values[len(values)-1]
+	p := &plot{Caption: caption, Now: format(latest), Top: format(top), Since: time.Unix(first, 0), Line: path.String(), Level: levelGood}
 	if capacity > 0 {
-		p.Now += " of " + words(capacity)
-		p.Level = share(now, capacity, "").Level
+		p.Now += " of " + format(capacity)
+		p.Level = newBar(latest, capacity, "").Level
 	}
-	p.Text = fmt.Sprintf("%s in the last %s: from %s to %s, at most %s", caption, age(p.Since), words(values[0]), words(now), words(most))
+	p.Text = fmt.Sprintf("%s in the last %s: from %s to %s, at most %s", caption, age(p.Since), format(values[0]), format(latest), format(peak))
 	return p
 }
 
 // plots returns the CPU and memory charts of a usage history, given the capacities.
 func plots(past *messages.UsagePast, cpu, memory int64) (all []*plot) {
 	for _, p := range []*plot{
-		newPlot("CPU", past.GetTimes(), past.GetNanocores(), cpu, cores, cpuBar),
-		newPlot("Memory", past.GetTimes(), past.GetMemory(), memory, size, usageBar),
+		newPlot("CPU", past.GetTimes(), past.GetNanocores(), cpu, formatCores, cpuBar),
+		newPlot("Memory", past.GetTimes(), past.GetMemory(), memory, formatBytes, usageBar),
 	} {
 		if p != nil {
 			all = append(all, p)

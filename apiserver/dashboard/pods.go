@@ -21,8 +21,8 @@ type resources struct{ cpu, memory int64 }
 // podUsage holds the usage of the pods whose nodes responded.
 type podUsage map[types.UID]resources
 
-// measure queries the nodes of pods.
-func (p *Page) measure(ctx context.Context, pods []*corev1.Pod) podUsage {
+// queryPodUsage returns the current usage of pods, which it queries from their nodes.
+func (p *Page) queryPodUsage(ctx context.Context, pods []*corev1.Pod) podUsage {
 	var nodes []*corev1.Node
 	seen := map[string]bool{"": true}
 	for _, o := range pods {
@@ -55,12 +55,12 @@ func (u podUsage) cells(pods ...*corev1.Pod) (cpu, memory cell) {
 	if !measured {
 		return cell{}, cell{}
 	}
-	return cell{Text: cores(sum.cpu)}, cell{Text: size(sum.memory)}
+	return cell{Text: formatCores(sum.cpu)}, cell{Text: formatBytes(sum.memory)}
 }
 
 // usageFacts returns the total usage of pods, for an object's page.
 func (p *Page) usageFacts(ctx context.Context, pods ...*corev1.Pod) (all facts) {
-	if cpu, memory := p.measure(ctx, pods).cells(pods...); cpu.Text != "" {
+	if cpu, memory := p.queryPodUsage(ctx, pods).cells(pods...); cpu.Text != "" {
 		all.add("Usage", cell{Text: cpu.Text + " CPU, " + memory.Text + " of memory"})
 	}
 	return all
@@ -91,12 +91,12 @@ func podColumns() []column {
 
 // podRows returns the rows for [podColumns].
 func (p *Page) podRows(ctx context.Context, pods []*corev1.Pod) (rows [][]cell) {
-	states, usage := statesOf(ctx, p, pods), p.measure(ctx, pods)
+	states, usage := statesOf(ctx, p, pods), p.queryPodUsage(ctx, pods)
 	for i, o := range pods {
 		cpu, memory := usage.cells(o)
 		rows = append(rows, []cell{
 			nameCell(o), stateCell(states[i]),
-			{Text: number(int(restarts(o)))},
+			{Text: formatInt(int(restarts(o)))},
 			cpu, memory,
 			p.nodeCell(o.Spec.NodeName),
 			{Text: age(o.CreationTimestamp.Time)},
@@ -107,17 +107,18 @@ func (p *Page) podRows(ctx context.Context, pods []*corev1.Pod) (rows [][]cell) 
 }
 
 func (p *Page) listPods(r *http.Request) view {
-	asked, ctx := r.URL.Query(), r.Context()
-	search, order := p.parse(asked.Get("q")), strings.TrimPrefix(asked.Get("sort"), "-")
+	params, ctx := r.URL.Query(), r.Context()
+	search, order := p.parseSearch(params.Get("q")), strings.TrimPrefix(params.Get("sort"), "-")
 	records := p.Hub.List(podResource, search.namespace)
 	if search.node != "" {
 		records = p.Hub.Index(api.OnNode(search.node), podResource)
 	}
-	pods := slices.DeleteFunc(decoded[*corev1.Pod](records), func(o *corev1.Pod) bool {
-		return search.namespace != "" && search.namespace != o.Namespace || !search.labelled(o)
+	pods := slices.DeleteFunc(decodeAll[*corev1.Pod](records), func(o *corev1.Pod) bool {
+		return search.namespace != "" && search.namespace != o.Namespace || !search.matchesLabels(o)
 	})
+	// States and usage are expensive, so they are fetched for all pods only to sort or filter by them.
 	states := map[*corev1.Pod]state{}
-	if order == "state" || namesLevel(search.words) {
+	if order == "state" || filtersByVerdict(search.words) {
 		for i, s := range triage(ctx, p, pods) {
 			states[pods[i]] = s
 		}
@@ -132,22 +133,22 @@ func (p *Page) listPods(r *http.Request) view {
 	})
 	var usage podUsage
 	if order == "cpu" || order == "memory" {
-		usage = p.measure(ctx, pods)
+		usage = p.queryPodUsage(ctx, pods)
 	}
-	t := table{Caption: "Pods", Empty: noneFound("pods", asked.Get("q")), Columns: podColumns()}
-	sortRows(asked, t.Columns, pods, map[string]func(a, b *corev1.Pod) int{
-		"name":     by((*corev1.Pod).GetName),
-		"state":    by(func(o *corev1.Pod) int { return -rank(states[o].Level) }),
-		"restarts": by(restarts),
-		"cpu":      by(func(o *corev1.Pod) int64 { return usage[o.UID].cpu }),
-		"memory":   by(func(o *corev1.Pod) int64 { return usage[o.UID].memory }),
-		"machine":  by(func(o *corev1.Pod) string { return o.Spec.NodeName }),
+	t := table{Caption: "Pods", Empty: noneFound("pods", params.Get("q")), Columns: podColumns()}
+	sortRows(params, t.Columns, pods, map[string]func(a, b *corev1.Pod) int{
+		"name":     compareBy((*corev1.Pod).GetName),
+		"state":    compareBy(func(o *corev1.Pod) int { return -severityRank(states[o].Level) }),
+		"restarts": compareBy(restarts),
+		"cpu":      compareBy(func(o *corev1.Pod) int64 { return usage[o.UID].cpu }),
+		"memory":   compareBy(func(o *corev1.Pod) int64 { return usage[o.UID].memory }),
+		"machine":  compareBy(func(o *corev1.Pod) string { return o.Spec.NodeName }),
 		"age":      func(a, b *corev1.Pod) int { return b.CreationTimestamp.Compare(a.CreationTimestamp.Time) },
 	})
-	shown, pages := paginate(podResource, asked, pods)
+	shown, pages := paginate(podResource, params, pods)
 	t.Rows = p.podRows(ctx, shown)
 	return view{"list", "Pods", list{
-		Search: asked.Get("q"), Sort: asked.Get("sort"), Hint: "name, state, ns:NAMESPACE, on:NODE or label=value", Table: t, Pages: pages,
+		Search: params.Get("q"), Sort: params.Get("sort"), Hint: "name, state, ns:NAMESPACE, on:NODE or label=value", Table: t, Pages: pages,
 	}}
 }
 
@@ -161,15 +162,16 @@ func (p *Page) describePod(ctx context.Context, v *object, o *corev1.Pod, why *m
 	v.Tables = append(v.Tables, p.containers(o, why))
 	if n := p.nodeToQuery(o.Spec.NodeName); n != nil && nodecondition.IsReady(n) {
 		if past, err := p.usageHistory(ctx, n.Name, string(o.UID)); err == nil {
-			v.Plots = plots(past, limit(o, corev1.ResourceCPU)*1e6, limit(o, corev1.ResourceMemory)/1000)
+			// The limits are in thousandths: convert them to nanocores and bytes.
+			v.Plots = plots(past, totalLimit(o, corev1.ResourceCPU)*1e6, totalLimit(o, corev1.ResourceMemory)/1000)
 		}
 	}
 }
 
-// limit returns the sum of the containers' limits in thousandths, or 0 if one has no limit.
-func limit(o *corev1.Pod, of corev1.ResourceName) (all int64) {
+// totalLimit returns the sum of the containers' limits in thousandths, or 0 if one has no limit.
+func totalLimit(o *corev1.Pod, resource corev1.ResourceName) (all int64) {
 	for _, c := range o.Spec.Containers {
-		q, ok := c.Resources.Limits[of]
+		q, ok := c.Resources.Limits[resource]
 		if !ok {
 			return 0
 		}
@@ -209,23 +211,23 @@ func (p *Page) containers(o *corev1.Pod, why *messages.Reason) table {
 				s.Word = verdict.Word
 			}
 		}
-		t.Rows = append(t.Rows, []cell{{Text: spec.Name}, stateCell(s), {Text: number(int(c.RestartCount))}, {Text: spec.Image}, p.logsCell(o, spec.Name)})
+		t.Rows = append(t.Rows, []cell{{Text: spec.Name}, stateCell(s), {Text: formatInt(int(c.RestartCount))}, {Text: spec.Image}, p.logsCell(o, spec.Name)})
 	}
 	return t
 }
 
 // containerPhase is [phaseOf] for a container.
 func containerPhase(c corev1.ContainerStatus) state {
-	s, exit := state{Level: busy, Word: "Waiting"}, c.LastTerminationState.Terminated
+	s, exit := state{Level: levelBusy, Word: "Waiting"}, c.LastTerminationState.Terminated
 	switch now := c.State; {
 	case now.Running != nil && c.Ready:
-		s = state{Level: good, Word: running}
+		s = state{Level: levelGood, Word: running}
 	case now.Running != nil:
 		s.Word = "Not ready"
 	case now.Terminated != nil && now.Terminated.ExitCode == 0:
-		return state{Level: done, Word: "Completed"}
+		return state{Level: levelDone, Word: "Completed"}
 	case now.Terminated != nil:
-		s, exit = state{Level: done, Word: "Exited"}, now.Terminated
+		s, exit = state{Level: levelDone, Word: "Exited"}, now.Terminated
 	case now.Waiting != nil && now.Waiting.Reason != "":
 		s.Word = now.Waiting.Reason
 	}

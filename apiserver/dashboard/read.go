@@ -22,8 +22,8 @@ const (
 	maxNodesQueried = 256                     // per page; data from further nodes is shown as unknown
 )
 
-// decoded returns the objects of records. It skips undecodable ones, which their controllers report.
-func decoded[T api.Object](records []*journal.Record) []T {
+// decodeAll returns the objects of records. It skips undecodable ones, which their controllers report.
+func decodeAll[T api.Object](records []*journal.Record) []T {
 	all := make([]T, 0, len(records))
 	for _, r := range records {
 		if o, err := r.Object(); err == nil {
@@ -35,8 +35,8 @@ func decoded[T api.Object](records []*journal.Record) []T {
 	return all
 }
 
-// get returns an object from the replica, or nil.
-func (p *Page) get(k api.Key) api.Object {
+// getObject returns an object from the replica, or nil.
+func (p *Page) getObject(k api.Key) api.Object {
 	r, ok := p.Hub.Get(k)
 	if !ok {
 		return nil
@@ -110,10 +110,10 @@ func onNode(ctx context.Context, node string) context.Context {
 }
 
 // actorsOn lists the matching actors of a node.
-func (p *Page) actorsOn(ctx context.Context, node string, ask *messages.ListActors) ([]*messages.Actor, error) {
+func (p *Page) actorsOn(ctx context.Context, node string, req *messages.ListActors) ([]*messages.Actor, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*nodeTimeout)
 	defer cancel()
-	l, err := messages.NewAgentClient(p.Calls).ListActors(onNode(ctx, node), ask)
+	l, err := messages.NewAgentClient(p.Calls).ListActors(onNode(ctx, node), req)
 	return l.GetActors(), err
 }
 
@@ -125,19 +125,19 @@ func (p *Page) usageHistory(ctx context.Context, node, uid string) (*messages.Us
 }
 
 // queryNodes queries nodes concurrently and returns the successful responses by node.
-func queryNodes[T any](nodes []string, ask func(node string) (T, error)) map[string]T {
+func queryNodes[T any](nodes []string, call func(node string) (T, error)) map[string]T {
 	var mu sync.Mutex
-	var asking sync.WaitGroup
+	var queries sync.WaitGroup
 	all := map[string]T{}
 	for _, node := range nodes[:min(len(nodes), maxNodesQueried)] {
-		asking.Go(func() {
-			if answer, err := ask(node); err == nil {
+		queries.Go(func() {
+			if response, err := call(node); err == nil {
 				mu.Lock()
-				all[node] = answer
+				all[node] = response
 				mu.Unlock()
 			}
 		})
 	}
-	asking.Wait()
+	queries.Wait()
 	return all
 }

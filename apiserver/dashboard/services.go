@@ -109,10 +109,10 @@ func (p *Page) endpoints(s *corev1.Service) table {
 
 // slicesOf returns the EndpointSlices that s owns. If s has neither those nor a selector, it finds them by label.
 func (p *Page) slicesOf(s *corev1.Service) []*discoveryv1.EndpointSlice {
-	if own := decoded[*discoveryv1.EndpointSlice](p.Hub.Index(api.OwnedBy(s.UID), sliceResource)); len(own) > 0 || len(s.Spec.Selector) > 0 {
+	if own := decodeAll[*discoveryv1.EndpointSlice](p.Hub.Index(api.OwnedBy(s.UID), sliceResource)); len(own) > 0 || len(s.Spec.Selector) > 0 {
 		return own
 	}
-	return slices.DeleteFunc(decoded[*discoveryv1.EndpointSlice](p.Hub.List(sliceResource, s.Namespace)), func(e *discoveryv1.EndpointSlice) bool {
+	return slices.DeleteFunc(decodeAll[*discoveryv1.EndpointSlice](p.Hub.List(sliceResource, s.Namespace)), func(e *discoveryv1.EndpointSlice) bool {
 		return e.Labels[discoveryv1.LabelServiceName] != s.Name
 	})
 }
@@ -133,20 +133,20 @@ func (p *Page) readyEndpoints(s *corev1.Service) string {
 	if all == 0 {
 		return "none"
 	}
-	return fmt.Sprintf("%s of %s ready", number(ready), number(all))
+	return fmt.Sprintf("%s of %s ready", formatInt(ready), formatInt(all))
 }
 
 // connections returns the formatted rate of new connections to each Service, by namespace/name, summed over the
 // nodes that respond. A rate is known only from the second query on.
 func (p *Page) connections(ctx context.Context, services []*corev1.Service) map[string]string {
-	ask := &messages.ListConnections{}
+	req := &messages.ListConnections{}
 	for _, s := range services {
-		ask.Services = append(ask.Services, s.Namespace+"/"+s.Name)
+		req.Services = append(req.Services, s.Namespace+"/"+s.Name)
 	}
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 	found := queryNodes(p.readyNodes(), func(node string) (*messages.ConnectionsList, error) {
-		return messages.NewUsagesClient(p.Calls).ListConnections(onNode(ctx, node), ask)
+		return messages.NewUsagesClient(p.Calls).ListConnections(onNode(ctx, node), req)
 	})
 	rates := map[string]float64{}
 	for _, l := range found {
@@ -156,11 +156,11 @@ func (p *Page) connections(ctx context.Context, services []*corev1.Service) map[
 			}
 		}
 	}
-	words := map[string]string{}
+	formatted := map[string]string{}
 	for name, n := range rates {
-		words[name] = formatRate(n)
+		formatted[name] = formatRate(n)
 	}
-	return words
+	return formatted
 }
 
 // formatRate formats a rate per second in a suitable unit.
@@ -175,5 +175,5 @@ func formatRate(n float64) string {
 	case n < 9.95:
 		return fmt.Sprintf("%.1f/s", n)
 	}
-	return number(int(n+0.5)) + "/s"
+	return formatInt(int(n+0.5)) + "/s"
 }

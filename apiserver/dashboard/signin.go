@@ -21,8 +21,8 @@ const returnCookie = "__Secure-troupe-return"
 type signInPage struct{ Host, Error string }
 
 func (p *Page) showSignIn(w http.ResponseWriter, r *http.Request, code int, message string) {
-	if of := r.URL.Query().Get("of"); of != "" && r.URL.Path == sources.Path+"object" {
-		http.SetCookie(w, newCookie(returnCookie, url.QueryEscape(of), sessions.LinkLifetime))
+	if ref := r.URL.Query().Get("of"); ref != "" && r.URL.Path == sources.Path+"object" {
+		http.SetCookie(w, newCookie(returnCookie, url.QueryEscape(ref), sessions.LinkLifetime))
 	}
 	page, err := p.execute("sign-in", signInPage{r.Host, message})
 	p.respond(w, r, code, page, err)
@@ -51,13 +51,14 @@ func (p *Page) changeSession(w http.ResponseWriter, r *http.Request) {
 		p.showSignIn(w, r, http.StatusNotFound, "This node does not authenticate users. Open the dashboard on a server.")
 		return
 	}
+	// Signing out deletes the cookie. Signing in fills it in exchange for the code after the link's "#".
 	cookie := newCookie(sessions.Cookie, "", -time.Second)
 	var err error
 	if r.URL.Path == sources.SignInPath {
 		link := strings.TrimSpace(r.PostFormValue("link"))
 		cookie.MaxAge = int(sessions.Lifetime.Seconds())
 		cookie.Value, err = p.Sessions().SignIn(r.Context(), link[strings.LastIndex(link, "#")+1:])
-	} else if old, missing := r.Cookie(sessions.Cookie); missing == nil {
+	} else if old, cookieErr := r.Cookie(sessions.Cookie); cookieErr == nil {
 		err = p.Sessions().SignOut(r.Context(), old.Value)
 	}
 	switch {
@@ -69,7 +70,7 @@ func (p *Page) changeSession(w http.ResponseWriter, r *http.Request) {
 	default:
 		http.SetCookie(w, cookie)
 		w.Header().Set("Location", "./") // http.Redirect would make it absolute
-		if wanted, missing := r.Cookie(returnCookie); missing == nil {
+		if wanted, cookieErr := r.Cookie(returnCookie); cookieErr == nil {
 			http.SetCookie(w, newCookie(returnCookie, "", -time.Second))
 			w.Header().Set("Location", "object?of="+wanted.Value)
 		}

@@ -47,19 +47,19 @@ func (c cell) empty() bool { return c.Text == "" && c.Bar == nil && len(c.Items)
 // maxItems is how many names a cell or a fact lists.
 const maxItems = 10
 
-// limited replaces the items beyond [maxItems] with their number.
-func limited[T any](items []T, toCell func(T) cell) (cells []cell) {
+// limitedCells replaces the items beyond [maxItems] with their number.
+func limitedCells[T any](items []T, toCell func(T) cell) (cells []cell) {
 	for _, item := range items[:min(len(items), maxItems)] {
 		cells = append(cells, toCell(item))
 	}
 	if n := len(items) - maxItems; n > 0 {
-		cells = append(cells, cell{Text: "and " + number(n) + " more"})
+		cells = append(cells, cell{Text: "and " + formatInt(n) + " more"})
 	}
 	return cells
 }
 
 func textItems(texts []string) cell {
-	return cell{Items: limited(texts, func(text string) cell { return cell{Text: text} })}
+	return cell{Items: limitedCells(texts, func(text string) cell { return cell{Text: text} })}
 }
 
 // reference returns an object's name, with a link if the object exists and the user can read it.
@@ -70,7 +70,7 @@ func (p *Page) reference(k api.Key) cell {
 	return cell{Text: k.Name, Link: linkTo(k)}
 }
 
-func (p *Page) references(keys []api.Key) []cell { return limited(keys, p.reference) }
+func (p *Page) references(keys []api.Key) []cell { return limitedCells(keys, p.reference) }
 
 func (p *Page) nodeCell(name string) cell {
 	return p.reference(api.Key{Resource: nodeResource, Name: name})
@@ -95,35 +95,35 @@ type bar struct {
 func (b bar) Width() string { return strconv.FormatFloat(100*min(1, max(0, b.Share)), 'f', 1, 64) }
 
 // usageBar returns a utilization bar, or nil if the capacity is unknown.
-func usageBar(now, all int64, text string) *bar {
-	if all <= 0 {
+func usageBar(used, capacity int64, text string) *bar {
+	if capacity <= 0 {
 		return nil
 	}
-	b := &bar{Share: float64(now) / float64(all), Text: text, Level: good}
+	b := &bar{Share: float64(used) / float64(capacity), Text: text, Level: levelGood}
 	switch {
 	case b.Share >= 0.95:
-		b.Level = bad
+		b.Level = levelBad
 	case b.Share >= 0.85:
-		b.Level = poor
+		b.Level = levelPoor
 	}
 	return b
 }
 
 // cpuBar is usageBar with milder levels: a saturated CPU deserves a look, but is not a failure.
-func cpuBar(now, all int64, text string) *bar {
-	b := usageBar(now, all, text)
+func cpuBar(used, capacity int64, text string) *bar {
+	b := usageBar(used, capacity, text)
 	switch {
 	case b == nil:
-	case b.Level == bad:
-		b.Level = poor
+	case b.Level == levelBad:
+		b.Level = levelPoor
 	default:
-		b.Level = good
+		b.Level = levelGood
 	}
 	return b
 }
 
 // linkTo returns the URL of an object's page.
-func linkTo(k api.Key) string { return query("object", "of", k.String()) }
+func linkTo(k api.Key) string { return pageURL("object", "of", k.String()) }
 
 // parseKey is the inverse of [api.Key.String].
 func (p *Page) parseKey(s string) (api.Key, bool) {
@@ -150,45 +150,45 @@ type pages struct {
 }
 
 // paginate returns the requested page of rows, and the links to its neighbours.
-func paginate[T any](page string, asked url.Values, all []T) ([]T, pages) {
-	return paginateBy(pageSize, page, asked, all)
+func paginate[T any](page string, params url.Values, all []T) ([]T, pages) {
+	return paginateBy(pageSize, page, params, all)
 }
 
 // paginateBy is [paginate] with another page size.
-func paginateBy[T any](pageSize int, page string, asked url.Values, all []T) ([]T, pages) {
-	from, _ := strconv.Atoi(asked.Get("from")) // 0 if missing or invalid
+func paginateBy[T any](pageSize int, page string, params url.Values, all []T) ([]T, pages) {
+	from, _ := strconv.Atoi(params.Get("from")) // 0 if missing or invalid
 	from = min(max(0, from), max(0, (len(all)-1)/pageSize*pageSize))
 	to := min(len(all), from+pageSize)
 	p := pages{From: min(from+1, len(all)), To: to, Of: len(all)}
-	at := func(n int) string {
+	linkFrom := func(n int) string {
 		v := url.Values{}
-		maps.Copy(v, asked)
+		maps.Copy(v, params)
 		v.Set("from", strconv.Itoa(n))
 		return page + "?" + v.Encode()
 	}
 	if from > 0 {
-		p.Before = at(max(0, from-pageSize))
+		p.Before = linkFrom(max(0, from-pageSize))
 	}
 	if to < len(all) {
-		p.Behind = at(to)
+		p.Behind = linkFrom(to)
 	}
 	return all[from:to], p
 }
 
 // sortRows sorts by the query parameter "sort": a column's key, prefixed with "-" for descending order. It marks
 // that column and sets the columns' sort links.
-func sortRows[T any](asked url.Values, columns []column, rows []T, by map[string]func(a, b T) int) {
-	name, back := strings.CutPrefix(asked.Get("sort"), "-")
-	less := by[name]
+func sortRows[T any](params url.Values, columns []column, rows []T, comparators map[string]func(a, b T) int) {
+	name, descending := strings.CutPrefix(params.Get("sort"), "-")
+	compare := comparators[name]
 	for i := range columns {
 		c := &columns[i]
 		if c.Sort == "" {
 			continue
 		}
 		next := c.Sort
-		if less != nil && name == c.Sort {
+		if compare != nil && name == c.Sort {
 			c.Order = "ascending"
-			if back {
+			if descending {
 				c.Order = "descending"
 			} else {
 				next = "-" + next
@@ -197,19 +197,19 @@ func sortRows[T any](asked url.Values, columns []column, rows []T, by map[string
 			next = "-" + next
 		}
 		v := url.Values{}
-		maps.Copy(v, asked)
+		maps.Copy(v, params)
 		v.Del("from")
 		v.Set("sort", next)
 		c.Sort = "?" + v.Encode()
 	}
-	if less == nil {
+	if compare == nil {
 		return
 	}
 	slices.SortStableFunc(rows, func(a, b T) int {
-		if back {
-			return less(b, a)
+		if descending {
+			return compare(b, a)
 		}
-		return less(a, b)
+		return compare(a, b)
 	})
 }
 
@@ -223,8 +223,8 @@ func matches(words []string, texts ...string) bool {
 	return true
 }
 
-func words(search string) []string { return strings.Fields(strings.ToLower(search)) }
+func searchWords(search string) []string { return strings.Fields(strings.ToLower(search)) }
 
-func by[T any, N cmp.Ordered](of func(T) N) func(a, b T) int {
-	return func(a, b T) int { return cmp.Compare(of(a), of(b)) }
+func compareBy[T any, N cmp.Ordered](key func(T) N) func(a, b T) int {
+	return func(a, b T) int { return cmp.Compare(key(a), key(b)) }
 }

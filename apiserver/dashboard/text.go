@@ -32,12 +32,12 @@ var functions = template.FuncMap{
 	"age":     age,
 	"clock":   func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
 	"iso":     func(t time.Time) string { return t.UTC().Format(time.RFC3339) },
-	"number":  number,
-	"count":   count,
+	"number":  formatInt,
+	"count":   countOf,
 	"int":     func(n int64) int { return int(n) },
-	"mean":    mean,
-	"took":    took,
-	"waiting": waiting,
+	"mean":    meanHandlingTime,
+	"took":    formatDuration,
+	"waiting": describeMailbox,
 	"state":   func(l level, word string) state { return state{Level: l, Word: word} },
 }
 
@@ -58,10 +58,10 @@ func timeCell(t time.Time) cell {
 	return cell{Text: age(t) + " ago", More: t.UTC().Format(layout)}
 }
 
-func size(n int64) string { return forecast.Bytes(n) }
+func formatBytes(n int64) string { return forecast.Bytes(n) }
 
-// cores formats nanocores as cores.
-func cores(n int64) string {
+// formatCores formats nanocores as cores.
+func formatCores(n int64) string {
 	f := float64(n) / 1e9
 	switch {
 	case f < 0.0005:
@@ -74,8 +74,8 @@ func cores(n int64) string {
 	return strconv.FormatFloat(f, 'f', 0, 64)
 }
 
-// number formats n with thousands separators.
-func number(n int) string {
+// formatInt formats n with thousands separators.
+func formatInt(n int) string {
 	s := strconv.Itoa(n)
 	for at := len(s) - 3; at > 0 && s[at-1] != '-'; at -= 3 {
 		s = s[:at] + "\u202f" + s[at:]
@@ -83,22 +83,22 @@ func number(n int) string {
 	return s
 }
 
-// count is a number of things: "1 pod", "12 pods".
-func count(n int, one string) string {
+// countOf formats a number of things: "1 pod", "12 pods".
+func countOf(n int, one string) string {
 	if n == 1 {
 		return "1 " + one
 	}
-	return number(n) + " " + one + "s"
+	return formatInt(n) + " " + one + "s"
 }
 
-// short collapses whitespace and truncates s to the given number of characters.
-func short(s string, most int) string {
+// abbreviate collapses whitespace and truncates s to the given number of characters.
+func abbreviate(s string, limit int) string {
 	s = strings.Join(strings.Fields(s), " ")
-	return shorten.Runes(s, most)
+	return shorten.Runes(s, limit)
 }
 
-// query builds a relative URL from name and value pairs, omitting empty values.
-func query(page string, pairs ...string) string {
+// pageURL builds a relative URL from name and value pairs, omitting empty values.
+func pageURL(page string, pairs ...string) string {
 	v := url.Values{}
 	for i := 0; i+1 < len(pairs); i += 2 {
 		if pairs[i+1] != "" {
@@ -111,8 +111,8 @@ func query(page string, pairs ...string) string {
 	return fmt.Sprintf("%s?%s", page, v.Encode())
 }
 
-// took formats a duration with a suitable precision.
-func took(d time.Duration) string {
+// formatDuration formats a duration with a suitable precision.
+func formatDuration(d time.Duration) string {
 	switch {
 	case d < time.Millisecond:
 		return d.Round(time.Microsecond).String()

@@ -39,7 +39,7 @@ type step struct {
 const maxSteps = 200
 
 // spans collects the matching spans from the ready nodes, sorted by start time.
-func (p *Page) spans(ctx context.Context, ask *messages.ListSpans) (all []*messages.Span) {
+func (p *Page) spans(ctx context.Context, req *messages.ListSpans) (all []*messages.Span) {
 	names := p.readyNodes()
 	ctx, cancel := context.WithTimeout(ctx, 2*nodeTimeout)
 	defer cancel()
@@ -48,9 +48,9 @@ func (p *Page) spans(ctx context.Context, ask *messages.ListSpans) (all []*messa
 	}
 	found := queryNodes(names, func(node string) (*messages.SpanList, error) {
 		if p.restricted() {
-			return messages.NewInspectionClient(p.Calls).FindSpans(ctx, ask)
+			return messages.NewInspectionClient(p.Calls).FindSpans(ctx, req)
 		}
-		return messages.NewAgentClient(p.Calls).ListSpans(onNode(ctx, node), ask)
+		return messages.NewAgentClient(p.Calls).ListSpans(onNode(ctx, node), req)
 	})
 	for _, node := range names {
 		for _, s := range found[node].GetSpans() {
@@ -64,101 +64,102 @@ func (p *Page) spans(ctx context.Context, ask *messages.ListSpans) (all []*messa
 	return all
 }
 
+// trace builds the page of the trace in the parameter "id", or else of the last change to the object in "of".
 func (p *Page) trace(r *http.Request) (view, error) {
-	of := r.URL.Query().Get("of")
-	key, ok := p.parseKey(of)
+	ref := r.URL.Query().Get("of")
+	key, ok := p.parseKey(ref)
 	if !ok {
-		return view{}, missing{fmt.Errorf("invalid object reference %q: use KIND/NAMESPACE/NAME, such as pods/default/web", of)}
+		return view{}, notFound{fmt.Errorf("invalid object reference %q: use KIND/NAMESPACE/NAME, such as pods/default/web", ref)}
 	}
 	t := trace{Object: key.Name, Link: linkTo(key), ID: r.URL.Query().Get("id")}
 	v := view{"trace", "Trace of " + key.Name, &t}
-	wrote := p.spans(r.Context(), &messages.ListSpans{Object: key.String()})
-	slices.Reverse(wrote)
+	writes := p.spans(r.Context(), &messages.ListSpans{Object: key.String()})
+	slices.Reverse(writes)
 	id, _ := hex.DecodeString(t.ID)
 	if len(id) == 0 {
-		id = lastChange(wrote)
+		id = lastChange(writes)
 		t.ID = hex.EncodeToString(id)
 	}
 	seen := map[string]bool{}
-	for _, s := range wrote {
+	for _, s := range writes {
 		other := hex.EncodeToString(s.Trace)
 		if !seen[other] && len(t.Others) < 10 {
 			seen[other] = true
-			t.Others = append(t.Others, cell{Text: s.What + ", " + age(s.Begin.AsTime()) + " ago", Link: query("trace", "of", key.String(), "id", other)})
+			t.Others = append(t.Others, cell{Text: s.What + ", " + age(s.Begin.AsTime()) + " ago", Link: pageURL("trace", "of", key.String(), "id", other)})
 		}
 	}
 	if len(id) > 0 {
-		t.draw(p.spans(r.Context(), &messages.ListSpans{Trace: id}))
+		t.layOutSteps(p.spans(r.Context(), &messages.ListSpans{Trace: id}))
 	}
 	return v, nil
 }
 
 // lastChange returns the trace ID of the latest write. It prefers writes other than status reports, which are only
 // consequences.
-func lastChange(wrote []*messages.Span) []byte {
-	for _, s := range wrote {
+func lastChange(writes []*messages.Span) []byte {
+	for _, s := range writes {
 		if !strings.HasPrefix(s.What, "report") {
 			return s.Trace
 		}
 	}
-	if len(wrote) > 0 {
-		return wrote[0].Trace
+	if len(writes) > 0 {
+		return writes[0].Trace
 	}
 	return nil
 }
 
-// draw fills t.Steps, with each span below its parent.
-func (t *trace) draw(spans []*messages.Span) {
+// layOutSteps fills t.Steps, with each span below its parent.
+func (t *trace) layOutSteps(spans []*messages.Span) {
 	if len(spans) == 0 {
 		return
 	}
 	first, last := spans[0].Begin.AsTime(), spans[0].End.AsTime()
-	known, after := map[string]bool{}, map[string][]*messages.Span{}
+	inTrace, children := map[string]bool{}, map[string][]*messages.Span{}
 	for _, s := range spans {
-		known[string(s.Span)] = true
+		inTrace[string(s.Span)] = true
 		if end := s.End.AsTime(); end.After(last) {
 			last = end
 		}
 	}
 	for _, s := range spans {
 		parent := string(s.Parent)
-		if !known[parent] || parent == string(s.Span) {
+		if !inTrace[parent] || parent == string(s.Span) {
 			parent = ""
 		}
-		after[parent] = append(after[parent], s)
+		children[parent] = append(children[parent], s)
 	}
-	whole := max(last.Sub(first), time.Microsecond)
-	t.Since, t.Took = first, took(last.Sub(first))
-	part := func(d time.Duration) string { return fmt.Sprintf("%.2f", 100*float64(d)/float64(whole)) }
-	var below func(parent string, depth int)
-	below = func(parent string, depth int) {
-		next := after[parent]
-		delete(after, parent) // guards against cycles
+	total := max(last.Sub(first), time.Microsecond)
+	t.Since, t.Took = first, formatDuration(last.Sub(first))
+	percent := func(d time.Duration) string { return fmt.Sprintf("%.2f", 100*float64(d)/float64(total)) }
+	var addChildren func(parent string, depth int)
+	addChildren = func(parent string, depth int) {
+		next := children[parent]
+		delete(children, parent) // guards against cycles
 		for _, s := range next {
 			if len(t.Steps) == maxSteps {
 				t.Hidden++
 				continue
 			}
 			begin, waited := s.Begin.AsTime().Sub(first), s.Waited.AsDuration()
-			one := step{
-				Depth: min(depth, 6), Who: s.Who, What: s.What, Node: s.Node, At: took(begin), Took: took(s.End.AsTime().Sub(s.Begin.AsTime())), Error: s.Error,
-				From: part(begin), Waited: part(waited), Begins: part(begin + waited), Works: part(max(s.End.AsTime().Sub(s.Begin.AsTime())-waited, whole/300)),
+			row := step{
+				Depth: min(depth, 6), Who: s.Who, What: s.What, Node: s.Node, At: formatDuration(begin), Took: formatDuration(s.End.AsTime().Sub(s.Begin.AsTime())), Error: s.Error,
+				From: percent(begin), Waited: percent(waited), Begins: percent(begin + waited), Works: percent(max(s.End.AsTime().Sub(s.Begin.AsTime())-waited, total/300)),
 			}
 			if s.Why != "" {
-				one.What += " by " + s.Why
+				row.What += " by " + s.Why
 			}
 			if n := len(s.Objects); n > 0 {
-				one.What += " " + strings.Join(s.Objects[:min(n, 2)], ", ")
+				row.What += " " + strings.Join(s.Objects[:min(n, 2)], ", ")
 				if n > 2 {
-					one.What += fmt.Sprintf(" and %d more", n-2)
+					row.What += fmt.Sprintf(" and %d more", n-2)
 				}
 			}
-			t.Steps = append(t.Steps, one)
-			below(string(s.Span), depth+1)
+			t.Steps = append(t.Steps, row)
+			addChildren(string(s.Span), depth+1)
 		}
 	}
-	below("", 0)
+	addChildren("", 0)
 }
 
 // traceLink returns the URL of an object's trace page.
-func traceLink(k api.Key) string { return query("trace", "of", k.String()) }
+func traceLink(k api.Key) string { return pageURL("trace", "of", k.String()) }

@@ -15,6 +15,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// This file converts the diagnoses of "troupe why", each a tree of reasons and their causes, to the states that
+// pages show.
+
 const (
 	whyTimeout    = 10 * time.Second // longer than the limit of "why" itself, which reports what it missed
 	maxTriaged    = 200              // objects that are explained only to sort or filter a list
@@ -22,24 +25,24 @@ const (
 )
 
 var verdicts = map[messages.Severity]state{
-	messages.Severity_SEVERITY_OK:      {Level: good, Word: "OK"},
-	messages.Severity_SEVERITY_INFO:    {Level: busy, Word: "Waiting"},
-	messages.Severity_SEVERITY_WARNING: {Level: poor, Word: "Warning"},
-	messages.Severity_SEVERITY_ERROR:   {Level: bad, Word: "Stuck"},
+	messages.Severity_SEVERITY_OK:      {Level: levelGood, Word: "OK"},
+	messages.Severity_SEVERITY_INFO:    {Level: levelBusy, Word: "Waiting"},
+	messages.Severity_SEVERITY_WARNING: {Level: levelPoor, Word: "Warning"},
+	messages.Severity_SEVERITY_ERROR:   {Level: levelBad, Word: "Stuck"},
 }
 
 // unknownWord replaces Warning if a component did not respond.
 const unknownWord = "Unknown"
 
-// verdictOf returns the mark for the highest severity in r and its causes, so that no mark is better than a
-// line below it.
+// verdictOf returns the state for the highest severity in r and its causes, so that no line looks healthier than
+// a line below it.
 func verdictOf(r *messages.Reason) state {
 	s := verdicts[r.Severity]
-	if s.Level == poor && rootcause.Of(r).State == messages.ReasonState_REASON_STATE_SILENT {
+	if s.Level == levelPoor && rootcause.Of(r).State == messages.ReasonState_REASON_STATE_SILENT {
 		s.Word = unknownWord
 	}
 	for _, c := range r.Causes {
-		if cause := verdictOf(c); rank(cause.Level) > rank(s.Level) {
+		if cause := verdictOf(c); severityRank(cause.Level) > severityRank(s.Level) {
 			s = cause
 		}
 	}
@@ -50,7 +53,7 @@ func verdictOf(r *messages.Reason) state {
 	return s
 }
 
-// stateOf returns the mark of o, which can be nil. Only r decides whether o has a problem. The
+// stateOf returns the state of o, which can be nil. Only r decides whether o has a problem. The
 // stored status supplies a more specific word, such as Sleeping or CrashLoopBackOff.
 func stateOf(o api.Object, r *messages.Reason) state {
 	var phase state
@@ -58,22 +61,22 @@ func stateOf(o api.Object, r *messages.Reason) state {
 		phase = phaseOf(o)
 	}
 	s := verdictOf(r)
-	if s.Level == good {
-		if phase.Level == busy { // such as a PVC that is Pending until its first pod exists
+	if s.Level == levelGood {
+		if phase.Level == levelBusy { // such as a PVC that is Pending until its first pod exists
 			phase.Why = r.Text
 		}
 		return phase
 	}
 	s.Why = rootcause.Text(r)
-	wordFitsLevel := phase.Word != running || s.Level == busy
-	if phase.Level == busy && s.Word != unknownWord && wordFitsLevel {
+	wordFitsLevel := phase.Word != running || s.Level == levelBusy
+	if phase.Level == levelBusy && s.Word != unknownWord && wordFitsLevel {
 		s.Word = phase.Word
 	}
 	return s
 }
 
-// unknown is the reason of an object for which "why" failed.
-func unknown(err error) *messages.Reason {
+// unknownReason is the reason of an object for which "why" failed.
+func unknownReason(err error) *messages.Reason {
 	return why.Silent("StatusUnknown", "has an unknown status: %s", status.Convert(err).Message())
 }
 
@@ -83,13 +86,13 @@ func (p *Page) why(ctx context.Context, k api.Key) *messages.Reason {
 	defer cancel()
 	r, err := messages.NewWhyClient(p.Calls).GetReason(ctx, &messages.GetReason{Resource: k.Resource, Namespace: k.Namespace, Name: k.Name})
 	if err != nil {
-		r = unknown(err)
+		r = unknownReason(err)
 		r.Subject = why.Kind(k.Resource) + " " + k.Name
 	}
 	return r
 }
 
-// statesOf returns the marks of objects, in the same order. Its cost grows with their number, so
+// statesOf returns the states of objects, in the same order. Its cost grows with their number, so
 // pass only the rows of one page.
 func statesOf[T api.Object](ctx context.Context, p *Page, objects []T) []state {
 	if len(objects) == 0 {
@@ -103,7 +106,7 @@ func statesOf[T api.Object](ctx context.Context, p *Page, objects []T) []state {
 	states := make([]state, len(objects))
 	for i, o := range objects {
 		if err != nil {
-			states[i] = stateOf(o, unknown(err))
+			states[i] = stateOf(o, unknownReason(err))
 		} else {
 			states[i] = stateOf(o, explained[i])
 		}
@@ -117,16 +120,16 @@ func statesOf[T api.Object](ctx context.Context, p *Page, objects []T) []state {
 // Never render its result.
 func triage[T api.Object](ctx context.Context, p *Page, objects []T) []state {
 	states := make([]state, len(objects))
-	var unready, restarted []int
+	var unready, others []int
 	for i, o := range objects {
 		states[i] = phaseOf(o)
-		if pod, isPod := any(o).(*corev1.Pod); states[i].Level == busy {
+		if pod, isPod := any(o).(*corev1.Pod); states[i].Level == levelBusy {
 			unready = append(unready, i)
 		} else if isPod && restarts(pod) > 0 || len(objects) <= pageSize {
-			restarted = append(restarted, i)
+			others = append(others, i)
 		}
 	}
-	positions := slices.Concat(unready, restarted)
+	positions := slices.Concat(unready, others)
 	suspects := make([]T, min(len(positions), maxTriaged))
 	for i := range suspects {
 		suspects[i] = objects[positions[i]]
@@ -147,8 +150,8 @@ func verdictWord(l level) string {
 	return ""
 }
 
-// namesLevel reports whether a filter can match on what only [triage] knows.
-func namesLevel(words []string) bool {
+// filtersByVerdict reports whether a filter can match on what only [triage] knows.
+func filtersByVerdict(words []string) bool {
 	return slices.ContainsFunc(words, func(w string) bool {
 		return strings.EqualFold(w, unknownWord) || slices.ContainsFunc(levels, func(l level) bool { return w == string(l) || strings.EqualFold(w, verdictWord(l)) })
 	})
@@ -173,9 +176,10 @@ func notesOf(r *messages.Reason) (notes []string) {
 	return notes
 }
 
+// reasonOf converts r and at most depth levels of its causes for rendering.
 func (p *Page) reasonOf(r *messages.Reason, depth int) reason {
 	out := reason{State: verdictOf(r), Subject: cell{Text: r.Subject}, Notes: notesOf(r), NextStep: r.NextStep}
-	if key := why.KeyOf(r); p.get(key) != nil {
+	if key := why.KeyOf(r); p.getObject(key) != nil {
 		out.Subject.Link = linkTo(key)
 	}
 	out.Text, out.Output = rootcause.SplitOutput(r)

@@ -64,9 +64,9 @@ func images[T api.Object](o T) (all []string) {
 // podsOf returns the pods that o owns, directly or through ReplicaSets or Jobs.
 func (p *Page) podsOf(o api.Object) []*corev1.Pod {
 	owned := api.OwnedBy(o.GetUID())
-	pods := decoded[*corev1.Pod](p.Hub.Index(owned, podResource))
-	for _, owner := range decoded[api.Object](slices.Concat(p.Hub.Index(owned, replicaSetResource), p.Hub.Index(owned, jobResource))) {
-		pods = append(pods, decoded[*corev1.Pod](p.Hub.Index(api.OwnedBy(owner.GetUID()), podResource))...)
+	pods := decodeAll[*corev1.Pod](p.Hub.Index(owned, podResource))
+	for _, owner := range decodeAll[api.Object](slices.Concat(p.Hub.Index(owned, replicaSetResource), p.Hub.Index(owned, jobResource))) {
+		pods = append(pods, decodeAll[*corev1.Pod](p.Hub.Index(api.OwnedBy(owner.GetUID()), podResource))...)
 	}
 	return pods
 }
@@ -77,7 +77,7 @@ func usageCells[T api.Object](ctx context.Context, p *Page, workloads []T) [][]c
 	for i, o := range workloads {
 		pods[i] = p.podsOf(o)
 	}
-	usage, cells := p.measure(ctx, slices.Concat(pods...)), make([][]cell, len(workloads))
+	usage, cells := p.queryPodUsage(ctx, slices.Concat(pods...)), make([][]cell, len(workloads))
 	for i := range workloads {
 		cpu, memory := usage.cells(pods[i]...)
 		cells[i] = []cell{cpu, memory}
@@ -137,7 +137,7 @@ func cronJobs() listing[*batchv1.CronJob] {
 		searchable: images[*batchv1.CronJob], hint: "image",
 		cells: func(_ context.Context, shown []*batchv1.CronJob) (rows [][]cell) {
 			for _, o := range shown {
-				rows = append(rows, []cell{schedule(o), {Text: number(len(o.Status.Active))}, lastTime(o.Status.LastScheduleTime), lastTime(o.Status.LastSuccessfulTime), textItems(images(o))})
+				rows = append(rows, []cell{schedule(o), {Text: formatInt(len(o.Status.Active))}, lastTime(o.Status.LastScheduleTime), lastTime(o.Status.LastSuccessfulTime), textItems(images(o))})
 			}
 			return rows
 		},
@@ -182,7 +182,7 @@ func (p *Page) describeWorkload(ctx context.Context, v *object, o api.Object) {
 	}
 	var services []api.Key
 	var addresses []string
-	for _, s := range decoded[*corev1.Service](p.Hub.List(serviceResource, o.GetNamespace())) {
+	for _, s := range decodeAll[*corev1.Service](p.Hub.List(serviceResource, o.GetNamespace())) {
 		if sleep.Selects(s, w.template.Labels) {
 			services, addresses = append(services, api.KeyOf(s)), append(addresses, externalAddresses(s)...)
 		}
@@ -196,7 +196,7 @@ func (p *Page) describeWorkload(ctx context.Context, v *object, o api.Object) {
 
 // hostsOf returns the hosts that route to any of services, each with a link to its Ingress.
 func (p *Page) hostsOf(namespace string, services []api.Key) (cells []cell) {
-	for _, ing := range decoded[*networkingv1.Ingress](p.Hub.List(ingressResource, namespace)) {
+	for _, ing := range decodeAll[*networkingv1.Ingress](p.Hub.List(ingressResource, namespace)) {
 		for _, r := range routesOf(ing) {
 			host := cell{Text: r.host, Link: linkTo(ingressapi.KeyOf(ing))}
 			if len(cells) < maxItems && slices.Contains(services, r.service) && !slices.ContainsFunc(cells, func(c cell) bool { return c.Text == host.Text }) {
@@ -217,6 +217,6 @@ func claimsOf(namespace string, template *corev1.PodTemplateSpec, pods []*corev1
 	for _, o := range pods {
 		keys = append(keys, api.ClaimsOf(o)...)
 	}
-	slices.SortFunc(keys, by(func(k api.Key) string { return k.Name }))
+	slices.SortFunc(keys, compareBy(func(k api.Key) string { return k.Name }))
 	return slices.Compact(keys)
 }

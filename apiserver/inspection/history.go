@@ -18,36 +18,38 @@ type History struct {
 
 // ListChanges implements [messages.HistoryServer]. A request for all kinds returns the changes that the user can read.
 func (h History) ListChanges(ctx context.Context, m *messages.ListChanges) (*messages.ChangeList, error) {
-	v := h.Viewer(ctx)
-	if v.Unrestricted() {
+	viewer := h.Viewer(ctx)
+	if viewer.Unrestricted() {
 		return h.HistoryServer.ListChanges(ctx, m)
 	}
-	end, err := v.BeginCall()
+	endCall, err := viewer.BeginCall()
 	if err != nil {
 		return nil, err
 	}
-	defer end()
+	defer endCall()
+	// Without a resource in the request, the permission to read pods is required.
 	switch key := keyOf(m.GetKey()); {
 	case key.Resource != "":
-		err = v.Require(key)
+		err = viewer.Require(key)
 	case key.Namespace != "":
-		err = v.Require(api.Key{Resource: "pods", Namespace: key.Namespace})
+		err = viewer.Require(api.Key{Resource: "pods", Namespace: key.Namespace})
 	default:
-		err = v.RequireSome("pods")
+		err = viewer.RequireSome("pods")
 	}
 	if err != nil {
 		return nil, err
 	}
-	list, err := h.HistoryServer.ListChanges(past.WithFilter(ctx, v.CanReadPast), m)
+	list, err := h.HistoryServer.ListChanges(past.WithFilter(ctx, viewer.CanReadPast), m)
 	if err != nil {
 		return nil, err
 	}
+	// Hide the responding server's name, and filter again: a page from another server is not filtered yet.
 	list.Node = ""
-	list.Changes = slices.DeleteFunc(list.Changes, func(c *messages.PastChange) bool { return !v.CanReadPast(keyOf(c.Key), c.Time.AsTime()) })
+	list.Changes = slices.DeleteFunc(list.Changes, func(c *messages.PastChange) bool { return !viewer.CanReadPast(keyOf(c.Key), c.Time.AsTime()) })
 	for _, c := range list.Changes {
 		if a := c.Author; a != nil {
-			actor, _ := v.ActorPath(a.Actor)
-			c.Author = &messages.Author{User: v.UserName(a.User), Client: a.Client, Actor: actor, Node: a.Node, Trace: a.Trace}
+			actor, _ := viewer.ActorPath(a.Actor)
+			c.Author = &messages.Author{User: viewer.UserName(a.User), Client: a.Client, Actor: actor, Node: a.Node, Trace: a.Trace}
 		}
 	}
 	return list, nil

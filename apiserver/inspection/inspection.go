@@ -32,11 +32,11 @@ type Config struct {
 // Server implements [messages.InspectionServer].
 type Server struct {
 	messages.UnimplementedInspectionServer
-	c Config
+	config Config
 }
 
 // New returns a Server.
-func New(c Config) *Server { return &Server{c: c} }
+func New(c Config) *Server { return &Server{config: c} }
 
 // queryNodes calls query for each node and returns the responses that arrive in time, by node.
 func queryNodes[T any](ctx context.Context, nodes []string, query func(context.Context) (T, error)) map[string]T {

@@ -15,19 +15,20 @@ import (
 
 const traceIDSize = 16
 
-// FindSpans implements [messages.InspectionServer].
+// FindSpans implements [messages.InspectionServer]. It collects the spans of a trace or an object from all nodes,
+// and removes what the user cannot read.
 func (s *Server) FindSpans(ctx context.Context, m *messages.ListSpans) (*messages.SpanList, error) {
-	v := s.c.Viewer(ctx)
-	end, err := v.BeginCall()
+	viewer := s.config.Viewer(ctx)
+	endCall, err := viewer.BeginCall()
 	if err != nil {
 		return nil, err
 	}
-	defer end()
+	defer endCall()
 	switch {
 	case len(m.Trace) == traceIDSize:
-		err = v.RequireSome("pods")
+		err = viewer.RequireSome("pods")
 	case len(m.Trace) == 0 && m.Object != "":
-		err = v.Require(s.parseKey(m.Object))
+		err = viewer.Require(s.parseKey(m.Object))
 	default:
 		err = status.Errorf(codes.InvalidArgument, "specify an object or a trace ID of %d bytes", traceIDSize)
 	}
@@ -35,18 +36,18 @@ func (s *Server) FindSpans(ctx context.Context, m *messages.ListSpans) (*message
 		return nil, err
 	}
 	var nodes []string
-	for _, node := range s.c.Hub.List("nodes", "") {
+	for _, node := range s.config.Hub.List("nodes", "") {
 		nodes = append(nodes, node.Key.Name)
 	}
 	responses := queryNodes(ctx, nodes, func(ctx context.Context) (*messages.SpanList, error) {
-		return messages.NewAgentClient(s.c.Calls).ListSpans(ctx, m)
+		return messages.NewAgentClient(s.config.Calls).ListSpans(ctx, m)
 	})
 	var spans []*messages.Span
 	for _, node := range nodes {
 		spans = append(spans, responses[node].GetSpans()...)
 	}
-	if !v.Unrestricted() {
-		spans = s.visibleSpans(v, spans)
+	if !viewer.Unrestricted() {
+		spans = s.visibleSpans(viewer, spans)
 	}
 	return &messages.SpanList{Spans: spans}, nil
 }
@@ -54,7 +55,7 @@ func (s *Server) FindSpans(ctx context.Context, m *messages.ListSpans) (*message
 // parseKey is the inverse of [api.Key.String]. It also accepts a collection, such as pods/default.
 func (s *Server) parseKey(text string) api.Key {
 	resource, rest, _ := strings.Cut(text, "/")
-	if k := s.c.Hub.Snapshot().KindFor(resource); k == nil || !k.Namespaced {
+	if k := s.config.Hub.Snapshot().KindFor(resource); k == nil || !k.Namespaced {
 		return api.Key{Resource: resource, Name: rest}
 	}
 	namespace, name, _ := strings.Cut(rest, "/")
@@ -66,25 +67,25 @@ func (s *Server) parseKey(text string) api.Key {
 func (s *Server) visibleSpans(v *rights.Viewer, spans []*messages.Span) []*messages.Span {
 	byID := make(map[string]*messages.Span, len(spans))
 	children := map[string][]*messages.Span{}
-	foreign := map[*messages.Span]bool{}
-	var own []*messages.Span
+	concernsHidden := map[*messages.Span]bool{}
+	var readableSpans []*messages.Span
 	for _, span := range spans {
 		byID[string(span.Span)] = span
 		children[string(span.Parent)] = append(children[string(span.Parent)], span)
 		readable, hidden := s.redactSpan(v, span)
-		if foreign[span] = hidden; readable {
-			own = append(own, span)
+		if concernsHidden[span] = hidden; readable {
+			readableSpans = append(readableSpans, span)
 		}
 	}
 	keep := map[*messages.Span]bool{}
-	for _, span := range own {
-		for at := span; at != nil && !keep[at]; at = byID[string(at.Parent)] {
-			keep[at] = true
+	for _, span := range readableSpans {
+		for ancestor := span; ancestor != nil && !keep[ancestor]; ancestor = byID[string(ancestor.Parent)] {
+			keep[ancestor] = true
 		}
 	}
-	for queue := own; len(queue) > 0; queue = queue[1:] {
+	for queue := readableSpans; len(queue) > 0; queue = queue[1:] {
 		for _, child := range children[string(queue[0].Span)] {
-			if !keep[child] && !foreign[child] {
+			if !keep[child] && !concernsHidden[child] {
 				keep[child] = true
 				queue = append(queue, child)
 			}
@@ -99,21 +100,22 @@ func (s *Server) redactSpan(v *rights.Viewer, span *messages.Span) (readable, hi
 	written := len(span.Objects)
 	span.Objects = slices.DeleteFunc(span.Objects, func(object string) bool { return !v.CanRead(s.parseKey(object)) })
 	hidden = len(span.Objects) < written
-	var own bool
+	// Who is "api" for an API request, whose user is in Why. Otherwise it is an actor's path.
+	var subjectReadable bool
 	if span.Who == "api" { // What is "METHOD TARGET [SUBRESOURCE]"
 		method, target, _ := strings.Cut(span.What, " ")
 		target, _, _ = strings.Cut(target, " ")
 		span.Why = v.UserName(span.Why)
-		if own = v.CanRead(s.parseKey(target)); !own {
+		if subjectReadable = v.CanRead(s.parseKey(target)); !subjectReadable {
 			span.What, span.Why, hidden = method, "", true
 		}
 	} else {
 		path := span.Who
-		span.Who, own = v.ActorPath(path)
+		span.Who, subjectReadable = v.ActorPath(path)
 		hidden = hidden || span.Who != path
 	}
-	if span.Error != "" && (!own || hidden) { // a shared actor's error can name any object
+	if span.Error != "" && (!subjectReadable || hidden) { // a shared actor's error can name any object
 		span.Error = "failed"
 	}
-	return own || len(span.Objects) > 0, hidden
+	return subjectReadable || len(span.Objects) > 0, hidden
 }

@@ -17,20 +17,21 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// ListVolumes implements [messages.InspectionServer].
+// ListVolumes implements [messages.InspectionServer]. It summarizes the Troupe-managed volumes of a namespace's PVCs,
+// and queries their nodes for the disk usage.
 func (s *Server) ListVolumes(ctx context.Context, m *messages.ListVolumes) (*messages.VolumeList, error) {
-	v := s.c.Viewer(ctx)
-	end, err := v.BeginCall()
+	viewer := s.config.Viewer(ctx)
+	endCall, err := viewer.BeginCall()
 	if err != nil {
 		return nil, err
 	}
-	defer end()
-	if err := v.Require(api.Key{Resource: api.Claims, Namespace: m.Namespace}); err != nil {
+	defer endCall()
+	if err := viewer.Require(api.Key{Resource: api.Claims, Namespace: m.Namespace}); err != nil {
 		return nil, err
 	}
 	list := &messages.VolumeList{}
 	byDisk := map[string]map[string]*messages.VolumeSummary{} // by node, then by disk ID
-	for _, record := range s.c.Hub.List(api.Volumes, "") {
+	for _, record := range s.config.Hub.List(api.Volumes, "") {
 		pv, ok := reconcile.Object(record).(*corev1.PersistentVolume)
 		if !ok || !persistent.Ours(pv) || pv.Spec.ClaimRef == nil {
 			continue
@@ -39,8 +40,9 @@ func (s *Server) ListVolumes(ctx context.Context, m *messages.ListVolumes) (*mes
 			continue
 		}
 		status, err := persistent.StatusOf(pv)
+		// A volume that is no longer bound may stem from an earlier namespace of the same name, which was another team's.
 		claims := api.Key{Resource: api.Claims, Namespace: pv.Spec.ClaimRef.Namespace}
-		if err != nil || pv.Status.Phase != corev1.VolumeBound && !v.CanReadPast(claims, pv.CreationTimestamp.Time) {
+		if err != nil || pv.Status.Phase != corev1.VolumeBound && !viewer.CanReadPast(claims, pv.CreationTimestamp.Time) {
 			continue
 		}
 		summary := &messages.VolumeSummary{
@@ -58,7 +60,7 @@ func (s *Server) ListVolumes(ctx context.Context, m *messages.ListVolumes) (*mes
 		byDisk[status.Node][status.Disk] = summary
 	}
 	for node, disks := range queryNodes(ctx, slices.Collect(maps.Keys(byDisk)), func(ctx context.Context) (*messages.DiskList, error) {
-		return messages.NewDisksClient(s.c.Calls).ListDisks(ctx, &emptypb.Empty{})
+		return messages.NewDisksClient(s.config.Calls).ListDisks(ctx, &emptypb.Empty{})
 	}) {
 		for _, disk := range disks.Disks {
 			if summary := byDisk[node][disk.Id]; summary != nil {
@@ -69,7 +71,8 @@ func (s *Server) ListVolumes(ctx context.Context, m *messages.ListVolumes) (*mes
 	return list, nil
 }
 
+// repository returns the Secret that configures a backup repository, or nil.
 func (s *Server) repository(name string) *corev1.Secret {
-	secret, _ := reconcile.Lookup(s.c.Hub)(api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: persistent.RepositoryPrefix + name}).(*corev1.Secret)
+	secret, _ := reconcile.Lookup(s.config.Hub)(api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: persistent.RepositoryPrefix + name}).(*corev1.Secret)
 	return secret
 }

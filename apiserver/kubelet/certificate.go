@@ -24,22 +24,22 @@ type Certificates struct {
 	Failed  func() // counts the failures of Issue
 	Log     *slog.Logger
 
-	mu      sync.Mutex
-	current *tls.Certificate
-	tried   time.Time
-	failing bool
+	mu          sync.Mutex
+	current     *tls.Certificate
+	lastAttempt time.Time
+	failing     bool
 }
 
 // TLSConfig returns the configuration of the port. Until a certificate has been issued the port
 // presents the node's own, which suffices for the many clients that skip verification.
 func (c *Certificates) TLSConfig() *tls.Config {
 	config := c.Store.Listener("h2", "http/1.1")
-	own := config.GetCertificate
+	nodeCertificate := config.GetCertificate
 	config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		if issued := c.get(); issued != nil {
 			return issued, nil
 		}
-		return own(hello)
+		return nodeCertificate(hello)
 	}
 	return config
 }
@@ -48,7 +48,7 @@ func (c *Certificates) TLSConfig() *tls.Config {
 func (c *Certificates) get() *tls.Certificate {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if addr := c.Address(); addr.IsValid() && c.outdated(addr) && time.Since(c.tried) >= issueRetry {
+	if addr := c.Address(); addr.IsValid() && c.outdated(addr) && time.Since(c.lastAttempt) >= issueRetry {
 		err := c.renew()
 		if err != nil {
 			c.Failed()
@@ -56,7 +56,7 @@ func (c *Certificates) get() *tls.Certificate {
 				c.Log.Warn("cannot get a serving certificate for the kubelet API; clients that verify it may fail", "error", err)
 			}
 		}
-		c.tried, c.failing = time.Now(), err != nil
+		c.lastAttempt, c.failing = time.Now(), err != nil
 	}
 	if c.current == nil || time.Now().After(c.current.Leaf.NotAfter) {
 		return nil

@@ -28,9 +28,9 @@ const (
 
 // Delegate calls the [Service] of a server on behalf of a worker node.
 type Delegate struct {
-	servers http.RoundTripper
-	allowed *lru.Cache // from the hash of a Request to its cachedDecision
-	reviews chan struct{}
+	servers     http.RoundTripper
+	allowed     *lru.Cache // from the hash of a Request to its cachedDecision
+	reviewSlots chan struct{}
 }
 
 type cachedDecision struct {
@@ -40,7 +40,7 @@ type cachedDecision struct {
 
 // NewDelegate returns a Delegate whose transport presents this node's certificate to any server.
 func NewDelegate(servers http.RoundTripper) *Delegate {
-	return &Delegate{servers: servers, allowed: lru.New(maxDecisions), reviews: make(chan struct{}, maxReviews)}
+	return &Delegate{servers: servers, allowed: lru.New(maxDecisions), reviewSlots: make(chan struct{}, maxReviews)}
 }
 
 // Review is a [Review]. It caches only allowed requests, so a new permission applies immediately.
@@ -71,8 +71,8 @@ func (d *Delegate) Review(ctx context.Context, q Request) (Decision, error) {
 
 func (d *Delegate) review(ctx context.Context, body []byte) (decision Decision, err error) {
 	select {
-	case d.reviews <- struct{}{}:
-		defer func() { <-d.reviews }()
+	case d.reviewSlots <- struct{}{}:
+		defer func() { <-d.reviewSlots }()
 	case <-ctx.Done():
 		return decision, fmt.Errorf("wait for other reviews: %w", ctx.Err())
 	}

@@ -57,22 +57,22 @@ type Deps struct {
 // Server implements [messages.MembersServer].
 type Server struct {
 	messages.UnimplementedMembersServer
-	d Deps
+	deps Deps
 }
 
 // New returns a Server.
-func New(d Deps) *Server { return &Server{d: d} }
+func New(d Deps) *Server { return &Server{deps: d} }
 
 // leaderWait is how long to wait for the leader before responding from local state.
 const leaderWait = 2 * time.Second
 
 // ListMembers implements [messages.MembersServer].
 func (s *Server) ListMembers(ctx context.Context, m *messages.ListMembers) (*messages.MemberList, error) {
-	if s.d.Cluster == "" {
+	if s.deps.Cluster == "" {
 		return nil, status.Error(codes.Unimplemented, "this is a single-node cluster, which has no member list")
 	}
-	if !s.d.Leads() {
-		if leader, err := s.d.Leader(); err == nil {
+	if !s.deps.Leads() {
+		if leader, err := s.deps.Leader(); err == nil {
 			ctx, cancel := context.WithTimeout(ctx, leaderWait)
 			defer cancel()
 			if l, err := leader.ListMembers(ctx, m); err == nil {
@@ -83,61 +83,63 @@ func (s *Server) ListMembers(ctx context.Context, m *messages.ListMembers) (*mes
 	return s.list()
 }
 
+// list builds the member list from this server's Nodes and its view of the journal, the Raft datastore. A server's
+// Node has its Raft ID in [api.JournalAnnotation].
 func (s *Server) list() (*messages.MemberList, error) {
-	epoch := s.d.Epoch()
-	l := &messages.MemberList{Cluster: s.d.Cluster, Incarnation: epoch.Incarnation, Term: epoch.Term}
+	epoch := s.deps.Epoch()
+	result := &messages.MemberList{Cluster: s.deps.Cluster, Incarnation: epoch.Incarnation, Term: epoch.Term}
 	servers := map[string]JournalServer{}
 	hasLeader := false
-	for _, server := range s.d.Servers() {
+	for _, server := range s.deps.Servers() {
 		servers[server.ID] = server
 		hasLeader = hasLeader || server.Leader
 	}
 	var responding []string
 	if !hasLeader { // only a leader updates the conditions of a node that has failed
-		responding = s.d.Responding()
+		responding = s.deps.Responding()
 	}
-	leads := s.d.Leads()
-	for _, r := range s.d.Hub.List("nodes", "") {
+	leads := s.deps.Leads()
+	for _, r := range s.deps.Hub.List("nodes", "") {
 		o, err := r.Object()
 		if err != nil {
 			return nil, status.Errorf(codes.Internal, "read %s: %v", r.Key, err)
 		}
 		n := o.(*corev1.Node)
-		known := hasLeader || slices.Contains(responding, n.Annotations[api.JournalAnnotation])
-		m := &messages.Member{
-			Node: n.Name, Roles: []string{"node"}, Address: api.AddressOf(n), State: state(n, known), Version: n.Status.NodeInfo.KubeletVersion,
+		readinessKnown := hasLeader || slices.Contains(responding, n.Annotations[api.JournalAnnotation])
+		member := &messages.Member{
+			Node: n.Name, Roles: []string{"node"}, Address: api.AddressOf(n), State: nodeStatus(n, readinessKnown), Version: n.Status.NodeInfo.KubeletVersion,
 		}
 		if witness.Is(n) {
-			m.Roles = []string{"witness"}
+			member.Roles = []string{"witness"}
 		}
 		if server, ok := servers[n.Annotations[api.JournalAnnotation]]; ok {
-			m.Roles = append([]string{"server"}, m.Roles...)
-			m.Journal = "follower"
+			member.Roles = append([]string{"server"}, member.Roles...)
+			member.Journal = "follower"
 			if server.Voter {
-				m.Journal = "voter"
+				member.Journal = "voter"
 			}
 			if server.Leader {
-				l.Leader = n.Name
+				result.Leader = n.Name
 			}
 			if leads || server.LastContact == 0 { // LastContact is 0 for this server
-				m.Lag = &server.Lag
+				member.Lag = &server.Lag
 			}
 			if server.LastContact >= 0 {
-				m.LastContact = durationpb.New(server.LastContact)
+				member.LastContact = durationpb.New(server.LastContact)
 			}
 		}
-		l.Members = append(l.Members, m)
+		result.Members = append(result.Members, member)
 	}
-	return l, nil
+	return result, nil
 }
 
 // SaveSnapshot implements [messages.MembersServer].
-func (s *Server) SaveSnapshot(_ *messages.SaveSnapshot, to grpc.ServerStreamingServer[messages.SnapshotPart]) error {
-	if err := s.d.Verify(to.Context()); err != nil {
+func (s *Server) SaveSnapshot(_ *messages.SaveSnapshot, stream grpc.ServerStreamingServer[messages.SnapshotPart]) error {
+	if err := s.deps.Verify(stream.Context()); err != nil {
 		return status.Errorf(codes.Unavailable, "save snapshot: %v: run the command on a server that can reach the leader", err)
 	}
-	w := bufio.NewWriterSize(snapshotWriter{to}, partSize)
-	if err := s.d.Save(w); err != nil {
+	w := bufio.NewWriterSize(snapshotWriter{stream}, partSize)
+	if err := s.deps.Save(w); err != nil {
 		return status.Errorf(codes.Internal, "save snapshot: %v", err)
 	}
 	return w.Flush()
@@ -147,13 +149,13 @@ const partSize = 256 << 10
 
 // snapshotWriter writes a snapshot to a gRPC stream.
 type snapshotWriter struct {
-	to grpc.ServerStreamingServer[messages.SnapshotPart]
+	stream grpc.ServerStreamingServer[messages.SnapshotPart]
 }
 
 // Write implements [io.Writer].
 func (p snapshotWriter) Write(b []byte) (int, error) {
 	for part := range slices.Chunk(b, partSize) {
-		if err := p.to.Send(&messages.SnapshotPart{Data: slices.Clone(part)}); err != nil {
+		if err := p.stream.Send(&messages.SnapshotPart{Data: slices.Clone(part)}); err != nil {
 			return 0, err
 		}
 	}
@@ -161,36 +163,36 @@ func (p snapshotWriter) Write(b []byte) (int, error) {
 }
 
 // RestoreSnapshot implements [messages.MembersServer].
-func (s *Server) RestoreSnapshot(from grpc.ClientStreamingServer[messages.SnapshotPart, messages.SnapshotRestored]) error {
+func (s *Server) RestoreSnapshot(stream grpc.ClientStreamingServer[messages.SnapshotPart, messages.SnapshotRestored]) error {
 	switch {
-	case s.d.Leads():
-	case s.d.Cluster == "":
+	case s.deps.Leads():
+	case s.deps.Cluster == "":
 		return status.Error(codes.Unavailable, "restore snapshot: the agent is not ready yet: try again in a few seconds")
 	default:
-		return status.Errorf(codes.FailedPrecondition, "restore snapshot: this server is not the leader: run the command on node %s", s.d.LeaderName())
+		return status.Errorf(codes.FailedPrecondition, "restore snapshot: this server is not the leader: run the command on node %s", s.deps.LeaderName())
 	}
-	first, err := from.Recv()
+	first, err := stream.Recv()
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	objects, err := s.d.Restore(from.Context(), &snapshotReader{from: from, rest: first.GetData()}, first.GetSealKeys())
+	objects, err := s.deps.Restore(stream.Context(), &snapshotReader{stream: stream, rest: first.GetData()}, first.GetSealKeys())
 	if err != nil {
 		return status.Errorf(codes.InvalidArgument, "restore snapshot: %v", err)
 	}
-	now := s.d.Hub.Snapshot()
-	return from.SendAndClose(&messages.SnapshotRestored{Incarnation: now.Incarnation(), Sequence: now.Seq(), Objects: uint64(objects)})
+	restored := s.deps.Hub.Snapshot()
+	return stream.SendAndClose(&messages.SnapshotRestored{Incarnation: restored.Incarnation(), Sequence: restored.Seq(), Objects: uint64(objects)})
 }
 
 // snapshotReader reads a snapshot from a gRPC stream.
 type snapshotReader struct {
-	from grpc.ClientStreamingServer[messages.SnapshotPart, messages.SnapshotRestored]
-	rest []byte
+	stream grpc.ClientStreamingServer[messages.SnapshotPart, messages.SnapshotRestored]
+	rest   []byte
 }
 
 // Read implements [io.Reader].
 func (p *snapshotReader) Read(b []byte) (int, error) {
 	for len(p.rest) == 0 {
-		part, err := p.from.Recv()
+		part, err := p.stream.Recv()
 		if err != nil {
 			return 0, err // io.EOF at the end
 		}
@@ -201,8 +203,8 @@ func (p *snapshotReader) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// state returns a node's status as kubectl prints it. Its Ready condition counts only if known is set.
-func state(n *corev1.Node, known bool) string {
+// nodeStatus returns a node's status as kubectl prints it. Its Ready condition counts only if known is set.
+func nodeStatus(n *corev1.Node, known bool) string {
 	words := []string{"Unknown"}
 	if known {
 		switch nodecondition.Ready(n).Status {

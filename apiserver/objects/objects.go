@@ -57,36 +57,36 @@ func New(rest http.Handler, replica *journal.Hub) *Server {
 // CreateObject implements [messages.ObjectsServer].
 func (s *Server) CreateObject(ctx context.Context, m *messages.CreateObject) (*messages.Object, error) {
 	return s.forwardObject(call{
-		ctx: ctx, method: http.MethodPost, place: m.Place, options: &metav1.CreateOptions{}, encoded: m.Options,
-		body: m.Object, content: runtime.ContentTypeProtobuf, id: m.Id,
+		ctx: ctx, method: http.MethodPost, target: m.Place, options: &metav1.CreateOptions{}, encodedOptions: m.Options,
+		body: m.Object, contentType: runtime.ContentTypeProtobuf, idempotencyKey: m.Id,
 	})
 }
 
 // GetObject implements [messages.ObjectsServer].
 func (s *Server) GetObject(ctx context.Context, m *messages.GetObject) (*messages.Object, error) {
-	return s.forwardObject(call{ctx: ctx, method: http.MethodGet, place: m.Place, options: &metav1.GetOptions{}, encoded: m.Options})
+	return s.forwardObject(call{ctx: ctx, method: http.MethodGet, target: m.Place, options: &metav1.GetOptions{}, encodedOptions: m.Options})
 }
 
 // ListObjects implements [messages.ObjectsServer].
-func (s *Server) ListObjects(m *messages.ListObjects, to grpc.ServerStreamingServer[messages.ListPart]) error {
+func (s *Server) ListObjects(m *messages.ListObjects, stream grpc.ServerStreamingServer[messages.ListPart]) error {
 	return s.forwardList(call{
-		ctx: to.Context(), method: http.MethodGet, place: m.Place, options: &metav1.ListOptions{}, encoded: m.Options,
-	}, to)
+		ctx: stream.Context(), method: http.MethodGet, target: m.Place, options: &metav1.ListOptions{}, encodedOptions: m.Options,
+	}, stream)
 }
 
 // UpdateObject implements [messages.ObjectsServer].
 func (s *Server) UpdateObject(ctx context.Context, m *messages.UpdateObject) (*messages.Object, error) {
 	return s.forwardObject(call{
-		ctx: ctx, method: http.MethodPut, place: m.Place, options: &metav1.UpdateOptions{}, encoded: m.Options,
-		body: m.Object, content: runtime.ContentTypeProtobuf, id: m.Id,
+		ctx: ctx, method: http.MethodPut, target: m.Place, options: &metav1.UpdateOptions{}, encodedOptions: m.Options,
+		body: m.Object, contentType: runtime.ContentTypeProtobuf, idempotencyKey: m.Id,
 	})
 }
 
 // PatchObject implements [messages.ObjectsServer].
 func (s *Server) PatchObject(ctx context.Context, m *messages.PatchObject) (*messages.Object, error) {
 	return s.forwardObject(call{
-		ctx: ctx, method: http.MethodPatch, place: m.Place, options: &metav1.PatchOptions{}, encoded: m.Options,
-		body: m.Patch, content: m.Type, id: m.Id,
+		ctx: ctx, method: http.MethodPatch, target: m.Place, options: &metav1.PatchOptions{}, encodedOptions: m.Options,
+		body: m.Patch, contentType: m.Type, idempotencyKey: m.Id,
 	})
 }
 
@@ -97,21 +97,21 @@ func (s *Server) DeleteObject(ctx context.Context, m *messages.DeleteObject) (*m
 		return nil, err
 	}
 	return s.forwardObject(call{
-		ctx: ctx, method: http.MethodDelete, place: m.Place, body: body, content: runtime.ContentTypeProtobuf, id: m.Id,
+		ctx: ctx, method: http.MethodDelete, target: m.Place, body: body, contentType: runtime.ContentTypeProtobuf, idempotencyKey: m.Id,
 	})
 }
 
 // DeleteObjects implements [messages.ObjectsServer]. Its idempotency key is in the metadata.
-func (s *Server) DeleteObjects(m *messages.DeleteObjects, to grpc.ServerStreamingServer[messages.ListPart]) error {
+func (s *Server) DeleteObjects(m *messages.DeleteObjects, stream grpc.ServerStreamingServer[messages.ListPart]) error {
 	body, err := deleteOptions(m.Options)
 	if err != nil {
 		return err
 	}
 	return s.forwardList(call{
-		ctx: to.Context(), method: http.MethodDelete, place: m.Place, options: &metav1.ListOptions{}, encoded: m.Selected,
-		body: body, content: runtime.ContentTypeProtobuf,
-		id: strings.Join(metadata.ValueFromIncomingContext(to.Context(), "idempotency-key"), ","),
-	}, to)
+		ctx: stream.Context(), method: http.MethodDelete, target: m.Place, options: &metav1.ListOptions{}, encodedOptions: m.Selected,
+		body: body, contentType: runtime.ContentTypeProtobuf,
+		idempotencyKey: strings.Join(metadata.ValueFromIncomingContext(stream.Context(), "idempotency-key"), ","),
+	}, stream)
 }
 
 // deleteOptions converts encoded DeleteOptions to the body of a DELETE request.
@@ -128,15 +128,15 @@ func deleteOptions(encoded []byte) ([]byte, error) {
 
 // call is a gRPC call to forward to the REST handlers.
 type call struct {
-	ctx     context.Context //nolint:containedctx // scoped to one request
-	method  string
-	place   *messages.ObjectPlace
-	options interface{ Unmarshal([]byte) error } // to be read from encoded; they become the query
-	encoded []byte
-	watch   bool
-	body    []byte
-	content string // the type of body
-	id      string
+	ctx            context.Context //nolint:containedctx // scoped to one request
+	method         string
+	target         *messages.ObjectPlace
+	options        interface{ Unmarshal([]byte) error } // to be read from encodedOptions; they become the query
+	encodedOptions []byte
+	watch          bool
+	body           []byte
+	contentType    string // the type of body
+	idempotencyKey string
 }
 
 // request converts the call to a REST request.
@@ -147,7 +147,7 @@ func (c call) request(replica *journal.Hub) (*http.Request, error) {
 	}
 	query := url.Values{}
 	if c.options != nil {
-		if err := c.options.Unmarshal(c.encoded); err != nil {
+		if err := c.options.Unmarshal(c.encodedOptions); err != nil {
 			return nil, badRequest("the options are not a valid %T: %v", c.options, err)
 		}
 		if o, ok := c.options.(*metav1.ListOptions); ok {
@@ -170,10 +170,10 @@ func (c call) request(replica *journal.Hub) (*http.Request, error) {
 		ContentLength: int64(len(c.body)),
 	}
 	if len(c.body) > 0 {
-		r.Header.Set("Content-Type", c.content)
+		r.Header.Set("Content-Type", c.contentType)
 	}
-	if c.id != "" {
-		r.Header.Set("Idempotency-Key", c.id)
+	if c.idempotencyKey != "" {
+		r.Header.Set("Idempotency-Key", c.idempotencyKey)
 	}
 	md, _ := metadata.FromIncomingContext(c.ctx)
 	if trace := md.Get("traceparent"); len(trace) > 0 {
@@ -190,8 +190,8 @@ func (c call) request(replica *journal.Hub) (*http.Request, error) {
 
 // path returns the call's REST path.
 func (c call) path(replica *journal.Hub) (string, error) {
-	p := c.place
-	gvk := schema.GroupVersionKind{Group: p.GetGroup(), Version: p.GetVersion(), Kind: p.GetKind()}
+	target := c.target
+	gvk := schema.GroupVersionKind{Group: target.GetGroup(), Version: target.GetVersion(), Kind: target.GetKind()}
 	kind := kindOf(gvk)
 	if kind == nil && replica.Snapshot().KindNamed(gvk.GroupKind()) != nil {
 		return "", statusError(metav1.Status{
@@ -207,29 +207,29 @@ func (c call) path(replica *journal.Hub) (string, error) {
 			Message: fmt.Sprintf("Troupe does not have %s (%s); \"troupe api-resources\" lists the supported resources", gvk.Kind, gvk.GroupVersion()),
 		}, nil)
 	}
-	all := p.Name == "" && c.method != http.MethodPost
+	isCollection := target.Name == "" && c.method != http.MethodPost
 	switch {
-	case kind.Namespaced && p.Namespace == "" && !all:
+	case kind.Namespaced && target.Namespace == "" && !isCollection:
 		return "", badRequest("%s is namespaced: specify a namespace", kind.Kind)
-	case !kind.Namespaced && p.Namespace != "":
-		return "", badRequest("%s is cluster-scoped, but namespace %q was specified", kind.Kind, p.Namespace)
-	case p.Subresource != "" && p.Name == "":
-		return "", badRequest("subresource %s of a %s requires the object's name", p.Subresource, kind.Kind)
+	case !kind.Namespaced && target.Namespace != "":
+		return "", badRequest("%s is cluster-scoped, but namespace %q was specified", kind.Kind, target.Namespace)
+	case target.Subresource != "" && target.Name == "":
+		return "", badRequest("subresource %s of a %s requires the object's name", target.Subresource, kind.Kind)
 	}
 	path := "/api/" + kind.Version
 	if kind.Group != "" {
 		path = "/apis/" + kind.Group + "/" + kind.Version
 	}
-	if p.Namespace != "" {
-		path += "/namespaces/" + p.Namespace
+	if target.Namespace != "" {
+		path += "/namespaces/" + target.Namespace
 	}
 	path += "/" + kind.Resource
-	for _, part := range []string{p.Namespace, p.Name, p.Subresource} {
-		if wrong := content.IsPathSegmentName(part); len(wrong) > 0 {
-			return "", badRequest("invalid name %q: %s", part, strings.Join(wrong, ", "))
+	for _, part := range []string{target.Namespace, target.Name, target.Subresource} {
+		if problems := content.IsPathSegmentName(part); len(problems) > 0 {
+			return "", badRequest("invalid name %q: %s", part, strings.Join(problems, ", "))
 		}
 	}
-	for _, part := range []string{p.Name, p.Subresource} {
+	for _, part := range []string{target.Name, target.Subresource} {
 		if part != "" {
 			path += "/" + part
 		}
@@ -248,15 +248,15 @@ func kindOf(gvk schema.GroupVersionKind) *api.Kind {
 
 // forwardObject forwards a call that returns one object.
 func (s *Server) forwardObject(c call) (*messages.Object, error) {
-	if c.place.GetName() == "" && c.method != http.MethodPost {
+	if c.target.GetName() == "" && c.method != http.MethodPost {
 		// Without a name, the REST request would apply to the whole collection.
-		return nil, badRequest("the %s has no name", c.place.GetKind())
+		return nil, badRequest("the %s has no name", c.target.GetKind())
 	}
 	r, err := c.request(s.replica)
 	if err != nil {
 		return nil, err
 	}
-	w := &answer{}
+	w := &responseRecorder{}
 	s.rest.ServeHTTP(w, r)
 	if err := w.grpcError(r); err != nil {
 		return nil, err
@@ -265,34 +265,34 @@ func (s *Server) forwardObject(c call) (*messages.Object, error) {
 }
 
 // forwardList forwards a call that returns a list.
-func (s *Server) forwardList(c call, to grpc.ServerStreamingServer[messages.ListPart]) error {
-	if c.place.GetName() != "" {
-		return badRequest("the name %q is not allowed in a request for a collection: request the single object instead", c.place.GetName())
+func (s *Server) forwardList(c call, stream grpc.ServerStreamingServer[messages.ListPart]) error {
+	if c.target.GetName() != "" {
+		return badRequest("the name %q is not allowed in a request for a collection: request the single object instead", c.target.GetName())
 	}
 	r, err := c.request(s.replica)
 	if err != nil {
 		return err
 	}
-	w := &listWriter{to: to}
+	w := &listWriter{stream: stream}
 	s.rest.ServeHTTP(w, r)
 	switch err := w.grpcError(r); {
 	case err != nil:
 		return err
-	case w.failed != nil:
-		return w.failed
+	case w.sendErr != nil:
+		return w.sendErr
 	}
-	return to.Send(&messages.ListPart{Data: w.body, Warnings: w.warnings()})
+	return stream.Send(&messages.ListPart{Data: w.body, Warnings: w.warnings()})
 }
 
-// answer records a REST response.
-type answer struct {
+// responseRecorder records a REST response.
+type responseRecorder struct {
 	header http.Header
 	code   int
 	body   []byte
 }
 
 // Header implements [http.ResponseWriter].
-func (a *answer) Header() http.Header {
+func (a *responseRecorder) Header() http.Header {
 	if a.header == nil {
 		a.header = http.Header{}
 	}
@@ -300,21 +300,21 @@ func (a *answer) Header() http.Header {
 }
 
 // WriteHeader implements [http.ResponseWriter].
-func (a *answer) WriteHeader(code int) {
+func (a *responseRecorder) WriteHeader(code int) {
 	if a.code == 0 {
 		a.code = code
 	}
 }
 
 // Write implements [http.ResponseWriter].
-func (a *answer) Write(p []byte) (int, error) {
+func (a *responseRecorder) Write(p []byte) (int, error) {
 	a.WriteHeader(http.StatusOK)
 	a.body = append(a.body, p...)
 	return len(p), nil
 }
 
 // warnings returns the texts of the Warning headers.
-func (a *answer) warnings() (texts []string) {
+func (a *responseRecorder) warnings() (texts []string) {
 	found, _ := utilnet.ParseWarningHeaders(a.header.Values("Warning")) // this server wrote them, so they are well formed
 	for _, w := range found {
 		texts = append(texts, strings.ToValidUTF8(w.Text, "?"))
@@ -322,7 +322,7 @@ func (a *answer) warnings() (texts []string) {
 	return texts
 }
 
-var statuses = protobuf.NewSerializer(metav1Scheme(), metav1Scheme())
+var statusCodec = protobuf.NewSerializer(metav1Scheme(), metav1Scheme())
 
 // metav1Scheme returns a scheme with Status and the other metav1 types.
 func metav1Scheme() *runtime.Scheme {
@@ -332,7 +332,7 @@ func metav1Scheme() *runtime.Scheme {
 }
 
 // grpcError returns the gRPC error for a failed response, or nil.
-func (a *answer) grpcError(r *http.Request) error {
+func (a *responseRecorder) grpcError(r *http.Request) error {
 	if a.code < http.StatusBadRequest {
 		return nil
 	}
@@ -340,7 +340,7 @@ func (a *answer) grpcError(r *http.Request) error {
 	var err error
 	switch media, _, _ := mime.ParseMediaType(a.header.Get("Content-Type")); media {
 	case runtime.ContentTypeProtobuf:
-		_, _, err = statuses.Decode(a.body, nil, &st)
+		_, _, err = statusCodec.Decode(a.body, nil, &st)
 	case runtime.ContentTypeJSON:
 		err = json.Unmarshal(a.body, &st)
 	}
@@ -359,7 +359,7 @@ func badRequest(format string, args ...any) error {
 func statusError(st metav1.Status, warnings []string) error {
 	st.APIVersion, st.Kind = "v1", "Status"
 	var encoded bytes.Buffer
-	if err := statuses.Encode(&st, &encoded); err != nil {
+	if err := statusCodec.Encode(&st, &encoded); err != nil {
 		return err
 	}
 	s := status.New(codeOf(st), strings.ToValidUTF8(st.Message, "?"))
@@ -402,20 +402,20 @@ func codeOf(st metav1.Status) codes.Code {
 
 // listWriter streams a REST response in messages of partSize.
 type listWriter struct {
-	answer
-	to     grpc.ServerStreamingServer[messages.ListPart]
-	failed error
+	responseRecorder
+	stream  grpc.ServerStreamingServer[messages.ListPart]
+	sendErr error
 }
 
 // Write implements [http.ResponseWriter].
 func (w *listWriter) Write(p []byte) (int, error) {
 	written := len(p)
 	w.WriteHeader(http.StatusOK)
-	for w.code < http.StatusBadRequest && w.failed == nil && len(w.body)+len(p) > partSize {
+	for w.code < http.StatusBadRequest && w.sendErr == nil && len(w.body)+len(p) > partSize {
 		n := partSize - len(w.body)
-		w.failed = w.to.Send(&messages.ListPart{Data: append(w.body, p[:n]...)})
+		w.sendErr = w.stream.Send(&messages.ListPart{Data: append(w.body, p[:n]...)})
 		w.body, p = w.body[:0], p[n:]
 	}
 	w.body = append(w.body, p...)
-	return written, w.failed
+	return written, w.sendErr
 }

@@ -26,7 +26,8 @@ const (
 	slowClient metav1.StatusReason = "SlowClient"
 )
 
-// WatchObjects implements [messages.ObjectsServer].
+// WatchObjects implements [messages.ObjectsServer]. The client's first message selects the objects. The field More
+// of each message allows the server to send that many more events.
 func (s *Server) WatchObjects(client grpc.BidiStreamingServer[messages.WatchObjects, messages.ObjectChanged]) error {
 	first, err := client.Recv()
 	if err != nil {
@@ -35,42 +36,42 @@ func (s *Server) WatchObjects(client grpc.BidiStreamingServer[messages.WatchObje
 	ctx, cancel := context.WithCancel(client.Context())
 	defer cancel()
 	r, err := call{
-		ctx: ctx, method: http.MethodGet, place: first.Place, options: &metav1.ListOptions{}, encoded: first.Options, watch: true,
+		ctx: ctx, method: http.MethodGet, target: first.Place, options: &metav1.ListOptions{}, encodedOptions: first.Options, watch: true,
 	}.request(s.replica)
 	if err != nil {
 		return err
 	}
-	w := &watchWriter{client: client, ctx: ctx, cancel: cancel, within: slowClientTimeout, allowed: newAllowance(first.More)}
+	w := &watchWriter{client: client, ctx: ctx, cancel: cancel, timeout: slowClientTimeout, credit: newAllowance(first.More)}
 	go func() { // ends with the call
 		for {
 			m, err := client.Recv()
 			if err != nil {
 				return // the client has stopped sending, or is gone, which cancels ctx
 			}
-			w.allowed.add(m.More)
+			w.credit.add(m.More)
 		}
 	}()
 	s.rest.ServeHTTP(w, r)
 	if err := w.grpcError(r); err != nil {
 		return err
 	}
-	return w.failed
+	return w.sendErr
 }
 
 // watchWriter splits a REST watch stream into events and sends them to a gRPC client.
 type watchWriter struct {
-	answer
+	responseRecorder
 	client  grpc.BidiStreamingServer[messages.WatchObjects, messages.ObjectChanged]
 	ctx     context.Context //nolint:containedctx // scoped to one request
 	cancel  context.CancelFunc
-	allowed *allowance
-	within  time.Duration
-	failed  error
+	credit  *allowance
+	timeout time.Duration
+	sendErr error
 }
 
 // WriteHeader implements [http.ResponseWriter].
 func (w *watchWriter) WriteHeader(code int) {
-	w.answer.WriteHeader(code)
+	w.responseRecorder.WriteHeader(code)
 	if w.code < http.StatusBadRequest {
 		w.fail(w.client.SendHeader(metadata.Pairs("troupe-watching", "true")))
 	}
@@ -86,22 +87,22 @@ func (w *watchWriter) CloseNotify() <-chan bool { return nil }
 // Write implements [http.ResponseWriter]. An event is its length in four bytes,
 // then a metav1.WatchEvent.
 func (w *watchWriter) Write(p []byte) (int, error) {
-	if w.failed != nil {
+	if w.sendErr != nil {
 		return len(p), nil // the request is cancelled, and about to end
 	}
-	_, _ = w.answer.Write(p) // cannot fail
+	_, _ = w.responseRecorder.Write(p) // cannot fail
 	if w.code >= http.StatusBadRequest {
 		return len(p), nil
 	}
-	const head = 4
+	const prefixSize = 4
 	rest := w.body
-	for w.failed == nil && len(rest) >= head {
+	for w.sendErr == nil && len(rest) >= prefixSize {
 		length := int(binary.BigEndian.Uint32(rest))
-		if len(rest) < head+length {
+		if len(rest) < prefixSize+length {
 			break
 		}
-		w.fail(w.send(rest[head : head+length]))
-		rest = rest[head+length:]
+		w.fail(w.send(rest[prefixSize : prefixSize+length]))
+		rest = rest[prefixSize+length:]
 	}
 	w.body = append(w.body[:0], rest...)
 	return len(p), nil
@@ -109,8 +110,8 @@ func (w *watchWriter) Write(p []byte) (int, error) {
 
 // fail records the first error and cancels the watch.
 func (w *watchWriter) fail(err error) {
-	if err != nil && w.failed == nil {
-		w.failed = err
+	if err != nil && w.sendErr == nil {
+		w.sendErr = err
 		w.cancel()
 	}
 }
@@ -122,16 +123,16 @@ func (w *watchWriter) send(encoded []byte) error {
 	}
 	if event.Type == string(watch.Error) {
 		st := metav1.Status{}
-		if _, _, err := statuses.Decode(event.Object.Raw, nil, &st); err != nil {
+		if _, _, err := statusCodec.Decode(event.Object.Raw, nil, &st); err != nil {
 			return fmt.Errorf("decode the final status of a watch: %w", err)
 		}
 		return statusError(st, nil)
 	}
-	switch err := w.allowed.take(w.ctx, w.within); {
+	switch err := w.credit.take(w.ctx, w.timeout); {
 	case err == errSlow: //nolint:errorlint // take does not wrap it
 		return statusError(metav1.Status{
 			Status: metav1.StatusFailure, Code: http.StatusTooManyRequests, Reason: slowClient,
-			Message: fmt.Sprintf("the watch was closed because the client read no event for %s; watch again from the last resource version received", w.within),
+			Message: fmt.Sprintf("the watch was closed because the client read no event for %s; watch again from the last resource version received", w.timeout),
 		}, nil)
 	case err != nil:
 		return err
@@ -141,13 +142,13 @@ func (w *watchWriter) send(encoded []byte) error {
 
 // allowance is the flow control credit: how many more events the client accepts. Only one goroutine may call take.
 type allowance struct {
-	mu   sync.Mutex
-	left uint32
-	more chan struct{}
+	mu    sync.Mutex
+	left  uint32
+	added chan struct{}
 }
 
 func newAllowance(n uint32) *allowance {
-	return &allowance{left: min(n, maxAllowance), more: make(chan struct{}, 1)}
+	return &allowance{left: min(n, maxAllowance), added: make(chan struct{}, 1)}
 }
 
 func (a *allowance) add(n uint32) {
@@ -155,7 +156,7 @@ func (a *allowance) add(n uint32) {
 	a.left = min(a.left+min(n, maxAllowance), maxAllowance)
 	a.mu.Unlock()
 	select {
-	case a.more <- struct{}{}:
+	case a.added <- struct{}{}:
 	default:
 	}
 }
@@ -163,8 +164,8 @@ func (a *allowance) add(n uint32) {
 var errSlow = fmt.Errorf("the watch client is too slow")
 
 // take waits until one more event is allowed.
-func (a *allowance) take(ctx context.Context, within time.Duration) error {
-	var late <-chan time.Time
+func (a *allowance) take(ctx context.Context, timeout time.Duration) error {
+	var expired <-chan time.Time
 	for {
 		a.mu.Lock()
 		if a.left > 0 {
@@ -173,14 +174,14 @@ func (a *allowance) take(ctx context.Context, within time.Duration) error {
 			return nil
 		}
 		a.mu.Unlock()
-		if late == nil {
-			timer := time.NewTimer(within)
+		if expired == nil {
+			timer := time.NewTimer(timeout)
 			defer timer.Stop()
-			late = timer.C
+			expired = timer.C
 		}
 		select {
-		case <-a.more:
-		case <-late:
+		case <-a.added:
+		case <-expired:
 			return errSlow
 		case <-ctx.Done():
 			return ctx.Err()

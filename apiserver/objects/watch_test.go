@@ -101,7 +101,7 @@ func TestAWatchFollowsFlowControlAndClosesForASlowClient(t *testing.T) {
 			t.Fatalf("ended: %v", err)
 		}
 		st := metav1.Status{}
-		if _, _, err := statuses.Decode(status.Convert(err).Details()[0].(*messages.RequestRefused).Status, nil, &st); err != nil || st.Reason != slowClient {
+		if _, _, err := statusCodec.Decode(status.Convert(err).Details()[0].(*messages.RequestRefused).Status, nil, &st); err != nil || st.Reason != slowClient {
 			t.Errorf("refused: %v, %v", st, err)
 		}
 		cancel()

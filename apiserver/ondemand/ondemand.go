@@ -36,7 +36,7 @@ type Part struct {
 	once    sync.Once
 	ready   chan struct{} // closed once handler is set
 	handler http.Handler
-	failed  atomic.Pointer[error] // the error of the last failed start
+	lastErr atomic.Pointer[error] // the error of the last failed start
 }
 
 // New returns a Part that is not yet started.
@@ -69,6 +69,7 @@ func (p *Part) Start() {
 // Close stops the component. Requests in flight complete.
 func (p *Part) Close() {
 	p.cancel()
+	// Now that the context is cancelled, Start only closes the subscription.
 	p.Start()
 }
 
@@ -76,28 +77,28 @@ func (p *Part) needed() bool { return p.config.Needed(p.config.Hub.Snapshot()) }
 
 // The backoff between failed starts.
 const (
-	restMin = time.Second
-	restMax = time.Minute
+	minRetryDelay = time.Second
+	maxRetryDelay = time.Minute
 )
 
 func (p *Part) run() {
-	for rest := restMin; ; rest = backoff.Next(rest, restMin, restMax) {
-		err := p.try()
+	for delay := minRetryDelay; ; delay = backoff.Next(delay, minRetryDelay, maxRetryDelay) {
+		err := p.tryStart()
 		if err == nil || p.ctx.Err() != nil {
 			return
 		}
-		p.failed.Store(&err)
-		p.config.Log.Error(p.config.What+" is not running, retrying", "in", rest, "error", err)
+		p.lastErr.Store(&err)
+		p.config.Log.Error(p.config.What+" is not running, retrying", "in", delay, "error", err)
 		select {
-		case <-time.After(rest):
+		case <-time.After(delay):
 		case <-p.ctx.Done():
 			return
 		}
 	}
 }
 
-// try starts the component. On failure, it stops whatever the attempt left running.
-func (p *Part) try() error {
+// tryStart starts the component. On failure, it stops whatever the attempt left running.
+func (p *Part) tryStart() error {
 	ctx, cancel := context.WithCancel(p.ctx)
 	h, err := p.config.Begin(ctx)
 	if err != nil {
@@ -110,7 +111,7 @@ func (p *Part) try() error {
 	return nil
 }
 
-// startWait is how long a request waits for the part to begin.
+// startWait is how long a request waits for the component to start.
 const startWait = 10 * time.Second
 
 // Wait blocks until the component is ready. It returns immediately if the component is not needed.
@@ -129,11 +130,11 @@ func (p *Part) Wait(ctx context.Context) error {
 	case <-p.ready:
 		return nil
 	case <-ctx.Done():
-		why := context.Cause(ctx)
-		if failed := p.failed.Load(); failed != nil {
-			why = *failed
+		cause := context.Cause(ctx)
+		if failed := p.lastErr.Load(); failed != nil {
+			cause = *failed
 		}
-		return fmt.Errorf("%s has not started yet: %w", p.config.What, why)
+		return fmt.Errorf("%s has not started yet: %w", p.config.What, cause)
 	}
 }
 
@@ -181,7 +182,7 @@ type statusRecorder struct {
 func (c *statusRecorder) Header() http.Header { return c.header }
 
 // WriteHeader implements [http.ResponseWriter].
-func (c *statusRecorder) WriteHeader(is int) { c.code = is }
+func (c *statusRecorder) WriteHeader(code int) { c.code = code }
 
 // Write implements [http.ResponseWriter].
 func (c *statusRecorder) Write(b []byte) (int, error) {

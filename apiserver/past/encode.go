@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-func messageOf(k api.Key) *messages.ObjectKey {
+func encodeKey(k api.Key) *messages.ObjectKey {
 	return &messages.ObjectKey{Resource: k.Resource, Namespace: k.Namespace, Name: k.Name}
 }
 
@@ -37,7 +37,7 @@ func selectionOf(m *messages.ObjectKey) (history.Select, error) {
 	return history.Select(k), nil
 }
 
-func gaps(all []history.Gap) (out []*messages.HistoryGap) {
+func encodeGaps(all []history.Gap) (out []*messages.HistoryGap) {
 	for _, g := range all {
 		out = append(out, &messages.HistoryGap{Since: timestamppb.New(g.Since), Until: timestamppb.New(g.Until), Reason: g.Reason})
 	}
@@ -45,8 +45,8 @@ func gaps(all []history.Gap) (out []*messages.HistoryGap) {
 }
 
 // encode converts l to a response. If whole objects are included, it stops after maxResponseBytes.
-func (s *Server) encode(l *history.List, whole bool) (*messages.ChangeList, error) {
-	out := &messages.ChangeList{Gaps: gaps(l.Gaps), Begins: timestamppb.New(l.Begins), Node: s.c.Node}
+func (s *Server) encode(l *history.List, withObjects bool) (*messages.ChangeList, error) {
+	out := &messages.ChangeList{Gaps: encodeGaps(l.Gaps), Begins: timestamppb.New(l.Begins), Node: s.config.Node}
 	size, last := 0, uint64(0)
 	for _, c := range l.Changes {
 		if size > maxResponseBytes {
@@ -54,7 +54,7 @@ func (s *Server) encode(l *history.List, whole bool) (*messages.ChangeList, erro
 			break
 		}
 		last = c.Version
-		m, err := encodeChange(c, whole)
+		m, err := encodeChange(c, withObjects)
 		if err != nil {
 			return nil, status.Errorf(codes.Internal, "change %d of %s: %v", c.Version, c.Key, err)
 		}
@@ -70,23 +70,23 @@ func (s *Server) encode(l *history.List, whole bool) (*messages.ChangeList, erro
 	return out, nil
 }
 
-func encodeChange(c *history.Change, whole bool) (*messages.PastChange, error) {
-	m := &messages.PastChange{Key: messageOf(c.Key), Version: c.Version, Time: timestamppb.New(c.Time), Verb: messages.PastVerb_PAST_VERB_CHANGED}
-	one := c.New
+func encodeChange(c *history.Change, withObjects bool) (*messages.PastChange, error) {
+	m := &messages.PastChange{Key: encodeKey(c.Key), Version: c.Version, Time: timestamppb.New(c.Time), Verb: messages.PastVerb_PAST_VERB_CHANGED}
+	object := c.New
 	switch {
 	case c.New == nil:
-		m.Verb, one = messages.PastVerb_PAST_VERB_DELETED, c.Old
+		m.Verb, object = messages.PastVerb_PAST_VERB_DELETED, c.Old
 	case c.Old == nil:
 		m.Verb = messages.PastVerb_PAST_VERB_CREATED
 	}
-	if one == nil {
+	if object == nil {
 		return nil, errors.New("the change has neither an old nor a new object")
 	}
 	if c.Author != nil {
 		m.Author = c.Author.Message()
 	}
 	var err error
-	if m.Uid, err = one.UID(); err != nil {
+	if m.Uid, err = object.UID(); err != nil {
 		return nil, err
 	}
 	fields, err := c.Fields()
@@ -94,28 +94,28 @@ func encodeChange(c *history.Change, whole bool) (*messages.PastChange, error) {
 		return nil, err
 	}
 	for _, f := range fields {
-		m.Fields = append(m.Fields, &messages.FieldChange{Path: f.Path, Old: cut(f.Old), New: cut(f.New), Secret: f.Secret})
+		m.Fields = append(m.Fields, &messages.FieldChange{Path: f.Path, Old: truncateValue(f.Old), New: truncateValue(f.New), Secret: f.Secret})
 	}
-	if whole && c.Old != nil {
+	if withObjects && c.Old != nil {
 		if m.Old, err = c.Old.JSON(); err != nil {
 			return nil, err
 		}
 	}
-	if whole && c.New != nil {
+	if withObjects && c.New != nil {
 		m.New, err = c.New.JSON()
 	}
 	return m, err
 }
 
-const textMost = 1000 // characters of a field's value
+const maxValueLength = 1000 // characters of a field's value
 
-// cut truncates a field's value. It returns nil for an empty one.
-func cut(text string) *string {
+// truncateValue truncates a field's value. It returns nil for an empty one.
+func truncateValue(text string) *string {
 	if text == "" {
 		return nil
 	}
-	if r := []rune(text); len(r) > textMost {
-		text = string(r[:textMost]) + "…"
+	if r := []rune(text); len(r) > maxValueLength {
+		text = string(r[:maxValueLength]) + "…"
 	}
 	return &text
 }

@@ -37,11 +37,11 @@ type Config struct {
 // Server implements [messages.HistoryServer].
 type Server struct {
 	messages.UnimplementedHistoryServer
-	c Config
+	config Config
 }
 
 // New returns a Server.
-func New(c Config) *Server { return &Server{c: c} }
+func New(c Config) *Server { return &Server{config: c} }
 
 const (
 	defaultLimit     = 500     // changes
@@ -53,21 +53,22 @@ const (
 
 // ListChanges implements [messages.HistoryServer].
 func (s *Server) ListChanges(ctx context.Context, m *messages.ListChanges) (*messages.ChangeList, error) {
-	which, err := selectionOf(m.GetKey())
+	selection, err := selectionOf(m.GetKey())
 	if err != nil {
 		return nil, err
 	}
-	ask := func(ctx context.Context, c messages.HistoryClient) (*messages.ChangeList, coverage, error) {
-		question := proto.CloneOf(m)
-		question.Own = true
-		l, err := c.ListChanges(ctx, question)
+	queryPeer := func(ctx context.Context, c messages.HistoryClient) (*messages.ChangeList, coverage, error) {
+		request := proto.CloneOf(m)
+		// Own restricts a server to its local history, so the peer does not query its peers in turn.
+		request.Own = true
+		l, err := c.ListChanges(ctx, request)
 		return l, coverage{len(l.GetGaps()), l.GetBegins().AsTime()}, err
 	}
-	if s.c.Store == nil {
-		l, _, err := queryPeers(ctx, s, ask)
+	if s.config.Store == nil {
+		l, _, err := queryPeers(ctx, s, queryPeer)
 		return l, err
 	}
-	q := history.Query{Select: which, Before: m.GetBefore(), Limit: int(min(cmp.Or(m.GetLimit(), defaultLimit), maxLimit))}
+	q := history.Query{Select: selection, Before: m.GetBefore(), Limit: int(min(cmp.Or(m.GetLimit(), defaultLimit), maxLimit))}
 	q.Filter, _ = ctx.Value(filterKey{}).(history.Filter)
 	if m.GetSince() != nil {
 		q.Since = m.GetSince().AsTime()
@@ -75,81 +76,82 @@ func (s *Server) ListChanges(ctx context.Context, m *messages.ListChanges) (*mes
 	if m.GetUntil() != nil {
 		q.Until = m.GetUntil().AsTime()
 	}
-	own, err := s.c.Store.List(q)
+	local, err := s.config.Store.List(q)
 	if err != nil {
 		return nil, grpcError(err)
 	}
-	if !m.GetOwn() && !own.Complete {
-		if l, r, err := queryPeers(ctx, s, ask); err == nil && r.exceeds(coverage{len(own.Gaps), own.Begins}) {
+	if !m.GetOwn() && !local.Complete {
+		if l, peerCoverage, err := queryPeers(ctx, s, queryPeer); err == nil && peerCoverage.exceeds(coverage{len(local.Gaps), local.Begins}) {
 			return l, nil
 		}
 	}
-	return s.encode(own, m.GetWhole())
+	return s.encode(local, m.GetWhole())
 }
 
 // ReadPast implements [messages.HistoryServer].
-func (s *Server) ReadPast(m *messages.ReadPast, to grpc.ServerStreamingServer[messages.PastPart]) error {
-	which, err := selectionOf(m.GetKey())
+func (s *Server) ReadPast(m *messages.ReadPast, stream grpc.ServerStreamingServer[messages.PastPart]) error {
+	selection, err := selectionOf(m.GetKey())
 	switch {
 	case err != nil:
 		return err
-	case which.Resource == "":
+	case selection.Resource == "":
 		return status.Error(codes.InvalidArgument, "read past state: key.resource is empty: specify a resource type, such as pods")
 	case m.GetTime() == nil:
 		return status.Error(codes.InvalidArgument, "read past state: time is not set")
 	}
-	p, err := s.read(to.Context(), which, m.GetTime().AsTime(), m.GetOwn())
+	p, err := s.read(stream.Context(), selection, m.GetTime().AsTime(), m.GetOwn())
 	if err != nil {
 		return err
 	}
-	part := &messages.PastPart{Gaps: gaps(p.gaps)}
+	part := &messages.PastPart{Gaps: encodeGaps(p.gaps)}
 	for size := 0; len(p.objects) > 0; p.objects = p.objects[1:] {
 		o := p.objects[0]
-		part.Objects = append(part.Objects, &messages.PastObject{Key: messageOf(o.Key), Version: o.Version, Object: o.Value})
+		part.Objects = append(part.Objects, &messages.PastObject{Key: encodeKey(o.Key), Version: o.Version, Object: o.Value})
 		if size += len(o.Value); size >= partSize {
-			if err := to.Send(part); err != nil {
+			if err := stream.Send(part); err != nil {
 				return err
 			}
 			part, size = &messages.PastPart{}, 0
 		}
 	}
-	return to.Send(part)
+	return stream.Send(part)
 }
 
-// past holds objects as of a past time.
-type past struct {
+// pastState holds objects as of a past time.
+type pastState struct {
 	objects []*history.Object
 	gaps    []history.Gap
 }
 
-// read returns the selected objects as of at, from the server with the fewest gaps. If own is set, a server reads
-// only its own history.
-func (s *Server) read(ctx context.Context, which history.Select, at time.Time, own bool) (p past, err error) {
+// read returns the selected objects as of at, from the server with the fewest gaps. If localOnly is set, a server
+// reads only its own history.
+func (s *Server) read(ctx context.Context, selection history.Select, at time.Time, localOnly bool) (p pastState, err error) {
 	err = history.ErrNone
-	if s.c.Store != nil {
-		if p.objects, p.gaps, err = s.c.Store.Past(which, at); err == nil && (own || len(p.gaps) == 0) {
+	if s.config.Store != nil {
+		if p.objects, p.gaps, err = s.config.Store.Past(selection, at); err == nil && (localOnly || len(p.gaps) == 0) {
 			return p, nil
 		}
-		if own {
+		if localOnly {
 			return p, grpcError(err)
 		}
 	}
-	other, r, others := queryPeers(ctx, s, func(ctx context.Context, c messages.HistoryClient) (past, coverage, error) {
-		p, err := receive(c.ReadPast(ctx, &messages.ReadPast{Key: messageOf(api.Key(which)), Time: timestamppb.New(at), Own: true}))
+	fromPeer, peerCoverage, peerErr := queryPeers(ctx, s, func(ctx context.Context, c messages.HistoryClient) (pastState, coverage, error) {
+		p, err := receive(c.ReadPast(ctx, &messages.ReadPast{Key: encodeKey(api.Key(selection)), Time: timestamppb.New(at), Own: true}))
 		return p, coverage{gaps: len(p.gaps)}, err
 	})
 	switch {
-	case others == nil && (err != nil || r.exceeds(coverage{gaps: len(p.gaps)})):
-		return other, nil
-	case err != nil && s.c.Store == nil:
-		return p, others
+	case peerErr == nil && (err != nil || peerCoverage.exceeds(coverage{gaps: len(p.gaps)})):
+		return fromPeer, nil
+	case err != nil && s.config.Store == nil:
+		return p, peerErr
 	case err != nil:
 		return p, grpcError(err)
 	}
 	return p, nil
 }
 
-func receive(parts grpc.ServerStreamingClient[messages.PastPart], err error) (p past, _ error) {
+// receive collects a peer's ReadPast stream. It takes both results of the call that opens the stream.
+func receive(parts grpc.ServerStreamingClient[messages.PastPart], err error) (p pastState, _ error) {
 	for err == nil {
 		var part *messages.PastPart
 		if part, err = parts.Recv(); err != nil {
@@ -180,35 +182,35 @@ func (r coverage) exceeds(o coverage) bool {
 }
 
 // queryPeers queries the other servers concurrently and returns the response with the best coverage.
-func queryPeers[T any](ctx context.Context, s *Server, ask func(context.Context, messages.HistoryClient) (T, coverage, error)) (best T, known coverage, err error) {
+func queryPeers[T any](ctx context.Context, s *Server, queryPeer func(context.Context, messages.HistoryClient) (T, coverage, error)) (best T, bestCoverage coverage, err error) {
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
-	var asking sync.WaitGroup
+	var queries sync.WaitGroup
 	var mu sync.Mutex
 	err = status.Error(codes.Unavailable, "only server nodes keep the history, and this worker node knows of none: try again, or send the request to a server node")
 	found := false
 	var others map[string]messages.HistoryClient
-	if s.c.Others != nil {
-		others = s.c.Others()
+	if s.config.Others != nil {
+		others = s.config.Others()
 	}
 	for node, c := range others {
-		asking.Go(func() {
-			answer, r, e := ask(ctx, c)
+		queries.Go(func() {
+			response, peerCoverage, peerErr := queryPeer(ctx, c)
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
-			case e == nil && (!found || r.exceeds(known)):
-				best, known, found = answer, r, true
-			case e != nil:
-				err = status.Errorf(status.Code(e), "server %s: %s", node, status.Convert(e).Message())
+			case peerErr == nil && (!found || peerCoverage.exceeds(bestCoverage)):
+				best, bestCoverage, found = response, peerCoverage, true
+			case peerErr != nil:
+				err = status.Errorf(status.Code(peerErr), "server %s: %s", node, status.Convert(peerErr).Message())
 			}
 		})
 	}
-	asking.Wait()
+	queries.Wait()
 	if found {
 		err = nil
 	}
-	return best, known, err
+	return best, bestCoverage, err
 }
 
 // State returns a journal state with only the selected objects as of at, and warnings about gaps. It implements

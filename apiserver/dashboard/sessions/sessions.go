@@ -201,11 +201,11 @@ func obsolete(all []corev1.Secret, owner string, now time.Time) (names []string)
 	slices.SortFunc(all, func(a, b corev1.Secret) int { return expiry(b).Compare(expiry(a)) })
 	owned := 0
 	for _, s := range all {
-		own := string(s.Data[ownerKey]) == owner
-		if own {
+		sameOwner := string(s.Data[ownerKey]) == owner
+		if sameOwner {
 			owned++
 		}
-		if expiry(s).Before(now) || own && owned >= MaxPerOwner {
+		if expiry(s).Before(now) || sameOwner && owned >= MaxPerOwner {
 			names = append(names, s.Name)
 		}
 	}
@@ -221,7 +221,7 @@ func aesKey(random string) []byte {
 
 // detach returns a context that ends with ctx, but lacks the user and the audit event of its request.
 func detach(ctx context.Context) (context.Context, context.CancelFunc) {
-	own, cancel := context.WithTimeout(context.Background(), storeTimeout)
+	detached, cancel := context.WithTimeout(context.Background(), storeTimeout)
 	stop := context.AfterFunc(ctx, cancel)
-	return own, func() { stop(); cancel() }
+	return detached, func() { stop(); cancel() }
 }
