@@ -149,7 +149,7 @@ func startControl(t TB, streams apiserver.Streams, run []guests.Guest, options [
 		select {
 		case <-changed:
 		case <-deadline:
-			t.Fatal("the control tree does not make what every cluster has")
+			t.Fatal("timed out waiting for the controllers to create the built-in objects")
 		}
 	}
 }
@@ -249,7 +249,7 @@ func (s *Server) Up() {
 		},
 		Shared:  actors.Shared{System: supervise.NewSystem(s.log), Node: Node, Network: network, Kernel: mailbox.Real(), Log: s.log},
 		Replica: s.Journal.Hub, Journal: s.Journal, Decides: s.controlTree, Spans: tracing.New(time.Now, nil),
-		Fell: func(tree string, err error) { s.t.Errorf("the %s tree fell: %v", tree, err) },
+		Fell: func(tree string, err error) { s.t.Errorf("the %s tree failed: %v", tree, err) },
 	})
 	s.agent.Lead(actors.ControlDeps{
 		Admit:    s.agent.Admit,
