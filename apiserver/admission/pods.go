@@ -49,7 +49,8 @@ func (c *Chain) Pods(ctx context.Context, changes []command.Change) (admitted, r
 			continue
 		}
 		quotaCharged[pod.Namespace] = admitEach && len(state.List("resourcequotas", pod.Namespace)) > 0
-		if admitEach || cached.input == nil || pod.Name != "" || !sameOwner(cached.input, pod) {
+		sameTemplate := cached.input != nil && pod.Name == "" && sameOwner(cached.input, pod)
+		if admitEach || !sameTemplate {
 			cached.input = pod
 			cached.result, cached.err = c.admitPod(ctx, pod)
 			if !admitEach && cached.err == nil && pod.Name == "" { // the registry gives each copy its identity

@@ -21,7 +21,10 @@ import (
 // it listens, and would reset them.
 func addWakeProbe(state *journal.State, a kadmission.Attributes) {
 	pod, ok := a.GetObject().(*core.Pod)
-	if !ok || a.GetOperation() != kadmission.Create || !features.IsEnabled(state, features.ScaleToZero) || !ownerOptedIn(state, a.GetNamespace(), pod) {
+	if !ok || a.GetOperation() != kadmission.Create {
+		return
+	}
+	if !features.IsEnabled(state, features.ScaleToZero) || !ownerOptedIn(state, a.GetNamespace(), pod) {
 		return
 	}
 	var targets []intstr.IntOrString

@@ -51,7 +51,8 @@ type webhookFailure struct {
 
 // isCurrent reports whether the failure is still to be reported.
 func (f webhookFailure) isCurrent(now time.Time) bool {
-	return now.Sub(f.last) < briefRetention || f.last.Sub(f.first) >= briefOutage && now.Sub(f.last) < lastingRetention
+	lasting := f.last.Sub(f.first) >= briefOutage
+	return now.Sub(f.last) < briefRetention || lasting && now.Sub(f.last) < lastingRetention
 }
 
 // webhookFailures holds the webhooks whose failed calls have rejected requests on this server.
@@ -112,7 +113,8 @@ func (w *webhookFailures) observe(state *journal.State, now time.Time) (found []
 	defer w.mu.Unlock()
 	for id, f := range w.byWebhook {
 		for _, record := range state.List(id.resource, "") {
-			if o, err := record.Object(); err == nil && f.isCurrent(now) && record.Seq <= f.seq && hasWebhook(o, id.name) {
+			configUnchanged := record.Seq <= f.seq
+			if o, err := record.Object(); err == nil && f.isCurrent(now) && configUnchanged && hasWebhook(o, id.name) {
 				r := why.Stuck("WebhookCallFailed", "cannot be called, so writes of %s are rejected: check its server, address and caBundle, or delete the configuration%s",
 					f.request.resource, phrase.Output("; last error: "+f.cause))
 				found = append(found, why.Observation(record.Key, o.GetUID(), why.Of("webhook "+id.name, why.Since(r, f.first, time.Time{}))))

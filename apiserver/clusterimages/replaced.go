@@ -20,7 +20,9 @@ import (
 func (s *Service) keepReplaced(ctx context.Context, next imagecatalog.Entry, removable scope) {
 	catalog, _ := s.readCatalog()
 	old, listed := catalog.Get(next.Name, next.Arch)
-	if !s.config.Server || !listed || old.Manifest == next.Manifest || strings.Contains(old.Name, "@") {
+	sameImage := old.Manifest == next.Manifest
+	untagged := strings.Contains(old.Name, "@")
+	if !s.config.Server || !listed || sameImage || untagged {
 		return
 	}
 	if err := s.keepIfUsed(ctx, old.Untagged(), removable); err != nil {

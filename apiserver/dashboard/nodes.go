@@ -115,7 +115,9 @@ func (p *Page) memoryState(m nodeSummary) state {
 // growthCause returns a clause that names the pod behind a node's memory growth.
 func (p *Page) growthCause(m nodeSummary) string {
 	for _, g := range m.history.GetGrowing() {
-		if g.Bytes < m.memoryForecast.Grew/4 && (!g.Steady || g.Bytes < m.memoryCapacity/100) {
+		smallShare := g.Bytes < m.memoryForecast.Grew/4
+		likelyLeak := g.Steady && g.Bytes >= m.memoryCapacity/100
+		if smallShare && !likelyLeak {
 			continue
 		}
 		for _, o := range decodeAll[*corev1.Pod](p.Hub.Index(api.OnNode(m.node.Name), "pods")) {

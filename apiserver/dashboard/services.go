@@ -121,7 +121,9 @@ func (p *Page) slicesOf(s *corev1.Service) []*discoveryv1.EndpointSlice {
 func (p *Page) readyEndpoints(s *corev1.Service) string {
 	ready, all := 0, 0
 	for _, slice := range p.slicesOf(s) {
-		if (slice.AddressType == discoveryv1.AddressTypeIPv6) != (clusternet.ServiceFamilies(s)[0] == clusternet.IPv6) { // a pod is in the slices of both families
+		sliceIsIPv6 := slice.AddressType == discoveryv1.AddressTypeIPv6
+		primaryIsIPv6 := clusternet.ServiceFamilies(s)[0] == clusternet.IPv6
+		if sliceIsIPv6 != primaryIsIPv6 { // a pod is in the slices of both families
 			continue
 		}
 		for _, e := range slice.Endpoints {

@@ -199,7 +199,8 @@ func (p *Page) hostsOf(namespace string, services []api.Key) (cells []cell) {
 	for _, ing := range decodeAll[*networkingv1.Ingress](p.Hub.List(ingressResource, namespace)) {
 		for _, r := range routesOf(ing) {
 			host := cell{Text: r.host, Link: linkTo(ingressapi.KeyOf(ing))}
-			if len(cells) < maxItems && slices.Contains(services, r.service) && !slices.ContainsFunc(cells, func(c cell) bool { return c.Text == host.Text }) {
+			listed := slices.ContainsFunc(cells, func(c cell) bool { return c.Text == host.Text })
+			if len(cells) < maxItems && slices.Contains(services, r.service) && !listed {
 				cells = append(cells, host)
 			}
 		}

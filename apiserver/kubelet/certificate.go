@@ -70,7 +70,8 @@ func (c *Certificates) outdated(addr netip.Addr) bool {
 	}
 	leaf := c.current.Leaf
 	now := time.Now()
-	return now.Before(leaf.NotBefore) || !now.Before(pki.Due(leaf)) || !c.Store.State().KubeletIssuer().Issued(leaf) || leaf.VerifyHostname(addr.String()) != nil
+	dueOrNotYetValid := now.Before(leaf.NotBefore) || !now.Before(pki.Due(leaf))
+	return dueOrNotYetValid || !c.Store.State().KubeletIssuer().Issued(leaf) || leaf.VerifyHostname(addr.String()) != nil
 }
 
 func (c *Certificates) renew() error {
