@@ -8,7 +8,7 @@ import (
 // unsupervised finds goroutines of the agent that no supervisor knows, and agent code below cmd.
 // Concurrency within one call uses a WaitGroup or an errgroup, and waits for it.
 func unsupervised(s Source) (violations []string) {
-	exempt := []string{"agent/inside.go"} // one goroutine per connection, as in an HTTP server
+	exempt := []string{"agent/inprocess.go"} // one goroutine per connection, as in an HTTP server
 	for _, p := range s.packages {
 		if p.under("cmd/trouped") && p.dir != "cmd/trouped" {
 			violations = append(violations, p.dir+": cmd/trouped has only flags, signals and exit codes: move the package below agent")

@@ -45,11 +45,11 @@ func (p phase) mayBeRunning() bool { return p == checking || p == creating || p.
 // the worker to execute. The transitions are:
 //
 //	from          to          when                                              file
-//	idle          running     a running container is adopted                    begin.go
-//	              starting    its postStart hook was interrupted                begin.go
-//	              checking    an exited container is adopted                    begin.go
-//	              waiting     there is no container, or it never started        begin.go
-//	              ended       the last reported exit was final                  begin.go
+//	idle          running     a running container is adopted                    recovery.go
+//	              starting    its postStart hook was interrupted                recovery.go
+//	              checking    an exited container is adopted                    recovery.go
+//	              waiting     there is no container, or it never started        recovery.go
+//	              ended       the last reported exit was final                  recovery.go
 //	waiting       creating    images, sandbox and referenced objects are ready  start.go
 //	creating      starting    it has started, and has a postStart hook          start.go
 //	              running     it has started                                    start.go
@@ -62,11 +62,11 @@ func (p phase) mayBeRunning() bool { return p == checking || p == creating || p.
 //	              waiting     it has exited, and restarts immediately           restart.go
 //	              ended       it has exited, and does not restart               restart.go
 //	backingOff    waiting     the back-off is over, or the image has changed    restart.go, revise.go
-//	ended         waiting     it must run again in the next sandbox             end.go
-//	not running   ended       pod.Stop arrives                                  end.go
+//	ended         waiting     it must run again in the next sandbox             termination.go
+//	not running   ended       pod.Stop arrives                                  termination.go
 //
-// end.go stops a running container. The causes are in probe.go (a failed probe), hooks.go (a failed postStart
-// hook), revise.go (a changed spec), resize.go (a resize that requires a restart) and end.go (pod termination or a
+// termination.go stops a running container. The causes are in probe.go (a failed probe), hooks.go (a failed postStart
+// hook), revise.go (a changed spec), resize.go (a resize that requires a restart) and termination.go (pod termination or a
 // new sandbox). checkpoint.go defines what survives a restart of the worker.
 type state struct {
 	machine pod.Machine
