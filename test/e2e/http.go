@@ -13,8 +13,11 @@ import (
 )
 
 // Get requests a URL from the host and returns the body. Any status but 200 is an error.
-func Get(h *lab.Host, url string) (string, error) {
-	r, err := h.HTTP().Get(url)
+func Get(h *lab.Host, url string) (string, error) { return GetWith(h.HTTP(), url) }
+
+// GetWith is [Get] with another client.
+func GetWith(client *http.Client, url string) (string, error) {
+	r, err := client.Get(url)
 	if err != nil {
 		return "", err
 	}

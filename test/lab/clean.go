@@ -255,3 +255,10 @@ func (h *Host) Processes(name string) []int {
 	}
 	return out
 }
+
+// KillProcesses sends SIGKILL to the host's processes with that program name, if there are any.
+func (h *Host) KillProcesses(name string) {
+	for _, pid := range h.Processes(name) {
+		_ = unix.Kill(pid, unix.SIGKILL) // it may have exited
+	}
+}

@@ -138,8 +138,10 @@ func MembersOf(t TB, h *Host) Members {
 }
 
 // Voters returns nil if the host at reports a leader, want voters and only Ready nodes.
-func (c *Cluster) Voters(at *Host, want int) error {
-	m := MembersOf(c.t, at)
+func (c *Cluster) Voters(at *Host, want int) error { return MembersOf(c.t, at).Healthy(want) }
+
+// Healthy returns nil if there are a leader, want voters and only Ready nodes.
+func (m Members) Healthy(want int) error {
 	for _, member := range m.Members {
 		if member.State != "Ready" {
 			return fmt.Errorf("%+v", member)

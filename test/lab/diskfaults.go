@@ -1,8 +1,11 @@
 package lab
 
 import (
+	"errors"
 	"os"
 	"sync"
+
+	"golang.org/x/sys/unix"
 )
 
 // Stall blocks all writes until resume is called or the test ends.
@@ -26,4 +29,19 @@ func (d *Disk) Fail() {
 		d.t.Fatalf("shut down %s: %v", d.Dir, err)
 	}
 	d.failed = true
+}
+
+// Fill allocates all free space, including root's reserve, until free is called.
+func (d *Disk) Fill() (free func()) {
+	d.t.Helper()
+	f, err := os.CreateTemp(d.Dir, "filler")
+	if err != nil {
+		d.t.Fatalf("%v", err)
+	}
+	defer f.Close()
+	// ext4 keeps the blocks that it has allocated before it runs out.
+	if err := unix.Fallocate(int(f.Fd()), 0, 0, 1<<40); !errors.Is(err, unix.ENOSPC) {
+		d.t.Fatalf("fill %s: got %v, want ENOSPC", d.Dir, err)
+	}
+	return func() { d.run("rm", f.Name()) }
 }

@@ -43,6 +43,12 @@ while [ -d /proc/$$ ] && [ "$(cat "${run:-/run/troupe}/troupe.pid")" != $$ ]; do
 // It returns the release's directory.
 func NewRelease(t TB, version string, defect Defect) string {
 	t.Helper()
+	return NewReleaseOf(t, filepath.Dir(program(t, "trouped")), version, defect)
+}
+
+// NewReleaseOf is [NewRelease] for the programs in another directory.
+func NewReleaseOf(t TB, programs, version string, defect Defect) string {
+	t.Helper()
 	root, err := Root()
 	if err != nil {
 		t.Fatalf("%v", err)
@@ -55,7 +61,7 @@ func NewRelease(t TB, version string, defect Defect) string {
 		"agent.yaml":     filepath.Join(root, "deploy", "deb", "agent.yaml"),
 	}
 	for _, name := range deploy.Programs() {
-		files["bin/"+name] = program(t, name)
+		files["bin/"+name] = filepath.Join(programs, name)
 	}
 	switch defect {
 	case NoDefect:
@@ -132,4 +138,12 @@ func (h *Host) Install(release string) {
 	}
 	h.Exec("sh", filepath.Join(root, "deploy", "install.sh"), "--prefix", h.Prefix(), "--no-service", release)
 	h.Options.Programs = filepath.Join(h.Prefix(), "bin")
+}
+
+// InstallLike gives the host the programs that are installed on another one. It uses hard links,
+// which saves the time, disk space and page cache of a second [Host.Install].
+func (h *Host) InstallLike(other *Host) {
+	h.t.Helper()
+	h.Options.Programs = filepath.Join(h.Prefix(), "bin")
+	h.Exec("sh", "-ec", `mkdir -p "$1/bin"; cp -al "$0/lib" "$1"; ln -s "$1"/lib/troupe/current/bin/* "$1/bin"`, other.Prefix(), h.Prefix())
 }

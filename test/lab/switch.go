@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -217,7 +218,18 @@ func (s *Switch) Cut(hosts ...*Host) {
 	}
 }
 
-// Heal undoes Cut, Drop, Confine and Slow.
+// Separate partitions the network into the given hosts and all others. Both sides still reach Consul.
+func (s *Switch) Separate(side ...*Host) {
+	s.t.Helper()
+	var ports []string
+	for _, h := range side {
+		ports = append(ports, s.ports[h.ID])
+	}
+	s.nft(fmt.Sprintf("add rule bridge lab forward iifname { %s } oifname != { %[1]s } drop; "+
+		"add rule bridge lab forward iifname != { %[1]s } oifname { %[1]s } drop", strings.Join(ports, ", ")))
+}
+
+// Heal undoes Cut, Separate, Drop, Confine and Slow.
 func (s *Switch) Heal() {
 	s.t.Helper()
 	for _, port := range s.ports {

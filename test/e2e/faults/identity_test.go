@@ -106,30 +106,17 @@ func startIdentities(t *testing.T, cluster *lab.Cluster) *identities {
 	return c
 }
 
-// imageEntries are the files of a disk image. The others tie a lab host to its directories and cgroups.
-var imageEntries = []string{"pki", "seal.key", "journal", "journal.watermark", "history", "feed", "seeds.json", "members.json", "mesh.json"}
-
-func (c *identities) replace(from, to string) {
-	check(c.t, os.MkdirAll(to, 0o755))
-	for _, name := range imageEntries {
-		check(c.t, os.RemoveAll(filepath.Join(to, name)))
-		if _, err := os.Stat(filepath.Join(from, name)); err == nil {
-			copyTree(c.t, filepath.Join(from, name), filepath.Join(to, name))
-		}
-	}
-}
-
 func (c *identities) image(h *lab.Host) string {
 	dir := c.t.TempDir()
 	h.Freeze()
 	defer h.Thaw()
-	c.replace(h.Data, dir)
+	lab.CopyIdentity(c.t, h.Data, dir)
 	return dir
 }
 
 func (c *identities) clone(h *lab.Host) *lab.Host {
 	clone := c.Host(h.Name)
-	c.replace(c.image(h), clone.Data)
+	lab.CopyIdentity(c.t, c.image(h), clone.Data)
 	return clone
 }
 
@@ -312,7 +299,7 @@ func (c *identities) rebuildsARolledBackFounder() {
 	founder := c.Hosts[0]
 	rollBack := func() {
 		founder.Kill()
-		c.replace(c.early, founder.Data)
+		lab.CopyIdentity(c.t, c.early, founder.Data)
 		c.write(c.Hosts[1])
 	}
 	rollBack()

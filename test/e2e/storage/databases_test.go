@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
+	"github.com/troupe-sh/troupe/test/ledger"
 )
 
 // databases runs examples/databases under load, on m2 and m3. The clients and the backups are on the
@@ -22,7 +23,29 @@ type databases struct {
 	writers []*dbWriter
 }
 
-var dialers = map[string]func(context.Context, *lab.Host, string) (database, error){"postgres": dialPostgres, "redis": dialRedis}
+// dbWriter writes to a database through its Service.
+type dbWriter struct {
+	*ledger.Writer
+	name string
+	at   func(ip string) ledger.Dialer
+}
+
+func startWriter(t *testing.T, h *lab.Host, name, port string, dial func(context.Context, *lab.Host, string) (ledger.Store, error)) *dbWriter {
+	t.Helper()
+	at := func(ip string) ledger.Dialer {
+		return func(ctx context.Context) (ledger.Store, error) { return dial(ctx, h, ip+":"+port) }
+	}
+	service := h.Troupe("get", "service", name, "-o", "jsonpath={.spec.clusterIP}")
+	return &dbWriter{ledger.Start(t, name, 5*time.Millisecond, at(service)), name, at}
+}
+
+// has fails unless a database has all that was acknowledged until then.
+func (w *dbWriter) has(t *testing.T, until time.Time, dial ledger.Dialer) {
+	t.Helper()
+	if lost := w.Missing(t, until, dial); len(lost) > 0 {
+		t.Fatalf("%s has lost %s", w.name, lost)
+	}
+}
 
 func databaseManifest(t *testing.T, name string) string {
 	t.Helper()
@@ -54,7 +77,7 @@ func TestDatabasesKeepWhatTheyAcknowledge(t *testing.T) {
 	d.Troupe("volume", "repository", "default", backups)
 	d.apply(failingOver, databaseManifest(t, "postgres"),
 		strings.Replace(databaseManifest(t, "redis"), "accessModes:", "storageClassName: failing-over\n      accessModes:", 1))
-	d.writers = []*dbWriter{startWriter(t, d.Host, "postgres", dialPostgres), startWriter(t, d.Host, "redis", dialRedis)}
+	d.writers = []*dbWriter{startWriter(t, d.Host, "postgres", "5432", ledger.DialPostgres), startWriter(t, d.Host, "redis", "6379", ledger.DialRedis)}
 	d.assertIntact()
 	d.refuses("cordoned", "volume", "move", "data-redis-0", "--to", "m3")
 	d.Troupe("uncordon", "m3")
@@ -80,8 +103,8 @@ func (w *dbWriter) claim() string { return "data-" + w.name + "-0" }
 func (d databases) assertIntact() {
 	d.t.Helper()
 	for _, w := range d.writers {
-		w.awaitProgress(d.t)
-		w.has(d.t, time.Now(), w.dial)
+		w.AwaitProgress(d.t, 50)
+		w.has(d.t, time.Now(), w.Dial)
 	}
 }
 
@@ -129,13 +152,13 @@ func (d databases) restored() {
 		d.t.Log(d.Troupe("volume", "restore", "data-"+twin+"-0", "--of", w.claim(), "--to", "m3"))
 		d.apply(strings.NewReplacer("name: "+w.name, "name: "+twin, "app: "+w.name, "app: "+twin).Replace(databaseManifest(d.t, w.name)))
 		address := e2e.WaitReady(d.t, d.Host, twin, 1)[0].Status.PodIP
-		w.has(d.t, began, func(ctx context.Context) (database, error) { return dialers[w.name](ctx, d.Host, address) })
+		w.has(d.t, began, w.at(address))
 		d.Troupe("delete", "statefulset", twin)
 
 		// Restore in place, with no writes between the backup and the restore.
 		func() {
-			w.writing.Lock()
-			defer w.writing.Unlock()
+			resume := w.Pause()
+			defer resume()
 			d.t.Log(d.Troupe("volume", "backup", w.claim()), d.Troupe("volume", "restore", w.claim()))
 		}()
 	}
@@ -173,8 +196,8 @@ func (d databases) lost() {
 	d.Troupe("taint", "nodes", "m2", "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute")
 	d.t.Log(d.Troupe("volume", "failover", "data-postgres-0"))
 	for _, w := range d.writers {
-		w.awaitProgress(d.t)
-		w.has(d.t, copied[w.name], w.dial)
+		w.AwaitProgress(d.t, 50)
+		w.has(d.t, copied[w.name], w.Dial)
 	}
 
 	// m2 starts again, unaware of the failover.

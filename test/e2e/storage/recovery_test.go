@@ -13,26 +13,6 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// recoveryProcedure returns the commands of the manual's section on disaster recovery.
-func recoveryProcedure(t *testing.T) (commands []string) {
-	t.Helper()
-	page, err := os.ReadFile("../../../docs/operate/backup.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, section, _ := strings.Cut(string(page), "\n## Recover on a fresh node\n")
-	section, _, _ = strings.Cut(section, "\n#")
-	for line := range strings.Lines(section) {
-		if command, ok := strings.CutPrefix(line, "    troupe "); ok {
-			commands = append(commands, command)
-		}
-	}
-	if len(commands) == 0 {
-		t.Fatal("docs/operate/backup.md has no recovery procedure")
-	}
-	return commands
-}
-
 // recoverOn runs the documented procedure on a host whose agent has never run.
 func recoverOn(t *testing.T, h *lab.Host, repository, key string) stores {
 	t.Helper()
@@ -40,7 +20,7 @@ func recoverOn(t *testing.T, h *lab.Host, repository, key string) stores {
 	if err := os.WriteFile(keyFile, []byte(key+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, command := range recoveryProcedure(t) {
+	for _, command := range e2e.RecoveryProcedure(t) {
 		args := strings.Fields(strings.NewReplacer("/srv/backups", repository, "key.txt", keyFile).Replace(command))
 		if args[0] != "up" {
 			t.Log(h.Troupe(args...))
