@@ -234,8 +234,8 @@ func TestAgentRegistersWithAnAlreadyRunningKeeper(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	if now := g.read("keeper.log")[said:]; strings.Contains(now, "guarded") {
-		t.Fatalf("it guards before it was told to:\n%s", now)
+	if now := g.read("keeper.log")[said:]; strings.Contains(now, "supervising the agent") {
+		t.Fatalf("the keeper supervises an agent that has not registered:\n%s", now)
 	}
 	link()
 	g.until("the keeper that was there guards the agent", func() bool {

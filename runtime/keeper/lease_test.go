@@ -4,6 +4,7 @@ package keeper_test
 
 import (
 	"context"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -183,5 +184,49 @@ func TestAKeeperThatIsStartedAgainKeepsTheLease(t *testing.T) {
 	}
 	if at := p.waitExit(t); at < until-(100*time.Millisecond).Nanoseconds() {
 		t.Errorf("it ended %v before the lease", time.Duration(until-at))
+	}
+}
+
+func TestARestartedKeeperEnforcesTheLeaseWithoutTheLog(t *testing.T) {
+	for name, damage := range map[string]func(keeper.Log) error{
+		"the log cannot be opened": func(l keeper.Log) error { return errors.Join(os.Remove(l.Path), os.Mkdir(l.Path, 0o700)) },
+		"the FIFO is missing":      func(l keeper.Log) error { return os.Remove(l.Stdout) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := runDir(t)
+			c := start(t, config(dir, quiet()))
+			group := leased(t, c, dir, "a")
+			if err := damage(logOf(dir, "a")); err != nil {
+				t.Fatal(err)
+			}
+			for range 2 { // the first successor must keep the container's record
+				pid, err := keeperPID(dir)
+				if err != nil {
+					t.Fatal(err)
+				}
+				guarded{t, dir}.kill(pid)
+				until(t, func() bool { next, err := keeperPID(dir); return err == nil && next != pid }, func() string { return "no other keeper starts" })
+				run(t, group).waitExit(t)
+			}
+			if keeper.HoldsLease(dir) {
+				t.Error("HoldsLease is true before the first lease")
+			}
+
+			c.Close()
+			next := start(t, config(dir, quiet()))
+			adopted := logOf(dir, "a")
+			adopted.Lease = group
+			_ = next.Follow(t.Context(), adopted) // fails unless it repairs the damage
+			extend(t, next, time.Hour)
+			if !keeper.HoldsLease(dir) {
+				t.Error("the next agent does not renew the container's lease")
+			}
+			if err := next.Forget(t.Context(), "a"); err != nil {
+				t.Fatal(err)
+			}
+			if next.May(t.Context(), "a") == nil {
+				t.Error("the container is still registered after Forget")
+			}
+		})
 	}
 }

@@ -15,13 +15,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/troupe-sh/troupe/internal/atomicfile"
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
 const (
-	// leaseFile is in the state directory and contains "<boot ID> <expiry>".
-	leaseFile = "lease"
 	// killEvery is how often containers are killed while there is no lease. An agent that was paused may still
 	// start one.
 	killEvery = 50 * time.Millisecond
@@ -33,10 +30,9 @@ const (
 // lease tracks the node's lease: the leader's time-limited permission to run at-most-once pods. Their containers
 // are killed when it expires, because the leader may then start the pods on another node.
 type lease struct {
-	file   string
-	bootID string
-	log    *slog.Logger
-	wake   chan struct{}
+	file keeper.LeaseFile
+	log  *slog.Logger
+	wake chan struct{}
 
 	saving sync.Mutex // held by extend, which must not block enforce while it writes
 
@@ -47,22 +43,12 @@ type lease struct {
 }
 
 // openLease loads an earlier keeper's lease, unless the host has rebooted since.
-func openLease(file string, log *slog.Logger) (*lease, error) {
-	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+func openLease(runDir string, log *slog.Logger) (*lease, error) {
+	file, expiry, err := keeper.OpenLeaseFile(runDir)
 	if err != nil {
 		return nil, err
 	}
-	l := &lease{file: file, bootID: strings.TrimSpace(string(boot)), log: log, wake: make(chan struct{}, 1), cgroupByID: map[string]string{}}
-	b, err := os.ReadFile(file)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	if savedBootID, until, ok := strings.Cut(strings.TrimSpace(string(b)), " "); ok && savedBootID == l.bootID {
-		if l.expiry, err = strconv.ParseInt(until, 10, 64); err != nil {
-			return nil, fmt.Errorf("%s: %w: remove the file; at-most-once pods start when the node gets its next lease", file, err)
-		}
-	}
-	return l, nil
+	return &lease{file: file, expiry: expiry, log: log, wake: make(chan struct{}, 1), cgroupByID: map[string]string{}}, nil
 }
 
 // extend persists the new expiry before applying it, so that the next keeper does not kill containers early.
@@ -72,7 +58,7 @@ func (l *lease) extend(until int64) error {
 	if until <= l.expiry {
 		return nil
 	}
-	if err := atomicfile.Write(l.file, fmt.Appendf(nil, "%s %d\n", l.bootID, until), 0o600); err != nil {
+	if err := l.file.Save(until); err != nil {
 		return fmt.Errorf("save the node's lease: %w", err)
 	}
 	l.mu.Lock()
@@ -104,10 +90,12 @@ func (l *lease) register(spec keeper.Log) {
 	l.notify()
 }
 
-func (l *lease) unregister(id string) {
+func (l *lease) unregister(id string) (wasRegistered bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	_, wasRegistered = l.cgroupByID[id]
 	delete(l.cgroupByID, id)
+	return wasRegistered
 }
 
 // checkStart returns an error if a container must not start now.

@@ -62,7 +62,7 @@ type server struct {
 // Run runs the keeper until ctx is done or a client sends OpStop. The next keeper resumes from the state in
 // RunDir.
 func Run(ctx context.Context, c Config) error {
-	dir := filepath.Join(c.RunDir, "keeper")
+	dir := keeper.StateDir(c.RunDir)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func Run(ctx context.Context, c Config) error {
 		dir: dir, log: c.Log, buffers: newBufferPool(2 * runtime.GOMAXPROCS(0)), guard: newGuard(c.Log, held.drop), sockets: held, stop: stop,
 		containers: map[string]*container{},
 	}
-	if s.lease, err = openLease(filepath.Join(dir, leaseFile), c.Log); err != nil {
+	if s.lease, err = openLease(c.RunDir, c.Log); err != nil {
 		return err
 	}
 	if err := s.resume(); err != nil {
@@ -160,7 +160,7 @@ func (s *server) resume() error {
 			continue
 		}
 		id := strings.TrimSuffix(name, filepath.Ext(name))
-		if name != "lock" && name != leaseFile && !has(id+".json") { // left by an interrupted forget
+		if name != "lock" && name != keeper.LeaseFileName && !has(id+".json") { // left by an interrupted forget
 			if err := os.Remove(filepath.Join(s.dir, name)); err != nil {
 				return err
 			}
@@ -181,16 +181,20 @@ func (s *server) resumeOne(id string) error {
 	if spec.ContainerID != id {
 		return fmt.Errorf("%s.json belongs to container %q", id, spec.ContainerID)
 	}
+	s.lease.register(spec) // the container may be running even if its output cannot be collected
 	state := filepath.Join(s.dir, id)
 	if _, err := os.Stat(spec.Stdout); os.IsNotExist(err) {
-		return errors.Join(fmt.Errorf("its FIFO %s was removed", spec.Stdout), removeState(state))
+		removed := fmt.Errorf("its FIFO %s was removed", spec.Stdout)
+		if spec.Lease != "" {
+			return removed // the next keeper needs the record too
+		}
+		return errors.Join(removed, removeState(state))
 	}
 	c, err := follow(spec, state, s.buffers, s.log)
 	if err != nil {
 		return err
 	}
 	s.containers[id] = c
-	s.lease.register(spec)
 	return nil
 }
 
@@ -271,16 +275,15 @@ func (s *server) handle(ctx context.Context, request keeper.Request) ([]keeper.L
 		s.mu.Lock()
 		c := s.containers[request.ContainerID]
 		s.mu.Unlock()
-		if c == nil {
-			return nil, nil
+		if c != nil {
+			ctx, cancel := context.WithTimeout(ctx, drainTimeout)
+			defer cancel()
+			c.drain(ctx)
 		}
-		ctx, cancel := context.WithTimeout(ctx, drainTimeout)
-		defer cancel()
-		c.drain(ctx)
 		if request.Op == keeper.OpDrain {
 			return nil, nil
 		}
-		return nil, s.forget(c)
+		return nil, s.forget(request.ContainerID, c)
 	case keeper.OpGuard:
 		if request.Agent == nil {
 			return nil, errors.New("guard: no agent given")
@@ -339,14 +342,20 @@ func (s *server) follow(spec keeper.Log) error {
 	return nil
 }
 
-// forget stops collecting c, which has been drained.
-func (s *server) forget(c *container) error {
+// forget removes a container. c is its drained collector, or nil if it has none.
+func (s *server) forget(id string, c *container) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.containers[c.spec.ContainerID] != c {
-		return nil // forgotten by another request meanwhile
+	if s.containers[id] != c {
+		return nil // changed by another request meanwhile
 	}
-	delete(s.containers, c.spec.ContainerID)
-	s.lease.unregister(c.spec.ContainerID)
+	leased := s.lease.unregister(id)
+	if c == nil {
+		if leased {
+			return removeState(filepath.Join(s.dir, id))
+		}
+		return nil
+	}
+	delete(s.containers, id)
 	return c.forget()
 }
