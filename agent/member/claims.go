@@ -223,9 +223,9 @@ func (c *Cluster) Lease(keeper heartbeat.Lease) heartbeat.Lease {
 	if c == nil || !c.identity.State().AwaitLease {
 		return keeper
 	}
-	c.log.Info("this node has moved: at-most-once pods wait until the lease of its previous address has expired")
+	c.log.Info("this node has moved: at-most-once pods start only once no other copy can hold a lease")
 	return &identity.Lease{
-		Next: keeper.Extend, Now: time.Now,
+		Next: keeper.Extend, Now: time.Now, Held: c.holdsLease,
 		Published: func() bool { return c.publishedClaim(c.settings.Name, c.store.Machine()) == c.identity.State().Own },
 		Longest:   func() time.Duration { return liveness.LongestLease(c.nodeObject(c.settings.Name, c.store.Machine())) },
 		Expired:   func() error { return c.identity.Update(func(s *identity.State) { s.AwaitLease = false }) },

@@ -164,7 +164,7 @@ func (c *Cluster) open(ctx context.Context, config Config) error {
 	if c.meshAddress, err = c.mesh.Open(); err != nil {
 		return err
 	}
-	if err := c.claimIdentity(ctx, d, c.lastAddress(saved), joinedBefore); err != nil {
+	if err := c.claimIdentity(ctx, d, c.describeStart(saved), joinedBefore); err != nil {
 		return err
 	}
 	if err := c.connectMesh(ctx); err != nil {

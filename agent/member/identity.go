@@ -9,6 +9,8 @@ import (
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/agent/nodemesh"
 	"github.com/troupe-sh/troupe/cluster/identity"
+	"github.com/troupe-sh/troupe/runtime/host"
+	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
 // This file keeps a clone of a node's disk from starting while the original runs. A host must hold the
@@ -17,38 +19,45 @@ import (
 // cloneCheckTimeout bounds the delay of a boot while no server responds.
 const cloneCheckTimeout = 4 * time.Second
 
-// lastAddress returns the hostAddress with which this data directory last ran; "" if it is unknown.
-// Earlier releases record it only with the peers while they listen in the mesh.
-func (c *Cluster) lastAddress(saved nodemesh.Saved) string {
-	if c.meshAddress.IsValid() && saved.Address.IsValid() {
-		return c.settings.WithPort(saved.Address).String()
+// describeStart collects what distinguishes this host from one with a copy of its data directory.
+func (c *Cluster) describeStart(saved nodemesh.Saved) identity.Start {
+	hardware, err := host.HardwareID(c.address)
+	if err != nil {
+		c.log.Warn("cannot identify this host's hardware, so only its address distinguishes it from a clone", "error", err)
 	}
-	return c.identity.State().Own.Address
+	start := identity.Start{
+		Machine: c.store.Machine(), Address: c.hostAddress(), Hardware: hardware,
+		Meshed: c.meshAddress.IsValid(), HoldsLease: c.holdsLease(),
+	}
+	if saved.Address.IsValid() {
+		start.SavedAddress = c.settings.WithPort(saved.Address).String()
+	}
+	return start
 }
 
-// claimIdentity returns once this host holds the node's identity. At an unchanged address that
+func (c *Cluster) holdsLease() bool { return keeper.HoldsLease(c.settings.RunDir) }
+
+// claimIdentity returns once this host holds the node's identity. On an unchanged host that
 // needs no other node, so a whole cluster can restart in any order.
-func (c *Cluster) claimIdentity(ctx context.Context, d *datadir.Dir, lastAddress string, joinedBefore bool) error {
-	address, meshDown := c.hostAddress(), c.mesh.NeedsInterface()
-	moved := identity.Moved(lastAddress, address)
-	// A clone can have an unchanged address. Check before WireGuard comes up and diverts the original's
-	// traffic.
+func (c *Cluster) claimIdentity(ctx context.Context, d *datadir.Dir, start identity.Start, joinedBefore bool) error {
+	moved, meshDown := c.identity.State().HostChanged(start), c.mesh.NeedsInterface()
+	// A clone can look unchanged. Check before WireGuard comes up and diverts the original's traffic.
 	if !moved && joinedBefore && meshDown {
 		if original := c.findRunningCopy(ctx); original != "" {
 			return c.refuseToStart(d, original, moved)
 		}
 	}
-	if c.identity.State().Superseded(c.store.Machine()) {
-		c.disconnectMesh()
-		meshDown = true
-	} else if !moved {
-		if err := c.identity.Update(func(s *identity.State) { s.Resume(address) }); err != nil {
+	if !c.identity.State().MustMove(start) {
+		if err := c.identity.Update(func(s *identity.State) { s.Resume(start) }); err != nil {
 			c.log.Warn("cannot record this node's address, so a clone of its disk would not be detected", "error", err)
 		}
 		return nil
 	}
-	// The address has changed, or another copy has taken over: the servers must grant a new claim.
-	outcome, err := c.move(ctx, d, lastAddress)
+	if c.identity.State().Superseded(start.Machine) {
+		c.disconnectMesh()
+		meshDown = true
+	}
+	outcome, err := c.move(ctx, d, start)
 	if err != nil {
 		if meshDown {
 			c.disconnectMesh() // the move may have connected it
@@ -58,15 +67,12 @@ func (c *Cluster) claimIdentity(ctx context.Context, d *datadir.Dir, lastAddress
 	if !outcome.Granted {
 		return c.refuseToStart(d, outcome.Original, moved)
 	}
-	c.log.Info("this node has moved to a new address", "address", address)
-	return c.identity.Update(func(s *identity.State) {
-		s.Grant(outcome)
-		s.Recovered = false
-	})
+	c.log.Info("this host has claimed the node's identity", "address", start.Address)
+	return c.identity.Update(func(s *identity.State) { s.Grant(start, outcome) })
 }
 
 // findRunningCopy returns the address at which a server reaches this node already, or "", and records
-// a claim of another copy. Behind NAT, a clone at another site can have the address of its original.
+// a claim of another copy. It is the only check for a clone with its original's address and hardware ID.
 func (c *Cluster) findRunningCopy(ctx context.Context) (address string) {
 	ctx, cancel := context.WithTimeout(ctx, cloneCheckTimeout)
 	defer cancel()

@@ -2,14 +2,12 @@ package member
 
 import (
 	"log/slog"
-	"net/netip"
 	"path/filepath"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/troupe-sh/troupe/agent/nodemesh"
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/identity"
@@ -61,30 +59,6 @@ func TestOnlyTheHolderOfAClaimIsAdmitted(t *testing.T) {
 	} {
 		if err := c.admit("n", "id", test.address, test.claim); (err == nil) != test.want {
 			t.Errorf("%s: got %v, want admitted=%t", name, err, test.want)
-		}
-	}
-}
-
-// An earlier release in the mesh leaves its own claim empty or outdated.
-func TestAnUpgradeInTheMeshIsNoMove(t *testing.T) {
-	const before, now = "192.168.1.2:7420", "192.168.1.3:7420"
-	saved := nodemesh.Saved{Address: netip.MustParseAddrPort(now).Addr()}
-	for own, want := range map[identity.Claim]identity.Claim{
-		{}:                               {Address: now},
-		{Address: before}:                {Address: now},
-		{Generation: 1, Address: before}: {Generation: 1, Address: before}, // which the servers admit
-	} {
-		state := identity.State{Own: own}
-		c := clusterWithIdentity(t, state)
-		if got := c.lastAddress(saved); got != own.Address {
-			t.Errorf("%s: outside the mesh, the last address is %q", own, got)
-		}
-		c.meshAddress = netip.MustParseAddr("10.42.3.1")
-		if got := c.lastAddress(saved); got != now {
-			t.Errorf("%s: in the mesh, the last address is %q", own, got)
-		}
-		if state.Resume(now); state.Own != want {
-			t.Errorf("%s: resumes as %s, want %s", own, state.Own, want)
 		}
 	}
 }

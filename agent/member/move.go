@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"sync"
@@ -17,24 +18,17 @@ import (
 const (
 	moveRetry    = 500 * time.Millisecond
 	moveReminder = time.Minute // between two warnings with the same cause
-
-	// roundsOutsideMesh is the number of rounds with too few responses after which a move also uses the
-	// WireGuard mesh. The mesh is the only path to a server behind NAT. But a clone shares the original node's
-	// WireGuard key, so connecting can divert the original's traffic.
-	roundsOutsideMesh = 2
-	// meshSettle is how long a diverted node needs to notice its dead links and to renew their sessions.
-	meshSettle = 10 * time.Second
 )
 
-// move asks the servers to accept this host as the node, whose data directory last ran at lastAddress. The
+// move asks the servers to accept this host as the node. The
 // host could be a clone, so each round probes the previous address and queries the servers. [identity.Move]
 // evaluates the rounds until the move is granted or refused.
-func (c *Cluster) move(ctx context.Context, d *datadir.Dir, lastAddress string) (outcome identity.Outcome, err error) {
+func (c *Cluster) move(ctx context.Context, d *datadir.Dir, start identity.Start) (outcome identity.Outcome, err error) {
 	log, state := c.log, c.identity.State()
-	attempt := identity.Move{Machine: c.store.Machine(), Address: c.hostAddress(), Previous: state.Holder(c.store.Machine()), Servers: d.ServerList(), Forced: state.Recovered}
+	attempt, lastAddress := state.NewMove(start, d.ServerList(), rand.Uint64()), state.LastAddress(start)
 	addresses := []string{attempt.Address}
-	if c.meshAddress.IsValid() {
-		attempt.Settle, addresses = meshSettle, append(addresses, c.tlsAddress())
+	if start.Meshed {
+		addresses = append(addresses, c.tlsAddress())
 	}
 	log.Info("checking that no other copy of this node is running", "address", attempt.Address, "previous", lastAddress)
 	if c.IsServer() {
@@ -53,9 +47,15 @@ func (c *Cluster) move(ctx context.Context, d *datadir.Dir, lastAddress string) 
 		}
 		defer rendezvous.Close()
 	}
-	var servers []string         // of all rounds: a server that has started reports only its mesh address
-	var roundsLackingServers int // rounds with too few servers
+	var servers []string              // of all rounds: a server that has started reports only its mesh address
+	var responses []identity.Response // of the last round
 	for warned := map[string]time.Time{}; ; {
+		// Only a lack of servers calls for fetching their keys again.
+		if start.Meshed && attempt.UsesMesh() && (c.stopMesh == nil || outcome.LacksServers) {
+			if err := c.askThroughMesh(ctx, responses); err != nil {
+				return outcome, err
+			}
+		}
 		attempt.Forced = c.takeReconnect().Force || attempt.Forced
 		var consulServers []string
 		var consulErr error
@@ -68,7 +68,7 @@ func (c *Cluster) move(ctx context.Context, d *datadir.Dir, lastAddress string) 
 			sighting = c.probeForCopy(ctx, attempt.Machine, attempt.Request(), slices.Compact([]string{attempt.Previous.Address, lastAddress}))
 		})
 		servers = slices.Compact(slices.Sorted(slices.Values(append(servers, consulServers...))))
-		responses := c.askServers(ctx, servers, attempt.Request(), func(r identity.Response) { servers = append(servers, r.Dialed) })
+		responses = c.askServers(ctx, servers, attempt.Request(), func(r identity.Response) { servers = append(servers, r.Dialed) })
 		c.hintEndpoints(consulServers, responses)
 		probing.Wait()
 		if ctx.Err() != nil {
@@ -82,16 +82,9 @@ func (c *Cluster) move(ctx context.Context, d *datadir.Dir, lastAddress string) 
 			if consulErr != nil {
 				log.Warn("cannot look for the servers in Consul", "error", consulErr)
 			}
-			log.Warn(fmt.Sprintf("this node's address has changed from %s to %s, and the agent waits because it could be a clone: %s. "+
+			log.Warn(fmt.Sprintf("%s, and the agent waits because it could be a clone: %s. "+
 				"If the servers have new addresses too, run '%s'. If they are down and no other copy of this node is running, add --force",
-				lastAddress, attempt.Address, outcome.Blocked, d.Command("reconnect", "SERVER-IP")))
-		}
-		if outcome.LacksServers && c.meshAddress.IsValid() {
-			if roundsLackingServers++; roundsLackingServers >= roundsOutsideMesh {
-				if err := c.askThroughMesh(ctx, responses); err != nil {
-					return outcome, err
-				}
-			}
+				moveCause(state, start), outcome.Blocked, d.Command("reconnect", "SERVER-IP")))
 		}
 		time.Sleep(moveRetry)
 	}
@@ -105,6 +98,16 @@ func (c *Cluster) hintEndpoints(listed []string, responses []identity.Response) 
 			c.mesh.Hint(at.Addr())
 		}
 	}
+}
+
+func moveCause(state identity.State, start identity.Start) string {
+	if last := state.LastAddress(start); identity.Moved(last, start.Address) {
+		return fmt.Sprintf("this node's address has changed from %s to %s", last, start.Address)
+	}
+	if state.HostChanged(start) {
+		return "this node last ran on other hardware (its system UUID or MAC address has changed)"
+	}
+	return "another host has claimed this node's identity"
 }
 
 // askThroughMesh lets the next rounds of a move reach the servers' mesh addresses. The servers that

@@ -1,9 +1,9 @@
 // Package identity decides which host holds a node's identity when its data directory
-// appears at a new address. The node may have moved, or it may have been cloned.
+// appears at a new address or on other hardware ([Start]). The node may have moved, or it may have been cloned.
 //
-// An agent at a new address starts nothing until a majority of the other servers has recorded
-// its [Claim]; [Move] decides when to ask for that. Those servers reject the previous address
-// from then on, so a copy there has no quorum. The exchange does not use Raft, because all
+// Such an agent starts nothing until a majority of the other servers has recorded
+// its [Claim]; [Move] decides when to ask for that. Those servers reject the previous claim
+// from then on, so its holder has no quorum. The exchange does not use Raft, because all
 // servers may have moved. The node then publishes its claim in its Node object, which binds
 // every later leader, and [Lease] waits until the previous holder's lease has expired.
 //

@@ -18,6 +18,8 @@ import (
 type State struct {
 	Own    Claim  `json:"own"`
 	Claims Claims `json:"claims,omitempty"` // a worker node knows only those for its own identity
+	// Hardware is the [Start.Hardware] with which this copy last ran. Earlier releases drop it.
+	Hardware string `json:"hardware,omitempty"`
 
 	CatchUp    bool `json:"catchUp,omitempty"`    // the server must catch up before it votes; set until the journal has recorded that
 	AwaitLease bool `json:"awaitLease,omitempty"` // the previous holder's lease may not have expired yet
@@ -31,26 +33,6 @@ func (s State) Holder(machine string) Claim { return Latest(s.Own, s.Claims[mach
 
 // Superseded reports whether another copy is known to have claimed this node's identity.
 func (s State) Superseded(machine string) bool { return s.Holder(machine) != s.Own }
-
-// Moved reports whether a data directory that last ran at one address, if known, is now at another.
-func Moved(last, address string) bool { return last != "" && last != address }
-
-// MustMove reports whether an agent at address needs a [Move] before it starts.
-func (s State) MustMove(machine, address string) bool {
-	return Moved(s.Own.Address, address) || s.Superseded(machine)
-}
-
-// Resume records a start at address that needed no move. A claim that the servers have recorded
-// stays as it is.
-func (s *State) Resume(address string) {
-	s.Recovered = false
-	if s.Own.Generation == 0 {
-		s.Own.Address = address
-	}
-}
-
-// Grant records a granted move.
-func (s *State) Grant(o Outcome) { s.Own, s.CatchUp, s.AwaitLease = o.Claim, o.CatchUp, o.AwaitLease }
 
 // File stores a [State]. Readers never wait for the disk.
 type File struct {

@@ -30,3 +30,30 @@ func TestAMovedNodeWaitsForTheLongestEarlierLease(t *testing.T) {
 		t.Errorf("the first lease is usable after %s, want %s", got, want)
 	}
 }
+
+func TestWhichLeasesAreUsableAfterAMove(t *testing.T) {
+	for name, test := range map[string]struct{ published, held, want bool }{
+		"the host still holds its lease":    {published: true, held: true, want: true},
+		"the claim is not published":        {held: true},
+		"a response arrives after the wait": {published: true},
+	} {
+		sent := time.Unix(1000, 0)
+		now, usable := sent, false
+		l := &Lease{
+			Next:      func(context.Context, time.Time, time.Duration) error { usable = true; return nil },
+			Published: func() bool { return test.published },
+			Held:      func() bool { return test.held },
+			Expired:   func() error { return nil },
+			Now:       func() time.Time { return now },
+		}
+		for range 2 {
+			if err := l.Extend(t.Context(), sent, 15*time.Second); err != nil {
+				t.Fatal(err)
+			}
+			now = now.Add(time.Minute)
+		}
+		if usable != test.want {
+			t.Errorf("%s: usable is %t, want %t", name, usable, test.want)
+		}
+	}
+}

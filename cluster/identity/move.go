@@ -7,11 +7,19 @@ import (
 	"time"
 )
 
-// quietTime is how long the previous address must stay unreachable. It outlasts the moment in
-// which a restarting agent has no listener.
-const quietTime = 2 * time.Second
+const (
+	// quietTime is how long the previous address must stay unreachable. It outlasts the moment in
+	// which a restarting agent has no listener.
+	quietTime = 2 * time.Second
+	// meshSettle is how long a diverted node needs to notice its dead links and to renew their sessions.
+	meshSettle = 10 * time.Second
+	// roundsOutsideMesh is the number of rounds with too few responses after which a move uses the mesh.
+	roundsOutsideMesh = 2
+	// maxSkip bounds [Move.Skip].
+	maxSkip = 1 << 30
+)
 
-// Move is an agent's attempt to claim its node's identity at a new address. The data directory may be a
+// Move is an agent's attempt to claim its node's identity for a changed host. The data directory may be a
 // clone, whose original still runs. The caller sends [Move.Request] to all servers, probes
 // [Move.Previous], and passes the results to [Move.Step], until the move is granted or refused. A claim is
 // proposed only after the probes have found no other copy, so a refused clone leaves nothing behind. Move
@@ -25,9 +33,17 @@ type Move struct {
 	// Settle extends the quiet time on a network where this copy can divert the original's
 	// traffic. It is how long a running original needs to become reachable again.
 	Settle time.Duration
+	// Incumbent is set if this host was running the node under the Previous claim a moment ago. It
+	// needs no quiet time, in which its lease would expire.
+	Incumbent bool
+	// Skip is a random number of generations to leave out. Without it, two copies at the same address
+	// could propose the same claim, and both would be granted.
+	Skip uint64
 
 	quietSince time.Time // since when no other copy has been seen
 	proposal   Claim     // zero until the quiet time has passed
+
+	roundsLackingServers int
 }
 
 // Outcome is the result of one round. With neither Granted nor Original, the move continues.
@@ -51,9 +67,16 @@ func (m *Move) Request() Request {
 	return Request{Address: m.Address, Claim: m.proposal, Probe: m.proposal == Claim{}}
 }
 
+// UsesMesh reports whether the next round also goes through the WireGuard mesh, if there is one. The
+// mesh is the only path to a server behind NAT, but a clone that connects diverts the original's traffic.
+func (m *Move) UsesMesh() bool { return m.Incumbent || m.roundsLackingServers >= roundsOutsideMesh }
+
 // Step evaluates a round. sighting is the result of this copy's probe of the previous address.
 func (m *Move) Step(now time.Time, sighting Sighting, responses []Response) Outcome {
 	for _, r := range responses {
+		if r.Holder.Supersedes(m.Previous) && r.Holder != m.proposal {
+			m.Incumbent = false
+		}
 		m.Previous, m.Servers = Latest(m.Previous, r.Holder), m.Servers.Latest(r.Servers)
 		if r.Original.Presence > sighting.Presence {
 			sighting = r.Original
@@ -65,7 +88,14 @@ func (m *Move) Step(now time.Time, sighting Sighting, responses []Response) Outc
 	agreed, missing := m.countResponders(responses)
 	if blocked := m.blockedReason(sighting, agreed, missing); blocked != "" && !m.Forced {
 		m.quietSince, m.proposal = time.Time{}, Claim{}
-		return Outcome{Blocked: blocked, LacksServers: sighting.Presence == Absent}
+		lacksServers := sighting.Presence == Absent
+		if lacksServers {
+			m.roundsLackingServers++
+		}
+		return Outcome{Blocked: blocked, LacksServers: lacksServers}
+	}
+	if m.quietSince.IsZero() {
+		m.quietSince = now
 	}
 	switch {
 	case m.proposal != Claim{} && m.Previous.Supersedes(m.proposal): // another copy was faster
@@ -75,16 +105,23 @@ func (m *Move) Step(now time.Time, sighting Sighting, responses []Response) Outc
 			Granted: true, Claim: m.proposal, AwaitLease: agreed+len(missing) > 0,
 			CatchUp: m.isServer() && !m.Forced && m.Servers.Quorum(m.Machine, responses) != nil,
 		}
-	case m.quietSince.IsZero():
-		m.quietSince = now
-	case now.Sub(m.quietSince) < quietTime: // keep probing
-	case now.Sub(m.quietSince) < quietTime+m.Settle && agreed > 0 && !m.Forced: // keep probing; see Settle
+	case now.Sub(m.quietSince) < m.requiredQuietTime(agreed): // keep probing
 	case m.Previous.Generation == 0 && slices.ContainsFunc(responses, func(r Response) bool { return r.Legacy }):
 		return Outcome{Granted: true, Claim: Claim{Address: m.Address}} // an older leader would reject the claim's annotation
 	default:
-		m.proposal = Claim{m.Previous.Generation + 1, m.Address}
+		m.proposal = Claim{m.Previous.Generation + 1 + m.Skip, m.Address}
 	}
 	return Outcome{}
+}
+
+func (m *Move) requiredQuietTime(responders int) time.Duration {
+	switch {
+	case m.Incumbent:
+		return 0
+	case m.Forced || responders == 0:
+		return quietTime
+	}
+	return quietTime + m.Settle
 }
 
 func (m *Move) isServer() bool { return m.Servers.Nodes[m.Machine] != "" }

@@ -35,7 +35,8 @@ func (s *Switch) NewSite() *Site {
 	t := s.t
 	t.Helper()
 	lan := newSwitch(t, netip.MustParsePrefix("192.168.1.0/24"))
-	lan.routed = true
+	s.sites++
+	lan.routed, lan.site = true, s.sites
 	site := &Site{Switch: lan, internet: s, Router: &Host{t: t, ID: lan.dir, Name: "router", ns: lan.ns, Addr: s.Next()}}
 	if err := errors.Join(s.plug(site.Router), site.Router.In(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644) })); err != nil {
 		t.Fatalf("connect a site: %v", err)

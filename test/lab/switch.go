@@ -30,6 +30,8 @@ type Switch struct {
 	last    netip.Addr        // the last allocated address
 	ports   map[string]string // bridge port names, by host ID
 	routed  bool              // the hosts' default route leads to the switch's own address
+	site    byte              // makes the MAC addresses of sites differ
+	sites   byte              // the number of sites that are connected to this switch
 }
 
 const bridge = "switch"
@@ -139,7 +141,7 @@ func (s *Switch) plug(h *Host) error {
 				return err
 			}
 		}
-		mac := append([]byte{2, 0}, h.Addr.AsSlice()...) // stable across reboots, like a real NIC's
+		mac := append([]byte{2, s.site}, h.Addr.AsSlice()...) // stable across reboots, like a real NIC's
 		veth := &netlink.Veth{
 			LinkAttrs: netlink.LinkAttrs{Name: port}, PeerName: "eth0", PeerHardwareAddr: mac, PeerNamespace: netlink.NsFd(host),
 		}

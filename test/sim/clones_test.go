@@ -20,45 +20,60 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
-// TestClones clones a server or a worker node while hosts crash and links fail. One identity
-// never acts in two places: no two copies hold a lease, and no two can form a quorum.
+// TestClones clones a server or a worker node while hosts crash, addresses change and links fail.
+// One identity never acts in two places: no two copies hold a lease, and no two can form a quorum.
 //
 // The decisions of package identity and the heartbeat and liveness actors are real. The requests
 // between agents are modelled, and so is Raft: the first server leads, and a copy can form a
 // quorum if enough servers admit it.
+//
+// Half of the worlds have a WireGuard mesh. There, copies can have the same address, some servers
+// are behind NAT, and a server reaches only the copy that has last sent to it through the mesh.
 func TestClones(t *testing.T) { Run(t, cloneScenario) }
 
-const clonedNode = "m0" // its name and machine ID
+const (
+	clonedNode   = "m0" // its name and machine ID
+	firstAddress = "address0"
+)
 
 type cloneWorld struct {
 	*World
-	list      identity.ServerList
-	servers   []string                   // without the cloned node
-	claims    map[string]identity.Claims // by server
-	published identity.Claim             // in the Node object
-	copies    []*nodeCopy
+	list        identity.ServerList
+	servers     []string                   // without the cloned node
+	claims      map[string]identity.Claims // by server
+	published   identity.Claim             // in the Node object
+	copies      []*nodeCopy
+	addresses   int           // how many have been allocated
+	followDelay time.Duration // the longest; see follow
+
+	meshed    bool
+	behindNAT map[string]bool      // by server
+	sessions  map[string]*nodeCopy // by server: the copy that has the WireGuard session
 }
 
-// nodeCopy is a host with the cloned node's data directory. Its name is its address.
+// nodeCopy is a host with the cloned node's data directory. Its name is its hardware ID.
 type nodeCopy struct {
 	*Host
 	w          *cloneWorld
 	disk       identity.State
+	address    string
 	running    bool
+	inMesh     bool // its WireGuard interface is up
 	refusedFor string
 	lease      time.Time // the keeper's, which outlives the agent
 }
 
 func cloneScenario(world *World) {
 	w := newCloneWorld(world)
-	original := w.addCopy(identity.State{Own: w.published})
+	original := w.addCopy(identity.State{}, firstAddress)
 	w.Check(w.actsInOnePlace)
 	w.Run(3 * time.Second)
 
-	clone := w.addCopy(original.disk)
-	if !w.Until(time.Minute, func() bool { return clone.refusedFor == original.Name }) || !original.running {
+	clone := w.clone(original)
+	if !w.Until(time.Minute, func() bool { return clone.refusedFor == original.address }) || !original.running {
 		w.Failf("the clone of a reachable node was not refused")
 	}
+	w.checkRebootNeedsNoServer(original)
 	for range 25 {
 		w.injectFault()
 		w.Run(w.between(0, 8*time.Second))
@@ -75,17 +90,35 @@ func cloneScenario(world *World) {
 	if !w.Until(2*time.Minute, func() bool { return survivor.lease.After(since.Add(time.Minute)) }) {
 		w.Failf("%s is the only copy, but gets no lease", survivor.Name)
 	}
+	w.checkNewAddressKeepsLease(survivor)
+}
+
+func (w *cloneWorld) checkRebootNeedsNoServer(c *nodeCopy) {
+	if c.reboot(); !c.running {
+		w.Failf("%s waits for the servers after a reboot", c.Name)
+	}
+}
+
+func (w *cloneWorld) checkNewAddressKeepsLease(c *nodeCopy) {
+	w.Wire.Loss, w.followDelay = 0, time.Second
+	w.Run(5 * time.Second)
+	c.changeAddress()
+	if w.Until(time.Minute, func() bool { return !c.holdsLease() }) {
+		w.Failf("%s lost its lease after its address changed", c.Name)
+	}
 }
 
 func newCloneWorld(world *World) *cloneWorld {
 	w := &cloneWorld{
-		World: world, claims: map[string]identity.Claims{}, published: identity.Claim{Address: "copy0"},
-		list: identity.ServerList{Sequence: 1, Nodes: map[string]string{}},
+		World: world, claims: map[string]identity.Claims{}, published: identity.Claim{Address: firstAddress},
+		list: identity.ServerList{Sequence: 1, Nodes: map[string]string{}}, followDelay: 20 * time.Second,
+		meshed: world.rand.IntN(2) == 0, behindNAT: map[string]bool{}, sessions: map[string]*nodeCopy{},
 	}
 	w.Stall = time.Second
 	for i := range 1 + w.rand.IntN(4) {
 		name := fmt.Sprint("server", i)
 		w.servers, w.list.Nodes[name] = append(w.servers, name), name
+		w.behindNAT[name] = w.meshed && i > 0 && w.rand.IntN(2) == 0
 	}
 	if w.rand.IntN(2) == 0 {
 		w.list.Nodes[clonedNode] = clonedNode
@@ -97,7 +130,9 @@ func newCloneWorld(world *World) *cloneWorld {
 			case *command.Sync:
 				ctx.Respond(&command.Synced{})
 			case liveness.Heartbeat:
-				if m.Answer = ctx.Sender(); w.holder(leader.Name).Admits(m.Answer.Address) {
+				m.Answer = ctx.Sender()
+				sender := w.copies[slices.IndexFunc(w.copies, func(c *nodeCopy) bool { return c.Name == m.Answer.Address })]
+				if w.sessions[leader.Name] = sender; w.admits(leader.Name, sender) {
 					ctx.Send(leader.System.NewLocalPID("node/liveness"), m)
 				}
 			}
@@ -115,22 +150,26 @@ func newCloneWorld(world *World) *cloneWorld {
 
 // holder is a server's view. Only the leader's replica is current.
 func (w *cloneWorld) holder(server string) identity.Claim {
-	replica := identity.Claim{Address: "copy0"}
+	replica := identity.Claim{Address: firstAddress}
 	if server == w.servers[0] {
 		replica = w.published
 	}
 	return identity.Latest(replica, w.claims[server][clonedNode])
 }
 
+func (w *cloneWorld) admits(server string, c *nodeCopy) bool {
+	return w.holder(server).AdmitsClaim(c.disk.Own)
+}
+
 func (w *cloneWorld) actsInOnePlace() error {
 	var leased, voting []string
 	for _, c := range w.copies {
-		if c.lease.After(w.Now()) {
+		if c.holdsLease() {
 			leased = append(leased, c.Name)
 		}
 		votes := 1
 		for _, s := range w.servers {
-			if w.holder(s).Admits(c.Name) {
+			if w.admits(s, c) {
 				votes++
 			}
 		}
@@ -146,10 +185,10 @@ func (w *cloneWorld) actsInOnePlace() error {
 
 func (w *cloneWorld) injectFault() {
 	c := w.copies[w.rand.IntN(len(w.copies))]
-	switch w.rand.IntN(7) {
+	switch w.rand.IntN(9) {
 	case 0:
 		if len(w.copies) < 4 {
-			w.addCopy(c.disk)
+			w.clone(c)
 		}
 	case 1:
 		c.stop()
@@ -157,6 +196,10 @@ func (w *cloneWorld) injectFault() {
 		c.boot()
 	case 4:
 		clear(w.cut)
+	case 5:
+		c.reboot()
+	case 6:
+		c.changeAddress()
 	default:
 		for _, other := range append([]string{"copy0", "copy1", "copy2", "copy3"}, w.servers...) {
 			w.Cut(c.Name, other, w.rand.IntN(4) > 0)
@@ -164,16 +207,34 @@ func (w *cloneWorld) injectFault() {
 	}
 }
 
-func (w *cloneWorld) addCopy(disk identity.State) *nodeCopy {
-	c := &nodeCopy{Host: w.Host(fmt.Sprint("copy", len(w.copies))), w: w, disk: disk}
+func (w *cloneWorld) newAddress() string {
+	w.addresses++
+	return fmt.Sprint("address", w.addresses)
+}
+
+func (w *cloneWorld) clone(original *nodeCopy) *nodeCopy {
+	if w.meshed && w.rand.IntN(3) > 0 { // at another site
+		return w.addCopy(original.disk, original.address)
+	}
+	return w.addCopy(original.disk, w.newAddress())
+}
+
+func (w *cloneWorld) addCopy(disk identity.State, address string) *nodeCopy {
+	c := &nodeCopy{Host: w.Host(fmt.Sprint("copy", len(w.copies))), w: w, disk: disk, address: address}
 	w.copies = append(w.copies, c)
 	c.boot()
 	return c
 }
 
 func (w *cloneWorld) probe(from string, holder identity.Claim, request identity.Request) identity.Sighting {
-	if request.Probe && w.Joined(from, holder.Address) && slices.ContainsFunc(w.copies, func(c *nodeCopy) bool { return c.Name == holder.Address && c.running }) {
-		return identity.Sighting{Address: holder.Address, Presence: identity.Running}
+	for _, c := range w.copies {
+		routed := c.address == holder.Address
+		if w.meshed {
+			routed = w.sessions[from] == c
+		}
+		if request.Probe && routed && c.running && w.Joined(from, c.Name) {
+			return identity.Sighting{Address: c.address, Presence: identity.Running}
+		}
 	}
 	return identity.Sighting{}
 }
@@ -184,8 +245,11 @@ func (c *nodeCopy) askServers(request identity.Request, done func([]identity.Res
 	var responses []identity.Response
 	for _, s := range w.servers {
 		w.AfterFunc(w.between(0, time.Second), func() {
-			if !w.Joined(c.Name, s) {
+			if !w.Joined(c.Name, s) || w.behindNAT[s] && !c.inMesh {
 				return
+			}
+			if c.inMesh {
+				w.sessions[s] = c
 			}
 			w.claims[s] = w.claims[s].Merge(identity.Claims{clonedNode: request.Claim})
 			if w.rand.Float64() >= w.Wire.Loss {
@@ -202,38 +266,60 @@ func (c *nodeCopy) stop() {
 	}
 }
 
+func (c *nodeCopy) holdsLease() bool { return c.lease.After(c.w.Now()) }
+
+func (c *nodeCopy) describeStart() identity.Start {
+	return identity.Start{Machine: clonedNode, Address: c.address, Hardware: c.Name, Meshed: c.w.meshed, HoldsLease: c.holdsLease()}
+}
+
+func (c *nodeCopy) reboot() {
+	c.lease, c.inMesh = time.Time{}, false
+	c.boot()
+}
+
+func (c *nodeCopy) changeAddress() {
+	c.address = c.w.newAddress()
+	c.boot()
+}
+
+// boot starts the agent, or restarts it.
 func (c *nodeCopy) boot() {
 	c.stop()
 	c.Boot()
-	if c.disk.MustMove(clonedNode, c.Name) {
-		c.move(&identity.Move{Machine: clonedNode, Address: c.Name, Previous: c.disk.Holder(clonedNode), Servers: c.w.list})
+	if start := c.describeStart(); c.disk.MustMove(start) {
+		c.inMesh = c.inMesh && !c.disk.Superseded(clonedNode)
+		c.move(c.disk.NewMove(start, c.w.list, c.w.rand.Uint64()))
 	} else {
+		c.disk.Resume(start)
 		c.run()
 	}
 }
 
 func (c *nodeCopy) move(m *identity.Move) {
+	c.inMesh = c.inMesh || m.UsesMesh()
 	own := c.w.probe(c.Name, m.Previous, m.Request())
 	c.askServers(m.Request(), func(responses []identity.Response) {
 		outcome := m.Step(c.Now(), own, responses)
 		c.w.Note("%s: %+v", c.Name, outcome)
 		switch c.refusedFor = outcome.Original; {
 		case outcome.Granted:
-			c.disk.Grant(outcome)
+			c.disk.Grant(c.describeStart(), outcome)
 			c.run()
 		case c.refusedFor == "":
 			c.move(m)
+		default:
+			c.inMesh = false
 		}
 	})
 }
 
 func (c *nodeCopy) run() {
 	w := c.w
-	c.running = true
+	c.running, c.inMesh = true, true
 	var lease heartbeat.Lease = c
 	if c.disk.AwaitLease {
 		lease = &identity.Lease{
-			Next: c.Extend, Now: c.Now,
+			Next: c.Extend, Now: c.Now, Held: c.holdsLease,
 			Published: func() bool { return w.published == c.disk.Own },
 			Expired:   func() error { c.disk.AwaitLease = false; return nil },
 		}
@@ -248,15 +334,15 @@ func (c *nodeCopy) run() {
 // follow publishes the claim and notices a takeover, both late: safety must not depend on it.
 func (c *nodeCopy) follow() {
 	w := c.w
-	w.after(w.between(0, 20*time.Second), c.life, func() {
-		if leader := w.servers[0]; w.Joined(c.Name, leader) && w.holder(leader).Admits(c.Name) {
+	w.after(w.between(0, w.followDelay), c.life, func() {
+		if leader := w.servers[0]; w.Joined(c.Name, leader) && w.admits(leader, c) {
 			w.published = c.disk.Own
 		}
-		c.askServers(identity.Request{Address: c.Name, Claim: c.disk.Own}, func(responses []identity.Response) {
+		c.askServers(identity.Request{Address: c.address, Claim: c.disk.Own}, func(responses []identity.Response) {
 			for _, r := range responses {
 				c.disk.Claims = c.disk.Claims.Merge(identity.Claims{clonedNode: r.Holder})
 			}
-			if c.disk.MustMove(clonedNode, c.Name) {
+			if c.disk.Superseded(clonedNode) {
 				c.boot()
 			} else {
 				c.follow()

@@ -3,8 +3,16 @@
 package sites_test
 
 import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 
+	"github.com/troupe-sh/troupe/cluster/identity"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -60,4 +68,92 @@ func TestClonesAndMovesBehindNAT(t *testing.T) {
 	up(t, vps)
 	waitClaim(vps)
 	waitPath(t, vps, "worker", "server", "via vps")
+}
+
+// The clone's vote would give the isolated server a quorum.
+func TestACloneWithItsOriginalsAddressWaitsInAMinority(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, lab.SlowElections)
+	n.containerd = lab.StartContainerd(t)
+	vps, isolated := n.host("vps", n.internet), n.host("isolated", n.internet)
+	n.addSites()
+	original, clone := n.host("server", n.home.Switch), n.host("server", n.office.Switch)
+	if clone.Addr != original.Addr {
+		t.Fatalf("the clone is at %s, and the original at %s", clone.Addr, original.Addr)
+	}
+	up(t, vps, "--wireguard")
+	up(t, isolated, "--join", token(vps, "server"))
+	up(t, original, "--join", token(vps, "server"))
+	lab.Eventually(t, e2e.Timeout, "three servers vote", func() error {
+		if members := vps.Troupe("members"); strings.Count(members, " voter ") != 3 {
+			return errors.New(members)
+		}
+		return nil
+	})
+	original.Freeze()
+	clone.Exec("sh", "-c", `mkdir -p "$1" && cd "$0" && cp -a pki seal.key journal journal.watermark seeds.json mesh.json "$1"`, original.Data, clone.Data)
+	original.Thaw()
+	for _, a := range []*lab.Host{vps, n.home.Router} {
+		for _, b := range []*lab.Host{isolated, n.office.Router} {
+			n.internet.Drop(a, b)
+			n.internet.Drop(b, a)
+		}
+	}
+	clone.TryUp("--wait=1s") // the agent keeps waiting
+	waitLog(t, clone, "these do not respond: vps")
+	e2e.WaitOutput(t, vps, "node/vps", "label", "--overwrite", "node", "vps", "side=majority")
+	if _, _, code := isolated.TryTroupe("", "create", "configmap", "minority", "--request-timeout=15s"); code == 0 {
+		t.Error("both sides of the partition accept writes")
+	}
+	n.internet.Heal()
+	waitLog(t, clone, "node server is already running")
+	e2e.WaitOutput(t, isolated, "side=majority", "get", "node", "vps", "--show-labels")
+}
+
+func waitLog(t *testing.T, h *lab.Host, text string) {
+	t.Helper()
+	lab.Eventually(t, e2e.Timeout, h.Name+" logs "+text, func() error {
+		log, err := os.ReadFile(filepath.Join(h.Data, "trouped.log"))
+		if err == nil && !strings.Contains(string(log), text) {
+			err = fmt.Errorf("the log ends with: %s", log[max(0, len(log)-2000):])
+		}
+		return err
+	})
+}
+
+const atMostOncePod = `
+apiVersion: v1
+kind: Pod
+metadata: {name: once, annotations: {troupe.sh/at-most-once: "true"}}
+spec:
+  nodeName: worker
+  terminationGracePeriodSeconds: 0
+  containers: [{name: c, image: busybox, imagePullPolicy: Never, command: [sleep, "86400"]}]
+`
+
+func TestANewAddressDoesNotInterruptAtMostOncePods(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, "failure: {silence: 2m, election: 2s, lease: 1m}")
+	n.containerd = lab.StartContainerd(t)
+	vps, worker := n.host("vps", n.internet), n.host("worker", n.internet)
+	up(t, vps, "--wireguard")
+	up(t, worker, "--join", token(vps, "node"))
+	worker.LoadImages("busybox")
+	vps.TroupeIn(atMostOncePod, "apply", "-f", "-")
+	e2e.WaitPod(t, vps, "once", "is ready", e2e.IsReady)
+	before := e2e.Tasks(worker)
+
+	worker.End()
+	n.internet.Move(worker)
+	up(t, worker)
+	lab.Eventually(t, e2e.Timeout, "the worker renews its lease under a new claim", func() error {
+		state := identity.Open(filepath.Join(worker.Data, "pki", "identity.json"), slog.New(slog.DiscardHandler)).State()
+		if state.Own.Generation == 0 || state.AwaitLease {
+			return fmt.Errorf("its identity is %+v", state)
+		}
+		return nil
+	})
+	if after := e2e.Tasks(worker); !maps.Equal(after, before) {
+		t.Errorf("the containers have changed from %v to %v", before, after)
+	}
 }
