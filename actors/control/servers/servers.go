@@ -1,7 +1,7 @@
 // Package servers keeps Raft membership in sync with the server nodes. It adds a server that
 // has joined and removes a server whose Node was deleted. A leader whose own Node was deleted
 // transfers leadership, and the next leader removes it. The journal decides which members vote
-// and which have failed.
+// and which have failed, and follows their addresses.
 //
 //	Supervisor  controllers: 5 restarts in 1m
 //	Accepts     nothing
@@ -31,7 +31,7 @@ type Port interface {
 	Self() string
 	// Servers returns the addresses of all members, by ID.
 	Servers() map[string]string
-	// Add adds a server or updates its address. It is idempotent.
+	// Add adds a server. It is idempotent.
 	Add(ctx context.Context, id, address string) error
 	// Remove removes a server. It is idempotent. Given the leader's own ID, it transfers leadership instead, and
 	// the next leader removes the server.

@@ -63,7 +63,7 @@ func (s *state) steps(nodes []*corev1.Node, servers map[string]string, now time.
 		steps = append(steps, step{id: s.self, remove: true})
 	}
 	for _, id := range slices.Sorted(maps.Keys(wanted)) {
-		if at, ok := servers[id]; (!ok || at != wanted[id]) && id != s.self {
+		if _, isMember := servers[id]; !isMember && id != s.self {
 			steps = append(steps, step{id: id, address: wanted[id]})
 		}
 	}

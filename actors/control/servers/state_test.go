@@ -28,7 +28,7 @@ func TestNextMembershipStep(t *testing.T) {
 		"all is well":                         {three, map[string]string{"1": "a:1", "2": "b:1", "3": "c:1"}, 0, nil, resyncPeriod},
 		"one joined":                          {three, map[string]string{"1": "a:1", "2": "b:1"}, 0, &step{id: "3", address: "c:1"}, 0},
 		"two joined":                          {three, map[string]string{"1": "a:1"}, 0, &step{id: "2", address: "b:1"}, 0},
-		"one moved":                           {three, map[string]string{"1": "a:1", "2": "b:9", "3": "c:1"}, 0, &step{id: "2", address: "b:1"}, 0},
+		"two exchanged their addresses":       {three, map[string]string{"1": "a:1", "2": "c:1", "3": "b:1"}, 0, nil, resyncPeriod},
 		"this one moves by itself":            {three, map[string]string{"1": "x:1", "2": "b:1", "3": "c:1"}, 0, nil, resyncPeriod},
 		"a node without an address":           {[]*corev1.Node{node("a", "1", "a:1"), node("b", "2", "")}, map[string]string{"1": "a:1"}, 0, nil, resyncPeriod},
 		"one has no node, for a moment":       {three[:2], map[string]string{"1": "a:1", "2": "b:1", "3": "c:1"}, 4 * time.Second, nil, 6 * time.Second},

@@ -283,7 +283,7 @@ func (c *cluster) start(n int) {
 		}
 	}
 	eventually(c.t, "all have a vote", func() bool { return len(c.leader().voters()) == n })
-	// A follower that has not yet learned of a promotion refuses to vote for the promoted server.
+	// The leader counts a promotion before any other server has stored it.
 	eventually(c.t, "every server knows all voters", func() bool {
 		return !slices.ContainsFunc(c.all(), func(s *server) bool { return len(s.voters()) != n })
 	})
@@ -910,25 +910,6 @@ func TestServerIdentityIsVerified(t *testing.T) {
 	// A server that was created to join does not bootstrap its own cluster.
 	other.kill(named)
 	expectError(t, other.open(named, false), "was never added")
-}
-
-// A server that reuses a member's address is not mistaken for it, and replaces it on joining.
-func TestANewServerReplacesTheMemberAtItsAddress(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, func(o *Options) { o.Known = nil })
-	c.start(3)
-	gone := c.followers(c.leader())[0]
-	c.kill(gone)
-	reinstalled := c.server()
-	reinstalled.address = gone.address
-	must(t, c.open(reinstalled, true))
-	c.add(reinstalled)
-	eventually(t, "it votes", func() bool { return slices.Contains(c.leader().voters(), reinstalled.id) })
-	if slices.Contains(c.leader().voters(), gone.id) {
-		t.Error("the one that had its address is still there")
-	}
-	c.write("a", "1")
-	c.awaitConverged()
 }
 
 // Responses from non-voters, or to earlier requests, do not confirm leadership.

@@ -66,6 +66,7 @@ type Journal struct {
 	snapshotRequests chan struct{}
 
 	proposeMu sync.RWMutex // held exclusively by Restore
+	membersMu sync.Mutex   // keeps an address update from adding a server that was just removed
 
 	leaderTerm     atomic.Uint64 // set once this leader has applied earlier terms' entries; otherwise 0
 	leaderNotify   chan bool     // Raft's leadership notifications

@@ -81,6 +81,15 @@ func (j *Journal) configuredServers() []raft.Server {
 	return j.raft.GetConfiguration().Configuration().Servers
 }
 
+func (j *Journal) configuredServer(id raft.ServerID) (raft.Server, bool) {
+	for _, s := range j.configuredServers() {
+		if s.ID == id {
+			return s, true
+		}
+	}
+	return raft.Server{}, false
+}
+
 func (j *Journal) knownServers() []KnownServer {
 	if j.options.Known == nil {
 		return nil
@@ -107,40 +116,20 @@ func (j *Journal) addServer(ctx context.Context, id raft.ServerID, address raft.
 	if j.leaderTerm.Load() == 0 {
 		return journal.ErrNotLeader
 	}
-	var existing, conflicting *raft.Server
-	for _, s := range j.configuredServers() {
-		switch {
-		case s.ID == id:
-			existing = &s
-		case s.Address == address:
-			conflicting = &s
-		}
-	}
-	if existing != nil && existing.Address == address {
+	switch member, isMember := j.configuredServer(id); {
+	case !isMember:
+		address = j.resolveAddress(id, address) // a server cannot publish its new address before it is a member
+	case member.Address == address:
 		return nil
-	}
-	if existing != nil && j.network.ping(string(id), string(existing.Address)) == nil {
-		return fmt.Errorf("server %s is already running at %s: two servers have the same ID, perhaps because a data directory was copied; stop the other server, or remove its journal directory and join it as a new server", id, existing.Address)
+	case j.network.ping(string(id), string(member.Address)) == nil:
+		return fmt.Errorf("server %s is already running at %s: two servers have the same ID, perhaps because a data directory was copied; stop the other server, or remove its journal directory and join it as a new server", id, member.Address)
 	}
 	if err := j.network.ping(string(id), string(address)); err != nil {
 		return fmt.Errorf("cannot connect to it: %w", err)
 	}
-	if conflicting != nil {
-		// The new server responds at this member's address, so the member is gone or has moved.
-		j.log.Info("journal: removing a server whose address now belongs to another server", "server", string(conflicting.ID), "address", string(address))
-		if err := j.waitConfigChange(ctx, j.raft.RemoveServer(conflicting.ID, 0, 0)); err != nil {
-			return fmt.Errorf("remove server %s, which had the same address: %w", conflicting.ID, err)
-		}
-	}
-	return j.putServer(ctx, id, address, existing != nil && existing.Suffrage == raft.Voter)
-}
-
-// putServer adds a server to the Raft configuration or updates its address.
-func (j *Journal) putServer(ctx context.Context, id raft.ServerID, address raft.ServerAddress, voter bool) error {
-	if voter {
-		return j.waitConfigChange(ctx, j.raft.AddVoter(id, address, 0, enqueueTimeout))
-	}
-	return j.waitConfigChange(ctx, j.raft.AddNonvoter(id, address, 0, enqueueTimeout))
+	j.membersMu.Lock()
+	defer j.membersMu.Unlock()
+	return j.putServer(ctx, id, address)
 }
 
 func (j *Journal) waitConfigChange(ctx context.Context, f raft.Future) error {
@@ -195,6 +184,8 @@ func (j *Journal) removeServer(ctx context.Context, id raft.ServerID) error {
 		return fmt.Errorf("quorum would be lost: of the %d remaining voters, these are unreachable: %s; remove them first, or bring them back online",
 			voters, strings.Join(unreachable, ", "))
 	}
+	j.membersMu.Lock()
+	defer j.membersMu.Unlock()
 	return j.waitConfigChange(ctx, j.raft.RemoveServer(id, 0, enqueueTimeout))
 }
 
@@ -265,26 +256,4 @@ func (j *Journal) transfer(ctx context.Context, eligible func(id raft.ServerID, 
 		}
 	}
 	return errors.Join(errs...)
-}
-
-// updateAddresses writes changed server addresses to the Raft configuration, after verifying them.
-func (j *Journal) updateAddresses() {
-	term := j.leaderTerm.Load()
-	for _, s := range j.configuredServers() {
-		current := s.Address
-		if j.network != nil {
-			current = j.resolveAddress(s.ID, s.Address)
-		}
-		if current == s.Address || s.ID != j.id && j.network.ping(string(s.ID), string(current)) != nil {
-			continue
-		}
-		if term == 0 || j.leaderTerm.Load() != term {
-			return
-		}
-		if err := j.putServer(j.ctx, s.ID, current, s.Suffrage == raft.Voter); err != nil {
-			j.log.Warn("journal: cannot record the new address of a server", "server", string(s.ID), "address", string(current), "error", err)
-			return
-		}
-		j.log.Info("journal: the address of a server changed", "server", string(s.ID), "address", string(current))
-	}
 }

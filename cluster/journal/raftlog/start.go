@@ -33,7 +33,7 @@ func (j *Journal) start() error {
 	j.replayed = j.Hub().Seq() > 0 && !j.CatchingUp()
 	transport := j.buildTransport()
 	j.transport = transport.(raft.WithClose)
-	if j.raft, err = raft.NewRaft(config, j.fsm, retryingLog{j.logStore(), j}, j.stable, j.snapshots, transport); err != nil {
+	if j.raft, err = raft.NewRaft(config, j.fsm, retryingLog{j.logStore(), j}, singleVoteStore{j.stable}, j.snapshots, transport); err != nil {
 		return errors.Join(err, j.transport.Close())
 	}
 	close(j.started)
@@ -114,23 +114,11 @@ func (j *Journal) buildTransport() raft.Transport {
 	}).init()
 	w := newRaftTransport(j.network, j.followers, j.resolveAddress, j.isVoter)
 	w.resignedTerm = &j.resignedTerm
+	j.network.running.Go(func() { j.forwardRPCs(w.NetworkTransport.Consumer(), w.incoming) })
 	return w
 }
 
 // localStatus responds to a purposeStatus handshake.
 func (j *Journal) localStatus(checksumAt uint64) response {
 	return response{CatchingUp: j.CatchingUp(), LastIndex: j.raft.LastIndex(), Checksum: j.fsm.checksums.at(checksumAt)}
-}
-
-// resolveAddress returns a server's last seen address, or else the configured one.
-func (j *Journal) resolveAddress(id raft.ServerID, configured raft.ServerAddress) raft.ServerAddress {
-	if id == j.id {
-		return raft.ServerAddress(j.options.Address)
-	}
-	for _, known := range j.knownServers() {
-		if known.ID == string(id) && known.Address != "" {
-			return raft.ServerAddress(known.Address)
-		}
-	}
-	return configured
 }

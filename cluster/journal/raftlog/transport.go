@@ -368,6 +368,7 @@ type raftTransport struct {
 	followers *progressTracker
 	resolve   func(id raft.ServerID, configured raft.ServerAddress) raft.ServerAddress
 	isVoter   func(id raft.ServerID) bool
+	incoming  chan raft.RPC // from Journal.forwardRPCs
 
 	resignedTerm *atomic.Uint64
 }
@@ -385,13 +386,16 @@ func newRaftTransport(l *streamLayer, p *progressTracker, resolve func(raft.Serv
 			// AppendEntries below.
 			MaxRPCsInFlight: 1,
 		}),
-		followers: p, resolve: resolve, isVoter: isVoter,
+		followers: p, resolve: resolve, isVoter: isVoter, incoming: make(chan raft.RPC),
 	}
 }
 
 func (w *raftTransport) target(id raft.ServerID, configured raft.ServerAddress) raft.ServerAddress {
 	return poolKey(id, w.resolve(id, configured), w.isVoter(id))
 }
+
+// Consumer implements [raft.Transport].
+func (w *raftTransport) Consumer() <-chan raft.RPC { return w.incoming }
 
 // AppendEntries implements [raft.Transport].
 func (w *raftTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {

@@ -1,0 +1,75 @@
+package raftlog
+
+import (
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+func TestAFollowerElectsAServerWhosePromotionItMissed(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, func(o *Options) { o.StableTime = time.Hour })
+	c.start(1)
+	promote := func(leader, s *server) error {
+		return leader.waitConfigChange(t.Context(), leader.raft.AddVoter(s.id, raft.ServerAddress(s.address), 0, 0))
+	}
+	add := func() *server {
+		s := c.server()
+		must(t, c.open(s, true))
+		c.add(s)
+		eventually(t, "the new server has caught up", func() bool { return !s.CatchingUp() })
+		return s
+	}
+	second, third := add(), add()
+	must(t, c.onLeader(func(l *server) error { return promote(l, second) }))
+	c.write("a", "1")
+
+	leader := c.leader()
+	follower := c.followers(leader)[0]
+	if follower.isVoter(third.id) {
+		t.Fatal("autopilot has promoted the third server already")
+	}
+	c.network.set(true, leader.name, follower.name)
+	must(t, promote(leader, third))
+	c.kill(leader)
+
+	c.write("b", "1")
+	c.awaitConverged()
+	third.mustShow(t, "a", "1")
+	follower.mustShow(t, "b", "1")
+}
+
+func TestVotesDependOnTermAndLog(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, nil)
+	c.start(3)
+	leader := c.leader()
+	voter, demoted := c.followers(leader)[0], c.followers(leader)[1]
+	c.kill(demoted)
+	must(t, c.onLeader(func(l *server) error { return l.waitConfigChange(t.Context(), l.raft.DemoteVoter(demoted.id, 0, 0)) }))
+	c.kill(leader)
+
+	lastTerm, lastIndex := voter.raft.CurrentTerm(), voter.raft.LastIndex()
+	for _, step := range []struct {
+		candidate string
+		id        raft.ServerID
+		lastTerm  uint64
+		want      bool
+	}{
+		{"a server that is no member", "other", lastTerm, false},
+		{"a non-voter with an older log", demoted.id, 1, false},
+		{"a voter", leader.id, lastTerm, true},
+		{"another server at the same address, in the same term", demoted.id, lastTerm, false},
+	} {
+		request := raft.RequestVoteRequest{
+			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(step.id), Addr: []byte(leader.address)},
+			Term:      lastTerm + 10, LastLogTerm: step.lastTerm, LastLogIndex: lastIndex + 10,
+		}
+		var response raft.RequestVoteResponse
+		must(t, voter.transport.(raft.Transport).RequestVote(voter.id, "", &request, &response))
+		if response.Granted != step.want {
+			t.Errorf("vote for %s: got %t, want %t", step.candidate, response.Granted, step.want)
+		}
+	}
+}
