@@ -183,6 +183,7 @@ func (r *deviceRunner) advancePlan(now time.Time, peers map[mesh.Key]meshplan.De
 	return step, wireguard.Network{
 		Cluster: r.config.Settings.Pods, Own: cmp.Or(self.Pods, r.network.Own), Peers: step.Routes, MTU: min(r.announcement.MTU, cmp.Or(r.topology.MTU(), r.announcement.MTU)),
 		Cluster6: r.config.Settings.Network.Pods6, Exclusive: r.listensInMesh && r.topology.Phase == troupev1.MeshOn,
+		CarriesAgents: r.listensInMesh || r.topology.ListensInMesh(r.node),
 	}, r.plan.Paths(now)
 }
 

@@ -38,11 +38,15 @@ type Network struct {
 	Cluster6 netip.Prefix
 	// Exclusive drops packets with pod addresses that arrive outside the mesh.
 	Exclusive bool
+	// CarriesAgents adds a host route to each peer's mesh address, which overrides the routes of package
+	// route. Their removal can need a quorum, which the agents have only if they reach each other.
+	CarriesAgents bool
 }
 
 // Equal reports whether n and other are the same.
 func (n Network) Equal(other Network) bool {
-	return n.Cluster == other.Cluster && n.Cluster6 == other.Cluster6 && n.Own == other.Own && n.MTU == other.MTU && n.Exclusive == other.Exclusive && slices.Equal(n.Peers, other.Peers)
+	return n.Cluster == other.Cluster && n.Cluster6 == other.Cluster6 && n.Own == other.Own && n.MTU == other.MTU &&
+		n.Exclusive == other.Exclusive && n.CarriesAgents == other.CarriesAgents && slices.Equal(n.Peers, other.Peers)
 }
 
 // Confine keeps packets for the pod range from taking the default route, also while the interface is missing.
@@ -71,6 +75,9 @@ func (n Network) layout4() layout {
 	}
 	for _, pods := range n.Peers {
 		l.sources[pods], l.sources[netip.PrefixFrom(mesh.LinkAddress(pods), 32)] = mesh.Address(n.Own), mesh.LinkAddress(n.Own)
+		if n.CarriesAgents {
+			l.sources[netip.PrefixFrom(mesh.Address(pods), 32)] = mesh.Address(n.Own)
+		}
 	}
 	return l
 }

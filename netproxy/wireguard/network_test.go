@@ -217,3 +217,15 @@ func TestASmallMTUStopsOnlyIPv6(t *testing.T) {
 	}
 	a.wantPath(b, clusternet.IPv6)
 }
+
+func TestAgentsReachEachOtherDespiteOutdatedDirectRoutes(t *testing.T) {
+	nodes := newNodes(t, 2)
+	for i, n := range nodes {
+		peer := nodes[1-i]
+		n.sh("ip route add %v via %v src %v", peer.network.Own, peer.addr, n.addr)
+		n.network.CarriesAgents = true
+		n.connect(peer)
+	}
+	nodes[1].wantPath(nodes[0], clusternet.IPv4)
+	nodes[0].wantPath(nodes[1], clusternet.IPv4)
+}
