@@ -21,13 +21,14 @@ import (
 // newDiscovery returns the provider of members: the Node objects, and Consul if it is configured.
 func (c *Cluster) newDiscovery() (_ *discovery.Provider, err error) {
 	config := discovery.Config{Self: c.self(), Seeds: c.seeds, MovedTo: c.movedTo, Log: c.log}
+	config.Connected = func(node string) string { return tlsAddressOf(c.members.Caller(node)) }
 	if c.settings.Consul != "" {
 		consulConfig := c.consulConfig()
 		consulConfig.Self, consulConfig.Known, consulConfig.Client = c.self(), filepath.Join(c.settings.DataDir, datadir.ConsulMembersFile), c.memberTLSConfig
 		if c.consulProvider, err = consul.New(consulConfig); err != nil {
 			return nil, err
 		}
-		config.Directory = c.consulProvider
+		config.Directory, config.ListedServers = c.consulProvider, c.consulProvider.Servers
 	}
 	return discovery.New(config), nil
 }

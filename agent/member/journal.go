@@ -1,7 +1,6 @@
 package member
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"path/filepath"
@@ -17,7 +16,6 @@ import (
 	"github.com/troupe-sh/troupe/cluster/identity"
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
-	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
 // This file opens the node's replica of the cluster state: the journal (the Raft datastore) on a server, or
@@ -96,22 +94,10 @@ func (c *Cluster) watchJournal(ctx context.Context) {
 
 // knownServers tells Raft each server's latest address, and whether its node sends heartbeats.
 func (c *Cluster) knownServers() (known []raftlog.KnownServer) {
-	servers := c.members.Roster().Servers()
 	for _, n := range c.serverNodes.list(c.Hub()) {
-		id := n.Annotations[api.JournalAnnotation]
-		alive := nodecondition.IsReachable(n)
-		// Each of the following sources of the address overrides those before it.
-		address := api.AddressOf(n)
-		for _, m := range servers {
-			if m.Machine == id && m.TLS != "" {
-				address = m.TLS // the server may have moved, and cannot record its new address until it is reached
-			}
-		}
-		address = cmp.Or(tlsAddressOf(c.members.Caller(n.Name)), address) // as reported on the server's open connection, which needs no Consul
-		if claimed := c.movedTo(n.Name, n.Annotations[pki.MachineAnnotation]); claimed.IsValid() {
-			address = claimed.String() // only earlier releases move without a claim
-		}
-		known = append(known, raftlog.KnownServer{ID: id, Address: address, Alive: alive, Witness: witness.Is(n)})
+		known = append(known, raftlog.KnownServer{
+			ID: n.Annotations[api.JournalAnnotation], Address: c.discovery.Locate(n), Alive: nodecondition.IsReachable(n), Witness: witness.Is(n),
+		})
 	}
 	return known
 }

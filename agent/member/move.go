@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -69,7 +68,6 @@ func (c *Cluster) move(ctx context.Context, d *datadir.Dir, start identity.Start
 		})
 		servers = slices.Compact(slices.Sorted(slices.Values(append(servers, consulServers...))))
 		responses = c.askServers(ctx, servers, attempt.Request(), func(r identity.Response) { servers = append(servers, r.Dialed) })
-		c.hintEndpoints(consulServers, responses)
 		probing.Wait()
 		if ctx.Err() != nil {
 			return outcome, ctx.Err()
@@ -87,16 +85,6 @@ func (c *Cluster) move(ctx context.Context, d *datadir.Dir, start identity.Start
 				moveCause(state, start), outcome.Blocked, d.Command("reconnect", "SERVER-IP")))
 		}
 		time.Sleep(moveRetry)
-	}
-}
-
-// hintEndpoints tells the mesh at which of the listed addresses a server has responded. If the
-// servers have moved too, their saved endpoints are outdated.
-func (c *Cluster) hintEndpoints(listed []string, responses []identity.Response) {
-	for _, r := range responses {
-		if at, err := netip.ParseAddrPort(r.Dialed); err == nil && slices.Contains(listed, r.Dialed) {
-			c.mesh.Hint(at.Addr())
-		}
 	}
 }
 

@@ -41,15 +41,15 @@ func (c *Cluster) addressOf(node string) (string, error) {
 	if c == nil {
 		return "", errSingleNode
 	}
-	if m, _ := c.members.Roster().Named(node); m.TLS != "" {
-		return m.TLS, nil
-	}
 	if r, ok := c.Hub().Get(api.Key{Resource: "nodes", Name: node}); ok {
 		if o, err := r.Object(); err == nil {
-			if at := api.AddressOf(o.(*corev1.Node)); at != "" {
+			if at := c.discovery.Locate(o.(*corev1.Node)); at != "" {
 				return at, nil
 			}
 		}
+	}
+	if m, _ := c.members.Roster().Named(node); m.TLS != "" { // the replica can be behind the directory
+		return m.TLS, nil
 	}
 	return "", fmt.Errorf("the address of node %s is unknown", node)
 }

@@ -23,8 +23,8 @@ const (
 )
 
 // followIdentity exchanges claims and addresses with the servers at the start, and whenever this
-// node is out of contact. If another copy has taken over, it restarts the agent, which is then
-// refused unless that copy has stopped.
+// node is out of contact or Consul lists a server at a new address. If another copy has taken over, it
+// restarts the agent, which is then refused unless that copy has stopped.
 // A claim binds a node's identity to one host's address; see package identity.
 func (c *Cluster) followIdentity(ctx context.Context) {
 	ownClaim, machine := c.identity.State().Own, c.store.Machine()
@@ -38,11 +38,12 @@ func (c *Cluster) followIdentity(ctx context.Context) {
 	for pause := reconnectEvery; ; {
 		exitIfSuperseded(c.latestClaim(c.settings.Name, machine))
 		requested := len(c.takeReconnect().Servers) > 0 || nextQuery.IsZero()
+		unknown := c.discovery.UnknownServers()
 		switch {
-		case !requested && c.inContact():
+		case !requested && len(unknown) == 0 && c.inContact():
 			pause, nextQuery = reconnectEvery, time.Now().Add(2*reconnectEvery) // leave time for a normal election before querying
 		case requested || time.Now().After(nextQuery):
-			c.askServers(ctx, c.serverAddresses(), identity.Request{Address: c.tlsAddress(), Claim: ownClaim}, func(r identity.Response) { exitIfSuperseded(r.Holder) })
+			c.askServers(ctx, append(c.serverAddresses(), unknown...), identity.Request{Address: c.tlsAddress(), Claim: ownClaim}, func(r identity.Response) { exitIfSuperseded(r.Holder) })
 			pause, nextQuery = backoff.Next(pause, reconnectEvery, reconnectMax), time.Now().Add(pause)
 		}
 		if !lifecycle.Sleep(ctx, reconnectEvery) {
@@ -102,6 +103,9 @@ func (c *Cluster) askServers(ctx context.Context, addresses []string, request id
 	}
 	return identity.Client{Store: c.store}.AskAll(ctx, addresses, request, func(r identity.Response) {
 		c.addressHints.Store(r.Machine, r.Address)
+		if at, err := netip.ParseAddrPort(r.Dialed); err == nil {
+			c.mesh.Found(r.Servers.Nodes[r.Machine], at.Addr())
+		}
 		if !r.Moving {
 			c.addSeed(r.Address)
 		}

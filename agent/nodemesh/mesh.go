@@ -195,6 +195,15 @@ func (m *Mesh) Hint(addr netip.Addr) {
 	m.plan.Hint(addr)
 }
 
+// Found records an address at which a node has responded with its certificate.
+func (m *Mesh) Found(node string, addr netip.Addr) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if _, isPeer := m.topology.Peer(node); isPeer && !m.config.Settings.Pods.Contains(addr) {
+		m.plan.Found(node, addr)
+	}
+}
+
 func (m *Mesh) deviceConfig() wireguard.Config {
 	o := m.config.Settings
 	return wireguard.Config{

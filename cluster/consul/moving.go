@@ -27,13 +27,20 @@ func (r *Rendezvous) Servers(ctx context.Context) ([]string, error) {
 		}
 	}
 	all, err := r.consul.read(ctx, blockingQuery, 0, readEvery)
-	servers := all.movingServers
-	for _, m := range healthyMembers(all.records) {
+	return all.serverAddresses(), err
+}
+
+// Servers is [Rendezvous.Servers] for a member, as of Consul's last response. The result is shared.
+func (p *Provider) Servers() []string { return *p.servers.Load() }
+
+func (l listing) serverAddresses() []string {
+	servers := l.movingServers
+	for _, m := range healthyMembers(l.records) {
 		if m.Is(membership.Server) {
 			servers = append(servers, cmp.Or(m.Outside, m.TLS))
 		}
 	}
-	return servers, err
+	return servers
 }
 
 // Close removes the registration.

@@ -41,6 +41,7 @@ type Provider struct {
 	selfUnlisted chan struct{} // signals that Consul does not list this node
 	recovered    chan struct{} // signals that Consul responds again
 	members      atomic.Pointer[[]membership.Member]
+	servers      atomic.Pointer[[]string]
 
 	firstResult      chan struct{} // closed once Consul has listed this node or a request has failed
 	closeFirstResult func()
@@ -74,6 +75,7 @@ func New(c Config) (*Provider, error) {
 	p.firstResult = make(chan struct{})
 	p.closeFirstResult = sync.OnceFunc(func() { close(p.firstResult) })
 	p.members.Store(&[]membership.Member{c.Self})
+	p.servers.Store(new([]string))
 	return p, nil
 }
 
@@ -240,6 +242,8 @@ func (p *Provider) watch(ctx context.Context) {
 				response.nextIndex = 0
 			}
 			index = max(response.nextIndex, 1)
+			servers := response.serverAddresses()
+			p.servers.Store(&servers)
 			p.apply(ctx, response.records)
 		}
 		select {

@@ -32,6 +32,12 @@ type Config struct {
 	// MovedTo, if set, returns a server's new TLS address, which its Node may not show yet; otherwise
 	// an invalid address. Call [Provider.Invalidate] when its results change.
 	MovedTo func(node, machine string) netip.AddrPort
+	// Connected, if set, returns the TLS address that a node has reported on its open connection to this
+	// one; otherwise "".
+	Connected func(node string) string
+	// ListedServers, if set, returns the directory's TLS addresses of servers outside any WireGuard mesh.
+	// It includes the servers that wait to be accepted at a new address, which are no members yet.
+	ListedServers func() []string
 }
 
 // Provider implements [membership.Provider]. A node is a member for as long as its Node

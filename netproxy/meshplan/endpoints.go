@@ -9,8 +9,9 @@ import (
 
 // This file finds the UDP endpoints at which to try a WireGuard handshake with a peer.
 
-// candidates returns the endpoints at which a peer may be, the most promising first: on a network
-// of this host, at its announced endpoints, at its public addresses, and in a routed private network.
+// candidates returns the endpoints at which a peer may be, the most promising first: where it was found but
+// has not announced itself, on a network of this host, at its announced endpoints, at its public addresses,
+// and in a routed private network.
 func (p *Plan) candidates(l *link) (all []netip.AddrPort) {
 	add := func(addr netip.Addr, port uint16) {
 		if at := netip.AddrPortFrom(addr, port); p.canSendTo(addr) && !slices.Contains(all, at) {
@@ -37,7 +38,11 @@ func (p *Plan) candidates(l *link) (all []netip.AddrPort) {
 		}
 	}
 	addNetworks(netip.Addr.IsValid)
-	return all
+	announced := len(all)
+	for _, addr := range p.foundAt[l.Node] {
+		add(addr, l.Port)
+	}
+	return slices.Concat(all[announced:], all[:announced])
 }
 
 func endpoints(a mesh.Announcement) (all []mesh.Endpoint) {
@@ -82,9 +87,22 @@ func (p *Plan) Resolved(name string, addrs []netip.Addr) {
 
 // Hint adds an address at which a server may be, as from "troupe reconnect".
 func (p *Plan) Hint(addr netip.Addr) {
-	if !slices.Contains(p.serverHints, addr) {
-		p.serverHints = append([]netip.Addr{addr}, p.serverHints[:min(len(p.serverHints), mesh.MaxAddresses-1)]...)
+	p.serverHints = prependNew(p.serverHints, addr, mesh.MaxAddresses)
+}
+
+// Found records an address at which a node has responded outside the mesh. A node that has moved needs
+// the mesh to announce its new address.
+func (p *Plan) Found(node string, addr netip.Addr) {
+	const limit = 3 // an outdated address delays the attempts at the others
+	p.foundAt[node] = prependNew(p.foundAt[node], addr, limit)
+}
+
+// prependNew adds addr to the front of a list that lacks it, and drops the oldest addresses beyond limit.
+func prependNew(list []netip.Addr, addr netip.Addr, limit int) []netip.Addr {
+	if slices.Contains(list, addr) {
+		return list
 	}
+	return append([]netip.Addr{addr}, list[:min(len(list), limit-1)]...)
 }
 
 // Learned returns the endpoints that worked last, by node.

@@ -43,11 +43,12 @@ type Plan struct {
 	joiningKeys   map[mesh.Key]time.Time  // the expiry times of joining nodes' keys
 	resolvedNames map[string][]netip.Addr // the addresses of endpoints' DNS names
 	serverHints   []netip.Addr            // addresses at which a server may be reachable
+	foundAt       map[string][]netip.Addr // by node: where it has responded outside the mesh, the newest first
 }
 
 // New returns a plan without peers.
 func New() *Plan {
-	return &Plan{links: map[string]*link{}, joiningKeys: map[mesh.Key]time.Time{}, resolvedNames: map[string][]netip.Addr{}}
+	return &Plan{links: map[string]*link{}, joiningKeys: map[mesh.Key]time.Time{}, resolvedNames: map[string][]netip.Addr{}, foundAt: map[string][]netip.Addr{}}
 }
 
 // Update sets the nodes. self has this node's current announcement. learned has the endpoints that

@@ -221,3 +221,17 @@ func TestRandomFaults(t *testing.T) {
 		}
 	}
 }
+
+func TestServersThatExchangeAddressesAreReachedWhereTheyWereFound(t *testing.T) {
+	s := newSites(1)
+	s.a.public, s.b.public = s.b.public, s.a.public // their announcements are outdated
+	s.reboot(s.a)
+	s.reboot(s.b)
+	s.run(2*failover, nil)
+	s.want(t, s.home, s.a, "down")
+	s.home.plan.Found(s.a.Node, s.a.public)
+	s.home.plan.Found(s.b.Node, s.b.public)
+	s.run(failover, nil)
+	s.want(t, s.home, s.a, "direct")
+	s.want(t, s.home, s.b, "direct")
+}

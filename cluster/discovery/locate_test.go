@@ -1,0 +1,52 @@
+package discovery
+
+import (
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/troupe-sh/troupe/cluster/membership"
+)
+
+type fixedDirectory struct {
+	membership.Provider
+	members []membership.Member
+}
+
+func (d fixedDirectory) Members() []membership.Member { return d.members }
+
+func TestLocate(t *testing.T) {
+	const published, listed, connected, claimed = "10.0.0.1:7420", "10.0.0.2:7420", "10.0.0.3:7420", "10.0.0.4:7420"
+	for name, c := range map[string]struct{ listedMachine, connected, claimed, want string }{
+		"an entry of another host with the same name": {"other", "", "", published},
+		"the directory overrides an unreachable Node": {"id-a", "", "", listed},
+		"a connection overrides the directory":        {"id-a", connected, "", connected},
+		"a claim overrides a connection":              {"id-a", connected, claimed, claimed},
+	} {
+		n := server("a", published, unreachable)
+		claim, _ := netip.ParseAddrPort(c.claimed)
+		p := New(Config{
+			Self:      membership.Member{Node: "self"},
+			Directory: fixedDirectory{members: []membership.Member{{Node: "a", Machine: c.listedMachine, TLS: listed, Address: "10.0.0.2:7421"}}},
+			MovedTo:   func(string, string) netip.AddrPort { return claim },
+			Connected: func(string) string { return c.connected },
+		})
+		p.nodes = readNodes(stateOf(t, n), quiet)
+		if got := p.Locate(n); got != c.want {
+			t.Errorf("%s: got %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestAListedServerIsUnknownUntilTheReplicaShowsIt(t *testing.T) {
+	listed := []string{"203.0.113.1:7420", "203.0.113.2:7420"}
+	seeds := OpenSeeds(filepath.Join(t.TempDir(), "seeds.json"), quiet)
+	p := New(Config{Seeds: seeds, ListedServers: func() []string { return listed }})
+	for known := range len(listed) + 1 {
+		seeds.replace(listed[:known])
+		if got := p.UnknownServers(); !slices.Equal(got, listed[known:]) {
+			t.Errorf("unknown servers: got %v, want %v", got, listed[known:])
+		}
+	}
+}

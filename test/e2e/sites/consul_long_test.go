@@ -1,0 +1,36 @@
+//go:build integration && long
+
+package sites_test
+
+import (
+	"testing"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// The moved server needs the confirmation of two servers that it cannot dial, and that keep their quorum
+// without it.
+func TestNodesBehindNATFindAMovedServerInConsul(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, lab.SlowElections)
+	n.containerd = lab.StartContainerd(t)
+	vps := n.host("vps", n.internet)
+	n.addSites()
+	server, witness, worker := n.host("server", n.home.Switch), n.host("witness", n.home.Switch), n.host("worker", n.office.Switch)
+	consul := n.internet.StartConsul()
+	for _, h := range n.hosts {
+		h.Options.Flags = append(h.Options.Flags, "--cluster", "main", "--consul", consul.Address)
+	}
+	up(t, vps, "--wireguard")
+	up(t, server, "--join", token(vps, "server"))
+	up(t, witness, "--join", token(vps, "witness"))
+	up(t, worker, "--join", token(vps, "node"))
+	waitPath(t, vps, "worker", "server", "via vps")
+
+	vps.Down()
+	n.internet.Move(vps)
+	up(t, vps)
+	e2e.WaitOutput(t, server, "/"+vps.Addr.String()+":", "get", "node", vps.Name, "-o", `jsonpath={.metadata.annotations.troupe\.sh/address-claim}`)
+	waitPath(t, vps, "worker", "server", "via vps")
+}
