@@ -68,7 +68,8 @@ func (t nodeTimeout) read(annotations map[string]string) (d time.Duration, ok bo
 	return d, err == nil && d >= t.minimum && d <= t.maximum
 }
 
-// For returns the timeouts that apply to n in a cluster with the timeouts p. n can be nil.
+// For returns the timeouts that apply to n in a cluster with the timeouts p. n can be nil. Every lease or
+// timeout that a node's agent must renew derives from the result, so that it outlasts an upgrade's trial.
 func (p Patience) For(n *corev1.Node) Patience {
 	p = p.Filled()
 	if n == nil {
@@ -93,16 +94,6 @@ func UpgradeTimeout(n *corev1.Node) time.Duration {
 	}
 	d, _ := time.ParseDuration(n.Annotations[UpgradeAnnotation])
 	return min(max(d, 0), MaxNodeLease)
-}
-
-// OwnSilence returns the value of [SilenceAnnotation], or zero if the cluster's applies. n can be nil.
-func OwnSilence(n *corev1.Node) time.Duration {
-	if n != nil {
-		if d, ok := nodeTimeouts[0].read(n.Annotations); ok { // the entry for Silence
-			return d
-		}
-	}
-	return 0
 }
 
 // Describe lists the timeouts of n with their sources. It is empty if the cluster's apply.

@@ -160,7 +160,8 @@ type machine struct {
 
 	diskFault *diskFault // nil: the disk works
 
-	publishing *publishing // nil: no ingress proxy, certificates or floating addresses
+	features   agent.Features // additional ones
+	publishing *publishing    // nil: no ingress proxy, certificates or floating addresses
 
 	agent       *agent.Agent // nil while the agent is down
 	runtimeLife *life        // the process that port calls belong to
@@ -217,7 +218,7 @@ func (m *machine) assemble(j journal.Journal, replica func() *journal.Hub, leade
 			Network: actors.Network{Pods: netip.MustParsePrefix(podRange), Services: api.ServiceRange{Prefix: netip.MustParsePrefix(serviceRange)}, Domain: m.self.ClusterDomain},
 		},
 		Replica: replica, Leader: leader, Trees: m.host.Trees(), Fell: m.treeFailed, Stepped: true, Ask: m.ask,
-		Features: append(m.publishing.features(), m.scaleToZero()),
+		Features: append(append(m.publishing.features(), m.scaleToZero()), m.features...),
 	}
 	if j != nil {
 		c.Journal = agentJournal{j, m, m.host.life}

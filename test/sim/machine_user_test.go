@@ -22,6 +22,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/podrefs"
 	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -157,7 +158,7 @@ func (m *machine) startClient() {
 			case *wonder:
 				m.query = msg
 				ctx.Request(msg.about, msg.message)
-			case why.Told:
+			case why.Told, floating.HandedOver:
 				if m.query != nil {
 					m.query.answer = msg
 				}

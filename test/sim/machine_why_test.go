@@ -11,7 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// wonder makes the client actor send a "why" query to another actor.
+// wonder makes the client actor send a request, such as a "why" query, to another actor.
 type wonder struct {
 	about   *actor.PID
 	message any

@@ -98,7 +98,7 @@ func (c *controller) Reset() { c.stale = true }
 
 // Changed implements [reconcile.Follower].
 func (c *controller) Changed(changes []journal.Changed) {
-	c.stale = c.stale || slices.ContainsFunc(changes, func(change journal.Changed) bool { return affectsPlan(c.config.Hub, change, c.configured) })
+	c.stale = c.stale || slices.ContainsFunc(changes, func(change journal.Changed) bool { return c.config.affectsPlan(change, c.configured) })
 }
 
 // Decide implements [reconcile.Decider].
@@ -182,7 +182,7 @@ func (c *controller) reconcile(now time.Time) []command.Change {
 		}
 	}
 	for _, n := range nodes {
-		node := nodeOf(n)
+		node := c.config.nodeOf(n)
 		if node.name == c.config.Node { // the Node of a single-node cluster has no journal ID
 			node.journalID = cmp.Or(node.journalID, node.name)
 		}
@@ -197,7 +197,7 @@ func (c *controller) reconcile(now time.Time) []command.Change {
 	if needsTable && (!isStored || !maps.Equal(stored.Data(), want.Data())) {
 		return []command.Change{storeTable(configMap, want)}
 	}
-	if changes := c.annotate(nodes, grants(want, input.nodes, c.config.Silence)); len(changes) > 0 {
+	if changes := c.annotate(nodes, grants(want, input.nodes)); len(changes) > 0 {
 		return changes
 	}
 	for _, r := range requestsOf(input) {

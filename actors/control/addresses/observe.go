@@ -37,12 +37,12 @@ func oldestFirst[T api.Object](all []T) []T {
 	})
 }
 
-func nodeOf(n *corev1.Node) node {
+func (config Config) nodeOf(n *corev1.Node) node {
 	_, excluded := n.Labels[corev1.LabelNodeExcludeBalancers]
 	out := node{
 		name: n.Name, journalID: n.Annotations[api.JournalAnnotation], cordoned: n.Spec.Unschedulable, excluded: excluded,
 		refusal: floating.Refusal(n.Labels[floating.RefusalLabel]), ingressPorts: len(ingressapi.NodeStatusOf(n).ForIngresses().Ports),
-		ready: nodecondition.InService(n), witness: witness.Is(n), failureTimeout: liveness.OwnSilence(n),
+		ready: nodecondition.InService(n), witness: witness.Is(n), failureTimeout: liveness.Patience{Silence: config.Silence}.For(n).Silence,
 	}
 	dualStack := clusternet.OfNode(n).IPv6
 	for _, a := range mesh.HostAddresses(n) {
@@ -129,8 +129,8 @@ func servingNodes(replica *journal.State, svc *corev1.Service) map[string]bool {
 
 // affectsPlan reports whether a change may affect a decision. Until a server sets --address-pool or an allocation
 // table exists (configured), only the arrival of either does.
-func affectsPlan(hub *journal.Hub, c journal.Changed, configured bool) bool {
-	key := cmp.Or(c.New, c.Old).Key
+func (config Config) affectsPlan(c journal.Changed, configured bool) bool {
+	hub, key := config.Hub, cmp.Or(c.New, c.Old).Key
 	if key.Resource == api.ConfigMaps || !configured && key.Resource != "nodes" {
 		return key == floating.Key || configured && gatewayapi.IsConfig(key)
 	}
@@ -146,7 +146,7 @@ func affectsPlan(hub *journal.Hub, c journal.Changed, configured bool) bool {
 		if !configured {
 			return newObj != nil && newObj.Annotations[floating.PoolAnnotation] != ""
 		}
-		return oldObj == nil || newObj == nil || !reflect.DeepEqual(nodeOf(oldObj), nodeOf(newObj)) ||
+		return oldObj == nil || newObj == nil || !reflect.DeepEqual(config.nodeOf(oldObj), config.nodeOf(newObj)) ||
 			oldObj.Annotations[ingressapi.NodeAnnotation] != newObj.Annotations[ingressapi.NodeAnnotation] ||
 			oldObj.Annotations[floating.PoolAnnotation] != newObj.Annotations[floating.PoolAnnotation] ||
 			oldObj.Annotations[floating.GrantsAnnotation] != newObj.Annotations[floating.GrantsAnnotation]

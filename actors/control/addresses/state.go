@@ -44,7 +44,7 @@ type node struct {
 	cordoned       bool
 	excluded       bool             // from load balancers
 	witness        bool             // the role, which holds no address
-	failureTimeout time.Duration    // its own failure timeout; zero for the cluster's
+	failureTimeout time.Duration    // how long it can miss heartbeats
 	refusal        floating.Refusal // the node's own report of why its addresses should move
 	ingressPorts   int              // the number of ports on which it serves Ingresses
 }
@@ -451,7 +451,7 @@ func (s *state) referenceNodes(subnet netip.Prefix, nodes []node) (all []netip.A
 }
 
 // grants returns the addresses that each node may hold, with the duration of their leases.
-func grants(t floating.Table, nodes []node, failureTimeout time.Duration) map[string][]floating.Grant {
+func grants(t floating.Table, nodes []node) map[string][]floating.Grant {
 	servers := 0
 	for _, n := range nodes {
 		if n.journalID != "" {
@@ -464,7 +464,7 @@ func grants(t floating.Table, nodes []node, failureTimeout time.Duration) map[st
 		if !ok {
 			continue
 		}
-		lease := cmp.Or(n.failureTimeout, failureTimeout) + leaseMargin
+		lease := n.failureTimeout + leaseMargin
 		switch {
 		case n.journalID != "" && servers < 3:
 			lease = max(lease, quorumLease)

@@ -258,8 +258,9 @@ func TestLeases(t *testing.T) {
 		{Address: onLAN(200), Owner: floating.API, Node: "n1"}, {Address: onLAN(201), Owner: floating.Ingress, Node: "n1"}, {Address: onLAN(202), Owner: "service/a/b", Node: "n5"},
 	}}
 	nodes := newWorld().nodes
-	for _, want := range [][3]int{{4, 8, 8}, {600, 600, 8}} { // with three servers, then with two
-		all := grants(table, nodes, 4*time.Second)
+	nodes[0].failureTimeout, nodes[4].failureTimeout = 4*time.Second, time.Minute
+	for _, want := range [][3]int{{4, 8, 64}, {600, 600, 64}} { // with three servers, then with two
+		all := grants(table, nodes)
 		if got := [3]int{all["n1"][0].LeaseSeconds, all["n1"][1].LeaseSeconds, all["n5"][0].LeaseSeconds}; got != want {
 			t.Errorf("got %v, want %v", got, want)
 		}

@@ -96,7 +96,8 @@ func (v *volume) maxCopyAge(s persistent.Status) time.Duration {
 	if o.MaxCopyAge > 0 || o.CopySchedule == nil {
 		return o.MaxCopyAge
 	}
-	return o.CopySchedule.Next(s.Copied.UTC()).Sub(s.Copied) + 2*s.CopyTook + cmp.Or(liveness.OwnSilence(v.node(s.Node)), v.failureDetectionTime) + copyMargin
+	detection := liveness.Patience{Silence: v.failureDetectionTime}.For(v.node(s.Node)).Silence
+	return o.CopySchedule.Next(s.Copied.UTC()).Sub(s.Copied) + 2*s.CopyTook + detection + copyMargin
 }
 
 // fenced reports whether it is certain that no pod uses the volume on its lost node.

@@ -27,6 +27,7 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
 // Network is the host's kernel and its subnets. netproxy/arp implements it.
@@ -101,8 +102,7 @@ func (h *holder) Receive(ctx actor.Context) {
 	case listed:
 		h.begin(ctx, m)
 	case nodeChanged:
-		if h.readNode(ctx) {
-			h.state.applyGrants(floating.GrantsOf(h.node), h.work.Now())
+		if h.followNode(ctx) {
 			h.advance(ctx)
 		}
 	case claimed:
@@ -115,12 +115,7 @@ func (h *holder) Receive(ctx actor.Context) {
 	case updated:
 		h.updated(ctx, m.err)
 	case floating.HandOver:
-		if !h.state.mustHandOver(m.Because) {
-			ctx.Respond(floating.HandedOver{})
-			return
-		}
-		h.state.exiting, h.handOverClient = m.Because, ctx.Sender()
-		h.advance(ctx)
+		h.handOver(ctx, m.Because)
 	case *command.Committed:
 		h.committed(ctx, m)
 	case retryWrite:
@@ -158,6 +153,24 @@ func (h *holder) begin(ctx actor.Context, m listed) {
 func (h *holder) watchNode(ctx actor.Context) {
 	self, root := ctx.Self(), ctx.ActorSystem().Root
 	h.watch = h.config.Feed.WatchNode(func() { root.Send(self, nodeChanged{}) })
+}
+
+// handOver prepares the agent's exit. advance responds once the kernel has the latest grants.
+func (h *holder) handOver(ctx actor.Context, because floating.Refusal) {
+	h.followNode(ctx)
+	h.handOverClient, h.state.outage = ctx.Sender(), liveness.UpgradeTimeout(h.node)
+	if h.state.mustHandOver(because) {
+		h.state.exiting = because
+	}
+	h.advance(ctx)
+}
+
+// followNode applies the grants of a changed Node object, and reports whether it has changed.
+func (h *holder) followNode(ctx actor.Context) (changed bool) {
+	if changed = h.readNode(ctx); changed {
+		h.state.applyGrants(floating.GrantsOf(h.node), h.work.Now())
+	}
+	return changed
 }
 
 // readNode reports whether this node's Node object has changed.

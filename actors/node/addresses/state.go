@@ -74,6 +74,7 @@ type state struct {
 	changed   bool      // the kernel's addresses must be set immediately
 	renewed   time.Time // when they were last set
 	exiting   floating.Refusal
+	outage    time.Duration // how long the node may have no agent after a planned exit
 
 	err                    error // of the last update
 	firstError, failsUntil time.Time
@@ -217,11 +218,12 @@ func (s *state) refusal(now time.Time) floating.Refusal {
 }
 
 // mustHandOver reports whether the node holds an address that has to move before the agent
-// exits. A restart interrupts only the API.
+// exits, or to get a lease that outlasts the outage. A restart interrupts only the API.
 func (s *state) mustHandOver(because floating.Refusal) bool {
 	for _, a := range s.addresses {
 		movesOnRestart := a.Owner == floating.API && a.LeaseSeconds > 0 && a.LeaseSeconds <= shortLeaseSeconds
-		if a.held && (because == floating.Stopping || movesOnRestart) {
+		wouldExpire := a.LeaseSeconds > 0 && time.Duration(a.LeaseSeconds)*time.Second < s.outage
+		if a.held && (because == floating.Stopping || movesOnRestart || wouldExpire) {
 			return true
 		}
 	}
