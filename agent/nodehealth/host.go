@@ -52,7 +52,7 @@ type Disk struct {
 func (d Disk) Reason() *messages.Reason {
 	var r *messages.Reason
 	switch least := host.StorageLeast(d.Size); {
-	case d.Free < least+least/4:
+	case d.Free < host.StorageLow(d.Size):
 		r = why.Stuck("DataDiskFull", "has only %s of %s free, and pods are evicted below %s: free space on it or enlarge it", why.Bytes(d.Free), why.Bytes(d.Size), why.Bytes(least))
 	case d.FreeInodes < d.Inodes/20:
 		r = why.Stuck("DataDiskFull", "has only %d of %d inodes free: delete files on it or enlarge it", d.FreeInodes, d.Inodes)

@@ -1,6 +1,7 @@
 package upgrade
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -63,9 +65,10 @@ func (s *Service) StageRelease(stream grpc.ClientStreamingServer[messages.Releas
 	if err := root.Prune(s.release); err != nil {
 		return err
 	}
-	r, err := root.Unpack(&partReader{stream, first.GetData()}, first.GetArchive())
+	archive := &spaceGuard{archive: &partReader{stream, first.GetData()}, target: string(root), dataDir: s.Dirs.Data, statfs: unix.Statfs}
+	r, err := root.Unpack(archive, first.GetArchive())
 	if err != nil {
-		return err
+		return cmp.Or(archive.refusal, err)
 	}
 	if _, err := s.checkRelease(stream.Context(), r); err != nil {
 		_ = root.Prune(s.release) // the next call tries again

@@ -55,6 +55,9 @@ const (
 // most 10 GiB. Pods are thus evicted long before the journal rejects writes.
 func StorageLeast(all int64) int64 { return min(all/100*StorageReserved, 10<<30) }
 
+// StorageLow returns the free bytes below which a file system of size all is close to [StorageLeast].
+func StorageLow(all int64) int64 { return StorageLeast(all) + StorageLeast(all)/4 }
+
 // MemoryLeast returns the eviction threshold in free bytes for a host with all bytes of memory.
 func MemoryLeast(all int64) int64 { return min(all, MemoryReserved) }
 
