@@ -23,15 +23,19 @@ func TestVerdicts(t *testing.T) {
 		'-': nil,
 	}
 	for history, want := range map[string]string{
-		"--+++":    "keep",
-		"-----+++": "keep", // healthy just in time
-		"++n+++":   "keep",
-		"------":   "it does not respond",
-		"oooooo":   "the old agent is still running",
-		"-nnnnn":   "no leader",
-		"-fffff":   "the actor node/ingress has failed",
-		"++-++-":   "it does not respond",
-		"-----++n": "no leader",
+		"--+++":      "keep",
+		"-----+++":   "keep", // healthy just in time
+		"++n+++":     "keep",
+		"------":     "it does not respond",
+		"oooooo":     "the old agent is still running",
+		"-nnnnn":     "no leader",
+		"-fffff":     "the actor node/ingress has failed",
+		"++-++-----": "it does not respond",
+		"++-----":    "it does not respond",
+		"---++n+":    "keep", // an election after the timeout
+		"--++nn+++":  "keep",
+		"--++nn+nnn": "no leader", // lapses add up
+		"-----++n":   "no leader",
 	} {
 		j := trialEvaluator{criteria: criteria{Archive: "new", Timeout: 5 * time.Second, MinReady: 2 * time.Second, FailedBefore: []string{"host/consul"}}}
 		for i, o := range history {

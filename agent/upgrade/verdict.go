@@ -8,6 +8,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
+// lapseTolerance is how long in total an agent that has been healthy can fail its probes after the timeout,
+// as during an election. It is part of rollbackMargin.
+const lapseTolerance = 5 * time.Second
+
 // criteria are the conditions for keeping a release.
 type criteria struct {
 	Archive      string
@@ -19,23 +23,32 @@ type criteria struct {
 // trialEvaluator decides from the new agent's health whether to keep its release. It does no I/O.
 type trialEvaluator struct {
 	criteria
-	healthy      bool
+	healthy      bool // since healthySince, apart from tolerated lapses
 	healthySince time.Duration
+	wasHealthy   bool
+	observed     time.Duration // the time of the previous observation
+	lapsed       time.Duration // the unhealthy time since the last healthy observation before the timeout
 }
 
 // observe takes the agent's response, or the error of the call, at a time since the trial began.
 // The error is the cause of a rollback.
 func (j *trialEvaluator) observe(elapsed time.Duration, status *messages.Installation, callErr error) (keep bool, _ error) {
-	problem := j.problem(status, callErr)
-	switch {
-	case problem != "" && elapsed >= j.Timeout:
-		return false, fmt.Errorf("the new agent was not healthy after %s: %s", j.Timeout, problem)
-	case problem != "":
-		j.healthy = false
-	case !j.healthy:
-		j.healthy, j.healthySince = true, elapsed
+	problem, overdue := j.problem(status, callErr), elapsed >= j.Timeout
+	if problem != "" {
+		j.lapsed += elapsed - j.observed
+	} else if !overdue {
+		j.lapsed = 0
 	}
-	return j.healthy && elapsed-j.healthySince >= j.MinReady, nil
+	j.observed = elapsed
+	switch tolerated := j.wasHealthy && j.lapsed < lapseTolerance; {
+	case problem != "" && !overdue:
+		j.healthy = false
+	case problem != "" && !tolerated:
+		return false, fmt.Errorf("the new agent was not healthy after %s: %s", j.Timeout, problem)
+	case problem == "" && !j.healthy:
+		j.healthy, j.wasHealthy, j.healthySince = true, true, elapsed
+	}
+	return problem == "" && elapsed-j.healthySince >= j.MinReady, nil
 }
 
 func (c criteria) problem(status *messages.Installation, callErr error) string {
