@@ -6,6 +6,7 @@ import (
 	"github.com/troupe-sh/troupe/agent"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/agent/upgrade"
+	"github.com/troupe-sh/troupe/apiserver/reasons"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -14,7 +15,7 @@ import (
 func (h Host) upgrades() agent.Feature {
 	a := h.Agent
 	s := upgrade.New(upgrade.Config{
-		Agent: a, Node: a.Node, Server: a.Journal != nil, Hub: a.Replica, Commit: a.Asker().Commit,
+		Agent: a, Node: a.Node, Hub: a.Replica, Commit: a.Asker().Commit,
 		Dirs: h.Settings.Dirs(), Socket: h.Settings.Socket, Systemd: h.Systemd, Lease: h.LeaseLeft,
 		Restart: func(because string) {
 			a.Features.Stopping()
@@ -23,6 +24,7 @@ func (h Host) upgrades() agent.Feature {
 	})
 	return agent.Feature{
 		NodeAnnotations: []string{liveness.UpgradeAnnotation},
+		Explainer:       reasons.AgentRestarts(),
 		RegisterGRPC:    func(r grpc.ServiceRegistrar) { messages.RegisterUpgradesServer(r, s) },
 		Services:        []lifecycle.Service{s.Finish()},
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/observe"
+	"github.com/troupe-sh/troupe/cluster/restarts"
 )
 
 const (
@@ -64,7 +65,7 @@ func (n Node) Run(ctx context.Context) error {
 }
 
 func (n Node) sync(ctx context.Context) error {
-	if err := n.adoptIPv6Ranges(); err != nil {
+	if err := n.adoptIPv6Ranges(ctx); err != nil {
 		return err
 	}
 	if n.Server {
@@ -88,7 +89,7 @@ func (n Node) stored() *troupev1.ClusterNetwork {
 }
 
 // adoptIPv6Ranges saves new IPv6 ranges, and restarts the agent when it is this node's turn.
-func (n Node) adoptIPv6Ranges() error {
+func (n Node) adoptIPv6Ranges(ctx context.Context) error {
 	spec := n.stored().Spec
 	next := spec.Options()
 	next.CNI = n.Running.CNI
@@ -105,10 +106,20 @@ func (n Node) adoptIPv6Ranges() error {
 	if err := n.Save(next); err != nil {
 		return fmt.Errorf("save the cluster's IPv6 ranges: %w", err)
 	}
-	if slices.Contains(spec.Restarting, n.Name) {
+	if slices.Contains(spec.Restarting, n.Name) && n.awaitRestart(ctx) {
 		n.Exit(lifecycle.RestartError("IPv6 was turned on; pods keep running"))
 	}
 	return nil
+}
+
+// awaitRestart waits until nothing blocks this node's restart. It returns false if the node loses its turn.
+func (n Node) awaitRestart(ctx context.Context) (hasTurn bool) {
+	err := n.Hub.Until(ctx, func(state *journal.State) bool {
+		status := restarts.Read(state)
+		hasTurn = status.WaitsFor(restarts.IPv6, n.Name)
+		return !hasTurn || status.Blocker(restarts.IPv6, n.Name) == nil
+	}, restarts.Resources...)
+	return err == nil && hasTurn
 }
 
 // publish writes the server's options to the object. It retries while there is no leader.

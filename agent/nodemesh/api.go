@@ -131,6 +131,9 @@ func (c *Cluster) turnOn(ctx context.Context, state *journal.State) error {
 	if nodes := len(meshstate.Peers(state)); nodes > mesh.MaxNodes {
 		return status.Errorf(codes.FailedPrecondition, "a cluster with WireGuard can have at most %d nodes, and this one has %d", mesh.MaxNodes, nodes)
 	}
+	if err := checkNoOtherRestarts(state); err != nil {
+		return err
+	}
 	changes, err := features.Enable(state, features.WireGuard)
 	if err != nil {
 		return status.Error(codes.FailedPrecondition, err.Error())

@@ -86,6 +86,7 @@ type syncer struct {
 	*Mesh
 	Cluster
 	lastContact, lastFetch, lastResolve time.Time // when each last happened
+	lastBlocked                         time.Time // when restartBlocked was last true
 	behindSince                         time.Time // zero unless the replica is older than the topology
 }
 
@@ -147,9 +148,14 @@ func (s *syncer) sync(ctx context.Context) (done bool, _ error) {
 // mustRestart reports whether the agent should restart now, to listen at another address.
 func (s *syncer) mustRestart(saved mesh.Topology) bool {
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	mustRebind := saved.ListensInMesh(s.node) != s.listensInMesh && saved.Phase != troupev1.MeshPreparing
-	return mustRebind && (saved.HasTurn(s.node) || time.Since(s.phaseSince) >= turnTimeout)
+	waited := min(time.Since(s.phaseSince), time.Since(s.lastBlocked))
+	s.mu.Unlock()
+	if mustRebind && s.restartBlocked() {
+		s.lastBlocked = time.Now() // so that the servers still take turns afterwards
+		return false
+	}
+	return mustRebind && (saved.HasTurn(s.node) || waited >= turnTimeout)
 }
 
 // resetTopologyIfAhead falls back to the replica's topology after trustReplicaAfter.

@@ -24,6 +24,9 @@ const checkTimeout = 20 * time.Second
 // turnOff begins to stop the mesh, unless that would cut a node off.
 func (m *Mesh) turnOff(ctx context.Context, state *journal.State) error {
 	if t := meshstate.Read(state); t.Phase == troupev1.MeshOn {
+		if err := checkNoOtherRestarts(state); err != nil {
+			return err
+		}
 		if err := forEachPeer(t.Peers, func(_ int, p mesh.Peer) error { return m.checkOn(ctx, p.Node) }); err != nil {
 			return status.Errorf(codes.FailedPrecondition, "%v, so the cluster needs WireGuard: correct that or remove the node, and try again", err)
 		}

@@ -51,7 +51,6 @@ type Agent interface {
 type Config struct {
 	Agent   Agent
 	Node    string
-	Server  bool
 	Hub     func() *journal.Hub
 	Commit  func(context.Context, *command.Commit) (*command.Committed, error)
 	Dirs    agentdirs.Dirs

@@ -20,6 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
+	"github.com/troupe-sh/troupe/cluster/restarts"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -50,8 +51,10 @@ func (s *Service) extendTimeouts(ctx context.Context, d time.Duration) error {
 	if err := cmp.Or(s.setUpgradeAnnotation(ctx, d.String(), nil), s.Agent.Verify(ctx)); err != nil {
 		return status.Errorf(codes.FailedPrecondition, "cannot announce the upgrade to the leader: %v", err)
 	}
-	if other := s.otherServerOnTrial(); other != "" { // of two concurrent calls, at least one sees the other
-		return status.Errorf(codes.Aborted, "server %s is being upgraded: try again when that has finished", other)
+	// The annotation is written first, so of two operations that begin together, at least one sees the other.
+	operations := restarts.Read(s.Hub().Snapshot())
+	if err := cmp.Or(operations.Conflict(restarts.Upgrade), operations.Blocker(restarts.Upgrade, s.Node)); err != nil {
+		return status.Error(codes.Aborted, err.Error())
 	}
 	for s.Lease() < d-leaseAge {
 		if !lifecycle.Sleep(ctx, pollInterval) {
@@ -59,24 +62,6 @@ func (s *Service) extendTimeouts(ctx context.Context, d time.Duration) error {
 		}
 	}
 	return nil
-}
-
-// otherServerOnTrial returns the name of another server that is being upgraded, or "". It always returns
-// "" on a worker node, whose restart does not affect the quorum.
-func (s *Service) otherServerOnTrial() string {
-	if !s.Server {
-		return ""
-	}
-	for _, r := range s.Hub().List("nodes", "") {
-		if r.Key != s.nodeKey() && r.Mentions(liveness.UpgradeAnnotation) {
-			n := reconcile.Object(r).(*corev1.Node)
-			isServer := n.Annotations[api.JournalAnnotation] != ""
-			if liveness.UpgradeTimeout(n) > 0 && isServer {
-				return n.Name
-			}
-		}
-	}
-	return ""
 }
 
 // setUpgradeAnnotation sets [liveness.UpgradeAnnotation], or removes it if value is empty. It retries on

@@ -23,6 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/rights"
 	"github.com/troupe-sh/troupe/cluster/ingressindex"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/restarts"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -60,7 +61,8 @@ type inquiry struct {
 	servers   func() []string
 	ingresses func() *ingressapi.Index
 
-	brokenPaths func() brokenPaths
+	brokenPaths   func() brokenPaths
+	agentRestarts func() restarts.Status
 
 	server       *Server
 	observations sync.Map // by node: func() nodeObservations
@@ -86,6 +88,7 @@ func (s *Server) newInquiryAs(ctx context.Context, viewer *rights.Viewer) *inqui
 	q.ingresses = sync.OnceValue(func() *ingressapi.Index { return ingressindex.Build(q.snapshot) })
 	q.servers = sync.OnceValue(q.serverNames)
 	q.brokenPaths = sync.OnceValue(func() brokenPaths { return q.findBrokenPaths(ctx, q.nodeNames()) })
+	q.agentRestarts = sync.OnceValue(func() restarts.Status { return restarts.Read(q.snapshot) })
 	q.skews = sync.OnceValue(func() map[api.Key]phrase.Text { return s.deps.clockSkews(ctx) })
 	return q
 }

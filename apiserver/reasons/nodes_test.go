@@ -53,8 +53,9 @@ func serveNodes(t *testing.T, leader string, observed observationsByNode, object
 	}
 	return reasons.New(reasons.Deps{
 		Node: "n1", Leader: func() string { return leader }, Hub: func() *journal.Hub { return journal.NewHub(state) },
-		Actor: func(context.Context, string, api.Key) (*messages.Reason, error) { return why.Done("is ready"), nil },
-		Agent: func(node string) (reasons.Agent, error) { return observingPeer{found: observed[node]}, nil },
+		Actor:      func(context.Context, string, api.Key) (*messages.Reason, error) { return why.Done("is ready"), nil },
+		Agent:      func(node string) (reasons.Agent, error) { return observingPeer{found: observed[node]}, nil },
+		Explainers: []reasons.Explainer{reasons.AgentRestarts()},
 		Observers: func() []reasons.Observer {
 			return []reasons.Observer{func(context.Context) ([]*messages.Observation, error) { return observed["n1"], nil }}
 		},

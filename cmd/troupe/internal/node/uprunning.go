@@ -335,5 +335,8 @@ func (u *upCommand) rollBack(ctx context.Context, failure error, restore func(co
 	if err := restore(ctx); err != nil {
 		return fmt.Errorf("%w\nit did not start with its previous settings either: %w", failure, err)
 	}
+	if saved, _, _ := u.dirs.Read(); saved.PodCIDR6.IsValid() && u.flags.config.NetworkOptions().DualStack() {
+		return fmt.Errorf("%w\nIPv6 is on and stays on; otherwise the agent is running with its previous settings again", failure)
+	}
 	return fmt.Errorf("%w\nthe agent is running with its previous settings again", failure)
 }

@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/kubectl/pkg/util/templates"
 
@@ -66,11 +68,14 @@ func Set(ctx context.Context, c *sdk.Client, enabled bool, wait time.Duration, s
 		goal = troupev1.MeshOn
 	}
 	var last *messages.MeshStatus // nil until the request is accepted
+	announceWait := sync.OnceFunc(func() { fmt.Fprintln(streams.ErrOut, "waiting for another operation that restarts agents") })
 	for deadline, reported := time.Now().Add(wait), time.Now(); ; {
 		next, err := requestOrPoll(ctx, c, enabled, last != nil)
 		switch {
 		case err == nil:
 			last = next
+		case apierrors.IsTooManyRequests(err) && time.Now().Before(deadline):
+			announceWait()
 		case last == nil && (!errors.Is(err, sdk.ErrNoAgent) || time.Now().After(deadline)):
 			return err // later errors come from the restarts of the agents
 		}

@@ -1,0 +1,125 @@
+package restarts
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/mesh"
+	"github.com/troupe-sh/troupe/api/troupev1"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/liveness"
+	"github.com/troupe-sh/troupe/cluster/meshstate"
+	"github.com/troupe-sh/troupe/cluster/pki"
+)
+
+// statusOf parses nodes such as "s1:down:trial w1". The names of servers begin with "s".
+func statusOf(t *testing.T, phase troupev1.MeshPhase, nodes string) Status {
+	t.Helper()
+	empty := journal.NewState(api.Decode)
+	network := &troupev1.ClusterNetwork{
+		TypeMeta:   metav1.TypeMeta{APIVersion: troupev1.GroupVersion.String(), Kind: "ClusterNetwork"},
+		ObjectMeta: metav1.ObjectMeta{Name: troupev1.ClusterNetworkName},
+	}
+	objects := []api.Object{network, meshstate.SetPhase(empty, phase).Object}
+	for i, word := range strings.Fields(nodes) {
+		name, flags, _ := strings.Cut(word, ":")
+		n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{pki.MachineAnnotation: name}}}
+		n.Spec.PodCIDR = fmt.Sprintf("10.244.%d.0/24", i)
+		if name[0] == 's' {
+			n.Annotations[api.JournalAnnotation] = name
+		}
+		for flag := range strings.SplitSeq(flags, ":") {
+			switch flag {
+			case "down":
+				n.Spec.Taints = []corev1.Taint{{Key: corev1.TaintNodeUnreachable}}
+			case "trial":
+				n.Annotations[liveness.UpgradeAnnotation] = "1m"
+			case "meshed":
+				n.Annotations[api.AddressAnnotation] = netip.AddrPortFrom(mesh.Address(mesh.PodCIDR(n)), 7420).String()
+			case "ipv6":
+				network.Spec.Restarting = append(network.Spec.Restarting, name)
+			}
+		}
+		objects = append(objects, n)
+	}
+	e := journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}}
+	for _, o := range objects {
+		value, err := api.Encode(o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		e.Changes = append(e.Changes, journal.Change{Key: api.KeyOf(o), Value: value})
+	}
+	state, err := empty.Apply(1, e)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return Read(state)
+}
+
+func TestOperationsExcludeEachOther(t *testing.T) {
+	for _, c := range []struct {
+		phase   troupev1.MeshPhase
+		nodes   string
+		running Operation
+	}{
+		{troupev1.MeshOff, "s1 w1", ""},
+		{troupev1.MeshOff, "s1 w1:trial", Upgrade},
+		{troupev1.MeshOff, "s1 w1:trial:down", ""},
+		{troupev1.MeshOff, "s1 w1:ipv6", IPv6},
+		{troupev1.MeshPreparing, "w1", WireGuard},
+		{troupev1.MeshOn, "s1:meshed w1", WireGuard},
+		{troupev1.MeshOn, "s1:meshed w1:down", ""},
+		{troupev1.MeshOn, "s1:meshed w1:meshed", ""},
+		{troupev1.MeshStopping, "s1 w1:meshed", WireGuard},
+	} {
+		for _, op := range Operations {
+			var want error
+			if c.running != "" && c.running != op {
+				want = BusyError{c.running, "w1"}
+			}
+			if got := statusOf(t, c.phase, c.nodes).Conflict(op); !errors.Is(got, want) {
+				t.Errorf("%s with %v: got %v, want %v", op, c, got, want)
+			}
+		}
+	}
+}
+
+func TestOneOfSimultaneousOperationsProceeds(t *testing.T) {
+	for nodes, want := range map[string]Operation{"s1:ipv6:trial": Upgrade, "s1:ipv6": WireGuard, "s1:ipv6:meshed": IPv6} {
+		s := statusOf(t, troupev1.MeshOn, nodes)
+		for _, op := range Operations {
+			if proceeds := s.WaitsFor(op, "s1") && s.Blocker(op, "s1") == nil; proceeds != (op == want) {
+				t.Errorf("%s: %s proceeds: %t", nodes, op, proceeds)
+			}
+		}
+	}
+}
+
+func TestRestartsKeepTheQuorum(t *testing.T) {
+	for nodes, want := range map[string]error{ // the first node restarts
+		"s1":                       nil,
+		"s1 s2":                    nil,
+		"s1 s2 s3 w1:down":         nil,
+		"s1:down s2 s3":            nil,
+		"w1 s1 s2 s3:down":         nil,
+		"s1 s2 s3 s4 s5:down":      nil,
+		"s1 s2 s3:down":            QuorumError{"s3"},
+		"s1 s2 s3 s4:down":         QuorumError{"s4"},
+		"s1 s2 s3 s4:down s5:down": QuorumError{"s4"},
+		"s1 s2:trial s3":           BusyError{Upgrade, "s2"},
+	} {
+		for _, op := range Operations {
+			if got := statusOf(t, troupev1.MeshOff, nodes).Blocker(op, nodes[:2]); !errors.Is(got, want) {
+				t.Errorf("%s with %s: got %v, want %v", op, nodes, got, want)
+			}
+		}
+	}
+}
