@@ -9,6 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/agent/nodemesh"
 	"github.com/troupe-sh/troupe/cluster/identity"
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 	"github.com/troupe-sh/troupe/runtime/host"
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
@@ -27,12 +28,19 @@ func (c *Cluster) describeStart(saved nodemesh.Saved) identity.Start {
 	}
 	start := identity.Start{
 		Machine: c.store.Machine(), Address: c.hostAddress(), Hardware: hardware,
-		Meshed: c.meshAddress.IsValid(), HoldsLease: c.holdsLease(),
+		Meshed: c.meshAddress.IsValid(), Restart: c.ranSinceBoot() && !c.mesh.NeedsInterface(),
 	}
 	if saved.Address.IsValid() {
 		start.SavedAddress = c.settings.WithPort(saved.Address).String()
 	}
 	return start
+}
+
+// ranSinceBoot reads the record that an agent writes once it holds the node's identity.
+func (c *Cluster) ranSinceBoot() bool {
+	previous, _, readErr := c.settings.Dirs().Read()
+	network, err := agentdirs.Network()
+	return readErr == nil && err == nil && previous.Network == network
 }
 
 func (c *Cluster) holdsLease() bool { return keeper.HoldsLease(c.settings.RunDir) }

@@ -33,8 +33,8 @@ type Move struct {
 	// Settle extends the quiet time on a network where this copy can divert the original's
 	// traffic. It is how long a running original needs to become reachable again.
 	Settle time.Duration
-	// Incumbent is set if this host was running the node under the Previous claim a moment ago. It
-	// needs no quiet time, in which its lease would expire.
+	// Incumbent is set if this host has run the node under the Previous claim since it booted. It needs
+	// no quiet time, in which its lease or an upgrade's trial could expire.
 	Incumbent bool
 	// Skip is a random number of generations to leave out. Without it, two copies at the same address
 	// could propose the same claim, and both would be granted.

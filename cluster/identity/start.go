@@ -18,9 +18,9 @@ type Start struct {
 	// SavedAddress, if set, is the previous Address according to the mesh's file. Earlier releases
 	// record it nowhere else while they listen in the mesh.
 	SavedAddress string
-	// HoldsLease is set if an earlier agent's lease for at-most-once pods is still valid on this
-	// host. No lease survives a reboot, so a disk image has none.
-	HoldsLease bool
+	// Restart is set if an earlier agent has run the node on this host since it booted, which is never
+	// true of a disk image.
+	Restart bool
 }
 
 // Moved reports whether an address or a hardware ID has changed. An unknown one has not.
@@ -48,7 +48,7 @@ func (s State) MustMove(start Start) bool {
 func (s State) NewMove(start Start, servers ServerList, random uint64) *Move {
 	m := &Move{
 		Machine: start.Machine, Address: start.Address, Previous: s.Holder(start.Machine), Servers: servers,
-		Forced: s.Recovered, Incumbent: start.HoldsLease && !s.Superseded(start.Machine), Skip: random % maxSkip,
+		Forced: s.Recovered, Incumbent: start.Restart && !s.Superseded(start.Machine), Skip: random % maxSkip,
 	}
 	if start.Meshed {
 		m.Settle = meshSettle

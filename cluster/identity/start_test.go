@@ -17,7 +17,7 @@ func TestWhichStartsNeedAMove(t *testing.T) {
 		"unreadable hardware":              {state, Start{Address: "here"}, false},
 		"an upgrade":                       {State{Own: state.Own}, Start{Address: "here", Hardware: "board"}, false},
 		"a new address":                    {state, Start{Address: "there", Hardware: "board"}, true},
-		"a new address with a lease":       {state, Start{Address: "there", Hardware: "board", HoldsLease: true}, true},
+		"a new address without a reboot":   {state, Start{Address: "there", Hardware: "board", Restart: true}, true},
 		"the same address at another site": {state, Start{Address: "here", Hardware: "other"}, true},
 		"a takeover at the same address":   {State{Own: state.Own, Claims: Claims{"a": {1, "here"}}}, Start{Machine: "a", Address: "here"}, true},
 	} {
@@ -71,7 +71,7 @@ func TestOnlyOneOfTwoCopiesAtOneAddressIsAdmitted(t *testing.T) {
 
 func TestOnlyTheIncumbentSkipsTheQuietTime(t *testing.T) {
 	own := Claim{1, "old"}
-	start := Start{Machine: "a", Address: "new", Meshed: true, HoldsLease: true}
+	start := Start{Machine: "a", Address: "new", Meshed: true, Restart: true}
 	for holder, want := range map[Claim]int64{own: 2, {2, "other"}: 14} {
 		if _, rounds := runMove(t, State{Own: own}.NewMove(start, threeServers, 0), holder); rounds != want {
 			t.Errorf("with the holder %s: granted in round %d, want %d", holder, rounds, want)

@@ -54,13 +54,14 @@ type cloneWorld struct {
 // nodeCopy is a host with the cloned node's data directory. Its name is its hardware ID.
 type nodeCopy struct {
 	*Host
-	w          *cloneWorld
-	disk       identity.State
-	address    string
-	running    bool
-	inMesh     bool // its WireGuard interface is up
-	refusedFor string
-	lease      time.Time // the keeper's, which outlives the agent
+	w            *cloneWorld
+	disk         identity.State
+	address      string
+	running      bool
+	inMesh       bool // its WireGuard interface is up
+	ranSinceBoot bool
+	refusedFor   string
+	lease        time.Time // the keeper's, which outlives the agent
 }
 
 func cloneScenario(world *World) {
@@ -269,11 +270,11 @@ func (c *nodeCopy) stop() {
 func (c *nodeCopy) holdsLease() bool { return c.lease.After(c.w.Now()) }
 
 func (c *nodeCopy) describeStart() identity.Start {
-	return identity.Start{Machine: clonedNode, Address: c.address, Hardware: c.Name, Meshed: c.w.meshed, HoldsLease: c.holdsLease()}
+	return identity.Start{Machine: clonedNode, Address: c.address, Hardware: c.Name, Meshed: c.w.meshed, Restart: c.ranSinceBoot && c.inMesh}
 }
 
 func (c *nodeCopy) reboot() {
-	c.lease, c.inMesh = time.Time{}, false
+	c.lease, c.inMesh, c.ranSinceBoot = time.Time{}, false, false
 	c.boot()
 }
 
@@ -315,7 +316,7 @@ func (c *nodeCopy) move(m *identity.Move) {
 
 func (c *nodeCopy) run() {
 	w := c.w
-	c.running, c.inMesh = true, true
+	c.running, c.inMesh, c.ranSinceBoot = true, true, true
 	var lease heartbeat.Lease = c
 	if c.disk.AwaitLease {
 		lease = &identity.Lease{
