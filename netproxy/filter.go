@@ -18,10 +18,10 @@ type Filter interface {
 
 // LinkFilter inspects and filters the pod interfaces that CNI plugins create.
 type LinkFilter interface {
-	// Inspect finds the link of a sandbox with the given addresses, by family. An error explains why a
+	// Inspect finds the host's interface to a pod sandbox, which has the IPv4 and IPv6 addresses addrs. An error explains why a
 	// [Filter] would miss the pod's traffic. It is [io/fs.ErrNotExist] if the pod's network has been removed.
 	Inspect(ctx context.Context, sandbox string, addrs [2]netip.Addr) (policyset.Link, error)
-	// Bind replaces the rules that bind links to addresses. Without links, it removes them.
+	// Bind replaces the rules that tie each pod's interface to the pod's addresses. Without links, it removes the rules.
 	Bind(ctx context.Context, links []policyset.Link) error
 	// Watch is like [Filter.Watch].
 	Watch(changed func()) (stop func(), err error)

@@ -14,7 +14,7 @@ import (
 type Measured struct {
 	Table
 	*totals
-	rules, elements atomic.Int64
+	rules, elements atomic.Int64 // the current size of this table
 }
 
 // totals are shared by the tables of a node.
@@ -33,7 +33,7 @@ var (
 
 // Measure wraps t with metrics.
 func Measure(t Table) *Measured {
-	return (&totals{
+	all := &totals{
 		syncDuration: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "kubeproxy_sync_proxy_rules_duration_seconds", Help: "Time taken by each transaction that changes the Service rules.",
 			Buckets: prometheus.ExponentialBuckets(0.001, 4, 8),
@@ -41,7 +41,8 @@ func Measure(t Table) *Measured {
 		failures: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "kubeproxy_sync_proxy_rules_nftables_sync_failures_total", Help: "Transactions that the kernel rejected.",
 		}),
-	}).Add(t)
+	}
+	return all.Add(t)
 }
 
 // Add measures another table, whose figures count towards the same metrics. Call it before registering them.
@@ -105,7 +106,8 @@ func (m *Measured) Describe(to chan<- *prometheus.Desc) { prometheus.DescribeByC
 func (m *Measured) Collect(to chan<- prometheus.Metric) {
 	var rules, elements int64
 	for _, t := range m.tables {
-		rules, elements = rules+t.rules.Load(), elements+t.elements.Load()
+		rules += t.rules.Load()
+		elements += t.elements.Load()
 	}
 	to <- prometheus.MustNewConstMetric(rulesDesc, prometheus.GaugeValue, float64(rules))
 	to <- prometheus.MustNewConstMetric(elementsDesc, prometheus.GaugeValue, float64(elements))

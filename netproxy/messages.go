@@ -19,13 +19,14 @@ type (
 
 	// Work holds the current Service and its EndpointSlices. The reply is Computed with the same Number.
 	Work struct {
-		Number  uint64
+		Number  uint64 // matches the reply to this request
 		Service *corev1.Service
 		Slices  []*discoveryv1.EndpointSlice
 		Zone    string // this node's topology zone
 		// Reserved are the endpoints that the Service must not take over, by node. The map is never modified.
 		Reserved map[string]api.Reserved
-		// IngressClaim and IngressNodes decide which ports the ingress keeps. They are never modified.
+		// IngressClaim (the ports that the ingress proxy requests) and IngressNodes (by node name) decide which
+		// ports go to the ingress instead of the Service. They are never modified.
 		IngressClaim ingressnet.Claim
 		IngressNodes map[string]ingressnet.Node
 	}

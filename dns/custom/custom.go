@@ -32,9 +32,11 @@ func ParseRecords(text string) (Records, error) {
 		key, value, _ := strings.Cut(item, "=")
 		domain, wildcard := strings.CutPrefix(key, "*.")
 		name, ok := canonical(domain)
-		address, notAddress := netip.ParseAddr(value)
+		address, err := netip.ParseAddr(value)
+		isAddress := err == nil
 		alias, isName := canonical(value)
-		if !ok || notAddress != nil && !isName || address.Zone() != "" {
+		validValue := (isAddress || isName) && address.Zone() == ""
+		if !ok || !validValue {
 			return nil, fmt.Errorf("%q is not a DNS record such as nas.lan=192.168.1.5 or git.example.org=gitea.default.svc.cluster.local", item)
 		}
 		if wildcard {
@@ -42,9 +44,9 @@ func ParseRecords(text string) (Records, error) {
 		}
 		record, repeated := records[name]
 		switch {
-		case repeated && (record.Alias != "" || notAddress != nil):
+		case repeated && (record.Alias != "" || !isAddress):
 			return nil, fmt.Errorf("%q: a name that is an alias cannot have another record; remove one of them", item)
-		case notAddress != nil:
+		case !isAddress:
 			record.Alias = alias
 		case !slices.Contains(record.Addresses, address.Unmap()):
 			record.Addresses = append(record.Addresses, address.Unmap())
@@ -90,9 +92,12 @@ type Upstreams map[string][]string
 func ParseUpstreams(text string) (Upstreams, error) {
 	upstreams := Upstreams{}
 	for item := range items(text) {
-		domain, value, ok := Root, item, true
+		domain := Root
+		value := item
+		ok := true
 		if key, rest, found := strings.Cut(item, "="); found {
-			if value = rest; key != Root {
+			value = rest
+			if key != Root {
 				domain, ok = canonical(key)
 			}
 		}
@@ -124,10 +129,13 @@ func items(text string) iter.Seq[string] {
 	return strings.FieldsFuncSeq(text, func(r rune) bool { return r == ',' || r == ' ' || r == '\n' })
 }
 
-// canonical rejects names with a numeric last label, which are mistyped addresses.
+// canonical returns text in lower case with a final dot, and whether it is a valid name. It rejects names
+// with a numeric last label, which are mistyped addresses.
 func canonical(text string) (name string, ok bool) {
 	name = strings.TrimSuffix(strings.ToLower(text), ".")
 	labels := strings.Split(name, ".")
 	invalid := slices.ContainsFunc(labels, func(label string) bool { return len(validation.IsDNS1123Label(label)) > 0 })
-	return name + ".", !invalid && len(name) <= validation.DNS1123SubdomainMaxLength && strings.Trim(labels[len(labels)-1], "0123456789") != ""
+	tooLong := len(name) > validation.DNS1123SubdomainMaxLength
+	endsInNumber := strings.Trim(labels[len(labels)-1], "0123456789") == ""
+	return name + ".", !invalid && !tooLong && !endsInNumber
 }

@@ -68,7 +68,8 @@ func (s *Server) answer(q *dns.Msg, from netip.Addr) *dns.Msg {
 	case q.Question[0].Qclass != dns.ClassINET || isMetaType(q.Question[0].Qtype):
 		m.Rcode = dns.RcodeRefused
 	default:
-		s.resolve(m, q, opt != nil && opt.Do(), from)
+		dnssecOK := opt != nil && opt.Do()
+		s.resolve(m, q, dnssecOK, from)
 	}
 	return m
 }
@@ -99,22 +100,30 @@ func (s *Server) resolve(m, q *dns.Msg, dnssecOK bool, from netip.Addr) {
 	a, inZone := s.zone.Load().Lookup(name, requested.Qtype)
 	if inZone {
 		m.Authoritative = true
-		m.Rcode, m.Answer, m.Ns = a.Rcode, a.Answer, a.Ns
+		m.Rcode = a.Rcode
+		m.Answer = a.Answer
+		m.Ns = a.Ns
 		m.Extra = append(m.Extra, a.Extra...)
-		if name = a.Alias; name == "" {
+		if a.Alias == "" {
 			m.Answer = shuffled(m.Answer, requested.Qtype)
 			return
 		}
+		name = a.Alias // a CNAME that leaves the zone, so its target is forwarded
 	}
 	forwarded := question{name: dns.CanonicalName(name), qtype: requested.Qtype, dnssecOK: dnssecOK, checkingDisabled: q.CheckingDisabled, authenticatedData: q.AuthenticatedData}
-	found, err := s.routes.Load().find(forwarded.name).resolve(forwarded, s.config.Clients.Contains(from))
-	if err != nil || found.Rcode > 0xf || found.Rcode == dns.RcodeFormatError { // these codes concern the upstream query, not the client's
+	domainForwarder := s.routes.Load().find(forwarded.name)
+	fromPod := s.config.Clients.Contains(from)
+	found, err := domainForwarder.resolve(forwarded, fromPod)
+	// FORMERR and the extended codes of EDNS concern the upstream query, not the client's.
+	const maxHeaderRcode = 0xf
+	if err != nil || found.Rcode > maxHeaderRcode || found.Rcode == dns.RcodeFormatError {
 		m.Rcode, m.Answer = dns.RcodeServerFailure, nil
 		return
 	}
 	m.Rcode = found.Rcode
 	m.AuthenticatedData = !inZone && found.AuthenticatedData && (dnssecOK || q.AuthenticatedData)
-	m.Answer = shuffled(append(slices.Clip(m.Answer), found.records(found.Answer, name)...), requested.Qtype)
+	fromZone := slices.Clip(m.Answer) // so that append does not write into the zone's slice
+	m.Answer = shuffled(append(fromZone, found.records(found.Answer, name)...), requested.Qtype)
 	m.Ns = found.records(found.Ns, name)
 	m.Extra = append(m.Extra, found.records(found.Extra, name)...)
 }

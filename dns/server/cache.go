@@ -114,11 +114,11 @@ func (c *cache) put(q question, m *dns.Msg, now time.Time) {
 	e := entry{m, now, now.Add(ttl), overhead + m.Len()}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.entries.Remove(q)
+	c.entries.Remove(q) // unlike Add, this subtracts an old entry from c.bytes
 	c.entries.Add(q, e)
 	c.bytes += e.bytes
 	for c.bytes > cacheBytes {
-		c.entries.RemoveOldest()
+		c.entries.RemoveOldest() // the eviction callback lowers c.bytes
 	}
 }
 

@@ -44,7 +44,8 @@ func exchangeOver(ctx context.Context, network, addr string, query *dns.Msg) (*d
 			_ = conn.SetReadDeadline(time.Now().Add(retransmitInterval)) // fails only if the write fails too
 		}
 		var m *dns.Msg
-		if err = conn.WriteMsg(query); err == nil {
+		err = conn.WriteMsg(query)
+		if err == nil {
 			m, err = readResponse(conn, network, query)
 		}
 		if ctx.Err() != nil {

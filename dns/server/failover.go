@@ -41,12 +41,14 @@ func queryInOrder(upstreams []*upstream, q question, beforeQuery func(*upstream)
 		current  *upstream
 		pending  int
 		failover <-chan time.Time // nil if no resolver is left
-		rejected attempt
+		rejected attempt          // the last response that was an error or a referral
 		errs     []error
 	)
 	startNext := func() {
 		u := untried[0]
-		current, untried, failover = u, untried[1:], nil
+		current = u
+		untried = untried[1:]
+		failover = nil
 		if len(untried) > 0 {
 			failover = time.After(failoverDelay)
 		}
@@ -57,10 +59,11 @@ func queryInOrder(upstreams []*upstream, q question, beforeQuery func(*upstream)
 			results <- attempt{u, m, err}
 		}()
 	}
-	for startNext(); pending > 0; {
+	startNext()
+	for pending > 0 {
 		select {
 		case <-failover:
-			current.checkHealth(rootQuestion)
+			current.checkHealth(rootQuestion) // is the resolver down, or only this name slow?
 			startNext()
 		case a := <-results:
 			pending--

@@ -28,13 +28,13 @@ type forwarder struct {
 
 	mu       sync.Mutex
 	flights  map[question]*flight
-	outcomes outcomes
+	outcomes outcomes // the latest results, for Server.FailingUpstreams
 }
 
 // flight is a forwarded query, shared by all clients that have the same question.
 type flight struct {
 	unprobed atomic.Pointer[upstream] // the resolver queried last, until it is probed for a loop
-	looped   chan struct{}            // closed by setLooped
+	looped   chan struct{}            // closed when the resolver turns out to forward the name back to this server
 	loopOnce sync.Once
 
 	done     chan struct{} // closed when response or err is set
@@ -60,7 +60,7 @@ func (f *forwarder) resolve(q question, fromPod bool) (*response, error) {
 	}
 	shared, joined := f.joinOrStart(q)
 	var looped <-chan struct{}
-	if joined && !fromPod { // the client may be the upstream resolver
+	if joined && !fromPod { // the client may be the upstream resolver, sending this server's own query back
 		looped = shared.looped
 		if u := shared.unprobed.Swap(nil); u != nil {
 			go f.loops.sendProbe(u, q, shared.setLooped)
@@ -77,7 +77,8 @@ func (f *forwarder) resolve(q question, fromPod bool) (*response, error) {
 func (f *forwarder) joinOrStart(q question) (shared *flight, joined bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if shared, joined = f.flights[q]; !joined {
+	shared, joined = f.flights[q]
+	if !joined {
 		shared = &flight{done: make(chan struct{}), looped: make(chan struct{})}
 		f.flights[q] = shared
 		go f.forward(q, shared)
@@ -90,9 +91,10 @@ func (f *forwarder) forward(q question, shared *flight) {
 	defer close(shared.done) // last, because a client may repeat its query immediately
 	result := queryInOrder(f.upstreams, q, shared.unprobed.Store)
 	now := time.Now()
-	if shared.err = result.err; result.err == nil {
+	shared.err = result.err
+	if result.err == nil {
 		limit := maxTTL
-		if result.upstream != f.upstreams[0] {
+		if result.upstream != f.upstreams[0] { // a fallback resolver has answered
 			limit = maxFallbackTTL
 		}
 		limitTTLs(result.response, limit)

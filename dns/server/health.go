@@ -53,7 +53,12 @@ func (all outcomes) mostlyFail(now time.Time) bool {
 	var last outcome
 	for _, o := range all {
 		if now.Sub(o.at) < outcomeWindow {
-			recent, failedNames, failures, last = recent+1, failedNames+min(o.failures, 1), failures+o.failures, o
+			recent++
+			if o.failures > 0 {
+				failedNames++
+			}
+			failures += o.failures
+			last = o
 		}
 	}
 	keepsFailing := last.failures > 0 && failures >= minFailures

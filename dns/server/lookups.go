@@ -14,7 +14,9 @@ import (
 // the search path. A lookup of NAME has failed only if both NAME.NAMESPACE.svc.DOMAIN, which a
 // resolver tries first, and NAME itself, which it tries last, do not exist.
 type lookups struct {
-	searched, failed repeats.Counter[netip.Addr, string]
+	// Both count names by the client's address.
+	searched repeats.Counter[netip.Addr, string] // the first step of the search path has failed
+	failed   repeats.Counter[netip.Addr, string] // the last step has failed too
 }
 
 // record notes a failed A query: as the start of a search if the name has the form NAME.NAMESPACE.svc.DOMAIN,
@@ -25,7 +27,8 @@ func (l *lookups) record(client netip.Addr, response *dns.Msg) {
 	if !unresolved || !isTypeA {
 		return
 	}
-	name, now := strings.TrimSuffix(strings.ToLower(response.Question[0].Name), "."), time.Now()
+	name := strings.TrimSuffix(strings.ToLower(response.Question[0].Name), ".")
+	now := time.Now()
 	if l.searched.Has(client, name, now) {
 		l.failed.Add(client, name, now)
 	} else if svc := strings.LastIndex(name, ".svc."); svc > 0 {

@@ -17,7 +17,7 @@ var errLoop = errors.New("forwarding loop: the resolver forwards to the cluster 
 
 // loopDetector finds out whether an upstream resolver forwards a name back to this server.
 //
-// Such a query cannot circulate, because it joins its own flight, but it would wait there until the
+// Such a query cannot circulate, because it is merged with the identical query in flight, but it would wait until the
 // timeout. The detector therefore sends the resolver a probe: a random subdomain of the name. If the
 // probe arrives here, the returned query fails immediately. Other names are not affected, because a
 // resolver often forwards only some zones to the cluster.

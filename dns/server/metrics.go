@@ -68,15 +68,16 @@ func (c *metrics) countQuery(q *dns.Msg, udp bool) (start time.Time) {
 	if len(q.Question) == 1 {
 		kind = max(0, slices.Index(types[:], q.Question[0].Qtype))
 	}
-	if c.queries[boolIndex(udp)][kind].Add(1)%sampleEvery == 1 {
+	count := c.queries[boolIndex(udp)][kind].Add(1)
+	if count%sampleEvery == 1 {
 		return time.Now()
 	}
-	return start
+	return time.Time{}
 }
 
 // countResponse counts a response, and records its duration if start is set.
 func (c *metrics) countResponse(m *dns.Msg, start time.Time) {
-	zone := boolIndex(m.Authoritative)
+	zone := boolIndex(m.Authoritative) // only responses for cluster names are authoritative
 	c.responses[zone][min(m.Rcode, rcodes-1)].Add(1)
 	if !start.IsZero() {
 		c.durations[zone].Observe(time.Since(start).Seconds())
@@ -98,7 +99,7 @@ func (s *Server) Collect(to chan<- prometheus.Metric) {
 			if t > 0 {
 				name = dns.TypeToString[kind]
 			}
-			if c.queries[p][t].Load() > 0 || t == 1 { // the series for type A always exist
+			if c.queries[p][t].Load() > 0 || kind == dns.TypeA { // the series for type A always exist
 				count(queriesDesc, &c.queries[p][t], protocol, name)
 			}
 		}

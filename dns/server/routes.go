@@ -16,8 +16,9 @@ type routes map[string]*forwarder
 func newRoutes(c Config, upstreams custom.Upstreams, m *metrics) *routes {
 	domains := custom.Upstreams{custom.Root: c.Upstreams()}
 	maps.Copy(domains, upstreams)
-	self := []string{c.Addr.String(), netip.AddrPortFrom(c.Addr.Addr(), 53).String()}
-	all, shared := routes{}, newCache()
+	self := []string{c.Addr.String(), netip.AddrPortFrom(c.Addr.Addr(), 53).String()} // port 53 is translated to this server too
+	all := routes{}
+	shared := newCache()
 	for domain, addrs := range domains {
 		f := &forwarder{
 			domain: domain, configured: addrs, cache: shared, metrics: m, log: c.Log,

@@ -50,9 +50,9 @@ type Server struct {
 	zone    atomic.Pointer[zone.Zone]
 	ready   chan struct{} // closed when there is a zone
 	once    sync.Once
-	routes  atomic.Pointer[routes]
+	routes  atomic.Pointer[routes] // the upstream resolvers of each domain
 	metrics *metrics
-	lookups lookups
+	lookups lookups // the names that pods fail to resolve
 
 	mu        sync.Mutex // orders the writers of zone and routes
 	records   custom.Records

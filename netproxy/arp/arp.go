@@ -32,13 +32,13 @@ const maxFrame = 256
 
 // Host is this host's side of ARP and NDP. Its methods may be called concurrently.
 type Host struct {
-	nodeAddrs []netip.Addr
+	nodeAddrs []netip.Addr        // the node's own address in each family
 	families  []clusternet.Family // in which it holds addresses
 
 	mu      sync.Mutex
 	sockets map[socketKey]*packet.Conn
-	claims  []floating.Claim // received since the last call of Claims
-	wake    func()
+	claims  []floating.Claim                // received since the last call of Claims
+	wake    func()                          // the callback of Watch; may be nil
 	probes  map[*probe]bool                 // in progress
 	macs    map[netip.Addr]net.HardwareAddr // of the targets that answered the last probe
 }
@@ -54,7 +54,8 @@ func New(own netip.Addr) *Host {
 // NewDualStack is like [New] for both families.
 func NewDualStack(own, own6 netip.Addr) *Host {
 	h := New(own)
-	h.nodeAddrs, h.families = append(h.nodeAddrs, own6), append(h.families, clusternet.IPv6)
+	h.nodeAddrs = append(h.nodeAddrs, own6)
+	h.families = append(h.families, clusternet.IPv6)
 	return h
 }
 
@@ -131,6 +132,7 @@ func (h *Host) send(at attachment, to net.HardwareAddr, frame []byte) error {
 	return err
 }
 
+// socket returns the socket for an interface and IP family. The first call opens it and starts its reader.
 func (h *Host) socket(at attachment) (*packet.Conn, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -179,7 +181,8 @@ func (h *Host) receive(p protocol, from net.HardwareAddr, frame []byte) {
 		probe.recordReply(sender, from)
 	}
 	if c.Address.IsValid() && h.wake != nil && len(h.claims) < maxClaims {
-		if h.claims = append(h.claims, c); len(h.claims) == 1 {
+		h.claims = append(h.claims, c)
+		if len(h.claims) == 1 { // the watcher fetches later claims together with the first
 			wake = h.wake
 		}
 	}

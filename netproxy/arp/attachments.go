@@ -45,7 +45,7 @@ func listAttachments(families ...clusternet.Family) (all attachments, err error)
 		l := link.Attrs()
 		isUp := l.Flags&net.FlagUp != 0
 		usesARP := l.RawFlags&unix.IFF_NOARP == 0
-		isEthernet := len(l.HardwareAddr) == len(broadcast)
+		isEthernet := len(l.HardwareAddr) == len(broadcast) // its address is as long as a MAC address
 		if isUp && usesARP && isEthernet {
 			i := net.Interface{Index: l.Index, Name: l.Name, HardwareAddr: l.HardwareAddr}
 			if l.RawFlags&unix.IFF_RUNNING != 0 {
@@ -58,7 +58,8 @@ func listAttachments(families ...clusternet.Family) (all attachments, err error)
 	return all, nil
 }
 
-// isOwnIPv6 reports whether the host can send from an IPv6 address. Floating addresses are deprecated.
+// isOwnIPv6 reports whether the host can send from an IPv6 address. That excludes floating addresses
+// (virtual IPs that move between nodes), which are added with the flag "deprecated".
 func isOwnIPv6(a netlink.Addr) bool {
 	return a.IP.IsGlobalUnicast() && a.Flags&(unix.IFA_F_DEPRECATED|unix.IFA_F_TENTATIVE) == 0
 }

@@ -18,14 +18,16 @@ import (
 // the padding of a minimal Ethernet frame, which other hosts ignore.
 const (
 	claimMagic = "Troupe"
-	packetSize = 28 // ARP for IPv4 over Ethernet
-	claimSize  = packetSize + len(claimMagic) + 8
+	packetSize = 28                               // ARP for IPv4 over Ethernet
+	claimSize  = packetSize + len(claimMagic) + 8 // the generation is a uint64
 )
 
 var broadcast = net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
+// encodeRequest returns an ARP request for target, and the Ethernet address to send it to.
 func encodeRequest(mac net.HardwareAddr, sender, target netip.Addr) ([]byte, net.HardwareAddr, error) {
-	p, err := arp.NewPacket(arp.OperationRequest, mac, sender, make(net.HardwareAddr, len(broadcast)), target)
+	unknownTargetMAC := make(net.HardwareAddr, len(broadcast))
+	p, err := arp.NewPacket(arp.OperationRequest, mac, sender, unknownTargetMAC, target)
 	if err != nil {
 		return nil, nil, err
 	}

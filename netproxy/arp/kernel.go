@@ -22,12 +22,13 @@ import (
 // loopback is always the first interface of its network namespace.
 var loopback = &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: 1, Name: "lo"}}
 
-// listAddresses repeats a dump that a concurrent change has interrupted.
+// listAddresses returns the addresses of all interfaces. It repeats a dump that a concurrent change has interrupted.
 func listAddresses(families []clusternet.Family) (all []netlink.Addr, err error) {
 	for _, f := range families {
 		var some []netlink.Addr
 		for range 5 {
-			if some, err = netlink.AddrList(nil, protocols[f].netlinkFamily); !errors.Is(err, netlink.ErrDumpInterrupted) {
+			some, err = netlink.AddrList(nil, protocols[f].netlinkFamily)
+			if !errors.Is(err, netlink.ErrDumpInterrupted) {
 				break
 			}
 		}
@@ -46,23 +47,26 @@ func prefixOf(a netlink.Addr) netip.Prefix {
 }
 
 // placement is a floating address on an interface. An IPv4 address is on lo. The kernel answers
-// a neighbor solicitation only for the interface that receives it, so an IPv6 address is there.
+// a neighbor solicitation only for the interface that receives it, so an IPv6 address is on the Ethernet interface.
 type placement struct {
 	address netip.Addr
-	link    int
+	link    int // the interface's index
 }
 
 // kernelAddress returns an address that the kernel never selects as a source: one of IPv4 has the scope
 // host, and one of IPv6 is deprecated. The latter skips duplicate address detection, which would delay
-// a takeover, and fail while the previous holder lingers.
+// a takeover, and fail while the previous holder lingers. With leaseSeconds 0, the address does not expire.
 func (p placement) kernelAddress(leaseSeconds int) *netlink.Addr {
 	bits := p.address.BitLen()
 	a := &netlink.Addr{IPNet: &net.IPNet{IP: p.address.AsSlice(), Mask: net.CIDRMask(bits, bits)}, LinkIndex: p.link, ValidLft: leaseSeconds}
 	if p.address.Is4() {
-		a.Label, a.Scope, a.PreferedLft = floating.InterfaceLabel, unix.RT_SCOPE_HOST, leaseSeconds
+		a.Label = floating.InterfaceLabel
+		a.Scope = unix.RT_SCOPE_HOST
+		a.PreferedLft = leaseSeconds
 		return a
 	}
-	if a.Flags = floating.KernelFlags6; leaseSeconds == 0 {
+	a.Flags = floating.KernelFlags6
+	if leaseSeconds == 0 {
 		a.ValidLft = math.MaxInt32 // netlink sends the preferred lifetime of zero only with a valid lifetime
 	}
 	return a
@@ -92,7 +96,7 @@ func (h *Host) Held(context.Context) (held []netip.Addr, _ error) {
 
 // Hold makes the kernel answer for exactly these floating addresses, and renews their leases.
 func (h *Host) Hold(_ context.Context, grants []floating.Grant) error {
-	stale, err := h.placements()
+	stale, err := h.placements() // the granted addresses are taken off this list below
 	errs := []error{err}
 	var links attachments
 	if slices.ContainsFunc(grants, func(g floating.Grant) bool { return g.Address.Is6() }) {
@@ -123,7 +127,8 @@ func (h *Host) placementFor(links attachments, a netip.Addr) (placement, error) 
 		return placement{a, loopback.Index}, nil
 	}
 	at, err := h.attachmentFor(links, a)
-	if slices.ContainsFunc(links, func(at attachment) bool { return at.prefix.Addr() == a }) { // replacing it would deprecate it, and later remove it
+	isHostAddress := slices.ContainsFunc(links, func(at attachment) bool { return at.prefix.Addr() == a })
+	if isHostAddress { // replacing it would deprecate it, and later remove it
 		err = errors.New("it is this host's own address: take it out of --address-pool")
 	}
 	return placement{a, at.Index}, err
@@ -142,5 +147,6 @@ func (h *Host) Renew(_ context.Context, grants []floating.Grant) error {
 
 // Remove removes all floating addresses from the kernel.
 func Remove(ctx context.Context) error {
-	return NewDualStack(netip.Addr{}, netip.Addr{}).Hold(ctx, nil)
+	host := NewDualStack(netip.Addr{}, netip.Addr{}) // the node's addresses are not needed for removal
+	return host.Hold(ctx, nil)
 }

@@ -21,7 +21,7 @@ const (
 
 // probe is one call of [Host.Probe]. Host.mu guards its maps.
 type probe struct {
-	pending  map[netip.Addr]attachment
+	pending  map[netip.Addr]attachment // the targets that have not replied, each with the interface that reaches it
 	answered map[netip.Addr]net.HardwareAddr
 	done     chan struct{} // closed when nothing is pending
 }
@@ -31,14 +31,15 @@ func (p *probe) recordReply(sender netip.Addr, mac net.HardwareAddr) {
 		return
 	}
 	p.answered[sender] = mac
-	if delete(p.pending, sender); len(p.pending) == 0 {
+	delete(p.pending, sender)
+	if len(p.pending) == 0 {
 		close(p.done)
 	}
 }
 
 // Probe sends ARP requests or neighbor solicitations to the targets until all have answered, for at most 700 ms.
 // Targets outside this host's subnets have the zero result, and those on an interface without
-// carrier have none.
+// carrier are omitted.
 func (h *Host) Probe(ctx context.Context, targets []netip.Addr) (map[netip.Addr]floating.ProbeResult, error) {
 	all, err := listAttachments(familiesOf(targets)...)
 	if err != nil {
@@ -51,7 +52,8 @@ func (h *Host) Probe(ctx context.Context, targets []netip.Addr) (map[netip.Addr]
 			results[target] = floating.ProbeResult{}
 		} else if at.hasCarrier() {
 			isLocal := slices.ContainsFunc(all, func(at attachment) bool { return at.prefix.Addr() == target })
-			if results[target] = (floating.ProbeResult{Subnet: at.prefix.Masked(), Answered: isLocal}); !isLocal {
+			results[target] = floating.ProbeResult{Subnet: at.prefix.Masked(), Answered: isLocal}
+			if !isLocal {
 				p.pending[target] = at
 			}
 		}

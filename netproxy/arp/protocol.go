@@ -21,8 +21,10 @@ type protocol struct {
 	netlinkFamily int
 	filter        []bpf.Instruction // nil: every frame of etherType is of interest
 
+	// request encodes a query for the MAC address of target.
 	request func(mac net.HardwareAddr, own, target netip.Addr) ([]byte, net.HardwareAddr, error)
-	claim   func(mac net.HardwareAddr, own netip.Addr, c floating.Claim) ([]byte, net.HardwareAddr, error)
+	// claim encodes a node's announcement that it holds a floating address (a virtual IP).
+	claim func(mac net.HardwareAddr, own netip.Addr, c floating.Claim) ([]byte, net.HardwareAddr, error)
 	// decode returns the address that the frame's sender has, and its claim. Each can be zero.
 	decode func(frame []byte) (netip.Addr, floating.Claim)
 }

@@ -17,7 +17,7 @@ import (
 type Table struct {
 	mu          sync.Mutex
 	rules       ruleset.Rules
-	cut         []ruleset.Flow
+	cut         []ruleset.Flow    // the flows that were passed to Cut
 	counts      map[string]uint64 // by chain
 	changes     int
 	fail        error
@@ -39,7 +39,7 @@ func (t *Table) Read(context.Context) (ruleset.Rules, error) {
 	}
 	for _, h := range []ruleset.Hook{ruleset.Prerouting, ruleset.Output, ruleset.Postrouting} {
 		if t.rules.Chains[h.String()].Hook != h {
-			return ruleset.NewRules(), nil // beyond repair
+			return ruleset.NewRules(), nil // a table without a base chain is reported as empty
 		}
 	}
 	out := clone(t.rules)
@@ -61,7 +61,9 @@ func (t *Table) Change(_ context.Context, c ruleset.Change) error {
 		return t.fail
 	}
 	next := clone(t.rules)
-	if e := c.Chains["prerouting"]; e.Was == nil && e.Is != nil { // a change that adds this base chain re-creates the table
+	prerouting := c.Chains["prerouting"]
+	addsBaseChain := prerouting.Was == nil && prerouting.Is != nil
+	if addsBaseChain { // such a change re-creates the table
 		next = ruleset.NewRules()
 	}
 	if err := next.Apply(c); err != nil {
@@ -82,13 +84,13 @@ func (t *Table) Change(_ context.Context, c ruleset.Change) error {
 func checkReferences(r ruleset.Rules) error {
 	chain := func(from any, name string) error {
 		if _, ok := r.Chains[name]; !ok {
-			return fmt.Errorf("%v leads to chain %s, which is not there", from, name)
+			return fmt.Errorf("%v refers to the missing chain %s", from, name)
 		}
 		return nil
 	}
 	store := func(from any, name string) error {
 		if _, ok := r.Stores[name]; !ok {
-			return fmt.Errorf("%v uses map %s, which is not there", from, name)
+			return fmt.Errorf("%v refers to the missing map %s", from, name)
 		}
 		return nil
 	}
@@ -141,8 +143,9 @@ func (t *Table) Count(_ context.Context, chains []string) (map[string]uint64, er
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	all := map[string]uint64{}
+	hasCounter := func(r ruleset.Rule) bool { return slices.Contains(r.Do, ruleset.Statement(ruleset.Count{})) }
 	for _, name := range chains {
-		if c, ok := t.rules.Chains[name]; ok && slices.ContainsFunc(c.Rules, func(r ruleset.Rule) bool { return slices.Contains(r.Do, ruleset.Statement(ruleset.Count{})) }) {
+		if c, ok := t.rules.Chains[name]; ok && slices.ContainsFunc(c.Rules, hasCounter) {
 			all[name] = t.counts[name]
 		}
 	}

@@ -59,7 +59,8 @@ func (f *Filter) Fail(err error) {
 func (f *Filter) Flush() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.rules = nil; f.changed != nil {
+	f.rules = nil
+	if f.changed != nil {
 		f.changed()
 	}
 }

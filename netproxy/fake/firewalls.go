@@ -43,7 +43,9 @@ func (f *Firewalls) Watch(changed func()) (stop func(), err error) {
 // and cannot add the rules. If mute is set, the watcher is not notified.
 func (f *Firewalls) Load(left []netproxy.Barrier, mute bool, err error) {
 	f.mu.Lock()
-	f.allowed, f.state, f.err = false, netproxy.Admission{Left: left, Mute: mute}, err
+	f.allowed = false
+	f.state = netproxy.Admission{Left: left, Mute: mute}
+	f.err = err
 	changed := f.changed
 	f.mu.Unlock()
 	if changed != nil && !mute {

@@ -16,13 +16,13 @@ import (
 type Routes struct {
 	mu          sync.Mutex
 	links       []pathset.Link
-	paths       pathset.Paths
+	paths       pathset.Paths // the simulated kernel's routes and tunnel
 	fail        error
 	changes     int
 	watchers    map[int]func()
 	lastWatchID int
-	answer      pathset.Answer
-	asked       []string
+	answer      pathset.Answer // the result of every probe
+	asked       []string       // the names of the probed nodes
 	noIPv6      bool
 }
 
@@ -80,7 +80,8 @@ func (r *Routes) Change(_ context.Context, c pathset.Change) error {
 
 // validate returns an error if the kernel would reject p.
 func (r *Routes) validate(p pathset.Paths) error {
-	if p.Tunnel == nil && len(p.Neighbours)+len(p.Ends) > 0 {
+	hasTunnelEntries := len(p.Neighbours)+len(p.Ends) > 0
+	if p.Tunnel == nil && hasTunnelEntries {
 		return fmt.Errorf("link %s: not found", pathset.TunnelName)
 	}
 	for pods, route := range p.Routes {

@@ -31,9 +31,9 @@ const (
 
 // rule holds the properties of a firewall rule that affect where the allow rules go.
 type rule struct {
-	tag         string // set only for Troupe's rules
-	handle      uint64
-	conditional bool // it matches only some packets
+	tag         string // the identifying comment of a rule of Troupe; "" for other rules
+	handle      uint64 // the rule's ID in nftables
+	conditional bool   // it matches only some packets
 	logs        bool
 	action      verdict
 	to          string // the target chain of jump and goTo
@@ -104,6 +104,7 @@ func (c chains) insertionPoint(base chain, rules []rule) (at int, needed bool) {
 	if policyAccepts || catchAll == accept || catchAll == dynamic {
 		return 0, false
 	}
+	// Move up past the logging rules that precede the catch-all, so that allowed packets are not logged as denied.
 	for i := at - 1; i >= 0 && !c.canYield(rules[i], accept, refuse, dynamic); i-- {
 		if c.logs(rules[i]) {
 			at = i
@@ -114,10 +115,10 @@ func (c chains) insertionPoint(base chain, rules []rule) (at int, needed bool) {
 
 // edit is a change to a base chain.
 type edit struct {
-	remove []int // indexes of the rules to delete
-	insert bool  // whether to insert the allow rules
-	at     int   // their index after the deletions; before is the handle of the rule there, or 0 at the end
-	before uint64
+	remove []int  // indexes of the rules to delete
+	insert bool   // whether to insert the allow rules
+	at     int    // their index after the deletions
+	before uint64 // the handle of the rule at that index, or 0 at the end of the chain
 }
 
 // planEdit returns the edit that gives a base chain the allow rules with the given tags, or removes them
@@ -136,12 +137,14 @@ func (c chains) planEdit(base chain, tags []string) (e edit, ok bool) {
 			first = len(others)
 		}
 		contiguous = contiguous && first == len(others)
-		ours, e.remove = append(ours, r.tag), append(e.remove, i)
+		ours = append(ours, r.tag)
+		e.remove = append(e.remove, i)
 	}
 	at, needed := c.insertionPoint(base, others)
 	if !needed || len(tags) == 0 {
 		return e, len(ours) > 0
 	}
+	// Intact rules can stay ahead of the insertion point, unless they would override a deny rule.
 	intact := contiguous && slices.Equal(ours, tags)
 	canDeny := func(r rule) bool { return c.canYield(r, refuse, dynamic) }
 	if intact && first <= at && !slices.ContainsFunc(others[first:at], canDeny) {

@@ -27,7 +27,7 @@ import (
 
 // Firewalls implements [netproxy.Firewalls].
 type Firewalls struct {
-	ns int
+	ns int // the network namespace; see New
 	// noRichRules is set while firewalld is known to have none of the ingress's rules, which saves running its CLI.
 	noRichRules atomic.Bool
 }
@@ -49,7 +49,8 @@ func (f *Firewalls) Look(ctx context.Context, p netproxy.Passage) (netproxy.Admi
 
 // Remove removes the rules that Admit added. pods6 is the IPv6 pod range, if there is one.
 func (f *Firewalls) Remove(ctx context.Context, pods netip.Prefix, pods6 ...netip.Prefix) error {
-	result, err := f.run(ctx, operation{required: netproxy.Passage{Pods: pods, Pods6: cmp.Or(pods6...)}, remove: true})
+	required := netproxy.Passage{Pods: pods, Pods6: cmp.Or(pods6...)}
+	result, err := f.run(ctx, operation{required: required, remove: true})
 	for _, b := range result.Left {
 		err = errors.Join(err, errors.New(b.String()))
 	}
@@ -58,8 +59,8 @@ func (f *Firewalls) Remove(ctx context.Context, pods netip.Prefix, pods6 ...neti
 
 // operation is one run of Admit, Look or Remove over all firewalls.
 type operation struct {
-	required netproxy.Passage
-	remove   bool // remove all of Troupe's rules
+	required netproxy.Passage // the traffic to allow
+	remove   bool             // remove all of Troupe's rules
 	dryRun   bool
 	families []clusternet.Family // the IP families that the current table filters
 }
@@ -204,6 +205,7 @@ func (f *Firewalls) Watch(changed func()) (stop func(), err error) {
 // isFirewallChange reports whether m is a change to a table, chain or rule outside Troupe's tables. The
 // first attribute of each such message is the table's name.
 func isFirewallChange(m netlink.Message) bool {
+	// The high byte of the type is the subsystem, and the low byte the operation. The data begins with the family.
 	if m.Header.Type>>8 != unix.NFNL_SUBSYS_NFTABLES || len(m.Data) < nfgenHeaderLen || !slices.Contains(families, m.Data[0]) {
 		return false
 	}

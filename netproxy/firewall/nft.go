@@ -292,6 +292,7 @@ func (t table) apply(conn *nftables.Conn, name string, e edit, wanted []allowRul
 	return nil
 }
 
+// r1 is the nftables register through which one expression passes a value to the next.
 const r1 = unix.NFT_REG_1
 
 // matchPrefix matches the address at an offset of the IP header.
@@ -311,7 +312,8 @@ func matchPrefix(at uint32, p netip.Prefix) []expr.Any {
 // headerExprs returns the address and protocol matches, which nft and iptables encode identically.
 func (p allowRule) headerExprs() []expr.Any {
 	// The offsets of the addresses in the IPv4 and the IPv6 header.
-	src, dst := clusternet.Select[uint32](p.family, 12, 8), clusternet.Select[uint32](p.family, 16, 24)
+	src := clusternet.Select[uint32](p.family, 12, 8)
+	dst := clusternet.Select[uint32](p.family, 16, 24)
 	all := slices.Concat(matchPrefix(src, p.from), matchPrefix(dst, p.to))
 	if p.proto != 0 {
 		all = append(all, &expr.Meta{Key: expr.MetaKeyL4PROTO, Register: r1}, &expr.Cmp{Op: expr.CmpOpEq, Register: r1, Data: []byte{p.proto}})
@@ -321,13 +323,14 @@ func (p allowRule) headerExprs() []expr.Any {
 
 // nativeExprs encodes the matches as native nftables expressions.
 func (p allowRule) nativeExprs(family byte) (all []expr.Any) {
-	if family == unix.NFPROTO_INET && !p.ingress {
-		all = append(all, &expr.Meta{Key: expr.MetaKeyNFPROTO, Register: r1}, &expr.Cmp{Op: expr.CmpOpEq, Register: r1, Data: []byte{clusternet.Select[byte](p.family, unix.NFPROTO_IPV4, unix.NFPROTO_IPV6)}})
+	if family == unix.NFPROTO_INET && !p.ingress { // an inet table sees both IP families, and only ingress rules cover both
+		ruleFamily := clusternet.Select[byte](p.family, unix.NFPROTO_IPV4, unix.NFPROTO_IPV6)
+		all = append(all, &expr.Meta{Key: expr.MetaKeyNFPROTO, Register: r1}, &expr.Cmp{Op: expr.CmpOpEq, Register: r1, Data: []byte{ruleFamily}})
 	}
 	all = append(all, p.headerExprs()...)
 	if p.port != 0 {
 		all = append(all,
-			&expr.Payload{DestRegister: r1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
+			&expr.Payload{DestRegister: r1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2}, // the destination port
 			&expr.Cmp{Op: expr.CmpOpEq, Register: r1, Data: binary.BigEndian.AppendUint16(nil, p.port)})
 	}
 	matchConntrack := func(key expr.CtKey, mask uint32, op expr.CmpOp, value uint32) {

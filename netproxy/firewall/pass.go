@@ -29,7 +29,7 @@ const (
 )
 
 // serviceMark and serviceMarkMask match both conntrack marks of Service connections, ruleset.Plain and
-// ruleset.Masked (masqueraded).
+// ruleset.Masked (masqueraded): the mask leaves out the bits in which the two differ.
 const (
 	serviceMark     = ruleset.Plain & ruleset.Masked
 	serviceMarkMask = ^(ruleset.Plain ^ ruleset.Masked) & ruleset.TagMask
@@ -75,7 +75,7 @@ func podRules(h hook, p netproxy.Passage, f clusternet.Family) []allowRule {
 	case h == output:
 		return []allowRule{{to: pods}, {conn: connService}}
 	}
-	// The input hook: traffic to the host itself.
+	// The input hook: traffic to the host itself. Other nodes probe their routes at pathset.Port.
 	all := []allowRule{{from: pods, conn: connEstablished}, {conn: connService}, {from: pods, proto: ruleset.TCP, port: pathset.Port}}
 	if f.Has(p.DNS) {
 		dns := netip.PrefixFrom(p.DNS, p.DNS.BitLen())
@@ -87,7 +87,7 @@ func podRules(h hook, p netproxy.Passage, f clusternet.Family) []allowRule {
 	if f == clusternet.IPv6 { // unlike ARP, neighbour discovery passes the firewall
 		return append(all, allowRule{from: pods, proto: unix.IPPROTO_ICMPV6})
 	}
-	if p.Mesh != 0 { // with WireGuard, agents connect to each other from the IPv4 pod network
+	if p.Mesh != 0 { // with WireGuard, agents connect from the IPv4 pod network to the TLS port p.Mesh and the next port
 		all = append(all,
 			allowRule{from: pods, proto: ruleset.TCP, port: p.Mesh, agent: true}, allowRule{from: pods, proto: ruleset.TCP, port: p.Mesh + 1, agent: true},
 			allowRule{from: pods, proto: ruleset.UDP, port: mesh.ProbePort, agent: true}, allowRule{from: pods, proto: unix.IPPROTO_ICMP, agent: true})
@@ -139,7 +139,7 @@ func (p allowRule) tag() string {
 	if p.agent {
 		return agentPrefix + hex.EncodeToString(sum[:4])
 	}
-	if p.ingress { // a rule without this infix covers only IPv4, and is replaced
+	if p.ingress { // "ip46-" changes the tag, so that IPv4-only rules of earlier versions are replaced
 		return ingressPrefix + "ip46-" + hex.EncodeToString(sum[:4])
 	}
 	return tagPrefix + hex.EncodeToString(sum[:4])

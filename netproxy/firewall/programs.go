@@ -45,17 +45,19 @@ func (op operation) syncTrustedZone(ctx context.Context, pods string, result *ne
 	switch {
 	case err != nil && op.remove:
 		return // firewalld is not running, so its runtime configuration is gone
-	case err != nil:
+	case err != nil: // reported below
 	case op.remove && trusts:
 		var permanent bool
-		if permanent, err = queryResult(run(ctx, "", program, "--permanent", zone, "--query-source="+pods)); err == nil && !permanent {
+		permanent, err = queryResult(run(ctx, "", program, "--permanent", zone, "--query-source="+pods))
+		if err == nil && !permanent {
 			_, err = run(ctx, "", program, zone, "--remove-source="+pods)
 		}
 	case !op.remove && !trusts:
 		if !op.dryRun {
 			_, err = run(ctx, "", program, zone, "--add-source="+pods)
 		}
-		if name := "zone trusted of firewalld"; err == nil && !slices.Contains(result.Made, name) {
+		const name = "zone trusted of firewalld"
+		if err == nil && !slices.Contains(result.Made, name) {
 			result.Made = append(result.Made, name)
 		}
 	}
@@ -97,7 +99,7 @@ func (op operation) syncLegacy(ctx context.Context, family string, result *netpr
 	var made []string
 	op.forEachEdit(c, func(name string, e edit, wanted []allowRule) {
 		for _, i := range slices.Backward(e.remove) {
-			fmt.Fprintf(&script, "-D %s %d\n", name, i+1)
+			fmt.Fprintf(&script, "-D %s %d\n", name, i+1) // iptables numbers rules from 1
 		}
 		if e.insert {
 			made = append(made, "chain "+name+" of "+family+"tables-legacy")
@@ -144,10 +146,11 @@ func parseListing(listing string) chains {
 		name := words[1]
 		current := c[name]
 		switch words[0] {
-		case "-N":
+		case "-N": // a user-defined chain
 			current.hook = noHook
-		case "-P":
-			current.hook, current.drops = hooks[name], slices.Contains(words, "DROP")
+		case "-P": // the policy of a built-in chain
+			current.hook = hooks[name]
+			current.drops = slices.Contains(words, "DROP")
 		case "-A":
 			current.rules = append(current.rules, parseRule(words[2:]))
 		}

@@ -53,7 +53,7 @@ func (all *Ports) Set(service string, c ruleset.HealthCheck) {
 		p.server.Close()
 		delete(all.open, service)
 	}
-	if c.Port == 0 {
+	if c.Port == 0 { // the Service needs no health check
 		return
 	}
 	p := &port{service: service, number: c.Port}
@@ -69,7 +69,7 @@ func (p *port) serve(log *slog.Logger) {
 		if errors.Is(err, http.ErrServerClosed) {
 			return
 		}
-		if pause == retryMin {
+		if pause == retryMin { // log only the first failure
 			log.Warn("cannot serve the health check node port of a Service until the port is free", "service", p.service, "error", err)
 		}
 		time.Sleep(pause)

@@ -32,13 +32,13 @@ type Verdict uint8
 // The verdicts.
 const (
 	Release Verdict = iota // pass the Service rules again
-	Refuse                 // the same, but reset the connection if its port still holds
+	Refuse                 // like Release, but reset the connection if the Service port is still asleep
 	Discard                // drop the packet, because an identical one is waiting
 )
 
 // Kernel gives access to the kernel's packet queue and conntrack table.
 type Kernel interface {
-	// Listen calls arrived for each packet that a hold chain queues, from any goroutine.
+	// Listen calls arrived, from any goroutine, for each packet that the rules of a sleeping Service queue.
 	Listen(arrived func(Packet)) (Queue, error)
 	// Idle returns, for each destination of recent TCP connections to Services, the time since
 	// the last of them closed. The time is zero while one is open.

@@ -103,7 +103,9 @@ func (t *Table) record(present map[string]bool) {
 	}
 	t.mu.Lock()
 	for name, there := range present {
-		if t.chains[name] = true; !there {
+		if there {
+			t.chains[name] = true
+		} else {
 			delete(t.chains, name)
 		}
 	}

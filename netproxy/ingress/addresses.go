@@ -15,7 +15,7 @@ import (
 // addressSet is the part of a [Plan] that computes [table.Addresses]: the ingress's own published
 // addresses, and those of the pods that are trusted proxies in front of it.
 type addressSet struct {
-	trusted   []api.Key                // Services
+	trusted   []api.Key                // the Services whose endpoints are trusted proxies
 	published map[api.Key][]netip.Addr // in the status of each served Ingress
 	counts    map[netip.Addr]int       // how often each address occurs in published
 	flushed   table.Addresses          // as of the last Flush
@@ -55,7 +55,8 @@ func (p *Plan) recordStatusAddresses(key api.Key) {
 
 // flushAddresses sets u.Addresses, and reports whether they have changed.
 func (p *Plan) flushAddresses(u *table.Update) (changed bool) {
-	s, current := &p.addresses, &u.Addresses
+	s := &p.addresses
+	current := &u.Addresses
 	current.Ingress = slices.SortedFunc(maps.Keys(s.counts), netip.Addr.Compare)
 	for _, service := range s.trusted {
 		for _, key := range p.slices[service] {
@@ -63,7 +64,8 @@ func (p *Plan) flushAddresses(u *table.Update) (changed bool) {
 				for _, e := range slice.Endpoints { // a tunnel forwards requests even while it is not ready
 					if addr := addressOf(e); addr.IsValid() {
 						current.TrustedPods = append(current.TrustedPods, addr)
-						// The pod can connect over IPv6, even if its Service has only IPv4.
+						// The pod can connect over IPv6, even if its Service has only IPv4. Its IPv6 address is
+						// derived from the IPv4 address, unless a CNI plugin assigns it.
 						if mapped := p.network.Addr(addr); mapped.IsValid() && !p.network.CNI {
 							current.TrustedPods = append(current.TrustedPods, mapped)
 						}

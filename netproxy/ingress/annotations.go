@@ -22,10 +22,10 @@ type options struct {
 	traefikOptions
 
 	rule          table.Rule // the fields that all its rules share
-	hsts          string
+	hsts          string     // the value of the Strict-Transport-Security header
 	compress      bool
-	classSources  table.SourceRanges
-	ssoNamespaces []string
+	classSources  table.SourceRanges // the client ranges that the IngressClass allows and denies
+	ssoNamespaces []string           // the value of ingressapi.SSOAnnotation (single sign-on)
 
 	refused  bool // its routes respond with 503, because an access restriction cannot be enforced
 	problems []Problem
@@ -64,14 +64,17 @@ func parseOptions(ing *networkingv1.Ingress, index *ingressapi.Index) *options {
 	o.applyClass(cmp.Or(ingressapi.ClassOf(ing), ingressapi.Class), index)
 	o.forTraefik = strings.Contains(ingressapi.ClassOf(ing), "traefik")
 	for _, key := range slices.Sorted(maps.Keys(ing.Annotations)) {
-		prefix, parse := controllerAnnotation.FindString(key), ownAnnotations[key]
-		name, value := key[len(prefix):], strings.TrimSpace(ing.Annotations[key])
+		prefix := controllerAnnotation.FindString(key)
+		name := key[len(prefix):]
+		value := strings.TrimSpace(ing.Annotations[key])
+		parse := ownAnnotations[key]
 		switch prefix {
 		case ingressapi.NginxPrefix:
 			parse = nginxAnnotations[name]
 		case ingressapi.TraefikPrefix:
 			name = traefikSpellings.Replace(name)
-			parse, o.forTraefik = traefikAnnotations[name], true
+			parse = traefikAnnotations[name]
+			o.forTraefik = true
 		}
 		if parse != nil {
 			if err := parse(o, value); err != nil {
@@ -105,7 +108,7 @@ func (o *options) report(reason string, restricts bool, message string) {
 	} else {
 		message += " and is ignored"
 	}
-	o.problems = append(o.problems, Problem{reason, phrase.Plain(message), restricts})
+	o.problems = append(o.problems, Problem{Reason: reason, Blocks: restricts, Message: phrase.Plain(message)})
 }
 
 // AnnotationProblems returns the problems with the annotations of ing.

@@ -26,15 +26,16 @@ func parseAuthServer(v string) (*table.AuthServer, error) {
 	if m == nil {
 		return nil, errors.New("use a URL such as http://SERVICE.NAMESPACE.svc:PORT/PATH")
 	}
-	host, err := parseHost(strings.ToLower(m[2]))
+	scheme, rawHost, rawURI := m[1], m[2], m[3]
+	host, err := parseHost(strings.ToLower(rawHost))
 	if err != nil {
 		return nil, err
 	}
-	uri, err := parseTemplate(m[3])
+	uri, err := parseTemplate(rawURI)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := url.Parse("/." + uri); err != nil {
+	if _, err := url.Parse("/." + uri); err != nil { // the prefix makes any URI parse as a path
 		return nil, errors.New("its percent-encoding is invalid")
 	}
 	name, _, _ := strings.Cut(host, ":")
@@ -43,10 +44,11 @@ func parseAuthServer(v string) (*table.AuthServer, error) {
 	if name == "localhost" || privateIP {
 		return nil, errors.New("name a Service instead of a private address; it can have an EndpointSlice for an external server")
 	}
-	return &table.AuthServer{TLS: m[1] != "http", Host: host, URI: uri}, nil
+	return &table.AuthServer{TLS: scheme != "http", Host: host, URI: uri}, nil
 }
 
-// maxSSONamespaces bounds a header of each request to an authentication server.
+// maxSSONamespaces limits the single sign-on namespaces of an Ingress, which are listed in a header of each
+// request to an authentication server.
 const maxSSONamespaces = 16
 
 func parseSSONamespaces(v string) ([]string, error) {
@@ -81,7 +83,8 @@ func (t *translation) addForwardAuth(auth table.ForwardAuth) {
 		if service.Namespace != t.key.Namespace { // the namespace's own Services can be its backends anyway
 			backend.clientNamespace = t.key.Namespace
 		}
-		server.Backend, t.uses.backends = backend.String(), append(t.uses.backends, backend)
+		server.Backend = backend.String()
+		t.uses.backends = append(t.uses.backends, backend)
 	} else if name != "" {
 		t.dependencies[policiesKey(t.key.Namespace)] = true
 		server.External = t.canReachInternet(t.key.Namespace, int32(port))

@@ -22,7 +22,8 @@ var classAnnotations = []string{
 func (o *options) applyClass(class string, index *ingressapi.Index) {
 	annotations := index.ClassAnnotations(class)
 	for _, key := range slices.Sorted(maps.Keys(annotations)) {
-		parse, value := ownAnnotations[key], strings.TrimSpace(annotations[key])
+		parse := ownAnnotations[key]
+		value := strings.TrimSpace(annotations[key])
 		if name, ok := strings.CutPrefix(key, ingressapi.NginxPrefix); ok && slices.Contains(classAnnotations, name) {
 			parse = nginxAnnotations[name]
 		}
@@ -31,9 +32,11 @@ func (o *options) applyClass(class string, index *ingressapi.Index) {
 				o.report("InvalidAnnotation", accessControl.MatchString(key), fmt.Sprintf("annotation %s of the IngressClass %s has an invalid value (%v)", key, class, err))
 			}
 		} else if controllerAnnotation.MatchString(key) {
-			o.report("UnsupportedAnnotation", accessControl.MatchString(key) && !harmlessValue.MatchString(value), fmt.Sprintf("annotation %s is not supported on the IngressClass %s", key, class))
+			mayRestrictAccess := accessControl.MatchString(key) && !harmlessValue.MatchString(value)
+			o.report("UnsupportedAnnotation", mayRestrictAccess, fmt.Sprintf("annotation %s is not supported on the IngressClass %s", key, class))
 		}
 	}
 	// Keep the class's ranges apart, so that the Ingress's annotations, which are parsed next, cannot replace them.
-	o.classSources, o.sources = o.sources, table.SourceRanges{}
+	o.classSources = o.sources
+	o.sources = table.SourceRanges{}
 }

@@ -26,9 +26,9 @@ type gatewaySet struct {
 }
 
 type servedGateway struct {
-	gatewayapi.Summary
-	since time.Time
-	hosts []table.Host
+	gatewayapi.Summary           // the Gateway's listeners and addresses
+	since              time.Time // when its ConfigMap was created
+	hosts              []table.Host
 }
 
 // hostID identifies a host of the table. A scope is a group of hosts that a listener serves: here, those of one Gateway port.
@@ -48,7 +48,8 @@ func (p *Plan) observeGatewayConfig(key api.Key) {
 	o := p.lookup(key)
 	if summary, ok := gatewayapi.SummaryOf(o); ok && len(summary.Listeners) > 0 {
 		g := &servedGateway{Summary: summary, since: o.GetCreationTimestamp().Time}
-		if json.Unmarshal([]byte(o.(*corev1.ConfigMap).Data[gatewayapi.HostsData]), &g.hosts) == nil {
+		hostsJSON := o.(*corev1.ConfigMap).Data[gatewayapi.HostsData]
+		if err := json.Unmarshal([]byte(hostsJSON), &g.hosts); err == nil {
 			p.gateways.served[key] = g
 		}
 	}
@@ -58,10 +59,12 @@ func (p *Plan) observeGatewayConfig(key api.Key) {
 func (p *Plan) flushGateways(u *table.Update) (changed bool) {
 	s := &p.gateways
 	for _, key := range slices.SortedFunc(maps.Keys(s.dirty), api.Key.Compare) {
-		previous, current := s.flushed[key], map[hostID]*hostEntry{}
+		previous := s.flushed[key]
+		current := map[hostID]*hostEntry{}
 		if g := s.served[key]; g != nil {
 			for _, h := range g.hosts {
-				id, entry := hostID{h.Scope, h.Name}, gatewayHost(h)
+				id := hostID{h.Scope, h.Name}
+				entry := gatewayHost(h)
 				if old := previous[id]; old == nil || !reflect.DeepEqual(old.Host, h) {
 					u.Hosts = append(u.Hosts, h)
 				}
@@ -70,11 +73,13 @@ func (p *Plan) flushGateways(u *table.Update) (changed bool) {
 			}
 		}
 		for id, old := range previous {
-			if p.adjustRefCounts(old.references, -1); current[id] == nil {
+			p.adjustRefCounts(old.references, -1)
+			if current[id] == nil {
 				u.Hosts = append(u.Hosts, table.Host{Scope: id.scope, Name: id.name}) // an empty host is a deletion
 			}
 		}
-		if s.flushed[key] = current; len(current) == 0 {
+		s.flushed[key] = current
+		if len(current) == 0 {
 			delete(s.flushed, key)
 		}
 	}
@@ -83,6 +88,7 @@ func (p *Plan) flushGateways(u *table.Update) (changed bool) {
 	return changed
 }
 
+// gatewayHost returns h with the Secrets and Service ports that it refers to.
 func gatewayHost(h table.Host) *hostEntry {
 	entry := &hostEntry{Host: h}
 	for _, name := range h.Certificates {
@@ -145,7 +151,8 @@ func (s gatewaySet) addListeners(listeners []table.Listener) []table.Listener {
 			if l.ScopesAt == nil {
 				l.ScopesAt = map[netip.Addr][]string{}
 			}
-			if l.ScopesAt[g.Address] = scopes; g.Address6.IsValid() {
+			l.ScopesAt[g.Address] = scopes
+			if g.Address6.IsValid() {
 				l.ScopesAt[g.Address6] = scopes
 			}
 		}

@@ -60,13 +60,15 @@ func (p *Plan) buildHost(name string) *hostEntry {
 			r.Status = http.StatusServiceUnavailable
 		}
 		r.RequireHTTPS = r.RequireHTTPS || hasTLS && r.followsHostTLS
-		if h.Rules = append(h.Rules, r.Rule); r.backend != (servicePort{}) {
+		h.Rules = append(h.Rules, r.Rule)
+		if r.backend != (servicePort{}) {
 			h.backends = append(h.backends, r.backend)
 		}
 	}
 	return h
 }
 
+// trueFirst returns a sort key that orders true before false.
 func trueFirst(b bool) int {
 	if b {
 		return 0
@@ -76,18 +78,20 @@ func trueFirst(b bool) int {
 
 // addCertificates adds an Ingress's existing Secrets for the host, and reports whether it names any.
 func (p *Plan) addCertificates(h *hostEntry, ing *networkingv1.Ingress, t *translation) bool {
-	names, wildcard := t.certificates[h.Name], ingressapi.Wildcard(h.Name)
+	names := t.certificates[h.Name]
+	wildcard := ingressapi.Wildcard(h.Name)
 	if wildcard != "" {
 		names = slices.Concat(names, t.certificates[wildcard])
 	}
 	add := func(key api.Key) {
 		if len(h.secrets) < maxHostCertificates && !slices.Contains(h.secrets, key) && p.certificateFits(key) {
-			h.secrets, h.Certificates = append(h.secrets, key), append(h.Certificates, certificateName(key))
+			h.secrets = append(h.secrets, key)
+			h.Certificates = append(h.Certificates, certificateName(key))
 		}
 	}
 	for _, name := range names {
-		if name == ingressapi.SecretName(h.Name) || name == ingressapi.SecretName(wildcard) {
-			add(ingressapi.DefaultCertificate) // to other controllers, an entry without secretName means this one
+		if name == ingressapi.SecretName(h.Name) || name == ingressapi.SecretName(wildcard) { // the generated names for an entry without secretName
+			add(ingressapi.DefaultCertificate) // other controllers serve their default certificate for such an entry
 		}
 		add(ingressapi.SecretKey(ing, name))
 	}

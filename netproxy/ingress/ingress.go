@@ -37,8 +37,8 @@ var ErrNeedsTable = errors.New("the ingress proxy needs the whole route table")
 
 // Applied is the result of an update.
 type Applied struct {
-	Listening []uint16
-	InUse     []uint16 // by a host process, now or a moment ago; a later update tries again
+	Listening []uint16 // the ports that the proxy has opened
+	InUse     []uint16 // the ports that a host process has, or had a moment ago; a later update tries again
 }
 
 // Peers calls the other nodes' proxies.
@@ -82,7 +82,7 @@ type List func(resource, namespace string) []api.Object
 
 // Problem is something that keeps an Ingress from being served as written.
 type Problem struct {
-	Reason  string // of the event
+	Reason  string // the reason of the Event that reports the problem
 	Message phrase.Text
 	// Blocks is set if some of the Ingress's requests are not served at all.
 	Blocks bool

@@ -32,7 +32,8 @@ func (p *Plan) isPodAddress(addr netip.Addr, node string) bool {
 		return false
 	}
 	cidr := clusternet.FamilyOf(addr).PodCIDR(n)
-	afterNodeAddresses := cidr.Masked().Addr().Next().Less(addr)
+	secondAddress := cidr.Masked().Addr().Next()
+	afterNodeAddresses := secondAddress.Less(addr)
 	assignedToHost := p.hostAddresses.counts[addr] != 0
 	return cidr.Contains(addr) && afterNodeAddresses && !assignedToHost
 }

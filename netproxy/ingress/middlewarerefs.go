@@ -39,7 +39,8 @@ func (t *translation) include(m *ingressapi.Middleware) error {
 			m.Key.Namespace, m.Key.Name, ingressapi.ShareHeadersAnnotation, t.key.Namespace)
 	}
 	t.middlewares = append(t.middlewares, m)
-	if t.addFilter(table.Filter{Include: chainName(m.Key)}); m.Spec.Chain == nil {
+	t.addFilter(table.Filter{Include: chainName(m.Key)})
+	if m.Spec.Chain == nil {
 		return nil
 	}
 	for _, ref := range m.Spec.Chain.Middlewares {
@@ -63,11 +64,13 @@ func (t *translation) redactIfForeign(key api.Key, text phrase.Text) phrase.Text
 	return text.Restrict(key, "a Middleware in another namespace does not work")
 }
 
+// controlsAccess reports whether m may restrict access. A Middleware that cannot be parsed is assumed to.
 func controlsAccess(m *ingressapi.Middleware) bool {
 	s := m.Spec
 	return m.Err != nil || s.BasicAuth != nil || s.ForwardAuth != nil || s.IPAllowList != nil || s.IPWhiteList != nil
 }
 
+// setsRequestHeaders reports whether m sets a request header other than those for the scheme and port.
 func setsRequestHeaders(m *ingressapi.Middleware) bool {
 	if m.Spec.Headers == nil {
 		return false
@@ -96,7 +99,7 @@ func (t *translation) middlewareByName(name string) (*ingressapi.Middleware, err
 	case slices.ContainsFunc(all, func(m *ingressapi.Middleware) bool { return m.Key.Namespace != all[0].Key.Namespace }):
 		return nil, fmt.Errorf("the name %s fits Middlewares in several namespaces: rename one", name)
 	default:
-		return all[0], nil
+		return all[0], nil // all matches are in one namespace
 	}
 }
 
@@ -110,6 +113,7 @@ func (t *translation) chainedMiddleware(namespace, name string) (*ingressapi.Mid
 	return nil, fmt.Errorf("the Middleware %.63s/%.100s of a chain does not exist", namespace, name)
 }
 
+// middlewareIn returns a namespace's Middleware whose NAMESPACE-NAME is id, or nil. It records the dependency either way.
 func (t *translation) middlewareIn(namespace, id string) *ingressapi.Middleware {
 	t.dependencies[ingressapi.MiddlewareIDKey(id)] = true
 	for _, m := range t.index.Middlewares(id) {

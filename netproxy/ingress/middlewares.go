@@ -51,14 +51,16 @@ func (t *translation) addMiddleware(m *ingressapi.Middleware) error {
 	case s.AddPrefix != nil && s.AddPrefix.Prefix != "":
 		t.addFilter(table.Filter{AddPrefix: s.AddPrefix.Prefix})
 	case s.ReplacePath != nil:
-		t.addFilter(table.Filter{ReplacePath: &table.Replacement{Pattern: "^.+", Template: strings.ReplaceAll(s.ReplacePath.Path, "$", "$$")}})
+		literalPath := strings.ReplaceAll(s.ReplacePath.Path, "$", "$$") // in a template, $ refers to a group
+		t.addFilter(table.Filter{ReplacePath: &table.Replacement{Pattern: "^.+", Template: literalPath}})
 	case s.ReplacePathRegex != nil:
 		t.addFilter(table.Filter{ReplacePath: &table.Replacement{Pattern: s.ReplacePathRegex.Regex, Template: s.ReplacePathRegex.Replacement}})
 	case s.IPAllowList != nil, s.IPWhiteList != nil:
 		return t.addAllowList(cmp.Or(s.IPAllowList, s.IPWhiteList))
 	case s.BasicAuth != nil:
 		auth := s.BasicAuth
-		t.addBasicAuth(passwordSource{m.Sources()[0], traefikSecret}, table.BasicAuth{Realm: cmp.Or(auth.Realm, "traefik"), KeepHeader: !auth.RemoveHeader, UserHeader: auth.HeaderField})
+		secret := m.Sources()[0] // the only object that a basicAuth Middleware refers to
+		t.addBasicAuth(passwordSource{secret, traefikSecret}, table.BasicAuth{Realm: cmp.Or(auth.Realm, "traefik"), KeepHeader: !auth.RemoveHeader, UserHeader: auth.HeaderField})
 		if auth.HeaderField != "" {
 			return checkHeaderNames(auth.HeaderField)
 		}
@@ -116,11 +118,15 @@ func (t *translation) addTraefikAuth(s *ingressapi.ForwardAuth) error {
 
 func (t *translation) addRateLimit(s *ingressapi.RateLimit) error {
 	period, err := parsePeriod(s.Period)
-	if err != nil || s.Average <= 0 {
+	if err != nil {
 		return err
 	}
+	if s.Average <= 0 {
+		return nil // unlimited
+	}
 	limit := &table.RateLimit{Interval: period / time.Duration(s.Average), Burst: max(s.Burst, 1), Status: http.StatusTooManyRequests}
-	if limit.Header = http.CanonicalHeaderKey(s.SourceCriterion.RequestHeaderName); s.SourceCriterion.RequestHost {
+	limit.Header = http.CanonicalHeaderKey(s.SourceCriterion.RequestHeaderName)
+	if s.SourceCriterion.RequestHost {
 		limit.Header = "Host"
 	}
 	t.addFilter(table.Filter{RateLimit: limit})

@@ -16,17 +16,19 @@ import (
 
 // nginxOptions are the annotations of ingress-nginx.
 type nginxOptions struct {
-	skipHTTPS, askedForHTTPS, forceHTTPS bool
-	rewriteTarget                        string
-	upstreamHost                         string
-	forwardedPrefix                      string
-	appRoot                              string
-	protocol                             *table.Protocol
+	skipHTTPS       bool // ssl-redirect is false
+	askedForHTTPS   bool // ssl-redirect is explicitly true
+	forceHTTPS      bool // force-ssl-redirect
+	rewriteTarget   string
+	upstreamHost    string
+	forwardedPrefix string
+	appRoot         string
+	protocol        *table.Protocol
 
 	permanentURL, temporaryURL   string
 	permanentCode, temporaryCode int
 
-	sources            table.SourceRanges
+	sources            table.SourceRanges // the allowed and denied client addresses
 	satisfyAny         bool
 	basicAuth, authMap bool
 	realm              string
@@ -35,7 +37,7 @@ type nginxOptions struct {
 	signInParameter    string
 
 	perSecond, perMinute, burstFactor int
-	unlimited                         []netip.Prefix
+	unlimited                         []netip.Prefix // the clients that are exempt from rate limits
 
 	enableCORS bool
 	cors       table.CORS
@@ -56,7 +58,8 @@ var nginxDefaults = nginxOptions{
 var nginxAnnotations = map[string]annotationParser{
 	"ssl-redirect": func(o *options, v string) error {
 		redirect, err := parseBool(v)
-		o.skipHTTPS, o.askedForHTTPS = err == nil && !redirect, redirect
+		o.skipHTTPS = err == nil && !redirect
+		o.askedForHTTPS = redirect
 		return err
 	},
 	"force-ssl-redirect":      func(o *options, v string) (err error) { o.forceHTTPS, err = parseBool(v); return },
@@ -182,7 +185,9 @@ func parseOrigins(o *options, v string) (err error) {
 func setCookieField(c *table.Cookie, field *string, v string) error {
 	const maxLength = 255
 	was := *field
-	if *field = v; len(v) > maxLength || (&http.Cookie{Name: c.Name, Domain: c.Domain, Path: c.Path}).Valid() != nil {
+	*field = v
+	cookie := &http.Cookie{Name: c.Name, Domain: c.Domain, Path: c.Path}
+	if len(v) > maxLength || cookie.Valid() != nil {
 		*field = was
 		return errors.New("it is not valid in a cookie")
 	}
@@ -196,16 +201,17 @@ func isCanary(ing *networkingv1.Ingress) bool {
 
 // checkNginx reports the annotations that do not work together.
 func (o *options) checkNginx(ing *networkingv1.Ingress) {
+	const failClosed = true
 	if isCanary(ing) {
-		o.problems = append(o.problems, Problem{"UnsupportedAnnotation", phrase.Plain("canary Ingresses are not supported, so this one gets no traffic"), true})
+		o.problems = append(o.problems, Problem{Reason: "UnsupportedAnnotation", Blocks: true, Message: phrase.Plain("canary Ingresses are not supported, so this one gets no traffic")})
 	}
 	if o.basicAuth && ingressapi.AuthSecret(ing) == "" {
-		o.report("InvalidAnnotation", true, "annotation "+ingressapi.NginxPrefix+"auth-secret does not name a Secret in the Ingress's namespace")
+		o.report("InvalidAnnotation", failClosed, "annotation "+ingressapi.NginxPrefix+"auth-secret does not name a Secret in the Ingress's namespace")
 	}
 	if o.forwardAuth.SignIn != "" && ing.Annotations[ingressapi.NginxPrefix+"auth-url"] == "" {
-		o.report("InvalidAnnotation", true, "annotation "+ingressapi.NginxPrefix+"auth-signin needs auth-url")
+		o.report("InvalidAnnotation", failClosed, "annotation "+ingressapi.NginxPrefix+"auth-signin needs auth-url")
 	}
 	if o.satisfyAny && o.basicAuth && o.authServer != nil {
-		o.report("InvalidAnnotation", true, "annotation "+ingressapi.NginxPrefix+"satisfy cannot choose between basic and forward authentication")
+		o.report("InvalidAnnotation", failClosed, "annotation "+ingressapi.NginxPrefix+"satisfy cannot choose between basic and forward authentication")
 	}
 }

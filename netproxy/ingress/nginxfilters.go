@@ -29,7 +29,9 @@ func (t *translation) addAnnotationFilters(ing *networkingv1.Ingress, o *options
 	}
 	limit := func(requests int, period time.Duration) {
 		if requests > 0 {
-			burst := min(int64(requests)*int64(cmp.Or(o.burstFactor, 5)), 1<<30) + 1 // nginx counts the excess over one request
+			const defaultBurstFactor, maxBurst = 5, 1 << 30
+			factor := cmp.Or(o.burstFactor, defaultBurstFactor)
+			burst := min(int64(requests)*int64(factor), maxBurst) + 1 // nginx's burst excludes the first request
 			t.addFilter(table.Filter{RateLimit: &table.RateLimit{
 				Interval: period / time.Duration(requests), Burst: int(burst), Exempt: o.unlimited, Status: http.StatusServiceUnavailable,
 			}})
@@ -44,9 +46,11 @@ func (t *translation) addAnnotationFilters(ing *networkingv1.Ingress, o *options
 }
 
 func (t *translation) addAccessFilters(ing *networkingv1.Ingress, o *options) {
-	sources, exempt := o.sources, []netip.Prefix(nil)
+	sources := o.sources
+	var exempt []netip.Prefix
 	if o.satisfyAny && (o.basicAuth || o.authServer != nil) { // "satisfy: any": allowed addresses skip authentication
-		sources.Allow, exempt = nil, sources.Allow
+		exempt = sources.Allow
+		sources.Allow = nil
 	}
 	t.addSourceRanges(sources)
 	if o.basicAuth {
@@ -58,7 +62,9 @@ func (t *translation) addAccessFilters(ing *networkingv1.Ingress, o *options) {
 	}
 	if o.authServer != nil {
 		auth := o.forwardAuth
-		auth.Server, auth.Exempt, auth.SignIn = *o.authServer, exempt, withReturnURL(auth.SignIn, cmp.Or(o.signInParameter, "rd"))
+		auth.Server = *o.authServer
+		auth.Exempt = exempt
+		auth.SignIn = withReturnURL(auth.SignIn, cmp.Or(o.signInParameter, "rd")) // "rd" is the default of ingress-nginx
 		t.addForwardAuth(auth)
 	}
 }

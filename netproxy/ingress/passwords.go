@@ -47,7 +47,8 @@ var usableHash = regexp.MustCompile(`^(\$(apr1|1)\$[^$]*\$|\$2[abxy]\$(0[4-9]|1[
 func (s passwordSource) String() string { return certificateName(s.secret) + " as " + string(s.layout) }
 
 func (t *translation) addBasicAuth(source passwordSource, auth table.BasicAuth) {
-	auth.Passwords, t.uses.passwords = source.String(), append(t.uses.passwords, source)
+	auth.Passwords = source.String()
+	t.uses.passwords = append(t.uses.passwords, source)
 	t.addFilter(table.Filter{BasicAuth: &auth})
 }
 
@@ -55,19 +56,20 @@ func (t *translation) addBasicAuth(source passwordSource, auth table.BasicAuth) 
 func (s passwordSource) load(c cluster) (_ *table.Passwords, problems []Problem) {
 	file, err := s.file(c)
 	if err != nil {
-		return nil, []Problem{{"InvalidSecret", phrase.Format("the Secret %.253s for basic authentication %v; the routes respond with status 503", s.secret.Name, err.Error()), true}}
+		return nil, []Problem{{Reason: "InvalidSecret", Blocks: true, Message: phrase.Format("the Secret %.253s for basic authentication %v; the routes respond with status 503", s.secret.Name, err.Error())}}
 	}
 	var usable strings.Builder
 	for i, line := range strings.Split(lineEnds.Replace(file), "\n") {
 		line = strings.Trim(line, " \t\ufeff")
 		user, rest, _ := strings.Cut(line, ":")
-		switch hash, _, _ := strings.Cut(rest, ":"); { // a third field is a comment
+		hash, _, _ := strings.Cut(rest, ":") // a third field is a comment
+		switch {
 		case line == "" || line[0] == '#':
 		case len(line) <= maxPasswordLine && usableHash.MatchString(hash):
 			usable.WriteString(user + ":" + hash + "\n")
-		case problems == nil:
-			problems = []Problem{{"InvalidSecret", phrase.Format(
-				"the password in line %d of the Secret %s has an unsupported format or too high a cost, so its user cannot log in: hash it with \"htpasswd -B\"", i+1, s.secret.Name), false}}
+		case problems == nil: // report only the first unusable line
+			problems = []Problem{{Reason: "InvalidSecret", Blocks: false, Message: phrase.Format(
+				"the password in line %d of the Secret %s has an unsupported format or too high a cost, so its user cannot log in: hash it with \"htpasswd -B\"", i+1, s.secret.Name)}}
 		}
 	}
 	return new(table.Passwords(usable.String())), problems
@@ -79,13 +81,16 @@ func (s passwordSource) file(c cluster) (string, error) {
 	if !ok {
 		return "", errMissing
 	}
-	size, limit := 0, c.index.MaxPasswordBytes(s.secret.Namespace)
+	size := 0
+	limit := c.index.MaxPasswordBytes(s.secret.Namespace)
 	for key, value := range secret.Data {
-		if size += len(key) + len(value); size > limit {
+		size += len(key) + len(value)
+		if size > limit {
 			return "", fmt.Errorf("exceeds %d bytes, its share of the namespace's limit", limit)
 		}
 	}
-	keys, key := slices.Sorted(maps.Keys(secret.Data)), "auth"
+	keys := slices.Sorted(maps.Keys(secret.Data))
+	key := "auth"
 	switch {
 	case s.layout == nginxMap:
 		var lines strings.Builder
@@ -93,7 +98,7 @@ func (s passwordSource) file(c cluster) (string, error) {
 			fmt.Fprintf(&lines, "%s:%s\n", user, strings.TrimSpace(decodeText(secret.Data[user])))
 		}
 		return lines.String(), nil
-	case s.layout == nginxFile:
+	case s.layout == nginxFile: // uses the key "auth"; the remaining cases are Traefik's
 	case secret.Type == corev1.SecretTypeBasicAuth:
 		user, password := secret.Data[corev1.BasicAuthUsernameKey], secret.Data[corev1.BasicAuthPasswordKey]
 		if len(user) == 0 || len(password) == 0 {

@@ -34,7 +34,7 @@ type Plan struct {
 	cluster
 	sourceSet
 	node  string
-	ports portUsers
+	ports portUsers // the pods and Services that compete with the proxy for the node's ports
 
 	network       PodNetwork
 	hostAddresses hostSet
@@ -68,13 +68,22 @@ type backendEntry struct {
 // NewPlan returns an empty plan for a node. lookup must show every object that See has been given.
 func NewPlan(node string, lookup Lookup) *Plan {
 	p := &Plan{
-		sourceSet: newSourceSet(), addresses: addressSet{published: map[api.Key][]netip.Addr{}, counts: map[netip.Addr]int{}},
-		node: node, ports: portUsers{pods: map[api.Key]*corev1.Pod{}, services: map[api.Key]*corev1.Service{}},
+		sourceSet:     newSourceSet(),
+		node:          node,
+		ports:         portUsers{pods: map[api.Key]*corev1.Pod{}, services: map[api.Key]*corev1.Service{}},
 		hostAddresses: hostSet{byNode: map[string][]netip.Addr{}, counts: map[netip.Addr]int{}},
-		gateways:      newGatewaySet(), sliceOwner: map[api.Key]api.Key{}, slices: map[api.Key][]api.Key{},
-		hosts: map[string]*hostEntry{}, backends: map[api.Key]map[servicePort]*backendEntry{}, certificates: map[api.Key]int{ingressapi.DefaultCertificate: 1},
-		routed: map[types.UID]int{}, wasEndpoint: map[api.Key]bool{},
-		dirtyHosts: map[string]bool{}, dirtyBackends: map[servicePort]bool{}, dirtySecrets: map[api.Key]bool{},
+		gateways:      newGatewaySet(),
+		addresses:     addressSet{published: map[api.Key][]netip.Addr{}, counts: map[netip.Addr]int{}},
+		sliceOwner:    map[api.Key]api.Key{},
+		slices:        map[api.Key][]api.Key{},
+		hosts:         map[string]*hostEntry{},
+		backends:      map[api.Key]map[servicePort]*backendEntry{},
+		certificates:  map[api.Key]int{ingressapi.DefaultCertificate: 1}, // always in use
+		routed:        map[types.UID]int{},
+		wasEndpoint:   map[api.Key]bool{},
+		dirtyHosts:    map[string]bool{},
+		dirtyBackends: map[servicePort]bool{},
+		dirtySecrets:  map[api.Key]bool{},
 	}
 	p.cluster = cluster{ingressapi.NewIndex(), lookup, func(namespace string) []*networkingv1.NetworkPolicy { return p.networkPolicies[namespace] }}
 	return p
@@ -110,14 +119,16 @@ func (p *Plan) See(key api.Key, o api.Object) {
 		p.observeSlice(key, o)
 	case api.Secrets:
 		p.markPasswords(key)
-		if p.markHostsUsing(key); p.certificates[key] > 0 {
+		p.markHostsUsing(key)
+		if p.certificates[key] > 0 {
 			p.dirtySecrets[key] = true
 		}
 	case api.ConfigMaps:
 		p.observeGatewayConfig(key)
 	case pods:
 		p.SeeLabels(key.Namespace)
-		if p.ports.observePod(key, o); o == nil {
+		p.ports.observePod(key, o)
+		if o == nil {
 			delete(p.wasEndpoint, key)
 		}
 	}
@@ -139,7 +150,8 @@ func (p *Plan) markHostsUsing(key api.Key) {
 func (p *Plan) observeSlice(key api.Key, o api.Object) {
 	if service, ok := p.sliceOwner[key]; ok {
 		delete(p.sliceOwner, key)
-		if p.slices[service] = slices.DeleteFunc(p.slices[service], func(k api.Key) bool { return k == key }); len(p.slices[service]) == 0 {
+		p.slices[service] = slices.DeleteFunc(p.slices[service], func(k api.Key) bool { return k == key })
+		if len(p.slices[service]) == 0 {
 			delete(p.slices, service)
 		}
 		p.markBackends(service)
@@ -149,7 +161,8 @@ func (p *Plan) observeSlice(key api.Key, o api.Object) {
 	}
 	service := api.Key{Resource: services, Namespace: key.Namespace, Name: o.GetLabels()[discoveryv1.LabelServiceName]}
 	i, _ := slices.BinarySearchFunc(p.slices[service], key, api.Key.Compare)
-	p.sliceOwner[key], p.slices[service] = service, slices.Insert(p.slices[service], i, key)
+	p.sliceOwner[key] = service
+	p.slices[service] = slices.Insert(p.slices[service], i, key)
 	p.markBackends(service)
 }
 
@@ -170,7 +183,7 @@ func (p *Plan) Flush(reset bool) (u *table.Update, changed bool) {
 	for _, name := range slices.Sorted(maps.Keys(p.dirtyHosts)) {
 		p.flushHost(name, u)
 	}
-	changed = p.flushGateways(u)
+	gatewaysChanged := p.flushGateways(u)
 	for port := range p.dirtyBackends {
 		p.flushBackend(port, u)
 	}
@@ -178,18 +191,21 @@ func (p *Plan) Flush(reset bool) (u *table.Update, changed bool) {
 		p.addAll(u)
 	}
 	for key := range p.dirtySecrets {
-		if c := p.certificate(key); c != nil || !reset {
+		if c := p.certificate(key); c != nil || !reset { // nil is a deletion, which a whole table does not need
 			u.Certificates[certificateName(key)] = c
 		}
 	}
-	p.dirtyHosts, p.dirtyBackends, p.dirtySecrets = map[string]bool{}, map[servicePort]bool{}, map[api.Key]bool{}
+	p.dirtyHosts = map[string]bool{}
+	p.dirtyBackends = map[servicePort]bool{}
+	p.dirtySecrets = map[api.Key]bool{}
 
 	if challenges, ok := p.lookup(ingressapi.Challenges).(*corev1.ConfigMap); ok {
 		u.Challenges = challenges.Data
 	}
 	addressesChanged := p.flushAddresses(u)
 	entriesChanged := len(u.Hosts)+len(u.Backends)+len(u.Certificates)+len(u.Chains)+len(u.Passwords) > 0
-	changed = addressesChanged || changed || reset || entriesChanged || !maps.Equal(u.Challenges, p.challenges)
+	challengesChanged := !maps.Equal(u.Challenges, p.challenges)
+	changed = reset || addressesChanged || gatewaysChanged || entriesChanged || challengesChanged
 	p.challenges = u.Challenges
 	return u, changed
 }
@@ -211,14 +227,16 @@ func (p *Plan) addAll(u *table.Update) {
 }
 
 func (p *Plan) flushHost(name string, u *table.Update) {
-	previous, current := p.hosts[name], p.buildHost(name)
+	previous := p.hosts[name]
+	current := p.buildHost(name)
 	staysAbsent := previous == nil && current.Empty()
 	unchanged := previous != nil && reflect.DeepEqual(previous.Host, current.Host)
 	if staysAbsent || unchanged {
 		return
 	}
 	u.Hosts = append(u.Hosts, current.Host)
-	if p.hosts[name] = current; current.Empty() {
+	p.hosts[name] = current
+	if current.Empty() {
 		delete(p.hosts, name)
 	}
 	p.adjustRefCounts(current.references, 1)
@@ -238,7 +256,8 @@ func (p *Plan) adjustRefCounts(uses references, n int) {
 			b = &backendEntry{}
 			p.backends[port.service][port] = b
 		}
-		if b.refCount += n; b.refCount == 0 || b.spec == nil {
+		b.refCount += n
+		if b.refCount == 0 || b.spec == nil {
 			p.dirtyBackends[port] = true
 		}
 	}
@@ -257,7 +276,8 @@ func (p *Plan) adjustRefCounts(uses references, n int) {
 // adjustCount adds n to a key's count, and reports whether the key has entered or left counts.
 func adjustCount[K comparable](counts map[K]int, key K, n int) bool {
 	before := counts[key]
-	if counts[key] += n; before+n == 0 {
+	counts[key] += n
+	if before+n == 0 {
 		delete(counts, key)
 	}
 	return before == 0 || before+n == 0
@@ -266,17 +286,19 @@ func adjustCount[K comparable](counts map[K]int, key K, n int) bool {
 // flushBackend recomputes a backend, and adds it to u if it has changed. An unused one is deleted.
 func (p *Plan) flushBackend(port servicePort, u *table.Update) {
 	b := p.backends[port.service][port]
-	if port.clientNamespace != "" {
+	if port.clientNamespace != "" { // the NetworkPolicies of both namespaces affect this backend
 		p.policyBackends.set(port.clientNamespace, port, b.refCount > 0)
 		p.policyBackends.set(port.service.Namespace, port, b.refCount > 0)
 	}
 	for _, uid := range b.readyPods {
-		if p.routed[uid]--; p.routed[uid] == 0 {
+		p.routed[uid]--
+		if p.routed[uid] == 0 {
 			delete(p.routed, uid)
 		}
 	}
 	if b.refCount == 0 {
-		if delete(p.backends[port.service], port); len(p.backends[port.service]) == 0 {
+		delete(p.backends[port.service], port)
+		if len(p.backends[port.service]) == 0 {
 			delete(p.backends, port.service)
 		}
 		u.Backends[port.String()] = nil
@@ -315,14 +337,16 @@ func (p *Plan) endpoints(port servicePort) (ready []table.Endpoint, uids []types
 			}
 			p.recordLocalEndpoint(e)
 			endpoint := table.Endpoint{Address: netip.AddrPortFrom(addr, uint16(*slice.Ports[i].Port)), Terminating: ptr.Deref(e.Conditions.Terminating, false)}
-			if endpoint.External = !p.isPodAddress(addr, ptr.Deref(e.NodeName, "")); !endpoint.External {
+			endpoint.External = !p.isPodAddress(addr, ptr.Deref(e.NodeName, ""))
+			if !endpoint.External {
 				endpoint.Source = source
 			}
 			switch {
 			case endpoint.Terminating && ptr.Deref(e.Conditions.Serving, true):
 				terminating = append(terminating, endpoint)
 			case !endpoint.Terminating && ptr.Deref(e.Conditions.Ready, true):
-				if ready = append(ready, endpoint); e.TargetRef != nil {
+				ready = append(ready, endpoint)
+				if e.TargetRef != nil {
 					uids = append(uids, e.TargetRef.UID)
 				}
 			}

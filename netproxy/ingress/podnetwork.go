@@ -17,14 +17,14 @@ const nodes = "nodes"
 
 // PodNetwork is what a [Plan] needs to know of the cluster's pod network.
 type PodNetwork struct {
-	clusternet.Mapping
-	CNI bool
+	clusternet.Mapping      // derives IPv6 pod addresses from IPv4 ones
+	CNI                bool // a CNI plugin provides the network
 }
 
 // hostSet has the addresses that a CNI plugin has given the hosts in the pod ranges.
 type hostSet struct {
 	byNode map[string][]netip.Addr
-	counts map[netip.Addr]int
+	counts map[netip.Addr]int // how often each address occurs in byNode
 }
 
 // SetNetwork must be called before the plan sees an object. With CNI, it must then see the Nodes too.
@@ -46,7 +46,8 @@ func (p *Plan) observeNode(name string, o api.Object) {
 	for _, addr := range current {
 		adjustCount(s.counts, addr, 1)
 	}
-	if s.byNode[name] = current; len(current) == 0 {
+	s.byNode[name] = current
+	if len(current) == 0 {
 		delete(s.byNode, name)
 	}
 	for service := range p.backends {
@@ -74,7 +75,7 @@ func (p *Plan) familyOf(service api.Key) clusternet.Family {
 	if !ok {
 		return clusternet.IPv4
 	}
-	families := clusternet.ServiceFamilies(svc)
+	families := clusternet.ServiceFamilies(svc) // the primary family comes first
 	hasPrimaryEndpoints := func(key api.Key) bool {
 		slice, ok := p.lookup(key).(*discoveryv1.EndpointSlice)
 		return ok && isOfFamily(slice, families[0]) && len(slice.Endpoints) > 0

@@ -48,6 +48,7 @@ func (u portUsers) observeService(key api.Key, o api.Object) {
 func (p *Plan) Holder(port uint16, previous string, nodes func() []*corev1.Node) string {
 	reservation := sync.OnceValue(func() ingressnet.Claim { return ingressnet.ClaimOf(p.lookup(ingressnet.Service)) })
 	thisNode := sync.OnceValue(func() ingressnet.Node { return ingressnet.NodeOf(p.lookup(api.Key{Resource: "nodes", Name: p.node})) })
+	// Keeps is true if the reservation denies the port to the namespace.
 	permitted := func(key api.Key) bool { return !reservation().Keeps(thisNode(), port, key.Namespace) }
 	for _, key := range slices.SortedFunc(maps.Keys(p.ports.pods), api.Key.Compare) {
 		if pod := p.ports.pods[key]; slices.Contains(ingressnet.HostPorts(pod), port) && (permitted(key) || hasSandbox(pod)) {
@@ -66,7 +67,8 @@ func (p *Plan) Holder(port uint16, previous string, nodes func() []*corev1.Node)
 	slices.SortFunc(candidates, api.Key.Compare)
 	all := nodes()
 	for _, key := range candidates {
-		svc, name := p.ports.services[key], "the Service "+key.Namespace+"/"+key.Name
+		svc := p.ports.services[key]
+		name := "the Service " + key.Namespace + "/" + key.Name
 		if slices.ContainsFunc(all, func(n *corev1.Node) bool { return n.Name == p.node && ingressnet.NodeOf(n).UsedBy(svc, port) }) {
 			return name
 		}

@@ -63,7 +63,7 @@ func ProblemsWith(ing *networkingv1.Ingress, index *ingressapi.Index, lookup Loo
 		}
 		included := c.translateMiddleware(m)
 		for _, p := range slices.Concat(included.problems, included.filterProblems(list), included.authRouteProblems(ing, t.ssoNamespaces)) {
-			problems = append(problems, Problem{InvalidMiddleware, t.redactIfForeign(m.Key, phrase.Format("Middleware %s/%s: %s", m.Key.Namespace, m.Key.Name, p.Message)), p.Blocks})
+			problems = append(problems, Problem{Reason: InvalidMiddleware, Blocks: p.Blocks, Message: t.redactIfForeign(m.Key, phrase.Format("Middleware %s/%s: %s", m.Key.Namespace, m.Key.Name, p.Message))})
 		}
 	}
 	return mostSevere(problems)
@@ -85,9 +85,9 @@ func HostProblems(ing *networkingv1.Ingress, index *ingressapi.Index) (problems 
 	for _, host := range ingressapi.Hosts(ing) {
 		if !index.Allows(ing, host) {
 			owner := index.Owner(host)
-			problems = append(problems, Problem{"HostTaken", phrase.Format(
+			problems = append(problems, Problem{Reason: "HostTaken", Blocks: true, Message: phrase.Format(
 				"host %s is not served: it belongs to the older Ingress %s, which can share it with the annotation %s",
-				host, ingressapi.KeyOf(owner), ingressapi.ShareAnnotation), true})
+				host, ingressapi.KeyOf(owner), ingressapi.ShareAnnotation)})
 		}
 	}
 	return mostSevere(problems)
@@ -119,14 +119,16 @@ func takenPaths(ing *networkingv1.Ingress, index *ingressapi.Index) (problems []
 	}
 	for _, path := range ingressapi.Paths(ing) {
 		compared := 0
-		for other := range index.Sharers(path) {
-			if compared++; compared > maxProblems || ingressapi.CompareAge(other, ing) >= 0 || !index.Allows(ing, path.Host()) {
+		for other := range index.Sharers(path) { // the Ingresses with the same host and path
+			compared++
+			isOlder := ingressapi.CompareAge(other, ing) < 0
+			if compared > maxProblems || !isOlder || !index.Allows(ing, path.Host()) {
 				break
 			}
 			own, older := optionsOf(ing), optionsOf(other)
 			samePrecedence := own.httpOnly() == older.httpOnly() && own.priority == older.priority
 			if index.Allows(other, path.Host()) && !isCanary(other) && samePrecedence {
-				problems = append(problems, Problem{"PathTaken", phrase.Format("%.400s is not served: the older Ingress %s has the same one", path, ingressapi.KeyOf(other)), true})
+				problems = append(problems, Problem{Reason: "PathTaken", Blocks: true, Message: phrase.Format("%.400s is not served: the older Ingress %s has the same one", path, ingressapi.KeyOf(other))})
 				break
 			}
 		}
@@ -142,7 +144,7 @@ func (t *translation) filterProblems(list List) (problems []Problem) {
 	}
 	unreachable := func(cause string) {
 		if cause != "" {
-			problems = append(problems, Problem{AuthServerUnreachable, phrase.Plain("forward authentication fails with status 500: " + cause), true})
+			problems = append(problems, Problem{Reason: AuthServerUnreachable, Blocks: true, Message: phrase.Plain("forward authentication fails with status 500: " + cause)})
 		}
 	}
 	for _, port := range t.uses.backends {
@@ -161,7 +163,8 @@ func (t *translation) filterProblems(list List) (problems []Problem) {
 }
 
 // authRouteProblems reports an authentication server at a host of the ingress that no permitted
-// Ingress serves. t is the translation of ing or of one of its Middlewares. $host is the first host.
+// Ingress serves. t is the translation of ing or of one of its Middlewares. A server at $host, whose Host is
+// empty, is checked only at the first host of ing.
 func (t *translation) authRouteProblems(ing *networkingv1.Ingress, ssoNamespaces []string) []Problem {
 	i := slices.IndexFunc(t.filters, func(f table.Filter) bool { return f.ForwardAuth != nil })
 	if i < 0 {
@@ -169,12 +172,13 @@ func (t *translation) authRouteProblems(ing *networkingv1.Ingress, ssoNamespaces
 	}
 	var host string
 	var cause phrase.Text
-	var claimants []*networkingv1.Ingress
+	var claimants []*networkingv1.Ingress // the Ingresses that name the server's host
 	if server := t.filters[i].ForwardAuth.Server; server.External {
 		host = strings.TrimSuffix(strings.TrimSuffix(server.Host, ":443"), ":80")
 		claimants = t.index.Claimants(host)
 	} else if server.Host == "" && len(ing.Spec.Rules) > 0 {
-		host, cause = ing.Spec.Rules[0].Host, phrase.Plain("its URL needs a second Ingress without authentication that serves the path on this host")
+		host = ing.Spec.Rules[0].Host
+		cause = phrase.Plain("its URL needs a second Ingress without authentication that serves the path on this host")
 		claimants = append(t.index.Claimants(host), t.index.Claimants(ingressapi.Wildcard(host))...)
 	}
 	for _, other := range claimants {
@@ -190,7 +194,7 @@ func (t *translation) authRouteProblems(ing *networkingv1.Ingress, ssoNamespaces
 	if cause.Empty() {
 		return nil
 	}
-	return []Problem{{AuthServerUnreachable, phrase.Format("forward authentication fails with status 500: %s", cause), true}}
+	return []Problem{{Reason: AuthServerUnreachable, Blocks: true, Message: phrase.Format("forward authentication fails with status 500: %s", cause)}}
 }
 
 // authServiceProblem explains why an authentication server's Service is unreachable, or returns "".
@@ -198,7 +202,7 @@ func (c cluster) authServiceProblem(port servicePort, list List) string {
 	name := port.service.Namespace + "/" + port.service.Name
 	problem := "the Service " + name + " has no ready endpoint"
 	if svc, ok := c.lookup(port.service).(*corev1.Service); ok && sleep.WakesOnConnection(svc) && !c.subjectToPolicies(port) {
-		return ""
+		return "" // it is scaled to zero when idle, so it needs no ready endpoint
 	}
 	for _, o := range list(endpointSlices, port.service.Namespace) {
 		slice := o.(*discoveryv1.EndpointSlice)
@@ -223,7 +227,8 @@ func (c cluster) authServiceProblem(port servicePort, list List) string {
 const maxParsedCertificates = 100
 
 func certificateProblems(ing *networkingv1.Ingress, index *ingressapi.Index, lookup Lookup, checkKeyPair func(*corev1.Secret) error) (problems []Problem) {
-	checked, limit := map[string]bool{}, index.MaxCertificateBytes(ing.Namespace)
+	checked := map[string]bool{}
+	limit := index.MaxCertificateBytes(ing.Namespace)
 	for _, c := range ingressapi.Certificates(ing) {
 		secret, ok := lookup(ingressapi.SecretKey(ing, c.Secret)).(*corev1.Secret)
 		if !ok || checked[c.Secret] {
@@ -231,15 +236,15 @@ func certificateProblems(ing *networkingv1.Ingress, index *ingressapi.Index, loo
 		}
 		checked[c.Secret] = true
 		if CertificateIn(secret).Size() > limit {
-			problems = append(problems, Problem{"LimitExceeded", phrase.Format(
-				"the Secret %s exceeds its namespace's limit of %d bytes per certificate, so clients get the default certificate: shorten the chain, or use fewer TLS Secrets in the namespace", c.Secret, limit), true})
+			problems = append(problems, Problem{Reason: "LimitExceeded", Blocks: true, Message: phrase.Format(
+				"the Secret %s exceeds its namespace's limit of %d bytes per certificate, so clients get the default certificate: shorten the chain, or use fewer TLS Secrets in the namespace", c.Secret, limit)})
 			continue
 		}
 		if len(checked) > maxParsedCertificates {
 			continue
 		}
 		if err := checkKeyPair(secret); err != nil {
-			problems = append(problems, Problem{"InvalidSecret", phrase.Format("the Secret %s has no valid certificate and key (%v), so clients get the default certificate", c.Secret, err.Error()), true})
+			problems = append(problems, Problem{Reason: "InvalidSecret", Blocks: true, Message: phrase.Format("the Secret %s has no valid certificate and key (%v), so clients get the default certificate", c.Secret, err.Error())})
 		}
 	}
 	return problems

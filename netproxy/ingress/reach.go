@@ -71,10 +71,12 @@ func (c cluster) canReachInternet(namespace string, port int32) bool {
 // whether a rule's peer covers that destination. Only a policy that selects all pods isolates, because a pod
 // could avoid any other by its labels.
 func (c cluster) permitsEgress(namespace string, to destination, isPeer func(networkingv1.NetworkPolicyPeer) bool) bool {
-	isolated, isPeer := false, limitPeers(isPeer)
+	isolated := false
+	isPeer = limitPeers(isPeer)
 	for _, policy := range c.policies(namespace) {
 		if spec := policy.Spec; slices.Contains(spec.PolicyTypes, networkingv1.PolicyTypeEgress) {
-			isolated = isolated || len(spec.PodSelector.MatchLabels)+len(spec.PodSelector.MatchExpressions) == 0
+			selectsAllPods := len(spec.PodSelector.MatchLabels)+len(spec.PodSelector.MatchExpressions) == 0
+			isolated = isolated || selectsAllPods
 			if slices.ContainsFunc(spec.Egress, func(r networkingv1.NetworkPolicyEgressRule) bool { return to.matches(r.Ports, r.To, isPeer) }) {
 				return true
 			}
@@ -89,7 +91,8 @@ func (c cluster) permitsIngress(to destination, namespace string) bool {
 		allAddresses := peer.IPBlock != nil && peer.IPBlock.CIDR == clusternet.Select(to.family, "0.0.0.0/0", "::/0") && len(peer.IPBlock.Except) == 0
 		return c.selectsNamespace(peer, namespace) || allAddresses
 	}
-	isolated, isPeer := false, limitPeers(isPeer)
+	isolated := false
+	isPeer = limitPeers(isPeer)
 	for _, policy := range c.policies(to.pod.Namespace) {
 		if spec := policy.Spec; slices.Contains(spec.PolicyTypes, networkingv1.PolicyTypeIngress) && selects(&spec.PodSelector, to.pod) {
 			isolated = true

@@ -53,18 +53,23 @@ type ruleBuilder struct {
 
 // translateIngress converts an Ingress into rules, filters and certificates of the proxy's route table.
 func (c cluster) translateIngress(ing *networkingv1.Ingress) *translation {
-	t, o := c.newTranslation(ingressapi.KeyOf(ing)), parseOptions(ing, c.index)
-	t.rules, t.certificates, t.problems = map[string][]rankedRule{}, map[string][]string{}, append(t.problems, o.problems...)
+	t := c.newTranslation(ingressapi.KeyOf(ing))
+	o := parseOptions(ing, c.index)
+	t.rules = map[string][]rankedRule{}
+	t.certificates = map[string][]string{}
+	t.problems = append(t.problems, o.problems...)
 	hostlessTLS := slices.ContainsFunc(ing.Spec.TLS, func(entry networkingv1.IngressTLS) bool { return len(entry.Hosts) == 0 })
 	b := ruleBuilder{translation: t, ing: ing, options: o, hostlessTLS: hostlessTLS}
-	if t.refused {
+	if t.refused { // at this point, only for exceeding the namespace's limit
 		b.addOverLimitRules()
 		return t
 	}
-	if b.addCertificates(ingressapi.Certificates(ing)); isCanary(ing) {
+	b.addCertificates(ingressapi.Certificates(ing))
+	if isCanary(ing) {
 		return t
 	}
-	if t.refused = o.refused; !t.refused {
+	t.refused = o.refused
+	if !t.refused {
 		t.addAnnotationFilters(ing, o)
 		t.includeMiddlewares(o.middlewares)
 	}
@@ -75,7 +80,8 @@ func (c cluster) translateIngress(ing *networkingv1.Ingress) *translation {
 		}
 	}
 	for _, host := range ingressapi.Hosts(ing) {
-		if b.addHostRules(host); b.onlyRedirectsToHTTPS() {
+		b.addHostRules(host)
+		if b.onlyRedirectsToHTTPS() {
 			b.yieldHTTPS(host)
 		}
 	}
@@ -96,7 +102,7 @@ func (b ruleBuilder) addOverLimitRules() {
 func (b ruleBuilder) addCertificates(all []ingressapi.Certificate) {
 	for _, c := range all {
 		if len(c.Hosts) == 0 {
-			c.Hosts = []string{""}
+			c.Hosts = []string{""} // the host of the rules that name none
 		}
 		for _, host := range c.Hosts {
 			if len(b.certificates[host]) < maxHostCertificates {
@@ -114,7 +120,8 @@ func (b ruleBuilder) route(host string) table.Route {
 func (b ruleBuilder) newRule(host string, rank rank) rankedRule {
 	o := b.options
 	r := rankedRule{Rule: o.rule, rank: rank}
-	r.Route, r.Match.PlainText = b.route(host), o.httpOnly()
+	r.Route = b.route(host)
+	r.Match.PlainText = o.httpOnly()
 	redirects := !o.skipHTTPS && !o.httpOnly() && (o.askedForHTTPS || !o.entryPoints.http)
 	// Many namespaces share the host "", so there only the Ingress's own certificate counts.
 	redirectsHostless := redirects && host == "" && b.hostlessTLS
@@ -139,13 +146,18 @@ func (b ruleBuilder) newRule(host string, rank rank) rankedRule {
 
 // pathRule returns the rule for one path of the Ingress.
 func (b ruleBuilder) pathRule(host string, path networkingv1.HTTPIngressPath) rankedRule {
-	opts, rule := b.options, b.newRule(host, otherPath)
-	rule.Route.Path, rule.Match.Path, rule.length = cmp.Or(path.Path, "/"), cmp.Or(path.Path, "/"), len(strings.TrimRight(path.Path, "/"))
+	opts := b.options
+	rule := b.newRule(host, otherPath)
+	rule.Route.Path = cmp.Or(path.Path, "/")
+	rule.Match.Path = cmp.Or(path.Path, "/")
+	rule.length = len(strings.TrimRight(path.Path, "/"))
 	if ingressapi.IsExact(b.ing, path) {
-		rule.Match.PathType, rule.rank = table.PathExact, exactPath
+		rule.Match.PathType = table.PathExact
+		rule.rank = exactPath
 	}
 	if opts.priority != 0 {
-		rule.rank, rule.length = otherPath, priorityAsLength(opts.priority, host)
+		rule.rank = otherPath
+		rule.length = priorityAsLength(opts.priority, host)
 	}
 	if expression := ingressapi.Expression(b.ing, path); expression != "" {
 		rule.Match.PathType, rule.Match.Path = table.PathRegexp, expression
@@ -153,7 +165,8 @@ func (b ruleBuilder) pathRule(host string, path networkingv1.HTTPIngressPath) ra
 	problem, hasProblem := pathProblem(b.ing, path)
 	if b.hasAccessControl && rule.Match.PathType == table.PathPrefix { // an open route must not get what the original controller protects
 		if hasProblem {
-			problem.Message, problem.Blocks = phrase.Format("%s; the Ingress restricts access, so the path responds with status 503", problem.Message), true
+			problem.Message = phrase.Format("%s; the Ingress restricts access, so the path responds with status 503", problem.Message)
+			problem.Blocks = true
 		} else if !strings.HasSuffix(rule.Match.Path, "/") && (opts.forTraefik || ptr.Deref(path.PathType, "") != networkingv1.PathTypePrefix) {
 			rule.Match.PathType = table.PathText // a string prefix: /admin also matches /administrator
 		}
@@ -164,10 +177,13 @@ func (b ruleBuilder) pathRule(host string, path networkingv1.HTTPIngressPath) ra
 	switch target := opts.rewriteTarget; {
 	case problem.Blocks: // a less specific rule must not serve what this path was meant for
 		prefix := pattern.LiteralPrefix(rule.Route.Path)
-		if rule.Match.PathType, rule.Match.Path, rule.Status = table.PathRegexp, "(?i)"+prefix, http.StatusServiceUnavailable; !opts.restricts() {
+		rule.Match.PathType = table.PathRegexp
+		rule.Match.Path = "(?i)" + prefix
+		rule.Status = http.StatusServiceUnavailable
+		if !opts.restricts() {
 			rule.length = len(prefix)
 		}
-	case target == "" || !ingressapi.Rewrites(b.ing, path) || rule.Redirect != nil:
+	case target == "" || !ingressapi.Rewrites(b.ing, path) || rule.Redirect != nil: // nothing to rewrite
 	case isURL(target):
 		rule.Redirect = &table.Redirect{Status: http.StatusFound, URL: target, KeepQuery: true}
 	default:
@@ -181,14 +197,17 @@ func (b ruleBuilder) pathRule(host string, path networkingv1.HTTPIngressPath) ra
 func (b ruleBuilder) addHostRules(host string) {
 	if backend := b.ing.Spec.DefaultBackend; backend != nil {
 		r := b.newRule(host, defaultBackend)
-		if b.setBackend(&r, *backend); len(b.ing.Spec.Rules) == 0 {
+		b.setBackend(&r, *backend)
+		if len(b.ing.Spec.Rules) == 0 {
 			r.rank = soleDefaultBackend
 		}
 		b.rules[host] = append(b.rules[host], r)
 	}
 	if root := b.options.appRoot; root != "" && root != "/" && len(b.rules[host]) > 0 {
 		r := b.newRule(host, exactPath)
-		r.Match.PathType, r.Match.Path, r.Route.Path = table.PathExact, "/", "/"
+		r.Match.PathType = table.PathExact
+		r.Match.Path = "/"
+		r.Route.Path = "/"
 		r.Redirect = &table.Redirect{Status: http.StatusFound, URL: root}
 		b.rules[host] = slices.Insert(b.rules[host], 0, r)
 	}
@@ -203,8 +222,10 @@ func (b ruleBuilder) onlyRedirectsToHTTPS() bool {
 // there is one. The redirect would let them pass, without that half's access control.
 func (b ruleBuilder) yieldHTTPS(host string) {
 	for i, r := range b.rules[host] {
-		b.rules[host][i].Match.Insecure, r.rank = true, lastResort
-		b.rules[host] = append(b.rules[host], r)
+		b.rules[host][i].Match.Insecure = true
+		fallback := r // a copy from before that change, for when there is no other half
+		fallback.rank = lastResort
+		b.rules[host] = append(b.rules[host], fallback)
 	}
 }
 
@@ -219,17 +240,25 @@ func (b ruleBuilder) setBackend(r *rankedRule, backend networkingv1.IngressBacke
 		err = applyTraefikService(&ref, svc, spec, b.options)
 	}
 	if err != nil {
-		r.Backends, b.problems = []table.BackendRef{{Weight: 1}}, append(b.problems, Problem{backendReason(err), phrase.Plain(err), true})
+		r.Backends = []table.BackendRef{{Weight: 1}} // a backend without a name is invalid, so the requests fail
+		b.problems = append(b.problems, Problem{Reason: backendReason(err), Blocks: true, Message: phrase.Plain(err)})
 		return
 	}
-	if ref.Protocol = ptr.Deref(b.options.protocol, ref.Protocol); b.options.affinity {
+	ref.Protocol = ptr.Deref(b.options.protocol, ref.Protocol)
+	if b.options.affinity {
 		ref.Affinity = new(b.options.cookie)
 		// The cookie's path defaults to the rule's, or to "/" if that is an expression or invalid in a cookie.
-		if r.Match.PathType == table.PathRegexp || setCookieField(ref.Affinity, &ref.Affinity.Path, cmp.Or(ref.Affinity.Path, r.Match.Path, "/")) != nil {
+		pathSet := false
+		if r.Match.PathType != table.PathRegexp {
+			err := setCookieField(ref.Affinity, &ref.Affinity.Path, cmp.Or(ref.Affinity.Path, r.Match.Path, "/"))
+			pathSet = err == nil
+		}
+		if !pathSet {
 			ref.Affinity.Path = cmp.Or(ref.Affinity.Path, "/")
 		}
 	}
-	r.Backends, r.backend = []table.BackendRef{ref}, port
+	r.Backends = []table.BackendRef{ref}
+	r.backend = port
 }
 
 // pathProblem reports a path that is an unusable expression, or looks like an expression and is none.
@@ -239,11 +268,11 @@ func pathProblem(ing *networkingv1.Ingress, path networkingv1.HTTPIngressPath) (
 		if !strings.ContainsAny(path.Path, "*|?") && !strings.Contains(path.Path, ".+") {
 			return Problem{}, false
 		}
-		return Problem{"InvalidPath", phrase.Format("path %.80s is matched literally: a regular expression needs the annotation %suse-regex on this Ingress, and a pathType other than Exact",
-			path.Path, ingressapi.NginxPrefix), false}, true
+		return Problem{Reason: "InvalidPath", Blocks: false, Message: phrase.Format("path %.80s is matched literally: a regular expression needs the annotation %suse-regex on this Ingress, and a pathType other than Exact",
+			path.Path, ingressapi.NginxPrefix)}, true
 	}
 	if _, err := pattern.Size(expression); err != nil {
-		return Problem{"InvalidPath", phrase.Format("path %.80s responds with status 503: it is not a usable RE2 expression: %.160v", path.Path, err.Error()), true}, true
+		return Problem{Reason: "InvalidPath", Blocks: true, Message: phrase.Format("path %.80s responds with status 503: it is not a usable RE2 expression: %.160v", path.Path, err.Error())}, true
 	}
 	return Problem{}, false
 }

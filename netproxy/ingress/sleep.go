@@ -27,7 +27,8 @@ func (p *Plan) backend(port servicePort) (*table.Backend, []types.UID) {
 	}
 	i := slices.IndexFunc(svc.Spec.Ports, func(s corev1.ServicePort) bool { return s.Name == port.port })
 	addr, err := netip.ParseAddr(svc.Spec.ClusterIP)
-	usable := len(endpoints) > 0 && !endpoints[0].Terminating && !sleep.MarkerOf(svc).Stopped()
+	hasReady := len(endpoints) > 0 && !endpoints[0].Terminating // either all endpoints are terminating, or none
+	usable := hasReady && !sleep.MarkerOf(svc).Stopped()
 	if usable || i < 0 || err != nil {
 		return &table.Backend{Endpoints: endpoints, Tracked: true}, ready
 	}

@@ -20,7 +20,7 @@ type sourceSet struct {
 	translations map[api.Key]*translation
 	dependents   setMap[api.Key, api.Key]      // the translations that depend on a key
 	overLimit    map[string]map[api.Key]string // the limit that each object exceeded at the last Flush, by namespace
-	passwords    map[passwordSource]int        // how many chains use them
+	passwords    map[passwordSource]int        // how many filter chains use each Secret for basic authentication
 
 	networkPolicies map[string][]*networkingv1.NetworkPolicy // by namespace, sorted by name
 	policyBackends  setMap[string, servicePort]              // authentication backends that NetworkPolicies can restrict, by the client's and the Service's namespace
@@ -44,7 +44,9 @@ func (m setMap[K, V]) set(key K, member V, present bool) {
 	if m[key] == nil {
 		m[key] = map[V]bool{}
 	}
-	if m[key][member] = true; !present {
+	if present {
+		m[key][member] = true
+	} else {
 		delete(m[key], member)
 	}
 	if len(m[key]) == 0 {
@@ -55,8 +57,9 @@ func (m setMap[K, V]) set(key K, member V, present bool) {
 // observeSource records a changed Ingress, IngressClass or Middleware. The change can also alter the size
 // limits of the namespace's Secrets, or those of all namespaces for a class.
 func (p *Plan) observeSource(key api.Key, o api.Object) {
-	passwordLimit, certificateLimit := p.index.MaxPasswordBytes(key.Namespace), p.index.MaxCertificateBytes(key.Namespace)
-	hosts := p.index.See(key, o)
+	passwordLimit := p.index.MaxPasswordBytes(key.Namespace)
+	certificateLimit := p.index.MaxCertificateBytes(key.Namespace)
+	hosts := p.index.See(key, o) // updates the index, and returns the affected hosts
 	if certificateLimit != p.index.MaxCertificateBytes(key.Namespace) || key.Resource == ingressapi.Classes {
 		for _, ing := range p.index.Served() {
 			if key.Namespace == "" || ing.Namespace == key.Namespace {
@@ -71,12 +74,14 @@ func (p *Plan) observeSource(key api.Key, o api.Object) {
 			}
 		}
 	}
-	switch p.markHosts(hosts); {
+	p.markHosts(hosts)
+	switch {
 	case ingressapi.IsMiddleware(key.Resource):
 		p.dirtySources[key] = true
 		p.markDependents(ingressapi.MiddlewareIDKey(ingressapi.MiddlewareID(key)))
 	case key.Resource == ingressapi.Ingresses:
-		if p.recordStatusAddresses(key); len(hosts) > 0 {
+		p.recordStatusAddresses(key)
+		if len(hosts) > 0 {
 			p.dirtySources[key] = true
 		}
 	case len(hosts) > 0: // an IngressClass has changed which Ingresses are served, or how
@@ -105,7 +110,8 @@ func (p *Plan) observePolicy(key api.Key, o api.Object) {
 		i, _ := slices.BinarySearchFunc(all, key.Name, func(policy *networkingv1.NetworkPolicy, name string) int { return strings.Compare(policy.Name, name) })
 		all = slices.Insert(all, i, policy)
 	}
-	if p.networkPolicies[key.Namespace] = all; len(all) == 0 {
+	p.networkPolicies[key.Namespace] = all
+	if len(all) == 0 {
 		delete(p.networkPolicies, key.Namespace)
 	}
 	p.markDependents(policiesKey(key.Namespace))
@@ -136,13 +142,16 @@ func (p *Plan) flushSources(u *table.Update) {
 		p.markLimitChanges(namespace)
 	}
 	for key := range p.dirtySources {
-		previous, current := p.translations[key], p.translate(key)
-		if p.translations[key] = current; current == nil {
+		previous := p.translations[key]
+		current := p.translate(key)
+		p.translations[key] = current
+		if current == nil {
 			delete(p.translations, key)
 		}
 		p.indexTranslation(previous, -1)
 		p.indexTranslation(current, 1)
-		if p.recordStatusAddresses(key); !reflect.DeepEqual(previous.chain(), current.chain()) {
+		p.recordStatusAddresses(key)
+		if !reflect.DeepEqual(previous.chain(), current.chain()) {
 			u.Chains[chainName(key)] = current.chain()
 		}
 	}
@@ -154,11 +163,12 @@ func (p *Plan) flushSources(u *table.Update) {
 		if p.passwords[source] > 0 {
 			users, _ = source.load(p.cluster) // the leader reports the problems
 		}
-		if users != nil || !u.Reset {
+		if users != nil || !u.Reset { // nil is a deletion, which a whole table does not need
 			u.Passwords[source.String()] = users
 		}
 	}
-	p.dirtySources, p.dirtyPasswords = map[api.Key]bool{}, map[passwordSource]bool{}
+	p.dirtySources = map[api.Key]bool{}
+	p.dirtyPasswords = map[passwordSource]bool{}
 }
 
 // markLimitChanges marks the objects that have entered or left their namespace's limit.
@@ -171,7 +181,8 @@ func (p *Plan) markLimitChanges(namespace string) {
 			}
 		}
 	}
-	if p.overLimit[namespace] = current; current == nil {
+	p.overLimit[namespace] = current
+	if current == nil {
 		delete(p.overLimit, namespace)
 	}
 }

@@ -57,15 +57,16 @@ func (o traefikOptions) httpsOnly() bool {
 	return o.tlsRouter || o.entryPoints == entryPoints{https: true}
 }
 
-// httpOnly is false with ingress-nginx's access control, which must also hold on port 443.
+// httpOnly reports whether the Ingress is served only on port 80. It is false if the Ingress has
+// ingress-nginx's access control, which must also hold on port 443.
 func (o *options) httpOnly() bool {
 	return !o.tlsRouter && o.entryPoints == entryPoints{http: true} && !o.restrictsByAnnotation()
 }
 
 func (o *options) checkTraefik(ing *networkingv1.Ingress) {
 	if o.httpOnly() && len(ing.Spec.TLS) > 0 && len(o.middlewares) == 0 {
-		o.problems = append(o.problems, Problem{"InvalidAnnotation", phrase.Plain("annotation " + ingressapi.TraefikPrefix +
-			"router.entrypoints limits the routes to HTTP, although the Ingress has spec.tls: add websecure to serve HTTPS"), false})
+		o.problems = append(o.problems, Problem{Reason: "InvalidAnnotation", Blocks: false, Message: phrase.Plain("annotation " + ingressapi.TraefikPrefix +
+			"router.entrypoints limits the routes to HTTP, although the Ingress has spec.tls: add websecure to serve HTTPS")})
 	}
 }
 
@@ -94,7 +95,7 @@ func applyTraefikService(ref *table.BackendRef, svc *corev1.Service, port corev1
 	if !ingressapi.IsTrue(get("sticky.cookie")) && get("sticky.cookie.name") == "" {
 		return nil
 	}
-	sum := sha256.Sum256([]byte(ref.Name))
+	sum := sha256.Sum256([]byte(ref.Name)) // the default cookie name is derived from the backend
 	c := &table.Cookie{Name: fmt.Sprintf("_%x", sum[:3]), Secure: ingressapi.IsTrue(get("sticky.cookie.secure")), HTTPOnly: ingressapi.IsTrue(get("sticky.cookie.httponly"))}
 	// A missing or invalid value leaves the default.
 	_ = setCookieField(c, &c.Name, get("sticky.cookie.name"))

@@ -11,9 +11,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
-// cluster is what a translation reads.
+// cluster is the view of the cluster's objects that a translation reads.
 type cluster struct {
-	index    *ingressapi.Index
+	index    *ingressapi.Index // the served Ingresses and the Middlewares
 	lookup   Lookup
 	policies func(namespace string) []*networkingv1.NetworkPolicy
 }
@@ -32,12 +32,12 @@ type translation struct {
 	problems    []Problem
 
 	// Only an Ingress has these. The maps are by host.
-	ssoNamespaces []string
+	ssoNamespaces []string // other namespaces that may serve its authentication server (single sign-on)
 	rules         map[string][]rankedRule
 	certificates  map[string][]string // names of Secrets
 }
 
-// references are the shared entries of the table that a host or a chain needs.
+// references are the shared entries of the table that a host or a chain (an object's list of filters) needs.
 type references struct {
 	backends  []servicePort
 	secrets   []api.Key // with certificates
@@ -74,13 +74,16 @@ func (t *translation) addFilter(f table.Filter) { t.filters = append(t.filters, 
 // refuse records a blocking problem, and makes the object's routes fail closed.
 func (t *translation) refuse(reason string, err error) {
 	t.refused = true
-	t.problems = append(t.problems, Problem{reason, phrase.Format("%s; the routes respond with status 503", phrase.Plain(err)), true})
+	t.problems = append(t.problems, Problem{Reason: reason, Blocks: true, Message: phrase.Format("%s; the routes respond with status 503", phrase.Plain(err))})
 }
 
 // chain returns the table's entry for the filters, or nil. Rules that need a missing chain fail closed.
 func (t *translation) chain() *table.Chain {
-	if t == nil || t.refused || len(t.filters) == 0 && t.key.Resource == ingressapi.Ingresses {
+	if t == nil || t.refused {
 		return nil
+	}
+	if len(t.filters) == 0 && t.key.Resource == ingressapi.Ingresses {
+		return nil // unlike a Middleware's, an Ingress's empty chain is never referred to
 	}
 	return &table.Chain{Namespace: t.key.Namespace, Filters: t.filters, SSONamespaces: t.ssoNamespaces}
 }

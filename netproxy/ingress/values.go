@@ -100,8 +100,9 @@ func parseHost(v string) (string, error) {
 
 func parseSize(v string) (int64, error) {
 	if m := size.FindStringSubmatch(v); m != nil {
-		n, _ := strconv.ParseInt(m[1], 10, 64) // 18 digits always fit
-		shift := map[string]int{"k": 10, "m": 20, "g": 30}[strings.ToLower(m[2])]
+		digits, unit := m[1], m[2]
+		n, _ := strconv.ParseInt(digits, 10, 64) // 18 digits always fit
+		shift := map[string]int{"k": 10, "m": 20, "g": 30}[strings.ToLower(unit)]
 		if n<<shift>>shift == n { // no overflow
 			return n << shift, nil
 		}
@@ -162,7 +163,8 @@ func checkHeaderNames(names ...string) error {
 
 // parseHeaderValue joins the lines of a value that was written as a YAML block.
 func parseHeaderValue(v string) (string, error) {
-	if v = strings.TrimSpace(lineBreaks.Replace(v)); !httpguts.ValidHeaderFieldValue(v) {
+	v = strings.TrimSpace(lineBreaks.Replace(v))
+	if !httpguts.ValidHeaderFieldValue(v) {
 		return "", errors.New("a header's value contains a control character")
 	}
 	return v, nil

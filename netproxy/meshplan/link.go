@@ -22,7 +22,7 @@ const (
 	largeMisses = 12
 	largeEvery  = 30 * time.Second // while they get replies
 
-	// An attempt gives one endpoint time for a handshake. Attempts slow down after eagerTime.
+	// An attempt gives one of the peer's UDP endpoints time for a WireGuard handshake. Attempts slow down after eagerTime.
 	attemptEvery     = 2 * time.Second
 	slowAttemptEvery = 6 * time.Second
 	eagerTime        = 2 * time.Minute
@@ -34,9 +34,9 @@ type link struct {
 	createdAt time.Time
 	removedAt time.Time // when its Node was deleted
 
-	observed     bool // the interface was read since createdAt
-	device       DevicePeer
-	lastReceived time.Time // when device.Received last grew
+	observed     bool       // the interface was read since createdAt
+	device       DevicePeer // the peer's state on the WireGuard interface
+	lastReceived time.Time  // when device.Received last grew
 
 	up           bool
 	lastProbe    time.Time
@@ -45,7 +45,7 @@ type link struct {
 	roundTrip    time.Duration
 
 	lastLargeReply time.Time
-	largeMissed    int
+	largeMissed    int // MTU-sized probes without a reply
 
 	lastGoodEndpoint netip.AddrPort // the endpoint at which the link was last up
 	attempts         int            // since then
@@ -69,7 +69,8 @@ func (l *link) observe(now time.Time, device DevicePeer) {
 		l.up = false
 	}
 	if l.up && l.missedProbes == 0 && device.Endpoint.IsValid() {
-		l.lastGoodEndpoint, l.attempts = device.Endpoint, 0
+		l.lastGoodEndpoint = device.Endpoint
+		l.attempts = 0
 	}
 }
 
@@ -89,7 +90,7 @@ func (l *link) startProbeIfDue(now time.Time) bool {
 	if l.urgent(now) {
 		every = urgentEvery
 	}
-	if now.Sub(l.lastProbe) < every*3/4 { // steps are not punctual
+	if now.Sub(l.lastProbe) < every*3/4 { // the caller's timer is imprecise, so a probe may be a little early
 		return false
 	}
 	l.lastProbe = now
@@ -115,7 +116,8 @@ func (l *link) needsNewAttempt(now time.Time) bool {
 // nextEndpoint begins an attempt. Every other attempt goes to the endpoint that worked last.
 func (l *link) nextEndpoint(now time.Time, candidates []netip.AddrPort) netip.AddrPort {
 	turn := l.attempts
-	l.attempts, l.lastAttempt = turn+1, now
+	l.attempts = turn + 1
+	l.lastAttempt = now
 	if l.lastGoodEndpoint.IsValid() {
 		candidates = slices.DeleteFunc(candidates, func(at netip.AddrPort) bool { return at == l.lastGoodEndpoint })
 		if turn%2 == 0 || len(candidates) == 0 {

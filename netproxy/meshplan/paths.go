@@ -41,14 +41,21 @@ func (p *Plan) Paths(now time.Time) (paths []Path) {
 		path := Path{Peer: l.Node, Server: l.Server}
 		switch {
 		case l.up:
-			path.Kind, path.Endpoint, path.Handshake, path.RoundTrip = Direct, l.device.Endpoint, l.device.Handshake, l.roundTrip
+			path.Kind = Direct
+			path.Endpoint = l.device.Endpoint
+			path.Handshake = l.device.Handshake
+			path.RoundTrip = l.roundTrip
 		case l.via != nil:
-			path.Kind, path.Relay = Relayed, l.via.Node
-			path.Endpoint, path.Handshake, path.RoundTrip = l.via.device.Endpoint, l.via.device.Handshake, l.relayedRoundTrip
-		case now.Sub(l.createdAt) >= 2*downAfter:
+			path.Kind = Relayed
+			path.Relay = l.via.Node
+			path.Endpoint = l.via.device.Endpoint
+			path.Handshake = l.via.device.Handshake
+			path.RoundTrip = l.relayedRoundTrip
+		case now.Sub(l.createdAt) >= 2*downAfter: // a younger link is still Connecting
 			path.Kind = Down
 		}
-		if path.LosesLarge = l.up && l.largeMissed >= largeMisses; !l.up {
+		path.LosesLarge = l.up && l.largeMissed >= largeMisses
+		if !l.up {
 			path.Candidates = p.candidates(l)
 		}
 		paths = append(paths, path)

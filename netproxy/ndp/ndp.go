@@ -38,12 +38,12 @@ const (
 // Filter passes only neighbor solicitations and advertisements to a packet socket.
 var Filter = []bpf.Instruction{
 	bpf.LoadAbsolute{Off: nextHeaderAt, Size: 1},
-	bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: icmpv6, SkipTrue: 4},
-	bpf.LoadAbsolute{Off: ipv6.HeaderLen, Size: 1},
+	bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: icmpv6, SkipTrue: 4}, // to "drop"
+	bpf.LoadAbsolute{Off: ipv6.HeaderLen, Size: 1},               // the ICMPv6 type
 	bpf.JumpIf{Cond: bpf.JumpEqual, Val: uint32(ipv6.ICMPTypeNeighborSolicitation), SkipTrue: 1},
 	bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: uint32(ipv6.ICMPTypeNeighborAdvertisement), SkipTrue: 1},
-	bpf.RetConstant{Val: 1 << 16},
-	bpf.RetConstant{},
+	bpf.RetConstant{Val: 1 << 16}, // accept, up to this many bytes
+	bpf.RetConstant{},             // drop
 }
 
 // EncodeRequest returns a solicitation for target, and the Ethernet address of its multicast group.
@@ -80,8 +80,12 @@ func encode(source, group netip.Addr, m ndp.Message) ([]byte, net.HardwareAddr, 
 		return nil, nil, err
 	}
 	packet := binary.BigEndian.AppendUint16([]byte{ipv6.Version << 4, 0, 0, 0}, uint16(len(payload)))
-	packet = append(append(append(packet, icmpv6, hopLimit), source.AsSlice()...), group.AsSlice()...)
-	return append(packet, payload...), append(net.HardwareAddr{0x33, 0x33}, group.AsSlice()[12:]...), nil
+	packet = append(packet, icmpv6, hopLimit)
+	packet = append(packet, source.AsSlice()...)
+	packet = append(packet, group.AsSlice()...)
+	packet = append(packet, payload...)
+	groupMAC := append(net.HardwareAddr{0x33, 0x33}, group.AsSlice()[12:]...) // 33:33 and the group's last four bytes
+	return packet, groupMAC, nil
 }
 
 // Decode returns the address that a packet advertises, and the claim that it carries. Each is zero if
@@ -95,7 +99,8 @@ func Decode(packet []byte) (advertised netip.Addr, c floating.Claim) {
 		return advertised, c
 	}
 	// The library does not see the options: any host on the link can send them, and only one is needed.
-	switch m, _ := ndp.ParseMessage(packet[ipv6.HeaderLen:optionsAt]); m := m.(type) { // m is nil after an error
+	message, _ := ndp.ParseMessage(packet[ipv6.HeaderLen:optionsAt]) // nil after an error
+	switch m := message.(type) {
 	case *ndp.NeighborAdvertisement:
 		return m.TargetAddress, claimIn(m.TargetAddress, packet[optionsAt:end])
 	case *ndp.NeighborSolicitation:

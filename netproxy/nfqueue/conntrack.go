@@ -18,7 +18,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// serviceMask matches the connection marks ruleset.Plain and ruleset.Masked.
+// serviceMask matches both conntrack marks of Service connections, ruleset.Plain and ruleset.Masked
+// (masqueraded): it leaves out the bits in which they differ.
 const serviceMask = ruleset.TagMask &^ (ruleset.Plain ^ ruleset.Masked)
 
 // closedStates names the timeout setting of each state of a closed connection. conntrack restarts
@@ -51,10 +52,15 @@ func (Kernel) Idle(context.Context) (map[netip.AddrPort]time.Duration, error) {
 	var parseErr error
 	err := request.ExecuteIter(unix.NETLINK_NETFILTER, 0, func(message []byte) bool {
 		var f flow
-		if f, parseErr = parseFlow(message); parseErr != nil || !f.tcp {
-			return parseErr == nil
+		f, parseErr = parseFlow(message)
+		if parseErr != nil {
+			return false // stop the dump
+		}
+		if !f.tcp {
+			return true
 		}
 		// The kernel rounds the remainder down to seconds, and the result must not be too long.
+		// The state of an open connection is not in timeouts, which yields 0.
 		sinceClose := max(timeouts[f.state]-f.remaining-time.Second, 0)
 		if shortest, ok := idle[f.to]; !ok || sinceClose < shortest {
 			idle[f.to] = sinceClose

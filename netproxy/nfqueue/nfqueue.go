@@ -40,6 +40,7 @@ func (Kernel) Listen(arrived func(hold.Packet)) (hold.Queue, error) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	q := &queue{conn, cancel}
+	// The library keeps receiving as long as its callbacks return 0.
 	receive := func(a nfqueue.Attribute) int {
 		if a.PacketID == nil || a.Payload == nil {
 			return 0

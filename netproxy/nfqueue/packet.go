@@ -32,16 +32,23 @@ func parseIP(packet []byte) (from, to netip.Addr, protocol byte, payload []byte)
 	skip := func(b []byte, n int) []byte { return b[min(n, len(b)):] }
 	switch {
 	case len(packet) >= header4 && packet[0]>>4 == 4:
-		// The source is at byte 12, the destination at 16 and the protocol at 9. Byte 0 ends with the header's length
-		// in words.
-		return netip.AddrFrom4([4]byte(packet[12:])), netip.AddrFrom4([4]byte(packet[16:])), packet[9], skip(packet, int(packet[0]&0x0f)*4)
+		from = netip.AddrFrom4([4]byte(packet[12:]))
+		to = netip.AddrFrom4([4]byte(packet[16:]))
+		protocol = packet[9]
+		headerLen := int(packet[0]&0x0f) * 4 // byte 0 has the IP version, then the header's length in words
+		return from, to, protocol, skip(packet, headerLen)
 	case len(packet) >= header6 && packet[0]>>4 == 6:
-		protocol, payload = packet[6], packet[header6:]
-		// Conntrack has already reassembled fragments.
+		from = netip.AddrFrom16([16]byte(packet[8:]))
+		to = netip.AddrFrom16([16]byte(packet[24:]))
+		protocol = packet[6]
+		payload = packet[header6:]
+		// Skip the extension headers. Conntrack has already reassembled fragments.
 		for len(payload) >= 2 && (protocol == unix.IPPROTO_HOPOPTS || protocol == unix.IPPROTO_ROUTING || protocol == unix.IPPROTO_DSTOPTS) {
-			protocol, payload = payload[0], skip(payload, (int(payload[1])+1)*8)
+			protocol = payload[0] // of the next header
+			extensionLen := (int(payload[1]) + 1) * 8
+			payload = skip(payload, extensionLen)
 		}
-		return netip.AddrFrom16([16]byte(packet[8:])), netip.AddrFrom16([16]byte(packet[24:])), protocol, payload
+		return from, to, protocol, payload
 	}
 	return from, to, 0, nil
 }

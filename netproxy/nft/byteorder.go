@@ -7,7 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// declareValueByteOrder adds the byte order of the values to a message that creates a map of marks. The
+// declareValueByteOrder adds the byte order of the values to a message that creates a session affinity map,
+// whose values (backend IDs) have the type mark. The
 // nftables library has no field for it. Without it, the nft command lists the values with their bytes
 // reversed, and clients lose their backends when a saved ruleset is loaded.
 func declareValueByteOrder(m *netlink.Message) error {

@@ -19,7 +19,7 @@ import (
 const maxAffinityClients = 1 << 16
 
 // elementsPerMessage is the number of elements in one message. Their attribute is limited to 64 KiB, and the
-// largest element, an IPv6 front with the longest chain name, has 180 bytes.
+// largest element, an IPv6 Service address with the longest chain name, has 180 bytes.
 const elementsPerMessage = 320
 
 func concat(types ...nftables.SetDatatype) nftables.SetDatatype {
@@ -61,7 +61,7 @@ func (t *Table) encode(conn *nftables.Conn, c ruleset.Change) error {
 	table := t.table
 	// Every table has this chain, so a change that creates it builds the table from scratch.
 	if e := c.Chains["prerouting"]; e.Was == nil && e.Is != nil {
-		conn.AddTable(table)
+		conn.AddTable(table) // so that DelTable succeeds if the table is missing
 		conn.DelTable(table) // discard any irreparable remains
 		conn.AddTable(table)
 		for _, m := range slices.Sorted(maps.Keys(baseMaps[t.family])) {
@@ -70,7 +70,8 @@ func (t *Table) encode(conn *nftables.Conn, c ruleset.Change) error {
 			}
 		}
 	}
-	stores, chains := slices.Sorted(maps.Keys(c.Stores)), slices.Sorted(maps.Keys(c.Chains))
+	stores := slices.Sorted(maps.Keys(c.Stores))
+	chains := slices.Sorted(maps.Keys(c.Chains))
 	for _, name := range stores {
 		// A store is never updated, because its name includes its timeout.
 		if e := c.Stores[name]; e.Is != nil && e.Was == nil {
@@ -122,7 +123,9 @@ func (t *Table) encode(conn *nftables.Conn, c ruleset.Change) error {
 func chainOf(in *nftables.Table, name string, at ruleset.Hook) *nftables.Chain {
 	out := &nftables.Chain{Table: in, Name: name}
 	if h, ok := hooks[at]; ok {
-		out.Type, out.Hooknum, out.Priority = h.kind, h.hook, h.priority
+		out.Type = h.kind
+		out.Hooknum = h.hook
+		out.Priority = h.priority
 	}
 	return out
 }
@@ -133,6 +136,8 @@ type hook struct {
 	priority *nftables.ChainPriority
 }
 
+// hooks has the attachment point of each base chain. The offsets only order the chains at one hook: a lower
+// priority runs first.
 var hooks = map[ruleset.Hook]hook{
 	ruleset.Prerouting:  {nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest},
 	ruleset.Output:      {nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest},

@@ -28,7 +28,8 @@ func (h *HostPorts) Exclude(addresses []netip.Addr) error {
 		}
 		t.excluded = own
 		err := t.applyExcluded()
-		if t.excludedApplied = err == nil; err != nil {
+		t.excludedApplied = err == nil
+		if err != nil {
 			errs = append(errs, fmt.Errorf("exclude addresses from host ports: %w", err))
 		}
 	}

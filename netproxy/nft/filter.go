@@ -99,7 +99,8 @@ func (f *Filter) encodeFilter(conn *nftables.Conn, previous, desired *policyset.
 			errs = append(errs, updateElements(conn, f.peerSet(name, s), setElements(s, removed), setElements(s, added)))
 		}
 	}
-	added, removed := f.chainsOnlyInFirst(desired, previous), f.chainsOnlyInFirst(previous, desired)
+	added := f.chainsOnlyInFirst(desired, previous)
+	removed := f.chainsOnlyInFirst(previous, desired)
 	for _, chain := range added {
 		conn.AddChain(chain)
 	}
@@ -160,7 +161,8 @@ func (f *Filter) encodeIsolated(conn *nftables.Conn, d policyset.Direction, prev
 func setElements(set policyset.Set, all []netip.AddrPort) []nftables.SetElement {
 	elements := make([]nftables.SetElement, len(all))
 	for i, m := range all {
-		if elements[i].Key = m.Addr().AsSlice(); set.WithPorts {
+		elements[i].Key = m.Addr().AsSlice()
+		if set.WithPorts {
 			elements[i].Key = append(elements[i].Key, paddedPort(m.Port())...)
 		}
 	}

@@ -99,7 +99,10 @@ func (t linkTable) encode(conn *nftables.Conn, links []policyset.Link) (err erro
 	for _, d := range policyset.Directions {
 		chain := &nftables.Chain{Table: t.table, Name: d.String(), Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookForward, Priority: nftables.ChainPriorityFilter}
 		if t.bridged { // these hooks also see the traffic that the host routes from and to the bridge
-			chain.Hooknum = [...]*nftables.ChainHook{policyset.Ingress: nftables.ChainHookPostrouting, policyset.Egress: nftables.ChainHookPrerouting}[d]
+			chain.Hooknum = nftables.ChainHookPrerouting
+			if d == policyset.Ingress {
+				chain.Hooknum = nftables.ChainHookPostrouting
+			}
 			chain.Priority = nftables.ChainPriorityRef(bridgeFilterPriority)
 		}
 		conn.AddChain(chain)
@@ -122,7 +125,7 @@ func (t linkTable) addresses(f family) *nftables.Set {
 	return &nftables.Set{Table: t.table, Name: "addresses-" + f.String(), KeyType: concat(nftables.TypeIFName, f.addrType())}
 }
 
-// bound is the set of the links on which only those addresses pass.
+// bound is the set of the links on which only the pod's own address passes.
 func (t linkTable) bound(d policyset.Direction, f family) *nftables.Set {
 	return &nftables.Set{Table: t.table, Name: fmt.Sprintf("bound-%s-%s", d, f), KeyType: nftables.TypeIFName, KeyByteOrder: binaryutil.NativeEndian}
 }
@@ -130,24 +133,28 @@ func (t linkTable) bound(d policyset.Direction, f family) *nftables.Set {
 // rules returns the rules of one direction. They accept a pod's own addresses and drop the rest on bound
 // links. On a bridge, ARP and IPv6 neighbour discovery pass too.
 func (t linkTable) rules(d policyset.Direction) (rules [][]expr.Any) {
-	link := &expr.Meta{Key: [...]expr.MetaKey{policyset.Ingress: expr.MetaKeyOIFNAME, policyset.Egress: expr.MetaKeyIIFNAME}[d], Register: reg0}
+	link := &expr.Meta{Key: expr.MetaKeyIIFNAME, Register: reg0} // loads the name of the pod's link
+	if d == policyset.Ingress {
+		link.Key = expr.MetaKeyOIFNAME
+	}
+	const afterLinkName = reg0 + unix.IFNAMSIZ/unix.NFT_REG32_SIZE // the next free register
 	dropBound := func(f family) []expr.Any {
 		return []expr.Any{link, &expr.Lookup{SourceRegister: reg0, SetName: t.bound(d, f).Name}, drop}
 	}
 	for _, f := range []family{ipv4, ipv6} {
 		rules = append(rules, append(t.matchFamily(f),
-			link, podAddress(f, d, reg0+unix.IFNAMSIZ/unix.NFT_REG32_SIZE), &expr.Lookup{SourceRegister: reg0, SetName: t.addresses(f).Name}, accept))
+			link, podAddress(f, d, afterLinkName), &expr.Lookup{SourceRegister: reg0, SetName: t.addresses(f).Name}, accept))
 	}
 	if !t.bridged {
 		return append(rules, append(t.matchFamily(ipv4), dropBound(ipv4)...), append(t.matchFamily(ipv6), dropBound(ipv6)...))
 	}
 	// A pod can receive, but not send, router advertisements and redirects from a link-local address.
-	discovery := [...][][2]byte{
+	discovery := [...][]struct{ first, last byte }{ // ranges of ICMPv6 types
 		policyset.Ingress: {{listenerQuery, redirectMessage}},
 		policyset.Egress:  {{listenerQuery, routerSolicitation}, {neighborSolicitation, neighborAdvertisement}, {listenerReportV2, listenerReportV2}},
 	}
 	for _, types := range discovery[d] {
-		rules = append(rules, slices.Concat(t.matchFamily(ipv6), icmpv6Types(types[0], types[1]), []expr.Any{accept}))
+		rules = append(rules, slices.Concat(t.matchFamily(ipv6), icmpv6Types(types.first, types.last), []expr.Any{accept}))
 	}
 	return append(rules,
 		append(etherType(unix.ETH_P_ARP), accept),

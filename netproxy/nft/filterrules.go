@@ -68,13 +68,12 @@ func (f *Filter) hookRules(d policyset.Direction) [][]expr.Any {
 	}
 	if d == policyset.Egress {
 		// A pod that sent from another address would get that address's rules. [Links] covers CNI plugins.
-		rules = append(rules, append(f.family.exprs(ruleset.FromPodLink{}),
-			&expr.Fib{Register: reg0, FlagSADDR: true, FlagIIF: true, ResultOIF: true},
-			&expr.Cmp{Op: expr.CmpOpEq, Register: reg0, Data: nativeUint32(0)}, drop,
-		))
+		rules = append(rules, slices.Concat(matchFromPodLink(), matchSpoofed(), []expr.Any{drop}))
 	}
 	return append(rules,
+		// Accept a pod's traffic to itself.
 		[]expr.Any{f.family.source(reg0), f.family.destination(reg0 + f.family.addrRegisters()), &expr.Lookup{SourceRegister: reg0, SetName: f.selfTrafficSet(d).Name}, accept},
+		// Continue in the pod's own chain, if a policy isolates the pod.
 		[]expr.Any{podAddress(f.family, d, reg0), &expr.Lookup{SourceRegister: reg0, IsDestRegSet: true, SetName: f.isolatedPodsMap(d).Name}},
 	)
 }
@@ -91,11 +90,11 @@ func (f *Filter) filterExprs(r policyset.Rule) (out []expr.Any) {
 	if r.Proto != 0 {
 		out = append(out, f.family.exprs(ruleset.Over{Proto: r.Proto})...)
 	}
-	if r.Ports[0] != 0 {
+	if first, last := r.Ports[0], r.Ports[1]; first != 0 {
 		put := binaryutil.BigEndian.PutUint16
-		out = append(out, port, &expr.Range{Op: expr.CmpOpEq, Register: port.DestRegister, FromData: put(r.Ports[0]), ToData: put(r.Ports[1])})
+		out = append(out, port, &expr.Range{Op: expr.CmpOpEq, Register: port.DestRegister, FromData: put(first), ToData: put(last)})
 	}
-	if r.Named != "" {
+	if r.Named != "" { // a named port: the set has each pod's address with its number for the port
 		out = append(out, f.family.destination(reg0), port, &expr.Lookup{SourceRegister: reg0, SetName: r.Named})
 	}
 	switch {

@@ -27,7 +27,7 @@ func (t *Table) Cut(_ context.Context, flows []ruleset.Flow) error {
 	defer handle.Close()
 	f := flowFilter{flows: make(map[ruleset.Flow]bool, len(flows)), local: local}
 	for _, flow := range flows {
-		if flow.Astray.IsValid() {
+		if flow.Astray.IsValid() { // it selects the untranslated connections to this range
 			f.untranslatedTo = append(f.untranslatedTo, flow.Astray)
 			continue
 		}
@@ -70,7 +70,7 @@ func (f family) openConntrack(ns int) (handle *netlink.Handle, local map[ruleset
 type flowFilter struct {
 	flows          map[ruleset.Flow]bool
 	untranslatedTo []netip.Prefix
-	local          map[ruleset.Addr]bool
+	local          map[ruleset.Addr]bool // the node's own addresses
 }
 
 // MatchConntrackFlow implements [netlink.CustomConntrackFilter]. The source of an entry's reply direction

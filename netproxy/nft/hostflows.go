@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// keepsSourcePort reports whether a port's clients may send from one source port for ever. The
+// keepsSourcePort reports whether a port's clients may keep sending from one source port, as over UDP. The
 // kernel never evaluates the rules again for such a client, unless its conntrack entry is deleted.
 func keepsSourcePort(p container.HostPort) bool { return protocols[p.Protocol] != unix.IPPROTO_TCP }
 
@@ -33,9 +33,10 @@ func (t *portsTable) deleteStaleFlows(previous, desired container.Published) err
 	return nil
 }
 
+// staleHostFlows selects the conntrack entries that a change of one pod's host ports has made stale.
 type staleHostFlows struct {
 	previous, desired container.Published
-	local             map[ruleset.Addr]bool
+	local             map[ruleset.Addr]bool // the node's own addresses
 }
 
 // MatchConntrackFlow implements [netlink.CustomConntrackFilter]. It matches flows to one of the

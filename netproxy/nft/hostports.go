@@ -68,7 +68,8 @@ func (h *HostPorts) Lead(pod container.Published) error {
 				h.Log.Warn("failed to delete stale conntrack entries of host ports", "sandbox", p.Pod, "error", err)
 			}
 		}
-		if t.published[p.Pod] = p; len(p.Ports) == 0 {
+		t.published[p.Pod] = p
+		if len(p.Ports) == 0 {
 			delete(t.published, p.Pod)
 		}
 	}
@@ -179,7 +180,7 @@ func (t *portsTable) rulesOf(conn *nftables.Conn, pod string) (own []*nftables.R
 func (t *portsTable) upToDate(conn *nftables.Conn, own []*nftables.Rule, p container.Published) bool {
 	want := len(p.Ports)
 	if want > 0 {
-		want++ // the hairpin
+		want++ // the rule that masquerades the pod's traffic to itself
 	}
 	if len(own) != want {
 		return false
@@ -191,14 +192,14 @@ func (t *portsTable) upToDate(conn *nftables.Conn, own []*nftables.Rule, p conta
 	}
 	for hook, base := range t.baseRules(p) {
 		rules, err := conn.GetRules(t.table, t.chain(hook.String()))
-		if err != nil || len(rules) != len(base) || string(rules[0].UserData) != baseTag(p.DNS) {
+		if err != nil || len(rules) != len(base) || string(rules[0].UserData) != baseTag(p.DNS) { // all base rules have the same tag
 			return false
 		}
 	}
 	return true
 }
 
-// portTag returns the tag of a pod's rules: the pod's ID and a hash of their content.
+// portTag returns the tag (the nftables user data) of a pod's rules: the pod's ID and a hash of their content.
 func portTag(p container.Published) string {
 	h := fnv.New64a()
 	fmt.Fprint(h, p.Addr, p.Ports)

@@ -39,12 +39,13 @@ func (t *portsTable) baseRules(p container.Published) map[ruleset.Hook][][]expr.
 		except(hostPrefix(p.DNS))
 	}
 	var postrouting [][]expr.Any
-	switch fromLoopback := ipv4.exprs(ruleset.From{Prefix: loopback}); {
-	case t.family == ipv6: // which has no route_localnet
+	fromLoopback := ipv4.exprs(ruleset.From{Prefix: loopback})
+	switch {
+	case t.family == ipv6: // IPv6 has no route_localnet, so loopback traffic cannot be forwarded to a pod
 		for _, p := range ruleset.Unroutable(clusternet.IPv6) {
 			except(p)
 		}
-	case p.CNI:
+	case p.CNI: // the names of the pods' links are unknown, so match translated connections instead
 		postrouting = append(postrouting, slices.Concat(fromLoopback, matchTranslated(false), t.exprs(ruleset.To{Prefix: loopback, Not: true}), []expr.Any{&expr.Masq{}}))
 	default:
 		postrouting = append(postrouting, append(fromLoopback,
@@ -68,7 +69,8 @@ func (t *portsTable) addBase(conn *nftables.Conn, p container.Published, exists 
 	}
 	base := t.baseRules(p)
 	for _, h := range slices.Sorted(maps.Keys(base)) {
-		if chain := conn.AddChain(chainOf(t.table, h.String(), h)); exists {
+		chain := conn.AddChain(chainOf(t.table, h.String(), h))
+		if exists {
 			conn.FlushChain(chain)
 		}
 		for _, do := range base[h] {
@@ -108,7 +110,7 @@ func (t *portsTable) portRule(pod container.Published, p container.HostPort) []e
 	switch {
 	case hasHostIP(p):
 		to = t.exprs(ruleset.To{Prefix: hostPrefix(p.HostIP)})
-	case !isDNS(p) || t.family != ipv4:
+	case !isDNS(p) || t.family != ipv4: // all of the node's addresses
 	case pod.HostResolver:
 		to = t.exprs(ruleset.To{Prefix: loopback, Not: true})
 	default: // stub resolvers use the other loopback addresses, such as 127.0.0.53

@@ -53,10 +53,11 @@ func matchFromNetwork() []expr.Any {
 	return []expr.Any{&expr.Meta{Key: expr.MetaKeyIIF, Register: reg0}, &expr.Cmp{Op: expr.CmpOpNeq, Register: reg0, Data: nativeUint32(loopbackIndex)}}
 }
 
+// matchTranslated matches connections whose destination was translated (DNAT).
 func matchTranslated(not bool) []expr.Any {
 	return []expr.Any{
 		&expr.Ct{Register: reg0, Key: expr.CtKeySTATUS}, maskRegister(reg0, statusDNAT, 0),
-		&expr.Cmp{Op: compareOp(!not), Register: reg0, Data: nativeUint32(0)},
+		&expr.Cmp{Op: compareOp(!not), Register: reg0, Data: nativeUint32(0)}, // translated means that the bit is not 0
 	}
 }
 

@@ -28,7 +28,7 @@ const (
 type Table struct {
 	socket
 	table *nftables.Table
-	queue atomic.Pointer[expr.Any] // the result of queueExpression
+	queue atomic.Pointer[expr.Any] // caches how this kernel queues packets; see queueExpression
 }
 
 // New is [NewOf] for IPv4.
@@ -55,8 +55,10 @@ func Remove() error {
 	if err != nil {
 		return fmt.Errorf("list nftables tables: %w", err)
 	}
+	ownNames := []string{TableName, portsName, filterName}
+	ownFamilies := []byte{ipv4.number(), ipv6.number(), inet.number(), bridge.number()}
 	for _, t := range tables {
-		if slices.Contains([]string{TableName, portsName, filterName}, t.Name) && slices.Contains([]byte{ipv4.number(), ipv6.number(), inet.number(), bridge.number()}, byte(t.Family)) {
+		if slices.Contains(ownNames, t.Name) && slices.Contains(ownFamilies, byte(t.Family)) {
 			conn.AddTable(t) // another process may have deleted it since
 			conn.DelTable(t)
 		}

@@ -52,7 +52,8 @@ func (t *Table) Count(_ context.Context, chains []string) (map[string]uint64, er
 		return nil, fmt.Errorf("open nftables: %w", err)
 	}
 	defer conn.Close()
-	r, all := reader{family: t.family, conn: conn}, map[string]uint64{}
+	r := reader{family: t.family, conn: conn}
+	all := map[string]uint64{}
 	for _, chain := range chains {
 		rules, err := r.dump(unix.NFT_MSG_GETRULE,
 			netlink.Attribute{Type: unix.NFTA_RULE_TABLE, Data: cString(TableName)}, netlink.Attribute{Type: unix.NFTA_RULE_CHAIN, Data: cString(chain)})
@@ -184,7 +185,8 @@ func (r *reader) readChains() error {
 	}
 	for _, m := range all {
 		var tableName, name, kind string
-		var hook, priority int32 = -1, 0
+		hook := int32(-1) // stays negative unless it is a base chain
+		var priority int32
 		err := forEachAttribute(m.Data[nfgenmsgLen:], func(ad *netlink.AttributeDecoder) {
 			switch ad.Type() {
 			case unix.NFTA_CHAIN_TABLE:
@@ -354,7 +356,7 @@ func (r *reader) element(m ruleset.Map, ad *netlink.AttributeDecoder) {
 	if !ok {
 		return
 	}
-	if m == ruleset.Slots && len(data) == int(r.family.addrLen())+4 {
+	if m == ruleset.Slots && len(data) == int(r.family.addrLen())+4 { // an address and a padded port
 		v.Backend = r.family.backendFrom(data)
 	}
 	r.rules.Elements[k] = v
@@ -378,6 +380,7 @@ func verdict(ad *netlink.AttributeDecoder) (chain string) {
 	return chain
 }
 
+// keyFrom is the inverse of [encodeKey]: each field is padded to a multiple of four bytes.
 func (f family) keyFrom(m ruleset.Map, b []byte) (k ruleset.Key, ok bool) {
 	k.Map = m
 	if len(b) != int(baseMaps[f][m].KeyType.Bytes) {
@@ -385,13 +388,17 @@ func (f family) keyFrom(m ruleset.Map, b []byte) (k ruleset.Key, ok bool) {
 	}
 	switch m {
 	case ruleset.Services:
-		k.Addr, k.Proto, k.Port = f.addrFrom(b), b[f.addrLen()], binary.BigEndian.Uint16(b[f.addrLen()+4:])
+		k.Addr = f.addrFrom(b)
+		k.Proto = b[f.addrLen()]
+		k.Port = binary.BigEndian.Uint16(b[f.addrLen()+4:])
 	case ruleset.NodePorts:
-		k.Proto, k.Port = b[0], binary.BigEndian.Uint16(b[4:])
+		k.Proto = b[0]
+		k.Port = binary.BigEndian.Uint16(b[4:])
 	case ruleset.Slots:
 		k.Mark = binaryutil.NativeEndian.Uint32(b)
 	case ruleset.Hairpin:
-		k.Mark, k.Addr = binaryutil.NativeEndian.Uint32(b), f.addrFrom(b[4:])
+		k.Mark = binaryutil.NativeEndian.Uint32(b)
+		k.Addr = f.addrFrom(b[4:])
 	}
 	return k, true
 }
@@ -400,7 +407,7 @@ func (f family) keyFrom(m ruleset.Map, b []byte) (k ruleset.Key, ok bool) {
 // address in its family, so that such an element of another program can be deleted.
 func (f family) addrFrom(b []byte) (a ruleset.Addr) {
 	copy(a[:], b[:f.addrLen()])
-	a[len(a)-1] = byte(f)
+	a[len(a)-1] = byte(f) // the last byte of an Addr is its family
 	return a
 }
 

@@ -22,7 +22,7 @@ const (
 
 // socket is the netlink socket through which one table is changed.
 type socket struct {
-	ns     int
+	ns     int // the network namespace, as for NewOf
 	family family
 	name   string // of the table
 
@@ -104,6 +104,7 @@ func (s *socket) transact(encode func(*nftables.Conn) error) error {
 // encodeBatch returns the netlink messages of one transaction. The nftables library only encodes them. If
 // it sent them, it would request and read an acknowledgement for each, which would dominate the time.
 func encodeBatch(encode func(*nftables.Conn) error) (batch []netlink.Message, err error) {
+	// The library's test hook captures the messages instead of sending them.
 	conn, err := nftables.New(nftables.WithTestDial(func(sent []netlink.Message) ([]netlink.Message, error) {
 		batch = sent
 		return nil, errBatchCaptured

@@ -132,8 +132,9 @@ func (f family) matchPrefix(load expr.Any, p netip.Prefix, not bool) []expr.Any 
 	}
 }
 
+// dispatch looks up the packet's destination in a verdict map, and continues in the chain that it finds.
 func (f family) dispatch(in ruleset.Map) []expr.Any {
-	protocol := reg0 + f.addrRegisters()
+	protocol := reg0 + f.addrRegisters() // the fields of the key are in consecutive registers
 	port := &expr.Payload{DestRegister: protocol + 1, Base: expr.PayloadBaseTransportHeader, Offset: destPortOffset, Len: 2}
 	if in == ruleset.NodePorts {
 		return []expr.Any{f.protocol(protocol), port, lookup(string(in), protocol, unix.NFT_REG_VERDICT)}
@@ -171,7 +172,7 @@ func lookup(name string, from, to uint32) *expr.Lookup {
 	return &expr.Lookup{SourceRegister: from, DestRegister: to, IsDestRegSet: true, SetName: name}
 }
 
-// changeClient applies op to the element of a store that maps the packet's source to a backend's ID.
+// changeClient applies op to the element of a session affinity map that maps the packet's source to a backend's ID.
 func (f family) changeClient(op uint32, store string, id uint32) []expr.Any {
 	value := reg0 + f.addrRegisters()
 	return []expr.Any{

@@ -10,7 +10,7 @@ import (
 
 // originalMarker ends the user data of each rule that the agent writes. The nft command does not list
 // an attribute of this type, so a rule that was loaded from a saved ruleset lacks it.
-var originalMarker = userdata.AppendString(nil, 0x74, "")
+var originalMarker = userdata.AppendString(nil, 0x74, "") // a type that nft does not define
 
 // encodeTag returns the user data of a rule with a [ruleset.Rule.Tag].
 func encodeTag(tag string) []byte {

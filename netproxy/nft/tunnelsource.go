@@ -26,7 +26,8 @@ func (f *Filter) encodeTunnelSource(conn *nftables.Conn, previous, desired netip
 		Table: f.table, Name: "tunnel-source", Type: nftables.ChainTypeNAT,
 		Hooknum: nftables.ChainHookPostrouting, Priority: nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource - 1),
 	})
-	if conn.FlushChain(chain); !desired.IsValid() {
+	conn.FlushChain(chain)
+	if !desired.IsValid() {
 		conn.DelChain(chain)
 		return
 	}

@@ -25,8 +25,9 @@ func (s *socket) Watch(changed func()) (stop func(), err error) {
 // isForeignChange reports whether m is a change to the table by another program. The first attribute of
 // each message about a table or its content is the table's name.
 func (s *socket) isForeignChange(m netlink.Message) bool {
+	// The high byte of the type is the subsystem, and the low byte the operation. NEWGEN only ends a transaction.
 	isObjectChange := m.Header.Type>>8 == unix.NFNL_SUBSYS_NFTABLES && m.Header.Type&0xff != unix.NFT_MSG_NEWGEN
-	if !isObjectChange || len(m.Data) < nfgenmsgLen || m.Data[0] != s.family.number() {
+	if !isObjectChange || len(m.Data) < nfgenmsgLen || m.Data[0] != s.family.number() { // the data begins with the family
 		return false
 	}
 	ad, err := netlink.NewAttributeDecoder(m.Data[nfgenmsgLen:])

@@ -13,12 +13,12 @@ const (
 
 // directIPv6 returns the next hop for m's IPv6 pods, given that for its IPv4 pods. It compares the two
 // addresses and ignores the prefix length on the link, which can differ between the two ends: an
-// address from DHCPv6 is a /128.
+// address from DHCPv6 is a /128. own is this node. The zero hop means that the traffic uses the tunnel.
 func directIPv6(own, m Machine, ipv4 hop, links []Link) hop {
 	if !ipv4.addr.IsValid() || own.Addr6 == m.Addr6 || !netip.PrefixFrom(own.Addr6, subnetBits).Contains(m.Addr6) {
 		return hop{}
 	}
-	if under := underlay(own.Addr6, links); under.addr.IsValid() {
+	if under := underlay(own.Addr6, links); under.addr.IsValid() { // the interface that has this node's IPv6 address
 		return hop{under.link, m.Addr6}
 	}
 	return hop{ipv4.link, m.Addr6}

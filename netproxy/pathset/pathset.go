@@ -199,16 +199,22 @@ func (w *Desired) addRoute(m Machine, pods netip.Prefix, src netip.Addr, direct 
 		w.limitMTU(direct.link.MTU)
 		return
 	}
-	via, end := Hop(m.Pods), EndOf(m.Addr)
+	via := Hop(m.Pods)
+	end := EndOf(m.Addr)
 	if pods.Addr().Is6() {
 		via = linkLocal(via)
 	}
 	w.Paths.Routes[pods] = Route{Link: TunnelName, Via: via, Src: src}
-	w.Paths.Neighbours[via], w.Paths.Ends[end] = end, m.Addr
+	w.Paths.Neighbours[via] = end
+	w.Paths.Ends[end] = m.Addr
 }
 
 // limitMTU lowers w.MTU to mtu. In both, 0 means no limit.
-func (w *Desired) limitMTU(mtu int) { w.MTU = min(cmp.Or(w.MTU, mtu), cmp.Or(mtu, w.MTU)) }
+func (w *Desired) limitMTU(mtu int) {
+	if w.MTU == 0 || (mtu != 0 && mtu < w.MTU) {
+		w.MTU = mtu
+	}
+}
 
 // podCIDROwners are nodes whose pod CIDRs do not overlap, sorted by address.
 type podCIDROwners []*Machine
@@ -216,7 +222,7 @@ type podCIDROwners []*Machine
 // find returns the position of pods, and a node whose pod CIDR overlaps it, if there is one.
 func (c podCIDROwners) find(pods netip.Prefix) (at int, holder *Machine) {
 	at, _ = slices.BinarySearchFunc(c, pods.Masked().Addr(), func(m *Machine, a netip.Addr) int { return m.Pods.Masked().Addr().Compare(a) })
-	for _, neighbour := range c[max(at-1, 0):min(at+1, len(c))] {
+	for _, neighbour := range c[max(at-1, 0):min(at+1, len(c))] { // only the entries on either side of at can overlap
 		if neighbour.Pods.Overlaps(pods) {
 			return at, neighbour
 		}
@@ -276,7 +282,9 @@ func Diff(from, to Paths) Change {
 	if c.Remade() {
 		from = withoutTunnel(from)
 	}
-	c.Routes, c.Neighbours, c.Ends = diff(from.Routes, to.Routes), diff(from.Neighbours, to.Neighbours), diff(from.Ends, to.Ends)
+	c.Routes = diff(from.Routes, to.Routes)
+	c.Neighbours = diff(from.Neighbours, to.Neighbours)
+	c.Ends = diff(from.Ends, to.Ends)
 	return c
 }
 

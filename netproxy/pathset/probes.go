@@ -22,9 +22,9 @@ type Answer uint8
 
 // The results of a probe.
 const (
-	Silent Answer = iota // the other node is unreachable
-	Passed
-	Dropped // the other node responds only to packets with node addresses
+	Silent  Answer = iota // the other node is unreachable
+	Passed                // packets with pod addresses get through
+	Dropped               // the other node responds only to packets with node addresses
 )
 
 // Questions returns a probe for each other node on own's link. They are in name order, rotated to start

@@ -46,7 +46,7 @@ func (i Inspector) Inspect(_ context.Context, sandbox string, addrs [2]netip.Add
 		}
 	}
 	routes, err := netlink.RouteGet(addrs[clusternet.IPv4].AsSlice())
-	if err != nil || len(routes) == 0 || routes[0].LinkIndex != routed.Attrs().Index {
+	if err != nil || len(routes) == 0 || routes[0].LinkIndex != routed.Attrs().Index { // RouteGet returns the one route that the kernel selects
 		return policyset.Link{}, errors.New("the host does not route to pods through their interfaces, so their traffic can bypass its packet filter: " + unsupportedNetworkAdvice)
 	}
 	filters, _ := netlink.FilterList(link, netlink.HANDLE_MIN_INGRESS) // a kernel without traffic control has none
@@ -81,6 +81,7 @@ func hostEnd(path string, addr netip.Addr) (netlink.Link, error) {
 	return peer, nil
 }
 
+// linkWith returns the interface of a network namespace that has the IPv4 address addr.
 func linkWith(ns netns.NsHandle, addr netip.Addr) (netlink.Link, error) {
 	var statfs unix.Statfs_t
 	if err := unix.Fstatfs(int(ns), &statfs); err == nil && statfs.Type != unix.NSFS_MAGIC {

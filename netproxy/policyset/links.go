@@ -23,7 +23,7 @@ type Link struct {
 // a plugin can give it addresses that the cluster does not know. No pod can send as another pod.
 func (l Link) Bind(ipv4 *Rules, dualStack bool) Link {
 	for _, d := range Directions {
-		isolated := ipv4.Isolated[d][l.Addrs[clusternet.IPv4]] != ""
+		isolated := ipv4.Isolated[d][l.Addrs[clusternet.IPv4]] != "" // the pod has a policy chain
 		bindIPv4 := isolated || d == Egress
 		bindIPv6 := isolated || d == Egress && dualStack
 		l.Bound[d] = [2]bool{bindIPv4, bindIPv6}

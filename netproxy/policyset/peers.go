@@ -30,7 +30,10 @@ func (q query) name() string {
 	if q.port != "" {
 		return hashedName("port/"+q.port, string(q.protocol))
 	}
-	return hashedName([...]string{podAddresses: "pods", proxyAddresses: "proxies", proxyPorts: "proxy-ports"}[q.kind], fmt.Sprintf("%q %q %v %q %v", q.namespace, q.namespaces, q.namespaces.Empty(), q.pods, q.pods.Empty()))
+	prefixes := [...]string{podAddresses: "pods", proxyAddresses: "proxies", proxyPorts: "proxy-ports"}
+	// Empty tells a selector for everything from one for nothing: both print as "".
+	content := fmt.Sprintf("%q %q %v %q %v", q.namespace, q.namespaces, q.namespaces.Empty(), q.pods, q.pods.Empty())
+	return hashedName(prefixes[q.kind], content)
 }
 
 // peer holds the fields of a pod that policies match on. addr is invalid unless the pod has its own IP.
@@ -69,7 +72,8 @@ func (g *group) update(uid types.UID, p *peer, namespaces map[string]labels.Set)
 	if current == previous {
 		return false
 	}
-	if g.members[uid] = current; !current.IsValid() {
+	g.members[uid] = current
+	if !current.IsValid() {
 		delete(g.members, uid)
 	}
 	g.addHolders(previous, -1)
@@ -86,7 +90,8 @@ func (g *group) addHolders(member netip.AddrPort, delta int) {
 	if !member.IsValid() {
 		return
 	}
-	if g.holders[member] += delta; g.holders[member] == 0 {
+	g.holders[member] += delta
+	if g.holders[member] == 0 {
 		delete(g.holders, member)
 	}
 	g.touched = append(g.touched, member)
@@ -94,9 +99,11 @@ func (g *group) addHolders(member netip.AddrPort, delta int) {
 
 // member returns the set element for p. It is invalid if p is the wrong kind of peer or lacks the named port.
 func (g *group) member(p *peer) netip.AddrPort {
+	wantsPods := g.kind == podAddresses
+	isPod := p.proxyPort == 0
 	switch {
-	case g.port != "":
-	case (g.kind == podAddresses) != (p.proxyPort == 0):
+	case g.port != "": // a named port, which is looked up below
+	case wantsPods != isPod:
 		return netip.AddrPort{}
 	case g.kind == proxyPorts:
 		return netip.AddrPortFrom(p.addr, p.proxyPort)
@@ -115,17 +122,21 @@ func (g *group) member(p *peer) netip.AddrPort {
 func (g *group) set() Set {
 	if len(g.touched) > 0 {
 		slices.SortFunc(g.touched, netip.AddrPort.Compare)
-		next, rest := make([]netip.AddrPort, 0, len(g.holders)), g.sorted
+		next := make([]netip.AddrPort, 0, len(g.holders))
+		rest := g.sorted
 		for _, member := range slices.Compact(g.touched) {
 			i, existed := slices.BinarySearchFunc(rest, member, netip.AddrPort.Compare)
-			if next, rest = append(next, rest[:i]...), rest[i:]; existed {
-				rest = rest[1:]
+			next = append(next, rest[:i]...)
+			rest = rest[i:]
+			if existed {
+				rest = rest[1:] // drop it; it is added back if a pod still has it
 			}
 			if g.holders[member] > 0 {
 				next = append(next, member)
 			}
 		}
-		g.sorted, g.touched = append(next, rest...), nil
+		g.sorted = append(next, rest...)
+		g.touched = nil
 	}
 	return Set{WithPorts: g.port != "" || g.kind == proxyPorts, Members: g.sorted}
 }

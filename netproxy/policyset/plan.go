@@ -43,13 +43,13 @@ type Plan struct {
 	policies   map[string]map[string]*policy // by namespace and name
 	namespaces map[string]labels.Set
 	uids       map[api.Key]types.UID
-	peers      map[types.UID]*peer
+	peers      map[types.UID]*peer // the address and labels of each pod and ingress proxy
 	localPods  map[types.UID]*localPod
-	groups     map[string]*group // the groups that the last rules use, by set name
+	groups     map[string]*group // the results of the pod selectors that the last rules use, by set name
 	rules      *Rules            // cached; nil if they must be recomputed
 
 	proxies   map[string][]types.UID // the peers of each node's ingress proxy
-	proxyCIDR netip.Prefix
+	proxyCIDR netip.Prefix           // see Rules.ProxyCIDR
 }
 
 // localPod is a pod that has a sandbox on this node. The sandbox exists before the pod's status shows it,
@@ -72,7 +72,8 @@ func (p *Plan) Reset() {
 	fresh := NewPlan()
 	fresh.Scope = p.Scope
 	for uid := range p.localPods {
-		fresh.localPods[uid], fresh.peers[uid] = &localPod{}, p.peers[uid]
+		fresh.localPods[uid] = &localPod{}
+		fresh.peers[uid] = p.peers[uid]
 	}
 	*p = *fresh
 }
@@ -121,7 +122,7 @@ func (p *Plan) Arrive(pod *corev1.Pod, addr netip.Addr) {
 	}
 	if p.localPods[pod.UID] == nil {
 		p.localPods[pod.UID] = &localPod{}
-		delete(p.peers, pod.UID)
+		delete(p.peers, pod.UID) // so that setPeer sees a change, and computes the pod's policies
 	}
 	p.setPeer(pod.UID, updated)
 }
@@ -146,23 +147,30 @@ func (p *Plan) updatePolicy(key api.Key, np *networkingv1.NetworkPolicy) {
 	previous := byName[key.Name]
 	if np != nil {
 		byName[key.Name] = compile(np, p.Family)
-	} else if delete(byName, key.Name); len(byName) == 0 {
-		delete(p.policies, key.Namespace)
+	} else {
+		delete(byName, key.Name)
+		if len(byName) == 0 {
+			delete(p.policies, key.Namespace)
+		}
 	}
 	updated := byName[key.Name]
+	// Replacing a localPod also discards its cached chain names.
 	for uid, local := range p.localPods {
 		if i := slices.Index(local.policies, previous); i >= 0 {
-			*local, p.rules = localPod{policies: slices.Delete(local.policies, i, i+1)}, nil
+			*local = localPod{policies: slices.Delete(local.policies, i, i+1)}
+			p.rules = nil
 		}
 		if pod := p.peers[uid]; updated != nil && pod.namespace == key.Namespace && updated.podSelector.Matches(pod.labels) {
-			*local, p.rules = localPod{policies: append(local.policies, updated)}, nil
+			*local = localPod{policies: append(local.policies, updated)}
+			p.rules = nil
 		}
 	}
 }
 
 func (p *Plan) updateNamespace(name string, o api.Object) {
 	previousLabels := p.namespaces[name]
-	if delete(p.namespaces, name); o != nil {
+	delete(p.namespaces, name)
+	if o != nil {
 		p.namespaces[name] = o.GetLabels()
 	}
 	if len(p.groups) == 0 || maps.Equal(previousLabels, p.namespaces[name]) {
@@ -177,7 +185,8 @@ func (p *Plan) updateNamespace(name string, o api.Object) {
 
 func (p *Plan) updatePod(key api.Key, pod *corev1.Pod) {
 	if previousUID, ok := p.uids[key]; ok && (pod == nil || pod.UID != previousUID) {
-		if delete(p.uids, key); p.localPods[previousUID] == nil {
+		delete(p.uids, key)
+		if p.localPods[previousUID] == nil {
 			p.setPeer(previousUID, nil)
 		}
 	}
@@ -190,7 +199,7 @@ func (p *Plan) updatePod(key api.Key, pod *corev1.Pod) {
 		addr = p.Address(addr, api.PeerAddressOf(clusternet.IPv6, pod))
 	}
 	if p.localPods[pod.UID] != nil {
-		addr = p.peers[pod.UID].addr
+		addr = p.peers[pod.UID].addr // the sandbox's address takes precedence over the pod's status
 	}
 	p.setPeer(pod.UID, peerOf(pod, addr))
 }
@@ -201,7 +210,8 @@ func (p *Plan) setPeer(uid types.UID, updated *peer) {
 	if updated.equal(p.peers[uid]) {
 		return
 	}
-	if p.peers[uid] = updated; updated == nil {
+	p.peers[uid] = updated
+	if updated == nil {
 		delete(p.peers, uid)
 	}
 	p.updateGroups(uid, updated)
@@ -243,8 +253,10 @@ func (p *Plan) Rules() *Rules {
 	used := map[*policy]bool{}
 	for uid, r := range p.localPods {
 		for _, d := range Directions {
-			if all.Chains[r.chains[d]] == nil && !r.addChain(d, all, used) {
-				continue
+			if all.Chains[r.chains[d]] == nil { // not yet added for another pod
+				if isolated := r.addChain(d, all, used); !isolated {
+					continue
+				}
 			}
 			all.Isolated[d][p.peers[uid].addr] = r.chains[d]
 		}
@@ -259,7 +271,8 @@ func (p *Plan) Rules() *Rules {
 			}
 		}
 	}
-	p.rules, p.groups = all, groups
+	p.rules = all
+	p.groups = groups
 	return all
 }
 
@@ -269,7 +282,8 @@ func (r *localPod) addChain(d Direction, all *Rules, used map[*policy]bool) (iso
 	var entries []string
 	for _, policy := range r.policies {
 		if policy.entry[d] != "" {
-			entries, used[policy] = append(entries, policy.entry[d]), true
+			entries = append(entries, policy.entry[d])
+			used[policy] = true
 		}
 	}
 	if len(entries) == 0 {

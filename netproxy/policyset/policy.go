@@ -23,7 +23,7 @@ type policy struct {
 	podSelector labels.Selector
 	entry       [2]string // its chain for each direction in which it isolates
 	chains      map[string][]Rule
-	sets        map[string]query
+	sets        map[string]query // the pod selectors and named ports that its rules use, by set name
 }
 
 func compile(np *networkingv1.NetworkPolicy, f clusternet.Family) *policy {
@@ -93,7 +93,7 @@ func (p *policy) addPortsChain(ports []networkingv1.NetworkPolicyPort) string {
 		switch {
 		case !known:
 			continue
-		case port.Port == nil:
+		case port.Port == nil: // all ports of the protocol
 		case port.Port.Type == intstr.String:
 			r.Named = p.addSet(query{namespaces: labels.Everything(), pods: labels.Everything(), port: port.Port.StrVal, protocol: protocol})
 		default:
@@ -148,7 +148,7 @@ func rangeOf(cidr string, f clusternet.Family) (Range, bool) {
 		return Range{}, false
 	}
 	last := p.Addr().AsSlice()
-	for bit := p.Bits(); bit < f.Bits(); bit++ {
+	for bit := p.Bits(); bit < f.Bits(); bit++ { // set all host bits
 		last[bit/8] |= 0x80 >> (bit % 8)
 	}
 	end, _ := netip.AddrFromSlice(last)

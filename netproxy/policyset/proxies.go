@@ -47,8 +47,10 @@ func (p *Plan) updateNode(name string, n *corev1.Node) {
 	if n != nil {
 		for _, port := range ingressapi.NodeStatusOf(n).Ports {
 			addr := ingressnet.ProxyAddressOf(p.Family, n)
-			uid, proxy := types.UID(fmt.Sprintf("ingress/%s/%d", name, port)), peerOf(ingressnet.ProxyPod(port), addr)
-			proxy.proxyPort, uids = port, append(uids, uid)
+			uid := types.UID(fmt.Sprintf("ingress/%s/%d", name, port))
+			proxy := peerOf(ingressnet.ProxyPod(port), addr)
+			proxy.proxyPort = port
+			uids = append(uids, uid)
 			p.setPeer(uid, proxy)
 		}
 	}
@@ -57,7 +59,8 @@ func (p *Plan) updateNode(name string, n *corev1.Node) {
 			p.setPeer(uid, nil)
 		}
 	}
-	if p.proxies[name] = uids; len(uids) == 0 {
+	p.proxies[name] = uids
+	if len(uids) == 0 {
 		delete(p.proxies, name)
 	}
 	var cidr netip.Prefix
@@ -65,6 +68,7 @@ func (p *Plan) updateNode(name string, n *corev1.Node) {
 		cidr = p.Family.PodCIDR(n).Masked()
 	}
 	if name == p.Node && cidr != p.proxyCIDR {
-		p.proxyCIDR, p.rules = cidr, nil
+		p.proxyCIDR = cidr
+		p.rules = nil // invalidate the cache
 	}
 }

@@ -65,15 +65,18 @@ type Set struct {
 // Difference returns the members that were removed from and added to a set.
 func Difference(was, is Set) (removed, added []netip.AddrPort) {
 	a, b := was.Members, is.Members
-	if len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) {
+	if len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) { // the very same slice
 		return nil, nil
 	}
+	// Walk both sorted lists in step.
 	for len(a) > 0 && len(b) > 0 {
 		switch c := a[0].Compare(b[0]); {
 		case c < 0:
-			removed, a = append(removed, a[0]), a[1:]
+			removed = append(removed, a[0])
+			a = a[1:]
 		case c > 0:
-			added, b = append(added, b[0]), b[1:]
+			added = append(added, b[0])
+			b = b[1:]
 		default:
 			a, b = a[1:], b[1:]
 		}

@@ -49,7 +49,8 @@ func (r *Routes) Probe(ctx context.Context, to netip.Addr) (p Probe, err error) 
 		return p, fmt.Errorf("read the link of the route to %v: %w", to, err)
 	}
 	p.Link = link.Attrs().Name
-	if p.Reached, err = r.responds(ctx, to); p.Reached && to.Is4() { // both families share the links
+	p.Reached, err = r.responds(ctx, to)
+	if p.Reached && to.Is4() { // both families share the links, so IPv4 suffices to test the MTU
 		p.LostSize = r.lostSize(ctx, to)
 	}
 	return p, err
@@ -94,7 +95,8 @@ func (r *Routes) responds(ctx context.Context, to netip.Addr) (bool, error) {
 		case <-time.After(probeInterval):
 		}
 	}
-	if attempts.Wait(); slices.Contains(reached[:], true) {
+	attempts.Wait()
+	if slices.Contains(reached[:], true) {
 		return true, nil
 	}
 	return false, errors.Join(append(errs[:], ctx.Err())...)
@@ -118,15 +120,20 @@ func connect(ctx context.Context, to netip.Addr) (reached bool, err error) {
 // ones do. Otherwise it returns 0, also for a host that drops ICMP.
 func (r *Routes) lostSize(ctx context.Context, to netip.Addr) (size int) {
 	var c *net.IPConn
-	if r.inNamespace(func() (err error) {
+	err := r.inNamespace(func() (err error) {
 		c, err = net.DialIP("ip4:icmp", nil, &net.IPAddr{IP: to.AsSlice()})
 		return err
-	}) != nil {
+	})
+	if err != nil {
 		return 0
 	}
 	defer c.Close()
 	raw, err := c.SyscallConn()
-	if err != nil || raw.Control(func(fd uintptr) { size, err = unix.GetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MTU) }) != nil || err != nil {
+	if err != nil {
+		return 0
+	}
+	controlErr := raw.Control(func(fd uintptr) { size, err = unix.GetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MTU) })
+	if controlErr != nil || err != nil {
 		return 0
 	}
 	id := rand.N(1 << 16)
@@ -164,7 +171,8 @@ func onlySmallEchoReturns(c *net.IPConn, id, size int) (small bool) {
 			continue
 		}
 		if echo, ok := reply.Body.(*icmp.Echo); ok && echo.ID == id {
-			if small = len(echo.Data) == 0; !small {
+			small = len(echo.Data) == 0
+			if !small {
 				return false
 			}
 		}

@@ -71,11 +71,15 @@ func (r *Routes) Close() { r.handle.Close() }
 
 // HasIPv6 implements [netproxy.Routes]. Disabling IPv6 for all interfaces shows on the loopback interface.
 func (r *Routes) HasIPv6() bool {
+	if !r.dualStack() {
+		return false
+	}
 	var disabled []byte
-	return r.dualStack() && r.inNamespace(func() (err error) {
+	err := r.inNamespace(func() (err error) {
 		disabled, err = os.ReadFile("/proc/sys/net/ipv6/conf/lo/disable_ipv6")
 		return err
-	}) == nil && strings.TrimSpace(string(disabled)) == "0"
+	})
+	return err == nil && strings.TrimSpace(string(disabled)) == "0"
 }
 
 func (r *Routes) dualStack() bool { return slices.Contains(r.families, clusternet.IPv6) }
@@ -162,7 +166,8 @@ func (r *Routes) routes(filter *netlink.Route, mask uint64) ([]netlink.Route, er
 func retryDump[T any](list func() ([]T, error)) (all []T, err error) {
 	const tries = 5
 	for range tries {
-		if all, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
+		all, err = list()
+		if !errors.Is(err, netlink.ErrDumpInterrupted) {
 			break
 		}
 	}
@@ -238,7 +243,8 @@ func (r *Routes) readTunnel(p *pathset.Paths, link netlink.Link) error {
 	if err != nil {
 		return err
 	}
-	p.Tunnel.Own, p.Tunnel.Own6 = soleAddress(addrs, clusternet.IPv4), soleAddress(addrs, clusternet.IPv6)
+	p.Tunnel.Own = soleAddress(addrs, clusternet.IPv4)
+	p.Tunnel.Own6 = soleAddress(addrs, clusternet.IPv6)
 	neighbours, err := ofAllFamilies(r, func(family int) ([]netlink.Neigh, error) { return r.handle.NeighList(attrs.Index, family) })
 	if err != nil {
 		return err
@@ -294,16 +300,19 @@ func (r *Routes) Change(_ context.Context, c pathset.Change) error {
 		}
 	}
 	if len(c.Neighbours)+len(c.Ends) > 0 {
-		if err := r.changeFDBAndNeighbours(c, ipv6Err == nil); err != nil {
+		hasIPv6 := ipv6Err == nil
+		if err := r.changeFDBAndNeighbours(c, hasIPv6); err != nil {
 			return fmt.Errorf("link %s: %w", pathset.TunnelName, err)
 		}
 	}
-	return cmp.Or(ipv6Err, r.changeRoutes(c))
+	routesErr := r.changeRoutes(c)
+	return cmp.Or(ipv6Err, routesErr)
 }
 
 // changeRoutes adds and replaces routes. One that fails does not hold back the others.
 func (r *Routes) changeRoutes(c pathset.Change) error {
-	links, missingSources := map[string]int{}, map[netip.Addr]error{}
+	links := map[string]int{}
+	missingSources := map[netip.Addr]error{}
 	var errs []error
 	for pods, e := range c.Routes {
 		if e.Is == nil || missingSources[e.Is.Src] != nil {
@@ -360,7 +369,9 @@ func (r *Routes) changeTunnel(c pathset.Change) error {
 	}
 	if link == nil {
 		attrs := netlink.NewLinkAttrs()
-		attrs.Name, attrs.MTU, attrs.HardwareAddr = pathset.TunnelName, desired.MTU, desired.MAC[:]
+		attrs.Name = pathset.TunnelName
+		attrs.MTU = desired.MTU
+		attrs.HardwareAddr = desired.MAC[:]
 		v := &netlink.Vxlan{LinkAttrs: attrs, VxlanId: pathset.VNI, Port: pathset.Port}
 		if desired.Local.IsValid() {
 			v.SrcAddr = desired.Local.AsSlice()
@@ -429,14 +440,18 @@ func (r *Routes) setAddress(link netlink.Link, addr netip.Addr) error {
 // setSysctls relaxes the tunnel's reverse path filter, and enables or disables IPv6 there. The tunnel
 // needs no link-local address, and trusts no router advertisement.
 func (r *Routes) setSysctls(ipv6 bool) error {
-	sysctls := [][3]string{{"ipv4", "rp_filter", looseRPFilter}, {"ipv6", "disable_ipv6", "1"}}
+	type sysctl struct{ family, name, value string }
+	sysctls := []sysctl{{"ipv4", "rp_filter", looseRPFilter}}
 	if ipv6 {
-		sysctls = append(sysctls[:1], [][3]string{{"ipv6", "addr_gen_mode", "1"}, {"ipv6", "accept_ra", "0"}, {"ipv6", "disable_ipv6", "0"}}...)
+		sysctls = append(sysctls, sysctl{"ipv6", "addr_gen_mode", "1"}, sysctl{"ipv6", "accept_ra", "0"}, sysctl{"ipv6", "disable_ipv6", "0"})
+	} else {
+		sysctls = append(sysctls, sysctl{"ipv6", "disable_ipv6", "1"})
 	}
 	return r.inNamespace(func() error {
 		for _, s := range sysctls {
-			if err := os.WriteFile(path.Join("/proc/sys/net", s[0], "conf", pathset.TunnelName, s[1]), []byte(s[2]), 0o644); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return err // a kernel without IPv6 has no such file
+			err := os.WriteFile(path.Join("/proc/sys/net", s.family, "conf", pathset.TunnelName, s.name), []byte(s.value), 0o644)
+			if err != nil && !errors.Is(err, fs.ErrNotExist) { // a kernel without IPv6 has no such file
+				return err
 			}
 		}
 		return nil

@@ -58,7 +58,7 @@ func (r *Routes) isRelevant(m netlink.Message) bool {
 		return data[5] == Protocol || isDefault
 	case unix.RTM_NEWADDR, unix.RTM_DELADDR:
 		// In struct ifaddrmsg, byte 0 is the family and 3 the scope. The link's index starts at byte 4, as in ndmsg.
-		if len(data) >= ifaddrmsg && data[0] == unix.AF_INET6 { // ::1 comes and goes with HasIPv6
+		if len(data) >= ifaddrmsg && data[0] == unix.AF_INET6 { // including lo: ::1 appears and disappears when IPv6 is switched on and off
 			return data[3] != unix.RT_SCOPE_LINK
 		}
 		const lo = 1 // always the first link of its network namespace

@@ -16,10 +16,14 @@ const familyAt = 16
 
 // AddrOf converts an address; it returns false for the zero [netip.Addr].
 func AddrOf(a netip.Addr) (out Addr, ok bool) {
-	if a = a.Unmap(); a.Is4() {
-		*(*[4]byte)(out[:]) = a.As4()
+	a = a.Unmap()
+	if a.Is4() {
+		b := a.As4()
+		copy(out[:], b[:]) // the family byte of IPv4 is 0
 	} else if a.Is6() {
-		*(*[16]byte)(out[:]), out[familyAt] = a.As16(), byte(clusternet.IPv6)
+		b := a.As16()
+		copy(out[:], b[:])
+		out[familyAt] = byte(clusternet.IPv6)
 	}
 	return out, a.IsValid()
 }

@@ -52,7 +52,7 @@ func (port Port) storeName(prefix string) string {
 	if prefix == maskedChain {
 		prefix = anyChain // a client keeps its backend whether or not it is masqueraded
 	}
-	hash, _, _ := strings.Cut(port.Name, "-")
+	hash, _, _ := strings.Cut(port.Name, "-") // a port's name begins with a hash that identifies it
 	return fmt.Sprintf("clients-%s%s-%d", prefix, hash, int(port.Affinity.Seconds()))
 }
 
@@ -65,7 +65,8 @@ func affinityRules(store string, backends []Backend, firstMark uint32, pick Rule
 	rules := []Rule{rule(Count{}, Recall{store})}
 	for i, b := range backends {
 		id := b.affinityID()
-		rules = append(rules, rule(MarkIs{id}, Keep{store, id}, Pick{First: firstMark + uint32(i), Of: 1}, Goto{forwardChain}))
+		setSlot := Pick{First: firstMark + uint32(i), Of: 1} // a choice among one slot just sets the mark
+		rules = append(rules, rule(MarkIs{id}, Keep{store, id}, setSlot, Goto{forwardChain}))
 	}
 	rules = append(rules, pick)
 	for i, b := range backends {

@@ -61,17 +61,18 @@ type Env struct {
 // Behind NAT, it repeats the frontends of e.Public at e.Private.
 func (e Env) frontends(port Port) []Front {
 	port.Fronts = slices.DeleteFunc(slices.Clone(port.Fronts), func(f Front) bool {
-		if f.Way == Inside || f.Way == InsideLocal {
+		if f.Way == Inside || f.Way == InsideLocal { // a cluster IP
 			return false
 		}
 		addr := f.Addr.IP()
 		if f.Addr == Localhost && !e.Localhost {
 			return true
 		}
-		return e.ServiceCIDR.Contains(addr) || e.ClusterCIDR.Contains(addr) || slices.ContainsFunc(e.Agents, func(a corev1.ServicePort) bool {
+		isAgentPort := func(a corev1.ServicePort) bool {
 			proto, _ := ProtoOf(a.Protocol)
 			return proto == port.Proto && a.Port == int32(f.Port)
-		})
+		}
+		return e.ServiceCIDR.Contains(addr) || e.ClusterCIDR.Contains(addr) || slices.ContainsFunc(e.Agents, isAgentPort)
 	})
 	if private, ok := AddrOf(e.Private); ok {
 		for _, f := range port.Fronts {
@@ -106,7 +107,7 @@ func (e Env) base() Rules {
 	}
 	if e.ClusterCIDR.IsValid() && !e.CNI {
 		// Other hosts have no route to a pod.
-		r.append("postrouting", From{Prefix: e.ClusterCIDR}, To{e.ClusterCIDR, true}, To{multicast[e.Family], true}, Masquerade{})
+		r.append("postrouting", From{Prefix: e.ClusterCIDR}, To{Prefix: e.ClusterCIDR, Not: true}, To{Prefix: multicast[e.Family], Not: true}, Masquerade{})
 	}
 	if e.Family == clusternet.IPv6 && !e.CNI { // in IPv4, rp_filter does this
 		r.Chains[SourceCheck.String()] = Chain{SourceCheck, []Rule{rule(FromPodLink{}, Spoofed{}, Drop{})}}
@@ -120,19 +121,21 @@ func (e Env) base() Rules {
 func (e Env) addMasquerading(r Rules) {
 	r.append("postrouting", Tagged{Masked}, Masquerade{})
 	r.append("postrouting", Returns{}, Masquerade{}) // a pod that reaches itself
+	toClusterIP := Meant{e.ServiceCIDR}              // matches the destination before translation
+	notFromPod := From{Prefix: e.ClusterCIDR, Not: true}
 	switch {
 	case !e.ServiceCIDR.IsValid() || !e.ClusterCIDR.IsValid():
 	case e.CNI: // the host's own connections too: their source is not on the pod network
-		r.append("postrouting", Tagged{Plain}, Meant{e.ServiceCIDR}, From{e.ClusterCIDR, true}, Masquerade{})
+		r.append("postrouting", Tagged{Plain}, toClusterIP, notFromPod, Masquerade{})
 	default: // an external client that has a route to the cluster IPs
-		r.append("postrouting", Meant{e.ServiceCIDR}, From{e.ClusterCIDR, true}, FromMachine{true}, Masquerade{})
+		r.append("postrouting", toClusterIP, notFromPod, FromMachine{Not: true}, Masquerade{})
 	}
 }
 
 // addDispatch adds the chains that lead to the ports of Services, and those that the ports share.
 func (e Env) addDispatch(r Rules) {
 	r.append("services", Dispatch{Services})
-	r.append("services", ToMachine{}, Goto{"machine"})
+	r.append("services", ToMachine{}, Goto{"machine"}) // "machine" is this node, with all its addresses
 	if e.ServiceCIDR.IsValid() {
 		r.append("services", To{Prefix: e.ServiceCIDR}, Goto{refuseChain})
 	}

@@ -38,19 +38,20 @@ func (b *slotAllocator) allocate(n int) (block, error) {
 		b.free[class] = b.free[class][1:]
 		return out, nil
 	}
-	base := (b.next + size - 1) / size * size
+	base := (b.next + size - 1) / size * size // round up to a multiple of size
 	// If the unused slots have run out, split a larger free block.
 	if base > SlotMask || base+size-1 > SlotMask {
 		for i, larger := range b.free[class:] {
 			if len(larger) > 0 {
+				oldest := larger[0]
 				b.free[class+i] = larger[1:]
-				b.releaseRange(larger[0].base+size, larger[0].end())
-				return block{larger[0].base, size}, nil
+				b.releaseRange(oldest.base+size, oldest.end())
+				return block{oldest.base, size}, nil
 			}
 		}
 		return block{}, fmt.Errorf("cannot allocate %d of the node's %d endpoint slots: reduce the number of endpoints or Services", size, SlotMask+1)
 	}
-	b.releaseRange(b.next, base)
+	b.releaseRange(b.next, base) // the gap that the rounding has left
 	b.next = base + size
 	return block{base, size}, nil
 }
@@ -64,7 +65,7 @@ func (b *slotAllocator) release(x block) {
 // releaseRange frees the slots in [from, to), in the largest possible blocks.
 func (b *slotAllocator) releaseRange(from, to uint32) {
 	for from < to {
-		size := uint32(1) << (bits.Len32(to-from) - 1)
+		size := uint32(1) << (bits.Len32(to-from) - 1) // the largest power of two that fits
 		if from != 0 {
 			size = min(size, from&-from) // the lowest set bit, which keeps the block aligned
 		}

@@ -18,7 +18,12 @@ func (port Port) entryChain(f Front) string {
 // renderExternal adds the chain for [Port.UnlessLocal]. All external IPs of a port have the same
 // traffic policy ([Way]), so the first one decides where the chain continues.
 func (port Port) renderExternal(to Rules) {
-	if i := slices.IndexFunc(port.Fronts, func(f Front) bool { return slices.Contains(port.UnlessLocal, f.Addr) }); i >= 0 {
-		to.Chains[externalChain+port.Name] = Chain{Rules: []Rule{rule(ToMachine{}, Return{}), rule(Goto{port.firstChain(port.Fronts[i].Way)})}}
+	i := slices.IndexFunc(port.Fronts, func(f Front) bool { return slices.Contains(port.UnlessLocal, f.Addr) })
+	if i < 0 {
+		return
 	}
+	to.Chains[externalChain+port.Name] = Chain{Rules: []Rule{
+		rule(ToMachine{}, Return{}), // the node itself has the address
+		rule(Goto{port.firstChain(port.Fronts[i].Way)}),
+	}}
 }

@@ -23,11 +23,12 @@ func hintsOf(e discoveryv1.Endpoint, node, zone string) [2]hint {
 // nearest returns the endpoints hinted for this node, otherwise those for its zone, otherwise all. As in
 // kube-proxy, hints apply only if every ready endpoint has them.
 func nearest(all []candidate) []candidate {
-	for level := range 2 {
+	for level := range 2 { // node hints, then zone hints
 		if slices.ContainsFunc(all, func(c candidate) bool { return c.ready && !c.hints[level].present }) {
 			continue
 		}
-		if near := slices.DeleteFunc(slices.Clone(all), func(c candidate) bool { return !c.ready || !c.hints[level].matchesNode }); len(near) > 0 {
+		near := slices.DeleteFunc(slices.Clone(all), func(c candidate) bool { return !c.ready || !c.hints[level].matchesNode })
+		if len(near) > 0 {
 			return near
 		}
 	}

@@ -38,7 +38,9 @@ func (s Service) Hold(always bool) {
 	unusable := func(e Endpoint) bool { return always || e.Leaving }
 	for i := range s.Ports {
 		if p := &s.Ports[i]; p.Proto == TCP {
-			p.Holds, p.Any, p.Local = true, slices.DeleteFunc(p.Any, unusable), slices.DeleteFunc(p.Local, unusable)
+			p.Holds = true
+			p.Any = slices.DeleteFunc(p.Any, unusable) // the endpoints for the traffic policy Cluster
+			p.Local = slices.DeleteFunc(p.Local, unusable)
 			if len(p.Any) == 0 {
 				p.Local = nil
 			}
@@ -67,7 +69,8 @@ func (port Port) holdEntry(w Way) string {
 // before the queue, so it cannot wake the workload.
 func (port Port) renderHold(to Rules) {
 	to.Chains[port.HoldChain()] = Chain{Rules: []Rule{rule(Marked{RefuseMark}, Goto{refuseChain}), rule(Queue{})}}
-	if !slices.ContainsFunc(port.Fronts, func(f Front) bool { return port.holdEntry(f.Way) != port.HoldChain() }) {
+	checksSources := slices.ContainsFunc(port.Fronts, func(f Front) bool { return port.holdEntry(f.Way) != port.HoldChain() })
+	if !checksSources {
 		return
 	}
 	var rules []Rule
@@ -78,7 +81,7 @@ func (port Port) renderHold(to Rules) {
 }
 
 // WithoutQueue returns a hold chain that refuses connections, for a kernel that has no queue.
-// The tags stay the same, so the chain does not count as changed by another program.
+// The rules keep their identifying hashes (Rule.Tag), so the chain does not count as changed by another program.
 func (c Chain) WithoutQueue() Chain {
 	c.Rules = slices.Clone(c.Rules)
 	for i := range c.Rules {

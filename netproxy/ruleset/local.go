@@ -75,7 +75,7 @@ func (e Env) addLocal(r Rules) {
 
 	// A pod with a host port has route_localnet on its interface, so the kernel would deliver
 	// its packets to the host's loopback services (CVE-2020-8558).
-	arriving := []Rule{rule(To{loopback, true}, Return{})}
+	arriving := []Rule{rule(To{Prefix: loopback, Not: true}, Return{})}
 	switch {
 	case !e.Localhost:
 	case e.OtherProxy:
@@ -96,8 +96,9 @@ func (e Env) addLocal(r Rules) {
 // addDNS redirects port 53 to the server, which therefore leaves that port to other programs.
 func (e Env) addDNS(r Rules, server Backend) {
 	var rules []Rule
-	if e.ClusterCIDR.IsValid() { // host firewalls accept tagged connections
-		rules = append(rules, rule(From{Prefix: e.ClusterCIDR}, Pick{First: Plain | SlotMask, Of: 1}))
+	if e.ClusterCIDR.IsValid() { // Troupe's allow rules in host firewalls accept Service connections
+		markAsService := Pick{First: Plain | SlotMask, Of: 1} // sets a fixed mark, whose slot is not looked up
+		rules = append(rules, rule(From{Prefix: e.ClusterCIDR}, markAsService))
 	}
 	r.Chains[dnsChain] = Chain{Rules: append(rules, rule(Over{UDP}, Translate{server}), rule(Over{TCP}, Translate{server}))}
 	r.prepend("services", rule(To{Prefix: server.Addr.prefix()}, ToPort{DNSPort}, Goto{dnsChain}))

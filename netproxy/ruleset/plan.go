@@ -67,7 +67,7 @@ func NewPlan(env Env, kernel Rules) *Plan {
 	for name, c := range kernel.Chains {
 		for _, r := range c.Rules {
 			if b, ok := blockOf(r.Tag); ok {
-				_, port, _ := strings.Cut(name, "-")
+				_, port, _ := strings.Cut(name, "-") // a chain's name is a prefix such as "any-" and the port's name
 				used[port] = b
 			}
 		}
@@ -111,7 +111,7 @@ func (p *Plan) Wanted() Rules {
 		}
 	}
 	for key, claims := range p.claims {
-		all.Elements[key] = Value{Chain: claims[0].chain}
+		all.Elements[key] = Value{Chain: claims[0].chain} // the winner
 	}
 	return all
 }
@@ -130,15 +130,15 @@ func (p *Plan) Repair(kernel Rules) Change {
 	for _, key := range slices.SortedFunc(maps.Keys(c.Elements), Key.compare) {
 		e := c.Elements[key]
 		switch {
-		case key.Proto == UDP && (e.Was == nil || e.Is == nil):
+		case key.Proto == UDP && (e.Was == nil || e.Is == nil): // a UDP frontend is added or removed
 			c.Flows = append(c.Flows, Flow{Proto: UDP, Addr: key.Addr, Port: key.Port})
-		case key.Map == Slots && e.Was != nil && !serves[e.Was.Backend] && !gone[e.Was.Backend]:
+		case key.Map == Slots && e.Was != nil && !serves[e.Was.Backend] && !gone[e.Was.Backend]: // a backend has left the table
 			gone[e.Was.Backend] = true
 			c.Flows = append(c.Flows, Flow{Proto: UDP, Backend: e.Was.Backend})
 		}
 	}
 	if p.env.ServiceCIDR.IsValid() && !p.env.OtherProxy && !c.Empty() {
-		c.Flows = append(c.Flows, Flow{Astray: p.env.ServiceCIDR})
+		c.Flows = append(c.Flows, Flow{Astray: p.env.ServiceCIDR}) // connections to cluster IPs that no rule has translated
 	}
 	if dns, ok := AddrOf(p.env.DNS.Addr()); ok && !c.Empty() {
 		c.Flows = append(c.Flows, UntranslatedDNS(dns))
@@ -184,7 +184,8 @@ func (p *Plan) Set(name string, s Service) (Change, []Lost, error) {
 	}
 	change := Diff(before, p.renderService(s))
 	change.Flows = flows
-	return change, p.claimFronts(name, old, s, change.Elements), errors.Join(errs...)
+	lost := p.claimFronts(name, old, s, change.Elements) // adds to change.Elements
+	return change, lost, errors.Join(errs...)
 }
 
 // Service returns a Service as the last Set stored it.
@@ -234,7 +235,9 @@ func (p *Plan) assignSlots(port Port) error {
 		p.releaseSlots(port.Name)
 		alloc = &allocation{block: b}
 	}
-	alloc.order, alloc.any, alloc.local = order, cluster, local
+	alloc.order = order
+	alloc.any = cluster
+	alloc.local = local
 	alloc.filled = max(alloc.filled, len(order))
 	p.ports[port.Name] = alloc
 	return nil
@@ -281,7 +284,7 @@ func layout(before []Backend, port Port) (order []Backend, cluster, local span) 
 	order = backends(port.Local)
 	local = span{0, len(order)}
 	rest := slices.DeleteFunc(slices.Clone(all), func(b Backend) bool { return slices.Contains(order, b) })
-	if len(all) == 0 || len(rest)+len(order) == len(all) {
+	if len(all) == 0 || len(rest)+len(order) == len(all) { // port.Any is unused, or includes all local endpoints
 		return append(order, rest...), span{0, len(all)}, local
 	}
 	// Some local endpoints are not in port.Any, as when they are terminating, so the spans cannot overlap.
@@ -344,10 +347,11 @@ func (port Port) firstChain(w Way) string {
 	case w == InsideLocal && len(port.Local) == 0:
 		return discardChain
 	}
-	return map[Way]string{
+	prefixes := map[Way]string{
 		Inside: anyChain, InsideLocal: localChain, Outside: maskedChain,
 		OutsideLocal: outsideChain, Balanced: sourcesChain, BalancedLocal: sourcesChain,
-	}[w] + port.Name
+	}
+	return prefixes[w] + port.Name
 }
 
 // render adds a port's chains and slots, but not the elements for its frontends.
@@ -462,9 +466,10 @@ func (p *Plan) claimFronts(name string, old, updated Service, edits map[Key]Edit
 			slices.SortFunc(after, func(a, b claim) int {
 				return cmp.Or(a.since.Compare(b.since), cmp.Compare(a.service, b.service))
 			})
+			winner := after[0].service
 			for _, other := range after[1:] {
-				if !loses(before, other.service, after[0].service) {
-					lost = append(lost, Lost{Service: other.service, Front: key, To: after[0].service})
+				if alreadyReported := loses(before, other.service, winner); !alreadyReported {
+					lost = append(lost, Lost{Service: other.service, Front: key, To: winner})
 				}
 			}
 		}
@@ -524,7 +529,8 @@ func staleFlows(previous, current Port) (flows []Flow) {
 			flows = append(flows, f) // the frontend was added or removed, so all its flows are stale
 			continue
 		}
-		for _, f.Backend = range gone {
+		for _, backend := range gone {
+			f.Backend = backend
 			flows = append(flows, f)
 		}
 	}

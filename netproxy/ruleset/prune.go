@@ -12,7 +12,7 @@ func (s Service) Pruned(current []*discoveryv1.EndpointSlice) Service {
 	ready, draining := map[Addr]bool{}, map[Addr]bool{}
 	for _, slice := range current {
 		for _, e := range slice.Endpoints {
-			if c, ok := candidateOf(e, ""); ok {
+			if c, ok := candidateOf(e, ""); ok { // no node name, because locality does not matter here
 				ready[c.Addr] = ready[c.Addr] || c.ready
 				draining[c.Addr] = draining[c.Addr] || c.serving && c.Leaving
 			}
@@ -38,6 +38,6 @@ func (s Service) Pruned(current []*discoveryv1.EndpointSlice) Service {
 		p.Any, p.Local = prune(p.Any), prune(p.Local)
 		readyLocal = max(readyLocal, len(only(p.Local, ready)))
 	}
-	s.Check.Local = min(s.Check.Local, readyLocal)
+	s.Check.Local = min(s.Check.Local, readyLocal) // the number of endpoints that the health check node port reports
 	return s
 }

@@ -37,11 +37,11 @@ type Port struct {
 	Name     string // the name of its chains, without their prefixes
 	Proto    uint8
 	Fronts   []Front
-	Any      []Endpoint    // the endpoints for the traffic policy Cluster, sorted
-	Local    []Endpoint    // the endpoints for the traffic policy Local
-	Affinity time.Duration // the session affinity timeout; 0: no affinity
-	Sources  []netip.Prefix
-	Holds    bool // without endpoints, new connections wait: see [Service.Hold]
+	Any      []Endpoint     // the endpoints for the traffic policy Cluster, sorted
+	Local    []Endpoint     // the endpoints for the traffic policy Local
+	Affinity time.Duration  // the session affinity timeout; 0: no affinity
+	Sources  []netip.Prefix // loadBalancerSourceRanges
+	Holds    bool           // without endpoints, new connections wait: see [Service.Hold]
 	// UnlessLocal are the external IPs that are forwarded only while the node itself does not have them.
 	UnlessLocal []Addr
 }
@@ -122,15 +122,18 @@ func ComputeFor(f clusternet.Family, s *corev1.Service, endpointSlices []*discov
 		p.addFronts(addrs(f, s.Spec.ExternalIPs), sp.Port, byTrafficPolicy(outsideLocal, OutsideLocal, Outside))
 		balanced := byTrafficPolicy(outsideLocal, OutsideLocal, Outside)
 		if hasSourceRanges {
-			balanced, p.Sources = byTrafficPolicy(outsideLocal, BalancedLocal, Balanced), sourcesOf(f, s)
+			balanced = byTrafficPolicy(outsideLocal, BalancedLocal, Balanced)
+			p.Sources = sourcesOf(f, s)
 		}
 		p.addFronts(ingressIPs(f, s, sp), sp.Port, balanced)
 		if sp.NodePort != 0 {
-			p.addFronts([]Addr{{}}, sp.NodePort, byTrafficPolicy(outsideLocal, OutsideLocal, Outside))
+			var anyNodeAddress Addr
+			p.addFronts([]Addr{anyNodeAddress}, sp.NodePort, byTrafficPolicy(outsideLocal, OutsideLocal, Outside))
 		}
 		p.selectEndpoints(endpoints(f, sp, endpointSlices, node, zone), insideLocal || outsideLocal)
 		out.Ports = append(out.Ports, p)
-		if out.Check.Port = uint16(s.Spec.HealthCheckNodePort); out.Check.Port != 0 && slices.ContainsFunc(p.Local, func(e Endpoint) bool { return !e.Leaving }) {
+		out.Check.Port = uint16(s.Spec.HealthCheckNodePort)
+		if out.Check.Port != 0 && slices.ContainsFunc(p.Local, func(e Endpoint) bool { return !e.Leaving }) {
 			out.Check.Local = max(out.Check.Local, len(p.Local))
 		}
 	}
@@ -158,7 +161,7 @@ func (p *Port) addFronts(at []Addr, port int32, way Way) {
 type candidate struct {
 	Endpoint
 	ready, serving bool
-	hints          [2]hint
+	hints          [2]hint // its topology hints, for nodes and for zones
 }
 
 // selectEndpoints sets p.Any and p.Local to the ready endpoints. If there are none, it falls back to those
@@ -189,7 +192,9 @@ func endpoints(f clusternet.Family, sp corev1.ServicePort, endpointSlices []*dis
 			continue
 		}
 		for _, port := range s.Ports {
-			if ptr.Deref(port.Name, "") != sp.Name || cmp.Or(ptr.Deref(port.Protocol, ""), corev1.ProtocolTCP) != cmp.Or(sp.Protocol, corev1.ProtocolTCP) || port.Port == nil {
+			sameName := ptr.Deref(port.Name, "") == sp.Name
+			sameProtocol := cmp.Or(ptr.Deref(port.Protocol, ""), corev1.ProtocolTCP) == cmp.Or(sp.Protocol, corev1.ProtocolTCP)
+			if !sameName || !sameProtocol || port.Port == nil {
 				continue
 			}
 			for _, e := range s.Endpoints {
@@ -199,18 +204,18 @@ func endpoints(f clusternet.Family, sp corev1.ServicePort, endpointSlices []*dis
 				}
 				c.hints = hintsOf(e, node, zone)
 				c.Port = uint16(*port.Port)
-				if old, twice := byBackend[c.Backend]; !twice || !old.ready && c.ready {
+				if old, twice := byBackend[c.Backend]; !twice || !old.ready && c.ready { // of duplicates, a ready one wins
 					byBackend[c.Backend] = c
 				}
 			}
 		}
 	}
 	return slices.SortedFunc(maps.Values(byBackend), func(a, b candidate) int {
-		return cmp.Or(cmp.Compare(rank(a), rank(b)), a.compare(b.Backend))
+		return cmp.Or(cmp.Compare(localFirst(a), localFirst(b)), a.compare(b.Backend))
 	})
 }
 
-func rank(c candidate) int {
+func localFirst(c candidate) int {
 	if c.Local {
 		return 0
 	}
@@ -221,7 +226,7 @@ func candidateOf(e discoveryv1.Endpoint, node string) (c candidate, ok bool) {
 	if len(e.Addresses) == 0 {
 		return c, false
 	}
-	a, err := netip.ParseAddr(e.Addresses[0])
+	a, err := netip.ParseAddr(e.Addresses[0]) // as in kube-proxy, further addresses are ignored
 	if err != nil {
 		return c, false
 	}
@@ -278,7 +283,7 @@ func ingressIPs(f clusternet.Family, s *corev1.Service, p corev1.ServicePort) (o
 // addrs returns the texts that are addresses of a family.
 func addrs(f clusternet.Family, texts []string) (out []Addr) {
 	for _, t := range texts {
-		ip := f.First(t)
+		ip := f.First(t) // invalid unless t is an address of the family
 		if a, ok := AddrOf(ip); ok && !ip.IsUnspecified() {
 			out = append(out, a)
 		}

@@ -35,7 +35,7 @@ type (
 	ToMachine struct{ Not bool }
 	// Over matches the transport protocol.
 	Over struct{ Proto uint8 }
-	// Tagged matches the tag in the conntrack mark.
+	// Tagged matches the high byte of the conntrack mark, which is [Plain] or [Masked] for Service connections.
 	Tagged struct{ Tag uint32 }
 	// Returns matches hairpin traffic, whose selected backend is its own source.
 	Returns struct{}
@@ -49,7 +49,7 @@ type (
 	Dispatch struct{ In Map }
 	// Pick sets the conntrack mark to First, First+1, … First+Of-1, round-robin.
 	Pick struct{ First, Of uint32 }
-	// Forward translates the destination to the backend of the mark's slot.
+	// Forward translates the destination to the backend whose number (its slot) is in the conntrack mark.
 	Forward struct{}
 	// Masquerade translates the source to an address of the node.
 	Masquerade struct{}
@@ -134,7 +134,7 @@ func text(do []Statement) string {
 	return strings.Join(words, " ")
 }
 
-// version is part of every tag. Increment it when a statement's encoding changes but its text does not, so
+// version is part of every [Rule.Tag]. Increment it when a statement's encoding changes but its text does not, so
 // that the rules of an older agent are replaced.
 const version = "1"
 

@@ -14,14 +14,14 @@ const tunnelPortChain = "tunnel-port"
 // The sender's node must drop them, because after masquerading they look like its own tunnel traffic.
 // It does not know every address of the other nodes, so only pods remain reachable at that port.
 func (e Env) addTunnelGuard(r Rules) {
-	multiNode := len(e.Agents) > 0
+	multiNode := len(e.Agents) > 0                 // only then are there ports for traffic between agents
 	if !multiNode || e.Family != clusternet.IPv4 { // the tunnel has no IPv6 socket
 		return
 	}
 	r.Chains[TunnelGuard.String()] = Chain{TunnelGuard, []Rule{rule(Over{UDP}, ToPort{api.TunnelPort}, Goto{tunnelPortChain})}}
 	if e.ClusterCIDR.IsValid() {
-		r.append(tunnelPortChain, To{Prefix: e.ClusterCIDR}, ToMachine{Not: true}, Return{})
-		r.append(tunnelPortChain, To{Prefix: e.ClusterCIDR}, Drop{}) // this node's address in the pod network
+		r.append(tunnelPortChain, To{Prefix: e.ClusterCIDR}, ToMachine{Not: true}, Return{}) // to a pod
+		r.append(tunnelPortChain, To{Prefix: e.ClusterCIDR}, Drop{})                         // this node's address in the pod network
 		r.append(tunnelPortChain, From{Prefix: e.ClusterCIDR}, Drop{})
 	}
 	r.append(tunnelPortChain, FromPodLink{}, Drop{}) // with a forged source

@@ -23,7 +23,7 @@ func NewNS(t testing.TB) netns.NsHandle {
 	defer old.Close()
 	ns, err := netns.New()
 	if err != nil {
-		t.Fatalf("a network namespace is needed, and root to make it: %v", err)
+		t.Fatalf("create a network namespace (requires root): %v", err)
 	}
 	if err := netns.Set(old); err != nil {
 		panic(err) // this thread must not keep running in the wrong namespace

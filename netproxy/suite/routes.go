@@ -21,11 +21,11 @@ type RoutesSubject struct {
 	RemoveRoute  func(t *testing.T, pods netip.Prefix)
 	LeadRoute    func(t *testing.T, pods netip.Prefix, via netip.Addr) // sets a route over Link, marked as Troupe's
 	RemoveTunnel func(t *testing.T)
-	StopTunnel   func(t *testing.T) // sets its link down
-	RemoveEnd    func(t *testing.T, end pathset.MAC)
+	StopTunnel   func(t *testing.T)                                 // sets its link down
+	RemoveEnd    func(t *testing.T, end pathset.MAC)                // deletes an FDB entry
 	LeadEnd      func(t *testing.T, end pathset.MAC, to netip.Addr) // sets an FDB entry
-	RemoveHop    func(t *testing.T, hop netip.Addr)
-	SetMTU       func(t *testing.T, mtu int) // of Link
+	RemoveHop    func(t *testing.T, hop netip.Addr)                 // deletes a neighbour entry
+	SetMTU       func(t *testing.T, mtu int)                        // of Link
 }
 
 // Link is the only link of the host under test.
@@ -33,11 +33,12 @@ var Link = pathset.Link{Name: "eth0", MTU: 1500, Prefixes: []netip.Prefix{netip.
 
 var self = pathset.Machine{Name: "self", Addr: netip.MustParseAddr("192.0.2.1"), Pods: netip.MustParsePrefix("10.64.0.0/24")}
 
-// onLinkNode shares the link with self, far does not.
+// onLinkNode returns a node on the same link as self.
 func onLinkNode(n int) pathset.Machine {
 	return pathset.Machine{Name: fmt.Sprint("near", n), Addr: netip.AddrFrom4([4]byte{192, 0, 2, byte(n)}), Pods: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 64, byte(n), 0}), 24)}
 }
 
+// tunnelledNode returns a node in another subnet than self.
 func tunnelledNode(n int) pathset.Machine {
 	return pathset.Machine{Name: fmt.Sprint("far", n), Addr: netip.AddrFrom4([4]byte{198, 51, 100, byte(n)}), Pods: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 65, byte(n), 0}), 24)}
 }
@@ -64,11 +65,11 @@ func RunRoutes(t *testing.T, subject func(t *testing.T) RoutesSubject) {
 			t.Fatalf("%v: %+v", err, c)
 		}
 		if d := cmp.Diff(want.String(), read(t, s).String()); d != "" {
-			t.Fatalf("not as wanted (-want +got):\n%s", d)
+			t.Fatalf("paths after Change (-want +got):\n%s", d)
 		}
 	}
 	for name, test := range map[string]func(t *testing.T, s RoutesSubject){
-		"at first there is a link and no route": func(t *testing.T, s RoutesSubject) {
+		"a new host has one link and no routes": func(t *testing.T, s RoutesSubject) {
 			links, err := s.Routes.Links(ctx)
 			if err != nil {
 				t.Fatal(err)
@@ -77,10 +78,10 @@ func RunRoutes(t *testing.T, subject func(t *testing.T) RoutesSubject) {
 				t.Errorf("links (-want +got):\n%s", d)
 			}
 			if got := read(t, s).String(); got != "" {
-				t.Errorf("paths %s", got)
+				t.Errorf("got paths %s, want none", got)
 			}
 		},
-		"what is read is what was written": func(t *testing.T, s RoutesSubject) {
+		"Read returns what Change has written": func(t *testing.T, s RoutesSubject) {
 			seed := rand.Uint64()
 			t.Logf("seed %d", seed)
 			r := rand.New(rand.NewPCG(seed, 0))
@@ -107,41 +108,41 @@ func RunRoutes(t *testing.T, subject func(t *testing.T) RoutesSubject) {
 			}
 			reconcile(t, s, desired())
 		},
-		"a tunnel that is sent from elsewhere is made anew": func(t *testing.T, s RoutesSubject) {
+		"a new local address re-creates the tunnel": func(t *testing.T, s RoutesSubject) {
 			reconcile(t, s, desired(onLinkNode(2), tunnelledNode(2), tunnelledNode(3)))
 			moved := desired(onLinkNode(2), tunnelledNode(2), tunnelledNode(3))
 			moved.Tunnel.Local, moved.Tunnel.MTU = netip.Addr{}, 1400
 			reconcile(t, s, moved)
 		},
-		"what others do is repaired": func(t *testing.T, s RoutesSubject) {
+		"changes by another program are repaired": func(t *testing.T, s RoutesSubject) {
 			want := desired(onLinkNode(2), onLinkNode(3), tunnelledNode(2), tunnelledNode(3))
 			reconcile(t, s, want)
 			for what, tamper := range map[string]func(){
-				"a route gone":                  func() { s.RemoveRoute(t, onLinkNode(2).Pods) },
-				"a route elsewhere":             func() { s.LeadRoute(t, onLinkNode(2).Pods, onLinkNode(3).Addr) },
-				"a route too many":              func() { s.LeadRoute(t, onLinkNode(9).Pods, onLinkNode(9).Addr) },
-				"a route of the tunnel gone":    func() { s.RemoveRoute(t, tunnelledNode(2).Pods) },
-				"the tunnel gone":               func() { s.RemoveTunnel(t) },
-				"the tunnel down":               func() { s.StopTunnel(t) },
-				"a far end gone":                func() { s.RemoveEnd(t, pathset.EndOf(tunnelledNode(2).Addr)) },
-				"a far end elsewhere":           func() { s.LeadEnd(t, pathset.EndOf(tunnelledNode(2).Addr), tunnelledNode(3).Addr) },
-				"a far end too many":            func() { s.LeadEnd(t, pathset.EndOf(tunnelledNode(9).Addr), tunnelledNode(9).Addr) },
-				"a neighbour of a far end gone": func() { s.RemoveHop(t, pathset.Hop(tunnelledNode(2).Pods)) },
+				"route deleted":                        func() { s.RemoveRoute(t, onLinkNode(2).Pods) },
+				"route with the wrong next hop":        func() { s.LeadRoute(t, onLinkNode(2).Pods, onLinkNode(3).Addr) },
+				"extra route":                          func() { s.LeadRoute(t, onLinkNode(9).Pods, onLinkNode(9).Addr) },
+				"tunnel route deleted":                 func() { s.RemoveRoute(t, tunnelledNode(2).Pods) },
+				"tunnel deleted":                       func() { s.RemoveTunnel(t) },
+				"tunnel set down":                      func() { s.StopTunnel(t) },
+				"FDB entry deleted":                    func() { s.RemoveEnd(t, pathset.EndOf(tunnelledNode(2).Addr)) },
+				"FDB entry with the wrong destination": func() { s.LeadEnd(t, pathset.EndOf(tunnelledNode(2).Addr), tunnelledNode(3).Addr) },
+				"extra FDB entry":                      func() { s.LeadEnd(t, pathset.EndOf(tunnelledNode(9).Addr), tunnelledNode(9).Addr) },
+				"neighbour entry deleted":              func() { s.RemoveHop(t, pathset.Hop(tunnelledNode(2).Pods)) },
 			} {
 				tamper()
 				if pathset.Diff(read(t, s), want).Empty() {
-					t.Errorf("%s: nothing to repair", what)
+					t.Errorf("%s: Read does not show the change", what)
 				}
 				reconcile(t, s, want)
 			}
 		},
-		"what others do is heard": func(t *testing.T, s RoutesSubject) {
+		"Watch reports changes by another program": func(t *testing.T, s RoutesSubject) {
 			reconcile(t, s, desired(onLinkNode(2), tunnelledNode(2)))
 			for what, tamper := range map[string]func(){
-				"a route gone":    func() { s.RemoveRoute(t, onLinkNode(2).Pods) },
-				"a far end gone":  func() { s.RemoveEnd(t, pathset.EndOf(tunnelledNode(2).Addr)) },
-				"the tunnel gone": func() { s.RemoveTunnel(t) },
-				"a link changed":  func() { s.SetMTU(t, 1400) },
+				"route deleted":     func() { s.RemoveRoute(t, onLinkNode(2).Pods) },
+				"FDB entry deleted": func() { s.RemoveEnd(t, pathset.EndOf(tunnelledNode(2).Addr)) },
+				"tunnel deleted":    func() { s.RemoveTunnel(t) },
+				"link MTU changed":  func() { s.SetMTU(t, 1400) },
 			} {
 				reconcile(t, s, desired(onLinkNode(2), tunnelledNode(2)))
 				notified := make(chan struct{}, 100)
@@ -153,23 +154,23 @@ func RunRoutes(t *testing.T, subject func(t *testing.T) RoutesSubject) {
 				select {
 				case <-notified:
 				case <-time.After(3 * time.Minute):
-					t.Errorf("%s: not heard", what)
+					t.Errorf("%s: Watch did not report the change", what)
 				}
 				stop()
 			}
 		},
-		"a route over a link that is not there is refused": func(t *testing.T, s RoutesSubject) {
+		"a route over a missing link is rejected": func(t *testing.T, s RoutesSubject) {
 			p := desired(onLinkNode(2))
 			p.Routes[onLinkNode(2).Pods] = pathset.Route{Link: "eth9", Via: onLinkNode(2).Addr, Src: pathset.Hop(self.Pods)}
 			if err := s.Routes.Change(ctx, pathset.Diff(pathset.None(), p)); err == nil {
-				t.Error("no error")
+				t.Error("Change succeeded, want an error")
 			}
 		},
-		"a route by a hop that no link leads to is refused": func(t *testing.T, s RoutesSubject) {
+		"a route with an unreachable next hop is rejected": func(t *testing.T, s RoutesSubject) {
 			p := desired(onLinkNode(2))
 			p.Routes[onLinkNode(2).Pods] = pathset.Route{Link: "eth0", Via: netip.MustParseAddr("198.51.100.1"), Src: pathset.Hop(self.Pods)}
 			if err := s.Routes.Change(ctx, pathset.Diff(pathset.None(), p)); err == nil {
-				t.Error("no error")
+				t.Error("Change succeeded, want an error")
 			}
 		},
 	} {

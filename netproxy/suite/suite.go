@@ -48,15 +48,18 @@ func Run(t *testing.T, subject func(t *testing.T) Subject) { RunIn(t, addrtest.I
 // RunIn runs the suite on a table of one family.
 func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subject) {
 	f := fixtures{family}
-	ctx, env, clusterIP, service := context.Background(), f.env(), f.clusterIP, f.service
+	ctx := context.Background()
+	env := f.env()
+	clusterIP := f.clusterIP
+	service := f.service
 	for name, test := range map[string]func(t *testing.T, s Subject){
-		"an empty one": func(t *testing.T, s Subject) {
+		"a new table is empty": func(t *testing.T, s Subject) {
 			r, err := s.Table.Read(ctx)
 			if err != nil || !ruleset.Diff(ruleset.NewRules(), r).Empty() {
-				t.Errorf("rules %v, error %v", r, err)
+				t.Errorf("Read returned %v, %v; want no rules", r, err)
 			}
 		},
-		"what is read is what was written": func(t *testing.T, s Subject) {
+		"Read returns what Change has written": func(t *testing.T, s Subject) {
 			seed := rand.Uint64()
 			t.Logf("seed %d", seed)
 			w := f.newRandomChanges(rand.New(rand.NewPCG(seed, 0)))
@@ -65,7 +68,7 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 				w.step(t, s.Table)
 			}
 		},
-		"a table that stands is gone on with": func(t *testing.T, s Subject) {
+		"a new plan adopts an existing table unchanged": func(t *testing.T, s Subject) {
 			w := f.newRandomChanges(rand.New(rand.NewPCG(1, 2)))
 			w.begin(t, s.Table)
 			for range 20 {
@@ -83,10 +86,10 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 			}
 			again.Settle()
 			if c := again.Repair(kernel); len(c.Chains)+len(c.Elements)+len(c.Stores) > 0 {
-				t.Errorf("there is something to do: chains %v, elements %v, maps %v", c.Chains, c.Elements, c.Stores)
+				t.Errorf("want no changes, got chains %v, elements %v, maps %v", c.Chains, c.Elements, c.Stores)
 			}
 		},
-		"a change of what is not there changes nothing": func(t *testing.T, s Subject) {
+		"deleting a missing element fails atomically": func(t *testing.T, s Subject) {
 			p := ruleset.NewPlan(env, ruleset.NewRules())
 			setService(t, p, "default/a", service(1, 2))
 			if err := s.Table.Change(ctx, p.Repair(ruleset.NewRules())); err != nil {
@@ -96,7 +99,7 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 			s.RemoveOne(t, clusterIP(1))
 			c := setService(t, p, "default/a", ruleset.Service{})
 			if err := s.Table.Change(ctx, c); !errors.Is(err, netproxy.ErrDiffers) {
-				t.Fatalf("error %v", err)
+				t.Fatalf("Change returned %v, want ErrDiffers", err)
 			}
 			got, err := s.Table.Read(ctx)
 			if err != nil {
@@ -118,17 +121,17 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 			}
 			a, b := p.Counting("default/a"), p.Counting("default/b")
 			if len(a) != 1 || len(b) != 1 {
-				t.Fatalf("chains that count: %q and %q", a, b)
+				t.Fatalf("got counting chains %q and %q, want one for each Service", a, b)
 			}
 			for range 3 {
 				s.Connect(t, clusterIP(1))
 			}
-			n, err := s.Table.Count(ctx, []string{a[0], "services", b[0], "none"})
+			n, err := s.Table.Count(ctx, []string{a[0], "services", b[0], "none"}) // "services" has no counter, and "none" does not exist
 			if err != nil || len(n) != 2 || n[a[0]] != 3 || n[b[0]] != 0 {
-				t.Errorf("%v, %v", n, err)
+				t.Errorf("Count returned %v, %v; want only 3 for Service a and 0 for Service b", n, err)
 			}
 		},
-		"what others do is repaired": func(t *testing.T, s Subject) {
+		"changes by another program are repaired": func(t *testing.T, s Subject) {
 			p := ruleset.NewPlan(env, ruleset.NewRules())
 			setService(t, p, "default/a", service(1, 2))
 			setService(t, p, "default/b", service(2, 2))
@@ -148,7 +151,7 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 				}
 				c := p.Repair(got)
 				if c.Empty() {
-					t.Error("nothing to repair")
+					t.Error("Read does not show the other program's change")
 				}
 				if err := s.Table.Change(ctx, c); err != nil {
 					t.Fatal(err)
@@ -156,7 +159,7 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 				checkTable(t, s.Table, p)
 			}
 		},
-		"what others do is heard, and what is done here is not": func(t *testing.T, s Subject) {
+		"Watch reports only changes by another program": func(t *testing.T, s Subject) {
 			p := ruleset.NewPlan(env, ruleset.NewRules())
 			if err := s.Table.Change(ctx, p.Repair(ruleset.NewRules())); err != nil {
 				t.Fatal(err)
@@ -176,13 +179,13 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 			select {
 			case <-notified:
 			case <-time.After(3 * time.Minute):
-				t.Fatal("not heard")
+				t.Fatal("Watch did not report the deleted table")
 			}
 			if r, err := s.Table.Read(ctx); err != nil || len(r.Chains) > 0 {
-				t.Errorf("error %v; heard while the table has %d chains", err, len(r.Chains))
+				t.Errorf("Read after the notification: error %v, %d chains; want an empty table", err, len(r.Chains))
 			}
 		},
-		"a removed table is made anew": func(t *testing.T, s Subject) {
+		"a deleted table is re-created": func(t *testing.T, s Subject) {
 			p := ruleset.NewPlan(env, ruleset.NewRules())
 			setService(t, p, "default/a", service(1, 2))
 			if err := s.Table.Change(ctx, p.Repair(ruleset.NewRules())); err != nil {
@@ -190,7 +193,7 @@ func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subj
 			}
 			s.Remove(t)
 			if err := s.Table.Change(ctx, setService(t, p, "default/a", service(1, 3))); !errors.Is(err, netproxy.ErrDiffers) {
-				t.Errorf("error %v", err)
+				t.Errorf("Change returned %v, want ErrDiffers", err)
 			}
 			if err := s.Table.Change(ctx, p.Repair(ruleset.NewRules())); err != nil {
 				t.Fatal(err)
@@ -223,7 +226,7 @@ func checkTable(t *testing.T, table netproxy.Table, p *ruleset.Plan) {
 func checkEqual(t *testing.T, got, want ruleset.Rules) {
 	t.Helper()
 	if d := ruleset.Diff(got, want); !d.Empty() {
-		t.Fatalf("the table is not as wanted: chains %v, elements %v, maps %v", d.Chains, d.Elements, d.Stores)
+		t.Fatalf("the table differs from the desired one in chains %v, elements %v, maps %v", d.Chains, d.Elements, d.Stores)
 	}
 }
 
@@ -267,7 +270,7 @@ func (w *randomChanges) step(t *testing.T, table netproxy.Table) {
 	id := w.r.IntN(8)
 	s := w.service(id, w.r.IntN(7))
 	p := &s.Ports[0]
-	way := ruleset.Way(w.r.IntN(int(ruleset.BalancedLocal) + 1))
+	way := ruleset.Way(w.r.IntN(int(ruleset.BalancedLocal) + 1)) // a random traffic policy
 	p.Fronts = append(p.Fronts, ruleset.Front{Port: uint16(30000 + w.r.IntN(4)), Way: way})
 	p.Sources = []netip.Prefix{w.prefix("198.51.100.0/24")}
 	switch {

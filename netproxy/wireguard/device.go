@@ -38,9 +38,9 @@ func PublicKey(private mesh.Key) mesh.Key { return mesh.Key(wgtypes.Key(private)
 // Device is the open interface.
 type Device struct {
 	client    *wgctrl.Client
-	name      string // for client
+	name      string // the name by which client finds the interface
 	index     int
-	userspace bool
+	userspace bool // wireguard-go implements it instead of the kernel
 }
 
 // Exists reports whether the host has the interface.
@@ -53,7 +53,8 @@ func Exists() bool {
 func Open(c Config) (*Device, error) {
 	d, err := open(c)
 	if errors.Is(err, errUnusable) {
-		if err = removeLink(c.RunDir); err == nil {
+		err = removeLink(c.RunDir)
+		if err == nil {
 			d, err = open(c)
 		}
 	}
@@ -78,7 +79,8 @@ func open(c Config) (*Device, error) {
 		return nil, err
 	}
 	d := &Device{name: pathset.MeshName, index: link.Attrs().Index}
-	if d.userspace = link.Type() != "wireguard"; d.userspace {
+	d.userspace = link.Type() != "wireguard"
+	if d.userspace {
 		d.name = socketName(c.RunDir)
 	}
 	if d.client, err = wgctrl.New(); err != nil { // after create, which loads the kernel module
@@ -193,7 +195,8 @@ func (d *Device) Apply(changes []meshplan.Change) error {
 
 // Remove removes the interface with its routes and rules, and ends troupe-wireguard.
 func Remove(runDir string) error {
-	guardErr := errors.Join(setPlaintextGuard(clusternet.IPv4, netip.Prefix{}), setPlaintextGuard(clusternet.IPv6, netip.Prefix{}))
+	var noGuard netip.Prefix // removes the rule that drops unencrypted pod traffic
+	guardErr := errors.Join(setPlaintextGuard(clusternet.IPv4, noGuard), setPlaintextGuard(clusternet.IPv6, noGuard))
 	if err := errors.Join(guardErr, removeLink(runDir), removeRoutes()); err != nil {
 		return fmt.Errorf("remove the WireGuard interface %s: %w", pathset.MeshName, err)
 	}

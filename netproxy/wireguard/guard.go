@@ -52,7 +52,8 @@ func setPlaintextGuard(f clusternet.Family, cluster netip.Prefix) error {
 func guardRule(f clusternet.Family, cluster netip.Prefix) []expr.Any {
 	const register = unix.NFT_REG_1
 	// The source address starts at byte 12 of an IPv4 header, and at byte 8 of an IPv6 header.
-	sourceOffset, size := clusternet.Select[uint32](f, 12, 8), uint32(f.Bits()/8)
+	sourceOffset := clusternet.Select[uint32](f, 12, 8)
+	size := uint32(f.Bits() / 8)
 	rule := []expr.Any{
 		&expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: sourceOffset, Len: size},
 		&expr.Bitwise{SourceRegister: register, DestRegister: register, Len: size, Mask: net.CIDRMask(cluster.Bits(), f.Bits()), Xor: make([]byte, size)},

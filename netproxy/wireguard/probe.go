@@ -29,7 +29,7 @@ const (
 	flagReply  = 1 << 0
 	flagReport = 1 << 1
 	flagLarge  = 1 << 2
-	flagEcho   = 1 << 3 // never sent
+	flagEcho   = 1 << 3 // marks an ICMP echo reply internally; never sent
 
 	headerSize = 1 + 8
 	udpHeaders = ipv4.HeaderLen + 8
@@ -50,7 +50,7 @@ type Prober struct {
 	handler ProbeHandler
 	udp     *net.UDPConn
 	icmp    net.PacketConn
-	epoch   time.Time
+	epoch   time.Time // the timestamps count from here
 	echoID  int
 	reading sync.WaitGroup
 }
@@ -111,12 +111,15 @@ func (p *Prober) readUDP() {
 		if err != nil || n < headerSize || source.Port() != mesh.ProbePort {
 			continue
 		}
-		packet, from := buffer[:n], source.Addr().Unmap()
-		if packet[0]&flagReply != 0 {
+		packet := buffer[:n]
+		from := source.Addr().Unmap()
+		flags := packet[0]
+		if flags&flagReply != 0 {
 			p.handleReply(from, packet)
-		} else if reaches, ok := p.handler.Requested(from, packet[0]&flagReport != 0); ok {
-			reply := append([]byte{packet[0] | flagReply}, packet[1:headerSize]...)
-			if packet[0]&flagLarge != 0 {
+		} else if reaches, ok := p.handler.Requested(from, flags&flagReport != 0); ok {
+			timestamp := packet[1:headerSize]
+			reply := append([]byte{flags | flagReply}, timestamp...)
+			if flags&flagLarge != 0 {
 				reply = append(reply, packet[headerSize:]...)
 			}
 			for _, addr := range reaches {
@@ -147,8 +150,11 @@ func (p *Prober) readICMP() {
 }
 
 func (p *Prober) handleReply(from netip.Addr, packet []byte) {
-	r := meshplan.Reply{From: from, Report: packet[0]&flagReport != 0, Large: packet[0]&flagLarge != 0, Echo: packet[0]&flagEcho != 0}
-	if r.RoundTrip = time.Since(p.epoch) - time.Duration(binary.BigEndian.Uint64(packet[1:])); r.RoundTrip < 0 || r.RoundTrip > maxRoundTrip {
+	flags := packet[0]
+	sentAt := time.Duration(binary.BigEndian.Uint64(packet[1:]))
+	r := meshplan.Reply{From: from, Report: flags&flagReport != 0, Large: flags&flagLarge != 0, Echo: flags&flagEcho != 0}
+	r.RoundTrip = time.Since(p.epoch) - sentAt
+	if r.RoundTrip < 0 || r.RoundTrip > maxRoundTrip {
 		return
 	}
 	for addr := range slices.Chunk(packet[headerSize:], 4) {

@@ -15,7 +15,7 @@ import (
 )
 
 // overhead is what WireGuard adds to a packet over IPv6. An endpoint can change to that family at any time.
-const overhead = 40 + 8 + 32
+const overhead = 40 + 8 + 32 // IPv6, UDP and WireGuard
 
 // Underlay returns the addresses at which other nodes may reach this host, and the MTU inside the
 // tunnel. The addresses are nodeIP, the other addresses of its interface, and all public addresses.
@@ -35,7 +35,8 @@ func Underlay(nodeIP netip.Addr) (networks []netip.Prefix, mtu int, err error) {
 	const loopback = 1 // the index of lo, which has the virtual IPs that move between nodes
 	const unusable = unix.IFA_F_TEMPORARY | unix.IFA_F_DEPRECATED | unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
 	for _, a := range addrs {
-		p, sameLink := prefixOf(a.IPNet), a.LinkIndex == link.Attrs().Index
+		p := prefixOf(a.IPNet)
+		sameLink := a.LinkIndex == link.Attrs().Index
 		if p.Addr() == nodeIP || a.Flags&unusable != 0 || a.LinkIndex == loopback {
 			continue
 		}
@@ -46,12 +47,13 @@ func Underlay(nodeIP netip.Addr) (networks []netip.Prefix, mtu int, err error) {
 	}
 	slices.SortFunc(networks, netip.Prefix.Compare)
 	networks = slices.Insert(networks, 0, prefixOf(addrs[nodeIPIndex].IPNet))
-	return networks[:min(len(networks), mesh.MaxAddresses)], min(max(link.Attrs().MTU-overhead, mesh.MinMTU), mesh.MaxMTU), nil
+	mtu = min(max(link.Attrs().MTU-overhead, mesh.MinMTU), mesh.MaxMTU)
+	return networks[:min(len(networks), mesh.MaxAddresses)], mtu, nil
 }
 
 // isOnTunnel reports whether a is on the mesh's interface or on the VXLAN link. Such an address of a
 // public pod range must not become an endpoint.
 func isOnTunnel(a netlink.Addr) bool {
-	link, err := netlink.LinkByIndex(a.LinkIndex) // IPv6 addresses have no labels
+	link, err := netlink.LinkByIndex(a.LinkIndex) // a.Label would name the link, but only for IPv4
 	return err != nil || strings.HasPrefix(link.Attrs().Name, pathset.TunnelPrefix)
 }

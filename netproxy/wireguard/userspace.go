@@ -44,9 +44,14 @@ func startUserspace(c Config) error {
 	}
 	defer messages.Close()
 	cmd := exec.Command(program, "--run-dir", c.RunDir, "--interface", pathset.MeshName, "--socket", socketName(c.RunDir), fmt.Sprint("--port=", c.Port))
-	// The agent's environment can hold tokens.
-	cmd.Dir, cmd.Env, cmd.Stderr, cmd.SysProcAttr = "/", []string{}, stderr, &syscall.SysProcAttr{Setsid: true}
-	if err := errors.Join(cmd.Start(), stderr.Close(), messages.SetReadDeadline(time.Now().Add(startTimeout))); err != nil {
+	cmd.Dir = "/"
+	cmd.Env = []string{} // the agent's environment can hold tokens
+	cmd.Stderr = stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // the process outlives the agent
+	startErr := cmd.Start()
+	closeErr := stderr.Close() // now only the process has the pipe's write end
+	deadlineErr := messages.SetReadDeadline(time.Now().Add(startTimeout))
+	if err := errors.Join(startErr, closeErr, deadlineErr); err != nil {
 		return err
 	}
 	go func() { _ = cmd.Wait() }() // the interface disappears with the process

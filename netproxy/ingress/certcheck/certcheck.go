@@ -31,19 +31,21 @@ const (
 // Flaw is a reason for a client to reject a certificate.
 type Flaw struct {
 	Code  string
-	Text  string // continues "a certificate that"
+	Text  string // completes the sentence "… a certificate that", as in "is not for servers"
 	Fatal bool   // every client rejects the certificate now
 }
 
 // Summary is what the checks need of a chain.
 type Summary struct {
-	// Trust continues "a certificate that". It is empty if a public CA seems to be the issuer.
+	// Trust says which clients accept the issuer, worded like [Flaw.Text]. It is empty if a public CA seems to be the issuer.
 	Trust string
 
-	names                             []string
-	commonName, issuer                string
-	notBefore, notAfter, issuerExpiry time.Time
-	clientOnly, lacksIssuer           bool
+	names               []string
+	commonName, issuer  string
+	notBefore, notAfter time.Time
+	issuerExpiry        time.Time // zero if the chain does not include the issuer
+	clientOnly          bool      // its extended key usage excludes servers
+	lacksIssuer         bool      // an intermediate certificate seems to be missing
 }
 
 // Summarize returns an error if the proxy cannot serve c.
@@ -61,7 +63,7 @@ func Summarize(c *table.Certificate) (*Summary, error) {
 		s.Trust = "is self-signed, so only clients that trust it accept it"
 		return s, nil
 	}
-	for _, der := range pair.Certificate[1:] {
+	for _, der := range pair.Certificate[1:] { // the chain after the leaf
 		if ca, err := x509.ParseCertificate(der); err == nil && bytes.Equal(ca.RawSubject, leaf.RawIssuer) && ca.NotAfter.After(s.issuerExpiry) {
 			s.issuerExpiry = ca.NotAfter
 		}
@@ -70,7 +72,7 @@ func Summarize(c *table.Certificate) (*Summary, error) {
 	public := slices.ContainsFunc(leaf.Extensions, func(e pkix.Extension) bool { return e.Id.String() == timestampsOID })
 	needsIntermediate := public || len(pair.Certificate) > 1 || strings.Contains(strings.ToLower(s.issuer), "intermediate")
 	s.lacksIssuer = s.issuerExpiry.IsZero() && needsIntermediate
-	if !public || strings.Contains(s.issuer, "STAGING") {
+	if !public || strings.Contains(s.issuer, "STAGING") { // the names of Let's Encrypt's untrusted test CAs contain "STAGING"
 		s.Trust = fmt.Sprintf("is from the CA %.64q, which does not seem to be public, so clients must trust that CA", s.issuer)
 		if s.issuerExpiry.IsZero() {
 			s.Trust += "; if it is an intermediate CA, append its certificate to tls.crt"
@@ -83,7 +85,7 @@ func Summarize(c *table.Certificate) (*Summary, error) {
 func checkOrder(c *table.Certificate) error {
 	rest := *c
 	for i := 1; i < maxChain && !c.TooLarge(); i++ {
-		_, rest.Chain = pem.Decode(rest.Chain)
+		_, rest.Chain = pem.Decode(rest.Chain) // drop the first certificate
 		if _, err := rest.Parse(); err == nil {
 			return errors.New("the chain is in the wrong order: put the server's certificate first in tls.crt")
 		}
@@ -119,7 +121,7 @@ func (s *Summary) Check(host string, now time.Time) *Flaw {
 		return fatal(Expired, "depends on the CA certificate %.64q, which expired on %s: put the current chain in tls.crt", s.issuer, formatTime(s.issuerExpiry))
 	case s.lacksIssuer:
 		return &Flaw{Code: "CertificateChainIncomplete", Text: fmt.Sprintf("lacks the intermediate certificate %.64q, so many clients reject it: put the full chain in tls.crt", s.issuer)}
-	case s.notAfter.Sub(now) < min(s.notAfter.Sub(s.notBefore)/10, maxExpiryNotice):
+	case s.notAfter.Sub(now) < min(s.notAfter.Sub(s.notBefore)/10, maxExpiryNotice): // in the last tenth of its lifetime
 		return &Flaw{Code: "CertificateExpiresSoon", Text: fmt.Sprintf("expires on %s: renew it", formatTime(s.notAfter))}
 	}
 	return nil

@@ -64,7 +64,7 @@ type Message struct {
 type Conn struct {
 	conn    *net.UnixConn
 	decoder *json.Decoder
-	oob     []byte
+	oob     []byte     // the buffer for out-of-band data, which carries the file descriptors (4 bytes each)
 	files   []*os.File // received, and not yet returned with a message
 
 	sending sync.Mutex
@@ -93,7 +93,8 @@ func (c *Conn) Send(m Message, sockets map[uint16]syscall.Conn) error {
 		if err != nil {
 			return fmt.Errorf("pass the socket of port %d: %w", port, err)
 		}
-		fds, m.Ports = append(fds, fd), append(m.Ports, port)
+		fds = append(fds, fd)
+		m.Ports = append(m.Ports, port)
 	}
 	data, err := json.Marshal(m)
 	if err != nil {
@@ -105,7 +106,7 @@ func (c *Conn) Send(m Message, sockets map[uint16]syscall.Conn) error {
 		return err
 	}
 	if len(fds) > 0 {
-		n, _, err := c.conn.WriteMsgUnix(data[:1], unix.UnixRights(fds...), nil)
+		n, _, err := c.conn.WriteMsgUnix(data[:1], unix.UnixRights(fds...), nil) // the descriptors travel with the first byte
 		if err != nil {
 			return err
 		}
@@ -115,7 +116,7 @@ func (c *Conn) Send(m Message, sockets map[uint16]syscall.Conn) error {
 	return err
 }
 
-// duplicate avoids os.File.Fd, which would switch the shared socket to blocking mode.
+// duplicate returns a new file descriptor for socket. It avoids os.File.Fd, which would switch the shared socket to blocking mode.
 func duplicate(socket syscall.Conn) (fd int, err error) {
 	raw, err := socket.SyscallConn()
 	if err != nil {
@@ -127,7 +128,8 @@ func duplicate(socket syscall.Conn) (fd int, err error) {
 
 // Receive returns the next message.
 func (c *Conn) Receive() (m Message, err error) {
-	if err = c.decoder.Decode(&m); err == nil && len(m.Ports) > len(c.files) {
+	err = c.decoder.Decode(&m)
+	if err == nil && len(m.Ports) > len(c.files) {
 		err = errors.New("a control message arrived without its sockets")
 	}
 	if err != nil {
@@ -139,16 +141,18 @@ func (c *Conn) Receive() (m Message, err error) {
 	}
 	m.Sockets = map[uint16]*net.TCPListener{}
 	for _, port := range m.Ports {
-		l, _ := net.FileListener(c.files[0]) // after a failure the port has no socket, which the receiver notices
+		file := c.files[0]             // the files arrive in the order of the ports
+		l, _ := net.FileListener(file) // after a failure the port has no socket, which the receiver notices
 		if socket, ok := l.(*net.TCPListener); ok {
 			m.Sockets[port] = socket
 		}
-		c.files[0].Close()
+		file.Close()
 		c.files = c.files[1:]
 	}
 	return m, nil
 }
 
+// read supplies the JSON decoder with data, and appends the descriptors that arrive with it to c.files.
 func (c *Conn) read(p []byte) (int, error) {
 	n, oobn, _, _, err := c.conn.ReadMsgUnix(p, c.oob)
 	if err != nil {

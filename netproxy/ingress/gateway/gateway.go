@@ -83,7 +83,7 @@ type Config struct {
 	Hosts   []table.Host
 }
 
-// Scope returns the scope of a Gateway's hosts on a port.
+// Scope returns the name under which the route table groups a Gateway's hosts on a port.
 func Scope(gateway api.Key, port uint16) string {
 	return fmt.Sprintf("gateway/%s/%s:%d", gateway.Namespace, gateway.Name, port)
 }
@@ -144,13 +144,15 @@ func (t *translation) run() Result {
 			refusal = problemf("InvalidParameters", "the GatewayClass %s has a parametersRef, but Troupe takes no parameters: remove it", c.Name)
 		}
 		t.report(c.Key, "", refusal)
-		classes[c.Name], result.Classes[c.Key] = refusal, []metav1.Condition{refusal.condition("", Accepted)}
+		classes[c.Name] = refusal
+		result.Classes[c.Key] = []metav1.Condition{refusal.condition("", Accepted)}
 	}
 	var gateways []*gateway
 	for _, spec := range oldestFirst(t.Gateways) {
 		if refusal, ours := classes[spec.Spec.GatewayClassName]; ours {
 			g := t.newGateway(spec, refusal)
-			gateways, t.gateways[g.Key] = append(gateways, g), g
+			gateways = append(gateways, g)
+			t.gateways[g.Key] = g
 		}
 	}
 	t.resolveConflicts(gateways)
@@ -180,7 +182,8 @@ func oldestFirst[Spec any](all []*gatewayapi.Object[Spec]) []*gatewayapi.Object[
 }
 
 func (t *translation) newGateway(spec *gatewayapi.Gateway, classRefusal problem) *gateway {
-	g := &gateway{Gateway: spec, refusal: cmp.Or(classRefusal, checkGateway(spec.Spec), t.chargeListeners(spec)), usedBytes: map[string]int{}, wantedBytes: map[string]int{}}
+	refusal := cmp.Or(classRefusal, checkGateway(spec.Spec), t.chargeListeners(spec)) // the first problem; the quota is charged regardless
+	g := &gateway{Gateway: spec, refusal: refusal, usedBytes: map[string]int{}, wantedBytes: map[string]int{}}
 	for _, l := range spec.Spec.Listeners {
 		g.listeners = append(g.listeners, t.newListener(g, l))
 	}
@@ -188,7 +191,7 @@ func (t *translation) newGateway(spec *gatewayapi.Gateway, classRefusal problem)
 		g.refusal = cmp.Or(g.refusal, g.listenerProblem())
 	}
 	if len(spec.Spec.Addresses) > 0 {
-		g.requestedAddress = spec.Spec.Addresses[0].Value
+		g.requestedAddress = spec.Spec.Addresses[0].Value // checkGateway refuses more than one
 	}
 	if g.refusal.isZero() {
 		t.assignAddress(g)
@@ -218,9 +221,10 @@ func (t *translation) assignAddress(g *gateway) {
 	case t.Allocation == nil:
 		g.usesNodeAddresses = true
 	default:
-		switch g.allocation = t.Allocation(g.Key, g.requestedAddress); {
-		case g.allocation.Address.IsValid():
-		case !previous.Address.IsValid() && len(previous.Listeners) > 0:
+		g.allocation = t.Allocation(g.Key, g.requestedAddress)
+		switch {
+		case g.allocation.Address.IsValid(): // it has its own address
+		case !previous.Address.IsValid() && len(previous.Listeners) > 0: // it was served on the nodes' addresses
 			g.usesNodeAddresses = true
 		case g.allocation.Problem.Empty():
 			g.addressProblem = problemf(Pending, "waiting for a floating address")
@@ -234,7 +238,8 @@ func (t *translation) assignAddress(g *gateway) {
 
 // permits reports whether an object of a kind in a namespace may refer to a Service or Secret.
 func (t *translation) permits(kind, namespace, targetKind string, target api.Key) bool {
-	return namespace == target.Namespace || slices.ContainsFunc(t.grants[target.Namespace], func(g *gatewayapi.Grant) (sourceGranted bool) {
+	return namespace == target.Namespace || slices.ContainsFunc(t.grants[target.Namespace], func(g *gatewayapi.Grant) bool {
+		sourceGranted := false
 		for _, f := range g.Spec.From {
 			coversSource := f.Group == gatewayapi.Group && f.Kind == kind && f.Namespace == namespace
 			sourceGranted = sourceGranted || coversSource

@@ -20,10 +20,10 @@ const (
 	tooManyRules = "TooManyRules"
 )
 
-// quotas track what each namespace costs. Objects are charged oldest first, and also if they
+// quotas track how much of each limit a namespace uses. Objects are charged oldest first, and also if they
 // are then refused, because translating them has taken time.
 type quotas struct {
-	costs     map[string]ingressapi.Cost
+	costs     map[string]ingressapi.Cost // the number and size of each namespace's rules and regular expressions
 	listeners map[string]int
 	secrets   map[string]map[api.Key]bool
 	// shares has the bytes that one namespace may use of a Gateway that cannot hold all its routes.
@@ -35,7 +35,8 @@ func newQuotas(shares map[api.Key]int) quotas {
 }
 
 func (q quotas) chargeListeners(g *gatewayapi.Gateway) problem {
-	if q.listeners[g.Namespace] += len(g.Spec.Listeners); q.listeners[g.Namespace] > maxListeners {
+	q.listeners[g.Namespace] += len(g.Spec.Listeners)
+	if q.listeners[g.Namespace] > maxListeners {
 		return problemf("Invalid", "the Gateways of the namespace %s exceed its limit of %d listeners: remove some, or use another namespace", g.Namespace, maxListeners)
 	}
 	return problem{}
@@ -53,7 +54,8 @@ func (q quotas) chargeCertificate(namespace string, secret api.Key) bool {
 }
 
 func (q quotas) charge(namespace string, cost ingressapi.Cost) {
-	q.costs[namespace] = q.costs[namespace].Plus(cost, 1)
+	const times = 1
+	q.costs[namespace] = q.costs[namespace].Plus(cost, times)
 }
 
 func (q quotas) overLimit(namespace string) problem {
@@ -79,9 +81,11 @@ func (q quotas) reserve(g *gateway, namespace string, bytes int) problem {
 func (t *translation) fairShares() map[api.Key]int {
 	shares := map[api.Key]int{}
 	for key, g := range t.gateways {
-		left, wanted := maxRuleBytes, slices.Sorted(maps.Values(g.wantedBytes))
+		left := maxRuleBytes
+		wanted := slices.Sorted(maps.Values(g.wantedBytes))
 		for i, bytes := range wanted {
-			if share := left / (len(wanted) - i); bytes > share {
+			remainingNamespaces := len(wanted) - i
+			if share := left / remainingNamespaces; bytes > share {
 				shares[key] = share
 				break
 			}

@@ -23,11 +23,14 @@ type listener struct {
 	gatewayapi.Listener
 	gateway *gateway
 	kinds   []string // of the routes that it takes
-	secrets []string
+	secrets []string // its TLS Secrets, as namespace/name
 	// ownsTLSHostname is set if it may get an automatic certificate for its hostname.
 	ownsTLSHostname bool
 
-	refusal, conflict, badKinds, badCertificate problem
+	refusal        problem // its protocol or port is not supported
+	conflict       problem // another listener or an Ingress has its hostname
+	badKinds       problem // allowedRoutes names an unsupported kind
+	badCertificate problem // a TLS Secret is missing or unusable
 
 	routes   map[api.Key]bool
 	attached int                     // how many of routes are accepted
@@ -101,7 +104,8 @@ func (t *translation) certificates(namespace string, refs []gatewayapi.Reference
 // resolveConflicts decides which listeners get the nodes' addresses. Those that the previous translation
 // published keep them, so that editing an older Gateway takes nothing from a newer one. Then the oldest wins.
 func (t *translation) resolveConflicts(gateways []*gateway) {
-	var incumbents, newcomers, shared []*listener
+	var incumbents, newcomers []*listener
+	var shared []*listener // the listeners that have got the nodes' addresses so far
 	for _, g := range gateways {
 		previous := t.Published[g.Key]
 		for _, l := range g.listeners {
@@ -118,11 +122,12 @@ func (t *translation) resolveConflicts(gateways []*gateway) {
 	}
 	const advice = "use another hostname, or set --address-pool to give each Gateway its own address"
 	for i, l := range slices.Concat(incumbents, newcomers) {
+		isNewcomer := i >= len(incumbents)
 		if k := slices.IndexFunc(shared, l.conflictsWith); k >= 0 {
 			other := shared[k]
 			l.conflict = problemf(hostnameConflict, "its hostname overlaps with that of the listener %s of the Gateway %s: %s",
 				phrase.About(other.gateway.Key, other.Name, "(name hidden)"), other.gateway.Key, advice)
-		} else if owner := t.IngressOwner(l.gateway.Namespace, l.Hostname); owner.Name != "" && i >= len(incumbents) {
+		} else if owner := t.IngressOwner(l.gateway.Namespace, l.Hostname); owner.Name != "" && isNewcomer {
 			l.conflict = problemf(hostnameConflict, "the Ingress %s owns the hostname %s: %s", owner, l.Hostname, advice)
 		} else if covered := t.coveredIngress(l.gateway, l.gateway.Namespace, l.Hostname); covered.Name != "" {
 			l.conflict = problemf(hostnameConflict, "the hostname %s covers a host of the Ingress %s: %s", l.Hostname, covered, advice)
@@ -134,7 +139,8 @@ func (t *translation) resolveConflicts(gateways []*gateway) {
 		if !g.usesNodeAddresses {
 			continue
 		}
-		if g.neighbors = shared; !slices.ContainsFunc(g.listeners, (*listener).accepted) {
+		g.neighbors = shared
+		if !slices.ContainsFunc(g.listeners, (*listener).accepted) {
 			g.refusal = g.listenerProblem()
 		}
 	}
@@ -212,7 +218,8 @@ func (g *gateway) config() Config {
 	}
 	slices.Sort(s.Secrets)
 	slices.Sort(s.Hostnames)
-	s.Secrets, s.Hostnames = slices.Compact(s.Secrets), slices.Compact(s.Hostnames)
+	s.Secrets = slices.Compact(s.Secrets)
+	s.Hostnames = slices.Compact(s.Hostnames)
 	return c
 }
 

@@ -16,8 +16,9 @@ const hostOverhead = 80
 
 // ParentKey returns the Gateway that a route refers to, and false for a parent of another kind.
 func ParentKey(r *gatewayapi.Route, ref gatewayapi.ParentRef) (api.Key, bool) {
-	return api.Key{Resource: gatewayapi.Gateways, Namespace: cmp.Or(ref.Namespace, r.Namespace), Name: ref.Name},
-		gatewayapi.Reference{Group: ref.Group, Kind: ref.Kind}.Is(gatewayapi.Group, "Gateway")
+	key := api.Key{Resource: gatewayapi.Gateways, Namespace: cmp.Or(ref.Namespace, r.Namespace), Name: ref.Name}
+	isGateway := gatewayapi.Reference{Group: ref.Group, Kind: ref.Kind}.Is(gatewayapi.Group, "Gateway")
+	return key, isGateway
 }
 
 // attach adds a route's rules to the listeners of its parents.
@@ -39,7 +40,8 @@ func (t *translation) attach(r *gatewayapi.Route) (status RouteStatus) {
 		}
 		t.report(r.Key, "", refusal, rules.badRef)
 		conditions := []metav1.Condition{refusal.condition(r.Namespace, Accepted), rules.badRef.condition(r.Namespace, resolvedRefs)}
-		if partial = cmp.Or(rules.unsupported, partial); refusal.isZero() && !partial.isZero() {
+		partial = cmp.Or(rules.unsupported, partial)
+		if refusal.isZero() && !partial.isZero() {
 			t.report(r.Key, "", partial)
 			conditions = append(conditions, partial.negativeCondition(r.Namespace, PartiallyInvalid, ""))
 		}
@@ -63,15 +65,18 @@ func (t *translation) attachTo(g *gateway, ref gatewayapi.ParentRef, r *gatewaya
 	if len(listeners) == 0 {
 		return problemf("NoMatchingParent", "the Gateway %s has no listener with the sectionName and port of the parentRef", name), partial
 	}
-	if listeners = slices.DeleteFunc(listeners, func(l *listener) bool { return !t.allows(l, r) }); len(listeners) == 0 {
+	listeners = slices.DeleteFunc(listeners, func(l *listener) bool { return !t.allows(l, r) })
+	if len(listeners) == 0 {
 		return problemf("NotAllowedByListeners", "no listener of the Gateway %s allows the kind %s from the namespace %s: change its allowedRoutes", name, r.Kind, r.Namespace), partial
 	}
 	// The rules are copied for each hostname on each listener. Every copy counts towards the namespace's quota,
 	// and towards the size of the ConfigMap in which the nodes get the Gateway.
-	matched, size := map[*listener][]string{}, 0
+	matched := map[*listener][]string{}
+	size := 0
 	for _, l := range listeners {
 		for _, hostname := range hostnamesOn(l, r) {
-			if rules.copies++; rules.copies > 1 { // translateRules has charged for the first
+			rules.copies++
+			if rules.copies > 1 { // translateRules has charged for the first
 				t.charge(r.Namespace, rules.cost)
 			}
 			if refusal = t.overLimit(r.Namespace); !refusal.isZero() {
@@ -85,8 +90,10 @@ func (t *translation) attachTo(g *gateway, ref gatewayapi.ParentRef, r *gatewaya
 				return problemf(hostnameConflict, "an older %s uses the hostname %s on the listener %s of the Gateway %s: use another hostname, or one kind of route for both",
 					kind, hostname, phrase.About(g.Key, l.Name, "(name hidden)"), name), problem{}
 			}
-			if matched[l] = append(matched[l], hostname); !l.routes[r.Key] {
-				size += l.hostSize(hostname) + rules.cost.Bytes + len(rules.rules)*(len(hostname)+len(`"host":"",`))
+			matched[l] = append(matched[l], hostname)
+			if !l.routes[r.Key] {
+				hostFieldBytes := len(hostname) + len(`"host":"",`) // in the JSON of each rule
+				size += l.hostSize(hostname) + rules.cost.Bytes + len(rules.rules)*hostFieldBytes
 			}
 		}
 	}
@@ -154,10 +161,11 @@ func (l *listener) otherKindAt(hostname, kind string) string {
 }
 
 func (l *listener) add(route *gatewayapi.Route, hostnames []string, rules *ruleSet) {
-	if l.routes[route.Key] { // by another parentRef
+	if l.routes[route.Key] { // another parentRef has attached it already
 		return
 	}
-	if l.routes[route.Key] = true; !rules.allUnsupported() {
+	l.routes[route.Key] = true
+	if !rules.allUnsupported() {
 		l.attached++
 		l.hostnames[route.Kind] = append(l.hostnames[route.Kind], hostnames...)
 	}

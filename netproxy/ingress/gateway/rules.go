@@ -36,12 +36,13 @@ var grpcContent = table.ValueMatch{Name: "Content-Type", Value: `application/grp
 // ruleSet is the translation of one route's rules.
 type ruleSet struct {
 	rules    []rankedRule
-	cost     ingressapi.Cost // of one copy of rules; Bytes is their size as JSON
+	cost     ingressapi.Cost // what one copy of rules counts towards the namespace's quota; Bytes is their size as JSON
 	copies   int             // one for each hostname on each listener
 	valid    int             // how many of the route's rules are supported
 	services []api.Key
 
-	unsupported, badRef problem // the first of each
+	unsupported problem // of the first unsupported rule
+	badRef      problem // of the first invalid backendRef
 }
 
 // allUnsupported reports whether the route is refused because none of its rules is supported.
@@ -57,7 +58,13 @@ type rankedRule struct {
 // HTTP: path type, path length, presence of a method, number of headers, number of query parameters.
 type rank [5]int
 
-// The first element of a rank.
+// The indexes of the path's type and length in a rank.
+const (
+	rankPathType = iota
+	rankPathLength
+)
+
+// The values at rankPathType.
 const (
 	prefixPath = iota
 	regexpPath
@@ -86,13 +93,15 @@ func (t *translation) translateRules(r *gatewayapi.Route) *ruleSet {
 			rule.Status = failureStatus(r)
 		}
 		if len(spec.Matches) == 0 {
-			spec.Matches = make([]gatewayapi.Match, 1)
+			spec.Matches = make([]gatewayapi.Match, 1) // the zero Match matches every request
 		}
 		for _, m := range spec.Matches {
 			ranked := withMatch(rule, m)
-			err = cmp.Or(err, ranked.checkExpressions(&set.cost))
+			expressionErr := ranked.checkExpressions(&set.cost) // changes ranked if it fails
+			err = cmp.Or(err, expressionErr)
 			encoded, _ := json.Marshal(ranked.Rule) // no field can fail to encode
-			set.rules, set.cost.Bytes = append(set.rules, ranked), set.cost.Bytes+len(encoded)+1
+			set.rules = append(set.rules, ranked)
+			set.cost.Bytes += len(encoded) + len(",")
 		}
 		if err == nil {
 			set.valid++
@@ -118,7 +127,8 @@ func (t *translation) backend(r *gatewayapi.Route, ref gatewayapi.BackendRef, se
 	key := api.Key{Resource: "services", Namespace: cmp.Or(ref.Namespace, r.Namespace), Name: ref.Name}
 	port, p := t.servicePort(r, ref, key)
 	if !p.isZero() {
-		out.Status, set.badRef = failureStatus(r), cmp.Or(set.badRef, p)
+		out.Status = failureStatus(r)
+		set.badRef = cmp.Or(set.badRef, p)
 		return out
 	}
 	if !slices.Contains(set.services, key) {
@@ -197,7 +207,7 @@ func applyOptions(rule *table.Rule, spec gatewayapi.Rule) (err error) {
 		if err != nil {
 			return err
 		}
-		rule.Timeouts.Response = min(cmp.Or(d, noTimeout), cmp.Or(rule.Timeouts.Response, noTimeout))
+		rule.Timeouts.Response = min(cmp.Or(d, noTimeout), cmp.Or(rule.Timeouts.Response, noTimeout)) // the shorter timeout wins
 	}
 	return nil
 }
@@ -250,17 +260,22 @@ func withMatch(rule table.Rule, spec gatewayapi.Match) (r rankedRule) {
 		method := spec.Method.GRPC
 		m.PathType, m.Path = grpcPath(spec.Method)
 		r.rank = rank{grpcMethod, len(method.Service), len(method.Method), len(m.Headers)}
-		m.Headers, r.Route.Path = append(m.Headers, grpcContent), m.Path
+		m.Headers = append(m.Headers, grpcContent)
+		r.Route.Path = m.Path
 		return r
 	}
 	path := cmp.Or(spec.Path.Value, "/")
-	m.Method, r.Route.Path = spec.Method.HTTP, path
-	r.rank = rank{prefixPath, len(strings.TrimRight(path, "/")), min(len(m.Method), 1), len(m.Headers), len(m.Query)}
+	m.Method = spec.Method.HTTP
+	r.Route.Path = path
+	hasMethod := min(len(m.Method), 1) // 0 or 1
+	r.rank = rank{prefixPath, len(strings.TrimRight(path, "/")), hasMethod, len(m.Headers), len(m.Query)}
 	switch spec.Path.Type {
 	case "Exact":
-		m.PathType, m.Path, r.rank[0] = table.PathExact, decodePath(path), exactPath
+		m.PathType, m.Path = table.PathExact, decodePath(path)
+		r.rank[rankPathType] = exactPath
 	case regularExpression:
-		m.PathType, m.Path, r.rank[0] = table.PathRegexp, "(?:"+path+")$", regexpPath
+		m.PathType, m.Path = table.PathRegexp, "(?:"+path+")$"
+		r.rank[rankPathType] = regexpPath
 	default:
 		m.Path = decodePath(path)
 	}
@@ -273,7 +288,8 @@ func (r *rankedRule) checkExpressions(cost *ingressapi.Cost) (err error) {
 	if r.Match.PathType == table.PathRegexp {
 		if err = cost.AddExpression(r.Match.Path); err != nil {
 			r.Match.Path = pattern.LiteralPrefix(r.Route.Path)
-			r.rank[0], r.rank[1] = prefixPath, len(r.Match.Path)
+			r.rank[rankPathType] = prefixPath
+			r.rank[rankPathLength] = len(r.Match.Path)
 		}
 	}
 	for _, values := range [][]table.ValueMatch{r.Match.Headers, r.Match.Query} {
@@ -282,7 +298,8 @@ func (r *rankedRule) checkExpressions(cost *ingressapi.Cost) (err error) {
 				continue
 			}
 			if invalid := cost.AddExpression(v.Value); invalid != nil {
-				values[i].Value, err = "(?s).*", cmp.Or(err, invalid)
+				values[i].Value = "(?s).*" // matches any value
+				err = cmp.Or(err, invalid)
 			}
 		}
 	}

@@ -78,7 +78,7 @@ type problem struct {
 	message phrase.Text
 }
 
-// Problem is the reason and message of a condition that reports a problem.
+// Problem is the exported form of a problem, for [Result.Problems].
 type Problem struct {
 	Reason  string
 	Message phrase.Text
@@ -87,7 +87,8 @@ type Problem struct {
 // report adds problems to those of an object, unless they repeat an earlier one.
 func (t *translation) report(key api.Key, prefix string, problems ...problem) {
 	for _, p := range problems {
-		if !p.isZero() && !slices.ContainsFunc(t.problems[key], func(known Problem) bool { return strings.HasSuffix(known.Message.String(), p.message.String()) }) {
+		repeats := func(known Problem) bool { return strings.HasSuffix(known.Message.String(), p.message.String()) } // whatever its prefix
+		if !p.isZero() && !slices.ContainsFunc(t.problems[key], repeats) {
 			t.problems[key] = append(t.problems[key], Problem{p.reason, phrase.Format("%s%s", prefix, p.message)})
 		}
 	}
@@ -107,7 +108,7 @@ func (p problem) condition(namespace, kind string) metav1.Condition {
 	return metav1.Condition{Type: kind, Status: metav1.ConditionFalse, Reason: p.reason, Message: p.message.In(namespace)}
 }
 
-// negativeCondition returns a condition that is true if there is a problem.
+// negativeCondition returns a condition that is true if there is a problem. otherwise is its reason if there is none.
 func (p problem) negativeCondition(namespace, kind, otherwise string) metav1.Condition {
 	if p.isZero() {
 		return metav1.Condition{Type: kind, Status: metav1.ConditionFalse, Reason: otherwise}
@@ -149,7 +150,8 @@ func (t *translation) status(g *gateway) (s GatewayStatus) {
 			notProgrammed = problem{Pending, gatewayProblem.message}
 		}
 		if notProgrammed.isZero() {
-			if notProgrammed = t.portProblem(l.Port, nodes); notProgrammed.isZero() {
+			notProgrammed = t.portProblem(l.Port, nodes)
+			if notProgrammed.isZero() {
 				ports = append(ports, l.Port)
 			}
 		}
@@ -158,7 +160,7 @@ func (t *translation) status(g *gateway) (s GatewayStatus) {
 		}
 		prefix := "listener " + l.Name + ": "
 		t.report(g.Key, prefix, l.refusal, l.conflict, cmp.Or(l.badCertificate, l.badKinds))
-		if notProgrammed.message != gatewayProblem.message { // which is the whole Gateway's problem
+		if notProgrammed.message != gatewayProblem.message { // the Gateway's own problem is reported once, below
 			t.report(g.Key, prefix, notProgrammed)
 		}
 		s.Listeners = append(s.Listeners, l.status(notProgrammed))

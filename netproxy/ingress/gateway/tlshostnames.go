@@ -16,10 +16,12 @@ func (t *translation) assignTLSHostnames(gateways []*gateway) {
 	var newcomers []*listener
 	for _, g := range gateways {
 		for _, l := range g.listeners {
-			switch _, published := slices.BinarySearch(t.Published[g.Key].TLSHostnames, l.Hostname); {
+			_, published := slices.BinarySearch(t.Published[g.Key].TLSHostnames, l.Hostname)
+			switch {
 			case l.Protocol != "HTTPS" || l.Hostname == "":
 			case published:
-				l.ownsTLSHostname, owners[l.Hostname] = true, g.Namespace
+				l.ownsTLSHostname = true
+				owners[l.Hostname] = g.Namespace
 			case l.accepted() && g.refusal.isZero() && g.addressProblem.isZero():
 				newcomers = append(newcomers, l)
 			}
@@ -27,9 +29,10 @@ func (t *translation) assignTLSHostnames(gateways []*gateway) {
 	}
 	for _, l := range newcomers {
 		namespace := l.gateway.Namespace
-		owner := cmp.Or(owners[l.Hostname], owners[ingressapi.Wildcard(l.Hostname)], namespace)
+		owner := cmp.Or(owners[l.Hostname], owners[ingressapi.Wildcard(l.Hostname)], namespace) // an unowned hostname goes to this namespace
 		if owner == namespace && t.IngressOwner(namespace, l.Hostname).Name == "" {
-			l.ownsTLSHostname, owners[l.Hostname] = true, namespace
+			l.ownsTLSHostname = true
+			owners[l.Hostname] = namespace
 		}
 	}
 }

@@ -31,9 +31,9 @@ type Sample struct {
 	Status    uint16
 	Method    uint8 // identifies the method
 	FromPage  bool  // a web page made the request
-	Kind      Kind
-	Entry     bool // the path is the rule's own
-	Rewritten bool
+	Kind      Kind  // how the request ended
+	Entry     bool  // the path is the rule's own
+	Rewritten bool  // the app got another path than the client sent
 }
 
 // History holds the latest requests to a routing rule of the ingress proxy, to diagnose a rule that does not
@@ -43,9 +43,9 @@ type History struct {
 	everSucceeded atomic.Bool // at any time
 
 	mu            sync.Mutex
-	samples       []Sample // a ring
-	oldest        int
-	successStreak int       // in a row
+	samples       []Sample  // a ring buffer
+	oldest        int       // the index of the oldest sample
+	successStreak int       // the number of successes since the last failure
 	problemSince  time.Time // of the problem that Judge last reported
 }
 
@@ -59,10 +59,12 @@ func (h *History) Wants(k Kind) bool { return k != Success || h.Active() || !h.e
 func (h *History) Add(s Sample) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.successStreak++; s.Kind != Success || s.Request != "" {
+	if s.Kind == Success && s.Request == "" {
+		h.successStreak++
+	} else {
 		h.successStreak = 0
 	}
-	if s.Kind == Success && h.successStreak <= 1 {
+	if s.Kind == Success && h.successStreak <= 1 { // later successes of a streak would only repeat the store
 		h.everSucceeded.Store(true)
 	}
 	switch {
@@ -71,19 +73,25 @@ func (h *History) Add(s Sample) {
 	case len(h.samples) < maxSamples:
 		h.replace(append(h.samples, s))
 	default:
-		h.samples[h.oldest], h.oldest = s, (h.oldest+1)%maxSamples
+		h.samples[h.oldest] = s
+		h.oldest = (h.oldest + 1) % maxSamples
 	}
 }
 
+// replace sets the samples, which must be oldest first.
 func (h *History) replace(samples []Sample) {
-	if h.samples, h.oldest = samples, 0; len(samples) == 0 {
-		h.samples, h.problemSince = nil, time.Time{}
+	h.samples = samples
+	h.oldest = 0
+	if len(samples) == 0 {
+		h.samples = nil // release the buffer
+		h.problemSince = time.Time{}
 	}
 	h.active.Store(len(samples) > 0)
 }
 
 func (h *History) remove(outdated func(Sample) bool) {
-	h.replace(slices.DeleteFunc(slices.Concat(h.samples[h.oldest:], h.samples[:h.oldest]), outdated))
+	oldestFirst := slices.Concat(h.samples[h.oldest:], h.samples[:h.oldest])
+	h.replace(slices.DeleteFunc(oldestFirst, outdated))
 }
 
 // Forget removes the samples of a kind.
@@ -93,8 +101,9 @@ func (h *History) Forget(k Kind) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if is := func(s Sample) bool { return s.Kind == k }; slices.ContainsFunc(h.samples, is) {
-		h.remove(is)
+	hasKind := func(s Sample) bool { return s.Kind == k }
+	if slices.ContainsFunc(h.samples, hasKind) {
+		h.remove(hasKind)
 	}
 }
 
@@ -108,7 +117,7 @@ func (h *History) Judge(route table.Route, namedHost bool, now time.Time, curren
 	if v.severity == Info {
 		h.problemSince = time.Time{}
 	} else if h.problemSince.IsZero() {
-		h.problemSince = v.failed[0].At
+		h.problemSince = v.failed[0].At // the oldest failure
 	}
 	// If the rule works as a whole, look for individual requests that keep failing.
 	partial := len(v.failed) == 0
@@ -119,10 +128,10 @@ func (h *History) Judge(route table.Route, namedHost bool, now time.Time, curren
 		return nil, Sample{}
 	}
 	s := mostCommon(v.failed)
-	webSocketOrPreflight := s.Method >= WebSocket
+	webSocketOrPreflight := s.Method == WebSocket || s.Method == Preflight
 	rejectsOnlySome := s.Kind == Rejected && (partial || webSocketOrPreflight)
 	if s.Kind == Success || rejectsOnlySome {
-		s.Kind = Declined
+		s.Kind = Declined // the failure concerns one path and method, not the rule
 	}
 	return &Finding{
 		Route: route, Kind: s.Kind, Severity: v.severity, Status: int(s.Status), Failed: len(v.failed), Total: v.total, Since: h.problemSince, Rewritten: s.Rewritten,

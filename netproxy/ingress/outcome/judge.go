@@ -19,17 +19,19 @@ const (
 	maxUserPaths = 3
 )
 
-// verdict is zero for a rule that works.
+// verdict rates a rule, and lists the failed requests out of total. It is zero for a rule that works.
 type verdict struct {
 	severity Severity
 	failed   []Sample
 	total    int
 }
 
+// ruleFacts is what the heuristics know about a rule, besides its samples.
 type ruleFacts struct {
-	namedHost, hasPathPrefix bool
-	everSucceeded            bool // for any request so far
-	reported                 bool // the previous verdict was a problem
+	namedHost     bool // the rule is limited to a host name
+	hasPathPrefix bool // its path is longer than "/"
+	everSucceeded bool // for any request so far
+	reported      bool // the previous verdict was a problem
 }
 
 // judge returns the most severe verdict on server failures, rejections, and advisory outcomes, which can
@@ -52,7 +54,8 @@ func judge(samples []Sample, rule ruleFacts) (worst verdict) {
 	return worst
 }
 
-// alwaysRedirectsInternally ignores single paths of a rule that has worked: a login can rightly redirect to localhost.
+// alwaysRedirectsInternally reports whether no sample succeeded and several redirected to an address that clients
+// cannot reach. It ignores single paths of a rule that has worked: a login can rightly redirect to localhost.
 func alwaysRedirectsInternally(samples []Sample, rule ruleFacts) bool {
 	count := 0
 	for _, s := range samples {
@@ -69,16 +72,20 @@ func alwaysRedirectsInternally(samples []Sample, rule ruleFacts) bool {
 // judgeFailureRate rates a rule by the share of samples for which fails is true. A problem that is already
 // reported has a lower threshold, so that it does not flap.
 func judgeFailureRate(samples []Sample, fails func(Kind) bool, reported bool) verdict {
-	v, afterLastFailure := verdict{total: len(samples)}, 0
+	v := verdict{total: len(samples)}
+	afterLastFailure := 0
 	for i, s := range samples {
 		if fails(s.Kind) {
-			v.failed, afterLastFailure = append(v.failed, s), i+1
+			v.failed = append(v.failed, s)
+			afterLastFailure = i + 1
 		}
 	}
-	switch share := float64(len(v.failed)) / float64(v.total); {
-	case afterLastFailure == 0, share < endShare, share < startShare && !reported, recovered(v.failed, afterLastFailure, samples[afterLastFailure:]):
+	share := float64(len(v.failed)) / float64(v.total)
+	belowThreshold := share < endShare || (share < startShare && !reported)
+	switch {
+	case len(v.failed) == 0, belowThreshold, recovered(v.failed, afterLastFailure, samples[afterLastFailure:]):
 		return verdict{}
-	case len(v.failed) < minFailures && afterLastFailure < len(samples):
+	case len(v.failed) < minFailures && afterLastFailure < len(samples): // few failures, and the latest request is not among them
 		return verdict{}
 	case len(v.failed) < minFailures:
 		v.severity = Info
@@ -93,18 +100,25 @@ func judgeFailureRate(samples []Sample, fails func(Kind) bool, reported bool) ve
 // recovered reports whether a path that failed has worked since, and the requests after the last
 // failure are too many for the failure rate among the earlier ones.
 func recovered(failed []Sample, earlier int, after []Sample) bool {
-	return math.Pow(1-float64(len(failed))/float64(earlier), float64(len(after))) < recoverySignificance &&
-		slices.ContainsFunc(after, func(s Sample) bool {
-			return slices.ContainsFunc(failed, func(f Sample) bool { return f.Path == s.Path })
-		})
+	failureRate := float64(len(failed)) / float64(earlier)
+	// The probability that all later requests succeed by luck, if the failure rate is unchanged.
+	chance := math.Pow(1-failureRate, float64(len(after)))
+	failedEarlier := func(s Sample) bool {
+		return slices.ContainsFunc(failed, func(f Sample) bool { return f.Path == s.Path })
+	}
+	return chance < recoverySignificance && slices.ContainsFunc(after, failedEarlier)
 }
 
 // judgeRejections rates the unbroken run of rejections (such as 403 or 404) at the end of samples. Any client
 // can provoke those, so the severity is Info unless they suggest a misconfiguration.
 func judgeRejections(samples []Sample, rule ruleFacts) (v verdict) {
-	start, atRulePath, paths := len(samples), 0, map[uint64]bool{}
+	start := len(samples)
+	atRulePath := 0
+	paths := map[uint64]bool{}
 	for ; start > 0 && samples[start-1].Kind.isRejection(); start-- {
-		if paths[samples[start-1].Path] = true; samples[start-1].Entry {
+		rejection := samples[start-1]
+		paths[rejection.Path] = true
+		if rejection.Entry {
 			atRulePath++
 		}
 	}
@@ -112,7 +126,8 @@ func judgeRejections(samples []Sample, rule ruleFacts) (v verdict) {
 	if len(samples)-start < minFailures || onlySubpathsFail {
 		return v
 	}
-	v.failed, v.total = samples[start:], len(samples)-start
+	v.failed = samples[start:]
+	v.total = len(samples) - start
 	switch s := mostCommon(v.failed); {
 	case len(paths) > maxUserPaths, s.Kind == Denied, s.Status == http.StatusForbidden: // a scan, or intended access control
 	case s.Status == http.StatusNotFound: // many APIs serve nothing at their root
@@ -127,10 +142,12 @@ func judgeRejections(samples []Sample, rule ruleFacts) (v verdict) {
 
 // mostCommon returns the latest sample of the most frequent kind and status.
 func mostCommon(samples []Sample) (found Sample) {
-	counts, most := map[Sample]int{}, 0
+	counts := map[Sample]int{}
+	most := 0
 	for _, s := range samples {
 		class := Sample{Kind: s.Kind, Status: s.Status}
-		if counts[class]++; counts[class] >= most {
+		counts[class]++
+		if counts[class] >= most {
 			found, most = s, counts[class]
 		}
 	}

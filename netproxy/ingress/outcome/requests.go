@@ -16,7 +16,8 @@ func judgeRequests(samples []Sample) verdict {
 		method uint8
 	}
 	var failed []Sample
-	worked, failures := map[request]bool{}, map[request]int{}
+	worked := map[request]bool{}
+	failures := map[request]int{}
 	// Going from newest to oldest, collect the failures of requests that have not succeeded since.
 	for _, s := range slices.Backward(samples) {
 		switch r := (request{s.Path, s.Method}); {
@@ -40,7 +41,8 @@ func examples(samples []Sample) string {
 	var all []string
 	counts := map[string]int{}
 	for _, s := range samples {
-		if counts[s.Request]++; counts[s.Request] == 1 && s.Request != "" {
+		counts[s.Request]++
+		if counts[s.Request] == 1 && s.Request != "" {
 			all = append(all, s.Request)
 		}
 	}

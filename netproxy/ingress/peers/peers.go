@@ -49,7 +49,8 @@ func Serve(next http.Handler, sender func(*http.Request) string, local Local) ht
 		switch r.URL.Path {
 		case drainPath:
 			var addr netip.Addr
-			if addr, err = netip.ParseAddr(query.Get("address")); err == nil {
+			addr, err = netip.ParseAddr(query.Get("address"))
+			if err == nil {
 				response = local.Drain(ingress.Drain{UID: types.UID(query.Get("uid")), Addr: addr, LocalOnly: true})
 			}
 		case statsPath:
@@ -112,6 +113,7 @@ func (c Client) get(ctx context.Context, node, path string, query url.Values, re
 		return err
 	}
 	defer transport.CloseIdleConnections()
+	// The host name is a placeholder: the transport connects to the node.
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://node"+path+"?"+query.Encode(), nil)
 	if err != nil {
 		return err

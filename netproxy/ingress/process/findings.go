@@ -7,7 +7,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/outcome"
 )
 
-// Findings returns the rules that do not work. There are none while no proxy runs.
+// Findings asks the ingress proxy which of its routing rules keep failing. There are none while no proxy runs.
 func (p *Proxy) Findings(ctx context.Context) ([]outcome.Finding, error) {
 	s := p.current.Load()
 	if s == nil {

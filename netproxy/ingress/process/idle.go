@@ -10,8 +10,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
-// IdleTimes returns the shortest [table.Stats.Idle] of each backend among the current proxy and
-// the retired proxies, which still carry their clients' streams.
+// IdleTimes returns how long each backend has had no request. That is the shortest time among the current
+// proxy and the retired (replaced) proxies, which still carry their clients' streams.
 func (p *Proxy) IdleTimes(ctx context.Context) (map[string]time.Duration, error) {
 	idle := map[string]time.Duration{}
 	merge := func(stats *table.Stats) {

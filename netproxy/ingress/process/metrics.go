@@ -51,7 +51,8 @@ func (p *Proxy) Collect(to chan<- prometheus.Metric) {
 				to <- prometheus.MustNewConstMetric(requestsDesc, prometheus.CounterValue, float64(n), append(labels, strconv.Itoa(class)+"xx")...)
 			}
 		}
-		buckets, below := map[float64]uint64{}, uint64(0)
+		buckets := map[float64]uint64{}
+		var below uint64 // Prometheus buckets are cumulative
 		for i, bound := range table.LatencyBuckets {
 			below += r.Total.Latency[i]
 			buckets[bound.Seconds()] = below

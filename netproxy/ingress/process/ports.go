@@ -49,7 +49,7 @@ func (p *ports) adjust(listeners []table.Listener) (applied ingress.Applied, err
 	return applied, nil
 }
 
-// listen fails with EADDRINUSE while a host process uses the port, and for the reclaim time afterwards.
+// listen opens a port. It fails with EADDRINUSE while a host process uses the port, and for reclaimDelay afterwards.
 func (p *ports) listen(port uint16) error {
 	if p.open[port] != nil {
 		return nil
@@ -72,14 +72,18 @@ func (p *ports) listen(port uint16) error {
 	return nil
 }
 
-// inUse binds without listening, which does not get in the way of a server that is starting.
+// inUse reports whether a port is taken, or cannot be checked. It binds without listening, which does not get
+// in the way of a server that is starting.
 func inUse(port uint16) bool {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return true
 	}
 	defer unix.Close(fd)
-	return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1) != nil || unix.Bind(fd, &unix.SockaddrInet4{Port: int(port)}) != nil
+	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1); err != nil {
+		return true
+	}
+	return unix.Bind(fd, &unix.SockaddrInet4{Port: int(port)}) != nil
 }
 
 // adopt takes over the sockets of a running proxy.

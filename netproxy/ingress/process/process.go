@@ -28,7 +28,7 @@ import (
 )
 
 const (
-	callTimeout = 30 * time.Second // also on a node that is busy with everything else
+	callTimeout = 30 * time.Second // long enough for an overloaded node
 	maxLogBytes = 1 << 20
 )
 
@@ -51,7 +51,7 @@ type Proxy struct {
 	config  Config
 	current atomic.Pointer[session] // nil while no proxy has the table
 	onExit  atomic.Pointer[func()]
-	retired retiredSet
+	retired retiredSet // replaced or stopped proxies that still serve their open connections
 
 	mu    sync.Mutex // serializes Apply and Stop
 	ports ports
@@ -86,7 +86,7 @@ func (p *Proxy) Apply(ctx context.Context, u *table.Update) (ingress.Applied, er
 	switch {
 	case err != nil:
 		return applied, err
-	case len(applied.Listening) == 0:
+	case len(applied.Listening) == 0: // without a port, the proxy is not needed
 		p.current.Store(nil)
 		return applied, p.retired.add(ctx, []*session{s})
 	}
@@ -167,9 +167,12 @@ func (p *Proxy) update(ctx context.Context, s *session, u *table.Update) error {
 	return nil
 }
 
+// reportExit waits for a proxy to exit, and calls the Watch callback unless the proxy was retired or stopped.
 func (p *Proxy) reportExit(s *session) {
 	<-s.done
-	if lost := p.onExit.Load(); p.current.CompareAndSwap(s, nil) && lost != nil {
+	lost := p.onExit.Load()
+	wasCurrent := p.current.CompareAndSwap(s, nil)
+	if wasCurrent && lost != nil {
 		(*lost)()
 	}
 }
@@ -208,7 +211,7 @@ func (p *Proxy) start(ctx context.Context, program, build string) (*session, err
 	if err := os.MkdirAll(p.socketDir(), 0o700); err != nil {
 		return nil, err
 	}
-	path := filepath.Join(p.socketDir(), fmt.Sprintf("%05x", rand.N(1<<20))) // no longer than the agent's own socket path
+	path := filepath.Join(p.socketDir(), fmt.Sprintf("%05x", rand.N(1<<20))) // a short name, because the length of a socket's path is limited
 	if err := p.spawn(program, build, path); err != nil {
 		os.Remove(path)
 		return nil, fmt.Errorf("start the ingress proxy: %w", err)
@@ -237,7 +240,9 @@ func (p *Proxy) spawn(program, build, path string) error {
 
 	cmd := exec.Command(program, "--run-dir", p.config.RunDir, "--log-dir", filepath.Join(p.config.DataDir, "ingress"),
 		fmt.Sprint("--table-version=", table.Version), "--build", build)
-	cmd.Dir, cmd.ExtraFiles, cmd.SysProcAttr = "/", []*os.File{file}, &syscall.SysProcAttr{Setsid: true}
+	cmd.Dir = "/"
+	cmd.ExtraFiles = []*os.File{file}                    // the control socket
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // the proxy outlives the agent
 	// The agent's environment can hold tokens; the proxy gets only the settings of the Go runtime.
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(variable string) bool {
 		name, _, _ := strings.Cut(variable, "=")
@@ -265,7 +270,7 @@ func (p *Proxy) Stop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if s := p.current.Swap(nil); s != nil {
-		s.close()
+		s.close() // discover connects to it again, so it is retired with the others
 	}
 	running, err := p.discover(ctx)
 	p.ports.closeAll()

@@ -22,7 +22,7 @@ const retiredTimeout = 5 * time.Second
 // connections, and exit when their clients have left.
 type retiredSet struct {
 	mu       sync.Mutex
-	sessions map[string]*session // by path
+	sessions map[string]*session // the control connections, by socket path
 }
 
 // add retires proxies, and keeps their sessions until they exit.
@@ -77,7 +77,7 @@ func (r *retiredSet) list() []*session {
 func (r *retiredSet) updateBackends(ctx context.Context, u *table.Update) {
 	for _, s := range r.list() {
 		partial := &table.Update{Settings: u.Settings, Challenges: u.Challenges, LoopID: u.LoopID, Addresses: u.Addresses, Backends: maps.Clone(u.Backends)}
-		maps.DeleteFunc(partial.Backends, func(_ string, b *table.Backend) bool { return b == nil })
+		maps.DeleteFunc(partial.Backends, func(_ string, b *table.Backend) bool { return b == nil }) // nil would delete the backend
 		bounded, cancel := context.WithTimeout(ctx, retiredTimeout)
 		if _, err := s.call(bounded, control.Message{Op: control.OpUpdate, Update: partial}, nil); err != nil && ctx.Err() == nil {
 			s.close()

@@ -15,15 +15,15 @@ var errExited = errors.New("the proxy exited")
 
 // session is a control connection to one proxy.
 type session struct {
-	path    string
-	build   string
+	path    string // of the control socket
+	build   string // identifies the proxy's executable
 	conn    *control.Conn
 	done    chan struct{}               // closed when the connection has ended
 	sockets map[uint16]*net.TCPListener // that the proxy has been sent; guarded by Proxy.mu
 
 	mu      sync.Mutex
 	lastID  uint64
-	pending map[uint64]chan control.Message
+	pending map[uint64]chan control.Message // the calls that wait for a response, by request ID
 }
 
 // dial connects to a proxy and returns copies of its listening sockets.

@@ -14,7 +14,7 @@ import (
 
 // affinityID is an endpoint's value of the affinity cookie. It is the same on all nodes, and for all ports of a pod.
 func affinityID(addr netip.AddrPort, external bool) string {
-	if !external {
+	if !external { // a pod, so ignore the port
 		addr = netip.AddrPortFrom(addr.Addr(), 0)
 	}
 	sum := sha256.Sum256([]byte(addr.String()))

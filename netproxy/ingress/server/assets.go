@@ -16,13 +16,15 @@ var assetTypes = map[string]string{".js": "", ".mjs": "script", ".css": "text/cs
 
 // assetType returns the entry of [assetTypes] for a request that is not a browser's navigation.
 func (x *exchange) assetType() (required string, isAsset bool) {
-	if required, isAsset = assetTypes[path.Ext(x.requested.path)]; !isAsset || x.r.Method != http.MethodGet {
+	required, isAsset = assetTypes[path.Ext(x.requested.path)]
+	if !isAsset || x.r.Method != http.MethodGet {
 		return "", false
 	}
-	if required == "" && x.r.Header.Get("Sec-Fetch-Dest") == "script" && x.r.Header.Get("Sec-Fetch-Mode") == "cors" { // a module
+	if required == "" && x.r.Header.Get("Sec-Fetch-Dest") == "script" && x.r.Header.Get("Sec-Fetch-Mode") == "cors" { // a JavaScript module, not a classic script
 		required = "script"
 	}
-	return required, !strings.Contains(x.r.Header.Get("Accept"), "text/html")
+	isNavigation := strings.Contains(x.r.Header.Get("Accept"), "text/html")
+	return required, !isNavigation
 }
 
 // wrongAssetType returns the content type of a successful response that a browser refuses, or "".

@@ -22,7 +22,7 @@ const (
 // passwordFormats omits plain text, so that a hash in an unknown format is not taken for the password.
 var passwordFormats = []htpasswd.PasswdParser{htpasswd.AcceptMd5, htpasswd.AcceptSha, htpasswd.AcceptBcrypt, htpasswd.AcceptSsha, htpasswd.AcceptCryptSha}
 
-// requirePassword returns the filter for HTTP basic authentication.
+// requirePassword returns the filter for HTTP basic authentication. The filter returns false if it has refused the request.
 func requirePassword(spec *table.BasicAuth) filter {
 	challenge := "Basic realm=" + strconv.Quote(spec.Realm)
 	return func(x *exchange) bool {
@@ -40,7 +40,7 @@ func requirePassword(spec *table.BasicAuth) filter {
 			delete(x.header, "Authorization")
 		}
 		if spec.UserHeader != "" {
-			removeHeaders(x.header, func(name string) bool { return name == dashedName(spec.UserHeader) })
+			removeHeaders(x.header, func(name string) bool { return name == dashedName(spec.UserHeader) }) // the client must not forge it, even with underscores for dashes
 			x.header.Set(spec.UserHeader, user)
 		}
 		return true
@@ -68,7 +68,7 @@ func (f *passwordFile) allows(x *exchange, user, password string) bool {
 		return true
 	}
 	select {
-	case x.tenant.hashSlots <- struct{}{}:
+	case x.tenant.hashSlots <- struct{}{}: // the namespace's semaphore
 		defer func() { <-x.tenant.hashSlots }()
 	case <-x.r.Context().Done():
 		return false

@@ -18,7 +18,7 @@ type requestBody struct {
 	source     io.Reader
 	controller *http.ResponseController
 	http2      bool
-	stall      time.Duration // 0: no timeout
+	stall      time.Duration // how long one read may wait for the client; 0: no timeout
 	limit      int64         // 0: no limit; set before the first read
 	ended      chan struct{} // closed when err is set
 
@@ -44,10 +44,11 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	n, err := b.source.Read(p)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.http2 { // its deadline also expires while the proxy waits for the backend
+	if b.http2 { // an HTTP/2 deadline would also expire between reads, while the proxy waits for the backend
 		b.setDeadline(time.Time{})
 	}
-	if b.read += int64(n); b.limit > 0 && b.read > b.limit {
+	b.read += int64(n)
+	if b.limit > 0 && b.read > b.limit {
 		n, err = 0, errBodyTooLarge
 	}
 	if err != nil && b.err == nil {

@@ -18,8 +18,9 @@ import (
 // certificate returns the certificate of the most specific host that has one.
 func (l *listener) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	routes := l.server.snapshot.Load()
-	for h := range routes.matchingHosts(routes.scopes(l.port, localAddr(hello.Conn)), strings.ToLower(hello.ServerName)) {
-		var first *tls.Certificate
+	scopes := routes.scopes(l.port, localAddr(hello.Conn)) // the groups of hosts that this port and address serve
+	for h := range routes.matchingHosts(scopes, strings.ToLower(hello.ServerName)) {
+		var first *tls.Certificate // served if the client supports none of the host's certificates
 		for _, name := range h.certificates {
 			c := routes.certificates[name].get()
 			if c != nil && (len(h.certificates) == 1 || hello.SupportsCertificate(c) == nil) {
@@ -51,6 +52,7 @@ func (c lazyCertificate) get() *tls.Certificate {
 	return c()
 }
 
+// deferParsing returns the function that turns a certificate of the route table into a lazyCertificate.
 func deferParsing(log *slog.Logger) func(string, *table.Certificate) (lazyCertificate, error) {
 	return func(name string, c *table.Certificate) (lazyCertificate, error) {
 		return sync.OnceValue(func() *tls.Certificate {

@@ -14,11 +14,11 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
-// chain is a compiled [table.Chain].
+// chain is a compiled [table.Chain]: the filters that a request passes in order.
 type chain struct {
 	serial        uint64 // differs between versions
 	namespace     string
-	ssoNamespaces []string
+	ssoNamespaces []string // other namespaces that may serve its authentication server
 	filters       []filter
 }
 
@@ -80,11 +80,11 @@ func (x *exchange) runChain(name string) bool {
 		x.err = fmt.Errorf("%s is missing or invalid", name)
 		return x.refuse(http.StatusServiceUnavailable)
 	}
-	if x.tenant == nil {
+	if x.tenant == nil { // the first chain decides which namespace's resource limits apply
 		x.tenant = x.table.tenants[c.namespace]
 	}
 	for _, f := range c.filters {
-		if !f(x) || !x.withinBudget() {
+		if !f(x) || !x.withinBudget() { // withinBudget responds if regular expressions have taken too much work
 			return false
 		}
 	}
@@ -122,12 +122,14 @@ func (x *exchange) comesFrom(ranges []netip.Prefix) bool {
 
 func changeHeaders(spec *table.Headers) filter {
 	return func(x *exchange) bool {
-		if modifyHeaders(x.header, spec.Request); x.header["Host"] != nil {
+		modifyHeaders(x.header, spec.Request)
+		if x.header["Host"] != nil {
 			x.backendHost = x.header.Get("Host")
 			delete(x.header, "Host")
 		}
 		x.onResponse = append(x.onResponse, func(h http.Header) {
-			if modifyHeaders(h, spec.Response); spec.HSTS != "" && x.client.secure {
+			modifyHeaders(h, spec.Response)
+			if spec.HSTS != "" && x.client.secure {
 				h.Set("Strict-Transport-Security", spec.HSTS)
 			}
 		})

@@ -24,19 +24,23 @@ func (s *snapshot) trusts(addr netip.Addr) bool {
 	return pod || contains(s.settings.TrustedProxies, addr)
 }
 
-// clientOf reads X-Forwarded-For from the right, because a client can write anything to the left
-// of its own address.
+// clientOf returns the origin of a request. It reads X-Forwarded-For from the right, because a client can
+// write anything to the left of its own address.
 func (s *snapshot) clientOf(r *http.Request, p *peer) client {
 	c := client{addr: p.addr, addrHeader: p.addrHeader, secure: r.TLS != nil, proxied: s.trusts(p.addr)}
 	if !c.proxied {
 		return c
 	}
-	for rest := strings.Join(r.Header["X-Forwarded-For"], ","); rest != "" && s.trusts(c.addr); {
-		i := strings.LastIndexByte(rest, ',')
-		c.addr, c.forwarded, rest = parseForwardedFor(rest[i+1:]), true, rest[:max(i, 0)]
+	rest := strings.Join(r.Header["X-Forwarded-For"], ",")
+	for rest != "" && s.trusts(c.addr) {
+		comma := strings.LastIndexByte(rest, ',') // -1 at the leftmost entry
+		c.addr = parseForwardedFor(rest[comma+1:])
+		c.forwarded = true
+		rest = rest[:max(comma, 0)]
 	}
 	c.addrHeader = []string{c.addr.String()}
-	switch scheme, _, _ := strings.Cut(r.Header.Get("X-Forwarded-Proto"), ","); strings.ToLower(strings.TrimSpace(scheme)) {
+	scheme, _, _ := strings.Cut(r.Header.Get("X-Forwarded-Proto"), ",")
+	switch strings.ToLower(strings.TrimSpace(scheme)) {
 	case "https", "wss":
 		c.secure = true
 	case "http", "ws":
@@ -69,15 +73,21 @@ func (c client) scheme() []string {
 	return schemeHTTP
 }
 
+// schemeName returns "http" or "https".
+func (c client) schemeName() string { return c.scheme()[0] }
+
+// addrText returns addr as text, without allocating.
+func (c client) addrText() string { return c.addrHeader[0] }
+
 // forwardedScheme returns the client's scheme, unless an earlier filter has stated another.
 func (x *exchange) forwardedScheme() string {
-	return cmp.Or(x.header.Get("X-Forwarded-Proto"), x.client.scheme()[0])
+	return cmp.Or(x.header.Get("X-Forwarded-Proto"), x.client.schemeName())
 }
 
 // port returns the port to which the client connected, as far as it is known.
 func (x *exchange) port() uint16 {
 	switch {
-	case x.client.secure == (x.r.TLS != nil):
+	case x.client.secure == (x.r.TLS != nil): // no proxy in front has changed the scheme
 		return x.listener.port
 	case x.client.secure:
 		return 443

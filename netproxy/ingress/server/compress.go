@@ -25,7 +25,8 @@ func (x *exchange) startCompression(response *http.Response) *gzip.Writer {
 	if x.compress == nil || !compressible(x.compress, response) {
 		return nil
 	}
-	if addVary(h, "Accept-Encoding"); x.r.Method == http.MethodHead || !acceptsGzip(x.r.Header) {
+	addVary(h, "Accept-Encoding")
+	if x.r.Method == http.MethodHead || !acceptsGzip(x.r.Header) {
 		return nil
 	}
 	// Send the body uncompressed if the namespace already uses all of its compressors.
@@ -54,7 +55,8 @@ func (x *exchange) endCompression(w *gzip.Writer) {
 func compressible(spec *table.Compress, response *http.Response) bool {
 	h := response.Header
 	mediaType, _, _ := strings.Cut(strings.ToLower(h.Get("Content-Type")), ";")
-	switch mediaType = strings.TrimSpace(mediaType); {
+	mediaType = strings.TrimSpace(mediaType)
+	switch {
 	case response.StatusCode == http.StatusPartialContent, response.StatusCode == http.StatusNotModified, response.StatusCode == http.StatusNoContent,
 		response.ContentLength >= 0 && response.ContentLength < cmp.Or(spec.MinBytes, defaultMinCompressed),
 		h["Content-Encoding"] != nil, httpguts.HeaderValuesContainsToken(h["Cache-Control"], "no-transform"),
@@ -69,7 +71,8 @@ func compressible(spec *table.Compress, response *http.Response) bool {
 
 func acceptsGzip(h http.Header) bool {
 	for entry := range strings.SplitSeq(strings.ToLower(strings.Join(h["Accept-Encoding"], ",")), ",") {
-		if coding, weight, _ := strings.Cut(strings.ReplaceAll(entry, " ", ""), ";q="); coding == "gzip" {
+		coding, weight, _ := strings.Cut(strings.ReplaceAll(entry, " ", ""), ";q=")
+		if coding == "gzip" {
 			q, _ := strconv.ParseFloat(cmp.Or(weight, "1"), 64) // 0 if it is invalid
 			return q > 0
 		}

@@ -49,7 +49,8 @@ func (s *Server) serveAgent(conn *control.Conn, build string, retired func()) {
 		switch request.Op {
 		case control.OpHello:
 			if !s.isRetired() {
-				response.Build, sockets = build, s.Sockets()
+				response.Build = build
+				sockets = s.Sockets()
 			}
 		case control.OpUpdate:
 			if err := s.update(request); err != nil {

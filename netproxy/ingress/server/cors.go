@@ -27,7 +27,7 @@ func newCORS(spec *table.CORS) (filter, error) {
 func (c cors) filter(x *exchange) bool {
 	origin := x.header.Get("Origin")
 	allowed := c.allowedOrigin(origin, &x.regexpBudget)
-	if !x.withinBudget() {
+	if !x.withinBudget() { // the patterns took too much work, and the request has been refused
 		return false
 	}
 	x.onResponse = append(x.onResponse, func(h http.Header) {
@@ -38,10 +38,12 @@ func (c cors) filter(x *exchange) bool {
 			c.allow(h, allowed, x.header)
 		}
 	})
-	switch options := x.r.Method == http.MethodOptions; {
-	case options && c.AllOptions && allowed != "":
+	isOptions := x.r.Method == http.MethodOptions
+	isPreflight := isOptions && origin != "" && x.header.Get("Access-Control-Request-Method") != ""
+	switch {
+	case c.AllOptions && isOptions && allowed != "":
 		x.writeHeader(http.StatusNoContent)
-	case options && !c.AllOptions && origin != "" && x.header.Get("Access-Control-Request-Method") != "":
+	case !c.AllOptions && isPreflight:
 		x.writeHeader(http.StatusOK)
 	default:
 		return true
@@ -79,7 +81,8 @@ func (c cors) allow(response http.Header, origin string, request http.Header) {
 		return
 	}
 	// With credentials, browsers take "*" literally.
-	if set("Allow-Credentials", "true"); c.Methods == "*" {
+	set("Allow-Credentials", "true")
+	if c.Methods == "*" {
 		set("Allow-Methods", request.Get("Access-Control-Request-Method"))
 	}
 	if c.Headers == "*" {

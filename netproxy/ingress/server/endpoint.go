@@ -35,8 +35,8 @@ var backendProbes = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Int
 type backend struct {
 	endpoints  []*endpoint
 	roundRobin atomic.Uint32
-	usage      *usage
-	tracked    bool
+	usage      *usage // its requests in flight, and the time of the last one
+	tracked    bool   // its idle time is reported, for scaling to zero
 }
 
 // endpoint holds the connections to one address. The backends that list the address share it.
@@ -45,7 +45,7 @@ type endpoint struct {
 	address  string
 	id       string // see affinityID
 	serial   uint64 // differs from that of an earlier endpoint at the address
-	backends int    // that list it; guarded by Server.mu
+	backends int    // how many backends list it; guarded by Server.mu
 
 	// users counts the requests in flight, plus one while the endpoint is in the table.
 	users          atomic.Int64
@@ -73,7 +73,8 @@ func (s *Server) enterEndpoint(name string, affinity []string, tried []*endpoint
 			return nil, false
 		}
 		// enter fails only if an update has just removed the endpoint, so the next round sees a newer table.
-		if e = b.pick(affinity, tried, now); e == nil || e.enter() {
+		e = b.pick(affinity, tried, now)
+		if e == nil || e.enter() {
 			return e, len(b.endpoints) > len(tried)+1
 		}
 	}
@@ -154,7 +155,8 @@ func (e *endpoint) transport(key transportKey) *http.Transport {
 	t := &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			dialer := e.dialer()
-			dialer.Timeout, dialer.KeepAliveConfig = key.timeouts.Connect, backendProbes
+			dialer.Timeout = key.timeouts.Connect
+			dialer.KeepAliveConfig = backendProbes
 			conn, err := dialer.DialContext(ctx, "tcp", e.address)
 			if err != nil {
 				return nil, connectError{err}
@@ -207,7 +209,7 @@ func (e connectError) Unwrap() error { return e.error }
 // endpointSet owns the endpoints. Server.mu guards it.
 type endpointSet struct {
 	active   map[table.Endpoint]*endpoint
-	created  uint64
+	created  uint64      // how many endpoints there have been; the source of endpoint.serial
 	draining []*endpoint // removed from the table; may still have requests in flight
 }
 
@@ -221,7 +223,7 @@ func (s *endpointSet) acquire(spec *table.Backend) *backend {
 			s.created++
 			e.serial = s.created
 			e.needsProbe.Store(want.External)
-			e.users.Store(1)
+			e.users.Store(1) // the table's own reference
 			s.active[want] = e
 		}
 		e.backends++
@@ -234,7 +236,8 @@ func (s *endpointSet) acquire(spec *table.Backend) *backend {
 func (s *endpointSet) release(backends []*backend) {
 	for _, b := range backends {
 		for _, e := range b.endpoints {
-			if e.backends--; e.backends == 0 {
+			e.backends--
+			if e.backends == 0 {
 				delete(s.active, e.spec)
 				s.draining = append(s.draining, e)
 				e.leave()

@@ -78,6 +78,7 @@ func errNotPublic(to netip.AddrPort) error {
 // isOwnAddress reports whether addr belongs to this node or to the cluster's ingress.
 func (s *Server) isOwnAddress(addr netip.Addr) (bool, error) {
 	local, err := net.InterfaceAddrs()
-	return slices.Contains(s.snapshot.Load().addresses.Ingress, addr.Unmap()) ||
-		slices.ContainsFunc(local, func(a net.Addr) bool { return a.(*net.IPNet).IP.Equal(addr.AsSlice()) }), err
+	isIngress := slices.Contains(s.snapshot.Load().addresses.Ingress, addr.Unmap())
+	equalsAddr := func(a net.Addr) bool { return a.(*net.IPNet).IP.Equal(addr.AsSlice()) }
+	return isIngress || slices.ContainsFunc(local, equalsAddr), err
 }

@@ -36,7 +36,7 @@ func (x *exchange) sampledMethod() uint8 {
 	if _, isAsset := x.assetType(); isAsset && x.status != http.StatusNotModified { // a 304 does not show that the content type is right
 		return outcome.Asset
 	}
-	return uint8(slices.Index(sampledMethods, x.r.Method) + 1)
+	return uint8(slices.Index(sampledMethods, x.r.Method) + 1) // 0 for any other method
 }
 
 // failedForClient reports whether the client did not get what it requested, even if the rule works.
@@ -47,8 +47,11 @@ func (x *exchange) failedForClient(kind outcome.Kind) bool {
 	case x.upgrade != "":
 		return x.status != http.StatusSwitchingProtocols && x.sampledMethod() == outcome.WebSocket
 	}
-	return x.r.Method == http.MethodOptions && x.sampledMethod() == outcome.Preflight &&
-		(x.status >= http.StatusMultipleChoices || x.w.Header().Get("Access-Control-Allow-Origin") == "")
+	isPreflight := x.r.Method == http.MethodOptions && x.sampledMethod() == outcome.Preflight
+	if !isPreflight {
+		return false
+	}
+	return x.status >= http.StatusMultipleChoices || x.w.Header().Get("Access-Control-Allow-Origin") == ""
 }
 
 // deniedByFilter reports whether a filter has rejected credentials, or a preflight, which never has any.
@@ -59,8 +62,9 @@ func (x *exchange) deniedByFilter() bool {
 
 // describeFailure adds a failed request to s. It omits queries, which can hold secrets.
 func (x *exchange) describeFailure(s *outcome.Sample) {
-	path, method := x.requested.path[:min(len(x.requested.path), maxSampledPath)], x.r.Method
-	if outcome.IsNoise(path) || s.Kind == outcome.Abandoned { // long polls end that way
+	path := x.requested.path[:min(len(x.requested.path), maxSampledPath)]
+	method := x.r.Method
+	if outcome.IsNoise(path) || s.Kind == outcome.Abandoned { // clients routinely abandon long polls
 		return
 	}
 	if s.Method == outcome.WebSocket {
@@ -90,10 +94,11 @@ func (x *exchange) recordUnrouted(routes *snapshot) {
 			continue
 		}
 		s := outcome.Sample{At: x.start, Kind: outcome.Unrouted, Status: http.StatusNotFound, Path: maphash.String(pathSeed, x.requested.path), Method: x.sampledMethod()}
-		if x.describeFailure(&s); s.Request != "" {
+		x.describeFailure(&s)
+		if s.Request != "" {
 			h.unrouted.Add(s)
 		}
-		return
+		return // only the most specific host gets the sample
 	}
 }
 
@@ -102,7 +107,8 @@ func (h *host) diagnoseUnrouted() []outcome.Finding {
 	if !h.unrouted.Active() {
 		return nil
 	}
-	f, _ := h.unrouted.Judge(table.Route{}, h.named, time.Now(), func(outcome.Sample) bool { return true })
+	keepAll := func(outcome.Sample) bool { return true }
+	f, _ := h.unrouted.Judge(table.Route{}, h.named, time.Now(), keepAll) // findingPerObject sets the route
 	if f == nil {
 		return nil
 	}
@@ -133,8 +139,9 @@ func (x *exchange) isInternal(to *url.URL) bool {
 	if x.endpoint == nil || to.Scheme != "http" && to.Scheme != "https" {
 		return false
 	}
-	app, name := x.endpoint.spec.Address, strings.ToLower(to.Hostname())
-	if name == strings.Trim(x.host, "[]") {
+	app := x.endpoint.spec.Address
+	name := strings.ToLower(to.Hostname())
+	if name == strings.Trim(x.host, "[]") { // the right host, but possibly with the pod's own port
 		standard := to.Scheme == "http" && app.Port() == 80 || to.Scheme == "https" && app.Port() == 443
 		return !standard && to.Port() == strconv.Itoa(int(app.Port()))
 	}

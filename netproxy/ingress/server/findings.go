@@ -53,7 +53,8 @@ func (e *endpoint) isTemporary() bool { return e.spec.Terminating || e.spec.MinC
 
 // probeSuspectEndpoints connects to the endpoints that have needsProbe set, and returns those that fail.
 func (s *snapshot) probeSuspectEndpoints(ctx context.Context) map[*endpoint]outcome.Kind {
-	probed, down := map[*endpoint]bool{}, map[*endpoint]outcome.Kind{}
+	probed := map[*endpoint]bool{}
+	down := map[*endpoint]outcome.Kind{}
 	var mu sync.Mutex
 	var probes sync.WaitGroup
 	for _, b := range s.backends {
@@ -100,7 +101,9 @@ func (s *snapshot) diagnoseEndpoints(r *rule, down map[*endpoint]outcome.Kind) *
 		f := &outcome.Finding{Route: r.Route, Severity: outcome.Warning, Backend: ref.Name, Total: len(b.endpoints)}
 		for _, e := range b.endpoints {
 			if kind, ok := down[e]; ok {
-				f.Kind, f.Endpoint, f.Failed = kind, e.address, f.Failed+1
+				f.Kind = kind
+				f.Endpoint = e.address
+				f.Failed++
 			}
 		}
 		if f.Failed == f.Total {
@@ -118,7 +121,8 @@ func (s *snapshot) diagnoseEndpoints(r *rule, down map[*endpoint]outcome.Kind) *
 func (s *snapshot) diagnoseRequests(ctx context.Context, r *rule, named bool) *outcome.Finding {
 	f, sample := r.history.Judge(r.Route, named, time.Now(), func(sample outcome.Sample) bool {
 		_, e := s.findEndpoint(r, sample.Endpoint)
-		return sample.Filters == s.chainSerial(r) && (sample.Endpoint == 0 || e != nil)
+		answeredByProxy := sample.Endpoint == 0
+		return sample.Filters == s.chainSerial(r) && (answeredByProxy || e != nil)
 	})
 	ref, e := s.findEndpoint(r, sample.Endpoint)
 	if f == nil || e == nil {
@@ -129,7 +133,8 @@ func (s *snapshot) diagnoseRequests(ctx context.Context, r *rule, named bool) *o
 	suggestsWrongProtocol := f.Kind == outcome.Reset || f.Status == http.StatusBadRequest
 	if allFailed && !e.isTemporary() && suggestsWrongProtocol {
 		if kind := e.detectProtocols(ctx).mismatch(ref.Protocol, f.Kind); kind != outcome.Success {
-			f.Kind, f.Severity = kind, outcome.Error
+			f.Kind = kind
+			f.Severity = outcome.Error
 		}
 	}
 	return f

@@ -33,7 +33,7 @@ func (x *exchange) forward() {
 		x.respond(ref.Status)
 		return
 	case x.rule.Rewrite != nil && !x.rewrite(x.rule.Rewrite.Path):
-		return
+		return // rewrite has responded with an error
 	}
 	affinity := x.affinity(ref.Affinity)
 	e, hasOtherEndpoints := x.listener.server.enterEndpoint(ref.Name, affinity, nil, x.start)
@@ -46,17 +46,22 @@ func (x *exchange) forward() {
 		x.respond(http.StatusServiceUnavailable)
 		return
 	}
-	x.endpoint, x.inFlight = e, true
-	defer x.table.beginRequest(ref.Name).end()
-	if modifyHeaders(x.header, x.rule.RequestHeaders); x.upgrade != "" {
+	x.endpoint = e
+	x.inFlight = true
+	backendUsage := x.table.beginRequest(ref.Name)
+	defer backendUsage.end()
+	modifyHeaders(x.header, x.rule.RequestHeaders)
+	if x.upgrade != "" {
 		restoreWebSocketNames(x.header)
 	}
 	var response *http.Response
-	if response, x.err = x.roundTrip(ref, x.upgrade != "", hasOtherEndpoints); x.err != nil {
+	response, x.err = x.roundTrip(ref, x.upgrade != "", hasOtherEndpoints)
+	if x.err != nil {
 		x.respond(x.failureStatus())
 		return
 	}
-	if x.setAffinity(response.Header, ref.Affinity, affinity); response.StatusCode == http.StatusSwitchingProtocols {
+	x.setAffinity(response.Header, ref.Affinity, affinity)
+	if response.StatusCode == http.StatusSwitchingProtocols {
 		x.tunnel(response, x.upgrade)
 	} else {
 		x.relay(response)
@@ -66,8 +71,12 @@ func (x *exchange) forward() {
 // outgoing returns the request for the backend, without the address of an endpoint.
 func (x *exchange) outgoing() *http.Request {
 	out := x.r.WithContext(httptrace.WithClientTrace(x.r.Context(), reuseGuard))
-	out.URL, out.Host, out.Header = x.target.url(), cmp.Or(x.backendHost, "_"), x.header // net/http would send the endpoint's address for ""
-	out.RequestURI, out.Close, out.Body = "", false, http.NoBody
+	out.URL = x.target.url()
+	out.Host = cmp.Or(x.backendHost, "_") // a placeholder: for "", net/http would send the endpoint's address
+	out.Header = x.header
+	out.RequestURI = ""
+	out.Close = false
+	out.Body = http.NoBody
 	if rewrite := x.rule.Rewrite; rewrite != nil && rewrite.Host != "" {
 		out.Host = rewrite.Host
 	}
@@ -87,8 +96,10 @@ func (x *exchange) outgoing() *http.Request {
 
 // roundTrip tries x.endpoint, and then the backend's others, until one responds. It repeats a request
 // only if the request was not sent, or has a safe method and no body.
+// others reports whether the backend has endpoints besides x.endpoint.
 func (x *exchange) roundTrip(ref *table.BackendRef, upgrade, others bool) (*http.Response, error) {
 	protocol := ref.Protocol
+	// Upgrades need HTTP/1, and gRPC needs HTTP/2.
 	switch {
 	case upgrade && protocol == table.H2C:
 		protocol = table.HTTP1
@@ -106,11 +117,14 @@ func (x *exchange) roundTrip(ref *table.BackendRef, upgrade, others bool) (*http
 	for attempt := range maxAttempts {
 		e := x.endpoint
 		if attempt > 0 {
-			if e, others = x.listener.server.enterEndpoint(ref.Name, nil, tried[:attempt], x.start); e == nil {
+			e, others = x.listener.server.enterEndpoint(ref.Name, nil, tried[:attempt], x.start)
+			if e == nil {
 				break
 			}
 		}
-		x.endpoint, x.inFlight, tried[attempt] = e, true, e
+		x.endpoint = e
+		x.inFlight = true
+		tried[attempt] = e
 		if e.spec.External {
 			x.table.markLoop(x.header)
 		}
@@ -120,7 +134,8 @@ func (x *exchange) roundTrip(ref *table.BackendRef, upgrade, others bool) (*http
 		}
 		timeouts.Connect = max(timeouts.Connect, e.spec.MinConnect)
 		var response *http.Response
-		if response, err = e.roundTrip(x.outgoing(), protocol, timeouts); err == nil {
+		response, err = e.roundTrip(x.outgoing(), protocol, timeouts)
+		if err == nil {
 			return response, nil
 		}
 		x.leaveEndpoint()

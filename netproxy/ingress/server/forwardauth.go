@@ -61,7 +61,7 @@ func (a *forwardAuth) filter(x *exchange) bool {
 		return x.refuse(http.StatusLoopDetected)
 	}
 	if x.comesFrom(a.Exempt) {
-		a.copyIdentity(x, nil)
+		a.copyIdentity(x, nil) // only removes the client's own values of the identity headers
 		return true
 	}
 	ctx, cancel := context.WithTimeout(x.r.Context(), authTimeout)
@@ -87,7 +87,7 @@ func (a *forwardAuth) filter(x *exchange) bool {
 		return true
 	case response.status == http.StatusUnauthorized && a.SignIn != "":
 		a.copyCookies(x, response.header)
-		x.redirectTo(http.StatusFound, x.expand(a.SignIn, nil, nil))
+		x.redirectTo(http.StatusFound, x.expandVariables(a.SignIn))
 		return false
 	case a.Relay:
 		a.relay(x, request.URL, response)
@@ -101,7 +101,8 @@ func (a *forwardAuth) filter(x *exchange) bool {
 }
 
 func (a *forwardAuth) fail(x *exchange, err error) bool {
-	if x.err = fmt.Errorf("forward authentication: %w", err); x.r.Context().Err() != nil {
+	x.err = fmt.Errorf("forward authentication: %w", err)
+	if x.r.Context().Err() != nil {
 		return x.refuse(statusClientClosed)
 	}
 	a.warnings.Do(func() {
@@ -115,17 +116,21 @@ func (a *forwardAuth) fail(x *exchange, err error) bool {
 // a client cannot supply the ones that the server reads.
 func (a *forwardAuth) request(ctx context.Context, x *exchange) (*http.Request, error) {
 	host := cmp.Or(a.Server.Host, x.host)
-	address := client{secure: a.Server.TLS}.scheme()[0] + "://" + host + x.expand(a.Server.URI, nil, nil)
+	scheme := "http"
+	if a.Server.TLS {
+		scheme = "https"
+	}
+	address := scheme + "://" + host + x.expandVariables(a.Server.URI)
 	r, err := http.NewRequestWithContext(ctx, cmp.Or(a.Method, x.r.Method), address, nil)
 	if err != nil {
 		return nil, err
 	}
-	scheme := x.forwardedScheme()
+	clientScheme := x.forwardedScheme()
 	proxyHeaders := map[string]string{
-		"X-Forwarded-For": x.client.addrHeader[0], "X-Real-Ip": x.client.addrHeader[0],
-		"X-Forwarded-Method": x.r.Method, "X-Forwarded-Proto": scheme, "X-Forwarded-Host": x.r.Host, "X-Forwarded-Uri": x.target.String(),
-		"X-Original-Method": x.r.Method, "X-Scheme": scheme, "X-Original-Uri": x.requested.String(),
-		"X-Original-Url": scheme + "://" + x.r.Host + x.requested.String(), "X-Auth-Request-Redirect": x.expand(a.ReturnTo, nil, nil),
+		"X-Forwarded-For": x.client.addrText(), "X-Real-Ip": x.client.addrText(),
+		"X-Forwarded-Method": x.r.Method, "X-Forwarded-Proto": clientScheme, "X-Forwarded-Host": x.r.Host, "X-Forwarded-Uri": x.target.String(),
+		"X-Original-Method": x.r.Method, "X-Scheme": clientScheme, "X-Original-Uri": x.requested.String(),
+		"X-Original-Url": clientScheme + "://" + x.r.Host + x.requested.String(), "X-Auth-Request-Redirect": x.expandVariables(a.ReturnTo),
 		"Content-Length": "", "Expect": "", // the body is not sent
 	}
 	r.Header = x.header.Clone()

@@ -29,15 +29,15 @@ type exchange struct {
 	listener     *listener
 	w            http.ResponseWriter
 	r            *http.Request
-	peer         *peer
-	client       client
+	peer         *peer  // the other end of the connection
+	client       client // the request's origin, which differs from peer behind a trusted proxy
 	start        time.Time
-	host         string // normalized
-	requested    target
-	regexpBudget pattern.Budget
-	subrequest   bool   // to an authentication server
-	prepared     bool   // the request's headers have become those for a backend
-	upgrade      string // the protocol that the client wants to switch to
+	host         string         // normalized
+	requested    target         // the path and query before any rewrite
+	regexpBudget pattern.Budget // what is left of matchBudget
+	subrequest   bool           // to an authentication server
+	prepared     bool           // the request's headers have become those for a backend
+	upgrade      string         // the protocol that the client wants to switch to
 
 	routing
 
@@ -53,10 +53,10 @@ type exchange struct {
 // routing is what a rule and its filters have made of a request.
 type routing struct {
 	rule   *rule
-	table  *snapshot // that rule is from
-	tenant *tenant   // nil if the rule has no filters
+	table  *snapshot // the version of the route table that has the rule
+	tenant *tenant   // the resource limits of the filters' namespace; nil if the rule has no filters
 
-	target      target
+	target      target // the path and query for the backend
 	header      http.Header
 	backendHost string
 	maxBody     int64 // 0: no limit
@@ -81,7 +81,7 @@ func (l *listener) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		x.respond(http.StatusBadRequest)
 	case r.URL.Opaque != "", r.Host == "" && r.ProtoAtLeast(1, 1):
 		x.respond(http.StatusBadRequest)
-	case x.answerChallenge(routes):
+	case x.answerChallenge(routes): // it has responded
 	case routes.looped(r.Header):
 		x.respond(http.StatusLoopDetected)
 	default:
@@ -92,7 +92,8 @@ func (l *listener) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // dispatch serves the request by a snapshot's rule.
 func (x *exchange) dispatch(routes *snapshot) {
 	found := routes.route(routes.scopes(x.listener.port, x.peer.local), x)
-	if x.routing = (routing{}); !x.withinBudget() {
+	x.routing = routing{} // forget an earlier dispatch
+	if !x.withinBudget() {
 		return
 	}
 	if found == nil || routes.isAuthRequest(x.r.Header) && !found.isForExactHost(x.host) {
@@ -104,9 +105,11 @@ func (x *exchange) dispatch(routes *snapshot) {
 		return
 	}
 	if !x.prepared {
-		x.upgrade, x.prepared = x.prepareHeaders(), true
+		x.upgrade = x.prepareHeaders()
+		x.prepared = true
 	}
-	if x.selectRule(routes, found); routes.isAuthRequest(x.r.Header) {
+	x.selectRule(routes, found)
+	if routes.isAuthRequest(x.r.Header) {
 		x.serveAuthRule(strings.Fields(x.r.Header.Get(authNamespacesHeader)))
 	} else {
 		x.serveRule()
@@ -172,15 +175,21 @@ func (x *exchange) limitBody(limit int64) bool {
 	if limit > 0 && (x.maxBody == 0 || limit < x.maxBody) {
 		x.maxBody = limit
 	}
-	return x.maxBody == 0 || x.r.ContentLength <= x.maxBody || x.refuse(http.StatusRequestEntityTooLarge)
+	if x.maxBody != 0 && x.r.ContentLength > x.maxBody {
+		return x.refuse(http.StatusRequestEntityTooLarge)
+	}
+	return true
 }
 
 // withinBudget responds and returns false if a regular expression could not be evaluated.
 func (x *exchange) withinBudget() bool {
-	return !x.regexpBudget.Exhausted() || x.refuse(http.StatusRequestURITooLong)
+	if x.regexpBudget.Exhausted() {
+		return x.refuse(http.StatusRequestURITooLong)
+	}
+	return true
 }
 
-// refuse responds, and returns a filter's result for that.
+// refuse responds with status and returns false, which is how a filter reports that it has responded.
 func (x *exchange) refuse(status int) bool {
 	x.respond(status)
 	return false

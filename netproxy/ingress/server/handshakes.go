@@ -24,7 +24,7 @@ const (
 type rejections struct {
 	count       int
 	last        time.Time
-	certificate *tls.Certificate // the host's first at that time
+	certificate *tls.Certificate // the host's first certificate at that time
 }
 
 // tlsHost returns the host for a server name if that has a certificate of its own, or nil.
@@ -51,7 +51,7 @@ func (l *listener) recordRejection(conn net.Conn, state http.ConnState) {
 	if !ok || state != http.StateClosed {
 		return
 	}
-	if err := secure.Handshake(); err == nil || !rejectsCertificate(err) { // it returns the stored result
+	if err := secure.Handshake(); err == nil || !rejectsCertificate(err) { // on a closed connection, Handshake returns its earlier result
 		return
 	}
 	routes := l.server.snapshot.Load()
@@ -61,7 +61,12 @@ func (l *listener) recordRejection(conn net.Conn, state http.ConnState) {
 	}
 	for {
 		old := h.rejections.Load()
-		if h.rejections.CompareAndSwap(old, &rejections{routes.rejectionCount(h, old) + 1, time.Now(), routes.certificates[h.certificates[0]].get()}) {
+		updated := &rejections{
+			count:       routes.rejectionCount(h, old) + 1,
+			last:        time.Now(),
+			certificate: routes.certificates[h.certificates[0]].get(),
+		}
+		if h.rejections.CompareAndSwap(old, updated) {
 			return
 		}
 	}

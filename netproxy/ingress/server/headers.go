@@ -11,7 +11,12 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
-var emptyValue, trailersValue, upgradeValue = []string{""}, []string{"trailers"}, []string{"Upgrade"}
+// Header values that all requests share, to save allocations.
+var (
+	emptyValue    = []string{""}
+	trailersValue = []string{"trailers"}
+	upgradeValue  = []string{"Upgrade"}
+)
 
 // prepareHeaders turns the request's headers into those for the backend, in place. It returns
 // the protocol that the client wants to upgrade to, or "".
@@ -32,7 +37,8 @@ func (x *exchange) prepareHeaders() (upgrade string) {
 		}
 	}
 	if upgrade != "" {
-		h["Connection"], h["Upgrade"] = upgradeValue, []string{upgrade}
+		h["Connection"] = upgradeValue
+		h["Upgrade"] = []string{upgrade}
 	}
 	if trailers {
 		h["Te"] = trailersValue
@@ -41,15 +47,18 @@ func (x *exchange) prepareHeaders() (upgrade string) {
 		h["User-Agent"] = emptyValue // keeps net/http from adding its own
 	}
 
-	client, scheme := x.client.addrHeader[0], x.client.scheme()
+	client := x.client.addrText()
+	scheme := x.client.scheme()
 	if x.client.addr.Is6() {
 		client = `"[` + client + `]"`
 	}
 	// One allocation holds the values of both X-Forwarded-Host and Forwarded.
 	values := []string{x.r.Host, "for=" + client + `;host="` + x.r.Host + `";proto=` + scheme[0]}
 	h["X-Forwarded-For"], h["X-Real-Ip"] = x.client.addrHeader, x.client.addrHeader
-	if h["X-Forwarded-Proto"], h["Forwarded"] = scheme, values[1:]; h["X-Forwarded-Host"] == nil {
-		h["X-Forwarded-Host"] = values[:1:1]
+	h["X-Forwarded-Proto"] = scheme
+	h["Forwarded"] = values[1:]
+	if h["X-Forwarded-Host"] == nil {
+		h["X-Forwarded-Host"] = values[:1:1] // capped, so that an append cannot overwrite Forwarded
 	}
 	if h["X-Forwarded-Port"] == nil {
 		h["X-Forwarded-Port"] = []string{strconv.Itoa(int(x.port()))}
@@ -100,7 +109,8 @@ func isForwardingHeader(name string) bool {
 func removeHopHeaders(h http.Header) {
 	for _, value := range h["Connection"] {
 		for name := range strings.SplitSeq(value, ",") {
-			if name = strings.TrimSpace(name); !strings.EqualFold(name, "keep-alive") {
+			name = strings.TrimSpace(name)
+			if !strings.EqualFold(name, "keep-alive") {
 				h.Del(name)
 			}
 		}

@@ -9,7 +9,7 @@ import (
 
 // usage records the requests to a backend, including upgraded connections and streams. It passes
 // from one version of the backend to the next. Untracked backends have one too, because a stream
-// can be older than the tracking. A nil usage records nothing.
+// can be older than the request to report the backend's idle time (backend.tracked). A nil usage records nothing.
 type usage struct {
 	mu       sync.Mutex
 	inFlight int

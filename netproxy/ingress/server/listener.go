@@ -172,7 +172,8 @@ func (c *clientCounter) release(source netip.Addr) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.total--
-	if c.bySource[source]--; c.bySource[source] == 0 {
+	c.bySource[source]--
+	if c.bySource[source] == 0 {
 		delete(c.bySource, source)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// loopHeader is defined by RFC 8586.
+// loopHeader (RFC 8586) lists the proxies that a request has passed. This cluster's proxies add snapshot.loopID.
 //
 // An EndpointSlice can name a node's address, or a Service's that leads there. The request would
 // then reach a proxy again from a node's address, which source ranges often allow, or circle forever.
@@ -18,7 +18,7 @@ func (s *snapshot) looped(h http.Header) bool {
 	return s.loopID != "" && slices.ContainsFunc(h[loopHeader], func(value string) bool { return strings.Contains(value, s.loopID) })
 }
 
-// markLoop runs after the rule's header modifiers, so that a rule cannot remove the mark.
+// markLoop adds the cluster's ID to h. It runs after the rule's header modifiers, so that a rule cannot remove the mark.
 func (s *snapshot) markLoop(h http.Header) {
 	if s.loopID != "" && !s.looped(h) {
 		h[loopHeader] = append(h[loopHeader], s.loopID)

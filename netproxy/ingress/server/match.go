@@ -18,10 +18,10 @@ import (
 
 // host is a compiled [table.Host].
 type host struct {
-	scope string
+	scope string // the group of hosts to which it belongs; each listener serves certain scopes
 	// named is false for the catch-all host, which matches every name.
 	named        bool
-	owner        string
+	owner        string // the namespace that owns the host name, or ""
 	certificates []string
 	rules        []*rule
 	// byPath has the rules with a prefix or an exact path, by that path without a trailing slash.
@@ -29,8 +29,8 @@ type host struct {
 	byPath      map[string][]*rule
 	patterns    []*rule
 	longestPath int                        // of the keys of byPath
-	unrouted    *outcome.History           // kept while the rules do not change
-	rejections  atomic.Pointer[rejections] // nil after a successful handshake
+	unrouted    *outcome.History           // the requests that matched no rule; kept while the rules do not change
+	rejections  atomic.Pointer[rejections] // the TLS handshakes that clients aborted; nil after a successful one
 }
 
 // rule is a compiled [table.Rule].
@@ -43,7 +43,7 @@ type rule struct {
 	weight     uint64           // the sum over Backends
 	roundRobin atomic.Uint64    // selects among Backends
 	stats      *routeStats      // shared by the rules of a route, and kept across updates
-	history    *outcome.History // kept while the rule does not change
+	history    *outcome.History // its recent requests, for diagnosis; kept while the rule does not change
 }
 
 type valueMatcher struct {
@@ -51,6 +51,7 @@ type valueMatcher struct {
 	pattern     *pattern.Pattern // nil: value must be equal
 }
 
+// matches checks only the first value of a header or query parameter.
 func (m valueMatcher) matches(values []string, budget *pattern.Budget) bool {
 	if len(values) == 0 {
 		return false
@@ -63,12 +64,14 @@ func (m valueMatcher) matches(values []string, budget *pattern.Budget) bool {
 
 // compileHost compiles h. previous is the host that h replaces, or nil.
 func compileHost(h table.Host, previous *host, log *slog.Logger) *host {
-	stats, paths := map[table.Route]*routeStats{}, map[string]*pattern.Pattern{}
+	stats := map[table.Route]*routeStats{}
+	paths := map[string]*pattern.Pattern{}
 	earlier := map[table.Route][]*rule{}
 	if previous != nil {
 		for _, r := range previous.rules {
 			earlier[r.Route] = append(earlier[r.Route], r)
-			if stats[r.Route] = r.stats; r.pattern != nil {
+			stats[r.Route] = r.stats
+			if r.pattern != nil {
 				paths[r.Match.Path] = r.pattern
 			}
 		}
@@ -78,18 +81,23 @@ func compileHost(h table.Host, previous *host, log *slog.Logger) *host {
 		r, err := compileRule(spec, paths)
 		if err != nil { // a later rule must not get the requests that this one may have matched
 			log.Warn("a rule is invalid and responds with status 503", slog.Any("route", spec.Route), slog.Any("error", err))
-			if r.Status = http.StatusServiceUnavailable; r.pattern == nil && r.Match.PathType == table.PathRegexp {
+			r.Status = http.StatusServiceUnavailable
+			if r.pattern == nil && r.Match.PathType == table.PathRegexp {
 				r.Match.PathType, r.Match.Path = table.PathPrefix, "/"
 			}
 		}
 		if stats[r.Route] == nil {
 			stats[r.Route] = new(routeStats)
 		}
-		r.position, r.stats = i, stats[r.Route]
+		r.position = i
+		r.stats = stats[r.Route]
 		r.history = new(outcome.History)
+		// Pair the rules of a route with their predecessors in order. An unchanged rule keeps its history.
 		if same := earlier[r.Route]; len(same) > 0 {
-			if earlier[r.Route] = same[1:]; reflect.DeepEqual(&same[0].Rule, &r.Rule) {
-				r.history = same[0].history
+			predecessor := same[0]
+			earlier[r.Route] = same[1:]
+			if reflect.DeepEqual(&predecessor.Rule, &r.Rule) {
+				r.history = predecessor.history
 			}
 		}
 		compiled.rules = append(compiled.rules, r)
@@ -102,7 +110,7 @@ func compileHost(h table.Host, previous *host, log *slog.Logger) *host {
 		compiled.longestPath = max(compiled.longestPath, len(key))
 	}
 	compiled.unrouted = new(outcome.History)
-	if previous != nil && slices.EqualFunc(previous.rules, compiled.rules, func(a, b *rule) bool { return a.history == b.history }) {
+	if previous != nil && slices.EqualFunc(previous.rules, compiled.rules, func(a, b *rule) bool { return a.history == b.history }) { // no rule has changed
 		compiled.unrouted = previous.unrouted
 		compiled.rejections.Store(previous.rejections.Load())
 	}
@@ -114,7 +122,8 @@ func compileRule(spec table.Rule, paths map[string]*pattern.Pattern) (*rule, err
 	r := &rule{Rule: spec}
 	var pathErr, headerErr, queryErr error
 	if spec.Match.PathType == table.PathRegexp {
-		if r.pattern = paths[spec.Match.Path]; r.pattern == nil {
+		r.pattern = paths[spec.Match.Path]
+		if r.pattern == nil {
 			r.pattern, pathErr = pattern.Compile(spec.Match.Path, pattern.Start)
 		}
 	}
@@ -210,7 +219,9 @@ func (u *rule) pickBackend() *table.BackendRef {
 	// Multiples of the golden ratio spread evenly, so short runs of requests also follow the weights.
 	const goldenRatio = 0x9e3779b97f4a7c15
 	// The top 53 bits of the product give a fraction in [0, 1), which is scaled to the total weight.
-	point := uint64(float64(u.roundRobin.Add(1)*goldenRatio>>11) / (1 << 53) * float64(u.weight))
+	product := u.roundRobin.Add(1) * goldenRatio
+	fraction := float64(product>>11) / (1 << 53)
+	point := uint64(fraction * float64(u.weight))
 	for i := range u.Backends {
 		weight := uint64(u.Backends[i].Weight)
 		if point < weight {

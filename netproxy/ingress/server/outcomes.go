@@ -43,7 +43,8 @@ func (x *exchange) recordOutcome(latency time.Duration) {
 		At: x.start.Add(latency), Kind: kind, Status: uint16(x.status), Path: maphash.String(pathSeed, x.requested.path), Filters: x.table.chainSerial(x.rule),
 		Entry: strings.TrimRight(x.requested.path, "/") == strings.TrimRight(x.rule.Match.Path, "/"), Rewritten: x.target.path != x.requested.path,
 	}
-	if s.Method = x.sampledMethod(); failed {
+	s.Method = x.sampledMethod()
+	if failed {
 		x.describeFailure(&s)
 	}
 	if x.endpoint != nil {
@@ -52,7 +53,7 @@ func (x *exchange) recordOutcome(latency time.Duration) {
 	x.rule.history.Add(s)
 }
 
-// chainSerial returns the serial number of a rule's chain, or 0.
+// chainSerial identifies the current version of a rule's filters. It is 0 if the rule has none.
 func (s *snapshot) chainSerial(r *rule) uint64 {
 	if c := s.chains[r.Chain]; c != nil {
 		return c.serial
@@ -64,7 +65,7 @@ func (s *snapshot) chainSerial(r *rule) uint64 {
 // stored objects show for as long as it lasts, such as a backend without endpoints.
 func (x *exchange) classify(latency time.Duration) (_ outcome.Kind, relevant bool) {
 	switch status := x.status; {
-	case x.refusal != outcome.Success:
+	case x.refusal != outcome.Success: // a filter has refused the request
 		return x.refusal, !errors.Is(x.err, errNoEndpoint)
 	case status == http.StatusRequestEntityTooLarge:
 		return outcome.TooLarge, true
@@ -78,7 +79,8 @@ func (x *exchange) classify(latency time.Duration) (_ outcome.Kind, relevant boo
 	case x.endpoint.isTemporary(), status == http.StatusNotImplemented, status == http.StatusHTTPVersionNotSupported:
 		return 0, false
 	case status == statusClientClosed:
-		if relevant = latency >= minAbandonedWait && (x.body == nil || x.body.complete()); relevant {
+		relevant = latency >= minAbandonedWait && (x.body == nil || x.body.complete())
+		if relevant {
 			x.endpoint.needsProbe.Store(true) // the proxy may still have been connecting
 		}
 		return outcome.Abandoned, relevant
@@ -109,7 +111,7 @@ func (x *exchange) classifyRedirect() outcome.Kind {
 	if x.r.Method != http.MethodGet && x.r.Method != http.MethodHead || h.Get("Location") == "" {
 		return outcome.Success
 	}
-	from := url.URL{Scheme: x.client.scheme()[0], Host: x.r.Host, Path: x.r.URL.Path, RawPath: x.r.URL.RawPath, RawQuery: x.r.URL.RawQuery}
+	from := url.URL{Scheme: x.client.schemeName(), Host: x.r.Host, Path: x.r.URL.Path, RawPath: x.r.URL.RawPath, RawQuery: x.r.URL.RawQuery}
 	to, err := from.Parse(h.Get("Location"))
 	if err == nil && to.Host != from.Host && x.isInternal(to) {
 		return outcome.InternalRedirect
@@ -121,8 +123,13 @@ func (x *exchange) classifyRedirect() outcome.Kind {
 	if to.Scheme == from.Scheme && to.RequestURI() == from.RequestURI() && len(h["Set-Cookie"]) == 0 { // a cookie can change the next response
 		return outcome.RedirectLoop
 	}
+	if to.Path == "" {
+		return outcome.Success
+	}
+	// Route the request that the browser would send next.
 	next := *x
-	if next.requested = targetOf(to); to.Path != "" && x.table.route(x.table.scopes(x.listener.port, x.peer.local), &next) == nil {
+	next.requested = targetOf(to)
+	if x.table.route(x.table.scopes(x.listener.port, x.peer.local), &next) == nil {
 		return outcome.UnroutedRedirect
 	}
 	return outcome.Success

@@ -25,11 +25,12 @@ type supportedProtocols struct{ tls, http1, http2 bool }
 // mismatch returns the outcome that names the protocol to use instead of used. failure is how the
 // requests have failed. It returns Success if the protocol does not explain that.
 func (s supportedProtocols) mismatch(used table.Protocol, failure outcome.Kind) outcome.Kind {
-	usedTLS, usedHTTP2 := used == table.HTTP1TLS || used == table.H2, used == table.H2C || used == table.H2
+	usedTLS := used == table.HTTP1TLS || used == table.H2
+	usedHTTP2 := used == table.H2C || used == table.H2
 	switch {
 	case s.tls && !usedTLS:
 		return outcome.WantsTLS
-	case failure != outcome.Reset:
+	case failure != outcome.Reset: // the wrong HTTP version shows only as a reset
 	case usedHTTP2 && s.http1 && !s.http2:
 		return outcome.WantsHTTP1
 	case !usedHTTP2 && s.http2 && !s.http1:
@@ -45,7 +46,9 @@ func (e *endpoint) detectProtocols(ctx context.Context) (s supportedProtocols) {
 	}
 	secure := tls.Dialer{NetDialer: e.dialer(), Config: &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2", "http/1.1"}}}
 	if conn, err := secure.DialContext(ctx, "tcp", e.address); err == nil {
-		s.tls, s.http1, s.http2 = true, true, conn.(*tls.Conn).ConnectionState().NegotiatedProtocol == "h2"
+		s.tls = true
+		s.http1 = true
+		s.http2 = conn.(*tls.Conn).ConnectionState().NegotiatedProtocol == "h2"
 		conn.Close()
 	} else {
 		// The fourth byte of an HTTP/2 frame is its type.
@@ -66,7 +69,8 @@ func (e *endpoint) greet(ctx context.Context, text string) (start [4]byte) {
 		return start
 	}
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	cancelClose := context.AfterFunc(ctx, func() { conn.Close() })
+	defer cancelClose()
 	_, _ = io.WriteString(conn, text) // after an error, start stays zero
 	_, _ = io.ReadFull(conn, start[:])
 	return start

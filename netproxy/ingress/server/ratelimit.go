@@ -21,9 +21,11 @@ var bucketSeed = maphash.MakeSeed()
 
 // bucketKey separates the Ingresses that share a filter, and outlasts updates that keep the rate.
 type bucketKey struct {
-	chain, filter, source string
-	interval              time.Duration
-	burst                 int
+	chain    string // the filter list of the matched rule, which identifies its Ingress
+	filter   string // the ID of the rate limit filter
+	source   string // the client's address or subnet, or a header's value
+	interval time.Duration
+	burst    int
 }
 
 // bucketSet holds the token buckets of one namespace.
@@ -42,7 +44,7 @@ func (s *bucketSet) get(key bucketKey) *rate.Limiter {
 	if s.byHash == nil {
 		s.byHash = map[uint64]*rate.Limiter{}
 	}
-	for victim := range s.byHash {
+	for victim := range s.byHash { // map order is random
 		if len(s.byHash) < maxBuckets {
 			break
 		}
@@ -64,7 +66,7 @@ func rateLimitSubnet(addr netip.Addr, clusterRanges []netip.Prefix) netip.Prefix
 func limitRate(id string, spec *table.RateLimit) filter {
 	retryAfter := strconv.Itoa(int(math.Ceil(spec.Interval.Seconds())))
 	return func(x *exchange) bool {
-		key := bucketKey{x.rule.Chain, id, x.client.addrHeader[0], spec.Interval, spec.Burst}
+		key := bucketKey{x.rule.Chain, id, x.client.addrText(), spec.Interval, spec.Burst}
 		switch {
 		case spec.Header == "Host":
 			key.source = x.host

@@ -44,7 +44,8 @@ func (x *exchange) relay(response *http.Response) {
 		defer x.endCompression(compressor)
 	}
 	x.writeHeader(response.StatusCode)
-	if x.err = x.copyBody(response, compressor); x.err != nil {
+	x.err = x.copyBody(response, compressor)
+	if x.err != nil {
 		panic(http.ErrAbortHandler) // the client must not take a truncated body for the whole
 	}
 	for name, values := range response.Trailer {
@@ -59,7 +60,7 @@ func (x *exchange) copyBody(response *http.Response, compressor *gzip.Writer) er
 		return nil
 	}
 	flusher := x.w.(http.Flusher)
-	if response.ContentLength < 0 {
+	if response.ContentLength < 0 { // a stream: send the headers now
 		flusher.Flush()
 	}
 	buffer := buffers.Get().(*[bufferSize]byte)
@@ -114,7 +115,8 @@ func (x *exchange) tunnel(response *http.Response, requested string) {
 		return
 	}
 	client, buffered, err := http.NewResponseController(x.w).Hijack()
-	if x.err = err; err != nil {
+	x.err = err
+	if err != nil {
 		x.respond(http.StatusBadGateway)
 		return
 	}
@@ -126,7 +128,8 @@ func (x *exchange) tunnel(response *http.Response, requested string) {
 	restoreWebSocketNames(response.Header)
 	head := *response
 	head.Body = nil
-	if x.err = errors.Join(head.Write(buffered), buffered.Flush()); x.err != nil {
+	x.err = errors.Join(head.Write(buffered), buffered.Flush())
+	if x.err != nil {
 		return
 	}
 	var upstream sync.WaitGroup
@@ -136,7 +139,8 @@ func (x *exchange) tunnel(response *http.Response, requested string) {
 		}
 	})
 	sent, err := io.Copy(client, backend)
-	if x.sent = sent; err != nil || closeWrite(client) != nil {
+	x.sent = sent
+	if err != nil || closeWrite(client) != nil {
 		client.Close()
 	}
 	_ = client.SetReadDeadline(time.Now().Add(x.listener.server.config.Limits.Stall)) // fails if it is closed

@@ -20,7 +20,8 @@ func (x *exchange) rewrite(rewrite *table.PathRewrite) bool {
 	case rewrite == nil:
 		return true
 	case rewrite.Prefix:
-		rest, matched := x.target.rawPath, strings.TrimRight(x.rule.Match.Path, "/")
+		rest := x.target.rawPath
+		matched := strings.TrimRight(x.rule.Match.Path, "/")
 		if strings.HasPrefix(x.target.path, matched) {
 			rest = x.target.rawSuffix(matched)
 		}
@@ -29,18 +30,21 @@ func (x *exchange) rewrite(rewrite *table.PathRewrite) bool {
 		return x.setPath(escapePath(rewrite.Value))
 	}
 	groups := x.rule.pattern.Groups(x.target.path, &x.regexpBudget)
-	return x.setPath(x.expand(escapePath(x.rewriteQuery(rewrite.Value, groups)), groups, escapePath))
+	pathTemplate := x.rewriteQuery(rewrite.Value, groups) // also changes x.target.query
+	return x.setPath(x.expand(escapePath(pathTemplate), groups, escapePath))
 }
 
 // rewriteQuery puts a template's query before the request's, and returns the rest of the template.
 func (x *exchange) rewriteQuery(template string, groups []string) string {
-	template, dropQuery := strings.CutSuffix(template, "?")
+	template, dropQuery := strings.CutSuffix(template, "?") // as in nginx, a final "?" drops the request's query
 	if dropQuery {
 		x.target.query = ""
 	}
 	template, query, _ := strings.Cut(template, "?")
 	if query != "" {
-		x.target.query = "?" + strings.TrimSuffix(x.expand(query, groups, url.QueryEscape)+"&"+strings.TrimPrefix(x.target.query, "?"), "&")
+		added := x.expand(query, groups, url.QueryEscape)
+		original := strings.TrimPrefix(x.target.query, "?")
+		x.target.query = "?" + strings.TrimSuffix(added+"&"+original, "&")
 	}
 	return template
 }
@@ -77,11 +81,14 @@ func (x *exchange) expand(template string, groups []string, escape func(string) 
 	})
 }
 
+// expandVariables is expand for a template without groups.
+func (x *exchange) expandVariables(template string) string { return x.expand(template, nil, nil) }
+
 // variable returns the value of an nginx variable.
 func (x *exchange) variable(name string) string {
 	switch name {
 	case "scheme", "pass_access_scheme":
-		return x.client.scheme()[0]
+		return x.client.schemeName()
 	case "host":
 		return x.host
 	case "http_host", "best_http_host":
@@ -93,7 +100,7 @@ func (x *exchange) variable(name string) string {
 	case "request_method":
 		return x.r.Method
 	}
-	return x.client.addrHeader[0] // remote_addr
+	return x.client.addrText() // remote_addr
 }
 
 // redirect responds with a redirect.
@@ -103,7 +110,8 @@ func (x *exchange) redirect(to *table.Redirect) {
 		if x.rule.pattern != nil {
 			groups = x.rule.pattern.Groups(x.target.path, &x.regexpBudget)
 		}
-		template, query := to.URL, ""
+		template := to.URL
+		query := ""
 		if to.KeepQuery {
 			template = x.rewriteQuery(template, groups)
 			query = x.target.query
@@ -116,7 +124,9 @@ func (x *exchange) redirect(to *table.Redirect) {
 		port = x.port()
 	}
 	if x.rewrite(to.Path) {
-		x.redirectTo(to.Status, origin(cmp.Or(to.Scheme, x.client.scheme()[0]), cmp.Or(to.Host, x.host), port)+x.target.String())
+		scheme := cmp.Or(to.Scheme, x.client.schemeName())
+		host := cmp.Or(to.Host, x.host)
+		x.redirectTo(to.Status, origin(scheme, host, port)+x.target.String())
 	}
 }
 

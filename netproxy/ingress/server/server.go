@@ -58,13 +58,13 @@ type Server struct {
 
 	dialExternal func(ctx context.Context, network, address string) (net.Conn, error)
 
-	unmatched atomic.Uint64
+	unmatched atomic.Uint64  // the number of requests that matched no rule
 	closing   sync.WaitGroup // listeners that are shutting down
 
 	mu        sync.Mutex // serializes updates
 	listeners map[uint16]*listener
 	endpoints endpointSet
-	retired   bool
+	retired   bool // the agent has replaced or stopped this proxy
 }
 
 // New returns a server without listeners.
@@ -90,7 +90,7 @@ func (s *Server) Apply(u *table.Update, sockets map[uint16]*net.TCPListener) err
 	var errs []error
 	for _, want := range u.Listeners {
 		switch socket := sockets[want.Port]; {
-		case s.listeners[want.Port] != nil:
+		case s.listeners[want.Port] != nil: // already listening
 		case socket == nil:
 			errs = append(errs, fmt.Errorf("port %d has no socket", want.Port))
 		default:

@@ -10,24 +10,24 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
-// snapshot is the compiled table. It is immutable, and shares unchanged parts with its predecessor.
+// snapshot is the compiled route table. It is immutable, and shares unchanged parts with its predecessor.
 type snapshot struct {
 	settings     table.Settings
 	listeners    map[uint16]table.Listener
-	challenges   map[string]string
-	loopID       string
+	challenges   map[string]string // the responses to ACME challenges, by token
+	loopID       string            // identifies this cluster in the CDN-Loop header
 	addresses    table.Addresses
 	hosts        map[hostKey]*host
 	backends     map[string]*backend
 	certificates map[string]lazyCertificate
-	chains       map[string]*chain
+	chains       map[string]*chain // lists of filters
 	passwords    map[string]*passwordFile
-	tenants      map[string]*tenant
+	tenants      map[string]*tenant // resource limits, by namespace
 }
 
 // hostKey identifies a host. The name of a wildcard is the domain after its first dot.
 type hostKey struct {
-	scope string
+	scope string // the group of hosts to which it belongs; each listener serves certain scopes
 	kind  hostKind
 	name  string
 }
@@ -53,7 +53,8 @@ func keyOf(h table.Host) hostKey {
 // withUpdate returns s after u, and the backends that u replaced or deleted.
 func (s *snapshot) withUpdate(u *table.Update, endpoints *endpointSet, log *slog.Logger) (next *snapshot, released []*backend) {
 	next = &snapshot{
-		settings: u.Settings, challenges: u.Challenges, loopID: u.LoopID, addresses: u.Addresses, listeners: editable(s.listeners, true, false),
+		settings: u.Settings, challenges: u.Challenges, loopID: u.LoopID, addresses: u.Addresses,
+		listeners:    editable(s.listeners, true, false), // always copied, and never reset
 		hosts:        editable(s.hosts, len(u.Hosts) > 0, u.Reset),
 		backends:     editable(s.backends, len(u.Backends) > 0, u.Reset),
 		certificates: compileAll(s.certificates, u.Certificates, u.Reset, deferParsing(log), log),
@@ -81,7 +82,8 @@ func (s *snapshot) withUpdate(u *table.Update, endpoints *endpointSet, log *slog
 		if old := next.backends[name]; old != nil {
 			released = append(released, old)
 		}
-		if delete(next.backends, name); b != nil {
+		delete(next.backends, name)
+		if b != nil {
 			next.backends[name] = endpoints.acquire(b)
 			next.backends[name].usage = inheritUsage(s.backends[name])
 		}
@@ -93,7 +95,8 @@ func (s *snapshot) withUpdate(u *table.Update, endpoints *endpointSet, log *slog
 func compileAll[Spec, V any](current map[string]V, changes map[string]*Spec, reset bool, compile func(string, *Spec) (V, error), log *slog.Logger) map[string]V {
 	next := editable(current, len(changes) > 0, reset)
 	for name, spec := range changes {
-		if delete(next, name); spec == nil {
+		delete(next, name)
+		if spec == nil {
 			continue
 		}
 		if compiled, err := compile(name, spec); err != nil {
@@ -139,7 +142,7 @@ func (s *snapshot) matchingHosts(scopes []string, name string) iter.Seq[*host] {
 				return
 			}
 		}
-		try(exactHost, "")
+		try(exactHost, "") // the catch-all host
 	}
 }
 
@@ -156,7 +159,8 @@ func (s *snapshot) route(scopes []string, x *exchange) *rule {
 			return found
 		}
 		if owner == "" {
-			if owner = h.owner; owner == "" && h.named {
+			owner = h.owner
+			if owner == "" && h.named {
 				claim = h
 			}
 		}

@@ -38,7 +38,8 @@ func (s *routeStats) observe(status int, now time.Time, latency time.Duration) {
 	}
 	c := s.counters
 	c.advance(now)
-	c.total.Statuses[min(max(status/100, 1), 5)-1]++
+	class := min(max(status/100, 1), 5) // 1xx to 5xx
+	c.total.Statuses[class-1]++
 	c.total.Latency[bucket]++
 	c.total.LatencySum += latency
 }
@@ -47,9 +48,11 @@ func (s *routeStats) observe(status int, now time.Time, latency time.Duration) {
 func (c *counters) advance(now time.Time) {
 	switch age := now.Sub(c.fresh.at); {
 	case age >= 2*checkpointInterval: // there was no request in the last period
-		c.previous, c.fresh = checkpoint{now.Add(-checkpointInterval), c.total}, checkpoint{now, c.total}
+		c.previous = checkpoint{now.Add(-checkpointInterval), c.total}
+		c.fresh = checkpoint{now, c.total}
 	case age >= checkpointInterval:
-		c.previous, c.fresh = c.fresh, checkpoint{c.fresh.at.Add(checkpointInterval), c.total}
+		c.previous = c.fresh
+		c.fresh = checkpoint{c.fresh.at.Add(checkpointInterval), c.total}
 	}
 }
 
@@ -70,7 +73,9 @@ func (s *Server) Stats() *table.Stats {
 	stats := &table.Stats{Connections: s.clients.total, Rejected: s.clients.rejected, Unmatched: s.unmatched.Load()}
 	s.clients.mu.Unlock()
 	stats.Idle = s.snapshot.Load().idleTimes()
-	now, seen, position := time.Now(), map[*routeStats]bool{}, map[table.Route]int{}
+	now := time.Now()
+	seen := map[*routeStats]bool{}
+	position := map[table.Route]int{}
 	for _, h := range s.snapshot.Load().hosts {
 		for _, r := range h.rules {
 			route, ok := r.stats.read(r.Route, now)
@@ -80,7 +85,9 @@ func (s *Server) Stats() *table.Stats {
 			seen[r.stats] = true
 			if i, ok := position[r.Route]; ok {
 				sum := &stats.Routes[i]
-				sum.Total, sum.Recent, sum.Window = sum.Total.Plus(route.Total), sum.Recent.Plus(route.Recent), max(sum.Window, route.Window)
+				sum.Total = sum.Total.Plus(route.Total)
+				sum.Recent = sum.Recent.Plus(route.Recent)
+				sum.Window = max(sum.Window, route.Window)
 				continue
 			}
 			position[r.Route] = len(stats.Routes)
@@ -113,7 +120,7 @@ type logEntry struct {
 func (x *exchange) log() {
 	r := x.r
 	entry := logEntry{
-		Time: x.start.UTC(), Client: x.client.addrHeader[0], Method: r.Method, Scheme: x.client.scheme()[0], Host: r.Host, URI: r.RequestURI, Protocol: r.Proto,
+		Time: x.start.UTC(), Client: x.client.addrText(), Method: r.Method, Scheme: x.client.schemeName(), Host: r.Host, URI: r.RequestURI, Protocol: r.Proto,
 		Status: x.status, Bytes: x.sent, Seconds: time.Since(x.start).Round(time.Microsecond).Seconds(), UserAgent: r.UserAgent(), Referer: r.Referer(),
 	}
 	if x.rule != nil {

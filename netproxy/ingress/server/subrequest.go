@@ -36,7 +36,8 @@ func (a *forwardAuth) send(x *exchange, r *http.Request) (response *recorder, er
 		if failure := recover(); failure != nil && failure != http.ErrAbortHandler {
 			panic(failure) // a bug, which the client's exchange logs
 		}
-		x.regexpBudget, err = sub.regexpBudget, sub.err
+		x.regexpBudget = sub.regexpBudget
+		err = sub.err
 	}()
 	if a.Server.Backend != "" {
 		ref := table.BackendRef{Name: a.Server.Backend, Weight: 1}
@@ -52,7 +53,7 @@ func (a *forwardAuth) send(x *exchange, r *http.Request) (response *recorder, er
 		sub.selectRule(x.table, adHocRule())
 		a.sendByName(x, sub, found)
 	}
-	return response, nil
+	return response, nil // the deferred function sets err
 }
 
 func adHocRule(backends ...table.BackendRef) *rule {
@@ -63,7 +64,8 @@ func adHocRule(backends ...table.BackendRef) *rule {
 func (a *forwardAuth) findRule(x, sub *exchange) *rule {
 	port := uint16(80)
 	if a.Server.TLS {
-		port, sub.r.TLS = 443, new(tls.ConnectionState)
+		port = 443
+		sub.r.TLS = new(tls.ConnectionState) // so that HTTP-only rules do not match
 	}
 	if p := sub.r.URL.Port(); p != "" && p != fmt.Sprint(port) {
 		return nil
@@ -97,7 +99,8 @@ func (a *forwardAuth) isLocal(x, sub *exchange, found *rule) bool {
 	if found.Route.Namespace == a.namespace {
 		return found.isForExactHost(sub.host) || sub.host == x.host
 	}
-	return sub.host == x.host && x.rule.Route.Namespace == a.namespace && x.rule.Route.Host != "" && found.Route.Host != "" // the host is shared
+	bothNameHost := x.rule.Route.Host != "" && found.Route.Host != ""
+	return sub.host == x.host && x.rule.Route.Namespace == a.namespace && bothNameHost // the two namespaces share the host
 }
 
 // isForExactHost reports whether a rule is for exactly host. A catch-all rule must not answer for an
@@ -110,7 +113,7 @@ func (u *rule) isDefaultBackend() bool { return u.Route.Kind == "Ingress" && u.R
 func (a *forwardAuth) sendByName(x, sub *exchange, found *rule) {
 	sub.table.markAuthRequest(sub.r.Header, a.namespaces(x))
 	switch {
-	case a.Server.Host == "": // the client chose the host
+	case a.Server.Host == "": // the client chose the host, so it is not contacted; fails below
 	case !a.Server.External:
 		sub.err = fmt.Errorf("the NetworkPolicies of the namespace %s do not allow connections to the internet", a.namespace)
 		return
@@ -135,7 +138,8 @@ func (a *forwardAuth) sendExternal(t *tenant, sub *exchange) bool {
 		a.leadsToIngressUntil.Store(new(sub.start.Add(ownNameTTL)))
 		return false
 	}
-	if sub.err = err; err == nil {
+	sub.err = err
+	if err == nil {
 		sub.relay(response)
 	}
 	return true
@@ -160,7 +164,8 @@ func (r *recorder) Flush() {}
 // Write implements [http.ResponseWriter].
 func (r *recorder) Write(p []byte) (int, error) {
 	if r.status/100 != 2 {
-		if r.body = append(r.body, p...); len(r.body) > maxAuthBody {
+		r.body = append(r.body, p...)
+		if len(r.body) > maxAuthBody {
 			return 0, errors.New("the server's response exceeds 256 KiB")
 		}
 	}

@@ -9,9 +9,9 @@ const maxCompressors = 32
 
 // tenant bounds the resources that the filters of one namespace use while they serve requests.
 type tenant struct {
-	hashSlots       chan struct{} // password checks occupy at most one core
-	compressorSlots chan struct{}
-	buckets         bucketSet
+	hashSlots       chan struct{} // a semaphore, so that password checks occupy at most one core
+	compressorSlots chan struct{} // a semaphore for gzip writers
+	buckets         bucketSet     // the token buckets of rate limits
 
 	externalOnce sync.Once
 	external     map[bool]*http.Transport // by whether it skips the verification of certificates
@@ -25,7 +25,7 @@ func (t *tenant) externalTransport(s *Server, skipVerify bool) *http.Transport {
 	return t.external[skipVerify]
 }
 
-// tenantsOf returns a tenant for each namespace that has a chain. It keeps those of previous.
+// tenantsOf returns a tenant for each namespace that has a chain of filters. It reuses the tenants in previous.
 func tenantsOf(chains map[string]*chain, previous map[string]*tenant) map[string]*tenant {
 	tenants := map[string]*tenant{}
 	for _, c := range chains {

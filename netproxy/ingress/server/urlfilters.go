@@ -14,7 +14,8 @@ import (
 
 func redirectScheme(spec *table.RedirectScheme) filter {
 	return func(x *exchange) bool {
-		_, portText, _ := strings.Cut(x.r.Host[strings.LastIndexByte(x.r.Host, ']')+1:], ":")
+		afterIPv6 := x.r.Host[strings.LastIndexByte(x.r.Host, ']')+1:] // all of Host, unless it has an IPv6 address
+		_, portText, _ := strings.Cut(afterIPv6, ":")
 		port, _ := strconv.ParseUint(portText, 10, 16) // 0 without a port
 		to := origin(spec.Scheme, x.host, spec.Port)
 		if to == origin(x.forwardedScheme(), x.host, uint16(port)) {
@@ -28,7 +29,7 @@ func redirectScheme(spec *table.RedirectScheme) filter {
 func redirectURL(spec *table.RedirectURL) (filter, error) {
 	p, err := pattern.Compile(spec.Pattern, pattern.Anywhere)
 	return func(x *exchange) bool {
-		from := x.client.scheme()[0] + "://" + x.r.Host + x.target.canonicalPath() + x.target.query
+		from := x.client.schemeName() + "://" + x.r.Host + x.target.canonicalPath() + x.target.query
 		to, _ := p.ReplaceAll(from, spec.Template, &x.regexpBudget)
 		if to != from {
 			x.redirectTo(redirectStatus(x.r.Method, spec.Permanent), to)
@@ -63,7 +64,7 @@ func stripPrefix(spec *table.StripPrefix) (filter, error) {
 			}
 		}
 		for _, p := range patterns {
-			if groups := p.Groups(x.target.path, &x.regexpBudget); groups != nil && groups[0] != "" {
+			if groups := p.Groups(x.target.path, &x.regexpBudget); groups != nil && groups[0] != "" { // group 0 is the whole match
 				return strip(x, groups[0])
 			}
 		}

@@ -61,7 +61,8 @@ func (t target) url() *url.URL {
 	u := &url.URL{Opaque: t.rawPath}
 	u.RawQuery, u.ForceQuery = strings.CutPrefix(t.query, "?")
 	if strings.HasPrefix(t.rawPath, "//") { // as Opaque, it would name a host
-		u.Opaque, u.RawPath = "", escapeBytes(t.rawPath, func(c byte) bool { return c > '~' || strings.IndexByte("\"<>^`{|}", c) >= 0 })
+		u.Opaque = ""
+		u.RawPath = escapeBytes(t.rawPath, func(c byte) bool { return c > '~' || strings.IndexByte("\"<>^`{|}", c) >= 0 })
 		u.Path, _ = url.PathUnescape(u.RawPath) // a target's encoding is valid
 	}
 	return u
@@ -78,14 +79,15 @@ func (t target) withPath(raw string) (target, bool) {
 // rawSuffix returns what follows prefix in rawPath. path must begin with prefix.
 func (t target) rawSuffix(prefix string) string {
 	raw := t.rawPath
+	// Skip one byte, which may be percent-encoded, for each byte of prefix.
 	for i := range len(prefix) {
-		for i > 0 && prefix[i-1] == '/' && startsWithSlash(raw) {
+		for i > 0 && prefix[i-1] == '/' && startsWithSlash(raw) { // rawPath still has the repeated slashes that path lacks
 			raw = skipByte(raw)
 		}
 		raw = skipByte(raw)
 	}
 	if startsWithSlash(raw) && !strings.HasSuffix(prefix, "/") {
-		return "/" + skipByte(raw) // the match took it for a separator
+		return "/" + skipByte(raw) // the match took the slash for a separator, even if it was encoded
 	}
 	return raw
 }
@@ -102,6 +104,7 @@ func skipByte(raw string) string {
 	return raw[1:]
 }
 
+// cleanPath is [path.Clean], except that a directory keeps its trailing slash.
 func cleanPath(p string) string {
 	if !strings.Contains(p, "/.") && !strings.Contains(p, "//") {
 		return p

@@ -75,7 +75,8 @@ func (c Counts) Minus(earlier Counts) Counts {
 func (c Counts) Quantile(q float64) (time.Duration, bool) {
 	var seen uint64
 	for i, bound := range LatencyBuckets {
-		if seen += c.Latency[i]; float64(seen) >= q*float64(c.Requests()) {
+		seen += c.Latency[i]
+		if float64(seen) >= q*float64(c.Requests()) {
 			return bound, true
 		}
 	}

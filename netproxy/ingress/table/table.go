@@ -75,7 +75,7 @@ type Listener struct {
 
 // Host holds the rules of one host name.
 type Host struct {
-	Scope string `json:"scope"`
+	Scope string `json:"scope"` // names a group of hosts, such as those of all Ingresses, or of one Gateway port
 	// Name is in lower case. "*.example.org" matches one more label, "**.example.org" one or
 	// more, and "" every host.
 	Name string `json:"name,omitempty"`
@@ -241,6 +241,7 @@ type Endpoint struct {
 	External bool `json:"external,omitempty"`
 	// Source, if set, is the local address of the connections.
 	Source netip.Addr `json:"source,omitzero"`
-	// MinConnect raises the connect timeout, for an address at which the node holds connections.
+	// MinConnect raises the connect timeout, for the cluster IP of a Service that is scaled to zero: connecting
+	// to that address waits until a pod has started.
 	MinConnect time.Duration `json:"minConnect,omitempty"`
 }
