@@ -34,7 +34,8 @@ func newService(apex string, o *corev1.Service, all []*discoveryv1.EndpointSlice
 
 // find looks up a name relative to the Service's name.
 func (s *service) find(path string) nameRecords {
-	if path != "" || s.hasSubdomains() && s.headless() {
+	dependsOnEndpoints := path != "" || (s.hasSubdomains() && s.headless())
+	if dependsOnEndpoints {
 		return s.names()[path]
 	}
 	return s.atApex
@@ -81,7 +82,8 @@ func (s *service) apexRecords() (n nameRecords) {
 	for _, a := range clusterIPs(s.object) {
 		n.rrs = append(n.rrs, addressRecord(s.apex, a))
 	}
-	n.exists, n.targets = len(n.rrs) > 0, n.rrs
+	n.exists = len(n.rrs) > 0
+	n.targets = n.rrs // the SRV records below point to these addresses
 	if n.exists {
 		seen := map[int32]bool{} // TCP and UDP ports can share a number
 		for _, p := range s.object.Spec.Ports {
@@ -165,7 +167,8 @@ func (b *builder) ensureName(path string) *nameRecords {
 
 // add appends the record that newRecord returns to set, unless key was already added at path.
 func (b *builder) add(set *[]dns.RR, path, key string, newRecord func() dns.RR) {
-	if key = path + " " + key; !b.added[key] {
+	key = path + " " + key
+	if !b.added[key] {
 		b.added[key] = true
 		*set = append(*set, newRecord())
 	}

@@ -228,7 +228,7 @@ func podRecords(label, name string, exists bool) nameRecords {
 		return nameRecords{}
 	}
 	separator := ":"
-	if strings.Count(label, "-") == 3 && !strings.Contains(label, "--") {
+	if strings.Count(label, "-") == 3 && !strings.Contains(label, "--") { // IPv4; "--" stands for IPv6's "::"
 		separator = "."
 	}
 	a, err := netip.ParseAddr(strings.ReplaceAll(label, "-", separator))
@@ -308,6 +308,7 @@ func (z *Zone) ptrRecords(a netip.Addr, name string) (found []dns.RR) {
 	b := a.As16()
 	var targets []string
 	isClusterIP := false
+	// Services come before endpoints (see reverseKey). Returning false continues the walk.
 	z.reverse.Root().WalkPrefix(append(b[:], 0), func(_ []byte, o owner) bool {
 		s, ok := z.services.Get(o.service)
 		hiddenByService := isClusterIP && o.slice != nil
@@ -377,9 +378,12 @@ func reverseApex(a netip.Addr, bits int) string {
 	if a.Is6() {
 		bitsPerLabel = 4
 	}
-	labels := min(max((bits+bitsPerLabel-1)/bitsPerLabel, 1), a.BitLen()/bitsPerLabel-1)
-	offsets := dns.Split(full)
-	return full[offsets[a.BitLen()/bitsPerLabel-labels]:]
+	addressLabels := a.BitLen() / bitsPerLabel
+	prefixLabels := (bits + bitsPerLabel - 1) / bitsPerLabel
+	keptLabels := min(max(prefixLabels, 1), addressLabels-1)
+	// A reverse name starts with the least significant labels, so drop those.
+	labelOffsets := dns.Split(full)
+	return full[labelOffsets[addressLabels-keptLabels]:]
 }
 
 // Edit collects the changes for the next version of a zone. It retains the objects that it receives,
@@ -401,7 +405,10 @@ func (z *Zone) Edit() *Edit {
 func (e *Edit) Done(version uint64) *Zone {
 	next := *e.from
 	next.serial = uint32(version)
-	next.namespaces, next.services, next.slices, next.reverse = e.namespaces.Commit(), e.services.Commit(), e.slices.Commit(), e.reverse.Commit()
+	next.namespaces = e.namespaces.Commit()
+	next.services = e.services.Commit()
+	next.slices = e.slices.Commit()
+	next.reverse = e.reverse.Commit()
 	return &next
 }
 

@@ -127,7 +127,7 @@ func OCI(pod string, r container.Resources) *specs.LinuxResources {
 		out.CPU.Shares = &r.CPUShares
 	}
 	if r.CPUQuota != 0 {
-		period := cmp.Or(r.CPUPeriod, 100_000)
+		period := cmp.Or(r.CPUPeriod, 100_000) // the kernel's default, in microseconds
 		out.CPU.Quota, out.CPU.Period = &r.CPUQuota, &period
 	}
 	if r.Memory > 0 {
@@ -356,7 +356,8 @@ func hostWorkingSet(file string) (int64, error) {
 		}
 		kib[i] = n
 	}
-	return max(0, kib[0]-kib[1]-kib[2]) << 10, nil
+	total, free, inactiveFile := kib[0], kib[1], kib[2]
+	return max(0, total-free-inactiveFile) * 1024, nil
 }
 
 // workingSet returns memory usage minus inactive file pages, as kubelet computes it.

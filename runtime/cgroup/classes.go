@@ -28,13 +28,15 @@ func Weigh(group string) error { return weigh(mountpoint, Unified(), group) }
 
 func weigh(root string, unified bool, pod string) error {
 	class := path.Dir(pod)
-	if !slices.Contains(Classes[:2], path.Base(class)) { // BestEffort keeps the minimum weight that Make sets
+	if name := path.Base(class); name == bestEffort || !slices.Contains(Classes, name) { // BestEffort keeps the minimum weight that Make sets
 		return nil
 	}
 	// The bounds are those that the kernel accepts.
-	dir, file, minWeight, maxWeight := filepath.Join(root, "cpu", class), "cpu.shares", int64(2), int64(1<<18)
+	dir, file := filepath.Join(root, "cpu", class), "cpu.shares"
+	minWeight, maxWeight := int64(2), int64(1<<18)
 	if unified {
-		dir, file, minWeight, maxWeight = filepath.Join(root, class), "cpu.weight", 1, 10_000
+		dir, file = filepath.Join(root, class), "cpu.weight"
+		minWeight, maxWeight = 1, 10_000
 	}
 	weightsMu.Lock()
 	defer weightsMu.Unlock()
@@ -71,7 +73,8 @@ func reweigh(class, pod, file string) map[string]int64 {
 		weights[class] = weightsBelow(class, file)
 	}
 	all := weights[class]
-	if all[pod], _ = readInt(filepath.Join(class, pod, file)); all[pod] == 0 { // the cgroup was removed
+	all[pod], _ = readInt(filepath.Join(class, pod, file))
+	if all[pod] == 0 { // the cgroup was removed
 		delete(all, pod)
 	}
 	if len(all) == 0 {

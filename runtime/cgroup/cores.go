@@ -31,7 +31,7 @@ func OpenCores(parent string, wants map[string]int, log *slog.Logger) (*Cores, e
 	if err := enableCPUSets(parent); err != nil {
 		return nil, err
 	}
-	return c, c.reconcile("")
+	return c, c.reconcile("") // no pod's failure is an error here
 }
 
 // ShareCores undoes all exclusive assignments below parent. It does nothing if parent has no cpuset.
@@ -121,7 +121,10 @@ func (c *Cores) reconcile(requester string) error {
 			cpus = shared
 		}
 		confineErr := confine(group, cpus)
-		if allApplied = allApplied && confineErr == nil; group == requester {
+		if confineErr != nil {
+			allApplied = false
+		}
+		if group == requester {
 			err = confineErr
 		} else if confineErr != nil {
 			c.log.Warn("cannot update the cpuset of a pod; retrying when the next pod starts or stops", "error", confineErr)
@@ -136,16 +139,18 @@ func (c *Cores) reconcile(requester string) error {
 // assignCPUs keeps valid assignments and gives free CPUs to the other pods that want them. all is grouped by
 // physical core. The first CPU is always shared, because it tends to serve the host's interrupts.
 func assignCPUs(all []cpuset.CPUSet, wants map[string]int, previous map[string]cpuset.CPUSet) (exclusive map[string]cpuset.CPUSet, shared cpuset.CPUSet) {
-	exclusive, shared = map[string]cpuset.CPUSet{}, cpuset.New().Union(all...)
+	exclusive = map[string]cpuset.CPUSet{}
+	shared = cpuset.New().Union(all...)
 	first := cpuset.New(all[0].List()[0])
 	groups := slices.DeleteFunc(slices.Sorted(maps.Keys(wants)), func(group string) bool { return wants[group] == 0 })
 	for _, group := range groups {
 		if cpus := previous[group]; cpus.Size() == wants[group] && cpus.IsSubsetOf(shared.Difference(first)) {
-			exclusive[group], shared = cpus, shared.Difference(cpus)
+			exclusive[group] = cpus
+			shared = shared.Difference(cpus)
 		}
 	}
 	for _, group := range groups {
-		if exclusive[group].IsEmpty() && wants[group] < shared.Size() {
+		if exclusive[group].IsEmpty() && wants[group] < shared.Size() { // strictly fewer, because the first CPU stays shared
 			exclusive[group] = pickCPUs(all, shared.Difference(first), wants[group])
 			shared = shared.Difference(exclusive[group])
 		}
@@ -166,5 +171,6 @@ func pickCPUs(all []cpuset.CPUSet, free cpuset.CPUSet, n int) cpuset.CPUSet {
 			whole = append(whole, core.List()...)
 		}
 	}
-	return cpuset.New(slices.Concat(taken, split, whole)[:n]...)
+	byPreference := slices.Concat(taken, split, whole)
+	return cpuset.New(byPreference[:n]...)
 }

@@ -63,7 +63,8 @@ func groupByCore(cpus cpuset.CPUSet) (cores []cpuset.CPUSet) {
 		cpu := cpus.List()[0]
 		siblings, _ := readCPUs(fmt.Sprintf("/sys/devices/system/cpu/cpu%d/topology/thread_siblings_list", cpu)) // if unknown, assume no siblings
 		core := siblings.Union(cpuset.New(cpu)).Intersection(cpus)
-		cores, cpus = append(cores, core), cpus.Difference(core)
+		cores = append(cores, core)
+		cpus = cpus.Difference(core)
 	}
 	return cores
 }
@@ -105,7 +106,8 @@ func inheritCPUSet(group string) error {
 
 // confine restricts a cgroup and its descendants to cpus. A missing cgroup is not an error.
 func confine(group string, cpus cpuset.CPUSet) (err error) {
-	if dir := cpusetDir(group); Unified() {
+	dir := cpusetDir(group)
+	if Unified() {
 		err = write(filepath.Join(dir, "cpuset.cpus"), cpus.String())
 	} else {
 		err = confineTree(dir, cpus)
@@ -117,7 +119,7 @@ func confine(group string, cpus cpuset.CPUSet) (err error) {
 }
 
 // confineTree is confine for v1, where each cgroup has its own cpuset, which must be a subset of its parent's
-// at all times.
+// at all times. It widens the cpuset to include cpus, confines the children, and only then narrows it.
 func confineTree(dir string, cpus cpuset.CPUSet) error {
 	file := filepath.Join(dir, "cpuset.cpus")
 	current, err := readCPUs(file)

@@ -15,9 +15,11 @@ import (
 // after an error. A missing cgroup is not an error.
 func Freeze(ctx context.Context, group string) error {
 	controlFile := filepath.Join(mountpoint, "freezer", group, "freezer.state")
-	request, stateFile, frozen := "FROZEN", controlFile, "FROZEN"
+	stateFile := controlFile
+	request, frozen := "FROZEN", "FROZEN" // what to write to controlFile, and to wait for in stateFile
 	if Unified() {
-		controlFile, stateFile = filepath.Join(mountpoint, group, "cgroup.freeze"), filepath.Join(mountpoint, group, "cgroup.events")
+		controlFile = filepath.Join(mountpoint, group, "cgroup.freeze")
+		stateFile = filepath.Join(mountpoint, group, "cgroup.events")
 		request, frozen = "1", "frozen 1"
 	}
 	for round := 1; ; round++ {

@@ -30,19 +30,20 @@ func limits(root string, unified bool, group string) (l container.Limits) {
 		period, _ = readInt(file("cpu", group, "cpu.cfs_period_us"))
 	}
 	if period > 0 {
-		l.CPU = quota * 1000 / period
+		l.CPU = quota * 1000 / period // millicores
 		l.ThrottledPeriods, _ = readKey(file("cpu", group, "cpu.stat"), "nr_throttled")
 	}
 
 	l.OOMKills, _ = readKey(file("memory", group, memoryEvents), "oom_kill")
 	if bytes, _ := readInt(file("memory", group, memoryMax)); zeroIfUnlimited(uint64(bytes)) > 0 {
 		pages, _ := readKey(file("memory", group, "memory.stat"), "workingset_refault_file")
-		l.Memory, l.Refaulted = bytes, pages*int64(os.Getpagesize())
+		l.Memory = bytes
+		l.Refaulted = pages * int64(os.Getpagesize())
 	}
 
 	pod := path.Dir(group)
-	l.FailedForks, _ = readKey(file("pids", group, "pids.events"), "max")
-	if unified && l.FailedForks == 0 { // newer kernels count in the cgroup that has the limit
+	l.FailedForks, _ = readKey(file("pids", group, "pids.events"), "max") // "max" counts the forks that hit pids.max
+	if unified && l.FailedForks == 0 {                                    // newer kernels count in the cgroup that has the limit
 		l.FailedForks, _ = readKey(file("pids", pod, "pids.events"), "max")
 	}
 	if l.FailedForks > 0 {

@@ -35,13 +35,18 @@ func ExpectMove() {
 // keepMoving repeats the no-op move until moves.until, or until a write fails.
 func keepMoving() {
 	procsFile := ownProcsFile()
-	for more := true; more; time.Sleep(moveEvery) {
+	for {
 		err := write(procsFile, "0") // PID 0 means the writing process
 		moves.Lock()
-		if more = err == nil && time.Now().Before(moves.until); !more {
+		done := err != nil || !time.Now().Before(moves.until)
+		if done {
 			moves.until = time.Time{}
 		}
 		moves.Unlock()
+		time.Sleep(moveEvery)
+		if done {
+			return
+		}
 	}
 }
 
@@ -53,6 +58,7 @@ func ownProcsFile() string {
 	}
 	all, _ := os.ReadFile("/proc/self/cgroup") // without it a start takes a little longer
 	for line := range strings.Lines(string(all)) {
+		// Each line is hierarchy-ID:controller:path.
 		if f := strings.SplitN(strings.TrimSpace(line), ":", 3); len(f) == 3 && f[1] == controller {
 			return filepath.Join(mountpoint, controller, f[2], "cgroup.procs")
 		}

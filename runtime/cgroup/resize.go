@@ -13,9 +13,10 @@ import (
 // Spare returns container.ErrInUse if limit would lower a cgroup's memory limit to or below its usage. The
 // kernel would refuse that or OOM-kill. The message matches kubelet's.
 func Spare(group string, limit int64) error {
-	dir, limitFile, usageFile := filepath.Join(mountpoint, "memory", group), "memory.limit_in_bytes", "memory.usage_in_bytes"
+	dir := dirOf("memory", group)
+	limitFile, usageFile := "memory.limit_in_bytes", "memory.usage_in_bytes"
 	if Unified() {
-		dir, limitFile, usageFile = filepath.Join(mountpoint, group), "memory.max", "memory.current"
+		limitFile, usageFile = "memory.max", "memory.current"
 	}
 	current, err := readInt(filepath.Join(dir, limitFile))
 	switch {

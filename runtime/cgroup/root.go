@@ -46,8 +46,10 @@ func vacate(dir string) error {
 		if err := moveProcesses(dir, child); err != nil {
 			return err
 		}
-		// This also keeps later processes out: runtimes put those of "exec" next to process 1.
-		if err = write(filepath.Join(dir, "cgroup.subtree_control"), "+"+strings.Join(controllers, " +")); !errors.Is(err, syscall.EBUSY) {
+		// Enabling controllers fails with EBUSY while dir has a process. It also keeps later processes out:
+		// runtimes then put those of "exec" in the cgroup of process 1.
+		err = write(filepath.Join(dir, "cgroup.subtree_control"), "+"+strings.Join(controllers, " +"))
+		if !errors.Is(err, syscall.EBUSY) {
 			break
 		}
 	}

@@ -42,7 +42,10 @@ func Stats(group string) (c container.Counts, err error) {
 			return c, err
 		}
 		free, err := readKey(meminfo, "MemFree:")
-		c.CPU, c.WorkingSet, c.Memory, c.MemoryLimit = use.CPU, uint64(use.Memory), uint64(total-free)<<10, uint64(total)<<10
+		c.CPU = use.CPU
+		c.WorkingSet = uint64(use.Memory)
+		c.Memory = uint64(total-free) * 1024 // meminfo counts KiB
+		c.MemoryLimit = uint64(total) * 1024
 		if err != nil {
 			return c, err
 		}
@@ -93,7 +96,9 @@ func statsV1(group string) (c container.Counts, err error) {
 	if err != nil {
 		return c, err
 	}
-	cpu, throttled, memory := s.GetCPU().GetUsage(), s.GetCPU().GetThrottling(), s.GetMemory()
+	cpu := s.GetCPU().GetUsage()
+	throttled := s.GetCPU().GetThrottling()
+	memory := s.GetMemory()
 	c = container.Counts{
 		CPU: time.Duration(cpu.GetTotal()), UserCPU: time.Duration(cpu.GetUser()), SystemCPU: time.Duration(cpu.GetKernel()),
 		Periods: throttled.GetPeriods(), ThrottledPeriods: throttled.GetThrottledPeriods(), Throttled: time.Duration(throttled.GetThrottledTime()),
@@ -203,7 +208,8 @@ func LinksOf(process string) (links []container.Link, err error) {
 	for line := range strings.Lines(string(raw)) {
 		name, counts, ok := strings.Cut(line, ":")
 		f := strings.Fields(counts)
-		if name = strings.TrimSpace(name); !ok || name == "lo" || len(f) < 12 {
+		name = strings.TrimSpace(name)
+		if !ok || name == "lo" || len(f) < 12 {
 			continue // the heading has no colon
 		}
 		var n [12]uint64

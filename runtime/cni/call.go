@@ -26,7 +26,8 @@ func (r *record) caller(a *attempt) caller {
 			dirs = append(dirs, dir)
 		}
 	}
-	return caller{a, libcni.NewCNIConfigWithCacheDir(dirs, r.plugins.dir(r.id), &executor{timeout: cmp.Or(c.Timeout, a.Timeout), lock: r.lock})}
+	runner := &executor{timeout: cmp.Or(c.Timeout, a.Timeout), lock: r.lock}
+	return caller{attempt: a, cni: libcni.NewCNIConfigWithCacheDir(dirs, r.plugins.dir(r.id), runner)}
 }
 
 // arguments returns the CNI runtime arguments, which match those that containerd's CRI plugin passes.
@@ -66,7 +67,8 @@ func (c caller) delete(ctx context.Context) (errs error) {
 	var failed []Network
 	for _, n := range slices.Backward(c.attempt.Networks) {
 		if err := c.deleteNetwork(ctx, n); err != nil {
-			failed, errs = slices.Insert(failed, 0, n), errors.Join(errs, fmt.Errorf("network %s: %w", n.Name, err))
+			failed = slices.Insert(failed, 0, n) // keeps the original order
+			errs = errors.Join(errs, fmt.Errorf("network %s: %w", n.Name, err))
 		}
 	}
 	c.attempt.Networks = failed

@@ -115,14 +115,16 @@ func bandwidth(annotations map[string]string) (map[string]uint64, error) {
 			continue
 		}
 		var rate resource.Quantity
-		err := quantity.JSON(reflect.TypeOf(rate), []byte(strconv.Quote(text))) // parsing a huge exponent would not end
+		// Validate first, because ParseQuantity would hang on a huge exponent.
+		err := quantity.JSON(reflect.TypeOf(rate), []byte(strconv.Quote(text)))
 		if err == nil {
 			rate, err = resource.ParseQuantity(text)
 		}
 		if approx := rate.AsApproximateFloat64(); err != nil || approx < minBandwidth || approx > maxBandwidth {
 			return nil, fmt.Errorf("annotation %s is %q: set bits per second between 1k and 1P, such as 10M", key, excerpt(text))
 		}
-		limits[direction+"Rate"], limits[direction+"Burst"] = uint64(rate.Value()), burst(uint64(rate.Value()))
+		limits[direction+"Rate"] = uint64(rate.Value())
+		limits[direction+"Burst"] = burst(uint64(rate.Value()))
 	}
 	return limits, nil
 }

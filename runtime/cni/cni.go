@@ -2,7 +2,7 @@
 //
 // Each attempt to attach a sandbox is written to disk, with its configuration, before the first plugin runs:
 //
-//	DATA/cni/<sandbox>/attempts.json  the attempts that still need a DEL
+//	DATA/cni/<sandbox>/attempts.json  the sandbox's record: the attempts that still need a DEL
 //	DATA/cni/<sandbox>/results/       libcni's cache of results
 //	NETNS/cni-<sandbox>               the sandbox's network namespace, as plugins see it
 //
@@ -81,7 +81,7 @@ func Open(c Config) (*Plugins, error) {
 		}
 		p.updateIndex(id, attempts)
 		if _, abandoned := p.retries[id]; abandoned || len(attempts) == 0 {
-			p.retries[id] = time.Time{}
+			p.retries[id] = time.Time{} // due immediately; the retry also removes an empty record
 		}
 	}
 	p.backgroundCtx, p.stop = context.WithCancel(context.Background())
@@ -129,7 +129,8 @@ func (p *Plugins) Attach(ctx context.Context, sandbox Sandbox, networks []Networ
 			return err
 		}
 		called, err := r.add(ctx, a, sandbox.Namespace, accept)
-		if a.Complete = err == nil; a.Complete {
+		a.Complete = err == nil
+		if a.Complete {
 			return r.save()
 		}
 		if !reused { // a reused container ID also owes the earlier attempt's DELs
@@ -154,13 +155,15 @@ func (r *record) begin(a *attempt) (reused bool) {
 			return !slices.ContainsFunc(a.Networks, func(m Network) bool { return m.Interface == n.Interface && m.List.equal(n.List) })
 		}
 		if !old.Complete && !slices.ContainsFunc(old.Networks, differs) {
-			a.ContainerID, r.attempts[i] = old.ContainerID, a
+			a.ContainerID = old.ContainerID
+			r.attempts[i] = a
 			return true
 		}
 	}
 	var id [32]byte // as long as containerd's IDs, which plugins abbreviate
 	rand.Read(id[:])
-	a.ContainerID, r.attempts = hex.EncodeToString(id[:]), append(r.attempts, a)
+	a.ContainerID = hex.EncodeToString(id[:])
+	r.attempts = append(r.attempts, a)
 	return false
 }
 
@@ -222,6 +225,7 @@ func (r *record) abandon(ctx context.Context) (delErr, err error) {
 	if err := unmountNetns(a.Netns); err != nil {
 		return delErr, errors.Join(err, r.save())
 	}
-	a.Abandoned, a.Netns = true, "" // the path may lead to a newer namespace
+	a.Abandoned = true
+	a.Netns = "" // by the time of a retry, the path may lead to a newer namespace
 	return delErr, r.save()
 }

@@ -35,7 +35,7 @@ const (
 type executor struct {
 	version.PluginDecoder
 	timeout time.Duration
-	lock    *os.File // the watchdog inherits it
+	lock    *os.File // the flock on the sandbox's directory; the watchdog inherits it
 }
 
 // FindInPath implements [invoke.Exec].
@@ -51,7 +51,8 @@ func (e *executor) ExecPlugin(ctx context.Context, path string, config []byte, e
 	defer cancel(nil)
 
 	watchdog := exec.Command("/bin/sh", "-c", watchdogScript, "troupe-cni-watchdog")
-	watchdog.ExtraFiles, watchdog.SysProcAttr = []*os.File{e.lock}, &syscall.SysProcAttr{Setpgid: true}
+	watchdog.ExtraFiles = []*os.File{e.lock}
+	watchdog.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	trigger, err := watchdog.StdinPipe()
 	if err == nil {
 		err = watchdog.Start()
@@ -64,9 +65,13 @@ func (e *executor) ExecPlugin(ctx context.Context, path string, config []byte, e
 	stdout := &output{limit: maxOutput, overflow: func() { cancel(errors.New("it printed more than 1 MiB, so it was killed")) }}
 	stderr := &output{limit: maxMessage, overflow: func() {}}
 	plugin := exec.CommandContext(ctx, path)
-	plugin.Env, plugin.Stdin, plugin.Stdout, plugin.Stderr = env, bytes.NewReader(config), stdout, stderr
+	plugin.Env = env
+	plugin.Stdin = bytes.NewReader(config)
+	plugin.Stdout = stdout
+	plugin.Stderr = stderr
 	plugin.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: group}
-	plugin.Cancel, plugin.WaitDelay = trigger.Close, waitDelay
+	plugin.Cancel = trigger.Close // makes the watchdog kill the process group
+	plugin.WaitDelay = waitDelay
 	err = plugin.Run()
 
 	interrupted := context.Cause(ctx)
@@ -80,7 +85,7 @@ func (e *executor) ExecPlugin(ctx context.Context, path string, config []byte, e
 		return nil, interrupted
 	case errors.Is(err, fs.ErrNotExist): // libcni has just found the file
 		return nil, cmp.Or(checkExecutable(path), fmt.Errorf("%w: install the interpreter or dynamic loader that the plugin needs", err))
-	case err != nil && !errors.Is(err, exec.ErrWaitDelay): // ErrWaitDelay: such a daemon holds the output open
+	case err != nil && !errors.Is(err, exec.ErrWaitDelay): // ErrWaitDelay: a daemon that the plugin started holds the output open
 		return nil, pluginError(err, stdout.data, stderr.data)
 	case slices.Contains(env, "CNI_COMMAND=ADD") && !isResult(stdout.data):
 		return nil, fmt.Errorf("its output is not a CNI result: %q", excerpt(string(stdout.data)))
@@ -112,7 +117,9 @@ func excerpt(text string) string {
 	if len(text) > maxMessage {
 		text = text[:maxMessage] + "..."
 	}
-	return strings.Join(strings.FieldsFunc(strings.ToValidUTF8(text, "?"), func(r rune) bool { return r <= ' ' || r == 0x7f }), " ")
+	isSpaceOrControl := func(r rune) bool { return r <= ' ' || r == 0x7f }
+	words := strings.FieldsFunc(strings.ToValidUTF8(text, "?"), isSpaceOrControl)
+	return strings.Join(words, " ")
 }
 
 // output keeps the last bytes of a stream.
@@ -124,7 +131,8 @@ type output struct {
 
 // Write implements [io.Writer].
 func (o *output) Write(p []byte) (int, error) {
-	if o.data = append(o.data, p...); len(o.data) > o.limit {
+	o.data = append(o.data, p...)
+	if len(o.data) > o.limit {
 		o.data = o.data[len(o.data)-o.limit:]
 		o.overflow()
 	}

@@ -2,7 +2,6 @@ package cni
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -81,7 +80,7 @@ func Load(file string) (List, error) {
 func load(file string) (List, error) {
 	switch info, err := os.Stat(file); {
 	case err != nil:
-		return List{}, errors.Unwrap(err)
+		return List{}, errors.Unwrap(err) // without the path, which Load adds
 	case !info.Mode().IsRegular() || info.Size() > maxConfigSize:
 		return List{}, errors.New("not a regular file of at most 1 MiB")
 	}
@@ -97,7 +96,7 @@ func Parse(text []byte) (List, error) { return parse(text, "") }
 
 // parse also adds the plugins in the list's subdirectory of dir, unless dir is empty.
 func parse(text []byte, dir string) (List, error) {
-	text = bytes.TrimPrefix(text, []byte("\ufeff"))
+	text = bytes.TrimPrefix(text, []byte("\ufeff")) // the byte order mark
 	fields, err := parseObject(text)
 	if err != nil {
 		return List{}, err
@@ -125,7 +124,7 @@ func parse(text []byte, dir string) (List, error) {
 		}
 		list.Plugins = append(list.Plugins, more...)
 	}
-	if supported := version.All.SupportedVersions(); !slices.Contains(supported, cmp.Or(list.CNIVersion, supported[0])) {
+	if supported := version.All.SupportedVersions(); list.CNIVersion != "" && !slices.Contains(supported, list.CNIVersion) {
 		return List{}, fmt.Errorf("cniVersion %q is not supported: use one of %s", list.CNIVersion, strings.Join(supported, ", "))
 	}
 	if len(list.Plugins) == 0 {
@@ -150,7 +149,9 @@ func parseObject(text []byte) (fields map[string]json.RawMessage, _ error) {
 	case invalid && strings.Contains(syntax.Error(), "unexpected end"):
 		return nil, errors.New("the JSON is incomplete: the file is truncated or still being written")
 	case invalid:
-		return nil, fmt.Errorf("invalid JSON in line %d: %w", 1+bytes.Count(text[:max(syntax.Offset-1, 0)], []byte("\n")), err)
+		beforeError := text[:max(syntax.Offset-1, 0)]
+		line := 1 + bytes.Count(beforeError, []byte("\n"))
+		return nil, fmt.Errorf("invalid JSON in line %d: %w", line, err)
 	case err != nil || fields == nil:
 		return nil, errors.New("it is not a JSON object")
 	}

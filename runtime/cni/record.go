@@ -98,7 +98,8 @@ func (p *Plugins) withRecord(ctx context.Context, id string, f func(*record) err
 	if r.attempts, err = p.read(id); err != nil {
 		return err
 	}
-	if err = f(r); len(r.attempts) == 0 {
+	err = f(r)
+	if len(r.attempts) == 0 {
 		p.updateIndex(id, nil)
 		err = errors.Join(err, os.RemoveAll(p.dir(id)))
 	}
@@ -141,7 +142,7 @@ func (p *Plugins) lockDir(ctx context.Context, id string) (*os.File, error) {
 func (r *record) save() error {
 	r.attempts = slices.DeleteFunc(r.attempts, func(a *attempt) bool { return a.Abandoned && len(a.Networks) == 0 })
 	if len(r.attempts) == 0 {
-		return nil
+		return nil // withRecord removes the directory
 	}
 	raw, err := json.Marshal(r.attempts)
 	if err == nil {

@@ -54,12 +54,14 @@ func (v Veth) result() *types100.Result {
 		CNIVersion: types100.ImplementedSpecVersion,
 		Interfaces: []*types100.Interface{{Name: v.HostName, Mac: v.HostMAC}, {Name: v.Name, Mac: v.MAC, Sandbox: v.Namespace}},
 	}
+	const podInterface = 1 // the index in r.Interfaces
 	for i, addr := range v.Addrs {
 		bits, gateway := addr.BitLen(), v.Gateways[i].AsSlice()
 		r.IPs = append(r.IPs, &types100.IPConfig{
-			Interface: types100.Int(1), Address: net.IPNet{IP: addr.AsSlice(), Mask: net.CIDRMask(bits, bits)}, Gateway: gateway,
+			Interface: types100.Int(podInterface), Address: net.IPNet{IP: addr.AsSlice(), Mask: net.CIDRMask(bits, bits)}, Gateway: gateway,
 		})
-		r.Routes = append(r.Routes, &types.Route{Dst: net.IPNet{IP: make(net.IP, bits/8), Mask: net.CIDRMask(0, bits)}, GW: gateway})
+		defaultRoute := net.IPNet{IP: make(net.IP, bits/8), Mask: net.CIDRMask(0, bits)}
+		r.Routes = append(r.Routes, &types.Route{Dst: defaultRoute, GW: gateway})
 	}
 	return r
 }

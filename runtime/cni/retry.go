@@ -45,7 +45,7 @@ func (p *Plugins) RetryAbandoned() {
 		if p.backgroundCtx.Err() != nil || time.Now().Before(retryAt) {
 			continue
 		}
-		p.retries[id] = time.Now().Add(retryMax) // until save sets it
+		p.retries[id] = time.Now().Add(retryMax) // prevents a second retry until record.save sets the real time
 		p.background.Go(func() {
 			err := p.withRecord(p.backgroundCtx, id, func(r *record) error { return r.retry(p.backgroundCtx) })
 			if err != nil && p.backgroundCtx.Err() == nil {
@@ -66,7 +66,7 @@ func (r *record) retry(ctx context.Context) (errs error) {
 		case err == nil:
 		case !a.Complete && a.Retries >= maxRetries:
 			r.plugins.config.Log.Error("giving up the cleanup after a failed CNI ADD; the plugin may keep an address allocated", "pod", a.podName(), "container_id", a.ContainerID, "error", err)
-			a.Networks = nil
+			a.Networks = nil // makes save drop the attempt
 		default:
 			a.Retries++
 			errs = errors.Join(errs, fmt.Errorf("pod %s: %w", a.podName(), err))
@@ -105,7 +105,7 @@ func DetachAll(ctx context.Context, dataDir string, log *slog.Logger) error {
 				if len(r.attempts) == 0 {
 					return nil
 				}
-				pod := r.attempts[0].podName()
+				pod := r.attempts[0].podName() // all attempts belong to the same pod
 				earlierErr := r.retry(ctx)
 				delErr, err := r.abandon(ctx)
 				if cause := cmp.Or(delErr, earlierErr); cause != nil {
@@ -117,7 +117,8 @@ func DetachAll(ctx context.Context, dataDir string, log *slog.Logger) error {
 			})
 		})
 	}
-	if err = group.Wait(); len(failed) > 0 {
+	err = group.Wait()
+	if len(failed) > 0 {
 		return errors.Join(failed, err)
 	}
 	return err

@@ -70,7 +70,7 @@ type SandboxSpec struct {
 
 // Attachment is one interface of a pod in addition to that of the pod network.
 type Attachment struct {
-	Network   string   // NAMESPACE/NAME of its definition
+	Network   string   // NAMESPACE/NAME of its NetworkAttachmentDefinition
 	Config    string   // a CNI configuration or configuration list, as JSON
 	Interface string   // such as net1
 	IPs       []string `json:",omitempty"` // for the capability ips
@@ -103,7 +103,7 @@ type Resources struct {
 	MemoryReserved int64
 	PIDs           int64
 	OOMScoreAdj    int
-	HugePages      map[string]int64
+	HugePages      map[string]int64 // limits in bytes, by page size
 }
 
 // Wider returns r with the larger CPU and memory settings of r and other. A limit of 0 is unlimited, and so
@@ -116,7 +116,8 @@ func (r Resources) Wider(other Resources) Resources {
 		return max(a, b)
 	}
 	r.CPUShares = max(r.CPUShares, other.CPUShares)
-	r.CPUQuota, r.Memory = limit(r.CPUQuota, other.CPUQuota), limit(r.Memory, other.Memory)
+	r.CPUQuota = limit(r.CPUQuota, other.CPUQuota)
+	r.Memory = limit(r.Memory, other.Memory)
 	return r
 }
 
@@ -135,8 +136,9 @@ type Network struct {
 // IPv6Of returns the IPv6 address of the pod with an IPv4 address on the built-in network. It is invalid if the
 // node has no IPv6 pod CIDR.
 func (n Network) IPv6Of(a netip.Addr) netip.Addr {
-	if a := (clusternet.Mapping{Pods4: n.ClusterCIDR, Pods6: n.ClusterCIDR6}).Addr(a); n.PodCIDR6.Contains(a) {
-		return a
+	mapping := clusternet.Mapping{Pods4: n.ClusterCIDR, Pods6: n.ClusterCIDR6}
+	if addr6 := mapping.Addr(a); n.PodCIDR6.Contains(addr6) {
+		return addr6
 	}
 	return netip.Addr{}
 }
@@ -247,8 +249,8 @@ type Container struct {
 	Pod                    Pod
 	Name                   string
 	Attempt                uint32
-	Hash                   string
-	Grant                  string
+	Hash                   string   // see [Spec.Hash]
+	Grant                  string   // see [Spec.Grant]
 	Image                  string   // as given in Spec
 	ImageID                string   // digest that it resolved to
 	ImageRef               string   // for the pod's status; see [Image.Ref]

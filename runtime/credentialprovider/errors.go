@@ -24,11 +24,12 @@ var runFailure = regexp.MustCompile(`(?s)error execing credential provider plugi
 // plugin's standard output, parts of which the library quotes.
 func sanitizeError(message string, secrets []string) error {
 	if m := runFailure.FindStringSubmatch(message); m != nil {
-		lines := strings.Split(strings.TrimSpace(redact(m[2], secrets)), "\n")
+		cause, stderr := m[1], m[2]
+		lines := strings.Split(strings.TrimSpace(redact(stderr, secrets)), "\n")
 		if last := printable(lines[len(lines)-1]); last != "" {
-			return fmt.Errorf("failed (%s): %s", m[1], last)
+			return fmt.Errorf("failed (%s): %s", cause, last)
 		}
-		return fmt.Errorf("failed (%s)", m[1])
+		return fmt.Errorf("failed (%s)", cause)
 	}
 	switch {
 	case message == TooMuchOutput:
@@ -45,12 +46,12 @@ func sanitizeError(message string, secrets []string) error {
 
 const secretName = `(?i:passw(?:or)?d|secret|token|key|credential|signature|authorization)[\w-]*`
 
-// labelledSecrets match a label in their first group, and then a secret.
+// labelledSecrets match a label in their first group, and then a secret. redact keeps only the groups.
 var labelledSecrets = []*regexp.Regexp{
 	regexp.MustCompile(`((?i:bearer|basic) +)[\w+/=.~-]{8,}`),
 	regexp.MustCompile(`(` + secretName + `(?:["']? *= *|["'] *: *))(?:"[^"]*"|'[^']*'|\S+)`),
 	regexp.MustCompile(`(?m)(` + secretName + `: *)(?:\S*[^\sa-zA-Z:,]\S*|\S+$)`), // spares "cannot get token: access denied"
-	regexp.MustCompile(`(://)[^/@\s]+(@)`),
+	regexp.MustCompile(`(://)[^/@\s]+(@)`),                                        // the user and password in a URL
 }
 
 var longWord = regexp.MustCompile(`[\w+/=-]{20,}`)
@@ -63,6 +64,7 @@ func redact(text string, secrets []string) string {
 			secrets = append(secrets, value)
 		}
 	}
+	// Longest first, because one secret may contain another.
 	slices.SortFunc(secrets, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
 	for _, s := range secrets {
 		if len(s) >= minSecretSize {

@@ -59,7 +59,9 @@ func startHelper(setup Setup) (*process, error) {
 		return nil, err
 	}
 	cmd := exec.Command("/proc/self/exe", Command) // this version, whatever was installed since
-	cmd.Args[0], cmd.Stdin, cmd.SysProcAttr = "troupe-credentials", theirs, &syscall.SysProcAttr{Setpgid: true}
+	cmd.Args[0] = "troupe-credentials"             // the name that ps shows
+	cmd.Stdin = theirs
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
@@ -71,7 +73,8 @@ func (p *process) call(ctx context.Context, repository string) (r Response, err 
 	stopInterrupt := context.AfterFunc(ctx, func() { _ = p.conn.SetDeadline(time.Unix(1, 0)) }) // a past deadline interrupts I/O
 	requests := json.NewEncoder(p.conn)
 	if p.setup != nil {
-		err, p.setup = requests.Encode(p.setup), nil
+		err = requests.Encode(p.setup)
+		p.setup = nil
 	}
 	if err == nil {
 		err = requests.Encode(repository)
@@ -79,7 +82,7 @@ func (p *process) call(ctx context.Context, repository string) (r Response, err 
 	if err == nil {
 		err = json.NewDecoder(p.conn).Decode(&r)
 	}
-	if !stopInterrupt() {
+	if !stopInterrupt() { // ctx has ended, so the connection's deadline has passed
 		return Response{}, ctx.Err()
 	}
 	return r, err
@@ -89,7 +92,7 @@ func (p *process) call(ctx context.Context, repository string) (r Response, err 
 func (p *process) hasExited() bool {
 	var info unix.Siginfo
 	err := unix.Waitid(unix.P_PID, p.cmd.Process.Pid, &info, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil)
-	return err != nil || info.Signo != 0
+	return err != nil || info.Signo != 0 // Signo stays 0 while the process runs
 }
 
 func (p *process) stop() {

@@ -84,7 +84,8 @@ func (all *Providers) Close() {
 // lookUp requests credentials from the plugin's helper process, which it starts if needed. Its errors complete
 // the sentence "credential provider NAME ...".
 func (p *plugin) lookUp(ctx context.Context, repository string, timeout time.Duration) (auths []container.Auth, err error) {
-	errTimeout, timeoutsBefore := fmt.Errorf("did not finish within %s", timeout), p.timeouts.Load()
+	errTimeout := fmt.Errorf("did not finish within %s", timeout)
+	timeoutsBefore := p.timeouts.Load()
 	select {
 	case p.lock <- struct{}{}:
 		defer func() { <-p.lock }()
@@ -137,7 +138,8 @@ func (p *plugin) stopHelper() {
 func (p *plugin) rememberPassword(password string) {
 	const keep = 16
 	if !slices.Contains(p.issued, password) {
-		p.issued = append(p.issued[max(0, len(p.issued)+1-keep):], password)
+		excess := max(0, len(p.issued)+1-keep)
+		p.issued = append(p.issued[excess:], password) // drops the oldest
 	}
 }
 

@@ -47,9 +47,9 @@ type kernelAppArmor struct {
 	loading sync.Mutex // so that containers that start together compile the profile once
 }
 
-func (cached *kernelAppArmor) loadDefault(name string) error {
-	cached.loading.Lock()
-	defer cached.loading.Unlock()
+func (k *kernelAppArmor) loadDefault(name string) error {
+	k.loading.Lock()
+	defer k.loading.Unlock()
 	return profiles.LoadDefaultProfile(name)
 }
 

@@ -36,7 +36,8 @@ func limitArchive(archive io.ReadCloser, freeSpace func() (int64, error)) io.Rea
 }
 
 func copyWithinLimits(to io.Writer, archive io.Reader, freeSpace func() (int64, error)) error {
-	from, out, names := tar.NewReader(archive), tar.NewWriter(to), 0
+	from, out := tar.NewReader(archive), tar.NewWriter(to)
+	nameBytes := 0
 	for n := 1; ; n++ {
 		h, err := from.Next()
 		if errors.Is(err, io.EOF) {
@@ -48,7 +49,8 @@ func copyWithinLimits(to io.Writer, archive io.Reader, freeSpace func() (int64, 
 		if n > entriesMax {
 			return fmt.Errorf("the archive exceeds the limit of %d files: %w", entriesMax, container.ErrInvalid)
 		}
-		if names += len(h.Name) + len(h.Linkname); names > namesMax {
+		nameBytes += len(h.Name) + len(h.Linkname)
+		if nameBytes > namesMax {
 			return fmt.Errorf("the archive exceeds the limit of %d bytes of file names: %w", namesMax, container.ErrInvalid)
 		}
 		if h.Typeflag != tar.TypeReg && h.Typeflag != tar.TypeSymlink {

@@ -34,8 +34,10 @@ func verifyBlob(ctx context.Context, store content.Provider, d digest.Digest) er
 	defer blob.Close()
 	verifier := d.Verifier()
 	// Each read is a call to containerd, so reads are large.
-	_, err = io.CopyBuffer(verifier, io.NewSectionReader(blob, 0, blob.Size()), make([]byte, min(blob.Size()+1, 1<<20)))
-	switch err = fromGRPC(err); {
+	buffer := make([]byte, min(blob.Size()+1, 1<<20)) // +1, because CopyBuffer rejects an empty buffer
+	_, err = io.CopyBuffer(verifier, io.NewSectionReader(blob, 0, blob.Size()), buffer)
+	err = fromGRPC(err)
+	switch {
 	case errdefs.IsNotFound(err), errdefs.IsOutOfRange(err), err == nil && !verifier.Verified():
 		return fmt.Errorf("blob %s: %w", d, errDamaged)
 	default:
@@ -108,7 +110,7 @@ func (b *durableBlobs) deleteIfDamaged(ctx context.Context, d digest.Digest) err
 	case errdefs.IsNotFound(err):
 		return nil
 	case !errors.Is(err, errDamaged):
-		return err
+		return err // nil if the blob is intact
 	}
 	b.log.Warn("replacing a damaged image blob", "digest", d)
 	if err := b.Delete(ctx, d); err != nil && !errdefs.IsNotFound(err) {

@@ -55,18 +55,20 @@ func (r *Runtime) create(ctx context.Context, s container.Spec) error {
 		return err
 	}
 	record := containers.Container{
-		ID: s.ID, Image: p.storedImage.recordNames[0], Spec: spec, Snapshotter: r.snapshotter, SnapshotKey: s.ID,
+		ID: s.ID, Image: p.storedImage.recordNames[0], Spec: spec, Snapshotter: r.snapshotter, SnapshotKey: s.ID, // any of the image's names will do
 		Runtime: p.runtime,
 		Labels:  p.labels(),
 	}
 	if oci.Linux.MountLabel != "" {
 		record.Labels[labelMountLabel] = oci.Linux.MountLabel
 	}
-	defer r.startLimiter.acquire(ctx, priorityContainer)()
+	release := r.startLimiter.acquire(ctx, priorityContainer)
+	defer release()
 	if err := r.createRecordAndRootfs(ctx, p, record); err != nil {
 		return err
 	}
-	if cached := r.ensureCached(record); p.rootfs != nil {
+	cached := r.ensureCached(record)
+	if p.rootfs != nil {
 		cached.rootfs.Store(&p.rootfs)
 	}
 	if err := r.fillVolumes(ctx, &p.specInput, mounts); err != nil {
@@ -141,7 +143,7 @@ func (r *Runtime) plan(ctx context.Context, s container.Spec) (*plan, error) {
 // snapshot from garbage collection until the record exists.
 func (r *Runtime) createRecordAndRootfs(ctx context.Context, p *plan, record containers.Container) error {
 	root := make(chan error, 1)
-	snapshotExisted := false // the snapshot already existed
+	snapshotExisted := false
 	go func() {
 		var err error
 		snapshotExisted, err = r.createRootfs(ctx, p)
@@ -150,7 +152,7 @@ func (r *Runtime) createRecordAndRootfs(ctx context.Context, p *plan, record con
 	_, err := r.containers.Create(ctx, record)
 	recordCreated := err == nil
 	if recordCreated {
-		err = errors.Join(p.dir.clear(), r.removeIO(ctx, p.ID))
+		err = errors.Join(p.dir.clear(), r.removeIO(ctx, p.ID)) // an earlier container with this ID may have left files
 	} else if errdefs.IsAlreadyExists(err) {
 		err = nil
 	}

@@ -125,7 +125,9 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 		}
 	}
 	// The client takes these wrappers as options, but they need its connection, so they are filled in afterwards.
-	store, differ, records := &boundedStore{}, &layers.Differ{}, &provenImages{}
+	store := &boundedStore{}
+	differ := &layers.Differ{}
+	records := &provenImages{}
 	cl, err := client.New(c.Address, client.WithDefaultNamespace(c.Namespace), client.WithTimeout(time.Second),
 		client.WithServices(client.WithContentStore(store), client.WithDiffService(differ), client.WithImageStore(records)))
 	if err != nil {
@@ -158,7 +160,9 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 	if r.oomFloor, err = oomFloor(); err != nil {
 		return nil, err
 	}
-	r.containers, r.tasks, r.snapshots = cl.ContainerService(), cl.TaskService(), cl.SnapshotService(r.snapshotter)
+	r.containers = cl.ContainerService()
+	r.tasks = cl.TaskService()
+	r.snapshots = cl.SnapshotService(r.snapshotter)
 	r.sandboxes, err = sandbox.Open(sandbox.Config{
 		RunDir: c.RunDir, DataDir: c.DataDir, CgroupParent: c.CgroupParent, ExclusiveCores: c.ExclusiveCores, HostPorts: c.HostPorts, CNI: c.CNI, Log: c.Log,
 	})

@@ -62,7 +62,9 @@ func (in *specInput) injectCDIDevices(s *specs.Spec) error {
 	if err != nil {
 		return fmt.Errorf("CDI devices: %w", err)
 	}
-	names = slices.Compact(slices.Sorted(slices.Values(append(names, in.CDI...))))
+	names = append(names, in.CDI...)
+	slices.Sort(names)
+	names = slices.Compact(names)
 	if len(names) == 0 {
 		return nil
 	}
@@ -71,7 +73,8 @@ func (in *specInput) injectCDIDevices(s *specs.Spec) error {
 		_, err = cache.InjectDevices(s, names...)
 	}
 	if err != nil {
-		return fmt.Errorf("using the specs in %s: %w", strings.Join(in.cdiDirs, " and "), errors.Join(err, cache.Refresh()))
+		specErrs := cache.Refresh() // reports invalid spec files, which may be the cause
+		return fmt.Errorf("using the specs in %s: %w", strings.Join(in.cdiDirs, " and "), errors.Join(err, specErrs))
 	}
 	return nil
 }

@@ -35,9 +35,9 @@ type events struct {
 
 	mu          sync.Mutex
 	subscribers map[int]func(container.Event)
-	next        int
+	next        int // the next key in subscribers
 	queue       []container.Event
-	wake        chan struct{}
+	wake        chan struct{} // tells deliver that queue has grown
 }
 
 // listen subscribes to containerd's events and returns once the subscription is active.
@@ -83,6 +83,7 @@ func (e *events) open(ctx, lifetimeCtx context.Context) (stream, error) {
 	tick := time.NewTicker(helloEvery)
 	defer tick.Stop()
 	for {
+		// The probe needs a registered event type; ContainerUpdate only carries the nonce.
 		if err := service.Publish(e.runtime.withNamespace(ctx), topicHello, &apievents.ContainerUpdate{ID: nonce}); err != nil {
 			cancel()
 			return stream{}, fmt.Errorf("publish an event: %w", translateError(err))
@@ -120,11 +121,11 @@ func (e *events) run(lifetimeCtx context.Context, s stream) {
 			}
 			var err error
 			attempt, cancel := context.WithTimeout(lifetimeCtx, 10*time.Second)
-			if s, err = e.open(attempt, lifetimeCtx); err == nil {
-				cancel()
+			s, err = e.open(attempt, lifetimeCtx)
+			cancel()
+			if err == nil {
 				break
 			}
-			cancel()
 			e.runtime.config.Log.Debug("containerd is not responding", "error", err)
 			select {
 			case <-lifetimeCtx.Done():

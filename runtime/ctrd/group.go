@@ -50,7 +50,9 @@ func (g *shimGroups) add(sandbox, name, id string) {
 	defer g.mu.Unlock()
 	s := g.get(sandbox)
 	if _, ok := s.members[id]; !ok {
-		s.name, s.members[id] = name, true // wrongly assuming a task only costs a wait
+		// wrongly assuming a task only costs a wait
+		s.name = name
+		s.members[id] = true
 	}
 }
 
@@ -73,12 +75,12 @@ func (g *shimGroups) forget(sandbox string) {
 func (g *shimGroups) lockForCreate(sandbox string) (done func()) {
 	g.mu.Lock()
 	s := g.get(sandbox)
-	first := true
-	for _, task := range s.members {
-		first = first && !task
+	shimRunning := false
+	for _, hasTask := range s.members {
+		shimRunning = shimRunning || hasTask
 	}
 	g.mu.Unlock()
-	if first {
+	if !shimRunning {
 		s.gate.Lock()
 		return s.gate.Unlock
 	}

@@ -40,7 +40,8 @@ func (r *Runtime) runtimeForHandler(handler string, leased bool) (containers.Run
 // runtimeForSandbox returns the runtime for a sandbox's containers, and the host UID to which their root user is
 // mapped. That UID is 0 without a user namespace.
 func (r *Runtime) runtimeForSandbox(sandboxSpec container.SandboxSpec, leased bool) (runtime containers.RuntimeInfo, rootHostUID uint32, err error) {
-	if runtime, err = r.runtimeForHandler(sandboxSpec.RuntimeClass, leased); err != nil || !sandboxSpec.UserNamespace {
+	runtime, err = r.runtimeForHandler(sandboxSpec.RuntimeClass, leased)
+	if err != nil || !sandboxSpec.UserNamespace {
 		return runtime, 0, err
 	}
 	if rootHostUID, err = r.sandboxes.HostRoot(sandboxSpec.ID); err != nil {

@@ -50,8 +50,8 @@ type images struct {
 // image is an image configuration with all names that refer to it.
 type image struct {
 	container.Image
-	recordNames []string // as containerd has them
-	targets     []digest.Digest
+	recordNames []string        // the names of its containerd image records; never empty
+	targets     []digest.Digest // the manifests or indexes that those records point to
 	imported    map[string]bool // names and digests that were not pulled
 	config      ocispec.ImageConfig
 	chainID     string // chain ID of the layers: the parent snapshot of each rootfs
@@ -59,7 +59,7 @@ type image struct {
 	diffIDs     []digest.Digest
 	stopSignal  string
 
-	once          sync.Once
+	once          sync.Once // reads /etc/passwd and /etc/group into the fields below
 	passwd, group []byte
 	filesErr      error
 }
@@ -140,8 +140,12 @@ func (i *images) all(ctx context.Context) (map[string]*image, error) {
 		merged := fresh[img.ID]
 		if merged == nil {
 			merged = &image{Image: img.Image, config: img.config, chainID: img.chainID, layers: img.layers, diffIDs: img.diffIDs, stopSignal: img.stopSignal}
-			merged.Names, merged.Digests, merged.At = nil, nil, time.Time{}
-			merged.Pulled, merged.imported = map[string][]string{}, map[string]bool{}
+			// Reset the fields that addName rebuilds from the records.
+			merged.Names = nil
+			merged.Digests = nil
+			merged.At = time.Time{}
+			merged.Pulled = map[string][]string{}
+			merged.imported = map[string]bool{}
 			fresh[img.ID] = merged
 		}
 		merged.addName(record)
@@ -152,7 +156,8 @@ func (i *images) all(ctx context.Context) (map[string]*image, error) {
 		slices.Sort(img.Digests)
 		img.Names, img.Digests = slices.Compact(img.Names), slices.Compact(img.Digests)
 	}
-	i.byID, i.stale = fresh, false
+	i.byID = fresh
+	i.stale = false
 	return fresh, nil
 }
 
@@ -328,7 +333,9 @@ func readImageFile(root, name string) ([]byte, error) {
 
 func (img *image) clone() container.Image {
 	status := img.Image
-	status.Names, status.Digests, status.Pulled = slices.Clone(status.Names), slices.Clone(status.Digests), maps.Clone(status.Pulled)
+	status.Names = slices.Clone(status.Names)
+	status.Digests = slices.Clone(status.Digests)
+	status.Pulled = maps.Clone(status.Pulled)
 	return status
 }
 
@@ -456,6 +463,7 @@ func (r *Runtime) prepareImported(ctx context.Context, records []coreimages.Imag
 		if err := r.repair(ctx, record, began, nil); err != nil {
 			return nil, translateError(err)
 		}
+		// Resolving any user unpacks the image and caches its passwd and group files.
 		if _, err := r.images.user(ctx, img, container.Security{User: "0"}); err != nil {
 			return nil, err
 		}

@@ -42,6 +42,7 @@ const (
 	resumeWithin = time.Hour
 )
 
+// recordName returns the name of the containerd image record for a catalog entry.
 func recordName(e imagecatalog.Entry) string {
 	if e.Arch == goruntime.GOARCH {
 		return e.Name
@@ -89,7 +90,9 @@ func (l *lastManifest) ReaderAt(ctx context.Context, d ocispec.Descriptor) (cont
 func (r *Runtime) catalogEntry(ctx context.Context, record coreimages.Image) (imagecatalog.Entry, error) {
 	name, arch := record.Name, goruntime.GOARCH
 	if foreign := record.Labels[labelForeignArch]; foreign != "" {
-		name, arch = name[:max(0, len(name)-len(foreign)-1)], foreign
+		suffixLen := len("#") + len(foreign) // see recordName
+		name = name[:max(0, len(name)-suffixLen)]
+		arch = foreign
 	}
 	if full, err := container.ImageName(name); err != nil || full != name {
 		return imagecatalog.Entry{}, fmt.Errorf("%q is not a normalized image name: %w", name, container.ErrInvalid)
@@ -100,8 +103,11 @@ func (r *Runtime) catalogEntry(ctx context.Context, record coreimages.Image) (im
 		return imagecatalog.Entry{}, err
 	}
 	e := entryOf(store.descriptor, manifest)
-	e.Name, e.Arch, e.Loaded = name, arch, record.UpdatedAt.Unix()
-	if e.Index = indexOf(record); record.Target.Digest != e.Manifest {
+	e.Name = name
+	e.Arch = arch
+	e.Loaded = record.UpdatedAt.Unix()
+	e.Index = indexOf(record)
+	if record.Target.Digest != e.Manifest { // the record points to the index itself
 		e.Index = record.Target.Digest
 	}
 	return e, nil
@@ -151,7 +157,8 @@ func (r *Runtime) recordsOf(ctx context.Context, entries []imagecatalog.Entry) (
 	if len(entries) == 0 {
 		return r.client.ImageService().List(ctx)
 	}
-	for _, e := range (imagecatalog.Catalog{}).With(entries...).Images { // without duplicates
+	distinct := imagecatalog.Catalog{}.With(entries...).Images
+	for _, e := range distinct {
 		if record, err := r.client.ImageService().Get(ctx, recordName(e)); err == nil {
 			records = append(records, record)
 		} else if !errdefs.IsNotFound(err) {
@@ -220,6 +227,7 @@ func (r *Runtime) Unpack(ctx context.Context, name string) (container.Image, err
 	if err != nil {
 		return container.Image{}, err
 	}
+	// Resolving any user unpacks the image and caches its passwd and group files.
 	if _, err := r.images.user(ctx, img, container.Security{User: "0"}); err != nil {
 		return container.Image{}, err
 	}
@@ -233,7 +241,8 @@ func (r *Runtime) readManifest(ctx context.Context, d digest.Digest) (ocispec.De
 	if err == nil {
 		err = json.Unmarshal(raw, &m)
 	}
-	if target.Size = int64(len(raw)); m.MediaType != "" {
+	target.Size = int64(len(raw))
+	if m.MediaType != "" {
 		target.MediaType = m.MediaType
 	}
 	return target, m, err
@@ -271,7 +280,8 @@ func (r *Runtime) withTransferLease(ctx context.Context, transfer func(context.C
 	if err != nil && !errors.Is(err, container.ErrInvalid) {
 		cleanup = r.keepBlobs(ctx, lease)
 	}
-	if cleanup = errors.Join(cleanup, service.Delete(ctx, lease)); cleanup != nil {
+	cleanup = errors.Join(cleanup, service.Delete(ctx, lease))
+	if cleanup != nil {
 		r.config.Log.Warn("cannot release the containerd lease of an image transfer", "error", cleanup)
 	}
 	return err
@@ -406,7 +416,8 @@ func (r *Runtime) fetchBlob(ctx context.Context, from blobSource, d ocispec.Desc
 // each layer with its diff ID, by which a later push finds the layer.
 func (r *Runtime) linkBlobs(ctx context.Context, target ocispec.Descriptor, m ocispec.Manifest) error {
 	store := r.client.ContentStore()
-	if _, err := coreimages.SetChildrenLabels(store, coreimages.ChildrenHandler(store))(ctx, target); err != nil {
+	labelChildren := coreimages.SetChildrenLabels(store, coreimages.ChildrenHandler(store))
+	if _, err := labelChildren(ctx, target); err != nil {
 		return err
 	}
 	diffIDs, err := coreimages.RootFS(ctx, store, m.Config)

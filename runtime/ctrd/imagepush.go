@@ -45,7 +45,8 @@ func (r *Runtime) Receive(ctx context.Context, upload layers.Upload, assignName 
 					return translateError(err)
 				}
 			}
-			if stored[id] = d; d.Digest == "" {
+			stored[id] = d
+			if d.Digest == "" {
 				missing = append(missing, i)
 			}
 		}
@@ -205,7 +206,8 @@ func (c *layerCopy) Read(b []byte) (int, error) {
 	}
 	n, err := c.from.Read(b)
 	c.digester.Hash().Write(b[:n])
-	if c.size += int64(n); c.size > c.limit {
+	c.size += int64(n)
+	if c.size > c.limit {
 		err = fmt.Errorf(`it exceeds the %d bytes that are available on the server's disk: free disk space, for example with "troupe image rm": %w`, c.limit, container.ErrInvalid)
 	} else if _, failed := c.to.Write(b[:n]); failed != nil {
 		err = failed

@@ -65,7 +65,7 @@ func (r *Runtime) runInit(ctx context.Context, s container.SandboxSpec) error {
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return err
 	}
-	runtime, rootHostUID, err := r.runtimeForSandbox(s, false)
+	runtime, rootHostUID, err := r.runtimeForSandbox(s, false) // init does not depend on the node's lease
 	if err != nil {
 		return err
 	}

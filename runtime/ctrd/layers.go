@@ -33,8 +33,9 @@ func (r *Runtime) beforeFetch(proof *pullProof, p *container.Progress) coreimage
 			return nil, nil
 		}
 		_, err := r.blobs.Info(ctx, d.Digest)
-		p.Expect(d.Digest.String(), d.Size, err == nil)
-		if err != nil {
+		stored := err == nil
+		p.Expect(d.Digest.String(), d.Size, stored)
+		if !stored {
 			if !peers.Bring(ctx, d, func(bytes int64) { p.Here(d.Digest.String(), bytes) }) {
 				return nil, nil // no peer sent it, so containerd downloads it from the registry
 			}

@@ -59,7 +59,8 @@ func (r *Runtime) Containers(ctx context.Context) ([]container.Container, error)
 	seen := map[string]bool{}
 	for _, c := range records {
 		seen[c.ID] = true
-		p, cached := byID[c.ID], r.ensureCached(c)
+		p := byID[c.ID]
+		cached := r.ensureCached(c)
 		if cached.isSandboxInit {
 			continue
 		}
@@ -71,6 +72,7 @@ func (r *Runtime) Containers(ctx context.Context) ([]container.Container, error)
 		}
 		all = append(all, r.containerStatus(c, p))
 	}
+	// A stray is a task without a container record.
 	strays, err := r.listStrays(ctx, procs.Tasks, seen)
 	if err != nil {
 		return nil, fmt.Errorf("list containers: %w", err)
@@ -80,7 +82,8 @@ func (r *Runtime) Containers(ctx context.Context) ([]container.Container, error)
 
 // containerStatus computes a container's state from its record, its task (which may be nil) and its state directory.
 func (r *Runtime) containerStatus(record containers.Container, process *task.Process) container.Container {
-	status, cached := fromRecord(record), r.ensureCached(record)
+	status := fromRecord(record)
+	cached := r.ensureCached(record)
 	dir := r.stateDir(cached.sandbox, record.ID)
 	if record.Labels[labelMessage] != "" {
 		status.TerminationMessagePath = dir.message()
@@ -107,8 +110,11 @@ func (r *Runtime) containerStatus(record containers.Container, process *task.Pro
 	unresponsive := process != nil && process.Status == task.Status_UNKNOWN
 	switch {
 	case state.exit != nil:
-		status.State, status.ExitKnown = container.Exited, true
-		status.ExitCode, status.OOMKilled, status.FinishedAt = state.exit.Code, state.exit.OOM, state.exit.At
+		status.State = container.Exited
+		status.ExitKnown = true
+		status.ExitCode = state.exit.Code
+		status.OOMKilled = state.exit.OOM
+		status.FinishedAt = state.exit.At
 	// containerd reports UNKNOWN if the shim does not respond within two seconds. Assume that the container runs.
 	case isRunning, unresponsive && begun:
 		status.State, status.PID = container.Running, process.Pid

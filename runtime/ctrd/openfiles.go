@@ -18,7 +18,11 @@ const maxOpenFiles = 1 << 20
 func openFilesLimit(address string) uint64 {
 	limit := uint64(maxOpenFiles)
 	var inherited unix.Rlimit
-	if unix.Prlimit(listenerPID(address), unix.RLIMIT_NOFILE, nil, &inherited) == nil || unix.Getrlimit(unix.RLIMIT_NOFILE, &inherited) == nil {
+	err := unix.Prlimit(listenerPID(address), unix.RLIMIT_NOFILE, nil, &inherited)
+	if err != nil { // assume that containerd has the agent's limit
+		err = unix.Getrlimit(unix.RLIMIT_NOFILE, &inherited)
+	}
+	if err == nil {
 		limit = min(limit, inherited.Max)
 	}
 	// The kernel rejects a limit above fs.nr_open, even one that the process already has.

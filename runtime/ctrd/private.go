@@ -209,11 +209,13 @@ func (d *Daemon) Wait(ctx context.Context) error {
 	}
 	f := os.NewFile(uintptr(fd), "pidfd") // not blocking, so the Go runtime waits for it
 	defer f.Close()
-	defer context.AfterFunc(ctx, func() { _ = f.SetReadDeadline(time.Unix(1, 0)) })()
+	stopInterrupt := context.AfterFunc(ctx, func() { _ = f.SetReadDeadline(time.Unix(1, 0)) }) // a past deadline interrupts Read
+	defer stopInterrupt()
 	conn, err := f.SyscallConn()
 	if err != nil {
 		return fmt.Errorf("wait for containerd, process %d: %w", d.PID, err)
 	}
+	// A pidfd becomes readable when its process exits.
 	err = conn.Read(func(fd uintptr) bool {
 		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
 		return n > 0 && err == nil

@@ -160,7 +160,7 @@ func (r *Runtime) mergeFingerprints(ctx context.Context, record coreimages.Image
 			all = append(all, f)
 		}
 	}
-	all = all[max(0, len(all)-most):]
+	all = all[max(0, len(all)-most):] // keeps the newest
 	record.Labels[labelPulledBy] = strings.Join(all, ",")
 	_, err := r.client.ImageService().Update(ctx, record, "labels."+labelPulledBy)
 	return translateError(err)
@@ -191,8 +191,8 @@ type meter struct {
 	progress *container.Progress
 
 	mu     sync.Mutex
-	active int // requests whose response is not closed yet
-	last   time.Time
+	active int       // requests whose response is not closed yet
+	last   time.Time // of the latest activity
 }
 
 // watchStall calls onStall if a request is open and no data has arrived for limit.
@@ -289,7 +289,8 @@ func (b *measuredBody) Read(to []byte) (int, error) {
 	n, err := b.ReadCloser.Read(to)
 	if n > 0 {
 		b.meter.recordActivity(0)
-		if b.offset += int64(n); b.blob != "" {
+		b.offset += int64(n)
+		if b.blob != "" {
 			b.meter.progress.Here(b.blob, b.offset)
 		}
 	}

@@ -57,8 +57,11 @@ func (p *pullProof) check(ctx context.Context, record coreimages.Image) error {
 		return err
 	}
 	configs, proven, err := p.accessible(ctx)
-	if err != nil || configs[manifest.Config.Digest] {
+	if err != nil {
 		return err
+	}
+	if configs[manifest.Config.Digest] {
+		return nil // the requester can already use this very image
 	}
 	if !p.hasReceived(manifest.Config) {
 		if err := p.download(ctx, manifest.Config, func(*bufio.Reader) error { return nil }); err != nil {
@@ -185,7 +188,8 @@ type receivedBlob struct {
 func (b *receivedBlob) Read(to []byte) (int, error) {
 	n, err := b.ReadCloser.Read(to)
 	_, _ = b.verifier.Write(to[:n]) // a hash does not fail
-	if b.size += int64(n); b.size == b.blob.Size && b.verifier.Verified() {
+	b.size += int64(n)
+	if b.size == b.blob.Size && b.verifier.Verified() {
 		b.proof.received.Store(b.blob.Digest, true)
 	}
 	return n, err

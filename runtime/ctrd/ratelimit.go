@@ -29,7 +29,7 @@ type quota struct{ host, credentials, method string }
 
 type pause struct {
 	until  time.Time
-	length time.Duration
+	length time.Duration // doubled for the next pause
 }
 
 // transport returns next with the pauses that apply to auth.

@@ -30,6 +30,7 @@ func (r *Runtime) AddIPv6(ctx context.Context, id string) (container.Sandbox, er
 
 // RunSandbox implements [container.Runtime].
 func (r *Runtime) RunSandbox(ctx context.Context, s container.SandboxSpec) (container.Sandbox, error) {
+	// Reject an unknown RuntimeClass handler before creating anything.
 	if _, err := r.runtimeForHandler(s.RuntimeClass, false); err != nil {
 		return container.Sandbox{}, fmt.Errorf("sandbox %s: %w", s.ID, err)
 	}

@@ -32,7 +32,7 @@ func setSELinux(s *specs.Spec, spec container.Spec, labels func(options []string
 	}
 	var options []string
 	for _, option := range []string{"user:" + o.User, "role:" + o.Role, "type:" + o.Type, "level:" + cmp.Or(o.Level, podLevel(spec.Sandbox))} {
-		if !strings.HasSuffix(option, ":") {
+		if !strings.HasSuffix(option, ":") { // omits the parts that are not set
 			options = append(options, option)
 		}
 	}
@@ -49,7 +49,8 @@ func podLevel(sandbox string) string {
 	h := fnv.New32a()
 	h.Write([]byte(sandbox))
 	a := h.Sum32() % categories
-	b := (a + 1 + h.Sum32()/categories%(categories-1)) % categories
+	distance := 1 + (h.Sum32()/categories)%(categories-1) // from 1 to categories-1, so b differs from a
+	b := (a + distance) % categories
 	return fmt.Sprintf("s0:c%d,c%d", min(a, b), max(a, b))
 }
 
@@ -74,7 +75,8 @@ func (r *Runtime) relabel(p *plan, mountLabel string) error {
 		return nil
 	}
 	for _, path := range p.relabeled(r.config.DataDir, r.config.RunDir) {
-		if err := label.Relabel(path, mountLabel, false); err != nil && !errors.Is(err, unix.ENOTSUP) && !errors.Is(err, fs.ErrNotExist) {
+		const shared = false // keeps the pod's MCS level, so that other pods cannot use the files
+		if err := label.Relabel(path, mountLabel, shared); err != nil && !errors.Is(err, unix.ENOTSUP) && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("set the SELinux label of %s: %w", path, err)
 		}
 	}

@@ -36,9 +36,9 @@ type specInput struct {
 	user         specs.User
 	messageFile  string // the host file for TerminationMessagePath
 	pidNS        string // of the pod's process 1, or of the container's target; empty: its own
-	shimGroup    string
+	shimGroup    string // containers with the same value share one shim
 	blankMountNS string // path of an empty mount namespace for Troupe's shim; see [view.Annotation]
-	oomFloor     int
+	oomFloor     int    // the lowest oom_score_adj that the host allows
 	rlimits      []specs.POSIXRlimit
 	seccompDir   string // directory of seccomp profiles
 	cdiDirs      []string
@@ -103,7 +103,8 @@ func (in *specInput) oci() (*specs.Spec, error) {
 		},
 	}
 	maps.Copy(s.Annotations, in.Annotations)
-	s.Annotations[groupAnnotation], s.Annotations[view.Annotation] = in.shimGroup, in.blankMountNS
+	s.Annotations[groupAnnotation] = in.shimGroup
+	s.Annotations[view.Annotation] = in.blankMountNS
 	in.userNamespace(s)
 	if err := in.mounts(s); err != nil {
 		return nil, err
@@ -236,7 +237,8 @@ func (in *specInput) mounts(s *specs.Spec) error {
 			return fmt.Errorf("mount at %q: propagation %q: %w", m.ContainerPath, m.Propagation, container.ErrInvalid)
 		}
 		if m.ReadOnly {
-			options = append(append(options, "ro"), lockedOptions(m.HostPath)...)
+			options = append(options, "ro")
+			options = append(options, lockedOptions(m.HostPath)...)
 		} else {
 			options = append(options, "rw")
 		}

@@ -41,7 +41,8 @@ func (r *Runtime) start(ctx context.Context, id string) error {
 	if _, err := os.Stat(string(r.stateDir(cached.sandbox, id))); errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("its state directory is missing: %w", container.ErrNotReady)
 	}
-	defer r.startLimiter.acquire(ctx, priorityContainer)()
+	releaseSlot := r.startLimiter.acquire(ctx, priorityContainer)
+	defer releaseSlot()
 	cgroup.ExpectMove() // speeds up runc's move of the process into its cgroup
 	release, err := r.makeIO(id, cached)
 	if err != nil {
@@ -104,6 +105,7 @@ func (r *Runtime) ensureTask(ctx context.Context, id string, cached *cachedConta
 		return true, nil
 	}
 	if err != nil {
+		// The lease may have expired meanwhile, which would explain the failure.
 		return false, cmp.Or(r.checkLease(ctx, id, cached), commandError(translateError(err)))
 	}
 	return false, nil
@@ -127,7 +129,8 @@ func (r *Runtime) startTask(ctx context.Context, id string, cached *cachedContai
 	defer cancel()
 	unlock := r.shimGroups.lockForDelete(cached.sandbox, id)
 	deleteErr := r.deleteTask(cleanupCtx, id)
-	if unlock(); deleteErr != nil {
+	unlock()
+	if deleteErr != nil {
 		if p, lookupErr := r.task(cleanupCtx, id); lookupErr == nil && running(p) {
 			return err // only the response was late; keep the marker so that the exit is reported
 		}

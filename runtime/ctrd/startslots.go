@@ -51,7 +51,7 @@ func (t *startLimiter) acquire(ctx context.Context, priority int) (done func()) 
 	t.mu.Lock()
 	t.waiting[priority] = append(t.waiting[priority], granted)
 	t.mu.Unlock()
-	t.releaseAndGrant(0)
+	t.releaseAndGrant(0) // grants a slot immediately if one is free
 	select {
 	case <-granted:
 	case <-ctx.Done():
@@ -82,9 +82,11 @@ func (t *startLimiter) dequeue(priority int, waiter chan struct{}) (waited bool)
 func (t *startLimiter) releaseAndGrant(released int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.taken, t.lastActive = t.taken-released, time.Now()
+	t.taken -= released
+	t.lastActive = time.Now()
 	for priority := range t.waiting {
-		for ; t.taken <= runtime.NumCPU() && len(t.waiting[priority]) > 0; t.taken++ {
+		for t.taken <= runtime.NumCPU() && len(t.waiting[priority]) > 0 {
+			t.taken++
 			close(t.waiting[priority][0])
 			t.waiting[priority] = t.waiting[priority][1:]
 		}

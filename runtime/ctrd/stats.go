@@ -29,7 +29,8 @@ func (r *Runtime) Stats(context.Context) ([]container.Stats, error) {
 	if err := unix.Sysinfo(&info); err != nil {
 		return nil, err
 	}
-	out := []container.Stats{{Group: "/", StartedAt: host.At.Add(-time.Duration(info.Uptime) * time.Second), Counts: host, Links: links}}
+	bootTime := host.At.Add(-time.Duration(info.Uptime) * time.Second)
+	out := []container.Stats{{Group: "/", StartedAt: bootTime, Counts: host, Links: links}}
 	all := r.cache.list()
 	pods := map[string]bool{}
 	for _, id := range slices.Sorted(maps.Keys(all)) {

@@ -48,7 +48,7 @@ func (r *Runtime) kill(ctx context.Context, id string, sig syscall.Signal) error
 	}
 	_, err = r.tasks.Kill(ctx, &tasks.KillRequest{ContainerID: id, Signal: uint32(sig), All: true})
 	if limited && !cgroup.Busy(cached.cgroup) { // it has already exited, so there may be no exit event to restore the limit
-		cached.cpuLimitLifted.Store(true)
+		cached.cpuLimitLifted.Store(true) // restore does nothing without this flag, which an exit event may have cleared
 		r.cpuLimits.restore(cached)
 	}
 	return fromGRPC(err)

@@ -66,7 +66,8 @@ func (r *Runtime) createTask(ctx context.Context, id string, cached *cachedConta
 			request.Stderr = os.DevNull
 		}
 	}
-	defer r.shimGroups.lockForCreate(cached.sandbox)()
+	unlock := r.shimGroups.lockForCreate(cached.sandbox)
+	defer unlock()
 	err := r.requestTask(ctx, cached, request)
 	if err == nil || !cached.usesTroupeShim {
 		return err
@@ -160,6 +161,7 @@ func (r *Runtime) removeTask(ctx context.Context, id string, cached *cachedConta
 		}
 	}
 	r.startLimiter.yield(ctx)
-	defer r.shimGroups.lockForDelete(cached.sandbox, id)()
+	unlock := r.shimGroups.lockForDelete(cached.sandbox, id)
+	defer unlock()
 	return r.deleteTask(ctx, id)
 }

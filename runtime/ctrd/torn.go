@@ -48,12 +48,13 @@ func (r *Runtime) clearLeftovers(ctx context.Context, id string, cached *cachedC
 		return true, r.deleteTask(ctx, id)
 	}
 	if left := bundleLeft.FindStringSubmatch(cause.Error()); left != nil && strings.HasSuffix(left[1], "/"+r.config.Namespace+"/"+id) {
-		r.config.Log.Info("cleaning up after an interrupted container start", "container", id, "left", left[1])
+		bundleDir := left[1]
+		r.config.Log.Info("cleaning up after an interrupted container start", "container", id, "left", bundleDir)
 		r.killOrphanedShim(ctx, cached)
-		if err := mount.UnmountRecursive(filepath.Join(left[1], "rootfs"), 0); err != nil {
+		if err := mount.UnmountRecursive(filepath.Join(bundleDir, "rootfs"), 0); err != nil {
 			return false, fmt.Errorf("clean up after an interrupted start: %w", err)
 		}
-		return true, os.RemoveAll(left[1])
+		return true, os.RemoveAll(bundleDir)
 	}
 	return runcLeft.MatchString(cause.Error()), nil
 }

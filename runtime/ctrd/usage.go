@@ -43,7 +43,8 @@ func (r *Runtime) limitsOf(cached *cachedContainer) container.Limits {
 	limits := cgroup.Limits(cached.cgroup)
 	var shm unix.Statfs_t
 	if unix.Statfs(r.sandboxes.Paths(container.SandboxSpec{ID: cached.sandbox}).Shm, &shm) == nil { // a pod with hostIPC has none
-		limits.SharedMemory, limits.SharedMemoryFree = int64(shm.Blocks)*int64(shm.Bsize), int64(shm.Bavail)*int64(shm.Bsize)
+		limits.SharedMemory = int64(shm.Blocks) * int64(shm.Bsize)
+		limits.SharedMemoryFree = int64(shm.Bavail) * int64(shm.Bsize)
 	}
 	return limits
 }

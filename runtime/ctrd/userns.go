@@ -86,7 +86,8 @@ func (r *Runtime) stageIDMappedMounts(id string, cached *cachedContainer, root [
 	if err := json.Unmarshal(raw, &sources); err != nil {
 		return nil, err
 	}
-	dir, owner := r.stagingDir(id), int(cached.rootHostUID)
+	dir := r.stagingDir(id)
+	owner := int(cached.rootHostUID)
 	// sources[i] is mounted at dir/i. The bind mounts come first, and the rootfs layers are appended.
 	add := func(source string) string {
 		sources = append(sources, source)
@@ -109,7 +110,15 @@ func (r *Runtime) stageIDMappedMounts(id string, cached *cachedContainer, root [
 			}
 		}
 	}
-	if err := errors.Join(err, r.unstageIDMappedMounts(id), os.MkdirAll(filepath.Dir(dir), 0o711), os.Mkdir(dir, 0o710), os.Chown(dir, 0, owner)); err != nil {
+	// Start with an empty staging directory that, besides root, only the pod's root group can enter.
+	err = errors.Join(
+		err,
+		r.unstageIDMappedMounts(id),
+		os.MkdirAll(filepath.Dir(dir), 0o711),
+		os.Mkdir(dir, 0o710),
+		os.Chown(dir, 0, owner),
+	)
+	if err != nil {
 		return nil, err
 	}
 	userNS, err := os.Open(r.sandboxes.Paths(sandboxSpec).User)

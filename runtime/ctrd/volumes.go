@@ -43,10 +43,11 @@ func (in *specInput) declaredVolumes(taken map[string]bool) []container.Mount {
 // fillVolumes creates and populates the VOLUME directories among mounts, unless they exist. The rootfs
 // snapshot must exist.
 func (r *Runtime) fillVolumes(ctx context.Context, in *specInput, mounts []specs.Mount) error {
-	hostDirs := map[string]string{} // container path → host directory
+	tempDir := in.volumesDir + ".new" // renamed when complete, so that a crash leaves no partial volume
+	hostDirs := map[string]string{}   // container path → host directory
 	for _, m := range mounts {
 		if strings.HasPrefix(m.Source, in.volumesDir+"/") {
-			hostDirs[m.Destination] = filepath.Join(in.volumesDir+".new", filepath.Base(m.Source))
+			hostDirs[m.Destination] = filepath.Join(tempDir, filepath.Base(m.Source))
 		}
 	}
 	if len(hostDirs) == 0 {
@@ -55,11 +56,11 @@ func (r *Runtime) fillVolumes(ctx context.Context, in *specInput, mounts []specs
 	if _, err := os.Lstat(in.volumesDir); !errors.Is(err, fs.ErrNotExist) {
 		return err // keep existing volumes, which may have been written to
 	}
-	if err := os.RemoveAll(in.volumesDir + ".new"); err != nil {
+	if err := os.RemoveAll(tempDir); err != nil {
 		return err
 	}
 	// The mode keeps the host's users from reaching the image's binaries.
-	if err := os.Mkdir(in.volumesDir+".new", 0o700); err != nil {
+	if err := os.Mkdir(tempDir, 0o700); err != nil {
 		return err
 	}
 	root, err := r.snapshots.Mounts(ctx, in.ID)
@@ -77,7 +78,7 @@ func (r *Runtime) fillVolumes(ctx context.Context, in *specInput, mounts []specs
 	if err != nil {
 		return err
 	}
-	return os.Rename(in.volumesDir+".new", in.volumesDir)
+	return os.Rename(tempDir, in.volumesDir)
 }
 
 // fill copies a directory of the image. If the image lacks it, fill creates an empty one for the container's

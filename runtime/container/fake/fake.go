@@ -21,6 +21,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
+// killedExitCode is the exit code after SIGKILL.
+const killedExitCode = 137
+
 // addrReuseDelay is how long a freed address stays unused, as in production.
 const addrReuseDelay = time.Minute
 
@@ -77,10 +80,10 @@ type Runtime struct {
 	network      container.Network
 	sandboxes    map[string]*sandbox
 	containers   map[string]*process
-	records      map[string]record    // by full name
+	records      map[string]record    // image names, by their full form
 	contents     map[string]content   // by image ID
 	behaviours   map[string]Behaviour // by image name as asked for
-	offers       map[string]Offer     // by full name
+	offers       map[string]Offer     // the images in registries, by full name
 	disk         container.Disk
 	registries   map[string]bool // hosts
 	unreachable  bool            // applies to all registries
@@ -249,9 +252,11 @@ func (r *Runtime) RunSandbox(_ context.Context, s container.SandboxSpec) (contai
 		r.sandboxes[s.ID] = b
 	}
 	if b.ready {
-		s.Attachments = b.spec.Attachments
+		s.Attachments = b.spec.Attachments // an intact sandbox keeps its interfaces
 	}
-	b.spec, b.ready, b.addr6 = s, !r.interrupted, cmp.Or(r.network.IPv6Of(b.addr), b.addr6)
+	b.spec = s
+	b.ready = !r.interrupted
+	b.addr6 = cmp.Or(r.network.IPv6Of(b.addr), b.addr6)
 	if errAfterEffect != nil {
 		return container.Sandbox{}, errAfterEffect
 	}
@@ -269,7 +274,8 @@ func (r *Runtime) AddIPv6(_ context.Context, id string) (container.Sandbox, erro
 	if !ok || !b.ready {
 		return container.Sandbox{}, fmt.Errorf("add an IPv6 address to sandbox %s: %w", id, container.ErrNotReady)
 	}
-	if b.addr6 = cmp.Or(b.addr6, r.network.IPv6Of(b.addr)); errAfterEffect != nil {
+	b.addr6 = cmp.Or(b.addr6, r.network.IPv6Of(b.addr))
+	if errAfterEffect != nil {
 		return container.Sandbox{}, errAfterEffect
 	}
 	return r.sandboxStatus(b), nil
@@ -347,7 +353,8 @@ func (r *Runtime) Update(_ context.Context, id string, res container.Resources, 
 	case res.Memory > 0 && c.behaviour.Memory >= res.Memory:
 		return fmt.Errorf("update container %s: memory limit (%d) below current usage (%d): %w", id, res.Memory, c.behaviour.Memory, container.ErrInUse)
 	}
-	c.spec.Resources, c.Grant = res, grant
+	c.spec.Resources = res
+	c.Grant = grant
 	return errAfterEffect
 }
 
@@ -499,7 +506,9 @@ func (r *Runtime) Start(_ context.Context, id string) error {
 		return fmt.Errorf("start container %s: target container %q: %w", id, c.spec.Target, container.ErrNoTarget)
 	}
 	r.nextPID++
-	c.State, c.PID, c.StartedAt = container.Running, r.nextPID, r.clock.Now()
+	c.State = container.Running
+	c.PID = r.nextPID
+	c.StartedAt = r.clock.Now()
 	if behaviour := c.behaviour; behaviour.Exits {
 		r.exitLater(c, behaviour.ExitAfter, behaviour.ExitCode, behaviour.OOM)
 	}
@@ -521,15 +530,19 @@ func (r *Runtime) exit(c *process, code uint32, oom bool) {
 		return
 	}
 	if oom {
-		code = 137
+		code = killedExitCode
 	}
 	r.halt(c)
-	c.State, c.ExitCode, c.ExitKnown, c.OOMKilled, c.PID = container.Exited, code, true, oom, 0
+	c.State = container.Exited
+	c.ExitCode = code
+	c.ExitKnown = true
+	c.OOMKilled = oom
+	c.PID = 0
 	c.FinishedAt = r.clock.Now()
 	r.emit(container.Event{Kind: container.ContainerExited, ContainerID: c.ID, ExitCode: code})
 	for _, other := range r.sortedContainers() {
 		if other.target == c.ID {
-			r.exit(other, 137, false)
+			r.exit(other, killedExitCode, false) // it shared c's PID namespace
 		}
 	}
 }
@@ -567,7 +580,7 @@ func (r *Runtime) Signal(_ context.Context, id string, sig syscall.Signal) error
 	c.signals = append(c.signals, sig)
 	switch behaviour := c.behaviour; {
 	case sig == syscall.SIGKILL:
-		r.exit(c, 137, false)
+		r.exit(c, killedExitCode, false)
 	case (sig == behaviour.StopSignal || sig == syscall.SIGTERM) && !behaviour.IgnoreTERM:
 		if behaviour.TermAfter > 0 {
 			r.exitLater(c, behaviour.TermAfter, behaviour.TermCode, false)
@@ -592,7 +605,7 @@ func (r *Runtime) Remove(_ context.Context, id string) error {
 }
 
 func (r *Runtime) remove(c *process) {
-	r.exit(c, 137, false)
+	r.exit(c, killedExitCode, false)
 	if r.interrupted {
 		return
 	}
@@ -766,7 +779,9 @@ func (r *Runtime) Stats(ctx context.Context) ([]container.Stats, error) {
 	out := []container.Stats{{Group: "/"}}
 	pods := map[string]int{} // index in out, by pod UID
 	add := func(to *container.Stats, u container.Usage) {
-		to.At, to.CPU, to.Processes = u.At, to.CPU+u.CPU, to.Processes+1
+		to.At = u.At
+		to.CPU += u.CPU
+		to.Processes++
 		to.Memory += uint64(u.Memory)
 		to.WorkingSet = to.Memory
 	}
@@ -780,8 +795,8 @@ func (r *Runtime) Stats(ctx context.Context) ([]container.Stats, error) {
 		spec, _ := r.Spec(u.ContainerID)
 		one := container.Stats{Pod: u.Pod, Name: u.Name, ContainerID: u.ContainerID, Image: spec.Image, Group: "/pod" + u.Pod.UID + "/" + u.ContainerID, StartedAt: u.StartedAt}
 		add(&one, u)
-		add(&out[at], u)
-		add(&out[0], u)
+		add(&out[at], u) // the pod
+		add(&out[0], u)  // the host
 		out = append(out, one)
 	}
 	return out, nil

@@ -75,7 +75,8 @@ func (r *Runtime) storedImages() []container.Image {
 		imported := map[string]bool{}
 		for fullName, rec := range r.records {
 			if rec.id == img.ID && rec.pulled == nil {
-				imported[fullName], imported[digestReference(fullName, img.ID)] = true, true
+				imported[fullName] = true
+				imported[digestReference(fullName, img.ID)] = true
 			}
 		}
 		for fullName, rec := range r.records {
@@ -98,7 +99,7 @@ func (r *Runtime) storedImages() []container.Image {
 // digestReference returns a name with the image's digest in place of its tag.
 func digestReference(fullName, id string) string {
 	repo, _, _ := strings.Cut(fullName, "@")
-	if at := strings.LastIndex(repo, ":"); at > strings.LastIndex(repo, "/") {
+	if at := strings.LastIndex(repo, ":"); at > strings.LastIndex(repo, "/") { // an earlier colon belongs to the registry's port
 		repo = repo[:at]
 	}
 	return repo + "@" + id

@@ -29,8 +29,11 @@ func (r *Runtime) Offer(name string, o Offer) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	o.Size = cmp.Or(o.Size, 1<<20)
-	r.offers[fullName], r.registries[host(fullName)] = o, true
-	r.behaviours[name], r.behaviours[fullName], r.behaviours[o.id(fullName)] = o.Behaviour, o.Behaviour, o.Behaviour
+	r.offers[fullName] = o
+	r.registries[host(fullName)] = true
+	r.behaviours[name] = o.Behaviour
+	r.behaviours[fullName] = o.Behaviour
+	r.behaviours[o.id(fullName)] = o.Behaviour
 	return o.id(fullName)
 }
 
@@ -84,12 +87,14 @@ func (r *Runtime) Pull(ctx context.Context, name string, auth container.Auth, p 
 	if !ok { // by digest
 		for n, offer := range r.offers {
 			if digestReference(n, offer.id(n)) == fullName {
-				offered, ok, id = offer, true, offer.id(n)
+				offered = offer
+				ok = true
+				id = offer.id(n)
 			}
 		}
 	}
 	switch {
-	case err != nil:
+	case err != nil: // an injected fault takes precedence
 	case ctx.Err() != nil:
 		err = fmt.Errorf("pull %s: %w", fullName, ctx.Err())
 	case r.unreachable || !r.registries[host(fullName)]:

@@ -20,7 +20,9 @@ func (r *Runtime) AddImage(name string, b Behaviour) container.Image {
 	defer r.mu.Unlock()
 	id := fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(fullName)))
 	r.nameImage(fullName, id, 1<<20, nil)
-	r.behaviours[name], r.behaviours[fullName], r.behaviours[id] = b, b, b
+	r.behaviours[name] = b
+	r.behaviours[fullName] = b
+	r.behaviours[id] = b
 	i, _ := r.findImage(id)
 	return i
 }
@@ -53,7 +55,7 @@ func (r *Runtime) OOM(id string) {
 	r.mu.Lock()
 	defer r.unlockAndDeliver()
 	if c, ok := r.containers[id]; ok {
-		r.exit(c, 137, true)
+		r.exit(c, killedExitCode, true)
 	}
 }
 

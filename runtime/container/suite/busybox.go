@@ -49,7 +49,9 @@ func BusyboxImage(config v1.Config) (v1.Image, error) {
 		return nil, err
 	}
 	file = file.DeepCopy()
-	file.OS, file.Architecture, file.Config = "linux", runtime.GOARCH, config
+	file.OS = "linux"
+	file.Architecture = runtime.GOARCH
+	file.Config = config
 	return mutate.ConfigFile(img, file)
 }
 

@@ -47,7 +47,7 @@ func Isolate(m *testing.M) int {
 	err := cmd.Run()
 	code := 0
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		code = max(1, exit.ExitCode())
+		code = max(1, exit.ExitCode()) // ExitCode is -1 after a signal
 	} else if err != nil {
 		fmt.Fprintln(os.Stderr, "run the tests in namespaces of their own:", err)
 		code = 1

@@ -103,7 +103,9 @@ func (r *Registry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		}
 	}
 	r.mu.Unlock()
-	if user, password, _ := req.BasicAuth(); want != (container.Auth{}) && want != (container.Auth{Username: user, Password: password}) {
+	user, password, _ := req.BasicAuth()
+	got := container.Auth{Username: user, Password: password}
+	if want != (container.Auth{}) && got != want {
 		w.Header().Set("WWW-Authenticate", `Basic realm="registry"`)
 		w.WriteHeader(http.StatusUnauthorized)
 		return

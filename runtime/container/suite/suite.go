@@ -81,34 +81,35 @@ func Run(t *testing.T, fresh func(t *testing.T) Subject) {
 		name string
 		test func(*fixture)
 	}{
-		{"every method called twice does once", idempotence},
-		{"a container runs and ends with its code", endsWithCode},
+		{"every method is idempotent", idempotence},
+		{"a container reports its exit code", endsWithCode},
 		{"signals reach the first process", signals},
-		{"a container says what it is stopped with", stopSignals},
+		{"a container reports its stop signal and grace period", stopSignals},
 		{"a container sees the processes of another", targets},
 		{"a running container is killed and removed", removeRunning},
 		{"a command that does not exist is invalid", missingCommand},
-		{"what is unknown", unknown},
-		{"order of calls", order},
-		{"another agent finds everything", adoption},
-		{"a broken sandbox is mended", sandboxRepair},
+		{"unknown IDs and names", unknown},
+		{"calls out of order fail", order},
+		{"a restarted agent adopts sandboxes and containers", adoption},
+		{"a broken sandbox is repaired", sandboxRepair},
 		{"a running sandbox gets IPv6", gainsIPv6},
-		{"a start that was cut short is no hindrance", interruptedStart},
-		{"a sandbox goes with its containers", removeSandbox},
+		{"an interrupted start can be retried", interruptedStart},
+		{"removing a sandbox removes its containers", removeSandbox},
 		{"processes executed in a container", execute},
-		{"standard input and ports that are not there", refused},
-		{"images come and go", images},
+		{"disabled stdin and closed ports are refused", refused},
+		{"images are imported and removed", images},
 		{"images are pulled", pulls},
-		{"a registry may refuse", refusals},
-		{"usage of what runs", usage},
-		{"CPU and memory change while it runs", resources},
+		{"pull errors and credentials", refusals},
+		{"usage covers only running containers", usage},
+		{"CPU and memory are resized in place", resources},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 4*waitTimeout)
 			defer cancel()
 			s := &fixture{T: t, Subject: fresh(t), ctx: ctx, eventArrived: make(chan struct{}, 1)}
 			s.must(s.Runtime.Configure(ctx, Network))
-			defer s.Runtime.Subscribe(s.recordEvent)()
+			unsubscribe := s.Runtime.Subscribe(s.recordEvent)
+			defer unsubscribe()
 			c.test(s)
 		})
 	}
@@ -125,7 +126,7 @@ func (s *fixture) must(err error) {
 func (s *fixture) wantError(what string, err, want error) {
 	s.Helper()
 	if !errors.Is(err, want) {
-		s.Errorf("%s: %v, not %q", what, err, want)
+		s.Errorf("%s: got error %v, want %q", what, err, want)
 	}
 }
 
@@ -158,7 +159,7 @@ func (s *fixture) awaitEvent(kind container.EventKind, id string) container.Even
 		select {
 		case <-s.eventArrived:
 		case <-deadline:
-			s.Fatalf("no event %d of %s; heard %+v", kind, id, seen)
+			s.Fatalf("no event of kind %d for %s; got %+v", kind, id, seen)
 		}
 	}
 }
@@ -238,14 +239,14 @@ func idempotence(s *fixture) {
 	}
 	s.awaitEvent(container.Removed, "p1")
 	if n := s.countEvents(container.ContainerExited, "c1"); n != 1 {
-		s.Errorf("exit told %d times", n)
+		s.Errorf("got %d exit events, want 1", n)
 	}
 	sandboxes, err := s.Runtime.Sandboxes(s.ctx)
 	s.must(err)
 	all, err := s.Runtime.Containers(s.ctx)
 	s.must(err)
 	if len(sandboxes)+len(all) > 0 {
-		s.Errorf("left: %+v, %+v", sandboxes, all)
+		s.Errorf("sandboxes or containers remain after removal: %+v, %+v", sandboxes, all)
 	}
 }
 
@@ -258,17 +259,17 @@ func endsWithCode(s *fixture) {
 	}
 	c := s.container("c1")
 	if c.State != container.Exited || !c.ExitKnown || c.ExitCode != 3 || c.OOMKilled || c.StartedAt.IsZero() || c.FinishedAt.Before(c.StartedAt.Add(-time.Second)) {
-		s.Errorf("ended: %+v", c)
+		s.Errorf("wrong status after exit with code 3: %+v", c)
 	}
 	if c.Sandbox != "p1" || c.Pod != pod("p1").Pod || c.Name != "main" || c.Attempt != 2 || c.Hash != "abc" || c.Image != s.Image || !strings.HasPrefix(c.ImageID, "sha256:") {
-		s.Errorf("what it is: %+v", c)
+		s.Errorf("container does not match its spec: %+v", c)
 	}
-	s.wantError("start of what has exited", s.Runtime.Start(s.ctx, "c1"), container.ErrNotReady)
+	s.wantError("start an exited container", s.Runtime.Start(s.ctx, "c1"), container.ErrNotReady)
 	s.must(s.Runtime.Signal(s.ctx, "c1", syscall.SIGTERM))
 	all, err := s.Runtime.Containers(s.ctx)
 	s.must(err)
 	if len(all) != 1 || !cmp.Equal(all[0], c) {
-		s.Errorf("listed otherwise than asked for: %s", cmp.Diff(all, []container.Container{c}))
+		s.Errorf("Containers and Container differ: %s", cmp.Diff(all, []container.Container{c}))
 	}
 }
 
@@ -292,7 +293,7 @@ func signals(s *fixture) {
 
 func stopSignals(s *fixture) {
 	s.sandbox("p1")
-	for id, want := range map[string]syscall.Signal{"c1": syscall.SIGUSR1, "c2": syscall.Signal(37)} {
+	for id, want := range map[string]syscall.Signal{"c1": syscall.SIGUSR1, "c2": syscall.Signal(37)} { // 37 is a real-time signal
 		spec := s.spec("p1", id, Forever)
 		spec.StopSignal, spec.Grace = want, time.Minute
 		s.must(s.Runtime.Create(s.ctx, spec))
@@ -309,24 +310,24 @@ func targets(s *fixture) {
 	s.sandbox("p1")
 	debugger := s.spec("p1", "look", Forever)
 	debugger.Name, debugger.Target = "look", "main"
-	s.wantError("create beside nobody", s.Runtime.Create(s.ctx, debugger), container.ErrNoTarget)
+	s.wantError("create without the target container", s.Runtime.Create(s.ctx, debugger), container.ErrNoTarget)
 	s.must(s.Runtime.Create(s.ctx, s.spec("p1", "c1", Forever)))
-	s.wantError("create before its start", s.Runtime.Create(s.ctx, debugger), container.ErrNoTarget)
+	s.wantError("create before the target starts", s.Runtime.Create(s.ctx, debugger), container.ErrNoTarget)
 	s.must(s.Runtime.Start(s.ctx, "c1"))
 	s.must(s.Runtime.Create(s.ctx, debugger))
 	// The target is replaced before this container starts.
 	s.must(s.Runtime.Remove(s.ctx, "c1"))
-	s.wantError("create again", s.Runtime.Create(s.ctx, debugger), container.ErrNoTarget)
+	s.wantError("create after the target was removed", s.Runtime.Create(s.ctx, debugger), container.ErrNoTarget)
 	s.start("p1", "c2", Forever)
 	s.must(s.Runtime.Create(s.ctx, debugger))
 	s.must(s.Runtime.Start(s.ctx, "look"))
 	if c := s.container("look"); c.State != container.Running {
-		s.Errorf("started: %+v", c)
+		s.Errorf("want state Running, got %+v", c)
 	}
 	s.must(s.Runtime.Signal(s.ctx, "c2", syscall.SIGKILL))
 	s.awaitEvent(container.ContainerExited, "c2")
 	if e := s.awaitEvent(container.ContainerExited, "look"); e.ExitCode != 137 {
-		s.Errorf("its target has ended: %+v", e)
+		s.Errorf("want exit code 137 after the target exited, got %+v", e)
 	}
 }
 
@@ -340,7 +341,7 @@ func (s *fixture) awaitTERMHandler(id string) {
 			return
 		}
 		if time.Now().After(deadline) {
-			s.Fatal("its trap is never set")
+			s.Fatal("timed out waiting for the SIGTERM handler")
 		}
 	}
 }
@@ -354,7 +355,7 @@ func removeRunning(s *fixture) {
 	}
 	s.awaitEvent(container.Removed, "c1")
 	_, err := s.Runtime.Container(s.ctx, "c1")
-	s.wantError("what was removed", err, container.ErrNotFound)
+	s.wantError("get a removed container", err, container.ErrNotFound)
 	s.start("p1", "c1", Exit3) // the same ID again
 	s.awaitEvent(container.ContainerExited, "c1")
 }
@@ -368,7 +369,7 @@ func missingCommand(s *fixture) {
 		s.Errorf("the error does not name the command: %v", err)
 	}
 	if c := s.container("c1"); c.State != container.Created {
-		s.Errorf("it is %+v", c)
+		s.Errorf("want state Created after a failed start, got %+v", c)
 	}
 	s.must(s.Runtime.Remove(s.ctx, "c1"))
 }
@@ -393,7 +394,7 @@ func unknown(s *fixture) {
 	s.wantError("remove image", s.Runtime.RemoveImage(s.ctx, "nothing"), container.ErrNotFound)
 	_, err = s.Runtime.Image(s.ctx, "Not A Name")
 	if !errors.Is(err, container.ErrInvalid) && !errors.Is(err, container.ErrNotFound) {
-		s.Errorf("what is no name: %v", err)
+		s.Errorf("malformed image name: got %v, want ErrInvalid or ErrNotFound", err)
 	}
 	v, err := s.Runtime.Version(s.ctx)
 	s.must(err)
@@ -428,7 +429,8 @@ func adoption(s *fixture) {
 
 	restarted := s.Again(s.T)
 	s.must(restarted.Configure(s.ctx, Network))
-	defer restarted.Subscribe(s.recordEvent)()
+	unsubscribe := restarted.Subscribe(s.recordEvent)
+	defer unsubscribe()
 	containersAfter, err := restarted.Containers(s.ctx)
 	s.must(err)
 	if !cmp.Equal(containersAfter, containersBefore) || len(containersAfter) != 3 {
@@ -459,11 +461,11 @@ func sandboxRepair(s *fixture) {
 	sandboxes, err := s.Runtime.Sandboxes(s.ctx)
 	s.must(err)
 	if len(sandboxes) != 1 || sandboxes[0].Ready {
-		s.Errorf("broken: %+v", sandboxes)
+		s.Errorf("want one sandbox that is not ready, got %+v", sandboxes)
 	}
-	s.wantError("create in it", s.Runtime.Create(s.ctx, s.spec("p1", "c1", Forever)), container.ErrNotReady)
+	s.wantError("create in a broken sandbox", s.Runtime.Create(s.ctx, s.spec("p1", "c1", Forever)), container.ErrNotReady)
 	if after := s.sandbox("p1"); !reflect.DeepEqual(after, before) {
-		s.Errorf("mended: %+v, was %+v", after, before)
+		s.Errorf("repaired sandbox is %+v, want %+v", after, before)
 	}
 	s.start("p1", "c1", Exit3)
 	s.awaitEvent(container.ContainerExited, "c1")
@@ -482,8 +484,10 @@ func gainsIPv6(s *fixture) {
 		s.Errorf("before AddIPv6: %+v", sandboxes)
 	}
 	after, err := s.Runtime.AddIPv6(s.ctx, "p1")
-	if before.Addr6 = dual.IPv6Of(before.Addr); err != nil || !reflect.DeepEqual(after, before) || s.container("c1").State != container.Running {
-		s.Errorf("after AddIPv6: %+v, %v; want %+v", after, err, before)
+	want := before
+	want.Addr6 = dual.IPv6Of(before.Addr)
+	if err != nil || !reflect.DeepEqual(after, want) || s.container("c1").State != container.Running {
+		s.Errorf("after AddIPv6: %+v, %v; want %+v", after, err, want)
 	}
 	if next := s.sandbox("p2"); !dual.PodCIDR6.Contains(next.Addr6) || next.LacksIPv6 {
 		s.Errorf("a new sandbox: %+v", next)
@@ -498,12 +502,12 @@ func interruptedStart(s *fixture) {
 		s.must(s.Runtime.Create(s.ctx, s.spec("p1", id, Forever)))
 		s.Tear(s.T, id)
 		if c := s.container(id); c.State != container.Created {
-			s.Errorf("cut short: %+v", c)
+			s.Errorf("want state Created after an interrupted start, got %+v", c)
 		}
 	}
 	s.must(s.Runtime.Start(s.ctx, "c1"))
 	if c := s.container("c1"); c.State != container.Running {
-		s.Errorf("started: %+v", c)
+		s.Errorf("want state Running, got %+v", c)
 	}
 	s.must(s.Runtime.Remove(s.ctx, "c2"))
 	s.start("p1", "c2", Exit3)
@@ -524,7 +528,7 @@ func removeSandbox(s *fixture) {
 	all, err := s.Runtime.Containers(s.ctx)
 	s.must(err)
 	if len(all) != 1 || all[0].ID != "c3" || all[0].State != container.Running {
-		s.Errorf("left: %+v", all)
+		s.Errorf("want only c3 running, got %+v", all)
 	}
 }
 
@@ -543,9 +547,9 @@ func execute(s *fixture) {
 	ctx, cancel := context.WithTimeout(s.ctx, 100*time.Millisecond)
 	defer cancel()
 	_, err = s.Runtime.Exec(ctx, "c1", container.ExecSpec{Command: Forever})
-	s.wantError("exec that outlasts its time", err, context.DeadlineExceeded)
+	s.wantError("exec past its deadline", err, context.DeadlineExceeded)
 	if n := s.countEvents(container.ContainerExited, "c1"); n > 0 || s.container("c1").State != container.Running {
-		s.Errorf("the container itself ended, told %d times", n)
+		s.Errorf("exec stopped the container (%d exit events)", n)
 	}
 }
 
@@ -553,9 +557,9 @@ func refused(s *fixture) {
 	s.sandbox("p1")
 	s.start("p1", "c1", Forever)
 	_, err := s.Runtime.Stdin(s.ctx, "c1")
-	s.wantError("standard input of a container made without", err, container.ErrInvalid)
+	s.wantError("standard input without Spec.Stdin", err, container.ErrInvalid)
 	_, err = s.Runtime.Dial(s.ctx, "p1", 80)
-	s.wantError("connection where nobody listens", err, syscall.ECONNREFUSED)
+	s.wantError("dial a closed port", err, syscall.ECONNREFUSED)
 	spec := s.spec("p1", "c2", Forever)
 	spec.Stdin = true
 	s.must(s.Runtime.Create(s.ctx, spec))
@@ -596,7 +600,8 @@ func images(s *fixture) {
 	}
 	s.sandbox("p1")
 	spec := s.spec("p1", "c1", Exit3)
-	spec.Image, spec.Mounts = Archived, []container.Mount{{Image: "absent", ContainerPath: "/files"}}
+	spec.Image = Archived
+	spec.Mounts = []container.Mount{{Image: "absent", ContainerPath: "/files"}}
 	s.wantError("create without an image that it mounts", s.Runtime.Create(s.ctx, spec), container.ErrNotFound)
 	spec.Mounts[0].Image = Archived
 	s.must(s.Runtime.Create(s.ctx, spec))
@@ -618,7 +623,7 @@ func images(s *fixture) {
 		s.Errorf("images: %s", cmp.Diff(before, after))
 	}
 	_, err = s.Runtime.Import(s.ctx, strings.NewReader("this is no archive"))
-	s.wantError("import of something else", err, container.ErrInvalid)
+	s.wantError("import an invalid archive", err, container.ErrInvalid)
 }
 
 func (s *fixture) pull(name string, auth container.Auth) container.Image {
@@ -643,7 +648,7 @@ func pulls(s *fixture) {
 		s.Errorf("pulled %+v", first)
 	}
 	if first.Ref(name) != first.Digests[0] {
-		s.Errorf("a status shows %s of %+v", first.Ref(name), first)
+		s.Errorf("Ref is %s, want the digest of %+v", first.Ref(name), first)
 	}
 	s.sandbox("p1")
 	spec := s.spec("p1", "c1", Exit3)
@@ -672,7 +677,7 @@ func pulls(s *fixture) {
 		s.Errorf("by digest: %+v", byDigest)
 	}
 	if disk, err := s.Runtime.ImageDisk(s.ctx); err != nil || disk.Size <= 0 || disk.Free <= 0 || disk.Free > disk.Size {
-		s.Errorf("room for images: %+v, %v", disk, err)
+		s.Errorf("implausible ImageDisk: %+v, %v", disk, err)
 	}
 }
 
@@ -684,11 +689,11 @@ func refusals(s *fixture) {
 		auth container.Auth
 		want error
 	}{
-		"nobody":           {name, container.Auth{}, container.ErrDenied},
-		"another":          {name, bob, container.ErrDenied},
-		"no such tag":      {strings.TrimSuffix(name, "1") + "9", alice, container.ErrNotFound},
-		"not a name":       {"UPPER case", alice, container.ErrInvalid},
-		"nobody at a port": {"127.0.0.1:1/suite/app:1", alice, container.ErrUnreachable},
+		"no credentials":       {name, container.Auth{}, container.ErrDenied},
+		"wrong credentials":    {name, bob, container.ErrDenied},
+		"no such tag":          {strings.TrimSuffix(name, "1") + "9", alice, container.ErrNotFound},
+		"not a name":           {"UPPER case", alice, container.ErrInvalid},
+		"closed registry port": {"127.0.0.1:1/suite/app:1", alice, container.ErrUnreachable},
 	} {
 		_, err := s.Runtime.Pull(s.ctx, c.name, c.auth, nil)
 		s.wantError(what, err, c.want)
@@ -696,15 +701,15 @@ func refusals(s *fixture) {
 	ended, cancel := context.WithCancel(s.ctx)
 	cancel()
 	_, err := s.Runtime.Pull(ended, name, alice, nil)
-	s.wantError("nobody wants it any more", err, context.Canceled)
+	s.wantError("canceled pull", err, context.Canceled)
 	img := s.pull(name, alice)
 	if !slices.Equal(img.Pulled[name], []string{alice.Fingerprint()}) {
-		s.Errorf("for whom: %v", img.Pulled)
+		s.Errorf("wrong credential fingerprints: %v", img.Pulled)
 	}
 	s.Offer(s.T, "suite/secret:1", "first", bob)
 	img = s.pull(name, bob)
 	if want := slices.Sorted(slices.Values([]string{alice.Fingerprint(), bob.Fingerprint()})); !slices.Equal(img.Pulled[name], want) {
-		s.Errorf("for whom: %v", img.Pulled)
+		s.Errorf("wrong credential fingerprints: %v", img.Pulled)
 	}
 }
 
@@ -713,20 +718,20 @@ func (s *fixture) stats(c container.Container) {
 	all, err := s.Runtime.Stats(s.ctx)
 	s.must(err)
 	if len(all) != 3 {
-		s.Fatalf("stats of %+v", all)
+		s.Fatalf("want stats of the host, a pod and a container, got %+v", all)
 	}
 	host, pod, ctr := all[0], all[1], all[2]
 	if host.Pod.UID != "" || host.Group != "/" || pod.Pod != c.Pod || pod.Name != "" || pod.Group != path.Dir(ctr.Group) {
-		s.Errorf("of the machine %+v, of the pod %+v", host, pod)
+		s.Errorf("wrong identity in host stats %+v or pod stats %+v", host, pod)
 	}
 	if ctr.Pod != c.Pod || ctr.Name != c.Name || ctr.ContainerID != c.ID || ctr.Image != c.Image || !ctr.StartedAt.Equal(c.StartedAt) {
-		s.Errorf("of %+v: %+v", c, ctr)
+		s.Errorf("container %+v does not match its stats %+v", c, ctr)
 	}
 	for _, entry := range all {
 		badMemory := entry.Memory == 0 || entry.WorkingSet == 0 || entry.WorkingSet > entry.Memory
 		lacksProcesses := entry.Processes == 0 && entry.Group != "/"
 		if entry.CPU <= 0 || badMemory || lacksProcesses || entry.At.IsZero() {
-			s.Errorf("nothing is counted: %+v", entry)
+			s.Errorf("missing or inconsistent counters: %+v", entry)
 		}
 	}
 	if len(pod.Links) != 1 || pod.Links[0].Name != "eth0" || len(ctr.Links) != 0 {
@@ -736,7 +741,7 @@ func (s *fixture) stats(c container.Container) {
 
 func usage(s *fixture) {
 	if _, err := s.Runtime.Written(s.ctx, "none"); !errors.Is(err, container.ErrNotFound) {
-		s.Errorf("what a container that is not there has written: %v", err)
+		s.Errorf("Written of an unknown container: got %v, want ErrNotFound", err)
 	}
 	s.sandbox("p1")
 	s.start("p1", "c1", OnTERM7)
@@ -747,12 +752,12 @@ func usage(s *fixture) {
 		all, err := s.Runtime.Usage(s.ctx)
 		s.must(err)
 		if len(all) != 1 || all[0].ContainerID != "c1" {
-			s.Fatalf("usage of %s", fmt.Sprint(all))
+			s.Fatalf("want usage of c1 only, got %s", fmt.Sprint(all))
 		}
 		c, err := s.Runtime.Container(s.ctx, "c1")
 		s.must(err)
 		if n, err := s.Runtime.Written(s.ctx, "c1"); err != nil || n < 0 {
-			s.Fatalf("it has written %d, %v", n, err)
+			s.Fatalf("Written returned %d, %v", n, err)
 		}
 		if u := all[0]; u.Pod != c.Pod || u.Name != c.Name || u.Name == "" || u.StartedAt.IsZero() || !u.StartedAt.Equal(c.StartedAt) || u.At.Before(u.StartedAt) {
 			s.Fatalf("usage %+v of the container %+v", u, c)
@@ -762,7 +767,7 @@ func usage(s *fixture) {
 			return
 		}
 		if time.Now().After(deadline) {
-			s.Fatalf("nothing used: %+v", all)
+			s.Fatalf("timed out waiting for CPU and memory usage: %+v", all)
 		}
 	}
 }
@@ -773,7 +778,8 @@ func resources(s *fixture) {
 	s.wantError("no sandbox", s.Runtime.LimitSandbox(s.ctx, "p1", container.Resources{}), container.ErrNotReady)
 	s.wantError("no container", s.Runtime.Update(s.ctx, "c1", container.Resources{}, ""), container.ErrNotFound)
 	s.sandbox("p1")
-	spec.Resources, spec.Grant = container.Resources{CPUShares: 100, CPUQuota: 50_000, Memory: 64 << 20}, "first"
+	spec.Resources = container.Resources{CPUShares: 100, CPUQuota: 50_000, Memory: 64 << 20}
+	spec.Grant = "first"
 	s.must(s.Runtime.Create(s.ctx, spec))
 	s.wantError("not started", s.Runtime.Update(s.ctx, "c1", spec.Resources, ""), container.ErrNotReady)
 	s.must(s.Runtime.Start(s.ctx, "c1"))
@@ -790,7 +796,7 @@ func resources(s *fixture) {
 	after, err := restarted.Container(s.ctx, "c1")
 	s.must(err)
 	if after.Grant != "second" || after.PID != before.PID || after.State != container.Running {
-		s.Errorf("it was %+v, is %+v", before, after)
+		s.Errorf("want the same process with the new Grant: before %+v, after %+v", before, after)
 	}
 	sandboxes, err := restarted.Sandboxes(s.ctx)
 	s.must(err)

@@ -38,7 +38,7 @@ func Validate(config, binDir string) error {
 	if err != nil {
 		return err
 	}
-	return plugin.RegisterCredentialProviderPlugins(config, binDir, nil, nil)
+	return plugin.RegisterCredentialProviderPlugins(config, binDir, nil, nil) // nil: no service account tokens
 }
 
 // Serve handles the agent's requests. When the agent exits, it kills this process's group.
@@ -95,13 +95,15 @@ func lookUp(repository string, failures errorSink) credentialprovider.Response {
 	done := make(chan credentialprovider.Response, 1)
 	go func() {
 		var r credentialprovider.Response
-		found, _ := plugin.NewExternalCredentialProviderDockerKeyring("", "", "", "").Lookup(repository)
+		keyring := plugin.NewExternalCredentialProviderDockerKeyring("", "", "", "") // for no particular pod or service account
+		found, _ := keyring.Lookup(repository)
 		for _, f := range found {
 			r.Auths = append(r.Auths, container.Auth{Username: f.Username, Password: f.Password})
 		}
 		select {
 		case err := <-failures:
-			if r.Error = err.Error(); len(r.Error) > maxError { // the cause is first, and the plugin's message last
+			r.Error = err.Error()
+			if len(r.Error) > maxError { // the cause is first, and the plugin's message last
 				r.Error = r.Error[:maxError/2] + "\n" + r.Error[len(r.Error)-maxError/2:]
 			}
 		default:
@@ -114,7 +116,8 @@ func lookUp(repository string, failures errorSink) credentialprovider.Response {
 		case r := <-done:
 			return r
 		case <-tick:
-			if metrics.Read(heap); heap[0].Value.Uint64() > maxHeap {
+			metrics.Read(heap)
+			if heap[0].Value.Uint64() > maxHeap {
 				return credentialprovider.Response{Error: credentialprovider.TooMuchOutput, Fatal: true}
 			}
 		}
