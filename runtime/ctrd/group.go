@@ -50,9 +50,8 @@ func (g *shimGroups) add(sandbox, name, id string) {
 	defer g.mu.Unlock()
 	s := g.get(sandbox)
 	if _, ok := s.members[id]; !ok {
-		// wrongly assuming a task only costs a wait
 		s.name = name
-		s.members[id] = true
+		s.members[id] = true // wrongly assuming a task only costs a wait
 	}
 }
 

@@ -47,8 +47,8 @@ type Archive struct {
 	config Config
 
 	mu      sync.Mutex
-	entries []entry // oldest first
-	ages    *wallclock.FileAges
+	entries []entry             // oldest first
+	ages    *wallclock.FileAges // converts between modification times and entry.deleted
 	bytes   int64
 	timer   *time.Timer
 	closed  bool
@@ -69,8 +69,9 @@ func Open(c Config) *Archive {
 	}
 	for _, dir := range dirs {
 		if info, err := dir.Info(); err == nil && logs.UID(dir.Name()) != "" {
-			e := entry{dir.Name(), diskUsage(filepath.Join(c.Dir, dir.Name())), a.ages.Since(info.ModTime())}
-			a.entries, a.bytes = append(a.entries, e), a.bytes+e.bytes
+			e := entry{name: dir.Name(), bytes: diskUsage(filepath.Join(c.Dir, dir.Name())), deleted: a.ages.Since(info.ModTime())}
+			a.entries = append(a.entries, e)
+			a.bytes += e.bytes
 		}
 	}
 	slices.SortFunc(a.entries, func(a, b entry) int { return a.deleted.Compare(b.deleted) })
@@ -82,7 +83,8 @@ func Open(c Config) *Archive {
 func (a *Archive) Close() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.closed = true; a.timer != nil {
+	a.closed = true
+	if a.timer != nil {
 		a.timer.Stop()
 	}
 }
@@ -95,7 +97,7 @@ func (a *Archive) Keep(uid string) error {
 	}
 	dirs, err := logs.Of(a.config.LiveDir, uid)
 	for _, dir := range dirs {
-		if failure := a.keep(dir); !errors.Is(failure, fs.ErrNotExist) { // a concurrent call has moved it
+		if failure := a.keep(dir); !errors.Is(failure, fs.ErrNotExist) { // ErrNotExist: a concurrent call has moved it
 			err = errors.Join(err, failure)
 		}
 	}
@@ -114,7 +116,8 @@ func (a *Archive) keep(dir string) error {
 		return err
 	}
 	a.mu.Lock()
-	a.entries, a.bytes = append(a.entries, e), a.bytes+e.bytes
+	a.entries = append(a.entries, e)
+	a.bytes += e.bytes
 	a.mu.Unlock()
 	a.Expire()
 	return nil
@@ -133,7 +136,8 @@ func (a *Archive) Expire() {
 		if err := os.RemoveAll(filepath.Join(a.config.Dir, oldest.name)); err != nil {
 			a.config.Log.Warn("cannot remove the logs of a deleted pod", slog.Any("error", err))
 		}
-		a.entries, a.bytes = a.entries[1:], a.bytes-oldest.bytes
+		a.entries = a.entries[1:]
+		a.bytes -= oldest.bytes
 	}
 	a.saveAges()
 	if len(a.entries) > 0 && a.timer == nil && !a.closed {
@@ -206,8 +210,9 @@ func (a *Archive) Find(c Container, previous bool) (string, error) {
 				attempts = append(attempts, n)
 			}
 		}
-		if slices.Sort(attempts); previous {
-			attempts = attempts[:max(len(attempts)-1, 0)]
+		slices.Sort(attempts)
+		if previous && len(attempts) > 0 {
+			attempts = attempts[:len(attempts)-1]
 		}
 		if len(attempts) > 0 {
 			return filepath.Join(dir, strconv.Itoa(attempts[len(attempts)-1])+".log"), nil

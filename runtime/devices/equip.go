@@ -57,7 +57,7 @@ func (p *Plugins) equip(ctx context.Context, resource string, s *container.Spec)
 	if len(response.GetContainerResponses()) == 0 {
 		return fmt.Errorf("allocate %v from the device plugin: empty response", ids)
 	}
-	allocation := response.GetContainerResponses()[0]
+	allocation := response.GetContainerResponses()[0] // the request was for one container
 	applyAllocation(s, allocation)
 	if client.options.GetPreStartRequired() {
 		if _, err := client.PreStartContainer(ctx, &pluginapi.PreStartContainerRequest{DevicesIds: ids}); err != nil {
@@ -96,6 +96,7 @@ func (p *Plugins) assign(ctx context.Context, client *plugin, resource string, s
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	// Choose reusable devices first, then the preferred ones, then any others.
 	ids, free := p.ledger.available(resource, s, client.healthy)
 	var others []string
 	for _, id := range free {
@@ -105,7 +106,8 @@ func (p *Plugins) assign(ctx context.Context, client *plugin, resource string, s
 			others = append(others, id)
 		}
 	}
-	if ids = append(ids, others...); len(ids) < count {
+	ids = append(ids, others...)
+	if len(ids) < count {
 		return nil, fmt.Errorf("%d requested, but only %d are healthy and free", count, len(ids))
 	}
 	return ids[:count], p.ledger.grant(resource, s, ids[:count])

@@ -87,7 +87,7 @@ func (l *ledger) available(resource string, s container.Spec, healthy map[string
 	reusable = slices.DeleteFunc(slices.Clone(own), func(id string) bool { return !healthy[id] })
 	for _, id := range slices.Sorted(maps.Keys(healthy)) {
 		switch {
-		case !healthy[id] || taken[id] || slices.Contains(own, id):
+		case !healthy[id] || taken[id] || slices.Contains(own, id): // unavailable, or already in reusable
 		case slices.Contains(fromInit, id):
 			reusable = append(reusable, id)
 		default:

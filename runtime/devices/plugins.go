@@ -81,7 +81,8 @@ func (p *Plugins) Listen(dir string) error {
 	if err != nil {
 		return err
 	}
-	p.dir, p.server = dir, grpc.NewServer(grpc.WaitForHandlers(true))
+	p.dir = dir
+	p.server = grpc.NewServer(grpc.WaitForHandlers(true))
 	pluginapi.RegisterRegistrationServer(p.server, p)
 	go func() {
 		if err := p.server.Serve(l); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
@@ -156,7 +157,7 @@ func (p *Plugins) watch(resource string, client *plugin) {
 	lists, err := client.ListAndWatch(context.Background(), &pluginapi.Empty{})
 	for err == nil {
 		var list *pluginapi.ListAndWatchResponse
-		list, err = lists.Recv()
+		list, err = lists.Recv() // after an error, list is nil and no device stays healthy
 		healthy := map[string]bool{}
 		for _, d := range list.GetDevices() {
 			healthy[d.GetID()] = d.GetHealth() == pluginapi.Healthy
@@ -183,7 +184,8 @@ func (p *Plugins) Offers() map[string]container.Offer {
 		var o container.Offer
 		if client := p.plugins[resource]; client != nil {
 			for _, healthy := range client.healthy {
-				if o.All++; healthy {
+				o.All++
+				if healthy {
 					o.Healthy++
 				}
 			}

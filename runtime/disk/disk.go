@@ -83,7 +83,8 @@ func Records(dir string) (all []Record, err error) {
 			readErr = json.Unmarshal(text, &r)
 		}
 		if readErr != nil {
-			r, err = Record{}, errors.Join(err, fmt.Errorf("read %s: %w", file, readErr))
+			r = Record{}
+			err = errors.Join(err, fmt.Errorf("read %s: %w", file, readErr))
 		}
 		r.ID = e.Name()
 		all = append(all, r)
@@ -165,7 +166,9 @@ func (d *disk) currentRecord() Record {
 	}
 	if i, ok := d.backend().(image); ok {
 		if stat, mounted := i.statfs(); mounted {
-			r.Overhead = r.Size - int64(stat.Blocks-stat.Bfree+stat.Bavail)*stat.Bsize
+			usedBlocks := stat.Blocks - stat.Bfree
+			usableBytes := int64(usedBlocks+stat.Bavail) * stat.Bsize
+			r.Overhead = r.Size - usableBytes
 		}
 	}
 	return r

@@ -63,7 +63,10 @@ func (s *Store) Work(ctx context.Context, id string, a Access, f func(context.Co
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var d *disk
-	if err := s.withDisk(id, func(found *disk) error { d = found; return s.beginJob(d, a, cancel) }); err != nil {
+	if err := s.withDisk(id, func(found *disk) error {
+		d = found
+		return s.beginJob(d, a, cancel)
+	}); err != nil {
 		return err
 	}
 	defer s.endJob(d)
@@ -78,7 +81,7 @@ func (s *Store) Work(ctx context.Context, id string, a Access, f func(context.Co
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if a == ReadIdle && len(s.podsOf(d)) > 0 {
+	if a == ReadIdle && len(s.podsOf(d)) > 0 { // a pod began to use the disk during f
 		return ErrInUse
 	}
 	return err
@@ -143,7 +146,8 @@ func (w *Work) Pause(ctx context.Context, longest time.Duration, f func(context.
 		"the latest changes cannot be read within %s, the longest time for which the volume's pods may be paused: raise the PVC annotation troupe.sh/longest-pause", longest)
 	if dog := w.store.startWatchdog(longest, groups); dog != nil {
 		defer func() {
-			if dog.Stop() && err == nil { // the pods may have run during f
+			fired := dog.Stop()
+			if fired && err == nil { // the pods may have run during f
 				err = tooLong
 			}
 		}()
@@ -165,20 +169,21 @@ func (w *Work) Pause(ctx context.Context, longest time.Duration, f func(context.
 	if err == nil {
 		err = f(ctx)
 	}
-	if now, _ := w.podCgroups(); ctx.Err() != nil {
+	groupsNow, _ := w.podCgroups() // empty after an error
+	if ctx.Err() != nil {
 		err = context.Cause(ctx)
-	} else if !slices.Equal(now, groups) { // a pod has started or stopped
+	} else if !slices.Equal(groupsNow, groups) { // a pod has started or stopped
 		err = ErrInterrupted
 	}
-	cancel()
+	cancel() // thaws the pods
 	if len(groups) > 0 {
 		w.Paused = time.Since(w.Moment)
 	}
 	return errors.Join(err, <-thawed)
 }
 
-// startWatchdog returns nil if there is nothing to pause. It also does if the watchdog cannot
-// start: a backup is worth more than the protection against an agent that stops during it.
+// startWatchdog starts a process that thaws groups if the agent fails to. It returns nil if there is nothing to
+// pause, or if the process cannot start: a backup matters more than that protection.
 func (s *Store) startWatchdog(longest time.Duration, groups []string) (dog *watchdog.Watchdog) {
 	if s.Watchdog == nil || len(groups) == 0 {
 		return nil

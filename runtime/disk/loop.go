@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -67,7 +66,8 @@ func findLoop(f *os.File) *os.File {
 	}
 	inUse, _ := filepath.Glob("/sys/block/loop*/loop") // fails only for a bad pattern
 	for _, sysPath := range inUse {
-		device, err := openBlockDevice(strings.Split(sysPath, "/")[3], os.O_RDONLY)
+		name := filepath.Base(filepath.Dir(sysPath)) // such as loop0
+		device, err := openBlockDevice(name, os.O_RDONLY)
 		if err != nil {
 			continue
 		}

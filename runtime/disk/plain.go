@@ -49,14 +49,17 @@ func (u *measuredUsage) measure(dir string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.bytes, u.known = bytes, true
-	u.running, u.next = false, time.Now().Add(measureBackoff*time.Since(began))
+	u.running = false
+	u.next = time.Now().Add(measureBackoff * time.Since(began))
 }
 
 // refresh starts a measurement if one is due. It waits only briefly, because a walk can take minutes.
 func (u *measuredUsage) refresh(dir string) {
 	u.mu.Lock()
 	due := !u.running && time.Now().After(u.next)
-	u.running = u.running || due
+	if due {
+		u.running = true
+	}
 	u.mu.Unlock()
 	if !due {
 		return

@@ -68,7 +68,9 @@ func freeProject(dir string) uint32 {
 	for range 100 {
 		id := 1<<30 + rand.Uint32N(1<<30) // far above manually assigned IDs
 		var q quota
-		if err := quotactl(dir, quotaGet, id, unsafe.Pointer(&q)); errors.Is(err, unix.ENOENT) || err == nil && q.limitKiB+q.files == 0 {
+		err := quotactl(dir, quotaGet, id, unsafe.Pointer(&q))
+		unused := err == nil && q.limitKiB == 0 && q.files == 0
+		if unused || errors.Is(err, unix.ENOENT) {
 			return id
 		}
 	}
@@ -84,7 +86,8 @@ func (p project) create(size int64) error {
 	if err := errors.Join(os.Mkdir(p.root, 0o700), ioctl(p.root, ioctlGetAttrs, unsafe.Pointer(&attrs))); err != nil {
 		return err
 	}
-	attrs.flags, attrs.project = attrs.flags|flagInheritProject, p.id
+	attrs.flags |= flagInheritProject
+	attrs.project = p.id
 	return errors.Join(ioctl(p.root, ioctlSetAttrs, unsafe.Pointer(&attrs)), p.grow(size))
 }
 

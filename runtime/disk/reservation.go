@@ -43,7 +43,7 @@ func (s *Store) restoreReservation(d *disk) {
 		return
 	}
 	if allocated := d.backend().allocated(); allocated >= r.Size || allocated == d.reservation.allocated {
-		return
+		return // no space was released since the last reservation
 	}
 	if err := s.reserve(d, r.Size); err != nil {
 		if !d.reservation.failed {

@@ -18,7 +18,10 @@ func (s *Store) View(ctx context.Context, id string, f func(ctx context.Context,
 	defer cancel(nil)
 	r := &reader{cancel}
 	var d *disk
-	if err := s.withDisk(id, func(found *disk) error { d = found; return s.addReader(d, r) }); err != nil {
+	if err := s.withDisk(id, func(found *disk) error {
+		d = found
+		return s.addReader(d, r)
+	}); err != nil {
 		return err
 	}
 	defer s.removeReader(d, r)
@@ -31,7 +34,7 @@ func (s *Store) View(ctx context.Context, id string, f func(ctx context.Context,
 
 func (s *Store) addReader(d *disk, r *reader) error {
 	err := s.mount(d)
-	if err == nil && d.job == nil { // a job has recovered the disk already
+	if err == nil && d.job == nil { // a running job has already called finishReceivedCopy
 		err = d.finishReceivedCopy()
 	}
 	if err != nil {
@@ -47,7 +50,8 @@ func (s *Store) addReader(d *disk, r *reader) error {
 func (s *Store) removeReader(d *disk, r *reader) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if delete(d.readers, r); d.removed {
+	delete(d.readers, r)
+	if d.removed {
 		return
 	}
 	if err := s.unmountIfIdle(d); err != nil {

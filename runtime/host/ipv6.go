@@ -32,7 +32,7 @@ func (h *Host) address6(ipv4 netip.Addr) (netip.Addr, error) {
 		last = f.Addr6
 	}
 	addrs, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
-	if errors.Is(err, netlink.ErrDumpInterrupted) && last.IsValid() { // the list can lack it
+	if errors.Is(err, netlink.ErrDumpInterrupted) && last.IsValid() { // an incomplete list may lack the current address
 		return last, nil
 	}
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {

@@ -101,7 +101,7 @@ func networks(family int) ([]Network, error) {
 		isOwn := r.Protocol == sandboxProtocol || r.Protocol == podRouteProtocol || isOwnInterface(name)
 		isDefault := destination.Bits() < shortestNetwork
 		if r.Type != unix.RTN_UNICAST || isOwn || isDefault {
-			return true
+			return true // skips this route and continues
 		}
 		if !slices.ContainsFunc(subnets, func(a Network) bool { return a.Prefix.Masked() == destination }) {
 			routed = append(routed, Network{Prefix: destination, Interface: name, Routed: true})

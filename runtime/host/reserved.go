@@ -29,8 +29,8 @@ const (
 // Reservations finds the addresses and ports that this host's own programs use, such as sshd's. A Service must not
 // take them over with an external IP or a node port.
 type Reservations struct {
-	Ranges  api.Ranges
-	APIPort uint16 // reserved on all addresses, also while nothing listens there
+	Ranges  api.Ranges // the cluster's pod and Service CIDRs
+	APIPort uint16     // reserved on all addresses, also while nothing listens there
 	// KubeletPort returns the port of the kubelet API, or 0 while it is not served. It may be nil.
 	KubeletPort func() int32
 	// Public is the host's address behind NAT and Private the one that it is translated to.
@@ -83,14 +83,16 @@ func (r *Reservations) Scan(ctx context.Context) (api.Reserved, error) {
 	}
 	// The endpoints that the cluster itself depends on.
 	cluster := []netip.AddrPort{netip.AddrPortFrom(netip.IPv6Unspecified(), r.APIPort)}
-	if r.KubeletPort != nil && r.KubeletPort() != 0 { // its clients send their tokens
+	if r.KubeletPort != nil && r.KubeletPort() != 0 { // a Service on this port would receive its clients' tokens
 		cluster = append(cluster, netip.AddrPortFrom(netip.IPv6Unspecified(), uint16(r.KubeletPort())))
 	}
 	for _, addr := range r.consulAddrs(ctx) {
 		cluster = append(cluster, netip.AddrPortFrom(addr, r.ConsulPort))
 	}
 	udp = r.dropTransientUDP(udp)
-	out.TCP, out.UDP, out.Cluster = append(r.claimableEndpoints(tcp), r.atLocalhost(tcp)...), append(r.claimableEndpoints(udp), r.atLocalhost(udp)...), r.claimableEndpoints(cluster)
+	out.TCP = append(r.claimableEndpoints(tcp), r.atLocalhost(tcp)...)
+	out.UDP = append(r.claimableEndpoints(udp), r.atLocalhost(udp)...)
+	out.Cluster = r.claimableEndpoints(cluster)
 	return out, nil
 }
 
@@ -99,10 +101,11 @@ func (r *Reservations) dualStack() bool { return r.Ranges.Pods6.IsValid() }
 // isFloating reports whether a is a floating address, which moves between nodes. IPv6 addresses have no labels, so
 // a floating one is a deprecated /128.
 func isFloating(a netlink.Addr) bool {
-	return a.Label == floating.InterfaceLabel || prefixOf(a.IPNet).Bits() == 128 && a.Flags&unix.IFA_F_DEPRECATED != 0
+	deprecatedHostAddr := prefixOf(a.IPNet).Bits() == 128 && a.Flags&unix.IFA_F_DEPRECATED != 0
+	return a.Label == floating.InterfaceLabel || deprecatedHostAddr
 }
 
-// claimable reports whether a Service could claim addr.
+// claimable reports whether a Service could use addr as an external IP, which excludes the cluster's own ranges.
 func (r *Reservations) claimable(addr netip.Addr) bool {
 	familyEnabled := addr.Is4() || r.dualStack()
 	return familyEnabled && addr.IsGlobalUnicast() && r.Ranges.Containing(addr.String()) == ""

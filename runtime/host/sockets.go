@@ -75,8 +75,9 @@ func parseSockets(table io.Reader, state string) (found []netip.AddrPort, err er
 		if len(fields) < 4 {
 			return nil, fmt.Errorf("unexpected line %q", lines.Text())
 		}
-		if fields[3] == state {
-			e, err := parseEndpoint(fields[1])
+		localAddress, socketState := fields[1], fields[3]
+		if socketState == state {
+			e, err := parseEndpoint(localAddress)
 			if err != nil {
 				return nil, err
 			}

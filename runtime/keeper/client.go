@@ -160,6 +160,7 @@ func (c *Client) Attach(ctx context.Context, id string, attached func()) error {
 		if err == nil {
 			if _, err = exchange(ctx, conn, Request{Op: OpAttach, ContainerID: id}); err == nil {
 				attached()
+				// The keeper closes conn when it exits; errUnreachable then makes the loop reconnect.
 				err = errors.Join(errUnreachable, awaitClose(ctx, conn))
 			}
 			conn.Close()
@@ -304,7 +305,8 @@ func dial(ctx context.Context, runDir string) (net.Conn, error) {
 }
 
 func exchange(ctx context.Context, conn net.Conn, q Request) (Response, error) {
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	cancelClose := context.AfterFunc(ctx, func() { conn.Close() })
+	defer cancelClose()
 	b, err := json.Marshal(q)
 	if err != nil {
 		return Response{}, err
@@ -341,7 +343,8 @@ func stop(ctx context.Context, conn net.Conn) error {
 
 // awaitClose waits until the keeper closes conn. The keeper never sends unsolicited data.
 func awaitClose(ctx context.Context, conn net.Conn) error {
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	cancelClose := context.AfterFunc(ctx, func() { conn.Close() })
+	defer cancelClose()
 	_, err := conn.Read(make([]byte, 1))
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -381,7 +384,7 @@ func (c *Client) ensureRunning(ctx context.Context) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = c.isCurrent(ctx, conn)
+	_, err = c.isCurrent(ctx, conn) // only to hold the FIFOs and record the leased containers
 	if err == nil {
 		err = c.registerAgent(ctx, conn)
 	}
@@ -483,7 +486,9 @@ func (c *Client) spawn(ctx context.Context) error {
 		return fmt.Errorf("start the keeper: %w", err)
 	}
 	go func() { _ = cmd.Wait() }() // only reaps it; watch detects the exit on the socket
-	defer context.AfterFunc(ctx, func() { _ = r.SetReadDeadline(time.Unix(1, 0)) })()
+
+	stopInterrupt := context.AfterFunc(ctx, func() { _ = r.SetReadDeadline(time.Unix(1, 0)) }) // a past deadline interrupts the read
+	defer stopInterrupt()
 	// The keeper writes "ok" or an error message to the pipe, and closes it.
 	status, err := io.ReadAll(r)
 	if err == nil && string(status) == "ok" {
@@ -514,10 +519,11 @@ func (c *Client) watch(ctx context.Context, conn net.Conn) {
 		c.mu.Lock()
 		c.lastKeeperExit = time.Now()
 		c.mu.Unlock()
-		if time.Since(since) > 2*c.cfg.RestartMax {
+		if time.Since(since) > 2*c.cfg.RestartMax { // the keeper ran long enough to reset the backoff
 			wait = 0
 		}
-		for conn = nil; conn == nil; wait = backoff.Next(wait, retryFirst, c.cfg.RestartMax) {
+		conn = nil
+		for conn == nil {
 			c.cfg.Log.Warn("lost the connection to the keeper; restarting it", "after", wait, "error", err)
 			select {
 			case <-ctx.Done():
@@ -527,6 +533,7 @@ func (c *Client) watch(ctx context.Context, conn net.Conn) {
 				return
 			}
 			conn, err = c.ensureRunning(ctx)
+			wait = backoff.Next(wait, retryFirst, c.cfg.RestartMax)
 		}
 	}
 }

@@ -32,7 +32,8 @@ func Take(ctx context.Context, runDir string) map[string]*os.File {
 		return nil
 	}
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	cancelClose := context.AfterFunc(ctx, func() { conn.Close() })
+	defer cancelClose()
 	request, err := json.Marshal(Request{Op: OpTake})
 	if err != nil {
 		return nil
@@ -41,7 +42,8 @@ func Take(ctx context.Context, runDir string) map[string]*os.File {
 		return nil
 	}
 	// The descriptors arrive with the first byte, and the response fits in one read.
-	line, control := make([]byte, 4096), make([]byte, unix.CmsgSpace(4*SocketsMax))
+	line := make([]byte, 4096)
+	control := make([]byte, unix.CmsgSpace(4*SocketsMax)) // 4 bytes per descriptor
 	n, controlLen, _, _, err := conn.(*net.UnixConn).ReadMsgUnix(line, control)
 	fds := Received(control[:controlLen])
 	var response Response
@@ -127,7 +129,8 @@ func (c *Client) sendSockets(ctx context.Context, conn net.Conn) error {
 		}
 		rights = unix.UnixRights(fds...)
 	}
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	cancelClose := context.AfterFunc(ctx, func() { conn.Close() })
+	defer cancelClose()
 	q, err := json.Marshal(Request{Op: OpHold, Sockets: names})
 	if err != nil {
 		return err

@@ -56,7 +56,7 @@ func Ahead(ctx context.Context, s snapshots.Snapshotter, log *slog.Logger) (_ co
 	pullCtx, cancel := context.WithCancel(ctx)
 	a := &earlyUnpacker{snapshots: s, log: log, ctx: pullCtx, cores: make(chan struct{}, runtime.GOMAXPROCS(0)), layers: map[digest.Digest]*layer{}}
 	return context.WithValue(ctx, aheadKey{}, a), func() {
-		a.mu.Lock()
+		a.mu.Lock() // so that startUnpack adds no goroutine once Wait has begun
 		cancel()
 		a.mu.Unlock()
 		a.running.Wait()
@@ -98,7 +98,8 @@ func (a *earlyUnpacker) startUnpack(d ocispec.Descriptor, onDone func(), fill fu
 	a.layers[d.Digest] = l
 	a.running.Go(func() {
 		key := "troupe-layer-" + rand.Text()
-		if l.dir, l.err = a.prepareSpare(key); l.err == nil {
+		l.dir, l.err = a.prepareSpare(key)
+		if l.err == nil {
 			l.unpacked, l.err = fill(l.dir)
 		}
 		onDone()
@@ -113,7 +114,7 @@ func (a *earlyUnpacker) startUnpack(d ocispec.Descriptor, onDone func(), fill fu
 }
 
 func (a *earlyUnpacker) prepareSpare(key string) (dir string, err error) {
-	mounts, err := a.snapshots.Prepare(a.ctx, key, "")
+	mounts, err := a.snapshots.Prepare(a.ctx, key, "") // without a parent
 	if err != nil {
 		return "", err
 	}
@@ -192,7 +193,7 @@ func (l *layer) swapInto(mounts []mount.Mount) error {
 	if err := errors.Join(l.err, err); err != nil {
 		return err
 	}
-	if l.whiteouts && mounts[0].Type == "bind" {
+	if l.whiteouts && mounts[0].Type == "bind" { // only a snapshot without a parent is a bind mount
 		return errors.New("the lowest layer contains whiteouts, which would be visible")
 	}
 	return unix.Renameat2(unix.AT_FDCWD, l.dir, unix.AT_FDCWD, dir, unix.RENAME_EXCHANGE)

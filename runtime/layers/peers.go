@@ -56,7 +56,8 @@ func Serve(next http.Handler, nodeOf func(*http.Request) string, open Open) http
 			next.ServeHTTP(w, r)
 			return
 		}
-		client, repository := nodeOf(r), r.URL.Query().Get("repository")
+		client := nodeOf(r)
+		repository := r.URL.Query().Get("repository")
 		blob, err := open(r.Context(), repository, func(layer digest.Digest) bool {
 			return hmac.Equal([]byte(clientProof), []byte(proof(layer, client)))
 		})
@@ -67,7 +68,9 @@ func Serve(next http.Handler, nodeOf func(*http.Request) string, open Open) http
 		defer blob.Close()
 		if r.Method == http.MethodGet {
 			// Each read is a call to containerd, so the buffer is large. The client detects a truncated response.
-			_, _ = io.CopyBuffer(withDeadline(w, repository, blob.Size()), io.NewSectionReader(blob, 0, blob.Size()), make([]byte, chunkSize))
+			to := withDeadline(w, repository, blob.Size())
+			from := io.NewSectionReader(blob, 0, blob.Size())
+			_, _ = io.CopyBuffer(to, from, make([]byte, chunkSize))
 		}
 	})
 }
@@ -83,8 +86,8 @@ type Peers struct {
 	repository string
 	store      content.Store
 	log        *slog.Logger
-	slots      chan struct{}
-	failed     sync.Map // names of the nodes that are not tried again
+	slots      chan struct{} // a semaphore for Bring
+	failed     sync.Map      // names of the nodes that are not tried again
 }
 
 // NewPeers returns Peers with which the node self fetches a repository's layers from nodes.
@@ -111,7 +114,8 @@ func (p *Peers) Bring(ctx context.Context, d ocispec.Descriptor, progress func(i
 
 // firstNodeWith returns the first node to respond that it has the layer, or "".
 func (p *Peers) firstNodeWith(ctx context.Context, d ocispec.Descriptor) string {
-	answers, asked := make(chan string, len(p.nodes)), 0
+	answers := make(chan string, len(p.nodes))
+	asked := 0
 	for node := range p.nodes {
 		if _, failed := p.failed.Load(node); !failed {
 			asked++
@@ -136,7 +140,8 @@ func (p *Peers) probeNode(ctx context.Context, node string, d ocispec.Descriptor
 		p.failed.Store(node, true)
 		return ""
 	}
-	if response.Body.Close(); response.StatusCode != http.StatusOK {
+	response.Body.Close()
+	if response.StatusCode != http.StatusOK {
 		return ""
 	}
 	return node

@@ -33,7 +33,8 @@ func Repair(ctx context.Context, s snapshots.Snapshotter, differ diff.Applier, l
 		defer cancel()
 		_ = s.Remove(ctx, key) // otherwise it is collected with the lease
 	}
-	mounts, err := s.View(ctx, key+"-view", identity.ChainID(append(slices.Clip(below), layer.Diff.Digest)).String())
+	withLayer := append(slices.Clip(below), layer.Diff.Digest)
+	mounts, err := s.View(ctx, key+"-view", identity.ChainID(withLayer).String())
 	if err != nil {
 		return 0, err
 	}
@@ -97,7 +98,8 @@ func restoreEntries(fresh, damaged string) (restored int, err error) {
 	}
 	for name := range names {
 		n, err := restore(filepath.Join(fresh, name), filepath.Join(damaged, name))
-		if restored += n; err != nil {
+		restored += n
+		if err != nil {
 			return restored, err
 		}
 	}
@@ -113,7 +115,7 @@ func restore(fresh, damaged string) (restored int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	have, err := describe(damaged)
+	have, err := describe(damaged) // a missing or unreadable file is replaced below
 	switch {
 	case err == nil && have == want && want.isDir():
 		return restoreEntries(fresh, damaged)

@@ -29,7 +29,7 @@ const (
 // unpacked is the result of unpack.
 type unpacked struct {
 	archive   ocispec.Descriptor // of the uncompressed tar file
-	whiteouts bool
+	whiteouts bool               // the layer deletes files of lower layers
 }
 
 // unpack extracts a layer into dir in overlayfs format. It rejects a layer that depends on lower layers: a
@@ -45,9 +45,11 @@ func unpack(ctx context.Context, dir string, compressed io.Reader) (u unpacked, 
 	}()
 	sum := digest.Canonical.Digester()
 	summed := io.TeeReader(bufio.NewReaderSize(plain, chunk), sum.Hash())
-	dirs, headerBytes := map[string]bool{"/": true}, 0
+	dirs := map[string]bool{"/": true} // the directories that the layer has listed so far
+	headerBytes := 0
 	_, err = archive.Apply(ctx, dir, summed, archive.WithConvertWhiteout(archive.OverlayConvertWhiteout), archive.WithFilter(func(h *tar.Header) (bool, error) {
-		if headerBytes += trimHeader(h); headerBytes > maxHeaderBytes {
+		headerBytes += trimHeader(h)
+		if headerBytes > maxHeaderBytes {
 			return false, errors.New("the layer has too many entries")
 		}
 		name := path.Clean("/" + h.Name)
@@ -59,7 +61,7 @@ func unpack(ctx context.Context, dir string, compressed io.Reader) (u unpacked, 
 		if h.Typeflag == tar.TypeDir {
 			dirs[name] = true
 		}
-		u.whiteouts = u.whiteouts || strings.HasPrefix(path.Base(name), ".wh.")
+		u.whiteouts = u.whiteouts || strings.HasPrefix(path.Base(name), ".wh.") // OCI's prefix for a whiteout
 		return true, nil
 	}))
 	if err == nil {
@@ -101,7 +103,8 @@ func decompress(to *bufio.Writer, from *bufio.Reader) error {
 
 // decompressed returns the tar file in a layer. window limits the memory for zstd.
 func decompressed(layer *bufio.Reader, window uint64) (io.ReadCloser, error) {
-	switch first, _ := layer.Peek(10); compression.DetectCompression(first) {
+	magic, _ := layer.Peek(10) // a shorter layer counts as uncompressed
+	switch compression.DetectCompression(magic) {
 	case compression.Gzip:
 		return gzip.NewReader(layer)
 	case compression.Zstd:

@@ -30,6 +30,7 @@ func Verify(layer *bufio.Reader, diffID digest.Digest) error {
 	}
 	defer plain.Close()
 	verifier := diffID.Verifier()
+	// Parse only the first tar header, and then hash the rest.
 	_, err = tar.NewReader(io.TeeReader(plain, verifier)).Next()
 	if err == nil || errors.Is(err, io.EOF) || errors.Is(err, tar.ErrInsecurePath) {
 		_, err = io.Copy(verifier, plain)

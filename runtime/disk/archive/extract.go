@@ -54,10 +54,11 @@ func (x *Extractor) Extract(ctx context.Context, archive io.Reader) error {
 		if err != nil {
 			return err
 		}
-		if x.Entries++; x.Entries > tree.MostFiles {
+		x.Entries++
+		if x.Entries > tree.MostFiles {
 			return fmt.Errorf("the archive exceeds the limit of %d files: spread the files over several PVCs", tree.MostFiles)
 		}
-		if e.Size-maxHoles > x.Capacity-x.Bytes {
+		if e.Size-maxHoles > x.Capacity-x.Bytes { // x.Bytes+e.Size > x.Capacity+maxHoles, without overflow
 			return fmt.Errorf("entry %.200q: the files, with their holes, exceed the volume's size by more than %d TiB: leave out large sparse files, or use a larger PVC", e.Path, maxHoles>>40)
 		}
 		x.Bytes += e.Size
@@ -76,7 +77,7 @@ func (x *Extractor) sanitizedEntry(e volumetar.Entry) tree.Entry {
 	}
 	for name := range e.Attrs {
 		switch namespace, _, _ := strings.Cut(name, "."); {
-		case namespace == "user", name == volumetar.AccessACL, name == volumetar.DefaultACL:
+		case namespace == "user", name == volumetar.AccessACL, name == volumetar.DefaultACL: // always kept
 		case namespace != "security" && namespace != "trusted":
 			delete(e.Attrs, name)
 			x.Warnings.Add("extended attributes of other operating systems or file systems were dropped", e.Path)
@@ -85,7 +86,8 @@ func (x *Extractor) sanitizedEntry(e volumetar.Entry) tree.Entry {
 			x.Warnings.Add(needsAdmin, e.Path)
 		}
 	}
-	if !time.Unix(0, e.Modified.UnixNano()).Equal(e.Modified) {
+	fitsUnixNano := time.Unix(0, e.Modified.UnixNano()).Equal(e.Modified)
+	if !fitsUnixNano {
 		e.Modified = time.Now()
 		x.Warnings.Add("modification times before 1678 or after 2261 were replaced with the current time", e.Path)
 	}
@@ -112,10 +114,14 @@ func (x *Extractor) extract(ctx context.Context, r *volumetar.Reader, e tree.Ent
 	if err := x.removeEarlier(e); err != nil {
 		return err
 	}
-	if err := x.Tree.Make(e); e.SameAs != "" && tree.Vanished(err) {
+	isHardLink := e.SameAs != ""
+	switch err := x.Tree.Make(e); {
+	case isHardLink && tree.Vanished(err):
 		return fmt.Errorf("it is a hard link to %.200q, which is not an earlier file of the archive", e.SameAs)
-	} else if err != nil || e.SameAs != "" {
+	case err != nil:
 		return err
+	case isHardLink:
+		return nil // it shares its target's content and metadata
 	}
 	if e.HasContent() && e.Size > 0 {
 		f, err := x.Tree.File(e.Path, os.O_WRONLY)
@@ -172,7 +178,8 @@ func (x *Extractor) enterDir(dir string) error {
 
 func (x *Extractor) leaveDir() error {
 	parent := x.parent
-	if x.parent = (tree.Entry{}); parent.Path == "" {
+	x.parent = tree.Entry{}
+	if parent.Path == "" {
 		return nil
 	}
 	return x.Tree.SetModified(parent.Path, parent.Modified)

@@ -61,7 +61,9 @@ func addEntry(w *volumetar.Writer, t *tree.Tree, e tree.Entry) error {
 		defer f.Close()
 		return w.AddFile(converted, f)
 	case e.SameAs != "":
-		converted.Type, converted.Target, converted.Attrs = volumetar.HardLink, e.SameAs, nil
+		converted.Type = volumetar.HardLink
+		converted.Target = e.SameAs
+		converted.Attrs = nil
 	case e.Type() == unix.S_IFDIR:
 		converted.Type = volumetar.Directory
 	case e.Type() == unix.S_IFLNK:

@@ -128,13 +128,14 @@ func openRepository(ctx context.Context, o order.Order) (repo.Repository, error)
 }
 
 func storageOf(ctx context.Context, o order.Order) (blob.Storage, error) {
+	const isCreate = true // Kopia's flag for a storage that may be new
 	if b := o.Bucket; b != nil {
 		return newBucket(ctx, &s3.Options{
 			Endpoint: b.Endpoint, DoNotUseTLS: b.Plain, BucketName: b.Name, Prefix: b.Prefix, Region: b.Region,
 			AccessKeyID: b.AccessKey, SecretAccessKey: b.SecretKey, SessionToken: b.SessionToken,
-		}, true)
+		}, isCreate)
 	}
-	return webdav.New(ctx, &webdav.Options{URL: o.URL}, true)
+	return webdav.New(ctx, &webdav.Options{URL: o.URL}, isCreate)
 }
 
 // The tags of a snapshot.

@@ -62,8 +62,11 @@ func (b *bucket) storage(ctx context.Context) (blob.Storage, error) {
 	defer b.mu.Unlock()
 	if b.current == nil || c.AccessKeyID != b.currentCredentials.AccessKeyID || c.SessionToken != b.currentCredentials.SessionToken {
 		o := b.options
-		o.AccessKeyID, o.SecretAccessKey, o.SessionToken = c.AccessKeyID, c.SecretAccessKey, c.SessionToken
-		next, err := s3.New(ctx, &o, true)
+		o.AccessKeyID = c.AccessKeyID
+		o.SecretAccessKey = c.SecretAccessKey
+		o.SessionToken = c.SessionToken
+		const isCreate = true // Kopia's flag for a storage that may be new
+		next, err := s3.New(ctx, &o, isCreate)
 		if err != nil {
 			return nil, err
 		}

@@ -100,7 +100,8 @@ func (c *capture) storeSettled(ctx context.Context) error {
 
 func (c *capture) store(ctx context.Context, it *item, from io.ReaderAt, offset int64) error {
 	id, _, err := writeObject(ctx, c.writer, io.NewSectionReader(from, offset, it.Entry.Size), it.Entry.Size)
-	it.Object, it.fresh = id.String(), true
+	it.Object = id.String()
+	it.fresh = true
 	return err
 }
 
@@ -110,7 +111,8 @@ func (c *capture) spoolRemaining(ctx context.Context, spool *os.File) (map[strin
 		return nil, err
 	}
 	const page = 4096 // a reflink needs an aligned offset
-	offsets, end := map[string]int64{}, int64(0)
+	offsets := map[string]int64{}
+	end := int64(0)
 	for _, it := range c.items {
 		if !it.Entry.HasContent() || it.Object != "" {
 			continue
@@ -118,7 +120,9 @@ func (c *capture) spoolRemaining(ctx context.Context, spool *os.File) (map[strin
 		if err := c.copyToSpool(it.Entry, spool, end); err != nil {
 			return nil, err
 		}
-		offsets[it.Entry.Path], end = end, end+(it.Entry.Size+page-1)/page*page
+		offsets[it.Entry.Path] = end
+		pages := (it.Entry.Size + page - 1) / page
+		end += pages * page
 	}
 	return offsets, spool.Truncate(end)
 }
@@ -133,8 +137,10 @@ func (c *capture) copyToSpool(e tree.Entry, to *os.File, offset int64) error {
 	if unix.IoctlFileCloneRange(int(to.Fd()), &unix.FileCloneRange{Src_fd: int64(f.Fd()), Dest_offset: uint64(offset)}) == nil {
 		return nil // a reflink, as on XFS, copies no data
 	}
-	for start, end := int64(0), int64(0); ; {
-		if start, end, err = tree.Data(f, end); errors.Is(err, io.EOF) {
+	var start, end int64 // the current range of data between holes
+	for {
+		start, end, err = tree.Data(f, end)
+		if errors.Is(err, io.EOF) {
 			return nil
 		}
 		if err := errors.Join(err, c.scratch.Room(end-start)); err != nil {

@@ -47,7 +47,11 @@ func forEachFile(ctx context.Context, items []item, f func(context.Context, *ite
 	var next atomic.Int64
 	for range concurrentFiles { // a goroutine for each small file would spend much of its time growing its stack
 		group.Go(func() error {
-			for i := next.Add(1) - 1; i < int64(len(items)) && groupCtx.Err() == nil; i = next.Add(1) - 1 {
+			for {
+				i := next.Add(1) - 1 // claims the next item
+				if i >= int64(len(items)) || groupCtx.Err() != nil {
+					return nil
+				}
 				it := &items[i]
 				if !it.Entry.HasContent() {
 					continue
@@ -56,7 +60,6 @@ func forEachFile(ctx context.Context, items []item, f func(context.Context, *ite
 					return fmt.Errorf("file %q: %w", it.Entry.Path, err)
 				}
 			}
-			return nil
 		})
 	}
 	return errors.Join(group.Wait(), ctx.Err())
@@ -124,7 +127,8 @@ func readListing(ctx context.Context, r repo.Repository, root *snapshot.DirEntry
 }
 
 func decodeListing(in io.Reader) (items []item, err error) {
-	for decoder := gob.NewDecoder(bufio.NewReader(in)); ; {
+	decoder := gob.NewDecoder(bufio.NewReader(in))
+	for {
 		var it item
 		switch err := decoder.Decode(&it); {
 		case err == io.EOF: //nolint:errorlint // a wrapped EOF is a broken connection
@@ -144,7 +148,8 @@ func writeRoot(ctx context.Context, w repo.RepositoryWriter, items []item) (*sna
 	defer listing.Close()
 	go func() {
 		var err error
-		for i, encoder := 0, gob.NewEncoder(out); i < len(items) && err == nil; i++ {
+		encoder := gob.NewEncoder(out)
+		for i := 0; i < len(items) && err == nil; i++ {
 			err = encoder.Encode(items[i])
 		}
 		out.CloseWithError(err)
@@ -167,7 +172,8 @@ func writeRoot(ctx context.Context, w repo.RepositoryWriter, items []item) (*sna
 // writeDirs writes the items as Kopia directories and returns the topmost. Kopia garbage-collects objects that no
 // directory refers to.
 func writeDirs(ctx context.Context, w repo.RepositoryWriter, items []item) (entry *snapshot.DirEntry, err error) {
-	objects, children := map[string]string{}, map[string][]*snapshot.DirEntry{}
+	objects := map[string]string{}                // Kopia object IDs, by path
+	children := map[string][]*snapshot.DirEntry{} // by the directory's path
 	for _, it := range items {
 		objects[it.Entry.Path] = it.Object + objects[it.Entry.SameAs] // a hard link has no Object, and shares its target's
 	}
@@ -207,7 +213,7 @@ func writeDir(ctx context.Context, w repo.RepositoryWriter, dir *snapshot.DirEnt
 	for _, e := range children {
 		b.AddEntry(e)
 	}
-	m := b.Build(dir.ModTime, "")
+	m := b.Build(dir.ModTime, "") // no "incomplete" reason
 	dir.Type, dir.DirSummary = snapshot.EntryTypeDirectory, m.Summary
 	dir.ObjectID, err = snapshotfs.WriteDirManifest(ctx, w, dir.Name, m, compressor)
 	return err

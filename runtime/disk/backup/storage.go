@@ -84,7 +84,8 @@ func (s *bufferedStorage) GetBlob(ctx context.Context, id blob.ID, offset, lengt
 		}
 		if data != nil {
 			out.Reset()
-			_, err := out.Write(data[offset%blockSize:][:length])
+			start := offset % blockSize
+			_, err := out.Write(data[start : start+length])
 			return err
 		}
 	}

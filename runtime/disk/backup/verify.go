@@ -119,7 +119,8 @@ func findInBucket(ctx context.Context, o order.Order, limit int) (found []string
 			case err != nil:
 				return nil, err
 			}
-			if found = append(found, strings.TrimSuffix(string(name), "/")); len(found) == limit {
+			found = append(found, strings.TrimSuffix(string(name), "/"))
+			if len(found) == limit {
 				return found, nil
 			}
 		}
@@ -132,12 +133,14 @@ func findInBucket(ctx context.Context, o order.Order, limit int) (found []string
 
 // subdirectories relies on Kopia's S3 storage listing with the delimiter "/".
 func subdirectories(ctx context.Context, s blob.Storage, prefix blob.ID) (all []blob.ID, err error) {
-	enough, seen := errors.New("enough"), 0
+	enough := errors.New("enough") // only stops the listing
+	seen := 0
 	err = s.ListBlobs(ctx, prefix, func(m blob.Metadata) error {
 		if m.BlobID != prefix && strings.HasSuffix(string(m.BlobID), "/") {
 			all = append(all, m.BlobID)
 		}
-		if seen++; seen == listLimit {
+		seen++
+		if seen == listLimit {
 			return enough
 		}
 		return nil
@@ -155,11 +158,13 @@ func probe(ctx context.Context, o order.Order) error {
 	if err != nil {
 		return err
 	}
-	id, written, read := blob.ID("_probe-"+rand.Text()), payload(rand.Text()), &buffer{}
+	id := blob.ID("_probe-" + rand.Text())
+	written := payload(rand.Text())
+	read := &buffer{}
 	if err := s.PutBlob(ctx, id, written, blob.PutOptions{}); err != nil {
 		return err
 	}
-	if err = s.GetBlob(ctx, id, 0, -1, read); err == nil && !bytes.Equal(read.Bytes(), written) {
+	if err = s.GetBlob(ctx, id, 0, -1, read); err == nil && !bytes.Equal(read.Bytes(), written) { // length -1 reads the whole object
 		err = errors.New("an object reads back with different content")
 	}
 	_ = s.DeleteBlob(ctx, id) // a bucket that forbids deletion still takes backups

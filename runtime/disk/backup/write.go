@@ -27,7 +27,8 @@ func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snap
 	}
 	defer t.Close()
 	c := &capture{tree: t, scratch: o.Scratch, askAgent: askAgent}
-	if n := len(older); n > 0 && older[n-1].Tags[diskTag] == o.Disk { // stamps are comparable only within one disk
+	// Start from the latest backup's files, to skip the unchanged ones.
+	if n := len(older); n > 0 && older[n-1].Tags[diskTag] == o.Disk { // a tree.Stamp detects changes only within one disk
 		c.items, _ = readListing(ctx, r, older[n-1].RootEntry) // after an error, all files are read
 	}
 	var manifest *snapshot.Manifest
@@ -38,7 +39,7 @@ func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snap
 		if manifest, err = uploadSnapshot(ctx, c, o); err != nil {
 			return err
 		}
-		if n := len(older); n > 0 && sequence(manifest) <= sequence(older[n-1]) {
+		if n := len(older); n > 0 && sequence(manifest) <= sequence(older[n-1]) { // the clock was set back
 			manifest.Tags[sequenceTag] = strconv.FormatInt(sequence(older[n-1])+1, 10)
 		}
 		if _, err := snapshot.SaveSnapshot(ctx, w, manifest); err != nil {
@@ -51,7 +52,8 @@ func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snap
 	report := order.Report{Backups: []order.Backup{backupOf(manifest)}, Sent: sent.Load()}
 	// Do not fail from here on: each retry would expire another older backup.
 	if err := repo.DirectWriteSession(ctx, r.(repo.DirectRepository), repo.WriteSessionOptions{Purpose: "maintenance"}, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
-		return snapshotmaintenance.Run(ctx, w, maintenance.ModeAuto, true, maintenance.SafetyFull)
+		const force = true // even if another Kopia user owns the maintenance
+		return snapshotmaintenance.Run(ctx, w, maintenance.ModeAuto, force, maintenance.SafetyFull)
 	}); err != nil {
 		report.Warning = "the space of deleted backups cannot be reclaimed: " + err.Error()
 	}

@@ -53,6 +53,7 @@ func Keep(ctx context.Context, dir string, log *slog.Logger) error {
 			log.Warn("cannot reorder the mount table; a VM snapshot that freezes file systems may hang", slog.Any("error", err))
 		}
 		failing = err != nil
+		// The kernel signals a change of the mount table with POLLPRI.
 		_, err = unix.Poll([]unix.PollFd{{Fd: int32(table), Events: unix.POLLPRI}, {Fd: int32(done[0]), Events: unix.POLLIN}}, -1)
 		if err != nil && !errors.Is(err, unix.EINTR) {
 			return fmt.Errorf("watch the mount table: %w", err)
@@ -90,7 +91,8 @@ func restoreOrder(dir string) error {
 // the last entry of the file system that holds their image.
 func misplaced(mounts []*mountinfo.Info, dir string) (roots []string) {
 	type device struct{ major, minor int }
-	devices, lastIndex := map[int]device{}, map[device]int{}
+	devices := map[int]device{}   // by mount ID
+	lastIndex := map[device]int{} // the device's last position in mounts
 	for i, m := range mounts {
 		devices[m.ID] = device{m.Major, m.Minor}
 		lastIndex[devices[m.ID]] = i

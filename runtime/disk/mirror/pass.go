@@ -26,7 +26,9 @@ func (p *pass) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p.totalBytes, p.blockBuffer, p.needsFinish = tree.Bytes(entries), make([]byte, blockSize), map[string]bool{}
+	p.totalBytes = tree.Bytes(entries)
+	p.blockBuffer = make([]byte, blockSize)
+	p.needsFinish = map[string]bool{}
 	p.removeStale(entries)
 	for _, e := range entries {
 		if err := p.syncEntry(ctx, e); err != nil {
@@ -44,7 +46,8 @@ func (p *pass) run(ctx context.Context) error {
 
 // removeStale removes the files that were deleted or changed their kind, and truncates those that have shrunk.
 func (p *pass) removeStale(entries []tree.Entry) {
-	remoteFiles, kept := p.remote.files, make(map[string]bool, len(entries))
+	remoteFiles := p.remote.files
+	kept := make(map[string]bool, len(entries))
 	for _, e := range entries {
 		previous, ok := remoteFiles[e.Path]
 		linkTargetStays := e.SameAs == "" || kept[e.SameAs]
@@ -55,14 +58,15 @@ func (p *pass) removeStale(entries []tree.Entry) {
 			continue
 		}
 		// Removal is recursive, so only the topmost stale path needs a step.
-		if delete(remoteFiles, name); kept[path.Dir(name)] {
+		delete(remoteFiles, name)
+		if kept[path.Dir(name)] {
 			p.out.emit(step{Op: opRemove, Entry: &tree.Entry{Path: name}}, nil)
 			p.needsFinish[path.Dir(name)] = true
 		}
 	}
 	for _, e := range entries {
 		if e.HasContent() && e.Size < remoteFiles[e.Path].Entry.Size {
-			p.out.emit(step{Op: opCreate, Entry: &e}, nil)
+			p.out.emit(step{Op: opCreate, Entry: &e}, nil) // truncates the file
 		}
 	}
 }

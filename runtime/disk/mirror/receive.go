@@ -48,7 +48,8 @@ func (r Receiver) Receive(ctx context.Context, conn io.ReadWriteCloser) error {
 	}
 	if err != nil {
 		// Drain the input: closing with unread data would reset the connection and lose the error message.
-		defer time.AfterFunc(5*time.Second, cancel).Stop()
+		drainTimeout := time.AfterFunc(5*time.Second, cancel)
+		defer drainTimeout.Stop()
 		_ = out.Encode(answer{Error: err.Error()})
 		_, _ = io.Copy(io.Discard, in)
 		return errors.Join(err, os.RemoveAll(r.path(incomingDir)))
@@ -65,16 +66,19 @@ func (r Receiver) handshake(ctx context.Context, in *bufio.Reader, out *gob.Enco
 		return err
 	}
 	version := *r.Version
-	if *r.Version = ""; version != "" && version == g.Version {
+	*r.Version = ""
+	if version != "" && version == g.Version {
 		return out.Encode(answer{Version: version})
 	}
 	entries, err := r.Tree.Scan(ctx)
 	if err != nil {
 		return err
 	}
-	files, data := make([]file, len(entries)), make([]byte, blockSize)
+	files := make([]file, len(entries))
+	data := make([]byte, blockSize)
 	for i, e := range entries {
-		if files[i].Entry = e; !e.HasContent() {
+		files[i].Entry = e
+		if !e.HasContent() {
 			continue
 		}
 		files[i].Blocks = map[int64]xxh3.Uint128{}

@@ -60,7 +60,7 @@ func (s *Sender) Send(ctx context.Context, conn io.ReadWriteCloser) error {
 	}()
 	err := s.sendPasses(ctx, connWriter{conn})
 	if err == nil || errors.Is(err, ErrBroken) {
-		err = <-result
+		err = <-result // the receiver's confirmation, or its reason for disconnecting
 	}
 	if err == nil {
 		s.Memory.version = last.Version
@@ -85,8 +85,11 @@ func wrapConnError(err error) error {
 }
 
 func readAnswer(in *gob.Decoder, a *answer) error {
-	if err := in.Decode(a); err != nil || a.Error == "" {
+	if err := in.Decode(a); err != nil {
 		return wrapConnError(err)
+	}
+	if a.Error == "" {
+		return nil
 	}
 	return fmt.Errorf("the other node reported: %s", a.Error)
 }
@@ -96,15 +99,19 @@ func (s *Sender) handshake(in *gob.Decoder, conn io.Writer) error {
 	m := s.Memory
 	cachedVersion := m.version
 	// The cache is invalid until this copy completes.
-	if m.version = ""; cachedVersion == "" {
+	m.version = ""
+	if cachedVersion == "" {
 		m.seed = rand.Uint64()
 	}
 	if err := gob.NewEncoder(connWriter{conn}).Encode(greeting{cachedVersion, m.seed}); err != nil {
 		return err
 	}
 	var a answer
-	if err := readAnswer(in, &a); err != nil || cachedVersion != "" && a.Version == cachedVersion {
+	if err := readAnswer(in, &a); err != nil {
 		return err
+	}
+	if cachedVersion != "" && a.Version == cachedVersion {
+		return nil // m.files is current, so the receiver sends no list
 	}
 	m.files = map[string]file{}
 	for range min(a.Files, tree.MostFiles) {
@@ -135,7 +142,7 @@ func (s *Sender) sendPasses(ctx context.Context, to io.Writer) error {
 	}
 	end := endConsistent
 	switch {
-	case s.Idle:
+	case s.Idle: // without writers, the copy is already consistent
 	case s.Pause == nil:
 		end = endInconsistent
 	default:
@@ -151,7 +158,8 @@ func (s *Sender) sendPasses(ctx context.Context, to io.Writer) error {
 func (s *Sender) runPass(ctx context.Context, to io.Writer) error {
 	p := &pass{tree: s.Tree, remote: s.Memory, out: newStepWriter(to)}
 	err := p.run(ctx)
-	s.Bytes, s.Sent = p.totalBytes, s.Sent+p.sentBytes
+	s.Bytes = p.totalBytes
+	s.Sent += p.sentBytes
 	return err
 }
 

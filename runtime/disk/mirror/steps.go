@@ -27,7 +27,8 @@ func newStepWriter(w io.Writer) *stepWriter {
 }
 
 func (s *stepWriter) emit(what step, data []byte) {
-	if what.Length = len(data); s.err == nil {
+	what.Length = len(data)
+	if s.err == nil {
 		s.err = s.encoder.Encode(what)
 	}
 	if s.err == nil {
@@ -39,7 +40,8 @@ func (s *stepWriter) flush() error { return cmp.Or(s.err, s.to.Flush()) }
 
 // readPass calls each for every step of one pass, including the end marker, and returns that marker.
 func readPass(in *bufio.Reader, each func(step, []byte) error) (op, error) {
-	decoder, data := gob.NewDecoder(in), make([]byte, blockSize)
+	decoder := gob.NewDecoder(in)
+	data := make([]byte, blockSize)
 	for {
 		var s step
 		if err := decoder.Decode(&s); err != nil {
@@ -54,7 +56,8 @@ func readPass(in *bufio.Reader, each func(step, []byte) error) (op, error) {
 		if _, err := io.ReadFull(in, data[:s.Length]); err != nil {
 			return 0, err
 		}
-		if err := each(s, data[:s.Length]); err != nil || s.Op >= endPass {
+		isEndMarker := s.Op >= endPass
+		if err := each(s, data[:s.Length]); err != nil || isEndMarker {
 			return s.Op, err
 		}
 	}
@@ -108,7 +111,8 @@ func (a *applier) create(e tree.Entry) (err error) {
 }
 
 func (a *applier) write(data []byte, offset int64) error {
-	if a.written += len(data); a.written > 8*bufferSize {
+	a.written += len(data)
+	if a.written > 8*bufferSize {
 		a.written = 0
 		tree.Flush(a.file)
 	}
@@ -117,7 +121,8 @@ func (a *applier) write(data []byte, offset int64) error {
 
 func (a *applier) close() error {
 	f := a.file
-	if a.file, a.written = nil, 0; f == nil {
+	a.file, a.written = nil, 0
+	if f == nil {
 		return nil
 	}
 	return f.Close()

@@ -49,7 +49,8 @@ func (a Archives) InspectDisk(ctx context.Context, m *volumedata.DiskName) (*vol
 		}
 		defer f.Close()
 		if _, err = f.Readdirnames(1); err == io.EOF {
-			content.Empty, err = true, nil
+			content.Empty = true
+			return nil
 		}
 		return err
 	})
@@ -75,7 +76,8 @@ func (a Archives) ImportDisk(stream importStream) error {
 		if err := stream.Send(&volumedata.ImportStep{Credit: volumedata.Window}); err != nil {
 			return err
 		}
-		extractor.Capacity, extractor.Check = w.Size, func() error { return nil }
+		extractor.Capacity = w.Size
+		extractor.Check = func() error { return nil }
 		if w.Plain || w.Thin { // nothing else keeps the data from filling the node's disk
 			extractor.Check = func() error { return w.Scratch.Room(0) }
 		}
@@ -102,7 +104,7 @@ type upload struct {
 	ctx    context.Context
 	stream importStream
 	parts  chan *volumedata.ImportPart // closed if the stream breaks
-	rest   []byte
+	rest   []byte                      // the unread data of the current part
 	ended  bool
 }
 
@@ -179,7 +181,8 @@ func (a Archives) ExportDisk(m *volumedata.DiskName, stream grpc.ServerStreaming
 		if err := out.Flush(); err != nil {
 			return err
 		}
-		if last.Warnings = warnings.Lines(); first.Warnings == nil && len(a.Store.Users(m.Id)) > 0 {
+		last.Warnings = warnings.Lines()
+		if first.Warnings == nil && len(a.Store.Users(m.Id)) > 0 { // a pod started during the export
 			last.Warnings = append(last.Warnings, inUseWarning)
 		}
 		return stream.Send(last)

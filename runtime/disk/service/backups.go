@@ -21,6 +21,7 @@ import (
 // ListBackups implements [messages.DisksServer].
 func (s *Server) ListBackups(ctx context.Context, r *messages.Repository) (*messages.BackupList, error) {
 	if _, err := os.Stat(r.GetFolder()); r.GetFolder() != "" && errors.Is(err, os.ErrNotExist) {
+		// A missing directory has no backups, unless its disk is merely not mounted.
 		return &messages.BackupList{}, toStatus(checkMounted(r.GetFolder(), r.GetRoot()))
 	}
 	report, err := s.runBackupProcess(ctx, r, order.Order{Verb: order.List}, nil)
@@ -76,7 +77,7 @@ func (s *Server) transfer(ctx context.Context, id string, a disk.Access, f func(
 		if report.Warning != "" {
 			s.config.Log.Warn("the backup is complete, but "+report.Warning, "claim", w.Claim)
 		}
-		for _, b := range report.Backups {
+		for _, b := range report.Backups { // at most one
 			done = &messages.Transfer{
 				Backup: b.ID, Moment: timestamppb.New(b.Moment), Bytes: b.Bytes, Sent: report.Sent, Took: durationpb.New(time.Since(began)), Paused: durationpb.New(w.Paused),
 			}
@@ -102,7 +103,8 @@ func (s *Server) runBackupProcess(ctx context.Context, r *messages.Repository, o
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	o.Root, o.Initialized = r.GetRoot().GetPath(), r.GetRoot().GetInitialized()
-	if o.Key, o.Bucket = r.GetKey(), r.GetBucket(); o.Bucket == nil {
+	o.Key, o.Bucket = r.GetKey(), r.GetBucket()
+	if o.Bucket == nil {
 		if o.URL, err = s.serveRepository(ctx, r, cancel); err != nil {
 			return report, err
 		}
@@ -116,7 +118,7 @@ func (s *Server) runBackupProcess(ctx context.Context, r *messages.Repository, o
 		return report, err
 	}
 	report, err = runProtocol(json.NewEncoder(in), json.NewDecoder(out), o, whilePaused, cancel)
-	cancel(err)
+	cancel(err) // kills the process; an earlier cause takes precedence over err
 	exitErr := cmd.Wait()
 	switch cause := context.Cause(ctx); {
 	case err == nil:
@@ -134,7 +136,8 @@ var errNoResult = errors.New("troupe-backup exited without reporting a result")
 // runProtocol pauses the pods until it requests the resume. fail kills the process if the pause times out.
 func runProtocol(encoder *json.Encoder, decoder *json.Decoder, o order.Order, whilePaused pauseFunc, fail func(error)) (report order.Report, err error) {
 	exchange := func(message any) error {
-		if report = (order.Report{}); encoder.Encode(message) != nil || decoder.Decode(&report) != nil {
+		report = order.Report{}
+		if encoder.Encode(message) != nil || decoder.Decode(&report) != nil {
 			return errNoResult
 		}
 		if report.Error != "" {
@@ -145,10 +148,12 @@ func runProtocol(encoder *json.Encoder, decoder *json.Decoder, o order.Order, wh
 	if err := exchange(o); err != nil || !report.Pause {
 		return report, err
 	}
-	if err = whilePaused(func(paused context.Context) error {
-		defer context.AfterFunc(paused, func() { fail(context.Cause(paused)) })()
+	err = whilePaused(func(paused context.Context) error {
+		stopWatching := context.AfterFunc(paused, func() { fail(context.Cause(paused)) })
+		defer stopWatching()
 		return exchange(true) // confirm the pause, and wait for the resume request
-	}); err == nil {
+	})
+	if err == nil {
 		err = exchange(true) // confirm the resume, and wait for the result
 	}
 	return report, err

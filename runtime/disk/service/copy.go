@@ -27,7 +27,8 @@ var errRolledBack = errors.New(`the volume's data is older than its standby copy
 // CopyDisk implements [messages.DisksServer]. It sends a volume's data to another node, to move the volume or to
 // update its standby copy.
 func (s *Server) CopyDisk(ctx context.Context, m *messages.CopyDisk) (done *messages.Transfer, err error) {
-	began, access := time.Now(), disk.Read
+	began := time.Now()
+	access := disk.Read
 	if m.Mode == messages.CopyMode_COPY_MODE_FINAL {
 		access = disk.ReadIdle
 		s.awaitIdle(ctx, m.Disk)
@@ -81,7 +82,7 @@ func (s *Server) connect(ctx context.Context, to *messages.Ticket, generation ui
 	if err != nil {
 		return nil, fmt.Errorf("node %s %w: %w", to.GetNode(), errUnavailable, err)
 	}
-	if conn, ok := response.Body.(io.ReadWriteCloser); ok {
+	if conn, ok := response.Body.(io.ReadWriteCloser); ok { // the body is writable only after a successful upgrade
 		return conn, nil
 	}
 	defer response.Body.Close()
@@ -117,7 +118,7 @@ func (s *Server) copyReceiver(id string) http.HandlerFunc {
 			if err := (mirror.Receiver{Tree: t, Scratch: w.Scratch, Version: w.Received}).Receive(ctx, conn); err != nil {
 				s.config.Log.Warn("failed to receive a copy of a volume", "claim", w.Claim, "error", err)
 			}
-			return nil
+			return nil // no HTTP error can follow on a hijacked connection
 		}); err != nil {
 			http.Error(response, err.Error(), http.StatusConflict)
 		}

@@ -28,7 +28,9 @@ func (s *Server) withHooks(ctx context.Context, hooks []*messages.BackupHook, f 
 	if len(hooks) == 0 {
 		return f()
 	}
-	h, pendingFile := hooks[0], filepath.Join(s.config.RunDir, rand.Text()+pendingHookExt)
+	// Each call handles the first hook and recurses, so the after commands run in reverse order.
+	h := hooks[0]
+	pendingFile := filepath.Join(s.config.RunDir, rand.Text()+pendingHookExt)
 	text, err := proto.Marshal(h)
 	if err := errors.Join(err, os.WriteFile(pendingFile, text, 0o600)); err != nil {
 		return err
@@ -51,10 +53,12 @@ func (s *Server) Recover(ctx context.Context) {
 	}
 	leftovers, _ := os.ReadDir(s.config.RunDir) // usually it does not exist
 	for _, f := range leftovers {
-		file, h := filepath.Join(s.config.RunDir, f.Name()), &messages.BackupHook{}
+		file := filepath.Join(s.config.RunDir, f.Name())
+		h := &messages.BackupHook{}
 		go func() {
 			var err error
-			if text, _ := os.ReadFile(file); filepath.Ext(file) == pendingHookExt && proto.Unmarshal(text, h) == nil {
+			text, _ := os.ReadFile(file) // an unreadable file yields a hook without a command
+			if filepath.Ext(file) == pendingHookExt && proto.Unmarshal(text, h) == nil {
 				err = s.runHook(ctx, h, "after", h.After)
 			}
 			if err := errors.Join(err, os.RemoveAll(file)); err != nil {
@@ -72,9 +76,10 @@ func (s *Server) runHook(ctx context.Context, h *messages.BackupHook, when strin
 	ctx, cancel := context.WithTimeout(ctx, hookTimeout)
 	defer cancel()
 	all, err := s.config.Runtime.Containers(ctx)
-	if i := slices.IndexFunc(all, func(c container.Container) bool {
+	i := slices.IndexFunc(all, func(c container.Container) bool {
 		return c.Sandbox == h.PodUid && c.Name == h.Container && c.State == container.Running
-	}); i >= 0 {
+	})
+	if i >= 0 {
 		_, err = probe.New(s.config.Runtime).Command(ctx, all[i].ID, command)
 	}
 	if err != nil {

@@ -60,7 +60,7 @@ func (s *Server) backUpImages(ctx context.Context, m *messages.BackUpState) (id 
 		if report.Warning != "" {
 			s.config.Log.Warn("the backup of the cluster images is complete, but " + report.Warning)
 		}
-		for _, b := range report.Backups {
+		for _, b := range report.Backups { // the new backup, if one was written
 			last = b
 		}
 		return errors.Join(exportErr, err)

@@ -45,7 +45,8 @@ func (l *namespaceLocks) addUser(namespace string, n int) chan struct{} {
 		l.locks[namespace] = &namespaceLock{held: make(chan struct{}, 1)}
 	}
 	lock := l.locks[namespace]
-	if lock.users += n; lock.users == 0 {
+	lock.users += n
+	if lock.users == 0 {
 		delete(l.locks, namespace)
 	}
 	return lock.held

@@ -48,7 +48,8 @@ func (s *Server) VerifyRepository(ctx context.Context, m *messages.VerifyReposit
 	r, root := m.GetRepository(), m.GetRepository().GetRoot()
 	o := order.Order{Verb: order.Verify, ReadOnly: m.ReadOnly}
 	// The repository's path relative to the location. Only one of the directory and the bucket is set.
-	o.Path = strings.Trim(strings.TrimPrefix(r.GetFolder()+r.GetBucket().GetPrefix(), root.GetPath()), "/")
+	fullPath := r.GetFolder() + r.GetBucket().GetPrefix()
+	o.Path = strings.Trim(strings.TrimPrefix(fullPath, root.GetPath()), "/")
 	if dir := r.GetFolder(); dir != "" {
 		if o.Found, err = findRepositories(root); err != nil {
 			return nil, toStatus(err)
@@ -73,7 +74,8 @@ func probeDirectory(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	file, written := filepath.Join(dir, "probe-"+rand.Text()), []byte(rand.Text())
+	file := filepath.Join(dir, "probe-"+rand.Text())
+	written := []byte(rand.Text())
 	if err := atomicfile.WriteSync(file, written, 0o600); err != nil {
 		return err
 	}

@@ -49,7 +49,7 @@ func (s *Server) BackUpState(ctx context.Context, m *messages.BackUpState) (done
 		if report.Warning != "" {
 			s.config.Log.Warn("the state backup is complete, but " + report.Warning)
 		}
-		for _, b := range report.Backups {
+		for _, b := range report.Backups { // the new backup, if one was written
 			done = &messages.Transfer{Backup: b.ID, Moment: timestamppb.New(b.Moment), Bytes: b.Bytes, Sent: report.Sent}
 			if imagesErr != nil {
 				done.ImagesError = imagesErr.Error()

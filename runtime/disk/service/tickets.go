@@ -19,14 +19,14 @@ const ticketIdleTimeout = time.Hour
 
 // ticket grants one node access to one disk or repository directory.
 type ticket struct {
-	holder   string
+	holder   string // the name of the node that may use it
 	handler  http.Handler
 	lastUsed time.Time
 }
 
 type tickets struct {
 	mu       sync.Mutex
-	bySecret map[string]*ticket // by secret
+	bySecret map[string]*ticket
 }
 
 // CreateTicket implements [messages.DisksServer].

@@ -53,8 +53,9 @@ func (s *scan) visit(ctx context.Context, parent *os.File, name, relPath string)
 	if err != nil {
 		return err
 	}
-	if s.entries = append(s.entries, e); e.Type() != unix.S_IFDIR {
-		return context.Cause(ctx)
+	s.entries = append(s.entries, e)
+	if e.Type() != unix.S_IFDIR {
+		return context.Cause(ctx) // nil unless the scan was canceled
 	}
 	dir, err := s.open(relPath, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOATIME)
 	if errors.Is(err, unix.EXDEV) {
@@ -69,7 +70,7 @@ func (s *scan) visit(ctx context.Context, parent *os.File, name, relPath string)
 		return err
 	}
 	slices.Sort(names)
-	for _, name := range slices.Compact(names) {
+	for _, name := range slices.Compact(names) { // a directory that changes while it is read can list a name twice
 		if err := s.visit(ctx, dir, name, path.Join(relPath, name)); err != nil && !Vanished(err) {
 			return err
 		}
@@ -97,12 +98,14 @@ func (s *scan) readEntry(parent *os.File, name, relPath string) (e Entry, err er
 		}
 		e.Target = string(s.buffer[:n])
 	case unix.S_IFREG:
-		if e.Size = st.Size; st.Ctim.Nano() < s.settledBefore {
+		e.Size = st.Size
+		if st.Ctim.Nano() < s.settledBefore {
 			e.Stamp = Stamp{st.Ino, st.Ctim.Nano()}
 		}
 		if first, ok := s.firstLink[st.Ino]; ok {
 			e = s.entries[first]
-			e.Path, e.SameAs = relPath, e.Path
+			e.SameAs = e.Path
+			e.Path = relPath
 		} else if st.Nlink > 1 {
 			s.firstLink[st.Ino] = len(s.entries)
 		}
@@ -114,7 +117,7 @@ func (s *scan) readEntry(parent *os.File, name, relPath string) (e Entry, err er
 const attrMax = 64 << 10
 
 func attrNames(file string) ([]string, error) {
-	n, err := unix.Llistxattr(file, nil)
+	n, err := unix.Llistxattr(file, nil) // only queries the size of the list
 	if n == 0 || errors.Is(err, unix.ENOTSUP) {
 		return nil, nil
 	}

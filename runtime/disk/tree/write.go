@@ -86,7 +86,7 @@ func (t *Tree) SetModified(file string, modified int64) error {
 }
 
 func setModified(file string, modified int64) error {
-	times := []unix.Timespec{{Nsec: unix.UTIME_OMIT}, unix.NsecToTimespec(modified)}
+	times := []unix.Timespec{{Nsec: unix.UTIME_OMIT}, unix.NsecToTimespec(modified)} // leaves the access time unchanged
 	return unix.UtimesNanoAt(unix.AT_FDCWD, file, times, unix.AT_SYMLINK_NOFOLLOW)
 }
 

@@ -34,7 +34,7 @@ func Start(program string, timeout time.Duration, groups []string) (*Watchdog, e
 	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
 		return nil, err
 	}
-	if _, err := out.Read(make([]byte, 1)); err != nil {
+	if _, err := out.Read(make([]byte, 1)); err != nil { // Run writes one byte when it is ready
 		return nil, fmt.Errorf("%s %s: %w", program, Command, errors.Join(err, cmd.Wait()))
 	}
 	return &Watchdog{cmd, out}, nil
@@ -44,8 +44,8 @@ func Start(program string, timeout time.Duration, groups []string) (*Watchdog, e
 func (w *Watchdog) Stop() (fired bool) {
 	_ = w.cmd.Process.Kill() // it may have exited
 	rest, _ := io.ReadAll(w.out)
-	_ = w.cmd.Wait() // reports the kill
-	return len(rest) > 0
+	_ = w.cmd.Wait()     // reports the kill
+	return len(rest) > 0 // Run writes a second byte before it thaws
 }
 
 // Run is the watchdog process; args are the timeout and the cgroups. It writes one byte when it

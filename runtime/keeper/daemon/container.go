@@ -87,8 +87,9 @@ func (c *container) open() error {
 		return err
 	}
 	size := c.file.size
+	streamNames := [...]string{"stdout", "stderr"} // in the order of FIFOs
 	for i, path := range c.spec.FIFOs() {
-		s := &stream{c: c, name: [...]string{"stdout", "stderr"}[i], done: make(chan struct{})}
+		s := &stream{c: c, name: streamNames[i], done: make(chan struct{})}
 		if s.fifo, err = openFIFO(path); err != nil {
 			return err
 		}
@@ -220,7 +221,7 @@ func (c *container) save() error {
 
 // wake interrupts run's wait for data.
 func (s *stream) wake() {
-	// This fails only if the file is closed, and then run has already returned.
+	// A past deadline interrupts the read. Setting it fails only if the file is closed, after run has returned.
 	_ = s.fifo.SetReadDeadline(time.Unix(1, 0))
 }
 
@@ -230,10 +231,10 @@ func (s *stream) run() {
 	s.flush(flushWholeLines) // data that the previous keeper left in the journal
 	limiter := rateLimiter{rate: s.c.spec.Rate}
 	for {
-		var eofWaiters []chan<- struct{}
 		s.mu.Lock()
 		stop := s.stop
-		s.eofWaiters, eofWaiters = nil, s.eofWaiters
+		eofWaiters := s.eofWaiters
+		s.eofWaiters = nil
 		s.mu.Unlock()
 		if stop {
 			return
@@ -247,6 +248,7 @@ func (s *stream) run() {
 // await waits for data and moves it into the journal, or returns 0 after wake. It closes eofWaiters if it sees
 // EOF, and otherwise requeues them.
 func (s *stream) await(eofWaiters []chan<- struct{}) (moved int) {
+	// If the callback returns false, Read waits until the FIFO is readable and calls it again.
 	err := s.raw.Read(func(fd uintptr) bool {
 		for {
 			n, err := s.journal.fill(int(fd))
@@ -305,7 +307,7 @@ func (s *stream) flush(m flushMode) {
 		data, err := s.journal.read(b.raw[:])
 		if err != nil {
 			s.c.recordLoss(s.journal.pending(), err)
-			s.journal.head.pos = s.journal.end
+			s.journal.head.pos = s.journal.end // skips the unreadable data
 			return
 		}
 		now := time.Now()

@@ -55,7 +55,8 @@ func (g *guard) watch(ctx context.Context, a keeper.Agent) error {
 	ctx, cancel := context.WithCancel(ctx)
 	g.mu.Lock()
 	g.cancelWatch()
-	g.cancelWatch, g.plannedExit = cancel, false
+	g.cancelWatch = cancel
+	g.plannedExit = false
 	g.closeSockets() // the new agent has already taken the sockets that it needs
 	g.mu.Unlock()
 	g.log.Info("supervising the agent", "pid", a.PID)
@@ -92,11 +93,13 @@ func (g *guard) dropSockets(ctx context.Context) {
 
 // awaitExit waits until the process exits. It returns an error if ctx is done first.
 func awaitExit(ctx context.Context, process *os.File) error {
-	defer context.AfterFunc(ctx, func() { _ = process.SetReadDeadline(time.Unix(1, 0)) })()
+	stopInterrupt := context.AfterFunc(ctx, func() { _ = process.SetReadDeadline(time.Unix(1, 0)) }) // a past deadline interrupts Read
+	defer stopInterrupt()
 	raw, err := process.SyscallConn()
 	if err != nil {
 		return err
 	}
+	// A pidfd becomes readable when its process exits.
 	return raw.Read(func(fd uintptr) bool {
 		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
 		return n > 0 && err == nil
@@ -150,7 +153,8 @@ func (g *guard) nextDelay(now time.Time) time.Duration {
 	if now.Sub(g.started) > stableAfter {
 		wait = 0
 	}
-	g.started, g.wait = now.Add(wait), backoff.Next(wait, backoffMin, backoffMax)
+	g.started = now.Add(wait)
+	g.wait = backoff.Next(wait, backoffMin, backoffMax)
 	return wait
 }
 

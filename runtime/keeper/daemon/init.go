@@ -20,7 +20,7 @@ func Init() error {
 		// Reap before waiting, because a child may have exited before signal.Notify.
 		for {
 			if pid, err := unix.Wait4(-1, nil, unix.WNOHANG, nil); err != unix.EINTR && pid <= 0 {
-				break
+				break // no exited child is left
 			}
 		}
 		if sig := <-signals; sig != unix.SIGCHLD {

@@ -72,7 +72,7 @@ func (j *journal) recover(logSize int64, cutLog func(int64) error) error {
 	}
 	j.end = st.Size() - dataOffset
 	h := &j.head
-	if h.truncateMark > 0 && h.truncateMark-1 <= j.end {
+	if h.truncateMark > 0 && h.truncateMark-1 <= j.end { // finish the interrupted compaction
 		j.end = h.truncateMark - 1
 		if err := j.f.Truncate(dataOffset + j.end); err != nil {
 			return err

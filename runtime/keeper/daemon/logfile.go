@@ -91,7 +91,9 @@ func (l *logFile) rotate(now time.Time) error {
 		return err
 	}
 	old = append(old, name)
-	for _, p := range old[:max(0, len(old)-(l.maxFiles-1))] {
+	keep := l.maxFiles - 1 // maxFiles includes the current log
+	excess := max(0, len(old)-keep)
+	for _, p := range old[:excess] {
 		if err := os.Remove(p); err != nil && !os.IsNotExist(err) {
 			return err
 		}
@@ -117,12 +119,13 @@ func (l *logFile) rotated() ([]string, error) {
 // nextRotatedName returns last with its counter incremented, so that names stay sorted even if the clock went
 // back.
 func nextRotatedName(path, last string) string {
-	second, n := strings.TrimPrefix(last, path+"."), 0
-	if len(second) > len(rotatedFormat) {
-		fmt.Sscanf(second[len(rotatedFormat):], ".%d", &n)
-		second = second[:len(rotatedFormat)]
+	timestamp := strings.TrimPrefix(last, path+".")
+	counter := 0
+	if len(timestamp) > len(rotatedFormat) {
+		fmt.Sscanf(timestamp[len(rotatedFormat):], ".%d", &counter)
+		timestamp = timestamp[:len(rotatedFormat)]
 	}
-	return fmt.Sprintf("%s.%s.%04d", path, second, n+1)
+	return fmt.Sprintf("%s.%s.%04d", path, timestamp, counter+1)
 }
 
 func (l *logFile) close() error { return l.f.Close() }

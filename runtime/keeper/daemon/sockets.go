@@ -53,7 +53,7 @@ type receiver struct {
 }
 
 func newReceiver(c *net.UnixConn) *receiver {
-	return &receiver{UnixConn: c, control: make([]byte, unix.CmsgSpace(4*keeper.SocketsMax))}
+	return &receiver{UnixConn: c, control: make([]byte, unix.CmsgSpace(4*keeper.SocketsMax))} // 4 bytes per descriptor
 }
 
 // Read implements [io.Reader].

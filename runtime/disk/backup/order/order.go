@@ -45,9 +45,9 @@ type Order struct {
 	Found       []string // the repositories below URL, for Verify
 	ReadOnly    bool     // Verify writes nothing
 
-	Path    string // of the volume's files
-	Scratch tree.Scratch
-	Backup  string // to restore
+	Path    string       // of the volume's files
+	Scratch tree.Scratch // where to spool files while the pods are paused
+	Backup  string       // to restore
 
 	// For BackUp: what is backed up, and how long backups are retained.
 	Claim, Volume, Disk string // the PVC, its volume, and the instance of the data on this node

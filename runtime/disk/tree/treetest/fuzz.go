@@ -84,7 +84,9 @@ func CheckAllocation(t testing.TB, input []byte, decode func()) {
 	runtime.ReadMemStats(&before)
 	decode()
 	runtime.ReadMemStats(&after)
-	if got, limit := after.TotalAlloc-before.TotalAlloc, uint64(128<<20+len(input)<<14); got > limit {
+	const fixedAllowance, perInputByte = 128 << 20, 16 << 10
+	limit := uint64(fixedAllowance + len(input)*perInputByte)
+	if got := after.TotalAlloc - before.TotalAlloc; got > limit {
 		t.Errorf("allocated %d bytes for an input of %d bytes, want at most %d", got, len(input), limit)
 	}
 }

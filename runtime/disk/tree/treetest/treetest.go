@@ -31,7 +31,8 @@ func Stir(r *rand.Rand, dir string, changes int) {
 		return path
 	}
 	for range changes {
-		switch at := name(); r.IntN(14) {
+		at := name()
+		switch r.IntN(14) {
 		case 0:
 			_ = root.RemoveAll(at)
 		case 1, 2:
@@ -58,8 +59,10 @@ func Stir(r *rand.Rand, dir string, changes int) {
 	}
 }
 
+// scribble makes one random change to the size, content or extended attributes of f.
 func scribble(r *rand.Rand, f *os.File) {
-	data, at := make([]byte, r.IntN(150_000)), r.Int64N(300_000)
+	data := make([]byte, r.IntN(150_000))
+	at := r.Int64N(300_000)
 	switch r.IntN(7) {
 	case 0:
 		_ = f.Truncate(at)
@@ -70,7 +73,7 @@ func scribble(r *rand.Rand, f *os.File) {
 			_ = unix.Fsetxattr(int(f.Fd()), "user.note", fmt.Append(nil, at), 0)
 		}
 	case 3:
-		_, _ = f.WriteAt(data, at)
+		_, _ = f.WriteAt(data, at) // zeros
 	default:
 		_, _ = rand.NewChaCha8([32]byte{byte(at)}).Read(data)
 		_, _ = f.WriteAt(data, at)
@@ -81,7 +84,7 @@ func scribble(r *rand.Rand, f *os.File) {
 func Describe(t testing.TB, dir string) string {
 	t.Helper()
 	var all strings.Builder
-	inodes := map[uint64]int{}
+	inodes := map[uint64]int{} // numbered in order of appearance, so that hard links are comparable across copies
 	if err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		var st unix.Stat_t
 		if err != nil || unix.Lstat(path, &st) != nil {
@@ -114,7 +117,7 @@ func Dir(t testing.TB) string {
 	script := `mount -t tmpfs tmpfs "$0"; cd "$0"; mkfs.ext4 -q -b 4096 -I 256 image 256M; mkdir fs; mount -o loop image fs; mkdir fs/dir`
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
 	if out, err := exec.Command("sh", "-ec", script, dir).CombinedOutput(); err != nil {
-		t.Fatalf("a file system of its own, for which the test needs root: %v: %s", err, out)
+		t.Fatalf("create an ext4 file system (the test must run as root): %v: %s", err, out)
 	}
 	return filepath.Join(dir, "fs/dir")
 }
