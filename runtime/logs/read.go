@@ -1,4 +1,4 @@
-// Package logs reads and removes the container log files that the keeper writes. The
+// Package logs reads and removes container log files, which Troupe's keeper process writes. The
 // log of one container attempt is the file PATH and its rotated files PATH.*, whose
 // names sort oldest first. The package uses only these files, and never calls the
 // keeper or the runtime.
@@ -92,7 +92,7 @@ type reader struct {
 	watcher *fsnotify.Watcher
 
 	file         *os.File
-	fileInfo     fs.FileInfo // of f
+	fileInfo     fs.FileInfo // of file
 	in           *bufio.Reader
 	partialEntry []byte // an entry whose end is not written yet
 
@@ -158,27 +158,7 @@ func (r *reader) seekStart() error {
 	if len(files) == 0 {
 		return fmt.Errorf("log %s: %w", r.path, fs.ErrNotExist)
 	}
-	// For Tail, go back from the newest file until there are enough lines.
-	start, offset := 0, int64(0)
-	if want := r.options.Tail; want >= 0 {
-		for start = len(files) - 1; ; start-- {
-			var found int64
-			if offset, found, err = tail(files[start], want); err != nil {
-				break
-			}
-			if want -= found; want <= 0 || start == 0 {
-				break
-			}
-		}
-	}
-	// For Since, skip the files that were last written before that time.
-	for start < len(files)-1 && err == nil && !r.options.Since.IsZero() {
-		var st fs.FileInfo
-		if st, err = files[start].Stat(); err != nil || !st.ModTime().Before(r.options.Since) {
-			break
-		}
-		start, offset = start+1, 0
-	}
+	start, offset, err := r.findStart(files)
 	for i, f := range files {
 		if i != start || err != nil {
 			f.Close()
@@ -192,6 +172,37 @@ func (r *reader) seekStart() error {
 		return err
 	}
 	return r.switchTo(files[start])
+}
+
+// findStart returns the index in files, and the offset in that file, at which reading starts.
+func (r *reader) findStart(files []*os.File) (start int, offset int64, err error) {
+	// For Tail, go back from the newest file until there are enough lines.
+	if missing := r.options.Tail; missing >= 0 {
+		for start = len(files) - 1; ; start-- {
+			var found int64
+			offset, found, err = tail(files[start], missing)
+			if err != nil {
+				return 0, 0, err
+			}
+			missing -= found
+			if missing <= 0 || start == 0 {
+				break
+			}
+		}
+	}
+	// For Since, skip the files that were last written before that time.
+	for start < len(files)-1 && !r.options.Since.IsZero() {
+		info, err := files[start].Stat()
+		if err != nil {
+			return 0, 0, err
+		}
+		if !info.ModTime().Before(r.options.Since) {
+			break
+		}
+		start++
+		offset = 0
+	}
+	return start, offset, nil
 }
 
 // switchTo closes the current file, and continues with f.
@@ -235,7 +246,8 @@ func (r *reader) open() ([]*os.File, error) {
 			files = append(files, f)
 		}
 		after, e := statIfExists(r.path)
-		if err = errors.Join(err, e); err == nil && sameFile(before, after) {
+		err = errors.Join(err, e)
+		if err == nil && sameFile(before, after) {
 			return files, nil
 		}
 		for _, f := range files {
@@ -244,7 +256,7 @@ func (r *reader) open() ([]*os.File, error) {
 		if err != nil {
 			return nil, err
 		}
-		// It was rotated meanwhile.
+		// The log was rotated meanwhile, so try again.
 	}
 }
 
@@ -330,16 +342,17 @@ func tail(f *os.File, n int64) (offset, found int64, err error) {
 			return 0, 0, err
 		}
 		for i := size - 1; i >= 0; i-- {
-			if buf[i] != '\n' || pos+i == end-1 {
+			if buf[i] != '\n' || pos+i == end-1 { // no line begins after the final newline
 				continue
 			}
-			if found++; found == n {
+			found++
+			if found == n {
 				return pos + i + 1, found, nil
 			}
 		}
 	}
 	if end > 0 {
-		found++
+		found++ // the first line, which follows no newline
 	}
 	return 0, found, nil
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// deviceAnnotation of a definition asks for a device of a device plugin.
+// deviceAnnotation on a NetworkAttachmentDefinition ("definition" below) requests a device from a device plugin.
 const deviceAnnotation = "k8s.v1.cni.cncf.io/resourceName"
 
 var (
@@ -100,7 +100,8 @@ func parseConfig(definition *unstructured.Unstructured) (config, error) {
 			return config{}, fmt.Errorf("must be a CNI configuration in JSON: %w", err)
 		}
 	}
-	switch _, isList := fields["plugins"]; {
+	_, isList := fields["plugins"]
+	switch {
 	case !slices.Contains(cniVersions, list.CNIVersion):
 		return config{}, fmt.Errorf(`must have a "cniVersion" of %s`, strings.Join(cniVersions, ", "))
 	case list.Name != "" && !cniName.MatchString(list.Name):
@@ -116,7 +117,8 @@ func parseConfig(definition *unstructured.Unstructured) (config, error) {
 			return config{}, errors.New(`each plugin must have a "type" that is a file name in the CNI plugin directory, such as macvlan`)
 		}
 		if p.IPAM.Type == "static" && p.Capabilities["ips"] {
-			c.static, c.needsIPs = true, p.IPAM.Addresses == nil && p.Args == nil
+			c.static = true
+			c.needsIPs = p.IPAM.Addresses == nil && p.Args == nil
 		}
 		for name, on := range p.Capabilities {
 			c.capabilities[name] = c.capabilities[name] || on

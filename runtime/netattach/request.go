@@ -33,7 +33,8 @@ var reservedInterfaces = []string{"eth0", "lo", "all", "default"}
 
 // parseRequests parses and validates the annotation's short or JSON form, and names every interface.
 func parseRequests(text string) (requests []request, err error) {
-	switch text = strings.TrimSpace(text); {
+	text = strings.TrimSpace(text)
+	switch {
 	case text == "":
 	case strings.ContainsAny(text, `[{"`):
 		requests, err = parseJSON(text)
@@ -75,7 +76,7 @@ func parseShort(item string) (r request) {
 func parseJSON(text string) (requests []request, _ error) {
 	var fields []map[string]json.RawMessage
 	if err := errors.Join(json.Unmarshal([]byte(text), &fields), json.Unmarshal([]byte(text), &requests)); err != nil {
-		cause, _, _ := strings.Cut(err.Error(), "\n")
+		cause, _, _ := strings.Cut(err.Error(), "\n") // the first of the joined errors
 		return nil, fmt.Errorf(`it is not a JSON list such as [{"name": "lan", "ips": ["192.0.2.7/24"]}]: %s`, cause)
 	}
 	var unsupported []string
@@ -105,7 +106,10 @@ func (r request) validate() error {
 	}
 	for _, ip := range r.IPs {
 		addr, err := netip.ParseAddr(ip)
-		if _, prefixErr := netip.ParsePrefix(ip); prefixErr != nil && (err != nil || addr.Zone() != "") {
+		isAddr := err == nil && addr.Zone() == ""
+		_, err = netip.ParsePrefix(ip)
+		isCIDR := err == nil
+		if !isAddr && !isCIDR {
 			return fmt.Errorf("%.64q is not an IP address such as 192.0.2.7/24", ip)
 		}
 	}

@@ -47,7 +47,8 @@ func (m *podMetrics) Collect(to chan<- prometheus.Metric) {
 		to <- prometheus.NewInvalidMetric(volumesDesc, err)
 		return
 	}
-	desired, actual, counted := 0, 0, sets.New[types.UID]()
+	desired, actual := 0, 0 // numbers of volumes
+	counted := sets.New[types.UID]()
 	for _, p := range pods {
 		if p.Status.Phase != corev1.PodSucceeded && p.Status.Phase != corev1.PodFailed {
 			desired += len(p.Spec.Volumes)
@@ -68,8 +69,8 @@ func (m *podMetrics) Collect(to chan<- prometheus.Metric) {
 	m.startSeconds.Collect(to)
 }
 
-// startDuration is false until all containers have started, and after a restart has replaced
-// the time of a container's first start.
+// startDuration returns the time from the pod's start until its last container started. ok is false until all
+// containers have started, and after a restart has replaced the time of a container's first start.
 func startDuration(p *corev1.Pod) (took time.Duration, ok bool) {
 	if p.Status.StartTime == nil || len(p.Status.ContainerStatuses) == 0 {
 		return 0, false

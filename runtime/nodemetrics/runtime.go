@@ -21,7 +21,8 @@ type measuredRuntime struct {
 func (r measuredRuntime) observe(operation string, start time.Time, err *error) {
 	r.metrics.operations.WithLabelValues(operation).Inc()
 	r.metrics.operationSeconds.WithLabelValues(operation).Observe(time.Since(start).Seconds())
-	if failures := r.metrics.operationErrors.WithLabelValues(operation); *err != nil && !errors.Is(*err, context.Canceled) {
+	failures := r.metrics.operationErrors.WithLabelValues(operation) // creates the series, at 0, on success too
+	if *err != nil && !errors.Is(*err, context.Canceled) {
 		failures.Inc()
 	}
 }
@@ -35,7 +36,7 @@ func (r measuredRuntime) RunSandbox(ctx context.Context, s container.SandboxSpec
 // RemoveSandbox implements [container.Runtime]. It also deletes the pod's probe metrics.
 func (r measuredRuntime) RemoveSandbox(ctx context.Context, id string) (err error) {
 	defer r.observe("remove_podsandbox", time.Now(), &err)
-	defer r.metrics.probes.forget(id)
+	defer r.metrics.probes.forget(id) // a sandbox's ID is its pod's UID
 	return r.Runtime.RemoveSandbox(ctx, id)
 }
 

@@ -33,8 +33,9 @@ func (v measuredVolumes) observe(operation string, start time.Time, err *error) 
 		return
 	}
 	status := "success"
-	if failures := v.metrics.storageErrors.WithLabelValues(operation); *err != nil {
-		status = "fail-unknown"
+	failures := v.metrics.storageErrors.WithLabelValues(operation) // creates the series, at 0, on success too
+	if *err != nil {
+		status = "fail-unknown" // kubelet's value
 		failures.Inc()
 	}
 	v.metrics.storageSeconds.WithLabelValues(operation, status).Observe(time.Since(start).Seconds())

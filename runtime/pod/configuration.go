@@ -35,13 +35,14 @@ func Environment(p *corev1.Pod, c *corev1.Container, in Setting) (env []string, 
 	links, e := serviceLinks(p, in.Machine)
 	err = cmp.Or(err, e)
 	for _, v := range c.Env {
-		value, e := expansion.Expand(v.Value, expansion.MappingFuncFor(values, links)), error(nil)
+		value := expansion.Expand(v.Value, expansion.MappingFuncFor(values, links))
 		if v.Value == "" && v.ValueFrom != nil {
-			var found bool
-			if value, found, e = resolveValueFrom(p, c, v.ValueFrom, in); !found || e != nil {
-				err = cmp.Or(err, e)
+			resolved, found, resolveErr := resolveValueFrom(p, c, v.ValueFrom, in)
+			if !found || resolveErr != nil {
+				err = cmp.Or(err, resolveErr)
 				continue
 			}
+			value = resolved
 		}
 		if _, duplicate := values[v.Name]; !duplicate {
 			names = append(names, v.Name)
@@ -205,7 +206,8 @@ func Field(p *corev1.Pod, f *corev1.ObjectFieldSelector, m Machine, addrs ...net
 	case "status.hostIP", "status.hostIPs", "status.podIP", "status.podIPs":
 		missing := "the pod has no IP address yet"
 		if strings.HasPrefix(name, "status.host") || p.Spec.HostNetwork {
-			addrs, missing = m.addrs(), "node "+m.Name+" has no IP address"
+			addrs = m.addrs()
+			missing = "node " + m.Name + " has no IP address"
 		}
 		var texts []string
 		for _, a := range validAddrs(addrs...) {
@@ -217,7 +219,7 @@ func Field(p *corev1.Pod, f *corev1.ObjectFieldSelector, m Machine, addrs ...net
 		case strings.HasSuffix(name, "IPs"):
 			return strings.Join(texts, ","), nil
 		}
-		return texts[0], nil
+		return texts[0], nil // the primary address
 	}
 	return fieldpath.ExtractFieldPathAsString(p, name)
 }

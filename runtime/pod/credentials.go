@@ -31,11 +31,12 @@ func ParseKeyring(config []byte) (*Keyring, error) {
 			empty = append(empty, registry)
 		}
 	}
-	if slices.Sort(empty); len(empty) > 0 {
+	if len(empty) > 0 {
+		slices.Sort(empty)
 		return nil, fmt.Errorf("no username and password for %q: credential helpers and identity tokens are not supported, so set \"auth\" for that registry", empty)
 	}
 	k := &Keyring{}
-	k.ring.Add(nil, c.Auths)
+	k.ring.Add(nil, c.Auths) // nil: the credentials come from no Secret or ServiceAccount
 	return k, nil
 }
 

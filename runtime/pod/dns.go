@@ -95,7 +95,9 @@ func applyDNSLimits(d container.DNS) (fits container.DNS, omitted []string) {
 		fits.Servers = d.Servers[:validation.MaxDNSNameservers]
 		omitted = append(omitted, "Nameserver limits were exceeded, some nameservers have been omitted, the applied nameserver line is: "+strings.Join(fits.Servers, " "))
 	}
-	fits.Searches = slices.DeleteFunc(slices.Clone(d.Searches[:min(len(d.Searches), validation.MaxDNSSearchPaths)]), func(s string) bool {
+	maxSearches := min(len(d.Searches), validation.MaxDNSSearchPaths)
+	fits.Searches = slices.Clone(d.Searches[:maxSearches])
+	fits.Searches = slices.DeleteFunc(fits.Searches, func(s string) bool {
 		return len(s) > utilvalidation.DNS1123SubdomainMaxLength
 	})
 	for len(strings.Join(fits.Searches, " ")) > validation.MaxDNSSearchListChars {

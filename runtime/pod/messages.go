@@ -58,8 +58,8 @@ type (
 		Pod     *corev1.Pod
 		Gone    bool // see Desired
 		Found   Found
-		Sources api.Sources
-		Pending *Pending // see Desired
+		Sources api.Sources // the pod's ConfigMaps and Secrets
+		Pending *Pending    // see Desired
 	}
 
 	// Desired is the pod's current object, with its ConfigMaps and Secrets. Gone means that the object was deleted, so
@@ -109,8 +109,8 @@ type (
 		Name    string
 		Found   []container.Container   // the runtime's containers with this name
 		Old     *corev1.ContainerStatus // the stored status
-		Sources api.Sources
-		Done    bool // an init container that has already completed in this sandbox
+		Sources api.Sources             // the pod's ConfigMaps and Secrets
+		Done    bool                    // an init container that has already completed in this sandbox
 
 		Checkpoint ContainerCheckpoint // zero if there is none
 	}
@@ -126,7 +126,7 @@ type (
 	Enter struct {
 		Number uint64
 		Addr   netip.Addr // of the pod
-		Addr6  netip.Addr // an Enter is repeated when a running pod gets it
+		Addr6  netip.Addr // the pod's IPv6 address, if any; Enter is repeated when a running pod gets one
 		Mounts []container.Mount
 		Err    error // the container's mounts failed, so it cannot be created
 	}

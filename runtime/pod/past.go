@@ -23,7 +23,7 @@ type UsagePoint struct {
 // Growth is the increase in a pod's memory usage over a period.
 type Growth struct {
 	Pod    types.UID
-	By     int64
+	By     int64 // bytes
 	Over   time.Duration
 	Steady bool // the growth was continuous, and is ongoing
 }

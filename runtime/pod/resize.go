@@ -69,34 +69,37 @@ func (g Grant) Equal(other Grant) bool { return equality.Semantic.DeepEqual(g, o
 // In returns a copy of r with its CPU and memory replaced by those of g.
 func (g Grant) In(r corev1.ResourceRequirements) *corev1.ResourceRequirements {
 	r = *r.DeepCopy()
-	for _, pair := range []struct {
-		list *corev1.ResourceList
-		has  corev1.ResourceList
-	}{{&r.Requests, g.Requests}, {&r.Limits, g.Limits}} {
-		for _, name := range resizable {
-			q, ok := pair.has[name]
-			switch {
-			case !ok:
-				delete(*pair.list, name)
-			case *pair.list == nil:
-				*pair.list = corev1.ResourceList{name: q}
-			default:
-				(*pair.list)[name] = q
-			}
+	r.Requests = replaceResizable(r.Requests, g.Requests)
+	r.Limits = replaceResizable(r.Limits, g.Limits)
+	return &r
+}
+
+// replaceResizable sets the CPU and memory in list to those in granted. It modifies list, which may be nil.
+func replaceResizable(list, granted corev1.ResourceList) corev1.ResourceList {
+	for _, name := range resizable {
+		q, ok := granted[name]
+		switch {
+		case !ok:
+			delete(list, name)
+		case list == nil:
+			list = corev1.ResourceList{name: q}
+		default:
+			list[name] = q
 		}
 	}
-	return &r
+	return list
 }
 
 // Restarts reports whether c's resizePolicy requires a restart to change from g to another Grant.
 func (g Grant) Restarts(c *corev1.Container, to Grant) bool {
 	return slices.ContainsFunc(c.ResizePolicy, func(p corev1.ContainerResizePolicy) bool {
-		return p.RestartPolicy == corev1.RestartContainer && slices.ContainsFunc([][2]corev1.ResourceList{
-			{g.Requests, to.Requests}, {effectiveLimits(g), effectiveLimits(to)},
-		}, func(l [2]corev1.ResourceList) bool {
-			was, is := l[0][p.ResourceName], l[1][p.ResourceName]
-			return was.Cmp(is) != 0
-		})
+		if p.RestartPolicy != corev1.RestartContainer {
+			return false
+		}
+		changes := func(before, after corev1.ResourceList) bool {
+			return !before[p.ResourceName].Equal(after[p.ResourceName])
+		}
+		return changes(g.Requests, to.Requests) || changes(effectiveLimits(g), effectiveLimits(to))
 	})
 }
 
@@ -111,23 +114,23 @@ func effectiveLimits(g Grant) corev1.ResourceList {
 // WithResources returns p with the pod-level and container resources of from. It copies p only if they differ.
 func WithResources(p *corev1.Pod, from *corev1.PodSpec) *corev1.Pod {
 	out := p
-	change := func() *corev1.PodSpec {
+	writableSpec := func() *corev1.PodSpec { // copies p on the first call
 		if out == p {
 			out = &corev1.Pod{TypeMeta: p.TypeMeta, ObjectMeta: p.ObjectMeta, Spec: *p.Spec.DeepCopy(), Status: p.Status}
 		}
 		return &out.Spec
 	}
 	if !equality.Semantic.DeepEqual(p.Spec.Resources, from.Resources) {
-		change().Resources = from.Resources
+		writableSpec().Resources = from.Resources
 	}
 	for i := range min(len(p.Spec.Containers), len(from.Containers)) {
 		if r := from.Containers[i].Resources; !equality.Semantic.DeepEqual(p.Spec.Containers[i].Resources, r) {
-			change().Containers[i].Resources = r
+			writableSpec().Containers[i].Resources = r
 		}
 	}
 	for i := range min(len(p.Spec.InitContainers), len(from.InitContainers)) {
 		if r := from.InitContainers[i].Resources; !equality.Semantic.DeepEqual(p.Spec.InitContainers[i].Resources, r) {
-			change().InitContainers[i].Resources = r
+			writableSpec().InitContainers[i].Resources = r
 		}
 	}
 	return out
@@ -139,18 +142,24 @@ func Allocated(p *corev1.Pod) *corev1.Pod {
 	if r := p.Status.Resources; r != nil && spec.Resources != nil && !equality.Semantic.DeepEqual(p.Status.AllocatedResources, spec.Resources.Requests) {
 		spec.Resources = &corev1.ResourceRequirements{Requests: p.Status.AllocatedResources, Limits: r.Limits}
 	}
-	for _, group := range []struct {
-		containers []corev1.Container
-		statuses   []corev1.ContainerStatus
-	}{{spec.Containers, p.Status.ContainerStatuses}, {spec.InitContainers, p.Status.InitContainerStatuses}} {
-		for i := range group.containers {
-			c := &group.containers[i]
-			at := slices.IndexFunc(group.statuses, func(s corev1.ContainerStatus) bool { return s.Name == c.Name })
-			if at < 0 || group.statuses[at].Resources == nil || equality.Semantic.DeepEqual(group.statuses[at].AllocatedResources, c.Resources.Requests) {
-				continue // limits need no capacity, so they count as granted if the requests are
-			}
-			c.Resources.Requests, c.Resources.Limits = group.statuses[at].AllocatedResources, group.statuses[at].Resources.Limits
-		}
-	}
+	setAllocated(spec.Containers, p.Status.ContainerStatuses)
+	setAllocated(spec.InitContainers, p.Status.InitContainerStatuses)
 	return WithResources(p, &spec)
+}
+
+// setAllocated replaces the resources of containers with those that statuses report as allocated.
+func setAllocated(containers []corev1.Container, statuses []corev1.ContainerStatus) {
+	for i := range containers {
+		c := &containers[i]
+		at := slices.IndexFunc(statuses, func(s corev1.ContainerStatus) bool { return s.Name == c.Name })
+		if at < 0 || statuses[at].Resources == nil {
+			continue
+		}
+		status := &statuses[at]
+		if equality.Semantic.DeepEqual(status.AllocatedResources, c.Resources.Requests) {
+			continue // limits need no capacity, so they count as granted if the requests are
+		}
+		c.Resources.Requests = status.AllocatedResources
+		c.Resources.Limits = status.Resources.Limits
+	}
 }

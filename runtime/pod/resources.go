@@ -108,7 +108,8 @@ func hugePages(list corev1.ResourceList) map[string]int64 {
 		if pages == nil {
 			pages = map[string]int64{}
 		}
-		pages[strings.ReplaceAll(size, "i", "B")] += q.Value()
+		kernelSize := strings.ReplaceAll(size, "i", "B") // 2Mi becomes 2MB
+		pages[kernelSize] += q.Value()
 	}
 	return pages
 }

@@ -34,9 +34,10 @@ func SandboxSpec(p *corev1.Pod, m Machine) (container.SandboxSpec, error) {
 		QOS:         string(qosOf(p)),
 	}
 	s.UserNamespace = p.Spec.HostUsers != nil && !*p.Spec.HostUsers
-	s.DNS, _ = DNS(p, m)
+	s.DNS, _ = DNS(p, m) // the second result is only warnings
 	if !p.Spec.HostNetwork {
-		if s.Hostname = kernelHostname(p, m); len(s.Hostname) > longestKernelHostname {
+		s.Hostname = kernelHostname(p, m)
+		if len(s.Hostname) > longestKernelHostname {
 			return s, fmt.Errorf("hostname %s has %d characters, and the Linux limit is %d: shorten the pod's hostname or subdomain, or remove setHostnameAsFQDN", s.Hostname, len(s.Hostname), longestKernelHostname)
 		}
 	}
@@ -268,7 +269,9 @@ func effectiveSecurity(p *corev1.Pod, c *corev1.Container, image container.Image
 		}
 		s.Groups = append(s.Groups, psc.SupplementalGroups...)
 	}
-	s.Seccomp, s.AppArmor, s.SELinux = seccomp(p, c, s.Privileged, node), appArmor(p, c), SELinux(p, c)
+	s.Seccomp = seccomp(p, c, s.Privileged, node)
+	s.AppArmor = appArmor(p, c)
+	s.SELinux = SELinux(p, c)
 	return s, nil
 }
 
@@ -311,7 +314,7 @@ func checkNonRoot(p *corev1.Pod, c *corev1.Container, sc *corev1.SecurityContext
 		}
 		return nil
 	}
-	user, _, _ = strings.Cut(user, ":")
+	user, _, _ = strings.Cut(user, ":") // the image specifies USER[:GROUP]
 	id, err := strconv.ParseInt(user, 10, 64)
 	switch {
 	case user == "" || err == nil && id == 0:

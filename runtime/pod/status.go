@@ -114,8 +114,9 @@ func Completed() *corev1.ContainerStateTerminated {
 // Restarts reports whether a container that exited with code is restarted. Successful init containers and
 // ephemeral containers never are, whatever the pod's policy.
 func Restarts(p *corev1.Pod, c *corev1.Container, code int32) bool {
-	switch role := PartOf(p, c.Name).Role; {
-	case code == 0 && role == Init, role == Ephemeral:
+	role := PartOf(p, c.Name).Role
+	initSucceeded := role == Init && code == 0
+	if initSucceeded || role == Ephemeral {
 		return false
 	}
 	return podutil.ContainerShouldRestart(*c, p.Spec, code)
@@ -288,9 +289,14 @@ func initStatuses(f Facts) []corev1.ContainerStatus {
 	if !f.Ended {
 		return all
 	}
-	for i, begun := len(all)-1, false; i >= 0; i-- {
-		begun = begun || i == 0 || everStarted(all[i])
-		if begun && all[i].State.Terminated == nil {
+	lastStarted := 0 // the first container counts even if it never started
+	for i := range all {
+		if everStarted(all[i]) {
+			lastStarted = i
+		}
+	}
+	for i := range all {
+		if i <= lastStarted && all[i].State.Terminated == nil {
 			all[i] = markLost(all[i])
 		}
 	}
@@ -473,7 +479,9 @@ func initializedCondition(f Facts, s *corev1.PodStatus) corev1.PodCondition {
 		return c
 	}
 	if message := conditionMessage(unknown, "incomplete", incomplete); message != "" {
-		c.Status, c.Reason, c.Message = corev1.ConditionFalse, reasonNotInitialized, message
+		c.Status = corev1.ConditionFalse
+		c.Reason = reasonNotInitialized
+		c.Message = message
 	}
 	return c
 }
@@ -536,7 +544,9 @@ func applyReadinessGates(p *corev1.Pod, others []corev1.PodCondition, ready core
 		}
 	}
 	if len(parts) > 0 {
-		ready.Status, ready.Reason, ready.Message = corev1.ConditionFalse, reasonGates, strings.Join(parts, ", ")
+		ready.Status = corev1.ConditionFalse
+		ready.Reason = reasonGates
+		ready.Message = strings.Join(parts, ", ")
 	}
 	return ready
 }

@@ -18,9 +18,11 @@ const (
 // /var/log/containers, where log shippers accept no other form. id is a [ContainerID]. The last
 // digits are the attempt, so that [RuntimeID] needs no table.
 func HexID(id string) string {
-	attempt, _ := strconv.ParseUint(id[strings.LastIndexByte(id, '.')+1:], 10, 32)
+	attemptText := id[strings.LastIndexByte(id, '.')+1:] // id is UID.NAME.ATTEMPT
+	attempt, _ := strconv.ParseUint(attemptText, 10, 32)
 	sum := sha256.Sum256([]byte(id))
-	return fmt.Sprintf("%x%0*x", sum[:(hexIDLength-attemptDigits)/2], attemptDigits, attempt)
+	const hashBytes = (hexIDLength - attemptDigits) / 2 // two digits each
+	return fmt.Sprintf("%x%0*x", sum[:hashBytes], attemptDigits, attempt)
 }
 
 // RuntimeID returns the [ContainerID] for the containerID in the status of a pod's container.

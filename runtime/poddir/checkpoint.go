@@ -19,10 +19,10 @@ import (
 // checkpointsDir is the subdirectory of a pod's directory with one file per container name.
 const checkpointsDir = "checkpoints"
 
-// storedCheckpoint is the content of such a file. Like a container's process, it does not outlive a boot.
+// storedCheckpoint is the content of a file in checkpointsDir. Like a container's process, it does not outlive a boot.
 type storedCheckpoint struct {
 	pod.ContainerCheckpoint
-	Boot   string        `json:"boot"`
+	Boot   string        `json:"boot"`             // the kernel's boot ID
 	KillAt time.Duration `json:"killAt,omitempty"` // since boot
 }
 

@@ -29,24 +29,30 @@ func (d *Dir) linkOf(path string) (link, target string, ok bool) {
 	if len(parts) != 3 {
 		return "", "", false
 	}
-	podParts, container := strings.Split(parts[0], "_"), parts[1] // podParts has the pod's namespace, name and UID
+	podParts := strings.Split(parts[0], "_")
+	container := parts[1]
 	attempt, err := strconv.ParseUint(strings.TrimSuffix(parts[2], ".log"), 10, 32)
 	if len(podParts) != 3 || err != nil {
 		return "", "", false
 	}
-	id := pod.HexID(pod.ContainerID(types.UID(podParts[2]), container, uint32(attempt)))
-	name := podParts[1] + "_" + podParts[0] + "_" + container + "-" + id
-	return filepath.Join(d.linkDir(), name[:min(len(name), linkNameMax)]+".log"), filepath.Join("..", filepath.Base(d.logsDir), rel), true
+	namespace, podName, uid := podParts[0], podParts[1], types.UID(podParts[2])
+	id := pod.HexID(pod.ContainerID(uid, container, uint32(attempt)))
+	name := podName + "_" + namespace + "_" + container + "-" + id
+	name = name[:min(len(name), linkNameMax)]
+	link = filepath.Join(d.linkDir(), name+".log")
+	target = filepath.Join("..", filepath.Base(d.logsDir), rel)
+	return link, target, true
 }
 
 // LinkLog creates the link by which log shippers find the log file at path. A failure is only
 // logged, because the container can run without the link.
 func (d *Dir) LinkLog(path string) {
 	link, target, ok := d.linkOf(path)
-	if currentTarget, _ := os.Readlink(link); !ok || currentTarget == target {
+	currentTarget, _ := os.Readlink(link) // empty if there is no link
+	if !ok || currentTarget == target {
 		return
 	}
-	_ = os.Remove(link) // the attempts of a container share a name that was cut
+	_ = os.Remove(link) // if the name was truncated, an earlier attempt's link has it too
 	if err := errors.Join(os.MkdirAll(d.linkDir(), 0o755), os.Symlink(target, link)); err != nil {
 		d.log.Warn("cannot link a container log; log shippers may miss it", slog.String("path", path), slog.Any("error", err))
 	}
@@ -70,7 +76,8 @@ func (d *Dir) RelinkLogs() {
 // unlinkLog removes the link to the log file at path.
 func (d *Dir) unlinkLog(path string) error {
 	link, target, ok := d.linkOf(path)
-	if currentTarget, _ := os.Readlink(link); !ok || currentTarget != target {
+	currentTarget, _ := os.Readlink(link) // empty if there is no link
+	if !ok || currentTarget != target {
 		return nil
 	}
 	return os.RemoveAll(link)
@@ -79,7 +86,8 @@ func (d *Dir) unlinkLog(path string) error {
 // unlinkPod removes the links to a pod's logs.
 func (d *Dir) unlinkPod(uid types.UID) error {
 	return d.unlink(func(target string) bool {
-		return logs.UID(filepath.Base(filepath.Dir(filepath.Dir(target)))) == string(uid)
+		podDir := filepath.Dir(filepath.Dir(target)) // without CONTAINER/ATTEMPT.log
+		return logs.UID(filepath.Base(podDir)) == string(uid)
 	})
 }
 

@@ -114,7 +114,7 @@ func bootClock() (string, time.Duration, error) {
 	return strings.TrimSpace(string(boot)), time.Duration(t.Nano()), nil
 }
 
-// Pods returns the pods that have records or logs.
+// Pods returns the pods that have a grace file, checkpoints or logs.
 func (d *Dir) Pods(context.Context) ([]types.UID, error) {
 	podsWithLogs, err := logs.Pods(d.logsDir)
 	if err != nil {
@@ -136,14 +136,14 @@ func (d *Dir) Pods(context.Context) ([]types.UID, error) {
 	return slices.Sorted(maps.Keys(all)), nil
 }
 
-// Remove removes a pod's record and logs, and its directory if nothing else is in it.
+// Remove removes a pod's grace file, checkpoints and logs, and its directory if nothing else is in it.
 func (d *Dir) Remove(_ context.Context, uid types.UID) error {
 	if uid == "" || strings.ContainsAny(string(uid), "/") {
 		return fmt.Errorf("remove the files of pod %q: invalid UID", uid)
 	}
 	file := d.graceFile(uid)
 	errs := []error{d.unlinkPod(uid), logs.RemovePod(d.logsDir, string(uid)), os.RemoveAll(d.checkpointsOf(uid))}
-	for _, f := range []string{file, file + ".new"} {
+	for _, f := range []string{file, file + ".new"} { // an interrupted write leaves .new behind
 		if err := os.Remove(f); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)
 		}

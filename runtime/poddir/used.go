@@ -18,17 +18,21 @@ import (
 // paths.
 func (d *Dir) Used(ctx context.Context, uid types.UID) (pod.Files, error) {
 	usage := pod.Files{Volumes: map[string]int64{}, Logs: map[string]int64{}}
-	dirs, err := logs.Of(d.logsDir, string(uid))
-	errs := []error{err, walk(ctx, filepath.Join(d.podsDir, string(uid)), func(path []string, size int64) {
-		if usage.All += size; len(path) > 2 && path[0] == "volumes" { // volumes/PLUGIN/NAME
+	logDirs, err := logs.Of(d.logsDir, string(uid))
+	errs := []error{err}
+	countPodFile := func(path []string, size int64) {
+		usage.All += size
+		if len(path) > 2 && path[0] == "volumes" { // volumes/PLUGIN/NAME
 			usage.Volumes[path[2]] += size
 		}
-	})}
-	for _, dir := range dirs {
-		errs = append(errs, walk(ctx, dir, func(path []string, size int64) {
-			usage.All += size
-			usage.Logs[path[0]] += size
-		}))
+	}
+	countLogFile := func(path []string, size int64) {
+		usage.All += size
+		usage.Logs[path[0]] += size // CONTAINER/ATTEMPT.log
+	}
+	errs = append(errs, walk(ctx, filepath.Join(d.podsDir, string(uid)), countPodFile))
+	for _, dir := range logDirs {
+		errs = append(errs, walk(ctx, dir, countLogFile))
 	}
 	return usage, errors.Join(errs...)
 }
@@ -60,7 +64,9 @@ func walk(ctx context.Context, dir string, found func(path []string, size int64)
 			if info.Nlink > 1 && !e.IsDir() {
 				countedInodes[info.Ino] = true
 			}
-			found(strings.SplitN(strings.TrimPrefix(path[len(dir):], "/"), "/", 4), int64(info.Blocks)*512)
+			const blockSize = 512 // statx's unit on every file system
+			relative := strings.TrimPrefix(path[len(dir):], "/")
+			found(strings.SplitN(relative, "/", 4), int64(info.Blocks)*blockSize)
 		}
 		return ctx.Err()
 	})

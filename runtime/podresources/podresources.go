@@ -38,7 +38,7 @@ type CPUs interface {
 // Server implements the API.
 type Server struct {
 	v1.UnimplementedPodResourcesListerServer
-	Pods    func() ([]*corev1.Pod, error) // that are bound to the node
+	Pods    func() ([]*corev1.Pod, error) // lists the pods that are bound to the node
 	Devices Devices
 	CPUs    CPUs
 }
@@ -58,7 +58,8 @@ func (s *Server) Serve(ctx context.Context, dir string) error {
 	}
 	server := grpc.NewServer()
 	v1.RegisterPodResourcesListerServer(server, s)
-	defer context.AfterFunc(ctx, server.Stop)()
+	unregister := context.AfterFunc(ctx, server.Stop)
+	defer unregister()
 	if err := server.Serve(l); !errors.Is(err, grpc.ErrServerStopped) {
 		return err
 	}

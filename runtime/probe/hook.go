@@ -59,7 +59,7 @@ func (p *Prober) Command(ctx context.Context, id string, words []string) (string
 // hookClient sends HTTP hooks. It does not verify certificates, and any response counts as success.
 var hookClient = &http.Client{
 	Transport:     &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true},
-	CheckRedirect: httpprobe.RedirectChecker(false),
+	CheckRedirect: httpprobe.RedirectChecker(false), // follows no redirect to another host
 }
 
 // newRequest builds the request as kubelet does. It completes the User-Agent, whose version is linked only into

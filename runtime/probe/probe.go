@@ -126,7 +126,8 @@ type output struct {
 func (o *output) Write(b []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.data = append(o.data, b[:min(len(b), outputMax-len(o.data))]...)
+	room := outputMax - len(o.data)
+	o.data = append(o.data, b[:min(len(b), room)]...)
 	return len(b), nil
 }
 
@@ -150,10 +151,8 @@ func (c *command) SetStderr(io.Writer) {} // the prober passes the same writer a
 
 func (c *command) Start() error {
 	b, err := c.run()
-	if _, werr := c.out.Write(b); err == nil {
-		err = werr
-	}
-	return err
+	_, writeErr := c.out.Write(b)
+	return cmp.Or(err, writeErr)
 }
 
 func (c *command) Wait() error { return nil }

@@ -69,7 +69,8 @@ func openAddresses(dir string) (*addresses, error) {
 			a.releasedAt[addr] = info.ModTime()
 			continue
 		}
-		a.owner[addr], a.byID[id] = id, addr
+		a.owner[addr] = id
+		a.byID[id] = addr
 	}
 	return a, nil
 }
@@ -92,6 +93,7 @@ func (a *addresses) allocatePodIP(id string, cidr netip.Prefix) (netip.Addr, err
 		addr = first
 	}
 	var oldest netip.Addr // the earliest released of those within reuseDelay
+	// Go around the range once, wrapping at its end.
 	for start := addr; ; {
 		if !usable(cidr, addr) {
 			addr = first
@@ -131,7 +133,9 @@ func (a *addresses) take(addr netip.Addr, id string) error {
 		return err
 	}
 	delete(a.releasedAt, addr)
-	a.owner[addr], a.byID[id], a.lastAllocated = id, addr, addr
+	a.owner[addr] = id
+	a.byID[id] = addr
+	a.lastAllocated = addr
 	return nil
 }
 

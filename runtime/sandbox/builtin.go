@@ -19,14 +19,13 @@ import (
 )
 
 // builtinNetwork, the default [podNetwork], connects each pod to the host with a routed veth pair. Both ends have
-// permanent
-// neighbour entries, so a new pod does not wait for ARP or NDP.
+// permanent neighbour entries, so a new pod does not wait for ARP or NDP.
 type builtinNetwork struct{ *Store }
 
 // gatewayMAC is the MAC address of the host's end of every pair.
 var gatewayMAC = net.HardwareAddr{0xee, 0xee, 0xee, 0xee, 0xee, 0xee}
 
-// podGateway is the next hop of every pod. No interface has this address.
+// podGateway is the next hop of every pod: 169.254.1.1 or fe80::1. No interface has this address.
 func podGateway(f clusternet.Family) netip.Addr {
 	return clusternet.Select(f, netip.AddrFrom4([4]byte{169, 254, 1, 1}), netip.AddrFrom16([16]byte{0: 0xfe, 1: 0x80, 15: 1}))
 }
@@ -81,8 +80,12 @@ func (b builtinNetwork) assignAddresses(r *record, n network, livePID func() uin
 	}
 	if n.PodCIDR6.IsValid() {
 		r.Addr6 = n.IPv6Of(r.Addr)
-	} else if r.Addr6.IsValid() && !(pinned(NetworkNamespace(b.config.RunDir, id)) && b.connected(*r)) { // an intact sandbox keeps its address until IPv6 is configured again
-		r.Addr6 = netip.Addr{}
+	} else if r.Addr6.IsValid() {
+		// An intact sandbox keeps its address until IPv6 is configured again.
+		intact := pinned(NetworkNamespace(b.config.RunDir, id)) && b.connected(*r)
+		if !intact {
+			r.Addr6 = netip.Addr{}
+		}
 	}
 	return nil
 }
@@ -129,7 +132,8 @@ func addPodAddress(pod *netlink.Handle, eth netlink.Link, addr netip.Addr, r rec
 	if eth.Attrs().MTU > n.mtu {
 		route.MTU = n.mtu // see limitMTU
 	}
-	return addRoutes(addRoute, route, append(n.clusterRoutes(r, f), netip.PrefixFrom(f.Unspecified(), 0)))
+	defaultRoute := netip.PrefixFrom(f.Unspecified(), 0)
+	return addRoutes(addRoute, route, append(n.clusterRoutes(r, f), defaultRoute))
 }
 
 func (b builtinNetwork) setUpHost(r record, n network) error {
@@ -179,9 +183,13 @@ func (b builtinNetwork) ensureVethPair(pod *netlink.Handle, r record, mtu int) (
 		return nil, err
 	}
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU, attrs.HardwareAddr = podLink, mtu, podMAC(r.Addr)
+	attrs.Name = podLink
+	attrs.MTU = mtu
+	attrs.HardwareAddr = podMAC(r.Addr)
 	veth := netlink.NewVeth(attrs)
-	veth.PeerName, veth.PeerMTU, veth.PeerHardwareAddr = name, uint32(mtu), gatewayMAC
+	veth.PeerName = name
+	veth.PeerMTU = uint32(mtu)
+	veth.PeerHardwareAddr = gatewayMAC
 	veth.PeerNamespace = netlink.NsFd(b.hostNS)
 	err = pod.LinkAdd(veth)
 	if errors.Is(err, unix.EEXIST) { // the host's end belongs to a lost namespace

@@ -5,8 +5,8 @@ func (s *Store) ExclusiveCPUs(id string) ([]int, error) {
 	if s.cores == nil {
 		return nil, nil
 	}
-	spec, ok, err := s.Spec(id)
-	if !ok {
+	spec, ready, err := s.Spec(id)
+	if !ready {
 		return nil, err
 	}
 	return s.cores.Exclusive(s.Paths(spec).Cgroup), err

@@ -27,7 +27,7 @@ func (s *Store) openCores() (*cgroup.Cores, error) {
 		}
 		return nil, nil
 	}
-	entries, err := os.ReadDir(s.podDir(""))
+	entries, err := os.ReadDir(s.podsDir())
 	if err != nil {
 		return nil, err
 	}

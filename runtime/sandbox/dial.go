@@ -31,7 +31,7 @@ func (s *Store) Dial(ctx context.Context, id string, port uint16) (conn net.Conn
 		}
 		return err
 	}
-	if p := s.Paths(spec); p.Net == "" {
+	if p := s.Paths(spec); p.Net == "" { // hostNetwork
 		err = dial()
 	} else {
 		err = thread.Apart(func() error { // on a dedicated OS thread, because it changes namespaces

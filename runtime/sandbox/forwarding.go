@@ -58,8 +58,12 @@ func keepAccepting(link string) error {
 	if err != nil {
 		return err
 	}
-	if forwards, err := sysctl(ipv6Conf + link + "/forwarding"); err != nil || accepts != "1" || forwards != "0" {
+	forwards, err := sysctl(ipv6Conf + link + "/forwarding")
+	if err != nil {
 		return err
+	}
+	if accepts != "1" || forwards != "0" {
+		return nil
 	}
 	return setSysctl(ipv6Conf+link+"/accept_ra", "2")
 }
@@ -67,8 +71,12 @@ func keepAccepting(link string) error {
 // enableIPv6 turns on IPv6 for one of Troupe's links. The link ignores router advertisements, with which a
 // pod could redirect the host's traffic, and gets no link-local address.
 func enableIPv6(link string) error {
-	for _, setting := range [][2]string{{"accept_ra", "0"}, {"addr_gen_mode", "1"}, {"disable_ipv6", "0"}} {
-		if err := setSysctl(ipv6Conf+link+"/"+setting[0], setting[1]); err != nil {
+	for _, setting := range []struct{ name, value string }{
+		{"accept_ra", "0"},
+		{"addr_gen_mode", "1"}, // generate no link-local address
+		{"disable_ipv6", "0"},
+	} {
+		if err := setSysctl(ipv6Conf+link+"/"+setting.name, setting.value); err != nil {
 			return err
 		}
 	}

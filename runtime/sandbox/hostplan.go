@@ -91,6 +91,7 @@ func (s *Store) applied(p hostPlan) (bool, error) {
 			return false, err
 		}
 	}
+	// Filtering by an unset table lists all tables, and not only main.
 	routes, err := s.host.RouteListFiltered(family, &netlink.Route{Protocol: routeProtocol}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return false, err
@@ -216,7 +217,11 @@ func (s *Store) routeServices(link netlink.Link, p hostPlan) error {
 		return err
 	}
 	rule := netlink.NewRule()
-	rule.Family, rule.IifName, rule.Dst, rule.Table, rule.Priority = netlinkFamily(p.family), "lo", ipNet(p.services), serviceTable, servicePriority
+	rule.Family = netlinkFamily(p.family)
+	rule.IifName = "lo" // matches the packets that the host itself sends
+	rule.Dst = ipNet(p.services)
+	rule.Table = serviceTable
+	rule.Priority = servicePriority
 	if err := s.host.RuleAdd(rule); err != nil && !errors.Is(err, unix.EEXIST) {
 		return err
 	}

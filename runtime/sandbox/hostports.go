@@ -8,14 +8,15 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// syncHostPorts sets the host port rules of a sandbox to those in its record.
+// syncHostPorts sets the host port rules of a sandbox to those in r, its stored state. If r has no ports, the rules are deleted.
 func (s *Store) syncHostPorts(r record) error {
 	ports := r.Spec.HostPorts
 	handledByPlugin := r.Plugins != nil && r.Plugins.HostPorts
 	if r.Spec.HostNetwork || handledByPlugin {
 		ports = nil
 	}
-	resolver := slices.ContainsFunc(ports, func(p container.HostPort) bool { return p.HostPort == dnsPort }) && hostHasResolver()
+	publishesDNS := slices.ContainsFunc(ports, func(p container.HostPort) bool { return p.HostPort == dnsPort })
+	resolver := publishesDNS && hostHasResolver()
 	// Lead installs the rules that forward the ports to the pod, replacing its earlier ones.
 	err := s.config.HostPorts.Lead(container.Published{
 		Pod: r.Spec.ID, Addr: r.Addr, Addr6: r.Addr6, CNI: s.config.CNI.ConfDir != "", Ports: ports, DNS: s.network().DNS, HostResolver: resolver,

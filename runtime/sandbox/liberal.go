@@ -35,7 +35,7 @@ func needsTCPBeLiberal(root fs.FS) bool {
 				continue
 			}
 			for line := range strings.Lines(string(text)) {
-				key, _, _ := strings.Cut(strings.TrimLeft(line, " \t-"), "=")
+				key, _, _ := strings.Cut(strings.TrimLeft(line, " \t-"), "=") // a leading "-" only means to ignore errors
 				if strings.ReplaceAll(strings.TrimSpace(key), ".", "/") == tcpBeLiberalSysctl {
 					return false
 				}

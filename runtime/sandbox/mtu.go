@@ -22,7 +22,7 @@ func (s *Store) defaultMTU() (int, error) {
 			return link.Attrs().MTU, nil
 		}
 	}
-	return 1500, nil
+	return 1500, nil // Ethernet's MTU
 }
 
 // limitMTU applies a new MTU to the pods that are running. oldMTU is the previous one, or 0.
@@ -31,7 +31,7 @@ func (s *Store) defaultMTU() (int, error) {
 // that the peers of open connections keep sending. A pod that fails still has path MTU discovery.
 func (s *Store) limitMTU(mtu, oldMTU int) {
 	n := s.network()
-	pinned, _ := os.ReadDir(pinDir(s.config.RunDir, "")) // it is missing until the first pod
+	pinned, _ := os.ReadDir(s.pinsDir()) // it is missing until the first pod
 	for _, entry := range pinned {
 		link, err := s.host.LinkByName(hostLink(entry.Name()))
 		if err != nil {
@@ -44,7 +44,7 @@ func (s *Store) limitMTU(mtu, oldMTU int) {
 		}
 		limit := mtu
 		if !needsLimit {
-			limit = 0
+			limit = 0 // removes the earlier limit
 		}
 		err = s.inPod(entry.Name(), func(pod *netlink.Handle) error { return setRouteMTU(pod, n, limit) })
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -57,7 +57,8 @@ func (s *Store) limitMTU(mtu, oldMTU int) {
 // the pod has replaced, as VPN clients do, or that an additional interface has taken over.
 func setRouteMTU(pod *netlink.Handle, n network, mtu int) error {
 	for _, f := range n.families() {
-		for _, to := range append(n.clusterRanges(f), netip.PrefixFrom(f.Unspecified(), 0)) {
+		defaultRoute := netip.PrefixFrom(f.Unspecified(), 0)
+		for _, to := range append(n.clusterRanges(f), defaultRoute) {
 			routes, err := pod.RouteListFiltered(netlinkFamily(f), &netlink.Route{Dst: ipNet(to)}, netlink.RT_FILTER_DST)
 			if err != nil {
 				return err

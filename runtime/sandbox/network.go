@@ -52,7 +52,7 @@ type podNetwork interface {
 // network is the node's part of the pod network, as configured.
 type network struct {
 	container.Network
-	mtu int
+	mtu int // Network.MTU or, if that is 0, the MTU of the host's default route
 }
 
 var errNotConfigured = fmt.Errorf("the pod network is not configured yet: %w", container.ErrNotReady)
@@ -81,10 +81,9 @@ func (n network) clusterRoutes(r record, f clusternet.Family) []netip.Prefix {
 
 // clusterRanges returns the pod range and the Service range.
 func (n network) clusterRanges(f clusternet.Family) []netip.Prefix {
-	return slices.DeleteFunc([]netip.Prefix{
-		cmp.Or(clusternet.Select(f, n.ClusterCIDR, n.ClusterCIDR6), n.podCIDR(f)).Masked(),
-		clusternet.Select(f, n.ServiceCIDR, n.ServiceCIDR6).Masked(),
-	}, func(p netip.Prefix) bool { return !p.IsValid() })
+	pods := cmp.Or(clusternet.Select(f, n.ClusterCIDR, n.ClusterCIDR6), n.podCIDR(f)).Masked()
+	services := clusternet.Select(f, n.ServiceCIDR, n.ServiceCIDR6).Masked()
+	return slices.DeleteFunc([]netip.Prefix{pods, services}, func(p netip.Prefix) bool { return !p.IsValid() })
 }
 
 // addRoutes adds a copy of route for each destination that has none yet.
@@ -118,7 +117,8 @@ func (s *Store) Configure(_ context.Context, n container.Network) error {
 	if err != nil {
 		return fmt.Errorf("configure pod network %v: %w", n.PodCIDR, err)
 	}
-	if mtu != oldMTU && (oldMTU != 0 || n.MTU != 0) {
+	firstDetection := oldMTU == 0 && n.MTU == 0 // the agent has just started, and no MTU is configured
+	if mtu != oldMTU && !firstDetection {
 		s.limitMTU(mtu, oldMTU)
 	}
 	_, err = s.podNetwork.loadPlugins()

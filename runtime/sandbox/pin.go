@@ -55,8 +55,12 @@ func (s *Store) pin(r record, n network, livePID func() uint32) error {
 			return fmt.Errorf("mount /dev/shm: %w", err)
 		}
 	}
-	if err := thread.Apart(func() error { return s.enter(r, p, n) }); err != nil || p.Net == "" {
+	// Apart runs the function on an OS thread of its own.
+	if err := thread.Apart(func() error { return s.enter(r, p, n) }); err != nil {
 		return err
+	}
+	if p.Net == "" { // hostNetwork
+		return nil
 	}
 	return s.podNetwork.setUpHost(r, n)
 }
@@ -82,7 +86,7 @@ func (s *Store) repin(p Paths, livePID func() uint32) error {
 		}
 		from := fmt.Sprintf("/proc/%d/ns/%s", pid, ns.name)
 		if sameFile(from, "/proc/self/ns/"+ns.name) {
-			continue
+			continue // never pin the host's namespace
 		}
 		if err := bind(from, path); err != nil && !errors.Is(err, fs.ErrNotExist) { // the process may just have exited
 			return fmt.Errorf("pin %s of process %d: %w", ns.name, pid, err)
@@ -108,7 +112,7 @@ func (s *Store) enter(r record, p Paths, n network) error {
 		}
 	}
 	if missing&unix.CLONE_NEWUSER != 0 {
-		missing &^= unix.CLONE_NEWUSER
+		missing &^= unix.CLONE_NEWUSER // enterUserOwned pins that namespace itself
 		if err := enterUserOwned(r.HostRoot, p.User); err != nil {
 			return err
 		}
@@ -264,9 +268,10 @@ func IPCSysctl(key string) bool {
 // checkNamespaced rejects a sysctl that would affect the host.
 func checkNamespaced(key string, spec container.SandboxSpec) error {
 	k := strings.ReplaceAll(key, "/", ".")
-	switch {
-	case strings.Contains(key, ".."):
-	case IPCSysctl(k) && !spec.HostIPC, strings.HasPrefix(k, "net.") && !spec.HostNetwork:
+	escapesPath := strings.Contains(key, "..")
+	inPodIPC := IPCSysctl(k) && !spec.HostIPC
+	inPodNetwork := strings.HasPrefix(k, "net.") && !spec.HostNetwork
+	if !escapesPath && (inPodIPC || inPodNetwork) {
 		return nil
 	}
 	return fmt.Errorf("sysctl %s would affect the host, not only the pod: %w", key, container.ErrInvalid)

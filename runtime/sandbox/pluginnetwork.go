@@ -46,8 +46,9 @@ func (pluginNetwork) lacksIPv6(record) bool                                 { re
 // adds the routes to the cluster's ranges.
 func (p pluginNetwork) applyPluginResult(r *record, l cni.List, result cni.Result) error {
 	for _, addr := range result.IPs {
-		if own := clusternet.Select(clusternet.FamilyOf(addr), &r.Addr, &r.Addr6); !own.IsValid() && addr.IsGlobalUnicast() {
-			*own = addr
+		field := clusternet.Select(clusternet.FamilyOf(addr), &r.Addr, &r.Addr6)
+		if !field.IsValid() && addr.IsGlobalUnicast() {
+			*field = addr
 		}
 	}
 	if !r.Addr.IsValid() {
@@ -68,7 +69,9 @@ func (p pluginNetwork) applyPluginResult(r *record, l cni.List, result cni.Resul
 		if eth.Type() != "veth" {
 			return nil
 		}
-		if peer, err := p.host.LinkByIndex(eth.Attrs().ParentIndex); err == nil && peer.Type() == "veth" && peer.Attrs().ParentIndex == eth.Attrs().Index {
+		// A veth's ParentIndex is its peer. Indexes are per namespace, so the host's link must point back.
+		peer, err := p.host.LinkByIndex(eth.Attrs().ParentIndex)
+		if err == nil && peer.Type() == "veth" && peer.Attrs().ParentIndex == eth.Attrs().Index {
 			r.Plugins.HostLink = peer.Attrs().Index
 		}
 		return nil
@@ -108,8 +111,11 @@ func isDefaultRoute(r netlink.Route) bool {
 
 // connected checks only that the host's end of a veth pair exists. The rest is up to the plugins.
 func (p pluginNetwork) connected(r record) bool {
-	if r.Plugins == nil || r.Plugins.HostLink == 0 {
-		return r.Plugins != nil
+	if r.Plugins == nil {
+		return false
+	}
+	if r.Plugins.HostLink == 0 { // no veth pair to check
+		return true
 	}
 	_, err := p.host.LinkByIndex(r.Plugins.HostLink)
 	return !isLinkNotFound(err)

@@ -21,7 +21,7 @@ type CNI struct {
 	NoServiceRoutes bool
 }
 
-// pluginState is the part of a record that only sandboxes with CNI plugins have.
+// pluginState is the part of a sandbox's stored state ([record]) that only sandboxes with CNI plugins have.
 type pluginState struct {
 	Done      bool                 // every ADD has succeeded in the pinned namespace
 	HostLink  int                  `json:",omitempty"` // the index of the host's end of a plugin's veth pair
@@ -64,12 +64,13 @@ type pluginPlan struct {
 }
 
 func (s *Store) planPlugins(r record, n network) (plan pluginPlan, _ error) {
-	loadPlugins, err := s.podNetwork.loadPlugins()
+	primary, err := s.podNetwork.loadPlugins()
 	if err != nil {
 		return plan, err
 	}
-	if plan.hasPrimary = loadPlugins != nil; plan.hasPrimary {
-		l, err := s.podNetwork.preparePlugins(*loadPlugins, r)
+	if primary != nil {
+		plan.hasPrimary = true
+		l, err := s.podNetwork.preparePlugins(*primary, r)
 		if err != nil {
 			return plan, err
 		}
@@ -78,7 +79,8 @@ func (s *Store) planPlugins(r record, n network) (plan pluginPlan, _ error) {
 			cidrs = append(cidrs, n.podCIDR(f))
 		}
 		first, err := cni.PodNetwork(l, podLink, r.Spec, s.Paths(r.Spec).Cgroup, cidrs)
-		if plan.networks = []cni.Network{first}; err != nil || l.IsMultus() { // Multus adds the attachments itself
+		plan.networks = []cni.Network{first}
+		if err != nil || l.IsMultus() { // Multus adds the attachments itself
 			return plan, err
 		}
 	}
@@ -100,11 +102,17 @@ func (s *Store) resetInterfaces(ctx context.Context, old record, id string, live
 			return err
 		}
 	}
-	if err := s.plugins.Abandon(ctx, id); err != nil || !exists(s.pinDir(id)) {
+	if err := s.plugins.Abandon(ctx, id); err != nil {
 		return err
 	}
-	if err := s.deleteVeth(id); err != nil || livePID() != 0 {
+	if !exists(s.pinDir(id)) { // no old namespace
+		return nil
+	}
+	if err := s.deleteVeth(id); err != nil {
 		return err
+	}
+	if livePID() != 0 {
+		return nil
 	}
 	return s.unpin(id)
 }

@@ -43,9 +43,9 @@ import (
 // Config configures a Store.
 type Config struct {
 	RunDir, DataDir string
-	CgroupParent    string // /troupe if empty
-	ExclusiveCores  bool   // Guaranteed pods get their whole cores for themselves
-	HostPorts       container.HostPorts
+	CgroupParent    string              // /troupe if empty
+	ExclusiveCores  bool                // Guaranteed pods get their whole cores for themselves
+	HostPorts       container.HostPorts // installs the rules that forward host ports to pods
 	CNI             CNI
 	Log             *slog.Logger
 }
@@ -76,7 +76,7 @@ type Paths struct {
 	Cgroup                      string // the pod's cgroup
 }
 
-// record is DATA/pods/<id>/sandbox.json.
+// record is a sandbox's stored state, in DATA/pods/<id>/sandbox.json.
 type record struct {
 	Spec  container.SandboxSpec
 	Addr  netip.Addr
@@ -100,7 +100,7 @@ func validID(id string) bool { return len(id) <= 128 && validName.MatchString(id
 func Open(c Config) (*Store, error) {
 	c.CgroupParent = cmp.Or(c.CgroupParent, "/troupe")
 	s := &Store{config: c}
-	for _, dir := range []string{s.pinDir(""), s.podDir("")} {
+	for _, dir := range []string{s.pinsDir(), s.podsDir()} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return nil, fmt.Errorf("open sandboxes: %w", err)
 		}
@@ -139,6 +139,10 @@ func (s *Store) Close() {
 	s.host.Close()
 	_ = unix.Close(s.hostNS)
 }
+
+// podsDir and pinsDir contain the podDir and the pinDir of every sandbox.
+func (s *Store) podsDir() string { return s.podDir("") }
+func (s *Store) pinsDir() string { return s.pinDir("") }
 
 func (s *Store) podDir(id string) string { return filepath.Join(s.config.DataDir, "pods", id) }
 func (s *Store) pinDir(id string) string { return pinDir(s.config.RunDir, id) }
@@ -258,15 +262,18 @@ func (s *Store) planNetwork(r *record, old record, n network, livePID func() uin
 	r.Addr, r.Addr6 = old.Addr, old.Addr6
 	involvesPlugins := old.Plugins != nil || s.podNetwork.usesPlugins() || len(r.Spec.Attachments) > 0 || s.plugins.Has(r.Spec.ID)
 	if involvesPlugins {
-		if reset = !s.keepsInterfaces(old, livePID); !reset {
+		if s.keepsInterfaces(old, livePID) {
 			r.Plugins = old.Plugins
+		} else {
+			reset = true
 		}
 	}
 	if err := s.podNetwork.assignAddresses(r, n, livePID); err != nil {
 		return plan, false, err
 	}
 	if r.Plugins != nil && r.Addr != old.Addr { // assignAddresses has replaced the namespace
-		r.Plugins, reset = nil, true
+		r.Plugins = nil
+		reset = true
 	}
 	if !reset {
 		r.Spec.Attachments = old.Spec.Attachments
@@ -275,7 +282,8 @@ func (s *Store) planNetwork(r *record, old record, n network, livePID func() uin
 	if !n.configured() {
 		return plan, false, errNotConfigured
 	}
-	if plan, err = s.planPlugins(*r, n); len(plan.networks) > 0 {
+	plan, err = s.planPlugins(*r, n)
+	if len(plan.networks) > 0 {
 		r.Plugins = &pluginState{}
 	}
 	return plan, true, err
@@ -317,6 +325,7 @@ func (s *Store) toSandbox(r record, ready bool) container.Sandbox {
 
 func (s *Store) recordPath(id string) string { return filepath.Join(s.podDir(id), "sandbox.json") }
 
+// readRecord returns a sandbox's stored state, both decoded and as JSON.
 func (s *Store) readRecord(id string) (record, []byte, error) {
 	var r record
 	raw, err := os.ReadFile(s.recordPath(id))
@@ -371,7 +380,7 @@ func (s *Store) List() ([]container.Sandbox, error) {
 	}
 	s.plugins.RetryAbandoned()
 	found := map[string]bool{}
-	for _, dir := range []string{s.pinDir(""), s.podDir("")} {
+	for _, dir := range []string{s.pinsDir(), s.podsDir()} {
 		entries, err := os.ReadDir(dir)
 		if err != nil {
 			return nil, fmt.Errorf("list sandboxes: %w", err)
@@ -390,14 +399,14 @@ func (s *Store) List() ([]container.Sandbox, error) {
 	for _, id := range slices.Concat(s.addresses.owners(), s.plugins.Sandboxes()) {
 		found[id] = true
 	}
-	if err := s.syncHostPorts(record{}); err != nil {
+	if err := s.syncHostPorts(record{}); err != nil { // for no pod, this only deletes orphaned rules
 		s.config.Log.Warn("cannot delete host port rules that belong to no pod", "error", err)
 	}
 	var all []container.Sandbox
 	for _, id := range slices.Sorted(maps.Keys(found)) {
 		if !validID(id) {
 			if _, logged := s.strays.LoadOrStore(id, true); !logged {
-				s.config.Log.Warn("unexpected entry in the sandbox directories: remove it manually", "name", id, "directories", []string{s.pinDir(""), s.podDir("")})
+				s.config.Log.Warn("unexpected entry in the sandbox directories: remove it manually", "name", id, "directories", []string{s.pinsDir(), s.podsDir()})
 			}
 			continue
 		}
@@ -412,7 +421,7 @@ func (s *Store) List() ([]container.Sandbox, error) {
 			all = append(all, s.toSandbox(rec, isReady))
 		case groups[id] == "" && !s.addresses.has(id) && !s.plugins.Has(id) && !exists(s.pinDir(id)):
 			// A directory with only volumes is not a sandbox.
-		default:
+		default: // partly created or removed
 			all = append(all, container.Sandbox{ID: id, Pod: container.Pod{UID: id}})
 		}
 	}
@@ -459,7 +468,7 @@ func (s *Store) remove(ctx context.Context, id string) error {
 	}
 	for _, class := range classes {
 		group := cgroup.Path(s.config.CgroupParent, class, id)
-		if err := errors.Join(cgroup.Remove(group), cgroup.Weigh(group)); err != nil {
+		if err := errors.Join(cgroup.Remove(group), cgroup.Weigh(group)); err != nil { // Weigh updates the CPU weight of the QoS class
 			return err
 		}
 		if err := s.cores.Release(group); err != nil {

@@ -34,7 +34,7 @@ func (s *Store) HostRoot(id string) (uint32, error) {
 // findFreeIDRange returns the first ID of a range that no sandbox's record has. The caller holds
 // s.allocating until it has written its own record.
 func (s *Store) findFreeIDRange() (uint32, error) {
-	pods, err := os.ReadDir(s.podDir(""))
+	pods, err := os.ReadDir(s.podsDir())
 	if err != nil {
 		return 0, err
 	}

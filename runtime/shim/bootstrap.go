@@ -24,7 +24,10 @@ func (c *invocation) readBootstrap(in io.Reader) error {
 	if proto.Unmarshal(input, &p) != nil || p.GetContainerdGrpcAddress() == "" {
 		return nil
 	}
-	c.bootstrap, c.id, c.namespace, c.address = true, p.GetInstanceID(), p.GetNamespace(), p.GetContainerdGrpcAddress()
+	c.bootstrap = true
+	c.id = p.GetInstanceID()
+	c.namespace = p.GetNamespace()
+	c.address = p.GetContainerdGrpcAddress()
 	c.ttrpcAddress = cmp.Or(p.GetContainerdTtrpcAddress(), c.ttrpcAddress)
 	return nil
 }

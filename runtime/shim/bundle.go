@@ -49,7 +49,7 @@ func (b bundle) config() (c config, err error) {
 // hasOwnPIDNamespace reports whether the container has its own PID namespace, so that all its processes exit with the
 // main one.
 func (c config) hasOwnPIDNamespace() bool {
-	return slices.Contains(c.Linux.Namespaces, namespace{Type: "pid"})
+	return slices.Contains(c.Linux.Namespaces, namespace{Type: "pid"}) // without a Path, runc creates a new one
 }
 
 func (b bundle) mountRoot(mounts []*types.Mount) error {
@@ -63,6 +63,7 @@ func (b bundle) mountRoot(mounts []*types.Mount) error {
 }
 
 // remove kills and deletes the container and unmounts its rootfs. The bundle directory remains.
+// ended means that the container is known to have exited.
 func (b bundle) remove(r runc, ended bool) error {
 	if err := errors.Join(r.delete(ended), mount.UnmountAll(b.file("rootfs"), 0)); err != nil {
 		return err

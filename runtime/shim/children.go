@@ -94,7 +94,8 @@ func (c *children) run(ctx context.Context, path string, args []string, attr *sy
 	if err != nil {
 		return exit{}, fmt.Errorf("run %s: %w", path, err)
 	}
-	defer context.AfterFunc(ctx, func() { c.killWithChildren(program) })()
+	unregister := context.AfterFunc(ctx, func() { c.killWithChildren(program) })
+	defer unregister()
 	return <-program.ended, nil
 }
 
@@ -102,13 +103,15 @@ func (c *children) killWithChildren(parent *child) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.awaited[parent.pid] != parent.ended {
-		return
+		return // already reaped, so the PID may have been reused
 	}
 	_ = unix.Kill(parent.pid, unix.SIGSTOP) // so that it neither forks nor orphans children during the scan
+	parentLine := fmt.Appendf(nil, "\nPPid:\t%d\n", parent.pid)
 	all, _ := filepath.Glob("/proc/[0-9]*/status")
 	for _, file := range all {
 		status, _ := os.ReadFile(file) // the process may have exited
-		if pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file))); bytes.Contains(status, fmt.Appendf(nil, "\nPPid:\t%d\n", parent.pid)) {
+		if bytes.Contains(status, parentLine) {
+			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file))) // /proc/PID/status
 			_ = unix.Kill(pid, unix.SIGKILL)
 		}
 	}
@@ -124,7 +127,8 @@ func (c *children) adopt(spawn func() (pid int, err error)) (*child, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e, seen := c.earlyExits[pid]
-	if c.adopting--; c.adopting == 0 {
+	c.adopting--
+	if c.adopting == 0 {
 		clear(c.earlyExits)
 	}
 	if err != nil {

@@ -44,7 +44,8 @@ func (s *consoleSocket) receive() (*os.File, error) {
 		return nil, err
 	}
 	defer unix.Close(conn)
-	name, control := make([]byte, 256), make([]byte, unix.CmsgSpace(4))
+	name := make([]byte, 256)                  // for the terminal's name, which is not used
+	control := make([]byte, unix.CmsgSpace(4)) // for one 32-bit file descriptor
 	_, n, _, _, err := unix.Recvmsg(conn, name, control, unix.MSG_CMSG_CLOEXEC)
 	if err != nil {
 		return nil, err
@@ -65,8 +66,8 @@ func resize(console *os.File, width, height uint32) error {
 	if err != nil {
 		return err
 	}
-	closed := raw.Control(func(fd uintptr) {
+	controlErr := raw.Control(func(fd uintptr) {
 		err = unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{Col: uint16(width), Row: uint16(height)})
 	})
-	return errors.Join(closed, err)
+	return errors.Join(controlErr, err)
 }

@@ -60,7 +60,9 @@ func (p *publisher) send(topic string, event proto.Message) {
 		<-previousDone
 		err := p.forward(e)
 		for try := 1; err != nil && try < sendTries; try++ {
-			time.Sleep(min(time.Duration(try-1), 1) * time.Second) // the first retry is immediate, as the connection may be stale
+			if try > 1 { // the first retry is immediate, as the connection may be stale
+				time.Sleep(time.Second)
+			}
 			err = p.forward(e)
 		}
 		if err != nil {

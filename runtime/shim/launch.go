@@ -36,7 +36,7 @@ func (c invocation) start(out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	listener := -1
+	listener := -1 // stays so if the group's shim is already running
 	if err := ifNoListener(socket, func() (err error) {
 		listener, err = listen(socket)
 		return err
@@ -135,10 +135,11 @@ func (c invocation) serve() error {
 	if err != nil {
 		return err
 	}
-	signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE) // the log FIFO closes when its container is deleted
+	signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE) // survive it: the log FIFO closes when its container is deleted
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
 	defer stop()
-	s := newService(c.namespace, children, newPublisher(cmp.Or(c.ttrpcAddress, c.address+".ttrpc"), c.namespace), listener.Addr().String())
+	eventsAddress := cmp.Or(c.ttrpcAddress, c.address+".ttrpc")
+	s := newService(c.namespace, children, newPublisher(eventsAddress, c.namespace), listener.Addr().String())
 	task.RegisterTTRPCTaskService(server, s)
 	failed := make(chan error, 1)
 	go func() { failed <- server.Serve(context.Background(), listener) }()
@@ -165,7 +166,8 @@ func (c invocation) delete(out io.Writer) error {
 			fmt.Fprintln(os.Stderr, err) // containerd proceeds regardless
 		}
 		if socket, err := c.socket(); err == nil {
-			_ = ifNoListener(socket, func() error { return nil }) // otherwise the group's next shim removes the socket
+			// Remove a stale socket. If that fails, the group's next shim removes it.
+			_ = ifNoListener(socket, func() error { return nil })
 		}
 	}
 	return writeResponse(out, &task.DeleteResponse{ExitStatus: signalExitCode(unix.SIGKILL), ExitedAt: timestamppb.Now()})

@@ -47,7 +47,8 @@ func newProcess(r runc, e *publisher, execID string, s streams) *process {
 
 // lockOrCancelStart locks p.lifecycle. It cancels a start that still holds the lock after the given time.
 func (p *process) lockOrCancelStart(after time.Duration) {
-	defer time.AfterFunc(after, p.cancelStart).Stop()
+	timer := time.AfterFunc(after, p.cancelStart)
+	defer timer.Stop()
 	p.lifecycle.Lock()
 }
 
@@ -162,10 +163,14 @@ func (p *process) kill(s unix.Signal, all bool) error {
 	kernelKillsAll := s == unix.SIGKILL && p.hasOwnPIDNamespace
 	if all && p.execID == "" && !kernelKillsAll {
 		err := p.runc.killAll(s)
-		if err == nil || !errors.Is(p.runc.children.signal(p.running.Load().child, 0), unix.ESRCH) {
-			return err
+		if err == nil {
+			return nil
 		}
-		return errFinished
+		probeErr := p.runc.children.signal(p.running.Load().child, 0) // signal 0 only checks that the process exists
+		if errors.Is(probeErr, unix.ESRCH) {
+			return errFinished
+		}
+		return err
 	}
 	err := p.runc.children.signal(p.running.Load().child, s)
 	if errors.Is(err, unix.ESRCH) {

@@ -33,9 +33,10 @@ type runc struct {
 // environment returns the environment of the shim and of runc. Neither benefits from a second CPU, which only
 // adds scheduling overhead. With NOTIFY_SOCKET, runc would wait for the container to report readiness.
 func environment() []string {
-	return append(slices.DeleteFunc(os.Environ(), func(e string) bool {
+	env := slices.DeleteFunc(os.Environ(), func(e string) bool {
 		return strings.HasPrefix(e, "GOMAXPROCS=") || strings.HasPrefix(e, "NOTIFY_SOCKET=")
-	}), "GOMAXPROCS=1")
+	})
+	return append(env, "GOMAXPROCS=1")
 }
 
 // withTempDir calls f with a temporary directory for one runc invocation.
@@ -48,7 +49,7 @@ func (r runc) withTempDir(f func(dir string) error) error {
 	return f(dir)
 }
 
-// call runs runc. Missing standard streams are connected to /dev/null.
+// call runs runc with args, which begin with the subcommand. Missing standard streams are connected to /dev/null.
 func (r runc) call(ctx context.Context, dir string, files *stdio, args ...string) error {
 	path, err := exec.LookPath("runc")
 	if err != nil {
@@ -75,12 +76,16 @@ func (r runc) call(ctx context.Context, dir string, files *stdio, args ...string
 	if args[0] == "run" {
 		needs = append(needs, r.view.startPaths...)
 	}
-	// A view is only an optimization. Use the host's mounts if there can be no view, or if runc failed there
-	// before opening its log, as when its libraries are outside the view.
-	viewed := r.view.blankNamespace != "" && view.Runs(path) && view.In(ctx, r.view.blankNamespace, needs, run) == nil
+	// A view (a minimal mount namespace) is only an optimization. Use the host's mounts if there can be no view, or if
+	// runc failed there before opening its log, as when its libraries are outside the view.
+	ranInView := false
+	if r.view.blankNamespace != "" && view.Runs(path) {
+		viewErr := view.In(ctx, r.view.blankNamespace, needs, run)
+		ranInView = viewErr == nil
+	}
 	_, statErr := os.Stat(log)
 	failedWithoutLog := statErr != nil && (err != nil || end.code != 0)
-	if !viewed || failedWithoutLog {
+	if !ranInView || failedWithoutLog {
 		files.dropOutput()
 		run()
 	}
@@ -112,8 +117,9 @@ func (r runc) start(ctx context.Context, process []byte, files *stdio) (started 
 	err = r.withTempDir(func(dir string) error {
 		args := []string{"run", "--bundle", string(r.bundle)}
 		if process != nil {
-			args = []string{"exec", "--process", filepath.Join(dir, "process")}
-			if err := os.WriteFile(args[2], process, 0o600); err != nil {
+			processFile := filepath.Join(dir, "process")
+			args = []string{"exec", "--process", processFile}
+			if err := os.WriteFile(processFile, process, 0o600); err != nil {
 				return err
 			}
 		}

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// service is containerd's Task service for the containers of one group. Nothing slow is done
+// service is containerd's Task service for the containers that share this shim (a group). Nothing slow is done
 // under its lock: a container whose start hangs holds up no other.
 type service struct {
 	namespace string
@@ -101,7 +101,8 @@ func (s *service) Create(_ context.Context, r *task.CreateTaskRequest) (*task.Cr
 	if err != nil {
 		return nil, err
 	}
-	p := newProcess(runc{s.children, s.namespace, b, r.ID, config.viewSpec(b)}, s.events, "", streams{r.Stdin, r.Stdout, r.Stderr, r.Terminal})
+	runner := runc{children: s.children, namespace: s.namespace, bundle: b, id: r.ID, view: config.viewSpec(b)}
+	p := newProcess(runner, s.events, "", streams{r.Stdin, r.Stdout, r.Stderr, r.Terminal})
 	p.hasOwnPIDNamespace = config.hasOwnPIDNamespace()
 	p.lifecycle.Lock()
 	defer p.lifecycle.Unlock()
@@ -198,7 +199,8 @@ func (s *service) Delete(_ context.Context, r *task.DeleteRequest) (*task.Delete
 		err = p.release()
 	}
 	if err == nil && r.ExecID == "" {
-		err = p.runc.bundle.remove(p.runc, p.pid() != 0)
+		exited := p.pid() != 0 // it was started, and release fails while it runs
+		err = p.runc.bundle.remove(p.runc, exited)
 	}
 	if err != nil {
 		return nil, err

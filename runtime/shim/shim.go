@@ -48,8 +48,8 @@ func run(args []string, in io.Reader, out io.Writer) error {
 	flags.StringVar(&c.address, "address", "", "")
 	flags.StringVar(&c.id, "id", "", "")
 	flags.StringVar(&c.bundle, "bundle", ".", "")
-	flags.String("publish-binary", "", "")
-	flags.Bool("debug", false, "")
+	flags.String("publish-binary", "", "") // accepted and ignored
+	flags.Bool("debug", false, "")         // likewise
 	info := flags.Bool("info", false, "")
 	err := flags.Parse(args)
 	if *info {
@@ -69,7 +69,7 @@ func run(args []string, in io.Reader, out io.Writer) error {
 		return c.start(out)
 	case "delete":
 		return c.delete(out)
-	case "":
+	case "": // the server that "start" spawns
 		return c.serve()
 	default:
 		return fmt.Errorf("unknown action %q: expected start or delete", action)

@@ -59,10 +59,12 @@ func (s streams) open(ctx context.Context) (_ *stdio, err error) {
 		if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC); err != nil {
 			return nil, fmt.Errorf("create a pipe: %w", err)
 		}
+		shimEnd, processEnd := pipe[0], pipe[1] // the shim reads, and the process writes
 		if i == unix.Stdin {
-			pipe[0], pipe[1] = pipe[1], pipe[0]
+			shimEnd, processEnd = processEnd, shimEnd
 		}
-		files.shimEnds[i], files.processEnds[i] = pollable(pipe[0], "pipe"), os.NewFile(uintptr(pipe[1]), "pipe")
+		files.shimEnds[i] = pollable(shimEnd, "pipe")
+		files.processEnds[i] = os.NewFile(uintptr(processEnd), "pipe")
 	}
 	return files, nil
 }
@@ -75,11 +77,14 @@ func (s *stdio) openFIFO(ctx context.Context, i int, path string) (err error) {
 		return err
 	}
 	// Wait for the reader. If it opened the FIFO after a short process had exited, it would block forever.
-	for deadline := time.Now().Add(readerWait); ; time.Sleep(time.Millisecond) {
+	deadline := time.Now().Add(readerWait)
+	for {
 		s.fifos[i], err = os.OpenFile(path, os.O_WRONLY|unix.O_NONBLOCK, 0)
-		if !errors.Is(err, unix.ENXIO) || ctx.Err() != nil || time.Now().After(deadline) {
+		noReader := errors.Is(err, unix.ENXIO)
+		if !noReader || ctx.Err() != nil || time.Now().After(deadline) {
 			break
 		}
+		time.Sleep(time.Millisecond)
 	}
 	if err != nil {
 		return err
@@ -142,7 +147,7 @@ func forward(fifo, from *os.File, ended <-chan struct{}) {
 		}
 		select {
 		case <-ended:
-			last = true
+			last = true // copy once more, for output written just before the exit
 		case <-time.After(reopenEvery):
 		}
 	}
@@ -152,7 +157,7 @@ func forward(fifo, from *os.File, ended <-chan struct{}) {
 func unread(f *os.File) int64 {
 	var n int
 	if raw, err := f.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { n, _ = unix.IoctlGetInt(int(fd), unix.TIOCINQ) }) // none in one that is closed
+		_ = raw.Control(func(fd uintptr) { n, _ = unix.IoctlGetInt(int(fd), unix.TIOCINQ) }) // n stays 0 if f is closed
 	}
 	return int64(n)
 }

@@ -99,7 +99,7 @@ func (s *Streams) copyOutput(ctx context.Context, id, path string, outputs map[s
 				return
 			}
 		}
-		// Input waits for this: a line-buffered log drops the carriage returns from the replies.
+		// Input waits until line buffering is off: a line-buffered log drops the carriage returns from the replies.
 		acceptInput := sync.OnceFunc(func() { close(ready) })
 		defer acceptInput()
 		if err := s.config.Attach(attachCtx, id, acceptInput); err != nil {

@@ -106,11 +106,14 @@ func serve(w http.ResponseWriter, r *http.Request, o *remotecommand.Options, do 
 	}
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
-	w, r = &hijackable{ResponseWriter: linger.ResponseWriter(w), gone: cancel}, r.WithContext(ctx)
+	// linger delays the close of the connection, so that the client gets the end of the output.
+	w = &hijackable{ResponseWriter: linger.ResponseWriter(w), gone: cancel}
+	r = r.WithContext(ctx)
 	if wsstream.IsWebSocketRequestWithStreamCloseProtocol(r) {
 		serveWebSocket(w, r, o, do)
 		return
 	}
+	// The pod's name and UID, the container and the command are left empty, because do already knows them.
 	remotecommand.ServeExec(w, r, do, "", "", "", nil, o, idleTimeout, creationTimeout, remotecommand.SupportedStreamingProtocols)
 }
 

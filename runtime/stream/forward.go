@@ -22,7 +22,7 @@ import (
 // ServePortForward forwards a client's connections to a pod's ports until it disconnects. It supports SPDY,
 // SPDY tunneled in a WebSocket, and WebSocket channels.
 func (s *Streams) ServePortForward(w http.ResponseWriter, r *http.Request, p *corev1.Pod, o *corev1.PodPortForwardOptions) {
-	w = linger.ResponseWriter(w)
+	w = linger.ResponseWriter(w) // so that the client gets the last bytes before the connection closes
 	if wsstream.IsWebSocketRequestWithTunnelingProtocol(r) {
 		inside := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.forward(tunnel{w}, r, p, o) })
 		proxy.NewTunnelingHandler(inside).ServeHTTP(w, r)
@@ -61,7 +61,8 @@ func (f forwarder) PortForward(_ context.Context, _, uid string, port int32, cli
 		return err
 	}
 	defer conn.Close()
-	defer context.AfterFunc(f.clientCtx, func() { conn.Close() })()
+	unregister := context.AfterFunc(f.clientCtx, func() { conn.Close() })
+	defer unregister()
 	go func() {
 		// Pass on a half-close: the client may still be reading.
 		_, _ = io.Copy(conn, client)

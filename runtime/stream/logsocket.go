@@ -21,7 +21,11 @@ import (
 func (s *Streams) serveLogSocket(w http.ResponseWriter, r *http.Request, path string, o logs.Options) {
 	protocols := wsstream.NewDefaultReaderProtocols()
 	requested := websocket.Subprotocols(r)
-	if len(requested) > 0 && !slices.ContainsFunc(requested, func(p string) bool { _, ok := protocols[p]; return ok }) { // wsstream would wait for ever
+	isSupported := func(protocol string) bool {
+		_, ok := protocols[protocol]
+		return ok
+	}
+	if len(requested) > 0 && !slices.ContainsFunc(requested, isSupported) { // wsstream would wait for ever
 		supported := slices.DeleteFunc(slices.Sorted(maps.Keys(protocols)), func(p string) bool { return p == "" })
 		writeError(w, apierrors.NewBadRequest(fmt.Sprintf("WebSocket subprotocol %s is not supported for logs: request %s, or no subprotocol", strings.Join(requested, ", "), strings.Join(supported, " or "))))
 		return
@@ -31,7 +35,9 @@ func (s *Streams) serveLogSocket(w http.ResponseWriter, r *http.Request, path st
 	from, to := io.Pipe()
 	defer from.Close()
 	go func() { to.CloseWithError(logs.Read(ctx, path, o, to)) }()
-	if err := wsstream.NewReader(from, true, protocols).Copy(linger.ResponseWriter(w), r); err != nil && ctx.Err() == nil {
+	const emptyMessageFirst = true
+	err := wsstream.NewReader(from, emptyMessageFirst, protocols).Copy(linger.ResponseWriter(w), r)
+	if err != nil && ctx.Err() == nil {
 		s.config.Log.Debug("log stream ended early", "path", path, "error", err)
 	}
 }

@@ -90,7 +90,8 @@ func (s *Streams) watchExit(ctx context.Context, id string) <-chan struct{} {
 		defer func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			if delete(s.watchers[id], notify); len(s.watchers[id]) == 0 {
+			delete(s.watchers[id], notify)
+			if len(s.watchers[id]) == 0 {
 				delete(s.watchers, id)
 			}
 		}()
@@ -191,7 +192,7 @@ func (b *logResponse) Flush() {
 
 // logPath returns the log path of a container of p.
 func (s *Streams) logPath(p *corev1.Pod, name, id string) (string, error) {
-	attempt := strings.TrimPrefix(path.Ext(id), ".")
+	attempt := strings.TrimPrefix(path.Ext(id), ".") // id is UID.NAME.ATTEMPT
 	n, err := strconv.ParseUint(attempt, 10, 32)
 	if err != nil {
 		return "", apierrors.NewInternalError(fmt.Errorf("container ID %q of container %q in pod %q has no attempt number", id, name, p.Name))

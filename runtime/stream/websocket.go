@@ -22,17 +22,16 @@ import (
 // cri-streaming supports only up to v4.
 func serveWebSocket(w http.ResponseWriter, r *http.Request, o *remotecommand.Options, do streamHandler) {
 	channels := make([]wsstream.ChannelType, 5) // all ignored unless asked for
-	for i, want := range map[int]bool{
-		remotecommand.StreamStdOut: o.Stdout, remotecommand.StreamStdErr: o.Stderr, remotecommand.StreamErr: true,
-	} {
-		if want {
-			channels[i] = wsstream.WriteChannel
-		}
+	channels[remotecommand.StreamErr] = wsstream.WriteChannel
+	channels[remotecommand.StreamResize] = wsstream.ReadChannel
+	if o.Stdin {
+		channels[remotecommand.StreamStdIn] = wsstream.ReadChannel
 	}
-	for i, want := range map[int]bool{remotecommand.StreamStdIn: o.Stdin, remotecommand.StreamResize: true} {
-		if want {
-			channels[i] = wsstream.ReadChannel
-		}
+	if o.Stdout {
+		channels[remotecommand.StreamStdOut] = wsstream.WriteChannel
+	}
+	if o.Stderr {
+		channels[remotecommand.StreamStdErr] = wsstream.WriteChannel
 	}
 	conn := wsstream.NewConn(map[string]wsstream.ChannelProtocolConfig{
 		remotecommand.StreamProtocolV5Name: {Binary: true, Channels: channels},
@@ -88,7 +87,7 @@ func resizes(ctx context.Context, from io.Reader) <-chan remotecommand.TerminalS
 	return to
 }
 
-// outcome converts an action's result to the Status for the error stream.
+// outcome converts a streamHandler's result to the Status for the error stream.
 func outcome(err error) metav1.Status {
 	var exit utilexec.ExitError
 	switch {

@@ -24,11 +24,12 @@ type Writer struct {
 	Pod api.Key
 	UID types.UID
 
-	claim, path string
-	users       []int64 // see [health.Volume]
-	hostPath    string  // the name of a hostPath volume
-	dataPath    string  // the mount path at which a long-running pod is expected to store data, or ""
-	mountedAt   time.Time
+	claim     string  // the PVC's name, or ""
+	path      string  // of the volume on the host
+	users     []int64 // the result of writingUsers
+	hostPath  string  // the name of a hostPath volume
+	dataPath  string  // the mount path at which a long-running pod is expected to store data, or ""
+	mountedAt time.Time
 }
 
 // ClaimFault is a fault of a PVC's volume or a hostPath volume on this node.
@@ -44,7 +45,7 @@ func (s *Storage) recordWriters(p *corev1.Pod, mounts map[string]external.Mount)
 	var writers []Writer
 	since := time.Now()
 	if earlier, ok := s.writers.Load(p.UID); ok {
-		since = earlier.([]Writer)[0].mountedAt
+		since = earlier.([]Writer)[0].mountedAt // the same in all of a pod's entries
 	}
 	for _, v := range p.Spec.Volumes {
 		claim, m := api.ClaimOf(p, &v), mounts[v.Name]
@@ -55,7 +56,9 @@ func (s *Storage) recordWriters(p *corev1.Pod, mounts map[string]external.Mount)
 		}
 		w := Writer{Pod: api.KeyOf(p), UID: p.UID, claim: claim, path: m.Path, users: writingUsers(p, v.Name), mountedAt: since}
 		switch {
-		case len(w.users) == 0, v.HostPath != nil && slices.Contains(w.users, 0): // nothing writes, or root does; hostPath volumes are checked only for permissions
+		case len(w.users) == 0: // no container writes
+			continue
+		case v.HostPath != nil && slices.Contains(w.users, 0): // only its permissions would be checked, and root has them
 			continue
 		case v.HostPath != nil:
 			w.hostPath = v.Name
@@ -91,7 +94,7 @@ func writingUsers(p *corev1.Pod, volume string) (users []int64) {
 // Faults checks the volumes that pods have mounted for writing. It returns in time even if a mount hangs.
 func (s *Storage) Faults() []ClaimFault {
 	var faults []ClaimFault
-	var volumes []health.Volume
+	var volumes []health.Volume // volumes[i] belongs to faults[i]
 	byClaim := map[api.Key][]Writer{}
 	for _, writers := range s.writers.Range {
 		for _, w := range writers.([]Writer) {
@@ -114,9 +117,11 @@ func (s *Storage) Faults() []ClaimFault {
 			}
 		}
 		if id, ok := s.Disks.Of(disk.User{Pod: writers[0].UID, Claim: claim.Name}); ok { // a built-in volume
-			v.Own, v.HostDir = true, func() string { return s.Disks.GrowsIn(id) }
+			v.Own = true
+			v.HostDir = func() string { return s.Disks.GrowsIn(id) }
 		}
-		faults, volumes = append(faults, ClaimFault{Claim: claim, Writers: writers}), append(volumes, v)
+		faults = append(faults, ClaimFault{Claim: claim, Writers: writers})
+		volumes = append(volumes, v)
 	}
 	for i, fault := range s.checker.Check(volumes) {
 		faults[i].Fault = fault

@@ -29,8 +29,8 @@ import (
 // Storage provides the volumes that are backed by Troupe's disks or by external storage.
 type Storage struct {
 	API      clientcorev1.CoreV1Interface // authenticated as this node; reads current state, not a replica
-	Disks    *disk.Store
-	External *external.Volumes
+	Disks    *disk.Store                  // the data of Troupe's built-in volumes, one "disk" each
+	External *external.Volumes            // CSI, NFS, iSCSI and other volumes, which the mounter process mounts
 	Log      *slog.Logger
 	// RunDir has a file UID/CLAIM, containing the PersistentVolume's name, for each disk that the API has granted
 	// since boot. Earlier grants are invalid, because the volume may have failed over while the node was down.
@@ -52,7 +52,7 @@ func needsStorage(v corev1.Volume) bool {
 
 // setup mounts the Storage volumes that p's containers use, and adds them to all by name.
 func (s *Storage) setup(ctx context.Context, p *corev1.Pod, all map[string]external.Mount) (errs []error) {
-	var others []corev1.Volume
+	var others []corev1.Volume // not built in, so left to s.External
 	for _, v := range p.Spec.Volumes {
 		if mounts, devices := mountsAndDevices(p, v); !needsStorage(v) || len(mounts)+len(devices) == 0 {
 			continue
@@ -90,7 +90,8 @@ func claimedReadOnly(v corev1.Volume) bool {
 
 func mountsAndDevices(p *corev1.Pod, v corev1.Volume) (mounts []corev1.VolumeMount, devices []corev1.VolumeDevice) {
 	for _, c := range containers(p) {
-		mounts, devices = append(mounts, c.VolumeMounts...), append(devices, c.VolumeDevices...)
+		mounts = append(mounts, c.VolumeMounts...)
+		devices = append(devices, c.VolumeDevices...)
 	}
 	return slices.DeleteFunc(mounts, func(m corev1.VolumeMount) bool { return m.Name != v.Name }),
 		slices.DeleteFunc(devices, func(d corev1.VolumeDevice) bool { return d.Name != v.Name })
@@ -101,7 +102,8 @@ func podForMounter(p *corev1.Pod, volumes []corev1.Volume) *corev1.Pod {
 	var c corev1.Container
 	for _, v := range volumes {
 		mounts, devices := mountsAndDevices(p, v)
-		c.VolumeMounts, c.VolumeDevices = append(c.VolumeMounts, mounts...), append(c.VolumeDevices, devices...)
+		c.VolumeMounts = append(c.VolumeMounts, mounts...)
+		c.VolumeDevices = append(c.VolumeDevices, devices...)
 	}
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name, UID: p.UID},
@@ -196,7 +198,8 @@ func (s *Storage) findGrant(ctx context.Context, p *corev1.Pod, v corev1.Volume)
 		return g, err
 	}
 	status, err := persistent.StatusOf(bound)
-	switch _, devices := mountsAndDevices(p, v); {
+	_, devices := mountsAndDevices(p, v)
+	switch {
 	case err != nil:
 		return g, err
 	case len(devices) > 0:
@@ -210,10 +213,16 @@ func (s *Storage) findGrant(ctx context.Context, p *corev1.Pod, v corev1.Volume)
 	}
 	// A node that was unreachable may still run the pod that p replaces.
 	exclusive := slices.Contains(bound.Spec.AccessModes, corev1.ReadWriteOncePod)
-	g = grant{status.Disk, bound.Name, func() bool {
-		return slices.ContainsFunc(s.Disks.Users(status.Disk), func(other types.UID) bool { return other != p.UID && (exclusive || !s.Counts(other)) })
-	}}
-	if wait.PollUntilContextCancel(ctx, 50*time.Millisecond, true, func(context.Context) (bool, error) { return !g.busy(), nil }) != nil {
+	conflicts := func(other types.UID) bool {
+		return other != p.UID && (exclusive || !s.Counts(other))
+	}
+	g = grant{
+		disk:   status.Disk,
+		volume: bound.Name,
+		busy:   func() bool { return slices.ContainsFunc(s.Disks.Users(status.Disk), conflicts) },
+	}
+	isFree := func(context.Context) (bool, error) { return !g.busy(), nil }
+	if err := wait.PollUntilContextCancel(ctx, 50*time.Millisecond, true, isFree); err != nil {
 		return g, errBusy
 	}
 	return g, nil

@@ -30,6 +30,10 @@ const (
 	projectedPlugin   = "kubernetes.io~projected"
 )
 
+// dataLink is the symbolic link with which Kubernetes' AtomicWriter selects a volume's current files. All of
+// the writer's own entries begin with "..".
+const dataLink = "..data"
+
 // filePluginDir returns the plugin directory of a configMap, secret, downwardAPI or projected volume, and otherwise "".
 func filePluginDir(vol corev1.Volume) string {
 	switch {
@@ -142,7 +146,7 @@ func (v *Volumes) write(p *corev1.Pod, vol corev1.Volume, path string, files Pay
 			return err
 		}
 	}
-	hasData, err := exists(filepath.Join(path, "..data"))
+	hasData, err := exists(filepath.Join(path, dataLink))
 	if err != nil {
 		return err
 	}
@@ -181,7 +185,7 @@ func mountTmpfs(path string) error {
 // clearUnfinished removes the leftovers of an interrupted AtomicWriter. The next writer would fail on the
 // temporary link, and never delete the directories.
 func clearUnfinished(path string) error {
-	current, err := os.Readlink(filepath.Join(path, "..data"))
+	current, err := os.Readlink(filepath.Join(path, dataLink))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
@@ -190,7 +194,7 @@ func clearUnfinished(path string) error {
 		return err
 	}
 	for _, e := range entries {
-		if name := e.Name(); strings.HasPrefix(name, "..") && name != "..data" && name != current {
+		if name := e.Name(); strings.HasPrefix(name, "..") && name != dataLink && name != current {
 			if err := os.RemoveAll(filepath.Join(path, name)); err != nil {
 				return err
 			}

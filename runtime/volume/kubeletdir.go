@@ -20,7 +20,7 @@ import (
 )
 
 // localPlugin is the directory of Troupe's own PersistentVolumes. Under kubernetes.io~local-volume
-// the mounter would unmount them as orphans.
+// the mounter, the process that runs kubelet's volume manager, would unmount them as orphans.
 const localPlugin = "troupe.sh~local"
 
 // publishedPlugins are the directories in KUBELET/pods/UID/volumes that the mounter does not own.
@@ -55,7 +55,7 @@ func (v *Volumes) publish(ctx context.Context, p *corev1.Pod, paths map[string]e
 	}
 	var err error
 	switch {
-	case view.dir != "":
+	case view.dir != "": // the other pods are already published
 		err = view.bind(p.UID)
 	case newReader:
 		if view.dir, err = v.Storage.External.TakePodsDir(); err != nil {
@@ -80,7 +80,8 @@ func (v *Volumes) publishable(ctx context.Context, p *corev1.Pod, paths map[stri
 			continue
 		}
 		if !needsStorage(vol) {
-			volumes[filepath.Join(filepath.Base(filepath.Dir(path)), vol.Name)] = path
+			plugin := filepath.Base(filepath.Dir(path))
+			volumes[filepath.Join(plugin, vol.Name)] = path
 		} else if name, err := v.Storage.volumeName(ctx, p, vol); err == nil {
 			volumes[filepath.Join(localPlugin, name)] = path
 		} else {
@@ -137,7 +138,8 @@ func (v *Volumes) unpublish(uid types.UID) error {
 		view.dir = ""
 	}
 	// The agent may have published the pod before it was restarted.
-	if dir := external.DirOf(filepath.Dir(v.dir)); dir != "" {
+	dataDir := filepath.Dir(v.dir)
+	if dir := external.DirOf(dataDir); dir != "" {
 		return unbindPod(filepath.Join(dir, external.PodsDir, string(uid)))
 	}
 	return nil

@@ -43,8 +43,10 @@ func unmountAndRemove(dir string) error {
 func prune(dir string, depth int) bool {
 	err := unix.Rmdir(dir)
 	switch {
-	case errors.Is(err, unix.EBUSY) && unix.Unmount(dir, unix.UMOUNT_NOFOLLOW) == nil:
-		err = unix.Rmdir(dir)
+	case errors.Is(err, unix.EBUSY): // a mount point
+		if unix.Unmount(dir, unix.UMOUNT_NOFOLLOW) == nil {
+			err = unix.Rmdir(dir)
+		}
 	case errors.Is(err, unix.ENOTEMPTY) && depth > 0:
 		entries, _ := os.ReadDir(dir) // after an error, Rmdir fails
 		for _, e := range entries {

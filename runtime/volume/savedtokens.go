@@ -35,8 +35,14 @@ func (v *Volumes) savedTokenPath(p *corev1.Pod, vol corev1.Volume, source int) s
 
 // save ignores errors: a full disk must not keep a new token from its pod, and the next renewal tries again.
 func (h *tokenCache) save(path, token string) {
-	if h.cipher == nil || os.MkdirAll(filepath.Dir(path), 0o750) != nil ||
-		atomicfile.Write(path, h.cipher.SealFile(savedTokenName, []byte(token)), 0o600) != nil {
+	if h.cipher == nil {
+		return
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
+		return
+	}
+	encrypted := h.cipher.SealFile(savedTokenName, []byte(token))
+	if err := atomicfile.Write(path, encrypted, 0o600); err != nil {
 		return
 	}
 	time.AfterFunc(syncDelay, func() {

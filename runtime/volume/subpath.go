@@ -99,11 +99,13 @@ func openBeneath(root, sub string) (int, error) {
 		path := strings.Join(parts[:i+1], "/")
 		fd, err := openConfined(base, path)
 		if errors.Is(err, unix.ENOENT) {
-			if err = unix.Mkdirat(parent, part, 0o700); err == nil || errors.Is(err, unix.EEXIST) {
-				made := err == nil
-				if fd, err = openConfined(base, path); err == nil && made {
-					err = unix.Chmod(fmt.Sprintf("/proc/self/fd/%d", fd), st.Mode&0o7777)
-				}
+			err = unix.Mkdirat(parent, part, 0o700)
+			created := err == nil
+			if created || errors.Is(err, unix.EEXIST) {
+				fd, err = openConfined(base, path)
+			}
+			if created && err == nil { // through /proc, because fchmod rejects an O_PATH descriptor
+				err = unix.Chmod(fmt.Sprintf("/proc/self/fd/%d", fd), st.Mode&0o7777)
 			}
 		}
 		if parent != base {

@@ -114,7 +114,8 @@ func (h *tokenCache) get(ctx context.Context, p *corev1.Pod, path, savedPath str
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return "", err
 		}
-		if hasToken = len(text) > 0; hasToken {
+		if len(text) > 0 {
+			hasToken = true
 			t = token{text: string(text), renewAt: h.now().Add(rand.N(renewJitter))}
 			h.put(p.UID, path, t)
 		}

@@ -111,8 +111,9 @@ func (v *Volumes) setupAll(ctx context.Context, p *corev1.Pod, s api.Sources) (m
 	paths := map[string]external.Mount{}
 	var errs []error
 	if v.Storage != nil {
-		defer v.Storage.recordWriters(p, paths)
-		errs = append(v.Storage.setup(ctx, p, paths), v.Storage.External.Expect(p))
+		defer v.Storage.recordWriters(p, paths) // once paths is filled
+		errs = v.Storage.setup(ctx, p, paths)
+		errs = append(errs, v.Storage.External.Expect(p)) // starts driver registration if p is a CSI driver
 	}
 	for _, vol := range p.Spec.Volumes {
 		if err := ctx.Err(); err != nil {
@@ -249,7 +250,7 @@ func tmpfsOptions(p *corev1.Pod, e *corev1.EmptyDirVolumeSource) string {
 	for _, c := range p.Spec.Containers {
 		limit := c.Resources.Limits.Memory().Value()
 		if limit == 0 {
-			sum = 0
+			sum = 0 // one unlimited container makes the pod unlimited
 			break
 		}
 		sum += limit
@@ -291,7 +292,7 @@ func ensureHostPath(h *corev1.HostPathVolumeSource) error {
 			return wrong("a directory")
 		}
 	case corev1.HostPathFileOrCreate, corev1.HostPathFile:
-		if !is(0) {
+		if !is(0) { // a regular file has no type bits
 			return wrong("a file")
 		}
 	case corev1.HostPathSocket:
@@ -325,7 +326,8 @@ func (v *Volumes) mount(p *corev1.Pod, c corev1.Container, i int, paths map[stri
 		return vol.Name == m.Name && filePluginDir(vol) != ""
 	})
 	out.ReadOnly = out.ReadOnly || agentWritesFiles
-	out.Relabel = pod.SELinux(p, &c) != container.SELinux{} && v.managed(p, m.Name, from.Path)
+	hasSELinuxOptions := pod.SELinux(p, &c) != container.SELinux{}
+	out.Relabel = hasSELinuxOptions && v.managed(p, m.Name, from.Path)
 	if m.RecursiveReadOnly != nil && *m.RecursiveReadOnly == corev1.RecursiveReadOnlyEnabled {
 		return out, fmt.Errorf("recursiveReadOnly: Enabled is %w", ErrUnsupported)
 	}
@@ -344,7 +346,9 @@ func (v *Volumes) mount(p *corev1.Pod, c corev1.Container, i int, paths map[stri
 	}
 	for _, vol := range p.Spec.Volumes {
 		if vol.Name == m.Name && vol.Image != nil {
-			out.Image, out.SubPath, out.ReadOnly = vol.Image.Reference, sub, true
+			out.Image = vol.Image.Reference
+			out.SubPath = sub
+			out.ReadOnly = true
 			return out, nil
 		}
 	}
@@ -367,7 +371,12 @@ func (v *Volumes) mount(p *corev1.Pod, c corev1.Container, i int, paths map[stri
 // relabeled. Those of hostPath volumes and of other storage systems belong to others.
 func (v *Volumes) managed(p *corev1.Pod, name, path string) bool {
 	hostPath := slices.ContainsFunc(p.Spec.Volumes, func(vol corev1.Volume) bool { return vol.Name == name && vol.HostPath != nil })
-	return !hostPath && (strings.HasPrefix(path, filepath.Join(v.dir, string(p.UID))+"/") || strings.HasPrefix(path, disk.Dir(filepath.Dir(v.dir))+"/"))
+	if hostPath {
+		return false
+	}
+	podDir := filepath.Join(v.dir, string(p.UID))
+	dataDir := filepath.Dir(v.dir)
+	return strings.HasPrefix(path, podDir+"/") || strings.HasPrefix(path, disk.Dir(dataDir)+"/")
 }
 
 // subPath returns m's expanded and validated subPath, or "" for the whole volume.

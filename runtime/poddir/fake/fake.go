@@ -83,7 +83,7 @@ func (d *Dir) Ending(_ context.Context, uid types.UID) (pod.Ending, bool, error)
 	return end.Ending, ok, nil
 }
 
-// Pods returns the pods that have records or logs.
+// Pods returns the pods that have a saved termination, checkpoints or logs.
 func (d *Dir) Pods(context.Context) ([]types.UID, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -100,7 +100,7 @@ func (d *Dir) Pods(context.Context) ([]types.UID, error) {
 	return slices.Sorted(maps.Keys(all)), nil
 }
 
-// Remove deletes a pod's records and logs.
+// Remove deletes a pod's saved termination, checkpoints and logs.
 func (d *Dir) Remove(_ context.Context, uid types.UID) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -119,7 +119,8 @@ func (d *Dir) RemoveLog(_ context.Context, path string) error {
 	defer d.mu.Unlock()
 	d.removed = append(d.removed, path)
 	for uid, logs := range d.logs {
-		if delete(logs, path); len(logs) == 0 {
+		delete(logs, path)
+		if len(logs) == 0 {
 			delete(d.logs, uid)
 		}
 	}

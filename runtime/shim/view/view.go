@@ -54,7 +54,7 @@ func inSystemDir(path string) bool {
 
 // Blank creates an empty mount namespace and a symlink to it, which is valid while the returned file is open.
 func Blank(link string) (blank *os.File, err error) {
-	err = thread.Apart(func() (err error) {
+	err = thread.Apart(func() (err error) { // on an OS thread of its own, because it changes namespaces
 		if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
 			return err
 		}
@@ -66,6 +66,7 @@ func Blank(link string) (blank *os.File, err error) {
 			func() error { return unix.Mount("blank", "/proc", "tmpfs", 0, "mode=755") }, // any directory would do
 			func() error { return unix.Chdir("/proc") },
 			func() error { return unix.Mkdir("."+stagingDir, 0o755) },
+			// This stacks the old root on top of the new one, from where the next step detaches it.
 			func() error { return unix.PivotRoot(".", ".") },
 			func() error { return unix.Unmount(".", unix.MNT_DETACH) },
 		)
@@ -139,7 +140,9 @@ func cloneParts(paths []string) (parts []part, err error) {
 			return nil, fmt.Errorf("cannot bind %s into the mount namespace: it must be an absolute path other than / without symbolic links", path)
 		}
 	}
-	for _, path := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(systemDirs, paths)))) {
+	all := slices.Concat(systemDirs, paths)
+	slices.Sort(all) // a directory precedes the paths below it
+	for _, path := range slices.Compact(all) {
 		if slices.ContainsFunc(parts, func(above part) bool { return strings.HasPrefix(path, above.path+"/") }) {
 			continue
 		}

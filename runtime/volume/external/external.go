@@ -104,7 +104,13 @@ func (v *Volumes) Mount(ctx context.Context, p *corev1.Pod) (map[string]Mount, e
 func (v *Volumes) Has(uid types.UID, name string) bool {
 	var r struct{ Pod corev1.Pod }
 	text, err := os.ReadFile(v.config.Record(uid))
-	return err == nil && json.Unmarshal(text, &r) == nil && slices.ContainsFunc(r.Pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == name })
+	if err != nil {
+		return false
+	}
+	if err := json.Unmarshal(text, &r); err != nil {
+		return false
+	}
+	return slices.ContainsFunc(r.Pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == name })
 }
 
 // Unmount unmounts a pod's external volumes, if it has any.
@@ -113,7 +119,7 @@ func (v *Volumes) Unmount(ctx context.Context, uid types.UID) error {
 	if _, err := os.Stat(v.config.Record(uid)); errors.Is(err, fs.ErrNotExist) && errors.Is(dirErr, fs.ErrNotExist) {
 		return nil
 	}
-	return v.call(ctx, "Unmount", uid, new(bool))
+	return v.call(ctx, "Unmount", uid, new(bool)) // the reply is unused
 }
 
 // Pods returns the pods that have a directory in the kubelet directory.
@@ -134,7 +140,7 @@ func (v *Volumes) call(ctx context.Context, method string, args, reply any) erro
 	case <-ctx.Done():
 		return ctx.Err()
 	case c := <-mounter.Go(Service+"."+method, args, reply, nil).Done:
-		if c.Error != nil && !errors.As(c.Error, new(rpc.ServerError)) {
+		if c.Error != nil && !errors.As(c.Error, new(rpc.ServerError)) { // the connection failed, not the method
 			return fmt.Errorf("the mounter exited (see the agent's log for the cause): %w", c.Error)
 		}
 		return c.Error

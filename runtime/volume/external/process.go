@@ -52,9 +52,12 @@ func (v *Volumes) ensureMounter() (*rpc.Client, error) {
 
 // supervise restarts the mounter with backoff whenever it exits. wait blocks until the current process exits.
 func (v *Volumes) supervise(wait func() error) {
-	for pause := time.Duration(0); ; {
-		began, exitErr := time.Now(), wait()
-		if pause = backoff.Next(pause, time.Second, maxRestartDelay); time.Since(began) > maxRestartDelay {
+	var pause time.Duration
+	for {
+		began := time.Now()
+		exitErr := wait()
+		pause = backoff.Next(pause, time.Second, maxRestartDelay)
+		if time.Since(began) > maxRestartDelay { // a long run resets the backoff
 			pause = time.Second
 		}
 		select {
@@ -66,7 +69,8 @@ func (v *Volumes) supervise(wait func() error) {
 		v.mu.Lock()
 		next, err := v.start()
 		v.mu.Unlock()
-		if wait = next; err != nil {
+		wait = next
+		if err != nil { // treat a failed start as an immediate exit
 			wait = func() error { return err }
 		}
 	}
@@ -82,7 +86,8 @@ func (v *Volumes) start() (wait func() error, err error) {
 	defer theirs.Close()
 	settings, _ := json.Marshal(v.config.Settings)                                    // strings always encode
 	c := exec.CommandContext(v.lifetime, "/proc/self/exe", Command, string(settings)) // this version, whatever was installed since
-	c.Args[0], c.Stdin = "troupe-mounter", theirs
+	c.Args[0] = "troupe-mounter"                                                      // the name that ps shows
+	c.Stdin = theirs
 	stderr, err := c.StderrPipe()
 	if err := errors.Join(err, c.Start()); err != nil {
 		return nil, fmt.Errorf("start the mounter: %w", errors.Join(err, ours.Close()))

@@ -39,8 +39,10 @@ func (s sample) readOnly() bool { return s.fs.Flags&unix.ST_RDONLY != 0 }
 // A read-only volume that was never known to be writable is taken to be read-only on purpose.
 func (s sample) fault(users []int64, wasWritable bool) *Fault {
 	const expand = "delete files, or increase the PVC's storage request"
-	free, used := s.fs.Bavail*uint64(s.fs.Bsize), (s.fs.Blocks-s.fs.Bfree)*uint64(s.fs.Bsize)
-	size := free + used
+	blockSize := uint64(s.fs.Bsize)
+	free := s.fs.Bavail * blockSize
+	used := (s.fs.Blocks - s.fs.Bfree) * blockSize
+	size := free + used // without the blocks that are reserved for root
 	switch {
 	case s.hostFull:
 		return &Fault{Code: "VolumeHostFull", Text: "has no reserved space, and the node's disk that holds it is full: free disk space on the node, or move the volume"}
@@ -82,7 +84,8 @@ func (s sample) advisoryFault(v Volume) *Fault {
 // deniesAllWrites reports whether users can write neither to the root directory nor below it, because it is empty or only
 // its owner can enter it.
 func (s sample) deniesAllWrites(users []int64) bool {
-	return s.deniesWrites(users) && (s.empty || s.root.Mode&0o011 == 0)
+	onlyOwnerEnters := s.root.Mode&(unix.S_IXGRP|unix.S_IXOTH) == 0
+	return s.deniesWrites(users) && (s.empty || onlyOwnerEnters)
 }
 
 // localFileSystems decide access by owner and mode. A file server can map users instead.

@@ -84,10 +84,12 @@ func (c *Checker) start(volumes []Volume) (probes []*probe) {
 	for _, v := range volumes {
 		p := previous[v.Path]
 		if p == nil || p.finished() {
-			p = &probe{deadline: time.Now().Add(probeTimeout), done: make(chan struct{}), wasWritable: v.Own || p != nil && p.wasWritable}
+			wasWritable := v.Own || (p != nil && p.wasWritable)
+			p = &probe{deadline: time.Now().Add(probeTimeout), done: make(chan struct{}), wasWritable: wasWritable}
 			go p.run(v)
 		}
-		c.probes[v.Path], probes = p, append(probes, p)
+		c.probes[v.Path] = p
+		probes = append(probes, p)
 	}
 	return probes
 }
@@ -99,8 +101,11 @@ func (p *probe) run(v Volume) {
 	if errors.Is(s.err, os.ErrNotExist) || errors.Is(s.err, os.ErrPermission) || errors.Is(s.err, unix.EINTR) {
 		return
 	}
-	p.wasWritable = p.wasWritable || s.err == nil && !s.readOnly()
-	if p.fault = s.advisoryFault(v); !v.HostPath {
+	if s.err == nil && !s.readOnly() {
+		p.wasWritable = true
+	}
+	p.fault = s.advisoryFault(v)
+	if !v.HostPath { // a definite fault takes precedence
 		p.fault = cmp.Or(s.fault(v.Users, p.wasWritable), p.fault)
 	}
 }
@@ -114,7 +119,9 @@ func measure(v Volume) (s sample) {
 	if s.err = cmp.Or(unix.Statfs(v.Path, &s.fs), unix.Stat(v.Path, &s.root)); s.err != nil {
 		return s
 	}
-	if s.fs.Type == unix.EXT4_SUPER_MAGIC { // after a shutdown, it still serves both calls from memory
+	if s.fs.Type == unix.EXT4_SUPER_MAGIC {
+		// An ext4 file system that was shut down still serves statfs and stat from memory. Reading any extended
+		// attribute, even a missing one, reveals the failure.
 		if _, err := unix.Getxattr(v.Path, "user.troupe", nil); errors.Is(err, unix.EIO) {
 			s.err = err
 		}

@@ -42,8 +42,12 @@ type mounter struct {
 
 // Mount returns when all volumes of a pod are mounted.
 func (m *mounter) Mount(p *corev1.Pod, mounts *map[string]external.Mount) (err error) {
-	if *mounts, err = m.pods.add(p); err != nil || len(*mounts) == len(p.Spec.Volumes) {
+	*mounts, err = m.pods.add(p)
+	if err != nil {
 		return err
+	}
+	if len(*mounts) == len(p.Spec.Volumes) { // an earlier call has mounted them all
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(m.ctx, callTimeout)
 	defer cancel()
@@ -73,13 +77,15 @@ func (m *mounter) Mount(p *corev1.Pod, mounts *map[string]external.Mount) (err e
 // Unmount returns when a pod's volumes are unmounted and its directory is removed.
 func (m *mounter) Unmount(uid types.UID, done *bool) error {
 	err := m.pods.drop(uid)
-	if err == nil {
-		*done = wait.PollUntilContextTimeout(m.ctx, tick, callTimeout, false, func(context.Context) (bool, error) {
-			err = m.removePodDir(uid)
-			return err == nil, nil
-		}) == nil
+	if err != nil {
+		return err
 	}
-	return err
+	pollErr := wait.PollUntilContextTimeout(m.ctx, tick, callTimeout, false, func(context.Context) (bool, error) {
+		err = m.removePodDir(uid)
+		return err == nil, nil
+	})
+	*done = pollErr == nil
+	return err // of the last attempt
 }
 
 // removePodDir removes a pod's directory once the manager has unmounted its volumes. It never deletes volume data.
@@ -94,7 +100,7 @@ func (m *mounter) removePodDir(uid types.UID) error {
 	}
 	var removable []string
 	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error { // a missed entry makes the removal of its parent fail
-		if err == nil && (e.IsDir() || e.Name() == "vol_data.json") {
+		if err == nil && (e.IsDir() || e.Name() == "vol_data.json") { // the CSI plugin's metadata
 			removable = append(removable, path)
 		}
 		return nil

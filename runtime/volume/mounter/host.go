@@ -158,7 +158,7 @@ func (h *host) WaitForCacheSync() error {
 
 // SetKubeletError implements [volume.KubeletVolumeHost].
 func (h *host) SetKubeletError(err error) {
-	if err == nil { // happens only once
+	if err == nil { // the CSI plugin clears its error once, when it has initialized the CSINode
 		close(h.registered)
 	}
 }

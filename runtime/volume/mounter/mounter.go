@@ -60,7 +60,8 @@ func Serve(ctx context.Context, s external.Settings, conn io.ReadWriteCloser) er
 	), nil, h); err != nil {
 		return err
 	}
-	manager := volumemanager.NewVolumeManager(true, types.NodeName(s.Node), pods, pods, client, plugins, h.mounter, h.GetHostUtil(),
+	const controllerAttachDetachEnabled = true
+	manager := volumemanager.NewVolumeManager(controllerAttachDetachEnabled, types.NodeName(s.Node), pods, pods, client, plugins, h.mounter, h.GetHostUtil(),
 		h.GetPodsDir(), h.events, volumepathhandler.NewBlockVolumePathHandler())
 	drivers := pluginmanager.NewPluginManager(filepath.Join(s.Dir, external.RegistryDir), h.events)
 	drivers.AddHandler(registration.CSIPlugin, csi.PluginHandler)
