@@ -32,7 +32,7 @@ type admission struct {
 	authorizer authorizer.Authorizer
 	audiences  []string // of tokens for this API
 
-	network     clusternet.Options
+	network     clusternet.Options // decides which addresses and plugins have an effect
 	externalIPs ExternalIPs
 	features    []Admission // hooks that Troupe's features register
 }
@@ -147,9 +147,19 @@ func (a admission) checkBuiltIn(ctx context.Context, req kadmission.Attributes) 
 		err = a.restrictNodeTokenRequest(ctx, req)
 	}
 	if err == nil {
-		err = cmp.Or(rejectNodeIdentityCSR(req), restrictNodeWrites(req), protectAtMostOnce(req), checkNodeAnnotations(req), a.keepOffWitnesses(req),
-			a.runFeatureChecks(ctx, req), protectRevocation(req), protectTroupeGroup(req), a.authorizeBackupHooks(ctx, req),
-			a.checkControllerSelector(req))
+		// All checks run, and the first error is reported.
+		err = cmp.Or(
+			rejectNodeIdentityCSR(req),
+			restrictNodeWrites(req),
+			protectAtMostOnce(req),
+			checkNodeAnnotations(req),
+			a.keepOffWitnesses(req),
+			a.runFeatureChecks(ctx, req),
+			protectRevocation(req),
+			protectTroupeGroup(req),
+			a.authorizeBackupHooks(ctx, req),
+			a.checkControllerSelector(req),
+		)
 	}
 	if err == nil && o != nil {
 		err = a.checkPodSecurity(ctx, req, o, namespace)

@@ -88,7 +88,7 @@ func (a admission) keepOffWitnesses(req kadmission.Attributes) error {
 	if !ok {
 		return nil
 	}
-	o, _ := record.Object() // a witness also rejects pods itself
+	o, _ := record.Object() // after an error the pod is admitted, and a witness rejects it itself
 	if n, _ := o.(*corev1.Node); witness.Is(n) {
 		return kadmission.NewForbidden(req, fmt.Errorf("node %s is a witness, which runs no pods: choose another node", name))
 	}

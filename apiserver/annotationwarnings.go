@@ -23,7 +23,8 @@ func warnAboutAnnotations(ctx context.Context, req kadmission.Attributes, o api.
 		return
 	}
 	_, isPod := o.(*corev1.Pod)
-	if editsPod := isPod && req.GetOperation() == kadmission.Update; !editsPod && annotations.Inherited(o) {
+	editsPod := isPod && req.GetOperation() == kadmission.Update
+	if !editsPod && annotations.Inherited(o) { // copied from the object's controller
 		return
 	}
 	for _, f := range annotations.Check(o) {

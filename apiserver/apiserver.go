@@ -249,7 +249,15 @@ func (s *Server) Handler(grpc http.Handler) http.Handler {
 	if grpc == nil {
 		return s.handler
 	}
-	calls := withoutImpersonatedPrefix(s.withCallAuditInfo(s.withAuthentication(s.withAudit(withCallAuditStatus(s.withCallImpersonation(s.withCallLimit(withCallReadDeadline(grpc))))))))
+	// As in withFilterChain, the last filter listed runs first.
+	calls := withCallReadDeadline(grpc)
+	calls = s.withCallLimit(calls)
+	calls = s.withCallImpersonation(calls)
+	calls = withCallAuditStatus(calls)
+	calls = s.withAudit(calls)
+	calls = s.withAuthentication(calls)
+	calls = s.withCallAuditInfo(calls)
+	calls = withoutImpersonatedPrefix(calls)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if isGRPC(r) {
 			calls.ServeHTTP(newTimeoutWriter(w, writeTimeout), r)

@@ -17,7 +17,7 @@ func (s *Server) withAudit(h http.Handler) http.Handler {
 	if log == nil {
 		return h
 	}
-	audited := filters.WithAudit(h, log, log, longRunning)
+	audited := filters.WithAudit(h, log, log, longRunning) // log is both the sink and the policy
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if log.On() {
 			audited.ServeHTTP(w, r)

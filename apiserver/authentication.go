@@ -50,11 +50,15 @@ func (s *Server) withAuthentication(h http.Handler) http.Handler {
 // authenticate returns the request's user. A client certificate takes precedence over a bearer
 // token. With neither, the user is anonymous on a TLS port and [Config.Local] on the unix socket.
 func (s *Server) authenticate(r *http.Request) (who user.Info, err error) {
-	if r.TLS != nil {
-		if who, err = s.config.Identify(r.TLS); err == nil && userName(who) != user.Anonymous {
+	switch {
+	case r.TLS != nil:
+		who, err = s.config.Identify(r.TLS)
+		if err == nil && userName(who) != user.Anonymous {
 			return who, nil
 		}
-	} else if who = s.config.Local; who == nil {
+	case s.config.Local != nil:
+		who = s.config.Local
+	default:
 		who = rootUser
 	}
 	tokenAuthenticator := s.tokens
@@ -68,7 +72,7 @@ func (s *Server) authenticate(r *http.Request) (who user.Info, err error) {
 	case tokenErr != nil:
 		return nil, fmt.Errorf("invalid bearer token: %w", tokenErr)
 	}
-	return who, err
+	return who, err // there is no token, so the result for the connection applies
 }
 
 // tokenUser is a user who is authenticated by a token or impersonated in a gRPC call, and who

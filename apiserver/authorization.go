@@ -67,7 +67,8 @@ func (s *Server) newAuthorizer() *rights.Judge {
 		return isMetricsPath, s.metricsPublic.Load()
 	}}
 	if s.config.Store != nil {
-		c.Objects, c.Mounts = s.config.Store.Hub(), s.isVolumeRequest
+		c.Objects = s.config.Store.Hub() // the local replica
+		c.Mounts = s.isVolumeRequest
 	}
 	return rights.New(c)
 }

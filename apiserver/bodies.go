@@ -29,7 +29,8 @@ func withBodyChecks(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		info, _ := request.RequestInfoFrom(r.Context())
 		selfReview := rights.IsSelfReview(info.APIGroup, info.Resource)
-		if info.Subresource == "proxy" || !selfReview && !decodedAsYAML(r) { // a proxied body is not decoded
+		needsChecks := selfReview || decodedAsYAML(r)
+		if info.Subresource == "proxy" || !needsChecks { // a proxied body is not decoded
 			h.ServeHTTP(w, r)
 			return
 		}

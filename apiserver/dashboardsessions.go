@@ -63,8 +63,11 @@ func (s *Server) checkSessionSecret(req kadmission.Attributes) error {
 // isDashboard reports whether r is routed to the dashboard. Like the router, it uses the escaped path.
 // The router responds to dot segments with a redirect.
 func (s *Server) isDashboard(r *http.Request) bool {
-	return strings.HasPrefix(r.URL.Path, strings.TrimSuffix(sources.Path, "/")) && s.config.Also[sources.Path] != nil &&
-		strings.HasPrefix(r.URL.EscapedPath()+"/", sources.Path)
+	if !strings.HasPrefix(r.URL.Path, strings.TrimSuffix(sources.Path, "/")) { // a cheap check for most requests
+		return false
+	}
+	dashboardEnabled := s.config.Also[sources.Path] != nil
+	return dashboardEnabled && strings.HasPrefix(r.URL.EscapedPath()+"/", sources.Path)
 }
 
 func (s *Server) isLinkRequest(r *http.Request) bool {
@@ -99,7 +102,8 @@ func (s *Server) withDashboardSessions(h http.Handler) http.Handler {
 			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(headerTimeout))
 			r.Body = http.MaxBytesReader(w, r.Body, maxDashboardBody)
 		}
-		switch _, inProcess := request.UserFrom(r.Context()); {
+		_, inProcess := request.UserFrom(r.Context()) // only those requests have a user before authentication
+		switch {
 		case inProcess || s.sessions == nil:
 		case s.isLinkRequest(r):
 			r = r.WithContext(context.WithValue(r.Context(), credentialKey{}, s.credentialOf(r)))
@@ -119,8 +123,9 @@ func (s *Server) credentialOf(r *http.Request) sessions.Credential {
 	c := sessions.Credential{Impersonation: r.Header.Clone()}
 	maps.DeleteFunc(c.Impersonation, func(name string, values []string) bool { return !isImpersonationHeader(name, values) })
 	who, err := s.authenticate(r.Clone(r.Context())) // on a clone, because authentication removes the token
-	switch _, hasToken := who.(*tokenUser); {
-	case err != nil:
+	_, hasToken := who.(*tokenUser)
+	switch {
+	case err != nil: // withAuthentication rejects the request next
 	case hasToken:
 		c.Authorization = r.Header.Get("Authorization")
 	case r.TLS != nil:
@@ -190,8 +195,9 @@ func (s *Server) newDashboardLink(ctx context.Context) (*dashboardlink.Link, *ap
 	if rights.IsMachine(viewer) {
 		return nil, apierrors.NewForbidden(schema.GroupResource{}, "", errors.New(rights.OfMachine))
 	}
-	if err := s.Viewer(ctx).RequireSome("pods"); err != nil {
-		return nil, apierrors.NewForbidden(schema.GroupResource{}, "", errors.New(strings.TrimPrefix(status.Convert(err).Message(), "forbidden: ")))
+	if err := s.Viewer(ctx).RequireSome("pods"); err != nil { // in at least one namespace
+		reason := strings.TrimPrefix(status.Convert(err).Message(), "forbidden: ") // NewForbidden adds the prefix again
+		return nil, apierrors.NewForbidden(schema.GroupResource{}, "", errors.New(reason))
 	}
 	c, ok := ctx.Value(credentialKey{}).(sessions.Credential)
 	if !ok || s.config.Identify == nil {

@@ -75,12 +75,13 @@ func (s *Server) serveDeletedLog(w http.ResponseWriter, r *http.Request, namespa
 	}
 	if r.URL.Query().Get(deletedParameter) == "containers" {
 		w.Header().Set("Content-Type", "text/plain")
-		for _, started := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-			fmt.Fprintln(w, started.Name)
+		for _, container := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+			fmt.Fprintln(w, container.Name)
 		}
 		return nil
 	}
-	if c.UID, c.Name = string(pod.UID), options.Container; c.Name == "" {
+	c.UID = string(pod.UID)
+	if c.Name == "" {
 		c.Name = defaultContainerOf(pod)
 	}
 	if _, err := resolveContainerName(pod, c.Name); err != nil {
@@ -93,7 +94,7 @@ func (s *Server) serveDeletedLog(w http.ResponseWriter, r *http.Request, namespa
 		r.URL.RawQuery = query.Encode()
 		r.Header.Set(deletedUIDHeader, c.UID)
 		if !relay.localOrForward(w, r, pod.Spec.NodeName, "the log of deleted pod "+name) {
-			return nil
+			return nil // the pod was on another node, and the relay has responded
 		}
 	}
 	return s.copyDeletedLog(w, r, c, options)

@@ -65,7 +65,8 @@ func (s *Server) ObserveDenials(ctx context.Context) (found []*messages.Observat
 // denialReason explains a denied request and how to grant it. It is a warning if the denials persist.
 func denialReason(pod podIdentity, f repeats.Failure[deniedRequest]) *messages.Reason {
 	d := f.Key
-	resource := strings.TrimSuffix(strings.TrimSuffix(d.resource+"."+d.group, ".")+"/"+d.subresource, "/")
+	resource := strings.TrimSuffix(d.resource+"."+d.group, ".")    // RESOURCE[.GROUP]
+	resource = strings.TrimSuffix(resource+"/"+d.subresource, "/") // and [/SUBRESOURCE]
 	scope, grant := "at the cluster scope", "a ClusterRole and a ClusterRoleBinding"
 	if d.namespace != "" {
 		scope, grant = "in the namespace "+d.namespace, "a Role and a RoleBinding there"
@@ -74,5 +75,6 @@ func denialReason(pod podIdentity, f repeats.Failure[deniedRequest]) *messages.R
 	if f.Persistent() {
 		r = why.Warn(r)
 	}
-	return why.Of("its app", why.Since(r, f.First, time.Time{}))
+	r = why.Since(r, f.First, time.Time{})
+	return why.Of("its app", r) // the subject of the sentence
 }

@@ -97,7 +97,7 @@ func (d *apiDiscovery) list(r *http.Request) ([]metav1.APIGroup, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	header, document := getInProcess(d.named, r, "/apis", http.Header{"Accept": {clientdiscovery.AcceptV2}, "If-None-Match": {d.etag}})
-	if len(document) == 0 {
+	if len(document) == 0 { // not modified
 		return d.groups, nil
 	}
 	var all apidiscovery.APIGroupDiscoveryList
@@ -110,7 +110,7 @@ func (d *apiDiscovery) list(r *http.Request) ([]metav1.APIGroup, error) {
 		for _, v := range group.Versions {
 			g.Versions = append(g.Versions, metav1.GroupVersionForDiscovery{GroupVersion: group.Name + "/" + v.Version, Version: v.Version})
 		}
-		g.PreferredVersion = g.Versions[0]
+		g.PreferredVersion = g.Versions[0] // they are sorted by priority
 		groups = append(groups, g)
 	}
 	d.etag, d.groups = header.Get("ETag"), groups

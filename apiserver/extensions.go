@@ -36,24 +36,28 @@ func (s *Server) withAggregation(h http.Handler) http.Handler {
 			h.ServeHTTP(w, r)
 			return
 		}
-		withMetricsFallback(serveAfter(s.aggregator.Wait, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			h, why := s.aggregator.Handler(), aggregation.Unavailable(apiService)
-			if h == nil && why == "" {
+		proxy := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			aggregator := s.aggregator.Handler()
+			why := aggregation.Unavailable(apiService)
+			if aggregator == nil && why == "" {
 				why = "this node does not proxy requests to extension API servers: send the request to a server node"
 			}
 			if why != "" {
 				writeStatus(w, apierrors.NewServiceUnavailable(why).Status())
 				return
 			}
-			h.ServeHTTP(w, r)
-		})), h).ServeHTTP(w, r)
+			aggregator.ServeHTTP(w, r)
+		})
+		proxyOnceStarted := serveAfter(s.aggregator.Wait, proxy)
+		withMetricsFallback(proxyOnceStarted, h).ServeHTTP(w, r)
 	})
 }
 
 // groupVersionOfPath returns the group version in an /apis or /openapi/v3/apis path, or the zero value.
 func groupVersionOfPath(path string) schema.GroupVersion {
 	path = strings.TrimPrefix(path, "/openapi/v3")
-	if steps := strings.SplitN(path, "/", 5); len(steps) >= 4 && steps[1] == "apis" {
+	steps := strings.SplitN(path, "/", 5) // "", "apis", GROUP, VERSION, the rest
+	if len(steps) >= 4 && steps[1] == "apis" {
 		return schema.GroupVersion{Group: steps[2], Version: steps[3]}
 	}
 	return schema.GroupVersion{}

@@ -16,7 +16,7 @@ import (
 // ExternalIPs is the policy for the externalIPs of Services. It applies only to addresses
 // that a request adds, so a stored Service can always be updated.
 type ExternalIPs struct {
-	Ranges api.Ranges // addresses in them are invalid
+	Ranges api.Ranges // reserved address ranges, in which an external IP is invalid
 	Deny   bool       // enables Kubernetes' admission plugin DenyServiceExternalIPs
 }
 
@@ -28,7 +28,8 @@ func externalIPsOf(svc *core.Service) []string {
 	return svc.Spec.ExternalIPs
 }
 
-// RejectExternalIPs rejects the new externalIPs of a Service for which reserved describes a range.
+// RejectExternalIPs rejects the new externalIPs of a Service that are reserved. reserved returns a description of
+// the range that contains ip, or "" if ip is allowed.
 func RejectExternalIPs(req kadmission.Attributes, reserved func(ip string) string) error {
 	svc, ok := req.GetObject().(*core.Service)
 	if !ok || req.GetSubresource() != "" {
@@ -49,9 +50,13 @@ func RejectExternalIPs(req kadmission.Attributes, reserved func(ip string) strin
 
 func (e ExternalIPs) validate(ctx context.Context, req kadmission.Attributes) error {
 	_, isService := req.GetObject().(*core.Service)
-	if err := RejectExternalIPs(req, e.Ranges.Containing); err != nil || !e.Deny || !isService {
+	if err := RejectExternalIPs(req, e.Ranges.Containing); err != nil {
 		return err
 	}
+	if !e.Deny || !isService {
+		return nil
+	}
+	// The plugin's constructor is not exported, so get it through a registry.
 	plugins := kadmission.NewPlugins()
 	denyserviceexternalips.Register(plugins)
 	plugin, err := plugins.InitPlugin(denyserviceexternalips.PluginName, nil, kadmission.PluginInitializers{})

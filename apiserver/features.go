@@ -49,7 +49,7 @@ func (a admission) gateFeatures(ctx context.Context, req kadmission.Attributes, 
 			err = a.enableFeature(ctx, req, features.UserNamespaces)
 		}
 	}
-	if unsupported := (*features.UnsupportedError)(nil); errors.As(err, &unsupported) {
+	if _, unsupported := errors.AsType[*features.UnsupportedError](err); unsupported {
 		return kadmission.NewForbidden(req, err)
 	}
 	return err
@@ -58,7 +58,7 @@ func (a admission) gateFeatures(ctx context.Context, req kadmission.Attributes, 
 // enableFeature records that the cluster requires f. A dry run only checks that all nodes support it.
 func (a admission) enableFeature(ctx context.Context, req kadmission.Attributes, f features.Feature) error {
 	if req.IsDryRun() {
-		_, err := features.Enable(a.store.Hub(), f)
+		_, err := features.Enable(a.store.Hub(), f) // returns the change without storing it
 		return err
 	}
 	return a.store.EnableFeature(ctx, f)
@@ -71,7 +71,7 @@ func (a admission) checkRequiredFeatures(ns *corev1.Namespace) error {
 		return fmt.Errorf("annotation %s: unknown features %q: leave this annotation unchanged", features.Annotation, unknown)
 	}
 	for _, name := range names {
-		if _, err := features.Enable(a.store.Hub(), features.Feature(name)); err != nil {
+		if _, err := features.Enable(a.store.Hub(), features.Feature(name)); err != nil { // only checks; nothing is stored
 			return err
 		}
 	}

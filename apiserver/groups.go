@@ -53,7 +53,7 @@ func (s *Server) install() error {
 	core := storages[corev1.SchemeGroupVersion]
 	maps.Copy(core, streams(s.config.Store, s.config.Streams))
 	maps.Copy(core, proxies(s.config.Store, s.config.Pods))
-	relay, _ := s.config.Streams.(*Relay)
+	relay, _ := s.config.Streams.(*Relay) // nil if requests cannot be forwarded to other nodes
 	core["nodes/proxy"] = &nodeProxy{store: s.config.Store, metrics: s.config.Metrics, relay: relay}
 	core["componentstatuses"] = components(s.config.Store)
 	maps.Copy(storages, s.reviews())
@@ -92,11 +92,11 @@ func (s *Server) installGroup(d *apiDiscovery, versions map[schema.GroupVersion]
 	typeConverter managedfields.TypeConverter,
 ) error {
 	ordered := slices.Collect(maps.Keys(versions))
-	preferred := scheme.PrioritizedVersionsForGroup(ordered[0].Group)
+	preferred := scheme.PrioritizedVersionsForGroup(ordered[0].Group) // all have the same group
 	slices.SortFunc(ordered, func(a, b schema.GroupVersion) int {
 		return cmp.Compare(slices.Index(preferred, a), slices.Index(preferred, b))
 	})
-	served := map[string][]string{}
+	served := map[string][]string{} // the versions of each resource
 	for _, gv := range ordered {
 		for path := range versions[gv] {
 			served[path] = append(served[path], gv.Version)

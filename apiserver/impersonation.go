@@ -60,6 +60,7 @@ func (s *Server) withCallImpersonation(h http.Handler) http.Handler {
 			h.ServeHTTP(w, r)
 			return
 		}
+		// gRPC metadata keys cannot contain all characters of an extra's name, so the client sends HEADER=VALUE.
 		for _, extra := range r.Header.Values("Troupe-Impersonate-Extra") {
 			if name, value, _ := strings.Cut(extra, "="); strings.HasPrefix(name, "Impersonate-Extra-") {
 				r.Header.Add(name, value)
@@ -71,8 +72,10 @@ func (s *Server) withCallImpersonation(h http.Handler) http.Handler {
 			who, _ := request.UserFrom(r.Context())
 			h.ServeHTTP(w, r.WithContext(request.WithUser(r.Context(), &tokenUser{Info: who, impersonated: true})))
 		})
+		// Kubernetes' filter either calls next or writes a REST error, which must be translated for gRPC.
 		refusal := &responseRecorder{header: http.Header{}}
-		if impersonation.WithImpersonation(next, s.authorizer, s.codecs).ServeHTTP(refusal, r); !allowed {
+		impersonation.WithImpersonation(next, s.authorizer, s.codecs).ServeHTTP(refusal, r)
+		if !allowed {
 			rejectGRPC(w, http.StatusForbidden, codes.PermissionDenied, statusMessage(refusal.body))
 		}
 	})

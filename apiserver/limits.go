@@ -67,7 +67,7 @@ func clientOf(r *http.Request) (c client, exempt bool) {
 		c.level, c.user = anonymousLevel, "anonymous clients at "+host
 	case namespace == metav1.NamespaceSystem || slices.Contains(who.GetGroups(), user.NodesGroup):
 		c.level = systemLevel
-	case err == nil:
+	case err == nil: // any other service account
 		c.flow = fmt.Sprintf("the service accounts of namespace %q", namespace)
 	}
 	c.flow = cmp.Or(c.flow, c.user)
@@ -99,6 +99,7 @@ func (l *limiter) acquire(c client, kind, seats int) (release func(), err error)
 	if err := l.check(c, kind); err != nil {
 		return nil, err
 	}
+	// Compact avoids counting twice for a user who is a flow of its own.
 	counters := slices.Compact([]counter{{c.level, kind, ""}, {c.level, kind, c.flow}, {c.level, kind, c.user}})
 	l.add(counters, seats)
 	return func() {
@@ -110,8 +111,13 @@ func (l *limiter) acquire(c client, kind, seats int) (release func(), err error)
 
 // check returns why c cannot start another request of this kind.
 func (l *limiter) check(c client, kind int) error {
-	reads, writes, watches := cmp.Or(l.reads, maxReads), cmp.Or(l.writes, maxWrites), cmp.Or(l.watches, maxWatches)
-	byLevel, byFlow, byUser := l.used[counter{c.level, kind, ""}], l.used[counter{c.level, kind, c.flow}], l.used[counter{c.level, kind, c.user}]
+	reads := cmp.Or(l.reads, maxReads)
+	writes := cmp.Or(l.writes, maxWrites)
+	watches := cmp.Or(l.watches, maxWatches)
+	// The seats in use.
+	byLevel := l.used[counter{c.level, kind, ""}]
+	byFlow := l.used[counter{c.level, kind, c.flow}]
+	byUser := l.used[counter{c.level, kind, c.user}]
 	// A flow gets a read or write seat only while it holds fewer than are free. One flow can
 	// thus take half of the seats, the next one half of the rest, and so on.
 	switch {
@@ -134,7 +140,8 @@ func (l *limiter) add(counters []counter, seats int) {
 		l.used = map[counter]int{}
 	}
 	for _, c := range counters {
-		if l.used[c] += seats; l.used[c] == 0 {
+		l.used[c] += seats
+		if l.used[c] == 0 {
 			delete(l.used, c)
 		}
 	}
@@ -163,7 +170,7 @@ func (s *Server) withLimit(h http.Handler) http.Handler {
 			info, _ := request.RequestInfoFrom(r.Context())
 			seats := 1
 			if info.Verb == "deletecollection" {
-				seats = storage.DeleteCollectionWorkers // each has a write in the registry's queue
+				seats = storage.DeleteCollectionWorkers // each worker has one write in progress
 			}
 			release, err := s.limiter.acquire(c, requestKind(r, info), seats)
 			if err != nil {

@@ -223,7 +223,7 @@ func podMetrics(o runtime.Object, usage *pod.Usage) (m metrics.PodMetrics, ok bo
 
 func nodeMetrics(o runtime.Object, usage *pod.Usage) (m metrics.NodeMetrics, ok bool) {
 	n := o.(*core.Node)
-	if usage.Node.Window <= 0 {
+	if usage.Node.Window <= 0 { // not measured yet
 		return m, false
 	}
 	return metrics.NodeMetrics{

@@ -47,7 +47,8 @@ func (s *successWriter) WriteHeader(code int) {
 	if s.code != 0 || code < http.StatusOK {
 		return
 	}
-	if s.code = code; !s.failed() {
+	s.code = code
+	if !s.failed() {
 		maps.Copy(s.to.Header(), s.header)
 		s.to.WriteHeader(code)
 	}
@@ -55,8 +56,9 @@ func (s *successWriter) WriteHeader(code int) {
 
 // Write implements [http.ResponseWriter].
 func (s *successWriter) Write(b []byte) (int, error) {
-	if s.WriteHeader(http.StatusOK); s.failed() {
-		return len(b), nil
+	s.WriteHeader(http.StatusOK) // unless a status is already set
+	if s.failed() {
+		return len(b), nil // discard the error's body
 	}
 	return s.to.Write(b)
 }

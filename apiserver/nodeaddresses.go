@@ -11,8 +11,8 @@ import (
 )
 
 // keepAgentAddresses keeps the agent's InternalIPs at the start of a Node's addresses. A cloud
-// controller manager periodically replaces the whole list, and never knows the mesh address. If
-// the agent had to restore them, routes to the node would break each time. Agents do not write
+// controller manager periodically replaces the whole list, and never knows the WireGuard address. If
+// the agent had to restore its addresses, routes to the node would break each time. Agents do not write
 // through admission, so they can change these addresses.
 func keepAgentAddresses(req kadmission.Attributes) {
 	stored, _ := req.GetOldObject().(*core.Node)

@@ -41,7 +41,7 @@ func (p *nodeProxy) Destroy() {}
 
 // NewConnectOptions implements [rest.Connecter].
 func (p *nodeProxy) NewConnectOptions() (runtime.Object, bool, string) {
-	return p.New(), true, "path"
+	return p.New(), true, "path" // the rest of the URL goes into the option "path"
 }
 
 // ConnectMethods implements [rest.Connecter].
@@ -62,7 +62,9 @@ func (p *nodeProxy) Connect(ctx context.Context, id string, in runtime.Object, a
 	if err != nil {
 		return nil, err
 	}
-	if published := node.(*corev1.Node).Status.DaemonEndpoints.KubeletEndpoint.Port; port != "" && port != kubeletPort && port != fmt.Sprint(published) {
+	publishedPort := node.(*corev1.Node).Status.DaemonEndpoints.KubeletEndpoint.Port
+	validPort := port == "" || port == kubeletPort || port == fmt.Sprint(publishedPort)
+	if !validPort {
 		return nil, invalid
 	}
 	path := "/" + strings.TrimPrefix(in.(*core.NodeProxyOptions).Path, "/")

@@ -45,8 +45,11 @@ func (a admission) restrictNodeTokenRequest(ctx context.Context, req kadmission.
 func (s *Server) isVolumeRequest(a authorizer.Attributes) bool {
 	node, isNode := nodeidentifier.NewDefaultNodeIdentifier().NodeIdentity(a.GetUser())
 	hub := s.config.Store.Hub()
+	if !isNode {
+		return false
+	}
 	// A certificate from a CertificateSigningRequest can have a node's name, but not its machine ID.
-	if !isNode || rights.Known(hub, pki.Identity{Node: node, Machine: a.GetUser().GetUID()}) != nil {
+	if err := rights.Known(hub, pki.Identity{Node: node, Machine: a.GetUser().GetUID()}); err != nil {
 		return false
 	}
 	resource := schema.GroupResource{Group: a.GetAPIGroup(), Resource: a.GetResource()}.String()
@@ -57,7 +60,8 @@ func (s *Server) isVolumeRequest(a authorizer.Attributes) bool {
 func restrictNodeWrites(req kadmission.Attributes) error {
 	node, isNode := nodeidentifier.NewDefaultNodeIdentifier().NodeIdentity(req.GetUserInfo())
 	resource := req.GetResource().GroupResource().String()
-	if !isNode || slices.Contains(req.GetUserInfo().GetGroups(), pki.MastersGroup) || !slices.Contains([]string{"nodes", api.CSINodes, api.Claims}, resource) {
+	restrictedUser := isNode && !slices.Contains(req.GetUserInfo().GetGroups(), pki.MastersGroup)
+	if !restrictedUser || !slices.Contains([]string{"nodes", api.CSINodes, api.Claims}, resource) {
 		return nil
 	}
 	var old api.Object
@@ -85,7 +89,7 @@ func rejectNodeIdentityCSR(req kadmission.Attributes) error {
 	}
 	csr, err := certificates.ParseCSR(r.Spec.Request)
 	if err != nil {
-		return nil //nolint:nilerr // Kubernetes' own rules say what is wrong with it
+		return nil //nolint:nilerr // Kubernetes' own validation rejects the request
 	}
 	for _, u := range csr.URIs {
 		if pki.Names(u) {

@@ -37,7 +37,7 @@ func documentedGroups() (groups []string) {
 	}
 	for _, f := range files {
 		if name, ok := strings.CutSuffix(f.Name(), ".json.gz"); ok {
-			groups = append(groups, strings.ReplaceAll(name, "__", "/"))
+			groups = append(groups, strings.ReplaceAll(name, "__", "/")) // file names have "__" for "/"
 		}
 	}
 	return groups
@@ -116,10 +116,12 @@ func (s *Server) addAggregated(r *http.Request, all v3Index) {
 	var extensionIndex struct {
 		Paths v3Index `json:"paths"`
 	}
-	if _, body := getInProcess(h, r, "/openapi/v3", http.Header{"Accept": {"application/json"}}); json.Unmarshal(body, &extensionIndex) != nil {
-		return
+	_, body := getInProcess(h, r, "/openapi/v3", http.Header{"Accept": {"application/json"}})
+	if err := json.Unmarshal(body, &extensionIndex); err != nil {
+		return // the index is served without them
 	}
 	for group, at := range extensionIndex.Paths {
+		// An existing entry is replaced only if an APIService has taken over its group version.
 		if _, ok := all[group]; !ok || s.aggregator.For(groupVersionOfPath("/"+group)) != nil {
 			all[group] = at
 		}
@@ -193,7 +195,8 @@ func (l *lazyConverter) get() (managedfields.TypeConverter, error) {
 			if !matchesNamedGroup && !matchesCoreGroup {
 				continue
 			}
-			z, err := gzip.NewReader(embeddedV3(group, ".json.gz")())
+			open := embeddedV3(group, ".json.gz")
+			z, err := gzip.NewReader(open())
 			if err != nil {
 				l.err = err
 				return

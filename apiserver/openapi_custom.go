@@ -21,7 +21,7 @@ const documentIdle = time.Hour
 
 // customV3 serves the OpenAPI v3 documents of CRDs. It builds each document on its first request.
 type customV3 struct {
-	hub      *journal.Hub
+	hub      *journal.Hub // the local replica of the cluster's state
 	log      *slog.Logger
 	notFound http.Handler
 	salt     string // the Kubernetes version; another version may describe the same CRD differently
@@ -45,14 +45,15 @@ func (d *customV3) groupVersions() map[string][]customresources.Published {
 func revisionOf(salt string, crds []customresources.Published) string {
 	all := []byte(salt)
 	for _, crd := range crds {
-		all = append(append(all, ' '), crd.Revision()...)
+		all = append(all, ' ')
+		all = append(all, crd.Revision()...)
 	}
 	return hash(bytes.NewReader(all))
 }
 
 func v3URL(path, hash string) string { return "/openapi/v3/" + path + "?hash=" + hash }
 
-// v3Index returns the entries of the v3 index.
+// index returns the CRDs' entries of the v3 index.
 func (d *customV3) index() v3Index {
 	all := v3Index{}
 	for path, crds := range d.groupVersions() {
@@ -86,6 +87,7 @@ func (d *customV3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return nil, err
 		}
 		packed, err := gzipBytes(data)
+		// Each encoding has its own cached handler, so only the matching argument is ever used.
 		return documentHandler("v3", inMemory(packed), inMemory(packed)), err
 	})
 	if err != nil {

@@ -25,7 +25,7 @@ import (
 // of each CRD is cached separately, so a change to one CRD does not rebuild the others.
 type openAPIV2 struct {
 	builtIn    http.Handler
-	hub        *journal.Hub
+	hub        *journal.Hub        // the local replica of the cluster's state
 	aggregator func() http.Handler // returns nil while there are no extension API servers
 	log        *slog.Logger
 
@@ -63,7 +63,8 @@ func (d *openAPIV2) handler(r *http.Request) (http.Handler, error) {
 	if err != nil {
 		return nil, err
 	}
-	return d.merged.Get(encoding, revisionOf(hash(bytes.NewReader(aggregated)), crds), func() (http.Handler, error) {
+	revision := revisionOf(hash(bytes.NewReader(aggregated)), crds)
+	return d.merged.Get(encoding, revision, func() (http.Handler, error) {
 		var parts [][]byte
 		if len(aggregated) > 0 {
 			part, err := gzipBytes(aggregated)
@@ -73,6 +74,7 @@ func (d *openAPIV2) handler(r *http.Request) (http.Handler, error) {
 			parts = append(parts, part)
 		}
 		data, err := merge(append(parts, custom...))
+		// Each encoding has its own cached handler, so only the matching argument is ever used.
 		return documentHandler("v2", inMemory(data), inMemory(data)), err
 	})
 }

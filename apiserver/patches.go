@@ -59,8 +59,9 @@ const maxCopied = 64 << 20
 // patchBody is a request body that fails once the patch exceeds maxCopied.
 type patchBody struct {
 	io.ReadCloser
-	size, depth, deepest int
-	quoted, escaped      bool
+	size            int  // bytes read so far
+	depth, deepest  int  // the current and the greatest JSON nesting
+	quoted, escaped bool // inside a string; after a backslash in it
 }
 
 // Read implements [io.Reader].
@@ -71,7 +72,8 @@ func (b *patchBody) Read(p []byte) (int, error) {
 		case b.escaped:
 			b.escaped = false
 		case b.quoted:
-			b.quoted, b.escaped = c != '"', c == '\\'
+			b.quoted = c != '"'
+			b.escaped = c == '\\'
 		case c == '"':
 			b.quoted = true
 		case c == '{' || c == '[':
@@ -81,7 +83,8 @@ func (b *patchBody) Read(p []byte) (int, error) {
 			b.depth--
 		}
 	}
-	if b.size += n; b.size*b.deepest > maxCopied {
+	b.size += n
+	if b.size*b.deepest > maxCopied {
 		return n, fmt.Errorf("%d levels of nesting are too many for a patch of this size", b.deepest)
 	}
 	return n, err
@@ -100,7 +103,8 @@ type patchWriter struct {
 
 // WriteHeader implements [http.ResponseWriter].
 func (p *patchWriter) WriteHeader(code int) {
-	if p.failed = code == http.StatusInternalServerError; !p.failed {
+	p.failed = code == http.StatusInternalServerError
+	if !p.failed {
 		p.ResponseWriter.WriteHeader(code)
 	}
 }

@@ -65,7 +65,11 @@ func (a admission) runFeatureChecks(ctx context.Context, req kadmission.Attribut
 // validateObject checks the fields and annotations that Troupe does not support or adds.
 func (a admission) validateObject(ctx context.Context, req kadmission.Attributes, kind *api.Kind, o api.Object) (warnings []string, err error) {
 	ignored, unsupported := api.UnsupportedWith(a.network, o)
-	found := Findings{ignored, slices.Concat(unsupported, volumepolicy.Check(o), rollouts.Check(o)), a.permissions(ctx, req)}
+	found := Findings{
+		Warnings: ignored,
+		Errors:   slices.Concat(unsupported, volumepolicy.Check(o), rollouts.Check(o)),
+		Can:      a.permissions(ctx, req),
+	}
 	for _, f := range a.features {
 		if f.Validate != nil {
 			err = cmp.Or(err, f.Validate(req, o, &found))

@@ -95,7 +95,7 @@ func serviceHost(ctx context.Context, store *storage.Store, s *corev1.Service, p
 		isDefault := port == "" && len(s.Spec.Ports) == 1
 		selected := port == p.Name || port == number || isDefault
 		if p.Protocol == corev1.ProtocolTCP && selected {
-			if _, err := netip.ParseAddr(s.Spec.ClusterIP); err != nil {
+			if _, err := netip.ParseAddr(s.Spec.ClusterIP); err != nil { // headless
 				return endpointHost(ctx, store, s, p.Name)
 			}
 			return net.JoinHostPort(s.Spec.ClusterIP, number), nil
@@ -150,7 +150,7 @@ func (p *proxySubresource) Destroy() {}
 
 // NewConnectOptions implements [rest.Connecter].
 func (p *proxySubresource) NewConnectOptions() (runtime.Object, bool, string) {
-	return p.options(), true, "path"
+	return p.options(), true, "path" // the rest of the URL goes into the option "path"
 }
 
 // ConnectMethods implements [rest.Connecter].
@@ -175,6 +175,9 @@ func (p *proxySubresource) Connect(ctx context.Context, id string, in runtime.Ob
 	case *core.ServiceProxyOptions:
 		at.Path = utilnet.JoinPreservingTrailingSlash("", o.Path)
 	}
-	handler := proxy.NewUpgradeAwareHandler(at, p.transport, true, false, proxy.NewErrorResponder(r))
+	const wrapTransport = true // rewrites links in responses to go through the proxy
+	const upgradeRequired = false
+	handler := proxy.NewUpgradeAwareHandler(at, p.transport, wrapTransport, upgradeRequired, proxy.NewErrorResponder(r))
+	// linger lets the client of an upgraded connection get the last bytes before it closes.
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler.ServeHTTP(linger.ResponseWriter(w), r) }), nil
 }

@@ -84,12 +84,14 @@ func (s *Relay) localOrForward(w http.ResponseWriter, r *http.Request, node, wha
 			p.Out.Header.Set(relayedHeader, s.Node)
 		},
 		Transport:     s.Transport,
-		FlushInterval: -1,
+		FlushInterval: -1, // flush after each write
 		ErrorLog:      slog.NewLogLogger(s.Log.Handler(), slog.LevelDebug),
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			writeStatus(w, apierrors.NewServiceUnavailable(fmt.Sprintf("%s: node %s is not responding at %s: %v", what, node, address, err)).Status())
 		},
 	}
-	proxy.ServeHTTP(linger.ResponseWriter(w), r.WithContext(listener.Want(r.Context(), node)))
+	ctx := listener.Want(r.Context(), node) // the peer's certificate must be that node's
+	// linger lets the client of an upgraded connection get the last bytes before it closes.
+	proxy.ServeHTTP(linger.ResponseWriter(w), r.WithContext(ctx))
 	return false
 }

@@ -2,6 +2,7 @@ package apiserver
 
 import (
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -19,7 +20,7 @@ type requestMetrics struct {
 	served    sets.Set[string] // GROUP/VERSION/RESOURCE, or with /SUBRESOURCE
 	total     *prometheus.CounterVec
 	durations [2]*prometheus.HistogramVec // the same under two names
-	inFlight  [3]atomic.Int64
+	inFlight  [3]atomic.Int64             // indexed by reading, mutating and streaming
 	// rejected counts the requests that exceeded a concurrency limit.
 	rejected atomic.Int64
 }
@@ -48,7 +49,7 @@ func newRequestMetrics() *requestMetrics {
 		served: sets.New[string](),
 		total: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "apiserver_request_total", Help: "Number of API requests, by verb, resource and response code.",
-		}, append(requestLabels[:len(requestLabels):len(requestLabels)], "code")),
+		}, slices.Concat(requestLabels, []string{"code"})),
 	}
 	for i, name := range []string{"apiserver_request_duration_seconds", "apiserver_request_sli_duration_seconds"} {
 		q.durations[i] = prometheus.NewHistogramVec(prometheus.HistogramOpts{
@@ -71,7 +72,8 @@ func requestKind(r *http.Request, info *request.RequestInfo) int {
 // begin counts a request as in flight. Call answered with the response's status code, or 0 if none was written.
 func (q *requestMetrics) begin(r *http.Request) (answered func(code int)) {
 	info, _ := request.RequestInfoFrom(r.Context())
-	kind, came := requestKind(r, info), time.Now()
+	kind := requestKind(r, info)
+	start := time.Now()
 	q.inFlight[kind].Add(1)
 	return func(code int) {
 		q.inFlight[kind].Add(-1)
@@ -81,7 +83,7 @@ func (q *requestMetrics) begin(r *http.Request) (answered func(code int)) {
 		case code == 0:
 			code = http.StatusOK
 		}
-		q.observe(r, info, kind, code, time.Since(came))
+		q.observe(r, info, kind, code, time.Since(start))
 	}
 }
 
@@ -118,7 +120,7 @@ func (s *Server) Collect(to chan<- prometheus.Metric) {
 	for _, h := range q.durations {
 		h.Collect(to)
 	}
-	for kind, name := range []string{"readOnly", "mutating"} {
+	for kind, name := range []string{reading: "readOnly", mutating: "mutating"} {
 		to <- prometheus.MustNewConstMetric(runningDesc, prometheus.GaugeValue, float64(q.inFlight[kind].Load()), name)
 	}
 	to <- prometheus.MustNewConstMetric(rejectedDesc, prometheus.CounterValue, float64(q.rejected.Load()))

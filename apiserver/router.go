@@ -41,6 +41,7 @@ func (r *router) SelectRoute(services []*restful.WebService, req *http.Request) 
 			parts[i] = "*"
 		}
 	}
+	// The method is cloned so that the cache does not retain the whole request line.
 	s := shape{strings.Clone(req.Method), strings.Join(parts, "/"), req.Header.Get("Accept"), req.Header.Get("Content-Type")}
 	if found, ok := r.cache.Get(s); ok {
 		c := found.(chosenRoute)
@@ -54,7 +55,8 @@ func (r *router) SelectRoute(services []*restful.WebService, req *http.Request) 
 }
 
 func (r *router) initialize(services []*restful.WebService) {
-	r.segments, r.cache = sets.New(""), lru.New(routeCacheSize)
+	r.segments = sets.New("") // the empty segment of a leading or trailing slash
+	r.cache = lru.New(routeCacheSize)
 	for _, service := range services {
 		for _, route := range service.Routes() {
 			r.segments.Insert(strings.Split(route.Path, "/")...)

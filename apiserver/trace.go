@@ -22,9 +22,9 @@ func (s *Server) withTrace(h http.Handler) http.Handler {
 			return
 		}
 		parent, sampled := tracing.FromHeader(r.Header.Get("Traceparent"))
-		span := parent.Next()
+		span := parent.Next() // a child of the client's span
 		if !sampled {
-			span = s.config.Spans.Begin()
+			span = s.config.Spans.Begin()         // this node's own sampling decides
 			if span.Traced() && parent.Traced() { // keep the client's trace ID, so that it can look the trace up
 				span.Trace = parent.Trace
 			}

@@ -25,7 +25,8 @@ import (
 // validates the request, and encodes the list without its items.
 func withVerbatim(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		ctx, found := r.Context(), (*storage.Verbatim)(nil)
+		ctx := r.Context()
+		var found *storage.Verbatim // the store puts the items here, instead of into the list
 		if kind := listedAsStored(r); kind != nil {
 			ctx, found = storage.WithVerbatim(ctx, kind)
 		}
@@ -36,7 +37,7 @@ func withVerbatim(h http.Handler) http.Handler {
 		empty := &emptyListWriter{ResponseWriter: w, found: found}
 		h.ServeHTTP(empty, r.WithContext(ctx))
 		if !empty.buffering {
-			return
+			return // the response has been passed through
 		}
 		list, err := fillList(empty.body.Bytes(), found.Records)
 		if err != nil {
@@ -76,7 +77,8 @@ type emptyListWriter struct {
 
 // WriteHeader implements [http.ResponseWriter].
 func (w *emptyListWriter) WriteHeader(code int) {
-	if w.buffering = code == http.StatusOK && len(w.found.Records) > 0; !w.buffering {
+	w.buffering = code == http.StatusOK && len(w.found.Records) > 0
+	if !w.buffering {
 		w.ResponseWriter.WriteHeader(code)
 	}
 }
@@ -91,8 +93,8 @@ func (w *emptyListWriter) Write(p []byte) (int, error) {
 
 // verbatimList encodes a list with stored records as its items.
 type verbatimList struct {
-	head, tail []byte
-	records    []*journal.Record
+	head, tail []byte            // the bytes before and after the items
+	records    []*journal.Record // the objects in their stored encoding
 }
 
 // fillList adds records to the encoding of an empty list. Protobuf puts the list's length before its content, so the items
@@ -102,14 +104,17 @@ func fillList(empty []byte, records []*journal.Record) (*verbatimList, error) {
 	if err != nil {
 		return nil, fmt.Errorf("fill a list: %w", err)
 	}
-	size, item := len(list), []byte(nil)
+	size := len(list)
+	var item []byte // a reused buffer
 	for _, r := range records {
 		if item, err = api.AppendItem(item[:0], r.Value, r.Seq); err != nil {
 			return nil, fmt.Errorf("read %s: %w", r.Key, err)
 		}
 		size += len(item)
 	}
-	return &verbatimList{head: append(protowire.AppendVarint(bytes.Clone(before), uint64(size)), list...), tail: after, records: records}, nil
+	head := protowire.AppendVarint(bytes.Clone(before), uint64(size))
+	head = append(head, list...)
+	return &verbatimList{head: head, tail: after, records: records}, nil
 }
 
 // Identifier implements [runtime.Encoder].

@@ -24,7 +24,7 @@ func (s *Server) authorizePast(ctx context.Context, info *request.RequestInfo, a
 	resource := schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}
 	key := api.Key{Resource: resource.String(), Namespace: info.Namespace, Name: info.Name}
 	if key.Resource == "namespaces" {
-		key.Namespace = ""
+		key.Namespace = "" // RequestInfo has a Namespace's own name there
 	}
 	switch v := s.Viewer(ctx); {
 	case v.CanReadPast(key, at):

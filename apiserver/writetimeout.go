@@ -61,7 +61,8 @@ func (p *timeoutWriter) Flush() {
 func (p *timeoutWriter) begin() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.writing = true; p.timer == nil {
+	p.writing = true
+	if p.timer == nil {
 		p.timer = time.AfterFunc(p.timeout, p.abortWrite)
 	} else {
 		p.timer.Reset(p.timeout)
@@ -79,7 +80,8 @@ func (p *timeoutWriter) abortWrite() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.writing {
-		_ = p.SetWriteDeadline(time.Now().Add(-time.Second)) // only test writers lack deadlines
+		// A deadline in the past fails the blocked write. Only test writers lack deadlines.
+		_ = p.SetWriteDeadline(time.Now().Add(-time.Second))
 	}
 }
 

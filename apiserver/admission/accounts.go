@@ -36,7 +36,7 @@ func waitForDefaultAccount(ctx context.Context, hub *journal.Hub, a kadmission.A
 	ctx, cancel := context.WithTimeout(ctx, accountWait)
 	defer cancel()
 	accountKey := api.Key{Resource: "serviceaccounts", Namespace: a.GetNamespace(), Name: serviceaccount.DefaultServiceAccountName}
-	// If the account does not appear, the plugin reports it.
+	// Until checks again whenever one of the two resources changes. If the account does not appear, the plugin reports it.
 	_ = hub.Until(ctx, func(s *journal.State) bool {
 		_, exists := s.Get(accountKey)
 		return exists || isTerminating(s, a.GetNamespace())

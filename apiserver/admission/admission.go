@@ -33,7 +33,7 @@ import (
 
 // Config holds the dependencies of a Chain.
 type Config struct {
-	Hub        *journal.Hub
+	Hub        *journal.Hub // the local replica of the cluster's state
 	API        *rest.Config // the API server's loopback client
 	Authorizer authorizer.Authorizer
 	Done       <-chan struct{} // stops the informers; nil: they run until the process exits
@@ -97,10 +97,11 @@ func (c *Chain) initPlugin(p pluginSpec, objects kinformers.SharedInformerFactor
 	}
 	plugins := kadmission.NewPlugins()
 	p.register(plugins)
+	mapper := restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(client.Discovery()))
 	return plugins.InitPlugin(p.name, nil, kadmission.PluginInitializers{
 		initializer.New(client, unstructured, objects, c.config.Authorizer, utilfeature.DefaultFeatureGate,
-			compatibility.DefaultBuildEffectiveVersion(), c.config.Done, restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(client.Discovery()))),
-		webhook.NewPluginInitializer(nil, reach.New(c.config.Hub)),
+			compatibility.DefaultBuildEffectiveVersion(), c.config.Done, mapper),
+		webhook.NewPluginInitializer(nil, reach.New(c.config.Hub)), // reach resolves a webhook's Service to an address
 		quotaInitializer{evaluators},
 	})
 }
@@ -154,7 +155,8 @@ func (c *Chain) Admit(ctx context.Context, a kadmission.Attributes, o kadmission
 	admit := func() error {
 		return c.forEachPlugin(ctx, a, func(p kadmission.Interface) error {
 			if m, ok := p.(kadmission.MutationInterface); ok {
-				return c.recordCall(ctx, p, a, m.Admit(ctx, a, o))
+				err := m.Admit(ctx, a, o)
+				return c.recordCall(ctx, p, a, err)
 			}
 			return nil
 		})
@@ -171,7 +173,8 @@ func (c *Chain) Admit(ctx context.Context, a kadmission.Attributes, o kadmission
 func (c *Chain) Validate(ctx context.Context, a kadmission.Attributes, o kadmission.ObjectInterfaces) error {
 	return c.forEachPlugin(ctx, a, func(p kadmission.Interface) error {
 		if v, ok := p.(kadmission.ValidationInterface); ok {
-			return c.recordCall(ctx, p, a, v.Validate(ctx, a, o))
+			err := v.Validate(ctx, a, o)
+			return c.recordCall(ctx, p, a, err)
 		}
 		return nil
 	})

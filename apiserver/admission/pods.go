@@ -46,22 +46,25 @@ func (c *Chain) Pods(ctx context.Context, changes []command.Change) (admitted, r
 			continue
 		}
 		if quotaCharged[pod.Namespace] {
-			continue
+			continue // neither admitted nor refused, so the controller retries it
 		}
 		quotaCharged[pod.Namespace] = admitEach && len(state.List("resourcequotas", pod.Namespace)) > 0
 		sameTemplate := cached.input != nil && pod.Name == "" && sameOwner(cached.input, pod)
 		if admitEach || !sameTemplate {
 			cached.input = pod
 			cached.result, cached.err = c.admitPod(ctx, pod)
-			if !admitEach && cached.err == nil && pod.Name == "" { // the registry gives each copy its identity
+			if !admitEach && cached.err == nil && pod.Name == "" {
+				// The registry, the actor that orders all writes, gives each copy its own name and UID.
 				cached.result.Name, cached.result.UID = "", ""
 			}
 		}
 		if cached.err != nil {
-			refused, refusals = append(refused, change), append(refusals, command.Result{Err: cached.err})
+			refused = append(refused, change)
+			refusals = append(refusals, command.Result{Err: cached.err})
 			continue
 		}
-		change.Key, change.Object = api.KeyOf(cached.result), cached.result // safe to share: the registry does not modify it
+		change.Key = api.KeyOf(cached.result)
+		change.Object = cached.result // safe to share: the registry does not modify it
 		admitted = append(admitted, change)
 	}
 	return admitted, refused, refusals
@@ -85,7 +88,7 @@ func (c *Chain) admitPod(ctx context.Context, pod *corev1.Pod) (*corev1.Pod, err
 	ctx = request.WithRequestInfo(request.WithNamespace(ctx, pod.Namespace), &request.RequestInfo{
 		IsResourceRequest: true, Verb: "create", APIVersion: "v1", Resource: "pods", Namespace: pod.Namespace,
 	})
-	attributes := func() kadmission.Attributes {
+	attributes := func() kadmission.Attributes { // built for each step, because the name may be generated in between
 		return kadmission.NewAttributesRecord(internal, nil, corev1.SchemeGroupVersion.WithKind("Pod"), pod.Namespace, internal.Name,
 			corev1.SchemeGroupVersion.WithResource("pods"), "", kadmission.Create, &metav1.CreateOptions{}, false, controllerUser(pod))
 	}

@@ -30,7 +30,12 @@ func addWakeProbe(state *journal.State, a kadmission.Attributes) {
 	var targets []intstr.IntOrString
 	for _, record := range state.Selecting(a.GetNamespace(), pod.Labels) {
 		o, _ := record.Object() // the Service's controller reports an error
-		if svc, ok := o.(*corev1.Service); ok && sleep.MarkerOf(svc).Phase != "" && sleep.CanWake(svc) && sleep.Selects(svc, pod.Labels) {
+		svc, ok := o.(*corev1.Service)
+		if !ok {
+			continue
+		}
+		markedForScaleToZero := sleep.MarkerOf(svc).Phase != ""
+		if markedForScaleToZero && sleep.CanWake(svc) && sleep.Selects(svc, pod.Labels) {
 			for _, port := range svc.Spec.Ports {
 				targets = append(targets, port.TargetPort)
 			}
@@ -77,10 +82,11 @@ func findController(state *journal.State, namespace string, o metav1.Object, kin
 func probeTarget(containers []core.Container, targets []intstr.IntOrString) (*core.Container, intstr.IntOrString) {
 	probed := func(c core.Container) bool { return c.ReadinessProbe != nil || c.StartupProbe != nil }
 	for _, target := range targets {
+		isTarget := func(p core.ContainerPort) bool {
+			return p.Protocol == core.ProtocolTCP && (target == intstr.FromInt32(p.ContainerPort) || target == intstr.FromString(p.Name))
+		}
 		for i, c := range containers {
-			if !slices.ContainsFunc(c.Ports, func(p core.ContainerPort) bool {
-				return p.Protocol == core.ProtocolTCP && (target == intstr.FromInt32(p.ContainerPort) || target == intstr.FromString(p.Name))
-			}) {
+			if !slices.ContainsFunc(c.Ports, isTarget) {
 				continue
 			}
 			if probed(c) {

@@ -44,7 +44,7 @@ type requestClass struct {
 
 type webhookFailure struct {
 	first, last time.Time
-	seq         uint64 // of the replica, at the last failure
+	seq         uint64 // the replica's revision at the last failure
 	request     requestClass
 	cause       string
 }
@@ -92,7 +92,8 @@ func (w *webhookFailures) record(resource string, request requestClass, err erro
 		return
 	}
 	if match := callFailure.FindStringSubmatch(err.Error()); match != nil {
-		id, f := webhookID{resource, match[1]}, webhookFailure{now, now, seq, request, match[2]}
+		id := webhookID{resource: resource, name: match[1]}
+		f := webhookFailure{first: now, last: now, seq: seq, request: request, cause: match[2]}
 		if earlier, ok := w.byWebhook[id]; ok {
 			f.first = earlier.first
 		}
@@ -117,7 +118,9 @@ func (w *webhookFailures) observe(state *journal.State, now time.Time) (found []
 			if o, err := record.Object(); err == nil && f.isCurrent(now) && configUnchanged && hasWebhook(o, id.name) {
 				r := why.Stuck("WebhookCallFailed", "cannot be called, so writes of %s are rejected: check its server, address and caBundle, or delete the configuration%s",
 					f.request.resource, phrase.Output("; last error: "+f.cause))
-				found = append(found, why.Observation(record.Key, o.GetUID(), why.Of("webhook "+id.name, why.Since(r, f.first, time.Time{}))))
+				r = why.Since(r, f.first, time.Time{})
+				r = why.Of("webhook "+id.name, r) // the subject of the sentence
+				found = append(found, why.Observation(record.Key, o.GetUID(), r))
 			}
 		}
 	}

@@ -50,7 +50,9 @@ func pathMatcher(match string) (func(path string) bool, error) {
 	if !strings.Contains(match, "*") {
 		return func(path string) bool { return strings.Contains(path, match) }, nil
 	}
-	pattern := strings.NewReplacer(regexp.QuoteMeta("**"), ".*", regexp.QuoteMeta("*"), "[^/]*").Replace(regexp.QuoteMeta(match))
+	// Escape everything, then turn the escaped wildcards into their expressions.
+	wildcards := strings.NewReplacer(`\*\*`, ".*", `\*`, "[^/]*")
+	pattern := wildcards.Replace(regexp.QuoteMeta(match))
 	compiled, err := regexp.Compile("^" + pattern + "$")
 	if err != nil {
 		return nil, fmt.Errorf("match %q: %w", match, err)

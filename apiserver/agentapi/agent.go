@@ -36,7 +36,7 @@ const auditedImage = "troupe.sh/image"
 // Trees are the supervision trees of the agent, as [supervise.Running] shows them.
 type Trees interface {
 	Actors() []supervise.Status
-	Fail(path string) error
+	Fail(path string) error // makes an actor fail, so that its supervisor restarts it
 }
 
 // Deps holds the dependencies of a Server.
@@ -208,7 +208,8 @@ func (s *Server) PullImage(m *messages.PullImage, stream grpc.ServerStreamingSer
 	if err != nil {
 		return runtimeStatus(fmt.Sprintf("remove the cluster image %q", m.Name), err)
 	}
-	return stream.Send(&messages.PullStep{Image: withWarning(toImageList([]container.Image{pulled}), warning).Images[0]})
+	list := withWarning(toImageList([]container.Image{pulled}), warning)
+	return stream.Send(&messages.PullStep{Image: list.Images[0]}) // the only entry
 }
 
 // RemoveImage implements [messages.AgentServer].
@@ -224,9 +225,10 @@ func (s *Server) SetLogLevel(_ context.Context, m *messages.SetLogLevel) (*messa
 	}
 	before, next := s.deps.Level.Level(), s.deps.Level.Level()
 	if m.Level != "" {
-		if i := slices.Index(levels, m.Level); i < 0 {
+		if !slices.Contains(levels, m.Level) {
 			return nil, status.Errorf(codes.InvalidArgument, "invalid log level %q: use one of %s", m.Level, strings.Join(levels, ", "))
-		} else if err := next.UnmarshalText([]byte(m.Level)); err != nil {
+		}
+		if err := next.UnmarshalText([]byte(m.Level)); err != nil {
 			return nil, err
 		}
 	}

@@ -27,7 +27,9 @@ func (s *Server) removeByNameOrPrefix(ctx context.Context, m *messages.RemoveIma
 	if err != nil {
 		return nil, runtimeStatus("list images", err)
 	}
-	switch images = slices.DeleteFunc(images, func(i container.Image) bool { return !strings.HasPrefix(i.ID, "sha256:"+match[1]) }); len(images) {
+	prefix := "sha256:" + match[1]
+	images = slices.DeleteFunc(images, func(i container.Image) bool { return !strings.HasPrefix(i.ID, prefix) })
+	switch len(images) {
 	case 0:
 		return nil, byNameErr
 	case 1:

@@ -37,7 +37,8 @@ func (s *Server) load(ctx context.Context, archive io.Reader) (images []containe
 // targetsOneNode reports whether the client chose the node, as with --node. Such a pull or removal
 // affects only that node.
 func targetsOneNode(ctx context.Context) bool {
-	return cmp.Or(metadata.ValueFromIncomingContext(ctx, nodeHeader)...) != ""
+	node := cmp.Or(metadata.ValueFromIncomingContext(ctx, nodeHeader)...) // the first non-empty value
+	return node != ""
 }
 
 // withdrawPulledName removes a pulled name from the catalog, so that it refers to the registry's image on every node.

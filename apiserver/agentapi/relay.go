@@ -39,11 +39,13 @@ func (s *Server) localOrForward(w http.ResponseWriter, r *http.Request) bool {
 		return true
 	}
 	ctx := r.Context()
+	// The call does not reach the local gRPC server, so build the peer information that authorization expects.
 	from := &peer.Peer{}
 	if r.TLS != nil {
 		from.AuthInfo = credentials.TLSInfo{State: *r.TLS}
 	}
-	switch err := s.authorize(peer.NewContext(ctx, from), "/"+messages.Agent_ServiceDesc.ServiceName+"/"); {
+	wholeService := "/" + messages.Agent_ServiceDesc.ServiceName + "/" // forwarding is not authorized per method
+	switch err := s.authorize(peer.NewContext(ctx, from), wholeService); {
 	case err != nil:
 		writeGRPCError(w, codes.PermissionDenied, err.Error())
 		return false
@@ -72,7 +74,7 @@ func (s *Server) localOrForward(w http.ResponseWriter, r *http.Request) bool {
 			writeGRPCError(w, codes.Unavailable, fmt.Sprintf("node %s is not responding at %s: %v", node, address, err))
 		},
 	}
-	proxy.ServeHTTP(w, r.WithContext(listener.Want(r.Context(), node)))
+	proxy.ServeHTTP(w, r.WithContext(listener.Want(r.Context(), node))) // Want: the peer must authenticate as node
 	return false
 }
 

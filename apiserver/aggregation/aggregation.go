@@ -36,7 +36,7 @@ import (
 
 // Config holds the dependencies of a Server.
 type Config struct {
-	Hub        *journal.Hub
+	Hub        *journal.Hub // the local replica of the cluster's state
 	Storage    generic.RESTOptionsGetter
 	Client     *rest.Config // the API server's loopback client
 	Authorizer authorizer.Authorizer
@@ -119,7 +119,9 @@ func (cfg *Config) start(ctx context.Context) (http.Handler, error) {
 		return nil, err
 	}
 	server.GenericAPIServer.RunPostStartHooks(ctx)
-	return server.GenericAPIServer.Handler.Director, ondemand.Begun(ctx, server.GenericAPIServer.Handler.NonGoRestfulMux, discoveryHook)
+	handler := server.GenericAPIServer.Handler
+	err = ondemand.Begun(ctx, handler.NonGoRestfulMux, discoveryHook) // waits until the hook has finished
+	return handler.Director, err
 }
 
 // identityFile returns the path of a file that has the current [Config.Identity] until ctx ends.
@@ -143,7 +145,7 @@ func (cfg *Config) identityFile(ctx context.Context) (string, error) {
 
 func (cfg *Config) build(ctx context.Context) (*apiserver.APIAggregator, error) {
 	c := genericapiserver.NewRecommendedConfig(scheme.Codecs)
-	c.ExternalAddress = "localhost:443"
+	c.ExternalAddress = "localhost:443" // required, although this server does not listen
 	c.LoopbackClientConfig = cfg.Client
 	c.EffectiveVersion = compatibility.DefaultBuildEffectiveVersion()
 	c.BuildHandlerChainFunc = func(h http.Handler, _ *genericapiserver.Config) http.Handler { return h } // Troupe's filters have already run

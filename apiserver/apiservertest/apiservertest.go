@@ -68,7 +68,7 @@ type TB interface {
 
 // Server is a running test API server.
 type Server struct {
-	Journal *model.Journal
+	Journal *model.Journal // an in-memory stand-in for the Raft datastore
 	Store   *storage.Store
 	API     *apiserver.Server
 	Audit   *auditlog.Log // without a policy, until a test sets one
@@ -84,7 +84,7 @@ type Server struct {
 	historyDir  string // the directory of the history
 	streams     apiserver.Streams
 	controlTree func(actors.ControlDeps, ...supervise.Node) supervise.Node
-	guests      []guests.Guest
+	guests      []guests.Guest // the embedded Kubernetes controllers to run
 	usage       atomic.Pointer[pod.Usage]
 
 	dashboard  func(sources.Config) http.Handler
@@ -145,7 +145,7 @@ func startControl(t TB, streams apiserver.Streams, run []guests.Guest, options [
 		if _, ok := s.Journal.Hub().Get(last); ok {
 			return s
 		}
-		_, _, _ = cursor.Next(1)
+		_, _, _ = cursor.Next(1) // discard the change; only the notification matters
 		select {
 		case <-changed:
 		case <-deadline:
@@ -158,19 +158,19 @@ func startControl(t TB, streams apiserver.Streams, run []guests.Guest, options [
 type noStreams struct{}
 
 func (noStreams) ServeLog(w http.ResponseWriter, _ *http.Request, _ *corev1.Pod, _ *corev1.PodLogOptions) {
-	http.Error(w, "no machine", http.StatusNotImplemented)
+	http.Error(w, "this test server has no node to serve pod streams", http.StatusNotImplemented)
 }
 
 func (noStreams) ServeExec(w http.ResponseWriter, _ *http.Request, _ *corev1.Pod, _ *corev1.PodExecOptions) {
-	http.Error(w, "no machine", http.StatusNotImplemented)
+	http.Error(w, "this test server has no node to serve pod streams", http.StatusNotImplemented)
 }
 
 func (noStreams) ServeAttach(w http.ResponseWriter, _ *http.Request, _ *corev1.Pod, _ *corev1.PodAttachOptions) {
-	http.Error(w, "no machine", http.StatusNotImplemented)
+	http.Error(w, "this test server has no node to serve pod streams", http.StatusNotImplemented)
 }
 
 func (noStreams) ServePortForward(w http.ResponseWriter, _ *http.Request, _ *corev1.Pod, _ *corev1.PodPortForwardOptions) {
-	http.Error(w, "no machine", http.StatusNotImplemented)
+	http.Error(w, "this test server has no node to serve pod streams", http.StatusNotImplemented)
 }
 
 var network = actors.Network{
@@ -249,12 +249,12 @@ func (s *Server) Up() {
 		},
 		Shared:  actors.Shared{System: supervise.NewSystem(s.log), Node: Node, Network: network, Kernel: mailbox.Real(), Log: s.log},
 		Replica: s.Journal.Hub, Journal: s.Journal, Decides: s.controlTree, Spans: tracing.New(time.Now, nil),
-		Fell: func(tree string, err error) { s.t.Errorf("the %s tree failed: %v", tree, err) },
+		Fell: func(tree string, err error) { s.t.Errorf("the %s supervision tree failed: %v", tree, err) },
 	})
 	s.agent.Lead(actors.ControlDeps{
 		Admit:    s.agent.Admit,
-		Seal:     func(_ api.Key, value []byte) []byte { return value },
-		Patience: liveness.Patience{Silence: 10 * time.Minute}, // test nodes send no heartbeats
+		Seal:     func(_ api.Key, value []byte) []byte { return value }, // no encryption at rest
+		Patience: liveness.Patience{Silence: 10 * time.Minute},          // test nodes send no heartbeats
 		Guests:   s.guests,
 		Signer:   func() *pki.Authority { return pki.InitialAuthority(s.signer()) },
 	})
@@ -300,7 +300,7 @@ func (s *Server) Actors() []supervise.Status {
 }
 
 // Admit runs admission on changes, as a controller does.
-func (s *Server) Admit(ctx context.Context, changes []command.Change) (may, refused []command.Change, why []command.Result) {
+func (s *Server) Admit(ctx context.Context, changes []command.Change) (admitted, refused []command.Change, reasons []command.Result) {
 	return s.agent.Admit(ctx, changes)
 }
 
@@ -366,7 +366,7 @@ func (s *Server) Config() *rest.Config {
 			var d net.Dialer
 			return d.DialContext(ctx, "unix", s.Socket)
 		},
-		QPS: -1,
+		QPS: -1, // no client-side rate limit
 	}
 }
 

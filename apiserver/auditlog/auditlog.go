@@ -40,10 +40,11 @@ func New(log *slog.Logger) *Log { return &Log{log: log} }
 func (l *Log) Set(c Config) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	old, next := l.current.Load(), (*state)(nil)
+	old := l.current.Load()
+	var next *state // nil disables the log
 	if c.Policy != nil {
 		next = &state{policy: policy.NewPolicyRuleEvaluator(c.Policy)}
-		if old != nil && old.file.File == c.File {
+		if old != nil && old.file.File == c.File { // the file's settings are unchanged, so keep it open
 			next.file = old.file
 		} else {
 			f, err := open(c.File, l.log)

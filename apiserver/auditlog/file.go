@@ -136,11 +136,14 @@ func (f *file) recordLoss(cause error) {
 	f.reportLost(false)
 }
 
-// reportLost logs the number of lost events, at most once per reportInterval unless last is set.
-func (f *file) reportLost(last bool) {
+// reportLost logs the number of lost events, at most once per reportInterval unless the file is closing.
+func (f *file) reportLost(closing bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.lost == 0 || !last && time.Since(f.reportedAt) < reportInterval {
+	if f.lost == 0 {
+		return
+	}
+	if !closing && time.Since(f.reportedAt) < reportInterval {
 		return
 	}
 	f.log.Error("audit events lost", "count", f.lost, "file", f.Path, "error", f.lastErr)

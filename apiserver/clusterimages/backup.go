@@ -34,8 +34,9 @@ func (s *Service) Used() ([]imagecatalog.Entry, error) {
 // It calls checkFreeSpace with the size of each blob before it writes the blob.
 func (s *Service) Export(ctx context.Context, entries []imagecatalog.Entry, dir string, checkFreeSpace func(int64) error) (exported []imagecatalog.Entry, incomplete error) {
 	for _, e := range entries {
-		// FetchCopy gets the blobs that this server lacks, and protects all from garbage collection.
-		if err := s.config.Store.FetchCopy(ctx, e, s.peerGroups(), nil, func() error { return s.exportImage(ctx, e, dir, checkFreeSpace) }); err != nil {
+		// FetchCopy gets the blobs that this server lacks, and protects all from garbage collection while export runs.
+		export := func() error { return s.exportImage(ctx, e, dir, checkFreeSpace) }
+		if err := s.config.Store.FetchCopy(ctx, e, s.peerGroups(), nil, export); err != nil {
 			incomplete = errors.Join(incomplete, fmt.Errorf("image %s: %w", e.Name, err))
 			continue
 		}
@@ -57,15 +58,18 @@ func (s *Service) exportImage(ctx context.Context, e imagecatalog.Entry, dir str
 	}
 	var m ocispec.Manifest
 	raw, err := os.ReadFile(filepath.Join(dir, e.Manifest.Encoded()))
-	if err == nil {
-		err = json.Unmarshal(raw, &m)
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(raw, &m); err != nil {
+		return err
 	}
 	for _, d := range append(m.Layers, m.Config) {
-		if err == nil {
-			err = s.exportBlob(ctx, e, d.Digest, dir, checkFreeSpace)
+		if err := s.exportBlob(ctx, e, d.Digest, dir, checkFreeSpace); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 func (s *Service) exportBlob(ctx context.Context, e imagecatalog.Entry, d digest.Digest, dir string, checkFreeSpace func(int64) error) error {
@@ -87,7 +91,8 @@ func (s *Service) exportBlob(ctx context.Context, e imagecatalog.Entry, d digest
 	}
 	verifier := d.Verifier()
 	_, err = io.CopyBuffer(io.MultiWriter(f, verifier), io.NewSectionReader(blob, 0, blob.Size()), make([]byte, 1<<20))
-	if err = errors.Join(err, f.Close()); err == nil && !verifier.Verified() {
+	err = errors.Join(err, f.Close())
+	if err == nil && !verifier.Verified() {
 		err = fmt.Errorf(`blob %s is damaged on node %s: repair it there with "troupe image load"`, d, s.config.Node)
 	}
 	if err != nil {
@@ -113,10 +118,11 @@ func (s *Service) Import(ctx context.Context, files fs.FS) (names []string, err 
 		if listed, ok := catalog.Get(e.Name, e.Arch); ok && listed.Manifest != e.Manifest {
 			e = e.Untagged()
 		}
-		if err := s.config.Store.ImportCopy(ctx, e, files, func() error { return s.publishAndName(ctx, []imagecatalog.Entry{e}, allImages) }); err != nil {
+		publish := func() error { return s.publishAndName(ctx, []imagecatalog.Entry{e}, allImages) }
+		if err := s.config.Store.ImportCopy(ctx, e, files, publish); err != nil {
 			return nil, fmt.Errorf("image %s: %w", e.Name, err)
 		}
 		names = append(names, e.Name)
 	}
-	return slices.Compact(names), nil
+	return slices.Compact(names), nil // a name has one entry per architecture
 }

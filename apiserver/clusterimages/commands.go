@@ -49,14 +49,15 @@ func (s *Service) Load(ctx context.Context, archive io.Reader) (images []contain
 	}
 	// The catalog was not updated: this is a worker node, or publishing failed. Work out what that means for pods.
 	catalog, mark := s.readCatalog()
-	unlisted, overridden := false, []string{}
+	unlisted := false       // the catalog lacks one of the names
+	var overridden []string // names for which the catalog lists another image
 	for _, e := range entries {
 		switch listed, ok := catalog.Get(e.Name, e.Arch); {
 		case !ok:
 			unlisted = true
 		case listed.ID != e.ID:
 			overridden = append(overridden, e.Name)
-		default: // the copy is to be deleted with the cluster image
+		default: // the same image: mark the local copy, so that it is deleted with the cluster image
 			if err := s.config.Store.MarkCopy(ctx, imagecatalog.Copy{Entry: e, Mark: mark}); err != nil {
 				return nil, "", err
 			}
@@ -80,11 +81,12 @@ func (s *Service) Load(ctx context.Context, archive io.Reader) (images []contain
 // selects every name of the image. The warning is set if the images remain listed; the caller
 // should still act on this node's copy.
 func (s *Service) Withdraw(ctx context.Context, name string) (removed bool, warning string, err error) {
-	full, _ := container.ImageName(name)
+	full, _ := container.ImageName(name) // an invalid name matches nothing
+	hasDigest := strings.Contains(full, "@")
 	catalog, _ := s.readCatalog()
 	ids := map[digest.Digest]bool{}
 	for _, e := range catalog.Images {
-		if e.ID.String() == name || strings.Contains(full, "@") && e.Matches(full) {
+		if e.ID.String() == name || (hasDigest && e.Matches(full)) {
 			ids[e.ID] = true
 		}
 	}
@@ -93,7 +95,7 @@ func (s *Service) Withdraw(ctx context.Context, name string) (removed bool, warn
 
 // WithdrawName is Withdraw for only the cluster image that has exactly that name.
 func (s *Service) WithdrawName(ctx context.Context, name string) (warning string, err error) {
-	full, _ := container.ImageName(name)
+	full, _ := container.ImageName(name) // an invalid name matches nothing
 	_, warning, err = s.withdraw(ctx, name, func(e imagecatalog.Entry) bool { return e.Name == full })
 	return warning, err
 }

@@ -48,8 +48,10 @@ func (s *Service) download(ctx context.Context, e imagecatalog.Entry, p *contain
 		if !errors.Is(err, layers.ErrNoCopy) {
 			return err
 		}
-		if attempt == lagAttempts || time.Since(time.Unix(e.Loaded, 0)) > time.Minute {
-			return s.ifListed(ctx, e, func(string) error { return err }) // a load may be replacing it
+		replicasMayLag := time.Since(time.Unix(e.Loaded, 0)) <= time.Minute
+		if attempt == lagAttempts || !replicasMayLag {
+			// Give up. If a concurrent load has replaced the image, report that instead of err.
+			return s.ifListed(ctx, e, func(string) error { return err })
 		}
 		select {
 		case <-ctx.Done():
@@ -130,7 +132,8 @@ func (s *Service) unusedFunc() (func(imagecatalog.Entry) bool, error) {
 		if ok && listed.ID != e.ID {
 			return true
 		}
-		return !inUse(e) && (!ok || !inUse(listed))
+		needed := inUse(e) || (ok && inUse(listed))
+		return !needed
 	}, err
 }
 

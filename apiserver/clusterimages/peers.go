@@ -27,7 +27,7 @@ const (
 type statusRequest struct {
 	Images []imagecatalog.Entry `json:"images"`
 	Usage  bool                 `json:"usage"` // also set Unused
-	Mark   string               `json:"mark"`  // also set Removed, if the catalog has this mark
+	Mark   string               `json:"mark"`  // identifies a catalog; if the node has that one, also set Removed
 }
 
 // imageStatus is a node's response for one image. Only a server with a current replica sets
@@ -48,7 +48,8 @@ func (s *Service) Serve(next http.Handler, sender func(*http.Request) string, pu
 		if !ok {
 			return pulled(ctx, repository, wanted)
 		}
-		// The manifest digests of private images are no secret: they appear in pod statuses.
+		// Serve only images in the catalog. Knowing a private image's manifest digest must not grant access to it,
+		// because digests appear in pod statuses.
 		if c, _ := s.readCatalog(); !slices.ContainsFunc(c.Images, func(e imagecatalog.Entry) bool { return e.Manifest == manifest }) {
 			return nil, container.ErrNotFound
 		}
@@ -80,9 +81,10 @@ func (s *Service) localStatus(ctx context.Context, q statusRequest) ([]imageStat
 	if err != nil {
 		return nil, err
 	}
-	localCopies := map[[2]string]imagecatalog.Entry{}
+	type nameAndArch struct{ name, arch string }
+	localCopies := map[nameAndArch]imagecatalog.Entry{}
 	for _, c := range copies {
-		localCopies[[2]string{c.Name, c.Arch}] = c.Entry
+		localCopies[nameAndArch{c.Name, c.Arch}] = c.Entry
 	}
 	needsCurrentState := q.Usage || q.Mark != ""
 	replicaCurrent := s.config.Server && needsCurrentState && s.config.Verify(ctx) == nil
@@ -95,7 +97,7 @@ func (s *Service) localStatus(ctx context.Context, q statusRequest) ([]imageStat
 	catalog, mark := s.readCatalog()
 	statuses := make([]imageStatus, len(q.Images))
 	for i, e := range q.Images {
-		local := localCopies[[2]string{e.Name, e.Arch}]
+		local := localCopies[nameAndArch{e.Name, e.Arch}]
 		_, listed := catalog.Get(e.Name, e.Arch)
 		statuses[i] = imageStatus{
 			Stored:  local.Name != "" && local.Manifest == e.Manifest,

@@ -94,12 +94,12 @@ func (s *Service) PushImage(stream pushStream) error {
 		return err
 	}
 	canPush := func(e imagecatalog.Entry) bool { return user.CanPush(e.Name) }
-	_, catalog, _ := s.readForUpdate()
+	_, catalog, _ := s.readForUpdate() // the write below reports an invalid catalog
 	setLoadTime(entries)
 	if !s.withEntries(catalog, entries, canPush).Fits() { // before the upload
 		return status.Error(codes.ResourceExhausted, imagecatalog.ErrFull.Error())
 	}
-	err = s.config.Store.Receive(ctx, layers.Upload{
+	upload := layers.Upload{
 		Config: first.GetHeader().Config, DiffIDs: config.RootFS.DiffIDs,
 		Restricted: !user.Unrestricted(), Own: idsOf(catalog, canPush),
 		Request: func(missing []int) error {
@@ -110,7 +110,8 @@ func (s *Service) PushImage(stream pushStream) error {
 			return stream.Send(step)
 		},
 		Next: func() io.Reader { return &layerReader{stream: stream} },
-	}, func(stored imagecatalog.Entry) error {
+	}
+	err = s.config.Store.Receive(ctx, upload, func(stored imagecatalog.Entry) error { // called once all layers are stored
 		if err := requirePush(s.config.Permissions(ctx), entries); err != nil { // a role may have changed during the upload
 			return err
 		}
@@ -175,12 +176,15 @@ func (s *Service) publishAndName(ctx context.Context, entries []imagecatalog.Ent
 	}
 	defer unlock()
 	mark, err := s.publish(ctx, entries, removable)
+	if err != nil {
+		return err
+	}
 	for _, e := range entries {
-		if err == nil {
-			err = s.config.Store.NameCopy(context.WithoutCancel(ctx), imagecatalog.Copy{Entry: e, Mark: mark})
+		if err := s.config.Store.NameCopy(context.WithoutCancel(ctx), imagecatalog.Copy{Entry: e, Mark: mark}); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // finishPush waits for a second server to store the image, so that the image survives the loss of
@@ -190,7 +194,7 @@ func (s *Service) finishPush(ctx context.Context, entries []imagecatalog.Entry) 
 	for _, e := range entries {
 		pushed.Images = append(pushed.Images, toMessage(e))
 	}
-	e := entries[0]
+	e := entries[0] // all are names of the same image
 	ctx, cancel := context.WithTimeout(ctx, copyTimeout+time.Duration(e.Size/copyRate)*time.Second)
 	defer cancel()
 	servers := maps.Clone(s.config.Servers())

@@ -40,7 +40,8 @@ func (s *Service) keepIfUsed(ctx context.Context, e imagecatalog.Entry, removabl
 	if err := s.awaitCurrentReplica(ctx); err != nil {
 		return err
 	}
-	if err := s.config.Store.FetchCopy(ctx, e, s.peerGroups(), nil, func() error { return s.publishAndName(ctx, []imagecatalog.Entry{e}, removable) }); err != nil {
+	publish := func() error { return s.publishAndName(ctx, []imagecatalog.Entry{e}, removable) }
+	if err := s.config.Store.FetchCopy(ctx, e, s.peerGroups(), nil, publish); err != nil {
 		return err
 	}
 	return s.updateCatalog(ctx, func(c imagecatalog.Catalog) imagecatalog.Catalog {

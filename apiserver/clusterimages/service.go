@@ -67,7 +67,7 @@ type Config struct {
 	Node   string
 	Server bool // this node has the whole cluster state and can write it
 	Store  Store
-	Hub    func() *journal.Hub
+	Hub    func() *journal.Hub // returns the node's local replica
 	Commit func(context.Context, *command.Commit) (*command.Committed, error)
 	// Verify returns once Hub shows everything that was committed before the call.
 	Verify func(context.Context) error
@@ -92,7 +92,7 @@ type Service struct {
 	nameLocks nameLocks
 
 	mu    sync.Mutex
-	index imageindex.Index
+	index imageindex.Index // reads the catalog from the replica
 
 	copiesMu sync.Mutex
 	copies   []imagecatalog.Copy // as of the last inventory
@@ -126,6 +126,7 @@ func (s *Service) readState() (*journal.State, imagecatalog.Catalog, error) {
 // annotation after an older node has joined or a node was downgraded.
 func (s *Service) readForUpdate() (*journal.State, imagecatalog.Catalog, error) {
 	state, c, err := s.readState()
+	// Enable stores nothing. Here it only checks that every node supports the feature.
 	if _, unsupported := features.Enable(state, features.ClusterImageObjects); unsupported != nil {
 		annotated := imagecatalog.Catalog{ID: c.ID, Images: c.Images}
 		if annotated.Fits() {
@@ -179,7 +180,9 @@ func (s *Service) updateCatalog(ctx context.Context, change func(imagecatalog.Ca
 		err := s.config.Verify(ctx)
 		if err == nil {
 			var done bool
-			if done, err = s.tryUpdate(ctx, change); done || err != nil && !retriable(err) {
+			done, err = s.tryUpdate(ctx, change)
+			failedForGood := err != nil && !retriable(err)
+			if done || failedForGood {
 				return err
 			}
 		}
@@ -215,8 +218,11 @@ func (s *Service) tryUpdate(ctx context.Context, change func(imagecatalog.Catalo
 		return false, nil
 	}
 	state, after, _ := s.readState()
-	if !after.InObjects() || !before.InObjects() {
-		return !before.InObjects(), nil // else the catalog has left the objects meanwhile
+	if !before.InObjects() {
+		return true, nil // the annotation itself was written
+	}
+	if !after.InObjects() {
+		return false, nil // the catalog has moved back to the annotation meanwhile
 	}
 	err = s.updateAnnotation(ctx, state, after)
 	return err == nil, err
@@ -302,7 +308,8 @@ func (s *Service) publish(ctx context.Context, entries []imagecatalog.Entry, rem
 
 // withEntries adds entries to c. If c is full, it drops old entries that no workload refers to.
 func (s *Service) withEntries(c imagecatalog.Catalog, entries []imagecatalog.Entry, removable scope) imagecatalog.Catalog {
-	if c = c.With(entries...); c.Fits() {
+	c = c.With(entries...)
+	if c.Fits() {
 		return c
 	}
 	inUse, err := s.inUseFunc()
@@ -320,12 +327,15 @@ func setLoadTime(entries []imagecatalog.Entry) {
 // publishAndMark publishes images that are named in the store, and marks them. The caller has locked the names.
 func (s *Service) publishAndMark(ctx context.Context, entries []imagecatalog.Entry) error {
 	mark, err := s.publish(ctx, entries, allImages)
+	if err != nil {
+		return err
+	}
 	for _, e := range entries {
-		if err == nil {
-			err = s.config.Store.MarkCopy(ctx, imagecatalog.Copy{Entry: e, Mark: mark})
+		if err := s.config.Store.MarkCopy(ctx, imagecatalog.Copy{Entry: e, Mark: mark}); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // inUseFunc returns a function that reports whether a pod or a pod template refers to an image, or an

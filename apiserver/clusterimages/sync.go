@@ -39,16 +39,18 @@ func (s *Service) Sync(ctx context.Context, plan func(imagecopies.Inventory) ima
 	if err != nil {
 		return inventory, err
 	}
-	reread := copyOfAny(affected)
-	locked := inventory // whatever changed another name also starts another pass
-	locked.Copies = slices.DeleteFunc(slices.Clone(inventory.Copies), func(c imagecatalog.Copy) bool { return !reread(c) })
+	// Plan again, for only the locked copies. Whatever has changed another name also starts another pass.
+	isAffected := copyOfAny(affected)
+	locked := inventory
+	locked.Copies = slices.DeleteFunc(slices.Clone(inventory.Copies), func(c imagecatalog.Copy) bool { return !isAffected(c) })
 	err = s.apply(ctx, plan(locked), inventory.Mark)
 	inventory.Catalog, inventory.Mark = s.readCatalog()
 	return inventory, err
 }
 
 func (s *Service) inventory(ctx context.Context, only []imagecatalog.Entry) (v imagecopies.Inventory, err error) {
-	v.Server, v.SingleNode = s.config.Server && !s.isWitness(s.config.Node), s.singleNode()
+	v.Server = s.config.Server && !s.isWitness(s.config.Node)
+	v.SingleNode = s.singleNode()
 	v.Catalog, v.Mark = s.readCatalog()
 	s.copiesMu.Lock()
 	defer s.copiesMu.Unlock()
@@ -56,7 +58,8 @@ func (s *Service) inventory(ctx context.Context, only []imagecatalog.Entry) (v i
 		return v, err
 	}
 	if len(only) > 0 {
-		v.Copies = append(slices.DeleteFunc(slices.Clone(s.copies), copyOfAny(only)), v.Copies...)
+		notReread := slices.DeleteFunc(slices.Clone(s.copies), copyOfAny(only))
+		v.Copies = append(notReread, v.Copies...)
 	}
 	s.copies = v.Copies
 	return v, nil
@@ -110,7 +113,8 @@ func (s *Service) confirmRemoved(ctx context.Context, copies []imagecatalog.Copy
 				unconfirmed = append(unconfirmed, c)
 			}
 		}
-		if copies = unconfirmed; len(copies) == 0 {
+		copies = unconfirmed // for the next server
+		if len(copies) == 0 {
 			return confirmed, nil
 		}
 	}
@@ -122,7 +126,8 @@ func (s *Service) confirmRemoved(ctx context.Context, copies []imagecatalog.Copy
 // An entry that is in use stays: the registry's image of that name may be a third party's.
 func (s *Service) Expire(ctx context.Context, entries []imagecatalog.Entry) error {
 	servers := s.config.Servers()
-	if entries = absentFrom(ctx, servers, entries); len(entries) == 0 {
+	entries = absentFrom(ctx, servers, entries)
+	if len(entries) == 0 {
 		return nil
 	}
 	if err := s.awaitCurrentReplica(ctx); err != nil {
@@ -140,13 +145,15 @@ func (s *Service) Expire(ctx context.Context, entries []imagecatalog.Entry) erro
 			return nil
 		}
 	}
-	// The servers come last, because a worker node may delete its copy once a server has one.
-	entries = absentFrom(ctx, servers, absentFrom(ctx, workers, entries))
+	entries = absentFrom(ctx, workers, entries)
+	// Query the servers again, because a worker node may delete its copy once a server has one.
+	entries = absentFrom(ctx, servers, entries)
 	local, err := s.localStatus(ctx, statusRequest{Images: entries})
 	if err != nil {
 		return err
 	}
-	if entries = onlyAbsent(entries, local); len(entries) == 0 {
+	entries = onlyAbsent(entries, local)
+	if len(entries) == 0 {
 		return nil
 	}
 	err = s.updateCatalog(ctx, func(c imagecatalog.Catalog) imagecatalog.Catalog {

@@ -34,7 +34,7 @@ import (
 
 // Config holds the dependencies of the custom resource server.
 type Config struct {
-	Hub        *journal.Hub
+	Hub        *journal.Hub // the local replica of the cluster's state
 	Storage    generic.RESTOptionsGetter
 	Client     *rest.Config // the API server's loopback client
 	Admit      admission.Interface
@@ -76,6 +76,7 @@ func (c *Config) start(ctx context.Context) (http.Handler, error) {
 		config: c, discovery: server.GenericAPIServer.Handler.Director,
 		handlers: ondemand.Cache[http.Handler]{Idle: handlerIdle},
 	}
+	// Begun waits until the hook has finished.
 	return rt, ondemand.Begun(ctx, server.GenericAPIServer.Handler.NonGoRestfulMux, discoveryHook)
 }
 
@@ -85,7 +86,8 @@ type schemalessTransport struct{ http.RoundTripper }
 
 // RoundTrip implements [http.RoundTripper].
 func (t schemalessTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	return t.RoundTripper.RoundTrip(r.WithContext(storage.WithOutlines(r.Context())))
+	ctx := storage.WithOutlines(r.Context()) // an outline is a CRD without its schemas
+	return t.RoundTripper.RoundTrip(r.WithContext(ctx))
 }
 
 func (c *Config) webhookAuth() webhook.AuthenticationInfoResolverWrapper {
@@ -94,7 +96,7 @@ func (c *Config) webhookAuth() webhook.AuthenticationInfoResolverWrapper {
 
 func (cfg *Config) build() (*apiextensions.CustomResourceDefinitions, error) {
 	c := genericapiserver.NewRecommendedConfig(apiextensions.Codecs)
-	c.ExternalAddress = "localhost:443"
+	c.ExternalAddress = "localhost:443" // required, although this server does not listen
 	c.LoopbackClientConfig = rest.CopyConfig(cfg.Client)
 	c.LoopbackClientConfig.Transport = schemalessTransport{cfg.Client.Transport}
 	c.EffectiveVersion = compatibility.DefaultBuildEffectiveVersion()

@@ -33,11 +33,12 @@ func definitionOf(state *journal.State, record *journal.Record) (definition, boo
 		return definition{}, false
 	}
 	names := &outline.Status.AcceptedNames
-	return definition{record, outline, strings.Join([]string{
+	revision := strings.Join([]string{
 		strconv.FormatUint(state.Incarnation(), 10), // generations repeat after a restore from a snapshot
 		string(outline.UID), strconv.FormatInt(outline.Generation, 10),
 		names.Plural, names.Singular, names.Kind, names.ListKind,
-	}, "/")}, true
+	}, "/")
+	return definition{record: record, outline: outline, revision: revision}, true
 }
 
 // withSchemas decodes the CRD with its schemas. The result is shared, and must not be modified.

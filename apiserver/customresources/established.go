@@ -19,6 +19,7 @@ func (c *Config) skipNewCRDDelay(crd *apiextensionsv1.CustomResourceDefinition) 
 		return crd
 	}
 	crd = crd.DeepCopy()
-	apihelpers.FindCRDCondition(crd, apiextensionsv1.Established).LastTransitionTime.Time = established.LastTransitionTime.Add(-newCRDDelay)
+	backdated := apihelpers.FindCRDCondition(crd, apiextensionsv1.Established) // points into the copy
+	backdated.LastTransitionTime.Time = established.LastTransitionTime.Add(-newCRDDelay)
 	return crd
 }

@@ -75,7 +75,7 @@ func (rt *router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (rt *router) cancelOnChange(ctx context.Context, cancel context.CancelFunc, crd definition) {
 	name, revision := crd.outline.Name, crd.revision
 	changed := func(state *journal.State) bool {
-		current, _ := lookupCRD(state, name)
+		current, _ := lookupCRD(state, name) // a deleted CRD has an empty revision
 		return current.revision != revision
 	}
 	if rt.config.Hub.Until(ctx, changed, api.Definitions) == nil {
@@ -91,10 +91,11 @@ func (c *Config) newHandler(crd definition) (http.Handler, error) {
 	}
 	handlerCRD := *whole
 	informer := &singleCRD{config: c, crd: &handlerCRD}
+	const masterCount = 1
 	// The nil arguments serve discovery and informer events, and this handler gets neither. An
 	// empty static OpenAPI spec suffices for server-side apply: a CRD's own spec includes ObjectMeta.
 	h, err := apiextensions.NewCustomResourceDefinitionHandler(nil, nil, informer, c.Unknown, c.Storage, c.Admit, nil,
-		reach.New(c.Hub), c.webhookAuth(), 1, c.Authorizer, requestTimeout, minWatchTimeout, map[string]*spec.Schema{}, c.MaxBody)
+		reach.New(c.Hub), c.webhookAuth(), masterCount, c.Authorizer, requestTimeout, minWatchTimeout, map[string]*spec.Schema{}, c.MaxBody)
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +103,9 @@ func (c *Config) newHandler(crd definition) (http.Handler, error) {
 	if _, err := h.GetCustomResourceListerCollectionDeleter(&handlerCRD); err != nil {
 		return nil, err
 	}
-	handlerCRD = *crd.outline // the handler keeps a pointer into own
+	// The handler keeps a pointer into handlerCRD. Overwrite that with the outline, the CRD without its schemas,
+	// so that the schemas can be garbage collected.
+	handlerCRD = *crd.outline
 	informer.revision = crd.revision
 	return h, nil
 }

@@ -18,13 +18,13 @@ import (
 // actors is the page of a node's supervision trees, or of one actor's subtree.
 type actors struct {
 	Node   string
-	Nodes  []string // the nodes that can be selected
-	At     string   // the actor; empty: all trees
-	Above  []cell
-	Self   *messages.Actor
-	State  state
+	Nodes  []string        // the nodes that can be selected
+	At     string          // the actor; empty: all trees
+	Above  []cell          // links to the supervisors of At, outermost first
+	Self   *messages.Actor // the actor at At
+	State  state           // of Self
 	Search string
-	Open   []string // the families that the user has expanded
+	Open   []string // the families (supervisors with one child per object) that the user has expanded
 	Totals string
 	Slow   *table // the slowest actors of all nodes
 	Table  table
@@ -85,9 +85,10 @@ func (p *Page) slowestActors(ctx context.Context) *table {
 		{Name: "Actor"}, {Name: "State", Class: "status"}, {Name: "Longest", Class: "number"}, {Name: "Message"}, {Name: "Mean", Class: "number"}, {Name: "Node"},
 	}}
 	all := p.busiestActors(ctx)
-	slices.SortStableFunc(all, func(a, b *messages.Actor) int {
-		return cmp.Compare(max(b.GetSlowest().AsDuration(), b.GetHandlingFor().AsDuration()), max(a.GetSlowest().AsDuration(), a.GetHandlingFor().AsDuration()))
-	})
+	longest := func(a *messages.Actor) time.Duration { // including the message in progress
+		return max(a.GetSlowest().AsDuration(), a.GetHandlingFor().AsDuration())
+	}
+	slices.SortStableFunc(all, func(a, b *messages.Actor) int { return cmp.Compare(longest(b), longest(a)) })
 	for _, a := range all[:min(len(all), maxRows)] {
 		if a.GetSlowest().AsDuration() == 0 {
 			break
@@ -148,6 +149,9 @@ func buildTrees(actors []*messages.Actor) []*branch {
 	return roots
 }
 
+func lastSegment(path string) string { return path[strings.LastIndexByte(path, '/')+1:] }
+
+// parent returns path without its last segment, and "" for a root.
 func parent(path string) string { return path[:max(0, strings.LastIndexByte(path, '/'))] }
 
 // computeTotals computes the totals and the worst level of b and of each descendant.
@@ -180,13 +184,14 @@ func (p *Page) actors(r *http.Request) (view, error) {
 		page.Error = fmt.Sprintf("Cannot list the actors of node %s: %v", page.Node, err)
 		return v, nil
 	}
-	if page.At == "" && page.Search == "" && params.Get("from") == "" {
+	if page.At == "" && page.Search == "" && params.Get("from") == "" { // the first page of the unfiltered list
 		page.Slow = p.slowestActors(r.Context())
 	}
 	roots := buildTrees(all)
 	var queued, restarted int64
 	for _, b := range roots {
-		queued, restarted = queued+b.queued, restarted+b.restarts
+		queued += b.queued
+		restarted += b.restarts
 	}
 	page.Totals = fmt.Sprintf("%s, %s in mailboxes, %s since the agent started", countOf(len(all), "actor"), countOf(int(queued), "message"), countOf(int(restarted), "restart"))
 	if page.At != "" {
@@ -196,7 +201,8 @@ func (p *Page) actors(r *http.Request) (view, error) {
 		}
 		page.Self, page.State = all[i], actorState(all[i])
 		for path := parent(page.At); path != ""; path = parent(path) {
-			page.Above = append([]cell{{Text: path[strings.LastIndexByte(path, '/')+1:], Link: pageURL("actors", "node", page.Node, "at", path)}}, page.Above...)
+			supervisor := cell{Text: lastSegment(path), Link: pageURL("actors", "node", page.Node, "at", path)}
+			page.Above = slices.Insert(page.Above, 0, supervisor)
 		}
 		roots = childrenAt(roots, page.At)
 	}
@@ -259,20 +265,24 @@ type fold struct {
 // An actor's kind is its path with * in place of object names.
 func (b *branch) foldable() bool {
 	family := slices.ContainsFunc(b.children, func(c *branch) bool { return strings.HasSuffix(c.Kind, "*") })
-	return family && (!strings.Contains(b.Kind, "*") || len(b.children) > maxUnfolded)
+	insideFamily := strings.Contains(b.Kind, "*")
+	return family && (!insideFamily || len(b.children) > maxUnfolded)
 }
 
 // treeRows flattens a tree. A collapsed family shows only its first children that need attention.
 func (a *actors) treeRows(branches []*branch, depth int) (rows []treeRow) {
 	for _, b := range branches {
-		l, children := treeRow{branch: b, depth: depth, name: b.Path[strings.LastIndexByte(b.Path, '/')+1:]}, b.children
+		row := treeRow{branch: b, depth: depth, name: lastSegment(b.Path)}
+		children := b.children
 		if b.foldable() {
-			if l.fold = a.foldOf(b.Path); !l.fold.Open {
+			row.fold = a.foldOf(b.Path)
+			if !row.fold.Open {
 				children = slices.DeleteFunc(slices.Clone(children), func(c *branch) bool { return severityRank(c.worst) < severityRank(levelPoor) })
 				children = children[:min(len(children), maxUnfolded)]
 			}
 		}
-		rows = append(append(rows, l), a.treeRows(children, depth+1)...)
+		rows = append(rows, row)
+		rows = append(rows, a.treeRows(children, depth+1)...)
 	}
 	return rows
 }
@@ -280,7 +290,7 @@ func (a *actors) treeRows(branches []*branch, depth int) (rows []treeRow) {
 // foldOf returns whether the family at path is expanded, and the link that toggles it.
 func (a *actors) foldOf(path string) *fold {
 	open := slices.DeleteFunc(slices.Clone(a.Open), func(other string) bool { return other == path })
-	f := &fold{Open: len(open) < len(a.Open)}
+	f := &fold{Open: slices.Contains(a.Open, path)}
 	if !f.Open {
 		open = append(open, path)
 		slices.Sort(open)
@@ -295,14 +305,19 @@ func (a *actors) foldOf(path string) *fold {
 
 // row returns the cells of l. Those of a collapsed family include the mailboxes and restarts below it.
 func (l treeRow) row(node string) []cell {
-	name := cell{Text: l.name, Link: pageURL("actors", "node", node, "at", l.Path), Depth: min(l.depth, 6), Fold: l.fold}
-	s, mailbox, restarts := l.state, l.Mailbox, l.Restarts
+	name := cell{Text: l.name, Link: pageURL("actors", "node", node, "at", l.Path), Depth: min(l.depth, maxIndent), Fold: l.fold}
+	mailbox, restarts := l.Actor.Mailbox, l.Actor.Restarts
 	if l.fold != nil && !l.fold.Open {
-		name.More, mailbox, restarts = countOf(l.descendants, "actor")+" below", l.queued, l.restarts
+		name.More = countOf(l.descendants, "actor") + " below"
+		mailbox, restarts = l.branch.queued, l.branch.restarts
 	}
-	if !s.needsAttention() {
+	s := l.state
+	if s.needsAttention() {
+		s.Why = abbreviate(s.Why, 100)
+	} else {
 		s.Why = ""
-	} else if s.Why = abbreviate(s.Why, 100); s.Why != "" && !s.Since.IsZero() {
+	}
+	if s.Why != "" && !s.Since.IsZero() {
 		s.Why += " (" + age(s.Since) + " ago)"
 	}
 	return []cell{

@@ -27,20 +27,21 @@ func (p *Page) forUser(ctx context.Context) (*Page, error) {
 	scoped := *p
 	scoped.Hub = replica{p.Config.Hub.Snapshot(), rights.Unrestricted()}
 	denied := p.Allowed(ctx)
-	if denied == nil {
+	if denied == nil { // a cluster administrator sees everything
 		return &scoped, nil
 	}
 	if p.Viewer == nil {
 		return nil, denied
 	}
 	v := p.Viewer(ctx)
-	if !rights.HasRoles(v.User()) {
+	if !rights.HasRoles(v.User()) { // a node, or the anonymous user
 		return nil, denied
 	}
 	if err := v.RequireSome("pods"); err != nil {
 		return nil, errors.New(status.Convert(err).Message())
 	}
-	scoped.Hub.viewer, scoped.Calls = v, callsAs{p.Calls, v.User()}
+	scoped.Hub.viewer = v
+	scoped.Calls = callsAs{p.Calls, v.User()}
 	return &scoped, nil
 }
 
@@ -50,6 +51,7 @@ type forbidden struct{ error }
 // authorizePage returns a [forbidden] error for a page that would otherwise look empty or missing.
 func (p *Page) authorizePage(r *http.Request, name string) error {
 	err := p.authorizeList(name)
+	// The parameter "of" names the object that the page is about.
 	if key, named := p.parseKey(r.URL.Query().Get("of")); named && err == nil {
 		err = p.Hub.viewer.Require(key)
 	}

@@ -18,7 +18,7 @@ import (
 // listBackups is the page of the last backups of PVCs and of the cluster state. It opens no
 // repository, because it is refreshed every few seconds.
 func (p *Page) listBackups(r *http.Request) view {
-	l := listing[*corev1.PersistentVolumeClaim]{
+	claims := listing[*corev1.PersistentVolumeClaim]{
 		name:       backupsPage,
 		columns:    []column{{Name: "Last backup"}, {Name: "Schedule"}, {Name: "Repository"}, {Name: "Standby copy"}},
 		searchable: func(c *corev1.PersistentVolumeClaim) []string { return []string{p.backupRepository(c)} },
@@ -26,7 +26,7 @@ func (p *Page) listBackups(r *http.Request) view {
 		cells: func(ctx context.Context, shown []*corev1.PersistentVolumeClaim) (rows [][]cell) {
 			d := p.claimDetails(ctx, shown)
 			for _, c := range shown {
-				row := make([]cell, 4)
+				row := make([]cell, 4) // empty for a volume that Troupe does not manage
 				if v := d.volume(c); v != nil {
 					row = []cell{lastBackup(v), {Text: p.volumeOption(c, "troupe.sh/backup-schedule", "backupSchedule", "never")}, {Text: p.backupRepository(c)}, standbyCopy(v)}
 				}
@@ -34,7 +34,8 @@ func (p *Page) listBackups(r *http.Request) view {
 			}
 			return rows
 		},
-	}.page(p, r, p.Hub.KindFor(api.Claims)).Body.(list)
+	}
+	l := claims.page(p, r, p.Hub.KindFor(api.Claims)).Body.(list)
 	l.Table.Caption = "Backups"
 	if p.Hub.viewer.CanList(api.Secrets, metav1.NamespaceSystem) {
 		l.Below = []table{p.repositories()}
@@ -59,7 +60,7 @@ func (p *Page) volumeOption(c *corev1.PersistentVolumeClaim, annotation, paramet
 	return cmp.Or(status.Parameters[parameter], fallback)
 }
 
-// repositories omits the locations, which are values of Secrets.
+// repositories returns the table of backup repositories. It omits their locations, which are values of Secrets.
 func (p *Page) repositories() table {
 	t := table{
 		Caption: "Backups of the cluster state", Empty: `No repository. Create one with "troupe volume repository".`,
@@ -72,7 +73,9 @@ func (p *Page) repositories() table {
 		if secret.Type != persistent.RepositoryType {
 			continue
 		}
-		status, last, failure := persistent.RepositoryStatusOf(secret), cell{Text: "never"}, cell{}
+		status := persistent.RepositoryStatusOf(secret)
+		last := cell{Text: "never"}
+		var failure cell
 		if !status.StateBackedUp.IsZero() {
 			last = timeCell(status.StateBackedUp)
 		}

@@ -47,10 +47,17 @@ func (p *Page) listCertificates(r *http.Request) view {
 	params := r.URL.Query()
 	search := p.parseSearch(params.Get("q"))
 	found := slices.DeleteFunc(p.certificateUses(search.namespace), func(u certificateUse) bool {
-		return !search.matchesLabels(u.by) || len(search.words) > 0 && !matches(search.words, append([]string{u.by.GetNamespace() + "/" + u.by.GetName(), u.secret.Name}, u.hosts...)...)
+		if !search.matchesLabels(u.by) {
+			return true
+		}
+		if len(search.words) == 0 {
+			return false
+		}
+		texts := append([]string{u.by.GetNamespace() + "/" + u.by.GetName(), u.secret.Name}, u.hosts...)
+		return !matches(search.words, texts...)
 	})
 	shown, pages := paginate(certificatesPage, params, found)
-	var users []api.Object
+	var users []api.Object // the Ingresses and Gateways
 	for _, u := range shown {
 		users = append(users, u.by)
 	}
@@ -60,15 +67,18 @@ func (p *Page) listCertificates(r *http.Request) view {
 		{Name: "Hosts"}, {Name: "Used by"}, {Name: "State", Class: "status"}, {Name: "Expires"}, {Name: "Issuer"}, {Name: "Secret"},
 	}}
 	for _, u := range shown {
-		s, usedBy := states[slices.Index(users, u.by)], nameCell(u.by)
+		s := states[slices.Index(users, u.by)]
+		usedBy := nameCell(u.by)
 		usedBy.More = p.kindAndNamespace(api.KeyOf(u.by))
 		leaf, cause := p.leafCertificate(u.secret)
 		expires, issuer := cell{Text: "unknown", More: cause}, cell{}
 		if leaf != nil {
 			issuer.Text = abbreviate(cmp.Or(leaf.Issuer.CommonName, leaf.Issuer.String()), 60)
 			expires = cell{Text: "in " + duration.HumanDuration(time.Until(leaf.NotAfter)), More: leaf.NotAfter.UTC().Format(time.DateOnly)}
-			if time.Now().After(leaf.NotAfter) { // "why" does not check what another controller serves
-				expires.Text, s.Level, s.Word = age(leaf.NotAfter)+" ago", levelBad, "Expired"
+			if time.Now().After(leaf.NotAfter) { // "troupe why" does not check a certificate that another controller serves
+				expires.Text = age(leaf.NotAfter) + " ago"
+				s.Level = levelBad
+				s.Word = "Expired"
 			}
 		}
 		if len(u.hosts) == 0 {

@@ -38,7 +38,7 @@ func (p *Page) claimDetails(ctx context.Context, claims []*corev1.PersistentVolu
 	}
 	scopes := slices.Sorted(maps.Keys(namespaces))
 	if len(scopes) > 1 && p.Hub.viewer.CanList(api.Claims, "") {
-		scopes = []string{""}
+		scopes = []string{""} // one call for all namespaces
 	}
 	ctx, cancel := context.WithTimeout(ctx, 4*nodeTimeout)
 	defer cancel()

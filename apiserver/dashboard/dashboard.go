@@ -202,7 +202,8 @@ func (p *Page) render(r *http.Request, name string, v view) ([]byte, error) {
 		f.Leader = p.Config.Leader()
 	}
 	if p.restricted() {
-		if f.Node = "a server"; f.Leader != "" {
+		f.Node = "a server" // only administrators see the servers' names
+		if f.Leader != "" {
 			f.Leader = f.Node
 		}
 	}

@@ -34,13 +34,18 @@ func lastSeen(e *corev1.Event) time.Time {
 func newestFirst(events []*corev1.Event) {
 	slices.SortStableFunc(events, func(a, b *corev1.Event) int {
 		// Times have a resolution of one second, so resource versions, compared as numbers, break ties.
-		return cmp.Or(lastSeen(b).Compare(lastSeen(a)), cmp.Compare(len(b.ResourceVersion), len(a.ResourceVersion)), cmp.Compare(b.ResourceVersion, a.ResourceVersion))
+		return cmp.Or(
+			lastSeen(b).Compare(lastSeen(a)),
+			cmp.Compare(len(b.ResourceVersion), len(a.ResourceVersion)), // more digits make a larger number
+			cmp.Compare(b.ResourceVersion, a.ResourceVersion),
+		)
 	})
 }
 
 // eventRow returns the cells for [eventColumns].
 func (p *Page) eventRow(e *corev1.Event) []cell {
-	s, n := state{Level: levelDone, Word: cmp.Or(e.Reason, e.Type)}, max(1, e.Count)
+	s := state{Level: levelDone, Word: cmp.Or(e.Reason, e.Type)}
+	n := max(1, e.Count)
 	if e.Type == corev1.EventTypeWarning {
 		s.Level, s.Why = levelPoor, e.Type
 	}
@@ -54,12 +59,16 @@ func (p *Page) listEvents(r *http.Request) view {
 	params := r.URL.Query()
 	search := p.parseSearch(params.Get("q"))
 	events := slices.DeleteFunc(decodeAll[*corev1.Event](p.Hub.List(eventResource, search.namespace)), func(e *corev1.Event) bool {
+		if !search.matchesLabels(e) {
+			return true
+		}
 		about := e.InvolvedObject
-		return !search.matchesLabels(e) || len(search.words) > 0 && !matches(search.words, e.Namespace+"/"+about.Name, about.Kind, e.Type, e.Reason, p.Hub.eventMessage(e))
+		return len(search.words) > 0 && !matches(search.words, e.Namespace+"/"+about.Name, about.Kind, e.Type, e.Reason, p.Hub.eventMessage(e))
 	})
 	newestFirst(events)
 	shown, pages := paginate(eventResource, params, events)
-	t := table{Caption: "Events", Empty: noneFound("events in the last hour", params.Get("q")), Columns: slices.Insert(eventColumns(), 3, column{Name: "Object"})}
+	const objectColumn = 3 // before Message
+	t := table{Caption: "Events", Empty: noneFound("events in the last hour", params.Get("q")), Columns: slices.Insert(eventColumns(), objectColumn, column{Name: "Object"})}
 	for _, e := range shown {
 		about := e.InvolvedObject
 		subject := cell{Text: about.Name, More: about.Kind}
@@ -69,7 +78,7 @@ func (p *Page) listEvents(r *http.Request) view {
 				subject.Link = linkTo(key)
 			}
 		}
-		t.Rows = append(t.Rows, slices.Insert(p.eventRow(e), 3, subject))
+		t.Rows = append(t.Rows, slices.Insert(p.eventRow(e), objectColumn, subject))
 	}
 	return view{"list", "Events", list{Search: params.Get("q"), Hint: "warning, object, reason, message or ns:NAMESPACE", Table: t, Pages: pages}}
 }

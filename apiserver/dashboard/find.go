@@ -33,7 +33,8 @@ func (p *Page) find(r *http.Request) (view, error) {
 			if !matches(search, r.Key.Namespace+"/"+r.Key.Name) {
 				continue
 			}
-			if g.Count++; g.Count <= maxFound {
+			g.Count++
+			if g.Count <= maxFound {
 				g.Names = append(g.Names, cell{Text: r.Key.Name, Link: linkTo(r.Key), More: r.Key.Namespace})
 			}
 		}

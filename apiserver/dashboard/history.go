@@ -28,7 +28,7 @@ type changes struct {
 	Table  table
 	Notes  []string // where the history begins or has gaps
 	Search string
-	Hint   string
+	Hint   string // what can be searched for
 	All    bool   // include controllers' changes and status updates
 	More   string // the cursor for older changes; listChanges turns it into a link
 	Status string // the link that toggles All
@@ -57,7 +57,8 @@ func (p *Page) readChanges(ctx context.Context, req *messages.ListChanges, all b
 		}
 		p.addChanges(&c, l, single, search, maxRows)
 		// c.More is the cursor of the next older page, or empty at the start of the history.
-		if req.Before, _ = strconv.ParseUint(c.More, 10, 64); req.Before == 0 || len(c.Table.Rows) == maxRows {
+		req.Before, _ = strconv.ParseUint(c.More, 10, 64)
+		if req.Before == 0 || len(c.Table.Rows) == maxRows {
 			break
 		}
 	}
@@ -76,7 +77,7 @@ func (p *Page) addChanges(c *changes, l *messages.ChangeList, single bool, searc
 			continue
 		}
 		if len(c.Table.Rows) == limit {
-			before = change.Version + 1
+			before = change.Version + 1 // so that the next page starts with this change
 			break
 		}
 		if n := len(lines); n > maxFields {
@@ -166,8 +167,10 @@ func (p *Page) listChanges(r *http.Request) (view, error) {
 	if err != nil {
 		c.Notes = []string{"The history is unavailable: " + status.Convert(err).Message()}
 	}
-	c.Table.Caption, c.Namespace = "Changes", p.namespace
-	c.Search, c.Hint = params.Get("q"), "name, author, field or ns:NAMESPACE"
+	c.Table.Caption = "Changes"
+	c.Namespace = p.namespace
+	c.Search = params.Get("q")
+	c.Hint = "name, author, field or ns:NAMESPACE"
 	if c.More != "" {
 		c.More = pageURL("changes", "ns", p.namespace, "q", c.Search, "all", params.Get("all"), "before", c.More)
 	}

@@ -29,7 +29,7 @@ func (p *Page) listImages(r *http.Request) view {
 	slices.SortStableFunc(found, compareBy(func(m *messages.ClusterImage) int64 { return -m.Loaded.GetSeconds() }))
 	shown, pages := paginate(imagesPage, params, found)
 	for _, m := range shown {
-		_, id, _ := strings.Cut(m.Id, ":")
+		_, id, _ := strings.Cut(m.Id, ":") // without "sha256:"
 		inUse := "no"
 		if m.InUse {
 			inUse = "yes"

@@ -48,12 +48,14 @@ func routesOf(ing *networkingv1.Ingress) (all []route) {
 func hostCells(ing *networkingv1.Ingress) []cell {
 	certificates := ingressapi.Certificates(ing)
 	return limitedCells(ingressapi.Hosts(ing), func(host string) cell {
-		c, wildcard := cell{Text: cmp.Or(host, "*")}, ingressapi.Wildcard(host)
-		if slices.ContainsFunc(certificates, func(cert ingressapi.Certificate) bool {
+		c := cell{Text: cmp.Or(host, "*")}
+		wildcard := ingressapi.Wildcard(host)
+		coversHost := func(cert ingressapi.Certificate) bool {
 			byWildcard := wildcard != "" && slices.Contains(cert.Hosts, wildcard)
 			bothHostless := host == "" && len(cert.Hosts) == 0
 			return slices.Contains(cert.Hosts, host) || byWildcard || bothHostless
-		}) {
+		}
+		if slices.ContainsFunc(certificates, coversHost) {
 			c.More = "HTTPS"
 		}
 		return c
@@ -95,7 +97,8 @@ func (p *Page) describeIngress(ctx context.Context, v *object, ing *networkingv1
 	v.Facts.add("Hosts", hostCells(ing)...)
 	v.Facts.add("External addresses", textItems(ingressAddresses(ing)))
 	v.Facts.add("Class", cell{Text: ingressapi.ClassOf(ing)})
-	t, all := table{Caption: "Routes", Empty: "No routes.", Columns: []column{{Name: "Host"}, {Name: "Path"}, {Name: "Service"}, {Name: "Port"}}}, routesOf(ing)
+	t := table{Caption: "Routes", Empty: "No routes.", Columns: []column{{Name: "Host"}, {Name: "Path"}, {Name: "Service"}, {Name: "Port"}}}
+	all := routesOf(ing)
 	if len(all) > pageSize {
 		t.Caption = fmt.Sprintf("Routes (the first %d of %s)", pageSize, formatInt(len(all)))
 	}
@@ -126,7 +129,7 @@ func (p *Page) recentRequests(ctx context.Context, shown []*networkingv1.Ingress
 	}
 	namespace := shown[0].Namespace
 	if slices.ContainsFunc(shown, func(ing *networkingv1.Ingress) bool { return ing.Namespace != namespace }) {
-		namespace = ""
+		namespace = "" // they are in several namespaces, so query all
 	}
 	sums := map[api.Key]routes.Counts{}
 	for _, r := range p.routeStats(ctx, namespace, "") {
@@ -163,7 +166,10 @@ func (p *Page) traffic(ctx context.Context, ing *networkingv1.Ingress) table {
 	for _, r := range p.routeStats(ctx, ing.Namespace, ing.Name) {
 		name := cmp.Or(r.Route.Host, "*") + cmp.Or(r.Route.Path, " (default backend)")
 		sum := sums[name]
-		sums[name] = routeTraffic{sum.total + r.Total.Requests(), sum.recent.Plus(r.Recent), sum.perSecond + float64(r.Recent.Requests())/r.Window.Seconds()}
+		sum.total += r.Total.Requests()
+		sum.recent = sum.recent.Plus(r.Recent)
+		sum.perSecond += float64(r.Recent.Requests()) / r.Window.Seconds()
+		sums[name] = sum
 	}
 	for _, name := range slices.Sorted(maps.Keys(sums)) {
 		t.Rows = append(t.Rows, sums[name].row(name))

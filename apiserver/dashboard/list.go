@@ -82,7 +82,7 @@ type listing[T api.Object] struct {
 	columns    []column
 	cells      func(ctx context.Context, shown []T) [][]cell // for columns, by object
 	searchable func(T) []string                              // besides the name and the status
-	hint       string                                        // what searchable returns
+	hint       string                                        // tells the user which fields searchable returns
 }
 
 // page filters, sorts and paginates the objects of kind k according to the request.
@@ -90,7 +90,14 @@ func (l listing[T]) page(p *Page, r *http.Request, k *api.Kind) view {
 	params, resource := r.URL.Query(), k.GroupResource().String()
 	search := p.parseSearch(params.Get("q"))
 	found := slices.DeleteFunc(decodeAll[T](p.Hub.List(resource, search.namespace)), func(o T) bool {
-		return !search.matchesLabels(o) || len(search.words) > 0 && !matches(search.words, append(l.searchable(o), o.GetNamespace()+"/"+o.GetName(), searchablePhase(o))...)
+		if !search.matchesLabels(o) {
+			return true
+		}
+		if len(search.words) == 0 {
+			return false
+		}
+		texts := append(l.searchable(o), o.GetNamespace()+"/"+o.GetName(), searchablePhase(o))
+		return !matches(search.words, texts...)
 	})
 	t := table{
 		Caption: plural(k), Empty: noneFound(plural(k), params.Get("q")),
@@ -101,7 +108,8 @@ func (l listing[T]) page(p *Page, r *http.Request, k *api.Kind) view {
 		"age":  func(a, b T) int { return b.GetCreationTimestamp().Compare(a.GetCreationTimestamp().Time) },
 	})
 	shown, pages := paginate(cmp.Or(l.name, resource), params, found)
-	states, cells := statesOf(r.Context(), p, shown), l.cells(r.Context(), shown)
+	states := statesOf(r.Context(), p, shown)
+	cells := l.cells(r.Context(), shown)
 	for i, o := range shown {
 		t.Rows = append(t.Rows, slices.Concat([]cell{nameCell(o), stateCell(states[i])}, cells[i], []cell{{Text: age(o.GetCreationTimestamp().Time)}}))
 	}
@@ -176,8 +184,8 @@ func (s search) matchesLabels(o api.Object) bool {
 	return true
 }
 
-// genericTable returns objects of one kind in the columns of "get". It adds a column for the state if
-// "why" reports a problem with any of them.
+// genericTable returns objects of one kind in the columns of "troupe get". It adds a column for the state if
+// "troupe why" reports a problem with any of them.
 func (p *Page) genericTable(ctx context.Context, k *api.Kind, objects []api.Object) (table, error) {
 	t := table{Caption: plural(k), Empty: "No matching objects."}
 	states := statesOf(ctx, p, objects)
@@ -190,7 +198,8 @@ func (p *Page) genericTable(ctx context.Context, k *api.Kind, objects []api.Obje
 		for _, r := range printed.Rows {
 			columns, row := []column{{Name: "Name"}}, []cell{nameCell(o)}
 			if withState {
-				columns, row = append(columns, column{Name: "State", Class: "status"}), append(row, stateCell(states[i]))
+				columns = append(columns, column{Name: "State", Class: "status"})
+				row = append(row, stateCell(states[i]))
 			}
 			for j, d := range printed.ColumnDefinitions {
 				if j == 0 || d.Priority > 0 { // the name, and the columns of "get -o wide"
@@ -203,7 +212,8 @@ func (p *Page) genericTable(ctx context.Context, k *api.Kind, objects []api.Obje
 				if j < len(r.Cells) && r.Cells[j] != nil {
 					value.Text = abbreviate(fmt.Sprint(r.Cells[j]), 100)
 				}
-				columns, row = append(columns, c), append(row, value)
+				columns = append(columns, c)
+				row = append(row, value)
 			}
 			if t.Columns == nil {
 				t.Columns = columns

@@ -73,11 +73,13 @@ func (p *Page) logs(r *http.Request) (view, error) {
 	params := r.URL.Query()
 	key, ok := p.parseKey(params.Get("of"))
 	// The names become part of a request path.
-	if !ok || key.Resource != podResource || len(validation.IsDNS1123Label(key.Namespace))+len(validation.IsDNS1123Subdomain(key.Name)) > 0 {
+	validNames := len(validation.IsDNS1123Label(key.Namespace)) == 0 && len(validation.IsDNS1123Subdomain(key.Name)) == 0
+	if !ok || key.Resource != podResource || !validNames {
 		return view{}, notFound{fmt.Errorf("invalid pod reference %q: use pods/NAMESPACE/NAME", params.Get("of"))}
 	}
 	if v := p.Hub.viewer; !v.CanReadLogs(key) {
-		return view{}, forbidden{errors.New(status.Convert(v.Deny(fmt.Sprintf("get pods/log in the namespace %q", key.Namespace))).Message())}
+		denial := v.Deny(fmt.Sprintf("get pods/log in the namespace %q", key.Namespace))
+		return view{}, forbidden{errors.New(status.Convert(denial).Message())}
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), logTimeout)
 	defer cancel()
@@ -95,16 +97,19 @@ func (p *Page) logs(r *http.Request) (view, error) {
 	} else {
 		// With this option the log subresource returns the names of a deleted pod's containers.
 		text, err := p.PodLog(ctx, key, url.Values{"deleted": {"containers"}})
-		if names = strings.Fields(text); err != nil || len(names) == 0 {
+		names = strings.Fields(text)
+		if err != nil || len(names) == 0 {
 			return view{}, notFound{fmt.Errorf("%s not found, and no log of a deleted pod is available", key)}
 		}
 		if len(names) > 1 {
-			names = slices.Insert(names, 0, "") // only the API knows which is the default
+			names = slices.Insert(names, 0, "") // "" selects the default container, which only the API knows
 		}
-		page.Deleted, page.Container = true, cmp.Or(params.Get("container"), names[0])
+		page.Deleted = true
+		page.Container = cmp.Or(params.Get("container"), names[0])
 	}
 	if !slices.Contains(names, page.Container) {
-		return view{}, notFound{fmt.Errorf("pod %s has no container %q: use one of %s", key.Name, page.Container, strings.TrimPrefix(strings.Join(names, ", "), ", "))}
+		choices := strings.TrimPrefix(strings.Join(names, ", "), ", ") // without the empty name
+		return view{}, notFound{fmt.Errorf("pod %s has no container %q: use one of %s", key.Name, page.Container, choices)}
 	}
 	for _, name := range names {
 		page.Containers = append(page.Containers, menuEntry{cmp.Or(name, "(default)"), page.link(name, ""), name == page.Container})
@@ -149,8 +154,9 @@ func (l *logs) read(ctx context.Context, podLog PodLog) error {
 		q.Set("deleted", "true")
 	}
 	// limitBytes cuts off the newest lines, so a response that reaches it is repeated with fewer lines.
-	text, tail := "", l.Tail
-	for ; ; tail = max(1, tail/4) {
+	var text string
+	tail := l.Tail
+	for {
 		q.Set("tailLines", strconv.Itoa(tail))
 		var err error
 		if text, err = podLog(ctx, l.Pod, q); err != nil {
@@ -159,6 +165,7 @@ func (l *logs) read(ctx context.Context, podLog PodLog) error {
 		if len(text) < maxLogBytes || tail == 1 {
 			break
 		}
+		tail = max(1, tail/4)
 	}
 	search, total := searchWords(l.Search), 0
 	for raw := range strings.Lines(text) {

@@ -11,12 +11,19 @@ type namespaceSelector struct {
 
 // namespaceSelector offers the namespaces that the user can read, or knows from their pods.
 func (p *Page) namespaceSelector(section string) namespaceSelector {
-	s, v := namespaceSelector{Page: "./", Selected: p.namespace}, p.Hub.viewer
-	if k := p.Hub.KindFor(section); k != nil && k.Namespaced || slices.Contains([]string{"changes", backupsPage, certificatesPage}, section) {
+	s := namespaceSelector{Page: "./", Selected: p.namespace}
+	v := p.Hub.viewer
+	// The form stays on a section that can be limited to a namespace, and otherwise opens the overview.
+	kind := p.Hub.KindFor(section)
+	namespacedKind := kind != nil && kind.Namespaced
+	if namespacedKind || slices.Contains([]string{"changes", backupsPage, certificatesPage}, section) {
 		s.Page += section
 	}
+	seesPodsIn := func(namespace string) bool {
+		return v.CanList(podResource, namespace) && len(p.Hub.List(podResource, namespace)) > 0
+	}
 	for _, r := range p.Hub.state.List("namespaces", "") {
-		if name := r.Key.Name; v.CanRead(r.Key) || v.CanList(podResource, name) && len(p.Hub.List(podResource, name)) > 0 {
+		if name := r.Key.Name; v.CanRead(r.Key) || seesPodsIn(name) {
 			s.Names = append(s.Names, name)
 		}
 	}

@@ -98,7 +98,7 @@ func memoryWarnings(summaries []nodeSummary) (all []problem) {
 
 // memoryState returns a node's memory warning, or the zero state.
 func (p *Page) memoryState(m nodeSummary) state {
-	b := usageBar(m.usage.Memory, m.memoryCapacity, "")
+	b := usageBar(m.usage.Memory, m.memoryCapacity, "") // only for its level
 	switch {
 	case m.memoryForecast != nil:
 		s := state{Level: levelPoor, Word: "Memory filling up", Why: m.memoryForecast.String() + p.growthCause(m)}
@@ -203,9 +203,11 @@ func (p *Page) listNodes(r *http.Request) view {
 
 // describeNode adds a node's system, usage and pods to its page.
 func (p *Page) describeNode(ctx context.Context, v *object, n *corev1.Node) {
-	m, info := p.summarizeNodes(ctx, []*corev1.Node{n})[0], n.Status.NodeInfo
+	m := p.summarizeNodes(ctx, []*corev1.Node{n})[0] // one summary per node
+	info := n.Status.NodeInfo
 	v.Plots = plots(m.history, m.cpuCapacity, m.memoryCapacity)
-	v.State, v.Warning = m.withWarning(v.State), m.warning.Why
+	v.State = m.withWarning(v.State)
+	v.Warning = m.warning.Why
 	for _, a := range n.Status.Addresses {
 		if a.Type == corev1.NodeInternalIP {
 			v.Facts.add("Address", cell{Text: a.Address})

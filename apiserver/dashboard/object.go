@@ -29,8 +29,8 @@ type object struct {
 	Kind, Name string
 	Namespace  cell
 	State      state
-	Why        *reason  // nil: "why" reports no problem
-	Summary    string   // what "why" reports otherwise
+	Why        *reason  // nil: "troupe why" reports no problem
+	Summary    string   // what "troupe why" reports otherwise
 	Notes      []string // of Summary
 	Warning    string
 	Logs       string // a link
@@ -88,9 +88,10 @@ func (p *Page) object(r *http.Request) (view, error) {
 		return page, nil
 	}
 	why := p.why(ctx, key)
-	if body.State = stateOf(o, why); verdictOf(why).Level != levelGood {
+	body.State = stateOf(o, why)
+	if verdictOf(why).Level != levelGood {
 		tree := p.reasonOf(why, maxCauseDepth)
-		tree.Subject.Link = "" // this page
+		tree.Subject.Link = "" // it would link to this very page
 		body.Why = &tree
 	} else if body.State.Word != "" && key.Resource != "namespaces" {
 		body.Summary, body.Notes = why.Subject+" "+why.Text, notesOf(why)
@@ -142,7 +143,7 @@ func (p *Page) describeMetadata(v *object, o api.Object) {
 	v.Facts.add("Finalizers", cell{Text: strings.Join(o.GetFinalizers(), ", ")})
 }
 
-// conditions lists the status conditions of an object of any kind.
+// conditions lists the status conditions of o. The table is empty for kinds other than those below.
 func conditions(o api.Object) table {
 	t := table{Caption: "Conditions", Columns: []column{{Name: "Condition"}, {Name: "Status"}, {Name: "Since", Class: "number"}, {Name: "Reason", Class: "text"}}}
 	add := func(name, status, reason, message string, since time.Time) {
@@ -217,7 +218,7 @@ func (p *Page) relatedTable(ctx context.Context, caption string, records []*jour
 		t.Rows = append(t.Rows, []cell{nameCell(o), stateCell(states[i]), {Text: age(o.GetCreationTimestamp().Time)}})
 	}
 	if !slices.ContainsFunc(states, func(s state) bool { return s.Word != "" }) {
-		t.Columns[1].Name = ""
+		t.Columns[1].Name = "" // no object has a state, so hide the heading State
 	}
 	return t
 }

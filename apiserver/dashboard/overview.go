@@ -27,8 +27,8 @@ type overview struct {
 	Headline   string    // empty: there is no problem and no warning
 	Problems   []problem // the output of "troupe why -A", in its order
 	More       int       // objects that seem to have a problem and were not explained
-	Unchecked  int       // Services
-	Unobserved int       // nodes
+	Unchecked  int       // Services that were not checked
+	Unobserved int       // nodes whose observations are missing
 	Namespace  string    // empty: all
 	Error      string
 	Warnings   []problem // about memory and actors, which "why" does not cover
@@ -72,7 +72,8 @@ func (p *Page) overview(r *http.Request) (view, error) {
 	queries.Wait()
 	warnings := append(memoryWarnings(summaries), actorWarnings...)
 	slices.SortStableFunc(warnings, compareBy(func(w problem) int { return -severityRank(w.State.Level) }))
-	o.Warnings, o.Headline = warnings[:min(len(warnings), maxWarnings)], o.headline(len(warnings))
+	o.Warnings = warnings[:min(len(warnings), maxWarnings)]
+	o.Headline = o.headline(len(warnings))
 	slices.SortStableFunc(summaries, func(a, b nodeSummary) int {
 		return cmp.Or(cmp.Compare(b.severity(), a.severity()), cmp.Compare(b.utilization(), a.utilization()))
 	})
@@ -92,14 +93,19 @@ func (p *Page) listProblems(ctx context.Context, o *overview) {
 		o.Error = "Cannot list the problems: " + status.Convert(err).Message()
 		return
 	}
-	o.More, o.Unchecked, o.Unobserved = int(list.More), int(list.Unchecked), int(list.UnobservedNodes)
+	o.More = int(list.More)
+	o.Unchecked = int(list.Unchecked)
+	o.Unobserved = int(list.UnobservedNodes)
 	for _, r := range list.Reasons {
 		key := why.KeyOf(r)
 		entry := problem{State: stateOf(p.getObject(key), r), Name: "Cluster", Notes: notesOf(r), NextStep: r.NextStep}
-		if r.Resource == "" {
-			entry.State.Why, entry.Causes = r.Text, p.reasonOf(r, maxCauseDepth).Causes
+		if r.Resource == "" { // about the cluster as a whole
+			entry.State.Why = r.Text
+			entry.Causes = p.reasonOf(r, maxCauseDepth).Causes
 		} else {
-			entry.Name, entry.Kind, entry.Link = key.Name, p.kindAndNamespace(key), linkTo(key)
+			entry.Name = key.Name
+			entry.Kind = p.kindAndNamespace(key)
+			entry.Link = linkTo(key)
 		}
 		o.Problems = append(o.Problems, entry)
 	}
@@ -174,7 +180,8 @@ func (p *Page) busiestActors(ctx context.Context) (all []*messages.Actor) {
 
 // totals counts the objects of each kind except Node. Pods come first, broken down by status.
 func (p *Page) totals() []total {
-	pods, n := decodeAll[*corev1.Pod](p.Hub.List(podResource, p.namespace)), map[level]int{}
+	pods := decodeAll[*corev1.Pod](p.Hub.List(podResource, p.namespace))
+	n := map[level]int{}
 	for _, o := range pods {
 		n[phaseOf(o).Level]++
 	}

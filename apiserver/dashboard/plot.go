@@ -43,14 +43,18 @@ func newPlot(caption string, times, values []int64, capacity int64, format func(
 	}
 	top := capacity
 	if capacity == 0 {
-		top = cmp.Or(peak+peak/5, 1)
+		top = cmp.Or(peak+peak/5, 1) // 20% headroom, and never 0
 	}
 	top = max(top, peak)
 	var path strings.Builder
 	for i, v := range values {
 		x := (times[i] - first) * plotWidth / max(1, last-first)
-		// The SVG path moves (M) to the first point, and draws a line (L) to each other one. y grows downwards.
-		fmt.Fprintf(&path, "%c%d %.1f", "ML"[min(i, 1)], x, plotHeight*(1-float64(v)/float64(top)))
+		y := plotHeight * (1 - float64(v)/float64(top)) // grows downwards
+		command := 'L'                                  // SVG: draw a line to the point
+		if i == 0 {
+			command = 'M' // move to it
+		}
+		fmt.Fprintf(&path, "%c%d %.1f", command, x, y)
 	}
 	latest := values[len(values)-1]
 	p := &plot{Caption: caption, Now: format(latest), Top: format(top), Since: time.Unix(first, 0), Line: path.String(), Level: levelGood}

@@ -24,7 +24,7 @@ type podUsage map[types.UID]resources
 // queryPodUsage returns the current usage of pods, which it queries from their nodes.
 func (p *Page) queryPodUsage(ctx context.Context, pods []*corev1.Pod) podUsage {
 	var nodes []*corev1.Node
-	seen := map[string]bool{"": true}
+	seen := map[string]bool{"": true} // skips unscheduled pods
 	for _, o := range pods {
 		if name := o.Spec.NodeName; !seen[name] {
 			seen[name] = true
@@ -33,7 +33,8 @@ func (p *Page) queryPodUsage(ctx context.Context, pods []*corev1.Pod) podUsage {
 			}
 		}
 	}
-	byNode, all := p.usage(ctx, nodes), podUsage{}
+	byNode := p.usage(ctx, nodes)
+	all := podUsage{}
 	for _, o := range pods {
 		if node := byNode[o.Spec.NodeName]; node != nil {
 			for _, c := range node.Pods[o.UID].Containers {
@@ -49,8 +50,11 @@ func (u podUsage) cells(pods ...*corev1.Pod) (cpu, memory cell) {
 	var sum resources
 	measured := false
 	for _, o := range pods {
-		one, ok := u[o.UID]
-		sum, measured = resources{sum.cpu + one.cpu, sum.memory + one.memory}, measured || ok
+		if one, ok := u[o.UID]; ok {
+			sum.cpu += one.cpu
+			sum.memory += one.memory
+			measured = true
+		}
 	}
 	if !measured {
 		return cell{}, cell{}
@@ -108,13 +112,15 @@ func (p *Page) podRows(ctx context.Context, pods []*corev1.Pod) (rows [][]cell) 
 
 func (p *Page) listPods(r *http.Request) view {
 	params, ctx := r.URL.Query(), r.Context()
-	search, order := p.parseSearch(params.Get("q")), strings.TrimPrefix(params.Get("sort"), "-")
+	search := p.parseSearch(params.Get("q"))
+	order := strings.TrimPrefix(params.Get("sort"), "-") // the column, without the sign for descending
 	records := p.Hub.List(podResource, search.namespace)
 	if search.node != "" {
 		records = p.Hub.Index(api.OnNode(search.node), podResource)
 	}
 	pods := slices.DeleteFunc(decodeAll[*corev1.Pod](records), func(o *corev1.Pod) bool {
-		return search.namespace != "" && search.namespace != o.Namespace || !search.matchesLabels(o)
+		otherNamespace := search.namespace != "" && search.namespace != o.Namespace
+		return otherNamespace || !search.matchesLabels(o)
 	})
 	// States and usage are expensive, so they are fetched for all pods only to sort or filter by them.
 	states := map[*corev1.Pod]state{}
@@ -199,7 +205,8 @@ func containerStatus(o *corev1.Pod, name string) corev1.ContainerStatus {
 	return corev1.ContainerStatus{}
 }
 
-// containers returns the table of a pod's containers. Only those that why names are marked as failing.
+// containers returns the table of a pod's containers. why is the pod's diagnosis from "troupe why". Only the
+// containers among its causes are marked as failing.
 func (p *Page) containers(o *corev1.Pod, why *messages.Reason) table {
 	t := table{Caption: "Containers", Columns: []column{{Name: "Name"}, {Name: "State", Class: "status"}, {Name: "Restarts", Class: "number"}, {Name: "Image", Class: "text"}, {Name: "Logs", Class: "action"}}}
 	for _, spec := range allContainers(o) {
@@ -207,7 +214,8 @@ func (p *Page) containers(o *corev1.Pod, why *messages.Reason) table {
 		s := containerPhase(c)
 		if i := slices.IndexFunc(why.Causes, func(r *messages.Reason) bool { return r.Name == "container "+spec.Name }); i >= 0 {
 			verdict := verdictOf(why.Causes[i])
-			if s.Level = verdict.Level; s.Word == running {
+			s.Level = verdict.Level
+			if s.Word == running {
 				s.Word = verdict.Word
 			}
 		}
@@ -218,7 +226,8 @@ func (p *Page) containers(o *corev1.Pod, why *messages.Reason) table {
 
 // containerPhase is [phaseOf] for a container.
 func containerPhase(c corev1.ContainerStatus) state {
-	s, exit := state{Level: levelBusy, Word: "Waiting"}, c.LastTerminationState.Terminated
+	s := state{Level: levelBusy, Word: "Waiting"}
+	exit := c.LastTerminationState.Terminated
 	switch now := c.State; {
 	case now.Running != nil && c.Ready:
 		s = state{Level: levelGood, Word: running}
@@ -227,7 +236,8 @@ func containerPhase(c corev1.ContainerStatus) state {
 	case now.Terminated != nil && now.Terminated.ExitCode == 0:
 		return state{Level: levelDone, Word: "Completed"}
 	case now.Terminated != nil:
-		s, exit = state{Level: levelDone, Word: "Exited"}, now.Terminated
+		s = state{Level: levelDone, Word: "Exited"}
+		exit = now.Terminated
 	case now.Waiting != nil && now.Waiting.Reason != "":
 		s.Word = now.Waiting.Reason
 	}

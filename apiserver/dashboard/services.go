@@ -94,14 +94,15 @@ func (p *Page) endpoints(s *corev1.Service) table {
 				return t
 			}
 			address := cell{Text: strings.Join(e.Addresses, " ")}
-			row := []cell{address, {Text: "Ready"}, address, p.nodeCell(ptr.Deref(e.NodeName, ""))}
+			target := address
 			if e.TargetRef != nil && e.TargetRef.Kind == "Pod" {
-				row[0] = p.reference(api.Key{Resource: podResource, Namespace: s.Namespace, Name: e.TargetRef.Name})
+				target = p.reference(api.Key{Resource: podResource, Namespace: s.Namespace, Name: e.TargetRef.Name})
 			}
+			condition := "Ready"
 			if !ptr.Deref(e.Conditions.Ready, true) {
-				row[1].Text = "Not ready"
+				condition = "Not ready"
 			}
-			t.Rows = append(t.Rows, row)
+			t.Rows = append(t.Rows, []cell{target, {Text: condition}, address, p.nodeCell(ptr.Deref(e.NodeName, ""))})
 		}
 	}
 	return t
@@ -127,7 +128,8 @@ func (p *Page) readyEndpoints(s *corev1.Service) string {
 			continue
 		}
 		for _, e := range slice.Endpoints {
-			if all++; ptr.Deref(e.Conditions.Ready, true) {
+			all++
+			if ptr.Deref(e.Conditions.Ready, true) {
 				ready++
 			}
 		}
@@ -174,7 +176,7 @@ func formatRate(n float64) string {
 		return fmt.Sprintf("%.0f/h", n*time.Hour.Seconds())
 	case n < 1:
 		return fmt.Sprintf("%.0f/min", n*time.Minute.Seconds())
-	case n < 9.95:
+	case n < 9.95: // more would round to 10.0
 		return fmt.Sprintf("%.1f/s", n)
 	}
 	return formatInt(int(n+0.5)) + "/s"

@@ -57,7 +57,8 @@ func (p *Page) changeSession(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == sources.SignInPath {
 		link := strings.TrimSpace(r.PostFormValue("link"))
 		cookie.MaxAge = int(sessions.Lifetime.Seconds())
-		cookie.Value, err = p.Sessions().SignIn(r.Context(), link[strings.LastIndex(link, "#")+1:])
+		code := link[strings.LastIndex(link, "#")+1:] // all of link if it has no "#"
+		cookie.Value, err = p.Sessions().SignIn(r.Context(), code)
 	} else if old, cookieErr := r.Cookie(sessions.Cookie); cookieErr == nil {
 		err = p.Sessions().SignOut(r.Context(), old.Value)
 	}

@@ -118,7 +118,9 @@ func podPhase(p *corev1.Pod) state {
 		if c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {
 			return state{Level: levelBusy, Word: cmp.Or(c.Reason, "Pending")}
 		}
-		ready = ready || c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+		if c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue {
+			ready = true
+		}
 	}
 	for _, statuses := range [][]corev1.ContainerStatus{p.Status.InitContainerStatuses, p.Status.ContainerStatuses} {
 		for i := range statuses {
@@ -146,7 +148,7 @@ func nodePhase(n *corev1.Node) state {
 			return state{Level: levelBusy, Word: "Unreachable"}
 		case c.Type == corev1.NodeReady:
 			return state{Level: levelBusy, Word: "Not ready"}
-		case c.Status == corev1.ConditionTrue:
+		case c.Status == corev1.ConditionTrue: // such as MemoryPressure
 			word = string(c.Type)
 		}
 	}

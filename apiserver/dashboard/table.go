@@ -44,6 +44,9 @@ type cell struct {
 
 func (c cell) empty() bool { return c.Text == "" && c.Bar == nil && len(c.Items) == 0 }
 
+// maxIndent is the greatest depth by which a row of a tree is indented.
+const maxIndent = 6
+
 // maxItems is how many names a cell or a fact lists.
 const maxItems = 10
 
@@ -127,14 +130,14 @@ func linkTo(k api.Key) string { return pageURL("object", "of", k.String()) }
 
 // parseKey is the inverse of [api.Key.String].
 func (p *Page) parseKey(s string) (api.Key, bool) {
-	parts := strings.SplitN(s, "/", 3)
+	parts := strings.SplitN(s, "/", 3) // RESOURCE/NAMESPACE/NAME or RESOURCE/NAME
 	k := p.Hub.Snapshot().KindFor(parts[0])
 	switch {
-	case k == nil, k.Namespaced != (len(parts) == 3), slices.Contains(parts, ""):
+	case k == nil, slices.Contains(parts, ""):
 		return api.Key{}, false
-	case k.Namespaced:
+	case k.Namespaced && len(parts) == 3:
 		return k.Key(parts[1], parts[2]), true
-	case len(parts) == 2:
+	case !k.Namespaced && len(parts) == 2:
 		return k.Key("", parts[1]), true
 	}
 	return api.Key{}, false
@@ -157,7 +160,8 @@ func paginate[T any](page string, params url.Values, all []T) ([]T, pages) {
 // paginateBy is [paginate] with another page size.
 func paginateBy[T any](pageSize int, page string, params url.Values, all []T) ([]T, pages) {
 	from, _ := strconv.Atoi(params.Get("from")) // 0 if missing or invalid
-	from = min(max(0, from), max(0, (len(all)-1)/pageSize*pageSize))
+	lastPageStart := max(0, (len(all)-1)/pageSize*pageSize)
+	from = min(max(0, from), lastPageStart)
 	to := min(len(all), from+pageSize)
 	p := pages{From: min(from+1, len(all)), To: to, Of: len(all)}
 	linkFrom := func(n int) string {
@@ -185,7 +189,7 @@ func sortRows[T any](params url.Values, columns []column, rows []T, comparators 
 		if c.Sort == "" {
 			continue
 		}
-		next := c.Sort
+		next := c.Sort // the order after a click on the column
 		if compare != nil && name == c.Sort {
 			c.Order = "ascending"
 			if descending {

@@ -68,7 +68,7 @@ func formatCores(n int64) string {
 		return "0"
 	case f < 0.1:
 		return strconv.FormatFloat(f, 'f', 3, 64)
-	case f < 9.95:
+	case f < 9.95: // more would round to 10.0
 		return strconv.FormatFloat(f, 'f', 1, 64)
 	}
 	return strconv.FormatFloat(f, 'f', 0, 64)
@@ -78,7 +78,7 @@ func formatCores(n int64) string {
 func formatInt(n int) string {
 	s := strconv.Itoa(n)
 	for at := len(s) - 3; at > 0 && s[at-1] != '-'; at -= 3 {
-		s = s[:at] + "\u202f" + s[at:]
+		s = s[:at] + "\u202f" + s[at:] // a narrow no-break space
 	}
 	return s
 }

@@ -21,8 +21,8 @@ type trace struct {
 	Since  time.Time
 	Took   string
 	Steps  []step
-	Hidden int // steps omitted because of maxSteps
-	Others []cell
+	Hidden int    // steps omitted because of maxSteps
+	Others []cell // links to the object's recent traces
 }
 
 // step is one span of a trace. Its bar shows the time in the mailbox and the processing time.
@@ -44,7 +44,7 @@ func (p *Page) spans(ctx context.Context, req *messages.ListSpans) (all []*messa
 	ctx, cancel := context.WithTimeout(ctx, 2*nodeTimeout)
 	defer cancel()
 	if p.restricted() {
-		names = names[:1] // this agent queries the others
+		names = names[:1] // only the local node, whose FindSpans queries the others
 	}
 	found := queryNodes(names, func(node string) (*messages.SpanList, error) {
 		if p.restricted() {
@@ -74,8 +74,8 @@ func (p *Page) trace(r *http.Request) (view, error) {
 	t := trace{Object: key.Name, Link: linkTo(key), ID: r.URL.Query().Get("id")}
 	v := view{"trace", "Trace of " + key.Name, &t}
 	writes := p.spans(r.Context(), &messages.ListSpans{Object: key.String()})
-	slices.Reverse(writes)
-	id, _ := hex.DecodeString(t.ID)
+	slices.Reverse(writes)          // newest first
+	id, _ := hex.DecodeString(t.ID) // a malformed ID matches no trace, or counts as missing
 	if len(id) == 0 {
 		id = lastChange(writes)
 		t.ID = hex.EncodeToString(id)
@@ -124,7 +124,7 @@ func (t *trace) layOutSteps(spans []*messages.Span) {
 	for _, s := range spans {
 		parent := string(s.Parent)
 		if !inTrace[parent] || parent == string(s.Span) {
-			parent = ""
+			parent = "" // a root
 		}
 		children[parent] = append(children[parent], s)
 	}
@@ -140,10 +140,13 @@ func (t *trace) layOutSteps(spans []*messages.Span) {
 				t.Hidden++
 				continue
 			}
-			begin, waited := s.Begin.AsTime().Sub(first), s.Waited.AsDuration()
+			begin := s.Begin.AsTime().Sub(first)
+			took := s.End.AsTime().Sub(s.Begin.AsTime())
+			waited := s.Waited.AsDuration()
+			worked := max(took-waited, total/300) // wide enough to be visible
 			row := step{
-				Depth: min(depth, 6), Who: s.Who, What: s.What, Node: s.Node, At: formatDuration(begin), Took: formatDuration(s.End.AsTime().Sub(s.Begin.AsTime())), Error: s.Error,
-				From: percent(begin), Waited: percent(waited), Begins: percent(begin + waited), Works: percent(max(s.End.AsTime().Sub(s.Begin.AsTime())-waited, total/300)),
+				Depth: min(depth, maxIndent), Who: s.Who, What: s.What, Node: s.Node, At: formatDuration(begin), Took: formatDuration(took), Error: s.Error,
+				From: percent(begin), Waited: percent(waited), Begins: percent(begin + waited), Works: percent(worked),
 			}
 			if s.Why != "" {
 				row.What += " by " + s.Why

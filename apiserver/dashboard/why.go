@@ -46,7 +46,7 @@ func verdictOf(r *messages.Reason) state {
 			s = cause
 		}
 	}
-	s.Since = time.Time{}
+	s.Since = time.Time{} // the time is r's own, even if the state is that of a cause
 	if r.Since != nil {
 		s.Since = r.Since.AsTime()
 	}
@@ -123,9 +123,11 @@ func triage[T api.Object](ctx context.Context, p *Page, objects []T) []state {
 	var unready, others []int
 	for i, o := range objects {
 		states[i] = phaseOf(o)
-		if pod, isPod := any(o).(*corev1.Pod); states[i].Level == levelBusy {
+		pod, isPod := any(o).(*corev1.Pod)
+		switch {
+		case states[i].Level == levelBusy:
 			unready = append(unready, i)
-		} else if isPod && restarts(pod) > 0 || len(objects) <= pageSize {
+		case isPod && restarts(pod) > 0, len(objects) <= pageSize:
 			others = append(others, i)
 		}
 	}

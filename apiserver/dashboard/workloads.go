@@ -77,7 +77,8 @@ func usageCells[T api.Object](ctx context.Context, p *Page, workloads []T) [][]c
 	for i, o := range workloads {
 		pods[i] = p.podsOf(o)
 	}
-	usage, cells := p.queryPodUsage(ctx, slices.Concat(pods...)), make([][]cell, len(workloads))
+	usage := p.queryPodUsage(ctx, slices.Concat(pods...))
+	cells := make([][]cell, len(workloads))
 	for i := range workloads {
 		cpu, memory := usage.cells(pods[i]...)
 		cells[i] = []cell{cpu, memory}
@@ -93,7 +94,8 @@ func (p *Page) workloads() listing[api.Object] {
 		cells: func(ctx context.Context, shown []api.Object) [][]cell {
 			rows := usageCells(ctx, p, shown)
 			for i, o := range shown {
-				rows[i] = []cell{workloadOf(o).readiness(), rows[i][0], rows[i][1], textItems(images(o))}
+				cpu, memory := rows[i][0], rows[i][1]
+				rows[i] = []cell{workloadOf(o).readiness(), cpu, memory, textItems(images(o))}
 			}
 			return rows
 		},
@@ -107,7 +109,8 @@ func (p *Page) jobs() listing[*batchv1.Job] {
 		cells: func(ctx context.Context, shown []*batchv1.Job) [][]cell {
 			rows := usageCells(ctx, p, shown)
 			for i, job := range shown {
-				rows[i] = []cell{completions(job), runTime(job), rows[i][0], rows[i][1], textItems(images(job))}
+				cpu, memory := rows[i][0], rows[i][1]
+				rows[i] = []cell{completions(job), runTime(job), cpu, memory, textItems(images(job))}
 			}
 			return rows
 		},
@@ -184,7 +187,8 @@ func (p *Page) describeWorkload(ctx context.Context, v *object, o api.Object) {
 	var addresses []string
 	for _, s := range decodeAll[*corev1.Service](p.Hub.List(serviceResource, o.GetNamespace())) {
 		if sleep.Selects(s, w.template.Labels) {
-			services, addresses = append(services, api.KeyOf(s)), append(addresses, externalAddresses(s)...)
+			services = append(services, api.KeyOf(s))
+			addresses = append(addresses, externalAddresses(s)...)
 		}
 	}
 	slices.Sort(addresses)

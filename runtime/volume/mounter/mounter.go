@@ -71,7 +71,10 @@ func Serve(ctx context.Context, s external.Settings, conn io.ReadWriteCloser) er
 	sourcesReady := config.NewSourcesReady(func(sets.Set[string]) bool { return true })
 	m := &mounter{ctx: ctx, host: h, pods: pods, manager: manager}
 	go manager.Run(ctx, sourcesReady)
-	go func() { <-h.registered; drivers.Run(ctx, sourcesReady, ctx.Done()) }()
+	go func() {
+		<-h.registered // drivers register in the CSINode, so it must exist
+		drivers.Run(ctx, sourcesReady, ctx.Done())
+	}()
 	go m.reportVolumesInUse()
 	go m.refresh()
 	server := rpc.NewServer()

@@ -26,6 +26,7 @@ type pods struct {
 	warnings map[types.UID]string
 }
 
+// record is the content of a pod's file: the pod, and its mounted volumes by name.
 type record struct {
 	Pod    *corev1.Pod
 	Mounts map[string]external.Mount
@@ -53,7 +54,9 @@ func (p *pods) add(pod *corev1.Pod) (map[string]external.Mount, error) {
 	p.mu.Lock()
 	r := p.all[pod.UID]
 	p.mu.Unlock()
-	return r.Mounts, errors.Join(os.MkdirAll(filepath.Join(p.settings.Dir, external.PodsDir, string(pod.UID)), 0o750), p.save(record{pod, r.Mounts}))
+	mkdirErr := os.MkdirAll(filepath.Join(p.settings.Dir, external.PodsDir, string(pod.UID)), 0o750)
+	saveErr := p.save(record{Pod: pod, Mounts: r.Mounts})
+	return r.Mounts, errors.Join(mkdirErr, saveErr)
 }
 
 func (p *pods) save(r record) error {
