@@ -23,8 +23,8 @@ const (
 
 // Config holds the dependencies of a Server.
 type Config struct {
-	Hub    *journal.Hub
-	Viewer func(context.Context) *rights.Viewer
+	Hub    *journal.Hub                         // this node's replica of the cluster state
+	Viewer func(context.Context) *rights.Viewer // returns the read permissions of the request's user
 	// Calls reaches this agent, and through it the others, with administrator permissions.
 	Calls grpc.ClientConnInterface
 }
@@ -48,7 +48,8 @@ func queryNodes[T any](ctx context.Context, nodes []string, query func(context.C
 	responses := map[string]T{}
 	for _, node := range nodes {
 		group.Go(func() error {
-			if response, err := query(metadata.AppendToOutgoingContext(ctx, "troupe-node", node)); err == nil {
+			nodeCtx := metadata.AppendToOutgoingContext(ctx, "troupe-node", node) // makes the agent forward the call to node
+			if response, err := query(nodeCtx); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				responses[node] = response

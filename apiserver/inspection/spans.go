@@ -73,7 +73,8 @@ func (s *Server) visibleSpans(v *rights.Viewer, spans []*messages.Span) []*messa
 		byID[string(span.Span)] = span
 		children[string(span.Parent)] = append(children[string(span.Parent)], span)
 		readable, hidden := s.redactSpan(v, span)
-		if concernsHidden[span] = hidden; readable {
+		concernsHidden[span] = hidden
+		if readable {
 			readableSpans = append(readableSpans, span)
 		}
 	}
@@ -83,6 +84,7 @@ func (s *Server) visibleSpans(v *rights.Viewer, spans []*messages.Span) []*messa
 			keep[ancestor] = true
 		}
 	}
+	// Visit the descendants breadth-first.
 	for queue := readableSpans; len(queue) > 0; queue = queue[1:] {
 		for _, child := range children[string(queue[0].Span)] {
 			if !keep[child] && !concernsHidden[child] {
@@ -106,8 +108,11 @@ func (s *Server) redactSpan(v *rights.Viewer, span *messages.Span) (readable, hi
 		method, target, _ := strings.Cut(span.What, " ")
 		target, _, _ = strings.Cut(target, " ")
 		span.Why = v.UserName(span.Why)
-		if subjectReadable = v.CanRead(s.parseKey(target)); !subjectReadable {
-			span.What, span.Why, hidden = method, "", true
+		subjectReadable = v.CanRead(s.parseKey(target))
+		if !subjectReadable {
+			span.What = method
+			span.Why = ""
+			hidden = true
 		}
 	} else {
 		path := span.Who

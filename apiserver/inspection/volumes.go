@@ -40,9 +40,12 @@ func (s *Server) ListVolumes(ctx context.Context, m *messages.ListVolumes) (*mes
 			continue
 		}
 		status, err := persistent.StatusOf(pv)
+		if err != nil {
+			continue
+		}
 		// A volume that is no longer bound may stem from an earlier namespace of the same name, which was another team's.
 		claims := api.Key{Resource: api.Claims, Namespace: pv.Spec.ClaimRef.Namespace}
-		if err != nil || pv.Status.Phase != corev1.VolumeBound && !viewer.CanReadPast(claims, pv.CreationTimestamp.Time) {
+		if pv.Status.Phase != corev1.VolumeBound && !viewer.CanReadPast(claims, pv.CreationTimestamp.Time) {
 			continue
 		}
 		summary := &messages.VolumeSummary{
@@ -59,9 +62,11 @@ func (s *Server) ListVolumes(ctx context.Context, m *messages.ListVolumes) (*mes
 		}
 		byDisk[status.Node][status.Disk] = summary
 	}
-	for node, disks := range queryNodes(ctx, slices.Collect(maps.Keys(byDisk)), func(ctx context.Context) (*messages.DiskList, error) {
+	nodes := slices.Collect(maps.Keys(byDisk))
+	disksByNode := queryNodes(ctx, nodes, func(ctx context.Context) (*messages.DiskList, error) {
 		return messages.NewDisksClient(s.config.Calls).ListDisks(ctx, &emptypb.Empty{})
-	}) {
+	})
+	for node, disks := range disksByNode {
 		for _, disk := range disks.Disks {
 			if summary := byDisk[node][disk.Id]; summary != nil {
 				summary.Used, summary.Available = &disk.Used, disk.Available
@@ -73,6 +78,8 @@ func (s *Server) ListVolumes(ctx context.Context, m *messages.ListVolumes) (*mes
 
 // repository returns the Secret that configures a backup repository, or nil.
 func (s *Server) repository(name string) *corev1.Secret {
-	secret, _ := reconcile.Lookup(s.config.Hub)(api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: persistent.RepositoryPrefix + name}).(*corev1.Secret)
+	key := api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: persistent.RepositoryPrefix + name}
+	lookup := reconcile.Lookup(s.config.Hub)
+	secret, _ := lookup(key).(*corev1.Secret)
 	return secret
 }

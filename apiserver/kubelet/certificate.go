@@ -18,7 +18,7 @@ const issueRetry = 10 * time.Second
 // Certificates provides the serving certificate of the kubelet API. It gets and renews the
 // certificate during a TLS handshake and keeps it in memory, so an unused port costs nothing.
 type Certificates struct {
-	Store   *pki.Store
+	Store   *pki.Store        // the node's key, its certificate and the cluster's CAs
 	Address func() netip.Addr // the node's InternalIP; invalid if it has none
 	Issue   func(context.Context) (*x509.Certificate, error)
 	Failed  func() // counts the failures of Issue
@@ -27,7 +27,7 @@ type Certificates struct {
 	mu          sync.Mutex
 	current     *tls.Certificate
 	lastAttempt time.Time
-	failing     bool
+	failing     bool // the last attempt failed, and the failure has been logged
 }
 
 // TLSConfig returns the configuration of the port. Until a certificate has been issued the port
@@ -44,7 +44,7 @@ func (c *Certificates) TLSConfig() *tls.Config {
 	return config
 }
 
-// get returns nil if there is no unexpired certificate.
+// get returns the serving certificate, which it first renews if necessary. It returns nil if there is no unexpired one.
 func (c *Certificates) get() *tls.Certificate {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -64,6 +64,7 @@ func (c *Certificates) get() *tls.Certificate {
 	return c.current
 }
 
+// outdated reports whether the certificate is missing, due for renewal, from another issuer or not for addr.
 func (c *Certificates) outdated(addr netip.Addr) bool {
 	if c.current == nil {
 		return true

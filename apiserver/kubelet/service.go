@@ -32,14 +32,15 @@ type Service struct {
 	// Sender returns the member of the cluster that sent a request; empty for any other client.
 	Sender func(*http.Request) string
 	Review func(ctx context.Context, node string, q Request) Decision
-	Store  *pki.Store
-	Hub    *journal.Hub
+	Store  *pki.Store   // signs the certificates
+	Hub    *journal.Hub // this node's replica of the cluster state
 }
 
 // Before serves the Service's paths and passes all other requests to next.
 func (s Service) Before(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method != http.MethodPost || r.URL.Path != reviewPath && r.URL.Path != certificatePath {
+		isServicePath := r.URL.Path == reviewPath || r.URL.Path == certificatePath
+		if r.Method != http.MethodPost || !isServicePath {
 			next.ServeHTTP(w, r)
 			return
 		}
@@ -57,13 +58,15 @@ func (s Service) Before(next http.Handler) http.Handler {
 func (s Service) review(w http.ResponseWriter, r *http.Request, node string) {
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(reviewTimeout)) // a test's writer has no deadlines
 	var q Request
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxMessage)).Decode(&q); err != nil || len(q.Subresources) > maxSubresources {
+	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxMessage)).Decode(&q)
+	if err != nil || len(q.Subresources) > maxSubresources {
 		http.Error(w, "invalid review request", http.StatusBadRequest)
 		return
 	}
 	_ = json.NewEncoder(w).Encode(s.Review(r.Context(), node, q)) // fails only if the client is gone
 }
 
+// sign responds with a serving certificate for the key of node's client certificate and the request's source address.
 func (s Service) sign(w http.ResponseWriter, r *http.Request, node string) {
 	source, err := netip.ParseAddrPort(r.RemoteAddr)
 	addr := source.Addr().Unmap()

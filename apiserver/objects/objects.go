@@ -122,7 +122,7 @@ func deleteOptions(encoded []byte) ([]byte, error) {
 	}
 	o.APIVersion, o.Kind = "v1", "DeleteOptions"
 	var body bytes.Buffer
-	err := protobuf.NewSerializer(nil, nil).Encode(o, &body)
+	err := protobuf.NewSerializer(nil, nil).Encode(o, &body) // encoding needs no scheme
 	return body.Bytes(), err
 }
 
@@ -130,7 +130,7 @@ func deleteOptions(encoded []byte) ([]byte, error) {
 type call struct {
 	ctx            context.Context //nolint:containedctx // scoped to one request
 	method         string
-	target         *messages.ObjectPlace
+	target         *messages.ObjectPlace                // the kind, namespace, name and subresource
 	options        interface{ Unmarshal([]byte) error } // to be read from encodedOptions; they become the query
 	encodedOptions []byte
 	watch          bool
@@ -237,6 +237,7 @@ func (c call) path(replica *journal.Hub) (string, error) {
 	return path, nil
 }
 
+// kindOf returns the built-in kind gvk, or nil if there is none or it has no protobuf encoding.
 func kindOf(gvk schema.GroupVersionKind) *api.Kind {
 	for _, k := range api.Kinds() {
 		if k.GroupVersionKind == gvk && !k.JSON {
@@ -346,7 +347,8 @@ func (a *responseRecorder) grpcError(r *http.Request) error {
 	}
 	if err != nil || st.Status != metav1.StatusFailure { // the body is not a Status, such as plain text from a filter
 		wait, _ := strconv.Atoi(a.header.Get("Retry-After"))
-		st = apierrors.NewGenericServerResponse(a.code, r.Method, schema.GroupResource{}, "", string(a.body), wait, true).Status()
+		const unexpectedResponse = true
+		st = apierrors.NewGenericServerResponse(a.code, r.Method, schema.GroupResource{}, "", string(a.body), wait, unexpectedResponse).Status()
 	}
 	return statusError(st, a.warnings())
 }
@@ -407,7 +409,8 @@ type listWriter struct {
 	sendErr error
 }
 
-// Write implements [http.ResponseWriter].
+// Write implements [http.ResponseWriter]. It sends full parts and leaves the rest, or a whole error response,
+// in body for forwardList.
 func (w *listWriter) Write(p []byte) (int, error) {
 	written := len(p)
 	w.WriteHeader(http.StatusOK)

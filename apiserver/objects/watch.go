@@ -73,6 +73,7 @@ type watchWriter struct {
 func (w *watchWriter) WriteHeader(code int) {
 	w.responseRecorder.WriteHeader(code)
 	if w.code < http.StatusBadRequest {
+		// The header tells the client that the watch has started, even if no event follows.
 		w.fail(w.client.SendHeader(metadata.Pairs("troupe-watching", "true")))
 	}
 }
@@ -104,11 +105,11 @@ func (w *watchWriter) Write(p []byte) (int, error) {
 		w.fail(w.send(rest[prefixSize : prefixSize+length]))
 		rest = rest[prefixSize+length:]
 	}
-	w.body = append(w.body[:0], rest...)
+	w.body = append(w.body[:0], rest...) // keep an incomplete event for the next Write
 	return len(p), nil
 }
 
-// fail records the first error and cancels the watch.
+// fail records the first error and cancels the watch. It does nothing if err is nil.
 func (w *watchWriter) fail(err error) {
 	if err != nil && w.sendErr == nil {
 		w.sendErr = err
@@ -153,7 +154,7 @@ func newAllowance(n uint32) *allowance {
 
 func (a *allowance) add(n uint32) {
 	a.mu.Lock()
-	a.left = min(a.left+min(n, maxAllowance), maxAllowance)
+	a.left = min(a.left+min(n, maxAllowance), maxAllowance) // the inner min prevents an overflow
 	a.mu.Unlock()
 	select {
 	case a.added <- struct{}{}:

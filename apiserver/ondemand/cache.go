@@ -76,11 +76,13 @@ func (c *Cache[V]) acquire(key, version string) *entry[V] {
 func (c *Cache[V]) release(key string, e *entry[V]) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch e.users--; {
-	case e.users > 0 || c.entries[key] != e:
-	case e.expiry == nil:
+	e.users--
+	if e.users > 0 || c.entries[key] != e {
+		return // still in use, or already replaced by another version
+	}
+	if e.expiry == nil {
 		e.expiry = time.AfterFunc(c.Idle, func() { c.expire(key) })
-	default:
+	} else {
 		e.expiry.Reset(c.Idle)
 	}
 }

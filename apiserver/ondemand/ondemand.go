@@ -17,9 +17,9 @@ import (
 
 // Config describes a component.
 type Config struct {
-	What     string // the component's name in logs and errors
-	Hub      *journal.Hub
-	Resource string // Needed is evaluated again when this resource changes
+	What     string       // the component's name in logs and errors
+	Hub      *journal.Hub // this node's replica of the cluster state
+	Resource string       // Needed is evaluated again when this resource changes
 	Needed   func(*journal.State) bool
 	// Begin starts the component, which runs until ctx is done. It returns once all existing objects are served.
 	Begin func(ctx context.Context) (http.Handler, error)
@@ -46,7 +46,7 @@ func New(c Config) *Part {
 	return p
 }
 
-// Start runs the component as soon as it is needed.
+// Start runs the component as soon as it is needed. Until then, each change of Resource calls Start again.
 func (p *Part) Start() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -105,7 +105,7 @@ func (p *Part) tryStart() error {
 		cancel()
 		return err
 	}
-	context.AfterFunc(p.ctx, cancel)
+	context.AfterFunc(p.ctx, cancel) // on success, ctx lives as long as the Part
 	p.handler = h
 	close(p.ready)
 	return nil

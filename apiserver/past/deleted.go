@@ -10,7 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// deletedSearchLimit is how many changes of a pod's successors are searched for its deletion.
+// deletedSearchLimit is how many changes are searched for a pod's deletion if later pods have reused its name.
 const deletedSearchLimit = 200
 
 // DeletedPod returns the final state of the last deleted pod of a name, or nil if the history has none.

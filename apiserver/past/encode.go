@@ -65,7 +65,7 @@ func (s *Server) encode(l *history.List, withObjects bool) (*messages.ChangeList
 		out.Changes = append(out.Changes, m)
 	}
 	if l.More {
-		out.Before = last
+		out.Before = last // the cursor for the next page
 	}
 	return out, nil
 }

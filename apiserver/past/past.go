@@ -44,10 +44,10 @@ type Server struct {
 func New(c Config) *Server { return &Server{config: c} }
 
 const (
-	defaultLimit     = 500     // changes
-	maxLimit         = 10_000  // changes
-	maxResponseBytes = 8 << 20 // of objects
-	partSize         = 1 << 20
+	defaultLimit     = 500             // changes
+	maxLimit         = 10_000          // changes
+	maxResponseBytes = 8 << 20         // of objects
+	partSize         = 1 << 20         // bytes of objects in one message of ReadPast
 	peerTimeout      = 3 * time.Second // for queries to other servers
 )
 
@@ -81,7 +81,9 @@ func (s *Server) ListChanges(ctx context.Context, m *messages.ListChanges) (*mes
 		return nil, grpcError(err)
 	}
 	if !m.GetOwn() && !local.Complete {
-		if l, peerCoverage, err := queryPeers(ctx, s, queryPeer); err == nil && peerCoverage.exceeds(coverage{len(local.Gaps), local.Begins}) {
+		localCoverage := coverage{gaps: len(local.Gaps), begins: local.Begins}
+		l, peerCoverage, err := queryPeers(ctx, s, queryPeer)
+		if err == nil && peerCoverage.exceeds(localCoverage) {
 			return l, nil
 		}
 	}
@@ -104,10 +106,11 @@ func (s *Server) ReadPast(m *messages.ReadPast, stream grpc.ServerStreamingServe
 		return err
 	}
 	part := &messages.PastPart{Gaps: encodeGaps(p.gaps)}
-	for size := 0; len(p.objects) > 0; p.objects = p.objects[1:] {
-		o := p.objects[0]
+	size := 0
+	for _, o := range p.objects {
 		part.Objects = append(part.Objects, &messages.PastObject{Key: encodeKey(o.Key), Version: o.Version, Object: o.Value})
-		if size += len(o.Value); size >= partSize {
+		size += len(o.Value)
+		if size >= partSize {
 			if err := stream.Send(part); err != nil {
 				return err
 			}
@@ -126,9 +129,10 @@ type pastState struct {
 // read returns the selected objects as of at, from the server with the fewest gaps. If localOnly is set, a server
 // reads only its own history.
 func (s *Server) read(ctx context.Context, selection history.Select, at time.Time, localOnly bool) (p pastState, err error) {
-	err = history.ErrNone
+	err = history.ErrNone // the local result on a worker node
 	if s.config.Store != nil {
-		if p.objects, p.gaps, err = s.config.Store.Past(selection, at); err == nil && (localOnly || len(p.gaps) == 0) {
+		p.objects, p.gaps, err = s.config.Store.Past(selection, at)
+		if err == nil && (localOnly || len(p.gaps) == 0) {
 			return p, nil
 		}
 		if localOnly {
@@ -172,7 +176,7 @@ func receive(parts grpc.ServerStreamingClient[messages.PastPart], err error) (p 
 
 // coverage describes how complete a server's history is.
 type coverage struct {
-	gaps   int
+	gaps   int // the number of periods in which no changes were recorded
 	begins time.Time
 }
 
@@ -220,6 +224,7 @@ func (s *Server) State(ctx context.Context, key api.Key, at time.Time) (*journal
 	if err != nil {
 		return nil, nil, restError(err)
 	}
+	// The state serves only this read, so its epoch is arbitrary. Sequence numbers (resource versions) start at 1.
 	placed := make([]journal.Placed, len(p.objects))
 	seq := uint64(1)
 	for i, o := range p.objects {

@@ -35,7 +35,8 @@ func (q *inquiry) addressMistake(p *corev1.Pod, line string) string {
 	if loopbackTarget.MatchString(line) && !p.Spec.HostNetwork {
 		return "it fails to connect to localhost, which is its own pod: if the server runs in another pod, configure the app with that Service's name"
 	}
-	for _, match := range ipv4Target.FindAllStringSubmatch(line, reconcile.Named) {
+	const maxAddresses = reconcile.Named
+	for _, match := range ipv4Target.FindAllStringSubmatch(line, maxAddresses) {
 		if ip, err := netip.ParseAddr(match[1]); err == nil && q.isUnusedPodAddress(ip) {
 			return "it fails to connect to a pod IP that no pod has now, so it may have kept a replaced pod's address: make it resolve the name again, or use a Service with a cluster IP"
 		}
@@ -65,14 +66,16 @@ func (q *inquiry) explainUnreadyName(r *messages.Reason, client *corev1.Pod) {
 	if match == nil {
 		return
 	}
-	host, rest, _ := strings.Cut(match[1], ".")
+	name := match[1] // POD.SERVICE, optionally with the namespace and domain
+	host, rest, _ := strings.Cut(name, ".")
 	key, inCluster := hostrefs.Service(rest, client.Namespace, q.deps.Domain)
 	svc, isService := q.object(key).(*corev1.Service)
 	peer, isPod := q.object(api.Key{Resource: "pods", Namespace: key.Namespace, Name: host}).(*corev1.Pod)
 	if !inCluster || !isService || !isPod || !q.viewer.CanRead(key) || !q.viewer.CanRead(api.KeyOf(peer)) {
 		return
 	}
-	if !svc.Spec.PublishNotReadyAddresses && peer.Spec.Subdomain == svc.Name && selectsPod(svc, peer) && !containersReady(peer) {
-		why.SetText(r, phrase.Format("cannot resolve the name of a pod that is not ready (if peers must find each other to become ready, set publishNotReadyAddresses on their Service)%s", phrase.Output(": "+match[1])))
+	namedByService := peer.Spec.Subdomain == svc.Name && selectsPod(svc, peer)
+	if namedByService && !svc.Spec.PublishNotReadyAddresses && !containersReady(peer) {
+		why.SetText(r, phrase.Format("cannot resolve the name of a pod that is not ready (if peers must find each other to become ready, set publishNotReadyAddresses on their Service)%s", phrase.Output(": "+name)))
 	}
 }

@@ -14,15 +14,17 @@ import (
 // This file redacts the output of "troupe why". A reason's text consists of typed parts (plain text, log output,
 // references to objects), so that each part can be checked against the user's permissions.
 
-// certificatesActor explains a TLS Secret by the state of its certificate, which the events of the Ingress report too.
+// certificatesActor explains a TLS Secret by the state of its certificate. The events of the Ingress report that
+// state too, so seeing it requires no permission on the Secret.
 const certificatesActor = "control/controllers/certificates"
 
 // renderForUser reduces r and its causes to what the user can read, and renders their texts from the
-// remaining parts. about is the object that r belongs to if r is about a part of one, such as a container.
+// remaining parts. If r names no resource, as for a container, about is the object that r belongs to.
 func (q *inquiry) renderForUser(r *messages.Reason, about api.Key) {
 	if r.Resource != "" {
 		about = why.KeyOf(r)
-		if !q.viewer.CanRead(about) && (r.Resource != api.Secrets || !strings.HasPrefix(r.Actor, certificatesActor)) {
+		isCertificateState := r.Resource == api.Secrets && strings.HasPrefix(r.Actor, certificatesActor)
+		if !q.viewer.CanRead(about) && !isCertificateState {
 			name := "a " + why.Kind(r.Resource)
 			*r = messages.Reason{Name: name, Subject: name, State: r.State, Severity: r.Severity, Code: rootcause.Hidden}
 			why.SetText(r, phrase.Plain("is a cause, but you do not have permission to read it"))
@@ -62,7 +64,8 @@ func (q *inquiry) redactText(text phrase.Text, about api.Key) phrase.Text {
 				fallback = phrase.Placeholder(p.Namespace, about.Namespace)
 			}
 		}
-		if p.Fallback = ""; !allowed {
+		p.Fallback = "" // not sent to the client
+		if !allowed {
 			parts[i] = &messages.TextPart{Kind: messages.TextKind_TEXT_KIND_PLAIN, Text: fallback}
 		}
 	}
@@ -80,7 +83,7 @@ func (q *inquiry) canReadLogs(about api.Key) bool {
 // restrictUntyped completes the reasons of an older agent. Their texts have no parts and can name
 // anything, so only administrators see them.
 func restrictUntyped(r *messages.Reason) {
-	if !why.Open(r) && len(r.Parts) == 0 {
+	if !why.Open(r) && len(r.Parts) == 0 { // an open reason is only a reference to an object
 		why.SetState(r, r.State, "Unclassified")
 		why.SetText(r, phrase.Admin(r.Text, "has a status that only an administrator can see until all nodes are upgraded"))
 	}

@@ -7,14 +7,14 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// The time that one check can spend on finding the suspects of a namespace.
+// The time that one check for problems can spend on scanning a namespace: a fixed amount, plus an allowance per object.
 const (
 	budgetPerNamespace = 3 * time.Second
 	budgetPerObject    = time.Millisecond
 )
 
-// scanBudget keeps the objects of one namespace from delaying the check of all others. It holds the
-// time that each has used beyond its objects' allowance. A nil budget has no limit.
+// scanBudget keeps the objects of one namespace from delaying the check of all other namespaces. It holds the
+// time that each namespace has used beyond its objects' allowance. A nil budget has no limit.
 type scanBudget map[string]time.Duration
 
 // charge records the time that checking one object took. Cluster-scoped objects are not limited.

@@ -29,7 +29,7 @@ var (
 	standbyCodes = []string{"CopyFailed", "CreatingStandby", "FailoverInactive", "NoStandby", "ReplacingStandby", "StandbyOutdated"}
 )
 
-// VolumeSubject is the subject of an observation of a PVC's mounted volume.
+// VolumeSubject returns the name of the cause under which a node reports a fault of a PVC's mounted volume.
 func VolumeSubject(claim string) string { return "the volume of PVC " + claim }
 
 // dropBackupCauses removes the state of backups and standby copies from the causes of pods. It must
@@ -70,7 +70,8 @@ func (d *diagnosis) attributeToClaim(pod *messages.Reason, claim api.Key) {
 		cause = why.For(why.Stuck("NotWorking", "is not writable"), cause)
 		cause.Resource, cause.Namespace, cause.Name = claim.Resource, claim.Namespace, claim.Name
 	}
-	pod.Causes = slices.Insert(slices.Delete(pod.Causes, i, i+1), 0, cause)
+	others := slices.Delete(pod.Causes, i, i+1)
+	pod.Causes = slices.Insert(others, 0, cause)
 }
 
 // nodesNeeded returns the nodes whose loss would explain a PVC's code.
@@ -84,7 +85,8 @@ func (q *inquiry) nodesNeeded(code string, s persistent.Status) []string {
 		return q.nodeNames()
 	case "BackupFailed", "BackupOverdue":
 		o, _ := volumepolicy.OptionsOf(s.Parameters, s.Annotations) // the API has validated both
-		if secret, ok := q.object(api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: persistent.RepositoryPrefix + o.BackupTo}).(*corev1.Secret); ok {
+		repository := api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: persistent.RepositoryPrefix + o.BackupTo}
+		if secret, ok := q.object(repository).(*corev1.Secret); ok {
 			return []string{persistent.NodeOf(persistent.LocationOf(secret))}
 		}
 	}
@@ -127,7 +129,8 @@ func volumeStatus(hub *journal.State, c *corev1.PersistentVolumeClaim) (persiste
 
 // pvcMayHaveProblem reports whether a PVC lacks a volume that it needs, or its volume is busy or failing.
 func pvcMayHaveProblem(hub *journal.State, c *corev1.PersistentVolumeClaim) bool {
-	if _, ok := hub.Get(api.Key{Resource: api.Volumes, Name: c.Spec.VolumeName}); !ok || c.Status.Phase != corev1.ClaimBound || len(c.Status.Conditions) > 0 {
+	_, volumeExists := hub.Get(api.Key{Resource: api.Volumes, Name: c.Spec.VolumeName})
+	if !volumeExists || c.Status.Phase != corev1.ClaimBound || len(c.Status.Conditions) > 0 {
 		return !awaitsConsumer(hub, c)
 	}
 	s, ok := volumeStatus(hub, c)
@@ -138,8 +141,12 @@ func pvcMayHaveProblem(hub *journal.State, c *corev1.PersistentVolumeClaim) bool
 func awaitsConsumer(hub *journal.State, c *corev1.PersistentVolumeClaim) bool {
 	record, _ := hub.Get(api.Key{Resource: api.StorageClasses, Name: ptr.Deref(c.Spec.StorageClassName, "")})
 	class, ok := reconcile.Object(record).(*storagev1.StorageClass)
-	return ok && class.Provisioner == persistent.Provisioner && c.Spec.VolumeName == "" && volumepolicy.Unfit(c) == "" &&
-		len(hub.Index(api.Claiming(api.KeyOf(c)), "pods")) == 0
+	builtIn := ok && class.Provisioner == persistent.Provisioner
+	if !builtIn || c.Spec.VolumeName != "" || volumepolicy.Unfit(c) != "" {
+		return false
+	}
+	consumers := hub.Index(api.Claiming(api.KeyOf(c)), "pods")
+	return len(consumers) == 0
 }
 
 // isStaleVolumeWarning reports whether a warning of the volume controller must not be added to r, the
@@ -150,7 +157,9 @@ func (q *inquiry) isStaleVolumeWarning(e *corev1.Event, o api.Object, r *message
 		return false
 	case e.Reason == "FailedOver":
 		return !q.isRecent(eventTime(e))
-	case e.Reason != "RequestFailed", r.State != stateDone && r.Code != "Notice": // a failed request leaves the volume unchanged, so it explains nothing else
+	case e.Reason != "RequestFailed":
+		return true
+	case r.State != stateDone && r.Code != "Notice": // a failed request leaves the volume unchanged, so it explains no other problem
 		return true
 	}
 	var s persistent.Status
@@ -158,5 +167,6 @@ func (q *inquiry) isStaleVolumeWarning(e *corev1.Event, o api.Object, r *message
 		s, _ = volumeStatus(q.snapshot, c)
 	}
 	lastRequestSucceeded := s.Outcome != nil && s.Outcome.Error == ""
-	return lastRequestSucceeded || s.Scheduled.Unix() > eventTime(e).Unix()
+	scheduledRunSince := s.Scheduled.Unix() > eventTime(e).Unix()
+	return lastRequestSucceeded || scheduledRunSince
 }

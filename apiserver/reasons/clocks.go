@@ -12,7 +12,7 @@ import (
 // clockSkews describes the skew of each Node whose clock this agent has found to be wrong.
 func (d Deps) clockSkews(ctx context.Context) map[api.Key]phrase.Text {
 	skews := map[api.Key]phrase.Text{}
-	r, _ := d.Actor(ctx, why.Clock, api.Key{}) // the node tree may not have started yet
+	r, _ := d.Actor(ctx, why.Clock, api.Key{}) // an error means no known skew: the node's actors may not have started yet
 	for _, c := range r.GetCauses() {
 		skews[why.KeyOf(c)] = why.TextOf(c)
 	}

@@ -34,7 +34,7 @@ func (q *inquiry) diagnoseCluster(ctx context.Context) *messages.Reason {
 	if q.deps.Leader() != "" {
 		q.resolveNodes(ctx, causes)
 		causes = append(causes, q.failingWebhooks(ctx)...)
-	} else if !q.forList { // a list reports this as its error
+	} else if !q.forList { // a list reports a missing leader as its error
 		causes = append(causes, why.Of("the control plane", why.Stuck("NoLeader",
 			`has no leader, so all writes fail, and electing one requires a quorum of servers: start or reconnect those that "troupe members" shows as down`)))
 	}
@@ -46,7 +46,7 @@ func (q *inquiry) diagnoseCluster(ctx context.Context) *messages.Reason {
 	return r
 }
 
-// resolveNodes explains the nodes to which observations refer, if those have a problem themselves.
+// resolveNodes replaces each cause in observed that only names a node with the node's explanation, if the node has a problem.
 func (q *inquiry) resolveNodes(ctx context.Context, observed []*messages.Reason) {
 	for _, r := range observed {
 		for i, c := range r.Causes {
@@ -59,10 +59,13 @@ func (q *inquiry) resolveNodes(ctx context.Context, observed []*messages.Reason)
 	}
 }
 
-// lostServers returns notes, because a server that is not ready is the problem of its node.
+// lostServers returns a note for each server node that is not ready. They are not causes, because each is
+// already reported as a problem of its Node.
 func (q *inquiry) lostServers() (notes []*messages.Reason) {
 	for _, name := range q.nodeNames() {
-		if n, ok := q.object(nodeKey(name)).(*corev1.Node); ok && n.Annotations[api.JournalAnnotation] != "" && !nodecondition.IsReady(n) {
+		n, ok := q.object(nodeKey(name)).(*corev1.Node)
+		isServer := ok && n.Annotations[api.JournalAnnotation] != ""
+		if isServer && !nodecondition.IsReady(n) {
 			notes = append(notes, why.Of("server "+name, why.Done(`is not ready: see "troupe why node %s"`, name)))
 		}
 	}

@@ -22,7 +22,7 @@ func CNIPlugins() Explainer {
 // NodesWithMode returns the nodes whose network mode matches.
 func NodesWithMode(s *journal.State, matches func(clusternet.Node) bool) (nodes []*corev1.Node) {
 	for _, r := range s.List("nodes", "") {
-		if !r.Mentions(clusternet.Annotation) {
+		if !r.Mentions(clusternet.Annotation) { // avoids decoding the Node
 			continue
 		}
 		if node, ok := reconcile.Object(r).(*corev1.Node); ok && matches(clusternet.OfNode(node)) {

@@ -35,7 +35,12 @@ func failedCondition(o api.Object) *metav1.Condition {
 			Conditions []metav1.Condition `json:"conditions"`
 		} `json:"status"`
 	}
-	if text, err := json.Marshal(source); err != nil || json.Unmarshal(text, &parsed) != nil {
+	// Each kind has its own Go type for conditions, so convert through JSON.
+	text, err := json.Marshal(source)
+	if err != nil {
+		return nil
+	}
+	if err := json.Unmarshal(text, &parsed); err != nil {
 		return nil // a status of another shape
 	}
 	for _, c := range parsed.Status.Conditions {

@@ -64,14 +64,18 @@ func configRefs(p *corev1.Pod, c *corev1.Container) (refs []configRef) {
 		v, subPath := volumeNamed(p, m.Name), path.Clean(m.SubPath)
 		mount := func(resource, name string, items []corev1.KeyToPath, optional *bool) {
 			add(resource, name, "", inVolume, optional)
-			for _, item := range items[:max(0, min(len(items), maxConfigRefs-len(refs)))] {
+			remaining := max(0, maxConfigRefs-len(refs))
+			for _, item := range items[:min(len(items), remaining)] {
 				add(resource, name, item.Key, inVolume, optional)
 				if strings.HasPrefix(path.Clean(item.Path)+"/", subPath+"/") {
 					add(resource, name, item.Key, inSubPath, optional)
 				}
 			}
-			if len(items) == 0 && subPath != "." { // in a projected volume, another source can have the key
-				add(resource, name, subPath, inSubPath, ptr.To(v.Projected != nil || ptr.Deref(optional, false)))
+			hasSubPath := subPath != "."       // path.Clean turns "" into "."
+			if len(items) == 0 && hasSubPath { // without items, the files are named after the keys
+				// In a projected volume, another source can have the key.
+				keyOptional := v.Projected != nil || ptr.Deref(optional, false)
+				add(resource, name, subPath, inSubPath, &keyOptional)
 			}
 		}
 		switch {
@@ -108,7 +112,7 @@ func (ref configRef) isIn(source api.Object) bool {
 	return ref.key == "" || text || binary
 }
 
-// covers reports whether a field of the change history is part of what ref refers to.
+// covers reports whether a field path of the change history, such as data.port, is part of what ref refers to.
 func (ref configRef) covers(field string) bool {
 	rest, ok := strings.CutPrefix(field, "data")
 	if !ok {

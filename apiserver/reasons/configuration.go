@@ -18,7 +18,8 @@ import (
 // This file finds the ConfigMaps and Secrets that were deleted or changed after a container started, for "troupe
 // why". The pod's status shows neither.
 
-// usedConfig yields the references that the user can follow, of a long-running pod's containers that have started.
+// usedConfig yields each started container of a long-running pod with each of its references to a ConfigMap or
+// Secret that the user can read.
 func (q *inquiry) usedConfig(p *corev1.Pod) iter.Seq2[*corev1.ContainerStatus, configRef] {
 	return func(yield func(*corev1.ContainerStatus, configRef) bool) {
 		if p.Spec.RestartPolicy != corev1.RestartPolicyAlways || api.Ended(p.Status.Phase) {
@@ -58,7 +59,8 @@ func (q *inquiry) missingConfig(p *corev1.Pod) (causes []*messages.Reason) {
 		default:
 			r = why.Stuck("ConfigMissing", "needs the key %s, which %s no longer has, so the pod's next start will fail: add it again", ref.key, name)
 		}
-		causes, reported = append(causes, why.Of("container "+c.Name, why.Warn(r))), append(reported, ref.source)
+		causes = append(causes, why.Of("container "+c.Name, why.Warn(r)))
+		reported = append(reported, ref.source)
 	}
 	return causes
 }
@@ -82,11 +84,12 @@ func (q *inquiry) templateKeeps(p *corev1.Pod, container string, ref configRef) 
 
 // mayBeStale is a cheap test for whether the source of ref was written after c had read it.
 func (q *inquiry) mayBeStale(p *corev1.Pod, c *corev1.ContainerStatus, ref configRef) bool {
-	if q.withoutOutput || ref.use == inVolume || c.State.Running == nil { // a check for problems ignores INFO
+	if q.withoutOutput || ref.use == inVolume || c.State.Running == nil { // withoutOutput marks the background check for problems, which ignores findings of severity INFO
 		return false
 	}
 	source, ok := q.snapshot.Get(ref.source)
 	pod, _ := q.snapshot.Get(api.KeyOf(p))
+	// Seq is the resource version, which orders the writes of all objects.
 	return ok && (source.Seq > pod.Seq || lastWrite(q.object(ref.source)).After(c.State.Running.StartedAt.Time))
 }
 
@@ -103,19 +106,24 @@ func (q *inquiry) mayHaveStaleConfig(p *corev1.Pod) bool {
 func (d *diagnosis) staleConfig(ctx context.Context, p *corev1.Pod) (causes []*messages.Reason) {
 	var reported []api.Key
 	for c, ref := range d.usedConfig(p) {
-		if slices.Contains(reported, ref.source) || !d.mayBeStale(p, c, ref) || !ref.optional && !ref.isIn(d.object(ref.source)) {
+		if slices.Contains(reported, ref.source) || !d.mayBeStale(p, c, ref) {
 			continue
 		}
-		started := c.State.Running.StartedAt.Add(time.Second) // it is rounded down
+		if !ref.optional && !ref.isIn(d.object(ref.source)) { // missingConfig reports this
+			continue
+		}
+		started := c.State.Running.StartedAt.Add(time.Second) // StartedAt is rounded down to seconds
 		if what, at := changedSince(d.sourceChanges(ctx, ref.source), ref, started); what != "" {
 			r := why.Waiting("ConfigChanged", `started before %s %s %s, and %s are not updated: restart the pod, such as with "troupe rollout restart"`, why.Kind(ref.source.Resource), ref.source.Name, what, ref.use)
-			causes, reported = append(causes, why.Of("container "+c.Name, why.Since(r, at, time.Time{}))), append(reported, ref.source)
+			causes = append(causes, why.Of("container "+c.Name, why.Since(r, at, time.Time{})))
+			reported = append(reported, ref.source)
 		}
 	}
 	return causes
 }
 
-// renewedCertificate returns a hint if a mounted certificate changed after the container started, and otherwise nil.
+// renewedCertificate returns an informational cause if a mounted certificate changed after the container started,
+// and otherwise nil.
 func (q *inquiry) renewedCertificate(ctx context.Context, p *corev1.Pod, container *corev1.Container) *messages.Reason {
 	checked := map[api.Key]bool{}
 	for c, ref := range q.usedConfig(p) {
@@ -126,7 +134,7 @@ func (q *inquiry) renewedCertificate(ctx context.Context, p *corev1.Pod, contain
 			continue
 		}
 		checked[ref.source] = true
-		started := c.State.Running.StartedAt.Add(time.Second) // it is rounded down
+		started := c.State.Running.StartedAt.Add(time.Second) // StartedAt is rounded down to seconds
 		if what, at := changedSince(q.changes(ctx, ref.source, started, time.Time{}), ref, started); what != "" {
 			return why.Since(why.Waiting("CertificateChanged", "started before %s %s %s, and still uses the old certificate unless the app reloads it: if it does not, restart the pod", why.Kind(ref.source.Resource), ref.source.Name, what), at, time.Time{})
 		}
@@ -147,8 +155,8 @@ func (d *diagnosis) sourceChanges(ctx context.Context, source api.Key) []*messag
 
 // changedSince describes the net effect on ref of the changes after started, or returns "".
 func changedSince(newestFirst []*messages.PastChange, ref configRef, started time.Time) (what string, at time.Time) {
-	original := map[string]string{}
-	var fields []string
+	original := map[string]string{} // by field path: the value at started
+	var fields []string             // the paths whose value may differ from the original
 	for _, c := range slices.Backward(newestFirst) {
 		if c.Time.AsTime().Before(started) {
 			continue
@@ -164,8 +172,11 @@ func changedSince(newestFirst []*messages.PastChange, ref configRef, started tim
 				original[f.Path] = f.GetOld()
 			}
 			fields = slices.DeleteFunc(fields, func(path string) bool { return path == f.Path })
-			if f.Secret || f.GetNew() != original[f.Path] || strings.HasSuffix(f.GetNew(), "…") { // long values are truncated
-				fields, at = append(fields, f.Path), c.Time.AsTime()
+			// The history hides the values of Secrets and truncates long ones, so those cannot be compared.
+			incomparable := f.Secret || strings.HasSuffix(f.GetNew(), "…")
+			if incomparable || f.GetNew() != original[f.Path] {
+				fields = append(fields, f.Path)
+				at = c.Time.AsTime()
 			}
 		}
 	}

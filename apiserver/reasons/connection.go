@@ -63,7 +63,8 @@ func (s *Server) CheckConnection(ctx context.Context, m *messages.CheckConnectio
 			return nil, err
 		}
 	}
-	if c.client, _ = c.object(source).(*corev1.Pod); c.client == nil {
+	c.client, _ = c.object(source).(*corev1.Pod)
+	if c.client == nil {
 		return nil, status.Errorf(codes.NotFound, "pod %q not found in the namespace %q", m.Pod, m.Namespace)
 	}
 	check := &messages.ConnectionCheck{}
@@ -87,7 +88,8 @@ func (s *Server) CheckConnection(ctx context.Context, m *messages.CheckConnectio
 		}
 		r.Name, r.Subject = step.name, step.name
 		c.renderForUser(r, source)
-		if check.Steps = append(check.Steps, r); r.State != stateDone {
+		check.Steps = append(check.Steps, r)
+		if r.State != stateDone {
 			break
 		}
 	}
@@ -115,7 +117,9 @@ func (c *connection) checkClient(ctx context.Context) *messages.Reason {
 }
 
 func (c *connection) checkDNS(ctx context.Context) *messages.Reason {
-	host, spec, domain := c.request.Host, &c.client.Spec, c.deps.Domain
+	host := c.request.Host
+	spec := &c.client.Spec
+	domain := c.deps.Domain
 	for _, alias := range spec.HostAliases {
 		if slices.Contains(alias.Hostnames, host) {
 			return why.Stuck("ClusterDNSBypassed", "the pod's hostAliases map %s to %s, so it does not use the Service", host, alias.IP)
@@ -137,7 +141,8 @@ func (c *connection) checkDNS(ctx context.Context) *messages.Reason {
 	if name != full && (absolute || !slices.ContainsFunc(config.Searches, completesName)) {
 		return why.Stuck("ServiceNotFound", "%s is not the name of a Service with the pod's search path: the full name has the form SERVICE.NAMESPACE.svc.%s", host, domain)
 	}
-	if c.service, _ = c.object(c.serviceKey).(*corev1.Service); c.service == nil {
+	c.service, _ = c.object(c.serviceKey).(*corev1.Service)
+	if c.service == nil {
 		return why.Stuck("ServiceNotFound", "%s does not resolve: there is no Service %s in the namespace %s%s", host, c.serviceKey.Name, c.serviceKey.Namespace, c.suggestNamespace())
 	}
 	switch failure := c.dnsServerFailure(ctx); {
@@ -183,6 +188,7 @@ func (c *connection) checkService(context.Context) *messages.Reason {
 			hint = fmt.Sprintf("; %s is the targetPort, so connect to port %s", wanted, number)
 		}
 	}
+	// A client of a headless Service connects directly to a pod, so it can use a port that the Service does not declare.
 	if number, err := strconv.ParseUint(wanted, 10, 16); c.headless() && err == nil && number > 0 {
 		protocol := ptr.Deref(c.port, corev1.ServicePort{Protocol: corev1.ProtocolTCP}).Protocol
 		c.port = &corev1.ServicePort{Port: int32(number), Protocol: protocol}
@@ -206,17 +212,21 @@ func (c *connection) checkEndpoints(ctx context.Context) *messages.Reason {
 	c.endpoints = c.readyEndpointsOf(family, c.service, c.port)
 	if len(c.endpoints) == 0 {
 		cause := c.diagnose(ctx, c.serviceKey)
-		if cause.State == stateDone { // it may be asleep, for example
+		if cause.State == stateDone { // it may be scaled to zero, for example
 			return why.For(why.Silent("NoReadyEndpoints", "Service %s has no ready endpoint at the moment", c.serviceKey.Name), cause)
 		}
 		return why.For(why.Stuck("NoReadyEndpoints", "Service %s has no ready endpoint for port %d", c.serviceKey.Name, c.port.Port), cause)
 	}
-	if node := c.client.Spec.NodeName; !c.headless() && ptr.Deref(c.service.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal {
-		if c.endpoints = slices.DeleteFunc(c.endpoints, func(e endpoint) bool { return e.node != node }); len(c.endpoints) == 0 {
+	node := c.client.Spec.NodeName
+	remote := func(e endpoint) bool { return e.node != node }
+	localOnly := ptr.Deref(c.service.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
+	if localOnly && !c.headless() {
+		c.endpoints = slices.DeleteFunc(c.endpoints, remote)
+		if len(c.endpoints) == 0 {
 			return why.Stuck("NoLocalEndpoints", "Service %s has internalTrafficPolicy Local, and no ready endpoint on the client's node %s", c.serviceKey.Name, node)
 		}
 	}
-	if remote := func(e endpoint) bool { return e.node != c.client.Spec.NodeName }; c.toIngress() {
+	if c.toIngress() {
 		if local := slices.DeleteFunc(slices.Clone(c.endpoints), remote); len(local) > 0 {
 			c.endpoints = local
 		}
@@ -254,7 +264,7 @@ func (c *connection) checkEgress(context.Context) *messages.Reason {
 	egress := c.isolationOf(c.client, networkingv1.PolicyTypeEgress)
 	for _, e := range c.endpoints {
 		if c.toIngress() {
-			e.pod = ingressnet.ProxyPod(uint16(e.port))
+			e.pod = ingressnet.ProxyPod(uint16(e.port)) // the proxy has no real pod, so policies are matched against a stand-in
 		}
 		if !c.exemptFromPolicies(e) && !egress.allows(e.target, c.peerMatcher(e.pod, e.address)) {
 			return why.Stuck("EgressDenied", "pod %s is isolated by %s, and no egress rule allows %s%s", c.client.Name, c.policyNames(egress), e, c.familyHint(egress, c.client.Namespace, e))
@@ -286,6 +296,7 @@ func (c *connection) checkIngress(context.Context) *messages.Reason {
 	return r
 }
 
+// undeclaredHostPort reports whether e is a hostNetwork pod whose containers do not declare the port of e.
 func undeclaredHostPort(e endpoint) bool {
 	return e.pod != nil && e.pod.Spec.HostNetwork && !slices.ContainsFunc(e.pod.Spec.Containers, func(c corev1.Container) bool {
 		return slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.ContainerPort == e.port && p.Protocol == e.protocol })

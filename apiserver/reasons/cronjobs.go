@@ -25,20 +25,28 @@ const (
 	minJobTTL = 10
 )
 
+// refineCronJob adds a suspension, a stuck or failed Job, or a missed run to r, the explanation of cron.
 func (d *diagnosis) refineCronJob(ctx context.Context, r *messages.Reason, cron *batchv1.CronJob) {
 	if ptr.Deref(cron.Spec.Suspend, false) {
 		why.SetState(r, stateWaiting, "Suspended")
 		why.Append(r, ", and starts no Jobs until spec.suspend is false")
 		return
 	}
-	if slices.ContainsFunc(r.Causes, func(c *messages.Reason) bool { return rolledUp(c).State == stateStuck && needsAttention(c) }) {
+	isStuck := func(c *messages.Reason) bool {
+		c = rolledUp(c) // updates c from its own causes
+		return c.State == stateStuck && needsAttention(c)
+	}
+	if slices.ContainsFunc(r.Causes, isStuck) {
 		why.SetState(r, stateStuck, "JobStuck")
 		why.SetText(r, phrase.Plain("has a Job that is stuck"))
 		return
 	}
 	job := d.lastFailedJob(cron)
 	if failure := runFailure(cron, d.now); failure != nil && (job == nil || failure.Code == "RunMissed") {
-		r.State, r.Code, r.Severity, r.Since = failure.State, failure.Code, failure.Severity, failure.Since
+		r.State = failure.State
+		r.Code = failure.Code
+		r.Severity = failure.Severity
+		r.Since = failure.Since
 		why.SetText(r, why.TextOf(failure))
 	}
 	if job != nil {
@@ -46,7 +54,7 @@ func (d *diagnosis) refineCronJob(ctx context.Context, r *messages.Reason, cron 
 	}
 }
 
-// cronJobSuspect reports whether a list must examine a CronJob.
+// cronJobSuspect reports whether a CronJob may have a problem, so that the list of problems must examine it.
 func (q *inquiry) cronJobSuspect(cron *batchv1.CronJob) bool {
 	return ptr.Deref(cron.Spec.Suspend, false) || len(cron.Status.Active) > 0 || q.lastFailedJob(cron) != nil || runFailure(cron, q.now) != nil
 }
@@ -62,7 +70,8 @@ func runFailure(cron *batchv1.CronJob, now time.Time) *messages.Reason {
 	if err != nil {
 		return why.Stuck("NeverScheduled", "has an unusable schedule (%s): correct its schedule or timeZone", phrase.Plain(err))
 	}
-	started, succeeded := ptr.Deref(cron.Status.LastScheduleTime, metav1.Time{}).Time, ptr.Deref(cron.Status.LastSuccessfulTime, metav1.Time{}).Time
+	started := ptr.Deref(cron.Status.LastScheduleTime, metav1.Time{}).Time
+	succeeded := ptr.Deref(cron.Status.LastSuccessfulTime, metav1.Time{}).Time
 	nextRun := func(after time.Time) time.Time { return schedule.Next(latest(after, lastWrite(cron)).Local()) }
 	successMayGoUnrecorded := ptr.Deref(cron.Spec.JobTemplate.Spec.TTLSecondsAfterFinished, minJobTTL) < minJobTTL
 	switch due := nextRun(started); {

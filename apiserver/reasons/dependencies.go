@@ -64,13 +64,17 @@ func (q *inquiry) unreachableDependencies(p *corev1.Pod) (causes []*messages.Rea
 	return causes
 }
 
-// connectionObstacle returns the step of a connection that fails because of the client, or nil.
+// connectionObstacle runs the checks of "why --from" that depend on the client p: its DNS policy, the port and
+// NetworkPolicies. It returns the first failure, or nil.
 func (q *inquiry) connectionObstacle(p *corev1.Pod, d dependency) *messages.Reason {
 	fallsBackToHost := p.Spec.DNSPolicy == corev1.DNSClusterFirst && p.Spec.HostNetwork
 	usesHostDNS := p.Spec.DNSConfig == nil && (p.Spec.DNSPolicy == corev1.DNSDefault || fallsBackToHost)
 	hasPort := d.Port == 0 || slices.ContainsFunc(d.service.Spec.Ports, func(p corev1.ServicePort) bool { return int(p.Port) == d.Port })
-	if !usesHostDNS && hasPort && len(q.list(networkPolicies, p.Namespace))+len(q.list(networkPolicies, d.service.Namespace)) == 0 {
-		return nil
+	if !usesHostDNS && hasPort {
+		policies := len(q.list(networkPolicies, p.Namespace)) + len(q.list(networkPolicies, d.service.Namespace))
+		if policies == 0 {
+			return nil // none of the checks can fail
+		}
 	}
 	c := &connection{inquiry: q, client: p, service: d.service, serviceKey: api.KeyOf(d.service), request: &messages.CheckConnection{Host: d.Host}}
 	if d.Port != 0 {
@@ -78,7 +82,7 @@ func (q *inquiry) connectionObstacle(p *corev1.Pod, d dependency) *messages.Reas
 	}
 	steps := []func(context.Context) *messages.Reason{c.checkService, c.checkEgress, c.checkIngress}
 	if usesHostDNS {
-		steps = append(steps[:0], c.checkDNS)
+		steps = []func(context.Context) *messages.Reason{c.checkDNS}
 	}
 	for _, step := range steps {
 		switch r := step(context.Background()); r.State { // these steps query no node
@@ -87,7 +91,7 @@ func (q *inquiry) connectionObstacle(p *corev1.Pod, d dependency) *messages.Reas
 		case stateUnknown:
 			return nil
 		}
-		if c.endpoints == nil && c.port != nil {
+		if c.endpoints == nil && c.port != nil { // checkService has found the port; the policy checks need its endpoints
 			c.endpoints = q.readyEndpoints(c.service, c.port)
 			c.endpoints = c.endpoints[:min(len(c.endpoints), maxEndpointsBrief)]
 		}
@@ -106,7 +110,8 @@ func (d *diagnosis) addDependencies(ctx context.Context, r *messages.Reason, p *
 		if svc := needed.service; len(svc.Spec.Selector) > 0 && !hasReadyEndpoint(d.snapshot, svc) && !sleepingService(svc) {
 			r.Notes = append(r.Notes, why.Of(needed.Where, why.Done("names the Service %s, which has no ready endpoint", api.KeyOf(svc))))
 			if appFails {
-				why.For(r, d.explainFailing(ctx, api.KeyOf(svc))...)
+				failures := d.explainFailing(ctx, api.KeyOf(svc))
+				r.Causes = append(r.Causes, failures...)
 			}
 		}
 	}
@@ -116,7 +121,7 @@ func (d *diagnosis) addDependencies(ctx context.Context, r *messages.Reason, p *
 func (q *inquiry) brokenAlias(svc *corev1.Service) *messages.Reason {
 	target := strings.TrimSuffix(svc.Spec.ExternalName, ".")
 	if _, err := netip.ParseAddr(target); err == nil {
-		// The ingress can use it all the same.
+		// Not an error, because the ingress proxy can use an IP address.
 		return why.Waiting("AliasIsAddress", "is an IP address, which pods look up as a name: use a Service without a selector, and an EndpointSlice")
 	}
 	key, ok := hostrefs.Service(target, svc.Namespace, q.deps.Domain)

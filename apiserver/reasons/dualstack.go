@@ -21,7 +21,8 @@ func (d *diagnosis) secondFamilyFailure(ctx context.Context, svc *corev1.Service
 		return nil
 	}
 	endpoints := d.readyEndpointsOf(families[1], svc, port)
-	if endpoints = endpoints[:min(len(endpoints), limit)]; len(endpoints) == 0 {
+	endpoints = endpoints[:min(len(endpoints), limit)]
+	if len(endpoints) == 0 {
 		return why.Warn(why.Waiting("NoEndpointsOfFamily", "has no ready %s endpoint: give its backends such addresses, or set ipFamilyPolicy to SingleStack", families[1]))
 	}
 	if check := d.checkSockets(ctx, endpoints); check.failed > 0 {
@@ -39,20 +40,22 @@ func (c *connection) checkSecondFamily(ctx context.Context) *messages.Reason {
 	if len(families) < 2 {
 		return nil
 	}
+	primary, secondary := families[0], families[1]
+	if !secondary.PodIP(&c.client.Status).IsValid() {
+		return why.Done("pod %s has no %s address, so it uses only %s", c.client.Name, secondary, primary)
+	}
+	if len(c.readyEndpointsOf(secondary, c.service, c.port)) == 0 {
+		return why.Stuck("NoEndpointsOfFamily", "Service %s has no ready %s endpoint", c.serviceKey.Name, secondary)
+	}
 	other := *c
-	if other.secondFamily = true; !families[1].PodIP(&c.client.Status).IsValid() {
-		return why.Done("pod %s has no %s address, so it uses only %s", c.client.Name, families[1], families[0])
-	}
-	if len(c.readyEndpointsOf(families[1], c.service, c.port)) == 0 {
-		return why.Stuck("NoEndpointsOfFamily", "Service %s has no ready %s endpoint", c.serviceKey.Name, families[1])
-	}
+	other.secondFamily = true
 	for _, step := range []func(context.Context) *messages.Reason{other.checkEndpoints, other.checkEgress, other.checkIngress, other.checkSocket} {
 		if r := step(ctx); r.State != stateDone {
-			why.Append(r, " (in %s; %s works)", families[1], families[0])
+			why.Append(r, " (in %s; %s works)", secondary, primary)
 			return r
 		}
 	}
-	return why.Done("the same holds for %s", families[1])
+	return why.Done("the same holds for %s", secondary)
 }
 
 // hasOtherFamily reports whether peer is an ipBlock that cannot match addresses of the family f.

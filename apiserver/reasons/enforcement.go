@@ -40,14 +40,14 @@ func NetworkPolicies() Explainer {
 
 // enforcementGaps are the nodes on which Troupe does not enforce NetworkPolicies.
 type enforcementGaps struct {
-	delegated []string          // they leave that to another program
-	problems  map[string]string // by node
+	delegated []string          // the nodes that leave enforcement to another program
+	problems  map[string]string // by node: why it cannot enforce them
 }
 
 func findEnforcementGaps(s *journal.State) enforcementGaps {
 	gaps := enforcementGaps{problems: map[string]string{}}
 	for _, r := range s.List("nodes", "") {
-		if !r.Mentions(clusternet.Annotation) {
+		if !r.Mentions(clusternet.Annotation) { // avoids decoding the Node
 			continue
 		}
 		if node, ok := reconcile.Object(r).(*corev1.Node); ok {
@@ -98,6 +98,7 @@ func (d *diagnosis) refineEnforcement(_ context.Context, r *messages.Reason, o a
 	problems := findEnforcementGaps(d.snapshot).problems
 	var causes []*messages.Reason
 	for _, node := range slices.Sorted(maps.Keys(problems)) {
+		// A user who cannot list pods sees every failing node, so that the result does not reveal where pods run.
 		if len(causes) < reconcile.Named && (!d.viewer.CanList("pods", policy.Namespace) || d.selectsPodOn(policy, node)) {
 			causes = append(causes, why.Of("node "+node, why.Stuck(notEnforced, "cannot enforce NetworkPolicies: %s", problems[node])))
 		}
@@ -123,8 +124,12 @@ func (d *diagnosis) enforcementNotes(_ context.Context, o api.Object) (notes []*
 		}
 	case *corev1.Pod:
 		node, ok := d.object(nodeKey(o.Spec.NodeName)).(*corev1.Node)
-		if !ok || !d.viewer.CanList(networkPolicies, o.Namespace) ||
-			len(d.isolationOf(o, networkingv1.PolicyTypeIngress).policies)+len(d.isolationOf(o, networkingv1.PolicyTypeEgress).policies) == 0 {
+		if !ok || !d.viewer.CanList(networkPolicies, o.Namespace) {
+			return nil
+		}
+		ingress := d.isolationOf(o, networkingv1.PolicyTypeIngress)
+		egress := d.isolationOf(o, networkingv1.PolicyTypeEgress)
+		if len(ingress.policies) == 0 && len(egress.policies) == 0 {
 			return nil
 		}
 		if delegated, problem := policyset.Enforcement(node); delegated {

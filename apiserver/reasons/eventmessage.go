@@ -17,15 +17,15 @@ func EventMessage(viewer *rights.Viewer, e *corev1.Event) string {
 	return q.redactText(q.eventText(e), api.Key{Namespace: e.Namespace}).String()
 }
 
-// eventText marks the log line in the message of e. An Event stores only a string, and any
-// controller can write one, so this is a best effort. No permission depends on it: e is shown only
-// to users who can read the stored Event.
+// eventText splits the message of e into plain text and the container output that it quotes, so that the output
+// can be redacted. An Event stores only a string, and any controller can write one, so the split is a best effort.
+// No permission depends on it: e is shown only to users who can read the stored Event.
 func (q *inquiry) eventText(e *corev1.Event) phrase.Text {
 	message, output, _ := strings.Cut(e.Message, phrase.OutputPrefix)
 	return phrase.Format("%s%s", message, phrase.LastOutput(output))
 }
 
-// wordAsEvent changes r and its causes to the wording that Events in namespace have.
+// wordAsEvent redacts r and its causes as the messages of Events in namespace are redacted, so that the two can be compared.
 func wordAsEvent(r *messages.Reason, namespace string) {
 	for i, p := range r.Parts {
 		if text := phrase.FromParts(p).In(namespace); text != p.Text {

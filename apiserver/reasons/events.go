@@ -31,11 +31,12 @@ var (
 		"BackOff", "ErrImageNeverPull", "Evicted", "Failed", "FailedCreatePodSandBox", "FailedMount", "FailedScheduling",
 		"InspectFailed", "NetworkNotReady", "NodeNotReady", "ProbeWarning", "ResizeDeferred", "ResizeError", "ResizeInfeasible", "Unhealthy",
 	}
-	// liveResources are the resources for which the same holds of all warnings but pastReasons.
+	// liveResources are the resources whose actors or conditions report the cause of every warning but pastReasons.
 	liveResources = []string{
 		services, "ingresses.networking.k8s.io", api.Claims, api.Volumes, autoscalers,
 		"deployments.apps", "replicasets.apps", "replicationcontrollers",
 	}
+	// pastReasons are one-time events, of which the current state shows nothing.
 	pastReasons = []string{"FailedOver", "OwnerRefInvalidNamespace", "RequestFailed"}
 )
 
@@ -71,7 +72,7 @@ func (q *inquiry) events(o api.Object) (all []*corev1.Event) {
 	return all
 }
 
-// warnings returns the newest warning of each reason that adds to r, which is the reason of o.
+// warnings returns the Warning events of o that add something to r, the explanation of o: the newest for each event reason.
 func (q *inquiry) warnings(o api.Object, r *messages.Reason) (shown []*corev1.Event) {
 	resource, events := api.KeyOf(o).Resource, q.events(o)
 	healthy := r.State == stateDone || r.Code == "Notice"
@@ -80,7 +81,9 @@ func (q *inquiry) warnings(o api.Object, r *messages.Reason) (shown []*corev1.Ev
 		at := eventTime(e)
 		predatesWait := r.Since != nil && at.Before(r.Since.AsTime().Truncate(time.Second))
 		switch { // an empty case skips the event
-		case e.Type != corev1.EventTypeWarning, healthy && !q.isRecent(at), q.alreadyShows(r, api.KeyOf(o), q.eventText(e)):
+		case e.Type != corev1.EventTypeWarning:
+		case healthy && !q.isRecent(at):
+		case q.alreadyShows(r, api.KeyOf(o), q.eventText(e)):
 		case q.isStaleVolumeWarning(e, o, r):
 		case q.isSettledNodeWarning(o, e):
 		case len(shown) == maxWarnings || slices.ContainsFunc(shown, func(other *corev1.Event) bool { return other.Reason == e.Reason }):
@@ -90,7 +93,7 @@ func (q *inquiry) warnings(o api.Object, r *messages.Reason) (shown []*corev1.Ev
 			if !slices.Contains(livePodReasons, e.Reason) {
 				shown = append(shown, e)
 			}
-		case slices.Contains(liveResources, resource) && (!unexplained || predatesWait):
+		case slices.Contains(liveResources, resource) && (!unexplained || predatesWait): // shown only if nothing else explains the current wait
 		case !superseded(e, events, healthy):
 			shown = append(shown, e)
 		}

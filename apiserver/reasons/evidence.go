@@ -28,12 +28,13 @@ func (d *diagnosis) addEvidence(ctx context.Context, cause *messages.Reason, p *
 			probe = spec.StartupProbe
 		}
 		d.addListeners(ctx, cause, p, spec, probe)
-	case "InitContainerRunning", "ProcessOOMKilled", "ProcessLimit", "SharedMemoryFull":
+	case "InitContainerRunning", "ProcessOOMKilled", "ProcessLimit", "SharedMemoryFull": // these get only the log lines
 	default:
 		return
 	}
-	d.addLastLines(ctx, cause, p, c.Name, false)
-	d.addMistake(cause, p, spec, "")
+	const previousRun = false
+	d.addLastLines(ctx, cause, p, c.Name, previousRun)
+	d.addMistake(cause, p, spec, "") // there is no start error
 }
 
 // addLastLines adds the end of a container's log to r.
@@ -48,13 +49,16 @@ func isLastOutput(p *messages.TextPart) bool {
 	return phrase.IsLog(p) && strings.HasPrefix(p.Text, phrase.OutputPrefix)
 }
 
-// appendDetail is [why.Append], but continues after a probe's response.
+// appendDetail adds to the text of r, before the container's last output if the text quotes it. Unlike
+// [why.Append], it adds after a quoted probe response.
 func appendDetail(r *messages.Reason, format string, args ...any) {
 	at := slices.IndexFunc(r.Parts, isLastOutput)
 	if at < 0 {
 		at = len(r.Parts)
 	}
-	why.SetText(r, phrase.FromParts(slices.Concat(r.Parts[:at], phrase.Format(format, args...).Parts(), r.Parts[at:])...))
+	detail := phrase.Format(format, args...).Parts()
+	parts := slices.Concat(r.Parts[:at], detail, r.Parts[at:])
+	why.SetText(r, phrase.FromParts(parts...))
 }
 
 // addListeners adds what a pod listens on, if that is not the port of a probe.

@@ -54,15 +54,15 @@ func (t *routeChecker) parents(o api.Object) (all []routeParent) {
 	return all
 }
 
-// listenerCertificates returns the certificates that a Gateway's listeners serve for hostnames, or
-// for their own if there are none. It reads only the Secrets that the Gateway is permitted to use.
+// listenerCertificates returns the certificates that a Gateway's listeners serve for hostnames, or for the listeners'
+// own hostnames if hostnames is empty. It reads only the Secrets that the Gateway is permitted to use.
 func (t *routeChecker) listenerCertificates(p routeParent, hostnames []string) (all []servedCertificate) {
 	permitted := parseOnce(t, gatewayapi.ConfigKey(p.key), func(record *journal.Record) []gatewayapi.SecretName {
 		summary, _ := gatewayapi.SummaryOf(reconcile.Object(record))
 		return summary.Secrets
 	})
 	if len(hostnames) == 0 {
-		hostnames = []string{""}
+		hostnames = []string{""} // matches any listener
 	}
 	listeners := parseOnce(t, p.key, decodeGatewaySpec[gatewayapi.GatewaySpec]).Listeners
 	for _, l := range listeners {
@@ -90,21 +90,27 @@ func (t *routeChecker) listenerCertificates(p routeParent, hostnames []string) (
 	return all
 }
 
-// unclaimedGateways explains a Gateway, or those of a route, that the controller of another class has not accepted.
+// unclaimedGateways returns a cause for each Gateway of another class that its controller has not accepted within
+// a minute. It checks o itself or, if o is a route, its parents.
 func (t *routeChecker) unclaimedGateways(o api.Object) (causes []*messages.Reason) {
 	for _, p := range append(t.parents(o), routeParent{key: api.KeyOf(o)}) {
 		g, ok := t.object(p.key).(*api.Custom)
-		if !ok || p.key.Resource != gatewayapi.Gateways || t.exists(gatewayapi.ConfigKey(p.key)) || t.now.Sub(g.GetCreationTimestamp().Time) < time.Minute {
+		if !ok || p.key.Resource != gatewayapi.Gateways {
+			continue
+		}
+		builtIn := t.exists(gatewayapi.ConfigKey(p.key))
+		if builtIn || t.now.Sub(g.GetCreationTimestamp().Time) < time.Minute {
 			continue
 		}
 		conditions, _, _ := unstructured.NestedSlice(g.Object, "status", "conditions")
-		if !slices.ContainsFunc(conditions, func(c any) bool {
+		accepted := slices.ContainsFunc(conditions, func(c any) bool {
 			fields, _ := c.(map[string]any)
 			return fields["type"] == "Accepted" && fields["status"] == "True"
-		}) {
+		})
+		if !accepted {
 			cause := why.Warn(why.Stuck("NotServed", "has not been accepted by the controller of its class: check that it runs, or use a GatewayClass with controllerName: %s", gatewayapi.Controller))
 			cause.Resource, cause.Namespace, cause.Name = p.key.Resource, p.key.Namespace, p.key.Name
-			if p.key == api.KeyOf(o) {
+			if p.key == api.KeyOf(o) { // the output has already named o
 				cause.Resource, cause.Namespace, cause.Name = "", "", "it"
 			}
 			causes = append(causes, cause)

@@ -46,7 +46,8 @@ func (q *inquiry) groupByCause(ctx context.Context, failing []*messages.Reason) 
 		}
 	}
 	for _, r := range failing {
-		key, roots := q.topOwner(why.KeyOf(r)), []*messages.Reason{r}
+		key := q.topOwner(why.KeyOf(r))
+		roots := []*messages.Reason{r}
 		if key == problem.Cluster {
 			roots = r.Causes
 		}
@@ -58,7 +59,8 @@ func (q *inquiry) groupByCause(ctx context.Context, failing []*messages.Reason) 
 	}
 	var all []problem.Problem
 	for _, p := range g.problems {
-		// The loss of a workload's last pod must be an escalation, or it would cause no notification.
+		// A workload with a working pod is only a warning. The loss of its last pod then raises the severity,
+		// which causes another notification.
 		if isErrorSeverity(p.Severity) && !g.breaksOthers[p.ID] && q.hasWorkingPod(ctx, p.Object) {
 			p.Severity = messages.Severity_SEVERITY_WARNING
 		}
@@ -92,7 +94,7 @@ func (g grouping) add(affected api.Key, r *messages.Reason) {
 		id := o.object.Resource + "/" + o.object.Namespace + "/" + o.object.Name
 		if o.object == problem.Cluster {
 			id = problem.Cluster.Name + "/" + r.Name
-		} else if g.isDown(o.object) { // or an earlier, lesser problem would stand for the outage
+		} else if g.isDown(o.object) { // a separate ID, so that an earlier, lesser problem does not hide the outage
 			id += "/down"
 		} else if source, ok := g.missingConfig(o.reason); ok { // several workloads can wait for it
 			id = source.Resource + "/" + source.Namespace + "/" + source.Name + "/missing"
@@ -103,7 +105,10 @@ func (g grouping) add(affected api.Key, r *messages.Reason) {
 			g.problems[id] = p
 		}
 		if o.severity > p.Severity {
-			p.Severity, p.Code, p.Text, p.NextStep = o.severity, o.cause.Code, o.cause.Subject+" "+o.cause.Text, nextStep(o.reason, o.cause)
+			p.Severity = o.severity
+			p.Code = o.cause.Code
+			p.Text = o.cause.Subject + " " + o.cause.Text
+			p.NextStep = nextStep(o.reason, o.cause)
 			if since := cmp.Or(o.cause.Since, r.Since); since != nil {
 				p.Since = since.AsTime()
 			}
@@ -125,10 +130,10 @@ func (g grouping) origins(r *messages.Reason, owner api.Key) (all []origin) {
 		owner = g.topOwner(why.KeyOf(r))
 	}
 	if node := g.nodeBehind(r); node != nil {
-		return []origin{{why.KeyOf(node), node, rootcause.Of(node), r.Severity}}
+		return []origin{{object: why.KeyOf(node), reason: node, cause: rootcause.Of(node), severity: r.Severity}}
 	}
 	if r.Code == agentUnreachable {
-		return []origin{{api.Key{Resource: "nodes", Name: r.Node}, r, r, r.Severity}}
+		return []origin{{object: api.Key{Resource: "nodes", Name: r.Node}, reason: r, cause: r, severity: r.Severity}}
 	}
 	for _, c := range r.Causes {
 		if needsAttention(c) && (c.Severity >= r.Severity || c.Resource != "") {
@@ -139,14 +144,14 @@ func (g grouping) origins(r *messages.Reason, owner api.Key) (all []origin) {
 	if slices.ContainsFunc(all, func(o origin) bool { return o.severity >= r.Severity || g.isDown(o.object) }) {
 		return all
 	}
-	return append(all, origin{owner, r, rootcause.Of(r), r.Severity})
+	return append(all, origin{object: owner, reason: r, cause: rootcause.Of(r), severity: r.Severity})
 }
 
 // missingConfig returns the ConfigMap or Secret whose absence keeps the pod behind r from starting.
 func (g grouping) missingConfig(r *messages.Reason) (api.Key, bool) {
 	cause := rootcause.Of(r)
 	for r.Resource != "pods" && r != cause {
-		r = r.Causes[0]
+		r = r.Causes[0] // the chain of first causes leads to the root cause
 	}
 	p, ok := g.object(why.KeyOf(r)).(*corev1.Pod)
 	if !ok || p.Status.Phase != corev1.PodPending {

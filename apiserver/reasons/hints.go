@@ -29,7 +29,8 @@ var hintResources = []string{
 	networkPolicies, "poddisruptionbudgets.policy",
 }
 
-// hintCandidates returns the objects of a namespace that a list examines although they seem healthy.
+// hintCandidates returns the objects of a namespace that a list examines for hints although they seem healthy.
+// suspects are the objects that the list examines anyway.
 func (q *inquiry) hintCandidates(namespace string, suspects []api.Key) (keys []api.Key) {
 	covered := map[api.Key]bool{}
 	for _, key := range suspects {
@@ -57,7 +58,7 @@ func (q *inquiry) addHints(ctx context.Context, r *messages.Reason, o api.Object
 		return
 	}
 	pods := slices.DeleteFunc(q.podsBehind(o), func(p *corev1.Pod) bool { return p.DeletionTimestamp != nil })
-	slices.SortStableFunc(pods, func(a, b *corev1.Pod) int { return b.CreationTimestamp.Compare(a.CreationTimestamp.Time) })
+	slices.SortStableFunc(pods, func(a, b *corev1.Pod) int { return b.CreationTimestamp.Compare(a.CreationTimestamp.Time) }) // newest first
 	hints := append(q.selectorHints(o, pods), scheduleHints(o)...)
 	switch o.(type) {
 	case *batchv1.CronJob, *batchv1.Job:
@@ -68,6 +69,7 @@ func (q *inquiry) addHints(ctx context.Context, r *messages.Reason, o api.Object
 		}
 	}
 	for _, p := range pods[:min(len(pods), maxHintPods)] {
+		// Search the logs of a failing object only if it is explained by itself and r quotes no output yet.
 		withLogs := !needsAttention(r) || !q.forList && !hasOutput(r)
 		if found := q.podHints(ctx, p, withLogs); len(found) > 0 {
 			hints = append(hints, found...)
@@ -107,8 +109,8 @@ func (q *inquiry) podsBehind(o api.Object) (pods []*corev1.Pod) {
 	case *appsv1.ReplicaSet, *appsv1.StatefulSet, *appsv1.DaemonSet, *corev1.ReplicationController, *batchv1.Job:
 		return slices.DeleteFunc(owned[*corev1.Pod](q.snapshot, o, "pods"), func(p *corev1.Pod) bool { return p.Namespace != o.GetNamespace() })
 	case *corev1.Service:
-		for i := range min(len(o.Spec.Ports), 1) {
-			for _, e := range q.readyEndpoints(o, &o.Spec.Ports[i]) {
+		if len(o.Spec.Ports) > 0 { // one port suffices to find the pods
+			for _, e := range q.readyEndpoints(o, &o.Spec.Ports[0]) {
 				if e.pod != nil {
 					pods = append(pods, e.pod)
 				}

@@ -26,7 +26,7 @@ import (
 func Ingress() Explainer {
 	parsed := lru.New(maxParsedRecords)
 	begin := func(q *inquiry) *routeChecker {
-		return &routeChecker{q, parsed, sync.OnceValue(q.proxyNodes), map[string][]api.Key{}}
+		return &routeChecker{inquiry: q, parsed: parsed, proxies: sync.OnceValue(q.proxyNodes), secretsByHost: map[string][]api.Key{}}
 	}
 	return Explainer{
 		suspects: func(q *inquiry) func(api.Object) bool { return begin(q).suspectTest() },
@@ -55,8 +55,8 @@ const maxParsedRecords = 8192
 // routeChecker checks Ingresses, Gateways and routes for an inquiry. It is not safe for concurrent use.
 type routeChecker struct {
 	*inquiry
-	parsed        *lru.Cache // of parsedRecord by key; outlives the inquiry
-	proxies       func() []*corev1.Node
+	parsed        *lru.Cache            // of parsedRecord by key; outlives the inquiry
+	proxies       func() []*corev1.Node // the nodes that run an ingress proxy
 	secretsByHost map[string][]api.Key
 }
 
@@ -108,21 +108,26 @@ func (t *routeChecker) suspectTest() func(api.Object) bool {
 		case !index().Serves(ing):
 			return false
 		}
-		return proxyTrouble() ||
-			slices.ContainsFunc(ingress.ProblemsWith(ing, index(), t.object, ingressindex.List(hub), checkKeyPair), func(p ingress.Problem) bool { return p.Blocks })
+		if proxyTrouble() {
+			return true
+		}
+		problems := ingress.ProblemsWith(ing, index(), t.object, ingressindex.List(hub), checkKeyPair)
+		return slices.ContainsFunc(problems, func(p ingress.Problem) bool { return p.Blocks })
 	}
 }
 
 // refine adds failing backends and certificates. They precede the proxies' observations, which they may explain.
 func (t *routeChecker) refine(ctx context.Context, d *diagnosis, r *messages.Reason, o api.Object) {
+	// Observations, the failures that the proxies have seen, are the causes that name no object. Take them out of r,
+	// and keep the worst of each finding, because several proxies can report it.
 	var observations []*messages.Reason
 	slices.SortStableFunc(r.Causes, worstFirst)
-	r.Causes = slices.DeleteFunc(r.Causes, func(c *messages.Reason) bool {
+	for _, c := range r.Causes {
 		if c.Resource == "" && !slices.ContainsFunc(observations, sameFinding(c)) {
 			observations = append(observations, c)
 		}
-		return c.Resource == ""
-	})
+	}
+	r.Causes = slices.DeleteFunc(r.Causes, func(c *messages.Reason) bool { return c.Resource == "" })
 	if r.State == stateDone {
 		addProblem(r, "NotServed", "nothing serves it", t.unclaimedGateways(o)...)
 	}
@@ -143,7 +148,8 @@ func (t *routeChecker) refine(ctx context.Context, d *diagnosis, r *messages.Rea
 	// A mistake in an Ingress or a route does not follow from these causes, so a summary must show it first.
 	if r.State == stateStuck && len(r.Causes) > 0 && r.Resource != gatewayapi.Gateways {
 		own := why.Of("it", why.Stuck(why.Code(r.Code), "%s", why.TextOf(r)))
-		own.Severity, r.Causes = r.Severity, slices.Insert(r.Causes, 0, own)
+		own.Severity = r.Severity
+		r.Causes = slices.Insert(r.Causes, 0, own)
 		why.SetText(r, phrase.Plain("has several problems"))
 	}
 }

@@ -54,10 +54,10 @@ func (q *inquiry) noteLastChange(ctx context.Context, r *messages.Reason) {
 	defer cancel()
 	began := q.now
 	if since := rootcause.Of(r).Since; since != nil {
-		began = since.AsTime().Add(time.Second) // it can be rounded down
+		began = since.AsTime().Add(time.Second) // Since can be rounded down to seconds
 	}
 	keys := q.appendInvolved(r, nil)
-	if !isProblem && q.viewer.CanList("pods", r.Namespace) { // a hint has no pod among its causes
+	if !isProblem && q.viewer.CanList("pods", r.Namespace) { // a mere notice has no pod among its causes
 		if pods := q.podsBehind(q.object(why.KeyOf(r))); len(pods) > 0 {
 			keys = q.appendInvolved(why.Object(api.KeyOf(newest(pods))), keys)
 		}
@@ -68,7 +68,9 @@ func (q *inquiry) noteLastChange(ctx context.Context, r *messages.Reason) {
 	}
 	notes := []*messages.Reason{last}
 	keys = slices.DeleteFunc(keys, func(key api.Key) bool { return key.Resource != api.Secrets && key.Resource != configMaps })
-	if config, _ := q.lastChange(ctx, keys, at.Add(-configWindow), began, false); config != nil && config.Name != last.Name {
+	const withCreations = false
+	config, _ := q.lastChange(ctx, keys, at.Add(-configWindow), began, withCreations)
+	if config != nil && config.Name != last.Name {
 		notes = append(notes, config)
 	}
 	for _, note := range notes {
@@ -82,7 +84,8 @@ func (q *inquiry) lastChange(ctx context.Context, keys []api.Key, after, until t
 	for _, key := range keys {
 		for _, c := range q.changes(ctx, key, after, until) {
 			if what := q.describeChange(c); what != "" && (withCreations || c.Verb != messages.PastVerb_PAST_VERB_CREATED) {
-				note, after = why.Of(why.Kind(key.Resource)+" "+key.Name, why.Done("%s", what)), c.Time.AsTime()
+				note = why.Of(why.Kind(key.Resource)+" "+key.Name, why.Done("%s", what))
+				after = c.Time.AsTime() // for the remaining keys, only later changes count
 				break
 			}
 		}

@@ -52,15 +52,17 @@ func (s *Server) ListReasons(ctx context.Context, m *messages.ListReasons) (*mes
 		return nil, status.Error(codes.DeadlineExceeded, "the objects could not be examined in time: select one namespace or object")
 	}
 	limit := maxListed
-	if slices.Contains(keys, problem.Cluster) { // which is always checked
+	if slices.Contains(keys, problem.Cluster) { // the cluster is always checked, so it does not count against the limit
 		limit++
 	}
 	list := &messages.ReasonList{More: int64(max(len(keys)-limit, 0)), Unchecked: int64(max(len(otherServices)-maxListedServices, 0))}
-	// keys gets three sections: the suspects, the Services that seem healthy, and the candidates for hints.
+	// keys gets three sections: the suspects, the Services that seem healthy, and the candidates for hints, which
+	// are signs of a mistake in a working app.
 	suspectsEnd := min(len(keys), limit)
 	keys = append(keys[:suspectsEnd], otherServices[:min(len(otherServices), maxListedServices)]...)
 	servicesEnd := len(keys)
-	if q.withHints = m.Namespace != ""; q.withHints && list.More == 0 {
+	q.withHints = m.Namespace != ""
+	if q.withHints && list.More == 0 {
 		keys = append(keys, q.hintCandidates(m.Namespace, keys)...)
 	}
 	all, err := q.explainAll(ctx, keys)
@@ -68,10 +70,16 @@ func (s *Server) ListReasons(ctx context.Context, m *messages.ListReasons) (*mes
 		return nil, err
 	}
 	// Only the suspects count as problems, so that a list agrees with the notifications.
-	all = all[:servicesEnd+len(slices.DeleteFunc(all[servicesEnd:], needsAttention))]
-	responded := slices.DeleteFunc(all[suspectsEnd:], func(r *messages.Reason) bool { return r.State == stateUnknown })
-	list.Unchecked += int64(len(all) - suspectsEnd - len(responded))
-	all = all[:suspectsEnd+len(responded)]
+	hinted := slices.DeleteFunc(all[servicesEnd:], needsAttention)
+	others := slices.Concat(all[suspectsEnd:servicesEnd], hinted)
+	all = all[:suspectsEnd]
+	for _, r := range others {
+		if r.State == stateUnknown {
+			list.Unchecked++
+		} else {
+			all = append(all, r)
+		}
+	}
 	reportedElsewhere := map[api.Key]bool{} // objects that another entry covers, and that get none of their own
 	for _, r := range all {
 		if r.Resource != services && r.State != stateDone {
@@ -132,7 +140,9 @@ func collectCauseKeys(r *messages.Reason, reportedElsewhere map[api.Key]bool) {
 // suspects returns the objects that the user can list and whose stored state suggests a problem,
 // oldest first. It also returns the other Services, whose stored state cannot show a wrong targetPort.
 func (q *inquiry) suspects(ctx context.Context, namespace string) (keys, otherServices []api.Key) {
-	hub, warned, observed := q.snapshot, q.warnedObjects(namespace), q.observedObjects(ctx)
+	hub := q.snapshot
+	hasWarningEvent := q.warnedObjects(namespace)
+	reportedByNode := q.observedObjects(ctx)
 	type suspect struct {
 		key   api.Key
 		since time.Time
@@ -146,8 +156,8 @@ func (q *inquiry) suspects(ctx context.Context, namespace string) (keys, otherSe
 		concern podConcern
 	}
 	represented := map[podGroup]bool{}
-	var sleeping []api.Key // Services, which have no pods to check
-	suspected := q.featureSuspects()
+	var sleeping []api.Key // Services that are scaled to zero, and so have no pods to check
+	flaggedByFeature := q.featureSuspects()
 	for _, k := range hub.Kinds() {
 		resource := k.GroupResource().String()
 		outOfScope := !k.Namespaced && namespace != "" && resource != namespaces
@@ -162,26 +172,29 @@ func (q *inquiry) suspects(ctx context.Context, namespace string) (keys, otherSe
 			if resource == namespaces && namespace != "" && record.Key.Name != namespace {
 				continue
 			}
-			if !q.viewer.CanList(resource, record.Key.Namespace) && (resource != namespaces || !q.viewer.CanRead(record.Key)) {
+			visible := q.viewer.CanList(resource, record.Key.Namespace) || resource == namespaces && q.viewer.CanRead(record.Key)
+			if !visible {
 				continue
 			}
-			knownHealthy := q.knownHealthy != nil && q.knownHealthy(record) && !warned[record.Key]
+			knownHealthy := q.knownHealthy != nil && q.knownHealthy(record) && !hasWarningEvent[record.Key]
 			if knownHealthy || q.budget.exhausted(record.Key.Namespace) || ctx.Err() != nil {
 				continue
 			}
 			began := time.Now()
 			o := reconcile.Object(record)
-			failing := observed[record.Key] || q.statusShowsFailure(o) || !q.clockSkew(record.Key).Empty() || warned[record.Key] && len(q.warnings(o, why.Done(""))) > 0
+			failing := reportedByNode[record.Key] || q.statusShowsFailure(o) || !q.clockSkew(record.Key).Empty()
+			failing = failing || hasWarningEvent[record.Key] && q.warnsEvenIfHealthy(o)
 			if p, ok := o.(*corev1.Pod); ok && failing && reportedByOwner(p) {
 				// The owner reports a pod that is not ready. Of its other failing pods, one stands for all that are alike.
 				group := podGroup{metav1.GetControllerOfNoCopy(p).UID, q.podConcernOf(p, q.observedFailures(ctx, record.Key))}
 				ready, _, _ := reconcile.Unready([]*corev1.Pod{p})
-				if failing = !represented[group] && (ready > 0 || api.Ended(p.Status.Phase)); failing {
+				failing = !represented[group] && (ready > 0 || api.Ended(p.Status.Phase))
+				if failing {
 					represented[group] = true
 				}
 			}
 			stillFailing := failing && !q.isOutdatedFailure(o)
-			if stillFailing || seemsToWait(hub, o) || suspected(o) {
+			if stillFailing || seemsToWait(hub, o) || flaggedByFeature(o) {
 				since := o.GetCreationTimestamp().Time
 				if at := o.GetDeletionTimestamp(); at != nil {
 					since = at.Time
@@ -201,6 +214,12 @@ func (q *inquiry) suspects(ctx context.Context, namespace string) (keys, otherSe
 		keys[i] = s.key
 	}
 	return keys, append(otherServices, sleeping...)
+}
+
+// warnsEvenIfHealthy reports whether o has a Warning event that is shown even if nothing else is wrong.
+func (q *inquiry) warnsEvenIfHealthy(o api.Object) bool {
+	healthy := why.Done("")
+	return len(q.warnings(o, healthy)) > 0
 }
 
 // statusShowsFailure reports whether the status of o records a failure that o is not waiting on.

@@ -16,7 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/ingress/outcome"
 )
 
-// This file searches the logs of seemingly healthy containers for errors, which "troupe why" shows as hints.
+// This file searches the logs of seemingly healthy containers for errors. "troupe why" shows them as hints:
+// informational causes that do not count as problems.
 
 const (
 	searchedLogLines = 50
@@ -35,7 +36,7 @@ var (
 	loggedRequest = regexp.MustCompile(`\b(?:GET|HEAD|POST)\]? "?(/\S*)`)
 )
 
-// isError ignores errors about requests that every site gets, such as for a missing icon.
+// isError reports whether a log line looks like an error. It ignores requests that every site gets, such as for a missing icon.
 func isError(line string) bool {
 	if request := loggedRequest.FindStringSubmatch(line); request != nil && outcome.IsNoise(request[1]) {
 		return false
@@ -68,7 +69,8 @@ func (q *inquiry) loggedErrors(ctx context.Context, p *corev1.Pod, c *corev1.Con
 	}
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
-	lines, since := currentErrors(q.deps.Log(ctx, LogQuery{Pod: api.KeyOf(p), Container: c.Name, Lines: searchedLogLines, Timestamps: true}), completed, q.now)
+	log := q.deps.Log(ctx, LogQuery{Pod: api.KeyOf(p), Container: c.Name, Lines: searchedLogLines, Timestamps: true})
+	lines, since := currentErrors(log, completed, q.now)
 	if len(lines) == 0 {
 		return nil
 	}
@@ -78,33 +80,37 @@ func (q *inquiry) loggedErrors(ctx context.Context, p *corev1.Pod, c *corev1.Con
 	}
 	r := why.Waiting("ErrorsInLog", "%s%s", text, phrase.LastOutput(summaryLine(lines)))
 	r.Output = lines
-	q.addMistake(r, p, c, "")
+	q.addMistake(r, p, c, "") // there is no start error
 	return why.Since(r, since, time.Time{})
 }
 
 // currentErrors returns the last distinct errors in a log with timestamps. Those of a running
 // container count if they are repeated, or if nothing has followed them.
 func currentErrors(log string, completed bool, now time.Time) (lines []string, since time.Time) {
-	repeated, isLast := 0, false
+	recentErrors := 0
+	endsWithError := false
 	for text := range strings.Lines(log) {
 		stamp, text, _ := strings.Cut(text, " ")
 		at, err := time.Parse(time.RFC3339Nano, stamp)
 		tooOld := !completed && now.Sub(at) > recentWindow
-		if text = logLine(text); err != nil || text == "" || tooOld {
+		text = logLine(text)
+		if err != nil || text == "" || tooOld {
 			continue
 		}
-		if isLast = isError(text); !isLast {
+		endsWithError = isError(text)
+		if !endsWithError {
 			continue
 		}
 		if now.Sub(at) < errorWindow {
-			repeated++
+			recentErrors++
 		}
 		if len(lines) == 0 {
 			since = at
 		}
-		lines = append(slices.DeleteFunc(lines, func(l string) bool { return l == text }), text)
+		lines = slices.DeleteFunc(lines, func(l string) bool { return l == text }) // a repeated error moves to the end
+		lines = append(lines, text)
 	}
-	if !completed && !isLast && repeated < 2 {
+	if !completed && !endsWithError && recentErrors < 2 {
 		return nil, time.Time{}
 	}
 	return lines[max(0, len(lines)-maxErrorLines):], since

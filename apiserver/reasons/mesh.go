@@ -20,7 +20,8 @@ import (
 // shownPaths is how many of a node's paths are listed. Those that need attention come first.
 const shownPaths = 10
 
-// Mesh adds to a node its paths in the WireGuard mesh, or that its traffic is exposed. view queries a node.
+// Mesh returns the explainer that notes a node's paths (its WireGuard connections to its peers), or that its
+// traffic is unencrypted. view queries a node for its paths.
 func Mesh(view func(ctx context.Context, node string) *messages.MeshNode) Explainer {
 	return Explainer{notes: func(d *diagnosis, ctx context.Context, o api.Object) []*messages.Reason {
 		n, ok := o.(*corev1.Node)
@@ -46,12 +47,13 @@ func (d *diagnosis) exposure(n *corev1.Node) []*messages.Reason {
 	return nil
 }
 
+// pathNotes describes the paths in view. direction words a path's other end, such as "to node b".
 func pathNotes(view *messages.MeshNode, direction func(*messages.MeshPath) phrase.Text) (notes []*messages.Reason) {
 	if view.Error != "" {
 		notes = append(notes, why.Of("WireGuard", why.Done("has a failure on node %s: %s", nodeKey(view.Node), phrase.Admin(view.Error, "ask an administrator"))))
 	}
 	paths := view.Paths
-	slices.SortStableFunc(paths, func(a, b *messages.MeshPath) int { return cmp.Compare(b.Kind, a.Kind) })
+	slices.SortStableFunc(paths, func(a, b *messages.MeshPath) int { return cmp.Compare(b.Kind, a.Kind) }) // down, then relayed, then direct
 	for _, p := range paths[:min(len(paths), shownPaths)] {
 		var r *messages.Reason
 		switch p.Kind {

@@ -45,13 +45,15 @@ func (*collector) Describe(to chan<- *prometheus.Desc) {
 func (c *collector) Collect(to chan<- prometheus.Metric) {
 	s := c.server
 	if s.deps.Leader() != s.deps.Node {
-		s.checks.last.Store(nil)
+		s.checks.last.Store(nil) // only the leader reports, so drop the report of an earlier term
 		return
 	}
 	ttl := reportTTL + time.Duration(s.deps.Hub().Snapshot().Count("pods"))*ttlPerPod
 	if last := s.checks.last.Load(); last == nil || time.Since(last.at) > ttl {
+		// Concurrent scrapes share one check, which stores its report in s.checks.last.
+		checked := c.checking.DoChan("", func() (any, error) { return s.Problems(context.Background(), nil) })
 		select { // a failed check shows as an old timestamp
-		case <-c.checking.DoChan("", func() (any, error) { return s.Problems(context.Background(), nil) }):
+		case <-checked:
 		case <-time.After(scrapeWait):
 		}
 	}
@@ -60,17 +62,21 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 		return
 	}
 	to <- prometheus.MustNewConstMetric(checkedDesc, prometheus.GaugeValue, float64(last.at.Unix()))
+	type labels struct{ severity, resource, code string }
 	// These series always exist, so that a healthy cluster differs from one that is not checked.
-	counts := map[[3]string]int{{severityLabel(messages.Severity_SEVERITY_WARNING)}: 0, {severityLabel(messages.Severity_SEVERITY_ERROR)}: 0}
+	counts := map[labels]int{
+		{severity: severityLabel(messages.Severity_SEVERITY_WARNING)}: 0,
+		{severity: severityLabel(messages.Severity_SEVERITY_ERROR)}:   0,
+	}
 	for _, p := range last.Problems {
 		resource := cmp.Or(p.Object.Resource, problem.Cluster.Name)
 		if p.Object != problem.Cluster && api.KindFor(resource) == nil {
 			resource = "custom"
 		}
-		counts[[3]string{severityLabel(p.Severity), resource, p.Code}]++
+		counts[labels{severityLabel(p.Severity), resource, p.Code}]++
 	}
-	for labels, n := range counts {
-		to <- prometheus.MustNewConstMetric(problemsDesc, prometheus.GaugeValue, float64(n), labels[:]...)
+	for l, n := range counts {
+		to <- prometheus.MustNewConstMetric(problemsDesc, prometheus.GaugeValue, float64(n), l.severity, l.resource, l.code)
 	}
 }
 

@@ -70,11 +70,12 @@ func startMistake(p *corev1.Pod, c *corev1.Container, startError string) string 
 	if match == nil {
 		return ""
 	}
-	file, denied := match[1], match[2] == "permission denied"
+	file, failure := match[1], match[2]
+	denied := failure == "permission denied"
 	switch m, v := mountOf(p, c, file); {
 	case denied && m != nil && isConfigVolume(v):
 		return fmt.Sprintf("the command is not an executable file: check its path, and set defaultMode: 0755 on volume %s", m.Name)
-	case denied || match[2] == "is a directory":
+	case denied || failure == "is a directory":
 		return `the command is not an executable file: check its path, and run "chmod +x" on it`
 	case strings.Contains(file, " "):
 		return "the command and its arguments are in one string: make each a list item of its own"
@@ -104,10 +105,11 @@ func (q *inquiry) execMistake(p *corev1.Pod, c *corev1.Container, line string) s
 	if match == nil {
 		return ""
 	}
-	script := q.mountedText(p, c, match[1])
+	file, failure := match[1], match[2]
+	script := q.mountedText(p, c, file)
 	first, _, _ := strings.Cut(script, "\n")
 	interpreter, hasShebang := strings.CutPrefix(first, "#!")
-	switch badFormat := match[2] == "exec format error"; {
+	switch badFormat := failure == "exec format error"; {
 	case badFormat && script != "" && !hasShebang:
 		return "the script does not name its interpreter: begin it with a line such as #!/bin/sh"
 	case badFormat:
@@ -132,8 +134,9 @@ func accessMistake(p *corev1.Pod, c *corev1.Container, line string) string {
 	}
 	var mount *corev1.VolumeMount
 	var volume *corev1.Volume
-	if len(files) > 0 { // the first can be the program that reports the error
-		mount, volume = mountOf(p, c, files[len(files)-1][1])
+	if len(files) > 0 {
+		lastPath := files[len(files)-1][1] // the first can be the program that reports the error
+		mount, volume = mountOf(p, c, lastPath)
 	}
 	switch {
 	case readOnly && mount != nil && (mount.ReadOnly || isConfigVolume(volume)):
@@ -205,6 +208,7 @@ func (q *inquiry) mountedText(p *corev1.Pod, c *corev1.Container, file string) s
 	if !ok || !q.viewer.CanRead(key) {
 		return ""
 	}
+	// The file's path inside the volume is its key, unless items maps another key to that path.
 	name := path.Join(".", m.SubPath, strings.TrimPrefix(resolvePath(c, file), path.Clean(m.MountPath)))
 	if i := slices.IndexFunc(v.ConfigMap.Items, func(item corev1.KeyToPath) bool { return item.Path == name }); i >= 0 {
 		name = v.ConfigMap.Items[i].Key

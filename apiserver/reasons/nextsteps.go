@@ -75,7 +75,7 @@ func nextStep(r, cause *messages.Reason) string {
 // It has no arguments if the chain of causes has no pod.
 func logsCommand(r, cause *messages.Reason) string {
 	var pod *messages.Reason
-	for ; ; r = r.Causes[0] {
+	for ; ; r = r.Causes[0] { // the chain of first causes leads to the root cause
 		if r.Resource == "pods" {
 			pod = r
 		}

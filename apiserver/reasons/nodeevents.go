@@ -14,7 +14,7 @@ import (
 )
 
 var (
-	// liveNodeReasons are the warnings whose cause a condition or an observer reports while it lasts.
+	// liveNodeReasons are the warnings whose cause a Node condition or an [Observer] reports while it lasts.
 	liveNodeReasons = []string{
 		liveness.DataDirectoryFailed, liveness.DataDirectoryStalled, liveness.ReplicaStale, liveness.UnreachableFromLeader,
 		"AddressRangeConflict", "FirewallKeepsPodsOut", "HostServiceFailed", "NetworkPolicyNotEnforced", "NodeNotReady",
@@ -23,13 +23,17 @@ var (
 	notedNodeReasons = []string{"CNIPluginIgnored", "DeletingNodeFailed", "DuplicateNode", "FloatingAddressFailed", "LeaderIsolated", "NodeSettingIgnored", "Rebooted", "UpgradeRolledBack", "VolumeSizesNotEnforced"}
 )
 
-// isSettledNodeWarning reports whether o is a Node against which e does not count.
+// isSettledNodeWarning reports whether o is a Node for which the Warning event e is not a cause, because e is
+// outdated, is reported from the current state, or is shown as a note.
 func (q *inquiry) isSettledNodeWarning(o api.Object, e *corev1.Event) bool {
 	n, ok := o.(*corev1.Node)
-	if ok && e.Reason == "NodeOutdated" {
+	if !ok {
+		return false
+	}
+	if e.Reason == "NodeOutdated" {
 		return features.CheckVersion(n) == nil
 	}
-	return ok && (!q.isRecent(eventTime(e)) || slices.Contains(liveNodeReasons, e.Reason) || slices.Contains(notedNodeReasons, e.Reason))
+	return !q.isRecent(eventTime(e)) || slices.Contains(liveNodeReasons, e.Reason) || slices.Contains(notedNodeReasons, e.Reason)
 }
 
 // addNodeNotes adds the newest recent event of each of notedNodeReasons to r, as a note that is not a problem.

@@ -24,7 +24,7 @@ import (
 
 // This file explains why a Ready node fails or does not accept pods, for "troupe why".
 
-// allocatedPercent of a resource leaves too little for most pods.
+// allocatedPercent is the share of a node's resource from which requests leave too little for most pods.
 const allocatedPercent = 95
 
 // The conditions and taints that the node's actor explains.
@@ -39,7 +39,7 @@ var (
 func nodeKey(name string) api.Key { return api.Key{Resource: "nodes", Name: name} }
 
 // nodeFails is the cheap test for whether a list of problems must examine n.
-// Lists omit taints and allocation, which are normal for years.
+// Lists omit taints and high allocation, which a healthy node can have permanently.
 func (q *inquiry) nodeFails(n *corev1.Node) bool {
 	if len(q.brokenPaths()[n.Name]) > 0 || awaitsCloud(n) {
 		return true
@@ -90,8 +90,8 @@ func taintCauses(n *corev1.Node) (all []*messages.Reason) {
 	return all
 }
 
-// podAddressCapacity excludes the first and the last address of the pod CIDR, and the node's own.
-// CNI plugins have their own allocators.
+// podAddressCapacity returns how many pods get an address from the pod CIDR of n: all addresses but the first, the
+// last and the node's own. It is unlimited for IPv6, and with CNI plugins, which have their own allocators.
 func podAddressCapacity(n *corev1.Node) int64 {
 	if cidr, err := netip.ParsePrefix(n.Spec.PodCIDR); err == nil && cidr.Addr().Is4() && !clusternet.OfNode(n).CNI {
 		return 1<<(32-cidr.Bits()) - 3
@@ -105,7 +105,8 @@ func (q *inquiry) exhaustedResources(n *corev1.Node) (all []*messages.Reason) {
 	var addresses int64
 	for _, record := range q.snapshot.Index(api.OnNode(n.Name), "pods") {
 		if p, ok := reconcile.Object(record).(*corev1.Pod); ok && !api.Ended(p.Status.Phase) {
-			if pods = append(pods, p); !p.Spec.HostNetwork {
+			pods = append(pods, p)
+			if !p.Spec.HostNetwork {
 				addresses++
 			}
 		}
@@ -120,12 +121,14 @@ func (q *inquiry) exhaustedResources(n *corev1.Node) (all []*messages.Reason) {
 	if limit := n.Status.Allocatable.Pods().Value(); limit > 0 && int64(len(pods)) >= limit {
 		return append(all, why.Of("its pod limit", why.Waiting("PodLimitReached", "of %d is reached: raise maxPods or add a node", limit)))
 	}
-	used := fit.New[int]()
+	used := fit.New[int]() // sums the pods' requests
 	for i, p := range pods {
 		used.Add(i, fit.Of(p))
 	}
 	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage} {
-		if limit, taken := fit.Amount(name, n.Status.Allocatable[name]), used.Taken[name]; limit > 0 && taken*100 >= limit*allocatedPercent {
+		limit := fit.Amount(name, n.Status.Allocatable[name])
+		taken := used.Taken[name]
+		if limit > 0 && taken*100 >= limit*allocatedPercent {
 			all = append(all, why.Of("its "+string(name), why.Waiting("NodeAllocated", "is allocated, with requests for %s of %s: lower the pods' requests or add a node", why.Amount(name, taken), why.Amount(name, limit))))
 		}
 	}

@@ -78,7 +78,10 @@ func observe(observers []Observer) *messages.ObservationList {
 			found, err := callObserver(ctx, observer)
 			mu.Lock()
 			defer mu.Unlock()
-			list.Observations, list.Incomplete = append(list.Observations, found...), list.Incomplete || err != nil
+			list.Observations = append(list.Observations, found...)
+			if err != nil {
+				list.Incomplete = true
+			}
 		})
 	}
 	running.Wait()
@@ -113,7 +116,8 @@ func (q *inquiry) observationsOn(ctx context.Context, node string) nodeObservati
 		failed := err != nil && status.Code(err) != codes.Unimplemented // an older agent lacks the call
 		n := nodeObservations{byObject: map[api.Key][]*messages.Observation{}, incomplete: list.GetIncomplete() || failed}
 		for _, o := range list.GetObservations() {
-			if key := (api.Key{Resource: o.Resource, Namespace: o.Namespace, Name: o.Name}); o.Reason != nil {
+			if o.Reason != nil {
+				key := api.Key{Resource: o.Resource, Namespace: o.Namespace, Name: o.Name}
 				n.byObject[key] = append(n.byObject[key], o)
 			}
 		}
@@ -132,7 +136,7 @@ func (q *inquiry) listObservations(ctx context.Context, node string) (*messages.
 	}
 	agent, err := q.connect(node)
 	lister, ok := agent.(observationLister)
-	if !ok {
+	if !ok { // connecting failed, or the agent cannot list observations, which is no error
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
@@ -147,7 +151,7 @@ func (q *inquiry) observationsOnAll(ctx context.Context, nodes []string) []nodeO
 	queries.SetLimit(maxConcurrentNodes)
 	for _, node := range nodes {
 		if _, begun := q.observations.Load(node); !begun {
-			queries.Go(func() error { q.observationsOn(ctx, node); return nil })
+			queries.Go(func() error { q.observationsOn(ctx, node); return nil }) // caches the result for the loop below
 		}
 	}
 	_ = queries.Wait() // none returns an error
@@ -186,7 +190,9 @@ func (q *inquiry) observingNodes(key api.Key) []string {
 	case key.Resource == "pods":
 		if p, ok := q.object(key).(*corev1.Pod); ok && p.Spec.NodeName != "" {
 			// The servers see the pod's API requests.
-			return slices.Compact(slices.Sorted(slices.Values(append([]string{p.Spec.NodeName}, q.servers()...))))
+			nodes := append([]string{p.Spec.NodeName}, q.servers()...)
+			slices.Sort(nodes)
+			return slices.Compact(nodes)
 		}
 	case key == problem.Cluster, key.Resource == api.Claims, key.Resource == "ingresses.networking.k8s.io", gatewayapi.HasStatus(key.Resource):
 		return q.nodeNames()
@@ -196,7 +202,9 @@ func (q *inquiry) observingNodes(key api.Key) []string {
 
 // observedFailures returns the failures of an object that nodes measure. Of those with the same code, it keeps a few.
 func (q *inquiry) observedFailures(ctx context.Context, key api.Key) (causes []*messages.Reason) {
-	nodes, object, perCode := q.observingNodes(key), q.object(key), map[string]int{}
+	nodes := q.observingNodes(key)
+	object := q.object(key)
+	perCode := map[string]int{}
 	for i, n := range q.observationsOnAll(ctx, nodes) {
 		for _, o := range n.byObject[key] {
 			otherUID := o.Uid != "" && object != nil && o.Uid != string(object.GetUID())
@@ -241,7 +249,13 @@ func (q *inquiry) observedObjects(ctx context.Context) map[api.Key]bool {
 
 // countUnobserved counts the nodes that did not deliver all of their measurements.
 func (q *inquiry) countUnobserved(ctx context.Context, nodes []string) int {
-	return len(slices.DeleteFunc(q.observationsOnAll(ctx, nodes), func(n nodeObservations) bool { return !n.incomplete }))
+	count := 0
+	for _, n := range q.observationsOnAll(ctx, nodes) {
+		if n.incomplete {
+			count++
+		}
+	}
+	return count
 }
 
 func (q *inquiry) fullyObserved(ctx context.Context, key api.Key) bool {

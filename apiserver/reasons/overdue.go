@@ -46,7 +46,8 @@ func flagOverdueStart(r *messages.Reason, p *corev1.Pod, now time.Time) {
 	if r.State == stateDone || !lacksReplicas(p) || batchStarted || needsAttention(rolledUp(r)) {
 		return
 	}
-	progress, timeout := p.CreationTimestamp.Time, stepTimeout
+	progress := p.CreationTimestamp.Time // when the pod last made progress
+	timeout := stepTimeout
 	for _, c := range p.Status.Conditions {
 		progress = latest(progress, c.LastTransitionTime.Time)
 	}
@@ -54,7 +55,8 @@ func flagOverdueStart(r *messages.Reason, p *corev1.Pod, now time.Time) {
 		if t := c.State.Terminated; t != nil {
 			progress = latest(progress, t.FinishedAt.Time)
 		} else if c.State.Running != nil && !c.Ready {
-			progress, timeout = latest(progress, c.State.Running.StartedAt.Time), max(timeout, stepTimeout+probeBudget(containerSpec(p, c.Name)))
+			progress = latest(progress, c.State.Running.StartedAt.Time)
+			timeout = max(timeout, stepTimeout+probeBudget(containerSpec(p, c.Name)))
 		}
 	}
 	if rootcause.Of(r).Code == "InitContainerRunning" {
@@ -99,7 +101,7 @@ func flagOverdueDeletion(r *messages.Reason, p *corev1.Pod, now time.Time) {
 	}
 }
 
-// escalate turns r into an error, together with what it is waiting for, which thus stays its root cause.
+// escalate turns r into an error. It escalates the root cause of r too, so that it remains the root cause.
 func escalate(r *messages.Reason, code why.Code) {
 	root := rootcause.Of(r)
 	why.SetState(root, stateStuck, why.Code(root.Code))
@@ -116,7 +118,8 @@ func flagMissingPods(r *messages.Reason, o api.Object, now time.Time) {
 		timeout += seconds(o.Spec.MinReadySeconds)
 		if r.State == stateDone && matchesNoNode(o) {
 			why.SetState(r, stateStuck, "NoMatchingNode")
-			why.Append(why.Warn(r), ", because no node matches: compare its nodeSelector, affinity and tolerations with the nodes' labels and taints")
+			why.Warn(r)
+			why.Append(r, ", because no node matches: compare its nodeSelector, affinity and tolerations with the nodes' labels and taints")
 		}
 		if r.Code == "Scaling" && o.Status.CurrentNumberScheduled >= o.Status.DesiredNumberScheduled {
 			return // a pod stays on a node that has since got a NoSchedule taint
@@ -127,17 +130,20 @@ func flagMissingPods(r *messages.Reason, o api.Object, now time.Time) {
 	isChanging := r.Code == "Scaling" || r.Code == "ChangePending"
 	if isChanging && len(r.Causes) == 0 && now.Sub(latest(lastWrite(o), r.Since.AsTime())) > timeout {
 		r.Code = "PodsMissing"
-		why.Append(why.Warn(r), ", and is making no progress")
+		why.Warn(r)
+		why.Append(r, ", and is making no progress")
 	}
 }
 
-// matchesNoNode ignores DaemonSets for Windows, which charts install on any cluster.
+// matchesNoNode reports whether set wants no pod on any node. It ignores DaemonSets for Windows, which charts
+// install on any cluster.
 func matchesNoNode(set *appsv1.DaemonSet) bool {
 	return set.Status.DesiredNumberScheduled == 0 && set.Status.ObservedGeneration == set.Generation &&
 		set.Spec.Template.Spec.NodeSelector[corev1.LabelOSStable] != string(corev1.Windows)
 }
 
-// mayFlap reports whether a pod became ready recently, and well after its start. Only its node knows how often.
+// mayFlap reports whether a pod became ready recently, and well after its start. Only its node knows how often
+// its readiness has changed.
 func (q *inquiry) mayFlap(p *corev1.Pod) bool {
 	const wellAfter = 30 * time.Second
 	ready := podutil.GetPodReadyCondition(p.Status)

@@ -18,7 +18,7 @@ import (
 
 // Nodes probe each other over the pod network. This file turns the failed probes into causes for "troupe why".
 
-// brokenPaths holds the failed probes of the pod network, under each end and then the other.
+// brokenPaths holds the failed probes of the pod network. A probe between nodes a and b is under both [a][b] and [b][a].
 type brokenPaths map[string]map[string]*messages.Reason
 
 // findBrokenPaths collects what Ready nodes observe about each other.
@@ -30,9 +30,12 @@ func (q *inquiry) findBrokenPaths(ctx context.Context, nodes []string) brokenPat
 	paths := brokenPaths{}
 	for i, n := range q.observationsOnAll(ctx, nodes) {
 		for key, found := range n.byObject {
-			if from, to := nodes[i], key.Name; key.Resource == "nodes" && from != to && isReady(from) && isReady(to) {
-				paths.add(from, to, found[0].Reason)
-				paths.add(to, from, found[0].Reason)
+			from, to := nodes[i], key.Name
+			aboutPeer := key.Resource == "nodes" && from != to
+			if aboutPeer && isReady(from) && isReady(to) {
+				failure := found[0].Reason // one for each pair suffices
+				paths.add(from, to, failure)
+				paths.add(to, from, failure)
 			}
 		}
 	}
@@ -46,14 +49,15 @@ func (b brokenPaths) add(end, other string, r *messages.Reason) {
 	b[end][other] = r
 }
 
-// likeliestCulprit returns the node with the most broken paths, among those that such paths connect to node.
+// likeliestCulprit returns the node with the most broken paths, among those that a chain of broken paths links to node.
 // A probe cannot tell which end is at fault, so the whole outage is attributed to that node.
 func (b brokenPaths) likeliestCulprit(node string) string {
 	connected, seen := []string{node}, map[string]bool{node: true}
 	for i := 0; i < len(connected); i++ {
 		for peer := range b[connected[i]] {
 			if !seen[peer] {
-				connected, seen[peer] = append(connected, peer), true
+				seen[peer] = true
+				connected = append(connected, peer)
 			}
 		}
 	}
@@ -63,16 +67,18 @@ func (b brokenPaths) likeliestCulprit(node string) string {
 // addBrokenPaths adds the failed probes between node and its peers to r, the explanation of node.
 func (d *diagnosis) addBrokenPaths(ctx context.Context, r *messages.Reason, node string) {
 	all := d.brokenPaths()
-	paths, center := all[node], all.likeliestCulprit(node)
-	if len(paths) == 1 && paths[center] != nil && len(all[center]) > 1 { // clearly the other end's fault
-		r.Notes = append(r.Notes, why.Of(paths[center].Name, why.Done("%s", why.TextOf(paths[center]))))
+	paths := all[node]
+	culprit := all.likeliestCulprit(node)
+	if len(paths) == 1 && paths[culprit] != nil && len(all[culprit]) > 1 { // clearly the other end's fault
+		r.Notes = append(r.Notes, why.Of(paths[culprit].Name, why.Done("%s", why.TextOf(paths[culprit]))))
 		return
 	}
 	var causes []*messages.Reason
 	for _, peer := range slices.Sorted(maps.Keys(paths))[:min(len(paths), reconcile.Named)] {
 		causes = append(causes, proto.CloneOf(paths[peer]))
 	}
-	addProblem(r, "PeerUnreachable", "traffic between its pods and those of other nodes fails", append(causes, d.explainFailing(ctx, nodeKey(center))...)...)
+	causes = append(causes, d.explainFailing(ctx, nodeKey(culprit))...)
+	addProblem(r, "PeerUnreachable", "traffic between its pods and those of other nodes fails", causes...)
 }
 
 // nodeFailure returns the first failure that a node observes of itself and that matches, or nil.
@@ -117,7 +123,9 @@ func (c *connection) checkNetwork(ctx context.Context) *messages.Reason {
 		if r := paths[node]; r != nil {
 			return failedStep("", r)
 		}
-		if r := c.nodeFailure(ctx, node, func(r *messages.Reason) bool { return r.Code == "ForwardingBlocked" }); r != nil && (node != clientNode || !c.client.Spec.HostNetwork) {
+		r := c.nodeFailure(ctx, node, func(r *messages.Reason) bool { return r.Code == "ForwardingBlocked" })
+		needsForwarding := node != clientNode || !c.client.Spec.HostNetwork
+		if r != nil && needsForwarding {
 			return r
 		}
 	}

@@ -27,7 +27,7 @@ import (
 const (
 	logLines      = 10
 	maxLogLine    = 300 // characters
-	maxLogs       = 3   // containers in one tree
+	maxLogs       = 3   // the containers whose logs one explanation reads
 	crashRestarts = 3   // from which a container that runs again counts as stuck
 
 	failedHook = "FailedPostStartHook" // the message of the Killing event
@@ -89,7 +89,9 @@ func (q *inquiry) failedExit(p *corev1.Pod, c *corev1.ContainerStatus) *corev1.C
 			return nil
 		}
 		return exit
-	case !q.isRecent(exit.FinishedAt.Time) && !keepsRestarting(c, q.now) || exit.Reason == pod.ReasonUnknown || exit.Reason == pod.ReasonStatusUnknown: // as after a reboot
+	case !q.isRecent(exit.FinishedAt.Time) && !keepsRestarting(c, q.now):
+		return nil
+	case exit.Reason == pod.ReasonUnknown || exit.Reason == pod.ReasonStatusUnknown: // as after a reboot
 		return nil
 	}
 	killing := q.killedBecause(p, c.Name, exit)
@@ -105,10 +107,10 @@ func (q *inquiry) failedExit(p *corev1.Pod, c *corev1.ContainerStatus) *corev1.C
 type podConcern int
 
 const (
-	noConcern podConcern = iota
-	possiblyStale
-	possiblyFlapping
-	minorConcern // of severity INFO
+	noConcern        podConcern = iota
+	possiblyStale               // its configuration may have changed since it started
+	possiblyFlapping            // its readiness may keep changing
+	minorConcern                // of severity INFO
 	majorConcern
 )
 
@@ -116,7 +118,8 @@ const (
 func (q *inquiry) podConcernOf(p *corev1.Pod, observed []*messages.Reason) podConcern {
 	if p.Status.Phase == corev1.PodFailed {
 		owner := metav1.GetControllerOfNoCopy(p)
-		if owner == nil || owner.Kind != "Job" && slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return q.isRecent(c.LastTransitionTime.Time) }) {
+		isRecent := func(c corev1.PodCondition) bool { return q.isRecent(c.LastTransitionTime.Time) }
+		if owner == nil || owner.Kind != "Job" && slices.ContainsFunc(p.Status.Conditions, isRecent) {
 			return majorConcern
 		}
 		return noConcern
@@ -154,7 +157,7 @@ func (d *diagnosis) refinePod(ctx context.Context, r *messages.Reason, p *corev1
 		}
 		if r.Code == "ReadinessFlapping" {
 			if failure := d.lastProbeFailure(p, c.Name, pod.Readiness); !failure.Empty() {
-				why.For(r, why.Of("container "+c.Name, why.Waiting("ProbeFailed", "failed its readiness probe%s", failure)))
+				r.Causes = append(r.Causes, why.Of("container "+c.Name, why.Waiting("ProbeFailed", "failed its readiness probe%s", failure)))
 			}
 		}
 	}
@@ -171,7 +174,9 @@ func (d *diagnosis) refinePod(ctx context.Context, r *messages.Reason, p *corev1
 
 // addExit adds or completes the cause for a container's last exit, if that was a failure.
 func (d *diagnosis) addExit(ctx context.Context, r *messages.Reason, p *corev1.Pod, c *corev1.ContainerStatus) {
-	name, spec, exit := "container "+c.Name, containerSpec(p, c.Name), lastExit(c)
+	name := "container " + c.Name
+	spec := containerSpec(p, c.Name)
+	exit := lastExit(c)
 	if exit == nil {
 		return
 	}
@@ -189,13 +194,14 @@ func (d *diagnosis) addExit(ctx context.Context, r *messages.Reason, p *corev1.P
 		if c.State.Running != nil {
 			d.addListeners(ctx, cause, p, spec, pod.ProbeOf(spec, kind))
 		}
-		if kind == pod.Liveness && !strings.Contains(d.lastProbeFailure(p, c.Name, kind).String(), "statuscode: 4") { // such a response comes from an app that has started
+		if kind == pod.Liveness && !strings.Contains(d.lastProbeFailure(p, c.Name, kind).String(), "statuscode: 4") { // a 4xx response comes from an app that has started
 			appendDetail(cause, "%s", startupAdvice(p, spec, exit))
 		}
 	} else if detail := d.exitDetail(p, spec, exit); detail != "" && !d.alreadyShows(cause, api.KeyOf(p), phrase.Plain(detail)) {
 		appendDetail(cause, ": %s", detail)
 	}
-	d.addLastLines(ctx, cause, p, c.Name, c.State.Running != nil)
+	previousRun := c.State.Running != nil
+	d.addLastLines(ctx, cause, p, c.Name, previousRun)
 	if exit.Reason == pod.ReasonStartError {
 		d.addMistake(cause, p, spec, exit.Message)
 	} else {

@@ -76,7 +76,8 @@ func (q *inquiry) isolationOf(p *corev1.Pod, direction networkingv1.PolicyType) 
 	return i
 }
 
-// allows reports whether the policies allow a connection to the port of to, with a peer that matches accepts.
+// allows reports whether the policies allow a connection to the port of to. matches reports whether a rule's peer,
+// in a policy of namespace, selects the other end of the connection.
 func (i isolation) allows(to target, matches func(namespace string, peer networkingv1.NetworkPolicyPeer) bool) bool {
 	return len(i.policies) == 0 || slices.ContainsFunc(i.rules, func(r policyRule) bool {
 		return ingress.PolicyPortsMatch(r.ports, to.pod, to.protocol, to.port) &&
@@ -118,8 +119,9 @@ func (q *inquiry) peerExists(namespace string, peer networkingv1.NetworkPolicyPe
 		})
 	}
 	hasProxy := !q.viewer.CanRead(ingressnet.Service) || q.object(ingressnet.Service) != nil
+	selectsProxy := q.peerMatcher(ingressnet.ProxyPod(ingressapi.HTTPPort), "") // by the ingress proxy's labels, without an address
 	switch {
-	case peer.IPBlock != nil, hasProxy && q.peerMatcher(ingressnet.ProxyPod(ingressapi.HTTPPort), "")(namespace, peer):
+	case peer.IPBlock != nil, hasProxy && selectsProxy(namespace, peer):
 		return true
 	case peer.NamespaceSelector == nil:
 		return hasPod(namespace)

@@ -64,7 +64,7 @@ type examination struct {
 func (s *Server) Problems(ctx context.Context, known []api.Key) (_ problem.Report, err error) {
 	s.checks.mu.Lock()
 	defer s.checks.mu.Unlock()
-	defer func() { // no server recovers the goroutine of a scrape's check
+	defer func() { // a metrics scrape runs the check in a goroutine that nothing else recovers
 		if p := recover(); p != nil {
 			err = fmt.Errorf("internal error while checking the cluster: %v", p)
 		}
@@ -73,7 +73,9 @@ func (s *Server) Problems(ctx context.Context, known []api.Key) (_ problem.Repor
 	defer cancel()
 	q := s.newInquiryAs(ctx, rights.Unrestricted())
 	defer q.close()
-	q.forList, q.withoutOutput, q.budget = true, true, scanBudget{}
+	q.forList = true
+	q.withoutOutput = true
+	q.budget = scanBudget{}
 
 	toExamine, examined := s.checks.plan(ctx, q, known)
 	if ctx.Err() != nil {
@@ -88,7 +90,8 @@ func (s *Server) Problems(ctx context.Context, known []api.Key) (_ problem.Repor
 	}
 	decided := map[api.Key]bool{}
 	for i, key := range toExamine {
-		r, e := reasons[i], examination{at: q.now, endpoints: q.endpointsVersion(key)}
+		r := reasons[i]
+		e := examination{at: q.now, endpoints: q.endpointsVersion(key)}
 		switch {
 		case r.Code == statusUnknown:
 			continue
@@ -96,7 +99,7 @@ func (s *Server) Problems(ctx context.Context, known []api.Key) (_ problem.Repor
 			e.reason = examined[key].reason
 		case needsAttention(r):
 			e.reason = r
-			decided[key] = key.Resource == "nodes" && !q.isDown(key) // its outage is a problem of its own
+			decided[key] = key.Resource == "nodes" && !q.isDown(key) // a node's outage is a separate problem, which ends when the node is Ready
 		case q.fullyObserved(ctx, key):
 			decided[key] = !q.isRecovering(key)
 		}
@@ -137,11 +140,12 @@ func (c *checks) plan(ctx context.Context, q *inquiry, known []api.Key) (toExami
 		}
 	}
 	examined = map[api.Key]examination{}
+	// take schedules up to limit of keys, and carries over the earlier results of all of them.
 	take := func(keys []api.Key, limit int) {
 		type turn struct {
 			key  api.Key
-			rank int
-			at   time.Time
+			rank int       // 0 goes before 1
+			at   time.Time // when it was last examined
 		}
 		var turns []turn
 		for _, key := range keys {
@@ -150,7 +154,7 @@ func (c *checks) plan(ctx context.Context, q *inquiry, known []api.Key) (toExami
 			}
 			e := c.examined[key]
 			examined[key] = e
-			t := turn{key, 1, e.at}
+			t := turn{key: key, rank: 1, at: e.at}
 			if key.Namespace == "" || e.endpoints != q.endpointsVersion(key) {
 				t.rank = 0
 			}

@@ -32,9 +32,9 @@ const (
 
 // Deps holds the sources of explanations.
 type Deps struct {
-	Node   string // this node's name
-	Hub    func() *journal.Hub
-	Leader func() string // returns the leader's node, or "" if there is none
+	Node   string              // this node's name
+	Hub    func() *journal.Hub // returns this node's replica of the cluster state
+	Leader func() string       // returns the leader's node, or "" if there is none
 	// Actor queries a local actor. It returns supervise.ErrUnknown if there is none at path.
 	Actor func(ctx context.Context, path string, about api.Key) (*messages.Reason, error)
 	// Agent connects to another node's agent. It is nil in a single-node cluster.
@@ -126,10 +126,12 @@ func (d Deps) Why(ctx context.Context, key api.Key) *messages.Reason {
 	return to.askActors(ctx, key)
 }
 
+// askActors returns what the actors report about an object and, recursively, about its causes.
 func (a *agents) askActors(ctx context.Context, key api.Key) *messages.Reason {
 	r := why.Object(key)
-	a.walk(ctx, r, false)
-	if why.Open(r) {
+	const localOnly = false
+	a.walk(ctx, r, localOnly)
+	if why.Open(r) { // still unresolved
 		r = why.Silent(statusUnknown, "has an unknown status: its actors did not respond in time")
 		r.Resource, r.Namespace, r.Name = key.Resource, key.Namespace, key.Name
 	}
@@ -194,8 +196,10 @@ func (s *Server) AskActor(ctx context.Context, m *messages.AskActor) (*messages.
 		return nil, status.Error(codes.NotFound, err.Error())
 	}
 	r := reasonFrom(a, nil, q)
-	(&agents{deps: s.deps}).walk(ctx, r, true)
-	if !m.Typed {
+	const localOnly = true // the caller queries the other nodes itself
+	local := &agents{deps: s.deps}
+	local.walk(ctx, r, localOnly)
+	if !m.Typed { // the caller is an older agent
 		stripTypes(r)
 	}
 	return r, nil

@@ -38,7 +38,8 @@ func RouteObserver(findings func(context.Context) ([]outcome.Finding, error)) Ob
 		perObject := map[api.Key]int{}
 		for _, f := range found {
 			key := api.Key{Resource: routeResources[f.Route.Kind], Namespace: f.Route.Namespace, Name: f.Route.Name}
-			if perObject[key]++; key.Resource != "" && perObject[key] <= reconcile.Named {
+			perObject[key]++
+			if key.Resource != "" && perObject[key] <= reconcile.Named {
 				all = append(all, why.Observation(key, "", explainFinding(f)))
 			}
 		}
@@ -74,10 +75,12 @@ func explainFinding(f outcome.Finding) *messages.Reason {
 	return why.Of(fmt.Sprintf("path %s%.200s", f.Route.Host, cmp.Or(f.Route.Path, "/")), why.Since(r, f.Since, time.Time{}))
 }
 
-// findingCause names the endpoint in a reference to its Service, by which [diagnosis.failedEndpoint] finds the pod.
+// findingCause returns the code and the text for f. The text names the endpoint in a reference to its Service,
+// by which [diagnosis.failedEndpoint] finds the pod.
 func findingCause(f outcome.Finding) (why.Code, phrase.Text) {
 	service, _ := gateway.ParseBackend(f.Backend)
 	app := phrase.Format("the app at %s", phrase.About(service, f.Endpoint, "an endpoint"))
+	// setting names what to configure: an annotation for an Ingress, or ofRoute for a Gateway API route.
 	setting := func(annotation, ofRoute string) string {
 		if f.Route.Kind == "Ingress" {
 			return "the annotation " + ingressapi.NginxPrefix + annotation

@@ -38,7 +38,8 @@ func (d *diagnosis) addRolloutConflict(r *messages.Reason, p *corev1.Pod) {
 			continue
 		}
 		if otherRevision != revision && !p.CreationTimestamp.Before(&other.CreationTimestamp) {
-			r.Code, detail = "RolloutBlocked", fmt.Sprintf("the old pod %s %s, and the rolling update keeps it until a new pod is ready: "+
+			r.Code = "RolloutBlocked"
+			detail = fmt.Sprintf("the old pod %s %s, and the rolling update keeps it until a new pod is ready: "+
 				"set the Deployment's strategy to Recreate, or maxSurge to 0 and maxUnavailable to 1", other.Name, conflict)
 			break
 		}
@@ -59,7 +60,9 @@ func (d *diagnosis) addSharedClaim(r *messages.Reason, p *corev1.Pod) {
 		return
 	}
 	for _, old := range reconcile.Objects[*corev1.Pod](d.list("pods", p.Namespace)) {
-		if name, oldRevision := deploymentOfPod(old); name != deployment || oldRevision == revision || !containersReady(old) || p.CreationTimestamp.Before(&old.CreationTimestamp) {
+		name, oldRevision := deploymentOfPod(old)
+		olderRevision := name == deployment && oldRevision != revision && !p.CreationTimestamp.Before(&old.CreationTimestamp)
+		if !olderRevision || !containersReady(old) {
 			continue
 		}
 		for _, key := range api.ClaimsOf(p) {

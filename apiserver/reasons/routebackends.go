@@ -71,7 +71,7 @@ func (q *inquiry) proxyNodes() []*corev1.Node {
 	})
 }
 
-// blockedBackends explains the backends with a pod that NetworkPolicies close to another node's proxy.
+// blockedBackends explains the backends with a pod that NetworkPolicies make unreachable for another node's proxy.
 func (t *routeChecker) blockedBackends(o api.Object) (causes []*messages.Reason) {
 	for _, b := range t.backends(o) {
 		namespace := b.service.Namespace
@@ -89,8 +89,8 @@ func (t *routeChecker) blockedBackends(o api.Object) (causes []*messages.Reason)
 	return causes
 }
 
-// blockedForProxy explains the first endpoint that NetworkPolicies close to the proxy of another node, or returns
-// nil.
+// blockedForProxy explains the first endpoint that NetworkPolicies make unreachable for the proxy of another node,
+// or returns nil. A policy can admit a proxy by its pod labels or by its address.
 func (t *routeChecker) blockedForProxy(endpoints []endpoint) *messages.Reason {
 	for _, e := range endpoints[:min(len(endpoints), maxEndpointsBrief)] {
 		i := t.isolationOf(e.pod, networkingv1.PolicyTypeIngress)
@@ -139,16 +139,17 @@ func (d *diagnosis) traceObservation(ctx context.Context, observation *messages.
 		serving := slices.IndexFunc(e.pod.Spec.Containers, func(c corev1.Container) bool {
 			return slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.ContainerPort == e.port })
 		})
-		observation.Output = d.readLog(ctx, LogQuery{Pod: api.KeyOf(e.pod), Container: e.pod.Spec.Containers[max(serving, 0)].Name, Lines: logLines})
+		container := &e.pod.Spec.Containers[max(serving, 0)] // the first, if none declares the port
+		observation.Output = d.readLog(ctx, LogQuery{Pod: api.KeyOf(e.pod), Container: container.Name, Lines: logLines})
 		why.Append(observation, " (pod %s)", e.pod.Name)
 		if observation.Code == "RequestsRejected" && (strings.Contains(observation.Text, "status 403;") || strings.Contains(observation.Text, "status 404;")) {
-			why.Append(observation, "%s", hidingMounts(&e.pod.Spec.Containers[max(serving, 0)], observation.Output))
+			why.Append(observation, "%s", hidingMounts(container, observation.Output))
 		}
 		if len(observation.Output) > 0 {
 			why.Append(observation, "%s", phrase.LastOutput(summaryLine(observation.Output)))
 		}
 		if observation.Code == "BackendErrors" {
-			d.addMistake(observation, e.pod, &e.pod.Spec.Containers[max(serving, 0)], "")
+			d.addMistake(observation, e.pod, container, "") // there is no start error
 		}
 	}
 	suspects = slices.DeleteFunc(suspects, func(key api.Key) bool { return !d.exists(key) || !d.viewer.CanRead(key) })

@@ -27,7 +27,7 @@ const maxCheckedHosts = 100 // of one Ingress
 type tlsSecret struct {
 	*certcheck.Summary // nil if the Secret is missing or invalid
 	err                error
-	automatic          bool
+	automatic          bool // automatic HTTPS manages the Secret
 }
 
 // servedCertificate is what the clients of a host get. Every client sees it, so its description
@@ -73,6 +73,7 @@ func (t *routeChecker) hostSecrets(host string) (secrets []api.Key) {
 			if !listed || !t.ingresses().Allows(ing, host) {
 				continue
 			}
+			// The default certificate takes precedence over a Secret with a generated name.
 			if c.Secret == ingressapi.SecretName(host) || c.Secret == ingressapi.SecretName(wildcard) {
 				secrets = append(secrets, ingressapi.DefaultCertificate)
 			}
@@ -83,7 +84,8 @@ func (t *routeChecker) hostSecrets(host string) (secrets []api.Key) {
 	return secrets
 }
 
-// ingressCertificates also returns the hosts that have no certificate although ing uses TLS.
+// ingressCertificates returns the certificates that the hosts of ing get. bare are the hosts that have no
+// certificate although ing uses TLS.
 func (t *routeChecker) ingressCertificates(ing *networkingv1.Ingress) (all []servedCertificate, bare []string) {
 	hosts := ingressapi.Hosts(ing)
 	if !slices.ContainsFunc(hosts, func(host string) bool { return host == "" || host[0] == '*' }) {
@@ -151,7 +153,8 @@ func (t *routeChecker) checkCertificates(o api.Object) (causes, notes []*message
 	}
 	for _, c := range served {
 		if r := t.explainCertificate(c); r != nil {
-			if r.Name = "its TLS Secret"; t.viewer.CanRead(c.secret) { // one problem for all that share the Secret
+			r.Name = "its TLS Secret"
+			if t.viewer.CanRead(c.secret) { // one problem for all that share the Secret
 				r.Resource, r.Namespace, r.Name = c.secret.Resource, c.secret.Namespace, c.secret.Name
 			}
 			add(r)

@@ -105,12 +105,15 @@ func (q *inquiry) checkSockets(ctx context.Context, endpoints []endpoint) (c soc
 		switch {
 		case errs[i] != nil:
 			c.unreachable++
-		case lists[i] == nil:
+		case lists[i] == nil: // not queried
 		default:
 			problem := notListening(e.pod, lists[i], e.target)
 			if problem == "" {
 				c.verified++
-			} else if c.failed++; c.problem == "" {
+				continue
+			}
+			c.failed++
+			if c.problem == "" {
 				c.problem = problem
 			}
 		}
@@ -147,8 +150,10 @@ func (d *diagnosis) refineService(ctx context.Context, r *messages.Reason, svc *
 	unchecked := false
 	for i := range min(len(svc.Spec.Ports), maxPorts) {
 		port := &svc.Spec.Ports[i]
-		name, endpoints := fmt.Sprintf("port %d", port.Port), d.readyEndpoints(svc, port)
-		if endpoints = endpoints[:min(len(endpoints), limit)]; len(endpoints) == 0 || len(causes) >= reconcile.Named {
+		name := fmt.Sprintf("port %d", port.Port)
+		endpoints := d.readyEndpoints(svc, port)
+		endpoints = endpoints[:min(len(endpoints), limit)]
+		if len(endpoints) == 0 || len(causes) >= reconcile.Named {
 			continue
 		}
 		check := d.checkSockets(ctx, endpoints)

@@ -42,6 +42,7 @@ func (w *walk) withSleep(ctx context.Context, about api.Key, own *messages.Reaso
 	if svc, ok := o.(*corev1.Service); ok { // a stuck Service has a problem besides its endpoints
 		asleep = sleepingService(svc) && own.State != messages.ReasonState_REASON_STATE_STUCK
 	}
+	// An awake object gets the addition only if it is healthy and has an idle timeout.
 	if !asleep && (sleep.After(o) == 0 || own.State != messages.ReasonState_REASON_STATE_DONE) {
 		return own
 	}
@@ -50,7 +51,8 @@ func (w *walk) withSleep(ctx context.Context, about api.Key, own *messages.Reaso
 	if answer == nil || err != nil {
 		return own
 	}
-	if answer = reasonFrom(answer, nil, q); asleep {
+	answer = reasonFrom(answer, nil, q)
+	if asleep {
 		return answer
 	}
 	own.State, own.Code, own.Severity = answer.State, answer.Code, answer.Severity
@@ -93,7 +95,7 @@ func (q *inquiry) sleepSuspects() func(api.Object) bool {
 		if replicas == 0 || sleep.After(o) == 0 || sleep.Asleep(o) {
 			return false
 		}
-		// Every other obstacle removes the markers of the workload's Services.
+		// Any other reason why the workload cannot sleep removes the markers of its Services.
 		return brokenNode() || !slices.ContainsFunc(q.snapshot.Selecting(o.GetNamespace(), podLabels(o)), func(r *journal.Record) bool {
 			svc := reconcile.Object(r).(*corev1.Service)
 			return sleep.Selects(svc, podLabels(o)) && sleep.MarkerOf(svc).Phase != ""

@@ -94,8 +94,8 @@ func notListening(p *corev1.Pod, list *messages.SocketList, to target) string {
 		same, other, otherProtocol = list.Udp, list.Tcp, corev1.ProtocolTCP
 	}
 	family := to.family()
-	var bound netip.AddrPort
-	var ports []uint16
+	var bound netip.AddrPort // a socket with the right port, but an address that clients do not reach
+	var ports []uint16       // the other ports that clients can reach
 	for _, s := range parseSockets(same) {
 		// A socket at :: accepts IPv4 too, unless it has IPV6_V6ONLY, which the list does not show.
 		reachable := s.Addr() == netip.IPv6Unspecified() || s.Addr().Unmap() == family.Unspecified() || s.Addr().Unmap() == family.PodIP(&p.Status)
@@ -108,7 +108,7 @@ func notListening(p *corev1.Pod, list *messages.SocketList, to target) string {
 			ports = append(ports, s.Port())
 		}
 	}
-	if bound.Addr().Unmap().IsUnspecified() {
+	if bound.Addr().Unmap().IsUnspecified() { // bound to 0.0.0.0, but the connection uses IPv6
 		return fmt.Sprintf("pod %s listens only on IPv4: make the app listen on [::], or use only IPv4 in the Service's ipFamilies", p.Name)
 	}
 	if bound.IsValid() {

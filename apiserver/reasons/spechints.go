@@ -18,36 +18,40 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// This file finds likely mistakes in valid specs, which "troupe why" shows as hints.
+// This file finds likely mistakes in valid specs. "troupe why" shows them as hints: informational causes that do
+// not count as problems.
 
 // variableUse matches an escaped dollar sign, $(NAME), and a shell's $NAME or ${NAME}.
 var variableUse = regexp.MustCompile(`\$\$|\$\(([A-Z_][A-Z0-9_]*)\)|\$\{?([A-Z_][A-Z0-9_]*)`)
 
 // unexpandedVariable finds a reference that reaches the app as literal text, or returns nil.
 func unexpandedVariable(c *corev1.Container) *messages.Reason {
-	position := map[string]int{}
+	position := map[string]int{} // the index in env of each variable's first definition
 	for i, e := range slices.Backward(c.Env) {
 		position[e.Name] = i
 	}
-	// at is the index in env of the text. match[1] is a name in $(NAME), and match[2] one in shell syntax.
+	// at is the index in env of the text.
 	check := func(where, text string, at int, hasShell bool) *messages.Reason {
 		for _, match := range variableUse.FindAllStringSubmatch(text, -1) {
-			name := match[1] + match[2]
+			kubeName, shellName := match[1], match[2] // from $(NAME) and from $NAME; at most one is set
+			name := kubeName + shellName
 			defined, exists := position[name]
+			// envFrom and Service links define variables that env does not list.
 			noOtherSource := len(c.EnvFrom) == 0 && !strings.Contains(name, "_SERVICE_") && !strings.Contains(name, "_PORT")
 			switch {
-			case match[1] != "" && exists && defined > at:
+			case kubeName != "" && exists && defined > at:
 				return why.Waiting("VariableNotExpanded", "gets $(%s) literally in %s, because that variable is defined later: move it up in env", name, where)
-			case match[1] != "" && (!exists || defined == at) && noOtherSource:
+			case kubeName != "" && (!exists || defined == at) && noOtherSource:
 				return why.Waiting("VariableNotExpanded", "gets $(%s) literally in %s, because only earlier entries of env are expanded: define it there", name, where)
-			case match[2] != "" && exists && !hasShell:
+			case shellName != "" && exists && !hasShell:
 				return why.Waiting("VariableNotExpanded", "gets $%s literally in %s, because no shell expands it: write $(%s) for an earlier entry of env", name, where, name)
 			}
 		}
 		return nil
 	}
 	for i, e := range c.Env {
-		if r := check("the variable "+e.Name, e.Value, i, strings.Contains(e.Value, "\n")); r != nil {
+		mayBeScript := strings.Contains(e.Value, "\n")
+		if r := check("the variable "+e.Name, e.Value, i, mayBeScript); r != nil {
 			return r
 		}
 	}
@@ -71,6 +75,7 @@ func (q *inquiry) trailingNewline(p *corev1.Pod, c *corev1.Container) *messages.
 			keys = slices.Sorted(maps.Keys(secret.Data))
 		}
 		for _, key := range keys {
+			// A final newline is normal for a multi-line value and for JSON.
 			if value, ok := bytes.CutSuffix(secret.Data[key], []byte("\n")); ok && !bytes.ContainsAny(value, "\n{") {
 				return why.Waiting("TrailingNewline", `gets a variable that ends with a newline from the key %s of the Secret %s: encode the value with "echo -n", or use stringData`, key, secret.Name)
 			}
@@ -93,7 +98,8 @@ func (q *inquiry) selectorHints(o api.Object, pods []*corev1.Pod) []*messages.Re
 			}
 		}
 		slices.Sort(workloads)
-		if workloads = slices.Compact(workloads); len(workloads) > 1 && len(o.Spec.Selector) > 0 && o.Spec.ClusterIP != corev1.ClusterIPNone {
+		workloads = slices.Compact(workloads)
+		if len(workloads) > 1 && len(o.Spec.Selector) > 0 && o.Spec.ClusterIP != corev1.ClusterIPNone {
 			return hint("selector", "SeveralWorkloads", "matches the pods of several workloads (%s), so each gets a share of the connections: narrow it unless that is intended",
 				strings.Join(workloads[:min(len(workloads), reconcile.Named)], ", "))
 		}
@@ -123,10 +129,17 @@ func (q *inquiry) selectorHints(o api.Object, pods []*corev1.Pod) []*messages.Re
 
 // scheduleHints finds a schedule that specifies hours but no minute.
 func scheduleHints(o api.Object) []*messages.Reason {
-	if cron, ok := o.(*batchv1.CronJob); ok {
-		if f := strings.Fields(cron.Spec.Schedule); len(f) == 5 && f[0] == "*" && f[1] != "*" && f[1] != "?" {
-			return []*messages.Reason{why.Of("its schedule", why.Waiting("RunsEveryMinute", `starts a Job every minute of the hours %s: for one run in each of them, write "0 %s"`, f[1], strings.Join(f[1:], " ")))}
-		}
+	cron, ok := o.(*batchv1.CronJob)
+	if !ok {
+		return nil
 	}
-	return nil
+	fields := strings.Fields(cron.Spec.Schedule)
+	if len(fields) != 5 { // such as @daily
+		return nil
+	}
+	minutes, hours := fields[0], fields[1]
+	if minutes != "*" || hours == "*" || hours == "?" {
+		return nil
+	}
+	return []*messages.Reason{why.Of("its schedule", why.Waiting("RunsEveryMinute", `starts a Job every minute of the hours %s: for one run in each of them, write "0 %s"`, hours, strings.Join(fields[1:], " ")))}
 }

@@ -19,17 +19,19 @@ func (q *inquiry) addStateBackup(ctx context.Context, cluster *messages.Reason) 
 		return
 	}
 	r, err := q.ask(ctx, question{node: leader, actor: stateBackupActor})
-	if errors.Is(err, supervise.ErrUnknown) {
+	if errors.Is(err, supervise.ErrUnknown) { // the actor does not exist
 		r = why.Done("is turned off: check snapshots.interval and snapshots.repository in the servers' configuration")
 	}
 	if r == nil { // an unreachable leader is a problem of its own
 		return
 	}
-	if r = why.Of("state backup", r); r.State == stateDone {
+	r = why.Of("state backup", r)
+	if r.State == stateDone {
 		cluster.Notes = append(cluster.Notes, r)
 		return
 	}
-	q.walk(ctx, r, false)
+	const localOnly = false
+	q.walk(ctx, r, localOnly) // resolves the objects and actors that r refers to
 	if cluster.State == stateDone {
 		why.SetState(cluster, stateWaiting, "ClusterDegraded")
 		why.SetText(cluster, phrase.Plain("needs attention"))

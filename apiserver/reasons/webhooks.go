@@ -47,6 +47,7 @@ func (q *inquiry) unservedWebhooks(o api.Object) (all []unservedWebhook) {
 	return all
 }
 
+// webhookServiceDefect returns why a Service cannot take calls on port, or an empty text.
 func (q *inquiry) webhookServiceDefect(key api.Key, port int32) phrase.Text {
 	svc, ok := q.object(key).(*corev1.Service)
 	if !ok {
@@ -68,10 +69,11 @@ func (d *diagnosis) refineWebhooks(ctx context.Context, r *messages.Reason, o ap
 		cause := why.Of("webhook "+w.name, why.Stuck("WebhookUnavailable",
 			"rejects every write that it matches, because its Service %s %s: repair the Service, or delete the configuration", w.service, w.defect))
 		if d.exists(w.service) {
-			why.For(cause, d.explainFailing(ctx, w.service)...)
+			cause.Causes = append(cause.Causes, d.explainFailing(ctx, w.service)...)
 		}
-		r.Causes = slices.DeleteFunc(r.Causes, func(c *messages.Reason) bool { return c.Name == cause.Name }) // its failed calls
-		why.For(r, cause)
+		// Replace the reports of this webhook's failed calls, which cause explains.
+		r.Causes = slices.DeleteFunc(r.Causes, func(c *messages.Reason) bool { return c.Name == cause.Name })
+		r.Causes = append(r.Causes, cause)
 	}
 	if len(r.Causes) > 0 {
 		why.SetState(r, stateStuck, "WritesRejected")

@@ -95,7 +95,7 @@ func (d *diagnosis) followFailingPods(ctx context.Context, pods []*corev1.Pod) [
 		nodes = append(nodes, p.Spec.NodeName)
 	}
 	slices.Sort(nodes)
-	d.observationsOnAll(ctx, slices.Compact(nodes)) // concurrently, for the loop below
+	d.observationsOnAll(ctx, slices.Compact(nodes)) // queries the nodes concurrently, and caches their failures for the loop below
 	servers := d.observationsOnAll(ctx, d.servers())
 	var keys []api.Key
 	concerns := map[api.Key]podConcern{}
@@ -106,7 +106,8 @@ func (d *diagnosis) followFailingPods(ctx context.Context, pods []*corev1.Pod) [
 			if mentions(d.observationsOn(ctx, p.Spec.NodeName)) || slices.ContainsFunc(servers, mentions) {
 				observed = d.observedFailures(ctx, key)
 			}
-			if concerns[key] = d.podConcernOf(p, observed); concerns[key] != noConcern {
+			concerns[key] = d.podConcernOf(p, observed)
+			if concerns[key] != noConcern {
 				keys = append(keys, key)
 			}
 		}

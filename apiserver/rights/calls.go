@@ -20,7 +20,7 @@ type callCounts struct {
 // BeginCall counts a call against [MaxCalls] until end is called, or returns a gRPC error.
 func (v *Viewer) BeginCall() (end func(), err error) {
 	c, name := v.calls, nameOf(v.user)
-	if c == nil {
+	if c == nil { // administrators have no limit
 		return func() {}, nil
 	}
 	c.mu.Lock()
@@ -35,7 +35,8 @@ func (v *Viewer) BeginCall() (end func(), err error) {
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if c.byUser[name]--; c.byUser[name] == 0 {
+		c.byUser[name]--
+		if c.byUser[name] == 0 {
 			delete(c.byUser, name)
 		}
 	}, nil

@@ -53,11 +53,11 @@ func (v *Viewer) RequirePush(image string) error {
 
 // RequireSomePush returns a gRPC error unless the user can push to at least one repository.
 func (v *Viewer) RequireSomePush(ctx context.Context) error {
-	if v.canPushTo("") {
+	if v.canPushTo("") { // a rule without resource names allows every repository
 		return nil
 	}
 	if v.authorize != nil {
-		r := replica{v.objects}
+		r := replica{v.objects}                                                             // serves as all four sources: Roles, ClusterRoles and their bindings
 		rules, _ := validation.NewDefaultRuleResolver(r, r, r, r).RulesFor(ctx, v.user, "") // a missing role allows nothing
 		if slices.ContainsFunc(rules, func(rule rbacv1.PolicyRule) bool { return slices.ContainsFunc(rule.ResourceNames, v.canPushTo) }) {
 			return nil

@@ -29,7 +29,7 @@ type Config struct {
 	// Mounts, if set, reports whether a node needs a request to mount volumes.
 	Mounts func(authorizer.Attributes) bool
 	// Metrics reports whether path is a metrics endpoint, and whether it is public.
-	Metrics func(path string) (are, public bool)
+	Metrics func(path string) (isMetrics, public bool)
 }
 
 // Judge is the authorizer for both requests and access reviews.
@@ -48,7 +48,7 @@ var (
 func New(c Config) *Judge {
 	j := &Judge{config: c}
 	if c.Objects != nil {
-		r := replica{c.Objects}
+		r := replica{c.Objects} // serves as all four sources: Roles, ClusterRoles and their bindings
 		j.roles = rbac.New(r, r, r, r)
 	}
 	return j

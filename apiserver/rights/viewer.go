@@ -25,9 +25,9 @@ const namespaces = "namespaces"
 type Viewer struct {
 	unrestricted bool
 	user         user.Info
-	objects      Objects
+	objects      Objects // this node's replica of the cluster state
 	calls        *callCounts
-	authorize    func(authorizer.Attributes) bool
+	authorize    func(authorizer.Attributes) bool // nil if no roles apply to the user
 
 	mu      sync.Mutex
 	decided map[access]bool
@@ -188,9 +188,10 @@ func (v *Viewer) ActorPath(path string) (shown string, own bool) {
 	if v.unrestricted {
 		return path, true
 	}
-	parts, nameIndex := strings.Split(path, "/"), 2 // node/pods/NAMESPACE.NAME
+	parts := strings.Split(path, "/")
+	nameIndex := 2 // node/pods/NAMESPACE.NAME
 	if strings.HasPrefix(path, "control/controllers/") {
-		nameIndex = 3
+		nameIndex = 3 // control/controllers/RESOURCE/NAMESPACE.NAME
 	}
 	if len(parts) <= nameIndex {
 		return path, false

@@ -57,7 +57,9 @@ func labelsOf(s *container.Stats, more ...string) []string {
 }
 
 func cadvisorDesc(name, help string, more ...string) *prometheus.Desc {
-	return prometheus.NewDesc(name, help, append(cadvisorLabels[:len(cadvisorLabels):len(cadvisorLabels)], more...), nil)
+	labels := append([]string{}, cadvisorLabels...)
+	labels = append(labels, more...)
+	return prometheus.NewDesc(name, help, labels, nil)
 }
 
 func counter(name, help string, value func(*container.Stats) float64) series {

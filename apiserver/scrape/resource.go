@@ -50,7 +50,7 @@ func collectResources(all []container.Stats, to chan<- prometheus.Metric) {
 			metric.emit(to, s, labels...)
 		}
 	}
-	to <- prometheus.MustNewConstMetric(scrapeErrorDesc, prometheus.GaugeValue, 0)
+	to <- prometheus.MustNewConstMetric(scrapeErrorDesc, prometheus.GaugeValue, 0) // a failed measurement fails the whole scrape instead
 }
 
 var scrapeErrorDesc = prometheus.NewDesc("resource_scrape_error", "1 if a measurement failed, otherwise 0.", nil, nil)

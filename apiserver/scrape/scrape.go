@@ -26,13 +26,13 @@ import (
 // Config holds the sources of the metrics.
 type Config struct {
 	Node    string
-	Own     prometheus.Gatherer // the agent's own metrics
-	Probes  prometheus.Gatherer
-	Stats   func(context.Context) ([]container.Stats, error)
-	Usage   func(context.Context) (*pod.Usage, error)
-	Disk    func(context.Context) (container.Disk, error) // the filesystem of images and writable layers
-	Replica func() *journal.Hub
-	Leader  func() string // returns "" if no leader is known; nil on a single node
+	Own     prometheus.Gatherer                              // the agent's own metrics
+	Probes  prometheus.Gatherer                              // the results of container probes
+	Stats   func(context.Context) ([]container.Stats, error) // the cgroup counters of the node, its pods and their containers
+	Usage   func(context.Context) (*pod.Usage, error)        // recent usage, with CPU rates
+	Disk    func(context.Context) (container.Disk, error)    // the filesystem of images and writable layers
+	Replica func() *journal.Hub                              // this node's replica of the cluster state
+	Leader  func() string                                    // returns "" if no leader is known; nil on a single node
 	Log     *slog.Logger
 }
 

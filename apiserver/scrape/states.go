@@ -46,6 +46,7 @@ func builtInFamilies() (all []resourceFamilies) {
 		if b.WithEnabledResources([]string{k.Resource}) != nil {
 			continue // kube-state-metrics does not cover this kind
 		}
+		// The builder reveals its families only to this callback, which BuildStores calls. No store is built.
 		b.WithGenerateStoresFunc(func(families []generator.FamilyGenerator, expectedType any, _ func(clientset.Interface, string, string) cache.ListerWatcher, _ bool, _ int64) []cache.Store {
 			d := resourceFamilies{resource: k.GroupResource().String()}
 			for _, f := range families {

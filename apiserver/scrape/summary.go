@@ -45,7 +45,7 @@ func (c Config) summarize(ctx context.Context) (*v1alpha1.Summary, error) {
 		rates = &pod.Usage{} // right after a start there are counters, but no rates yet
 	}
 	summary := &v1alpha1.Summary{Pods: []v1alpha1.PodStats{}}
-	pods := map[string]int{} // index in s.Pods by UID
+	pods := map[string]int{} // index in summary.Pods by UID
 	for _, stats := range all {
 		at := metav1.NewTime(stats.At)
 		switch used := rates.Pods[types.UID(stats.Pod.UID)]; {

@@ -80,8 +80,9 @@ func serversAt(addresses addressType, servers []discovery.ServerEndpoint) map[st
 	return direct
 }
 
-// redundantTargets makes the leader the proxy, because it is known to be up and all servers agree
-// on it. Prometheus merges their identical lists, so it scrapes each node once.
+// redundantTargets returns the targets for a client that queries several servers. direct has the servers' addresses.
+// The leader is the proxy for the other nodes, because it is known to be up and all servers agree on it.
+// Prometheus merges their identical lists, so it scrapes each node once.
 func (c Config) redundantTargets(host string, direct map[string]string, nodes []string) []targetGroup {
 	if direct[c.Node] == "" {
 		direct[c.Node] = host

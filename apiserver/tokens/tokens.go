@@ -61,7 +61,8 @@ type Objects func(ctx context.Context, key api.Key) (api.Object, error)
 func (i *Issuer) Authenticator(cached, consistent Objects, secrets clientcorev1.SecretsGetter, external ...authenticator.Token) (authenticator.Request, error) {
 	var all []authenticator.Token
 	for _, objects := range []Objects{cached, consistent} {
-		old, err := serviceaccount.NewLegacyValidator(true, objects, secrets)
+		const checkExistence = true // of the token's Secret and ServiceAccount
+		old, err := serviceaccount.NewLegacyValidator(checkExistence, objects, secrets)
 		if err != nil {
 			return nil, err
 		}

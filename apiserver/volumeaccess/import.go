@@ -29,8 +29,8 @@ import (
 
 type importStream = grpc.BidiStreamingServer[volumedata.ImportPart, volumedata.ImportStep]
 
-// ImportVolume implements [volumedata.VolumeDataServer]. It submits a request to the volume's
-// actor, fills the disk that the actor creates, and has the actor switch to that disk.
+// ImportVolume implements [volumedata.VolumeDataServer]. It submits a request to the volume's actor, fills the
+// disk (a new instance of the volume's data) that the actor creates, and has the actor switch to that disk.
 func (s *Server) ImportVolume(stream importStream) error {
 	ctx, cancel := context.WithCancelCause(stream.Context())
 	defer cancel(nil)
@@ -95,11 +95,15 @@ const expansionTimeout = 30 * time.Second
 func (s *Server) awaitExpansion(ctx context.Context, claim *volumedata.ClaimName) {
 	_ = wait.PollUntilContextTimeout(ctx, pollInterval, expansionTimeout, true, func(ctx context.Context) (bool, error) { // the import reports any error
 		v, err := s.lookUp(ctx, claim)
-		return err != nil || v.pv == nil || v.status.Disk == "" || v.pv.Spec.Capacity.Storage().Cmp(*v.claim.Spec.Resources.Requests.Storage()) >= 0, nil
+		if err != nil || v.pv == nil || v.status.Disk == "" {
+			return true, nil // nothing to wait for
+		}
+		requested := *v.claim.Spec.Resources.Requests.Storage()
+		return v.pv.Spec.Capacity.Storage().Cmp(requested) >= 0, nil
 	})
 }
 
-// submit stores r in the PVC's PersistentVolume, and returns the name of that.
+// submit stores r in the PVC's PersistentVolume, which it creates if necessary, and returns that volume's name.
 func (s *Server) submit(ctx context.Context, v volume, target *volumedata.VolumeTarget, r persistent.Request) (name string, err error) {
 	if v.claim.DeletionTimestamp != nil {
 		return "", errors.New("it is being deleted")
@@ -113,7 +117,7 @@ func (s *Server) submit(ctx context.Context, v volume, target *volumedata.Volume
 		if err != nil {
 			return "", err
 		}
-		persistent.Ask(pv, r)
+		persistent.Ask(pv, r) // sets the request's annotation
 		_, err = s.config.API.PersistentVolumes().Create(ctx, pv, metav1.CreateOptions{DryRun: dryRun})
 		return pv.Name, err
 	}

@@ -53,11 +53,12 @@ func (j *job) run(ctx context.Context, fill func(context.Context, persistent.Pla
 		err = fill(ctx, next)
 	}
 	if err != nil && ctx.Err() != nil {
-		if err = context.Cause(ctx); errors.Is(err, context.Canceled) {
+		err = context.Cause(ctx)
+		if errors.Is(err, context.Canceled) {
 			err = errors.New("the client has disconnected")
 		}
 	}
-	cancel(nil)
+	cancel(nil)                                                                 // stops the renewals
 	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), reportTimeout) // also after the client has gone
 	defer stop()
 	outcome := j.report(ctx, err)
@@ -83,7 +84,8 @@ func (j *job) read(ctx context.Context) (*corev1.PersistentVolume, persistent.St
 	}
 	s, err := persistent.StatusOf(pv)
 	switch r := persistent.RequestOf(pv); {
-	case err != nil, r != nil && r.ID == j.id:
+	case err != nil:
+	case r != nil && r.ID == j.id: // still in progress
 	case s.Outcome == nil || s.Outcome.ID != j.id:
 		err = errWithdrawn
 	case s.Outcome.Error != "":
@@ -149,7 +151,8 @@ func (j *job) awaitDisk(ctx context.Context) (next persistent.Place, err error) 
 	return next, err
 }
 
-// report stores the result of the upload, and returns the outcome of the request.
+// report stores the result of the upload, and waits for the outcome of the request. It never returns nil: success
+// is errImported.
 func (j *job) report(ctx context.Context, failure error) error {
 	reported := false
 	return poll(ctx, func(ctx context.Context) (_ bool, err error) {
@@ -158,7 +161,8 @@ func (j *job) report(ctx context.Context, failure error) error {
 			return false, err
 		}
 		err = j.update(ctx, func(u *persistent.Upload) {
-			if u.Complete = failure == nil; !u.Complete {
+			u.Complete = failure == nil
+			if failure != nil {
 				u.Error = fmt.Sprintf("%.800s", failure)
 			}
 		})

@@ -40,7 +40,8 @@ func selectNode(hub *journal.Hub, claim *corev1.PersistentVolumeClaim, class *st
 		return requested, nil
 	}
 	pod, hasConsumer := consumerOf(hub, claim)
-	if nodes = slices.DeleteFunc(nodes, func(n *corev1.Node) bool { return !canRunPod(n, pod) }); len(nodes) == 0 {
+	nodes = slices.DeleteFunc(nodes, func(n *corev1.Node) bool { return !canRunPod(n, pod) })
+	if len(nodes) == 0 {
 		return "", errors.New("no Ready node accepts its pods: choose a node with --to")
 	}
 	relatedCount, volumeCount := map[string]int{}, map[string]int{}
@@ -50,7 +51,8 @@ func selectNode(hub *journal.Hub, claim *corev1.PersistentVolumeClaim, class *st
 		if err != nil || ref == nil || pv.Status.Phase == corev1.VolumeReleased {
 			continue
 		}
-		if volumeCount[s.Node]++; ref.Namespace == claim.Namespace && (!hasConsumer || mounts(pod, ref.Name)) {
+		volumeCount[s.Node]++
+		if ref.Namespace == claim.Namespace && (!hasConsumer || mounts(pod, ref.Name)) {
 			relatedCount[s.Node]++
 		}
 	}
@@ -63,9 +65,9 @@ func canRunPod(n *corev1.Node, p *corev1.Pod) bool {
 	if p.Spec.NodeName != "" {
 		return p.Spec.NodeName == n.Name
 	}
-	_, tainted := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), n.Spec.Taints, p.Spec.Tolerations, func(t *corev1.Taint) bool {
-		return t.Effect != corev1.TaintEffectPreferNoSchedule
-	}, false)
+	excludesPods := func(t *corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule }
+	const comparisonOperators = false // Lt and Gt in tolerations
+	_, tainted := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), n.Spec.Taints, p.Spec.Tolerations, excludesPods, comparisonOperators)
 	matches, _ := nodeaffinity.GetRequiredNodeAffinity(p).Match(n) // the API has validated the terms
 	return !n.Spec.Unschedulable && !tainted && matches
 }
@@ -81,7 +83,7 @@ func consumerOf(hub *journal.Hub, claim *corev1.PersistentVolumeClaim) (_ *corev
 	for _, d := range reconcile.Objects[*appsv1.Deployment](hub.List("deployments.apps", claim.Namespace)) {
 		pods = append(pods, &corev1.Pod{Spec: d.Spec.Template.Spec})
 	}
-	ordinal := claim.Name[strings.LastIndex(claim.Name, "-")+1:]
+	ordinal := claim.Name[strings.LastIndex(claim.Name, "-")+1:] // a StatefulSet names its PVCs TEMPLATE-SET-ORDINAL
 	for _, set := range reconcile.Objects[*appsv1.StatefulSet](hub.List("statefulsets.apps", claim.Namespace)) {
 		p := &corev1.Pod{Spec: *set.Spec.Template.Spec.DeepCopy()}
 		if _, err := strconv.Atoi(ordinal); err == nil {

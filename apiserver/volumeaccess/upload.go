@@ -21,7 +21,7 @@ const idleTimeout = 5 * time.Minute
 type upload struct {
 	client     importStream
 	parts      <-chan *volumedata.ImportPart
-	privileged bool
+	privileged bool // the client is a cluster administrator
 }
 
 // receiveParts reads the client's messages as they arrive, because gRPC would buffer them without
@@ -37,7 +37,11 @@ func receiveParts(client importStream, abort context.CancelCauseFunc) <-chan *vo
 			case err != nil:
 				abort(context.Canceled)
 				return
-			case ended, len(parts) == cap(parts), len(part.GetData()) > volumedata.PartSize, part.GetData() == nil && !part.GetEnd():
+			}
+			overCredit := len(parts) == cap(parts)
+			oversized := len(part.GetData()) > volumedata.PartSize
+			neitherDataNorEnd := part.GetData() == nil && !part.GetEnd()
+			if ended || overCredit || oversized || neitherDataNorEnd {
 				abort(errors.New("the client sent an unexpected message, or exceeded its credit"))
 				return
 			}

@@ -32,10 +32,10 @@ const auditedClaim = "troupe.sh/pvc"
 
 // Config holds the dependencies of a Server.
 type Config struct {
-	Worker bool // the node is a worker, which refuses all calls
-	Hub    *journal.Hub
-	API    clientcorev1.CoreV1Interface // with administrator permissions
-	Viewer func(context.Context) *rights.Viewer
+	Worker bool                                 // the node is a worker, which refuses all calls
+	Hub    *journal.Hub                         // this node's replica of the cluster state
+	API    clientcorev1.CoreV1Interface         // with administrator permissions
+	Viewer func(context.Context) *rights.Viewer // returns the permissions of the request's user
 	// Connect returns a connection to a node's agent, with administrator permissions.
 	Connect func(node string) (*grpc.ClientConn, error)
 	Log     *slog.Logger
@@ -86,7 +86,8 @@ func provisionedName(claim *corev1.PersistentVolumeClaim) string { return "pvc-"
 var errNotManaged = fmt.Errorf("it is not a volume of the provisioner %s: copy its data through a pod, for example with \"troupe cp\"", persistent.Provisioner)
 
 func (s *Server) lookUp(ctx context.Context, name *volumedata.ClaimName) (v volume, err error) {
-	if v.claim, err = s.config.API.PersistentVolumeClaims(name.Namespace).Get(ctx, name.Name, metav1.GetOptions{}); apierrors.IsNotFound(err) {
+	v.claim, err = s.config.API.PersistentVolumeClaims(name.Namespace).Get(ctx, name.Name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
 		return v, errors.New(`it does not exist: "troupe get pvc" lists the PVCs`)
 	} else if err != nil {
 		return v, err
@@ -167,11 +168,13 @@ func (s *Server) export(name *volumedata.ClaimName, stream grpc.ServerStreamingS
 		parts, err := disks.ExportDisk(ctx, &volumedata.DiskName{Id: v.status.Disk})
 		for err == nil {
 			var part *volumedata.ExportPart
-			if part, err = parts.Recv(); err == nil {
-				if err := stream.Send(part); err != nil {
-					s.config.Log.Info("stopped an export, because its client has disconnected or reads no data", "claim", persistent.ClaimOf(v.pv))
-					return err
-				}
+			part, err = parts.Recv()
+			if err != nil {
+				break
+			}
+			if err := stream.Send(part); err != nil {
+				s.config.Log.Info("stopped an export, because its client has disconnected or reads no data", "claim", persistent.ClaimOf(v.pv))
+				return err
 			}
 		}
 		if err == io.EOF {

@@ -2,7 +2,8 @@
 //
 // Each is a Secret in kube-system with the credential that requested it, as an encrypted JWT. Only
 // the link or the cookie has the key, so neither the Secret nor the browser alone reveals the
-// credential. Signing in replaces the key in a conditional update, so a link works once.
+// credential. A code is the secret part of a link or a cookie: the Secret's ID and the key.
+// Signing in replaces the key in a conditional update, so a link works once.
 package sessions
 
 import (
@@ -59,7 +60,7 @@ var codeFormat = regexp.MustCompile(`^([a-z2-7]{26,64})-([a-z2-7]{26,64})$`)
 
 // Credential is what a client presented when it requested a link.
 type Credential struct {
-	Root          bool        `json:"root,omitempty"`         // a server's unix socket
+	Root          bool        `json:"root,omitempty"`         // the request came through a server's unix socket
 	Certificates  [][]byte    `json:"certificates,omitempty"` // in DER
 	Authorization string      `json:"authorization,omitempty"`
 	Impersonation http.Header `json:"impersonation,omitempty"`
@@ -74,7 +75,7 @@ type Store struct {
 	Current func(context.Context, api.Key) (api.Object, error)
 	Now     func() time.Time
 
-	creating sync.Mutex
+	creating sync.Mutex // serializes pruning and creation in CreateLink
 }
 
 // CreateLink returns the code of a new link, which counts against the limit of owner.
@@ -114,7 +115,8 @@ func (s *Store) SignIn(ctx context.Context, link string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if _, err = s.Secrets.Update(ctx, secret, metav1.UpdateOptions{}); apierrors.IsConflict(err) || apierrors.IsNotFound(err) {
+	_, err = s.Secrets.Update(ctx, secret, metav1.UpdateOptions{})
+	if apierrors.IsConflict(err) || apierrors.IsNotFound(err) { // the link was used or pruned in the meantime
 		return "", ErrInvalid
 	}
 	return code, err
@@ -155,7 +157,8 @@ func (s *Store) open(ctx context.Context, read func(context.Context, api.Key) (a
 	if parts == nil {
 		return nil, Credential{}, ErrInvalid
 	}
-	o, err := read(ctx, api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: namePrefix + parts[1]})
+	id, key := parts[1], parts[2]
+	o, err := read(ctx, api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: namePrefix + id})
 	if err != nil && !apierrors.IsNotFound(err) {
 		return nil, Credential{}, err
 	}
@@ -166,8 +169,14 @@ func (s *Store) open(ctx context.Context, read func(context.Context, api.Key) (a
 	var claims jwt.Claims
 	var c Credential
 	token, err := jwt.ParseEncrypted(string(secret.Data[tokenKey]))
-	if err != nil || token.Claims(aesKey(parts[2]), &claims, &c) != nil ||
-		claims.ValidateWithLeeway(jwt.Expected{Audience: jwt.Audience{audience}, Time: s.Now()}, 0) != nil {
+	if err != nil {
+		return nil, Credential{}, ErrInvalid
+	}
+	if err := token.Claims(aesKey(key), &claims, &c); err != nil {
+		return nil, Credential{}, ErrInvalid
+	}
+	expected := jwt.Expected{Audience: jwt.Audience{audience}, Time: s.Now()}
+	if err := claims.ValidateWithLeeway(expected, 0); err != nil {
 		return nil, Credential{}, ErrInvalid
 	}
 	return secret, c, nil
@@ -198,7 +207,7 @@ func obsolete(all []corev1.Secret, owner string, now time.Time) (names []string)
 		t, _ := time.Parse(time.RFC3339, string(s.Data[expiresKey])) // an invalid time has expired
 		return t
 	}
-	slices.SortFunc(all, func(a, b corev1.Secret) int { return expiry(b).Compare(expiry(a)) })
+	slices.SortFunc(all, func(a, b corev1.Secret) int { return expiry(b).Compare(expiry(a)) }) // the latest expiry first
 	owned := 0
 	for _, s := range all {
 		sameOwner := string(s.Data[ownerKey]) == owner

@@ -30,8 +30,8 @@ const (
 
 // Config holds the dashboard's data sources.
 type Config struct {
-	Hub  *journal.Hub
-	Node string // this node's name
+	Hub  *journal.Hub // this node's replica of the cluster state
+	Node string       // this node's name
 	// Leader is the node that leads, empty if that is not known. Nil: this is a
 	// single-node cluster.
 	Leader func() string
