@@ -57,6 +57,7 @@ func (r ServiceRange) API() netip.Addr { return r.nth(1) }
 // DNS is the address of the cluster's DNS server, the tenth. Only [DNSService] gets it.
 func (r ServiceRange) DNS() netip.Addr { return r.nth(10) }
 
+// nth returns the address at offset n of the range. An offset fits the last four bytes in both families.
 func (r ServiceRange) nth(n uint32) netip.Addr {
 	bytes := r.Masked().Addr().AsSlice()
 	low := bytes[len(bytes)-4:]
@@ -102,7 +103,7 @@ func ServiceTerms(s *corev1.Service) (terms []string) {
 			terms = append(terms, AddressTerm(a))
 		}
 	}
-	seen := map[int32]bool{0: true}
+	seen := map[int32]bool{0: true} // 0 means no node port
 	for _, p := range nodePorts(s) {
 		if !seen[p] {
 			seen[p] = true
@@ -186,7 +187,8 @@ func (r ServiceRange) allocateClusterIPs(s *corev1.Service, seed uint64, taken f
 		}
 		address, err := netip.ParseAddr(a)
 		isDNSService := s.Namespace == DNSService.Namespace && s.Name == DNSService.Name
-		if err == nil && (address != r.DNS() || !isDNSService) {
+		ownsDNSAddress := err == nil && address == r.DNS() && isDNSService
+		if err == nil && !ownsDNSAddress {
 			err = r.Check(address)
 		}
 		if err == nil && taken(AddressTerm(a)) {
@@ -225,6 +227,7 @@ func (r ServiceRange) Reallocate(s, old *corev1.Service, taken func(term string)
 	// A new port outside the range is a placeholder for any free port; see [PortRange.Placeholder].
 	granted := map[int32]int32{} // the allocated port, by placeholder
 	exhausted := false           // no port is free
+	// grant replaces a placeholder in *port with a free port, or checks that a requested port is free.
 	grant := func(at *field.Path, port *int32) {
 		switch p := *port; {
 		case p == 0:
@@ -286,7 +289,8 @@ func (r ServiceRange) Free(seed uint64, taken func(term string) bool) (netip.Add
 	return r.nth(n + 1), ok
 }
 
-// pick returns a free number below size. Numbers below reserved are used last.
+// pick returns a free number below size. It scans the numbers from reserved upwards, starting at one that seed
+// selects and wrapping around. Numbers below reserved are used last.
 func pick(seed uint64, reserved, size uint32, free func(n uint32) bool) (uint32, bool) {
 	reserved = min(reserved, size)
 	first := uint32(seed % uint64(max(size-reserved, 1)))

@@ -53,13 +53,15 @@ func Encode(o Object) ([]byte, error) {
 		o.SetResourceVersion("")
 	}
 	size := o.(message).Size()
-	data := appendEnvelopePrefix(k, make([]byte, 0, envelopePrefixCap))
-	data = protowire.AppendVarint(data, uint64(size))
-	data = append(make([]byte, 0, len(data)+size+len(envelopeSuffix)), data...)
-	if _, err := o.(message).MarshalToSizedBuffer(data[len(data) : len(data)+size]); err != nil {
+	prefix := appendEnvelopePrefix(k, make([]byte, 0, envelopePrefixCap))
+	prefix = protowire.AppendVarint(prefix, uint64(size))
+	// Allocate the result once, and marshal the object into its place after the prefix.
+	data := make([]byte, len(prefix)+size, len(prefix)+size+len(envelopeSuffix))
+	copy(data, prefix)
+	if _, err := o.(message).MarshalToSizedBuffer(data[len(prefix):]); err != nil {
 		return nil, fmt.Errorf("encode %s: %w", KeyOf(o), err)
 	}
-	return append(data[:len(data)+size], envelopeSuffix...), nil
+	return append(data, envelopeSuffix...), nil
 }
 
 // Decode is the inverse of [Encode] for the object of that key; seq becomes its
@@ -105,7 +107,8 @@ func unmarshal(k *Kind, value []byte, into Object) error {
 	if k.JSON {
 		return json.Unmarshal(value, into)
 	}
-	if rest, usual := bytes.CutPrefix(value, appendEnvelopePrefix(k, make([]byte, 0, envelopePrefixCap))); usual {
+	prefix := appendEnvelopePrefix(k, make([]byte, 0, envelopePrefixCap))
+	if rest, usual := bytes.CutPrefix(value, prefix); usual {
 		if object, n := protowire.ConsumeBytes(rest); n >= 0 && string(rest[n:]) == envelopeSuffix {
 			return into.(message).Unmarshal(object)
 		}
@@ -120,10 +123,15 @@ func unmarshal(k *Kind, value []byte, into Object) error {
 // appendEnvelopePrefix appends the part of an envelope that precedes the object's length.
 func appendEnvelopePrefix(k *Kind, to []byte) []byte {
 	version := k.GroupVersion().String()
-	to = protowire.AppendTag(append(to, Magic...), envelopeType, protowire.BytesType)
-	to = protowire.AppendVarint(to, uint64(2+protowire.SizeBytes(len(version))+protowire.SizeBytes(len(k.Kind))))
-	to = protowire.AppendString(protowire.AppendTag(to, typeVersion, protowire.BytesType), version)
-	to = protowire.AppendString(protowire.AppendTag(to, typeKind, protowire.BytesType), k.Kind)
+	const tagBytes = 2 // one each for typeVersion and typeKind
+	typeSize := tagBytes + protowire.SizeBytes(len(version)) + protowire.SizeBytes(len(k.Kind))
+	to = append(to, Magic...)
+	to = protowire.AppendTag(to, envelopeType, protowire.BytesType)
+	to = protowire.AppendVarint(to, uint64(typeSize))
+	to = protowire.AppendTag(to, typeVersion, protowire.BytesType)
+	to = protowire.AppendString(to, version)
+	to = protowire.AppendTag(to, typeKind, protowire.BytesType)
+	to = protowire.AppendString(to, k.Kind)
 	return protowire.AppendTag(to, envelopeObject, protowire.BytesType)
 }
 

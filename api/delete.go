@@ -61,7 +61,9 @@ func podGrace(p *corev1.Pod, grace *int64) int64 {
 		return 0
 	case Ended(p.Status.Phase):
 		return 0
-	case *grace < 0, *grace == 0 && fromSpec && AtMostOnce(p): // the node must confirm that the pod has stopped
+	case *grace < 0:
+		return 1
+	case *grace == 0 && fromSpec && AtMostOnce(p): // the node must confirm that the pod has stopped
 		return 1
 	}
 	return *grace

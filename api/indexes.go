@@ -21,13 +21,15 @@ func Indexes(o Object) []string {
 		if o.Spec.NodeName != "" {
 			terms = append(terms, OnNode(o.Spec.NodeName))
 		}
-		terms = append(append(terms, orphanTerms(o)...), storageTerms(o)...)
+		terms = append(terms, orphanTerms(o)...)
+		terms = append(terms, storageTerms(o)...)
 	case *corev1.Node:
 		terms = ReservedOf(o).terms()
 	case *appsv1.ReplicaSet:
 		terms = append(terms, orphanTerms(o)...)
 	case *corev1.Service:
-		terms = append(append(terms, ServiceTerms(o)...), OutsideTerms(o)...)
+		terms = append(terms, ServiceTerms(o)...)
+		terms = append(terms, OutsideTerms(o)...)
 	}
 	for _, r := range o.GetOwnerReferences() {
 		terms = append(terms, OwnedBy(r.UID))

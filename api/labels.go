@@ -28,6 +28,7 @@ func SelectorIn(value []byte) Pairs { return pairsIn(value, objectSpec, specSele
 // pairsIn returns the consecutive entries of a map field within a top-level part of an encoded object, such as its
 // metadata.
 func pairsIn(value []byte, part, field protowire.Number) Pairs {
+	// On an error these return nil, which has no entries.
 	_, object, _, _ := OpenEnvelope(value)
 	_, message, _, _ := cutField(object, part)
 	from, to := 0, 0
@@ -36,7 +37,8 @@ func pairsIn(value []byte, part, field protowire.Number) Pairs {
 		if n < 0 || number > field { // fields are encoded in ascending order
 			break
 		}
-		if at += n; number < field {
+		at += n
+		if number < field {
 			from = at
 		}
 		to = at
@@ -48,14 +50,18 @@ func pairsIn(value []byte, part, field protowire.Number) Pairs {
 func (p Pairs) All() iter.Seq2[[]byte, []byte] {
 	return func(yield func(key, value []byte) bool) {
 		for rest := []byte(p); len(rest) > 0; {
-			_, _, tag := protowire.ConsumeTag(rest)
-			entry, n := protowire.ConsumeBytes(rest[max(tag, 0):])
-			if tag < 0 || n < 0 {
+			_, _, tagSize := protowire.ConsumeTag(rest)
+			if tagSize < 0 {
+				return
+			}
+			entry, entrySize := protowire.ConsumeBytes(rest[tagSize:])
+			if entrySize < 0 {
 				return
 			}
 			_, key, _, _ := cutField(entry, entryKey)
 			_, value, _, _ := cutField(entry, entryValue)
-			if rest = rest[tag+n:]; !yield(key, value) {
+			rest = rest[tagSize+entrySize:]
+			if !yield(key, value) {
 				return
 			}
 		}

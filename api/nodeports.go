@@ -48,17 +48,19 @@ func (r PortRange) Check(port int) error {
 	return nil
 }
 
-// Placeholder returns a port outside the range, which stands for any free node port until the
-// registry allocates one. Ports of a Service that have the same placeholder get the same node port.
+// Placeholder maps the number request to a port outside the range. That port stands for any free node port until the
+// registry (the actor that orders all writes) allocates one. Ports of a Service that have the same placeholder get the same node port.
 func (r PortRange) Placeholder(request uint32) int {
 	first, _ := r.bounds()
-	count := first - 1 // agents of earlier releases recognize only those below the range
+	// count is the number of usable placeholders. Agents of earlier releases recognize only those below the range,
+	// so the ports above it are used only if there are too few below.
+	count := first - 1
 	if count < minPlaceholders {
 		count = math.MaxUint16 - r.size()
 	}
 	port := int32(request%uint32(count)) + 1
 	if port >= first {
-		port += r.size()
+		port += r.size() // skip the range
 	}
 	return int(port)
 }
@@ -67,6 +69,7 @@ func (r PortRange) Placeholder(request uint32) int {
 func (r PortRange) pick(seed uint64, free func(port int32) bool) (int32, bool) {
 	first, _ := r.bounds()
 	size := uint32(r.size())
-	n, ok := pick(seed, min(max(16, size/32), 128), size, func(n uint32) bool { return free(first + int32(n)) })
+	reserved := min(max(16, size/32), 128) // Kubernetes' band for explicitly requested ports
+	n, ok := pick(seed, reserved, size, func(n uint32) bool { return free(first + int32(n)) })
 	return first + int32(n), ok
 }

@@ -61,8 +61,8 @@ const (
 	ClusterEndpoint          // the cluster depends on it
 )
 
-// Conflict reports whether a Service with the given EndpointSlices may be reached at addr
-// and port. An invalid addr stands for a node port, which is on every address of the node.
+// Conflict returns why a Service with the given EndpointSlices must not be reached at addr and port, or NoConflict.
+// An invalid addr stands for a node port, which is on every address of the node.
 //
 // A listener that is itself an endpoint of the Service, such as a hostNetwork pod, is no conflict.
 func (r Reserved) Conflict(addr netip.Addr, protocol corev1.Protocol, port int32, backends []*discoveryv1.EndpointSlice) Conflict {
@@ -127,7 +127,8 @@ func (r Ranges) Of(f clusternet.Family) Ranges {
 func (r Ranges) Containing(ip string) string {
 	addr, _ := netip.ParseAddr(ip) // no prefix contains the zero Addr
 	addr = addr.Unmap()
-	switch r = r.Of(clusternet.FamilyOf(addr)); {
+	r = r.Of(clusternet.FamilyOf(addr))
+	switch {
 	case r.Pods.Contains(addr):
 		return fmt.Sprintf("the pod range %s", r.Pods)
 	case r.Services.Contains(addr):

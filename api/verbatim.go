@@ -39,13 +39,19 @@ func AppendItem(list, value []byte, seq uint64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	version := strconv.AppendUint(make([]byte, 0, 20), seq, 10)
-	size := len(beforeVersion) + protowire.SizeBytes(len(version)) + len(afterVersion)
+	const maxDigits = 20 // of a uint64
+	version := strconv.AppendUint(make([]byte, 0, maxDigits), seq, 10)
+	// Inserting the version changes the length prefixes of the metadata and of the object.
+	metadataSize := len(beforeVersion) + protowire.SizeBytes(len(version)) + len(afterVersion)
+	objectSize := len(beforeMetadata) + protowire.SizeBytes(metadataSize) + len(afterMetadata)
 	list = protowire.AppendTag(list, listItems, protowire.BytesType)
-	list = protowire.AppendVarint(list, uint64(len(beforeMetadata)+protowire.SizeBytes(size)+len(afterMetadata)))
-	list = protowire.AppendVarint(append(list, beforeMetadata...), uint64(size))
-	list = protowire.AppendBytes(append(list, beforeVersion...), version)
-	return append(append(list, afterVersion...), afterMetadata...), nil
+	list = protowire.AppendVarint(list, uint64(objectSize))
+	list = append(list, beforeMetadata...)
+	list = protowire.AppendVarint(list, uint64(metadataSize))
+	list = append(list, beforeVersion...)
+	list = protowire.AppendBytes(list, version)
+	list = append(list, afterVersion...)
+	return append(list, afterMetadata...), nil
 }
 
 // OpenEnvelope splits an envelope around its object. The results omit [Magic] and the object's length prefix.

@@ -19,7 +19,7 @@ type metadataSite struct {
 	path string
 }
 
-// appendPlaces appends the object's own metadata first.
+// appendPlaces appends every place in o that can have annotations: its own metadata first, then that of its templates.
 func appendPlaces(places []metadataSite, o api.Object) []metadataSite {
 	places = append(places, metadataSite{o, kindOf(o), "metadata"})
 	var template *corev1.PodTemplateSpec
@@ -48,7 +48,8 @@ func appendPlaces(places []metadataSite, o api.Object) []metadataSite {
 		template, path = &o.Spec.JobTemplate.Spec.Template, "spec.jobTemplate.spec.template.metadata"
 	}
 	if template != nil {
-		places, volumes = append(places, metadataSite{template, pod, path}), template.Spec.Volumes
+		places = append(places, metadataSite{template, pod, path})
+		volumes = template.Spec.Volumes
 	}
 	for i := range volumes {
 		if e := volumes[i].Ephemeral; e != nil && e.VolumeClaimTemplate != nil {

@@ -65,16 +65,23 @@ func (d DNS) Hosts(namespace string, hosts []string) (selected []string) {
 	return selected
 }
 
+// parseDNS reads the DNS-01 settings. get returns the value of a setting, or "".
 func parseDNS(get func(string) string) (d DNS, err error) {
 	isSet := func(key string) bool { return get(key) != "" }
 	anySet := func(keys ...string) bool { return slices.ContainsFunc(keys, isSet) }
-	required, parse := []string{KeyDNSServer, KeyDNSZones, KeyTSIGName, KeyTSIGSecret}, parseRFC2136
-	switch provider, rfc2136 := anySet(KeyDNSProvider, KeyDNSToken), anySet(KeyDNSServer, KeyTSIGName, KeyTSIGSecret, KeyTSIGAlgorithm); {
+	provider := anySet(KeyDNSProvider, KeyDNSToken)
+	rfc2136 := anySet(KeyDNSServer, KeyTSIGName, KeyTSIGSecret, KeyTSIGAlgorithm)
+	var required []string
+	var parse func(get func(string) string) (DNS, error)
+	switch {
 	case provider && rfc2136:
 		return d, fmt.Errorf("DNS-01 uses either %s with %s, or %s with a TSIG key", KeyDNSProvider, KeyDNSToken, KeyDNSServer)
 	case provider:
-		required, parse = []string{KeyDNSProvider, KeyDNSToken, KeyDNSZones}, parseProvider
+		required = []string{KeyDNSProvider, KeyDNSToken, KeyDNSZones}
+		parse = parseProvider
 	case rfc2136:
+		required = []string{KeyDNSServer, KeyDNSZones, KeyTSIGName, KeyTSIGSecret}
+		parse = parseRFC2136
 	case anySet(KeyDNSZones, KeyDNSDelegated, KeyDNSNamespaces):
 		return d, fmt.Errorf("DNS-01 also needs %s, %s, %s; or else %s, %s", KeyDNSServer, KeyTSIGName, KeyTSIGSecret, KeyDNSProvider, KeyDNSToken)
 	default:

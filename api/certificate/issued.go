@@ -89,7 +89,9 @@ func NewIssued(pair KeyPair, hosts []string, issuer string, now time.Time) (*Iss
 func (i *Issued) RenewWithin(start, end time.Time) {
 	const steps = 1 << 16
 	sum := sha256.Sum256([]byte(i.Chain))
-	i.RenewAt = start.Add(end.Sub(start) / steps * time.Duration(binary.BigEndian.Uint16(sum[:])))
+	position := time.Duration(binary.BigEndian.Uint16(sum[:])) // from 0 to steps-1
+	i.RenewAt = start.Add(end.Sub(start) / steps * position)
+	// Renew before the last 5% of the validity, but not during its first third, which is clamped to 1 to 60 minutes.
 	remaining := i.Expires.Sub(i.Obtained)
 	if latest := i.Expires.Add(-remaining / 20); i.RenewAt.After(latest) {
 		i.RenewAt = latest

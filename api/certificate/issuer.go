@@ -44,7 +44,7 @@ type Placed struct {
 	Challenges []Challenge // of the hosts that the CA has not validated recently
 }
 
-// Cluster tells a self-check where the cluster can be reached.
+// Cluster tells the self-check ([Issuer.Check]) where the cluster can be reached.
 type Cluster struct {
 	Nodes     []netip.Addr // that serve port 80
 	Published []netip.Addr // of the Ingress or Gateway

@@ -53,7 +53,7 @@ type Record struct {
 	Unused time.Time `json:"unused,omitzero"`
 }
 
-// Order is an ACME order in progress. It is admitted, then placed, then validated.
+// Order is an ACME order in progress. It is admitted under the namespace's limit, then placed at the CA, then validated.
 type Order struct {
 	Renewal  bool     `json:"renewal,omitempty"`  // of the issued certificate
 	DNSHosts []string `json:"dnsHosts,omitempty"` // validated by DNS-01; the other hosts by HTTP-01
@@ -161,7 +161,8 @@ func (r *Record) Problem() *Problem {
 
 // WaitingFor completes "waiting for". It returns "" if the certificate is ready or unused.
 func (r *Record) WaitingFor(now time.Time) string {
-	switch o, f, state := r.Order, r.Failure, r.State(); {
+	o, f := r.Order, r.Failure
+	switch state := r.State(); {
 	case state == StateReady || state == StateUnused:
 		return ""
 	case r.Paused != "":
@@ -220,8 +221,14 @@ func IsRecordName(name string) bool { return strings.HasPrefix(name, recordPrefi
 
 // RecordOf returns a copy of the record in s. It returns nil if s is nil or holds no valid record.
 func RecordOf(s *corev1.Secret) *Record {
+	if s == nil || s.Type != RecordType {
+		return nil
+	}
 	r := new(Record)
-	if s == nil || s.Type != RecordType || json.Unmarshal(s.Data[recordKey], r) != nil || s.Name != RecordName(r.Namespace, r.Secret) {
+	if err := json.Unmarshal(s.Data[recordKey], r); err != nil {
+		return nil
+	}
+	if s.Name != RecordName(r.Namespace, r.Secret) {
 		return nil
 	}
 	return r

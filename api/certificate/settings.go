@@ -120,7 +120,8 @@ func SettingsOf(secret *corev1.Secret) (Settings, error) {
 		}
 	}
 	get := func(key string) string {
-		return strings.TrimSpace(strings.TrimPrefix(string(secret.Data[key]), "\ufeff"))
+		const byteOrderMark = "\ufeff"
+		return strings.TrimSpace(strings.TrimPrefix(string(secret.Data[key]), byteOrderMark))
 	}
 	switch mode := Mode(get(KeyIssuer)); mode {
 	case ModeLocal, ModeNone:
@@ -182,7 +183,8 @@ func parseNames(key, list string, validate func(string) []string) (names []strin
 		return nil, nil
 	}
 	for name := range strings.SplitSeq(list, ",") {
-		if name = canonicalName(name); len(validate(name)) > 0 {
+		name = canonicalName(name)
+		if len(validate(name)) > 0 {
 			return nil, fmt.Errorf("%s: %q is not a valid name", key, name)
 		}
 		names = append(names, name)

@@ -52,7 +52,8 @@ func (o Options) Validate(pods4 netip.Prefix) error {
 			return fmt.Errorf("%s is not a unicast IPv6 range: use part of %s, or a public range that is routed to the cluster", p, "fd00::/8")
 		}
 	}
-	if longest := 128 - (32 - pods4.Bits()); o.Pods6.Bits() > longest {
+	hostBits4 := 32 - pods4.Bits()
+	if longest := 128 - hostBits4; o.Pods6.Bits() > longest {
 		return fmt.Errorf("the IPv6 pod range %s has fewer addresses than %s: use a /%d or larger, such as a /56", o.Pods6, pods4, longest)
 	}
 	if bits := o.Services6.Bits(); bits < minServiceBits || bits > maxServiceBits {

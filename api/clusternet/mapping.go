@@ -25,8 +25,9 @@ func (m Mapping) Addr(a netip.Addr) netip.Addr {
 	number := binary.BigEndian.Uint32(from[:])
 	// Copy the subnet bits one by one, because neither prefix needs to end at a byte boundary.
 	for i := range m.subnetBits() {
-		if at := m.Pods6.Bits() + i; number>>(31-m.Pods4.Bits()-i)&1 == 1 {
-			to[at/8] |= 0x80 >> (at % 8)
+		fromBit, toBit := m.Pods4.Bits()+i, m.Pods6.Bits()+i // counted from the most significant bit
+		if (number>>(31-fromBit))&1 == 1 {
+			to[toBit/8] |= 0x80 >> (toBit % 8)
 		}
 	}
 	to[15] |= from[3]

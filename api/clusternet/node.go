@@ -7,7 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Annotation of a Node lists the words of its [Node] value. The node's agent writes it.
+// Annotation of a Node object holds its [Node] settings as a list, such as "cni,ipv6". The node's agent writes it.
 const Annotation = "troupe.sh/network"
 
 // Node is how an agent runs the network on its node. The zero value is the default.

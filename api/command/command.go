@@ -87,7 +87,7 @@ func (a Author) Within() Author {
 	for _, text := range []*string{&a.User, &a.Client, &a.Actor, &a.Node} {
 		*text = shorten.Bytes(*text, maxAuthorLength)
 	}
-	a.Trace = tracing.FromBinary(a.Trace).Binary()
+	a.Trace = tracing.FromBinary(a.Trace).Binary() // drops a malformed trace
 	return a
 }
 

@@ -54,6 +54,7 @@ func Combined(about api.Object, lookup func(api.Key) api.Object, component, even
 	const combined = "(combined from similar events): "
 	c := Event(about, lookup, component, "", eventType, reason, combined, now)
 	e := c.Object.(*corev1.Event)
-	e.Message, e.Count = combined+message, e.Count+times-1
+	e.Message = combined + message // set afterwards, so that the Event's name does not depend on message
+	e.Count += times - 1           // Event has counted one
 	return c
 }

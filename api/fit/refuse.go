@@ -67,7 +67,8 @@ func Refuse[K comparable](pod *corev1.Pod, node *corev1.Node, used Used[K]) *Ref
 	if used.Occupied(d) {
 		return predicateFailure(reasonPorts, Ports)
 	}
-	if _, found := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), node.Spec.Taints, pod.Spec.Tolerations, blocksAdmission, false); found {
+	const comparisonOperators = false // Lt and Gt in tolerations
+	if _, found := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), node.Spec.Taints, pod.Spec.Tolerations, blocksAdmission, comparisonOperators); found {
 		return predicateFailure(reasonTaints, Taints)
 	}
 	return nil

@@ -42,7 +42,9 @@ func annotatedAddress(svc *corev1.Service, f clusternet.Family) (address, key st
 		}
 		for item := range strings.SplitSeq(svc.Annotations[key], ",") {
 			item = strings.TrimSpace(item)
-			if a, _ := netip.ParseAddr(item); item != "" && a.Is6() == (f == clusternet.IPv6) && !a.IsUnspecified() { // 0.0.0.0 asks kube-vip for DHCP
+			a, _ := netip.ParseAddr(item)
+			inFamily := a.Is6() == (f == clusternet.IPv6)
+			if item != "" && inFamily && !a.IsUnspecified() { // 0.0.0.0 asks kube-vip for DHCP
 				return canonical(item), key
 			}
 		}
@@ -69,28 +71,32 @@ func AnnotationWarnings(svc *corev1.Service, hasPool bool) (warnings []string) {
 	if !api.WantsBuiltInBalancer(svc) {
 		return nil
 	}
-	var used []string
-	var field string
+	var used []string // the requested addresses that the built-in load balancer follows
+	var field string  // the field or annotation that requests the first of them
 	for _, r := range RequestsOf(svc) {
 		if r.Address != "" {
-			used, field = append(used, r.Address), cmp.Or(field, r.addressSource())
+			used = append(used, r.Address)
+			field = cmp.Or(field, r.addressSource())
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(svc.Annotations)) {
 		prefix, name, _ := strings.Cut(key, "/")
 		isMetalLB := prefix+"/" == metalLB || prefix+"/" == oldMetalLB
 		requestsAddress := key == kubeVIPAddresses || isMetalLB && name == metalLBAddresses
+		allowsSharing := isMetalLB && name == metalLBSharing
 		var text string
 		switch {
 		case !isMetalLB && prefix+"/" != kubeVIP, name == "ip-allocated-from-pool", name == "vipHost": // the add-ons write these two
 			continue
 		case isMetalLB && name == "address-pool":
 			text = "ignores it, because the cluster has at most one pool; request an address with " + metalLB + metalLBAddresses
-		case !requestsAddress && (!isMetalLB || name != metalLBSharing):
+		case !requestsAddress && !allowsSharing:
 			text = "ignores it; to leave the Service to an add-on, set spec.loadBalancerClass"
 		case !hasPool:
 			text = "ignores it and uses the nodes' addresses; set --address-pool on a server"
-		case !requestsAddress || usesAll(svc.Annotations[key], used) || len(used) == 0 && strings.TrimSpace(svc.Annotations[key]) == "":
+		case allowsSharing, usesAll(svc.Annotations[key], used): // the annotation is followed
+			continue
+		case len(used) == 0 && strings.TrimSpace(svc.Annotations[key]) == "": // it requests nothing
 			continue
 		case len(used) == 0:
 			text = "does not use DHCP or families that the Service lacks, and chooses an address of the pool; specify one address for each of the Service's ipFamilies"

@@ -22,5 +22,5 @@ func (p Pool) GatewayRequests(gateway api.Key, address string) (all []Request) {
 		r.Family = f
 		all = append(all, r)
 	}
-	return p.Serves(all)
+	return p.Serves(all) // none if the pool lacks IPv4
 }

@@ -46,7 +46,7 @@ const (
 type Grant struct {
 	Address    netip.Addr `json:"address"`
 	Owner      Owner      `json:"owner"`
-	Generation uint64     `json:"generation"`
+	Generation uint64     `json:"generation"` // increases whenever the address moves to another node
 	// LeaseSeconds is how long the kernel keeps the address after the agent last renewed it.
 	// Zero means forever.
 	LeaseSeconds int `json:"leaseSeconds,omitempty"`
@@ -54,7 +54,10 @@ type Grant struct {
 
 // GrantsOf reads a Node's grants. A nil Node or a malformed annotation has none.
 func GrantsOf(n *corev1.Node) (grants []Grant) {
-	if n == nil || n.Annotations[GrantsAnnotation] == "" || json.Unmarshal([]byte(n.Annotations[GrantsAnnotation]), &grants) != nil {
+	if n == nil || n.Annotations[GrantsAnnotation] == "" {
+		return nil
+	}
+	if err := json.Unmarshal([]byte(n.Annotations[GrantsAnnotation]), &grants); err != nil {
 		return nil
 	}
 	return grants

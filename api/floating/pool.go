@@ -43,7 +43,8 @@ func ParsePool(text string) (Pool, error) {
 	for item := range strings.SplitSeq(text, ",") {
 		item = strings.TrimSpace(item)
 		r, err := parseRange(item)
-		if isCIDR := strings.Contains(item, "/"); err == nil && r.first.Is4() {
+		isCIDR := strings.Contains(item, "/")
+		if err == nil && r.first.Is4() {
 			ipv4, err = appendIPv4(ipv4, r, isCIDR)
 		} else if err == nil {
 			ipv6, err = appendIPv6(ipv6, r, isCIDR)
@@ -69,7 +70,8 @@ func appendIPv4(all []addressRange, r addressRange, isCIDR bool) ([]addressRange
 		if !a.IsGlobalUnicast() {
 			return nil, errUnusable(a)
 		}
-		if all = append(all, addressRange{a, a}); len(all) > MaxPoolSize {
+		all = append(all, addressRange{a, a})
+		if len(all) > MaxPoolSize {
 			return nil, fmt.Errorf("makes the pool larger than %d addresses: use a smaller range", MaxPoolSize)
 		}
 	}
@@ -99,12 +101,18 @@ func appendIPv6(all []addressRange, r addressRange, isCIDR bool) ([]addressRange
 func merge(all []addressRange) (merged []addressRange) {
 	slices.SortFunc(all, func(a, b addressRange) int { return a.first.Compare(b.first) })
 	for _, r := range all {
-		n := len(merged)
-		switch {
-		case n == 0 || merged[n-1].last.Next().Less(r.first), r.first.Is6() && !netip.PrefixFrom(r.first, 64).Contains(merged[n-1].last):
+		if len(merged) == 0 {
 			merged = append(merged, r)
-		case merged[n-1].last.Less(r.last):
-			merged[n-1].last = r.last
+			continue
+		}
+		previous := &merged[len(merged)-1]
+		hasGap := previous.last.Next().Less(r.first)
+		otherSubnet := r.first.Is6() && !netip.PrefixFrom(r.first, 64).Contains(previous.last)
+		switch {
+		case hasGap || otherSubnet:
+			merged = append(merged, r)
+		case previous.last.Less(r.last):
+			previous.last = r.last
 		}
 	}
 	return merged
@@ -132,7 +140,7 @@ func parseRange(item string) (r addressRange, err error) {
 		return r, errors.New("ends before it starts: put the lower address first")
 	case prefix != prefix.Masked():
 		return r, fmt.Errorf("is not the first address of its CIDR: use %s, or a range FIRST-LAST", prefix.Masked())
-	case prefix.IsValid():
+	case prefix.IsValid(): // the last address of a CIDR has all host bits set
 		last := r.first.AsSlice()
 		for bit := prefix.Bits(); bit < r.first.BitLen(); bit++ {
 			last[bit/8] |= 0x80 >> (bit % 8)
@@ -149,7 +157,8 @@ func (p Pool) String() string {
 	}
 	items := make([]string, len(p.ranges))
 	for i, r := range p.ranges {
-		if items[i] = r.first.String(); r.first != r.last {
+		items[i] = r.first.String()
+		if r.first != r.last {
 			items[i] += "-" + r.last.String()
 		}
 	}
@@ -190,7 +199,8 @@ func (p Pool) All() iter.Seq[netip.Addr] {
 		for _, r := range p.ranges {
 			f := clusternet.FamilyOf(r.first)
 			for a := r.first; a.Compare(r.last) <= 0 && counts[f] < MaxPoolSize; a = a.Next() {
-				if counts[f]++; !yield(a) {
+				counts[f]++
+				if !yield(a) {
 					return
 				}
 			}

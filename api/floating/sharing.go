@@ -16,11 +16,11 @@ import (
 // sharing is what decides whether Services can have the same address. It is zero if a Service does not share.
 type sharing struct {
 	namespace, key string
-	backends       string // with externalTrafficPolicy: Local, what restricts the holder
+	backends       string // only with externalTrafficPolicy: Local, where the address must be on a node with backends: their selector
 	ports          []string
 }
 
-// sharingOf reads the terms of svc. addressKey is the annotation that requests its address, if any.
+// sharingOf reads the sharing settings of svc. addressKey is the annotation that requests its address, if any.
 func sharingOf(svc *corev1.Service, addressKey string) sharing {
 	s := sharing{namespace: svc.Namespace, key: svc.Annotations[metalLBKey(svc, metalLBSharing)]}
 	switch {
@@ -32,7 +32,8 @@ func sharingOf(svc *corev1.Service, addressKey string) sharing {
 		return sharing{}
 	}
 	if svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
-		if s.backends = labels.Set(svc.Spec.Selector).String(); s.backends == "" {
+		s.backends = labels.Set(svc.Spec.Selector).String()
+		if s.backends == "" { // without a selector, its backends are unlike any other Service's
 			s.backends = svc.Name
 		}
 	}
@@ -46,7 +47,7 @@ func sharingOf(svc *corev1.Service, addressKey string) sharing {
 const otherNamespace = "only Services of one namespace can share an address"
 
 // obstacle explains why two Services cannot share an address, or returns "". A sharing key is no
-// secret, so it admits no other namespace: that could serve any free port under the owner's DNS name.
+// secret, so it admits no other namespace, whose Service could serve any free port under the owner's DNS name.
 func (s sharing) obstacle(other sharing) string {
 	switch {
 	case s.key == "" || s.key != other.key:
@@ -94,10 +95,11 @@ func (t Table) ServiceProblem(r Request, lookup func(api.Key) api.Object) Proble
 			}
 		}
 		obstacle := r.sharing.obstacle(other.sharing)
-		if key.Namespace != r.sharing.namespace { // any other obstacle would describe that Service
+		if key.Namespace != r.sharing.namespace { // any other explanation would reveal details of another namespace's Service
 			obstacle = otherNamespace
 		}
-		if joinable[a.Address.String()] = obstacle == ""; obstacle != "" && r.Address != "" {
+		joinable[a.Address.String()] = obstacle == ""
+		if obstacle != "" && r.Address != "" {
 			problem.Message = phrase.Format("%s %s cannot be shared with %s: %s; change that, or choose another address", r.addressSource(), a.Address, a.Owner.Describe(), obstacle)
 		}
 	}

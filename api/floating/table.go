@@ -86,7 +86,8 @@ func RequestsOf(svc *corev1.Service) (all []Request) {
 	if svc == nil || !api.WantsBuiltInBalancer(svc) {
 		return nil
 	}
-	families, required := clusternet.ServiceFamilies(svc), ptr.Deref(svc.Spec.IPFamilyPolicy, "") == corev1.IPFamilyPolicyRequireDualStack
+	families := clusternet.ServiceFamilies(svc)
+	required := ptr.Deref(svc.Spec.IPFamilyPolicy, "") == corev1.IPFamilyPolicyRequireDualStack
 	for i, f := range families {
 		address, key := annotatedAddress(svc, f)
 		address = cmp.Or(address, requestedIn(f, families, svc.Spec.LoadBalancerIP))
@@ -172,7 +173,11 @@ func Read[R Record](replica Replica[R]) (t Table) {
 
 // Decode reads the table from its ConfigMap. A missing or malformed one gives an empty table and false.
 func Decode(o api.Object) (t Table, ok bool) {
-	if c, is := o.(*corev1.ConfigMap); !is || json.Unmarshal([]byte(c.Data[dataKey]), &t) != nil {
+	c, ok := o.(*corev1.ConfigMap)
+	if !ok {
+		return Table{}, false
+	}
+	if err := json.Unmarshal([]byte(c.Data[dataKey]), &t); err != nil {
 		return Table{}, false
 	}
 	return t, true

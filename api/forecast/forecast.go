@@ -73,16 +73,21 @@ func Steady(points []Point) (f Filling, growing bool) {
 		return f, false
 	}
 	f.Grew = int64(median(slopes) * f.Over.Seconds())
-	// Growth is steady if its rate into the last third of the points is at least half of that out of the first.
+	// Growth is steady if the rate from the middle to the last third of the points is at least half of the rate from
+	// the first third to the middle.
 	third := len(points) / 3
-	begin, middle, end := points[:third+1], points[third:len(points)-third], points[len(points)-third-1:]
+	begin := points[:third+1]
+	middle := points[third : len(points)-third]
+	end := points[len(points)-third-1:]
 	earlierRate, laterRate := rate(begin, middle), rate(middle, end)
 	return f, f.Grew > 0 && earlierRate > 0 && laterRate >= earlierRate/2
 }
 
 // rate returns the growth per second between two groups of points. Older points are spaced further apart.
 func rate(from, to []Point) float64 {
-	return (medianUsed(to) - medianUsed(from)) / max(1, to[len(to)/2].At.Sub(from[len(from)/2].At).Seconds())
+	growth := medianUsed(to) - medianUsed(from)
+	elapsed := to[len(to)/2].At.Sub(from[len(from)/2].At) // between the groups' middle points
+	return growth / max(1, elapsed.Seconds())
 }
 
 // until sets f.Left and f.In. It returns false if the growth is too small to report.
@@ -104,7 +109,8 @@ func Memory(past *messages.UsagePast, capacity int64) (f Filling, growing bool) 
 	for i := range points {
 		points[i] = Point{At: time.Unix(times[i], 0), Used: used[i]}
 	}
-	if f, growing = Full(points, capacity); growing || len(points) == 0 {
+	f, growing = Full(points, capacity)
+	if growing || len(points) == 0 {
 		return f, growing
 	}
 	for _, g := range past.GetGrowing() {
@@ -148,7 +154,7 @@ func Bytes(n int64) string {
 		return strconv.FormatInt(n, 10) + " B"
 	}
 	f, units := float64(n)/unit, "KMGTPE"
-	for f >= 999.5 && len(units) > 1 {
+	for f >= 999.5 && len(units) > 1 { // it would be rounded to four digits
 		f, units = f/unit, units[1:]
 	}
 	digits := 0

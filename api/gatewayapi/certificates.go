@@ -14,8 +14,12 @@ func ListenersOf(o *api.Custom) []Listener {
 	if o.Resource != Gateways {
 		return nil
 	}
+	data, err := json.Marshal(o.Object["spec"])
+	if err != nil {
+		return nil
+	}
 	var spec GatewaySpec
-	if data, err := json.Marshal(o.Object["spec"]); err != nil || json.Unmarshal(data, &spec) != nil {
+	if err := json.Unmarshal(data, &spec); err != nil {
 		return nil
 	}
 	return spec.Listeners

@@ -35,7 +35,8 @@ func ConfigKey(gateway api.Key) api.Key {
 // IsConfig reports whether key has the form of a [ConfigKey].
 func IsConfig(key api.Key) bool {
 	sum, ok := strings.CutPrefix(key.Name, configPrefix)
-	return ok && key.Resource == api.ConfigMaps && key.Namespace == metav1.NamespaceSystem && len(sum) == 32 && strings.Trim(sum, "0123456789abcdef") == ""
+	isHash := ok && len(sum) == 32 && strings.Trim(sum, "0123456789abcdef") == "" // 16 bytes in hexadecimal
+	return isHash && key.Resource == api.ConfigMaps && key.Namespace == metav1.NamespaceSystem
 }
 
 // Summary is what a translated Gateway needs from the cluster.
@@ -77,7 +78,10 @@ func (s SecretName) Key() api.Key {
 // SummaryOf reads a Gateway's ConfigMap. It returns false for any other object.
 func SummaryOf(o api.Object) (s Summary, ok bool) {
 	c, ok := o.(*corev1.ConfigMap)
-	if !ok || !IsConfig(api.KeyOf(c)) || json.Unmarshal([]byte(c.Data[SummaryData]), &s) != nil {
+	if !ok || !IsConfig(api.KeyOf(c)) {
+		return Summary{}, false
+	}
+	if err := json.Unmarshal([]byte(c.Data[SummaryData]), &s); err != nil {
 		return Summary{}, false
 	}
 	return s, true

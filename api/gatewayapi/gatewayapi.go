@@ -59,7 +59,7 @@ type (
 	Grant   = Object[GrantSpec]
 )
 
-// Decode reads an object from JSON.
+// Decode reads an object from JSON, without its managed fields and annotations.
 func Decode[Spec any](key api.Key, data []byte) (*Object[Spec], error) {
 	o := &Object[Spec]{Key: key}
 	if err := json.Unmarshal(data, o); err != nil {
@@ -219,7 +219,11 @@ func Unsettled(o *api.Custom) bool {
 		Conditions         []metav1.Condition
 		Listeners, Parents []part
 	}
-	if data, err := json.Marshal(o.Object["status"]); err != nil || json.Unmarshal(data, &status) != nil {
+	data, err := json.Marshal(o.Object["status"])
+	if err != nil {
+		return true
+	}
+	if err := json.Unmarshal(data, &status); err != nil {
 		return true
 	}
 	all := status.Conditions

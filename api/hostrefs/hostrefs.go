@@ -71,7 +71,7 @@ func parseAddress(word string) (host string, port int) {
 	if !isURL {
 		rest = word
 	}
-	rest = rest[strings.LastIndexByte(rest, '@')+1:]
+	rest = rest[strings.LastIndexByte(rest, '@')+1:] // drops USER:PASSWORD@, if present
 	if end := strings.IndexAny(rest, "/?#"); end >= 0 {
 		rest = rest[:end]
 	}

@@ -77,7 +77,7 @@ func (e Entry) References() []string {
 
 func (e Entry) withDigest(d digest.Digest) string {
 	repository, _, _ := strings.Cut(e.Name, "@")
-	if i := strings.LastIndex(repository, ":"); i > strings.LastIndex(repository, "/") {
+	if i := strings.LastIndex(repository, ":"); i > strings.LastIndex(repository, "/") { // a tag, not a registry's port
 		repository = repository[:i]
 	}
 	return repository + "@" + d.String()
@@ -147,7 +147,8 @@ func (c Catalog) Fits() bool {
 
 // Fitting returns the longest prefix of entries that c can take.
 func (c Catalog) Fitting(entries []Entry) []Entry {
-	return entries[:sort.Search(len(entries), func(i int) bool { return !c.With(entries[:i+1]...).Fits() })]
+	firstExcess := sort.Search(len(entries), func(i int) bool { return !c.With(entries[:i+1]...).Fits() })
+	return entries[:firstExcess]
 }
 
 // Trimmed returns c without as many of its oldest expendable entries as it takes to fit the
@@ -162,7 +163,8 @@ func (c Catalog) Trimmed(expendable func(Entry) bool) Catalog {
 	without := func(n int) Catalog {
 		return c.Without(func(e Entry) bool { return rank[e] > 0 && rank[e] <= n })
 	}
-	return without(sort.Search(len(oldest), func(n int) bool { return without(n).Fits() }))
+	toDrop := sort.Search(len(oldest), func(n int) bool { return without(n).Fits() })
+	return without(toDrop)
 }
 
 func compareNameAndArch(a, b Entry) int {

@@ -29,9 +29,11 @@ func (c Catalog) Diff(after Catalog) (written, dropped []Entry) {
 	for len(oldImages) > 0 && len(newImages) > 0 {
 		switch order := compareNameAndArch(oldImages[0], newImages[0]); {
 		case order < 0:
-			dropped, oldImages = append(dropped, oldImages[0]), oldImages[1:]
+			dropped = append(dropped, oldImages[0])
+			oldImages = oldImages[1:]
 		case order > 0:
-			written, newImages = append(written, newImages[0]), newImages[1:]
+			written = append(written, newImages[0])
+			newImages = newImages[1:]
 		default:
 			if oldImages[0] != newImages[0] {
 				written = append(written, newImages[0])

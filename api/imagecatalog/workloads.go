@@ -16,7 +16,10 @@ var Workloads = []string{
 // A pod that has finished refers to none.
 func ImagesOf(o api.Object) (images []string) {
 	spec, _ := api.PodSpecOf(o)
-	if p, isPod := o.(*corev1.Pod); spec == nil || isPod && api.Ended(p.Status.Phase) {
+	if spec == nil {
+		return nil
+	}
+	if p, isPod := o.(*corev1.Pod); isPod && api.Ended(p.Status.Phase) {
 		return nil
 	}
 	for i := range spec.InitContainers {

@@ -18,7 +18,7 @@ import (
 func Expression(ing *networkingv1.Ingress, path networkingv1.HTTPIngressPath) string {
 	text := cmp.Or(path.Path, "/")
 	switch rewrites := Rewrites(ing, path); {
-	case IsExact(ing, path) && rewrites: // only an expression's rule expands a target
+	case IsExact(ing, path) && rewrites: // the proxy applies rewrite-target only to paths that are expressions
 		return regexp.QuoteMeta(text) + "$"
 	case IsExact(ing, path):
 		return ""
@@ -51,7 +51,8 @@ func pathMatcher(ing *networkingv1.Ingress, path networkingv1.HTTPIngressPath) s
 	return ShortValue(cmp.Or(ing.Annotations[TraefikPrefix+"router.pathmatcher"], ing.Annotations[TraefikPrefix+"router.pathMatcher"]))
 }
 
-// ShortValue trims the value of an annotation that is read for every path. It returns "" for a long one.
+// ShortValue trims the spaces from an annotation's value. It returns "" for a long value, which would be costly
+// to read again for every path.
 func ShortValue(value string) string {
 	if len(value) > 255 {
 		return ""
@@ -61,8 +62,9 @@ func ShortValue(value string) string {
 
 // IsTrue reports whether an annotation's value means true.
 func IsTrue(value string) bool {
-	if value = ShortValue(value); value == "" {
-		return false // without building an error
+	value = ShortValue(value)
+	if value == "" {
+		return false // ParseBool would allocate an error
 	}
 	b, _ := strconv.ParseBool(value)
 	return b

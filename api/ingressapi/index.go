@@ -60,7 +60,8 @@ func (x *Index) See(key api.Key, o api.Object) (hosts []string) {
 			return nil
 		}
 		hosts = x.unclaim(key)
-		if delete(x.ingresses, key); ing != nil {
+		delete(x.ingresses, key)
+		if ing != nil {
 			x.ingresses[key] = ing
 			hosts = append(hosts, x.claim(key)...)
 		}
@@ -75,8 +76,11 @@ func (x *Index) See(key api.Key, o api.Object) (hosts []string) {
 		}
 		reconfigured := !maps.Equal(was, x.classAnnotations[name])
 		for key, ing := range x.ingresses {
-			if x.Serves(ing) != x.served[key] || reconfigured && cmp.Or(ClassOf(ing), Class) == name {
-				hosts = append(append(hosts, x.unclaim(key)...), x.claim(key)...)
+			servingChanged := x.Serves(ing) != x.served[key]
+			usesChangedClass := reconfigured && cmp.Or(ClassOf(ing), Class) == name
+			if servingChanged || usesChangedClass {
+				hosts = append(hosts, x.unclaim(key)...)
+				hosts = append(hosts, x.claim(key)...)
 			}
 		}
 	}
@@ -94,8 +98,9 @@ func (x *Index) claim(key api.Key) []string {
 	if !x.Serves(ing) {
 		return nil
 	}
-	x.served[key], x.sharedWith[key] = true, parseNamespaces(ing.Annotations[ShareAnnotation])
-	x.addCost(key, charge{ing.CreationTimestamp.Time, CostOf(ing), AuthSecret(ing), Certificates(ing)})
+	x.served[key] = true
+	x.sharedWith[key] = parseNamespaces(ing.Annotations[ShareAnnotation])
+	x.addCost(key, charge{created: ing.CreationTimestamp.Time, cost: CostOf(ing), passwordSecret: AuthSecret(ing), certificates: Certificates(ing)})
 	for _, host := range Hosts(ing) {
 		addByAge(x, x.claims, host, key)
 		x.namespaceClaims[hostClaim{host, key.Namespace}]++
@@ -123,10 +128,12 @@ func (x *Index) unclaim(key api.Key) []string {
 	x.removeCost(key)
 	for _, host := range Hosts(ing) {
 		claim := hostClaim{host, key.Namespace}
-		if x.namespaceClaims[claim]--; x.namespaceClaims[claim] == 0 {
+		x.namespaceClaims[claim]--
+		if x.namespaceClaims[claim] == 0 {
 			delete(x.namespaceClaims, claim)
 		}
-		if removeByAge(x, x.claims, host, key); len(x.claims[host]) == 0 {
+		removeByAge(x, x.claims, host, key)
+		if len(x.claims[host]) == 0 {
 			removeMember(x.hostsByWildcard, Wildcard(host), host)
 		}
 	}
@@ -143,7 +150,7 @@ func (x *Index) unclaim(key api.Key) []string {
 func referencedKeys(ing *networkingv1.Ingress) []api.Key {
 	keys := append(Sources(ing), ServiceKeys(ing)...)
 	for _, name := range strings.SplitN(ing.Annotations[MiddlewaresAnnotation], ",", MaxMiddlewares) {
-		if id, _, ok := strings.Cut(name, "@"); ok {
+		if id, _, ok := strings.Cut(name, "@"); ok { // Traefik's form is ID@PROVIDER
 			keys = append(keys, MiddlewareIDKey(strings.TrimSpace(id)))
 		}
 	}
@@ -274,7 +281,8 @@ func addMember[K, V comparable](sets map[K]map[V]bool, key K, member V) {
 }
 
 func removeMember[K, V comparable](sets map[K]map[V]bool, key K, member V) {
-	if delete(sets[key], member); len(sets[key]) == 0 {
+	delete(sets[key], member)
+	if len(sets[key]) == 0 {
 		delete(sets, key)
 	}
 }

@@ -135,9 +135,10 @@ func Certificates(ing *networkingv1.Ingress) (all []Certificate) {
 	withoutEmpty := func(hosts []string) []string {
 		return slices.Clip(slices.DeleteFunc(hosts, func(host string) bool { return host == "" }))
 	}
+	allHosts := withoutEmpty(Hosts(ing))
 	// To avoid duplicates, forAllHosts records the Secrets of entries without hosts, and automatic the
 	// hosts of entries without a Secret.
-	allHosts, forAllHosts, automatic := withoutEmpty(Hosts(ing)), map[string]bool{}, map[string]bool{}
+	forAllHosts, automatic := map[string]bool{}, map[string]bool{}
 	for _, entry := range entries {
 		hosts := allHosts
 		switch {
@@ -154,7 +155,8 @@ func Certificates(ing *networkingv1.Ingress) (all []Certificate) {
 		}
 		for _, host := range hosts {
 			if !automatic[host] {
-				all, automatic[host] = append(all, Certificate{SecretName(host), []string{host}}), true
+				automatic[host] = true
+				all = append(all, Certificate{SecretName(host), []string{host}})
 			}
 		}
 	}

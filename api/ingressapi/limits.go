@@ -117,7 +117,9 @@ func (x *Index) addCost(key api.Key, c charge) {
 		l = &ledger{charges: map[api.Key]charge{}, passwords: map[string]map[api.Key]bool{}, certificates: map[string]map[api.Key]bool{}}
 		x.ledgers[key.Namespace] = l
 	}
-	l.charges[key], l.total, l.refused = c, l.total.Plus(c.cost, 1), nil
+	l.charges[key] = c
+	l.total = l.total.Plus(c.cost, 1)
+	l.refused = nil
 	for _, certificate := range c.certificates {
 		addMember(l.certificates, certificate.Secret, key)
 	}
@@ -128,12 +130,14 @@ func (x *Index) addCost(key api.Key, c charge) {
 
 func (x *Index) removeCost(key api.Key) {
 	l := x.ledgers[key.Namespace]
-	l.total, l.refused = l.total.Plus(l.charges[key].cost, -1), nil
+	l.total = l.total.Plus(l.charges[key].cost, -1)
+	l.refused = nil
 	removeMember(l.passwords, l.charges[key].passwordSecret, key)
 	for _, certificate := range l.charges[key].certificates {
 		removeMember(l.certificates, certificate.Secret, key)
 	}
-	if delete(l.charges, key); len(l.charges) == 0 {
+	delete(l.charges, key)
+	if len(l.charges) == 0 {
 		delete(x.ledgers, key.Namespace)
 	}
 }
@@ -141,12 +145,16 @@ func (x *Index) removeCost(key api.Key) {
 // MaxPasswordBytes returns the size limit for each of a namespace's Secrets with passwords. It halves
 // as their number grows, so that they stay within 4 MiB together, and rarely changes.
 func (x *Index) MaxPasswordBytes(namespace string) int {
-	return halveToFit(128<<10, len(cmp.Or(x.ledgers[namespace], &ledger{}).passwords), NamespaceLimit.Bytes)
+	const maxEach = 128 << 10
+	l := cmp.Or(x.ledgers[namespace], &ledger{})
+	return halveToFit(maxEach, len(l.passwords), NamespaceLimit.Bytes)
 }
 
 // MaxCertificateBytes is like [Index.MaxPasswordBytes] for TLS Secrets, which stay within 64 MiB together.
 func (x *Index) MaxCertificateBytes(namespace string) int {
-	return halveToFit(64<<10, len(cmp.Or(x.ledgers[namespace], &ledger{}).certificates), 64<<20)
+	const maxEach, maxTotal = 64 << 10, 64 << 20
+	l := cmp.Or(x.ledgers[namespace], &ledger{})
+	return halveToFit(maxEach, len(l.certificates), maxTotal)
 }
 
 // halveToFit halves size until n items of that size fit into total.

@@ -44,11 +44,11 @@ func IsMiddleware(resource string) bool {
 type Middleware struct {
 	Key        api.Key
 	Spec       MiddlewareSpec
-	SharedWith NamespaceSet
-	Err        error // why it cannot be used
+	SharedWith NamespaceSet // from [ShareHeadersAnnotation]
+	Err        error        // why it cannot be used
 
 	created time.Time
-	cost    Cost
+	cost    Cost // its share of the route table, which counts against [NamespaceLimit]
 }
 
 // DecodeMiddleware reads a Middleware. Any type or field that is not implemented is an error,
@@ -63,16 +63,24 @@ func DecodeMiddleware(o *api.Custom) *Middleware {
 	case len(data) > maxMiddlewareBytes:
 		m.Err = fmt.Errorf("its spec exceeds %d KiB", maxMiddlewareBytes>>10)
 	default:
-		decoder := json.NewDecoder(bytes.NewReader(data))
-		decoder.DisallowUnknownFields()
-		if m.cost, m.Err = (Cost{Rules: 1, Bytes: len(data)}), decoder.Decode(&m.Spec); m.Err == nil {
-			break
-		}
-		if name, ok := strings.CutPrefix(m.Err.Error(), "json: unknown field "); ok {
-			m.Err = fmt.Errorf("%.80s is not supported", name)
-		}
+		m.cost = Cost{Rules: 1, Bytes: len(data)}
+		m.Err = decodeMiddlewareSpec(data, &m.Spec)
 	}
 	return m
+}
+
+// decodeMiddlewareSpec decodes JSON into spec, and reports an unknown field as unsupported.
+func decodeMiddlewareSpec(data []byte, spec *MiddlewareSpec) error {
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.DisallowUnknownFields()
+	err := decoder.Decode(spec)
+	if err == nil {
+		return nil
+	}
+	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok { // this error has no type
+		return fmt.Errorf("%.80s is not supported", name)
+	}
+	return err
 }
 
 // Sources returns the key of the Secret that a node needs for m, if any.
@@ -113,7 +121,10 @@ func (x *Index) seeMiddleware(key api.Key, o api.Object) {
 	if custom, ok := o.(*api.Custom); ok {
 		m := DecodeMiddleware(custom)
 		for _, expression := range m.Spec.expressions() {
-			m.Err = cmp.Or(m.Err, m.cost.AddExpression(expression))
+			err := m.cost.AddExpression(expression)
+			if m.Err == nil {
+				m.Err = err
+			}
 		}
 		all = append(all, m)
 		slices.SortFunc(all, func(a, b *Middleware) int { return cmp.Or(a.created.Compare(b.created), a.Key.Compare(b.Key)) })
@@ -123,7 +134,8 @@ func (x *Index) seeMiddleware(key api.Key, o api.Object) {
 		}
 		x.addCost(key, c)
 	}
-	if x.middlewares[id] = all; len(all) == 0 {
+	x.middlewares[id] = all
+	if len(all) == 0 {
 		delete(x.middlewares, id)
 	}
 }

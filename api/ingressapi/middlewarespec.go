@@ -21,7 +21,7 @@ type MiddlewareSpec struct {
 
 	StripPrefix *struct {
 		Prefixes   []string
-		ForceSlash bool // a path is never sent empty
+		ForceSlash bool // no effect: a path is never sent empty
 	}
 	StripPrefixRegex *struct{ Regex []string }
 	AddPrefix        *struct{ Prefix string }
@@ -41,11 +41,11 @@ type MiddlewareSpec struct {
 		ExcludedContentTypes, IncludedContentTypes []string
 		MinResponseBodyBytes                       int64
 		Encodings                                  []string
-		DefaultEncoding                            string // a client that names no encoding gets none
+		DefaultEncoding                            string // no effect: a client that names no encoding gets none
 	}
 	Buffering *struct {
 		MaxRequestBodyBytes                       int64
-		MemRequestBodyBytes, MemResponseBodyBytes int64 // bodies are streamed
+		MemRequestBodyBytes, MemResponseBodyBytes int64 // no effect: bodies are streamed
 	}
 }
 

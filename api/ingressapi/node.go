@@ -33,8 +33,12 @@ type NodeStatus struct {
 
 // NodeStatusOf reads a Node's annotation. A missing or invalid annotation yields the zero status.
 func NodeStatusOf(n *corev1.Node) NodeStatus {
+	text := n.Annotations[NodeAnnotation]
+	if text == "" {
+		return NodeStatus{}
+	}
 	var s NodeStatus
-	if text := n.Annotations[NodeAnnotation]; text == "" || json.Unmarshal([]byte(text), &s) != nil {
+	if err := json.Unmarshal([]byte(text), &s); err != nil {
 		return NodeStatus{}
 	}
 	return s
@@ -86,7 +90,13 @@ func BalancerAddresses(n *corev1.Node) []string {
 
 // CompareAddresses orders the addresses of a status. IPv4 comes first, because many tools use only the first.
 func CompareAddresses(a, b string) int {
-	return cmp.Or(cmp.Compare(min(strings.Count(a, ":"), 1), min(strings.Count(b, ":"), 1)), cmp.Compare(a, b))
+	switch {
+	case isIPv4(a) && isIPv6(b):
+		return -1
+	case isIPv6(a) && isIPv4(b):
+		return 1
+	}
+	return cmp.Compare(a, b)
 }
 
 func isIPv6(ip string) bool { return strings.Contains(ip, ":") }

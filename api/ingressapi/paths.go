@@ -50,7 +50,8 @@ func Paths(ing *networkingv1.Ingress) (all []Path) {
 	for _, rule := range ing.Spec.Rules {
 		for _, p := range PathsOf(rule) {
 			if path := PathOf(rule.Host, p); !listed[path] {
-				all, listed[path] = append(all, path), true
+				listed[path] = true
+				all = append(all, path)
 			}
 		}
 	}

@@ -8,7 +8,8 @@ import (
 // ForIngresses returns s without the ports that only Gateways use.
 func (s NodeStatus) ForIngresses() NodeStatus {
 	gatewayOnly := func(port uint16) bool { return port != HTTPPort && port != HTTPSPort }
-	s.Ports, s.Conflicts = slices.DeleteFunc(slices.Clone(s.Ports), gatewayOnly), maps.Clone(s.Conflicts)
+	s.Ports = slices.DeleteFunc(slices.Clone(s.Ports), gatewayOnly)
+	s.Conflicts = maps.Clone(s.Conflicts)
 	maps.DeleteFunc(s.Conflicts, func(port uint16, _ string) bool { return gatewayOnly(port) })
 	return s
 }

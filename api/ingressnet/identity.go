@@ -60,7 +60,7 @@ func PortName(port uint16) string {
 	return fmt.Sprint("port-", port)
 }
 
-// ProxyPod returns the pod as which NetworkPolicies see one port of a proxy. No such pod is stored.
+// ProxyPod returns a stand-in pod for one port of a proxy, against which NetworkPolicies are matched. It is never stored.
 func ProxyPod(port uint16) *corev1.Pod {
 	pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{
 		Ports: []corev1.ContainerPort{{Name: PortName(port), ContainerPort: int32(port), Protocol: corev1.ProtocolTCP}},

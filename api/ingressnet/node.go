@@ -16,10 +16,10 @@ import (
 // ports of the node's ingress proxy.
 type Node struct {
 	Name     string
-	Disabled bool         // the ingress is turned off on this node
-	Serving  []uint16     // the proxy's open ports
-	Floating []netip.Addr // the virtual IPs that the node holds for the ingress and for Gateways
-	NAT      nodeaddress.NAT
+	Disabled bool            // the ingress is turned off on this node
+	Serving  []uint16        // the proxy's open ports
+	Floating []netip.Addr    // the virtual IPs that the node holds for the ingress and for Gateways
+	NAT      nodeaddress.NAT // the external addresses that a cloud translates to the node's internal one
 
 	statusAddresses    []netip.Addr // in the Node's status
 	interfaceAddresses []netip.Addr // on its interfaces, which includes those of load balancer add-ons

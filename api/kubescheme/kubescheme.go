@@ -51,6 +51,7 @@ func setUp() *runtime.Scheme {
 
 	// Privileged containers are allowed, as with kubeadm and k3s. A namespace's Pod Security
 	// level can forbid them.
-	capabilities.Setup(true, 0)
+	const allowPrivileged, noBandwidthLimit = true, 0
+	capabilities.Setup(allowPrivileged, noBandwidthLimit)
 	return legacyscheme.Scheme
 }

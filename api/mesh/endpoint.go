@@ -19,9 +19,12 @@ type Endpoint struct {
 // ParseEndpoint reads an IP address or a DNS name with an optional port.
 func ParseEndpoint(text string, defaultPort uint16) (Endpoint, error) {
 	e := Endpoint{Port: defaultPort}
+	unbracketed := strings.TrimSuffix(strings.TrimPrefix(text, "["), "]")
 	if at, err := netip.ParseAddrPort(text); err == nil {
 		e.Addr, e.Port = at.Addr(), at.Port()
-	} else if e.Addr, err = netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(text, "["), "]")); err != nil {
+	} else if addr, err := netip.ParseAddr(unbracketed); err == nil {
+		e.Addr = addr
+	} else {
 		name, port, hasPort := strings.Cut(strings.ToLower(text), ":")
 		number, err := strconv.ParseUint(port, 10, 16)
 		if hasPort {
@@ -34,7 +37,8 @@ func ParseEndpoint(text string, defaultPort uint16) (Endpoint, error) {
 			e.Port = 0 // rejected below
 		}
 	}
-	switch e.Addr = e.Addr.Unmap(); {
+	e.Addr = e.Addr.Unmap()
+	switch {
 	case e.Port == 0:
 		return Endpoint{}, fmt.Errorf("%q is not an endpoint such as 203.0.113.1, [2001:db8::1]:51820 or home.example.org:51820", text)
 	case e.Name == "" && (!e.Addr.IsGlobalUnicast() || e.Addr.Zone() != ""):

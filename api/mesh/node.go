@@ -60,7 +60,8 @@ func AtOtherSite(n *corev1.Node, server string) bool {
 // the last address of the pod CIDR, which no pod gets, and is never relayed.
 func LinkAddress(pods netip.Prefix) netip.Addr {
 	addr := pods.Masked().Addr().As4()
-	binary.BigEndian.PutUint32(addr[:], binary.BigEndian.Uint32(addr[:])|(1<<(32-pods.Bits())-1))
+	hostMask := uint32(1)<<(32-pods.Bits()) - 1
+	binary.BigEndian.PutUint32(addr[:], binary.BigEndian.Uint32(addr[:])|hostMask)
 	return netip.AddrFrom4(addr)
 }
 

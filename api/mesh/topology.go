@@ -68,8 +68,8 @@ func (t Topology) Peer(node string) (Peer, bool) {
 // MTU returns the largest packet that all nodes can carry; 0 if none has announced itself.
 func (t Topology) MTU() (mtu int) {
 	for _, p := range t.Peers {
-		if p.Announced() {
-			mtu = min(cmp.Or(mtu, p.MTU), p.MTU)
+		if p.Announced() && (mtu == 0 || p.MTU < mtu) {
+			mtu = p.MTU
 		}
 	}
 	return mtu

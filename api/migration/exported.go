@@ -48,7 +48,9 @@ func ExportWarnings(c Cluster, services api.ServiceRange, o api.Object) []string
 			}
 		}
 	case *batchv1.Job:
-		if s := o.Spec.Selector; s != nil && !ptr.Deref(o.Spec.ManualSelector, false) && s.MatchLabels[batchv1.ControllerUidLabel]+s.MatchLabels["controller-uid"] != "" {
+		s := o.Spec.Selector
+		selectsJobUID := s != nil && (s.MatchLabels[batchv1.ControllerUidLabel] != "" || s.MatchLabels["controller-uid"] != "")
+		if selectsJobUID && !ptr.Deref(o.Spec.ManualSelector, false) {
 			found = append(found, "spec.selector: it was generated for another Job: remove it and the controller-uid labels, or leave this object out if the Job must not run again")
 		}
 	case *corev1.Node:

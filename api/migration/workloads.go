@@ -90,10 +90,11 @@ func hostPathWarnings(fieldPath, hostPath string) []string {
 func nodeLabelWarnings(c Cluster, specPath string, spec *corev1.PodSpec) (found []string) {
 	check := func(field, key string, values []string) {
 		remedy := k3sLabelRemedy(key, values)
-		if remedy == "" || slices.ContainsFunc(c.Mentioning("nodes", key), func(node api.Object) bool {
+		hasLabel := func(node api.Object) bool {
 			value, set := node.GetLabels()[key]
 			return set && (len(values) == 0 || slices.Contains(values, value))
-		}) {
+		}
+		if remedy == "" || slices.ContainsFunc(c.Mentioning("nodes", key), hasLabel) {
 			return
 		}
 		if len(values) > 0 {

@@ -19,9 +19,11 @@ func OfAgent(n *corev1.Node) (own []corev1.NodeAddress) {
 	hasHost := false
 	for _, a := range n.Status.Addresses {
 		isMesh := mesh.IsOwn(n, a)
-		firstInternal := !hasHost && a.Type == corev1.NodeInternalIP
-		if isMesh || firstInternal {
-			own, hasHost = append(own, a), hasHost || !isMesh
+		if isMesh {
+			own = append(own, a)
+		} else if !hasHost && a.Type == corev1.NodeInternalIP {
+			own = append(own, a)
+			hasHost = true
 		}
 	}
 	return own

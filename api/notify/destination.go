@@ -94,7 +94,7 @@ func CheckName(name string) error {
 func DestinationOf(s *corev1.Secret) (Destination, error) {
 	value := func(key string) string { return strings.TrimSpace(string(s.Data[key])) }
 	name, prefixed := strings.CutPrefix(s.Name, SecretPrefix)
-	interval, err := time.ParseDuration(cmp.Or(value(KeyInterval), "1m"))
+	interval, intervalErr := time.ParseDuration(cmp.Or(value(KeyInterval), "1m"))
 	d := Destination{
 		Name: name, URL: value(KeyURL), Token: value(KeyToken), Interval: interval, Test: Truncate(value(KeyTest), maxTestID),
 		Format: cmp.Or(value(KeyFormat), JSON), MinSeverity: cmp.Or(value(KeyMinSeverity), Warning),
@@ -117,11 +117,11 @@ func DestinationOf(s *corev1.Secret) (Destination, error) {
 		return d, fmt.Errorf("dashboard-url must have the form https://HOST[/PATH] and at most %d characters", maxDashboardURL)
 	case !hasValidPort(d.DashboardURL):
 		return d, errors.New("the port of dashboard-url must be between 1 and 65535")
-	case err != nil || interval < minInterval:
+	case intervalErr != nil || interval < minInterval:
 		return d, fmt.Errorf("interval must be a duration of at least %s", minInterval)
 	case d.Format != Ping && value(KeyInterval) != "":
 		return d, errors.New("interval applies only to the format ping")
-	case d.Format == Ping && value(KeyMinSeverity)+d.DashboardURL != "":
+	case d.Format == Ping && (value(KeyMinSeverity) != "" || d.DashboardURL != ""):
 		return d, errors.New("min-severity and dashboard-url do not apply to the format ping")
 	}
 	return d, CheckName(name)

@@ -43,7 +43,8 @@ func (s Status) LastBackups(repositories Repositories) []BackupRecord {
 // RecordBackup notes a successful backup.
 func (s *Status) RecordBackup(b BackupRecord, repositories Repositories) {
 	others := slices.DeleteFunc(slices.Clone(s.LastBackups(repositories)), func(old BackupRecord) bool { return old.Repository == b.Repository })
-	s.BackedUp, s.Backups = b.Time, append([]BackupRecord{b}, others...)
+	s.BackedUp = b.Time
+	s.Backups = append([]BackupRecord{b}, others...)
 }
 
 // BackupWarning is not empty if the volume has backups and all are on the node that has its data.

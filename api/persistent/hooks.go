@@ -18,7 +18,8 @@ const (
 	backupContainer = "troupe.sh/backup-container"
 )
 
-// jsonArray distinguishes a JSON array from a shell command line, which can also begin with "[ ".
+// jsonArray distinguishes a JSON array from a shell command line, which can also begin with "[ " or "[[". It matches
+// "[" directly followed by any other character, or followed by a quoted string and then a comma or the final "]".
 var jsonArray = regexp.MustCompile(`^\s*\[([^\s[]|\s*"[^"]*"\s*(,|]\s*$))`)
 
 // HookOf returns the commands to run in a pod before and after a backup, or nil if there are none.
@@ -29,10 +30,13 @@ func HookOf(p *corev1.Pod) (h *messages.BackupHook, errs field.ErrorList) {
 	fieldPath := field.NewPath("metadata", "annotations")
 	command := func(key string) (words []string) {
 		text := p.Annotations[key]
-		if text != "" && !jsonArray.MatchString(text) {
+		if text == "" {
+			return nil
+		}
+		if !jsonArray.MatchString(text) {
 			return []string{"sh", "-c", text}
 		}
-		if text != "" && json.Unmarshal([]byte(text), &words) != nil {
+		if err := json.Unmarshal([]byte(text), &words); err != nil {
 			errs = append(errs, field.Invalid(fieldPath.Key(key), text, `must be a shell command line or a JSON array such as ["redis-cli", "save"]`))
 		}
 		return words

@@ -63,7 +63,8 @@ type RepositoryStatus struct {
 
 // RepositoryStatusOf returns the status of a repository, which is empty after its location was edited.
 func RepositoryStatusOf(secret *corev1.Secret) (s RepositoryStatus) {
-	if json.Unmarshal([]byte(secret.Annotations[RepositoryAnnotation]), &s) != nil || s.Location != LocationOf(secret) {
+	err := json.Unmarshal([]byte(secret.Annotations[RepositoryAnnotation]), &s)
+	if err != nil || s.Location != LocationOf(secret) {
 		return RepositoryStatus{Location: LocationOf(secret)}
 	}
 	return s
@@ -86,7 +87,7 @@ func LocationOf(secret *corev1.Secret) string {
 	return strings.TrimSpace(string(secret.Data[Location]))
 }
 
-// NodeOf returns the node of a location that is a directory, and "" for any other.
+// NodeOf returns the node of a location of the form NODE:/DIRECTORY, and "" for any other, such as a URL.
 func NodeOf(location string) string {
 	if node, dir, _ := strings.Cut(location, ":"); path.IsAbs(dir) && !strings.HasPrefix(dir, "//") {
 		return node
@@ -139,7 +140,8 @@ func RepositoryOf(secret *corev1.Secret, claim string) (repo *messages.Repositor
 	claim = path.Clean("/" + claim)
 	node, rest, _ := strings.Cut(value(Location), ":") // node is "s3" for a bucket
 	if NodeOf(value(Location)) != "" {
-		repo.Place, repo.Root.Path = &messages.Repository_Folder{Folder: path.Join(rest, claim)}, path.Clean(rest)
+		repo.Place = &messages.Repository_Folder{Folder: path.Join(rest, claim)}
+		repo.Root.Path = path.Clean(rest)
 		return repo, node, nil
 	}
 	u, err := url.Parse(rest)
@@ -156,10 +158,14 @@ func RepositoryOf(secret *corev1.Secret, claim string) (repo *messages.Repositor
 		return nil, "", invalid(AccessKey, errors.New("must be set together with secretKey: set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither to use each node's own AWS credentials"))
 	}
 	bucket, prefix, _ := strings.Cut(strings.Trim(u.Path, "/"), "/")
+	// S3 key prefixes end with a slash, but do not begin with one.
+	claimPrefix := strings.TrimPrefix(path.Join("/", prefix, claim), "/") + "/"
 	repo.Place = &messages.Repository_Bucket{Bucket: &messages.Bucket{
-		Endpoint: u.Host, Plain: u.Scheme == "http", Name: bucket, Prefix: path.Join("/", prefix, claim)[1:] + "/",
+		Endpoint: u.Host, Plain: u.Scheme == "http", Name: bucket, Prefix: claimPrefix,
 		Region: value(Region), AccessKey: value(AccessKey), SecretKey: value(SecretKey), SessionToken: value(SessionToken),
 	}}
-	repo.Root.Path = strings.TrimPrefix(path.Join("/", prefix)[1:]+"/", "/")
+	if root := strings.TrimPrefix(path.Join("/", prefix), "/"); root != "" {
+		repo.Root.Path = root + "/"
+	}
 	return repo, "", nil
 }

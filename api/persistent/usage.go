@@ -6,5 +6,5 @@ func UsableSize(size, used int64, available *int64) int64 {
 	if available != nil {
 		size = used + *available
 	}
-	return max(size, 1)
+	return max(size, 1) // callers divide by it
 }

@@ -67,7 +67,7 @@ type Status struct {
 	Generation  uint64        `json:"generation,omitempty"` // of Copy: a disk with a lower one was rolled back
 	CopyNewer   bool          `json:"copyNewer,omitempty"`  // the disk was rolled back, so Copy must not be overwritten
 	Replacement Place         `json:"replacement,omitzero"` // becomes Copy once it is complete
-	Fenced      bool          `json:"fenced,omitempty"`     // the PVC requests automatic failover, and no unfenced pod is left
+	Fenced      bool          `json:"fenced,omitempty"`     // the PVC requests automatic failover, and only at-most-once pods still use it
 
 	Backups []BackupRecord `json:"backups,omitempty"` // read it by [Status.LastBackups]
 	// BackupError is the error of the last backup to the repository of the schedule.

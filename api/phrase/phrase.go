@@ -79,18 +79,21 @@ func Format(format string, args ...any) (t Text) {
 	if !slices.ContainsFunc(args, func(arg any) bool { _, ok := asText(arg); return ok }) {
 		return Plain(fmt.Sprintf(format, args...))
 	}
-	end := 0
+	end := 0 // of the previous verb in format
 	for _, match := range formatVerb.FindAllStringIndex(format, -1) {
-		t, end = t.concat(Plain(format[end:match[0]])), match[1]
-		if format[end-1] == '%' || len(args) == 0 {
+		t = t.concat(Plain(format[end:match[0]]))
+		verb := format[match[0]:match[1]]
+		end = match[1]
+		if strings.HasSuffix(verb, "%") || len(args) == 0 {
 			t = t.concat(Plain("%"))
 			continue
 		}
 		part, ok := asText(args[0])
 		if !ok {
-			part = Plain(fmt.Sprintf(format[match[0]:end], args[0]))
+			part = Plain(fmt.Sprintf(verb, args[0]))
 		}
-		t, args = t.concat(part), args[1:]
+		t = t.concat(part)
+		args = args[1:]
 	}
 	return t.concat(Plain(format[end:]))
 }

@@ -24,9 +24,9 @@ func Failure(result, body string) phrase.Text {
 	case result == "":
 		return phrase.Text{}
 	case !httpStatus.MatchString(result):
-		part := phrase.Output(": " + shorten.Runes(result, maxLength)).Parts()[0]
+		part := phrase.Output(": " + shorten.Runes(result, maxLength)).Parts()[0] // Output has exactly one part
 		if known := knownError.FindString(result); known != "" {
-			part.Fallback = ": " + known
+			part.Fallback = ": " + known // shown to users who cannot read logs
 		}
 		return phrase.FromParts(part)
 	case body == "":

@@ -12,6 +12,16 @@ import (
 // the wire types of key and value, and lets them extend beyond the entry.
 var errMapEntry = errors.New("a map entry is not valid protobuf")
 
+// The wire types of protobuf, which are the low three bits of a field's tag.
+const (
+	wireVarint     = 0
+	wireFixed64    = 1
+	wireBytes      = 2 // length-delimited: a string or a nested message
+	wireStartGroup = 3
+	wireEndGroup   = 4
+	wireFixed32    = 5
+)
+
 // Protobuf returns [ErrEndless] if an encoded message of type t has a resource.Quantity that is too
 // expensive to parse. It parses like Kubernetes' decoder, which accepts numbers that the protobuf
 // library rejects, and stops where that decoder would fail.
@@ -19,33 +29,34 @@ func Protobuf(t reflect.Type, data []byte) error {
 	for len(data) > 0 {
 		tag, rest, ok := varint(data)
 		length := uint64(0)
-		switch tag & 7 { // the wire type
-		case 0: // varint
+		wireType := tag & 7
+		switch wireType {
+		case wireVarint:
 			if ok {
 				_, rest, ok = varint(rest)
 			}
-		case 1: // fixed 64 bits
+		case wireFixed64:
 			length = 8
-		case 2: // length-delimited: a string or a nested message
+		case wireBytes:
 			if ok {
 				length, rest, ok = varint(rest)
 			}
-		case 3, 4: // start and end of a group
-		case 5: // fixed 32 bits
+		case wireStartGroup, wireEndGroup:
+		case wireFixed32:
 			length = 4
 		default:
 			ok = false
 		}
 		ok = ok && length <= uint64(len(rest))
 		inMapOfMessages := t.Kind() == reflect.Map && messageType(t.Elem()) != nil
-		if inMapOfMessages && (!ok || tag&7 != 2) {
+		if inMapOfMessages && (!ok || wireType != wireBytes) {
 			return errMapEntry
 		} else if !ok {
-			return nil
+			return nil // Kubernetes' decoder reports the error
 		}
 		value, number := rest[:length], int32(tag>>3)
 		data = rest[length:]
-		if tag&7 != 2 {
+		if wireType != wireBytes {
 			continue
 		}
 		if t == quantityType {
@@ -77,7 +88,7 @@ func fieldsOf(t reflect.Type) map[int32]reflect.Type {
 	}
 	for i := 0; t.Kind() == reflect.Struct && i < t.NumField(); i++ {
 		f := t.Field(i)
-		if parts := strings.Split(f.Tag.Get("protobuf"), ","); len(parts) > 1 {
+		if parts := strings.Split(f.Tag.Get("protobuf"), ","); len(parts) > 1 { // such as "bytes,1,opt,name=metadata"
 			if number, err := strconv.ParseInt(parts[1], 10, 32); err == nil {
 				fields[int32(number)] = messageType(f.Type)
 			}

@@ -83,7 +83,7 @@ func suspicious(text []byte) bool {
 			continue
 		case c == 'e' || c == 'E':
 			exponent = 0
-		case (c == '+' || c == '-') && exponent == 0:
+		case (c == '+' || c == '-') && exponent == 0: // the exponent's sign
 		case c == '\\' && i+1 < len(text) && text[i+1] == 'u':
 			return true
 		default:
@@ -117,7 +117,8 @@ func JSON(t reflect.Type, text []byte) error {
 // walk reads one value of type t and checks its quantities. Like the decoder, it visits duplicate keys. path is
 // the location of an error.
 func walk(d *json.Decoder, t reflect.Type) (path string, err error) {
-	if t = deref(t); t == nil {
+	t = deref(t)
+	if t == nil { // an unknown field: skip its value
 		return "", d.Decode(new(json.RawMessage))
 	}
 	token, err := d.Token()
@@ -159,7 +160,8 @@ func deref(t reflect.Type) reflect.Type {
 
 // childType returns the element type of t, or the type of its field with that JSON name, or nil.
 func childType(t reflect.Type, name string) reflect.Type {
-	switch t = deref(t); t.Kind() {
+	t = deref(t)
+	switch t.Kind() {
 	case reflect.Map, reflect.Slice, reflect.Array:
 		return t.Elem()
 	case reflect.Struct:
@@ -172,7 +174,7 @@ func childType(t reflect.Type, name string) reflect.Type {
 			if key == name && key != "" {
 				return f.Type
 			}
-			if key == "" {
+			if key == "" { // an inlined struct
 				if inner := childType(f.Type, name); inner != nil {
 					return inner
 				}

@@ -87,8 +87,11 @@ func RequestOf(m *corev1.ConfigMap) *Request {
 func ReportOf(m *corev1.ConfigMap) *Report { return read[Report](m, ReportKey) }
 
 func read[T any](m *corev1.ConfigMap, key string) *T {
+	if m == nil {
+		return nil
+	}
 	var value T
-	if m == nil || json.Unmarshal([]byte(m.Data[key]), &value) != nil {
+	if err := json.Unmarshal([]byte(m.Data[key]), &value); err != nil {
 		return nil
 	}
 	return &value

@@ -47,8 +47,12 @@ type Rollback struct {
 
 // RollbackOf returns the rollback in o's annotations, or nil if there is no valid one.
 func RollbackOf(o metav1.Object) *Rollback {
+	text := o.GetAnnotations()[RolledBackAnnotation]
+	if text == "" {
+		return nil
+	}
 	var r Rollback
-	if text := o.GetAnnotations()[RolledBackAnnotation]; text == "" || json.Unmarshal([]byte(text), &r) != nil {
+	if err := json.Unmarshal([]byte(text), &r); err != nil {
 		return nil
 	}
 	return &r
