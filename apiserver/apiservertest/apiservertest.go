@@ -145,7 +145,10 @@ func startControl(t TB, streams apiserver.Streams, run []guests.Guest, options [
 		if _, ok := s.Journal.Hub().Get(last); ok {
 			return s
 		}
-		_, _, _ = cursor.Next(1) // discard the change; only the notification matters
+		// The cursor notifies only after a read that found no change.
+		if changes, _, _ := cursor.Next(1); len(changes) > 0 {
+			continue
+		}
 		select {
 		case <-changed:
 		case <-deadline:
