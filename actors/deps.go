@@ -119,7 +119,7 @@ type ControlDeps struct {
 	Signer   func() *pki.Authority                  // issues users' certificates; nil: there is no CA
 	Disks    persistentvolumes.Disks                // calls the nodes' disk services; nil: no local volumes
 
-	StateBackups   persistentvolumes.StateBackups // these need Disks
+	StateBackups   persistentvolumes.StateBackups // scheduled backups of the cluster state; they need Disks
 	NodeLeases     bool                           // each node gets a Lease in kube-node-lease
 	NoLoadBalancer bool                           // LoadBalancer Services are left to other controllers
 
@@ -129,10 +129,10 @@ type ControlDeps struct {
 	Leadership *heartbeats.Leadership // lets a leader with a network fault step down
 
 	// These go through the API server. Tests without one leave them empty.
-	Admit  reconcile.Admit // runs admission for the pods that actors create
-	Logs   rollouts.Logs   // reads a failed container's output for the report of a rollback
-	Evict  rebalance.Evict // stops the pods that the rebalancer has replaced
-	Guests []guests.Guest
+	Admit  reconcile.Admit                                         // runs admission for the pods that actors create
+	Logs   rollouts.Logs                                           // reads a failed container's output for the report of a rollback
+	Evict  rebalance.Evict                                         // stops the pods that the rebalancer has replaced
+	Guests []guests.Guest                                          // the embedded Kubernetes controllers
 	Client func(life context.Context, account string) *rest.Config // of the guests
 }
 

@@ -33,7 +33,10 @@ func (d NodeDeps) serviceEnv(f clusternet.Family) ruleset.Env {
 		CNI: d.CNI, OtherProxy: d.NoServiceRules,
 	}
 	if f == clusternet.IPv4 {
-		env.Public, env.Private, env.DNS, env.Localhost = d.Public, d.Private, d.DNSListener, d.LocalhostNodePorts
+		env.Public = d.Public
+		env.Private = d.Private
+		env.DNS = d.DNSListener
+		env.Localhost = d.LocalhostNodePorts
 	}
 	return env
 }

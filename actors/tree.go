@@ -156,6 +156,9 @@ func control(d ControlDeps, more ...supervise.Node) supervise.Node {
 
 // Node is the node tree, which runs this node's pods, volumes and network.
 func Node(d NodeDeps, features ...supervise.Node) supervise.Node {
+	containerWorker := containerworker.New(d.containerWorkerConfig())
+	prober := probe.New(d.probeConfig())
+	podWorker := podworker.New(d.podWorkerConfig(containerWorker, prober))
 	children := []supervise.Node{
 		supervise.Leaf("images", "pulls and garbage-collects images", images.New(d.imagesConfig())),
 		supervise.Leaf("volumes", "mounts and unmounts pod volumes", volumes.New(volumes.Config{Kernel: d.Kernel, Port: d.Volumes})),
@@ -168,7 +171,7 @@ func Node(d NodeDeps, features ...supervise.Node) supervise.Node {
 		supervise.Leaf("resolver", "maintains the cluster DNS records", resolver.New(d.resolverConfig())),
 		supervise.Leaf("policies", "enforces NetworkPolicies", policies.New(d.policiesConfig())),
 		supervise.Family("proxy", "maintains the nftables rules for Services", FamilyBudget, proxy.New(d.proxyConfig())),
-		supervise.Family("pods", "runs a worker for each pod on this node", FamilyBudget, nodepods.New(d.podsConfig(podworker.New(d.podWorkerConfig(containerworker.New(d.containerWorkerConfig()), probe.New(d.probeConfig())))))),
+		supervise.Family("pods", "runs a worker for each pod on this node", FamilyBudget, nodepods.New(d.podsConfig(podWorker))),
 	}
 	children = slices.Insert(children, len(children)-1, features...) // before the pods, whose workers call the hooks
 	if d.History != nil {
@@ -193,6 +196,7 @@ func Cluster(d ClusterDeps) supervise.Node {
 }
 
 // Family declares one actor per object of a resource. route maps a change of the resources in also to the objects that it affects.
+// why describes the actors' job in "troupe actors".
 func (d ControlDeps) Family(resource, why string, also []string, route family.Route, child func(api.Key) actor.Producer) supervise.Node {
 	return d.familyOf(family.Config{Resource: resource, Why: why, Also: also, Route: route, Child: child})
 }

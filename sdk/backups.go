@@ -56,7 +56,7 @@ func (c *Client) VolumeBackups(ctx context.Context, namespace, claim, repository
 		if err != nil && !noVolume {
 			return BackupList{}, err
 		}
-		repository = volume.status.Repository()
+		repository = volume.status.Repository() // without a volume, the default repository
 	}
 	items, err := c.backupsAt(ctx, repository, namespace+"/"+claim)
 	return BackupList{Repository: repository, Items: items}, err
@@ -129,7 +129,7 @@ func (c *Client) RestoreVolume(ctx context.Context, namespace, claim string, o R
 	case len(matches) > 1 && o.Backup != "":
 		return nil, badRequestf("%d backup IDs of PVC %s start with %s: specify a longer prefix", len(matches), source, o.Backup)
 	}
-	backup := matches[len(matches)-1]
+	backup := matches[len(matches)-1] // the newest
 	volume, err := c.ensureVolume(ctx, newClaim(namespace, claim, o.StorageClass, backup.Size), o.Node)
 	if err != nil {
 		return nil, err
@@ -138,6 +138,8 @@ func (c *Client) RestoreVolume(ctx context.Context, namespace, claim string, o R
 	if err != nil {
 		return nil, err
 	}
-	result.Backup, result.AsOf, result.Bytes = backup.Id, backup.Moment.AsTime(), backup.Bytes
+	result.Backup = backup.Id
+	result.AsOf = backup.Moment.AsTime()
+	result.Bytes = backup.Bytes
 	return result, nil
 }

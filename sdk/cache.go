@@ -55,7 +55,7 @@ type Cache[T Object] struct {
 	source  resumableWatch[T]
 	indexes map[string]func(T) []string
 	synced  chan struct{}
-	ended   chan struct{}
+	ended   chan struct{} // closed when Run returns
 
 	// handlersMu is held while a change is applied and delivered, and while a handler is added.
 	handlersMu sync.Mutex

@@ -82,7 +82,8 @@ func encode(o runtime.Object, kind schema.GroupVersionKind) ([]byte, error) {
 	}
 	u := runtime.Unknown{TypeMeta: runtime.TypeMeta{APIVersion: kind.GroupVersion().String(), Kind: kind.Kind}, Raw: raw}
 	data, err := u.Marshal()
-	return append([]byte("k8s\x00"), data...), err
+	const magic = "k8s\x00" // begins every envelope
+	return append([]byte(magic), data...), err
 }
 
 func decode(data []byte, into runtime.Object) error {
@@ -159,7 +160,8 @@ func writeIdempotently[A any](ctx context.Context, c *Client, operation string, 
 		}
 		if !maybeApplied {
 			maybeApplied = true
-			defer time.AfterFunc(outcomeTimeout, cancel).Stop()
+			giveUp := time.AfterFunc(outcomeTimeout, cancel)
+			defer giveUp.Stop()
 		}
 		select {
 		case <-retryCtx.Done():

@@ -179,7 +179,7 @@ func (c *Client) RestoreSealedSnapshot(ctx context.Context, r io.Reader, sealKey
 			if err := upload.Send(&messages.SnapshotPart{Data: part[:n], SealKeys: sealKeys}); err != nil {
 				break // the response carries the server's error
 			}
-			sealKeys = nil
+			sealKeys = nil // only the first part carries the keys
 		}
 		if errors.Is(err, io.EOF) {
 			break

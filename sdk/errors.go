@@ -196,11 +196,13 @@ var statusOfCode = map[codes.Code]metav1.Status{
 // specific error if the call was sent.
 func (c *Client) unavailable(cause error, message string) error {
 	err := fmt.Errorf("%w at %s: %s", ErrNoAgent, c.target, message)
-	switch f, ok := errors.AsType[*callFailure](cause); {
-	case !ok || f.stage == notSent:
-	case f.stage == rejected:
+	failure, ok := errors.AsType[*callFailure](cause)
+	switch {
+	case !ok || failure.stage == notSent:
+		return err
+	case failure.stage == rejected:
 		return classified{fmt.Errorf("%w: %s", ErrNoAgent, message), ErrUnavailable}
-	case !f.isQuery():
+	case !failure.isQuery():
 		return classified{err, ErrOutcomeUnknown}
 	}
 	return err

@@ -100,7 +100,7 @@ func (s *execSession) connect() error {
 		ReadBufferSize:   execBufferSize,
 		WriteBufferSize:  2 * execBufferSize, // the server cannot read a message that is split into frames
 	}
-	connected := false
+	connected := false // from then on, the request may have reached the agent
 	ctx := httptrace.WithClientTrace(s.stream.ctx, &httptrace.ClientTrace{
 		GotConn:          func(httptrace.GotConnInfo) { connected = true },
 		TLSHandshakeDone: func(_ tls.ConnectionState, err error) { connected = err == nil },

@@ -54,8 +54,10 @@ func (f *callFailure) isQuery() bool {
 
 // blamesServer reports whether later calls should prefer another server.
 func (f *callFailure) blamesServer() bool {
-	nodeLevel := slices.Contains(nodeServices, path.Base(path.Dir(f.method)))
+	service := path.Base(path.Dir(f.method))
+	nodeLevel := slices.Contains(nodeServices, service)
 	if f.status.Code() == codes.DeadlineExceeded {
+		// A slow node or a long stream can exceed a deadline even if the server is healthy.
 		return f.stage == notSent || !nodeLevel && f.stage != interrupted
 	}
 	return !nodeLevel || f.stage == notSent || f.stage == noResponse
@@ -136,9 +138,9 @@ func (p *serverPool) NewStream(ctx context.Context, d *grpc.StreamDesc, method s
 type observedStream struct {
 	grpc.ClientStream
 	pool     *serverPool
-	index    int
+	index    int // of the stream's server in pool.servers
 	method   string
-	received bool
+	received bool // at least one message has arrived
 }
 
 // RecvMsg implements [grpc.ClientStream].

@@ -49,19 +49,24 @@ func (o Objects[T]) checkKeyReuse(ctx context.Context, readVersion string, resul
 	// A result that is newer than the version that Modify read comes from this call. Any other result may
 	// be the replayed response to an earlier call.
 	order, err := resourceversion.CompareResourceVersion(result.GetResourceVersion(), readVersion)
-	if wrote := err == nil && order > 0; wrote || idOf(ctx) == "" {
+	wrote := err == nil && order > 0
+	if wrote || idOf(ctx) == "" {
 		return nil
 	}
 	apply := func(object T) (_ T, changed bool) {
 		edited := object.DeepCopyObject().(T)
-		return edited, change(edited) == nil && !equality.Semantic.DeepEqual(edited, object)
+		if change(edited) != nil {
+			return edited, false
+		}
+		return edited, !equality.Semantic.DeepEqual(edited, object)
 	}
 	once, changed := apply(result)
 	if !changed {
 		return nil
 	}
 	_, cumulative := apply(once) // like an increment, it has an effect each time
-	if order == 0 {              // defaults or admission may have reverted the change
+	if order == 0 {
+		// The version is unchanged. A dry run with a new key shows whether defaults or admission revert the change.
 		admitted, err := o.Update(WithID(ctx, ""), once, metav1.UpdateOptions{DryRun: []string{metav1.DryRunAll}})
 		if err == nil {
 			admitted.SetManagedFields(result.GetManagedFields())

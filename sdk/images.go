@@ -82,7 +82,8 @@ func (w *layerWriter) Write(b []byte) (written int, err error) {
 	for written < len(b) && err == nil {
 		n := min(len(b)-written, partSize-len(w.part))
 		w.part = append(w.part, b[written:written+n]...)
-		if written += n; len(w.part) == partSize {
+		written += n
+		if len(w.part) == partSize {
 			err = w.flush()
 		}
 	}

@@ -34,7 +34,8 @@ func (i impersonation) attach(ctx context.Context) context.Context {
 
 func (i impersonation) unary(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
 	err := invoke(i.attach(ctx), impersonatedPrefix+method, request, reply, conn, options...)
-	if s := status.Convert(err); s.Code() == codes.Unimplemented && strings.Contains(s.Message(), impersonatedPrefix[1:]) {
+	s := status.Convert(err)
+	if s.Code() == codes.Unimplemented && strings.Contains(s.Message(), strings.TrimPrefix(impersonatedPrefix, "/")) {
 		return status.Error(codes.FailedPrecondition, "the server's version of Troupe does not support impersonation for this command: upgrade it")
 	}
 	return err

@@ -55,10 +55,11 @@ func verifyServer(chain []*x509.Certificate, host, caFile string) error {
 		return err
 	}
 	options := x509.VerifyOptions{DNSName: host, Roots: roots, Intermediates: x509.NewCertPool()}
-	for _, certificate := range chain[1:] {
+	leaf, intermediates := chain[0], chain[1:]
+	for _, certificate := range intermediates {
 		options.Intermediates.AddCert(certificate)
 	}
-	_, err = chain[0].Verify(options)
+	_, err = leaf.Verify(options)
 	return err
 }
 

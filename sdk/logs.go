@@ -34,7 +34,7 @@ func (c *Client) Logs(ctx context.Context, namespace, pod string, o corev1.PodLo
 	request := &http.Request{Method: http.MethodGet, URL: stream.url("http"), Header: stream.header}
 	response, err := transport.RoundTrip(request.WithContext(stream.ctx))
 	if err != nil {
-		defer stream.close()
+		defer stream.close() // deferred, because closing first would hide err behind a canceled context
 		return nil, stream.interrupted(err)
 	}
 	log := &logReader{stream: stream, body: response.Body}

@@ -48,7 +48,7 @@ func For[T Object](c *Client) Objects[T] {
 		o.err = fmt.Errorf("sdk.For[%s]: %w", reflect.TypeFor[T](), errUnknownToThisSDK)
 		return o
 	}
-	o.kind = kinds[0]
+	o.kind = kinds[0] // a built-in Go type has one kind
 	return o
 }
 
@@ -187,7 +187,8 @@ func (o Objects[T]) put(ctx context.Context, name, subresource string, data, opt
 // It returns the first result, or [ErrConflict] if change sets fields to other values. A
 // cumulative change, such as an increment, always counts as a repeat and causes a warning.
 func (o Objects[T]) Modify(ctx context.Context, name string, change func(T) error) (modified T, err error) {
-	version, conflict := "", error(nil)
+	var version string // the resource version that the last attempt read
+	var conflict error // the error of the last attempt
 	for {
 		object, err := o.Get(ctx, name, metav1.GetOptions{})
 		if err != nil {
@@ -444,7 +445,7 @@ func (o Objects[T]) All(ctx context.Context, options metav1.ListOptions) iter.Se
 		options.Limit = pageSize
 	}
 	return func(yield func(T, error) bool) {
-		options := options
+		options := options // a copy, so that each iteration starts at the first page
 		for {
 			l, err := o.List(ctx, options)
 			if err != nil {

@@ -32,9 +32,9 @@ type podStream struct {
 
 	conn atomic.Pointer[net.Conn] // nil until dial has succeeded
 
-	ctx   context.Context // closes the connection when it ends
-	abort context.CancelCauseFunc
-	close func()
+	ctx   context.Context         // closes the connection when it ends
+	abort context.CancelCauseFunc // cancels ctx with the error to report
+	close func()                  // cancels ctx when the request is done
 }
 
 // newPodStream does not connect yet. The caller must close the result.
@@ -122,6 +122,7 @@ func responseError(response *http.Response) error {
 	body, _ := io.ReadAll(io.LimitReader(response.Body, 64<<10)) // without a body, the status code is enough
 	var status metav1.Status
 	if json.Unmarshal(body, &status) != nil || status.Status != metav1.StatusFailure {
+		// The body is not a Status, so derive one from the HTTP status code alone.
 		status = apierrors.NewGenericServerResponse(response.StatusCode, http.MethodGet, schema.GroupResource{}, "", "", 0, false).Status()
 		status.Message = response.Status + ": " + strings.TrimSpace(string(body))
 	}

@@ -112,8 +112,8 @@ func Dial(socket string) (*Client, error) {
 }
 
 // dial returns a client for a single endpoint.
-func dial(where string, call dialFunc, trust credentials.TransportCredentials, options ...grpc.DialOption) (*Client, error) {
-	return dialServers(where, []dialFunc{call}, trust, options...)
+func dial(target string, server dialFunc, creds credentials.TransportCredentials, options ...grpc.DialOption) (*Client, error) {
+	return dialServers(target, []dialFunc{server}, creds, options...)
 }
 
 // dialServers returns a client that fails over between servers.
@@ -132,8 +132,11 @@ func dialServers(target string, servers []dialFunc, creds credentials.TransportC
 		return nil, fmt.Errorf("agent at %q: %w", target, err)
 	}
 	c := &Client{target: target, dialRaw: conn.dial}
-	c.conn, c.agent, c.objects = conn, messages.NewAgentClient(conn), messages.NewObjectsClient(conn)
-	c.usages, c.disks = messages.NewUsagesClient(conn), messages.NewDisksClient(conn)
+	c.conn = conn
+	c.agent = messages.NewAgentClient(conn)
+	c.objects = messages.NewObjectsClient(conn)
+	c.usages = messages.NewUsagesClient(conn)
+	c.disks = messages.NewDisksClient(conn)
 	c.upgrades = messages.NewUpgradesClient(conn)
 	return c, nil
 }
@@ -145,8 +148,10 @@ func dialServers(target string, servers []dialFunc, creds credentials.TransportC
 func (c *Client) On(node string) *Client {
 	on := *c
 	routed := nodeRoutedConn{c.conn, node}
-	on.agent, on.usages = messages.NewAgentClient(routed), messages.NewUsagesClient(routed)
-	on.disks, on.upgrades = messages.NewDisksClient(routed), messages.NewUpgradesClient(routed)
+	on.agent = messages.NewAgentClient(routed)
+	on.usages = messages.NewUsagesClient(routed)
+	on.disks = messages.NewDisksClient(routed)
+	on.upgrades = messages.NewUpgradesClient(routed)
 	return &on
 }
 

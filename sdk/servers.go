@@ -50,6 +50,7 @@ func newServerPool(dialers []dialFunc, options []grpc.DialOption) (*serverPool, 
 	for _, dial := range dialers {
 		s := &serverConn{dial: dial}
 		var err error
+		// The target is a placeholder: dial chooses the address.
 		s.ClientConn, err = grpc.NewClient("passthrough:///troupe", append([]grpc.DialOption{
 			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }),
 			grpc.WithChainUnaryInterceptor(s.unary),
@@ -91,10 +92,12 @@ func (p *serverPool) pick(ctx context.Context) int {
 	if n == 1 || p.servers[current].GetState() == connectivity.Ready {
 		return current
 	}
-	picked, err := firstSuccess(ctx, n, func(ctx context.Context, i int) (int, error) {
+	connect := func(ctx context.Context, i int) (int, error) {
 		index := (current + i) % n
 		return index, p.servers[index].connect(ctx)
-	}, func(int) {})
+	}
+	keepOpen := func(int) {} // a connection that succeeds late stays in the pool
+	picked, err := firstSuccess(ctx, n, connect, keepOpen)
 	if err != nil {
 		return current
 	}
@@ -180,7 +183,7 @@ func (s *serverConn) reconnect(ctx context.Context, err error, p *peer.Peer) boo
 	if err != nil {
 		return false
 	}
-	conn.Close()
+	conn.Close() // only a test of reachability
 	s.ResetConnectBackoff()
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout) // the handshake can still fail
 	defer cancel()

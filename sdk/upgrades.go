@@ -31,11 +31,13 @@ func (c *Client) StageRelease(ctx context.Context, archive io.Reader, checksum s
 			return nil, readErr
 		}
 		// The cause of a failed Send comes with the response.
-		if upload.Send(&messages.ReleasePart{Data: part[:n], Archive: checksum}) != nil || readErr != nil {
+		sendErr := upload.Send(&messages.ReleasePart{Data: part[:n], Archive: checksum})
+		atEOF := readErr != nil
+		if sendErr != nil || atEOF {
 			i, err := upload.CloseAndRecv()
 			return i, c.translateError(ctx, err)
 		}
-		checksum = ""
+		checksum = "" // only the first part carries it
 	}
 }
 

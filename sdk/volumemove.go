@@ -62,7 +62,8 @@ func (c *Client) runForVolumeGroup(ctx context.Context, namespace, claim string,
 			result, failure := c.runVolumeRequest(ctx, volume.PersistentVolume, r)
 			mu.Lock()
 			defer mu.Unlock()
-			if err = errors.Join(err, failure); failure == nil {
+			err = errors.Join(err, failure)
+			if failure == nil {
 				results = append(results, result)
 				if onResult != nil {
 					onResult(result)
@@ -85,8 +86,9 @@ func (c *Client) volumeGroup(ctx context.Context, namespace, claim string) ([]ma
 	if err != nil {
 		return nil, err
 	}
-	group, seen := []managedVolume{first}, map[string]bool{claim: true}
-	for i := 0; i < len(group); i++ {
+	group := []managedVolume{first}
+	seen := map[string]bool{claim: true}
+	for i := 0; i < len(group); i++ { // group grows during the loop
 		for _, name := range mountedWith[group[i].Spec.ClaimRef.Name] {
 			if seen[name] {
 				continue
@@ -94,6 +96,7 @@ func (c *Client) volumeGroup(ctx context.Context, namespace, claim string) ([]ma
 			seen[name] = true
 			switch other, err := c.volumeOf(ctx, namespace, name); {
 			case errors.Is(err, ErrNotFound), errors.Is(err, ErrVolumeNotManaged), errors.Is(err, ErrForbidden):
+			// Such a PVC stays where it is.
 			case err != nil: // moving only a part would leave the pod unschedulable
 				return nil, err
 			case other.status.Node == first.status.Node:

@@ -129,7 +129,8 @@ func (c *Client) runVolumeRequest(ctx context.Context, volume *corev1.Persistent
 // It polls, so that the user needs no permission to watch PersistentVolumes.
 func (c *Client) awaitVolumeRequest(ctx context.Context, volume, id string) (s persistent.Status, err error) {
 	lastRead := time.Now()
-	err = wait.PollUntilContextCancel(ctx, volumePollInterval, false, func(ctx context.Context) (bool, error) {
+	const immediate = false
+	err = wait.PollUntilContextCancel(ctx, volumePollInterval, immediate, func(ctx context.Context) (bool, error) {
 		pv, err := c.pvs().Get(ctx, volume, metav1.GetOptions{})
 		if err != nil {
 			permanent := errors.Is(err, ErrNotFound) || errors.Is(err, ErrClosed)

@@ -39,11 +39,13 @@ func (c *Client) ImportVolume(ctx context.Context, namespace, claim string, arch
 	target := &volumedata.VolumeTarget{Claim: &volumedata.ClaimName{Namespace: namespace, Name: claim}, Node: o.Node, Replace: o.Replace, DryRun: o.DryRun}
 	_ = stream.Send(&volumedata.ImportPart{Part: &volumedata.ImportPart_Volume{Volume: target}}) // Recv returns the reason
 	// Flow control: the server grants credit, and each unit allows one more message.
-	credit, readErr := make(chan struct{}, volumedata.Window), make(chan error, 1)
+	credit := make(chan struct{}, volumedata.Window)
+	readErr := make(chan error, 1)
 	go func() {
 		if err := sendArchive(callCtx, stream, archive, credit); err != nil {
 			readErr <- err
-			_ = stream.CloseSend() // without the end message. The server responds once it has released the volume.
+			// Close without the end message, which aborts the import. The server responds once it has released the volume.
+			_ = stream.CloseSend()
 		}
 	}()
 	for {
@@ -56,7 +58,8 @@ func (c *Client) ImportVolume(ctx context.Context, namespace, claim string, arch
 		case step.Result != nil:
 			return step.Result, nil
 		}
-		for range min(int(step.Credit), cap(credit)-len(credit)) {
+		free := cap(credit) - len(credit) // never block on excess credit
+		for range min(int(step.Credit), free) {
 			credit <- struct{}{}
 		}
 	}
@@ -65,16 +68,20 @@ func (c *Client) ImportVolume(ctx context.Context, namespace, claim string, arch
 // sendArchive sends one part per unit of credit, and then the end message. It returns only errors
 // from reading archive.
 func sendArchive(ctx context.Context, stream grpc.BidiStreamingClient[volumedata.ImportPart, volumedata.ImportStep], archive io.Reader, credit <-chan struct{}) error {
-	for ended := false; ; {
+	ended := false
+	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-credit:
 		}
-		data, n := make([]byte, volumedata.PartSize), 0
+		data := make([]byte, volumedata.PartSize)
+		n := 0
 		for n < len(data) && !ended { // io.ReadFull would hide the io.ErrUnexpectedEOF of a decompressor
 			read, err := archive.Read(data[n:])
-			if n, ended = n+read, err == io.EOF; err != nil && !ended {
+			n += read
+			ended = err == io.EOF
+			if err != nil && !ended {
 				return err
 			}
 		}
@@ -82,7 +89,8 @@ func sendArchive(ctx context.Context, stream grpc.BidiStreamingClient[volumedata
 		if n == 0 {
 			part.Part = &volumedata.ImportPart_End{End: true}
 		}
-		if failed := stream.Send(part) != nil; failed || n == 0 { // Recv returns the reason
+		failed := stream.Send(part) != nil
+		if failed || n == 0 { // Recv returns the reason
 			return nil
 		}
 	}
@@ -123,7 +131,8 @@ func (c *Client) ExportVolume(ctx context.Context, namespace, claim string) (*Vo
 func (e *VolumeExport) receive() error {
 	part, err := e.stream.Recv()
 	if err == nil {
-		e.unread, e.Bytes = part.Data, max(e.Bytes, part.Bytes)
+		e.unread = part.Data
+		e.Bytes = max(e.Bytes, part.Bytes)
 		warn(e.ctx, part.Warnings)
 	}
 	return err

@@ -50,7 +50,8 @@ func (o Objects[T]) WaitCondition(ctx context.Context, name, conditionType strin
 func (o Objects[T]) WaitDeleted(ctx context.Context, name string) error {
 	var first types.UID
 	_, err := o.waitFor(ctx, name, func(object T, exists bool) (string, error) {
-		if !exists || first != "" && object.GetUID() != first {
+		replaced := exists && first != "" && object.GetUID() != first
+		if !exists || replaced {
 			return "", nil
 		}
 		first = object.GetUID()
@@ -65,6 +66,7 @@ func (o Objects[T]) WaitDeleted(ctx context.Context, name string) error {
 const objectMissing = "the object does not exist"
 
 // waitFor passes each state of an object to check, until check reports no obstacle or fails.
+// An obstacle is a text that says why the wait must continue. The last one appears in a timeout's error.
 func (o Objects[T]) waitFor(ctx context.Context, name string, check func(object T, exists bool) (obstacle string, err error)) (T, error) {
 	var none T
 	if name == "" {
@@ -110,7 +112,7 @@ func (o Objects[T]) followObject(ctx context.Context, name string, yield func(ob
 		}
 		for event, err := range o.Watch(ctx, metav1.ListOptions{FieldSelector: byName, ResourceVersion: list.Version}) {
 			if errors.Is(err, ErrGone) {
-				break
+				break // list again
 			}
 			if err != nil || !yield(event.Object, event.Type != watch.Deleted) {
 				return err

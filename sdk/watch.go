@@ -52,7 +52,9 @@ func (o Objects[T]) Watch(ctx context.Context, options metav1.ListOptions) iter.
 			// Not a deadline, which gRPC would pass on: the server could then end the stream first.
 			var expire context.CancelCauseFunc
 			ctx, expire = context.WithCancelCause(ctx)
-			defer time.AfterFunc(time.Duration(min(*seconds, math.MaxInt32))*time.Second, func() { expire(errWatchTimeout) }).Stop()
+			timeout := time.Duration(min(*seconds, math.MaxInt32)) * time.Second // capped against overflow
+			timer := time.AfterFunc(timeout, func() { expire(errWatchTimeout) })
+			defer timer.Stop()
 		}
 		w.options.TimeoutSeconds = nil
 		for {
@@ -107,10 +109,13 @@ func (w *resumableWatch[T]) normalizeVersion() {
 func (w *resumableWatch[T]) open(ctx context.Context) (*stream[T], error) {
 	options := w.options
 	options.AllowWatchBookmarks = true
-	options.ResourceVersion, options.ResourceVersionMatch, options.SendInitialEvents = w.version, "", nil
+	options.ResourceVersion = w.version
+	options.ResourceVersionMatch = ""
+	options.SendInitialEvents = nil
 	if w.version == "" {
 		yes := true
-		options.SendInitialEvents, options.ResourceVersionMatch = &yes, metav1.ResourceVersionMatchNotOlderThan
+		options.SendInitialEvents = &yes
+		options.ResourceVersionMatch = metav1.ResourceVersionMatchNotOlderThan
 	}
 	s, err := w.objects.open(ctx, options)
 	if err == nil {
@@ -233,7 +238,8 @@ func (s *stream[T]) receiveInitial() error {
 		if err != nil {
 			return err
 		}
-		if s.initial = append(s.initial, e); isInitialEventsEnd(e) {
+		s.initial = append(s.initial, e)
+		if isInitialEventsEnd(e) {
 			return nil
 		}
 	}
@@ -268,7 +274,8 @@ func (s *stream[T]) next() (Event[T], error) {
 		return Event[T]{}, s.ctx.Err()
 	case len(s.initial) > 0:
 		e := s.initial[0]
-		s.initial[0], s.initial = Event[T]{}, s.initial[1:]
+		s.initial[0] = Event[T]{} // lets the object be garbage collected
+		s.initial = s.initial[1:]
 		return e, nil
 	}
 	e, err := s.receive()
@@ -289,7 +296,8 @@ func (s *stream[T]) receive() (Event[T], error) {
 	if !ok {
 		return Event[T]{}, s.endErr
 	}
-	if s.uncredited++; s.uncredited == watchWindow/2 {
+	s.uncredited++
+	if s.uncredited == watchWindow/2 {
 		// read reports connection errors.
 		_ = s.call.Send(&messages.WatchObjects{More: s.uncredited})
 		s.uncredited = 0

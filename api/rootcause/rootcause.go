@@ -26,6 +26,7 @@ func explains(cause, parent *messages.Reason) bool {
 	if (parent.Resource == "persistentvolumeclaims" || parent.Resource == "pods") && cause.Resource == "nodes" {
 		return false // the parent's text names the node, and also how to recover
 	}
+	// For both Severity and State, a higher value is worse.
 	return cause.Code != Hidden && cause.Severity >= parent.Severity && cause.State >= parent.State
 }
 
@@ -54,11 +55,13 @@ func SplitOutput(r *messages.Reason) (text string, output []string) {
 	if len(r.Output) < 2 {
 		return r.Text, nil
 	}
+	// The text quotes the last log line, which r.Output would repeat.
 	isLastLine := func(p *messages.TextPart) bool {
 		return phrase.IsLog(p) && strings.HasPrefix(p.Text, phrase.OutputPrefix)
 	}
 	if i := slices.IndexFunc(r.Parts, isLastLine); i >= 0 {
-		return phrase.FromParts(slices.Delete(slices.Clone(r.Parts), i, i+1)...).String(), r.Output
+		otherParts := slices.Delete(slices.Clone(r.Parts), i, i+1)
+		return phrase.FromParts(otherParts...).String(), r.Output
 	}
 	return r.Text, r.Output
 }

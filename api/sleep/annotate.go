@@ -10,12 +10,15 @@ import (
 // Annotate returns the change that gives an annotation of o a value, or none if it has that value.
 // An empty value removes the annotation.
 func Annotate(o api.Object, name, value string) []command.Change {
-	if was, ok := o.GetAnnotations()[name]; was == value && ok == (value != "") {
+	current, present := o.GetAnnotations()[name]
+	wantPresent := value != ""
+	if current == value && present == wantPresent {
 		return nil
 	}
 	annotations := map[string]string{}
 	maps.Copy(annotations, o.GetAnnotations())
-	if annotations[name] = value; value == "" {
+	annotations[name] = value
+	if value == "" {
 		delete(annotations, name)
 	}
 	updated := api.Shallow(o)

@@ -86,7 +86,7 @@ const (
 // Service has nothing to do with scale to zero.
 type Marker struct {
 	Phase Phase
-	After time.Duration
+	After time.Duration // the idle period; see [AfterAnnotation]
 }
 
 // MarkerOf returns the zero value for a Service without a valid marker.
@@ -96,7 +96,9 @@ func MarkerOf(s *corev1.Service) Marker {
 		return Marker{}
 	}
 	phase, after, _ := strings.Cut(text, " ")
-	if m := (Marker{Phase(phase), parseAfter(after)}); m.After > 0 && (m.Phase == Awake || m.Stopped()) {
+	m := Marker{Phase: Phase(phase), After: parseAfter(after)}
+	knownPhase := m.Phase == Awake || m.Stopped()
+	if m.After > 0 && knownPhase {
 		return m
 	}
 	return Marker{}

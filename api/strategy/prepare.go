@@ -40,7 +40,8 @@ func Prepare(o api.Object) (api.Object, error) {
 	if err != nil {
 		return nil, fmt.Errorf("prepare %s: %w", api.KeyOf(o), err)
 	}
-	ctx := genericapirequest.WithRequestInfo(genericapirequest.WithNamespace(context.Background(), o.GetNamespace()), &genericapirequest.RequestInfo{
+	ctx := genericapirequest.WithNamespace(context.Background(), o.GetNamespace())
+	ctx = genericapirequest.WithRequestInfo(ctx, &genericapirequest.RequestInfo{
 		APIGroup: kind.Group, APIVersion: kind.Version, Resource: kind.Resource, Namespace: o.GetNamespace(),
 	}) // some validations read the RequestInfo
 	strategy.PrepareForCreate(ctx, internal)
@@ -77,7 +78,8 @@ func PodFromTemplate(namespace string, t *corev1.PodTemplateSpec, owner *metav1.
 	if owner != nil {
 		p.OwnerReferences = []metav1.OwnerReference{*owner}
 		p.Name, p.GenerateName = "", owner.Name+"-"
-		if len(validation.ValidatePodName(p.GenerateName, true)) > 0 {
+		const isPrefix = true
+		if len(validation.ValidatePodName(p.GenerateName, isPrefix)) > 0 {
 			p.GenerateName = owner.Name // the dash would make the name too long or invalid
 		}
 	}

@@ -31,6 +31,7 @@ type ClusterNetworkSpec struct {
 // Options returns the options of a valid spec.
 func (s ClusterNetworkSpec) Options() clusternet.Options {
 	o := clusternet.Options{CNI: s.CNI}
+	// An empty range fails to parse, which leaves the zero Prefix.
 	o.Pods6, _ = netip.ParsePrefix(s.PodCIDR6)
 	o.Services6, _ = netip.ParsePrefix(s.ServiceCIDR6)
 	return o
@@ -38,7 +39,9 @@ func (s ClusterNetworkSpec) Options() clusternet.Options {
 
 // SetOptions stores o in the spec.
 func (s *ClusterNetworkSpec) SetOptions(o clusternet.Options) {
-	if s.CNI, s.PodCIDR6, s.ServiceCIDR6 = o.CNI, "", ""; o.DualStack() {
+	s.CNI = o.CNI
+	s.PodCIDR6, s.ServiceCIDR6 = "", ""
+	if o.DualStack() {
 		s.PodCIDR6, s.ServiceCIDR6 = o.Pods6.String(), o.Services6.String()
 	}
 }

@@ -48,7 +48,8 @@ type Kind struct {
 }
 
 func withSpec[S Spec[S]](k Kind) Kind {
-	k.New, k.NewList = func() Any { return &Object[S]{} }, func() runtime.Object { return &List[S]{} }
+	k.New = func() Any { return &Object[S]{} }
+	k.NewList = func() runtime.Object { return &List[S]{} }
 	return k
 }
 
@@ -87,7 +88,7 @@ func (o *Object[S]) Columns() []Column { return o.Spec.Columns() }
 
 // DeepCopyInto is also how a scheme converts between the internal and the external version.
 func (o *Object[S]) DeepCopyInto(out *Object[S]) {
-	*out = Object[S]{o.TypeMeta, *o.DeepCopy(), o.Spec.DeepCopy()}
+	*out = Object[S]{TypeMeta: o.TypeMeta, ObjectMeta: *o.DeepCopy(), Spec: o.Spec.DeepCopy()}
 }
 
 // DeepCopyObject implements [runtime.Object].
@@ -106,7 +107,7 @@ type List[S Spec[S]] struct {
 
 // DeepCopyObject implements [runtime.Object].
 func (l *List[S]) DeepCopyObject() runtime.Object {
-	out := &List[S]{l.TypeMeta, *l.DeepCopy(), make([]Object[S], len(l.Items))}
+	out := &List[S]{TypeMeta: l.TypeMeta, ListMeta: *l.DeepCopy(), Items: make([]Object[S], len(l.Items))}
 	for i := range l.Items {
 		l.Items[i].DeepCopyInto(&out.Items[i])
 	}

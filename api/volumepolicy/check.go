@@ -16,7 +16,8 @@ func Check(object runtime.Object) (errs field.ErrorList) {
 		if o.Provisioner != persistent.Provisioner {
 			return nil
 		}
-		if _, errs = readOptions(o.Parameters, nil); len(o.MountOptions) > 0 {
+		_, errs = readOptions(o.Parameters, nil)
+		if len(o.MountOptions) > 0 {
 			errs = append(errs, field.Forbidden(field.NewPath("mountOptions"), "volumes of "+persistent.Provisioner+" are directories and support no mount options: remove them"))
 		}
 	case *corev1.PersistentVolumeClaim:

@@ -51,7 +51,10 @@ var options = []option{
 		return nil
 	}},
 	{KeepDeleted, "", func(o *Options, text string) error { return parseDuration(&o.KeepDeleted, text) }},
-	{persistent.FailoverAfterParameter, "troupe.sh/failover-after", func(o *Options, text string) error { o.FailOver = true; return parseDuration(&o.FailOverAfter, text) }},
+	{persistent.FailoverAfterParameter, "troupe.sh/failover-after", func(o *Options, text string) error {
+		o.FailOver = true
+		return parseDuration(&o.FailOverAfter, text)
+	}},
 	{"", "troupe.sh/failover-max-age", func(o *Options, text string) error {
 		if parseDuration(&o.MaxCopyAge, text) != nil || o.MaxCopyAge == 0 {
 			return errors.New("must be a positive duration such as 30s, 5m or 7d")
@@ -91,7 +94,9 @@ func readOptions(parameters, annotations map[string]string) (o Options, errs fie
 		text, isSet := parameters[opt.parameter]
 		fieldPath := field.NewPath("parameters").Key(opt.parameter)
 		if override, ok := annotations[opt.annotation]; ok {
-			text, isSet, fieldPath = override, true, field.NewPath("metadata", "annotations").Key(opt.annotation)
+			text = override
+			isSet = true
+			fieldPath = field.NewPath("metadata", "annotations").Key(opt.annotation)
 		}
 		if !isSet {
 			continue
@@ -133,7 +138,7 @@ func parseSchedule(to *cron.Schedule, text string) error {
 		return nil
 	}
 	s, err := parsers.ParseCronScheduleWithPanicRecovery(text)
-	if err != nil || s.Next(time.Unix(0, 0)).IsZero() {
+	if err != nil || s.Next(time.Unix(0, 0)).IsZero() { // zero: the schedule never fires, as for February 30
 		return errors.New(`must be a cron schedule such as "30 2 * * *", "@daily" or "@every 5m", or "never"`)
 	}
 	*to = s

@@ -44,12 +44,13 @@ func OverQuota(q *corev1.ResourceQuota, volumes []*corev1.PersistentVolume) (old
 		return nil
 	}
 	var used corev1.ResourceList
+	// Add up the usage from newest to oldest, so the last match is the oldest.
 	for _, v := range keptVolumes(q.Namespace, volumes) {
 		usage := quota.Mask(usageOf(v), quota.ResourceNames(q.Spec.Hard))
 		newest := len(used) == 0
 		used = quota.Add(used, usage)
 		fits, _ := quota.LessThanOrEqual(quota.Mask(used, quota.ResourceNames(usage)), q.Spec.Hard)
-		s, _ := persistent.StatusOf(v)
+		s, _ := persistent.StatusOf(v) // keptVolumes has checked the error
 		excess := !fits && !newest
 		nodeWasReachable := !s.Trimmed.IsZero()
 		if excess && nodeWasReachable && s.Job == nil && persistent.RequestOf(v) == nil {

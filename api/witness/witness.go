@@ -30,7 +30,8 @@ func Is(n *corev1.Node) bool { return n != nil && n.Annotations[Annotation] == "
 
 // Set gives n the role or takes it away, with its labels and its taint.
 func Set(n *corev1.Node, isWitness bool) {
-	if delete(n.Annotations, Annotation); isWitness {
+	delete(n.Annotations, Annotation)
+	if isWitness {
 		metav1.SetMetaDataAnnotation(&n.ObjectMeta, Annotation, "true")
 	}
 	Sync(n)
@@ -50,7 +51,8 @@ func Sync(n *corev1.Node) (changed bool) {
 		return i >= 0
 	}
 	if i < 0 {
-		n.Spec.Taints, changed = append(n.Spec.Taints, taint), true
+		n.Spec.Taints = append(n.Spec.Taints, taint)
+		changed = true
 	}
 	for _, label := range labels {
 		if !metav1.HasLabel(n.ObjectMeta, label) {

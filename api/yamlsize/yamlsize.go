@@ -22,7 +22,8 @@ const nodeSize = 8
 // when they are expanded. It does not expand them itself. If text could contain an alias and does
 // not parse, Check returns the syntax error.
 func Check(text []byte, limit int) error {
-	if !bytes.ContainsRune(text, '*') || !bytes.ContainsRune(text, '&') || json.Valid(text) {
+	mayHaveAlias := bytes.ContainsRune(text, '*') && bytes.ContainsRune(text, '&')
+	if !mayHaveAlias || json.Valid(text) {
 		return nil
 	}
 	var root yaml.Node
@@ -30,7 +31,8 @@ func Check(text []byte, limit int) error {
 		return err
 	}
 	m := measurer{limit: limit, anchors: map[*yaml.Node]int{}}
-	if m.size(&root) > limit && m.aliased {
+	expandedSize := m.size(&root)
+	if expandedSize > limit && m.aliased {
 		return fmt.Errorf("%w of %d bytes", ErrTooLarge, limit)
 	}
 	return nil
@@ -39,7 +41,7 @@ func Check(text []byte, limit int) error {
 type measurer struct {
 	limit   int
 	anchors map[*yaml.Node]int // sizes of the anchored nodes that are complete
-	aliased bool
+	aliased bool               // size has encountered an alias
 }
 
 // size returns the expanded size of n, capped at m.limit+1.

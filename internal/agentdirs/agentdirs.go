@@ -49,7 +49,8 @@ func (d Dirs) Own() error {
 			return err
 		}
 	}
-	if settings.RunDir == d.Run || settingsLost && exists(filepath.Join(d.Run, "keeper.sock")) {
+	usedBefore := settings.RunDir == d.Run || settingsLost && exists(filepath.Join(d.Run, "keeper.sock"))
+	if usedBefore {
 		return nil
 	}
 	return checkEntries("--run-dir", d.Run, runEntries)
@@ -67,7 +68,8 @@ func checkEntries(flag, dir string, allowed []string) error {
 		return fmt.Errorf("%s: %w", flag, err)
 	}
 	for _, e := range entries {
-		if !slices.Contains(allowed, e.Name()) && !strings.HasPrefix(e.Name(), "seal.key.new-") && !isVolumesDir(filepath.Join(dir, e.Name())) {
+		known := slices.Contains(allowed, e.Name()) || strings.HasPrefix(e.Name(), "seal.key.new-")
+		if !known && !isVolumesDir(filepath.Join(dir, e.Name())) {
 			return fmt.Errorf("%s %s contains %q, which does not belong to an agent and which \"troupe down\" would delete: use a dedicated directory, such as %s",
 				flag, dir, e.Name(), filepath.Join(dir, "troupe"))
 		}
@@ -238,7 +240,7 @@ func (d Dirs) PID() (int, error) {
 	}
 	defer f.Close()
 	switch err := unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); {
-	case err == nil:
+	case err == nil: // no agent holds the lock
 		return 0, nil
 	case !errors.Is(err, unix.EWOULDBLOCK):
 		return 0, fmt.Errorf("%s: %w", d.PIDFile(), err)
@@ -268,7 +270,8 @@ func IsAgent(pid int) bool {
 	if open < 0 || end < open || end+2 >= len(stat) {
 		return false
 	}
-	return string(stat[open+1:end]) == "trouped" && stat[end+2] != 'Z'
+	command, state := string(stat[open+1:end]), stat[end+2]
+	return command == "trouped" && state != 'Z'
 }
 
 // Settings are the agent's settings that other programs need to stop it and clean up after it.

@@ -35,7 +35,7 @@ func (d Dirs) Resolve() (Dirs, error) {
 		if err != nil {
 			return d, fmt.Errorf("%s: %w", flag, err)
 		}
-		if strings.Count(path, "/") < 2 {
+		if strings.Count(path, "/") < 2 { // the root or a top-level directory
 			return d, fmt.Errorf("%s %s is a system directory, which \"troupe down\" would delete: use a dedicated directory, such as %s", flag, path, filepath.Join(path, "troupe"))
 		}
 		*dir = path

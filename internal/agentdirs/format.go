@@ -26,7 +26,6 @@ type settingsFile struct {
 // Agents that predate [Format] ignore the field requires. They do refuse to start, before they
 // change anything, if serviceCIDR differs from their own, and they print its value. So a directory
 // that has requirements stores a note after the CIDR.
-
 func (f settingsFile) withLegacyGuard() settingsFile {
 	if len(f.Requires.Features) > 0 {
 		f.ServiceCIDR += fmt.Sprintf(" [STOP: this version of Troupe is too old for this data directory; install %s or newer]", f.Requires.Version)
@@ -55,7 +54,9 @@ func (d Dirs) Require(version string, features ...string) error {
 	if !found {
 		return fmt.Errorf("%s is missing: restart the agent to write it again", d.settingsPath())
 	}
-	all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(f.Requires.Features, features))))
+	all := slices.Concat(f.Requires.Features, features)
+	slices.Sort(all)
+	all = slices.Compact(all)
 	if slices.Equal(all, f.Requires.Features) {
 		return nil
 	}

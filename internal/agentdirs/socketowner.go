@@ -135,9 +135,13 @@ func Find(given Dirs, socket string) (d Dirs, socketPath string, err error) {
 			return d, "", err
 		}
 		if known {
-			for flag, dir := range map[string][2]string{"--data-dir": {given.Data, owner.Data}, "--run-dir": {given.Run, owner.Run}} {
-				if dir[0] != "" && !Same(dir[0], dir[1]) {
-					return d, "", fmt.Errorf("the agent at %s has %s %s, not %s: the directories and the socket must belong to the same agent", lookup, flag, dir[1], dir[0])
+			dirs := map[string]struct{ given, actual string }{
+				"--data-dir": {given.Data, owner.Data},
+				"--run-dir":  {given.Run, owner.Run},
+			}
+			for flag, dir := range dirs {
+				if dir.given != "" && !Same(dir.given, dir.actual) {
+					return d, "", fmt.Errorf("the agent at %s has %s %s, not %s: the directories and the socket must belong to the same agent", lookup, flag, dir.actual, dir.given)
 				}
 			}
 			return owner, lookup, nil

@@ -17,7 +17,9 @@ import (
 // killed; a power failure may lose both. There must be no concurrent writer. On a full disk, Write overwrites the
 // file in place if text fits into its allocated blocks.
 func Write(path string, text []byte, mode os.FileMode) error {
-	return overwriteIfFull(path, text, replace(path, text, mode, func(*os.File) error { return nil }))
+	noSync := func(*os.File) error { return nil }
+	err := replace(path, text, mode, noSync)
+	return overwriteIfFull(path, text, err)
 }
 
 // WriteSync is a durable [Write], for files that a node needs to start. A power failure can lose the content only
@@ -40,7 +42,8 @@ func replace(path string, text []byte, mode os.FileMode, flush func(*os.File) er
 		return err
 	}
 	_, err = f.Write(text)
-	if err = errors.Join(err, f.Chmod(mode), flush(f), f.Close()); err == nil {
+	err = errors.Join(err, f.Chmod(mode), flush(f), f.Close())
+	if err == nil {
 		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {
@@ -84,9 +87,10 @@ func overwrite(path string, text []byte) error {
 	if err := unix.Fstat(int(f.Fd()), &stat); err != nil {
 		return err
 	}
-	if allocated := stat.Blocks * 512; int64(len(text)) > allocated {
+	if allocated := stat.Blocks * 512; int64(len(text)) > allocated { // stat counts 512-byte blocks
 		return fmt.Errorf("%s has %d bytes allocated, but %d are needed", path, allocated, len(text))
 	}
+	// Cover the rest of the old content with newlines, so that the file is valid even before it is truncated.
 	blank := bytes.Repeat([]byte("\n"), max(int(stat.Size)-len(text), 0))
 	if _, err := f.WriteAt(append(bytes.Clone(text), blank...), 0); err != nil {
 		return err

@@ -9,7 +9,8 @@ const maxDoublings = 20
 // Delay returns the delay after a number of consecutive failures. It is initial for at most one failure, and
 // then doubles up to limit.
 func Delay(failures int, initial, limit time.Duration) time.Duration {
-	return min(initial<<min(max(failures-1, 0), maxDoublings), limit)
+	doublings := min(max(failures-1, 0), maxDoublings)
+	return min(initial<<doublings, limit)
 }
 
 // Next returns twice the previous delay, but at least initial and at most limit. Pass zero for the first delay.

@@ -24,7 +24,8 @@ func shortVersion(version string, hash func() string) string {
 	}
 	version, dirty := strings.CutSuffix(version, "+dirty")
 	if m := pseudoVersion.FindStringSubmatch(version); m != nil {
-		version = m[1] + "-" + m[2]
+		date, commit := m[1], m[2]
+		version = date + "-" + commit
 	}
 	if dirty {
 		version += "-dirty-" + hash()

@@ -41,6 +41,7 @@ func Unmarshal(text []byte, v any) error {
 	return json.Unmarshal(text, v)
 }
 
+// checksumLine returns the rest of the line after prefix: the checksum, the closing quote and the comma.
 func checksumLine(fields []byte) string {
 	return fmt.Sprintf(`%08x",`, crc32.ChecksumIEEE(fields))
 }

@@ -78,7 +78,7 @@ func (p *Prober) Responds(timeout time.Duration) bool {
 	return p.err == nil
 }
 
-// start requires p.mu.
+// start runs a probe in the background. The caller must hold p.mu.
 func (p *Prober) start() {
 	p.started, p.done = time.Now(), make(chan struct{})
 	go func() {

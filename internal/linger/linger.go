@@ -80,7 +80,8 @@ func (c *conn) Close() error {
 	_ = c.SetWriteDeadline(time.Now()) // ends a blocked Write, as closing would
 	go func() {
 		defer c.Conn.Close()
-		if secure, ok := c.Conn.(*tls.Conn); half.CloseWrite() != nil && ok {
+		closeErr := half.CloseWrite()
+		if secure, isTLS := c.Conn.(*tls.Conn); closeErr != nil && isTLS {
 			// A full buffer had no room for TLS' closing alert.
 			if tcp, ok := secure.NetConn().(halfCloser); ok {
 				_ = tcp.CloseWrite()

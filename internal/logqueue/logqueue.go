@@ -14,9 +14,10 @@ const (
 	maxWait  = 100 * time.Millisecond
 )
 
+// record is one log entry: the data of one Write.
 type record struct {
 	text    []byte
-	written chan struct{}
+	written chan struct{} // closed once drain has written text
 }
 
 type writer struct {

@@ -120,13 +120,14 @@ func (b Budget) Exhausted() bool { return b < 0 }
 // meter charges for each character that a match reads. A match that fails early costs little.
 type meter struct {
 	text   string
-	price  Budget
+	price  Budget // per character
 	budget *Budget
 }
 
 // ReadRune implements [io.RuneReader].
 func (m *meter) ReadRune() (rune, int, error) {
-	if *m.budget -= m.price; m.text == "" || m.budget.Exhausted() {
+	*m.budget -= m.price
+	if m.text == "" || m.budget.Exhausted() {
 		return 0, 0, io.EOF
 	}
 	r, size := utf8.DecodeRuneInString(m.text)
@@ -143,25 +144,32 @@ func (p *Pattern) Match(text string, budget *Budget) bool {
 func (p *Pattern) Groups(text string, budget *Budget) (groups []string) {
 	positions := p.re.FindReaderSubmatchIndex(&meter{text, Budget(p.size), budget})
 	for i := 0; i < len(positions); i += 2 {
-		groups = append(groups, text[max(positions[i], 0):max(positions[i+1], 0)])
+		start, end := max(positions[i], 0), max(positions[i+1], 0) // a group that did not match has the positions -1
+		groups = append(groups, text[start:end])
 	}
 	return groups
 }
 
 // ReplaceAll is [regexp.Regexp.ReplaceAllString]. It also reports whether text matches.
 func (p *Pattern) ReplaceAll(text, template string, budget *Budget) (string, bool) {
-	const outputPrice = 16
+	const outputPrice = 16 // per byte of the result
 	// Each match may read the rest of the text, and each $ may copy all of it.
-	price := Budget(p.size*(len(text)+1) + outputPrice*(len(template)+strings.Count(template, "$")*len(text)))
-	matches := p.re.FindAllStringSubmatchIndex(text, max(int(*budget/price), 0))
-	if *budget -= price * Budget(len(matches)+1); budget.Exhausted() {
+	searchPrice := p.size * (len(text) + 1)
+	maxOutput := len(template) + strings.Count(template, "$")*len(text)
+	pricePerMatch := Budget(searchPrice + outputPrice*maxOutput)
+	affordable := max(int(*budget/pricePerMatch), 0)
+	matches := p.re.FindAllStringSubmatchIndex(text, affordable)
+	*budget -= pricePerMatch * Budget(len(matches)+1) // one more for the search that finds nothing
+	if budget.Exhausted() {
 		return text, false
 	}
 	var result []byte
 	end := 0
 	for _, match := range matches {
-		result = p.re.ExpandString(append(result, text[end:match[0]]...), template, text, match)
-		end = match[1]
+		matchStart, matchEnd := match[0], match[1]
+		result = append(result, text[end:matchStart]...)
+		result = p.re.ExpandString(result, template, text, match)
+		end = matchEnd
 	}
 	return string(result) + text[end:], len(matches) > 0
 }

@@ -7,6 +7,7 @@ import (
 )
 
 // quoted matches the parts of an expression in which parentheses and bars are literal.
+// These are \Q...\E, an escaped character, and a character class.
 var quoted = regexp.MustCompile(`(?s)\\Q.*?(\\E|$)|\\.|\[\^?\]?(\[:\^?\w+:\]|\\.|[^\]\\])*\]`)
 
 // LiteralPrefix returns short text with which every match of an expression, valid or not, would begin.

@@ -23,7 +23,7 @@ func Drop() error {
 			return fmt.Errorf("switch to user %d: %w", Nobody, err)
 		}
 	}
-	// A build with cgo cannot make system calls on all threads.
+	// A build with cgo cannot make system calls on all threads. It returns ENOTSUP, which is tolerated.
 	if _, _, errno := syscall.AllThreadsSyscall6(unix.SYS_PRCTL, unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0, 0); errno != 0 && errno != unix.ENOTSUP {
 		return fmt.Errorf("set no_new_privs: %w", errno)
 	}

@@ -47,9 +47,10 @@ func (c *Counter[C, K]) Add(client C, key K, now time.Time) {
 		}
 		failures = slices.Delete(failures, i, i+1)
 	} else if len(failures) == maxKeys {
-		failures = slices.Delete(failures, 0, 1)
+		failures = slices.Delete(failures, 0, 1) // evict the least recent
 	}
-	f.Count, f.Last = f.Count+1, now
+	f.Count++
+	f.Last = now
 	c.clients[client] = append(failures, f)
 }
 
@@ -75,7 +76,8 @@ func (c *Counter[C, K]) Recent(now time.Time) map[C][]Failure[K] {
 func (c *Counter[C, K]) sweep(now time.Time) {
 	kept := map[C][]Failure[K]{}
 	for client, failures := range c.clients {
-		if failures = slices.DeleteFunc(failures, func(f Failure[K]) bool { return now.Sub(f.Last) >= Window }); len(failures) > 0 {
+		failures = slices.DeleteFunc(failures, func(f Failure[K]) bool { return now.Sub(f.Last) >= Window })
+		if len(failures) > 0 {
 			kept[client] = failures
 		}
 	}

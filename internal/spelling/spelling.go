@@ -7,20 +7,22 @@ func Distance(a, b string, limit int) int {
 	if max(len(x), len(y))-min(len(x), len(y)) >= limit {
 		return limit
 	}
+	// row[j] is the distance between the runes of x that are processed so far and y[:j].
 	row := make([]int, len(y)+1)
 	for j := range row {
 		row[j] = j
 	}
 	for i := range x {
-		diagonal := row[0]
+		diagonal := row[0] // the previous row's value, one column to the left
 		row[0] = i + 1
 		for j := range y {
-			change := diagonal
+			substitution := diagonal
 			if x[i] != y[j] {
-				change++
+				substitution++
 			}
+			insertion, deletion := row[j]+1, row[j+1]+1
 			diagonal = row[j+1]
-			row[j+1] = min(change, row[j]+1, row[j+1]+1)
+			row[j+1] = min(substitution, insertion, deletion)
 		}
 	}
 	return row[len(y)]

@@ -46,7 +46,9 @@ func (r *Recorder) begin(minTokens float64) Context {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.now()
-	r.tokens, r.refilledAt = min(traceBurst, r.tokens+now.Sub(r.refilledAt).Seconds()*tracesPerSecond), now
+	refill := now.Sub(r.refilledAt).Seconds() * tracesPerSecond
+	r.tokens = min(traceBurst, r.tokens+refill)
+	r.refilledAt = now
 	if r.tokens < minTokens {
 		return Context{}
 	}

@@ -68,13 +68,14 @@ func (c Context) Header() string {
 	if !c.Traced() {
 		return ""
 	}
+	// Version 00, with the flag "sampled".
 	return "00-" + hex.EncodeToString(c.Trace[:]) + "-" + hex.EncodeToString(c.Span[:]) + "-01"
 }
 
 // FromHeader parses a "traceparent" header. sampled reports whether the sender records the trace. An invalid
 // header is ignored, as the standard requires.
 func FromHeader(text string) (c Context, sampled bool) {
-	parts := strings.Split(text, "-")
+	parts := strings.Split(text, "-") // VERSION-TRACE-SPAN-FLAGS, in lowercase hexadecimal
 	validVersion := len(parts[0]) == 2 && parts[0] != "ff"
 	tooManyFields := parts[0] == "00" && len(parts) > 4 // later versions may add fields
 	if len(parts) < 4 || !validVersion || tooManyFields {
@@ -92,7 +93,8 @@ func FromHeader(text string) (c Context, sampled bool) {
 	if !c.Traced() || c.Span == [8]byte{} {
 		return Context{}, false
 	}
-	return c, flags[0]&1 != 0
+	const sampledFlag = 1
+	return c, flags[0]&sampledFlag != 0
 }
 
 // Span is one step of a trace.

@@ -41,8 +41,9 @@ func encodeACL(text string) (value string, ok bool) {
 		if len(fields) < 3 {
 			return "", false
 		}
-		e := aclEntry{tag: aclTags[fields[0]], id: math.MaxUint32}
-		if id := fields[1]; id != "" {
+		tag, id, permissions := fields[0], fields[1], fields[2]
+		e := aclEntry{tag: aclTags[tag], id: math.MaxUint32} // ACL_UNDEFINED_ID
+		if id != "" {
 			if len(fields) > 3 {
 				id = fields[3]
 			}
@@ -50,13 +51,13 @@ func encodeACL(text string) (value string, ok bool) {
 			if err != nil {
 				return "", false
 			}
-			e.tag, e.id = namedACLTags[fields[0]], uint32(n)
+			e.tag, e.id = namedACLTags[tag], uint32(n)
 		}
 		if e.tag == 0 {
 			return "", false
 		}
-		for i, letter := range "xwr" {
-			if strings.ContainsRune(fields[2], letter) {
+		for i, letter := range "xwr" { // the bits 1, 2 and 4
+			if strings.ContainsRune(permissions, letter) {
 				e.permissions |= 1 << i
 			}
 		}
@@ -66,7 +67,9 @@ func encodeACL(text string) (value string, ok bool) {
 	order := binary.LittleEndian
 	encoded := order.AppendUint32(nil, aclVersion)
 	for _, e := range entries {
-		encoded = order.AppendUint32(order.AppendUint16(order.AppendUint16(encoded, e.tag), e.permissions), e.id)
+		encoded = order.AppendUint16(encoded, e.tag)
+		encoded = order.AppendUint16(encoded, e.permissions)
+		encoded = order.AppendUint32(encoded, e.id)
 	}
 	return string(encoded), true
 }

@@ -12,7 +12,7 @@ import (
 // nextData returns the first extent of f between from and size.
 func nextData(f *os.File, from, size int64) (x extent, ok bool) {
 	start, err := f.Seek(from, unix.SEEK_DATA)
-	if errors.Is(err, unix.ENXIO) || err == nil && start >= size {
+	if errors.Is(err, unix.ENXIO) || err == nil && start >= size { // only a hole remains
 		return extent{}, false
 	}
 	end := size
@@ -23,5 +23,7 @@ func nextData(f *os.File, from, size int64) (x extent, ok bool) {
 		return extent{from, size}, true
 	}
 	// GNU tar expects whole blocks in every extent but the last.
-	return extent{start &^ (blockSize - 1), min((end+blockSize-1)&^(blockSize-1), size)}, true
+	roundedDown := start &^ (blockSize - 1)
+	roundedUp := (end + blockSize - 1) &^ (blockSize - 1)
+	return extent{roundedDown, min(roundedUp, size)}, true
 }

@@ -24,7 +24,7 @@ type Reader struct {
 	source   io.Reader
 	tar      *tar.Reader
 	warnings *Warnings
-	started  bool
+	started  bool   // Next has found an entry
 	buffer   []byte // of Extract
 }
 

@@ -97,7 +97,8 @@ func (w *Warnings) Add(cause, path string) {
 	}
 	switch a := w.files[cause]; {
 	case a == nil:
-		w.causes, w.files[cause] = append(w.causes, cause), &affected{path, path, 1}
+		w.causes = append(w.causes, cause)
+		w.files[cause] = &affected{first: path, last: path, count: 1}
 	case a.last != path:
 		a.last = path
 		a.count++

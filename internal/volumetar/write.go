@@ -124,10 +124,11 @@ func extentsOf(f *os.File, size int64, limit int) (extents []extent) {
 		if !ok {
 			break
 		}
-		extents, at = appendExtent(extents, x, gap), x.end
+		extents = appendExtent(extents, x, gap)
+		at = x.end
 		for len(extents) > limit {
 			gap = max(2*gap, blockSize)
-			merged := extents[:0]
+			merged := extents[:0] // merge in place
 			for _, x := range extents {
 				merged = appendExtent(merged, x, gap)
 			}
@@ -181,7 +182,7 @@ func encodeFileHeader(e Entry, extents []extent) (header []byte, stored int64, e
 		return nil, 0, err
 	}
 	if sparseMap != nil {
-		revealSparseRecords(b.Bytes()[blockSize:])
+		revealSparseRecords(b.Bytes()[blockSize:]) // the PAX records follow one header block
 	}
 	return append(b.Bytes(), sparseMap...), stored, nil
 }

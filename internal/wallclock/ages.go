@@ -13,7 +13,7 @@ import (
 // An entry's stored age is the directory's modification time minus its own.
 type FileAges struct {
 	dir            string
-	dirModTime     time.Time // the directory's modification time
+	dirModTime     time.Time // the directory's modification time; Round(0) keeps it free of a monotonic reading
 	clockAtModTime time.Time // the reading of the clock that corresponds to dirModTime
 }
 
@@ -28,7 +28,8 @@ func OpenFileAges(dir string, now time.Time) *FileAges {
 
 // Since converts an entry's modification time to the reading of the clock from which its age counts.
 func (a *FileAges) Since(modified time.Time) time.Time {
-	return a.clockAtModTime.Add(min(modified.Sub(a.dirModTime), 0))
+	storedOffset := min(modified.Sub(a.dirModTime), 0) // an entry that is newer than the directory has the age 0
+	return a.clockAtModTime.Add(storedOffset)
 }
 
 // Save stores the ages for the next agent. entries yields each path with the time from which its

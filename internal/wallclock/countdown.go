@@ -21,9 +21,10 @@ type Countdown struct {
 // Observe records the time from which the limit counts. Call it as soon as that time is known,
 // even if there is no limit yet.
 func (c *Countdown) Observe(stored, now time.Time) {
-	// A new timestamp restarts the countdown. Round(0) strips the monotonic reading.
-	if stored = stored.Round(0); c.firstSeen.IsZero() || !stored.Equal(c.stored) {
-		*c = Countdown{stored, now, max(now.Sub(stored), 0)}
+	stored = stored.Round(0) // strips the monotonic reading
+	// A new timestamp restarts the countdown.
+	if c.firstSeen.IsZero() || !stored.Equal(c.stored) {
+		*c = Countdown{stored: stored, firstSeen: now, age: max(now.Sub(stored), 0)}
 	}
 	// Recompute the age at firstSeen: wall time since stored, minus monotonic time since firstSeen.
 	// A smaller result means that the clock was set back.

@@ -21,10 +21,15 @@ const (
 // Earliest precedes every release of Troupe, so a clock that reads less is wrong.
 var Earliest = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
+// wallOnly strips the monotonic reading of t, so that differences with it use the wall clock.
+func wallOnly(t time.Time) time.Time { return t.Round(0) }
+
 // Step returns how far the wall clock was stepped between two of its readings: negative for
 // backward, and 0 for not at all. A suspend of the host counts as a step forward.
 func Step(before, after time.Time) time.Duration {
-	step := after.Round(0).Sub(before.Round(0)) - after.Sub(before)
+	wallElapsed := wallOnly(after).Sub(wallOnly(before))
+	monotonicElapsed := after.Sub(before)
+	step := wallElapsed - monotonicElapsed
 	if step.Abs() < minStep {
 		return 0
 	}
@@ -32,7 +37,7 @@ func Step(before, after time.Time) time.Duration {
 }
 
 // IsFuture reports whether the stored time of a past event is so far after now that a clock is or was wrong.
-func IsFuture(stored, now time.Time) bool { return stored.Round(0).Sub(now) > Tolerance }
+func IsFuture(stored, now time.Time) bool { return wallOnly(stored).Sub(now) > Tolerance }
 
 // Anchor gives the stored time of a past event a monotonic reading, so that later steps do not
 // change its age. A time in the future becomes now.
@@ -40,7 +45,7 @@ func Anchor(stored, now time.Time) time.Time {
 	if IsFuture(stored, now) {
 		return now
 	}
-	return now.Add(stored.Round(0).Sub(now))
+	return now.Add(wallOnly(stored).Sub(now))
 }
 
 // Backdate returns the start of validity for a CA that is needed from t. It is no later than
@@ -72,7 +77,8 @@ func (a *Anchors) Sweep() { a.current, a.previous = nil, a.current }
 
 // Format returns the size of a difference between clocks, such as "3h".
 func Format(d time.Duration) string {
-	if d = d.Abs(); d > 10*time.Minute {
+	d = d.Abs()
+	if d > 10*time.Minute {
 		d = d.Round(time.Minute)
 	}
 	return duration.HumanDuration(d.Round(time.Second))

@@ -26,7 +26,7 @@ import (
 
 // Config holds the gate's dependencies.
 type Config struct {
-	Kernel mailbox.Kernel
+	Kernel mailbox.Kernel // the source of time, timers and background work
 	Log    *slog.Logger
 	// Registry returns this node's registry actor. It is used only while this node is the leader.
 	Registry func() *actor.PID
@@ -62,14 +62,15 @@ func New(c Config) actor.Producer {
 
 type gate struct {
 	config Config
-	work   mailbox.Work
+	work   mailbox.Work // this actor's timers and background calls
 	state  state
 	cancel map[string]context.CancelFunc // cancels a pending commit's timeout, by commit ID
 }
 
 // Messages that the gate sends to itself.
 type (
-	forgotten struct{ id string }
+	forgotten struct{ id string } // the timeout of a pending commit has expired
+	// indexRead is the result of Config.ReadIndex.
 	indexRead struct {
 		from     requester
 		sequence uint64

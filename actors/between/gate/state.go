@@ -43,14 +43,14 @@ type pendingCommit struct {
 // (heartbeats) handles them. Its methods do no I/O; they return effects.
 type state struct {
 	instanceID   string // keeps sync IDs unique across actor restarts
-	syncs        uint64
+	syncs        uint64 // number of syncs submitted
 	authorize    func(who pki.Identity, changes ...command.Change) error
-	commits      map[string]*pendingCommit
-	pending      map[string]int       // number of pending requests, by node
-	warned       map[string]bool      // the nodes for which a denial has been logged
-	beats        uint64               // number of heartbeats forwarded
-	pendingBeats map[uint64]requester // heartbeats that await a response, by number
-	latestBeat   map[string]uint64    // the key in pendingBeats, by node
+	commits      map[string]*pendingCommit // by the ID that the registry sees
+	pending      map[string]int            // number of pending requests, by node
+	warned       map[string]bool           // the nodes for which a denial has been logged
+	beats        uint64                    // number of heartbeats forwarded
+	pendingBeats map[uint64]requester      // heartbeats that await a response, by number
+	latestBeat   map[string]uint64         // the key in pendingBeats, by node
 }
 
 func newState(instanceID string, authorize func(pki.Identity, ...command.Change) error) state {
@@ -75,6 +75,14 @@ type (
 	}
 )
 
+// supportedKinds are the requests that receive handles.
+var supportedKinds = []messages.EnvelopeKind{
+	messages.EnvelopeKind_ENVELOPE_KIND_COMMIT_CHANGES,
+	messages.EnvelopeKind_ENVELOPE_KIND_SYNC_REGISTRY,
+	messages.EnvelopeKind_ENVELOPE_KIND_GET_READ_INDEX,
+	messages.EnvelopeKind_ENVELOPE_KIND_SEND_HEARTBEAT,
+}
+
 // receive handles an incoming envelope. It never replies to a response.
 func (s *state) receive(e *messages.Envelope, leadership Leadership) []effect {
 	from := requester{e.GetNode(), e.GetId()}
@@ -86,10 +94,7 @@ func (s *state) receive(e *messages.Envelope, leadership Leadership) []effect {
 		return []effect{sendToLink{e}}
 	case e.GetVersion() != envelope.Version:
 		return reject(messages.RequestUnanswered_CAUSE_UNKNOWN_VERSION, fmt.Sprintf("the request uses protocol version %d, but this agent uses version %d: run the same release on all nodes", e.GetVersion(), envelope.Version))
-	case !slices.Contains([]messages.EnvelopeKind{
-		messages.EnvelopeKind_ENVELOPE_KIND_COMMIT_CHANGES, messages.EnvelopeKind_ENVELOPE_KIND_SYNC_REGISTRY, messages.EnvelopeKind_ENVELOPE_KIND_GET_READ_INDEX,
-		messages.EnvelopeKind_ENVELOPE_KIND_SEND_HEARTBEAT,
-	}, e.GetKind()):
+	case !slices.Contains(supportedKinds, e.GetKind()):
 		return reject(messages.RequestUnanswered_CAUSE_UNKNOWN_KIND, fmt.Sprintf("this agent does not support request kind %d: run the same release on all nodes", e.GetKind()))
 	case !leadership.Leads && leadership.Leader == "":
 		return reject(messages.RequestUnanswered_CAUSE_NOT_LEADER, "not the leader; no leader is known")
@@ -109,6 +114,7 @@ func (s *state) receive(e *messages.Envelope, leadership Leadership) []effect {
 	case messages.EnvelopeKind_ENVELOPE_KIND_SEND_HEARTBEAT:
 		return s.forwardHeartbeat(from, envelope.DecodeFault(e.GetBody()))
 	}
+	// The remaining kind is a commit.
 	commit, err := envelope.DecodeCommit(e.GetBody())
 	if err != nil {
 		return reject(messages.RequestUnanswered_CAUSE_MALFORMED, err.Error())
@@ -126,8 +132,9 @@ func (s *state) receive(e *messages.Envelope, leadership Leadership) []effect {
 	id := commit.ID
 	commit.ID = scopedCommitID(who, id)
 	commit.Author.Node = who.Node
-	if a := commit.Author; !who.Server { // the journal records the author, and a worker cannot act for a user
-		commit.Author = command.Author{Actor: cmp.Or(a.Actor, a.User), Node: who.Node, Trace: a.Trace}
+	if !who.Server { // the journal records the author, and a worker cannot act for a user
+		claimed := commit.Author
+		commit.Author = command.Author{Actor: cmp.Or(claimed.Actor, claimed.User), Node: who.Node, Trace: claimed.Trace}
 	}
 	return s.submit(from, id, commit, false)
 }
@@ -153,7 +160,8 @@ func scopedCommitID(who pki.Identity, id string) string {
 func (s *state) forwardHeartbeat(from requester, fault liveness.Fault) []effect {
 	delete(s.pendingBeats, s.latestBeat[from.node])
 	s.beats++
-	s.pendingBeats[s.beats], s.latestBeat[from.node] = from, s.beats
+	s.pendingBeats[s.beats] = from
+	s.latestBeat[from.node] = s.beats
 	return []effect{sendToLiveness{liveness.Heartbeat{Node: from.node, Number: s.beats, Fault: fault}}}
 }
 
@@ -204,7 +212,8 @@ func (s *state) committed(m *command.Committed, sequence uint64) (todo []effect)
 // it stopped.
 func (s *state) registryStopped() (todo []effect) {
 	for _, id := range slices.Sorted(maps.Keys(s.commits)) {
-		todo = append(todo, s.committed(&command.Committed{ID: id, Err: fmt.Errorf("%w: the leader's write actor stopped", journal.ErrUnknownOutcome)}, 0)...)
+		failed := &command.Committed{ID: id, Err: fmt.Errorf("%w: the leader's write actor stopped", journal.ErrUnknownOutcome)}
+		todo = append(todo, s.committed(failed, 0)...) // a failure needs no sequence
 	}
 	return todo
 }
@@ -232,7 +241,8 @@ func (s *state) indexRead(m indexRead) []effect {
 }
 
 func (s *state) releasePending(from requester) {
-	if s.pending[from.node]--; s.pending[from.node] == 0 {
+	s.pending[from.node]--
+	if s.pending[from.node] == 0 {
 		delete(s.pending, from.node)
 	}
 }
@@ -247,7 +257,8 @@ func commitResponse(to requester, m *command.Committed) sendResponse {
 
 // asAPIError wraps err as Forbidden unless it is already an API error. Requesters treat API errors as final.
 func asAPIError(err error) error {
-	if status := apierrors.APIStatus(nil); errors.As(err, &status) {
+	var status apierrors.APIStatus
+	if errors.As(err, &status) {
 		return err
 	}
 	return apierrors.NewForbidden(schema.GroupResource{}, "", err)

@@ -25,8 +25,8 @@ import (
 
 // Config holds the link's dependencies.
 type Config struct {
-	Kernel mailbox.Kernel
-	Node   string // this node's name
+	Kernel mailbox.Kernel // the source of time, timers and background work
+	Node   string         // this node's name
 	// Leader returns the leader's name if it is known locally, or "".
 	Leader func() string
 	// Servers returns the sorted names of the nodes that may know the leader.
@@ -61,14 +61,15 @@ func New(c Config) actor.Producer {
 
 type link struct {
 	config Config
-	work   mailbox.Work
+	work   mailbox.Work // this actor's timers and background calls
 	state  state
 	timers map[uint64]context.CancelFunc // timeouts of pending requests
 }
 
 // Messages that the link sends to itself.
 type (
-	expired  struct{ id uint64 }
+	expired struct{ id uint64 } // a request has timed out
+	// caughtUp is the result of Config.Reached, for the sender of a Sync.
 	caughtUp struct {
 		to  *actor.PID
 		err error
@@ -98,7 +99,7 @@ func (l *link) Receive(ctx actor.Context) {
 	case expired:
 		l.apply(ctx, l.state.expired(m.id))
 	case caughtUp:
-		if m.err == nil {
+		if m.err == nil { // after a failure, the sender retries
 			ctx.Send(m.to, &command.Synced{})
 		}
 	case *actor.Stopping, *actor.Restarting:

@@ -59,7 +59,7 @@ type view struct {
 // state tracks the requests that this node has forwarded to the leader, and follows redirects to find that leader.
 // Its methods do no I/O; they return effects.
 type state struct {
-	self         string
+	self         string // this node's name
 	lastID       uint64
 	pending      map[uint64]*request
 	pendingBytes int
@@ -110,7 +110,7 @@ func (s *state) submit(r request, v view) []effect {
 // unreachable after four seconds and must find a new leader before then.
 func (s *state) sendHeartbeat(m liveness.Heartbeat, sender *actor.PID, v view) []effect {
 	var todo []effect
-	last := ""
+	last := "" // the node that did not respond, which nextServer will skip
 	for _, id := range slices.Sorted(maps.Keys(s.pending)) {
 		r := s.pending[id]
 		if r.kind != heartbeat {
@@ -122,7 +122,8 @@ func (s *state) sendHeartbeat(m liveness.Heartbeat, sender *actor.PID, v view) [
 		}
 		todo = append(todo, s.remove(id)...)
 	}
-	return append(todo, s.submit(request{kind: heartbeat, number: m.Number, body: envelope.EncodeFault(m.Fault), sender: sender, node: last}, v)...)
+	next := request{kind: heartbeat, number: m.Number, body: envelope.EncodeFault(m.Fault), sender: sender, node: last}
+	return append(todo, s.submit(next, v)...)
 }
 
 func (s *state) hasPendingSync(sender *actor.PID) bool {

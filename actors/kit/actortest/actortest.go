@@ -72,7 +72,7 @@ func (k *Kit) Play(path string, receive func(ctx actor.Context)) {
 		}
 	}, actor.WithDispatcher(dispatcher{k})), path)
 	if err != nil {
-		k.t.Fatalf("play %s: %v", path, err)
+		k.t.Fatalf("start the fake actor %s: %v", path, err)
 	}
 	k.fakes = append(k.fakes, pid)
 	synctest.Wait()
@@ -131,11 +131,12 @@ func (k *Kit) TellFrom(path string, m any) {
 func (k *Kit) Ask(m any) any {
 	k.t.Helper()
 	k.Start()
+	// Virtual time advances only when all actors are idle, so the shortest timeout is enough.
 	f := k.system.Root.RequestFuture(k.PID(Path), m, time.Nanosecond)
 	synctest.Wait()
 	answer, err := f.Result()
 	if err != nil {
-		k.t.Fatalf("no answer to %T: %v", m, err)
+		k.t.Fatalf("the actor did not reply to %T: %v", m, err)
 	}
 	return answer
 }
@@ -168,7 +169,7 @@ func (d dispatcher) Schedule(run func()) {
 }
 
 // Throughput implements [actor.Dispatcher].
-func (dispatcher) Throughput() int { return 300 }
+func (dispatcher) Throughput() int { return 300 } // protoactor's default
 
 // Crash makes the actor panic, as troupe actors restart does, and waits until
 // its supervisor has restarted it.

@@ -18,7 +18,8 @@ type Dormancy struct {
 	Decider func(key api.Key) Sleeper
 }
 
-// Sleeper is a Decider that the family can evaluate without starting an actor.
+// Sleeper is a Decider (a controller's logic; see [reconcile.Decider]) that the family can evaluate without
+// starting an actor.
 type Sleeper interface {
 	reconcile.Explainer
 	// Blank reports whether the Decider can be discarded without losing state.
@@ -31,7 +32,8 @@ func (f *family) canStayDormant(key api.Key) (dormant bool) {
 	if f.config.Decider == nil || len(f.children) < f.config.Beyond {
 		return false
 	}
-	defer func() { _ = recover() }() // start the child, which hits the same panic without failing the family
+	// After a panic the result is false. The child then starts, and hits the same panic without failing the family.
+	defer func() { _ = recover() }()
 	decider := f.config.Decider(key)
 	d := decider.Decide(f.now())
 	idle := len(d.Changes) == 0 && d.Again == 0 && d.Task == nil

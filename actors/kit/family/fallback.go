@@ -37,8 +37,9 @@ func (f *family) syncFallback(ctx actor.Context, key api.Key) {
 		if err != nil {
 			panic(fmt.Errorf("start the fallback actor of %s: %w", key, err))
 		}
-		f.fallbacks[key], f.keys[pid.Id] = &child{pid: pid}, key
-	case fallback == nil || fallback.stopping:
+		f.fallbacks[key] = &child{pid: pid}
+		f.keys[pid.Id] = key
+	case fallback == nil || fallback.stopping: // nothing to do; childTerminated calls syncFallback again
 	case wanted:
 		ctx.Send(fallback.pid, reconcile.Look{})
 	default:

@@ -60,7 +60,7 @@ type family struct {
 
 type child struct {
 	pid       *actor.PID
-	suspended bool
+	suspended bool // it has exceeded its restart limit
 	stopping  bool
 }
 
@@ -100,15 +100,17 @@ func (f *family) resync(ctx actor.Context) {
 	}
 }
 
+// subscribe opens the watch, and returns it with the function that processes the initial list.
 func (f *family) subscribe(wake func()) (follow.Source[journal.Changed], func(actor.Context)) {
-	return follow.Hub(f.config.Deps.Hub, wake, append([]string{f.config.Resource}, f.config.Also...)...), f.resync
+	resources := append([]string{f.config.Resource}, f.config.Also...)
+	return follow.Hub(f.config.Deps.Hub, wake, resources...), f.resync
 }
 
 // changed notifies each affected child once.
 func (f *family) changed(ctx actor.Context, changes []journal.Changed) {
 	notified := map[api.Key]bool{}
 	for _, c := range changes {
-		tracing.Follow(ctx, c.Because())
+		tracing.Follow(ctx, c.Because()) // continue the trace of the write
 		for _, key := range f.affectedKeys(c) {
 			if !notified[key] {
 				notified[key] = true
@@ -159,7 +161,8 @@ func (f *family) spawn(ctx actor.Context, key api.Key) {
 	if err != nil {
 		panic(fmt.Errorf("start the actor of %s: %w", key, err))
 	}
-	f.children[key], f.keys[pid.Id] = &child{pid: pid}, key
+	f.children[key] = &child{pid: pid}
+	f.keys[pid.Id] = key
 }
 
 func (f *family) stopChild(ctx actor.Context, key api.Key) {

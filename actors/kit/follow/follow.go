@@ -30,7 +30,7 @@ type Source[C any] interface {
 type Woken struct{ token *watchToken }
 
 // watchToken identifies a watch by its address, so that a Woken from before a relist or restart is ignored.
-type watchToken struct{ _ byte }
+type watchToken struct{ _ byte } // not empty, because empty structs can share an address
 
 // Changes is one actor's list-and-watch loop.
 type Changes[C any] struct {
@@ -145,6 +145,7 @@ func Objects(f Feed, what string, begin func(ctx actor.Context, all []api.Object
 		if err != nil {
 			panic(fmt.Errorf("read %s: %w", what, err))
 		}
-		return f.Follow(seq, wake, resources...), func(ctx actor.Context) { begin(ctx, all, seq) }
+		list := func(ctx actor.Context) { begin(ctx, all, seq) }
+		return f.Follow(seq, wake, resources...), list
 	}}
 }

@@ -68,10 +68,12 @@ func typeName(message any) string { return strings.TrimPrefix(fmt.Sprintf("%T", 
 // describeFunc returns "package.function (file:line)" for f. It uses the last part of the name, which is the
 // enclosing function even after inlining. The line distinguishes closures in the same function.
 func describeFunc(f any) string {
-	at := runtime.FuncForPC(reflect.ValueOf(f).Pointer())
-	name := at.Name()
-	name = closureSuffix.ReplaceAllString(name[strings.LastIndexByte(name, '/')+1:], "")
+	function := runtime.FuncForPC(reflect.ValueOf(f).Pointer())
+	name := function.Name()
+	name = name[strings.LastIndexByte(name, '/')+1:] // without the directories of the import path
+	name = closureSuffix.ReplaceAllString(name, "")
 	pkg, _, _ := strings.Cut(name, ".")
-	file, line := at.FileLine(at.Entry())
-	return fmt.Sprintf("%s%s (%s:%d)", pkg, name[strings.LastIndexByte(name, '.'):], path.Base(file), line)
+	lastPart := name[strings.LastIndexByte(name, '.'):] // with its leading dot
+	file, line := function.FileLine(function.Entry())
+	return fmt.Sprintf("%s%s (%s:%d)", pkg, lastPart, path.Base(file), line)
 }

@@ -50,7 +50,8 @@ func (w *work) add(f *flight) {
 
 func (w *work) remove(f *flight) (pending bool) {
 	_, pending = w.inFlight[f]
-	if delete(w.inFlight, f); len(w.inFlight) == 0 {
+	delete(w.inFlight, f)
+	if len(w.inFlight) == 0 {
 		w.inFlight = nil
 	}
 	return pending
@@ -132,7 +133,7 @@ func (w *work) deliver(f *flight, root *actor.RootContext, self *actor.PID) {
 	case !pending && f.panicked != nil:
 		root.Logger().Error("canceled background work panicked", slog.String("actor", self.Id),
 			slog.Any("error", f.panicked), slog.String("stack", string(f.panicked.Stack)))
-	case pending && f.message == nil && f.panicked == nil:
+	case pending && f.message == nil && f.panicked == nil: // there is no result to send
 		w.remove(f)
 	case pending:
 		root.Send(self, f)

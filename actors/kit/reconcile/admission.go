@@ -19,11 +19,12 @@ func (d Deps) admitWithoutServer(changes []command.Change) (m admitted) {
 		}
 		if c.Object != submitted {
 			submitted = c.Object
-			namespace, _ := Lookup(d.Hub)(api.Key{Resource: "namespaces", Name: c.Key.Namespace}).(*corev1.Namespace)
+			namespace, _ := Lookup(d.Hub)(api.Key{Resource: "namespaces", Name: c.Key.Namespace}).(*corev1.Namespace) // nil if it does not exist
 			prepared, err = d.PreparePod(namespace, submitted.(*corev1.Pod))
 		}
 		if err != nil {
-			m.rejected, m.rejections = append(m.rejected, c), append(m.rejections, command.Result{Err: err})
+			m.rejected = append(m.rejected, c)
+			m.rejections = append(m.rejections, command.Result{Err: err})
 			continue
 		}
 		c.Object = prepared

@@ -49,7 +49,8 @@ func Lookup(hub Getter) func(api.Key) api.Object {
 	}
 }
 
-// NonTerminalPods returns the pods with an index term that have neither succeeded nor failed.
+// NonTerminalPods returns the pods that have neither succeeded nor failed. term is the value to look up in the
+// hub's index, such as the result of [api.OwnedBy].
 func NonTerminalPods(hub *journal.State, term string) (pods []*corev1.Pod) {
 	for _, record := range hub.Index(term, "pods") {
 		if pod := Object(record).(*corev1.Pod); !api.Ended(pod.Status.Phase) {

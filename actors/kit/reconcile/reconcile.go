@@ -70,9 +70,9 @@ type Follower interface {
 
 // Deps holds the dependencies of a reconciler.
 type Deps struct {
-	Hub      *journal.Hub
-	Registry func() *actor.PID
-	Kernel   mailbox.Kernel
+	Hub      *journal.Hub      // the local replica
+	Registry func() *actor.PID // the actor that receives the writes
+	Kernel   mailbox.Kernel    // the source of time, timers and background work
 	// Admit runs new pods through admission, outside the mailbox. Nil means that there is no
 	// API server, as in the simulation: pods get only validation and Pod Security.
 	Admit Admit
@@ -95,24 +95,30 @@ func New(d Deps, decider func(work mailbox.Work) Decider, resources ...string) a
 		work := d.Kernel.New()
 		r := &reconciler{deps: d, decider: decider(work), work: work, writer: writer.New(d.Registry, work)}
 		if len(resources) > 0 {
-			f, follows := r.decider.(Follower)
-			r.changes = &follow.Changes[journal.Changed]{
-				What: strings.Join(resources, ", "),
-				Begin: func(wake func()) (follow.Source[journal.Changed], func(actor.Context)) {
-					return follow.Hub(d.Hub, wake, resources...), func(actor.Context) {
-						if follows {
-							f.Reset()
-						}
-					}
-				},
-				Apply: func(_ actor.Context, changes []journal.Changed) {
-					if follows {
-						f.Changed(changes)
-					}
-				},
-			}
+			r.changes = watchResources(d.Hub, r.decider, resources)
 		}
 		return r
+	}
+}
+
+// watchResources returns the watch that wakes a reconciler. If decider is a [Follower], the watch also updates its cache.
+func watchResources(hub *journal.Hub, decider Decider, resources []string) *follow.Changes[journal.Changed] {
+	follower, isFollower := decider.(Follower)
+	reset := func(actor.Context) {
+		if isFollower {
+			follower.Reset()
+		}
+	}
+	return &follow.Changes[journal.Changed]{
+		What: strings.Join(resources, ", "),
+		Begin: func(wake func()) (follow.Source[journal.Changed], func(actor.Context)) {
+			return follow.Hub(hub, wake, resources...), reset
+		},
+		Apply: func(_ actor.Context, changes []journal.Changed) {
+			if isFollower {
+				follower.Changed(changes)
+			}
+		},
 	}
 }
 
@@ -184,7 +190,7 @@ func (r *reconciler) reconcile(ctx actor.Context) {
 	if r.writer.Busy() || r.admitting {
 		return // handling the reply triggers the next reconcile
 	}
-	r.requeueAfter(ctx, 0)
+	r.requeueAfter(ctx, 0) // cancels the timer
 	d := r.decider.Decide(r.work.Now())
 	if len(d.Changes) > 0 {
 		r.write(ctx, d.Changes)
@@ -218,7 +224,7 @@ func (r *reconciler) admitted(ctx actor.Context, m admitted) {
 	if len(m.allowed) > 0 {
 		r.writer.Commit(ctx, m.allowed...)
 	} else {
-		r.handleResults(ctx, nil, nil, nil)
+		r.handleResults(ctx, nil, nil, nil) // nothing to commit; only the rejections are reported
 	}
 }
 
@@ -231,7 +237,8 @@ func (r *reconciler) requeueAfter(ctx actor.Context, d time.Duration) {
 		r.cancelRequeue, r.requeueAt = nil, time.Time{}
 	}
 	if d > 0 {
-		r.cancelRequeue, r.requeueAt = r.work.AfterOrStep(ctx, d, timed{}), r.work.Now().Add(d)
+		r.cancelRequeue = r.work.AfterOrStep(ctx, d, timed{})
+		r.requeueAt = r.work.Now().Add(d)
 	}
 }
 
@@ -249,6 +256,7 @@ func (r *reconciler) committed(ctx actor.Context, m *command.Committed) {
 // handleResults merges the results of admission and commit, and reconciles again, with backoff after a failure.
 func (r *reconciler) handleResults(ctx actor.Context, done []command.Change, results []command.Result, err error) {
 	if len(r.admission.rejected) > 0 {
+		// Clip makes append copy, which leaves the callers' arrays unchanged.
 		done = append(slices.Clip(done), r.admission.rejected...)
 		if err == nil {
 			results = append(slices.Clip(results), r.admission.rejections...)
@@ -258,7 +266,7 @@ func (r *reconciler) handleResults(ctx actor.Context, done []command.Change, res
 	r.admission = admitted{}
 	r.lastErr = err
 	for i, result := range results {
-		if result.Err != nil && done[i].Key.Resource != "events" {
+		if result.Err != nil && done[i].Key.Resource != "events" { // a rejected Event causes no backoff
 			r.lastErr = result.Err
 		}
 	}

@@ -34,7 +34,8 @@ func (r *reconciler) run(ctx actor.Context, t *Task) {
 		}
 		r.task.cancel()
 	}
-	if r.task = (runningTask{Task: t}); t != nil {
+	r.task = runningTask{Task: t}
+	if t != nil {
 		r.task.cancel = r.work.Go(ctx, func(c context.Context) any {
 			result, err := t.Do(c)
 			return taskDone{t, result, err}

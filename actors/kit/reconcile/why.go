@@ -31,8 +31,10 @@ func (r *reconciler) Why(about api.Key) *messages.Reason {
 		explained = e.Explain(about, r.work.Now())
 	}
 	blocked := r.writeBlocked()
+	done := explained != nil && explained.State == messages.ReasonState_REASON_STATE_DONE
+	// why.For(reason, cause) attaches cause to reason.
 	switch {
-	case blocked == nil || explained != nil && explained.State == messages.ReasonState_REASON_STATE_DONE:
+	case blocked == nil || done:
 		return explained
 	case explained == nil:
 		return blocked
@@ -53,7 +55,7 @@ func (r *reconciler) writeBlocked() *messages.Reason {
 	}
 	cause := r.lastErr
 	if r.notAdmitted {
-		cause = phrase.Plain(cause)
+		cause = phrase.Plain(cause) // the object's owner may read an admission error
 	}
 	return why.Since(why.Stuck("UpdateRejected", "is blocked by a rejected write: %v", cause), r.failingSince, r.requeueAt)
 }
@@ -77,6 +79,7 @@ func Leaving(hub *journal.State, o api.Object) *messages.Reason {
 			others = append(others, f)
 		}
 	}
+	// deletionTimestamp is the end of the grace period.
 	began := at.Time
 	if g := o.GetDeletionGracePeriodSeconds(); g != nil {
 		began = began.Add(-time.Duration(*g) * time.Second)
@@ -126,7 +129,8 @@ func dependents(hub *journal.State, o api.Object) (some []*messages.Reason, more
 // most Named pods that are unready or terminating.
 func Unready(pods []*corev1.Pod) (ready int, since time.Time, others []*messages.Reason) {
 	for _, p := range pods {
-		at, c := p.CreationTimestamp.Time, readiness(p)
+		at := p.CreationTimestamp.Time
+		c := readiness(p)
 		if c != nil {
 			at = c.LastTransitionTime.Time
 		}

@@ -22,5 +22,6 @@ func Explain(o api.Object, status *messages.Reason) *messages.Reason {
 	if !Is(o) {
 		return status
 	}
-	return why.For(why.Actor(actorPath, api.KeyOf(o)), why.Of("the restored template", status))
+	rollback := why.Actor(actorPath, api.KeyOf(o)) // a reference, which that actor fills in
+	return why.For(rollback, why.Of("the restored template", status))
 }

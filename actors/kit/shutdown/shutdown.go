@@ -50,13 +50,17 @@ const minStep = 5 * time.Second
 // those of the running pods, and must not be empty. Each priority gets an equal share of the time
 // that is left, so what one step does not use goes to the later ones.
 func NextStep(priorities []int32, r Request) (upTo int32, grace time.Duration) {
-	levels, available := slices.Compact(slices.Sorted(slices.Values(priorities))), r.Left
+	levels := slices.Compact(slices.Sorted(slices.Values(priorities))) // the distinct priorities, lowest first
+	available := r.Left
 	// While both regular and critical pods run, the regular ones stop first, without the reserved time.
-	if regular, _ := slices.BinarySearch(levels, criticalPriority); regular > 0 && regular < len(levels) {
-		levels, available = levels[:regular], r.Left-r.Critical
+	regular, _ := slices.BinarySearch(levels, criticalPriority)
+	if regular > 0 && regular < len(levels) {
+		levels = levels[:regular]
+		available = r.Left - r.Critical
 	}
 	available = max(available, 0)
 	steps := max(min(len(levels), int(available/minStep)), 1)
 	// Split the levels evenly over the steps, rounding up, and return the first step.
-	return levels[(len(levels)-1)/steps], available / time.Duration(steps)
+	lastOfFirstStep := (len(levels) - 1) / steps
+	return levels[lastOfFirstStep], available / time.Duration(steps)
 }

@@ -13,7 +13,7 @@ type addChild struct {
 }
 
 // Add starts n as the last child of the root, and returns once n has a mailbox. Unlike a child
-// from [Spawn], n is an actor kind of its own. An invalid or duplicate name fails the tree.
+// from [Spawn], n has its own statistics. An invalid or duplicate name fails the tree.
 // An actor must not call Add.
 func (r *Running) Add(n Node) {
 	m := addChild{n, make(chan struct{})}
@@ -29,7 +29,8 @@ func (g group) add(ctx actor.Context, m addChild) {
 	if err := m.node.validate(); err != nil {
 		panic(err)
 	}
-	child := g.cell.tree.newCell(g.cell, g.cell.path+"/"+m.node.Name, m.node, true)
+	const declared = true // as if it had been in the tree from the start
+	child := g.cell.tree.newCell(g.cell, g.cell.path+"/"+m.node.Name, m.node, declared)
 	g.cell.children = append(g.cell.children, child)
 	g.spawn(ctx, child)
 	close(m.added)
