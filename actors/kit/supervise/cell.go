@@ -26,23 +26,23 @@ type actorCell struct {
 	tree     *Running
 	parent   *actorCell // nil for the root
 	path     string
-	node     Node
-	kind     *kindStats
+	node     Node         // the actor's declaration
+	kind     *kindStats   // the metrics that it shares with similar actors
 	declared bool         // false for a dynamic child, which Spawn started
 	children []*actorCell // of a group, in order
 
 	mu           sync.Mutex
 	state        State
 	box          *guardedMailbox
-	started      bool
+	started      bool // it has started before, so the next start is a restart
 	restarts     int
 	recent       []Failure // the latest first; replaced, never modified
 	lastStack    string
-	failures     []time.Time // the recent failures that count against the restart limit
-	suspension   *suspension // nil unless the actor is suspended
-	suspensions  int         // how often it has exceeded the restart limit since it last recovered
-	healthySince time.Time   // the start of the period that counts toward recovery
-	slowest      reflect.Type
+	failures     []time.Time       // the recent failures that count against the restart limit
+	suspension   *suspension       // nil unless the actor is suspended
+	suspensions  int               // how often it has exceeded the restart limit since it last recovered
+	healthySince time.Time         // the start of the period that counts toward recovery
+	slowest      reflect.Type      // the type of the message that took longest
 	flights      []mailbox.Flights // the current instance's timers and background calls
 	workQueue    *Queue            // nil unless the actor has called Beside
 	spawnTrace   tracing.Context   // the trace that spawned the actor; cleared once it has started
@@ -57,7 +57,7 @@ func (r *Running) newCell(parent *actorCell, path string, n Node, declared bool)
 	cell := &actorCell{tree: r, parent: parent, path: path, node: n, declared: declared, state: Starting}
 	r.mu.Lock()
 	cell.kind = r.kindOf(path, declared)
-	if declared && r.missing >= 0 {
+	if declared && r.missing >= 0 { // the tree is not ready yet, and must also wait for this actor
 		r.missing++
 	}
 	r.mu.Unlock()
@@ -99,7 +99,8 @@ func (cell *actorCell) produce() (a actor.Actor) {
 			a = failedProducer{&mailbox.Panic{Reason: r, Stack: debug.Stack()}}
 		}
 	}()
-	if a = cell.node.New(); a == nil {
+	a = cell.node.New()
+	if a == nil {
 		panic(fmt.Errorf("%s: its producer returned nil", cell.path))
 	}
 	return a
@@ -176,9 +177,10 @@ func (b *guardedMailbox) PostSystemMessage(message any) {
 		b.flushEarly()
 		return
 	}
-	if b.started.Load() || !b.deferUntilStarted(func() { b.postSystem(message) }) {
-		b.postSystem(message)
+	if !b.started.Load() && b.deferUntilStarted(func() { b.postSystem(message) }) {
+		return
 	}
+	b.postSystem(message)
 }
 
 // flushEarly posts the buffered messages in order, and then ends buffering.
@@ -249,8 +251,9 @@ func (cell *actorCell) receive(next actor.ReceiverFunc) actor.ReceiverFunc {
 		if _, ok := original.(*actor.Terminated); ok && cell.state != Active {
 			return // a failed or stopping instance must not replace its children
 		}
-		if e = mailbox.Open(e); e == nil {
-			return
+		e = mailbox.Open(e)
+		if e == nil {
+			return // a canceled timer or background call
 		}
 		background := context.Background()
 		if log := cell.tree.options.Log; log.Enabled(background, slog.LevelDebug) {
@@ -271,10 +274,10 @@ func (cell *actorCell) receive(next actor.ReceiverFunc) actor.ReceiverFunc {
 // trackLifecycle updates the state from protoactor's lifecycle messages. Only the actor's own mailbox writes
 // cell.state, so code that runs there reads it without the lock.
 func (cell *actorCell) trackLifecycle(message any) {
-	if _, lifecycle := message.(actor.SystemMessage); !lifecycle {
-		if _, lifecycle = message.(actor.AutoReceiveMessage); !lifecycle {
-			return
-		}
+	switch message.(type) {
+	case actor.SystemMessage, actor.AutoReceiveMessage:
+	default:
+		return // ordinary messages do not take the lock
 	}
 	cell.mu.Lock()
 	defer cell.mu.Unlock()
@@ -335,7 +338,12 @@ func trimStack(stack []byte) string {
 // markStopped releases a stopped actor's state. For the root, it also unregisters the tree.
 func (cell *actorCell) markStopped() {
 	cell.mu.Lock()
-	cell.state, cell.box, cell.failures, cell.suspension, cell.flights, cell.workQueue = Stopped, nil, nil, nil, nil, nil
+	cell.state = Stopped
+	cell.box = nil
+	cell.failures = nil
+	cell.suspension = nil
+	cell.flights = nil
+	cell.workQueue = nil
 	cell.mu.Unlock()
 	r := cell.tree
 	if !cell.declared {
@@ -380,8 +388,9 @@ func (cell *actorCell) HandleFailure(system *actor.ActorSystem, s actor.Supervis
 	}
 	s.RestartChildren(child)
 	if cell.node.Strategy == RestForOne {
-		for _, after := range cell.children[slices.Index(cell.children, failed)+1:] {
-			s.RestartChildren(system.NewLocalPID(after.path))
+		laterSiblings := cell.children[slices.Index(cell.children, failed)+1:]
+		for _, sibling := range laterSiblings {
+			s.RestartChildren(system.NewLocalPID(sibling.path))
 		}
 	}
 }
@@ -408,7 +417,9 @@ func (cell *actorCell) status() Status {
 	}
 	if len(cell.recent) > 0 {
 		last := cell.recent[0]
-		s.LastFailure, s.LastMessage, s.LastFailureAt = last.Reason, last.Message, last.At
+		s.LastFailure = last.Reason
+		s.LastMessage = last.Message
+		s.LastFailureAt = last.At
 	}
 	if cell.suspension != nil {
 		s.RetryAt = cell.suspension.until
@@ -417,9 +428,12 @@ func (cell *actorCell) status() Status {
 		return s
 	}
 	m := &cell.box.meter
-	s.Handled, s.Busy, s.Slowest = m.handled.Load(), time.Duration(m.busy.Load()), time.Duration(m.slowest.Load())
+	s.Handled = m.handled.Load()
+	s.Busy = time.Duration(m.busy.Load())
+	s.Slowest = time.Duration(m.slowest.Load())
 	if h := m.handling.Load(); h != nil {
-		s.Handling, s.HandlingFor = typeName(h.messageType), max(0, cell.tree.clock()-time.Duration(m.handlingSince.Load()))
+		s.Handling = typeName(h.messageType)
+		s.HandlingFor = max(0, cell.tree.clock()-time.Duration(m.handlingSince.Load()))
 	}
 	cell.workQueue.addTo(&s)
 	for _, f := range cell.flights {

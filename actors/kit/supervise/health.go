@@ -195,9 +195,10 @@ func (m *meter) InvokeUserMessage(message any) {
 	}
 	m.lastEnqueuedAt.Store(int64(e.enqueuedAt))
 	m.handlingSince.Store(int64(m.startedAt))
-	m.handling.Store(m.cell.kind.statsFor(reflect.TypeOf(mailbox.Peek(e.Message))))
+	stats := m.cell.kind.statsFor(reflect.TypeOf(mailbox.Peek(e.Message)))
+	m.handling.Store(stats)
 	m.cell.kind.waited.add(max(0, m.startedAt-e.enqueuedAt))
-	m.startSpan(traceOf(&e.MessageEnvelope), m.handling.Load().messageType, e.enqueuedAt, m.startedAt)
+	m.startSpan(traceOf(&e.MessageEnvelope), stats.messageType, e.enqueuedAt, m.startedAt)
 	m.MessageInvoker.InvokeUserMessage(&e.MessageEnvelope)
 	m.recordHandled()
 }
@@ -233,9 +234,10 @@ func (m *meter) recordHandled() {
 	}
 	now := m.cell.tree.clock()
 	took := now - m.startedAt
-	m.startedAt, m.backToBack = now, m.box.UserMessageCount() > 0
+	m.startedAt = now
+	m.backToBack = m.box.UserMessageCount() > 0
 	m.handling.Store(nil)
-	m.handled.Store(m.handled.Load() + 1)
+	m.handled.Store(m.handled.Load() + 1) // safe without Add, because there is only one writer
 	m.busy.Store(m.busy.Load() + int64(took))
 	stats.handled.Add(1)
 	stats.busy.Add(int64(took))
@@ -255,11 +257,13 @@ func (cell *actorCell) backlog() (state State, waiting int, oldest time.Duration
 	if cell.box == nil {
 		return cell.state, 0, 0
 	}
-	if waiting = cell.box.UserMessageCount(); waiting > 0 {
+	waiting = cell.box.UserMessageCount()
+	if waiting > 0 {
 		m := &cell.box.meter
 		// An upper bound: the oldest message arrived after the last dequeued one, and not before the mailbox became
 		// non-empty. In a busy mailbox the bound is close.
-		oldest = max(0, cell.tree.clock()-time.Duration(max(m.lastEnqueuedAt.Load(), m.nonEmptySince.Load())))
+		earliestArrival := time.Duration(max(m.lastEnqueuedAt.Load(), m.nonEmptySince.Load()))
+		oldest = max(0, cell.tree.clock()-earliestArrival)
 	}
 	more, longest := cell.workQueue.backlog()
 	return cell.state, waiting + more, max(oldest, longest)

@@ -39,7 +39,8 @@ type Supervision struct {
 func (cell *actorCell) recordFailure(reason, message any, stack string) {
 	cell.kind.failures.Add(1)
 	latest := Failure{At: cell.tree.options.Now(), Reason: fmt.Sprint(reason), Message: fmt.Sprintf("%T", message)}
-	cell.recent = append([]Failure{latest}, cell.recent[:min(len(cell.recent), maxRecentFailures-1)]...)
+	kept := cell.recent[:min(len(cell.recent), maxRecentFailures-1)]
+	cell.recent = append([]Failure{latest}, kept...)
 	cell.lastStack = stack
 }
 
@@ -89,5 +90,7 @@ func (cell *actorCell) supervision() Supervision {
 
 func (cell *actorCell) nextFailureReachesRoot() bool {
 	s := cell.supervision()
-	return cell.path == cell.tree.name || s.RestartsLeft == 0 && s.AtLimit == FailTree
+	isRoot := cell.path == cell.tree.name
+	escalatesToRoot := s.RestartsLeft == 0 && s.AtLimit == FailTree
+	return isRoot || escalatesToRoot
 }

@@ -22,7 +22,8 @@ func (h quietHandler) Enabled(ctx context.Context, l slog.Level) bool {
 }
 
 func (h quietHandler) Handle(ctx context.Context, r slog.Record) error {
-	if r.Level = demote(r.Level); strings.HasPrefix(r.Message, "Endpoint") {
+	r.Level = demote(r.Level)
+	if strings.HasPrefix(r.Message, "Endpoint") {
 		r.Level = slog.LevelDebug
 		if !h.Handler.Enabled(ctx, r.Level) {
 			return nil

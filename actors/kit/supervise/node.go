@@ -86,6 +86,8 @@ func (n Node) Mermaid(w io.Writer) error {
 	return err
 }
 
+// draw returns the Mermaid lines of n and its descendants. parent is the parent's Mermaid identifier, and id the
+// parent's path. Both are empty for the root.
 func (n Node) draw(parent, id string) string {
 	id += "/" + n.Name
 	label := n.Name

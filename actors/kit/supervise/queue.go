@@ -10,7 +10,7 @@ import (
 // Queue collects the metrics of a work queue outside the actor's mailbox, such as that of an embedded
 // Kubernetes controller. Its items are reported like the actor's messages. It is safe for concurrent use.
 type Queue struct {
-	cell *actorCell
+	cell *actorCell // nil for an actor outside a supervision tree
 
 	mu             sync.Mutex
 	waiting        int
@@ -46,7 +46,8 @@ func (q *Queue) now() time.Duration {
 func (q *Queue) Added() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.waiting++; q.waiting == 1 {
+	q.waiting++
+	if q.waiting == 1 {
 		q.nonEmptySince = q.now()
 	}
 }
@@ -88,6 +89,7 @@ func (q *Queue) backlog() (waiting int, oldest time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.waiting > 0 {
+		// The oldest item arrived after the last dequeued one, and not before the queue became non-empty.
 		oldest = max(0, q.now()-max(q.lastEnqueuedAt, q.nonEmptySince))
 	}
 	return q.waiting, oldest

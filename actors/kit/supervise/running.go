@@ -102,8 +102,9 @@ func Start(system *actor.ActorSystem, root Node, o Options) (*Running, error) {
 	if o.Now == nil {
 		o.Now = time.Now
 	} else {
-		now, start := o.Now, o.Now()
-		clock = func() time.Duration { return now().Sub(start) }
+		now := o.Now
+		customStart := now()
+		clock = func() time.Duration { return now().Sub(customStart) }
 	}
 	if o.After == nil {
 		o.After = func(d time.Duration, f func()) { time.AfterFunc(d, f) }
@@ -120,7 +121,9 @@ func Start(system *actor.ActorSystem, root Node, o Options) (*Running, error) {
 	if err := all.add(r); err != nil {
 		return nil, err
 	}
-	props := r.props(r.newCell(nil, root.Name, root, true)).Configure(actor.WithGuardian(all))
+	const declared = true
+	rootCell := r.newCell(nil, root.Name, root, declared)
+	props := r.props(rootCell).Configure(actor.WithGuardian(all))
 	if _, err := system.Root.SpawnNamed(props, root.Name); err != nil {
 		all.remove(r)
 		return nil, fmt.Errorf("supervise: start %s: %w", root.Name, err)
@@ -143,7 +146,8 @@ func Spawn(ctx actor.Context, n Node) (*actor.PID, error) {
 	r.mu.Lock()
 	parent := r.cells[ctx.Self().Id]
 	r.mu.Unlock()
-	cell := r.newCell(parent, path, n, false)
+	const declared = false
+	cell := r.newCell(parent, path, n, declared)
 	cell.spawnTrace = tracing.Of(ctx).Context
 	pid, err := ctx.SpawnNamed(r.props(cell), n.Name)
 	if err != nil {
@@ -205,7 +209,8 @@ func (r *Running) register(cell *actorCell) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if cell.declared && r.cells[cell.path] == nil {
-		if r.missing--; r.missing == 0 {
+		r.missing--
+		if r.missing == 0 {
 			r.missing = -1
 			close(r.ready)
 		}

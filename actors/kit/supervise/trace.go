@@ -95,7 +95,7 @@ func (w tracingContext) withTrace(to *actor.PID, message any, from *actor.PID) (
 	if !s.parent.Traced() || to == nil || to.Address != w.Self().Address {
 		return message, false
 	}
-	if _, done := message.(*actor.MessageEnvelope); done {
+	if _, alreadyWrapped := message.(*actor.MessageEnvelope); alreadyWrapped {
 		return message, false
 	}
 	return &actor.MessageEnvelope{Header: map[string]string{traceHeader: s.ensureContext().Binary()}, Message: message, Sender: from}, true
@@ -113,7 +113,9 @@ func traceOf(e *actor.MessageEnvelope) tracing.Context {
 func (m *meter) startSpan(c tracing.Context, messageType reflect.Type, enqueuedAt, startedAt time.Duration) {
 	m.span = messageSpan{parent: c}
 	if c.Traced() {
-		m.span.messageType, m.span.enqueuedAt, m.span.startedAt = messageType, enqueuedAt, startedAt
+		m.span.messageType = messageType
+		m.span.enqueuedAt = enqueuedAt
+		m.span.startedAt = startedAt
 	}
 }
 

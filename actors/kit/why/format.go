@@ -26,7 +26,8 @@ func Amount(name corev1.ResourceName, n int64) string {
 // Bytes formats a rounded number of bytes, such as 4Gi, 1.2Gi or 512.
 func Bytes(n int64) string {
 	const units = "KMGTPE"
-	f, unit := float64(n), -1
+	f := float64(n)
+	unit := -1                                                   // an index in units; -1 is bytes
 	for (f >= 1023.95 || f <= -1023.95) && unit < len(units)-1 { // from 1023.95, one decimal would round to 1024.0
 		f /= 1024
 		unit++

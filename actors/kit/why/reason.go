@@ -62,7 +62,9 @@ func reason(state messages.ReasonState, code Code, text phrase.Text) *messages.R
 
 // SetState sets the state and the code of r, and the state's default severity.
 func SetState(r *messages.Reason, state messages.ReasonState, code Code) {
-	r.State, r.Code, r.Severity = state, string(code), severities[state]
+	r.State = state
+	r.Code = string(code)
+	r.Severity = severities[state]
 }
 
 // SetText replaces the text of r. Never assign r.Text: users see what is rendered from r.Parts.
@@ -80,5 +82,7 @@ func Append(r *messages.Reason, format string, args ...any) {
 	if at < 0 {
 		at = len(r.Parts)
 	}
-	SetText(r, phrase.FromParts(slices.Insert(r.Parts, at, phrase.Format(format, args...).Parts()...)...))
+	added := phrase.Format(format, args...).Parts()
+	parts := slices.Insert(r.Parts, at, added...)
+	SetText(r, phrase.FromParts(parts...))
 }

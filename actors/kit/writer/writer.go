@@ -34,9 +34,9 @@ const Alone = 5 * time.Second
 // actor's *command.Committed and Retry messages.
 type Writer struct {
 	registry    func() *actor.PID
-	work        mailbox.Work
-	instanceID  string
-	ordinal     uint64
+	work        mailbox.Work // the actor's clock and timers
+	instanceID  string       // random; keeps commit IDs unique across restarts of the actor
+	ordinal     uint64       // the number of commits so far
 	pending     *command.Commit
 	syncing     bool
 	cancelRetry context.CancelFunc
@@ -122,7 +122,9 @@ func (w *Writer) Committed(ctx actor.Context, m *command.Committed) (done *comma
 		w.scheduleRetry(ctx, backoff.Delay(w.failures, retryBackoff, maxBackoff), m.ID)
 		return nil, nil, nil, false
 	}
-	done, w.pending, w.failures = w.pending, nil, 0
+	done = w.pending
+	w.pending = nil
+	w.failures = 0
 	w.stopTimer()
 	return done, m.Results, m.Err, true
 }

@@ -32,7 +32,7 @@ type Peers interface {
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Kernel mailbox.Kernel
+	Kernel mailbox.Kernel // the source of time, timers and background work
 	Log    *slog.Logger
 	Node   string
 	Peers  Peers
@@ -56,7 +56,7 @@ type monitor struct {
 
 // The actor's internal messages.
 type (
-	round    struct{}
+	round    struct{} // the timer for the next measurements
 	measured struct {
 		node   string
 		offset time.Duration
@@ -79,7 +79,7 @@ func (c *monitor) Receive(ctx actor.Context) {
 }
 
 func (c *monitor) measure(ctx actor.Context) {
-	c.work.Cancel()
+	c.work.Cancel() // abandons the previous round's calls
 	now, peers := c.work.Now(), c.config.Peers
 	if step := wallclock.Step(c.began, now); step != 0 {
 		c.config.Log.Warn("this node's clock was stepped", "clock", wallclock.Describe(step)+" its previous time")
@@ -101,12 +101,13 @@ func (c *monitor) record(m measured) {
 		delete(c.state.offsets, m.node)
 		return
 	}
-	was := c.state.isSkewed(m.node)
+	wasSkewed := c.state.isSkewed(m.node)
 	c.state.offsets[m.node] = m.offset
-	switch is := c.state.isSkewed(m.node); {
-	case is && !was:
+	isSkewed := c.state.isSkewed(m.node)
+	switch {
+	case isSkewed && !wasSkewed:
 		c.config.Log.Warn("clock skew: synchronize the clocks (NTP)", "peer", m.node, "peer_clock", wallclock.Describe(m.offset)+" this node's")
-	case was && !is:
+	case wasSkewed && !isSkewed:
 		c.config.Log.Info("the clocks agree again", "peer", m.node)
 	}
 }

@@ -33,13 +33,15 @@ func (s *state) checkpoint() (c checkpoint, ok bool) {
 	case s.termination.goal == leaveSandbox && !s.termination.forceRestart && s.phase.isRunning():
 		c.Stop.Cause = pod.SandboxLost
 	case s.termination.goal != stopUnhealthy:
-		return c, true
+		return c, true // there is no stop to resume
 	case s.termination.hookFailure != nil:
 		c.Stop.Cause, c.Stop.HookError = pod.PostStartFailed, s.termination.hookFailure.Message
 	default:
 		c.Stop.Cause = pod.ProbeFailed
 	}
-	c.Stop.Message, c.Stop.Signaled, c.killAt = s.termination.message, s.termination.phase == signalDelivered, s.termination.killAt
+	c.Stop.Message = s.termination.message
+	c.Stop.Signaled = s.termination.phase == signalDelivered
+	c.killAt = s.termination.killAt
 	return c, true
 }
 
@@ -59,11 +61,13 @@ func (s *state) needsCheckpoint() bool {
 
 // restore applies a checkpoint to the adopted container. A container of an earlier release has none.
 func (s *state) restore(c pod.ContainerCheckpoint, now time.Time) {
+	// A checkpoint that is one attempt ahead was saved after this container's exit had been handled.
 	s.restarts.decided = c.Attempt == s.attempt+1 && s.observed.State == container.Exited
 	if c.Attempt != s.attempt && !s.restarts.decided {
-		return
+		return // the checkpoint is of another container
 	}
-	s.restarts.streak, s.restarts.replacesUnhealthy = c.Streak, c.ReplacesUnhealthy
+	s.restarts.streak = c.Streak
+	s.restarts.replacesUnhealthy = c.ReplacesUnhealthy
 	if s.restarts.decided || s.observed.State == container.Created {
 		return
 	}
@@ -81,7 +85,8 @@ func (s *state) restoreStop(c pod.ContainerStop, now time.Time) {
 	case pod.ProbeFailed:
 		s.termination.goal = stopUnhealthy
 	case pod.PostStartFailed:
-		s.termination.goal, s.termination.hookFailure = stopUnhealthy, postStartError(c.HookError)
+		s.termination.goal = stopUnhealthy
+		s.termination.hookFailure = postStartError(c.HookError)
 	default:
 		return
 	}

@@ -16,14 +16,14 @@ import (
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Kernel  mailbox.Kernel
+	Kernel  mailbox.Kernel // the source of time, timers and background work
 	Log     *slog.Logger
 	Runtime container.Runtime
 	Disk    Disk
 	Hooks   Hooks
 	Images  func() *actor.PID // the images actor
-	Machine pod.Machine
-	Backoff time.Duration // before the second restart; doubles up to 5 minutes. 0: 10 s
+	Machine pod.Machine       // the node's settings that shape its pods
+	Backoff time.Duration     // before the second restart; doubles up to 5 minutes. 0: 10 s
 }
 
 // Hooks runs postStart and preStop hooks. runtime/probe implements it.

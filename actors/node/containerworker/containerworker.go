@@ -39,7 +39,7 @@ type worker struct {
 	nextRetry scheduledRetry
 	hook      context.CancelFunc // cancels the latest hook
 
-	writeAhead writeAhead
+	writeAhead writeAhead // holds back effects until the checkpoint is on disk
 }
 
 // scheduledRetry is the time of the retry timer that was set in an epoch.
@@ -49,6 +49,7 @@ type scheduledRetry struct {
 }
 
 // Results of asynchronous calls, and timers. A message with an outdated ID or epoch is ignored.
+// An epoch is the value of a counter that the state increments to invalidate its earlier timers and calls.
 type (
 	launched struct {
 		id       string
@@ -90,7 +91,9 @@ func (w *worker) Receive(ctx actor.Context) {
 	case pod.Revise:
 		w.apply(ctx, w.state.revise(m, w.work.Now()))
 	case pod.Enter:
-		w.apply(ctx, append(w.state.enter(m), w.state.resize(w.work.Now())...))
+		todo := w.state.enter(m)
+		todo = append(todo, w.state.resize(w.work.Now())...)
+		w.apply(ctx, todo)
 	case pod.Leave:
 		w.apply(ctx, w.state.leave(m, w.work.Now()))
 	case pod.Stop:
@@ -162,10 +165,11 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 		case findImage:
 			ctx.Request(w.config.Images(), pod.FindImage{Name: e.image, Policy: e.policy, Pod: w.state.pod})
 		case hook:
-			port, target, handler := w.config.Hooks, w.state.target(), e.handler
+			hooks := w.config.Hooks
+			target := w.state.target() // read now, because the state can change before the hook runs
 			w.afterCheckpoint(ctx, func(ctx actor.Context) {
 				w.cancelHook()
-				w.hook = w.work.Go(ctx, func(c context.Context) any { return hooked{e.epoch, port.Hook(c, target, handler)} })
+				w.hook = w.work.Go(ctx, func(c context.Context) any { return hooked{e.epoch, hooks.Hook(c, target, e.handler)} })
 			})
 		case launch:
 			w.afterCheckpoint(ctx, func(ctx actor.Context) {
@@ -185,7 +189,8 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 			})
 		case updateResources:
 			w.work.Go(ctx, func(c context.Context) any {
-				return resized{e.id, e.grant, runtime.Update(c, e.id, e.resources, e.grant.String())}
+				err := runtime.Update(c, e.id, e.resources, e.grant.String())
+				return resized{e.id, e.grant, err}
 			})
 		case signal:
 			w.sendSignal(ctx, e)
@@ -208,9 +213,9 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 
 // logStage records and logs a change of the container's stage.
 func (w *worker) logStage(ctx actor.Context) {
-	if now := w.state.stage(); now != w.lastStage {
-		w.lastStage, w.since = now, w.work.Now()
-		w.config.Log.Debug("container", slog.String("actor", ctx.Self().Id), slog.String("stage", now.String()))
+	if current := w.state.stage(); current != w.lastStage {
+		w.lastStage, w.since = current, w.work.Now()
+		w.config.Log.Debug("container", slog.String("actor", ctx.Self().Id), slog.String("stage", current.String()))
 	}
 }
 

@@ -23,7 +23,8 @@ func (s *state) hookFinished(m hooked, now time.Time) []effect {
 
 // postStart starts the postStart hook. The container is not reported as running until it finishes.
 func (s *state) postStart() []effect {
-	s.phase, s.start.hookInterrupted = starting, false
+	s.phase = starting
+	s.start.hookInterrupted = false
 	s.markWaiting(pod.ReasonCreating, "")
 	s.hookEpoch++
 	return []effect{reportStatus{}, hook{s.spec.Lifecycle.PostStart, s.hookEpoch}}
@@ -42,7 +43,9 @@ func (s *state) postStartFinished(err error, now time.Time) []effect {
 	s.phase = running
 	s.markRunning()
 	if err == nil || s.termination.goal != keepRunning { // termination may be what made the hook fail
-		return append(append([]effect{reportStatus{}}, s.restartIfChanged(now)...), s.resize(now)...)
+		todo := []effect{reportStatus{}}
+		todo = append(todo, s.restartIfChanged(now)...)
+		return append(todo, s.resize(now)...)
 	}
 	s.termination.hookFailure = postStartError(err.Error())
 	// The error can contain secrets, so the Event omits it.

@@ -67,7 +67,7 @@ func (s *state) imageVolumes() []neededImage {
 	var all []neededImage
 	for _, v := range s.pod.Spec.Volumes {
 		if v.Image != nil && mounted[v.Name] {
-			all = append(all, neededImage{v.Image.Reference, v.Image.PullPolicy, true})
+			all = append(all, neededImage{image: v.Image.Reference, policy: v.Image.PullPolicy, isVolume: true})
 		}
 	}
 	return all
@@ -84,7 +84,7 @@ func (s *state) nextImage() neededImage {
 			return v
 		}
 	}
-	return neededImage{s.spec.Image, s.spec.ImagePullPolicy, false}
+	return neededImage{image: s.spec.Image, policy: s.spec.ImagePullPolicy}
 }
 
 // ensureImages requests the next missing image, or tries to start the container if all are present.
@@ -160,6 +160,7 @@ func (s *state) imageFound(m pod.ImageFound, now time.Time) []effect {
 		s.markWaiting("ImageInspectError", message)
 		return []effect{want.event(corev1.EventTypeWarning, "InspectFailed", message), reportStatus{}, startTimer{s.backoffDelay(s.start.failures + 1), retry{s.epoch}}}
 	}
+	// The image is missing and no pull was attempted, so the policy is Never.
 	message := fmt.Sprintf("Container image %q is not present with pull policy of Never", m.Name)
 	s.setPhase(waiting)
 	s.markWaiting("ErrImageNeverPull", message)
@@ -180,9 +181,12 @@ func (s *state) imageReady(want neededImage, m pod.ImageFound, waited time.Durat
 			m.Name, m.Took.Truncate(time.Millisecond), max(m.Took, waited).Truncate(time.Millisecond), m.Image.Size)))
 	}
 	if want.isVolume {
-		return append(append(todo, s.volumeImageReady(m)...), s.ensureImages()...)
+		todo = append(todo, s.volumeImageReady(m)...)
+		return append(todo, s.ensureImages()...)
 	}
-	s.images.phase, s.images.own, s.images.failures = present, m.Image, 0
+	s.images.phase = present
+	s.images.own = m.Image
+	s.images.failures = 0
 	if m.Asked {
 		s.images.phase = pulled
 	}
@@ -197,7 +201,7 @@ func (s *state) volumeImageReady(m pod.ImageFound) []effect {
 	}
 	s.images.mounted[m.Name] = true
 	if m.Asked {
-		return nil
+		return nil // imageReady has recorded the Event of the pull
 	}
 	return []effect{podEvent{corev1.EventTypeNormal, "Pulled", fmt.Sprintf("Container image %q already present on machine and can be accessed by the pod", m.Name)}}
 }
@@ -222,7 +226,7 @@ func (s *state) pullFailed(want neededImage, m pod.ImageFound) []effect {
 		want.event(corev1.EventTypeWarning, "Failed", fmt.Sprintf("Failed to pull image %q: %s", m.Name, why)),
 		containerEvent{corev1.EventTypeWarning, "Failed", "Error: ErrImagePull"},
 		reportStatus{},
-		startTimer{showFailureFor, settled{s.epoch}},
+		startTimer{showFailureFor, settled{s.epoch}}, // then the status shows nextWaiting
 		startTimer{s.backoffDelay(s.images.failures), retry{s.epoch}},
 	}
 }

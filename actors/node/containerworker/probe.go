@@ -11,18 +11,18 @@ func (s *state) probeResult(m pod.Health, now time.Time) []effect {
 	if !s.phase.isRunning() || m.ID != s.id() || pod.ProbeOf(s.spec, m.Kind) == nil {
 		return nil
 	}
-	started, ready := *s.status.Started, s.status.Ready
+	wasStarted, wasReady := *s.status.Started, s.status.Ready
 	switch {
 	case m.Kind == pod.Readiness:
-		s.setReadiness(started, m.Healthy)
+		s.setReadiness(wasStarted, m.Healthy)
 	case m.Kind == pod.Startup && m.Healthy:
-		s.setReadiness(true, s.spec.ReadinessProbe == nil)
+		s.setReadiness(true, s.spec.ReadinessProbe == nil) // started, and ready unless a readiness probe must pass first
 	case m.Healthy || s.termination.goal != keepRunning:
 		return nil
 	default:
 		return s.restartUnhealthy(m.Kind, now)
 	}
-	if *s.status.Started == started && s.status.Ready == ready {
+	if *s.status.Started == wasStarted && s.status.Ready == wasReady {
 		return nil
 	}
 	return []effect{reportStatus{}}

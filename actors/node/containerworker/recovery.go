@@ -25,6 +25,7 @@ func (s *state) run(m pod.Run, now time.Time) []effect {
 	}
 	m.Old = s.importStatus(m.Old)
 	s.status = pod.ContainerStatus(s.pod, s.spec, m.Old)
+	// Sort this container's attempts so that found[0] is the newest.
 	found := slices.SortedFunc(slices.Values(m.Found), func(a, b container.Container) int { return cmp.Compare(b.Attempt, a.Attempt) })
 	found = slices.DeleteFunc(found, func(c container.Container) bool {
 		return c.ID != pod.ContainerID(s.pod.UID, s.spec.Name, c.Attempt)
@@ -52,19 +53,22 @@ func (s *state) catchUp(m pod.Run, now time.Time) []effect {
 	return todo
 }
 
-// adopt takes over the newest of the existing containers.
+// adopt takes over the newest of the existing containers. found is sorted newest first.
 func (s *state) adopt(found []container.Container, old *corev1.ContainerStatus, saved pod.ContainerCheckpoint, now time.Time) []effect {
 	s.observed, s.attempt = found[0], found[0].Attempt
-	s.restarts.streak = int(s.attempt)
+	s.restarts.streak = int(s.attempt) // an estimate, which a checkpoint overrides
 	s.restore(saved, now)
-	if len(found) > 1 && found[1].State == container.Exited && !isExitOf(s.status.LastTerminationState.Terminated, found[1].ID) {
-		s.status.LastTerminationState.Terminated = pod.Terminated(found[1], "")
+	if len(found) > 1 {
+		previous := found[1]
+		if previous.State == container.Exited && !isExitOf(s.status.LastTerminationState.Terminated, previous.ID) {
+			s.status.LastTerminationState.Terminated = pod.Terminated(previous, "") // without a termination message
+		}
 	}
 	s.loadActualResources(old)
 	s.setIdentity()
 	var todo []effect
 	for _, c := range found {
-		if c.Attempt+1 < s.attempt {
+		if c.Attempt+1 < s.attempt { // keep the last two attempts
 			todo = append(todo, s.removeAttempt(c.Attempt))
 		}
 	}
@@ -73,7 +77,8 @@ func (s *state) adopt(found []container.Container, old *corev1.ContainerStatus, 
 		return append(todo, s.adoptRunning(old, now)...)
 	case container.Created:
 		s.setPhase(waiting)
-		return append(append(todo, reportStatus{}), s.ensureImages()...)
+		todo = append(todo, reportStatus{})
+		return append(todo, s.ensureImages()...)
 	default:
 		s.setPhase(checking) // to read its termination message
 		return append(todo, inspect{s.id()})
@@ -124,7 +129,7 @@ func (s *state) resumeWithoutContainer(old *corev1.ContainerStatus) []effect {
 		s.restarts.streak = int(old.RestartCount)
 		t := old.State.Terminated
 		if t == nil && old.State.Running != nil {
-			t = pod.Lost("", old.State.Running.StartedAt.Time)
+			t = pod.Lost("", old.State.Running.StartedAt.Time) // it vanished while running; the ID is set next
 			t.ContainerID = old.ContainerID
 		}
 		if t != nil {

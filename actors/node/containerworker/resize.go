@@ -19,7 +19,7 @@ const (
 
 // resizing tracks the in-place resize of a running container.
 type resizing struct {
-	actual    pod.Grant // the actual resources
+	actual    pod.Grant // the requests and limits that the container has now
 	busy      bool      // an update is in flight
 	failures  int       // consecutive
 	epoch     uint64    // invalidates earlier retry timers
@@ -42,7 +42,8 @@ func (s *state) loadActualResources(old *corev1.ContainerStatus) {
 // resize applies the pod's current resources to a running container, once the pod's cgroup allows for them.
 func (s *state) resize(now time.Time) []effect {
 	steady := s.spec != nil && s.phase == running && s.termination.goal == keepRunning
-	if !steady || s.sandbox.enteredSeq == 0 || s.resizing.busy {
+	inSandbox := s.sandbox.enteredSeq != 0
+	if !steady || !inSandbox || s.resizing.busy {
 		return nil
 	}
 	want := pod.GrantOf(s.pod, s.spec)
@@ -63,7 +64,7 @@ func (s *state) resized(m resized, now time.Time) []effect {
 	}
 	s.resizing.busy = false
 	if errors.Is(m.err, container.ErrNotReady) || errors.Is(m.err, container.ErrNotFound) {
-		return []effect{inspect{s.id()}}
+		return []effect{inspect{s.id()}} // the container may have exited
 	}
 	if m.err != nil {
 		s.resizing.lastError = m.err.Error()
@@ -71,7 +72,9 @@ func (s *state) resized(m resized, now time.Time) []effect {
 		s.resizing.epoch++
 		return []effect{reportStatus{}, startTimer{backoff.Delay(s.resizing.failures, resizeRetryMin, resizeRetryMax), resizeDue{s.resizing.epoch}}}
 	}
-	s.resizing.actual, s.resizing.failures, s.resizing.lastError = m.grant, 0, ""
+	s.resizing.actual = m.grant
+	s.resizing.failures = 0
+	s.resizing.lastError = ""
 	s.resizing.epoch++
 	return append([]effect{reportStatus{}}, s.resize(now)...) // its pod may have changed again
 }

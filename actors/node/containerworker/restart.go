@@ -37,9 +37,13 @@ func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, failur
 	if failure == nil {
 		failure = stopping.hookFailure
 	}
+	// The stop is over. The new epoch invalidates its SIGKILL timer.
 	s.termination = termination{goal: keepRunning, epoch: stopping.epoch + 1, armedEpoch: stopping.armedEpoch}
 	decided := s.restarts.decided
-	s.watch.startedAt, s.start.exitedEarly, s.restarts.decided = time.Time{}, false, false
+	s.watch.startedAt = time.Time{}
+	s.start.exitedEarly = false
+	s.restarts.decided = false
+	// The flag survives only if it was restored from a checkpoint for this same exit.
 	s.restarts.replacesUnhealthy = s.restarts.replacesUnhealthy && decided && stopping.goal != stopPermanently
 	s.status.State = corev1.ContainerState{Terminated: t}
 	s.markNotStarted()
@@ -80,9 +84,9 @@ func (s *state) runDuration(t *corev1.ContainerStateTerminated, now time.Time) (
 	switch {
 	case t.Reason == pod.ReasonStartError:
 		return 0, 0
-	case !s.watch.startedAt.IsZero():
+	case !s.watch.startedAt.IsZero(): // this worker started it
 		return now.Sub(s.watch.startedAt), 0
-	case t.FinishedAt.IsZero():
+	case t.FinishedAt.IsZero(): // the exit time is unknown
 		return now.Sub(t.StartedAt.Time), 0
 	case s.phase == checking:
 		sinceExit = now.Sub(t.FinishedAt.Time)
@@ -108,7 +112,7 @@ func (s *state) nextAttempt() []effect {
 
 // backOff schedules the next attempt with exponential back-off, less the time that has passed since the exit.
 func (s *state) backOff(t *corev1.ContainerStateTerminated, ran, sinceExit time.Duration, failure *corev1.ContainerStateWaiting) []effect {
-	if ran >= backoffReset || t.Reason == pod.ReasonUnknown {
+	if ran >= backoffReset || t.Reason == pod.ReasonUnknown { // an exit of unknown cause is not counted as a crash
 		s.restarts.streak = 0
 	}
 	fullDelay := s.backoffDelay(s.restarts.streak)
@@ -159,7 +163,7 @@ func (s *state) retry(epoch uint64) []effect {
 	case backingOff:
 		s.attempt++
 		s.setPhase(waiting)
-	case waiting:
+	case waiting: // repeat the same attempt
 	default:
 		return nil
 	}

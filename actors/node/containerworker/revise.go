@@ -27,7 +27,8 @@ func (s *state) revise(m pod.Revise, now time.Time) []effect {
 		return nil
 	}
 	s.sources = m.Sources
-	oldImage, oldResources := s.spec.Image, pod.GrantOf(s.pod, s.spec)
+	oldImage := s.spec.Image
+	oldResources := pod.GrantOf(s.pod, s.spec)
 	if !s.setSpec(m.Pod, s.spec.Name) {
 		return nil
 	}
@@ -58,7 +59,9 @@ func (s *state) replaceImage() []effect {
 		s.attempt++
 		s.restarts.streak = 0 // the new image does not inherit the back-off
 	}
-	s.images.phase, s.images.failures, s.start.failures = missing, 0, 0
+	s.images.phase = missing
+	s.images.failures = 0
+	s.start.failures = 0
 	s.setPhase(waiting)
 	return s.ensureImages()
 }

@@ -24,7 +24,7 @@ func (s *state) runtimeEvent(e container.Event) []effect {
 	}
 	switch s.phase {
 	case creating, checking:
-		s.start.exitedEarly = true
+		s.start.exitedEarly = true // handled with the result of the pending start or inspection
 	case starting, running:
 		return []effect{inspect{s.id()}}
 	}
@@ -59,8 +59,12 @@ func (s *state) inspectAfter(d time.Duration) effect {
 	return startTimer{d, look{s.watch.inspections}}
 }
 
+// acceptsInspection reports whether the container's state in the runtime matters in this phase.
+func (p phase) acceptsInspection() bool { return p == checking || p.isRunning() }
+
+// inspectDue handles the timer of inspectAfter. epoch is the value of watch.inspections when it was set.
 func (s *state) inspectDue(epoch uint64) []effect {
-	if epoch != s.watch.inspections || s.phase != checking && !s.phase.isRunning() {
+	if epoch != s.watch.inspections || !s.phase.acceptsInspection() {
 		return nil
 	}
 	return []effect{inspect{s.id()}}
@@ -69,7 +73,7 @@ func (s *state) inspectDue(epoch uint64) []effect {
 // inspected handles the container's state as the runtime reports it.
 func (s *state) inspected(m inspected, now time.Time) []effect {
 	outdated := s.spec == nil || m.id != s.id()
-	if outdated || s.phase != checking && !s.phase.isRunning() {
+	if outdated || !s.phase.acceptsInspection() {
 		return nil
 	}
 	if m.err == nil && m.observed.State == container.Running {

@@ -34,7 +34,10 @@ func (s *state) enter(m pod.Enter) []effect {
 	if s.phase == idle || s.termination.goal == stopPermanently || !s.sandbox.isNew(m) {
 		return nil
 	}
-	s.sandbox.enteredSeq, s.sandbox.addr, s.sandbox.mounts, s.sandbox.mountErr = m.Number, m.Addr, m.Mounts, m.Err
+	s.sandbox.enteredSeq = m.Number
+	s.sandbox.addr = m.Addr
+	s.sandbox.mounts = m.Mounts
+	s.sandbox.mountErr = m.Err
 	if s.termination.goal == leaveSandbox && !s.phase.mayBeRunning() {
 		s.termination = termination{goal: keepRunning, epoch: s.termination.epoch + 1, armedEpoch: s.termination.armedEpoch} // the old deadline must not kill the next container
 	}
@@ -49,6 +52,7 @@ func (s *state) enter(m pod.Enter) []effect {
 
 // sandboxLost reports to the pod worker that the sandbox is missing.
 func (s *state) sandboxLost() []effect {
-	s.sandbox.lostSeq, s.sandbox.enteredSeq = s.sandbox.enteredSeq, 0
+	s.sandbox.lostSeq = s.sandbox.enteredSeq
+	s.sandbox.enteredSeq = 0
 	return []effect{reportStatus{}}
 }

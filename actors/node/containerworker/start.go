@@ -25,7 +25,8 @@ type start struct {
 // tryStart creates and starts the container if all preconditions hold.
 func (s *state) tryStart() []effect {
 	heldBack := s.termination.goal != keepRunning || s.restarts.awaitsRestartAll
-	if s.phase != waiting || s.sandbox.enteredSeq == 0 || !s.images.allPresent() || heldBack {
+	inSandbox := s.sandbox.enteredSeq != 0
+	if s.phase != waiting || !inSandbox || !s.images.allPresent() || heldBack {
 		return nil
 	}
 	if s.sandbox.mountErr != nil { // the pod worker repeats pod.Enter when that changes
@@ -37,7 +38,7 @@ func (s *state) tryStart() []effect {
 	}, s.attempt)
 	if err != nil {
 		todo := s.createFailed("CreateContainerConfigError", err)
-		s.start.configFailed = true
+		s.start.configFailed = true // after createFailed, which clears it
 		return todo
 	}
 	s.setPhase(creating)
@@ -125,8 +126,8 @@ func (s *state) startFailed(err error, now time.Time) []effect {
 	s.saveLastTermination()
 	s.setIdentity()
 	todo := []effect{containerEvent{corev1.EventTypeWarning, "Failed", fmt.Sprintf("Error: %v", err)}}
-	first := &corev1.ContainerStateWaiting{Reason: "RunContainerError", Message: err.Error()}
-	return append(todo, s.exited(pod.Unstarted(s.id(), now, err), now, first)...)
+	failure := &corev1.ContainerStateWaiting{Reason: "RunContainerError", Message: err.Error()}
+	return append(todo, s.exited(pod.Unstarted(s.id(), now, err), now, failure)...)
 }
 
 // started handles a container that has started, and may have exited already.
@@ -138,7 +139,10 @@ func (s *state) started(c container.Container, now time.Time) []effect {
 		todo = append(todo, containerEvent{corev1.EventTypeNormal, "Started", "Container started"})
 	}
 	s.saveLastTermination()
-	s.observed, s.watch.startedAt, s.start.failures, s.runtimeFailures = c, now, 0, 0
+	s.observed = c
+	s.watch.startedAt = now
+	s.start.failures = 0
+	s.runtimeFailures = 0
 	s.loadActualResources(nil)
 	s.setIdentity()
 	s.setPhase(running)
@@ -154,7 +158,8 @@ func (s *state) started(c container.Container, now time.Time) []effect {
 		todo = append(todo, inspect{s.id()})
 	}
 	if s.termination.goal == keepRunning {
-		return append(append(todo, s.restartIfChanged(now)...), s.resize(now)...)
+		todo = append(todo, s.restartIfChanged(now)...)
+		return append(todo, s.resize(now)...)
 	}
-	return append(todo, s.signal(now)...)
+	return append(todo, s.signal(now)...) // a stop was requested during the start
 }

@@ -69,13 +69,13 @@ func (p phase) mayBeRunning() bool { return p == checking || p == creating || p.
 // hook), revise.go (a changed spec), resize.go (a resize that requires a restart) and termination.go (pod termination or a
 // new sandbox). checkpoint.go defines what survives a restart of the worker.
 type state struct {
-	machine pod.Machine
+	machine pod.Machine   // the node's settings that shape its pods
 	backoff time.Duration // before the second restart
 
 	pod     *corev1.Pod
 	sources api.Sources // the objects that the pod references
 	spec    *corev1.Container
-	role    pod.Role
+	role    pod.Role // regular, init, sidecar or ephemeral
 
 	phase           phase
 	epoch           uint64              // incremented to invalidate pending timers, as on each phase change
@@ -128,7 +128,8 @@ func (s stage) String() string {
 func (s *state) setPhase(p phase) {
 	s.phase = p
 	s.epoch++
-	s.nextWaiting, s.start.configFailed = nil, false
+	s.nextWaiting = nil
+	s.start.configFailed = false
 }
 
 func (s *state) id() string { return pod.ContainerID(s.pod.UID, s.spec.Name, s.attempt) }
@@ -146,7 +147,8 @@ func isTransient(err error) bool {
 
 // buildReport returns the report for the pod worker.
 func (s *state) buildReport() pod.ContainerReport {
-	live, stopping := s.phase.mayBeRunning(), s.termination.goal == stopPermanently
+	live := s.phase.mayBeRunning()
+	stopping := s.termination.goal == stopPermanently
 	r := pod.ContainerReport{
 		Status:   s.exportStatus(),
 		Over:     s.phase == ended && !stopping,

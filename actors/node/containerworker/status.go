@@ -49,7 +49,8 @@ func (s *state) setReadiness(started, ready bool) {
 	if s.role == pod.Ephemeral {
 		return
 	}
-	s.status.Started, s.status.Ready = &started, started && ready
+	s.status.Started = &started
+	s.status.Ready = started && ready
 	if s.role == pod.Init {
 		s.status.Ready = completed(s.status.State.Terminated)
 	}
@@ -62,7 +63,8 @@ func (s *state) restoreReadiness(old *corev1.ContainerStatus) {
 	if s.role == pod.Ephemeral || !s.wasRunning(old) {
 		return
 	}
-	started := *s.status.Started || old.Started != nil && *old.Started
+	reportedStarted := old.Started != nil && *old.Started
+	started := *s.status.Started || reportedStarted
 	s.setReadiness(started, s.spec.ReadinessProbe == nil || old.Ready)
 }
 

@@ -104,8 +104,11 @@ func (s *state) leave(m pod.Leave, now time.Time) []effect {
 		return []effect{reportStatus{}}
 	}
 	s.sandbox.enteredSeq, s.sandbox.leftSeq = 0, m.Number
-	s.termination.forceRestart = m.Again && s.role != pod.Ephemeral
-	s.restarts.awaitsRestartAll = s.restarts.awaitsRestartAll && !m.Again
+	forced := m.Again // restart whatever the restart policy is
+	s.termination.forceRestart = forced && s.role != pod.Ephemeral
+	if forced {
+		s.restarts.awaitsRestartAll = false
+	}
 	completedInit := s.role == pod.Init && completed(s.status.State.Terminated)
 	if s.phase == ended && (s.termination.forceRestart || completedInit) {
 		s.termination.goal = leaveSandbox
@@ -158,7 +161,7 @@ func (s *state) signal(now time.Time) []effect {
 		todo = append(todo, startTimer{left, killDue{s.termination.epoch}})
 	}
 	if s.termination.phase != notTerminating && s.termination.phase != unsignaled {
-		return todo
+		return todo // the hook is running, or the signal is already sent
 	}
 	todo = append(todo, s.killingEvent()...)
 	if l := s.spec.Lifecycle; l != nil && l.PreStop != nil && !s.termination.preStopStarted {
@@ -179,7 +182,7 @@ func (s *state) killingEvent() []effect {
 // kill sends SIGKILL and schedules an inspection.
 func (s *state) kill() []effect {
 	todo := append(s.killingEvent(), signal{s.id(), syscall.SIGKILL}, s.inspectAfter(recheck))
-	s.termination.phase = max(s.termination.phase, signaling)
+	s.termination.phase = max(s.termination.phase, signaling) // never back from signalDelivered
 	return todo
 }
 
@@ -207,7 +210,8 @@ func (s *state) signaled(m signaled) []effect {
 		}
 		return []effect{s.retryRuntime(insist{s.termination.epoch})}
 	}
-	s.termination.phase, s.runtimeFailures = signalDelivered, 0
+	s.termination.phase = signalDelivered
+	s.runtimeFailures = 0
 	return []effect{reportStatus{}}
 }
 

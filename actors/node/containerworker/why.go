@@ -32,7 +32,7 @@ func (w *worker) Why(api.Key) *messages.Reason {
 	}
 	switch {
 	case s.phase == waiting && s.images.phase == requested:
-		r = why.For(r, why.Actor(w.config.Images().Id, api.Key{Name: s.nextImage().image}))
+		r = why.For(r, why.Actor(w.config.Images().Id, api.Key{Name: s.nextImage().image})) // the images actor explains the wait
 	case s.termination.goal != keepRunning && s.phase.mayBeRunning():
 		next = s.termination.killAt
 	}
@@ -70,7 +70,7 @@ func (s *state) reason() *messages.Reason {
 		return why.Stuck("ImageUnavailable", "cannot get its image: %s", waitingMessage)
 	case s.start.failures > 0 || s.sandbox.mountErr != nil:
 		return why.Stuck("CreateContainerFailed", "cannot be created: %s", waitingMessage)
-	case s.sandbox.enteredSeq == 0:
+	case s.sandbox.enteredSeq == 0: // the pod worker has not let it start yet
 		return nil
 	}
 	return why.Waiting("Starting", "is about to start")

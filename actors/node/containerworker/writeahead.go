@@ -50,7 +50,8 @@ func (w *worker) saveCheckpoint(ctx actor.Context) {
 	if ahead.writing || ahead.latest == ahead.saved {
 		return
 	}
-	ahead.saved, ahead.writing = ahead.latest, true
+	ahead.saved = ahead.latest
+	ahead.writing = true
 	ahead.cancelTimeout = w.work.After(ctx, checkpointTimeout, checkpointOverdue{})
 	record := ahead.latest.ContainerCheckpoint
 	record.Stop.Left = max(ahead.latest.killAt.Sub(w.work.Now()), 0)

@@ -31,9 +31,9 @@ import (
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Kernel   mailbox.Kernel
+	Kernel   mailbox.Kernel // the source of time, timers and background work
 	Log      *slog.Logger
-	Registry func() *actor.PID
+	Registry func() *actor.PID // the actor that receives writes
 	Images   func() *actor.PID // the images actor
 	Pods     func() *actor.PID // the pods actor, which writes Events
 	Feed     Feed
@@ -136,11 +136,14 @@ func (e *eviction) handleHostFacts(ctx actor.Context, m looked) {
 		e.scheduleCheck(ctx, checkInterval)
 		return
 	}
-	e.scheduleCheck(ctx, e.state.observe(m.facts))
+	nextCheck := e.state.observe(m.facts)
+	e.scheduleCheck(ctx, nextCheck)
 	if e.writer.Busy() {
-		return
+		return // an eviction is being written; the next check continues
 	}
-	c, pods, now := e.config, e.pods(), e.work.Now()
+	c := e.config
+	pods := e.pods()
+	now := e.work.Now()
 	if e.state.startImageGC(now) {
 		c.Log.Warn("disk is nearly full, removing unused images",
 			slog.Int64("free_bytes", m.facts.StorageFree), slog.Int64("needed_bytes", host.StorageLeast(m.facts.Storage)))
@@ -150,7 +153,7 @@ func (e *eviction) handleHostFacts(ctx actor.Context, m looked) {
 		if suspects := e.state.podsToMeasure(what, pods, now); len(suspects) > 0 {
 			e.work.Go(ctx, func(ctx context.Context) any {
 				used, err := c.measure(ctx, what, suspects)
-				return measured{what, len(suspects) == len(pods), used, err}
+				return measured{resource: what, allPods: len(suspects) == len(pods), used: used, err: err}
 			})
 		}
 	}
@@ -170,7 +173,7 @@ func (e *eviction) measured(ctx actor.Context, m measured) {
 		e.config.Log.Warn("failed to measure the resource usage of pods", slog.Any("resource", m.resource), slog.Any("error", m.err))
 	}
 	if e.writer.Busy() {
-		return
+		return // a later check measures again
 	}
 	var changes []command.Change
 	for _, p := range e.state.selectVictims(m, e.pods(), e.work.Now()) {

@@ -40,7 +40,9 @@ func exceededLimit(p *corev1.Pod, u podUsage) string {
 		return fmt.Sprintf("Pod ephemeral local storage usage exceeds the total limit of containers %s. ", &limit)
 	}
 	for _, c := range pod.Parts(p) {
-		if limit := c.Resources.Limits.StorageEphemeral(); !limit.IsZero() && u.containers[c.Name]+u.files.Logs[c.Name] > limit.Value() {
+		limit := c.Resources.Limits.StorageEphemeral()
+		used := u.containers[c.Name] + u.files.Logs[c.Name] // the writable layer and the logs
+		if !limit.IsZero() && used > limit.Value() {
 			return fmt.Sprintf("Container %s exceeded its local ephemeral storage limit %q. ", c.Name, limit)
 		}
 	}

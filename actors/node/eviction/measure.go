@@ -44,7 +44,8 @@ func (c Config) measure(ctx context.Context, resourceName corev1.ResourceName, p
 		if !errors.Is(err, container.ErrNotFound) {
 			errs = append(errs, err)
 		}
-		if u.total += n; ctr.State == container.Running {
+		u.total += n
+		if ctr.State == container.Running {
 			u.containers[ctr.Name] = n
 		}
 		used[types.UID(ctr.Pod.UID)] = u

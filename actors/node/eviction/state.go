@@ -56,7 +56,9 @@ func (s *supply) belowThreshold() bool { return s.free < s.threshold }
 
 // timeToThreshold returns how long the resource lasts at rate per second, clamped to the check intervals.
 func (s *supply) timeToThreshold(rate int64) time.Duration {
-	return max(time.Duration(min((s.free-s.threshold)*1000/rate, checkInterval.Milliseconds()))*time.Millisecond, minCheckInterval)
+	headroom := s.free - s.threshold
+	milliseconds := min(headroom*1000/rate, checkInterval.Milliseconds())
+	return max(time.Duration(milliseconds)*time.Millisecond, minCheckInterval)
 }
 
 // state decides on evictions. Its methods read no clock and do no I/O.
@@ -101,8 +103,8 @@ func (s *state) podsToMeasure(what corev1.ResourceName, pods []*corev1.Pod, now 
 	switch {
 	case supply.measuring || what == disk && now.Sub(supply.measuredAt) < checkInterval: // measuring the disk walks all files
 		return nil
-	case s.needsEviction(what, now):
-	case what == disk:
+	case s.needsEviction(what, now): // measure all pods
+	case what == disk: // no pressure, so only the pods' own limits matter
 		pods = slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool { return !isActive(p) || !hasStorageLimit(p) })
 	default:
 		return nil
@@ -135,7 +137,9 @@ func (s *state) selectVictims(m measured, pods []*corev1.Pod, now time.Time) (vi
 	if p == nil {
 		return nil
 	}
-	supply.lastVictim, supply.evictedAt, supply.victimSeenAt = p.UID, now, now
+	supply.lastVictim = p.UID
+	supply.evictedAt = now
+	supply.victimSeenAt = now
 	p = evicted(p, supply.evictionMessage(what, p, used[p.UID]), now)
 	p.Status.Conditions = append(p.Status.Conditions, corev1.PodCondition{ // for a Job's podFailurePolicy
 		Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonTerminationByKubelet,
@@ -158,7 +162,9 @@ func (s *supply) choose(what corev1.ResourceName, pods []*corev1.Pod, used map[t
 	var victim *corev1.Pod
 	var lowest []int64
 	for _, p := range pods {
-		excess, priority := used[p.UID].total-fit.Of(p).Requests[what], int64(scheduling.PodPriority(p))
+		excess := used[p.UID].total - fit.Of(p).Requests[what]
+		priority := int64(scheduling.PodPriority(p))
+		// Ranks are compared element by element, and the lowest is evicted.
 		rank := []int64{boolRank(priority >= systemPriority), boolRank(excess <= 0), priority, -excess}
 		if used[p.UID].total > minUsage && (victim == nil || slices.Compare(rank, lowest) < 0) {
 			victim, lowest = p, rank
@@ -167,8 +173,9 @@ func (s *supply) choose(what corev1.ResourceName, pods []*corev1.Pod, used map[t
 	return victim
 }
 
-func boolRank(so bool) int64 {
-	if so {
+// boolRank orders false before true.
+func boolRank(b bool) int64 {
+	if b {
 		return 1
 	}
 	return 0
@@ -184,8 +191,10 @@ func (s *supply) evictionMessage(what corev1.ResourceName, p *corev1.Pod, u podU
 	}
 	text := fmt.Sprintf("The node was low on resource: %s. Threshold quantity: %s, available: %s. ", what, size(s.threshold), size(s.free))
 	for _, c := range pod.Parts(p) {
-		if n, request := u.containers[c.Name], c.Resources.Requests[what]; n > request.Value() {
-			text += fmt.Sprintf("Container %s was using %s, request is %s, has larger consumption of %s. ", c.Name, size(n), &request, what)
+		used := u.containers[c.Name]
+		request := c.Resources.Requests[what]
+		if used > request.Value() {
+			text += fmt.Sprintf("Container %s was using %s, request is %s, has larger consumption of %s. ", c.Name, size(used), &request, what)
 		}
 	}
 	if u.files.All > 0 {
@@ -198,18 +207,22 @@ func (s *supply) evictionMessage(what corev1.ResourceName, p *corev1.Pod, u podU
 func evicted(p *corev1.Pod, why string, now time.Time) *corev1.Pod {
 	p = p.DeepCopy()
 	st := &p.Status
-	st.Phase, st.Reason, st.Message = corev1.PodFailed, api.ReasonEvicted, why
+	st.Phase = corev1.PodFailed
+	st.Reason = api.ReasonEvicted
+	st.Message = why
 	at := metav1.NewTime(now.Truncate(time.Second))
 	for i := range st.Conditions {
 		if c := &st.Conditions[i]; c.Status == corev1.ConditionTrue && (c.Type == corev1.PodReady || c.Type == corev1.ContainersReady) {
-			c.Status, c.Reason, c.LastTransitionTime = corev1.ConditionFalse, "PodFailed", at
+			c.Status = corev1.ConditionFalse
+			c.Reason = "PodFailed"
+			c.LastTransitionTime = at
 		}
 	}
 	for _, all := range [][]corev1.ContainerStatus{st.InitContainerStatuses, st.ContainerStatuses, st.EphemeralContainerStatuses} {
 		for i := range all {
 			c := &all[i]
 			if c.State.Running != nil {
-				ended := pod.Lost("", c.State.Running.StartedAt.Time)
+				ended := pod.Lost("", c.State.Running.StartedAt.Time) // the exit code is not known yet
 				ended.ContainerID, ended.FinishedAt = c.ContainerID, at
 				c.State = corev1.ContainerState{Terminated: ended}
 			}

@@ -30,7 +30,7 @@ import (
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Kernel    mailbox.Kernel
+	Kernel    mailbox.Kernel // the source of time, timers and background work
 	Log       *slog.Logger
 	Firewalls netproxy.Firewalls // nil: there are none
 	Passage   netproxy.Passage   // the traffic to allow; the actor fills in the ports from the Node
@@ -131,14 +131,18 @@ func (f *firewall) readPorts(ctx actor.Context) bool {
 		panic(fmt.Errorf("read the Node object: %w", err))
 	}
 	before := f.config.Passage
-	if f.config.Passage.Ingress, f.config.Passage.Kubelet, f.config.Passage.Mesh = nil, 0, 0; ok {
-		if at, err := netip.ParseAddrPort(api.AddressOf(node)); err == nil && node.Annotations[mesh.Annotation] != "" {
-			f.config.Passage.Mesh = at.Port()
+	passage := &f.config.Passage
+	passage.Ingress = nil
+	passage.Kubelet = 0
+	passage.Mesh = 0
+	if ok {
+		if agent, err := netip.ParseAddrPort(api.AddressOf(node)); err == nil && node.Annotations[mesh.Annotation] != "" {
+			passage.Mesh = agent.Port() // the WireGuard mesh uses the agent's port number
 		}
-		f.config.Passage.Kubelet = uint16(node.Status.DaemonEndpoints.KubeletEndpoint.Port)
-		f.config.Passage.Ingress = ingressapi.NodeStatusOf(node).Ports
+		passage.Kubelet = uint16(node.Status.DaemonEndpoints.KubeletEndpoint.Port)
+		passage.Ingress = ingressapi.NodeStatusOf(node).Ports
 	}
-	return !slices.Equal(before.Ingress, f.config.Passage.Ingress) || before.Kubelet != f.config.Passage.Kubelet || before.Mesh != f.config.Passage.Mesh
+	return !slices.Equal(before.Ingress, passage.Ingress) || before.Kubelet != passage.Kubelet || before.Mesh != passage.Mesh
 }
 
 // logFailure logs the first of consecutive failures.

@@ -55,7 +55,7 @@ func (s *state) begin() []effect {
 func (s *state) firewallChanged() []effect {
 	if s.syncing || s.stale {
 		s.stale = true
-		return nil
+		return nil // a sync is already scheduled, or syncFinished schedules one
 	}
 	s.stale = true
 	return s.schedule(debounceDelay)
@@ -81,7 +81,9 @@ func (s *state) syncDue(m look) []effect {
 	if m.timer != s.pendingTimer {
 		return nil
 	}
-	s.pendingTimer, s.syncing, s.stale = 0, true, false
+	s.pendingTimer = 0
+	s.syncing = true
+	s.stale = false
 	return []effect{startSync{}}
 }
 

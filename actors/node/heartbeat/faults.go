@@ -29,11 +29,13 @@ type detector struct {
 
 // observe returns the most serious current fault, or zero. responses counts all of the leader's responses.
 func (d *detector) observe(h Health, responses uint64) liveness.Fault {
-	if d.unanswered++; responses != d.responses {
+	d.unanswered++
+	if responses != d.responses {
 		d.unanswered, d.responses = 0, responses
 	}
 	// A disconnected replica is a fault of its own only while the leader responds.
-	if d.disconnected++; !h.Disconnected || d.unanswered > toleratedBeats {
+	d.disconnected++
+	if !h.Disconnected || d.unanswered > toleratedBeats {
 		d.disconnected = 0
 	}
 	switch {

@@ -24,7 +24,7 @@ import (
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Kernel mailbox.Kernel
+	Kernel mailbox.Kernel // the source of time, timers and background work
 	Log    *slog.Logger
 	Node   string            // this node's name
 	Leader func() *actor.PID // where heartbeats go
@@ -93,12 +93,14 @@ func (h *heartbeat) Receive(ctx actor.Context) {
 }
 
 func (h *heartbeat) beat(ctx actor.Context) {
-	number, fault := h.state.send(h.work.Now()), h.detectFault()
+	number := h.state.send(h.work.Now())
+	fault := h.detectFault()
 	if leader := h.config.Leader(); leader != nil {
 		ctx.Request(leader, liveness.Heartbeat{Node: h.config.Node, Number: number, Fault: fault})
 	}
 	h.publish(fault) // after the heartbeat, so that the leader learns of a recovery before the node writes its status
-	h.work.After(ctx, h.state.nextInterval(string(h.work.NewUID())), beat{})
+	jitterSeed := string(h.work.NewUID())
+	h.work.After(ctx, h.state.nextInterval(jitterSeed), beat{})
 }
 
 func (h *heartbeat) detectFault() liveness.Fault {
@@ -134,10 +136,11 @@ func (h *heartbeat) handleResponse(ctx actor.Context, m liveness.Heard) {
 	if !ok {
 		return
 	}
-	if g := (grant{sent, m.Lease}); h.state.acceptGrant(g, h.work.Now()) {
+	g := grant{sent: sent, lease: m.Lease}
+	if h.state.acceptGrant(g, h.work.Now()) {
 		h.extend(ctx, g)
 	} else {
-		ctx.Request(h.config.Registry(), &command.Sync{})
+		ctx.Request(h.config.Registry(), &command.Sync{}) // the replica must catch up before the lease begins
 	}
 }
 

@@ -15,7 +15,7 @@ const responseTimeout = 10 * time.Second
 // state tracks heartbeats and the lease: the leader's time-limited permission to run at-most-once pods, which
 // must never run on two nodes at a time. Its methods read no clock and do no I/O.
 type state struct {
-	number       uint64
+	number       uint64               // of the last heartbeat
 	sent         map[uint64]time.Time // heartbeats without a response
 	epoch        journal.Epoch        // identifies a leader's term; the highest in any response
 	leaseExpiry  time.Time            // when the lease expires

@@ -26,7 +26,7 @@ type Store interface {
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Kernel mailbox.Kernel
+	Kernel mailbox.Kernel // the source of time, timers and background work
 	Hub    *journal.Hub
 	Store  Store
 }
@@ -43,8 +43,8 @@ func New(c Config) actor.Producer {
 type history struct {
 	config Config
 	work   mailbox.Work
-	cursor *journal.Cursor
-	busy   bool // from a change until it is recorded
+	cursor *journal.Cursor // the subscription to the hub; it only wakes the actor, and is never read
+	busy   bool            // from a change until it is recorded
 }
 
 // The actor's internal messages.

@@ -42,7 +42,7 @@ type Port interface {
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Kernel     mailbox.Kernel
+	Kernel     mailbox.Kernel // the source of time, timers and background work
 	Log        *slog.Logger
 	Feed       follow.Feed
 	Runtime    container.Runtime
@@ -103,7 +103,7 @@ func (a *copies) Receive(ctx actor.Context) {
 			a.config.Log.Warn("failed to remove cluster images of which no node has a copy", "error", m.err)
 		}
 		a.expiring = false
-		a.expire(ctx, scope{})
+		a.expire(ctx, scope{}) // starts what was queued meanwhile, if anything
 	case synced:
 		a.synced(ctx, m)
 	case downloaded:
@@ -142,10 +142,13 @@ func (a *copies) catalogChanged(ctx actor.Context, s scope) {
 // sync starts a pass, which reconciles the copies in s with the catalog. While a pass is running, s is queued
 // for the next.
 func (a *copies) sync(ctx actor.Context, s scope) {
-	if a.toSync.add(s); a.syncing {
+	a.toSync.add(s)
+	if a.syncing {
 		return
 	}
-	a.toSync.add(scope{all: a.syncFailed})
+	if a.syncFailed {
+		a.toSync.add(everything)
+	}
 	only := a.toSync.take()
 	a.syncing = true
 	a.pass++
@@ -173,7 +176,7 @@ func (a *copies) synced(ctx actor.Context, m synced) {
 	}
 	a.syncFailed = m.err != nil
 	if !a.toSync.empty() { // the result is outdated
-		a.sync(ctx, scope{})
+		a.sync(ctx, scope{}) // starts the queued pass
 		return
 	}
 	start, next := a.state.schedule(m, a.config.LowPercent(), a.work.Now())
@@ -190,14 +193,18 @@ func (a *copies) synced(ctx actor.Context, m synced) {
 // expire removes the entries of which no node has a copy. It runs beside the passes, so that an
 // unreachable node does not delay downloads.
 func (a *copies) expire(ctx actor.Context, s scope) {
-	if a.toExpire.add(s); a.expiring || a.toExpire.empty() {
+	a.toExpire.add(s)
+	if a.expiring || a.toExpire.empty() {
 		return
 	}
 	a.expiring = true
-	port, only := a.config.Port, a.toExpire.take()
+	port := a.config.Port
+	only := a.toExpire.take()
 	a.work.Go(ctx, func(c context.Context) any {
-		v, err := port.Sync(c, func(Inventory) Changes { return Changes{} }, only...)
-		if absent := compare(v).absent; err == nil && len(absent) > 0 {
+		readOnly := func(Inventory) Changes { return Changes{} }
+		inventory, err := port.Sync(c, readOnly, only...)
+		absent := compare(inventory).absent
+		if err == nil && len(absent) > 0 {
 			err = port.Expire(c, absent)
 		}
 		return expired{err}
@@ -205,7 +212,8 @@ func (a *copies) expire(ctx actor.Context, s scope) {
 }
 
 func (a *copies) downloaded(ctx actor.Context, m downloaded) {
-	if a.state.downloaded(m.entry, m.err, a.work.Now()) {
+	firstFailure := a.state.downloaded(m.entry, m.err, a.work.Now())
+	if firstFailure {
 		a.config.Log.Warn("failed to copy a cluster image to this server; retrying", "image", m.entry.Name, "error", m.err)
 	}
 	if m.err == nil {

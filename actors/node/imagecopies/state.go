@@ -53,9 +53,10 @@ func (s *scope) add(other scope) {
 	}
 }
 
-// take empties s, and returns the last argument of [Port.Sync].
+// take empties s, and returns its entries for [Port.Sync]. nil stands for all copies.
 func (s *scope) take() (only []imagecatalog.Entry) {
-	only, *s = s.entries, scope{}
+	only = s.entries
+	*s = scope{}
 	return only
 }
 
@@ -78,7 +79,7 @@ func plan(inventory Inventory) (changes Changes) {
 		switch {
 		case marked && !ok:
 			changes.Remove = append(changes.Remove, c)
-		case marked:
+		case marked: // nothing to change
 		case ok && listed.ID == c.ID:
 			changes.Mark = append(changes.Mark, c)
 		case inventory.SingleNode:
@@ -86,7 +87,8 @@ func plan(inventory Inventory) (changes Changes) {
 		}
 	}
 	slices.SortStableFunc(changes.Publish, newestFirst)
-	if changes.Publish = inventory.Catalog.Fitting(changes.Publish); len(changes.Publish) == 0 {
+	changes.Publish = inventory.Catalog.Fitting(changes.Publish)
+	if len(changes.Publish) == 0 {
 		changes.Publish = nil
 	}
 	return changes
@@ -120,8 +122,8 @@ func compare(inventory Inventory) (result synced) {
 
 // synced is the result of one pass over the copies.
 type synced struct {
-	stored  []imagecatalog.Entry
-	absent  []imagecatalog.Entry
+	stored  []imagecatalog.Entry // the node has a current copy
+	absent  []imagecatalog.Entry // the node should have a copy, but has none or an outdated one
 	missing []imagecatalog.Entry // of absent: those that another node may have
 	inUse   []imagecatalog.Entry // of missing
 	disk    container.Disk
@@ -177,11 +179,14 @@ func (s *state) schedule(pass synced, lowPercent int, now time.Time) (start []im
 		nextPassWithin(recheckInterval) // in case the entries cannot be expired now
 	}
 	for _, e := range pass.missing {
-		spare := !inUse.Has(e) && (s.everStored[e] || now.Sub(time.Unix(e.Loaded, 0)) > newImagePeriod)
+		old := now.Sub(time.Unix(e.Loaded, 0)) > newImagePeriod
+		spare := !inUse.Has(e) && (s.everStored[e] || old)
+		freeAfterDownload := pass.disk.Free - e.Size
+		exceedsLowPercent := freeAfterDownload*100 < pass.disk.Size*int64(100-lowPercent)
 		switch wait := s.failed[e].until.Sub(now); {
 		case wait > 0:
 			nextPassWithin(wait)
-		case spare && (pass.disk.Free-e.Size)*100 < pass.disk.Size*int64(100-lowPercent):
+		case spare && exceedsLowPercent:
 			nextPassWithin(recheckInterval)
 		case s.canStart(e, spare): // else the end of a download starts the next pass
 			s.downloading[e] = spare

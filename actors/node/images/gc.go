@@ -70,7 +70,11 @@ func (s survey) protect(ctx context.Context, cluster Cluster, gc GC, pressure bo
 
 // shouldCollect reports whether images are to be removed from the disk.
 func (g GC) shouldCollect(disk container.Disk, pressure bool) bool {
-	return disk.Size > 0 && g.High < 100 && (pressure || 100-disk.Free*100/disk.Size >= int64(g.High))
+	if disk.Size <= 0 || g.High >= 100 { // the size is unknown, or collection is turned off
+		return false
+	}
+	usedPercent := 100 - disk.Free*100/disk.Size
+	return pressure || usedPercent >= int64(g.High)
 }
 
 // takeSurvey reads the disk usage, containers and images from the runtime.
@@ -110,11 +114,13 @@ func (s *state) selectGarbage(found survey, now time.Time) collection {
 		}
 	}
 	maps.DeleteFunc(s.lastUsed, func(id string, _ time.Time) bool { return !present[id] })
-	if !s.gc.shouldCollect(found.disk, len(s.gcWaiters) > 0) {
+	pressure := len(s.gcWaiters) > 0 // the eviction actor has requested this collection
+	if !s.gc.shouldCollect(found.disk, pressure) {
 		return collection{}
 	}
-	c := collection{shortfall: found.disk.Size*int64(100-s.gc.Low)/100 - found.disk.Free}
-	if len(s.gcWaiters) > 0 { // disk pressure: remove every eligible image
+	wantFree := found.disk.Size * int64(100-s.gc.Low) / 100
+	c := collection{shortfall: wantFree - found.disk.Free}
+	if pressure { // remove every eligible image
 		c.shortfall = found.disk.Size
 	}
 	lastUse := func(i container.Image) time.Time {
@@ -127,7 +133,7 @@ func (s *state) selectGarbage(found survey, now time.Time) collection {
 		return cmp.Or(lastUse(a).Compare(lastUse(b)), cmp.Compare(a.ID, b.ID))
 	})
 	for _, i := range found.images {
-		recentlyUsed := now.Sub(lastUse(i)).Abs() < s.gc.MinAge
+		recentlyUsed := now.Sub(lastUse(i)).Abs() < s.gc.MinAge // Abs: a time far in the future does not protect an image
 		if c.shortfall <= 0 || used[i.ID] || found.protected[i.ID] || recentlyUsed {
 			continue
 		}
@@ -135,7 +141,7 @@ func (s *state) selectGarbage(found survey, now time.Time) collection {
 		c.bytes += i.Size
 		c.shortfall -= i.Size
 	}
-	if len(s.gcWaiters) > 0 {
+	if pressure {
 		c.shortfall = 0 // there is no target under disk pressure
 	}
 	return c

@@ -27,7 +27,7 @@ import (
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Kernel  mailbox.Kernel
+	Kernel  mailbox.Kernel // the source of time, timers and background work
 	Log     *slog.Logger
 	Runtime container.Runtime
 	Feed    Feed
@@ -177,10 +177,12 @@ func (i *images) apply(ctx actor.Context, todo []effect) {
 		case lookupImage:
 			i.work.Go(ctx, func(c context.Context) any { return lookUp(c, runtime, cluster, e.name) })
 		case resolve:
-			providers, p := i.config.Providers, *e.pull
+			providers := i.config.Providers
+			p := *e.pull // a copy, because the call runs outside the actor
 			i.lookups[p.number] = i.work.Go(ctx, func(c context.Context) any { return resolveCredentials(c, providers, p.name, p.number, p.auths) })
 		case stopResolving:
-			i.lookups[e.number]()
+			cancel := i.lookups[e.number]
+			cancel()
 			delete(i.lookups, e.number)
 		case startPull:
 			p := e.pull
@@ -189,7 +191,8 @@ func (i *images) apply(ctx actor.Context, todo []effect) {
 				return pulled{p.name, p.number, found, err}
 			})
 		case cancelPull:
-			i.pulls[e.number]()
+			cancel := i.pulls[e.number]
+			cancel()
 			delete(i.pulls, e.number)
 		case send:
 			ctx.Send(e.who, e.message)
@@ -200,7 +203,8 @@ func (i *images) apply(ctx actor.Context, todo []effect) {
 		case scheduleProgress:
 			i.work.After(ctx, e.after, stepDue{})
 		case startSurvey:
-			gc, pressure := i.config.gc(), len(i.state.gcWaiters) > 0
+			gc := i.config.gc()
+			pressure := len(i.state.gcWaiters) > 0
 			i.work.Go(ctx, func(c context.Context) any { return takeSurvey(c, runtime).protect(c, cluster, gc, pressure) })
 		case remove:
 			if len(e.ids) > 0 {

@@ -24,7 +24,7 @@ func withProviders(auths []container.Auth, providers Providers, image string) []
 		return auths
 	}
 	for _, name := range providers.Matching(image) {
-		auths = slices.DeleteFunc(auths, func(a container.Auth) bool { return a == container.Auth{} })
+		auths = slices.DeleteFunc(auths, func(a container.Auth) bool { return a == container.Auth{} }) // drop the anonymous credential
 		auths = append(auths, container.Auth{Provider: name})
 	}
 	return auths
@@ -50,10 +50,11 @@ func resolveCredentials(ctx context.Context, providers Providers, name string, n
 			continue
 		}
 		found, err := providers.Credentials(ctx, a.Provider, name)
-		r.auths, r.err = append(r.auths, found...), joinErrors(r.err, err)
+		r.auths = append(r.auths, found...)
+		r.err = joinErrors(r.err, err)
 	}
 	if len(r.auths) == 0 {
-		r.auths = []container.Auth{{}}
+		r.auths = []container.Auth{{}} // one anonymous attempt
 	}
 	return r
 }
@@ -78,7 +79,9 @@ func (s *state) resolved(m resolved, now time.Time) []effect {
 	}
 	for _, p := range img.pulls {
 		if p.number == m.number {
-			p.resolving, p.auths, p.providerErr = false, m.auths, m.err
+			p.resolving = false
+			p.auths = m.auths
+			p.providerErr = m.err
 			s.queue = append(s.queue, p)
 		}
 	}

@@ -81,7 +81,7 @@ type pull struct {
 	number    uint64
 	name      string
 	namespace string // of the first request
-	key       string
+	key       string // see request.key
 	auths     []container.Auth
 	entry     imagecatalog.Entry // set for a cluster image
 	repair    bool
@@ -162,8 +162,11 @@ func (s *state) find(req *request) []effect {
 		img = &image{requests: map[string]*request{}}
 		s.images[req.name] = img
 	}
-	img.requests[req.requester.String()], s.requests[req.requester.String()] = req, req
-	return append(append(todo, watch{req.requester}), s.startLookup(req.name)...)
+	requester := req.requester.String()
+	img.requests[requester] = req
+	s.requests[requester] = req
+	todo = append(todo, watch{req.requester})
+	return append(todo, s.startLookup(req.name)...)
 }
 
 // startLookup queries the runtime, once for all waiting requests.
@@ -261,7 +264,7 @@ func (s *state) lookupDone(m looked, now time.Time) []effect {
 func (s *state) redirect(req *request, source imagecatalog.Source) []effect {
 	var todo []effect
 	if req.stage == pulling {
-		req.stage = looking
+		req.stage = looking // first, so that req does not count as waiting for the pull
 		todo = s.cancelUnneededPull(req)
 	}
 	req.stage, req.source = looking, source
@@ -277,14 +280,14 @@ func usable(req *request, i container.Image) bool {
 	switch {
 	case req.manual:
 		return false
-	case req.source.Name != "":
+	case req.source.Name != "": // a cluster image
 		return i.ID == req.source.ID.String()
-	case req.name == i.ID:
+	case req.name == i.ID: // requested by ID: one usable name is enough
 		return len(i.Pulled) == 0 || slices.ContainsFunc(slices.Concat(i.Names, i.Digests), func(name string) bool {
 			pulledWith, pulled := i.Pulled[name]
 			return !pulled || req.hasOneOf(pulledWith)
 		})
-	case err != nil || !pulled:
+	case err != nil || !pulled: // an imported image
 		return true
 	case req.policy == corev1.PullAlways, req.source.OtherArchs != "":
 		return false
@@ -306,13 +309,14 @@ func (a *request) hasOneOf(fingerprints []string) bool {
 }
 
 // replyOrPull replies to a request or queues a pull, depending on the result of the lookup.
+// Asked in a reply makes the requester treat an error as a failed pull.
 func (s *state) replyOrPull(req *request, m looked, now time.Time) []effect {
 	switch {
 	case !req.manual && m.err == nil && usable(req, m.image):
 		return s.complete(req, pod.ImageFound{Name: req.name, Image: m.image}, now)
 	case m.err != nil && !errors.Is(m.err, container.ErrNotFound):
 		return s.complete(req, pod.ImageFound{Name: req.name, Err: m.err}, now)
-	case req.source.Name != "": // neither the pull policy nor credentials apply
+	case req.source.Name != "": // a cluster image: neither the pull policy nor credentials apply
 	case req.source.OtherArchs != "":
 		req.stage = unavailable
 		return []effect{send{req.requester, pod.ImageFound{Name: req.name, Asked: true, Err: wrongArchitecture(req.name, req.source)}}}
@@ -329,7 +333,8 @@ func (s *state) replyOrPull(req *request, m looked, now time.Time) []effect {
 			send{req.requester, pod.ImageFound{Name: req.name, Asked: true, Err: req.secretsErr}},
 		}
 	}
-	req.stage, req.repairs = pulling, req.manual && m.err == nil
+	req.stage = pulling
+	req.repairs = req.manual && m.err == nil
 	todo := []effect{send{req.requester, pod.ImagePulling{Name: req.name, Lacking: req.missingSecrets}}}
 	if req.manual && !s.progressScheduled {
 		s.progressScheduled = true
@@ -340,7 +345,9 @@ func (s *state) replyOrPull(req *request, m looked, now time.Time) []effect {
 		s.lastPullNumber++
 		p := &pull{number: s.lastPullNumber, name: req.name, namespace: req.namespace, key: req.key(), auths: req.auths, entry: req.source.Entry, repair: req.manual, progress: &container.Progress{}}
 		img.pulls = append(img.pulls, p)
-		if p.resolving = p.entry.Name == "" && slices.ContainsFunc(p.auths, isPlaceholder); p.resolving {
+		fromRegistry := p.entry.Name == ""
+		p.resolving = fromRegistry && slices.ContainsFunc(p.auths, isPlaceholder)
+		if p.resolving {
 			return append(todo, resolve{p})
 		}
 		s.queue = append(s.queue, p)
@@ -351,6 +358,7 @@ func (s *state) replyOrPull(req *request, m looked, now time.Time) []effect {
 // startPulls starts the queued pulls that have a free slot.
 func (s *state) startPulls(now time.Time) []effect {
 	var todo []effect
+	// A pull that starts leaves the queue.
 	s.queue = slices.DeleteFunc(s.queue, func(p *pull) bool {
 		busy := slices.ContainsFunc(s.images[p.name].pulls, func(o *pull) bool { return o.running })
 		if busy || !s.hasSlot(p.namespace) {
@@ -398,7 +406,7 @@ func (s *state) pulled(m pulled, now time.Time) []effect {
 		switch req := img.requests[key]; {
 		case req.stage == unavailable:
 			anyUnavailable = true
-		case req.stage != pulling || req.key() != p.key:
+		case req.stage != pulling || req.key() != p.key: // it does not wait for this pull
 		case m.err == nil || req.manual:
 			todo = append(todo, s.complete(req, reply, now)...)
 		default:
@@ -440,10 +448,10 @@ func (s *state) removeRequest(req *request) []effect {
 // cancelUnneededPull stops the pull that req was waiting for, unless another request is waiting for it.
 func (s *state) cancelUnneededPull(req *request) (todo []effect) {
 	img := s.images[req.name]
-	if slices.ContainsFunc(slices.Collect(maps.Values(img.requests)), func(o *request) bool {
-		return o.stage == pulling && o.key() == req.key()
-	}) {
-		return nil
+	for _, other := range img.requests {
+		if other.stage == pulling && other.key() == req.key() {
+			return nil
+		}
 	}
 	img.pulls = slices.DeleteFunc(img.pulls, func(p *pull) bool {
 		if p.key != req.key() {

@@ -35,8 +35,10 @@ func (s *state) reason(name string) *messages.Reason {
 		}
 		return why.Since(why.Waiting("Pulling", "is being pulled: %s of %s, %d of %d layers downloaded", why.Bytes(step.BytesHere), why.Bytes(step.Bytes), step.LayersHere, step.Layers), p.begun, time.Time{})
 	}
+	// No pull is running, so explain the oldest.
 	if p := img.pulls[0]; p.resolving {
-		return why.Waiting("Pulling", "is waiting for the credential provider %s", p.auths[slices.IndexFunc(p.auths, isPlaceholder)].Provider)
+		placeholder := p.auths[slices.IndexFunc(p.auths, isPlaceholder)] // a resolving pull has at least one
+		return why.Waiting("Pulling", "is waiting for the credential provider %s", placeholder.Provider)
 	}
 	return why.Waiting("PullQueued", "is queued: at most %d images are pulled concurrently", pullsMax)
 }

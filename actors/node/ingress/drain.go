@@ -66,8 +66,9 @@ func (s *state) releaseDrains() (todo []effect) {
 	// While the proxy is failing, its table cannot be kept current and is not waited for.
 	awaitsFullTable := proxy.needsFullTable && proxy.running && !proxy.backingOff
 	if proxy.applying || awaitsFullTable {
-		return nil
+		return nil // releaseDrains runs again after every message
 	}
+	// A request that is released leaves the list.
 	s.drains.waiting = slices.DeleteFunc(s.drains.waiting, func(r drainRequest) bool {
 		if !proxy.backingOff && s.plan.Routes(r.UID) {
 			return false

@@ -13,7 +13,7 @@ type hostState struct {
 	watched     bool // a CNI plugin assigns the addresses
 	busy        bool // a scan is running, or the next is not due
 	scannedOnce bool // a scan has ended
-	failing     bool
+	failing     bool // the last scan failed
 	addresses   []netip.Addr
 }
 
@@ -38,6 +38,7 @@ func (s *state) scanned(m scanned) (todo []effect) {
 	} else if !h.failing {
 		todo = append(todo, warn{"cannot list the host's addresses in the pod network", m.err.Error()})
 	}
-	h.scannedOnce, h.failing = true, m.err != nil
+	h.scannedOnce = true
+	h.failing = m.err != nil
 	return append(todo, wait{scanEvery, scanDue{}})
 }

@@ -35,18 +35,18 @@ import (
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Kernel   mailbox.Kernel
+	Kernel   mailbox.Kernel // the source of time, timers and background work
 	Log      *slog.Logger
 	Node     string
-	Registry func() *actor.PID
+	Registry func() *actor.PID // the actor that receives writes
 	Deps
 }
 
 // Deps are the dependencies that only this actor has.
 type Deps struct {
-	Hub      *journal.Hub // this node's replica, which is partial on a worker node
-	Proxy    ingress.Proxy
-	Peers    ingress.Peers
+	Hub      *journal.Hub  // this node's replica, which is partial on a worker node
+	Proxy    ingress.Proxy // controls this node's proxy process
+	Peers    ingress.Peers // drains a pod on the proxies of other nodes
 	Disabled bool
 	Settings table.Settings
 	// TrustedServices are the Services whose endpoints are trusted proxies.
@@ -143,12 +143,18 @@ func (a *ingressActor) Receive(ctx actor.Context) {
 	}
 	// A witness, a server that only votes, serves no ingress. Setting running makes sync stop any proxy.
 	if !a.config.Disabled && witness.Is(a.state.ownNode()) { // the Node can arrive after the start
-		a.config.Disabled, a.state.disabled, a.state.proxy.running = true, true, true
+		a.config.Disabled = true
+		a.state.disabled = true
+		a.state.proxy.running = true
 		a.follow(ctx, false)
 	}
 	// Watch all resources exactly while there is something to serve. Each switch rebuilds the plan, hence the loop.
-	for !a.config.Disabled && a.watchesAll == a.state.plan.Empty() {
-		a.follow(ctx, !a.watchesAll)
+	for !a.config.Disabled {
+		needsAll := !a.state.plan.Empty()
+		if a.watchesAll == needsAll {
+			break
+		}
+		a.follow(ctx, needsAll)
 	}
 	a.run(ctx, a.state.next())
 }
@@ -174,7 +180,7 @@ func (a *ingressActor) close() {
 	}
 }
 
-// follow lists and watches the Ingresses, and with all set everything that the table depends on.
+// follow lists and watches the Ingresses. If all is true, it also watches everything else that the route table depends on.
 func (a *ingressActor) follow(ctx actor.Context, all bool) {
 	resources := []string{ingressapi.Classes, ingressapi.Ingresses, api.ConfigMaps, nodes}
 	switch {
@@ -186,7 +192,8 @@ func (a *ingressActor) follow(ctx actor.Context, all bool) {
 	if a.changes != nil {
 		a.changes.Close()
 	}
-	a.watchesAll, a.changes = all, &follow.Changes[journal.Changed]{
+	a.watchesAll = all
+	a.changes = &follow.Changes[journal.Changed]{
 		What: "ingresses",
 		Begin: func(wake func()) (follow.Source[journal.Changed], func(actor.Context)) {
 			return follow.Hub(a.config.Hub, wake, resources...), func(actor.Context) { a.list(resources) }
@@ -205,9 +212,9 @@ func (a *ingressActor) list(resources []string) {
 	a.state.relist()
 	a.state.plan.Trust(a.config.TrustedServices)
 	a.state.plan.SetNetwork(a.config.Network)
-	now := a.config.Hub.Snapshot()
+	snapshot := a.config.Hub.Snapshot()
 	for _, resource := range resources {
-		for _, r := range now.List(resource, "") {
+		for _, r := range snapshot.List(resource, "") {
 			a.observe(journal.Changed{New: r})
 		}
 	}
@@ -222,7 +229,7 @@ func (a *ingressActor) observe(c journal.Changed) {
 			a.state.plan.See(r.Key, reconcile.Object(c.New))
 		}
 	case api.Secrets, api.ConfigMaps, "namespaces":
-		a.state.plan.See(r.Key, nil)
+		a.state.plan.See(r.Key, nil) // the plan needs only the key
 	case "pods":
 		if slices.Contains(r.Index, api.OnNode(a.config.Node)) {
 			a.state.plan.See(r.Key, reconcile.Object(c.New))

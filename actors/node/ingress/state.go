@@ -70,7 +70,7 @@ type proxyState struct {
 // reportState tracks the writing of the proxy's status to an annotation of the Node.
 type reportState struct {
 	status   *ingressapi.NodeStatus // nil before the first update has ended
-	busy     bool                   // a write is in flight, or is being waited out
+	busy     bool                   // a write is in flight, or its retry is not due yet
 	failures int
 }
 
@@ -121,7 +121,8 @@ func (s *state) ownNode() *corev1.Node {
 
 // relist starts an empty plan, which the caller then fills.
 func (s *state) relist() {
-	s.plan, s.proxy.needsFullTable = ingress.NewPlan(s.node, s.lookup), true
+	s.plan = ingress.NewPlan(s.node, s.lookup)
+	s.proxy.needsFullTable = true
 }
 
 // next returns what to do after any message.
@@ -137,10 +138,13 @@ func (s *state) sync() []effect {
 		return nil
 	}
 	if s.plan.Empty() {
-		if proxy.ports, proxy.yielded = nil, nil; !proxy.running {
+		proxy.ports, proxy.yielded = nil, nil
+		if !proxy.running {
 			return nil
 		}
-		proxy.applying, proxy.running, proxy.needsFullTable = true, false, true
+		proxy.applying = true
+		proxy.running = false
+		proxy.needsFullTable = true
 		return []effect{stopProxy{}}
 	}
 	update, changed := s.plan.Flush(proxy.needsFullTable)
@@ -153,14 +157,20 @@ func (s *state) sync() []effect {
 		} else if slices.Contains(proxy.reserved, l.Port) {
 			yielded[l.Port] = ingress.HostProcess
 		} else {
-			update.Listeners, ports = append(update.Listeners, l), append(ports, l.Port)
+			update.Listeners = append(update.Listeners, l)
+			ports = append(ports, l.Port)
 		}
 	}
 	samePorts := slices.Equal(ports, proxy.ports) && maps.Equal(yielded, proxy.yielded)
 	if !changed && !proxy.forceUpdate && samePorts {
 		return nil
 	}
-	proxy.applying, proxy.running, proxy.needsFullTable, proxy.forceUpdate, proxy.ports, proxy.yielded = true, true, false, false, ports, yielded
+	proxy.applying = true
+	proxy.running = true
+	proxy.needsFullTable = false
+	proxy.forceUpdate = false
+	proxy.ports = ports
+	proxy.yielded = yielded
 	return []effect{applyUpdate{update}}
 }
 
@@ -179,7 +189,9 @@ func (s *state) applied(m applied, now time.Time) (todo []effect) {
 	}
 	switch {
 	case m.err != nil:
-		status.Ports, status.Error, proxy.running = nil, m.err.Error(), true
+		status.Ports = nil
+		status.Error = m.err.Error()
+		proxy.running = true // a failed stop may have left it running
 		todo = s.failed(now)
 	case len(m.result.InUse) > 0:
 		todo = s.retryAfter(portCheck)
@@ -198,7 +210,9 @@ func (s *state) failed(now time.Time) []effect {
 		p.failures = 0
 	}
 	p.failures++
-	p.failedAt, p.needsFullTable, p.backingOff = now, true, true
+	p.failedAt = now
+	p.needsFullTable = true
+	p.backingOff = true
 	return s.retryAfter(backoff.Delay(p.failures, retryMin, retryMax))
 }
 
@@ -245,12 +259,14 @@ func (s *state) writeStatus() []effect {
 		}
 		status.Addresses = s.host.addresses
 	}
-	node, want := s.ownNode(), status.Annotation()
+	node := s.ownNode()
+	want := status.Annotation()
 	if node == nil || node.Annotations[ingressapi.NodeAnnotation] == want {
 		return nil
 	}
 	updated := node.DeepCopy()
-	if metav1.SetMetaDataAnnotation(&updated.ObjectMeta, ingressapi.NodeAnnotation, want); want == "" {
+	metav1.SetMetaDataAnnotation(&updated.ObjectMeta, ingressapi.NodeAnnotation, want)
+	if want == "" {
 		delete(updated.Annotations, ingressapi.NodeAnnotation)
 	}
 	r.busy = true
@@ -261,13 +277,14 @@ func (s *state) writeStatus() []effect {
 func (s *state) reported(results []command.Result, err error) (todo []effect) {
 	r := &s.report
 	if err == nil {
-		err = results[0].Err
+		err = results[0].Err // the commit has one change
 	}
 	if err == nil {
 		r.busy, r.failures = false, 0
 		return nil
 	}
-	if r.failures++; r.failures == 1 && !apierrors.IsConflict(err) {
+	r.failures++
+	if r.failures == 1 && !apierrors.IsConflict(err) {
 		todo = append(todo, warn{"failed to report the ingress status", err.Error()})
 	}
 	return append(todo, wait{backoff.Delay(r.failures, retryMin, retryMax), retryReport{}})

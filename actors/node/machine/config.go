@@ -20,10 +20,10 @@ import (
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Kernel   mailbox.Kernel
+	Kernel   mailbox.Kernel // the source of time, timers and background work
 	Log      *slog.Logger
-	Node     string // this node's name
-	Registry func() *actor.PID
+	Node     string            // this node's name
+	Registry func() *actor.PID // the actor that receives writes
 	Routes   func() *actor.PID // the routes actor, which reports the pods' MTU
 	Feed     Feed
 	Runtime  container.Runtime

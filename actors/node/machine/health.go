@@ -53,7 +53,8 @@ func (m *machine) reportWarnings(ctx actor.Context, now time.Time) {
 	for _, w := range m.state.warnings {
 		events = append(events, m.event(corev1.EventTypeWarning, w.Reason, w.Message, now))
 	}
-	if m.warningsSent = len(events); len(events) > 0 {
+	m.warningsSent = len(events)
+	if len(events) > 0 {
 		m.writer.Commit(ctx, events...)
 	}
 }

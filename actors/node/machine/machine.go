@@ -50,8 +50,8 @@ type machine struct {
 	writer           *writer.Writer
 	state            state
 	watch            feed.NodeWatch
-	unsubscribe      func()
-	checking         bool
+	unsubscribe      func()    // from the runtime's events
+	checking         bool      // a check is running
 	deferred         bool      // a recheckFault is pending
 	polling          bool      // a pollPlugin is pending
 	listing          bool      // the runtime's images are being listed
@@ -136,12 +136,14 @@ func (m *machine) Receive(ctx actor.Context) {
 	case checked:
 		m.checked(ctx, msg)
 	case listed:
-		if m.listing = false; msg.err == nil { // otherwise keep the previous list
+		m.listing = false
+		if msg.err == nil { // otherwise keep the previous list
 			m.state.images, m.state.imagesKnown = largestImages(msg.images), true
 			m.reconcile(ctx)
 		}
 	case pollPlugin:
-		m.polling, m.state.configureFailed = false, false
+		m.polling = false
+		m.state.configureFailed = false
 		m.reconcile(ctx)
 	case configured:
 		m.configured(ctx, msg)
@@ -189,7 +191,10 @@ func (m *machine) check(ctx actor.Context) {
 		return
 	}
 	m.checking = true
-	host, runtime, devices, scan := m.config.Host, m.config.Runtime, m.config.Devices, m.config.Reserved
+	host := m.config.Host
+	runtime := m.config.Runtime
+	devices := m.config.Devices
+	scan := m.config.Reserved
 	inspect := m.config.Inspect
 	m.work.Go(ctx, func(c context.Context) any {
 		c, cancel := context.WithTimeout(c, checkTimeout)
@@ -205,7 +210,8 @@ func (m *machine) check(ctx actor.Context) {
 		}
 		if scan != nil {
 			var reserved api.Reserved
-			if reserved, r.scanErr = scan(c); r.scanErr == nil {
+			reserved, r.scanErr = scan(c)
+			if r.scanErr == nil {
 				r.reserved, r.scanErr = json.Marshal(reserved)
 			}
 		}
@@ -223,7 +229,8 @@ func (m *machine) checked(ctx actor.Context, c checked) {
 	if c.err == nil { // otherwise keep the previous facts until the next check
 		m.state.facts, m.state.factsKnown = c.facts, true
 	}
-	m.state.factsErr, m.state.devices = c.err, c.devices
+	m.state.factsErr = c.err
+	m.state.devices = c.devices
 	if port := m.config.KubeletPort; port != nil {
 		m.state.kubeletPort = port()
 	}
@@ -232,7 +239,8 @@ func (m *machine) checked(ctx actor.Context, c checked) {
 	} else if m.state.scanErr == nil {
 		m.config.Log.Warn("failed to list the host's listening ports, which Services must not take over", slog.Any("error", c.scanErr))
 	}
-	m.state.scanErr, m.state.reserveTried = c.scanErr, false
+	m.state.scanErr = c.scanErr
+	m.state.reserveTried = false
 	if c.runtimeErr != nil && m.state.runtimeErr == nil {
 		m.config.Log.Warn("container runtime is not responding", slog.Any("error", c.runtimeErr))
 	}
@@ -242,8 +250,10 @@ func (m *machine) checked(ctx actor.Context, c checked) {
 	}
 	m.state.runtime, m.state.runtimeErr = c.runtime, c.runtimeErr
 	m.state.configureFailed, m.state.registerTried = false, false
-	m.state.ipv6Refused, m.state.recheck = false, m.config.Network.CNI || m.config.CNIChain
-	if runtime := m.config.Runtime; c.runtimeErr == nil && !m.listing { // a separate call, because a pull can block it
+	m.state.ipv6Refused = false
+	m.state.recheck = m.config.Network.CNI || m.config.CNIChain // the CNI configuration may have changed
+	runtime := m.config.Runtime
+	if c.runtimeErr == nil && !m.listing { // a separate call, because a pull can block it
 		m.listing = true
 		m.work.Go(ctx, func(c context.Context) any {
 			images, err := runtime.Images(c)
@@ -309,7 +319,7 @@ func (m *machine) node(ctx actor.Context) *corev1.Node {
 // report writes the next pending change of the Node.
 func (m *machine) report(ctx actor.Context) {
 	if !m.state.factsKnown || m.writer.Busy() || m.deferReport(ctx) {
-		return
+		return // the next check, commit result or recheckFault reports again
 	}
 	now := m.work.Now()
 	key := api.Key{Resource: "nodes", Name: m.config.Node}
@@ -357,7 +367,8 @@ func (m *machine) report(ctx actor.Context) {
 		changes = append(changes, command.Replace(node, labeled))
 	}
 	status := m.state.status(node, now)
-	if statusChanged(node.Status, status) || m.reportedAt.IsZero() || now.Sub(m.reportedAt) >= reportEvery {
+	reportDue := m.reportedAt.IsZero() || now.Sub(m.reportedAt) >= reportEvery
+	if statusChanged(node.Status, status) || reportDue {
 		m.reportedAt = now
 		var version uint64 // the resourceVersion precondition, which protects other writers' fields; 0: none
 		// Controllers write the attached volumes only once, and the cloud's addresses only every few minutes.
@@ -424,9 +435,12 @@ func (m *machine) committed(ctx actor.Context, c *command.Committed) {
 		}
 	}
 	if m.registering {
+		m.registering = false
 		// A controller can change a label again before the watch shows this write.
-		m.registering, m.state.labelsApplied = false, m.state.labelsApplied || err == nil
-		m.state.registerTried = !apierrors.IsConflict(err)
+		if err == nil {
+			m.state.labelsApplied = true
+		}
+		m.state.registerTried = !apierrors.IsConflict(err) // after a conflict, do not wait for the next check
 	}
 	if err != nil {
 		level := slog.LevelWarn

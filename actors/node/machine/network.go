@@ -23,7 +23,9 @@ func (s *state) desiredNetwork(n *corev1.Node) (container.Network, bool) {
 	}
 	net := container.Network{PodCIDR: cidr, ClusterCIDR: s.config.ClusterCIDR, ServiceCIDR: s.config.ServiceCIDR, DNS: s.config.DNS, MTU: s.mtu}
 	if cidr6 := s.podCIDR6(n); cidr6.IsValid() && !s.ipv6Refused {
-		net.PodCIDR6, net.ClusterCIDR6, net.ServiceCIDR6 = cidr6, s.config.Network.Pods6, s.config.Network.Services6
+		net.PodCIDR6 = cidr6
+		net.ClusterCIDR6 = s.config.Network.Pods6
+		net.ServiceCIDR6 = s.config.Network.Services6
 	}
 	return net, true
 }
@@ -34,7 +36,8 @@ func (s *state) podCIDR6(n *corev1.Node) netip.Prefix {
 	if !clusternet.IPv6.PodCIDR(n).IsValid() {
 		return netip.Prefix{}
 	}
-	return clusternet.Mapping{Pods4: s.config.ClusterCIDR, Pods6: s.config.Network.Pods6}.Prefix(clusternet.IPv4.PodCIDR(n))
+	mapping := clusternet.Mapping{Pods4: s.config.ClusterCIDR, Pods6: s.config.Network.Pods6}
+	return mapping.Prefix(clusternet.IPv4.PodCIDR(n)) // the IPv6 subnet is derived from the IPv4 subnet
 }
 
 // configure returns the network with which to configure the runtime now; false if there is no need.
@@ -44,8 +47,12 @@ func (s *state) configure(n *corev1.Node) (container.Network, bool) {
 	if !ok || s.configuring || s.configureFailed || upToDate {
 		return net, false
 	}
-	s.configured = s.configured && essentials(s.network) == essentials(net)
-	s.network, s.configuring, s.recheck = net, true, false
+	if essentials(s.network) != essentials(net) {
+		s.configured = false
+	}
+	s.network = net
+	s.configuring = true
+	s.recheck = false
 	return net, true
 }
 
@@ -64,7 +71,9 @@ func (s *state) recordConfigureResult(err error) (_ host.Warning, warn bool) {
 		s.ipv6Err, s.ipv6Refused = err, true
 		return host.Warning{}, false
 	}
-	s.configured, s.networkErr, s.configureFailed = err == nil, err, err != nil
+	s.configured = err == nil
+	s.networkErr = err
+	s.configureFailed = err != nil
 	if withIPv6 {
 		s.ipv6Err, s.ipv6Warned = nil, ""
 	}

@@ -16,6 +16,7 @@ func (s *state) movedPodCIDR(n *corev1.Node) (netip.Prefix, bool) {
 	if s.config.Joined || err != nil || !clusterCIDR.IsValid() || inRange {
 		return netip.Prefix{}, false
 	}
+	// The first subnet of the new range, with the old size if that fits.
 	return netip.PrefixFrom(clusterCIDR.Masked().Addr(), max(nodeCIDR.Bits(), clusterCIDR.Bits())), true
 }
 

@@ -50,7 +50,8 @@ func (s *state) register(n *corev1.Node) *corev1.Node {
 	if lacksProviderID {
 		n.Spec.ProviderID = r.ProviderID
 	}
-	if delete(n.Annotations, cloudapi.AnnotationAlphaProvidedIPAddr); nodeIP != "" {
+	delete(n.Annotations, cloudapi.AnnotationAlphaProvidedIPAddr)
+	if nodeIP != "" {
 		metav1.SetMetaDataAnnotation(&n.ObjectMeta, cloudapi.AnnotationAlphaProvidedIPAddr, nodeIP)
 	}
 	return n
@@ -76,7 +77,8 @@ func (s *state) addresses(n *corev1.Node) (all []corev1.NodeAddress) {
 		}
 	}
 	if s.config.Registration.ExternalCloud {
-		all = nodeaddress.Prepend(all, nodeaddress.Without(n.Status.Addresses, nodeaddress.OfAgent(n)))
+		fromCloud := nodeaddress.Without(n.Status.Addresses, nodeaddress.OfAgent(n))
+		all = nodeaddress.Prepend(all, fromCloud)
 	}
 	if !slices.ContainsFunc(all, func(a corev1.NodeAddress) bool { return a.Type == corev1.NodeHostName }) {
 		all = append(all, corev1.NodeAddress{Type: corev1.NodeHostName, Address: s.config.Node})
@@ -95,7 +97,7 @@ func (r Registration) ignoredSettings(n *corev1.Node, dualStack bool) (host.Warn
 		ignored = append(ignored, fmt.Sprintf("--provider-id %s is ignored, because the node's provider ID %s cannot be changed: correct the setting, or remove the node and add it again", r.ProviderID, n.Spec.ProviderID))
 	}
 	for _, t := range r.Taints {
-		initialized := t.Key == cloudapi.TaintExternalCloudProvider && n.Spec.ProviderID != ""
+		initialized := t.Key == cloudapi.TaintExternalCloudProvider && n.Spec.ProviderID != "" // the cloud controller manager has removed its taint
 		if !initialized && !slices.ContainsFunc(n.Spec.Taints, func(o corev1.Taint) bool { return o.MatchTaint(&t) && o.Value == t.Value }) {
 			missing = append(missing, t.ToString())
 		}

@@ -38,17 +38,17 @@ const (
 // state holds the node's observed state. Its methods read no clock and do no I/O.
 type state struct {
 	config          Config
-	facts           host.Facts
+	facts           host.Facts                 // the host's identity, capacity and free resources
 	devices         map[string]container.Offer // by resource
 	images          []corev1.ContainerImage
-	imagesKnown     bool   // images are known
-	factsErr        error  // of the last attempt to read facts
-	runtime         string // the runtime's version
-	runtimeErr      error  // set while the runtime is not responding
-	factsKnown      bool   // facts are known
-	mtu             int    // for pods, as the routes to other nodes require; 0: that of the default route
-	podNetwork      string // a new value for [api.PodNetworkLabel], until it is written
-	network         container.Network
+	imagesKnown     bool              // images are known
+	factsErr        error             // of the last attempt to read facts
+	runtime         string            // the runtime's version
+	runtimeErr      error             // set while the runtime is not responding
+	factsKnown      bool              // facts are known
+	mtu             int               // for pods, as the routes to other nodes require; 0: that of the default route
+	podNetwork      string            // a new value for [api.PodNetworkLabel], until it is written
+	network         container.Network // as last passed to the runtime's Configure
 	networkErr      error
 	configured      bool // the runtime has accepted network
 	configuring     bool // a call of Configure is in flight
@@ -132,7 +132,8 @@ func (s *state) withLabels(n *corev1.Node) *corev1.Node {
 		return nil
 	}
 	c := n.DeepCopy()
-	c.Labels, c.Annotations = mergeInto(c.Labels, labels), mergeInto(c.Annotations, s.config.Annotations)
+	c.Labels = mergeInto(c.Labels, labels)
+	c.Annotations = mergeInto(c.Annotations, s.config.Annotations)
 	return c
 }
 
@@ -224,33 +225,37 @@ func (s *state) capacity(n *corev1.Node) (all, allocatable corev1.ResourceList) 
 // conditions returns the node conditions with kubelet's order and wording. Ready is last.
 func (s *state) conditions(n *corev1.Node) []corev1.NodeCondition {
 	f := s.facts
-	// bad and good are the reason and message with and without pressure.
-	pressure := func(t corev1.NodeConditionType, free, threshold int64, bad, good [2]string) corev1.NodeCondition {
-		if slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Type == t && c.Status == corev1.ConditionTrue }) {
+	type wording struct{ reason, message string }
+	// bad applies under pressure, and good otherwise.
+	pressure := func(t corev1.NodeConditionType, free, threshold int64, bad, good wording) corev1.NodeCondition {
+		hadPressure := slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Type == t && c.Status == corev1.ConditionTrue })
+		if hadPressure {
 			threshold += threshold / 5 // hysteresis
 		}
 		if free < threshold {
-			return corev1.NodeCondition{Type: t, Status: corev1.ConditionTrue, Reason: bad[0], Message: bad[1]}
+			return corev1.NodeCondition{Type: t, Status: corev1.ConditionTrue, Reason: bad.reason, Message: bad.message}
 		}
-		return corev1.NodeCondition{Type: t, Status: corev1.ConditionFalse, Reason: good[0], Message: good[1]}
+		return corev1.NodeCondition{Type: t, Status: corev1.ConditionFalse, Reason: good.reason, Message: good.message}
 	}
 	ready := corev1.NodeCondition{
 		Type: corev1.NodeReady, Status: corev1.ConditionTrue,
 		Reason: "KubeletReady", Message: "kubelet is posting ready status",
 	}
 	if why := s.notReadyReasons(n); len(why) > 0 {
-		ready.Status, ready.Reason, ready.Message = corev1.ConditionFalse, "KubeletNotReady", strings.Join(why, ", ")
+		ready.Status = corev1.ConditionFalse
+		ready.Reason = "KubeletNotReady"
+		ready.Message = strings.Join(why, ", ")
 	}
 	return []corev1.NodeCondition{
 		pressure(corev1.NodeMemoryPressure, f.MemoryFree, host.MemoryLeast(f.Memory),
-			[2]string{"KubeletHasInsufficientMemory", "kubelet has insufficient memory available"},
-			[2]string{"KubeletHasSufficientMemory", "kubelet has sufficient memory available"}),
+			wording{"KubeletHasInsufficientMemory", "kubelet has insufficient memory available"},
+			wording{"KubeletHasSufficientMemory", "kubelet has sufficient memory available"}),
 		pressure(corev1.NodeDiskPressure, f.StorageFree, host.StorageLeast(f.Storage),
-			[2]string{"KubeletHasDiskPressure", "kubelet has disk pressure"},
-			[2]string{"KubeletHasNoDiskPressure", "kubelet has no disk pressure"}),
+			wording{"KubeletHasDiskPressure", "kubelet has disk pressure"},
+			wording{"KubeletHasNoDiskPressure", "kubelet has no disk pressure"}),
 		pressure(corev1.NodePIDPressure, f.PIDsMax-f.PIDs, host.PIDsLeast(f.PIDsMax),
-			[2]string{"KubeletHasInsufficientPID", "kubelet has insufficient PID available"},
-			[2]string{"KubeletHasSufficientPID", "kubelet has sufficient PID available"}),
+			wording{"KubeletHasInsufficientPID", "kubelet has insufficient PID available"},
+			wording{"KubeletHasSufficientPID", "kubelet has sufficient PID available"}),
 		ready,
 	}
 }

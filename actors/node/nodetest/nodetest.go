@@ -98,7 +98,8 @@ func (w *World) StartAgent() {
 	w.T.Helper()
 	w.agentStarts++
 	c := w.Agent.Config
-	c.Node, c.Features = Node, agent.Features{{Gates: features.All()}} // a current agent, without the actors that need a host
+	c.Node = Node
+	c.Features = agent.Features{{Gates: features.All()}} // a current agent, without the actors that need a host
 	w.agent = agent.New(c)
 	err := w.agent.StartMachine(actors.NodeDeps{
 		Registry: func() *actor.PID { return w.gate }, Liveness: w.liveness, Lease: &w.Lease,
@@ -149,11 +150,11 @@ func (w *World) authorize(ctx actor.Context) {
 				continue
 			}
 			if err := rights.Write(w.Journal.Hub(), who, c); apierrors.IsForbidden(err) {
-				w.T.Errorf("the node tree asks for more than its right: %v", err)
+				w.T.Errorf("the node tree made a write that is forbidden to a worker node: %v", err)
 			}
 		}
 		message = &forwarded
-	case *command.Sync:
+	case *command.Sync: // forwarded unchanged
 	default:
 		return
 	}
@@ -310,7 +311,8 @@ func (w *World) DeletePod(name string, grace time.Duration) {
 	c := command.Change{Op: command.Update, Key: api.KeyOf(p), Object: updated}
 	if gone { // like the API server, record the grace period first
 		p = p.DeepCopy()
-		p.DeletionTimestamp, p.DeletionGracePeriodSeconds = new(metav1.Now()), new(int64)
+		p.DeletionTimestamp = new(metav1.Now())
+		p.DeletionGracePeriodSeconds = new(int64) // zero
 		w.Must(command.Change{Op: command.Update, Key: api.KeyOf(p), Object: p})
 		c = command.Change{Op: command.Delete, Key: api.KeyOf(p)}
 	}
@@ -426,11 +428,11 @@ func (w *World) Nothing() {
 	volumes, _ := w.Volumes.Pods(w.T.Context())
 	files, _ := w.Disk.Pods(w.T.Context())
 	if c := w.Containers(); len(c) > 0 || len(sandboxes) > 0 || len(volumes) > 0 || len(files) > 0 {
-		w.T.Errorf("left: containers %v, sandboxes %v, volumes %v, files %v", c, sandboxes, volumes, files)
+		w.T.Errorf("want no pod resources on the node, got containers %v, sandboxes %v, volumes %v, files %v", c, sandboxes, volumes, files)
 	}
 	for _, path := range w.Actors() {
 		if strings.HasPrefix(path, "node/pods/") {
-			w.T.Errorf("left: %s", path)
+			w.T.Errorf("want no pod actors, but %s still exists", path)
 		}
 	}
 }

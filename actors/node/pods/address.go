@@ -15,7 +15,9 @@ func (s *state) resendOnAddressChange(node *corev1.Node) (todo []effect) {
 		return nil
 	}
 	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
-		if e := s.entries[uid]; e.phase == initialized && !e.gone && !e.cleanedUp && e.pod.DeletionTimestamp == nil {
+		e := s.entries[uid]
+		ending := e.gone || e.cleanedUp || e.pod.DeletionTimestamp != nil
+		if e.phase == initialized && !ending {
 			todo = append(todo, send{uid, e.desired()})
 		}
 	}

@@ -52,7 +52,8 @@ func (s *state) admit() (todo []effect) {
 		if e.gone || skipsAdmission(e.pod) {
 			continue
 		}
-		if e.rejection = cmp.Or(s.confinement.Refuse(e.pod), fit.Refuse(e.pod, s.node, used)); e.rejection == nil {
+		e.rejection = cmp.Or(s.confinement.Refuse(e.pod), fit.Refuse(e.pod, s.node, used))
+		if e.rejection == nil {
 			used.Add(e.pod.UID, fit.Of(e.pod))
 			continue
 		}
@@ -65,6 +66,7 @@ func (s *state) admit() (todo []effect) {
 func (s *state) nodeChanged(node *corev1.Node) []effect {
 	readdressed := s.resendOnAddressChange(node)
 	s.node = node
+	// Collect the workers that wait for admission before admit marks them as decided.
 	var waiting []*entry
 	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
 		if e := s.entries[uid]; e.awaitsKeep() && !e.admissionDone {

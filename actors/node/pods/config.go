@@ -16,12 +16,12 @@ import (
 
 // Config holds the actor's dependencies.
 type Config struct {
-	Kernel   mailbox.Kernel
+	Kernel   mailbox.Kernel // the source of time, timers and background work
 	Log      *slog.Logger
-	Node     string // this node's name
-	Registry func() *actor.PID
+	Node     string            // this node's name
+	Registry func() *actor.PID // the actor that receives writes
 	Volumes  func() *actor.PID // the volumes actor
-	Feed     feed.Feed
+	Feed     feed.Feed         // this node's watch stream
 	Runtime  container.Runtime
 	Disk     Disk
 	Worker   actor.Producer // podworker.New(…)

@@ -55,7 +55,7 @@ func (s *state) update(c change, listed bool) []effect {
 	case e == nil:
 		e = &entry{pod: c.Pod, sources: c.sources, admissionDone: skipsAdmission(c.Pod), worker: workerName(c.Pod), nothingToAdopt: s.listing.done}
 		s.entries[uid] = e
-		s.allocate(e, &pod.Allocated(c.Pod).Spec)
+		s.allocate(e, &pod.Allocated(c.Pod).Spec) // start from the resources that the pod was already granted
 		s.indexSources(e)
 		return []effect{spawn{uid, e.worker}}
 	case e.gone:
@@ -63,7 +63,7 @@ func (s *state) update(c change, listed bool) []effect {
 	case listed && api.VersionOf(c.Pod) < api.VersionOf(e.pod) && e.pod.DeletionTimestamp == nil:
 		// A snapshot was restored. A pod that is terminating continues to do so.
 	case !c.Gone && api.VersionOf(c.Pod) <= api.VersionOf(e.pod):
-		return s.sourcesChanged(uid, c.sources)
+		return s.sourcesChanged(uid, c.sources) // the pod itself is unchanged
 	}
 	previous := e.allocated
 	if c.Pod.Generation != e.pod.Generation {
@@ -83,7 +83,7 @@ func (s *state) update(c change, listed bool) []effect {
 		e.admissionDone = true
 		return s.initWorker(e)
 	}
-	if e.postponed { // it may be deleted now
+	if e.postponed { // a postponed pod need not wait any longer if it was deleted
 		return s.initWorker(e)
 	}
 	if e.phase < initialized {
@@ -113,7 +113,8 @@ func (s *state) indexSources(e *entry) {
 // forget removes an entry.
 func (s *state) forget(e *entry) {
 	for _, key := range podrefs.SourcesOf(e.pod) {
-		if delete(s.readers[key], e.pod.UID); len(s.readers[key]) == 0 {
+		delete(s.readers[key], e.pod.UID)
+		if len(s.readers[key]) == 0 {
 			delete(s.readers, key)
 		}
 	}

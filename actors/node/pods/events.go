@@ -28,8 +28,8 @@ type eventKey struct {
 // event is a stored or pending Event.
 type event struct {
 	key         eventKey
-	name        string // of the Event object
-	meta        metav1.ObjectMeta
+	name        string            // of the Event object
+	meta        metav1.ObjectMeta // the UID and creation time of the stored Event
 	pod         corev1.ObjectReference
 	count       int32
 	first, last time.Time
@@ -45,7 +45,7 @@ type events struct {
 	dirty []*event
 }
 
-// add records a note. suffix makes a new Event's name unique. As in Kubernetes, names sort by time, because
+// add records one occurrence of an Event. suffix makes a new Event's name unique. As in Kubernetes, names sort by time, because
 // clients list Events by name and their timestamps have only seconds.
 func (e *events) add(n pod.Note, suffix string) {
 	key := eventKey{n.Pod.UID, n.Container, n.Type, n.Reason, n.Message}
@@ -87,7 +87,8 @@ func (e *events) markDirty(v *event) {
 		return
 	}
 	v.dirty = true
-	if e.dirty = append(e.dirty, v); len(e.dirty) > eventsMax {
+	e.dirty = append(e.dirty, v)
+	if len(e.dirty) > eventsMax {
 		e.dirty[0].dirty = false
 		e.dirty = e.dirty[1:]
 	}
@@ -96,7 +97,7 @@ func (e *events) markDirty(v *event) {
 // take dequeues up to n Events.
 func (e *events) take(n int) []*event {
 	n = min(n, len(e.dirty))
-	taken := e.dirty[:n:n]
+	taken := e.dirty[:n:n] // capped, so that an append cannot overwrite the queue
 	e.dirty = e.dirty[n:]
 	for _, v := range taken {
 		v.dirty = false

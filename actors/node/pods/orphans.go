@@ -30,17 +30,18 @@ func (signal) effect() {}
 // stopOrphan sends the running containers of an orphan their stop signals, once. It reports whether
 // they still have time to exit.
 func (s *state) stopOrphan(uid types.UID, f *pod.Found) (todo []effect, stopping bool) {
-	var last container.Container
+	var last container.Container // any signaled container: it supplies the pod's name and grace period
 	for _, c := range f.Containers {
 		if c.State == container.Running && c.Grace > 0 {
-			todo, last = append(todo, signal{c.ID, c.StopSignal}), c
+			todo = append(todo, signal{c.ID, c.StopSignal})
+			last = c
 		}
 	}
 	if todo == nil {
 		return nil, false
 	}
 	if o := s.orphans[uid]; o != nil {
-		return nil, !o.graceOver
+		return nil, !o.graceOver // the signals were sent earlier
 	}
 	s.orphans[uid] = &orphan{Pod: last.Pod}
 	return append(todo, wait{last.Grace, orphanGraceOver{uid}}), true

@@ -130,7 +130,7 @@ func (w *workers) Receive(ctx actor.Context) {
 	case pod.Report:
 		w.apply(ctx, w.state.reported(m))
 	case pod.Note:
-		w.apply(ctx, w.state.recordEvent(m, string(w.work.NewUID())[:4]))
+		w.recordEvent(ctx, m)
 	case pod.Ended:
 		w.apply(ctx, w.state.cleanedUp(m.UID))
 	case pod.VolumesOf:
@@ -241,6 +241,7 @@ func (w *workers) changed(ctx actor.Context, changes []feed.Change) {
 			w.apply(ctx, w.state.changed(w.change(c)))
 			continue
 		}
+		// The change is of an object that pods reference, such as a ConfigMap.
 		for _, p := range w.state.readersOf(c.Source) {
 			w.apply(ctx, w.state.sourcesChanged(p.UID, w.sources(p)))
 		}
@@ -289,11 +290,17 @@ func (w *workers) apply(ctx actor.Context, todo []effect) {
 			w.flush(ctx)
 		case recordWarning:
 			n := pod.Note{Type: corev1.EventTypeWarning, Reason: e.reason, Message: e.message, Pod: e.pod, At: w.work.Now()}
-			w.apply(ctx, w.state.recordEvent(n, string(w.work.NewUID())[:4]))
+			w.recordEvent(ctx, n)
 		case wait:
 			w.work.After(ctx, e.delay, e.message)
 		}
 	}
+}
+
+// recordEvent queues a Kubernetes Event, with a random suffix for its name.
+func (w *workers) recordEvent(ctx actor.Context, n pod.Note) {
+	suffix := string(w.work.NewUID())[:4]
+	w.apply(ctx, w.state.recordEvent(n, suffix))
 }
 
 func (w *workers) spawn(ctx actor.Context, uid types.UID, name string) {
@@ -302,7 +309,8 @@ func (w *workers) spawn(ctx actor.Context, uid types.UID, name string) {
 		panic(fmt.Errorf("start the worker of pod %s: %w", name, err))
 	}
 	// A parent gets Terminated without watching. A watch would deliver a duplicate, possibly after a restart.
-	w.children[uid], w.uids[pid.Id] = pid, uid
+	w.children[uid] = pid
+	w.uids[pid.Id] = uid
 }
 
 func (w *workers) childTerminated(ctx actor.Context, pid *actor.PID) {
@@ -354,7 +362,7 @@ func (w *workers) removeOrphan(ctx actor.Context, e removeOrphan) {
 		for _, id := range e.sandboxes {
 			errs = append(errs, runtime.RemoveSandbox(c, id))
 		}
-		if e.uid != "" {
+		if e.uid != "" { // empty if only stray sandboxes of a known pod are removed
 			errs = append(errs, disk.Remove(c, e.uid))
 		}
 		err := errors.Join(errs...)

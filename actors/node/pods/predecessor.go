@@ -44,6 +44,7 @@ func conflicts(a, b *corev1.Pod) bool {
 		slices.ContainsFunc(api.ClaimsOf(a), func(claim api.Key) bool { return slices.Contains(claims, claim) })
 }
 
+// hasHostPort relies on the fact that any host port conflicts with itself.
 func hasHostPort(p *corev1.Pod) bool { return sharesHostPort(p, p) }
 
 func sharesHostPort(a, b *corev1.Pod) bool {

@@ -57,7 +57,7 @@ func (s *state) relisted(m listed) []effect {
 		if sandbox.ID == string(uid) {
 			ensureFound(uid).Sandbox = &sandbox
 		} else {
-			ensureFound(uid)
+			ensureFound(uid) // an empty entry is enough for the cleanup below
 			strays[uid] = append(strays[uid], sandbox.ID)
 		}
 	}
@@ -70,6 +70,7 @@ func (s *state) relisted(m listed) []effect {
 		}
 	}
 	todo := append(s.admit(), s.retryResizes()...)
+	// Forget the orphans that have no resources left, or that have a Pod again.
 	maps.DeleteFunc(s.orphans, func(uid types.UID, _ *orphan) bool { return found[uid] == nil || s.entries[uid] != nil })
 	for _, uid := range slices.Sorted(maps.Keys(found)) {
 		if s.entries[uid] == nil {
@@ -79,7 +80,8 @@ func (s *state) relisted(m listed) []effect {
 		}
 	}
 	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
-		e, f := s.entries[uid], pod.Found{}
+		e := s.entries[uid]
+		f := pod.Found{}
 		if found[uid] != nil {
 			f = *found[uid]
 		}

@@ -28,7 +28,8 @@ func (s *state) allocate(e *entry, previous *corev1.PodSpec) {
 		return
 	}
 	e.allocated = unresized
-	if e.pendingResize = s.checkResize(e); e.pendingResize == nil {
+	e.pendingResize = s.checkResize(e)
+	if e.pendingResize == nil {
 		e.allocated = e.pod
 		return
 	}
@@ -49,7 +50,8 @@ func (s *state) checkResize(e *entry) *pod.Pending {
 			used.Add(uid, other.demand())
 		}
 	}
-	current, requested := e.demand(), fit.Of(&corev1.Pod{Spec: e.pod.Spec})
+	current := e.demand()
+	requested := fit.Of(&corev1.Pod{Spec: e.pod.Spec})
 	for _, shortage := range used.Lacks(requested, s.node.Status.Allocatable) {
 		switch {
 		case shortage.Requested <= current.Requests[shortage.Name]: // the resize does not increase this resource

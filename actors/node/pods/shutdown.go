@@ -31,7 +31,7 @@ type hostShutdown struct {
 	finished    time.Time     // when no pod was left to stop; zero until then
 }
 
-// covers reports whether the turn of e has come.
+// covers reports whether e's pod belongs to the current step or an earlier one.
 func (h *hostShutdown) covers(e *entry) bool {
 	return !h.stepEnd.IsZero() && schedulingv1.PodPriority(e.pod) <= h.maxPriority
 }
@@ -39,14 +39,15 @@ func (h *hostShutdown) covers(e *entry) bool {
 // shutDown advances the shutdown, and reports whether it is complete.
 func (s *state) shutDown(r shutdown.Request, now time.Time) (todo []effect, done bool) {
 	progress := &s.shutdown
-	if progress.active = true; !s.listing.done {
-		return nil, false
+	progress.active = true
+	if !s.listing.done {
+		return nil, false // the agent repeats the request
 	}
 	var stepRunning bool
 	var laterPriorities []int32
 	for _, e := range s.entries {
 		switch {
-		case e.stopped || e.postponed || e.phase == leaving || api.Ended(e.pod.Status.Phase):
+		case e.stopped || e.postponed || e.phase == leaving || api.Ended(e.pod.Status.Phase): // nothing to stop
 		case progress.covers(e):
 			stepRunning = true
 		default:
@@ -54,10 +55,12 @@ func (s *state) shutDown(r shutdown.Request, now time.Time) (todo []effect, done
 		}
 	}
 	switch {
-	case stepRunning && now.Before(progress.stepEnd.Add(killTime)):
+	case stepRunning && now.Before(progress.stepEnd.Add(killTime)): // the current step continues
 	case len(laterPriorities) > 0:
 		upTo, grace := shutdown.NextStep(laterPriorities, r)
-		progress.maxPriority, progress.stepEnd, progress.finished = upTo, now.Add(grace), time.Time{}
+		progress.maxPriority = upTo
+		progress.stepEnd = now.Add(grace)
+		progress.finished = time.Time{}
 	default:
 		return nil, s.settled(now)
 	}

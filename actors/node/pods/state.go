@@ -91,7 +91,7 @@ type entry struct {
 	reportNumber uint64            // of the worker's report with status; 0: nothing to write
 	networks     string            // the network-status annotation that goes with status
 	needsDelete  bool              // its object is to be deleted
-	dirty        bool
+	dirty        bool              // it is in state.dirty
 
 	suspended  bool              // its worker has exceeded its restart limit
 	staleList  bool              // the running list began before the suspension, and may miss a new container

@@ -26,7 +26,8 @@ func (s *state) suspended(uid types.UID) []effect {
 	if e == nil {
 		return nil
 	}
-	e.suspended, e.staleList = true, s.listing.running
+	e.suspended = true
+	e.staleList = s.listing.running
 	return s.relist()
 }
 
@@ -55,7 +56,7 @@ func (s *state) correctReadiness(m listed, now time.Time) (todo []effect) {
 		if !e.suspended || stale || e.gone || api.Ended(e.pod.Status.Phase) {
 			continue
 		}
-		if _, wrong := withExitedUnready(uid, &e.pod.Status, m.containers, now); !wrong {
+		if _, needsCorrection := withExitedUnready(uid, &e.pod.Status, m.containers, now); !needsCorrection {
 			continue
 		}
 		// The last report can be newer than the stored status.
@@ -88,7 +89,8 @@ func withExitedUnready(uid types.UID, old *corev1.PodStatus, actual []container.
 	for i := range status.Conditions {
 		c := &status.Conditions[i]
 		if (c.Type == corev1.PodReady || c.Type == corev1.ContainersReady) && c.Status == corev1.ConditionTrue {
-			c.Status, c.LastTransitionTime = corev1.ConditionFalse, metav1.NewTime(now).Rfc3339Copy()
+			c.Status = corev1.ConditionFalse
+			c.LastTransitionTime = metav1.NewTime(now).Rfc3339Copy() // in whole seconds
 			c.Reason, c.Message = "ContainersNotReady", fmt.Sprintf("containers exited while the pod's worker is suspended: %v", exited)
 		}
 	}

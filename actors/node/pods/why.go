@@ -10,11 +10,13 @@ import (
 
 // Why implements [why.Teller] for a pod of this node, usually by referring to its worker.
 func (w *workers) Why(about api.Key) *messages.Reason {
-	if since := w.writer.Waits(); !w.started { // when an overdue request to the leader was sent
-		return why.Since(why.Waiting("NodeStarting", "is waiting for its node to reach the leader"), since, time.Time{})
+	overdueSince := w.writer.Waits() // when an overdue request to the leader was sent; zero if there is none
+	if !w.started {
+		return why.Since(why.Waiting("NodeStarting", "is waiting for its node to reach the leader"), overdueSince, time.Time{})
 	}
 	var e *entry
 	for _, other := range w.state.entries { // a deleted pod can share the name with its replacement
+		// Prefer the pod that still exists. Among deleted pods, the lowest UID makes the choice deterministic.
 		preferred := e == nil || e.gone && (!other.gone || other.pod.UID < e.pod.UID)
 		if api.KeyOf(other.pod) == about && preferred {
 			e = other

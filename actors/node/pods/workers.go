@@ -25,12 +25,15 @@ func (s *state) hello(uid types.UID, instance uint64) []effect {
 	if e == nil || e.phase == leaving {
 		return nil
 	}
-	e.cleanedUp, e.failing, e.suspended = false, false, false
+	e.cleanedUp = false
+	e.failing = false
+	e.suspended = false
 	s.indexPredecessor(e)
 	e.helloID = instance
 	e.workerStarts++
 	e.status, e.reportNumber = nil, 0 // the worker reports again
-	if e.phase = awaitingKeep; s.listing.done && s.listing.running {
+	e.phase = awaitingKeep
+	if s.listing.done && s.listing.running {
 		e.phase = awaitingRelist
 	}
 	if !s.listing.done {
@@ -55,8 +58,9 @@ func (s *state) initWorker(e *entry) []effect {
 // sendKeep initializes a worker, unless its pod must wait. A rejected pod is sent as Failed, so that nothing
 // starts.
 func (s *state) sendKeep(e *entry, found pod.Found) []effect {
-	if e.postponed = s.mustPostpone(e, found); e.postponed {
-		return nil
+	e.postponed = s.mustPostpone(e, found)
+	if e.postponed {
+		return nil // startPostponed tries again
 	}
 	e.phase = initialized
 	keep := pod.Keep{Instance: e.helloID, Pod: e.allocated, Gone: e.gone, Found: found, Sources: e.sources, Pending: e.pendingResize}
@@ -65,7 +69,7 @@ func (s *state) sendKeep(e *entry, found pod.Found) []effect {
 	}
 	keep.Pod = e.pod.DeepCopy()
 	keep.Pod.Status = *e.rejectedStatus()
-	e.status, e.reportNumber = e.rejectedStatus(), 1 // its worker has nothing to report
+	e.status, e.reportNumber = e.rejectedStatus(), 1 // its worker has nothing to report; any number but 0 gets the status written
 	return append([]effect{send{e.pod.UID, keep}}, s.markDirty(e.pod.UID)...)
 }
 
@@ -73,7 +77,7 @@ func (s *state) sendKeep(e *entry, found pod.Found) []effect {
 func (s *state) runtimeEvent(e container.Event) []effect {
 	if e.Kind == container.Gap { // events may have been lost
 		if !s.listing.done && !s.listing.running {
-			return nil
+			return nil // the first listing is still to come
 		}
 		return s.relist()
 	}

@@ -1,7 +1,6 @@
 package pods
 
 import (
-	"cmp"
 	"errors"
 	"net/http"
 	"time"
@@ -34,7 +33,9 @@ func (s *state) reported(r pod.Report) []effect {
 	if e == nil || e.phase < initialized {
 		return nil // unknown pod, or the worker has restarted since
 	}
-	e.status, e.reportNumber, e.networks = r.Status, r.Number, r.Networks
+	e.status = r.Status
+	e.reportNumber = r.Number
+	e.networks = r.Networks
 	e.lastReport = r.Status
 	return s.markDirty(r.UID)
 }
@@ -112,7 +113,7 @@ func (s *state) committed(changes []command.Change, results []command.Result, er
 		}
 		return []effect{s.scheduleCommitRetry()}
 	}
-	todo := []effect{flush{}}
+	var todo []effect
 	retry := false
 	for i, o := range flight {
 		err := results[i].Err
@@ -127,16 +128,16 @@ func (s *state) committed(changes []command.Change, results []command.Result, er
 			if e := s.entries[o.uid]; e != nil && e.listening() && e.workerStarts == o.workerStarts {
 				todo = append(todo, send{o.uid, pod.Written{Number: o.reportNumber}})
 			}
-		case err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err):
+		case err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err): // a failed deletion
 			s.requeue(changes[i], o)
 			retry = true
 		}
 	}
 	if retry {
-		return append(todo[1:], s.scheduleCommitRetry()) // without the immediate flush
+		return append(todo, s.scheduleCommitRetry())
 	}
 	s.rejectedCommits = 0
-	return todo
+	return append([]effect{flush{}}, todo...)
 }
 
 // scheduleCommitRetry schedules the next commit with backoff.
@@ -147,7 +148,7 @@ func (s *state) scheduleCommitRetry() effect {
 
 // isDiskFull reports whether a change was rejected because a disk is nearly full.
 func isDiskFull(err error) bool {
-	s := apierrors.APIStatus(nil)
+	var s apierrors.APIStatus
 	return errors.As(err, &s) && s.Status().Code == http.StatusInsufficientStorage
 }
 
@@ -165,9 +166,10 @@ func (s *state) requeue(c command.Change, o origin) {
 	case c.Op == command.Delete:
 		e.needsDelete = true
 	case e.reportNumber == 0 && e.workerStarts == o.workerStarts: // otherwise a newer status supersedes it
-		e.status, e.reportNumber = &c.Object.(*corev1.Pod).Status, o.reportNumber
+		e.status = &c.Object.(*corev1.Pod).Status
+		e.reportNumber = o.reportNumber
 	}
-	s.markDirty(o.uid)
+	s.markDirty(o.uid) // its flush is dropped, because the caller schedules a retry
 }
 
 // eventWritten handles the result for an Event. An expired Event is re-created, and a rejected one is dropped.
@@ -177,10 +179,13 @@ func (s *state) eventWritten(v *event, r command.Result) {
 		v.stored = true
 		v.meta = metav1.ObjectMeta{UID: r.Object.GetUID(), CreationTimestamp: r.Object.GetCreationTimestamp()}
 	case v.stored && apierrors.IsNotFound(r.Err):
-		v.stored, v.meta, v.count, v.first = false, metav1.ObjectMeta{}, 1, v.last
+		v.stored = false
+		v.meta = metav1.ObjectMeta{}
+		v.count = 1
+		v.first = v.last
 		s.events.markDirty(v)
 	}
 }
 
 // hasPendingWrites reports whether there is something to write.
-func (s *state) hasPendingWrites() bool { return cmp.Or(len(s.dirty), len(s.events.dirty)) > 0 }
+func (s *state) hasPendingWrites() bool { return len(s.dirty) > 0 || len(s.events.dirty) > 0 }
